@@ -9,7 +9,8 @@ import (
 	"causeway/identity"
 )
 
-// aliasedMesh has a west with east's pod range, which is 100.104.0.0/16 in east.
+// aliasedMesh gives west the same pod CIDR as east, where its alias is
+// 100.104.0.0/16.
 func aliasedMesh(t *testing.T) (*mesh, identity.Aliases) {
 	m := newMesh(t)
 	aliases := identity.Aliases{{Real: prefixes("10.1.0.0/16")[0], Local: prefixes("100.104.0.0/16")[0]}}

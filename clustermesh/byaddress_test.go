@@ -23,7 +23,7 @@ func inVPC(name string, id identity.ClusterID, pods ...string) identity.ClusterI
 }
 
 func wroteInfo(info identity.ClusterInfo) kvstore.Event {
-	return wrote(identity.ClusterKey, identity.EncodeCluster(info))
+	return putEvent(identity.ClusterKey, identity.EncodeCluster(info))
 }
 
 // numbered returns node N of west, at 10.0.0.1N.
@@ -41,7 +41,9 @@ func claimOf(ip, owner string, claimed uint64) identity.Address {
 
 func keyOf(a identity.Address) string { return identity.ClaimKey("west", a.Node, a.Prefix.Addr()) }
 
-func wroteClaim(a identity.Address) kvstore.Event { return wrote(keyOf(a), identity.EncodeAddress(a)) }
+func wroteClaim(a identity.Address) kvstore.Event {
+	return putEvent(keyOf(a), identity.EncodeAddress(a))
+}
 
 func aliasList(pairs ...string) (aliases identity.Aliases) {
 	for pair := range slices.Chunk(prefixes(pairs...), 2) {
@@ -57,7 +59,7 @@ func sharedVPC(t *testing.T) *mesh {
 	m := stopped(t)
 	m.follower.Claims = NewClaims(inVPC("east", 1, "10.0.0.0/16"))
 	m.follower.Claims.SetAliases("west", vpcAliases)
-	m.apply(5, true, wroteInfo(inVPC("west", 2, "10.0.0.0/16")), wroteNode(numbered(1)), wroteNode(numbered(2)), wroteNode(numbered(3)))
+	m.apply(5, true, wroteInfo(inVPC("west", 2, "10.0.0.0/16")), nodeEvent(numbered(1)), nodeEvent(numbered(2)), nodeEvent(numbered(3)))
 	return m
 }
 
@@ -86,7 +88,7 @@ func TestLatestClaimWinsInAnyOrder(t *testing.T) {
 			claim, has := held[node]
 			if has && random.IntN(2) == 0 {
 				delete(held, node)
-				stored = append(stored, gone(keyOf(claim)))
+				stored = append(stored, deleteEvent(keyOf(claim)))
 				if random.IntN(4) > 0 {
 					gossiped = append(gossiped, News{Node: node, Key: keyOf(claim), Version: claim.Version, Withdrawn: true})
 				}
@@ -139,14 +141,15 @@ func TestNodeCannotTouchAnotherNodesClaim(t *testing.T) {
 	m.follower.Offer(News{Node: "node2", Key: keyOf(claim), Version: forged.Version, Withdrawn: true})
 	m.follower.Offer(News{Node: "node2", Key: keyOf(claim), Version: forged.Version, Value: identity.EncodeAddress(forged)})
 	m.follower.applyGossip(time.Now())
-	m.apply(7, false, gone(keyOf(forged)), wroteAddress(forged))
+	m.apply(7, false, deleteEvent(keyOf(forged)), addressEvent(forged))
 	if got := m.ownerOf("100.104.1.7"); got != "node1" {
 		t.Errorf("the owner is %q", got)
 	}
 	m.refused("addresses/west/10.0.1.7", "its nodes must publish claims")
 }
 
-// Whatever a peer announces, the tables have only aliases and reserved addresses.
+// The tables hold only aliases and reserved addresses, regardless of the CIDRs
+// that a peer announces.
 func TestPeerCannotCaptureAVPCAddress(t *testing.T) {
 	const database = "10.0.0.99"
 	ordinary := identity.ClusterInfo{Name: "west", ID: 2, PodCIDRs: prefixes("10.0.0.0/16"), ServiceCIDRs: prefixes("172.20.0.0/16"), Version: "1"}
@@ -154,10 +157,10 @@ func TestPeerCannotCaptureAVPCAddress(t *testing.T) {
 	atDatabase := numbered(2)
 	atDatabase.Address = netip.MustParseAddr(database)
 	service := tabletest.Shop("west", 2, database)
-	rest := []kvstore.Event{wrote(lb.ServiceKey("west", service.Name), lb.EncodeService(service)), wroteSlice(ofWest(1, "10.0.0.98@node1"))}
-	byAddress := append([]kvstore.Event{wroteNode(numbered(1)), wroteNode(atDatabase), wroteClaim(claimOf(database, "node1", 1))}, rest...)
+	rest := []kvstore.Event{putEvent(lb.ServiceKey("west", service.Name), lb.EncodeService(service)), wroteSlice(westSlice(1, "10.0.0.98@node1"))}
+	byAddress := append([]kvstore.Event{nodeEvent(numbered(1)), nodeEvent(atDatabase), wroteClaim(claimOf(database, "node1", 1))}, rest...)
 	withCIDRs := append([]kvstore.Event{
-		wroteNode(node("node1", "10.9.0.99", "10.0.0.0/24")), wroteAddress(address(database, "node1", identity.Compose(2, 300))),
+		nodeEvent(node("node1", "10.9.0.99", "10.0.0.0/24")), addressEvent(address(database, "node1", identity.Compose(2, 300))),
 	}, rest...)
 	for name, c := range map[string]struct {
 		self, peer identity.ClusterInfo
@@ -200,9 +203,9 @@ func TestPeerCannotCaptureAVPCAddress(t *testing.T) {
 func TestNewRangeWaitsAloneForItsAlias(t *testing.T) {
 	m := stopped(t) // as after a restart, when the record is behind
 	m.follower.Claims.SetAliases("west", vpcAliases)
-	m.apply(5, true, wroteInfo(inVPC("west", 2, "10.0.0.0/16", "10.8.0.0/16")), wroteNode(numbered(1)),
+	m.apply(5, true, wroteInfo(inVPC("west", 2, "10.0.0.0/16", "10.8.0.0/16")), nodeEvent(numbered(1)),
 		wroteClaim(claimOf("10.0.1.7", "node1", 1)), wroteClaim(claimOf("10.8.1.7", "node1", 1)),
-		wroteSlice(ofWest(1, "10.0.0.11@node1", "10.0.1.7@node1", "10.8.1.7@node1")))
+		wroteSlice(westSlice(1, "10.0.0.11@node1", "10.0.1.7@node1", "10.8.1.7@node1")))
 	if m.ownerOf("100.104.1.7") != "node1" || m.ownerOf("10.8.1.7") != "" || !slices.Equal(m.backends(), []string{"100.104.1.7@node1"}) {
 		t.Errorf("before the alias: backends %v, addresses %s", m.backends(), tabletest.Keys(m.tables.DB.ReadTxn(), m.tables.Addresses))
 	}
@@ -235,12 +238,12 @@ func TestAddressMovesBetweenAPodAndANode(t *testing.T) {
 		want  string
 	}{
 		{wroteInfo(west), ""},
-		{wroteNode(numbered(1)), ""},
+		{nodeEvent(numbered(1)), ""},
 		{wroteClaim(claim), "node1"},
-		{wroteNode(numbered(2)), "node2"},
-		{gone(keyOf(claim)), "node2"},
+		{nodeEvent(numbered(2)), "node2"},
+		{deleteEvent(keyOf(claim)), "node2"},
 		{wroteClaim(version(claim, 2)), "node2"},
-		{gone(identity.NodeKey("west", "node2")), "node1"},
+		{deleteEvent(identity.NodeKey("west", "node2")), "node1"},
 	} {
 		if m.apply(9, false, step.event); m.ownerOf("10.0.0.12") != step.want {
 			t.Fatalf("after %s, the owner is %q, want %q", step.event.Key, m.ownerOf("10.0.0.12"), step.want)

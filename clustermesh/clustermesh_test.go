@@ -21,8 +21,8 @@ import (
 	"causeway/testbed/bubble"
 )
 
-// patience bounds every wait; a wait that needs it has failed.
-const patience = 10 * time.Second
+// waitTimeout is the timeout of every wait. Reaching it fails the test.
+const waitTimeout = 10 * time.Second
 
 // mesh is an agent's view of a peer cluster "west" (ID 2), seen from "east" (ID 1).
 type mesh struct {
@@ -93,7 +93,8 @@ func (m *mesh) putAddress(a identity.Address) {
 	m.put(identity.AddressKey(a.Cluster, a.Prefix.Addr()), identity.EncodeAddress(a))
 }
 
-// until waits for a condition on the tables, looking again whenever one of them changes.
+// until waits for a condition on the tables, and reevaluates it whenever one
+// changes.
 func (m *mesh) until(what string, condition func(statedb.ReadTxn) bool) {
 	m.t.Helper()
 	untilTables(m.t, m.tables, what, condition)
@@ -101,7 +102,7 @@ func (m *mesh) until(what string, condition func(statedb.ReadTxn) bool) {
 
 func untilTables(t *testing.T, tables *table.Tables, what string, condition func(statedb.ReadTxn) bool) {
 	t.Helper()
-	ctx, cancel := context.WithTimeout(context.Background(), patience)
+	ctx, cancel := context.WithTimeout(context.Background(), waitTimeout)
 	defer cancel()
 	for {
 		txn := tables.DB.ReadTxn()
@@ -116,12 +117,12 @@ func untilTables(t *testing.T, tables *table.Tables, what string, condition func
 		if condition(txn) {
 			return
 		}
-		// A refusal changes no table: look again after a moment all the same.
+		// A rejection changes no table, so also poll.
 		wait, done := context.WithTimeout(ctx, 20*time.Millisecond)
 		_, _ = set.Wait(wait, 0)
 		done()
 		if ctx.Err() != nil {
-			t.Fatalf("%s: not so after %s", what, patience)
+			t.Fatalf("%s: not so after %s", what, waitTimeout)
 		}
 	}
 }
@@ -266,7 +267,8 @@ func TestOverlappingPodRangesAreRefused(t *testing.T) {
 	m.refused("cluster", "overlaps 10.1.0.0/16 of cluster east")
 }
 
-// TestMixedEncryptionIsRefused: a cluster that was configured anew after it was joined is not taken in, so nothing is sent to it in the clear.
+// A peer whose encryption mode changed after the join is rejected, so that no
+// plaintext is sent to it.
 func TestMixedEncryptionIsRefused(t *testing.T) {
 	m := newMesh(t)
 	info := identity.ClusterInfo{
@@ -338,7 +340,7 @@ func TestOnlyWhatANodeDidNotPublishAgainGoesAfterALoss(t *testing.T) {
 		synctest.Wait()
 		m.west.Wipe()
 		synctest.Wait()
-		// node1 comes back with one of its two pods; of node2 nothing is heard.
+		// node1 republishes one of its two pods, and node2 publishes nothing.
 		m.putCluster()
 		m.putNode(node1)
 		m.putAddress(address("10.2.1.5", "node1", identity.Compose(2, 300)))
@@ -371,7 +373,7 @@ func TestServicesOfOthersAreFollowedOnlyIfGlobal(t *testing.T) {
 	m.until("it goes when it is global no more", func(txn statedb.ReadTxn) bool { return !has(txn) })
 }
 
-// inStore returns the row of a publication that the store has.
+// inStore returns the row of a publication that is already in etcd.
 func inStore(p table.Publication) *table.Row[table.Publication] {
 	row := table.NewRow(p)
 	row.Answer(&table.Status{Kind: table.Done})

@@ -17,8 +17,9 @@ import (
 	"causeway/testbed/bubble"
 )
 
-// ofWest is a slice that is cluster west's, with backends written as ADDRESS@NODE.
-func ofWest(sequence uint64, backends ...string) lb.Slice {
+// westSlice returns a slice owned by cluster west. Backends are given as
+// ADDRESS@NODE.
+func westSlice(sequence uint64, backends ...string) lb.Slice {
 	s := lb.Slice{
 		Cluster: "west", ClusterID: 2, Service: lb.Name{Namespace: "web", Name: "shop"}, Slice: "_shop-a", Incarnation: 1, Sequence: sequence,
 		Ports: []lb.BackendPort{{Name: "http", Protocol: lb.TCP, Port: 8080}},
@@ -30,12 +31,12 @@ func ofWest(sequence uint64, backends ...string) lb.Slice {
 	return s
 }
 
-// shopA is where that is stored.
+// shopA is the key of that slice.
 const shopA = kvstore.Prefix + "slices/west/web/shop/_shop-a"
 
-func wroteSlice(s lb.Slice) kvstore.Event { return wrote(s.Key(), lb.EncodeSlice(s)) }
+func wroteSlice(s lb.Slice) kvstore.Event { return putEvent(s.Key(), lb.EncodeSlice(s)) }
 
-// backends are those of the shop, as ADDRESS@NODE.
+// backends returns the shop's backends as ADDRESS@NODE.
 func (m *mesh) backends() []string {
 	var out []string
 	for _, b := range m.tables.BackendsOf(m.tables.DB.ReadTxn(), lb.Name{Namespace: "web", Name: "shop"}) {
@@ -45,31 +46,31 @@ func (m *mesh) backends() []string {
 	return out
 }
 
-// TestAClustersSliceIsJudgedByItsBackendsNodes: what a cluster says of its pods counts, and it can lead nobody anywhere else.
+// A cluster-owned slice may point only to that cluster's own pods.
 func TestAClustersSliceIsJudgedByItsBackendsNodes(t *testing.T) {
-	otherID, otherCluster := ofWest(1, "10.2.1.5@node1"), ofWest(1, "10.2.1.5@node1")
+	otherID, otherCluster := westSlice(1, "10.2.1.5@node1"), westSlice(1, "10.2.1.5@node1")
 	otherID.ClusterID = 1
 	otherCluster.Cluster, otherCluster.ClusterID = "east", 1
 	for name, c := range map[string]struct {
 		slice  lb.Slice
-		reason string // "": it is accepted
+		reason string // empty if it is accepted
 	}{
-		"pods of its nodes":                 {ofWest(1, "10.2.1.5@node1", "10.2.2.6@node2"), ""},
-		"a pod of no node that is named":    {ofWest(1, "10.2.9.9@"), ""},
-		"another node's pod":                {ofWest(1, "10.2.1.5@node1", "10.2.2.6@node1"), "10.2.2.6 is outside of node west/node1's pod CIDRs [10.2.1.0/24]"},
-		"another cluster's pod":             {ofWest(1, "10.1.1.5@"), "10.1.1.5 is outside of cluster west's pod CIDRs [10.2.0.0/16]: only its pods can be backends for other clusters"},
-		"another cluster's pod on a node":   {ofWest(1, "10.1.1.5@node1"), "only its pods can be backends"},
-		"a pod of a node that is unknown":   {ofWest(1, "10.1.1.5@node7"), "only its pods can be backends"},
-		"a node of this cluster":            {ofWest(1, "172.29.1.11@"), "only its pods can be backends"},
-		"a node of its own":                 {ofWest(1, "172.29.2.11@node1"), "only its pods can be backends"},
-		"a machine in this one's network":   {ofWest(1, "192.168.7.1@"), "only its pods can be backends"},
-		"a machine in the world":            {ofWest(1, "203.0.113.9@"), "only its pods can be backends"},
-		"one bad backend among good ones":   {ofWest(1, "10.2.1.5@node1", "100.64.64.10@"), "only its pods can be backends"},
+		"pods of its nodes":                 {westSlice(1, "10.2.1.5@node1", "10.2.2.6@node2"), ""},
+		"a pod of no node that is named":    {westSlice(1, "10.2.9.9@"), ""},
+		"another node's pod":                {westSlice(1, "10.2.1.5@node1", "10.2.2.6@node1"), "10.2.2.6 is outside of node west/node1's pod CIDRs [10.2.1.0/24]"},
+		"another cluster's pod":             {westSlice(1, "10.1.1.5@"), "10.1.1.5 is outside of cluster west's pod CIDRs [10.2.0.0/16]: only its pods can be backends for other clusters"},
+		"another cluster's pod on a node":   {westSlice(1, "10.1.1.5@node1"), "only its pods can be backends"},
+		"a pod of a node that is unknown":   {westSlice(1, "10.1.1.5@node7"), "only its pods can be backends"},
+		"a node of this cluster":            {westSlice(1, "172.29.1.11@"), "only its pods can be backends"},
+		"a node of its own":                 {westSlice(1, "172.29.2.11@node1"), "only its pods can be backends"},
+		"a machine in this one's network":   {westSlice(1, "192.168.7.1@"), "only its pods can be backends"},
+		"a machine in the world":            {westSlice(1, "203.0.113.9@"), "only its pods can be backends"},
+		"one bad backend among good ones":   {westSlice(1, "10.2.1.5@node1", "100.64.64.10@"), "only its pods can be backends"},
 		"another cluster's ID":              {otherID, "cluster west has ID 2 here, not 1"},
 		"a slice that is another cluster's": {otherCluster, "it belongs to cluster east, but came from cluster west"},
 	} {
 		t.Run(name, func(t *testing.T) {
-			m := withNews(t)
+			m := syncedMesh(t)
 			m.apply(9, false, wroteSlice(c.slice))
 			list := m.refusals.List()
 			if c.reason == "" {
@@ -85,20 +86,20 @@ func TestAClustersSliceIsJudgedByItsBackendsNodes(t *testing.T) {
 	}
 }
 
-// TestABadSliceDoesNotRemoveTheGoodOneBefore.
 func TestABadSliceOfAClusterDoesNotRemoveTheGoodOneBefore(t *testing.T) {
-	m := withNews(t)
-	m.apply(9, false, wroteSlice(ofWest(1, "10.2.1.5@node1")))
-	m.apply(10, false, wroteSlice(ofWest(2, "10.2.1.5@node1", "10.2.2.6@node1")))
+	m := syncedMesh(t)
+	m.apply(9, false, wroteSlice(westSlice(1, "10.2.1.5@node1")))
+	m.apply(10, false, wroteSlice(westSlice(2, "10.2.1.5@node1", "10.2.2.6@node1")))
 	if got := m.backends(); !slices.Equal(got, []string{"10.2.1.5@node1"}) || len(m.refusals.List()) != 1 {
 		t.Errorf("backends %v, refusals %+v", got, m.refusals.List())
 	}
 }
 
-// TestOneNodeThatIsNotKnownHoldsUpNobodyElse: its pods are backends when it comes, and nobody else's pods wait for that.
+// Backends on an unknown node wait for that node's entry without delaying the
+// slice's other backends.
 func TestOneNodeThatIsNotKnownHoldsUpNobodyElse(t *testing.T) {
-	m := withNews(t)
-	m.apply(9, false, wroteSlice(ofWest(1, "10.2.1.5@node1", "10.2.3.7@node3")))
+	m := syncedMesh(t)
+	m.apply(9, false, wroteSlice(westSlice(1, "10.2.1.5@node1", "10.2.3.7@node3")))
 	if got := m.backends(); !slices.Equal(got, []string{"10.2.1.5@node1"}) {
 		t.Errorf("before it has come the backends are %v", got)
 	}
@@ -106,31 +107,33 @@ func TestOneNodeThatIsNotKnownHoldsUpNobodyElse(t *testing.T) {
 	if list := m.refusals.List(); len(list) != 1 || !strings.Contains(list[0].Reason, "the entry of its node west/node3, for its backend 10.2.3.7") {
 		t.Errorf("it is not said what is waited for: %+v", list)
 	}
-	m.apply(10, false, wroteNode(node("node3", "172.29.2.13", "10.2.3.0/24")))
+	m.apply(10, false, nodeEvent(node("node3", "172.29.2.13", "10.2.3.0/24")))
 	if got := m.backends(); !slices.Equal(got, []string{"10.2.1.5@node1", "10.2.3.7@node3"}) || len(m.refusals.List()) > 0 {
 		t.Errorf("after it has come the backends are %v, refusals %+v", got, m.refusals.List())
 	}
-	m.apply(11, false, wroteSlice(ofWest(2, "10.2.3.7@node3", "10.2.4.8@node4")), gone(shopA))
+	m.apply(11, false, wroteSlice(westSlice(2, "10.2.3.7@node3", "10.2.4.8@node4")), deleteEvent(shopA))
 	if got := m.backends(); len(got) > 0 {
 		t.Errorf("the slice has gone, and of its backends stay %v", got)
 	}
 }
 
-// TestAClustersSliceIsNoNodes, whatever the nodes are called: a node's slice of the same name is another.
+// A cluster-owned slice is distinct from a node's slice of the same name,
+// regardless of the nodes' names.
 func TestAClustersSliceIsNoNodes(t *testing.T) {
-	m := withNews(t)
-	ofNode := ofWest(1, "10.2.1.9@")
+	m := syncedMesh(t)
+	ofNode := westSlice(1, "10.2.1.9@")
 	ofNode.Slice, ofNode.Node = "node1", "node1"
-	ofCluster := ofWest(1, "10.2.1.5@node1")
+	ofCluster := westSlice(1, "10.2.1.5@node1")
 	ofCluster.Slice = lb.ClusterSliceName("node1")
 	m.apply(9, false, wroteSlice(ofNode), wroteSlice(ofCluster))
-	m.apply(10, false, gone(ofCluster.Key()))
+	m.apply(10, false, deleteEvent(ofCluster.Key()))
 	if got := m.backends(); !slices.Equal(got, []string{"10.2.1.9@node1"}) {
 		t.Errorf("backends %v", got)
 	}
 }
 
-// TestTheClustersMarkEndsWhatItDidNotPublishAgain after its store was wiped: of services and slices that are the cluster's, not of nodes.
+// After an etcd wipe, the cluster's sync marker expires the cluster-owned
+// services and slices that were not republished. Node-owned entries stay.
 func TestTheClustersMarkEndsWhatItDidNotPublishAgain(t *testing.T) {
 	bubble.Test(t, func(t *testing.T) {
 		m := newMesh(t)
@@ -138,7 +141,7 @@ func TestTheClustersMarkEndsWhatItDidNotPublishAgain(t *testing.T) {
 		service.Cluster, service.ClusterID = "west", 2
 		cart := service
 		cart.Name.Name = "cart"
-		kept, lost := ofWest(1, "10.2.1.5@node1"), ofWest(1, "10.2.1.6@node1")
+		kept, lost := westSlice(1, "10.2.1.5@node1"), westSlice(1, "10.2.1.6@node1")
 		lost.Slice = "_shop-b"
 		mark := func(name string) {
 			m.put(identity.SyncedKey("west", name), identity.EncodeHeartbeat(identity.Heartbeat{At: time.Now(), Node: "node1"}))
@@ -181,7 +184,8 @@ func TestTheClustersMarkEndsWhatItDidNotPublishAgain(t *testing.T) {
 	})
 }
 
-// TestWhatKubernetesSaysIsNotTakenFromTheStore: neither its coming there nor its going changes a row, and the exporter hears of both.
+// Puts and deletions of exported keys in the local etcd change no row, and both
+// are passed to the exporter.
 func TestWhatKubernetesSaysIsNotTakenFromTheStore(t *testing.T) {
 	m := stopped(t)
 	var told []string
@@ -195,7 +199,7 @@ func TestWhatKubernetesSaysIsNotTakenFromTheStore(t *testing.T) {
 	})
 	service := shop(true, true)
 	service.Cluster, service.ClusterID = "west", 2
-	slice := ofWest(1, "10.2.2.5@node2")
+	slice := westSlice(1, "10.2.2.5@node2")
 	row := slice.Rows()[0]
 	row.Slice = "shop-a"
 	txn := m.tables.DB.WriteTxn(m.tables.Services, m.tables.Backends)
@@ -207,7 +211,7 @@ func TestWhatKubernetesSaysIsNotTakenFromTheStore(t *testing.T) {
 	txn.Commit()
 	other := service
 	other.Shared = false
-	ofNode := ofWest(1, "10.2.2.9@")
+	ofNode := westSlice(1, "10.2.2.9@")
 	ofNode.Slice, ofNode.Node = "node2", "node2"
 	rowsAre := func(when string, want ...string) {
 		t.Helper()
@@ -218,10 +222,10 @@ func TestWhatKubernetesSaysIsNotTakenFromTheStore(t *testing.T) {
 			t.Errorf("%s: services %+v", when, named)
 		}
 	}
-	m.apply(5, true, wroteCluster(), wroteNode(node("node2", "172.29.2.12", "10.2.2.0/24")), wrote(lb.ServiceKey("west", service.Name), lb.EncodeService(other)),
-		wroteSlice(ofWest(2, "10.2.2.6@node2")), wroteSlice(ofNode))
+	m.apply(5, true, clusterEvent(), nodeEvent(node("node2", "172.29.2.12", "10.2.2.0/24")), putEvent(lb.ServiceKey("west", service.Name), lb.EncodeService(other)),
+		wroteSlice(westSlice(2, "10.2.2.6@node2")), wroteSlice(ofNode))
 	rowsAre("they have come", "10.2.2.5@node2", "10.2.2.9@node2")
-	m.apply(6, false, gone(lb.ServiceKey("west", service.Name)), gone(slice.Key()))
+	m.apply(6, false, deleteEvent(lb.ServiceKey("west", service.Name)), deleteEvent(slice.Key()))
 	rowsAre("they have gone", "10.2.2.5@node2", "10.2.2.9@node2")
 	want := []string{lb.ServiceKey("west", service.Name), slice.Key()}
 	if want = append(want, want...); !slices.Equal(told, want) {
@@ -234,9 +238,9 @@ func TestWhatKubernetesSaysIsNotTakenFromTheStore(t *testing.T) {
 
 func second[T any](_ T, err error) error { return err }
 
-// TestNewsOfAClustersSlice: any of its nodes may tell them, and they do not go with that node.
+// Any node may gossip a cluster-owned slice, and the slice outlives that node.
 func TestNewsOfAClustersSlice(t *testing.T) {
-	m := withNews(t)
+	m := syncedMesh(t)
 	tell := func(node string, s lb.Slice, withdrawn bool) {
 		n := News{Node: node, Key: s.Key(), Version: identity.Version{Incarnation: s.Incarnation, Sequence: s.Sequence}, Withdrawn: withdrawn}
 		if !withdrawn {
@@ -251,20 +255,20 @@ func TestNewsOfAClustersSlice(t *testing.T) {
 			t.Errorf("%s: backends %v, want %v; refusals %+v", when, got, want, m.refusals.List())
 		}
 	}
-	m.apply(9, false, wroteSlice(ofWest(1, "10.2.1.5@node1")))
-	tell("node2", ofWest(2, "10.2.1.5@node1", "10.2.2.6@node2"), false)
+	m.apply(9, false, wroteSlice(westSlice(1, "10.2.1.5@node1")))
+	tell("node2", westSlice(2, "10.2.1.5@node1", "10.2.2.6@node2"), false)
 	is("node2 has told it", "10.2.1.5@node1", "10.2.2.6@node2")
-	tell("node1", ofWest(1, "10.2.1.5@node1"), false)
+	tell("node1", westSlice(1, "10.2.1.5@node1"), false)
 	is("node1 has told something older", "10.2.1.5@node1", "10.2.2.6@node2")
-	m.apply(10, false, gone(identity.NodeKey("west", "node2")))
+	m.apply(10, false, deleteEvent(identity.NodeKey("west", "node2")))
 	is("node2 is gone", "10.2.1.5@node1", "10.2.2.6@node2")
-	m.apply(11, false, wroteSlice(ofWest(2, "10.2.1.5@node1", "10.2.2.6@node2")))
+	m.apply(11, false, wroteSlice(westSlice(2, "10.2.1.5@node1", "10.2.2.6@node2")))
 	if !m.follower.Settled(shopA) {
 		t.Error("the store has it, and gossip keeps it")
 	}
-	tell("node1", ofWest(3, "10.2.1.7@node1"), false)
+	tell("node1", westSlice(3, "10.2.1.7@node1"), false)
 	is("node1 has told something newer", "10.2.1.7@node1")
-	tell("node1", ofWest(3), true)
+	tell("node1", westSlice(3), true)
 	is("node1 has withdrawn it")
 	if _, ok := m.follower.versions.version(m.tables.DB.ReadTxn(), shopA); ok {
 		t.Error("it is still known")

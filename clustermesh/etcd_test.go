@@ -24,7 +24,8 @@ import (
 	"causeway/kvstore"
 )
 
-// serverEnv makes the test binary run an etcd server in a directory instead of the tests: a process of its own can be killed as a real one would be.
+// serverEnv makes the test binary run an etcd server in a directory instead of
+// the tests, so that a test can kill it like a real one.
 const serverEnv = "CAUSEWAY_CLUSTERMESH_TEST_SERVER"
 
 func TestMain(m *testing.M) {
@@ -49,7 +50,7 @@ func serverMain(dir string) int {
 	return 0
 }
 
-// etcd is a server in a process of its own.
+// etcd is a server in a separate process.
 type etcd struct {
 	dir, address string
 	cmd          *exec.Cmd
@@ -95,7 +96,7 @@ func (e *etcd) kill() {
 	_ = e.cmd.Wait()
 }
 
-// wipe has the killed server begin with nothing.
+// wipe deletes the data of a killed server.
 func (e *etcd) wipe(t testing.TB) {
 	t.Helper()
 	if err := os.RemoveAll(filepath.Join(e.dir, "data")); err != nil {
@@ -103,7 +104,7 @@ func (e *etcd) wipe(t testing.TB) {
 	}
 }
 
-// open returns a client, which may reach the server in another way.
+// open returns a client, optionally with a custom dialer.
 func (e *etcd) open(t testing.TB, dial func(context.Context, string) (net.Conn, error)) kvstore.Store {
 	t.Helper()
 	cert, key := filepath.Join(e.dir, "cert.pem"), filepath.Join(e.dir, "key.pem")
@@ -115,7 +116,8 @@ func (e *etcd) open(t testing.TB, dial func(context.Context, string) (net.Conn, 
 	return s
 }
 
-// writeSelfSigned makes a certificate that is its own authority, and serves both sides.
+// writeSelfSigned writes a self-signed CA certificate that serves both client
+// and server.
 func writeSelfSigned(t testing.TB, dir string) {
 	t.Helper()
 	key, err := ecdsa.GenerateKey(elliptic.P256(), rand.Reader)

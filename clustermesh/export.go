@@ -76,8 +76,8 @@ type observation struct {
 	value uint64
 }
 
-// Special hashes: hashAbsent stands for a missing key, and hashUnknown for content that
-// must be rewritten in any case.
+// Special hashes: hashAbsent stands for a missing key, and hashUnknown for
+// content that must be rewritten in any case.
 const (
 	hashAbsent  uint64 = 0
 	hashUnknown uint64 = math.MaxUint64

@@ -50,13 +50,13 @@ type Exporter struct {
 
 	mu    sync.Mutex
 	state ExporterState
-	// observations holds the unprocessed etcd changes observed while this agent leads.
-	// relisted is true if a listing may have hidden some changes.
+	// observations holds the unprocessed etcd changes observed while this agent
+	// leads. relisted is true if a listing may have hidden some changes.
 	observations []observation
 	relisted     bool
-	// gossiped holds the slices for which gossip, from any agent, has a newer
+	// aheadOfStore holds the slices for which gossip, from any agent, has a newer
 	// version than etcd. The next leader rewrites them.
-	gossiped map[item]identity.Version
+	aheadOfStore map[item]identity.Version
 }
 
 // ExporterState is an Exporter's state, for status output.
@@ -77,7 +77,7 @@ type ExporterState struct {
 
 // NewExporter returns an Exporter. Call Run to start it.
 func NewExporter(cfg ExporterConfig) *Exporter {
-	return &Exporter{ExporterConfig: cfg, wake: make(chan struct{}, 1), gossiped: map[item]identity.Version{}}
+	return &Exporter{ExporterConfig: cfg, wake: make(chan struct{}, 1), aheadOfStore: map[item]identity.Version{}}
 }
 
 // State returns the exporter's current state.
@@ -124,13 +124,13 @@ func (e *Exporter) Settled(key string) bool {
 	e.mu.Lock()
 	defer e.mu.Unlock()
 	it, _ := itemOf(e.Cluster.Name, key)
-	_, pending := e.gossiped[it]
+	_, pending := e.aheadOfStore[it]
 	return !pending
 }
 
-// maxGossiped limits Exporter.gossiped. Further slices reach etcd with their next
-// change.
-const maxGossiped = 8192
+// maxAheadOfStore limits Exporter.aheadOfStore. Further slices reach etcd with
+// their next change.
+const maxAheadOfStore = 8192
 
 // trackGossiped records the slices that gossip has but etcd lacks, and clears those
 // that etcd has received. Only batches from etcd have a revision. The caller
@@ -138,15 +138,15 @@ const maxGossiped = 8192
 func (e *Exporter) trackGossiped(batch kv.Batch) {
 	for _, ev := range batch.Events {
 		it, ok := itemOf(e.Cluster.Name, ev.Key)
-		if _, pending := e.gossiped[it]; !ok || it.slice == "" || batch.Revision != 0 && !pending {
+		if _, pending := e.aheadOfStore[it]; !ok || it.slice == "" || batch.Revision != 0 && !pending {
 			continue
 		}
 		v, _ := identity.VersionOf(ev.Value)
 		switch {
-		case batch.Revision == 0 && len(e.gossiped) < maxGossiped:
-			e.gossiped[it] = v
-		case batch.Revision != 0 && (ev.Kind == kv.EventDelete || !e.gossiped[it].Newer(v)):
-			delete(e.gossiped, it)
+		case batch.Revision == 0 && len(e.aheadOfStore) < maxAheadOfStore:
+			e.aheadOfStore[it] = v
+		case batch.Revision != 0 && (ev.Kind == kv.EventDelete || !e.aheadOfStore[it].Newer(v)):
+			delete(e.aheadOfStore, it)
 		}
 	}
 }
@@ -154,7 +154,7 @@ func (e *Exporter) trackGossiped(batch kv.Batch) {
 // gossip sends a slice update by gossip, and records that etcd lacks it.
 func (e *Exporter) gossip(it item, n News) {
 	e.mu.Lock()
-	e.gossiped[it] = n.Version
+	e.aheadOfStore[it] = n.Version
 	e.mu.Unlock()
 	e.Tell(n)
 }
@@ -163,14 +163,14 @@ func (e *Exporter) gossip(it item, n News) {
 func (e *Exporter) markSettled(it item) {
 	e.mu.Lock()
 	defer e.mu.Unlock()
-	delete(e.gossiped, it)
+	delete(e.aheadOfStore, it)
 }
 
 // unsettled returns the slices for which gossip and etcd differ.
 func (e *Exporter) unsettled() []item {
 	e.mu.Lock()
 	defer e.mu.Unlock()
-	return slices.Collect(maps.Keys(e.gossiped))
+	return slices.Collect(maps.Keys(e.aheadOfStore))
 }
 
 func (e *Exporter) setError(err error) {

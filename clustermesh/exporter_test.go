@@ -23,7 +23,7 @@ import (
 	"causeway/testbed/bubble"
 )
 
-// kube is an agent of cluster "east", which is one of Kubernetes, with the part of it that publishes.
+// kube is the exporting part of an agent in the Kubernetes cluster "east".
 type kube struct {
 	t        testing.TB
 	tables   *table.Tables
@@ -38,7 +38,7 @@ type kube struct {
 
 var eastInfo = identity.ClusterInfo{Name: "east", ID: 1, PodCIDRs: prefixes("10.1.0.0/16"), ServiceCIDRs: prefixes("100.64.64.0/18"), Version: "1"}
 
-// newKube returns an agent that runs once it is started, with two nodes in its tables.
+// newKube returns an unstarted agent with two nodes in its tables.
 func newKube(t testing.TB, node string, store kvstore.Store) *kube {
 	t.Helper()
 	k := &kube{t: t, store: store, synced: make(chan struct{}), told: make(chan News, 1000)}
@@ -58,7 +58,8 @@ func newKube(t testing.TB, node string, store kvstore.Store) *kube {
 	return k
 }
 
-// start runs the exporter beside the follower that tells it what becomes of its keys.
+// start runs the exporter, and the follower that passes it the etcd events for
+// its keys.
 func (k *kube) start() *kube {
 	ctx, stop := context.WithCancel(context.Background())
 	k.stop, k.done = stop, make(chan error, 2)
@@ -72,7 +73,7 @@ func (k *kube) start() *kube {
 	return k
 }
 
-// end stops the agent in an orderly way.
+// end stops the agent gracefully.
 func (k *kube) end() {
 	k.stop()
 	for range cap(k.done) {
@@ -90,7 +91,7 @@ func shop(global, shared bool) lb.Service {
 	}
 }
 
-// shopPod is a backend of the shop on node 1 or 2.
+// shopPod returns a backend of the shop on node 1 or 2.
 func shopPod(node, number int, slice string) lb.Backend {
 	return lb.Backend{
 		Cluster: "east", ClusterID: 1, Service: shop(true, true).Name, Address: netip.AddrFrom4([4]byte{10, 1, byte(node), byte(number)}), Node: fmt.Sprintf("node%d", node),
@@ -98,7 +99,7 @@ func shopPod(node, number int, slice string) lb.Backend {
 	}
 }
 
-// apply writes rows as Kubernetes' informers do, in one transaction.
+// apply writes rows in one transaction, as the Kubernetes informers do.
 func (k *kube) apply(rows ...any) {
 	k.t.Helper()
 	txn := k.tables.DB.WriteTxn(k.tables.Services, k.tables.Backends)
@@ -129,7 +130,7 @@ const (
 	sliceTwo = kvstore.Prefix + "slices/east/web/shop/_shop-b"
 )
 
-// exportedIn is what a store has for other clusters, as KEY: ADDRESS@NODE….
+// exportedIn returns a store's exported entries, as KEY: ADDRESS@NODE….
 func exportedIn(t testing.TB, s kvstore.Store) map[string]string {
 	t.Helper()
 	out := map[string]string{}
@@ -171,7 +172,7 @@ func wantPublished(t testing.TB, s kvstore.Store, when string, want map[string]s
 	}
 }
 
-// newEast returns a store that is east's.
+// newEast returns a store that belongs to east.
 func newEast(t testing.TB) *kvstore.Memory {
 	t.Helper()
 	s := kvstore.NewMemory()
@@ -187,8 +188,8 @@ func putEast(t testing.TB, s kvstore.Store) {
 	}
 }
 
-// soon lets everything happen that does without a store failing.
-func soon() {
+// waitQuiescent waits long enough for all work to finish, unless the store fails.
+func waitQuiescent() {
 	time.Sleep(campaignInterval + maxCampaignSpread)
 	synctest.Wait()
 }
@@ -220,10 +221,10 @@ func TestWhatIsForOthersIsPublished(t *testing.T) {
 				store := newEast(t)
 				k := newKube(t, "node1", store.Client()).start()
 				close(k.synced)
-				soon()
+				waitQuiescent()
 				for _, rows := range slices.Collect(splitAtNil(c.rows)) {
 					k.apply(rows...)
-					soon()
+					waitQuiescent()
 				}
 				wantPublished(t, store, "in the end", c.want)
 				if state := k.exporter.State(); !state.Self || state.Leader != "node1" || state.LastError != "" || state.Keys != len(c.want) {
@@ -267,7 +268,8 @@ func splitAtNil(rows []any) func(func([]any) bool) {
 	}
 }
 
-// TestWhatOthersWouldRefuseIsLeftOut: and the rest of its slice is published, and it is said why.
+// A backend that peers would reject is omitted with a reason, and the rest of
+// its slice is published.
 func TestWhatOthersWouldRefuseIsLeftOut(t *testing.T) {
 	external, elsewhere, nobody := shopPod(1, 7, "shop-a"), shopPod(2, 8, "shop-a"), shop(true, true)
 	external.Address, external.Node = netip.MustParseAddr("203.0.113.9"), ""
@@ -287,7 +289,7 @@ func TestWhatOthersWouldRefuseIsLeftOut(t *testing.T) {
 				k := newKube(t, "node1", store.Client()).start()
 				k.apply(shop(true, true), shopPod(1, 5, "shop-a"), c.row)
 				close(k.synced)
-				soon()
+				waitQuiescent()
 				want := map[string]string{shopKey: "service", sliceOne: "10.1.1.5@node1"}
 				wantPublished(t, store, "with it", want)
 				if state := k.exporter.State(); !strings.Contains(state.LastError, c.why) {
@@ -298,7 +300,7 @@ func TestWhatOthersWouldRefuseIsLeftOut(t *testing.T) {
 				} else {
 					k.apply(without[lb.Service]{c.row.(lb.Service)})
 				}
-				soon()
+				waitQuiescent()
 				wantPublished(t, store, "without it", want)
 				if state := k.exporter.State(); state.LastError != "" {
 					t.Errorf("it is still said that %q", state.LastError)
@@ -308,30 +310,30 @@ func TestWhatOthersWouldRefuseIsLeftOut(t *testing.T) {
 	}
 }
 
-// TestNothingIsTakenForGoneBeforeKubernetesHasSaidAll: and then what is left over goes, slices first.
+// Stale entries are deleted only after the informers have synced, slices first.
 func TestNothingIsTakenForGoneBeforeKubernetesHasSaidAll(t *testing.T) {
 	bubble.Test(t, func(t *testing.T) {
 		store := newEast(t)
 		old := newKube(t, "node1", store.Client()).start()
 		old.apply(shop(true, true), shopPod(1, 5, "shop-a"), shopPod(1, 6, "shop-b"))
 		close(old.synced)
-		soon()
+		waitQuiescent()
 		all := map[string]string{shopKey: "service", sliceOne: "10.1.1.5@node1", sliceTwo: "10.1.1.6@node1"}
 		wantPublished(t, store, "at first", all)
 		old.end()
 
 		k := newKube(t, "node1", store.Client()).start()
 		k.apply(shop(true, true))
-		soon()
+		waitQuiescent()
 		wantPublished(t, store, "while it is not synced", all)
 		k.apply(shopPod(1, 6, "shop-b"))
 		close(k.synced)
-		soon()
+		waitQuiescent()
 		wantPublished(t, store, "once it is", map[string]string{shopKey: "service", sliceTwo: "10.1.1.6@node1"})
 	})
 }
 
-// TestAForeignStoreIsNotWrittenTo: a configuration that names another cluster's store does no harm there.
+// An agent configured with another cluster's etcd does not modify it.
 func TestAForeignStoreIsNotWrittenTo(t *testing.T) {
 	bubble.Test(t, func(t *testing.T) {
 		store := kvstore.NewMemory()
@@ -344,7 +346,7 @@ func TestAForeignStoreIsNotWrittenTo(t *testing.T) {
 		k := newKube(t, "node1", store.Client()).start()
 		k.apply(shop(true, true))
 		close(k.synced)
-		soon()
+		waitQuiescent()
 		if state := k.exporter.State(); state.Self || !strings.Contains(state.LastError, "it belongs to cluster west") {
 			t.Errorf("state %+v", state)
 		}
@@ -352,7 +354,7 @@ func TestAForeignStoreIsNotWrittenTo(t *testing.T) {
 	})
 }
 
-// TestWhatSomebodyElseHasChangedIsPutRight at once, and nothing else is written for it.
+// Another writer's changes are reverted immediately, and no other key is written.
 func TestWhatSomebodyElseHasChangedIsPutRight(t *testing.T) {
 	want := map[string]string{shopKey: "service", sliceOne: "10.1.1.5@node1"}
 	for name, change := range map[string]func(ctx context.Context, s kvstore.Store) error{
@@ -374,7 +376,7 @@ func TestWhatSomebodyElseHasChangedIsPutRight(t *testing.T) {
 				k := newKube(t, "node1", store.Client()).start()
 				k.apply(shop(true, true), shopPod(1, 5, "shop-a"))
 				close(k.synced)
-				soon()
+				waitQuiescent()
 				before := store.Status().Revision
 				if err := change(t.Context(), store); err != nil {
 					t.Fatal(err)
@@ -389,7 +391,7 @@ func TestWhatSomebodyElseHasChangedIsPutRight(t *testing.T) {
 	}
 }
 
-// TestNodesSlicesAreLeftAlone: they are others', also where nothing else is known of them.
+// The exporter does not touch node-owned slices, even those of unknown nodes.
 func TestNodesSlicesAreLeftAlone(t *testing.T) {
 	bubble.Test(t, func(t *testing.T) {
 		store := newEast(t)
@@ -399,28 +401,29 @@ func TestNodesSlicesAreLeftAlone(t *testing.T) {
 		}
 		k := newKube(t, "node1", store.Client()).start()
 		close(k.synced)
-		soon()
+		waitQuiescent()
 		wantPublished(t, store, "in the end", map[string]string{key: "refused"})
 	})
 }
 
-// TestAWipedOrRestoredStoreIsWrittenAnew: all of it, with versions that are newer than all before, and the mark last.
+// After a wipe or restore, all entries are rewritten with newer versions, and
+// the sync marker comes last.
 func TestAWipedOrRestoredStoreIsWrittenAnew(t *testing.T) {
 	bubble.Test(t, func(t *testing.T) {
 		store := newEast(t)
 		k := newKube(t, "node1", store.Client()).start()
 		k.apply(shop(true, true), shopPod(1, 5, "shop-a"))
 		close(k.synced)
-		soon()
+		waitQuiescent()
 		want := map[string]string{shopKey: "service", sliceOne: "10.1.1.5@node1"}
 		wantPublished(t, store, "before", want)
 		before := sliceIn(t, store, sliceOne)
 
 		store.Wipe()
-		soon()
+		waitQuiescent()
 		wantPublished(t, store, "while it is not known whose store it is", map[string]string{})
 		putEast(t, store)
-		soon()
+		waitQuiescent()
 		wantPublished(t, store, "after the wipe", want)
 		if after := sliceIn(t, store, sliceOne); after.Incarnation <= before.Incarnation {
 			t.Errorf("written in the term %d after %d: who remembers the former would not take it", after.Incarnation, before.Incarnation)
@@ -452,7 +455,7 @@ func sliceIn(t testing.TB, s kvstore.Store, key string) lb.Slice {
 	return slice
 }
 
-// TestWhatChangedWhileTheStoreWasAwayIsWrittenThen: and nothing that did not.
+// After an outage, only the entries that changed meanwhile are written.
 func TestWhatChangedWhileTheStoreWasAwayIsWrittenThen(t *testing.T) {
 	bubble.Test(t, func(t *testing.T) {
 		store := newEast(t)
@@ -460,19 +463,19 @@ func TestWhatChangedWhileTheStoreWasAwayIsWrittenThen(t *testing.T) {
 		k := newKube(t, "node1", client).start()
 		k.apply(shop(true, true), shopPod(1, 5, "shop-a"), shopPod(1, 6, "shop-b"))
 		close(k.synced)
-		soon()
+		waitQuiescent()
 		untouched, err := store.Get(t.Context(), sliceTwo)
 		if err != nil {
 			t.Fatal(err)
 		}
 		client.Disconnect()
 		k.apply(shopPod(1, 7, "shop-a"))
-		soon()
+		waitQuiescent()
 		if state := k.exporter.State(); !strings.Contains(state.LastError, "disconnected") {
 			t.Errorf("it is said that %q", state.LastError)
 		}
 		client.Reconnect()
-		soon()
+		waitQuiescent()
 		wantPublished(t, store, "after", map[string]string{shopKey: "service", sliceOne: "10.1.1.5@node1 10.1.1.7@node1", sliceTwo: "10.1.1.6@node1"})
 		if now, err := store.Get(t.Context(), sliceTwo); err != nil || now.Revision != untouched.Revision {
 			t.Errorf("a slice that did not change was written: revision %d, %v", now.Revision, err)
@@ -480,7 +483,7 @@ func TestWhatChangedWhileTheStoreWasAwayIsWrittenThen(t *testing.T) {
 	})
 }
 
-// TestOneIsElected: of several agents one publishes, and when it ends, another does at once.
+// One of several agents publishes, and another takes over as soon as it stops.
 func TestOneIsElected(t *testing.T) {
 	bubble.Test(t, func(t *testing.T) {
 		store := newEast(t)
@@ -500,7 +503,7 @@ func TestOneIsElected(t *testing.T) {
 			agents[name] = k
 		}
 		for range 4 {
-			soon()
+			waitQuiescent()
 			first := leaderOf(t, agents)
 			busy.Range(func(name, _ any) bool {
 				if name != first {
@@ -515,12 +518,12 @@ func TestOneIsElected(t *testing.T) {
 			agents[first].end()
 			delete(agents, first)
 		}
-		soon()
+		waitQuiescent()
 		leaderOf(t, agents)
 	})
 }
 
-// leaderOf returns who publishes, as all agents say.
+// leaderOf returns the leader that all agents agree on.
 func leaderOf(t *testing.T, agents map[string]*kube) string {
 	t.Helper()
 	said := map[string]int{}
@@ -541,7 +544,8 @@ func leaderOf(t *testing.T, agents map[string]*kube) string {
 	return self[0]
 }
 
-// TestGossipsWordReplacesTheLeader before its lease has ended, if it says that the leader can do nothing more.
+// If gossip reports that the leader is down, it is replaced before its lease
+// expires.
 func TestGossipsWordReplacesTheLeader(t *testing.T) {
 	for state, want := range map[identity.LivenessState]string{
 		identity.NodeDead: "node2", identity.NodeAgentDown: "node2", identity.NodeLeft: "node2", identity.NodeSuspect: "node1", identity.NodeAlive: "node1",
@@ -549,19 +553,19 @@ func TestGossipsWordReplacesTheLeader(t *testing.T) {
 		t.Run(string(state), func(t *testing.T) {
 			bubble.Test(t, func(t *testing.T) {
 				store := newEast(t)
-				// node1 was elected, and hangs: its key is there, and it does nothing.
+				// node1 was elected and hangs, so its key remains.
 				hung := leadership{Node: "node1", Term: 1, Since: time.Now()}
 				if _, err := store.Client().Hold(t.Context(), leaderKey, hung.encode(), leaderTTL); err != nil {
 					t.Fatal(err)
 				}
 				k := newKube(t, "node2", store.Client()).start()
 				close(k.synced)
-				soon()
+				waitQuiescent()
 				if got := k.exporter.State().Leader; got != "node1" {
 					t.Fatalf("%q publishes before anything has happened", got)
 				}
 				tabletest.Put(t, k.tables, k.tables.Liveness, identity.Liveness{Cluster: "east", Node: "node1", State: state})
-				soon()
+				waitQuiescent()
 				if got := k.exporter.State().Leader; got != want {
 					t.Errorf("%q publishes, want %s", got, want)
 				}
@@ -570,7 +574,8 @@ func TestGossipsWordReplacesTheLeader(t *testing.T) {
 	}
 }
 
-// TestAnEarlierLifesKeyIsNotWaitedFor: an agent that was killed while it published goes on when it is back.
+// A leader that was killed resumes after its restart, without waiting for its
+// old lease.
 func TestAnEarlierLifesKeyIsNotWaitedFor(t *testing.T) {
 	bubble.Test(t, func(t *testing.T) {
 		store := newEast(t)
@@ -583,7 +588,7 @@ func TestAnEarlierLifesKeyIsNotWaitedFor(t *testing.T) {
 		k := newKube(t, "node1", store.Client()).start()
 		k.apply(shop(true, true), shopPod(1, 5, "shop-a"))
 		close(k.synced)
-		soon()
+		waitQuiescent()
 		if state := k.exporter.State(); !state.Self {
 			t.Fatalf("state %+v", state)
 		}
@@ -593,7 +598,7 @@ func TestAnEarlierLifesKeyIsNotWaitedFor(t *testing.T) {
 	})
 }
 
-// TestNobodyCanBlockTheElectionWithNonsense: nor for longer than until it is seen.
+// An undecodable election key does not block the election.
 func TestNobodyCanBlockTheElectionWithNonsense(t *testing.T) {
 	bubble.Test(t, func(t *testing.T) {
 		store := newEast(t)
@@ -602,22 +607,23 @@ func TestNobodyCanBlockTheElectionWithNonsense(t *testing.T) {
 		}
 		k := newKube(t, "node1", store.Client()).start()
 		close(k.synced)
-		soon()
+		waitQuiescent()
 		if !k.exporter.State().Self {
 			t.Error("nobody publishes")
 		}
 	})
 }
 
-// pausable is a store whose transactions can be held up, as those of a process that was stopped just before it sent them.
-type pausable struct {
+// pausableStore is a store whose transactions can be delayed, as if the process had
+// been suspended just before it sent them.
+type pausableStore struct {
 	kvstore.Store
 	mu   sync.Mutex
-	gate chan struct{} // nil: open
-	at   chan struct{} // gets a token for each that waits
+	gate chan struct{} // nil if not paused
+	at   chan struct{} // signaled for each blocked transaction
 }
 
-func (p *pausable) pause() (waiting <-chan struct{}, resume func()) {
+func (p *pausableStore) pause() (waiting <-chan struct{}, resume func()) {
 	p.mu.Lock()
 	defer p.mu.Unlock()
 	gate := make(chan struct{})
@@ -630,7 +636,7 @@ func (p *pausable) pause() (waiting <-chan struct{}, resume func()) {
 	}
 }
 
-func (p *pausable) Txn(ctx context.Context, conds []kvstore.Condition, ops []kvstore.Op) error {
+func (p *pausableStore) Txn(ctx context.Context, conds []kvstore.Condition, ops []kvstore.Op) error {
 	p.mu.Lock()
 	gate, at := p.gate, p.at
 	p.mu.Unlock()
@@ -641,10 +647,10 @@ func (p *pausable) Txn(ctx context.Context, conds []kvstore.Condition, ops []kvs
 	return p.Store.Txn(ctx, conds, ops)
 }
 
-// eventually waits for a condition, looking again whenever the store has changed under a prefix.
+// eventually waits for a condition, and reevaluates it whenever the store changes.
 func eventually(t testing.TB, s kvstore.Store, what string, condition func() bool) {
 	t.Helper()
-	ctx, cancel := context.WithTimeout(context.Background(), 3*patience)
+	ctx, cancel := context.WithTimeout(context.Background(), 3*waitTimeout)
 	defer cancel()
 	watch := s.Watch(ctx, "")
 	tick := time.NewTicker(50 * time.Millisecond)
@@ -654,7 +660,7 @@ func eventually(t testing.TB, s kvstore.Store, what string, condition func() boo
 		case <-watch:
 		case <-tick.C:
 		case <-ctx.Done():
-			t.Fatalf("%s: not so after %s", what, 3*patience)
+			t.Fatalf("%s: not so after %s", what, 3*waitTimeout)
 		}
 	}
 }
@@ -663,19 +669,20 @@ func publishedIs(t testing.TB, s kvstore.Store, want map[string]string) func() b
 	return func() bool { return maps.Equal(exportedIn(t, s), want) }
 }
 
-// TestAPausedLeaderCannotOverwrite, in a real etcd: another agent has been elected and has written when the first one's write arrives.
+// A paused leader's write reaches a real etcd after its successor's, and is
+// rejected.
 func TestAPausedLeaderCannotOverwrite(t *testing.T) {
 	server := startEtcd(t)
 	look := server.open(t, nil)
 	putEast(t, look)
-	paused := &pausable{Store: server.open(t, nil)}
+	paused := &pausableStore{Store: server.open(t, nil)}
 	first := newKube(t, "node1", paused).start()
 	first.apply(shop(true, true), shopPod(1, 5, "shop-a"))
 	close(first.synced)
 	eventually(t, look, "the first one publishes", publishedIs(t, look, map[string]string{shopKey: "service", sliceOne: "10.1.1.5@node1"}))
 
 	waiting, resume := paused.pause()
-	first.apply(shopPod(1, 66, "shop-a")) // what it believes, and nobody else
+	first.apply(shopPod(1, 66, "shop-a")) // stale state that only this agent has
 	<-waiting
 	second := newKube(t, "node2", server.open(t, nil)).start()
 	second.apply(shop(true, true), shopPod(2, 7, "shop-a"))
@@ -693,7 +700,7 @@ func TestAPausedLeaderCannotOverwrite(t *testing.T) {
 	}
 }
 
-// TestTakeover, in a real etcd: when the leader ends the next one goes on, and writes nothing that is there already.
+// With a real etcd, the next leader takes over and rewrites no existing entry.
 func TestTakeover(t *testing.T) {
 	server := startEtcd(t)
 	look := server.open(t, nil)
@@ -720,7 +727,7 @@ func TestTakeover(t *testing.T) {
 	}
 }
 
-// TestAWipedEtcdIsWrittenAnew, with a real one that is killed, loses its data and comes back.
+// A real etcd is killed, loses its data and restarts.
 func TestAWipedEtcdIsWrittenAnew(t *testing.T) {
 	server := startEtcd(t)
 	look := server.open(t, nil)
@@ -741,25 +748,26 @@ func TestAWipedEtcdIsWrittenAnew(t *testing.T) {
 	}
 }
 
-// counting is a connection that counts the bytes that are sent, as TCP's payload.
-type counting struct {
+// countingConn is a connection that counts the TCP payload bytes sent.
+type countingConn struct {
 	net.Conn
 	sent *atomic.Int64
 }
 
-func (c counting) Write(b []byte) (int, error) {
+func (c countingConn) Write(b []byte) (int, error) {
 	n, err := c.Conn.Write(b)
 	c.sent.Add(int64(n))
 	return n, err
 }
 
-// largeService is a service of 10,000 pods on 100 nodes, in slices of 100, as Kubernetes names them.
+// largeService adds a service with 10,000 pods on 100 nodes, in slices of 100
+// with Kubernetes-style names.
 func largeService(k *kube) []lb.Backend {
 	const letters = "bcdfghjklmnpqrstvwxz2456789"
 	backends := make([]lb.Backend, 10_000)
 	rows := []any{shop(true, true)}
 	for i := range backends {
-		// Digits of a product with a large prime stand for the random ones that pods have.
+		// Hash the index to imitate the random suffix of a pod name.
 		suffix, x := make([]byte, 5), uint64(i+1)*0x9e3779b97f4a7c15
 		for j := range suffix {
 			suffix[j] = letters[x%uint64(len(letters))]
@@ -776,7 +784,8 @@ func largeService(k *kube) []lb.Backend {
 	return backends
 }
 
-// TestTheCostOfOneEndpointsChange in a service of 10,000: one key, and at most 4 KiB on the way to a real etcd, with TLS and all else that is sent meanwhile.
+// Changing one of a service's 10,000 endpoints writes one key and sends at most
+// 4 KiB to a real etcd, including TLS and background traffic.
 func TestTheCostOfOneEndpointsChange(t *testing.T) {
 	server := startEtcd(t)
 	look := server.open(t, nil)
@@ -784,7 +793,7 @@ func TestTheCostOfOneEndpointsChange(t *testing.T) {
 	var sent atomic.Int64
 	store := server.open(t, func(ctx context.Context, address string) (net.Conn, error) {
 		c, err := kvstore.NewDialer().DialContext(ctx, "tcp", address)
-		return counting{c, &sent}, err
+		return countingConn{c, &sent}, err
 	})
 	k := newKube(t, "node1", store).start()
 	backends := largeService(k)
@@ -793,7 +802,7 @@ func TestTheCostOfOneEndpointsChange(t *testing.T) {
 	for slices := 0; slices < 100; {
 		slices += len((<-watch).Events)
 	}
-	// What the initial writing has left to do is done: the mark comes last.
+	// Wait for the initial export, which ends with the sync marker.
 	eventually(t, look, "all is published", func() bool {
 		_, err := look.Get(context.Background(), identity.SyncedKey("east", identity.ServicesMark))
 		return err == nil
@@ -816,7 +825,8 @@ func TestTheCostOfOneEndpointsChange(t *testing.T) {
 	}
 }
 
-// BenchmarkOneEndpointsChange in a service of 10,000, from the row to the transaction: the agent's own part.
+// BenchmarkOneEndpointsChange measures the agent's work from a row change to
+// the transaction, in a service of 10,000 endpoints.
 func BenchmarkOneEndpointsChange(b *testing.B) {
 	store := newEast(b)
 	k := newKube(b, "node1", store.Client())

@@ -14,18 +14,18 @@ import (
 	"causeway/testbed/bubble"
 )
 
-// publishing has an agent that publishes one service with two slices.
+// publishing returns an agent that publishes one service with two slices.
 func publishing(t *testing.T, store kvstore.Store) *kube {
 	t.Helper()
 	k := newKube(t, "node1", store).start()
 	k.apply(shop(true, true), shopPod(1, 5, "shop-a"), shopPod(1, 6, "shop-b"))
 	close(k.synced)
-	soon()
+	waitQuiescent()
 	return k
 }
 
-// heard returns what gossip was told since the last call, as KEY: ADDRESSES.
-func (k *kube) heard() (said []string, last identity.Version) {
+// takeGossiped returns the updates gossiped since the last call, as KEY: ADDRESSES.
+func (k *kube) takeGossiped() (updates []string, last identity.Version) {
 	for {
 		select {
 		case n := <-k.told:
@@ -39,24 +39,25 @@ func (k *kube) heard() (said []string, last identity.Version) {
 			if !n.Newer(last) {
 				k.t.Errorf("%s is told with version %v after %v", n.Key, n.Version, last)
 			}
-			said, last = append(said, n.Key+": "+what), n.Version
+			updates, last = append(updates, n.Key+": "+what), n.Version
 		default:
-			slices.Sort(said)
-			return said, last
+			slices.Sort(updates)
+			return updates, last
 		}
 	}
 }
 
 func (k *kube) wantHeard(when string, want ...string) (last identity.Version) {
 	k.t.Helper()
-	said, last := k.heard()
-	if !slices.Equal(said, want) {
-		k.t.Errorf("%s gossip was told %q, want %q", when, said, want)
+	updates, last := k.takeGossiped()
+	if !slices.Equal(updates, want) {
+		k.t.Errorf("%s gossip was told %q, want %q", when, updates, want)
 	}
 	return last
 }
 
-// TestGossipIsToldWhileTheStoreIsAway: what changes, once, and the store gets a newer version of it when it is back.
+// During an etcd outage each change is gossiped once, and etcd gets a newer
+// version afterwards.
 func TestGossipIsToldWhileTheStoreIsAway(t *testing.T) {
 	bubble.Test(t, func(t *testing.T) {
 		store := newEast(t)
@@ -66,22 +67,22 @@ func TestGossipIsToldWhileTheStoreIsAway(t *testing.T) {
 		k.wantHeard("while the store is there")
 		client.Disconnect()
 		k.apply(shopPod(2, 7, "shop-a"))
-		soon()
+		waitQuiescent()
 		told := k.wantHeard("of a new backend", sliceOne+": 10.1.1.5@node1 10.1.2.7@node2")
 		if told.Incarnation != before.Incarnation || k.exporter.Settled(sliceOne) || !k.exporter.Settled(sliceTwo) {
 			t.Errorf("told in the term %d, stored in %d; settled %v, %v", told.Incarnation, before.Incarnation, k.exporter.Settled(sliceOne), k.exporter.Settled(sliceTwo))
 		}
 		k.apply(without[lb.Backend]{shopPod(1, 6, "shop-b")})
-		soon()
+		waitQuiescent()
 		k.wantHeard("of a slice's last backend, which is gone", sliceTwo+": gone")
 		k.apply(without[lb.Backend]{shopPod(2, 7, "shop-a")})
-		soon()
+		waitQuiescent()
 		told = k.wantHeard("when it is as it was", sliceOne+": 10.1.1.5@node1")
-		soon()
+		waitQuiescent()
 		k.wantHeard("when nothing changes")
 
 		client.Reconnect()
-		soon()
+		waitQuiescent()
 		wantPublished(t, store, "when the store is back", map[string]string{shopKey: "service", sliceOne: "10.1.1.5@node1"})
 		if s := sliceIn(t, store, sliceOne); !(identity.Version{Incarnation: s.Incarnation, Sequence: s.Sequence}).Newer(told) {
 			t.Errorf("the store has version %d.%d, and gossip has %v: the store would be taken to be behind", s.Incarnation, s.Sequence, told)
@@ -92,13 +93,14 @@ func TestGossipIsToldWhileTheStoreIsAway(t *testing.T) {
 	})
 }
 
-// uncertain is a store whose held keys can be lost as when it was away for longer than their leases.
-type uncertain struct {
+// leaseLosingStore is a store that can lose its held keys, as after an outage longer
+// than their leases.
+type leaseLosingStore struct {
 	kvstore.Store
 	lost chan struct{}
 }
 
-func (u *uncertain) Hold(ctx context.Context, key string, value []byte, ttl time.Duration) (*kvstore.Held, error) {
+func (u *leaseLosingStore) Hold(ctx context.Context, key string, value []byte, ttl time.Duration) (*kvstore.Held, error) {
 	held, err := u.Store.Hold(ctx, key, value, ttl)
 	if err == nil {
 		u.lost = make(chan struct{})
@@ -107,25 +109,26 @@ func (u *uncertain) Hold(ctx context.Context, key string, value []byte, ttl time
 	return held, err
 }
 
-// TestGossipIsToldForAsLongAsTheStoreIsAway: also when the leader's lease has ended, since nobody else can be elected. When the store is back somebody is.
+// The leader keeps gossiping after its lease has expired, because no successor
+// can be elected until etcd is back.
 func TestGossipIsToldForAsLongAsTheStoreIsAway(t *testing.T) {
 	bubble.Test(t, func(t *testing.T) {
 		store := newEast(t)
 		client := store.Client()
-		u := &uncertain{Store: client}
+		u := &leaseLosingStore{Store: client}
 		k := publishing(t, u)
 		before := sliceIn(t, store, sliceOne)
 		client.Disconnect()
-		soon()
+		waitQuiescent()
 		close(u.lost)
-		soon()
+		waitQuiescent()
 		k.apply(shopPod(2, 7, "shop-a"))
-		soon()
+		waitQuiescent()
 		told := k.wantHeard("of a new backend", sliceOne+": 10.1.1.5@node1 10.1.2.7@node2")
 		store.ExpireLeases()
 		client.Reconnect()
-		soon()
-		soon()
+		waitQuiescent()
+		waitQuiescent()
 		after := sliceIn(t, store, sliceOne)
 		if len(after.Backends) != 2 || after.Incarnation <= before.Incarnation || !(identity.Version{Incarnation: after.Incarnation, Sequence: after.Sequence}).Newer(told) {
 			t.Errorf("the store has %+v, gossip %v", after, told)
@@ -136,13 +139,15 @@ func TestGossipIsToldForAsLongAsTheStoreIsAway(t *testing.T) {
 	})
 }
 
-// TestAnotherAgentsNewsAreOverwritten: one that was cut off from the store while it published has told gossip something, and others would go on believing it.
+// An earlier leader that was cut off from etcd has gossiped an update. The new
+// leader must supersede it, or other nodes would keep it.
 func TestAnotherAgentsNewsAreOverwritten(t *testing.T) {
 	for name, heardFirst := range map[string]bool{"while this agent publishes": false, "before this agent was elected": true} {
 		t.Run(name, func(t *testing.T) {
 			bubble.Test(t, func(t *testing.T) {
 				store := newEast(t)
-				// What the other one has published in the store is as it should be, and need not be written again.
+				// The earlier leader's entries in etcd are correct and need no
+				// rewrite.
 				if err := store.Put(t.Context(), sliceOne, inTermOne(5, shopPod(1, 5, "shop-a"))); err != nil {
 					t.Fatal(err)
 				}
@@ -157,7 +162,7 @@ func TestAnotherAgentsNewsAreOverwritten(t *testing.T) {
 				k := newKube(t, "node1", store.Client()).start()
 				k.apply(shop(true, true), shopPod(1, 5, "shop-a"))
 				close(k.synced)
-				soon()
+				waitQuiescent()
 				n := News{Node: "node2", Key: sliceOne, Version: identity.Version{Incarnation: 1, Sequence: 99}, Value: inTermOne(99, shopPod(1, 5, "shop-a"), shopPod(2, 66, "shop-a"))}
 				k.follower.Offer(n)
 				time.Sleep(2 * time.Minute)
@@ -183,7 +188,7 @@ func inTermOne(sequence uint64, backends ...lb.Backend) []byte {
 	return lb.EncodeSlice(s)
 }
 
-// TestServicesAreNotTold: gossip carries slices, and the store has services when it is back.
+// Gossip carries only slices. Services are written once etcd is back.
 func TestServicesAreNotTold(t *testing.T) {
 	bubble.Test(t, func(t *testing.T) {
 		store := newEast(t)
@@ -193,10 +198,10 @@ func TestServicesAreNotTold(t *testing.T) {
 		cart := shop(true, true)
 		cart.Name.Name = "cart"
 		k.apply(cart)
-		soon()
+		waitQuiescent()
 		k.wantHeard("of a new service")
 		client.Reconnect()
-		soon()
+		waitQuiescent()
 		if _, ok := exportedIn(t, store)[strings.Replace(shopKey, "shop", "cart", 1)]; !ok {
 			t.Error("the new service is not in the store")
 		}

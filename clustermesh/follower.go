@@ -290,8 +290,8 @@ func (f *Follower) dropOrphans(now time.Time) {
 	f.report(kv.Batch{})
 }
 
-// reportDelayedSync calls Synced for an initially empty etcd, once the nodes have had time
-// to fill it.
+// reportDelayedSync calls Synced for an initially empty etcd, once the nodes
+// have had time to fill it.
 func (f *Follower) reportDelayedSync(now time.Time) {
 	if f.syncAt.IsZero() || now.Before(f.syncAt) {
 		return

@@ -22,7 +22,8 @@ import (
 	"causeway/testbed/bubble"
 )
 
-// stopped returns a mesh whose follower does not run: batches are handed to it one by one.
+// stopped returns a mesh whose follower is not running, so that the test can
+// apply batches itself.
 func stopped(t *testing.T) *mesh {
 	t.Helper()
 	tables, err := table.NewTables()
@@ -38,26 +39,26 @@ func stopped(t *testing.T) *mesh {
 	return m
 }
 
-func wrote(key string, value []byte) kvstore.Event {
+func putEvent(key string, value []byte) kvstore.Event {
 	return kvstore.Event{Kind: kvstore.EventPut, Entry: kvstore.Entry{Key: key, Value: value}}
 }
 
-func gone(key string) kvstore.Event {
+func deleteEvent(key string) kvstore.Event {
 	return kvstore.Event{Kind: kvstore.EventDelete, Entry: kvstore.Entry{Key: key}}
 }
 
-func wroteCluster() kvstore.Event {
-	return wrote(identity.ClusterKey, identity.EncodeCluster(identity.ClusterInfo{
+func clusterEvent() kvstore.Event {
+	return putEvent(identity.ClusterKey, identity.EncodeCluster(identity.ClusterInfo{
 		Name: "west", ID: 2, PodCIDRs: prefixes("10.2.0.0/16"), ServiceCIDRs: []netip.Prefix{netip.MustParsePrefix("100.64.128.0/18")}, Version: "1",
 	}))
 }
 
-func wroteNode(n identity.Node) kvstore.Event {
-	return wrote(identity.NodeKey(n.Cluster, n.Name), identity.EncodeNode(n))
+func nodeEvent(n identity.Node) kvstore.Event {
+	return putEvent(identity.NodeKey(n.Cluster, n.Name), identity.EncodeNode(n))
 }
 
-func wroteAddress(a identity.Address) kvstore.Event {
-	return wrote(identity.AddressKey(a.Cluster, a.Prefix.Addr()), identity.EncodeAddress(a))
+func addressEvent(a identity.Address) kvstore.Event {
+	return putEvent(identity.AddressKey(a.Cluster, a.Prefix.Addr()), identity.EncodeAddress(a))
 }
 
 func (m *mesh) apply(revision int64, listed bool, events ...kvstore.Event) {
@@ -67,13 +68,13 @@ func (m *mesh) apply(revision int64, listed bool, events ...kvstore.Event) {
 
 func TestANodeAtAnAddressOfAnotherClustersRangeIsRefused(t *testing.T) {
 	m := stopped(t)
-	m.apply(5, true, wroteCluster(), wroteNode(node("node1", "10.1.1.5", "10.2.1.0/24")))
+	m.apply(5, true, clusterEvent(), nodeEvent(node("node1", "10.1.1.5", "10.2.1.0/24")))
 	if list := m.refusals.List(); len(list) != 1 || !strings.Contains(list[0].Reason, "10.1.0.0/16 of cluster east") {
 		t.Errorf("west's node took an address of east's pods: refusals %+v", list)
 	}
 }
 
-// Who names an address as its node's second one gets what pods send there.
+// A node that declares a second address receives the pod traffic to that address.
 func TestWhichSecondAddressANodeMayHave(t *testing.T) {
 	for _, c := range []struct {
 		what, address string
@@ -89,7 +90,7 @@ func TestWhichSecondAddressANodeMayHave(t *testing.T) {
 		m.follower.scope.local = c.own
 		n := node("node2", "2001:db8::11", "10.2.1.0/24")
 		n.OtherAddress = netip.MustParseAddr(c.address)
-		m.apply(5, true, wroteCluster(), wroteNode(n))
+		m.apply(5, true, clusterEvent(), nodeEvent(n))
 		row, _, ok := m.tables.Addresses.Get(m.tables.DB.ReadTxn(), m.tables.Addresses.ByKey("west/"+c.address+"/32"))
 		if ok != c.may || ok && row.Object.NodeAddress != n.Address {
 			t.Errorf("%s: what pods send there goes to %+v; refusals %+v", c.what, row, m.refusals.List())
@@ -103,7 +104,7 @@ func TestWhichSecondAddressANodeMayHave(t *testing.T) {
 func TestARangeWithAnotherClustersNodeInItIsRefused(t *testing.T) {
 	m := stopped(t)
 	tabletest.Put(t, m.tables, m.tables.Nodes, identity.Node{Cluster: "east", ClusterID: 1, Name: "node1", Address: netip.MustParseAddr("10.2.3.4"), PodCIDRs: prefixes("10.1.1.0/24")})
-	m.apply(5, true, wroteCluster())
+	m.apply(5, true, clusterEvent())
 	if list := m.refusals.List(); len(list) != 1 || !strings.Contains(list[0].Reason, "node east/node1") {
 		t.Errorf("west took a range that a node of east lives in: refusals %+v", list)
 	}
@@ -139,16 +140,16 @@ func TestAMachineThatTookOverAFreedNameIsTheNode(t *testing.T) {
 	m := stopped(t)
 	before, after := node("node1", "172.29.2.11", "10.2.1.0/24"), node("node1", "172.29.2.21", "10.2.1.0/24")
 	before.Incarnation, after.Incarnation, after.Instance = 9, 5, "another-machine-0123456789" // its clock is behind
-	m.apply(5, true, wroteCluster(), wroteNode(before))
-	m.apply(9, false, gone(identity.NodeKey("west", "node1")), wroteNode(after))
+	m.apply(5, true, clusterEvent(), nodeEvent(before))
+	m.apply(9, false, deleteEvent(identity.NodeKey("west", "node1")), nodeEvent(after))
 	if at, ok := m.tables.NodeAt(m.tables.DB.ReadTxn(), after.Address); !ok {
 		t.Errorf("the name was free, and the machine that took it is refused: %+v %+v", at, m.refusals.List())
 	}
 
-	// A listing after a longer absence shows only the new one.
+	// A listing after a long disconnection shows only the new machine.
 	again := after
 	again.Incarnation, again.Instance, again.Address = 11, "third-machine-0123456789", netip.MustParseAddr("172.29.2.31")
-	m.apply(20, true, wroteNode(again))
+	m.apply(20, true, nodeEvent(again))
 	if _, ok := m.tables.NodeAt(m.tables.DB.ReadTxn(), again.Address); !ok {
 		t.Errorf("the machine that a listing shows is refused: %+v", m.refusals.List())
 	}
@@ -158,9 +159,10 @@ func TestAStoreThatWasEmptiedAndHalfWrittenAgainTakesNothingAway(t *testing.T) {
 	m := stopped(t)
 	n1, n2 := node("node1", "172.29.2.11", "10.2.1.0/24"), node("node2", "172.29.2.12", "10.2.2.0/24")
 	a1, a2 := address("10.2.1.5", "node1", identity.Compose(2, 300)), address("10.2.2.5", "node2", identity.Compose(2, 300))
-	m.apply(100, true, wroteCluster(), wroteNode(n1), wroteNode(n2), wroteAddress(a1), wroteAddress(a2))
-	// When it is listed again node1 has written the cluster's entry and its own, but node2 has not.
-	m.apply(4, true, gone(identity.NodeKey("west", "node2")), gone(identity.AddressKey("west", a2.Prefix.Addr())))
+	m.apply(100, true, clusterEvent(), nodeEvent(n1), nodeEvent(n2), addressEvent(a1), addressEvent(a2))
+	// At the next listing, node1 has written the cluster entry and its own
+	// entries, but node2 has not.
+	m.apply(4, true, deleteEvent(identity.NodeKey("west", "node2")), deleteEvent(identity.AddressKey("west", a2.Prefix.Addr())))
 	txn := m.tables.DB.ReadTxn()
 	if !m.hasAddress(txn, "10.2.2.5") || !m.hasAddress(txn, "10.2.1.5") {
 		t.Error("an emptied store removed what nobody has withdrawn")
@@ -168,7 +170,7 @@ func TestAStoreThatWasEmptiedAndHalfWrittenAgainTakesNothingAway(t *testing.T) {
 	if held := m.follower.State().Held; held != 2 {
 		t.Errorf("%d entries are said to be held from memory, want 2", held)
 	}
-	m.apply(9, false, wroteNode(n2), wroteAddress(a2))
+	m.apply(9, false, nodeEvent(n2), addressEvent(a2))
 	if held := m.follower.State().Held; held != 0 {
 		t.Errorf("%d entries are said to be held from memory, want none", held)
 	}
@@ -180,14 +182,14 @@ func TestAnOlderSliceDoesNotOverwriteANewerOne(t *testing.T) {
 		s := lb.Slice{Cluster: "west", ClusterID: 2, Service: lb.Name{Namespace: "default", Name: "shop"}, Slice: "node1", Node: "node1",
 			Incarnation: 1, Sequence: sequence, Ports: []lb.BackendPort{{Protocol: lb.TCP, Port: 8080}},
 			Backends: []lb.SliceBackend{{Address: netip.MustParseAddr(ip), Endpoint: "default/pod"}}}
-		return wrote(s.Key(), lb.EncodeSlice(s))
+		return putEvent(s.Key(), lb.EncodeSlice(s))
 	}
 	has := func(ip string) bool {
 		backends := m.tables.BackendsOf(m.tables.DB.ReadTxn(), lb.Name{Namespace: "default", Name: "shop"})
 		return len(backends) == 1 && backends[0].Address == netip.MustParseAddr(ip)
 	}
-	m.apply(5, true, wroteCluster(), wroteNode(node("node1", "172.29.2.11", "10.2.1.0/24")), slice(7, "10.2.1.5"))
-	m.apply(3, true, slice(6, "10.2.1.6")) // the store was restored from a copy
+	m.apply(5, true, clusterEvent(), nodeEvent(node("node1", "172.29.2.11", "10.2.1.0/24")), slice(7, "10.2.1.5"))
+	m.apply(3, true, slice(6, "10.2.1.6")) // etcd was restored from a backup
 	if !has("10.2.1.5") {
 		t.Error("a store's older copy has overwritten what its owner said later")
 	}
@@ -196,7 +198,7 @@ func TestAnOlderSliceDoesNotOverwriteANewerOne(t *testing.T) {
 		t.Error("the owner's next word was not taken")
 	}
 	key := lb.SliceKey("west", lb.Name{Namespace: "default", Name: "shop"}, "node1")
-	m.apply(9, false, gone(key), slice(1, "10.2.1.8"))
+	m.apply(9, false, deleteEvent(key), slice(1, "10.2.1.8"))
 	if !has("10.2.1.8") {
 		t.Error("a slice that was withdrawn and made anew was not taken")
 	}
@@ -206,9 +208,9 @@ func TestAnAddressWithoutAnEndpointSurvivesItsNodesNextWord(t *testing.T) {
 	m := stopped(t)
 	n, a := node("node1", "172.29.2.11", "10.2.1.0/24"), address("10.2.1.5", "node1", identity.Compose(2, 300))
 	a.Endpoint = ""
-	m.apply(5, true, wroteCluster(), wroteNode(n), wroteAddress(a))
+	m.apply(5, true, clusterEvent(), nodeEvent(n), addressEvent(a))
 	n.Incarnation++
-	m.apply(6, false, wroteNode(n))
+	m.apply(6, false, nodeEvent(n))
 	if !m.hasAddress(m.tables.DB.ReadTxn(), "10.2.1.5") {
 		t.Error("a node's restart removed an address that is an entry of its own")
 	}
@@ -321,7 +323,7 @@ func TestAnEndpointThatCameBackElsewhereLeavesNothingBehind(t *testing.T) {
 		t.Fatal(err)
 	}
 	dirty := map[lb.Name]struct{}{}
-	for _, ip := range []string{"10.1.1.5", "10.1.1.6"} { // deleted and added again before Local looked
+	for _, ip := range []string{"10.1.1.5", "10.1.1.6"} { // deleted and added again between two passes of Own
 		if err := l.syncEndpoint(tables.DB.ReadTxn(), pod("a", ip, identity.EndpointReady), false, dirty); err != nil {
 			t.Fatal(err)
 		}
@@ -337,7 +339,7 @@ func TestThePublisherDoesNotWaitForAStoreThatIsAway(t *testing.T) {
 
 func testPublisherDoesNotWait(t *testing.T) {
 	store := kvstore.NewMemory()
-	p := publisher(&silent{store}, "instance-one-0123456789")
+	p := publisher(&blockingStore{store}, "instance-one-0123456789")
 	store.Disconnect()
 	start := time.Now()
 	for range 100 {
@@ -350,10 +352,11 @@ func testPublisherDoesNotWait(t *testing.T) {
 	}
 }
 
-// silent is a store that, like etcd's, makes a request wait when it is away.
-type silent struct{ *kvstore.Memory }
+// blockingStore is a store that blocks requests during an outage, as etcd's
+// client does.
+type blockingStore struct{ *kvstore.Memory }
 
-func (s *silent) Create(ctx context.Context, key string, value []byte, opts ...kvstore.PutOption) error {
+func (s *blockingStore) Create(ctx context.Context, key string, value []byte, opts ...kvstore.PutOption) error {
 	err := s.Memory.Create(ctx, key, value, opts...)
 	if errors.Is(err, kvstore.ErrUnavailable) {
 		time.Sleep(50 * time.Millisecond)

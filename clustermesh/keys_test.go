@@ -41,7 +41,8 @@ func (m *mesh) keysOf(txn statedb.ReadTxn, name string) (keys []byte) {
 	return keys
 }
 
-// TestAnotherNodesKeyIsRefused: whichever slot and cluster it is of, and until who has it goes or has another one.
+// A key that another node uses, in any slot or cluster, is rejected until that
+// node is deleted or changes its key.
 func TestAnotherNodesKeyIsRefused(t *testing.T) {
 	m := newMesh(t)
 	own := node("node1", "172.29.1.11", "10.1.1.0/24")
@@ -61,13 +62,13 @@ func TestAnotherNodesKeyIsRefused(t *testing.T) {
 		t.Errorf("a bad entry took the place of a good one: the keys are %v", keys)
 	}
 
-	// The owners change: east's node gives up the key, then west's its own.
+	// East's node releases the key, and then west's node releases its own.
 	m.putRow(withKeys(own, 2, 10))
 	m.until("a key that was given up may be had", func(txn statedb.ReadTxn) bool { return string(m.keysOf(txn, "node1")) == "\x15\x0b" })
 	m.until("and so may that which was given up for it", func(txn statedb.ReadTxn) bool { return string(m.keysOf(txn, "node2")) == "\x1e\x14" })
 	m.until("nothing is refused any more", func(statedb.ReadTxn) bool { return len(m.refusals.List()) == 0 })
 
-	// The owner goes.
+	// The key's owner is deleted.
 	m.putNode(withKeys(node1, 3, 20))
 	m.refused("nodes/west/node1", "is already used by node west/node2")
 	if err := m.west.Delete(context.Background(), identity.NodeKey("west", "node2")); err != nil {
@@ -76,9 +77,10 @@ func TestAnotherNodesKeyIsRefused(t *testing.T) {
 	m.until("the key of a node that is gone may be had", func(txn statedb.ReadTxn) bool { return string(m.keysOf(txn, "node1")) == "\x14" })
 }
 
-// TestNodesAreNotIntroducedByGossip: a node signs for its addresses and backends; who it is, and its key, its cluster's store says.
+// Gossip carries a node's addresses and backends. Its entry and key are
+// accepted only from its cluster's etcd.
 func TestNodesAreNotIntroducedByGossip(t *testing.T) {
-	m := withNews(t)
+	m := syncedMesh(t)
 	n := withKeys(node("node3", "172.29.2.13", "10.2.3.0/24"), 1, 20)
 	m.follower.Offer(News{Node: "node3", Key: identity.NodeKey("west", "node3"), Version: n.Version, Value: identity.EncodeNode(n)})
 	m.follower.applyGossip(time.Now())

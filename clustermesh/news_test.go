@@ -11,8 +11,8 @@ import (
 	"causeway/lb"
 )
 
-// heard hands the follower news of an address, or of its withdrawal, and has it looked at.
-func (m *mesh) heard(a identity.Address, withdrawn bool) {
+// gossip applies a gossip update that writes or withdraws an address.
+func (m *mesh) gossip(a identity.Address, withdrawn bool) {
 	n := News{Node: a.Node, Key: identity.AddressKey("west", a.Prefix.Addr()), Version: a.Version, Withdrawn: withdrawn}
 	if !withdrawn {
 		n.Value = identity.EncodeAddress(a)
@@ -21,13 +21,13 @@ func (m *mesh) heard(a identity.Address, withdrawn bool) {
 	m.follower.applyGossip(time.Now())
 }
 
-// withNews is a mesh whose follower has synced with a store that names two nodes.
-func withNews(t *testing.T) *mesh {
+// syncedMesh returns a mesh whose follower has synced with a store of two nodes.
+func syncedMesh(t *testing.T) *mesh {
 	m := stopped(t)
 	m.west = kvstore.NewMemory()
 	t.Cleanup(func() { m.west.Close() })
 	m.follower.Store = m.west
-	m.apply(5, true, wroteCluster(), wroteNode(node("node1", "172.29.2.11", "10.2.1.0/24")), wroteNode(node("node2", "172.29.2.12", "10.2.2.0/24")))
+	m.apply(5, true, clusterEvent(), nodeEvent(node("node1", "172.29.2.11", "10.2.1.0/24")), nodeEvent(node("node2", "172.29.2.12", "10.2.2.0/24")))
 	return m
 }
 
@@ -36,19 +36,19 @@ func version(a identity.Address, sequence uint64) identity.Address {
 	return a
 }
 
-// TestNewsAndStore: gossip and the store bring the same entries in any order; the newest wins, nothing is doubled, and
-// nothing that is gone comes back.
+// Gossip and etcd deliver the same entries in any order. The newest version
+// wins, nothing is duplicated, and no deleted entry returns.
 func TestNewsAndStore(t *testing.T) {
 	pod := address("10.2.1.5", "node1", identity.Compose(2, 300))
 	key := identity.AddressKey("west", pod.Prefix.Addr())
-	store := func(s uint64) func(*mesh) { return func(m *mesh) { m.apply(9, false, wroteAddress(version(pod, s))) } }
-	deleted := func(m *mesh) { m.apply(9, false, gone(key)) }
-	hears := func(s uint64) func(*mesh) { return func(m *mesh) { m.heard(version(pod, s), false) } }
-	withdrawn := func(s uint64) func(*mesh) { return func(m *mesh) { m.heard(version(pod, s), true) } }
+	store := func(s uint64) func(*mesh) { return func(m *mesh) { m.apply(9, false, addressEvent(version(pod, s))) } }
+	deleted := func(m *mesh) { m.apply(9, false, deleteEvent(key)) }
+	hears := func(s uint64) func(*mesh) { return func(m *mesh) { m.gossip(version(pod, s), false) } }
+	withdrawn := func(s uint64) func(*mesh) { return func(m *mesh) { m.gossip(version(pod, s), true) } }
 	for _, c := range []struct {
 		name  string
 		steps []func(*mesh)
-		want  uint64 // the sequence that is in the table; 0: none
+		want  uint64 // sequence in the table, or 0 if there is no row
 	}{
 		{"gossip alone", []func(*mesh){hears(5)}, 5},
 		{"gossip first, the store after", []func(*mesh){hears(5), store(5)}, 5},
@@ -69,7 +69,7 @@ func TestNewsAndStore(t *testing.T) {
 		{"a withdrawal that comes before what it withdraws", []func(*mesh){withdrawn(5), hears(5)}, 0},
 	} {
 		t.Run(c.name, func(t *testing.T) {
-			m := withNews(t)
+			m := syncedMesh(t)
 			for _, step := range c.steps {
 				step(m)
 			}
@@ -87,33 +87,33 @@ func TestNewsAndStore(t *testing.T) {
 	}
 }
 
-// TestNewsAreKeptUntilTheStoreHasThem tells gossip how long it has to keep them.
+// Known and Settled determine how long gossip retains an update.
 func TestNewsAreKeptUntilTheStoreHasThem(t *testing.T) {
-	m := withNews(t)
+	m := syncedMesh(t)
 	pod := address("10.2.1.5", "node1", identity.Compose(2, 300))
 	key := identity.AddressKey("west", pod.Prefix.Addr())
 	if known, _ := m.follower.Known(key, pod.Version, false); known {
 		t.Error("known before it was told")
 	}
-	m.heard(pod, false)
+	m.gossip(pod, false)
 	if known, _ := m.follower.Known(key, pod.Version, false); !known || m.follower.Settled(key) {
 		t.Error("gossip has brought it, and the store has not")
 	}
-	m.apply(9, false, wroteAddress(pod))
+	m.apply(9, false, addressEvent(pod))
 	if !m.follower.Settled(key) {
 		t.Error("the store has it")
 	}
-	m.apply(10, false, gone(key))
+	m.apply(10, false, deleteEvent(key))
 	if known, gone := m.follower.Known(key, pod.Version, false); !known || !gone {
 		t.Error("it was deleted, and is told again as if it were new")
 	}
 }
 
-// TestNewsOfOthersAreRefused: a node speaks for itself, in values too.
+// A node may gossip only its own entries, by both key and value.
 func TestNewsOfOthersAreRefused(t *testing.T) {
-	m := withNews(t)
+	m := syncedMesh(t)
 	pod := address("10.2.1.5", "node1", identity.Compose(2, 300))
-	m.apply(9, false, wroteAddress(pod))
+	m.apply(9, false, addressEvent(pod))
 	key := identity.AddressKey("west", pod.Prefix.Addr())
 	liar := func(n News) {
 		n.Node, n.Key, n.Version = "node2", key, identity.Version{Incarnation: 9, Sequence: 9}
@@ -132,19 +132,19 @@ func TestNewsOfOthersAreRefused(t *testing.T) {
 	}
 }
 
-// TestNewsGoWithTheirNode: what no store ever had is removed with the node that told it.
+// Entries that never reached etcd are removed with the node that gossiped them.
 func TestNewsGoWithTheirNode(t *testing.T) {
-	m := withNews(t)
-	m.heard(address("10.2.1.5", "node1", identity.Compose(2, 300)), false)
-	m.apply(9, false, gone(identity.NodeKey("west", "node1")))
+	m := syncedMesh(t)
+	m.gossip(address("10.2.1.5", "node1", identity.Compose(2, 300)), false)
+	m.apply(9, false, deleteEvent(identity.NodeKey("west", "node1")))
 	if _, _, ok := m.tables.Addresses.Get(m.tables.DB.ReadTxn(), m.tables.Addresses.ByKey("west/10.2.1.5/32")); ok {
 		t.Error("the address of a node that is gone remains")
 	}
 }
 
-// TestSlicesByGossip: backends come and go with the slice that has them.
+// Backends are added and removed with their slice.
 func TestSlicesByGossip(t *testing.T) {
-	m := withNews(t)
+	m := syncedMesh(t)
 	slice := lb.Slice{
 		Cluster: "west", ClusterID: 2, Service: lb.Name{Namespace: "web", Name: "shop"}, Slice: "node1", Node: "node1", Incarnation: 1, Sequence: 3,
 		Ports: []lb.BackendPort{{Protocol: lb.TCP, Port: 8080}}, Backends: []lb.SliceBackend{{Address: address("10.2.1.5", "", 0).Prefix.Addr()}},
@@ -162,7 +162,7 @@ func TestSlicesByGossip(t *testing.T) {
 	if count() != 1 {
 		t.Errorf("%d backends: %+v", count(), m.refusals.List())
 	}
-	m.apply(9, false, wrote(slice.Key(), lb.EncodeSlice(slice)))
+	m.apply(9, false, putEvent(slice.Key(), lb.EncodeSlice(slice)))
 	if count() != 1 || !m.follower.Settled(slice.Key()) {
 		t.Errorf("%d backends after the store has it too", count())
 	}
@@ -172,14 +172,14 @@ func TestSlicesByGossip(t *testing.T) {
 	}
 }
 
-// TestOfferReachesTheLoop: the follower's own goroutine looks at what is offered.
+// The Run goroutine applies offered updates.
 func TestOfferReachesTheLoop(t *testing.T) {
 	m := newMesh(t)
 	m.putCluster()
 	m.putNode(node("node1", "172.29.2.11", "10.2.1.0/24"))
 	pod := address("10.2.1.5", "node1", identity.Compose(2, 300))
 	m.follower.Offer(News{Node: "node1", Key: identity.AddressKey("west", pod.Prefix.Addr()), Version: pod.Version, Value: identity.EncodeAddress(pod)})
-	ctx, cancel := context.WithTimeout(t.Context(), patience)
+	ctx, cancel := context.WithTimeout(t.Context(), waitTimeout)
 	defer cancel()
 	for ctx.Err() == nil {
 		_, changed := m.tables.Addresses.AllWatch(m.tables.DB.ReadTxn())

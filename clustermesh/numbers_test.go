@@ -93,8 +93,8 @@ func TestClaimsAndRangesInEtcd(t *testing.T) {
 		t.Fatalf("three nodes added a range each, and etcd has %v", discovered)
 	}
 
-	// The address moves while node1's agent is stopped. It comes back believing
-	// that it still has the pod, and writes its claim at a later revision.
+	// The address moves while node1's agent is stopped. It restarts with the
+	// stale pod, and writes its claim at a later revision.
 	one.stop()
 	tabletest.Put(t, two.tables, two.tables.Endpoints, vpcPod("new", "10.0.1.7", 2))
 	three.routes("10.0.1.7", "node2")

@@ -205,8 +205,8 @@ func validAddresses(ep identity.Endpoint) []netip.Addr {
 	return slices.DeleteFunc(ep.Addresses(), func(a netip.Addr) bool { return !a.IsValid() })
 }
 
-// publishAddress writes the row and the publication for an endpoint's address, unless
-// they are up to date, as when only the endpoint's status has changed.
+// publishAddress writes the row and the publication for an endpoint's address,
+// unless they are up to date, as when only the endpoint's status has changed.
 func (l *Own) publishAddress(txn statedb.WriteTxn, ep identity.Endpoint, a netip.Addr) error {
 	t := l.Tables
 	row := identity.Address{
@@ -232,7 +232,8 @@ func (l *Own) publishAddress(txn statedb.WriteTxn, ep identity.Endpoint, a netip
 	return l.publish(txn, identity.AddressKey(l.Node.Cluster, a), identity.EncodeAddress(row), true)
 }
 
-// withdrawAddress undoes publishAddress, unless the address now belongs to another endpoint.
+// withdrawAddress undoes publishAddress, unless the address now belongs to
+// another endpoint.
 func (l *Own) withdrawAddress(txn statedb.WriteTxn, ep identity.Endpoint, a netip.Addr) error {
 	if l.Node.Numbered() {
 		return l.withdrawClaim(txn, ep, a)

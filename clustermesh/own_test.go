@@ -95,7 +95,8 @@ func TestEndpointsArePublishedAsTheirStateSays(t *testing.T) {
 	})
 }
 
-// TestInKubernetesSelectorsMakeNoBackends: EndpointSlices say who is one, and rows that came from them are nobody's to change here.
+// In Kubernetes, backends come from EndpointSlices, and Own must not modify
+// their rows.
 func TestInKubernetesSelectorsMakeNoBackends(t *testing.T) {
 	l, tables := startLocal(t, func(cfg *OwnConfig) { cfg.Kubernetes = true })
 	theirs := lb.Backend{Cluster: "east", ClusterID: 1, Service: eastShop().Name, Address: netip.MustParseAddr("10.1.1.5"), Node: "node1", Slice: "shop-x7k2p",
@@ -156,7 +157,7 @@ func TestAPodWithTwoAddressesIsPublishedWithBoth(t *testing.T) {
 	tabletest.Put(t, tables, tables.Endpoints, ep)
 	is("both addresses are there", "10.1.1.5 fd00:10:0:1::5", "10.1.1.5 fd00:10:0:1::5")
 
-	ep.Address6 = netip.MustParseAddr("fd00:10:0:1::6") // deleted and added again, before anybody saw that
+	ep.Address6 = netip.MustParseAddr("fd00:10:0:1::6") // deleted and added again between two passes
 	tabletest.Put(t, tables, tables.Endpoints, ep)
 	is("the former one is withdrawn", "10.1.1.5 fd00:10:0:1::6", "10.1.1.5 fd00:10:0:1::6")
 
@@ -173,7 +174,7 @@ func TestAStatusOfARowIsNotPublishedAgain(t *testing.T) {
 	tabletest.Put(t, tables, tables.Endpoints, ep)
 	untilTables(t, tables, "the slice is published", func(txn statedb.ReadTxn) bool { _, ok := published(tables, txn, sliceOf1); return ok })
 	before := tables.Publications.Revision(tables.DB.ReadTxn())
-	tabletest.Put(t, tables, tables.Endpoints, ep) // as a reconciler's answer does
+	tabletest.Put(t, tables, tables.Endpoints, ep) // like a status update by a reconciler
 	tabletest.Put(t, tables, tables.Endpoints, pod("b", "10.1.1.6", identity.EndpointReady))
 	untilTables(t, tables, "the second one is published", func(txn statedb.ReadTxn) bool {
 		value, _ := published(tables, txn, sliceOf1)

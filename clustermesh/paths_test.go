@@ -11,9 +11,9 @@ import (
 	"causeway/lb"
 )
 
-// behind returns a mesh with west on a path. east/node1 and north/node1 have the
-// addresses 172.29.1.11 and 172.29.3.11.
-func behind(t *testing.T, path identity.Path) *mesh {
+// meshWithPath returns a mesh with west on a path. east/node1 and north/node1
+// have the addresses 172.29.1.11 and 172.29.3.11.
+func meshWithPath(t *testing.T, path identity.Path) *mesh {
 	m := stopped(t)
 	m.follower.Path = path
 	tabletest.Put(t, m.tables, m.tables.Nodes, identity.Node{Cluster: "east", ClusterID: 1, Name: "node1", Address: netip.MustParseAddr("172.29.1.11"), PodCIDRs: prefixes("10.1.1.0/24")})
@@ -30,10 +30,10 @@ func (m *mesh) wantRefusal(part string) {
 
 func TestIndirectPeerCapturesNoAddress(t *testing.T) {
 	for _, path := range []identity.Path{identity.PathPublic, identity.PathTransit} {
-		m := behind(t, path)
+		m := meshWithPath(t, path)
 		one, two, three := node("node1", "172.29.1.11", "10.2.1.0/24"), node("node2", "172.29.3.11", "10.2.2.0/24"), node("node3", "10.1.1.5", "10.2.3.0/24")
 		three.PublicAddress, three.OtherAddress = netip.MustParseAddr("198.51.100.7"), netip.MustParseAddr("2001:db8::7")
-		m.apply(5, true, wroteCluster(), wroteNode(one), wroteNode(two), wroteNode(three), wroteAddress(address("10.2.1.7", "node1", identity.Compose(2, 300))))
+		m.apply(5, true, clusterEvent(), nodeEvent(one), nodeEvent(two), nodeEvent(three), addressEvent(address("10.2.1.7", "node1", identity.Compose(2, 300))))
 		if list := m.refusals.List(); len(list) > 0 {
 			t.Errorf("%s: rejected %+v", path, list)
 		}
@@ -65,31 +65,31 @@ func TestIndirectNodesThatAreRejected(t *testing.T) {
 		"is inside its cluster's pod CIDRs": node("node2", "10.2.9.9", "10.2.2.0/24"),
 		"is a pod or Service address here":  inPods,
 	} {
-		m := behind(t, identity.PathPublic)
-		m.apply(5, true, wroteCluster(), wroteNode(node("node1", "172.29.1.11", "10.2.1.0/24")), wroteNode(n))
+		m := meshWithPath(t, identity.PathPublic)
+		m.apply(5, true, clusterEvent(), nodeEvent(node("node1", "172.29.1.11", "10.2.1.0/24")), nodeEvent(n))
 		m.wantRefusal(part)
 	}
 }
 
 func TestIndirectPeerNeedsAnAliasForTheNodesNetwork(t *testing.T) {
-	entry := wrote(identity.ClusterKey, identity.EncodeCluster(identity.ClusterInfo{
+	entry := putEvent(identity.ClusterKey, identity.EncodeCluster(identity.ClusterInfo{
 		Name: "west", ID: 2, PodCIDRs: prefixes("172.29.0.0/16"), ServiceCIDRs: prefixes("100.64.128.0/18"), Version: "1",
 	}))
-	m := behind(t, identity.PathTransit)
+	m := meshWithPath(t, identity.PathTransit)
 	m.apply(5, true, entry)
 	m.wantRefusal("contains the address 172.29.1.11 of node east/node1")
 
-	m = behind(t, identity.PathTransit)
+	m = meshWithPath(t, identity.PathTransit)
 	m.follower.Claims.SetAliases("west", identity.Aliases{{Real: prefixes("172.29.0.0/16")[0], Local: prefixes("100.104.0.0/16")[0]}})
-	m.apply(5, true, entry, wroteNode(node("node1", "192.168.0.1", "172.29.1.0/24")))
+	m.apply(5, true, entry, nodeEvent(node("node1", "192.168.0.1", "172.29.1.0/24")))
 	if !m.hasAddress(m.tables.DB.ReadTxn(), "100.104.1.0") {
 		t.Errorf("the node is missing; rejected: %+v", m.refusals.List())
 	}
 }
 
 func TestIndirectPeerHasClusterIPsOnlyInItsCIDR(t *testing.T) {
-	m := behind(t, identity.PathTransit)
-	m.apply(5, true, wroteCluster())
+	m := meshWithPath(t, identity.PathTransit)
+	m.apply(5, true, clusterEvent())
 	inside := netip.MustParseAddr("100.64.128.9")
 	s := lb.Service{ClusterIPs: []netip.Addr{netip.MustParseAddr("192.168.1.1"), inside}}
 	if err := m.follower.scope.translateService(&s); err != nil || !slices.Equal(s.ClusterIPs, []netip.Addr{inside}) {

@@ -72,8 +72,8 @@ func (sc *clusterScope) checkNoForeignNodes(txn statedb.ReadTxn, info identity.C
 	return nil
 }
 
-// owner returns the node that owns an entry, or errMissingDependency if the entry has
-// arrived before its node.
+// owner returns the node that owns an entry, or errMissingDependency if the
+// entry has arrived before its node.
 func (sc *clusterScope) owner(txn statedb.ReadTxn, node string) (identity.Node, error) {
 	row, _, ok := sc.cfg.Tables.Nodes.Get(txn, sc.cfg.Tables.Nodes.ByKey(sc.cfg.Cluster+"/"+node))
 	if !ok {
@@ -82,9 +82,9 @@ func (sc *clusterScope) owner(txn statedb.ReadTxn, node string) (identity.Node, 
 	return row.Object, nil
 }
 
-// allowsOtherAddress reports whether a node may have other as its second address. A peer's
-// node may not, because nothing proves ownership. Pod and service addresses are
-// excluded too, because their traffic would go to the node.
+// allowsOtherAddress reports whether a node may have other as its second address. A
+// peer's node may not, because nothing proves ownership. Pod and service addresses
+// are excluded too, because their traffic would go to the node.
 func (sc *clusterScope) allowsOtherAddress(other netip.Addr) bool {
 	if !sc.local || !other.IsValid() {
 		return false
@@ -190,7 +190,8 @@ func (sc *clusterScope) markerOf(key string) (string, bool) {
 	return sc.ownerNode(key)
 }
 
-// isExported reports whether the key's rows come from Kubernetes instead of etcd; see FollowerConfig.Exported.
+// isExported reports whether the key's rows come from Kubernetes instead of
+// etcd; see FollowerConfig.Exported.
 func (sc *clusterScope) isExported(key string) bool {
 	return sc.cfg.Exported != nil && exported(sc.cfg.Cluster, key)
 }

@@ -19,8 +19,8 @@ const maxWaiting = 16 << 20
 // Entries that are written together may arrive in any order.
 const waitGrace = 2 * time.Second
 
-// errMissingDependency means that an entry cannot be validated yet, because an entry that
-// it depends on has not arrived.
+// errMissingDependency means that an entry cannot be validated yet, because an
+// entry that it depends on has not arrived.
 var errMissingDependency = errors.New("waiting for a missing entry")
 
 // waitingEntry is an entry that was not accepted.

@@ -48,7 +48,7 @@ func (as Aliases) String() string {
 func (as Aliases) Local(real netip.Addr) netip.Addr {
 	for _, a := range as {
 		if a.Real.Contains(real) {
-			return moveInto(a.Local, real)
+			return withHostBits(a.Local, real)
 		}
 	}
 	return real
@@ -59,7 +59,7 @@ func (as Aliases) Local(real netip.Addr) netip.Addr {
 func (as Aliases) Real(local netip.Addr) (real netip.Addr, ok bool) {
 	for _, a := range as {
 		if a.Local.Contains(local) {
-			return moveInto(a.Real, local), true
+			return withHostBits(a.Real, local), true
 		}
 	}
 	return netip.Addr{}, false
@@ -114,8 +114,8 @@ func (as Aliases) LocalNode(n Node) (Node, error) {
 // Ranges returns the cluster's pod CIDRs followed by its service CIDRs.
 func (c ClusterInfo) Ranges() []netip.Prefix { return slices.Concat(c.PodCIDRs, c.ServiceCIDRs) }
 
-// moveInto returns the address in p that has the host bits of a.
-func moveInto(p netip.Prefix, a netip.Addr) netip.Addr {
+// withHostBits returns the address in p that has the host bits of a.
+func withHostBits(p netip.Prefix, a netip.Addr) netip.Addr {
 	if !p.IsValid() {
 		return netip.Addr{}
 	}

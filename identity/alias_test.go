@@ -32,7 +32,7 @@ func TestAliasesKeepHostBits(t *testing.T) {
 	}
 }
 
-// Nodes of any mix of sizes, in clusters that all have one range.
+// Covers nodes with any mix of CIDR sizes, in clusters that share one pod CIDR.
 func TestMeshTunnelAddressesAreUnique(t *testing.T) {
 	random := rand.New(rand.NewPCG(1, 2))
 	for cluster, smallest := range map[string]int{"10.0.0.0/8": 24, "10.192.0.0/10": 26, "172.24.0.0/13": 29, "fd00:10::/48": 64} {
@@ -44,7 +44,7 @@ func TestMeshTunnelAddressesAreUnique(t *testing.T) {
 				raw[i] = byte(random.Uint32())
 			}
 			a, _ := netip.AddrFromSlice(raw)
-			cuts = append(cuts, netip.PrefixFrom(moveInto(whole, a), smallest).Masked())
+			cuts = append(cuts, netip.PrefixFrom(withHostBits(whole, a), smallest).Masked())
 		}
 		seen := map[netip.Addr]Node{}
 		for _, pods := range SplitRange(whole, cuts) {
@@ -62,7 +62,7 @@ func TestMeshTunnelAddressesAreUnique(t *testing.T) {
 	}
 }
 
-// Nodes of two releases must come to the same ones.
+// Consecutive releases must compute the same addresses.
 func TestMeshTunnelAddressesStay(t *testing.T) {
 	var got []string
 	for _, n := range []Node{

@@ -40,8 +40,8 @@ type Allocator struct {
 // use tracks this node's use of one label set.
 type use struct {
 	labels  Labels
-	turn    chan struct{} // lock of capacity 1; guards etcd requests for labels and the fields below
-	waiting int           // goroutines that hold or await turn; guarded by Allocator.mu
+	sem     chan struct{} // lock of capacity 1; guards etcd requests for labels and the fields below
+	waiting int           // goroutines that hold or await sem; guarded by Allocator.mu
 
 	number Number // 0 if unknown or released; a release is pending if count is 0
 	count  int    // local users
@@ -63,13 +63,13 @@ func NewAllocator(store kv.Store, cluster string, id ClusterID, node string, log
 // returns kv.ErrUnavailable if etcd does not respond, and ErrExhausted if
 // the cluster has no free identity.
 func (a *Allocator) Allocate(ctx context.Context, labels Labels) (Number, error) {
-	u, err := a.take(ctx, labels)
+	u, err := a.lock(ctx, labels)
 	if err != nil {
 		return 0, err
 	}
-	defer a.leave(u)
+	defer a.unlock(u)
 	if u.count == 0 {
-		n, err := a.registry.settle(ctx, labels, u.number)
+		n, err := a.registry.allocate(ctx, labels, u.number)
 		u.number, u.stored = n, err == nil
 		if err != nil {
 			return 0, fmt.Errorf("allocating an identity for %s: %w", labels, err)
@@ -89,11 +89,11 @@ func (a *Allocator) Adopt(ctx context.Context, labels Labels, n Number) (Number,
 		return 0, fmt.Errorf("adopting identity %d for %s: it does not belong to cluster %d",
 			uint32(n), labels, a.registry.id)
 	}
-	u, err := a.take(ctx, labels)
+	u, err := a.lock(ctx, labels)
 	if err != nil {
 		return 0, err
 	}
-	defer a.leave(u)
+	defer a.unlock(u)
 	if u.count == 0 {
 		u.number, u.stored = n, false
 	}
@@ -106,11 +106,11 @@ func (a *Allocator) Adopt(ctx context.Context, labels Labels, n Number) (Number,
 // If etcd does not respond, Release returns an error, but the count is still
 // decremented and Reconcile retries the deletion.
 func (a *Allocator) Release(ctx context.Context, labels Labels) error {
-	u, err := a.take(ctx, labels)
+	u, err := a.lock(ctx, labels)
 	if err != nil {
 		return err
 	}
-	defer a.leave(u)
+	defer a.unlock(u)
 	if u.count == 0 {
 		return fmt.Errorf("releasing the identity of %s: this node does not use it", labels)
 	}
@@ -202,11 +202,11 @@ func (a *Allocator) Reconcile(ctx context.Context) ([]Renumbered, error) {
 func (a *Allocator) reconcile(
 	ctx context.Context, labels Labels, doubtful func(Labels, Number) bool,
 ) (*Renumbered, error) {
-	u, err := a.take(ctx, labels)
+	u, err := a.lock(ctx, labels)
 	if err != nil {
 		return nil, err
 	}
-	defer a.leave(u)
+	defer a.unlock(u)
 	switch {
 	case u.number == 0:
 		return nil, nil
@@ -215,13 +215,13 @@ func (a *Allocator) reconcile(
 	case u.stored && !doubtful(labels, u.number):
 		return nil, nil
 	case u.stored:
-		if ok, err := a.registry.agrees(ctx, labels, u.number); ok || err != nil {
+		if ok, err := a.registry.isStored(ctx, labels, u.number); ok || err != nil {
 			return nil, err
 		}
 	}
 	old := u.number
 	u.stored = false
-	n, err := a.registry.settle(ctx, labels, old)
+	n, err := a.registry.allocate(ctx, labels, old)
 	if err != nil {
 		return nil, err
 	}
@@ -267,8 +267,8 @@ func (a *Allocator) Sweep(ctx context.Context) (int, error) {
 	return collected, nil
 }
 
-// take locks the use of labels. The caller must unlock it with leave.
-func (a *Allocator) take(ctx context.Context, labels Labels) (*use, error) {
+// lock locks the use of labels. The caller must unlock it with unlock.
+func (a *Allocator) lock(ctx context.Context, labels Labels) (*use, error) {
 	if err := CheckLabels(labels); err != nil {
 		return nil, fmt.Errorf("identity of %s: %w", quote(labels.String()), err)
 	}
@@ -276,14 +276,14 @@ func (a *Allocator) take(ctx context.Context, labels Labels) (*use, error) {
 	a.mu.Lock()
 	u, ok := a.uses[key]
 	if !ok {
-		u = &use{labels: maps.Clone(labels), turn: make(chan struct{}, 1)}
+		u = &use{labels: maps.Clone(labels), sem: make(chan struct{}, 1)}
 		a.uses[key] = u
 	}
 	u.waiting++
 	a.mu.Unlock()
 
 	select {
-	case u.turn <- struct{}{}:
+	case u.sem <- struct{}{}:
 		return u, nil
 	case <-ctx.Done():
 		a.mu.Lock()
@@ -293,16 +293,16 @@ func (a *Allocator) take(ctx context.Context, labels Labels) (*use, error) {
 	}
 }
 
-// leave unlocks u.
-func (a *Allocator) leave(u *use) {
+// unlock unlocks u.
+func (a *Allocator) unlock(u *use) {
 	a.mu.Lock()
 	defer a.mu.Unlock()
-	<-u.turn
+	<-u.sem
 	a.forget(u)
 }
 
 // forget decrements u.waiting and drops u if it is no longer needed. A use with
-// waiters is never dropped, so number can be read without holding turn once
+// waiters is never dropped, so number can be read without holding sem once
 // there are none. The caller must hold mu.
 func (a *Allocator) forget(u *use) {
 	u.waiting--

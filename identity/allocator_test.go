@@ -14,7 +14,7 @@ import (
 	"causeway/kvstore"
 )
 
-// opener opens clients of one store, as of several agents.
+// opener opens clients of one store, one per simulated agent.
 type opener func() kvstore.Store
 
 func memory(t *testing.T) (*kvstore.Memory, opener) {
@@ -27,7 +27,7 @@ func memory(t *testing.T) (*kvstore.Memory, opener) {
 	}
 }
 
-// onEachStore runs a test on the store in memory and on a real etcd.
+// onEachStore runs a test on the in-memory store and on a real etcd.
 func onEachStore(t *testing.T, test func(t *testing.T, open opener)) {
 	t.Run("memory", func(t *testing.T) {
 		_, open := memory(t)
@@ -55,7 +55,7 @@ func must[T any](t *testing.T) func(T, error) T {
 	}
 }
 
-// keys returns what the store has of east's identities, shortened.
+// keys returns east's identity keys in the store, abbreviated.
 func keys(t *testing.T, store kvstore.Store) []string {
 	t.Helper()
 	var found []string
@@ -84,7 +84,8 @@ func TestAllocateStoresAnIdentity(t *testing.T) {
 	})
 }
 
-// TestRacingAllocators lets eight nodes ask for the same thirty sets of labels at once.
+// TestRacingAllocators has eight nodes allocate the same thirty label sets
+// concurrently.
 func TestRacingAllocators(t *testing.T) {
 	onEachStore(t, func(t *testing.T, open opener) {
 		const nodes, sets = 8, 30
@@ -121,8 +122,8 @@ func TestRacingAllocators(t *testing.T) {
 	})
 }
 
-// TestRacingUsersComeAndGo lets nodes allocate and release the same labels over and over. Whoever
-// uses a number must find it in the store, and in the end nothing is left.
+// TestRacingUsersComeAndGo has nodes repeatedly allocate and release the same
+// labels. A number in use must be in the store, and no keys may remain at the end.
 func TestRacingUsersComeAndGo(t *testing.T) {
 	onEachStore(t, func(t *testing.T, open opener) {
 		var wg sync.WaitGroup
@@ -208,10 +209,11 @@ func TestAllocateSkipsTakenNumbers(t *testing.T) {
 	_, open := memory(t)
 	store := open()
 	a := allocator(store, "node1")
-	first := a.registry.first(app("shop"))
+	first := a.registry.firstCandidate(app("shop"))
 	start := uint32(first&0xffff - MinLocal)
 	put(t, store, first, app("cart"))
-	// The next has no identity, but a node refers to it, which is about to store it again.
+	// The next number has no identity, but is referenced by a node that is
+	// about to restore it.
 	if err := store.Put(t.Context(), RefKey("east", a.registry.nth(start+1), "node3"), nil); err != nil {
 		t.Fatal(err)
 	}
@@ -220,12 +222,13 @@ func TestAllocateSkipsTakenNumbers(t *testing.T) {
 	}
 }
 
-// TestReferredNumbersAreLeftToThoseWhoReferToThem: their owners are about to store them again.
+// Referenced numbers are not allocated, because their users are about to
+// restore them.
 func TestReferredNumbersAreLeftToThoseWhoReferToThem(t *testing.T) {
 	_, open := memory(t)
 	store := open()
 	a := allocator(store, "node1")
-	first := a.registry.first(app("shop"))
+	first := a.registry.firstCandidate(app("shop"))
 	if err := store.Put(t.Context(), RefKey("east", first, "node3"), nil); err != nil {
 		t.Fatal(err)
 	}
@@ -234,7 +237,8 @@ func TestReferredNumbersAreLeftToThoseWhoReferToThem(t *testing.T) {
 	}
 }
 
-// TestLabelsHaveOneNumber: who looked before another node stored them must not store them twice.
+// A node whose lookup preceded another node's allocation must not allocate the
+// labels again.
 func TestLabelsHaveOneNumber(t *testing.T) {
 	onEachStore(t, func(t *testing.T, open opener) {
 		store := open()
@@ -251,7 +255,7 @@ func TestExhausted(t *testing.T) {
 	store := open()
 	a := allocator(store, "node1")
 	spare := a.registry.nth(77)
-	for i := range locals {
+	for i := range numLocal {
 		if n := a.registry.nth(i); n != spare {
 			if err := store.Put(t.Context(), IdentityKey("east", n), []byte("{}")); err != nil {
 				t.Fatal(err)
@@ -301,36 +305,37 @@ func TestAllocateRefuses(t *testing.T) {
 func TestWaitingForTheTurnEndsWithTheContext(t *testing.T) {
 	_, open := memory(t)
 	a := allocator(open(), "node1")
-	u := must[*use](t)(a.take(t.Context(), app("shop")))
+	u := must[*use](t)(a.lock(t.Context(), app("shop")))
 	ctx, cancel := context.WithCancel(t.Context())
 	cancel()
 	if _, err := a.Allocate(ctx, app("shop")); !errors.Is(err, context.Canceled) {
 		t.Errorf("got %v", err)
 	}
-	a.leave(u)
+	a.unlock(u)
 	if len(a.uses) != 0 {
 		t.Errorf("remembers %v", a.uses)
 	}
 }
 
-// interrupted lets something happen right after the first read.
-type interrupted struct {
+// hookedStore is a store that runs a hook right after the first read.
+type hookedStore struct {
 	kvstore.Store
 	once sync.Once
 	by   func()
 }
 
-func (s *interrupted) Get(ctx context.Context, key string) (kvstore.Entry, error) {
+func (s *hookedStore) Get(ctx context.Context, key string) (kvstore.Entry, error) {
 	defer s.once.Do(s.by)
 	return s.Store.Get(ctx, key)
 }
 
-// TestLabelsGoWhileTheyAreJoined: the last other node gives the labels up between our reading them and our reference.
+// The last other node releases the labels between this node's lookup and the
+// write of its reference.
 func TestLabelsGoWhileTheyAreJoined(t *testing.T) {
 	onEachStore(t, func(t *testing.T, open opener) {
 		store, other := open(), allocator(open(), "other")
 		must[Number](t)(other.Allocate(t.Context(), app("shop")))
-		a := allocator(&interrupted{Store: store, by: func() {
+		a := allocator(&hookedStore{Store: store, by: func() {
 			if err := other.Release(t.Context(), app("shop")); err != nil {
 				t.Error(err)
 			}

@@ -17,7 +17,7 @@ var (
 		PodCIDRs: []netip.Prefix{netip.MustParsePrefix("10.1.1.0/24")}, Instance: "0b1e-42", Version: Version{1790000000000000001, 3},
 	}
 	key1, key2 = WireGuardKey{0: 1, 31: 1}, WireGuardKey{0: 2, 31: 2}
-	// node3 changes its key, so it has two.
+	// node3 is rotating its key, so it has two.
 	node3 = Node{
 		Cluster: "east", ClusterID: 1, Name: "node3", Address: netip.MustParseAddr("2001:db8::3"), OtherAddress: netip.MustParseAddr("172.29.1.13"),
 		PodCIDRs: []netip.Prefix{netip.MustParsePrefix("10.1.3.0/24"), netip.MustParsePrefix("fd01:0:0:3::/64")}, Instance: "0b1e-43",
@@ -51,7 +51,8 @@ const (
 	beatValue    = `{"at":"2026-10-01T12:00:00.123456789Z","node":"node1"}`
 )
 
-// TestStoredForms holds the stored forms to what other versions of Causeway read and write.
+// TestStoredForms pins the stored formats, which other versions of Causeway
+// read and write.
 func TestStoredForms(t *testing.T) {
 	for _, form := range []struct {
 		name, value string
@@ -106,11 +107,11 @@ func TestKeys(t *testing.T) {
 	}
 }
 
-// edit is a change to a good value, and what the error must say.
+// edit is a change to a valid value, with the expected error text.
 type edit struct{ old, new, want string }
 
 func TestDecodeNodeRefuses(t *testing.T) {
-	refusesAll(t, nodeValue, func(v string) error { _, err := DecodeNode(nodeKey, []byte(v)); return err },
+	checkRejectsEdits(t, nodeValue, func(v string) error { _, err := DecodeNode(nodeKey, []byte(v)); return err },
 		edit{`"cluster":"east"`, `"cluster":"west"`, "node entry east/node1: the value is for node west/node1, but the key is for node east/node1"},
 		edit{`"name":"node1"`, `"name":"node2"`, "for node east/node2, but the key is for node east/node1"},
 		edit{`"name":"node1"`, `"name":"node_1"`, `node "node_1" is not a DNS label`},
@@ -164,7 +165,7 @@ func TestDecodeNodeRefuses(t *testing.T) {
 
 func TestDecodeTunnelKeysRefuses(t *testing.T) {
 	const k1, k2 = `"AQAAAAAAAAAAAAAAAAAAAAAAAAAAAAAAAAAAAAAAAAE="`, `"AgAAAAAAAAAAAAAAAAAAAAAAAAAAAAAAAAAAAAAAAAI="`
-	refusesAll(t, node3Value, func(v string) error { _, err := DecodeNode(node3Key, []byte(v)); return err },
+	checkRejectsEdits(t, node3Value, func(v string) error { _, err := DecodeNode(node3Key, []byte(v)); return err },
 		edit{k1, k2, "tunnel keys of both slots are AgAA"},
 		edit{k1, `"AQAAAAAAAAAAAAAAAAAAAAAAAAAAAAAAAAAAAAAAAA=="`, "WireGuard key of 31 bytes; a public key has 32"},
 		edit{k1, `"AQAAAAAAAAAAAAAAAAAAAAAAAAAAAAAAAAAAAAAAAAEB"`, "WireGuard key of 33 bytes"},
@@ -189,7 +190,7 @@ func TestDecodeTunnelKeysRefuses(t *testing.T) {
 }
 
 func TestDecodeAddressRefuses(t *testing.T) {
-	refusesAll(t, addressValue, func(v string) error { _, err := DecodeAddress(addressKey, []byte(v)); return err },
+	checkRejectsEdits(t, addressValue, func(v string) error { _, err := DecodeAddress(addressKey, []byte(v)); return err },
 		edit{`"10.1.1.5"`, `"10.1.1.6"`, `address entry 10.1.1.5: the value is for address 10.1.1.6, but the key is for "10.1.1.5"`},
 		edit{`"10.1.1.5"`, `"::1"`, "is a loopback address"},
 		edit{`"10.1.1.5"`, `"10.1.1.05"`, "JSON"},
@@ -212,14 +213,14 @@ func TestDecodeAddressRefuses(t *testing.T) {
 			t.Errorf("accepted under key %q", key)
 		}
 	}
-	// One address has one key, however its value writes it.
+	// An address has one canonical key, regardless of its spelling in the value.
 	if _, err := DecodeAddress("causeway/v1/addresses/east/2001:DB8::1", []byte(strings.Replace(addressValue, "10.1.1.5", "2001:DB8::1", 1))); err == nil {
 		t.Error("accepted under a key that AddressKey doesn't give")
 	}
 }
 
 func TestDecodeIdentityRefuses(t *testing.T) {
-	refusesAll(t, idValue, func(v string) error { _, err := DecodeIdentity(idKey, []byte(v)); return err },
+	checkRejectsEdits(t, idValue, func(v string) error { _, err := DecodeIdentity(idKey, []byte(v)); return err },
 		edit{`65792`, `65793`, "identity entry east/ids/65792: the value is for identity 65793, which does not match the key"},
 		edit{`65792`, `5`, "identity 5 is outside the allocatable range"},
 		edit{`65792`, `-1`, "JSON"},
@@ -240,7 +241,7 @@ func TestDecodeIdentityRefuses(t *testing.T) {
 }
 
 func TestDecodeClusterRefuses(t *testing.T) {
-	refusesAll(t, clusterValue, func(v string) error { _, err := DecodeCluster(ClusterKey, []byte(v)); return err },
+	checkRejectsEdits(t, clusterValue, func(v string) error { _, err := DecodeCluster(ClusterKey, []byte(v)); return err },
 		edit{`"east"`, `"east/1"`, `cluster entry: cluster "east/1" is not a DNS label`},
 		edit{`"id":1`, `"id":0`, "cluster ID is missing"},
 		edit{`"10.1.0.0/16"`, ``, "0 pod CIDRs"},
@@ -268,8 +269,8 @@ func TestDecodeHeartbeatRefuses(t *testing.T) {
 		{`"at":"2026-10-01T12:00:00.123456789Z",`, ``, "is not plausible"},
 		{`"node1"`, `"n/1"`, `node "n/1" is not a DNS label`},
 	}
-	refusesAll(t, beatValue, func(v string) error { _, err := DecodeHeartbeat(HeartbeatKey, []byte(v)); return err }, edits...)
-	refusesAll(t, beatValue, func(v string) error { _, err := DecodeSynced(syncedKey, []byte(v)); return err },
+	checkRejectsEdits(t, beatValue, func(v string) error { _, err := DecodeHeartbeat(HeartbeatKey, []byte(v)); return err }, edits...)
+	checkRejectsEdits(t, beatValue, func(v string) error { _, err := DecodeSynced(syncedKey, []byte(v)); return err },
 		append(edits, edit{`"node1"`, `"node2"`, `synced entry east/node1: the value is for node node2, but the key is for "node1"`})...)
 	if _, err := DecodeHeartbeat(syncedKey, []byte(beatValue)); err == nil {
 		t.Error("a heartbeat is accepted under a synced key")
@@ -294,8 +295,9 @@ func TestHeartbeatIsUTC(t *testing.T) {
 	}
 }
 
-// refusesAll checks that good decodes, and that each edit of it gives an error that says why.
-func refusesAll(t *testing.T, good string, decode func(string) error, edits ...edit) {
+// checkRejectsEdits checks that good decodes, and that each edit of it fails
+// with the expected error.
+func checkRejectsEdits(t *testing.T, good string, decode func(string) error, edits ...edit) {
 	t.Helper()
 	if err := decode(good); err != nil {
 		t.Fatalf("the good value: %v", err)

@@ -14,7 +14,8 @@ import (
 // example matches a key and the JSON after it in docs/develop/formats.md.
 var example = regexp.MustCompile("(?s)Key `([^`]+)`[^\n]*\n?[^\n]*:\n\n```json\n(.*?)```")
 
-// TestDocumentedFormats holds docs/develop/formats.md to what the decoders take and the encoders write.
+// TestDocumentedFormats checks the examples in docs/develop/formats.md against
+// the decoders and encoders.
 func TestDocumentedFormats(t *testing.T) {
 	page := must[[]byte](t)(os.ReadFile("../docs/develop/formats.md"))
 	examples := example.FindAllStringSubmatch(string(page), -1)
@@ -68,7 +69,7 @@ func recode(key string, value []byte) ([]byte, error) {
 	}
 }
 
-// sameJSON compares without the order of an object's members.
+// sameJSON compares JSON values, ignoring the order of object members.
 func sameJSON(t *testing.T, a, b []byte) bool {
 	normal := func(doc []byte) string {
 		var v any

@@ -18,7 +18,7 @@ import (
 	"causeway/testbed/port"
 )
 
-// etcd starts a real etcd server and returns how to open clients of it.
+// etcd starts a real etcd server and returns an opener for it.
 func etcd(t *testing.T) opener {
 	t.Helper()
 	cert, key := selfSigned(t)
@@ -54,7 +54,8 @@ func etcd(t *testing.T) opener {
 	}
 }
 
-// selfSigned returns the files of a certificate that is its own authority, and serves both sides.
+// selfSigned returns the files of a self-signed CA certificate that serves both
+// client and server.
 func selfSigned(t *testing.T) (certFile, keyFile string) {
 	t.Helper()
 	key := must[*ecdsa.PrivateKey](t)(ecdsa.GenerateKey(elliptic.P256(), rand.Reader))

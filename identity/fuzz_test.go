@@ -5,8 +5,8 @@ import (
 	"testing"
 )
 
-// Each target holds that its decoder takes whatever a store may hold, and that what decodes says the
-// same once stored again.
+// Each target checks that its decoder handles arbitrary input, and that a
+// decoded value survives a round trip.
 
 func FuzzDecodeNode(f *testing.F) {
 	f.Add(nodeKey, []byte(nodeValue))

@@ -10,7 +10,8 @@ import (
 	"testing"
 )
 
-// TestKeysOfDevicesPass and what Curve25519 itself says of the others: a shared secret that anybody knows, or one that another key has too.
+// Generated keys pass. Curve25519 confirms that each rejected key yields a
+// public shared secret, or the same secret as another key.
 func TestKeysOfDevicesPass(t *testing.T) {
 	for range 100 {
 		private := must[*ecdh.PrivateKey](t)(ecdh.X25519().GenerateKey(rand.Reader))
@@ -40,11 +41,11 @@ func TestBadPointsAreRefused(t *testing.T) {
 	}
 	own := WireGuardKey(private.PublicKey().Bytes())
 	twin := own
-	twin[WireGuardKeySize-1] |= 0x80 // is ignored by who computes with it
+	twin[WireGuardKeySize-1] |= 0x80 // X25519 ignores this bit
 	if own.Check() != nil || twin.Check() == nil {
 		t.Errorf("%s: %v; its twin %s: %v", own, own.Check(), twin, twin.Check())
 	}
-	for _, d := range []int64{-1, 0, 1, 2, 18} { // -1 is of low order, the others are 0, 1, 2 and 18 once more
+	for _, d := range []int64{-1, 0, 1, 2, 18} { // -1 has low order, and the others are non-canonical forms of 0, 1, 2 and 18
 		var k WireGuardKey
 		new(big.Int).Add(p, big.NewInt(d)).FillBytes(k[:])
 		slices.Reverse(k[:])

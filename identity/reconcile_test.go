@@ -99,7 +99,7 @@ func TestReconcileTakesTheStoresNumber(t *testing.T) {
 		a := allocator(store, "node1")
 		put(t, store, Compose(1, 400), app("cart"))
 		must[Number](t)(a.Adopt(t.Context(), app("shop"), Compose(1, 400)))
-		reconciled(t, a, Renumbered{app("shop"), Compose(1, 400), a.registry.first(app("shop"))})
+		reconciled(t, a, Renumbered{app("shop"), Compose(1, 400), a.registry.firstCandidate(app("shop"))})
 		stored(t, store, RefKey("east", Compose(1, 400), "node1"), false)
 	})
 }
@@ -109,7 +109,7 @@ func TestReconcileDropsTheFormerReference(t *testing.T) {
 	store := open()
 	a := allocator(store, "node1")
 	n := must[Number](t)(a.Allocate(t.Context(), app("shop")))
-	for _, key := range []string{LabelsKey("east", app("shop")), IdentityKey("east", n)} { // somebody's hand
+	for _, key := range []string{LabelsKey("east", app("shop")), IdentityKey("east", n)} { // a manual deletion
 		if err := store.Delete(t.Context(), key); err != nil {
 			t.Fatal(err)
 		}
@@ -119,7 +119,7 @@ func TestReconcileDropsTheFormerReference(t *testing.T) {
 	stored(t, store, RefKey("east", n, "node1"), false)
 }
 
-// TestStoreLosesEverything: nodes go on with their numbers, and the store has them again.
+// After an etcd wipe, nodes keep their numbers and restore them.
 func TestStoreLosesEverything(t *testing.T) {
 	m, open := memory(t)
 	var nodes []*Allocator
@@ -128,7 +128,7 @@ func TestStoreLosesEverything(t *testing.T) {
 		nodes = append(nodes, allocator(open(), fmt.Sprintf("node%d", i)))
 		before = append(before, must[Number](t)(nodes[i].Allocate(t.Context(), app("shop"))))
 	}
-	put(t, m, nodes[0].registry.first(app("cart")), app("mail")) // so that cart has not its first number
+	put(t, m, nodes[0].registry.firstCandidate(app("cart")), app("mail")) // so that cart does not get its first candidate
 	cart := must[Number](t)(nodes[1].Allocate(t.Context(), app("cart")))
 	m.Wipe()
 	for _, a := range nodes {
@@ -193,10 +193,11 @@ func TestReleasedAndTakenUpAgainWithoutTheStore(t *testing.T) {
 	stored(t, m, RefKey("east", n, "node1"), true)
 }
 
-// forgetful does a transaction and then says that it could not reach the store.
-type forgetful struct{ kvstore.Store }
+// lostReplyStore commits a transaction and then reports that the store is
+// unavailable.
+type lostReplyStore struct{ kvstore.Store }
 
-func (f forgetful) Txn(ctx context.Context, conds []kvstore.Condition, ops []kvstore.Op) error {
+func (f lostReplyStore) Txn(ctx context.Context, conds []kvstore.Condition, ops []kvstore.Op) error {
 	return errors.Join(f.Store.Txn(ctx, conds, ops), kvstore.ErrUnavailable)
 }
 
@@ -207,7 +208,7 @@ func TestAnAllocationWithoutAnswerIsGivenBack(t *testing.T) {
 		if existing {
 			put(t, store, Compose(1, 300), app("shop"))
 		}
-		a := allocator(forgetful{store}, "node1")
+		a := allocator(lostReplyStore{store}, "node1")
 		if _, err := a.Allocate(t.Context(), app("shop")); !errors.Is(err, kvstore.ErrUnavailable) {
 			t.Fatal(err)
 		}
@@ -229,7 +230,7 @@ func TestSweep(t *testing.T) {
 		left := must[Number](t)(dead.Allocate(ctx, app("left")))
 		back := must[Number](t)(dead.Allocate(ctx, app("back")))
 		for _, n := range []Number{left, back} {
-			if err := store.Delete(ctx, RefKey("east", n, "dead")); err != nil { // as its lease's end does
+			if err := store.Delete(ctx, RefKey("east", n, "dead")); err != nil { // as lease expiry does
 				t.Fatal(err)
 			}
 		}
@@ -253,7 +254,7 @@ func TestSweep(t *testing.T) {
 	})
 }
 
-// TestSweepLeavesWhatIsUsedMeanwhile: a node may take up an orphan after the sweep has listed it.
+// A node may start using an orphan after the sweep has listed it.
 func TestSweepLeavesWhatIsUsedMeanwhile(t *testing.T) {
 	onEachStore(t, func(t *testing.T, open opener) {
 		store, ctx := open(), t.Context()
@@ -277,7 +278,7 @@ func TestSweepLeavesWhatIsUsedMeanwhile(t *testing.T) {
 	})
 }
 
-// TestSweepLeavesTheLabelsOfAnother: an ids/ key that no labels/ key leads to goes alone.
+// If the labels/ key maps to another number, only the ids/ key is deleted.
 func TestSweepLeavesTheLabelsOfAnother(t *testing.T) {
 	_, open := memory(t)
 	store := open()

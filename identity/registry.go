@@ -22,8 +22,8 @@ var ErrExhausted = errors.New("no identity is free: all 65280 of the cluster are
 // different problem.
 const maxAttempts = 64
 
-// locals is the number of identities that a cluster can allocate.
-const locals = uint32(MaxLocal - MinLocal + 1)
+// numLocal is the number of identities that a cluster can allocate.
+const numLocal = uint32(MaxLocal - MinLocal + 1)
 
 // registry reads and writes a cluster's identities in etcd on behalf of one
 // node. It is stateless. An identity consists of three kinds of keys, which are
@@ -39,18 +39,18 @@ type registry struct {
 	node    string
 }
 
-// settle looks up or allocates the identity for labels, and stores the node's
+// allocate looks up or allocates the identity for labels, and stores the node's
 // reference. It tries to allocate preferred first, unless that is 0. It may
 // return a number with an error, in which case the reference may have been
 // written.
-func (r registry) settle(ctx context.Context, labels Labels, preferred Number) (Number, error) {
+func (r registry) allocate(ctx context.Context, labels Labels, preferred Number) (Number, error) {
 	candidate, held := preferred, preferred != 0
 	if !held {
-		candidate = r.first(labels)
+		candidate = r.firstCandidate(labels)
 	}
 	taken := false
 	for range maxAttempts {
-		n, err := r.join(ctx, labels)
+		n, err := r.joinExisting(ctx, labels)
 		if errors.Is(err, kv.ErrConflict) {
 			continue
 		}
@@ -58,7 +58,7 @@ func (r registry) settle(ctx context.Context, labels Labels, preferred Number) (
 			return n, err
 		}
 		if taken {
-			if candidate, err = r.free(ctx, labels); err != nil {
+			if candidate, err = r.findFree(ctx, labels); err != nil {
 				return 0, err
 			}
 			held = false
@@ -67,15 +67,15 @@ func (r registry) settle(ctx context.Context, labels Labels, preferred Number) (
 		if !errors.Is(err, kv.ErrConflict) {
 			return candidate, err
 		}
-		taken = true // or the labels were allocated meanwhile, and the next join succeeds
+		taken = true // or the labels were allocated meanwhile, and the next joinExisting succeeds
 	}
 	return 0, fmt.Errorf("gave up after %d conflicts in etcd", maxAttempts)
 }
 
-// join adds the node's reference to the existing identity for labels. It
+// joinExisting adds the node's reference to the existing identity for labels. It
 // returns ErrNotFound if there is none, and ErrConflict if it changed
 // concurrently.
-func (r registry) join(ctx context.Context, labels Labels) (Number, error) {
+func (r registry) joinExisting(ctx context.Context, labels Labels) (Number, error) {
 	entry, found, err := r.lookup(ctx, labels)
 	if err != nil {
 		return 0, err
@@ -133,19 +133,19 @@ func (r registry) ref(n Number) kv.Op {
 	return kv.Op{Kind: kv.OpPut, Key: RefKey(r.cluster, n, r.node), Value: value, Leased: true}
 }
 
-// first returns the first candidate identity for labels. It depends only on the
-// labels, so that they tend to get the same number again, even after etcd has
-// lost all its data.
-func (r registry) first(labels Labels) Number {
+// firstCandidate returns the first candidate identity for labels. It depends
+// only on the labels, so that they tend to get the same number again, even
+// after etcd has lost all its data.
+func (r registry) firstCandidate(labels Labels) Number {
 	sum := sha256.Sum256([]byte(labels.String()))
-	return r.nth(binary.BigEndian.Uint32(sum[:]) % locals)
+	return r.nth(binary.BigEndian.Uint32(sum[:]) % numLocal)
 }
 
-func (r registry) nth(i uint32) Number { return Compose(r.id, uint16(MinLocal)+uint16(i%locals)) }
+func (r registry) nth(i uint32) Number { return Compose(r.id, uint16(MinLocal)+uint16(i%numLocal)) }
 
-// free returns a number that is neither allocated nor referenced, searching
+// findFree returns a number that is neither allocated nor referenced, searching
 // from the labels' first candidate.
-func (r registry) free(ctx context.Context, labels Labels) (Number, error) {
+func (r registry) findFree(ctx context.Context, labels Labels) (Number, error) {
 	entries, err := r.store.List(ctx, IdentitiesPrefix(r.cluster))
 	if err != nil {
 		return 0, err
@@ -156,8 +156,8 @@ func (r registry) free(ctx context.Context, labels Labels) (Number, error) {
 			taken[n] = true
 		}
 	}
-	start := uint32(r.first(labels)&0xffff - MinLocal)
-	for i := range locals {
+	start := uint32(r.firstCandidate(labels)&0xffff - MinLocal)
+	for i := range numLocal {
 		if n := r.nth(start + i); !taken[n] {
 			return n, nil
 		}
@@ -178,8 +178,8 @@ func (r registry) numberOf(key string) (Number, bool) {
 	return Number(n), err == nil
 }
 
-// agrees reports whether etcd maps labels to n and has the node's reference.
-func (r registry) agrees(ctx context.Context, labels Labels, n Number) (bool, error) {
+// isStored reports whether etcd maps labels to n and has the node's reference.
+func (r registry) isStored(ctx context.Context, labels Labels, n Number) (bool, error) {
 	_, found, err := r.lookup(ctx, labels)
 	if err == nil && found.Number == n {
 		_, err = r.store.Get(ctx, RefKey(r.cluster, n, r.node))

@@ -37,7 +37,8 @@ func (p *process) dialAs(t testing.TB, user string) Store {
 	return p.dial(t, func(c *Config) { *c = p.as(t, user) })
 }
 
-// prepared starts an etcd with the user "agent", and returns it with that user's Store.
+// prepared starts an etcd with the user "agent", and returns it with that
+// user's Store.
 func prepared(t *testing.T) (*process, *Access, Store) {
 	t.Helper()
 	p := startProcess(t)
@@ -179,7 +180,8 @@ func TestPrepareByMany(t *testing.T) {
 	must(t, err)
 }
 
-// etcd rejects requests that are in flight when any user changes. Callers must not notice.
+// etcd rejects requests that are in flight when any user changes. Callers must
+// not notice.
 func TestUsersChangeUnderRequests(t *testing.T) {
 	t.Parallel()
 	p, a, agent := prepared(t)

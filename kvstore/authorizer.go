@@ -84,8 +84,9 @@ func (a *authorizer) call(
 	return a.serve(ctx, user, writes, req, handler)
 }
 
-// serve applies a request if the rules allow it. What they read becomes part of
-// the request's conditions, so no other write can come between check and apply.
+// serve applies a request if the rules allow it. The keys that they read become
+// part of the request's conditions, so no other write can come between check
+// and apply.
 func (a *authorizer) serve(
 	ctx context.Context, user string, writes []Write, req any, handler grpc.UnaryHandler,
 ) (any, error) {
@@ -214,7 +215,7 @@ func (t leaseTag) writes(op *pb.RequestOp, given []*pb.Compare) (all []Write, er
 	return nil, errors.New("the transaction has an unknown kind of operation")
 }
 
-// conditional fills in what the comparisons guarantee about a write's key.
+// conditional fills in the state that the comparisons guarantee for a write's key.
 func (t leaseTag) conditional(w Write, given []*pb.Compare) Write {
 	for _, c := range given {
 		if string(c.GetKey()) == w.Key && len(c.GetRangeEnd()) == 0 && c.GetResult() == pb.Compare_EQUAL {

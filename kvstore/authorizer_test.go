@@ -129,7 +129,7 @@ func TestRemovedUserIsCutOffOnAllMembers(t *testing.T) {
 		if open && !denied(resp.Err()) {
 			t.Errorf("the watch got %v", resp.Err())
 		}
-	case <-time.After(patience):
+	case <-time.After(waitTimeout):
 		t.Error("the watch of a removed user continues")
 	}
 }

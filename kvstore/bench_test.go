@@ -7,7 +7,8 @@ import (
 	"time"
 )
 
-// BenchmarkPutToWatch measures the time from a Put until another client's watch delivers it.
+// BenchmarkPutToWatch measures the time from a Put until another client's watch
+// delivers it.
 func BenchmarkPutToWatch(b *testing.B) {
 	server := startProcess(b)
 	s, observer := server.dial(b, nil), server.dial(b, nil)

@@ -75,7 +75,8 @@ type Quota struct {
 	Bytes int64
 }
 
-// complete fills in defaults and validates the configuration without contacting etcd.
+// complete fills in defaults and validates the configuration without contacting
+// etcd.
 func (c *Config) complete() error {
 	if c.LeaseTTL == 0 {
 		c.LeaseTTL = defaultLeaseTTL
@@ -103,7 +104,8 @@ func (c *Config) complete() error {
 	return err
 }
 
-// normalizeEndpoints adds missing schemes and reports whether the endpoints use https.
+// normalizeEndpoints adds missing schemes and reports whether the endpoints use
+// https.
 func (c *Config) normalizeEndpoints() (secure bool, err error) {
 	if len(c.Endpoints) == 0 {
 		return false, errors.New("kvstore: no endpoints: specify at least one, such as https://172.29.1.2:2379")

@@ -16,7 +16,8 @@ type connTracker struct {
 	endpointList func() string
 	user         func() string // the client certificate's common name, for messages
 	log          *slog.Logger
-	// onRecovery is called, without locks held, after a reconnect or when etcd was replaced.
+	// onRecovery is called, without locks held, after a reconnect or when etcd
+	// was replaced.
 	onRecovery func()
 
 	mu            sync.Mutex
@@ -130,7 +131,8 @@ func positionOf(h *pb.ResponseHeader) position {
 	return position{clusterID: h.GetClusterId(), term: h.GetRaftTerm(), revision: h.GetRevision()}
 }
 
-// record records a response. before is nil unless the request was a linearizable read.
+// record records a response. before is nil unless the request was a
+// linearizable read.
 func (c *connTracker) record(now position, before *position) {
 	c.mu.Lock()
 	linearizable := before != nil

@@ -21,7 +21,8 @@ type harness struct {
 	// expire disconnects all clients until their leases expire, calls during, and
 	// reconnects them.
 	expire func(t *testing.T, during func(Store))
-	// cut disconnects all clients, calls during, compacts the history, and reconnects them.
+	// cut disconnects all clients, calls during, compacts the history, and
+	// reconnects them.
 	cut func(t *testing.T, during func(Store))
 	// wipe replaces the store by an empty one.
 	wipe func(t *testing.T)
@@ -444,7 +445,7 @@ func testHold(t *testing.T, h *harness) {
 	})
 	select {
 	case <-held.Lost:
-	case <-time.After(patience):
+	case <-time.After(waitTimeout):
 		t.Fatal("its holder does not know that it is lost")
 	}
 	again, err := other.Hold(ctx, "leader", []byte("second"), holdTTL)
@@ -481,7 +482,7 @@ func testHoldWiped(t *testing.T, h *harness) {
 	h.wipe(t)
 	select {
 	case <-held.Lost:
-	case <-time.After(patience):
+	case <-time.After(waitTimeout):
 		t.Fatal("its holder does not know that it is lost")
 	}
 	if keys := listKeys(t, s, ""); len(keys) > 0 {
@@ -512,13 +513,14 @@ func (w *watcher) next() Batch {
 		}
 		w.revision = b.Revision
 		return b
-	case <-time.After(patience):
-		w.t.Fatalf("nothing from the watch within %s", patience)
+	case <-time.After(waitTimeout):
+		w.t.Fatalf("nothing from the watch within %s", waitTimeout)
 		panic("unreachable")
 	}
 }
 
-// want takes the next batch and compares it, written as "listed: put KEY=VALUE, delete KEY".
+// want takes the next batch and compares it, written as "listed: put KEY=VALUE,
+// delete KEY".
 func (w *watcher) want(want string) {
 	w.t.Helper()
 	if got := describe(w.next()); got != want {

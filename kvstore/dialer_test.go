@@ -47,7 +47,8 @@ func maxSegment(t *testing.T, c net.Conn) (size int) {
 	return size
 }
 
-// Every agent receives every change of every cluster, so receiving must not cause writes.
+// Every agent receives every change of every cluster, so receiving must not
+// cause writes.
 func TestWatchingSendsNothing(t *testing.T) {
 	server := startProcess(t)
 	writes := new(atomic.Int64)

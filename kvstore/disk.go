@@ -13,7 +13,8 @@ import (
 // diskHeader is the response header with the free space, in bytes.
 const diskHeader = "causeway-disk-left"
 
-// diskFinding returns the finding for a response's header, or "" if there is enough space.
+// diskFinding returns the finding for a response's header, or "" if there is
+// enough space.
 func diskFinding(header metadata.MD) string {
 	for _, text := range header.Get(diskHeader) {
 		if left, err := strconv.ParseUint(text, 10, 64); err == nil {

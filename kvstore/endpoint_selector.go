@@ -61,7 +61,8 @@ func (s *endpointSelector) current() context.Context {
 	return s.selected
 }
 
-// switchTo selects a member. Requests that are waiting for a connection also go there.
+// switchTo selects a member. Requests that are waiting for a connection also go
+// there.
 func (s *endpointSelector) switchTo(endpoint string) {
 	s.mu.Lock()
 	defer s.mu.Unlock()

@@ -14,19 +14,19 @@ import (
 	"causeway/internal/dev/testenv"
 )
 
-// notes is a log that is safe to read while it is written.
-type notes struct {
+// logBuffer is a log buffer that is safe for concurrent use.
+type logBuffer struct {
 	mu   sync.Mutex
 	text bytes.Buffer
 }
 
-func (n *notes) Write(line []byte) (int, error) {
+func (n *logBuffer) Write(line []byte) (int, error) {
 	n.mu.Lock()
 	defer n.mu.Unlock()
 	return n.text.Write(line)
 }
 
-func (n *notes) String() string {
+func (n *logBuffer) String() string {
 	n.mu.Lock()
 	defer n.mu.Unlock()
 	return n.text.String()
@@ -62,9 +62,9 @@ func TestMemberWithoutTheStore(t *testing.T) {
 	must(t, any.Put(ctx, Prefix+"a", nil))
 	// The leader keeps running: elections are not the subject here.
 	silent := slices.Index(endpoints, follower(t, any, endpoints))
-	var log *notes
+	var log *logBuffer
 	open := func() *etcd {
-		log = new(notes)
+		log = new(logBuffer)
 		return m[0].dial(t, func(c *Config) {
 			c.Endpoints, c.RequestTimeout, c.Log = endpoints, 2*time.Minute, slog.New(slog.NewTextHandler(log, nil))
 		}).(*etcd)

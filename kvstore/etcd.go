@@ -19,16 +19,16 @@ import (
 )
 
 const (
-	// maxBackoff is the longest pause between retries.
+	// maxBackoff is the longest delay between retries.
 	maxBackoff = time.Second
 	minBackoff = 50 * time.Millisecond
 	// dialTimeout limits a connection attempt, including the TLS handshake. It is
 	// short, because an attempt that began during packet loss waits for TCP's
 	// exponential backoff.
 	dialTimeout = 3 * time.Second
-	// dialPause is the longest pause between connection attempts. It adds to the
-	// time until a recovered cluster is used again.
-	dialPause = 400 * time.Millisecond
+	// maxDialBackoff is the longest delay between connection attempts. It adds
+	// to the time until a recovered cluster is used again.
+	maxDialBackoff = 400 * time.Millisecond
 	// keepaliveTime is gRPC's minimum. keepaliveTimeout matters more, because gRPC
 	// also sets it as TCP_USER_TIMEOUT: a connection is dropped when data, such as a
 	// probe, stays unacknowledged for that long.
@@ -42,7 +42,8 @@ const (
 	// estimates the window with a ping per message, which costs the receiver about
 	// as much as reading the message.
 	flowWindow = 2 << 20
-	// directIdle is when a Shared that watches through proxies closes its own connection.
+	// directIdle is when a Shared that watches through proxies closes its own
+	// connection.
 	directIdle = 5 * time.Second
 )
 
@@ -133,7 +134,7 @@ func newClient(cfg Config) (*clientv3.Client, error) {
 	}
 	options := []grpc.DialOption{grpc.WithContextDialer(dial), grpc.WithConnectParams(grpc.ConnectParams{
 		Backoff: backoff.Config{
-			BaseDelay: 100 * time.Millisecond, Multiplier: 1.6, Jitter: 0.2, MaxDelay: dialPause,
+			BaseDelay: 100 * time.Millisecond, Multiplier: 1.6, Jitter: 0.2, MaxDelay: maxDialBackoff,
 		},
 		MinConnectTimeout: connectTimeout,
 	}), grpc.WithStaticStreamWindowSize(flowWindow), grpc.WithStaticConnWindowSize(flowWindow)}

@@ -18,8 +18,8 @@ import (
 	"causeway/testbed/port"
 )
 
-// quiet is how long a test waits for an event that must not occur.
-const quiet = 500 * time.Millisecond
+// quietPeriod is how long a test waits for an event that must not occur.
+const quietPeriod = 500 * time.Millisecond
 
 func TestRestartedServerFlapsNothing(t *testing.T) {
 	t.Parallel()
@@ -40,7 +40,7 @@ func TestRestartedServerFlapsNothing(t *testing.T) {
 	testenv.Eventually(t, "the server is found again", func() bool {
 		return s.Status().Connected && observer.Status().Connected
 	})
-	w.wantNothing(quiet)
+	w.wantNothing(quietPeriod)
 	must(t, s.Put(ctx, "p/new", []byte("2"), Leased))
 	w.want("put p/new=2")
 	status := s.Status()
@@ -149,8 +149,8 @@ func TestRestoredServer(t *testing.T) {
 	})
 }
 
-// A writer that retries and a watch that only applies what it gets agree after
-// any number of crashes, and no revision of a key is delivered twice.
+// A retrying writer and a watch that only applies its events agree after any
+// number of crashes, and no revision of a key is delivered twice.
 func TestWatchThroughManyCrashes(t *testing.T) {
 	t.Parallel()
 	server := startProcess(t)
@@ -176,7 +176,7 @@ func TestWatchThroughManyCrashes(t *testing.T) {
 		case err := <-written:
 			must(t, err)
 			written = nil
-		case <-time.After(patience):
+		case <-time.After(waitTimeout):
 			t.Fatal("watch stands still")
 		}
 		if crashes < 5 && len(revisions) > 15*(crashes+1) {
@@ -258,7 +258,7 @@ func TestServerStopsAtOnceInSpiteOfWatches(t *testing.T) {
 	for range 10 {
 		follow(t, s, "").want("listed: put a=")
 	}
-	quickest := patience // On a busy machine, only the fastest run is meaningful.
+	quickest := waitTimeout // On a busy machine, only the fastest run is meaningful.
 	for range 3 {
 		start := time.Now()
 		server.signal(t, syscall.SIGTERM)

@@ -42,7 +42,8 @@ func memoryHarness(t *testing.T) *harness {
 	}
 }
 
-// etcdHarness starts a server whose clients reach it through a proxy, so that the network can be cut.
+// etcdHarness starts a server whose clients reach it through a proxy, so that
+// the network can be cut.
 func etcdHarness(t *testing.T) *harness {
 	server := startProcess(t)
 	link := startLink(t, server.config.ListenClient)

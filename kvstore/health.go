@@ -18,7 +18,7 @@ const (
 	// An unresponsive server is detected within their sum, 4 s.
 	probeInterval = 2 * time.Second
 	probeTimeout  = 2 * time.Second
-	// deniedInterval is the longest pause between probes, and between watch
+	// deniedInterval is the longest delay between probes, and between watch
 	// attempts, while etcd denies access. It is long because only an operator can
 	// fix that.
 	deniedInterval = 10 * time.Second
@@ -40,13 +40,13 @@ func (e *etcd) health(ctx context.Context) {
 		case <-timer.C:
 			connected, last := e.tracker.lastResponse()
 			quiet := time.Since(last)
-			if connected && quiet < quietLimit && time.Now().Before(due) && e.nodeCount.large() {
-				timer.Reset(quietLimit - quiet + rand.N(probeInterval))
+			if connected && quiet < largeProbeInterval && time.Now().Before(due) && e.nodeCount.large() {
+				timer.Reset(largeProbeInterval - quiet + rand.N(probeInterval))
 				continue
 			}
 		}
 		_ = e.probe(ctx) // Status has the error
-		due, interval = time.Now().Add(jitter(rareProbe)), e.nextProbe(interval)
+		due, interval = time.Now().Add(jitter(diskProbeInterval)), e.nextProbe(interval)
 		timer.Reset(interval)
 	}
 }

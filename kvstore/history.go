@@ -30,8 +30,8 @@ const (
 	historyMargin = 256
 	// batchBytes is the size at which a batch takes no further revision.
 	batchBytes = 256 << 10
-	// progressPause is the least time between two progress notifications.
-	progressPause = 30 * time.Second
+	// minProgressInterval is the minimum time between two progress notifications.
+	minProgressInterval = 30 * time.Second
 )
 
 // history is a proxy's single watch on Prefix, with the most recent events.
@@ -150,7 +150,7 @@ func (h *history) run() {
 	}
 }
 
-// stream appends what one watch of the etcd delivers.
+// stream appends the events from one upstream watch.
 func (h *history) stream() error {
 	var requests sync.WaitGroup
 	defer requests.Wait()
@@ -333,7 +333,7 @@ func (h *history) follow(
 		}
 		events, revision := nextBatch(pending, prefix, last)
 		next = revision + 1
-		if len(events) == 0 && time.Since(lastSent) < progressPause {
+		if len(events) == 0 && time.Since(lastSent) < minProgressInterval {
 			continue
 		}
 		if lastSent = time.Now(); !deliver(events, &pb.ResponseHeader{ClusterId: clusterID, Revision: revision}) {

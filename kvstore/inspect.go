@@ -21,7 +21,8 @@ const (
 	// inspectRetry the time after one to which no member responded.
 	inspectInterval = 5 * time.Minute
 	inspectRetry    = 5 * time.Second
-	// inspectDegraded is the interval while a member is unresponsive, corrupt or low on space.
+	// inspectDegraded is the interval while a member is unresponsive, corrupt
+	// or low on space.
 	inspectDegraded = 30 * time.Second
 	// inspectTimeout limits the wait for one member.
 	inspectTimeout = 2 * time.Second
@@ -75,7 +76,8 @@ func members(ctx context.Context, client *clientv3.Client, endpoints []string) (
 	return found, nil
 }
 
-// queryMembers queries all endpoints concurrently. The error is from one that failed.
+// queryMembers queries all endpoints concurrently. The error is from one that
+// failed.
 func queryMembers(ctx context.Context, client *clientv3.Client, endpoints []string) (found []member, err error) {
 	ctx, cancel := context.WithTimeout(ctx, inspectTimeout)
 	defer cancel()

@@ -50,7 +50,7 @@ func TestRevokedUserIsCutOff(t *testing.T) {
 		if open && !denied(resp.Err()) {
 			t.Errorf("the watch was told %v", resp.Err())
 		}
-	case <-time.After(patience):
+	case <-time.After(waitTimeout):
 		t.Error("the watch of a revoked user goes on")
 	}
 	must(t, agent.Put(ctx, Prefix+"a", []byte("2")))
@@ -102,7 +102,7 @@ func TestUserThatLosesARoleIsCutOff(t *testing.T) {
 				if open && !denied(resp.Err()) {
 					t.Errorf("the watch was told %v", resp.Err())
 				}
-			case <-time.After(patience):
+			case <-time.After(waitTimeout):
 				t.Error("the watch goes on")
 			}
 			must(t, agent.Put(ctx, Prefix+"a", nil))
@@ -113,7 +113,8 @@ func TestUserThatLosesARoleIsCutOff(t *testing.T) {
 	}
 }
 
-// The watch begins before authentication is enabled, when any client may read all keys.
+// The watch begins before authentication is enabled, when any client may read
+// all keys.
 func TestWatchFromBeforeUsers(t *testing.T) {
 	t.Parallel()
 	ctx := t.Context()
@@ -126,7 +127,7 @@ func TestWatchFromBeforeUsers(t *testing.T) {
 		if open && !denied(resp.Err()) {
 			t.Errorf("the watch was told %v", resp.Err())
 		}
-	case <-time.After(patience):
+	case <-time.After(waitTimeout):
 		t.Error("the watch goes on")
 	}
 }
@@ -241,7 +242,8 @@ func TestLimitedUserCannotPileUpWatches(t *testing.T) {
 	if errorCode(refused) != codes.ResourceExhausted {
 		t.Errorf("too many streams: %v", refused)
 	}
-	// Another connection is unaffected, and this one is served again once some streams end.
+	// Another connection is unaffected, and this one is served again once some
+	// streams end.
 	_, err = p.dialAs(t, "peer-west").List(t.Context(), Prefix)
 	must(t, err)
 	cancel()

@@ -24,12 +24,12 @@ const (
 	// writableBelow is the percentage of the quota below which the NOSPACE alarm
 	// is disarmed. The gap keeps the alarm from flapping.
 	writableBelow = 90
-	// retainedWAL bounds what etcd keeps even after a snapshot: five segments,
-	// each of which may overshoot, and a preallocated one.
+	// retainedWAL bounds the WAL that etcd keeps even after a snapshot: five
+	// segments, each of which may overshoot, and a preallocated one.
 	retainedWAL = 8 * walSegment
 )
 
-// maintenance does for one member what an operator would do with etcdctl
+// maintenance automates, for one member, the work of etcdctl
 // compact, defrag and alarm disarm. It runs in-process and needs no credentials.
 type maintenance struct {
 	server *etcdserver.EtcdServer

@@ -106,7 +106,7 @@ func TestMembersRevoke(t *testing.T) {
 	}
 	north := m[1].dialAs(t, "peer-north").(*etcd).client.Watch(ctx, Prefix, clientv3.WithPrefix())
 	must(t, a.Revoke(ctx, "peer-west"))
-	timeout := time.After(patience)
+	timeout := time.After(waitTimeout)
 	for ended := false; !ended; {
 		select {
 		case answer, open := <-west:

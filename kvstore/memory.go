@@ -227,7 +227,8 @@ func (m *Memory) requestError(action, key string, err error) error {
 	return fmt.Errorf("kvstore: %s %q at memory: %w", action, key, err)
 }
 
-// usable returns the error with which a request must fail, or nil. It requires store.mu.
+// usable returns the error with which a request must fail, or nil. It requires
+// store.mu.
 func (m *Memory) usable(ctx context.Context) error {
 	switch {
 	case m.closed:

@@ -21,7 +21,7 @@ func (m *Memory) Watch(ctx context.Context, prefix string) <-chan Batch {
 		ctx, cancel := context.WithCancel(ctx)
 		defer cancel()
 		defer context.AfterFunc(m.ctx, cancel)()
-		w := &memoryWatch{Memory: m, prefix: prefix, seen: newSeen(m.quota), generation: -1}
+		w := &memoryWatch{Memory: m, prefix: prefix, keys: newKeyTracker(m.quota), generation: -1}
 		defer w.forget()
 		w.run(ctx, out)
 	})
@@ -31,7 +31,7 @@ func (m *Memory) Watch(ctx context.Context, prefix string) <-chan Batch {
 type memoryWatch struct {
 	*Memory
 	prefix     string
-	seen       *seen
+	keys       *keyTracker
 	generation int // of the store that was listed, -1 before
 	revision   int64
 }
@@ -53,7 +53,8 @@ func (w *memoryWatch) run(ctx context.Context, out chan<- Batch) {
 	}
 }
 
-// next returns the next batch or, if none is ready, a channel that is closed when one may be.
+// next returns the next batch or, if none is ready, a channel that is closed
+// when one may be.
 func (w *memoryWatch) next() (b Batch, ready bool, changed <-chan struct{}) {
 	s := w.store
 	s.mu.Lock()
@@ -72,13 +73,13 @@ func (w *memoryWatch) next() (b Batch, ready bool, changed <-chan struct{}) {
 		if !strings.HasPrefix(ev.Key, w.prefix) {
 			continue
 		}
-		if ev, needed := w.seen.apply(ev.Event, ev.created); needed {
+		if ev, needed := w.keys.apply(ev.Event, ev.created); needed {
 			ev.Value = slices.Clone(ev.Value)
 			b.Events = append(b.Events, ev)
 		}
 	}
-	w.excess[w] = w.seen.excess
-	if len(b.Events) == 0 && w.seen.wantsListing() {
+	w.excess[w] = w.keys.excess
+	if len(b.Events) == 0 && w.keys.wantsListing() {
 		b = w.list()
 	}
 	return b, len(b.Events) > 0, s.changed
@@ -88,8 +89,8 @@ func (w *memoryWatch) list() Batch {
 	s := w.store
 	sameStore := w.generation == -1 || w.generation == s.generation
 	w.generation, w.revision = s.generation, s.revision
-	b := Batch{Events: w.seen.replace(s.list(w.prefix), s.revision, sameStore), Listed: true, Revision: s.revision}
-	w.excess[w] = w.seen.excess
+	b := Batch{Events: w.keys.replace(s.list(w.prefix), s.revision, sameStore), Listed: true, Revision: s.revision}
+	w.excess[w] = w.keys.excess
 	return b
 }
 

@@ -20,11 +20,12 @@ const (
 	maxDialSpread = 4 * time.Second
 	listSpread    = 20 * time.Millisecond
 	maxListSpread = 20 * time.Second
-	// quietLimit replaces probeInterval in a larger cluster. It is longer than the
-	// heartbeat's interval, so an etcd that accepts writes is not probed.
-	quietLimit = 8 * time.Second
-	// rareProbe is how often it is probed regardless, to check its disk space.
-	rareProbe = 5 * time.Minute
+	// largeProbeInterval replaces probeInterval in a larger cluster. It is longer
+	// than the heartbeat's interval, so an etcd that accepts writes is not probed.
+	largeProbeInterval = 8 * time.Second
+	// diskProbeInterval is how often it is probed regardless, to check its disk
+	// space.
+	diskProbeInterval = 5 * time.Minute
 )
 
 // nodeCount returns the number of nodes that share an etcd. It may be nil.

@@ -35,8 +35,8 @@ const (
 	// lagGrace is how long a client then still waits for it in all, because the
 	// client may have been the slow one.
 	lagGrace = 500 * time.Millisecond
-	// feedMessages and feedBytes bound what is read ahead from a proxy, to know when
-	// it arrived.
+	// feedMessages and feedBytes bound the responses read ahead from a proxy to
+	// record their arrival times.
 	feedMessages = 256
 	feedBytes    = 1 << 20
 	// proxyPageTimeout allows for the queue at a proxy when all nodes list at once.

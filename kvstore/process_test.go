@@ -181,8 +181,8 @@ func (p *process) dial(t testing.TB, change func(*Config)) Store {
 	return store
 }
 
-// patience is the timeout for events that are prompt unless the machine is busy.
-const patience = 40 * time.Second
+// waitTimeout is the timeout for events that are prompt unless the machine is busy.
+const waitTimeout = 40 * time.Second
 
 // put writes a value, and retries on ErrUnavailable: on a busy machine, a large
 // write may exceed the request timeout.

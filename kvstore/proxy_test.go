@@ -27,7 +27,7 @@ import (
 // "end". It returns a line per event, which does not depend on batching.
 func transcript(t *testing.T, ctx context.Context, client pb.WatchClient, req *pb.WatchRequest) (lines []string) {
 	t.Helper()
-	ctx, cancel := context.WithTimeout(ctx, patience)
+	ctx, cancel := context.WithTimeout(ctx, waitTimeout)
 	defer cancel()
 	stream, err := client.Watch(ctx)
 	must(t, err)
@@ -196,7 +196,7 @@ func TestWatchProxySurvivesStarvation(t *testing.T) {
 				if err := <-client.ended; !errors.Is(err, c.want) || h.hasClients() {
 					t.Errorf("the watch ended with %v, want %v; still a client: %t", err, c.want, h.hasClients())
 				}
-				wait.Sleep(t.Context(), patience)
+				wait.Sleep(t.Context(), waitTimeout)
 				if client.next() == nil || client.next() != nil {
 					t.Error("want only the response that was in flight")
 				}
@@ -246,7 +246,7 @@ func TestProxyNotifiesOfProgressIfAsked(t *testing.T) {
 		if h.commit(1); asking.next() != nil {
 			t.Error("got a notification before the pause was over")
 		}
-		wait.Sleep(t.Context(), progressPause)
+		wait.Sleep(t.Context(), minProgressInterval)
 		h.commit(1)
 		if resp := asking.next(); resp.GetHeader().GetRevision() != 2 || len(resp.Events) > 0 {
 			t.Errorf("got %v, want a notification of revision 2", resp.GetHeader())

@@ -82,8 +82,8 @@ func (h *history) serveWatch(ctx context.Context, req *pb.WatchCreateRequest, se
 
 type sendFunc func(*pb.WatchResponse) error
 
-// sendResponses sends what etcd would: a created response, the events, and a
-// canceled response if the next revision is compacted.
+// sendResponses sends the same responses as etcd: a created response, the
+// events, and a canceled response if the next revision is compacted.
 //
 // It never fragments a response, although clients permit it: they take the last
 // revision of each response from a proxy as complete.

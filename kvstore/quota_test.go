@@ -9,7 +9,7 @@ import (
 	"causeway/internal/dev/testenv"
 )
 
-// testQuota fills a store beyond what a watch may hold.
+// testQuota fills a store beyond a watch's quota.
 func testQuota(t *testing.T, h *harness) {
 	s := h.open(t)
 	limited := h.limited(t, Quota{Entries: 3})
@@ -96,7 +96,8 @@ func testQuotaCompacted(t *testing.T, h *harness) {
 	wantExcess(t, limited, 2)
 }
 
-// TestQuotaOfALargeStore checks the cost of watching a store far larger than the quota.
+// TestQuotaOfALargeStore checks the cost of watching a store far larger than
+// the quota.
 func TestQuotaOfALargeStore(t *testing.T) {
 	t.Parallel()
 	p := startProcess(t)

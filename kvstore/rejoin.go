@@ -23,9 +23,9 @@ import (
 )
 
 const (
-	// rejoinPause separates two surveys of the other members.
-	rejoinPause   = 500 * time.Millisecond
-	rejoinTimeout = 10 * time.Second
+	// rejoinInterval separates two surveys of the other members.
+	rejoinInterval = 500 * time.Millisecond
+	rejoinTimeout  = 10 * time.Second
 	// rejoinLogInterval limits how often a waiting member logs the reason.
 	rejoinLogInterval = 5 * time.Second
 )
@@ -56,7 +56,7 @@ func (c *ServerConfig) rejoin(ctx context.Context, ec *embed.Config, s *survey, 
 	a := admission{cfg: c, survey: s}
 	var reason, logged string
 	var loggedAt time.Time
-	for pause := time.Duration(0); wait.Sleep(ctx, pause); pause = rejoinPause {
+	for pause := time.Duration(0); wait.Sleep(ctx, pause); pause = rejoinInterval {
 		d, err := a.decide(ctx, s.others(ctx))
 		if err != nil {
 			return err
@@ -104,10 +104,10 @@ type decision struct {
 	reason string               // for waiting
 }
 
-func (a *admission) decide(ctx context.Context, views []view) (decision, error) {
+func (a *admission) decide(ctx context.Context, views []surveyResult) (decision, error) {
 	// The responses of one survey are not simultaneous, so a second confirms it.
 	confirmed := a.allUnused
-	if a.allUnused = !slices.ContainsFunc(views, func(v view) bool { return !v.unused }); a.allUnused {
+	if a.allUnused = !slices.ContainsFunc(views, func(v surveyResult) bool { return !v.unused }); a.allUnused {
 		return decision{start: confirmed}, nil
 	}
 	var states []string
@@ -115,7 +115,7 @@ func (a *admission) decide(ctx context.Context, views []view) (decision, error) 
 		states = append(states, v.String())
 	}
 	wait := decision{reason: strings.Join(states, ", ")}
-	running := slices.DeleteFunc(slices.Clone(views), func(v view) bool { return v.members == nil || v.unused })
+	running := slices.DeleteFunc(slices.Clone(views), func(v surveyResult) bool { return v.members == nil || v.unused })
 	if len(running) == 0 {
 		return wait, nil
 	}
@@ -153,7 +153,7 @@ func (a *admission) decide(ctx context.Context, views []view) (decision, error) 
 
 // addedManually returns the unused ID that the running members hold for this
 // one, which lacks the credentials to change the membership itself.
-func (a *admission) addedManually(running []view) (id types.ID, err error) {
+func (a *admission) addedManually(running []surveyResult) (id types.ID, err error) {
 	c, self := a.cfg, a.survey.self
 	add := fmt.Sprintf("add it with etcdctl member add %s --peer-urls=%s, and start it again", c.Name, self)
 	for _, v := range running {
@@ -174,7 +174,7 @@ func (a *admission) addedManually(running []view) (id types.ID, err error) {
 }
 
 // replace asks the running members for a new ID in place of this member's.
-func (a *admission) replace(ctx context.Context, running []view) (types.ID, error) {
+func (a *admission) replace(ctx context.Context, running []surveyResult) (types.ID, error) {
 	var endpoints []string
 	for _, v := range running {
 		if m := v.at(v.url); m != nil {

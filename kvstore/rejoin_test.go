@@ -58,7 +58,8 @@ func TestMemberWaitsForTheMajority(t *testing.T) {
 	m[2].has(t, "a", "1")
 }
 
-// A running member is not replaced by a second process with the wrong data directory.
+// A running member is not replaced by a second process with the wrong data
+// directory.
 func TestMemberThatRuns(t *testing.T) {
 	t.Parallel()
 	m := startMembers(t, 3)
@@ -66,9 +67,9 @@ func TestMemberThatRuns(t *testing.T) {
 	second.config.DataDir = t.TempDir()
 	second.begin(t)
 	defer second.kill()
-	said, _ := second.stdout.ReadString('\n')
-	if !strings.Contains(said, "already running at") || !strings.Contains(said, "--data-dir") {
-		t.Errorf("a second one says %q", said)
+	line, _ := second.stdout.ReadString('\n')
+	if !strings.Contains(line, "already running at") || !strings.Contains(line, "--data-dir") {
+		t.Errorf("a second one says %q", line)
 	}
 	must(t, m[2].dial(t, nil).Put(t.Context(), Prefix+"a", nil))
 }
@@ -86,12 +87,12 @@ func TestMemberWhoseDataIsBack(t *testing.T) {
 	m[2].wipe(t)
 	must(t, os.Rename(away, m[2].config.DataDir))
 	m[2].begin(t)
-	said, _ := m[2].stdout.ReadString('\n')
-	if said == "ready\n" { // until it hears from the others
-		said, _ = m[2].stdout.ReadString('\n')
+	line, _ := m[2].stdout.ReadString('\n')
+	if line == "ready\n" { // until it hears from the others
+		line, _ = m[2].stdout.ReadString('\n')
 	}
-	if !strings.Contains(said, "empty the directory") {
-		t.Errorf("it says %q", said)
+	if !strings.Contains(line, "empty the directory") {
+		t.Errorf("it says %q", line)
 	}
 	m[2].kill()
 	m[2].wipe(t)

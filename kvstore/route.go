@@ -164,7 +164,7 @@ func (r *router) provenFor() time.Duration {
 	if !connected || !preferred || r.history != nil {
 		return 0
 	}
-	return quietLimit - time.Since(r.delivered)
+	return largeProbeInterval - time.Since(r.delivered)
 }
 
 // round chooses the route, and returns the time until the next round.
@@ -315,7 +315,7 @@ func agreeing(reports []report, known position) (a, b report, ok bool) {
 	return report{}, report{}, false
 }
 
-// commonHeader returns what two agreeing proxies both vouch for.
+// commonHeader returns the header that two agreeing proxies both confirm.
 func commonHeader(a, b *pb.ResponseHeader) *pb.ResponseHeader {
 	return &pb.ResponseHeader{
 		ClusterId: a.GetClusterId(), Revision: min(a.GetRevision(), b.GetRevision()),

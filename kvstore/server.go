@@ -316,7 +316,8 @@ func (c *ServerConfig) embed(logger *zap.Logger) (*embed.Config, error) {
 	ec.GRPCKeepAliveMinTime = time.Second
 	ec.MaxConcurrentStreams = maxCalls
 
-	// A single member needs no peer listener, and its advertised peer URL is never used.
+	// A single member needs no peer listener, and its advertised peer URL is
+	// never used.
 	ec.ListenPeerUrls = nil
 	ec.InitialCluster = ec.InitialClusterFromName(ec.Name)
 	// The cluster ID derives from the token, which only a new data directory uses. A

@@ -13,7 +13,8 @@ import (
 // harmlessMessages are warnings and errors that etcd logs in normal operation. They
 // need no action, and would teach operators to ignore the log.
 var harmlessMessages = map[string]bool{
-	// At the first start: the data has no raft term yet, and gets one a moment later.
+	// At the first start: the data has no raft term yet, and gets one a moment
+	// later.
 	"Failed to detect schema version":  true,
 	"failed to update storage version": true,
 	// At every start: clients authenticate by certificate, not by token.
@@ -42,19 +43,19 @@ func serverLogger(level string, w io.Writer) (*zap.Logger, error) {
 	encoder.EncodeTime = zapcore.RFC3339TimeEncoder
 	encoder.CallerKey = zapcore.OmitKey
 	core := zapcore.NewCore(zapcore.NewConsoleEncoder(encoder), zapcore.Lock(zapcore.AddSync(w)), l)
-	return zap.New(quietCore{core}), nil
+	return zap.New(filteredCore{core}), nil
 }
 
-// quietCore drops expected messages.
-type quietCore struct {
+// filteredCore drops expected messages.
+type filteredCore struct {
 	zapcore.Core
 }
 
-func (c quietCore) With(fields []zapcore.Field) zapcore.Core {
-	return quietCore{c.Core.With(fields)}
+func (c filteredCore) With(fields []zapcore.Field) zapcore.Core {
+	return filteredCore{c.Core.With(fields)}
 }
 
-func (c quietCore) Check(entry zapcore.Entry, checked *zapcore.CheckedEntry) *zapcore.CheckedEntry {
+func (c filteredCore) Check(entry zapcore.Entry, checked *zapcore.CheckedEntry) *zapcore.CheckedEntry {
 	if harmlessMessages[entry.Message] {
 		return checked
 	}

@@ -57,7 +57,8 @@ func claims(conds []Condition, key string) bool {
 
 const (
 	allWrites = 1 << 20
-	// rewriteKeys and rewriteBytes keep a rewrite's transactions well within etcd's limits.
+	// rewriteKeys and rewriteBytes keep a rewrite's transactions well within
+	// etcd's limits.
 	rewriteKeys  = 32
 	rewriteBytes = 512 << 10
 )
@@ -225,7 +226,8 @@ func (s *session) run(ctx context.Context, c *connTracker) {
 	}
 }
 
-// pause returns the time until the next refresh. retry is the backoff after a failure, or 0.
+// pause returns the time until the next refresh. retry is the backoff after a
+// failure, or 0.
 func (s *session) pause(retry time.Duration) time.Duration {
 	s.mu.Lock()
 	defer s.mu.Unlock()
@@ -269,7 +271,8 @@ func (s *session) refresh(ctx context.Context) error {
 	return s.rewrite(ctx)
 }
 
-// rewrite restores the owned keys that are missing or changed. The caller holds all of gate.
+// rewrite restores the owned keys that are missing or changed. The caller holds
+// all of gate.
 func (s *session) rewrite(ctx context.Context) error {
 	s.mu.Lock()
 	lease, keys := s.lease, slices.Sorted(maps.Keys(s.owned))

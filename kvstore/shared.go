@@ -51,7 +51,7 @@ type Shared struct {
 	share SharedConfig
 	log   *slog.Logger
 
-	// state guards what follows. It is taken before etcd.mu.
+	// state guards the fields below. It is taken before etcd.mu.
 	state sync.Mutex
 	// proxies is valid once decided is set.
 	proxies []Proxy

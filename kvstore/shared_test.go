@@ -54,7 +54,7 @@ func (p *process) metric(t *testing.T, series string) (sum int) {
 
 const watchersMetric = "etcd_debugging_mvcc_watcher_total"
 
-// faultyConn counts, delays or alters what a connection reads.
+// faultyConn counts, delays or alters the data that a connection reads.
 type faultyConn struct {
 	net.Conn
 	read func(data []byte)
@@ -397,7 +397,7 @@ func TestSharedWatchWhenOnlyTheProxiesAreCutOff(t *testing.T) {
 	s.converge(MaxProxies)
 }
 
-// A node that stops reading must not make a proxy retain what the peer sends.
+// A node that stops reading must not make a proxy retain the peer's events.
 func TestSharedWatchDropsASlowNode(t *testing.T) {
 	testenv.Default(t) // It transfers megabytes, which is slow in the unit tests' race run.
 	t.Parallel()

@@ -34,8 +34,8 @@ var errListAgain = status.Error(codes.Aborted, "the proxy cannot list that revis
 // listings at any later revision, so restarted agents do not list across the WAN.
 type snapshot struct {
 	revision int64
-	// turn is held to use what follows, including while a page is fetched.
-	turn   chan struct{}
+	// sem is a lock for the fields below. It is also held while a page is fetched.
+	sem    chan struct{}
 	chunks []chunk
 	// next is the first key that has not been fetched, or "" after the last.
 	next  string
@@ -97,7 +97,7 @@ func (h *history) snapshotFor(revision int64) (*snapshot, []*mvccpb.Event, error
 	h.mu.Lock()
 	defer h.mu.Unlock()
 	if h.snapshot == nil && revision+1 >= h.first {
-		h.snapshot = &snapshot{revision: revision, turn: make(chan struct{}, 1), next: Prefix}
+		h.snapshot = &snapshot{revision: revision, sem: make(chan struct{}, 1), next: Prefix}
 	}
 	if h.snapshot == nil || revision < h.snapshot.revision {
 		return nil, nil, errListAgain
@@ -162,8 +162,8 @@ func merge(kvs []*mvccpb.KeyValue, changed []string, changes map[string]*mvccpb.
 // chunkAt returns the chunk that covers a key, and fetches the chunks up to it.
 func (p *snapshot) chunkAt(ctx context.Context, s *Shared, key string) (chunk, error) {
 	select {
-	case p.turn <- struct{}{}:
-		defer func() { <-p.turn }()
+	case p.sem <- struct{}{}:
+		defer func() { <-p.sem }()
 	case <-ctx.Done():
 		return chunk{}, ctx.Err()
 	}

@@ -123,11 +123,11 @@ func (w *watch) deliverChanges(events []*mvccpb.Event, resp *pb.WatchResponse) b
 		if raw.Type == mvccpb.Event_DELETE {
 			ev.Kind, ev.Value = EventDelete, nil
 		}
-		if ev, needed := w.seen.apply(ev, raw.Kv.CreateRevision == raw.Kv.ModRevision); needed {
+		if ev, needed := w.keys.apply(ev, raw.Kv.CreateRevision == raw.Kv.ModRevision); needed {
 			batch.Events = append(batch.Events, ev)
 		}
 	}
-	w.tracker.recordExcess(w, w.seen.excess)
+	w.tracker.recordExcess(w, w.keys.excess)
 	w.scheduleQuotaRelist()
 	return len(batch.Events) == 0 || w.deliver(batch)
 }

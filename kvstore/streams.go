@@ -69,7 +69,8 @@ func (s *streams) stream(
 	return err
 }
 
-// call serves a request, and ends the streams of the users who lose permissions by it.
+// call serves a request, and ends the streams of the users who lose permissions
+// by it.
 func (s *streams) call(ctx context.Context, req any, _ *grpc.UnaryServerInfo, handler grpc.UnaryHandler) (any, error) {
 	users, all := s.affectedUsers(req)
 	resp, err := handler(ctx, req)
@@ -79,7 +80,8 @@ func (s *streams) call(ctx context.Context, req any, _ *grpc.UnaryServerInfo, ha
 	return resp, err
 }
 
-// affectedUsers returns the users who may lose permissions by a request. all means every user.
+// affectedUsers returns the users who may lose permissions by a request. all
+// means every user.
 func (s *streams) affectedUsers(req any) (users []string, all bool) {
 	switch r := req.(type) {
 	case *pb.AuthUserDeleteRequest:

@@ -39,8 +39,8 @@ type survey struct {
 	initial *membership.RaftCluster // with the IDs that a first start assigns
 }
 
-// A view is one member's response to a survey.
-type view struct {
+// A surveyResult is one member's response to a survey.
+type surveyResult struct {
 	url     string
 	err     error
 	members []*membership.Member // nil unless the member runs etcd
@@ -68,9 +68,9 @@ func newSurvey(ec *embed.Config) (*survey, error) {
 func (s *survey) close() { s.client.CloseIdleConnections() }
 
 // others queries all other members concurrently.
-func (s *survey) others(ctx context.Context) []view {
+func (s *survey) others(ctx context.Context) []surveyResult {
 	urls := slices.DeleteFunc(s.initial.PeerURLs(), func(url string) bool { return url == s.self })
-	views := make([]view, len(urls))
+	views := make([]surveyResult, len(urls))
 	var queries sync.WaitGroup
 	for i, url := range urls {
 		queries.Go(func() {
@@ -146,7 +146,7 @@ func (s *survey) announceEmpty(ec *embed.Config) (stop func(), err error) {
 func hasServed(m *membership.Member) bool { return len(m.ClientURLs) > 0 }
 
 // at returns the member with a peer URL, or nil.
-func (v view) at(url string) *membership.Member {
+func (v surveyResult) at(url string) *membership.Member {
 	for _, m := range v.members {
 		if slices.Contains(m.PeerURLs, url) {
 			return m
@@ -155,7 +155,7 @@ func (v view) at(url string) *membership.Member {
 	return nil
 }
 
-func (v view) String() string {
+func (v surveyResult) String() string {
 	switch {
 	case v.err != nil:
 		return fmt.Sprintf("%s is unavailable (%s)", v.url, plainCause(v.err, surveyTimeout))

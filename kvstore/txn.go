@@ -15,7 +15,8 @@ func putOp(key string, value []byte, opts []PutOption) Op {
 	return Op{Kind: OpPut, Key: key, Value: value, Leased: slices.Contains(opts, Leased)}
 }
 
-// checkTxn rejects what etcd would reject, so that every Store does so, and with a reason.
+// checkTxn rejects the transactions that etcd would, so that every Store
+// behaves alike and gives a reason.
 func checkTxn(conds []Condition, ops []Op) error {
 	if len(ops) > maxTxnOps || len(conds) > maxTxnOps {
 		return fmt.Errorf("%d conditions and %d ops in one transaction: at most %d each",

@@ -11,12 +11,12 @@ import (
 // permitted keys, or lacks features needed to manage users.
 var ErrUnsafe = errors.New("unsupported etcd version")
 
-// firstSafe maps a minor version of etcd 3 to its first safe patch release. Earlier
-// ones let any user read and write all keys through nested transactions
-// (CVE-2026-33343). Later minor versions are safe from their first release. Versions
-// before 3.5 are unsupported, because they do not report whether authentication is
-// enabled.
-var firstSafe = map[int]int{5: 28, 6: 9}
+// minSafeVersions maps a minor version of etcd 3 to its first safe patch
+// release. Earlier ones let any user read and write all keys through nested
+// transactions (CVE-2026-33343). Later minor versions are safe from their first
+// release. Versions before 3.5 are unsupported, because they do not report
+// whether authentication is enabled.
+var minSafeVersions = map[int]int{5: 28, 6: 9}
 
 const goodVersions = "3.5.28, 3.6.9, 3.7.0 or later"
 
@@ -41,7 +41,7 @@ func checkVersion(version string) error {
 	if preview.MatchString(parts[4]) {
 		patch--
 	}
-	first, known := firstSafe[minor]
+	first, known := minSafeVersions[minor]
 	if major > 3 || major == 3 && (known || minor > 6) && patch >= first {
 		return nil
 	}

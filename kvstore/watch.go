@@ -11,9 +11,9 @@ import (
 	"causeway/internal/wait"
 )
 
-// quotaRelistPause is the minimum time between a listing and a relist that only
+// quotaRelistDelay is the minimum time between a listing and a relist that only
 // fills released quota.
-const quotaRelistPause = 3 * time.Second
+const quotaRelistDelay = 3 * time.Second
 
 // Watch implements Store.
 func (e *etcd) Watch(ctx context.Context, prefix string) <-chan Batch {
@@ -43,7 +43,7 @@ func (e *etcd) startWatch(ctx context.Context, prefix string, from source) <-cha
 		ctx, cancel := context.WithCancel(ctx)
 		defer cancel()
 		defer context.AfterFunc(e.ctx, cancel)()
-		w := &watch{etcd: e, source: from, prefix: prefix, out: out, ended: ctx.Done(), seen: newSeen(e.quota)}
+		w := &watch{etcd: e, source: from, prefix: prefix, out: out, ended: ctx.Done(), keys: newKeyTracker(e.quota)}
 		defer e.tracker.forget(w)
 		w.run(ctx)
 	})
@@ -61,13 +61,14 @@ type watch struct {
 	prefix string
 	out    chan<- Batch
 	ended  <-chan struct{}
-	seen   *seen
+	keys   *keyTracker
 	// revision is the revision up to which all changes were delivered.
 	revision int64
 	// listed is the generation of the store that was last listed, at listedAt.
 	listed   <-chan struct{}
 	listedAt time.Time
-	// relist ends follow. quotaTimer calls it after quota was released, and is nil otherwise.
+	// relist ends follow. quotaTimer calls it after quota was released, and is
+	// nil otherwise.
 	relist     func()
 	quotaTimer *time.Timer
 }
@@ -85,7 +86,7 @@ func (w *watch) run(ctx context.Context) {
 		}
 		w.listed, w.listedAt, w.revision = generation, time.Now(), revision
 		batch := Batch{Events: l.finish(revision, rest), Listed: true, Revision: revision}
-		w.tracker.recordExcess(w, w.seen.excess)
+		w.tracker.recordExcess(w, w.keys.excess)
 		// Such a listing is delivered only if it found changes.
 		if (!forQuota || len(batch.Events) > 0) && !w.deliver(batch) {
 			return
@@ -100,7 +101,7 @@ func (w *watch) run(ctx context.Context) {
 func (w *watch) listWithRetry(ctx context.Context, sameStore bool) (l *listing, revision int64, rest int, ok bool) {
 	pause := minBackoff
 	for {
-		l = w.seen.list(sameStore)
+		l = w.keys.list(sameStore)
 		revision, rest, err := w.source.listFor(ctx, w.prefix, func(page []Entry) (enough bool) {
 			for _, entry := range page {
 				l.add(entry)
@@ -178,10 +179,11 @@ func (w *watch) follow(ctx context.Context, generation <-chan struct{}) (forQuot
 	}
 }
 
-// scheduleQuotaRelist makes follow end, now or after a pause, if omitted keys may fit.
+// scheduleQuotaRelist makes follow end, now or after a pause, if omitted keys
+// may fit.
 func (w *watch) scheduleQuotaRelist() {
-	if w.quotaTimer == nil && w.seen.wantsListing() {
-		w.quotaTimer = time.AfterFunc(max(0, quotaRelistPause-time.Since(w.listedAt)), w.relist)
+	if w.quotaTimer == nil && w.keys.wantsListing() {
+		w.quotaTimer = time.AfterFunc(max(0, quotaRelistDelay-time.Since(w.listedAt)), w.relist)
 	}
 }
 

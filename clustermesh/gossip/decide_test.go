@@ -10,7 +10,8 @@ import (
 	"causeway/identity"
 )
 
-// TestJudge: an agent's death is not its node's, and nobody is given up by one witness, too early, or against an answer.
+// An agent failure is not a node failure. A node is not suspected without
+// confirmation, before the timeout, or while any probe succeeds.
 func TestJudge(t *testing.T) {
 	timing := DefaultTiming()
 	silent := evidence{
@@ -141,7 +142,8 @@ func TestQuarantine(t *testing.T) {
 	}
 }
 
-// TestChoose: whoever has the same candidates chooses the same, and one that goes is replaced by one other.
+// The same candidates give the same speakers in any order, and removing a
+// candidate replaces at most one speaker.
 func TestChoose(t *testing.T) {
 	var all []identity.NodeName
 	for _, n := range "abcdefghij" {

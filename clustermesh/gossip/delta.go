@@ -152,8 +152,8 @@ func (d *Delta) authorize() error {
 	return fmt.Errorf("%.60q: unknown kind, from a newer version", d.Key)
 }
 
-// authorizeAddress returns an error if d is an address outside ranges, the signer's pod
-// CIDRs. It accepts all other kinds.
+// authorizeAddress returns an error if d is an address outside ranges, the
+// signer's pod CIDRs. It accepts all other kinds.
 func (d *Delta) authorizeAddress(ranges []netip.Prefix) error {
 	if d.kind() != kindAddress {
 		return nil

@@ -58,7 +58,7 @@ func TestDeltaSignature(t *testing.T) {
 func TestDeltaMay(t *testing.T) {
 	for _, c := range []struct {
 		cluster, node, key string
-		refused            string // empty: it may
+		refused            string // empty if it is authorized
 	}{
 		{"east", "n1", "addresses/east/10.1.1.5", ""},
 		{"east", "n1", "claims/east/n1/10.1.1.5", ""},
@@ -120,7 +120,7 @@ func TestNewest(t *testing.T) {
 	}
 }
 
-// TestExchange: two ledgers that pull what they lack from each other become equal, whatever each had.
+// Two ledgers converge by pulling from each other.
 func TestExchange(t *testing.T) {
 	all := func(*Delta) bool { return true }
 	a, b := newLedger(), newLedger()
@@ -147,7 +147,7 @@ func TestExchange(t *testing.T) {
 	}
 }
 
-// TestLedgerIsBounded: one node cannot fill the memory of others.
+// One node cannot exhaust another's memory.
 func TestLedgerIsBounded(t *testing.T) {
 	l := newLedger()
 	var err error
@@ -180,7 +180,8 @@ func TestVerdictOrder(t *testing.T) {
 	}
 }
 
-// FuzzMessage: whatever a member sends, nothing breaks, and nothing unsigned has an effect.
+// FuzzMessage checks that no message causes a panic, and that unsigned messages
+// have no effect.
 func FuzzMessage(f *testing.F) {
 	key := newKey(f)
 	d := Delta{Cluster: "east", Node: "n1", Key: "facts/east/n1", Incarnation: 1, Sequence: 1, Value: encode(&facts{Speaker: true})}

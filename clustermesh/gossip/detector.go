@@ -48,8 +48,8 @@ type target struct {
 	probeUntil   time.Time
 	requesters   map[string]time.Time
 	lastReported time.Time
-	// observations holds other nodes' latest observations. lastRequested is when they were
-	// last requested.
+	// observations holds other nodes' latest observations. lastRequested is
+	// when they were last requested.
 	observations  map[identity.NodeName]receivedObservation
 	lastRequested time.Time
 }
@@ -67,8 +67,8 @@ type receivedObservation struct {
 
 // remoteCluster is a speaker's view of another cluster.
 type remoteCluster struct {
-	// lastReply is the time of the last reply, or when monitoring began. silentSince is
-	// as in target.
+	// lastReply is the time of the last reply, or when monitoring began.
+	// silentSince is as in target.
 	lastReply    time.Time
 	heard        bool
 	silentSince  time.Time
@@ -127,8 +127,8 @@ type (
 		replyTo string
 		observation
 	}
-	// issueVerdict reports a changed verdict. If private is true, no other node could be
-	// asked, and the verdict is private to this node.
+	// issueVerdict reports a changed verdict. If private is true, no other node
+	// could be asked, and the verdict is private to this node.
 	issueVerdict struct {
 		subject identity.NodeName
 		state   identity.LivenessState
@@ -431,8 +431,8 @@ func (t *target) countEcho(now time.Time) {
 	}
 }
 
-// requestObservations asks other nodes to probe the target while a verdict is possible,
-// and returns their recent observations.
+// requestObservations asks other nodes to probe the target while a verdict is
+// possible, and returns their recent observations.
 func (d *detector) requestObservations(
 	name identity.NodeName, t *target, w detectorInput, now time.Time, actions *[]any,
 ) (fresh []remoteEvidence, available int) {
@@ -480,8 +480,9 @@ func (d *detector) sendObservations(name identity.NodeName, t *target, now time.
 	return actions
 }
 
-// fastRecoveryTime is how long a cluster without members in the mesh pool gets echoes
-// at the urgent interval, so that it returns to service as soon as it recovers.
+// fastRecoveryTime is how long a cluster without members in the mesh pool gets
+// echoes at the urgent interval, so that it returns to service as soon as it
+// recovers.
 const fastRecoveryTime = time.Minute
 
 // evaluateCluster evaluates another cluster, on a speaker. While all its members are
@@ -523,8 +524,8 @@ func (d *detector) evaluateCluster(name string, w detectorInput, now time.Time, 
 	return actions
 }
 
-// unresponsiveNodes returns the unresponsive nodes of a cluster without running agents.
-// Only its peers can detect them.
+// unresponsiveNodes returns the unresponsive nodes of a cluster without running
+// agents. Only its peers can detect them.
 func (d *detector) unresponsiveNodes(
 	samples map[identity.NodeName]netip.Addr, state identity.ReachState, now time.Time,
 ) (lost []string) {

@@ -94,8 +94,8 @@ const (
 	idleInterval = 200 * time.Millisecond
 	// maintenanceInterval is the time between runs of maintain.
 	maintenanceInterval = time.Second
-	// entryRetention is the minimum time that an entry stays available to pulls, even
-	// if etcd has it. aliveRetention is the same for an alive verdict.
+	// entryRetention is the minimum time that an entry stays available to pulls,
+	// even if etcd has it. aliveRetention is the same for an alive verdict.
 	entryRetention = time.Minute
 	aliveRetention = 10 * time.Minute
 	// incarnationGrace is how long entries from a node's previous incarnation are
@@ -141,8 +141,8 @@ type Gossip struct {
 	early map[string]Delta
 	// dirty is true if the rows must be recomputed.
 	dirty bool
-	// lastMaintenance is when maintenance last ran. It runs more often until fastJoinUntil,
-	// after a peer was added.
+	// lastMaintenance is when maintenance last ran. It runs more often until
+	// fastJoinUntil, after a peer was added.
 	lastMaintenance, fastJoinUntil time.Time
 }
 

@@ -22,25 +22,27 @@ import (
 	"causeway/testbed/bubble"
 )
 
-// waitTimeout bounds every wait, in fake time; a wait that needs it has failed.
+// waitTimeout is the timeout of every wait, in fake time. Reaching it fails the
+// test.
 const waitTimeout = 30 * time.Second
 
-// inFakeTime runs a test whose time passes when nothing else is left to do.
+// inFakeTime runs a test with a fake clock, which advances when all goroutines
+// are blocked.
 func inFakeTime(t *testing.T, test func(*testing.T)) {
 	bubble.Test(t, func(t *testing.T) {
-		// What memberlist leaves behind ends with its timers. This runs last.
+		// Let memberlist's remaining timers expire. This cleanup runs last.
 		t.Cleanup(func() { time.Sleep(time.Minute) })
 		test(t)
 	})
 }
 
-// mesh is nodes with the real memberlist on a network in memory, in fake time.
+// mesh runs nodes with the real memberlist on an in-memory network, in fake time.
 type mesh struct {
 	*testing.T
 	net   *network
 	nodes map[string]*node
 	key   []byte
-	// rowsOf, if not nil, returns the nodes as one of them has them at the start.
+	// rowsOf, if not nil, returns a node's initial view of all nodes.
 	rowsOf func(*node) []identity.Node
 }
 
@@ -51,7 +53,7 @@ type node struct {
 	keyDir string
 	stop   context.CancelFunc
 	done   chan error
-	// drained before the agent was started.
+	// drained is true if the node is drained before its agent starts.
 	drained bool
 
 	mu         sync.Mutex
@@ -60,10 +62,11 @@ type node struct {
 	livenesses map[string]identity.Liveness
 	reaches    map[string]identity.Reach
 	refused    []string
-	// rings are what commands on this node have made; onRing is called with each.
+	// rings records the keyrings set by commands on this node. onRing is called
+	// with each.
 	rings  []Ring
 	onRing func(Ring)
-	// seenStates are the states that were seen of each node.
+	// seenStates records each node's observed states, in order.
 	seenStates map[string][]identity.LivenessState
 }
 
@@ -71,7 +74,7 @@ func newMesh(t *testing.T) *mesh {
 	return &mesh{T: t, net: newNetwork(), nodes: map[string]*node{}, key: NewKey()}
 }
 
-// add makes a node, "CLUSTER/NODE", that is known to all; start starts it.
+// add creates an unstarted node named CLUSTER/NODE.
 func (m *mesh) add(name string) *node {
 	m.Helper()
 	parsed, err := parseName(name)
@@ -120,12 +123,13 @@ func (n *node) make(key ed25519.PrivateKey) {
 	n.Gossip = g
 }
 
-// podRange gives n1 of every cluster 10.0.1.0/24, and so on: nothing here looks at two clusters' ranges at once.
+// podRange returns 10.0.1.0/24 for n1 of every cluster, and so on. No test
+// compares the CIDRs of two clusters.
 func podRange(n identity.NodeName) netip.Prefix {
 	return netip.PrefixFrom(netip.AddrFrom4([4]byte{10, 0, n.Node[len(n.Node)-1] - '0', 0}), 24)
 }
 
-// echo comes back if the network lets it, whatever has become of the other's agent.
+// echo gets a reply if the network is intact, even if the target's agent is down.
 func (n *node) echo(to netip.Addr, nonce uint64) error {
 	if n.mesh.net.passes(n.row.Address, to) && n.mesh.net.passes(to, n.row.Address) {
 		time.AfterFunc(2*delay, func() { n.Answered(to, nonce, time.Now()) })
@@ -195,7 +199,7 @@ func (n *node) entry(key string) (Entry, bool) {
 	return e, ok
 }
 
-// start runs all nodes, which know each other.
+// start runs all nodes and waits for the pools to form.
 func (m *mesh) start() {
 	m.Helper()
 	for _, n := range m.nodes {
@@ -256,7 +260,7 @@ func (n *node) run() {
 	n.mesh.Cleanup(func() { n.end() })
 }
 
-// end stops an agent as planned.
+// end stops an agent gracefully.
 func (n *node) end() {
 	if n.stop == nil {
 		return
@@ -268,7 +272,7 @@ func (n *node) end() {
 	}
 }
 
-// killAgent ends an agent without a word: nothing that it says at its end gets out.
+// killAgent stops an agent and drops its shutdown messages.
 func (m *mesh) killAgent(name string) {
 	n := m.nodes[name]
 	m.net.power(n.row.Address, false)
@@ -283,7 +287,7 @@ func (m *mesh) killNode(name string) {
 	n.end()
 }
 
-// restart starts a node that was killed, or its agent.
+// restart starts a killed node or agent again.
 func (m *mesh) restart(name string) {
 	n := m.nodes[name]
 	m.net.power(n.row.Address, true)
@@ -301,7 +305,8 @@ func (m *mesh) eventually(what string, problem func() string) {
 	}
 }
 
-// waitState waits until every node that runs, but the named ones, sees a state of a node.
+// waitState waits until all nodes, except those in but, see a node in the given
+// state.
 func (m *mesh) waitState(of string, state identity.LivenessState, but ...string) {
 	m.Helper()
 	m.eventually(fmt.Sprintf("%s is %s", of, state), func() string {
@@ -314,7 +319,7 @@ func (m *mesh) waitState(of string, state identity.LivenessState, but ...string)
 	})
 }
 
-// newUnstarted is a node that is not started.
+// newUnstarted returns a Gossip that is not running.
 func newUnstarted(t *testing.T) *Gossip {
 	m := newMesh(t)
 	return m.add("east/self").Gossip
@@ -331,7 +336,7 @@ func threeByThree(t *testing.T) *mesh {
 	return m
 }
 
-// TestNodeDies: known everywhere, by nodes of all clusters, and gone again when it is back.
+// All clusters learn of a node's failure, and of its recovery.
 func TestNodeDies(t *testing.T) {
 	inFakeTime(t, func(t *testing.T) {
 		m := threeByThree(t)
@@ -353,7 +358,7 @@ func TestNodeDies(t *testing.T) {
 	})
 }
 
-// TestAgentDies: the node stays in service, and is watched on.
+// A node whose agent dies stays in service and is still monitored.
 func TestAgentDies(t *testing.T) {
 	inFakeTime(t, func(t *testing.T) {
 		m := threeByThree(t)
@@ -371,7 +376,7 @@ func TestAgentDies(t *testing.T) {
 	})
 }
 
-// TestAgentStops: as planned, and announced.
+// A graceful shutdown is announced and quarantines nothing.
 func TestAgentStops(t *testing.T) {
 	inFakeTime(t, func(t *testing.T) {
 		m := threeByThree(t)
@@ -383,7 +388,8 @@ func TestAgentStops(t *testing.T) {
 	})
 }
 
-// TestDrain: out of service while the agent runs, and left when it stops.
+// A drained node is out of service while its agent runs, and has left once the
+// agent stops.
 func TestDrain(t *testing.T) {
 	inFakeTime(t, func(t *testing.T) {
 		m := threeByThree(t)
@@ -411,7 +417,8 @@ func TestDrain(t *testing.T) {
 	})
 }
 
-// TestClusterDies: out of reach for the others, each by its own speakers' votes, and back when it answers.
+// Each peer's speakers vote a failed cluster unreachable, and restore it when
+// it responds.
 func TestClusterDies(t *testing.T) {
 	inFakeTime(t, func(t *testing.T) {
 		m := threeByThree(t)
@@ -439,7 +446,7 @@ func TestClusterDies(t *testing.T) {
 		if life := m.nodes["north/n1"].liveness("west/n1"); !life.Quarantined {
 			t.Errorf("%+v", life)
 		}
-		time.Sleep(20 * time.Second) // no speaker looks as closely any more as right after a death
+		time.Sleep(20 * time.Second) // until the fast probing after a failure has ended
 		healed := time.Now()
 		for _, name := range west {
 			m.net.power(m.nodes[name].row.Address, true)
@@ -452,7 +459,7 @@ func TestClusterDies(t *testing.T) {
 			}
 			return ""
 		})
-		if took := time.Since(healed); took > 150*time.Millisecond { // in fake time: it is what echoes and news take, not the machine
+		if took := time.Since(healed); took > 150*time.Millisecond { // fake time, so independent of the machine's load
 			t.Errorf("back after %v", took)
 		}
 		reach(identity.ReachControlPlaneDown)
@@ -467,7 +474,8 @@ func TestClusterDies(t *testing.T) {
 	})
 }
 
-// TestNodeDiesInAClusterWithoutAgents: its peers notice, and do not forget.
+// Peers detect a node failure in a cluster without agents, and keep the node
+// quarantined.
 func TestNodeDiesInAClusterWithoutAgents(t *testing.T) {
 	inFakeTime(t, func(t *testing.T) {
 		m := threeByThree(t)
@@ -491,7 +499,7 @@ func TestNodeDiesInAClusterWithoutAgents(t *testing.T) {
 		}
 		out(true)
 		m.killAgent("east/n3")
-		m.restart("east/n3") // it has never had an answer from west/n3
+		m.restart("east/n3") // it has never had a reply from west/n3
 		time.Sleep(2 * time.Minute)
 		out(true)
 		for _, viewer := range []string{"east/n1", "east/n3", "north/n1"} {
@@ -511,7 +519,8 @@ func difference[T comparable](got, want T) string {
 	return fmt.Sprintf("%v, want %v", got, want)
 }
 
-// TestEntries: what a node writes comes to all, and goes from all; what it does not own does not count.
+// Writes and withdrawals reach all nodes. Entries that the sender does not own
+// are rejected.
 func TestEntries(t *testing.T) {
 	inFakeTime(t, func(t *testing.T) {
 		m := threeByThree(t)
@@ -531,7 +540,7 @@ func TestEntries(t *testing.T) {
 			})
 		}
 		have(false)
-		// A large one does not fit a packet.
+		// This entry does not fit in a packet.
 		large := "slices/west/web/shop/n1"
 		owner.owned[large] = true
 		owner.Publish(Entry{Key: large, Version: identity.Version{Incarnation: owner.Incarnation, Sequence: 6}, Value: make([]byte, 20000)})
@@ -549,10 +558,10 @@ func TestEntries(t *testing.T) {
 		owner.Publish(Entry{Key: key, Version: identity.Version{Incarnation: owner.Incarnation, Sequence: 5}, Withdrawn: true})
 		have(true)
 
-		// A liar: another node's address, which it has not, and another node's slice.
-		liar := m.nodes["west/n2"]
-		liar.Publish(Entry{Key: large, Version: identity.Version{Incarnation: liar.Incarnation + 1<<40, Sequence: 1}, Value: []byte("lie")})
-		liar.Publish(Entry{Key: key, Version: identity.Version{Incarnation: liar.Incarnation + 1<<40, Sequence: 2}, Withdrawn: true})
+		// A node forges another node's slice and address.
+		forger := m.nodes["west/n2"]
+		forger.Publish(Entry{Key: large, Version: identity.Version{Incarnation: forger.Incarnation + 1<<40, Sequence: 1}, Value: []byte("lie")})
+		forger.Publish(Entry{Key: key, Version: identity.Version{Incarnation: forger.Incarnation + 1<<40, Sequence: 2}, Withdrawn: true})
 		m.eventually("the lies are refused", func() string {
 			n := m.nodes["west/n3"]
 			n.mu.Lock()
@@ -570,7 +579,7 @@ func TestEntries(t *testing.T) {
 	})
 }
 
-// TestLateComer learns by an exchange what was said before it came.
+// A new node learns earlier updates through a push/pull sync.
 func TestLateComer(t *testing.T) {
 	inFakeTime(t, func(t *testing.T) {
 		m := newMesh(t)
@@ -601,7 +610,7 @@ func TestLateComer(t *testing.T) {
 	})
 }
 
-// TestKeyring: a key is changed without interruption, and no step can be taken too early.
+// A key rotation does not interrupt gossip, and no step can be taken too early.
 func TestKeyring(t *testing.T) {
 	inFakeTime(t, func(t *testing.T) {
 		m := threeByThree(t)

@@ -36,7 +36,8 @@ func (dir *directory) locate(name identity.NodeName, advertised string) (string,
 	return dir.admitted.Load().locate(name, advertised)
 }
 
-// replyAddress returns where to send the response to a node's message with this ReplyTo.
+// replyAddress returns where to send the response to a node's message with this
+// ReplyTo.
 func (dir *directory) replyAddress(from identity.NodeName, replyTo string) string {
 	at, _ := dir.locate(from, replyTo) // an empty address gets no response
 	return at

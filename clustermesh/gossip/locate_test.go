@@ -56,7 +56,7 @@ func (p privatePort) DialTimeout(address string, timeout time.Duration) (net.Con
 }
 
 // equalAddresses starts three clusters with the same node IPs, which reach each
-// other only at stand-ins. linkDown is what Config.LinkDown returns.
+// other only at stand-ins. linkDown is the result of Config.LinkDown.
 func equalAddresses(t *testing.T, linkDown *atomic.Bool) *mesh {
 	m := newMesh(t)
 	for _, c := range []string{"east", "west", "north"} {
@@ -148,7 +148,8 @@ func TestLostLinkIsNotDeadNodes(t *testing.T) {
 			t.Errorf("the problems do not name the link: %q", problems)
 		}
 
-		// Its broadcasts end while the link is down, so only a pull brings this entry.
+		// Its broadcasts end while the link is down, so only a pull brings this
+		// entry.
 		const key = "addresses/west/10.0.1.5"
 		owner.mu.Lock()
 		owner.owned[key] = true

@@ -16,7 +16,7 @@ import (
 	"pgregory.net/rapid"
 )
 
-// A dozen random histories a run; more with -rapid.checks.
+// TestMain limits a run to 12 random histories, unless -rapid.checks is set.
 func TestMain(m *testing.M) {
 	flag.Parse()
 	given := false
@@ -27,7 +27,7 @@ func TestMain(m *testing.M) {
 	os.Exit(m.Run())
 }
 
-// step of a random history.
+// step is one event in a random history.
 type step struct {
 	Do   string
 	Node string
@@ -53,17 +53,18 @@ func steps(t *rapid.T) []step {
 	}), 1, 14).Draw(t, "steps")
 }
 
-// model is what should come of a history: so simple that it is right.
+// model tracks the expected outcome of a history.
 type model struct {
 	*mesh
 	powered, agent, draining map[string]bool
 	entries                  map[string]map[string]string // by owner, key
-	ever                     map[string]map[string]bool   // every value that an owner has given a key
+	ever                     map[string]map[string]bool   // every value that an owner has published
 	sequence                 uint64
 }
 
-// TestModel runs random histories of kills, partitions, restarts and changes. When the network is whole again and all had
-// time to say so: no live backend is quarantined, every dead one is, and what a node owns is what it said last.
+// TestModel runs random histories of kills, partitions, restarts and updates. Once
+// the network has healed and gossip has converged, no live backend is quarantined,
+// every dead one is, and all nodes have each owner's latest entries.
 func TestModel(t *testing.T) {
 	testenv.Release(t, testenv.Large)
 	rapid.Check(t, func(rt *rapid.T) {
@@ -183,7 +184,8 @@ func (m *model) withdraw(name, key string) {
 	n.Publish(Entry{Key: key, Version: identity.Version{Incarnation: n.Incarnation, Sequence: m.sequence}, Withdrawn: true})
 }
 
-// startAgain starts what is not running, as an agent does: it tells all that it has, and that this is all.
+// startAgain starts a stopped agent. Like a real one, it republishes its
+// entries and then calls Complete.
 func (m *model) startAgain(name string) {
 	if m.agent[name] {
 		return
@@ -215,28 +217,28 @@ func (m *model) problem() string {
 	return ""
 }
 
-// checkLiveness compares what a node says of another's life with the truth.
+// checkLiveness compares the viewer's row for a node with the model.
 func (m *model) checkLiveness(viewer, name string) string {
 	life := m.nodes[viewer].liveness(name)
-	say := func(want string) string {
+	describe := func(want string) string {
 		return fmt.Sprintf("%s says of %s, which is %s: %+v; of its cluster: %+v", viewer, name, want, life, m.nodes[viewer].reachOf(life.Cluster))
 	}
 	switch {
 	case m.agent[name]:
 		if life.State != identity.NodeAlive || life.Quarantined != m.draining[name] {
-			return say(fmt.Sprintf("alive, draining %v", m.draining[name]))
+			return describe(fmt.Sprintf("alive, draining %v", m.draining[name]))
 		}
 	case m.powered[name]:
 		if life.Quarantined && !m.draining[name] || life.State == identity.NodeSuspect || life.State == identity.NodeDead {
-			return say("alive but for its agent")
+			return describe("alive but for its agent")
 		}
 	case !life.Quarantined:
-		return say("dead")
+		return describe("dead")
 	}
 	return ""
 }
 
-// checkEntries compares the entries that a node has of another with what that one said last.
+// checkEntries compares the viewer's copy of an owner's entries with the model.
 func (m *model) checkEntries(viewer, owner string) string {
 	n := m.nodes[viewer]
 	n.mu.Lock()

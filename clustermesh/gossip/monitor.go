@@ -150,8 +150,8 @@ func (m *monitor) handleRequest(a probeRequest, now time.Time) {
 	m.detector.probeRequested(a.Subject, n.Address, a.ReplyTo, now)
 }
 
-// handleObservation records another node's observation of a local node. It returns an
-// error if the signature is invalid.
+// handleObservation records another node's observation of a local node. It
+// returns an error if the signature is invalid.
 func (m *monitor) handleObservation(o observation, now time.Time) error {
 	from, known := m.dir.nodes[o.From]
 	if _, subject := m.dir.nodes[o.Subject]; !known || !subject || o.Subject.Cluster != m.cfg.Self.Cluster {

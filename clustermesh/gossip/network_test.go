@@ -12,12 +12,14 @@ import (
 	"github.com/hashicorp/memberlist"
 )
 
-// network joins nodes in memory, so that a test runs in fake time (testing/synctest) and a busy machine changes nothing. It loses
-// packets between any two addresses as it is told. Streams are only refused, as TCP makes up for loss.
+// network connects nodes in memory, so that tests run in fake time
+// (testing/synctest) and are unaffected by load. Packet loss is configurable
+// for each pair of addresses. Streams can fail to connect but lose no data,
+// because TCP retransmits.
 type network struct {
 	mu    sync.Mutex
 	ports map[string]*port
-	cut   map[[2]netip.Addr]float64 // share of packets lost, by direction
+	cut   map[[2]netip.Addr]float64 // loss probability, by direction
 	down  map[netip.Addr]bool       // machines without power
 }
 
@@ -25,7 +27,7 @@ type network struct {
 type port struct {
 	net     *network
 	address netip.AddrPort
-	answer  respondFunc // nil takes nothing
+	answer  respondFunc // may be nil
 	packets chan *memberlist.Packet
 	streams chan net.Conn
 	done    chan struct{}
@@ -46,7 +48,7 @@ func (n *network) open(a netip.AddrPort, answer respondFunc) *port {
 	return p
 }
 
-// lose sets the share of packets that get lost from one address to another.
+// lose sets the loss probability from one address to another.
 func (n *network) lose(from, to netip.Addr, share float64) {
 	n.mu.Lock()
 	defer n.mu.Unlock()
@@ -59,7 +61,7 @@ func (n *network) power(a netip.Addr, on bool) {
 	n.down[a] = !on
 }
 
-// passes tells whether a packet arrives.
+// passes reports whether a packet is delivered.
 func (n *network) passes(from, to netip.Addr) bool {
 	n.mu.Lock()
 	defer n.mu.Unlock()
@@ -115,7 +117,8 @@ func (p *port) DialTimeout(address string, timeout time.Duration) (net.Conn, err
 	return p.DialAddressTimeout(memberlist.Address{Addr: address}, timeout)
 }
 
-// DialAddressTimeout waits for its whole timeout where no packet passes, and is refused at once where nobody listens.
+// DialAddressTimeout blocks for the full timeout if the path is down, and fails
+// immediately if the port is closed.
 func (p *port) DialAddressTimeout(a memberlist.Address, timeout time.Duration) (net.Conn, error) {
 	at, err := netip.ParseAddrPort(a.Addr)
 	if err != nil {
@@ -129,7 +132,8 @@ func (p *port) DialAddressTimeout(a memberlist.Address, timeout time.Duration) (
 		}
 		return nil, fmt.Errorf("%s: %w", a.Addr, os.ErrDeadlineExceeded)
 	}
-	// Not while the port is being closed: nobody would read it, and a pipe has no buffer for what memberlist writes without a deadline.
+	// Exclude a concurrent Shutdown. A pipe is unbuffered and memberlist writes
+	// without a deadline, so an unread connection would block forever.
 	p.net.mu.Lock()
 	defer p.net.mu.Unlock()
 	if to == nil || to.closed() {
@@ -144,7 +148,7 @@ func (p *port) DialAddressTimeout(a memberlist.Address, timeout time.Duration) (
 	}
 }
 
-// connects tells whether TCP gets through, which loss only delays.
+// connects reports whether TCP can connect. Partial loss only delays it.
 func (n *network) connects(a, b netip.Addr) bool {
 	n.mu.Lock()
 	defer n.mu.Unlock()
@@ -160,7 +164,7 @@ func (p *port) closed() bool {
 	}
 }
 
-// Shutdown closes the socket; connections that nobody has accepted end.
+// Shutdown closes the socket and any connections not yet accepted.
 func (p *port) Shutdown() error {
 	p.net.mu.Lock()
 	defer p.net.mu.Unlock()

@@ -12,7 +12,7 @@ import (
 	"causeway/internal/dev/testenv"
 )
 
-// peersOf tells the nodes of a cluster who its peers are, and of the nodes of these.
+// peersOf sets the peers, and the known nodes, on all nodes of a cluster.
 func (m *mesh) peersOf(cluster string, peers ...string) {
 	var rows []identity.Node
 	for _, row := range m.rows() {
@@ -28,7 +28,8 @@ func (m *mesh) peersOf(cluster string, peers ...string) {
 	}
 }
 
-// startAlone starts clusters without peers, and waits until they would have opened the mesh's pool.
+// startAlone starts clusters without peers, and waits for longer than it takes
+// to open the mesh pool.
 func (m *mesh) startAlone() {
 	for cluster := range m.clusters() {
 		m.peersOf(cluster)
@@ -39,7 +40,8 @@ func (m *mesh) startAlone() {
 	time.Sleep(3 * time.Second)
 }
 
-// reachable waits until all nodes of a cluster see another, and returns how long that took.
+// reachable waits until all nodes of a cluster see another, and returns how
+// long that took.
 func (m *mesh) reachable(from, to string) time.Duration {
 	m.Helper()
 	began := time.Now()
@@ -54,7 +56,7 @@ func (m *mesh) reachable(from, to string) time.Duration {
 	return time.Since(began)
 }
 
-// remnants lists what a node still knows of a cluster.
+// remnants lists the state that a node still holds about a cluster.
 func (n *node) remnants(cluster string) (left []string) {
 	for _, p := range n.Overview().Pools {
 		for _, member := range p.Members {
@@ -125,7 +127,8 @@ func namesOf[V any](cluster, what string, m map[identity.NodeName]V) (names []st
 	return names
 }
 
-// waitForgotten waits until nothing of a cluster is left with the nodes of another.
+// waitForgotten waits until no node of the cluster from holds any state about
+// another cluster.
 func (m *mesh) waitForgotten(from, cluster string) time.Duration {
 	m.Helper()
 	began := time.Now()
@@ -135,9 +138,9 @@ func (m *mesh) waitForgotten(from, cluster string) time.Duration {
 				return fmt.Sprintf("%s has %v", name, left)
 			}
 			n.mu.Lock()
-			told := len(n.reaches) > 0 && n.reaches[cluster].Cluster != "" || n.livenesses[cluster+"/n1"].Node != ""
+			reported := len(n.reaches) > 0 && n.reaches[cluster].Cluster != "" || n.livenesses[cluster+"/n1"].Node != ""
 			n.mu.Unlock()
-			if n.row.Cluster == from && told {
+			if n.row.Cluster == from && reported {
 				return name + " has not told of it"
 			}
 		}
@@ -146,7 +149,8 @@ func (m *mesh) waitForgotten(from, cluster string) time.Duration {
 	return time.Since(began)
 }
 
-// checkNoFailures fails if anybody ever found a node other than alive, or another cluster out of reach.
+// checkNoFailures fails the test if any node was ever seen as not alive, or any
+// cluster as unreachable.
 func (m *mesh) checkNoFailures() {
 	m.Helper()
 	for name, n := range m.nodes {
@@ -165,7 +169,8 @@ func (m *mesh) checkNoFailures() {
 	}
 }
 
-// TestPeerComes: two clusters that run become peers, and see each other at once, whoever hears of it first.
+// Two running clusters become peers and reach each other promptly, although one
+// learns of the peering later.
 func TestPeerComes(t *testing.T) {
 	for _, nodes := range []int{1, 9} {
 		t.Run(fmt.Sprint(nodes), func(t *testing.T) {
@@ -195,14 +200,14 @@ func TestPeerComes(t *testing.T) {
 	}
 }
 
-// TestPeerGoes: nothing of it is left with the cluster that has left it, and nobody else notices.
+// All state about a removed peer is dropped, and third clusters are unaffected.
 func TestPeerGoes(t *testing.T) {
 	inFakeTime(t, func(t *testing.T) {
 		m := threeByThree(t)
 		m.peersOf("west", "north")
 		for _, n := range m.nodes {
 			if n.row.Cluster == "east" {
-				n.SetPeers([]string{"north"}) // the store's nodes go later
+				n.SetPeers([]string{"north"}) // its nodes are removed later
 			}
 		}
 		if took := max(m.waitForgotten("east", "west"), m.waitForgotten("west", "east")); took > 600*time.Millisecond {
@@ -231,13 +236,14 @@ func TestPeerGoes(t *testing.T) {
 	})
 }
 
-// TestPeerIsReplaced: one that goes and is back before anything was done about it, as when a new token replaces a connection, is met again.
+// A peer that is removed and immediately added again, as when a new token
+// replaces a connection, rejoins the mesh pool.
 func TestPeerIsReplaced(t *testing.T) {
 	inFakeTime(t, func(t *testing.T) {
 		m := threeByThree(t)
 		m.peersOf("west", "north")
 		m.peersOf("west", "north", "east")
-		time.Sleep(3 * time.Second) // until one that is not met would be missed
+		time.Sleep(3 * time.Second) // long enough to detect a missing member
 		for name, n := range m.nodes {
 			for _, p := range n.Overview().Pools {
 				if p.Name == meshPool && len(p.Members) != 9 {
@@ -249,7 +255,8 @@ func TestPeerIsReplaced(t *testing.T) {
 	})
 }
 
-// TestPeerComesBack: it starts anew, with the same incarnations, and nothing grows.
+// A peer is repeatedly removed and added with the same incarnations, and
+// nothing leaks.
 func TestPeerComesBack(t *testing.T) {
 	testenv.Release(t, testenv.Large)
 	inFakeTime(t, func(t *testing.T) {
@@ -301,7 +308,7 @@ func TestPeerComesBack(t *testing.T) {
 	})
 }
 
-// sizes is all that could grow.
+// sizes describes all state that could leak.
 func (m *mesh) sizes() string {
 	var heap runtime.MemStats
 	runtime.GC()
@@ -323,7 +330,7 @@ func (m *mesh) sizes() string {
 	return out
 }
 
-// TestBlockedPeer: all nodes of a cluster know that UDP does not pass to another, while TCP does.
+// All nodes of a cluster report a peer that is reachable over TCP but not UDP.
 func TestBlockedPeer(t *testing.T) {
 	inFakeTime(t, func(t *testing.T) {
 		m := newMesh(t)
@@ -341,15 +348,15 @@ func TestBlockedPeer(t *testing.T) {
 			m.eventually("blocked", func() string {
 				for name, n := range m.nodes {
 					o := n.Overview()
-					told := slices.ContainsFunc(o.Problems, func(p string) bool { return strings.Contains(p, "works only over TCP") })
-					if n.row.Cluster == "east" && (len(o.Blocked["west"]) != want || told != (want > 0)) {
+					reported := slices.ContainsFunc(o.Problems, func(p string) bool { return strings.Contains(p, "works only over TCP") })
+					if n.row.Cluster == "east" && (len(o.Blocked["west"]) != want || reported != (want > 0)) {
 						return fmt.Sprintf("%s: by %v; %v", name, o.Blocked, o.Problems)
 					}
 				}
 				return ""
 			})
 		}
-		blocked(0.999999, Speakers) // TCP makes up for loss, here
+		blocked(0.999999, Speakers) // on this network, TCP is unaffected by loss below 1
 		blocked(0, 0)
 	})
 }

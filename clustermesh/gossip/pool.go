@@ -191,9 +191,9 @@ func (p *pool) forget(cluster string) (names []identity.NodeName) {
 	return names
 }
 
-// hasStaleMembers reports whether memberlist may have members of a cluster for which wanted
-// returns false, or members that were forgotten. memberlist would not report
-// those as joining if their cluster became a peer again.
+// hasStaleMembers reports whether memberlist may have members of a cluster for
+// which wanted returns false, or members that were forgotten. memberlist would
+// not report those as joining if their cluster became a peer again.
 func (p *pool) hasStaleMembers(wanted func(cluster string) bool) bool {
 	p.mu.Lock()
 	defer p.mu.Unlock()

@@ -99,7 +99,8 @@ func (ps *poolSet) live() []identity.NodeName {
 	live := []identity.NodeName{ps.cfg.Self}
 	if p := ps.active[clusterPool]; p != nil {
 		for name := range p.snapshot() {
-			// A revoked node stays a member for as long as it responds to memberlist.
+			// A revoked node stays a member for as long as it responds to
+			// memberlist.
 			if _, known := ps.dir.nodes[name]; known && name != ps.cfg.Self {
 				live = append(live, name)
 			}

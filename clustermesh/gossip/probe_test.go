@@ -14,7 +14,8 @@ import (
 	"causeway/identity"
 )
 
-// TestProbeAnswers: nodes that are known get answers of the same size, at both ports, 100 a second; others none.
+// Known nodes get equally sized responses on both ports, up to 100 per second.
+// Other hosts get none.
 func TestProbeAnswers(t *testing.T) {
 	inFakeTime(t, func(t *testing.T) {
 		m := newMesh(t)
@@ -22,7 +23,7 @@ func TestProbeAnswers(t *testing.T) {
 		m.add("west/n1")
 		m.start()
 		stranger := netip.MustParseAddr("203.0.113.9")
-		friend := netip.MustParseAddr("198.51.100.7") // of a cluster that is no peer
+		friend := netip.MustParseAddr("198.51.100.7") // in a cluster that is not a peer
 		n.SetNodes(append(m.rows(), identity.Node{Cluster: "south", Name: "n1", Address: friend}))
 		ask := func(from netip.Addr, port uint16, packets int, packet []byte) (answers int) {
 			socket := m.net.open(netip.AddrPortFrom(from, 4711), nil)
@@ -58,7 +59,7 @@ func TestProbeAnswers(t *testing.T) {
 			{"an answer", friend, 7956, probePacket(probeKindResponse, 1, nonce), 1, 0},
 			{"too long", friend, 7956, append(question, 0), 1, 0},
 			{"too short", friend, 7956, question[:31], 1, 0},
-			{"many", friend, 7956, question, 500, 98}, // two have been answered in this second
+			{"many", friend, 7956, question, 500, 98}, // two responses were already sent in this second
 		} {
 			if got := ask(c.from, c.port, c.sent, c.packet); got != c.answers {
 				t.Errorf("%s: %d answers, want %d", c.what, got, c.answers)
@@ -72,7 +73,7 @@ func TestProbeAnswers(t *testing.T) {
 	})
 }
 
-// TestProbe over the kernel's UDP, of either address family.
+// TestProbe uses real UDP sockets, with IPv4 and IPv6.
 func TestProbe(t *testing.T) {
 	t.Run("IPv4", func(t *testing.T) { testProbe(t, "127.0.0.2", "127.0.0.3") })
 	t.Run("IPv6", func(t *testing.T) { testProbe(t, "::1", "::1") })
@@ -106,8 +107,9 @@ func testProbe(t *testing.T, from, to string) {
 		t.Errorf("%v, %v", rtt, err)
 	}
 	t.Logf("round trip %v", rtt)
-	// A port that was free may go to another socket, the probe's own too, and the
-	// kernel owes nobody a refusal. So one of several is enough.
+	// Another socket, even the probe's own, may take the free port, and the
+	// kernel need not send an ICMP error. One rejection in several attempts is
+	// therefore enough.
 	for range 5 {
 		closed := netip.AddrPortFrom(answers.Address, freePort(t, answers.Address))
 		if _, err = asks.Probe(t.Context(), closed); errors.Is(err, ErrNobodyListens) {
@@ -117,8 +119,8 @@ func testProbe(t *testing.T, from, to string) {
 	t.Errorf("a closed port: %v", err)
 }
 
-// freePort is one that nobody had a moment ago, neither of UDP nor of TCP: any
-// connection that a program makes takes one of TCP.
+// freePort returns a port that was just free for both UDP and TCP. Both are
+// checked because any outgoing connection occupies a TCP port.
 func freePort(t *testing.T, at netip.Addr) uint16 {
 	t.Helper()
 	for range 100 {

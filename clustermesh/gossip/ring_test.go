@@ -21,7 +21,8 @@ func east(t *testing.T) *mesh {
 	return m
 }
 
-// haveRing waits until all nodes that run have these keys and none else, here and in their files.
+// haveRing waits until all running nodes have exactly these keys, in memory and
+// in their key files.
 func (m *mesh) haveRing(keys [][]byte) {
 	m.Helper()
 	m.eventually("the ring", func() string {
@@ -35,7 +36,7 @@ func (m *mesh) haveRing(keys [][]byte) {
 	})
 }
 
-// TestFirstKey: a node without a key file makes one, and keeps it.
+// A node without a key file generates a key and persists it.
 func TestFirstKey(t *testing.T) {
 	path := filepath.Join(t.TempDir(), "gossip.keys")
 	ring, err := keyFile(path).readOrCreate()
@@ -54,7 +55,8 @@ func TestFirstKey(t *testing.T) {
 	}
 }
 
-// TestRing: everybody has the time of the last change, also after a restart, and only who made it tells of it.
+// All nodes have the time of the last change, even after a restart. Only the
+// node that made the change calls RingChanged.
 func TestRing(t *testing.T) {
 	inFakeTime(t, func(t *testing.T) {
 		m := east(t)
@@ -73,7 +75,7 @@ func TestRing(t *testing.T) {
 				t.Errorf("%s: of %d, not %d; told of %d", name, other.Ring().At, at, len(other.rings))
 			}
 		}
-		n.Ring().Keys[0][0]++ // is a copy
+		n.Ring().Keys[0][0]++ // modifies only a copy
 		m.killAgent("east/n2")
 		m.restart("east/n2")
 		if r := m.nodes["east/n2"].Ring(); r.At != at {
@@ -91,7 +93,8 @@ func TestRing(t *testing.T) {
 	})
 }
 
-// TestLearnRing: a node that was away while keys were changed is in the pool again once it has the ring.
+// A node that was down during a key rotation rejoins the pool once it gets the
+// keyring.
 func TestLearnRing(t *testing.T) {
 	inFakeTime(t, func(t *testing.T) {
 		m := east(t)
@@ -119,7 +122,7 @@ func TestLearnRing(t *testing.T) {
 	})
 }
 
-// TestOldRingByGossip: what another node has kept of an earlier change undoes nothing.
+// A gossiped keyring that is not newer does not replace the current one.
 func TestOldRingByGossip(t *testing.T) {
 	m := newMesh(t)
 	g, other := m.add("east/n1").Gossip, m.add("east/n2").Gossip
@@ -144,7 +147,8 @@ func TestOldRingByGossip(t *testing.T) {
 	}
 }
 
-// TestAdoptRing: a cluster changes to another mesh's keys soon, and nobody misses anybody meanwhile.
+// A cluster switches to another mesh's keys quickly, and no node is suspected
+// meanwhile.
 func TestAdoptRing(t *testing.T) {
 	inFakeTime(t, func(t *testing.T) {
 		m := east(t)
@@ -174,7 +178,7 @@ func TestAdoptRing(t *testing.T) {
 	})
 }
 
-// TestAdoptRingWithoutANode: one that is down does not stop it; one that has just died only until it is missed.
+// A dead node delays a rotation only until its failure is detected.
 func TestAdoptRingWithoutANode(t *testing.T) {
 	inFakeTime(t, func(t *testing.T) {
 		m := east(t)
@@ -189,13 +193,13 @@ func TestAdoptRingWithoutANode(t *testing.T) {
 	})
 }
 
-// TestAdoptRingFails: the own keys stay in use, whenever it is that time runs out.
+// The old keys stay in use, whichever step times out.
 func TestAdoptRingFails(t *testing.T) {
 	inFakeTime(t, func(t *testing.T) {
 		m := east(t)
 		n := m.nodes["east/n1"]
 		theirs := NewKey()
-		// Time ends before an answer can be there, which takes two delays.
+		// The timeout is shorter than one RTT.
 		ctx, cancel := context.WithTimeout(t.Context(), delay)
 		defer cancel()
 		err := n.AdoptRing(ctx, [][]byte{theirs})

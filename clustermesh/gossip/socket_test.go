@@ -32,11 +32,13 @@ func openSocket(t *testing.T, at string) *socket {
 
 func takeNothing([]byte, netip.Addr) ([]byte, bool) { return nil, false }
 
-// TestSocket carries packets and a connection over the kernel's network, of either address family.
+// TestSocket sends packets and opens a connection on real sockets, with IPv4
+// and IPv6.
 func TestSocket(t *testing.T) {
 	for _, at := range []string{"127.0.0.1", "::1"} {
 		a, b := openSocket(t, at), openSocket(t, at)
-		// The second must leave the first as it was, which is still to be read.
+		// The second packet must not overwrite the first, which has not been
+		// read yet.
 		first, second := strings.Repeat("first", 200), "second"
 		for _, text := range []string{first, second} {
 			if _, err := a.WriteTo([]byte(text), b.at.String()); err != nil {
@@ -56,7 +58,7 @@ func TestSocket(t *testing.T) {
 	}
 }
 
-// TestSocketUsesItsDialer, which knows how to cross paths that lose large packets.
+// The configured dialer must be used, because it tolerates path MTU black holes.
 func TestSocketUsesItsDialer(t *testing.T) {
 	a, b := openSocket(t, "127.0.0.1"), openSocket(t, "127.0.0.1")
 	used := false
@@ -69,7 +71,7 @@ func TestSocketUsesItsDialer(t *testing.T) {
 	_ = conn.Close()
 }
 
-// TestSocketMakesLittleGarbage: what a packet leaves behind follows from its size, not from that of the largest.
+// The allocation per packet depends on its size, not on the maximum packet size.
 func TestSocketMakesLittleGarbage(t *testing.T) {
 	a, b := openSocket(t, "127.0.0.1"), openSocket(t, "127.0.0.1")
 	const packets = 200
@@ -88,7 +90,7 @@ func TestSocketMakesLittleGarbage(t *testing.T) {
 	}
 }
 
-// brokenConn fails until it is mended, and counts how often it was read.
+// brokenConn counts reads, which fail until fixed is set.
 type brokenConn struct {
 	reads  atomic.Int64
 	fixed  atomic.Bool
@@ -112,7 +114,8 @@ func (c *brokenConn) Accept() (net.Conn, error) {
 }
 func (c *brokenConn) Addr() net.Addr { return nil }
 
-// TestSocketWaitsAfterAFailure: a port that cannot be read must not take a whole processor, and works again when that is over.
+// Persistent read errors must not spin a CPU, and the socket recovers when they
+// end.
 func TestSocketWaitsAfterAFailure(t *testing.T) {
 	inFakeTime(t, func(t *testing.T) {
 		conn, streams := &brokenConn{}, &brokenConn{closed: make(chan struct{})}

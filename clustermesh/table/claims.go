@@ -28,7 +28,7 @@ func PutClaim(txn statedb.WriteTxn, t *Tables, claim identity.Address) error {
 	if _, err := Put(txn, t.Claims, claim, Equal); err != nil {
 		return err
 	}
-	return settleClaims(txn, t, claim.Cluster, claim.Prefix)
+	return resolveClaims(txn, t, claim.Cluster, claim.Prefix)
 }
 
 // DropClaim removes a node's claim. Another node's claim to the IP is not
@@ -38,12 +38,12 @@ func DropClaim(txn statedb.WriteTxn, t *Tables, node identity.NodeName, ip netip
 	if err := Remove(txn, t.Claims, claimsPrefix(node.Cluster, prefix)+node.Node); err != nil {
 		return err
 	}
-	return settleClaims(txn, t, node.Cluster, prefix)
+	return resolveClaims(txn, t, node.Cluster, prefix)
 }
 
-// settleClaims makes the latest claim the IP's address row. A node's own IP
+// resolveClaims makes the latest claim the IP's address row. A node's own IP
 // takes precedence: nodes and pods may get their addresses from one subnet.
-func settleClaims(txn statedb.WriteTxn, t *Tables, cluster string, ip netip.Prefix) error {
+func resolveClaims(txn statedb.WriteTxn, t *Tables, cluster string, ip netip.Prefix) error {
 	key := t.Addresses.Key(identity.Address{Cluster: cluster, Prefix: ip})
 	if row, _, ok := t.Addresses.Get(txn, t.Addresses.ByKey(key)); ok && row.Object.Identity.Reserved() {
 		return nil
@@ -66,10 +66,10 @@ func settleClaims(txn statedb.WriteTxn, t *Tables, cluster string, ip netip.Pref
 }
 
 // DropNodeAddress removes the row of a node's own IP or CIDR. If a pod has
-// claimed the IP since, its row takes the place.
+// claimed the IP since, the pod's row replaces it.
 func DropNodeAddress(txn statedb.WriteTxn, t *Tables, a identity.Address) error {
 	if err := Remove(txn, t.Addresses, t.Addresses.Key(a)); err != nil {
 		return err
 	}
-	return settleClaims(txn, t, a.Cluster, a.Prefix)
+	return resolveClaims(txn, t, a.Cluster, a.Prefix)
 }

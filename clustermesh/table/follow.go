@@ -25,7 +25,7 @@ import (
 type Follow struct {
 	tables *Tables
 	inputs []Input
-	again  bell
+	again  notifier
 
 	mu    sync.Mutex
 	after []func()
@@ -33,16 +33,18 @@ type Follow struct {
 
 // Input is a source of changes for a Follow. See Each and When.
 type Input struct {
-	table statedb.TableMeta // that it reads; nil if it reads none
+	table statedb.TableMeta // nil if the input is not a table
 	open  func(txn statedb.WriteTxn) (reader, error)
 }
 
 // reader reads an input, from one goroutine.
 type reader struct {
-	// ask returns what else to wait for, before anything is looked at; nil if there
-	// is nothing. fired tells whether what it returned last has closed since.
-	ask func(fired bool) <-chan struct{}
-	// next handles what has changed, and returns what closes when more has.
+	// ask, if not nil, is called before any state is read, and returns an
+	// additional channel to wait for, or nil. fired is true if its previous
+	// channel has fired.
+	arm func(fired bool) <-chan struct{}
+	// next handles the pending changes, and returns a channel that is closed
+	// when there are more.
 	next  func(read statedb.ReadTxn) (more <-chan struct{}, err error)
 	close func()
 }
@@ -61,8 +63,8 @@ func Each[T any](rows Table[T], f func(read statedb.ReadTxn, row T, gone bool) e
 			return reader{}, err
 		}
 		return reader{close: changes.Close, next: func(read statedb.ReadTxn) (<-chan struct{}, error) {
-			news, more := changes.Next(read)
-			for change := range news {
+			batch, more := changes.Next(read)
+			for change := range batch {
 				if err := f(read, change.Object.Object, change.Deleted); err != nil {
 					return nil, err
 				}
@@ -80,7 +82,7 @@ func When(next func() <-chan struct{}, f func(read statedb.ReadTxn) error) Input
 		last, due := next(), false
 		return reader{
 			close: func() {},
-			ask: func(fired bool) <-chan struct{} {
+			arm: func(fired bool) <-chan struct{} {
 				before := last
 				last = next()
 				select {
@@ -114,17 +116,18 @@ func (f *Follow) Run(ctx context.Context, step func(read statedb.ReadTxn) (again
 	if err != nil {
 		return err
 	}
-	asked := make([]<-chan struct{}, len(readers))
+	armed := make([]<-chan struct{}, len(readers))
 	var fired []<-chan struct{}
 	for {
 		watch := statedb.NewWatchSet()
-		// First of all, so that whoever calls Again or After from now on has a round to come.
+		// This comes first, so that any later call to Again or After causes
+		// another iteration.
 		watch.Add(f.again.next())
 		after := f.takeAfter()
 		for i, r := range readers {
-			if r.ask != nil {
-				asked[i] = r.ask(slices.Contains(fired, asked[i]))
-				add(watch, asked[i])
+			if r.arm != nil {
+				armed[i] = r.arm(slices.Contains(fired, armed[i]))
+				addWatch(watch, armed[i])
 			}
 		}
 		read := f.tables.DB.ReadTxn()
@@ -133,7 +136,7 @@ func (f *Follow) Run(ctx context.Context, step func(read statedb.ReadTxn) (again
 			if err != nil {
 				return err
 			}
-			add(watch, more)
+			addWatch(watch, more)
 		}
 		until, err := step(read)
 		if err != nil {
@@ -142,33 +145,33 @@ func (f *Follow) Run(ctx context.Context, step func(read statedb.ReadTxn) (again
 		for _, done := range after {
 			done()
 		}
-		fired = wait(ctx, watch, until)
+		fired = waitAny(ctx, watch, until)
 		if ctx.Err() != nil {
 			return nil
 		}
 	}
 }
 
-// add has a channel waited for, if there is one.
-func add(watch *statedb.WatchSet, c <-chan struct{}) {
+// addWatch adds c to watch, unless c is nil.
+func addWatch(watch *statedb.WatchSet, c <-chan struct{}) {
 	if c != nil {
 		watch.Add(c)
 	}
 }
 
-// wait returns those of the channels that have closed, none if it is time before.
-func wait(ctx context.Context, watch *statedb.WatchSet, until time.Time) []<-chan struct{} {
+// waitAny returns the channels that have closed, or none if until passes first.
+func waitAny(ctx context.Context, watch *statedb.WatchSet, until time.Time) []<-chan struct{} {
 	if !until.IsZero() {
 		var done context.CancelFunc
 		ctx, done = context.WithDeadline(ctx, until)
 		defer done()
 	}
-	closed, _ := watch.Wait(ctx, 0) // It fails if ctx ends, which Run sees.
+	closed, _ := watch.Wait(ctx, 0) // Run checks ctx itself.
 	return closed
 }
 
-// open begins to read all inputs at one moment, so that no change is between two
-// of them. If one fails, it returns those that are open already.
+// open opens all inputs in one transaction, so that no change falls between two
+// of them. On error, it also returns the readers that must be closed.
 func (f *Follow) open() (readers []reader, err error) {
 	var tables []statedb.TableMeta
 	for _, in := range f.inputs {
@@ -193,7 +196,7 @@ func (f *Follow) open() (readers []reader, err error) {
 
 // Again schedules another call to step, even if nothing has changed. It never
 // blocks.
-func (f *Follow) Again() { f.again.ring() }
+func (f *Follow) Again() { f.again.notify() }
 
 // After arranges for Run to call done once the current table contents have been
 // processed, unless ctx is done by then. It never blocks.
@@ -205,7 +208,7 @@ func (f *Follow) After(ctx context.Context, done func()) {
 		}
 	})
 	f.mu.Unlock()
-	f.again.ring()
+	f.again.notify()
 }
 
 func (f *Follow) takeAfter() []func() {

@@ -54,7 +54,8 @@ func start(t *testing.T, f *Follow, step func(statedb.ReadTxn) (time.Time, error
 
 func nothing(statedb.ReadTxn) (time.Time, error) { return time.Time{}, nil }
 
-// TestNothingIsMissedBetweenTwoInputs deletes a row when one input is being read already, and the row's own is not.
+// TestNothingIsMissedBetweenTwoInputs deletes a row after the first input has
+// been opened, but before the row's own input is.
 func TestNothingIsMissedBetweenTwoInputs(t *testing.T) {
 	tables := newTestTables(t)
 	insert(t, tables, tables.Services, named("shop"))
@@ -70,7 +71,7 @@ func TestNothingIsMissedBetweenTwoInputs(t *testing.T) {
 			txn.Commit()
 		}()
 		select {
-		case <-deleted: // It is too late to hear of it.
+		case <-deleted: // The deletion happened before the input was opened, and is missed.
 		case <-time.After(50 * time.Millisecond):
 		}
 		return reader{close: func() {}, next: func(statedb.ReadTxn) (<-chan struct{}, error) { return nil, nil }}, nil
@@ -97,7 +98,7 @@ func TestInputsAreReadInOrderAsAtOneMoment(t *testing.T) {
 		start(t, NewFollow(tables,
 			Each(tables.Services, func(read statedb.ReadTxn, s lb.Service, _ bool) error {
 				seen = append(seen, "service "+s.Name.Name)
-				if s.Name.Name == "shop" { // What is written meanwhile is for the next round.
+				if s.Name.Name == "shop" { // A concurrent write is seen in the next iteration.
 					insert(t, tables, tables.Backends, lb.Backend{Service: s.Name, Slice: "late"})
 				}
 				return nil
@@ -127,7 +128,8 @@ func TestInputsAreReadInOrderAsAtOneMoment(t *testing.T) {
 	})
 }
 
-// TestAfterWaitsForAWholeRound asks in the middle of a round, which has read its inputs already.
+// TestAfterWaitsForAWholeRound calls After during an iteration that has already
+// read its inputs.
 func TestAfterWaitsForAWholeRound(t *testing.T) {
 	bubble.Test(t, func(t *testing.T) {
 		tables := newTestTables(t)
@@ -157,7 +159,8 @@ func TestAfterWaitsForAWholeRound(t *testing.T) {
 	})
 }
 
-// TestNothingIsMissedWhileALookIsTaken has what is looked at change during the look.
+// TestNothingIsMissedWhileALookIsTaken changes the watched state while it is
+// being read.
 func TestNothingIsMissedWhileALookIsTaken(t *testing.T) {
 	bubble.Test(t, func(t *testing.T) {
 		var value int
@@ -165,7 +168,7 @@ func TestNothingIsMissedWhileALookIsTaken(t *testing.T) {
 		change := func() {
 			value++
 			before := changed
-			changed = make(chan struct{}) // first, as the loop asks for it when the former closes
+			changed = make(chan struct{}) // first, because the loop fetches it when the previous one closes
 			close(before)
 		}
 		var seen []int

@@ -37,7 +37,8 @@ func PutNodeAddresses(txn statedb.WriteTxn, t *Tables, node identity.Node) error
 	}
 	if node.OtherAddress.IsValid() && !node.AddressAliased {
 		row.Prefix = netip.PrefixFrom(node.OtherAddress, node.OtherAddress.BitLen())
-		// Two nodes name one where it moves between them. The last one has it, but never where another's tunnels end.
+		// Two nodes list the same address while it moves between them. The last
+		// writer wins, unless it is a node's tunnel endpoint.
 		if old, _, ok := t.Addresses.Get(txn, t.Addresses.ByKey(t.Addresses.Key(row))); !ok || old.Object.NodeAddress != node.OtherAddress {
 			want[t.Addresses.Key(row)] = struct{}{}
 			if _, err := Put(txn, t.Addresses, row, Equal); err != nil {
@@ -52,13 +53,14 @@ func PutNodeAddresses(txn statedb.WriteTxn, t *Tables, node identity.Node) error
 			return err
 		}
 	}
-	// What the node no longer has goes; where its pods are reached follows its address.
+	// Remove the node's stale rows, and update its pods' rows to its current
+	// address.
 	for _, old := range t.AddressesOf(txn, node.NodeName()) {
 		address := old.Object
 		_, wanted := want[t.Addresses.Key(address)]
 		switch {
 		case wanted:
-		case address.Identity.Reserved(): // of the node itself; pods have identities of the cluster's
+		case address.Identity.Reserved(): // the node's own row; pods have cluster identities
 			if err := DropNodeAddress(txn, t, address); err != nil {
 				return err
 			}
@@ -79,15 +81,15 @@ func (t *Tables) AddressesOf(txn statedb.ReadTxn, node identity.NodeName) []*Row
 
 // KnownNodes returns a view of all clusters' accepted nodes, for use by an
 // identity.Channel.
-func (t *Tables) KnownNodes(txn statedb.ReadTxn) identity.Nodes { return nodesIn{txn, t} }
+func (t *Tables) KnownNodes(txn statedb.ReadTxn) identity.Nodes { return nodeSnapshot{txn, t} }
 
-// nodesIn answers what a channel asks of the nodes that were accepted, of all clusters.
-type nodesIn struct {
+// nodeSnapshot implements identity.Nodes on a snapshot of the nodes table.
+type nodeSnapshot struct {
 	txn    statedb.ReadTxn
 	tables *Tables
 }
 
-func (n nodesIn) ByName(name identity.NodeName) (identity.Node, bool) {
+func (n nodeSnapshot) ByName(name identity.NodeName) (identity.Node, bool) {
 	row, _, ok := n.tables.Nodes.Get(n.txn, n.tables.Nodes.ByKey(name.String()))
 	if !ok {
 		return identity.Node{}, false
@@ -95,7 +97,7 @@ func (n nodesIn) ByName(name identity.NodeName) (identity.Node, bool) {
 	return row.Object, true
 }
 
-func (n nodesIn) ByAddress(a netip.Addr) (identity.Node, bool) {
+func (n nodeSnapshot) ByAddress(a netip.Addr) (identity.Node, bool) {
 	row, _, ok := n.tables.Nodes.Get(n.txn, n.tables.nodesByAddress(a.String()))
 	if !ok {
 		return identity.Node{}, false
@@ -103,7 +105,7 @@ func (n nodesIn) ByAddress(a netip.Addr) (identity.Node, bool) {
 	return row.Object, true
 }
 
-func (n nodesIn) ByKey(key identity.WireGuardKey) (identity.Node, bool) {
+func (n nodeSnapshot) ByKey(key identity.WireGuardKey) (identity.Node, bool) {
 	row, _, ok := n.tables.Nodes.Get(n.txn, n.tables.nodesByTunnelKey(key.String()))
 	if !ok {
 		return identity.Node{}, false
@@ -111,7 +113,7 @@ func (n nodesIn) ByKey(key identity.WireGuardKey) (identity.Node, bool) {
 	return row.Object, true
 }
 
-func (n nodesIn) Overlapping(p netip.Prefix) iter.Seq[identity.Node] {
+func (n nodeSnapshot) Overlapping(p netip.Prefix) iter.Seq[identity.Node] {
 	nodes, byPrefix, bits := n.tables.Nodes, n.tables.nodesByPrefix, prefixBits(p)
 	return func(yield func(identity.Node) bool) {
 		for length := 1; length <= len(bits); length++ {

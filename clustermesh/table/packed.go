@@ -15,9 +15,9 @@ import (
 	"causeway/internal/packed"
 )
 
-// packedTable is a StateDB table for the rows of which there is one per endpoint
-// in the mesh. StateDB's own take about 1 KB per row with two indexes, most of
-// it tree nodes and their watch channels. These take about 100 bytes.
+// packedTable is a StateDB table for the rows of which there is one per endpoint in
+// the mesh. StateDB's own tables take about 1 KB per row with two indexes, most of
+// it tree nodes and their watch channels. A packed table takes about 100 bytes.
 //
 // The rows are in immutable trees, whose roots are the only object of a StateDB
 // table. So locks, snapshots, commits and aborts are StateDB's, and cover both
@@ -48,9 +48,9 @@ type packedRows struct {
 	// indexes have one key for each row and value: VALUE, 0, PRIMARY KEY.
 	indexes []packed.Tree[packed.NoTag]
 	// deleted has the rows whose deletion a change iterator has yet to report.
-	// kept is its size after it was last pruned.
-	deleted packed.Tree[*cell]
-	kept    int
+	// prunedLen is its size after it was last pruned.
+	deleted   packed.Tree[*cell]
+	prunedLen int
 	// pending is shared by the rows that were written at about the same time.
 	pending *Status
 }
@@ -58,7 +58,7 @@ type packedRows struct {
 // cell is the part of a packed row that all its copies share.
 type cell struct {
 	revision statedb.Revision
-	answer   atomic.Pointer[Status]
+	result   atomic.Pointer[Status]
 }
 
 func (c *cell) Revision() uint64 { return c.revision }
@@ -237,7 +237,7 @@ func (t *packedTable[T]) Insert(txn statedb.WriteTxn, row *Row[T]) (*Row[T], boo
 	old := t.find(v, record[0])
 	v.revision++
 	c := &cell{revision: v.revision}
-	c.answer.Store(statusOf(v, row))
+	c.result.Store(statusOf(v, row))
 	row.cell = c
 	v.rows, v.deleted = v.rows.Put(record, c), v.deleted.Delete(record[0])
 	t.reindex(v, key, old, row)
@@ -260,7 +260,7 @@ func (t *packedTable[T]) Delete(txn statedb.WriteTxn, row *Row[T]) (*Row[T], boo
 	t.reindex(v, key, old, nil)
 	if t.readers.oldest() < v.revision {
 		c := &cell{revision: v.revision}
-		c.answer.Store(old.cell.answer.Load())
+		c.result.Store(old.cell.result.Load())
 		v.deleted = v.deleted.Put(t.codec.Encode(key, &old.Object), c)
 	}
 	return old, true, nil
@@ -364,7 +364,7 @@ func (t *packedTable[T]) LowerBound(txn statedb.ReadTxn, q statedb.Query[*Row[T]
 func (t *packedTable[T]) LowerBoundWatch(txn statedb.ReadTxn, q statedb.Query[*Row[T]]) (iter.Seq2[*Row[T], statedb.Revision], <-chan struct{}) {
 	if name, key := parseQuery(q); name == statedb.RevisionIndex {
 		v, changed := t.read(txn)
-		return t.decode(since(v.rows, max(binary.BigEndian.Uint64(key), 1)-1)), changed
+		return t.decode(writtenSince(v.rows, max(binary.BigEndian.Uint64(key), 1)-1)), changed
 	}
 	return t.query(txn, q, matchFrom)
 }

@@ -28,7 +28,7 @@ func listing(rows iter.Seq2[*Row[item], statedb.Revision]) (all []string) {
 }
 
 // TestPackedTableMatchesStateDB applies the same random transactions to both
-// kinds of table, and compares all that readers see.
+// kinds of table, and compares everything that readers see.
 func TestPackedTableMatchesStateDB(t *testing.T) {
 	db := statedb.New()
 	key, byGroup := func(i item) string { return i.Key }, stringIndex("group", false, func(i item) string { return i.Group })
@@ -143,8 +143,8 @@ func liveBytes() int {
 	return int(m.HeapAlloc)
 }
 
-// TestMemoryPerEndpoint: an endpoint's address, backend and target fit in 450
-// bytes, and a deleted one leaves nothing behind once readers have seen that.
+// An endpoint's address, backend and target fit in 450 bytes, which are freed
+// once readers have seen its deletion.
 func TestMemoryPerEndpoint(t *testing.T) {
 	const endpoints = 20_000
 	tables, err := NewTables()

@@ -48,18 +48,18 @@ func (r *changeReaders) oldest() statedb.Revision {
 // pruneDeleted drops the deletions up to a revision. If some must stay, it waits
 // until their number has doubled, which keeps the cost per deletion constant.
 func (v *packedRows) pruneDeleted(upTo statedb.Revision) {
-	if v.deleted.Newest() > upTo && v.deleted.Len() <= 2*v.kept {
+	if v.deleted.Newest() > upTo && v.deleted.Len() <= 2*v.prunedLen {
 		return
 	}
-	var kept packed.Tree[*cell]
-	for c := range since(v.deleted, upTo) {
-		kept = kept.Put(c.Fields, c.Tag)
+	var remaining packed.Tree[*cell]
+	for c := range writtenSince(v.deleted, upTo) {
+		remaining = remaining.Put(c.Fields, c.Tag)
 	}
-	v.deleted, v.kept = kept, kept.Len()
+	v.deleted, v.prunedLen = remaining, remaining.Len()
 }
 
-// since iterates in revision order over the rows written after a revision.
-func since(rows packed.Tree[*cell], revision statedb.Revision) iter.Seq[*packed.Cursor[*cell]] {
+// writtenSince iterates in revision order over the rows written after a revision.
+func writtenSince(rows packed.Tree[*cell], revision statedb.Revision) iter.Seq[*packed.Cursor[*cell]] {
 	return func(yield func(*packed.Cursor[*cell]) bool) {
 		c, recent := packed.NewCursor[*cell](), rows.Since(revision)
 		defer c.Close()
@@ -74,8 +74,8 @@ func since(rows packed.Tree[*cell], revision statedb.Revision) iter.Seq[*packed.
 // packedChanges is a statedb.ChangeIterator.
 type packedChanges[T any] struct {
 	table *packedTable[T]
-	// written and deleted are the revisions up to which it has reported each
-	// kind of change. They differ until it has reported the initial rows.
+	// written and deleted are the revisions up to which the iterator has reported
+	// each kind of change. They differ until it has reported the initial rows.
 	written statedb.Revision
 	deleted *atomic.Uint64
 }

@@ -9,17 +9,18 @@ import (
 	"time"
 )
 
-// maxRefusals bounds how many refused keys are remembered of each channel; more are only counted,
-// so that a peer cannot fill an agent's memory.
+// maxRefusals limits the rejected keys recorded per channel, so that a peer
+// cannot exhaust an agent's memory. Further rejections are only counted.
 const maxRefusals = 1000
 
-// maxRefusalText bounds the key and the reason that are kept of a refusal, in bytes each; the longest key of ours has
-// less than 300.
+// maxRefusalText limits the recorded key and reason, in bytes each. Valid keys
+// are shorter than 300 bytes.
 const maxRefusalText = 600
 
-// messageShown is how long a refused message is. It stands nowhere, so nothing
-// would end its refusal, and it may only have overtaken its sender's new entry.
-const messageShown = 20 * time.Second
+// messageTTL is how long a rejected gossip message is reported. It is not
+// stored in etcd, so no deletion would clear it, and it may only have overtaken
+// its sender's new node entry.
+const messageTTL = 20 * time.Second
 
 // Refusal records a rejected entry and the reason.
 type Refusal struct {
@@ -31,7 +32,7 @@ type Refusal struct {
 	message bool
 }
 
-func (r Refusal) isOver() bool { return r.message && time.Since(r.Last) > messageShown }
+func (r Refusal) expired() bool { return r.message && time.Since(r.Last) > messageTTL }
 
 // Refusals tracks rejected entries that still exist in etcd, and recently
 // rejected gossip messages. It is safe for concurrent use.
@@ -59,7 +60,7 @@ func (r *Refusals) AddMessage(cluster, key string, reason error) {
 }
 
 func (r *Refusals) add(cluster, key string, reason error, message bool) bool {
-	key, text := shorten(key), shorten(reason.Error())
+	key, text := truncate(key), truncate(reason.Error())
 	r.mu.Lock()
 	defer r.mu.Unlock()
 	keys := r.byKey[cluster]
@@ -85,7 +86,7 @@ func (r *Refusals) add(cluster, key string, reason error, message bool) bool {
 func (r *Refusals) Clear(cluster, key string) {
 	r.mu.Lock()
 	defer r.mu.Unlock()
-	delete(r.byKey[cluster], shorten(key))
+	delete(r.byKey[cluster], truncate(key))
 }
 
 // Forget removes all rejections for a cluster that is no longer watched.
@@ -96,7 +97,7 @@ func (r *Refusals) Forget(cluster string) {
 	delete(r.total, cluster)
 }
 
-func shorten(s string) string {
+func truncate(s string) string {
 	if len(s) <= maxRefusalText {
 		return s
 	}
@@ -116,7 +117,7 @@ func (r *Refusals) List() []Refusal {
 	defer r.mu.Unlock()
 	var out []Refusal
 	for _, keys := range r.byKey {
-		maps.DeleteFunc(keys, func(_ string, refusal Refusal) bool { return refusal.isOver() })
+		maps.DeleteFunc(keys, func(_ string, refusal Refusal) bool { return refusal.expired() })
 		for _, refusal := range keys {
 			out = append(out, refusal)
 		}

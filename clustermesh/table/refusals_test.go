@@ -8,8 +8,8 @@ import (
 	"causeway/testbed/bubble"
 )
 
-// A node that got a new range told of a pod before its entry came, and status
-// said so until the agent was restarted.
+// A pod's gossip may overtake the node entry with its new CIDR. Status must not
+// report that rejection forever.
 func TestRefusedMessagesAreForgotten(t *testing.T) {
 	bubble.Test(t, func(t *testing.T) {
 		r := NewRefusals()
@@ -21,7 +21,7 @@ func TestRefusedMessagesAreForgotten(t *testing.T) {
 			"again by gossip; once by gossip; stored in the store; ",
 			"again by gossip; stored in the store; ",
 		} {
-			time.Sleep(messageShown * 2 / 3)
+			time.Sleep(messageTTL * 2 / 3)
 			r.AddMessage("west", "again", errors.New("by gossip"))
 			got := ""
 			for _, refusal := range r.List() {

@@ -11,9 +11,9 @@ import (
 // compare rows by pointer: the large tables return a copy on each read.
 type Row[T any] struct {
 	Object T
-	since  int64 // when it was written, in nanoseconds since 1970
-	answer atomic.Pointer[Status]
-	// cell replaces since and answer in a packed table, where a Row is a copy.
+	since  int64 // write time, in Unix nanoseconds
+	result atomic.Pointer[Status]
+	// cell replaces since and result in a packed table, where a Row is a copy.
 	cell *cell
 }
 
@@ -52,7 +52,7 @@ func (r *Row[T]) Answer(s *Status) { r.status().Store(s) }
 
 func (r *Row[T]) status() *atomic.Pointer[Status] {
 	if r.cell != nil {
-		return &r.cell.answer
+		return &r.cell.result
 	}
-	return &r.answer
+	return &r.result
 }

@@ -10,9 +10,9 @@ import (
 	"causeway/lb"
 )
 
-// PutSlice replaces a slice's rows in the backends table. Of up to a hundred,
-// usually one has changed. So it compares digests, and reads and writes only the
-// rows that differ.
+// PutSlice replaces a slice's rows in the backends table. Usually only one of
+// up to a hundred has changed, so it compares digests, and reads and writes
+// only the rows that differ.
 func PutSlice(txn statedb.WriteTxn, t *Tables, slice lb.Slice) error {
 	rows := t.Backends.RWTable.(*packedTable[lb.Backend])
 	var backend lb.Backend

@@ -43,9 +43,9 @@ type Access[T any] interface {
 
 // access implements Access.
 type access[T any] struct {
-	rows     statedb.RWTable[*Row[T]]
-	byKey    func(string) statedb.Query[*Row[T]]
-	answered bell
+	rows          statedb.RWTable[*Row[T]]
+	byKey         func(string) statedb.Query[*Row[T]]
+	statusChanged notifier
 }
 
 func tableOf[T any](rows statedb.RWTable[*Row[T]], key func(T) string, primary statedb.Index[*Row[T], string]) Table[T] {
@@ -53,30 +53,30 @@ func tableOf[T any](rows statedb.RWTable[*Row[T]], key func(T) string, primary s
 }
 
 func (a *access[T]) ByKey(key string) statedb.Query[*Row[T]] { return a.byKey(key) }
-func (a *access[T]) Answers() <-chan struct{}                { return a.answered.next() }
-func (a *access[T]) Answered()                               { a.answered.ring() }
+func (a *access[T]) Answers() <-chan struct{}                { return a.statusChanged.next() }
+func (a *access[T]) Answered()                               { a.statusChanged.notify() }
 
-// bell is a broadcast signal that costs nothing without waiters.
-type bell struct {
-	mu   sync.Mutex
-	rung chan struct{} // nil without waiters
+// notifier is a broadcast signal that costs nothing without waiters.
+type notifier struct {
+	mu sync.Mutex
+	ch chan struct{} // nil without waiters
 }
 
-func (b *bell) next() <-chan struct{} {
+func (b *notifier) next() <-chan struct{} {
 	b.mu.Lock()
 	defer b.mu.Unlock()
-	if b.rung == nil {
-		b.rung = make(chan struct{})
+	if b.ch == nil {
+		b.ch = make(chan struct{})
 	}
-	return b.rung
+	return b.ch
 }
 
-func (b *bell) ring() {
+func (b *notifier) notify() {
 	b.mu.Lock()
 	defer b.mu.Unlock()
-	if b.rung != nil {
-		close(b.rung)
-		b.rung = nil
+	if b.ch != nil {
+		close(b.ch)
+		b.ch = nil
 	}
 }
 
@@ -121,7 +121,7 @@ func stringIndex[T any](name string, unique bool, of func(T) string) statedb.Ind
 	return keysIndex(name, unique, func(object T) index.KeySet { return index.NewKeySet(index.String(of(object))) })
 }
 
-// stringsIndex finds a row by each of any number of strings.
+// stringsIndex returns an index with any number of keys per row.
 func stringsIndex[T any](name string, of func(T) []string) statedb.Index[*Row[T], string] {
 	return keysIndex(name, false, func(object T) index.KeySet { return index.StringSlice(of(object)) })
 }

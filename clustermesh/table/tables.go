@@ -179,19 +179,20 @@ func NewTables() (*Tables, error) {
 	return t, nil
 }
 
-// There are as many backends and targets as endpoints in the whole mesh. To save
-// indexes, their primary keys begin with what they are looked up by.
+// There are as many backends and targets as endpoints in the whole mesh. To
+// save indexes, their primary keys begin with the fields used for lookups.
 
 // BackendKey returns the primary key of the backends table, which has one row
 // per address and slice.
 func BackendKey(b lb.Backend) string { return addressPrefix(b) + b.Slice }
 
-// addressPrefix begins the keys of the backends that have a backend's address.
+// addressPrefix returns the key prefix of the backends with b's address.
 func addressPrefix(b lb.Backend) string {
 	return backendsPrefix(b.Service, b.Cluster) + b.Address.String() + "|"
 }
 
-// backendsPrefix begins the keys of a service's backends in a cluster; without a cluster those in all.
+// backendsPrefix returns the key prefix of a service's backends in a cluster,
+// or in all clusters if cluster is empty.
 func backendsPrefix(service lb.Name, cluster string) string {
 	if cluster == "" {
 		return service.Namespace + "/" + service.Name + "/"
@@ -216,7 +217,7 @@ func TargetKey(t lb.Target) string {
 	return key
 }
 
-// targetsPrefix begins the keys of a service's targets.
+// targetsPrefix returns the key prefix of a service's targets.
 func targetsPrefix(service lb.Name) string { return service.Namespace + "/" + service.Name + "|" }
 
 // IdentityOf returns the cluster's identity for labels, if the table has it.
@@ -237,7 +238,8 @@ func (t *Tables) NodeAt(txn statedb.ReadTxn, address netip.Addr) (identity.NodeN
 	return identity.NodeName{Cluster: row.Object.Cluster, Node: row.Object.Name}, true
 }
 
-// ServicesNamed lists every cluster's declaration of a service, ordered by cluster name.
+// ServicesNamed lists every cluster's declaration of a service, ordered by
+// cluster name.
 func (t *Tables) ServicesNamed(txn statedb.ReadTxn, name lb.Name) []lb.Service {
 	return slices.Collect(t.Services.objectsOf(txn, t.servicesByName(name.String()), matchEqual))
 }

@@ -185,7 +185,7 @@ func (f files) ensure(a *Authority, r Request, now time.Time) error {
 	if err != nil {
 		return err
 	}
-	if f.private() && a.serves(p, r, now) {
+	if f.private() && a.satisfies(p, r, now) {
 		return nil
 	}
 	if p, err = a.Issue(r, now); err != nil {
@@ -197,11 +197,11 @@ func (f files) ensure(a *Authority, r Request, now time.Time) error {
 // private reports whether only the owner can read the key.
 func (f files) private() bool { return checkSecret(f.key) == nil }
 
-// serves reports whether p satisfies the request, was signed by a, and is not
+// satisfies reports whether p satisfies the request, was signed by a, and is not
 // due for renewal.
-func (a *Authority) serves(p Pair, r Request, now time.Time) bool {
+func (a *Authority) satisfies(p Pair, r Request, now time.Time) bool {
 	cert, err := ParseCert(p.Cert)
-	if err != nil || !fits(p) || cert.CheckSignatureFrom(a.Cert) != nil || cert.Subject.CommonName != r.User ||
+	if err != nil || !keyMatches(p) || cert.CheckSignatureFrom(a.Cert) != nil || cert.Subject.CommonName != r.User ||
 		a.due(cert, now) {
 		return false
 	}

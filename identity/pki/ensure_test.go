@@ -133,7 +133,7 @@ func TestEnsureAfterACrash(t *testing.T) {
 		if err := writeNew(f.key, p.Key, 0o600); err != nil {
 			t.Fatal(err)
 		}
-		d.ensure(start, "172.29.1.2") // only one of two was written: nothing has happened
+		d.ensure(start, "172.29.1.2") // only one of the two files was written, so nothing is replaced
 		if err := writeNew(f.cert, p.Cert, 0o644); err != nil {
 			t.Fatal(err)
 		}

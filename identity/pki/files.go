@@ -53,23 +53,23 @@ func filesOf(dir, name string) files {
 // read returns the pair, first completing an interrupted replacement. A missing
 // file yields a nil field.
 func (f files) read() (Pair, error) {
-	cert, err := readIfThere(f.cert)
+	cert, err := readIfExists(f.cert)
 	if err != nil {
 		return Pair{}, err
 	}
-	key, err := readIfThere(f.key)
+	key, err := readIfExists(f.key)
 	if err != nil {
 		return Pair{}, err
 	}
 	p := Pair{Cert: cert, Key: key}
-	if key == nil || fits(p) {
+	if key == nil || keyMatches(p) {
 		return p, nil
 	}
-	next, err := readIfThere(f.cert + newSuffix)
+	next, err := readIfExists(f.cert + newSuffix)
 	if err != nil {
 		return Pair{}, err
 	}
-	if !fits(Pair{Cert: next, Key: key}) {
+	if !keyMatches(Pair{Cert: next, Key: key}) {
 		return p, nil
 	}
 	if err := atomicfile.Rename(f.cert+newSuffix, f.cert); err != nil {
@@ -78,13 +78,13 @@ func (f files) read() (Pair, error) {
 	return Pair{Cert: next, Key: key}, nil
 }
 
-// fits reports whether the key matches the certificate.
-func fits(p Pair) bool {
+// keyMatches reports whether the key matches the certificate.
+func keyMatches(p Pair) bool {
 	_, err := p.TLS()
 	return err == nil
 }
 
-func readIfThere(file string) ([]byte, error) {
+func readIfExists(file string) ([]byte, error) {
 	content, err := os.ReadFile(file)
 	if errors.Is(err, fs.ErrNotExist) {
 		return nil, nil

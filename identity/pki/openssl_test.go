@@ -11,7 +11,7 @@ import (
 	"causeway/internal/dev/testenv"
 )
 
-// openssl makes an authority as people do, with the defaults of the tool.
+// openssl creates a CA with the openssl command's defaults.
 func openssl(t *testing.T, args ...string) (cert, key []byte) {
 	t.Helper()
 	testenv.Tools(t, "openssl")
@@ -24,14 +24,14 @@ func openssl(t *testing.T, args ...string) (cert, key []byte) {
 	return must(os.ReadFile(certFile))(t), must(os.ReadFile(keyFile))(t)
 }
 
-// TestAuthorityOfOpenSSL: what others would refuse later is refused when the cluster is made.
+// A CA that peers would reject later is rejected when the cluster is created.
 func TestAuthorityOfOpenSSL(t *testing.T) {
 	ec := []string{"-newkey", "ec", "-pkeyopt", "ec_paramgen_curve:prime256v1"}
 	rsa := []string{"-newkey", "rsa:2048"}
 	for _, tc := range []struct {
 		name string
 		args []string
-		want string // empty: it will do
+		want string // empty if it is accepted
 	}{
 		{"EC", ec, ""},
 		{"RSA", rsa, ""},

@@ -36,7 +36,7 @@ func verify(t testing.TB, a *Authority, cert []byte, host string, usage x509.Ext
 	return err
 }
 
-// TestHandshake has a server and a client show each other their certificates.
+// TestHandshake runs mTLS handshakes between a server and a client.
 func TestHandshake(t *testing.T) {
 	a, other := newTestAuthority(t), newTestAuthority(t)
 	server := must(a.Issue(Request{User: FileServer, Server: true, Hosts: []string{"store.east", "172.29.1.2", "::1"}}, start))(t)
@@ -64,7 +64,8 @@ func TestHandshake(t *testing.T) {
 	}
 }
 
-// handshake returns what a client that asks for host, or else the server, has against the other.
+// handshake returns the error of a client that connects to host, or else the
+// server's error.
 func handshake(t *testing.T, a *Authority, server, client Pair, host string, at time.Time) error {
 	t.Helper()
 	roots := x509.NewCertPool()
@@ -83,7 +84,7 @@ func handshake(t *testing.T, a *Authority, server, client Pair, host string, at 
 	if err := c.Handshake(); err != nil {
 		return err
 	}
-	go c.Read(make([]byte, 1)) // takes the server's alert
+	go c.Read(make([]byte, 1)) // reads the server's alert
 	return <-served
 }
 
@@ -95,7 +96,7 @@ func TestAuthorityOnlySignsLeaves(t *testing.T) {
 	if got := a.Cert.NotAfter.Sub(start); got != AuthorityValidity {
 		t.Errorf("authority holds for %s", got)
 	}
-	// Whoever has a leaf can sign nothing with it.
+	// A leaf certificate cannot sign others.
 	leaf := must(a.Issue(Request{User: "x"}, start))(t)
 	if _, err := ParseAuthority(leaf.Cert, leaf.Key); err == nil || !strings.Contains(err.Error(), "not a CA certificate") {
 		t.Errorf("leaf as authority: %v", err)
@@ -149,7 +150,8 @@ func TestParseAuthority(t *testing.T) {
 	}
 }
 
-// TestRequest signs for a key that never leaves its owner.
+// TestRequest issues a certificate for a CSR, so that the private key never
+// leaves its owner.
 func TestRequest(t *testing.T) {
 	a := newTestAuthority(t)
 	request, key, err := NewRequest()

@@ -42,7 +42,8 @@ func (m poolModel) idle() traffic {
 	}
 }
 
-// perChange returns how many bytes a member sends for one change that reaches everyone.
+// perChange returns how many bytes a member sends for one change that reaches
+// everyone.
 func (m poolModel) perChange() float64 {
 	alone := float64(m.fanout()) / m.perTick() // fraction of copies; the rest piggyback on probes and acks
 	return float64(m.retransmitLimit()) * (updateBytes + alone*packetBytes)
@@ -59,8 +60,8 @@ func (m poolModel) suspicions() float64 {
 	return direct * helped * tcp / m.ProbeInterval.Seconds()
 }
 
-// lateRefutation returns the probability that some member declares a live suspect dead
-// before it receives the refutation.
+// lateRefutation returns the probability that some member declares a live
+// suspect dead before it receives the refutation.
 func (m poolModel) lateRefutation(r *rand.Rand) float64 {
 	heard := spread(r, m, []seed{{0, 1}})
 	victim := 1

@@ -169,8 +169,8 @@ func (p *pool) awaitConvergence(ctx context.Context) error {
 	return wait.SleepErr(ctx, 3*time.Second)
 }
 
-// propagationTimeout is the timeout for the last member to learn of a death. A push/pull
-// sync has happened by then.
+// propagationTimeout is the timeout for the last member to learn of a death. A
+// push/pull sync has happened by then.
 const propagationTimeout = 30 * time.Second
 
 // kill kills the last member, and returns how long the first and the last of

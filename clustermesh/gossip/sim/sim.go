@@ -246,8 +246,8 @@ func (w mesh) costs(row *Row) {
 	row.BytesPerChange = m.forUpdates().perChange()
 }
 
-// falsePositives fills in the false positive rates. lateRefutations is the sum, over all
-// trials, of the probability that a live suspect is declared dead.
+// falsePositives fills in the false positive rates. lateRefutations is the sum,
+// over all trials, of the probability that a live suspect is declared dead.
 func (w mesh) falsePositives(row *Row, lateRefutations float64) {
 	m := w.pool(0, 0)
 	perSecond := m.suspicions() * lateRefutations / float64(row.Trials)

@@ -20,11 +20,11 @@ func TestMain(m *testing.M) { goleak.VerifyTestMain(m) }
 
 func random() *rand.Rand { return rand.New(rand.NewPCG(1, 2)) }
 
-// near tells whether two values differ by at most a share of the second.
+// near reports whether got is within the given fraction of want.
 func near(got, want, share float64) bool { return math.Abs(got-want) <= share*want }
 
-// TestModelAgreesWithRealMembers runs members of memberlist in fake time, so that a busy machine changes nothing. The median
-// of ten deaths has a standard error of about a tenth.
+// TestModelAgreesWithRealMembers runs memberlist in fake time, so that load does
+// not affect it. The median of ten failures has a standard error of about 10%.
 func TestModelAgreesWithRealMembers(t *testing.T) {
 	testenv.Default(t)
 	o := Defaults()
@@ -43,18 +43,18 @@ func TestModelAgreesWithRealMembers(t *testing.T) {
 			{"first accusation, ms", model.Accused.P50, real.Accused.P50, 0.35},
 			{"accusation by all, ms", model.AccusedByAll.P50, real.AccusedByAll.P50, 0.35},
 			{"packets a second", model.PacketsPerSecond, real.PacketsPerSecond, 0.10},
-			{"bytes a second", model.BytesPerSecond, real.BytesPerSecond, 0.30}, // exchanges of states have hardly begun
+			{"bytes a second", model.BytesPerSecond, real.BytesPerSecond, 0.30}, // few push/pull syncs have run yet
 		} {
 			t.Logf("%s: model %.0f, real %.0f", c.what, c.model, c.real)
 			if !near(c.model, c.real, c.share) {
 				t.Errorf("%s: the model says %.0f, real members %.0f: more than %.0f %% apart", c.what, c.model, c.real, 100*c.share)
 			}
 		}
-		time.Sleep(time.Minute) // time stands still after this function, and what memberlist left behind waits for timers
+		time.Sleep(time.Minute) // let memberlist's timers expire before the fake clock stops
 	})
 }
 
-// TestSeedDecides has rows computed in another order, and alone.
+// A row depends only on the seed, not on the order or the other rows.
 func TestSeedDecides(t *testing.T) {
 	o := Defaults()
 	o.Nodes, o.Clusters, o.Loss, o.Trials = []int{10, 1000}, []int{1, 3}, []float64{0, 0.05}, 20
@@ -82,8 +82,9 @@ func simulated(t *testing.T, o Options) []Row {
 	return rows
 }
 
-// TestBounds holds the promises for the profile as it is: 2 s for a node, where 5,000 in one cluster have no reserve and chance may
-// add something (docs/develop/gossip.md), and 5 s for a cluster.
+// TestBounds checks the detection targets with the current profiles: 2 s for a
+// node and 5 s for a cluster. A single cluster of 5,000 nodes has no margin, so
+// sampling noise may exceed the target (docs/develop/gossip.md).
 func TestBounds(t *testing.T) {
 	for _, size := range []struct {
 		nodes, clusters int
@@ -99,7 +100,7 @@ func TestBounds(t *testing.T) {
 	}
 }
 
-// TestLargePools asks for what no machine could run.
+// TestLargePools simulates pools that are too large to run on one machine.
 func TestLargePools(t *testing.T) {
 	o := Defaults()
 	o.Nodes, o.Clusters, o.Loss, o.Trials = []int{MaxNodes}, []int{1, MaxClusters}, []float64{0.05}, 3
@@ -130,7 +131,8 @@ func TestBinomial(t *testing.T) {
 	}
 }
 
-// TestUnawareIsHowManyAreMissed compares how often somebody is missed with what the packets made likely.
+// TestUnawareIsHowManyAreMissed compares the observed rate of missed members
+// with the probability computed from the packets sent.
 func TestUnawareIsHowManyAreMissed(t *testing.T) {
 	o := Defaults()
 	row := Row{Nodes: 30, Clusters: 1, Loss: 0.5}

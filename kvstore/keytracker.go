@@ -8,11 +8,11 @@ import (
 	"causeway/internal/packed"
 )
 
-// seen tracks the keys that one watch has delivered. It reduces events and listings
-// to the changes that are new to the reader, and enforces the quota: admitted keys
-// stay, and the others are only counted. Values are stored as 64-bit hashes, which
-// detect changes at a fixed size per key.
-type seen struct {
+// keyTracker tracks the keys that one watch has delivered. It reduces events
+// and listings to the changes that are new to the reader, and enforces the
+// quota: admitted keys stay, and the others are only counted. Values are stored
+// as 64-bit hashes, which detect changes at a fixed size per key.
+type keyTracker struct {
 	seed  maphash.Seed
 	quota Quota
 	keys  keyVersions
@@ -29,11 +29,11 @@ type version struct {
 	size     int // of key and value, in bytes
 }
 
-func newSeen(quota Quota) *seen {
-	return &seen{seed: maphash.MakeSeed(), quota: quota}
+func newKeyTracker(quota Quota) *keyTracker {
+	return &keyTracker{seed: maphash.MakeSeed(), quota: quota}
 }
 
-func (s *seen) version(e Entry) version {
+func (s *keyTracker) version(e Entry) version {
 	return version{revision: e.Revision, hash: maphash.Bytes(s.seed, e.Value), size: len(e.Key) + len(e.Value)}
 }
 
@@ -46,7 +46,7 @@ func (q Quota) allows(entries int, bytes int64) bool {
 // that exceed the quota, and duplicates, which a resumed watch can produce. A key
 // whose new value exceeds the quota is delivered as deleted. created reports whether
 // a put created its key.
-func (s *seen) apply(ev Event, created bool) (Event, bool) {
+func (s *keyTracker) apply(ev Event, created bool) (Event, bool) {
 	old, known := s.keys.get(ev.Key)
 	if known && ev.Revision <= old.revision {
 		return Event{}, false
@@ -83,26 +83,27 @@ func (s *seen) apply(ev Event, created bool) (Event, bool) {
 	return Event{Kind: EventDelete, Entry: Entry{Key: ev.Key, Revision: ev.Revision}}, true
 }
 
-func (s *seen) drop(key string, old version) {
+func (s *keyTracker) drop(key string, old version) {
 	s.bytes -= int64(old.size)
 	s.keys.delete(key)
 	s.freed = true
 }
 
-// wantsListing reports whether omitted keys may fit now. Only a listing can find them.
-func (s *seen) wantsListing() bool { return s.excess > 0 && s.freed }
+// wantsListing reports whether omitted keys may fit now. Only a listing can
+// find them.
+func (s *keyTracker) wantsListing() bool { return s.excess > 0 && s.freed }
 
 // listing compares a paged listing with the delivered keys. Those keep their share
 // of the quota as long as they exist, unless etcd was replaced.
 type listing struct {
-	seen      *seen
-	sameStore bool
-	now       packed.Builder[packed.NoTag]
-	nowBytes  int64
-	puts      []Event
-	confirmed int // keys of seen that are still there
-	// entries and bytes are the quota in use: by now, and by the keys of seen that
-	// the listing has not reached yet.
+	tracker     *keyTracker
+	sameStore   bool
+	listed      packed.Builder[packed.NoTag]
+	listedBytes int64
+	puts        []Event
+	confirmed   int // tracked keys that are still there
+	// entries and bytes are the quota in use: by listed, and by the tracked
+	// keys that the listing has not reached yet.
 	entries int
 	bytes   int64
 	full    bool // a key did not fit, so no later new key is admitted
@@ -112,8 +113,8 @@ type listing struct {
 // list begins a listing. In the same store, a key has changed if its revision has.
 // After a wipe or restore, revisions are not comparable, so only values are
 // compared.
-func (s *seen) list(sameStore bool) *listing {
-	l := &listing{seen: s, sameStore: sameStore}
+func (s *keyTracker) list(sameStore bool) *listing {
+	l := &listing{tracker: s, sameStore: sameStore}
 	if sameStore {
 		l.entries, l.bytes = s.keys.len(), s.bytes
 	}
@@ -122,8 +123,8 @@ func (s *seen) list(sameStore bool) *listing {
 
 // add takes the next entry, in the order of keys.
 func (l *listing) add(e Entry) {
-	v := l.seen.version(e)
-	old, known := l.seen.keys.get(e.Key)
+	v := l.tracker.version(e)
+	old, known := l.tracker.keys.get(e.Key)
 	if known {
 		l.confirmed++
 	}
@@ -132,38 +133,38 @@ func (l *listing) add(e Entry) {
 		l.entries--
 		l.bytes -= int64(old.size)
 	}
-	if l.full && !kept || !l.seen.quota.allows(l.entries+1, l.bytes+int64(v.size)) {
+	if l.full && !kept || !l.tracker.quota.allows(l.entries+1, l.bytes+int64(v.size)) {
 		l.full = l.full || !kept
 		l.excess++
 		return
 	}
 	l.entries++
 	l.bytes += int64(v.size)
-	if !l.now.Add(v.record(e.Key), packed.NoTag{}) {
+	if !l.listed.Add(v.record(e.Key), packed.NoTag{}) {
 		return // Sources reject pages that are out of order.
 	}
-	l.nowBytes += int64(v.size)
+	l.listedBytes += int64(v.size)
 	if !known || old.hash != v.hash || l.sameStore && old.revision != v.revision {
 		l.puts = append(l.puts, Event{Kind: EventPut, Entry: e})
 	}
 }
 
 // enough reports whether all further entries would only be counted.
-func (l *listing) enough() bool { return l.full && l.confirmed == l.seen.keys.len() }
+func (l *listing) enough() bool { return l.full && l.confirmed == l.tracker.keys.len() }
 
 // finish completes a listing at revision, whose last rest entries were not added. It
 // returns the difference from the delivered keys: deletions first, then puts, each
 // in key order.
 func (l *listing) finish(revision int64, rest int) []Event {
-	s := l.seen
+	s := l.tracker
 	var deletes []Event
-	now := keyVersions{l.now.Tree()}
+	now := keyVersions{l.listed.Tree()}
 	for key := range s.keys.without(now) {
 		deletes = append(deletes, Event{Kind: EventDelete, Entry: Entry{Key: key, Revision: revision}})
 	}
 	// Deleted keys have held their share of the quota until now.
 	s.freed = l.sameStore && len(deletes) > 0
-	s.keys, s.excess, s.bytes = now, l.excess+rest, l.nowBytes
+	s.keys, s.excess, s.bytes = now, l.excess+rest, l.listedBytes
 	if len(deletes) == 0 {
 		return l.puts // without a copy
 	}
@@ -171,7 +172,7 @@ func (l *listing) finish(revision int64, rest int) []Event {
 }
 
 // replace applies a complete listing at once.
-func (s *seen) replace(entries []Entry, revision int64, sameStore bool) []Event {
+func (s *keyTracker) replace(entries []Entry, revision int64, sameStore bool) []Event {
 	l := s.list(sameStore)
 	byKey := func(a, b Entry) int { return strings.Compare(a.Key, b.Key) }
 	for _, e := range slices.SortedFunc(slices.Values(entries), byKey) {

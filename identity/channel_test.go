@@ -18,7 +18,8 @@ func prefixes(list ...string) []netip.Prefix {
 	return parsed
 }
 
-// eastChannel may speak for east, beside a node of west and node2 of its own.
+// eastChannel is authorized for east. It has already accepted east/node2 and a
+// node of west.
 func eastChannel() Channel {
 	return Channel{Cluster: "east", ID: 1, PodCIDRs: prefixes("10.1.0.0/16"), Nodes: NodeList{
 		{Cluster: "east", ClusterID: 1, Name: "node2", Address: netip.MustParseAddr("172.29.1.12"), PodCIDRs: prefixes("10.1.2.0/24"), Instance: "two",
@@ -28,8 +29,8 @@ func eastChannel() Channel {
 	}}
 }
 
-// refusal checks an error against what it must say; empty means none.
-func refusal(t *testing.T, name string, err error, want string) {
+// checkRejection checks that err contains want, or is nil if want is empty.
+func checkRejection(t *testing.T, name string, err error, want string) {
 	t.Helper()
 	if want == "" && err != nil || want != "" && (err == nil || err.Error() != want) {
 		t.Errorf("%s:\n got %v\nwant %s", name, err, want)
@@ -81,7 +82,7 @@ func TestCheckNode(t *testing.T) {
 		c, n := eastChannel(), node1
 		n.PodCIDRs = slices.Clone(n.PodCIDRs)
 		test.change(&c, &n)
-		refusal(t, test.name, c.CheckNode(n), test.want)
+		checkRejection(t, test.name, c.CheckNode(n), test.want)
 	}
 }
 
@@ -104,7 +105,7 @@ func TestCheckAddress(t *testing.T) {
 	} {
 		a, n := shopAddress, node1
 		test.change(&a, &n)
-		refusal(t, test.name, eastChannel().CheckAddress(a, n), test.want)
+		checkRejection(t, test.name, eastChannel().CheckAddress(a, n), test.want)
 	}
 }
 
@@ -118,28 +119,29 @@ func TestCheckOtherEntries(t *testing.T) {
 	westSlice.Cluster, west.ClusterID = "west", 2
 	far.Backends = append(slices.Clone(slice.Backends), lb.SliceBackend{Address: netip.MustParseAddr("10.2.1.5")})
 
-	refusal(t, "cluster", c.CheckCluster(east), "")
-	refusal(t, "cluster name", c.CheckCluster(ClusterInfo{Name: "west", ID: 2}), "cluster entry: it belongs to cluster west, but came from cluster east")
-	refusal(t, "cluster ID", c.CheckCluster(ClusterInfo{Name: "east", ID: 2}), "cluster entry: cluster east has ID 1 here, not 2")
-	refusal(t, "identity", c.CheckIdentity(shopIdentity), "")
-	refusal(t, "identity of another", c.CheckIdentity(Identity{"east", Compose(2, 300), shopLabels}), "identity entry 131372: identity 131372 belongs to cluster 2, not 1")
-	refusal(t, "identity in another", c.CheckIdentity(Identity{"west", 65792, shopLabels}), "identity entry 65792: it belongs to cluster west, but came from cluster east")
-	refusal(t, "service", c.CheckService(service), "")
-	refusal(t, "service of another", c.CheckService(west), "service entry web/shop: cluster east has ID 1 here, not 2")
-	refusal(t, "slice", c.CheckSlice(slice, node1), "")
-	refusal(t, "slice of another", c.CheckSlice(westSlice, westNode), "slice entry web/shop/node1: it belongs to cluster west, but came from cluster east")
-	refusal(t, "slice of an unknown node", c.CheckSlice(slice, Node{}), "slice entry web/shop/node1: its node east/node1 is not known")
-	refusal(t, "slice with another's backend", c.CheckSlice(far, node1), "slice entry web/shop/node1: address 10.2.1.5 is outside of node east/node1's pod CIDRs [10.1.1.0/24]")
+	checkRejection(t, "cluster", c.CheckCluster(east), "")
+	checkRejection(t, "cluster name", c.CheckCluster(ClusterInfo{Name: "west", ID: 2}), "cluster entry: it belongs to cluster west, but came from cluster east")
+	checkRejection(t, "cluster ID", c.CheckCluster(ClusterInfo{Name: "east", ID: 2}), "cluster entry: cluster east has ID 1 here, not 2")
+	checkRejection(t, "identity", c.CheckIdentity(shopIdentity), "")
+	checkRejection(t, "identity of another", c.CheckIdentity(Identity{"east", Compose(2, 300), shopLabels}), "identity entry 131372: identity 131372 belongs to cluster 2, not 1")
+	checkRejection(t, "identity in another", c.CheckIdentity(Identity{"west", 65792, shopLabels}), "identity entry 65792: it belongs to cluster west, but came from cluster east")
+	checkRejection(t, "service", c.CheckService(service), "")
+	checkRejection(t, "service of another", c.CheckService(west), "service entry web/shop: cluster east has ID 1 here, not 2")
+	checkRejection(t, "slice", c.CheckSlice(slice, node1), "")
+	checkRejection(t, "slice of another", c.CheckSlice(westSlice, westNode), "slice entry web/shop/node1: it belongs to cluster west, but came from cluster east")
+	checkRejection(t, "slice of an unknown node", c.CheckSlice(slice, Node{}), "slice entry web/shop/node1: its node east/node1 is not known")
+	checkRejection(t, "slice with another's backend", c.CheckSlice(far, node1), "slice entry web/shop/node1: address 10.2.1.5 is outside of node east/node1's pod CIDRs [10.1.1.0/24]")
 }
 
-// TestCheckClustersSlice: a slice that no node vouches for leads to the cluster's pods alone, each on the node that it names.
+// A cluster-owned slice may point only to the cluster's pods, each on the node
+// that it names.
 func TestCheckClustersSlice(t *testing.T) {
 	c := eastChannel()
 	c.Nodes = NodeList{node1}
 	for _, test := range []struct{ name, address, node, want string }{
 		{"its node's", "10.1.1.5", "node1", ""},
 		{"no node's that is named", "10.1.9.5", "", ""},
-		{"a node's that is not known", "10.1.9.5", "node9", ""}, // for the caller to leave out
+		{"a node's that is not known", "10.1.9.5", "node9", ""}, // the caller must omit it
 		{"another node's", "10.1.2.5", "node1", "address 10.1.2.5 is outside of node east/node1's pod CIDRs [10.1.1.0/24]"},
 		{"another cluster's", "10.2.1.5", "", "address 10.2.1.5 is outside of cluster east's pod CIDRs [10.1.0.0/16]: only its pods can be backends for other clusters"},
 		{"another cluster's, on its node", "10.2.1.5", "node1", "outside of cluster east's pod CIDRs"},
@@ -236,11 +238,12 @@ func TestLabels(t *testing.T) {
 	}
 }
 
-// TestTunnelAddressesAreTheNodesOwn: they lie in its range, which overlaps nobody's; a range that has no room for them has none.
+// Tunnel addresses lie in the node's own pod CIDR, which overlaps no other. A
+// CIDR that is too small has none.
 func TestTunnelAddressesAreTheNodesOwn(t *testing.T) {
 	for _, test := range []struct {
 		cidr string
-		want [3]string // on the pods' side, and of the slots
+		want [3]string // the pod-side address, then one per slot
 	}{
 		{"10.1.1.0/24", [3]string{"10.1.1.1", "10.1.1.2", "10.1.1.3"}},
 		{"fd01:0:0:1::/64", [3]string{"fd01:0:0:1::1", "fd01:0:0:1::2", "fd01:0:0:1::3"}},
@@ -270,7 +273,8 @@ func TestTunnelAddressesAreTheNodesOwn(t *testing.T) {
 	}
 }
 
-// TestPodSides: one of each range that has room for it, the first of them PodSide.
+// There is one address for each CIDR that is large enough, and the first is
+// PodSide.
 func TestPodSides(t *testing.T) {
 	for _, test := range []struct {
 		cidrs []string

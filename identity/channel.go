@@ -41,7 +41,7 @@ type Nodes interface {
 
 // CheckCluster returns an error if info does not describe the expected cluster.
 func (c Channel) CheckCluster(info ClusterInfo) error {
-	return c.owns("cluster entry", info.Name, info.ID)
+	return c.checkCluster("cluster entry", info.Name, info.ID)
 }
 
 // CheckNode returns an error if the channel may not publish n. It rejects a
@@ -51,7 +51,7 @@ func (c Channel) CheckCluster(info ClusterInfo) error {
 // CIDRs, so they are unique too.
 func (c Channel) CheckNode(n Node) error {
 	what := "node entry " + n.NodeName().String()
-	if err := c.owns(what, n.Cluster, n.ClusterID); err != nil {
+	if err := c.checkCluster(what, n.Cluster, n.ClusterID); err != nil {
 		return err
 	}
 	if n.Numbered() != c.ByAddress {
@@ -117,7 +117,7 @@ func (c Channel) checkConflicts(n Node) error {
 // the previously accepted node named by a.Node.
 func (c Channel) CheckAddress(a Address, owner Node) error {
 	what := fmt.Sprintf("address entry %s", a.Prefix.Addr())
-	if err := c.owns(what, a.Cluster, c.ID); err != nil {
+	if err := c.checkCluster(what, a.Cluster, c.ID); err != nil {
 		return err
 	}
 	if err := c.checkNumber(what, a.Identity); err != nil {
@@ -132,7 +132,7 @@ func (c Channel) CheckAddress(a Address, owner Node) error {
 // CheckIdentity returns an error if the channel may not define identity i.
 func (c Channel) CheckIdentity(i Identity) error {
 	what := fmt.Sprintf("identity entry %d", uint32(i.Number))
-	if err := c.owns(what, i.Cluster, c.ID); err != nil {
+	if err := c.checkCluster(what, i.Cluster, c.ID); err != nil {
 		return err
 	}
 	return c.checkNumber(what, i.Number)
@@ -140,7 +140,7 @@ func (c Channel) CheckIdentity(i Identity) error {
 
 // CheckService returns an error if the channel may not publish s.
 func (c Channel) CheckService(s lb.Service) error {
-	return c.owns("service entry "+s.Name.String(), s.Cluster, ClusterID(s.ClusterID))
+	return c.checkCluster("service entry "+s.Name.String(), s.Cluster, ClusterID(s.ClusterID))
 }
 
 // CheckSlice returns an error if the channel may not publish the backends in s.
@@ -149,7 +149,7 @@ func (c Channel) CheckService(s lb.Service) error {
 // caller must omit backends whose nodes have not been accepted yet.
 func (c Channel) CheckSlice(s lb.Slice, owner Node) error {
 	what := fmt.Sprintf("slice entry %s/%s", s.Service, s.Slice)
-	if err := c.owns(what, s.Cluster, ClusterID(s.ClusterID)); err != nil {
+	if err := c.checkCluster(what, s.Cluster, ClusterID(s.ClusterID)); err != nil {
 		return err
 	}
 	for _, b := range s.Backends {
@@ -192,8 +192,8 @@ func (c Channel) CheckBackend(b lb.Backend) error {
 	return c.checkBackend("slice "+b.Slice, b.Address, b.Node)
 }
 
-// owns checks that an entry's cluster is the channel's, by name and by ID.
-func (c Channel) owns(what, cluster string, id ClusterID) error {
+// checkCluster checks that an entry's cluster is the channel's, by name and by ID.
+func (c Channel) checkCluster(what, cluster string, id ClusterID) error {
 	if cluster != c.Cluster {
 		return fmt.Errorf("%s: it belongs to cluster %s, but came from cluster %s", what, cluster, c.Cluster)
 	}

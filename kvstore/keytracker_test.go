@@ -20,7 +20,7 @@ func TestSeen(t *testing.T) {
 		"same revision, other value":  {[]Entry{entry("a", "x", 5), entry("b", "1", 6), entry("c", "1", 7)}, false, "put a=x"},
 		"empty":                       {nil, true, "delete a, delete b, delete c"},
 	} {
-		s := newSeen(Quota{})
+		s := newKeyTracker(Quota{})
 		s.replace(before, 8, true)
 		if got := describe(Batch{Events: s.replace(c.now, 10, c.sameStore)}); got != c.want {
 			t.Errorf("%s: %q, want %q", name, got, c.want)
@@ -32,7 +32,7 @@ func TestSeen(t *testing.T) {
 }
 
 func TestSeenDropsRepeatedEvents(t *testing.T) {
-	s := newSeen(Quota{})
+	s := newKeyTracker(Quota{})
 	put := Event{Kind: EventPut, Entry: Entry{Key: "a", Revision: 5}}
 	del := Event{Kind: EventDelete, Entry: Entry{Key: "a", Revision: 6}}
 	for i, c := range []struct {
