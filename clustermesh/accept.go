@@ -57,7 +57,8 @@ func (f *Follower) accept(txn statedb.WriteTxn, key string, value []byte) error 
 		return f.acceptHeartbeat(key, value)
 	case "nodes", "identities", "addresses", "claims", "services", "slices":
 		if f.scope.info == nil {
-			return fmt.Errorf("%w: the cluster entry of %s, key %s", errMissingDependency, f.Cluster, identity.ClusterKey)
+			return fmt.Errorf("%w: the cluster entry of %s, key %s",
+				errMissingDependency, f.Cluster, identity.ClusterKey)
 		}
 	}
 	switch kind {

@@ -39,11 +39,14 @@ func (sc *clusterScope) addressKey(text string) (string, error) {
 	if err == nil {
 		ip, err = sc.localAddress(ip)
 	}
-	return sc.cfg.Tables.Addresses.Key(identity.Address{Cluster: sc.cfg.Cluster, Prefix: netip.PrefixFrom(ip, ip.BitLen())}), err
+	address := identity.Address{Cluster: sc.cfg.Cluster, Prefix: netip.PrefixFrom(ip, ip.BitLen())}
+	return sc.cfg.Tables.Addresses.Key(address), err
 }
 
 func (sc *clusterScope) translateNode(n identity.Node) (identity.Node, error) {
-	real := identity.Channel{Cluster: sc.cfg.Cluster, ID: sc.cfg.ID, PodCIDRs: sc.info.PodCIDRs, ByAddress: sc.info.ByAddress()}
+	real := identity.Channel{
+		Cluster: sc.cfg.Cluster, ID: sc.cfg.ID, PodCIDRs: sc.info.PodCIDRs, ByAddress: sc.info.ByAddress(),
+	}
 	if err := real.CheckNode(n); err != nil {
 		return n, err
 	}

@@ -45,7 +45,8 @@ func TestPeerCannotClaimLocalNames(t *testing.T) {
 	m.putAddress(address("100.104.1.8", "node1", identity.Compose(2, 300)))
 	m.refused("100.104.1.8", "it is the alias of that cluster's 10.1.1.8")
 	m.putAddress(address("10.1.2.8", "node1", identity.Compose(2, 300)))
-	m.refused("10.1.2.8", "outside of node west/node1's pod CIDRs [100.104.1.0/24] (locally 10.1.0.0/16 is 100.104.0.0/16)")
+	m.refused("10.1.2.8",
+		"outside of node west/node1's pod CIDRs [100.104.1.0/24] (locally 10.1.0.0/16 is 100.104.0.0/16)")
 	m.putNode(node("node2", "172.29.2.12", "100.104.2.0/24"))
 	m.refused("node2", "outside of cluster west's")
 	m.putNode(node("node3", "100.104.1.7", "10.1.3.0/24"))
@@ -60,10 +61,12 @@ func TestAliasesAreAddedButNotChangedUnderRows(t *testing.T) {
 	m.putNode(node("node2", "172.29.2.12", "100.64.65.0/24"))
 	m.putAddress(address("100.64.65.7", "node2", identity.Compose(2, 300)))
 	m.refused("cluster", "overlaps 100.64.64.0/18 of cluster east")
-	if m.follower.Claims.SetAliases("west", identity.Aliases{{Real: aliases[0].Real, Local: prefixes("100.106.0.0/16")[0]}}) {
+	if m.follower.Claims.SetAliases("west",
+		identity.Aliases{{Real: aliases[0].Real, Local: prefixes("100.106.0.0/16")[0]}}) {
 		t.Error("rows would have kept a name that is no more")
 	}
-	if !m.follower.Claims.SetAliases("west", append(aliases, identity.Alias{Real: prefixes("100.64.64.0/20")[0], Local: prefixes("100.105.0.0/20")[0]})) {
+	if !m.follower.Claims.SetAliases("west",
+		append(aliases, identity.Alias{Real: prefixes("100.64.64.0/20")[0], Local: prefixes("100.105.0.0/20")[0]})) {
 		t.Error("a name for a new range would cut off the old one")
 	}
 	m.until("both pods are known", func(txn statedb.ReadTxn) bool {

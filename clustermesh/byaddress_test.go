@@ -19,7 +19,9 @@ import (
 // clusters, and a database at 10.0.0.99.
 
 func inVPC(name string, id identity.ClusterID, pods ...string) identity.ClusterInfo {
-	return identity.ByAddressCluster(identity.ClusterInfo{Name: name, ID: id, PodCIDRs: prefixes(pods...), ServiceCIDRs: prefixes("172.20.0.0/16"), Version: "1"})
+	return identity.ByAddressCluster(identity.ClusterInfo{
+		Name: name, ID: id, PodCIDRs: prefixes(pods...), ServiceCIDRs: prefixes("172.20.0.0/16"), Version: "1",
+	})
 }
 
 func wroteInfo(info identity.ClusterInfo) kvstore.Event {
@@ -59,7 +61,8 @@ func sharedVPC(t *testing.T) *mesh {
 	m := stopped(t)
 	m.follower.Claims = NewClaims(inVPC("east", 1, "10.0.0.0/16"))
 	m.follower.Claims.SetAliases("west", vpcAliases)
-	m.apply(5, true, wroteInfo(inVPC("west", 2, "10.0.0.0/16")), nodeEvent(numbered(1)), nodeEvent(numbered(2)), nodeEvent(numbered(3)))
+	m.apply(5, true, wroteInfo(inVPC("west", 2, "10.0.0.0/16")), nodeEvent(numbered(1)), nodeEvent(numbered(2)),
+		nodeEvent(numbered(3)))
 	return m
 }
 
@@ -90,7 +93,9 @@ func TestLatestClaimWinsInAnyOrder(t *testing.T) {
 				delete(held, node)
 				stored = append(stored, deleteEvent(keyOf(claim)))
 				if random.IntN(4) > 0 {
-					gossiped = append(gossiped, News{Node: node, Key: keyOf(claim), Version: claim.Version, Withdrawn: true})
+					gossiped = append(gossiped, News{
+						Node: node, Key: keyOf(claim), Version: claim.Version, Withdrawn: true,
+					})
 				}
 				continue
 			}
@@ -101,7 +106,9 @@ func TestLatestClaimWinsInAnyOrder(t *testing.T) {
 			held[node] = claim
 			stored = append(stored, wroteClaim(claim))
 			if random.IntN(4) > 0 {
-				gossiped = append(gossiped, News{Node: node, Key: keyOf(claim), Version: claim.Version, Value: identity.EncodeAddress(claim)})
+				gossiped = append(gossiped, News{
+					Node: node, Key: keyOf(claim), Version: claim.Version, Value: identity.EncodeAddress(claim),
+				})
 			}
 		}
 		random.Shuffle(len(gossiped), func(i, j int) { gossiped[i], gossiped[j] = gossiped[j], gossiped[i] })
@@ -115,7 +122,8 @@ func TestLatestClaimWinsInAnyOrder(t *testing.T) {
 				}
 				stored = stored[n:]
 			} else {
-				history = append(history, fmt.Sprintf("gossip: %s %v, withdrawn: %t", gossiped[0].Key, gossiped[0].Version, gossiped[0].Withdrawn))
+				history = append(history, fmt.Sprintf("gossip: %s %v, withdrawn: %t",
+					gossiped[0].Key, gossiped[0].Version, gossiped[0].Withdrawn))
 				m.follower.Offer(gossiped[0])
 				m.follower.applyGossip(time.Now())
 				gossiped = gossiped[1:]
@@ -128,7 +136,8 @@ func TestLatestClaimWinsInAnyOrder(t *testing.T) {
 			}
 		}
 		if got := m.ownerOf("100.104.1.7"); got != want.Node || len(m.refusals.List()) > 0 {
-			t.Fatalf("seed %d: the owner is %q, want %q; rejected: %v\n%s", seed, got, want.Node, m.refusals.List(), strings.Join(history, "\n"))
+			t.Fatalf("seed %d: the owner is %q, want %q; rejected: %v\n%s",
+				seed, got, want.Node, m.refusals.List(), strings.Join(history, "\n"))
 		}
 	}
 }
@@ -139,7 +148,9 @@ func TestNodeCannotTouchAnotherNodesClaim(t *testing.T) {
 	forged := claimOf("10.0.1.7", "node2", 9)
 	forged.Sequence = 9
 	m.follower.Offer(News{Node: "node2", Key: keyOf(claim), Version: forged.Version, Withdrawn: true})
-	m.follower.Offer(News{Node: "node2", Key: keyOf(claim), Version: forged.Version, Value: identity.EncodeAddress(forged)})
+	m.follower.Offer(News{
+		Node: "node2", Key: keyOf(claim), Version: forged.Version, Value: identity.EncodeAddress(forged),
+	})
 	m.follower.applyGossip(time.Now())
 	m.apply(7, false, deleteEvent(keyOf(forged)), addressEvent(forged))
 	if got := m.ownerOf("100.104.1.7"); got != "node1" {
@@ -152,15 +163,25 @@ func TestNodeCannotTouchAnotherNodesClaim(t *testing.T) {
 // that a peer announces.
 func TestPeerCannotCaptureAVPCAddress(t *testing.T) {
 	const database = "10.0.0.99"
-	ordinary := identity.ClusterInfo{Name: "west", ID: 2, PodCIDRs: prefixes("10.0.0.0/16"), ServiceCIDRs: prefixes("172.20.0.0/16"), Version: "1"}
-	east := identity.ClusterInfo{Name: "east", ID: 1, PodCIDRs: prefixes("10.1.0.0/16"), ServiceCIDRs: prefixes("10.96.0.0/16"), Version: "1"}
+	ordinary := identity.ClusterInfo{
+		Name: "west", ID: 2, PodCIDRs: prefixes("10.0.0.0/16"), ServiceCIDRs: prefixes("172.20.0.0/16"), Version: "1",
+	}
+	east := identity.ClusterInfo{
+		Name: "east", ID: 1, PodCIDRs: prefixes("10.1.0.0/16"), ServiceCIDRs: prefixes("10.96.0.0/16"), Version: "1",
+	}
 	atDatabase := numbered(2)
 	atDatabase.Address = netip.MustParseAddr(database)
 	service := tabletest.Shop("west", 2, database)
-	rest := []kvstore.Event{putEvent(lb.ServiceKey("west", service.Name), lb.EncodeService(service)), wroteSlice(westSlice(1, "10.0.0.98@node1"))}
-	byAddress := append([]kvstore.Event{nodeEvent(numbered(1)), nodeEvent(atDatabase), wroteClaim(claimOf(database, "node1", 1))}, rest...)
+	rest := []kvstore.Event{
+		putEvent(lb.ServiceKey("west", service.Name), lb.EncodeService(service)),
+		sliceEvent(westSlice(1, "10.0.0.98@node1")),
+	}
+	byAddress := append([]kvstore.Event{
+		nodeEvent(numbered(1)), nodeEvent(atDatabase), wroteClaim(claimOf(database, "node1", 1)),
+	}, rest...)
 	withCIDRs := append([]kvstore.Event{
-		nodeEvent(node("node1", "10.9.0.99", "10.0.0.0/24")), addressEvent(address(database, "node1", identity.Compose(2, 300))),
+		nodeEvent(node("node1", "10.9.0.99", "10.0.0.0/24")),
+		addressEvent(address(database, "node1", identity.Compose(2, 300))),
 	}, rest...)
 	for name, c := range map[string]struct {
 		self, peer identity.ClusterInfo
@@ -174,7 +195,8 @@ func TestPeerCannotCaptureAVPCAddress(t *testing.T) {
 			m := stopped(t)
 			m.follower.Claims = NewClaims(c.self)
 			m.apply(5, true, append(c.entries, wroteInfo(c.peer))...)
-			if keys := tabletest.Keys(m.tables.DB.ReadTxn(), m.tables.Addresses); keys != "" || !m.follower.State().Overlaps {
+			if keys := tabletest.Keys(m.tables.DB.ReadTxn(), m.tables.Addresses); keys != "" ||
+				!m.follower.State().Overlaps {
 				t.Errorf("without aliases, the rows are %q", keys)
 			}
 			m.follower.Claims.SetAliases("west", vpcAliases)
@@ -205,9 +227,11 @@ func TestNewRangeWaitsAloneForItsAlias(t *testing.T) {
 	m.follower.Claims.SetAliases("west", vpcAliases)
 	m.apply(5, true, wroteInfo(inVPC("west", 2, "10.0.0.0/16", "10.8.0.0/16")), nodeEvent(numbered(1)),
 		wroteClaim(claimOf("10.0.1.7", "node1", 1)), wroteClaim(claimOf("10.8.1.7", "node1", 1)),
-		wroteSlice(westSlice(1, "10.0.0.11@node1", "10.0.1.7@node1", "10.8.1.7@node1")))
-	if m.ownerOf("100.104.1.7") != "node1" || m.ownerOf("10.8.1.7") != "" || !slices.Equal(m.backends(), []string{"100.104.1.7@node1"}) {
-		t.Errorf("before the alias: backends %v, addresses %s", m.backends(), tabletest.Keys(m.tables.DB.ReadTxn(), m.tables.Addresses))
+		sliceEvent(westSlice(1, "10.0.0.11@node1", "10.0.1.7@node1", "10.8.1.7@node1")))
+	if m.ownerOf("100.104.1.7") != "node1" || m.ownerOf("10.8.1.7") != "" ||
+		!slices.Equal(m.backends(), []string{"100.104.1.7@node1"}) {
+		t.Errorf("before the alias: backends %v, addresses %s",
+			m.backends(), tabletest.Keys(m.tables.DB.ReadTxn(), m.tables.Addresses))
 	}
 	if s := m.follower.State(); !s.Synced || !s.Overlaps || len(s.Announced.PodCIDRs) != 2 {
 		t.Errorf("the state does not ask for an alias: %+v", s)
@@ -216,7 +240,8 @@ func TestNewRangeWaitsAloneForItsAlias(t *testing.T) {
 		t.Fatal("a new alias would cut off the peer")
 	}
 	m.follower.retryConflicts()
-	if m.ownerOf("100.106.1.7") != "node1" || len(m.backends()) != 2 || len(m.follower.waiting.entries) > 0 || m.follower.State().Overlaps {
+	if m.ownerOf("100.106.1.7") != "node1" || len(m.backends()) != 2 || len(m.follower.waiting.entries) > 0 ||
+		m.follower.State().Overlaps {
 		t.Errorf("after the alias: backends %v, %d entries wait", m.backends(), len(m.follower.waiting.entries))
 	}
 	node, _ := m.tables.KnownNodes(m.tables.DB.ReadTxn()).ByName(identity.NodeName{Cluster: "west", Node: "node1"})
@@ -259,7 +284,8 @@ func TestOnlyPodsAreExported(t *testing.T) {
 		"uses the host network": {Address: netip.MustParseAddr("10.0.0.11"), Node: "node1", Endpoint: "web/shop"},
 	} {
 		b.Cluster = "west"
-		if err := checkPodBackend(nodes, b); (err == nil) != (reason == "") || err != nil && !strings.Contains(err.Error(), reason) {
+		if err := checkPodBackend(nodes, b); (err == nil) != (reason == "") ||
+			err != nil && !strings.Contains(err.Error(), reason) {
 			t.Errorf("%s: got %v, want %q", b.Address, err, reason)
 		}
 	}

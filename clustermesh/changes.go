@@ -63,7 +63,9 @@ func coalesce(events []kv.Event) []change {
 	out := make([]change, 0, len(last))
 	for i, ev := range events {
 		if last[ev.Key] == i {
-			out = append(out, change{Event: ev, renewed: deleted[ev.Key] && isVersioned(ev.Key), skipped: written[ev.Key]})
+			out = append(out, change{
+				Event: ev, renewed: deleted[ev.Key] && isVersioned(ev.Key), skipped: written[ev.Key],
+			})
 		}
 	}
 	slices.SortStableFunc(out, func(a, b change) int { return rank(a.Event) - rank(b.Event) })

@@ -97,7 +97,8 @@ func (c *Claims) aliasesOf(cluster string) identity.Aliases {
 func (c *Claims) Claim(info identity.ClusterInfo) error {
 	if ours, theirs := c.self.EncryptionMode(), info.EncryptionMode(); info.Name != c.self.Name &&
 		!c.self.Agrees(info) {
-		return fmt.Errorf("cluster %s: its encryption.mode is %s, but cluster %s uses %s; set both to all or inter-cluster, or both to off",
+		return fmt.Errorf("cluster %s: its encryption.mode is %s, but cluster %s uses %s; "+
+			"set both to all or inter-cluster, or both to off",
 			info.Name, theirs, c.self.Name, ours)
 	}
 	c.mu.Lock()

@@ -40,10 +40,14 @@ func newMesh(t *testing.T) *mesh {
 	if m.tables, err = table.NewTables(); err != nil {
 		t.Fatal(err)
 	}
-	east := identity.ClusterInfo{Name: "east", ID: 1, PodCIDRs: prefixes("10.1.0.0/16"), ServiceCIDRs: []netip.Prefix{netip.MustParsePrefix("100.64.64.0/18")}, Version: "1"}
+	east := identity.ClusterInfo{
+		Name: "east", ID: 1, PodCIDRs: prefixes("10.1.0.0/16"),
+		ServiceCIDRs: []netip.Prefix{netip.MustParsePrefix("100.64.64.0/18")}, Version: "1",
+	}
 	m.follower = NewFollower(FollowerConfig{
 		Cluster: "west", ID: 2, Self: identity.NodeName{Cluster: "east", Node: "node1"},
-		Store: m.west.Client(), Tables: m.tables, Refusals: m.refusals, Claims: NewClaims(east), Log: slog.New(slog.DiscardHandler),
+		Store: m.west.Client(), Tables: m.tables, Refusals: m.refusals, Claims: NewClaims(east),
+		Log: slog.New(slog.DiscardHandler),
 	})
 	tabletest.Run(t, m.follower.Run)
 	return m
@@ -66,7 +70,8 @@ func (m *mesh) put(key string, value []byte) {
 
 func (m *mesh) putCluster() {
 	m.put(identity.ClusterKey, identity.EncodeCluster(identity.ClusterInfo{
-		Name: "west", ID: 2, PodCIDRs: prefixes("10.2.0.0/16"), ServiceCIDRs: []netip.Prefix{netip.MustParsePrefix("100.64.128.0/18")}, Version: "1",
+		Name: "west", ID: 2, PodCIDRs: prefixes("10.2.0.0/16"),
+		ServiceCIDRs: []netip.Prefix{netip.MustParsePrefix("100.64.128.0/18")}, Version: "1",
 	}))
 }
 
@@ -202,7 +207,8 @@ func TestRefusals(t *testing.T) {
 	greedy := node("node3", "172.29.2.13", "10.2.1.0/25")
 	other := node("node1", "172.29.2.11", "10.2.1.0/24")
 	other.Cluster, other.ClusterID = "east", 1
-	slice := lb.Slice{Cluster: "west", ClusterID: 2, Service: lb.Name{Namespace: "default", Name: "shop"}, Slice: "node1", Node: "node1",
+	slice := lb.Slice{Cluster: "west", ClusterID: 2, Service: lb.Name{Namespace: "default", Name: "shop"},
+		Slice: "node1", Node: "node1",
 		Incarnation: 1, Sequence: 1, Ports: []lb.BackendPort{{Protocol: lb.TCP, Port: 80}},
 		Backends: []lb.SliceBackend{{Address: netip.MustParseAddr("10.1.1.7")}}}
 	for _, test := range []struct {
@@ -225,11 +231,15 @@ func TestRefusals(t *testing.T) {
 			m.put(kvstore.Prefix+test.key, test.value)
 			m.refused(test.key, test.reason)
 			m.putAddress(address("10.2.1.77", "node1", identity.Compose(2, 301)))
-			m.until("nothing else is disturbed", func(txn statedb.ReadTxn) bool { return m.hasAddress(txn, "10.2.1.77") })
+			m.until("nothing else is disturbed", func(txn statedb.ReadTxn) bool {
+				return m.hasAddress(txn, "10.2.1.77")
+			})
 			if err := m.west.Delete(context.Background(), kvstore.Prefix+test.key); err != nil {
 				t.Fatal(err)
 			}
-			m.until("what is gone is no longer shown as refused", func(statedb.ReadTxn) bool { return len(m.refusals.List()) == 0 })
+			m.until("what is gone is no longer shown as refused", func(statedb.ReadTxn) bool {
+				return len(m.refusals.List()) == 0
+			})
 		})
 	}
 }
@@ -250,7 +260,8 @@ func TestABadEntryDoesNotRemoveTheGoodOneBefore(t *testing.T) {
 func TestAnotherClustersStoreIsRefused(t *testing.T) {
 	m := newMesh(t)
 	m.put(identity.ClusterKey, identity.EncodeCluster(identity.ClusterInfo{
-		Name: "north", ID: 3, PodCIDRs: prefixes("10.3.0.0/16"), ServiceCIDRs: []netip.Prefix{netip.MustParsePrefix("100.64.192.0/18")}, Version: "1",
+		Name: "north", ID: 3, PodCIDRs: prefixes("10.3.0.0/16"),
+		ServiceCIDRs: []netip.Prefix{netip.MustParsePrefix("100.64.192.0/18")}, Version: "1",
 	}))
 	m.putNode(node("node1", "172.29.2.11", "10.2.1.0/24"))
 	m.refused("cluster", "came from cluster west")
@@ -262,7 +273,8 @@ func TestAnotherClustersStoreIsRefused(t *testing.T) {
 func TestOverlappingPodRangesAreRefused(t *testing.T) {
 	m := newMesh(t)
 	m.put(identity.ClusterKey, identity.EncodeCluster(identity.ClusterInfo{
-		Name: "west", ID: 2, PodCIDRs: prefixes("10.1.128.0/17"), ServiceCIDRs: []netip.Prefix{netip.MustParsePrefix("100.64.128.0/18")}, Version: "1",
+		Name: "west", ID: 2, PodCIDRs: prefixes("10.1.128.0/17"),
+		ServiceCIDRs: []netip.Prefix{netip.MustParsePrefix("100.64.128.0/18")}, Version: "1",
 	}))
 	m.refused("cluster", "overlaps 10.1.0.0/16 of cluster east")
 }
@@ -272,17 +284,21 @@ func TestOverlappingPodRangesAreRefused(t *testing.T) {
 func TestMixedEncryptionIsRefused(t *testing.T) {
 	m := newMesh(t)
 	info := identity.ClusterInfo{
-		Name: "west", ID: 2, PodCIDRs: prefixes("10.2.0.0/16"), ServiceCIDRs: prefixes("100.64.128.0/18"), Version: "1", Encryption: identity.EncryptAll,
+		Name: "west", ID: 2, PodCIDRs: prefixes("10.2.0.0/16"), ServiceCIDRs: prefixes("100.64.128.0/18"), Version: "1",
+		Encryption: identity.EncryptAll,
 	}
 	m.put(identity.ClusterKey, identity.EncodeCluster(info))
 	m.putNode(node("node1", "172.29.2.11", "10.2.1.0/24"))
-	m.refused("cluster", "cluster west: its encryption.mode is all, but cluster east uses off; set both to all or inter-cluster, or both to off")
+	m.refused("cluster", "cluster west: its encryption.mode is all, but cluster east uses off; "+
+		"set both to all or inter-cluster, or both to off")
 	if m.tables.Nodes.NumObjects(m.tables.DB.ReadTxn()) != 0 {
 		t.Error("its node was accepted")
 	}
 	info.Encryption = identity.EncryptOff
 	m.put(identity.ClusterKey, identity.EncodeCluster(info))
-	m.until("its node is there once both agree", func(txn statedb.ReadTxn) bool { return m.tables.Nodes.NumObjects(txn) == 1 })
+	m.until("its node is there once both agree", func(txn statedb.ReadTxn) bool {
+		return m.tables.Nodes.NumObjects(txn) == 1
+	})
 }
 
 func TestALostStoreTakesNothingAway(t *testing.T) {
@@ -302,7 +318,8 @@ func TestALostStoreTakesNothingAway(t *testing.T) {
 	m.putAddress(address("10.2.1.5", "node1", identity.Compose(2, 300)))
 	m.until("all is found again", func(statedb.ReadTxn) bool { s := m.follower.State(); return !s.Lost && s.Held == 0 })
 
-	if err := m.west.Delete(context.Background(), identity.AddressKey("west", netip.MustParseAddr("10.2.1.5"))); err != nil {
+	if err := m.west.Delete(context.Background(),
+		identity.AddressKey("west", netip.MustParseAddr("10.2.1.5"))); err != nil {
 		t.Fatal(err)
 	}
 	m.until("a withdrawn address goes", func(txn statedb.ReadTxn) bool { return !m.hasAddress(txn, "10.2.1.5") })
@@ -317,11 +334,15 @@ func TestANodeTakesOnlyItsOwnEntriesForItsOwn(t *testing.T) {
 	m.putAddress(address("10.2.1.5", "node1", identity.Compose(2, 300)))
 	m.putAddress(address("10.2.2.5", "node2", identity.Compose(2, 300)))
 	inWest := NewFollower(FollowerConfig{
-		Cluster: "west", ID: 2, Self: identity.NodeName{Cluster: "west", Node: "node1"}, Store: m.west.Client(), Tables: m.tables, Refusals: m.refusals,
+		Cluster: "west", ID: 2, Self: identity.NodeName{Cluster: "west", Node: "node1"}, Store: m.west.Client(),
+		Tables: m.tables, Refusals: m.refusals,
 		Claims: m.follower.Claims, Own: func(keys []string, _ bool) { own <- keys }, Log: slog.New(slog.DiscardHandler),
 	})
 	tabletest.Run(t, inWest.Run)
-	want := []string{identity.AddressKey("west", netip.MustParseAddr("10.2.1.5")), identity.NodeKey("west", "node1"), identity.ClusterKey}
+	want := []string{
+		identity.AddressKey("west", netip.MustParseAddr("10.2.1.5")), identity.NodeKey("west", "node1"),
+		identity.ClusterKey,
+	}
 	if got := <-own; !slices.Equal(got, want) {
 		t.Errorf("its own are %q, want %q", got, want)
 	}
@@ -344,7 +365,8 @@ func TestOnlyWhatANodeDidNotPublishAgainGoesAfterALoss(t *testing.T) {
 		m.putCluster()
 		m.putNode(node1)
 		m.putAddress(address("10.2.1.5", "node1", identity.Compose(2, 300)))
-		m.put(identity.SyncedKey("west", "node1"), identity.EncodeHeartbeat(identity.Heartbeat{At: time.Now(), Node: "node1"}))
+		m.put(identity.SyncedKey("west", "node1"),
+			identity.EncodeHeartbeat(identity.Heartbeat{At: time.Now(), Node: "node1"}))
 		has := func(when string, want map[string]bool) {
 			t.Helper()
 			synctest.Wait()
@@ -363,8 +385,11 @@ func TestOnlyWhatANodeDidNotPublishAgainGoesAfterALoss(t *testing.T) {
 func TestServicesOfOthersAreFollowedOnlyIfGlobal(t *testing.T) {
 	m := newMesh(t)
 	m.putCluster()
-	service := lb.Service{Cluster: "west", ClusterID: 2, Name: lb.Name{Namespace: "default", Name: "shop"}, Global: true, Shared: true, Affinity: lb.AffinityNone,
-		ClusterIPs: []netip.Addr{netip.MustParseAddr("100.64.128.9")}, Ports: []lb.ServicePort{{Protocol: lb.TCP, Port: 80, TargetPort: 8080}}, Selector: map[string]string{"app": "shop"}}
+	service := lb.Service{Cluster: "west", ClusterID: 2, Name: lb.Name{Namespace: "default", Name: "shop"},
+		Global: true, Shared: true, Affinity: lb.AffinityNone,
+		ClusterIPs: []netip.Addr{netip.MustParseAddr("100.64.128.9")},
+		Ports:      []lb.ServicePort{{Protocol: lb.TCP, Port: 80, TargetPort: 8080}},
+		Selector:   map[string]string{"app": "shop"}}
 	m.put(lb.ServiceKey("west", service.Name), lb.EncodeService(service))
 	has := func(txn statedb.ReadTxn) bool { return len(m.tables.ServicesNamed(txn, service.Name)) == 1 }
 	m.until("the global service is there", has)

@@ -21,7 +21,8 @@ import (
 // ADDRESS@NODE.
 func westSlice(sequence uint64, backends ...string) lb.Slice {
 	s := lb.Slice{
-		Cluster: "west", ClusterID: 2, Service: lb.Name{Namespace: "web", Name: "shop"}, Slice: "_shop-a", Incarnation: 1, Sequence: sequence,
+		Cluster: "west", ClusterID: 2, Service: lb.Name{Namespace: "web", Name: "shop"}, Slice: "_shop-a",
+		Incarnation: 1, Sequence: sequence,
 		Ports: []lb.BackendPort{{Name: "http", Protocol: lb.TCP, Port: 8080}},
 	}
 	for _, b := range backends {
@@ -34,7 +35,7 @@ func westSlice(sequence uint64, backends ...string) lb.Slice {
 // shopA is the key of that slice.
 const shopA = kvstore.Prefix + "slices/west/web/shop/_shop-a"
 
-func wroteSlice(s lb.Slice) kvstore.Event { return putEvent(s.Key(), lb.EncodeSlice(s)) }
+func sliceEvent(s lb.Slice) kvstore.Event { return putEvent(s.Key(), lb.EncodeSlice(s)) }
 
 // backends returns the shop's backends as ADDRESS@NODE.
 func (m *mesh) backends() []string {
@@ -71,7 +72,7 @@ func TestAClustersSliceIsJudgedByItsBackendsNodes(t *testing.T) {
 	} {
 		t.Run(name, func(t *testing.T) {
 			m := syncedMesh(t)
-			m.apply(9, false, wroteSlice(c.slice))
+			m.apply(9, false, sliceEvent(c.slice))
 			list := m.refusals.List()
 			if c.reason == "" {
 				if len(list) > 0 || len(m.backends()) != len(c.slice.Backends) {
@@ -88,8 +89,8 @@ func TestAClustersSliceIsJudgedByItsBackendsNodes(t *testing.T) {
 
 func TestABadSliceOfAClusterDoesNotRemoveTheGoodOneBefore(t *testing.T) {
 	m := syncedMesh(t)
-	m.apply(9, false, wroteSlice(westSlice(1, "10.2.1.5@node1")))
-	m.apply(10, false, wroteSlice(westSlice(2, "10.2.1.5@node1", "10.2.2.6@node1")))
+	m.apply(9, false, sliceEvent(westSlice(1, "10.2.1.5@node1")))
+	m.apply(10, false, sliceEvent(westSlice(2, "10.2.1.5@node1", "10.2.2.6@node1")))
 	if got := m.backends(); !slices.Equal(got, []string{"10.2.1.5@node1"}) || len(m.refusals.List()) != 1 {
 		t.Errorf("backends %v, refusals %+v", got, m.refusals.List())
 	}
@@ -99,19 +100,21 @@ func TestABadSliceOfAClusterDoesNotRemoveTheGoodOneBefore(t *testing.T) {
 // slice's other backends.
 func TestOneNodeThatIsNotKnownHoldsUpNobodyElse(t *testing.T) {
 	m := syncedMesh(t)
-	m.apply(9, false, wroteSlice(westSlice(1, "10.2.1.5@node1", "10.2.3.7@node3")))
+	m.apply(9, false, sliceEvent(westSlice(1, "10.2.1.5@node1", "10.2.3.7@node3")))
 	if got := m.backends(); !slices.Equal(got, []string{"10.2.1.5@node1"}) {
 		t.Errorf("before it has come the backends are %v", got)
 	}
 	m.follower.waiting.reportOverdue(time.Now().Add(waitGrace))
-	if list := m.refusals.List(); len(list) != 1 || !strings.Contains(list[0].Reason, "the entry of its node west/node3, for its backend 10.2.3.7") {
+	if list := m.refusals.List(); len(list) != 1 ||
+		!strings.Contains(list[0].Reason, "the entry of its node west/node3, for its backend 10.2.3.7") {
 		t.Errorf("it is not said what is waited for: %+v", list)
 	}
 	m.apply(10, false, nodeEvent(node("node3", "172.29.2.13", "10.2.3.0/24")))
-	if got := m.backends(); !slices.Equal(got, []string{"10.2.1.5@node1", "10.2.3.7@node3"}) || len(m.refusals.List()) > 0 {
+	if got := m.backends(); !slices.Equal(got, []string{"10.2.1.5@node1", "10.2.3.7@node3"}) ||
+		len(m.refusals.List()) > 0 {
 		t.Errorf("after it has come the backends are %v, refusals %+v", got, m.refusals.List())
 	}
-	m.apply(11, false, wroteSlice(westSlice(2, "10.2.3.7@node3", "10.2.4.8@node4")), deleteEvent(shopA))
+	m.apply(11, false, sliceEvent(westSlice(2, "10.2.3.7@node3", "10.2.4.8@node4")), deleteEvent(shopA))
 	if got := m.backends(); len(got) > 0 {
 		t.Errorf("the slice has gone, and of its backends stay %v", got)
 	}
@@ -125,7 +128,7 @@ func TestAClustersSliceIsNoNodes(t *testing.T) {
 	ofNode.Slice, ofNode.Node = "node1", "node1"
 	ofCluster := westSlice(1, "10.2.1.5@node1")
 	ofCluster.Slice = lb.ClusterSliceName("node1")
-	m.apply(9, false, wroteSlice(ofNode), wroteSlice(ofCluster))
+	m.apply(9, false, sliceEvent(ofNode), sliceEvent(ofCluster))
 	m.apply(10, false, deleteEvent(ofCluster.Key()))
 	if got := m.backends(); !slices.Equal(got, []string{"10.2.1.9@node1"}) {
 		t.Errorf("backends %v", got)
@@ -144,7 +147,8 @@ func TestTheClustersMarkEndsWhatItDidNotPublishAgain(t *testing.T) {
 		kept, lost := westSlice(1, "10.2.1.5@node1"), westSlice(1, "10.2.1.6@node1")
 		lost.Slice = "_shop-b"
 		mark := func(name string) {
-			m.put(identity.SyncedKey("west", name), identity.EncodeHeartbeat(identity.Heartbeat{At: time.Now(), Node: "node1"}))
+			m.put(identity.SyncedKey("west", name),
+				identity.EncodeHeartbeat(identity.Heartbeat{At: time.Now(), Node: "node1"}))
 		}
 		again := func() {
 			m.putCluster()
@@ -160,7 +164,10 @@ func TestTheClustersMarkEndsWhatItDidNotPublishAgain(t *testing.T) {
 		has := func(when string, want map[string]bool) {
 			t.Helper()
 			synctest.Wait()
-			got := map[string]bool{"cart": len(m.tables.ServicesNamed(m.tables.DB.ReadTxn(), cart.Name)) == 1, "shop": len(m.tables.ServicesNamed(m.tables.DB.ReadTxn(), service.Name)) == 1}
+			got := map[string]bool{
+				"cart": len(m.tables.ServicesNamed(m.tables.DB.ReadTxn(), cart.Name)) == 1,
+				"shop": len(m.tables.ServicesNamed(m.tables.DB.ReadTxn(), service.Name)) == 1,
+			}
 			for _, b := range m.backends() {
 				got[b] = true
 			}
@@ -190,7 +197,8 @@ func TestWhatKubernetesSaysIsNotTakenFromTheStore(t *testing.T) {
 	m := stopped(t)
 	var told []string
 	m.follower = NewFollower(FollowerConfig{
-		Cluster: "west", ID: 2, Self: identity.NodeName{Cluster: "west", Node: "node1"}, Tables: m.tables, Refusals: m.refusals, Claims: m.follower.Claims, Log: slog.New(slog.DiscardHandler),
+		Cluster: "west", ID: 2, Self: identity.NodeName{Cluster: "west", Node: "node1"}, Tables: m.tables,
+		Refusals: m.refusals, Claims: m.follower.Claims, Log: slog.New(slog.DiscardHandler),
 		Exported: func(b kvstore.Batch) {
 			for _, ev := range b.Events {
 				told = append(told, ev.Key)
@@ -203,7 +211,8 @@ func TestWhatKubernetesSaysIsNotTakenFromTheStore(t *testing.T) {
 	row := slice.Rows()[0]
 	row.Slice = "shop-a"
 	txn := m.tables.DB.WriteTxn(m.tables.Services, m.tables.Backends)
-	for _, err := range []error{second(table.Put(txn, m.tables.Services, service, table.Equal)), second(table.Put(txn, m.tables.Backends, row, table.Equal))} {
+	for _, err := range []error{second(table.Put(txn, m.tables.Services, service, table.Equal)), second(table.Put(txn,
+		m.tables.Backends, row, table.Equal))} {
 		if err != nil {
 			t.Fatal(err)
 		}
@@ -222,8 +231,9 @@ func TestWhatKubernetesSaysIsNotTakenFromTheStore(t *testing.T) {
 			t.Errorf("%s: services %+v", when, named)
 		}
 	}
-	m.apply(5, true, clusterEvent(), nodeEvent(node("node2", "172.29.2.12", "10.2.2.0/24")), putEvent(lb.ServiceKey("west", service.Name), lb.EncodeService(other)),
-		wroteSlice(westSlice(2, "10.2.2.6@node2")), wroteSlice(ofNode))
+	m.apply(5, true, clusterEvent(), nodeEvent(node("node2", "172.29.2.12", "10.2.2.0/24")),
+		putEvent(lb.ServiceKey("west", service.Name), lb.EncodeService(other)),
+		sliceEvent(westSlice(2, "10.2.2.6@node2")), sliceEvent(ofNode))
 	rowsAre("they have come", "10.2.2.5@node2", "10.2.2.9@node2")
 	m.apply(6, false, deleteEvent(lb.ServiceKey("west", service.Name)), deleteEvent(slice.Key()))
 	rowsAre("they have gone", "10.2.2.5@node2", "10.2.2.9@node2")
@@ -231,7 +241,8 @@ func TestWhatKubernetesSaysIsNotTakenFromTheStore(t *testing.T) {
 	if want = append(want, want...); !slices.Equal(told, want) {
 		t.Errorf("the exporter was told of %v, want %v", told, want)
 	}
-	if known, gone := m.follower.Known(slice.Key(), identity.Version{Incarnation: 1, Sequence: 2}, false); !known || !gone {
+	if known, gone := m.follower.Known(slice.Key(), identity.Version{Incarnation: 1, Sequence: 2}, false); !known ||
+		!gone {
 		t.Error("late news of it would be taken for new")
 	}
 }
@@ -242,7 +253,10 @@ func second[T any](_ T, err error) error { return err }
 func TestNewsOfAClustersSlice(t *testing.T) {
 	m := syncedMesh(t)
 	tell := func(node string, s lb.Slice, withdrawn bool) {
-		n := News{Node: node, Key: s.Key(), Version: identity.Version{Incarnation: s.Incarnation, Sequence: s.Sequence}, Withdrawn: withdrawn}
+		n := News{
+			Node: node, Key: s.Key(), Version: identity.Version{Incarnation: s.Incarnation, Sequence: s.Sequence},
+			Withdrawn: withdrawn,
+		}
 		if !withdrawn {
 			n.Value = lb.EncodeSlice(s)
 		}
@@ -255,14 +269,14 @@ func TestNewsOfAClustersSlice(t *testing.T) {
 			t.Errorf("%s: backends %v, want %v; refusals %+v", when, got, want, m.refusals.List())
 		}
 	}
-	m.apply(9, false, wroteSlice(westSlice(1, "10.2.1.5@node1")))
+	m.apply(9, false, sliceEvent(westSlice(1, "10.2.1.5@node1")))
 	tell("node2", westSlice(2, "10.2.1.5@node1", "10.2.2.6@node2"), false)
 	is("node2 has told it", "10.2.1.5@node1", "10.2.2.6@node2")
 	tell("node1", westSlice(1, "10.2.1.5@node1"), false)
 	is("node1 has told something older", "10.2.1.5@node1", "10.2.2.6@node2")
 	m.apply(10, false, deleteEvent(identity.NodeKey("west", "node2")))
 	is("node2 is gone", "10.2.1.5@node1", "10.2.2.6@node2")
-	m.apply(11, false, wroteSlice(westSlice(2, "10.2.1.5@node1", "10.2.2.6@node2")))
+	m.apply(11, false, sliceEvent(westSlice(2, "10.2.1.5@node1", "10.2.2.6@node2")))
 	if !m.follower.Settled(shopA) {
 		t.Error("the store has it, and gossip keeps it")
 	}

@@ -40,8 +40,9 @@ func serverMain(dir string) int {
 	defer stop()
 	cert, key := filepath.Join(dir, "cert.pem"), filepath.Join(dir, "key.pem")
 	err := kvstore.Serve(ctx, kvstore.ServerConfig{
-		DataDir: filepath.Join(dir, "data"), ListenClient: os.Getenv(serverEnv + "_LISTEN"), UnsafeNoFsync: true, LogLevel: "error",
-		CAFile: cert, CertFile: cert, KeyFile: key, Ready: func(net.Addr) { fmt.Println("ready") },
+		DataDir: filepath.Join(dir, "data"), ListenClient: os.Getenv(serverEnv + "_LISTEN"), UnsafeNoFsync: true,
+		LogLevel: "error",
+		CAFile:   cert, CertFile: cert, KeyFile: key, Ready: func(net.Addr) { fmt.Println("ready") },
 	})
 	if err != nil {
 		fmt.Println(err)
@@ -108,7 +109,9 @@ func (e *etcd) wipe(t testing.TB) {
 func (e *etcd) open(t testing.TB, dial func(context.Context, string) (net.Conn, error)) kvstore.Store {
 	t.Helper()
 	cert, key := filepath.Join(e.dir, "cert.pem"), filepath.Join(e.dir, "key.pem")
-	s, err := kvstore.Dial(context.Background(), kvstore.Config{Endpoints: []string{e.address}, CAFile: cert, CertFile: cert, KeyFile: key, Dial: dial})
+	s, err := kvstore.Dial(context.Background(), kvstore.Config{
+		Endpoints: []string{e.address}, CAFile: cert, CertFile: cert, KeyFile: key, Dial: dial,
+	})
 	if err != nil {
 		t.Fatal(err)
 	}
@@ -127,7 +130,8 @@ func writeSelfSigned(t testing.TB, dir string) {
 	template := &x509.Certificate{
 		SerialNumber: big.NewInt(1), NotBefore: time.Now().Add(-time.Hour), NotAfter: time.Now().Add(time.Hour),
 		IsCA: true, BasicConstraintsValid: true, KeyUsage: x509.KeyUsageCertSign | x509.KeyUsageDigitalSignature,
-		ExtKeyUsage: []x509.ExtKeyUsage{x509.ExtKeyUsageServerAuth, x509.ExtKeyUsageClientAuth}, IPAddresses: []net.IP{net.IPv4(127, 0, 0, 1)},
+		ExtKeyUsage: []x509.ExtKeyUsage{x509.ExtKeyUsageServerAuth, x509.ExtKeyUsageClientAuth},
+		IPAddresses: []net.IP{net.IPv4(127, 0, 0, 1)},
 	}
 	cert, err := x509.CreateCertificate(rand.Reader, template, template, &key.PublicKey, key)
 	if err != nil {
@@ -137,7 +141,9 @@ func writeSelfSigned(t testing.TB, dir string) {
 	if err != nil {
 		t.Fatal(err)
 	}
-	for file, block := range map[string]*pem.Block{"cert.pem": {Type: "CERTIFICATE", Bytes: cert}, "key.pem": {Type: "PRIVATE KEY", Bytes: der}} {
+	for file, block := range map[string]*pem.Block{
+		"cert.pem": {Type: "CERTIFICATE", Bytes: cert}, "key.pem": {Type: "PRIVATE KEY", Bytes: der},
+	} {
 		if err := os.WriteFile(filepath.Join(dir, file), pem.EncodeToMemory(block), 0o600); err != nil {
 			t.Fatal(err)
 		}

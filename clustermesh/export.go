@@ -418,7 +418,9 @@ func (x *export) add(read statedb.ReadTxn, it item, batch *exportBatch) {
 	if value != nil {
 		op.Kind, op.Value = kv.OpPut, value
 	}
-	batch.ops, batch.items, batch.contents = append(batch.ops, op), append(batch.items, it), append(batch.contents, content)
+	batch.ops = append(batch.ops, op)
+	batch.items = append(batch.items, it)
+	batch.contents = append(batch.contents, content)
 	batch.bytes += len(op.Key) + len(value)
 }
 

@@ -36,7 +36,9 @@ type kube struct {
 	done     chan error
 }
 
-var eastInfo = identity.ClusterInfo{Name: "east", ID: 1, PodCIDRs: prefixes("10.1.0.0/16"), ServiceCIDRs: prefixes("100.64.64.0/18"), Version: "1"}
+var eastInfo = identity.ClusterInfo{
+	Name: "east", ID: 1, PodCIDRs: prefixes("10.1.0.0/16"), ServiceCIDRs: prefixes("100.64.64.0/18"), Version: "1",
+}
 
 // newKube returns an unstarted agent with two nodes in its tables.
 func newKube(t testing.TB, node string, store kvstore.Store) *kube {
@@ -46,10 +48,16 @@ func newKube(t testing.TB, node string, store kvstore.Store) *kube {
 	if k.tables, err = table.NewTables(); err != nil {
 		t.Fatal(err)
 	}
-	k.exporter = NewExporter(ExporterConfig{Cluster: eastInfo, Node: node, Store: store, Tables: k.tables, Synced: k.synced, Tell: func(n News) { k.told <- n }, Log: slog.New(slog.DiscardHandler)})
+	k.exporter = NewExporter(ExporterConfig{
+		Cluster: eastInfo, Node: node, Store: store, Tables: k.tables, Synced: k.synced,
+		Tell: func(n News) { k.told <- n }, Log: slog.New(slog.DiscardHandler),
+	})
 	txn := k.tables.DB.WriteTxn(k.tables.Nodes)
 	for i, name := range []string{"node1", "node2"} {
-		n := identity.Node{Cluster: "east", ClusterID: 1, Name: name, Address: netip.AddrFrom4([4]byte{172, 29, 1, byte(11 + i)}), PodCIDRs: prefixes(fmt.Sprintf("10.1.%d.0/24", i+1))}
+		n := identity.Node{
+			Cluster: "east", ClusterID: 1, Name: name, Address: netip.AddrFrom4([4]byte{172, 29, 1, byte(11 + i)}),
+			PodCIDRs: prefixes(fmt.Sprintf("10.1.%d.0/24", i+1)),
+		}
 		if _, err := table.Put(txn, k.tables.Nodes, n, table.Equal); err != nil {
 			t.Fatal(err)
 		}
@@ -64,7 +72,8 @@ func (k *kube) start() *kube {
 	ctx, stop := context.WithCancel(context.Background())
 	k.stop, k.done = stop, make(chan error, 2)
 	k.follower = NewFollower(FollowerConfig{
-		Cluster: "east", ID: 1, Self: identity.NodeName{Cluster: "east", Node: k.exporter.Node}, Store: k.store, Tables: k.tables, Refusals: table.NewRefusals(),
+		Cluster: "east", ID: 1, Self: identity.NodeName{Cluster: "east", Node: k.exporter.Node}, Store: k.store,
+		Tables: k.tables, Refusals: table.NewRefusals(),
 		Claims: NewClaims(eastInfo), Exported: k.exporter.Observe, Log: slog.New(slog.DiscardHandler),
 	})
 	go func() { k.done <- k.exporter.Run(ctx) }()
@@ -86,16 +95,20 @@ func (k *kube) end() {
 
 func shop(global, shared bool) lb.Service {
 	return lb.Service{
-		Cluster: "east", ClusterID: 1, Name: lb.Name{Namespace: "web", Name: "shop"}, Global: global, Shared: shared, Affinity: lb.AffinityNone,
-		ClusterIPs: []netip.Addr{netip.MustParseAddr("100.64.64.10")}, Ports: []lb.ServicePort{{Name: "http", Protocol: lb.TCP, Port: 80, TargetPort: 8080, NodePort: 30080}},
+		Cluster: "east", ClusterID: 1, Name: lb.Name{Namespace: "web", Name: "shop"}, Global: global, Shared: shared,
+		Affinity:   lb.AffinityNone,
+		ClusterIPs: []netip.Addr{netip.MustParseAddr("100.64.64.10")},
+		Ports:      []lb.ServicePort{{Name: "http", Protocol: lb.TCP, Port: 80, TargetPort: 8080, NodePort: 30080}},
 	}
 }
 
 // shopPod returns a backend of the shop on node 1 or 2.
 func shopPod(node, number int, slice string) lb.Backend {
 	return lb.Backend{
-		Cluster: "east", ClusterID: 1, Service: shop(true, true).Name, Address: netip.AddrFrom4([4]byte{10, 1, byte(node), byte(number)}), Node: fmt.Sprintf("node%d", node),
-		Endpoint: fmt.Sprintf("web/shop-%d-%d", node, number), Ports: []lb.BackendPort{{Name: "http", Protocol: lb.TCP, Port: 8080}}, Slice: slice,
+		Cluster: "east", ClusterID: 1, Service: shop(true, true).Name,
+		Address: netip.AddrFrom4([4]byte{10, 1, byte(node), byte(number)}), Node: fmt.Sprintf("node%d", node),
+		Endpoint: fmt.Sprintf("web/shop-%d-%d", node, number),
+		Ports:    []lb.BackendPort{{Name: "http", Protocol: lb.TCP, Port: 8080}}, Slice: slice,
 	}
 }
 
@@ -227,7 +240,8 @@ func TestWhatIsForOthersIsPublished(t *testing.T) {
 					waitQuiescent()
 				}
 				wantPublished(t, store, "in the end", c.want)
-				if state := k.exporter.State(); !state.Self || state.Leader != "node1" || state.LastError != "" || state.Keys != len(c.want) {
+				if state := k.exporter.State(); !state.Self || state.Leader != "node1" || state.LastError != "" ||
+					state.Keys != len(c.want) {
 					t.Errorf("state %+v", state)
 				}
 			})
@@ -426,7 +440,8 @@ func TestAWipedOrRestoredStoreIsWrittenAnew(t *testing.T) {
 		waitQuiescent()
 		wantPublished(t, store, "after the wipe", want)
 		if after := sliceIn(t, store, sliceOne); after.Incarnation <= before.Incarnation {
-			t.Errorf("written in the term %d after %d: who remembers the former would not take it", after.Incarnation, before.Incarnation)
+			t.Errorf("written in the term %d after %d: who remembers the former would not take it",
+				after.Incarnation, before.Incarnation)
 		}
 		mark, err := store.Get(t.Context(), identity.SyncedKey("east", identity.ServicesMark))
 		if err != nil {
@@ -476,7 +491,9 @@ func TestWhatChangedWhileTheStoreWasAwayIsWrittenThen(t *testing.T) {
 		}
 		client.Reconnect()
 		waitQuiescent()
-		wantPublished(t, store, "after", map[string]string{shopKey: "service", sliceOne: "10.1.1.5@node1 10.1.1.7@node1", sliceTwo: "10.1.1.6@node1"})
+		wantPublished(t, store, "after", map[string]string{
+			shopKey: "service", sliceOne: "10.1.1.5@node1 10.1.1.7@node1", sliceTwo: "10.1.1.6@node1",
+		})
 		if now, err := store.Get(t.Context(), sliceTwo); err != nil || now.Revision != untouched.Revision {
 			t.Errorf("a slice that did not change was written: revision %d, %v", now.Revision, err)
 		}
@@ -548,7 +565,8 @@ func leaderOf(t *testing.T, agents map[string]*kube) string {
 // expires.
 func TestGossipsWordReplacesTheLeader(t *testing.T) {
 	for state, want := range map[identity.LivenessState]string{
-		identity.NodeDead: "node2", identity.NodeAgentDown: "node2", identity.NodeLeft: "node2", identity.NodeSuspect: "node1", identity.NodeAlive: "node1",
+		identity.NodeDead: "node2", identity.NodeAgentDown: "node2", identity.NodeLeft: "node2",
+		identity.NodeSuspect: "node1", identity.NodeAlive: "node1",
 	} {
 		t.Run(string(state), func(t *testing.T) {
 			bubble.Test(t, func(t *testing.T) {
@@ -564,7 +582,9 @@ func TestGossipsWordReplacesTheLeader(t *testing.T) {
 				if got := k.exporter.State().Leader; got != "node1" {
 					t.Fatalf("%q publishes before anything has happened", got)
 				}
-				tabletest.Put(t, k.tables, k.tables.Liveness, identity.Liveness{Cluster: "east", Node: "node1", State: state})
+				tabletest.Put(t, k.tables, k.tables.Liveness, identity.Liveness{
+					Cluster: "east", Node: "node1", State: state,
+				})
 				waitQuiescent()
 				if got := k.exporter.State().Leader; got != want {
 					t.Errorf("%q publishes, want %s", got, want)
@@ -679,23 +699,29 @@ func TestAPausedLeaderCannotOverwrite(t *testing.T) {
 	first := newKube(t, "node1", paused).start()
 	first.apply(shop(true, true), shopPod(1, 5, "shop-a"))
 	close(first.synced)
-	eventually(t, look, "the first one publishes", publishedIs(t, look, map[string]string{shopKey: "service", sliceOne: "10.1.1.5@node1"}))
+	eventually(t, look, "the first one publishes", publishedIs(t, look, map[string]string{
+		shopKey: "service", sliceOne: "10.1.1.5@node1",
+	}))
 
 	waiting, resume := paused.pause()
 	first.apply(shopPod(1, 66, "shop-a")) // stale state that only this agent has
 	<-waiting
 	second := newKube(t, "node2", server.open(t, nil)).start()
 	second.apply(shop(true, true), shopPod(2, 7, "shop-a"))
-	tabletest.Put(t, second.tables, second.tables.Liveness, identity.Liveness{Cluster: "east", Node: "node1", State: identity.NodeAgentDown})
+	tabletest.Put(t, second.tables, second.tables.Liveness, identity.Liveness{
+		Cluster: "east", Node: "node1", State: identity.NodeAgentDown,
+	})
 	close(second.synced)
 	want := map[string]string{shopKey: "service", sliceOne: "10.1.2.7@node2"}
 	eventually(t, look, "the second one publishes", publishedIs(t, look, want))
 	before := sliceIn(t, look, sliceOne)
 
 	resume()
-	eventually(t, look, "the first one knows that it was replaced", func() bool { s := first.exporter.State(); return !s.Self && s.Leader == "node2" })
+	eventually(t, look, "the first one knows that it was replaced",
+		func() bool { s := first.exporter.State(); return !s.Self && s.Leader == "node2" })
 	wantPublished(t, look, "after the first one's write", want)
-	if after := sliceIn(t, look, sliceOne); after.Incarnation != before.Incarnation || after.Sequence != before.Sequence {
+	if after := sliceIn(t, look, sliceOne); after.Incarnation != before.Incarnation ||
+		after.Sequence != before.Sequence {
 		t.Errorf("the slice was written again: %+v, before %+v", after, before)
 	}
 }
@@ -713,13 +739,18 @@ func TestTakeover(t *testing.T) {
 		agents = append(agents, k)
 		eventually(t, look, "the first one publishes", func() bool { return agents[0].exporter.State().Self })
 	}
-	eventually(t, look, "it is published", publishedIs(t, look, map[string]string{shopKey: "service", sliceOne: "10.1.1.5@node1"}))
+	eventually(t, look, "it is published", publishedIs(t, look, map[string]string{
+		shopKey: "service", sliceOne: "10.1.1.5@node1",
+	}))
 	before := sliceIn(t, look, sliceOne)
 	agents[0].end()
 	eventually(t, look, "the second one publishes", func() bool { return agents[1].exporter.State().Self })
 	agents[1].apply(shopPod(1, 6, "shop-b"))
-	eventually(t, look, "what is new is published", func() bool { return exportedIn(t, look)[sliceTwo] == "10.1.1.6@node1" })
-	if after := sliceIn(t, look, sliceOne); after.Incarnation != before.Incarnation || after.Sequence != before.Sequence {
+	eventually(t, look, "what is new is published", func() bool {
+		return exportedIn(t, look)[sliceTwo] == "10.1.1.6@node1"
+	})
+	if after := sliceIn(t, look, sliceOne); after.Incarnation != before.Incarnation ||
+		after.Sequence != before.Sequence {
 		t.Errorf("what did not change was written again: %+v, before %+v", after, before)
 	}
 	if s := sliceIn(t, look, sliceTwo); s.Incarnation <= before.Incarnation {
@@ -735,14 +766,18 @@ func TestAWipedEtcdIsWrittenAnew(t *testing.T) {
 	k := newKube(t, "node1", server.open(t, nil)).start()
 	k.apply(shop(true, true), shopPod(1, 5, "shop-a"))
 	close(k.synced)
-	eventually(t, look, "it is published", publishedIs(t, look, map[string]string{shopKey: "service", sliceOne: "10.1.1.5@node1"}))
+	eventually(t, look, "it is published", publishedIs(t, look, map[string]string{
+		shopKey: "service", sliceOne: "10.1.1.5@node1",
+	}))
 	before := sliceIn(t, look, sliceOne)
 	server.kill()
 	k.apply(shopPod(1, 6, "shop-a"))
 	server.wipe(t)
 	server.start(t)
 	putEast(t, look)
-	eventually(t, look, "it is published anew", publishedIs(t, look, map[string]string{shopKey: "service", sliceOne: "10.1.1.5@node1 10.1.1.6@node1"}))
+	eventually(t, look, "it is published anew", publishedIs(t, look, map[string]string{
+		shopKey: "service", sliceOne: "10.1.1.5@node1 10.1.1.6@node1",
+	}))
 	if after := sliceIn(t, look, sliceOne); after.Incarnation <= before.Incarnation {
 		t.Errorf("in the term %d, after %d", after.Incarnation, before.Incarnation)
 	}
@@ -775,8 +810,11 @@ func largeService(k *kube) []lb.Backend {
 		}
 		node := int(x % 100)
 		backends[i] = lb.Backend{
-			Cluster: "east", ClusterID: 1, Service: shop(true, true).Name, Address: netip.AddrFrom4([4]byte{10, 1, byte(i >> 8), byte(i)}), Node: fmt.Sprintf("worker-%d", node),
-			Endpoint: fmt.Sprintf("web/shop-6d4b75cb6d-%s", suffix), Ports: []lb.BackendPort{{Name: "http", Protocol: lb.TCP, Port: 8080}}, Slice: fmt.Sprintf("shop-%d", i/100),
+			Cluster: "east", ClusterID: 1, Service: shop(true, true).Name,
+			Address: netip.AddrFrom4([4]byte{10, 1, byte(i >> 8), byte(i)}), Node: fmt.Sprintf("worker-%d", node),
+			Endpoint: fmt.Sprintf("web/shop-6d4b75cb6d-%s", suffix),
+			Ports:    []lb.BackendPort{{Name: "http", Protocol: lb.TCP, Port: 8080}},
+			Slice:    fmt.Sprintf("shop-%d", i/100),
 		}
 		rows = append(rows, backends[i])
 	}
@@ -814,7 +852,8 @@ func TestTheCostOfOneEndpointsChange(t *testing.T) {
 		b.Terminating = true
 		k.apply(b)
 		batch := <-watch
-		if len(batch.Events) != 1 || batch.Events[0].Key != lb.SliceKey("east", b.Service, lb.ClusterSliceName(b.Slice)) {
+		if len(batch.Events) != 1 ||
+			batch.Events[0].Key != lb.SliceKey("east", b.Service, lb.ClusterSliceName(b.Slice)) {
 			t.Fatalf("the change of one endpoint wrote %d keys, the first %s", len(batch.Events), batch.Events[0].Key)
 		}
 	}

@@ -70,7 +70,8 @@ func TestGossipIsToldWhileTheStoreIsAway(t *testing.T) {
 		waitQuiescent()
 		told := k.wantHeard("of a new backend", sliceOne+": 10.1.1.5@node1 10.1.2.7@node2")
 		if told.Incarnation != before.Incarnation || k.exporter.Settled(sliceOne) || !k.exporter.Settled(sliceTwo) {
-			t.Errorf("told in the term %d, stored in %d; settled %v, %v", told.Incarnation, before.Incarnation, k.exporter.Settled(sliceOne), k.exporter.Settled(sliceTwo))
+			t.Errorf("told in the term %d, stored in %d; settled %v, %v",
+				told.Incarnation, before.Incarnation, k.exporter.Settled(sliceOne), k.exporter.Settled(sliceTwo))
 		}
 		k.apply(without[lb.Backend]{shopPod(1, 6, "shop-b")})
 		waitQuiescent()
@@ -83,9 +84,12 @@ func TestGossipIsToldWhileTheStoreIsAway(t *testing.T) {
 
 		client.Reconnect()
 		waitQuiescent()
-		wantPublished(t, store, "when the store is back", map[string]string{shopKey: "service", sliceOne: "10.1.1.5@node1"})
+		wantPublished(t, store, "when the store is back", map[string]string{
+			shopKey: "service", sliceOne: "10.1.1.5@node1",
+		})
 		if s := sliceIn(t, store, sliceOne); !(identity.Version{Incarnation: s.Incarnation, Sequence: s.Sequence}).Newer(told) {
-			t.Errorf("the store has version %d.%d, and gossip has %v: the store would be taken to be behind", s.Incarnation, s.Sequence, told)
+			t.Errorf("the store has version %d.%d, and gossip has %v: the store would be taken to be behind",
+				s.Incarnation, s.Sequence, told)
 		}
 		if !k.exporter.Settled(sliceOne) || !k.exporter.Settled(sliceTwo) {
 			t.Error("the store has it all, and gossip keeps it")
@@ -100,7 +104,9 @@ type leaseLosingStore struct {
 	lost chan struct{}
 }
 
-func (u *leaseLosingStore) Hold(ctx context.Context, key string, value []byte, ttl time.Duration) (*kvstore.Held, error) {
+func (u *leaseLosingStore) Hold(
+	ctx context.Context, key string, value []byte, ttl time.Duration,
+) (*kvstore.Held, error) {
 	held, err := u.Store.Hold(ctx, key, value, ttl)
 	if err == nil {
 		u.lost = make(chan struct{})
@@ -130,7 +136,8 @@ func TestGossipIsToldForAsLongAsTheStoreIsAway(t *testing.T) {
 		waitQuiescent()
 		waitQuiescent()
 		after := sliceIn(t, store, sliceOne)
-		if len(after.Backends) != 2 || after.Incarnation <= before.Incarnation || !(identity.Version{Incarnation: after.Incarnation, Sequence: after.Sequence}).Newer(told) {
+		if len(after.Backends) != 2 || after.Incarnation <= before.Incarnation ||
+			!(identity.Version{Incarnation: after.Incarnation, Sequence: after.Sequence}).Newer(told) {
 			t.Errorf("the store has %+v, gossip %v", after, told)
 		}
 		if state := k.exporter.State(); !state.Self || state.LastError != "" {
@@ -142,7 +149,9 @@ func TestGossipIsToldForAsLongAsTheStoreIsAway(t *testing.T) {
 // An earlier leader that was cut off from etcd has gossiped an update. The new
 // leader must supersede it, or other nodes would keep it.
 func TestAnotherAgentsNewsAreOverwritten(t *testing.T) {
-	for name, heardFirst := range map[string]bool{"while this agent publishes": false, "before this agent was elected": true} {
+	for name, heardFirst := range map[string]bool{
+		"while this agent publishes": false, "before this agent was elected": true,
+	} {
 		t.Run(name, func(t *testing.T) {
 			bubble.Test(t, func(t *testing.T) {
 				store := newEast(t)
@@ -163,12 +172,16 @@ func TestAnotherAgentsNewsAreOverwritten(t *testing.T) {
 				k.apply(shop(true, true), shopPod(1, 5, "shop-a"))
 				close(k.synced)
 				waitQuiescent()
-				n := News{Node: "node2", Key: sliceOne, Version: identity.Version{Incarnation: 1, Sequence: 99}, Value: inTermOne(99, shopPod(1, 5, "shop-a"), shopPod(2, 66, "shop-a"))}
+				n := News{
+					Node: "node2", Key: sliceOne, Version: identity.Version{Incarnation: 1, Sequence: 99},
+					Value: inTermOne(99, shopPod(1, 5, "shop-a"), shopPod(2, 66, "shop-a")),
+				}
 				k.follower.Offer(n)
 				time.Sleep(2 * time.Minute)
 				synctest.Wait()
 				s := sliceIn(t, store, sliceOne)
-				if len(s.Backends) != 1 || !(identity.Version{Incarnation: s.Incarnation, Sequence: s.Sequence}).Newer(n.Version) {
+				if len(s.Backends) != 1 ||
+					!(identity.Version{Incarnation: s.Incarnation, Sequence: s.Sequence}).Newer(n.Version) {
 					t.Errorf("the store has %+v, and gossip says %v", s, n.Version)
 				}
 				if !k.exporter.Settled(sliceOne) {

@@ -31,7 +31,10 @@ func stopped(t *testing.T) *mesh {
 		t.Fatal(err)
 	}
 	m := &mesh{t: t, tables: tables, refusals: table.NewRefusals()}
-	east := identity.ClusterInfo{Name: "east", ID: 1, PodCIDRs: prefixes("10.1.0.0/16"), ServiceCIDRs: []netip.Prefix{netip.MustParsePrefix("100.64.64.0/18")}, Version: "1"}
+	east := identity.ClusterInfo{
+		Name: "east", ID: 1, PodCIDRs: prefixes("10.1.0.0/16"),
+		ServiceCIDRs: []netip.Prefix{netip.MustParsePrefix("100.64.64.0/18")}, Version: "1",
+	}
 	m.follower = NewFollower(FollowerConfig{
 		Cluster: "west", ID: 2, Self: identity.NodeName{Cluster: "east", Node: "node1"},
 		Tables: m.tables, Refusals: m.refusals, Claims: NewClaims(east), Log: slog.New(slog.DiscardHandler),
@@ -49,7 +52,8 @@ func deleteEvent(key string) kvstore.Event {
 
 func clusterEvent() kvstore.Event {
 	return putEvent(identity.ClusterKey, identity.EncodeCluster(identity.ClusterInfo{
-		Name: "west", ID: 2, PodCIDRs: prefixes("10.2.0.0/16"), ServiceCIDRs: []netip.Prefix{netip.MustParsePrefix("100.64.128.0/18")}, Version: "1",
+		Name: "west", ID: 2, PodCIDRs: prefixes("10.2.0.0/16"),
+		ServiceCIDRs: []netip.Prefix{netip.MustParsePrefix("100.64.128.0/18")}, Version: "1",
 	}))
 }
 
@@ -103,7 +107,10 @@ func TestWhichSecondAddressANodeMayHave(t *testing.T) {
 
 func TestARangeWithAnotherClustersNodeInItIsRefused(t *testing.T) {
 	m := stopped(t)
-	tabletest.Put(t, m.tables, m.tables.Nodes, identity.Node{Cluster: "east", ClusterID: 1, Name: "node1", Address: netip.MustParseAddr("10.2.3.4"), PodCIDRs: prefixes("10.1.1.0/24")})
+	tabletest.Put(t, m.tables, m.tables.Nodes, identity.Node{
+		Cluster: "east", ClusterID: 1, Name: "node1", Address: netip.MustParseAddr("10.2.3.4"),
+		PodCIDRs: prefixes("10.1.1.0/24"),
+	})
 	m.apply(5, true, clusterEvent())
 	if list := m.refusals.List(); len(list) != 1 || !strings.Contains(list[0].Reason, "node east/node1") {
 		t.Errorf("west took a range that a node of east lives in: refusals %+v", list)
@@ -127,7 +134,10 @@ func TestWhatAnotherClusterStoodAgainstIsJudgedAgain(t *testing.T) {
 		if err := m.follower.Claims.Claim(north); err != nil {
 			t.Fatal(err)
 		}
-		tabletest.Put(t, m.tables, m.tables.Nodes, identity.Node{Cluster: "north", ClusterID: 3, Name: "node1", Address: netip.MustParseAddr("172.29.3.11"), PodCIDRs: prefixes("10.3.1.0/24")})
+		tabletest.Put(t, m.tables, m.tables.Nodes, identity.Node{
+			Cluster: "north", ClusterID: 3, Name: "node1", Address: netip.MustParseAddr("172.29.3.11"),
+			PodCIDRs: prefixes("10.3.1.0/24"),
+		})
 		time.Sleep(2 * waitGrace)
 		synctest.Wait()
 		if list := m.refusals.List(); len(list) != 0 || !m.follower.State().Synced {
@@ -148,7 +158,8 @@ func TestAMachineThatTookOverAFreedNameIsTheNode(t *testing.T) {
 
 	// A listing after a long disconnection shows only the new machine.
 	again := after
-	again.Incarnation, again.Instance, again.Address = 11, "third-machine-0123456789", netip.MustParseAddr("172.29.2.31")
+	again.Incarnation, again.Instance = 11, "third-machine-0123456789"
+	again.Address = netip.MustParseAddr("172.29.2.31")
 	m.apply(20, true, nodeEvent(again))
 	if _, ok := m.tables.NodeAt(m.tables.DB.ReadTxn(), again.Address); !ok {
 		t.Errorf("the machine that a listing shows is refused: %+v", m.refusals.List())
@@ -158,11 +169,13 @@ func TestAMachineThatTookOverAFreedNameIsTheNode(t *testing.T) {
 func TestAStoreThatWasEmptiedAndHalfWrittenAgainTakesNothingAway(t *testing.T) {
 	m := stopped(t)
 	n1, n2 := node("node1", "172.29.2.11", "10.2.1.0/24"), node("node2", "172.29.2.12", "10.2.2.0/24")
-	a1, a2 := address("10.2.1.5", "node1", identity.Compose(2, 300)), address("10.2.2.5", "node2", identity.Compose(2, 300))
+	a1, a2 := address("10.2.1.5", "node1", identity.Compose(2, 300)), address("10.2.2.5", "node2",
+		identity.Compose(2, 300))
 	m.apply(100, true, clusterEvent(), nodeEvent(n1), nodeEvent(n2), addressEvent(a1), addressEvent(a2))
 	// At the next listing, node1 has written the cluster entry and its own
 	// entries, but node2 has not.
-	m.apply(4, true, deleteEvent(identity.NodeKey("west", "node2")), deleteEvent(identity.AddressKey("west", a2.Prefix.Addr())))
+	m.apply(4, true, deleteEvent(identity.NodeKey("west", "node2")),
+		deleteEvent(identity.AddressKey("west", a2.Prefix.Addr())))
 	txn := m.tables.DB.ReadTxn()
 	if !m.hasAddress(txn, "10.2.2.5") || !m.hasAddress(txn, "10.2.1.5") {
 		t.Error("an emptied store removed what nobody has withdrawn")
@@ -179,7 +192,8 @@ func TestAStoreThatWasEmptiedAndHalfWrittenAgainTakesNothingAway(t *testing.T) {
 func TestAnOlderSliceDoesNotOverwriteANewerOne(t *testing.T) {
 	m := stopped(t)
 	slice := func(sequence uint64, ip string) kvstore.Event {
-		s := lb.Slice{Cluster: "west", ClusterID: 2, Service: lb.Name{Namespace: "default", Name: "shop"}, Slice: "node1", Node: "node1",
+		s := lb.Slice{Cluster: "west", ClusterID: 2, Service: lb.Name{Namespace: "default", Name: "shop"},
+			Slice: "node1", Node: "node1",
 			Incarnation: 1, Sequence: sequence, Ports: []lb.BackendPort{{Protocol: lb.TCP, Port: 8080}},
 			Backends: []lb.SliceBackend{{Address: netip.MustParseAddr(ip), Endpoint: "default/pod"}}}
 		return putEvent(s.Key(), lb.EncodeSlice(s))
@@ -227,7 +241,8 @@ func TestNothingIsPrunedForAStoreThatHasJustBegun(t *testing.T) {
 		m.putCluster()
 		synctest.Wait()
 		if synced.Load() {
-			t.Error("a store that was empty a moment ago counts as read in full: what its owners are still writing would be pruned")
+			t.Error("a store that was empty a moment ago counts as read in full: " +
+				"what its owners are still writing would be pruned")
 		}
 		time.Sleep(orphanGrace + waitGrace)
 		synctest.Wait()
@@ -255,7 +270,8 @@ func TestWhatOthersDidToTheNodesOwnEntriesIsUndone(t *testing.T) {
 	l, tables := startLocal(t)
 	store := kvstore.NewMemory()
 	f := NewFollower(FollowerConfig{
-		Cluster: "east", ID: 1, Self: identity.NodeName{Cluster: "east", Node: "node1"}, Store: store.Client(), Tables: tables, Refusals: table.NewRefusals(),
+		Cluster: "east", ID: 1, Self: identity.NodeName{Cluster: "east", Node: "node1"}, Store: store.Client(),
+		Tables: tables, Refusals: table.NewRefusals(),
 		Claims: NewClaims(l.Cluster), Log: slog.New(slog.DiscardHandler),
 		Own:      func(keys []string, complete bool) { l.Own(context.Background(), keys, complete) },
 		Disputed: func(keys []string) { l.Disputed(context.Background(), keys) },
@@ -317,7 +333,10 @@ func TestAnEndpointThatCameBackElsewhereLeavesNothingBehind(t *testing.T) {
 		t.Fatal(err)
 	}
 	l, err := NewOwn(OwnConfig{Tables: tables, Log: slog.New(slog.DiscardHandler),
-		Node:    identity.Node{Cluster: "east", ClusterID: 1, Name: "node1", Address: netip.MustParseAddr("172.29.1.11"), Version: identity.Version{Incarnation: 7}},
+		Node: identity.Node{
+			Cluster: "east", ClusterID: 1, Name: "node1", Address: netip.MustParseAddr("172.29.1.11"),
+			Version: identity.Version{Incarnation: 7},
+		},
 		Cluster: identity.ClusterInfo{Name: "east", ID: 1}})
 	if err != nil {
 		t.Fatal(err)
@@ -343,7 +362,8 @@ func testPublisherDoesNotWait(t *testing.T) {
 	store.Disconnect()
 	start := time.Now()
 	for range 100 {
-		if err := p.Update(context.Background(), table.Publication{Key: identity.ClusterKey, Value: "x"}); !errors.Is(err, kvstore.ErrUnavailable) {
+		if err := p.Update(context.Background(),
+			table.Publication{Key: identity.ClusterKey, Value: "x"}); !errors.Is(err, kvstore.ErrUnavailable) {
 			t.Fatalf("the error is %v", err)
 		}
 	}
@@ -368,9 +388,12 @@ func TestANameTakenDuringAnOutageIsLeftToItsNewOwner(t *testing.T) {
 	ctx, store := context.Background(), kvstore.NewMemory()
 	first, second := publisher(store, "instance-one-0123456789"), publisher(store.Client(), "instance-two-0123456789")
 	info := table.Publication{Key: identity.ClusterKey, Value: string(identity.EncodeCluster(identity.ClusterInfo{
-		Name: "east", ID: 1, PodCIDRs: prefixes("10.1.0.0/16"), ServiceCIDRs: []netip.Prefix{netip.MustParsePrefix("100.64.64.0/18")}, Version: "1"}))}
+		Name: "east", ID: 1, PodCIDRs: prefixes("10.1.0.0/16"),
+		ServiceCIDRs: []netip.Prefix{netip.MustParsePrefix("100.64.64.0/18")}, Version: "1"}))}
 	nodeOf := func(p *Publisher) table.Publication {
-		return table.Publication{Key: identity.NodeKey("east", "node1"), Value: string(identity.EncodeNode(p.Node)), Leased: true}
+		return table.Publication{
+			Key: identity.NodeKey("east", "node1"), Value: string(identity.EncodeNode(p.Node)), Leased: true,
+		}
 	}
 	for _, pub := range []table.Publication{info, nodeOf(first)} {
 		if err := first.Update(ctx, pub); err != nil {
@@ -429,7 +452,10 @@ func TestQueriesTellNamesApartThatStartAlike(t *testing.T) {
 	n := node("node1", "172.29.2.11", "10.2.1.0/24")
 	tabletest.Put(t, tables, tables.Nodes, n)
 	for _, name := range []string{"shop", "shop2", "sho"} {
-		tabletest.Put(t, tables, tables.Backends, lb.Backend{Cluster: "west", Service: lb.Name{Namespace: "default", Name: name}, Address: netip.MustParseAddr("10.2.1.5"), Slice: "node1"})
+		tabletest.Put(t, tables, tables.Backends, lb.Backend{
+			Cluster: "west", Service: lb.Name{Namespace: "default", Name: name},
+			Address: netip.MustParseAddr("10.2.1.5"), Slice: "node1",
+		})
 	}
 	txn := tables.DB.ReadTxn()
 	if _, ok := tables.NodeAt(txn, netip.MustParseAddr("172.29.2.1")); ok {

@@ -27,7 +27,8 @@ func syncedMesh(t *testing.T) *mesh {
 	m.west = kvstore.NewMemory()
 	t.Cleanup(func() { m.west.Close() })
 	m.follower.Store = m.west
-	m.apply(5, true, clusterEvent(), nodeEvent(node("node1", "172.29.2.11", "10.2.1.0/24")), nodeEvent(node("node2", "172.29.2.12", "10.2.2.0/24")))
+	m.apply(5, true, clusterEvent(), nodeEvent(node("node1", "172.29.2.11", "10.2.1.0/24")),
+		nodeEvent(node("node2", "172.29.2.12", "10.2.2.0/24")))
 	return m
 }
 
@@ -146,11 +147,16 @@ func TestNewsGoWithTheirNode(t *testing.T) {
 func TestSlicesByGossip(t *testing.T) {
 	m := syncedMesh(t)
 	slice := lb.Slice{
-		Cluster: "west", ClusterID: 2, Service: lb.Name{Namespace: "web", Name: "shop"}, Slice: "node1", Node: "node1", Incarnation: 1, Sequence: 3,
-		Ports: []lb.BackendPort{{Protocol: lb.TCP, Port: 8080}}, Backends: []lb.SliceBackend{{Address: address("10.2.1.5", "", 0).Prefix.Addr()}},
+		Cluster: "west", ClusterID: 2, Service: lb.Name{Namespace: "web", Name: "shop"}, Slice: "node1", Node: "node1",
+		Incarnation: 1, Sequence: 3,
+		Ports:    []lb.BackendPort{{Protocol: lb.TCP, Port: 8080}},
+		Backends: []lb.SliceBackend{{Address: address("10.2.1.5", "", 0).Prefix.Addr()}},
 	}
 	tell := func(withdrawn bool) {
-		n := News{Node: "node1", Key: slice.Key(), Version: identity.Version{Incarnation: 1, Sequence: slice.Sequence}, Withdrawn: withdrawn}
+		n := News{
+			Node: "node1", Key: slice.Key(), Version: identity.Version{Incarnation: 1, Sequence: slice.Sequence},
+			Withdrawn: withdrawn,
+		}
 		if !withdrawn {
 			n.Value = lb.EncodeSlice(slice)
 		}
@@ -178,7 +184,10 @@ func TestOfferReachesTheLoop(t *testing.T) {
 	m.putCluster()
 	m.putNode(node("node1", "172.29.2.11", "10.2.1.0/24"))
 	pod := address("10.2.1.5", "node1", identity.Compose(2, 300))
-	m.follower.Offer(News{Node: "node1", Key: identity.AddressKey("west", pod.Prefix.Addr()), Version: pod.Version, Value: identity.EncodeAddress(pod)})
+	m.follower.Offer(News{
+		Node: "node1", Key: identity.AddressKey("west", pod.Prefix.Addr()), Version: pod.Version,
+		Value: identity.EncodeAddress(pod),
+	})
 	ctx, cancel := context.WithTimeout(t.Context(), waitTimeout)
 	defer cancel()
 	for ctx.Err() == nil {

@@ -27,7 +27,9 @@ type vpcAgent struct {
 }
 
 func startVPCAgent(t *testing.T, server *etcd, node identity.Node, pods ...identity.Endpoint) *vpcAgent {
-	a := &vpcAgent{mesh: &mesh{t: t, tables: tabletest.New(t), refusals: table.NewRefusals()}, taken: make(chan struct{}, 1)}
+	a := &vpcAgent{
+		mesh: &mesh{t: t, tables: tabletest.New(t), refusals: table.NewRefusals()}, taken: make(chan struct{}, 1),
+	}
 	info, store, log := inVPC("west", 2), server.open(t, nil), slog.New(slog.DiscardHandler)
 	own, err := NewOwn(OwnConfig{Tables: a.tables, Node: node, Cluster: info, Log: log})
 	if err != nil {
@@ -36,7 +38,8 @@ func startVPCAgent(t *testing.T, server *etcd, node identity.Node, pods ...ident
 	tabletest.Put(t, a.tables, a.tables.Endpoints, pods...)
 	ctx, cancel := context.WithCancel(t.Context())
 	a.follower = NewFollower(FollowerConfig{
-		Cluster: "west", ID: 2, Self: node.NodeName(), Store: store, Tables: a.tables, Refusals: a.refusals, Claims: NewClaims(info), Log: log,
+		Cluster: "west", ID: 2, Self: node.NodeName(), Store: store, Tables: a.tables, Refusals: a.refusals,
+		Claims: NewClaims(info), Log: log,
 		Own:      func(keys []string, complete bool) { own.Own(ctx, keys, complete) },
 		Disputed: func(keys []string) { own.Disputed(ctx, keys) },
 		Changed: func() {
@@ -46,7 +49,9 @@ func startVPCAgent(t *testing.T, server *etcd, node identity.Node, pods ...ident
 		},
 	})
 	publisher := &Publisher{Store: store, Node: node, NumberTaken: sync.OnceFunc(func() { close(a.taken) })}
-	publish := reconcile.New("publications", a.tables, a.tables.Publications, publisher, func(identity.ClusterID) bool { return false }, log)
+	publish := reconcile.New("publications", a.tables, a.tables.Publications, publisher, func(identity.ClusterID) bool {
+		return false
+	}, log)
 	var tasks errgroup.Group
 	for _, run := range []func(context.Context) error{own.Run, a.follower.Run, publish.Run} {
 		tasks.Go(func() error { return run(ctx) })
@@ -62,7 +67,10 @@ func startVPCAgent(t *testing.T, server *etcd, node identity.Node, pods ...ident
 }
 
 func vpcPod(name, ip string, claimed uint64) identity.Endpoint {
-	return identity.Endpoint{Namespace: "default", Name: name, Identity: identity.Compose(2, 300), Address: netip.MustParseAddr(ip), Claimed: claimed}
+	return identity.Endpoint{
+		Namespace: "default", Name: name, Identity: identity.Compose(2, 300), Address: netip.MustParseAddr(ip),
+		Claimed: claimed,
+	}
 }
 
 func (a *vpcAgent) routes(ip, node string) {
@@ -109,11 +117,14 @@ func TestClaimsAndRangesInEtcd(t *testing.T) {
 	if three.ownerOf("10.0.1.7") != "node2" {
 		t.Error("the stale claim won")
 	}
-	if lost := LostClaims(one.tables, back.NodeName()); len(lost) != 1 || !strings.Contains(lost[0], "default/old") || len(LostClaims(two.tables, identity.NodeName{Cluster: "west", Node: "node2"})) > 0 {
+	if lost := LostClaims(one.tables, back.NodeName()); len(lost) != 1 || !strings.Contains(lost[0], "default/old") ||
+		len(LostClaims(two.tables, identity.NodeName{Cluster: "west", Node: "node2"})) > 0 {
 		t.Errorf("node1 reports %q", lost)
 	}
 	tabletest.Remove(t, one.tables, one.tables.Endpoints, old.ID())
-	tabletest.Eventually(t, "node3 has one claim", func() bool { return len(three.tables.ClaimsTo(three.tables.DB.ReadTxn(), "west", old.Address)) == 1 })
+	tabletest.Eventually(t, "node3 has one claim", func() bool {
+		return len(three.tables.ClaimsTo(three.tables.DB.ReadTxn(), "west", old.Address)) == 1
+	})
 	if three.ownerOf("10.0.1.7") != "node2" {
 		t.Error("withdrawing the stale claim removed the current one")
 	}

@@ -338,7 +338,8 @@ func (l *Own) repair(keys []string, complete bool) error {
 	}
 	mark := identity.SyncedKey(l.Node.Cluster, l.Node.Name)
 	delete(stored, mark)
-	if err := l.publish(txn, mark, identity.EncodeHeartbeat(identity.Heartbeat{At: time.Unix(0, int64(l.Node.Incarnation)), Node: l.Node.Name}), true); err != nil {
+	started := identity.Heartbeat{At: time.Unix(0, int64(l.Node.Incarnation)), Node: l.Node.Name}
+	if err := l.publish(txn, mark, identity.EncodeHeartbeat(started), true); err != nil {
 		return err
 	}
 	if !complete {

@@ -25,9 +25,13 @@ func startLocal(t *testing.T, change ...func(*OwnConfig)) (*Own, *table.Tables) 
 	}
 	cfg := OwnConfig{
 		Tables: tables, Log: slog.New(slog.DiscardHandler),
-		Node: identity.Node{Cluster: "east", ClusterID: 1, Name: "node1", Address: netip.MustParseAddr("172.29.1.11"), PodCIDRs: prefixes("10.1.1.0/24"),
+		Node: identity.Node{Cluster: "east", ClusterID: 1, Name: "node1", Address: netip.MustParseAddr("172.29.1.11"),
+			PodCIDRs: prefixes("10.1.1.0/24"),
 			Instance: "instance-0123456789", Version: identity.Version{Incarnation: 7, Sequence: 1}},
-		Cluster: identity.ClusterInfo{Name: "east", ID: 1, PodCIDRs: prefixes("10.1.0.0/16"), ServiceCIDRs: []netip.Prefix{netip.MustParsePrefix("100.64.64.0/18")}, Version: "1"},
+		Cluster: identity.ClusterInfo{
+			Name: "east", ID: 1, PodCIDRs: prefixes("10.1.0.0/16"),
+			ServiceCIDRs: []netip.Prefix{netip.MustParsePrefix("100.64.64.0/18")}, Version: "1",
+		},
 	}
 	for _, c := range change {
 		c(&cfg)
@@ -41,14 +45,17 @@ func startLocal(t *testing.T, change ...func(*OwnConfig)) (*Own, *table.Tables) 
 }
 
 func pod(name, ip string, state identity.EndpointState) identity.Endpoint {
-	return identity.Endpoint{Namespace: "default", Name: name, Labels: identity.Labels{"app": "shop"}, Identity: identity.Compose(1, 300),
-		Address: netip.MustParseAddr(ip), State: state}
+	return identity.Endpoint{Namespace: "default", Name: name, Labels: identity.Labels{"app": "shop"},
+		Identity: identity.Compose(1, 300),
+		Address:  netip.MustParseAddr(ip), State: state}
 }
 
 func eastShop() lb.Service {
-	return lb.Service{Cluster: "east", ClusterID: 1, Name: lb.Name{Namespace: "default", Name: "shop"}, Affinity: lb.AffinityNone,
-		ClusterIPs: []netip.Addr{netip.MustParseAddr("100.64.64.9")}, Ports: []lb.ServicePort{{Protocol: lb.TCP, Port: 80, TargetPort: 8080}},
-		Selector: map[string]string{"app": "shop"}}
+	return lb.Service{Cluster: "east", ClusterID: 1, Name: lb.Name{Namespace: "default", Name: "shop"},
+		Affinity:   lb.AffinityNone,
+		ClusterIPs: []netip.Addr{netip.MustParseAddr("100.64.64.9")},
+		Ports:      []lb.ServicePort{{Protocol: lb.TCP, Port: 80, TargetPort: 8080}},
+		Selector:   map[string]string{"app": "shop"}}
 }
 
 const (
@@ -99,12 +106,14 @@ func TestEndpointsArePublishedAsTheirStateSays(t *testing.T) {
 // their rows.
 func TestInKubernetesSelectorsMakeNoBackends(t *testing.T) {
 	l, tables := startLocal(t, func(cfg *OwnConfig) { cfg.Kubernetes = true })
-	theirs := lb.Backend{Cluster: "east", ClusterID: 1, Service: eastShop().Name, Address: netip.MustParseAddr("10.1.1.5"), Node: "node1", Slice: "shop-x7k2p",
+	theirs := lb.Backend{Cluster: "east", ClusterID: 1, Service: eastShop().Name,
+		Address: netip.MustParseAddr("10.1.1.5"), Node: "node1", Slice: "shop-x7k2p",
 		Ports: []lb.BackendPort{{Protocol: lb.TCP, Port: 8080}}}
 	tabletest.Put(t, tables, tables.Backends, theirs)
 	tabletest.Put(t, tables, tables.Services, eastShop())
 	tabletest.Put(t, tables, tables.Endpoints, pod("a", "10.1.1.5", identity.EndpointReady))
-	untilTables(t, tables, "the address is published", func(txn statedb.ReadTxn) bool { _, ok := published(tables, txn, podKey); return ok })
+	untilTables(t, tables, "the address is published",
+		func(txn statedb.ReadTxn) bool { _, ok := published(tables, txn, podKey); return ok })
 	tabletest.Put(t, tables, tables.Services, eastShop()) // after the endpoint, too
 	seen := make(chan struct{})
 	l.After(t.Context(), func() { close(seen) })
@@ -121,7 +130,8 @@ func TestInKubernetesSelectorsMakeNoBackends(t *testing.T) {
 		t.Fatal(err)
 	}
 	change.Commit()
-	untilTables(t, tables, "the address is withdrawn", func(txn statedb.ReadTxn) bool { _, ok := published(tables, txn, podKey); return !ok })
+	untilTables(t, tables, "the address is withdrawn",
+		func(txn statedb.ReadTxn) bool { _, ok := published(tables, txn, podKey); return !ok })
 	if backends := tables.BackendsOf(tables.DB.ReadTxn(), eastShop().Name); len(backends) != 1 {
 		t.Error("with the endpoint went a backend of an EndpointSlice")
 	}
@@ -149,7 +159,8 @@ func TestAPodWithTwoAddressesIsPublishedWithBoth(t *testing.T) {
 			for _, b := range tables.BackendsOf(txn, service.Name) {
 				behind = append(behind, b.Address.String())
 			}
-			return strings.Join(rows, " ") == addresses && strings.Join(keys, " ") == addresses && strings.Join(behind, " ") == backends
+			return strings.Join(rows, " ") == addresses && strings.Join(keys, " ") == addresses &&
+				strings.Join(behind, " ") == backends
 		})
 	}
 	ep := pod("a", "10.1.1.5", identity.EndpointReady)
@@ -172,7 +183,8 @@ func TestAStatusOfARowIsNotPublishedAgain(t *testing.T) {
 	ep := pod("a", "10.1.1.5", identity.EndpointReady)
 	tabletest.Put(t, tables, tables.Services, eastShop())
 	tabletest.Put(t, tables, tables.Endpoints, ep)
-	untilTables(t, tables, "the slice is published", func(txn statedb.ReadTxn) bool { _, ok := published(tables, txn, sliceOf1); return ok })
+	untilTables(t, tables, "the slice is published",
+		func(txn statedb.ReadTxn) bool { _, ok := published(tables, txn, sliceOf1); return ok })
 	before := tables.Publications.Revision(tables.DB.ReadTxn())
 	tabletest.Put(t, tables, tables.Endpoints, ep) // like a status update by a reconciler
 	tabletest.Put(t, tables, tables.Endpoints, pod("b", "10.1.1.6", identity.EndpointReady))
@@ -188,7 +200,8 @@ func TestAStatusOfARowIsNotPublishedAgain(t *testing.T) {
 func TestWhatTheStoreLostIsWrittenAgainAndWhatIsLeftOverGoes(t *testing.T) {
 	l, tables := startLocal(t)
 	tabletest.Put(t, tables, tables.Endpoints, pod("a", "10.1.1.5", identity.EndpointReady))
-	untilTables(t, tables, "the address is published", func(txn statedb.ReadTxn) bool { _, ok := published(tables, txn, podKey); return ok })
+	untilTables(t, tables, "the address is published",
+		func(txn statedb.ReadTxn) bool { _, ok := published(tables, txn, podKey); return ok })
 	txn := tables.DB.WriteTxn(tables.Publications)
 	row, _, _ := tables.Publications.Get(txn, tables.Publications.ByKey(podKey))
 	if _, _, err := tables.Publications.Insert(txn, inStore(row.Object)); err != nil {
@@ -207,7 +220,8 @@ func TestWhatTheStoreLostIsWrittenAgainAndWhatIsLeftOverGoes(t *testing.T) {
 		seq, _ := changes.Next(txn)
 		for change := range seq {
 			removed = removed || change.Deleted && change.Object.Object.Key == stale
-			again = again || !change.Deleted && change.Object.Object.Key == podKey && change.Object.Status().Kind == table.Pending
+			again = again ||
+				!change.Deleted && change.Object.Object.Key == podKey && change.Object.Status().Kind == table.Pending
 		}
 		return removed && again
 	})
@@ -216,7 +230,8 @@ func TestWhatTheStoreLostIsWrittenAgainAndWhatIsLeftOverGoes(t *testing.T) {
 func TestWhatIsWrittenAgainBeginsWithTheClusterAndEndsWithTheMark(t *testing.T) {
 	l, tables := startLocal(t)
 	tabletest.Put(t, tables, tables.Endpoints, pod("a", "10.1.1.5", identity.EndpointReady))
-	untilTables(t, tables, "the address is published", func(txn statedb.ReadTxn) bool { _, ok := published(tables, txn, podKey); return ok })
+	untilTables(t, tables, "the address is published",
+		func(txn statedb.ReadTxn) bool { _, ok := published(tables, txn, podKey); return ok })
 	again := func() {
 		done := make(chan struct{})
 		l.Own(context.Background(), nil, true)
@@ -243,24 +258,33 @@ func TestWhatIsWrittenAgainBeginsWithTheClusterAndEndsWithTheMark(t *testing.T) 
 			order = append(order, change.Object.Object.Key)
 		}
 	}
-	want := []string{identity.ClusterKey, identity.NodeKey("east", "node1"), podKey, identity.SyncedKey("east", "node1")}
+	want := []string{
+		identity.ClusterKey, identity.NodeKey("east", "node1"), podKey, identity.SyncedKey("east", "node1"),
+	}
 	if !slices.Equal(order, want) {
 		t.Errorf("written again are %q, want %q", order, want)
 	}
 }
 
 func publisher(store kvstore.Store, instance string) *Publisher {
-	return &Publisher{Store: store, Node: identity.Node{Cluster: "east", ClusterID: 1, Name: "node1", Address: netip.MustParseAddr("172.29.1.11"),
+	return &Publisher{Store: store, Node: identity.Node{Cluster: "east", ClusterID: 1, Name: "node1",
+		Address:  netip.MustParseAddr("172.29.1.11"),
 		PodCIDRs: prefixes("10.1.1.0/24"), Instance: instance, Version: identity.Version{Incarnation: 1, Sequence: 1}}}
 }
 
 func TestAMachineCannotTakeAnothersName(t *testing.T) {
 	ctx, store := context.Background(), kvstore.NewMemory()
 	nodeOf := func(p *Publisher) table.Publication {
-		return table.Publication{Key: identity.NodeKey("east", "node1"), Value: string(identity.EncodeNode(p.Node)), Leased: true}
+		return table.Publication{
+			Key: identity.NodeKey("east", "node1"), Value: string(identity.EncodeNode(p.Node)), Leased: true,
+		}
 	}
-	first, second, again := publisher(store, "instance-one-0123456789"), publisher(store.Client(), "instance-two-0123456789"), publisher(store.Client(), "instance-one-0123456789")
-	info := identity.EncodeCluster(identity.ClusterInfo{Name: "east", ID: 1, PodCIDRs: prefixes("10.1.0.0/16"), ServiceCIDRs: []netip.Prefix{netip.MustParsePrefix("100.64.64.0/18")}, Version: "1"})
+	first, second, again := publisher(store, "instance-one-0123456789"), publisher(store.Client(),
+		"instance-two-0123456789"), publisher(store.Client(), "instance-one-0123456789")
+	info := identity.EncodeCluster(identity.ClusterInfo{
+		Name: "east", ID: 1, PodCIDRs: prefixes("10.1.0.0/16"),
+		ServiceCIDRs: []netip.Prefix{netip.MustParsePrefix("100.64.64.0/18")}, Version: "1",
+	})
 	for _, p := range []*Publisher{first, second, again} {
 		if err := p.Update(ctx, table.Publication{Key: identity.ClusterKey, Value: string(info)}); err != nil {
 			t.Fatal(err)
@@ -272,7 +296,8 @@ func TestAMachineCannotTakeAnothersName(t *testing.T) {
 	if err := first.Update(ctx, nodeOf(first)); err != nil {
 		t.Fatal(err)
 	}
-	if err := second.Update(ctx, nodeOf(second)); err == nil || !strings.Contains(err.Error(), "belongs to another machine at 172.29.1.11") {
+	if err := second.Update(ctx, nodeOf(second)); err == nil ||
+		!strings.Contains(err.Error(), "belongs to another machine at 172.29.1.11") {
 		t.Errorf("the name was taken from a machine: %v", err)
 	}
 	if err := second.Update(ctx, table.Publication{Key: podKey, Value: "x"}); err == nil {
@@ -285,7 +310,10 @@ func TestAMachineCannotTakeAnothersName(t *testing.T) {
 
 func TestANodeDoesNotWriteIntoAnotherClustersStore(t *testing.T) {
 	ctx, store := context.Background(), kvstore.NewMemory()
-	west := identity.ClusterInfo{Name: "west", ID: 2, PodCIDRs: prefixes("10.2.0.0/16"), ServiceCIDRs: []netip.Prefix{netip.MustParsePrefix("100.64.128.0/18")}, Version: "1"}
+	west := identity.ClusterInfo{
+		Name: "west", ID: 2, PodCIDRs: prefixes("10.2.0.0/16"),
+		ServiceCIDRs: []netip.Prefix{netip.MustParsePrefix("100.64.128.0/18")}, Version: "1",
+	}
 	if err := store.Put(ctx, identity.ClusterKey, identity.EncodeCluster(west)); err != nil {
 		t.Fatal(err)
 	}
@@ -297,7 +325,8 @@ func TestANodeDoesNotWriteIntoAnotherClustersStore(t *testing.T) {
 	if entry, err := store.Get(ctx, identity.ClusterKey); err != nil || !strings.Contains(string(entry.Value), "west") {
 		t.Error("the cluster's own entry was overwritten")
 	}
-	if p.Update(ctx, table.Publication{Key: identity.NodeKey("east", "node1"), Value: string(identity.EncodeNode(p.Node))}) == nil {
+	if p.Update(ctx,
+		table.Publication{Key: identity.NodeKey("east", "node1"), Value: string(identity.EncodeNode(p.Node))}) == nil {
 		t.Error("the node introduced itself to a cluster that it is not of")
 	}
 }
@@ -312,7 +341,8 @@ func TestANodeTellsOfItsNewKeys(t *testing.T) {
 		return ok && strings.Contains(row.Object.Value, key.Key.String())
 	})
 	row, _, _ := tables.Nodes.Get(tables.DB.ReadTxn(), tables.Nodes.ByKey("east/node1"))
-	if !slices.Equal(row.Object.TunnelKeys, []identity.TunnelKey{key}) || !row.Object.Newer(identity.Version{Incarnation: 7, Sequence: 1}) || !row.Object.Local {
+	if !slices.Equal(row.Object.TunnelKeys, []identity.TunnelKey{key}) ||
+		!row.Object.Newer(identity.Version{Incarnation: 7, Sequence: 1}) || !row.Object.Local {
 		t.Errorf("the node's row is %+v", row.Object)
 	}
 	l.SetTunnelKeys(t.Context(), []identity.TunnelKey{key}) // nothing has changed
@@ -321,7 +351,8 @@ func TestANodeTellsOfItsNewKeys(t *testing.T) {
 		_, _, ok := tables.Publications.Get(txn, tables.Publications.ByKey(podKey))
 		return ok
 	})
-	if again, _, _ := tables.Nodes.Get(tables.DB.ReadTxn(), tables.Nodes.ByKey("east/node1")); again.Object.Version != row.Object.Version {
+	if again, _, _ := tables.Nodes.Get(tables.DB.ReadTxn(),
+		tables.Nodes.ByKey("east/node1")); again.Object.Version != row.Object.Version {
 		t.Error("the same keys were told twice")
 	}
 }

@@ -79,7 +79,8 @@ func LostClaims(t *table.Tables, self identity.NodeName) (problems []string) {
 			owner, _, ok := t.Addresses.Get(txn, t.Addresses.ByKey(key))
 			if ok && owner.Object.Node != self.Node &&
 				(owner.Object.Identity.Reserved() || owner.Object.Claimed >= row.Object.Claimed) {
-				problems = append(problems, fmt.Sprintf("pod %s is not connected to other clusters: its address %s now belongs to node %s; recreate the pod",
+				problems = append(problems, fmt.Sprintf("pod %s is not connected to other clusters: "+
+					"its address %s now belongs to node %s; recreate the pod",
 					row.Object.ID(), ip, owner.Object.Node))
 			}
 		}

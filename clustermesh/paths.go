@@ -21,12 +21,14 @@ func (sc *clusterScope) locateNode(txn statedb.ReadTxn, n identity.Node) (identi
 	// The datapath translates the real IP to the stand-in per cluster.
 	for row := range sc.cfg.Tables.Nodes.Prefix(txn, sc.cfg.Tables.Nodes.ByKey(sc.cfg.Cluster+"/")) {
 		if rival := &row.Object; rival.RealAddress == n.RealAddress && rival.Name != n.Name {
-			return n, fmt.Errorf("node entry %s: address %s is already used by node %s: node addresses must be unique in a cluster, so change one of them",
+			return n, fmt.Errorf("node entry %s: address %s is already used by node %s: "+
+				"node addresses must be unique in a cluster, so change one of them",
 				n.NodeName(), n.RealAddress, rival.NodeName())
 		}
 	}
 	if at := n.Location(); at.IsValid() && inRanges(sc.cfg.Claims.Ranges(), at) {
-		return n, fmt.Errorf("node entry %s: it would be reached at %s, which is a pod or Service address here: set its node.publicAddress to its public IP",
+		return n, fmt.Errorf("node entry %s: it would be reached at %s, which is a pod or Service address here: "+
+			"set its node.publicAddress to its public IP",
 			n.NodeName(), at)
 	}
 	return n, nil

@@ -16,8 +16,14 @@ import (
 func meshWithPath(t *testing.T, path identity.Path) *mesh {
 	m := stopped(t)
 	m.follower.Path = path
-	tabletest.Put(t, m.tables, m.tables.Nodes, identity.Node{Cluster: "east", ClusterID: 1, Name: "node1", Address: netip.MustParseAddr("172.29.1.11"), PodCIDRs: prefixes("10.1.1.0/24")})
-	tabletest.Put(t, m.tables, m.tables.Nodes, identity.Node{Cluster: "north", ClusterID: 3, Name: "node1", Address: netip.MustParseAddr("172.29.3.11"), PodCIDRs: prefixes("10.3.1.0/24")})
+	tabletest.Put(t, m.tables, m.tables.Nodes, identity.Node{
+		Cluster: "east", ClusterID: 1, Name: "node1", Address: netip.MustParseAddr("172.29.1.11"),
+		PodCIDRs: prefixes("10.1.1.0/24"),
+	})
+	tabletest.Put(t, m.tables, m.tables.Nodes, identity.Node{
+		Cluster: "north", ClusterID: 3, Name: "node1", Address: netip.MustParseAddr("172.29.3.11"),
+		PodCIDRs: prefixes("10.3.1.0/24"),
+	})
 	return m
 }
 
@@ -31,9 +37,12 @@ func (m *mesh) wantRefusal(part string) {
 func TestIndirectPeerCapturesNoAddress(t *testing.T) {
 	for _, path := range []identity.Path{identity.PathPublic, identity.PathTransit} {
 		m := meshWithPath(t, path)
-		one, two, three := node("node1", "172.29.1.11", "10.2.1.0/24"), node("node2", "172.29.3.11", "10.2.2.0/24"), node("node3", "10.1.1.5", "10.2.3.0/24")
-		three.PublicAddress, three.OtherAddress = netip.MustParseAddr("198.51.100.7"), netip.MustParseAddr("2001:db8::7")
-		m.apply(5, true, clusterEvent(), nodeEvent(one), nodeEvent(two), nodeEvent(three), addressEvent(address("10.2.1.7", "node1", identity.Compose(2, 300))))
+		one, two, three := node("node1", "172.29.1.11", "10.2.1.0/24"), node("node2", "172.29.3.11",
+			"10.2.2.0/24"), node("node3", "10.1.1.5", "10.2.3.0/24")
+		three.PublicAddress = netip.MustParseAddr("198.51.100.7")
+		three.OtherAddress = netip.MustParseAddr("2001:db8::7")
+		m.apply(5, true, clusterEvent(), nodeEvent(one), nodeEvent(two), nodeEvent(three),
+			addressEvent(address("10.2.1.7", "node1", identity.Compose(2, 300))))
 		if list := m.refusals.List(); len(list) > 0 {
 			t.Errorf("%s: rejected %+v", path, list)
 		}
@@ -73,14 +82,17 @@ func TestIndirectNodesThatAreRejected(t *testing.T) {
 
 func TestIndirectPeerNeedsAnAliasForTheNodesNetwork(t *testing.T) {
 	entry := putEvent(identity.ClusterKey, identity.EncodeCluster(identity.ClusterInfo{
-		Name: "west", ID: 2, PodCIDRs: prefixes("172.29.0.0/16"), ServiceCIDRs: prefixes("100.64.128.0/18"), Version: "1",
+		Name: "west", ID: 2, PodCIDRs: prefixes("172.29.0.0/16"),
+		ServiceCIDRs: prefixes("100.64.128.0/18"), Version: "1",
 	}))
 	m := meshWithPath(t, identity.PathTransit)
 	m.apply(5, true, entry)
 	m.wantRefusal("contains the address 172.29.1.11 of node east/node1")
 
 	m = meshWithPath(t, identity.PathTransit)
-	m.follower.Claims.SetAliases("west", identity.Aliases{{Real: prefixes("172.29.0.0/16")[0], Local: prefixes("100.104.0.0/16")[0]}})
+	m.follower.Claims.SetAliases("west", identity.Aliases{{
+		Real: prefixes("172.29.0.0/16")[0], Local: prefixes("100.104.0.0/16")[0],
+	}})
 	m.apply(5, true, entry, nodeEvent(node("node1", "192.168.0.1", "172.29.1.0/24")))
 	if !m.hasAddress(m.tables.DB.ReadTxn(), "100.104.1.0") {
 		t.Errorf("the node is missing; rejected: %+v", m.refusals.List())

@@ -101,7 +101,9 @@ func (p *Publisher) claim(ctx context.Context, pub table.Publication) error {
 		other, decodeErr := identity.DecodeNode(pub.Key, held.Value)
 		if decodeErr == nil && other.Instance != p.Node.Instance {
 			p.claimed = false
-			return fmt.Errorf("%w: %s/%s belongs to another machine at %s; change node.name on this one (if that machine was removed, the name is released when its lease expires)",
+			return fmt.Errorf("%w: %s/%s belongs to another machine at %s; "+
+				"change node.name on this one (if that machine was removed, "+
+				"the name is released when its lease expires)",
 				ErrNameTaken, p.Node.Cluster, p.Node.Name, other.Address)
 		}
 		err = p.Store.CompareAndSwap(ctx, pub.Key, held.Revision, []byte(pub.Value), kv.Leased)
@@ -131,7 +133,8 @@ func (p *Publisher) updateCluster(ctx context.Context, pub table.Publication) er
 		info.ID = p.Node.ClusterID
 	}
 	if err == nil && (info.Name != p.Node.Cluster || info.ID != p.Node.ClusterID) {
-		return fmt.Errorf("this etcd belongs to cluster %s (ID %d), but this node is configured for %s (ID %d); check kvstore.endpoints and cluster",
+		return fmt.Errorf("this etcd belongs to cluster %s (ID %d), but this node is configured for %s (ID %d); "+
+			"check kvstore.endpoints and cluster",
 			info.Name, info.ID, p.Node.Cluster, p.Node.ClusterID)
 	}
 	return p.Store.CompareAndSwap(ctx, pub.Key, held.Revision, []byte(pub.Value))

@@ -45,7 +45,8 @@ func (sc *clusterScope) set(info *identity.ClusterInfo, aliases identity.Aliases
 // accepted so far.
 func (sc *clusterScope) channel(txn statedb.ReadTxn) identity.Channel {
 	return identity.Channel{
-		Cluster: sc.cfg.Cluster, ID: sc.cfg.ID, PodCIDRs: sc.pods, ByAddress: sc.info.ByAddress(), Nodes: sc.cfg.Tables.KnownNodes(txn),
+		Cluster: sc.cfg.Cluster, ID: sc.cfg.ID, PodCIDRs: sc.pods, ByAddress: sc.info.ByAddress(),
+		Nodes: sc.cfg.Tables.KnownNodes(txn),
 	}
 }
 
@@ -77,7 +78,8 @@ func (sc *clusterScope) checkNoForeignNodes(txn statedb.ReadTxn, info identity.C
 func (sc *clusterScope) owner(txn statedb.ReadTxn, node string) (identity.Node, error) {
 	row, _, ok := sc.cfg.Tables.Nodes.Get(txn, sc.cfg.Tables.Nodes.ByKey(sc.cfg.Cluster+"/"+node))
 	if !ok {
-		return identity.Node{}, fmt.Errorf("%w: the entry of its node %s/%s", errMissingDependency, sc.cfg.Cluster, node)
+		return identity.Node{}, fmt.Errorf("%w: the entry of its node %s/%s",
+			errMissingDependency, sc.cfg.Cluster, node)
 	}
 	return row.Object, nil
 }

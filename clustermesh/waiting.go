@@ -43,7 +43,8 @@ type waitList struct {
 // add keeps an unaccepted entry, to validate it again later.
 func (l *waitList) add(key string, value []byte, reason error) {
 	if l.bytes+len(key)+len(value) > maxWaiting {
-		l.cfg.Refusals.Add(l.cfg.Cluster, key, fmt.Errorf("more than %d MiB of this cluster's entries are rejected or waiting; this one is re-evaluated when it changes",
+		l.cfg.Refusals.Add(l.cfg.Cluster, key, fmt.Errorf("more than %d MiB of this cluster's entries are rejected "+
+			"or waiting; this one is re-evaluated when it changes",
 			maxWaiting>>20))
 		return
 	}

@@ -11,7 +11,10 @@ import (
 
 func TestAliasesKeepHostBits(t *testing.T) {
 	p := netip.MustParsePrefix
-	as := Aliases{{p("10.244.128.0/17"), p("100.104.0.0/17")}, {p("fd00:10:0:80::/57"), p("fdca:5e00::/57")}, {Real: p("10.96.0.0/12")}}
+	as := Aliases{
+		{p("10.244.128.0/17"), p("100.104.0.0/17")}, {p("fd00:10:0:80::/57"), p("fdca:5e00::/57")},
+		{Real: p("10.96.0.0/12")},
+	}
 	for real, want := range map[string]string{
 		"10.244.129.7": "100.104.1.7", "10.244.255.255": "100.104.127.255", "10.244.1.7": "10.244.1.7",
 		"fd00:10:0:ff::9": "fdca:5e00:0:7f::9", "10.96.0.1": "invalid IP",
@@ -35,7 +38,9 @@ func TestAliasesKeepHostBits(t *testing.T) {
 // Covers nodes with any mix of CIDR sizes, in clusters that share one pod CIDR.
 func TestMeshTunnelAddressesAreUnique(t *testing.T) {
 	random := rand.New(rand.NewPCG(1, 2))
-	for cluster, smallest := range map[string]int{"10.0.0.0/8": 24, "10.192.0.0/10": 26, "172.24.0.0/13": 29, "fd00:10::/48": 64} {
+	for cluster, smallest := range map[string]int{
+		"10.0.0.0/8": 24, "10.192.0.0/10": 26, "172.24.0.0/13": 29, "fd00:10::/48": 64,
+	} {
 		whole := netip.MustParsePrefix(cluster)
 		var cuts []netip.Prefix
 		for range 500 {
@@ -53,7 +58,8 @@ func TestMeshTunnelAddressesAreUnique(t *testing.T) {
 					n := Node{ClusterID: id, PodCIDRs: []netip.Prefix{pods}}
 					a := n.MeshTunnelAddress(slot)
 					if other, twice := seen[a]; twice || !containsAddr(MeshTunnelRanges, a) {
-						t.Fatalf("%v of cluster %d has %s, as has %v of %d", pods, id, a, other.PodCIDRs, other.ClusterID)
+						t.Fatalf("%v of cluster %d has %s, as has %v of %d",
+							pods, id, a, other.PodCIDRs, other.ClusterID)
 					}
 					seen[a] = n
 				}

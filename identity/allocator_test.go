@@ -74,11 +74,13 @@ func TestAllocateStoresAnIdentity(t *testing.T) {
 			t.Fatalf("identity %s", n.Detail())
 		}
 		labels := strings.TrimPrefix(LabelsKey("east", app("shop")), IdentitiesPrefix("east"))
-		if got, want := keys(t, store), []string{"ids/" + decimal(n), labels, "refs/" + decimal(n) + "/node1"}; !slices.Equal(got, want) {
+		if got, want := keys(t, store), []string{"ids/" + decimal(n), labels, "refs/" + decimal(n) +
+			"/node1"}; !slices.Equal(got, want) {
 			t.Errorf("stored %v, want %v", got, want)
 		}
 		entry := must[kvstore.Entry](t)(store.Get(t.Context(), IdentityKey("east", n)))
-		if i := must[Identity](t)(DecodeIdentity(entry.Key, entry.Value)); i.Number != n || i.Labels.String() != app("shop").String() {
+		if i := must[Identity](t)(DecodeIdentity(entry.Key, entry.Value)); i.Number != n ||
+			i.Labels.String() != app("shop").String() {
 			t.Errorf("stored %+v", i)
 		}
 	})

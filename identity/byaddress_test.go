@@ -20,7 +20,9 @@ func cidrs(text string) (all []netip.Prefix) {
 }
 
 func byAddress(pods, services string) ClusterInfo {
-	return ByAddressCluster(ClusterInfo{Name: "east", ID: 1, Version: "1", PodCIDRs: cidrs(pods), ServiceCIDRs: cidrs(services)})
+	return ByAddressCluster(ClusterInfo{
+		Name: "east", ID: 1, Version: "1", PodCIDRs: cidrs(pods), ServiceCIDRs: cidrs(services),
+	})
 }
 
 func TestDiscoveredRanges(t *testing.T) {
@@ -52,7 +54,8 @@ func TestScatteredPodsNeedBoundedAliasSpace(t *testing.T) {
 	for range 1000 {
 		pod := netip.AddrFrom4([4]byte{10, byte(random.Uint32()), byte(random.Uint32()), 9})
 		grown, ok := info.WithPodAddress(pod)
-		if !slices.Equal(grown.PodCIDRs[:len(info.PodCIDRs)], info.PodCIDRs) || ok != containsAddr(grown.PodCIDRs, pod) {
+		if !slices.Equal(grown.PodCIDRs[:len(info.PodCIDRs)], info.PodCIDRs) ||
+			ok != containsAddr(grown.PodCIDRs, pod) {
 			t.Fatalf("%s turned %v into %v (%t)", pod, info.PodCIDRs, grown.PodCIDRs, ok)
 		}
 		info = grown
@@ -61,13 +64,15 @@ func TestScatteredPodsNeedBoundedAliasSpace(t *testing.T) {
 	for _, p := range info.PodCIDRs {
 		size += 1 << (32 - p.Bits())
 	}
-	if _, err := DecodeCluster(ClusterKey, EncodeCluster(info)); err != nil || len(info.PodCIDRs) != MaxPodRanges || size >= 13<<16 {
+	if _, err := DecodeCluster(ClusterKey, EncodeCluster(info)); err != nil || len(info.PodCIDRs) != MaxPodRanges ||
+		size >= 13<<16 {
 		t.Errorf("%d ranges with %d addresses: %v", len(info.PodCIDRs), size, err)
 	}
 }
 
 func TestMergedRangesKeepTheStoredOnes(t *testing.T) {
-	got := byAddress("10.0.0.0/17", "10.96.0.0/12").WithPodRanges(cidrs("10.0.0.0/16 10.0.3.0/24 10.96.0.0/16 10.7.0.0/16"))
+	got := byAddress("10.0.0.0/17", "10.96.0.0/12").WithPodRanges(cidrs(
+		"10.0.0.0/16 10.0.3.0/24 10.96.0.0/16 10.7.0.0/16"))
 	if want := cidrs("10.0.0.0/17 10.0.128.0/17 10.7.0.0/16"); !slices.Equal(got.PodCIDRs, want) {
 		t.Errorf("got %v, want %v", got.PodCIDRs, want)
 	}
@@ -92,7 +97,8 @@ func TestNumberedAddressesAreUniqueAndReserved(t *testing.T) {
 					own = append(own, n.AddressAliases()[0].Local.Addr())
 				}
 				for _, a := range own {
-					if seen[a] || FamilyOf(a) != family || !containsAddr(MeshTunnelRanges, a) || a.String() == "255.255.255.255" {
+					if seen[a] || FamilyOf(a) != family || !containsAddr(MeshTunnelRanges, a) ||
+						a.String() == "255.255.255.255" {
 						t.Errorf("node %d of cluster %d has %s", number, cluster, a)
 					}
 					seen[a] = true
@@ -113,7 +119,8 @@ func TestNumberedNodeEntries(t *testing.T) {
 		"both a node number and ": withCIDR,
 	} {
 		got, err := DecodeNode(NodeKey("east", "node1"), EncodeNode(n))
-		if reason == "" && (err != nil || !slices.Equal(got.PodSides(), n.PodSides())) || reason != "" && (err == nil || !strings.Contains(err.Error(), reason)) {
+		if reason == "" && (err != nil || !slices.Equal(got.PodSides(), n.PodSides())) ||
+			reason != "" && (err == nil || !strings.Contains(err.Error(), reason)) {
 			t.Errorf("%+v: got %v, want %q", n, err, reason)
 		}
 	}
@@ -123,7 +130,8 @@ func TestNumberedNodeEntries(t *testing.T) {
 	if err := channel.CheckNode(first); err != nil {
 		t.Errorf("a node in its pods' subnet: %v", err)
 	}
-	if err := channel.CheckNode(second); err == nil || !strings.Contains(err.Error(), "node number 7 is already used by node east/node1") {
+	if err := channel.CheckNode(second); err == nil ||
+		!strings.Contains(err.Error(), "node number 7 is already used by node east/node1") {
 		t.Errorf("a second node with the number: %v", err)
 	}
 	channel.ByAddress = false
@@ -134,7 +142,10 @@ func TestNumberedNodeEntries(t *testing.T) {
 
 func TestClaimEntries(t *testing.T) {
 	ip := netip.MustParseAddr("10.0.1.7")
-	claim := Address{Prefix: netip.PrefixFrom(ip, 32), Identity: Compose(1, 300), Node: "node1", Claimed: 5, Version: Version{Incarnation: 1}}
+	claim := Address{
+		Prefix: netip.PrefixFrom(ip, 32), Identity: Compose(1, 300), Node: "node1", Claimed: 5,
+		Version: Version{Incarnation: 1},
+	}
 	untimed := claim
 	untimed.Claimed = 0
 	for _, c := range []struct {
@@ -149,7 +160,8 @@ func TestClaimEntries(t *testing.T) {
 		{ClaimsPrefix("east") + "10.0.1.7", claim, "the key is not"},
 	} {
 		got, err := DecodeClaim(c.key, EncodeAddress(c.claim))
-		if c.reason == "" && (err != nil || got.Claimed != 5) || c.reason != "" && (err == nil || !strings.Contains(err.Error(), c.reason)) {
+		if c.reason == "" && (err != nil || got.Claimed != 5) ||
+			c.reason != "" && (err == nil || !strings.Contains(err.Error(), c.reason)) {
 			t.Errorf("%s: got %v, want %q", c.key, err, c.reason)
 		}
 	}
@@ -174,9 +186,12 @@ func TestNextClaimDoesNotTrustTheClock(t *testing.T) {
 
 func TestNodeLabel(t *testing.T) {
 	seen := map[string]bool{}
-	for _, name := range []string{"node1", "ip-10-0-1-2.ec2.internal", "ip-10-0-1-2.eu-west-1.compute.internal", strings.Repeat("a", 200), strings.Repeat("a", 201)} {
+	for _, name := range []string{
+		"node1", "ip-10-0-1-2.ec2.internal", "ip-10-0-1-2.eu-west-1.compute.internal", strings.Repeat("a", 200), strings.Repeat("a", 201),
+	} {
 		label := NodeLabel(name)
-		if err := lb.CheckName("node", label); err != nil || seen[label] || NodeLabel(label) != label || label[:5] != name[:5] {
+		if err := lb.CheckName("node", label); err != nil || seen[label] || NodeLabel(label) != label ||
+			label[:5] != name[:5] {
 			t.Errorf("%s became %s: %v", name, label, err)
 		}
 		seen[label] = true

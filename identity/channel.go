@@ -79,7 +79,8 @@ func (c Channel) CheckNode(n Node) error {
 // tunnel key or CIDR.
 func (c Channel) checkConflicts(n Node) error {
 	if same, ok := c.Nodes.ByName(n.NodeName()); ok && same.Instance != n.Instance {
-		return fmt.Errorf("the name belongs to another machine (address %s, instance %s; this one is %s, instance %s): rename one of them",
+		return fmt.Errorf("the name belongs to another machine (address %s, instance %s; this one is %s, "+
+			"instance %s): rename one of them",
 			same.OwnAddress(), same.Instance, n.OwnAddress(), n.Instance)
 	}
 	if rival, ok := c.Nodes.ByAddress(n.Address); ok && rival.NodeName() != n.NodeName() {

@@ -25,7 +25,9 @@ func eastChannel() Channel {
 		{Cluster: "east", ClusterID: 1, Name: "node2", Address: netip.MustParseAddr("172.29.1.12"), PodCIDRs: prefixes("10.1.2.0/24"), Instance: "two",
 			TunnelKeys: []TunnelKey{{Slot: 0, Key: WireGuardKey{0: 7}, Port: 51871}}},
 		{Cluster: "west", ClusterID: 2, Name: "node1", Address: netip.MustParseAddr("172.29.2.11"), PodCIDRs: prefixes("10.2.1.0/24", "10.1.9.0/24"), Instance: "three",
-			TunnelKeys: []TunnelKey{{Slot: 0, Key: WireGuardKey{0: 8}, Port: 51871}, {Slot: 1, Key: WireGuardKey{0: 9}, Port: 51872}}},
+			TunnelKeys: []TunnelKey{
+				{Slot: 0, Key: WireGuardKey{0: 8}, Port: 51871}, {Slot: 1, Key: WireGuardKey{0: 9}, Port: 51872},
+			}},
 	}}
 }
 
@@ -114,23 +116,33 @@ func TestCheckOtherEntries(t *testing.T) {
 	westNode := NodeList(c.Nodes.(NodeList))[1]
 	service := lb.Service{Cluster: "east", ClusterID: 1, Name: lb.Name{Namespace: "web", Name: "shop"}}
 	slice := lb.Slice{Cluster: "east", ClusterID: 1, Service: service.Name, Slice: "node1", Node: "node1",
-		Backends: []lb.SliceBackend{{Address: netip.MustParseAddr("10.1.1.5")}, {Address: netip.MustParseAddr("10.1.1.6")}}}
+		Backends: []lb.SliceBackend{
+			{Address: netip.MustParseAddr("10.1.1.5")}, {Address: netip.MustParseAddr("10.1.1.6")},
+		}}
 	westSlice, far, west := slice, slice, service
 	westSlice.Cluster, west.ClusterID = "west", 2
 	far.Backends = append(slices.Clone(slice.Backends), lb.SliceBackend{Address: netip.MustParseAddr("10.2.1.5")})
 
 	checkRejection(t, "cluster", c.CheckCluster(east), "")
-	checkRejection(t, "cluster name", c.CheckCluster(ClusterInfo{Name: "west", ID: 2}), "cluster entry: it belongs to cluster west, but came from cluster east")
-	checkRejection(t, "cluster ID", c.CheckCluster(ClusterInfo{Name: "east", ID: 2}), "cluster entry: cluster east has ID 1 here, not 2")
+	checkRejection(t, "cluster name", c.CheckCluster(ClusterInfo{Name: "west", ID: 2}),
+		"cluster entry: it belongs to cluster west, but came from cluster east")
+	checkRejection(t, "cluster ID", c.CheckCluster(ClusterInfo{Name: "east", ID: 2}),
+		"cluster entry: cluster east has ID 1 here, not 2")
 	checkRejection(t, "identity", c.CheckIdentity(shopIdentity), "")
-	checkRejection(t, "identity of another", c.CheckIdentity(Identity{"east", Compose(2, 300), shopLabels}), "identity entry 131372: identity 131372 belongs to cluster 2, not 1")
-	checkRejection(t, "identity in another", c.CheckIdentity(Identity{"west", 65792, shopLabels}), "identity entry 65792: it belongs to cluster west, but came from cluster east")
+	checkRejection(t, "identity of another", c.CheckIdentity(Identity{"east", Compose(2, 300), shopLabels}),
+		"identity entry 131372: identity 131372 belongs to cluster 2, not 1")
+	checkRejection(t, "identity in another", c.CheckIdentity(Identity{"west", 65792, shopLabels}),
+		"identity entry 65792: it belongs to cluster west, but came from cluster east")
 	checkRejection(t, "service", c.CheckService(service), "")
-	checkRejection(t, "service of another", c.CheckService(west), "service entry web/shop: cluster east has ID 1 here, not 2")
+	checkRejection(t, "service of another", c.CheckService(west),
+		"service entry web/shop: cluster east has ID 1 here, not 2")
 	checkRejection(t, "slice", c.CheckSlice(slice, node1), "")
-	checkRejection(t, "slice of another", c.CheckSlice(westSlice, westNode), "slice entry web/shop/node1: it belongs to cluster west, but came from cluster east")
-	checkRejection(t, "slice of an unknown node", c.CheckSlice(slice, Node{}), "slice entry web/shop/node1: its node east/node1 is not known")
-	checkRejection(t, "slice with another's backend", c.CheckSlice(far, node1), "slice entry web/shop/node1: address 10.2.1.5 is outside of node east/node1's pod CIDRs [10.1.1.0/24]")
+	checkRejection(t, "slice of another", c.CheckSlice(westSlice, westNode),
+		"slice entry web/shop/node1: it belongs to cluster west, but came from cluster east")
+	checkRejection(t, "slice of an unknown node",
+		c.CheckSlice(slice, Node{}), "slice entry web/shop/node1: its node east/node1 is not known")
+	checkRejection(t, "slice with another's backend", c.CheckSlice(far, node1),
+		"slice entry web/shop/node1: address 10.2.1.5 is outside of node east/node1's pod CIDRs [10.1.1.0/24]")
 }
 
 // A cluster-owned slice may point only to the cluster's pods, each on the node
@@ -149,7 +161,10 @@ func TestCheckClustersSlice(t *testing.T) {
 		{"the world's", "203.0.113.9", "", "outside of cluster east's pod CIDRs"},
 	} {
 		a := netip.MustParseAddr(test.address)
-		s := lb.Slice{Cluster: "east", ClusterID: 1, Service: lb.Name{Namespace: "web", Name: "shop"}, Slice: "_shop-a", Backends: []lb.SliceBackend{{Address: a, Node: test.node}}}
+		s := lb.Slice{
+			Cluster: "east", ClusterID: 1, Service: lb.Name{Namespace: "web", Name: "shop"}, Slice: "_shop-a",
+			Backends: []lb.SliceBackend{{Address: a, Node: test.node}},
+		}
 		want := test.want
 		if want != "" && want[0] != 'o' {
 			want = "slice entry web/shop/_shop-a: " + want
@@ -169,7 +184,9 @@ func TestVersionOf(t *testing.T) {
 	slice := lb.Slice{Cluster: "east", ClusterID: 1, Incarnation: 7, Sequence: 8}
 	ofNode := slice
 	ofNode.Node = "node1"
-	for name, value := range map[string][]byte{"address": EncodeAddress(shopAddress), "slice": lb.EncodeSlice(ofNode), "cluster's slice": lb.EncodeSlice(slice)} {
+	for name, value := range map[string][]byte{
+		"address": EncodeAddress(shopAddress), "slice": lb.EncodeSlice(ofNode), "cluster's slice": lb.EncodeSlice(slice),
+	} {
 		want := Version{7, 8}
 		if name == "address" {
 			want = shopAddress.Version
@@ -202,7 +219,8 @@ func TestVersionNewer(t *testing.T) {
 func TestNumbers(t *testing.T) {
 	for n, want := range map[Number]string{
 		0: "unknown, reserved", 1: "host, reserved", 7: "7, reserved", 255: "255, reserved",
-		256: "256", 65536: "65536", 65536 + 255: "65791", 65792: "65792, valid", 1<<24 - 1: "16777215, valid", 1 << 24: "16777216", 1<<32 - 1: "4294967295",
+		256: "256", 65536: "65536", 65536 + 255: "65791", 65792: "65792, valid", 1<<24 - 1: "16777215, valid",
+		1 << 24: "16777216", 1<<32 - 1: "4294967295",
 	} {
 		got := n.String()
 		if n.Reserved() {
@@ -215,7 +233,8 @@ func TestNumbers(t *testing.T) {
 			t.Errorf("%d is %s, want %s", uint32(n), got, want)
 		}
 	}
-	if n := Compose(255, 65535); n != Max || n.Cluster() != 255 || !strings.Contains(n.Detail(), "cluster 255, local 65535") {
+	if n := Compose(255, 65535); n != Max || n.Cluster() != 255 ||
+		!strings.Contains(n.Detail(), "cluster 255, local 65535") {
 		t.Errorf("the last identity is %s", n.Detail())
 	}
 }

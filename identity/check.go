@@ -39,7 +39,8 @@ func CheckLabels(labels Labels) error {
 			return fmt.Errorf("label key %s does not have the Kubernetes format [PREFIX/]NAME", quote(key))
 		}
 		if !labelValue().MatchString(value) {
-			return fmt.Errorf("label %s has the value %s, which is not a valid Kubernetes label value (at most 63 letters, digits, \"-\", \"_\" and \".\")",
+			return fmt.Errorf("label %s has the value %s, which is not a valid Kubernetes label value (at most 63 "+
+				"letters, digits, \"-\", \"_\" and \".\")",
 				key, quote(value))
 		}
 	}

@@ -49,7 +49,8 @@ func (c ClusterInfo) VXLANMismatch(other ClusterInfo) string {
 	for _, old := range []ClusterInfo{c, other} {
 		if !slices.Contains(old.Capabilities, CapabilityNodeVXLANPort) {
 			return fmt.Sprintf("cluster %s uses UDP port %d for VXLAN and cluster %s uses %d: "+
-				"upgrade Causeway in %s, or set the same node.vxlanPort in both (on Kubernetes: clustermesh upgrade --vxlan-port)",
+				"upgrade Causeway in %s, or set the same node.vxlanPort in both (on Kubernetes: "+
+				"clustermesh upgrade --vxlan-port)",
 				c.Name, c.VXLANPort, other.Name, other.VXLANPort, old.Name)
 		}
 	}

@@ -14,14 +14,18 @@ import (
 var (
 	node1 = Node{
 		Cluster: "east", ClusterID: 1, Name: "node1", Address: netip.MustParseAddr("172.29.1.11"),
-		PodCIDRs: []netip.Prefix{netip.MustParsePrefix("10.1.1.0/24")}, Instance: "0b1e-42", Version: Version{1790000000000000001, 3},
+		PodCIDRs: []netip.Prefix{netip.MustParsePrefix("10.1.1.0/24")}, Instance: "0b1e-42",
+		Version: Version{1790000000000000001, 3},
 	}
 	key1, key2 = WireGuardKey{0: 1, 31: 1}, WireGuardKey{0: 2, 31: 2}
 	// node3 is rotating its key, so it has two.
 	node3 = Node{
-		Cluster: "east", ClusterID: 1, Name: "node3", Address: netip.MustParseAddr("2001:db8::3"), OtherAddress: netip.MustParseAddr("172.29.1.13"),
-		PodCIDRs: []netip.Prefix{netip.MustParsePrefix("10.1.3.0/24"), netip.MustParsePrefix("fd01:0:0:3::/64")}, Instance: "0b1e-43",
-		TunnelKeys: []TunnelKey{{Slot: 1, Key: key2, Port: 51872}, {Slot: 0, Key: key1, Port: 51871}}, MTU: 1390, Version: Version{1790000000000000001, 3},
+		Cluster: "east", ClusterID: 1, Name: "node3", Address: netip.MustParseAddr("2001:db8::3"),
+		OtherAddress: netip.MustParseAddr("172.29.1.13"),
+		PodCIDRs:     []netip.Prefix{netip.MustParsePrefix("10.1.3.0/24"), netip.MustParsePrefix("fd01:0:0:3::/64")},
+		Instance:     "0b1e-43",
+		TunnelKeys:   []TunnelKey{{Slot: 1, Key: key2, Port: 51872}, {Slot: 0, Key: key1, Port: 51871}}, MTU: 1390,
+		Version: Version{1790000000000000001, 3},
 	}
 	shopAddress = Address{
 		Cluster: "east", ClusterID: 1, Prefix: netip.MustParsePrefix("10.1.1.5/32"), Identity: 65792,
@@ -31,7 +35,8 @@ var (
 	shopIdentity = Identity{Cluster: "east", Number: 65792, Labels: shopLabels}
 	east         = ClusterInfo{
 		Name: "east", ID: 1, PodCIDRs: []netip.Prefix{netip.MustParsePrefix("10.1.0.0/16")},
-		ServiceCIDRs: []netip.Prefix{netip.MustParsePrefix("100.64.64.0/18")}, Version: "v0.1.0", Capabilities: []string{"ipv4"},
+		ServiceCIDRs: []netip.Prefix{netip.MustParsePrefix("100.64.64.0/18")}, Version: "v0.1.0",
+		Capabilities: []string{"ipv4"},
 	}
 	beat = Heartbeat{At: time.Date(2026, 10, 1, 12, 0, 0, 123456789, time.UTC), Node: "node1"}
 )
@@ -112,7 +117,10 @@ type edit struct{ old, new, want string }
 
 func TestDecodeNodeRefuses(t *testing.T) {
 	checkRejectsEdits(t, nodeValue, func(v string) error { _, err := DecodeNode(nodeKey, []byte(v)); return err },
-		edit{`"cluster":"east"`, `"cluster":"west"`, "node entry east/node1: the value is for node west/node1, but the key is for node east/node1"},
+		edit{
+			`"cluster":"east"`, `"cluster":"west"`,
+			"node entry east/node1: the value is for node west/node1, but the key is for node east/node1",
+		},
 		edit{`"name":"node1"`, `"name":"node2"`, "for node east/node2, but the key is for node east/node1"},
 		edit{`"name":"node1"`, `"name":"node_1"`, `node "node_1" is not a DNS label`},
 		edit{`"name":"node1"`, `"name":"` + strings.Repeat("n", 64) + `"`, `is not a DNS label`},
@@ -144,7 +152,10 @@ func TestDecodeNodeRefuses(t *testing.T) {
 		edit{`["10.1.1.0/24"]`, `["fe80::/64"]`, "is link-local"},
 		edit{`["10.1.1.0/24"]`, `["ff00::/32"]`, "is a multicast address"},
 		edit{`["10.1.1.0/24"]`, `["::/32"]`, "is unspecified"},
-		edit{`["10.1.1.0/24"]`, `["fd00:10::/64","10.1.1.0/24","fd00:10::/48"]`, "pod CIDRs fd00:10::/64 and fd00:10::/48 overlap"},
+		edit{
+			`["10.1.1.0/24"]`, `["fd00:10::/64","10.1.1.0/24","fd00:10::/48"]`,
+			"pod CIDRs fd00:10::/64 and fd00:10::/48 overlap",
+		},
 		edit{`["10.1.1.0/24"]`, list(17, `"10.1.%d.0/24"`), "17 pod CIDRs"},
 		edit{`["10.1.1.0/24"]`, `["10.1.1.0/30"]`, "pod CIDR 10.1.1.0/30 is too small"},
 		edit{`["10.1.1.0/24"]`, `["fd01::/126"]`, "fd01::/126 is narrower than /125"},
@@ -153,10 +164,15 @@ func TestDecodeNodeRefuses(t *testing.T) {
 		edit{`1790000000000000001`, `0`, "incarnation is missing"},
 		edit{`"sequence":3`, `"sequence":"3"`, "JSON"},
 		edit{`"sequence":3}`, `"sequence":3}x`, "JSON"},
-		edit{`"sequence":3}`, `"sequence":3,"x":"` + strings.Repeat("x", lb.MaxValue) + `"}`, "at most 65536 are allowed"},
+		edit{
+			`"sequence":3}`, `"sequence":3,"x":"` + strings.Repeat("x", lb.MaxValue) + `"}`,
+			"at most 65536 are allowed",
+		},
 		edit{nodeValue, `[]`, "JSON"},
 	)
-	for _, key := range []string{"", "causeway/v1/nodes/east", "causeway/v1/nodes/east/node1/x", "causeway/v1/nodes/east/node1 ", addressKey, "/" + nodeKey, strings.Repeat("k", 10000)} {
+	for _, key := range []string{
+		"", "causeway/v1/nodes/east", "causeway/v1/nodes/east/node1/x", "causeway/v1/nodes/east/node1 ", addressKey, "/" + nodeKey, strings.Repeat("k", 10000),
+	} {
 		if _, err := DecodeNode(key, []byte(nodeValue)); err == nil || len(err.Error()) > 400 {
 			t.Errorf("under key %.40q: %v", key, err)
 		}
@@ -185,13 +201,21 @@ func TestDecodeTunnelKeysRefuses(t *testing.T) {
 		edit{`"mtu":1390`, `"mtu":575`, "MTU 575 is not between 576 and 65535"},
 		edit{`"mtu":1390`, `"mtu":65536`, "MTU 65536 is not"},
 		edit{`"mtu":1390`, `"mtu":-1`, "MTU -1 is not"},
-		edit{`"tunnelKeys":[`, `"tunnelKeys":[{"slot":0,"key":"AwAAAAAAAAAAAAAAAAAAAAAAAAAAAAAAAAAAAAAAAAM=","port":51873},`, "3 tunnel keys, at most 2 are allowed"},
+		edit{
+			`"tunnelKeys":[`,
+			`"tunnelKeys":[{"slot":0,"key":"AwAAAAAAAAAAAAAAAAAAAAAAAAAAAAAAAAAAAAAAAAM=","port":51873},`,
+			"3 tunnel keys, at most 2 are allowed",
+		},
 	)
 }
 
 func TestDecodeAddressRefuses(t *testing.T) {
-	checkRejectsEdits(t, addressValue, func(v string) error { _, err := DecodeAddress(addressKey, []byte(v)); return err },
-		edit{`"10.1.1.5"`, `"10.1.1.6"`, `address entry 10.1.1.5: the value is for address 10.1.1.6, but the key is for "10.1.1.5"`},
+	checkRejectsEdits(t, addressValue,
+		func(v string) error { _, err := DecodeAddress(addressKey, []byte(v)); return err },
+		edit{
+			`"10.1.1.5"`, `"10.1.1.6"`,
+			`address entry 10.1.1.5: the value is for address 10.1.1.6, but the key is for "10.1.1.5"`,
+		},
 		edit{`"10.1.1.5"`, `"::1"`, "is a loopback address"},
 		edit{`"10.1.1.5"`, `"10.1.1.05"`, "JSON"},
 		edit{`65792`, `0`, "identity 0 is outside the allocatable range"},
@@ -208,20 +232,26 @@ func TestDecodeAddressRefuses(t *testing.T) {
 		edit{`1790000000000000001`, `0`, "incarnation is missing"},
 		edit{`"ip"`, `"IP"`, "address is missing"},
 	)
-	for _, key := range []string{"causeway/v1/addresses/east/10.1.1.5/32", "causeway/v1/addresses/10.1.1.5", "causeway/v1/addresses/EAST/10.1.1.5", nodeKey} {
+	for _, key := range []string{
+		"causeway/v1/addresses/east/10.1.1.5/32", "causeway/v1/addresses/10.1.1.5", "causeway/v1/addresses/EAST/10.1.1.5", nodeKey,
+	} {
 		if _, err := DecodeAddress(key, []byte(addressValue)); err == nil {
 			t.Errorf("accepted under key %q", key)
 		}
 	}
 	// An address has one canonical key, regardless of its spelling in the value.
-	if _, err := DecodeAddress("causeway/v1/addresses/east/2001:DB8::1", []byte(strings.Replace(addressValue, "10.1.1.5", "2001:DB8::1", 1))); err == nil {
+	if _, err := DecodeAddress("causeway/v1/addresses/east/2001:DB8::1",
+		[]byte(strings.Replace(addressValue, "10.1.1.5", "2001:DB8::1", 1))); err == nil {
 		t.Error("accepted under a key that AddressKey doesn't give")
 	}
 }
 
 func TestDecodeIdentityRefuses(t *testing.T) {
 	checkRejectsEdits(t, idValue, func(v string) error { _, err := DecodeIdentity(idKey, []byte(v)); return err },
-		edit{`65792`, `65793`, "identity entry east/ids/65792: the value is for identity 65793, which does not match the key"},
+		edit{
+			`65792`, `65793`,
+			"identity entry east/ids/65792: the value is for identity 65793, which does not match the key",
+		},
 		edit{`65792`, `5`, "identity 5 is outside the allocatable range"},
 		edit{`65792`, `-1`, "JSON"},
 		edit{`"app":"shop"`, `"app":"shop","app":"cart"`, "duplicate field"},
@@ -233,7 +263,9 @@ func TestDecodeIdentityRefuses(t *testing.T) {
 		edit{`{"app":"shop","io.kubernetes.pod.namespace":"web"}`, `null`, "0 labels"},
 		edit{`{"app":"shop",`, "{" + strings.Trim(list(64, `"l%d":"v"`), "[]") + ",", "65 labels"},
 	)
-	for _, key := range []string{"causeway/v1/identities/east/ids/065792", "causeway/v1/identities/east/labels/65792", "causeway/v1/identities/east/65792", "causeway/v1/identities/Ea/ids/65792"} {
+	for _, key := range []string{
+		"causeway/v1/identities/east/ids/065792", "causeway/v1/identities/east/labels/65792", "causeway/v1/identities/east/65792", "causeway/v1/identities/Ea/ids/65792",
+	} {
 		if _, err := DecodeIdentity(key, []byte(idValue)); err == nil {
 			t.Errorf("accepted under key %q", key)
 		}
@@ -241,18 +273,25 @@ func TestDecodeIdentityRefuses(t *testing.T) {
 }
 
 func TestDecodeClusterRefuses(t *testing.T) {
-	checkRejectsEdits(t, clusterValue, func(v string) error { _, err := DecodeCluster(ClusterKey, []byte(v)); return err },
+	checkRejectsEdits(t, clusterValue,
+		func(v string) error { _, err := DecodeCluster(ClusterKey, []byte(v)); return err },
 		edit{`"east"`, `"east/1"`, `cluster entry: cluster "east/1" is not a DNS label`},
 		edit{`"id":1`, `"id":0`, "cluster ID is missing"},
 		edit{`"10.1.0.0/16"`, ``, "0 pod CIDRs"},
 		edit{`"100.64.64.0/18"`, `""`, "service CIDR: prefix is missing"},
 		edit{`"100.64.64.0/18"`, `"100.64.64.1/18"`, "service CIDR: prefix 100.64.64.1/18 has host bits"},
 		edit{`"100.64.64.0/18"`, `"10.0.0.0/8"`, "pod CIDR 10.1.0.0/16 and service CIDR 10.0.0.0/8 overlap"},
-		edit{`"100.64.64.0/18"`, `"fd00:1::/112","fd00:2::/112"`, "service CIDRs fd00:1::/112 and fd00:2::/112 are in the same IP family"},
+		edit{
+			`"100.64.64.0/18"`, `"fd00:1::/112","fd00:2::/112"`,
+			"service CIDRs fd00:1::/112 and fd00:2::/112 are in the same IP family",
+		},
 		edit{`"100.64.64.0/18"`, `"100.64.64.0/18","fd00:1::/112","100.65.0.0/18"`, "3 service CIDRs"},
 		edit{`"100.64.64.0/18"`, `"fd00:1::/128"`, "service CIDR: prefix fd00:1::/128 is narrower than /125"},
 		edit{`"v0.1.0"`, `"v0.1.0\n"`, "version"},
-		edit{`"v0.1.0"`, `"v0.1.0","encryption":"some"`, `encryption mode "some" is not one of all, inter-cluster and off`},
+		edit{
+			`"v0.1.0"`, `"v0.1.0","encryption":"some"`,
+			`encryption mode "some" is not one of all, inter-cluster and off`,
+		},
 		edit{`["ipv4"]`, `[""]`, `capability ""`},
 		edit{`["ipv4"]`, list(65, `"c%d"`), "65 capabilities"},
 	)
@@ -269,9 +308,12 @@ func TestDecodeHeartbeatRefuses(t *testing.T) {
 		{`"at":"2026-10-01T12:00:00.123456789Z",`, ``, "is not plausible"},
 		{`"node1"`, `"n/1"`, `node "n/1" is not a DNS label`},
 	}
-	checkRejectsEdits(t, beatValue, func(v string) error { _, err := DecodeHeartbeat(HeartbeatKey, []byte(v)); return err }, edits...)
+	checkRejectsEdits(t, beatValue,
+		func(v string) error { _, err := DecodeHeartbeat(HeartbeatKey, []byte(v)); return err }, edits...)
 	checkRejectsEdits(t, beatValue, func(v string) error { _, err := DecodeSynced(syncedKey, []byte(v)); return err },
-		append(edits, edit{`"node1"`, `"node2"`, `synced entry east/node1: the value is for node node2, but the key is for "node1"`})...)
+		append(edits, edit{
+			`"node1"`, `"node2"`, `synced entry east/node1: the value is for node node2, but the key is for "node1"`,
+		})...)
 	if _, err := DecodeHeartbeat(syncedKey, []byte(beatValue)); err == nil {
 		t.Error("a heartbeat is accepted under a synced key")
 	}

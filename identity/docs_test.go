@@ -33,7 +33,8 @@ func TestDocumentedFormats(t *testing.T) {
 			t.Errorf("%s: the page says\n%s, the encoder writes\n%s", key, value, encoded)
 		}
 	}
-	if labels := LabelsKey("east", app("shop")); !strings.Contains(string(page), strings.TrimPrefix(labels, "causeway/v1/")) {
+	if labels := LabelsKey("east", app("shop")); !strings.Contains(string(page),
+		strings.TrimPrefix(labels, "causeway/v1/")) {
 		t.Errorf("the page hasn't %s", labels)
 	}
 }

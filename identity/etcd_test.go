@@ -27,8 +27,9 @@ func etcd(t *testing.T) opener {
 	ctx, stop := context.WithCancel(context.Background())
 	go func() {
 		done <- kvstore.Serve(ctx, kvstore.ServerConfig{
-			DataDir: filepath.Join(t.TempDir(), "etcd"), ListenClient: port.Reserve(t), UnsafeNoFsync: true, LogLevel: "error",
-			CAFile: cert, CertFile: cert, KeyFile: key, Ready: func(a net.Addr) { ready <- a },
+			DataDir: filepath.Join(t.TempDir(), "etcd"), ListenClient: port.Reserve(t), UnsafeNoFsync: true,
+			LogLevel: "error",
+			CAFile:   cert, CertFile: cert, KeyFile: key, Ready: func(a net.Addr) { ready <- a },
 		})
 	}()
 	t.Cleanup(func() {
@@ -40,7 +41,9 @@ func etcd(t *testing.T) opener {
 	select {
 	case address := <-ready:
 		return func() kvstore.Store {
-			s, err := kvstore.Dial(t.Context(), kvstore.Config{Endpoints: []string{address.String()}, CAFile: cert, CertFile: cert, KeyFile: key})
+			s, err := kvstore.Dial(t.Context(), kvstore.Config{
+				Endpoints: []string{address.String()}, CAFile: cert, CertFile: cert, KeyFile: key,
+			})
 			if err != nil {
 				t.Fatal(err)
 			}
@@ -69,7 +72,9 @@ func selfSigned(t *testing.T) (certFile, keyFile string) {
 	der := must[[]byte](t)(x509.MarshalPKCS8PrivateKey(key))
 	dir := t.TempDir()
 	certFile, keyFile = filepath.Join(dir, "cert.pem"), filepath.Join(dir, "key.pem")
-	for file, block := range map[string]*pem.Block{certFile: {Type: "CERTIFICATE", Bytes: cert}, keyFile: {Type: "PRIVATE KEY", Bytes: der}} {
+	for file, block := range map[string]*pem.Block{
+		certFile: {Type: "CERTIFICATE", Bytes: cert}, keyFile: {Type: "PRIVATE KEY", Bytes: der},
+	} {
 		if err := os.WriteFile(file, pem.EncodeToMemory(block), 0o600); err != nil {
 			t.Fatal(err)
 		}

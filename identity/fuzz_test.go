@@ -10,7 +10,8 @@ import (
 
 func FuzzDecodeNode(f *testing.F) {
 	f.Add(nodeKey, []byte(nodeValue))
-	f.Add("causeway/v1/nodes/east/n", []byte(`{"cluster":"east","clusterID":1,"name":"n","address":"2001:db8::11","podCIDRs":["10.1.1.0/24","fd00:10:0:1::/64"],"instance":"i","incarnation":1}`))
+	f.Add("causeway/v1/nodes/east/n",
+		[]byte(`{"cluster":"east","clusterID":1,"name":"n","address":"2001:db8::11","podCIDRs":["10.1.1.0/24","fd00:10:0:1::/64"],"instance":"i","incarnation":1}`))
 	f.Add(node3Key, []byte(node3Value))
 	f.Add(node3Key, []byte(`{"cluster":"east","clusterID":1,"name":"node3","address":"10.0.0.1","podCIDRs":["10.1.3.0/29"],"instance":"i","gossipKey":"","tunnelKeys":[],"mtu":576,"incarnation":1}`))
 	f.Fuzz(func(t *testing.T, key string, value []byte) {
@@ -22,7 +23,8 @@ func FuzzDecodeNode(f *testing.F) {
 
 func FuzzDecodeAddress(f *testing.F) {
 	f.Add(addressKey, []byte(addressValue))
-	f.Add("causeway/v1/addresses/east/2001:db8::1", []byte(`{"ip":"2001:db8::1","identity":65792,"node":"n","incarnation":1}`))
+	f.Add("causeway/v1/addresses/east/2001:db8::1",
+		[]byte(`{"ip":"2001:db8::1","identity":65792,"node":"n","incarnation":1}`))
 	f.Fuzz(func(t *testing.T, key string, value []byte) {
 		if a, err := DecodeAddress(key, value); err == nil {
 			again(t, a, AddressKey(a.Cluster, a.Prefix.Addr()), EncodeAddress(a), DecodeAddress)

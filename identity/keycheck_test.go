@@ -45,7 +45,8 @@ func TestBadPointsAreRefused(t *testing.T) {
 	if own.Check() != nil || twin.Check() == nil {
 		t.Errorf("%s: %v; its twin %s: %v", own, own.Check(), twin, twin.Check())
 	}
-	for _, d := range []int64{-1, 0, 1, 2, 18} { // -1 has low order, and the others are non-canonical forms of 0, 1, 2 and 18
+	// -1 has low order, and the others are non-canonical forms of 0, 1, 2 and 18.
+	for _, d := range []int64{-1, 0, 1, 2, 18} {
 		var k WireGuardKey
 		new(big.Int).Add(p, big.NewInt(d)).FillBytes(k[:])
 		slices.Reverse(k[:])

@@ -44,6 +44,7 @@ func (n *Node) addressAlias(family Family) netip.Addr {
 // Node.AddressAliases.
 func (t *Tunnel) AddressAliases() Aliases {
 	n := t.node()
-	n.Address, n.RealAddress, n.OtherAddress, n.AddressAliased = t.Address, t.RealAddress, t.OtherAddress, t.AddressAliased
+	n.Address, n.RealAddress, n.OtherAddress = t.Address, t.RealAddress, t.OtherAddress
+	n.AddressAliased = t.AddressAliased
 	return n.AddressAliases()
 }

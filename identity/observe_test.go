@@ -46,7 +46,9 @@ func TestReconcileReadsOnlyWhatTheWatchSawChange(t *testing.T) {
 	if reads := reconcile(); reads != 0 {
 		t.Errorf("%d reads although nothing has changed", reads)
 	}
-	for _, lost := range [][]string{{RefKey("east", n, "node1")}, {LabelsKey("east", app("shop")), IdentityKey("east", n)}} {
+	for _, lost := range [][]string{
+		{RefKey("east", n, "node1")}, {LabelsKey("east", app("shop")), IdentityKey("east", n)},
+	} {
 		for _, key := range lost {
 			if err := server.Delete(ctx, key); err != nil {
 				t.Fatal(err)

@@ -27,8 +27,10 @@ func TestStandIns(t *testing.T) {
 			t.Errorf("on the direct path: %+v", direct)
 		}
 		got := n.WithPath(PathTransit)
-		if got.Address.String() != c.want || got.OwnAddress() != n.Address || got.AddressAliases().Local(n.Address) != got.Address {
-			t.Errorf("%s with %s: stand-in %s for %s, aliases %v; want %s", c.address, c.pods, got.Address, got.OwnAddress(), got.AddressAliases(), c.want)
+		if got.Address.String() != c.want || got.OwnAddress() != n.Address ||
+			got.AddressAliases().Local(n.Address) != got.Address {
+			t.Errorf("%s with %s: stand-in %s for %s, aliases %v; want %s",
+				c.address, c.pods, got.Address, got.OwnAddress(), got.AddressAliases(), c.want)
 		}
 	}
 }
@@ -44,7 +46,10 @@ func TestLocation(t *testing.T) {
 		{PathPublic, netip.Addr{}, private},
 		{PathTransit, public, netip.Addr{}},
 	} {
-		n := Node{ClusterID: 2, Address: private, PublicAddress: c.public, PodCIDRs: []netip.Prefix{netip.MustParsePrefix("10.244.3.0/24")}}.WithPath(c.path)
+		n := Node{
+			ClusterID: 2, Address: private, PublicAddress: c.public,
+			PodCIDRs: []netip.Prefix{netip.MustParsePrefix("10.244.3.0/24")},
+		}.WithPath(c.path)
 		if got := n.Location(); got != c.want {
 			t.Errorf("on path %q with public IP %s: %s, want %s", c.path, c.public, got, c.want)
 		}
@@ -56,7 +61,9 @@ func TestPublicAddressIsStoredAndChecked(t *testing.T) {
 		Cluster: "west", ClusterID: 2, Name: "node1", Address: netip.MustParseAddr("192.168.0.5"), Instance: "i",
 		PodCIDRs: []netip.Prefix{netip.MustParsePrefix("10.244.3.0/24")}, Version: Version{1, 1},
 	}
-	for public, valid := range map[string]bool{"198.51.100.5": true, "127.0.0.1": false, "169.254.0.1": false, "254.0.0.1": false, "2001:db8::5": false} {
+	for public, valid := range map[string]bool{
+		"198.51.100.5": true, "127.0.0.1": false, "169.254.0.1": false, "254.0.0.1": false, "2001:db8::5": false,
+	} {
 		n.PublicAddress = netip.MustParseAddr(public)
 		got, err := DecodeNode(NodeKey("west", "node1"), EncodeNode(n))
 		if valid != (err == nil) || valid && got.PublicAddress != n.PublicAddress {

@@ -128,7 +128,7 @@ func TestStoreLosesEverything(t *testing.T) {
 		nodes = append(nodes, allocator(open(), fmt.Sprintf("node%d", i)))
 		before = append(before, must[Number](t)(nodes[i].Allocate(t.Context(), app("shop"))))
 	}
-	put(t, m, nodes[0].registry.firstCandidate(app("cart")), app("mail")) // so that cart does not get its first candidate
+	put(t, m, nodes[0].registry.firstCandidate(app("cart")), app("mail")) // takes cart's first candidate
 	cart := must[Number](t)(nodes[1].Allocate(t.Context(), app("cart")))
 	m.Wipe()
 	for _, a := range nodes {

@@ -98,7 +98,8 @@ func TestAccessOfAUserThatHadMore(t *testing.T) {
 		_, err = a.client.UserGrantRole(ctx, "peer-west", role)
 		must(t, err)
 	}
-	_, err := a.client.RoleGrantPermission(ctx, "peer-west", Prefix, clientv3.GetPrefixRangeEnd(Prefix), clientv3.PermissionType(clientv3.PermReadWrite))
+	_, err := a.client.RoleGrantPermission(ctx, "peer-west", Prefix, clientv3.GetPrefixRangeEnd(Prefix),
+		clientv3.PermissionType(clientv3.PermReadWrite))
 	must(t, err)
 	if readers, err := a.Readers(ctx); err != nil || len(readers) != 0 {
 		t.Errorf("readers %v, %v", readers, err)
@@ -167,7 +168,8 @@ func TestPrepareByMany(t *testing.T) {
 			})
 			if round == 1 {
 				wg.Go(func() {
-					if err := errors.Join(a.GrantRead(ctx, "peer-west", Prefix), a.Revoke(ctx, "peer-"+time.Now().String())); err != nil {
+					if err := errors.Join(a.GrantRead(ctx, "peer-west", Prefix),
+						a.Revoke(ctx, "peer-"+time.Now().String())); err != nil {
 						t.Errorf("round %d: %v", round, err)
 					}
 				})
@@ -192,7 +194,8 @@ func TestUsersChangeUnderRequests(t *testing.T) {
 	wg.Go(func() {
 		defer cancel()
 		for range 20 {
-			if err := errors.Join(a.GrantRead(t.Context(), "peer-north", Prefix), a.Revoke(t.Context(), "peer-north")); err != nil {
+			if err := errors.Join(a.GrantRead(t.Context(), "peer-north", Prefix),
+				a.Revoke(t.Context(), "peer-north")); err != nil {
 				t.Error(err)
 			}
 		}
@@ -235,7 +238,8 @@ func TestAccessSaysWhatIsWrong(t *testing.T) {
 	}
 	gone := p.as(t, rootUser)
 	gone.Endpoints, gone.RequestTimeout = []string{port.Reserve(t)}, 3*time.Second
-	if _, err := OpenAccess(ctx, gone); !errors.Is(err, ErrUnavailable) || !strings.Contains(err.Error(), "connection refused") {
+	if _, err := OpenAccess(ctx, gone); !errors.Is(err, ErrUnavailable) ||
+		!strings.Contains(err.Error(), "connection refused") {
 		t.Errorf("without a server: %v", err)
 	}
 }

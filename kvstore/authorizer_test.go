@@ -52,7 +52,9 @@ func TestConfinedUser(t *testing.T) {
 	must(t, second(a.Put(ctx, own, "a")))
 
 	never := clientv3.Compare(clientv3.Value(own), "=", "never")
-	nested := clientv3.OpTxn(nil, []clientv3.Op{clientv3.OpTxn([]clientv3.Cmp{never}, nil, []clientv3.Op{clientv3.OpDelete(others)})}, nil)
+	nested := clientv3.OpTxn(nil, []clientv3.Op{
+		clientv3.OpTxn([]clientv3.Cmp{never}, nil, []clientv3.Op{clientv3.OpDelete(others)}),
+	}, nil)
 	for what, err := range map[string]error{
 		"put":                     second(a.Put(ctx, others, "a")),
 		"delete":                  second(a.Delete(ctx, others)),

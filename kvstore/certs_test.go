@@ -27,7 +27,8 @@ func newTestCA(t testing.TB) *testCA {
 	t.Helper()
 	ca := &testCA{dir: t.TempDir()}
 	template := &x509.Certificate{
-		Subject: pkix.Name{CommonName: "test CA"}, IsCA: true, BasicConstraintsValid: true, KeyUsage: x509.KeyUsageCertSign,
+		Subject: pkix.Name{CommonName: "test CA"}, IsCA: true, BasicConstraintsValid: true,
+		KeyUsage: x509.KeyUsageCertSign,
 	}
 	ca.cert, ca.key = ca.sign(t, template, "ca")
 	ca.file = filepath.Join(ca.dir, "ca.crt")

@@ -11,7 +11,8 @@ import (
 // new generation.
 func TestWipeIsNoticedOnce(t *testing.T) {
 	restored := 0
-	c := newConnTracker(func() string { return "etcd" }, func() string { return "user" }, slog.New(slog.DiscardHandler), func() { restored++ })
+	c := newConnTracker(func() string { return "etcd" }, func() string { return "user" }, slog.New(slog.DiscardHandler),
+		func() { restored++ })
 	c.recordLinearizable(c.lastPosition(), &pb.ResponseHeader{ClusterId: 1, RaftTerm: 2, Revision: 22})
 	first, second := c.lastPosition(), c.lastPosition()
 	old := c.currentGeneration()

@@ -90,7 +90,8 @@ func testBasics(t *testing.T, h *harness) {
 		t.Fatalf("get of a deleted key: %v", err)
 	}
 	status := s.Status()
-	if !status.Connected || status.LastError != "" || status.Revision < second.Revision || time.Since(status.LastContact) > time.Minute {
+	if !status.Connected || status.LastError != "" || status.Revision < second.Revision ||
+		time.Since(status.LastContact) > time.Minute {
 		t.Fatalf("status %+v", status)
 	}
 	canceled, cancel := context.WithCancel(ctx)
@@ -127,7 +128,9 @@ func testTxn(t *testing.T, h *harness) {
 	must(t, s.Put(ctx, "old", []byte("x")))
 	rev := get(t, s, "old").Revision
 	conds := []Condition{{Key: "old", Revision: rev}, {Key: "new"}}
-	ops := []Op{{Kind: OpPut, Key: "new", Value: []byte("y")}, {Kind: OpDelete, Key: "old"}, {Kind: OpDelete, Key: "never"}}
+	ops := []Op{
+		{Kind: OpPut, Key: "new", Value: []byte("y")}, {Kind: OpDelete, Key: "old"}, {Kind: OpDelete, Key: "never"},
+	}
 	must(t, s.Txn(ctx, conds, ops))
 	if keys := listKeys(t, s, ""); !slices.Equal(keys, []string{"new"}) {
 		t.Fatalf("keys %v", keys)
@@ -413,7 +416,8 @@ func testClaimed(t *testing.T, h *harness) {
 	})
 	testenv.Eventually(t, "there is a new lease", func() bool { return s.Status().Lease != lost })
 	must(t, s.Put(ctx, "done", nil, Leased)) // waits until the keys are written again
-	if claimed, owned := get(t, s, "claimed"), get(t, s, "owned"); string(claimed.Value) != "second" || string(owned.Value) != "first" {
+	if claimed, owned := get(t, s, "claimed"), get(t, s, "owned"); string(claimed.Value) != "second" ||
+		string(owned.Value) != "first" {
 		t.Fatalf("claimed is of the %s writer, owned of the %s", claimed.Value, owned.Value)
 	}
 }
@@ -432,7 +436,9 @@ func testHold(t *testing.T, h *harness) {
 		t.Fatalf("a second holder: %v", err)
 	}
 	fenced := func() error {
-		return s.Txn(ctx, []Condition{{Key: "leader", Revision: held.Revision}}, []Op{{Kind: OpPut, Key: "work", Value: []byte("done")}})
+		return s.Txn(ctx, []Condition{{Key: "leader", Revision: held.Revision}}, []Op{{
+			Kind: OpPut, Key: "work", Value: []byte("done"),
+		}})
 	}
 	must(t, fenced())
 	if _, err := s.Hold(ctx, "short", nil, time.Millisecond); err == nil {
@@ -555,7 +561,8 @@ func (w *watcher) wantOrdered(key string, n int) {
 func (w *watcher) wantGone(n int) {
 	w.t.Helper()
 	b := w.next()
-	if !b.Listed || len(b.Events) != n || slices.ContainsFunc(b.Events, func(ev Event) bool { return ev.Kind != EventDelete }) {
+	if !b.Listed || len(b.Events) != n ||
+		slices.ContainsFunc(b.Events, func(ev Event) bool { return ev.Kind != EventDelete }) {
 		w.t.Fatalf("watch delivered %s, want %d deletions", describe(b), n)
 	}
 }

@@ -39,7 +39,9 @@ func maxSegment(t *testing.T, c net.Conn) (size int) {
 	t.Helper()
 	raw, err := c.(*net.TCPConn).SyscallConn()
 	if err == nil {
-		err = raw.Control(func(fd uintptr) { size, err = unix.GetsockoptInt(int(fd), unix.IPPROTO_TCP, unix.TCP_MAXSEG) })
+		err = raw.Control(func(fd uintptr) {
+			size, err = unix.GetsockoptInt(int(fd), unix.IPPROTO_TCP, unix.TCP_MAXSEG)
+		})
 	}
 	if err != nil {
 		t.Fatal(err)

@@ -68,7 +68,9 @@ func TestDialWithoutServer(t *testing.T) {
 	server.kill()
 	s := server.dial(t, func(c *Config) { c.RequestTimeout = 300 * time.Millisecond })
 	w := follow(t, s, "p/")
-	testenv.Eventually(t, "the first try has failed", func() bool { return strings.HasSuffix(s.Status().LastError, "connection refused") })
+	testenv.Eventually(t, "the first try has failed", func() bool {
+		return strings.HasSuffix(s.Status().LastError, "connection refused")
+	})
 	err := s.Put(t.Context(), "p/a", nil, Leased)
 	if !errors.Is(err, ErrUnavailable) {
 		t.Fatalf("put without a server: %v", err)
@@ -79,7 +81,8 @@ func TestDialWithoutServer(t *testing.T) {
 		}
 	}
 	status := s.Status()
-	if status.Connected || !strings.Contains(status.LastError, server.config.ListenClient) || !strings.HasSuffix(status.LastError, "connection refused") {
+	if status.Connected || !strings.Contains(status.LastError, server.config.ListenClient) ||
+		!strings.HasSuffix(status.LastError, "connection refused") {
 		t.Errorf("status without a server: %+v", status)
 	}
 	server.start(t)
@@ -97,7 +100,8 @@ func TestHungServerIsNoticed(t *testing.T) {
 	w.want("listed: ")
 	server.signal(t, syscall.SIGSTOP)
 	testenv.Eventually(t, "the silence is noticed", func() bool { return !s.Status().Connected })
-	if status := s.Status(); !strings.Contains(status.LastError, "no response within") || !strings.Contains(status.LastError, server.config.ListenClient) {
+	if status := s.Status(); !strings.Contains(status.LastError, "no response within") ||
+		!strings.Contains(status.LastError, server.config.ListenClient) {
 		t.Errorf("last error %q", status.LastError)
 	}
 	server.signal(t, syscall.SIGCONT)
@@ -281,7 +285,8 @@ func TestServerExplainsWhyItCannotStart(t *testing.T) {
 	server := startProcess(t)
 	good := ServerConfig{
 		DataDir: t.TempDir(), ListenClient: port.Reserve(t),
-		CAFile: server.config.CAFile, CertFile: server.config.CertFile, KeyFile: server.config.KeyFile, LogLevel: "fatal",
+		CAFile: server.config.CAFile, CertFile: server.config.CertFile, KeyFile: server.config.KeyFile,
+		LogLevel: "fatal",
 	}
 	missing := t.TempDir() + "/missing.crt"
 	for name, c := range map[string]struct {

@@ -64,7 +64,9 @@ func startMember(t *testing.T, id uint64, version string) (*fakeMember, string) 
 	if err != nil {
 		t.Fatal(err)
 	}
-	m := &fakeMember{t: t, status: &pb.StatusResponse{Header: &pb.ResponseHeader{ClusterId: 7, MemberId: id}, Version: version}}
+	m := &fakeMember{
+		t: t, status: &pb.StatusResponse{Header: &pb.ResponseHeader{ClusterId: 7, MemberId: id}, Version: version},
+	}
 	server := grpc.NewServer()
 	pb.RegisterAuthServer(server, m)
 	pb.RegisterMaintenanceServer(server, m)
@@ -81,7 +83,10 @@ func TestUnsafeStoreGivesNoRights(t *testing.T) {
 	_, old := startMember(t, 2, "3.6.8")
 	stranger, elsewhere := startMember(t, 3, "3.4.23")
 	stranger.status.Header.ClusterId = 8
-	first.members = []*pb.Member{{ID: 1, ClientURLs: []string{endpoint}}, {ID: 2, ClientURLs: []string{old}}, {ID: 3, ClientURLs: []string{elsewhere, "http://" + port.Reserve(t)}}}
+	first.members = []*pb.Member{
+		{ID: 1, ClientURLs: []string{endpoint}}, {ID: 2, ClientURLs: []string{old}},
+		{ID: 3, ClientURLs: []string{elsewhere, "http://" + port.Reserve(t)}},
+	}
 	access, err := OpenAccess(t.Context(), Config{Endpoints: []string{endpoint}})
 	if err != nil {
 		t.Fatal(err)
@@ -90,7 +95,8 @@ func TestUnsafeStoreGivesNoRights(t *testing.T) {
 	for what, err := range map[string]error{
 		"prepare": access.Prepare(t.Context(), "agent"), "let a peer read": access.GrantRead(t.Context(), "peer", Prefix),
 	} {
-		if !errors.Is(err, ErrUnsafe) || !strings.Contains(err.Error(), old) || !strings.Contains(err.Error(), "3.6.9") {
+		if !errors.Is(err, ErrUnsafe) || !strings.Contains(err.Error(), old) ||
+			!strings.Contains(err.Error(), "3.6.9") {
 			t.Errorf("%s: %v", what, err)
 		}
 	}
@@ -127,7 +133,8 @@ func TestSilentMember(t *testing.T) {
 	if got := stillSilent(endpoints, silent, nil); got != "" {
 		t.Errorf("at once: %q", got)
 	}
-	if got := stillSilent(endpoints, silent, silent); !strings.HasPrefix(got, "2 of 3 etcd members respond, but not "+endpoints[1]+":") {
+	if got := stillSilent(endpoints, silent, silent); !strings.HasPrefix(got,
+		"2 of 3 etcd members respond, but not "+endpoints[1]+":") {
 		t.Errorf("the second time: %q", got)
 	}
 	if got := stillSilent(endpoints, nil, silent); got != "" {

@@ -61,7 +61,8 @@ func TestRevokedUserIsCutOff(t *testing.T) {
 		return status.Denied && !status.Connected
 	})
 	t.Logf("denied after %s", time.Since(began).Round(time.Millisecond))
-	if !strings.Contains(status.LastError, `no user for our certificate "peer-west"`) || !strings.Contains(status.LastError, "has disconnected this cluster") {
+	if !strings.Contains(status.LastError, `no user for our certificate "peer-west"`) ||
+		!strings.Contains(status.LastError, "has disconnected this cluster") {
 		t.Errorf("status %+v", status)
 	}
 	watch.wantNothing(300 * time.Millisecond)
@@ -188,7 +189,8 @@ func TestLimitedUser(t *testing.T) {
 			if what == "long key" {
 				wantCode = codes.InvalidArgument
 			}
-			if errorCode(err) != wantCode || what != "long key" && !strings.Contains(err.Error(), `user "peer-west" may only read and watch, not call`) {
+			if errorCode(err) != wantCode || what != "long key" &&
+				!strings.Contains(err.Error(), `user "peer-west" may only read and watch, not call`) {
 				t.Errorf("%s: %v", what, err)
 			}
 		}
@@ -216,7 +218,9 @@ func TestLimitedUserCannotPileUpWatches(t *testing.T) {
 	stream, err := watches.Watch(ctx)
 	must(t, err)
 	for range limitedWatches + 1 {
-		must(t, stream.Send(&pb.WatchRequest{RequestUnion: &pb.WatchRequest_CreateRequest{CreateRequest: &pb.WatchCreateRequest{Key: []byte(Prefix)}}}))
+		must(t, stream.Send(&pb.WatchRequest{
+			RequestUnion: &pb.WatchRequest_CreateRequest{CreateRequest: &pb.WatchCreateRequest{Key: []byte(Prefix)}},
+		}))
 	}
 	for n := 0; err == nil; n++ {
 		if _, err = stream.Recv(); n > limitedWatches {
@@ -231,7 +235,9 @@ func TestLimitedUserCannotPileUpWatches(t *testing.T) {
 	for n := 0; n <= limitedCalls && refused == nil; n++ {
 		stream, err := watches.Watch(ctx)
 		must(t, err)
-		err = stream.Send(&pb.WatchRequest{RequestUnion: &pb.WatchRequest_CreateRequest{CreateRequest: &pb.WatchCreateRequest{Key: []byte(Prefix)}}})
+		err = stream.Send(&pb.WatchRequest{
+			RequestUnion: &pb.WatchRequest_CreateRequest{CreateRequest: &pb.WatchCreateRequest{Key: []byte(Prefix)}},
+		})
 		if !errors.Is(err, io.EOF) { // EOF means that the stream was rejected, and Recv returns the cause
 			must(t, err)
 		}
@@ -252,7 +258,9 @@ func TestLimitedUserCannotPileUpWatches(t *testing.T) {
 		defer cancel()
 		stream, err := watches.Watch(ctx)
 		must(t, err)
-		must(t, stream.Send(&pb.WatchRequest{RequestUnion: &pb.WatchRequest_CreateRequest{CreateRequest: &pb.WatchCreateRequest{Key: []byte(Prefix)}}}))
+		must(t, stream.Send(&pb.WatchRequest{
+			RequestUnion: &pb.WatchRequest_CreateRequest{CreateRequest: &pb.WatchCreateRequest{Key: []byte(Prefix)}},
+		}))
 		_, err = stream.Recv()
 		return err == nil
 	})
@@ -262,7 +270,8 @@ func TestDeniedErrorsKeepTheCause(t *testing.T) {
 	t.Parallel()
 	p, _, _ := prepared(t)
 	_, err := p.dialAs(t, "peer-west").Get(t.Context(), Prefix+"a")
-	if !errors.Is(err, ErrDenied) || !strings.Contains(fmt.Sprint(err), "permission denied") || errors.Is(err, ErrUnavailable) {
+	if !errors.Is(err, ErrDenied) || !strings.Contains(fmt.Sprint(err), "permission denied") ||
+		errors.Is(err, ErrUnavailable) {
 		t.Errorf("got %v", err)
 	}
 }

@@ -32,7 +32,9 @@ func fillUp(t *testing.T, s Store, keys int) {
 
 func waitWritable(t *testing.T, s Store) {
 	t.Helper()
-	testenv.Within(t, 3*time.Minute, "etcd accepts writes", func() bool { return s.Put(t.Context(), Prefix+"probe", nil) == nil })
+	testenv.Within(t, 3*time.Minute, "etcd accepts writes", func() bool {
+		return s.Put(t.Context(), Prefix+"probe", nil) == nil
+	})
 }
 
 func TestFullStoreRecovers(t *testing.T) {

@@ -48,7 +48,8 @@ func newMembers(t *testing.T, n int) (members []*process) {
 	for i := range n {
 		name := fmt.Sprintf("member-%d", i)
 		p := &process{ca: ca, config: processConfig{
-			Name: name, DataDir: t.TempDir(), ListenClient: port.Reserve(t), CAFile: ca.file, Members: cfg, ListenHealth: port.Reserve(t),
+			Name: name, DataDir: t.TempDir(), ListenClient: port.Reserve(t), CAFile: ca.file, Members: cfg,
+			ListenHealth: port.Reserve(t),
 		}}
 		p.config.Members.ListenPeer = cfg.Initial[name]
 		p.config.CertFile, p.config.KeyFile = certFile, keyFile
@@ -82,7 +83,9 @@ func TestMembers(t *testing.T) {
 	all := m[0].dial(t, func(c *Config) {
 		c.Endpoints = []string{m[0].config.ListenClient, m[1].config.ListenClient, m[2].config.ListenClient}
 	})
-	testenv.Eventually(t, "a write without the third member", func() bool { return all.Put(ctx, Prefix+"b", []byte("2")) == nil })
+	testenv.Eventually(t, "a write without the third member", func() bool {
+		return all.Put(ctx, Prefix+"b", []byte("2")) == nil
+	})
 	m[2].start(t)
 	if got, err := m[2].dial(t, nil).Get(ctx, Prefix+"b"); err != nil || string(got.Value) != "2" {
 		t.Errorf("the third member, back again, has %v, %v", got, err)
@@ -100,7 +103,8 @@ func TestMembersRevoke(t *testing.T) {
 	must(t, a.GrantRead(ctx, "peer-west", Prefix))
 	must(t, a.GrantRead(ctx, "peer-north", Prefix))
 
-	west := m[1].dialAs(t, "peer-west").(*etcd).client.Watch(ctx, Prefix, clientv3.WithPrefix(), clientv3.WithCreatedNotify())
+	west := m[1].dialAs(t, "peer-west").(*etcd).client.Watch(ctx, Prefix, clientv3.WithPrefix(),
+		clientv3.WithCreatedNotify())
 	if first := <-west; first.Err() != nil {
 		t.Fatal(first.Err())
 	}
@@ -137,7 +141,9 @@ func TestMembersAreNoUsers(t *testing.T) {
 		must(t, err)
 		roots := x509.NewCertPool()
 		roots.AppendCertsFromPEM(pem)
-		client := http.Client{Transport: &http.Transport{TLSClientConfig: &tls.Config{RootCAs: roots, Certificates: []tls.Certificate{pair}}}}
+		client := http.Client{Transport: &http.Transport{TLSClientConfig: &tls.Config{
+			RootCAs: roots, Certificates: []tls.Certificate{pair},
+		}}}
 		defer client.CloseIdleConnections()
 		resp, err := client.Get("https://" + m.config.Members.ListenPeer + "/members")
 		if err != nil {
@@ -165,7 +171,9 @@ func TestMembersConfig(t *testing.T) {
 			t.Errorf("got %v, want %q", err, want)
 		}
 	}
-	for text, want := range map[string]string{"a": "NAME=host:port", "=h:1": "NAME=host:port", "a=h": "at \"h\"", "a=h:1,a=i:1": "twice", "": "NAME=host:port"} {
+	for text, want := range map[string]string{
+		"a": "NAME=host:port", "=h:1": "NAME=host:port", "a=h": "at \"h\"", "a=h:1,a=i:1": "twice", "": "NAME=host:port",
+	} {
 		if _, err := ParseMembers(text); err == nil || !strings.Contains(err.Error(), want) {
 			t.Errorf("%q: got %v, want %q", text, err, want)
 		}

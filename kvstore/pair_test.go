@@ -26,11 +26,15 @@ func TestAProxyMayLagButNotFallBehind(t *testing.T) {
 		t.Run(name, func(t *testing.T) {
 			bubble.Test(t, func(t *testing.T) {
 				start := func(node string, delay, pace time.Duration) *feed {
-					f := &feed{node: node, messages: make(chan message, feedMessages), room: semaphore.NewWeighted(feedBytes)}
+					f := &feed{
+						node: node, messages: make(chan message, feedMessages), room: semaphore.NewWeighted(feedBytes),
+					}
 					go func() {
 						wait.Sleep(t.Context(), delay)
 						for revision := int64(1); revision <= changes && wait.Sleep(t.Context(), pace); revision++ {
-							m := message{&pb.WatchResponse{Events: []*mvccpb.Event{{Kv: &mvccpb.KeyValue{ModRevision: revision}}}}, time.Now()}
+							m := message{&pb.WatchResponse{
+								Events: []*mvccpb.Event{{Kv: &mvccpb.KeyValue{ModRevision: revision}}},
+							}, time.Now()}
 							f.room.TryAcquire(m.weight())
 							f.messages <- m
 						}

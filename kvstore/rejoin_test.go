@@ -27,13 +27,17 @@ func TestMemberWithoutItsData(t *testing.T) {
 		m[2].kill()
 		m[2].wipe(t)
 		agent := m[0].dialAs(t, "agent")
-		testenv.Eventually(t, "a write without the member", func() bool { return agent.Put(ctx, Prefix+"a", []byte(value)) == nil })
+		testenv.Eventually(t, "a write without the member", func() bool {
+			return agent.Put(ctx, Prefix+"a", []byte(value)) == nil
+		})
 		m[2].start(t)
 		m[2].has(t, "a", value)
 	}
 	m[0].kill()
 	agent := m[2].dialAs(t, "agent")
-	testenv.Eventually(t, "a write without another member", func() bool { return agent.Put(ctx, Prefix+"a", []byte("3")) == nil })
+	testenv.Eventually(t, "a write without another member", func() bool {
+		return agent.Put(ctx, Prefix+"a", []byte("3")) == nil
+	})
 	m[1].has(t, "a", "3")
 }
 

@@ -112,17 +112,18 @@ func (s *site) start(i int) {
 		conn, err := new(net.Dialer).DialContext(ctx, "tcp", address)
 		return faultyConn{conn, func(data []byte) { s.wan.Add(int64(len(data))) }}, err
 	}
-	store, err := DialShared(ctx, cfg, SharedConfig{Name: "west", Dial: func(dial context.Context, p Proxy) (net.Conn, error) {
-		to := s.nodes[slices.IndexFunc(s.nodes, func(n *siteNode) bool { return n.proxy.Node == p.Node })]
-		conn, err := new(net.Dialer).DialContext(dial, "tcp", p.Address)
-		return faultyConn{conn, func(data []byte) {
-			for to.hung.Load() && wait.Sleep(ctx, 10*time.Millisecond) {
-			}
-			if to.forging.Load() {
-				copy(data, bytes.ReplaceAll(data, []byte("honest"), []byte("forged")))
-			}
-		}}, err
-	}})
+	store, err := DialShared(ctx, cfg,
+		SharedConfig{Name: "west", Dial: func(dial context.Context, p Proxy) (net.Conn, error) {
+			to := s.nodes[slices.IndexFunc(s.nodes, func(n *siteNode) bool { return n.proxy.Node == p.Node })]
+			conn, err := new(net.Dialer).DialContext(dial, "tcp", p.Address)
+			return faultyConn{conn, func(data []byte) {
+				for to.hung.Load() && wait.Sleep(ctx, 10*time.Millisecond) {
+				}
+				if to.forging.Load() {
+					copy(data, bytes.ReplaceAll(data, []byte("honest"), []byte("forged")))
+				}
+			}}, err
+		}})
 	must(t, err)
 	var listener net.Listener
 	must(t, port.Again(func() (err error) { listener, err = net.Listen("tcp", n.proxy.Address); return err }))
@@ -200,7 +201,9 @@ func (s *site) converge(first int) {
 	s.t.Helper()
 	want := contents(s.t, s.writer)
 	for _, n := range s.nodes[first:] {
-		testenv.Eventually(s.t, n.proxy.Node+" has the etcd's entries", func() bool { return n.has(want) && n.Status().Connected })
+		testenv.Eventually(s.t, n.proxy.Node+" has the etcd's entries", func() bool {
+			return n.has(want) && n.Status().Connected
+		})
 	}
 }
 
@@ -214,7 +217,9 @@ func (s *site) awaitVia(i int, via ...string) {
 
 func (s *site) awaitWatchers(want int) {
 	s.t.Helper()
-	testenv.Eventually(s.t, fmt.Sprintf("etcd has %d watchers", want), func() bool { return s.etcd.metric(s.t, watchersMetric) == want })
+	testenv.Eventually(s.t, fmt.Sprintf("etcd has %d watchers", want), func() bool {
+		return s.etcd.metric(s.t, watchersMetric) == want
+	})
 }
 
 func (s *site) wantListings(first, want int) {
@@ -231,7 +236,10 @@ func fill(t *testing.T, s Store, name string, keys int) {
 	for at := 0; at < keys; at += 100 {
 		var ops []Op
 		for i := at; i < min(at+100, keys); i++ {
-			ops = append(ops, Op{Kind: OpPut, Key: fmt.Sprintf("%s%s/%05d", Prefix, name, i), Value: fmt.Appendf(nil, "%01000d", rand.Int())})
+			ops = append(ops, Op{
+				Kind: OpPut, Key: fmt.Sprintf("%s%s/%05d", Prefix, name, i),
+				Value: fmt.Appendf(nil, "%01000d", rand.Int()),
+			})
 		}
 		must(t, s.Txn(t.Context(), nil, ops))
 	}
@@ -273,9 +281,13 @@ func TestSharedWatchCrossesTheWANTwice(t *testing.T) {
 
 	// A second, narrower watch shares the same upstream.
 	narrow := startMirror(t, s.nodes[9].Shared, Prefix+"zzz")
-	testenv.Eventually(t, "the narrow watch lists", func() bool { return narrow.has(map[string]string{Prefix + "zzz": "last"}) })
+	testenv.Eventually(t, "the narrow watch lists", func() bool {
+		return narrow.has(map[string]string{Prefix + "zzz": "last"})
+	})
 	put(t, s.writer, Prefix+"zzz", []byte("later"))
-	testenv.Eventually(t, "the narrow watch follows", func() bool { return narrow.has(map[string]string{Prefix + "zzz": "later"}) })
+	testenv.Eventually(t, "the narrow watch follows", func() bool {
+		return narrow.has(map[string]string{Prefix + "zzz": "later"})
+	})
 	s.awaitWatchers(2)
 }
 
@@ -327,7 +339,8 @@ func TestSharedWatchIgnoresOneProxysForgery(t *testing.T) {
 					t.Errorf("%s accepted the forged value", n.proxy.Node)
 				}
 			}
-			if got := s.nodes[4].Status().Findings; len(got) != 1 || !strings.Contains(got[0], "node0 and node1 forwarded different data") {
+			if got := s.nodes[4].Status().Findings; len(got) != 1 ||
+				!strings.Contains(got[0], "node0 and node1 forwarded different data") {
 				t.Errorf("findings: %q", got)
 			}
 		})

@@ -23,7 +23,9 @@ func publicOf(key ed25519.PrivateKey) ed25519.PublicKey { return key.Public().(e
 
 func TestDeltaSignature(t *testing.T) {
 	key := newKey(t)
-	d := Delta{Cluster: "east", Node: "n1", Key: "addresses/east/10.1.1.5", Incarnation: 7, Sequence: 3, Value: []byte("x")}
+	d := Delta{
+		Cluster: "east", Node: "n1", Key: "addresses/east/10.1.1.5", Incarnation: 7, Sequence: 3, Value: []byte("x"),
+	}
 	d.sign(key)
 	var decoded Delta
 	if err := decode(encode(&d), &decoded); err != nil {
@@ -95,7 +97,10 @@ func TestNewest(t *testing.T) {
 	l := newLedger()
 	now := time.Now()
 	put := func(incarnation, sequence uint64, withdrawn bool) bool {
-		d := Delta{Cluster: "east", Node: "n1", Key: "addresses/east/10.1.1.5", Incarnation: incarnation, Sequence: sequence, Withdrawn: withdrawn}
+		d := Delta{
+			Cluster: "east", Node: "n1", Key: "addresses/east/10.1.1.5", Incarnation: incarnation, Sequence: sequence,
+			Withdrawn: withdrawn,
+		}
 		if !l.isNew(&d) {
 			return false
 		}
@@ -142,7 +147,8 @@ func TestExchange(t *testing.T) {
 	}
 	pull(a, b)
 	pull(b, a)
-	if got := a.differing(b.digests(all), all); len(got) != 0 || len(b.entries) != 4 || len(a.entries) != 4 || b.get("b").Sequence != 3 {
+	if got := a.differing(b.digests(all), all); len(got) != 0 || len(b.entries) != 4 || len(a.entries) != 4 ||
+		b.get("b").Sequence != 3 {
 		t.Errorf("still different: %v; %d and %d entries", got, len(a.entries), len(b.entries))
 	}
 }
@@ -152,7 +158,10 @@ func TestLedgerIsBounded(t *testing.T) {
 	l := newLedger()
 	var err error
 	for i := uint64(0); err == nil && i < 2*maxEntries; i++ {
-		err = l.put(Delta{Cluster: "east", Node: "n1", Key: "addresses/east/" + time.Duration(i).String(), Incarnation: 1, Sequence: i}, time.Now())
+		err = l.put(Delta{
+			Cluster: "east", Node: "n1", Key: "addresses/east/" + time.Duration(i).String(), Incarnation: 1,
+			Sequence: i,
+		}, time.Now())
 	}
 	if err == nil || len(l.entries) != maxEntries {
 		t.Errorf("%d entries of one node: %v", len(l.entries), err)
@@ -170,7 +179,8 @@ func TestVerdictOrder(t *testing.T) {
 	alive := newVerdict(subject, &dead, verdict{State: identity.NodeAlive}, now)
 	late := newVerdict(subject, &suspect, verdict{State: identity.NodeDead}, now.Add(time.Hour))
 	if !dead.newer(&suspect) || !alive.newer(&dead) || !alive.newer(&late) || late.newer(&alive) {
-		t.Errorf("suspect %v, dead %v, alive %v, late %v", suspect.Version(), dead.Version(), alive.Version(), late.Version())
+		t.Errorf("suspect %v, dead %v, alive %v, late %v",
+			suspect.Version(), dead.Version(), alive.Version(), late.Version())
 	}
 	if _, err := decodeVerdict(&Delta{Sequence: 1, Value: encode(verdict{State: identity.NodeDead})}); err == nil {
 		t.Error("a state of another severity was accepted")
@@ -184,16 +194,25 @@ func TestVerdictOrder(t *testing.T) {
 // have no effect.
 func FuzzMessage(f *testing.F) {
 	key := newKey(f)
-	d := Delta{Cluster: "east", Node: "n1", Key: "facts/east/n1", Incarnation: 1, Sequence: 1, Value: encode(&facts{Speaker: true})}
+	d := Delta{
+		Cluster: "east", Node: "n1", Key: "facts/east/n1", Incarnation: 1, Sequence: 1,
+		Value: encode(&facts{Speaker: true}),
+	}
 	d.sign(key)
 	f.Add(message(msgDeltas, []Delta{d}))
-	f.Add(message(msgProbeRequest, &probeRequest{From: identity.NodeName{Cluster: "east", Node: "n1"}, Subject: identity.NodeName{Cluster: "east", Node: "n2"}, ReplyTo: "127.0.0.1:7956"}))
+	f.Add(message(msgProbeRequest, &probeRequest{
+		From: identity.NodeName{Cluster: "east", Node: "n1"}, Subject: identity.NodeName{Cluster: "east", Node: "n2"},
+		ReplyTo: "127.0.0.1:7956",
+	}))
 	f.Add(message(msgObservation, &observation{Subject: identity.NodeName{Cluster: "east", Node: "n2"}}))
 	f.Add(message(msgPull, &pull{ReplyTo: "127.0.0.1:7956"}))
 	f.Add(encode(&state{ReplyTo: "x", Digests: []digest{{Count: 1}}}))
 	f.Fuzz(func(t *testing.T, data []byte) {
 		g := newUnstarted(t)
-		g.SetNodes([]identity.Node{{Cluster: "east", Name: "n1", GossipKey: publicOf(newKey(t))}, {Cluster: "east", Name: "n2", GossipKey: publicOf(newKey(t))}})
+		g.SetNodes([]identity.Node{
+			{Cluster: "east", Name: "n1", GossipKey: publicOf(newKey(t))},
+			{Cluster: "east", Name: "n2", GossipKey: publicOf(newKey(t))},
+		})
 		g.mu.Lock()
 		defer g.mu.Unlock()
 		g.handle(event{pool: clusterPool, kind: evMessage, payload: data, at: time.Now()})

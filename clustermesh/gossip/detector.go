@@ -153,7 +153,10 @@ func newDetector(self identity.NodeName, timing Timing) *detector {
 func (d *detector) target(name identity.NodeName, now time.Time) *target {
 	t := d.targets[name]
 	if t == nil {
-		t = &target{missingSince: now, requesters: map[string]time.Time{}, observations: map[identity.NodeName]receivedObservation{}}
+		t = &target{
+			missingSince: now, requesters: map[string]time.Time{},
+			observations: map[identity.NodeName]receivedObservation{},
+		}
 		d.targets[name] = t
 	}
 	return t
@@ -407,7 +410,9 @@ func (d *detector) echoInterval(verdict identity.LivenessState, t *target) time.
 }
 
 // sendEchoIfDue sends an echo if one is due.
-func (d *detector) sendEchoIfDue(name identity.NodeName, t *target, interval time.Duration, now time.Time, actions []any) []any {
+func (d *detector) sendEchoIfDue(
+	name identity.NodeName, t *target, interval time.Duration, now time.Time, actions []any,
+) []any {
 	if now.Sub(t.lastSent) < interval || !t.address.IsValid() {
 		return actions
 	}
@@ -491,7 +496,8 @@ func (d *detector) evaluateCluster(name string, w detectorInput, now time.Time, 
 	r, samples := d.cluster(name, now), w.samples[name]
 	needed, stale := r.needsEchoes(now), r.stale(len(w.samples), now, d.timing)
 	interval := d.timing.Slow / 2
-	if (now.Before(r.probeUntil) || r.members == 0 && now.Sub(r.missingSince) < fastRecoveryTime) && !slices.Contains(w.linkDown, name) {
+	if (now.Before(r.probeUntil) || r.members == 0 && now.Sub(r.missingSince) < fastRecoveryTime) &&
+		!slices.Contains(w.linkDown, name) {
 		interval = d.timing.Urgent
 	}
 	if (needed || stale) && now.Sub(r.lastSent) >= interval {
@@ -510,7 +516,8 @@ func (d *detector) evaluateCluster(name string, w detectorInput, now time.Time, 
 		return actions // it has no known node that could be in service
 	}
 	state := decideCluster(reachability{
-		Members: r.members, Missing: now.Sub(r.missingSince), Silence: silenceSince(r.silentSince, now), Echoes: r.echoes,
+		Members: r.members, Missing: now.Sub(r.missingSince),
+		Silence: silenceSince(r.silentSince, now), Echoes: r.echoes,
 		Heard: r.heard, Now: r.vote,
 	}, d.timing)
 	if !needed && !stale && r.members > 0 && r.heard {

@@ -38,7 +38,9 @@ func (s *factStore) publish(now time.Time) {
 	urgent := urgentFacts(s.byNode[s.cfg.Self], s.own)
 	s.byNode[s.cfg.Self] = cloneFacts(s.own)
 	s.onChange()
-	s.deltas.publish(Delta{Key: factsKey(s.cfg.Self), Incarnation: s.cfg.Incarnation, Sequence: s.sequence, Value: value}, urgent, now)
+	s.deltas.publish(Delta{
+		Key: factsKey(s.cfg.Self), Incarnation: s.cfg.Incarnation, Sequence: s.sequence, Value: value,
+	}, urgent, now)
 }
 
 // put stores another node's facts, decoded from d.

@@ -295,7 +295,8 @@ func (g *Gossip) runOnce(now time.Time) time.Duration {
 		g.handle(e)
 	}
 	busy := g.monitor.step(now)
-	if now.Sub(g.lastMaintenance) >= maintenanceInterval || now.Before(g.fastJoinUntil) && now.Sub(g.lastMaintenance) >= idleInterval {
+	if now.Sub(g.lastMaintenance) >= maintenanceInterval ||
+		now.Before(g.fastJoinUntil) && now.Sub(g.lastMaintenance) >= idleInterval {
 		g.lastMaintenance = now
 		g.maintain(now)
 	}
@@ -379,8 +380,9 @@ func (g *Gossip) SetNodes(nodes []identity.Node) {
 func (g *Gossip) Publish(e Entry) {
 	g.mu.Lock()
 	defer g.mu.Unlock()
-	g.deltas.publish(Delta{Key: e.Key, Incarnation: e.Incarnation, Sequence: e.Sequence, Withdrawn: e.Withdrawn, Value: e.Value},
-		false, time.Now())
+	g.deltas.publish(Delta{
+		Key: e.Key, Incarnation: e.Incarnation, Sequence: e.Sequence, Withdrawn: e.Withdrawn, Value: e.Value,
+	}, false, time.Now())
 	g.wake()
 }
 

@@ -83,8 +83,12 @@ func (m *mesh) add(name string) *node {
 	}
 	key := newKey(m.T)
 	n := &node{mesh: m, keyDir: m.TempDir(), entries: map[string]Entry{}, owned: map[string]bool{},
-		livenesses: map[string]identity.Liveness{}, reaches: map[string]identity.Reach{}, seenStates: map[string][]identity.LivenessState{}}
-	n.row = identity.Node{Cluster: parsed.Cluster, Name: parsed.Node, Address: netip.AddrFrom4([4]byte{192, 0, 2, byte(len(m.nodes) + 1)}), GossipKey: publicOf(key)}
+		livenesses: map[string]identity.Liveness{}, reaches: map[string]identity.Reach{},
+		seenStates: map[string][]identity.LivenessState{}}
+	n.row = identity.Node{
+		Cluster: parsed.Cluster, Name: parsed.Node,
+		Address: netip.AddrFrom4([4]byte{192, 0, 2, byte(len(m.nodes) + 1)}), GossipKey: publicOf(key),
+	}
 	n.row.PodCIDRs = []netip.Prefix{podRange(parsed)}
 	m.nodes[name] = n
 	n.make(key)
@@ -107,9 +111,12 @@ func (n *node) make(key ed25519.PrivateKey) {
 		}
 	}
 	g, err := New(Config{
-		Self: n.row.NodeName(), Address: n.row.Address, Port: 7956, MeshPort: 7957, Mesh: "test", Peers: peers, KeyFile: keys,
-		SigningKey: key, Incarnation: uint64(time.Now().UnixNano()), Draining: n.drained, Log: slog.New(slog.DiscardHandler),
-		Echo: n.echo, Deliver: n.deliver, Settled: func(Entry) bool { return false }, Known: n.known, Changed: n.changed, RingChanged: n.ringChanged,
+		Self: n.row.NodeName(), Address: n.row.Address, Port: 7956, MeshPort: 7957, Mesh: "test",
+		Peers: peers, KeyFile: keys,
+		SigningKey: key, Incarnation: uint64(time.Now().UnixNano()), Draining: n.drained,
+		Log:  slog.New(slog.DiscardHandler),
+		Echo: n.echo, Deliver: n.deliver, Settled: func(Entry) bool { return false }, Known: n.known,
+		Changed: n.changed, RingChanged: n.ringChanged,
 		transport: func(a netip.AddrPort, answer respondFunc) memberlist.Transport { return m.net.open(a, answer) },
 		Refused: func(cluster, key string, reason error) {
 			n.mu.Lock()
@@ -345,7 +352,8 @@ func TestNodeDies(t *testing.T) {
 		m.waitState("west/n2", identity.NodeSuspect, "west/n2")
 		t.Logf("known everywhere after %v", time.Since(killed).Round(time.Millisecond))
 		for name, n := range m.nodes {
-			if life := n.liveness("west/n2"); name != "west/n2" && (!life.Quarantined || life.Reason == "" || !strings.HasPrefix(life.By, "west/")) {
+			if life := n.liveness("west/n2"); name != "west/n2" &&
+				(!life.Quarantined || life.Reason == "" || !strings.HasPrefix(life.By, "west/")) {
 				t.Errorf("%s: %+v", name, life)
 			}
 		}
@@ -366,7 +374,8 @@ func TestAgentDies(t *testing.T) {
 		m.waitState("west/n2", identity.NodeAgentDown, "west/n2")
 		for name, n := range m.nodes {
 			n.mu.Lock()
-			if name != "west/n2" && (n.livenesses["west/n2"].Quarantined || slices.Contains(n.seenStates["west/n2"], identity.NodeSuspect)) {
+			if name != "west/n2" && (n.livenesses["west/n2"].Quarantined ||
+				slices.Contains(n.seenStates["west/n2"], identity.NodeSuspect)) {
 				t.Errorf("%s took its backends out of service: %v", name, n.seenStates["west/n2"])
 			}
 			n.mu.Unlock()
@@ -382,7 +391,8 @@ func TestAgentStops(t *testing.T) {
 		m := threeByThree(t)
 		m.nodes["west/n2"].end()
 		m.waitState("west/n2", identity.NodeAgentDown, "west/n2")
-		if life := m.nodes["east/n1"].liveness("west/n2"); !strings.Contains(life.Reason, "shut down cleanly") || life.Quarantined {
+		if life := m.nodes["east/n1"].liveness("west/n2"); !strings.Contains(life.Reason, "shut down cleanly") ||
+			life.Quarantined {
 			t.Errorf("%+v", life)
 		}
 	})
@@ -503,7 +513,8 @@ func TestNodeDiesInAClusterWithoutAgents(t *testing.T) {
 		time.Sleep(2 * time.Minute)
 		out(true)
 		for _, viewer := range []string{"east/n1", "east/n3", "north/n1"} {
-			if life := m.nodes[viewer].liveness("west/n3"); !life.Quarantined || m.nodes[viewer].liveness("west/n1").Quarantined {
+			if life := m.nodes[viewer].liveness("west/n3"); !life.Quarantined ||
+				m.nodes[viewer].liveness("west/n1").Quarantined {
 				t.Errorf("%s says after two minutes: %+v, %+v", viewer, life, m.nodes[viewer].liveness("west/n1"))
 			}
 		}
@@ -527,12 +538,15 @@ func TestEntries(t *testing.T) {
 		owner := m.nodes["west/n1"]
 		key := "addresses/west/10.0.1.5"
 		owner.owned[key] = true
-		owner.Publish(Entry{Key: key, Version: identity.Version{Incarnation: owner.Incarnation, Sequence: 5}, Value: []byte(`{}`)})
+		owner.Publish(Entry{
+			Key: key, Version: identity.Version{Incarnation: owner.Incarnation, Sequence: 5}, Value: []byte(`{}`),
+		})
 		have := func(withdrawn bool) {
 			t.Helper()
 			m.eventually("the entry", func() string {
 				for name, n := range m.nodes {
-					if e, ok := n.entry(key); n != owner && (!ok || e.Withdrawn != withdrawn || e.Node.String() != "west/n1") {
+					if e, ok := n.entry(key); n != owner &&
+						(!ok || e.Withdrawn != withdrawn || e.Node.String() != "west/n1") {
 						return fmt.Sprintf("%s has %+v", name, e)
 					}
 				}
@@ -543,7 +557,10 @@ func TestEntries(t *testing.T) {
 		// This entry does not fit in a packet.
 		large := "slices/west/web/shop/n1"
 		owner.owned[large] = true
-		owner.Publish(Entry{Key: large, Version: identity.Version{Incarnation: owner.Incarnation, Sequence: 6}, Value: make([]byte, 20000)})
+		owner.Publish(Entry{
+			Key: large, Version: identity.Version{Incarnation: owner.Incarnation, Sequence: 6},
+			Value: make([]byte, 20000),
+		})
 		m.eventually("the large entry", func() string {
 			for name, n := range m.nodes {
 				if e, ok := n.entry(large); n != owner && (!ok || len(e.Value) != 20000) {
@@ -555,13 +572,20 @@ func TestEntries(t *testing.T) {
 		owner.mu.Lock()
 		delete(owner.owned, key)
 		owner.mu.Unlock()
-		owner.Publish(Entry{Key: key, Version: identity.Version{Incarnation: owner.Incarnation, Sequence: 5}, Withdrawn: true})
+		owner.Publish(Entry{
+			Key: key, Version: identity.Version{Incarnation: owner.Incarnation, Sequence: 5}, Withdrawn: true,
+		})
 		have(true)
 
 		// A node forges another node's slice and address.
 		forger := m.nodes["west/n2"]
-		forger.Publish(Entry{Key: large, Version: identity.Version{Incarnation: forger.Incarnation + 1<<40, Sequence: 1}, Value: []byte("lie")})
-		forger.Publish(Entry{Key: key, Version: identity.Version{Incarnation: forger.Incarnation + 1<<40, Sequence: 2}, Withdrawn: true})
+		forger.Publish(Entry{
+			Key: large, Version: identity.Version{Incarnation: forger.Incarnation + 1<<40, Sequence: 1},
+			Value: []byte("lie"),
+		})
+		forger.Publish(Entry{
+			Key: key, Version: identity.Version{Incarnation: forger.Incarnation + 1<<40, Sequence: 2}, Withdrawn: true,
+		})
 		m.eventually("the lies are refused", func() string {
 			n := m.nodes["west/n3"]
 			n.mu.Lock()
@@ -589,7 +613,10 @@ func TestLateComer(t *testing.T) {
 		m.start()
 		owner := m.nodes["west/n1"]
 		owner.owned["addresses/west/10.0.1.5"] = true
-		owner.Publish(Entry{Key: "addresses/west/10.0.1.5", Version: identity.Version{Incarnation: owner.Incarnation, Sequence: 5}, Value: []byte(`{}`)})
+		owner.Publish(Entry{
+			Key: "addresses/west/10.0.1.5", Version: identity.Version{Incarnation: owner.Incarnation, Sequence: 5},
+			Value: []byte(`{}`),
+		})
 		m.eventually("the entry", func() string {
 			if _, ok := m.nodes["east/n2"].entry("addresses/west/10.0.1.5"); !ok {
 				return "east/n2 lacks it"
@@ -646,7 +673,8 @@ func TestKeyring(t *testing.T) {
 				if o := n.Overview().Keys; len(o) != 1 || o[0].Fingerprint != fresh {
 					return fmt.Sprintf("%s: %+v", name, o)
 				}
-				if ring, err := keyFile(n.KeyFile).read(); err != nil || len(ring.Keys) != 1 || Fingerprint(ring.Keys[0]) != fresh {
+				if ring, err := keyFile(n.KeyFile).read(); err != nil || len(ring.Keys) != 1 ||
+					Fingerprint(ring.Keys[0]) != fresh {
 					return fmt.Sprintf("%s: the file: %v", name, err)
 				}
 			}

@@ -25,7 +25,8 @@ type joiner struct {
 // time, so that no node is contacted by many at once.
 func (j *joiner) joinMissing() {
 	if p := j.pools.active[clusterPool]; p != nil {
-		j.pools.join(p, j.cfg.Port, j.absent(p, func(n identity.NodeName) bool { return n.Cluster == j.cfg.Self.Cluster }), 3)
+		local := func(n identity.NodeName) bool { return n.Cluster == j.cfg.Self.Cluster }
+		j.pools.join(p, j.cfg.Port, j.absent(p, local), 3)
 	}
 	p := j.pools.active[meshPool]
 	if p == nil {

@@ -167,7 +167,8 @@ func (k *keyManager) heldByAll() []string {
 		}
 		held = slices.DeleteFunc(held, func(fp string) bool { return !slices.Contains(f.Keys, fp) })
 		if len(held) > 0 && len(f.Keys) > 0 && f.Keys[0] != held[0] {
-			held = append([]string{mixedKeys}, slices.DeleteFunc(held, func(fp string) bool { return fp == mixedKeys })...)
+			held = slices.DeleteFunc(held, func(fp string) bool { return fp == mixedKeys })
+			held = append([]string{mixedKeys}, held...)
 		}
 	}
 	return held
@@ -201,7 +202,8 @@ func (k *keyManager) findLagging(ok func(held []string) bool) string {
 		return name
 	}
 	for name, f := range k.facts.byNode {
-		if name.Cluster != k.cfg.Self.Cluster && f.Speaker && k.verdicts.stateOf(name) == identity.NodeAlive && !ok(f.ClusterKeys) {
+		if name.Cluster != k.cfg.Self.Cluster && f.Speaker && k.verdicts.stateOf(name) == identity.NodeAlive &&
+			!ok(f.ClusterKeys) {
 			return "cluster " + name.Cluster
 		}
 	}

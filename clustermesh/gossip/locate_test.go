@@ -133,7 +133,8 @@ func TestLostLinkIsNotDeadNodes(t *testing.T) {
 		linkDown.Store(true)
 		m.cut(1)
 		m.eventually("the link is reported", func() string {
-			if r := east.reachOf("west"); r.State != identity.Unreachable || !r.LinkDown || !east.liveness("west/n2").Quarantined {
+			if r := east.reachOf("west"); r.State != identity.Unreachable || !r.LinkDown ||
+				!east.liveness("west/n2").Quarantined {
 				return fmt.Sprintf("%+v", r)
 			}
 			return ""
@@ -144,7 +145,9 @@ func TestLostLinkIsNotDeadNodes(t *testing.T) {
 		if r := east.reachOf("north"); r.LinkDown || r.Quarantined {
 			t.Errorf("north responds, but is %+v", r)
 		}
-		if problems := east.Overview().Problems; !slices.ContainsFunc(problems, func(p string) bool { return strings.Contains(p, "transit link to it is down") }) {
+		if problems := east.Overview().Problems; !slices.ContainsFunc(problems, func(p string) bool {
+			return strings.Contains(p, "transit link to it is down")
+		}) {
 			t.Errorf("the problems do not name the link: %q", problems)
 		}
 
@@ -154,12 +157,15 @@ func TestLostLinkIsNotDeadNodes(t *testing.T) {
 		owner.mu.Lock()
 		owner.owned[key] = true
 		owner.mu.Unlock()
-		owner.Publish(Entry{Key: key, Version: identity.Version{Incarnation: owner.Incarnation, Sequence: 5}, Value: []byte(`{}`)})
+		owner.Publish(Entry{
+			Key: key, Version: identity.Version{Incarnation: owner.Incarnation, Sequence: 5}, Value: []byte(`{}`),
+		})
 		time.Sleep(30 * time.Second)
 		linkDown.Store(false)
 		m.cut(0)
 		m.eventually("the link is back", func() string {
-			if _, ok := east.entry(key); !ok || east.reachOf("west").State != identity.Reachable || east.reachOf("west").LinkDown {
+			if _, ok := east.entry(key); !ok || east.reachOf("west").State != identity.Reachable ||
+				east.reachOf("west").LinkDown {
 				return fmt.Sprintf("has the entry: %t; %+v", ok, east.reachOf("west"))
 			}
 			return ""

@@ -24,7 +24,8 @@ func (g *Gossip) canExpire(d *Delta, now time.Time) bool {
 	case kindFacts, kindVerdict:
 		subject, _ := d.subject()
 		_, known := g.dir.nodes[subject]
-		alive := d.kind() == kindVerdict && d.Sequence == 0 && now.Sub(time.UnixMilli(int64(d.Incarnation))) > aliveRetention
+		alive := d.kind() == kindVerdict && d.Sequence == 0 &&
+			now.Sub(time.UnixMilli(int64(d.Incarnation))) > aliveRetention
 		return (!known || alive) && subject != g.Self
 	}
 	return g.Settled(d.entry())

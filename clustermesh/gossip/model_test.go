@@ -151,7 +151,8 @@ func (m *model) do(s step) {
 		m.heal()
 	case "publish":
 		if m.agent[s.Node] {
-			m.publish(s.Node, fmt.Sprintf("addresses/%s/%s", n.row.Cluster, podRange(n.row.NodeName()).Addr().Next()), fmt.Sprint("value ", m.sequence))
+			m.publish(s.Node, fmt.Sprintf("addresses/%s/%s", n.row.Cluster, podRange(n.row.NodeName()).Addr().Next()),
+				fmt.Sprint("value ", m.sequence))
 		}
 	case "withdraw":
 		if keys := slices.Sorted(maps.Keys(m.entries[s.Node])); m.agent[s.Node] && len(keys) > 0 {
@@ -172,7 +173,9 @@ func (m *model) publish(name, key, value string) {
 	n.owned[key] = true
 	n.mu.Unlock()
 	m.entries[name][key], m.ever[name][value] = value, true
-	n.Publish(Entry{Key: key, Version: identity.Version{Incarnation: n.Incarnation, Sequence: m.sequence}, Value: []byte(value)})
+	n.Publish(Entry{
+		Key: key, Version: identity.Version{Incarnation: n.Incarnation, Sequence: m.sequence}, Value: []byte(value),
+	})
 }
 
 func (m *model) withdraw(name, key string) {
@@ -181,7 +184,9 @@ func (m *model) withdraw(name, key string) {
 	delete(n.owned, key)
 	n.mu.Unlock()
 	delete(m.entries[name], key)
-	n.Publish(Entry{Key: key, Version: identity.Version{Incarnation: n.Incarnation, Sequence: m.sequence}, Withdrawn: true})
+	n.Publish(Entry{
+		Key: key, Version: identity.Version{Incarnation: n.Incarnation, Sequence: m.sequence}, Withdrawn: true,
+	})
 }
 
 // startAgain starts a stopped agent. Like a real one, it republishes its
@@ -221,7 +226,8 @@ func (m *model) problem() string {
 func (m *model) checkLiveness(viewer, name string) string {
 	life := m.nodes[viewer].liveness(name)
 	describe := func(want string) string {
-		return fmt.Sprintf("%s says of %s, which is %s: %+v; of its cluster: %+v", viewer, name, want, life, m.nodes[viewer].reachOf(life.Cluster))
+		return fmt.Sprintf("%s says of %s, which is %s: %+v; of its cluster: %+v",
+			viewer, name, want, life, m.nodes[viewer].reachOf(life.Cluster))
 	}
 	switch {
 	case m.agent[name]:
@@ -229,7 +235,8 @@ func (m *model) checkLiveness(viewer, name string) string {
 			return describe(fmt.Sprintf("alive, draining %v", m.draining[name]))
 		}
 	case m.powered[name]:
-		if life.Quarantined && !m.draining[name] || life.State == identity.NodeSuspect || life.State == identity.NodeDead {
+		if life.Quarantined && !m.draining[name] || life.State == identity.NodeSuspect ||
+			life.State == identity.NodeDead {
 			return describe("alive but for its agent")
 		}
 	case !life.Quarantined:
@@ -251,7 +258,8 @@ func (m *model) checkEntries(viewer, owner string) string {
 			return fmt.Sprintf("%s has of %s what that one never said: %s %q", viewer, owner, key, e.Value)
 		}
 		if want, ok := m.entries[owner][key]; m.agent[owner] && (ok == e.Withdrawn || ok && want != string(e.Value)) {
-			return fmt.Sprintf("%s has of %s: %s %q, withdrawn %v; it said last %q, %v", viewer, owner, key, e.Value, e.Withdrawn, want, ok)
+			return fmt.Sprintf("%s has of %s: %s %q, withdrawn %v; it said last %q, %v",
+				viewer, owner, key, e.Value, e.Withdrawn, want, ok)
 		}
 	}
 	for key := range m.entries[owner] {

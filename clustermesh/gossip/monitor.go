@@ -78,7 +78,9 @@ func (m *monitor) sendRequest(a sendRequest) {
 	if p == nil || !n.Address.IsValid() {
 		return
 	}
-	msg := message(msgProbeRequest, &probeRequest{From: m.cfg.Self, Subject: a.subject, ReplyTo: m.dir.ownAddress(name)})
+	msg := message(msgProbeRequest, &probeRequest{
+		From: m.cfg.Self, Subject: a.subject, ReplyTo: m.dir.ownAddress(name),
+	})
 	m.deferred.add(func() { p.send(netip.AddrPortFrom(n.Address, port).String(), msg) })
 }
 
@@ -91,7 +93,8 @@ func (m *monitor) input(now time.Time) detectorInput {
 			continue
 		}
 		w.nodes[name] = nodeInfo{
-			address: n.Address, verdict: m.verdicts.publicState(name), since: time.UnixMilli(m.verdicts.current(name).Since),
+			address: n.Address, verdict: m.verdicts.publicState(name),
+			since:   time.UnixMilli(m.verdicts.current(name).Since),
 			private: m.verdicts.private[name].State, draining: f.Draining, stopping: f.Stopping,
 		}
 	}
@@ -144,7 +147,8 @@ func (m *monitor) memberLeft(e event) {
 func (m *monitor) handleRequest(a probeRequest, now time.Time) {
 	a.ReplyTo = m.dir.replyAddress(a.From, a.ReplyTo)
 	n, known := m.dir.nodes[a.Subject]
-	if _, member := m.dir.nodes[a.From]; !known || !member || a.Subject == m.cfg.Self || !m.dir.knownAddress(a.ReplyTo) {
+	if _, member := m.dir.nodes[a.From]; !known || !member || a.Subject == m.cfg.Self ||
+		!m.dir.knownAddress(a.ReplyTo) {
 		return
 	}
 	m.detector.probeRequested(a.Subject, n.Address, a.ReplyTo, now)

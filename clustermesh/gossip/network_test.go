@@ -43,7 +43,10 @@ func newNetwork() *network {
 func (n *network) open(a netip.AddrPort, answer respondFunc) *port {
 	n.mu.Lock()
 	defer n.mu.Unlock()
-	p := &port{net: n, address: a, answer: answer, packets: make(chan *memberlist.Packet, 4096), streams: make(chan net.Conn, 256), done: make(chan struct{})}
+	p := &port{
+		net: n, address: a, answer: answer, packets: make(chan *memberlist.Packet, 4096),
+		streams: make(chan net.Conn, 256), done: make(chan struct{}),
+	}
 	n.ports[a.String()] = p
 	return p
 }

@@ -96,7 +96,8 @@ func (g *Gossip) Overview() Overview {
 	o.Blocked = g.blockedBy()
 	for _, cluster := range slices.Sorted(maps.Keys(o.Blocked)) {
 		// This node's own blocked members were reported above.
-		if others := slices.DeleteFunc(slices.Clone(o.Blocked[cluster]), func(n string) bool { return n == g.Self.Node }); len(others) > 0 {
+		others := slices.DeleteFunc(slices.Clone(o.Blocked[cluster]), func(n string) bool { return n == g.Self.Node })
+		if len(others) > 0 {
 			o.Problems = append(o.Problems, fmt.Sprintf(
 				"gossip with cluster %s works only over TCP, according to %s: allow UDP port %d in both directions",
 				cluster, strings.Join(others, ", "), g.MeshPort))

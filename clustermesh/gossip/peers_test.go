@@ -47,7 +47,8 @@ func (m *mesh) reachable(from, to string) time.Duration {
 	began := time.Now()
 	m.eventually(from+" reaches "+to, func() string {
 		for name, n := range m.nodes {
-			if r := n.reachOf(to); n.row.Cluster == from && (r.State != identity.Reachable || n.liveness(to+"/n1").State != identity.NodeAlive) {
+			if r := n.reachOf(to); n.row.Cluster == from &&
+				(r.State != identity.Reachable || n.liveness(to+"/n1").State != identity.NodeAlive) {
 				return fmt.Sprintf("%s finds it %q", name, r.State)
 			}
 		}
@@ -264,7 +265,9 @@ func TestPeerComesBack(t *testing.T) {
 		owner := m.nodes["west/n2"]
 		key := "addresses/west/10.0.2.5"
 		owner.owned[key] = true
-		owner.Publish(Entry{Key: key, Version: identity.Version{Incarnation: owner.Incarnation, Sequence: 5}, Value: []byte(`{}`)})
+		owner.Publish(Entry{
+			Key: key, Version: identity.Version{Incarnation: owner.Incarnation, Sequence: 5}, Value: []byte(`{}`),
+		})
 		owner.Complete()
 		round := func() {
 			m.eventually("the entry", func() string {
@@ -322,9 +325,14 @@ func (m *mesh) sizes() string {
 		for _, t := range n.monitor.detector.targets {
 			askers, others = askers+len(t.requesters), others+len(t.observations)
 		}
-		out += fmt.Sprintf("; %s: %d pools, %d closing, ledger %d %d, targets bounded %v (%d, %d), clusters %d, book %d, facts %d, verdicts %d %d, early %d, rows %d %d, history %v, complete %d, own %d %d",
-			name, len(n.pools.active), len(n.pools.closing), len(n.deltas.ledger.entries), len(n.deltas.ledger.count), len(n.monitor.detector.targets) <= len(m.nodes), askers, others, len(n.monitor.detector.clusters), len(n.dir.nodes), len(n.facts.byNode),
-			len(n.verdicts.public), len(n.verdicts.private), len(n.early), len(n.reporter.rows), len(n.reaches), len(n.reporter.history) <= maxTransitions, len(n.facts.complete), len(n.facts.own.Votes), len(n.facts.own.Silent))
+		out += fmt.Sprintf("; %s: %d pools, %d closing, ledger %d %d, targets bounded %v (%d, %d), clusters %d, "+
+			"book %d, facts %d, verdicts %d %d, early %d, rows %d %d, history %v, complete %d, own %d %d",
+			name, len(n.pools.active), len(n.pools.closing), len(n.deltas.ledger.entries), len(n.deltas.ledger.count),
+			len(n.monitor.detector.targets) <= len(m.nodes), askers, others, len(n.monitor.detector.clusters),
+			len(n.dir.nodes), len(n.facts.byNode),
+			len(n.verdicts.public), len(n.verdicts.private), len(n.early), len(n.reporter.rows), len(n.reaches),
+			len(n.reporter.history) <= maxTransitions, len(n.facts.complete), len(n.facts.own.Votes),
+			len(n.facts.own.Silent))
 		n.Gossip.mu.Unlock()
 	}
 	return out
@@ -348,7 +356,9 @@ func TestBlockedPeer(t *testing.T) {
 			m.eventually("blocked", func() string {
 				for name, n := range m.nodes {
 					o := n.Overview()
-					reported := slices.ContainsFunc(o.Problems, func(p string) bool { return strings.Contains(p, "works only over TCP") })
+					reported := slices.ContainsFunc(o.Problems, func(p string) bool {
+						return strings.Contains(p, "works only over TCP")
+					})
 					if n.row.Cluster == "east" && (len(o.Blocked["west"]) != want || reported != (want > 0)) {
 						return fmt.Sprintf("%s: by %v; %v", name, o.Blocked, o.Problems)
 					}

@@ -319,7 +319,8 @@ func (p *pool) sendReliable(address string, msg []byte) bool {
 	if err != nil {
 		return false
 	}
-	if err := p.list.SendReliable(&memberlist.Node{Name: address, Addr: net.ParseIP(host), Port: uint16(number)}, msg); err != nil {
+	to := &memberlist.Node{Name: address, Addr: net.ParseIP(host), Port: uint16(number)}
+	if err := p.list.SendReliable(to, msg); err != nil {
 		p.log.Debug("failed to send a message", "pool", p.name, "to", address, "error", err)
 		return false
 	}

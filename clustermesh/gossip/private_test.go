@@ -19,7 +19,12 @@ func TestPrivateVerdictEndsWhenTheNodeIsBack(t *testing.T) {
 	for _, self := range live[1:] {
 		d := newDetector(self, Timing{})
 		d.joined(subject, now)
-		w := detectorInput{live: live, nodes: map[identity.NodeName]nodeInfo{subject: {verdict: identity.NodeAlive, private: identity.NodeSuspect}}}
+		w := detectorInput{
+			live: live,
+			nodes: map[identity.NodeName]nodeInfo{subject: {
+				verdict: identity.NodeAlive, private: identity.NodeSuspect,
+			}},
+		}
 		if actions := d.tick(w, now); !slices.ContainsFunc(actions, func(action any) bool {
 			i, ok := action.(issueVerdict)
 			return ok && i.subject == subject && i.state == identity.NodeAlive

@@ -68,13 +68,15 @@ func (g *Gossip) Probe(ctx context.Context, to netip.AddrPort) (time.Duration, e
 		case err == nil && int(answered) <= n:
 			return max(at.Sub(sent[answered]), 1), nil
 		case ctx.Err() != nil:
-			return 0, fmt.Errorf("gossip probe of %s: no response to %d packets: %w; UDP is blocked in at least one direction, or that node has not learned of %s from etcd",
+			return 0, fmt.Errorf("gossip probe of %s: no response to %d packets: %w; "+
+				"UDP is blocked in at least one direction, or that node has not learned of %s from etcd",
 				to, n+1, ctx.Err(), g.Address)
 		case err != nil && !errors.Is(err, os.ErrDeadlineExceeded):
 			return 0, probeFailed(to, err)
 		}
 	}
-	return 0, fmt.Errorf("gossip probe of %s: no response to %d packets; UDP is blocked in at least one direction, or that node has not learned of %s from etcd",
+	return 0, fmt.Errorf("gossip probe of %s: no response to %d packets; UDP is blocked in at least one direction, "+
+		"or that node has not learned of %s from etcd",
 		to, len(sent), g.Address)
 }
 

@@ -28,7 +28,9 @@ func TestProbeAnswers(t *testing.T) {
 		ask := func(from netip.Addr, port uint16, packets int, packet []byte) (answers int) {
 			socket := m.net.open(netip.AddrPortFrom(from, 4711), nil)
 			for range packets {
-				_, _ = socket.WriteToAddress(packet, memberlist.Address{Addr: netip.AddrPortFrom(n.row.Address, port).String()})
+				_, _ = socket.WriteToAddress(packet, memberlist.Address{
+					Addr: netip.AddrPortFrom(n.row.Address, port).String(),
+				})
 			}
 			time.Sleep(100 * time.Millisecond)
 			for {
@@ -96,7 +98,8 @@ func testProbe(t *testing.T, from, to string) {
 
 	silent, cancel := context.WithTimeout(t.Context(), 300*time.Millisecond)
 	defer cancel()
-	if _, err := asks.Probe(silent, open); !errors.Is(err, context.DeadlineExceeded) || !strings.Contains(err.Error(), from) {
+	if _, err := asks.Probe(silent, open); !errors.Is(err, context.DeadlineExceeded) ||
+		!strings.Contains(err.Error(), from) {
 		t.Errorf("a stranger: %v", err)
 	}
 	answers.SetNodes([]identity.Node{{Cluster: "east", Name: "n1", Address: asks.Address}})

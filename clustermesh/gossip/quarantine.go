@@ -46,7 +46,8 @@ func Quarantine(v View) (nodes map[identity.NodeName]string, clusters map[string
 		default:
 			votes := v.Votes[name.Cluster]
 			if state, _ := Reach(votes); state == identity.ReachControlPlaneDown && v.Silent[name]*2 > len(votes) {
-				nodes[name] = fmt.Sprintf("it does not respond to %d of this cluster's %d speakers, and its own cluster has no agent left to report it",
+				nodes[name] = fmt.Sprintf("it does not respond to %d of this cluster's %d speakers, "+
+					"and its own cluster has no agent left to report it",
 					v.Silent[name], len(votes))
 			}
 		}

@@ -106,7 +106,9 @@ func (rep *reporter) view() View {
 		Silent: map[identity.NodeName]int{},
 	}
 	for name := range rep.dir.nodes {
-		v.Nodes[name] = NodeView{State: rep.verdicts.stateOf(name), Draining: rep.facts.byNode[name].Draining, Known: true}
+		v.Nodes[name] = NodeView{
+			State: rep.verdicts.stateOf(name), Draining: rep.facts.byNode[name].Draining, Known: true,
+		}
 	}
 	for _, name := range rep.pools.live() {
 		f := rep.facts.byNode[name]
@@ -172,7 +174,9 @@ func (rep *reporter) hold(cluster string, now time.Time) identity.ReachState {
 	return identity.ReachUnknown
 }
 
-func (rep *reporter) reach(cluster string, votes []identity.ReachState, quarantined string, now time.Time) identity.Reach {
+func (rep *reporter) reach(
+	cluster string, votes []identity.ReachState, quarantined string, now time.Time,
+) identity.Reach {
 	r := identity.Reach{Cluster: cluster, Quarantined: quarantined != "", Reason: quarantined}
 	r.State, _ = Reach(votes)
 	switch {

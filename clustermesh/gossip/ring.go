@@ -95,13 +95,14 @@ func (g *Gossip) AdoptRing(ctx context.Context, keys [][]byte) error {
 	if err != nil {
 		return g.keys.rollBack(err, func(now [][]byte) ([][]byte, error) { return subtractKeys(now, added), nil })
 	}
-	err = g.keys.changeWhen(ctx, "encrypt with the new key", g.keys.usesOther(wanted[0]), func([][]byte) ([][]byte, error) {
-		return wanted, nil
-	})
+	err = g.keys.changeWhen(ctx, "encrypt with the new key", g.keys.usesOther(wanted[0]),
+		func([][]byte) ([][]byte, error) { return wanted, nil })
 	if err != nil {
 		// Some nodes may already encrypt with the new key, so keep accepting it
 		// until they learn of the rollback.
-		return g.keys.rollBack(err, func([][]byte) ([][]byte, error) { return append(slices.Clone(own), added...), nil })
+		return g.keys.rollBack(err, func([][]byte) ([][]byte, error) {
+			return append(slices.Clone(own), added...), nil
+		})
 	}
 	return nil
 }

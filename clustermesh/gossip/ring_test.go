@@ -28,8 +28,10 @@ func (m *mesh) haveRing(keys [][]byte) {
 	m.eventually("the ring", func() string {
 		for name, n := range m.nodes {
 			file, err := keyFile(n.KeyFile).read()
-			if r := n.Ring(); n.stop != nil && (!equalKeys(r.Keys, keys) || err != nil || !equalKeys(file.Keys, keys) || file.At != r.At) {
-				return fmt.Sprintf("%s has %v of %d, in the file %v of %d (%v), want %v", name, fingerprints(r.Keys), r.At, fingerprints(file.Keys), file.At, err, fingerprints(keys))
+			if r := n.Ring(); n.stop != nil &&
+				(!equalKeys(r.Keys, keys) || err != nil || !equalKeys(file.Keys, keys) || file.At != r.At) {
+				return fmt.Sprintf("%s has %v of %d, in the file %v of %d (%v), want %v",
+					name, fingerprints(r.Keys), r.At, fingerprints(file.Keys), file.At, err, fingerprints(keys))
 			}
 		}
 		return ""
@@ -50,7 +52,8 @@ func TestFirstKey(t *testing.T) {
 	if err != nil || !equalKeys(again.Keys, ring.Keys) {
 		t.Errorf("another one: %v", err)
 	}
-	if _, err := keyFile(filepath.Join(t.TempDir(), "no", "keys")).readOrCreate(); err == nil || !strings.Contains(err.Error(), "gossip.keyFile") {
+	if _, err := keyFile(filepath.Join(t.TempDir(), "no", "keys")).readOrCreate(); err == nil ||
+		!strings.Contains(err.Error(), "gossip.keyFile") {
 		t.Errorf("%v", err)
 	}
 }
@@ -203,7 +206,8 @@ func TestAdoptRingFails(t *testing.T) {
 		ctx, cancel := context.WithTimeout(t.Context(), delay)
 		defer cancel()
 		err := n.AdoptRing(ctx, [][]byte{theirs})
-		if !errors.Is(err, context.DeadlineExceeded) || !strings.Contains(err.Error(), "node east/n") || !strings.Contains(err.Error(), "have the new keys") {
+		if !errors.Is(err, context.DeadlineExceeded) || !strings.Contains(err.Error(), "node east/n") ||
+			!strings.Contains(err.Error(), "have the new keys") {
 			t.Errorf("%v", err)
 		}
 		m.haveRing([][]byte{m.key})

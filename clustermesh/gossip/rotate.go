@@ -22,7 +22,8 @@ func (g *Gossip) UseKey(fingerprint string) error {
 		if err != nil {
 			return nil, err
 		}
-		if lacking := g.keys.findLagging(func(held []string) bool { return slices.Contains(held, fingerprint) }); lacking != "" {
+		hasKey := func(held []string) bool { return slices.Contains(held, fingerprint) }
+		if lacking := g.keys.findLagging(hasKey); lacking != "" {
 			return nil, fmt.Errorf("not all nodes have key %s yet: %s; wait, or see: clustermesh members",
 				fingerprint, lacking)
 		}
@@ -43,7 +44,8 @@ func (g *Gossip) RemoveKey(fingerprint string) error {
 			return nil, fmt.Errorf("key %s is in use for encryption; switch to another key first", fingerprint)
 		}
 		first := Fingerprint(keys[0])
-		if using := g.keys.findLagging(func(held []string) bool { return len(held) > 0 && held[0] == first }); using != "" {
+		usesPrimary := func(held []string) bool { return len(held) > 0 && held[0] == first }
+		if using := g.keys.findLagging(usesPrimary); using != "" {
 			return nil, fmt.Errorf("not all nodes encrypt with %s yet: %s; wait, or see: clustermesh members",
 				first, using)
 		}

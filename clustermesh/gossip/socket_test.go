@@ -18,7 +18,8 @@ import (
 func openSocket(t *testing.T, at string) *socket {
 	t.Helper()
 	address := netip.MustParseAddr(at)
-	s, err := listenAt(netip.AddrPortFrom(address, freePort(t, address)), takeNothing, &net.Dialer{}, stdlog.New(io.Discard, "", 0))
+	s, err := listenAt(netip.AddrPortFrom(address, freePort(t, address)), takeNothing, &net.Dialer{},
+		stdlog.New(io.Discard, "", 0))
 	if err != nil {
 		t.Fatal(err)
 	}
@@ -46,7 +47,8 @@ func TestSocket(t *testing.T) {
 			}
 		}
 		one, two := <-b.PacketCh(), <-b.PacketCh()
-		if string(one.Buf) != first || string(two.Buf) != second || one.From.String() != a.at.String() || one.Timestamp.IsZero() {
+		if string(one.Buf) != first || string(two.Buf) != second || one.From.String() != a.at.String() ||
+			one.Timestamp.IsZero() {
 			t.Errorf("%s: got %.20q… and %q from %v", at, one.Buf, two.Buf, one.From)
 		}
 		conn, err := a.DialTimeout(b.at.String(), 10*time.Second)
@@ -119,7 +121,8 @@ func (c *brokenConn) Addr() net.Addr { return nil }
 func TestSocketWaitsAfterAFailure(t *testing.T) {
 	inFakeTime(t, func(t *testing.T) {
 		conn, streams := &brokenConn{}, &brokenConn{closed: make(chan struct{})}
-		s := newSocket(netip.MustParseAddrPort("192.0.2.2:7956"), conn, streams, takeNothing, &net.Dialer{}, stdlog.New(io.Discard, "", 0))
+		s := newSocket(netip.MustParseAddrPort("192.0.2.2:7956"), conn, streams, takeNothing, &net.Dialer{},
+			stdlog.New(io.Discard, "", 0))
 		time.Sleep(time.Minute)
 		if n := conn.reads.Load(); n < 30 || n > 100 {
 			t.Errorf("read %d times in a minute in which it always failed", n)

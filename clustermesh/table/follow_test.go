@@ -77,7 +77,8 @@ func TestNothingIsMissedBetweenTwoInputs(t *testing.T) {
 		return reader{close: func() {}, next: func(statedb.ReadTxn) (<-chan struct{}, error) { return nil, nil }}, nil
 	}}
 	gone := make(chan string, 1)
-	start(t, NewFollow(tables, Each(tables.Nodes, func(statedb.ReadTxn, identity.Node, bool) error { return nil }), between,
+	start(t, NewFollow(tables, Each(tables.Nodes,
+		func(statedb.ReadTxn, identity.Node, bool) error { return nil }), between,
 		Each(tables.Services, func(_ statedb.ReadTxn, s lb.Service, deleted bool) error {
 			if deleted {
 				gone <- s.Name.Name
@@ -172,13 +173,14 @@ func TestNothingIsMissedWhileALookIsTaken(t *testing.T) {
 			close(before)
 		}
 		var seen []int
-		start(t, NewFollow(newTestTables(t), When(func() <-chan struct{} { return changed }, func(statedb.ReadTxn) error {
-			seen = append(seen, value)
-			if value == 1 {
-				change()
-			}
-			return nil
-		})), nothing)
+		start(t, NewFollow(newTestTables(t),
+			When(func() <-chan struct{} { return changed }, func(statedb.ReadTxn) error {
+				seen = append(seen, value)
+				if value == 1 {
+					change()
+				}
+				return nil
+			})), nothing)
 		synctest.Wait()
 		change()
 		synctest.Wait()
@@ -192,7 +194,9 @@ func TestInputsAreClosedAlsoIfOneCannotBeOpened(t *testing.T) {
 	open := 0
 	good := Input{open: func(statedb.WriteTxn) (reader, error) {
 		open++
-		return reader{close: func() { open-- }, next: func(statedb.ReadTxn) (<-chan struct{}, error) { return nil, nil }}, nil
+		return reader{close: func() { open-- }, next: func(statedb.ReadTxn) (<-chan struct{}, error) {
+			return nil, nil
+		}}, nil
 	}}
 	broken := errors.New("broken")
 	bad := Input{open: func(statedb.WriteTxn) (reader, error) { return reader{}, broken }}
@@ -203,7 +207,9 @@ func TestInputsAreClosedAlsoIfOneCannotBeOpened(t *testing.T) {
 		{[]Input{good, bad, good}, nil},
 		{[]Input{good, good}, broken},
 	} {
-		err := NewFollow(newTestTables(t), test.inputs...).Run(t.Context(), func(statedb.ReadTxn) (time.Time, error) { return time.Time{}, test.step })
+		err := NewFollow(newTestTables(t), test.inputs...).Run(t.Context(), func(statedb.ReadTxn) (time.Time, error) {
+			return time.Time{}, test.step
+		})
 		if !errors.Is(err, broken) || open != 0 {
 			t.Errorf("the loop ended with %v, and %d inputs are open", err, open)
 		}

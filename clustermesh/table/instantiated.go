@@ -38,7 +38,9 @@ type instantiated struct {
 	_ func(rw[*routing.Gateway], ro[*routing.Gateway], ix[*routing.Gateway], Access[*routing.Gateway])
 	_ func(rw[*routing.Listeners], ro[*routing.Listeners], ix[*routing.Listeners], Access[*routing.Listeners])
 	_ func(rw[*routing.Route], ro[*routing.Route], ix[*routing.Route], Access[*routing.Route])
-	_ func(rw[*routing.Announcement], ro[*routing.Announcement], ix[*routing.Announcement], Access[*routing.Announcement])
+	_ func(
+		rw[*routing.Announcement], ro[*routing.Announcement], ix[*routing.Announcement], Access[*routing.Announcement],
+	)
 }
 
 type (

@@ -39,7 +39,8 @@ func PutNodeAddresses(txn statedb.WriteTxn, t *Tables, node identity.Node) error
 		row.Prefix = netip.PrefixFrom(node.OtherAddress, node.OtherAddress.BitLen())
 		// Two nodes list the same address while it moves between them. The last
 		// writer wins, unless it is a node's tunnel endpoint.
-		if old, _, ok := t.Addresses.Get(txn, t.Addresses.ByKey(t.Addresses.Key(row))); !ok || old.Object.NodeAddress != node.OtherAddress {
+		if old, _, ok := t.Addresses.Get(txn, t.Addresses.ByKey(t.Addresses.Key(row))); !ok ||
+			old.Object.NodeAddress != node.OtherAddress {
 			want[t.Addresses.Key(row)] = struct{}{}
 			if _, err := Put(txn, t.Addresses, row, Equal); err != nil {
 				return err

@@ -38,7 +38,9 @@ func TestOverlappingAgreesWithAScan(t *testing.T) {
 		if got, want := names(tables.KnownNodes(txn)), names(list); !slices.Equal(got, want) {
 			t.Fatalf("%s overlaps the nodes %v, want %v", p, got, want)
 		}
-		list = append(list, identity.Node{Cluster: "east", Name: fmt.Sprint("node", i), PodCIDRs: []netip.Prefix{p, prefix()}})
+		list = append(list, identity.Node{
+			Cluster: "east", Name: fmt.Sprint("node", i), PodCIDRs: []netip.Prefix{p, prefix()},
+		})
 		if _, err := Put(txn, tables.Nodes, list[i], Equal); err != nil {
 			t.Fatal(err)
 		}

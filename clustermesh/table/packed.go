@@ -76,17 +76,22 @@ var (
 
 // newPackedTable is newTable for a table with many rows. See packed.NewCodec for
 // the types that T may contain.
-func newPackedTable[T any](db *statedb.DB, table *Table[T], name string, key func(T) string, more ...statedb.Index[*Row[T], string]) error {
+func newPackedTable[T any](
+	db *statedb.DB, table *Table[T], name string, key func(T) string, more ...statedb.Index[*Row[T], string],
+) error {
 	primary := stringIndex("key", true, key)
 	codec, err := packed.NewCodec[T]()
 	if err != nil {
 		return err
 	}
-	store, err := statedb.NewTableAny(db, name, func() []string { return nil }, func(*packedRows) []string { return nil }, rootIndex)
+	store, err := statedb.NewTableAny(db, name, func() []string { return nil },
+		func(*packedRows) []string { return nil }, rootIndex)
 	if err != nil {
 		return err
 	}
-	rows := &packedTable[T]{TableMeta: store, db: db, store: store, codec: codec, key: key, primary: primary, indexes: more}
+	rows := &packedTable[T]{
+		TableMeta: store, db: db, store: store, codec: codec, key: key, primary: primary, indexes: more,
+	}
 	*table = tableOf(rows, key, primary)
 	txn := db.WriteTxn(store)
 	defer txn.Abort()
@@ -175,7 +180,9 @@ const (
 	matchFrom
 )
 
-func (t *packedTable[T]) query(txn statedb.ReadTxn, q statedb.Query[*Row[T]], m match) (iter.Seq2[*Row[T], statedb.Revision], <-chan struct{}) {
+func (t *packedTable[T]) query(
+	txn statedb.ReadTxn, q statedb.Query[*Row[T]], m match,
+) (iter.Seq2[*Row[T], statedb.Revision], <-chan struct{}) {
 	v, changed := t.read(txn)
 	return t.decode(t.cursors(v, q, m)), changed
 }
@@ -281,21 +288,27 @@ func (t *packedTable[T]) InsertWatch(txn statedb.WriteTxn, row *Row[T]) (*Row[T]
 	return old, had, changed, err
 }
 
-func (t *packedTable[T]) Modify(txn statedb.WriteTxn, row *Row[T], merge func(old, now *Row[T]) *Row[T]) (*Row[T], bool, error) {
+func (t *packedTable[T]) Modify(
+	txn statedb.WriteTxn, row *Row[T], merge func(old, now *Row[T]) *Row[T],
+) (*Row[T], bool, error) {
 	if old, _, ok := t.Get(txn, t.primary.QueryFromObject(row)); ok {
 		row = merge(old, row)
 	}
 	return t.Insert(txn, row)
 }
 
-func (t *packedTable[T]) CompareAndSwap(txn statedb.WriteTxn, revision statedb.Revision, row *Row[T]) (*Row[T], bool, error) {
+func (t *packedTable[T]) CompareAndSwap(
+	txn statedb.WriteTxn, revision statedb.Revision, row *Row[T],
+) (*Row[T], bool, error) {
 	if old, err := t.compare(txn, revision, row); err != nil {
 		return old, old != nil, err
 	}
 	return t.Insert(txn, row)
 }
 
-func (t *packedTable[T]) CompareAndDelete(txn statedb.WriteTxn, revision statedb.Revision, row *Row[T]) (*Row[T], bool, error) {
+func (t *packedTable[T]) CompareAndDelete(
+	txn statedb.WriteTxn, revision statedb.Revision, row *Row[T],
+) (*Row[T], bool, error) {
 	if old, err := t.compare(txn, revision, row); errors.Is(err, statedb.ErrRevisionNotEqual) {
 		return old, true, err
 	}
@@ -318,7 +331,9 @@ func (t *packedTable[T]) Get(txn statedb.ReadTxn, q statedb.Query[*Row[T]]) (*Ro
 	return row, revision, ok
 }
 
-func (t *packedTable[T]) GetWatch(txn statedb.ReadTxn, q statedb.Query[*Row[T]]) (*Row[T], statedb.Revision, <-chan struct{}, bool) {
+func (t *packedTable[T]) GetWatch(
+	txn statedb.ReadTxn, q statedb.Query[*Row[T]],
+) (*Row[T], statedb.Revision, <-chan struct{}, bool) {
 	v, changed := t.read(txn)
 	if name, key := parseQuery(q); name == t.primary.Name {
 		if row := t.find(v, key); row != nil {
@@ -345,7 +360,9 @@ func (t *packedTable[T]) List(txn statedb.ReadTxn, q statedb.Query[*Row[T]]) ite
 	return unwatched(t.ListWatch(txn, q))
 }
 
-func (t *packedTable[T]) ListWatch(txn statedb.ReadTxn, q statedb.Query[*Row[T]]) (iter.Seq2[*Row[T], statedb.Revision], <-chan struct{}) {
+func (t *packedTable[T]) ListWatch(
+	txn statedb.ReadTxn, q statedb.Query[*Row[T]],
+) (iter.Seq2[*Row[T], statedb.Revision], <-chan struct{}) {
 	return t.query(txn, q, matchEqual)
 }
 
@@ -353,15 +370,21 @@ func (t *packedTable[T]) Prefix(txn statedb.ReadTxn, q statedb.Query[*Row[T]]) i
 	return unwatched(t.PrefixWatch(txn, q))
 }
 
-func (t *packedTable[T]) PrefixWatch(txn statedb.ReadTxn, q statedb.Query[*Row[T]]) (iter.Seq2[*Row[T], statedb.Revision], <-chan struct{}) {
+func (t *packedTable[T]) PrefixWatch(
+	txn statedb.ReadTxn, q statedb.Query[*Row[T]],
+) (iter.Seq2[*Row[T], statedb.Revision], <-chan struct{}) {
 	return t.query(txn, q, matchPrefix)
 }
 
-func (t *packedTable[T]) LowerBound(txn statedb.ReadTxn, q statedb.Query[*Row[T]]) iter.Seq2[*Row[T], statedb.Revision] {
+func (t *packedTable[T]) LowerBound(
+	txn statedb.ReadTxn, q statedb.Query[*Row[T]],
+) iter.Seq2[*Row[T], statedb.Revision] {
 	return unwatched(t.LowerBoundWatch(txn, q))
 }
 
-func (t *packedTable[T]) LowerBoundWatch(txn statedb.ReadTxn, q statedb.Query[*Row[T]]) (iter.Seq2[*Row[T], statedb.Revision], <-chan struct{}) {
+func (t *packedTable[T]) LowerBoundWatch(
+	txn statedb.ReadTxn, q statedb.Query[*Row[T]],
+) (iter.Seq2[*Row[T], statedb.Revision], <-chan struct{}) {
 	if name, key := parseQuery(q); name == statedb.RevisionIndex {
 		v, changed := t.read(txn)
 		return t.decode(writtenSince(v.rows, max(binary.BigEndian.Uint64(key), 1)-1)), changed

@@ -31,7 +31,9 @@ func listing(rows iter.Seq2[*Row[item], statedb.Revision]) (all []string) {
 // kinds of table, and compares everything that readers see.
 func TestPackedTableMatchesStateDB(t *testing.T) {
 	db := statedb.New()
-	key, byGroup := func(i item) string { return i.Key }, stringIndex("group", false, func(i item) string { return i.Group })
+	key, byGroup := func(i item) string { return i.Key }, stringIndex("group", false, func(i item) string {
+		return i.Group
+	})
 	var plain, packed Table[item]
 	if err := newTable(db, &plain, "plain", key, byGroup); err != nil {
 		t.Fatal(err)
@@ -65,7 +67,9 @@ func TestPackedTableMatchesStateDB(t *testing.T) {
 			_, revision, _ := plain.Get(txn, plain.ByKey(object.Key))
 			revision += uint64(random.IntN(2))
 			same("write", func(rows Table[item]) []string { return write(txn, rows, kind, revision, object, done) })
-			same("List while writing", func(rows Table[item]) []string { return listing(rows.List(txn, byGroup.Query(object.Group))) })
+			same("List while writing", func(rows Table[item]) []string {
+				return listing(rows.List(txn, byGroup.Query(object.Group)))
+			})
 		}
 		if round%7 == 6 && round%100 != 10 {
 			txn.Abort()
@@ -83,12 +87,17 @@ func TestPackedTableMatchesStateDB(t *testing.T) {
 		for _, read := range []statedb.ReadTxn{old, read} {
 			digit := fmt.Sprint(round % 10)
 			same("size", func(rows Table[item]) []string {
-				return []string{fmt.Sprint(rows.NumObjects(read), rows.Revision(read), rows.Indexes(), slices.Collect(rows.Objects(read)))}
+				return []string{fmt.Sprint(rows.NumObjects(read), rows.Revision(read), rows.Indexes(),
+					slices.Collect(rows.Objects(read)))}
 			})
 			same("Unapplied", func(rows Table[item]) []string { return listing(rows.Unapplied(read)) })
 			same("Prefix", func(rows Table[item]) []string { return listing(rows.Prefix(read, rows.ByKey(digit))) })
-			same("Prefix by group", func(rows Table[item]) []string { return listing(rows.Prefix(read, byGroup.Query(digit))) })
-			same("LowerBound", func(rows Table[item]) []string { return listing(rows.LowerBound(read, rows.ByKey(digit))) })
+			same("Prefix by group", func(rows Table[item]) []string {
+				return listing(rows.Prefix(read, byGroup.Query(digit)))
+			})
+			same("LowerBound", func(rows Table[item]) []string {
+				return listing(rows.LowerBound(read, rows.ByKey(digit)))
+			})
 			same("ByRevision", func(rows Table[item]) []string {
 				return listing(rows.LowerBound(read, statedb.ByRevision[*Row[item]](before)))
 			})
@@ -100,7 +109,8 @@ func TestPackedTableMatchesStateDB(t *testing.T) {
 				same("Next", func(rows Table[item]) (seen []string) {
 					changes, _ := readers[rows.Name()][i].Next(read)
 					for change := range changes {
-						if seen = append(seen, fmt.Sprint(change.Object.Object, change.Revision, change.Deleted)); len(seen) > limit-100 {
+						if seen = append(seen, fmt.Sprint(change.Object.Object, change.Revision,
+							change.Deleted)); len(seen) > limit-100 {
 							break
 						}
 					}
@@ -111,7 +121,9 @@ func TestPackedTableMatchesStateDB(t *testing.T) {
 	}
 }
 
-func write(txn statedb.WriteTxn, rows Table[item], kind int, revision statedb.Revision, object item, done bool) []string {
+func write(
+	txn statedb.WriteTxn, rows Table[item], kind int, revision statedb.Revision, object item, done bool,
+) []string {
 	row := NewRow(object)
 	var old *Row[item]
 	var had bool
@@ -163,17 +175,24 @@ func TestMemoryPerEndpoint(t *testing.T) {
 	change(func(txn statedb.WriteTxn) {
 		for i := range endpoints {
 			at := i * 7919 % endpoints // a Service's pods are spread over the nodes
-			ip, node := netip.AddrFrom4([4]byte{10, 1, byte(at / 100), byte(at % 100)}), fmt.Sprintf("ip-172-16-0-%d", at/100)
-			service := lb.Name{Namespace: fmt.Sprint("team-", i/1000), Name: fmt.Sprintf("%08x", uint32(i/10)*2654435761)}
+			ip := netip.AddrFrom4([4]byte{10, 1, byte(at / 100), byte(at % 100)})
+			node := fmt.Sprintf("ip-172-16-0-%d", at/100)
+			service := lb.Name{
+				Namespace: fmt.Sprint("team-", i/1000), Name: fmt.Sprintf("%08x", uint32(i/10)*2654435761),
+			}
 			pod := fmt.Sprintf("%s-5d4f8c7b9-%05x", service, i*40503&0xfffff)
 			_, _, _ = tables.Addresses.Insert(txn, NewRow(identity.Address{
-				Cluster: "east", Prefix: netip.PrefixFrom(ip, 32), Identity: identity.Number(i / 10), Node: node, Endpoint: pod, Workload: "Deployment/" + service.Name,
+				Cluster: "east", Prefix: netip.PrefixFrom(ip, 32), Identity: identity.Number(i / 10), Node: node,
+				Endpoint: pod, Workload: "Deployment/" + service.Name,
 			}))
 			_, _, _ = tables.Backends.Insert(txn, NewRow(lb.Backend{
-				Cluster: "east", Service: service, Address: ip, Node: node, Endpoint: pod, Slice: "_" + service.Name + "-x7k2p", Ports: []lb.BackendPort{{Name: "http", Protocol: lb.TCP, Port: 8080}},
+				Cluster: "east", Service: service, Address: ip, Node: node, Endpoint: pod, Slice: "_" + service.Name +
+					"-x7k2p", Ports: []lb.BackendPort{{Name: "http", Protocol: lb.TCP, Port: 8080}},
 			}))
 			_, _, _ = tables.Targets.Insert(txn, NewRow(lb.Target{
-				Cluster: "east", Node: node, TargetKey: lb.TargetKey{Port: lb.PortKey{Service: service, Port: "http", Protocol: lb.TCP}, Address: ip, Number: 8080},
+				Cluster: "east", Node: node, TargetKey: lb.TargetKey{
+					Port: lb.PortKey{Service: service, Port: "http", Protocol: lb.TCP}, Address: ip, Number: 8080,
+				},
 			}))
 		}
 	})
@@ -211,9 +230,15 @@ func BenchmarkSliceChange(b *testing.B) {
 		b.Fatal(err)
 	}
 	slice := func(n, size int) lb.Slice {
-		s := lb.Slice{Cluster: "east", Service: lb.Name{Namespace: "web", Name: fmt.Sprint("shop-", n/100)}, Slice: fmt.Sprint("_shop-", n), Ports: []lb.BackendPort{{Port: 80}}}
+		s := lb.Slice{
+			Cluster: "east", Service: lb.Name{Namespace: "web", Name: fmt.Sprint("shop-", n/100)},
+			Slice: fmt.Sprint("_shop-", n), Ports: []lb.BackendPort{{Port: 80}},
+		}
 		for i := range size {
-			s.Backends = append(s.Backends, lb.SliceBackend{Address: netip.AddrFrom4([4]byte{10, byte(n >> 8), byte(n), byte(i)}), Endpoint: fmt.Sprint("web/shop-", n, "-", i)})
+			s.Backends = append(s.Backends, lb.SliceBackend{
+				Address:  netip.AddrFrom4([4]byte{10, byte(n >> 8), byte(n), byte(i)}),
+				Endpoint: fmt.Sprint("web/shop-", n, "-", i),
+			})
 		}
 		return s
 	}

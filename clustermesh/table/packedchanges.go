@@ -96,7 +96,9 @@ var closedChannel = func() chan struct{} {
 
 // Next returns the changes in the order in which they were made. As in StateDB,
 // the channel is closed already if there are any: the caller may stop early.
-func (p *packedChanges[T]) Next(txn statedb.ReadTxn) (iter.Seq2[statedb.Change[*Row[T]], statedb.Revision], <-chan struct{}) {
+func (p *packedChanges[T]) Next(
+	txn statedb.ReadTxn,
+) (iter.Seq2[statedb.Change[*Row[T]], statedb.Revision], <-chan struct{}) {
 	v, changed := p.table.read(txn)
 	if v.revision <= p.written {
 		return func(func(statedb.Change[*Row[T]], statedb.Revision) bool) {}, changed

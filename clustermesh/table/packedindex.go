@@ -21,7 +21,9 @@ func indexKey(value []byte, primary string) []byte {
 func primaryKey(indexKey []byte) []byte { return indexKey[bytes.IndexByte(indexKey, 0)+1:] }
 
 // entries iterates over the matching entries of a secondary index.
-func (t *packedTable[T]) entries(v *packedRows, name string, key []byte, m match) iter.Seq[*packed.Cursor[packed.NoTag]] {
+func (t *packedTable[T]) entries(
+	v *packedRows, name string, key []byte, m match,
+) iter.Seq[*packed.Cursor[packed.NoTag]] {
 	i := slices.IndexFunc(t.indexes, func(index statedb.Index[*Row[T], string]) bool { return index.Name == name })
 	if i < 0 {
 		panic("table " + t.Name() + " has no index " + name) // as in StateDB

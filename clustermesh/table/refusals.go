@@ -78,7 +78,9 @@ func (r *Refusals) add(cluster, key string, reason error, message bool) bool {
 	if !known && len(keys) >= maxRefusals || known && message && !old.message {
 		return true
 	}
-	keys[key] = Refusal{Cluster: cluster, Key: key, Reason: text, Count: old.Count + 1, Last: time.Now(), message: message}
+	keys[key] = Refusal{
+		Cluster: cluster, Key: key, Reason: text, Count: old.Count + 1, Last: time.Now(), message: message,
+	}
 	return true
 }
 

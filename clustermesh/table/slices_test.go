@@ -23,7 +23,9 @@ func TestPutSliceWritesOnlyWhatChanged(t *testing.T) {
 	}{
 		{"new", func() {
 			s.Ports = []lb.BackendPort{{Protocol: lb.TCP, Port: 80}}
-			s.Backends = []lb.SliceBackend{{Address: ip("10.2.0.1")}, {Address: ip("10.2.0.2")}, {Address: ip("10.2.0.3")}}
+			s.Backends = []lb.SliceBackend{
+				{Address: ip("10.2.0.1")}, {Address: ip("10.2.0.2")}, {Address: ip("10.2.0.3")},
+			}
 		}, 3},
 		{"same", func() { s.Sequence++ }, 0},
 		{"terminating", func() { s.Backends[1].Terminating = true }, 1},

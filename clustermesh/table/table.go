@@ -48,7 +48,9 @@ type access[T any] struct {
 	statusChanged notifier
 }
 
-func tableOf[T any](rows statedb.RWTable[*Row[T]], key func(T) string, primary statedb.Index[*Row[T], string]) Table[T] {
+func tableOf[T any](
+	rows statedb.RWTable[*Row[T]], key func(T) string, primary statedb.Index[*Row[T], string],
+) Table[T] {
 	return Table[T]{RWTable: rows, Access: &access[T]{rows: rows, byKey: primary.Query}, Key: key}
 }
 
@@ -101,7 +103,9 @@ func Remove[T any](txn statedb.WriteTxn, table Table[T], key string) error {
 	return err
 }
 
-func newTable[T any](db *statedb.DB, table *Table[T], name string, key func(T) string, more ...statedb.Index[*Row[T], string]) error {
+func newTable[T any](
+	db *statedb.DB, table *Table[T], name string, key func(T) string, more ...statedb.Index[*Row[T], string],
+) error {
 	primary := stringIndex("key", true, key)
 	secondary := make([]statedb.Indexer[*Row[T]], len(more))
 	for i := range more {

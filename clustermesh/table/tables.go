@@ -109,7 +109,9 @@ type Publication struct {
 // NewTables creates empty tables.
 func NewTables() (*Tables, error) {
 	t := &Tables{DB: statedb.New()}
-	identitiesByLabels := stringIndex("labels", false, func(i identity.Identity) string { return i.Cluster + "|" + i.Labels.String() })
+	identitiesByLabels := stringIndex("labels", false, func(i identity.Identity) string {
+		return i.Cluster + "|" + i.Labels.String()
+	})
 	nodesByAddress := stringIndex("address", false, func(n identity.Node) string { return n.Address.String() })
 	nodesByTunnelKey := stringsIndex("tunnel-key", func(n identity.Node) (keys []string) {
 		for _, k := range n.TunnelKeys {
@@ -126,8 +128,12 @@ func NewTables() (*Tables, error) {
 		}
 		return ips
 	})
-	backendsBySlice := stringIndex("slice", false, func(b lb.Backend) string { return sliceKey(b.Cluster, b.Service, b.Slice) })
-	frontendsByService := stringIndex("service", false, func(f lb.Frontend) string { return f.ServicePort.Service.String() })
+	backendsBySlice := stringIndex("slice", false, func(b lb.Backend) string {
+		return sliceKey(b.Cluster, b.Service, b.Slice)
+	})
+	frontendsByService := stringIndex("service", false, func(f lb.Frontend) string {
+		return f.ServicePort.Service.String()
+	})
 	routesByService := stringIndex("service", false, func(r lb.Route) string { return r.Port.Service.String() })
 	targetsByNode := stringIndex("node", false, func(x lb.Target) string { return x.Cluster + "/" + x.Node })
 
@@ -149,12 +155,16 @@ func NewTables() (*Tables, error) {
 			err = e
 		}
 	}
-	add(newTable(t.DB, &t.Nodes, "nodes", func(n identity.Node) string { return n.Cluster + "/" + n.Name }, nodesByAddress, nodesByTunnelKey, nodesByPrefix))
-	add(newPackedTable(t.DB, &t.Identities, "identities", func(i identity.Identity) string { return fmt.Sprintf("%08d", i.Number) }, identitiesByLabels))
-	add(newPackedTable(t.DB, &t.Addresses, "addresses", func(a identity.Address) string { return a.Cluster + "/" + a.Prefix.String() }, addressesByNode))
+	add(newTable(t.DB, &t.Nodes, "nodes", func(n identity.Node) string { return n.Cluster + "/" + n.Name },
+		nodesByAddress, nodesByTunnelKey, nodesByPrefix))
+	add(newPackedTable(t.DB, &t.Identities, "identities",
+		func(i identity.Identity) string { return fmt.Sprintf("%08d", i.Number) }, identitiesByLabels))
+	add(newPackedTable(t.DB, &t.Addresses, "addresses",
+		func(a identity.Address) string { return a.Cluster + "/" + a.Prefix.String() }, addressesByNode))
 	add(newPackedTable(t.DB, &t.Claims, "claims", claimKey))
 	add(newTable(t.DB, &t.Endpoints, "endpoints", func(e identity.Endpoint) string { return e.ID() }))
-	add(newPackedTable(t.DB, &t.Services, "services", func(s lb.Service) string { return s.Cluster + "/" + s.Name.String() }, servicesByName, servicesByIP))
+	add(newPackedTable(t.DB, &t.Services, "services",
+		func(s lb.Service) string { return s.Cluster + "/" + s.Name.String() }, servicesByName, servicesByIP))
 	add(newPackedTable(t.DB, &t.Backends, "backends", BackendKey, backendsBySlice))
 	add(newPackedTable(t.DB, &t.Frontends, "frontends", FrontendKey, frontendsByService))
 	add(newPackedTable(t.DB, &t.Targets, "targets", TargetKey, targetsByNode))
@@ -169,9 +179,13 @@ func NewTables() (*Tables, error) {
 	add(newTable(t.DB, &t.Documents, "documents", policy.Document.Key))
 	add(newTable(t.DB, &t.Sets, "sets", func(s *policy.Set) string { return fmt.Sprintf("%016x", s.ID) }))
 	add(newTable(t.DB, &t.Gateways, "gateways", func(g *routing.Gateway) string { return g.ID.String() }))
-	add(newTable(t.DB, &t.GatewayListeners, "gateway-listeners", func(l *routing.Listeners) string { return l.ID.String() }))
+	add(newTable(t.DB, &t.GatewayListeners, "gateway-listeners", func(l *routing.Listeners) string {
+		return l.ID.String()
+	}))
 	add(newTable(t.DB, &t.GatewayRoutes, "gateway-routes", func(r *routing.Route) string { return r.ID.String() }))
-	add(newTable(t.DB, &t.Announcements, "announcements", func(a *routing.Announcement) string { return a.ID.String() }))
+	add(newTable(t.DB, &t.Announcements, "announcements", func(a *routing.Announcement) string {
+		return a.ID.String()
+	}))
 	if err != nil {
 		return nil, err
 	}
@@ -207,7 +221,8 @@ func FrontendKey(f lb.Frontend) string { return f.FrontendKey.String() }
 // service, backend address, service port and backend port. The address implies
 // the IP family.
 func TargetKey(t lb.Target) string {
-	key := targetsPrefix(t.Port.Service) + t.Address.String() + "|" + t.Port.Port + "/" + string(t.Port.Protocol) + "|" + strconv.Itoa(int(t.Number))
+	key := targetsPrefix(t.Port.Service) + t.Address.String() + "|" + t.Port.Port + "/" + string(t.Port.Protocol) +
+		"|" + strconv.Itoa(int(t.Number))
 	if t.Port.NodeLocal {
 		key += "|node-local"
 	}

@@ -173,7 +173,8 @@ func checkSecret(file string) error {
 	case err != nil:
 		return fmt.Errorf("pki: %w", err)
 	case info.Mode().Perm()&0o077 != 0:
-		return fmt.Errorf("pki: %s has mode %04o, so others can read it: run chmod 600 %s, and create a new CA if the key may have leaked",
+		return fmt.Errorf("pki: %s has mode %04o, so others can read it: run chmod 600 %s, "+
+			"and create a new CA if the key may have leaked",
 			file, info.Mode().Perm(), file)
 	}
 	return nil
@@ -244,7 +245,8 @@ func (f files) requireExisting(dir string) error {
 		return err
 	}
 	if p.Cert == nil || p.Key == nil {
-		return fmt.Errorf("pki: %s has %s.crt but not its key, so it cannot sign, and %s or %s is missing: have the CA's owner issue them, or provide the CA key",
+		return fmt.Errorf("pki: %s has %s.crt but not its key, so it cannot sign, and %s or %s is missing: "+
+			"have the CA's owner issue them, or provide the CA key",
 			dir, FileAuthority, filepath.Base(f.cert), filepath.Base(f.key))
 	}
 	if _, err := p.TLS(); err != nil {

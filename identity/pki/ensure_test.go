@@ -55,7 +55,10 @@ func TestEnsure(t *testing.T) {
 			t.Error(err)
 		}
 	}
-	modes := map[string]os.FileMode{".": 0o700, "ca.key": 0o600, "server.key": 0o600, "agent.key": 0o600, "ca.crt": 0o644, "server.crt": 0o644, "agent.crt": 0o644}
+	modes := map[string]os.FileMode{
+		".": 0o700, "ca.key": 0o600, "server.key": 0o600, "agent.key": 0o600, "ca.crt": 0o644, "server.crt": 0o644,
+		"agent.crt": 0o644,
+	}
 	for name, want := range modes {
 		if info := must(os.Stat(d.file(name)))(t); info.Mode().Perm() != want {
 			t.Errorf("%s has mode %o", name, info.Mode().Perm())
@@ -86,7 +89,8 @@ func TestEnsureRenewsWhatIsDue(t *testing.T) {
 	if again.Fingerprint() != first.Fingerprint() {
 		t.Error("the authority has changed")
 	}
-	if err := handshake(t, first, d.pair(FileServer), d.pair(FileAgent), "172.29.1.2", late.Add(80*24*time.Hour)); err != nil {
+	if err := handshake(t, first, d.pair(FileServer), d.pair(FileAgent), "172.29.1.2",
+		late.Add(80*24*time.Hour)); err != nil {
 		t.Error("after the renewal:", err)
 	}
 }
@@ -127,7 +131,9 @@ func TestEnsureAfterACrash(t *testing.T) {
 		next := must(NewAuthority("east", start))(t)
 		p := Pair{next.CertPEM(), next.KeyPEM()}
 		if name != FileAuthority {
-			p = must(a.Issue(Request{User: FileServer, Server: true, Hosts: serverHosts([]string{"172.29.1.2"})}, start))(t)
+			p = must(a.Issue(Request{
+				User: FileServer, Server: true, Hosts: serverHosts([]string{"172.29.1.2"}),
+			}, start))(t)
 		}
 		f := filesOf(d.path, name)
 		if err := writeNew(f.key, p.Key, 0o600); err != nil {
@@ -205,7 +211,8 @@ func TestEnsureAgent(t *testing.T) {
 		return d.pair(FileAgent).Cert
 	}
 	first := ensure(a, start)
-	if cert := must(ParseCert(first))(t); cert.Subject.CommonName != UserAgent || cert.CheckSignatureFrom(a.Cert) != nil || !bytes.Equal(d.read("ca.crt"), a.CertPEM()) {
+	if cert := must(ParseCert(first))(t); cert.Subject.CommonName != UserAgent ||
+		cert.CheckSignatureFrom(a.Cert) != nil || !bytes.Equal(d.read("ca.crt"), a.CertPEM()) {
 		t.Errorf("the certificate is %q's", cert.Subject)
 	}
 	if !bytes.Equal(first, ensure(a, start.Add(24*time.Hour))) {
@@ -215,7 +222,8 @@ func TestEnsureAgent(t *testing.T) {
 		t.Error("not renewed what is due")
 	}
 	other := newTestAuthority(t)
-	if cert := must(ParseCert(ensure(other, start)))(t); cert.CheckSignatureFrom(other.Cert) != nil || !bytes.Equal(d.read("ca.crt"), other.CertPEM()) {
+	if cert := must(ParseCert(ensure(other, start)))(t); cert.CheckSignatureFrom(other.Cert) != nil ||
+		!bytes.Equal(d.read("ca.crt"), other.CertPEM()) {
 		t.Error("kept what another authority has signed")
 	}
 	if entries := must(os.ReadDir(d.path))(t); len(entries) != 3 {

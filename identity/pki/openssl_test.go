@@ -17,7 +17,9 @@ func openssl(t *testing.T, args ...string) (cert, key []byte) {
 	testenv.Tools(t, "openssl")
 	dir := t.TempDir()
 	certFile, keyFile := filepath.Join(dir, "ca.crt"), filepath.Join(dir, "ca.key")
-	args = append([]string{"req", "-x509", "-nodes", "-subj", "/CN=our own", "-keyout", keyFile, "-out", certFile}, args...)
+	args = append([]string{
+		"req", "-x509", "-nodes", "-subj", "/CN=our own", "-keyout", keyFile, "-out", certFile,
+	}, args...)
 	if out, err := exec.Command("openssl", args...).CombinedOutput(); err != nil {
 		t.Fatalf("openssl %q: %v\n%s", args, err, out)
 	}
@@ -51,7 +53,8 @@ func TestAuthorityOfOpenSSL(t *testing.T) {
 			t.Errorf("%s: got %v, want %q", tc.name, err, tc.want)
 		}
 		if tc.want == "" && err == nil {
-			if err := a.Try("peering.east.causeway", a.Cert.NotAfter.Add(time.Second)); err == nil || !strings.Contains(err.Error(), "the CA expired") {
+			if err := a.Try("peering.east.causeway", a.Cert.NotAfter.Add(time.Second)); err == nil ||
+				!strings.Contains(err.Error(), "the CA expired") {
 				t.Errorf("%s, expired: %v", tc.name, err)
 			}
 		}

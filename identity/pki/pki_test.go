@@ -32,14 +32,18 @@ func verify(t testing.TB, a *Authority, cert []byte, host string, usage x509.Ext
 	t.Helper()
 	roots := x509.NewCertPool()
 	roots.AddCert(a.Cert)
-	_, err := must(ParseCert(cert))(t).Verify(x509.VerifyOptions{Roots: roots, DNSName: host, CurrentTime: at, KeyUsages: []x509.ExtKeyUsage{usage}})
+	_, err := must(ParseCert(cert))(t).Verify(x509.VerifyOptions{
+		Roots: roots, DNSName: host, CurrentTime: at, KeyUsages: []x509.ExtKeyUsage{usage},
+	})
 	return err
 }
 
 // TestHandshake runs mTLS handshakes between a server and a client.
 func TestHandshake(t *testing.T) {
 	a, other := newTestAuthority(t), newTestAuthority(t)
-	server := must(a.Issue(Request{User: FileServer, Server: true, Hosts: []string{"store.east", "172.29.1.2", "::1"}}, start))(t)
+	server := must(a.Issue(Request{
+		User: FileServer, Server: true, Hosts: []string{"store.east", "172.29.1.2", "::1"},
+	}, start))(t)
 	client := must(a.Issue(Request{User: UserAgent}, start))(t)
 	foreign := must(other.Issue(Request{User: UserAgent}, start))(t)
 	for _, tc := range []struct {
@@ -77,10 +81,13 @@ func handshake(t *testing.T, a *Authority, server, client Pair, host string, at 
 	go func() {
 		defer serverEnd.Close()
 		served <- tls.Server(serverEnd, &tls.Config{
-			Certificates: []tls.Certificate{must(server.TLS())(t)}, ClientCAs: roots, ClientAuth: tls.RequireAndVerifyClientCert, Time: clock,
+			Certificates: []tls.Certificate{must(server.TLS())(t)}, ClientCAs: roots,
+			ClientAuth: tls.RequireAndVerifyClientCert, Time: clock,
 		}).Handshake()
 	}()
-	c := tls.Client(clientEnd, &tls.Config{Certificates: []tls.Certificate{must(client.TLS())(t)}, RootCAs: roots, ServerName: host, Time: clock})
+	c := tls.Client(clientEnd, &tls.Config{
+		Certificates: []tls.Certificate{must(client.TLS())(t)}, RootCAs: roots, ServerName: host, Time: clock,
+	})
 	if err := c.Handshake(); err != nil {
 		return err
 	}
@@ -98,7 +105,8 @@ func TestAuthorityOnlySignsLeaves(t *testing.T) {
 	}
 	// A leaf certificate cannot sign others.
 	leaf := must(a.Issue(Request{User: "x"}, start))(t)
-	if _, err := ParseAuthority(leaf.Cert, leaf.Key); err == nil || !strings.Contains(err.Error(), "not a CA certificate") {
+	if _, err := ParseAuthority(leaf.Cert, leaf.Key); err == nil ||
+		!strings.Contains(err.Error(), "not a CA certificate") {
 		t.Errorf("leaf as authority: %v", err)
 	}
 	client := must(ParseCert(leaf.Cert))(t)
@@ -117,7 +125,8 @@ func TestLeafEndsWithItsAuthority(t *testing.T) {
 	if !leaf.NotAfter.Equal(a.Cert.NotAfter) {
 		t.Errorf("ends %s, the authority %s", leaf.NotAfter, a.Cert.NotAfter)
 	}
-	if _, err := a.Issue(Request{User: "x"}, a.Cert.NotAfter.Add(time.Second)); err == nil || !strings.Contains(err.Error(), "the CA expired") {
+	if _, err := a.Issue(Request{User: "x"}, a.Cert.NotAfter.Add(time.Second)); err == nil ||
+		!strings.Contains(err.Error(), "the CA expired") {
 		t.Errorf("issue by an expired authority: %v", err)
 	}
 }
@@ -125,7 +134,8 @@ func TestLeafEndsWithItsAuthority(t *testing.T) {
 func TestParseAuthority(t *testing.T) {
 	a, b := newTestAuthority(t), newTestAuthority(t)
 	again := must(ParseAuthority(a.CertPEM(), a.KeyPEM()))(t)
-	if again.Fingerprint() != a.Fingerprint() || !bytes.Equal(again.KeyPEM(), a.KeyPEM()) || len(a.Fingerprint().String()) != 64 {
+	if again.Fingerprint() != a.Fingerprint() || !bytes.Equal(again.KeyPEM(), a.KeyPEM()) ||
+		len(a.Fingerprint().String()) != 64 {
 		t.Error("the authority that was written is not the one that is read")
 	}
 	if a.Fingerprint() == b.Fingerprint() {
@@ -176,10 +186,12 @@ func TestRequestSaysNothingOfItsOwn(t *testing.T) {
 	a := newTestAuthority(t)
 	key := must(newKey())(t)
 	der := must(x509.CreateCertificateRequest(rand.Reader, &x509.CertificateRequest{
-		Subject: pkix.Name{CommonName: "root"}, DNSNames: []string{"store.east"}, IPAddresses: []net.IP{{172, 29, 1, 2}},
+		Subject: pkix.Name{CommonName: "root"}, DNSNames: []string{"store.east"},
+		IPAddresses: []net.IP{{172, 29, 1, 2}},
 	}, key))(t)
 	cert := must(ParseCert(must(a.Sign(encode(pemRequest, der), Request{User: "peer-west-aaaaaaaa"}, start))(t)))(t)
-	if cert.Subject.CommonName != "peer-west-aaaaaaaa" || len(cert.DNSNames) != 0 || len(cert.IPAddresses) != 0 || cert.IsCA {
+	if cert.Subject.CommonName != "peer-west-aaaaaaaa" || len(cert.DNSNames) != 0 ||
+		len(cert.IPAddresses) != 0 || cert.IsCA {
 		t.Errorf("%q for %v %v, CA %v", cert.Subject, cert.DNSNames, cert.IPAddresses, cert.IsCA)
 	}
 }
@@ -193,7 +205,8 @@ func TestBadRequestsAreRefused(t *testing.T) {
 	block, _ := pem.Decode(good)
 	forged := bytes.Clone(block.Bytes)
 	forged[len(forged)-1] ^= 1
-	weak := must(x509.CreateCertificateRequest(rand.Reader, &x509.CertificateRequest{}, must(rsa.GenerateKey(rand.Reader, 2048))(t)))(t)
+	weak := must(x509.CreateCertificateRequest(rand.Reader, &x509.CertificateRequest{},
+		must(rsa.GenerateKey(rand.Reader, 2048))(t)))(t)
 	ok := Request{User: "peer-west-aaaaaaaa"}
 	for _, tc := range []struct {
 		name    string
@@ -223,7 +236,9 @@ func TestBadRequestsAreRefused(t *testing.T) {
 func TestDue(t *testing.T) {
 	a := newTestAuthority(t)
 	cert := must(ParseCert(must(a.Issue(Request{User: "x"}, start))(t).Cert))(t)
-	for after, want := range map[time.Duration]bool{0: false, 59 * 24 * time.Hour: false, 61 * 24 * time.Hour: true, 100 * 24 * time.Hour: true} {
+	for after, want := range map[time.Duration]bool{
+		0: false, 59 * 24 * time.Hour: false, 61 * 24 * time.Hour: true, 100 * 24 * time.Hour: true,
+	} {
 		if got := Due(cert, start.Add(after)); got != want {
 			t.Errorf("after %s: due %v", after, got)
 		}
@@ -243,7 +258,9 @@ func TestPeerUser(t *testing.T) {
 			t.Error(err)
 		}
 	}
-	for _, user := range []string{"", "agent", "root", "peer-", "peer-west", "peer--aaaaaaaa", "peer-west-aaaaaaa1", "peer-west-AAAAAAAA", "peer-west-aaaaaaaaa", "peer-West-aaaaaaaa", "peer-west-", "peer--west-aaaaaaaa", "xpeer-west-aaaaaaaa"} {
+	for _, user := range []string{
+		"", "agent", "root", "peer-", "peer-west", "peer--aaaaaaaa", "peer-west-aaaaaaa1", "peer-west-AAAAAAAA", "peer-west-aaaaaaaaa", "peer-West-aaaaaaaa", "peer-west-", "peer--west-aaaaaaaa", "xpeer-west-aaaaaaaa",
+	} {
 		if got, ok := ClusterOf(user); ok {
 			t.Errorf("ClusterOf(%q) = %q", user, got)
 		}
@@ -268,7 +285,8 @@ func FuzzParse(f *testing.F) {
 				Due(cert, start)
 			}
 			if cert, err := a.Sign(text, Request{User: "peer-west-aaaaaaaa"}, start); err == nil {
-				if signed, err := ParseCert(cert); err != nil || signed.Subject.CommonName != "peer-west-aaaaaaaa" || signed.IsCA {
+				if signed, err := ParseCert(cert); err != nil ||
+					signed.Subject.CommonName != "peer-west-aaaaaaaa" || signed.IsCA {
 					t.Errorf("signed %v, %v", signed, err)
 				}
 			}

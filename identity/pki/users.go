@@ -58,7 +58,8 @@ func NodeOf(user string) (node string, ok bool) {
 
 func checkCluster(cluster string) error {
 	if !clusterName().MatchString(cluster) {
-		return fmt.Errorf("pki: cluster name %.70q: want 1 to 63 lower case letters, digits and hyphens, with no hyphen at either end", cluster)
+		return fmt.Errorf("pki: cluster name %.70q: want 1 to 63 lower case letters, digits and hyphens, "+
+			"with no hyphen at either end", cluster)
 	}
 	return nil
 }

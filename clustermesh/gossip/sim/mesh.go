@@ -145,7 +145,8 @@ func (w mesh) stale(r *rand.Rand, m poolModel) int {
 	interval, after := steps(m.ProbeInterval), steps(w.timing.ClusterStale)
 	look := r.IntN(steps(idleStepInterval))
 	ago := r.IntN(interval) + interval*geometric(r, w.answered(m))
-	return w.meshDelay - ago%(after+look+2*w.meshDelay) + after + look // replies sent before the failure arrive after it
+	// Replies sent before the failure arrive after it.
+	return w.meshDelay - ago%(after+look+2*w.meshDelay) + after + look
 }
 
 // answered returns the fraction of a speaker's probes that are answered by

@@ -164,7 +164,11 @@ var errNoName = errors.New("members are found by name here")
 
 func (t *transport) WriteTo([]byte, string) (time.Time, error)           { return time.Time{}, errNoName }
 func (t *transport) DialTimeout(string, time.Duration) (net.Conn, error) { return nil, errNoName }
-func (t *transport) count(b int)                                         { t.sent.Add(1); t.bytes.Add(int64(b + headerBytes)) }
+
+func (t *transport) count(b int) {
+	t.sent.Add(1)
+	t.bytes.Add(int64(b + headerBytes))
+}
 func (t *transport) WriteToAddress(b []byte, a memberlist.Address) (time.Time, error) {
 	to, err := t.net.find(a)
 	now := time.Now()

@@ -45,7 +45,9 @@ type deathLog struct {
 const episodeGap = 2 * time.Second
 
 func newDeathLog() *deathLog {
-	return &deathLog{declared: map[string]map[string]time.Time{}, last: map[string]time.Time{}, changed: make(chan struct{}, 1)}
+	return &deathLog{
+		declared: map[string]map[string]time.Time{}, last: map[string]time.Time{}, changed: make(chan struct{}, 1),
+	}
 }
 
 func (d *deathLog) record(accused, by string) {

@@ -148,7 +148,8 @@ func (o Options) checkRest() error {
 func (o Options) checkProfile(p gossip.Profile) error {
 	switch {
 	case p.SuspicionMult < 1 || p.SuspicionMult > 2:
-		return fmt.Errorf("suspicion multiplier %d: the model knows 1 and 2, with which memberlist does not wait for others to confirm",
+		return fmt.Errorf("suspicion multiplier %d: the model knows 1 and 2, "+
+			"with which memberlist does not wait for others to confirm",
 			p.SuspicionMult)
 	case p.ProbeInterval < 4*step || p.ProbeInterval > time.Minute:
 		return fmt.Errorf("probe interval %v: it must be %v to 1m", p.ProbeInterval, 4*step)
@@ -215,7 +216,9 @@ func (o Options) simulate(ctx context.Context, row *Row) error {
 			return ctx.Err()
 		}
 		d := w.killNode(r)
-		accused, detected, everywhere = append(accused, d.accused), append(detected, d.verdict), append(everywhere, d.everywhere)
+		accused = append(accused, d.accused)
+		detected = append(detected, d.verdict)
+		everywhere = append(everywhere, d.everywhere)
 		if d.missed {
 			missed++
 		}

@@ -31,7 +31,9 @@ func TestModelAgreesWithRealMembers(t *testing.T) {
 	o.Trials = 1000
 	model := o.modelOf(20, 0.05)
 	bubble.Test(t, func(t *testing.T) {
-		real, err := experiment{members: 20, pools: 2, deaths: 5, loss: 0.05, rtt: o.RTT, idle: 8 * time.Second, profile: o.Cluster}.run(t.Context())
+		real, err := experiment{
+			members: 20, pools: 2, deaths: 5, loss: 0.05, rtt: o.RTT, idle: 8 * time.Second, profile: o.Cluster,
+		}.run(t.Context())
 		if err != nil {
 			t.Fatal(err)
 		}
@@ -47,7 +49,8 @@ func TestModelAgreesWithRealMembers(t *testing.T) {
 		} {
 			t.Logf("%s: model %.0f, real %.0f", c.what, c.model, c.real)
 			if !near(c.model, c.real, c.share) {
-				t.Errorf("%s: the model says %.0f, real members %.0f: more than %.0f %% apart", c.what, c.model, c.real, 100*c.share)
+				t.Errorf("%s: the model says %.0f, real members %.0f: more than %.0f %% apart",
+					c.what, c.model, c.real, 100*c.share)
 			}
 		}
 		time.Sleep(time.Minute) // let memberlist's timers expire before the fake clock stops
@@ -93,7 +96,8 @@ func TestBounds(t *testing.T) {
 		o := Defaults()
 		o.Nodes, o.Clusters, o.Loss, o.Trials = []int{size.nodes}, []int{size.clusters}, []float64{0, 0.01}, 400
 		for _, r := range simulated(t, o) {
-			if r.Everywhere.P99 > size.everywhere || r.ClusterEverywhere != nil && r.ClusterEverywhere.P99 > 5000 || r.FalseQuarantinesPerDay > 1e-6 {
+			if r.Everywhere.P99 > size.everywhere || r.ClusterEverywhere != nil && r.ClusterEverywhere.P99 > 5000 ||
+				r.FalseQuarantinesPerDay > 1e-6 {
 				t.Errorf("%d nodes, loss %v: %+v", r.Nodes, r.Loss, r)
 			}
 		}
@@ -126,7 +130,8 @@ func TestBinomial(t *testing.T) {
 		mean, variance := float64(c.n)*c.p, float64(c.n)*c.p*(1-c.p)
 		got := sum / draws
 		if math.Abs(got-mean) > 5*math.Sqrt(variance/draws) || !near(squares/draws-got*got, variance, 0.15) {
-			t.Errorf("%d trials of %v: mean %v, variance %v; want %v, %v", c.n, c.p, got, squares/draws-got*got, mean, variance)
+			t.Errorf("%d trials of %v: mean %v, variance %v; want %v, %v",
+				c.n, c.p, got, squares/draws-got*got, mean, variance)
 		}
 	}
 }

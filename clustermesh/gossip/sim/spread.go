@@ -183,7 +183,9 @@ const maxStallSteps = 200
 const maxBitmapPool = 4096
 
 func newPropagation(r *rand.Rand, m poolModel) *propagation {
-	s := &propagation{m: m, r: r, unknown: m.live, cohorts: make([][]int, m.phases()), arrivals: make([]sends, m.delay+1)}
+	s := &propagation{
+		m: m, r: r, unknown: m.live, cohorts: make([][]int, m.phases()), arrivals: make([]sends, m.delay+1),
+	}
 	ticks := m.ticks()
 	counts := make([]int, ticks*len(s.cohorts))
 	for i := range s.cohorts {

@@ -11,9 +11,11 @@ import (
 // Shop returns a cluster's declaration of the service default/shop.
 func Shop(cluster string, id uint8, ip string, change ...func(*lb.Service)) lb.Service {
 	s := lb.Service{
-		Cluster: cluster, ClusterID: id, Name: lb.Name{Namespace: "default", Name: "shop"}, Global: true, Shared: true, Affinity: lb.AffinityNone,
-		ClusterIPs: []netip.Addr{netip.MustParseAddr(ip)}, Ports: []lb.ServicePort{{Protocol: lb.TCP, Port: 80, TargetPort: 8080}},
-		Selector: map[string]string{"app": "shop"},
+		Cluster: cluster, ClusterID: id, Name: lb.Name{Namespace: "default", Name: "shop"}, Global: true, Shared: true,
+		Affinity:   lb.AffinityNone,
+		ClusterIPs: []netip.Addr{netip.MustParseAddr(ip)},
+		Ports:      []lb.ServicePort{{Protocol: lb.TCP, Port: 80, TargetPort: 8080}},
+		Selector:   map[string]string{"app": "shop"},
 	}
 	for _, c := range change {
 		c(&s)
@@ -24,7 +26,8 @@ func Shop(cluster string, id uint8, ip string, change ...func(*lb.Service)) lb.S
 // Backend returns a backend of default/shop with the given cluster and IP.
 func Backend(cluster string, id uint8, ip string) lb.Backend {
 	return lb.Backend{
-		Cluster: cluster, ClusterID: id, Service: lb.Name{Namespace: "default", Name: "shop"}, Address: netip.MustParseAddr(ip), Node: "node1", Slice: "node1",
+		Cluster: cluster, ClusterID: id, Service: lb.Name{Namespace: "default", Name: "shop"},
+		Address: netip.MustParseAddr(ip), Node: "node1", Slice: "node1",
 		Ports: []lb.BackendPort{{Protocol: lb.TCP, Port: 8080}},
 	}
 }

@@ -40,7 +40,9 @@ func Run(t *testing.T, task func(context.Context) error) {
 }
 
 // Until waits for a condition, re-evaluating it whenever the table changes.
-func Until[T any](t *testing.T, tables *table.Tables, rows table.Table[T], what string, condition func(statedb.ReadTxn) bool) {
+func Until[T any](
+	t *testing.T, tables *table.Tables, rows table.Table[T], what string, condition func(statedb.ReadTxn) bool,
+) {
 	t.Helper()
 	deadline := time.After(Patience)
 	for {
