@@ -45,18 +45,11 @@ func (c *client) acknowledged() {
 
 // memory returns the bytes that the stream holds of its request and response.
 func (s *stream) memory() int {
-	size := s.headerSize + cap(s.body) + len(s.down.blocks)*maxFrame
+	size := s.req.headerSize + cap(s.body.buf) + len(s.down.blocks)*maxFrame
 	if s.relay != nil {
 		size += relayMemory
 	}
 	return size
-}
-
-// trim frees the request buffer of a stream that has gone quiet.
-func (s *stream) trim(now time.Time) {
-	if len(s.body) == 0 && cap(s.body) > len(s.someBody) && now.Sub(s.moved) > sweepEvery {
-		s.body = s.someBody[:0]
-	}
 }
 
 // shed resets streams that hold more than their share until the connection is

@@ -148,14 +148,14 @@ func (c *client) headers(b *batch, id uint32, last bool, fields []hpack.HeaderFi
 		return c.refuse(b, id, codeRefused)
 	}
 	s, route := c.newStream(fields)
-	s.id, s.clientEnd, s.headerSize = id, last, c.listSize
+	s.id, s.clientEnd, s.req.headerSize = id, last, c.listSize
 	defer s.mu.Unlock()
 	s.done = true // until admitted, for stale references from its previous use
-	if !s.parse() && !tooLarge {
+	if !s.req.parse() && !tooLarge {
 		return c.refuse(b, id, codeProtocol)
 	}
-	c.grpcClient = c.grpcClient || s.grpc
-	if last && s.length > 0 {
+	c.grpcClient = c.grpcClient || s.req.grpc
+	if last && s.req.length > 0 {
 		return c.refuse(b, id, codeProtocol)
 	}
 	c.mu.Lock()
@@ -248,10 +248,10 @@ func (c *client) trailers(b *batch, id uint32, last bool, fields []hpack.HeaderF
 	}
 	s.mu.Lock()
 	ended := s.clientEnd
-	if !ended && last && validTrailers(fields) && (s.length < 0 || s.got == s.length) {
+	if !ended && last && validTrailers(fields) && (s.req.length < 0 || s.got == s.req.length) {
 		s.clientEnd = true
-		s.trailers = append([]hpack.HeaderField(nil), fields...)
-		s.screenTrailers()
+		s.req.trailers = append([]hpack.HeaderField(nil), fields...)
+		s.req.screenTrailers(s.plan())
 		s.mirror(nil)
 		s.pumpUp(b)
 		s.mu.Unlock()
@@ -275,7 +275,7 @@ func (c *client) data(b *batch, id uint32, last bool, data []byte, padding int) 
 	s.mu.Lock()
 	bad := codeNone
 	s.got += int64(len(data))
-	if last && s.committed && s.got < s.length {
+	if last && s.committed && s.got < s.req.length {
 		// The client has seen a response and abandoned the upload, as curl
 		// does. The backend must not take the partial body as complete.
 		s.gaveUp, last = true, false
@@ -288,7 +288,7 @@ func (c *client) data(b *batch, id uint32, last bool, data []byte, padding int) 
 		return nil
 	case s.upOutstanding+len(data)+padding > streamWindow(c.limits):
 		bad = codeFlow
-	case s.length >= 0 && (s.got > s.length || last && s.got != s.length):
+	case s.req.length >= 0 && (s.got > s.req.length || last && s.got != s.req.length):
 		bad = codeProtocol
 	}
 	if bad != codeNone {
@@ -304,7 +304,7 @@ func (c *client) data(b *batch, id uint32, last bool, data []byte, padding int) 
 		return nil
 	}
 	s.mirror(data)
-	s.takeBody(data)
+	s.body.add(data, streamWindow(c.limits))
 	s.giveBackUp(b, padding)
 	s.pumpUp(b)
 	s.mu.Unlock()
@@ -330,8 +330,8 @@ func (c *client) reset(b *batch, id uint32, _ code) *fault {
 // legitimate cancellation. A short deadline lowers the threshold.
 func (s *stream) early(now time.Time) bool {
 	age := time.Second
-	if s.timeout > 0 {
-		age = min(age, max(s.timeout/2, sweepEvery))
+	if s.req.timeout > 0 {
+		age = min(age, max(s.req.timeout/2, sweepEvery))
 	}
 	return !s.committed && now.Sub(s.record.Began) < age
 }

@@ -33,15 +33,15 @@ func (w *scratch) release() { scratches.Put(w) }
 func (r *relay) appendHead(out []byte) []byte {
 	s := r.s
 	forwarded := s.query.Request
-	out = append(append(append(out, s.method...), ' '), forwarded.Path()...)
+	out = append(append(append(out, s.req.method...), ' '), forwarded.Path()...)
 	out = append(append(append(out, " HTTP/1.1\r\nHost: "...), forwarded.Host()...), "\r\n"...)
 	cookies, announced := false, false
-	for i := range s.fields {
-		switch f := &s.fields[i]; {
+	for i := range s.req.fields {
+		switch f := &s.req.fields[i]; {
 		case f.Name[0] == ':', f.Name == "content-length":
 		case f.Name == "cookie":
 			if !cookies {
-				out, cookies = appendCookies(out, s.fields[i:]), true
+				out, cookies = appendCookies(out, s.req.fields[i:]), true
 			}
 		case f.Name == "te":
 			out = append(out, "TE: trailers\r\nConnection: TE\r\n"...)
@@ -50,12 +50,12 @@ func (r *relay) appendHead(out []byte) []byte {
 			out = appendField(out, f)
 		}
 	}
-	length := s.length
-	if length < 0 && s.clientEnd && (s.got > 0 || s.method == "POST" || s.method == "PUT" || s.method == "PATCH") {
+	length := s.req.length
+	if length < 0 && s.clientEnd && (s.got > 0 || s.req.method == "POST" || s.req.method == "PUT" || s.req.method == "PATCH") {
 		length = s.got
 	}
 	// HTTP/1 has trailers only after chunks.
-	r.chunked = s.trailers != nil || !s.clientEnd && (length < 0 || announced)
+	r.chunked = s.req.trailers != nil || !s.clientEnd && (length < 0 || announced)
 	switch {
 	case r.chunked:
 		out = append(out, "Transfer-Encoding: chunked\r\n"...)
@@ -85,23 +85,21 @@ func appendCookies(out []byte, fields []hpack.HeaderField) []byte {
 // lock is held.
 func (r *relay) appendBody(b *batch, out []byte) []byte {
 	s := r.s
-	if part := s.body[s.upOff:]; len(part) > 0 {
+	if part := s.body.unsent(); len(part) > 0 {
 		if r.chunked {
 			out = append(strconv.AppendInt(out, int64(len(part)), 16), "\r\n"...)
 			out = append(append(out, part...), "\r\n"...)
 		} else {
 			out = append(out, part...)
 		}
-		s.moved, s.upOff = time.Now(), len(s.body)
-		if !s.kept {
-			s.forgetSent()
-		}
+		s.timers.moved = time.Now()
+		s.body.advance(len(part))
 		s.giveBackUp(b, len(part))
 	}
 	if s.upEnd = s.clientEnd; s.upEnd && r.chunked {
 		out = append(out, "0\r\n"...)
-		for i := range s.trailers {
-			if f := &s.trailers[i]; http1.AllowedTrailer(bytesOf(f.Name)) {
+		for i := range s.req.trailers {
+			if f := &s.req.trailers[i]; http1.AllowedTrailer(bytesOf(f.Name)) {
 				out = appendField(out, f)
 			}
 		}

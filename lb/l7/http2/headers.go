@@ -2,14 +2,9 @@ package http2
 
 import (
 	"strconv"
-	"strings"
 	"time"
 
 	"golang.org/x/net/http2/hpack"
-
-	"causeway/internal/routing"
-	"causeway/lb/l7/balance"
-	"causeway/lb/l7/exchange"
 )
 
 // nameByte marks the bytes allowed in a field name: token characters except
@@ -58,132 +53,6 @@ func validTrailers(fields []hpack.HeaderField) bool {
 		}
 	}
 	return true
-}
-
-// parse reads a request's fields, and reports whether they are well-formed (RFC
-// 9113, 8.3.1).
-func (s *stream) parse() bool {
-	s.length = -1
-	s.forwarded, s.proto = -1, false
-	pseudo := 0
-	for i := range s.fields {
-		f := &s.fields[i]
-		if f.Name != "" && f.Name[0] == ':' {
-			if pseudo != i || !validValue(f.Value) {
-				return false
-			}
-			pseudo++
-			var to *string
-			switch f.Name {
-			case ":method":
-				to = &s.method
-			case ":path":
-				to = &s.path
-			case ":scheme":
-				to = &s.scheme
-			case ":authority":
-				to = &s.authority
-			default:
-				return false
-			}
-			if *to != "" {
-				return false
-			}
-			*to = f.Value
-			continue
-		}
-		if !validField(f) {
-			return false
-		}
-		switch f.Name {
-		case "content-length":
-			n, err := strconv.ParseUint(f.Value, 10, 62)
-			if err != nil || f.Value[0] == '+' || s.length >= 0 && s.length != int64(n) {
-				return false
-			}
-			s.length = int64(n)
-		case "authorization", "proxy-authorization":
-			s.private = s.private || exchange.BindsConnection(strings.TrimLeft(f.Value, " \t"))
-		case "content-type":
-			s.grpc = isGRPC(f.Value)
-		case "grpc-timeout":
-			s.timeout = parseTimeout(f.Value)
-		case "host":
-			if s.authority == "" {
-				s.host = f.Value
-			}
-		case "traceparent":
-			s.trace = f.Value
-		case "x-forwarded-for":
-			s.forwarded = i
-		case "x-forwarded-proto":
-			s.proto = true
-		}
-	}
-	if s.method == "CONNECT" {
-		return s.path == "" && s.scheme == "" && s.authority != ""
-	}
-	return s.method != "" && s.scheme != "" && s.path != "" &&
-		(s.path[0] == '/' || s.path == "*" && s.method == "OPTIONS")
-}
-
-// hash sets the query's hash from the route's header or cookie.
-func (s *stream) hash() {
-	header, cookie := s.record.Port.HashKey()
-	if header == "" && cookie == "" || s.query.Sticky {
-		return
-	}
-	if header != "" {
-		if v := s.query.Request.Field(header); v != nil {
-			s.query.Hash, s.query.Hashed = balance.Hash(v), true
-		}
-		return
-	}
-	for i := range s.fields {
-		if f := &s.fields[i]; f.Name == "cookie" {
-			if v, ok := cookieValue(f.Value, cookie); ok {
-				s.query.Hash, s.query.Hashed = balance.Hash(bytesOf(v)), true
-				return
-			}
-		}
-	}
-}
-
-// Method implements [exchange.Request].
-func (s *stream) Method() []byte { return bytesOf(s.method) }
-func (s *stream) Path() []byte   { return bytesOf(s.path) }
-func (s *stream) Host() []byte {
-	if s.authority == "" {
-		return bytesOf(s.host)
-	}
-	return bytesOf(s.authority)
-}
-func (s *stream) Field(name string) (value []byte) {
-	if s.c.x.Router != nil && name == "host" {
-		return s.Host()
-	}
-	for i := range s.fields {
-		if f := &s.fields[i]; f.Name == name {
-			// An HTTP/1 backend would not see the whitespace around a value.
-			value = routing.JoinField(name, value, bytesOf(strings.Trim(f.Value, " \t")))
-		}
-	}
-	return value
-}
-
-// forward adds the X-Forwarded headers.
-func (s *stream) forward() {
-	if s.c.x.Server != nil {
-		return
-	}
-	if i := s.forwarded; i >= 0 {
-		s.fields[i].Value += ", " + s.c.address
-	} else {
-		s.fields = append(s.fields, hpack.HeaderField{Name: "x-forwarded-for", Value: s.c.address})
-	}
-	if !s.proto {
-		s.fields = append(s.fields, hpack.HeaderField{Name: "x-forwarded-proto", Value: "http"})
-	}
 }
 
 func isGRPC(t string) bool {

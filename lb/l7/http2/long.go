@@ -10,22 +10,6 @@ import "golang.org/x/net/http2/hpack"
 // longHead is the size in bytes above which a header block is large.
 const longHead = 64 << 10
 
-// holdLong reserves memory for a large header block from the client's and the
-// global budget, until the stream ends. It returns false if either is exhausted.
-func (s *stream) holdLong(size int) bool {
-	c := s.c
-	c.mu.Lock()
-	defer c.mu.Unlock()
-	if c.wide+size > widestClient || int(wideNow.Load())+size > widestAll {
-		return false
-	}
-	s.long = true
-	s.downMore += size
-	c.wide += size
-	wideNow.Add(int64(size))
-	return true
-}
-
 // sendLong queues a header block. It returns false if the block must wait for
 // room. c.mu must be held.
 func (c *conn) sendLong(s *stream, fields []hpack.HeaderField, last bool) bool {

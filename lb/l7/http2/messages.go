@@ -36,7 +36,7 @@ func (m *messages) follow(data []byte) {
 // reports Unavailable only if the connection closes. So the proxy closes the
 // connection once no other stream needs it.
 func (s *stream) halt() {
-	if !s.grpc || !s.committed || s.downEnd {
+	if !s.req.grpc || !s.committed || s.downEnd {
 		return
 	}
 	if n := s.messages.begun; n <= s.down.size {

@@ -9,11 +9,11 @@ import (
 // schemes authenticate the connection, so it must not be shared from then on.
 func (s *stream) pin() {
 	c := s.c
-	if s.private && c.pin.Load() == nil {
+	if s.req.private && c.pin.Load() == nil {
 		c.pin.CompareAndSwap(nil, new(exchange.Pin))
 	}
 	pin := c.pin.Load()
-	if s.private = pin != nil; s.private {
+	if s.req.private = pin != nil; s.req.private {
 		pin.Prefer(&s.query, s.record.Port)
 	}
 }
@@ -21,7 +21,7 @@ func (s *stream) pin() {
 // poolFor returns the connections to e that the stream may use.
 func (s *stream) poolFor(e *balance.Endpoint) *pool {
 	pod, env, cfg := s.c.x.Who(), s.c.env, s.plan().BackendTLS()
-	if !s.private {
+	if !s.req.private {
 		return poolOf(e, pod, env, cfg)
 	}
 	for pin := s.c.pin.Load(); ; pin.End() {

@@ -21,12 +21,12 @@ func (c *client) newStream(fields []hpack.HeaderField) (*stream, *route) {
 			some [14]hpack.HeaderField
 		})
 		both.mu.Lock()
-		both.c, both.fields = c, append(both.some[:0], fields...)
+		both.c, both.req.fields = c, append(both.some[:0], fields...)
 		return &both.stream, nil
 	}
 	s, r := c.takeSpare(), routes.Get().(*route)
 	s.mu.Lock()
-	s.streamState = streamState{c: c, fields: append(r.fields[:0], fields...)}
+	s.streamState = streamState{c: c, req: request{fields: append(r.fields[:0], fields...), routed: true}}
 	return s, r
 }
 
@@ -48,7 +48,7 @@ func (r *relay) recycle() {
 	s.mu.Lock()
 	defer s.mu.Unlock()
 	// A spare stream keeps its headers' strings alive, so those must be small.
-	if !s.done || s.record.Retries > 0 || r.uploaded != nil || s.trailers != nil || s.headerSize > mostRemembered {
+	if !s.done || s.record.Retries > 0 || r.uploaded != nil || s.req.trailers != nil || s.req.headerSize > mostRemembered {
 		return
 	}
 	c := s.c

@@ -36,7 +36,7 @@ func (s *stream) startRelay(e *balance.Endpoint) {
 		r = new(relay)
 	}
 	*r = relay{s: s, to: http1.Destination{Endpoint: e, TLS: s.route.plan.TLS, Fresh: s.route.fresh}}
-	if s.private {
+	if s.req.private {
 		r.to.Pin = s.c.pin.Load()
 	}
 	r.moved.L = &s.mu
@@ -117,7 +117,7 @@ func (r *relay) exchange(w *scratch, call *http1.Call) (reuse bool) {
 	}
 	s.mu.Unlock()
 	b.flush()
-	err := call.Ask(w.request, s.method == http.MethodHead, sent)
+	err := call.Ask(w.request, s.req.method == http.MethodHead, sent)
 	for err == nil && call.Status() < http.StatusOK {
 		if !r.inform(w, call) {
 			return false
@@ -218,8 +218,8 @@ func (r *relay) fail(b *batch, fault http1.Fault) {
 	r.stop()
 	// A backend that has closed an idle connection is not to blame, and the budget
 	// is not charged. But it may have executed the request, unless that was unsent.
-	stale := fault == http1.Stale && s.idempotent() && s.attempts < s.record.Port.Route().Options.Retries
-	if s.kept && (stale || fault == http1.Unsent) {
+	stale := fault == http1.Stale && s.req.idempotent() && s.attempts < s.record.Port.Route().Options.Retries
+	if s.body.replayable && (stale || fault == http1.Unsent) {
 		if stale {
 			s.attempts++
 		}
@@ -258,7 +258,7 @@ func (r *relay) upload(conn net.Conn) bool {
 	s := r.s
 	for end := false; !end; {
 		s.mu.Lock()
-		for s.relay == r && s.upOff == len(s.body) && !s.clientEnd {
+		for s.relay == r && s.body.sent == len(s.body.buf) && !s.clientEnd {
 			r.moved.Wait()
 		}
 		if s.relay != r {

@@ -12,12 +12,15 @@ import (
 // answerHead handles a backend's headers or trailers of the given size. It may
 // change fields.
 func (s *stream) answerHead(b *batch, fields []hpack.HeaderField, size int, last bool) {
-	if size > longHead && !s.holdLong(size) {
-		s.local(b, answerTooLarge)
-		return
+	if size > longHead {
+		if !s.extra.reserve(s.c, size) {
+			s.local(b, answerTooLarge)
+			return
+		}
+		s.long = true
 	}
 	if s.route != nil && s.route.timeouts.Idle > 0 {
-		s.moved = time.Now()
+		s.timers.moved = time.Now()
 	}
 	if s.downEnd {
 		s.broken(b)
@@ -47,7 +50,7 @@ func (s *stream) answerHead(b *batch, fields []hpack.HeaderField, size int, last
 	if (failed || s.route != nil) && s.retryAnswer(b, fields, status, last && grpc == 14) {
 		return
 	}
-	bodyless := s.method == "HEAD" || status == 204 || status == 304
+	bodyless := s.req.method == "HEAD" || status == 204 || status == 304
 	if bodyless {
 		length = 0
 	}
@@ -56,13 +59,13 @@ func (s *stream) answerHead(b *batch, fields []hpack.HeaderField, size int, last
 		return
 	}
 	s.answerLength = length
-	s.tryUntil = time.Time{}
+	s.timers.tryUntil = time.Time{}
 	s.record.Status, s.record.GRPC = status, grpc
 	if !last {
 		s.record.GRPC = -1
 	}
-	s.committed, s.kept = true, false
-	s.forgetSent()
+	s.committed, s.body.replayable = true, false
+	s.body.discardSent()
 	fields = edit(fields, s.plan().ResponseEdits())
 	if s.long {
 		s.downHead, s.downEnd = slices.Clone(fields), last

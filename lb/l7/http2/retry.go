@@ -15,7 +15,7 @@ import (
 // otherwise fails it. If counts is set, it charges a retry.
 func (s *stream) again(b *batch, o balance.Outcome, why *failure, counts bool) {
 	s.failed = why
-	if s.committed || !s.kept || counts && !s.charge() {
+	if s.committed || !s.body.replayable || counts && !s.charge() {
 		s.outcome = o
 		s.local(b, why)
 		return
@@ -27,7 +27,7 @@ func (s *stream) again(b *batch, o balance.Outcome, why *failure, counts bool) {
 // charge takes a retry from the route's rule, or else from the port's budget.
 func (s *stream) charge() bool {
 	if rule := s.plan().Retry(); rule != nil {
-		return s.redial.Retry(rule, s.deadline)
+		return s.redial.Retry(rule, s.timers.deadline)
 	}
 	if !s.record.Port.Retry(s.attempts + 1) {
 		return false
@@ -40,7 +40,7 @@ func (s *stream) charge() bool {
 func (s *stream) retry(b *batch, delay time.Duration) {
 	s.record.Retries++
 	if delay = max(delay, s.redial.Backoff()); delay > 0 {
-		s.retryAt, s.tryUntil = time.Since(s.record.Began)+delay, time.Time{}
+		s.timers.retryAt, s.timers.tryUntil = time.Since(s.record.Began)+delay, time.Time{}
 	} else {
 		s.dispatch(b)
 	}
@@ -55,7 +55,7 @@ func (s *stream) unconnected(b *batch, err error) {
 	case errors.Is(err, exchange.ErrHandshake):
 		why = tlsFailed
 	case rule != nil:
-		s.redial.Retry(rule, s.deadline) // Without it, only other backends are tried.
+		s.redial.Retry(rule, s.timers.deadline) // Without it, only other backends are tried.
 	}
 	s.again(b, outcome, why, false)
 }
@@ -72,16 +72,8 @@ func (s *stream) unprocessed(b *batch) {
 	s.again(b, balance.Neutral, refused, false)
 }
 
-func (s *stream) idempotent() bool {
-	switch s.method {
-	case "GET", "HEAD", "OPTIONS", "TRACE", "PUT", "DELETE":
-		return true
-	}
-	return false
-}
-
 // repeatable reports whether a request that may have been executed can be retried.
-func (s *stream) repeatable() bool { return s.idempotent() || s.plan().Retry() != nil }
+func (s *stream) repeatable() bool { return s.req.idempotent() || s.plan().Retry() != nil }
 
 // retryAnswer starts another attempt instead of forwarding a response, if that
 // is configured and possible. unavailable means that the response is gRPC's
@@ -89,7 +81,7 @@ func (s *stream) repeatable() bool { return s.idempotent() || s.plan().Retry() !
 func (s *stream) retryAnswer(b *batch, fields []hpack.HeaderField, status int, unavailable bool) bool {
 	rule := s.plan().Retry()
 	switch {
-	case s.private || !s.kept:
+	case s.req.private || !s.body.replayable:
 		return false
 	case rule != nil:
 		if !rule.Covers(status) {
@@ -97,7 +89,7 @@ func (s *stream) retryAnswer(b *batch, fields []hpack.HeaderField, status int, u
 		}
 	case s.outcome != balance.Failure || !s.clientEnd || !s.upEnd:
 		return false
-	case !s.idempotent() && !(unavailable && s.record.Port.Route().Options.RetryUnavailable):
+	case !s.req.idempotent() && !(unavailable && s.record.Port.Route().Options.RetryUnavailable):
 		return false
 	}
 	var pushback []string
@@ -106,7 +98,7 @@ func (s *stream) retryAnswer(b *batch, fields []hpack.HeaderField, status int, u
 			pushback = append(pushback, f.Value)
 		}
 	}
-	delay, retry := exchange.Pushback(pushback, s.deadline)
+	delay, retry := exchange.Pushback(pushback, s.timers.deadline)
 	if !retry || !s.takeRetry() {
 		return false
 	}

@@ -6,8 +6,6 @@ import (
 	"causeway/lb/l7/balance"
 )
 
-var bodyTooLate = &failure{408, 4, "body timeout", codeCancel}
-
 // stall tracks how long a stream has waited for its client.
 type stall struct {
 	since time.Duration // since the request's start; 0 while not waiting
@@ -18,10 +16,10 @@ type stall struct {
 // exempt, because its streams pause and apply backpressure by design. mu is held.
 func (s *stream) stalled(now time.Time) bool {
 	limit := s.c.limits.StallTimeout
-	if limit <= 0 || s.grpc {
+	if limit <= 0 || s.req.grpc {
 		return false
 	}
-	forBody := !s.committed && !s.clientEnd && s.upOff == len(s.body)
+	forBody := !s.committed && !s.clientEnd && s.body.sent == len(s.body.buf)
 	forWindow := s.committed && (s.down.size > 0 || s.downHead != nil || s.downEnd)
 	age, bytes := max(now.Sub(s.record.Began), 1), s.got+s.record.Out
 	switch {

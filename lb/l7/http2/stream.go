@@ -26,26 +26,16 @@ type streamState struct {
 	c  *client
 	id uint32
 
-	// Set by parse.
-	method, path, scheme, authority, host, trace string
-	grpc, proto, private                         bool
-	forwarded                                    int
-	length, got                                  int64 // declared (-1 if unknown) and received request body bytes
-	timeout                                      time.Duration
-	fields                                       []hpack.HeaderField
-	headerSize                                   int
+	req request
 
 	record   exchange.Record
 	query    balance.Query
 	redial   exchange.Redial
-	deadline time.Time
-	tryUntil time.Time
-	retryAt  time.Duration // offset from the start at which a delayed retry is due, or 0
-	moved    time.Time     // last time that buffered bytes were sent
-	attempts int           // retries taken from the budget
-	refusals int           // attempts that backends refused unprocessed
-	forgiven int           // refusals whose backends may be tried again
-	failed   *failure      // of the last attempt
+	timers   timers
+	attempts int      // retries taken from the budget
+	refusals int      // attempts that backends refused unprocessed
+	forgiven int      // refusals whose backends may be tried again
+	failed   *failure // of the last attempt
 	endpoint *balance.Endpoint
 	sure     bool // the endpoint was not quarantined when chosen
 
@@ -53,15 +43,12 @@ type streamState struct {
 	awaiting context.CancelFunc // set while the plan is incomplete
 
 	// Request direction.
-	clientEnd     bool // the client has ended the request
-	gaveUp        bool // the client abandoned an incomplete body
-	body          []byte
-	someBody      [128]byte
-	upOff         int  // bytes of body sent in this attempt
-	kept          bool // body holds the request body from its start
-	upOutstanding int  // received bytes not yet returned to the client's window
+	clientEnd     bool  // the client has ended the request
+	gaveUp        bool  // the client abandoned an incomplete body
+	got           int64 // body bytes received
+	body          requestBody
+	upOutstanding int // received bytes not yet returned to the client's window
 	upOwed        int
-	trailers      []hpack.HeaderField
 	up            *upstream
 	upID          uint32
 	upAt          int64 // offset of the request in its connection's output
@@ -83,39 +70,13 @@ type streamState struct {
 	downOutstanding int
 	downOwed        int
 	messages        messages // gRPC framing of the backend's response
-	downMore        int      // extra window granted to the backend
-	// gaveBack is the time of the last window update to the backend, or else of
-	// the first forwarded data, relative to the request's start.
-	gaveBack     time.Duration
-	answerLength int64
-	answerGot    int64
-	outcome      balance.Outcome
+	extra           extraWindow
+	answerLength    int64
+	answerGot       int64
+	outcome         balance.Outcome
 
 	stall stall // owned by the sweeper
 }
-
-// failure is a response that the proxy generates.
-type failure struct {
-	status, grpc int
-	text         string
-	reset        code // used if the response has already started
-}
-
-var (
-	noBackend     = &failure{503, 14, "no backend", codeInternal}
-	connectFailed = &failure{503, 14, "connect failed", codeInternal}
-	forbidden     = &failure{403, 7, "denied by policy", codeInternal}
-	overflow      = &failure{503, 14, "overflow", codeInternal}
-	refused       = &failure{503, 14, "backend refused", codeInternal}
-	nodeLost      = &failure{502, 14, "backend's node lost", codeInternal}
-	lost          = &failure{502, 14, "connection lost", codeInternal}
-	broken        = &failure{502, 14, "bad answer", codeInternal}
-	tooLate       = &failure{504, 4, "timeout", codeInternal}
-	// gRPC clients report oversized headers as status 13 (INTERNAL).
-	answerTooLarge = &failure{502, 13, "response headers too large", codeInternal}
-	headTooLarge   = &failure{431, 8, "headers too large", codeInternal}
-	noConnect      = &failure{405, 12, "CONNECT refused", codeInternal}
-)
 
 // bytesOf returns a string's bytes without copying. They must not be modified.
 func bytesOf(v string) []byte {
@@ -125,64 +86,49 @@ func bytesOf(v string) []byte {
 	return unsafe.Slice(unsafe.StringData(v), len(v))
 }
 
-func (s *stream) protocol() exchange.Protocol {
-	if s.grpc {
-		return exchange.GRPC
-	}
-	return exchange.HTTP2
-}
-
 // begin starts a new request. s.mu must be held, as for all the methods below.
 func (s *stream) begin(b *batch, route *route, tooLarge bool) {
 	c := s.c
 	r := &s.record
-	*r = exchange.Record{Protocol: s.protocol(), Client: c.x, Port: c.x.Port, GRPC: -1, Began: time.Now()}
-	s.body, s.kept = s.someBody[:0], true
+	*r = exchange.Record{Protocol: s.req.Protocol(), Client: c.x, Port: c.x.Port, GRPC: -1, Began: time.Now()}
+	s.body.init()
 	s.outcome = balance.Neutral
 	var refusal *failure
 	switch {
 	case tooLarge:
 		refusal = headTooLarge
-	case s.method == "CONNECT":
+	case s.req.method == "CONNECT":
 		refusal = noConnect
 	case route == nil:
-	case s.routable():
+	case s.req.routable():
 		s.beginRouted(b, route)
 		return
 	default:
 		refusal = badRequest
 	}
-	r.Port = c.x.PortOf(s)
+	r.Port = c.x.PortOf(&s.req)
 	c.env.Observer.Begin(r.Port, r.Protocol)
-	s.query = c.x.Query(s)
+	s.query = c.x.Query(&s.req)
 	s.prepare(r.Port.Route().Options.Timeout)
 	if refusal != nil {
 		s.local(b, refusal)
 		return
 	}
-	s.forward()
+	if c.x.Server == nil {
+		s.req.forward(c.address)
+	}
 	s.dispatch(b)
 }
 
 // prepare completes the query, and sets the deadline.
 func (s *stream) prepare(timeout time.Duration) {
 	s.record.Port.Arrived()
-	s.hash()
+	s.req.hash(&s.query, s.record.Port)
 	s.pin()
-	if d := shorter(s.timeout, timeout); d > 0 {
-		s.deadline = s.record.Began.Add(d)
+	if d := shorter(s.req.timeout, timeout); d > 0 {
+		s.timers.deadline = s.record.Began.Add(d)
 	}
 }
-
-func shorter(a, b time.Duration) time.Duration {
-	if a <= 0 || b > 0 && b < a {
-		return b
-	}
-	return a
-}
-
-// late reports whether the request's deadline has passed.
-func (s *stream) late(now time.Time) bool { return !s.deadline.IsZero() && !now.Before(s.deadline) }
 
 // dispatch chooses a backend and sends the request as far as it has arrived.
 func (s *stream) dispatch(b *batch) {
@@ -207,7 +153,7 @@ func (s *stream) dispatch(b *batch) {
 		s.endpoint, s.record.Endpoint = e, e
 		s.sure = !e.Target().Quarantined
 		e.Begin()
-		s.beginAttempt()
+		s.timers.beginAttempt(s.record.Port, s.route)
 		if s.plan().Speaks(lb.AppHTTP1) {
 			s.startRelay(e)
 			return
@@ -228,12 +174,12 @@ func (s *stream) leave(b *batch, o balance.Outcome) {
 		s.endpoint = nil
 	}
 	s.c.mu.Lock()
-	s.narrow()
+	s.extra.release(s.c)
 	s.c.mu.Unlock()
-	s.up, s.upID, s.upOff, s.upEnd, s.upWindow = nil, 0, 0, false, 0
+	s.up, s.upID, s.body.sent, s.upEnd, s.upWindow = nil, 0, 0, false, 0
 	s.down.clear()
 	s.downEnd, s.downOutstanding, s.downOwed = false, 0, 0
-	s.answerGot, s.answerLength, s.gaveBack = 0, -1, 0
+	s.answerGot, s.answerLength, s.extra.updated = 0, -1, 0
 	s.record.GRPC = -1
 }
 
@@ -261,20 +207,6 @@ func (s *stream) release(b *batch) {
 	}
 }
 
-// takeBody buffers part of the request body.
-func (s *stream) takeBody(data []byte) {
-	if len(s.body)+len(data) > streamWindow(s.c.limits) && s.upOff > 0 {
-		s.kept = false
-		s.forgetSent()
-	}
-	s.body = append(s.body, data...)
-}
-
-func (s *stream) forgetSent() {
-	n := copy(s.body, s.body[s.upOff:])
-	s.body, s.upOff = s.body[:n], 0
-}
-
 // pumpUp sends the backend as much of the request as flow control allows.
 func (s *stream) pumpUp(b *batch) {
 	if s.relay != nil {
@@ -285,14 +217,14 @@ func (s *stream) pumpUp(b *batch) {
 	if u == nil || s.upID == 0 || s.upEnd {
 		return
 	}
-	rest := s.body[s.upOff:]
+	rest := s.body.unsent()
 	u.mu.Lock()
-	last := s.clientEnd && s.trailers == nil
+	last := s.clientEnd && s.req.trailers == nil
 	n := u.sendData(s, s.upID, rest, &s.upWindow, last)
 	if s.clientEnd && n == len(rest) {
 		s.upEnd = true
-		if s.trailers != nil {
-			u.sendHeaders(s.upID, s.trailers, true)
+		if s.req.trailers != nil {
+			u.sendHeaders(s.upID, s.req.trailers, true)
 		} else if n == 0 {
 			u.out.buf = appendHead(u.out.buf, 0, frameData, flagEndStream, s.upID)
 		}
@@ -300,11 +232,8 @@ func (s *stream) pumpUp(b *batch) {
 	u.mu.Unlock()
 	b.touch(&u.conn)
 	if n > 0 {
-		s.moved = time.Now()
-		s.upOff += n
-		if !s.kept {
-			s.forgetSent()
-		}
+		s.timers.moved = time.Now()
+		s.body.advance(n)
 		s.giveBackUp(b, n)
 	}
 	if s.upEnd && s.downEnd {
@@ -375,9 +304,9 @@ func (s *stream) pumpDown(b *batch, data []byte) {
 	c.mu.Unlock()
 	b.touch(&c.conn)
 	if sent > 0 {
-		s.moved = time.Now()
-		if s.gaveBack == 0 {
-			s.gaveBack = s.moved.Sub(s.record.Began)
+		s.timers.moved = time.Now()
+		if s.extra.updated == 0 {
+			s.extra.updated = s.timers.moved.Sub(s.record.Began)
 		}
 		s.record.Out += int64(sent)
 		s.giveBackDown(b, sent)
@@ -394,12 +323,14 @@ func (s *stream) giveBackDown(b *batch, n int) {
 	if s.downEnd || s.up == nil || s.upID == 0 {
 		return
 	}
-	if s.downOwed += n; s.downOwed < min((streamWindow(s.c.limits)+s.downMore)/2, mostOwed) {
+	if s.downOwed += n; s.downOwed < min((streamWindow(s.c.limits)+s.extra.size)/2, mostOwed) {
 		return
 	}
 	owed, id := s.downOwed, s.upID
 	s.downOutstanding, s.downOwed = s.downOutstanding-owed, 0
-	if owed += s.adjust(owed); owed > 0 {
+	rtt := time.Duration(s.up.trip.Load())
+	want := s.extra.target(streamWindow(s.c.limits), rtt, s.timers.moved.Sub(s.record.Began))
+	if owed += s.extra.resize(s.c, rtt, want, owed, s.answerGot > 0); owed > 0 {
 		s.up.queueControlFrame(b, func(o []byte) []byte { return appendWindow(o, id, owed) })
 	}
 }
@@ -418,7 +349,7 @@ func (s *stream) finish(b *batch) {
 	s.done = true
 	c := s.c
 	c.mu.Lock()
-	s.narrow()
+	s.extra.release(c)
 	c.forget(s.id)
 	leave := c.leaving == 2 && len(c.streams) == 0
 	if leave {
@@ -437,10 +368,10 @@ func (s *stream) finish(b *batch) {
 		c.env.Observer.Begin(r.Port, r.Protocol)
 	}
 	r.Took = time.Since(r.Began)
-	r.Method, r.Path, r.Host, r.TraceParent = bytesOf(s.method), bytesOf(s.path), s.Host(), bytesOf(s.trace)
+	r.Method, r.Path, r.Host, r.TraceParent = bytesOf(s.req.method), bytesOf(s.req.path), s.req.Host(), bytesOf(s.req.trace)
 	c.env.Observer.End(r)
 	s.down.clear()
-	s.body, s.fields = nil, nil
+	s.body.buf, s.req.fields = nil, nil
 	if s.route != nil {
 		s.route.release()
 		s.route, s.query.Request = nil, nil
@@ -478,7 +409,7 @@ func (s *stream) respond(b *batch, f *failure, body []byte) {
 	c := s.c
 	s.record.Local = f.text
 	switch {
-	case s.committed && s.grpc:
+	case s.committed && s.req.grpc:
 		s.record.GRPC = f.grpc
 		if s.halt(); s.halved && f.reset != codeInternal {
 			c.cutStream(b, s.id, f.reset)
@@ -496,14 +427,14 @@ func (s *stream) respond(b *batch, f *failure, body []byte) {
 		s.finish(b)
 		return
 	}
-	fields := s.localFields(f, body)
+	fields := f.fields(s.req.grpc, s.plan().ResponseEdits(), body)
 	s.record.Status = f.status
-	if s.grpc {
+	if s.req.grpc {
 		s.record.Status, s.record.GRPC = 200, f.grpc
 	}
 	s.down.clear()
 	s.committed, s.downEnd, s.downTrailers = true, true, nil
-	last := s.grpc || s.method == "HEAD" || len(body) == 0
+	last := s.req.grpc || s.req.method == "HEAD" || len(body) == 0
 	c.mu.Lock()
 	c.sendHeaders(s.id, fields, last)
 	if last {

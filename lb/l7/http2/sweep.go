@@ -157,7 +157,9 @@ func (c *client) sweep(b *batch, now time.Time) {
 		s.mu.Lock()
 		if !s.done {
 			s.sweep(b, now)
-			s.trim(now)
+			if now.Sub(s.timers.moved) > sweepEvery {
+				s.body.trim()
+			}
 			memory += s.memory()
 			if keepalive && s.up != nil {
 				s.up.pulse.wanted = true
@@ -191,7 +193,7 @@ func (c *client) pong(b *batch, data []byte) {
 // sweep runs the stream's timers. mu is held.
 func (s *stream) sweep(b *batch, now time.Time) {
 	switch {
-	case s.late(now):
+	case s.timers.late(now):
 		s.outcome = s.timeoutOutcome()
 		s.local(b, tooLate)
 	case s.stalled(now):
@@ -200,12 +202,12 @@ func (s *stream) sweep(b *batch, now time.Time) {
 		if s.overdue(now) {
 			s.local(b, tooLate)
 		}
-	case s.retryAt > 0 && now.Sub(s.record.Began) >= s.retryAt:
-		s.retryAt = 0
+	case s.timers.retryAt > 0 && now.Sub(s.record.Began) >= s.timers.retryAt:
+		s.timers.retryAt = 0
 		s.dispatch(b)
-	case !s.tryUntil.IsZero() && now.After(s.tryUntil), s.overdue(now):
+	case !s.timers.tryUntil.IsZero() && now.After(s.timers.tryUntil), s.overdue(now):
 		unsent, outcome := s.unsent(), s.timeoutOutcome()
-		s.tryUntil = time.Time{}
+		s.timers.tryUntil = time.Time{}
 		s.drop(b, codeCancel)
 		if unsent || s.repeatable() {
 			s.again(b, outcome, tooLate, true)
@@ -217,7 +219,7 @@ func (s *stream) sweep(b *batch, now time.Time) {
 		// The node is dead, or only drained. A request that cannot move to
 		// another backend stays, and the liveness probe decides.
 		s.sure = false
-		if s.unsent() || s.repeatable() && s.kept && s.takeRetry() {
+		if s.unsent() || s.repeatable() && s.body.replayable && s.takeRetry() {
 			s.drop(b, codeCancel)
 			s.again(b, balance.Failure, nodeLost, false)
 		}
@@ -236,7 +238,7 @@ func (s *stream) timeoutOutcome() balance.Outcome {
 	}
 	// Clients from outside must not get a backend ejected by a short deadline or a
 	// slow upload.
-	if s.route != nil && (s.timeout > 0 || !s.clientEnd) {
+	if s.route != nil && (s.req.timeout > 0 || !s.clientEnd) {
 		return balance.Neutral
 	}
 	return balance.Failure

@@ -215,16 +215,18 @@ func (u *upstream) begin(b *batch, s *stream) bool {
 	u.next += 2
 	u.high = id
 	u.streams[id] = s
-	s.up, s.upID, s.upWindow, s.upOff = u, id, u.initial, 0
+	s.up, s.upID, s.upWindow, s.body.sent = u, id, u.initial, 0
 	s.upAt = u.given + int64(len(u.out.buf))
 	s.answerLength = -1
-	last := s.clientEnd && len(s.body) == 0 && s.trailers == nil
+	last := s.clientEnd && len(s.body.buf) == 0 && s.req.trailers == nil
 	s.upEnd = last
-	u.sendHeaders(id, s.fields, last)
+	u.sendHeaders(id, s.req.fields, last)
 	u.mu.Unlock()
 	b.touch(&u.conn)
 	s.pumpUp(b)
-	s.beginWide(b)
+	if more := s.extra.inherit(s.c, time.Duration(u.trip.Load())); more > 0 {
+		u.queueControlFrame(b, func(o []byte) []byte { return appendWindow(o, id, more) })
+	}
 	return true
 }
 
@@ -338,10 +340,9 @@ func (u *upstream) ended() {
 	b.flush()
 }
 
-func (u *upstream) window(s *stream) *int64  { return &s.upWindow }
-func (u *upstream) pump(b *batch, s *stream) { s.pumpUpFrom(b, u) }
-func (u *upstream) pong(*batch, []byte)      {}
-func (u *upstream) acknowledged()            {}
+func (u *upstream) window(s *stream) *int64 { return &s.upWindow }
+func (u *upstream) pong(*batch, []byte)     {}
+func (u *upstream) acknowledged()           {}
 func (u *upstream) number(s *stream) uint32 {
 	if s.up != u {
 		return 0
@@ -349,7 +350,7 @@ func (u *upstream) number(s *stream) uint32 {
 	return s.upID
 }
 
-func (s *stream) pumpUpFrom(b *batch, u *upstream) {
+func (u *upstream) pump(b *batch, s *stream) {
 	if s.up == u {
 		s.pumpUp(b)
 	}
@@ -404,12 +405,12 @@ func (u *upstream) data(b *batch, id uint32, last bool, data []byte, padding int
 	defer s.mu.Unlock()
 	s.answerGot += int64(len(data))
 	s.downOutstanding += len(data) + padding
-	if !s.committed || s.downEnd || s.downOutstanding > streamWindow(u.limits)+s.downMore ||
+	if !s.committed || s.downEnd || s.downOutstanding > streamWindow(u.limits)+s.extra.size ||
 		s.answerLength >= 0 && (s.answerGot > s.answerLength || last && s.answerGot != s.answerLength) {
 		s.broken(b)
 		return nil
 	}
-	if s.grpc {
+	if s.req.grpc {
 		s.messages.follow(data)
 	}
 	s.downEnd = last
@@ -444,7 +445,7 @@ func (u *upstream) reset(b *batch, id uint32, c code) *fault {
 		return nil
 	}
 	s.outcome = balance.Failure
-	if s.late(time.Now()) {
+	if s.timers.late(time.Now()) {
 		// A gRPC server knows the deadline too, and cancels the stream when it
 		// passes. The client must see a timeout, whichever side notices first.
 		s.outcome = s.timeoutOutcome()
@@ -457,20 +458,6 @@ func (u *upstream) reset(b *batch, id uint32, c code) *fault {
 	}
 	s.local(b, resetBy(c))
 	return nil
-}
-
-// resetBy converts a backend's RST_STREAM to a failure. gRPC clients get the status
-// from the table in https://github.com/grpc/grpc/blob/master/doc/PROTOCOL-HTTP2.md.
-// Other clients get the same reset if the response has started.
-func resetBy(c code) *failure {
-	f := &failure{502, 13, "backend reset", c}
-	switch c {
-	case codeCancel:
-		f.grpc = 1
-	case codeCalm:
-		f.grpc = 8
-	}
-	return f
 }
 
 func (u *upstream) faulty(b *batch, s *stream, id uint32, c code) *fault {

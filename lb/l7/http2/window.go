@@ -25,71 +25,88 @@ const (
 // wideNow is the sum of all extra windows, in bytes.
 var wideNow atomic.Int64
 
-// adjust returns the change to a backend's window after the client has consumed
-// owed bytes. The window grows if that took at most one RTT, because the window
-// is then the bottleneck, not the client.
-func (s *stream) adjust(owed int) int {
-	now := s.moved.Sub(s.record.Began)
-	took := now - s.gaveBack
-	s.gaveBack = now
-	more := s.downMore
-	if usual := streamWindow(s.c.limits); took <= time.Duration(s.up.trip.Load()) {
-		more = leap*(usual+more) - usual
-	}
-	return s.widen(more, owed)
+// nearby is the RTT below which the default window suffices.
+const nearby = time.Second * defaultWindow / widestRate
+
+// extraWindow is the part of a response's flow-control window that exceeds
+// streamWindow, for a distant backend. It is taken from the client connection's
+// budget and the global one.
+type extraWindow struct {
+	size int
+	// updated is the time of the last window update to the backend, or else of
+	// the first forwarded data, relative to the request's start.
+	updated time.Duration
 }
 
-// widen sets the backend's extra window to more, within the limits, and returns
-// the change. It can shrink the window by at most owed.
-func (s *stream) widen(more, owed int) int {
-	c := s.c
-	far := int(widestRate * time.Duration(s.up.trip.Load()) / time.Second)
-	more = min(more, widestStream, far-streamWindow(c.limits))
-	if more <= 0 && s.downMore == 0 {
+// target returns the size to aim for at a window update. The window grows if the
+// client consumed the data within one RTT, because the window is then the
+// bottleneck, not the client. now is relative to the request's start.
+func (w *extraWindow) target(base int, rtt, now time.Duration) int {
+	took := now - w.updated
+	w.updated = now
+	if took <= rtt {
+		return leap*(base+w.size) - base
+	}
+	return w.size
+}
+
+// resize sets the size, within the limits, and returns the change. It can shrink
+// the window by at most owed. started means that response data has arrived.
+func (w *extraWindow) resize(c *client, rtt time.Duration, size, owed int, started bool) int {
+	needed := int(widestRate * rtt / time.Second)
+	size = min(size, widestStream, needed-streamWindow(c.limits))
+	if size <= 0 && w.size == 0 {
 		return 0
 	}
 	c.mu.Lock()
 	defer c.mu.Unlock()
 	// A stream may take half of the remainder, so that shares converge.
-	others, all := c.wide-s.downMore, int(wideNow.Load())-s.downMore
-	more = min(more, (widestClient-others)/2, (widestAll-all)/2)
-	if s.answerGot == 0 {
+	others, all := c.wide-w.size, int(wideNow.Load())-w.size
+	size = min(size, (widestClient-others)/2, (widestAll-all)/2)
+	if !started {
 		// Streams without any response data leave half for those that need it.
-		more = min(more, widestClient/2-others)
+		size = min(size, widestClient/2-others)
 	}
-	more = max(more, s.downMore-owed, 0)
-	change := more - s.downMore
-	c.wide += change
-	wideNow.Add(int64(change))
-	s.downMore = more
-	c.wont = max(c.wont, more)
+	size = max(size, w.size-owed, 0)
+	change := size - w.size
+	w.add(c, change)
+	c.wont = max(c.wont, size)
 	return change
 }
 
-// beginWide gives a new stream the window that its client's large responses
-// have reached.
-func (s *stream) beginWide(b *batch) {
-	if s.up.trip.Load() < int64(nearby) {
-		return
+// inherit gives a new stream the window that its client's large responses have
+// reached, and returns the change.
+func (w *extraWindow) inherit(c *client, rtt time.Duration) int {
+	if rtt < nearby {
+		return 0
 	}
-	s.c.mu.Lock()
-	wont := s.c.wont
-	s.c.mu.Unlock()
-	if wont == 0 {
-		return
+	c.mu.Lock()
+	size := c.wont
+	c.mu.Unlock()
+	if size == 0 {
+		return 0
 	}
-	if more, id := s.widen(wont, 0), s.upID; more > 0 {
-		s.up.queueControlFrame(b, func(o []byte) []byte { return appendWindow(o, id, more) })
-	}
+	return w.resize(c, rtt, size, 0, false)
 }
 
-// nearby is the RTT below which the default window suffices.
-const nearby = time.Second * defaultWindow / widestRate
+// reserve charges a large header block to the budgets, until the stream ends.
+// It returns false if either is exhausted.
+func (w *extraWindow) reserve(c *client, n int) bool {
+	c.mu.Lock()
+	defer c.mu.Unlock()
+	if c.wide+n > widestClient || int(wideNow.Load())+n > widestAll {
+		return false
+	}
+	w.add(c, n)
+	return true
+}
 
-// narrow returns the stream's extra window to the budgets. The client's lock
-// must be held.
-func (s *stream) narrow() {
-	s.c.wide -= s.downMore
-	wideNow.Add(-int64(s.downMore))
-	s.downMore = 0
+// release returns the window to the budgets. c.mu must be held.
+func (w *extraWindow) release(c *client) { w.add(c, -w.size) }
+
+// add changes the size and charges the budgets. c.mu must be held.
+func (w *extraWindow) add(c *client, n int) {
+	w.size += n
+	c.wide += n
+	wideNow.Add(int64(n))
 }

@@ -74,25 +74,23 @@ func TestFarBackendsMaySendMore(t *testing.T) {
 // TestWindowsStayWithinTheirBounds widens those of more streams than there is room for.
 func TestWindowsStayWithinTheirBounds(t *testing.T) {
 	limits := exchange.DefaultLimits()
-	u := &upstream{}
-	u.trip.Store(int64(time.Second))
 	var clients []*client
 	var streams []*stream
 	for range 2 * widestAll / widestClient {
 		c := &client{conn: conn{limits: &limits}}
 		clients = append(clients, c)
 		for range 4 {
-			streams = append(streams, &stream{streamState: streamState{c: c, up: u, answerGot: 1}})
+			streams = append(streams, &stream{streamState: streamState{c: c}})
 		}
 	}
 	for range 20 {
 		for _, s := range streams {
-			s.widen(widestStream, mostOwed)
+			s.extra.resize(s.c, time.Second, widestStream, mostOwed, true)
 		}
 	}
 	all, least := 0, widestStream
 	for _, s := range streams {
-		all, least = all+s.downMore, min(least, s.downMore)
+		all, least = all+s.extra.size, min(least, s.extra.size)
 	}
 	if all > widestAll || least < 256<<10 {
 		t.Errorf("%d MiB are held of %d, the least is %d", all>>20, widestAll>>20, least)
@@ -103,7 +101,7 @@ func TestWindowsStayWithinTheirBounds(t *testing.T) {
 		}
 	}
 	for _, s := range streams {
-		s.narrow()
+		s.extra.release(s.c)
 	}
 	if wideNow.Load() != 0 {
 		t.Errorf("%d are left", wideNow.Load())
