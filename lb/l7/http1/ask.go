@@ -25,7 +25,7 @@ var (
 )
 
 // ask sends the available part of a request, and reads the response headers
-// into x.answer.
+// into x.ans.buf.
 func (u *upstream) ask(x *transfer, request []byte) error {
 	u.x, u.request, u.sent, u.err = x, request, 0, nil
 	u.phase = phaseSend
@@ -68,7 +68,7 @@ func (u *upstream) readable(fd uintptr) bool {
 			u.x.afterSend()
 		} else if u.x.uploads() {
 			u.x.startUpload(u)
-		} else if u.x.whole {
+		} else if u.x.req.whole {
 			u.x.watchClient(u)
 		}
 		u.phase = phaseAnswer
@@ -90,14 +90,13 @@ func (u *upstream) send(fd uintptr) error {
 func (u *upstream) readAnswer(fd uintptr) bool {
 	x := u.x
 	for {
-		if x.answer == nil {
-			x.answer = x.takeAnswerBuffer()
+		if x.ans.buf == nil {
+			x.ans.buf = x.takeAnswerBuffer()
 		}
-		n, err := u.tryRead(fd, x.answer.space())
+		n, err := u.tryRead(fd, x.ans.buf.space())
 		if err == errAgain {
-			if x.answer.len() == 0 {
-				x.answer.release()
-				x.answer = nil
+			if x.ans.buf.len() == 0 {
+				x.ans.releaseBuffer()
 			}
 			return false
 		}
@@ -108,8 +107,8 @@ func (u *upstream) readAnswer(fd uintptr) bool {
 			}
 			return true
 		}
-		seen := x.answer.len()
-		x.answer.w += n
+		seen := x.ans.buf.len()
+		x.ans.buf.w += n
 		done, err := u.parse(seen)
 		if err != nil {
 			u.err = err
@@ -123,7 +122,7 @@ func (u *upstream) readAnswer(fd uintptr) bool {
 // takeAnswerBuffer returns a small buffer where it may be held for long: by a tunnel,
 // or by a Call, which has no client connection to write to.
 func (x *transfer) takeAnswerBuffer() *buffer {
-	if x.c.conn == nil || x.asksUpgrade() {
+	if x.c.conn == nil || x.req.asksUpgrade() {
 		return takeBuffer(answerBuffer)
 	}
 	return takeResponseBuffer()
@@ -133,24 +132,24 @@ func (x *transfer) takeAnswerBuffer() *buffer {
 // have already been scanned.
 func (u *upstream) parse(seen int) (bool, error) {
 	x := u.x
-	if x.answer == nil || x.answer.len() == 0 {
+	if x.ans.buf == nil || x.ans.buf.len() == 0 {
 		return false, nil
 	}
 	limits := &x.c.env.Limits
-	end := findAnswerEnd(x.answer.bytes(), seen)
+	end := findAnswerEnd(x.ans.buf.bytes(), seen)
 	switch {
 	case end == 0:
-		if limits.AnswerHeaderBytes > 0 && x.answer.len() >= limits.AnswerHeaderBytes {
+		if limits.AnswerHeaderBytes > 0 && x.ans.buf.len() >= limits.AnswerHeaderBytes {
 			return false, largeHead
 		}
-		if len(x.answer.space()) == 0 {
-			x.answer = x.answer.grown(x.answer.len() + answerBuffer)
+		if len(x.ans.buf.space()) == 0 {
+			x.ans.buf = x.ans.buf.grown(x.ans.buf.len() + answerBuffer)
 		}
 		return false, nil
 	case limits.AnswerHeaderBytes > 0 && end > limits.AnswerHeaderBytes:
 		return false, largeHead
 	}
-	if p := x.ans.parseAnswer(x.answer.bytes()[:end], limits.AnswerHeaderFields); p != nil {
+	if p := x.ans.parseAnswer(x.ans.buf.bytes()[:end], limits.AnswerHeaderFields); p != nil {
 		return false, p
 	}
 	return true, nil

@@ -35,38 +35,25 @@ func (x *transfer) passInforming(u *upstream) error {
 				return errClientGone
 			}
 		}
-		x.skipInforming()
+		x.ans.skipInforming()
 		if err := u.next(); err != nil {
 			return err
 		}
 	}
-	if x.ans.status == http.StatusSwitchingProtocols && (!x.asksUpgrade() || x.ans.upgrade == nil) {
+	if x.ans.status == http.StatusSwitchingProtocols && (!x.req.asksUpgrade() || x.ans.upgrade == nil) {
 		return badSwitch
 	}
 	return nil
-}
-
-// skipInforming discards the 1xx response that has been parsed.
-func (x *transfer) skipInforming() {
-	if x.answer.r += x.ans.size; x.answer.len() == 0 {
-		x.answer.r, x.answer.w = 0, 0
-	}
-}
-
-// lastOn reports whether the response is the last on its connection. An HTTP/1.0
-// connection is reused only where a login depends on it.
-func (x *transfer) lastOn(u *upstream) bool {
-	return x.ans.closing || x.ans.minor == 0 && (u.owner == nil || !x.ans.keepAlive || x.ans.chunked)
 }
 
 // pass forwards the response whose headers have been parsed, and returns the
 // outcome.
 func (x *transfer) pass(e *balance.Endpoint, u *upstream) balance.Outcome {
 	if x.ans.status == http.StatusSwitchingProtocols {
-		return x.tunnel(u)
+		return x.switchProtocols(u)
 	}
 	c := x.c
-	part, err := x.beginBody()
+	part, err := x.ans.beginBody(&x.req.head)
 	if err != nil {
 		c.arm(time.Time{}, boundTry)
 		c.use(nil)
@@ -75,11 +62,11 @@ func (x *transfer) pass(e *balance.Endpoint, u *upstream) balance.Outcome {
 		return balance.Failure
 	}
 	x.settleUpload()
-	if x.req.closing || x.req.minor == 0 && !x.req.keepAlive || x.toEnd || x.ans.blankName ||
+	if x.req.closing || x.req.minor == 0 && !x.req.keepAlive || x.ans.toEnd || x.ans.blankName ||
 		x.uploading() || c.leaving() {
 		c.closing = true
 	}
-	last := x.lastOn(u)
+	last := x.ans.lastOn(u)
 	if last && u.owner != nil {
 		c.closing = true // The client learns that it has to log in again.
 	}
@@ -89,18 +76,17 @@ func (x *transfer) pass(e *balance.Endpoint, u *upstream) balance.Outcome {
 	if _, err := c.write(x.withHead(part)); err != nil {
 		return x.broken(u, errClientGone)
 	}
-	if !x.bodyDone() {
+	if !x.ans.bodyDone() {
 		u.phase = phaseBody
-		x.answer.release()
-		x.answer = nil
+		x.ans.releaseBuffer()
 		if err := u.run(); err != nil {
 			return x.broken(u, err)
 		}
 	}
-	x.countOut()
+	x.record.Out = x.ans.bodyBytes()
 	c.arm(time.Time{}, boundTry)
 	c.use(nil)
-	if x.surplus || x.toEnd || last || !x.uploaded() || u.left != present {
+	if x.ans.surplus || x.ans.toEnd || last || !x.uploaded() || u.left != present {
 		u.close()
 	} else {
 		u.keep(e, time.Now(), c.env.Limits.UpstreamIdle)
@@ -109,28 +95,28 @@ func (x *transfer) pass(e *balance.Endpoint, u *upstream) balance.Outcome {
 }
 
 // withHead returns the head for the client, followed by part, which is where the body
-// begins in x.answer. If it fits, the head replaces the backend's, whose fields are
+// begins in x.ans.buf. If it fits, the head replaces the backend's, whose fields are
 // then no longer valid.
 func (x *transfer) withHead(part []byte) []byte {
 	x.writeAnswer(nil)
-	body := x.answer.r + x.ans.size
+	body := x.ans.buf.r + x.ans.size
 	start := body - x.out.len()
 	if start < 0 {
 		x.out = x.out.add(part)
 		return x.out.bytes()
 	}
-	copy(x.answer.b[start:], x.out.bytes())
-	return x.answer.b[start : body+len(part)]
+	copy(x.ans.buf.b[start:], x.out.bytes())
+	return x.ans.buf.b[start : body+len(part)]
 }
 
 // broken ends a response that has started and cannot be completed.
 func (x *transfer) broken(u *upstream, err error) balance.Outcome {
 	c := x.c
-	x.countOut()
+	x.record.Out = x.ans.bodyBytes()
 	late := c.timedOut()
-	x.awaitUploadOf(err)
-	p, gone := x.uploadFault()
-	if err == errClientGone || p != nil || gone || u.left != present || x.toEnd || c.ctx.Err() != nil {
+	x.up.awaitIfClosed(err)
+	p, gone := x.up.clientError()
+	if err == errClientGone || p != nil || gone || u.left != present || x.ans.toEnd || c.ctx.Err() != nil {
 		c.cutOff()
 	} else {
 		// The framing shows the client that the response is truncated. A reset
@@ -157,60 +143,6 @@ func (x *transfer) broken(u *upstream, err error) balance.Outcome {
 	return balance.Failure
 }
 
-// beginBody determines the response body's framing (RFC 9112, 6.3), and returns
-// the part that has already arrived.
-func (x *transfer) beginBody() ([]byte, *problem) {
-	h := &x.ans
-	part := x.answer.bytes()[h.size:]
-	x.left, x.toEnd, x.keepFor = 0, false, idleTime(h.idle)
-	switch {
-	case string(x.req.method) == http.MethodHead, h.status == http.StatusNoContent, h.status == http.StatusNotModified:
-		h.chunked = false
-	case h.chunked: // even in HTTP/1.0, where the connection is then not reused (RFC 9112, 6.1)
-		x.strip = x.req.minor == 0
-		x.toEnd = x.strip // The client's body then ends with the connection.
-		x.down = chunked{strip: x.strip, blanks: true}
-	case h.length >= 0:
-		x.left = h.length
-	default:
-		x.toEnd = true
-	}
-	n, kept, p := x.take(part)
-	x.surplus = n < len(part)
-	return part[:kept], p
-}
-
-// take consumes the next bytes of the response body. n bytes of p belong to the
-// body, and p[:kept] is forwarded.
-func (x *transfer) take(p []byte) (n, kept int, err *problem) {
-	switch {
-	case x.ans.chunked:
-		n, err = x.down.feed(p)
-		return n, x.down.kept, err
-	case x.toEnd:
-		x.record.Out += int64(len(p))
-		return len(p), len(p), nil
-	default:
-		n = int(min(int64(len(p)), x.left))
-		x.left -= int64(n)
-		x.record.Out += int64(n)
-		return n, n, nil
-	}
-}
-
-func (x *transfer) bodyDone() bool {
-	if x.ans.chunked {
-		return x.down.done()
-	}
-	return !x.toEnd && x.left == 0
-}
-
-func (x *transfer) countOut() {
-	if x.ans.chunked {
-		x.record.Out = x.down.data
-	}
-}
-
 // copyBody forwards the available response body, and reports whether it is
 // finished. It does not splice, which costs the client and the backend as much
 // as it saves the proxy.
@@ -221,21 +153,21 @@ func (u *upstream) copyBody(fd uintptr) bool {
 	if c.env.Limits.Buffer > 0 {
 		size = c.env.Limits.Buffer
 	}
-	if !x.ans.chunked && !x.toEnd {
-		size = int(min(int64(size), x.left))
+	if !x.ans.chunked && !x.ans.toEnd {
+		size = int(min(int64(size), x.ans.left))
 	}
 	b := takeBuffer(size)
 	defer b.release()
 	for {
 		into := b.b[:min(size, len(b.b))]
-		if !x.ans.chunked && !x.toEnd {
-			into = into[:min(int64(len(into)), x.left)]
+		if !x.ans.chunked && !x.ans.toEnd {
+			into = into[:min(int64(len(into)), x.ans.left)]
 		}
 		n, err := u.tryRead(fd, into)
 		switch {
 		case err == errAgain:
 			return false
-		case err == io.EOF && x.toEnd && !x.ans.chunked:
+		case err == io.EOF && x.ans.toEnd && !x.ans.chunked:
 			return true
 		case err == io.EOF:
 			u.err = errEarly
@@ -244,7 +176,7 @@ func (u *upstream) copyBody(fd uintptr) bool {
 			u.err = err
 			return true
 		}
-		taken, kept, p := x.take(into[:n])
+		taken, kept, p := x.ans.take(into[:n])
 		if _, err := c.write(into[:kept]); err != nil {
 			u.err = errClientGone
 			return true
@@ -253,9 +185,9 @@ func (u *upstream) copyBody(fd uintptr) bool {
 			u.err = p
 			return true
 		}
-		x.touch()
-		if x.bodyDone() {
-			x.surplus = taken < n
+		c.extend(&x.deadlines)
+		if x.ans.bodyDone() {
+			x.ans.surplus = taken < n
 			return true
 		}
 	}
@@ -263,22 +195,5 @@ func (u *upstream) copyBody(fd uintptr) bool {
 
 // armBody sets the earlier of the idle deadline and the request's deadline.
 func (x *transfer) armBody(b bound) {
-	x.c.arm(x.bodyLimit(), b)
-}
-
-func (x *transfer) bodyLimit() time.Time {
-	if x.quiet > 0 {
-		return sooner(x.deadline(), time.Now().Add(x.quiet))
-	}
-	return x.deadline()
-}
-
-// touch extends the idle deadline after progress, unless it has already fired.
-func (x *transfer) touch() {
-	c := x.c
-	d := c.deadline.Load()
-	at := x.bodyLimit()
-	if d != fired && !at.IsZero() {
-		c.deadline.CompareAndSwap(d, at.UnixNano()&^3|int64(boundBoth))
-	}
+	x.c.arm(x.deadlines.forBody(), b)
 }

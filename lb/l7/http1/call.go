@@ -103,7 +103,7 @@ func (c *Call) Next() error {
 	if c.informs++; c.informs == maxInforming {
 		return badStatus
 	}
-	c.x.skipInforming()
+	c.x.ans.skipInforming()
 	return c.begin(c.u.next())
 }
 
@@ -111,7 +111,7 @@ func (c *Call) begin(err error) error {
 	if err != nil || c.x.ans.status < http.StatusOK {
 		return err
 	}
-	part, p := c.x.beginBody()
+	part, p := c.x.ans.beginBody(&c.x.req.head)
 	if p != nil {
 		return p
 	}
@@ -130,7 +130,7 @@ func (c *Call) Fields(yield func(name, value []byte) bool) {
 
 // Trailers yields the trailers of a complete response.
 func (c *Call) Trailers(yield func(name, value []byte) bool) {
-	if t := c.x.down.trailer; len(t) > len("\r\n") {
+	if t := c.x.ans.down.trailer; len(t) > len("\r\n") {
 		var h head
 		h.reset(t)
 		h.parseFields(0) // They have been checked.
@@ -152,13 +152,15 @@ func (h *head) each(length bool, yield func(name, value []byte) bool) {
 
 // Body returns the bytes of the body that the last read has brought, and whether
 // they complete the response. They are valid until Release.
-func (c *Call) Body() (part []byte, done bool) { return c.part, c.readErr == io.EOF || c.x.bodyDone() }
+func (c *Call) Body() (part []byte, done bool) {
+	return c.part, c.readErr == io.EOF || c.x.ans.bodyDone()
+}
 
 // Release frees the buffers that hold the headers and the body read so far.
 func (c *Call) Release() {
-	c.x.answer.release()
+	c.x.ans.releaseBuffer()
 	c.body.release()
-	c.x.answer, c.body, c.part = nil, nil, nil
+	c.body, c.part = nil, nil
 }
 
 // Read waits for more of the body. Release has been called.
@@ -180,11 +182,11 @@ func (c *Call) readBody(fd uintptr) bool {
 	case err == errAgain:
 		c.Release()
 		return false
-	case err == io.EOF && (!x.toEnd || x.ans.chunked):
+	case err == io.EOF && (!x.ans.toEnd || x.ans.chunked):
 		err = errEarly
 	case err == nil:
-		taken, kept, p := x.take(c.body.b[:n])
-		if c.part, x.surplus = c.body.b[:kept], taken < n; p != nil {
+		taken, kept, p := x.ans.take(c.body.b[:n])
+		if c.part, x.ans.surplus = c.body.b[:kept], taken < n; p != nil {
 			err = p
 		}
 	}
@@ -213,7 +215,7 @@ const (
 // Fault classifies an error of Ask, Next or Read.
 func (c *Call) Fault(err error) Fault {
 	u := c.u
-	began := c.x.ans.status != 0 || c.x.answer != nil && c.x.answer.len() > 0
+	began := c.x.ans.status != 0 || c.x.ans.buf != nil && c.x.ans.buf.len() > 0
 	switch {
 	case failureOf(err) == malformed:
 		return Malformed
@@ -235,7 +237,7 @@ func (c *Call) Close(reuse bool) {
 	if unused := u.x == nil; unused {
 		u.x = x
 	} else {
-		reuse = reuse && x.ans.status >= http.StatusOK && x.bodyDone() && !x.surplus && !x.lastOn(u) &&
+		reuse = reuse && x.ans.status >= http.StatusOK && x.ans.bodyDone() && !x.ans.surplus && !x.ans.lastOn(u) &&
 			u.sent == len(u.request)
 	}
 	if reuse {

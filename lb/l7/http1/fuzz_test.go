@@ -90,9 +90,9 @@ func FuzzRequest(f *testing.F) {
 
 // checkWritten writes a request as a backend is sent it, and reads it again.
 func checkWritten(t *testing.T, h *head, b []byte) {
-	x := &transfer{c: &conn{client: &exchange.Client{}}, in: takeBuffer(len(b)).add(b), whole: true}
+	x := &transfer{c: &conn{client: &exchange.Client{}}, req: request{in: takeBuffer(len(b)).add(b), whole: true}}
 	x.req.parseRequest(b[:len(h.raw)], 0)
-	x.taken = len(b)
+	x.req.taken = len(b)
 	x.writeRequest()
 	sent := x.out.bytes()
 	again, _, ok := parse(sent)
@@ -131,13 +131,13 @@ func FuzzResponse(f *testing.F) {
 		if end == 0 {
 			return
 		}
-		x := &transfer{c: &conn{}, answer: takeBuffer(len(b)).add(b)}
+		x := &transfer{c: &conn{}, ans: response{buf: takeBuffer(len(b)).add(b)}}
 		x.req.minor = 1
-		if x.ans.parseAnswer(x.answer.bytes()[:end], 200) != nil || x.ans.status < 200 {
+		if x.ans.parseAnswer(x.ans.buf.bytes()[:end], 200) != nil || x.ans.status < 200 {
 			return
 		}
-		part, p := x.beginBody()
-		if p != nil || !x.bodyDone() && !x.toEnd {
+		part, p := x.ans.beginBody(&x.req.head)
+		if p != nil || !x.ans.bodyDone() && !x.ans.toEnd {
 			return
 		}
 		x.writeAnswer(part)
@@ -147,7 +147,7 @@ func FuzzResponse(f *testing.F) {
 			c.feed(part)
 			part = part[:c.kept]
 		}
-		if !plainNames(&x.ans) {
+		if !plainNames(&x.ans.head) {
 			return // net/http takes no name with a blank, other clients do.
 		}
 		unlike := x.ans.mended || x.ans.chunked && x.ans.minor == 0 // net/http takes the chunks of HTTP/1.0 for data, other clients don't.

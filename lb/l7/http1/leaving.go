@@ -25,7 +25,7 @@ const (
 // watchClient starts watching for the client to disconnect. The backend now has the
 // whole request, and nothing reads from the client until the response is complete.
 func (x *transfer) watchClient(u *upstream) {
-	if x.in.len() == x.taken && len(x.pipelined) == 0 {
+	if x.req.in.len() == x.req.taken && len(x.pipelined) == 0 {
 		x.c.served.Store(u)
 	}
 }

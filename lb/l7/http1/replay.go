@@ -42,7 +42,7 @@ func (r *replay) release() {
 }
 
 // buffered returns the number of body bytes in x.out.
-func (x *transfer) buffered() int { return x.taken - len(x.req.raw) + x.replayed }
+func (x *transfer) buffered() int { return x.req.taken - len(x.req.raw) + x.replayed }
 
 // replayable reports whether the proxy has all that it has read of the body.
 func (x *transfer) replayable() bool {
@@ -50,12 +50,7 @@ func (x *transfer) replayable() bool {
 		return x.up.replay.state.Load() != discarding
 	}
 	// An upgrade is offered only with a complete body, which a retry must not change.
-	return x.whole || x.req.length <= bodyBuffer && !x.req.upgradeAsked
-}
-
-// claimBody commits to a retry. It fails if the body has just exceeded the limit.
-func (x *transfer) claimBody() bool {
-	return x.up == nil || x.up.replay.state.CompareAndSwap(recording, claimed)
+	return x.req.whole || x.req.length <= bodyBuffer && !x.req.upgradeAsked
 }
 
 // rewind stops the upload of a failed attempt, whose backend connection is closed,
@@ -77,6 +72,6 @@ func (x *transfer) rewind() *problem {
 		x.replayed += body.len()
 		up.replay.release()
 	}
-	x.up, x.whole, x.pipelined = nil, up.last.Load(), up.rest
+	x.up, x.req.whole, x.pipelined = nil, up.last.Load(), up.rest
 	return nil
 }

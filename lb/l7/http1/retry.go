@@ -12,15 +12,8 @@ import (
 
 // safe reports whether the request may be retried: its body can be replayed,
 // and the method is idempotent or the route has a retry rule.
-func (x *transfer) safe() bool { return x.replayable() && (x.idempotent() || x.plan.Retry() != nil) }
-
-// idempotent reports whether the method is idempotent (RFC 9110, 9.2.2).
-func (x *transfer) idempotent() bool {
-	switch string(x.req.method) {
-	case http.MethodGet, http.MethodHead, http.MethodOptions, http.MethodTrace, http.MethodPut, http.MethodDelete:
-		return true
-	}
-	return false
+func (x *transfer) safe() bool {
+	return x.replayable() && (x.req.idempotent() || x.plan.Retry() != nil)
 }
 
 // connectAgainOrAnswer handles a failure to connect. It returns true to try
@@ -42,14 +35,14 @@ func (x *transfer) connectAgainOrAnswer(e *balance.Endpoint, err error) bool {
 	case errors.Is(err, exchange.ErrHandshake):
 		x.failed = tlsFailed
 	case rule != nil:
-		x.redial.Retry(rule, x.limit) // Without it, only other backends are tried.
+		x.redial.Retry(rule, x.deadlines.request) // Without it, only other backends are tried.
 	}
-	if passed(x.attemptLimit) {
+	if passed(x.deadlines.attempt) {
 		x.failed = tooLate
 	}
 	e.End(outcome)
 	x.query.Tried = append(x.query.Tried, e)
-	if passed(x.limit) {
+	if passed(x.deadlines.request) {
 		x.failed = tooLate
 		x.giveUp()
 		return false
@@ -63,14 +56,13 @@ func (x *transfer) connectAgainOrAnswer(e *balance.Endpoint, err error) bool {
 func (x *transfer) askAgainOrAnswer(e *balance.Endpoint, u *upstream, err error) (again, stale bool) {
 	c := x.c
 	late := c.timedOut()
-	x.awaitUploadOf(err)
-	began := x.answer != nil && x.answer.len() > 0 || x.record.Status != 0
+	x.up.awaitIfClosed(err)
+	began := x.ans.buf != nil && x.ans.buf.len() > 0 || x.record.Status != 0
 	untouched := u.sent == 0
 	c.arm(time.Time{}, boundTry)
 	c.use(nil)
 	u.close()
-	x.answer.release()
-	x.answer = nil
+	x.ans.releaseBuffer()
 	if c.ctx.Err() != nil || errors.Is(err, errClientGone) || u.left != present && !late {
 		e.End(balance.Neutral)
 		x.record.Local = "client gone"
@@ -80,7 +72,7 @@ func (x *transfer) askAgainOrAnswer(e *balance.Endpoint, u *upstream, err error)
 		c.cutOff()
 		return false, false
 	}
-	if p, gone := x.uploadFault(); p != nil || gone {
+	if p, gone := x.up.clientError(); p != nil || gone {
 		e.End(balance.Neutral)
 		if p != nil {
 			x.local(p.status, p.text)
@@ -96,7 +88,7 @@ func (x *transfer) askAgainOrAnswer(e *balance.Endpoint, u *upstream, err error)
 	}
 	if errors.Is(err, translate.ErrUnprocessed) {
 		e.End(balance.Neutral)
-		if x.refusals++; x.refusals <= maxRefusals && x.claimBody() {
+		if x.refusals++; x.refusals <= maxRefusals && x.up.claimBody() {
 			return true, false
 		}
 		x.local(streamRefused.status, streamRefused.text)
@@ -105,8 +97,8 @@ func (x *transfer) askAgainOrAnswer(e *balance.Endpoint, u *upstream, err error)
 	outcome := x.judge(e, u, err, late, began)
 	e.End(outcome)
 	// A retry would not help a client that is too slow.
-	if !began && x.failed != malformed && x.failed != bodyTooLate && !passed(x.limit) && x.safe() &&
-		x.mayRepeat() && x.claimBody() {
+	if !began && x.failed != malformed && x.failed != bodyTooLate && !passed(x.deadlines.request) && x.safe() &&
+		x.mayRepeat() && x.up.claimBody() {
 		x.query.Tried = append(x.query.Tried, e)
 		return true, false
 	}
@@ -126,7 +118,7 @@ func (x *transfer) judge(e *balance.Endpoint, u *upstream, err error, late, bega
 		if x.plan == nil {
 			return balance.Failure
 		}
-		if passed(x.deadline()) {
+		if passed(x.deadlines.earliest()) {
 			x.failed = tooLate
 		}
 		return balance.Neutral // Clients from outside must not get a backend ejected.
@@ -161,7 +153,7 @@ func (x *transfer) dropForBetter(e *balance.Endpoint, u *upstream) bool {
 			return false // No other backend is left.
 		}
 	}
-	if !x.claimBody() {
+	if !x.up.claimBody() {
 		return false
 	}
 	x.failed = nil
@@ -169,8 +161,7 @@ func (x *transfer) dropForBetter(e *balance.Endpoint, u *upstream) bool {
 	c.use(nil)
 	u.close()
 	e.End(x.ans.outcome())
-	x.answer.release()
-	x.answer = nil
+	x.ans.releaseBuffer()
 	return true
 }
 
@@ -178,7 +169,7 @@ func (x *transfer) dropForBetter(e *balance.Endpoint, u *upstream) bool {
 // backend closed it as idle, so the budget is not charged. But the backend may have
 // executed the request, so the limit per request applies.
 func (x *transfer) mayResend() bool {
-	if !x.safe() || !x.idempotent() || x.again >= x.record.Port.Route().Options.Retries || !x.claimBody() {
+	if !x.safe() || !x.req.idempotent() || x.again >= x.record.Port.Route().Options.Retries || !x.up.claimBody() {
 		return false
 	}
 	x.again++
@@ -188,7 +179,7 @@ func (x *transfer) mayResend() bool {
 // mayRepeat takes a retry from the route's rule, or else from the port's budget.
 func (x *transfer) mayRepeat() bool {
 	if rule := x.plan.Retry(); rule != nil {
-		return x.redial.Retry(rule, x.limit)
+		return x.redial.Retry(rule, x.deadlines.request)
 	}
 	if !x.record.Port.Retry(x.again + 1) {
 		return false

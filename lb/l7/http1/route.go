@@ -2,7 +2,6 @@ package http1
 
 import (
 	"errors"
-	"iter"
 	"net/http"
 	"time"
 
@@ -14,28 +13,6 @@ import (
 
 var bodyTooLarge = &problem{http.StatusRequestEntityTooLarge, exchange.BodyTooLarge}
 
-// Protocol implements [exchange.Message].
-func (x *transfer) Protocol() exchange.Protocol { return exchange.HTTP1 }
-
-// Fields implements [exchange.Message].
-func (x *transfer) Fields() iter.Seq2[[]byte, []byte] {
-	if x.fields == nil {
-		x.fields = x.eachField // It outlives the request, which saves an allocation.
-	}
-	return x.fields
-}
-
-func (x *transfer) eachField(yield func(name, value []byte) bool) {
-	h := &x.req
-	for i := range h.fields {
-		f := &h.fields[i]
-		if !f.drop && f.kind != hostField && f.kind != encodingField &&
-			!yield(h.raw[f.start:f.nameEnd], h.raw[f.value:f.valueEnd]) {
-			return
-		}
-	}
-}
-
 // route asks the router what to do with the request.
 func (x *transfer) route() {
 	c := x.c
@@ -44,37 +21,19 @@ func (x *transfer) route() {
 	}
 	p := x.spare
 	x.plan = p
-	c.client.Router.Route(x, p)
-	p.Complete(c.ctx, x)
+	c.client.Router.Route(&x.req, p)
+	p.Complete(c.ctx, &x.req)
 	if x.req.chunked && p.Status == 0 && p.ScreensTrailers() {
 		// The trailers may have come with the headers, before there was a plan.
-		if x.coding.screen = p; x.coding.done() && !validTrailer(x.coding.trailer, p) {
+		if x.req.coding.screen = p; x.req.coding.done() && !validTrailer(x.req.coding.trailer, p) {
 			p.Status, p.Reason = badTrailer.status, badTrailer.text
 			p.EndMirrors(false)
 		}
 	}
-	x.record.Port, x.record.Route = p.Admit(c.client, max(x.req.length, x.coding.data)), p.Route
-	x.query = p.Query(c.client, x)
+	x.record.Port, x.record.Route = p.Admit(c.client, max(x.req.length, x.req.coding.data)), p.Route
+	x.query = p.Query(c.client, &x.req)
 	if len(p.Mirrors) > 0 {
-		x.startMirrors()
-	}
-}
-
-// startMirrors passes on the part of the body that came with the headers.
-func (x *transfer) startMirrors() {
-	p, body := x.plan, x.in.bytes()[len(x.req.raw):x.taken]
-	switch {
-	case p.Status == http.StatusRequestEntityTooLarge:
-		p.EndMirrors(false)
-	case x.req.chunked:
-		again := chunked{mirror: p}
-		again.feed(body) // It has been checked.
-		x.coding.mirror = p
-	default:
-		p.Mirror(body)
-	}
-	if x.whole {
-		p.EndMirrors(true)
+		x.req.startMirrors(p)
 	}
 }
 
@@ -92,27 +51,6 @@ func (x *transfer) respondLocally() bool {
 		return false
 	}
 	return true
-}
-
-// writeRouted is writeRequest with the plan's rewrites and edits. The target is
-// always in origin form, so that the backend acts on the host that was routed.
-func (x *transfer) writeRouted() {
-	h, p := &x.req, x.plan
-	forwarded := x.query.Request
-	body := x.in.bytes()[len(h.raw):x.taken]
-	out := takeBuffer(len(h.raw) + len(body) + 256)
-	out = out.add(h.method).addString(" ").add(forwarded.Path()).add(h.raw[h.lineEnd-len(" HTTP/1.1\r\n") : h.lineEnd])
-	if host := forwarded.Host(); len(host) > 0 || h.hosts > 0 {
-		out = out.addString("Host: ").add(host).addString("\r\n")
-	}
-	out = h.addFields(out, func(f *field) bool {
-		return f.drop || f.kind == hostField || p.DropsBytes(h.raw[f.start:f.nameEnd])
-	})
-	out = addEdits(out, p.Request)
-	if p.App == lb.AppHTTP2 && hasOption(h.find("te"), []byte("trailers")) {
-		out = out.addString("TE: trailers\r\n") // gRPC servers require it.
-	}
-	x.out = x.addConnection(out).addString("\r\n").add(body)
 }
 
 // addEdits writes the headers that edits add.

@@ -33,7 +33,7 @@ type conn struct {
 func (c *conn) serve() (idle bool) {
 	if len(c.client.Read) > 0 {
 		c.x = c.begin()
-		c.x.in = c.x.in.add(c.client.Read)
+		c.x.req.in = c.x.req.in.add(c.client.Read)
 		c.client.Read = nil
 		c.x.record.Began = time.Now()
 		c.fresh = true
@@ -48,7 +48,7 @@ func (c *conn) serve() (idle bool) {
 			c.partial = false
 			c.exchange()
 		} else {
-			if err != nil && c.timedOut() && c.x != nil && c.x.in.len() > 0 {
+			if err != nil && c.timedOut() && c.x != nil && c.x.req.in.len() > 0 {
 				c.refuse(&problem{http.StatusRequestTimeout, "header timeout"})
 			}
 			break
@@ -84,7 +84,7 @@ func (c *conn) readable(fd uintptr) bool {
 			if c.closing || c.partial {
 				return true
 			}
-			if dry && c.x.in.len() == 0 && !c.x.waited && !c.Buffered() {
+			if dry && c.x.req.in.len() == 0 && !c.x.req.waited && !c.Buffered() {
 				return c.await() // The wait reads again after a Pause, so EOF is not missed.
 			}
 			continue
@@ -93,9 +93,9 @@ func (c *conn) readable(fd uintptr) bool {
 			c.x = c.begin()
 		}
 		x := c.x
-		n, err := c.tryRead(fd, x.in.space())
+		n, err := c.tryRead(fd, x.req.in.space())
 		switch {
-		case err == errAgain && x.waited:
+		case err == errAgain && x.req.waited:
 			c.fresh = true // The rest of the body is not there yet.
 			continue
 		case err == errAgain:
@@ -103,11 +103,11 @@ func (c *conn) readable(fd uintptr) bool {
 		case err != nil:
 			return true
 		}
-		if x.in.len() == 0 {
+		if x.req.in.len() == 0 {
 			x.record.Began = time.Now()
 		}
-		dry = n < len(x.in.space())
-		x.in.w += n
+		dry = n < len(x.req.in.space())
+		x.req.in.w += n
 		c.fresh = true
 	}
 }
@@ -125,7 +125,7 @@ func (c *conn) write(p []byte) (int, error) {
 // releases the buffer. It returns true if this goroutine should not wait for them.
 func (c *conn) await() bool {
 	limits := &c.env.Limits
-	if c.x.in.len() > 0 {
+	if c.x.req.in.len() > 0 {
 		c.arm(after(c.x.record.Began, limits.HeaderTimeout), boundClient)
 		return false
 	}
@@ -148,8 +148,8 @@ func (c *conn) await() bool {
 func (c *conn) handle() {
 	x := c.x
 	limits := &c.env.Limits
-	b := x.in.bytes()
-	end, p := findHead(b, x.seen)
+	b := x.req.in.bytes()
+	end, p := findHead(b, x.req.seen)
 	if len(b) >= 4 && end == 4 && b[0] == '\r' {
 		p = badLine
 	}
@@ -161,9 +161,9 @@ func (c *conn) handle() {
 	case tooLarge:
 		p = largeHead
 	case end == 0:
-		x.seen = len(b)
-		if len(x.in.space()) == 0 {
-			x.in = x.in.grown(2 * len(b))
+		x.req.seen = len(b)
+		if len(x.req.in.space()) == 0 {
+			x.req.in = x.req.in.grown(2 * len(b))
 		}
 		return
 	default:
@@ -173,29 +173,29 @@ func (c *conn) handle() {
 		c.refuse(p)
 		return
 	}
-	x.coding = chunked{}
+	x.req.coding = chunked{}
 	n := len(b) - end
 	switch h := &x.req; {
 	case h.chunked:
-		if n, p = x.coding.feed(b[end:]); p != nil {
+		if n, p = x.req.coding.feed(b[end:]); p != nil {
 			c.refuse(p)
 			return
 		}
-		x.whole = x.coding.done()
+		x.req.whole = x.req.coding.done()
 	default:
 		length := max(h.length, 0)
 		n = int(min(int64(n), length))
-		x.whole = int64(n) == length
+		x.req.whole = int64(n) == length
 		// A short body is usually already in transit.
-		if !x.whole && !x.waited && !h.expects && int64(end)+length <= bodyBuffer {
-			x.waited = true
-			x.in = x.in.grown(end + int(length))
+		if !x.req.whole && !x.req.waited && !h.expects && int64(end)+length <= bodyBuffer {
+			x.req.waited = true
+			x.req.in = x.req.in.grown(end + int(length))
 			return
 		}
 	}
-	x.waited = false
-	x.taken = end + n
-	if !x.whole || x.asksUpgrade() {
+	x.req.waited = false
+	x.req.taken = end + n
+	if !x.req.whole || x.req.asksUpgrade() {
 		c.partial = true // Another goroutine will read from the client, which is impossible inside a read callback.
 		return
 	}

@@ -47,13 +47,13 @@ func TestHeadIsJoinedWithTheBody(t *testing.T) {
 	const head, body = "HTTP/1.1 200 OK\r\nContent-Length: 4\r\n\r\n", "body"
 	const want = "HTTP/1.1 200 OK\r\nContent-Length: 4\r\nConnection: close\r\n\r\nbody"
 	for _, room := range []int{0, len(want) - len(head+body) - 1, len(want) - len(head+body), headroom} {
-		x := &transfer{c: &conn{closing: true}, answer: takeResponseBuffer()}
-		x.answer.r, x.answer.w = room, room
-		x.answer = x.answer.addString(head + body)
-		if p := x.ans.parseAnswer(x.answer.bytes()[:len(head)], 10); p != nil {
+		x := &transfer{c: &conn{closing: true}, ans: response{buf: takeResponseBuffer()}}
+		x.ans.buf.r, x.ans.buf.w = room, room
+		x.ans.buf = x.ans.buf.addString(head + body)
+		if p := x.ans.parseAnswer(x.ans.buf.bytes()[:len(head)], 10); p != nil {
 			t.Fatal(p)
 		}
-		if got := x.withHead(x.answer.bytes()[len(head):]); string(got) != want {
+		if got := x.withHead(x.ans.buf.bytes()[len(head):]); string(got) != want {
 			t.Errorf("with %d bytes of room, the client gets %q", room, got)
 		}
 	}

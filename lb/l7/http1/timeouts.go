@@ -58,6 +58,14 @@ func (c *conn) arm(at time.Time, b bound) {
 	}
 }
 
+// extend moves the idle deadline after progress, unless it has already fired.
+func (w *watch) extend(limits *deadlines) {
+	d := w.deadline.Load()
+	if at := limits.forBody(); d != fired && !at.IsZero() {
+		w.deadline.CompareAndSwap(d, at.UnixNano()&^3|int64(boundBoth))
+	}
+}
+
 // rearm clears the socket deadlines set by a deadline that fired after it
 // became obsolete.
 func (c *conn) rearm() {
@@ -203,20 +211,4 @@ func (s *sweeper) run() {
 		}
 		s.mu.Unlock()
 	}
-}
-
-// sooner returns the earlier of two times, where zero means never.
-func sooner(a, b time.Time) time.Time {
-	if a.IsZero() || !b.IsZero() && b.Before(a) {
-		return b
-	}
-	return a
-}
-
-// after returns now+d, or the zero Time if d is not positive.
-func after(now time.Time, d time.Duration) time.Time {
-	if d <= 0 {
-		return time.Time{}
-	}
-	return now.Add(d)
 }

@@ -8,49 +8,62 @@ import (
 	"causeway/lb/l7/balance"
 )
 
-// tunnel forwards a 101 response, and then copies both directions until each
-// closes.
-func (x *transfer) tunnel(u *upstream) balance.Outcome {
+// switchProtocols forwards a 101 response, and then runs a tunnel.
+func (x *transfer) switchProtocols(u *upstream) balance.Outcome {
 	c := x.c
 	// From here on, the copy forwards the client's FIN, after its data.
 	c.use(u)
 	u.leavePool()
 	c.closing, c.cutting = true, true // At the end, both sides have closed or must see a reset.
 	x.record.Status = x.ans.status
-	first := x.answer.bytes()[x.ans.size:]
-	x.limit, x.attemptLimit = time.Time{}, time.Time{} // Request timeouts no longer apply.
+	first := x.ans.buf.bytes()[x.ans.size:]
+	x.deadlines.request, x.deadlines.attempt = time.Time{}, time.Time{} // Request timeouts no longer apply.
 	x.armBody(boundBoth)
 	x.writeAnswer(first)
-	before := x.in.bytes()[x.taken:]
-	var in, out atomic.Int64
-	out.Add(int64(len(first)))
+	before := x.req.in.bytes()[x.req.taken:]
 	if _, err := c.conn.Write(x.out.bytes()); err != nil {
 		return x.broken(u, errClientGone)
 	}
-	done := make(chan struct{})
-	go func() {
-		defer close(done)
-		if len(before) > 0 {
-			n, err := u.conn.Write(before)
-			in.Add(int64(n))
-			if err != nil {
-				x.cutTunnel(u)
-				return
-			}
-		}
-		x.copyTunnel(&u.link, &c.link, u, &in)
-	}()
-	x.copyTunnel(&c.link, &u.link, u, &out)
-	<-done
-	x.record.Out, x.tunnelled = out.Load(), in.Load()
-	x.taken += len(before)
+	t := &tunnel{client: c, backend: u, deadlines: x.deadlines}
+	t.out.Add(int64(len(first)))
+	t.run(before)
+	x.record.Out, x.tunnelled = t.out.Load(), t.in.Load()
+	x.req.taken += len(before)
 	c.use(nil)
 	u.close()
 	return balance.Success
 }
 
-// copyTunnel copies one direction, and forwards its EOF.
-func (x *transfer) copyTunnel(to, from *link, u *upstream, count *atomic.Int64) {
+// tunnel is a pair of connections that have switched protocols.
+type tunnel struct {
+	client    *conn
+	backend   *upstream
+	deadlines deadlines
+	in, out   atomic.Int64 // bytes from and to the client
+}
+
+// run sends the backend the bytes that were already read from the client, and
+// copies both directions until each closes.
+func (t *tunnel) run(before []byte) {
+	done := make(chan struct{})
+	go func() {
+		defer close(done)
+		if len(before) > 0 {
+			n, err := t.backend.conn.Write(before)
+			t.in.Add(int64(n))
+			if err != nil {
+				t.abort()
+				return
+			}
+		}
+		t.copy(&t.backend.link, &t.client.link, &t.in)
+	}()
+	t.copy(&t.client.link, &t.backend.link, &t.out)
+	<-done
+}
+
+// copy copies one direction, and forwards its EOF.
+func (t *tunnel) copy(to, from *link, count *atomic.Int64) {
 	err := from.loop(func(fd uintptr) bool {
 		b := takeBuffer(answerBuffer)
 		defer b.release()
@@ -61,27 +74,27 @@ func (x *transfer) copyTunnel(to, from *link, u *upstream, count *atomic.Int64) 
 			}
 			if err != nil {
 				if err != io.EOF || !to.closeWrite() {
-					x.cutTunnel(u)
+					t.abort()
 				}
 				return true
 			}
 			if _, err := to.conn.Write(b.b[:n]); err != nil {
-				x.cutTunnel(u)
+				t.abort()
 				return true
 			}
 			count.Add(int64(n))
-			x.touch()
+			t.client.extend(&t.deadlines)
 		}
 	})
 	if err != nil {
-		x.cutTunnel(u)
+		t.abort()
 	}
 }
 
-// cutTunnel ends both directions.
-func (x *transfer) cutTunnel(u *upstream) {
-	x.c.hard()
-	u.hard()
-	x.c.conn.SetDeadline(longAgo)
-	u.conn.SetDeadline(longAgo)
+// abort ends both directions.
+func (t *tunnel) abort() {
+	t.client.hard()
+	t.backend.hard()
+	t.client.conn.SetDeadline(longAgo)
+	t.backend.conn.SetDeadline(longAgo)
 }

@@ -10,7 +10,7 @@ import (
 )
 
 // upload copies the rest of a request body to a backend while the response is
-// awaited or forwarded.
+// awaited or forwarded. Its methods accept nil, for a request without one.
 type upload struct {
 	done chan struct{}
 	last atomic.Bool // the body's last bytes are being sent
@@ -27,8 +27,34 @@ type upload struct {
 	answering bool // under conn.mu: the response is being forwarded
 }
 
+// clientError reports whether the upload failed because of the client.
+func (up *upload) clientError() (malformed *problem, gone bool) {
+	if up == nil {
+		return nil, false
+	}
+	select {
+	case <-up.done:
+		return up.problem, up.gone
+	default:
+		return nil, false
+	}
+}
+
+// awaitIfClosed waits for the upload to finish if err shows that it closed the
+// backend connection.
+func (up *upload) awaitIfClosed(err error) {
+	if up != nil && errors.Is(err, net.ErrClosed) {
+		<-up.done
+	}
+}
+
+// claimBody commits to a retry. It fails if the body has just exceeded the limit.
+func (up *upload) claimBody() bool {
+	return up == nil || up.replay.state.CompareAndSwap(recording, claimed)
+}
+
 // uploads reports whether the body needs an upload that has not started.
-func (x *transfer) uploads() bool { return !x.whole && x.up == nil }
+func (x *transfer) uploads() bool { return !x.req.whole && x.up == nil }
 
 func (x *transfer) startUpload(u *upstream) {
 	retryable := x.safe()
@@ -81,14 +107,14 @@ func (x *transfer) uploadMore(fd uintptr, u *upstream) bool {
 		}
 		taken := n
 		if x.req.chunked {
-			if taken, up.problem = x.coding.feed(into[:n]); up.problem != nil {
+			if taken, up.problem = x.req.coding.feed(into[:n]); up.problem != nil {
 				return true
 			}
-			if x.plan.Exceeds(x.coding.data) {
+			if x.plan.Exceeds(x.req.coding.data) {
 				up.problem = bodyTooLarge
 				return true
 			}
-			up.complete = x.coding.done()
+			up.complete = x.req.coding.done()
 		} else {
 			x.plan.Mirror(into[:n])
 			up.left -= int64(n)
@@ -108,7 +134,7 @@ func (x *transfer) uploadMore(fd uintptr, u *upstream) bool {
 			up.complete = false
 			return true // The backend stopped reading; it may have responded.
 		}
-		x.touch()
+		c.extend(&x.deadlines)
 		if up.complete {
 			return true
 		}
@@ -126,10 +152,7 @@ func (x *transfer) uploadedAll() {
 	if x.up.answering {
 		return
 	}
-	at := x.deadline()
-	if x.try > 0 {
-		at = sooner(at, time.Now().Add(x.try))
-	}
+	at := x.deadlines.forResponse()
 	d, to := c.deadline.Load(), unbounded
 	if !at.IsZero() {
 		to = at.UnixNano()&^3 | int64(boundTry)
@@ -183,34 +206,13 @@ func (x *transfer) uploading() bool { return !x.uploaded() }
 // uploaded reports whether the whole request has been sent to the backend.
 func (x *transfer) uploaded() bool {
 	if x.up == nil {
-		return x.whole
+		return x.req.whole
 	}
 	select {
 	case <-x.up.done:
 		return x.up.complete
 	default:
 		return false
-	}
-}
-
-// uploadFault reports whether the upload failed because of the client.
-func (x *transfer) uploadFault() (malformed *problem, gone bool) {
-	if x.up == nil {
-		return nil, false
-	}
-	select {
-	case <-x.up.done:
-		return x.up.problem, x.up.gone
-	default:
-		return nil, false
-	}
-}
-
-// awaitUploadOf waits for the upload to finish if err shows that it closed the
-// backend connection.
-func (x *transfer) awaitUploadOf(err error) {
-	if x.up != nil && errors.Is(err, net.ErrClosed) {
-		<-x.up.done
 	}
 }
 
@@ -236,7 +238,7 @@ func (x *transfer) countIn() {
 	case x.tunnelled > 0:
 		x.record.In = x.tunnelled
 	case x.req.chunked:
-		x.record.In = x.coding.data
+		x.record.In = x.req.coding.data
 	case x.up != nil:
 		x.record.In = x.req.length - x.up.left
 	default:

@@ -223,7 +223,7 @@ func (u *upstream) leavePool() {
 // keep returns the connection to its pool.
 func (u *upstream) keep(e *balance.Endpoint, now time.Time, idle time.Duration) {
 	if u.x.ans.idle != nil {
-		u.idle = u.x.keepFor
+		u.idle = u.x.ans.keepFor
 	}
 	u.x, u.request, u.err = nil, nil, nil
 	u.used, u.since = true, now

@@ -5,78 +5,16 @@ import (
 	"strconv"
 	"time"
 
-	"causeway/lb"
 	"causeway/lb/l7/exchange"
 )
 
-// writeRequest writes the backend's request into x.out: the headers without
-// hop-by-hop fields, the X-Forwarded headers, and the available body.
+// writeRequest writes the backend's request into x.out.
 func (x *transfer) writeRequest() {
-	if x.plan != nil {
-		x.writeRouted()
-		return
-	}
-	h := &x.req
-	body := x.in.bytes()[len(h.raw):x.taken]
-	out := takeBuffer(len(h.raw) + len(body) + 256)
-	// Forward the request line unchanged: servers may treat HTTP/1.0 and
-	// absolute targets differently.
-	if &h.target[0] != &starTarget[0] {
-		out = out.add(h.raw[h.line:h.lineEnd])
+	if x.plan == nil {
+		x.out = x.req.encode(x.c.client)
 	} else {
-		out = out.add(h.method).addString(" * HTTP/1.1\r\n")
+		x.out = x.req.encodeRouted(x.plan, x.query.Request)
 	}
-	if h.authority != nil {
-		out = out.addString("Host: ").add(h.authority).addString("\r\n")
-	}
-	proto, forwards := false, x.c.client.Server == nil
-	out = h.addFields(out, func(f *field) bool {
-		proto = proto || f.kind == forwardedProto && !f.drop
-		return f.drop || f.kind == forwardedFor && forwards || f.kind == hostField && h.authority != nil
-	})
-	if forwards {
-		out = x.addForwarded(out, proto)
-	}
-	x.out = x.addConnection(out).addString("\r\n").add(body)
-}
-
-// addConnection adds the request's headers for the hop to the backend.
-func (x *transfer) addConnection(out *buffer) *buffer {
-	switch h := &x.req; {
-	case x.plan.Speaks(lb.AppHTTP2):
-	case x.asksUpgrade():
-		out = out.addString("Connection: Upgrade\r\nUpgrade: ").add(h.upgrade).addString("\r\n")
-	case h.minor == 0 && h.keepAlive:
-		out = out.addString("Connection: keep-alive\r\n")
-	}
-	return out
-}
-
-// addForwarded adds X-Forwarded-For, and X-Forwarded-Proto unless the request
-// has it.
-func (x *transfer) addForwarded(out *buffer, proto bool) *buffer {
-	h := &x.req
-	out = out.addString("X-Forwarded-For: ")
-	if h.forwarded {
-		for i := range h.fields {
-			if f := &h.fields[i]; f.kind == forwardedFor && !f.drop && f.value < f.valueEnd {
-				out = out.add(h.raw[f.value:f.valueEnd]).addString(", ")
-			}
-		}
-	}
-	var address [64]byte
-	out = out.add(x.c.client.Address.Addr().AppendTo(address[:0])).addString("\r\n")
-	if !proto {
-		out = out.addString("X-Forwarded-Proto: http\r\n")
-	}
-	return out
-}
-
-// asksUpgrade reports whether the request has an upgrade to forward. Upgrades
-// to h2c are not forwarded, because the proxy could not see their requests.
-func (x *transfer) asksUpgrade() bool {
-	h := &x.req
-	return h.upgradeAsked && len(h.upgrade) > 0 && h.minor == 1 && !hasOption(h.upgrade, []byte("h2c")) && x.whole
 }
 
 // addFields copies the fields for which leftOut is false, with one copy per
@@ -115,7 +53,7 @@ func (x *transfer) writeAnswer(part []byte) {
 	}
 	out = h.addFields(out, func(f *field) bool {
 		return f.drop || unframed && (f.kind == lengthField || f.kind == encodingField) ||
-			x.strip && f.kind == encodingField ||
+			x.ans.strip && f.kind == encodingField ||
 			len(edits) > 0 && exchange.RemovesBytes(edits, h.raw[f.start:f.nameEnd])
 	})
 	out = addEdits(out, edits)
@@ -139,7 +77,7 @@ func (x *transfer) local(status int, reason string) { x.respond(status, reason, 
 func (x *transfer) respond(status int, reason string, body []byte) {
 	c := x.c
 	x.record.Status, x.record.Local = status, reason
-	if !x.whole || x.req.closing || x.req.minor == 0 || c.leaving() {
+	if !x.req.whole || x.req.closing || x.req.minor == 0 || c.leaving() {
 		c.closing = true
 	}
 	x.out.release()

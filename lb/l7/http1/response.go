@@ -1,0 +1,96 @@
+package http1
+
+import (
+	"net/http"
+	"time"
+)
+
+// response is a backend's response: its head, and the framing of its body.
+type response struct {
+	head
+	buf *buffer // from the backend; nil while nothing is buffered
+
+	// Set by beginBody and take.
+	down     chunked // parses a chunked body
+	left     int64   // bytes remaining of a fixed-length body
+	received int64   // bytes so far of a body that is not chunked
+	toEnd    bool    // for the client, the body ends with the connection
+	strip    bool    // the chunked coding is removed
+	surplus  bool    // the backend has sent bytes beyond the body
+	// keepFor is head.idle, parsed while buf is still valid.
+	keepFor time.Duration
+}
+
+// releaseBuffer frees buf, which invalidates the head's byte slices.
+func (r *response) releaseBuffer() {
+	r.buf.release()
+	r.buf = nil
+}
+
+// skipInforming discards the 1xx response that has been parsed.
+func (r *response) skipInforming() {
+	if r.buf.r += r.size; r.buf.len() == 0 {
+		r.buf.r, r.buf.w = 0, 0
+	}
+}
+
+// lastOn reports whether the response is the last on its connection. An HTTP/1.0
+// connection is reused only where a login depends on it.
+func (r *response) lastOn(u *upstream) bool {
+	return r.closing || r.minor == 0 && (u.owner == nil || !r.keepAlive || r.chunked)
+}
+
+// beginBody determines the response body's framing (RFC 9112, 6.3), and returns
+// the part that has already arrived.
+func (r *response) beginBody(req *head) ([]byte, *problem) {
+	part := r.buf.bytes()[r.size:]
+	r.left, r.toEnd, r.keepFor = 0, false, idleTime(r.idle)
+	switch {
+	case string(req.method) == http.MethodHead, r.status == http.StatusNoContent, r.status == http.StatusNotModified:
+		r.chunked = false
+	case r.chunked: // even in HTTP/1.0, where the connection is then not reused (RFC 9112, 6.1)
+		r.strip = req.minor == 0
+		r.toEnd = r.strip // The client's body then ends with the connection.
+		r.down = chunked{strip: r.strip, blanks: true}
+	case r.length >= 0:
+		r.left = r.length
+	default:
+		r.toEnd = true
+	}
+	n, kept, p := r.take(part)
+	r.surplus = n < len(part)
+	return part[:kept], p
+}
+
+// take consumes the next bytes of the response body. n bytes of p belong to the
+// body, and p[:kept] is forwarded.
+func (r *response) take(p []byte) (n, kept int, err *problem) {
+	switch {
+	case r.chunked:
+		n, err = r.down.feed(p)
+		return n, r.down.kept, err
+	case r.toEnd:
+		r.received += int64(len(p))
+		return len(p), len(p), nil
+	default:
+		n = int(min(int64(len(p)), r.left))
+		r.left -= int64(n)
+		r.received += int64(n)
+		return n, n, nil
+	}
+}
+
+func (r *response) bodyDone() bool {
+	if r.chunked {
+		return r.down.done()
+	}
+	return !r.toEnd && r.left == 0
+}
+
+// bodyBytes returns the size of the body so far, without its framing.
+func (r *response) bodyBytes() int64 {
+	if r.chunked {
+		return r.down.data
+	}
+	return r.received
+}
