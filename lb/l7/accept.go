@@ -1,246 +1,160 @@
 package l7
 
 import (
-	"context"
 	"errors"
+	"log/slog"
 	"net"
-	"net/netip"
-	"runtime/debug"
-	"slices"
+	"os"
+	"sync"
 	"time"
 
-	"causeway/lb/l7/exchange"
-	"causeway/lb/l7/internal/transport"
+	"golang.org/x/sys/unix"
 )
 
 const (
 	// acceptLoops is the number of goroutines per listener. One accepts the
 	// next connection while the other is being woken.
 	acceptLoops = 2
-	// frontendWait is how long a connection waits for its frontend to become
-	// known: the kernel may know of a service before the proxy does.
-	frontendWait = 2 * time.Second
 	// acceptPause is the delay after an accept error, such as too many open files.
 	acceptPause = 50 * time.Millisecond
 )
 
-func (p *proxy) startAccepting() {
-	p.mu.Lock()
-	defer p.mu.Unlock()
-	for l := range p.listeners {
-		p.startLoops(l)
-	}
-	close(p.accepted)
+// acceptor owns the listeners. It accepts their connections, and hands the
+// sockets over to the next proxy.
+type acceptor struct {
+	// serve takes over a connection, and reports whether to accept more.
+	serve func(net.Conn) bool
+	drain *drainSignal
+	log   *slog.Logger
+
+	loops   sync.WaitGroup
+	started chan struct{} // closed when the accept loops run
+
+	mu        sync.Mutex
+	listeners map[net.Listener]struct{}
 }
 
-// startLoops accepts from l until it is closed. p.mu is held.
-func (p *proxy) startLoops(l net.Listener) {
+func newAcceptor(listeners []net.Listener, serve func(net.Conn) bool, drain *drainSignal, log *slog.Logger) *acceptor {
+	a := &acceptor{
+		serve: serve, drain: drain, log: log,
+		started: make(chan struct{}), listeners: map[net.Listener]struct{}{},
+	}
+	for _, l := range listeners {
+		a.listeners[l] = struct{}{}
+	}
+	return a
+}
+
+func (a *acceptor) start() {
+	a.mu.Lock()
+	defer a.mu.Unlock()
+	for l := range a.listeners {
+		a.startLoops(l)
+	}
+	close(a.started)
+}
+
+// stop closes this process's listeners. Sockets shared with other
+// processes stay open, with their backlog.
+func (a *acceptor) stop() {
+	a.mu.Lock()
+	for l := range a.listeners {
+		l.Close()
+		delete(a.listeners, l)
+	}
+	a.mu.Unlock()
+	a.loops.Wait()
+}
+
+// add starts accepting from l, or closes it if the proxy is draining.
+func (a *acceptor) add(l net.Listener) bool {
+	a.mu.Lock()
+	defer a.mu.Unlock()
+	if a.drain.isStarted() {
+		l.Close()
+		return false
+	}
+	a.listeners[l] = struct{}{}
+	a.startLoops(l)
+	return true
+}
+
+func (a *acceptor) remove(l net.Listener) {
+	a.mu.Lock()
+	defer a.mu.Unlock()
+	l.Close()
+	delete(a.listeners, l)
+}
+
+// startLoops accepts from l until it is closed. a.mu is held.
+func (a *acceptor) startLoops(l net.Listener) {
 	for range acceptLoops {
-		p.accepts.Go(func() { p.acceptFrom(l) })
+		a.loops.Go(func() { a.acceptFrom(l) })
 	}
 }
 
-func (p *proxy) acceptFrom(l net.Listener) {
+func (a *acceptor) acceptFrom(l net.Listener) {
 	for {
 		conn, err := l.Accept()
 		switch {
 		case errors.Is(err, net.ErrClosed):
 			return
 		case err != nil:
-			p.cfg.Log.Warn("failed to accept a connection", "listener", l.Addr(), "error", err)
+			a.log.Warn("failed to accept a connection", "listener", l.Addr(), "error", err)
 			select {
-			case <-p.draining:
+			case <-a.drain.started:
 				return
 			case <-time.After(acceptPause):
 			}
 			continue
 		}
-		c := &connection{client: exchange.Client{Conn: conn}}
-		// With all slots taken this loop stops here, and further connections
-		// wait in the kernel.
-		if p.slots != nil {
-			select {
-			case p.slots <- struct{}{}:
-				c.slot = true
-			case <-p.draining:
-				// The connection is already accepted, so serve it. That exceeds
-				// the limit by at most one per loop.
-			}
-		}
-		p.serving.Add(1)
-		p.count.Add(1)
-		go p.serveConn(c)
-		if p.slots != nil && !c.slot {
+		if !a.serve(conn) {
 			return
 		}
 	}
 }
 
-// connection is a client's connection from accept to close. It is kept small,
-// because many are idle.
-type connection struct {
-	client exchange.Client
-	rest   rest // its state when it became idle
-	slot   bool // it holds a connection slot
-
-	// Owned by the idleSet.
-	watched   bool // registered with epoll
-	idleSince time.Time
+// serveHandover sends all listeners to each client that connects.
+func (a *acceptor) serveHandover(l net.Listener) {
+	for {
+		conn, err := l.Accept()
+		if err != nil {
+			return
+		}
+		if err := a.handOver(conn.(*net.UnixConn)); err != nil {
+			a.log.Warn("failed to hand over the listeners", "error", err)
+		}
+		conn.Close()
+	}
 }
 
-// serveConn serves a connection until it ends or is idle.
-func (p *proxy) serveConn(c *connection) {
-	conn := c.client.Conn
-	p.mu.Lock()
-	p.conns[conn] = struct{}{}
-	p.mu.Unlock()
-	var next rest
-	defer func() {
-		if cause := recover(); cause != nil {
-			p.cfg.Log.Error("closed a connection after a panic in the proxy",
-				"client", conn.RemoteAddr(), "frontend", conn.LocalAddr(), "fault", cause,
-				"stack", string(debug.Stack()))
-			next = ended
+func (a *acceptor) handOver(to *net.UnixConn) error {
+	a.mu.Lock()
+	var files []*os.File
+	var fds []int
+	for l := range a.listeners {
+		tcp, ok := l.(*net.TCPListener)
+		if !ok {
+			continue
 		}
-		p.mu.Lock()
-		delete(p.conns, conn)
-		p.mu.Unlock()
-		switch c.rest = next; {
-		case next == ended:
-			p.end(c)
-		case !p.idle.add(c):
-			c.client.Busy = true // the idle set is unavailable, so wait in a goroutine
-			go p.serveConn(c)
+		f, err := tcp.File()
+		if err != nil {
+			a.log.Warn("failed to hand over a listener", "listener", l.Addr(), "error", err)
+			continue
+		}
+		files = append(files, f)
+		// Fd could make the socket blocking for every process that shares it.
+		if raw, err := f.SyscallConn(); err == nil {
+			raw.Control(func(fd uintptr) { fds = append(fds, int(fd)) }) //nolint:errcheck // The file is open.
+		}
+	}
+	a.mu.Unlock()
+	defer func() {
+		for _, f := range files {
+			f.Close()
 		}
 	}()
-	if p.life.Err() != nil {
-		return
-	}
-	switch c.rest {
-	case idleHTTP1:
-		next = p.serveHTTP(&c.client, p.engines.between(speaksHTTP1, c.client.Port.Route().App))
-	case idleHTTP2:
-		next = p.serveHTTP(&c.client, p.engines.http2)
-	case routedHTTP1, routedHTTP2:
-		next = p.serveRouted(&c.client, c.rest == routedHTTP2)
-	case silent:
-		next = p.serveClient(&c.client)
-	default:
-		next = p.serveNew(&c.client)
-	}
-}
-
-// end closes a connection that is no longer served.
-func (p *proxy) end(c *connection) {
-	c.client.Conn.Close()
-	if c.client.Idle != nil {
-		c.client.Idle.End()
-	}
-	if c.client.Server != nil {
-		c.client.Server.Remove()
-	}
-	p.count.Add(-1)
-	if c.slot {
-		<-p.slots
-	}
-	p.serving.Done()
-}
-
-// speaks resumes an idle connection.
-func (p *proxy) speaks(c *connection) {
-	c.client.Busy = time.Since(c.idleSince) < exchange.Pause
-	go p.serveConn(c)
-}
-
-// serveNew serves a connection that was just accepted.
-func (p *proxy) serveNew(client *exchange.Client) rest {
-	client.Frontend, client.Address = addrPort(client.Conn.LocalAddr()), addrPort(client.Conn.RemoteAddr())
-	if p.cfg.Gateway {
-		return p.serveGateway(client)
-	}
-	if p.isDetour(client.Frontend) {
-		return p.serveDetour(client)
-	}
-	known := p.await(func() (ok bool) {
-		client.Port, ok = p.table.Frontend(client.Frontend)
-		return ok
-	})
-	if !known {
-		p.observer.Unknown()
-		reset(client.Conn)
-		return ended
-	}
-	if !p.cfg.Standalone {
-		// The datapath refuses connections to a port without backends, so it has
-		// learned of the first one before this proxy.
-		p.await(func() bool { return len(client.Port.Endpoints()) > 0 || p.filters.HasRoutes(client.Port) })
-	}
-	pass := p.gate.Service(client.Address)
-	pass.OfNode, client.Guard = p.identify(client), pass
-	return p.serveClient(client)
-}
-
-// identify sets a client's identity, and reports whether it is the node. No other
-// client may pass for the node, which reaches its pods regardless of policy.
-func (p *proxy) identify(client *exchange.Client) (isNode bool) {
-	self, a := p.table.Self(), client.Address.Addr()
-	isPod := func() bool { client.Now = p.table.Pod(a); return client.Now != nil }
-	stranger := !isPod() && self.WorldIdentity != 0 && a != client.Frontend.Addr() &&
-		!slices.Contains(self.Sources, a) && !isLocal(a)
-	if stranger && slices.ContainsFunc(self.Pods, func(pods netip.Prefix) bool { return pods.Contains(a) }) {
-		stranger = !p.await(isPod)
-	}
-	if client.Pod = p.table.Client(a); stranger {
-		client.Pod.Identity = self.WorldIdentity
-	}
-	return client.Now == nil && !stranger
-}
-
-// isLocal reports whether a is an address of the node, by checking that it is
-// its own source address.
-func isLocal(a netip.Addr) bool {
-	conn, err := net.DialUDP("udp", nil, net.UDPAddrFromAddrPort(netip.AddrPortFrom(a, 9))) // Nothing is sent.
-	if err != nil {
-		return false
-	}
-	defer conn.Close()
-	return conn.LocalAddr().(*net.UDPAddr).AddrPort().Addr().Unmap() == a
-}
-
-// await waits up to frontendWait until there returns true. The datapath may
-// have an update before the proxy does.
-func (p *proxy) await(there func() bool) bool {
-	if there() {
-		return true
-	}
-	ctx, cancel := context.WithTimeout(p.life, frontendWait)
-	defer cancel()
-	for {
-		changed := p.feed.next()
-		if there() {
-			return true
-		}
-		select {
-		case <-changed:
-		case <-ctx.Done():
-			return false
-		}
-	}
-}
-
-// addrPort converts a connection's address, unmapping IPv4 on dual-stack sockets.
-func addrPort(a net.Addr) netip.AddrPort {
-	tcp, ok := a.(*net.TCPAddr)
-	if !ok {
-		return netip.AddrPort{}
-	}
-	ap := tcp.AddrPort()
-	// With its zone, a link-local client would be in no CIDR, not even a denied one.
-	return netip.AddrPortFrom(ap.Addr().Unmap().WithZone(""), ap.Port())
-}
-
-// reset closes a connection with a RST, so that the client sees a failure.
-func reset(conn net.Conn) {
-	transport.Abort(conn)
-	conn.Close()
+	to.SetWriteDeadline(time.Now().Add(5 * time.Second))
+	_, _, err := to.WriteMsgUnix([]byte{byte(len(fds))}, unix.UnixRights(fds...), nil)
+	return err
 }

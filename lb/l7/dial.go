@@ -13,36 +13,65 @@ import (
 	"causeway/internal/unroot"
 	"causeway/lb/l7/balance"
 	"causeway/lb/l7/state"
+	"causeway/policy"
 )
+
+// dialer opens the proxy's outgoing connections.
+type dialer struct {
+	table   *balance.Table
+	detours *balance.Port // of the connections that a policy has redirected
+	timeout time.Duration
+	onward  func(ctx context.Context, network string) (net.Conn, error) // Config.DialOnward
+
+	upstreams upstreams
+}
+
+// onwardTimeout limits connecting to the server of a redirected connection,
+// which may be anywhere on the internet.
+const onwardTimeout = 30 * time.Second
 
 // dial connects to a backend on behalf of a pod, from the node's source
 // address, and tags the socket with the pod's identity.
-func (p *proxy) dial(ctx context.Context, e *balance.Endpoint, pod state.Client) (net.Conn, error) {
-	if e.Port() == p.detours {
-		return p.dialOnward(ctx, "tcp", e.Address())
+func (d *dialer) dial(ctx context.Context, e *balance.Endpoint, pod state.Client) (net.Conn, error) {
+	if e.Port() == d.detours {
+		return d.dialOnward(ctx, "tcp", e.Address())
 	}
 	conn, err := e.ConnectAs(pod.Identity, func() (net.Conn, error) {
-		return dialFrom(ctx, "tcp", e.Address(), p.table.Self(), pod.Identity, p.cfg.Limits.ConnectTimeout)
+		return dialFrom(ctx, "tcp", e.Address(), d.table.Self(), pod.Identity, d.timeout)
 	})
 	if tcp, ok := conn.(*net.TCPConn); ok {
-		p.upstreams.add(tcp, e)
+		d.upstreams.add(tcp, e)
 	}
 	return conn, err
+}
+
+// dialAsNode connects to a backend with the node's own identity.
+func (d *dialer) dialAsNode(ctx context.Context, e *balance.Endpoint) (net.Conn, error) {
+	return d.dial(ctx, e, state.Client{Identity: d.table.Self().HostIdentity})
+}
+
+// dialOnward connects to the original server of a redirected connection.
+func (d *dialer) dialOnward(ctx context.Context, network string, client netip.AddrPort) (net.Conn, error) {
+	if d.onward != nil {
+		return d.onward(ctx, network)
+	}
+	self := state.Self{Sources: d.table.Self().Sources, Priority: policy.OnwardTag}
+	return dialFrom(ctx, network, client, self, 0, onwardTimeout)
 }
 
 func dialFrom(
 	ctx context.Context, network string, to netip.AddrPort, self state.Self, identity uint32, timeout time.Duration,
 ) (net.Conn, error) {
-	dialer := net.Dialer{Timeout: timeout}
+	d := net.Dialer{Timeout: timeout}
 	source, found := sourceFor(self.Sources, to.Addr())
 	switch {
 	case found && network == "udp":
-		dialer.LocalAddr = net.UDPAddrFromAddrPort(netip.AddrPortFrom(source, 0))
+		d.LocalAddr = net.UDPAddrFromAddrPort(netip.AddrPortFrom(source, 0))
 	case found:
-		dialer.LocalAddr = net.TCPAddrFromAddrPort(netip.AddrPortFrom(source, 0))
+		d.LocalAddr = net.TCPAddrFromAddrPort(netip.AddrPortFrom(source, 0))
 	}
 	if found || self.Priority != 0 || self.Mark != 0 {
-		dialer.Control = func(_, _ string, raw syscall.RawConn) error {
+		d.Control = func(_, _ string, raw syscall.RawConn) error {
 			var err error
 			controlErr := raw.Control(func(fd uintptr) { err = prepare(int(fd), source, self, identity) })
 			if controlErr != nil {
@@ -51,7 +80,7 @@ func dialFrom(
 			return err
 		}
 	}
-	return dialer.DialContext(ctx, network, to.String())
+	return d.DialContext(ctx, network, to.String())
 }
 
 // sourceFor returns the source of the same family as a backend's address.

@@ -30,7 +30,7 @@ func TestDialFromTheNodesAddressWithTheClientsIdentity(t *testing.T) {
 		self.Priority, self.Mark = 0xcb000000, 0xcb000000
 	}
 	p.table.Apply([]state.Update{{Self: &self}})
-	conn, err := p.dial(context.Background(), p.table.Ports()[0].Endpoints()[0], state.Client{Identity: 0x10102})
+	conn, err := p.dialer.dial(context.Background(), p.table.Ports()[0].Endpoints()[0], state.Client{Identity: 0x10102})
 	if err != nil {
 		t.Fatal(err)
 	}

@@ -78,7 +78,7 @@ func (f *feed) readAgent(ctx context.Context, socket string) (read bool, err err
 	transport := &http.Transport{DialContext: func(ctx context.Context, _, _ string) (net.Conn, error) {
 		var d net.Dialer
 		conn, err := d.DialContext(ctx, "unix", socket)
-		if errors.Is(err, os.ErrPermission) { // See proxy.dropRoot.
+		if errors.Is(err, os.ErrPermission) { // See keyLoader.dropRoot.
 			return d.DialContext(ctx, "unix", "./"+filepath.Base(socket))
 		}
 		return conn, err

@@ -11,6 +11,7 @@ import (
 
 	"causeway/internal/routing"
 	"causeway/internal/routing/match"
+	"causeway/internal/routing/proxyrecord"
 	"causeway/lb"
 	"causeway/lb/l7/exchange"
 	"causeway/lb/l7/internal/filter"
@@ -85,7 +86,7 @@ func (p *proxy) reject(client *exchange.Client, reason string) rest {
 // servePlain distinguishes HTTP/1 from HTTP/2 with prior knowledge.
 func (p *proxy) servePlain(client *exchange.Client) rest {
 	for sniff(client.Read) == unclear {
-		if p.readMore(client) != nil {
+		if readMore(client) != nil {
 			return ended // as load balancers' health checks do
 		}
 	}
@@ -189,4 +190,14 @@ func (p *proxy) serveStream(client *exchange.Client, to filter.Stream) rest {
 	})
 	reset(client.Conn)
 	return ended
+}
+
+// countRejection accounts for a gateway's connection that ends before any request.
+func (p *proxy) countRejection(client *exchange.Client, reason string) {
+	p.observer.Rejected(reason)
+	if p.records.Admit() {
+		p.records.Add(&proxyrecord.Record{
+			End: time.Now(), Client: client.Address, Frontend: client.Frontend, Local: reason,
+		})
+	}
 }

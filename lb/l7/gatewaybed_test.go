@@ -46,7 +46,7 @@ func newEdge(t *testing.T, change func(*Config), listeners ...routing.Listener) 
 		change(&cfg)
 	}
 	e := &edge{running: startWith(t, theEngines, cfg), t: t, address: l.Addr().String()}
-	<-e.accepted
+	<-e.acceptor.started
 	e.row = routing.Gateway{ID: edgeID, Ports: []routing.Port{{Protocol: lb.TCP, Number: 8443, NodePort: addr(t, e.address).Port()}}}
 	e.configure(func(*routing.Gateway) {})
 	e.listen(listeners...)

@@ -233,7 +233,7 @@ func (b *lockedBuffer) Write(p []byte) (int, error) {
 
 func (r *running) metricsText() string {
 	w := httptest.NewRecorder()
-	r.adminCalls().ServeHTTP(w, httptest.NewRequest(http.MethodGet, "/metrics", nil))
+	r.admin.handler().ServeHTTP(w, httptest.NewRequest(http.MethodGet, "/metrics", nil))
 	return w.Body.String()
 }
 
@@ -279,7 +279,7 @@ func TestMeshRoutes(t *testing.T) {
 		own.Start()
 		defer own.Close()
 		p, address := serveWith(t, theEngines, lb.AppUnknown, nil, addr(t, own.Listener.Addr().String()))
-		<-p.accepted
+		<-p.acceptor.started
 		p.feed.apply([]state.Update{{Client: &state.Client{Address: addr(t, address).Addr(), Endpoint: "buyers/pod"}}})
 		route := func(name, clients string) routing.Change {
 			return routing.Change{Route: &routing.Route{

@@ -152,7 +152,7 @@ func TestRulesSeeWhatTheBackendGets(t *testing.T) {
 func TestMeshRulesSeeWhatTheBackendGets(t *testing.T) {
 	bothVersions(t, func(t *testing.T, http2 bool) {
 		p, address := serveWith(t, theEngines, lb.AppUnknown, nil)
-		<-p.accepted
+		<-p.acceptor.started
 		p.feed.apply([]state.Update{{Routing: &routing.Change{Route: &routing.Route{
 			ID:      routing.ID{Kind: routing.KindHTTPRoute, Namespace: "shop", Name: "web"},
 			Parents: []routing.Parent{{Service: routing.ServicePort{Service: webKey.Service, Port: webKey.Port}}},

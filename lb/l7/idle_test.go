@@ -53,9 +53,9 @@ func ask(t *testing.T, c *net.TCPConn) (status int, stays bool) {
 
 // resting is how many connections are idle.
 func (r *running) resting() int {
-	r.idle.mu.Lock()
-	defer r.idle.mu.Unlock()
-	return len(r.idle.conns)
+	r.conns.idle.mu.Lock()
+	defer r.conns.idle.mu.Unlock()
+	return len(r.conns.idle.conns)
 }
 
 // web2 serves HTTP/2, and answers each request with 200.
@@ -98,7 +98,7 @@ func TestIdleConnectionsAreCheap(t *testing.T) {
 	} {
 		t.Run(tc.name, func(t *testing.T) {
 			p, at := serveWith(t, theEngines, lb.AppHTTP, nil, tc.backend)
-			<-p.accepted
+			<-p.acceptor.started
 			to := addr(t, at)
 			buffer := make([]byte, 1024)
 			sockets := make([]int, 0, clients+1)
@@ -168,7 +168,7 @@ func TestIdleConnections(t *testing.T) {
 		testenv.Eventually(t, "the client is idle", func() bool { return p.resting() == 1 })
 	}
 	c.Close()
-	testenv.Eventually(t, "its connection has ended", func() bool { return p.count.Load() == 0 })
+	testenv.Eventually(t, "its connection has ended", func() bool { return p.conns.count.Load() == 0 })
 }
 
 // TestTranslatedConnectionsRest, like others of HTTP/1: they would take 36 KiB each otherwise.
@@ -196,7 +196,7 @@ func TestTranslatedConnectionsRest(t *testing.T) {
 		t.Errorf("by HTTP/1: %d, stays %v", status, stays)
 	}
 	c.Close()
-	testenv.Eventually(t, "its connection has ended", func() bool { return p.count.Load() == 0 })
+	testenv.Eventually(t, "its connection has ended", func() bool { return p.conns.count.Load() == 0 })
 }
 
 // TestIdleTimeout: connections without a request are closed when their time is over, whether they had one before or not.
@@ -213,7 +213,7 @@ func TestIdleTimeout(t *testing.T) {
 	if took := time.Since(began); took < 3*exchange.Pause {
 		t.Errorf("closed after %v", took)
 	}
-	testenv.Eventually(t, "both have ended", func() bool { return p.count.Load() == 0 })
+	testenv.Eventually(t, "both have ended", func() bool { return p.conns.count.Load() == 0 })
 }
 
 // TestIdleConnectionsWhenDraining: they stay until their next answer, so that no request is lost, or until the proxy ends.
@@ -226,12 +226,12 @@ func TestIdleConnectionsWhenDraining(t *testing.T) {
 	ask(t, second)
 	testenv.Eventually(t, "both are idle", func() bool { return p.resting() == 2 })
 	p.stop()
-	<-p.draining
+	<-p.drain.started
 	if status, stays := ask(t, first); status != 200 || stays {
 		t.Errorf("%d, stays %v", status, stays)
 	}
 	first.Close()
-	testenv.Eventually(t, "one is left", func() bool { return p.count.Load() == 1 })
+	testenv.Eventually(t, "one is left", func() bool { return p.conns.count.Load() == 1 })
 	p.cut()
 	if err := <-p.done; err != nil {
 		t.Error(err)
@@ -267,11 +267,11 @@ func TestIdleConnectionsOfHTTP2(t *testing.T) {
 		}
 		testenv.Eventually(t, "both clients are idle", func() bool { return p.resting() == 2 })
 	}
-	if n := p.count.Load(); n != 2 {
+	if n := p.conns.count.Load(); n != 2 {
 		t.Errorf("%d connections", n)
 	}
 	p.stop()
-	testenv.Eventually(t, "both have ended", func() bool { return p.count.Load() == 0 })
+	testenv.Eventually(t, "both have ended", func() bool { return p.conns.count.Load() == 0 })
 	if err := <-p.done; err != nil {
 		t.Error(err)
 	}

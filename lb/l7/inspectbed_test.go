@@ -71,7 +71,7 @@ func newInspector(t *testing.T) *inspector {
 			return new(net.Dialer).DialContext(ctx, network, *in.origin.Load())
 		},
 	})
-	<-in.accepted
+	<-in.acceptor.started
 	return in
 }
 

@@ -2,7 +2,6 @@ package l7
 
 import (
 	"bytes"
-	"context"
 	"crypto/tls"
 	"errors"
 	"io"
@@ -10,7 +9,6 @@ import (
 	"net/netip"
 	"slices"
 	"strings"
-	"time"
 
 	"causeway/lb"
 	"causeway/lb/l7/exchange"
@@ -22,10 +20,6 @@ import (
 // detours is the port under which connections redirected by a policy are
 // counted and logged.
 var detours = lb.PortKey{Service: lb.Name{Namespace: "causeway", Name: "policy"}, Protocol: lb.TCP}
-
-// onwardTimeout limits connecting to their servers, which may be anywhere on
-// the internet.
-const onwardTimeout = 30 * time.Second
 
 // applyPolicies applies updates before the proxy reports that it has synced,
 // because the previous proxy then stops serving DNS.
@@ -59,15 +53,6 @@ func (p *proxy) serveDetour(client *exchange.Client) rest {
 	}
 	client.Pod = p.table.Client(client.Address.Addr())
 	return p.serveClient(client)
-}
-
-// dialOnward connects to the original server of a redirected connection.
-func (p *proxy) dialOnward(ctx context.Context, network string, client netip.AddrPort) (net.Conn, error) {
-	if p.cfg.DialOnward != nil {
-		return p.cfg.DialOnward(ctx, network)
-	}
-	self := state.Self{Sources: p.table.Self().Sources, Priority: policy.OnwardTag}
-	return dialFrom(ctx, network, client, self, 0, onwardTimeout)
 }
 
 // narrowed reports whether L7 policy rules apply to a client.

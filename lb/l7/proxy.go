@@ -4,13 +4,10 @@ import (
 	"context"
 	"crypto/tls"
 	"errors"
-	"net"
 	"sync"
-	"sync/atomic"
 	"time"
 
 	"causeway/internal/routing/proxyrecord"
-	"causeway/internal/trust/inspection"
 	"causeway/lb/l7/balance"
 	"causeway/lb/l7/dns"
 	"causeway/lb/l7/exchange"
@@ -34,46 +31,37 @@ type engines struct{ http1, http2, translate engine }
 
 var theEngines = engines{http1.Serve, http2.Serve, translate.Serve}
 
-// proxy is the state of one Run.
+// proxy wires the parts of one Run, and leads each connection to its engine.
 type proxy struct {
 	cfg     Config
 	engines engines
-	table   *balance.Table
-	feed    *feed
-	gate    *gate.Gate
-	dns     *dns.Proxy
+	env     *exchange.Env
+
+	// The desired state, which the feed updates.
+	feed      *feed
+	table     *balance.Table
+	gate      *gate.Gate
+	filters   *filter.Filters
+	keys      *inspect.Keys
+	keyLoader *keyLoader
+
+	acceptor *acceptor
+	conns    *connSet
+	dialer   *dialer
+	dns      *dns.Proxy
+	observer *observe.Observer
+	records  *proxyrecord.Buffer
+	admin    *adminAPI
+
 	detours *balance.Port
-	filters *filter.Filters
-	keys    *inspect.Keys
-	// nextKeys have not been applied yet. Only the feed uses them.
-	nextKeys *inspection.Keys
 	// unrouted and serverTLS are for a gateway's connections.
 	unrouted  *balance.Port
 	serverTLS *tls.Config
-	env       *exchange.Env
-	observer  *observe.Observer
-	records   *proxyrecord.Buffer
-	started   time.Time
 
-	draining  chan struct{}
-	drainOnce sync.Once
-
+	drain *drainSignal
 	// life is canceled to abort the remaining connections.
 	life context.Context
 	cut  context.CancelFunc
-
-	slots    chan struct{} // one per connection; nil means unlimited
-	accepts  sync.WaitGroup
-	serving  sync.WaitGroup
-	count    atomic.Int64
-	accepted chan struct{} // closed when the accept loops run
-
-	idle      *idleSet
-	upstreams upstreams
-
-	mu        sync.Mutex
-	listeners map[net.Listener]struct{}
-	conns     map[net.Conn]struct{} // currently being served
 }
 
 func newProxy(cfg Config) (*proxy, error) {
@@ -85,30 +73,32 @@ func newProxy(cfg Config) (*proxy, error) {
 	if err != nil {
 		return nil, err
 	}
-	idle, err := newIdleSet()
+	conns, err := newConnSet(cfg.Limits.Connections)
 	if err != nil {
 		observer.Close()
 		return nil, err
 	}
 	p := &proxy{
-		idle: idle, cfg: cfg, engines: theEngines, table: balance.NewTable(), observer: observer,
-		records: records, started: time.Now(),
-		draining: make(chan struct{}), accepted: make(chan struct{}),
-		listeners: map[net.Listener]struct{}{}, conns: map[net.Conn]struct{}{},
+		cfg: cfg, engines: theEngines, table: balance.NewTable(), conns: conns, observer: observer, records: records,
+		drain: newDrainSignal(),
 	}
 	p.life, p.cut = context.WithCancel(context.Background())
 	p.gate, p.detours = gate.New(cfg.OpenMaps, cfg.Log), p.table.Unbalanced(detours)
-	p.dns = &dns.Proxy{Gate: p.gate, Dial: p.dialOnward, Log: cfg.Log, Records: records}
-	p.filters = filter.New(p.life, filter.Config{Table: p.table, Observer: observer, Dial: p.dial, Log: cfg.Log})
+	p.dialer = &dialer{table: p.table, detours: p.detours, timeout: cfg.Limits.ConnectTimeout, onward: cfg.DialOnward}
+	p.dns = &dns.Proxy{Gate: p.gate, Dial: p.dialer.dialOnward, Log: cfg.Log, Records: records}
+	p.filters = filter.New(p.life, filter.Config{Table: p.table, Observer: observer, Dial: p.dialer.dial, Log: cfg.Log})
 	p.unrouted, p.serverTLS = p.table.Unbalanced(unrouted), p.filters.ServerConfig()
 	p.keys = inspect.NewKeys(cfg.Log)
+	p.keyLoader = &keyLoader{keys: p.keys, gate: p.gate, user: cfg.KeysUser, agent: cfg.Agent, log: cfg.Log}
 	p.feed = newFeed(p.table, p.applyRules, cfg.Log)
-	p.env = &exchange.Env{Dial: p.dial, Observer: observer, Limits: cfg.Limits, Draining: p.draining, Log: cfg.Log}
-	if cfg.Limits.Connections > 0 {
-		p.slots = make(chan struct{}, cfg.Limits.Connections)
+	p.env = &exchange.Env{
+		Dial: p.dialer.dial, Observer: observer, Limits: cfg.Limits, Draining: p.drain.started, Log: cfg.Log,
 	}
-	for _, l := range cfg.Listeners {
-		p.listeners[l] = struct{}{}
+	p.acceptor = newAcceptor(cfg.Listeners, p.accept, p.drain, cfg.Log)
+	p.admin = &adminAPI{
+		version: cfg.Version, gateway: cfg.Gateway, started: time.Now(),
+		table: p.table, feed: p.feed, observer: observer, records: records, upstreams: &p.dialer.upstreams,
+		connections: conns.count.Load, drain: p.drain, aborted: p.life.Done(),
 	}
 	return p, nil
 }
@@ -116,8 +106,8 @@ func newProxy(cfg Config) (*proxy, error) {
 func (p *proxy) run(ctx context.Context) error {
 	defer p.observer.Close()
 	defer p.cut()
-	defer p.stopAccepting()
-	admin, err := p.serveAdmin()
+	defer p.acceptor.stop()
+	admin, err := serveAdmin(&p.cfg, p.admin, p.acceptor)
 	if err != nil {
 		return err
 	}
@@ -141,11 +131,11 @@ func (p *proxy) run(ctx context.Context) error {
 	})
 	work.Go(func() { p.keepTime(working) })
 	work.Go(func() {
-		if err := p.idle.run(p.speaks); err != nil {
+		if err := p.conns.idle.run(p.speaks); err != nil {
 			p.cfg.Log.Error("idle connections are no longer served; restart this proxy", "error", err)
 		}
 	})
-	defer p.closeIdle()
+	defer p.conns.closeIdle()
 
 	left := p.cfg.DrainTime
 	select {
@@ -153,7 +143,7 @@ func (p *proxy) run(ctx context.Context) error {
 		return err
 	case <-ctx.Done():
 		return p.finish(p.cfg.StopTime)
-	case <-p.draining:
+	case <-p.drain.started:
 		return p.finish(left)
 	case <-p.feed.synced:
 	}
@@ -161,13 +151,13 @@ func (p *proxy) run(ctx context.Context) error {
 	if p.cfg.Standalone {
 		work.Go(func() { p.listenToFrontends(working) })
 	}
-	p.startAccepting()
+	p.acceptor.start()
 	select {
 	case err := <-failed:
 		return err
 	case <-ctx.Done():
 		left = p.cfg.StopTime
-	case <-p.draining:
+	case <-p.drain.started:
 	}
 	// SIGTERM also shortens a drain that is under way.
 	stopEarly := context.AfterFunc(ctx, func() { time.AfterFunc(p.cfg.StopTime, p.cut) })
@@ -177,12 +167,12 @@ func (p *proxy) run(ctx context.Context) error {
 
 // finish drains connections for at most left, and then aborts the rest.
 func (p *proxy) finish(left time.Duration) error {
-	p.drain()
-	p.stopAccepting()
+	p.drain.start()
+	p.acceptor.stop()
 	done := make(chan struct{})
 	go func() {
 		p.dns.Close()
-		p.serving.Wait()
+		p.conns.serving.Wait()
 		close(done)
 	}()
 	timer := time.NewTimer(left)
@@ -193,50 +183,11 @@ func (p *proxy) finish(left time.Duration) error {
 	case <-timer.C:
 	case <-p.life.Done():
 	}
-	p.cfg.Log.Info("closing the remaining connections", "connections", p.count.Load(), "after", left)
+	p.cfg.Log.Info("closing the remaining connections", "connections", p.conns.count.Load(), "after", left)
 	p.cut()
-	p.closeConns()
+	p.conns.closeAll()
 	<-done
 	return nil
-}
-
-// drain signals that the proxy is draining.
-func (p *proxy) drain() { p.drainOnce.Do(func() { close(p.draining) }) }
-
-func (p *proxy) isDraining() bool {
-	select {
-	case <-p.draining:
-		return true
-	default:
-		return false
-	}
-}
-
-// stopAccepting closes this process's listeners. Sockets shared with other
-// processes stay open, with their backlog.
-func (p *proxy) stopAccepting() {
-	p.mu.Lock()
-	for l := range p.listeners {
-		l.Close()
-		delete(p.listeners, l)
-	}
-	p.mu.Unlock()
-	p.accepts.Wait()
-}
-
-func (p *proxy) closeIdle() {
-	for _, c := range p.idle.close() {
-		p.end(c)
-	}
-}
-
-func (p *proxy) closeConns() {
-	p.closeIdle()
-	p.mu.Lock()
-	defer p.mu.Unlock()
-	for c := range p.conns {
-		c.Close()
-	}
 }
 
 // tickEvery is the interval between calls of Table.Tick.
@@ -246,7 +197,7 @@ const tickEvery = 100 * time.Millisecond
 // health checks.
 func (p *proxy) keepTime(ctx context.Context) {
 	var checks sync.WaitGroup
-	checks.Go(func() { health.Run(ctx, p.table, p.dialAsNode, p.cfg.Log) })
+	checks.Go(func() { health.Run(ctx, p.table, p.dialer.dialAsNode, p.cfg.Log) })
 	defer checks.Wait()
 	ticker := time.NewTicker(tickEvery)
 	defer ticker.Stop()
@@ -255,25 +206,18 @@ func (p *proxy) keepTime(ctx context.Context) {
 		case now := <-ticker.C:
 			p.table.Tick(now)
 			p.gate.Tick()
-			for _, c := range p.idle.expired(now, p.cfg.Limits.IdleTimeout) {
-				p.end(c)
-			}
+			p.conns.endExpired(now, p.cfg.Limits.IdleTimeout)
 		case <-ctx.Done():
 			return
 		}
 	}
 }
 
-// dialAsNode connects to a backend with the node's own identity.
-func (p *proxy) dialAsNode(ctx context.Context, e *balance.Endpoint) (net.Conn, error) {
-	return p.dial(ctx, e, state.Client{Identity: p.table.Self().HostIdentity})
-}
-
 // applyRules applies the updates that are not about ports and backends.
 func (p *proxy) applyRules(updates []state.Update) error {
 	p.records.Enable(p.table.Self().Flows)
 	p.filters.Apply(updates)
-	return errors.Join(p.applyPolicies(updates), p.applyKeys(updates))
+	return errors.Join(p.applyPolicies(updates), p.keyLoader.apply(updates))
 }
 
 func (p *proxy) readState(ctx context.Context) error {

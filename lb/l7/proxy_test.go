@@ -292,7 +292,7 @@ func TestHandOver(t *testing.T) {
 	back := backend(t, echo)
 	adminSocket := filepath.Join(t.TempDir(), "a")
 	old, at := serve(t, lb.AppTCP, func(c *Config) { c.Admin = adminSocket }, back)
-	<-old.accepted
+	<-old.acceptor.started
 	long := dial(t, at)
 	io.WriteString(long, "x")
 	io.ReadFull(long, make([]byte, 1))
@@ -346,14 +346,14 @@ func TestHandOver(t *testing.T) {
 		t.Fatal(err)
 	}
 	next := start(t, Config{Listeners: []net.Listener{l}, Limits: exchange.DefaultLimits(), File: stateFile(t, updates(addr(t, at), lb.AppTCP, back))})
-	<-next.accepted
+	<-next.acceptor.started
 	before := served.Load()
 	response, err := unixClient(adminSocket).Post("http://proxy/v1/drain", "", nil)
 	if err != nil {
 		t.Fatal(err)
 	}
 	response.Body.Close()
-	old.accepts.Wait()
+	old.acceptor.loops.Wait()
 	for deadline := time.Now().Add(5 * time.Second); served.Load() < before+200 && time.Now().Before(deadline); {
 		time.Sleep(time.Millisecond)
 	}
@@ -438,7 +438,7 @@ func TestStateFromTheAgent(t *testing.T) {
 func TestAdmin(t *testing.T) {
 	socket := filepath.Join(t.TempDir(), "a")
 	r, at := serve(t, lb.AppTCP, func(c *Config) { c.Admin, c.Version = socket, "v9" }, backend(t, echo))
-	<-r.accepted
+	<-r.acceptor.started
 	if info, err := os.Stat(socket); err != nil || info.Mode().Perm() != 0o600 {
 		t.Errorf("%v, %v", info.Mode(), err)
 	}
@@ -495,7 +495,7 @@ func TestStandaloneListensItself(t *testing.T) {
 	at := l.Addr().String()
 	l.Close()
 	p := start(t, Config{Standalone: true, File: stateFile(t, updates(addr(t, at), lb.AppTCP, backend(t, echo)))})
-	<-p.accepted
+	<-p.acceptor.started
 	var c net.Conn
 	for deadline := time.Now().Add(5 * time.Second); time.Now().Before(deadline); time.Sleep(time.Millisecond) {
 		var err error

@@ -25,13 +25,13 @@ func (p *proxy) serveSilent(client *exchange.Client) rest {
 		if err != nil {
 			// Connecting took time. A request that arrived meanwhile should get
 			// a response.
-			if p.speaksWithin(client, exchange.Pause) == nil {
+			if speaksWithin(client, exchange.Pause) == nil {
 				return p.serveSpeaker(client, nil)
 			}
 			p.refuse(client, err)
 			return ended
 		}
-		clientErr, serverErr := p.firstWord(client, server)
+		clientErr, serverErr := firstWord(client, server)
 		switch spoke := len(client.Read) > 0; {
 		case len(server.said) > 0, !stillOpen(clientErr):
 			p.passOn(client, server)
@@ -47,7 +47,7 @@ func (p *proxy) serveSilent(client *exchange.Client) rest {
 		}
 		server.abandon()
 		hungUp = server.endpoint
-		switch err := p.speaksWithin(client, serverFirstWait); {
+		switch err := speaksWithin(client, serverFirstWait); {
 		case err == nil:
 			return p.serveSpeaker(client, nil)
 		case !stillOpen(err):
@@ -57,7 +57,7 @@ func (p *proxy) serveSilent(client *exchange.Client) rest {
 }
 
 // firstWord waits until the client or the server sends data or closes.
-func (p *proxy) firstWord(client *exchange.Client, s *server) (clientErr, serverErr error) {
+func firstWord(client *exchange.Client, s *server) (clientErr, serverErr error) {
 	longAgo := time.Unix(1, 0)
 	waited := make(chan struct{})
 	go func() {
@@ -65,7 +65,7 @@ func (p *proxy) firstWord(client *exchange.Client, s *server) (clientErr, server
 		s.said, serverErr = firstBytes(s.conn)
 		client.Conn.SetReadDeadline(longAgo)
 	}()
-	clientErr = p.readMore(client)
+	clientErr = readMore(client)
 	s.conn.SetReadDeadline(longAgo)
 	<-waited
 	s.conn.SetReadDeadline(time.Time{})
@@ -74,10 +74,10 @@ func (p *proxy) firstWord(client *exchange.Client, s *server) (clientErr, server
 }
 
 // speaksWithin reads the client's next bytes, with a timeout.
-func (p *proxy) speaksWithin(client *exchange.Client, wait time.Duration) error {
+func speaksWithin(client *exchange.Client, wait time.Duration) error {
 	setDeadline(client.Conn, wait)
 	defer client.Conn.SetReadDeadline(time.Time{})
-	return p.readMore(client)
+	return readMore(client)
 }
 
 // stillOpen reports whether a connection is open after a read returned err.

@@ -64,14 +64,14 @@ func TestLastBackendIsRedialedAfterTimeout(t *testing.T) {
 	eachHTTP1Path(t, func(t *testing.T, app lb.AppProtocol) {
 		p, at := serveWith(t, theEngines, app, nil, serverFor(t, app, func(http.ResponseWriter, *http.Request) {}))
 		var dials atomic.Int32
-		p.mu.Lock() // Each connection takes it before it reads env.
+		p.conns.mu.Lock() // Each connection takes it before it reads env.
 		p.env.Dial = func(ctx context.Context, e *balance.Endpoint, pod state.Client) (net.Conn, error) {
 			if dials.Add(1) < 9 {
 				return nil, os.ErrDeadlineExceeded
 			}
-			return p.dial(ctx, e, pod)
+			return p.dialer.dial(ctx, e, pod)
 		}
-		p.mu.Unlock()
+		p.conns.mu.Unlock()
 		if got := statusOfGet(at); got == http.StatusOK || dials.Load() != 6 {
 			t.Errorf("a backend that never accepts: status %d after %d attempts", got, dials.Load())
 		}

@@ -117,7 +117,7 @@ func (p *proxy) serveClient(client *exchange.Client) rest {
 	default:
 		setDeadline(client.Conn, serverFirstWait)
 	}
-	switch err := p.readMore(client); {
+	switch err := readMore(client); {
 	case err == nil:
 		return p.serveSpeaker(client, nil)
 	case !errors.Is(err, os.ErrDeadlineExceeded):
@@ -157,7 +157,7 @@ func (p *proxy) serveSpeaker(client *exchange.Client, server *server) rest {
 	}
 	setDeadline(client.Conn, wait)
 	for speaks == unclear {
-		if err := p.readMore(client); err != nil {
+		if err := readMore(client); err != nil {
 			speaks = speaksOther // It is not HTTP, so leave it to the server.
 			break
 		}
@@ -207,7 +207,7 @@ func (e *engines) between(speaks speech, app lb.AppProtocol) engine {
 }
 
 // readMore waits for the client's next bytes and appends them to those that were read.
-func (p *proxy) readMore(client *exchange.Client) error {
+func readMore(client *exchange.Client) error {
 	read, err := firstBytes(client.Conn)
 	if client.Read == nil {
 		client.Read = read

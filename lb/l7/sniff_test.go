@@ -51,7 +51,7 @@ func TestConnectionWaitsForFirstBackend(t *testing.T) {
 	back := backend(t, echo)
 	p, at := serve(t, lb.AppTCP, nil)
 	c := dial(t, at)
-	testenv.Eventually(t, "the connection is accepted", func() bool { return p.count.Load() == 1 })
+	testenv.Eventually(t, "the connection is accepted", func() bool { return p.conns.count.Load() == 1 })
 	p.table.Apply([]state.Update{{Target: &lb.Target{TargetKey: lb.TargetKey{Port: webKey, Address: back.Addr(), Number: back.Port()}, Cluster: "east"}}})
 	if got := say(t, c, "hello"); got != "hello" {
 		t.Errorf("got %q", got)

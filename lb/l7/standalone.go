@@ -25,7 +25,7 @@ func (p *proxy) listenToFrontends(ctx context.Context) {
 		}
 		for a, l := range open {
 			if !wanted[a] {
-				p.removeListener(l)
+				p.acceptor.remove(l)
 				delete(open, a)
 			}
 		}
@@ -40,7 +40,7 @@ func (p *proxy) listenToFrontends(ctx context.Context) {
 				retry = time.After(time.Second)
 				continue
 			}
-			if !p.addListener(l) {
+			if !p.acceptor.add(l) {
 				return
 			}
 			open[a] = l
@@ -48,30 +48,10 @@ func (p *proxy) listenToFrontends(ctx context.Context) {
 		select {
 		case <-changed:
 		case <-retry:
-		case <-p.draining:
+		case <-p.drain.started:
 			return
 		case <-ctx.Done():
 			return
 		}
 	}
-}
-
-// addListener starts accepting from l, or closes it if the proxy is draining.
-func (p *proxy) addListener(l net.Listener) bool {
-	p.mu.Lock()
-	defer p.mu.Unlock()
-	if p.isDraining() {
-		l.Close()
-		return false
-	}
-	p.listeners[l] = struct{}{}
-	p.startLoops(l)
-	return true
-}
-
-func (p *proxy) removeListener(l net.Listener) {
-	p.mu.Lock()
-	defer p.mu.Unlock()
-	l.Close()
-	delete(p.listeners, l)
 }

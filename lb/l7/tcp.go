@@ -104,16 +104,9 @@ func (p *proxy) passOn(client *exchange.Client, s *server) {
 		}
 	}
 	defer s.conn.Close()
-	p.mu.Lock()
-	p.conns[s.conn] = struct{}{} // so that it is aborted with the clients' connections
-	cut := p.life.Err() != nil
-	p.mu.Unlock()
-	defer func() {
-		p.mu.Lock()
-		delete(p.conns, s.conn)
-		p.mu.Unlock()
-	}()
-	if cut {
+	p.conns.track(s.conn) // so that it is aborted with the clients' connections
+	defer p.conns.untrack(s.conn)
+	if p.life.Err() != nil {
 		s.endpoint.End(balance.Neutral)
 		return
 	}
@@ -126,9 +119,9 @@ func (p *proxy) passOn(client *exchange.Client, s *server) {
 	done := make(chan struct{})
 	go func() {
 		defer close(done)
-		record.In = p.copyTo(s.conn, client.Conn, client.Read)
+		record.In = copyTo(s.conn, client.Conn, client.Read)
 	}()
-	record.Out = p.copyTo(client.Conn, s.conn, s.said)
+	record.Out = copyTo(client.Conn, s.conn, s.said)
 	<-done
 	record.Took = time.Since(record.Began)
 	s.endpoint.End(balance.Success)
@@ -138,7 +131,7 @@ func (p *proxy) passOn(client *exchange.Client, s *server) {
 // copyTo writes before, copies one direction, and forwards its EOF. Between TCP
 // sockets, the kernel splices the data. On an error it resets both sides, so
 // that neither waits forever.
-func (p *proxy) copyTo(to, from net.Conn, before []byte) int64 {
+func copyTo(to, from net.Conn, before []byte) int64 {
 	first, err := to.Write(before)
 	var rest int64
 	if err == nil {

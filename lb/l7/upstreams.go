@@ -1,9 +1,7 @@
 package l7
 
 import (
-	"encoding/json"
 	"net"
-	"net/http"
 	"slices"
 	"sync"
 	"syscall"
@@ -85,15 +83,4 @@ func (u upstream) abortIfStalled(silence time.Duration) (aborted bool) {
 		aborted = err == nil && tcpreset.Stalled(info, silence) && tcpreset.Abort(int(fd)) == nil
 	})
 	return aborted
-}
-
-// resetDead serves state.ResetPath. The agent keeps the time, so that a proxy
-// without an agent resets nothing on stale information.
-func (p *proxy) resetDead(w http.ResponseWriter, r *http.Request) {
-	var outages []state.Outage
-	if err := json.NewDecoder(http.MaxBytesReader(w, r.Body, maxLine)).Decode(&outages); err != nil {
-		http.Error(w, "want a JSON list of outages: "+err.Error(), http.StatusBadRequest)
-		return
-	}
-	answer(w, p.upstreams.reset(outages))
 }

@@ -23,7 +23,7 @@ import (
 
 // placeBackends puts all backends on the node west/db.
 func (r *running) placeBackends() {
-	<-r.accepted
+	<-r.acceptor.started
 	for _, port := range r.table.Ports() {
 		for _, e := range port.Endpoints() {
 			target := *e.Target()
@@ -39,7 +39,7 @@ func (r *running) outage(t *testing.T, node string, lasted, silence time.Duratio
 	t.Helper()
 	request, _ := json.Marshal([]state.Outage{{Cluster: "west", Node: node, Lasted: lasted, Silence: silence}})
 	response := httptest.NewRecorder()
-	r.adminCalls().ServeHTTP(response, httptest.NewRequest(http.MethodPost, state.ResetPath, bytes.NewReader(request)))
+	r.admin.handler().ServeHTTP(response, httptest.NewRequest(http.MethodPost, state.ResetPath, bytes.NewReader(request)))
 	var counts []int
 	if err := json.Unmarshal(response.Body.Bytes(), &counts); err != nil || len(counts) != 1 {
 		t.Fatalf("the proxy responded with %d: %s", response.Code, response.Body)
@@ -87,8 +87,8 @@ func TestOutageResetsRelayedConnections(t *testing.T) {
 		say(t, c, "")
 		c.Close()
 	}
-	testenv.Eventually(t, "the other connections have ended", func() bool { return p.count.Load() == 1 })
-	if n := len(p.upstreams.list); n > 2*pruneSlack {
+	testenv.Eventually(t, "the other connections have ended", func() bool { return p.conns.count.Load() == 1 })
+	if n := len(p.dialer.upstreams.list); n > 2*pruneSlack {
 		t.Errorf("the proxy lists %d connections, of which one is open", n)
 	}
 	p.feed.apply([]state.Update{{TargetGone: &port.Endpoints()[0].Target().TargetKey}})

@@ -1,0 +1,164 @@
+package l7
+
+import (
+	"context"
+	"net"
+	"net/netip"
+	"runtime/debug"
+	"slices"
+	"time"
+
+	"causeway/lb/l7/exchange"
+	"causeway/lb/l7/internal/transport"
+)
+
+// frontendWait is how long a connection waits for its frontend to become known:
+// the kernel may know of a service before the proxy does.
+const frontendWait = 2 * time.Second
+
+// accept starts serving a new connection. It blocks at the connection limit, so
+// that further connections wait in the kernel. It returns false if a drain has
+// ended that wait.
+func (p *proxy) accept(conn net.Conn) bool {
+	c := &connection{client: exchange.Client{Conn: conn}}
+	withinLimit := p.conns.admit(c, p.drain.started)
+	go p.serveConn(c)
+	return withinLimit
+}
+
+// serveConn serves a connection until it ends or is idle.
+func (p *proxy) serveConn(c *connection) {
+	conn := c.client.Conn
+	p.conns.track(conn)
+	var next rest
+	defer func() {
+		if cause := recover(); cause != nil {
+			p.cfg.Log.Error("closed a connection after a panic in the proxy",
+				"client", conn.RemoteAddr(), "frontend", conn.LocalAddr(), "fault", cause,
+				"stack", string(debug.Stack()))
+			next = ended
+		}
+		p.conns.untrack(conn)
+		switch c.rest = next; {
+		case next == ended:
+			p.conns.end(c)
+		case !p.conns.idle.add(c):
+			c.client.Busy = true // the idle set is unavailable, so wait in a goroutine
+			go p.serveConn(c)
+		}
+	}()
+	if p.life.Err() != nil {
+		return
+	}
+	switch c.rest {
+	case idleHTTP1:
+		next = p.serveHTTP(&c.client, p.engines.between(speaksHTTP1, c.client.Port.Route().App))
+	case idleHTTP2:
+		next = p.serveHTTP(&c.client, p.engines.http2)
+	case routedHTTP1, routedHTTP2:
+		next = p.serveRouted(&c.client, c.rest == routedHTTP2)
+	case silent:
+		next = p.serveClient(&c.client)
+	default:
+		next = p.serveNew(&c.client)
+	}
+}
+
+// speaks resumes an idle connection.
+func (p *proxy) speaks(c *connection) {
+	c.client.Busy = time.Since(c.idleSince) < exchange.Pause
+	go p.serveConn(c)
+}
+
+// serveNew serves a connection that was just accepted.
+func (p *proxy) serveNew(client *exchange.Client) rest {
+	client.Frontend, client.Address = addrPort(client.Conn.LocalAddr()), addrPort(client.Conn.RemoteAddr())
+	if p.cfg.Gateway {
+		return p.serveGateway(client)
+	}
+	if p.isDetour(client.Frontend) {
+		return p.serveDetour(client)
+	}
+	known := p.await(func() (ok bool) {
+		client.Port, ok = p.table.Frontend(client.Frontend)
+		return ok
+	})
+	if !known {
+		p.observer.Unknown()
+		reset(client.Conn)
+		return ended
+	}
+	if !p.cfg.Standalone {
+		// The datapath refuses connections to a port without backends, so it has
+		// learned of the first one before this proxy.
+		p.await(func() bool { return len(client.Port.Endpoints()) > 0 || p.filters.HasRoutes(client.Port) })
+	}
+	pass := p.gate.Service(client.Address)
+	pass.OfNode, client.Guard = p.identify(client), pass
+	return p.serveClient(client)
+}
+
+// identify sets a client's identity, and reports whether it is the node. No other
+// client may pass for the node, which reaches its pods regardless of policy.
+func (p *proxy) identify(client *exchange.Client) (isNode bool) {
+	self, a := p.table.Self(), client.Address.Addr()
+	isPod := func() bool { client.Now = p.table.Pod(a); return client.Now != nil }
+	stranger := !isPod() && self.WorldIdentity != 0 && a != client.Frontend.Addr() &&
+		!slices.Contains(self.Sources, a) && !isLocal(a)
+	if stranger && slices.ContainsFunc(self.Pods, func(pods netip.Prefix) bool { return pods.Contains(a) }) {
+		stranger = !p.await(isPod)
+	}
+	if client.Pod = p.table.Client(a); stranger {
+		client.Pod.Identity = self.WorldIdentity
+	}
+	return client.Now == nil && !stranger
+}
+
+// isLocal reports whether a is an address of the node, by checking that it is
+// its own source address.
+func isLocal(a netip.Addr) bool {
+	conn, err := net.DialUDP("udp", nil, net.UDPAddrFromAddrPort(netip.AddrPortFrom(a, 9))) // Nothing is sent.
+	if err != nil {
+		return false
+	}
+	defer conn.Close()
+	return conn.LocalAddr().(*net.UDPAddr).AddrPort().Addr().Unmap() == a
+}
+
+// await waits up to frontendWait until there returns true. The datapath may
+// have an update before the proxy does.
+func (p *proxy) await(there func() bool) bool {
+	if there() {
+		return true
+	}
+	ctx, cancel := context.WithTimeout(p.life, frontendWait)
+	defer cancel()
+	for {
+		changed := p.feed.next()
+		if there() {
+			return true
+		}
+		select {
+		case <-changed:
+		case <-ctx.Done():
+			return false
+		}
+	}
+}
+
+// addrPort converts a connection's address, unmapping IPv4 on dual-stack sockets.
+func addrPort(a net.Addr) netip.AddrPort {
+	tcp, ok := a.(*net.TCPAddr)
+	if !ok {
+		return netip.AddrPort{}
+	}
+	ap := tcp.AddrPort()
+	// With its zone, a link-local client would be in no CIDR, not even a denied one.
+	return netip.AddrPortFrom(ap.Addr().Unmap().WithZone(""), ap.Port())
+}
+
+// reset closes a connection with a RST, so that the client sees a failure.
+func reset(conn net.Conn) {
+	transport.Abort(conn)
+	conn.Close()
+}
