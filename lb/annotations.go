@@ -67,7 +67,9 @@ func ParseAnnotations(annotations map[string]string) (Options, error) {
 	options := Options{Affinity: AffinityNone}
 	options.Global = annotations[AnnotationGlobal] == "true"
 	if annotations[AnnotationSyncSlices] == "true" && !options.Global {
-		return Options{}, fmt.Errorf("annotation %s: true requires %s: true, because the endpoints come from the same service in other clusters", AnnotationSyncSlices, AnnotationGlobal)
+		return Options{}, fmt.Errorf(
+			"annotation %s: true requires %s: true, because the endpoints come from the same service in other clusters",
+			AnnotationSyncSlices, AnnotationGlobal)
 	}
 	options.Shared = options.Global && annotations[AnnotationShared] != "false"
 	if affinity, ok := annotations[AnnotationAffinity]; ok {

@@ -54,7 +54,7 @@ func TestParseAnnotations(t *testing.T) {
 	}
 }
 
-// TestEveryAnnotationIsDocumented: docs/use/services.md says of each annotation what comes of it.
+// docs/use/services.md must describe the effect of each annotation.
 func TestEveryAnnotationIsDocumented(t *testing.T) {
 	doc, err := os.ReadFile("../docs/use/services.md")
 	if err != nil {

@@ -10,13 +10,14 @@ import (
 // unimplemented maps the Service annotations that Cilium defines (in its
 // pkg/annotation/k8s.go) and Causeway ignores to what happens instead.
 var unimplemented = map[string]string{
-	"service.cilium.io/forwarding-mode":   "direct server return is not available",
-	"service.cilium.io/node":              "the Service is exposed on all nodes",
-	"service.cilium.io/node-selector":     "the Service is exposed on all nodes",
-	"service.cilium.io/proxy-delegation":  "traffic goes directly to the backends",
-	"service.cilium.io/src-ranges-policy": "loadBalancerSourceRanges cannot be a deny list, and admits no client if the value is deny",
-	"service.cilium.io/type":              "the Service is exposed at all of its addresses and node ports",
-	"service.cilium.io/weight":            "all backends of a cluster have the same weight",
+	"service.cilium.io/forwarding-mode":  "direct server return is not available",
+	"service.cilium.io/node":             "the Service is exposed on all nodes",
+	"service.cilium.io/node-selector":    "the Service is exposed on all nodes",
+	"service.cilium.io/proxy-delegation": "traffic goes directly to the backends",
+	"service.cilium.io/src-ranges-policy": "loadBalancerSourceRanges cannot be a deny list, " +
+		"and admits no client if the value is deny",
+	"service.cilium.io/type":   "the Service is exposed at all of its addresses and node ports",
+	"service.cilium.io/weight": "all backends of a cluster have the same weight",
 }
 
 // NormalizeAnnotations prepares annotations written for Cilium for

@@ -45,10 +45,14 @@ func TestAllocateClusterIP(t *testing.T) {
 	}
 }
 
-// TestAllocateClusterIPOfAnySize holds for ranges from four addresses to all that there are: what is given lies in the range, is
-// neither its first nor its last address, and nobody else's; and a range that is full to the last says so without being searched for ever.
+// For CIDRs from four addresses to the whole address space, the IP is in the
+// CIDR, unused, and neither its first nor its last address. An exhausted CIDR
+// returns an error after a bounded search.
 func TestAllocateClusterIPOfAnySize(t *testing.T) {
-	for _, text := range []string{"0.0.0.0/0", "100.64.0.0/10", "100.64.64.0/30", "fd00::/8", "fd00:1::/63", "fd00:1::/64", "fd00:1::/65", "fd00:1::/112", "fd00:1::fff8/125", "fd00:1::fffc/126"} {
+	for _, text := range []string{
+		"0.0.0.0/0", "100.64.0.0/10", "100.64.64.0/30", "fd00::/8", "fd00:1::/63", "fd00:1::/64", "fd00:1::/65",
+		"fd00:1::/112", "fd00:1::fff8/125", "fd00:1::fffc/126",
+	} {
 		cidr := netip.MustParsePrefix(text)
 		used := map[netip.Addr]bool{}
 		count := 200
@@ -56,7 +60,9 @@ func TestAllocateClusterIPOfAnySize(t *testing.T) {
 			count = 1<<hostBits(cidr) - 2
 		}
 		for i := range count {
-			a, err := AllocateClusterIP(cidr, Name{"web", fmt.Sprintf("shop-%d", i)}, func(a netip.Addr) bool { return used[a] })
+			a, err := AllocateClusterIP(cidr, Name{"web", fmt.Sprintf("shop-%d", i)}, func(a netip.Addr) bool {
+				return used[a]
+			})
 			if err != nil {
 				t.Fatalf("the %dth of %s: %v", i+1, text, err)
 			}
@@ -65,7 +71,8 @@ func TestAllocateClusterIPOfAnySize(t *testing.T) {
 			}
 			used[a] = true
 		}
-		if _, err := AllocateClusterIP(cidr, Name{"web", "shop"}, func(netip.Addr) bool { return true }); !errors.Is(err, ErrNoClusterIP) {
+		if _, err := AllocateClusterIP(cidr,
+			Name{"web", "shop"}, func(netip.Addr) bool { return true }); !errors.Is(err, ErrNoClusterIP) {
 			t.Errorf("%s, where all is in use: %v", text, err)
 		}
 	}

@@ -18,7 +18,7 @@ const (
 		`"backends":[{"ip":"10.1.1.5","endpoint":"web/shop-1","node":"node1","terminating":true,"hostname":"shop-1"},{"ip":"10.1.9.6"}]}`
 )
 
-// TestDecodeClusterSlice: as JSON, and as it is stored.
+// Both the JSON and the stored form decode.
 func TestDecodeClusterSlice(t *testing.T) {
 	got, err := DecodeSlice(clusterSliceKey, []byte(clusterSliceValue))
 	if err != nil {
@@ -37,9 +37,13 @@ func TestDecodeClusterSlice(t *testing.T) {
 	}
 	ports := []BackendPort{{"http", TCP, 8080}}
 	want := []Backend{
-		{Cluster: "east", ClusterID: 1, Service: Name{"web", "shop"}, Address: netip.MustParseAddr("10.1.1.5"), Node: "node1",
+		{Cluster: "east", ClusterID: 1, Service: Name{"web", "shop"},
+			Address: netip.MustParseAddr("10.1.1.5"), Node: "node1",
 			Endpoint: "web/shop-1", Ports: ports, Slice: "_shop-x7k2p.1", Terminating: true, Hostname: "shop-1"},
-		{Cluster: "east", ClusterID: 1, Service: Name{"web", "shop"}, Address: netip.MustParseAddr("10.1.9.6"), Ports: ports, Slice: "_shop-x7k2p.1"},
+		{
+			Cluster: "east", ClusterID: 1, Service: Name{"web", "shop"}, Address: netip.MustParseAddr("10.1.9.6"),
+			Ports: ports, Slice: "_shop-x7k2p.1",
+		},
 	}
 	if rows := got.Rows(); !reflect.DeepEqual(rows, want) {
 		t.Errorf("rows %+v", rows)
@@ -62,7 +66,7 @@ func TestDecodeClusterSliceRefuses(t *testing.T) {
 		{`"10.1.9.6"`, `"169.254.169.254"`, "is link-local"},
 		{`"10.1.9.6"`, `"10.1.1.5"`, "listed twice"},
 	} {
-		refuses(t, e, clusterSliceValue, func(v string) error {
+		expectRejected(t, e, clusterSliceValue, func(v string) error {
 			if _, err := DecodeSlice(clusterSliceKey, []byte(v)); err != nil {
 				return err
 			}
@@ -71,18 +75,20 @@ func TestDecodeClusterSliceRefuses(t *testing.T) {
 		})
 	}
 	onNode2 := strings.Replace(sliceValue, `"ip":"10.1.1.6"`, `"ip":"10.1.1.6","node":"node2"`, 1)
-	if _, err := DecodeSlice(sliceKey, []byte(onNode2)); err == nil || !strings.Contains(err.Error(), `on node "node2", but the slice belongs to node node1`) {
+	if _, err := DecodeSlice(sliceKey, []byte(onNode2)); err == nil ||
+		!strings.Contains(err.Error(), `on node "node2", but the slice belongs to node node1`) {
 		t.Errorf("a node's slice with another node's backend: %v", err)
 	}
 }
 
 func TestNoPortsAreForHeadlessServices(t *testing.T) {
-	if _, err := DecodeSlice(clusterSliceKey, []byte(strings.Replace(clusterSliceValue, `[{"name":"http","protocol":"TCP","port":8080}]`, `null`, 1))); err != nil {
+	if _, err := DecodeSlice(clusterSliceKey, []byte(strings.Replace(clusterSliceValue,
+		`[{"name":"http","protocol":"TCP","port":8080}]`, `null`, 1))); err != nil {
 		t.Error(err)
 	}
 }
 
-// TestExpandIsBounded: a few hundred bytes that would be megabytes are refused, and so is what is no frame.
+// Decompression bombs and invalid Zstandard frames are rejected.
 func TestExpandIsBounded(t *testing.T) {
 	encoder, err := zstd.NewWriter(nil)
 	if err != nil {
@@ -90,7 +96,10 @@ func TestExpandIsBounded(t *testing.T) {
 	}
 	defer encoder.Close()
 	bomb := encoder.EncodeAll(make([]byte, 16<<20), nil)
-	for name, value := range map[string][]byte{"bomb": bomb, "cut": compress([]byte(clusterSliceValue))[:40], "magic alone": zstdMagic, "long": append(compress(nil), make([]byte, MaxValue)...)} {
+	for name, value := range map[string][]byte{
+		"bomb": bomb, "cut": compress([]byte(clusterSliceValue))[:40], "magic alone": zstdMagic,
+		"long": append(compress(nil), make([]byte, MaxValue)...),
+	} {
 		if plain, err := Expand(value); err == nil || plain != nil {
 			t.Errorf("%s: %d bytes came of %d, %v", name, len(plain), len(value), err)
 		}
@@ -104,14 +113,19 @@ func TestExpandIsBounded(t *testing.T) {
 func TestExportedService(t *testing.T) {
 	s := Service{
 		Cluster: "east", ClusterID: 1, Name: Name{"web", "shop"}, Global: true, Shared: true, Affinity: AffinityLocal,
-		ClusterIPs: []netip.Addr{netip.MustParseAddr("100.64.64.10")}, Ports: []ServicePort{{Protocol: TCP, Port: 80, TargetPort: 8080, NodePort: 30080}},
-		Selector: map[string]string{"app": "shop"}, ExternalIPs: []netip.Addr{netip.MustParseAddr("203.0.113.7")},
+		ClusterIPs: []netip.Addr{netip.MustParseAddr("100.64.64.10")},
+		Ports:      []ServicePort{{Protocol: TCP, Port: 80, TargetPort: 8080, NodePort: 30080}},
+		Selector:   map[string]string{"app": "shop"}, ExternalIPs: []netip.Addr{netip.MustParseAddr("203.0.113.7")},
 		InternalLocal: true, ExternalLocal: true, HealthCheckNodePort: 31000, SessionAffinity: 60,
-		Annotations: map[string]string{AnnotationGlobal: "true", "causeway.io/l7-retries": "1", "kubectl.kubernetes.io/last-applied-configuration": "{}"},
+		Annotations: map[string]string{
+			AnnotationGlobal: "true", "causeway.io/l7-retries": "1",
+			"kubectl.kubernetes.io/last-applied-configuration": "{}",
+		},
 	}
 	want := s
 	want.Ports = []ServicePort{{Protocol: TCP, Port: 80, TargetPort: 8080}}
-	want.Selector, want.ExternalIPs, want.InternalLocal, want.ExternalLocal, want.HealthCheckNodePort = nil, nil, false, false, 0
+	want.Selector, want.ExternalIPs = nil, nil
+	want.InternalLocal, want.ExternalLocal, want.HealthCheckNodePort = false, false, 0
 	want.Annotations = map[string]string{AnnotationGlobal: "true", "causeway.io/l7-retries": "1"}
 	if got := s.Exported(); !reflect.DeepEqual(got, want) {
 		t.Errorf("got  %+v\nwant %+v", got, want)
@@ -129,7 +143,7 @@ func TestClusterSliceRefusesTwoSetsOfPorts(t *testing.T) {
 	}
 }
 
-// podBackends are pods as Kubernetes names and spreads them.
+// podBackends returns backends with realistic Kubernetes pod names and placement.
 func podBackends(n int) []Backend {
 	random := rand.New(rand.NewPCG(1, 2))
 	const letters = "bcdfghjklmnpqrstvwxz2456789"
@@ -141,14 +155,17 @@ func podBackends(n int) []Backend {
 		}
 		node := random.IntN(100)
 		backends[i] = Backend{
-			Cluster: "east", ClusterID: 1, Service: Name{"web", "shop"}, Address: netip.AddrFrom4([4]byte{10, 1, byte(node), byte(i)}), Node: fmt.Sprintf("node%d", node),
-			Endpoint: fmt.Sprintf("web/shop-frontend-6d4b75cb6d-%s", suffix), Ports: []BackendPort{{"http", TCP, 8080}, {"metrics", TCP, 9090}}, Slice: "shop-frontend-x7k2p",
+			Cluster: "east", ClusterID: 1, Service: Name{"web", "shop"},
+			Address: netip.AddrFrom4([4]byte{10, 1, byte(node), byte(i)}), Node: fmt.Sprintf("node%d", node),
+			Endpoint: fmt.Sprintf("web/shop-frontend-6d4b75cb6d-%s", suffix),
+			Ports:    []BackendPort{{"http", TCP, 8080}, {"metrics", TCP, 9090}}, Slice: "shop-frontend-x7k2p",
 		}
 	}
 	return backends
 }
 
-// TestAFullSliceIsSmall: a change of one backend writes one slice, which has to fit into 4 KiB with everything around it.
+// A change of one backend writes one slice, which must fit in 4 KiB including
+// overhead.
 func TestAFullSliceIsSmall(t *testing.T) {
 	slice, err := ClusterSlice(podBackends(MaxSliceBackends))
 	if err != nil {

@@ -69,7 +69,7 @@ func CheckService(s Service) error {
 	if s.Shared && !s.Global {
 		return errors.New("it is shared but not global")
 	}
-	if err := checkReached(s); err != nil {
+	if err := checkFrontends(s); err != nil {
 		return err
 	}
 	if s.SessionAffinity > MaxSessionAffinity {
@@ -92,8 +92,8 @@ func CheckService(s Service) error {
 	return nil
 }
 
-// checkReached validates a service's addresses and ports.
-func checkReached(s Service) error {
+// checkFrontends validates a service's addresses and ports.
+func checkFrontends(s Service) error {
 	switch {
 	case s.Headless && len(s.ClusterIPs) > 0:
 		return fmt.Errorf("it is headless, but has %d cluster IPs", len(s.ClusterIPs))
@@ -127,14 +127,14 @@ func checkReached(s Service) error {
 
 // checkAddresses rejects duplicates and invalid service IPs. The what argument
 // identifies the field in the error.
-func checkAddresses(what string, ips []netip.Addr) error {
+func checkAddresses(field string, ips []netip.Addr) error {
 	seen := make(map[netip.Addr]bool, len(ips))
 	for _, ip := range ips {
 		if err := CheckAddress(ip); err != nil {
-			return fmt.Errorf("%s: %w", what, err)
+			return fmt.Errorf("%s: %w", field, err)
 		}
 		if seen[ip] {
-			return fmt.Errorf("%s %s is listed twice", what, ip)
+			return fmt.Errorf("%s %s is listed twice", field, ip)
 		}
 		seen[ip] = true
 	}
@@ -241,7 +241,8 @@ func decodeSlice(key string, value []byte) (Slice, error) {
 		return Slice{}, err
 	}
 	if s.Key() != key {
-		return Slice{}, fmt.Errorf("the value is for slice %s of %s in cluster %s, but the key is for %s of %s/%s in cluster %s",
+		return Slice{}, fmt.Errorf(
+			"the value is for slice %s of %s in cluster %s, but the key is for %s of %s/%s in cluster %s",
 			s.Slice, s.Service, s.Cluster, parts[3], parts[1], parts[2], parts[0])
 	}
 	return s, nil
@@ -269,7 +270,9 @@ func checkSliceName(s Slice) error {
 	if s.OfCluster() {
 		name, marked := strings.CutPrefix(s.Slice, clusterSliceMark)
 		if !marked || !isSubdomain(name) {
-			return fmt.Errorf("the name %s of a slice without a node must be \"_\" followed by a DNS subdomain (1 to 253 of a-z, 0-9, \"-\" and \".\")", quote(s.Slice))
+			return fmt.Errorf("the name %s of a slice without a node must be \"_\" followed by a DNS subdomain "+
+				"(1 to 253 of a-z, 0-9, \"-\" and \".\")",
+				quote(s.Slice))
 		}
 		return nil
 	}

@@ -28,8 +28,11 @@ func TestDecodeService(t *testing.T) {
 	}
 	want := Service{
 		Cluster: "east", ClusterID: 1, Name: Name{"web", "shop"}, Global: true, Shared: true, Affinity: AffinityLocal,
-		ClusterIPs:  []netip.Addr{netip.MustParseAddr("100.64.64.10")},
-		Ports:       []ServicePort{{Name: "http", Protocol: TCP, Port: 80, TargetPort: 8080, AppProtocol: "kubernetes.io/h2c"}, {Name: "dns", Protocol: UDP, Port: 53, TargetPort: 5353}},
+		ClusterIPs: []netip.Addr{netip.MustParseAddr("100.64.64.10")},
+		Ports: []ServicePort{
+			{Name: "http", Protocol: TCP, Port: 80, TargetPort: 8080, AppProtocol: "kubernetes.io/h2c"},
+			{Name: "dns", Protocol: UDP, Port: 53, TargetPort: 5353},
+		},
 		Selector:    map[string]string{"app": "shop"},
 		Annotations: map[string]string{"service.cilium.io/global": "true"},
 	}
@@ -44,7 +47,7 @@ func TestDecodeService(t *testing.T) {
 	}
 }
 
-// TestServicesOfKubernetesAreStored: what a manifest's service never has is read as it was written.
+// Fields that only Kubernetes Services have survive a round trip.
 func TestServicesOfKubernetesAreStored(t *testing.T) {
 	public, four := netip.MustParseAddr("192.0.2.7"), netip.MustParseAddr("100.64.64.10")
 	for name, change := range map[string]func(*Service){
@@ -53,10 +56,16 @@ func TestServicesOfKubernetesAreStored(t *testing.T) {
 		"named target port":      func(s *Service) { s.Ports[0].TargetPort = 0 },
 		"node ports": func(s *Service) {
 			s.Ports[0].NodePort, s.HealthCheckNodePort = 30080, 30081
-			s.Ports = append(s.Ports, ServicePort{Name: "quic", Protocol: UDP, Port: 80, NodePort: 30080}) // as TCP has, of which UDP is apart
+			// the TCP port's node port, which UDP may share
+			s.Ports = append(s.Ports, ServicePort{Name: "quic", Protocol: UDP, Port: 80, NodePort: 30080})
 		},
-		"without node ports":   func(s *Service) { s.Ports = append(s.Ports, ServicePort{Name: "admin", Protocol: TCP, Port: 81}) },
-		"external IPs":         func(s *Service) { s.ExternalIPs = []netip.Addr{public, four} }, // one may be a cluster IP too
+		"without node ports": func(s *Service) {
+			s.Ports = append(s.Ports, ServicePort{
+				Name: "admin", Protocol: TCP, Port: 81,
+			})
+		},
+		// one may be a cluster IP too
+		"external IPs":         func(s *Service) { s.ExternalIPs = []netip.Addr{public, four} },
 		"traffic policies":     func(s *Service) { s.InternalLocal, s.ExternalLocal = true, true },
 		"a day with a backend": func(s *Service) { s.SessionAffinity = MaxSessionAffinity },
 	} {
@@ -88,9 +97,11 @@ func TestDecodeSlice(t *testing.T) {
 		t.Errorf("encoded again: %s under %s", EncodeSlice(got), got.Key())
 	}
 	want := []Backend{
-		{Cluster: "east", ClusterID: 1, Service: Name{"web", "shop"}, Address: netip.MustParseAddr("10.1.1.5"), Node: "node1",
+		{Cluster: "east", ClusterID: 1, Service: Name{"web", "shop"},
+			Address: netip.MustParseAddr("10.1.1.5"), Node: "node1",
 			Endpoint: "web/shop-1", Ports: []BackendPort{{"http", TCP, 8080}}, Slice: "node1.2"},
-		{Cluster: "east", ClusterID: 1, Service: Name{"web", "shop"}, Address: netip.MustParseAddr("10.1.1.6"), Node: "node1",
+		{Cluster: "east", ClusterID: 1, Service: Name{"web", "shop"},
+			Address: netip.MustParseAddr("10.1.1.6"), Node: "node1",
 			Ports: []BackendPort{{"http", TCP, 8080}}, Slice: "node1.2"},
 	}
 	if rows := got.Rows(); !reflect.DeepEqual(rows, want) {
@@ -98,7 +109,7 @@ func TestDecodeSlice(t *testing.T) {
 	}
 }
 
-// edit is a change to a good value, and what the error must say.
+// edit is a change to a valid value, with the text that the error must contain.
 type edit struct{ old, new, want string }
 
 func TestDecodeServiceRefuses(t *testing.T) {
@@ -126,7 +137,8 @@ func TestDecodeServiceRefuses(t *testing.T) {
 		{`"clusterIPs":`, `"headless":true,"clusterIPs":`, "it is headless, but has 1 cluster IPs"},
 		{`"clusterIPs":`, `"externalIPs":["192.0.2.7","192.0.2.7"],"clusterIPs":`, "external IP 192.0.2.7 is listed twice"},
 		{`"clusterIPs":`, `"externalIPs":["169.254.1.1"],"clusterIPs":`, "external IP: address 169.254.1.1 is link-local"},
-		{`"clusterIPs":`, `"externalIPs":[` + strings.Trim(many(MaxExternalIPs+1, `"192.0.2.%d"`), "{}") + `],"clusterIPs":`, "65 external IPs, at most 64 are allowed"},
+		{`"clusterIPs":`, `"externalIPs":[` + strings.Trim(many(MaxExternalIPs+1, `"192.0.2.%d"`),
+			"{}") + `],"clusterIPs":`, "65 external IPs, at most 64 are allowed"},
 		{`"clusterIPs":`, `"sessionAffinity":86401,"clusterIPs":`, "session affinity of 86401 s, at most 86400 are allowed"},
 		{`"clusterIPs":`, `"sessionAffinity":-1,"clusterIPs":`, "JSON"},
 		{`"port":80`, `"nodePort":65536,"port":80`, "JSON"},
@@ -145,12 +157,17 @@ func TestDecodeServiceRefuses(t *testing.T) {
 		{`io/global":"true"}`, `io/global":"` + strings.Repeat("x", MaxValue) + `"}`, "at most 65536 are allowed"},
 		{`{"app":"shop"}`, many(MaxSelector+1, `"l%d":"v"`), "selector has 33 labels"},
 		{`{"service.cilium.io/global":"true"}`, many(MaxAnnotations+1, `"a%d":"v"`), "129 annotations"},
-		// Small as it is stored, but escaped it would not fit: nobody could write it back.
+		// It is small as stored, but too large once escaped, so it could not be
+		// written back.
 		{`"annotations":{`, `"annotations":{"a":"` + strings.Repeat("<", MaxValue/2) + `",`, "shorten its annotations"},
 	} {
-		refuses(t, e, serviceValue, func(v string) error { _, err := DecodeService(serviceKey, []byte(v)); return err })
+		expectRejected(t, e, serviceValue,
+			func(v string) error { _, err := DecodeService(serviceKey, []byte(v)); return err })
 	}
-	for _, key := range []string{"", "causeway/v1/services/east/web", "causeway/v1/services/east/web/shop/x", "causeway/v2/services/east/web/shop", sliceKey} {
+	for _, key := range []string{
+		"", "causeway/v1/services/east/web", "causeway/v1/services/east/web/shop/x",
+		"causeway/v2/services/east/web/shop", sliceKey,
+	} {
 		if _, err := DecodeService(key, []byte(serviceValue)); err == nil {
 			t.Errorf("accepted under key %q", key)
 		}
@@ -176,22 +193,28 @@ func TestDecodeSliceRefuses(t *testing.T) {
 		{`"web/shop-1"`, `"shop-1"`, `backend 10.1.1.5: endpoint "shop-1" is not NAMESPACE/NAME`},
 		{`"web/shop-1"`, `"web/shop/1"`, `endpoint's name "shop/1"`},
 		{`"port":8080`, `"port":0`, "has no number"},
-		{`[{"name":"http","protocol":"TCP","port":8080}]`, "[{" + strings.Trim(many(MaxPorts+1, `{"name":"p%d","protocol":"TCP","port":1}`), "{}") + "}]", "65 ports, at most 64 are allowed"},
+		{`[{"name":"http","protocol":"TCP","port":8080}]`, "[{" + strings.Trim(many(MaxPorts+1,
+			`{"name":"p%d","protocol":"TCP","port":1}`), "{}") + "}]", "65 ports, at most 64 are allowed"},
 		{`[{"name":"http",`, `[{"name":"http","protocol":"TCP","port":1},{"name":"http",`, "declared twice"},
 		{`[{"ip":"10.1.1.5","endpoint":"web/shop-1"},{"ip":"10.1.1.6"}]`, `[]`, "0 backends"},
-		{`[{"ip":"10.1.1.5","endpoint":"web/shop-1"},{"ip":"10.1.1.6"}]`, "[{" + strings.Trim(many(101, `{"ip":"10.1.2.%d"}`), "{}") + "}]", "101 backends"},
+		{`[{"ip":"10.1.1.5","endpoint":"web/shop-1"},{"ip":"10.1.1.6"}]`, "[{" +
+			strings.Trim(many(101, `{"ip":"10.1.2.%d"}`), "{}") + "}]", "101 backends"},
 	} {
-		refuses(t, e, sliceValue, func(v string) error { _, err := DecodeSlice(sliceKey, []byte(v)); return err })
+		expectRejected(t, e, sliceValue,
+			func(v string) error { _, err := DecodeSlice(sliceKey, []byte(v)); return err })
 	}
-	for _, key := range []string{"", serviceKey, "causeway/v1/slices/east/web/shop", "causeway/v1/slices/east/web/shop/node1.2/x"} {
+	for _, key := range []string{
+		"", serviceKey, "causeway/v1/slices/east/web/shop", "causeway/v1/slices/east/web/shop/node1.2/x",
+	} {
 		if _, err := DecodeSlice(key, []byte(sliceValue)); err == nil {
 			t.Errorf("accepted under key %q", key)
 		}
 	}
 }
 
-// refuses checks that good decodes, and with the edit gives an error that says why.
-func refuses(t *testing.T, e edit, good string, decode func(string) error) {
+// expectRejected checks that good decodes, and that the edited value returns the
+// expected error.
+func expectRejected(t *testing.T, e edit, good string, decode func(string) error) {
 	t.Helper()
 	if err := decode(good); err != nil {
 		t.Fatalf("the good value: %v", err)
@@ -227,12 +250,15 @@ func TestUnknownFieldsAreSkipped(t *testing.T) {
 }
 
 func TestCheckAddress(t *testing.T) {
-	for _, good := range []string{"10.1.1.5", "172.29.1.11", "100.64.64.1", "2001:db8::1", "fd00::1", "223.255.255.255"} {
+	for _, good := range []string{
+		"10.1.1.5", "172.29.1.11", "100.64.64.1", "2001:db8::1", "fd00::1", "223.255.255.255",
+	} {
 		if err := CheckAddress(netip.MustParseAddr(good)); err != nil {
 			t.Error(err)
 		}
 	}
-	for _, bad := range []string{"0.0.0.0", "0.1.2.3", "::", "127.0.0.1", "127.9.9.9", "::1", "224.0.0.1", "ff02::1", "169.254.1.1", "fe80::1",
+	for _, bad := range []string{"0.0.0.0", "0.1.2.3", "::", "127.0.0.1", "127.9.9.9", "::1", "224.0.0.1", "ff02::1",
+		"169.254.1.1", "fe80::1",
 		"2001:db8::1%eth0", "255.255.255.255", "240.0.0.1", "::ffff:10.1.1.1"} {
 		if CheckAddress(netip.MustParseAddr(bad)) == nil {
 			t.Errorf("%s is accepted", bad)
@@ -243,7 +269,7 @@ func TestCheckAddress(t *testing.T) {
 	}
 }
 
-// FuzzDecodeService holds that what decodes says the same once stored again.
+// FuzzDecodeService checks that a decoded value survives another round trip.
 func FuzzDecodeService(f *testing.F) {
 	f.Add(serviceKey, []byte(serviceValue))
 	f.Add(serviceKey, []byte(strings.Replace(serviceValue, `"100.64.64.10"`, `"100.64.64.10","fd00:1::a"`, 1)))
@@ -263,10 +289,11 @@ func FuzzDecodeService(f *testing.F) {
 	})
 }
 
-// FuzzDecodeSlice holds that what decodes says the same once stored again.
+// FuzzDecodeSlice checks that a decoded value survives another round trip.
 func FuzzDecodeSlice(f *testing.F) {
 	f.Add(sliceKey, []byte(sliceValue))
-	f.Add(sliceKey, []byte(strings.Replace(sliceValue, `{"ip":"10.1.1.6"}`, `{"ip":"fd00:10:1::5","endpoint":"web/shop-1"}`, 1)))
+	f.Add(sliceKey, []byte(strings.Replace(sliceValue, `{"ip":"10.1.1.6"}`,
+		`{"ip":"fd00:10:1::5","endpoint":"web/shop-1"}`, 1)))
 	f.Add(clusterSliceKey, []byte(clusterSliceValue))
 	f.Add(clusterSliceKey, compress([]byte(clusterSliceValue)))
 	f.Add("causeway/v1/slices////", []byte(`{}`))

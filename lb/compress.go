@@ -15,21 +15,21 @@ var zstdMagic = []byte{0x28, 0xb5, 0x2f, 0xfd}
 // percent. Both codecs are fully initialized at startup, because channels
 // created lazily could not be shared between testing/synctest bubbles.
 var (
-	compressor = newCompressor()
-	expander   = made(zstd.NewReader(nil, zstd.WithDecoderConcurrency(1), zstd.WithDecoderLowmem(true),
+	compressor   = newCompressor()
+	decompressor = must(zstd.NewReader(nil, zstd.WithDecoderConcurrency(1), zstd.WithDecoderLowmem(true),
 		zstd.WithDecoderMaxMemory(MaxValue), zstd.WithDecoderMaxWindow(MaxValue)))
 )
 
 func newCompressor() *zstd.Encoder {
-	c := made(zstd.NewWriter(nil, zstd.WithEncoderConcurrency(1), zstd.WithWindowSize(MaxValue),
+	c := must(zstd.NewWriter(nil, zstd.WithEncoderConcurrency(1), zstd.WithWindowSize(MaxValue),
 		zstd.WithLowerEncoderMem(true), zstd.WithEncoderLevel(zstd.SpeedFastest)))
 	c.EncodeAll(zstdMagic, nil)
 	return c
 }
 
-// made unwraps the result of a constructor that cannot fail, because its
+// must unwraps the result of a constructor that cannot fail, because its
 // options are constants.
-func made[T any](v T, err error) T {
+func must[T any](v T, err error) T {
 	if err != nil {
 		panic("lb: " + err.Error())
 	}
@@ -47,7 +47,7 @@ func Expand(value []byte) ([]byte, error) {
 	if len(value) > MaxValue {
 		return nil, fmt.Errorf("value has %d bytes, at most %d are allowed", len(value), MaxValue)
 	}
-	expanded, err := expander.DecodeAll(value, nil)
+	expanded, err := decompressor.DecodeAll(value, nil)
 	if err != nil {
 		return nil, fmt.Errorf("value cannot be decompressed to at most %d bytes: %w", MaxValue, err)
 	}

@@ -11,10 +11,12 @@ func TestDeadTimeout(t *testing.T) {
 	declared := func(cluster string, id uint8, annotations map[string]string) Service {
 		return Service{Cluster: cluster, ClusterID: id, Name: name, Global: true, Annotations: annotations}
 	}
-	exported := declared("west", 2, map[string]string{AnnotationImport: name.Name, AnnotationExport: EncodeExport(Export{Headless: true, Annotations: set("45s")})})
+	exported := declared("west", 2, map[string]string{
+		AnnotationImport: name.Name, AnnotationExport: EncodeExport(Export{Headless: true, Annotations: set("45s")}),
+	})
 	imported := declared("east", 1, map[string]string{AnnotationImport: name.Name})
 	exported.Name, imported.Name = DerivedName(name), DerivedName(name)
-	for what, c := range map[string]struct {
+	for field, c := range map[string]struct {
 		declared []Service
 		want     time.Duration
 	}{
@@ -26,7 +28,7 @@ func TestDeadTimeout(t *testing.T) {
 		"exported by a ServiceExport": {[]Service{imported, exported}, 45 * time.Second},
 	} {
 		if got := (ServiceView{Self: "east", SelfID: 1, Declared: c.declared}).DeadTimeout(); got != c.want {
-			t.Errorf("%s: the timeout is %s, want %s", what, got, c.want)
+			t.Errorf("%s: the timeout is %s, want %s", field, got, c.want)
 		}
 	}
 	for _, value := range []string{"10", "500ms", "2h", "-1s", "never"} {

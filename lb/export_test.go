@@ -6,8 +6,8 @@ import (
 	"testing"
 )
 
-// hello is what a cluster says of an ordinary Service that it exports.
-func hello(change ...func(*Export)) Export {
+// testExport returns the export of an ordinary Service.
+func testExport(change ...func(*Export)) Export {
 	e := Export{
 		Since: 100, SessionAffinity: 10, Families: []string{"IPv4", "IPv6"}, InternalTrafficPolicy: "Cluster",
 		Ports: []ExportPort{{Name: "tcp", Protocol: TCP, Port: 42}, {Name: "udp", Protocol: UDP, Port: 42}},
@@ -42,7 +42,7 @@ func TestDecodeExport(t *testing.T) {
 		"an annotation":     {func(e *Export) { e.Annotations = map[string]string{"": ""} }, `exported annotation ""`},
 		"large annotations": {func(e *Export) { e.Annotations = map[string]string{"x": strings.Repeat("x", maxExportSize)} }, "at most 16384"},
 	} {
-		e := hello(test.change)
+		e := testExport(test.change)
 		got, err := DecodeExport(EncodeExport(e))
 		switch {
 		case (err != nil) != (test.err != "") || err != nil && !strings.Contains(err.Error(), test.err):
@@ -53,20 +53,22 @@ func TestDecodeExport(t *testing.T) {
 	}
 }
 
-// FuzzDecodeExport holds that whatever another cluster says merges with what this one does, into something of which each part is allowed.
+// FuzzDecodeExport checks that any peer's export merges with the local one into
+// a valid import.
 func FuzzDecodeExport(f *testing.F) {
-	f.Add(EncodeExport(hello()))
-	f.Add(EncodeExport(hello(func(e *Export) { e.Since, e.Headless, e.Ports = 1, true, nil })))
+	f.Add(EncodeExport(testExport()))
+	f.Add(EncodeExport(testExport(func(e *Export) { e.Since, e.Headless, e.Ports = 1, true, nil })))
 	f.Add(`{"since":-1,"ports":[{"protocol":"SCTP","port":1}],"labels":{"a":"b"}}`)
 	f.Fuzz(func(t *testing.T, text string) {
 		e, err := DecodeExport(text)
 		if err != nil {
 			return
 		}
-		if again, err := DecodeExport(EncodeExport(e)); err != nil || !reflect.DeepEqual(EncodeExport(again), EncodeExport(e)) {
+		if again, err := DecodeExport(EncodeExport(e)); err != nil ||
+			!reflect.DeepEqual(EncodeExport(again), EncodeExport(e)) {
 			t.Fatalf("%+v became %+v, %v", e, again, err)
 		}
-		merged := MergeExports(map[string]Export{"east": hello(), "west": e})
+		merged := MergeExports(map[string]Export{"east": testExport(), "west": e})
 		if err := checkExportPorts(merged.Ports); err != nil {
 			t.Fatalf("%v: %+v", err, merged)
 		}
@@ -75,8 +77,12 @@ func FuzzDecodeExport(f *testing.F) {
 
 func TestDerivedOf(t *testing.T) {
 	name := Name{"web", "hello"}
-	s := Service{Name: DerivedName(name), Annotations: map[string]string{AnnotationImport: "hello", AnnotationExport: EncodeExport(hello())}}
-	if of, ok := s.DerivedOf(); !ok || of != name || s.Name.Namespace != "web" || CheckName("name", s.Name.Name) != nil {
+	s := Service{
+		Name:        DerivedName(name),
+		Annotations: map[string]string{AnnotationImport: "hello", AnnotationExport: EncodeExport(testExport())},
+	}
+	if of, ok := s.DerivedOf(); !ok || of != name || s.Name.Namespace != "web" ||
+		CheckName("name", s.Name.Name) != nil {
 		t.Errorf("%s is derived of %s, %t", s.Name, of, ok)
 	}
 	if e, ok := s.Export(); !ok || e.Since != 100 {

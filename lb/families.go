@@ -59,11 +59,14 @@ func (r FamilyRequest) Resolve(ranges []netip.Prefix) ([]Family, error) {
 	}
 	for _, f := range r.Families {
 		if !slices.Contains(has, f) {
-			return nil, fmt.Errorf("%s was requested, but the cluster's service CIDRs %s do not include that family; add one to cluster.serviceCIDRs, or request %s", f, ranges, has[0])
+			return nil, fmt.Errorf("%s was requested, but the cluster's service CIDRs %s do not include that "+
+				"family; add one to cluster.serviceCIDRs, or request %s",
+				f, ranges, has[0])
 		}
 	}
 	if r.Policy == RequireDualStack && len(has) < 2 {
-		return nil, fmt.Errorf("ipFamilyPolicy RequireDualStack: the cluster has only %s service addresses (%s); use PreferDualStack, or add a CIDR of the other family to cluster.serviceCIDRs",
+		return nil, fmt.Errorf("ipFamilyPolicy RequireDualStack: the cluster has only %s service addresses (%s); "+
+			"use PreferDualStack, or add a CIDR of the other family to cluster.serviceCIDRs",
 			has[0], ranges[0])
 	}
 	families := slices.Clone(r.Families)

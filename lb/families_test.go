@@ -37,7 +37,8 @@ func TestFamiliesOfAService(t *testing.T) {
 			ranges = append(ranges, netip.MustParsePrefix(r))
 		}
 		got, err := test.request.Resolve(ranges)
-		if !slices.Equal(got, test.want) || (err == nil) != (test.err == "") || err != nil && !strings.Contains(err.Error(), test.err) {
+		if !slices.Equal(got, test.want) || (err == nil) != (test.err == "") ||
+			err != nil && !strings.Contains(err.Error(), test.err) {
 			t.Errorf("%s: %v, %v; want %v, %q", test.name, got, err, test.want, test.err)
 		}
 	}

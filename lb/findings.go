@@ -23,7 +23,7 @@ func NoHealthyBackend(view ServiceView, targets iter.Seq[Target]) string {
 		}
 	}
 	var clusters []string
-	for _, s := range byID(view.takingPart()) {
+	for _, s := range byID(view.participants()) {
 		if s.Cluster == view.Self || s.Shared {
 			clusters = append(clusters, s.Cluster)
 		}
@@ -45,7 +45,7 @@ func Conflicts(view ServiceView, refused []Refusal) []string {
 	if local == nil || !local.Global {
 		return nil
 	}
-	declared := byID(view.takingPart())
+	declared := byID(view.participants())
 	var conflicts []string
 	if differ := PortsDiffer(view.Declared); differ != "" {
 		conflicts = append(conflicts, differ)
@@ -80,9 +80,9 @@ func Conflicts(view ServiceView, refused []Refusal) []string {
 	return conflicts
 }
 
-// takingPart returns the declarations that are merged into the service in the
+// participants returns the declarations that are merged into the service in the
 // local cluster.
-func (v ServiceView) takingPart() []*Service {
+func (v ServiceView) participants() []*Service {
 	var declared []*Service
 	for i := range v.Declared {
 		if v.merged(&v.Declared[i]) {
@@ -126,7 +126,8 @@ func PortsDiffer(declared []Service) string {
 			if before, ok := names[at]; !ok {
 				names[at] = namedIn{p.Name, d.Cluster}
 			} else if before.name != p.Name && before.cluster != d.Cluster {
-				return fmt.Sprintf("port %d %s in %s and %s in %s, so they don't share its backends: give it the same name in both",
+				return fmt.Sprintf(
+					"port %d %s in %s and %s in %s, so they don't share its backends: give it the same name in both",
 					p.Port, nameClause(before.name), before.cluster, nameClause(p.Name), d.Cluster)
 			}
 		}

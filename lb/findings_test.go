@@ -29,7 +29,8 @@ func TestNoHealthyBackend(t *testing.T) {
 		{"not declared here", inEast(declared(2)), nil, ""},
 		{"nothing to connect to", inEast(declared(1, ports())), nil, ""},
 	} {
-		if got := NoHealthyBackend(test.view, slices.Values(test.targets)); (got == "") != (test.want == "") || !strings.HasPrefix(got, test.want) {
+		if got := NoHealthyBackend(test.view, slices.Values(test.targets)); (got == "") != (test.want == "") ||
+			!strings.HasPrefix(got, test.want) {
 			t.Errorf("%s: %q, want %q", test.name, got, test.want)
 		}
 	}
@@ -44,14 +45,18 @@ func TestConflicts(t *testing.T) {
 	for _, test := range []struct {
 		name string
 		view ServiceView
-		want []string // parts of each
+		want []string // a substring of each finding
 	}{
 		{"all say the same", inEast(declared(1), declared(2), declared(3)), nil},
 		{"what each may say for itself", inEast(declared(1, sticky), declared(2, nodePort, unshared)), nil},
-		{"one has a port more", inEast(declared(1), declared(2, ports(port("http", 80, TCP), port("admin", 81, TCP)))), nil},
+		{"one has a port more", inEast(declared(1),
+			declared(2, ports(port("http", 80, TCP), port("admin", 81, TCP)))), nil},
 		{"another number", inEast(declared(1), declared(2, ports(port("http", 8000, TCP)))), []string{"port http is 80/TCP in cluster east and 8000/TCP in cluster west"}},
-		{"another protocol", inEast(declared(2, ports(port("http", 80, UDP))), declared(1)), []string{"80/TCP in cluster east and 80/UDP in cluster west, so they do not share backends"}},
-		{"without a name", inEast(declared(1, ports(port("", 80, TCP))), declared(2, ports(port("", 8080, TCP)))), []string{"the unnamed port is 80/TCP in cluster east and 8080/TCP in cluster west, so they do not"}},
+		{"another protocol", inEast(declared(2, ports(port("http", 80, UDP))),
+			declared(1)), []string{"80/TCP in cluster east and 80/UDP in cluster west, so they do not share backends"}},
+		{"without a name", inEast(declared(1, ports(port("", 80, TCP))),
+			declared(2, ports(port("", 8080, TCP)))),
+			[]string{"the unnamed port is 80/TCP in cluster east and 8080/TCP in cluster west, so they do not"}},
 		{"one number for two ports", inEast(declared(1), declared(2, ports(port("web", 80, TCP)))), []string{
 			`port 80 is named "http" in east and is named "web" in west, so they don't share its backends: give it the same name in both`,
 			"port web has no frontend: 100.64.1.10:80/TCP already maps to port http of the same service, as declared by cluster east",

@@ -9,9 +9,9 @@ import (
 // claim is a frontend that a declaration requests.
 type claim struct {
 	Frontend
-	// reason explains why the frontend is invalid, and objection why the guard
+	// reason explains why the frontend is invalid, and guardReason why the guard
 	// rejects it. Both are usually "".
-	reason, objection string
+	reason, guardReason string
 }
 
 // claims collects the frontends that one service's declarations request.
@@ -36,7 +36,7 @@ func (v ServiceView) claims(l7 bool, l4 l4Options, guard Guard) []claim {
 			continue // Only routes use it.
 		}
 		for _, ip := range owner.ClusterIPs {
-			c.clusterIP(owner, ip, declared, v.objection(guard, owner, ip))
+			c.clusterIP(owner, ip, declared, v.guardReason(guard, owner, ip))
 		}
 		if owner.Cluster == v.Self && !owner.Headless && !v.GlobalOnly {
 			c.publish(owner)
@@ -48,17 +48,17 @@ func (v ServiceView) claims(l7 bool, l4 l4Options, guard Guard) []claim {
 // byPrecedence returns the merged declarations: the local cluster's first, then
 // the others by ID.
 func (v ServiceView) byPrecedence() []*Service {
-	declared := v.takingPart()
+	declared := v.participants()
 	slices.SortFunc(declared, func(a, b *Service) int {
 		return compareOwners(v.Self, a.ClusterID, a.Cluster, b.ClusterID, b.Cluster)
 	})
 	return declared
 }
 
-// objection returns the guard's reason to reject a cluster IP, or "". The local
+// guardReason returns the guard's reason to reject a cluster IP, or "". The local
 // cluster's IPs are exempt.
-func (v ServiceView) objection(guard Guard, owner *Service, ip netip.Addr) string {
-	if guard == nil || owner.Cluster == v.Self || v.declaresHere(ip) {
+func (v ServiceView) guardReason(guard Guard, owner *Service, ip netip.Addr) string {
+	if guard == nil || owner.Cluster == v.Self || v.isLocalIP(ip) {
 		return ""
 	}
 	reason := guard(owner.Cluster, ip)
@@ -68,15 +68,15 @@ func (v ServiceView) objection(guard Guard, owner *Service, ip netip.Addr) strin
 	return fmt.Sprintf("cluster IP %s: %s", ip, reason)
 }
 
-// declaresHere reports whether ip is a cluster IP of the local declaration.
-func (v ServiceView) declaresHere(ip netip.Addr) bool {
+// isLocalIP reports whether ip is a cluster IP of the local declaration.
+func (v ServiceView) isLocalIP(ip netip.Addr) bool {
 	local := v.local()
 	return local != nil && slices.Contains(local.ClusterIPs, ip)
 }
 
 // clusterIP adds frontends for a cluster IP: first for its owner's ports, then
 // for ports that only other clusters declare.
-func (c *claims) clusterIP(owner *Service, ip netip.Addr, declared []*Service, objection string) {
+func (c *claims) clusterIP(owner *Service, ip netip.Addr, declared []*Service, guardReason string) {
 	done := map[PortKey]bool{}
 	add := func(s *Service) {
 		for _, p := range s.Ports {
@@ -92,7 +92,7 @@ func (c *claims) clusterIP(owner *Service, ip netip.Addr, declared []*Service, o
 			f.Routed = c.view.isParent(p)
 			f.L7 = c.l7 && p.Protocol == TCP || f.Routed
 			f.PolicyOnly = c.view.GlobalOnly && !owner.Global
-			c.list = append(c.list, claim{Frontend: f, objection: objection})
+			c.list = append(c.list, claim{Frontend: f, guardReason: guardReason})
 		}
 	}
 	add(owner)
@@ -124,7 +124,7 @@ func (c *claims) publish(own *Service) {
 	}
 	for _, p := range own.Ports {
 		for _, ip := range c.view.NodeAddresses {
-			if p.isAnsweredAt(ip) && slices.Contains(families, FamilyOf(ip)) {
+			if p.hasNodePortAt(ip) && slices.Contains(families, FamilyOf(ip)) {
 				add(ip, p.NodePort, p, "", "")
 			}
 		}
@@ -134,16 +134,18 @@ func (c *claims) publish(own *Service) {
 				sources = own.sourcesAt(ip)
 			}
 			if !slices.Contains(families, FamilyOf(ip)) {
-				reason = fmt.Sprintf("external IP %s: the service has no %s cluster IP, so it has no backends of that family; add the family to its ipFamilies", ip, FamilyOf(ip))
+				reason = fmt.Sprintf("external IP %s: the service has no %s cluster IP, "+
+					"so it has no backends of that family; add the family to its ipFamilies",
+					ip, FamilyOf(ip))
 			}
 			add(ip, p.Port, p, sources, reason)
 		}
 	}
 }
 
-// isAnsweredAt reports whether p has a node port that is served at the node
+// hasNodePortAt reports whether p has a node port that is served at the node
 // address ip.
-func (p ServicePort) isAnsweredAt(ip netip.Addr) bool {
+func (p ServicePort) hasNodePortAt(ip netip.Addr) bool {
 	if p.NodePort == 0 || !p.NodeAddress.IsValid() {
 		return p.NodePort != 0
 	}

@@ -41,9 +41,9 @@ func (v ServiceView) hinted(h *Hints) (is Hinted) {
 	if h == nil {
 		return 0
 	}
-	add := func(what Hinted, so bool) {
+	add := func(field Hinted, so bool) {
 		if so {
-			is |= what
+			is |= field
 		}
 	}
 	add(hintsNodes, len(h.Nodes) > 0)

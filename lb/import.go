@@ -51,7 +51,9 @@ func MergeExports(exports map[string]Export) Import {
 		want := property.of(exports[first])
 		for _, cluster := range clusters[1:] {
 			if has := property.of(exports[cluster]); has != want && has != "" && want != "" {
-				conflict(property.reason, fmt.Sprintf("%s: cluster %s has %s, but cluster %s has %s; the older export, from %s, takes precedence", property.name, cluster, has, first, want, first))
+				conflict(property.reason, fmt.Sprintf(
+					"%s: cluster %s has %s, but cluster %s has %s; the older export, from %s, takes precedence",
+					property.name, cluster, has, first, want, first))
 				break // one example is enough
 			}
 		}

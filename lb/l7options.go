@@ -97,15 +97,15 @@ func parseL7(annotations map[string]string, affinity Affinity) (L7Options, error
 	if algorithm, ok := annotations[AnnotationL7Algorithm]; ok && o.Algorithm != Hashed {
 		o.Algorithm = L7Algorithm(algorithm)
 	}
-	if err := checkTogether(annotations, o); err != nil {
+	if err := checkConflicts(annotations, o); err != nil {
 		return L7Options{}, err
 	}
 	return withHealthDefaults(annotations, o)
 }
 
-// checkTogether rejects contradictory annotations, because one would silently
+// checkConflicts rejects contradictory annotations, because one would silently
 // override the other.
-func checkTogether(annotations map[string]string, o L7Options) error {
+func checkConflicts(annotations map[string]string, o L7Options) error {
 	both := func(a, b string) error {
 		return fmt.Errorf("annotations %s: %s and %s: %s contradict each other; remove one",
 			a, quote(annotations[a]), b, quote(annotations[b]))
@@ -132,7 +132,9 @@ func withHealthDefaults(annotations map[string]string, o L7Options) (L7Options, 
 	if o.Health.Kind == HealthNone {
 		for _, key := range []string{AnnotationL7HealthInterval, AnnotationL7HealthTimeout} {
 			if value, ok := annotations[key]; ok {
-				return L7Options{}, fmt.Errorf("annotation %s: %s has no effect without %s; add that, or remove this one", key, quote(value), AnnotationL7Health)
+				return L7Options{}, fmt.Errorf(
+					"annotation %s: %s has no effect without %s; add that, or remove this one",
+					key, quote(value), AnnotationL7Health)
 			}
 		}
 		return o, nil
@@ -144,7 +146,9 @@ func withHealthDefaults(annotations map[string]string, o L7Options) (L7Options, 
 		o.Health.Timeout = min(defaultHealthTimeout, o.Health.Interval)
 	}
 	if o.Health.Timeout > o.Health.Interval {
-		return L7Options{}, fmt.Errorf("annotation %s: %s is longer than %s: %s; a check must end before the next one begins", AnnotationL7HealthTimeout,
+		return L7Options{}, fmt.Errorf(
+			"annotation %s: %s is longer than %s: %s; a check must end before the next one begins",
+			AnnotationL7HealthTimeout,
 			quote(annotations[AnnotationL7HealthTimeout]), AnnotationL7HealthInterval,
 			quote(annotations[AnnotationL7HealthInterval]))
 	}

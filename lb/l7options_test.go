@@ -9,7 +9,7 @@ import (
 	"time"
 )
 
-// l7 returns the annotations of a service that is balanced at L7, and more, given by key and value in turn.
+// l7 returns the annotations of an L7 service, plus the given key-value pairs.
 func l7(more ...string) map[string]string {
 	annotations := map[string]string{AnnotationGlobal: "true", AnnotationL7: "enabled"}
 	for i := 0; i < len(more); i += 2 {
@@ -21,7 +21,7 @@ func l7(more ...string) map[string]string {
 func TestL7AnnotationsSay(t *testing.T) {
 	for _, test := range []struct {
 		annotations map[string]string
-		want        func(*L7Options) // what differs from the default
+		want        func(*L7Options) // changes from the defaults
 	}{
 		{l7(), func(*L7Options) {}},
 		{l7(AnnotationL7Algorithm, "least_request"), func(o *L7Options) { o.Algorithm = LeastRequest }},
@@ -30,29 +30,42 @@ func TestL7AnnotationsSay(t *testing.T) {
 		{l7(AnnotationAffinity, "local"), func(o *L7Options) { o.Affinity = AffinityLocal }},
 		{l7(AnnotationL7Hash, "header:X-User"), func(o *L7Options) { o.Algorithm, o.HashHeader = Hashed, "x-user" }},
 		{l7(AnnotationL7Hash, "cookie:SID"), func(o *L7Options) { o.Algorithm, o.HashCookie = Hashed, "SID" }},
-		{l7(AnnotationClusters, "west=10, east=90"), func(o *L7Options) { o.Weights = []ClusterWeight{{"east", 90}, {"west", 10}} }},
-		{l7(AnnotationClusters, "east=0,west=1000000"), func(o *L7Options) { o.Weights = []ClusterWeight{{"east", 0}, {"west", 1000000}} }},
-		{l7(AnnotationFailover, "west,east, north", AnnotationAffinity, "none"), func(o *L7Options) { o.Failover = []string{"west", "east", "north"} }},
+		{l7(AnnotationClusters,
+			"west=10, east=90"), func(o *L7Options) { o.Weights = []ClusterWeight{{"east", 90}, {"west", 10}} }},
+		{l7(AnnotationClusters,
+			"east=0,west=1000000"), func(o *L7Options) { o.Weights = []ClusterWeight{{"east", 0}, {"west", 1000000}} }},
+		{l7(AnnotationFailover, "west,east, north", AnnotationAffinity,
+			"none"), func(o *L7Options) { o.Failover = []string{"west", "east", "north"} }},
 		{l7(AnnotationL7Health, "http:/healthz?full=1"), func(o *L7Options) {
-			o.Health = HealthCheck{Kind: HealthHTTP, Path: "/healthz?full=1", Interval: 2 * time.Second, Timeout: time.Second}
+			o.Health = HealthCheck{
+				Kind: HealthHTTP, Path: "/healthz?full=1", Interval: 2 * time.Second, Timeout: time.Second,
+			}
 		}},
 		{l7(AnnotationL7Health, "grpc", AnnotationL7HealthInterval, "500ms"), func(o *L7Options) {
 			o.Health = HealthCheck{Kind: HealthGRPC, Interval: 500 * time.Millisecond, Timeout: 500 * time.Millisecond}
 		}},
 		{l7(AnnotationL7Health, "grpc:shop.v1.Shop", AnnotationL7HealthTimeout, "3s"), func(o *L7Options) {
-			o.Health = HealthCheck{Kind: HealthGRPC, Service: "shop.v1.Shop", Interval: 3 * time.Second, Timeout: 3 * time.Second}
+			o.Health = HealthCheck{
+				Kind: HealthGRPC, Service: "shop.v1.Shop", Interval: 3 * time.Second, Timeout: 3 * time.Second,
+			}
 		}},
-		{l7(AnnotationL7Health, "tcp", AnnotationL7HealthInterval, "1m", AnnotationL7HealthTimeout, "2s"), func(o *L7Options) {
+		{l7(AnnotationL7Health, "tcp", AnnotationL7HealthInterval, "1m", AnnotationL7HealthTimeout,
+			"2s"), func(o *L7Options) {
 			o.Health = HealthCheck{Kind: HealthTCP, Interval: time.Minute, Timeout: 2 * time.Second}
 		}},
 		{l7(AnnotationL7IdleTimeout, "1h"), func(o *L7Options) { o.IdleTimeout = time.Hour }},
 		{l7(AnnotationL7IdleTimeout, "0s"), func(*L7Options) {}},
-		{l7(AnnotationL7Retries, "0", AnnotationL7RetryBudget, "100%"), func(o *L7Options) { o.Retries, o.RetryBudget = 0, 100 }},
-		{l7(AnnotationL7TryTimeout, "1s", AnnotationL7Timeout, "1m30s"), func(o *L7Options) { o.TryTimeout, o.Timeout = time.Second, 90*time.Second }},
-		{l7(AnnotationL7TryTimeout, "1s", AnnotationL7Timeout, "0s"), func(o *L7Options) { o.TryTimeout = time.Second }},
-		{l7(AnnotationL7MaxConnections, "1", AnnotationL7MaxPending, "0"), func(o *L7Options) { o.MaxConnections, o.MaxPending = 1, 0 }},
+		{l7(AnnotationL7Retries, "0", AnnotationL7RetryBudget,
+			"100%"), func(o *L7Options) { o.Retries, o.RetryBudget = 0, 100 }},
+		{l7(AnnotationL7TryTimeout, "1s", AnnotationL7Timeout,
+			"1m30s"), func(o *L7Options) { o.TryTimeout, o.Timeout = time.Second, 90*time.Second }},
+		{l7(AnnotationL7TryTimeout, "1s", AnnotationL7Timeout,
+			"0s"), func(o *L7Options) { o.TryTimeout = time.Second }},
+		{l7(AnnotationL7MaxConnections, "1",
+			AnnotationL7MaxPending, "0"), func(o *L7Options) { o.MaxConnections, o.MaxPending = 1, 0 }},
 		{l7(AnnotationL7OutlierFailures, "0"), func(o *L7Options) { o.OutlierFailures = 0 }},
-		{l7(AnnotationL7EjectFor, "1m", AnnotationL7MaxEjected, "0%"), func(o *L7Options) { o.EjectFor, o.MaxEjected = time.Minute, 0 }},
+		{l7(AnnotationL7EjectFor, "1m", AnnotationL7MaxEjected,
+			"0%"), func(o *L7Options) { o.EjectFor, o.MaxEjected = time.Minute, 0 }},
 		{l7(AnnotationL7SlowStart, "30s"), func(o *L7Options) { o.SlowStart = 30 * time.Second }},
 	} {
 		want := DefaultL7Options()
@@ -125,8 +138,10 @@ func TestL7AnnotationsAreRefused(t *testing.T) {
 
 func TestL7AnnotationsAloneDoNotEnableL7(t *testing.T) {
 	for _, key := range slices.Sorted(maps.Keys(l7Annotations)) {
-		values := map[string]string{AnnotationClusters: "east=1", AnnotationFailover: "east", AnnotationL7Hash: "cookie:sid", AnnotationL7Health: "tcp", AnnotationL7RetryOn: "unavailable",
-			AnnotationL7RetryBudget: "1%", AnnotationL7MaxEjected: "1%", AnnotationL7Retries: "1", AnnotationL7MaxConnections: "1", AnnotationL7MaxPending: "1", AnnotationL7OutlierFailures: "1"}
+		values := map[string]string{AnnotationClusters: "east=1", AnnotationFailover: "east",
+			AnnotationL7Hash: "cookie:sid", AnnotationL7Health: "tcp", AnnotationL7RetryOn: "unavailable",
+			AnnotationL7RetryBudget: "1%", AnnotationL7MaxEjected: "1%", AnnotationL7Retries: "1",
+			AnnotationL7MaxConnections: "1", AnnotationL7MaxPending: "1", AnnotationL7OutlierFailures: "1"}
 		value := values[key]
 		if value == "" {
 			value = "1s"
@@ -139,13 +154,15 @@ func TestL7AnnotationsAloneDoNotEnableL7(t *testing.T) {
 			t.Errorf("%s without lb-l7: %+v, %v", key, got, err)
 		}
 		annotations[AnnotationL7] = "disabled"
-		if got, err := ParseAnnotations(annotations); err != nil || got.L7 || !reflect.DeepEqual(got.Route, L7Options{}) {
+		if got, err := ParseAnnotations(annotations); err != nil || got.L7 ||
+			!reflect.DeepEqual(got.Route, L7Options{}) {
 			t.Errorf("%s, switched off for a while: %+v, %v", key, got, err)
 		}
 	}
 }
 
-// FuzzParseAnnotations holds that whatever is accepted is within its bounds, and means the same when it is read again.
+// FuzzParseAnnotations checks that accepted options are within their bounds,
+// and that parsing is repeatable.
 func FuzzParseAnnotations(f *testing.F) {
 	f.Add("east=90,west=10", "header:x-user", "http:/healthz", "2s", "20%")
 	f.Add("", "cookie:sid", "grpc:shop.v1.Shop", "1m30s", "3")

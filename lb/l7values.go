@@ -64,7 +64,9 @@ func duration(lowest, highest time.Duration, none bool, field func(*L7Options) *
 
 // parseWeights reads "east=90,west=10".
 func parseWeights(o *L7Options, value string) error {
-	allowed := fmt.Errorf("CLUSTER=WEIGHT for each of 1 to %d different clusters, such as \"east=90,west=10\", with weights from 0 to %d that are not all 0", maxClusters, maxClusterWeight)
+	allowed := fmt.Errorf("CLUSTER=WEIGHT for each of 1 to %d different clusters, such as \"east=90,west=10\", "+
+		"with weights from 0 to %d that are not all 0",
+		maxClusters, maxClusterWeight)
 	parts := list(value)
 	if len(parts) > maxClusters {
 		return allowed
@@ -133,14 +135,14 @@ func parseRetryOn(o *L7Options, value string) error {
 
 // parseHealth reads "http:/PATH", "grpc", "grpc:SERVICE" or "tcp".
 func parseHealth(o *L7Options, value string) error {
-	kind, what, more := strings.Cut(value, ":")
+	kind, field, more := strings.Cut(value, ":")
 	switch {
-	case kind == "http" && isPath(what):
-		o.Health.Kind, o.Health.Path = HealthHTTP, what
+	case kind == "http" && isPath(field):
+		o.Health.Kind, o.Health.Path = HealthHTTP, field
 	case kind == "grpc" && !more:
 		o.Health.Kind = HealthGRPC
-	case kind == "grpc" && grpcService().MatchString(what):
-		o.Health.Kind, o.Health.Service = HealthGRPC, what
+	case kind == "grpc" && grpcService().MatchString(field):
+		o.Health.Kind, o.Health.Service = HealthGRPC, field
 	case kind == "tcp" && !more:
 		o.Health.Kind = HealthTCP
 	default:

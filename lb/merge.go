@@ -235,12 +235,12 @@ func Elect(self string, claims []Frontend) (Frontend, []Refusal) {
 	winner := sorted[0]
 	var refused []Refusal
 	for _, f := range sorted[1:] {
-		refused = append(refused, lost(f, winner))
+		refused = append(refused, conflictRefusal(f, winner))
 	}
 	return winner, refused
 }
 
-func lost(f, winner Frontend) Refusal {
+func conflictRefusal(f, winner Frontend) Refusal {
 	return Refusal{
 		f, fmt.Sprintf("%s is taken by service %s of cluster %s",
 			f.FrontendKey, winner.ServicePort.Service, winner.Cluster),

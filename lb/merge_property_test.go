@@ -8,7 +8,8 @@ import (
 	"testing"
 )
 
-// world is what clusters declare and offer, small enough for names, ports and addresses to meet.
+// world holds the clusters' services and backends. It is small, so that names,
+// ports and addresses collide.
 type world struct {
 	services map[string]Service // by cluster and name
 	backends map[string]Backend
@@ -17,20 +18,20 @@ type world struct {
 var (
 	worldClusters = []string{"east", "west", "north"}
 	worldNames    = []Name{{"web", "shop"}, {"web", "cart"}}
-	worldNodes    = []string{"node1", "node2", ""} // self's is node1, in each cluster
+	worldNodes    = []string{"node1", "node2", ""} // the local node is node1 in each cluster
 )
 
-// kept is what one cluster's nodes keep: a backend's targets are worked out again when it changes,
-// those of a service's backends when one of its declarations does.
-type kept map[string][]Target
+// targetCache is one cluster's incrementally maintained targets. A backend's targets
+// are recomputed when it or one of its service's declarations changes.
+type targetCache map[string][]Target
 
-// TestTargetsOneByOne holds that keeping targets backend by backend comes to the same as working
-// all of them out from scratch, by the rules as they are written down, after any history.
+// After any history, updating targets one backend at a time gives the same
+// result as computing them from scratch by the documented rules.
 func TestTargetsOneByOne(t *testing.T) {
 	random := rand.New(rand.NewPCG(3, 4))
 	for range 50 {
 		w := world{map[string]Service{}, map[string]Backend{}}
-		keeps := map[string]kept{"east": {}, "west": {}, "north": {}}
+		keeps := map[string]targetCache{"east": {}, "west": {}, "north": {}}
 		for step := range 60 {
 			name, backend := w.change(random)
 			for self, keep := range keeps {
@@ -51,7 +52,7 @@ func TestTargetsOneByOne(t *testing.T) {
 	}
 }
 
-// change does one random thing: it returns the service that was declared differently, or the backend that changed.
+// change makes one random change, and returns the affected service or backend.
 func (w world) change(random *rand.Rand) (Name, string) {
 	id := random.IntN(len(worldClusters))
 	cluster, name := worldClusters[id], worldNames[random.IntN(len(worldNames))]
@@ -61,18 +62,25 @@ func (w world) change(random *rand.Rand) (Name, string) {
 			delete(w.services, key)
 			return name, ""
 		}
-		s := Service{Cluster: cluster, ClusterID: uint8(id + 1), Name: name, Global: random.IntN(3) > 0, Affinity: AffinityNone}
+		s := Service{
+			Cluster: cluster, ClusterID: uint8(id + 1), Name: name, Global: random.IntN(3) > 0, Affinity: AffinityNone,
+		}
 		s.Shared = s.Global && random.IntN(3) > 0
 		s.InternalLocal, s.ExternalLocal = random.IntN(3) == 0, random.IntN(3) == 0
 		for i, port := range []string{"http", "metrics", "admin"} {
 			if random.IntN(2) == 0 {
-				s.Ports = append(s.Ports, ServicePort{Name: port, Protocol: TCP, Port: uint16(80 + i), TargetPort: uint16(8080 + i)})
+				s.Ports = append(s.Ports, ServicePort{
+					Name: port, Protocol: TCP, Port: uint16(80 + i), TargetPort: uint16(8080 + i),
+				})
 			}
 		}
 		w.services[key] = s
 		return name, ""
 	}
-	b := Backend{Cluster: cluster, ClusterID: uint8(id + 1), Service: name, Node: worldNodes[random.IntN(len(worldNodes))], Slice: "node1", Terminating: random.IntN(4) == 0}
+	b := Backend{
+		Cluster: cluster, ClusterID: uint8(id + 1), Service: name, Node: worldNodes[random.IntN(len(worldNodes))],
+		Slice: "node1", Terminating: random.IntN(4) == 0,
+	}
 	b.Address = netip.AddrFrom4([4]byte{10, b.ClusterID, 1, byte(random.IntN(4))})
 	if random.IntN(2) == 0 {
 		b.Address = netip.AddrFrom16([16]byte{0xfd, 14: b.ClusterID, 15: byte(random.IntN(4))})
@@ -91,9 +99,10 @@ func (w world) change(random *rand.Rand) (Name, string) {
 	return name, key
 }
 
-// targets works out what self's nodes may use, by family, from the rules: the own cluster's backends of an own
-// service; another cluster's if its service is global and shared, and the own one, if there is one, global. What is on the own node counts
-// once more where the own service wants clients to stay on their node.
+// targets is the reference implementation. In each family, self's nodes use the
+// local backends of a local service, and a remote cluster's if its service is
+// global and shared and the local one, if any, is global. Backends on the local
+// node count again if the local service keeps clients on their node.
 func (w world) targets(self string) map[Target]bool {
 	all := map[Target]bool{}
 	for _, b := range w.backends {
@@ -106,10 +115,17 @@ func (w world) targets(self string) map[Target]bool {
 		for _, p := range b.Ports {
 			for _, sp := range theirs.Ports {
 				if sp.Name == p.Name && sp.Protocol == p.Protocol {
-					key := TargetKey{PortKey{Service: b.Service, Port: p.Name, Protocol: p.Protocol, Family: FamilyOf(b.Address)}, b.Address, p.Port}
-					target := Target{TargetKey: key, Cluster: b.Cluster, ClusterID: b.ClusterID, Node: b.Node, Local: b.Cluster == self, Terminating: b.Terminating}
+					key := TargetKey{
+						PortKey{Service: b.Service, Port: p.Name, Protocol: p.Protocol, Family: FamilyOf(b.Address)},
+						b.Address, p.Port,
+					}
+					target := Target{
+						TargetKey: key, Cluster: b.Cluster, ClusterID: b.ClusterID, Node: b.Node,
+						Local: b.Cluster == self, Terminating: b.Terminating,
+					}
 					all[target] = true
-					if target.Port.NodeLocal = true; b.Cluster == self && b.Node == "node1" && (ours.InternalLocal || ours.ExternalLocal) {
+					if target.Port.NodeLocal = true; b.Cluster == self && b.Node == "node1" &&
+						(ours.InternalLocal || ours.ExternalLocal) {
 						all[target] = true
 					}
 				}
@@ -119,7 +135,7 @@ func (w world) targets(self string) map[Target]bool {
 	return all
 }
 
-func (k kept) update(w world, self, key string) {
+func (k targetCache) update(w world, self, key string) {
 	b, ok := w.backends[key]
 	if !ok {
 		delete(k, key)
@@ -134,7 +150,7 @@ func (k kept) update(w world, self, key string) {
 	k[key] = Targets(view, b)
 }
 
-func (k kept) all() map[Target]bool {
+func (k targetCache) all() map[Target]bool {
 	all := map[Target]bool{}
 	for _, targets := range k {
 		for _, target := range targets {

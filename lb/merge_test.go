@@ -48,7 +48,8 @@ func behind(s Service) Backend {
 func inEast(declared ...Service) ServiceView {
 	return ServiceView{
 		Self: "east", SelfID: 1, Declared: declared,
-		Node: "node1", NodeAddresses: []netip.Addr{netip.MustParseAddr("172.29.1.11"), netip.MustParseAddr("fd00:29::b")},
+		Node:          "node1",
+		NodeAddresses: []netip.Addr{netip.MustParseAddr("172.29.1.11"), netip.MustParseAddr("fd00:29::b")},
 	}
 }
 
@@ -57,7 +58,8 @@ func TestTargets(t *testing.T) {
 	for _, test := range []struct {
 		name string
 		view ServiceView
-		// the clusters of the backends, one in each that declares the service, that clients in east use
+		// the clusters whose backends east's clients use; each declaring
+		// cluster has one
 		want string
 	}{
 		{"global in both", inEast(declared(1), declared(2)), "10.1.1.5:8080 http, 10.2.1.5:8080 http"},
@@ -72,16 +74,20 @@ func TestTargets(t *testing.T) {
 		{"in two others", inEast(declared(2), declared(3)), "10.2.1.5:8080 http, 10.3.1.5:8080 http"},
 		{"affinity is not the targets' matter", inEast(declared(1, preferOwn), declared(2)), "10.1.1.5:8080 http, 10.2.1.5:8080 http"},
 		{"each cluster's target port", inEast(declared(1), declared(2, ports(ServicePort{Name: "http", Protocol: TCP, Port: 8000, TargetPort: 9090}))), "10.1.1.5:8080 http, 10.2.1.5:9090 http"},
-		{"a port that only one has", inEast(declared(1), declared(2, ports(ServicePort{Name: "http", Protocol: TCP, Port: 80, TargetPort: 8080}, ServicePort{Name: "metrics", Protocol: TCP, Port: 9090, TargetPort: 9091}))),
+		{"a port that only one has",
+			inEast(declared(1), declared(2, ports(ServicePort{Name: "http", Protocol: TCP, Port: 80, TargetPort: 8080},
+				ServicePort{Name: "metrics", Protocol: TCP, Port: 9090, TargetPort: 9091}))),
 			"10.1.1.5:8080 http, 10.2.1.5:8080 http, 10.2.1.5:9091 metrics"},
-		{"ports without names go by number", inEast(declared(1, unnamed), declared(2, unnamed)), "10.1.1.5:8080 80, 10.2.1.5:8080 80"},
+		{"ports without names go by number", inEast(declared(1, unnamed),
+			declared(2, unnamed)), "10.1.1.5:8080 80, 10.2.1.5:8080 80"},
 		{"nobody declares it", inEast(), ""},
 	} {
 		t.Run(test.name, func(t *testing.T) {
 			var got []string
 			for _, s := range test.view.Declared {
 				for _, target := range Targets(test.view, behind(s)) {
-					if target.Cluster != s.Cluster || target.ClusterID != s.ClusterID || target.Node != "node1" || target.Local != (s.Cluster == "east") {
+					if target.Cluster != s.Cluster || target.ClusterID != s.ClusterID || target.Node != "node1" ||
+						target.Local != (s.Cluster == "east") {
 						t.Errorf("target of %s: %+v", s.Cluster, target)
 					}
 					got = append(got, fmt.Sprintf("%s:%d %s", target.Address, target.Number, target.Port.Port))
@@ -112,7 +118,9 @@ func TestTargetsWantTheOwnersDeclaration(t *testing.T) {
 
 func TestTargetsAreOfTheirAddressesFamily(t *testing.T) {
 	service := declared(1, ip("100.64.1.10", "fd00:1::a"))
-	for address, want := range map[string]string{"10.1.1.5": "web/shop:http/TCP", "fd00:10:1::5": "web/shop:http/TCP/IPv6"} {
+	for address, want := range map[string]string{
+		"10.1.1.5": "web/shop:http/TCP", "fd00:10:1::5": "web/shop:http/TCP/IPv6",
+	} {
 		b := behind(service)
 		b.Address = netip.MustParseAddr(address)
 		targets := Targets(inEast(service), b)
@@ -144,29 +152,39 @@ func TestFrontends(t *testing.T) {
 		{"the caller's affinity", inEast(declared(1, preferOwn), declared(2)), "100.64.1.10:80/TCP > http @east local, 100.64.2.10:80/TCP > http @west local", ""},
 		{"only there: no affinity", inEast(declared(2, preferOwn)), "100.64.2.10:80/TCP > http @west none", ""},
 		{"only there, not global", inEast(declared(2, private)), "", ""},
-		{"one cluster IP in both", inEast(declared(1), declared(2, ip("100.64.1.10"))), "100.64.1.10:80/TCP > http @east none", ""},
-		{"one cluster IP in two others", inEast(declared(3, ip("100.64.2.10")), declared(2)), "100.64.2.10:80/TCP > http @west none", ""},
-		{"each cluster's number", inEast(declared(1), declared(2, ports(ServicePort{Name: "http", Protocol: TCP, Port: 8000, TargetPort: 8080}))),
+		{"one cluster IP in both", inEast(declared(1),
+			declared(2, ip("100.64.1.10"))), "100.64.1.10:80/TCP > http @east none", ""},
+		{"one cluster IP in two others", inEast(declared(3, ip("100.64.2.10")),
+			declared(2)), "100.64.2.10:80/TCP > http @west none", ""},
+		{"each cluster's number",
+			inEast(declared(1), declared(2,
+				ports(ServicePort{Name: "http", Protocol: TCP, Port: 8000, TargetPort: 8080}))),
 			"100.64.1.10:80/TCP > http @east none, 100.64.2.10:8000/TCP > http @west none", ""},
-		{"a port that only one has", inEast(declared(1), declared(2, ports(ServicePort{Name: "http", Protocol: TCP, Port: 80, TargetPort: 8080}, metrics))),
+		{"a port that only one has", inEast(declared(1),
+			declared(2, ports(ServicePort{Name: "http", Protocol: TCP, Port: 80, TargetPort: 8080}, metrics))),
 			"100.64.1.10:80/TCP > http @east none, 100.64.1.10:9090/TCP > metrics @east none, " +
 				"100.64.2.10:80/TCP > http @west none, 100.64.2.10:9090/TCP > metrics @west none", ""},
-		{"a port that two others number differently", inEast(declared(1), declared(3, ports(ServicePort{Name: "metrics", Protocol: TCP, Port: 1, TargetPort: 9091})), declared(2, ports(metrics))),
+		{"a port that two others number differently",
+			inEast(declared(1), declared(3, ports(ServicePort{Name: "metrics", Protocol: TCP, Port: 1, TargetPort: 9091})), declared(2, ports(metrics))),
 			"100.64.1.10:80/TCP > http @east none, 100.64.1.10:9090/TCP > metrics @east none, " +
 				"100.64.2.10:80/TCP > http @west none, 100.64.2.10:9090/TCP > metrics @west none, " +
 				"100.64.3.10:1/TCP > metrics @north none, 100.64.3.10:80/TCP > http @north none", ""},
-		{"one number, two meanings", inEast(declared(1), declared(2, ports(ServicePort{Name: "web", Protocol: TCP, Port: 80, TargetPort: 8080}))),
+		{"one number, two meanings", inEast(declared(1),
+			declared(2, ports(ServicePort{Name: "web", Protocol: TCP, Port: 80, TargetPort: 8080}))),
 			"100.64.1.10:80/TCP > http @east none, 100.64.2.10:80/TCP > web @west none",
 			"100.64.1.10:80/TCP already maps to port http of the same service, as declared by cluster east; " +
 				"100.64.2.10:80/TCP already maps to port web of the same service, as declared by cluster west"},
-		{"guarded there", inEast(declared(1), declared(2, ip("10.2.1.9"))), "100.64.1.10:80/TCP > http @east none", "cluster IP 10.2.1.9: it is a pod's"},
-		{"guarded there, but declared here", inEast(declared(1, ip("10.2.1.9")), declared(2, ip("10.2.1.9"))), "10.2.1.9:80/TCP > http @east none", ""},
+		{"guarded there", inEast(declared(1),
+			declared(2, ip("10.2.1.9"))), "100.64.1.10:80/TCP > http @east none", "cluster IP 10.2.1.9: it is a pod's"},
+		{"guarded there, but declared here", inEast(declared(1, ip("10.2.1.9")),
+			declared(2, ip("10.2.1.9"))), "10.2.1.9:80/TCP > http @east none", ""},
 		{"the own cluster's is not guarded", inEast(declared(1, ip("10.2.1.9"))), "10.2.1.9:80/TCP > http @east none", ""},
 		{"both families", inEast(declared(1, ip("100.64.1.10", "fd00:1::a"))),
 			"100.64.1.10:80/TCP > http @east none, [fd00:1::a]:80/TCP > http/IPv6 @east none", ""},
 		{"one family here, the other there", inEast(declared(1, ip("fd00:1::a")), declared(2)),
 			"100.64.2.10:80/TCP > http @west none, [fd00:1::a]:80/TCP > http/IPv6 @east none", ""},
-		{"TCP and UDP", inEast(declared(1, ports(ServicePort{Name: "dns", Protocol: UDP, Port: 53, TargetPort: 53}, ServicePort{Name: "dns-tcp", Protocol: TCP, Port: 53, TargetPort: 53}))),
+		{"TCP and UDP", inEast(declared(1, ports(ServicePort{Name: "dns", Protocol: UDP, Port: 53, TargetPort: 53},
+			ServicePort{Name: "dns-tcp", Protocol: TCP, Port: 53, TargetPort: 53}))),
 			"100.64.1.10:53/TCP > dns-tcp @east none, 100.64.1.10:53/UDP > dns @east none", ""},
 	} {
 		t.Run(test.name, func(t *testing.T) {
@@ -198,7 +216,7 @@ func TestFrontends(t *testing.T) {
 	}
 }
 
-// TestFrontendsOfKubernetes: what a Service of Kubernetes may say beyond a cluster IP.
+// Kubernetes Services can have frontends other than cluster IPs.
 func TestFrontendsOfKubernetes(t *testing.T) {
 	internalLocal := func(s *Service) { s.InternalLocal = true }
 	externalLocal := func(s *Service) { s.ExternalLocal = true }
@@ -236,19 +254,23 @@ func TestFrontendsOfKubernetes(t *testing.T) {
 	for _, test := range []struct {
 		name    string
 		view    ServiceView
-		want    string // address:port/protocol > what PortKey has after the service's name
+		want    string // address:port/protocol > the PortKey without the service's name
 		refused string // the reasons
 	}{
 		{"clients stay on their node", inEast(declared(1, internalLocal)), "100.64.1.10:80/TCP > http/TCP/node-local", ""},
-		{"they do at every cluster's address", inEast(declared(1, internalLocal), declared(2)), "100.64.1.10:80/TCP > http/TCP/node-local, 100.64.2.10:80/TCP > http/TCP/node-local", ""},
-		{"those of another cluster do", inEast(declared(1), declared(2, internalLocal)), "100.64.1.10:80/TCP > http/TCP, 100.64.2.10:80/TCP > http/TCP", ""},
+		{"they do at every cluster's address", inEast(declared(1, internalLocal),
+			declared(2)), "100.64.1.10:80/TCP > http/TCP/node-local, 100.64.2.10:80/TCP > http/TCP/node-local", ""},
+		{"those of another cluster do", inEast(declared(1),
+			declared(2, internalLocal)), "100.64.1.10:80/TCP > http/TCP, 100.64.2.10:80/TCP > http/TCP", ""},
 		{"only there, where clients stay on their node", inEast(declared(2, internalLocal)), "100.64.2.10:80/TCP > http/TCP", ""},
 		{"a node port", inEast(declared(1, nodePort)),
-			"100.64.1.10:80/TCP > http/TCP, 172.29.1.11:30080/TCP > http/TCP, 172.29.1.11:30080/TCP/outside > http/TCP", ""},
+			"100.64.1.10:80/TCP > http/TCP, 172.29.1.11:30080/TCP > http/TCP, 172.29.1.11:30080/TCP/outside > http/TCP",
+			""},
 		{"a node port for the node itself", withLoopback(inEast(declared(1, nodePort, at("127.0.0.1")))), "100.64.1.10:80/TCP > http/TCP, 127.0.0.1:30080/TCP > http/TCP", ""},
 		{"a node port at one address", inEast(declared(1, ip("100.64.1.10", "fd00:1::a"), nodePort, at("172.29.1.11"))),
 			"100.64.1.10:80/TCP > http/TCP, 172.29.1.11:30080/TCP > http/TCP, 172.29.1.11:30080/TCP/outside > http/TCP, [fd00:1::a]:80/TCP > http/TCP/IPv6", ""},
-		{"a node port at all addresses of a family", inEast(declared(1, ip("100.64.1.10", "fd00:1::a"), nodePort, at("::"))),
+		{"a node port at all addresses of a family",
+			inEast(declared(1, ip("100.64.1.10", "fd00:1::a"), nodePort, at("::"))),
 			"100.64.1.10:80/TCP > http/TCP, [fd00:1::a]:80/TCP > http/TCP/IPv6, [fd00:29::b]:30080/TCP > http/TCP/IPv6, [fd00:29::b]:30080/TCP/outside > http/TCP/IPv6", ""},
 		{"another cluster's node port", inEast(declared(1), declared(2, nodePort)), "100.64.1.10:80/TCP > http/TCP, 100.64.2.10:80/TCP > http/TCP", ""},
 		{"a node port of a service that is only there", inEast(declared(2, nodePort)), "100.64.2.10:80/TCP > http/TCP", ""},
@@ -262,48 +284,57 @@ func TestFrontendsOfKubernetes(t *testing.T) {
 				"192.0.2.7:80/TCP > http/TCP, 192.0.2.7:80/TCP/outside > http/TCP/node-local", ""},
 		{"clients inside stay on the node, at cluster IPs", inEast(declared(1, nodePort, internalLocal)),
 			"100.64.1.10:80/TCP > http/TCP/node-local, 172.29.1.11:30080/TCP > http/TCP, 172.29.1.11:30080/TCP/outside > http/TCP", ""},
-		{"external IPs of others", inEast(declared(1), declared(2, external("192.0.2.7"))), "100.64.1.10:80/TCP > http/TCP, 100.64.2.10:80/TCP > http/TCP", ""},
+		{"external IPs of others", inEast(declared(1),
+			declared(2, external("192.0.2.7"))), "100.64.1.10:80/TCP > http/TCP, 100.64.2.10:80/TCP > http/TCP", ""},
 		{"an external IP of the wrong family", inEast(declared(1, external("2001:db8::7"))), "100.64.1.10:80/TCP > http/TCP",
 			"external IP 2001:db8::7: the service has no IPv6 cluster IP, so it has no backends of that family; add the family to its ipFamilies; " +
 				"external IP 2001:db8::7: the service has no IPv6 cluster IP, so it has no backends of that family; add the family to its ipFamilies"},
-		{"a load balancer's address for some", inEast(declared(1, nodePort, external("192.0.2.7", "192.0.2.8"), restricted("192.0.2.8", "10.0.0.0/8", "fd00::/8"))),
+		{"a load balancer's address for some", inEast(declared(1, nodePort, external("192.0.2.7", "192.0.2.8"),
+			restricted("192.0.2.8", "10.0.0.0/8", "fd00::/8"))),
 			"100.64.1.10:80/TCP > http/TCP, 172.29.1.11:30080/TCP > http/TCP, 172.29.1.11:30080/TCP/outside > http/TCP, 192.0.2.7:80/TCP > http/TCP, " +
 				"192.0.2.7:80/TCP/outside > http/TCP, 192.0.2.8:80/TCP > http/TCP, 192.0.2.8:80/TCP/outside > http/TCP from 10.0.0.0/8", ""},
-		{"a load balancer's address for some of the other family", inEast(declared(1, external("192.0.2.8"), restricted("192.0.2.8", "fd00::/8"))),
+		{"a load balancer's address for some of the other family",
+			inEast(declared(1, external("192.0.2.8"), restricted("192.0.2.8", "fd00::/8"))),
 			"100.64.1.10:80/TCP > http/TCP, 192.0.2.8:80/TCP > http/TCP, 192.0.2.8:80/TCP/outside > http/TCP", ""},
 		{"a load balancer's address for nobody", inEast(declared(1, external("192.0.2.8"), restricted("192.0.2.8"))),
-			"100.64.1.10:80/TCP > http/TCP, 192.0.2.8:80/TCP > http/TCP, 192.0.2.8:80/TCP/outside > http/TCP from none", ""},
+			"100.64.1.10:80/TCP > http/TCP, 192.0.2.8:80/TCP > http/TCP, 192.0.2.8:80/TCP/outside > http/TCP from none",
+			""},
 		{"an external IP that is the cluster IP", inEast(declared(1, external("100.64.1.10"))), "100.64.1.10:80/TCP > http/TCP, 100.64.1.10:80/TCP/outside > http/TCP", ""},
 		{"headless", inEast(declared(1, headless)), "", ""},
-		{"headless here, not there", inEast(declared(1, headless, external("192.0.2.7")), declared(2)), "100.64.2.10:80/TCP > http/TCP", ""},
+		{"headless here, not there", inEast(declared(1, headless, external("192.0.2.7")),
+			declared(2)), "100.64.2.10:80/TCP > http/TCP", ""},
 		{"headless there, not here", inEast(declared(1), declared(2, headless)), "100.64.1.10:80/TCP > http/TCP", ""},
 		{"headless without ports", inEast(declared(1, headless, ports())), "", ""},
-		{"another cluster's address is the node's", inEast(declared(1, nodePort), declared(2, ip("172.29.1.11"), ports(ServicePort{Name: "http", Protocol: TCP, Port: 30080, TargetPort: 80}))),
-			"100.64.1.10:80/TCP > http/TCP, 172.29.1.11:30080/TCP > http/TCP, 172.29.1.11:30080/TCP/outside > http/TCP", "cluster IP 172.29.1.11: it is the address of node east/node1"},
+		{"another cluster's address is the node's", inEast(declared(1, nodePort), declared(2, ip("172.29.1.11"),
+			ports(ServicePort{Name: "http", Protocol: TCP, Port: 30080, TargetPort: 80}))),
+			"100.64.1.10:80/TCP > http/TCP, 172.29.1.11:30080/TCP > http/TCP, 172.29.1.11:30080/TCP/outside > http/TCP",
+			"cluster IP 172.29.1.11: it is the address of node east/node1"},
 		{"balanced at L7, but at cluster IPs alone", inEast(declared(1, nodePort, external("192.0.2.7"), annotated())),
 			"100.64.1.10:80/TCP > http/TCP L7, 172.29.1.11:30080/TCP > http/TCP, 172.29.1.11:30080/TCP/outside > http/TCP, 192.0.2.7:80/TCP > http/TCP, 192.0.2.7:80/TCP/outside > http/TCP", ""},
 		{"balanced at L7 among the node's backends", inEast(declared(1, internalLocal, annotated())), "100.64.1.10:80/TCP > http/TCP/node-local L7", ""},
 		{"clients stay with their backend", inEast(declared(1, sticky(60), nodePort), declared(2, sticky(90))),
 			"100.64.1.10:80/TCP > http/TCP 60s, 100.64.2.10:80/TCP > http/TCP 60s, 172.29.1.11:30080/TCP > http/TCP 60s, 172.29.1.11:30080/TCP/outside > http/TCP 60s", ""},
-		{"the own cluster says that they don't", inEast(declared(1), declared(2, sticky(90))), "100.64.1.10:80/TCP > http/TCP, 100.64.2.10:80/TCP > http/TCP", ""},
-		{"only there: the lowest ID says it", inEast(declared(3, sticky(60)), declared(2, sticky(90))), "100.64.2.10:80/TCP > http/TCP 90s, 100.64.3.10:80/TCP > http/TCP 90s", ""},
+		{"the own cluster says that they don't", inEast(declared(1),
+			declared(2, sticky(90))), "100.64.1.10:80/TCP > http/TCP, 100.64.2.10:80/TCP > http/TCP", ""},
+		{"only there: the lowest ID says it", inEast(declared(3, sticky(60)),
+			declared(2, sticky(90))), "100.64.2.10:80/TCP > http/TCP 90s, 100.64.3.10:80/TCP > http/TCP 90s", ""},
 	} {
 		t.Run(test.name, func(t *testing.T) {
 			resolved := Resolve(test.view, guard)
 			frontends, refusals := resolved.Frontends, resolved.Refused
 			var got, refused []string
 			for _, f := range frontends {
-				says := fmt.Sprintf("%s > %s", f.FrontendKey, strings.TrimPrefix(f.ServicePort.String(), "web/shop:"))
+				entry := fmt.Sprintf("%s > %s", f.FrontendKey, strings.TrimPrefix(f.ServicePort.String(), "web/shop:"))
 				if f.SessionAffinity > 0 {
-					says += fmt.Sprintf(" %ds", f.SessionAffinity)
+					entry += fmt.Sprintf(" %ds", f.SessionAffinity)
 				}
 				if f.L7 {
-					says += " L7"
+					entry += " L7"
 				}
 				if f.Sources != "" {
-					says += " from " + string(f.Sources)
+					entry += " from " + string(f.Sources)
 				}
-				got = append(got, says)
+				got = append(got, entry)
 			}
 			for _, r := range refusals {
 				refused = append(refused, r.Reason)
@@ -333,7 +364,8 @@ func TestTargetsOnTheNode(t *testing.T) {
 		{"terminating", inEast(declared(1, external)), func(b *Backend) { b.Terminating = true }, 2},
 		{"on another node", inEast(declared(1, internal)), func(b *Backend) { b.Node = "node2" }, 1},
 		{"on no node", inEast(declared(1, internal)), func(b *Backend) { b.Node = "" }, 1},
-		{"on another cluster's node of the same name", inEast(declared(1, internal), declared(2, internal)), func(b *Backend) { b.Cluster, b.ClusterID = "west", 2 }, 1},
+		{"on another cluster's node of the same name", inEast(declared(1, internal),
+			declared(2, internal)), func(b *Backend) { b.Cluster, b.ClusterID = "west", 2 }, 1},
 		{"another cluster wants it", inEast(declared(1), declared(2, internal)), func(*Backend) {}, 1},
 	} {
 		b := behind(declared(1))
@@ -343,7 +375,8 @@ func TestTargetsOnTheNode(t *testing.T) {
 			t.Errorf("%s: targets are %+v", test.name, targets)
 		}
 		for i, target := range targets {
-			want := Target{TargetKey: TargetKey{Port: targets[0].Port, Address: b.Address, Number: 8080}, Cluster: b.Cluster, ClusterID: b.ClusterID,
+			want := Target{TargetKey: TargetKey{Port: targets[0].Port, Address: b.Address, Number: 8080},
+				Cluster: b.Cluster, ClusterID: b.ClusterID,
 				Node: b.Node, Local: b.Cluster == "east", Terminating: b.Terminating}
 			if want.Port.NodeLocal = i == 1; target != want {
 				t.Errorf("%s: target %+v, want %+v", test.name, target, want)
@@ -361,7 +394,8 @@ func TestElect(t *testing.T) {
 	claim := func(cluster string, id uint8, service string) Frontend {
 		return Frontend{
 			FrontendKey: FrontendKey{Address: netip.MustParseAddr("100.64.2.10"), Port: 80, Protocol: TCP},
-			ServicePort: PortKey{Service: Name{"web", service}, Port: "http", Protocol: TCP, Family: IPv4}, Cluster: cluster, ClusterID: id,
+			ServicePort: PortKey{Service: Name{"web", service}, Port: "http", Protocol: TCP, Family: IPv4},
+			Cluster:     cluster, ClusterID: id,
 		}
 	}
 	for _, test := range []struct {
@@ -383,7 +417,8 @@ func TestElect(t *testing.T) {
 				t.Errorf("%s: refused %+v", test.name, refused)
 			}
 			for _, r := range refused {
-				if want := "100.64.2.10:80/TCP is taken by service " + winner.ServicePort.Service.String() + " of cluster " + winner.Cluster; r.Reason != want {
+				if want := "100.64.2.10:80/TCP is taken by service " + winner.ServicePort.Service.String() +
+					" of cluster " + winner.Cluster; r.Reason != want {
 					t.Errorf("reason %q, want %q", r.Reason, want)
 				}
 			}
@@ -392,40 +427,49 @@ func TestElect(t *testing.T) {
 	}
 }
 
-// TestGlobalOnly: where others balance what is the cluster's alone, only cluster IPs of global services are left, at L4.
+// If another component balances cluster-local services, only the cluster IPs of
+// global services remain, at L4.
 func TestGlobalOnly(t *testing.T) {
 	service := declared(1, private, func(s *Service) {
-		s.ExternalIPs, s.Annotations, s.Ports[0].NodePort = []netip.Addr{netip.MustParseAddr("203.0.113.1")}, map[string]string{AnnotationL7: "enabled"}, 30080
+		s.ExternalIPs = []netip.Addr{netip.MustParseAddr("203.0.113.1")}
+		s.Annotations, s.Ports[0].NodePort = map[string]string{AnnotationL7: "enabled"}, 30080
 	})
 	backend, view := behind(service), inEast(service)
 	view.GlobalOnly = true
-	if frontends := Resolve(view, nil).Frontends; len(frontends) != 0 || len(Targets(view, backend)) != 0 || len(Resolve(view, nil).Problems) != 0 {
-		t.Errorf("a service of the cluster alone has frontends %v, targets %v, problems %v", frontends, Targets(view, backend), Resolve(view, nil).Problems)
+	if frontends := Resolve(view, nil).Frontends; len(frontends) != 0 || len(Targets(view, backend)) != 0 ||
+		len(Resolve(view, nil).Problems) != 0 {
+		t.Errorf("a service of the cluster alone has frontends %v, targets %v, problems %v",
+			frontends, Targets(view, backend), Resolve(view, nil).Problems)
 	}
 	forPolicy := view
 	forPolicy.PolicyFrontends = true
-	if r := Resolve(forPolicy, nil); len(r.Frontends) != 1 || !r.Frontends[0].PolicyOnly || r.Frontends[0].L7 || len(r.Problems) != 0 {
+	if r := Resolve(forPolicy, nil); len(r.Frontends) != 1 || !r.Frontends[0].PolicyOnly || r.Frontends[0].L7 ||
+		len(r.Problems) != 0 {
 		t.Errorf("with PolicyFrontends it resolves to %+v", r)
 	}
 	view.Declared[0].Global = true
 	frontends := Resolve(view, nil).Frontends
-	if len(frontends) != 1 || frontends[0].Address != service.ClusterIPs[0] || frontends[0].L7 || len(Targets(view, backend)) != 1 || len(Resolve(view, nil).Routes) != 0 {
-		t.Errorf("a global one has frontends %+v, targets %v, routes %v", frontends, Targets(view, backend), Resolve(view, nil).Routes)
+	if len(frontends) != 1 || frontends[0].Address != service.ClusterIPs[0] || frontends[0].L7 ||
+		len(Targets(view, backend)) != 1 || len(Resolve(view, nil).Routes) != 0 {
+		t.Errorf("a global one has frontends %+v, targets %v, routes %v",
+			frontends, Targets(view, backend), Resolve(view, nil).Routes)
 	}
 	if problems := Resolve(view, nil).Problems; len(problems) != 1 || problems[0].What != "L7" {
 		t.Errorf("that it is not balanced at L7 is told as %v", problems)
 	}
 	view.GlobalL7 = true
-	if r := Resolve(view, nil); len(r.Frontends) != 1 || !r.Frontends[0].L7 || len(r.Routes) != 1 || len(r.Problems) != 0 {
+	if r := Resolve(view, nil); len(r.Frontends) != 1 || !r.Frontends[0].L7 || len(r.Routes) != 1 ||
+		len(r.Problems) != 0 {
 		t.Errorf("with GlobalL7 it resolves to %+v", r)
 	}
 }
 
-// TestTargetsAtOneAddress: what several slices say of an address is one target for each port and number, and the better word counts.
+// An address in several slices becomes one target per port and number, with the
+// best state among them.
 func TestTargetsAtOneAddress(t *testing.T) {
 	service := declared(1)
 	service.Ports = append(service.Ports, ServicePort{Name: "sql", Protocol: TCP, Port: 5432})
-	says := func(slice, port string, number uint16, terminating bool) Backend {
+	entry := func(slice, port string, number uint16, terminating bool) Backend {
 		b := behind(service)
 		b.Slice, b.Terminating, b.Ports = slice, terminating, []BackendPort{{Name: port, Protocol: TCP, Port: number}}
 		return b
@@ -435,11 +479,11 @@ func TestTargetsAtOneAddress(t *testing.T) {
 		at   []Backend
 		want string
 	}{
-		{"a port each", []Backend{says("a", "http", 8080, false), says("b", "sql", 5432, false)}, "http 8080, sql 5432"},
-		{"numbers of one port", []Backend{says("a", "http", 8080, false), says("b", "http", 8081, false)}, "http 8080, http 8081"},
-		{"the same twice", []Backend{says("a", "http", 8080, false), says("b", "http", 8080, true)}, "http 8080"},
-		{"the first one terminates", []Backend{says("a", "http", 8080, true), says("b", "http", 8080, false)}, "http 8080"},
-		{"both do", []Backend{says("a", "http", 8080, true), says("b", "http", 8080, true)}, "http 8080 terminating"},
+		{"a port each", []Backend{entry("a", "http", 8080, false), entry("b", "sql", 5432, false)}, "http 8080, sql 5432"},
+		{"numbers of one port", []Backend{entry("a", "http", 8080, false), entry("b", "http", 8081, false)}, "http 8080, http 8081"},
+		{"the same twice", []Backend{entry("a", "http", 8080, false), entry("b", "http", 8080, true)}, "http 8080"},
+		{"the first one terminates", []Backend{entry("a", "http", 8080, true), entry("b", "http", 8080, false)}, "http 8080"},
+		{"both do", []Backend{entry("a", "http", 8080, true), entry("b", "http", 8080, true)}, "http 8080 terminating"},
 	} {
 		var got []string
 		for _, target := range Targets(inEast(service), test.at...) {

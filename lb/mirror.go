@@ -13,7 +13,7 @@ func MirroredClusters(view ServiceView) []string {
 		return nil
 	}
 	var clusters []string
-	for _, s := range byID(view.takingPart()) {
+	for _, s := range byID(view.participants()) {
 		if s.Cluster != view.Self && s.Shared {
 			clusters = append(clusters, s.Cluster)
 		}

@@ -5,9 +5,9 @@ import (
 	"time"
 )
 
-// nearer is the fraction of a cluster's RTT that another must stay below to
+// rttHysteresis is the fraction of a cluster's RTT that another must stay below to
 // overtake it, so that jitter moves no traffic.
-const nearer = 0.8
+const rttHysteresis = 0.8
 
 // ByRTT orders clusters for [AffinityNearest], starting from the previous order.
 // rtt returns 0 for an unknown RTT, and such clusters come last.
@@ -28,7 +28,7 @@ func ByRTT(previous, clusters []string, rtt func(cluster string) time.Duration) 
 	for i := range order {
 		for k := i; k > 0; k-- {
 			known := slices.Contains(previous, order[k]) && slices.Contains(previous, order[k-1])
-			if a, b := trip(order[k]), trip(order[k-1]); a < b*nearer || !known && a < b {
+			if a, b := trip(order[k]), trip(order[k-1]); a < b*rttHysteresis || !known && a < b {
 				order[k], order[k-1] = order[k-1], order[k]
 			}
 		}

@@ -35,7 +35,7 @@ func Resolve(view ServiceView, guard Guard) Resolution {
 		r.Problems = append(r.Problems, *l4Problem)
 	}
 	r.ByCluster, r.Nearest = l4.byCluster, l4.split != nil && l4.split.Nearest
-	r.Frontends, r.Refused = settle(claims, true)
+	r.Frontends, r.Refused = resolveClaims(claims, true)
 	if len(view.Uses) > 0 {
 		var invalid *Problem
 		if options, invalid = view.routedOptions(); invalid != nil && problem == nil {
@@ -44,20 +44,20 @@ func Resolve(view ServiceView, guard Guard) Resolution {
 		r.Routed = view.routedPorts(options)
 	}
 	if on || len(view.Uses) > 0 {
-		unguarded, _ := settle(claims, false)
+		unguarded, _ := resolveClaims(claims, false)
 		r.Routes = view.routes(unguarded, options)
 	}
 	return r
 }
 
-// settle accepts the first claim for each frontend key. The guard's objections
-// apply only if guarded is set.
-func settle(claims []claim, guarded bool) (accepted []Frontend, refused []Refusal) {
+// resolveClaims accepts the first claim for each frontend key. The guard's
+// objections apply only if guarded is set.
+func resolveClaims(claims []claim, guarded bool) (accepted []Frontend, refused []Refusal) {
 	byKey := make(map[FrontendKey]Frontend, len(claims))
 	for _, c := range claims {
 		reason := c.reason
-		if guarded && c.objection != "" {
-			reason = c.objection
+		if guarded && c.guardReason != "" {
+			reason = c.guardReason
 		}
 		before, taken := byKey[c.FrontendKey]
 		switch {

@@ -88,7 +88,7 @@ func (v ServiceView) routedAnnotations(governing *Service) (annotations map[stri
 		return governing.Annotations, "the annotations in cluster " + governing.Cluster
 	}
 	exports := map[string]Export{}
-	for _, s := range v.takingPart() {
+	for _, s := range v.participants() {
 		if e, ok := s.Export(); ok {
 			exports[s.Cluster] = e
 		}

@@ -29,8 +29,10 @@ func l7Ports(r Resolution) (ports []string) {
 }
 
 func TestBackendOfARouteStaysAtL4(t *testing.T) {
-	r := Resolve(routedView(GatewayBackend, routedService("east", 1, map[string]string{AnnotationFailover: "west,east"})), nil)
-	if len(r.Routed) != 1 || r.Routed[0].Port.String() != "web/shop:http/TCP" || !slices.Equal(r.Routed[0].Options.Failover, []string{"west", "east"}) {
+	r := Resolve(routedView(GatewayBackend,
+		routedService("east", 1, map[string]string{AnnotationFailover: "west,east"})), nil)
+	if len(r.Routed) != 1 || r.Routed[0].Port.String() != "web/shop:http/TCP" ||
+		!slices.Equal(r.Routed[0].Options.Failover, []string{"west", "east"}) {
 		t.Errorf("routed ports: %+v", r.Routed)
 	}
 	if len(r.Frontends) != 2 || len(l7Ports(r)) > 0 || len(r.Routes) > 0 || len(r.Problems) > 0 {
@@ -41,7 +43,8 @@ func TestBackendOfARouteStaysAtL4(t *testing.T) {
 func TestHeadlessBackendHasBothFamilies(t *testing.T) {
 	s := routedService("east", 1, nil)
 	s.Headless, s.ClusterIPs = true, nil
-	if r := Resolve(routedView(GatewayBackend, s), nil); len(r.Routed) != 2 || r.Routed[0].Port.Family == r.Routed[1].Port.Family {
+	if r := Resolve(routedView(GatewayBackend, s), nil); len(r.Routed) != 2 ||
+		r.Routed[0].Port.Family == r.Routed[1].Port.Family {
 		t.Errorf("routed ports: %+v", r.Routed)
 	}
 }
@@ -49,7 +52,8 @@ func TestHeadlessBackendHasBothFamilies(t *testing.T) {
 func TestOnlyTheParentPortBecomesL7(t *testing.T) {
 	view := routedView(MeshParent, routedService("east", 1, nil))
 	r := Resolve(view, nil)
-	if !slices.Equal(l7Ports(r), []string{"http"}) || !r.Frontends[0].Routed || len(r.Routes) != 1 || r.Routes[0].Options.Retries != 2 {
+	if !slices.Equal(l7Ports(r), []string{"http"}) || !r.Frontends[0].Routed || len(r.Routes) != 1 ||
+		r.Routes[0].Options.Retries != 2 {
 		t.Errorf("got %+v", r)
 	}
 	view.GlobalOnly, view.Declared[0].Global = true, true
@@ -61,7 +65,10 @@ func TestOnlyTheParentPortBecomesL7(t *testing.T) {
 func TestChainedBackendHasTargetsButNoFrontends(t *testing.T) {
 	view := routedView(GatewayBackend, routedService("east", 1, nil))
 	view.GlobalOnly = true
-	pod := Backend{Cluster: "east", ClusterID: 1, Service: Name{"web", "shop"}, Address: netip.MustParseAddr("10.1.1.5"), Ports: []BackendPort{{"http", TCP, 8080}}}
+	pod := Backend{
+		Cluster: "east", ClusterID: 1, Service: Name{"web", "shop"}, Address: netip.MustParseAddr("10.1.1.5"),
+		Ports: []BackendPort{{"http", TCP, 8080}},
+	}
 	if r := Resolve(view, nil); len(r.Routed) != 1 || len(r.Frontends) > 0 || len(Targets(view, pod)) != 1 {
 		t.Errorf("got %+v with targets %v", r, Targets(view, pod))
 	}
@@ -74,20 +81,27 @@ func TestServiceImportUsesTheOldestExportsAnnotations(t *testing.T) {
 	derived := func(cluster string, id uint8, since int64, exported map[string]string) Service {
 		s := routedService(cluster, id, map[string]string{AnnotationImport: "shop", AnnotationGlobal: "true"})
 		if s.Name, s.Global = DerivedName(s.Name), true; since > 0 {
-			s.Annotations[AnnotationExport] = EncodeExport(Export{Since: since, Annotations: exported, Ports: []ExportPort{{"http", TCP, 80, "grpc"}}})
+			s.Annotations[AnnotationExport] = EncodeExport(Export{
+				Since: since, Annotations: exported, Ports: []ExportPort{{"http", TCP, 80, "grpc"}},
+			})
 		}
 		return s
 	}
 	importer := derived("east", 1, 0, nil)
 	r := Resolve(routedView(GatewayBackend, importer,
 		derived("west", 2, 20, map[string]string{AnnotationFailover: "west"}),
-		derived("north", 3, 10, map[string]string{AnnotationFailover: "north", AnnotationL7: "enabled", "example.com/team": "a"})), nil)
-	if len(r.Routed) != 1 || !slices.Equal(r.Routed[0].Options.Failover, []string{"north"}) || r.Routed[0].App != AppHTTP2 || len(l7Ports(r)) > 0 {
+		derived("north", 3, 10, map[string]string{
+			AnnotationFailover: "north", AnnotationL7: "enabled", "example.com/team": "a",
+		})), nil)
+	if len(r.Routed) != 1 || !slices.Equal(r.Routed[0].Options.Failover, []string{"north"}) ||
+		r.Routed[0].App != AppHTTP2 || len(l7Ports(r)) > 0 {
 		t.Errorf("got %+v", r)
 	}
 
-	r = Resolve(routedView(GatewayBackend, importer, derived("west", 2, 20, map[string]string{AnnotationL7Retries: "many"})), nil)
-	if len(r.Routed) != 1 || r.Routed[0].Options.Retries != 2 || len(r.Problems) != 1 || !strings.Contains(r.Problems[0].Reason, "ServiceExport web/shop") {
+	r = Resolve(routedView(GatewayBackend, importer,
+		derived("west", 2, 20, map[string]string{AnnotationL7Retries: "many"})), nil)
+	if len(r.Routed) != 1 || r.Routed[0].Options.Retries != 2 || len(r.Problems) != 1 ||
+		!strings.Contains(r.Problems[0].Reason, "ServiceExport web/shop") {
 		t.Errorf("with an invalid annotation: %+v", r)
 	}
 }

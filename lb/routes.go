@@ -43,7 +43,8 @@ func (v ServiceView) problems(on bool, problem *Problem) []Problem {
 		!slices.ContainsFunc(s.Ports, func(p ServicePort) bool { return p.Protocol == TCP }) {
 		return nil
 	}
-	return []Problem{{s.Cluster, "session affinity", fmt.Sprintf("sessionAffinity ClientIP has no effect on TCP ports while annotation %s is enabled, because requests are balanced instead of connections; "+
+	return []Problem{{s.Cluster, "session affinity", fmt.Sprintf("sessionAffinity ClientIP has no effect on TCP "+
+		"ports while annotation %s is enabled, because requests are balanced instead of connections; "+
 		"set %s to send a client's requests to one backend, or set sessionAffinity to None",
 		AnnotationL7, AnnotationL7Hash)}}
 }
@@ -63,7 +64,11 @@ func (v ServiceView) l7() (options L7Options, on bool, problem *Problem) {
 		return L7Options{}, false, nil
 	}
 	if v.GlobalOnly && !v.GlobalL7 {
-		return L7Options{}, false, &Problem{s.Cluster, "L7", "it is balanced at L4 because in chained mode (cluster.chained) kube-proxy would take connections before the L7 proxy"}
+		return L7Options{}, false, &Problem{
+			s.Cluster, "L7",
+			"it is balanced at L4 because in chained mode (cluster.chained) kube-proxy would take connections " +
+				"before the L7 proxy",
+		}
 	}
 	parsed, err := ParseAnnotations(s.Annotations)
 	if err != nil {
@@ -94,12 +99,12 @@ func (v ServiceView) routes(frontends []Frontend, options L7Options) []Route {
 // app returns a port's application protocol. Among the declarations with a
 // known value, the local cluster wins, then the lowest cluster ID.
 func (v ServiceView) app(key PortKey) AppProtocol {
-	var says *Service
+	var decider *Service
 	app := AppUnknown
 	for i := range v.Declared {
 		s := &v.Declared[i]
 		if !v.merged(s) ||
-			says != nil && compareOwners(v.Self, s.ClusterID, s.Cluster, says.ClusterID, says.Cluster) > 0 {
+			decider != nil && compareOwners(v.Self, s.ClusterID, s.Cluster, decider.ClusterID, decider.Cluster) > 0 {
 			continue
 		}
 		for _, p := range s.portsWithProtocols() {
@@ -107,7 +112,7 @@ func (v ServiceView) app(key PortKey) AppProtocol {
 				continue
 			}
 			if known := ParseAppProtocol(p.AppProtocol); known != AppUnknown {
-				says, app = s, known
+				decider, app = s, known
 			}
 		}
 	}

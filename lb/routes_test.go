@@ -17,7 +17,9 @@ func annotated(more ...string) func(*Service) {
 }
 
 func TestRoutes(t *testing.T) {
-	three := ports(ServicePort{Name: "web", Protocol: TCP, Port: 80, TargetPort: 8080}, ServicePort{Name: "rpc", Protocol: TCP, Port: 90, TargetPort: 9090, AppProtocol: "grpc"},
+	three := ports(ServicePort{Name: "web", Protocol: TCP, Port: 80, TargetPort: 8080}, ServicePort{
+		Name: "rpc", Protocol: TCP, Port: 90, TargetPort: 9090, AppProtocol: "grpc",
+	},
 		ServicePort{Name: "dns", Protocol: UDP, Port: 53, TargetPort: 53})
 	both := ip("100.64.1.10", "fd00:1::a")
 	for _, test := range []struct {
@@ -30,15 +32,19 @@ func TestRoutes(t *testing.T) {
 		{"not global", inEast(declared(1, annotated(), private)), "web/shop:http/TCP 80 '' 2"},
 		{"switched off", inEast(declared(1, annotated(AnnotationL7, "disabled", AnnotationL7Retries, "3"))), ""},
 		{"the own cluster governs", inEast(declared(1), declared(2, annotated())), ""},
-		{"the own cluster governs its options", inEast(declared(2, annotated(AnnotationL7Retries, "5")), declared(1, annotated(AnnotationL7Retries, "3"))), "web/shop:http/TCP 80 '' 3"},
-		{"without an own one, the lowest ID", inEast(declared(3, annotated(AnnotationL7Retries, "3")), declared(2, annotated(AnnotationL7Retries, "5"))), "web/shop:http/TCP 80 '' 5"},
+		{"the own cluster governs its options", inEast(declared(2, annotated(AnnotationL7Retries, "5")),
+			declared(1, annotated(AnnotationL7Retries, "3"))), "web/shop:http/TCP 80 '' 3"},
+		{"without an own one, the lowest ID", inEast(declared(3, annotated(AnnotationL7Retries, "3")),
+			declared(2, annotated(AnnotationL7Retries, "5"))), "web/shop:http/TCP 80 '' 5"},
 		{"without an own one, the lowest ID, which doesn't ask", inEast(declared(3, annotated()), declared(2)), ""},
-		{"a remote one that is not global has no say", inEast(declared(3, annotated()), declared(2, private)), "web/shop:http/TCP 80 '' 2"},
+		{"a remote one that is not global has no say", inEast(declared(3, annotated()),
+			declared(2, private)), "web/shop:http/TCP 80 '' 2"},
 		{"several ports, both families", inEast(declared(1, annotated(), three, both)),
 			"web/shop:rpc/TCP 90 'h2c' 2, web/shop:rpc/TCP/IPv6 90 'h2c' 2, web/shop:web/TCP 80 '' 2, web/shop:web/TCP/IPv6 80 '' 2"},
 		{"a port that another cluster has", inEast(declared(1, annotated()), declared(2, three)),
 			"web/shop:http/TCP 80 '' 2, web/shop:rpc/TCP 90 'h2c' 2, web/shop:web/TCP 80 '' 2"},
-		{"clients stay on their node", inEast(declared(1, annotated(), func(s *Service) { s.InternalLocal = true })), "web/shop:http/TCP/node-local 80 '' 2"},
+		{"clients stay on their node", inEast(declared(1,
+			annotated(), func(s *Service) { s.InternalLocal = true })), "web/shop:http/TCP/node-local 80 '' 2"},
 		{"headless", inEast(declared(1, annotated(), func(s *Service) { s.Headless, s.ClusterIPs = true, nil })), ""},
 		{"does not parse", inEast(declared(2, annotated(AnnotationL7Retries, "lots"))), ""},
 	} {
@@ -64,7 +70,8 @@ func TestRoutes(t *testing.T) {
 
 func TestAnnotationsThatDoNotParseAreAProblem(t *testing.T) {
 	view := inEast(declared(2, annotated(AnnotationL7Retries, "lots")))
-	if _, on, problem := view.l7(); on || problem == nil || problem.Cluster != "west" || !strings.Contains(problem.Reason, `has the value "lots"`) {
+	if _, on, problem := view.l7(); on || problem == nil || problem.Cluster != "west" ||
+		!strings.Contains(problem.Reason, `has the value "lots"`) {
 		t.Errorf("problem is %+v", problem)
 	}
 	if frontends := Resolve(view, nil).Frontends; len(frontends) != 1 || frontends[0].L7 {
@@ -73,7 +80,8 @@ func TestAnnotationsThatDoNotParseAreAProblem(t *testing.T) {
 }
 
 func TestTwoPortsOfOneNumber(t *testing.T) {
-	view := inEast(declared(1, annotated()), declared(2, ports(ServicePort{Name: "web", Protocol: TCP, Port: 80, TargetPort: 8080}), ip("100.64.1.10")))
+	view := inEast(declared(1, annotated()),
+		declared(2, ports(ServicePort{Name: "web", Protocol: TCP, Port: 80, TargetPort: 8080}), ip("100.64.1.10")))
 	if routes := Resolve(view, nil).Routes; len(routes) != 1 || routes[0].Port.Port != "http" {
 		t.Errorf("routes %+v, want those that a frontend leads to", routes)
 	}
@@ -93,7 +101,7 @@ func TestProblems(t *testing.T) {
 	for _, test := range []struct {
 		name string
 		view ServiceView
-		want string // cluster, and what it asks for in vain
+		want string // cluster, and its settings that have no effect
 	}{
 		{"nothing", inEast(declared(1)), ""},
 		{"L7", inEast(declared(1, annotated())), ""},

@@ -10,7 +10,9 @@ import (
 func shareOf(id byte, weight int32, targets int) Share {
 	s := Share{Weight: weight}
 	for i := range targets {
-		s.Targets = append(s.Targets, Target{TargetKey: TargetKey{Address: netip.AddrFrom4([4]byte{10, id, byte(i >> 8), byte(i)}), Number: 53}})
+		s.Targets = append(s.Targets, Target{TargetKey: TargetKey{
+			Address: netip.AddrFrom4([4]byte{10, id, byte(i >> 8), byte(i)}), Number: 53,
+		}})
 	}
 	return s
 }
@@ -33,7 +35,9 @@ func fractions(shares ...Share) map[byte]float64 {
 func TestWeightedTargets(t *testing.T) {
 	down := shareOf(2, 1, 2)
 	down.Targets[0].Quarantined, down.Targets[1].Quarantined = true, true
-	mixed := Share{Weight: 1, Affinity: AffinityLocal, Targets: append(shareOf(1, 0, 1).Targets, shareOf(2, 0, 1).Targets...)}
+	mixed := Share{
+		Weight: 1, Affinity: AffinityLocal, Targets: append(shareOf(1, 0, 1).Targets, shareOf(2, 0, 1).Targets...),
+	}
 	mixed.Targets[0].Local = true
 	failedOver := Share{Weight: 1, Affinity: AffinityLocal, Targets: []Target{mixed.Targets[0], mixed.Targets[1]}}
 	failedOver.Targets[0].Quarantined = true

@@ -36,7 +36,9 @@ func TestSelects(t *testing.T) {
 		{"another value", func(_ *Service, e *EndpointView) { e.Labels = map[string]string{"app": "cart"} }, false},
 		{"label missing", func(_ *Service, e *EndpointView) { e.Labels = nil }, false},
 		{"empty selector", func(s *Service, _ *EndpointView) { s.Selector = nil }, false},
-		{"one of two labels", func(s *Service, _ *EndpointView) { s.Selector = map[string]string{"app": "shop", "tier": "a"} }, false},
+		{"one of two labels", func(s *Service, _ *EndpointView) {
+			s.Selector = map[string]string{"app": "shop", "tier": "a"}
+		}, false},
 	} {
 		service, endpoint := shop, shopEndpoint(1)
 		test.change(&service, &endpoint)
@@ -62,27 +64,30 @@ func TestSlicesFor(t *testing.T) {
 		}
 	}
 
-	// One backend of the first slice goes: only that slice is to be written.
+	// Removing a backend of the first slice changes only that slice.
 	second := SlicesFor("node1", shop, endpoints[1:], first)
 	if changed := sliceNames(changedSlices(second)); !slices.Equal(changed, []string{"node1"}) {
 		t.Errorf("one backend's end changes slices %v", changed)
 	}
-	// Another comes: it takes the free place.
+	// A new backend takes the free place.
 	second[0].Incarnation = 1
 	third := SlicesFor("node1", shop, append(endpoints[1:], shopEndpoint(999)), second)
-	if changed := changedSlices(third); len(changed) != 1 || changed[0].Slice != "node1" || len(changed[0].Backends) != sliceBackends {
+	if changed := changedSlices(third); len(changed) != 1 || changed[0].Slice != "node1" ||
+		len(changed[0].Backends) != sliceBackends {
 		t.Errorf("one backend's start changes slices %v", sliceNames(changed))
 	}
-	// All of the first slice go: it is not returned, the others stay as they are.
+	// An emptied slice is not returned, and the others are unchanged.
 	third[0].Incarnation = 1
 	last := SlicesFor("node1", shop, endpoints[sliceBackends:], third)
-	if names := sliceNames(last); !slices.Equal(names, []string{"node1.1", "node1.2"}) || len(changedSlices(last)) != 0 {
+	if names := sliceNames(last); !slices.Equal(names, []string{"node1.1", "node1.2"}) ||
+		len(changedSlices(last)) != 0 {
 		t.Errorf("slices %v, changed %v", names, sliceNames(changedSlices(last)))
 	}
 	// A new target port changes them all.
 	service := shop
 	service.Ports = []ServicePort{{Name: "http", Protocol: TCP, Port: 80, TargetPort: 9090}}
-	if changed := changedSlices(SlicesFor("node1", service, endpoints[sliceBackends:], last)); len(changed) != 2 || changed[0].Ports[0].Port != 9090 {
+	if changed := changedSlices(SlicesFor("node1", service, endpoints[sliceBackends:], last)); len(changed) != 2 ||
+		changed[0].Ports[0].Port != 9090 {
 		t.Errorf("changed %+v", changed)
 	}
 	if none := SlicesFor("node1", shop, nil, last); len(none) != 0 {
@@ -119,10 +124,12 @@ func TestSlicesHaveTheServicesFamilies(t *testing.T) {
 	}
 }
 
-// TestSlicesLeaveOutNamedTargetPorts: an endpoint's labels don't tell what number a name has.
+// An endpoint's labels cannot resolve a named port to its number.
 func TestSlicesLeaveOutNamedTargetPorts(t *testing.T) {
 	service := shop
-	service.Ports = []ServicePort{{Name: "admin", Protocol: TCP, Port: 81}, {Name: "http", Protocol: TCP, Port: 80, TargetPort: 8080}}
+	service.Ports = []ServicePort{
+		{Name: "admin", Protocol: TCP, Port: 81}, {Name: "http", Protocol: TCP, Port: 80, TargetPort: 8080},
+	}
 	for _, want := range [][]BackendPort{{{"http", TCP, 8080}}, {}} {
 		got := SlicesFor("node1", service, []EndpointView{shopEndpoint(1)}, nil)
 		if len(got) != 1 || !slices.Equal(got[0].Ports, want) || len(got[0].Backends) != 1 {
@@ -136,8 +143,8 @@ func TestSlicesLeaveOutNamedTargetPorts(t *testing.T) {
 	}
 }
 
-// TestSlicesForKeepsPlaces holds for any history: the slices have exactly the endpoints, none has
-// more than it may, and a backend that stays, stays where it is.
+// After any history, the slices hold exactly the endpoints, none exceeds its
+// limit, and no backend moves between slices.
 func TestSlicesForKeepsPlaces(t *testing.T) {
 	random := rand.New(rand.NewPCG(1, 2))
 	present := map[int]bool{}

@@ -12,13 +12,13 @@ import (
 // comparable.
 type Sources string
 
-// nobody allows no client.
-const nobody Sources = "none"
+// noSources allows no client.
+const noSources Sources = "none"
 
 // NewSources allows clients in the given CIDRs. An empty list allows none.
 func NewSources(ranges []netip.Prefix) Sources {
 	if len(ranges) == 0 {
-		return nobody
+		return noSources
 	}
 	texts := make([]string, len(ranges))
 	for i, r := range ranges {
@@ -42,7 +42,7 @@ func (s *Service) sourcesAt(address netip.Addr) Sources {
 
 // Ranges is the inverse of [NewSources]. It fails if s is malformed.
 func (s Sources) Ranges() (ranges []netip.Prefix, err error) {
-	if s == "" || s == nobody {
+	if s == "" || s == noSources {
 		return nil, nil
 	}
 	for text := range strings.SplitSeq(string(s), ",") {

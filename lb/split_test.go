@@ -39,21 +39,29 @@ func TestSplits(t *testing.T) {
 	}{
 		{name: "none", declared: []Service{declared(1), declared(2)}},
 		{name: "weights", declared: []Service{declared(1, weights), declared(2)}, want: "east=90,west=10 1 2"},
-		{name: "weight 0", declared: []Service{declared(1, withAnnotations(AnnotationClusters, "east=0,west=1")), declared(2)}, want: "west=1 2"},
-		{name: "failover", declared: []Service{declared(1, withAnnotations(AnnotationFailover, "west,east")), declared(2)}, want: "west>east 2 1"},
-		{name: "a peer whose declaration is not read yet", declared: []Service{declared(1, withAnnotations(AnnotationFailover, "north,east"))}, want: "north>east 3 1"},
+		{name: "weight 0", declared: []Service{declared(1,
+			withAnnotations(AnnotationClusters, "east=0,west=1")), declared(2)}, want: "west=1 2"},
+		{name: "failover", declared: []Service{declared(1,
+			withAnnotations(AnnotationFailover, "west,east")), declared(2)}, want: "west>east 2 1"},
+		{name: "a peer whose declaration is not read yet", declared: []Service{declared(1,
+			withAnnotations(AnnotationFailover, "north,east"))}, want: "north>east 3 1"},
 		{name: "unknown clusters", declared: []Service{declared(1, withAnnotations(AnnotationFailover, "moon"))}},
-		{name: "nearest", declared: []Service{declared(1, withAnnotations(AnnotationAffinity, "nearest"))}, want: "east>north>west 1 3 2"},
+		{name: "nearest", declared: []Service{declared(1,
+			withAnnotations(AnnotationAffinity, "nearest"))}, want: "east>north>west 1 3 2"},
 		{name: "the client's cluster decides", declared: []Service{declared(1), declared(2, weights)}},
 		{name: "or else the lowest ID", declared: []Service{declared(2, weights), declared(3)}, want: "east=90,west=10 1 2"},
-		{name: "an annotation of a newer release", declared: []Service{declared(2, withAnnotations(AnnotationFailover, "west", "causeway.io/new", "x"))}, want: "west 2"},
-		{name: "invalid", declared: []Service{declared(2, withAnnotations(AnnotationClusters, "east"))}, problem: "in cluster west are invalid"},
-		{name: "contradictory", declared: []Service{declared(2, withAnnotations(AnnotationClusters, "east=1", AnnotationFailover, "west"))}, problem: "contradict"},
+		{name: "an annotation of a newer release", declared: []Service{declared(2,
+			withAnnotations(AnnotationFailover, "west", "causeway.io/new", "x"))}, want: "west 2"},
+		{name: "invalid", declared: []Service{declared(2,
+			withAnnotations(AnnotationClusters, "east"))}, problem: "in cluster west are invalid"},
+		{name: "contradictory", declared: []Service{declared(2,
+			withAnnotations(AnnotationClusters, "east=1", AnnotationFailover, "west"))}, problem: "contradict"},
 	} {
 		view := inEast(c.declared...)
 		view.Peers, view.Nearest = map[string]uint8{"west": 2, "north": 3}, []string{"north", "west"}
 		r := Resolve(view, nil)
-		if len(r.Frontends) == 0 || (len(r.Problems) > 0) != (c.problem != "") || !strings.Contains(fmt.Sprint(r.Problems), c.problem) {
+		if len(r.Frontends) == 0 || (len(r.Problems) > 0) != (c.problem != "") ||
+			!strings.Contains(fmt.Sprint(r.Problems), c.problem) {
 			t.Errorf("%s: %d frontends and problems %v, want %q", c.name, len(r.Frontends), r.Problems, c.problem)
 		}
 		for _, f := range r.Frontends {
@@ -66,8 +74,10 @@ func TestSplits(t *testing.T) {
 
 func TestSplitsAndMaglevAtExternalAddresses(t *testing.T) {
 	for _, externalLocal := range []bool{false, true} {
-		own := declared(1, withAnnotations(AnnotationClusters, "east=1,west=1", AnnotationAlgorithm, "maglev"), func(s *Service) {
-			s.Ports[0].NodePort, s.ExternalIPs, s.ExternalLocal = 30080, []netip.Addr{netip.MustParseAddr("192.0.2.7")}, externalLocal
+		own := declared(1, withAnnotations(AnnotationClusters, "east=1,west=1", AnnotationAlgorithm,
+			"maglev"), func(s *Service) {
+			s.Ports[0].NodePort = 30080
+			s.ExternalIPs, s.ExternalLocal = []netip.Addr{netip.MustParseAddr("192.0.2.7")}, externalLocal
 		})
 		outside := 0
 		for _, f := range Resolve(inEast(own, declared(2)), nil).Frontends {
@@ -75,14 +85,16 @@ func TestSplitsAndMaglevAtExternalAddresses(t *testing.T) {
 				outside++
 			}
 			if f.Maglev != f.Outside || (f.Split == nil) != (f.Outside && externalLocal) {
-				t.Errorf("externalTrafficPolicy Local %v: %s has Maglev %v and split %v", externalLocal, f.FrontendKey, f.Maglev, f.Split)
+				t.Errorf("externalTrafficPolicy Local %v: %s has Maglev %v and split %v",
+					externalLocal, f.FrontendKey, f.Maglev, f.Split)
 			}
 		}
 		if outside != 2 {
 			t.Errorf("%d external frontends, want the node port and the load balancer IP", outside)
 		}
 	}
-	if _, err := ParseAnnotations(map[string]string{AnnotationAlgorithm: "ring"}); err == nil || !strings.Contains(err.Error(), "random, maglev") {
+	if _, err := ParseAnnotations(map[string]string{AnnotationAlgorithm: "ring"}); err == nil ||
+		!strings.Contains(err.Error(), "random, maglev") {
 		t.Errorf("an unknown algorithm: %v", err)
 	}
 }
@@ -92,11 +104,14 @@ func TestServiceImportIsSplitByItsExportedAnnotations(t *testing.T) {
 		return declared(id, func(s *Service) {
 			s.Annotations = map[string]string{AnnotationImport: s.Name.Name}
 			if s.Name = DerivedName(s.Name); exported != nil {
-				s.Annotations[AnnotationExport] = EncodeExport(Export{Since: int64(id), Annotations: exported, Ports: []ExportPort{{"http", TCP, 80, ""}}})
+				s.Annotations[AnnotationExport] = EncodeExport(Export{
+					Since: int64(id), Annotations: exported, Ports: []ExportPort{{"http", TCP, 80, ""}},
+				})
 			}
 		})
 	}
-	view := inEast(derived(1, nil), derived(2, map[string]string{AnnotationClusters: "west=3,north=1"}), derived(3, map[string]string{AnnotationFailover: "north"}))
+	view := inEast(derived(1, nil), derived(2, map[string]string{AnnotationClusters: "west=3,north=1"}),
+		derived(3, map[string]string{AnnotationFailover: "north"}))
 	if got := splitText(Resolve(view, nil).Frontends[0]); got != "north=1,west=3 3 2" {
 		t.Errorf("the split is %q, want the oldest export's", got)
 	}
@@ -108,7 +123,10 @@ func TestServiceImportIsSplitByItsExportedAnnotations(t *testing.T) {
 
 func TestUDPRouteFollowsASplit(t *testing.T) {
 	target := func(cluster string, n byte, quarantined bool) Target {
-		return Target{TargetKey: TargetKey{Address: netip.AddrFrom4([4]byte{10, 0, 0, n}), Number: 53}, Cluster: cluster, Quarantined: quarantined}
+		return Target{
+			TargetKey: TargetKey{Address: netip.AddrFrom4([4]byte{10, 0, 0, n}), Number: 53}, Cluster: cluster,
+			Quarantined: quarantined,
+		}
 	}
 	weights := &Split{Clusters: []SplitCluster{{"east", 1, 3}, {"west", 2, 1}}}
 	order := &Split{Clusters: []SplitCluster{{"east", 1, 0}, {"west", 2, 0}}}
@@ -122,7 +140,10 @@ func TestUDPRouteFollowsASplit(t *testing.T) {
 		{order, false, map[string]int{"east": 1}},
 		{order, true, map[string]int{"west": 2}},
 	} {
-		share := Share{Weight: 1, Split: c.split, Targets: []Target{target("east", 1, c.eastDown), target("west", 2, false), target("west", 3, false), target("north", 4, false)}}
+		share := Share{Weight: 1, Split: c.split, Targets: []Target{
+			target("east", 1, c.eastDown), target("west", 2, false), target("west", 3, false),
+			target("north", 4, false),
+		}}
 		got := map[string]int{}
 		for _, x := range WeightedTargets(PortKey{Protocol: UDP}, []Share{share}) {
 			if !x.Quarantined {

@@ -35,9 +35,9 @@ func Unmarshal(value []byte, v any) error {
 
 // CheckName checks that name is a DNS label (RFC 1123: at most 63 of a-z, 0-9
 // and "-"). The what argument identifies the field in the error.
-func CheckName(what, name string) error {
+func CheckName(field, name string) error {
 	if !isLabel(name, 63) {
-		return fmt.Errorf("%s %s is not a DNS label (1 to 63 of a-z, 0-9 and \"-\")", what, quote(name))
+		return fmt.Errorf("%s %s is not a DNS label (1 to 63 of a-z, 0-9 and \"-\")", field, quote(name))
 	}
 	return nil
 }
@@ -74,8 +74,8 @@ func isSubdomain(name string) bool {
 // isLabel reports whether s has 1 to most characters from a-z, 0-9 and "-", and
 // neither starts nor ends with "-". It avoids a regular expression because it
 // runs for several names per backend on every slice change.
-func isLabel(s string, most int) bool {
-	if s == "" || len(s) > most || s[0] == '-' || s[len(s)-1] == '-' {
+func isLabel(s string, limit int) bool {
+	if s == "" || len(s) > limit || s[0] == '-' || s[len(s)-1] == '-' {
 		return false
 	}
 	for i := range len(s) {

@@ -15,8 +15,8 @@ const (
 	// acceptLoops is the number of goroutines per listener. One accepts the
 	// next connection while the other is being woken.
 	acceptLoops = 2
-	// acceptPause is the delay after an accept error, such as too many open files.
-	acceptPause = 50 * time.Millisecond
+	// acceptBackoff is the delay after an accept error, such as too many open files.
+	acceptBackoff = 50 * time.Millisecond
 )
 
 // acceptor owns the listeners. It accepts their connections, and hands the
@@ -104,7 +104,7 @@ func (a *acceptor) acceptFrom(l net.Listener) {
 			select {
 			case <-a.drain.started:
 				return
-			case <-time.After(acceptPause):
+			case <-time.After(acceptBackoff):
 			}
 			continue
 		}

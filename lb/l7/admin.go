@@ -43,20 +43,20 @@ func (a *adminAPI) handler() http.Handler {
 	registry.MustRegister(a.observer,
 		prometheus.NewGaugeFunc(connections, func() float64 { return float64(a.connections()) }))
 	mux := http.NewServeMux()
-	mux.HandleFunc("GET /v1/proxy", func(w http.ResponseWriter, _ *http.Request) { answer(w, a.status()) })
-	mux.HandleFunc("GET /v1/ports", func(w http.ResponseWriter, _ *http.Request) { answer(w, a.portStatus()) })
+	mux.HandleFunc("GET /v1/proxy", func(w http.ResponseWriter, _ *http.Request) { writeJSON(w, a.status()) })
+	mux.HandleFunc("GET /v1/ports", func(w http.ResponseWriter, _ *http.Request) { writeJSON(w, a.portStatus()) })
 	mux.HandleFunc("GET /v1/tap", a.tap)
 	mux.HandleFunc("GET "+proxyrecord.Path, a.sendRecords)
 	mux.HandleFunc("POST /v1/drain", func(w http.ResponseWriter, _ *http.Request) {
 		a.drain.start()
-		answer(w, a.status())
+		writeJSON(w, a.status())
 	})
 	mux.HandleFunc("POST "+state.ResetPath, a.resetDead)
 	mux.Handle("GET /metrics", promhttp.HandlerFor(registry, promhttp.HandlerOpts{EnableOpenMetrics: true}))
 	return mux
 }
 
-func answer(w http.ResponseWriter, v any) {
+func writeJSON(w http.ResponseWriter, v any) {
 	w.Header().Set("Content-Type", "application/json")
 	json.NewEncoder(w).Encode(v) //nolint:errcheck // It fails only if the client is gone.
 }
@@ -158,5 +158,5 @@ func (a *adminAPI) resetDead(w http.ResponseWriter, r *http.Request) {
 		http.Error(w, "want a JSON list of outages: "+err.Error(), http.StatusBadRequest)
 		return
 	}
-	answer(w, a.upstreams.reset(outages))
+	writeJSON(w, a.upstreams.reset(outages))
 }

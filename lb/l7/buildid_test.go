@@ -9,7 +9,7 @@ import (
 	"causeway/lb/l7"
 )
 
-// TestBuildIDTellsProgramsApart: also if the linker was told to say nothing of them, and wherever they are.
+// The ID does not depend on the path, and differs even without a linker build ID.
 func TestBuildIDTellsProgramsApart(t *testing.T) {
 	dir := t.TempDir()
 	source := filepath.Join(dir, "main.go")
@@ -23,11 +23,13 @@ func TestBuildIDTellsProgramsApart(t *testing.T) {
 		"one, unsaid":   {text: "one", flags: []string{"-ldflags=-buildid="}},
 		"other, unsaid": {text: "other", flags: []string{"-ldflags=-buildid="}},
 	} {
-		if err := os.WriteFile(source, []byte("package main\n\nfunc main() { println(\""+how.text+"\") }\n"), 0o600); err != nil {
+		if err := os.WriteFile(source, []byte("package main\n\nfunc main() { println(\""+how.text+"\") }\n"),
+			0o600); err != nil {
 			t.Fatal(err)
 		}
 		program := filepath.Join(dir, name)
-		if out, err := exec.Command("go", append(append([]string{"build", "-o", program}, how.flags...), source)...).CombinedOutput(); err != nil {
+		if out, err := exec.Command("go",
+			append(append([]string{"build", "-o", program}, how.flags...), source)...).CombinedOutput(); err != nil {
 			t.Fatalf("%v: %s", err, out)
 		}
 		id, err := l7.BuildIDOf(program)

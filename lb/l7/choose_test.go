@@ -31,8 +31,7 @@ func guest(r exchange.Request) bool {
 	return string(r.Field("x-guest")) == "yes, please" && string(r.Field("cookie")) == "a=1; b=2"
 }
 
-// TestRequestsOfOneConnectionChooseTheirPorts has two services behind one address, by
-// the host that a request names.
+// Two services share one address, and the Host header selects between them.
 func TestRequestsOfOneConnectionChooseTheirPorts(t *testing.T) {
 	for name, tc := range map[string]struct {
 		serve      engine
@@ -56,7 +55,8 @@ func TestRequestsOfOneConnectionChooseTheirPorts(t *testing.T) {
 				Dial: func(ctx context.Context, e *balance.Endpoint, _ state.Client) (net.Conn, error) {
 					return (&net.Dialer{}).DialContext(ctx, "tcp", e.Address().String())
 				},
-				Observer: observer, Limits: exchange.DefaultLimits(), Draining: make(chan struct{}), Log: slog.New(slog.DiscardHandler),
+				Observer: observer, Limits: exchange.DefaultLimits(), Draining: make(chan struct{}),
+				Log: slog.New(slog.DiscardHandler),
 			}
 			l := listen(t)
 			var serving sync.WaitGroup
@@ -66,12 +66,14 @@ func TestRequestsOfOneConnectionChooseTheirPorts(t *testing.T) {
 				if err != nil {
 					return
 				}
-				serveAll(tc.serve, env, &exchange.Client{Conn: conn, Port: books, Choose: func(r exchange.Request) *balance.Port {
-					if string(r.Host()) == "tea.example" && strings.HasPrefix(string(r.Path()), "/menu") && guest(r) {
-						return tea
-					}
-					return books
-				}})
+				serveAll(tc.serve, env,
+					&exchange.Client{Conn: conn, Port: books, Choose: func(r exchange.Request) *balance.Port {
+						if string(r.Host()) == "tea.example" &&
+							strings.HasPrefix(string(r.Path()), "/menu") && guest(r) {
+							return tea
+						}
+						return books
+					}})
 			})
 
 			client, err := dialOnce(t.Context(), l.Addr().String(), tc.http2)
@@ -88,15 +90,15 @@ func TestRequestsOfOneConnectionChooseTheirPorts(t *testing.T) {
 				request.Host = host
 				request.Header["X-Guest"] = []string{"yes", "please"}
 				request.Header.Set("Cookie", "a=1; b=2")
-				answer, err := client.RoundTrip(request)
+				response, err := client.RoundTrip(request)
 				if err != nil {
 					t.Fatal(err)
 				}
-				body, err := io.ReadAll(answer.Body)
+				body, err := io.ReadAll(response.Body)
 				if want, _, _ := strings.Cut(host, "."); string(body) != want || err != nil {
 					t.Errorf("%s was answered by %q, %v", host, body, err)
 				}
-				answer.Body.Close()
+				response.Body.Close()
 			}
 			client.Close()
 			serving.Wait()
@@ -107,8 +109,7 @@ func TestRequestsOfOneConnectionChooseTheirPorts(t *testing.T) {
 	}
 }
 
-// serveAll serves a connection to its end. Whenever it is idle, its next bytes are
-// waited for here.
+// serveAll serves a connection to its end, and waits for input whenever it is idle.
 func serveAll(serve engine, env *exchange.Env, client *exchange.Client) {
 	for serve(context.Background(), env, client) {
 		var err error
@@ -122,32 +123,35 @@ func serveAll(serve engine, env *exchange.Env, client *exchange.Client) {
 	}
 }
 
-// speaking one version of HTTP alone.
-func speaking(http2 bool) *http.Protocols {
+// onlyProtocol returns protocols with only one HTTP version.
+func onlyProtocol(http2 bool) *http.Protocols {
 	p := new(http.Protocols)
 	p.SetHTTP1(!http2)
 	p.SetUnencryptedHTTP2(http2)
 	return p
 }
 
-// serviceOf starts a backend that answers its service's name, and returns the updates
-// that tell of it.
+// serviceOf starts a backend that responds with its service's name, and returns
+// the updates that declare it.
 func serviceOf(t *testing.T, name string, app lb.AppProtocol) []state.Update {
 	t.Helper()
-	server := httptest.NewUnstartedServer(http.HandlerFunc(func(w http.ResponseWriter, r *http.Request) { io.WriteString(w, name) }))
-	server.Config.Protocols = speaking(app == lb.AppHTTP2)
+	server := httptest.NewUnstartedServer(http.HandlerFunc(func(w http.ResponseWriter, r *http.Request) {
+		io.WriteString(w, name)
+	}))
+	server.Config.Protocols = onlyProtocol(app == lb.AppHTTP2)
 	server.Start()
 	t.Cleanup(server.Close)
 	key := lb.PortKey{Service: lb.Name{Namespace: "shop", Name: name}, Port: "80", Protocol: lb.TCP, Family: lb.IPv4}
 	at := netip.MustParseAddrPort(server.Listener.Addr().String())
 	return []state.Update{
 		{Route: &lb.Route{Port: key, App: app, Options: lb.DefaultL7Options()}},
-		{Target: &lb.Target{TargetKey: lb.TargetKey{Port: key, Address: at.Addr(), Number: at.Port()}, Cluster: "east"}},
+		{Target: &lb.Target{
+			TargetKey: lb.TargetKey{Port: key, Address: at.Addr(), Number: at.Port()}, Cluster: "east",
+		}},
 	}
 }
 
-// TestAppProtocolChanges: connections that are there when backends come to speak
-// something else are served on, without a failure.
+// Open connections see no failure when the backends' protocol changes.
 func TestAppProtocolChanges(t *testing.T) {
 	for _, tc := range []struct {
 		http2     bool // the client
@@ -159,16 +163,18 @@ func TestAppProtocolChanges(t *testing.T) {
 		{true, "HTTP/2.0", "HTTP/1.1", lb.AppHTTP, lb.AppHTTP1},
 	} {
 		t.Run(fmt.Sprint(tc.was, " to ", tc.app), func(t *testing.T) {
-			both := speaking(true)
+			both := onlyProtocol(true)
 			both.SetHTTP1(true)
-			server := httptest.NewUnstartedServer(http.HandlerFunc(func(w http.ResponseWriter, r *http.Request) { io.WriteString(w, r.Proto) }))
+			server := httptest.NewUnstartedServer(http.HandlerFunc(func(w http.ResponseWriter, r *http.Request) {
+				io.WriteString(w, r.Proto)
+			}))
 			server.Config.Protocols = both
 			server.Start()
 			defer server.Close()
-			p, at := serveWith(t, theEngines, tc.was, nil, addr(t, server.Listener.Addr().String()))
+			p, at := serveWith(t, defaultEngines, tc.was, nil, addr(t, server.Listener.Addr().String()))
 			var transport http.RoundTripper
-			if tc.http2 { // It is told to go away, and comes anew.
-				again := &http.Transport{Protocols: speaking(true)}
+			if tc.http2 { // It gets a GOAWAY and reconnects.
+				again := &http.Transport{Protocols: onlyProtocol(true)}
 				defer again.CloseIdleConnections()
 				transport = again
 			} else {
@@ -180,19 +186,19 @@ func TestAppProtocolChanges(t *testing.T) {
 				transport = once
 			}
 			get := func() string {
-				answer, err := (&http.Client{Transport: transport, Timeout: 10 * time.Second}).Get("http://" + at)
+				response, err := (&http.Client{Transport: transport, Timeout: 10 * time.Second}).Get("http://" + at)
 				if err != nil {
 					t.Fatal(err)
 				}
-				defer answer.Body.Close()
-				body, _ := io.ReadAll(answer.Body)
+				defer response.Body.Close()
+				body, _ := io.ReadAll(response.Body)
 				return string(body)
 			}
 			if got := get(); got != tc.now {
 				t.Fatalf("the backend is asked by %s, want %s", got, tc.now)
 			}
 			if !tc.http2 {
-				testenv.Eventually(t, "the client is idle", func() bool { return p.resting() == 1 })
+				testenv.Eventually(t, "the client is idle", func() bool { return p.idleCount() == 1 })
 			}
 			route := *p.table.Ports()[0].Route()
 			route.App = tc.app

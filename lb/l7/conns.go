@@ -13,8 +13,8 @@ import (
 // because many are idle.
 type connection struct {
 	client exchange.Client
-	rest   rest // its state when it became idle
-	slot   bool // it holds a connection slot
+	state  connState // its state when it became idle
+	slot   bool      // it holds a connection slot
 
 	// Owned by the idleSet.
 	watched   bool // registered with epoll

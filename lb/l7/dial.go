@@ -18,10 +18,10 @@ import (
 
 // dialer opens the proxy's outgoing connections.
 type dialer struct {
-	table   *balance.Table
-	detours *balance.Port // of the connections that a policy has redirected
-	timeout time.Duration
-	onward  func(ctx context.Context, network string) (net.Conn, error) // Config.DialOnward
+	table     *balance.Table
+	redirects *balance.Port // of the connections that a policy has redirected
+	timeout   time.Duration
+	onward    func(ctx context.Context, network string) (net.Conn, error) // Config.DialOnward
 
 	upstreams upstreams
 }
@@ -33,7 +33,7 @@ const onwardTimeout = 30 * time.Second
 // dial connects to a backend on behalf of a pod, from the node's source
 // address, and tags the socket with the pod's identity.
 func (d *dialer) dial(ctx context.Context, e *balance.Endpoint, pod state.Client) (net.Conn, error) {
-	if e.Port() == d.detours {
+	if e.Port() == d.redirects {
 		return d.dialOnward(ctx, "tcp", e.Address())
 	}
 	conn, err := e.ConnectAs(pod.Identity, func() (net.Conn, error) {

@@ -51,6 +51,7 @@ func TestDialFromTheNodesAddressWithTheClientsIdentity(t *testing.T) {
 		t.Fatal(controlErr, err)
 	}
 	if uint32(priority) != 0xcb010102 || mark != 0 {
-		t.Errorf("the connection's priority is %x and its mark %x, want it in the priority alone", uint32(priority), uint32(mark))
+		t.Errorf("the connection's priority is %x and its mark %x, want it in the priority alone",
+			uint32(priority), uint32(mark))
 	}
 }

@@ -26,7 +26,7 @@ const (
 	// maxLine limits a line of updates, in bytes.
 	maxLine = 16 << 20
 	// Bounds of the backoff between attempts to reach the agent.
-	firstPause, longestPause = 100 * time.Millisecond, 5 * time.Second
+	minBackoff, maxBackoff = 100 * time.Millisecond, 5 * time.Second
 )
 
 // feed applies the desired state to the table. It also tracks each port's
@@ -38,9 +38,9 @@ type feed struct {
 	synced   chan struct{} // closed after the first full sync
 
 	mu        sync.Mutex
-	once      bool
+	hasSynced bool
 	frontends map[netip.AddrPort]lb.PortKey
-	fresh     map[netip.AddrPort]lb.PortKey // between Reset and Synced
+	pending   map[netip.AddrPort]lb.PortKey // between Reset and Synced
 	problem   string
 	changed   chan struct{}
 }
@@ -55,21 +55,23 @@ func newFeed(table *balance.Table, policies func([]state.Update) error, log *slo
 // follow reads the agent's state until ctx ends. Without an agent, the table
 // keeps its last state.
 func (f *feed) follow(ctx context.Context, socket string) {
-	pause := firstPause
+	pause := minBackoff
 	for ctx.Err() == nil {
 		read, err := f.readAgent(ctx, socket)
 		if ctx.Err() != nil {
 			return
 		}
 		if read {
-			pause = firstPause
+			pause = minBackoff
 		}
-		f.report(fmt.Sprintf("cannot read the agent's state from %s: %v; using the last known state; check that the agent is running", socket, err))
+		f.report(fmt.Sprintf(
+			"cannot read the agent's state from %s: %v; using the last known state; check that the agent is running",
+			socket, err))
 		select {
 		case <-ctx.Done():
 		case <-time.After(pause):
 		}
-		pause = min(2*pause, longestPause)
+		pause = min(2*pause, maxBackoff)
 	}
 }
 
@@ -85,7 +87,7 @@ func (f *feed) readAgent(ctx context.Context, socket string) (read bool, err err
 	}}
 	defer transport.CloseIdleConnections()
 	from := "http://agent/v1/l7/updates"
-	if knows, _ := f.status(); knows {
+	if synced, _ := f.status(); synced {
 		from += "?" + state.Knows
 	}
 	request, err := http.NewRequestWithContext(ctx, http.MethodGet, from, nil)
@@ -146,28 +148,28 @@ func (f *feed) apply(updates []state.Update) {
 	f.mu.Lock()
 	defer f.mu.Unlock()
 	for i := range updates {
-		f.keep(&updates[i])
+		f.trackFrontends(&updates[i])
 	}
 	close(f.changed)
 	f.changed = make(chan struct{})
 }
 
-// keep tracks the updates that affect frontends. f.mu is held.
-func (f *feed) keep(u *state.Update) {
+// trackFrontends tracks the updates that affect frontends. f.mu is held.
+func (f *feed) trackFrontends(u *state.Update) {
 	current := f.frontends
-	if f.fresh != nil {
-		current = f.fresh
+	if f.pending != nil {
+		current = f.pending
 	}
 	switch {
 	case u.Reset:
-		f.fresh = map[netip.AddrPort]lb.PortKey{}
+		f.pending = map[netip.AddrPort]lb.PortKey{}
 	case u.Synced:
-		if f.fresh != nil {
-			f.frontends, f.fresh = f.fresh, nil
+		if f.pending != nil {
+			f.frontends, f.pending = f.pending, nil
 		}
 		f.problem = ""
-		if !f.once {
-			f.once = true
+		if !f.hasSynced {
+			f.hasSynced = true
 			close(f.synced)
 		}
 	case u.Frontend != nil:
@@ -197,7 +199,7 @@ func (f *feed) report(problem string) {
 func (f *feed) status() (synced bool, problem string) {
 	f.mu.Lock()
 	defer f.mu.Unlock()
-	return f.once, f.problem
+	return f.hasSynced, f.problem
 }
 
 // all returns the sorted frontends of each port, and a channel that is closed

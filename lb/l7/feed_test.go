@@ -13,7 +13,7 @@ import (
 	"causeway/lb/l7/state"
 )
 
-// TestResetReplacesFrontends also with a stream that is cut before it is whole, which changes nothing.
+// An update stream that is interrupted before Synced changes nothing.
 func TestResetReplacesFrontends(t *testing.T) {
 	f := newFeed(balance.NewTable(), func([]state.Update) error { return nil }, slog.New(slog.DiscardHandler))
 	has := func() string {

@@ -25,7 +25,7 @@ var unrouted = lb.PortKey{Service: lb.Name{Namespace: "causeway", Name: "gateway
 
 // serveGateway serves a new connection to a Gateway. The PROXY header, the TLS
 // handshake and the first bytes of HTTP share one deadline.
-func (p *proxy) serveGateway(client *exchange.Client) rest {
+func (p *proxy) serveGateway(client *exchange.Client) connState {
 	var at match.Frontend
 	var protocol routing.Protocol
 	var passthrough bool
@@ -76,7 +76,7 @@ func (p *proxy) serveGateway(client *exchange.Client) rest {
 	return p.terminate(client, router)
 }
 
-func (p *proxy) reject(client *exchange.Client, reason string) rest {
+func (p *proxy) reject(client *exchange.Client, reason string) connState {
 	p.countRejection(client, reason)
 	p.cfg.Log.Debug("connection rejected", "client", client.Address, "address", client.Frontend, "reason", reason)
 	reset(client.Conn)
@@ -84,20 +84,20 @@ func (p *proxy) reject(client *exchange.Client, reason string) rest {
 }
 
 // servePlain distinguishes HTTP/1 from HTTP/2 with prior knowledge.
-func (p *proxy) servePlain(client *exchange.Client) rest {
-	for sniff(client.Read) == unclear {
+func (p *proxy) servePlain(client *exchange.Client) connState {
+	for sniff(client.Read) == protoUnknown {
 		if readMore(client) != nil {
 			return ended // as load balancers' health checks do
 		}
 	}
 	setDeadline(client.Conn, 0)
-	return p.serveRouted(client, sniff(client.Read) == speaksHTTP2)
+	return p.serveRouted(client, sniff(client.Read) == protoHTTP2)
 }
 
 // serveRouted serves a client that has a router.
-func (p *proxy) serveRouted(client *exchange.Client, http2 bool) rest {
+func (p *proxy) serveRouted(client *exchange.Client, http2 bool) connState {
 	switch {
-	case !routed.Serve(p.life, p.env, client, http2):
+	case !routed.Serve(p.ctx, p.env, client, http2):
 		return ended
 	case http2:
 		return routedHTTP2
@@ -107,7 +107,7 @@ func (p *proxy) serveRouted(client *exchange.Client, http2 bool) rest {
 }
 
 // terminate completes a TLS handshake and serves the decrypted connection.
-func (p *proxy) terminate(client *exchange.Client, router *filter.Conn) rest {
+func (p *proxy) terminate(client *exchange.Client, router *filter.Conn) connState {
 	tcp, ok := client.Conn.(*net.TCPConn)
 	if !ok {
 		return ended
@@ -168,7 +168,7 @@ func readPlaintext(conn net.Conn) ([]byte, error) {
 }
 
 // serveStream forwards a connection of a TCP or TLS route.
-func (p *proxy) serveStream(client *exchange.Client, to filter.Stream) rest {
+func (p *proxy) serveStream(client *exchange.Client, to filter.Stream) connState {
 	setDeadline(client.Conn, 0)
 	if to.Port != nil {
 		client.Port = to.Port
@@ -178,7 +178,7 @@ func (p *proxy) serveStream(client *exchange.Client, to filter.Stream) rest {
 		}
 		if err == nil {
 			s.route = to.Route
-			p.passOn(client, s)
+			p.forwardTCP(client, s)
 			return ended
 		}
 		p.cfg.Log.Debug("failed to connect to a backend", "port", to.Port.Key(), "error", err)

@@ -41,13 +41,18 @@ type edge struct {
 func newEdge(t *testing.T, change func(*Config), listeners ...routing.Listener) *edge {
 	t.Helper()
 	l := listen(t)
-	cfg := Config{Gateway: true, Listeners: []net.Listener{l}, Limits: exchange.GatewayLimits(), File: stateFile(t, []state.Update{{Reset: true}, {Self: &state.Self{Cluster: "east"}}})}
+	cfg := Config{
+		Gateway: true, Listeners: []net.Listener{l}, Limits: exchange.GatewayLimits(),
+		File: stateFile(t, []state.Update{{Reset: true}, {Self: &state.Self{Cluster: "east"}}}),
+	}
 	if change != nil {
 		change(&cfg)
 	}
-	e := &edge{running: startWith(t, theEngines, cfg), t: t, address: l.Addr().String()}
+	e := &edge{running: startWith(t, defaultEngines, cfg), t: t, address: l.Addr().String()}
 	<-e.acceptor.started
-	e.row = routing.Gateway{ID: edgeID, Ports: []routing.Port{{Protocol: lb.TCP, Number: 8443, NodePort: addr(t, e.address).Port()}}}
+	e.row = routing.Gateway{
+		ID: edgeID, Ports: []routing.Port{{Protocol: lb.TCP, Number: 8443, NodePort: addr(t, e.address).Port()}},
+	}
 	e.configure(func(*routing.Gateway) {})
 	e.listen(listeners...)
 	return e
@@ -71,7 +76,8 @@ func (e *edge) listen(listeners ...routing.Listener) {
 // route replaces the one route of a listener.
 func (e *edge) route(kind, listener string, rules ...routing.Rule) {
 	e.put(routing.Change{Route: &routing.Route{
-		ID: routing.ID{Kind: kind, Namespace: "shop", Name: listener}, Parents: []routing.Parent{{Listener: routing.ListenerKey{Of: edgeID, Name: listener}}}, Rules: rules,
+		ID:      routing.ID{Kind: kind, Namespace: "shop", Name: listener},
+		Parents: []routing.Parent{{Listener: routing.ListenerKey{Of: edgeID, Name: listener}}}, Rules: rules,
 	}})
 }
 
@@ -81,7 +87,9 @@ func (r *running) service(name string, at netip.AddrPort) routing.Backend {
 	key := port.Key(lb.TCP, lb.IPv4)
 	r.feed.apply([]state.Update{
 		{Route: &lb.Route{Port: key, Options: lb.DefaultL7Options()}},
-		{Target: &lb.Target{TargetKey: lb.TargetKey{Port: key, Address: at.Addr(), Number: at.Port()}, Cluster: "west"}},
+		{Target: &lb.Target{
+			TargetKey: lb.TargetKey{Port: key, Address: at.Addr(), Number: at.Port()}, Cluster: "west",
+		}},
 	})
 	return routing.Backend{ServicePort: port, Weight: 1}
 }
@@ -105,8 +113,8 @@ func reporter(name string) http.HandlerFunc {
 	return func(w http.ResponseWriter, r *http.Request) { json.NewEncoder(w).Encode(describe(name, r)) }
 }
 
-// httpService declares a Service that speaks HTTP/1 and HTTP/2, over TLS if
-// config is set. Without a handler it responds with what it has seen.
+// httpService declares a Service that speaks HTTP/1 and HTTP/2, over TLS if config
+// is set. Without a handler it responds with the request that it received.
 func (r *running) httpService(t *testing.T, name string, h http.HandlerFunc, config *tls.Config) routing.Backend {
 	if h == nil {
 		h = reporter(name)
@@ -125,9 +133,11 @@ func (r *running) httpService(t *testing.T, name string, h http.HandlerFunc, con
 	return r.service(name, addr(t, s.Listener.Addr().String()))
 }
 
-// clientOf sends every request to one address, whatever its URL says.
+// clientOf sends every request to one address, regardless of its URL.
 func clientOf(t *testing.T, address string, http2 bool, config *tls.Config) *http.Transport {
-	c := &http.Transport{TLSClientConfig: config, Protocols: new(http.Protocols), DialContext: func(ctx context.Context, _, _ string) (net.Conn, error) {
+	c := &http.Transport{TLSClientConfig: config, Protocols: new(http.Protocols), DialContext: func(
+		ctx context.Context, _, _ string,
+	) (net.Conn, error) {
 		return new(net.Dialer).DialContext(ctx, "tcp", address)
 	}}
 	c.Protocols.SetHTTP1(!http2)
@@ -196,7 +206,8 @@ func newKeyPair(t *testing.T, name string, hosts ...string) keyPair {
 	t.Helper()
 	key, _ := ecdsa.GenerateKey(elliptic.P256(), rand.Reader)
 	template := &x509.Certificate{
-		Subject: pkix.Name{CommonName: name}, DNSNames: hosts, URIs: []*url.URL{{Scheme: "spiffe", Host: "shop", Path: "/" + name}},
+		Subject: pkix.Name{CommonName: name}, DNSNames: hosts,
+		URIs:      []*url.URL{{Scheme: "spiffe", Host: "shop", Path: "/" + name}},
 		NotBefore: time.Now().Add(-time.Hour), NotAfter: time.Now().Add(time.Hour),
 	}
 	der, err := x509.CreateCertificate(rand.Reader, template, template, key.Public(), key)
@@ -204,9 +215,14 @@ func newKeyPair(t *testing.T, name string, hosts ...string) keyPair {
 		t.Fatal(err)
 	}
 	private, _ := x509.MarshalPKCS8PrivateKey(key)
-	chain, secret := pem.EncodeToMemory(&pem.Block{Type: "CERTIFICATE", Bytes: der}), pem.EncodeToMemory(&pem.Block{Type: "PRIVATE KEY", Bytes: private})
+	chain, secret := pem.EncodeToMemory(&pem.Block{Type: "CERTIFICATE", Bytes: der}), pem.EncodeToMemory(&pem.Block{
+		Type: "PRIVATE KEY", Bytes: private,
+	})
 	pair, _ := tls.X509KeyPair(chain, secret)
-	return keyPair{routing.Certificate{ID: routing.ID{Kind: routing.KindSecret, Namespace: "infra", Name: name}, Chain: string(chain), Key: string(secret)}, pair}
+	return keyPair{routing.Certificate{
+		ID: routing.ID{Kind: routing.KindSecret, Namespace: "infra", Name: name}, Chain: string(chain),
+		Key: string(secret),
+	}, pair}
 }
 
 func (e *edge) certificate(name string, hosts ...string) keyPair {
@@ -224,7 +240,10 @@ func trusting(pairs ...keyPair) *tls.Config {
 }
 
 func under(prefix string, b routing.Backend, filters ...routing.Filter) routing.Rule {
-	return routing.Rule{Name: prefix, Matches: []routing.Match{{PathType: routing.Prefix, Path: prefix}}, Backends: []routing.Backend{b}, Filters: filters}
+	return routing.Rule{
+		Name: prefix, Matches: []routing.Match{{PathType: routing.Prefix, Path: prefix}},
+		Backends: []routing.Backend{b}, Filters: filters,
+	}
 }
 
 func cidrs(texts ...string) (all []netip.Prefix) {

@@ -32,20 +32,30 @@ func TestGatewayRewritesAndRedirects(t *testing.T) {
 	closed.Closed = &routing.Closed{Status: 503}
 	e.route(routing.KindHTTPRoute, "web", captures, closed,
 		under("/same", web), under("/strip/", web, rewrite(routing.PathEdit{Value: "/", Prefix: true})),
-		under("/old", web, rewrite(routing.PathEdit{Value: "/new/", Prefix: true})), under("/full", web, rewrite(routing.PathEdit{Value: "/one"})),
-		under("/host", web, redirect(routing.Redirect{Status: 301, Hostname: "b.test"})), under("/scheme", web, redirect(routing.Redirect{Status: 308, Scheme: "https"})),
-		under("/port", web, redirect(routing.Redirect{Status: 302, Port: 80, Path: &routing.PathEdit{Value: "/p", Prefix: true}})),
+		under("/old", web, rewrite(routing.PathEdit{Value: "/new/", Prefix: true})),
+		under("/full", web, rewrite(routing.PathEdit{Value: "/one"})),
+		under("/host", web, redirect(routing.Redirect{Status: 301, Hostname: "b.test"})),
+		under("/scheme", web, redirect(routing.Redirect{Status: 308, Scheme: "https"})),
+		under("/port", web, redirect(routing.Redirect{
+			Status: 302, Port: 80, Path: &routing.PathEdit{Value: "/p", Prefix: true},
+		})),
 		under("/invalid", routing.Backend{Weight: 1, Invalid: "not granted"}), under("/future", web, routing.Filter{}),
-		under("/absent", routing.Backend{Weight: 1, ServicePort: routing.ServicePort{Port: "80"}}), routing.Rule{Matches: []routing.Match{{Path: "/none"}}},
+		under("/absent", routing.Backend{Weight: 1, ServicePort: routing.ServicePort{Port: "80"}}), routing.Rule{
+			Matches: []routing.Match{{Path: "/none"}},
+		},
 	)
 	bothVersions(t, func(t *testing.T, http2 bool) {
 		c := clientOf(t, e.address, http2, nil)
 		for path, result := range map[string]string{
-			"/same/a%2Fb?x=%20": "200 /same/a%2Fb?x=%20", "/x/../same//%61?": "200 /same/a?", "/same%2F..%2Fclosed": "404 ", "/same/..%2Fclosed": "400 ",
-			"/strip": "200 /", "/strip/a?q": "200 /a?q", "/old": "200 /new", "/old/a/": "200 /new/a/", "/full/a?q=1": "200 /one?q=1",
-			"/APP/a.js": "200 /static/a.js", "/app../secret": "400 ",
-			"/host/a?q": "301 http://b.test:8443/host/a?q", "/scheme": "308 https://a.test/scheme", "/port/a": "302 http://a.test/p/a",
-			"/other": "404 ", "/invalid": "500 ", "/none": "500 ", "/future": "500 ", "/absent": "503 ", "/closed": "503 ",
+			"/same/a%2Fb?x=%20": "200 /same/a%2Fb?x=%20", "/x/../same//%61?": "200 /same/a?",
+			"/same%2F..%2Fclosed": "404 ", "/same/..%2Fclosed": "400 ",
+			"/strip": "200 /", "/strip/a?q": "200 /a?q", "/old": "200 /new", "/old/a/": "200 /new/a/",
+			"/full/a?q=1": "200 /one?q=1",
+			"/APP/a.js":   "200 /static/a.js", "/app../secret": "400 ",
+			"/host/a?q": "301 http://b.test:8443/host/a?q", "/scheme": "308 https://a.test/scheme",
+			"/port/a": "302 http://a.test/p/a",
+			"/other":  "404 ", "/invalid": "500 ", "/none": "500 ", "/future": "500 ", "/absent": "503 ",
+			"/closed": "503 ",
 		} {
 			o := send(t, c, "GET http://a.test:8443"+path)
 			want(t, path, fmt.Sprint(o.StatusCode, " ", o.seen.URI, o.Header.Get("Location")), result)
@@ -56,9 +66,14 @@ func TestGatewayRewritesAndRedirects(t *testing.T) {
 func TestGatewayTrustsOnlyConfiguredHops(t *testing.T) {
 	e := newEdge(t, nil, plain)
 	web := e.httpService(t, "web", nil, nil)
-	e.route(routing.KindIngress, "web", under("/", web), under("/office", web, routing.Filter{Sources: &routing.Sources{Allow: cidrs("192.0.2.0/24")}}))
+	e.route(routing.KindIngress, "web", under("/", web), under("/office", web, routing.Filter{
+		Sources: &routing.Sources{Allow: cidrs("192.0.2.0/24")},
+	}))
 	c := clientOf(t, e.address, false, nil)
-	claims := []string{"X-Forwarded-For: 192.0.2.1, 203.0.113.9", "X-Forwarded-For: 10.0.0.1:99", "X-Forwarded-Proto: https", "Forwarded: for=a", "X-Real-IP: 192.0.2.1"}
+	claims := []string{
+		"X-Forwarded-For: 192.0.2.1, 203.0.113.9", "X-Forwarded-For: 10.0.0.1:99", "X-Forwarded-Proto: https",
+		"Forwarded: for=a", "X-Real-IP: 192.0.2.1",
+	}
 	for name, tc := range map[string]struct {
 		trust  func(*routing.Gateway)
 		seen   string
@@ -71,7 +86,8 @@ func TestGatewayTrustsOnlyConfiguredHops(t *testing.T) {
 	} {
 		e.configure(tc.trust)
 		h := send(t, c, "GET http://a.test/", claims...).seen.Header
-		want(t, name, fmt.Sprint(h["X-Forwarded-For"], " ", h.Get("X-Forwarded-Proto"), " ", h.Get("X-Real-Ip"), " ", h.Get("Forwarded")), tc.seen)
+		want(t, name, fmt.Sprint(h["X-Forwarded-For"], " ", h.Get("X-Forwarded-Proto"), " ", h.Get("X-Real-Ip"), " ",
+			h.Get("Forwarded")), tc.seen)
 		want(t, name+", source range", send(t, c, "GET http://a.test/office", claims...).StatusCode, tc.office)
 	}
 }
@@ -99,11 +115,15 @@ func TestGatewaySplitsAndKeepsSessions(t *testing.T) {
 	e.route(routing.KindIngress, "web", split)
 	first := send(t, c, "GET http://a.test/")
 	cookie := first.Cookies()[0]
-	want(t, "session", share("Cookie: other=1", "Cookie: x=y; route="+cookie.Value), map[string]int{"a": 0, "b": 100}[first.seen.Backend])
+	want(t, "session", share("Cookie: other=1", "Cookie: x=y; route="+cookie.Value),
+		map[string]int{"a": 0, "b": 100}[first.seen.Backend])
 	want(t, "Max-Age", cookie.MaxAge, 3600)
 
 	e.route(routing.KindIngress, "web", routing.Rule{Backends: []routing.Backend{a}},
-		routing.Rule{Backends: []routing.Backend{b}, Canary: &routing.Canary{Header: "canary", Cookie: "beta", Weight: 1, Total: 4}})
+		routing.Rule{
+			Backends: []routing.Backend{b},
+			Canary:   &routing.Canary{Header: "canary", Cookie: "beta", Weight: 1, Total: 4},
+		})
 	want(t, "canary by header", share("Canary: always", "Cookie: beta=never"), 100)
 	want(t, "canary by cookie", share("Canary: maybe", "Cookie: beta=never"), 0)
 	if n := share(); n < 23 || n > 27 {
@@ -115,7 +135,10 @@ func TestGatewayCORS(t *testing.T) {
 	e := newEdge(t, nil, plain)
 	web := e.httpService(t, "web", nil, nil)
 	e.route(routing.KindHTTPRoute, "web",
-		under("/", web, routing.Filter{CORS: &routing.CORS{Origins: []string{"https://*.a.test:443"}, Methods: []string{"*"}, Headers: []string{"x-a", "x-b"}, Credentials: true, MaxAge: 7}}),
+		under("/", web, routing.Filter{CORS: &routing.CORS{
+			Origins: []string{"https://*.a.test:443"}, Methods: []string{"*"}, Headers: []string{"x-a", "x-b"},
+			Credentials: true, MaxAge: 7,
+		}}),
 		under("/public", web, routing.Filter{CORS: &routing.CORS{Origins: []string{"*"}}}))
 	c := clientOf(t, e.address, false, nil)
 	for _, tc := range []struct{ request, origin, result string }{
@@ -127,9 +150,12 @@ func TestGatewayCORS(t *testing.T) {
 		{"GET /", "https://x.a.test:444", "200"},
 		{"GET /public", "https://any.test", "200 *"},
 	} {
-		o := send(t, c, strings.Replace(tc.request, " ", " http://a.test", 1), "Origin: "+tc.origin, "Access-Control-Request-Method: PUT")
+		o := send(t, c, strings.Replace(tc.request, " ", " http://a.test", 1), "Origin: "+tc.origin,
+			"Access-Control-Request-Method: PUT")
 		got := fmt.Sprint(o.StatusCode)
-		for _, name := range []string{"Allow-Origin", "Allow-Credentials", "Allow-Methods", "Allow-Headers", "Max-Age"} {
+		for _, name := range []string{
+			"Allow-Origin", "Allow-Credentials", "Allow-Methods", "Allow-Headers", "Max-Age",
+		} {
 			got += " " + o.Header.Get("Access-Control-"+name)
 		}
 		want(t, tc.request+" from "+tc.origin, strings.TrimSpace(got), tc.result)
@@ -144,7 +170,9 @@ func TestGatewayRateLimitOutlivesRouteChanges(t *testing.T) {
 	c := clientOf(t, e.address, false, nil)
 	statuses := func(client string) (all string) {
 		for range 4 {
-			e.route(routing.KindIngress, "web", under("/", web, routing.Filter{RateLimit: &routing.RateLimit{Requests: 1, Per: time.Hour, Burst: 2, Status: 503, Exempt: cidrs("10.0.0.0/8")}}))
+			e.route(routing.KindIngress, "web", under("/", web, routing.Filter{RateLimit: &routing.RateLimit{
+				Requests: 1, Per: time.Hour, Burst: 2, Status: 503, Exempt: cidrs("10.0.0.0/8"),
+			}}))
 			all += fmt.Sprint(send(t, c, "GET http://a.test/", "X-Forwarded-For: "+client).StatusCode, " ")
 		}
 		return all
@@ -175,10 +203,16 @@ func TestGatewayAsksForAuthorization(t *testing.T) {
 	defer onNode.Close()
 	auth := func(a routing.Auth) routing.Filter { return routing.Filter{Auth: &a} }
 	e.route(routing.KindIngress, "web",
-		under("/", web, auth(routing.Auth{URL: "http://auth.shop.svc/check?h=$host", Backend: &server, ResponseHeaders: []string{"X-User"}})),
-		under("/page", web, auth(routing.Auth{URL: "http://auth/", Backend: &server, SignIn: "https://$host/login?rd=$escaped_request_uri"})),
+		under("/", web, auth(routing.Auth{
+			URL: "http://auth.shop.svc/check?h=$host", Backend: &server, ResponseHeaders: []string{"X-User"},
+		})),
+		under("/page", web, auth(routing.Auth{
+			URL: "http://auth/", Backend: &server, SignIn: "https://$host/login?rd=$escaped_request_uri",
+		})),
 		under("/node", web, auth(routing.Auth{URL: onNode.URL})),
-		under("/missing", web, auth(routing.Auth{URL: "http://auth/", Backend: &routing.Backend{Invalid: "no Service"}})))
+		under("/missing", web, auth(routing.Auth{
+			URL: "http://auth/", Backend: &routing.Backend{Invalid: "no Service"},
+		})))
 	bothVersions(t, func(t *testing.T, http2 bool) {
 		c := clientOf(t, e.address, http2, nil)
 		for _, tc := range []struct{ path, user, result string }{
@@ -190,8 +224,10 @@ func TestGatewayAsksForAuthorization(t *testing.T) {
 			{"/node", "alice", "500  "},
 			{"/missing", "alice", "500  "},
 		} {
-			o := send(t, c, "POST http://a.test"+tc.path+" body", "Authorization: "+tc.user, "X-User: root", "X_User: root")
-			got := o.seen.Header.Get("X-User") + o.seen.Header.Get("X_User") + o.Header.Get("WWW-Authenticate") + o.Header.Get("Location")
+			o := send(t, c, "POST http://a.test"+tc.path+" body", "Authorization: "+tc.user, "X-User: root",
+				"X_User: root")
+			got := o.seen.Header.Get("X-User") + o.seen.Header.Get("X_User") +
+				o.Header.Get("WWW-Authenticate") + o.Header.Get("Location")
 			want(t, tc.path+" as "+tc.user, fmt.Sprint(o.StatusCode, " ", o.seen.Body, " ", got), tc.result)
 		}
 	})
@@ -208,14 +244,18 @@ func TestGatewayMirrorsWithoutWaiting(t *testing.T) {
 	e.route(routing.KindHTTPRoute, "web", under("/", e.httpService(t, "web", nil, nil),
 		routing.Filter{Mirror: &routing.Mirror{Backend: shadow, Numerator: 1, Denominator: 1}},
 		routing.Filter{Mirror: &routing.Mirror{Backend: shadow, Numerator: 0, Denominator: 100}},
-		routing.Filter{RequestHeaders: &routing.HeaderEdit{Set: []routing.Header{{Name: "X-Set", Value: "1"}}, Remove: []string{"X-Secret"}}}))
+		routing.Filter{RequestHeaders: &routing.HeaderEdit{
+			Set: []routing.Header{{Name: "X-Set", Value: "1"}}, Remove: []string{"X-Secret"},
+		}}))
 	bothVersions(t, func(t *testing.T, http2 bool) {
 		c := clientOf(t, e.address, http2, nil)
 		large := strings.Repeat("x", 2<<20)
 		want(t, "a body beyond the limit", len(send(t, c, "PUT http://a.test/large "+large).seen.Body), len(large))
 		for _, line := range []string{"GET http://a.test/a?b", "POST http://a.test/c text"} {
 			original, copied := send(t, c, line, "X-Secret: 1").seen, <-copies
-			want(t, line, fmt.Sprint(copied.Host, copied.URI, copied.Body, copied.Header["X-Set"], copied.Header["X-Secret"]), fmt.Sprint(original.Host, original.URI, original.Body, []string{"1"}, []string{}))
+			want(t, line, fmt.Sprint(copied.Host, copied.URI, copied.Body, copied.Header["X-Set"],
+				copied.Header["X-Secret"]), fmt.Sprint(original.Host, original.URI, original.Body,
+				[]string{"1"}, []string{}))
 		}
 	})
 }
@@ -255,7 +295,8 @@ func TestGatewayReportsByRoute(t *testing.T) {
 		}
 	}
 	log.Lock()
-	if text := log.text.String(); !strings.Contains(text, "route=HTTPRoute/shop/web rule=/a") || strings.Contains(text, "secret") {
+	if text := log.text.String(); !strings.Contains(text, "route=HTTPRoute/shop/web rule=/a") ||
+		strings.Contains(text, "secret") {
 		t.Errorf("access log: %s", text)
 	}
 	log.Unlock()
@@ -278,14 +319,16 @@ func TestMeshRoutes(t *testing.T) {
 		own.Config.Protocols = clientOf(t, "", http2, nil).Protocols
 		own.Start()
 		defer own.Close()
-		p, address := serveWith(t, theEngines, lb.AppUnknown, nil, addr(t, own.Listener.Addr().String()))
+		p, address := serveWith(t, defaultEngines, lb.AppUnknown, nil, addr(t, own.Listener.Addr().String()))
 		<-p.acceptor.started
 		p.feed.apply([]state.Update{{Client: &state.Client{Address: addr(t, address).Addr(), Endpoint: "buyers/pod"}}})
 		route := func(name, clients string) routing.Change {
 			return routing.Change{Route: &routing.Route{
-				ID:      routing.ID{Kind: routing.KindHTTPRoute, Namespace: "shop", Name: name},
-				Parents: []routing.Parent{{Service: routing.ServicePort{Service: webKey.Service, Port: webKey.Port}, Clients: clients}},
-				Rules:   []routing.Rule{under("/api", p.httpService(t, name, nil, nil))},
+				ID: routing.ID{Kind: routing.KindHTTPRoute, Namespace: "shop", Name: name},
+				Parents: []routing.Parent{{
+					Service: routing.ServicePort{Service: webKey.Service, Port: webKey.Port}, Clients: clients,
+				}},
+				Rules: []routing.Rule{under("/api", p.httpService(t, name, nil, nil))},
 			}}
 		}
 		put := func(c routing.Change) { p.feed.apply([]state.Update{{Routing: &c}}) }
@@ -301,7 +344,8 @@ func TestMeshRoutes(t *testing.T) {
 			}
 		}
 		want(t, "no rule", send(t, c, "GET http://web/else").StatusCode, 404)
-		want(t, "forwarded", send(t, c, "GET http://web/api", "X-Forwarded-For: a").seen.Header.Get("X-Forwarded-For"), "a, 127.0.0.1")
+		want(t, "forwarded", send(t, c, "GET http://web/api", "X-Forwarded-For: a").seen.Header.Get("X-Forwarded-For"),
+			"a, 127.0.0.1")
 		put(route("others", "sellers"))
 		want(t, "another namespace's route", backend(), "producer")
 		put(routing.Change{Gone: new(producer.Key())})

@@ -151,7 +151,7 @@ func TestRulesSeeWhatTheBackendGets(t *testing.T) {
 
 func TestMeshRulesSeeWhatTheBackendGets(t *testing.T) {
 	bothVersions(t, func(t *testing.T, http2 bool) {
-		p, address := serveWith(t, theEngines, lb.AppUnknown, nil)
+		p, address := serveWith(t, defaultEngines, lb.AppUnknown, nil)
 		<-p.acceptor.started
 		p.feed.apply([]state.Update{{Routing: &routing.Change{Route: &routing.Route{
 			ID:      routing.ID{Kind: routing.KindHTTPRoute, Namespace: "shop", Name: "web"},

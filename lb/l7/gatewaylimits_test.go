@@ -33,11 +33,13 @@ func TestGatewayClosesClientsThatAreSilentAfterTheHandshake(t *testing.T) {
 
 // The backend might find a name in it whose route has source ranges.
 func TestGatewayDoesNotPassAnUnreadableHelloThrough(t *testing.T) {
-	e := newEdge(t, func(c *Config) { c.Limits.HeaderTimeout = 50 * time.Millisecond }, routing.Listener{Name: "any", Protocol: routing.TLS, Passthrough: true})
+	e := newEdge(t, func(c *Config) { c.Limits.HeaderTimeout = 50 * time.Millisecond }, routing.Listener{
+		Name: "any", Protocol: routing.TLS, Passthrough: true,
+	})
 	greeter := backend(t, func(c *net.TCPConn) { io.WriteString(c, "reached"); c.CloseWrite(); io.Copy(io.Discard, c) })
 	e.route(routing.KindTLSRoute, "any", routing.Rule{Backends: []routing.Backend{e.service("greeter", greeter)}})
 	for _, hello := range []string{"", "\x16\x03\x01\x02\x00\x01", "\x16\x03\x01\x00\x04\x01\xff\xff\xff"} {
-		want(t, fmt.Sprintf("%q", hello), converse(t, e.address, hello), "")
+		want(t, fmt.Sprintf("%q", hello), exchangeRaw(t, e.address, hello), "")
 	}
 }
 
@@ -56,7 +58,8 @@ func TestProxyHeaderMayBeSplit(t *testing.T) {
 			client := exchange.Client{Conn: near}
 			err := readProxyHeader(&client)
 			near.Close()
-			want(t, fmt.Sprintf("after %q", header[:at]), fmt.Sprint(client.Address, " ", string(client.Read), " ", err), "192.0.2.7:1234 GET <nil>")
+			want(t, fmt.Sprintf("after %q", header[:at]),
+				fmt.Sprint(client.Address, " ", string(client.Read), " ", err), "192.0.2.7:1234 GET <nil>")
 		}
 	}
 }
@@ -91,7 +94,8 @@ func TestGatewayRemovesForgedHeadersInAnySpelling(t *testing.T) {
 	e.route(routing.KindIngress, "web", rule)
 	bothVersions(t, func(t *testing.T, http2 bool) {
 		h := send(t, clientOf(t, e.address, http2, nil), "GET http://a.test/", "X_Other: kept", "X-Role: forged",
-			"X-Forwarded_For: forged", "X_Real_IP: forged", "Client_Cert: forged", "X-Auth_User: forged", "X-Forwarded-Prefix: forged").seen.Header
+			"X-Forwarded_For: forged", "X_Real_IP: forged", "Client_Cert: forged", "X-Auth_User: forged",
+			"X-Forwarded-Prefix: forged").seen.Header
 		if strings.Contains(fmt.Sprint(h), "forged") || h.Get("X_Other") != "kept" {
 			t.Errorf("the backend got %v", h)
 		}
@@ -107,22 +111,30 @@ func TestGatewayThatVerifiesClientsTrustsNoOtherCertificate(t *testing.T) {
 	l.ClientCAs, l.InsecureFallback = pair.Chain, true
 	e.listen(l)
 	e.route(routing.KindHTTPRoute, "a", under("/", e.httpService(t, "a", nil, nil)))
-	o := send(t, clientOf(t, e.address, false, trusting(pair)), "GET https://a.test/", "Client-Cert: forged", "Client-Cert-Chain: forged")
-	want(t, "status and a forged header", fmt.Sprint(o.StatusCode, strings.Contains(fmt.Sprint(o.seen.Header), "forged")), "200 false")
+	o := send(t, clientOf(t, e.address, false, trusting(pair)), "GET https://a.test/", "Client-Cert: forged",
+		"Client-Cert-Chain: forged")
+	want(t, "status and a forged header",
+		fmt.Sprint(o.StatusCode, strings.Contains(fmt.Sprint(o.seen.Header), "forged")), "200 false")
 }
 
 func TestGatewayStreamsRejectUnknownFilters(t *testing.T) {
 	e := newEdge(t, nil, routing.Listener{Name: "db", Protocol: routing.TCP})
 	greeter := backend(t, func(c *net.TCPConn) { io.WriteString(c, "reached"); c.Close() })
-	e.route(routing.KindTCPRoute, "db", routing.Rule{Filters: []routing.Filter{{}}, Backends: []routing.Backend{e.service("greeter", greeter)}})
-	want(t, "response", converse(t, e.address, ""), "")
+	e.route(routing.KindTCPRoute, "db", routing.Rule{
+		Filters: []routing.Filter{{}}, Backends: []routing.Backend{e.service("greeter", greeter)},
+	})
+	want(t, "response", exchangeRaw(t, e.address, ""), "")
 }
 
 func TestGatewayHandlesEveryTargetForm(t *testing.T) {
 	e := newEdge(t, nil, plain)
 	web := e.httpService(t, "web", nil, nil)
-	e.route(routing.KindIngress, "web", routing.Rule{Host: "a.test", Backends: []routing.Backend{web}}, routing.Rule{Host: "closed.test", Closed: &routing.Closed{Status: 503}})
-	for line, status := range map[string]int{"GET http://a.test/": 200, "GET http://closed.test/": 503, "OPTIONS *": 400, "CONNECT a.test:80": 405} {
+	e.route(routing.KindIngress, "web", routing.Rule{Host: "a.test", Backends: []routing.Backend{web}}, routing.Rule{
+		Host: "closed.test", Closed: &routing.Closed{Status: 503},
+	})
+	for line, status := range map[string]int{
+		"GET http://a.test/": 200, "GET http://closed.test/": 503, "OPTIONS *": 400, "CONNECT a.test:80": 405,
+	} {
 		conn := dial(t, e.address)
 		io.WriteString(conn, line+" HTTP/1.1\r\nHost: a.test\r\n\r\n")
 		response, err := http.ReadResponse(bufio.NewReader(conn), nil)
@@ -138,7 +150,10 @@ func TestAuthorizationServerCannotChangeFraming(t *testing.T) {
 	e := newEdge(t, nil, plain)
 	server := e.httpService(t, "auth", func(http.ResponseWriter, *http.Request) {}, nil)
 	e.route(routing.KindIngress, "web", under("/", e.httpService(t, "web", nil, nil),
-		routing.Filter{Auth: &routing.Auth{URL: "http://auth/", Backend: &server, ResponseHeaders: []string{"Content-Length", "Transfer-Encoding", "Host"}}}))
+		routing.Filter{Auth: &routing.Auth{
+			URL: "http://auth/", Backend: &server,
+			ResponseHeaders: []string{"Content-Length", "Transfer-Encoding", "Host"},
+		}}))
 	bothVersions(t, func(t *testing.T, http2 bool) {
 		want(t, "body", send(t, clientOf(t, e.address, http2, nil), "POST http://a.test/ text").seen.Body, "text")
 	})

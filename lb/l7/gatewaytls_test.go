@@ -34,26 +34,34 @@ func TestGatewayTerminatesTLS(t *testing.T) {
 		e := newEdge(t, nil)
 		a, wild := e.certificate("a", "a.test"), e.certificate("wild", "*.b.test")
 		inner := newKeyPair(t, "inner", "inner.test")
-		e.listen(https("a", "a.test", a), https("wild", "*.b.test", wild), routing.Listener{Name: "inner", Protocol: routing.TLS, Hostname: "inner.test", Passthrough: true})
+		e.listen(https("a", "a.test", a), https("wild", "*.b.test", wild), routing.Listener{
+			Name: "inner", Protocol: routing.TLS, Hostname: "inner.test", Passthrough: true,
+		})
 		e.route(routing.KindHTTPRoute, "a", under("/", e.httpService(t, "a", nil, nil)))
 		e.route(routing.KindHTTPRoute, "wild", under("/", e.httpService(t, "wild", nil, nil)))
-		e.route(routing.KindTLSRoute, "inner", routing.Rule{Backends: []routing.Backend{e.httpService(t, "inner", nil, &tls.Config{Certificates: []tls.Certificate{inner.tls}})}})
+		e.route(routing.KindTLSRoute, "inner", routing.Rule{Backends: []routing.Backend{
+			e.httpService(t, "inner", nil, &tls.Config{Certificates: []tls.Certificate{inner.tls}}),
+		}})
 
 		c := clientOf(t, e.address, http2, trusting(a, wild))
 		o := send(t, c, "GET https://a.test/")
-		want(t, "a.test", fmt.Sprint(o.seen.Backend, " ", o.seen.Header.Get("X-Forwarded-Proto"), " ", o.ProtoMajor == 2), fmt.Sprint("a https ", http2))
-		want(t, "another name of one listener", send(t, c, "GET https://x.b.test/", "Host: y.b.test").seen.Backend, "wild")
+		want(t, "a.test", fmt.Sprint(o.seen.Backend, " ", o.seen.Header.Get("X-Forwarded-Proto"), " ",
+			o.ProtoMajor == 2), fmt.Sprint("a https ", http2))
+		want(t, "another name of one listener",
+			send(t, c, "GET https://x.b.test/", "Host: y.b.test").seen.Backend, "wild")
 		want(t, "another listener's name", send(t, c, "GET https://a.test/", "Host: x.b.test").StatusCode, 421)
 		want(t, "a passthrough name", send(t, c, "GET https://a.test/", "Host: inner.test").StatusCode, 421)
 		want(t, "nobody's name", send(t, c, "GET https://a.test/", "Host: c.test").StatusCode, 404)
 		fails(t, "an unknown server name on a port with passthrough", c, "https://c.test/", "connection reset")
-		want(t, "passthrough", send(t, clientOf(t, e.address, false, trusting(inner)), "GET https://inner.test/").seen.Backend, "inner")
+		want(t, "passthrough", send(t, clientOf(t, e.address, false, trusting(inner)),
+			"GET https://inner.test/").seen.Backend, "inner")
 
 		// c does not trust the new certificate, so it succeeds only on its open connection.
 		renewed := e.certificate("a", "a.test")
 		e.listen(https("a", "a.test", a))
 		want(t, "an open connection after renewal", send(t, c, "GET https://a.test/").StatusCode, 200)
-		want(t, "a new one", send(t, clientOf(t, e.address, http2, trusting(renewed)), "GET https://a.test/").StatusCode, 200)
+		want(t, "a new one", send(t, clientOf(t, e.address, http2, trusting(renewed)),
+			"GET https://a.test/").StatusCode, 200)
 	})
 }
 
@@ -87,13 +95,16 @@ func TestGatewayVerifiesClients(t *testing.T) {
 	as := func(who *keyPair) *http.Transport {
 		cfg := trusting(server)
 		if who != nil {
-			cfg.GetClientCertificate = func(*tls.CertificateRequestInfo) (*tls.Certificate, error) { return &who.tls, nil }
+			cfg.GetClientCertificate = func(*tls.CertificateRequestInfo) (*tls.Certificate, error) {
+				return &who.tls, nil
+			}
 		}
 		return clientOf(t, e.address, false, cfg)
 	}
 	vouched := func(c *http.Transport) string {
 		o := send(t, c, "GET https://a.test/", "Client-Cert: forged")
-		return fmt.Sprint(o.StatusCode, " ", strings.HasPrefix(o.seen.Header.Get("Client-Cert"), ":MII"), " ", len(o.seen.Header["Client-Cert"]))
+		return fmt.Sprint(o.StatusCode, " ", strings.HasPrefix(o.seen.Header.Get("Client-Cert"), ":MII"), " ",
+			len(o.seen.Header["Client-Cert"]))
 	}
 	e.route(routing.KindHTTPRoute, "a", under("/", e.httpService(t, "a", nil, nil)))
 	require(alice.Chain, false)
@@ -114,7 +125,9 @@ func TestGatewayVerifiesBackends(t *testing.T) {
 	e := newEdge(t, nil, plain)
 	pair, other, own := newKeyPair(t, "db", "db.test"), newKeyPair(t, "other"), e.certificate("gateway")
 	e.configure(func(g *routing.Gateway) { g.ClientCertificate = own.ID })
-	b := e.httpService(t, "db", nil, &tls.Config{Certificates: []tls.Certificate{pair.tls}, ClientAuth: tls.RequireAnyClientCert})
+	b := e.httpService(t, "db", nil, &tls.Config{
+		Certificates: []tls.Certificate{pair.tls}, ClientAuth: tls.RequireAnyClientCert,
+	})
 	c := clientOf(t, e.address, false, nil)
 	for _, tc := range []struct {
 		tls   routing.BackendTLS
@@ -131,8 +144,10 @@ func TestGatewayVerifiesBackends(t *testing.T) {
 	} {
 		b.TLS = &tc.tls
 		e.route(routing.KindHTTPRoute, "web", under("/", b))
-		if o := send(t, c, "GET http://a.test/"); tc.valid && o.seen.Client != "gateway" || !tc.valid && o.StatusCode < 500 {
-			t.Errorf("%s %v %v: status %d, client %q, want success: %v", tc.tls.Hostname, tc.tls.DNSNames, tc.tls.URIs, o.StatusCode, o.seen.Client, tc.valid)
+		if o := send(t, c, "GET http://a.test/"); tc.valid && o.seen.Client != "gateway" ||
+			!tc.valid && o.StatusCode < 500 {
+			t.Errorf("%s %v %v: status %d, client %q, want success: %v",
+				tc.tls.Hostname, tc.tls.DNSNames, tc.tls.URIs, o.StatusCode, o.seen.Client, tc.valid)
 		}
 	}
 }
@@ -141,7 +156,7 @@ func TestGatewayForwardsStreams(t *testing.T) {
 	e := newEdge(t, nil, routing.Listener{Name: "db", Protocol: routing.TCP})
 	toEcho := routing.Rule{Backends: []routing.Backend{e.service("echo", backend(t, echo))}}
 	e.route(routing.KindTCPRoute, "db", toEcho)
-	want(t, "TCP", say(t, dial(t, e.address), "hello"), "hello")
+	want(t, "TCP", sendAndRead(t, dial(t, e.address), "hello"), "hello")
 
 	pair := e.certificate("db", "db.test")
 	e.listen(routing.Listener{Name: "db", Protocol: routing.TLS, Certificates: []routing.ID{pair.ID}})
@@ -155,8 +170,8 @@ func TestGatewayForwardsStreams(t *testing.T) {
 	}
 }
 
-// converse returns what the gateway sends until it closes or resets.
-func converse(t *testing.T, address, text string) string {
+// exchangeRaw returns what the gateway sends until it closes or resets.
+func exchangeRaw(t *testing.T, address, text string) string {
 	t.Helper()
 	conn, err := net.Dial("tcp", address)
 	if err != nil {
@@ -193,7 +208,7 @@ func TestGatewayReadsProxyHeaders(t *testing.T) {
 		{restricted, v2, "192.0.2.7"}, {restricted, v1, ""},
 	} {
 		e.configure(tc.gateway)
-		_, client, _ := strings.Cut(converse(t, e.address, tc.header+request), `"X-Forwarded-For":["`)
+		_, client, _ := strings.Cut(exchangeRaw(t, e.address, tc.header+request), `"X-Forwarded-For":["`)
 		client, _, _ = strings.Cut(client, `"`)
 		want(t, fmt.Sprint("case ", i), client, tc.client)
 	}
@@ -203,11 +218,13 @@ func TestGatewayClosesSlowAndOversizedHandshakes(t *testing.T) {
 	e := newEdge(t, func(c *Config) { c.Limits.HeaderTimeout = 50 * time.Millisecond })
 	pair := e.certificate("a", "a.test")
 	passthrough := routing.Listener{Name: "inner", Protocol: routing.TLS, Hostname: "inner.test", Passthrough: true}
-	for _, listeners := range [][]routing.Listener{{plain}, {https("a", "", pair)}, {https("a", "", pair), passthrough}} {
+	for _, listeners := range [][]routing.Listener{
+		{plain}, {https("a", "", pair)}, {https("a", "", pair), passthrough},
+	} {
 		e.listen(listeners...)
-		converse(t, e.address, "")
-		converse(t, e.address, "\x16\x03\x01\x02\x00\x01")
-		converse(t, e.address, "\x16\x03\x01\x00\x04\x01\xff\xff\xff")
+		exchangeRaw(t, e.address, "")
+		exchangeRaw(t, e.address, "\x16\x03\x01\x02\x00\x01")
+		exchangeRaw(t, e.address, "\x16\x03\x01\x00\x04\x01\xff\xff\xff")
 	}
 	if metrics := e.metricsText(); !strings.Contains(metrics, `reason="TLS handshake timeout"`) {
 		t.Errorf("no timeouts in:\n%s", metrics)

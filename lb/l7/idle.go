@@ -17,9 +17,9 @@ type idleSet struct {
 	epoll *os.File // fd, registered with Go's poller
 	raw   syscall.RawConn
 
-	mu     sync.Mutex
-	conns  map[int32]*connection // by descriptor; nil once the set is closed
-	looked time.Time             // last scan for expired connections
+	mu       sync.Mutex
+	conns    map[int32]*connection // by descriptor; nil once the set is closed
+	lastScan time.Time             // last scan for expired connections
 }
 
 func newIdleSet() (*idleSet, error) {
@@ -84,9 +84,9 @@ func (s *idleSet) take(fd int32) *connection {
 	return c
 }
 
-// run calls speaks for each connection that becomes readable or closes, until
+// run calls resume for each connection that becomes readable or closes, until
 // the set is closed.
-func (s *idleSet) run(speaks func(*connection)) error {
+func (s *idleSet) run(resume func(*connection)) error {
 	var events [64]unix.EpollEvent
 	var failed error
 	s.raw.Read(func(fd uintptr) bool {
@@ -103,7 +103,7 @@ func (s *idleSet) run(speaks func(*connection)) error {
 			}
 			for _, e := range events[:n] {
 				if c := s.take(e.Fd); c != nil {
-					speaks(c)
+					resume(c)
 				}
 			}
 		}
@@ -116,10 +116,10 @@ func (s *idleSet) run(speaks func(*connection)) error {
 func (s *idleSet) expired(now time.Time, timeout time.Duration) (list []*connection) {
 	s.mu.Lock()
 	defer s.mu.Unlock()
-	if timeout <= 0 || now.Sub(s.looked) < timeout/10 {
+	if timeout <= 0 || now.Sub(s.lastScan) < timeout/10 {
 		return nil
 	}
-	s.looked = now
+	s.lastScan = now
 	for fd, c := range s.conns {
 		if now.Sub(c.idleSince) >= timeout {
 			list = append(list, c)

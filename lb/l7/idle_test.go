@@ -26,7 +26,7 @@ import (
 
 const request = "GET / HTTP/1.1\r\nHost: shop\r\n\r\n"
 
-// web answers each request of a connection with 200.
+// web responds to each request of a connection with 200.
 func web(c *net.TCPConn) {
 	r := bufio.NewReader(c)
 	for {
@@ -37,8 +37,8 @@ func web(c *net.TCPConn) {
 	}
 }
 
-// ask for an answer, and say whether the connection stays.
-func ask(t *testing.T, c *net.TCPConn) (status int, stays bool) {
+// roundTrip sends a request, and reports whether the connection stays open.
+func roundTrip(t *testing.T, c *net.TCPConn) (status int, stays bool) {
 	t.Helper()
 	if _, err := io.WriteString(c, request); err != nil {
 		t.Fatal(err)
@@ -51,14 +51,14 @@ func ask(t *testing.T, c *net.TCPConn) (status int, stays bool) {
 	return a.StatusCode, !a.Close
 }
 
-// resting is how many connections are idle.
-func (r *running) resting() int {
+// idleCount returns the number of idle connections.
+func (r *running) idleCount() int {
 	r.conns.idle.mu.Lock()
 	defer r.conns.idle.mu.Unlock()
 	return len(r.conns.idle.conns)
 }
 
-// web2 serves HTTP/2, and answers each request with 200.
+// web2 serves HTTP/2, and responds to each request with 200.
 func web2(t *testing.T) netip.AddrPort {
 	s := httptest.NewUnstartedServer(http.HandlerFunc(func(http.ResponseWriter, *http.Request) {}))
 	s.Config.Protocols = new(http.Protocols)
@@ -68,23 +68,28 @@ func web2(t *testing.T) netip.AddrPort {
 	return netip.MustParseAddrPort(s.Listener.Addr().String())
 }
 
-// request2 is what a client of HTTP/2 says for its first request, with fields as gRPC's has.
+// request2 returns an HTTP/2 client's preface and first request, with gRPC's
+// headers.
 func request2() string {
 	var out, fields bytes.Buffer
 	out.WriteString(http2.ClientPreface)
 	f := http2.NewFramer(&out, nil)
 	f.WriteSettings()
 	e := hpack.NewEncoder(&fields)
-	for _, x := range []hpack.HeaderField{{Name: ":method", Value: "GET"}, {Name: ":scheme", Value: "http"}, {Name: ":path", Value: "/shop.Orders/List"},
-		{Name: ":authority", Value: "shop.web.svc.cluster.local"}, {Name: "content-type", Value: "text/plain"}, {Name: "user-agent", Value: "grpc-go/1.83.0"}, {Name: "te", Value: "trailers"}} {
+	for _, x := range []hpack.HeaderField{{Name: ":method", Value: "GET"}, {Name: ":scheme", Value: "http"},
+		{Name: ":path", Value: "/shop.Orders/List"},
+		{Name: ":authority", Value: "shop.web.svc.cluster.local"}, {Name: "content-type", Value: "text/plain"},
+		{Name: "user-agent", Value: "grpc-go/1.83.0"}, {Name: "te", Value: "trailers"}} {
 		e.WriteField(x)
 	}
-	f.WriteHeaders(http2.HeadersFrameParam{StreamID: 1, BlockFragment: fields.Bytes(), EndStream: true, EndHeaders: true})
+	f.WriteHeaders(http2.HeadersFrameParam{
+		StreamID: 1, BlockFragment: fields.Bytes(), EndStream: true, EndHeaders: true,
+	})
 	return out.String()
 }
 
-// TestIdleConnectionsAreCheap: a client without a request costs the proxy some hundred bytes, whether it had one before or not, and
-// one of HTTP/2 also what it takes to read the next one.
+// An idle client costs the proxy a few hundred bytes, whether or not it has
+// sent a request. An HTTP/2 client also costs its decoder state.
 func TestIdleConnectionsAreCheap(t *testing.T) {
 	const clients = 2000
 	for _, tc := range []struct {
@@ -97,7 +102,7 @@ func TestIdleConnectionsAreCheap(t *testing.T) {
 		{"1 request of HTTP/2", request2(), web2(t), 6 << 10},
 	} {
 		t.Run(tc.name, func(t *testing.T) {
-			p, at := serveWith(t, theEngines, lb.AppHTTP, nil, tc.backend)
+			p, at := serveWith(t, defaultEngines, lb.AppHTTP, nil, tc.backend)
 			<-p.acceptor.started
 			to := addr(t, at)
 			buffer := make([]byte, 1024)
@@ -108,13 +113,14 @@ func TestIdleConnectionsAreCheap(t *testing.T) {
 				}
 			}()
 			connect := func() {
-				// Plain sockets, so that what is measured is the proxy's alone.
+				// Raw sockets keep the clients' memory out of the measurement.
 				fd, err := unix.Socket(unix.AF_INET, unix.SOCK_STREAM|unix.SOCK_CLOEXEC, 0)
 				if err != nil {
 					t.Fatal(err)
 				}
 				sockets = append(sockets, fd)
-				if err := unix.Connect(fd, &unix.SockaddrInet4{Port: int(to.Port()), Addr: to.Addr().As4()}); err != nil {
+				if err := unix.Connect(fd,
+					&unix.SockaddrInet4{Port: int(to.Port()), Addr: to.Addr().As4()}); err != nil {
 					t.Fatal(err)
 				}
 				if tc.request == "" {
@@ -127,16 +133,16 @@ func TestIdleConnectionsAreCheap(t *testing.T) {
 					t.Fatalf("no answer: %v", err)
 				}
 			}
-			connect() // What is made once is there.
-			testenv.Eventually(t, "the first connection is idle", func() bool { return p.resting() == 1 })
+			connect() // Exclude one-time allocations.
+			testenv.Eventually(t, "the first connection is idle", func() bool { return p.idleCount() == 1 })
 			before := memory()
 			for i := range clients {
 				connect()
 				if i%100 == 0 {
-					memory() // Then buffers are not always the same ones.
+					memory() // This varies the pooled buffers.
 				}
 			}
-			testenv.Eventually(t, "all clients are idle", func() bool { return p.resting() == clients+1 })
+			testenv.Eventually(t, "all clients are idle", func() bool { return p.idleCount() == clients+1 })
 			each := (memory() - before) / clients
 			t.Logf("%d bytes for each idle connection", each)
 			if each > tc.most {
@@ -148,63 +154,68 @@ func TestIdleConnectionsAreCheap(t *testing.T) {
 
 func memory() int64 {
 	runtime.GC()
-	runtime.GC() // The first one leaves what pools have.
+	runtime.GC() // The first collection does not empty sync.Pools.
 	var m runtime.MemStats
 	runtime.ReadMemStats(&m)
 	return int64(m.HeapInuse + m.StackInuse)
 }
 
-// TestIdleConnections: they are served again as soon as they speak, however long they were silent, and end with their client.
+// Idle connections resume on input after any delay, and end when the client closes.
 func TestIdleConnections(t *testing.T) {
-	p, at := serveWith(t, theEngines, lb.AppHTTP, nil, backend(t, web))
+	p, at := serveWith(t, defaultEngines, lb.AppHTTP, nil, backend(t, web))
 	c := dial(t, at)
-	testenv.Eventually(t, "a client that says nothing is idle", func() bool { return p.resting() == 1 })
+	testenv.Eventually(t, "a client that says nothing is idle", func() bool { return p.idleCount() == 1 })
 	for range 3 {
-		for range 3 { // With a goroutine that waits, from the second on.
-			if status, stays := ask(t, c); status != 200 || !stays {
+		for range 3 { // From the second request on, a goroutine waits.
+			if status, stays := roundTrip(t, c); status != 200 || !stays {
 				t.Fatalf("%d, stays %v", status, stays)
 			}
 		}
-		testenv.Eventually(t, "the client is idle", func() bool { return p.resting() == 1 })
+		testenv.Eventually(t, "the client is idle", func() bool { return p.idleCount() == 1 })
 	}
 	c.Close()
 	testenv.Eventually(t, "its connection has ended", func() bool { return p.conns.count.Load() == 0 })
 }
 
-// TestTranslatedConnectionsRest, like others of HTTP/1: they would take 36 KiB each otherwise.
+// Translated connections go idle like other HTTP/1 ones. Otherwise each would
+// take 36 KiB.
 func TestTranslatedConnectionsRest(t *testing.T) {
-	server := httptest.NewUnstartedServer(http.HandlerFunc(func(w http.ResponseWriter, r *http.Request) { io.WriteString(w, r.Proto) }))
-	server.Config.Protocols = speaking(true)
+	server := httptest.NewUnstartedServer(http.HandlerFunc(func(w http.ResponseWriter, r *http.Request) {
+		io.WriteString(w, r.Proto)
+	}))
+	server.Config.Protocols = onlyProtocol(true)
 	server.Config.Protocols.SetHTTP1(true)
 	server.Start()
 	defer server.Close()
-	p, at := serveWith(t, theEngines, lb.AppHTTP2, nil, addr(t, server.Listener.Addr().String()))
+	p, at := serveWith(t, defaultEngines, lb.AppHTTP2, nil, addr(t, server.Listener.Addr().String()))
 	c := dial(t, at)
 	for range 3 {
 		for range 3 {
-			if status, stays := ask(t, c); status != 200 || !stays {
+			if status, stays := roundTrip(t, c); status != 200 || !stays {
 				t.Fatalf("%d, stays %v", status, stays)
 			}
 		}
-		testenv.Eventually(t, "the client is idle", func() bool { return p.resting() == 1 })
+		testenv.Eventually(t, "the client is idle", func() bool { return p.idleCount() == 1 })
 	}
-	// From one engine to another.
+	// Switch engines.
 	route := *p.table.Ports()[0].Route()
 	route.App = lb.AppHTTP
 	p.table.Apply([]state.Update{{Route: &route}})
-	if status, stays := ask(t, c); status != 200 || !stays {
+	if status, stays := roundTrip(t, c); status != 200 || !stays {
 		t.Errorf("by HTTP/1: %d, stays %v", status, stays)
 	}
 	c.Close()
 	testenv.Eventually(t, "its connection has ended", func() bool { return p.conns.count.Load() == 0 })
 }
 
-// TestIdleTimeout: connections without a request are closed when their time is over, whether they had one before or not.
+// Idle connections are closed at the timeout, whether or not they have sent a
+// request.
 func TestIdleTimeout(t *testing.T) {
-	p, at := serveWith(t, theEngines, lb.AppHTTP, func(c *Config) { c.Limits.IdleTimeout = 3 * exchange.Pause }, backend(t, web))
+	p, at := serveWith(t, defaultEngines, lb.AppHTTP, func(c *Config) { c.Limits.IdleTimeout = 3 * exchange.Pause },
+		backend(t, web))
 	began := time.Now()
 	first, second := dial(t, at), dial(t, at)
-	ask(t, second)
+	roundTrip(t, second)
 	for _, c := range []*net.TCPConn{first, second} {
 		if n, err := c.Read(make([]byte, 1)); err != io.EOF {
 			t.Errorf("%d bytes and %v instead of the end", n, err)
@@ -216,23 +227,25 @@ func TestIdleTimeout(t *testing.T) {
 	testenv.Eventually(t, "both have ended", func() bool { return p.conns.count.Load() == 0 })
 }
 
-// TestIdleConnectionsWhenDraining: they stay until their next answer, so that no request is lost, or until the proxy ends.
+// Idle connections stay open until their next response, so that no request is
+// lost, or until the proxy stops.
 func TestIdleConnectionsWhenDraining(t *testing.T) {
 	var faults strings.Builder
 	log := slog.New(slog.NewTextHandler(&faults, &slog.HandlerOptions{Level: slog.LevelWarn}))
-	p, at := serveWith(t, theEngines, lb.AppHTTP, func(c *Config) { c.StopTime, c.Log = time.Hour, log }, backend(t, web))
+	p, at := serveWith(t, defaultEngines, lb.AppHTTP, func(c *Config) { c.StopTime, c.Log = time.Hour, log },
+		backend(t, web))
 	first, second := dial(t, at), dial(t, at)
-	ask(t, first)
-	ask(t, second)
-	testenv.Eventually(t, "both are idle", func() bool { return p.resting() == 2 })
+	roundTrip(t, first)
+	roundTrip(t, second)
+	testenv.Eventually(t, "both are idle", func() bool { return p.idleCount() == 2 })
 	p.stop()
 	<-p.drain.started
-	if status, stays := ask(t, first); status != 200 || stays {
+	if status, stays := roundTrip(t, first); status != 200 || stays {
 		t.Errorf("%d, stays %v", status, stays)
 	}
 	first.Close()
 	testenv.Eventually(t, "one is left", func() bool { return p.conns.count.Load() == 1 })
-	p.cut()
+	p.abort()
 	if err := <-p.done; err != nil {
 		t.Error(err)
 	}
@@ -244,9 +257,10 @@ func TestIdleConnectionsWhenDraining(t *testing.T) {
 	}
 }
 
-// TestIdleConnectionsOfHTTP2: they are served again when they speak, and end when the proxy is to finish, also if their client answers nothing.
+// Idle HTTP/2 connections resume on input, and end when the proxy drains, even
+// if the client does not respond.
 func TestIdleConnectionsOfHTTP2(t *testing.T) {
-	p, at := serveWith(t, theEngines, lb.AppHTTP, func(c *Config) { c.StopTime = time.Hour }, web2(t))
+	p, at := serveWith(t, defaultEngines, lb.AppHTTP, func(c *Config) { c.StopTime = time.Hour }, web2(t))
 	dead := dial(t, at)
 	if _, err := io.WriteString(dead, request2()); err != nil {
 		t.Fatal(err)
@@ -256,16 +270,16 @@ func TestIdleConnectionsOfHTTP2(t *testing.T) {
 	defer transport.CloseIdleConnections()
 	for range 3 {
 		for range 3 {
-			answer, err := (&http.Client{Transport: transport}).Get("http://" + at)
+			response, err := (&http.Client{Transport: transport}).Get("http://" + at)
 			if err != nil {
 				t.Fatal(err)
 			}
-			answer.Body.Close()
-			if answer.StatusCode != 200 || answer.Header.Get("Date") == "" {
-				t.Errorf("%s, %v", answer.Status, answer.Header)
+			response.Body.Close()
+			if response.StatusCode != 200 || response.Header.Get("Date") == "" {
+				t.Errorf("%s, %v", response.Status, response.Header)
 			}
 		}
-		testenv.Eventually(t, "both clients are idle", func() bool { return p.resting() == 2 })
+		testenv.Eventually(t, "both clients are idle", func() bool { return p.idleCount() == 2 })
 	}
 	if n := p.conns.count.Load(); n != 2 {
 		t.Errorf("%d connections", n)

@@ -37,7 +37,7 @@ const streamCheck = time.Second
 
 // inspect terminates a redirected connection's TLS, and serves the decrypted
 // connection.
-func (p *proxy) inspect(client *exchange.Client, rule *policy.Inspection, protocols []string) rest {
+func (p *proxy) inspect(client *exchange.Client, rule *policy.Inspection, protocols []string) connState {
 	session := p.keys.Session(client, client.Guard.(*gate.Pass))
 	origin, err := p.terminateFor(client, session, rule, protocols)
 	if err != nil {
@@ -66,7 +66,7 @@ func (p *proxy) inspect(client *exchange.Client, rule *policy.Inspection, protoc
 func (p *proxy) terminateFor(
 	client *exchange.Client, session *inspect.Session, rule *policy.Inspection, protocols []string,
 ) (net.Conn, error) {
-	handshake, err := session.Terminate(p.life, rule, protocols)
+	handshake, err := session.Terminate(p.ctx, rule, protocols)
 	if err != nil {
 		return nil, err
 	}
@@ -94,13 +94,13 @@ func (p *proxy) terminateFor(
 
 // dialOrigin connects to the client's server, with TLS unless cfg is nil.
 func (p *proxy) dialOrigin(client *exchange.Client, cfg *tls.Config) (conn net.Conn, protocol string, err error) {
-	if conn, err = p.env.Dial(p.life, client.Server, client.Who()); err != nil {
+	if conn, err = p.env.Dial(p.ctx, client.Server, client.Who()); err != nil {
 		return nil, "", fmt.Errorf("%w: %w", errOriginConnect, err)
 	}
 	if cfg == nil {
 		return conn, "", nil
 	}
-	ctx, cancel := context.WithTimeout(p.life, backendHandshake)
+	ctx, cancel := context.WithTimeout(p.ctx, backendHandshake)
 	defer cancel()
 	secure := transport.Client(conn.(*net.TCPConn), cfg)
 	if err = secure.HandshakeContext(ctx); err == nil {
@@ -140,14 +140,14 @@ func (p *proxy) failInspection(client *exchange.Client, name string, err error) 
 // they are of the negotiated version of HTTP.
 func (p *proxy) awaitHTTP(client *exchange.Client, http2 bool) bool {
 	setDeadline(client.Conn, p.cfg.Limits.HeaderTimeout)
-	for sniff(client.Read) == unclear {
+	for sniff(client.Read) == protoUnknown {
 		read, err := readPlaintext(client.Conn)
 		if client.Read = append(client.Read, read...); err != nil {
 			return false
 		}
 	}
 	setDeadline(client.Conn, 0)
-	if speaks := sniff(client.Read); http2 && speaks == speaksHTTP2 || !http2 && speaks == speaksHTTP1 {
+	if proto := sniff(client.Read); http2 && proto == protoHTTP2 || !http2 && proto == protoHTTP1 {
 		return true
 	}
 	client.Read = nil
@@ -174,7 +174,7 @@ func (p *proxy) forwardStream(client *exchange.Client, session *inspect.Session,
 		reset(origin)
 	}(client.Conn)
 	client.Server.Begin()
-	p.passOn(client, &server{conn: origin, endpoint: client.Server})
+	p.forwardTCP(client, &server{conn: origin, endpoint: client.Server})
 }
 
 // routeRewrites gives a plaintext HTTP connection a router if its policy changes

@@ -70,7 +70,8 @@ func TestClientGetsOriginsProtocol(t *testing.T) {
 		if err != nil {
 			t.Fatal(err)
 		}
-		want(t, fmt.Sprint("ALPN of an origin with ", protocols), conn.ConnectionState().NegotiatedProtocol, protocols[0])
+		want(t, fmt.Sprint("ALPN of an origin with ",
+			protocols), conn.ConnectionState().NegotiatedProtocol, protocols[0])
 	}
 }
 
@@ -78,7 +79,8 @@ func TestOtherNamesPassUntouched(t *testing.T) {
 	in := newInspector(t)
 	origin := in.https(reporter("origin"))
 	in.enforce(toOrigin+onlyGET, `serverNames: ["*.example"]`)
-	want(t, "another name", send(t, clientOf(t, in.address, false, trusting(origin)), "POST https://www.example/ body").seen.Body, "body")
+	want(t, "another name", send(t, clientOf(t, in.address, false, trusting(origin)),
+		"POST https://www.example/ body").seen.Body, "body")
 	want(t, "the inspected name", send(t, in.connect(false, in.trust("api.example")), postAPI).StatusCode, 403)
 	_, err := in.handshake(in.trust("other.test"))
 	wantFailure(t, "a name without a rule", err, "unrecognized name")
@@ -89,17 +91,23 @@ func TestInspectionFailsClosed(t *testing.T) {
 	in.https(func(http.ResponseWriter, *http.Request) { t.Error("a request has reached the origin") })
 	in.pair("stranger", "api.example")
 	in.pair("narrow", "www.example")
-	in.secrets["mismatched"] = map[string][]byte{"tls.crt": in.secrets["stranger"]["tls.crt"], "tls.key": in.secrets["narrow"]["tls.key"]}
+	in.secrets["mismatched"] = map[string][]byte{
+		"tls.crt": in.secrets["stranger"]["tls.crt"], "tls.key": in.secrets["narrow"]["tls.key"],
+	}
 	const ca, only = "originatingTLS: {secret: {name: origin-ca}}, ", "serverNames: [api.example], "
 	for name, c := range map[string]struct{ rule, sni, alert string }{
-		"origin of another CA":         {only + "originatingTLS: {secret: {name: stranger}}, ", "api.example", "bad certificate"},
-		"origin outside system roots":  {only, "api.example", "bad certificate"},
-		"origin with another name":     {"serverNames: [db.example], " + ca, "db.example", "bad certificate"},
-		"missing CA":                   {only + "originatingTLS: {secret: {name: none}}, ", "api.example", "internal error"},
-		"missing certificate":          {toOrigin + withPair, "api.example", "internal error"},
-		"key of another certificate":   {toOrigin + "terminatingTLS: {secret: {name: mismatched}}, ", "api.example", "internal error"},
-		"certificate for another name": {toOrigin + "terminatingTLS: {secret: {name: narrow}}, ", "api.example", "internal error"},
-		"wildcard as the SNI":          {`serverNames: ["*.api.example"], ` + ca, "*.api.example", "internal error"},
+		"origin of another CA": {only +
+			"originatingTLS: {secret: {name: stranger}}, ", "api.example", "bad certificate"},
+		"origin outside system roots": {only, "api.example", "bad certificate"},
+		"origin with another name":    {"serverNames: [db.example], " + ca, "db.example", "bad certificate"},
+		"missing CA": {only +
+			"originatingTLS: {secret: {name: none}}, ", "api.example", "internal error"},
+		"missing certificate": {toOrigin + withPair, "api.example", "internal error"},
+		"key of another certificate": {toOrigin +
+			"terminatingTLS: {secret: {name: mismatched}}, ", "api.example", "internal error"},
+		"certificate for another name": {toOrigin +
+			"terminatingTLS: {secret: {name: narrow}}, ", "api.example", "internal error"},
+		"wildcard as the SNI": {`serverNames: ["*.api.example"], ` + ca, "*.api.example", "internal error"},
 	} {
 		in.enforce(c.rule + anyMethod)
 		_, err := in.handshake(in.trust(c.sni))
@@ -115,7 +123,7 @@ func TestInspectionFailsClosed(t *testing.T) {
 	_, err = io.ReadAll(conn)
 	wantFailure(t, "another protocol inside TLS", err, "reset")
 	want(t, "plaintext", send(t, in.connect(false, nil), "GET http://api.example/").StatusCode, 403)
-	local := in.observer.Stats(in.detours).Local
+	local := in.observer.Stats(in.redirects).Local
 	want(t, "recorded reasons", fmt.Sprint(local["origin certificate rejected"], local["TLS key unavailable"]), "3 5")
 }
 
@@ -171,10 +179,13 @@ func TestHeaderSecrets(t *testing.T) {
 				want(t, "a wrong value", send(t, client, get+"/in", "X-Key: guess").StatusCode, 403)
 				want(t, "a second value", send(t, client, get+"/in", "X-Key: s3cret", "X-Key: guess").StatusCode, 403)
 				want(t, "the fallback", send(t, client, get+"/fallback", "X-Key: spare").StatusCode, 200)
-				h := send(t, client, get+"/edit", "Authorization: dummy", "X-Add: w", "X-Delete: w", "X-Log: w").seen.Header
-				want(t, "edits", fmt.Sprint(h["Authorization"], h["X-Add"], h["X-Delete"], h["X-Log"]), "[s3cret] [w v] [] [w]")
+				h := send(t, client, get+"/edit", "Authorization: dummy", "X-Add: w", "X-Delete: w",
+					"X-Log: w").seen.Header
+				want(t, "edits", fmt.Sprint(h["Authorization"], h["X-Add"], h["X-Delete"], h["X-Log"]),
+					"[s3cret] [w v] [] [w]")
 				if name == "originated" {
-					want(t, "a Host that the origin cannot prove", send(t, client, get+"/edit", "Host: db.example").StatusCode, 503)
+					want(t, "a Host that the origin cannot prove",
+						send(t, client, get+"/edit", "Host: db.example").StatusCode, 503)
 				}
 			})
 		})
@@ -232,7 +243,10 @@ func TestOriginGetsClientCertificate(t *testing.T) {
 	in := newInspector(t)
 	origin, own := newKeyPair(t, "origin", "api.example"), in.pair("origin-ca")
 	in.secrets["origin-ca"]["ca.crt"] = []byte(origin.Chain)
-	in.serve(reporter("origin"), &tls.Config{Certificates: []tls.Certificate{origin.tls}, ClientAuth: tls.RequireAndVerifyClientCert, ClientCAs: trusting(own).RootCAs})
+	in.serve(reporter("origin"), &tls.Config{
+		Certificates: []tls.Certificate{origin.tls}, ClientAuth: tls.RequireAndVerifyClientCert,
+		ClientCAs: trusting(own).RootCAs,
+	})
 	in.enforce(toOrigin + onlyGET)
 	want(t, "client", send(t, in.connect(false, in.trust("api.example")), getAPI).seen.Client, "origin-ca")
 }

@@ -34,7 +34,7 @@ import (
 )
 
 // inspector is a pods' proxy whose connections all count as redirected by the
-// policy of one pod. Policies and keys take the same way as in an agent.
+// policy of one pod. Policies and keys take the same path as in an agent.
 type inspector struct {
 	*running
 	t       *testing.T
@@ -62,9 +62,11 @@ func newInspector(t *testing.T) *inspector {
 	if in.root, err = inspection.ParseRoot(cert, key); err != nil {
 		t.Fatal(err)
 	}
-	in.running = startWith(t, theEngines, Config{
+	in.running = startWith(t, defaultEngines, Config{
 		Listeners: []net.Listener{l}, Limits: exchange.DefaultLimits(),
-		File:     stateFile(t, []state.Update{{Reset: true}, {Self: &state.Self{Sources: []netip.Addr{at}, Maps: "maps"}}}),
+		File: stateFile(t, []state.Update{
+			{Reset: true}, {Self: &state.Self{Sources: []netip.Addr{at}, Maps: "maps"}},
+		}),
 		OpenMaps: func(string) (gate.Kernel, error) { return in, nil },
 		DialOnward: func(ctx context.Context, network string) (net.Conn, error) {
 			in.dials.Add(1)
@@ -101,7 +103,9 @@ func (in *inspector) Root(context.Context) (*inspection.Root, error)          { 
 // pair stores a Secret as cert-manager writes it.
 func (in *inspector) pair(name string, hosts ...string) keyPair {
 	pair := newKeyPair(in.t, name, hosts...)
-	in.secrets[name] = map[string][]byte{"tls.crt": []byte(pair.Chain), "tls.key": []byte(pair.Key), "ca.crt": []byte(pair.Chain)}
+	in.secrets[name] = map[string][]byte{
+		"tls.crt": []byte(pair.Chain), "tls.key": []byte(pair.Key), "ca.crt": []byte(pair.Chain),
+	}
 	return pair
 }
 
@@ -127,7 +131,9 @@ func (in *inspector) enforceRules(rules ...string) {
 	if err != nil {
 		in.t.Fatal(err)
 	}
-	p, err := manifest.Parse(&policy.Document{Ref: policy.Ref{Kind: policy.KindCilium, Namespace: "shop"}, Inspect: "true", Body: body})
+	p, err := manifest.Parse(&policy.Document{
+		Ref: policy.Ref{Kind: policy.KindCilium, Namespace: "shop"}, Inspect: "true", Body: body,
+	})
 	if err != nil {
 		in.t.Fatal(err)
 	}
@@ -141,7 +147,8 @@ func (in *inspector) enforceRules(rules ...string) {
 func (in *inspector) sendKeys() {
 	key, _ := ecdsa.GenerateKey(elliptic.P256(), rand.Reader)
 	public, _ := x509.MarshalPKIXPublicKey(key.Public())
-	r, err := inspection.Provide(in.t.Context(), in, "node1", in.rules, inspection.Request{PublicKey: public}, time.Now())
+	r, err := inspection.Provide(in.t.Context(), in, "node1", in.rules,
+		inspection.Request{PublicKey: public}, time.Now())
 	if err != nil {
 		in.t.Error(err)
 	}
@@ -162,7 +169,8 @@ func (in *inspector) trust(name string, protocols ...string) *tls.Config {
 // serve starts the origin, with TLS unless cfg is nil.
 func (in *inspector) serve(h http.HandlerFunc, cfg *tls.Config) {
 	s := httptest.NewUnstartedServer(h)
-	s.Config.ErrorLog, s.Config.Protocols = log.New(io.Discard, "", 0), new(http.Protocols) // Handshakes are meant to fail.
+	// Handshakes are meant to fail.
+	s.Config.ErrorLog, s.Config.Protocols = log.New(io.Discard, "", 0), new(http.Protocols)
 	s.Config.Protocols.SetHTTP1(true)
 	s.Config.Protocols.SetHTTP2(true)
 	s.Config.Protocols.SetUnencryptedHTTP2(true)

@@ -15,12 +15,12 @@ type oneConn interface {
 	io.Closer
 }
 
-// dialOnce is for tests that count on one connection. A Transport may dial again:
-// it uses a new connection of HTTP/2 before that is in its pool, and drops one of
-// HTTP/1 if its writer gets no processor for 50 ms.
+// dialOnce is for tests that depend on a single connection. A Transport may
+// dial again: it uses a new HTTP/2 connection before pooling it, and drops an
+// HTTP/1 one if its writer gets no CPU for 50 ms.
 func dialOnce(ctx context.Context, address string, http2 bool) (oneConn, error) {
 	if http2 {
-		return (&http.Transport{Protocols: speaking(true)}).NewClientConn(ctx, "http", address)
+		return (&http.Transport{Protocols: onlyProtocol(true)}).NewClientConn(ctx, "http", address)
 	}
 	conn, err := (&net.Dialer{}).DialContext(ctx, "tcp", address)
 	if err != nil {

@@ -42,7 +42,7 @@ func loginServer(t *testing.T, logins *sync.Map) netip.AddrPort {
 			logins.Delete(at + c.RemoteAddr().String())
 		}
 	}
-	s.Config.Protocols = speaking(true)
+	s.Config.Protocols = onlyProtocol(true)
 	s.Config.Protocols.SetHTTP1(true)
 	s.Start()
 	t.Cleanup(s.Close)
@@ -59,10 +59,12 @@ func TestAuthenticatedConnectionsArePrivate(t *testing.T) {
 		"HTTP2":        {true, lb.AppHTTP2},
 		"HTTP2ToHTTP1": {true, lb.AppHTTP1},
 	} {
-		for scheme, header := range map[string]string{"NTLM": "Authorization", "negotiate": "Authorization", "Negotiate": "Proxy-Authorization"} {
+		for scheme, header := range map[string]string{
+			"NTLM": "Authorization", "negotiate": "Authorization", "Negotiate": "Proxy-Authorization",
+		} {
 			t.Run(name+"/"+scheme, func(t *testing.T) {
 				var logins sync.Map
-				p, at := serveWith(t, theEngines, tc.app, nil, loginServer(t, &logins), loginServer(t, &logins))
+				p, at := serveWith(t, defaultEngines, tc.app, nil, loginServer(t, &logins), loginServer(t, &logins))
 				connect := func() oneConn {
 					c, err := dialOnce(t.Context(), at, tc.http2)
 					if err != nil {
@@ -94,7 +96,7 @@ func TestAuthenticatedConnectionsArePrivate(t *testing.T) {
 				expect(alice, "alice", "alice")
 				if !tc.http2 {
 					expect(guest, "", "anonymous")
-					testenv.Eventually(t, "the clients are idle", func() bool { return p.resting() == 3 })
+					testenv.Eventually(t, "the clients are idle", func() bool { return p.idleCount() == 3 })
 				}
 				for range 4 {
 					expect(guest, "", "anonymous")
@@ -104,7 +106,9 @@ func TestAuthenticatedConnectionsArePrivate(t *testing.T) {
 
 				// Bob logs in again when his backend has been replaced.
 				next := loginServer(t, &logins)
-				changes := []state.Update{{Target: &lb.Target{TargetKey: lb.TargetKey{Port: webKey, Address: next.Addr(), Number: next.Port()}, Cluster: "east"}}}
+				changes := []state.Update{{Target: &lb.Target{
+					TargetKey: lb.TargetKey{Port: webKey, Address: next.Addr(), Number: next.Port()}, Cluster: "east",
+				}}}
 				for _, e := range p.table.Ports()[0].Endpoints() {
 					changes = append(changes, state.Update{TargetGone: &e.Target().TargetKey})
 				}

@@ -17,36 +17,36 @@ import (
 	"causeway/policy"
 )
 
-// detours is the port under which connections redirected by a policy are
+// redirectPort is the port under which connections redirected by a policy are
 // counted and logged.
-var detours = lb.PortKey{Service: lb.Name{Namespace: "causeway", Name: "policy"}, Protocol: lb.TCP}
+var redirectPort = lb.PortKey{Service: lb.Name{Namespace: "causeway", Name: "policy"}, Protocol: lb.TCP}
 
 // applyPolicies applies updates before the proxy reports that it has synced,
 // because the previous proxy then stops serving DNS.
 func (p *proxy) applyPolicies(updates []state.Update) error {
 	p.gate.Apply(updates)
 	if self := p.table.Self(); self.Maps != "" {
-		if err := p.dns.Listen(p.life, self.Sources); err != nil && p.gate.InUse() {
+		if err := p.dns.Listen(p.ctx, self.Sources); err != nil && p.gate.InUse() {
 			return err
 		}
 	}
 	return nil
 }
 
-func (p *proxy) isDetour(to netip.AddrPort) bool {
+func (p *proxy) isRedirected(to netip.AddrPort) bool {
 	return to.Port() == policy.DetourPort && slices.Contains(p.table.Self().Sources, to.Addr())
 }
 
-// serveDetour serves a new connection that a policy has redirected. The
+// serveRedirected serves a new connection that a policy has redirected. The
 // datapath forwards connections to its source address to the original server.
-func (p *proxy) serveDetour(client *exchange.Client) rest {
+func (p *proxy) serveRedirected(client *exchange.Client) connState {
 	pass := p.gate.Detour(client.Address, client.Frontend.Addr(), policy.TCP)
 	verdict := pass.Verdict(client.Address)
 	if verdict.DNS() {
-		p.dns.ServeTCP(p.life, client.Conn, client.Address, pass)
+		p.dns.ServeTCP(p.ctx, client.Conn, client.Address, pass)
 		return ended
 	}
-	client.Guard, client.Port, client.Server = pass, p.detours, p.detours.Server(client.Address)
+	client.Guard, client.Port, client.Server = pass, p.redirects, p.redirects.Server(client.Address)
 	client.Original = new(verdict.Sighting)
 	if verdict.Direction == policy.Ingress {
 		client.Address = netip.AddrPortFrom(verdict.Peer, 0)
@@ -55,8 +55,8 @@ func (p *proxy) serveDetour(client *exchange.Client) rest {
 	return p.serveClient(client)
 }
 
-// narrowed reports whether L7 policy rules apply to a client.
-func narrowed(client *exchange.Client) bool {
+// hasL7Rules reports whether L7 policy rules apply to a client.
+func hasL7Rules(client *exchange.Client) bool {
 	pass, server := client.Guard.(*gate.Pass), client.Server
 	if all := client.Port.Endpoints(); server == nil && len(all) > 0 {
 		server = all[0]
@@ -70,7 +70,7 @@ func mustSpeakFirst(client *exchange.Client) bool {
 	if client.Server != nil && client.Guard.(*gate.Pass).Verdict(client.Server.Address()).PassesOtherProtocols() {
 		return false
 	}
-	return narrowed(client)
+	return hasL7Rules(client)
 }
 
 // isTLSRecord reports whether a first byte is one of TLS's content types. Servers
@@ -84,7 +84,7 @@ const tlsHandshake = 22
 var unrecognizedName = []byte{21, 3, 3, 0, 2, 2, 112}
 
 // serveTLS inspects or forwards a connection, if policy allows its server name.
-func (p *proxy) serveTLS(client *exchange.Client) rest {
+func (p *proxy) serveTLS(client *exchange.Client) connState {
 	setDeadline(client.Conn, p.cfg.Limits.HeaderTimeout)
 	hello, read, ok := readHello(client.Conn, client.Read)
 	setDeadline(client.Conn, 0)
@@ -95,7 +95,7 @@ func (p *proxy) serveTLS(client *exchange.Client) rest {
 			return p.inspect(client, rule, hello.protocols)
 		}
 	}
-	p.passOn(client, nil)
+	p.forwardTCP(client, nil)
 	return ended
 }
 
@@ -105,15 +105,15 @@ type clientHello struct {
 	protocols  []string
 }
 
-// longestHello limits the bytes read for a ClientHello.
-const longestHello = 128 << 10
+// maxHelloSize limits the bytes read for a ClientHello.
+const maxHelloSize = 128 << 10
 
 // readHello parses a ClientHello with crypto/tls, however many packets it spans,
 // and also returns all bytes read. ok is false if no valid ClientHello arrived.
 func readHello(conn net.Conn, begin []byte) (hello clientHello, read []byte, ok bool) {
 	var all bytes.Buffer
-	from := io.TeeReader(io.MultiReader(bytes.NewReader(begin), io.LimitReader(conn, longestHello)), &all)
-	_ = tls.Server(listening{conn, from},
+	from := io.TeeReader(io.MultiReader(bytes.NewReader(begin), io.LimitReader(conn, maxHelloSize)), &all)
+	_ = tls.Server(readOnlyConn{conn, from},
 		&tls.Config{GetConfigForClient: func(h *tls.ClientHelloInfo) (*tls.Config, error) {
 			hello, ok = clientHello{h.ServerName, h.SupportedProtos}, true
 			return nil, errors.ErrUnsupported
@@ -124,11 +124,11 @@ func readHello(conn net.Conn, begin []byte) (hello clientHello, read []byte, ok 
 	return hello, all.Bytes(), ok
 }
 
-// listening is a connection that discards writes.
-type listening struct {
+// readOnlyConn is a connection that discards writes.
+type readOnlyConn struct {
 	net.Conn
 	from io.Reader
 }
 
-func (l listening) Read(p []byte) (int, error)  { return l.from.Read(p) }
-func (l listening) Write(p []byte) (int, error) { return len(p), nil }
+func (l readOnlyConn) Read(p []byte) (int, error)  { return l.from.Read(p) }
+func (l readOnlyConn) Write(p []byte) (int, error) { return len(p), nil }

@@ -29,7 +29,7 @@ type engine func(context.Context, *exchange.Env, *exchange.Client) (idle bool)
 // engines holds a proxy's engines, which tests replace to observe their input.
 type engines struct{ http1, http2, translate engine }
 
-var theEngines = engines{http1.Serve, http2.Serve, translate.Serve}
+var defaultEngines = engines{http1.Serve, http2.Serve, translate.Serve}
 
 // proxy wires the parts of one Run, and leads each connection to its engine.
 type proxy struct {
@@ -53,15 +53,15 @@ type proxy struct {
 	records  *proxyrecord.Buffer
 	admin    *adminAPI
 
-	detours *balance.Port
+	redirects *balance.Port
 	// unrouted and serverTLS are for a gateway's connections.
 	unrouted  *balance.Port
 	serverTLS *tls.Config
 
 	drain *drainSignal
-	// life is canceled to abort the remaining connections.
-	life context.Context
-	cut  context.CancelFunc
+	// ctx is canceled to abort the remaining connections.
+	ctx   context.Context
+	abort context.CancelFunc
 }
 
 func newProxy(cfg Config) (*proxy, error) {
@@ -79,14 +79,17 @@ func newProxy(cfg Config) (*proxy, error) {
 		return nil, err
 	}
 	p := &proxy{
-		cfg: cfg, engines: theEngines, table: balance.NewTable(), conns: conns, observer: observer, records: records,
+		cfg: cfg, engines: defaultEngines, table: balance.NewTable(), conns: conns,
+		observer: observer, records: records,
 		drain: newDrainSignal(),
 	}
-	p.life, p.cut = context.WithCancel(context.Background())
-	p.gate, p.detours = gate.New(cfg.OpenMaps, cfg.Log), p.table.Unbalanced(detours)
-	p.dialer = &dialer{table: p.table, detours: p.detours, timeout: cfg.Limits.ConnectTimeout, onward: cfg.DialOnward}
+	p.ctx, p.abort = context.WithCancel(context.Background())
+	p.gate, p.redirects = gate.New(cfg.OpenMaps, cfg.Log), p.table.Unbalanced(redirectPort)
+	p.dialer = &dialer{
+		table: p.table, redirects: p.redirects, timeout: cfg.Limits.ConnectTimeout, onward: cfg.DialOnward,
+	}
 	p.dns = &dns.Proxy{Gate: p.gate, Dial: p.dialer.dialOnward, Log: cfg.Log, Records: records}
-	p.filters = filter.New(p.life, filter.Config{Table: p.table, Observer: observer, Dial: p.dialer.dial, Log: cfg.Log})
+	p.filters = filter.New(p.ctx, filter.Config{Table: p.table, Observer: observer, Dial: p.dialer.dial, Log: cfg.Log})
 	p.unrouted, p.serverTLS = p.table.Unbalanced(unrouted), p.filters.ServerConfig()
 	p.keys = inspect.NewKeys(cfg.Log)
 	p.keyLoader = &keyLoader{keys: p.keys, gate: p.gate, user: cfg.KeysUser, agent: cfg.Agent, log: cfg.Log}
@@ -98,14 +101,14 @@ func newProxy(cfg Config) (*proxy, error) {
 	p.admin = &adminAPI{
 		version: cfg.Version, gateway: cfg.Gateway, started: time.Now(),
 		table: p.table, feed: p.feed, observer: observer, records: records, upstreams: &p.dialer.upstreams,
-		connections: conns.count.Load, drain: p.drain, aborted: p.life.Done(),
+		connections: conns.count.Load, drain: p.drain, aborted: p.ctx.Done(),
 	}
 	return p, nil
 }
 
 func (p *proxy) run(ctx context.Context) error {
 	defer p.observer.Close()
-	defer p.cut()
+	defer p.abort()
 	defer p.acceptor.stop()
 	admin, err := serveAdmin(&p.cfg, p.admin, p.acceptor)
 	if err != nil {
@@ -121,7 +124,7 @@ func (p *proxy) run(ctx context.Context) error {
 
 	var work sync.WaitGroup
 	defer work.Wait()
-	working, stop := context.WithCancel(p.life) // Keep reading the state while connections drain.
+	working, stop := context.WithCancel(p.ctx) // Keep reading the state while connections drain.
 	defer stop()
 	failed := make(chan error, 1)
 	work.Go(func() {
@@ -129,9 +132,9 @@ func (p *proxy) run(ctx context.Context) error {
 			failed <- err
 		}
 	})
-	work.Go(func() { p.keepTime(working) })
+	work.Go(func() { p.runTimers(working) })
 	work.Go(func() {
-		if err := p.conns.idle.run(p.speaks); err != nil {
+		if err := p.conns.idle.run(p.resume); err != nil {
 			p.cfg.Log.Error("idle connections are no longer served; restart this proxy", "error", err)
 		}
 	})
@@ -142,9 +145,9 @@ func (p *proxy) run(ctx context.Context) error {
 	case err := <-failed:
 		return err
 	case <-ctx.Done():
-		return p.finish(p.cfg.StopTime)
+		return p.shutdown(p.cfg.StopTime)
 	case <-p.drain.started:
-		return p.finish(left)
+		return p.shutdown(left)
 	case <-p.feed.synced:
 	}
 	// Connections wait in the backlog until the first sync.
@@ -160,13 +163,13 @@ func (p *proxy) run(ctx context.Context) error {
 	case <-p.drain.started:
 	}
 	// SIGTERM also shortens a drain that is under way.
-	stopEarly := context.AfterFunc(ctx, func() { time.AfterFunc(p.cfg.StopTime, p.cut) })
+	stopEarly := context.AfterFunc(ctx, func() { time.AfterFunc(p.cfg.StopTime, p.abort) })
 	defer stopEarly()
-	return p.finish(left)
+	return p.shutdown(left)
 }
 
-// finish drains connections for at most left, and then aborts the rest.
-func (p *proxy) finish(left time.Duration) error {
+// shutdown drains connections for at most left, and then aborts the rest.
+func (p *proxy) shutdown(left time.Duration) error {
 	p.drain.start()
 	p.acceptor.stop()
 	done := make(chan struct{})
@@ -181,25 +184,25 @@ func (p *proxy) finish(left time.Duration) error {
 	case <-done:
 		return nil
 	case <-timer.C:
-	case <-p.life.Done():
+	case <-p.ctx.Done():
 	}
 	p.cfg.Log.Info("closing the remaining connections", "connections", p.conns.count.Load(), "after", left)
-	p.cut()
+	p.abort()
 	p.conns.closeAll()
 	<-done
 	return nil
 }
 
-// tickEvery is the interval between calls of Table.Tick.
-const tickEvery = 100 * time.Millisecond
+// tickInterval is the interval between calls of Table.Tick.
+const tickInterval = 100 * time.Millisecond
 
-// keepTime runs the periodic work: table and gate ticks, idle timeouts and
+// runTimers runs the periodic work: table and gate ticks, idle timeouts and
 // health checks.
-func (p *proxy) keepTime(ctx context.Context) {
+func (p *proxy) runTimers(ctx context.Context) {
 	var checks sync.WaitGroup
 	checks.Go(func() { health.Run(ctx, p.table, p.dialer.dialAsNode, p.cfg.Log) })
 	defer checks.Wait()
-	ticker := time.NewTicker(tickEvery)
+	ticker := time.NewTicker(tickInterval)
 	defer ticker.Stop()
 	for {
 		select {

@@ -33,15 +33,20 @@ func addr(t *testing.T, s string) netip.AddrPort {
 	return netip.MustParseAddrPort(s)
 }
 
-// updates have one service behind a frontend.
+// updates returns the state of one service behind a frontend.
 func updates(frontend netip.AddrPort, app lb.AppProtocol, backends ...netip.AddrPort) []state.Update {
 	list := []state.Update{
 		{Reset: true}, {Self: &state.Self{Cluster: "east", Node: "n1"}},
 		{Route: &lb.Route{Port: webKey, Number: frontend.Port(), App: app, Options: lb.DefaultL7Options()}},
-		{Frontend: &lb.Frontend{FrontendKey: lb.FrontendKey{Address: frontend.Addr(), Port: frontend.Port(), Protocol: lb.TCP}, ServicePort: webKey, L7: true}},
+		{Frontend: &lb.Frontend{
+			FrontendKey: lb.FrontendKey{Address: frontend.Addr(), Port: frontend.Port(), Protocol: lb.TCP},
+			ServicePort: webKey, L7: true,
+		}},
 	}
 	for _, b := range backends {
-		list = append(list, state.Update{Target: &lb.Target{TargetKey: lb.TargetKey{Port: webKey, Address: b.Addr(), Number: b.Port()}, Cluster: "east"}})
+		list = append(list, state.Update{Target: &lb.Target{
+			TargetKey: lb.TargetKey{Port: webKey, Address: b.Addr(), Number: b.Port()}, Cluster: "east",
+		}})
 	}
 	return append(list, state.Update{Synced: true})
 }
@@ -56,7 +61,7 @@ func listen(t *testing.T) net.Listener {
 	return l
 }
 
-// backend serves each connection by f.
+// backend serves each connection with f.
 func backend(t *testing.T, f func(*net.TCPConn)) netip.AddrPort {
 	l := listen(t)
 	go func() {
@@ -76,7 +81,8 @@ func backend(t *testing.T, f func(*net.TCPConn)) netip.AddrPort {
 
 func echo(c *net.TCPConn) { io.Copy(c, c) }
 
-// stub is an engine that answers what was read, with its name before it, and ends.
+// stub returns an engine that writes its name and the bytes already read, and
+// closes.
 func stub(name string) engine {
 	return func(_ context.Context, _ *exchange.Env, c *exchange.Client) bool {
 		fmt.Fprintf(c.Conn, "%s:%s", name, c.Read)
@@ -91,7 +97,7 @@ type running struct {
 	done chan error
 }
 
-// stubs answer what was read, and end.
+// stubs replaces all engines.
 var stubs = engines{stub("http1"), stub("http2"), stub("translate")}
 
 func start(t *testing.T, cfg Config) *running {
@@ -112,7 +118,7 @@ func startWith(t *testing.T, e engines, cfg Config) *running {
 	go func() { r.done <- p.run(ctx); close(r.done) }()
 	t.Cleanup(func() {
 		cancel()
-		p.cut()
+		p.abort()
 		if err := <-r.done; err != nil {
 			t.Error(err)
 		}
@@ -139,10 +145,15 @@ func serve(t *testing.T, app lb.AppProtocol, change func(*Config), backends ...n
 	return serveWith(t, stubs, app, change, backends...)
 }
 
-func serveWith(t *testing.T, e engines, app lb.AppProtocol, change func(*Config), backends ...netip.AddrPort) (*running, string) {
+func serveWith(
+	t *testing.T, e engines, app lb.AppProtocol, change func(*Config), backends ...netip.AddrPort,
+) (*running, string) {
 	t.Helper()
 	l := listen(t)
-	cfg := Config{Listeners: []net.Listener{l}, Limits: exchange.DefaultLimits(), File: stateFile(t, updates(addr(t, l.Addr().String()), app, backends...))}
+	cfg := Config{
+		Listeners: []net.Listener{l}, Limits: exchange.DefaultLimits(),
+		File: stateFile(t, updates(addr(t, l.Addr().String()), app, backends...)),
+	}
 	if change != nil {
 		change(&cfg)
 	}
@@ -160,7 +171,7 @@ func dial(t *testing.T, to string) *net.TCPConn {
 	return c.(*net.TCPConn)
 }
 
-func say(t *testing.T, c *net.TCPConn, what string) string {
+func sendAndRead(t *testing.T, c *net.TCPConn, what string) string {
 	t.Helper()
 	if _, err := io.WriteString(c, what); err != nil {
 		t.Fatal(err)
@@ -195,7 +206,7 @@ func TestWhatAClientSpeaks(t *testing.T) {
 	} {
 		t.Run(fmt.Sprintf("%s %.12q", tc.app, tc.says), func(t *testing.T) {
 			_, at := serve(t, tc.app, nil, back)
-			if got := say(t, dial(t, at), tc.says); got != tc.want {
+			if got := sendAndRead(t, dial(t, at), tc.says); got != tc.want {
 				t.Errorf("got %q, want %q", got, tc.want)
 			}
 		})
@@ -229,8 +240,8 @@ func TestLateHTTPIsServedAtL7(t *testing.T) {
 	})
 	_, at := serve(t, lb.AppUnknown, nil, back)
 	c := dial(t, at)
-	<-opened // The proxy has waited, and asks a backend.
-	if got, want := say(t, c, "GET / HTTP/1.1\r\n\r\n"), "http1:GET / HTTP/1.1\r\n\r\n"; got != want {
+	<-opened // The proxy has stopped waiting, and connected to a backend.
+	if got, want := sendAndRead(t, c, "GET / HTTP/1.1\r\n\r\n"), "http1:GET / HTTP/1.1\r\n\r\n"; got != want {
 		t.Errorf("got %q, want %q", got, want)
 	}
 	if got := <-closed; got != "" {
@@ -244,7 +255,7 @@ func TestUnreachableBackendIsPassedOver(t *testing.T) {
 	dead.Close()
 	_, at := serve(t, lb.AppTCP, nil, deadAt, backend(t, echo))
 	for range 4 {
-		if got := say(t, dial(t, at), "hi"); got != "hi" {
+		if got := sendAndRead(t, dial(t, at), "hi"); got != "hi" {
 			t.Errorf("got %q", got)
 		}
 	}
@@ -282,12 +293,15 @@ func TestLimitOfConnections(t *testing.T) {
 }
 
 func unixClient(socket string) *http.Client {
-	return &http.Client{Transport: &http.Transport{DisableKeepAlives: true, DialContext: func(ctx context.Context, _, _ string) (net.Conn, error) {
+	return &http.Client{Transport: &http.Transport{DisableKeepAlives: true, DialContext: func(
+		ctx context.Context, _, _ string,
+	) (net.Conn, error) {
 		return new(net.Dialer).DialContext(ctx, "unix", socket)
 	}}}
 }
 
-// TestHandOver has a second proxy take the listeners from the first, which drains, while clients come all the time.
+// A second proxy takes over the listeners while the first drains and clients
+// keep connecting.
 func TestHandOver(t *testing.T) {
 	back := backend(t, echo)
 	adminSocket := filepath.Join(t.TempDir(), "a")
@@ -345,7 +359,10 @@ func TestHandOver(t *testing.T) {
 	if err != nil {
 		t.Fatal(err)
 	}
-	next := start(t, Config{Listeners: []net.Listener{l}, Limits: exchange.DefaultLimits(), File: stateFile(t, updates(addr(t, at), lb.AppTCP, back))})
+	next := start(t, Config{
+		Listeners: []net.Listener{l}, Limits: exchange.DefaultLimits(),
+		File: stateFile(t, updates(addr(t, at), lb.AppTCP, back)),
+	})
 	<-next.acceptor.started
 	before := served.Load()
 	response, err := unixClient(adminSocket).Post("http://proxy/v1/drain", "", nil)
@@ -361,7 +378,7 @@ func TestHandOver(t *testing.T) {
 	if err := <-failed; err != nil {
 		t.Errorf("a connection failed while the listeners were handed over: %v", err)
 	}
-	io.WriteString(long, "y") // What is long goes on, and the old proxy ends with it.
+	io.WriteString(long, "y") // A long-lived connection continues, and the old proxy exits when it ends.
 	if _, err := io.ReadFull(long, make([]byte, 1)); err != nil {
 		t.Errorf("a long connection was cut: %v", err)
 	}
@@ -391,7 +408,9 @@ func TestStopCutsWhatDoesNotEnd(t *testing.T) {
 }
 
 func TestStateFromTheAgent(t *testing.T) {
-	first, second := backend(t, func(c *net.TCPConn) { io.WriteString(c, "first") }), backend(t, func(c *net.TCPConn) { io.WriteString(c, "second") })
+	first, second := backend(t, func(c *net.TCPConn) { io.WriteString(c, "first") }), backend(t, func(c *net.TCPConn) {
+		io.WriteString(c, "second")
+	})
 	l := listen(t)
 	at := addr(t, l.Addr().String())
 	var calls atomic.Int64
@@ -403,8 +422,8 @@ func TestStateFromTheAgent(t *testing.T) {
 	}
 	agent := &http.Server{Handler: http.HandlerFunc(func(w http.ResponseWriter, r *http.Request) {
 		call := calls.Add(1)
-		if knows := r.URL.Query().Has(state.Knows); knows != (call > 1) {
-			t.Errorf("call %d: the proxy says that it knows a state: %v", call, knows)
+		if synced := r.URL.Query().Has(state.Knows); synced != (call > 1) {
+			t.Errorf("call %d: the proxy says that it knows a state: %v", call, synced)
 		}
 		if call == 1 {
 			json.NewEncoder(w).Encode(updates(at, lb.AppTCP, first))
@@ -420,17 +439,17 @@ func TestStateFromTheAgent(t *testing.T) {
 	go agent.Serve(agentListener)
 	defer agent.Close()
 	p := start(t, Config{Listeners: []net.Listener{l}, Agent: socket})
-	if got := say(t, dial(t, at.String()), ""); got != "first" {
+	if got := sendAndRead(t, dial(t, at.String()), ""); got != "first" {
 		t.Errorf("got %q", got)
 	}
 	close(cut)
-	if got := say(t, dial(t, at.String()), ""); got != "first" {
+	if got := sendAndRead(t, dial(t, at.String()), ""); got != "first" {
 		t.Errorf("without its agent the proxy's backend says %q", got)
 	}
 	_, changed := p.feed.all()
 	close(again)
 	<-changed
-	if got := say(t, dial(t, at.String()), ""); got != "second" {
+	if got := sendAndRead(t, dial(t, at.String()), ""); got != "second" {
 		t.Errorf("after a new state: %q", got)
 	}
 }
@@ -448,14 +467,16 @@ func TestAdmin(t *testing.T) {
 		t.Fatal(err)
 	}
 	defer tap.Body.Close()
-	say(t, dial(t, at), "12345")
+	sendAndRead(t, dial(t, at), "12345")
 	var record state.TapRecord
-	if err := json.NewDecoder(tap.Body).Decode(&record); err != nil || record.In != 5 || record.Out != 5 || record.Service != "shop/web:80" || record.Protocol != "tcp" {
+	if err := json.NewDecoder(tap.Body).Decode(&record); err != nil || record.In != 5 || record.Out != 5 ||
+		record.Service != "shop/web:80" || record.Protocol != "tcp" {
 		t.Errorf("%+v, %v", record, err)
 	}
 	var ports []state.PortStatus
 	get(t, client, "/v1/ports", &ports)
-	if len(ports) != 1 || ports[0].Stats.TCP != 1 || len(ports[0].Frontends) != 1 || ports[0].Frontends[0].String() != at || ports[0].Backends[0].Requests != 1 {
+	if len(ports) != 1 || ports[0].Stats.TCP != 1 || len(ports[0].Frontends) != 1 ||
+		ports[0].Frontends[0].String() != at || ports[0].Backends[0].Requests != 1 {
 		t.Errorf("%+v", ports)
 	}
 	var status state.ProxyStatus
@@ -506,7 +527,7 @@ func TestStandaloneListensItself(t *testing.T) {
 	if c == nil {
 		t.Fatal("nobody listens")
 	}
-	if got := say(t, c.(*net.TCPConn), "hi"); got != "hi" {
+	if got := sendAndRead(t, c.(*net.TCPConn), "hi"); got != "hi" {
 		t.Errorf("got %q", got)
 	}
 }

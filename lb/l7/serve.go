@@ -30,7 +30,7 @@ func (p *proxy) accept(conn net.Conn) bool {
 func (p *proxy) serveConn(c *connection) {
 	conn := c.client.Conn
 	p.conns.track(conn)
-	var next rest
+	var next connState
 	defer func() {
 		if cause := recover(); cause != nil {
 			p.cfg.Log.Error("closed a connection after a panic in the proxy",
@@ -39,7 +39,7 @@ func (p *proxy) serveConn(c *connection) {
 			next = ended
 		}
 		p.conns.untrack(conn)
-		switch c.rest = next; {
+		switch c.state = next; {
 		case next == ended:
 			p.conns.end(c)
 		case !p.conns.idle.add(c):
@@ -47,16 +47,16 @@ func (p *proxy) serveConn(c *connection) {
 			go p.serveConn(c)
 		}
 	}()
-	if p.life.Err() != nil {
+	if p.ctx.Err() != nil {
 		return
 	}
-	switch c.rest {
+	switch c.state {
 	case idleHTTP1:
-		next = p.serveHTTP(&c.client, p.engines.between(speaksHTTP1, c.client.Port.Route().App))
+		next = p.serveHTTP(&c.client, p.engines.choose(protoHTTP1, c.client.Port.Route().App))
 	case idleHTTP2:
 		next = p.serveHTTP(&c.client, p.engines.http2)
 	case routedHTTP1, routedHTTP2:
-		next = p.serveRouted(&c.client, c.rest == routedHTTP2)
+		next = p.serveRouted(&c.client, c.state == routedHTTP2)
 	case silent:
 		next = p.serveClient(&c.client)
 	default:
@@ -64,20 +64,20 @@ func (p *proxy) serveConn(c *connection) {
 	}
 }
 
-// speaks resumes an idle connection.
-func (p *proxy) speaks(c *connection) {
+// resume resumes an idle connection.
+func (p *proxy) resume(c *connection) {
 	c.client.Busy = time.Since(c.idleSince) < exchange.Pause
 	go p.serveConn(c)
 }
 
 // serveNew serves a connection that was just accepted.
-func (p *proxy) serveNew(client *exchange.Client) rest {
+func (p *proxy) serveNew(client *exchange.Client) connState {
 	client.Frontend, client.Address = addrPort(client.Conn.LocalAddr()), addrPort(client.Conn.RemoteAddr())
 	if p.cfg.Gateway {
 		return p.serveGateway(client)
 	}
-	if p.isDetour(client.Frontend) {
-		return p.serveDetour(client)
+	if p.isRedirected(client.Frontend) {
+		return p.serveRedirected(client)
 	}
 	known := p.await(func() (ok bool) {
 		client.Port, ok = p.table.Frontend(client.Frontend)
@@ -103,15 +103,15 @@ func (p *proxy) serveNew(client *exchange.Client) rest {
 func (p *proxy) identify(client *exchange.Client) (isNode bool) {
 	self, a := p.table.Self(), client.Address.Addr()
 	isPod := func() bool { client.Now = p.table.Pod(a); return client.Now != nil }
-	stranger := !isPod() && self.WorldIdentity != 0 && a != client.Frontend.Addr() &&
+	external := !isPod() && self.WorldIdentity != 0 && a != client.Frontend.Addr() &&
 		!slices.Contains(self.Sources, a) && !isLocal(a)
-	if stranger && slices.ContainsFunc(self.Pods, func(pods netip.Prefix) bool { return pods.Contains(a) }) {
-		stranger = !p.await(isPod)
+	if external && slices.ContainsFunc(self.Pods, func(pods netip.Prefix) bool { return pods.Contains(a) }) {
+		external = !p.await(isPod)
 	}
-	if client.Pod = p.table.Client(a); stranger {
+	if client.Pod = p.table.Client(a); external {
 		client.Pod.Identity = self.WorldIdentity
 	}
-	return client.Now == nil && !stranger
+	return client.Now == nil && !external
 }
 
 // isLocal reports whether a is an address of the node, by checking that it is
@@ -127,15 +127,15 @@ func isLocal(a netip.Addr) bool {
 
 // await waits up to frontendWait until there returns true. The datapath may
 // have an update before the proxy does.
-func (p *proxy) await(there func() bool) bool {
-	if there() {
+func (p *proxy) await(ready func() bool) bool {
+	if ready() {
 		return true
 	}
-	ctx, cancel := context.WithTimeout(p.life, frontendWait)
+	ctx, cancel := context.WithTimeout(p.ctx, frontendWait)
 	defer cancel()
 	for {
 		changed := p.feed.next()
-		if there() {
+		if ready() {
 			return true
 		}
 		select {

@@ -17,52 +17,52 @@ import (
 // terminating is not known yet, because that update arrives separately. It is known
 // at the next such close: if the first backend is still in service, the service
 // closes silent connections by design, and the close is forwarded to the client.
-func (p *proxy) serveSilent(client *exchange.Client) rest {
-	var hungUp *balance.Endpoint
+func (p *proxy) serveSilent(client *exchange.Client) connState {
+	var lastClosed *balance.Endpoint
 	for {
 		client.Conn.SetReadDeadline(time.Time{})
 		server, err := p.connect(client)
 		if err != nil {
 			// Connecting took time. A request that arrived meanwhile should get
 			// a response.
-			if speaksWithin(client, exchange.Pause) == nil {
-				return p.serveSpeaker(client, nil)
+			if readMoreWithin(client, exchange.Pause) == nil {
+				return p.serveDetected(client, nil)
 			}
 			p.refuse(client, err)
 			return ended
 		}
-		clientErr, serverErr := firstWord(client, server)
-		switch spoke := len(client.Read) > 0; {
-		case len(server.said) > 0, !stillOpen(clientErr):
-			p.passOn(client, server)
+		clientErr, serverErr := awaitFirstBytes(client, server)
+		switch clientSent := len(client.Read) > 0; {
+		case len(server.preread) > 0, !stillOpen(clientErr):
+			p.forwardTCP(client, server)
 			return ended
-		case spoke && stillOpen(serverErr):
-			return p.serveSpeaker(client, server)
-		case spoke:
+		case clientSent && stillOpen(serverErr):
+			return p.serveDetected(client, server)
+		case clientSent:
 			server.abandon()
-			return p.serveSpeaker(client, nil)
-		case hungUp != nil && inService(hungUp):
-			p.passOn(client, server)
+			return p.serveDetected(client, nil)
+		case lastClosed != nil && inService(lastClosed):
+			p.forwardTCP(client, server)
 			return ended
 		}
 		server.abandon()
-		hungUp = server.endpoint
-		switch err := speaksWithin(client, serverFirstWait); {
+		lastClosed = server.endpoint
+		switch err := readMoreWithin(client, serverFirstWait); {
 		case err == nil:
-			return p.serveSpeaker(client, nil)
+			return p.serveDetected(client, nil)
 		case !stillOpen(err):
 			return ended
 		}
 	}
 }
 
-// firstWord waits until the client or the server sends data or closes.
-func firstWord(client *exchange.Client, s *server) (clientErr, serverErr error) {
+// awaitFirstBytes waits until the client or the server sends data or closes.
+func awaitFirstBytes(client *exchange.Client, s *server) (clientErr, serverErr error) {
 	longAgo := time.Unix(1, 0)
 	waited := make(chan struct{})
 	go func() {
 		defer close(waited)
-		s.said, serverErr = firstBytes(s.conn)
+		s.preread, serverErr = firstBytes(s.conn)
 		client.Conn.SetReadDeadline(longAgo)
 	}()
 	clientErr = readMore(client)
@@ -73,8 +73,8 @@ func firstWord(client *exchange.Client, s *server) (clientErr, serverErr error) 
 	return clientErr, serverErr
 }
 
-// speaksWithin reads the client's next bytes, with a timeout.
-func speaksWithin(client *exchange.Client, wait time.Duration) error {
+// readMoreWithin reads the client's next bytes, with a timeout.
+func readMoreWithin(client *exchange.Client, wait time.Duration) error {
 	setDeadline(client.Conn, wait)
 	defer client.Conn.SetReadDeadline(time.Time{})
 	return readMore(client)

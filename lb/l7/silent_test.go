@@ -11,21 +11,21 @@ import (
 	"causeway/lb/l7/state"
 )
 
-// silentClient is connected to a port whose backends say nothing.
+// silentClient is connected to a port whose backends send nothing.
 type silentClient struct {
 	*testing.T
-	proxy *running
-	conn  net.Conn
-	asked chan *net.TCPConn // the backends' ends of what the proxy opens
-	got   chan string       // all that the client was sent, when its connection ends
+	proxy    *running
+	conn     net.Conn
+	accepted chan *net.TCPConn // the backends' ends of the proxy's connections
+	got      chan string       // all bytes that the client received, once its connection ends
 }
 
 func newSilentClient(t *testing.T, backends int) *silentClient {
-	s := &silentClient{T: t, asked: make(chan *net.TCPConn, 10), got: make(chan string, 1)}
+	s := &silentClient{T: t, accepted: make(chan *net.TCPConn, 10), got: make(chan string, 1)}
 	var all []netip.AddrPort
 	for range backends {
 		all = append(all, backend(t, func(c *net.TCPConn) {
-			s.asked <- c
+			s.accepted <- c
 			io.Copy(io.Discard, c)
 		}))
 	}
@@ -43,11 +43,11 @@ func newSilentClient(t *testing.T, backends int) *silentClient {
 	return s
 }
 
-// nextBackend waits until the proxy has connected to one for the client.
+// nextBackend waits until the proxy has connected to a backend for the client.
 func (s *silentClient) nextBackend() *net.TCPConn {
 	s.Helper()
 	select {
-	case c := <-s.asked:
+	case c := <-s.accepted:
 		return c
 	case got := <-s.got:
 		s.Fatalf("the client's connection has ended with its backend: %q", got)
@@ -55,7 +55,8 @@ func (s *silentClient) nextBackend() *net.TCPConn {
 	}
 }
 
-// wantServed has the client speak at last, and wants its request served as HTTP.
+// wantServed sends the client's first request, and checks that it is served as
+// HTTP.
 func (s *silentClient) wantServed() {
 	s.Helper()
 	const request = "GET / HTTP/1.1\r\n\r\n"
@@ -65,8 +66,8 @@ func (s *silentClient) wantServed() {
 	}
 }
 
-// TestSilentClientOutlivesARollout: its backends end one after the other, and each time
-// the proxy hears only afterwards that the backend is leaving.
+// The backends close one after another, and each time the proxy learns only
+// afterwards that the backend is terminating.
 func TestSilentClientOutlivesARollout(t *testing.T) {
 	t.Parallel()
 	s := newSilentClient(t, 4)
@@ -76,7 +77,9 @@ func TestSilentClientOutlivesARollout(t *testing.T) {
 		c.Close()
 		c = s.nextBackend()
 		key := lb.TargetKey{Port: webKey, Address: was.Addr(), Number: was.Port()}
-		s.proxy.table.Apply([]state.Update{{Target: &lb.Target{TargetKey: key, Cluster: "east", Terminating: true, Quarantined: true}}})
+		s.proxy.table.Apply([]state.Update{{Target: &lb.Target{
+			TargetKey: key, Cluster: "east", Terminating: true, Quarantined: true,
+		}}})
 	}
 	s.wantServed()
 }
@@ -90,7 +93,7 @@ func TestSilentClientSpeaksAsItsBackendEnds(t *testing.T) {
 	s.wantServed()
 }
 
-// TestServiceThatEndsSilentClients: one that does so and stays has its way.
+// The close is forwarded if the backend stays in service.
 func TestServiceThatEndsSilentClients(t *testing.T) {
 	t.Parallel()
 	s := newSilentClient(t, 2)

@@ -26,7 +26,7 @@ func eachHTTP1Path(t *testing.T, test func(*testing.T, lb.AppProtocol)) {
 
 func serverFor(t *testing.T, app lb.AppProtocol, h http.HandlerFunc) netip.AddrPort {
 	s := httptest.NewUnstartedServer(h)
-	s.Config.Protocols = speaking(app == lb.AppHTTP2)
+	s.Config.Protocols = onlyProtocol(app == lb.AppHTTP2)
 	s.Start()
 	t.Cleanup(s.Close)
 	return addr(t, s.Listener.Addr().String())
@@ -46,12 +46,12 @@ func statusOfGet(at string) int {
 func TestTerminatingBackendFinishesItsGet(t *testing.T) {
 	eachHTTP1Path(t, func(t *testing.T, app lb.AppProtocol) {
 		proxies := make(chan *running, 1)
-		p, at := serveWith(t, theEngines, app, nil, serverFor(t, app, func(http.ResponseWriter, *http.Request) {
+		p, at := serveWith(t, defaultEngines, app, nil, serverFor(t, app, func(http.ResponseWriter, *http.Request) {
 			table := (<-proxies).table
 			target := *table.Ports()[0].Endpoints()[0].Target()
 			target.Terminating, target.Quarantined = true, true
 			table.Apply([]state.Update{{Target: &target}})
-			time.Sleep(4 * tickEvery) // The request outlasts several checks of its node.
+			time.Sleep(4 * tickInterval) // The request outlasts several checks of its node.
 		}))
 		proxies <- p
 		if got := statusOfGet(at); got != http.StatusOK {
@@ -62,7 +62,7 @@ func TestTerminatingBackendFinishesItsGet(t *testing.T) {
 
 func TestLastBackendIsRedialedAfterTimeout(t *testing.T) {
 	eachHTTP1Path(t, func(t *testing.T, app lb.AppProtocol) {
-		p, at := serveWith(t, theEngines, app, nil, serverFor(t, app, func(http.ResponseWriter, *http.Request) {}))
+		p, at := serveWith(t, defaultEngines, app, nil, serverFor(t, app, func(http.ResponseWriter, *http.Request) {}))
 		var dials atomic.Int32
 		p.conns.mu.Lock() // Each connection takes it before it reads env.
 		p.env.Dial = func(ctx context.Context, e *balance.Endpoint, pod state.Client) (net.Conn, error) {
@@ -92,12 +92,12 @@ func TestMaxPendingZeroDisablesQueue(t *testing.T) {
 				w.(http.Flusher).Flush()
 				<-t.Context().Done()
 			}))
-			s.Config.Protocols = speaking(tc.app == lb.AppHTTP2)
+			s.Config.Protocols = onlyProtocol(tc.app == lb.AppHTTP2)
 			s.Config.HTTP2 = &http.HTTP2Config{MaxConcurrentStreams: 1}
 			s.Start()
 			t.Cleanup(s.Close)
-			p, at := serveWith(t, theEngines, tc.app, nil, addr(t, s.Listener.Addr().String()))
-			c := http.Client{Transport: &http.Transport{Protocols: speaking(tc.http2)}, Timeout: 20 * time.Second}
+			p, at := serveWith(t, defaultEngines, tc.app, nil, addr(t, s.Listener.Addr().String()))
+			c := http.Client{Transport: &http.Transport{Protocols: onlyProtocol(tc.http2)}, Timeout: 20 * time.Second}
 			defer c.CloseIdleConnections()
 			testenv.Eventually(t, "the proxy has its state", func() bool { return len(p.table.Ports()) > 0 })
 			route := *p.table.Ports()[0].Route()
@@ -127,7 +127,8 @@ func TestGetOnTerminatingBackendIsRetriedWhenItsNodeDies(t *testing.T) {
 			select {
 			case p := <-proxies: // the first attempt
 				for _, e := range p.table.Ports()[0].Endpoints() {
-					if target := *e.Target(); int(target.Number) == r.Context().Value(http.LocalAddrContextKey).(*net.TCPAddr).Port {
+					local := r.Context().Value(http.LocalAddrContextKey).(*net.TCPAddr)
+					if target := *e.Target(); int(target.Number) == local.Port {
 						target.Terminating, target.Quarantined, target.NodeDown = true, true, true
 						p.table.Apply([]state.Update{{Target: &target}})
 					}
@@ -136,7 +137,7 @@ func TestGetOnTerminatingBackendIsRetriedWhenItsNodeDies(t *testing.T) {
 			default:
 			}
 		}
-		p, at := serveWith(t, theEngines, app, nil, serverFor(t, app, handler), serverFor(t, app, handler))
+		p, at := serveWith(t, defaultEngines, app, nil, serverFor(t, app, handler), serverFor(t, app, handler))
 		proxies <- p
 		if got := statusOfGet(at); got != http.StatusOK {
 			t.Errorf("status %d", got)

@@ -26,54 +26,54 @@ const (
 	sniffBytes = 4 << 10
 )
 
-type speech int
+type wireProtocol int
 
 const (
-	unclear speech = iota // the bytes so far could still be HTTP
-	speaksHTTP1
-	speaksHTTP2
-	speaksOther
+	protoUnknown wireProtocol = iota // the bytes so far could still be HTTP
+	protoHTTP1
+	protoHTTP2
+	protoOther
 )
 
 // sniff detects a client's protocol from its first bytes.
-func sniff(begin []byte) speech {
+func sniff(begin []byte) wireProtocol {
 	if n := min(len(begin), len(http2.Preface)); string(begin[:n]) == http2.Preface[:n] {
 		if n == len(http2.Preface) {
-			return speaksHTTP2
+			return protoHTTP2
 		}
-		return unclear
+		return protoUnknown
 	}
 	for i, c := range begin {
 		switch {
 		case c == ' ' && i > 0:
 			return sniffTarget(string(begin[:i]), begin[i+1:])
 		case i >= maxMethod, c != '-' && (c < 'A' || c > 'Z'):
-			return speaksOther
+			return protoOther
 		}
 	}
-	return unclear
+	return protoUnknown
 }
 
 // sniffTarget checks the request target (RFC 9112, 3.2), because other
 // protocols also start with an upper-case word ("SET key value").
-func sniffTarget(method string, rest []byte) speech {
+func sniffTarget(method string, rest []byte) wireProtocol {
 	switch {
 	case len(rest) == 0:
-		return unclear
+		return protoUnknown
 	case method == "CONNECT" && rest[0] != '{', // NATS sends CONNECT {…}
 		rest[0] == '/', rest[0] == '*' && method == "OPTIONS":
-		return speaksHTTP1
+		return protoHTTP1
 	}
 	for _, scheme := range [...]string{"http://", "https://"} {
 		switch n := min(len(rest), len(scheme)); {
 		case !bytes.EqualFold(rest[:n], []byte(scheme[:n])):
 		case n < len(scheme):
-			return unclear
+			return protoUnknown
 		default:
-			return speaksHTTP1
+			return protoHTTP1
 		}
 	}
-	return speaksOther
+	return protoOther
 }
 
 // opaque reports whether a connection that begins like HTTP/1 has no requests to
@@ -89,28 +89,28 @@ func mayBeTCP(client *exchange.Client) bool {
 	return client.Port.Route().App == lb.AppUnknown && !mustSpeakFirst(client)
 }
 
-// rest is the state of a connection that no goroutine serves.
-type rest uint8
+// connState is the state of a connection that no goroutine serves.
+type connState uint8
 
 const (
-	ended     rest = iota
-	silent         // the client has sent nothing yet
-	idleHTTP1      // HTTP/1, between requests
-	idleHTTP2      // HTTP/2, without streams
+	ended     connState = iota
+	silent              // the client has sent nothing yet
+	idleHTTP1           // HTTP/1, between requests
+	idleHTTP2           // HTTP/2, without streams
 	// routedHTTP1 and routedHTTP2 are the same for a client that has a router.
 	routedHTTP1
 	routedHTTP2
 )
 
 // serveClient detects a client's protocol and serves it.
-func (p *proxy) serveClient(client *exchange.Client) rest {
+func (p *proxy) serveClient(client *exchange.Client) connState {
 	app := client.Port.Route().App
 	if mustSpeakFirst(client) {
 		app = lb.AppHTTP
 	}
 	switch app {
 	case lb.AppTCP:
-		p.passOn(client, nil)
+		p.forwardTCP(client, nil)
 		return ended
 	case lb.AppHTTP, lb.AppHTTP1, lb.AppHTTP2:
 		setDeadline(client.Conn, exchange.Pause)
@@ -119,7 +119,7 @@ func (p *proxy) serveClient(client *exchange.Client) rest {
 	}
 	switch err := readMore(client); {
 	case err == nil:
-		return p.serveSpeaker(client, nil)
+		return p.serveDetected(client, nil)
 	case !errors.Is(err, os.ErrDeadlineExceeded):
 		return ended
 	case app == lb.AppUnknown:
@@ -131,9 +131,9 @@ func (p *proxy) serveClient(client *exchange.Client) rest {
 }
 
 // serveHTTP runs an engine for a client.
-func (p *proxy) serveHTTP(client *exchange.Client, serve engine) rest {
+func (p *proxy) serveHTTP(client *exchange.Client, serve engine) connState {
 	switch {
-	case !serve(p.life, p.env, client):
+	case !serve(p.ctx, p.env, client):
 		return ended
 	case client.Idle != nil && client.Pin() == nil:
 		return idleHTTP2
@@ -142,65 +142,65 @@ func (p *proxy) serveHTTP(client *exchange.Client, serve engine) rest {
 	}
 }
 
-// serveSpeaker serves a client that has sent data. server is an already open
+// serveDetected serves a client that has sent data. server is an already open
 // backend connection, or nil.
-func (p *proxy) serveSpeaker(client *exchange.Client, server *server) rest {
-	if isTLSRecord(client.Read[0]) && narrowed(client) {
+func (p *proxy) serveDetected(client *exchange.Client, server *server) connState {
+	if isTLSRecord(client.Read[0]) && hasL7Rules(client) {
 		server.abandon()
 		return p.serveTLS(client)
 	}
 	app := client.Port.Route().App
-	speaks := sniff(client.Read)
+	proto := sniff(client.Read)
 	wait := p.cfg.Limits.HeaderTimeout
-	if speaks == unclear && mayBeTCP(client) {
+	if proto == protoUnknown && mayBeTCP(client) {
 		wait = serverFirstWait // "PING" may be a whole message that awaits a reply.
 	}
 	setDeadline(client.Conn, wait)
-	for speaks == unclear {
+	for proto == protoUnknown {
 		if err := readMore(client); err != nil {
-			speaks = speaksOther // It is not HTTP, so leave it to the server.
+			proto = protoOther // It is not HTTP, so leave it to the server.
 			break
 		}
-		speaks = sniff(client.Read)
+		proto = sniff(client.Read)
 	}
 	client.Conn.SetReadDeadline(time.Time{})
-	if speaks == speaksHTTP1 && opaque(client.Read) && mayBeTCP(client) {
-		speaks = speaksOther
+	if proto == protoHTTP1 && opaque(client.Read) && mayBeTCP(client) {
+		proto = protoOther
 	}
-	if serve := p.engines.between(speaks, app); serve != nil {
+	if serve := p.engines.choose(proto, app); serve != nil {
 		server.abandon()
-		if p.routeRewrites(client, speaks == speaksHTTP2) {
-			return p.serveRouted(client, speaks == speaksHTTP2)
+		if p.routeRewrites(client, proto == protoHTTP2) {
+			return p.serveRouted(client, proto == protoHTTP2)
 		}
 		if router := p.filters.Service(client); router != nil {
 			client.Router = router
-			return p.serveRouted(client, speaks == speaksHTTP2)
+			return p.serveRouted(client, proto == protoHTTP2)
 		}
 		return p.serveHTTP(client, serve)
 	}
-	p.passOn(client, server)
+	p.forwardTCP(client, server)
 	return ended
 }
 
-// between returns the engine for a client's protocol and a port's, or nil if
+// choose returns the engine for a client's protocol and a port's, or nil if
 // the connection is not HTTP.
-func (e *engines) between(speaks speech, app lb.AppProtocol) engine {
+func (e *engines) choose(proto wireProtocol, app lb.AppProtocol) engine {
 	switch app {
 	case lb.AppHTTP1:
-		if speaks == speaksHTTP2 {
+		if proto == protoHTTP2 {
 			return e.translate
 		}
 		return e.http1 // It rejects non-HTTP input with an error response.
 	case lb.AppHTTP2:
-		if speaks == speaksHTTP1 {
+		if proto == protoHTTP1 {
 			return e.translate
 		}
 		return e.http2
 	}
 	switch {
-	case speaks == speaksHTTP2:
+	case proto == protoHTTP2:
 		return e.http2
-	case speaks == speaksHTTP1, app == lb.AppHTTP:
+	case proto == protoHTTP1, app == lb.AppHTTP:
 		return e.http1
 	}
 	return nil

@@ -29,7 +29,7 @@ func TestProtocolsThatResembleHTTPAreForwarded(t *testing.T) {
 		expectEcho(t, at, message)
 	}
 	for _, request := range []string{"GET HTTP://a.example/ HTTP/1.1\r\n\r\n", "GET /incomplete"} {
-		if got := say(t, dial(t, at), request); got != "http1:"+request {
+		if got := sendAndRead(t, dial(t, at), request); got != "http1:"+request {
 			t.Errorf("%q was not served as HTTP: %q", request, got)
 		}
 	}
@@ -52,8 +52,10 @@ func TestConnectionWaitsForFirstBackend(t *testing.T) {
 	p, at := serve(t, lb.AppTCP, nil)
 	c := dial(t, at)
 	testenv.Eventually(t, "the connection is accepted", func() bool { return p.conns.count.Load() == 1 })
-	p.table.Apply([]state.Update{{Target: &lb.Target{TargetKey: lb.TargetKey{Port: webKey, Address: back.Addr(), Number: back.Port()}, Cluster: "east"}}})
-	if got := say(t, c, "hello"); got != "hello" {
+	p.table.Apply([]state.Update{{Target: &lb.Target{
+		TargetKey: lb.TargetKey{Port: webKey, Address: back.Addr(), Number: back.Port()}, Cluster: "east",
+	}}})
+	if got := sendAndRead(t, c, "hello"); got != "hello" {
 		t.Errorf("got %q", got)
 	}
 }

@@ -20,7 +20,7 @@ const backendHandshake = 10 * time.Second
 type server struct {
 	conn     net.Conn
 	endpoint *balance.Endpoint
-	said     []byte // bytes already read from it
+	preread  []byte // bytes already read from it
 	route    any    // for the record
 }
 
@@ -46,7 +46,7 @@ func (p *proxy) connect(client *exchange.Client) (*server, error) {
 			return nil, cmp.Or(failed, err)
 		}
 		endpoint.Begin()
-		conn, err := p.env.Dial(p.life, endpoint, client.Who())
+		conn, err := p.env.Dial(p.ctx, endpoint, client.Who())
 		if err == nil {
 			return &server{conn: conn, endpoint: endpoint}, nil
 		}
@@ -55,7 +55,7 @@ func (p *proxy) connect(client *exchange.Client) (*server, error) {
 		failed = err
 		redial.Failed(endpoint, err)
 		query.Tried = append(query.Tried, endpoint)
-		if p.life.Err() != nil {
+		if p.ctx.Err() != nil {
 			return nil, err
 		}
 	}
@@ -63,7 +63,7 @@ func (p *proxy) connect(client *exchange.Client) (*server, error) {
 
 // encrypt starts TLS on a new backend connection, or abandons it.
 func (p *proxy) encrypt(s *server, cfg *tls.Config) error {
-	ctx, cancel := context.WithTimeout(p.life, backendHandshake)
+	ctx, cancel := context.WithTimeout(p.ctx, backendHandshake)
 	defer cancel()
 	conn := transport.Client(s.conn.(*net.TCPConn), cfg)
 	s.conn = conn
@@ -93,9 +93,9 @@ func (p *proxy) refuse(client *exchange.Client, err error) {
 	reset(client.Conn)
 }
 
-// passOn forwards opaque TCP in both directions until both have ended. If s is
+// forwardTCP forwards opaque TCP in both directions until both have ended. If s is
 // nil, it connects to a backend first.
-func (p *proxy) passOn(client *exchange.Client, s *server) {
+func (p *proxy) forwardTCP(client *exchange.Client, s *server) {
 	if s == nil {
 		var err error
 		if s, err = p.connect(client); err != nil {
@@ -106,7 +106,7 @@ func (p *proxy) passOn(client *exchange.Client, s *server) {
 	defer s.conn.Close()
 	p.conns.track(s.conn) // so that it is aborted with the clients' connections
 	defer p.conns.untrack(s.conn)
-	if p.life.Err() != nil {
+	if p.ctx.Err() != nil {
 		s.endpoint.End(balance.Neutral)
 		return
 	}
@@ -121,7 +121,7 @@ func (p *proxy) passOn(client *exchange.Client, s *server) {
 		defer close(done)
 		record.In = copyTo(s.conn, client.Conn, client.Read)
 	}()
-	record.Out = copyTo(client.Conn, s.conn, s.said)
+	record.Out = copyTo(client.Conn, s.conn, s.preread)
 	<-done
 	record.Took = time.Since(record.Began)
 	s.endpoint.End(balance.Success)

@@ -33,13 +33,14 @@ func (r *running) placeBackends() {
 	}
 }
 
-// outage reports a dead node of west, and returns the number of connections that
-// were reset. Without a silence, the proxy takes the backends for dead.
+// outage reports a dead node of west, and returns the number of connections
+// that were reset. If silence is 0, the proxy considers the backends dead.
 func (r *running) outage(t *testing.T, node string, lasted, silence time.Duration) int {
 	t.Helper()
 	request, _ := json.Marshal([]state.Outage{{Cluster: "west", Node: node, Lasted: lasted, Silence: silence}})
 	response := httptest.NewRecorder()
-	r.admin.handler().ServeHTTP(response, httptest.NewRequest(http.MethodPost, state.ResetPath, bytes.NewReader(request)))
+	r.admin.handler().ServeHTTP(response,
+		httptest.NewRequest(http.MethodPost, state.ResetPath, bytes.NewReader(request)))
 	var counts []int
 	if err := json.Unmarshal(response.Body.Bytes(), &counts); err != nil || len(counts) != 1 {
 		t.Fatalf("the proxy responded with %d: %s", response.Code, response.Body)
@@ -84,7 +85,7 @@ func TestOutageResetsRelayedConnections(t *testing.T) {
 	setTimeout(time.Minute)
 	for range 3 * pruneSlack {
 		c := dial(t, at)
-		say(t, c, "")
+		sendAndRead(t, c, "")
 		c.Close()
 	}
 	testenv.Eventually(t, "the other connections have ended", func() bool { return p.conns.count.Load() == 1 })
@@ -102,7 +103,7 @@ func eachHTTPPath(t *testing.T, h http.HandlerFunc, test func(t *testing.T, p *r
 	for _, app := range []lb.AppProtocol{lb.AppHTTP1, lb.AppHTTP2} {
 		t.Run("to "+string(app), func(t *testing.T) {
 			bothVersions(t, func(t *testing.T, http2 bool) {
-				p, at := serveWith(t, theEngines, app, nil, serverFor(t, app, h))
+				p, at := serveWith(t, defaultEngines, app, nil, serverFor(t, app, h))
 				p.placeBackends()
 				test(t, p, clientOf(t, at, http2, nil))
 			})
@@ -156,7 +157,8 @@ func TestOutageFailsWaitingRequests(t *testing.T) {
 		status := make(chan int, 1)
 		go func() {
 			defer close(status)
-			response, err := (&http.Client{Transport: client, Timeout: 20 * time.Second}).Post("http://shop/", "text/plain", strings.NewReader("order"))
+			response, err := (&http.Client{Transport: client, Timeout: 20 * time.Second}).Post("http://shop/",
+				"text/plain", strings.NewReader("order"))
 			if err == nil {
 				response.Body.Close()
 				status <- response.StatusCode
@@ -171,7 +173,9 @@ func TestOutageFailsWaitingRequests(t *testing.T) {
 
 		want(t, "next status", send(t, client, "GET http://shop/").StatusCode, http.StatusOK)
 		want(t, "resets of pooled connections", p.outage(t, "db", time.Minute, 0), 1)
-		testenv.Eventually(t, "the pool has a new connection", func() bool { return send(t, client, "GET http://shop/").StatusCode == http.StatusOK })
+		testenv.Eventually(t, "the pool has a new connection", func() bool {
+			return send(t, client, "GET http://shop/").StatusCode == http.StatusOK
+		})
 	})
 }
 
@@ -182,7 +186,7 @@ func TestOutageResetsUpgradesAndUnframedResponses(t *testing.T) {
 		"unframed": {"", "HTTP/1.0 200 OK\r\n\r\n"},
 	} {
 		t.Run(name, func(t *testing.T) {
-			p, at := serveWith(t, theEngines, lb.AppHTTP, nil, backend(t, func(conn *net.TCPConn) {
+			p, at := serveWith(t, defaultEngines, lb.AppHTTP, nil, backend(t, func(conn *net.TCPConn) {
 				http.ReadRequest(bufio.NewReader(conn))
 				fmt.Fprint(conn, c.response, "begin$")
 				io.Copy(io.Discard, conn)

@@ -31,19 +31,24 @@ func newBench(change func(*lb.L7Options)) *bench {
 	if change != nil {
 		change(&b.options)
 	}
-	b.Apply([]state.Update{{Reset: true}, {Self: &state.Self{Cluster: "east", Node: "node1"}}, {Route: &lb.Route{Port: web, Number: 80, Options: b.options}}})
+	b.Apply([]state.Update{
+		{Reset: true}, {Self: &state.Self{Cluster: "east", Node: "node1"}},
+		{Route: &lb.Route{Port: web, Number: 80, Options: b.options}},
+	})
 	return b
 }
 
 func target(cluster string, n int) *lb.Target {
 	id := map[string]byte{"east": 1, "west": 2, "north": 3}[cluster]
 	return &lb.Target{
-		TargetKey: lb.TargetKey{Port: web, Address: netip.AddrFrom4([4]byte{10, id, byte(n >> 8), byte(n)}), Number: 8080},
-		Cluster:   cluster, ClusterID: id, Node: fmt.Sprintf("node%d", n), Local: cluster == "east",
+		TargetKey: lb.TargetKey{
+			Port: web, Address: netip.AddrFrom4([4]byte{10, id, byte(n >> 8), byte(n)}), Number: 8080,
+		},
+		Cluster: cluster, ClusterID: id, Node: fmt.Sprintf("node%d", n), Local: cluster == "east",
 	}
 }
 
-// fill gives clusters n backends each, and ends the state.
+// fill gives each cluster n backends, and completes the sync.
 func (b *bench) fill(n int, clusters ...string) *bench {
 	var updates []state.Update
 	for _, c := range clusters {
@@ -57,7 +62,8 @@ func (b *bench) fill(n int, clusters ...string) *bench {
 
 func (b *bench) port() *Port { return b.Ports()[0] }
 
-// quarantine puts the first n backends of a cluster out of service, and the others into it.
+// quarantine quarantines the first n backends of a cluster, and restores the
+// others.
 func (b *bench) quarantine(cluster string, n, of int) {
 	var updates []state.Update
 	for i := range of {
@@ -123,7 +129,7 @@ func TestLeastRequestAvoidsTheBusy(t *testing.T) {
 		busy.Begin()
 	}
 	_, by := b.picks(t, 10_000)
-	if n := by[busy.Address().String()]; n > 3000 { // It is taken only when both choices are it.
+	if n := by[busy.Address().String()]; n > 3000 { // It is picked only if both random choices hit it.
 		t.Errorf("the busy one got %d of 10000", n)
 	}
 }
@@ -138,7 +144,8 @@ func TestWeights(t *testing.T) {
 		t.Errorf("%v", by)
 	}
 	for a, n := range each {
-		if want := map[byte]int{1: 3000, 2: 333}[netip.MustParseAddrPort(a).Addr().As4()[1]]; !within(n, want, 1, 10_000) {
+		want := map[byte]int{1: 3000, 2: 333}[netip.MustParseAddrPort(a).Addr().As4()[1]]
+		if !within(n, want, 1, 10_000) {
 			t.Errorf("%s got %d, want %d", a, n, want)
 		}
 	}
@@ -168,7 +175,8 @@ func TestLevels(t *testing.T) {
 	} {
 		b := newBench(test.change).fill(10, "east", "west", "north")
 		b.Apply([]state.Update{
-			{Cluster: &state.Cluster{Name: "east", RTT: time.Millisecond}}, {Cluster: &state.Cluster{Name: "north", RTT: 20 * time.Millisecond}},
+			{Cluster: &state.Cluster{Name: "east", RTT: time.Millisecond}},
+			{Cluster: &state.Cluster{Name: "north", RTT: 20 * time.Millisecond}},
 			{Cluster: &state.Cluster{Name: "west", RTT: 50 * time.Millisecond}},
 		})
 		for i, c := range test.order {
@@ -176,12 +184,13 @@ func TestLevels(t *testing.T) {
 				t.Errorf("%s: %s should get all: %v", test.name, c, by)
 			}
 			b.quarantine(c, 5, 10) // 5 of 10 take 70 %
-			if by, _ := b.picks(t, 1000); i+1 < len(test.order) && (!within(by[c], 700, 1, 1000) || !within(by[test.order[i+1]], 300, 1, 1000)) {
+			if by, _ := b.picks(t, 1000); i+1 < len(test.order) &&
+				(!within(by[c], 700, 1, 1000) || !within(by[test.order[i+1]], 300, 1, 1000)) {
 				t.Errorf("%s: with half of %s: %v", test.name, c, by)
 			}
 			b.quarantine(c, 10, 10)
 		}
-		b.quarantine(test.order[0], 2, 10) // 8 of 10 are trusted with all
+		b.quarantine(test.order[0], 2, 10) // 8 of 10 take all requests
 		if by, _ := b.picks(t, 1000); by[test.order[0]] != 1000 {
 			t.Errorf("%s: back again: %v", test.name, by)
 		}
@@ -254,7 +263,9 @@ func TestMaglevMovesLittle(t *testing.T) {
 		return list
 	}
 	before := place(b)
-	if other := place(newBench(func(o *lb.L7Options) { o.Algorithm, o.HashHeader = lb.Hashed, "x-user" }).fill(n, "east")); !slices.Equal(before, other) {
+	if other := place(newBench(func(o *lb.L7Options) {
+		o.Algorithm, o.HashHeader = lb.Hashed, "x-user"
+	}).fill(n, "east")); !slices.Equal(before, other) {
 		t.Error("another node has another table")
 	}
 	gone := b.port().Endpoints()[3].Address()
@@ -280,7 +291,9 @@ func TestMaglevMovesLittle(t *testing.T) {
 }
 
 func TestEjection(t *testing.T) {
-	b := newBench(func(o *lb.L7Options) { o.OutlierFailures, o.EjectFor, o.MaxEjected = 3, 10*time.Second, 50 }).fill(4, "east")
+	b := newBench(func(o *lb.L7Options) {
+		o.OutlierFailures, o.EjectFor, o.MaxEjected = 3, 10*time.Second, 50
+	}).fill(4, "east")
 	list := b.port().Endpoints()
 	fail := func(e *Endpoint, n int) {
 		for range n {
@@ -323,7 +336,7 @@ func TestEjection(t *testing.T) {
 	}
 	fail(list[0], 3)
 	b.Apply([]state.Update{{TargetGone: &list[0].Target().TargetKey}})
-	fail(list[1], 3) // The removed one's place is free.
+	fail(list[1], 3) // The removed endpoint no longer counts against the limit.
 	if !list[1].Health().Ejected {
 		t.Error("a removed endpoint counts as ejected for ever")
 	}
@@ -384,7 +397,7 @@ func TestRetryBudget(t *testing.T) {
 		}
 		return n
 	}
-	if n := taken(); n != leastRetries {
+	if n := taken(); n != minRetryRate {
 		t.Errorf("%d retries of a new port", n)
 	}
 	for range 1000 {
@@ -394,7 +407,7 @@ func TestRetryBudget(t *testing.T) {
 		t.Errorf("%d retries of 1000 requests", n)
 	}
 	b.pass(time.Second)
-	if n := taken(); n != leastRetries {
+	if n := taken(); n != minRetryRate {
 		t.Errorf("%d retries in a second without requests", n)
 	}
 	b.pass(time.Second)
@@ -408,9 +421,14 @@ func TestWholeStatesReplace(t *testing.T) {
 	port, kept := b.port(), b.port().Endpoints()[0]
 	gone := b.port().Endpoints()[3]
 	front := netip.MustParseAddrPort("100.64.0.1:80")
-	frontend := &lb.Frontend{FrontendKey: lb.FrontendKey{Address: front.Addr(), Port: 80, Protocol: lb.TCP}, ServicePort: web, L7: true}
+	frontend := &lb.Frontend{
+		FrontendKey: lb.FrontendKey{Address: front.Addr(), Port: 80, Protocol: lb.TCP}, ServicePort: web, L7: true,
+	}
 	b.Apply([]state.Update{{Frontend: frontend}})
-	b.Apply([]state.Update{{Reset: true}, {Self: &state.Self{Cluster: "east"}}, {Route: port.Route()}, {Target: target("east", 1)}, {Target: target("east", 2)}})
+	b.Apply([]state.Update{
+		{Reset: true}, {Self: &state.Self{Cluster: "east"}}, {Route: port.Route()}, {Target: target("east", 1)},
+		{Target: target("east", 2)},
+	})
 	if len(port.Endpoints()) != 4 {
 		t.Error("something is gone before the state is complete")
 	}
@@ -444,12 +462,15 @@ func TestWholeStatesReplace(t *testing.T) {
 	}
 }
 
-// TestNobodyUnwellIsPreferred: whatever is quarantined, sick or ejected, requests go to those who are well if there are any, and shares are what was asked for.
+// With any mix of quarantined, unhealthy and ejected backends, requests go to
+// the healthy ones if there are any, in the configured shares.
 func TestNobodyUnwellIsPreferred(t *testing.T) {
 	rapid.Check(t, func(t *rapid.T) {
 		clusters := []string{"east", "west", "north"}
 		b := newBench(func(o *lb.L7Options) {
-			o.Algorithm = rapid.SampledFrom([]lb.L7Algorithm{lb.RoundRobin, lb.LeastRequest, lb.Random, lb.Hashed}).Draw(t, "algorithm")
+			o.Algorithm = rapid.SampledFrom([]lb.L7Algorithm{
+				lb.RoundRobin, lb.LeastRequest, lb.Random, lb.Hashed,
+			}).Draw(t, "algorithm")
 			switch rapid.IntRange(0, 4).Draw(t, "clusters") {
 			case 0:
 				o.Affinity = lb.AffinityLocal
@@ -458,10 +479,12 @@ func TestNobodyUnwellIsPreferred(t *testing.T) {
 			case 2:
 				o.Failover = []string{"west", "east"}
 			case 3:
-				o.Weights = []lb.ClusterWeight{{Cluster: "east", Weight: rapid.IntRange(0, 3).Draw(t, "w")}, {Cluster: "west", Weight: 1}}
+				o.Weights = []lb.ClusterWeight{
+					{Cluster: "east", Weight: rapid.IntRange(0, 3).Draw(t, "w")}, {Cluster: "west", Weight: 1},
+				}
 			}
 		})
-		well := map[string]bool{}
+		healthyOnes := map[string]bool{}
 		var updates []state.Update
 		for _, c := range clusters {
 			for i := range rapid.IntRange(0, 4).Draw(t, c) {
@@ -476,7 +499,7 @@ func TestNobodyUnwellIsPreferred(t *testing.T) {
 				e.SetHealthy(false, "sick")
 			}
 			if e.condition() == healthy {
-				well[e.Address().String()] = true
+				healthyOnes[e.Address().String()] = true
 			}
 		}
 		for range 50 {
@@ -487,8 +510,8 @@ func TestNobodyUnwellIsPreferred(t *testing.T) {
 				}
 				return
 			}
-			if err != nil || len(well) > 0 && !well[e.Address().String()] {
-				t.Fatalf("%v, %v; well are %v", e, err, slices.Collect(maps.Keys(well)))
+			if err != nil || len(healthyOnes) > 0 && !healthyOnes[e.Address().String()] {
+				t.Fatalf("%v, %v; well are %v", e, err, slices.Collect(maps.Keys(healthyOnes)))
 			}
 		}
 	})
@@ -533,7 +556,8 @@ func TestConcurrently(t *testing.T) {
 	}
 }
 
-// A backend that is there is chosen, whatever becomes of it while it is decided who gets how much.
+// An existing backend is picked even if its health changes while the shares are
+// computed.
 func TestHealthChangesWhileSharesAreMade(t *testing.T) {
 	b := newBench(nil).fill(1, "east")
 	e, reason := b.port().Endpoints()[0], "sick"
@@ -547,8 +571,8 @@ func TestHealthChangesWhileSharesAreMade(t *testing.T) {
 			case <-done:
 				return
 			default:
-				e.sick.Store(&reason)
-				e.sick.Store(nil)
+				e.unhealthy.Store(&reason)
+				e.unhealthy.Store(nil)
 			}
 		}
 	})
@@ -578,7 +602,7 @@ func BenchmarkPick(b *testing.B) {
 	}
 }
 
-// BenchmarkApply is one backend's change, quarantine set or lifted, in a service of n.
+// BenchmarkApply toggles the quarantine of one backend in a service of n.
 func BenchmarkApply(b *testing.B) {
 	for _, n := range []int{10, 1000} {
 		b.Run(fmt.Sprint(n), func(b *testing.B) {

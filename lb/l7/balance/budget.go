@@ -15,31 +15,31 @@ type budget struct {
 
 const (
 	token = 1000
-	// leastRetries per second are always allowed, so that low-traffic services
+	// minRetryRate per second are always allowed, so that low-traffic services
 	// can retry too.
-	leastRetries = 10
-	// mostTokens is the bucket's capacity.
-	mostTokens = 1000
+	minRetryRate = 10
+	// maxTokens is the bucket's capacity.
+	maxTokens = 1000
 )
 
 func (b *budget) begin(now time.Time) {
-	b.tokens.Store(leastRetries * token)
+	b.tokens.Store(minRetryRate * token)
 	b.last.Store(now.UnixNano())
 }
 
-// arrived deposits percent of a token for a request.
-func (b *budget) arrived(percent int) {
-	if b.tokens.Load() < mostTokens*token {
+// deposit deposits percent of a token for a request.
+func (b *budget) deposit(percent int) {
+	if b.tokens.Load() < maxTokens*token {
 		b.tokens.Add(int64(percent) * token / 100)
 	}
 }
 
-// tick refills the bucket at leastRetries per second. Refills stop once it
+// tick refills the bucket at minRetryRate per second. Refills stop once it
 // holds a second's worth.
 func (b *budget) tick(now time.Time) {
 	passed := now.UnixNano() - b.last.Swap(now.UnixNano())
-	if passed > 0 && b.tokens.Load() < leastRetries*token {
-		b.tokens.Add(min(passed, int64(time.Second)) * leastRetries * token / int64(time.Second))
+	if passed > 0 && b.tokens.Load() < minRetryRate*token {
+		b.tokens.Add(min(passed, int64(time.Second)) * minRetryRate * token / int64(time.Second))
 	}
 }
 
@@ -56,7 +56,7 @@ func (b *budget) take() bool {
 }
 
 // Arrived counts a request for the retry budget.
-func (p *Port) Arrived() { p.budget.arrived(p.Route().Options.RetryBudget) }
+func (p *Port) Arrived() { p.budget.deposit(p.Route().Options.RetryBudget) }
 
 // Retry reports whether the route's Retries and the retry budget allow retry
 // number attempt, counted from 1. If so, it charges the budget.

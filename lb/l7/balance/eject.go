@@ -8,12 +8,12 @@ import (
 	"causeway/lb"
 )
 
-// longestEjection bounds the growth of repeated ejections.
-const longestEjection = 5 * time.Minute
+// maxEjection bounds the growth of repeated ejections.
+const maxEjection = 5 * time.Minute
 
 // ejectionTime is the length of the nth consecutive ejection.
 func ejectionTime(o *lb.L7Options, n int) time.Duration {
-	return max(o.EjectFor, min(longestEjection, time.Duration(n)*o.EjectFor))
+	return max(o.EjectFor, min(maxEjection, time.Duration(n)*o.EjectFor))
 }
 
 // eject temporarily removes a repeatedly failing endpoint from the plan, unless
@@ -21,12 +21,12 @@ func ejectionTime(o *lb.L7Options, n int) time.Duration {
 func (p *Port) eject(e *Endpoint) {
 	p.table.mu.RLock()
 	defer p.table.mu.RUnlock()
-	if p.takeOut(e) {
+	if p.tryEject(e) {
 		p.rebuild()
 	}
 }
 
-func (p *Port) takeOut(e *Endpoint) bool {
+func (p *Port) tryEject(e *Endpoint) bool {
 	p.mu.Lock()
 	defer p.mu.Unlock()
 	o, all := &p.current.Load().Options, len(p.endpoints)
@@ -42,28 +42,28 @@ func (p *Port) takeOut(e *Endpoint) bool {
 	if e.ejectedUntil.Load() != 0 || p.ejected >= allowed || all < 2 {
 		return false
 	}
-	if !e.back.IsZero() && p.table.now().Sub(e.back) > longestEjection {
+	if !e.restoredAt.IsZero() && p.table.now().Sub(e.restoredAt) > maxEjection {
 		e.multiplier = 0 // It has been healthy for a long time.
 	}
 	e.multiplier++
 	e.ejectedUntil.Store(p.table.now().Add(ejectionTime(o, e.multiplier)).UnixNano())
-	e.inARow.Store(0)
+	e.consecutiveFailures.Store(0)
 	e.ejections.Add(1)
 	p.ejected++
 	return true
 }
 
-// unwelcome wraps a dial error that is not the backend's fault.
-type unwelcome struct{ error }
+// clientDialError wraps a dial error that is not the backend's fault.
+type clientDialError struct{ error }
 
-func (u unwelcome) Unwrap() error { return u.error }
+func (u clientDialError) Unwrap() error { return u.error }
 
 // Connect calls dial, and wraps its error for [OutcomeOf] to classify.
 func (e *Endpoint) Connect(dial func() (net.Conn, error)) (net.Conn, error) {
 	before := e.successes.Load()
 	conn, err := dial()
 	if err != nil && isTimeout(err) && e.successes.Load() != before {
-		err = unwelcome{err}
+		err = clientDialError{err}
 	}
 	return conn, err
 }
@@ -71,11 +71,11 @@ func (e *Endpoint) Connect(dial func() (net.Conn, error)) (net.Conn, error) {
 // OutcomeOf classifies a failed attempt. A client that the backend's policy
 // denies must not get the backend ejected for other clients.
 func OutcomeOf(err error) Outcome {
-	if errors.As(err, new(unwelcome)) {
+	if errors.As(err, new(clientDialError)) {
 		return Neutral
 	}
 	return Failure
 }
 
 // Excuse marks an error as no fault of the backend, for [OutcomeOf].
-func Excuse(err error) error { return unwelcome{err} }
+func Excuse(err error) error { return clientDialError{err} }

@@ -14,8 +14,14 @@ func TestDeniedClientEjectsNobody(t *testing.T) {
 	for _, c := range []struct {
 		err                   error
 		servesOthers, ejected bool
-	}{{os.ErrDeadlineExceeded, true, false}, {os.ErrDeadlineExceeded, false, true}, {syscall.ECONNREFUSED, true, true}} {
-		b := newBench(func(o *lb.L7Options) { o.OutlierFailures, o.EjectFor, o.MaxEjected = 1, time.Minute, 50 }).fill(2, "east")
+	}{
+		{os.ErrDeadlineExceeded, true, false},
+		{os.ErrDeadlineExceeded, false, true},
+		{syscall.ECONNREFUSED, true, true},
+	} {
+		b := newBench(func(o *lb.L7Options) {
+			o.OutlierFailures, o.EjectFor, o.MaxEjected = 1, time.Minute, 50
+		}).fill(2, "east")
 		e := b.port().Endpoints()[0]
 		e.Begin()
 		_, err := e.Connect(func() (net.Conn, error) {

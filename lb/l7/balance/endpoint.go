@@ -11,30 +11,30 @@ import (
 // Endpoint is a backend of a port. The same object is used for the backend's
 // lifetime, regardless of health changes.
 type Endpoint struct {
-	of      *Port
+	port    *Port
 	address netip.AddrPort
 	row     atomic.Pointer[lb.Target]
 	removed chan struct{}
 
-	active    atomic.Int64
-	requests  atomic.Uint64
-	failures  atomic.Uint64
-	successes atomic.Uint64
-	inARow    atomic.Int32 // failures since the last success
-	sick      atomic.Pointer[string]
-	ejections atomic.Uint64
+	active              atomic.Int64
+	requests            atomic.Uint64
+	failures            atomic.Uint64
+	successes           atomic.Uint64
+	consecutiveFailures atomic.Int32 // failures since the last success
+	unhealthy           atomic.Pointer[string]
+	ejections           atomic.Uint64
 	// ejectedUntil is in Unix nanoseconds, or 0 if not ejected.
 	ejectedUntil atomic.Int64
 	// since is when the endpoint was added or recovered. Zero means long ago.
 	// Port.mu guards it.
 	since time.Time
 	// multiplier is the last ejection's length as a multiple of the first, and
-	// back is when it ended. Port.mu guards both.
+	// restoredAt is when it ended. Port.mu guards both.
 	multiplier int
-	back       time.Time
+	restoredAt time.Time
 
 	reach *reachability // a pointer keeps Endpoint comparable, as released
-	keeper
+	valueCache
 }
 
 // Address returns the address to connect to.
@@ -54,7 +54,7 @@ func (e *Endpoint) realAddress() netip.AddrPort {
 func (e *Endpoint) Target() *lb.Target { return e.row.Load() }
 
 // Port returns the port that e belongs to.
-func (e *Endpoint) Port() *Port { return e.of }
+func (e *Endpoint) Port() *Port { return e.port }
 
 // Removed returns a channel that is closed when the backend is removed.
 // In-flight requests then finish, no new ones are sent, and idle connections
@@ -79,14 +79,14 @@ func (e *Endpoint) End(r Outcome) {
 	switch r {
 	case Success:
 		e.successes.Add(1)
-		if e.inARow.Load() != 0 {
-			e.inARow.Store(0)
+		if e.consecutiveFailures.Load() != 0 {
+			e.consecutiveFailures.Store(0)
 		}
 	case Failure:
 		e.failures.Add(1)
-		limit := e.of.Route().Options.OutlierFailures
-		if n := e.inARow.Add(1); limit > 0 && int(n) >= limit {
-			e.of.eject(e)
+		limit := e.port.Route().Options.OutlierFailures
+		if n := e.consecutiveFailures.Add(1); limit > 0 && int(n) >= limit {
+			e.port.eject(e)
 		}
 	}
 }
@@ -104,15 +104,15 @@ const (
 )
 
 func (e *Endpoint) condition() condition {
-	row, sick, ejected := e.row.Load(), e.sick.Load() != nil, e.ejectedUntil.Load() != 0
+	row, unhealthy, ejected := e.row.Load(), e.unhealthy.Load() != nil, e.ejectedUntil.Load() != 0
 	switch {
 	case row.Quarantined && row.Terminating:
 		return terminating
 	case row.Quarantined && (!row.Drained || row.NodeDown):
 		return nodeDown
-	case sick && ejected:
+	case unhealthy && ejected:
 		return failing
-	case sick || ejected:
+	case unhealthy || ejected:
 		return suspect
 	case row.Quarantined:
 		return drained
@@ -120,14 +120,14 @@ func (e *Endpoint) condition() condition {
 	return healthy
 }
 
-// started returns the fraction of its share that slow start allows the
+// slowStartFraction returns the fraction of its share that slow start allows the
 // endpoint, and whether that will still grow.
-func (e *Endpoint) started(slow time.Duration, now time.Time) (float64, bool) {
+func (e *Endpoint) slowStartFraction(slow time.Duration, now time.Time) (float64, bool) {
 	age := now.Sub(e.since)
 	if slow <= 0 || e.since.IsZero() || age >= slow {
 		return 1, false
 	}
-	return max(leastStart, float64(age)/float64(slow)), true
+	return max(minStartFraction, float64(age)/float64(slow)), true
 }
 
 // Health returns the current health state.
@@ -135,7 +135,7 @@ func (e *Endpoint) Health() Health {
 	h := Health{
 		Quarantined: e.row.Load().Quarantined, Ejected: e.ejectedUntil.Load() != 0, Ejections: e.ejections.Load(),
 	}
-	if reason := e.sick.Load(); reason != nil {
+	if reason := e.unhealthy.Load(); reason != nil {
 		h.Unhealthy, h.Reason = true, *reason
 	}
 	return h
@@ -143,16 +143,16 @@ func (e *Endpoint) Health() Health {
 
 // SetHealthy records the result of the active health check.
 func (e *Endpoint) SetHealthy(healthy bool, reason string) {
-	was := e.sick.Load() == nil
+	was := e.unhealthy.Load() == nil
 	if healthy {
-		e.sick.Store(nil)
+		e.unhealthy.Store(nil)
 	} else {
-		e.sick.Store(&reason)
+		e.unhealthy.Store(&reason)
 	}
 	if was == healthy {
 		return
 	}
-	p := e.of
+	p := e.port
 	p.table.mu.RLock()
 	defer p.table.mu.RUnlock()
 	if healthy {

@@ -55,20 +55,20 @@ func (p *plan) reachable(q *Query) *Endpoint {
 	})
 }
 
-// find returns an endpoint that satisfies will, or nil. It samples at random
+// find returns an endpoint that satisfies accept, or nil. It samples at random
 // first, because a scan favors the endpoints that follow rejected ones.
-func (p *plan) find(q *Query, will func(*Endpoint) bool) *Endpoint {
+func (p *plan) find(q *Query, accept func(*Endpoint) bool) *Endpoint {
 	chance := rand.NewPCG(q.Hash, 0)
 	if !q.Hashed {
 		chance.Seed(rand.Uint64(), 0)
 	}
 	for range min(4*len(p.sequence), 32) {
-		if e := p.at(chance.Uint64()); will(e) {
+		if e := p.at(chance.Uint64()); accept(e) {
 			return e
 		}
 	}
 	for _, list := range [][]*Endpoint{p.preferred, p.fallback} {
-		if i := slices.IndexFunc(list, will); i >= 0 {
+		if i := slices.IndexFunc(list, accept); i >= 0 {
 			return list[i]
 		}
 	}
@@ -81,7 +81,7 @@ func (t *Table) Unbalanced(key lb.PortKey) *Port { return newPort(t, &lb.Route{P
 
 // Server returns an endpoint for one connection to a [Table.Unbalanced] port.
 func (p *Port) Server(address netip.AddrPort) *Endpoint {
-	e := &Endpoint{of: p, address: address, removed: make(chan struct{}), reach: new(reachability)}
+	e := &Endpoint{port: p, address: address, removed: make(chan struct{}), reach: new(reachability)}
 	e.row.Store(&lb.Target{})
 	return e
 }

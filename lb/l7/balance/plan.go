@@ -30,9 +30,9 @@ type plan struct {
 }
 
 const (
-	// longestSequence limits the sequence for unequal shares, which are
+	// maxSequence limits the sequence for unequal shares, which are
 	// therefore accurate to 1/4096 of the total.
-	longestSequence = 4096
+	maxSequence = 4096
 	// maxEndpoints is the number of endpoints that a plan can index.
 	maxEndpoints = math.MaxUint16
 )
@@ -41,7 +41,7 @@ func newPlan(r *lb.Route, all []*Endpoint, own string, near []string, now time.T
 	all = all[:min(len(all), maxEndpoints)]
 	p := &plan{algorithm: r.Options.Algorithm, all: all}
 	var usable []bool
-	usable, p.condition = fittest(all)
+	usable, p.condition = bestAvailable(all)
 	shares, starting := sharesOf(&r.Options, all, usable, own, near, now)
 	p.starting = starting
 	var weights []float64
@@ -62,9 +62,9 @@ func newPlan(r *lb.Route, all []*Endpoint, own string, near []string, now time.T
 	return p
 }
 
-// fittest marks the endpoints that are in the best available condition. Even if
-// that is unhealthy, a request that may fail is better than a certain failure.
-func fittest(all []*Endpoint) (usable []bool, best condition) {
+// bestAvailable marks the endpoints that are in the best available condition. Even
+// if that is unhealthy, a request that may fail is better than a certain failure.
+func bestAvailable(all []*Endpoint) (usable []bool, best condition) {
 	// Each condition is read once, because failing requests change it.
 	conditions := make([]condition, len(all))
 	best = nodeDown
@@ -92,11 +92,11 @@ func (p *plan) hashed(q *Query) (*Endpoint, error) {
 			return e, nil
 		}
 	}
-	return p.another(q.Tried, q.Hash)
+	return p.untried(q.Tried, q.Hash)
 }
 
-// another returns an endpoint that has not been tried.
-func (p *plan) another(tried []*Endpoint, start uint64) (*Endpoint, error) {
+// untried returns an endpoint that has not been tried.
+func (p *plan) untried(tried []*Endpoint, start uint64) (*Endpoint, error) {
 	for i := range uint64(len(p.preferred)) {
 		e := p.preferred[(start+i)%uint64(len(p.preferred))]
 		if !slices.Contains(tried, e) {
@@ -153,7 +153,7 @@ func countsOf(weights []float64) []int {
 	if equal {
 		return counts
 	}
-	length := max(longestSequence, len(weights))
+	length := max(maxSequence, len(weights))
 	rest := make([]float64, len(weights))
 	left := length
 	for i, w := range weights {

@@ -30,12 +30,12 @@ type Port struct {
 	mu        sync.Mutex
 	endpoints map[netip.AddrPort]*Endpoint
 	ejected   int
-	// near is the current order of clusters by RTT.
-	near []string
+	// byRTT is the current order of clusters by RTT.
+	byRTT []string
 	// refreshed is when the plan was last rebuilt for slow start.
 	refreshed time.Time
 
-	keeper
+	valueCache
 }
 
 func newPort(t *Table, r *lb.Route) *Port {
@@ -60,7 +60,7 @@ func (p *Port) put(target *lb.Target, first bool) {
 	e := p.endpoints[addressOf(target.TargetKey)]
 	if e == nil {
 		e = &Endpoint{
-			of: p, address: addressOf(target.TargetKey), removed: make(chan struct{}), reach: new(reachability),
+			port: p, address: addressOf(target.TargetKey), removed: make(chan struct{}), reach: new(reachability),
 		}
 		if !first {
 			e.since = p.table.now()
@@ -98,8 +98,10 @@ func (p *Port) rebuild() {
 	slices.SortFunc(all, func(a, b *Endpoint) int {
 		return cmp.Or(a.realAddress().Compare(b.realAddress()), cmp.Compare(a.Target().ClusterID, b.Target().ClusterID))
 	})
-	p.near = lb.ByRTT(p.near, clustersOf(all), func(cluster string) time.Duration { return p.table.trips[cluster].it })
-	p.plan.Store(newPlan(p.current.Load(), all, p.table.node.Cluster, p.near, p.table.now()))
+	p.byRTT = lb.ByRTT(p.byRTT, clustersOf(all), func(cluster string) time.Duration {
+		return p.table.rtts[cluster].value
+	})
+	p.plan.Store(newPlan(p.current.Load(), all, p.table.node.Cluster, p.byRTT, p.table.now()))
 	if p.ejected > 0 || p.plan.Load().starting {
 		p.needTicks()
 	}
@@ -120,11 +122,11 @@ func (p *Port) needTicks() {
 	}
 }
 
-// settled reports whether time no longer changes anything.
-func (p *Port) settled() bool {
+// isStable reports whether time no longer changes anything.
+func (p *Port) isStable() bool {
 	p.mu.Lock()
 	defer p.mu.Unlock()
-	return p.ejected == 0 && !p.plan.Load().starting && p.budget.tokens.Load() >= leastRetries*token
+	return p.ejected == 0 && !p.plan.Load().starting && p.budget.tokens.Load() >= minRetryRate*token
 }
 
 // tick advances the port's timers, and reports whether the plan needs a rebuild.
@@ -137,7 +139,7 @@ func (p *Port) tick(now time.Time) bool {
 		for _, e := range p.endpoints {
 			if until := e.ejectedUntil.Load(); until != 0 && now.UnixNano() >= until {
 				e.ejectedUntil.Store(0)
-				e.since, e.back = now, now
+				e.since, e.restoredAt = now, now
 				p.ejected--
 				again = true
 			}
@@ -201,5 +203,5 @@ func (p *Port) pick(q *Query) (*Endpoint, error) {
 	if len(q.Tried) == 0 || !slices.Contains(q.Tried, e) {
 		return e, nil
 	}
-	return plan.another(q.Tried, p.next.Load())
+	return plan.untried(q.Tried, p.next.Load())
 }

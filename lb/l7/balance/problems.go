@@ -20,7 +20,8 @@ func (t *Table) Problems() (problems []string) {
 		if h.Unhealthy {
 			why = "fails its health check: " + h.Reason
 		}
-		problems = append(problems, fmt.Sprintf(`service %s has no healthy backend, so requests go to unhealthy ones: %s %s; see "clustermesh l7 stats %s"`,
+		problems = append(problems, fmt.Sprintf(
+			`service %s has no healthy backend, so requests go to unhealthy ones: %s %s; see "clustermesh l7 stats %s"`,
 			p.key, e.address, why, p.key.Service))
 	}
 	return problems

@@ -43,7 +43,7 @@ func (e *Endpoint) ConnectAs(identity uint32, dial func() (net.Conn, error)) (ne
 		return conn, nil
 	}
 	if errors.Is(err, context.Canceled) || isTimeout(err) && !e.timedOut(identity) {
-		err = unwelcome{err}
+		err = clientDialError{err}
 	}
 	return nil, err
 }
@@ -64,7 +64,7 @@ func (r *reachability) set(identity uint32, history reach) {
 // timedOut records a connect timeout, and reports whether it is evidence
 // against the backend rather than against the client.
 func (e *Endpoint) timedOut(identity uint32) bool {
-	r, o, now := e.reach, &e.of.Route().Options, e.of.table.now()
+	r, o, now := e.reach, &e.port.Route().Options, e.port.table.now()
 	r.mu.Lock()
 	defer r.mu.Unlock()
 	history := r.clients[identity]
@@ -91,7 +91,7 @@ func (e *Endpoint) unreachableFor(identity uint32) bool {
 	if r.until.Load() == 0 {
 		return false
 	}
-	now := e.of.table.now()
+	now := e.port.table.now()
 	r.mu.Lock()
 	defer r.mu.Unlock()
 	if now.UnixNano() >= r.until.Load() {

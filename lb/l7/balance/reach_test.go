@@ -34,7 +34,7 @@ func (b *bench) backendsOf(identity uint32) int {
 
 func TestConnectTimeoutsEjectPerIdentity(t *testing.T) {
 	for name, test := range map[string]struct {
-		before, after []uint32 // who connects, and who then times out
+		before, after []uint32 // the identities that connect, and those that then time out
 		friends       int
 	}{
 		"friend never connected": {nil, []uint32{stranger}, 2},
@@ -51,7 +51,8 @@ func TestConnectTimeoutsEjectPerIdentity(t *testing.T) {
 			for _, identity := range test.after {
 				connect(e, identity, 8, os.ErrDeadlineExceeded)
 			}
-			if f, s := b.backendsOf(friend), b.backendsOf(stranger); f != test.friends || s != 1 || e.Health().Ejected != (f == 1) {
+			if f, s := b.backendsOf(friend), b.backendsOf(stranger); f != test.friends || s != 1 ||
+				e.Health().Ejected != (f == 1) {
 				t.Errorf("friend uses %d backends, stranger %d; %+v", f, s, e.Health())
 			}
 			if b.pass(b.options.EjectFor); b.backendsOf(stranger) != 2 {

@@ -7,13 +7,14 @@ import (
 	"causeway/lb"
 )
 
-// overprovisioned is the overprovisioning factor: a level with 72 % healthy
+// overprovisioningFactor is the overprovisioning factor: a level with 72 % healthy
 // endpoints still gets all its requests. The value and the spillover to the next
 // level follow Envoy ("Priority levels" in its load balancing documentation).
-const overprovisioned = 1.4
+const overprovisioningFactor = 1.4
 
-// leastStart is the fraction of its share at which an endpoint begins slow start.
-const leastStart = 0.1
+// minStartFraction is the fraction of its share at which an endpoint begins
+// slow start.
+const minStartFraction = 0.1
 
 // sharesOf returns each endpoint's unnormalized share of the requests, and
 // whether any is in slow start.
@@ -32,13 +33,13 @@ func sharesOf(
 			continue
 		}
 		sum := 0.0
-		for _, i := range g.well {
-			s, more := all[i].started(o.SlowStart, now)
+		for _, i := range g.usable {
+			s, more := all[i].slowStartFraction(o.SlowStart, now)
 			shares[i] = s
 			starting = starting || more
 			sum += s
 		}
-		for _, i := range g.well {
+		for _, i := range g.usable {
 			shares[i] *= g.load / sum
 		}
 	}
@@ -48,8 +49,8 @@ func sharesOf(
 // group is a set of endpoints and their combined share of the requests.
 type group struct {
 	members int
-	// well holds the indexes of the usable endpoints.
-	well   []int
+	// usable holds the indexes of the usable endpoints.
+	usable []int
 	weight float64
 	load   float64
 }
@@ -57,23 +58,23 @@ type group struct {
 func (g *group) add(i int, usable bool) {
 	g.members++
 	if usable {
-		g.well = append(g.well, i)
+		g.usable = append(g.usable, i)
 	}
 }
 
-// able returns the fraction of its requests that the group can serve, at most 1.
-func (g *group) able() float64 {
+// capacity returns the fraction of its requests that the group can serve, at most 1.
+func (g *group) capacity() float64 {
 	if g.members == 0 {
 		return 0
 	}
-	return min(1, overprovisioned*float64(len(g.well))/float64(g.members))
+	return min(1, overprovisioningFactor*float64(len(g.usable))/float64(g.members))
 }
 
 // spill gives each level as much of the remaining load as it can serve.
 func spill(levels []group) []group {
 	left, given := 1.0, 0.0
 	for i := range levels {
-		levels[i].load = min(left, levels[i].able())
+		levels[i].load = min(left, levels[i].capacity())
 		left -= levels[i].load
 		given += levels[i].load
 	}
@@ -141,11 +142,11 @@ func weighted(o *lb.L7Options, all []*Endpoint, usable []bool) []group {
 	}
 	sum := 0.0
 	for i := range groups {
-		groups[i].load = groups[i].weight * groups[i].able()
+		groups[i].load = groups[i].weight * groups[i].capacity()
 		sum += groups[i].load
 	}
 	if sum == 0 {
-		groups[rest].load = groups[rest].able()
+		groups[rest].load = groups[rest].capacity()
 		sum = groups[rest].load
 	}
 	if sum > 0 {

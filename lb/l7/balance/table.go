@@ -18,11 +18,11 @@ type Table struct {
 	mu        sync.RWMutex
 	now       func() time.Time
 	node      state.Self
-	frontends map[netip.AddrPort]held[lb.Frontend]
+	frontends map[netip.AddrPort]versioned[lb.Frontend]
 	services  map[lb.PortKey]*service
-	clients   map[netip.Addr]held[*Pod]
-	// trips holds the clusters' RTTs.
-	trips map[string]held[time.Duration]
+	clients   map[netip.Addr]versioned[*Pod]
+	// rtts holds the clusters' RTTs.
+	rtts map[string]versioned[time.Duration]
 	// generation counts the full syncs that have started. When one completes,
 	// entries of older generations are deleted.
 	generation int
@@ -33,16 +33,16 @@ type Table struct {
 	ticking []*Port
 }
 
-// held is a state entry, with the generation that last set it.
-type held[T any] struct {
-	it         T
+// versioned is a state entry, with the generation that last set it.
+type versioned[T any] struct {
+	value      T
 	generation int
 }
 
 // service holds a port's route and targets, which may arrive in either order.
 type service struct {
-	route   *held[*lb.Route]
-	targets map[netip.AddrPort]held[*lb.Target]
+	route   *versioned[*lb.Route]
+	targets map[netip.AddrPort]versioned[*lb.Target]
 	live    *Port // nil without a route
 }
 
@@ -50,8 +50,8 @@ type service struct {
 func NewTable() *Table {
 	return &Table{
 		now:       time.Now,
-		frontends: map[netip.AddrPort]held[lb.Frontend]{}, services: map[lb.PortKey]*service{},
-		clients: map[netip.Addr]held[*Pod]{}, trips: map[string]held[time.Duration]{},
+		frontends: map[netip.AddrPort]versioned[lb.Frontend]{}, services: map[lb.PortKey]*service{},
+		clients: map[netip.Addr]versioned[*Pod]{}, rtts: map[string]versioned[time.Duration]{},
 		change: make(chan struct{}),
 	}
 }
@@ -62,7 +62,7 @@ func (t *Table) Apply(updates []state.Update) {
 	defer t.mu.Unlock()
 	touched := map[*Port]struct{}{}
 	for i := range updates {
-		t.take(&updates[i], touched)
+		t.applyUpdate(&updates[i], touched)
 	}
 	for p := range touched {
 		p.rebuild()
@@ -71,20 +71,20 @@ func (t *Table) Apply(updates []state.Update) {
 	t.change = make(chan struct{})
 }
 
-// take applies one update, and adds the ports that it changes to touched.
-func (t *Table) take(u *state.Update, touched map[*Port]struct{}) {
+// applyUpdate applies one update, and adds the ports that it changes to touched.
+func (t *Table) applyUpdate(u *state.Update, touched map[*Port]struct{}) {
 	switch {
 	case u.Reset:
 		t.generation++
 	case u.Synced:
-		t.forget(touched)
+		t.pruneStale(touched)
 		t.synced = true
 	case u.Self != nil:
 		t.node = *u.Self
 		t.touchAll(touched)
 	case u.Frontend != nil:
 		t.frontends[netip.AddrPortFrom(u.Frontend.Address,
-			u.Frontend.Port)] = held[lb.Frontend]{*u.Frontend, t.generation}
+			u.Frontend.Port)] = versioned[lb.Frontend]{*u.Frontend, t.generation}
 	case u.FrontendGone != nil:
 		delete(t.frontends, netip.AddrPortFrom(u.FrontendGone.Address, u.FrontendGone.Port))
 	case u.Route != nil:
@@ -96,16 +96,16 @@ func (t *Table) take(u *state.Update, touched map[*Port]struct{}) {
 	case u.TargetGone != nil:
 		t.dropTarget(*u.TargetGone, touched)
 	case u.Client != nil:
-		pod := t.clients[u.Client.Address].it
+		pod := t.clients[u.Client.Address].value
 		if pod == nil || pod.Load().Endpoint != u.Client.Endpoint {
 			pod = new(Pod)
 		}
 		pod.Store(u.Client)
-		t.clients[u.Client.Address] = held[*Pod]{pod, t.generation}
+		t.clients[u.Client.Address] = versioned[*Pod]{pod, t.generation}
 	case u.ClientGone != nil:
 		delete(t.clients, *u.ClientGone)
 	case u.Cluster != nil:
-		t.trips[u.Cluster.Name] = held[time.Duration]{u.Cluster.RTT, t.generation}
+		t.rtts[u.Cluster.Name] = versioned[time.Duration]{u.Cluster.RTT, t.generation}
 		t.touchNearest(touched)
 	}
 }
@@ -113,7 +113,7 @@ func (t *Table) take(u *state.Update, touched map[*Port]struct{}) {
 func (t *Table) service(key lb.PortKey) *service {
 	s := t.services[key]
 	if s == nil {
-		s = &service{targets: map[netip.AddrPort]held[*lb.Target]{}}
+		s = &service{targets: map[netip.AddrPort]versioned[*lb.Target]{}}
 		t.services[key] = s
 	}
 	return s
@@ -121,11 +121,11 @@ func (t *Table) service(key lb.PortKey) *service {
 
 func (t *Table) putRoute(r *lb.Route, touched map[*Port]struct{}) {
 	s := t.service(r.Port)
-	s.route = &held[*lb.Route]{r, t.generation}
+	s.route = &versioned[*lb.Route]{r, t.generation}
 	if s.live == nil {
 		s.live = newPort(t, r)
 		for _, target := range s.targets {
-			s.live.put(target.it, !t.synced)
+			s.live.put(target.value, !t.synced)
 		}
 	}
 	s.live.current.Store(r)
@@ -141,12 +141,12 @@ func (t *Table) dropRoute(key lb.PortKey) {
 	}
 	close(s.live.gone)
 	s.route, s.live = nil, nil
-	t.tidy(key, s)
+	t.dropIfEmpty(key, s)
 }
 
 func (t *Table) putTarget(target *lb.Target, touched map[*Port]struct{}) {
 	s := t.service(target.Port)
-	s.targets[addressOf(target.TargetKey)] = held[*lb.Target]{target, t.generation}
+	s.targets[addressOf(target.TargetKey)] = versioned[*lb.Target]{target, t.generation}
 	if s.live != nil {
 		s.live.put(target, !t.synced)
 		touched[s.live] = struct{}{}
@@ -163,33 +163,33 @@ func (t *Table) dropTarget(key lb.TargetKey, touched map[*Port]struct{}) {
 		s.live.drop(key)
 		touched[s.live] = struct{}{}
 	}
-	t.tidy(key.Port, s)
+	t.dropIfEmpty(key.Port, s)
 }
 
-func (t *Table) tidy(key lb.PortKey, s *service) {
+func (t *Table) dropIfEmpty(key lb.PortKey, s *service) {
 	if s.route == nil && len(s.targets) == 0 {
 		delete(t.services, key)
 	}
 }
 
-// forget deletes the entries that the completed sync did not include.
-func (t *Table) forget(touched map[*Port]struct{}) {
+// pruneStale deletes the entries that the completed sync did not include.
+func (t *Table) pruneStale(touched map[*Port]struct{}) {
 	for key, s := range t.services {
 		for _, target := range s.targets {
 			if target.generation != t.generation {
-				t.dropTarget(target.it.TargetKey, touched)
+				t.dropTarget(target.value.TargetKey, touched)
 			}
 		}
 		if s.route != nil && s.route.generation != t.generation {
 			t.dropRoute(key)
 		}
 	}
-	forgetOld(t.frontends, t.generation)
-	forgetOld(t.clients, t.generation)
-	forgetOld(t.trips, t.generation)
+	deleteStale(t.frontends, t.generation)
+	deleteStale(t.clients, t.generation)
+	deleteStale(t.rtts, t.generation)
 }
 
-func forgetOld[K comparable, V any](m map[K]held[V], generation int) {
+func deleteStale[K comparable, V any](m map[K]versioned[V], generation int) {
 	for k, v := range m {
 		if v.generation != generation {
 			delete(m, k)
@@ -208,7 +208,7 @@ func (t *Table) touchAll(touched map[*Port]struct{}) {
 // touchNearest marks the ports that depend on RTTs.
 func (t *Table) touchNearest(touched map[*Port]struct{}) {
 	for _, s := range t.services {
-		if s.live != nil && s.route.it.Options.Affinity == lb.AffinityNearest {
+		if s.live != nil && s.route.value.Options.Affinity == lb.AffinityNearest {
 			touched[s.live] = struct{}{}
 		}
 	}
@@ -228,7 +228,7 @@ func (t *Table) Tick(now time.Time) {
 			t.mu.RUnlock()
 		}
 		// Cleared first, so that a change during the check adds the port again.
-		if p.ticking.Store(false); !p.settled() {
+		if p.ticking.Store(false); !p.isStable() {
 			p.needTicks()
 		}
 	}
@@ -242,7 +242,7 @@ func (t *Table) Frontend(a netip.AddrPort) (*Port, bool) {
 	if !ok {
 		return nil, false
 	}
-	s := t.services[f.it.ServicePort]
+	s := t.services[f.value.ServicePort]
 	if s == nil || s.live == nil {
 		return nil, false
 	}
@@ -273,7 +273,7 @@ func (t *Table) portsWith(wanted func(*lb.Route) bool) []*Port {
 	defer t.mu.RUnlock()
 	var list []*Port
 	for _, s := range t.services {
-		if s.live != nil && wanted(s.route.it) {
+		if s.live != nil && wanted(s.route.value) {
 			list = append(list, s.live)
 		}
 	}
@@ -301,7 +301,7 @@ func (t *Table) Client(a netip.Addr) state.Client {
 	t.mu.RLock()
 	defer t.mu.RUnlock()
 	if c, ok := t.clients[a]; ok {
-		return *c.it.Load()
+		return *c.value.Load()
 	}
 	return state.Client{Address: a, Identity: t.node.HostIdentity}
 }
@@ -314,5 +314,5 @@ type Pod = atomic.Pointer[state.Client]
 func (t *Table) Pod(a netip.Addr) *Pod {
 	t.mu.RLock()
 	defer t.mu.RUnlock()
-	return t.clients[a].it
+	return t.clients[a].value
 }

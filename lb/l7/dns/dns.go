@@ -23,10 +23,10 @@ const (
 	// Grace is how long an address stays allowed after its TTL expires, because
 	// many clients cache it longer.
 	Grace = time.Hour
-	// longestTTL is the maximum TTL that resolvers accept (RFC 8767, 4).
-	longestTTL = 7 * 24 * time.Hour
-	// patience is the response timeout. Clients have retried by then.
-	patience = 10 * time.Second
+	// maxTTL is the maximum TTL that resolvers accept (RFC 8767, 4).
+	maxTTL = 7 * 24 * time.Hour
+	// responseTimeout is the response timeout. Clients have retried by then.
+	responseTimeout = 10 * time.Second
 )
 
 // Proxy is a node's DNS proxy.
@@ -38,10 +38,10 @@ type Proxy struct {
 	// Records gets every query with its response. It may be nil.
 	Records *proxyrecord.Buffer
 
-	working sync.WaitGroup
+	tasks   sync.WaitGroup
 	mu      sync.Mutex
 	sockets map[netip.Addr]*net.UDPConn
-	waiting map[netip.Addr]int // queries, by pod
+	pending map[netip.Addr]int // queries, by pod
 	closed  bool
 }
 
@@ -53,9 +53,9 @@ type verdict interface {
 	Admit(name string, addresses []netip.Addr, lasting time.Duration) error
 }
 
-// judge reports whether a query may be forwarded. For a denied query it also
+// checkQuery reports whether a query may be forwarded. For a denied query it also
 // returns the response, if there is one.
-func judge(v verdict, query []byte) (allowed bool, refusal []byte) {
+func checkQuery(v verdict, query []byte) (allowed bool, refusal []byte) {
 	var m dns.Msg
 	var said policy.Said
 	readable := m.Unpack(query) == nil && !m.Response
@@ -71,12 +71,12 @@ func judge(v verdict, query []byte) (allowed bool, refusal []byte) {
 	return false, refusal
 }
 
-// learn admits the addresses of a response, and returns the response for the
+// admitResponse admits the addresses of a response, and returns the response for the
 // client.
-func (p *Proxy) learn(v verdict, answer []byte) []byte {
+func (p *Proxy) admitResponse(v verdict, response []byte) []byte {
 	var m dns.Msg
-	if m.Unpack(answer) != nil || !m.Response || len(m.Question) != 1 {
-		return answer
+	if m.Unpack(response) != nil || !m.Response || len(m.Question) != 1 {
+		return response
 	}
 	var addresses []netip.Addr
 	var ttl time.Duration
@@ -87,7 +87,7 @@ func (p *Proxy) learn(v verdict, answer []byte) []byte {
 			}
 		}
 	}
-	if err := v.Admit(m.Question[0].Name, addresses, min(ttl, longestTTL)+Grace); err != nil {
+	if err := v.Admit(m.Question[0].Name, addresses, min(ttl, maxTTL)+Grace); err != nil {
 		p.Log.Warn("failed to allow the addresses of a DNS name", "name", m.Question[0].Name, "error", err)
 	}
 	if m.Compress = true; withoutECH(&m) && v.HasServerNames() {
@@ -95,7 +95,7 @@ func (p *Proxy) learn(v verdict, answer []byte) []byte {
 			return packed
 		}
 	}
-	return answer
+	return response
 }
 
 func addressesOf(record dns.RR) (all []net.IP) {

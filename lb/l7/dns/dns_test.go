@@ -12,7 +12,7 @@ import (
 	"causeway/policy"
 )
 
-// onlyGood allows names in one zone, and notes what is admitted.
+// onlyGood allows names in one zone, and records the admitted addresses.
 type onlyGood struct{ admitted string }
 
 func (*onlyGood) Refused()             {}
@@ -49,8 +49,10 @@ func packed(t testing.TB, names []string, records ...string) []byte {
 func TestAnswersAreAdmitted(t *testing.T) {
 	var v onlyGood
 	var got dns.Msg
-	answer := packed(t, []string{"a.good.example."}, "cdn. 60 AAAA 2001:db8::1", "cdn. 5 HTTPS 1 . alpn=h2 ipv4hint=192.0.2.1 ech=AAAA")
-	if err := got.Unpack(new(Proxy).learn(&v, answer)); err != nil || strings.Contains(got.String(), "ech") || !strings.Contains(got.String(), "alpn") {
+	response := packed(t, []string{"a.good.example."}, "cdn. 60 AAAA 2001:db8::1",
+		"cdn. 5 HTTPS 1 . alpn=h2 ipv4hint=192.0.2.1 ech=AAAA")
+	if err := got.Unpack(new(Proxy).admitResponse(&v, response)); err != nil || strings.Contains(got.String(), "ech") ||
+		!strings.Contains(got.String(), "alpn") {
 		t.Errorf("the client gets %v, %v", &got, err)
 	}
 	if want := "a.good.example.[2001:db8::1 192.0.2.1] 1h1m0s"; v.admitted != want {
@@ -58,16 +60,19 @@ func TestAnswersAreAdmitted(t *testing.T) {
 	}
 }
 
-// No message gets to a server that asks it about another zone.
+// No query for another zone is forwarded.
 func FuzzMessages(f *testing.F) {
-	for _, names := range [][]string{{"a.good.example."}, {"a.bad.example."}, {"a.good.example.", "a.bad.example."}, {`a\.good.example.`}, nil} {
+	for _, names := range [][]string{
+		{"a.good.example."}, {"a.bad.example."}, {"a.good.example.", "a.bad.example."}, {`a\.good.example.`}, nil,
+	} {
 		f.Add(packed(f, names))
 		f.Add(packed(f, names, "a. 5 A 192.0.2.1"))
 	}
 	f.Fuzz(func(t *testing.T, message []byte) {
-		new(Proxy).learn(new(onlyGood), message)
+		new(Proxy).admitResponse(new(onlyGood), message)
 		var m dns.Msg
-		if allowed, _ := judge(new(onlyGood), message); allowed && (m.Unpack(message) != nil || len(m.Question) != 1 || !dns.IsSubDomain("good.example.", m.Question[0].Name)) {
+		if allowed, _ := checkQuery(new(onlyGood), message); allowed && (m.Unpack(message) != nil ||
+			len(m.Question) != 1 || !dns.IsSubDomain("good.example.", m.Question[0].Name)) {
 			t.Errorf("this is passed on: %v", &m)
 		}
 	})

@@ -61,10 +61,14 @@ func check(t *testing.T, err error) {
 }
 
 func newFixture(t *testing.T) *fixture {
-	p := &policy.Policy{Tier: policy.Network, Specs: []policy.Spec{{Isolates: [2]bool{policy.Egress: true}, Rules: []policy.Rule{
-		{Peers: []policy.Peer{{Any: true}}, L7: &policy.L7{DNS: []policy.Pattern{"*.good.example", "cart.shop.svc.cluster.local"}}},
-		{Peers: []policy.Peer{{Name: "api.good.example"}}},
-	}}}}
+	p := &policy.Policy{Tier: policy.Network, Specs: []policy.Spec{{
+		Isolates: [2]bool{policy.Egress: true}, Rules: []policy.Rule{
+			{
+				Peers: []policy.Peer{{Any: true}},
+				L7:    &policy.L7{DNS: []policy.Pattern{"*.good.example", "cart.shop.svc.cluster.local"}},
+			},
+			{Peers: []policy.Peer{{Name: "api.good.example"}}},
+		}}}}
 	f := &fixture{set: policy.Compile([]*policy.Policy{p}, &policy.End{Kind: policy.Pod}, nil)}
 	f.Log = slog.New(slog.DiscardHandler)
 	f.Gate = gate.New(func(string) (gate.Kernel, error) { return f, nil }, f.Log)
@@ -122,7 +126,8 @@ func TestQueriesOverUDP(t *testing.T) {
 		var response []byte
 		before := f.admitted.Load()
 		f.serve(t.Context(), packed(t, []string{name}), podAddress, podAddress.Addr(), func(wire []byte) {
-			if response = append(response, wire...); strings.EqualFold(name, "api.good.example.") && f.admitted.Load() == before {
+			if response = append(response, wire...); strings.EqualFold(name, "api.good.example.") &&
+				f.admitted.Load() == before {
 				t.Error("the pod gets an address before it may connect to it")
 			}
 		})
@@ -139,10 +144,10 @@ func TestPipelinedQueriesOverTCP(t *testing.T) {
 	near.SetDeadline(time.Now().Add(time.Minute))
 	defer f.Close()
 	defer near.Close()
-	f.working.Go(func() {
+	f.tasks.Go(func() {
 		f.ServeTCP(t.Context(), far, podAddress, f.Gate.Detour(podAddress, podAddress.Addr(), policy.TCP))
 	})
-	f.working.Go(func() {
+	f.tasks.Go(func() {
 		for name := range rcodes {
 			(&dns.Conn{Conn: near}).WriteMsg(new(dns.Msg).SetQuestion(name, dns.TypeA))
 		}
@@ -156,9 +161,11 @@ func TestPipelinedQueriesOverTCP(t *testing.T) {
 }
 
 func TestAddressesExpireAfterTheirTTL(t *testing.T) {
-	for ttl, want := range map[string]time.Duration{"0": time.Hour, "300": 65 * time.Minute, "4294967295": 169 * time.Hour} {
+	for ttl, want := range map[string]time.Duration{
+		"0": time.Hour, "300": 65 * time.Minute, "4294967295": 169 * time.Hour,
+	} {
 		var v onlyGood
-		new(Proxy).learn(&v, packed(t, []string{"a.good.example."}, "a.good.example. "+ttl+" A 192.0.2.1"))
+		new(Proxy).admitResponse(&v, packed(t, []string{"a.good.example."}, "a.good.example. "+ttl+" A 192.0.2.1"))
 		if !strings.HasSuffix(v.admitted, " "+want.String()) {
 			t.Errorf("TTL %s: admitted %s, want for %s", ttl, v.admitted, want)
 		}

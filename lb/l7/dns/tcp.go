@@ -25,11 +25,11 @@ func (p *Proxy) ServeTCP(ctx context.Context, conn net.Conn, from netip.AddrPort
 		defer close(answered)
 		defer conn.Close()
 		for {
-			answer, err := server.ReadMsgHeader(nil)
+			response, err := server.ReadMsgHeader(nil)
 			if err == nil {
 				v := pass.Verdict(from)
-				p.record(v, from, answer, false)
-				_, err = client.Write(p.learn(v, answer))
+				p.record(v, from, response, false)
+				_, err = client.Write(p.admitResponse(v, response))
 			}
 			if err != nil {
 				return
@@ -42,7 +42,7 @@ func (p *Proxy) ServeTCP(ctx context.Context, conn net.Conn, from netip.AddrPort
 			break
 		}
 		v := pass.Verdict(from)
-		if allowed, refusal := judge(v, query); allowed {
+		if allowed, refusal := checkQuery(v, query); allowed {
 			_, err = server.Write(query)
 		} else if p.recordDenial(v, from, query, refusal); refusal != nil {
 			_, err = client.Write(refusal)
@@ -51,6 +51,6 @@ func (p *Proxy) ServeTCP(ctx context.Context, conn net.Conn, from netip.AddrPort
 	if half, ok := onward.(*net.TCPConn); ok {
 		half.CloseWrite()
 	}
-	onward.SetReadDeadline(time.Now().Add(patience))
+	onward.SetReadDeadline(time.Now().Add(responseTimeout))
 	<-answered
 }

@@ -19,11 +19,11 @@ import (
 )
 
 const (
-	// mostWaiting limits one pod's pending queries. Further ones are dropped,
+	// maxPending limits one pod's pending queries. Further ones are dropped,
 	// as by any server.
-	mostWaiting = 256
-	// lastQueries is how long a closing proxy keeps reading queued queries.
-	lastQueries = 200 * time.Millisecond
+	maxPending = 256
+	// drainTime is how long a closing proxy keeps reading queued queries.
+	drainTime = 200 * time.Millisecond
 )
 
 // Listen starts accepting queries on the node's pod network addresses. It is
@@ -32,7 +32,7 @@ func (p *Proxy) Listen(ctx context.Context, addresses []netip.Addr) error {
 	p.mu.Lock()
 	defer p.mu.Unlock()
 	if p.sockets == nil {
-		p.sockets, p.waiting = map[netip.Addr]*net.UDPConn{}, map[netip.Addr]int{}
+		p.sockets, p.pending = map[netip.Addr]*net.UDPConn{}, map[netip.Addr]int{}
 	}
 	for _, a := range addresses {
 		if p.sockets[a] != nil || p.closed {
@@ -45,7 +45,7 @@ func (p *Proxy) Listen(ctx context.Context, addresses []netip.Addr) error {
 		}
 		socket := conn.(*net.UDPConn)
 		p.sockets[a] = socket
-		p.working.Go(func() { p.read(ctx, socket, a) })
+		p.tasks.Go(func() { p.read(ctx, socket, a) })
 	}
 	return nil
 }
@@ -71,22 +71,22 @@ func (p *Proxy) read(ctx context.Context, socket *net.UDPConn, at netip.Addr) {
 			continue
 		}
 		query := bytes.Clone(buffer[:n])
-		p.working.Go(func() {
+		p.tasks.Go(func() {
 			defer p.count(from.Addr(), -1)
-			p.serve(ctx, query, from, at, func(answer []byte) { _, _ = socket.WriteToUDPAddrPort(answer, from) })
+			p.serve(ctx, query, from, at, func(reply []byte) { _, _ = socket.WriteToUDPAddrPort(reply, from) })
 		})
 	}
 }
 
-// count adjusts a pod's pending queries, unless that would exceed mostWaiting.
+// count adjusts a pod's pending queries, unless that would exceed maxPending.
 func (p *Proxy) count(pod netip.Addr, more int) bool {
 	p.mu.Lock()
 	defer p.mu.Unlock()
-	if p.waiting[pod]+more > mostWaiting {
+	if p.pending[pod]+more > maxPending {
 		return false
 	}
-	if p.waiting[pod] += more; p.waiting[pod] == 0 {
-		delete(p.waiting, pod)
+	if p.pending[pod] += more; p.pending[pod] == 0 {
+		delete(p.pending, pod)
 	}
 	return true
 }
@@ -94,12 +94,12 @@ func (p *Proxy) count(pod netip.Addr, more int) bool {
 var buffers = sync.Pool{New: func() any { return new([dns.MaxMsgSize]byte) }}
 
 // serve forwards one query. If the server does not respond, neither does the proxy.
-func (p *Proxy) serve(ctx context.Context, query []byte, from netip.AddrPort, at netip.Addr, answer func([]byte)) {
+func (p *Proxy) serve(ctx context.Context, query []byte, from netip.AddrPort, at netip.Addr, reply func([]byte)) {
 	v := p.Gate.Detour(from, at, policy.UDP).Verdict(from)
-	if allowed, refusal := judge(v, query); !allowed {
+	if allowed, refusal := checkQuery(v, query); !allowed {
 		p.recordDenial(v, from, query, refusal)
 		if refusal != nil {
-			answer(refusal)
+			reply(refusal)
 		}
 		return
 	}
@@ -110,7 +110,7 @@ func (p *Proxy) serve(ctx context.Context, query []byte, from netip.AddrPort, at
 		return
 	}
 	defer server.Close()
-	server.SetDeadline(time.Now().Add(patience))
+	server.SetDeadline(time.Now().Add(responseTimeout))
 	buffer := buffers.Get().(*[dns.MaxMsgSize]byte)
 	defer buffers.Put(buffer)
 	for _, err = server.Write(query); err == nil; {
@@ -118,10 +118,10 @@ func (p *Proxy) serve(ctx context.Context, query []byte, from netip.AddrPort, at
 		if n, err = server.Read(buffer[:]); err == nil {
 			if sameID := n >= 2 && bytes.HasPrefix(query, buffer[:2]); sameID {
 				p.record(v, from, buffer[:n], false)
-				answer(p.learn(v, buffer[:n]))
+				reply(p.admitResponse(v, buffer[:n]))
 				return
 			}
-			answer(buffer[:n]) // The client discards a wrong ID.
+			reply(buffer[:n]) // The client discards a wrong ID.
 		}
 	}
 	p.record(v, from, query, false)
@@ -142,8 +142,8 @@ func (p *Proxy) Close() {
 				}
 			})
 		}
-		socket.SetReadDeadline(time.Now().Add(lastQueries))
+		socket.SetReadDeadline(time.Now().Add(drainTime))
 		defer socket.Close()
 	}
-	p.working.Wait()
+	p.tasks.Wait()
 }

@@ -23,28 +23,29 @@ import (
 type Kernel interface {
 	Detour(from netip.AddrPort, at netip.Addr, protocol policy.Protocol) (policy.Sighting, error)
 	Standing(*policy.Sighting) (policy.Standing, error)
-	Admit(pod, address netip.Addr, peers []policy.ID, lasting time.Duration) error
+	Admit(pod, address netip.Addr, peers []policy.ID, ttl time.Duration) error
 	Deny(policy.Sighting, policy.Denial) error
 }
 
 // answerCache is a Kernel that keeps DNS answers for rules that are added later.
 type answerCache interface {
-	RecordAnswer(pod netip.Addr, name string, addresses []netip.Addr, lasting time.Duration) error
+	RecordAnswer(pod netip.Addr, name string, addresses []netip.Addr, ttl time.Duration) error
 }
 
 // Gate holds a proxy's policy state. It is safe for concurrent use.
 type Gate struct {
 	open func(dir string) (Kernel, error)
 	log  *slog.Logger
-	// inUse: some pod of the node has a policy. era ends verdicts when it counts up.
+	// inUse is set if any pod on the node has a policy. Incrementing epoch
+	// invalidates the cached verdicts.
 	inUse atomic.Bool
-	era   atomic.Uint64
+	epoch atomic.Uint64
 
 	mu      sync.Mutex
 	dir     string
 	kernel  Kernel
 	sets    map[policy.ID]*policy.Set
-	stale   map[policy.ID]*policy.Set // not told again since the last Reset
+	stale   map[policy.ID]*policy.Set // not resent since the last Reset
 	changed chan struct{}
 }
 
@@ -80,7 +81,7 @@ func (g *Gate) Apply(updates []state.Update) {
 }
 
 // Tick invalidates all cached verdicts. Call it about ten times per second.
-func (g *Gate) Tick() { g.era.Add(1) }
+func (g *Gate) Tick() { g.epoch.Add(1) }
 
 // InUse reports whether any pod on the node has a policy.
 func (g *Gate) InUse() bool { return g.inUse.Load() }
@@ -110,10 +111,11 @@ func (g *Gate) maps() (Kernel, error) {
 	return kernel, err
 }
 
-// setWait is how long a set is waited for: the kernel may have it before the proxy does.
+// setWait limits the wait for a set, which the kernel may have before the proxy
+// does.
 const setWait = 2 * time.Second
 
-// noRules is the set of pods that have none.
+// noRules is the set of a pod without policies.
 var noRules = &policy.Set{}
 
 func (g *Gate) set(id policy.ID) (*policy.Set, error) {

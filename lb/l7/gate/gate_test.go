@@ -51,7 +51,9 @@ func (k *fakeKernel) Deny(_ policy.Sighting, how policy.Denial) error {
 
 // egress compiles a default-deny policy with some rules.
 func egress(rules ...policy.Rule) *policy.Set {
-	p := &policy.Policy{Tier: policy.Network, Specs: []policy.Spec{{Isolates: [2]bool{policy.Egress: true}, Rules: rules}}}
+	p := &policy.Policy{
+		Tier: policy.Network, Specs: []policy.Spec{{Isolates: [2]bool{policy.Egress: true}, Rules: rules}},
+	}
 	return policy.Compile([]*policy.Policy{p}, &policy.End{Kind: policy.Pod}, nil)
 }
 
@@ -81,7 +83,9 @@ func TestAllowAndDeny(t *testing.T) {
 	port := func(n uint16) policy.Rule {
 		return policy.Rule{Peers: anybody, Ports: []policy.Port{{Protocol: policy.TCP, First: n, Last: n}}}
 	}
-	http := policy.Rule{Peers: anybody, L7: &policy.L7{HTTP: []policy.HTTP{{Headers: []policy.Header{{Name: "token"}}}}}}
+	http := policy.Rule{
+		Peers: anybody, L7: &policy.L7{HTTP: []policy.HTTP{{Headers: []policy.Header{{Name: "token"}}}}},
+	}
 	tls := policy.Rule{Peers: anybody, L7: &policy.L7{ServerNames: []policy.Pattern{"*.example"}}}
 	for name, c := range map[string]struct {
 		rules   rules
@@ -110,7 +114,8 @@ func TestAllowAndDeny(t *testing.T) {
 		}
 		g, k := newGate(noRules, egress(c.rules...))
 		pass = g.Service(client)
-		if pass.ServerName = c.sni; !pass.Allows(backend, c.request) || slices.Contains(k.denials, policy.WouldRefuse) == c.want {
+		if pass.ServerName = c.sni; !pass.Allows(backend, c.request) ||
+			slices.Contains(k.denials, policy.WouldRefuse) == c.want {
 			t.Errorf("%s in audit mode: denied, or wrongly counted as %v", name, k.denials)
 		}
 	}
@@ -195,7 +200,9 @@ func (r forPath) Path() []byte { return []byte(r.path) }
 
 func TestOutcomesAreKeptForRecords(t *testing.T) {
 	only := func(header string) *policy.Set {
-		return egress(policy.Rule{Peers: anybody, L7: &policy.L7{HTTP: []policy.HTTP{{Headers: []policy.Header{{Name: header}}}}}})
+		return egress(policy.Rule{
+			Peers: anybody, L7: &policy.L7{HTTP: []policy.HTTP{{Headers: []policy.Header{{Name: header}}}}},
+		})
 	}
 	g, _ := newGate(noRules, only("token"))
 	pass := g.Service(client)

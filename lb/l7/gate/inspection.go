@@ -23,19 +23,21 @@ func (v *Verdict) PassesOtherProtocols() bool {
 
 // Rewrites reports whether a plaintext request may need to be changed or encrypted.
 func (v *Verdict) Rewrites() bool {
-	return slices.ContainsFunc(v.Rules(), func(l *policy.L7) bool { return l.Inspection != nil && !l.Inspection.Terminates() })
+	return slices.ContainsFunc(v.Rules(), func(l *policy.L7) bool {
+		return l.Inspection != nil && !l.Inspection.Terminates()
+	})
 }
 
 // Permits is Allows without counting.
-func (v *Verdict) Permits(said *policy.Said) bool { return v.enforced.Allows(said) }
+func (v *Verdict) Permits(traffic *policy.Said) bool { return v.enforced.Allows(traffic) }
 
-// Decide is Allows for a caller that carries out the result.
-func (p *Pass) Decide(backend netip.AddrPort, said *policy.Said) (policy.Rewrite, bool) {
+// Decide is like Allows, but also returns the rewrite that the caller must apply.
+func (p *Pass) Decide(backend netip.AddrPort, traffic *policy.Said) (policy.Rewrite, bool) {
 	v := p.Verdict(backend)
-	allowed, audited := v.decide(said)
+	allowed, audited := v.decide(traffic)
 	if !allowed {
 		return policy.Rewrite{}, false
 	}
-	p.noteAudit(said.Request, audited)
-	return v.enforced.Rewrite(said), true
+	p.noteAudit(traffic.Request, audited)
+	return v.enforced.Rewrite(traffic), true
 }

@@ -9,8 +9,8 @@ import (
 	"causeway/policy"
 )
 
-// outcomes keeps a connection's denials and audits until its requests have
-// finished and are recorded, when their headers are gone.
+// outcomes keeps a connection's denials and audits until its requests are
+// recorded. By then their headers are no longer available.
 type outcomes struct {
 	mu     sync.Mutex
 	denied netip.AddrPort

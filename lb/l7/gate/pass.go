@@ -15,7 +15,8 @@ import (
 // Pass evaluates policy for one connection. It is safe for concurrent use.
 type Pass struct {
 	gate *Gate
-	// from is where the connection comes from. If a policy has led it here, at is where to.
+	// from is the connection's source. at is the address that a policy
+	// redirected it to, if any.
 	from     netip.AddrPort
 	at       netip.Addr
 	protocol policy.Protocol
@@ -28,7 +29,7 @@ type Pass struct {
 	TLS    bool
 
 	mu       sync.Mutex
-	era      uint64
+	epoch    uint64
 	verdicts map[netip.AddrPort]*Verdict
 	// outcomes is nil until something is denied or audited.
 	outcomes atomic.Pointer[outcomes]
@@ -55,24 +56,25 @@ type Verdict struct {
 	gate              *Gate
 }
 
-var open = &Verdict{enforced: policy.Permit{Allowed: true}, audited: policy.Permit{Allowed: true}}
+var allowAll = &Verdict{enforced: policy.Permit{Allowed: true}, audited: policy.Permit{Allowed: true}}
 
 // Verdict returns the decision for a backend. It denies traffic if policy
 // cannot be evaluated.
 func (p *Pass) Verdict(backend netip.AddrPort) *Verdict {
 	if !p.gate.InUse() && !p.at.IsValid() {
-		return open
+		return allowAll
 	}
 	p.mu.Lock()
 	defer p.mu.Unlock()
-	if era := p.gate.era.Load(); era != p.era || p.verdicts == nil {
-		p.era, p.verdicts = era, map[netip.AddrPort]*Verdict{}
+	if epoch := p.gate.epoch.Load(); epoch != p.epoch || p.verdicts == nil {
+		p.epoch, p.verdicts = epoch, map[netip.AddrPort]*Verdict{}
 	}
 	v := p.verdicts[backend]
 	if v == nil {
 		var err error
-		if v, err = p.judge(backend); err != nil {
-			p.gate.log.Debug("denied a connection because its policy could not be evaluated", "client", p.from, "error", err)
+		if v, err = p.evaluate(backend); err != nil {
+			p.gate.log.Debug("denied a connection because its policy could not be evaluated",
+				"client", p.from, "error", err)
 			v = &Verdict{}
 		}
 		p.verdicts[backend] = v
@@ -80,8 +82,10 @@ func (p *Pass) Verdict(backend netip.AddrPort) *Verdict {
 	return v
 }
 
-func (p *Pass) judge(backend netip.AddrPort) (v *Verdict, err error) {
-	v = &Verdict{gate: p.gate, Sighting: policy.Sighting{Direction: policy.Egress, Pod: p.from.Addr(), Peer: backend.Addr(), Protocol: p.protocol, Port: backend.Port()}}
+func (p *Pass) evaluate(backend netip.AddrPort) (v *Verdict, err error) {
+	v = &Verdict{gate: p.gate, Sighting: policy.Sighting{
+		Direction: policy.Egress, Pod: p.from.Addr(), Peer: backend.Addr(), Protocol: p.protocol, Port: backend.Port(),
+	}}
 	if p.OfNode {
 		v.PodIdentity = identity.Host
 	}
@@ -103,7 +107,7 @@ func (p *Pass) judge(backend netip.AddrPort) (v *Verdict, err error) {
 	}
 	audited, err := p.gate.set(s.Audited)
 	if err != nil {
-		audited = noRules // It must change nothing.
+		audited = noRules // An audited policy must not affect traffic.
 	}
 	v.sets = []*policy.Set{enforced, audited}
 	v.enforced = enforced.Judge(v.Direction, s.Peers, v.Protocol, v.Port, s.Authenticated)
@@ -115,7 +119,7 @@ func (p *Pass) judge(backend netip.AddrPort) (v *Verdict, err error) {
 // connection instead.
 func (p *Pass) Allows(backend netip.AddrPort, r policy.Request) bool {
 	v := p.Verdict(backend)
-	if v == open {
+	if v == allowAll {
 		return true
 	}
 	allowed, audited := v.decide(&policy.Said{Request: r, ServerName: p.ServerName, TLS: p.TLS})
@@ -131,26 +135,28 @@ func (p *Pass) Refused(backend netip.AddrPort) {
 	p.noteDenial(backend)
 }
 
-// Allows reports whether policy allows said. It also counts traffic that a
-// policy in audit mode would deny.
-func (v *Verdict) Allows(said *policy.Said) bool {
-	allowed, _ := v.decide(said)
+// Allows reports whether policy allows the traffic. It also counts traffic that
+// a policy in audit mode would deny.
+func (v *Verdict) Allows(traffic *policy.Said) bool {
+	allowed, _ := v.decide(traffic)
 	return allowed
 }
 
-func (v *Verdict) decide(said *policy.Said) (allowed, audited bool) {
-	allowed = v.enforced.Allows(said)
-	if audited = allowed && v.WouldDeny(said); audited {
+func (v *Verdict) decide(traffic *policy.Said) (allowed, audited bool) {
+	allowed = v.enforced.Allows(traffic)
+	if audited = allowed && v.WouldDeny(traffic); audited {
 		v.count(policy.WouldRefuse)
 	}
 	return allowed, audited
 }
 
-// WouldDeny reports whether the policies deny said if those in audit mode count.
-func (v *Verdict) WouldDeny(said *policy.Said) bool {
+// WouldDeny reports whether the traffic would be denied if the policies in
+// audit mode were enforced.
+func (v *Verdict) WouldDeny(traffic *policy.Said) bool {
 	// If they were enforced, the proxy would terminate TLS and rewrite requests.
-	enforcing := *said
-	if enforcing.Rewrites = true; said.Stage == policy.Untouched && said.Request == nil && said.ServerName != "" {
+	enforcing := *traffic
+	if enforcing.Rewrites = true; traffic.Stage == policy.Untouched && traffic.Request == nil &&
+		traffic.ServerName != "" {
 		enforcing.Stage = policy.Hello
 	}
 	return !v.audited.Allows(&enforcing)
@@ -161,7 +167,7 @@ func (v *Verdict) Refused() { v.count(policy.Refused) }
 
 func (v *Verdict) count(how policy.Denial) {
 	if v.kernel != nil {
-		_ = v.kernel.Deny(v.Sighting, how) // It is only a count.
+		_ = v.kernel.Deny(v.Sighting, how) // A failure loses only a counter increment.
 	}
 }
 
@@ -182,18 +188,19 @@ func (v *Verdict) HasServerNames() bool {
 
 // Admit temporarily allows the pod to reach addresses, to the extent that its
 // FQDN rules allow name.
-func (v *Verdict) Admit(name string, addresses []netip.Addr, lasting time.Duration) (err error) {
+func (v *Verdict) Admit(name string, addresses []netip.Addr, ttl time.Duration) (err error) {
 	sets := v.sets
 	if cache, ok := v.kernel.(answerCache); ok && v.enforced.DNS && len(addresses) > 0 {
 		// The agent changes a pod's sets and then reads the cache. With the opposite
 		// order here, one of the two matches this answer against the new rules.
-		err = cache.RecordAnswer(v.Pod, name, addresses, lasting)
+		err = cache.RecordAnswer(v.Pod, name, addresses, ttl)
 		sets = v.withCurrentSets()
 	}
 	var peers []policy.ID
 	for _, set := range sets {
 		for id, pattern := range set.Names {
-			// What an audited rule alone lets be seen opens nothing.
+			// If only an audited rule redirected the query, it must not open
+			// addresses for the enforced set's names.
 			if pattern.Matches(name) && (v.enforced.DNS || v.sets[0].Names[id] == "") {
 				peers = append(peers, id)
 			}
@@ -203,7 +210,7 @@ func (v *Verdict) Admit(name string, addresses []netip.Addr, lasting time.Durati
 		return err
 	}
 	for _, a := range addresses {
-		err = errors.Join(err, v.kernel.Admit(v.Pod, a, peers, lasting))
+		err = errors.Join(err, v.kernel.Admit(v.Pod, a, peers, ttl))
 	}
 	return err
 }

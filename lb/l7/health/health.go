@@ -20,21 +20,21 @@ import (
 )
 
 const (
-	// failuresToSick consecutive failures mark a healthy backend unhealthy. A
+	// unhealthyThreshold consecutive failures mark a healthy backend unhealthy. A
 	// backend that has never passed is marked at its first failure. One success
 	// restores it.
-	failuresToSick = 2
+	unhealthyThreshold = 2
 	// jitter varies the interval by this fraction in both directions, so that a
 	// mesh's nodes do not all check a backend at once.
 	jitter = 0.1
-	// slower is the number of intervals between checks of a quarantined
+	// quarantineFactor is the number of intervals between checks of a quarantined
 	// backend, which gets no traffic anyway.
-	slower = 5
+	quarantineFactor = 5
 	// rediscover is how many intervals pass between full checks of a port that
 	// follows another, in case it has started to serve the check.
 	rediscover = 30
-	// atOnce limits concurrent checks.
-	atOnce = 256
+	// maxConcurrent limits concurrent checks.
+	maxConcurrent = 256
 )
 
 // Dial connects to a backend.
@@ -44,7 +44,7 @@ type Dial func(ctx context.Context, e *balance.Endpoint) (net.Conn, error)
 // canceled.
 func Run(ctx context.Context, table *balance.Table, dial Dial, log *slog.Logger) {
 	r := &runner{
-		dial: dial, log: log, slots: make(chan struct{}, atOnce), checked: map[*balance.Endpoint]struct{}{},
+		dial: dial, log: log, slots: make(chan struct{}, maxConcurrent), checked: map[*balance.Endpoint]struct{}{},
 		pods: map[podKey]*pod{},
 	}
 	defer r.tasks.Wait()
@@ -115,11 +115,11 @@ func (r *runner) watch(ctx context.Context, d *pod, p *probe) (unwanted bool) {
 		if failures++; err == nil || follows {
 			failures, ever = 0, true
 		}
-		if failures == 0 || failures >= failuresToSick || !ever {
+		if failures == 0 || failures >= unhealthyThreshold || !ever {
 			r.report(d, p, check, err)
 		}
-		for i := 0; i == 0 || i < slower && e.Target().Quarantined; i++ {
-			if !wait(ctx, e, pause(check.Interval)) {
+		for i := 0; i == 0 || i < quarantineFactor && e.Target().Quarantined; i++ {
+			if !wait(ctx, e, jittered(check.Interval)) {
 				return false
 			}
 		}
@@ -173,7 +173,7 @@ func (r *runner) check(ctx context.Context, e *balance.Endpoint, check lb.Health
 		}
 		defer second.Close()
 		retryErr = checkHTTP(ctx, second, e, check.Path, true)
-		if retryErr != nil && kindOf(err) == reportedSick {
+		if retryErr != nil && kindOf(err) == reportedUnhealthy {
 			return err
 		}
 		return retryErr
@@ -183,7 +183,7 @@ func (r *runner) check(ctx context.Context, e *balance.Endpoint, check lb.Health
 	return nil // A TCP check only needs the connection.
 }
 
-func pause(interval time.Duration) time.Duration {
+func jittered(interval time.Duration) time.Duration {
 	return time.Duration(float64(interval) * (1 - jitter + 2*jitter*rand.Float64()))
 }
 

@@ -37,10 +37,14 @@ func route(check lb.HealthCheck) state.Update {
 
 func target(address string) *lb.Target {
 	a := netip.MustParseAddrPort(address)
-	return &lb.Target{TargetKey: lb.TargetKey{Port: web, Address: a.Addr(), Number: a.Port()}, Cluster: "east", ClusterID: 1, Node: "node1"}
+	return &lb.Target{
+		TargetKey: lb.TargetKey{Port: web, Address: a.Addr(), Number: a.Port()}, Cluster: "east", ClusterID: 1,
+		Node: "node1",
+	}
 }
 
-// watched runs checks of one backend until the test ends, and returns its endpoint and the table.
+// watched runs health checks on one backend until the test ends, and returns
+// its endpoint and the table.
 func watched(t *testing.T, check lb.HealthCheck, address string) (*balance.Endpoint, *balance.Table) {
 	t.Helper()
 	table := balance.NewTable()
@@ -85,24 +89,24 @@ func TestHTTP(t *testing.T) {
 	if reason := e.Health().Reason; reason != "GET /healthz: status 500" {
 		t.Error(reason)
 	}
-	// Who wants no checks any more has no sick backends.
+	// Disabling checks makes the backends healthy.
 	table.Apply([]state.Update{route(lb.HealthCheck{})})
 	testenv.Eventually(t, "the end of checks", func() bool { return !e.Health().Unhealthy })
-	// And who wants them again, has.
+	// Enabling them again marks the backend unhealthy.
 	table.Apply([]state.Update{route(lb.HealthCheck{Kind: lb.HealthHTTP, Path: "/healthz"})})
 	testenv.Eventually(t, "a sick backend again", func() bool { return e.Health().Unhealthy })
-	// What is removed is not asked any more.
+	// A removed backend is no longer checked.
 	table.Apply([]state.Update{{TargetGone: &e.Target().TargetKey}})
 	<-e.Removed()
 }
 
-// TestChecksAreWantedAgainAsTheyEnd holds a check between its end and its clean-up.
+// The test pauses a checker between its end and its cleanup.
 func TestChecksAreWantedAgainAsTheyEnd(t *testing.T) {
 	check := route(lb.HealthCheck{Kind: lb.HealthTCP})
 	table := balance.NewTable()
 	table.Apply([]state.Update{check, {Target: target("127.0.0.1:80")}})
 	port := table.Ports()[0]
-	sick := func() bool { return port.Endpoints()[0].Health().Unhealthy }
+	unhealthy := func() bool { return port.Endpoints()[0].Health().Unhealthy }
 	r := &runner{
 		pods: map[podKey]*pod{},
 		dial: func(context.Context, *balance.Endpoint) (net.Conn, error) { return nil, net.ErrClosed },
@@ -110,18 +114,18 @@ func TestChecksAreWantedAgainAsTheyEnd(t *testing.T) {
 	}
 	t.Cleanup(r.tasks.Wait)
 	r.begin(t.Context(), port)
-	testenv.Eventually(t, "a sick backend", sick)
+	testenv.Eventually(t, "a sick backend", unhealthy)
 	func() {
 		r.mu.Lock()
 		defer r.mu.Unlock()
 		table.Apply([]state.Update{route(lb.HealthCheck{})})
-		testenv.Eventually(t, "the end of checks", func() bool { return !sick() })
+		testenv.Eventually(t, "the end of checks", func() bool { return !unhealthy() })
 		table.Apply([]state.Update{check})
 	}()
-	testenv.Eventually(t, "a sick backend again", sick)
+	testenv.Eventually(t, "a sick backend again", unhealthy)
 }
 
-// TestHTTPOfHTTP2Alone: its port's appProtocol says that clients have to speak HTTP/2.
+// The port's appProtocol requires HTTP/2.
 func TestHTTPOfHTTP2Alone(t *testing.T) {
 	var status atomic.Int64
 	status.Store(http.StatusOK)
@@ -154,15 +158,23 @@ func TestGRPC(t *testing.T) {
 	defer server.Stop()
 	says.SetServingStatus("shop.Cart", healthpb.HealthCheckResponse_SERVING)
 	e, _ := watched(t, lb.HealthCheck{Kind: lb.HealthGRPC, Service: "shop.Cart"}, l.Addr().String())
-	for _, step := range []healthpb.HealthCheckResponse_ServingStatus{healthpb.HealthCheckResponse_NOT_SERVING, healthpb.HealthCheckResponse_SERVING} {
+	for _, step := range []healthpb.HealthCheckResponse_ServingStatus{
+		healthpb.HealthCheckResponse_NOT_SERVING, healthpb.HealthCheckResponse_SERVING,
+	} {
 		says.SetServingStatus("shop.Cart", step)
-		testenv.Eventually(t, step.String(), func() bool { return e.Health().Unhealthy == (step != healthpb.HealthCheckResponse_SERVING) })
+		testenv.Eventually(t, step.String(), func() bool {
+			return e.Health().Unhealthy == (step != healthpb.HealthCheckResponse_SERVING)
+		})
 	}
 	other, _ := watched(t, lb.HealthCheck{Kind: lb.HealthGRPC, Service: "shop.Unknown"}, l.Addr().String())
-	testenv.Eventually(t, "an unknown service", func() bool { return strings.Contains(other.Health().Reason, `gRPC status "5"`) })
+	testenv.Eventually(t, "an unknown service", func() bool {
+		return strings.Contains(other.Health().Reason, `gRPC status "5"`)
+	})
 	all, _ := watched(t, lb.HealthCheck{Kind: lb.HealthGRPC}, l.Addr().String())
 	says.SetServingStatus("", healthpb.HealthCheckResponse_NOT_SERVING)
-	testenv.Eventually(t, "a server as a whole", func() bool { return strings.HasSuffix(all.Health().Reason, "NOT_SERVING") })
+	testenv.Eventually(t, "a server as a whole", func() bool {
+		return strings.HasSuffix(all.Health().Reason, "NOT_SERVING")
+	})
 }
 
 func TestTCP(t *testing.T) {
@@ -177,7 +189,9 @@ func TestTCP(t *testing.T) {
 	}
 	conn.Close()
 	l.Close()
-	testenv.Eventually(t, "a closed port", func() bool { return strings.Contains(e.Health().Reason, "connection refused") })
+	testenv.Eventually(t, "a closed port", func() bool {
+		return strings.Contains(e.Health().Reason, "connection refused")
+	})
 	if l, err = net.Listen("tcp", l.Addr().String()); err != nil {
 		t.Fatal(err)
 	}
@@ -188,7 +202,7 @@ func TestTCP(t *testing.T) {
 func FuzzHealthAnswer(f *testing.F) {
 	f.Add([]byte{0, 0, 0, 0, 2, 8, 1})
 	f.Add([]byte{0, 0, 0, 0, 2, 8, 0x80})
-	f.Fuzz(func(t *testing.T, body []byte) { healthAnswer(body) })
+	f.Fuzz(func(t *testing.T, body []byte) { parseHealthResponse(body) })
 }
 
 func TestMain(m *testing.M) { goleak.VerifyTestMain(m) }

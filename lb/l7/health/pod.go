@@ -16,10 +16,10 @@ import (
 type failureKind int
 
 const (
-	inconclusive  failureKind = iota // no connection
-	reportedSick                     // the port serves the check: 503, NOT_SERVING
-	notServed                        // it may not: 404, or no valid response
-	wrongProtocol                    // it cannot: a gRPC server was sent a GET
+	inconclusive      failureKind = iota // no connection
+	reportedUnhealthy                    // the port serves the check: 503, NOT_SERVING
+	notServed                            // it may not: 404, or no valid response
+	wrongProtocol                        // it cannot: a gRPC server was sent a GET
 )
 
 // checkError is a failed check of a known kind.
@@ -111,7 +111,7 @@ func (r *runner) report(d *pod, p *probe, check lb.HealthCheck, err error) {
 		p.endpoint.SetHealthy(true, "")
 		return
 	}
-	if err == nil || kindOf(err) == reportedSick {
+	if err == nil || kindOf(err) == reportedUnhealthy {
 		servedBy(p.endpoint.Port()).Store(check)
 	}
 	for _, each := range d.probes {

@@ -80,7 +80,9 @@ func TestPortsFollowThePodsHealth(t *testing.T) {
 			other := addPort(table, check, test.app, otherAddress)
 			for range 2 {
 				setHealthy(false)
-				testenv.Eventually(t, "unhealthy with the pod", func() bool { return strings.HasPrefix(other.Health().Reason, "port http: ") })
+				testenv.Eventually(t, "unhealthy with the pod", func() bool {
+					return strings.HasPrefix(other.Health().Reason, "port http: ")
+				})
 				setHealthy(true)
 				testenv.Eventually(t, "healthy with the pod", func() bool { return !other.Health().Unhealthy })
 			}

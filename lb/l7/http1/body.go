@@ -8,26 +8,26 @@ import (
 	"causeway/lb/l7/balance"
 )
 
-// maxInforming limits the 1xx responses to one request per second. There is no
+// maxInterim limits the 1xx responses to one request per second. There is no
 // limit on the total: a long operation may keep sending 102 Processing.
-const maxInforming = 64
+const maxInterim = 64
 
-// passInforming forwards 1xx responses, and waits for the final one.
-func (x *transfer) passInforming(u *upstream) error {
+// forwardInterim forwards 1xx responses, and waits for the final one.
+func (x *transfer) forwardInterim(u *upstream) error {
 	var window time.Time
 	continued := x.continued // by an earlier attempt
-	for n := 0; x.ans.status < 200 && x.ans.status != http.StatusSwitchingProtocols; n++ {
+	for n := 0; x.resp.status < 200 && x.resp.status != http.StatusSwitchingProtocols; n++ {
 		if now := time.Now(); now.Sub(window) >= time.Second {
 			window, n = now, 0
 		}
-		if n == maxInforming {
+		if n == maxInterim {
 			return badStatus
 		}
-		if is100 := x.ans.status == http.StatusContinue; x.req.minor == 1 && !(is100 && continued) {
+		if is100 := x.resp.status == http.StatusContinue; x.req.minor == 1 && !(is100 && continued) {
 			x.continued = x.continued || is100
 			request := x.out
 			x.out = nil // It may have to be sent again.
-			x.writeAnswer(nil)
+			x.writeResponse(nil)
 			_, err := x.c.write(x.out.bytes())
 			x.out.release()
 			x.out = request
@@ -35,107 +35,108 @@ func (x *transfer) passInforming(u *upstream) error {
 				return errClientGone
 			}
 		}
-		x.ans.skipInforming()
+		x.resp.skipInterim()
 		if err := u.next(); err != nil {
 			return err
 		}
 	}
-	if x.ans.status == http.StatusSwitchingProtocols && (!x.req.asksUpgrade() || x.ans.upgrade == nil) {
+	if x.resp.status == http.StatusSwitchingProtocols && (!x.req.forwardsUpgrade() || x.resp.upgrade == nil) {
 		return badSwitch
 	}
 	return nil
 }
 
-// pass forwards the response whose headers have been parsed, and returns the
-// outcome.
-func (x *transfer) pass(e *balance.Endpoint, u *upstream) balance.Outcome {
-	if x.ans.status == http.StatusSwitchingProtocols {
+// forwardResponse forwards the response whose headers have been parsed, and
+// returns the outcome.
+func (x *transfer) forwardResponse(e *balance.Endpoint, u *upstream) balance.Outcome {
+	if x.resp.status == http.StatusSwitchingProtocols {
 		return x.switchProtocols(u)
 	}
 	c := x.c
-	part, err := x.ans.beginBody(&x.req.head)
+	part, err := x.resp.beginBody(&x.req.head)
 	if err != nil {
-		c.arm(time.Time{}, boundTry)
-		c.use(nil)
+		c.arm(time.Time{}, scopeBackend)
+		c.setUpstream(nil)
 		u.close()
-		x.local(malformed.status, malformed.text)
+		x.fail(malformed.status, malformed.text)
 		return balance.Failure
 	}
-	x.settleUpload()
-	if x.req.closing || x.req.minor == 0 && !x.req.keepAlive || x.ans.toEnd || x.ans.blankName ||
-		x.uploading() || c.leaving() {
+	x.awaitUpload()
+	if x.req.closing || x.req.minor == 0 && !x.req.keepAlive || x.resp.closeDelimited || x.resp.spaceInName ||
+		x.uploading() || c.shouldClose() {
 		c.closing = true
 	}
-	last := x.ans.lastOn(u)
+	last := x.resp.isLastOn(u)
 	if last && u.owner != nil {
 		c.closing = true // The client learns that it has to log in again.
 	}
-	x.record.Status = x.ans.status
-	x.answering()
-	x.armBody(boundBoth)
+	x.record.Status = x.resp.status
+	x.markResponding()
+	x.armBody(scopeBoth)
 	if _, err := c.write(x.withHead(part)); err != nil {
-		return x.broken(u, errClientGone)
+		return x.abortResponse(u, errClientGone)
 	}
-	if !x.ans.bodyDone() {
+	if !x.resp.bodyDone() {
 		u.phase = phaseBody
-		x.ans.releaseBuffer()
+		x.resp.releaseBuffer()
 		if err := u.run(); err != nil {
-			return x.broken(u, err)
+			return x.abortResponse(u, err)
 		}
 	}
-	x.record.Out = x.ans.bodyBytes()
-	c.arm(time.Time{}, boundTry)
-	c.use(nil)
-	if x.ans.surplus || x.ans.toEnd || last || !x.uploaded() || u.left != present {
+	x.record.Out = x.resp.bodyBytes()
+	c.arm(time.Time{}, scopeBackend)
+	c.setUpstream(nil)
+	if x.resp.surplus || x.resp.closeDelimited || last || !x.uploaded() || u.clientState != peerOpen {
 		u.close()
 	} else {
-		u.keep(e, time.Now(), c.env.Limits.UpstreamIdle)
+		u.returnToPool(e, time.Now(), c.env.Limits.UpstreamIdle)
 	}
-	return x.ans.outcome()
+	return x.resp.outcome()
 }
 
-// withHead returns the head for the client, followed by part, which is where the body
-// begins in x.ans.buf. If it fits, the head replaces the backend's, whose fields are
-// then no longer valid.
+// withHead returns the head for the client, followed by part, which is where
+// the body begins in x.resp.buf. If it fits, the head replaces the backend's,
+// whose fields are then no longer valid.
 func (x *transfer) withHead(part []byte) []byte {
-	x.writeAnswer(nil)
-	body := x.ans.buf.r + x.ans.size
+	x.writeResponse(nil)
+	body := x.resp.buf.r + x.resp.size
 	start := body - x.out.len()
 	if start < 0 {
 		x.out = x.out.add(part)
 		return x.out.bytes()
 	}
-	copy(x.ans.buf.b[start:], x.out.bytes())
-	return x.ans.buf.b[start : body+len(part)]
+	copy(x.resp.buf.b[start:], x.out.bytes())
+	return x.resp.buf.b[start : body+len(part)]
 }
 
-// broken ends a response that has started and cannot be completed.
-func (x *transfer) broken(u *upstream, err error) balance.Outcome {
+// abortResponse ends a response that has started and cannot be completed.
+func (x *transfer) abortResponse(u *upstream, err error) balance.Outcome {
 	c := x.c
-	x.record.Out = x.ans.bodyBytes()
-	late := c.timedOut()
+	x.record.Out = x.resp.bodyBytes()
+	expired := c.timedOut()
 	x.up.awaitIfClosed(err)
 	p, gone := x.up.clientError()
-	if err == errClientGone || p != nil || gone || u.left != present || x.ans.toEnd || c.ctx.Err() != nil {
-		c.cutOff()
+	if err == errClientGone || p != nil || gone || u.clientState != peerOpen || x.resp.closeDelimited ||
+		c.ctx.Err() != nil {
+		c.abort()
 	} else {
 		// The framing shows the client that the response is truncated. A reset
 		// could discard data that it has not read yet.
 		c.closing = true
 	}
-	c.use(nil)
+	c.setUpstream(nil)
 	u.close()
 	switch {
 	case c.ctx.Err() != nil:
 		x.record.Local = "proxy ends"
 		return balance.Neutral
-	case late:
+	case expired:
 		x.record.Local = "body timeout"
 		if err == errClientGone {
 			return balance.Neutral
 		}
 		return balance.Failure
-	case err == errClientGone, p != nil, gone, u.left != present:
+	case err == errClientGone, p != nil, gone, u.clientState != peerOpen:
 		x.record.Local = "client gone"
 		return balance.Neutral
 	}
@@ -153,30 +154,30 @@ func (u *upstream) copyBody(fd uintptr) bool {
 	if c.env.Limits.Buffer > 0 {
 		size = c.env.Limits.Buffer
 	}
-	if !x.ans.chunked && !x.ans.toEnd {
-		size = int(min(int64(size), x.ans.left))
+	if !x.resp.chunked && !x.resp.closeDelimited {
+		size = int(min(int64(size), x.resp.remaining))
 	}
 	b := takeBuffer(size)
 	defer b.release()
 	for {
 		into := b.b[:min(size, len(b.b))]
-		if !x.ans.chunked && !x.ans.toEnd {
-			into = into[:min(int64(len(into)), x.ans.left)]
+		if !x.resp.chunked && !x.resp.closeDelimited {
+			into = into[:min(int64(len(into)), x.resp.remaining)]
 		}
 		n, err := u.tryRead(fd, into)
 		switch {
 		case err == errAgain:
 			return false
-		case err == io.EOF && x.ans.toEnd && !x.ans.chunked:
+		case err == io.EOF && x.resp.closeDelimited && !x.resp.chunked:
 			return true
 		case err == io.EOF:
-			u.err = errEarly
+			u.err = errClosedEarly
 			return true
 		case err != nil:
 			u.err = err
 			return true
 		}
-		taken, kept, p := x.ans.take(into[:n])
+		taken, kept, p := x.resp.take(into[:n])
 		if _, err := c.write(into[:kept]); err != nil {
 			u.err = errClientGone
 			return true
@@ -186,14 +187,14 @@ func (u *upstream) copyBody(fd uintptr) bool {
 			return true
 		}
 		c.extend(&x.deadlines)
-		if x.ans.bodyDone() {
-			x.ans.surplus = taken < n
+		if x.resp.bodyDone() {
+			x.resp.surplus = taken < n
 			return true
 		}
 	}
 }
 
 // armBody sets the earlier of the idle deadline and the request's deadline.
-func (x *transfer) armBody(b bound) {
+func (x *transfer) armBody(b ioScope) {
 	x.c.arm(x.deadlines.forBody(), b)
 }

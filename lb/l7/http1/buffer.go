@@ -4,10 +4,10 @@ import "sync"
 
 // Buffers come in a few sizes and are pooled, so an idle connection holds none.
 const (
-	smallBuffer   = 8 << 10
-	answerBuffer  = 8 << 10
-	bodyBuffer    = 64 << 10
-	bufferClasses = 8
+	smallBuffer    = 8 << 10
+	responseBuffer = 8 << 10
+	bodyBuffer     = 64 << 10
+	bufferClasses  = 8
 )
 
 var (
@@ -41,7 +41,7 @@ const headroom = 512
 // response of up to 64 KiB takes one read and one write. A second write would cost
 // another pass through the TCP stack, and wake the client twice.
 func takeResponseBuffer() *buffer {
-	b := takeFrom(&responseBuffers, answerBuffer+bodyBuffer)
+	b := takeFrom(&responseBuffers, responseBuffer+bodyBuffer)
 	b.r, b.w = headroom, headroom
 	return b
 }

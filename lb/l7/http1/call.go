@@ -23,8 +23,8 @@ type Call struct {
 	u *upstream
 	e *balance.Endpoint
 
-	informed time.Time // when the current second of 1xx responses began
-	informs  int
+	interimSince time.Time // when the current second of 1xx responses began
+	interimCount int
 
 	part    []byte // of the body, not yet returned
 	body    *buffer
@@ -49,7 +49,7 @@ type Destination struct {
 // Connect takes a pooled connection, or opens one.
 func Connect(ctx context.Context, env *exchange.Env, client *exchange.Client, to Destination) (*Call, error) {
 	d := dialer{ctx: ctx, env: env, client: client, tls: to.TLS}
-	u, err := d.acquire(to.Endpoint, to.Pin, to.Fresh, time.Now().Add(longestWait))
+	u, err := d.acquire(to.Endpoint, to.Pin, to.Fresh, time.Now().Add(maxConnectionWait))
 	if err != nil {
 		return nil, err
 	}
@@ -92,26 +92,26 @@ func (c *Call) Ask(request []byte, head bool, sent func()) error {
 	if c.x.afterSend = sent; head {
 		c.x.req.method = []byte(http.MethodHead)
 	}
-	return c.begin(c.u.ask(&c.x, request))
+	return c.begin(c.u.roundTrip(&c.x, request))
 }
 
 // Next reads the headers of the response that follows a 1xx.
 func (c *Call) Next() error {
-	if now := time.Now(); now.Sub(c.informed) >= time.Second {
-		c.informed, c.informs = now, 0
+	if now := time.Now(); now.Sub(c.interimSince) >= time.Second {
+		c.interimSince, c.interimCount = now, 0
 	}
-	if c.informs++; c.informs == maxInforming {
+	if c.interimCount++; c.interimCount == maxInterim {
 		return badStatus
 	}
-	c.x.ans.skipInforming()
+	c.x.resp.skipInterim()
 	return c.begin(c.u.next())
 }
 
 func (c *Call) begin(err error) error {
-	if err != nil || c.x.ans.status < http.StatusOK {
+	if err != nil || c.x.resp.status < http.StatusOK {
 		return err
 	}
-	part, p := c.x.ans.beginBody(&c.x.req.head)
+	part, p := c.x.resp.beginBody(&c.x.req.head)
 	if p != nil {
 		return p
 	}
@@ -120,17 +120,17 @@ func (c *Call) begin(err error) error {
 }
 
 // Status returns the status of the current response.
-func (c *Call) Status() int { return c.x.ans.status }
+func (c *Call) Status() int { return c.x.resp.status }
 
 // Fields yields the response's end-to-end headers.
 func (c *Call) Fields(yield func(name, value []byte) bool) {
-	h := &c.x.ans
+	h := &c.x.resp
 	h.each(h.status >= http.StatusOK && h.status != http.StatusNoContent, yield)
 }
 
 // Trailers yields the trailers of a complete response.
 func (c *Call) Trailers(yield func(name, value []byte) bool) {
-	if t := c.x.ans.down.trailer; len(t) > len("\r\n") {
+	if t := c.x.resp.coding.trailer; len(t) > len("\r\n") {
 		var h head
 		h.reset(t)
 		h.parseFields(0) // They have been checked.
@@ -153,12 +153,12 @@ func (h *head) each(length bool, yield func(name, value []byte) bool) {
 // Body returns the bytes of the body that the last read has brought, and whether
 // they complete the response. They are valid until Release.
 func (c *Call) Body() (part []byte, done bool) {
-	return c.part, c.readErr == io.EOF || c.x.ans.bodyDone()
+	return c.part, c.readErr == io.EOF || c.x.resp.bodyDone()
 }
 
 // Release frees the buffers that hold the headers and the body read so far.
 func (c *Call) Release() {
-	c.x.ans.releaseBuffer()
+	c.x.resp.releaseBuffer()
 	c.body.release()
 	c.body, c.part = nil, nil
 }
@@ -182,11 +182,11 @@ func (c *Call) readBody(fd uintptr) bool {
 	case err == errAgain:
 		c.Release()
 		return false
-	case err == io.EOF && (!x.ans.toEnd || x.ans.chunked):
-		err = errEarly
+	case err == io.EOF && (!x.resp.closeDelimited || x.resp.chunked):
+		err = errClosedEarly
 	case err == nil:
-		taken, kept, p := x.ans.take(c.body.b[:n])
-		if c.part, x.ans.surplus = c.body.b[:kept], taken < n; p != nil {
+		taken, kept, p := x.resp.take(c.body.b[:n])
+		if c.part, x.resp.surplus = c.body.b[:kept], taken < n; p != nil {
 			err = p
 		}
 	}
@@ -215,15 +215,15 @@ const (
 // Fault classifies an error of Ask, Next or Read.
 func (c *Call) Fault(err error) Fault {
 	u := c.u
-	began := c.x.ans.status != 0 || c.x.ans.buf != nil && c.x.ans.buf.len() > 0
+	started := c.x.resp.status != 0 || c.x.resp.buf != nil && c.x.resp.buf.len() > 0
 	switch {
 	case failureOf(err) == malformed:
 		return Malformed
-	case errors.Is(err, errStale), u.used && u.sent == 0:
+	case errors.Is(err, errStale), u.reused && u.sent == 0:
 		return Unsent
-	case u.used && !began:
+	case u.reused && !started:
 		return Stale
-	case u.Encrypted() && !began:
+	case u.Encrypted() && !started:
 		return Rejected
 	}
 	return Lost
@@ -237,17 +237,18 @@ func (c *Call) Close(reuse bool) {
 	if unused := u.x == nil; unused {
 		u.x = x
 	} else {
-		reuse = reuse && x.ans.status >= http.StatusOK && x.ans.bodyDone() && !x.ans.surplus && !x.ans.lastOn(u) &&
+		reuse = reuse && x.resp.status >= http.StatusOK && x.resp.bodyDone() && !x.resp.surplus &&
+			!x.resp.isLastOn(u) &&
 			u.sent == len(u.request)
 	}
 	if reuse {
-		u.keep(c.e, time.Now(), c.c.env.Limits.UpstreamIdle)
+		u.returnToPool(c.e, time.Now(), c.c.env.Limits.UpstreamIdle)
 	} else {
 		u.close()
 	}
 	c.Release()
 	x.clear()
-	c.c.env, c.u, c.e, c.readErr, c.informed = nil, nil, nil, nil, time.Time{}
+	c.c.env, c.u, c.e, c.readErr, c.interimSince = nil, nil, nil, nil, time.Time{}
 	calls.Put(c)
 }
 

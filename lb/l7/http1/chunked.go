@@ -16,15 +16,15 @@ const (
 )
 
 var (
-	badChunk   = &problem{http.StatusBadRequest, "malformed chunk"}
-	badTrailer = &problem{http.StatusBadRequest, "malformed trailer"}
+	badChunk   = &protocolError{http.StatusBadRequest, "malformed chunk"}
+	badTrailer = &protocolError{http.StatusBadRequest, "malformed trailer"}
 )
 
 type chunkState uint8
 
 const (
 	chunkSize  chunkState = iota
-	chunkBlank            // whitespace after the size, which is dropped
+	chunkSpace            // whitespace after the size, which is dropped
 	chunkExtension
 	chunkSizeLF
 	chunkData
@@ -37,15 +37,15 @@ const (
 // chunked is the parser state of a chunked body. The zero value is the start of
 // a body.
 type chunked struct {
-	state   chunkState
-	digits  int
-	extra   int
-	left    int64 // of a chunk
-	data    int64 // bytes of data so far, without the coding
-	trailer []byte
-	// blanks allows whitespace after a chunk's size (RFC 9112, 7.1.1). It is
+	state     chunkState
+	digits    int
+	extra     int
+	remaining int64 // of a chunk
+	data      int64 // bytes of data so far, without the coding
+	trailer   []byte
+	// allowSpace allows whitespace after a chunk's size (RFC 9112, 7.1.1). It is
 	// not forwarded.
-	blanks bool
+	allowSpace bool
 	// strip removes the framing. feed moves the bytes to forward to the start
 	// of its input, and sets kept to their number.
 	strip bool
@@ -61,11 +61,11 @@ func (c *chunked) done() bool { return c.state == chunkDone }
 
 // feed validates the next bytes, and returns how many belong to the body: all
 // of them, unless the body ends first.
-func (c *chunked) feed(p []byte) (n int, err *problem) {
+func (c *chunked) feed(p []byte) (n int, err *protocolError) {
 	c.kept = 0
 	for n < len(p) && c.state != chunkDone {
 		if c.state == chunkData {
-			part := int(min(c.left, int64(len(p)-n)))
+			part := int(min(c.remaining, int64(len(p)-n)))
 			c.mirror.Mirror(p[n : n+part])
 			if c.kept < n {
 				copy(p[c.kept:], p[n:n+part])
@@ -73,7 +73,7 @@ func (c *chunked) feed(p []byte) (n int, err *problem) {
 			c.kept += part
 			n += part
 			c.data += int64(part)
-			if c.left -= int64(part); c.left == 0 {
+			if c.remaining -= int64(part); c.remaining == 0 {
 				c.state = chunkDataCR
 			}
 			continue
@@ -81,7 +81,7 @@ func (c *chunked) feed(p []byte) (n int, err *problem) {
 		if err := c.next(p[n]); err != nil {
 			return n, err
 		}
-		if !c.strip && c.state != chunkBlank {
+		if !c.strip && c.state != chunkSpace {
 			if c.kept < n {
 				p[c.kept] = p[n]
 			}
@@ -93,24 +93,24 @@ func (c *chunked) feed(p []byte) (n int, err *problem) {
 }
 
 // next consumes one byte of framing.
-func (c *chunked) next(b byte) *problem {
+func (c *chunked) next(b byte) *protocolError {
 	switch c.state {
 	case chunkSize:
 		digit, ok := hex(b)
 		switch {
 		case ok && c.digits < maxDigits:
-			c.left = c.left<<4 | digit
+			c.remaining = c.remaining<<4 | digit
 			c.digits++
 		case b == '\r' && c.digits > 0:
 			c.state = chunkSizeLF
 		case b == ';' && c.digits > 0:
 			c.state, c.extra = chunkExtension, 0
-		case (b == ' ' || b == '\t') && c.digits > 0 && c.blanks:
-			c.state, c.extra = chunkBlank, 0
+		case (b == ' ' || b == '\t') && c.digits > 0 && c.allowSpace:
+			c.state, c.extra = chunkSpace, 0
 		default:
 			return badChunk
 		}
-	case chunkBlank:
+	case chunkSpace:
 		c.extra++
 		switch {
 		case c.extra > maxExtension:
@@ -135,7 +135,7 @@ func (c *chunked) next(b byte) *problem {
 		switch {
 		case b != '\n':
 			return badChunk
-		case c.left == 0:
+		case c.remaining == 0:
 			c.state = chunkTrailer
 		default:
 			c.state = chunkData
@@ -169,12 +169,12 @@ func hex(b byte) (int64, bool) {
 }
 
 // nextOfTrailer collects the trailer's lines, and checks each when it is complete.
-func (c *chunked) nextOfTrailer(b byte) *problem {
+func (c *chunked) nextOfTrailer(b byte) *protocolError {
 	c.trailer = append(c.trailer, b)
 	t := c.trailer
 	switch {
 	case len(t) > maxTrailer:
-		return largeHead
+		return headersTooLarge
 	case b != '\n':
 		if len(t) >= 2 && t[len(t)-2] == '\r' {
 			return badLineEnd

@@ -21,13 +21,13 @@ func (d *deadlines) within(timeout time.Duration) time.Time {
 	return sooner(d.earliest(), time.Now().Add(timeout))
 }
 
-// longestWait limits the wait for a backend that is at its connection limit.
-const longestWait = 5 * time.Minute
+// maxConnectionWait limits the wait for a backend that is at its connection limit.
+const maxConnectionWait = 5 * time.Minute
 
 // forConnection returns the deadline for getting a backend connection.
 func (d *deadlines) forConnection() time.Time {
 	if d.try <= 0 {
-		return d.within(longestWait)
+		return d.within(maxConnectionWait)
 	}
 	return d.within(d.try)
 }

@@ -12,7 +12,8 @@ import (
 	"causeway/lb/l7/exchange"
 )
 
-// parse reads a request as the engine does: its head, and its body without the coding. Ok: it is one, and all there.
+// parse reads a request's head and decoded body as the engine does. ok means
+// that it is valid and complete.
 func parse(b []byte) (h *head, body []byte, ok bool) {
 	end, p := findHead(b, 0)
 	if p != nil || end <= 4 {
@@ -40,10 +41,12 @@ func parseBody(h *head, rest []byte) (body []byte, ok bool) {
 	return rest[:n], true
 }
 
-// FuzzRequest: what the engine takes for a request, net/http takes for the same. It is the stricter one, except that
-//   - it forgives one empty line before a request (RFC 9112, 2.2),
-//   - it does not look into targets further than for what may be in them ("/%zz"), nor into an absolute target's port,
-//   - net/http gives up on chunks that are mostly not data.
+// FuzzRequest checks that net/http parses every request that the engine accepts
+// in the same way. The engine is stricter, except that:
+//   - it ignores one empty line before a request (RFC 9112, 2.2),
+//   - it checks only a target's characters (so "/%zz" passes), and not an
+//     absolute target's port,
+//   - net/http rejects chunks that are mostly overhead.
 func FuzzRequest(f *testing.F) {
 	for _, test := range refused {
 		if len(test.request) < 2000 {
@@ -70,7 +73,8 @@ func FuzzRequest(f *testing.F) {
 			}
 			t.Fatalf("net/http refuses %q: %v", b, err)
 		}
-		if r.Method != string(h.method) || r.Host != string(h.host) || h.authority == nil && r.RequestURI != string(h.target) {
+		if r.Method != string(h.method) || r.Host != string(h.host) ||
+			h.authority == nil && r.RequestURI != string(h.target) {
 			t.Fatalf("net/http reads %s %s of %s in %q", r.Method, r.RequestURI, r.Host, b)
 		}
 		if h.chunked != (len(r.TransferEncoding) == 1) || !h.chunked && r.ContentLength != max(h.length, 0) {
@@ -83,20 +87,21 @@ func FuzzRequest(f *testing.F) {
 		if err != nil || !bytes.Equal(got, body) {
 			t.Fatalf("net/http reads the body of %q as %q instead of %q, %v", b, got, body, err)
 		}
-		// What is sent on is read the same way again, by both.
+		// Both must parse the forwarded request in the same way.
 		checkWritten(t, h, b)
 	})
 }
 
-// checkWritten writes a request as a backend is sent it, and reads it again.
+// checkWritten encodes a request for a backend, and parses it again.
 func checkWritten(t *testing.T, h *head, b []byte) {
-	x := &transfer{c: &conn{client: &exchange.Client{}}, req: request{in: takeBuffer(len(b)).add(b), whole: true}}
+	x := &transfer{c: &conn{client: &exchange.Client{}}, req: request{in: takeBuffer(len(b)).add(b), complete: true}}
 	x.req.parseRequest(b[:len(h.raw)], 0)
 	x.req.taken = len(b)
 	x.writeRequest()
 	sent := x.out.bytes()
 	again, _, ok := parse(sent)
-	if !ok || !bytes.Equal(again.method, h.method) || !bytes.Equal(again.target, h.target) || !bytes.Equal(again.host, h.host) || again.length != h.length || again.chunked != h.chunked {
+	if !ok || !bytes.Equal(again.method, h.method) || !bytes.Equal(again.target, h.target) ||
+		!bytes.Equal(again.host, h.host) || again.length != h.length || again.chunked != h.chunked {
 		t.Fatalf("%q is sent on as %q", b, sent)
 	}
 	r, err := http.ReadRequest(bufio.NewReader(bytes.NewReader(sent)))
@@ -113,44 +118,51 @@ func checkWritten(t *testing.T, h *head, b []byte) {
 	}
 }
 
-// FuzzResponse: what the engine takes for an answer, net/http takes for the same, and what it passes on of it as
-// well. Only the latter, if it mends what net/http refuses.
+// FuzzResponse checks that net/http parses every response that the engine
+// accepts in the same way, as received and as forwarded. A repaired response is
+// checked only as forwarded.
 func FuzzResponse(f *testing.F) {
 	for _, s := range []string{
-		"HTTP/1.1 200 OK\r\nContent-Length: 3\r\n\r\nabc", "HTTP/1.1 204\r\n\r\n", "HTTP/1.0 200 OK\r\n\r\nuntil the end",
+		"HTTP/1.1 200 OK\r\nContent-Length: 3\r\n\r\nabc", "HTTP/1.1 204\r\n\r\n",
+		"HTTP/1.0 200 OK\r\n\r\nuntil the end",
 		"HTTP/1.0 200 OK\r\nTransfer-Encoding: chunked\r\n\r\n3\r\nabc\r\n0\r\n\r\n",
-		"HTTP/1.1 200 OK\r\nTransfer-Encoding: chunked\r\n\r\n3\r\nabc\r\n0\r\n\r\n", "HTTP/1.1 200 OK\r\nContent-Length: 3\r\nContent-Length: 3\r\n\r\nabc",
-		"HTTP/1.1 200 OK\r\nConnection: close, x\r\nX: y\r\n\r\nabc", "HTTP/1.1 304 Not Modified\r\nContent-Length: 5\r\n\r\n",
+		"HTTP/1.1 200 OK\r\nTransfer-Encoding: chunked\r\n\r\n3\r\nabc\r\n0\r\n\r\n",
+		"HTTP/1.1 200 OK\r\nContent-Length: 3\r\nContent-Length: 3\r\n\r\nabc",
+		"HTTP/1.1 200 OK\r\nConnection: close, x\r\nX: y\r\n\r\nabc",
+		"HTTP/1.1 304 Not Modified\r\nContent-Length: 5\r\n\r\n",
 		"HTTP/1.1 200 OK\r\nA \t: b\r\nTransfer-Encoding: chunked\r\n\r\n3 ;a=b\r\nabc\r\n0  \r\n\r\n",
-		"HTTP/1.1 200 OK\r\nTransfer-Encoding : chunked\r\n\r\n0\r\n\r\n", "HTTP/1.1 200 OK\nA: b\n c\nD e: f\nContent-Length: 1\n\nx", "HTTP/1.1 200 OK\r\nContent-Length: 03\r\nContent-Length: 3\r\n\r\nabc",
+		"HTTP/1.1 200 OK\r\nTransfer-Encoding : chunked\r\n\r\n0\r\n\r\n",
+		"HTTP/1.1 200 OK\nA: b\n c\nD e: f\nContent-Length: 1\n\nx",
+		"HTTP/1.1 200 OK\r\nContent-Length: 03\r\nContent-Length: 3\r\n\r\nabc",
 	} {
 		f.Add([]byte(s))
 	}
 	f.Fuzz(func(t *testing.T, b []byte) {
-		end := findAnswerEnd(b, 0)
+		end := findResponseEnd(b, 0)
 		if end == 0 {
 			return
 		}
-		x := &transfer{c: &conn{}, ans: response{buf: takeBuffer(len(b)).add(b)}}
+		x := &transfer{c: &conn{}, resp: response{buf: takeBuffer(len(b)).add(b)}}
 		x.req.minor = 1
-		if x.ans.parseAnswer(x.ans.buf.bytes()[:end], 200) != nil || x.ans.status < 200 {
+		if x.resp.parseResponse(x.resp.buf.bytes()[:end], 200) != nil || x.resp.status < 200 {
 			return
 		}
-		part, p := x.ans.beginBody(&x.req.head)
-		if p != nil || !x.ans.bodyDone() && !x.ans.toEnd {
+		part, p := x.resp.beginBody(&x.req.head)
+		if p != nil || !x.resp.bodyDone() && !x.resp.closeDelimited {
 			return
 		}
-		x.writeAnswer(part)
-		if x.ans.chunked {
+		x.writeResponse(part)
+		if x.resp.chunked {
 			c := chunked{strip: true}
 			part = bytes.Clone(part)
 			c.feed(part)
 			part = part[:c.kept]
 		}
-		if !plainNames(&x.ans.head) {
-			return // net/http takes no name with a blank, other clients do.
+		if !plainNames(&x.resp.head) {
+			return // Unlike other clients, net/http rejects names with spaces.
 		}
-		unlike := x.ans.mended || x.ans.chunked && x.ans.minor == 0 // net/http takes the chunks of HTTP/1.0 for data, other clients don't.
+		// Unlike other clients, net/http treats HTTP/1.0 chunks as data.
+		unlike := x.resp.repaired || x.resp.chunked && x.resp.minor == 0
 		for _, message := range [][]byte{b, x.out.bytes()} {
 			if unlike && &message[0] == &b[0] {
 				continue
@@ -163,8 +175,9 @@ func FuzzResponse(f *testing.F) {
 			if err != nil && (strings.Contains(err.Error(), "non-data")) {
 				continue
 			}
-			if err != nil || r.StatusCode != x.ans.status || !bytes.Equal(got, part) {
-				t.Fatalf("net/http reads %q of %q as %q instead of %d %q, %v", message, b, got, x.ans.status, part, err)
+			if err != nil || r.StatusCode != x.resp.status || !bytes.Equal(got, part) {
+				t.Fatalf("net/http reads %q of %q as %q instead of %d %q, %v",
+					message, b, got, x.resp.status, part, err)
 			}
 		}
 	})
@@ -179,7 +192,8 @@ func plainNames(h *head) bool {
 	return true
 }
 
-// FuzzChunked: where reads end makes no difference to what a chunked body is.
+// FuzzChunked checks that read boundaries do not affect the parsing of a
+// chunked body.
 func FuzzChunked(f *testing.F) {
 	f.Add([]byte("3;x=y\r\nabc\r\n0\r\nA: b\r\n\r\nGET"), 4)
 	f.Add([]byte("ffffffffffffffff\r\n"), 2)

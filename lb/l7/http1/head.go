@@ -8,33 +8,33 @@ import (
 	"causeway/lb/l7/exchange"
 )
 
-// problem is the reason for rejecting a message, with the status and text for a
-// request's client. An invalid response always results in 502.
-type problem struct {
+// protocolError is the reason for rejecting a message, with the status and text
+// for a request's client. An invalid response always results in 502.
+type protocolError struct {
 	status int
 	text   string
 }
 
-func (p *problem) Error() string { return p.text }
+func (p *protocolError) Error() string { return p.text }
 
 var (
-	badLine        = &problem{http.StatusBadRequest, "malformed start line"}
-	badMethod      = &problem{http.StatusBadRequest, "malformed method"}
-	badTarget      = &problem{http.StatusBadRequest, "malformed request target"}
-	badVersion     = &problem{http.StatusHTTPVersionNotSupported, "only HTTP/1.0 and HTTP/1.1 are supported"}
-	badLineEnd     = &problem{http.StatusBadRequest, "bare CR or LF"}
-	badField       = &problem{http.StatusBadRequest, "malformed field"}
-	badHost        = &problem{http.StatusBadRequest, "exactly one valid Host header is required"}
-	badLength      = &problem{http.StatusBadRequest, "malformed or repeated Content-Length"}
-	badFraming     = &problem{http.StatusBadRequest, "Content-Length and Transfer-Encoding exclude each other"}
-	badEncoding    = &problem{http.StatusBadRequest, "malformed or misplaced Transfer-Encoding"}
-	unknownCoding  = &problem{http.StatusNotImplemented, "only chunked Transfer-Encoding is supported"}
-	badStatus      = &problem{http.StatusBadGateway, "malformed status"}
-	badSwitch      = &problem{http.StatusBadGateway, "the backend switched to a protocol that was not requested"}
-	refusedConnect = &problem{http.StatusMethodNotAllowed, "CONNECT is not supported for services"}
-	largeHead      = &problem{http.StatusRequestHeaderFieldsTooLarge, "the header block is too large"}
-	manyFields     = &problem{http.StatusRequestHeaderFieldsTooLarge, "too many fields"}
-	longTarget     = &problem{http.StatusRequestURITooLong, "the request target is too long"}
+	badLine         = &protocolError{http.StatusBadRequest, "malformed start line"}
+	badMethod       = &protocolError{http.StatusBadRequest, "malformed method"}
+	badTarget       = &protocolError{http.StatusBadRequest, "malformed request target"}
+	badVersion      = &protocolError{http.StatusHTTPVersionNotSupported, "only HTTP/1.0 and HTTP/1.1 are supported"}
+	badLineEnd      = &protocolError{http.StatusBadRequest, "bare CR or LF"}
+	badField        = &protocolError{http.StatusBadRequest, "malformed field"}
+	badHost         = &protocolError{http.StatusBadRequest, "exactly one valid Host header is required"}
+	badLength       = &protocolError{http.StatusBadRequest, "malformed or repeated Content-Length"}
+	badFraming      = &protocolError{http.StatusBadRequest, "Content-Length and Transfer-Encoding exclude each other"}
+	badEncoding     = &protocolError{http.StatusBadRequest, "malformed or misplaced Transfer-Encoding"}
+	unknownCoding   = &protocolError{http.StatusNotImplemented, "only chunked Transfer-Encoding is supported"}
+	badStatus       = &protocolError{http.StatusBadGateway, "malformed status"}
+	badSwitch       = &protocolError{http.StatusBadGateway, "the backend switched to a protocol that was not requested"}
+	connectRejected = &protocolError{http.StatusMethodNotAllowed, "CONNECT is not supported for services"}
+	headersTooLarge = &protocolError{http.StatusRequestHeaderFieldsTooLarge, "the header block is too large"}
+	tooManyFields   = &protocolError{http.StatusRequestHeaderFieldsTooLarge, "too many fields"}
+	targetTooLong   = &protocolError{http.StatusRequestURITooLong, "the request target is too long"}
 )
 
 // kind classifies the header fields that the proxy handles specially.
@@ -129,18 +129,18 @@ type field struct {
 
 // head is a message's start line and fields, parsed in place.
 type head struct {
-	raw    []byte // includes the final empty line
-	size   int    // size as received, which differs if raw was repaired
-	answer bool
-	mended bool
-	// blankName means that a field name contains a space. All clients accept
+	raw        []byte // includes the final empty line
+	size       int    // size as received, which differs if raw was repaired
+	isResponse bool
+	repaired   bool
+	// spaceInName means that a field name contains a space. All clients accept
 	// that, but Python's ends the headers there, and so reads the body until
 	// the connection closes.
-	blankName bool
-	line      int // where the start line begins
-	lineEnd   int // where the first field begins
-	minor     int // of the version: HTTP/1.minor
-	fields    []field
+	spaceInName bool
+	line        int // where the start line begins
+	lineEnd     int // where the first field begins
+	minor       int // of the version: HTTP/1.minor
+	fields      []field
 
 	method, target []byte // of a request
 	authority      []byte // of a target in absolute form; nil: it has none
@@ -158,8 +158,8 @@ type head struct {
 	forwarded          bool // there is X-Forwarded-For
 	connectionBytes    int
 	hosts              int
-	idle               []byte // Keep-Alive: how long the other side keeps an idle connection
-	upgradeAsked       bool   // Connection has upgrade
+	keepAliveParams    []byte // Keep-Alive: how long the other side keeps an idle connection
+	wantsUpgrade       bool   // Connection has upgrade
 	bindsConnection    bool   // it has credentials that authenticate the connection
 }
 
@@ -168,7 +168,7 @@ var headEnd = []byte("\r\n\r\n")
 // findHead returns the end of the header block at the start of b, or 0 if it is
 // incomplete. The first seen bytes have already been scanned. A bare LF fails
 // early.
-func findHead(b []byte, seen int) (int, *problem) {
+func findHead(b []byte, seen int) (int, *protocolError) {
 	if i := bytes.Index(b[max(seen-3, 0):], headEnd); i >= 0 {
 		return max(seen-3, 0) + i + len(headEnd), nil
 	}
@@ -190,7 +190,7 @@ func (h *head) reset(raw []byte) {
 }
 
 // parseRequest parses a whole request head.
-func (h *head) parseRequest(raw []byte, maxFields int) *problem {
+func (h *head) parseRequest(raw []byte, maxFields int) *protocolError {
 	h.reset(raw)
 	if raw[0] == '\r' && raw[1] == '\n' && len(raw) > 4 {
 		h.line = 2 // Ignore one empty line before a request (RFC 9112, 2.2).
@@ -233,7 +233,7 @@ func (h *head) parseRequest(raw []byte, maxFields int) *problem {
 	return nil
 }
 
-func (h *head) parseVersion(at int) *problem {
+func (h *head) parseVersion(at int) *protocolError {
 	v := h.raw[at:]
 	if len(v) < len("HTTP/1.1") || string(v[:5]) != "HTTP/" || v[6] != '.' || !digit(v[5]) || !digit(v[7]) {
 		return badLine
@@ -247,20 +247,20 @@ func (h *head) parseVersion(at int) *problem {
 
 func digit(c byte) bool { return c >= '0' && c <= '9' }
 
-// parseAnswer parses a complete response head, repairing it if necessary.
-func (h *head) parseAnswer(raw []byte, maxFields int) *problem {
+// parseResponse parses a complete response head, repairing it if necessary.
+func (h *head) parseResponse(raw []byte, maxFields int) *protocolError {
 	h.reset(raw)
-	h.answer = true
-	p := h.parseAnswerFields(maxFields)
-	if p == nil || p == manyFields {
+	h.isResponse = true
+	p := h.parseResponseFields(maxFields)
+	if p == nil || p == tooManyFields {
 		return p
 	}
-	h.reset(mendAnswer(raw))
-	h.size, h.answer, h.mended = len(raw), true, true
-	return h.parseAnswerFields(maxFields)
+	h.reset(repairResponse(raw))
+	h.size, h.isResponse, h.repaired = len(raw), true, true
+	return h.parseResponseFields(maxFields)
 }
 
-func (h *head) parseAnswerFields(maxFields int) *problem {
+func (h *head) parseResponseFields(maxFields int) *protocolError {
 	raw := h.raw
 	if p := h.parseVersion(0); p != nil {
 		return badStatus
@@ -286,12 +286,12 @@ func (h *head) parseAnswerFields(maxFields int) *problem {
 
 // parseFields parses from lineEnd on. The head ends with an empty line, so that
 // every loop ends at a CR.
-func (h *head) parseFields(maxFields int) *problem {
+func (h *head) parseFields(maxFields int) *protocolError {
 	b, at := h.raw, h.lineEnd
 	for b[at] != '\r' {
 		f := field{start: at}
-		for isToken[b[at]] || h.mended && b[at] == ' ' && at > f.start {
-			h.blankName = h.blankName || b[at] == ' '
+		for isToken[b[at]] || h.repaired && b[at] == ' ' && at > f.start {
+			h.spaceInName = h.spaceInName || b[at] == ' '
 			at++
 		}
 		if at == f.start || b[at] != ':' {
@@ -316,11 +316,11 @@ func (h *head) parseFields(maxFields int) *problem {
 		at += 2
 		f.end = at
 		if maxFields > 0 && len(h.fields) >= maxFields {
-			return manyFields
+			return tooManyFields
 		}
 		f.kind = kindOf(b[f.start:f.nameEnd])
 		if f.kind != endToEnd {
-			if p := h.know(&f); p != nil {
+			if p := h.recordField(&f); p != nil {
 				return p
 			}
 		}
@@ -330,7 +330,7 @@ func (h *head) parseFields(maxFields int) *problem {
 		return badLineEnd
 	}
 	if h.chunked && h.length >= 0 {
-		if !h.answer {
+		if !h.isResponse {
 			return badFraming
 		}
 		h.dropLength()
@@ -341,8 +341,8 @@ func (h *head) parseFields(maxFields int) *problem {
 	return nil
 }
 
-// know records a field that the proxy handles specially.
-func (h *head) know(f *field) *problem {
+// recordField records a field that the proxy handles specially.
+func (h *head) recordField(f *field) *protocolError {
 	value := h.raw[f.value:f.valueEnd]
 	switch f.kind {
 	case hopByHop:
@@ -350,7 +350,7 @@ func (h *head) know(f *field) *problem {
 	case connectionField:
 		f.drop = true
 		if h.connectionBytes += len(value); h.connectionBytes > maxConnectionBytes {
-			return largeHead
+			return headersTooLarge
 		}
 		return h.connection(value)
 	case upgradeField:
@@ -366,7 +366,7 @@ func (h *head) know(f *field) *problem {
 			return h.parseLength(value)
 		}
 		// A response may repeat the same length (RFC 9112, 6.3). Forward it once.
-		if !h.answer || !bytes.Equal(value, h.find("content-length")) {
+		if !h.isResponse || !bytes.Equal(value, h.find("content-length")) {
 			return badLength
 		}
 		f.drop = true
@@ -391,12 +391,12 @@ func (h *head) know(f *field) *problem {
 		h.expects = true
 	case keepAliveField:
 		f.drop = true
-		h.idle = value
+		h.keepAliveParams = value
 	}
 	return nil
 }
 
-func (h *head) parseLength(value []byte) *problem {
+func (h *head) parseLength(value []byte) *protocolError {
 	if len(value) == 0 || len(value) > 18 {
 		return badLength
 	}
@@ -416,7 +416,7 @@ func (h *head) parseLength(value []byte) *problem {
 const maxConnectionBytes = 1 << 10
 
 // connection reads the options of a Connection field.
-func (h *head) connection(value []byte) *problem {
+func (h *head) connection(value []byte) *protocolError {
 	for len(value) > 0 {
 		option := value
 		if i := bytes.IndexByte(value, ','); i >= 0 {
@@ -437,7 +437,7 @@ func (h *head) connection(value []byte) *problem {
 		case equalFold(option, "keep-alive"):
 			h.keepAlive = true
 		case equalFold(option, "upgrade"):
-			h.upgradeAsked = true
+			h.wantsUpgrade = true
 		default:
 			h.named = true
 		}
@@ -491,10 +491,10 @@ func hasOption(list, option []byte) bool {
 }
 
 // checkTarget checks the target's form (RFC 9112, 3.2) and the host.
-func (h *head) checkTarget() *problem {
+func (h *head) checkTarget() *protocolError {
 	switch {
 	case string(h.method) == "CONNECT":
-		return refusedConnect
+		return connectRejected
 	case h.target[0] == '/', len(h.target) == 1 && h.target[0] == '*' && string(h.method) == "OPTIONS":
 	default:
 		if p := h.splitAbsolute(); p != nil {
@@ -520,7 +520,7 @@ var starTarget = []byte("*")
 
 // splitAbsolute splits a target in absolute form, so that the backend is sent
 // one in origin form.
-func (h *head) splitAbsolute() *problem {
+func (h *head) splitAbsolute() *protocolError {
 	scheme, rest, found := bytes.Cut(h.target, []byte("://"))
 	if !found || !equalFold(scheme, "http") && !equalFold(scheme, "https") {
 		return badTarget
@@ -556,15 +556,15 @@ func (h *head) find(name string) []byte {
 func (h *head) joined(name string) (value []byte) {
 	for i := range h.fields {
 		f := &h.fields[i]
-		if equalFold(h.raw[f.start:f.nameEnd], name) && (!f.drop || f.belongsToHop()) {
+		if equalFold(h.raw[f.start:f.nameEnd], name) && (!f.drop || f.isHopByHop()) {
 			value = routing.JoinField(name, value, h.raw[f.value:f.valueEnd])
 		}
 	}
 	return value
 }
 
-// belongsToHop reports whether a field is hop-by-hop by its name alone.
-func (f *field) belongsToHop() bool {
+// isHopByHop reports whether a field is hop-by-hop by its name alone.
+func (f *field) isHopByHop() bool {
 	return f.kind == hopByHop || f.kind == connectionField || f.kind == upgradeField || f.kind == keepAliveField
 }
 

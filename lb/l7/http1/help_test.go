@@ -23,10 +23,10 @@ import (
 
 var webKey = lb.PortKey{Service: lb.Name{Namespace: "shop", Name: "web"}, Port: "80", Protocol: lb.TCP, Family: lb.IPv4}
 
-// patience is how long tests wait for what must come.
-const patience = 10 * time.Second
+// testTimeout limits the wait for an expected event.
+const testTimeout = 10 * time.Second
 
-// listen serves each connection by f, and returns where.
+// listen serves each connection with f, and returns the address.
 func listen(t testing.TB, f func(net.Conn)) netip.AddrPort {
 	t.Helper()
 	l, err := net.Listen("tcp", "127.0.0.1:0")
@@ -49,15 +49,16 @@ func listen(t testing.TB, f func(net.Conn)) netip.AddrPort {
 	return netip.MustParseAddrPort(l.Addr().String())
 }
 
-// web is a backend of net/http.
+// web starts a net/http backend.
 func web(t testing.TB, f http.HandlerFunc) netip.AddrPort {
 	s := httptest.NewServer(f)
 	t.Cleanup(func() { s.CloseClientConnections(); s.Close() })
 	return netip.MustParseAddrPort(s.Listener.Addr().String())
 }
 
-// says is a backend that answers every request that it reads (without a body) with the same bytes, and then closes if told so.
-func says(t testing.TB, answer string, closes bool) netip.AddrPort {
+// fixedBackend starts a backend that sends a fixed response to every request, which
+// must have no body, and optionally closes after it.
+func fixedBackend(t testing.TB, response string, closes bool) netip.AddrPort {
 	return listen(t, func(c net.Conn) {
 		r := bufio.NewReader(c)
 		for {
@@ -66,7 +67,7 @@ func says(t testing.TB, answer string, closes bool) netip.AddrPort {
 				return
 			}
 			io.Copy(io.Discard, request.Body)
-			io.WriteString(c, answer)
+			io.WriteString(c, response)
 			if closes {
 				return
 			}
@@ -74,7 +75,7 @@ func says(t testing.TB, answer string, closes bool) netip.AddrPort {
 	})
 }
 
-// records is an Observer that keeps all.
+// records is an Observer that keeps every record.
 type records struct {
 	mu    sync.Mutex
 	began int
@@ -92,7 +93,8 @@ func (r *records) End(record *exchange.Record) {
 	r.mu.Lock()
 	defer r.mu.Unlock()
 	e := *record
-	e.Method, e.Path, e.Host = append([]byte(nil), e.Method...), append([]byte(nil), e.Path...), append([]byte(nil), e.Host...)
+	e.Method = append([]byte(nil), e.Method...)
+	e.Path, e.Host = append([]byte(nil), e.Path...), append([]byte(nil), e.Host...)
 	e.TraceParent = append([]byte(nil), e.TraceParent...)
 	r.ended = append(r.ended, e)
 	select {
@@ -101,10 +103,10 @@ func (r *records) End(record *exchange.Record) {
 	}
 }
 
-// wait for n records in all.
+// wait waits until there are n records.
 func (r *records) wait(t testing.TB, n int) []exchange.Record {
 	t.Helper()
-	timeout := time.After(patience)
+	timeout := time.After(testTimeout)
 	for {
 		r.mu.Lock()
 		ended := append([]exchange.Record(nil), r.ended...)
@@ -140,7 +142,7 @@ func target(a netip.AddrPort) lb.TargetKey {
 	return lb.TargetKey{Port: webKey, Address: a.Addr(), Number: a.Port()}
 }
 
-// start a proxy in front of backends.
+// start starts a proxy in front of backends.
 func start(t testing.TB, change func(*settings), backends ...netip.AddrPort) *proxy {
 	t.Helper()
 	s := settings{limits: exchange.DefaultLimits(), options: lb.DefaultL7Options()}
@@ -148,7 +150,10 @@ func start(t testing.TB, change func(*settings), backends ...netip.AddrPort) *pr
 	if change != nil {
 		change(&s)
 	}
-	updates := []state.Update{{Reset: true}, {Self: &state.Self{Cluster: "east", Node: "n1"}}, {Route: &lb.Route{Port: webKey, Number: 80, App: lb.AppHTTP, Options: s.options}}}
+	updates := []state.Update{
+		{Reset: true}, {Self: &state.Self{Cluster: "east", Node: "n1"}},
+		{Route: &lb.Route{Port: webKey, Number: 80, App: lb.AppHTTP, Options: s.options}},
+	}
 	for _, b := range backends {
 		updates = append(updates, state.Update{Target: &lb.Target{TargetKey: target(b), Cluster: "east"}})
 	}
@@ -181,7 +186,10 @@ func start(t testing.TB, change func(*settings), backends ...netip.AddrPort) *pr
 			}
 			address := netip.MustParseAddrPort(c.RemoteAddr().String())
 			serving.Go(func() {
-				serve(ctx, p.env, &exchange.Client{Conn: c, Port: p.port, Address: address, Frontend: netip.MustParseAddrPort(p.at), Pod: p.table.Client(address.Addr())})
+				serve(ctx, p.env, &exchange.Client{
+					Conn: c, Port: p.port, Address: address, Frontend: netip.MustParseAddrPort(p.at),
+					Pod: p.table.Client(address.Addr()),
+				})
 			})
 		}
 	})
@@ -201,17 +209,17 @@ func start(t testing.TB, change func(*settings), backends ...netip.AddrPort) *pr
 	return p
 }
 
-// serve a connection to its end. Whenever it is idle, its next byte is waited for here.
+// serve serves a connection to its end, and waits for input whenever it is idle.
 func serve(ctx context.Context, env *exchange.Env, client *exchange.Client) {
 	defer context.AfterFunc(ctx, func() { client.Conn.Close() })()
 	for Serve(ctx, env, client) {
 		client.Read = make([]byte, 1)
-		began := time.Now()
+		started := time.Now()
 		if _, err := io.ReadFull(client.Conn, client.Read); err != nil {
 			client.Conn.Close()
 			return
 		}
-		client.Busy = time.Since(began) < exchange.Pause
+		client.Busy = time.Since(started) < exchange.Pause
 	}
 }
 
@@ -222,37 +230,38 @@ func (p *proxy) dial(t testing.TB) *net.TCPConn {
 		t.Fatal(err)
 	}
 	t.Cleanup(func() { c.Close() })
-	c.SetDeadline(time.Now().Add(2 * patience))
+	c.SetDeadline(time.Now().Add(2 * testTimeout))
 	return c.(*net.TCPConn)
 }
 
 func (p *proxy) url(path string) string { return "http://" + p.at + path }
 
-// answers that a raw connection gives to what is sent, until it is closed: "STATUS BODY" each, and how it ended.
-// It is half-closed after sending. A sweep may pass that on, which ends the backend's connection.
-func (p *proxy) raw(t testing.TB, send string, methods ...string) (answers []string, end error) {
+// raw sends bytes on a new connection, and returns each response as "STATUS
+// BODY" and how the connection ended. It half-closes after sending. A sweep may
+// forward that, which ends the backend's connection.
+func (p *proxy) raw(t testing.TB, send string, methods ...string) (responses []string, end error) {
 	t.Helper()
 	c := p.dial(t)
 	if _, err := io.WriteString(c, send); err != nil {
 		t.Fatal(err)
 	}
 	c.CloseWrite()
-	return readAnswers(c, methods...)
+	return readResponses(c, methods...)
 }
 
-func readAnswers(c net.Conn, methods ...string) (answers []string, end error) {
+func readResponses(c net.Conn, methods ...string) (responses []string, end error) {
 	return readSome(c, 1<<30, methods...)
 }
 
-// readSome reads at most so many answers.
-func readSome(c net.Conn, most int, methods ...string) (answers []string, end error) {
+// readSome reads a limited number of responses.
+func readSome(c net.Conn, limit int, methods ...string) (responses []string, end error) {
 	r := bufio.NewReader(c)
 	for i := 0; ; i++ {
-		if i == most {
-			return answers, io.EOF
+		if i == limit {
+			return responses, io.EOF
 		}
 		if _, err := r.Peek(1); err != nil {
-			return answers, err
+			return responses, err
 		}
 		method := "GET"
 		if i < len(methods) {
@@ -260,12 +269,12 @@ func readSome(c net.Conn, most int, methods ...string) (answers []string, end er
 		}
 		a, err := http.ReadResponse(r, &http.Request{Method: method})
 		if err != nil {
-			return answers, err
+			return responses, err
 		}
 		body, err := io.ReadAll(a.Body)
-		answers = append(answers, fmt.Sprintf("%d %s", a.StatusCode, strings.TrimSpace(string(body))))
+		responses = append(responses, fmt.Sprintf("%d %s", a.StatusCode, strings.TrimSpace(string(body))))
 		if err != nil {
-			return answers, err
+			return responses, err
 		}
 	}
 }
@@ -273,10 +282,10 @@ func readSome(c net.Conn, most int, methods ...string) (answers []string, end er
 func client(t testing.TB) *http.Client {
 	transport := &http.Transport{MaxIdleConnsPerHost: 100, DisableCompression: true}
 	t.Cleanup(transport.CloseIdleConnections)
-	return &http.Client{Transport: transport, Timeout: 2 * patience}
+	return &http.Client{Transport: transport, Timeout: 2 * testTimeout}
 }
 
-// serve a connection of which some bytes were read already.
+// serve serves a connection from which some bytes were already read.
 func (p *proxy) serve(t testing.TB, c net.Conn, read []byte) {
 	Serve(t.Context(), p.env, &exchange.Client{Conn: c, Port: p.port, Read: read})
 }

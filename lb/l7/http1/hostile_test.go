@@ -12,7 +12,7 @@ import (
 	"time"
 )
 
-// refused are requests that nobody may read one way here and another way at the backend.
+// refused lists requests that the proxy and a backend could parse differently.
 var refused = []struct{ name, request, want string }{
 	{"bare LF", "GET / HTTP/1.1\nHost: a\n\n", "400"},
 	{"bare LF in a field", "GET / HTTP/1.1\r\nHost: a\r\nA: b\nC: d\r\n\r\n", "400"},
@@ -58,13 +58,28 @@ var refused = []struct{ name, request, want string }{
 	{"huge length", "POST / HTTP/1.1\r\nHost: a\r\nContent-Length: 99999999999999999999\r\n\r\na", "400"},
 	{"blank in a length", "POST / HTTP/1.1\r\nHost: a\r\nContent-Length: 1 1\r\n\r\na", "400"},
 	{"CL.TE", "POST / HTTP/1.1\r\nHost: a\r\nContent-Length: 6\r\nTransfer-Encoding: chunked\r\n\r\n0\r\n\r\nG", "400"},
-	{"TE.CL", "POST / HTTP/1.1\r\nHost: a\r\nTransfer-Encoding: chunked\r\nContent-Length: 3\r\n\r\n1\r\na\r\n0\r\n\r\n", "400"},
-	{"TE.TE", "POST / HTTP/1.1\r\nHost: a\r\nTransfer-Encoding: chunked\r\nTransfer-Encoding: identity\r\n\r\n0\r\n\r\n", "400"},
-	{"twice TE", "POST / HTTP/1.1\r\nHost: a\r\nTransfer-Encoding: chunked\r\nTransfer-Encoding: chunked\r\n\r\n0\r\n\r\n", "400"},
+	{
+		"TE.CL",
+		"POST / HTTP/1.1\r\nHost: a\r\nTransfer-Encoding: chunked\r\nContent-Length: 3\r\n\r\n1\r\na\r\n0\r\n\r\n",
+		"400",
+	},
+	{
+		"TE.TE",
+		"POST / HTTP/1.1\r\nHost: a\r\nTransfer-Encoding: chunked\r\nTransfer-Encoding: identity\r\n\r\n0\r\n\r\n",
+		"400",
+	},
+	{
+		"twice TE",
+		"POST / HTTP/1.1\r\nHost: a\r\nTransfer-Encoding: chunked\r\nTransfer-Encoding: chunked\r\n\r\n0\r\n\r\n",
+		"400",
+	},
 	{"xchunked", "POST / HTTP/1.1\r\nHost: a\r\nTransfer-Encoding: xchunked\r\n\r\n0\r\n\r\n", "501"},
 	{"gzip, chunked", "POST / HTTP/1.1\r\nHost: a\r\nTransfer-Encoding: gzip, chunked\r\n\r\n0\r\n\r\n", "501"},
 	{"chunked, identity", "POST / HTTP/1.1\r\nHost: a\r\nTransfer-Encoding: chunked, identity\r\n\r\n0\r\n\r\n", "501"},
-	{"vertical tab before chunked", "POST / HTTP/1.1\r\nHost: a\r\nTransfer-Encoding: \x0bchunked\r\n\r\n0\r\n\r\n", "400"},
+	{
+		"vertical tab before chunked", "POST / HTTP/1.1\r\nHost: a\r\nTransfer-Encoding: \x0bchunked\r\n\r\n0\r\n\r\n",
+		"400",
+	},
 	{"TE folded", "POST / HTTP/1.1\r\nHost: a\r\nTransfer-Encoding:\r\n chunked\r\n\r\n0\r\n\r\n", "501"},
 	{"TE with a blank", "POST / HTTP/1.1\r\nHost: a\r\nTransfer-Encoding : chunked\r\n\r\n0\r\n\r\n", "400"},
 	{"TE of HTTP/1.0", "POST / HTTP/1.0\r\nHost: a\r\nTransfer-Encoding: chunked\r\n\r\n0\r\n\r\n", "400"},
@@ -92,7 +107,8 @@ var refused = []struct{ name, request, want string }{
 
 const chunkedHead = "POST / HTTP/1.1\r\nHost: a\r\nTransfer-Encoding: chunked\r\n\r\n"
 
-// TestRefused: a request that is no good is refused, whatever comes behind it is not looked at, and no backend takes any of it for a request.
+// A malformed request is rejected, the bytes after it are ignored, and no
+// backend sees any of it as a request.
 func TestRefused(t *testing.T) {
 	p := start(t, nil, web(t, func(_ http.ResponseWriter, r *http.Request) {
 		if b, err := io.ReadAll(r.Body); err == nil {
@@ -100,9 +116,9 @@ func TestRefused(t *testing.T) {
 		}
 	}))
 	for i, test := range refused {
-		answers, end := p.raw(t, test.request+"GET /smuggled HTTP/1.1\r\nHost: a\r\n\r\n")
-		if len(answers) != 1 || !strings.HasPrefix(answers[0], test.want) || end != io.EOF {
-			t.Errorf("%s: %q, %v instead of one %s", test.name, answers, end, test.want)
+		responses, end := p.raw(t, test.request+"GET /smuggled HTTP/1.1\r\nHost: a\r\n\r\n")
+		if len(responses) != 1 || !strings.HasPrefix(responses[0], test.want) || end != io.EOF {
+			t.Errorf("%s: %q, %v instead of one %s", test.name, responses, end, test.want)
 		}
 		if r := p.records.wait(t, i+1)[i]; fmt.Sprint(r.Status) != test.want || r.Local == "" {
 			t.Errorf("%s: recorded as %d %q", test.name, r.Status, r.Local)
@@ -110,7 +126,7 @@ func TestRefused(t *testing.T) {
 	}
 }
 
-// TestRefusedInPieces: where what is read ends makes no difference.
+// Read boundaries do not affect the rejection.
 func TestRefusedInPieces(t *testing.T) {
 	for _, test := range refused {
 		for cut := 1; cut < min(len(test.request), 200); cut++ {
@@ -120,7 +136,7 @@ func TestRefusedInPieces(t *testing.T) {
 			}
 			whole, wholeP := findHead([]byte(test.request), 0)
 			if p != nil {
-				continue // Refused at the piece already.
+				continue // The partial request was already rejected.
 			}
 			if wholeP == nil && whole > 4 && end > 4 && whole != end {
 				t.Errorf("%s: the head ends at %d in pieces and at %d as a whole", test.name, end, whole)
@@ -129,7 +145,7 @@ func TestRefusedInPieces(t *testing.T) {
 	}
 }
 
-// TestLargeTrailer: trailers are bounded, though they may come in any number of pieces.
+// Trailers are limited in size, however many reads they span.
 func TestLargeTrailer(t *testing.T) {
 	var c chunked
 	if _, p := c.feed([]byte("0\r\nA: ")); p != nil {
@@ -137,7 +153,7 @@ func TestLargeTrailer(t *testing.T) {
 	}
 	for range maxTrailer {
 		if _, p := c.feed([]byte("x")); p != nil {
-			if p != largeHead {
+			if p != headersTooLarge {
 				t.Error(p)
 			}
 			return
@@ -146,7 +162,8 @@ func TestLargeTrailer(t *testing.T) {
 	t.Error("a trailer without an end is taken")
 }
 
-// TestBadAnswers: what a backend must not say is a 502, its connection is not used again, and it counts as its failure.
+// A malformed response results in 502, closes its connection, and counts as a
+// backend failure.
 func TestBadAnswers(t *testing.T) {
 	const ok = "HTTP/1.1 200 OK\r\n"
 	for _, test := range []struct{ name, answer string }{
@@ -167,12 +184,12 @@ func TestBadAnswers(t *testing.T) {
 		{"closes without a word", ""},
 		{"closes in the head", "HTTP/1.1 200 OK\r\nA: "},
 	} {
-		p := start(t, func(s *settings) { s.options.Retries = 0 }, says(t, test.answer, true))
+		p := start(t, func(s *settings) { s.options.Retries = 0 }, fixedBackend(t, test.answer, true))
 		c := p.dial(t)
 		io.WriteString(c, "POST / HTTP/1.1\r\nHost: a\r\nConnection: close\r\nContent-Length: 0\r\n\r\n")
-		answers, _ := readAnswers(c)
-		if len(answers) != 1 || !strings.HasPrefix(answers[0], "502") {
-			t.Errorf("%s: %q", test.name, answers)
+		responses, _ := readResponses(c)
+		if len(responses) != 1 || !strings.HasPrefix(responses[0], "502") {
+			t.Errorf("%s: %q", test.name, responses)
 		}
 		if r := p.records.wait(t, 1)[0]; r.Status != 502 || r.Local == "" {
 			t.Errorf("%s: recorded as %d %q", test.name, r.Status, r.Local)
@@ -183,15 +200,16 @@ func TestBadAnswers(t *testing.T) {
 	}
 }
 
-// TestLyingBackends: an answer that is cut is never taken for complete.
+// A truncated response never looks complete.
 func TestLyingBackends(t *testing.T) {
 	for _, test := range []struct{ name, answer string }{
 		{"less than its length", "HTTP/1.1 200 OK\r\nContent-Length: 10\r\n\r\nabc"},
 		{"no last chunk", "HTTP/1.1 200 OK\r\nTransfer-Encoding: chunked\r\n\r\n3\r\nabc\r\n"},
 		{"half a chunk", "HTTP/1.1 200 OK\r\nTransfer-Encoding: chunked\r\n\r\n9\r\nabc"},
-		{"bad chunk later", "HTTP/1.1 200 OK\r\nTransfer-Encoding: chunked\r\n\r\n" + strings.Repeat("400\r\n"+strings.Repeat("x", 1024)+"\r\n", 100) + "zz\r\n"},
+		{"bad chunk later", "HTTP/1.1 200 OK\r\nTransfer-Encoding: chunked\r\n\r\n" +
+			strings.Repeat("400\r\n"+strings.Repeat("x", 1024)+"\r\n", 100) + "zz\r\n"},
 	} {
-		p := start(t, nil, says(t, test.answer, true))
+		p := start(t, nil, fixedBackend(t, test.answer, true))
 		a, err := client(t).Get(p.url("/"))
 		if err == nil {
 			_, err = io.ReadAll(a.Body)
@@ -206,7 +224,7 @@ func TestLyingBackends(t *testing.T) {
 	}
 }
 
-// TestResetAnswer: an answer that ends with its connection is not complete if that was reset.
+// A close-delimited response is incomplete if the connection was reset.
 func TestResetAnswer(t *testing.T) {
 	read := make(chan struct{})
 	p := start(t, nil, listen(t, func(c net.Conn) {
@@ -233,9 +251,9 @@ func TestResetAnswer(t *testing.T) {
 	}
 }
 
-// TestSurplus: what a backend says behind its answer is nobody's.
+// Bytes that a backend sends after its response reach no client.
 func TestSurplus(t *testing.T) {
-	for _, answer := range []string{
+	for _, response := range []string{
 		"HTTP/1.1 200 OK\r\nContent-Length: 3\r\n\r\nabcHTTP/1.1 200 OK\r\nContent-Length: 4\r\n\r\nevil",
 		"HTTP/1.1 204 No Content\r\nContent-Length: 4\r\n\r\nevil",
 		"HTTP/1.1 304 Not Modified\r\n\r\nHTTP/1.1 200 OK\r\nContent-Length: 4\r\n\r\nevil",
@@ -248,24 +266,24 @@ func TestSurplus(t *testing.T) {
 				if _, err := http.ReadRequest(r); err != nil {
 					return
 				}
-				io.WriteString(c, answer)
+				io.WriteString(c, response)
 			}
 		}))
 		for range 3 {
-			answers, end := p.raw(t, strings.Repeat("GET / HTTP/1.1\r\nHost: a\r\n\r\n", 3))
-			if len(answers) != 3 || end != io.EOF || strings.Contains(strings.Join(answers, ""), "evil") {
-				t.Errorf("%.40q: %q, %v", answer, answers, end)
+			responses, end := p.raw(t, strings.Repeat("GET / HTTP/1.1\r\nHost: a\r\n\r\n", 3))
+			if len(responses) != 3 || end != io.EOF || strings.Contains(strings.Join(responses, ""), "evil") {
+				t.Errorf("%.40q: %q, %v", response, responses, end)
 			}
 		}
 		if n := connections.Load(); n != 9 {
-			t.Errorf("%.40q: 9 requests took %d connections to a backend that is not to be trusted", answer, n)
+			t.Errorf("%.40q: 9 requests took %d connections to a backend that is not to be trusted", response, n)
 		}
 	}
 }
 
-// TestSurplusLater: also if it comes when the connection is idle.
+// Neither do bytes that arrive while the connection is idle.
 func TestSurplusLater(t *testing.T) {
-	said := make(chan struct{}, 10)
+	sent := make(chan struct{}, 10)
 	answered := make(chan struct{}, 10)
 	p := start(t, nil, listen(t, func(c net.Conn) {
 		b := make([]byte, 4096)
@@ -275,7 +293,7 @@ func TestSurplusLater(t *testing.T) {
 		io.WriteString(c, "HTTP/1.1 200 OK\r\nContent-Length: 4\r\n\r\ngood")
 		<-answered
 		io.WriteString(c, "HTTP/1.1 200 OK\r\nContent-Length: 4\r\n\r\nevil")
-		said <- struct{}{}
+		sent <- struct{}{}
 		io.Copy(io.Discard, c)
 	}))
 	for range 3 {
@@ -287,30 +305,32 @@ func TestSurplusLater(t *testing.T) {
 			t.Errorf("%q", b)
 		}
 		answered <- struct{}{}
-		<-said
+		<-sent
 	}
 }
 
-// TestSlowHead: a head that does not end is answered by 408, one that does not begin by nothing.
+// Incomplete headers time out with 408. A client that sends nothing gets no
+// response.
 func TestSlowHead(t *testing.T) {
 	p := start(t, func(s *settings) { s.limits.HeaderTimeout = 100 * time.Millisecond }, web(t, echo))
 	c := p.dial(t)
 	io.WriteString(c, "GET / HTTP/1.1\r\nHost:")
-	if answers, end := readAnswers(c); len(answers) != 1 || !strings.HasPrefix(answers[0], "408") || end != io.EOF {
-		t.Errorf("%q, %v", answers, end)
+	if responses, end := readResponses(c); len(responses) != 1 || !strings.HasPrefix(responses[0], "408") ||
+		end != io.EOF {
+		t.Errorf("%q, %v", responses, end)
 	}
 	p = start(t, func(s *settings) { s.limits.IdleTimeout = 100 * time.Millisecond }, web(t, echo))
-	if answers, end := readAnswers(p.dial(t)); len(answers) != 0 || end != io.EOF {
-		t.Errorf("%q, %v", answers, end)
+	if responses, end := readResponses(p.dial(t)); len(responses) != 0 || end != io.EOF {
+		t.Errorf("%q, %v", responses, end)
 	}
 }
 
-// TestSlowBody: a body that does not move ends the request.
+// A stalled body ends the request.
 func TestSlowBody(t *testing.T) {
 	p := start(t, func(s *settings) { s.options.IdleTimeout = 200 * time.Millisecond }, web(t, echo))
 	c := p.dial(t)
 	io.WriteString(c, "POST / HTTP/1.1\r\nHost: a\r\nContent-Length: 10\r\n\r\nabc")
-	if answers, _ := readAnswers(c); len(answers) != 1 || !strings.HasPrefix(answers[0], "408") {
-		t.Errorf("%q", answers)
+	if responses, _ := readResponses(c); len(responses) != 1 || !strings.HasPrefix(responses[0], "408") {
+		t.Errorf("%q", responses)
 	}
 }

@@ -24,6 +24,6 @@ func Serve(ctx context.Context, env *exchange.Env, client *exchange.Client) (idl
 	sweeper := sweeperOf(env)
 	sweeper.add(c)
 	defer sweeper.remove(c)
-	defer context.AfterFunc(ctx, c.cut)()
+	defer context.AfterFunc(ctx, c.interrupt)()
 	return c.serve()
 }

@@ -10,8 +10,8 @@ import (
 	"time"
 )
 
-// numbered is a backend whose answers say which connection they come by, and which
-// closes that when told to.
+// numbered starts a backend whose responses identify their connection, and
+// which closes it on a signal from end.
 func numbered(t *testing.T, fields string, end <-chan struct{}) *proxy {
 	connections := make(chan int, 1)
 	connections <- 0
@@ -44,8 +44,8 @@ func (p *proxy) post(t *testing.T) string {
 	return fmt.Sprint(a.StatusCode, " ", string(body))
 }
 
-// TestKeepAliveTimeout: no request goes on a connection that its backend said it would have closed by now,
-// or is about to.
+// A connection is not reused near or after the Keep-Alive timeout that its
+// backend announced.
 func TestKeepAliveTimeout(t *testing.T) {
 	for fields, want := range map[string]string{
 		"":                                         "200 1",
@@ -65,8 +65,7 @@ func TestKeepAliveTimeout(t *testing.T) {
 	}
 }
 
-// TestSilentKeepAliveTimeout: a backend that does not say how long it keeps idle
-// connections is found out.
+// The proxy learns the idle timeout of a backend that does not announce one.
 func TestSilentKeepAliveTimeout(t *testing.T) {
 	end := make(chan struct{}, 1)
 	p := numbered(t, "", end)
@@ -77,12 +76,12 @@ func TestSilentKeepAliveTimeout(t *testing.T) {
 		pool.mu.Lock()
 		defer pool.mu.Unlock()
 		for _, u := range pool.idle[poolKey{}] {
-			u.since = u.since.Add(-d)
+			u.idleSince = u.idleSince.Add(-d)
 		}
 	}
 	age(5 * time.Second)
 	end <- struct{}{}
-	for deadline := time.Now().Add(patience); ; time.Sleep(time.Millisecond) {
+	for deadline := time.Now().Add(testTimeout); ; time.Sleep(time.Millisecond) {
 		pool.mu.Lock()
 		open := pool.open
 		pool.mu.Unlock()

@@ -11,7 +11,7 @@ import (
 	"testing"
 )
 
-// TestTakenRequests: what is unusual but clear is taken, and written as it should be.
+// Unusual but unambiguous requests are accepted and normalized.
 func TestTakenRequests(t *testing.T) {
 	lines := make(chan string, 1)
 	p := start(t, nil, listen(t, func(c net.Conn) {
@@ -42,9 +42,9 @@ func TestTakenRequests(t *testing.T) {
 		{"two Upgrades", "GET / HTTP/1.1\r\nHost: a\r\nConnection: upgrade\r\nUpgrade: b\r\nUpgrade: c/1\r\n\r\n", "GET / HTTP/1.1|Host: a|Upgrade: b, c/1"},
 		{"h2c among two", "GET / HTTP/1.1\r\nHost: a\r\nConnection: upgrade\r\nUpgrade: b\r\nUpgrade: h2c\r\n\r\n", "GET / HTTP/1.1|Host: a"},
 	} {
-		answers, _ := p.raw(t, test.request)
-		if fmt.Sprint(answers) != "[200 ]" {
-			t.Errorf("%s: %q", test.name, answers)
+		responses, _ := p.raw(t, test.request)
+		if fmt.Sprint(responses) != "[200 ]" {
+			t.Errorf("%s: %q", test.name, responses)
 			continue
 		}
 		if got := <-lines; got != test.want {
@@ -53,24 +53,30 @@ func TestTakenRequests(t *testing.T) {
 	}
 }
 
-// TestTakenAnswers: answers that HTTP wants taken are, and clients get them as they
-// should have been.
+// Responses that HTTP requires a proxy to accept are accepted and normalized.
 func TestTakenAnswers(t *testing.T) {
 	const ok = "HTTP/1.1 200 OK\r\n"
 	for _, test := range []struct{ name, answer, want string }{
-		{"blanks before a colon", ok + "A \t : b\r\nContent-Length : 1\r\n\r\nx", ok + "A: b\r\nContent-Length: 1\r\n\r\nx"},
-		{"a blank before the colon of chunks", ok + "Transfer-Encoding : chunked\r\n\r\n0\r\n\r\n", ok + "Transfer-Encoding: chunked\r\n\r\n0\r\n\r\n"},
+		{"blanks before a colon", ok + "A \t : b\r\nContent-Length : 1\r\n\r\nx", ok +
+			"A: b\r\nContent-Length: 1\r\n\r\nx"},
+		{"a blank before the colon of chunks", ok + "Transfer-Encoding : chunked\r\n\r\n0\r\n\r\n", ok +
+			"Transfer-Encoding: chunked\r\n\r\n0\r\n\r\n"},
 		{"a blank in a name", ok + "A b: c\r\nContent-Length: 1\r\n\r\nx", ok + "A b: c\r\nContent-Length: 1\r\n\r\nx"},
-		{"a folded field", ok + "A: b\r\n \t c\r\nContent-Length: 1\r\n\r\nx", ok + "A: b c\r\nContent-Length: 1\r\n\r\nx"},
+		{"a folded field", ok + "A: b\r\n \t c\r\nContent-Length: 1\r\n\r\nx", ok +
+			"A: b c\r\nContent-Length: 1\r\n\r\nx"},
 		{"LF alone", "HTTP/1.1 200 OK\nContent-Length: 2\n\n\nx", ok + "Content-Length: 2\r\n\r\n\nx"},
 		{"LF alone at times", "HTTP/1.1 200 OK\r\nContent-Length: 1\n\r\nx", ok + "Content-Length: 1\r\n\r\nx"},
 		{"a length and chunks", ok + "Content-Length: 5\r\nTransfer-Encoding: chunked\r\n\r\n1\r\nx\r\n0\r\n\r\n",
 			ok + "Transfer-Encoding: chunked\r\n\r\n1\r\nx\r\n0\r\n\r\n"},
 		{"a long head", ok + "A: " + strings.Repeat("x", 1<<19) + "\r\nContent-Length: 1\r\n\r\nx", ok + "A: " + strings.Repeat("x", 1<<19) + "\r\nContent-Length: 1\r\n\r\nx"},
-		{"two Upgrades", ok + "Upgrade: h2\r\nUpgrade: h2c\r\nContent-Length: 1\r\n\r\nx", ok + "Content-Length: 1\r\n\r\nx"},
-		{"chunks in HTTP/1.0", "HTTP/1.0 200 OK\r\nTransfer-Encoding: chunked\r\n\r\n1\r\nx\r\n0\r\n\r\n", ok + "Transfer-Encoding: chunked\r\n\r\n1\r\nx\r\n0\r\n\r\n"},
-		{"twice the same length", ok + "Content-Length: 1\r\nContent-Length: 1\r\n\r\nx", ok + "Content-Length: 1\r\n\r\nx"},
-		{"blanks behind chunks' sizes", ok + "Transfer-Encoding: chunked\r\n\r\n2 ;a=b\r\nxy\r\n1  \r\nz\r\n0\t\r\n\r\n",
+		{"two Upgrades", ok + "Upgrade: h2\r\nUpgrade: h2c\r\nContent-Length: 1\r\n\r\nx", ok +
+			"Content-Length: 1\r\n\r\nx"},
+		{"chunks in HTTP/1.0", "HTTP/1.0 200 OK\r\nTransfer-Encoding: chunked\r\n\r\n1\r\nx\r\n0\r\n\r\n", ok +
+			"Transfer-Encoding: chunked\r\n\r\n1\r\nx\r\n0\r\n\r\n"},
+		{"twice the same length", ok + "Content-Length: 1\r\nContent-Length: 1\r\n\r\nx", ok +
+			"Content-Length: 1\r\n\r\nx"},
+		{"blanks behind chunks' sizes",
+			ok + "Transfer-Encoding: chunked\r\n\r\n2 ;a=b\r\nxy\r\n1  \r\nz\r\n0\t\r\n\r\n",
 			ok + "Transfer-Encoding: chunked\r\n\r\n2;a=b\r\nxy\r\n1\r\nz\r\n0\r\n\r\n"},
 	} {
 		for _, inPieces := range []bool{false, true} {

@@ -42,9 +42,9 @@ func (l *link) tryRead(fd uintptr, p []byte) (int, error) {
 	return l.Receive(fd, p)
 }
 
-// quiet reports whether the peer has neither sent data nor closed, as far as a
+// isIdle reports whether the peer has neither sent data nor closed, as far as a
 // non-blocking check can show.
-func (l *link) quiet(fd uintptr) bool { return fd == noFD || l.Peek(fd) == errAgain }
+func (l *link) isIdle(fd uintptr) bool { return fd == noFD || l.Peek(fd) == errAgain }
 
 // writeAt writes all of p. Given a descriptor, which is valid only in loop's
 // callback, it first tries to bypass Go's poller.
@@ -60,9 +60,9 @@ func (l *link) writeAt(fd uintptr, p []byte) (int, error) {
 	return sent + n, err
 }
 
-// hard makes Close send a reset, so that the peer cannot mistake partial data
-// for a complete message.
-func (l *link) hard() { transport.Abort(l.conn) }
+// resetOnClose makes Close send a reset, so that the peer cannot mistake
+// partial data for a complete message.
+func (l *link) resetOnClose() { transport.Abort(l.conn) }
 
 // closeWrite half-closes the connection, and reports whether it could.
 func (l *link) closeWrite() bool {

@@ -12,7 +12,7 @@ import (
 	"causeway/lb"
 )
 
-// TestInPieces: where reads begin and end makes no difference, on either side.
+// Read boundaries have no effect in either direction.
 func TestInPieces(t *testing.T) {
 	const answer = "HTTP/1.1 103 Early Hints\r\nLink: x\r\n\r\nHTTP/1.1 200 OK\r\nTransfer-Encoding: chunked\r\n\r\n3;e=f\r\nabc\r\n10\r\n0123456789abcdef\r\n0\r\nT: u\r\n\r\n"
 	p := start(t, nil, listen(t, func(c net.Conn) {
@@ -38,14 +38,15 @@ func TestInPieces(t *testing.T) {
 	}()
 	const one = "200 abc0123456789abcdef"
 	var finals []string
-	answers, end := readAnswers(c)
-	for _, a := range answers {
+	responses, end := readResponses(c)
+	for _, a := range responses {
 		if !strings.HasPrefix(a, "103") {
 			finals = append(finals, a)
 		}
 	}
-	if want := []string{one, one, one, one}; fmt.Sprint(finals) != fmt.Sprint(want) || len(answers) != 8 || end != io.EOF {
-		t.Errorf("%q, %v", answers, end)
+	if want := []string{one, one, one, one}; fmt.Sprint(finals) != fmt.Sprint(want) || len(responses) != 8 ||
+		end != io.EOF {
+		t.Errorf("%q, %v", responses, end)
 	}
 	for i, r := range p.records.wait(t, 4) {
 		if want := []int64{0, 3, 5, 0}[i]; r.In != want || r.Out != 19 || r.Status != 200 {
@@ -54,7 +55,7 @@ func TestInPieces(t *testing.T) {
 	}
 }
 
-// TestBehindABody: what a client sends behind a body that was copied is its next request, as long as the connection stays.
+// Bytes after a streamed body are the next request, if the connection stays open.
 func TestBehindABody(t *testing.T) {
 	p := start(t, nil, web(t, func(w http.ResponseWriter, r *http.Request) {
 		n, _ := io.Copy(io.Discard, r.Body)
@@ -71,13 +72,14 @@ func TestBehindABody(t *testing.T) {
 		}
 		c.CloseWrite()
 	}()
-	answers, end := readAnswers(c)
-	if got := fmt.Sprint(answers); got != "["+strings.TrimSpace(strings.Repeat("200 /l 300000 200 /c 300000 200 /g 0 ", 3))+"]" || end != io.EOF {
+	responses, end := readResponses(c)
+	if got := fmt.Sprint(responses); got != "["+
+		strings.TrimSpace(strings.Repeat("200 /l 300000 200 /c 300000 200 /g 0 ", 3))+"]" || end != io.EOF {
 		t.Errorf("%s, %v", got, end)
 	}
 }
 
-// TestLargeHeads pass up to their limit, in both directions.
+// Headers pass up to their limit in both directions.
 func TestLargeHeads(t *testing.T) {
 	p := start(t, nil, web(t, func(w http.ResponseWriter, r *http.Request) {
 		w.Header().Set("Large", r.Header.Get("Large"))
@@ -96,7 +98,7 @@ func TestLargeHeads(t *testing.T) {
 	}
 }
 
-// TestHash: what is hashed alike goes to one backend.
+// Requests with the same hash key go to one backend.
 func TestHash(t *testing.T) {
 	for _, test := range []struct {
 		name           string
@@ -115,11 +117,11 @@ func TestHash(t *testing.T) {
 		all := map[string]bool{}
 		for user := range 50 {
 			one := "GET / HTTP/1.1\r\nHost: a\r\n" + fmt.Sprintf(test.field, user) + "\r\n"
-			answers, _ := p.raw(t, strings.Repeat(one, 5))
-			if len(answers) != 5 || strings.Join(answers, "") != strings.Repeat(answers[0], 5) {
-				t.Fatalf("%s %d: %q", test.name, user, answers)
+			responses, _ := p.raw(t, strings.Repeat(one, 5))
+			if len(responses) != 5 || strings.Join(responses, "") != strings.Repeat(responses[0], 5) {
+				t.Fatalf("%s %d: %q", test.name, user, responses)
 			}
-			all[answers[0]] = true
+			all[responses[0]] = true
 		}
 		if len(all) != 3 {
 			t.Errorf("%s: all users are at %v", test.name, all)
@@ -127,7 +129,7 @@ func TestHash(t *testing.T) {
 	}
 }
 
-// TestReadBefore: what was read to see what a client speaks is its first request.
+// The bytes read for protocol detection are part of the first request.
 func TestReadBefore(t *testing.T) {
 	p := start(t, nil, web(t, echo))
 	for _, cut := range []int{1, 10, 30} {
@@ -139,8 +141,8 @@ func TestReadBefore(t *testing.T) {
 			p.serve(t, far, []byte(request[:cut]))
 		}()
 		go io.WriteString(near, request[cut:])
-		if answers, _ := readAnswers(near); fmt.Sprint(answers) != "[200 POST /x hello]" {
-			t.Errorf("%d: %q", cut, answers)
+		if responses, _ := readResponses(near); fmt.Sprint(responses) != "[200 POST /x hello]" {
+			t.Errorf("%d: %q", cut, responses)
 		}
 		near.Close()
 		<-done

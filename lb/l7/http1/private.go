@@ -10,18 +10,18 @@ import (
 	"causeway/lb/l7/exchange"
 )
 
-// private holds a pinned client's backend connections between its requests. Only
-// an HTTP/2 client needs more than one.
-type private struct {
+// privateConns holds a pinned client's backend connections between its
+// requests. Only an HTTP/2 client needs more than one.
+type privateConns struct {
 	mu    sync.Mutex
 	idle  []*upstream
 	first *upstream // preferred, because it has the login
 	ended bool
 }
 
-func newPrivate() exchange.PrivateConns { return new(private) }
+func newPrivateConns() exchange.PrivateConns { return new(privateConns) }
 
-func (p *private) End() {
+func (p *privateConns) End() {
 	p.mu.Lock()
 	defer p.mu.Unlock()
 	for _, u := range p.idle {
@@ -31,7 +31,7 @@ func (p *private) End() {
 }
 
 // take returns an idle connection, or nil.
-func (p *private) take(cfg *tls.Config) *upstream {
+func (p *privateConns) take(cfg *tls.Config) *upstream {
 	p.mu.Lock()
 	defer p.mu.Unlock()
 	for len(p.idle) > 0 {
@@ -46,7 +46,7 @@ func (p *private) take(cfg *tls.Config) *upstream {
 	return nil
 }
 
-func (p *private) put(u *upstream) {
+func (p *privateConns) put(u *upstream) {
 	p.mu.Lock()
 	defer p.mu.Unlock()
 	if p.ended {
@@ -76,7 +76,7 @@ func (d *dialer) acquire(e *balance.Endpoint, pin *exchange.Pin, fresh bool, unt
 	if pin == nil {
 		return d.connect(e, fresh, until)
 	}
-	own := exchange.PinnedConns[*private](pin, e, d.client.Who().Identity, newPrivate)
+	own := exchange.PinnedConns[*privateConns](pin, e, d.client.Who().Identity, newPrivateConns)
 	if u := own.take(d.tls); u != nil {
 		return u, nil
 	}

@@ -50,12 +50,12 @@ func (x *transfer) replayable() bool {
 		return x.up.replay.state.Load() != discarding
 	}
 	// An upgrade is offered only with a complete body, which a retry must not change.
-	return x.req.whole || x.req.length <= bodyBuffer && !x.req.upgradeAsked
+	return x.req.complete || x.req.length <= bodyBuffer && !x.req.wantsUpgrade
 }
 
 // rewind stops the upload of a failed attempt, whose backend connection is closed,
 // and appends the bytes it read to the request. It fails if the body is malformed.
-func (x *transfer) rewind() *problem {
+func (x *transfer) rewind() *protocolError {
 	up, c := x.up, x.c
 	if up == nil {
 		return nil
@@ -63,15 +63,15 @@ func (x *transfer) rewind() *problem {
 	c.readUntil(longAgo)
 	<-up.done
 	c.readUntil(time.Time{})
-	c.arm(time.Time{}, boundTry)
-	if up.problem != nil {
-		return up.problem
+	c.arm(time.Time{}, scopeBackend)
+	if up.bodyErr != nil {
+		return up.bodyErr
 	}
 	if body := up.replay.body; body != nil {
 		x.out = x.out.add(body.bytes())
 		x.replayed += body.len()
 		up.replay.release()
 	}
-	x.up, x.req.whole, x.pipelined = nil, up.last.Load(), up.rest
+	x.up, x.req.complete, x.pipelined = nil, up.last.Load(), up.rest
 	return nil
 }

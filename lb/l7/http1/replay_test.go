@@ -30,7 +30,8 @@ func TestLateBodyIsRetried(t *testing.T) {
 		{"100-continue", "PUT", "Expect: 100-continue\r\nContent-Length: 5", "hello", "", 5, "hello"},
 		{"at the limit", "PUT", "Content-Length: 65536", large, "", bodyBuffer, large},
 		{"too large", "PUT", "Content-Length: 65537", large + "x", "", bodyBuffer + 1, ""},
-		{"too large chunked", "PUT", "Transfer-Encoding: chunked", "10001\r\nx" + large + "\r\n0\r\n\r\n", "", bodyBuffer + 1, ""},
+		{"too large chunked", "PUT", "Transfer-Encoding: chunked", "10001\r\nx" + large +
+			"\r\n0\r\n\r\n", "", bodyBuffer + 1, ""},
 		{"POST", "POST", "Content-Length: 5", "hello", "", 5, ""},
 	} {
 		for _, status := range []string{"502", "503"} { // 502: the backend closes.
@@ -61,8 +62,9 @@ func TestLateBodyIsRetried(t *testing.T) {
 					testenv.Receive(t, "the retry", arrived)
 					last = tc.after
 				}
-				io.WriteString(c, last+"POST / HTTP/1.1\r\nHost: a\r\nConnection: close\r\nContent-Length: 4\r\n\r\nnext")
-				got, _ := readAnswers(c)
+				io.WriteString(c,
+					last+"POST / HTTP/1.1\r\nHost: a\r\nConnection: close\r\nContent-Length: 4\r\n\r\nnext")
+				got, _ := readResponses(c)
 				if tc.want == "" {
 					if len(got) == 0 || !strings.HasPrefix(got[0], status) {
 						t.Errorf("got %.40q, want %s", got, status)
@@ -115,7 +117,10 @@ func TestDedicatedConnectionsLeaveThePool(t *testing.T) {
 			fmt.Fprintf(c, "HTTP/1.1 %s OK\r\nUpgrade: websocket\r\nContent-Length: 0\r\n\r\n", r.URL.Path[1:])
 		}
 	}))
-	for _, tc := range [][2]string{{"101", "Connection: Upgrade\r\nUpgrade: websocket"}, {"200", "Authorization: NTLM abc"}, {"200", "Accept: */*"}} {
+	for _, tc := range [][2]string{
+		{"101", "Connection: Upgrade\r\nUpgrade: websocket"}, {"200", "Authorization: NTLM abc"},
+		{"200", "Accept: */*"},
+	} {
 		for range 5 {
 			c := p.dial(t)
 			fmt.Fprintf(c, "GET /%s HTTP/1.1\r\nHost: a\r\n%s\r\n\r\n", tc[0], tc[1])
@@ -145,8 +150,9 @@ func TestEarlyChallengeKeepsTheConnection(t *testing.T) {
 	io.WriteString(c, "POST / HTTP/1.1\r\nHost: a\r\nAuthorization: NTLM a\r\nContent-Length: 2000000\r\n\r\n")
 	testenv.Receive(t, "the challenge", challenged)
 	io.WriteString(c, strings.Repeat("x", 2_000_000)+"GET / HTTP/1.1\r\nHost: a\r\nAuthorization: NTLM b\r\n\r\n")
-	// The backend's Connection: close ends the login, and so the client's connection.
-	if got, err := readAnswers(c); fmt.Sprint(got) != "[401  200 ]" || err != io.EOF {
+	// The backend's Connection: close ends the authenticated session, and so
+	// the client's connection.
+	if got, err := readResponses(c); fmt.Sprint(got) != "[401  200 ]" || err != io.EOF {
 		t.Errorf("%q, %v", got, err)
 	}
 }

@@ -14,12 +14,12 @@ import (
 // [exchange.Message], which is how routers and policies see it.
 type request struct {
 	head
-	in     *buffer // from the client; later requests may follow this one
-	seen   int     // bytes of in already scanned for the end of the headers
-	taken  int     // bytes of in that belong to the request
-	waited bool    // the rest of a short body was waited for
-	whole  bool    // the whole body has been buffered, so it can be resent
-	coding chunked // parses a chunked body
+	in       *buffer // from the client; later requests may follow this one
+	scanned  int     // bytes of in already scanned for the end of the headers
+	taken    int     // bytes of in that belong to the request
+	waited   bool    // the rest of a short body was waited for
+	complete bool    // the whole body has been buffered, so it can be resent
+	coding   chunked // parses a chunked body
 
 	fieldSeq iter.Seq2[[]byte, []byte]
 }
@@ -65,10 +65,10 @@ func (r *request) idempotent() bool {
 	return false
 }
 
-// asksUpgrade reports whether the request has an upgrade to forward. Upgrades
+// forwardsUpgrade reports whether the request has an upgrade to forward. Upgrades
 // to h2c are not forwarded, because the proxy could not see their requests.
-func (r *request) asksUpgrade() bool {
-	return r.upgradeAsked && len(r.upgrade) > 0 && r.minor == 1 && !hasOption(r.upgrade, []byte("h2c")) && r.whole
+func (r *request) forwardsUpgrade() bool {
+	return r.wantsUpgrade && len(r.upgrade) > 0 && r.minor == 1 && !hasOption(r.upgrade, []byte("h2c")) && r.complete
 }
 
 // hash sets the query's hash from the route's header or cookie.
@@ -100,7 +100,7 @@ func (r *request) startMirrors(p *exchange.Plan) {
 	default:
 		p.Mirror(body)
 	}
-	if r.whole {
+	if r.complete {
 		p.EndMirrors(true)
 	}
 }
@@ -155,7 +155,7 @@ func (r *request) encodeRouted(p *exchange.Plan, forwarded exchange.Request) *bu
 // addConnection adds the request's headers for the hop to the backend.
 func (r *request) addConnection(out *buffer) *buffer {
 	switch {
-	case r.asksUpgrade():
+	case r.forwardsUpgrade():
 		out = out.addString("Connection: Upgrade\r\nUpgrade: ").add(r.upgrade).addString("\r\n")
 	case r.minor == 0 && r.keepAlive:
 		out = out.addString("Connection: keep-alive\r\n")

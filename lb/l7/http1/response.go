@@ -11,14 +11,14 @@ type response struct {
 	buf *buffer // from the backend; nil while nothing is buffered
 
 	// Set by beginBody and take.
-	down     chunked // parses a chunked body
-	left     int64   // bytes remaining of a fixed-length body
-	received int64   // bytes so far of a body that is not chunked
-	toEnd    bool    // for the client, the body ends with the connection
-	strip    bool    // the chunked coding is removed
-	surplus  bool    // the backend has sent bytes beyond the body
-	// keepFor is head.idle, parsed while buf is still valid.
-	keepFor time.Duration
+	coding         chunked // parses a chunked body
+	remaining      int64   // bytes remaining of a fixed-length body
+	received       int64   // bytes so far of a body that is not chunked
+	closeDelimited bool    // for the client, the body ends with the connection
+	strip          bool    // the chunked coding is removed
+	surplus        bool    // the backend has sent bytes beyond the body
+	// idleTimeout is keepAliveParams, parsed while buf is still valid.
+	idleTimeout time.Duration
 }
 
 // releaseBuffer frees buf, which invalidates the head's byte slices.
@@ -27,35 +27,35 @@ func (r *response) releaseBuffer() {
 	r.buf = nil
 }
 
-// skipInforming discards the 1xx response that has been parsed.
-func (r *response) skipInforming() {
+// skipInterim discards the 1xx response that has been parsed.
+func (r *response) skipInterim() {
 	if r.buf.r += r.size; r.buf.len() == 0 {
 		r.buf.r, r.buf.w = 0, 0
 	}
 }
 
-// lastOn reports whether the response is the last on its connection. An HTTP/1.0
+// isLastOn reports whether the response is the last on its connection. An HTTP/1.0
 // connection is reused only where a login depends on it.
-func (r *response) lastOn(u *upstream) bool {
+func (r *response) isLastOn(u *upstream) bool {
 	return r.closing || r.minor == 0 && (u.owner == nil || !r.keepAlive || r.chunked)
 }
 
 // beginBody determines the response body's framing (RFC 9112, 6.3), and returns
 // the part that has already arrived.
-func (r *response) beginBody(req *head) ([]byte, *problem) {
+func (r *response) beginBody(req *head) ([]byte, *protocolError) {
 	part := r.buf.bytes()[r.size:]
-	r.left, r.toEnd, r.keepFor = 0, false, idleTime(r.idle)
+	r.remaining, r.closeDelimited, r.idleTimeout = 0, false, idleTime(r.keepAliveParams)
 	switch {
 	case string(req.method) == http.MethodHead, r.status == http.StatusNoContent, r.status == http.StatusNotModified:
 		r.chunked = false
 	case r.chunked: // even in HTTP/1.0, where the connection is then not reused (RFC 9112, 6.1)
 		r.strip = req.minor == 0
-		r.toEnd = r.strip // The client's body then ends with the connection.
-		r.down = chunked{strip: r.strip, blanks: true}
+		r.closeDelimited = r.strip // The client's body then ends with the connection.
+		r.coding = chunked{strip: r.strip, allowSpace: true}
 	case r.length >= 0:
-		r.left = r.length
+		r.remaining = r.length
 	default:
-		r.toEnd = true
+		r.closeDelimited = true
 	}
 	n, kept, p := r.take(part)
 	r.surplus = n < len(part)
@@ -64,17 +64,17 @@ func (r *response) beginBody(req *head) ([]byte, *problem) {
 
 // take consumes the next bytes of the response body. n bytes of p belong to the
 // body, and p[:kept] is forwarded.
-func (r *response) take(p []byte) (n, kept int, err *problem) {
+func (r *response) take(p []byte) (n, kept int, err *protocolError) {
 	switch {
 	case r.chunked:
-		n, err = r.down.feed(p)
-		return n, r.down.kept, err
-	case r.toEnd:
+		n, err = r.coding.feed(p)
+		return n, r.coding.kept, err
+	case r.closeDelimited:
 		r.received += int64(len(p))
 		return len(p), len(p), nil
 	default:
-		n = int(min(int64(len(p)), r.left))
-		r.left -= int64(n)
+		n = int(min(int64(len(p)), r.remaining))
+		r.remaining -= int64(n)
 		r.received += int64(n)
 		return n, n, nil
 	}
@@ -82,15 +82,15 @@ func (r *response) take(p []byte) (n, kept int, err *problem) {
 
 func (r *response) bodyDone() bool {
 	if r.chunked {
-		return r.down.done()
+		return r.coding.done()
 	}
-	return !r.toEnd && r.left == 0
+	return !r.closeDelimited && r.remaining == 0
 }
 
 // bodyBytes returns the size of the body so far, without its framing.
 func (r *response) bodyBytes() int64 {
 	if r.chunked {
-		return r.down.data
+		return r.coding.data
 	}
 	return r.received
 }

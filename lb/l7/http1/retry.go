@@ -10,79 +10,79 @@ import (
 	"causeway/lb/l7/translate"
 )
 
-// safe reports whether the request may be retried: its body can be replayed,
+// retryable reports whether the request may be retried: its body can be replayed,
 // and the method is idempotent or the route has a retry rule.
-func (x *transfer) safe() bool {
+func (x *transfer) retryable() bool {
 	return x.replayable() && (x.req.idempotent() || x.plan.Retry() != nil)
 }
 
-// connectAgainOrAnswer handles a failure to connect. It returns true to try
+// handleConnectError handles a failure to connect. It returns true to try
 // another endpoint, and false if it has ended the request instead.
-func (x *transfer) connectAgainOrAnswer(e *balance.Endpoint, err error) bool {
+func (x *transfer) handleConnectError(e *balance.Endpoint, err error) bool {
 	c := x.c
 	if c.ctx.Err() != nil {
 		e.End(balance.Neutral)
 		x.record.Local = "proxy ends"
-		c.cutOff()
+		c.abort()
 		return false
 	}
-	x.failed = connectFailed
+	x.lastFailure = connectFailed
 	x.redial.Failed(e, err)
 	outcome := balance.OutcomeOf(err)
 	switch rule := x.plan.Retry(); {
 	case errors.Is(err, ErrOverflow):
-		x.failed, outcome = overflow, balance.Neutral
+		x.lastFailure, outcome = overflow, balance.Neutral
 	case errors.Is(err, exchange.ErrHandshake):
-		x.failed = tlsFailed
+		x.lastFailure = tlsFailed
 	case rule != nil:
 		x.redial.Retry(rule, x.deadlines.request) // Without it, only other backends are tried.
 	}
 	if passed(x.deadlines.attempt) {
-		x.failed = tooLate
+		x.lastFailure = timedOut
 	}
 	e.End(outcome)
 	x.query.Tried = append(x.query.Tried, e)
 	if passed(x.deadlines.request) {
-		x.failed = tooLate
+		x.lastFailure = timedOut
 		x.giveUp()
 		return false
 	}
 	return true
 }
 
-// askAgainOrAnswer handles a missing or invalid response. It reports whether to
-// retry, and whether the cause was a stale pooled connection. If again is
+// handleResponseError handles a missing or invalid response. It reports whether to
+// retry, and whether the cause was a stale pooled connection. If retry is
 // false, it has ended the request.
-func (x *transfer) askAgainOrAnswer(e *balance.Endpoint, u *upstream, err error) (again, stale bool) {
+func (x *transfer) handleResponseError(e *balance.Endpoint, u *upstream, err error) (retry, stale bool) {
 	c := x.c
-	late := c.timedOut()
+	expired := c.timedOut()
 	x.up.awaitIfClosed(err)
-	began := x.ans.buf != nil && x.ans.buf.len() > 0 || x.record.Status != 0
+	started := x.resp.buf != nil && x.resp.buf.len() > 0 || x.record.Status != 0
 	untouched := u.sent == 0
-	c.arm(time.Time{}, boundTry)
-	c.use(nil)
+	c.arm(time.Time{}, scopeBackend)
+	c.setUpstream(nil)
 	u.close()
-	x.ans.releaseBuffer()
-	if c.ctx.Err() != nil || errors.Is(err, errClientGone) || u.left != present && !late {
+	x.resp.releaseBuffer()
+	if c.ctx.Err() != nil || errors.Is(err, errClientGone) || u.clientState != peerOpen && !expired {
 		e.End(balance.Neutral)
 		x.record.Local = "client gone"
 		if c.ctx.Err() != nil {
 			x.record.Local = "proxy ends"
 		}
-		c.cutOff()
+		c.abort()
 		return false, false
 	}
 	if p, gone := x.up.clientError(); p != nil || gone {
 		e.End(balance.Neutral)
 		if p != nil {
-			x.local(p.status, p.text)
+			x.fail(p.status, p.text)
 		} else {
 			x.record.Local = "client gone"
-			c.cutOff()
+			c.abort()
 		}
 		return false, false
 	}
-	if errors.Is(err, errStale) || !late && !began && u.used && (untouched || x.mayResend()) {
+	if errors.Is(err, errStale) || !expired && !started && u.reused && (untouched || x.takeResend()) {
 		e.End(balance.Neutral)
 		return true, true
 	}
@@ -91,14 +91,15 @@ func (x *transfer) askAgainOrAnswer(e *balance.Endpoint, u *upstream, err error)
 		if x.refusals++; x.refusals <= maxRefusals && x.up.claimBody() {
 			return true, false
 		}
-		x.local(streamRefused.status, streamRefused.text)
+		x.fail(streamRefused.status, streamRefused.text)
 		return false, false
 	}
-	outcome := x.judge(e, u, err, late, began)
+	outcome := x.classifyFailure(e, u, err, expired, started)
 	e.End(outcome)
 	// A retry would not help a client that is too slow.
-	if !began && x.failed != malformed && x.failed != bodyTooLate && !passed(x.deadlines.request) && x.safe() &&
-		x.mayRepeat() && x.up.claimBody() {
+	if !started && x.lastFailure != malformed && x.lastFailure != bodyTimedOut && !passed(x.deadlines.request) &&
+		x.retryable() &&
+		x.takeRetry() && x.up.claimBody() {
 		x.query.Tried = append(x.query.Tried, e)
 		return true, false
 	}
@@ -109,41 +110,41 @@ func (x *transfer) askAgainOrAnswer(e *balance.Endpoint, u *upstream, err error)
 // maxRefusals limits the retries after an HTTP/2 backend has refused a stream.
 const maxRefusals = 5
 
-// judge sets x.failed for an attempt without a response, and returns the
+// classifyFailure sets x.failed for an attempt without a response, and returns the
 // backend's outcome.
-func (x *transfer) judge(e *balance.Endpoint, u *upstream, err error, late, began bool) balance.Outcome {
+func (x *transfer) classifyFailure(e *balance.Endpoint, u *upstream, err error, expired, started bool) balance.Outcome {
 	switch {
-	case late && x.uploading() && !exchange.NodeDown(e):
-		x.failed = bodyTooLate
+	case expired && x.uploading() && !exchange.NodeDown(e):
+		x.lastFailure = bodyTimedOut
 		if x.plan == nil {
 			return balance.Failure
 		}
 		if passed(x.deadlines.earliest()) {
-			x.failed = tooLate
+			x.lastFailure = timedOut
 		}
 		return balance.Neutral // Clients from outside must not get a backend ejected.
-	case late:
-		x.failed = tooLate
-	case u.Encrypted() && !u.used && !began:
+	case expired:
+		x.lastFailure = timedOut
+	case u.Encrypted() && !u.reused && !started:
 		// That is how a TLS 1.3 server rejects the client's certificate.
-		x.failed = closedEarly
+		x.lastFailure = closedEarly
 		return balance.Neutral
 	default:
-		x.failed = failureOf(err)
+		x.lastFailure = failureOf(err)
 	}
 	return balance.Failure
 }
 
-// dropForBetter discards a response if a retry may get a better one, and
+// discardForRetry discards a response if a retry may get a better one, and
 // reports whether it did. Otherwise the caller must forward the response.
-func (x *transfer) dropForBetter(e *balance.Endpoint, u *upstream) bool {
+func (x *transfer) discardForRetry(e *balance.Endpoint, u *upstream) bool {
 	c, rule := x.c, x.plan.Retry()
-	wanted := unavailable(x.ans.status)
+	wanted := unavailable(x.resp.status)
 	if rule != nil {
-		wanted = rule.Covers(x.ans.status)
+		wanted = rule.Covers(x.resp.status)
 	}
 	// A pinned client is not logged in at any other backend.
-	if !wanted || c.client.Pin() != nil || !x.safe() || !x.mayRepeat() {
+	if !wanted || c.client.Pin() != nil || !x.retryable() || !x.takeRetry() {
 		return false
 	}
 	x.query.Tried = append(x.query.Tried, e)
@@ -156,35 +157,36 @@ func (x *transfer) dropForBetter(e *balance.Endpoint, u *upstream) bool {
 	if !x.up.claimBody() {
 		return false
 	}
-	x.failed = nil
-	c.arm(time.Time{}, boundTry)
-	c.use(nil)
+	x.lastFailure = nil
+	c.arm(time.Time{}, scopeBackend)
+	c.setUpstream(nil)
 	u.close()
-	e.End(x.ans.outcome())
-	x.ans.releaseBuffer()
+	e.End(x.resp.outcome())
+	x.resp.releaseBuffer()
 	return true
 }
 
-// mayResend takes a retry for a request whose reused connection broke. Usually the
+// takeResend takes a retry for a request whose reused connection broke. Usually the
 // backend closed it as idle, so the budget is not charged. But the backend may have
 // executed the request, so the limit per request applies.
-func (x *transfer) mayResend() bool {
-	if !x.safe() || !x.req.idempotent() || x.again >= x.record.Port.Route().Options.Retries || !x.up.claimBody() {
+func (x *transfer) takeResend() bool {
+	if !x.retryable() || !x.req.idempotent() || x.retries >= x.record.Port.Route().Options.Retries ||
+		!x.up.claimBody() {
 		return false
 	}
-	x.again++
+	x.retries++
 	return true
 }
 
-// mayRepeat takes a retry from the route's rule, or else from the port's budget.
-func (x *transfer) mayRepeat() bool {
+// takeRetry takes a retry from the route's rule, or else from the port's budget.
+func (x *transfer) takeRetry() bool {
 	if rule := x.plan.Retry(); rule != nil {
 		return x.redial.Retry(rule, x.deadlines.request)
 	}
-	if !x.record.Port.Retry(x.again + 1) {
+	if !x.record.Port.Retry(x.retries + 1) {
 		return false
 	}
-	x.again++
+	x.retries++
 	return true
 }
 

@@ -20,8 +20,8 @@ import (
 	"causeway/lb/l7/state"
 )
 
-// nowhere is an address that refuses connections.
-func nowhere(t *testing.T) netip.AddrPort {
+// closedAddress returns an address that refuses connections.
+func closedAddress(t *testing.T) netip.AddrPort {
 	l, err := net.Listen("tcp", "127.0.0.1:0")
 	if err != nil {
 		t.Fatal(err)
@@ -30,14 +30,14 @@ func nowhere(t *testing.T) netip.AddrPort {
 	return netip.MustParseAddrPort(l.Addr().String())
 }
 
-// TestRetries: what may be repeated is, and nothing else.
+// Only requests that are safe to repeat are retried.
 func TestRetries(t *testing.T) {
 	unavailable := func(status int) func(t *testing.T) netip.AddrPort {
 		return func(t *testing.T) netip.AddrPort {
 			return web(t, func(w http.ResponseWriter, r *http.Request) { w.WriteHeader(status) })
 		}
 	}
-	closes := func(t *testing.T) netip.AddrPort { return says(t, "", true) }
+	closes := func(t *testing.T) netip.AddrPort { return fixedBackend(t, "", true) }
 	silent := func(t *testing.T) netip.AddrPort {
 		return listen(t, func(c net.Conn) { io.Copy(io.Discard, c) })
 	}
@@ -48,8 +48,8 @@ func TestRetries(t *testing.T) {
 		retries int
 		want    int
 	}{
-		{"refused GET", nowhere, "GET", 2, 200},
-		{"refused POST", nowhere, "POST", 0, 200},
+		{"refused GET", closedAddress, "GET", 2, 200},
+		{"refused POST", closedAddress, "POST", 0, 200},
 		{"503 GET", unavailable(503), "GET", 2, 200},
 		{"502 PUT", unavailable(502), "PUT", 2, 200},
 		{"504 DELETE", unavailable(504), "DELETE", 2, 200},
@@ -63,7 +63,8 @@ func TestRetries(t *testing.T) {
 		{"silent POST", silent, "POST", 2, 504},
 	} {
 		// Both backends get the first of two requests once.
-		p := start(t, func(s *settings) { s.options.Retries, s.options.TryTimeout = test.retries, 2*time.Second }, test.bad(t), web(t, echo))
+		p := start(t, func(s *settings) { s.options.Retries, s.options.TryTimeout = test.retries, 2*time.Second },
+			test.bad(t), web(t, echo))
 		h := client(t)
 		var got []int
 		for range 2 {
@@ -85,31 +86,34 @@ func TestRetries(t *testing.T) {
 		for _, r := range p.records.wait(t, 2) {
 			retries += r.Retries
 		}
-		// A retry moves the turn on, so that the second request may meet the bad one as well.
+		// A retry advances the round robin, so the second request may reach the
+		// bad backend too.
 		if test.want == 200 && retries == 0 || test.want != 200 && retries != 0 {
 			t.Errorf("%s: %d retries recorded", test.name, retries)
 		}
 	}
 }
 
-// TestBestAnswer: with nobody else to ask, the client gets what there is.
+// Without another backend to try, the client gets the failed response.
 func TestBestAnswer(t *testing.T) {
-	p := start(t, nil, says(t, "HTTP/1.1 503 Service Unavailable\r\nContent-Length: 4\r\n\r\nbusy", false))
-	answers, _ := p.raw(t, "GET / HTTP/1.1\r\nHost: a\r\n\r\n")
-	if fmt.Sprint(answers) != "[503 busy]" {
-		t.Errorf("%q", answers)
+	p := start(t, nil, fixedBackend(t, "HTTP/1.1 503 Service Unavailable\r\nContent-Length: 4\r\n\r\nbusy", false))
+	responses, _ := p.raw(t, "GET / HTTP/1.1\r\nHost: a\r\n\r\n")
+	if fmt.Sprint(responses) != "[503 busy]" {
+		t.Errorf("%q", responses)
 	}
 }
 
 func TestNoBackend(t *testing.T) {
 	p := start(t, nil)
-	answers, _ := p.raw(t, "GET / HTTP/1.1\r\nHost: a\r\n\r\nHEAD / HTTP/1.1\r\nHost: a\r\n\r\nGET / HTTP/1.1\r\nHost: a\r\n\r\n", "GET", "HEAD")
-	if fmt.Sprint(answers) != "[503 no backend 503  503 no backend]" {
-		t.Errorf("%q", answers)
+	responses, _ := p.raw(t,
+		"GET / HTTP/1.1\r\nHost: a\r\n\r\nHEAD / HTTP/1.1\r\nHost: a\r\n\r\nGET / HTTP/1.1\r\nHost: a\r\n\r\n",
+		"GET", "HEAD")
+	if fmt.Sprint(responses) != "[503 no backend 503  503 no backend]" {
+		t.Errorf("%q", responses)
 	}
 }
 
-// TestClosedMeanwhile: a backend that closes its kept connections costs no request, whatever its method.
+// No request of any method fails because a backend has closed a pooled connection.
 func TestClosedMeanwhile(t *testing.T) {
 	var served atomic.Int32
 	closed := make(chan struct{}, 100)
@@ -137,7 +141,7 @@ func TestClosedMeanwhile(t *testing.T) {
 	}
 }
 
-// TestConnectionsAreKept: requests one after the other share a connection.
+// Sequential requests share a connection.
 func TestConnectionsAreKept(t *testing.T) {
 	var connections atomic.Int32
 	p := start(t, nil, listen(t, func(c net.Conn) {
@@ -152,23 +156,23 @@ func TestConnectionsAreKept(t *testing.T) {
 	for i := range 10 {
 		c := p.dial(t)
 		io.WriteString(c, "GET / HTTP/1.1\r\nHost: a\r\n\r\nGET / HTTP/1.1\r\nHost: a\r\n\r\n")
-		if answers, _ := readSome(c, 2); fmt.Sprint(answers) != "[200  200 ]" {
-			t.Fatalf("%q", answers)
+		if responses, _ := readSome(c, 2); fmt.Sprint(responses) != "[200  200 ]" {
+			t.Fatalf("%q", responses)
 		}
-		// The client stays until its requests have ended: an end before that is
-		// passed on to the backend, whose connection then cannot be kept.
+		// The client stays until its requests have ended. An earlier close would be
+		// forwarded to the backend, whose connection then could not be reused.
 		p.records.wait(t, 2*i+2)
 		c.Close()
 	}
 	if n := connections.Load(); n != 1 {
 		t.Errorf("%d connections", n)
 	}
-	// When the backend is removed its idle connections go.
+	// Removing the backend closes its idle connections.
 	e := p.port.Endpoints()[0]
 	key := e.Target().TargetKey
 	p.table.Apply([]state.Update{{TargetGone: &key}})
 	pool := poolOf(e)
-	for deadline := time.Now().Add(patience); ; time.Sleep(time.Millisecond) {
+	for deadline := time.Now().Add(testTimeout); ; time.Sleep(time.Millisecond) {
 		pool.mu.Lock()
 		open := pool.open
 		pool.mu.Unlock()
@@ -181,17 +185,19 @@ func TestConnectionsAreKept(t *testing.T) {
 	}
 }
 
-// TestConnectionLimit: no more connections than allowed, a bounded queue, and an answer to those beyond.
+// Connections and the queue are limited, and requests beyond both get an error
+// response.
 func TestConnectionLimit(t *testing.T) {
 	release := make(chan struct{})
-	var atOnce, most atomic.Int32
-	p := start(t, func(s *settings) { s.options.MaxConnections, s.options.MaxPending = 2, 3 }, web(t, func(w http.ResponseWriter, r *http.Request) {
-		n := atOnce.Add(1)
-		defer atOnce.Add(-1)
-		for m := most.Load(); n > m && !most.CompareAndSwap(m, n); m = most.Load() {
-		}
-		<-release
-	}))
+	var atOnce, limit atomic.Int32
+	p := start(t, func(s *settings) { s.options.MaxConnections, s.options.MaxPending = 2, 3 },
+		web(t, func(w http.ResponseWriter, r *http.Request) {
+			n := atOnce.Add(1)
+			defer atOnce.Add(-1)
+			for m := limit.Load(); n > m && !limit.CompareAndSwap(m, n); m = limit.Load() {
+			}
+			<-release
+		}))
 	h := client(t)
 	codes := make(chan int, 10)
 	for range 10 {
@@ -216,8 +222,8 @@ func TestConnectionLimit(t *testing.T) {
 			t.Errorf("%d", code)
 		}
 	}
-	if most.Load() > 2 {
-		t.Errorf("%d connections at once", most.Load())
+	if limit.Load() > 2 {
+		t.Errorf("%d connections at once", limit.Load())
 	}
 	overflows := 0
 	for _, r := range p.records.wait(t, 10) {
@@ -230,17 +236,20 @@ func TestConnectionLimit(t *testing.T) {
 	}
 }
 
-// TestTimeout bounds a request with all its tries.
+// The timeout covers all attempts of a request.
 func TestTimeout(t *testing.T) {
-	p := start(t, func(s *settings) { s.options.Timeout = 200 * time.Millisecond }, listen(t, func(c net.Conn) { io.Copy(io.Discard, c) }))
+	p := start(t, func(s *settings) { s.options.Timeout = 200 * time.Millisecond }, listen(t, func(c net.Conn) {
+		io.Copy(io.Discard, c)
+	}))
 	c := p.dial(t)
 	io.WriteString(c, "GET / HTTP/1.1\r\nHost: a\r\nConnection: close\r\n\r\n")
-	if answers, _ := readAnswers(c); fmt.Sprint(answers) != "[504 timeout]" {
-		t.Errorf("%q", answers)
+	if responses, _ := readResponses(c); fmt.Sprint(responses) != "[504 timeout]" {
+		t.Errorf("%q", responses)
 	}
 }
 
-// TestDraining: the next answer is the last, and says so; an idle connection stays for its request.
+// The next response has Connection: close. An idle connection stays open until
+// its next request.
 func TestDraining(t *testing.T) {
 	for _, how := range []string{"proxy drains", "port is gone"} {
 		p := start(t, nil, web(t, echo))
@@ -271,7 +280,7 @@ func TestDraining(t *testing.T) {
 	}
 }
 
-// TestEnd: when the context ends, so does everything.
+// Canceling the context closes all connections.
 func TestEnd(t *testing.T) {
 	here := make(chan struct{}, 1)
 	p := start(t, nil, listen(t, func(c net.Conn) {
@@ -283,8 +292,8 @@ func TestEnd(t *testing.T) {
 	<-here
 	p.cancel()
 	for _, c := range []net.Conn{idle, waiting} {
-		if answers, _ := readAnswers(c); len(answers) != 0 {
-			t.Errorf("%q", answers)
+		if responses, _ := readResponses(c); len(responses) != 0 {
+			t.Errorf("%q", responses)
 		}
 	}
 	if r := p.records.wait(t, 1)[0]; r.Status != 0 || r.Local != "proxy ends" {
@@ -292,7 +301,7 @@ func TestEnd(t *testing.T) {
 	}
 }
 
-// TestIdentities: clients of different identities share no connection.
+// Clients with different identities share no connection.
 func TestIdentities(t *testing.T) {
 	var connections atomic.Int32
 	at := listen(t, func(c net.Conn) {
@@ -313,9 +322,13 @@ func TestIdentities(t *testing.T) {
 	}
 	for _, identity := range []uint32{7, 8, 7, 8} {
 		near, far := net.Pipe()
-		go Serve(t.Context(), p.env, &exchange.Client{Conn: far, Port: p.port, Pod: state.Client{Identity: identity}, Read: []byte("GET / HTTP/1.1\r\nHost: a\r\nConnection: close\r\n\r\n")})
-		if answers, err := readAnswers(near); len(answers) != 1 || answers[0] != "200 " || !errors.Is(err, io.EOF) {
-			t.Errorf("%q, %v", answers, err)
+		go Serve(t.Context(), p.env, &exchange.Client{
+			Conn: far, Port: p.port, Pod: state.Client{Identity: identity},
+			Read: []byte("GET / HTTP/1.1\r\nHost: a\r\nConnection: close\r\n\r\n"),
+		})
+		if responses, err := readResponses(near); len(responses) != 1 || responses[0] != "200 " ||
+			!errors.Is(err, io.EOF) {
+			t.Errorf("%q, %v", responses, err)
 		}
 	}
 	if n := connections.Load(); n != 2 {

@@ -11,7 +11,7 @@ import (
 	"causeway/lb/l7/translate"
 )
 
-var bodyTooLarge = &problem{http.StatusRequestEntityTooLarge, exchange.BodyTooLarge}
+var bodyTooLarge = &protocolError{http.StatusRequestEntityTooLarge, exchange.BodyTooLarge}
 
 // route asks the router what to do with the request.
 func (x *transfer) route() {
@@ -45,8 +45,8 @@ func (x *transfer) respondLocally() bool {
 		return false
 	case p.Status != 0:
 		x.respond(p.Status, p.Reason, p.LocalBody())
-	case p.App == lb.AppHTTP2 && x.req.upgradeAsked && hasOption(x.req.upgrade, []byte("websocket")):
-		x.local(http.StatusNotImplemented, "WebSocket to HTTP/2")
+	case p.App == lb.AppHTTP2 && x.req.wantsUpgrade && hasOption(x.req.upgrade, []byte("websocket")):
+		x.fail(http.StatusNotImplemented, "WebSocket to HTTP/2")
 	default:
 		return false
 	}

@@ -14,19 +14,19 @@ import (
 // conn is a client's connection. It is kept small, because many are idle.
 type conn struct {
 	link
-	watch
+	watchdog
 	ctx    context.Context
 	env    *exchange.Env
 	client *exchange.Client
 	step   func(uintptr) bool
 	fd     uintptr // valid during step, and otherwise noFD
 
-	x       *transfer // the current request; nil between requests
-	fresh   bool      // x has unparsed bytes
-	partial bool      // the body is incomplete, so the request is served outside step
-	idle    bool      // no request is pending, and this goroutine will not wait for one
-	closing bool      // close after this request
-	cutting bool      // close immediately, with a reset
+	x        *transfer // the current request; nil between requests
+	unparsed bool      // x has unparsed bytes
+	partial  bool      // the body is incomplete, so the request is served outside step
+	idle     bool      // no request is pending, and this goroutine will not wait for one
+	closing  bool      // close after this request
+	aborting bool      // close immediately, with a reset
 }
 
 // serve serves the connection until it ends or is idle.
@@ -36,12 +36,12 @@ func (c *conn) serve() (idle bool) {
 		c.x.req.in = c.x.req.in.add(c.client.Read)
 		c.client.Read = nil
 		c.x.record.Began = time.Now()
-		c.fresh = true
+		c.unparsed = true
 	}
 	for {
 		err := c.loop(c.step)
 		if c.idle && (err == nil || c.timedOut()) && !c.ended.Load() {
-			c.arm(time.Time{}, boundClient)
+			c.arm(time.Time{}, scopeClient)
 			return true
 		}
 		if c.partial {
@@ -49,7 +49,7 @@ func (c *conn) serve() (idle bool) {
 			c.exchange()
 		} else {
 			if err != nil && c.timedOut() && c.x != nil && c.x.req.in.len() > 0 {
-				c.refuse(&problem{http.StatusRequestTimeout, "header timeout"})
+				c.reject(&protocolError{http.StatusRequestTimeout, "header timeout"})
 			}
 			break
 		}
@@ -60,7 +60,7 @@ func (c *conn) serve() (idle bool) {
 	if pin := c.client.Pin(); pin != nil {
 		pin.End()
 	}
-	if c.closing && !c.cutting {
+	if c.closing && !c.aborting {
 		c.linger()
 	}
 	c.conn.Close()
@@ -76,15 +76,15 @@ func (c *conn) serve() (idle bool) {
 func (c *conn) readable(fd uintptr) bool {
 	c.idle, c.fd = false, fd
 	defer func() { c.fd = noFD }()
-	dry := false // The last read was short.
+	shortRead := false // The last read was short.
 	for {
-		if c.fresh {
-			c.fresh = false
+		if c.unparsed {
+			c.unparsed = false
 			c.handle()
 			if c.closing || c.partial {
 				return true
 			}
-			if dry && c.x.req.in.len() == 0 && !c.x.req.waited && !c.Buffered() {
+			if shortRead && c.x.req.in.len() == 0 && !c.x.req.waited && !c.Buffered() {
 				return c.await() // The wait reads again after a Pause, so EOF is not missed.
 			}
 			continue
@@ -96,7 +96,7 @@ func (c *conn) readable(fd uintptr) bool {
 		n, err := c.tryRead(fd, x.req.in.space())
 		switch {
 		case err == errAgain && x.req.waited:
-			c.fresh = true // The rest of the body is not there yet.
+			c.unparsed = true // The rest of the body is not there yet.
 			continue
 		case err == errAgain:
 			return c.await()
@@ -106,9 +106,9 @@ func (c *conn) readable(fd uintptr) bool {
 		if x.req.in.len() == 0 {
 			x.record.Began = time.Now()
 		}
-		dry = n < len(x.req.in.space())
+		shortRead = n < len(x.req.in.space())
 		x.req.in.w += n
-		c.fresh = true
+		c.unparsed = true
 	}
 }
 
@@ -126,7 +126,7 @@ func (c *conn) write(p []byte) (int, error) {
 func (c *conn) await() bool {
 	limits := &c.env.Limits
 	if c.x.req.in.len() > 0 {
-		c.arm(after(c.x.record.Began, limits.HeaderTimeout), boundClient)
+		c.arm(after(c.x.record.Began, limits.HeaderTimeout), scopeClient)
 		return false
 	}
 	c.x.release()
@@ -139,7 +139,7 @@ func (c *conn) await() bool {
 		}
 		wait = exchange.Pause
 	}
-	c.arm(after(time.Now(), wait), boundClient)
+	c.arm(after(time.Now(), wait), scopeClient)
 	return false
 }
 
@@ -149,7 +149,7 @@ func (c *conn) handle() {
 	x := c.x
 	limits := &c.env.Limits
 	b := x.req.in.bytes()
-	end, p := findHead(b, x.req.seen)
+	end, p := findHead(b, x.req.scanned)
 	if len(b) >= 4 && end == 4 && b[0] == '\r' {
 		p = badLine
 	}
@@ -157,11 +157,11 @@ func (c *conn) handle() {
 	switch {
 	case p != nil:
 	case tooLarge && bytes.IndexByte(b[:min(limits.HeaderBytes, len(b))], '\n') < 0:
-		p = longTarget
+		p = targetTooLong
 	case tooLarge:
-		p = largeHead
+		p = headersTooLarge
 	case end == 0:
-		x.req.seen = len(b)
+		x.req.scanned = len(b)
 		if len(x.req.in.space()) == 0 {
 			x.req.in = x.req.in.grown(2 * len(b))
 		}
@@ -170,7 +170,7 @@ func (c *conn) handle() {
 		p = x.req.parseRequest(b[:end], limits.HeaderFields)
 	}
 	if p != nil {
-		c.refuse(p)
+		c.reject(p)
 		return
 	}
 	x.req.coding = chunked{}
@@ -178,16 +178,16 @@ func (c *conn) handle() {
 	switch h := &x.req; {
 	case h.chunked:
 		if n, p = x.req.coding.feed(b[end:]); p != nil {
-			c.refuse(p)
+			c.reject(p)
 			return
 		}
-		x.req.whole = x.req.coding.done()
+		x.req.complete = x.req.coding.done()
 	default:
 		length := max(h.length, 0)
 		n = int(min(int64(n), length))
-		x.req.whole = int64(n) == length
+		x.req.complete = int64(n) == length
 		// A short body is usually already in transit.
-		if !x.req.whole && !x.req.waited && !h.expects && int64(end)+length <= bodyBuffer {
+		if !x.req.complete && !x.req.waited && !h.expects && int64(end)+length <= bodyBuffer {
 			x.req.waited = true
 			x.req.in = x.req.in.grown(end + int(length))
 			return
@@ -195,8 +195,10 @@ func (c *conn) handle() {
 	}
 	x.req.waited = false
 	x.req.taken = end + n
-	if !x.req.whole || x.req.asksUpgrade() {
-		c.partial = true // Another goroutine will read from the client, which is impossible inside a read callback.
+	if !x.req.complete || x.req.forwardsUpgrade() {
+		// Another goroutine will read from the client, which is impossible inside
+		// a read callback.
+		c.partial = true
 		return
 	}
 	c.exchange()
@@ -207,18 +209,18 @@ func (c *conn) observe(r *exchange.Record) {
 	c.env.Observer.End(r)
 }
 
-// refuse rejects a request whose headers are malformed or too slow.
-func (c *conn) refuse(p *problem) {
+// reject rejects a request whose headers are malformed or too slow.
+func (c *conn) reject(p *protocolError) {
 	x := c.x
 	c.env.Observer.Begin(c.client.Port, exchange.HTTP1)
 	x.record.Protocol, x.record.Client, x.record.Port, x.record.GRPC = exchange.HTTP1, c.client, c.client.Port, -1
 	c.closing = true
-	x.local(p.status, p.text)
+	x.fail(p.status, p.text)
 	c.observe(&x.record)
 }
 
-// leaving reports whether the connection should close after the next response.
-func (c *conn) leaving() bool {
+// shouldClose reports whether the connection should close after the next response.
+func (c *conn) shouldClose() bool {
 	select {
 	case <-c.env.Draining:
 		return true
@@ -250,7 +252,7 @@ func (c *conn) linger() {
 	if c.Raw == nil || c.ended.Load() || !c.closeWrite() {
 		return
 	}
-	c.deadline.Store(unbounded)
+	c.deadline.Store(noDeadline)
 	end := time.Now().Add(lingerTime)
 	c.readUntil(sooner(end, time.Now().Add(lingerPause)))
 	c.loop(func(fd uintptr) bool {
@@ -278,12 +280,12 @@ func (c *conn) readUntil(at time.Time) {
 	}
 }
 
-// cutOff makes the client's connection end with a reset, so that a partial
+// abort makes the client's connection end with a reset, so that a partial
 // response does not look complete. The close comes later, because a socket
 // cannot be closed in its own read callback.
-func (c *conn) cutOff() {
-	c.closing, c.cutting = true, true
-	c.hard()
+func (c *conn) abort() {
+	c.closing, c.aborting = true, true
+	c.resetOnClose()
 }
 
 // failure is the reason why a request got no response from a backend.
@@ -301,12 +303,12 @@ var (
 	streamRefused = &failure{http.StatusServiceUnavailable, "backend refused"}
 	closedEarly   = &failure{http.StatusBadGateway, "backend closed early"}
 	malformed     = &failure{http.StatusBadGateway, "malformed answer"}
-	bodyTooLate   = &failure{http.StatusRequestTimeout, "body timeout"}
-	tooLate       = &failure{http.StatusGatewayTimeout, "timeout"}
+	bodyTimedOut  = &failure{http.StatusRequestTimeout, "body timeout"}
+	timedOut      = &failure{http.StatusGatewayTimeout, "timeout"}
 )
 
 func failureOf(err error) *failure {
-	var p *problem
+	var p *protocolError
 	if errors.As(err, &p) {
 		return malformed
 	}

@@ -11,7 +11,7 @@ import (
 	"testing"
 )
 
-// echo answers with the request's method, path and body.
+// echo responds with the request's method, path and body.
 func echo(w http.ResponseWriter, r *http.Request) {
 	body, _ := io.ReadAll(r.Body)
 	fmt.Fprintf(w, "%s %s %s", r.Method, r.RequestURI, body)
@@ -51,7 +51,8 @@ func TestRequestsAndAnswers(t *testing.T) {
 		}
 	}
 	for i, r := range p.records.wait(t, 10) {
-		if r.Status != 200 || r.Local != "" || r.Retries != 0 || r.Endpoint == nil || r.In == 0 && i > 1 && i < 8 || r.Out == 0 {
+		if r.Status != 200 || r.Local != "" || r.Retries != 0 || r.Endpoint == nil ||
+			r.In == 0 && i > 1 && i < 8 || r.Out == 0 {
 			t.Errorf("record %d: %+v", i, r)
 		}
 	}

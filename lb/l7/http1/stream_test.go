@@ -17,7 +17,7 @@ import (
 	"time"
 )
 
-// reference is a reverse proxy of net/http, which behaviours are compared with.
+// reference starts net/http's reverse proxy, for comparison.
 func reference(t *testing.T, backend netip.AddrPort) string {
 	to, _ := url.Parse("http://" + backend.String())
 	s := httptest.NewServer(&httputil.ReverseProxy{Rewrite: func(r *httputil.ProxyRequest) {
@@ -30,7 +30,7 @@ func reference(t *testing.T, backend netip.AddrPort) string {
 	return s.Listener.Addr().String()
 }
 
-// TestBehaviour has what clients see in common with a reverse proxy of net/http.
+// Clients see the same behavior as with net/http's reverse proxy.
 func TestBehaviour(t *testing.T) {
 	backend := web(t, func(w http.ResponseWriter, r *http.Request) {
 		body, _ := io.ReadAll(r.Body)
@@ -48,7 +48,8 @@ func TestBehaviour(t *testing.T) {
 			w.(http.Flusher).Flush()
 			fmt.Fprint(w, "b")
 		default:
-			fmt.Fprintf(w, "%s %s %s|%s|xff=%v|xfp=%v|te=%v|ka=%v|x=%v|conn=%v|tp=%v", r.Method, r.URL.RequestURI(), r.Host, body, r.Header["X-Forwarded-For"], r.Header["X-Forwarded-Proto"],
+			fmt.Fprintf(w, "%s %s %s|%s|xff=%v|xfp=%v|te=%v|ka=%v|x=%v|conn=%v|tp=%v",
+				r.Method, r.URL.RequestURI(), r.Host, body, r.Header["X-Forwarded-For"], r.Header["X-Forwarded-Proto"],
 				r.Header["Te"], r.Header["Keep-Alive"], r.Header["X"], r.Header["Connection"], r.Header["Traceparent"])
 		}
 	})
@@ -61,11 +62,14 @@ func TestBehaviour(t *testing.T) {
 		want       []string
 	}{
 		{"plain", "GET /a?b HTTP/1.1\r\nHost: a:80\r\n\r\n", nil, []string{"200 GET /a?b a:80|" + tail}},
-		{"pipelined", "GET /1 HTTP/1.1\r\nHost: a\r\n\r\nPOST /2 HTTP/1.1\r\nHost: a\r\nContent-Length: 2\r\n\r\nxyGET /3 HTTP/1.1\r\nHost: a\r\n\r\n", nil,
+		{"pipelined",
+			"GET /1 HTTP/1.1\r\nHost: a\r\n\r\nPOST /2 HTTP/1.1\r\nHost: a\r\nContent-Length: 2\r\n\r\nxyGET /3 HTTP/1.1\r\nHost: a\r\n\r\n", nil,
 			[]string{"200 GET /1 a|" + tail, "200 POST /2 a|xy" + tail, "200 GET /3 a|" + tail}},
-		{"hop by hop", "GET / HTTP/1.1\r\nHost: a\r\nConnection: x, keep-alive\r\nX: y\r\nKeep-Alive: 1\r\nTraceparent: 00-1-2-01\r\n\r\n", nil,
+		{"hop by hop",
+			"GET / HTTP/1.1\r\nHost: a\r\nConnection: x, keep-alive\r\nX: y\r\nKeep-Alive: 1\r\nTraceparent: 00-1-2-01\r\n\r\n", nil,
 			[]string{"200 GET / a||xff=[127.0.0.1]|xfp=[http]|te=[]|ka=[]|x=[]|conn=[]|tp=[00-1-2-01]"}},
-		{"forwarded before", "GET / HTTP/1.1\r\nHost: a\r\nX-Forwarded-For: 1.2.3.4\r\nX-Forwarded-For: 5.6.7.8\r\n\r\n", nil,
+		{"forwarded before",
+			"GET / HTTP/1.1\r\nHost: a\r\nX-Forwarded-For: 1.2.3.4\r\nX-Forwarded-For: 5.6.7.8\r\n\r\n", nil,
 			[]string{"200 GET / a||xff=[1.2.3.4, 5.6.7.8, 127.0.0.1]|xfp=[http]|te=[]|ka=[]|x=[]|conn=[]|tp=[]"}},
 		{"chunked request", chunkedHead + "3;x\r\nabc\r\n0\r\n\r\nGET /2 HTTP/1.1\r\nHost: a\r\n\r\n", nil, []string{"200 POST / a|abc" + tail, "200 GET /2 a|" + tail}},
 		{"close", "GET / HTTP/1.1\r\nHost: a\r\nConnection: close\r\n\r\nGET /2 HTTP/1.1\r\nHost: a\r\n\r\n", nil, []string{"200 GET / a|" + tail}},
@@ -73,7 +77,8 @@ func TestBehaviour(t *testing.T) {
 		{"HTTP/1.0 kept", "GET /1 HTTP/1.0\r\nHost: a\r\nConnection: keep-alive\r\n\r\nGET /2 HTTP/1.0\r\nHost: a\r\n\r\n", nil, []string{"200 GET /1 a|" + tail, "200 GET /2 a|" + tail}},
 		{"HTTP/1.0 of chunks", "GET /chunked HTTP/1.0\r\nHost: a\r\nConnection: keep-alive\r\n\r\n", nil, []string{"200 ab"}},
 		{"chunked", "GET /chunked HTTP/1.1\r\nHost: a\r\n\r\nGET /chunked HTTP/1.1\r\nHost: a\r\n\r\n", nil, []string{"200 ab", "200 ab"}},
-		{"bodyless", "GET /none HTTP/1.1\r\nHost: a\r\n\r\nGET /same HTTP/1.1\r\nHost: a\r\n\r\nHEAD / HTTP/1.1\r\nHost: a\r\n\r\nGET /2 HTTP/1.1\r\nHost: a\r\n\r\n",
+		{"bodyless",
+			"GET /none HTTP/1.1\r\nHost: a\r\n\r\nGET /same HTTP/1.1\r\nHost: a\r\n\r\nHEAD / HTTP/1.1\r\nHost: a\r\n\r\nGET /2 HTTP/1.1\r\nHost: a\r\n\r\n",
 			[]string{"GET", "GET", "HEAD"}, []string{"204 ", "304 ", "200 ", "200 GET /2 a|" + tail}},
 		{"absolute", "GET http://b/c?d HTTP/1.1\r\nHost: a\r\n\r\n", nil, []string{"200 GET /c?d b|" + tail}},
 	} {
@@ -82,15 +87,16 @@ func TestBehaviour(t *testing.T) {
 			if err != nil {
 				t.Fatal(err)
 			}
-			c.SetDeadline(time.Now().Add(patience))
+			c.SetDeadline(time.Now().Add(testTimeout))
 			io.WriteString(c, test.send)
-			most := len(test.want)
+			limit := len(test.want)
 			if name == "engine" {
-				// Half-closed clients still get their answers; net/http cuts what is under way for those.
+				// Half-closed clients still get their responses, whereas
+				// net/http cancels their requests.
 				c.(*net.TCPConn).CloseWrite()
-				most++
+				limit++
 			}
-			got, end := readSome(c, most, test.methods...)
+			got, end := readSome(c, limit, test.methods...)
 			c.Close()
 			want := strings.Join(test.want, "\n")
 			if strings.Join(got, "\n") != want || end != io.EOF {
@@ -100,16 +106,17 @@ func TestBehaviour(t *testing.T) {
 	}
 }
 
-// TestToTheEnd: an answer without a length ends with its connection, for the client too.
+// A response without a length is close-delimited for the client too.
 func TestToTheEnd(t *testing.T) {
-	p := start(t, nil, says(t, "HTTP/1.0 200 OK\r\n\r\nuntil the end", true))
-	answers, end := p.raw(t, "GET / HTTP/1.1\r\nHost: a\r\n\r\nGET / HTTP/1.1\r\nHost: a\r\n\r\n")
-	if fmt.Sprint(answers) != "[200 until the end]" || end != io.EOF {
-		t.Errorf("%q, %v", answers, end)
+	p := start(t, nil, fixedBackend(t, "HTTP/1.0 200 OK\r\n\r\nuntil the end", true))
+	responses, end := p.raw(t, "GET / HTTP/1.1\r\nHost: a\r\n\r\nGET / HTTP/1.1\r\nHost: a\r\n\r\n")
+	if fmt.Sprint(responses) != "[200 until the end]" || end != io.EOF {
+		t.Errorf("%q, %v", responses, end)
 	}
 }
 
-// TestContinue: a client that waits for 100 gets it from the backend, or its final answer without having sent the body.
+// A client that expects 100 Continue gets it from the backend, or gets the
+// final response without sending the body.
 func TestContinue(t *testing.T) {
 	p := start(t, nil, web(t, func(w http.ResponseWriter, r *http.Request) {
 		if r.URL.Path == "/no" {
@@ -139,7 +146,8 @@ func TestContinue(t *testing.T) {
 	}
 }
 
-// TestEarlyAnswer comes before the request is complete, whose rest the client need not send.
+// A response may precede the end of the request, which the client then need not
+// send.
 func TestEarlyAnswer(t *testing.T) {
 	p := start(t, nil, listen(t, func(c net.Conn) {
 		c.Read(make([]byte, 4096))
@@ -147,15 +155,14 @@ func TestEarlyAnswer(t *testing.T) {
 	}))
 	c := p.dial(t)
 	io.WriteString(c, "POST / HTTP/1.1\r\nHost: a\r\nContent-Length: 100000000\r\n\r\nabc")
-	if answers, end := readAnswers(c); fmt.Sprint(answers) != "[413 no]" || end != io.EOF {
-		t.Errorf("%q, %v", answers, end)
+	if responses, end := readResponses(c); fmt.Sprint(responses) != "[413 no]" || end != io.EOF {
+		t.Errorf("%q, %v", responses, end)
 	}
 }
 
-// TestEarlyAnswerToALargeUpload: a client that sends on gets the answer, not a broken
-// connection.
+// A client that keeps sending gets the response, not a reset.
 func TestEarlyAnswerToALargeUpload(t *testing.T) {
-	const all = 20 << 20 // more than any buffers on the way take
+	const all = 20 << 20 // more than all buffers on the path
 	for name, backend := range map[string]netip.AddrPort{
 		"net/http": web(t, func(w http.ResponseWriter, r *http.Request) { w.WriteHeader(413) }),
 		"closes at once": listen(t, func(c net.Conn) {
@@ -167,19 +174,20 @@ func TestEarlyAnswerToALargeUpload(t *testing.T) {
 		for range 10 {
 			c := p.dial(t)
 			fmt.Fprintf(c, "POST / HTTP/1.1\r\nHost: a\r\nContent-Length: %d\r\n\r\n", all)
-			// This client, as many, reads the answer when it has sent everything.
+			// Like many clients, this one reads the response only after sending
+			// everything.
 			if n, err := io.Copy(c, io.LimitReader(zeros{}, all)); err != nil {
 				t.Fatalf("%s: the client is cut after %d bytes: %v", name, n, err)
 			}
-			if answers, end := readAnswers(c); fmt.Sprint(answers) != "[413 ]" || end != io.EOF {
-				t.Errorf("%s: %q, %v", name, answers, end)
+			if responses, end := readResponses(c); fmt.Sprint(responses) != "[413 ]" || end != io.EOF {
+				t.Errorf("%s: %q, %v", name, responses, end)
 			}
 			c.Close()
 		}
 	}
 }
 
-// TestBothWays: bodies stream in both directions at once.
+// Bodies stream in both directions at once.
 func TestBothWays(t *testing.T) {
 	p := start(t, nil, web(t, func(w http.ResponseWriter, r *http.Request) {
 		http.NewResponseController(w).EnableFullDuplex()
@@ -212,14 +220,15 @@ func TestBothWays(t *testing.T) {
 	}
 }
 
-// TestCutRequest: a request that its client does not complete is none for the backend.
+// A request that the client abandons does not look complete to the backend.
 func TestCutRequest(t *testing.T) {
 	got := make(chan error, 1)
 	p := start(t, nil, web(t, func(_ http.ResponseWriter, r *http.Request) {
 		_, err := io.ReadAll(r.Body)
 		got <- err
 	}))
-	for _, send := range []string{chunkedHead + "3\r\nabc\r\n", "POST / HTTP/1.1\r\nHost: a\r\nContent-Length: 100000\r\n\r\nabc"} {
+	for _, send := range []string{chunkedHead +
+		"3\r\nabc\r\n", "POST / HTTP/1.1\r\nHost: a\r\nContent-Length: 100000\r\n\r\nabc"} {
 		c := p.dial(t)
 		io.WriteString(c, send)
 		c.CloseWrite()
@@ -230,7 +239,7 @@ func TestCutRequest(t *testing.T) {
 	}
 }
 
-// TestUpgrade: after the switch both sides say what they like, each until it closes its side.
+// After the switch, each side may send anything until it half-closes.
 func TestUpgrade(t *testing.T) {
 	p := start(t, nil, listen(t, func(c net.Conn) {
 		r := bufio.NewReader(c)
@@ -259,23 +268,24 @@ func TestUpgrade(t *testing.T) {
 	if want := "first early " + string(data) + " last"; err != nil || string(got) != want {
 		t.Errorf("%d bytes instead of %d, %v", len(got), len(want), err)
 	}
-	if r := p.records.wait(t, 1)[0]; r.Status != 101 || r.Local != "" || r.In != int64(len(data)+len("early ")) || r.Out != int64(len(got)) {
+	if r := p.records.wait(t, 1)[0]; r.Status != 101 || r.Local != "" || r.In != int64(len(data)+len("early ")) ||
+		r.Out != int64(len(got)) {
 		t.Errorf("%+v", r)
 	}
 }
 
-// TestNoUpgradeToHTTP2: through one, requests could pass unseen.
+// An upgrade to h2c would let requests bypass the proxy.
 func TestNoUpgradeToHTTP2(t *testing.T) {
 	p := start(t, nil, web(t, func(w http.ResponseWriter, r *http.Request) {
 		fmt.Fprint(w, r.Header["Upgrade"], r.Header["Http2-Settings"])
 	}))
-	answers, _ := p.raw(t, "GET / HTTP/1.1\r\nHost: a\r\nConnection: Upgrade, HTTP2-Settings\r\nUpgrade: h2c\r\nHTTP2-Settings: AAMAAABkAARAAAAAAAIAAAAA\r\n\r\n")
-	if fmt.Sprint(answers) != "[200 [] []]" {
-		t.Errorf("%q", answers)
+	responses, _ := p.raw(t, "GET / HTTP/1.1\r\nHost: a\r\nConnection: Upgrade, HTTP2-Settings\r\nUpgrade: h2c\r\nHTTP2-Settings: AAMAAABkAARAAAAAAAIAAAAA\r\n\r\n")
+	if fmt.Sprint(responses) != "[200 [] []]" {
+		t.Errorf("%q", responses)
 	}
 }
 
-// TestBackPressure: a client that does not read holds its backend up, and memory is bounded.
+// A client that does not read blocks its backend, and memory stays bounded.
 func TestBackPressure(t *testing.T) {
 	const all = 1 << 30
 	sent := make(chan int64, 1)
@@ -299,10 +309,10 @@ type zeros struct{}
 
 func (zeros) Read(p []byte) (int, error) { return len(p), nil }
 
-// TestIdleConnectionsAreCheap: between requests a connection has no buffers.
+// A connection holds no buffers between requests.
 func TestIdleConnectionsAreCheap(t *testing.T) {
-	const clients, most = 500, 12 << 10 // bytes, of which the client's end has some, and the race detector
-	p := start(t, nil, says(t, "HTTP/1.1 200 OK\r\nContent-Length: 0\r\n\r\n", false))
+	const clients, most = 500, 12 << 10 // bytes, including the client's side and the race detector
+	p := start(t, nil, fixedBackend(t, "HTTP/1.1 200 OK\r\nContent-Length: 0\r\n\r\n", false))
 	memory := func() int64 {
 		runtime.GC()
 		var m runtime.MemStats
@@ -310,11 +320,11 @@ func TestIdleConnectionsAreCheap(t *testing.T) {
 		return int64(m.HeapInuse + m.StackInuse)
 	}
 	before := memory()
-	answer := make([]byte, 1000)
+	response := make([]byte, 1000)
 	for range clients {
 		c := p.dial(t)
 		io.WriteString(c, "GET / HTTP/1.1\r\nHost: a\r\n\r\n")
-		if n, err := c.Read(answer); err != nil || !strings.HasPrefix(string(answer[:n]), "HTTP/1.1 200") {
+		if n, err := c.Read(response); err != nil || !strings.HasPrefix(string(response[:n]), "HTTP/1.1 200") {
 			t.Fatal(err)
 		}
 	}

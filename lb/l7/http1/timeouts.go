@@ -9,37 +9,37 @@ import (
 	"causeway/lb/l7/exchange"
 )
 
-// sweepEvery is the resolution of deadlines. Socket deadlines would cost a
+// sweepInterval is the resolution of deadlines. Socket deadlines would cost a
 // timer update per request.
-const sweepEvery = 100 * time.Millisecond
+const sweepInterval = 100 * time.Millisecond
 
-// bound selects the I/O that a deadline interrupts.
-type bound int64
+// ioScope selects the I/O that a deadline interrupts.
+type ioScope int64
 
 const (
-	boundClient bound = iota // reading from the client
-	boundTry                 // I/O with the backend
-	boundBoth
+	scopeClient  ioScope = iota // reading from the client
+	scopeBackend                // I/O with the backend
+	scopeBoth
 )
 
 const (
-	unbounded int64 = 0
-	fired     int64 = -1
+	noDeadline int64 = 0
+	fired      int64 = -1
 )
 
 var longAgo = time.Unix(1, 0)
 
-// watch holds a connection's deadline: Unix nanoseconds with a bound in the two
-// lowest bits, or unbounded, or fired.
-type watch struct {
+// watchdog holds a connection's deadline: Unix nanoseconds with an ioScope in
+// the two lowest bits, or noDeadline, or fired.
+type watchdog struct {
 	deadline atomic.Int64
 	ended    atomic.Bool // the context has ended, so all I/O is interrupted
 	// stall is a second deadline, in force while an upload waits for the client. It
 	// is fired once the response has begun, because then the body may be unwanted.
 	stall atomic.Int64
-	// asked is the backend whose response is awaited, if the request can be
+	// awaited is the backend whose response is awaited, if the request can be
 	// retried. The attempt is abandoned if that backend's node dies.
-	asked atomic.Pointer[balance.Endpoint]
+	awaited atomic.Pointer[balance.Endpoint]
 	// served is the backend connection that has received the client's whole
 	// request. From then on, nothing reads from the client.
 	served atomic.Pointer[upstream]
@@ -48,8 +48,8 @@ type watch struct {
 }
 
 // arm replaces the deadline. A zero time means none.
-func (c *conn) arm(at time.Time, b bound) {
-	d := unbounded
+func (c *conn) arm(at time.Time, b ioScope) {
+	d := noDeadline
 	if !at.IsZero() {
 		d = at.UnixNano()&^3 | int64(b)
 	}
@@ -59,10 +59,10 @@ func (c *conn) arm(at time.Time, b bound) {
 }
 
 // extend moves the idle deadline after progress, unless it has already fired.
-func (w *watch) extend(limits *deadlines) {
+func (w *watchdog) extend(limits *deadlines) {
 	d := w.deadline.Load()
 	if at := limits.forBody(); d != fired && !at.IsZero() {
-		w.deadline.CompareAndSwap(d, at.UnixNano()&^3|int64(boundBoth))
+		w.deadline.CompareAndSwap(d, at.UnixNano()&^3|int64(scopeBoth))
 	}
 }
 
@@ -83,16 +83,16 @@ func (c *conn) rearm() {
 // timedOut reports whether the current deadline has fired.
 func (c *conn) timedOut() bool { return c.deadline.Load() == fired }
 
-// look interrupts the bounded I/O if the deadline has passed.
-func (c *conn) look(now int64) {
+// checkDeadline interrupts the I/O in scope if the deadline has passed.
+func (c *conn) checkDeadline(now int64) {
 	d := c.deadline.Load()
-	if e := c.asked.Load(); e != nil && d != fired && exchange.NodeDown(e) {
-		c.giveUpOn(e, d)
+	if e := c.awaited.Load(); e != nil && d != fired && exchange.NodeDown(e) {
+		c.abandonBackend(e, d)
 		return
 	}
-	b := bound(d & 3)
+	b := ioScope(d & 3)
 	if at := c.stall.Load(); at > 0 && at <= now && d != fired {
-		b = boundBoth
+		b = scopeBoth
 	} else if d <= 0 || d > now {
 		return
 	}
@@ -102,39 +102,39 @@ func (c *conn) look(now int64) {
 		return
 	}
 	switch b {
-	case boundClient:
+	case scopeClient:
 		c.conn.SetReadDeadline(longAgo)
-	case boundBoth:
+	case scopeBoth:
 		c.conn.SetDeadline(longAgo)
 	}
-	if b != boundClient && c.up != nil {
+	if b != scopeClient && c.up != nil {
 		c.up.conn.SetDeadline(longAgo)
 	}
 }
 
 // awaitBody starts or stops the wait for more of the request's body.
 func (c *conn) awaitBody(waiting bool) {
-	at := unbounded
+	at := noDeadline
 	if limit := c.env.Limits.StallTimeout; waiting && limit > 0 {
 		at = time.Now().Add(limit).UnixNano()
 	}
 	// A wakeup without data, such as for a TLS key update, does not restart it.
-	if old := c.stall.Load(); old != fired && (old == unbounded) != (at == unbounded) {
+	if old := c.stall.Load(); old != fired && (old == noDeadline) != (at == noDeadline) {
 		c.stall.CompareAndSwap(old, at)
 	}
 }
 
-// giveUpOn ends the wait for a backend as if it had timed out.
-func (c *conn) giveUpOn(e *balance.Endpoint, d int64) {
+// abandonBackend ends the wait for a backend as if it had timed out.
+func (c *conn) abandonBackend(e *balance.Endpoint, d int64) {
 	c.mu.Lock()
 	defer c.mu.Unlock()
-	if c.asked.CompareAndSwap(e, nil) && c.up != nil && c.deadline.CompareAndSwap(d, fired) {
+	if c.awaited.CompareAndSwap(e, nil) && c.up != nil && c.deadline.CompareAndSwap(d, fired) {
 		c.up.conn.SetDeadline(longAgo)
 	}
 }
 
-// cut interrupts all I/O on the connection when the proxy stops.
-func (c *conn) cut() {
+// interrupt interrupts all I/O on the connection when the proxy stops.
+func (c *conn) interrupt() {
 	c.mu.Lock()
 	defer c.mu.Unlock()
 	c.ended.Store(true)
@@ -144,8 +144,8 @@ func (c *conn) cut() {
 	}
 }
 
-// use sets the backend connection that deadlines apply to. u may be nil.
-func (c *conn) use(u *upstream) {
+// setUpstream sets the backend connection that deadlines apply to. u may be nil.
+func (c *conn) setUpstream(u *upstream) {
 	c.mu.Lock()
 	defer c.mu.Unlock()
 	c.up = u
@@ -190,18 +190,18 @@ func (s *sweeper) remove(c *conn) {
 
 // run ends with the last connection.
 func (s *sweeper) run() {
-	tick := time.NewTicker(sweepEvery)
+	tick := time.NewTicker(sweepInterval)
 	defer tick.Stop()
 	for {
 		now := (<-tick.C).UnixNano()
 		s.mu.Lock()
-		asked := 0
+		polled := 0
 		for c := range s.conns {
-			c.look(now)
+			c.checkDeadline(now)
 			// Map order is random, so every connection gets a turn.
-			if u := c.served.Load(); u != nil && asked < mostAsked {
-				asked++
-				c.tellOfEnd(u)
+			if u := c.served.Load(); u != nil && polled < maxPolled {
+				polled++
+				c.propagateDisconnect(u)
 			}
 		}
 		if len(s.conns) == 0 {

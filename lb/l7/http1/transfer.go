@@ -11,10 +11,10 @@ import (
 
 // transfer is a request and its response. Transfers and their buffers are pooled.
 type transfer struct {
-	c   *conn
-	req request
-	ans response
-	out *buffer // to a backend, then to the client
+	c    *conn
+	req  request
+	resp response
+	out  *buffer // to a backend, then to the client
 
 	up        *upload // nil unless the body is copied after the headers
 	replayed  int     // body bytes that earlier attempts appended to out
@@ -28,15 +28,15 @@ type transfer struct {
 	plan  *exchange.Plan // nil without a router
 	spare *exchange.Plan // kept for later requests
 
-	deadlines deadlines
-	refusals  int // attempts that an HTTP/2 backend has not processed
-	query     balance.Query
-	tried     [4]*balance.Endpoint
-	next      *balance.Endpoint // picked already
-	again     int               // retries taken from the port's budget
-	redial    exchange.Redial
-	failed    *failure
-	record    exchange.Record
+	deadlines   deadlines
+	refusals    int // attempts that an HTTP/2 backend has not processed
+	query       balance.Query
+	tried       [4]*balance.Endpoint
+	next        *balance.Endpoint // picked already
+	retries     int               // retries taken from the port's budget
+	redial      exchange.Redial
+	lastFailure *failure
+	record      exchange.Record
 }
 
 var transfers = sync.Pool{New: func() any { return new(transfer) }}
@@ -50,15 +50,15 @@ func (c *conn) begin() *transfer {
 // clear resets x for the connection's next request, keeping its buffered input.
 func (x *transfer) clear() {
 	x.out.release()
-	x.ans.buf.release()
+	x.resp.buf.release()
 	x.req.reset(nil)
-	x.ans.reset(nil)
+	x.resp.reset(nil)
 	if x.plan != nil {
 		x.plan.Reset()
 	}
-	c, in, req, ans, fieldSeq, spare := x.c, x.req.in, x.req.head, x.ans.head, x.req.fieldSeq, x.spare
+	c, in, req, ans, fieldSeq, spare := x.c, x.req.in, x.req.head, x.resp.head, x.req.fieldSeq, x.spare
 	*x = transfer{}
-	x.c, x.req.in, x.req.head, x.ans.head, x.req.fieldSeq, x.spare = c, in, req, ans, fieldSeq, spare
+	x.c, x.req.in, x.req.head, x.resp.head, x.req.fieldSeq, x.spare = c, in, req, ans, fieldSeq, spare
 }
 
 func (x *transfer) release() {
@@ -71,7 +71,7 @@ func (x *transfer) release() {
 // exchange serves a request whose headers have been parsed.
 func (c *conn) exchange() {
 	x := c.x
-	x.fill()
+	x.initRecord()
 	c.env.Observer.Begin(x.record.Port, exchange.HTTP1)
 	if !x.respondLocally() {
 		x.req.hash(&x.query, x.record.Port)
@@ -83,8 +83,8 @@ func (c *conn) exchange() {
 	x.end()
 }
 
-// fill initializes the record and the query from the request's headers.
-func (x *transfer) fill() {
+// initRecord initializes the record and the query from the request's headers.
+func (x *transfer) initRecord() {
 	r, h := &x.record, &x.req
 	r.Protocol, r.Client, r.GRPC = exchange.HTTP1, x.c.client, -1
 	r.Method, r.Path, r.Host, r.TraceParent = h.method, h.target, h.host, h.trace
@@ -108,7 +108,7 @@ func (x *transfer) run() {
 	fresh := false
 	for tries := 0; ; tries++ {
 		if p := x.rewind(); p != nil {
-			x.local(p.status, p.text)
+			x.fail(p.status, p.text)
 			return
 		}
 		x.backOff()
@@ -121,7 +121,7 @@ func (x *transfer) run() {
 			var err error
 			if e, err = x.redial.Pick(port, &x.query); err != nil {
 				if err == balance.ErrForbidden {
-					x.failed = forbidden
+					x.lastFailure = forbidden
 				}
 				x.giveUp()
 				return
@@ -132,29 +132,29 @@ func (x *transfer) run() {
 		e.Begin()
 		u, err := x.acquire(e, fresh, x.deadlines.forConnection())
 		if err != nil {
-			if !x.connectAgainOrAnswer(e, err) {
+			if !x.handleConnectError(e, err) {
 				return
 			}
 			continue
 		}
-		c.use(u)
+		c.setUpstream(u)
 		x.armTry()
-		if x.safe() && !exchange.NodeDown(e) {
-			c.asked.Store(e)
+		if x.retryable() && !exchange.NodeDown(e) {
+			c.awaited.Store(e)
 		}
-		if err = u.ask(x, x.out.bytes()); err == nil {
-			err = x.passInforming(u)
+		if err = u.roundTrip(x, x.out.bytes()); err == nil {
+			err = x.forwardInterim(u)
 		}
-		c.asked.Store(nil)
+		c.awaited.Store(nil)
 		if err == nil {
-			if x.dropForBetter(e, u) {
+			if x.discardForRetry(e, u) {
 				continue
 			}
-			e.End(x.pass(e, u))
+			e.End(x.forwardResponse(e, u))
 			return
 		}
-		again, stale := x.askAgainOrAnswer(e, u, err)
-		if !again {
+		retry, stale := x.handleResponseError(e, u, err)
+		if !retry {
 			return
 		}
 		// If one pooled connection was stale, the others may be too.
@@ -164,21 +164,21 @@ func (x *transfer) run() {
 
 // giveUp responds with the last failure when no backend is left.
 func (x *transfer) giveUp() {
-	f := x.failed
+	f := x.lastFailure
 	if f == nil {
 		f = noBackend
 	}
-	x.local(f.status, f.text)
+	x.fail(f.status, f.text)
 }
 
 // armTry sets the deadline for the response. While the request body is still
 // being sent, the idle timeout applies instead of try.
 func (x *transfer) armTry() {
-	if !x.req.whole {
-		x.armBody(boundBoth)
+	if !x.req.complete {
+		x.armBody(scopeBoth)
 		return
 	}
-	x.c.arm(x.deadlines.forResponse(), boundTry)
+	x.c.arm(x.deadlines.forResponse(), scopeBackend)
 }
 
 // end records the request and prepares for the next.
@@ -198,7 +198,7 @@ func (x *transfer) end() {
 	case x.req.in.len() == 0:
 		x.req.in.r, x.req.in.w = 0, 0
 	default:
-		c.fresh = true
+		c.unparsed = true
 		x.record.Began = time.Now()
 		if x.req.in.r > 0 {
 			x.req.in.w = copy(x.req.in.b, x.req.in.bytes())

@@ -12,24 +12,24 @@ import (
 func (x *transfer) switchProtocols(u *upstream) balance.Outcome {
 	c := x.c
 	// From here on, the copy forwards the client's FIN, after its data.
-	c.use(u)
+	c.setUpstream(u)
 	u.leavePool()
-	c.closing, c.cutting = true, true // At the end, both sides have closed or must see a reset.
-	x.record.Status = x.ans.status
-	first := x.ans.buf.bytes()[x.ans.size:]
+	c.closing, c.aborting = true, true // At the end, both sides have closed or must see a reset.
+	x.record.Status = x.resp.status
+	first := x.resp.buf.bytes()[x.resp.size:]
 	x.deadlines.request, x.deadlines.attempt = time.Time{}, time.Time{} // Request timeouts no longer apply.
-	x.armBody(boundBoth)
-	x.writeAnswer(first)
+	x.armBody(scopeBoth)
+	x.writeResponse(first)
 	before := x.req.in.bytes()[x.req.taken:]
 	if _, err := c.conn.Write(x.out.bytes()); err != nil {
-		return x.broken(u, errClientGone)
+		return x.abortResponse(u, errClientGone)
 	}
 	t := &tunnel{client: c, backend: u, deadlines: x.deadlines}
 	t.out.Add(int64(len(first)))
 	t.run(before)
 	x.record.Out, x.tunnelled = t.out.Load(), t.in.Load()
 	x.req.taken += len(before)
-	c.use(nil)
+	c.setUpstream(nil)
 	u.close()
 	return balance.Success
 }
@@ -65,7 +65,7 @@ func (t *tunnel) run(before []byte) {
 // copy copies one direction, and forwards its EOF.
 func (t *tunnel) copy(to, from *link, count *atomic.Int64) {
 	err := from.loop(func(fd uintptr) bool {
-		b := takeBuffer(answerBuffer)
+		b := takeBuffer(responseBuffer)
 		defer b.release()
 		for {
 			n, err := from.tryRead(fd, b.b)
@@ -93,8 +93,8 @@ func (t *tunnel) copy(to, from *link, count *atomic.Int64) {
 
 // abort ends both directions.
 func (t *tunnel) abort() {
-	t.client.hard()
-	t.backend.hard()
+	t.client.resetOnClose()
+	t.backend.resetOnClose()
 	t.client.conn.SetDeadline(longAgo)
 	t.backend.conn.SetDeadline(longAgo)
 }

@@ -12,29 +12,29 @@ import (
 // upload copies the rest of a request body to a backend while the response is
 // awaited or forwarded. Its methods accept nil, for a request without one.
 type upload struct {
-	done chan struct{}
-	last atomic.Bool // the body's last bytes are being sent
-	left int64       // remaining bytes of a fixed-length body
+	done      chan struct{}
+	last      atomic.Bool // the body's last bytes are being sent
+	remaining int64       // remaining bytes of a fixed-length body
 
 	replay replay
 
 	// Valid after done is closed.
 	complete bool
-	problem  *problem // the client's body is malformed
-	gone     bool     // the client has closed
-	rest     []byte   // bytes that the client sent after the body
+	bodyErr  *protocolError // the client's body is malformed
+	gone     bool           // the client has closed
+	rest     []byte         // bytes that the client sent after the body
 
-	answering bool // under conn.mu: the response is being forwarded
+	responding bool // under conn.mu: the response is being forwarded
 }
 
 // clientError reports whether the upload failed because of the client.
-func (up *upload) clientError() (malformed *problem, gone bool) {
+func (up *upload) clientError() (malformed *protocolError, gone bool) {
 	if up == nil {
 		return nil, false
 	}
 	select {
 	case <-up.done:
-		return up.problem, up.gone
+		return up.bodyErr, up.gone
 	default:
 		return nil, false
 	}
@@ -53,20 +53,20 @@ func (up *upload) claimBody() bool {
 	return up == nil || up.replay.state.CompareAndSwap(recording, claimed)
 }
 
-// uploads reports whether the body needs an upload that has not started.
-func (x *transfer) uploads() bool { return !x.req.whole && x.up == nil }
+// needsUpload reports whether the body needs an upload that has not started.
+func (x *transfer) needsUpload() bool { return !x.req.complete && x.up == nil }
 
 func (x *transfer) startUpload(u *upstream) {
-	retryable := x.safe()
+	retryable := x.retryable()
 	x.up = &upload{done: make(chan struct{})}
 	if retryable {
 		x.up.replay.room = bodyBuffer - x.buffered()
 		x.up.replay.state.Store(recording)
 	}
 	if !x.req.chunked {
-		x.up.left = x.req.length - int64(x.buffered())
+		x.up.remaining = x.req.length - int64(x.buffered())
 	}
-	x.c.stall.Store(unbounded)
+	x.c.stall.Store(noDeadline)
 	go x.upload(u)
 }
 
@@ -78,11 +78,11 @@ func (x *transfer) upload(u *upstream) {
 	if err != nil && !errors.Is(err, os.ErrDeadlineExceeded) {
 		up.gone = true
 	}
-	if up.problem != nil || up.gone {
+	if up.bodyErr != nil || up.gone {
 		u.conn.Close() // The backend must not take the partial body as complete, and its response is useless now.
 	}
 	if up.complete {
-		x.uploadedAll()
+		x.finishUpload()
 	}
 }
 
@@ -94,7 +94,7 @@ func (x *transfer) uploadMore(fd uintptr, u *upstream) bool {
 	for {
 		into := b.b
 		if !x.req.chunked {
-			into = into[:min(int64(len(into)), up.left)]
+			into = into[:min(int64(len(into)), up.remaining)]
 		}
 		n, err := c.tryRead(fd, into)
 		c.awaitBody(err == errAgain)
@@ -107,18 +107,18 @@ func (x *transfer) uploadMore(fd uintptr, u *upstream) bool {
 		}
 		taken := n
 		if x.req.chunked {
-			if taken, up.problem = x.req.coding.feed(into[:n]); up.problem != nil {
+			if taken, up.bodyErr = x.req.coding.feed(into[:n]); up.bodyErr != nil {
 				return true
 			}
 			if x.plan.Exceeds(x.req.coding.data) {
-				up.problem = bodyTooLarge
+				up.bodyErr = bodyTooLarge
 				return true
 			}
 			up.complete = x.req.coding.done()
 		} else {
 			x.plan.Mirror(into[:n])
-			up.left -= int64(n)
-			up.complete = up.left == 0
+			up.remaining -= int64(n)
+			up.complete = up.remaining == 0
 		}
 		if up.complete && taken < n {
 			up.rest = append([]byte(nil), into[taken:n]...)
@@ -128,7 +128,7 @@ func (x *transfer) uploadMore(fd uintptr, u *upstream) bool {
 			x.plan.EndMirrors(true)
 		}
 		if up.replay.record(into[:taken]) {
-			c.asked.Store(nil) // No other backend can take over now.
+			c.awaited.Store(nil) // No other backend can take over now.
 		}
 		if _, err := u.conn.Write(into[:taken]); err != nil {
 			up.complete = false
@@ -141,53 +141,53 @@ func (x *transfer) uploadMore(fd uintptr, u *upstream) bool {
 	}
 }
 
-// uploadedAll switches from the upload's deadline to that for the response.
-func (x *transfer) uploadedAll() {
+// finishUpload switches from the upload's deadline to that for the response.
+func (x *transfer) finishUpload() {
 	c := x.c
 	c.mu.Lock()
 	defer c.mu.Unlock()
 	if c.up != nil && len(x.up.rest) == 0 {
 		c.served.Store(c.up)
 	}
-	if x.up.answering {
+	if x.up.responding {
 		return
 	}
 	at := x.deadlines.forResponse()
-	d, to := c.deadline.Load(), unbounded
+	d, to := c.deadline.Load(), noDeadline
 	if !at.IsZero() {
-		to = at.UnixNano()&^3 | int64(boundTry)
+		to = at.UnixNano()&^3 | int64(scopeBackend)
 	}
 	if d != fired {
 		c.deadline.CompareAndSwap(d, to)
 	}
 }
 
-// answering records that the response is being forwarded.
-func (x *transfer) answering() {
+// markResponding records that the response is being forwarded.
+func (x *transfer) markResponding() {
 	if x.up != nil {
 		x.c.mu.Lock()
-		x.up.answering = true
+		x.up.responding = true
 		x.c.stall.Store(fired)
 		x.c.mu.Unlock()
 	}
 }
 
-// lastWait is how long a response waits for the request's last write to return.
-const lastWait = 10 * time.Millisecond
+// lastWriteWait is how long a response waits for the request's last write to return.
+const lastWriteWait = 10 * time.Millisecond
 
 // challengeWait is how long an NTLM or Negotiate challenge waits for the rest of the
 // request. Passing it on earlier closes the connection that the handshake needs.
 const challengeWait = 5 * time.Second
 
-// settleUpload waits briefly for the upload to finish, because the response can
+// awaitUpload waits briefly for the upload to finish, because the response can
 // arrive before its last write returns.
-func (x *transfer) settleUpload() {
+func (x *transfer) awaitUpload() {
 	if x.up == nil {
 		return
 	}
-	wait := lastWait
-	challenge := x.ans.status == http.StatusUnauthorized || x.ans.status == http.StatusProxyAuthRequired
-	if challenge && x.req.bindsConnection && !x.ans.closing && (!x.req.expects || x.continued) {
+	wait := lastWriteWait
+	challenge := x.resp.status == http.StatusUnauthorized || x.resp.status == http.StatusProxyAuthRequired
+	if challenge && x.req.bindsConnection && !x.resp.closing && (!x.req.expects || x.continued) {
 		wait = challengeWait
 	} else if !x.up.last.Load() {
 		return
@@ -206,7 +206,7 @@ func (x *transfer) uploading() bool { return !x.uploaded() }
 // uploaded reports whether the whole request has been sent to the backend.
 func (x *transfer) uploaded() bool {
 	if x.up == nil {
-		return x.req.whole
+		return x.req.complete
 	}
 	select {
 	case <-x.up.done:
@@ -240,7 +240,7 @@ func (x *transfer) countIn() {
 	case x.req.chunked:
 		x.record.In = x.req.coding.data
 	case x.up != nil:
-		x.record.In = x.req.length - x.up.left
+		x.record.In = x.req.length - x.up.remaining
 	default:
 		x.record.In = int64(x.buffered())
 	}

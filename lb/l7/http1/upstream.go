@@ -20,33 +20,33 @@ var ErrOverflow = errors.New("overflow")
 // upstream is a connection to a backend.
 type upstream struct {
 	link
-	pool  *pool    // nil once it belongs to one client
-	owner *private // set if that client is pinned
-	key   poolKey
-	since time.Time     // when it became idle
-	idle  time.Duration // idle timeout learned from the backend; 0 if unknown
-	used  bool          // it has served a request before
-	step  func(uintptr) bool
+	pool        *pool         // nil once it belongs to one client
+	owner       *privateConns // set if that client is pinned
+	key         poolKey
+	idleSince   time.Time     // when it became idle
+	idleTimeout time.Duration // idle timeout learned from the backend; 0 if unknown
+	reused      bool          // it has served a request before
+	step        func(uintptr) bool
 
 	// The current request.
-	x       *transfer
-	phase   phase
-	request []byte
-	sent    int
-	err     error
-	left    departure // the client's state; under conn.mu while this is conn.up
+	x           *transfer
+	phase       phase
+	request     []byte
+	sent        int
+	err         error
+	clientState peerState // the client's state; under conn.mu while this is conn.up
 }
 
 // pool holds an endpoint's connections. It reuses the most recently idle one
 // first, so that surplus connections expire.
 type pool struct {
-	mu      sync.Mutex
-	idle    map[poolKey][]*upstream
-	spare   int // total idle connections
-	open    int
-	waiting []chan *upstream // each receives a connection, or nil to open one
-	minded  bool
-	closes  time.Duration // learned idle timeout of the backend; 0 if unknown
+	mu          sync.Mutex
+	idle        map[poolKey][]*upstream
+	idleCount   int // total idle connections
+	open        int
+	waiting     []chan *upstream // each receives a connection, or nil to open one
+	reaping     bool
+	idleTimeout time.Duration // learned idle timeout of the backend; 0 if unknown
 }
 
 func newPool() any { return &pool{idle: map[poolKey][]*upstream{}} }
@@ -98,16 +98,16 @@ func (d *dialer) connect(e *balance.Endpoint, fresh bool, until time.Time) (*ups
 	switch {
 	case options.MaxConnections <= 0 || p.open < options.MaxConnections:
 		p.open++
-	case p.spare > 0:
+	case p.idleCount > 0:
 		p.evict() // Reuse its slot.
 	case len(p.waiting) >= options.MaxPending:
 		p.mu.Unlock()
 		return nil, ErrOverflow
 	default:
-		turn := make(chan *upstream, 1)
-		p.waiting = append(p.waiting, turn)
+		ready := make(chan *upstream, 1)
+		p.waiting = append(p.waiting, ready)
 		p.mu.Unlock()
-		u, err := d.wait(p, turn, until)
+		u, err := d.wait(p, ready, until)
 		if u != nil || err != nil {
 			return u, err
 		}
@@ -126,19 +126,21 @@ func (p *pool) takeIdle(key poolKey) *upstream {
 	u := list[len(list)-1]
 	list[len(list)-1] = nil
 	p.idle[key] = list[:len(list)-1]
-	p.spare--
+	p.idleCount--
 	return u
 }
 
 // expired reports whether the backend may be about to close an idle connection.
-func (u *upstream) expired() bool { return u.idle > 0 && time.Since(u.since) >= u.idle }
+func (u *upstream) expired() bool {
+	return u.idleTimeout > 0 && time.Since(u.idleSince) >= u.idleTimeout
+}
 
 // wait waits for a connection, or returns nil when the caller may open one.
-func (d *dialer) wait(p *pool, turn chan *upstream, until time.Time) (*upstream, error) {
+func (d *dialer) wait(p *pool, ready chan *upstream, until time.Time) (*upstream, error) {
 	ctx, cancel := d.within(until)
 	defer cancel()
 	select {
-	case u := <-turn:
+	case u := <-ready:
 		if u != nil && u.key != d.key() {
 			u.conn.Close()
 			u = nil
@@ -148,14 +150,14 @@ func (d *dialer) wait(p *pool, turn chan *upstream, until time.Time) (*upstream,
 	}
 	p.mu.Lock()
 	defer p.mu.Unlock()
-	if i := slices.Index(p.waiting, turn); i >= 0 {
+	if i := slices.Index(p.waiting, ready); i >= 0 {
 		p.waiting = slices.Delete(p.waiting, i, i+1)
 		return nil, ErrOverflow
 	}
-	if u := <-turn; u != nil {
+	if u := <-ready; u != nil {
 		u.conn.Close()
 	}
-	p.passOn()
+	p.releaseSlot()
 	return nil, ErrOverflow
 }
 
@@ -165,28 +167,28 @@ func (d *dialer) dial(p *pool, e *balance.Endpoint, until time.Time) (*upstream,
 	}
 	ctx, cancel := d.within(until)
 	defer cancel()
-	who := d.client.Who()
-	socket, err := d.env.Connect(ctx, e, who, d.tls)
+	pod := d.client.Who()
+	socket, err := d.env.Connect(ctx, e, pod, d.tls)
 	if err != nil {
 		p.mu.Lock()
-		p.passOn()
+		p.releaseSlot()
 		p.mu.Unlock()
 		return nil, err
 	}
-	u := &upstream{link: newLink(socket), pool: p, key: poolKey{who.Identity, d.tls}}
+	u := &upstream{link: newLink(socket), pool: p, key: poolKey{pod.Identity, d.tls}}
 	u.step = u.readable
 	return u, nil
 }
 
-// passOn gives a closed connection's slot to the first waiter. p.mu is held.
-func (p *pool) passOn() {
+// releaseSlot gives a closed connection's slot to the first waiter. p.mu is held.
+func (p *pool) releaseSlot() {
 	if len(p.waiting) == 0 {
 		p.open--
 		return
 	}
-	turn := p.waiting[0]
+	ready := p.waiting[0]
 	p.waiting = slices.Delete(p.waiting, 0, 1)
-	turn <- nil
+	ready <- nil
 }
 
 // evict closes an idle connection, and leaves its slot to the caller. p.mu is held.
@@ -195,7 +197,7 @@ func (p *pool) evict() {
 		if len(list) > 0 {
 			list[0].conn.Close()
 			p.idle[key] = slices.Delete(list, 0, 1)
-			p.spare--
+			p.idleCount--
 			return
 		}
 	}
@@ -217,16 +219,16 @@ func (u *upstream) leavePool() {
 	u.pool = nil
 	p.mu.Lock()
 	defer p.mu.Unlock()
-	p.passOn()
+	p.releaseSlot()
 }
 
-// keep returns the connection to its pool.
-func (u *upstream) keep(e *balance.Endpoint, now time.Time, idle time.Duration) {
-	if u.x.ans.idle != nil {
-		u.idle = u.x.ans.keepFor
+// returnToPool returns the connection to its pool.
+func (u *upstream) returnToPool(e *balance.Endpoint, now time.Time, idle time.Duration) {
+	if u.x.resp.keepAliveParams != nil {
+		u.idleTimeout = u.x.resp.idleTimeout
 	}
 	u.x, u.request, u.err = nil, nil, nil
-	u.used, u.since = true, now
+	u.reused, u.idleSince = true, now
 	select {
 	case <-e.Removed():
 		u.close()
@@ -241,29 +243,29 @@ func (u *upstream) keep(e *balance.Endpoint, now time.Time, idle time.Duration) 
 	p.mu.Lock()
 	defer p.mu.Unlock()
 	if len(p.waiting) > 0 {
-		turn := p.waiting[0]
+		ready := p.waiting[0]
 		p.waiting = slices.Delete(p.waiting, 0, 1)
-		turn <- u
+		ready <- u
 		return
 	}
-	if u.idle == 0 {
-		u.idle = p.closes
+	if u.idleTimeout == 0 {
+		u.idleTimeout = p.idleTimeout
 	}
 	p.idle[u.key] = append(p.idle[u.key], u)
-	p.spare++
-	if !p.minded {
-		p.minded = true
-		go p.mind(e, idle)
+	p.idleCount++
+	if !p.reaping {
+		p.reaping = true
+		go p.reapIdle(e, idle)
 	}
 }
 
-// mindEvery is the interval between checks of idle connections.
-const mindEvery = time.Second
+// reapInterval is the interval between checks of idle connections.
+const reapInterval = time.Second
 
-// mind closes idle connections that have expired or that the backend has closed,
+// reapIdle closes idle connections that have expired or that the backend has closed,
 // and all of them if the backend is removed. It returns when none is left.
-func (p *pool) mind(e *balance.Endpoint, idle time.Duration) {
-	tick := time.NewTicker(mindEvery)
+func (p *pool) reapIdle(e *balance.Endpoint, idle time.Duration) {
+	tick := time.NewTicker(reapInterval)
 	defer tick.Stop()
 	for {
 		removed := false
@@ -276,16 +278,16 @@ func (p *pool) mind(e *balance.Endpoint, idle time.Duration) {
 		p.mu.Lock()
 		for key, list := range p.idle {
 			list = slices.DeleteFunc(list, func(u *upstream) bool {
-				age := now.Sub(u.since)
-				if !removed && (idle <= 0 || age < idle) && (u.idle == 0 || age < u.idle) {
-					if !u.gone() {
+				age := now.Sub(u.idleSince)
+				if !removed && (idle <= 0 || age < idle) && (u.idleTimeout == 0 || age < u.idleTimeout) {
+					if !u.closedByPeer() {
 						return false
 					}
-					p.closedAfter(age)
+					p.learnIdleTimeout(age)
 				}
 				u.conn.Close()
-				p.spare--
-				p.passOn()
+				p.idleCount--
+				p.releaseSlot()
 				return true
 			})
 			if len(list) == 0 {
@@ -294,8 +296,8 @@ func (p *pool) mind(e *balance.Endpoint, idle time.Duration) {
 				p.idle[key] = list
 			}
 		}
-		if p.spare == 0 {
-			p.minded = false
+		if p.idleCount == 0 {
+			p.reaping = false
 			p.mu.Unlock()
 			return
 		}
@@ -327,23 +329,23 @@ func idleTime(keepAlive []byte) time.Duration {
 	return 0
 }
 
-// closedAfter learns the idle timeout of a backend that does not announce one,
+// learnIdleTimeout learns the idle timeout of a backend that does not announce one,
 // from a connection that it closed after age. It uses half of age, because the
 // close was noticed late. p.mu is held.
-func (p *pool) closedAfter(age time.Duration) {
+func (p *pool) learnIdleTimeout(age time.Duration) {
 	// A much shorter age than any server's default suggests a restart instead.
-	if age >= 2*time.Second && (p.closes == 0 || age/2 < p.closes) {
-		p.closes = age / 2
+	if age >= 2*time.Second && (p.idleTimeout == 0 || age/2 < p.idleTimeout) {
+		p.idleTimeout = age / 2
 	}
 }
 
-// gone reports whether the backend has closed an idle connection or sent
+// closedByPeer reports whether the backend has closed an idle connection or sent
 // unsolicited data.
-func (u *upstream) gone() bool {
+func (u *upstream) closedByPeer() bool {
 	if u.Raw == nil {
 		return false
 	}
 	gone := true
-	u.Raw.Control(func(fd uintptr) { gone = !u.quiet(fd) })
+	u.Raw.Control(func(fd uintptr) { gone = !u.isIdle(fd) })
 	return gone
 }

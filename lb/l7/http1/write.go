@@ -38,29 +38,30 @@ func (h *head) addFields(out *buffer, leftOut func(*field) bool) *buffer {
 	return out
 }
 
-// writeAnswer writes the client's response headers and part of the body into x.out.
-func (x *transfer) writeAnswer(part []byte) {
-	h := &x.ans
+// writeResponse writes the client's response headers and part of the body into
+// x.out.
+func (x *transfer) writeResponse(part []byte) {
+	h := &x.resp
 	x.out.release()
 	x.out = nil
 	out := takeBuffer(len(h.raw) + len(part) + 64)
 	out = out.addString("HTTP/1.1").add(h.raw[len("HTTP/1.1"):h.lineEnd])
-	informs := h.status < 200
-	unframed := informs || h.status == http.StatusNoContent
+	interim := h.status < 200
+	unframed := interim || h.status == http.StatusNoContent
 	edits := x.plan.ResponseEdits()
-	if informs && h.status != http.StatusSwitchingProtocols {
+	if interim && h.status != http.StatusSwitchingProtocols {
 		edits = nil
 	}
 	out = h.addFields(out, func(f *field) bool {
 		return f.drop || unframed && (f.kind == lengthField || f.kind == encodingField) ||
-			x.ans.strip && f.kind == encodingField ||
+			x.resp.strip && f.kind == encodingField ||
 			len(edits) > 0 && exchange.RemovesBytes(edits, h.raw[f.start:f.nameEnd])
 	})
 	out = addEdits(out, edits)
 	switch {
 	case h.status == http.StatusSwitchingProtocols:
 		out = out.addString("Connection: Upgrade\r\nUpgrade: ").add(h.upgrade).addString("\r\n")
-	case informs:
+	case interim:
 	case x.c.closing:
 		out = out.addString("Connection: close\r\n")
 	case x.req.minor == 0:
@@ -69,15 +70,15 @@ func (x *transfer) writeAnswer(part []byte) {
 	x.out = out.addString("\r\n").add(part)
 }
 
-// local sends a proxy-generated response. reason is both its body and a
+// fail sends a proxy-generated response. reason is both its body and a
 // constant for the record.
-func (x *transfer) local(status int, reason string) { x.respond(status, reason, []byte(reason+"\n")) }
+func (x *transfer) fail(status int, reason string) { x.respond(status, reason, []byte(reason+"\n")) }
 
 // respond sends a response of the proxy's own.
 func (x *transfer) respond(status int, reason string, body []byte) {
 	c := x.c
 	x.record.Status, x.record.Local = status, reason
-	if !x.req.whole || x.req.closing || x.req.minor == 0 || c.leaving() {
+	if !x.req.complete || x.req.closing || x.req.minor == 0 || c.shouldClose() {
 		c.closing = true
 	}
 	x.out.release()
@@ -106,13 +107,13 @@ func (x *transfer) respond(status int, reason string, body []byte) {
 	}
 	x.out = out
 	if x.plan == nil {
-		x.armBody(boundBoth)
+		x.armBody(scopeBoth)
 	} else {
 		// The response may be about a route's deadline, so it needs one of its own.
-		c.arm(after(time.Now(), c.env.Limits.HeaderTimeout), boundBoth)
+		c.arm(after(time.Now(), c.env.Limits.HeaderTimeout), scopeBoth)
 	}
 	if _, err := c.write(out.bytes()); err != nil {
 		x.record.Status = 0
-		c.cutOff()
+		c.abort()
 	}
 }

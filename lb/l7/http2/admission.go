@@ -21,8 +21,9 @@ const (
 	softMemory, hardMemory = 96 << 20, 256 << 20
 )
 
-// admit adjusts the stream limit to the open streams and the bytes they hold.
-func (c *client) admit(b *batch, open, memory int) {
+// adjustStreamLimit adjusts the stream limit to the open streams and the bytes
+// they hold.
+func (c *client) adjustStreamLimit(b *batch, open, memory int) {
 	limit := min(((open+streamStep/4)/streamStep+1)*streamStep, c.limits.Streams)
 	grow := limit > c.advertised && memory < softMemory
 	shrink := limit < c.advertised && open < c.advertised/4
@@ -36,8 +37,8 @@ func (c *client) admit(b *batch, open, memory int) {
 	})
 }
 
-// acknowledged puts a raised stream limit into effect.
-func (c *client) acknowledged() {
+// settingsAcked puts a raised stream limit into effect.
+func (c *client) settingsAcked() {
 	c.mu.Lock()
 	defer c.mu.Unlock()
 	c.allowed = max(c.allowed, c.offered)
@@ -62,16 +63,16 @@ func (c *client) shed(b *batch, streams []*stream, memory int) {
 		s.mu.Lock()
 		if size := s.memory(); !s.done && size > hardMemory/len(streams) {
 			memory -= size
-			c.cutStream(b, s.id, codeCalm)
+			c.resetStream(b, s.id, codeEnhanceYourCalm)
 			s.clientGone(b, overflow.text)
 		}
 		s.mu.Unlock()
 	}
 }
 
-// relieve closes the connections that hold the most, until all together are within
-// Limits.HTTP2Memory. It reorders clients.
-func relieve(clients []*client) {
+// enforceMemoryLimit closes the connections that hold the most, until all
+// together are within Limits.HTTP2Memory. It reorders clients.
+func enforceMemoryLimit(clients []*client) {
 	totals, exceeded := map[*exchange.Limits]int{}, false
 	for _, c := range clients {
 		if c.memory > 0 && c.limits.HTTP2Memory > 0 {
@@ -86,34 +87,34 @@ func relieve(clients []*client) {
 	for _, c := range clients {
 		if totals[c.limits] > c.limits.HTTP2Memory {
 			totals[c.limits] -= c.memory
-			c.cut()
+			c.closeNow()
 		}
 	}
 }
 
-// hedged is how many calls a client may cancel for each one that completes:
+// hedgedCancels is how many calls a client may cancel for each one that completes:
 // gRPC hedging sends up to five and needs one response.
-const hedged = 4
+const hedgedCancels = 4
 
 // countReset counts a stream that the client abandoned at once, as protection
 // against rapid reset (CVE-2023-44487). It is a leaky bucket that drains at
 // Limits.Resets a second, and has room for canceling every open stream.
-func (c *client) countReset(b *batch) *fault {
+func (c *client) countReset(b *batch) *connError {
 	c.mu.Lock()
 	defer c.mu.Unlock()
 	now, rate := time.Now(), float64(c.limits.Resets)
-	c.resets = 1 + max(0, c.resets-rate*now.Sub(c.lastReset).Seconds()-float64(c.replied*hedged))
-	c.lastReset, c.replied = now, 0
-	if rate == 0 || c.resets <= rate+float64(c.allowed) || c.leaving == 2 {
+	c.resets = 1 + max(0, c.resets-rate*now.Sub(c.lastReset).Seconds()-float64(c.completed*hedgedCancels))
+	c.lastReset, c.completed = now, 0
+	if rate == 0 || c.resets <= rate+float64(c.allowed) || c.goAwayStage == 2 {
 		return nil
 	}
 	if len(c.streams) == 0 {
-		return &fault{codeCalm, "too many streams reset"}
+		return &connError{codeEnhanceYourCalm, "too many streams reset"}
 	}
 	// Open streams may finish, but no new one reaches a backend. The code is
 	// NO_ERROR because some clients fail all their streams on any other.
-	c.leaving = 2
-	c.out.buf = appendGoAway(c.out.buf, c.last, codeNone, "too many streams reset")
-	b.touch(&c.conn)
+	c.goAwayStage = 2
+	c.out.buf = appendGoAway(c.out.buf, c.lastID, codeNone, "too many streams reset")
+	b.add(&c.conn)
 	return nil
 }

@@ -48,7 +48,7 @@ func TestOpenStreamsDoNotBlockChannel(t *testing.T) {
 	for _, s := range streams {
 		mustEcho(t, s)
 	}
-	if _, err := say(cc, ctx, "x"); err != nil {
+	if _, err := callUnary(cc, ctx, "x"); err != nil {
 		t.Error(err)
 	}
 }
@@ -59,7 +59,8 @@ func TestCancellationsSpareOtherStreams(t *testing.T) {
 		"beyond the limit": {15, 1},
 	} {
 		t.Run(name, func(t *testing.T) {
-			cc := newProxy(t, func(_ *lb.L7Options, l *exchange.Limits) { l.Resets = test.resets }, echoServer(t, nil)).dial()
+			cc := newProxy(t, func(_ *lb.L7Options, l *exchange.Limits) { l.Resets = test.resets },
+				echoServer(t, nil)).dial()
 			watch := openStream(t, t.Context(), cc)
 			for range test.batches {
 				ctx, cancel := context.WithCancel(t.Context())
@@ -78,28 +79,29 @@ func TestCancellationsSpareOtherStreams(t *testing.T) {
 // gRPC's C core may reset a stream whose HEADERS it never sends, even ahead of
 // the HEADERS of an earlier stream.
 func TestResetOfUnsentCallSparesChannel(t *testing.T) {
-	r := newRaw(newProxy(t, nil, liar(t, func(r *raw, id uint32) { r.answer(id, true, ":status", "200") })))
-	r.ask(1, true, "content-type", "application/grpc")
+	r := newRaw(newProxy(t, nil, scriptedBackend(t, func(r *raw, id uint32) { r.respond(id, true, ":status", "200") })))
+	r.request(1, true, "content-type", "application/grpc")
 	r.WriteRSTStream(5, http2.ErrCodeCancel)
-	r.ask(3, true, "content-type", "application/grpc")
+	r.request(3, true, "content-type", "application/grpc")
 	r.until("the response to the next call", func(f http2.Frame) bool {
 		return f.Header().Type == http2.FrameHeaders && f.Header().StreamID == 3
 	})
 }
 
 func TestOpenStreamDoesNotExcuseRapidReset(t *testing.T) {
-	p := newProxy(t, func(_ *lb.L7Options, l *exchange.Limits) { l.Resets = 1 }, liar(t, func(*raw, uint32) {}))
+	p := newProxy(t, func(_ *lb.L7Options, l *exchange.Limits) { l.Resets = 1 },
+		scriptedBackend(t, func(*raw, uint32) {}))
 	r := newRaw(p)
-	r.ask(1, true)
+	r.request(1, true)
 	go func() {
 		for id := uint32(3); ; id += 2 {
-			r.ask(id, true)
+			r.request(id, true)
 			if r.WriteRSTStream(id, http2.ErrCodeCancel) != nil {
 				return
 			}
 		}
 	}()
-	r.calm()
+	r.expectEnhanceYourCalm()
 	if n := len(p.records(1)); n > 2*streamStep {
 		t.Errorf("%d requests were forwarded", n)
 	}
@@ -108,7 +110,8 @@ func TestOpenStreamDoesNotExcuseRapidReset(t *testing.T) {
 // Streams that were cheap when they were admitted are limited once they are not.
 func TestConnectionMemoryIsBounded(t *testing.T) {
 	testenv.Default(t)
-	p := newProxy(t, func(_ *lb.L7Options, l *exchange.Limits) { l.UpstreamGreeting = time.Minute }, listen(t).Addr().String())
+	p := newProxy(t, func(_ *lb.L7Options, l *exchange.Limits) { l.UpstreamGreeting = time.Minute },
+		listen(t).Addr().String())
 	r := newRaw(p)
 	const streams = 5 * streamStep
 	open := uint32(0)
@@ -116,7 +119,7 @@ func TestConnectionMemoryIsBounded(t *testing.T) {
 		if s, ok := f.(*http2.SettingsFrame); ok && !s.IsAck() {
 			r.WriteSettingsAck()
 			for limit, _ := s.Value(http2.SettingMaxConcurrentStreams); open < min(limit, streams); open++ {
-				r.ask(2*open+1, false)
+				r.request(2*open+1, false)
 			}
 		}
 		return open == streams
@@ -141,7 +144,7 @@ func TestRequestsWaitingForDial(t *testing.T) {
 	}
 	r := newRaw(p)
 	for i := range uint32(30) {
-		r.ask(2*i+1, true)
+		r.request(2*i+1, true)
 	}
 	for _, record := range p.records(30) {
 		if record.Local != "timeout" || record.Endpoint.Health().Ejected {

@@ -32,10 +32,11 @@ import (
 
 var web = lb.PortKey{Service: lb.Name{Namespace: "shop", Name: "web"}, Port: "grpc", Protocol: lb.TCP, Family: lb.IPv4}
 
-// engine is the one that a test runs on.
+// engine is the engine under test.
 var engine = serve
 
-// TestBehaviour runs the same tests on this engine and on the one of the standard stack.
+// TestBehaviour runs the same tests on this engine and on translate, which uses
+// net/http.
 func TestBehaviour(t *testing.T) {
 	defer func() { engine = serve }()
 	for _, e := range []struct {
@@ -52,7 +53,7 @@ func TestBehaviour(t *testing.T) {
 }
 
 func serveTranslated(ctx context.Context, env *exchange.Env, client *exchange.Client) {
-	for translate.Serve(ctx, env, client) { // The client has said nothing yet.
+	for translate.Serve(ctx, env, client) { // The client has sent nothing yet.
 	}
 }
 
@@ -73,7 +74,7 @@ var behaviours = []struct {
 	{"ReadAlready", testReadAlready},
 }
 
-// fixture is the engine with some backends, at an address.
+// fixture is a listening engine with its backends.
 type fixture struct {
 	*testing.T
 	table   *balance.Table
@@ -129,7 +130,9 @@ func newFixture(t *testing.T, change func(*lb.L7Options), backends ...string) *f
 				return
 			}
 			tasks.Go(func() {
-				engine(ctx, env, &exchange.Client{Conn: conn, Port: p.table.Ports()[0], Address: netip.MustParseAddrPort(conn.RemoteAddr().String())})
+				engine(ctx, env, &exchange.Client{
+					Conn: conn, Port: p.table.Ports()[0], Address: netip.MustParseAddrPort(conn.RemoteAddr().String()),
+				})
 			})
 		}
 	})
@@ -138,7 +141,10 @@ func newFixture(t *testing.T, change func(*lb.L7Options), backends ...string) *f
 
 func targetAt(address string) *lb.Target {
 	a := netip.MustParseAddrPort(address)
-	return &lb.Target{TargetKey: lb.TargetKey{Port: web, Address: a.Addr(), Number: a.Port()}, Cluster: "east", ClusterID: 1, Node: "node1"}
+	return &lb.Target{
+		TargetKey: lb.TargetKey{Port: web, Address: a.Addr(), Number: a.Port()}, Cluster: "east", ClusterID: 1,
+		Node: "node1",
+	}
 }
 
 // echoBackend is a gRPC server with one unary and one bidirectional method.
@@ -154,7 +160,9 @@ func newEcho(t *testing.T) *echoBackend {
 	b := &echoBackend{server: grpc.NewServer()}
 	b.server.RegisterService(&grpc.ServiceDesc{
 		ServiceName: "test.Echo", HandlerType: (*any)(nil),
-		Methods: []grpc.MethodDesc{{MethodName: "Unary", Handler: func(_ any, ctx context.Context, decode func(any) error, _ grpc.UnaryServerInterceptor) (any, error) {
+		Methods: []grpc.MethodDesc{{MethodName: "Unary", Handler: func(
+			_ any, ctx context.Context, decode func(any) error, _ grpc.UnaryServerInterceptor,
+		) (any, error) {
 			in := new(wrapperspb.StringValue)
 			if err := decode(in); err != nil {
 				return nil, err
@@ -171,7 +179,9 @@ func newEcho(t *testing.T) *echoBackend {
 			_ = grpc.SetTrailer(ctx, metadata.Pairs("x-after", "1"))
 			return in, nil
 		}}},
-		Streams: []grpc.StreamDesc{{StreamName: "Bidi", ServerStreams: true, ClientStreams: true, Handler: func(_ any, s grpc.ServerStream) error {
+		Streams: []grpc.StreamDesc{{StreamName: "Bidi", ServerStreams: true, ClientStreams: true, Handler: func(
+			_ any, s grpc.ServerStream,
+		) error {
 			for {
 				in := new(wrapperspb.StringValue)
 				if err := s.RecvMsg(in); err != nil {
@@ -198,7 +208,8 @@ func newEcho(t *testing.T) *echoBackend {
 
 func (p *fixture) client() *grpc.ClientConn {
 	p.Helper()
-	c, err := grpc.NewClient(p.address, grpc.WithTransportCredentials(insecure.NewCredentials()), grpc.WithDisableRetry())
+	c, err := grpc.NewClient(p.address, grpc.WithTransportCredentials(insecure.NewCredentials()),
+		grpc.WithDisableRetry())
 	if err != nil {
 		p.Fatal(err)
 	}
@@ -237,7 +248,8 @@ func testUnaryIsSpreadEvenly(t *testing.T) {
 			t.Errorf("%s has answered %d of 1200", a, by[a])
 		}
 	}
-	if r := p.last(); r.Protocol != exchange.GRPC || r.Status != 200 || r.GRPC != 0 || r.Local != "" || string(r.Path) != "/test.Echo/Unary" || r.In == 0 || r.Out == 0 {
+	if r := p.last(); r.Protocol != exchange.GRPC || r.Status != 200 || r.GRPC != 0 || r.Local != "" ||
+		string(r.Path) != "/test.Echo/Unary" || r.In == 0 || r.Out == 0 {
 		t.Errorf("%+v", r)
 	}
 }
@@ -256,7 +268,8 @@ func testBidirectionalStreams(t *testing.T) {
 	p := newFixture(t, nil, newEcho(t).address, newEcho(t).address)
 	c := p.client()
 	for range 4 {
-		s, err := c.NewStream(t.Context(), &grpc.StreamDesc{ServerStreams: true, ClientStreams: true}, "/test.Echo/Bidi")
+		s, err := c.NewStream(t.Context(), &grpc.StreamDesc{ServerStreams: true, ClientStreams: true},
+			"/test.Echo/Bidi")
 		if err != nil {
 			t.Fatal(err)
 		}
@@ -284,7 +297,8 @@ func testRetries(t *testing.T) {
 		t.Fatal(err)
 	}
 	dead.Close()
-	p := newFixture(t, func(o *lb.L7Options) { o.OutlierFailures = 0; o.RetryBudget = 100; o.RetryUnavailable = true }, sick.address, well.address, dead.Addr().String())
+	p := newFixture(t, func(o *lb.L7Options) { o.OutlierFailures = 0; o.RetryBudget = 100; o.RetryUnavailable = true },
+		sick.address, well.address, dead.Addr().String())
 	c := p.client()
 	for range 60 {
 		if by, err := unary(t.Context(), c, "hello"); err != nil || by != well.address {
@@ -294,7 +308,7 @@ func testRetries(t *testing.T) {
 	if sick.calls.Load() == 0 {
 		t.Error("the sick echoBackend was never asked")
 	}
-	// An error of another kind is an answer.
+	// Other errors are forwarded to the client.
 	sick.fail.Store(status.New(codes.Internal, "broken"))
 	failed := 0
 	for range 30 {
@@ -311,7 +325,8 @@ func testRetries(t *testing.T) {
 
 func testNobodyThere(t *testing.T) {
 	p := newFixture(t, nil)
-	if _, err := unary(t.Context(), p.client(), "hello"); status.Code(err) != codes.Unavailable || !strings.Contains(err.Error(), "no backend") {
+	if _, err := unary(t.Context(), p.client(), "hello"); status.Code(err) != codes.Unavailable ||
+		!strings.Contains(err.Error(), "no backend") {
 		t.Error(err)
 	}
 	if r := p.last(); r.Local != "no backend" || r.GRPC != 14 {
@@ -335,7 +350,8 @@ func testDeadlines(t *testing.T) {
 	if _, err := unary(ctx, p.client(), "wait"); status.Code(err) != codes.DeadlineExceeded {
 		t.Errorf("the client's: %v", err)
 	}
-	// gRPC's servers end a stream by themselves when its time is over, which they may see first.
+	// gRPC servers reset a stream at its deadline, and may notice that before
+	// the proxy.
 	p = newFixture(t, nil, serveH2C(t, func(http.ResponseWriter, *http.Request) {
 		<-time.After(20 * time.Millisecond)
 		panic(http.ErrAbortHandler)
@@ -346,7 +362,8 @@ func testDeadlines(t *testing.T) {
 	}
 }
 
-// TestReplacedBackends: backends come and go under traffic, each ended gracefully after it was taken out, and no call fails.
+// testReplacedBackends adds backends under load, and removes and then
+// gracefully stops others. No call may fail.
 func testReplacedBackends(t *testing.T) {
 	live := []*echoBackend{newEcho(t), newEcho(t)}
 	p := newFixture(t, nil, live[0].address, live[1].address)
@@ -373,7 +390,9 @@ func testReplacedBackends(t *testing.T) {
 	for range 6 {
 		next := newEcho(t)
 		was := calls.Load()
-		p.table.Apply([]state.Update{{Target: targetAt(next.address)}, {TargetGone: &targetAt(live[0].address).TargetKey}})
+		p.table.Apply([]state.Update{
+			{Target: targetAt(next.address)}, {TargetGone: &targetAt(live[0].address).TargetKey},
+		})
 		live[0].server.GracefulStop()
 		live = []*echoBackend{live[1], next}
 		for calls.Load() < was+50 && failed.Load() == 0 {
@@ -384,7 +403,8 @@ func testReplacedBackends(t *testing.T) {
 	tasks.Wait()
 }
 
-// TestDrain: the client gets GOAWAY, finishes its streams, and goes elsewhere.
+// testDrain checks that the client gets GOAWAY, finishes its streams, and
+// reconnects.
 func testDrain(t *testing.T) {
 	b := newEcho(t)
 	p := newFixture(t, nil, b.address)
@@ -437,7 +457,7 @@ func (p *fixture) get(path string, header http.Header) *http.Response {
 	return answer
 }
 
-// serveH2C is an HTTP/2 echoBackend of net/http's.
+// serveH2C starts a net/http backend that speaks cleartext HTTP/2.
 func serveH2C(t *testing.T, h http.HandlerFunc) string {
 	t.Helper()
 	l, err := net.Listen("tcp", "127.0.0.1:0")
@@ -464,7 +484,8 @@ func testHTTP(t *testing.T) {
 		case "/teapot":
 			w.WriteHeader(http.StatusTeapot)
 		default:
-			fmt.Fprintf(w, "%s %s %s %s|%s", r.Host, r.URL.RequestURI(), r.Header.Get("X-Forwarded-For"), r.Header.Get("X-Forwarded-Proto"), r.Header.Get("User-Agent"))
+			fmt.Fprintf(w, "%s %s %s %s|%s", r.Host, r.URL.RequestURI(), r.Header.Get("X-Forwarded-For"),
+				r.Header.Get("X-Forwarded-Proto"), r.Header.Get("User-Agent"))
 		}
 	})
 	p := newFixture(t, nil, address)
@@ -495,7 +516,7 @@ func testHTTP(t *testing.T) {
 	}
 }
 
-// TestReadAlready: what was read of a connection to see what it speaks is not lost.
+// testReadAlready checks that the bytes read for protocol detection are not lost.
 func testReadAlready(t *testing.T) {
 	p := newFixture(t, nil, serveH2C(t, func(w http.ResponseWriter, r *http.Request) { io.WriteString(w, "hello") }))
 	near, far := net.Pipe()
@@ -504,12 +525,16 @@ func testReadAlready(t *testing.T) {
 		defer close(done)
 		read := make([]byte, 10)
 		io.ReadFull(far, read)
-		engine(context.Background(), &exchange.Env{Observer: exchange.Unobserved{}, Limits: exchange.DefaultLimits(), Draining: make(chan struct{}), Log: slog.New(slog.DiscardHandler),
+		engine(context.Background(), &exchange.Env{Observer: exchange.Unobserved{}, Limits: exchange.DefaultLimits(),
+			Draining: make(chan struct{}), Log: slog.New(slog.DiscardHandler),
 			Dial: func(ctx context.Context, e *balance.Endpoint, _ state.Client) (net.Conn, error) {
 				return new(net.Dialer).DialContext(ctx, "tcp", e.Address().String())
 			}}, &exchange.Client{Conn: far, Read: read, Port: p.table.Ports()[0]})
 	}()
-	c := &http.Transport{Protocols: new(http.Protocols), DialContext: func(context.Context, string, string) (net.Conn, error) { return near, nil }}
+	c := &http.Transport{
+		Protocols:   new(http.Protocols),
+		DialContext: func(context.Context, string, string) (net.Conn, error) { return near, nil },
+	}
 	c.Protocols.SetUnencryptedHTTP2(true)
 	r, _ := http.NewRequest(http.MethodGet, "http://web/", nil)
 	answer, err := c.RoundTrip(r)

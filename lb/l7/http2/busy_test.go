@@ -16,13 +16,14 @@ import (
 	"causeway/lb/l7/exchange"
 )
 
-// TestBusyConnectionsLast sends more of the frames that come with messages than a
-// flood may have of them. gRPC's client and server send a PING for each message here.
+// Control frames that accompany messages may exceed the flood limit. Here
+// gRPC's client and server send a PING for each message.
 func TestBusyConnectionsLast(t *testing.T) {
 	const messages = maxOverhead * 3 / 2
 	t.Run("one message at a time", func(t *testing.T) {
 		p := newProxy(t, nil, echoServer(t, nil))
-		s, err := p.dial().NewStream(t.Context(), &grpc.StreamDesc{ServerStreams: true, ClientStreams: true}, "/test.Echo/Talk")
+		s, err := p.dial().NewStream(t.Context(), &grpc.StreamDesc{ServerStreams: true, ClientStreams: true},
+			"/test.Echo/Talk")
 		if err != nil {
 			t.Fatal(err)
 		}
@@ -36,11 +37,11 @@ func TestBusyConnectionsLast(t *testing.T) {
 		}
 	})
 	t.Run("windows of streams that have ended", func(t *testing.T) {
-		p := newProxy(t, nil, liar(t, func(r *raw, id uint32) { r.answer(id, true, ":status", "200") }))
+		p := newProxy(t, nil, scriptedBackend(t, func(r *raw, id uint32) { r.respond(id, true, ":status", "200") }))
 		r := newRaw(p)
 		r.SetDeadline(time.Time{})
 		for id := uint32(1); id < 2*messages; id += 2 {
-			r.ask(id, true)
+			r.request(id, true)
 			r.until("an answer", func(f http2.Frame) bool {
 				if g, ok := f.(*http2.GoAwayFrame); ok {
 					t.Fatalf("after %d requests: %v, %s", id/2, g.ErrCode, g.DebugData())
@@ -52,8 +53,8 @@ func TestBusyConnectionsLast(t *testing.T) {
 	})
 }
 
-// TestParallelDownloadsArrive has more data ready than an output holds, for a client
-// whose windows are so large that it need not widen them.
+// More data is ready than an output buffer holds, and the client's windows are
+// so large that it sends no WINDOW_UPDATE.
 func TestParallelDownloadsArrive(t *testing.T) {
 	var backends []string
 	for range 4 {
@@ -79,12 +80,15 @@ func TestParallelDownloadsArrive(t *testing.T) {
 	work.Wait()
 }
 
-// downloads is a gRPC server that answers with so many messages of size bytes.
+// downloads starts a gRPC server that responds with a number of messages of
+// size bytes.
 func downloads(t testing.TB, messages, size int) string {
 	l := listen(t)
 	s := grpc.NewServer()
 	s.RegisterService(&grpc.ServiceDesc{ServiceName: "test.Echo", HandlerType: (*any)(nil),
-		Streams: []grpc.StreamDesc{{StreamName: "Down", ServerStreams: true, Handler: func(_ any, ss grpc.ServerStream) error {
+		Streams: []grpc.StreamDesc{{StreamName: "Down", ServerStreams: true, Handler: func(
+			_ any, ss grpc.ServerStream,
+		) error {
 			if err := ss.RecvMsg(new(wrapperspb.StringValue)); err != nil {
 				return err
 			}
@@ -100,7 +104,7 @@ func downloads(t testing.TB, messages, size int) string {
 	return l.Addr().String()
 }
 
-// download returns how many bytes came of a download before its end, or before err.
+// download returns the bytes received before the end of the stream or an error.
 func download(ctx context.Context, cc *grpc.ClientConn) (n int, err error) {
 	s, err := cc.NewStream(ctx, &grpc.StreamDesc{ServerStreams: true}, "/test.Echo/Down")
 	if err != nil {

@@ -25,29 +25,29 @@ type client struct {
 	pin atomic.Pointer[exchange.Pin] // set once, before the first private stream
 
 	// Owned by the reader.
-	last      uint32
+	lastID    uint32
 	resets    float64 // the level of countReset's bucket
 	lastReset time.Time
-	cutOff    []uint32 // streams that we reset recently, on which the client may still send
-	cutAt     int
-	cutUpTo   uint32 // the highest stream that no longer fits in cutOff
+	resetIDs  []uint32 // streams that we reset recently, on which the client may still send
+	resetNext int
+	resetUpTo uint32 // the highest stream that no longer fits in resetIDs
 
 	// Owned by the sweeper.
 	advertised int // the stream limit last sent
 	memory     int // bytes held for it at the last sweep
 
 	// Under conn.mu.
-	allowed      int // the highest stream limit acknowledged, which is enforced; 0: none
-	offered      int // the highest stream limit sent
-	spareStreams []*stream
-	served       bool      // its port has had a backend
-	resting      bool      // its reader should return
-	rested       bool      // its reader has returned
-	leaving      int       // 0: open, 1: first GOAWAY sent, 2: final GOAWAY sent
-	turned       time.Time // time of the first GOAWAY, or else of the reader's last resumption
-	replied      int       // completed streams, consumed by countReset
-	wide         int       // extra window granted to its streams' backends, in bytes
-	wont         int       // largest extra window of any one stream
+	allowed         int // the highest stream limit acknowledged, which is enforced; 0: none
+	offered         int // the highest stream limit sent
+	spareStreams    []*stream
+	hadBackends     bool      // its port has had a backend
+	parking         bool      // its reader should return
+	parked          bool      // its reader has returned
+	goAwayStage     int       // 0: open, 1: first GOAWAY sent, 2: final GOAWAY sent
+	lastTransition  time.Time // time of the first GOAWAY, or else of the reader's last resumption
+	completed       int       // completed streams, consumed by countReset
+	extraWindow     int       // extra window granted to its streams' backends, in bytes
+	peakExtraWindow int       // largest extra window of any one stream
 }
 
 func readPreface(env *exchange.Env, x *exchange.Client) error {
@@ -66,7 +66,8 @@ func readPreface(env *exchange.Env, x *exchange.Client) error {
 		}
 	}
 	if !strings.HasPrefix(string(x.Read), Preface) {
-		x.Conn.Write(appendGoAway(appendSettings(nil), 0, codeProtocol, "not HTTP/2")) //nolint:errcheck // It is closed anyway.
+		goAway := appendGoAway(appendSettings(nil), 0, codeProtocol, "not HTTP/2")
+		x.Conn.Write(goAway) //nolint:errcheck // It is closed anyway.
 		return errors.New("not HTTP/2")
 	}
 	x.Read = x.Read[len(Preface):]
@@ -80,9 +81,9 @@ func newClient(ctx context.Context, env *exchange.Env, x *exchange.Client) *clie
 	c.allowed = min(env.Limits.Streams, streamStep)
 	c.advertised = c.allowed
 	if env.Limits.HTTP2Memory > 0 {
-		c.blockBytes = 2 * env.Limits.HeaderBytes
+		c.maxBlockBytes = 2 * env.Limits.HeaderBytes
 	}
-	c.first, x.Read = x.Read, nil
+	c.preread, x.Read = x.Read, nil
 	return c
 }
 
@@ -90,7 +91,7 @@ func newClient(ctx context.Context, env *exchange.Env, x *exchange.Client) *clie
 // default window, which a peer may use before it receives our SETTINGS.
 func streamWindow(l *exchange.Limits) int { return max(defaultWindow, l.Buffer) }
 
-func (c *client) greet() {
+func (c *client) sendSettings() {
 	l := &c.env.Limits
 	pairs := []uint32{settingWindow, uint32(streamWindow(l))}
 	if l.Streams > 0 {
@@ -106,10 +107,10 @@ func (c *client) greet() {
 	b.flush()
 }
 
-func (c *client) unknown(id uint32) bool   { return id > c.last || id%2 == 0 }
-func (c *client) window(s *stream) *int64  { return &s.downWindow }
-func (c *client) pump(b *batch, s *stream) { s.pumpDown(b, nil) }
-func (c *client) number(s *stream) uint32 {
+func (c *client) neverOpened(id uint32) bool { return id > c.lastID || id%2 == 0 }
+func (c *client) window(s *stream) *int64    { return &s.downWindow }
+func (c *client) pump(b *batch, s *stream)   { s.pumpDown(b, nil) }
+func (c *client) streamID(s *stream) uint32 {
 	if s.done {
 		return 0
 	}
@@ -117,7 +118,7 @@ func (c *client) number(s *stream) uint32 {
 }
 
 func (c *client) goAway(*batch, uint32, code) {}
-func (c *client) settled(*batch)              {}
+func (c *client) settingsApplied(*batch)      {}
 
 func (c *client) find(id uint32) *stream {
 	c.mu.Lock()
@@ -125,21 +126,21 @@ func (c *client) find(id uint32) *stream {
 	return c.streams[id]
 }
 
-func (c *client) headers(b *batch, id uint32, last bool, fields []hpack.HeaderField, tooLarge bool) *fault {
+func (c *client) headers(b *batch, id uint32, last bool, fields []hpack.HeaderField, tooLarge bool) *connError {
 	if id%2 == 0 {
-		return &fault{codeProtocol, "a client's stream with an even number"}
+		return &connError{codeProtocol, "a client's stream with an even number"}
 	}
-	if id <= c.last {
+	if id <= c.lastID {
 		return c.trailers(b, id, last && !tooLarge, fields)
 	}
-	c.last = id
+	c.lastID = id
 	c.mu.Lock()
 	full := c.allowed > 0 && len(c.streams) >= c.allowed
-	late := c.leaving == 2
-	unread := len(c.out.buf) > outMost
+	late := c.goAwayStage == 2
+	unread := len(c.out.buf) > maxOutput
 	c.mu.Unlock()
 	if unread {
-		return &fault{codeCalm, "responses are not being read"}
+		return &connError{codeEnhanceYourCalm, "responses are not being read"}
 	}
 	if late {
 		return c.ignore(id)
@@ -159,8 +160,8 @@ func (c *client) headers(b *batch, id uint32, last bool, fields []hpack.HeaderFi
 		return c.refuse(b, id, codeProtocol)
 	}
 	c.mu.Lock()
-	if late = c.leaving == 2; !late {
-		s.downWindow = c.initial
+	if late = c.goAwayStage == 2; !late {
+		s.downWindow = c.initialWindow
 		c.streams[id] = s
 	}
 	c.mu.Unlock()
@@ -174,20 +175,20 @@ func (c *client) headers(b *batch, id uint32, last bool, fields []hpack.HeaderFi
 
 // ignore drops a stream that the client opened before it received our GOAWAY.
 // The GOAWAY makes the client retry it on another connection.
-func (c *client) ignore(id uint32) *fault {
+func (c *client) ignore(id uint32) *connError {
 	c.mu.Lock()
-	c.forgetOpen(id)
+	c.removeOpenStream(id)
 	c.mu.Unlock()
 	return c.countOverhead()
 }
 
-// over frees the stream's slot as the response's last frame is queued, because
-// the client may open another stream as soon as it reads that frame. s.mu and
-// c.mu must be held.
-func (c *client) over(s *stream) {
-	c.replied++
-	if s.clientEnd || s.gaveUp {
-		c.forget(s.id)
+// endResponse frees the stream's slot as the response's last frame is queued,
+// because the client may open another stream as soon as it reads that frame.
+// s.mu and c.mu must be held.
+func (c *client) endResponse(s *stream) {
+	c.completed++
+	if s.clientEnd || s.uploadAbandoned {
+		c.removeStream(s.id)
 	} else {
 		c.abort(s.id, codeNone)
 	}
@@ -198,57 +199,57 @@ func (c *client) abort(id uint32, why code) {
 	if !c.dead {
 		c.out.buf = appendReset(c.out.buf, id, why)
 	}
-	c.forgetOpen(id)
+	c.removeOpenStream(id)
 }
 
-// forgetOpen frees the slot of a stream on which the client may still send.
+// removeOpenStream frees the slot of a stream on which the client may still send.
 // c.mu must be held.
-func (c *client) forgetOpen(id uint32) {
-	if len(c.cutOff) < mostCutOff {
-		c.cutOff = append(c.cutOff, id)
+func (c *client) removeOpenStream(id uint32) {
+	if len(c.resetIDs) < maxResetIDs {
+		c.resetIDs = append(c.resetIDs, id)
 	} else {
-		c.cutUpTo = max(c.cutUpTo, c.cutOff[c.cutAt%mostCutOff])
-		c.cutOff[c.cutAt%mostCutOff] = id
-		c.cutAt++
+		c.resetUpTo = max(c.resetUpTo, c.resetIDs[c.resetNext%maxResetIDs])
+		c.resetIDs[c.resetNext%maxResetIDs] = id
+		c.resetNext++
 	}
-	c.forget(id)
+	c.removeStream(id)
 }
 
-func (c *client) cutStream(b *batch, id uint32, why code) {
+func (c *client) resetStream(b *batch, id uint32, why code) {
 	c.mu.Lock()
 	c.abort(id, why)
 	c.mu.Unlock()
-	b.touch(&c.conn)
+	b.add(&c.conn)
 }
 
 // refuse resets a stream that was never admitted.
-func (c *client) refuse(b *batch, id uint32, why code) *fault {
-	c.cutStream(b, id, why)
+func (c *client) refuse(b *batch, id uint32, why code) *connError {
+	c.resetStream(b, id, why)
 	return c.countReset(b)
 }
 
-// mostCutOff is how many reset streams are remembered individually. Late frames
+// maxResetIDs is how many reset streams are remembered individually. Late frames
 // on any older stream are ignored too.
-const mostCutOff = 1024
+const maxResetIDs = 1024
 
-// wasCut reports whether the client may not know yet that the stream was reset.
-func (c *client) wasCut(id uint32) bool {
+// wasReset reports whether the client may not know yet that the stream was reset.
+func (c *client) wasReset(id uint32) bool {
 	c.mu.Lock()
 	defer c.mu.Unlock()
-	return id <= c.cutUpTo || slices.Contains(c.cutOff, id)
+	return id <= c.resetUpTo || slices.Contains(c.resetIDs, id)
 }
 
-func (c *client) trailers(b *batch, id uint32, last bool, fields []hpack.HeaderField) *fault {
+func (c *client) trailers(b *batch, id uint32, last bool, fields []hpack.HeaderField) *connError {
 	s := c.find(id)
 	if s == nil {
-		if c.wasCut(id) {
+		if c.wasReset(id) {
 			return nil
 		}
-		return &fault{codeClosed, "HEADERS on a closed stream"}
+		return &connError{codeClosed, "HEADERS on a closed stream"}
 	}
 	s.mu.Lock()
 	ended := s.clientEnd
-	if !ended && last && validTrailers(fields) && (s.req.length < 0 || s.got == s.req.length) {
+	if !ended && last && validTrailers(fields) && (s.req.length < 0 || s.bodyReceived == s.req.length) {
 		s.clientEnd = true
 		s.req.trailers = append([]hpack.HeaderField(nil), fields...)
 		s.req.screenTrailers(s.plan())
@@ -259,26 +260,26 @@ func (c *client) trailers(b *batch, id uint32, last bool, fields []hpack.HeaderF
 	}
 	s.mu.Unlock()
 	if ended {
-		return c.faulty(b, s, id, codeClosed)
+		return c.streamError(b, s, id, codeClosed)
 	}
-	return c.faulty(b, s, id, codeProtocol)
+	return c.streamError(b, s, id, codeProtocol)
 }
 
-func (c *client) data(b *batch, id uint32, last bool, data []byte, padding int) *fault {
+func (c *client) data(b *batch, id uint32, last bool, data []byte, padding int) *connError {
 	s := c.find(id)
 	if s == nil {
-		if c.wasCut(id) {
+		if c.wasReset(id) {
 			return nil
 		}
-		return &fault{codeClosed, "DATA on a closed stream"}
+		return &connError{codeClosed, "DATA on a closed stream"}
 	}
 	s.mu.Lock()
 	bad := codeNone
-	s.got += int64(len(data))
-	if last && s.committed && s.got < s.req.length {
+	s.bodyReceived += int64(len(data))
+	if last && s.committed && s.bodyReceived < s.req.length {
 		// The client has seen a response and abandoned the upload, as curl
 		// does. The backend must not take the partial body as complete.
-		s.gaveUp, last = true, false
+		s.uploadAbandoned, last = true, false
 	}
 	switch {
 	case s.clientEnd: // even if the response has just ended
@@ -288,36 +289,36 @@ func (c *client) data(b *batch, id uint32, last bool, data []byte, padding int) 
 		return nil
 	case s.upOutstanding+len(data)+padding > streamWindow(c.limits):
 		bad = codeFlow
-	case s.req.length >= 0 && (s.got > s.req.length || last && s.got != s.req.length):
+	case s.req.length >= 0 && (s.bodyReceived > s.req.length || last && s.bodyReceived != s.req.length):
 		bad = codeProtocol
 	}
 	if bad != codeNone {
 		s.mu.Unlock()
-		return c.faulty(b, s, id, bad)
+		return c.streamError(b, s, id, bad)
 	}
 	s.record.In += int64(len(data))
 	s.upOutstanding += len(data) + padding
 	s.clientEnd = last
-	if s.plan().Exceeds(s.got) {
+	if s.plan().Exceeds(s.bodyReceived) {
 		s.rejectBody(b)
 		s.mu.Unlock()
 		return nil
 	}
 	s.mirror(data)
 	s.body.add(data, streamWindow(c.limits))
-	s.giveBackUp(b, padding)
+	s.creditClient(b, padding)
 	s.pumpUp(b)
 	s.mu.Unlock()
 	return nil
 }
 
-func (c *client) reset(b *batch, id uint32, _ code) *fault {
+func (c *client) reset(b *batch, id uint32, _ code) *connError {
 	s := c.find(id)
 	if s == nil {
 		return c.spendCredit()
 	}
 	s.mu.Lock()
-	early := s.early(time.Now())
+	early := s.resetTooEarly(time.Now())
 	s.clientGone(b, "client gone")
 	s.mu.Unlock()
 	if !early {
@@ -326,28 +327,28 @@ func (c *client) reset(b *batch, id uint32, _ code) *fault {
 	return c.countReset(b)
 }
 
-// early reports whether a stream has no response yet and is too young for a
+// resetTooEarly reports whether a stream has no response yet and is too young for a
 // legitimate cancellation. A short deadline lowers the threshold.
-func (s *stream) early(now time.Time) bool {
+func (s *stream) resetTooEarly(now time.Time) bool {
 	age := time.Second
 	if s.req.timeout > 0 {
-		age = min(age, max(s.req.timeout/2, sweepEvery))
+		age = min(age, max(s.req.timeout/2, sweepInterval))
 	}
 	return !s.committed && now.Sub(s.record.Began) < age
 }
 
-func (c *client) faulty(b *batch, s *stream, id uint32, why code) *fault {
+func (c *client) streamError(b *batch, s *stream, id uint32, why code) *connError {
 	s.mu.Lock()
-	c.cutStream(b, id, why)
+	c.resetStream(b, id, why)
 	s.clientGone(b, "client broke the protocol")
 	s.mu.Unlock()
 	return c.countReset(b)
 }
 
-// ended cleans up after the connection has closed.
-func (c *client) ended(err error) {
+// cleanUp cleans up after the connection has closed.
+func (c *client) cleanUp(err error) {
 	var b batch
-	for _, s := range c.die() {
+	for _, s := range c.markDead() {
 		s.mu.Lock()
 		s.clientGone(&b, "client gone")
 		s.mu.Unlock()
@@ -356,7 +357,7 @@ func (c *client) ended(err error) {
 	if pin := c.pin.Load(); pin != nil {
 		pin.End()
 	}
-	var f *fault
+	var f *connError
 	if errors.As(err, &f) {
 		// Drain the client's input briefly. Closing with unread data would send
 		// a TCP reset, and the client could lose the GOAWAY.

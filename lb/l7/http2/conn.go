@@ -15,46 +15,49 @@ import (
 
 const (
 	readBytes = 32 << 10
-	// DATA is paused when an output buffer reaches outFull bytes, and resumes
-	// below outEnough.
-	outFull, outEnough = 128 << 10, 32 << 10
-	// outMost is the output size at which a peer that does not read is
+	// DATA is paused when an output buffer reaches outHighWater bytes, and resumes
+	// below outLowWater.
+	outHighWater, outLowWater = 128 << 10, 32 << 10
+	// maxOutput is the output size at which a peer that does not read is
 	// disconnected. Headers have no flow control, so a burst of requests or
 	// errors with large metadata has to fit.
-	outMost = 32 << 20
+	maxOutput = 32 << 20
 	// Connection-level receive windows. A client's is replenished as soon as
 	// the data is in the streams' buffers. A backend connection is shared by
 	// all clients, so only its streams' windows limit it.
 	connWindow, backendWindow = 4 << 20, 1 << 30
 )
 
-// end is the behavior that differs between client and backend connections. The
-// connection's reader calls its methods without holding a lock.
-type end interface {
-	headers(b *batch, id uint32, last bool, fields []hpack.HeaderField, tooLarge bool) *fault
-	data(b *batch, id uint32, last bool, data []byte, padding int) *fault
-	reset(b *batch, id uint32, c code) *fault
+// connHandler is the behavior that differs between client and backend connections.
+// The connection's reader calls its methods without holding a lock.
+type connHandler interface {
+	headers(b *batch, id uint32, last bool, fields []hpack.HeaderField, tooLarge bool) *connError
+	data(b *batch, id uint32, last bool, data []byte, padding int) *connError
+	reset(b *batch, id uint32, c code) *connError
 	goAway(b *batch, last uint32, c code)
-	settled(b *batch) // the peer's SETTINGS have been applied
-	acknowledged()    // the peer has acknowledged our SETTINGS
-	pong(b *batch, data []byte)
-	unknown(id uint32) bool // whether the stream was never opened
+	settingsApplied(b *batch) // the peer's SETTINGS have been applied
+	settingsAcked()           // the peer has acknowledged our SETTINGS
+	pingAcked(b *batch, data []byte)
+	neverOpened(id uint32) bool // whether the stream was never opened
 	pump(b *batch, s *stream)
-	window(s *stream) *int64                              // under the stream's lock
-	number(s *stream) uint32                              // under the stream's lock; 0 if it has left this connection
-	faulty(b *batch, s *stream, id uint32, c code) *fault // the peer caused a stream error
+	// window and streamID require the stream's lock. streamID returns 0 if the
+	// stream has left this connection.
+	window(s *stream) *int64
+	streamID(s *stream) uint32
+	// streamError handles a stream error that the peer has caused.
+	streamError(b *batch, s *stream, id uint32, c code) *connError
 }
 
 // conn is an HTTP/2 connection from a client or to a backend. Lock order:
 // stream, pool, connection. Two locks of the same kind are never held at once.
 type conn struct {
-	socket net.Conn
-	io     transport.Socket
-	end    end
-	limits *exchange.Limits
+	socket  net.Conn
+	io      transport.Socket
+	handler connHandler
+	limits  *exchange.Limits
 
 	// Owned by the reader.
-	first    []byte
+	preread  []byte
 	buf      []byte
 	r, w     int
 	pooled   *[readBytes]byte
@@ -64,58 +67,58 @@ type conn struct {
 	fields   []hpack.HeaderField
 	listSize int
 	// Limits on a header block's size, fields and frames.
-	headerBytes, headerFields, blockFrames int
-	blockBytes                             int // limit on the encoded block; 0 means none
-	tooLarge                               bool
-	block                                  []byte // an incomplete header block
-	blockID                                uint32
-	blockLast                              bool
-	frames                                 int // of the block
-	available                              int // remaining connection-level receive window
-	unreturned                             int
-	greeted                                bool // the peer's SETTINGS have arrived
-	pinged                                 bool // the last read had a PING
-	spoken                                 bool // the last read had HEADERS or DATA
-	overheadFrames                         int
-	since                                  time.Time
-	began                                  time.Time    // when our SETTINGS were sent
-	credit                                 int          // control frames earned by messages, which are not overhead
-	grpcClient                             bool         // the peer has made a gRPC call
-	headBegan                              atomic.Int64 // start of an incomplete block, in Unix nanoseconds
+	headerBytes, headerFields, maxBlockFrames int
+	maxBlockBytes                             int // limit on the encoded block; 0 means none
+	tooLarge                                  bool
+	block                                     []byte // an incomplete header block
+	blockID                                   uint32
+	blockLast                                 bool
+	blockFrameCount                           int
+	recvWindow                                int // remaining connection-level receive window
+	recvUnacked                               int
+	gotSettings                               bool // the peer's SETTINGS have arrived
+	gotPing                                   bool // the last read had a PING
+	gotMessage                                bool // the last read had HEADERS or DATA
+	overheadFrames                            int
+	overheadSince                             time.Time
+	settingsSent                              time.Time    // when our SETTINGS were sent
+	credit                                    int          // control frames earned by messages, which are not overhead
+	grpcClient                                bool         // the peer has made a gRPC call
+	blockStarted                              atomic.Int64 // start of an incomplete block, in Unix nanoseconds
 
 	keepalive atomic.Bool  // the peer has sent a PING since the last sweep
-	heard     atomic.Bool  // data has arrived since the last sweep
-	trip      atomic.Int64 // RTT in nanoseconds; 0 if unknown
+	gotData   atomic.Bool  // data has arrived since the last sweep
+	rtt       atomic.Int64 // RTT in nanoseconds; 0 if unknown
 
-	mu        sync.Mutex
-	out       output
-	spare     []byte
-	given     int64 // bytes handed to the socket, excluding failed writes
-	flushing  bool
-	writeFunc func(uintptr) bool
-	writing   []byte
-	wrote     int
-	writeErr  error
-	dead      bool
-	closing   bool // half-close once the output is written
-	enc       *encoder
-	tableSize uint32 // size of enc's dynamic table, in bytes
-	window    int64  // connection-level send window
-	initial   int64  // the peer's initial stream window
-	frameSize int
-	messages  int                  // HEADERS and DATA frames sent since the last spendCredit
-	most      int                  // the peer's limit on concurrent streams
-	blocked   map[*stream]struct{} // waiting for the connection window, or for room in out
-	longWait  bool                 // one of them has a large header block, which needs no window
-	streams   map[uint32]*stream
-	quiet     time.Time // when the last stream ended
+	mu             sync.Mutex
+	out            output
+	spare          []byte
+	bytesWritten   int64 // bytes handed to the socket, excluding failed writes
+	flushing       bool
+	writeFunc      func(uintptr) bool
+	writing        []byte
+	wrote          int
+	writeErr       error
+	dead           bool
+	closing        bool // half-close once the output is written
+	enc            *encoder
+	tableSize      uint32 // size of enc's dynamic table, in bytes
+	window         int64  // connection-level send window
+	initialWindow  int64  // the peer's initial stream window
+	frameSize      int
+	messages       int                  // HEADERS and DATA frames sent since the last spendCredit
+	peerMaxStreams int                  // the peer's limit on concurrent streams
+	blocked        map[*stream]struct{} // waiting for the connection window, or for room in out
+	headersBlocked bool                 // one of them has a large header block, which needs no window
+	streams        map[uint32]*stream
+	idleSince      time.Time // when the last stream ended
 }
 
 type output struct{ buf []byte }
 
-// bulk is an output buffer with room for outFull bytes of DATA. Bulks are
+// bulk is an output buffer with room for outHighWater bytes of DATA. Bulks are
 // pooled, because growing a buffer costs more than filling it.
-type bulk [outFull + 2*maxFrame]byte
+type bulk [outHighWater + 2*maxFrame]byte
 
 var bulks = sync.Pool{New: func() any { return new(bulk) }}
 
@@ -133,18 +136,18 @@ func (o *output) Write(p []byte) (int, error) {
 
 var readPool = sync.Pool{New: func() any { return new([readBytes]byte) }}
 
-func (c *conn) init(conn net.Conn, e end, limits *exchange.Limits) {
-	c.socket, c.end, c.limits = conn, e, limits
-	c.headerBytes, c.headerFields, c.blockFrames = limits.HeaderBytes, limits.HeaderFields, requestFrames
+func (c *conn) init(conn net.Conn, e connHandler, limits *exchange.Limits) {
+	c.socket, c.handler, c.limits = conn, e, limits
+	c.headerBytes, c.headerFields, c.maxBlockFrames = limits.HeaderBytes, limits.HeaderFields, maxRequestFrames
 	c.io = transport.SocketOf(conn)
 	c.readFunc, c.writeFunc = c.readReady, c.writeReady
-	c.available = connWindow
-	c.window, c.initial, c.frameSize, c.most = defaultWindow, defaultWindow, maxFrame, defaultStreams
+	c.recvWindow = connWindow
+	c.window, c.initialWindow, c.frameSize, c.peerMaxStreams = defaultWindow, defaultWindow, maxFrame, defaultStreams
 	c.streams = map[uint32]*stream{}
-	c.enc, c.tableSize = newEncoder(&c.out), mostTable
-	c.dec = hpack.NewDecoder(mostTable, c.emit)
-	c.began = time.Now()
-	c.since, c.quiet = c.began, c.began
+	c.enc, c.tableSize = newEncoder(&c.out), maxTableSize
+	c.dec = hpack.NewDecoder(maxTableSize, c.emit)
+	c.settingsSent = time.Now()
+	c.overheadSince, c.idleSince = c.settingsSent, c.settingsSent
 }
 
 func (c *conn) emit(f hpack.HeaderField) {
@@ -162,12 +165,12 @@ func (c *conn) run() error {
 	var b batch
 	defer c.releaseBuffer()
 	for {
-		c.pinged, c.spoken = false, false
+		c.gotPing, c.gotMessage = false, false
 		f := c.consume(&b)
-		if c.pinged && !c.spoken {
-			b.touch(c)
+		if c.gotPing && !c.gotMessage {
+			b.add(c)
 		}
-		if b.crowded() {
+		if b.hasOtherStreams() {
 			// Let other ready readers add their frames to the same writes,
 			// which are half the cost of a call.
 			runtime.Gosched()
@@ -184,15 +187,15 @@ func (c *conn) run() error {
 		if err := c.fill(); err != nil {
 			return err
 		}
-		if !c.heard.Load() {
-			c.heard.Store(true)
+		if !c.gotData.Load() {
+			c.gotData.Store(true)
 		}
 	}
 }
 
 func (c *conn) lastSeen() uint32 {
-	if c, ok := c.end.(*client); ok {
-		return c.last
+	if c, ok := c.handler.(*client); ok {
+		return c.lastID
 	}
 	return 0
 }
@@ -206,11 +209,11 @@ func (c *conn) fill() error {
 		copy(c.buf, c.buf[c.r:c.w])
 		c.r, c.w = 0, c.w-c.r
 	}
-	if len(c.first) > 0 {
+	if len(c.preread) > 0 {
 		c.needBuffer()
-		n := copy(c.buf[c.w:], c.first)
-		if c.first, c.w = c.first[n:], c.w+n; len(c.first) == 0 {
-			c.first = nil
+		n := copy(c.buf[c.w:], c.preread)
+		if c.preread, c.w = c.preread[n:], c.w+n; len(c.preread) == 0 {
+			c.preread = nil
 		}
 		return nil
 	}
@@ -262,7 +265,7 @@ type batch struct {
 	pools []*pool
 }
 
-func (b *batch) touch(c *conn) {
+func (b *batch) add(c *conn) {
 	for _, have := range b.conns {
 		if have == c {
 			return
@@ -271,8 +274,9 @@ func (b *batch) touch(c *conn) {
 	b.conns = append(b.conns, c)
 }
 
-// crowded reports whether other streams are active on the batch's connections.
-func (b *batch) crowded() bool {
+// hasOtherStreams reports whether other streams are active on the batch's
+// connections.
+func (b *batch) hasOtherStreams() bool {
 	if len(b.conns) != 1 {
 		return len(b.conns) > 1
 	}
@@ -311,7 +315,7 @@ func (c *conn) flush() (resume bool) {
 		return false
 	}
 	c.flushing = true
-	for c.unwritten() {
+	for c.hasOutput() {
 		taken := c.takeOutput()
 		c.mu.Unlock()
 		n, err := c.writeSome(taken)
@@ -322,31 +326,31 @@ func (c *conn) flush() (resume bool) {
 				go c.writeRest(taken, n)
 			} else {
 				c.flushing = false
-				c.given -= int64(len(taken) - n)
+				c.bytesWritten -= int64(len(taken) - n)
 			}
 			c.mu.Unlock()
 			if !full {
-				c.cut()
+				c.closeNow()
 			}
 			return false
 		}
 		c.keepSpare(taken)
 	}
-	c.written()
-	resume = len(c.blocked) > 0 && (c.window > 0 || c.longWait)
+	c.finishFlush()
+	resume = len(c.blocked) > 0 && (c.window > 0 || c.headersBlocked)
 	c.mu.Unlock()
 	return resume
 }
 
-// unwritten reports whether the writer has more output. That can be a GOAWAY
+// hasOutput reports whether the writer has more output. That can be a GOAWAY
 // from a reader that has since cleaned up. c.mu must be held.
-func (c *conn) unwritten() bool { return len(c.out.buf) > 0 && (!c.dead || c.closing) }
+func (c *conn) hasOutput() bool { return len(c.out.buf) > 0 && (!c.dead || c.closing) }
 
 // takeOutput removes and returns the pending output. c.mu must be held.
 func (c *conn) takeOutput() []byte {
 	taken := c.out.buf
 	c.out.buf, c.spare = c.spare[:0], nil
-	c.given += int64(len(taken))
+	c.bytesWritten += int64(len(taken))
 	return taken
 }
 
@@ -359,8 +363,8 @@ func (c *conn) keepSpare(b []byte) {
 	}
 }
 
-// written is called when all output has been written. c.mu must be held.
-func (c *conn) written() {
+// finishFlush is called when all output has been written. c.mu must be held.
+func (c *conn) finishFlush() {
 	c.flushing = false
 	if c.closing {
 		if tcp, ok := c.socket.(interface{ CloseWrite() error }); ok {
@@ -398,14 +402,14 @@ func (c *conn) writeRest(taken []byte, n int) {
 		if n, err := c.socket.Write(rest); err != nil {
 			c.mu.Lock()
 			c.flushing = false
-			c.given -= int64(len(rest) - n)
+			c.bytesWritten -= int64(len(rest) - n)
 			c.mu.Unlock()
-			c.cut()
+			c.closeNow()
 			return
 		}
 		c.mu.Lock()
 		c.keepSpare(taken)
-		resume := len(c.blocked) > 0 && len(c.out.buf) < outEnough
+		resume := len(c.blocked) > 0 && len(c.out.buf) < outLowWater
 		c.mu.Unlock()
 		var b batch
 		if resume {
@@ -414,8 +418,8 @@ func (c *conn) writeRest(taken []byte, n int) {
 		// This flushes only the other connections, since c.flushing is still set.
 		b.flush()
 		c.mu.Lock()
-		if !c.unwritten() {
-			c.written()
+		if !c.hasOutput() {
+			c.finishFlush()
 			c.mu.Unlock()
 			return
 		}
@@ -425,10 +429,10 @@ func (c *conn) writeRest(taken []byte, n int) {
 	}
 }
 
-// cut closes the connection immediately. Its reader cleans up.
-func (c *conn) cut() {
-	if c, ok := c.end.(*client); ok {
-		c.cut()
+// closeNow closes the connection immediately. Its reader cleans up.
+func (c *conn) closeNow() {
+	if c, ok := c.handler.(*client); ok {
+		c.closeNow()
 		return
 	}
 	c.socket.Close()
@@ -439,17 +443,17 @@ func (c *conn) cut() {
 func (c *conn) resume(b *batch) {
 	c.mu.Lock()
 	list := c.blocked
-	c.blocked, c.longWait = nil, false
+	c.blocked, c.headersBlocked = nil, false
 	c.mu.Unlock()
 	for s := range list {
 		s.mu.Lock()
-		c.end.pump(b, s)
+		c.handler.pump(b, s)
 		s.mu.Unlock()
 	}
 }
 
-// wait blocks s until the connection can send more. c.mu must be held.
-func (c *conn) wait(s *stream) {
+// blockStream blocks s until the connection can send more. c.mu must be held.
+func (c *conn) blockStream(s *stream) {
 	if c.blocked == nil {
 		c.blocked = map[*stream]struct{}{}
 	}
@@ -463,7 +467,7 @@ func (c *conn) queueControlFrame(b *batch, frame func([]byte) []byte) {
 		c.out.buf = frame(c.out.buf)
 	}
 	c.mu.Unlock()
-	b.touch(c)
+	b.add(c)
 }
 
 // sendHeaders queues a header block. c.mu must be held.
@@ -481,12 +485,12 @@ func (c *conn) sendHeaders(id uint32, fields []hpack.HeaderField, last bool) {
 	for i := range fields {
 		c.enc.write(&fields[i])
 	}
-	n := len(c.out.buf) - start - frameHead
+	n := len(c.out.buf) - start - frameHeaderLen
 	if n <= c.frameSize {
 		c.out.buf[start], c.out.buf[start+1], c.out.buf[start+2] = byte(n>>16), byte(n>>8), byte(n)
 		return
 	}
-	block := append([]byte(nil), c.out.buf[start+frameHead:]...)
+	block := append([]byte(nil), c.out.buf[start+frameHeaderLen:]...)
 	c.out.buf = c.out.buf[:start]
 	for kind, flags := frameHeaders, flags&flagEndStream; len(block) > 0; kind, flags = frameContinuation, 0 {
 		part := block[:min(len(block), c.frameSize)]
@@ -506,9 +510,9 @@ func (c *conn) sendData(s *stream, id uint32, data []byte, window *int64, last b
 			return sent
 		}
 		n := int(min(int64(len(data)), *window, c.window, int64(c.frameSize)))
-		if len(c.out.buf) >= outFull || n <= 0 {
+		if len(c.out.buf) >= outHighWater || n <= 0 {
 			if *window > 0 {
-				c.wait(s)
+				c.blockStream(s)
 			}
 			return sent
 		}
@@ -516,7 +520,7 @@ func (c *conn) sendData(s *stream, id uint32, data []byte, window *int64, last b
 		if last && n == len(data) {
 			flags = flagEndStream
 		}
-		c.out.toBulk(frameHead + n)
+		c.out.toBulk(frameHeaderLen + n)
 		c.out.buf = append(appendHead(c.out.buf, n, frameData, flags, id), data[:n]...)
 		*window -= int64(n)
 		c.window -= int64(n)
@@ -526,16 +530,16 @@ func (c *conn) sendData(s *stream, id uint32, data []byte, window *int64, last b
 	return sent
 }
 
-// forget removes a stream from the connection. c.mu must be held.
-func (c *conn) forget(id uint32) {
+// removeStream removes a stream from the connection. c.mu must be held.
+func (c *conn) removeStream(id uint32) {
 	delete(c.streams, id)
 	if len(c.streams) == 0 {
-		c.quiet = time.Now()
+		c.idleSince = time.Now()
 	}
 }
 
-// die marks the connection dead, and returns its streams.
-func (c *conn) die() []*stream {
+// markDead marks the connection dead, and returns its streams.
+func (c *conn) markDead() []*stream {
 	c.mu.Lock()
 	defer c.mu.Unlock()
 	c.dead = true

@@ -51,8 +51,9 @@ func (r *relay) appendHead(out []byte) []byte {
 		}
 	}
 	length := s.req.length
-	if length < 0 && s.clientEnd && (s.got > 0 || s.req.method == "POST" || s.req.method == "PUT" || s.req.method == "PATCH") {
-		length = s.got
+	if length < 0 && s.clientEnd &&
+		(s.bodyReceived > 0 || s.req.method == "POST" || s.req.method == "PUT" || s.req.method == "PATCH") {
+		length = s.bodyReceived
 	}
 	// HTTP/1 has trailers only after chunks.
 	r.chunked = s.req.trailers != nil || !s.clientEnd && (length < 0 || announced)
@@ -92,9 +93,9 @@ func (r *relay) appendBody(b *batch, out []byte) []byte {
 		} else {
 			out = append(out, part...)
 		}
-		s.timers.moved = time.Now()
+		s.timers.lastProgress = time.Now()
 		s.body.advance(len(part))
-		s.giveBackUp(b, len(part))
+		s.creditClient(b, len(part))
 	}
 	if s.upEnd = s.clientEnd; s.upEnd && r.chunked {
 		out = append(out, "0\r\n"...)
@@ -108,8 +109,9 @@ func (r *relay) appendBody(b *batch, out []byte) []byte {
 	return out
 }
 
-// mostRemembered is the size of the largest response whose headers a scratch keeps.
-const mostRemembered = 4 << 10
+// maxCachedHeaders is the size of the largest response whose headers a scratch
+// keeps.
+const maxCachedHeaders = 4 << 10
 
 // responseFields converts the response's headers, and returns their size.
 func (w *scratch) responseFields(call *http1.Call) (fields []hpack.HeaderField, size int) {
@@ -126,7 +128,7 @@ func (w *scratch) responseFields(call *http1.Call) (fields []hpack.HeaderField, 
 			fields, size = append(fields, f), size+int(f.Size())
 		}
 	}
-	if size <= mostRemembered {
+	if size <= maxCachedHeaders {
 		// The spare capacity is for the plan's edits.
 		w.fields, w.last = slices.Grow(fields, 8), append(w.last[:0], fields...)
 		fields = w.fields

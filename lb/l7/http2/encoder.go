@@ -7,17 +7,17 @@ import "golang.org/x/net/http2/hpack"
 type encoder struct {
 	hpack *hpack.Encoder
 	out   *output
-	// known caches the fields that encode to a one-byte index. Any change to
+	// cache caches the fields that encode to a one-byte index. Any change to
 	// the dynamic table invalidates it.
-	known []knownField
+	cache []cachedField
 }
 
-type knownField struct {
+type cachedField struct {
 	hpack.HeaderField
-	as byte
+	encoded byte
 }
 
-const mostKnown = 16
+const maxCachedFields = 16
 
 // First-byte patterns of an indexed field, a literal with indexing, and a table
 // size update (RFC 7541, 6).
@@ -26,9 +26,9 @@ const indexed, indexing, sizeUpdate = 0x80, 0x40, 0x20
 func newEncoder(out *output) *encoder { return &encoder{hpack: hpack.NewEncoder(out), out: out} }
 
 func (e *encoder) write(f *hpack.HeaderField) {
-	for i := range e.known {
-		if e.known[i].HeaderField == *f {
-			e.out.buf = append(e.out.buf, e.known[i].as)
+	for i := range e.cache {
+		if e.cache[i].HeaderField == *f {
+			e.out.buf = append(e.out.buf, e.cache[i].encoded)
 			return
 		}
 	}
@@ -36,16 +36,16 @@ func (e *encoder) write(f *hpack.HeaderField) {
 	e.hpack.WriteField(*f) //nolint:errcheck // It is a buffer.
 	switch written := e.out.buf[start:]; {
 	case written[0]&indexed == 0 && written[0]&(indexing|sizeUpdate) != 0:
-		e.known = e.known[:0]
-	case len(written) == 1 && len(e.known) < mostKnown:
-		e.known = append(e.known, knownField{*f, written[0]})
+		e.cache = e.cache[:0]
+	case len(written) == 1 && len(e.cache) < maxCachedFields:
+		e.cache = append(e.cache, cachedField{*f, written[0]})
 	}
 }
 
 // limit applies the peer's limit on the dynamic table size.
 func (e *encoder) limit(size uint32) {
 	e.hpack.SetMaxDynamicTableSizeLimit(size)
-	e.known = e.known[:0]
+	e.cache = e.cache[:0]
 }
 
 // restart makes the peer clear the dynamic table of an earlier encoder.

@@ -15,7 +15,7 @@ func TestEncoderWritesWhatHpackDoes(t *testing.T) {
 	short, plain := newEncoder(&ours), hpack.NewEncoder(&theirs)
 	for i := range 20_000 {
 		if random.IntN(200) == 0 {
-			size := uint32(mostTable - i/5)
+			size := uint32(maxTableSize - i/5)
 			short.limit(size)
 			plain.SetMaxDynamicTableSizeLimit(size)
 		}

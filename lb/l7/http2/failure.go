@@ -17,24 +17,24 @@ type failure struct {
 }
 
 var (
-	noBackend     = &failure{503, 14, "no backend", codeInternal}
-	connectFailed = &failure{503, 14, "connect failed", codeInternal}
-	forbidden     = &failure{403, 7, "denied by policy", codeInternal}
-	overflow      = &failure{503, 14, "overflow", codeInternal}
-	refused       = &failure{503, 14, "backend refused", codeInternal}
-	nodeLost      = &failure{502, 14, "backend's node lost", codeInternal}
-	lost          = &failure{502, 14, "connection lost", codeInternal}
-	broken        = &failure{502, 14, "bad answer", codeInternal}
-	tooLate       = &failure{504, 4, "timeout", codeInternal}
+	noBackend      = &failure{503, 14, "no backend", codeInternal}
+	connectFailed  = &failure{503, 14, "connect failed", codeInternal}
+	forbidden      = &failure{403, 7, "denied by policy", codeInternal}
+	overflow       = &failure{503, 14, "overflow", codeInternal}
+	refused        = &failure{503, 14, "backend refused", codeInternal}
+	nodeLost       = &failure{502, 14, "backend's node lost", codeInternal}
+	connectionLost = &failure{502, 14, "connection lost", codeInternal}
+	badResponse    = &failure{502, 14, "bad answer", codeInternal}
+	timedOut       = &failure{504, 4, "timeout", codeInternal}
 	// gRPC clients report oversized headers as status 13 (INTERNAL).
-	answerTooLarge = &failure{502, 13, "response headers too large", codeInternal}
-	headTooLarge   = &failure{431, 8, "headers too large", codeInternal}
-	noConnect      = &failure{405, 12, "CONNECT refused", codeInternal}
-	badRequest     = &failure{400, 13, "malformed request target", codeInternal}
-	bodyTooLarge   = &failure{413, 8, exchange.BodyTooLarge, codeCancel}
-	noGRPC         = &failure{502, 12, "gRPC to HTTP/1", codeInternal}
-	tlsFailed      = &failure{503, 14, exchange.ErrHandshake.Error(), codeInternal}
-	bodyTooLate    = &failure{408, 4, "body timeout", codeCancel}
+	responseTooLarge = &failure{502, 13, "response headers too large", codeInternal}
+	headersTooLarge  = &failure{431, 8, "headers too large", codeInternal}
+	connectRejected  = &failure{405, 12, "CONNECT refused", codeInternal}
+	badRequest       = &failure{400, 13, "malformed request target", codeInternal}
+	bodyTooLarge     = &failure{413, 8, exchange.BodyTooLarge, codeCancel}
+	noGRPC           = &failure{502, 12, "gRPC to HTTP/1", codeInternal}
+	tlsFailed        = &failure{503, 14, exchange.ErrHandshake.Error(), codeInternal}
+	bodyTimedOut     = &failure{408, 4, "body timeout", codeCancel}
 )
 
 // resetBy converts a backend's RST_STREAM to a failure. gRPC clients get the status
@@ -45,7 +45,7 @@ func resetBy(c code) *failure {
 	switch c {
 	case codeCancel:
 		f.grpc = 1
-	case codeCalm:
+	case codeEnhanceYourCalm:
 		f.grpc = 8
 	}
 	return f

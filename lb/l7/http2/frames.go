@@ -50,25 +50,25 @@ const (
 	codeCancel
 	codeCompression
 	codeConnect
-	codeCalm
+	codeEnhanceYourCalm
 )
 
 const (
-	frameHead     = 9
-	maxFrame      = 16 << 10 // our maximum frame size, and the minimum of any peer
-	maxWindow     = 1<<31 - 1
-	defaultWindow = 65535
-	lastStreamID  = 1<<31 - 1
-	mostTable     = 4096 // dynamic table size in bytes (RFC 7541, 4.2)
+	frameHeaderLen = 9
+	maxFrame       = 16 << 10 // our maximum frame size, and the minimum of any peer
+	maxWindow      = 1<<31 - 1
+	defaultWindow  = 65535
+	lastStreamID   = 1<<31 - 1
+	maxTableSize   = 4096 // dynamic table size in bytes (RFC 7541, 4.2)
 )
 
-// fault is a connection error.
-type fault struct {
+// connError is a connection error.
+type connError struct {
 	code code
 	text string
 }
 
-func (f *fault) Error() string { return f.text }
+func (f *connError) Error() string { return f.text }
 
 func appendHead(b []byte, length int, kind, flags byte, id uint32) []byte {
 	return append(b, byte(length>>16), byte(length>>8), byte(length), kind, flags, byte(id>>24),
@@ -108,12 +108,12 @@ func appendSettings(b []byte, pairs ...uint32) []byte {
 }
 
 // unpad removes a payload's padding.
-func unpad(flags byte, p []byte) ([]byte, *fault) {
+func unpad(flags byte, p []byte) ([]byte, *connError) {
 	if flags&flagPadded == 0 {
 		return p, nil
 	}
 	if len(p) == 0 || int(p[0]) >= len(p) {
-		return nil, &fault{codeProtocol, "padding longer than its frame"}
+		return nil, &connError{codeProtocol, "padding longer than its frame"}
 	}
 	return p[1 : len(p)-int(p[0])], nil
 }

@@ -36,7 +36,7 @@ func TestUnaryCallsOfOneConnectionAreSpread(t *testing.T) {
 	for range 50 {
 		work.Go(func() {
 			for range calls / 50 {
-				if v, err := say(cc, t.Context(), "hello"); err != nil || v != "hello" {
+				if v, err := callUnary(cc, t.Context(), "hello"); err != nil || v != "hello" {
 					t.Errorf("%q, %v", v, err)
 					return
 				}
@@ -62,7 +62,8 @@ func TestBidirectionalStreamsOfAnySize(t *testing.T) {
 	var work sync.WaitGroup
 	for range 4 {
 		work.Go(func() {
-			s, err := cc.NewStream(t.Context(), &grpc.StreamDesc{ServerStreams: true, ClientStreams: true}, "/test.Echo/Talk")
+			s, err := cc.NewStream(t.Context(), &grpc.StreamDesc{ServerStreams: true, ClientStreams: true},
+				"/test.Echo/Talk")
 			if err != nil {
 				t.Error(err)
 				return
@@ -92,7 +93,7 @@ func TestDeadlineIsKeptByTheProxy(t *testing.T) {
 	defer close(stop)
 	p := newProxy(t, func(o *lb.L7Options, _ *exchange.Limits) { o.Timeout = 200 * time.Millisecond },
 		echoServer(t, func(context.Context, string) (string, error) { <-stop; return "", nil }))
-	if _, err := say(p.dial(), t.Context(), "x"); status.Code(err) != codes.DeadlineExceeded {
+	if _, err := callUnary(p.dial(), t.Context(), "x"); status.Code(err) != codes.DeadlineExceeded {
 		t.Errorf("%v", err)
 	}
 	if r := p.records(1)[0]; r.GRPC != 4 || r.Local != "timeout" {
@@ -101,14 +102,16 @@ func TestDeadlineIsKeptByTheProxy(t *testing.T) {
 }
 
 func TestUnavailableIsRetriedOnAnother(t *testing.T) {
-	bad := echoServer(t, func(context.Context, string) (string, error) { return "", status.Error(codes.Unavailable, "no") })
+	bad := echoServer(t, func(context.Context, string) (string, error) {
+		return "", status.Error(codes.Unavailable, "no")
+	})
 	good := echoServer(t, func(_ context.Context, v string) (string, error) { return v, nil })
-	gone := listen(t)
-	gone.Close()
-	p := newProxy(t, retryUnavailable, bad, good, gone.Addr().String())
+	retired := listen(t)
+	retired.Close()
+	p := newProxy(t, retryUnavailable, bad, good, retired.Addr().String())
 	cc := p.dial()
 	for range 6 {
-		if v, err := say(cc, t.Context(), "x"); err != nil || v != "x" {
+		if v, err := callUnary(cc, t.Context(), "x"); err != nil || v != "x" {
 			t.Errorf("%q, %v", v, err)
 		}
 	}
@@ -123,7 +126,8 @@ func TestUnavailableIsRetriedOnAnother(t *testing.T) {
 
 func TestNoBackendIsUnavailable(t *testing.T) {
 	p := newProxy(t, nil)
-	if _, err := say(p.dial(), t.Context(), "x"); status.Code(err) != codes.Unavailable || !strings.Contains(err.Error(), "no backend") {
+	if _, err := callUnary(p.dial(), t.Context(), "x"); status.Code(err) != codes.Unavailable ||
+		!strings.Contains(err.Error(), "no backend") {
 		t.Errorf("%v", err)
 	}
 }
@@ -153,13 +157,15 @@ func TestDrainLetsStreamsFinish(t *testing.T) {
 	}
 }
 
-// TestResetsSayWhy: a backend's reset is to gRPC's client what it would be without a proxy.
+// A backend's RST_STREAM gives a gRPC client the same status as without a proxy.
 func TestResetsSayWhy(t *testing.T) {
 	for reset, want := range map[http2.ErrCode]codes.Code{
-		http2.ErrCodeCancel: codes.Canceled, http2.ErrCodeEnhanceYourCalm: codes.ResourceExhausted, http2.ErrCodeInternal: codes.Internal,
+		http2.ErrCodeCancel: codes.Canceled, http2.ErrCodeEnhanceYourCalm: codes.ResourceExhausted,
+		http2.ErrCodeInternal: codes.Internal,
 	} {
-		p := newProxy(t, nil, liar(t, func(r *raw, id uint32) { r.WriteRSTStream(id, reset) }))
-		c, err := grpc.NewClient(p.address, grpc.WithTransportCredentials(insecure.NewCredentials()), grpc.WithDisableRetry())
+		p := newProxy(t, nil, scriptedBackend(t, func(r *raw, id uint32) { r.WriteRSTStream(id, reset) }))
+		c, err := grpc.NewClient(p.address, grpc.WithTransportCredentials(insecure.NewCredentials()),
+			grpc.WithDisableRetry())
 		if err != nil {
 			t.Fatal(err)
 		}

@@ -17,7 +17,7 @@ import (
 	"causeway/lb/l7/exchange"
 )
 
-// webServer is net/http's, with prior knowledge of HTTP/2.
+// webServer starts a net/http server that speaks HTTP/2 with prior knowledge.
 func webServer(t testing.TB, h http.HandlerFunc) string {
 	l := listen(t)
 	s := &http.Server{Handler: h, Protocols: new(http.Protocols)}
@@ -27,17 +27,21 @@ func webServer(t testing.TB, h http.HandlerFunc) string {
 	return l.Addr().String()
 }
 
-// otherwise are cases in which RFC 9113 differs from RFC 7540, which h2spec has.
-var otherwise = map[string]string{}
+// rfc9113Differences lists the cases in which RFC 9113 differs from RFC 7540, which
+// h2spec tests.
+var rfc9113Differences = map[string]string{}
 
 func TestH2Spec(t *testing.T) {
-	p := newProxy(t, func(_ *lb.L7Options, l *exchange.Limits) { l.Resets = 0 }, webServer(t, func(w http.ResponseWriter, r *http.Request) {
-		io.Copy(io.Discard, r.Body)
-		io.WriteString(w, "hello")
-	}))
+	p := newProxy(t, func(_ *lb.L7Options, l *exchange.Limits) { l.Resets = 0 },
+		webServer(t, func(w http.ResponseWriter, r *http.Request) {
+			io.Copy(io.Discard, r.Body)
+			io.WriteString(w, "hello")
+		}))
 	host, port, _ := net.SplitHostPort(p.address)
 	number, _ := net.LookupPort("tcp", port)
-	c := &config.Config{Host: host, Port: number, Path: "/", Timeout: 30 * time.Second, MaxHeaderLen: 4000, Strict: true}
+	c := &config.Config{
+		Host: host, Port: number, Path: "/", Timeout: 30 * time.Second, MaxHeaderLen: 4000, Strict: true,
+	}
 	passed := 0
 	var walk func(*spec.TestGroup)
 	walk = func(g *spec.TestGroup) {
@@ -45,7 +49,7 @@ func TestH2Spec(t *testing.T) {
 			if x.Result == nil {
 				continue
 			}
-			if why, ok := otherwise[g.ID()+" "+x.Desc]; ok {
+			if why, ok := rfc9113Differences[g.ID()+" "+x.Desc]; ok {
 				t.Log(x.Desc, "is otherwise:", why)
 			} else if x.Result.Failed || x.Result.Skipped {
 				t.Errorf("%s/%d %s: %v", g.ID(), i+1, x.Desc, x.Result.Error)

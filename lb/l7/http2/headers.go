@@ -97,8 +97,8 @@ func cookieValue(header, name string) (string, bool) {
 	return "", false
 }
 
-// parseAnswer parses response headers. status is 0 if they are malformed.
-func parseAnswer(fields []hpack.HeaderField) (status int, length int64, grpc int) {
+// parseResponse parses response headers. status is 0 if they are malformed.
+func parseResponse(fields []hpack.HeaderField) (status int, length int64, grpc int) {
 	length, grpc = -1, -1
 	for i := range fields {
 		f := &fields[i]

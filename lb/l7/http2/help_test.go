@@ -22,15 +22,15 @@ import (
 
 var key = lb.PortKey{Service: lb.Name{Namespace: "shop", Name: "web"}, Port: "grpc", Protocol: lb.TCP, Family: lb.IPv4}
 
-// seen are the records of requests.
-type seen struct {
+// recorder collects the records of requests.
+type recorder struct {
 	mu      sync.Mutex
 	records []exchange.Record
 	ended   chan struct{}
 }
 
-func (o *seen) Begin(*balance.Port, exchange.Protocol) {}
-func (o *seen) End(r *exchange.Record) {
+func (o *recorder) Begin(*balance.Port, exchange.Protocol) {}
+func (o *recorder) End(r *exchange.Record) {
 	o.mu.Lock()
 	o.records = append(o.records, *r)
 	o.mu.Unlock()
@@ -45,7 +45,7 @@ type proxy struct {
 	t       testing.TB
 	table   *balance.Table
 	env     *exchange.Env
-	seen    *seen
+	seen    *recorder
 	address string
 	drain   chan struct{}
 }
@@ -56,11 +56,17 @@ func newProxy(t testing.TB, change func(*lb.L7Options, *exchange.Limits), backen
 	if change != nil {
 		change(&o, &limits)
 	}
-	p := &proxy{t: t, table: balance.NewTable(), seen: &seen{ended: make(chan struct{}, 1)}, drain: make(chan struct{})}
-	list := []state.Update{{Reset: true}, {Self: &state.Self{Cluster: "east"}}, {Route: &lb.Route{Port: key, Number: 80, Options: o}}}
+	p := &proxy{
+		t: t, table: balance.NewTable(), seen: &recorder{ended: make(chan struct{}, 1)}, drain: make(chan struct{}),
+	}
+	list := []state.Update{
+		{Reset: true}, {Self: &state.Self{Cluster: "east"}}, {Route: &lb.Route{Port: key, Number: 80, Options: o}},
+	}
 	for _, b := range backends {
 		a := netip.MustParseAddrPort(b)
-		list = append(list, state.Update{Target: &lb.Target{TargetKey: lb.TargetKey{Port: key, Address: a.Addr(), Number: a.Port()}, Cluster: "east"}})
+		list = append(list, state.Update{Target: &lb.Target{
+			TargetKey: lb.TargetKey{Port: key, Address: a.Addr(), Number: a.Port()}, Cluster: "east",
+		}})
 	}
 	p.table.Apply(append(list, state.Update{Synced: true}))
 	p.env = &exchange.Env{
@@ -81,7 +87,9 @@ func newProxy(t testing.TB, change func(*lb.L7Options, *exchange.Limits), backen
 				return
 			}
 			work.Go(func() {
-				serve(ctx, p.env, &exchange.Client{Conn: conn, Port: p.table.Ports()[0], Address: conn.RemoteAddr().(*net.TCPAddr).AddrPort()})
+				serve(ctx, p.env, &exchange.Client{
+					Conn: conn, Port: p.table.Ports()[0], Address: conn.RemoteAddr().(*net.TCPAddr).AddrPort(),
+				})
 			})
 		}
 	})
@@ -93,7 +101,7 @@ func newProxy(t testing.TB, change func(*lb.L7Options, *exchange.Limits), backen
 	return p
 }
 
-// serve a client to its end: whenever it is idle, wait for what it says next.
+// serve serves a client to its end, and waits for input whenever it is idle.
 func serve(ctx context.Context, env *exchange.Env, x *exchange.Client) {
 	for Serve(ctx, env, x) {
 		x.Read = make([]byte, 1)
@@ -114,7 +122,7 @@ func listen(t testing.TB) net.Listener {
 	return l
 }
 
-// records waits for n of them.
+// records waits for n records.
 func (p *proxy) records(n int) []exchange.Record {
 	p.t.Helper()
 	late := time.After(10 * time.Second)
@@ -143,13 +151,15 @@ func (p *proxy) dial() *grpc.ClientConn {
 	return cc
 }
 
-// echoServer answers unary calls by f, and echoes streams.
+// echoServer handles unary calls with f, and echoes streams.
 func echoServer(t testing.TB, f func(context.Context, string) (string, error), options ...grpc.ServerOption) string {
 	l := listen(t)
 	s := grpc.NewServer(options...)
 	s.RegisterService(&grpc.ServiceDesc{
 		ServiceName: "test.Echo", HandlerType: (*any)(nil),
-		Methods: []grpc.MethodDesc{{MethodName: "Say", Handler: func(_ any, ctx context.Context, dec func(any) error, _ grpc.UnaryServerInterceptor) (any, error) {
+		Methods: []grpc.MethodDesc{{MethodName: "Say", Handler: func(
+			_ any, ctx context.Context, dec func(any) error, _ grpc.UnaryServerInterceptor,
+		) (any, error) {
 			var in wrapperspb.StringValue
 			if err := dec(&in); err != nil {
 				return nil, err
@@ -157,7 +167,9 @@ func echoServer(t testing.TB, f func(context.Context, string) (string, error), o
 			v, err := f(ctx, in.Value)
 			return wrapperspb.String(v), err
 		}}},
-		Streams: []grpc.StreamDesc{{StreamName: "Talk", ServerStreams: true, ClientStreams: true, Handler: func(_ any, ss grpc.ServerStream) error {
+		Streams: []grpc.StreamDesc{{StreamName: "Talk", ServerStreams: true, ClientStreams: true, Handler: func(
+			_ any, ss grpc.ServerStream,
+		) error {
 			for {
 				var in wrapperspb.StringValue
 				if err := ss.RecvMsg(&in); err == io.EOF {
@@ -176,7 +188,7 @@ func echoServer(t testing.TB, f func(context.Context, string) (string, error), o
 	return l.Addr().String()
 }
 
-func say(cc *grpc.ClientConn, ctx context.Context, v string) (string, error) {
+func callUnary(cc *grpc.ClientConn, ctx context.Context, v string) (string, error) {
 	out := &wrapperspb.StringValue{}
 	err := cc.Invoke(ctx, "/test.Echo/Say", wrapperspb.String(v), out)
 	return out.Value, err

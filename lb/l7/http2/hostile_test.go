@@ -19,7 +19,7 @@ import (
 	"causeway/lb/l7/exchange"
 )
 
-// raw is a client that says what it likes.
+// raw is a peer that sends arbitrary frames.
 type raw struct {
 	*http2.Framer
 	net.Conn
@@ -34,7 +34,7 @@ func newRaw(p *proxy, settings ...http2.Setting) *raw {
 		p.t.Fatal(err)
 	}
 	p.t.Cleanup(func() { conn.Close() })
-	conn.SetDeadline(time.Now().Add(time.Minute)) // It ends a hang, and is long for a busy machine.
+	conn.SetDeadline(time.Now().Add(time.Minute)) // It only ends a hang, so it allows for a busy machine.
 	r := &raw{Conn: conn, Framer: http2.NewFramer(conn, conn), t: p.t}
 	r.ReadMetaHeaders = hpack.NewDecoder(4096, nil)
 	r.enc = hpack.NewEncoder(&r.buf)
@@ -43,7 +43,7 @@ func newRaw(p *proxy, settings ...http2.Setting) *raw {
 	return r
 }
 
-func (r *raw) ask(id uint32, last bool, more ...string) {
+func (r *raw) request(id uint32, last bool, more ...string) {
 	r.buf.Reset()
 	for i, f := range append([]string{":method", "GET", ":scheme", "http", ":path", "/", ":authority", "x"}, more...) {
 		if i%2 == 1 {
@@ -52,10 +52,12 @@ func (r *raw) ask(id uint32, last bool, more ...string) {
 		v := append([]string{":method", "GET", ":scheme", "http", ":path", "/", ":authority", "x"}, more...)[i+1]
 		r.enc.WriteField(hpack.HeaderField{Name: f, Value: v})
 	}
-	r.WriteHeaders(http2.HeadersFrameParam{StreamID: id, BlockFragment: r.buf.Bytes(), EndStream: last, EndHeaders: true})
+	r.WriteHeaders(http2.HeadersFrameParam{
+		StreamID: id, BlockFragment: r.buf.Bytes(), EndStream: last, EndHeaders: true,
+	})
 }
 
-// until reads frames until f says that it is the one.
+// until reads frames until f returns true.
 func (r *raw) until(what string, f func(http2.Frame) bool) {
 	r.t.Helper()
 	for {
@@ -69,7 +71,7 @@ func (r *raw) until(what string, f func(http2.Frame) bool) {
 	}
 }
 
-func (r *raw) calm() {
+func (r *raw) expectEnhanceYourCalm() {
 	r.t.Helper()
 	r.until("GOAWAY ENHANCE_YOUR_CALM", func(f http2.Frame) bool {
 		g, ok := f.(*http2.GoAwayFrame)
@@ -88,14 +90,14 @@ func TestFloodsAreCalmed(t *testing.T) {
 	}))
 	floods := map[string]func(*raw, int) error{
 		"rapid reset": func(r *raw, i int) error {
-			r.ask(uint32(2*i+1), true)
+			r.request(uint32(2*i+1), true)
 			return r.WriteRSTStream(uint32(2*i+1), http2.ErrCodeCancel)
 		},
 		"SETTINGS": func(r *raw, _ int) error { return r.WriteSettings() },
 		"PING":     func(r *raw, _ int) error { return r.WritePing(false, [8]byte{}) },
 		"empty DATA": func(r *raw, i int) error {
 			if i == 0 {
-				r.ask(1, false)
+				r.request(1, false)
 			}
 			return r.WriteData(1, false, nil)
 		},
@@ -117,12 +119,12 @@ func TestFloodsAreCalmed(t *testing.T) {
 					}
 				}
 			}()
-			r.calm()
+			r.expectEnhanceYourCalm()
 		})
 	}
-	// Who behaves is served.
+	// A well-behaved client is still served.
 	r := newRaw(p)
-	r.ask(1, true)
+	r.request(1, true)
 	r.WritePing(false, [8]byte{1})
 	r.until("PING's answer", func(f http2.Frame) bool { _, ok := f.(*http2.PingFrame); return ok })
 }
@@ -139,16 +141,16 @@ func TestSlowReaderHoldsLittleAndHarmsNobody(t *testing.T) {
 	slow := newRaw(p, http2.Setting{ID: http2.SettingInitialWindowSize, Val: 1<<31 - 1})
 	slow.WriteWindowUpdate(0, 1<<31-1-65535)
 	runtime.GC()
-	runtime.GC() // Or what earlier tests left in pools would go later, and hide as much.
+	runtime.GC() // Otherwise, freeing earlier tests' pooled memory would hide the growth.
 	runtime.ReadMemStats(&before)
 	shut := newRaw(p, http2.Setting{ID: http2.SettingInitialWindowSize, Val: 0})
 	for id := uint32(1); id < 40; id += 2 {
-		slow.ask(id, true) // It is never read.
-		shut.ask(id, true)
+		slow.request(id, true) // It is never read.
+		shut.request(id, true)
 	}
 	good := newRaw(p)
 	for id := uint32(1); id < 20; id += 2 {
-		good.ask(id, true)
+		good.request(id, true)
 		got := 0
 		good.until("a body", func(f http2.Frame) bool {
 			if d, ok := f.(*http2.DataFrame); ok {
@@ -161,30 +163,32 @@ func TestSlowReaderHoldsLittleAndHarmsNobody(t *testing.T) {
 		})
 		good.WriteRSTStream(id, http2.ErrCodeCancel)
 	}
-	// On a busy machine the backend answers late, so it counts as a distant one and
-	// may send more. TestWindowsStayWithinTheirBounds says how much.
-	wide := wideNow.Load()
+	// On a busy machine the backend responds late, so it counts as distant and
+	// gets a larger window. TestWindowsStayWithinTheirBounds checks that limit.
+	wide := extraTotal.Load()
 	runtime.GC()
-	runtime.GC() // What lies in a pool outlives one collection.
+	runtime.GC() // A sync.Pool survives one collection.
 	runtime.ReadMemStats(&after)
-	wide = max(wide, wideNow.Load())
+	wide = max(wide, extraTotal.Load())
 	if grown := int64(after.HeapAlloc) - int64(before.HeapAlloc); grown > 32<<20+wide {
 		t.Errorf("%d MiB are held, with windows widened by %d MiB", grown>>20, wide>>20)
 	}
-	// What waited is there when they go on.
+	// The buffered data arrives once the clients resume.
 	shut.WriteSettings(http2.Setting{ID: http2.SettingInitialWindowSize, Val: 1 << 20})
 	shut.until("a body", func(f http2.Frame) bool { _, ok := f.(*http2.DataFrame); return ok })
 }
 
 func TestHeadersTooLarge(t *testing.T) {
-	p := newProxy(t, func(_ *lb.L7Options, l *exchange.Limits) { l.HeaderBytes = 4 << 10 }, webServer(t, func(http.ResponseWriter, *http.Request) {}))
+	p := newProxy(t, func(_ *lb.L7Options, l *exchange.Limits) { l.HeaderBytes = 4 << 10 },
+		webServer(t, func(http.ResponseWriter, *http.Request) {}))
 	r := newRaw(p)
-	r.ask(1, true, "x-a", strings.Repeat("a", 2000), "x-b", strings.Repeat("b", 2000), "x-c", strings.Repeat("c", 2000))
+	r.request(1, true, "x-a", strings.Repeat("a", 2000), "x-b", strings.Repeat("b", 2000), "x-c",
+		strings.Repeat("c", 2000))
 	r.until("431", func(f http2.Frame) bool {
 		h, ok := f.(*http2.MetaHeadersFrame)
 		return ok && h.PseudoValue("status") == "431"
 	})
-	r.ask(3, true)
+	r.request(3, true)
 	r.until("200", func(f http2.Frame) bool {
 		h, ok := f.(*http2.MetaHeadersFrame)
 		return ok && h.StreamID == 3 && h.PseudoValue("status") == "200"
@@ -195,28 +199,31 @@ func TestMalformedRequestsAreResetAlone(t *testing.T) {
 	p := newProxy(t, nil, webServer(t, func(http.ResponseWriter, *http.Request) {}))
 	r := newRaw(p)
 	bad := [][]string{
-		{"connection", "close"}, {"transfer-encoding", "chunked"}, {"te", "gzip"}, {"X-Upper", "a"}, {"x", "a\r\nb: c"}, {"x y", "a"}, {":path", "/2"},
-		{"content-length", "5"}, {"content-length", "0", "content-length", "1"}, {"content-length", "+0"}, {":status", "200"},
+		{"connection", "close"}, {"transfer-encoding", "chunked"}, {"te", "gzip"}, {"X-Upper", "a"}, {"x", "a\r\nb: c"},
+		{"x y", "a"}, {":path", "/2"},
+		{"content-length", "5"}, {"content-length", "0", "content-length", "1"}, {"content-length", "+0"},
+		{":status", "200"},
 	}
 	id := uint32(1)
 	for _, fields := range bad {
-		r.ask(id, true, fields...)
+		r.request(id, true, fields...)
 		r.until("a reset of "+strings.Join(fields, " "), func(f http2.Frame) bool {
 			x, ok := f.(*http2.RSTStreamFrame)
 			return ok && x.StreamID == id
 		})
 		id += 2
 	}
-	r.ask(id, true)
+	r.request(id, true)
 	r.until("200", func(f http2.Frame) bool {
 		h, ok := f.(*http2.MetaHeadersFrame)
 		return ok && h.PseudoValue("status") == "200"
 	})
 }
 
-// liar is a backend that does what f says with each connection's first request.
-func liar(t testing.TB, f func(*raw, uint32)) string {
-	return greeter(t, func(conn net.Conn) {
+// scriptedBackend starts a backend that handles each connection's first request
+// with f.
+func scriptedBackend(t testing.TB, f func(*raw, uint32)) string {
+	return prefaceBackend(t, func(conn net.Conn) {
 		r := &raw{Conn: conn, Framer: http2.NewFramer(conn, conn), t: t}
 		r.enc = hpack.NewEncoder(&r.buf)
 		r.WriteSettings()
@@ -232,12 +239,14 @@ func liar(t testing.TB, f func(*raw, uint32)) string {
 	})
 }
 
-func (r *raw) answer(id uint32, last bool, fields ...string) {
+func (r *raw) respond(id uint32, last bool, fields ...string) {
 	r.buf.Reset()
 	for i := 0; i < len(fields); i += 2 {
 		r.enc.WriteField(hpack.HeaderField{Name: fields[i], Value: fields[i+1]})
 	}
-	r.WriteHeaders(http2.HeadersFrameParam{StreamID: id, BlockFragment: r.buf.Bytes(), EndStream: last, EndHeaders: true})
+	r.WriteHeaders(http2.HeadersFrameParam{
+		StreamID: id, BlockFragment: r.buf.Bytes(), EndStream: last, EndHeaders: true,
+	})
 }
 
 func TestBackendsThatFail(t *testing.T) {
@@ -250,12 +259,12 @@ func TestBackendsThatFail(t *testing.T) {
 		{"refuses", func(r *raw, id uint32) { r.WriteRSTStream(id, http2.ErrCodeRefusedStream) }, true},
 		{"goes away", func(r *raw, _ uint32) { r.WriteGoAway(0, http2.ErrCodeNo, nil) }, true},
 		{"closes", func(r *raw, _ uint32) { r.Close() }, true},
-		{"is busy", func(r *raw, id uint32) { r.answer(id, true, ":status", "503") }, true},
-		{"has no status", func(r *raw, id uint32) { r.answer(id, true, "x", "y") }, false},
+		{"is busy", func(r *raw, id uint32) { r.respond(id, true, ":status", "503") }, true},
+		{"has no status", func(r *raw, id uint32) { r.respond(id, true, "x", "y") }, false},
 		{"speaks HTTP/1", func(r *raw, _ uint32) { io.WriteString(r.Conn, "HTTP/1.1 400 Bad Request\r\n\r\n") }, true},
 	} {
 		t.Run(test.name, func(t *testing.T) {
-			p := newProxy(t, nil, liar(t, test.f), good)
+			p := newProxy(t, nil, scriptedBackend(t, test.f), good)
 			client := &http.Client{Transport: &http.Transport{Protocols: new(http.Protocols)}}
 			client.Transport.(*http.Transport).Protocols.SetUnencryptedHTTP2(true)
 			defer client.CloseIdleConnections()
@@ -279,12 +288,12 @@ func TestBackendsThatFail(t *testing.T) {
 }
 
 func TestBodyThatIsCutShortIsReset(t *testing.T) {
-	p := newProxy(t, nil, liar(t, func(r *raw, id uint32) {
-		r.answer(id, false, ":status", "200", "content-length", "10")
+	p := newProxy(t, nil, scriptedBackend(t, func(r *raw, id uint32) {
+		r.respond(id, false, ":status", "200", "content-length", "10")
 		r.WriteData(id, true, []byte("12345"))
 	}))
 	r := newRaw(p)
-	r.ask(1, true)
+	r.request(1, true)
 	r.until("a reset", func(f http2.Frame) bool { _, ok := f.(*http2.RSTStreamFrame); return ok })
 }
 
@@ -292,7 +301,9 @@ func FuzzConn(f *testing.F) {
 	var b bytes.Buffer
 	fr := http2.NewFramer(&b, nil)
 	fr.WriteSettings()
-	fr.WriteHeaders(http2.HeadersFrameParam{StreamID: 1, BlockFragment: []byte{0x82, 0x86, 0x84, 0x41, 1, 'x'}, EndHeaders: true})
+	fr.WriteHeaders(http2.HeadersFrameParam{
+		StreamID: 1, BlockFragment: []byte{0x82, 0x86, 0x84, 0x41, 1, 'x'}, EndHeaders: true,
+	})
 	fr.WriteData(1, true, []byte("hello"))
 	fr.WriteWindowUpdate(1, 7)
 	fr.WriteRSTStream(1, http2.ErrCodeCancel)
@@ -316,31 +327,35 @@ func FuzzConn(f *testing.F) {
 }
 
 func BenchmarkUnary(b *testing.B) {
-	p := newProxy(b, nil, liar(b, func(r *raw, id uint32) {
-		r.answer(id, false, ":status", "200", "content-type", "application/grpc")
+	p := newProxy(b, nil, scriptedBackend(b, func(r *raw, id uint32) {
+		r.respond(id, false, ":status", "200", "content-type", "application/grpc")
 		r.WriteData(id, false, []byte("\x00\x00\x00\x00\x05hello"))
-		r.answer(id, true, "grpc-status", "0")
+		r.respond(id, true, "grpc-status", "0")
 	}))
 	r := newRaw(p)
 	r.SetDeadline(time.Time{})
 	r.ReadMetaHeaders = nil
 	r.SetReuseFrames()
-	fields := []string{":method", "POST", ":scheme", "http", ":path", "/test.Echo/Say", ":authority", "x", "content-type", "application/grpc", "te", "trailers"}
+	fields := []string{
+		":method", "POST", ":scheme", "http", ":path", "/test.Echo/Say", ":authority", "x", "content-type",
+		"application/grpc", "te", "trailers",
+	}
 	b.ReportAllocs()
 	id := uint32(1)
 	for b.Loop() {
-		r.answer(id, false, fields...)
+		r.respond(id, false, fields...)
 		r.WriteData(id, true, []byte("\x00\x00\x00\x00\x05hello"))
 		for {
 			x, err := r.ReadFrame()
 			if err != nil {
 				b.Fatal(err)
 			}
-			if x.Header().StreamID == id && x.Header().Type == http2.FrameHeaders && x.Header().Flags.Has(http2.FlagHeadersEndStream) {
+			if x.Header().StreamID == id && x.Header().Type == http2.FrameHeaders &&
+				x.Header().Flags.Has(http2.FlagHeadersEndStream) {
 				break
 			}
 		}
-		r.WriteWindowUpdate(0, 10) // what the answer's message took of the connection
+		r.WriteWindowUpdate(0, 10) // the connection window that the response's message used
 		id += 2
 	}
 }

@@ -22,35 +22,35 @@ const Preface = "PRI * HTTP/2.0\r\n\r\nSM\r\n\r\n"
 // ctx ends, and then closes the connection. If the client goes idle it returns
 // true instead: call it again when the connection is readable.
 func Serve(ctx context.Context, env *exchange.Env, x *exchange.Client) (idle bool) {
-	c, rested := x.Idle.(*client)
-	if x.Idle = nil; !rested {
+	c, parked := x.Idle.(*client)
+	if x.Idle = nil; !parked {
 		if err := readPreface(env, x); err != nil {
 			x.Conn.Close()
 			return false
 		}
 		c = newClient(ctx, env, x)
-		c.served = len(x.Port.Endpoints()) > 0
-		c.greet() // before the sweeper may send GOAWAY
-		sweeping.add(c)
+		c.hadBackends = len(x.Port.Endpoints()) > 0
+		c.sendSettings() // before the sweeper may send GOAWAY
+		globalSweeper.add(c)
 	}
 	defer func() {
 		if !idle {
-			sweeping.remove(c)
+			globalSweeper.remove(c)
 			x.Conn.Close()
 		}
 	}()
-	if rested {
-		c.wake(x)
+	if parked {
+		c.unpark(x)
 	}
 	for {
 		err := c.run()
-		switch c.rest(err) {
-		case goesOn:
-		case rests:
+		switch c.tryPark(err) {
+		case keepReading:
+		case connParked:
 			x.Idle = c
 			return true
 		default:
-			c.ended(err)
+			c.cleanUp(err)
 			return false
 		}
 	}

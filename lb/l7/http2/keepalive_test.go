@@ -57,7 +57,8 @@ func TestQuietStreamNoticesFrozenBackend(t *testing.T) {
 	for name, keepalive := range map[string]bool{"client keepalive": true, "dead node": false} {
 		t.Run(name, func(t *testing.T) {
 			t.Parallel()
-			p := newProxy(t, func(_ *lb.L7Options, l *exchange.Limits) { l.UpstreamSilence = 400 * time.Millisecond }, echoServer(t, nil))
+			p := newProxy(t, func(_ *lb.L7Options, l *exchange.Limits) { l.UpstreamSilence = 400 * time.Millisecond },
+				echoServer(t, nil))
 			var left atomic.Int32
 			left.Store(1)
 			frozen := func() { p.quarantine(false) }
@@ -71,7 +72,8 @@ func TestQuietStreamNoticesFrozenBackend(t *testing.T) {
 				return freezing{conn, &left, frozen}, err
 			}
 			r := newRaw(p)
-			r.answer(1, false, ":method", "POST", ":scheme", "http", ":path", "/test.Echo/Talk", ":authority", "x", "content-type", "application/grpc")
+			r.respond(1, false, ":method", "POST", ":scheme", "http", ":path", "/test.Echo/Talk", ":authority", "x",
+				"content-type", "application/grpc")
 			go func() {
 				for tick := time.Tick(100 * time.Millisecond); keepalive && r.WritePing(false, [8]byte{}) == nil; {
 					<-tick

@@ -10,7 +10,8 @@ import (
 	"causeway/lb/l7/exchange"
 )
 
-// TestPlaceIsFreeWhenItsAnswerEnds keeps as many streams open as are allowed: a client that reads a stream's end may begin the next at once.
+// The test keeps the maximum number of streams open. A client may open the next
+// as soon as it reads the end of one.
 func TestPlaceIsFreeWhenItsAnswerEnds(t *testing.T) {
 	const streams, requests = 8, 10_000
 	var backends []string
@@ -19,7 +20,7 @@ func TestPlaceIsFreeWhenItsAnswerEnds(t *testing.T) {
 	}
 	for _, c := range []struct {
 		name  string
-		whole bool // the request ends before its answer does
+		whole bool // the request ends before its response
 	}{{"after requests that are whole", true}, {"after requests that are not", false}} {
 		t.Run(c.name, func(t *testing.T) {
 			p := newProxy(t, func(_ *lb.L7Options, l *exchange.Limits) { l.Streams = streams }, backends...)
@@ -27,7 +28,7 @@ func TestPlaceIsFreeWhenItsAnswerEnds(t *testing.T) {
 			r.t = t
 			next := uint32(1)
 			ask := func() {
-				r.ask(next, c.whole)
+				r.request(next, c.whole)
 				next += 2
 			}
 			for range streams {

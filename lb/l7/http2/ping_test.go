@@ -12,7 +12,7 @@ import (
 	"causeway/lb/l7/exchange"
 )
 
-// writes is a connection that tells what each write to it had.
+// writes is a connection that reports the contents of each write.
 type writes struct {
 	net.Conn
 	each chan []byte
@@ -23,10 +23,10 @@ func (w *writes) Write(p []byte) (int, error) {
 	return len(p), nil
 }
 
-// TestAnswersTakePingsWithThem: gRPC's clients send a PING with each message, and would
-// be woken twice for it.
+// gRPC clients send a PING with each message, and a separate ack would wake
+// them twice.
 func TestAnswersTakePingsWithThem(t *testing.T) {
-	p := newProxy(t, nil, liar(t, func(r *raw, id uint32) { r.answer(id, true, ":status", "200") }))
+	p := newProxy(t, nil, scriptedBackend(t, func(r *raw, id uint32) { r.respond(id, true, ":status", "200") }))
 	far, near := net.Pipe()
 	w := &writes{near, make(chan []byte, 1000)}
 	done := make(chan struct{})
@@ -40,14 +40,14 @@ func TestAnswersTakePingsWithThem(t *testing.T) {
 	}()
 	far.Write([]byte(Preface))
 	http2.NewFramer(far, nil).WriteSettings()
-	// The sweeper may send the PING's answer before a slow backend's, and by chance both
-	// are written together in any case.
+	// The sweeper may flush the ack before a slow backend's response, and the
+	// two may also share a write by chance.
 	together := 0
 	for id := uint32(1); id < 10_000; id += 2 {
 		var out bytes.Buffer
 		r := &raw{Framer: http2.NewFramer(&out, nil)}
 		r.enc = hpack.NewEncoder(&r.buf)
-		r.ask(id, true)
+		r.request(id, true)
 		r.WritePing(false, [8]byte{1})
 		far.Write(out.Bytes())
 		had := 0
@@ -74,15 +74,15 @@ func TestAnswersTakePingsWithThem(t *testing.T) {
 	t.Error("answers and those of their PINGs are written one by one")
 }
 
-// TestPingsAreAnsweredWithoutAnAnswer, whether a message comes with them or not.
+// A PING is acknowledged whether or not a message accompanies it.
 func TestPingsAreAnsweredWithoutAnAnswer(t *testing.T) {
-	p := newProxy(t, nil, liar(t, func(*raw, uint32) {}))
+	p := newProxy(t, nil, scriptedBackend(t, func(*raw, uint32) {}))
 	r := newRaw(p)
 	r.SetDeadline(time.Now().Add(time.Minute))
 	var out bytes.Buffer
 	both := &raw{Framer: http2.NewFramer(&out, nil)}
 	both.enc = hpack.NewEncoder(&both.buf)
-	both.ask(1, true)
+	both.request(1, true)
 	both.WritePing(false, [8]byte{1})
 	r.Write(out.Bytes())
 	for i := byte(1); i < 3; i++ {

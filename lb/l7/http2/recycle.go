@@ -9,8 +9,8 @@ import "golang.org/x/net/http2/hpack"
 // one relay and nothing else. Then the only stale references are those of the
 // sweeper and of flow control, and both may visit any of the client's streams.
 
-// mostSpare limits the finished streams that a client keeps.
-const mostSpare = 16
+// maxSpareStreams limits the finished streams that a client keeps.
+const maxSpareStreams = 16
 
 // newStream returns a locked stream with a copy of fields and, if the client has a
 // router, an empty route, which holds the copy.
@@ -48,13 +48,14 @@ func (r *relay) recycle() {
 	s.mu.Lock()
 	defer s.mu.Unlock()
 	// A spare stream keeps its headers' strings alive, so those must be small.
-	if !s.done || s.record.Retries > 0 || r.uploaded != nil || s.req.trailers != nil || s.req.headerSize > mostRemembered {
+	if !s.done || s.record.Retries > 0 || r.uploaded != nil || s.req.trailers != nil ||
+		s.req.headerSize > maxCachedHeaders {
 		return
 	}
 	c := s.c
 	c.mu.Lock()
 	defer c.mu.Unlock()
-	if len(c.spareStreams) < mostSpare && !c.rested {
+	if len(c.spareStreams) < maxSpareStreams && !c.parked {
 		s.spareRelay, c.spareStreams = r, append(c.spareStreams, s)
 	}
 }

@@ -12,8 +12,8 @@ import (
 	"google.golang.org/grpc"
 )
 
-// TestOneBackendMayRefuse: what a backend has not processed can go to it again, so a
-// service with one backend works as it does without a proxy.
+// An unprocessed request may return to the same backend, so a service with one
+// backend works as it does without a proxy.
 func TestOneBackendMayRefuse(t *testing.T) {
 	t.Run("streams beyond its limit", func(t *testing.T) {
 		const limit, calls = 3, 60
@@ -21,7 +21,7 @@ func TestOneBackendMayRefuse(t *testing.T) {
 		defer leave()
 		var here atomic.Int64
 		p := newProxy(t, nil, echoServer(t, func(_ context.Context, v string) (string, error) {
-			// The first calls stay until all are here.
+			// The first calls block until all have arrived.
 			if here.Add(1) == calls {
 				leave()
 			}
@@ -32,7 +32,7 @@ func TestOneBackendMayRefuse(t *testing.T) {
 		var work sync.WaitGroup
 		for range calls {
 			work.Go(func() {
-				if _, err := say(cc, t.Context(), "x"); err != nil {
+				if _, err := callUnary(cc, t.Context(), "x"); err != nil {
 					t.Error(err)
 					leave()
 				}
@@ -46,11 +46,11 @@ func TestOneBackendMayRefuse(t *testing.T) {
 	} {
 		t.Run(name, func(t *testing.T) {
 			var asked atomic.Int64
-			p := newProxy(t, nil, liar(t, func(r *raw, id uint32) {
+			p := newProxy(t, nil, scriptedBackend(t, func(r *raw, id uint32) {
 				if asked.Add(1)%3 != 0 {
 					refuse(r, id)
 				} else {
-					r.answer(id, true, ":status", "200")
+					r.respond(id, true, ":status", "200")
 				}
 			}))
 			client := webClient(t)
@@ -69,7 +69,7 @@ func TestOneBackendMayRefuse(t *testing.T) {
 	}
 	t.Run("everything", func(t *testing.T) {
 		var asked atomic.Int64
-		p := newProxy(t, nil, liar(t, func(r *raw, id uint32) {
+		p := newProxy(t, nil, scriptedBackend(t, func(r *raw, id uint32) {
 			asked.Add(1)
 			r.WriteRSTStream(id, http2.ErrCodeRefusedStream)
 		}))
@@ -78,7 +78,7 @@ func TestOneBackendMayRefuse(t *testing.T) {
 			t.Fatal(err)
 		}
 		answer.Body.Close()
-		if answer.StatusCode != http.StatusServiceUnavailable || asked.Load() != 1+mostForgiven {
+		if answer.StatusCode != http.StatusServiceUnavailable || asked.Load() != 1+maxForgivenRefusals {
 			t.Errorf("%s after %d tries", answer.Status, asked.Load())
 		}
 	})

@@ -20,7 +20,7 @@ type relay struct {
 	to http1.Destination
 
 	// Under the stream's lock.
-	moved    sync.Cond          // signaled when body bytes arrive or leave, or the relay stops
+	progress sync.Cond          // signaled when body bytes arrive or leave, or the relay stops
 	cancel   context.CancelFunc // cancels a dial in progress
 	conn     net.Conn           // nil before the request is sent, and after the response
 	chunked  bool
@@ -39,8 +39,8 @@ func (s *stream) startRelay(e *balance.Endpoint) {
 	if s.req.private {
 		r.to.Pin = s.c.pin.Load()
 	}
-	r.moved.L = &s.mu
-	s.relay, s.answerLength = r, -1
+	r.progress.L = &s.mu
+	s.relay, s.responseLength = r, -1
 	workers.run(r)
 }
 
@@ -53,7 +53,7 @@ func (r *relay) stop() {
 	if r.conn != nil {
 		r.conn.SetDeadline(longAgo) // Closing would wait for the reader.
 	}
-	r.moved.Broadcast()
+	r.progress.Broadcast()
 }
 
 // lock locks the stream, unless the relay has been stopped.
@@ -93,10 +93,10 @@ func (r *relay) run(w *scratch) {
 	} else if r.lock() {
 		r.stop()
 		s.redial.Failed(r.to.Endpoint, err)
-		s.unconnected(&w.batch, err)
+		s.retryConnect(&w.batch, err)
 		s.mu.Unlock()
 	}
-	if w.batch.crowded() {
+	if w.batch.hasOtherStreams() {
 		runtime.Gosched() // Other responses may join the same write.
 	}
 	w.batch.flush()
@@ -111,7 +111,7 @@ func (r *relay) exchange(w *scratch, call *http1.Call) (reuse bool) {
 	}
 	r.conn = call.Conn()
 	w.request = r.appendBody(b, r.appendHead(w.request[:0]))
-	sent := nothing
+	sent := noop
 	if !s.upEnd {
 		sent = r.uploader(call.Conn())
 	}
@@ -119,14 +119,14 @@ func (r *relay) exchange(w *scratch, call *http1.Call) (reuse bool) {
 	b.flush()
 	err := call.Ask(w.request, s.req.method == http.MethodHead, sent)
 	for err == nil && call.Status() < http.StatusOK {
-		if !r.inform(w, call) {
+		if !r.forwardInterim(w, call) {
 			return false
 		}
 		err = call.Next()
 	}
 	for first := true; err == nil; first = false {
-		done, going := r.pass(w, call, first)
-		if done || !going {
+		done, continues := r.forwardResponse(w, call, first)
+		if done || !continues {
 			return done && r.sentAll()
 		}
 		call.Release()
@@ -140,26 +140,26 @@ func (r *relay) exchange(w *scratch, call *http1.Call) (reuse bool) {
 	return false
 }
 
-func nothing() {}
+func noop() {}
 
-// inform forwards a 1xx response, and reports whether the attempt continues.
-func (r *relay) inform(w *scratch, call *http1.Call) bool {
+// forwardInterim forwards a 1xx response, and reports whether the attempt continues.
+func (r *relay) forwardInterim(w *scratch, call *http1.Call) bool {
 	fields, size := w.responseFields(call)
 	if !r.lock() {
 		return false
 	}
 	s := r.s
-	s.answerHead(&w.batch, fields, size, false)
-	going := s.relay == r
+	s.handleResponseHeaders(&w.batch, fields, size, false)
+	continues := s.relay == r
 	s.mu.Unlock()
 	w.batch.flush()
-	return going
+	return continues
 }
 
-// pass forwards the response data read so far, including the headers the first
-// time. done means that the response is complete, and going that the attempt
-// continues.
-func (r *relay) pass(w *scratch, call *http1.Call, first bool) (done, going bool) {
+// forwardResponse forwards the response data read so far, including the headers
+// the first time. done means that the response is complete, and continues that
+// the attempt continues.
+func (r *relay) forwardResponse(w *scratch, call *http1.Call, first bool) (done, continues bool) {
 	s, b := r.s, &w.batch
 	part, done := call.Body()
 	trailers := trailersOf(call, done)
@@ -174,11 +174,11 @@ func (r *relay) pass(w *scratch, call *http1.Call, first bool) (done, going bool
 	if done {
 		r.conn = nil // so that stop does not break it for the next request
 		if !s.upEnd {
-			r.uploaded = incomplete
+			r.uploaded = uploadAborted
 		}
 	}
 	if first {
-		if s.answerHead(b, fields, size, done && len(part) == 0 && trailers == nil); s.relay != r {
+		if s.handleResponseHeaders(b, fields, size, done && len(part) == 0 && trailers == nil); s.relay != r {
 			return done, false
 		}
 	}
@@ -188,7 +188,7 @@ func (r *relay) pass(w *scratch, call *http1.Call, first bool) (done, going bool
 			return true, false
 		}
 	}
-	s.answerGot += int64(len(part))
+	s.responseReceived += int64(len(part))
 	s.downEnd, s.downTrailers = done, trailers
 	if len(part) > 0 || done {
 		s.pumpDown(b, part)
@@ -203,7 +203,7 @@ func (r *relay) awaitClient() bool {
 	s.mu.Lock()
 	defer s.mu.Unlock()
 	for s.relay == r && s.down.size > 0 {
-		r.moved.Wait()
+		r.progress.Wait()
 	}
 	return s.relay == r
 }
@@ -224,7 +224,7 @@ func (r *relay) fail(b *batch, fault http1.Fault) {
 			s.attempts++
 		}
 		s.route.fresh = true
-		s.leave(b, balance.Neutral)
+		s.endAttempt(b, balance.Neutral)
 		s.query.Tried = s.query.Tried[:len(s.query.Tried)-1]
 		s.retry(b, 0)
 		return
@@ -235,11 +235,11 @@ func (r *relay) fail(b *batch, fault http1.Fault) {
 	}
 	switch {
 	case fault == http1.Malformed:
-		s.local(b, broken)
-	case s.repeatable():
-		s.again(b, s.outcome, lost, true)
+		s.fail(b, badResponse)
+	case s.retryable():
+		s.retryOrFail(b, s.outcome, connectionLost, true)
 	default:
-		s.local(b, lost)
+		s.fail(b, connectionLost)
 	}
 }
 
@@ -259,7 +259,7 @@ func (r *relay) upload(conn net.Conn) bool {
 	for end := false; !end; {
 		s.mu.Lock()
 		for s.relay == r && s.body.sent == len(s.body.buf) && !s.clientEnd {
-			r.moved.Wait()
+			r.progress.Wait()
 		}
 		if s.relay != r {
 			s.mu.Unlock()
@@ -281,15 +281,15 @@ func (r *relay) upload(conn net.Conn) bool {
 	return true
 }
 
-// incomplete stands for an upload that the response has overtaken.
-var incomplete = func() chan bool {
+// uploadAborted stands for an upload that the response has overtaken.
+var uploadAborted = func() chan bool {
 	c := make(chan bool)
 	close(c)
 	return c
 }()
 
-// lastWait is how long a response waits for the request's last write to return.
-const lastWait = 10 * time.Millisecond
+// lastWriteWait is how long a response waits for the request's last write to return.
+const lastWriteWait = 10 * time.Millisecond
 
 // sentAll reports whether the backend has the whole request.
 func (r *relay) sentAll() bool {
@@ -299,7 +299,7 @@ func (r *relay) sentAll() bool {
 	select {
 	case complete := <-r.uploaded:
 		return complete
-	case <-time.After(lastWait):
+	case <-time.After(lastWriteWait):
 		return false
 	}
 }

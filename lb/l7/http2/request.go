@@ -26,7 +26,7 @@ type request struct {
 	// Set by parse.
 	grpc      bool
 	private   bool          // it needs a backend connection that no other client uses
-	proto     bool          // it has X-Forwarded-Proto
+	hasProto  bool          // it has X-Forwarded-Proto
 	forwarded int           // index of the last X-Forwarded-For in fields, or -1
 	length    int64         // Content-Length, or -1
 	timeout   time.Duration // grpc-timeout, or 0
@@ -38,7 +38,7 @@ type request struct {
 // 9113, 8.3.1).
 func (r *request) parse() bool {
 	r.length = -1
-	r.forwarded, r.proto = -1, false
+	r.forwarded, r.hasProto = -1, false
 	pseudo := 0
 	for i := range r.fields {
 		f := &r.fields[i]
@@ -91,7 +91,7 @@ func (r *request) parse() bool {
 		case "x-forwarded-for":
 			r.forwarded = i
 		case "x-forwarded-proto":
-			r.proto = true
+			r.hasProto = true
 		}
 	}
 	if r.method == "CONNECT" {
@@ -179,14 +179,14 @@ func (r *request) hash(q *balance.Query, port *balance.Port) {
 	}
 }
 
-// forward adds the X-Forwarded headers.
-func (r *request) forward(client string) {
+// addForwarded adds the X-Forwarded headers.
+func (r *request) addForwarded(client string) {
 	if i := r.forwarded; i >= 0 {
 		r.fields[i].Value += ", " + client
 	} else {
 		r.fields = append(r.fields, hpack.HeaderField{Name: "x-forwarded-for", Value: client})
 	}
-	if !r.proto {
+	if !r.hasProto {
 		r.fields = append(r.fields, hpack.HeaderField{Name: "x-forwarded-proto", Value: "http"})
 	}
 }

@@ -9,37 +9,37 @@ import (
 	"causeway/lb/l7/balance"
 )
 
-// answerHead handles a backend's headers or trailers of the given size. It may
-// change fields.
-func (s *stream) answerHead(b *batch, fields []hpack.HeaderField, size int, last bool) {
-	if size > longHead {
+// handleResponseHeaders handles a backend's headers or trailers of the given
+// size. It may change fields.
+func (s *stream) handleResponseHeaders(b *batch, fields []hpack.HeaderField, size int, last bool) {
+	if size > largeHeaders {
 		if !s.extra.reserve(s.c, size) {
-			s.local(b, answerTooLarge)
+			s.fail(b, responseTooLarge)
 			return
 		}
-		s.long = true
+		s.largeHeaders = true
 	}
 	if s.route != nil && s.route.timeouts.Idle > 0 {
-		s.timers.moved = time.Now()
+		s.timers.lastProgress = time.Now()
 	}
 	if s.downEnd {
-		s.broken(b)
+		s.protocolError(b)
 		return
 	}
 	if s.committed {
-		s.answerTrailers(b, last, fields)
+		s.handleResponseTrailers(b, last, fields)
 		return
 	}
-	status, length, grpc := parseAnswer(fields)
+	status, length, grpc := parseResponse(fields)
 	switch {
 	case status == 0, status == 101, status < 200 && last:
-		s.broken(b)
+		s.protocolError(b)
 		return
 	case status < 200:
 		s.c.mu.Lock()
 		s.c.sendHeaders(s.id, fields, false)
 		s.c.mu.Unlock()
-		b.touch(&s.c.conn)
+		b.add(&s.c.conn)
 		return
 	}
 	failed := status >= 502 && status <= 504 || last && grpc == 14
@@ -47,7 +47,7 @@ func (s *stream) answerHead(b *batch, fields []hpack.HeaderField, size int, last
 	if failed {
 		s.outcome = balance.Failure
 	}
-	if (failed || s.route != nil) && s.retryAnswer(b, fields, status, last && grpc == 14) {
+	if (failed || s.route != nil) && s.retryResponse(b, fields, status, last && grpc == 14) {
 		return
 	}
 	bodyless := s.req.method == "HEAD" || status == 204 || status == 304
@@ -55,11 +55,11 @@ func (s *stream) answerHead(b *batch, fields []hpack.HeaderField, size int, last
 		length = 0
 	}
 	if last && length > 0 {
-		s.broken(b)
+		s.protocolError(b)
 		return
 	}
-	s.answerLength = length
-	s.timers.tryUntil = time.Time{}
+	s.responseLength = length
+	s.timers.tryDeadline = time.Time{}
 	s.record.Status, s.record.GRPC = status, grpc
 	if !last {
 		s.record.GRPC = -1
@@ -67,10 +67,10 @@ func (s *stream) answerHead(b *batch, fields []hpack.HeaderField, size int, last
 	s.committed, s.body.replayable = true, false
 	s.body.discardSent()
 	fields = edit(fields, s.plan().ResponseEdits())
-	if s.long {
+	if s.largeHeaders {
 		s.downHead, s.downEnd = slices.Clone(fields), last
 		if last {
-			s.ofBackendEnded(b)
+			s.releaseIfRequestSent(b)
 		}
 		s.pumpDown(b, nil)
 		return
@@ -78,27 +78,28 @@ func (s *stream) answerHead(b *batch, fields []hpack.HeaderField, size int, last
 	s.c.mu.Lock()
 	s.c.sendHeaders(s.id, fields, last)
 	if last {
-		s.c.over(s)
+		s.c.endResponse(s)
 	}
 	s.c.mu.Unlock()
-	b.touch(&s.c.conn)
+	b.add(&s.c.conn)
 	if last {
 		s.downEnd = true
-		s.ofBackendEnded(b)
-		s.answered(b)
+		s.releaseIfRequestSent(b)
+		s.completeResponse(b)
 	}
 }
 
-// ofBackendEnded frees the backend's stream slot once both directions have ended.
-func (s *stream) ofBackendEnded(b *batch) {
+// releaseIfRequestSent frees the backend's stream slot once both directions
+// have ended.
+func (s *stream) releaseIfRequestSent(b *batch) {
 	if s.upEnd {
-		s.release(b)
+		s.releaseUpstream(b)
 	}
 }
 
-func (s *stream) answerTrailers(b *batch, last bool, fields []hpack.HeaderField) {
-	if !last || !validTrailers(fields) || s.answerLength >= 0 && s.answerGot != s.answerLength {
-		s.broken(b)
+func (s *stream) handleResponseTrailers(b *batch, last bool, fields []hpack.HeaderField) {
+	if !last || !validTrailers(fields) || s.responseLength >= 0 && s.responseReceived != s.responseLength {
+		s.protocolError(b)
 		return
 	}
 	for i := range fields {
@@ -110,18 +111,18 @@ func (s *stream) answerTrailers(b *batch, last bool, fields []hpack.HeaderField)
 		s.outcome = balance.Failure
 	}
 	s.downEnd = true
-	if s.down.size == 0 && !s.long {
+	if s.down.size == 0 && !s.largeHeaders {
 		s.downTrailers = fields // It is sent at once.
 	} else {
 		s.downTrailers = slices.Clone(fields)
 	}
-	s.ofBackendEnded(b)
+	s.releaseIfRequestSent(b)
 	s.pumpDown(b, nil)
 }
 
-// broken ends an attempt whose backend violated the protocol.
-func (s *stream) broken(b *batch) {
-	s.drop(b, codeProtocol)
+// protocolError ends an attempt whose backend violated the protocol.
+func (s *stream) protocolError(b *batch) {
+	s.resetUpstream(b, codeProtocol)
 	s.outcome = balance.Failure
-	s.local(b, broken)
+	s.fail(b, badResponse)
 }

@@ -11,21 +11,21 @@ import (
 	"causeway/lb/l7/http1"
 )
 
-// again retries the request on another backend if it can be replayed, and
+// retryOrFail retries the request on another backend if it can be replayed, and
 // otherwise fails it. If counts is set, it charges a retry.
-func (s *stream) again(b *batch, o balance.Outcome, why *failure, counts bool) {
-	s.failed = why
-	if s.committed || !s.body.replayable || counts && !s.charge() {
+func (s *stream) retryOrFail(b *batch, o balance.Outcome, why *failure, counts bool) {
+	s.lastFailure = why
+	if s.committed || !s.body.replayable || counts && !s.chargeRetry() {
 		s.outcome = o
-		s.local(b, why)
+		s.fail(b, why)
 		return
 	}
-	s.leave(b, o)
+	s.endAttempt(b, o)
 	s.retry(b, 0)
 }
 
-// charge takes a retry from the route's rule, or else from the port's budget.
-func (s *stream) charge() bool {
+// chargeRetry takes a retry from the route's rule, or else from the port's budget.
+func (s *stream) chargeRetry() bool {
 	if rule := s.plan().Retry(); rule != nil {
 		return s.redial.Retry(rule, s.timers.deadline)
 	}
@@ -40,14 +40,14 @@ func (s *stream) charge() bool {
 func (s *stream) retry(b *batch, delay time.Duration) {
 	s.record.Retries++
 	if delay = max(delay, s.redial.Backoff()); delay > 0 {
-		s.timers.retryAt, s.timers.tryUntil = time.Since(s.record.Began)+delay, time.Time{}
+		s.timers.retryAt, s.timers.tryDeadline = time.Since(s.record.Began)+delay, time.Time{}
 	} else {
 		s.dispatch(b)
 	}
 }
 
-// unconnected retries a request that got no connection on another backend.
-func (s *stream) unconnected(b *batch, err error) {
+// retryConnect retries a request that got no connection on another backend.
+func (s *stream) retryConnect(b *batch, err error) {
 	why, outcome := connectFailed, balance.OutcomeOf(err)
 	switch rule := s.plan().Retry(); {
 	case errors.Is(err, http1.ErrOverflow):
@@ -57,28 +57,28 @@ func (s *stream) unconnected(b *batch, err error) {
 	case rule != nil:
 		s.redial.Retry(rule, s.timers.deadline) // Without it, only other backends are tried.
 	}
-	s.again(b, outcome, why, false)
+	s.retryOrFail(b, outcome, why, false)
 }
 
-// mostForgiven is the number of refusals after which a request may still return
-// to the same backends. Further refusals reach the client.
-const mostForgiven = 5
+// maxForgivenRefusals is the number of refusals after which a request may still
+// return to the same backends. Further refusals reach the client.
+const maxForgivenRefusals = 5
 
-// unprocessed retries a request that the backend reports as unprocessed. It
+// retryUnprocessed retries a request that the backend reports as unprocessed. It
 // prefers another backend, but may use the same one, for example on a new
 // connection (RFC 9113, 8.7).
-func (s *stream) unprocessed(b *batch) {
+func (s *stream) retryUnprocessed(b *batch) {
 	s.refusals++
-	s.again(b, balance.Neutral, refused, false)
+	s.retryOrFail(b, balance.Neutral, refused, false)
 }
 
-// repeatable reports whether a request that may have been executed can be retried.
-func (s *stream) repeatable() bool { return s.req.idempotent() || s.plan().Retry() != nil }
+// retryable reports whether a request that may have been executed can be retried.
+func (s *stream) retryable() bool { return s.req.idempotent() || s.plan().Retry() != nil }
 
-// retryAnswer starts another attempt instead of forwarding a response, if that
+// retryResponse starts another attempt instead of forwarding a response, if that
 // is configured and possible. unavailable means that the response is gRPC's
 // UNAVAILABLE.
-func (s *stream) retryAnswer(b *batch, fields []hpack.HeaderField, status int, unavailable bool) bool {
+func (s *stream) retryResponse(b *batch, fields []hpack.HeaderField, status int, unavailable bool) bool {
 	rule := s.plan().Retry()
 	switch {
 	case s.req.private || !s.body.replayable:
@@ -102,9 +102,9 @@ func (s *stream) retryAnswer(b *batch, fields []hpack.HeaderField, status int, u
 	if !retry || !s.takeRetry() {
 		return false
 	}
-	s.drop(b, codeCancel)
-	s.leave(b, s.outcome)
-	s.failed = refused
+	s.resetUpstream(b, codeCancel)
+	s.endAttempt(b, s.outcome)
+	s.lastFailure = refused
 	s.retry(b, delay)
 	return true
 }
@@ -119,5 +119,5 @@ func (s *stream) takeRetry() bool {
 			return false
 		}
 	}
-	return s.charge()
+	return s.chargeRetry()
 }

@@ -42,8 +42,9 @@ func TestUnavailableRunsOnce(t *testing.T) {
 			}
 			p := newProxy(t, test.options, echoServer(t, fail), echoServer(t, fail), echoServer(t, fail))
 			start := time.Now()
-			_, err := say(p.dial(), t.Context(), "x")
-			if took := time.Since(start); status.Convert(err).Message() != "charged" || runs.Load() != test.runs || took < test.atLeast {
+			_, err := callUnary(p.dial(), t.Context(), "x")
+			if took := time.Since(start); status.Convert(err).Message() != "charged" || runs.Load() != test.runs ||
+				took < test.atLeast {
 				t.Errorf("%d executions in %v, want %d: %v", runs.Load(), took, test.runs, err)
 			}
 		})
@@ -55,9 +56,9 @@ func TestRetriesBoundExecutionsOnReusedConnections(t *testing.T) {
 		var runs atomic.Int64
 		var backends []string
 		for range 5 {
-			backends = append(backends, liar(t, func(r *raw, id uint32) {
+			backends = append(backends, scriptedBackend(t, func(r *raw, id uint32) {
 				if id == 1 {
-					r.answer(id, true, ":status", "200")
+					r.respond(id, true, ":status", "200")
 					return
 				}
 				runs.Add(1)
@@ -102,6 +103,7 @@ func TestQuarantinedBackendFinishesRequest(t *testing.T) {
 // awaitSweep returns after a whole pass of the sweeper, which all proxies share
 // and which alone ends a call at its timeout.
 func awaitSweep(t *testing.T) {
-	p := newProxy(t, func(o *lb.L7Options, _ *exchange.Limits) { o.Timeout = 3 * sweepEvery }, liar(t, func(*raw, uint32) {}))
-	say(p.dial(), t.Context(), "x")
+	p := newProxy(t, func(o *lb.L7Options, _ *exchange.Limits) { o.Timeout = 3 * sweepInterval },
+		scriptedBackend(t, func(*raw, uint32) {}))
+	callUnary(p.dial(), t.Context(), "x")
 }

@@ -18,8 +18,8 @@ import (
 type route struct {
 	plan     exchange.Plan
 	timeouts exchange.Timeouts
-	// attemptLimit is the attempt's deadline, which includes the response body.
-	attemptLimit time.Time
+	// attemptDeadline is the attempt's deadline, which includes the response body.
+	attemptDeadline time.Time
 	// fresh is set once a pooled HTTP/1 connection has turned out to be closed.
 	fresh bool
 	// fields is room for the stream's headers.
@@ -31,7 +31,7 @@ var routes = sync.Pool{New: func() any { return new(route) }}
 func (r *route) release() {
 	r.plan.EndMirrors(false)
 	r.plan.Reset()
-	r.timeouts, r.attemptLimit, r.fresh = exchange.Timeouts{}, time.Time{}, false
+	r.timeouts, r.attemptDeadline, r.fresh = exchange.Timeouts{}, time.Time{}, false
 	clear(r.fields[:])
 	routes.Put(r)
 }
@@ -48,7 +48,7 @@ func (s *stream) plan() *exchange.Plan {
 func (s *stream) beginRouted(b *batch, r *route) {
 	s.c.x.Router.Route(&s.req, &r.plan)
 	if r.plan.Await == nil {
-		s.follow(b, r)
+		s.applyPlan(b, r)
 		return
 	}
 	// The connection's other streams go on meanwhile, and this one may end. So the
@@ -56,27 +56,27 @@ func (s *stream) beginRouted(b *batch, r *route) {
 	clone := s.req
 	clone.fields = slices.Clone(clone.fields)
 	ctx, cancel := context.WithCancel(s.c.ctx)
-	s.awaiting = cancel
+	s.cancelAwait = cancel
 	go func() {
 		defer cancel()
 		r.plan.Complete(ctx, &clone)
 		var b batch
 		s.mu.Lock()
-		if s.awaiting = nil; s.done {
+		if s.cancelAwait = nil; s.done {
 			r.release()
 		} else {
-			s.follow(&b, r)
+			s.applyPlan(&b, r)
 		}
 		s.mu.Unlock()
 		b.flush()
 	}()
 }
 
-// follow carries out a complete plan.
-func (s *stream) follow(b *batch, r *route) {
+// applyPlan carries out a complete plan.
+func (s *stream) applyPlan(b *batch, r *route) {
 	c, p := s.c, &r.plan
 	s.route = r
-	port := p.Admit(c.x, max(s.req.length, s.got))
+	port := p.Admit(c.x, max(s.req.length, s.bodyReceived))
 	s.record.Port, s.record.Route = port, p.Route
 	c.env.Observer.Begin(port, s.record.Protocol)
 	if p.Status != http.StatusRequestEntityTooLarge {
@@ -86,7 +86,7 @@ func (s *stream) follow(b *batch, r *route) {
 	case p.Status != 0:
 		s.respond(b, &failure{p.Status, exchange.GRPCStatus(p.Status), p.Reason, codeInternal}, p.LocalBody())
 	case s.req.grpc && p.App == lb.AppHTTP1:
-		s.local(b, noGRPC)
+		s.fail(b, noGRPC)
 	default:
 		s.query = p.Query(c.x, &s.req)
 		r.timeouts = p.Timeouts(&port.Route().Options)
@@ -123,14 +123,14 @@ func appendEdits(fields []hpack.HeaderField, edits []exchange.Edit) []hpack.Head
 	return fields
 }
 
-// overdue reports whether the attempt has exceeded one of the route's limits.
-func (s *stream) overdue(now time.Time) bool {
+// attemptExpired reports whether the attempt has exceeded one of the route's limits.
+func (s *stream) attemptExpired(now time.Time) bool {
 	r := s.route
 	if r == nil || s.endpoint == nil {
 		return false
 	}
-	return r.timeouts.Attempt > 0 && now.After(r.attemptLimit) ||
-		r.timeouts.Idle > 0 && now.Sub(s.timers.moved) > r.timeouts.Idle
+	return r.timeouts.Attempt > 0 && now.After(r.attemptDeadline) ||
+		r.timeouts.Idle > 0 && now.Sub(s.timers.lastProgress) > r.timeouts.Idle
 }
 
 // rejectBody ends a request whose body has exceeded the route's limit.
@@ -138,6 +138,6 @@ func (s *stream) rejectBody(b *batch) {
 	s.plan().EndMirrors(false)
 	if s.record.Local == "" { // Or else a local response is on its way.
 		s.outcome = balance.Neutral
-		s.local(b, bodyTooLarge)
+		s.fail(b, bodyTooLarge)
 	}
 }

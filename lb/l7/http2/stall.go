@@ -21,7 +21,7 @@ func (s *stream) stalled(now time.Time) bool {
 	}
 	forBody := !s.committed && !s.clientEnd && s.body.sent == len(s.body.buf)
 	forWindow := s.committed && (s.down.size > 0 || s.downHead != nil || s.downEnd)
-	age, bytes := max(now.Sub(s.record.Began), 1), s.got+s.record.Out
+	age, bytes := max(now.Sub(s.record.Began), 1), s.bodyReceived+s.record.Out
 	switch {
 	case !forBody && !forWindow:
 		s.stall = stall{}
@@ -33,8 +33,8 @@ func (s *stream) stalled(now time.Time) bool {
 	return false
 }
 
-// cutStalled ends a stalled stream without blaming its backend.
-func (s *stream) cutStalled(b *batch) {
+// failStalled ends a stalled stream without blaming its backend.
+func (s *stream) failStalled(b *batch) {
 	s.outcome, s.stall = balance.Neutral, stall{}
-	s.local(b, bodyTooLate)
+	s.fail(b, bodyTimedOut)
 }

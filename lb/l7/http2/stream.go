@@ -28,52 +28,52 @@ type streamState struct {
 
 	req request
 
-	record   exchange.Record
-	query    balance.Query
-	redial   exchange.Redial
-	timers   timers
-	attempts int      // retries taken from the budget
-	refusals int      // attempts that backends refused unprocessed
-	forgiven int      // refusals whose backends may be tried again
-	failed   *failure // of the last attempt
-	endpoint *balance.Endpoint
-	sure     bool // the endpoint was not quarantined when chosen
+	record      exchange.Record
+	query       balance.Query
+	redial      exchange.Redial
+	timers      timers
+	attempts    int      // retries taken from the budget
+	refusals    int      // attempts that backends refused unprocessed
+	forgiven    int      // refusals whose backends may be tried again
+	lastFailure *failure // of the last attempt
+	endpoint    *balance.Endpoint
+	watchNode   bool // the endpoint was not quarantined when chosen
 
-	route    *route             // nil without a router, and until its plan is complete
-	awaiting context.CancelFunc // set while the plan is incomplete
+	route       *route             // nil without a router, and until its plan is complete
+	cancelAwait context.CancelFunc // set while the plan is incomplete
 
 	// Request direction.
-	clientEnd     bool  // the client has ended the request
-	gaveUp        bool  // the client abandoned an incomplete body
-	got           int64 // body bytes received
-	body          requestBody
-	upOutstanding int // received bytes not yet returned to the client's window
-	upOwed        int
-	up            *upstream
-	upID          uint32
-	upAt          int64 // offset of the request in its connection's output
-	upWindow      int64
-	upEnd         bool
-	waiting       *pool
-	relay         *relay // replaces up for an HTTP/1 backend
+	clientEnd       bool // the client has ended the request
+	uploadAbandoned bool // the client abandoned an incomplete body
+	bodyReceived    int64
+	body            requestBody
+	upOutstanding   int // received bytes not yet returned to the client's window
+	upOwed          int
+	up              *upstream
+	upID            uint32
+	upOffset        int64 // offset of the request in its connection's output
+	upWindow        int64
+	upEnd           bool
+	waiting         *pool
+	relay           *relay // replaces up for an HTTP/1 backend
 
 	// Response direction.
-	committed       bool // the response headers were forwarded
-	downEnd         bool // the backend has ended the response
-	halved          bool // the client has a truncated gRPC message; also under c.mu
-	done            bool
-	downWindow      int64
-	down            held
-	downHead        []hpack.HeaderField // waiting to be sent
-	downTrailers    []hpack.HeaderField
-	long            bool // downHead or downTrailers is large
-	downOutstanding int
-	downOwed        int
-	messages        messages // gRPC framing of the backend's response
-	extra           extraWindow
-	answerLength    int64
-	answerGot       int64
-	outcome         balance.Outcome
+	committed        bool // the response headers were forwarded
+	downEnd          bool // the backend has ended the response
+	truncated        bool // the client has a truncated gRPC message; also under c.mu
+	done             bool
+	downWindow       int64
+	down             responseBuffer
+	downHead         []hpack.HeaderField // waiting to be sent
+	downTrailers     []hpack.HeaderField
+	largeHeaders     bool // downHead or downTrailers is large
+	downOutstanding  int
+	downOwed         int
+	messages         messageTracker // gRPC framing of the backend's response
+	extra            extraWindow
+	responseLength   int64
+	responseReceived int64
+	outcome          balance.Outcome
 
 	stall stall // owned by the sweeper
 }
@@ -96,9 +96,9 @@ func (s *stream) begin(b *batch, route *route, tooLarge bool) {
 	var refusal *failure
 	switch {
 	case tooLarge:
-		refusal = headTooLarge
+		refusal = headersTooLarge
 	case s.req.method == "CONNECT":
-		refusal = noConnect
+		refusal = connectRejected
 	case route == nil:
 	case s.req.routable():
 		s.beginRouted(b, route)
@@ -111,11 +111,11 @@ func (s *stream) begin(b *batch, route *route, tooLarge bool) {
 	s.query = c.x.Query(&s.req)
 	s.prepare(r.Port.Route().Options.Timeout)
 	if refusal != nil {
-		s.local(b, refusal)
+		s.fail(b, refusal)
 		return
 	}
 	if c.x.Server == nil {
-		s.req.forward(c.address)
+		s.req.addForwarded(c.address)
 	}
 	s.dispatch(b)
 }
@@ -135,23 +135,23 @@ func (s *stream) dispatch(b *batch) {
 	for {
 		e, err := s.redial.Pick(s.record.Port, &s.query)
 		if err != nil {
-			if s.refusals > s.forgiven && s.forgiven < mostForgiven {
+			if s.refusals > s.forgiven && s.forgiven < maxForgivenRefusals {
 				s.forgiven = s.refusals
 				s.query.Tried = s.query.Tried[:0]
 				continue
 			}
-			f := s.failed
+			f := s.lastFailure
 			if err == balance.ErrForbidden {
 				f = forbidden
 			}
 			if f == nil {
 				f = noBackend
 			}
-			s.local(b, f)
+			s.fail(b, f)
 			return
 		}
 		s.endpoint, s.record.Endpoint = e, e
-		s.sure = !e.Target().Quarantined
+		s.watchNode = !e.Target().Quarantined
 		e.Begin()
 		s.timers.beginAttempt(s.record.Port, s.route)
 		if s.plan().Speaks(lb.AppHTTP1) {
@@ -161,13 +161,13 @@ func (s *stream) dispatch(b *batch) {
 		if s.poolFor(e).acquire(b, s) {
 			return
 		}
-		s.leave(b, balance.Neutral)
-		s.failed = overflow
+		s.endAttempt(b, balance.Neutral)
+		s.lastFailure = overflow
 	}
 }
 
-// leave abandons the attempt. The caller must end the backend's stream first.
-func (s *stream) leave(b *batch, o balance.Outcome) {
+// endAttempt abandons the attempt. The caller must end the backend's stream first.
+func (s *stream) endAttempt(b *batch, o balance.Outcome) {
 	if s.endpoint != nil {
 		s.endpoint.End(o)
 		s.query.Tried = append(s.query.Tried, s.endpoint)
@@ -179,28 +179,28 @@ func (s *stream) leave(b *batch, o balance.Outcome) {
 	s.up, s.upID, s.body.sent, s.upEnd, s.upWindow = nil, 0, 0, false, 0
 	s.down.clear()
 	s.downEnd, s.downOutstanding, s.downOwed = false, 0, 0
-	s.answerGot, s.answerLength, s.extra.updated = 0, -1, 0
+	s.responseReceived, s.responseLength, s.extra.updated = 0, -1, 0
 	s.record.GRPC = -1
 }
 
-// drop ends the backend's stream, if there is one.
-func (s *stream) drop(b *batch, why code) {
+// resetUpstream ends the backend's stream, if there is one.
+func (s *stream) resetUpstream(b *batch, why code) {
 	if s.relay != nil {
 		s.relay.stop()
 	}
 	if s.waiting != nil {
-		s.waiting.forget(s)
+		s.waiting.dequeue(s)
 		s.waiting = nil
 	}
 	if u := s.up; u != nil && s.upID != 0 {
 		id := s.upID
-		s.release(b)
+		s.releaseUpstream(b)
 		u.queueControlFrame(b, func(o []byte) []byte { return appendReset(o, id, why) })
 	}
 }
 
-// release frees the backend's stream slot.
-func (s *stream) release(b *batch) {
+// releaseUpstream frees the backend's stream slot.
+func (s *stream) releaseUpstream(b *batch) {
 	if s.up != nil && s.upID != 0 {
 		s.up.release(b, s.upID)
 		s.upID = 0
@@ -210,7 +210,7 @@ func (s *stream) release(b *batch) {
 // pumpUp sends the backend as much of the request as flow control allows.
 func (s *stream) pumpUp(b *batch) {
 	if s.relay != nil {
-		s.relay.moved.Broadcast()
+		s.relay.progress.Broadcast()
 		return
 	}
 	u := s.up
@@ -230,20 +230,20 @@ func (s *stream) pumpUp(b *batch) {
 		}
 	}
 	u.mu.Unlock()
-	b.touch(&u.conn)
+	b.add(&u.conn)
 	if n > 0 {
-		s.timers.moved = time.Now()
+		s.timers.lastProgress = time.Now()
 		s.body.advance(n)
-		s.giveBackUp(b, n)
+		s.creditClient(b, n)
 	}
 	if s.upEnd && s.downEnd {
-		s.release(b)
+		s.releaseUpstream(b)
 	}
 }
 
-// giveBackUp returns n forwarded bytes to the client's window, once enough have
+// creditClient returns n forwarded bytes to the client's window, once enough have
 // accumulated for a WINDOW_UPDATE.
-func (s *stream) giveBackUp(b *batch, n int) {
+func (s *stream) creditClient(b *batch, n int) {
 	// Bytes sent in an earlier attempt were already returned.
 	s.upOwed += min(n, s.upOutstanding-s.upOwed)
 	if s.clientEnd || s.upOwed < streamWindow(s.c.limits)/2 {
@@ -267,7 +267,7 @@ func (s *stream) pumpDown(b *batch, data []byte) {
 	alone := s.downHead != nil && last && s.down.size+len(data) == 0
 	switch {
 	case s.downHead == nil:
-	case c.sendLong(s, s.downHead, alone):
+	case c.sendHeadersOrWait(s, s.downHead, alone):
 		s.downHead = nil
 	default:
 		s.down.add(data)
@@ -289,55 +289,55 @@ func (s *stream) pumpDown(b *batch, data []byte) {
 		}
 	}
 	finished := s.down.size == 0 && s.downEnd
-	if finished && s.halved && c.hangUp() {
-		c.forgetOpen(s.id)
+	if finished && s.truncated && c.closeIfAllTruncated() {
+		c.removeOpenStream(s.id)
 	} else if finished {
 		if s.downTrailers != nil {
-			finished = c.sendLong(s, s.downTrailers, true)
+			finished = c.sendHeadersOrWait(s, s.downTrailers, true)
 		} else if sent == 0 && !alone {
 			c.out.buf = appendHead(c.out.buf, 0, frameData, flagEndStream, s.id)
 		}
 		if finished {
-			c.over(s)
+			c.endResponse(s)
 		}
 	}
 	c.mu.Unlock()
-	b.touch(&c.conn)
+	b.add(&c.conn)
 	if sent > 0 {
-		s.timers.moved = time.Now()
+		s.timers.lastProgress = time.Now()
 		if s.extra.updated == 0 {
-			s.extra.updated = s.timers.moved.Sub(s.record.Began)
+			s.extra.updated = s.timers.lastProgress.Sub(s.record.Began)
 		}
 		s.record.Out += int64(sent)
-		s.giveBackDown(b, sent)
+		s.creditBackend(b, sent)
 	}
 	if finished {
-		s.answered(b)
+		s.completeResponse(b)
 	}
 }
 
-func (s *stream) giveBackDown(b *batch, n int) {
+func (s *stream) creditBackend(b *batch, n int) {
 	if s.relay != nil {
-		s.relay.moved.Broadcast()
+		s.relay.progress.Broadcast()
 	}
 	if s.downEnd || s.up == nil || s.upID == 0 {
 		return
 	}
-	if s.downOwed += n; s.downOwed < min((streamWindow(s.c.limits)+s.extra.size)/2, mostOwed) {
+	if s.downOwed += n; s.downOwed < min((streamWindow(s.c.limits)+s.extra.size)/2, windowUpdateThreshold) {
 		return
 	}
 	owed, id := s.downOwed, s.upID
 	s.downOutstanding, s.downOwed = s.downOutstanding-owed, 0
-	rtt := time.Duration(s.up.trip.Load())
-	want := s.extra.target(streamWindow(s.c.limits), rtt, s.timers.moved.Sub(s.record.Began))
-	if owed += s.extra.resize(s.c, rtt, want, owed, s.answerGot > 0); owed > 0 {
+	rtt := time.Duration(s.up.rtt.Load())
+	want := s.extra.target(streamWindow(s.c.limits), rtt, s.timers.lastProgress.Sub(s.record.Began))
+	if owed += s.extra.resize(s.c, rtt, want, owed, s.responseReceived > 0); owed > 0 {
 		s.up.queueControlFrame(b, func(o []byte) []byte { return appendWindow(o, id, owed) })
 	}
 }
 
-// answered is called when the end of the response has been queued.
-func (s *stream) answered(b *batch) {
-	s.drop(b, codeCancel)
+// completeResponse is called when the end of the response has been queued.
+func (s *stream) completeResponse(b *batch) {
+	s.resetUpstream(b, codeCancel)
 	s.finish(b)
 }
 
@@ -350,25 +350,25 @@ func (s *stream) finish(b *batch) {
 	c := s.c
 	c.mu.Lock()
 	s.extra.release(c)
-	c.forget(s.id)
-	leave := c.leaving == 2 && len(c.streams) == 0
+	c.removeStream(s.id)
+	leave := c.goAwayStage == 2 && len(c.streams) == 0
 	if leave {
 		c.closing = true
 	}
 	c.mu.Unlock()
 	if leave {
-		b.touch(&c.conn)
+		b.add(&c.conn)
 	}
 	if s.endpoint != nil {
 		s.endpoint.End(s.outcome)
 	}
 	r := &s.record
-	if s.awaiting != nil {
-		s.awaiting()
+	if s.cancelAwait != nil {
+		s.cancelAwait()
 		c.env.Observer.Begin(r.Port, r.Protocol)
 	}
 	r.Took = time.Since(r.Began)
-	r.Method, r.Path, r.Host, r.TraceParent = bytesOf(s.req.method), bytesOf(s.req.path), s.req.Host(), bytesOf(s.req.trace)
+	r.Method, r.Path, r.Host, r.TraceParent = s.req.Method(), s.req.Path(), s.req.Host(), bytesOf(s.req.trace)
 	c.env.Observer.End(r)
 	s.down.clear()
 	s.body.buf, s.req.fields = nil, nil
@@ -383,11 +383,11 @@ func (s *stream) clientGone(b *batch, why string) {
 	if s.done {
 		return
 	}
-	s.drop(b, codeCancel)
-	if s.halved && s.record.Local == "" {
+	s.resetUpstream(b, codeCancel)
+	if s.truncated && s.record.Local == "" {
 		// Its backend was lost first, and another of that backend's streams
 		// closed the connection.
-		s.record.Local, s.record.GRPC, s.outcome = lost.text, lost.grpc, balance.Failure
+		s.record.Local, s.record.GRPC, s.outcome = connectionLost.text, connectionLost.grpc, balance.Failure
 	} else {
 		s.record.Local, s.outcome = why, balance.Neutral
 	}
@@ -397,22 +397,22 @@ func (s *stream) clientGone(b *batch, why string) {
 	s.finish(b)
 }
 
-// local sends a proxy-generated response, or aborts a response that has started.
-func (s *stream) local(b *batch, f *failure) { s.respond(b, f, []byte(f.text+"\n")) }
+// fail sends a proxy-generated response, or aborts a response that has started.
+func (s *stream) fail(b *batch, f *failure) { s.respond(b, f, []byte(f.text+"\n")) }
 
-// respond is local with a given body.
+// respond is fail with a given body.
 func (s *stream) respond(b *batch, f *failure, body []byte) {
 	if s.done {
 		return
 	}
-	s.drop(b, codeCancel)
+	s.resetUpstream(b, codeCancel)
 	c := s.c
 	s.record.Local = f.text
 	switch {
 	case s.committed && s.req.grpc:
 		s.record.GRPC = f.grpc
-		if s.halt(); s.halved && f.reset != codeInternal {
-			c.cutStream(b, s.id, f.reset)
+		if s.truncateResponse(); s.truncated && f.reset != codeInternal {
+			c.resetStream(b, s.id, f.reset)
 			s.finish(b)
 			return
 		}
@@ -423,7 +423,7 @@ func (s *stream) respond(b *batch, f *failure, body []byte) {
 		s.pumpDown(b, nil)
 		return
 	case s.committed:
-		c.cutStream(b, s.id, f.reset)
+		c.resetStream(b, s.id, f.reset)
 		s.finish(b)
 		return
 	}
@@ -438,12 +438,12 @@ func (s *stream) respond(b *batch, f *failure, body []byte) {
 	c.mu.Lock()
 	c.sendHeaders(s.id, fields, last)
 	if last {
-		c.over(s)
+		c.endResponse(s)
 	}
 	c.mu.Unlock()
-	b.touch(&c.conn)
+	b.add(&c.conn)
 	if last {
-		s.answered(b)
+		s.completeResponse(b)
 	} else {
 		s.pumpDown(b, body)
 	}

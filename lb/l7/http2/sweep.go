@@ -10,8 +10,8 @@ import (
 	"causeway/lb/l7/exchange"
 )
 
-// sweepEvery is the resolution of all deadlines.
-const sweepEvery = 50 * time.Millisecond
+// sweepInterval is the resolution of all deadlines.
+const sweepInterval = 50 * time.Millisecond
 
 // sweeper enforces the deadlines and shutdown of all connections, so that none
 // needs its own goroutine or timer. It runs while any connection exists.
@@ -22,7 +22,7 @@ type sweeper struct {
 	running   bool
 }
 
-var sweeping = sweeper{clients: map[*client]struct{}{}, upstreams: map[*upstream]struct{}{}}
+var globalSweeper = sweeper{clients: map[*client]struct{}{}, upstreams: map[*upstream]struct{}{}}
 
 func (w *sweeper) add(c *client) {
 	w.mu.Lock()
@@ -58,7 +58,7 @@ func (w *sweeper) removeUpstream(u *upstream) {
 }
 
 func (w *sweeper) run() {
-	ticker := time.NewTicker(sweepEvery)
+	ticker := time.NewTicker(sweepInterval)
 	defer ticker.Stop()
 	var clients []*client
 	var upstreams []*upstream
@@ -83,7 +83,7 @@ func (w *sweeper) run() {
 		for _, c := range clients {
 			c.sweep(&b, now)
 		}
-		relieve(clients)
+		enforceMemoryLimit(clients)
 		for _, u := range upstreams {
 			u.sweep(&b, now)
 		}
@@ -100,9 +100,9 @@ func closed(c <-chan struct{}) bool {
 	}
 }
 
-// pongWithin is how long a client without streams has to ack the PING that
+// drainAckTimeout is how long a client without streams has to ack the PING that
 // follows a GOAWAY.
-const pongWithin = 2 * time.Second
+const drainAckTimeout = 2 * time.Second
 
 var longAgo = time.Unix(1, 0)
 
@@ -110,12 +110,12 @@ var drainPing = [8]byte{'d', 'r', 'a', 'i', 'n'}
 
 func (c *client) sweep(b *batch, now time.Time) {
 	if closed(c.ctx.Done()) {
-		c.cut()
+		c.closeNow()
 		return
 	}
-	if at := c.headBegan.Load(); at != 0 && c.limits.HeaderTimeout > 0 &&
+	if at := c.blockStarted.Load(); at != 0 && c.limits.HeaderTimeout > 0 &&
 		now.UnixNano()-at > int64(c.limits.HeaderTimeout) {
-		c.cut()
+		c.closeNow()
 		return
 	}
 	dead := false
@@ -128,100 +128,100 @@ func (c *client) sweep(b *batch, now time.Time) {
 		}
 	}
 	if len(c.out.buf) > 0 {
-		b.touch(&c.conn)
+		b.add(&c.conn)
 	}
-	idle := len(list) == 0 && c.limits.IdleTimeout > 0 && now.Sub(c.quiet) > c.limits.IdleTimeout
-	other := c.x.Port.Route().App == lb.AppHTTP1 // HTTP/1-only backends need another engine.
+	idle := len(list) == 0 && c.limits.IdleTimeout > 0 && now.Sub(c.idleSince) > c.limits.IdleTimeout
+	http1Only := c.x.Port.Route().App == lb.AppHTTP1 // HTTP/1-only backends need another engine.
 	// A gRPC channel has to lose its connection for wait-for-ready calls to wait.
 	backends := len(c.x.Port.Endpoints()) > 0
-	c.served = c.served || backends
-	emptied := c.served && !backends && c.x.Choose == nil
-	unserved := c.x.Router == nil && (emptied || other || closed(c.x.Port.Gone()))
+	c.hadBackends = c.hadBackends || backends
+	drained := c.hadBackends && !backends && c.x.Choose == nil
+	unserved := c.x.Router == nil && (drained || http1Only || closed(c.x.Port.Gone()))
 	unread := len(c.out.buf)
 	switch {
-	case c.leaving == 0 && (idle || unserved || closed(c.env.Draining)):
-		c.leaving, c.turned = 1, now
+	case c.goAwayStage == 0 && (idle || unserved || closed(c.env.Draining)):
+		c.goAwayStage, c.lastTransition = 1, now
 		c.out.buf = appendPing(appendGoAway(c.out.buf, lastStreamID, codeNone, ""), false, drainPing[:])
-		b.touch(&c.conn)
-	case c.leaving == 1 && len(list) == 0 && now.Sub(c.turned) > pongWithin:
+		b.add(&c.conn)
+	case c.goAwayStage == 1 && len(list) == 0 && now.Sub(c.lastTransition) > drainAckTimeout:
 		// It does not ack the PING, so it is gone or not worth waiting for.
 		dead = true
 	}
-	c.sweepRest(now)
+	c.parkIfIdle(now)
 	c.mu.Unlock()
 	if dead {
-		c.cut()
+		c.closeNow()
 	}
 	memory, keepalive := 0, c.keepalive.Swap(false)
 	for _, s := range list {
 		s.mu.Lock()
 		if !s.done {
 			s.sweep(b, now)
-			if now.Sub(s.timers.moved) > sweepEvery {
+			if now.Sub(s.timers.lastProgress) > sweepInterval {
 				s.body.trim()
 			}
 			memory += s.memory()
 			if keepalive && s.up != nil {
-				s.up.pulse.wanted = true
+				s.up.liveness.probeWanted = true
 			}
 		}
 		s.mu.Unlock()
 	}
 	c.memory = memory + unread
-	c.admit(b, len(list), memory)
+	c.adjustStreamLimit(b, len(list), memory)
 	c.shed(b, list, memory)
 }
 
-// pong handles the ack of the PING that follows a GOAWAY. It proves that all
+// pingAcked handles the ack of the PING that follows a GOAWAY. It proves that all
 // streams opened before the client saw the GOAWAY have arrived.
-func (c *client) pong(b *batch, data []byte) {
+func (c *client) pingAcked(b *batch, data []byte) {
 	if binary.BigEndian.Uint64(data) != binary.BigEndian.Uint64(drainPing[:]) {
 		return
 	}
 	c.mu.Lock()
-	if c.leaving == 1 {
-		c.leaving = 2
-		c.out.buf = appendGoAway(c.out.buf, c.last, codeNone, "")
+	if c.goAwayStage == 1 {
+		c.goAwayStage = 2
+		c.out.buf = appendGoAway(c.out.buf, c.lastID, codeNone, "")
 		if len(c.streams) == 0 {
 			c.closing = true
 		}
 	}
 	c.mu.Unlock()
-	b.touch(&c.conn)
+	b.add(&c.conn)
 }
 
 // sweep runs the stream's timers. mu is held.
 func (s *stream) sweep(b *batch, now time.Time) {
 	switch {
-	case s.timers.late(now):
+	case s.timers.expired(now):
 		s.outcome = s.timeoutOutcome()
-		s.local(b, tooLate)
+		s.fail(b, timedOut)
 	case s.stalled(now):
-		s.cutStalled(b)
+		s.failStalled(b)
 	case s.committed:
-		if s.overdue(now) {
-			s.local(b, tooLate)
+		if s.attemptExpired(now) {
+			s.fail(b, timedOut)
 		}
 	case s.timers.retryAt > 0 && now.Sub(s.record.Began) >= s.timers.retryAt:
 		s.timers.retryAt = 0
 		s.dispatch(b)
-	case !s.timers.tryUntil.IsZero() && now.After(s.timers.tryUntil), s.overdue(now):
+	case !s.timers.tryDeadline.IsZero() && now.After(s.timers.tryDeadline), s.attemptExpired(now):
 		unsent, outcome := s.unsent(), s.timeoutOutcome()
-		s.timers.tryUntil = time.Time{}
-		s.drop(b, codeCancel)
-		if unsent || s.repeatable() {
-			s.again(b, outcome, tooLate, true)
+		s.timers.tryDeadline = time.Time{}
+		s.resetUpstream(b, codeCancel)
+		if unsent || s.retryable() {
+			s.retryOrFail(b, outcome, timedOut, true)
 		} else {
 			s.outcome = outcome
-			s.local(b, tooLate)
+			s.fail(b, timedOut)
 		}
-	case s.sure && s.endpoint != nil && exchange.NodeDown(s.endpoint):
+	case s.watchNode && s.endpoint != nil && exchange.NodeDown(s.endpoint):
 		// The node is dead, or only drained. A request that cannot move to
 		// another backend stays, and the liveness probe decides.
-		s.sure = false
-		if s.unsent() || s.repeatable() && s.body.replayable && s.takeRetry() {
-			s.drop(b, codeCancel)
-			s.again(b, balance.Failure, nodeLost, false)
+		s.watchNode = false
+		if s.unsent() || s.retryable() && s.body.replayable && s.takeRetry() {
+			s.resetUpstream(b, codeCancel)
+			s.retryOrFail(b, balance.Failure, nodeLost, false)
 		}
 	}
 }
@@ -233,7 +233,7 @@ func (s *stream) unsent() bool { return s.waiting != nil || s.relay != nil && s.
 // has responded, as to a watch with a deadline, or if no connection exists yet,
 // which a network policy may cause.
 func (s *stream) timeoutOutcome() balance.Outcome {
-	if s.committed || s.unsent() && (s.waiting == nil || s.waiting.greeting.Load() == 0) {
+	if s.committed || s.unsent() && (s.waiting == nil || s.waiting.handshaking.Load() == 0) {
 		return balance.Neutral
 	}
 	// Clients from outside must not get a backend ejected by a short deadline or a
@@ -247,15 +247,15 @@ func (s *stream) timeoutOutcome() balance.Outcome {
 func (u *upstream) sweep(b *batch, now time.Time) {
 	u.mu.Lock()
 	if len(u.out.buf) > 0 {
-		b.touch(&u.conn)
+		b.add(&u.conn)
 	}
-	gone, next, waits := u.gone, u.next, len(u.streams) > 0
-	idle := len(u.streams) == 0 && u.limits.UpstreamIdle > 0 && now.Sub(u.quiet) > u.limits.UpstreamIdle
+	retired, next, hasStreams := u.retired, u.nextID, len(u.streams) > 0
+	idle := len(u.streams) == 0 && u.limits.UpstreamIdle > 0 && now.Sub(u.idleSince) > u.limits.UpstreamIdle
 	u.mu.Unlock()
 	if u.limits.UpstreamSilence > 0 {
-		u.watch(b, now, next, waits, gone)
+		u.checkLiveness(b, now, next, hasStreams, retired)
 	}
-	if !gone && (idle && !u.pool.private || u.pool.abandoned.Load() || closed(u.pool.e.Removed())) {
+	if !retired && (idle && !u.pool.private || u.pool.abandoned.Load() || closed(u.pool.e.Removed())) {
 		u.retire(b)
 	}
 }

@@ -9,10 +9,10 @@ import (
 // timers holds a stream's deadlines, which the sweeper enforces. A zero time
 // means no deadline.
 type timers struct {
-	deadline time.Time     // of the request as a whole
-	tryUntil time.Time     // for this attempt's response headers
-	retryAt  time.Duration // offset from the start at which a delayed retry is due, or 0
-	moved    time.Time     // last time that buffered bytes were sent
+	deadline     time.Time     // of the request as a whole
+	tryDeadline  time.Time     // for this attempt's response headers
+	retryAt      time.Duration // offset from the start at which a delayed retry is due, or 0
+	lastProgress time.Time     // last time that buffered bytes were sent
 }
 
 // beginAttempt starts the timers of an attempt. r is nil without a router.
@@ -21,20 +21,20 @@ func (t *timers) beginAttempt(port *balance.Port, r *route) {
 	if r != nil {
 		try = r.timeouts.Try
 		if r.timeouts.Attempt > 0 || r.timeouts.Idle > 0 {
-			t.moved = time.Now()
+			t.lastProgress = time.Now()
 		}
 		if r.timeouts.Attempt > 0 {
-			r.attemptLimit = t.moved.Add(r.timeouts.Attempt)
+			r.attemptDeadline = t.lastProgress.Add(r.timeouts.Attempt)
 		}
 	}
-	t.tryUntil = time.Time{}
+	t.tryDeadline = time.Time{}
 	if try > 0 {
-		t.tryUntil = time.Now().Add(try)
+		t.tryDeadline = time.Now().Add(try)
 	}
 }
 
-// late reports whether the request's deadline has passed.
-func (t *timers) late(now time.Time) bool { return !t.deadline.IsZero() && !now.Before(t.deadline) }
+// expired reports whether the request's deadline has passed.
+func (t *timers) expired(now time.Time) bool { return !t.deadline.IsZero() && !now.Before(t.deadline) }
 
 func shorter(a, b time.Duration) time.Duration {
 	if a <= 0 || b > 0 && b < a {

@@ -17,20 +17,20 @@ import (
 )
 
 // defaultStreams is assumed until a backend's stream limit is known, and
-// mostStreams caps that limit.
-const defaultStreams, mostStreams = 100, 1000
+// maxStreams caps that limit.
+const defaultStreams, maxStreams = 100, 1000
 
 // upstream is a connection to a backend.
 type upstream struct {
 	conn
-	pool *pool
-	next uint32 // under conn.mu
-	gone bool   // no new streams; under conn.mu
-	high uint32 // highest stream ID opened; under conn.mu
-	met  bool   // it has joined the pool; owned by the reader
+	pool    *pool
+	nextID  uint32 // under conn.mu
+	retired bool   // no new streams; under conn.mu
+	lastID  uint32 // highest stream ID opened; under conn.mu
+	pooled  bool   // it has joined the pool; owned by the reader
 
-	spoke atomic.Bool // HEADERS or DATA have arrived since the last PING
-	pulse pulse
+	messageSincePing atomic.Bool // HEADERS or DATA have arrived since the last PING
+	liveness         liveness
 }
 
 // pool has an endpoint's connections for one client identity.
@@ -43,13 +43,13 @@ type pool struct {
 	private   bool
 	abandoned atomic.Bool
 
-	waiters  atomic.Int32
-	greeting atomic.Int32 // established connections that wait for SETTINGS
-	mu       sync.Mutex
-	conns    []*upstream
-	dialing  int // connections that are being dialed or await SETTINGS
-	streams  int // the backend's stream limit per connection; 0 if unknown
-	pending  []*stream
+	waiters     atomic.Int32
+	handshaking atomic.Int32 // established connections that wait for SETTINGS
+	mu          sync.Mutex
+	conns       []*upstream
+	dialing     int // connections that are being dialed or await SETTINGS
+	streams     int // the backend's stream limit per connection; 0 if unknown
+	pending     []*stream
 }
 
 type poolKey struct {
@@ -71,9 +71,9 @@ func poolOf(e *balance.Endpoint, pod state.Client, env *exchange.Env, cfg *tls.C
 	return p.(*pool)
 }
 
-// tidy forgets an unused TLS pool, because its configuration may have been
+// dropIfUnused forgets an unused TLS pool, because its configuration may have been
 // replaced. A stream that has just looked it up can still use it.
-func (p *pool) tidy() {
+func (p *pool) dropIfUnused() {
 	p.mu.Lock()
 	defer p.mu.Unlock()
 	if p.tls != nil && len(p.conns)+p.dialing+len(p.pending) == 0 {
@@ -109,7 +109,7 @@ func (p *pool) acquire(b *batch, s *stream) bool {
 	return true
 }
 
-func (p *pool) forget(s *stream) {
+func (p *pool) dequeue(s *stream) {
 	p.mu.Lock()
 	defer p.mu.Unlock()
 	for i, have := range p.pending {
@@ -133,7 +133,7 @@ func (p *pool) serve(b *batch) {
 		if s.waiting == p && !s.done {
 			s.waiting = nil
 			if !p.acquire(b, s) {
-				s.again(b, balance.Neutral, overflow, false)
+				s.retryOrFail(b, balance.Neutral, overflow, false)
 			}
 		}
 		s.mu.Unlock()
@@ -144,45 +144,46 @@ func (p *pool) serve(b *batch) {
 // SETTINGS, because a stopping server drops the connections that it has not
 // greeted, and it would then be unknown whether it had processed their requests.
 func (p *pool) dial() {
-	defer p.tidy()
+	defer p.dropIfUnused()
 	conn, err := p.env.Connect(context.Background(), p.e, p.pod, p.tls)
 	if err != nil {
-		p.unreached(err, true)
+		p.connectFailed(err, true)
 		return
 	}
 	defer conn.Close()
-	p.greeting.Add(1)
-	u := &upstream{pool: p, next: 1}
+	p.handshaking.Add(1)
+	u := &upstream{pool: p, nextID: 1}
 	u.init(conn, u, &p.env.Limits)
 	u.out.buf = append(u.out.buf, Preface...)
 	settings := []uint32{settingPush, 0, settingWindow, uint32(streamWindow(u.limits))}
-	u.headerBytes, u.headerFields, u.blockFrames = u.limits.AnswerHeaderBytes, u.limits.AnswerHeaderFields, answerFrames
+	u.headerBytes, u.headerFields = u.limits.AnswerHeaderBytes, u.limits.AnswerHeaderFields
+	u.maxBlockFrames = maxResponseFrames
 	if n := u.headerBytes; n > 0 {
 		settings = append(settings, settingHeaderList, uint32(n))
 	}
 	u.out.buf = appendSettings(u.out.buf, settings...)
-	u.available = backendWindow
+	u.recvWindow = backendWindow
 	u.out.buf = appendWindow(u.out.buf, 0, backendWindow-defaultWindow)
 	if limit := u.limits.UpstreamGreeting; limit > 0 {
 		_ = conn.SetReadDeadline(time.Now().Add(limit)) // It fails only if the read does.
 	}
 	var b batch
-	b.touch(&u.conn)
+	b.add(&u.conn)
 	b.flush()
 	err = u.run()
-	if !u.met {
-		p.greeting.Add(-1)
-		u.die()
-		p.unreached(exchange.GreetingError(err, p.tls), false)
+	if !u.pooled {
+		p.handshaking.Add(-1)
+		u.markDead()
+		p.connectFailed(exchange.GreetingError(err, p.tls), false)
 		return
 	}
-	u.ended()
-	sweeping.removeUpstream(u)
+	u.cleanUp()
+	globalSweeper.removeUpstream(u)
 }
 
-// unreached retries the queued streams elsewhere after a failure to connect.
+// connectFailed retries the queued streams elsewhere after a failure to connect.
 // dialing is false if the failure was in the HTTP/2 handshake.
-func (p *pool) unreached(err error, dialing bool) {
+func (p *pool) connectFailed(err error, dialing bool) {
 	p.mu.Lock()
 	p.dialing--
 	list := p.pending
@@ -197,7 +198,7 @@ func (p *pool) unreached(err error, dialing bool) {
 			if dialing || p.tls != nil {
 				s.redial.Failed(p.e, err)
 			}
-			s.unconnected(&b, err)
+			s.retryConnect(&b, err)
 		}
 		s.mu.Unlock()
 	}
@@ -207,24 +208,25 @@ func (p *pool) unreached(err error, dialing bool) {
 // begin opens a stream for s, whose lock is held.
 func (u *upstream) begin(b *batch, s *stream) bool {
 	u.mu.Lock()
-	if u.dead || u.gone || u.closing || len(u.streams) >= min(u.most, mostStreams) || u.next > lastStreamID-2 {
+	if u.dead || u.retired || u.closing || len(u.streams) >= min(u.peerMaxStreams, maxStreams) ||
+		u.nextID > lastStreamID-2 {
 		u.mu.Unlock()
 		return false
 	}
-	id := u.next
-	u.next += 2
-	u.high = id
+	id := u.nextID
+	u.nextID += 2
+	u.lastID = id
 	u.streams[id] = s
-	s.up, s.upID, s.upWindow, s.body.sent = u, id, u.initial, 0
-	s.upAt = u.given + int64(len(u.out.buf))
-	s.answerLength = -1
+	s.up, s.upID, s.upWindow, s.body.sent = u, id, u.initialWindow, 0
+	s.upOffset = u.bytesWritten + int64(len(u.out.buf))
+	s.responseLength = -1
 	last := s.clientEnd && len(s.body.buf) == 0 && s.req.trailers == nil
 	s.upEnd = last
 	u.sendHeaders(id, s.req.fields, last)
 	u.mu.Unlock()
-	b.touch(&u.conn)
+	b.add(&u.conn)
 	s.pumpUp(b)
-	if more := s.extra.inherit(s.c, time.Duration(u.trip.Load())); more > 0 {
+	if more := s.extra.inherit(s.c, time.Duration(u.rtt.Load())); more > 0 {
 		u.queueControlFrame(b, func(o []byte) []byte { return appendWindow(o, id, more) })
 	}
 	return true
@@ -232,12 +234,12 @@ func (u *upstream) begin(b *batch, s *stream) bool {
 
 func (u *upstream) release(b *batch, id uint32) {
 	u.mu.Lock()
-	u.forget(id)
-	if u.gone && len(u.streams) == 0 {
+	u.removeStream(id)
+	if u.retired && len(u.streams) == 0 {
 		u.closing = true
 	}
 	u.mu.Unlock()
-	b.touch(&u.conn)
+	b.add(&u.conn)
 	if u.pool.waiters.Load() > 0 {
 		b.pools = append(b.pools, u.pool)
 	}
@@ -246,19 +248,19 @@ func (u *upstream) release(b *batch, id uint32) {
 // retire stops new streams, and closes the connection after the last one.
 func (u *upstream) retire(b *batch) {
 	u.mu.Lock()
-	u.gone = true
+	u.retired = true
 	if len(u.streams) == 0 {
 		u.closing = true
 	}
 	u.mu.Unlock()
-	u.pool.without(u)
-	b.touch(&u.conn)
+	u.pool.remove(u)
+	b.add(&u.conn)
 	if u.pool.waiters.Load() > 0 {
 		b.pools = append(b.pools, u.pool)
 	}
 }
 
-func (p *pool) without(u *upstream) {
+func (p *pool) remove(u *upstream) {
 	p.mu.Lock()
 	defer p.mu.Unlock()
 	for i, have := range p.conns {
@@ -269,28 +271,28 @@ func (p *pool) without(u *upstream) {
 	}
 }
 
-// settled applies the backend's stream limit. A new connection joins the pool
-// once that limit is above 0.
-func (u *upstream) settled(b *batch) {
+// settingsApplied applies the backend's stream limit. A new connection joins
+// the pool once that limit is above 0.
+func (u *upstream) settingsApplied(b *batch) {
 	u.mu.Lock()
-	streams, gone := min(u.most, mostStreams), u.gone
+	streams, retired := min(u.peerMaxStreams, maxStreams), u.retired
 	u.mu.Unlock()
-	if streams == 0 || gone {
+	if streams == 0 || retired {
 		return
 	}
 	p := u.pool
 	p.mu.Lock()
 	p.streams = streams
-	if !u.met {
+	if !u.pooled {
 		p.dialing--
 		p.conns = append(p.conns, u)
 	}
 	p.mu.Unlock()
-	if !u.met {
-		u.met = true
-		p.greeting.Add(-1)
+	if !u.pooled {
+		u.pooled = true
+		p.handshaking.Add(-1)
 		_ = u.socket.SetReadDeadline(time.Time{}) // It fails only if the read does.
-		sweeping.addUpstream(u)
+		globalSweeper.addUpstream(u)
 	}
 	// Serve before reading the next frame, so that an immediate GOAWAY counts
 	// against the queued streams. Otherwise they would redial such a backend
@@ -298,38 +300,38 @@ func (u *upstream) settled(b *batch) {
 	p.serve(b)
 }
 
-func (u *upstream) ended() {
-	u.pool.without(u)
+func (u *upstream) cleanUp() {
+	u.pool.remove(u)
 	var b batch
-	streams := u.die()
+	streams := u.markDead()
 	u.mu.Lock()
-	given := u.given
+	written := u.bytesWritten
 	u.mu.Unlock()
-	// Handle halved streams last, so that the others no longer keep their
+	// Handle truncated streams last, so that the others no longer keep their
 	// clients' connections open.
-	var halved []*stream
+	var truncated []*stream
 	streams = slices.DeleteFunc(streams, func(s *stream) bool {
 		s.mu.Lock()
 		defer s.mu.Unlock()
 		if s.up == u && s.upID != 0 && !s.done {
-			s.halt()
+			s.truncateResponse()
 		}
-		if s.halved {
-			halved = append(halved, s)
+		if s.truncated {
+			truncated = append(truncated, s)
 		}
-		return s.halved
+		return s.truncated
 	})
-	for _, s := range append(streams, halved...) {
+	for _, s := range append(streams, truncated...) {
 		s.mu.Lock()
 		if s.up == u && s.upID != 0 && !s.done {
 			s.upID = 0
-			if unsent := s.upAt >= given; unsent || s.repeatable() {
+			if unsent := s.upOffset >= written; unsent || s.retryable() {
 				// Only a request that a backend may have seen costs a retry.
-				s.again(&b, balance.Failure, lost, !unsent)
+				s.retryOrFail(&b, balance.Failure, connectionLost, !unsent)
 			} else {
 				// The backend may have executed the request (RFC 9110, 9.2.2).
 				s.outcome = balance.Failure
-				s.local(&b, lost)
+				s.fail(&b, connectionLost)
 			}
 		}
 		s.mu.Unlock()
@@ -340,10 +342,10 @@ func (u *upstream) ended() {
 	b.flush()
 }
 
-func (u *upstream) window(s *stream) *int64 { return &s.upWindow }
-func (u *upstream) pong(*batch, []byte)     {}
-func (u *upstream) acknowledged()           {}
-func (u *upstream) number(s *stream) uint32 {
+func (u *upstream) window(s *stream) *int64  { return &s.upWindow }
+func (u *upstream) pingAcked(*batch, []byte) {}
+func (u *upstream) settingsAcked()           {}
+func (u *upstream) streamID(s *stream) uint32 {
 	if s.up != u {
 		return 0
 	}
@@ -356,10 +358,10 @@ func (u *upstream) pump(b *batch, s *stream) {
 	}
 }
 
-func (u *upstream) unknown(id uint32) bool {
+func (u *upstream) neverOpened(id uint32) bool {
 	u.mu.Lock()
 	defer u.mu.Unlock()
-	return id%2 == 0 || id > u.high
+	return id%2 == 0 || id > u.lastID
 }
 
 // lock returns the stream with that ID, locked, or nil.
@@ -378,47 +380,48 @@ func (u *upstream) lock(id uint32) *stream {
 	return s
 }
 
-func (u *upstream) headers(b *batch, id uint32, last bool, fields []hpack.HeaderField, tooLarge bool) *fault {
-	if u.unknown(id) {
-		return &fault{codeProtocol, "HEADERS of an idle stream"}
+func (u *upstream) headers(b *batch, id uint32, last bool, fields []hpack.HeaderField, tooLarge bool) *connError {
+	if u.neverOpened(id) {
+		return &connError{codeProtocol, "HEADERS of an idle stream"}
 	}
-	u.speak()
+	u.noteMessage()
 	s := u.lock(id)
 	if s == nil {
 		return nil
 	}
 	defer s.mu.Unlock()
 	if tooLarge {
-		s.local(b, answerTooLarge)
+		s.fail(b, responseTooLarge)
 	} else {
-		s.answerHead(b, fields, u.listSize, last)
+		s.handleResponseHeaders(b, fields, u.listSize, last)
 	}
 	return nil
 }
 
-func (u *upstream) data(b *batch, id uint32, last bool, data []byte, padding int) *fault {
-	u.speak()
+func (u *upstream) data(b *batch, id uint32, last bool, data []byte, padding int) *connError {
+	u.noteMessage()
 	s := u.lock(id)
 	if s == nil {
 		return nil
 	}
 	defer s.mu.Unlock()
-	s.answerGot += int64(len(data))
+	s.responseReceived += int64(len(data))
 	s.downOutstanding += len(data) + padding
 	if !s.committed || s.downEnd || s.downOutstanding > streamWindow(u.limits)+s.extra.size ||
-		s.answerLength >= 0 && (s.answerGot > s.answerLength || last && s.answerGot != s.answerLength) {
-		s.broken(b)
+		s.responseLength >= 0 &&
+			(s.responseReceived > s.responseLength || last && s.responseReceived != s.responseLength) {
+		s.protocolError(b)
 		return nil
 	}
 	if s.req.grpc {
-		s.messages.follow(data)
+		s.messages.track(data)
 	}
 	s.downEnd = last
 	if last {
-		s.ofBackendEnded(b)
+		s.releaseIfRequestSent(b)
 	}
 	if padding > 0 {
-		s.giveBackDown(b, padding)
+		s.creditBackend(b, padding)
 	}
 	if len(data) > 0 || last {
 		s.pumpDown(b, data)
@@ -426,7 +429,7 @@ func (u *upstream) data(b *batch, id uint32, last bool, data []byte, padding int
 	return nil
 }
 
-func (u *upstream) reset(b *batch, id uint32, c code) *fault {
+func (u *upstream) reset(b *batch, id uint32, c code) *connError {
 	s := u.lock(id)
 	if s == nil {
 		return nil
@@ -435,36 +438,36 @@ func (u *upstream) reset(b *batch, id uint32, c code) *fault {
 	if c == codeNone && s.downEnd {
 		// The response is complete, and the rest of the request is not needed
 		// (RFC 9113, 8.1).
-		s.release(b)
+		s.releaseUpstream(b)
 		s.upEnd = true
 		return nil
 	}
-	s.release(b)
+	s.releaseUpstream(b)
 	if c == codeRefused {
-		s.unprocessed(b)
+		s.retryUnprocessed(b)
 		return nil
 	}
 	s.outcome = balance.Failure
-	if s.timers.late(time.Now()) {
+	if s.timers.expired(time.Now()) {
 		// A gRPC server knows the deadline too, and cancels the stream when it
 		// passes. The client must see a timeout, whichever side notices first.
 		s.outcome = s.timeoutOutcome()
-		s.local(b, tooLate)
+		s.fail(b, timedOut)
 		return nil
 	}
 	if s.plan().Retry() != nil {
-		s.again(b, balance.Failure, resetBy(c), true)
+		s.retryOrFail(b, balance.Failure, resetBy(c), true)
 		return nil
 	}
-	s.local(b, resetBy(c))
+	s.fail(b, resetBy(c))
 	return nil
 }
 
-func (u *upstream) faulty(b *batch, s *stream, id uint32, c code) *fault {
+func (u *upstream) streamError(b *batch, s *stream, id uint32, c code) *connError {
 	s.mu.Lock()
 	defer s.mu.Unlock()
 	if s.up == u && s.upID == id {
-		s.broken(b)
+		s.protocolError(b)
 	}
 	return nil
 }
@@ -482,8 +485,8 @@ func (u *upstream) goAway(b *batch, last uint32, _ code) {
 	for _, s := range list {
 		s.mu.Lock()
 		if s.up == u && s.upID > last && !s.done {
-			s.release(b)
-			s.unprocessed(b)
+			s.releaseUpstream(b)
+			s.retryUnprocessed(b)
 		}
 		s.mu.Unlock()
 	}

@@ -6,27 +6,27 @@ import (
 )
 
 const (
-	// widestStream limits the extra window of one response.
-	widestStream = 16 << 20
-	// widestClient limits the extra windows of one client connection, and
-	// widestAll those of all clients. That much more may be buffered for
+	// maxExtraPerStream limits the extra window of one response.
+	maxExtraPerStream = 16 << 20
+	// maxExtraPerClient limits the extra windows of one client connection, and
+	// maxExtraTotal those of all clients. That much more may be buffered for
 	// clients that stop reading.
-	widestClient, widestAll = 32 << 20, 256 << 20
-	// widestRate is the target throughput of one response, in bytes per second.
+	maxExtraPerClient, maxExtraTotal = 32 << 20, 256 << 20
+	// targetRate is the target throughput of one response, in bytes per second.
 	// Multiplied by the backend's RTT, it gives the window needed.
-	widestRate = 400 << 20
-	// leap is the factor by which a window grows in one step.
-	leap = 16
-	// mostOwed bytes trigger a window update however large the window is, so
-	// that the backend need not wait.
-	mostOwed = 256 << 10
+	targetRate = 400 << 20
+	// windowGrowth is the factor by which a window grows in one step.
+	windowGrowth = 16
+	// windowUpdateThreshold bytes trigger a window update however large the
+	// window is, so that the backend need not wait.
+	windowUpdateThreshold = 256 << 10
 )
 
-// wideNow is the sum of all extra windows, in bytes.
-var wideNow atomic.Int64
+// extraTotal is the sum of all extra windows, in bytes.
+var extraTotal atomic.Int64
 
-// nearby is the RTT below which the default window suffices.
-const nearby = time.Second * defaultWindow / widestRate
+// lowRTT is the RTT below which the default window suffices.
+const lowRTT = time.Second * defaultWindow / targetRate
 
 // extraWindow is the part of a response's flow-control window that exceeds
 // streamWindow, for a distant backend. It is taken from the client connection's
@@ -45,7 +45,7 @@ func (w *extraWindow) target(base int, rtt, now time.Duration) int {
 	took := now - w.updated
 	w.updated = now
 	if took <= rtt {
-		return leap*(base+w.size) - base
+		return windowGrowth*(base+w.size) - base
 	}
 	return w.size
 }
@@ -53,35 +53,35 @@ func (w *extraWindow) target(base int, rtt, now time.Duration) int {
 // resize sets the size, within the limits, and returns the change. It can shrink
 // the window by at most owed. started means that response data has arrived.
 func (w *extraWindow) resize(c *client, rtt time.Duration, size, owed int, started bool) int {
-	needed := int(widestRate * rtt / time.Second)
-	size = min(size, widestStream, needed-streamWindow(c.limits))
+	needed := int(targetRate * rtt / time.Second)
+	size = min(size, maxExtraPerStream, needed-streamWindow(c.limits))
 	if size <= 0 && w.size == 0 {
 		return 0
 	}
 	c.mu.Lock()
 	defer c.mu.Unlock()
 	// A stream may take half of the remainder, so that shares converge.
-	others, all := c.wide-w.size, int(wideNow.Load())-w.size
-	size = min(size, (widestClient-others)/2, (widestAll-all)/2)
+	others, all := c.extraWindow-w.size, int(extraTotal.Load())-w.size
+	size = min(size, (maxExtraPerClient-others)/2, (maxExtraTotal-all)/2)
 	if !started {
 		// Streams without any response data leave half for those that need it.
-		size = min(size, widestClient/2-others)
+		size = min(size, maxExtraPerClient/2-others)
 	}
 	size = max(size, w.size-owed, 0)
 	change := size - w.size
 	w.add(c, change)
-	c.wont = max(c.wont, size)
+	c.peakExtraWindow = max(c.peakExtraWindow, size)
 	return change
 }
 
 // inherit gives a new stream the window that its client's large responses have
 // reached, and returns the change.
 func (w *extraWindow) inherit(c *client, rtt time.Duration) int {
-	if rtt < nearby {
+	if rtt < lowRTT {
 		return 0
 	}
 	c.mu.Lock()
-	size := c.wont
+	size := c.peakExtraWindow
 	c.mu.Unlock()
 	if size == 0 {
 		return 0
@@ -94,7 +94,7 @@ func (w *extraWindow) inherit(c *client, rtt time.Duration) int {
 func (w *extraWindow) reserve(c *client, n int) bool {
 	c.mu.Lock()
 	defer c.mu.Unlock()
-	if c.wide+n > widestClient || int(wideNow.Load())+n > widestAll {
+	if c.extraWindow+n > maxExtraPerClient || int(extraTotal.Load())+n > maxExtraTotal {
 		return false
 	}
 	w.add(c, n)
@@ -107,6 +107,6 @@ func (w *extraWindow) release(c *client) { w.add(c, -w.size) }
 // add changes the size and charges the budgets. c.mu must be held.
 func (w *extraWindow) add(c *client, n int) {
 	w.size += n
-	c.wide += n
-	wideNow.Add(int64(n))
+	c.extraWindow += n
+	extraTotal.Add(int64(n))
 }

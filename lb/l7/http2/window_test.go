@@ -13,16 +13,16 @@ import (
 	"causeway/lb/l7/exchange"
 )
 
-// TestFarBackendsMaySendMore has a backend 20 ms away that sends all it may, until that
-// is 8 MiB at once, to a client that takes all but has small windows, as gRPC's have.
-// The next answer may begin with as much.
+// A backend 20 ms away fills its window until that reaches 8 MiB. The client
+// reads everything but has small windows, like gRPC's. The next response may
+// start with the large window.
 func TestFarBackendsMaySendMore(t *testing.T) {
 	const enough = 8 << 20
-	var most atomic.Int64
+	var limit atomic.Int64
 	first := true
-	backend := liar(t, func(r *raw, id uint32) {
+	backend := scriptedBackend(t, func(r *raw, id uint32) {
 		r.WriteSettingsAck()
-		r.answer(id, false, ":status", "200")
+		r.respond(id, false, ":status", "200")
 		conn, stream := backendWindow, defaultWindow
 		for stream < enough {
 			if n := min(conn, stream, maxFrame); n > 0 && first {
@@ -38,16 +38,18 @@ func TestFarBackendsMaySendMore(t *testing.T) {
 			}
 			if w, ok := f.(*http2.WindowUpdateFrame); ok && w.StreamID == id {
 				stream += int(w.Increment)
-				most.Store(max(most.Load(), int64(stream)))
+				limit.Store(max(limit.Load(), int64(stream)))
 			}
 		}
 		first = false
 		r.WriteData(id, true, nil)
 	})
-	// So far that the widest window is twice of what is enough.
-	p := newProxy(t, nil, far(t, backend, 25*time.Millisecond))
+	// At this RTT, the largest window is twice the required one.
+	p := newProxy(t, nil, delayRelay(t, backend, 25*time.Millisecond))
 	transport := &http.Transport{Protocols: new(http.Protocols),
-		HTTP2: &http.HTTP2Config{MaxReceiveBufferPerStream: defaultWindow, MaxReceiveBufferPerConnection: defaultWindow}}
+		HTTP2: &http.HTTP2Config{
+			MaxReceiveBufferPerStream: defaultWindow, MaxReceiveBufferPerConnection: defaultWindow,
+		}}
 	transport.Protocols.SetUnencryptedHTTP2(true)
 	client := &http.Client{Transport: transport, Timeout: 2 * time.Minute}
 	for _, which := range []string{"first", "second"} {
@@ -58,25 +60,25 @@ func TestFarBackendsMaySendMore(t *testing.T) {
 		n, err := io.Copy(io.Discard, answer.Body)
 		answer.Body.Close()
 		if err != nil {
-			t.Fatalf("%s answer: after %d MiB the backend may send %d bytes: %v", which, n>>20, most.Swap(0), err)
+			t.Fatalf("%s answer: after %d MiB the backend may send %d bytes: %v", which, n>>20, limit.Swap(0), err)
 		}
 	}
 	transport.CloseIdleConnections()
-	for late := time.After(time.Minute); wideNow.Load() != 0; {
+	for late := time.After(time.Minute); extraTotal.Load() != 0; {
 		select {
 		case <-late:
-			t.Fatalf("%d bytes of the bound for all clients are not given back", wideNow.Load())
+			t.Fatalf("%d bytes of the bound for all clients are not given back", extraTotal.Load())
 		case <-time.After(time.Millisecond):
 		}
 	}
 }
 
-// TestWindowsStayWithinTheirBounds widens those of more streams than there is room for.
+// More streams grow their windows than the budgets allow.
 func TestWindowsStayWithinTheirBounds(t *testing.T) {
 	limits := exchange.DefaultLimits()
 	var clients []*client
 	var streams []*stream
-	for range 2 * widestAll / widestClient {
+	for range 2 * maxExtraTotal / maxExtraPerClient {
 		c := &client{conn: conn{limits: &limits}}
 		clients = append(clients, c)
 		for range 4 {
@@ -85,31 +87,31 @@ func TestWindowsStayWithinTheirBounds(t *testing.T) {
 	}
 	for range 20 {
 		for _, s := range streams {
-			s.extra.resize(s.c, time.Second, widestStream, mostOwed, true)
+			s.extra.resize(s.c, time.Second, maxExtraPerStream, windowUpdateThreshold, true)
 		}
 	}
-	all, least := 0, widestStream
+	all, least := 0, maxExtraPerStream
 	for _, s := range streams {
 		all, least = all+s.extra.size, min(least, s.extra.size)
 	}
-	if all > widestAll || least < 256<<10 {
-		t.Errorf("%d MiB are held of %d, the least is %d", all>>20, widestAll>>20, least)
+	if all > maxExtraTotal || least < 256<<10 {
+		t.Errorf("%d MiB are held of %d, the least is %d", all>>20, maxExtraTotal>>20, least)
 	}
 	for _, c := range clients {
-		if c.wide > widestClient {
-			t.Errorf("a client holds %d", c.wide)
+		if c.extraWindow > maxExtraPerClient {
+			t.Errorf("a client holds %d", c.extraWindow)
 		}
 	}
 	for _, s := range streams {
 		s.extra.release(s.c)
 	}
-	if wideNow.Load() != 0 {
-		t.Errorf("%d are left", wideNow.Load())
+	if extraTotal.Load() != 0 {
+		t.Errorf("%d are left", extraTotal.Load())
 	}
 }
 
-// far relays connections, with a delay in each direction.
-func far(t testing.TB, to string, delay time.Duration) string {
+// delayRelay relays connections with a delay in each direction.
+func delayRelay(t testing.TB, to string, delay time.Duration) string {
 	type part struct {
 		due  time.Time
 		data []byte

@@ -10,24 +10,24 @@ import (
 // and growing its stack would add an eighth to the cost of a request.
 type worker struct {
 	next  chan *relay
-	round int // crew.rounds when it became idle
+	round int // workerPool.rounds when it became idle
 	scratch
 }
 
-// crew holds the idle workers. The one that ran last is used first.
-type crew struct {
+// workerPool holds the idle workers. The one that ran last is used first.
+type workerPool struct {
 	mu     sync.Mutex
 	idle   []*worker
 	rounds int
 }
 
-var workers crew
+var workers workerPool
 
 // workerIdle is the interval at which workers that stayed idle throughout are
 // stopped.
 const workerIdle = 100 * time.Millisecond
 
-func (c *crew) run(r *relay) {
+func (c *workerPool) run(r *relay) {
 	c.mu.Lock()
 	defer c.mu.Unlock()
 	if n := len(c.idle); n > 0 {
@@ -39,20 +39,20 @@ func (c *crew) run(r *relay) {
 	go c.work(&worker{next: make(chan *relay, 1)}, r)
 }
 
-func (c *crew) work(w *worker, r *relay) {
+func (c *workerPool) work(w *worker, r *relay) {
 	for ; r != nil; r = <-w.next {
 		r.run(&w.scratch)
 		c.mu.Lock()
 		if c.idle == nil {
-			time.AfterFunc(workerIdle, c.dismiss)
+			time.AfterFunc(workerIdle, c.stopIdle)
 		}
 		w.round, c.idle = c.rounds, append(c.idle, w)
 		c.mu.Unlock()
 	}
 }
 
-// dismiss runs regularly for as long as c.idle is not nil.
-func (c *crew) dismiss() {
+// stopIdle runs regularly for as long as c.idle is not nil.
+func (c *workerPool) stopIdle() {
 	c.mu.Lock()
 	defer c.mu.Unlock()
 	c.idle = slices.DeleteFunc(c.idle, func(w *worker) bool {
@@ -64,6 +64,6 @@ func (c *crew) dismiss() {
 	if c.rounds++; len(c.idle) == 0 {
 		c.idle = nil
 	} else {
-		time.AfterFunc(workerIdle, c.dismiss)
+		time.AfterFunc(workerIdle, c.stopIdle)
 	}
 }

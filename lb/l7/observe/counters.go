@@ -27,7 +27,7 @@ const (
 
 // portCounters holds a port's counters.
 type portCounters struct {
-	of       *balance.Port
+	port     *balance.Port
 	requests atomic.Int64 // in flight
 	tcp      atomic.Int64
 	clusters sync.Map // name → *clusterCounters
@@ -39,7 +39,7 @@ type portCounters struct {
 // counts requests that reached no backend.
 type clusterCounters struct {
 	codes            [4]atomic.Pointer[codes] // by protocol
-	took             histogram
+	latency          histogram
 	retries, in, out atomic.Uint64
 }
 
@@ -62,7 +62,7 @@ type namedCluster struct {
 	*clusterCounters
 }
 
-func (p *portCounters) underWay(protocol exchange.Protocol) *atomic.Int64 {
+func (p *portCounters) inFlight(protocol exchange.Protocol) *atomic.Int64 {
 	if protocol == exchange.TCP {
 		return &p.tcp
 	}
@@ -109,7 +109,7 @@ func (p *portCounters) count(r *exchange.Record) {
 	}
 	c.ofProtocol(r.Protocol).count(r)
 	if r.Protocol != exchange.TCP { // A connection's duration is not a latency.
-		c.took.add(r)
+		c.latency.add(r)
 	}
 	if r.Retries > 0 {
 		c.retries.Add(uint64(r.Retries))
@@ -205,9 +205,9 @@ type histogram struct {
 
 // exemplar is a sampled request. A histogram keeps one per doubling.
 type exemplar struct {
-	trace string
-	took  time.Duration
-	at    time.Time
+	trace   string
+	latency time.Duration
+	at      time.Time
 }
 
 // bucket returns the bucket of a latency. Below 4 µs, buckets are linear.
@@ -286,7 +286,7 @@ func (o *Observer) Stats(p *balance.Port) state.PortStats {
 			})
 		}
 		for b := range took {
-			n := cluster.took.counts[b].Load()
+			n := cluster.latency.counts[b].Load()
 			took[b] += n
 			s.Sample += int(n)
 		}

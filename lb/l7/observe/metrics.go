@@ -34,7 +34,7 @@ var (
 // Describe implements prometheus.Collector.
 func (o *Observer) Describe(to chan<- *prometheus.Desc) {
 	r := o.routeDescs()
-	for _, d := range []*prometheus.Desc{r.requests, r.duration, r.retries, r.in, r.out, r.unmirrored, rejectedDesc} {
+	for _, d := range []*prometheus.Desc{r.requests, r.duration, r.retries, r.in, r.out, r.mirrorDrops, rejectedDesc} {
 		to <- d
 	}
 	for _, d := range []*prometheus.Desc{
@@ -52,7 +52,7 @@ func (o *Observer) Collect(to chan<- prometheus.Metric) {
 		return
 	}
 	to <- prometheus.MustNewConstMetric(unknownDesc, prometheus.CounterValue, float64(o.unknown.Load()))
-	s := sums{values: map[sumKey]float64{}, took: map[[3]string]*tookSum{}}
+	s := sums{values: map[sumKey]float64{}, latency: map[[3]string]*latencySum{}}
 	for _, p := range o.livePorts() {
 		s.addPort(p)
 	}
@@ -65,11 +65,11 @@ type sumKey struct {
 }
 
 type sums struct {
-	values map[sumKey]float64
-	took   map[[3]string]*tookSum
+	values  map[sumKey]float64
+	latency map[[3]string]*latencySum
 }
 
-type tookSum struct {
+type latencySum struct {
 	counts    [buckets]uint64
 	seconds   float64
 	exemplars []exemplar
@@ -80,7 +80,7 @@ func (s *sums) add(d *prometheus.Desc, value float64, labels ...string) {
 }
 
 func (s *sums) addPort(p *portCounters) {
-	key := p.of.Key()
+	key := p.port.Key()
 	service, port := key.Service.String(), key.Port
 	s.add(inFlightDesc, float64(p.requests.Load()), service, port)
 	s.add(tcpOpenDesc, float64(p.tcp.Load()), service, port)
@@ -88,7 +88,7 @@ func (s *sums) addPort(p *portCounters) {
 		s.add(localDesc, float64(n.(*atomic.Uint64).Load()), service, port, reason.(string))
 		return true
 	})
-	for _, e := range p.of.Endpoints() {
+	for _, e := range p.port.Endpoints() {
 		s.add(ejectionsDesc, float64(e.Health().Ejections), service, port, e.Target().Cluster)
 	}
 	p.clusters.Range(func(name, value any) bool {
@@ -115,24 +115,24 @@ func (s *sums) addCluster(service, port, cluster string, c *clusterCounters) {
 	s.add(inDesc, float64(c.in.Load()), service, port, cluster)
 	s.add(outDesc, float64(c.out.Load()), service, port, cluster)
 	key := [3]string{service, port, cluster}
-	took := s.took[key]
+	took := s.latency[key]
 	if took == nil {
-		took = &tookSum{}
-		s.took[key] = took
+		took = &latencySum{}
+		s.latency[key] = took
 	}
-	took.seconds += float64(c.took.sum.Load()) / 1e9
-	for b := range c.took.counts {
-		took.counts[b] += c.took.counts[b].Load()
+	took.seconds += float64(c.latency.sum.Load()) / 1e9
+	for b := range c.latency.counts {
+		took.counts[b] += c.latency.counts[b].Load()
 	}
-	for i := range c.took.exemplars {
-		if x := c.took.exemplars[i].Load(); x != nil {
+	for i := range c.latency.exemplars {
+		if x := c.latency.exemplars[i].Load(); x != nil {
 			took.exemplars = append(took.exemplars, *x)
 		}
 	}
 }
 
 // Only the buckets at each doubling from 256 µs to 16.8 s are exported.
-const firstShown, lastShown = 4*7 - 1, 4*23 - 1
+const firstExported, lastExported = 4*7 - 1, 4*23 - 1
 
 func (s *sums) send(to chan<- prometheus.Metric) {
 	for k, v := range s.values {
@@ -142,11 +142,11 @@ func (s *sums) send(to chan<- prometheus.Metric) {
 		}
 		to <- prometheus.MustNewConstMetric(k.desc, kind, v, strings.Split(k.labels, "\x00")...)
 	}
-	for labels, took := range s.took {
+	for labels, took := range s.latency {
 		shown, all := map[float64]uint64{}, uint64(0)
 		for b, n := range took.counts {
 			all += n
-			if b%4 == 3 && b >= firstShown && b <= lastShown {
+			if b%4 == 3 && b >= firstExported && b <= lastExported {
 				shown[bound(b)/1e6] = all
 			}
 		}
@@ -160,7 +160,7 @@ func withExemplars(m prometheus.Metric, exemplars []exemplar) prometheus.Metric 
 	for _, x := range exemplars {
 		if x.trace != "" {
 			all = append(all, prometheus.Exemplar{
-				Value: x.took.Seconds(), Timestamp: x.at, Labels: prometheus.Labels{"trace_id": x.trace},
+				Value: x.latency.Seconds(), Timestamp: x.at, Labels: prometheus.Labels{"trace_id": x.trace},
 			})
 		}
 	}

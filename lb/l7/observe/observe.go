@@ -44,10 +44,10 @@ type Observer struct {
 	mu    sync.Mutex
 	ports map[*balance.Port]*portCounters
 
-	routes     routeSet
-	inFlight   atomic.Int64 // of a gateway
-	unmirrored atomic.Uint64
-	rejected   sync.Map // reason → *atomic.Uint64
+	routes      routeSet
+	inFlight    atomic.Int64 // of a gateway
+	mirrorDrops atomic.Uint64
+	rejected    sync.Map // reason → *atomic.Uint64
 
 	tapMu sync.Mutex
 	taps  atomic.Pointer[[]*Tap] // nil: none
@@ -78,7 +78,7 @@ func (o *Observer) Close() {
 // port returns the counters of a port, which has one observer.
 func (o *Observer) port(p *balance.Port) *portCounters {
 	return p.Keep(balance.KeepCounts, func() any {
-		c := &portCounters{of: p}
+		c := &portCounters{port: p}
 		o.mu.Lock()
 		defer o.mu.Unlock()
 		o.ports[p] = c
@@ -95,7 +95,7 @@ func (o *Observer) Begin(port *balance.Port, protocol exchange.Protocol) {
 		o.inFlight.Add(1)
 		return
 	}
-	o.port(port).underWay(protocol).Add(1)
+	o.port(port).inFlight(protocol).Add(1)
 }
 
 // End counts a finished request, and passes it to the access log, taps and tracer.
@@ -111,7 +111,7 @@ func (o *Observer) End(r *exchange.Record) {
 		o.inFlight.Add(-1)
 	} else {
 		port := o.port(r.Port)
-		port.underWay(r.Protocol).Add(-1)
+		port.inFlight(r.Protocol).Add(-1)
 		port.count(r)
 	}
 	if route, _ := routeOf(r); route != nil {
@@ -123,7 +123,7 @@ func (o *Observer) End(r *exchange.Record) {
 		o.log(r)
 	}
 	if taps := o.taps.Load(); taps != nil {
-		show(*taps, r)
+		sendToTaps(*taps, r)
 	}
 	if o.cfg.Records.Enabled() {
 		o.addRecord(r)

@@ -44,11 +44,12 @@ func observer(t *testing.T, cfg Config) *Observer {
 	return o
 }
 
-// request is one that has ended.
+// request returns the record of a finished request.
 func request(o *Observer, b *balance.Table, change func(*exchange.Record)) *exchange.Record {
 	port := b.Ports()[0]
 	client := &exchange.Client{Port: port, Address: netip.MustParseAddrPort("10.1.1.1:999")}
-	r := &exchange.Record{Protocol: exchange.HTTP1, Client: client, Port: port, Endpoint: port.Endpoints()[0], Method: []byte("GET"), Path: []byte("/a?secret=1"), Host: []byte("web"),
+	r := &exchange.Record{Protocol: exchange.HTTP1, Client: client, Port: port, Endpoint: port.Endpoints()[0],
+		Method: []byte("GET"), Path: []byte("/a?secret=1"), Host: []byte("web"),
 		Status: 200, GRPC: -1, Began: time.Now(), Took: 3 * time.Millisecond, In: 1, Out: 2}
 	if change != nil {
 		change(r)
@@ -56,7 +57,7 @@ func request(o *Observer, b *balance.Table, change func(*exchange.Record)) *exch
 	return r
 }
 
-func (o *Observer) did(r *exchange.Record) {
+func (o *Observer) observe(r *exchange.Record) {
 	o.Begin(r.Port, r.Protocol)
 	o.End(r)
 }
@@ -72,10 +73,10 @@ func metrics(o *Observer) string {
 
 func TestMetrics(t *testing.T) {
 	o, b := observer(t, Config{}), table()
-	o.did(request(o, b, func(r *exchange.Record) { r.TraceParent, r.Retries = []byte(sampledParent), 1 }))
-	o.did(request(o, b, func(r *exchange.Record) { r.Protocol, r.GRPC = exchange.GRPC, 14 }))
-	o.did(request(o, b, func(r *exchange.Record) { r.Endpoint, r.Status, r.Local = nil, 503, "no backend" }))
-	o.did(request(o, b, func(r *exchange.Record) { r.Protocol = exchange.TCP }))
+	o.observe(request(o, b, func(r *exchange.Record) { r.TraceParent, r.Retries = []byte(sampledParent), 1 }))
+	o.observe(request(o, b, func(r *exchange.Record) { r.Protocol, r.GRPC = exchange.GRPC, 14 }))
+	o.observe(request(o, b, func(r *exchange.Record) { r.Endpoint, r.Status, r.Local = nil, 503, "no backend" }))
+	o.observe(request(o, b, func(r *exchange.Record) { r.Protocol = exchange.TCP }))
 	text := metrics(o)
 	for _, want := range []string{
 		`causeway_l7_requests_total{cluster="east",code="200",port="80",protocol="http/1.1",service="shop/web"} 1.0`,
@@ -100,7 +101,7 @@ func TestMetrics(t *testing.T) {
 func TestLabelsAreBounded(t *testing.T) {
 	o, b := observer(t, Config{}), table()
 	for status := 100; status < 2000; status++ {
-		o.did(request(o, b, func(r *exchange.Record) { r.Status, r.Local = status, fmt.Sprint("reason ", status) }))
+		o.observe(request(o, b, func(r *exchange.Record) { r.Status, r.Local = status, fmt.Sprint("reason ", status) }))
 	}
 	text := metrics(o)
 	if n := strings.Count(text, "causeway_l7_requests_total{"); n != maxCodes+1 {
@@ -117,7 +118,7 @@ func TestLabelsAreBounded(t *testing.T) {
 func TestQuantiles(t *testing.T) {
 	o, b := observer(t, Config{}), table()
 	for i := range 1000 {
-		o.did(request(o, b, func(r *exchange.Record) { r.Took = time.Duration(i+1) * time.Millisecond }))
+		o.observe(request(o, b, func(r *exchange.Record) { r.Took = time.Duration(i+1) * time.Millisecond }))
 	}
 	s := o.Stats(b.Ports()[0])
 	if s.P50MS < 500 || s.P50MS > 600 || s.P99MS < 990 || s.P99MS > 1190 || s.Sample != 1000 {
@@ -135,12 +136,12 @@ func TestAccessLog(t *testing.T) {
 	var out bytes.Buffer
 	log := slog.New(slog.NewJSONHandler(&out, nil))
 	none, half, b := observer(t, Config{Log: log}), observer(t, Config{Log: log, AccessLog: 50}), table()
-	none.did(request(none, b, nil))
+	none.observe(request(none, b, nil))
 	if out.Len() > 0 {
 		t.Errorf("without a percentage there is %s", out.String())
 	}
 	for range 1000 {
-		half.did(request(half, b, nil))
+		half.observe(request(half, b, nil))
 	}
 	if n := strings.Count(out.String(), "\n"); n < 400 || n > 600 {
 		t.Errorf("%d of 1000 requests are logged at 50 %%", n)
@@ -154,7 +155,7 @@ func TestTapDropsWhatIsNotRead(t *testing.T) {
 	o, b := observer(t, Config{}), table()
 	tap, other := o.Tap(key.Service, 100), o.Tap(lb.Name{Name: "x"}, 100)
 	for range tapQueue + 10 {
-		o.did(request(o, b, nil))
+		o.observe(request(o, b, nil))
 	}
 	if tap.Dropped() != 10 || len(tap.Records) != tapQueue || len(other.Records) != 0 {
 		t.Errorf("%d dropped, %d and %d there", tap.Dropped(), len(tap.Records), len(other.Records))
@@ -170,14 +171,16 @@ func TestSpans(t *testing.T) {
 	o, b := observer(t, Config{}), table()
 	spans := tracetest.NewInMemoryExporter()
 	o.tracing = tracingTo(sdk.WithSyncer(spans), Config{})
-	o.did(request(o, b, nil)) // Of those without a parent 0 % are traced.
-	o.did(request(o, b, func(r *exchange.Record) { r.TraceParent = []byte(sampledParent) }))
+	o.observe(request(o, b, nil)) // Requests without a parent are sampled at 0 %.
+	o.observe(request(o, b, func(r *exchange.Record) { r.TraceParent = []byte(sampledParent) }))
 	list := spans.GetSpans()
 	if len(list) != 1 {
 		t.Fatalf("there are %d spans", len(list))
 	}
 	s := list[0]
-	if s.Parent.SpanID().String() != "00f067aa0ba902b7" || s.SpanContext.TraceID().String() != "4bf92f3577b34da6a3ce929d0e0e4736" || s.EndTime.Sub(s.StartTime) != 3*time.Millisecond {
+	if s.Parent.SpanID().String() != "00f067aa0ba902b7" ||
+		s.SpanContext.TraceID().String() != "4bf92f3577b34da6a3ce929d0e0e4736" ||
+		s.EndTime.Sub(s.StartTime) != 3*time.Millisecond {
 		t.Errorf("the span is %+v", s)
 	}
 	if text := fmt.Sprint(s.Attributes); strings.Contains(text, "secret") || !strings.Contains(text, "/a") {
@@ -202,11 +205,11 @@ func TestTraceID(t *testing.T) {
 	}
 }
 
-// TestHotPath: a request that nobody looks at costs no allocation.
+// A request that is not logged, tapped or traced does not allocate.
 func TestHotPath(t *testing.T) {
 	o, b := observer(t, Config{}), table()
 	r := request(o, b, nil)
-	if n := testing.AllocsPerRun(1000, func() { o.did(r) }); n > 0 {
+	if n := testing.AllocsPerRun(1000, func() { o.observe(r) }); n > 0 {
 		t.Errorf("a request allocates %v times", n)
 	}
 }
@@ -218,6 +221,6 @@ func BenchmarkRequest(b *testing.B) {
 	}
 	r := request(o, table(), nil)
 	for b.Loop() {
-		o.did(r)
+		o.observe(r)
 	}
 }

@@ -42,12 +42,12 @@ func recording(t *testing.T) (o *Observer, drain func() recorded) {
 func TestRecordsLeadToTraces(t *testing.T) {
 	o, drain := recording(t)
 	b, spans := table(), tracetest.NewSpanRecorder()
-	o.did(request(o, b, nil))
-	o.did(request(o, b, func(r *exchange.Record) { r.Protocol = exchange.TCP })) // left to the datapath
+	o.observe(request(o, b, nil))
+	o.observe(request(o, b, func(r *exchange.Record) { r.Protocol = exchange.TCP })) // left to the datapath
 	o.tracing = tracingTo(sdk.WithSpanProcessor(spans), Config{TracePercent: 100})
-	o.did(request(o, b, nil))
-	o.did(request(o, b, func(r *exchange.Record) { r.TraceParent = []byte(sampledParent) }))
-	o.did(request(o, b, func(r *exchange.Record) { r.TraceParent = []byte(sampledParent[:54] + "0") }))
+	o.observe(request(o, b, nil))
+	o.observe(request(o, b, func(r *exchange.Record) { r.TraceParent = []byte(sampledParent) }))
+	o.observe(request(o, b, func(r *exchange.Record) { r.TraceParent = []byte(sampledParent[:54] + "0") }))
 	const common = "shop/web 10.0.0.1:80 /a "
 	want := recorded{
 		common + " false", common + spans.Ended()[0].SpanContext().TraceID().String() + " true",
@@ -62,16 +62,20 @@ func TestRecordsLeadToTraces(t *testing.T) {
 func TestCredentialsReachNoLogTapOrSpan(t *testing.T) {
 	for _, target := range []string{"/a?secret", "/a;jsessionid=secret", "/a#secret"} {
 		var log bytes.Buffer
-		o, spans := observer(t, Config{AccessLog: 100, Log: slog.New(slog.NewTextHandler(&log, nil))}), tracetest.NewSpanRecorder()
+		o, spans := observer(t,
+			Config{AccessLog: 100, Log: slog.New(slog.NewTextHandler(&log, nil))}), tracetest.NewSpanRecorder()
 		o.tracing = tracingTo(sdk.WithSpanProcessor(spans), Config{TracePercent: 100})
 		tap := o.Tap(key.Service, 100)
-		o.did(request(o, table(), func(r *exchange.Record) { r.Host, r.Path = []byte("user:secret@shop.example"), []byte(target) }))
+		o.observe(request(o, table(), func(r *exchange.Record) {
+			r.Host, r.Path = []byte("user:secret@shop.example"), []byte(target)
+		}))
 		span := ""
 		for _, a := range spans.Ended()[0].Attributes() {
 			span += " " + a.Value.AsString()
 		}
 		for _, text := range []string{log.String(), fmt.Sprint(<-tap.Records), span} {
-			if strings.Contains(text, "secret") || !strings.Contains(text, "shop.example") || !strings.Contains(text, "/a ") {
+			if strings.Contains(text, "secret") || !strings.Contains(text, "shop.example") ||
+				!strings.Contains(text, "/a ") {
 				t.Errorf("%s is shown as %s", target, text)
 			}
 		}
@@ -81,7 +85,7 @@ func TestCredentialsReachNoLogTapOrSpan(t *testing.T) {
 func TestRecordingAllocatesNothing(t *testing.T) {
 	o, drain := recording(t)
 	r := request(o, table(), func(r *exchange.Record) { r.TraceParent = []byte(sampledParent[:54] + "0") })
-	if n := testing.AllocsPerRun(999, func() { o.did(r) }); n > 0 {
+	if n := testing.AllocsPerRun(999, func() { o.observe(r) }); n > 0 {
 		t.Errorf("%v allocations per request", n)
 	}
 	if n := len(drain()); n != 1000 {

@@ -15,7 +15,7 @@ func gatewayDesc(name, help string, labels ...string) *prometheus.Desc {
 
 // routeDescs are the metrics by route. The two proxies use different names,
 // because the agent exposes both.
-type routeDescs struct{ requests, duration, retries, in, out, unmirrored *prometheus.Desc }
+type routeDescs struct{ requests, duration, retries, in, out, mirrorDrops *prometheus.Desc }
 
 var (
 	gatewayDescs = routeDescs{
@@ -28,7 +28,7 @@ var (
 		in: gatewayDesc("received_bytes_total", "Body and TCP bytes received from clients.",
 			"gateway", "route", "rule"),
 		out: gatewayDesc("sent_bytes_total", "Body and TCP bytes sent to clients.", "gateway", "route", "rule"),
-		unmirrored: gatewayDesc("mirror_drops_total",
+		mirrorDrops: gatewayDesc("mirror_drops_total",
 			"Copies of requests that exceeded a limit or did not reach their mirror."),
 	}
 	meshDescs = routeDescs{
@@ -42,7 +42,7 @@ var (
 			"parent", "route", "rule"),
 		out: desc("route_sent_bytes_total", "Body bytes sent to clients of a Service that has routes.",
 			"parent", "route", "rule"),
-		unmirrored: desc("route_mirror_drops_total",
+		mirrorDrops: desc("route_mirror_drops_total",
 			"Copies of requests that exceeded a limit or did not reach their mirror."),
 	}
 	rejectedDesc = gatewayDesc("rejected_connections_total",
@@ -50,7 +50,7 @@ var (
 )
 
 // MirrorDropped counts a copy of a request that was not delivered.
-func (o *Observer) MirrorDropped() { o.unmirrored.Add(1) }
+func (o *Observer) MirrorDropped() { o.mirrorDrops.Add(1) }
 
 // Rejected counts a gateway connection that was closed before any request.
 // reason is a constant.
@@ -96,7 +96,7 @@ func (o *Observer) collectRoutes(to chan<- prometheus.Metric) {
 			to <- prometheus.MustNewConstMetric(desc, prometheus.CounterValue, float64(n), labels...)
 		}
 	}
-	counter(d.unmirrored, o.unmirrored.Load())
+	counter(d.mirrorDrops, o.mirrorDrops.Load())
 	o.rejected.Range(func(reason, n any) bool {
 		counter(rejectedDesc, n.(*atomic.Uint64).Load(), reason.(string))
 		return true
@@ -110,7 +110,7 @@ func (o *Observer) collectRoutes(to chan<- prometheus.Metric) {
 		counter(d.in, c.in, parent, route, r.rule)
 		counter(d.out, c.out, parent, route, r.rule)
 		buckets, all := map[float64]uint64{}, uint64(0)
-		for i, n := range c.took {
+		for i, n := range c.latency {
 			if all += n; i < len(routeBounds) {
 				buckets[routeBounds[i].Seconds()] = all
 			}

@@ -27,7 +27,7 @@ const maxResults = 128
 type Route struct {
 	parent, route routing.ID // route is zero for requests that no rule matched
 	rule          string
-	forgotten     atomic.Bool
+	removed       atomic.Bool
 
 	mu sync.Mutex
 	routeCounts
@@ -35,7 +35,7 @@ type Route struct {
 
 type routeCounts struct {
 	results          []result
-	took             [len(routeBounds) + 1]uint64
+	latency          [len(routeBounds) + 1]uint64
 	total            time.Duration
 	retries, in, out uint64
 	// exemplars has one entry per bucket, once a sampled request has been seen.
@@ -63,7 +63,7 @@ type Forwarded struct {
 }
 
 // Counts reports whether r is still the counter to use under a parent.
-func (r *Route) Counts(parent routing.ID) bool { return r.parent == parent && !r.forgotten.Load() }
+func (r *Route) Counts(parent routing.ID) bool { return r.parent == parent && !r.removed.Load() }
 
 type ruleKey struct {
 	parent routing.ID
@@ -115,7 +115,7 @@ func (o *Observer) ForgetParent(parent routing.ID) {
 func (s *routeSet) drop(route routing.ID, gone func(ruleKey) bool) {
 	for key, r := range s.byRoute[route] {
 		if gone(key) {
-			r.forgotten.Store(true)
+			r.removed.Store(true)
 			delete(s.byRoute[route], key)
 		}
 	}
@@ -167,7 +167,7 @@ func (c *Route) count(r *exchange.Record) {
 	c.counter(one).count++
 	if r.Protocol != exchange.TCP {
 		bucket, _ := slices.BinarySearch(routeBounds[:], r.Took)
-		c.took[bucket]++
+		c.latency[bucket]++
 		c.total += r.Took
 		c.keepExemplar(bucket, r)
 	}
@@ -183,7 +183,7 @@ func (c *routeCounts) keepExemplar(bucket int, r *exchange.Record) {
 		return
 	}
 	if c.exemplars == nil {
-		c.exemplars = make([]exemplar, len(c.took))
+		c.exemplars = make([]exemplar, len(c.latency))
 	}
 	if old := &c.exemplars[bucket]; old.trace == "" || r.Began.Sub(old.at) > time.Second {
 		*old = exemplar{string(trace), r.Took, r.Began}

@@ -24,8 +24,8 @@ type tracing struct {
 	tracer   trace.Tracer
 }
 
-// closeTime limits the final flush of spans.
-const closeTime = 3 * time.Second
+// flushTimeout limits the final flush of spans.
+const flushTimeout = 3 * time.Second
 
 func newTracing(cfg Config) (*tracing, error) {
 	to := []otlptracegrpc.Option{otlptracegrpc.WithEndpoint(cfg.OTLP), otlptracegrpc.WithInsecure()}
@@ -48,7 +48,7 @@ func tracingTo(processor sdk.TracerProviderOption, cfg Config) *tracing {
 }
 
 func (t *tracing) close() {
-	ctx, cancel := context.WithTimeout(context.Background(), closeTime)
+	ctx, cancel := context.WithTimeout(context.Background(), flushTimeout)
 	defer cancel()
 	t.provider.Shutdown(ctx)
 }

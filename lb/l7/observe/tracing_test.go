@@ -19,7 +19,9 @@ type fakeCollector struct {
 	names chan string
 }
 
-func (f *fakeCollector) Export(_ context.Context, r *collector.ExportTraceServiceRequest) (*collector.ExportTraceServiceResponse, error) {
+func (f *fakeCollector) Export(
+	_ context.Context, r *collector.ExportTraceServiceRequest,
+) (*collector.ExportTraceServiceResponse, error) {
 	for _, of := range r.ResourceSpans {
 		for _, scope := range of.ScopeSpans {
 			for _, s := range scope.Spans {
@@ -41,8 +43,10 @@ func TestSpansReachACollector(t *testing.T) {
 	defer server.Stop()
 
 	o, b := observer(t, Config{OTLP: l.Addr().String(), TracePercent: 100}), table()
-	o.did(request(o, b, func(r *exchange.Record) { r.Protocol, r.GRPC, r.Path = exchange.GRPC, 0, []byte("/pkg.Service/Call") }))
-	o.Close() // It sends what is left.
+	o.observe(request(o, b, func(r *exchange.Record) {
+		r.Protocol, r.GRPC, r.Path = exchange.GRPC, 0, []byte("/pkg.Service/Call")
+	}))
+	o.Close() // It flushes the remaining spans.
 	select {
 	case name := <-fake.names:
 		if name != "pkg.Service/Call" {
@@ -68,12 +72,13 @@ func TestGatewayExemplars(t *testing.T) {
 	} {
 		o, spans := observer(t, Config{Gateway: true}), tracetest.NewSpanRecorder()
 		o.tracing = tracingTo(sdk.WithSpanProcessor(spans), Config{TracePercent: tc.percent})
-		o.did(request(o, table(), func(r *exchange.Record) { r.TraceParent = []byte(tc.parent) }))
+		o.observe(request(o, table(), func(r *exchange.Record) { r.TraceParent = []byte(tc.parent) }))
 		text := metrics(o)
 		if strings.Contains(text, "trace_id") != tc.sampled || (len(spans.Ended()) == 1) != tc.sampled {
 			t.Fatalf("%+v: %d spans, and these metrics:\n%s", tc, len(spans.Ended()), text)
 		}
-		if tc.sampled && !strings.Contains(text, `le="0.005"} 1 # {trace_id="`+spans.Ended()[0].SpanContext().TraceID().String()) {
+		if tc.sampled &&
+			!strings.Contains(text, `le="0.005"} 1 # {trace_id="`+spans.Ended()[0].SpanContext().TraceID().String()) {
 			t.Errorf("%+v: the exemplar is not the exported trace:\n%s", tc, text)
 		}
 	}

@@ -68,7 +68,7 @@ type bridge struct {
 func (b *bridge) Write(p []byte) (int, error) {
 	if b.cancel != nil {
 		n, err := b.Conn.Write(p)
-		return n, b.explain(err)
+		return n, b.socketError(err)
 	}
 	var ctx context.Context
 	ctx, b.cancel = context.WithCancel(context.Background())
@@ -78,11 +78,11 @@ func (b *bridge) Write(p []byte) (int, error) {
 
 func (b *bridge) Read(p []byte) (int, error) {
 	n, err := b.Conn.Read(p)
-	return n, b.explain(err)
+	return n, b.socketError(err)
 }
 
-// explain converts pipe errors to those that a socket would return.
-func (b *bridge) explain(err error) error {
+// socketError converts pipe errors to those that a socket would return.
+func (b *bridge) socketError(err error) error {
 	switch {
 	case err == io.EOF && b.unprocessed.Load():
 		return ErrUnprocessed
@@ -111,7 +111,7 @@ func (b *bridge) serve(ctx context.Context, start []byte) {
 		return
 	}
 	var sent atomic.Bool
-	trace := &httptrace.ClientTrace{WroteHeaders: func() { sent.Store(true) }, Got1xxResponse: b.inform}
+	trace := &httptrace.ClientTrace{WroteHeaders: func() { sent.Store(true) }, Got1xxResponse: b.forwardInterim}
 	response, err := b.backend.RoundTrip(b.outgoing(r).WithContext(httptrace.WithClientTrace(ctx, trace)))
 	if err != nil {
 		b.unprocessed.Store(!sent.Load() || unprocessed(err))
@@ -154,7 +154,7 @@ type pipedBody struct {
 
 func (p pipedBody) Close() error { return p.pipe.SetReadDeadline(longAgo) }
 
-func (b *bridge) inform(status int, header textproto.MIMEHeader) error {
+func (b *bridge) forwardInterim(status int, header textproto.MIMEHeader) error {
 	_, err := b.far.Write(responseHead(status, endToEnd(http.Header(header))))
 	return err
 }

@@ -30,20 +30,20 @@ type call struct {
 
 	pin      *exchange.Pin // nil: it uses shared connections
 	grpc     bool
-	http2    bool    // the backends speak HTTP/2
-	body     *source // nil: there is none
-	quiet    *quiet
+	http2    bool        // the backends speak HTTP/2
+	body     *replayBody // nil: there is none
+	idle     *idleTimer
 	record   exchange.Record
 	query    balance.Query
 	redial   exchange.Redial
 	pushback time.Duration // the delay that a gRPC server asked for before a retry
 
-	sent      atomic.Bool // this attempt's headers were sent
-	again     int         // retries taken from the budget
-	refusals  int         // attempts that backends refused unprocessed
-	cutOff    bool        // the response cannot be completed
-	informing sync.Mutex  // guards writes to w before the final response
-	informed  bool        // no more 1xx responses may be sent
+	sent        atomic.Bool // this attempt's headers were sent
+	retries     int         // retries taken from the budget
+	refusals    int         // attempts that backends refused unprocessed
+	truncated   bool        // the response cannot be completed
+	interimMu   sync.Mutex  // guards writes to w before the final response
+	interimDone bool        // no more 1xx responses may be sent
 }
 
 // Method implements [exchange.Request].
@@ -51,7 +51,7 @@ func (c *call) Method() []byte { return []byte(c.r.Method) }
 func (c *call) Host() []byte   { return []byte(c.r.Host) }
 func (c *call) Path() []byte   { return []byte(target(c.r, "").RequestURI()) }
 func (c *call) Field(name string) (value []byte) {
-	if name != "upgrade" && name != "te" && has(c.r.Header, "Connection", name) {
+	if name != "upgrade" && name != "te" && hasOption(c.r.Header, "Connection", name) {
 		return nil // The backend does not get it.
 	}
 	for _, line := range c.r.Header.Values(name) {
@@ -81,12 +81,12 @@ func (c *call) serve() {
 	c.env.Observer.Begin(port, c.record.Protocol)
 	defer c.end()
 	if c.r.ContentLength != 0 {
-		c.body = newSource(c.r, c.env.Limits.Buffer)
-		if c.r.ProtoMajor == 1 && c.r.ProtoMinor > 0 && has(c.r.Header, "Expect", "100-continue") {
-			c.body.ask = c.askForBody
+		c.body = newReplayBody(c.r, c.env.Limits.Buffer)
+		if c.r.ProtoMajor == 1 && c.r.ProtoMinor > 0 && hasOption(c.r.Header, "Expect", "100-continue") {
+			c.body.sendContinue = c.sendContinue
 		}
 	}
-	if f := c.refusal(); f != nil {
+	if f := c.rejection(); f != nil {
 		c.fail(f)
 		return
 	}
@@ -95,10 +95,10 @@ func (c *call) serve() {
 	port.Arrived()
 	ctx, cancel := context.WithCancelCause(c.clientContext())
 	defer cancel(nil)
-	c.quiet = c.watch(cancel)
-	defer c.quiet.stop()
+	c.idle = c.startIdleTimer(cancel)
+	defer c.idle.stop()
 	if c.body != nil {
-		c.body.quiet = c.quiet
+		c.body.idle = c.idle
 	}
 	ctx, over := c.deadline(ctx)
 	defer over()
@@ -108,7 +108,7 @@ func (c *call) serve() {
 // clientContext ends when the client no longer wants the response.
 func (c *call) clientContext() context.Context {
 	if c.r.ProtoMajor == 1 {
-		return c.conn.presence.ctx
+		return c.conn.halfClose.ctx
 	}
 	return c.r.Context()
 }
@@ -171,7 +171,7 @@ func (c *call) deadline(ctx context.Context) (context.Context, context.CancelFun
 	if limit == 0 {
 		return ctx, func() {}
 	}
-	return context.WithTimeoutCause(ctx, limit, tooLate)
+	return context.WithTimeoutCause(ctx, limit, timedOut)
 }
 
 // grpcTimeout parses up to 8 digits and a unit
@@ -208,7 +208,7 @@ func (c *call) run(ctx context.Context) {
 			return
 		}
 		if !c.awaitPushback(ctx) {
-			why, _ := c.judge(ctx, failed)
+			why, _ := c.classifyFailure(ctx, failed)
 			c.fail(why)
 			return
 		}
@@ -224,16 +224,16 @@ func (c *call) try(overall context.Context, e *balance.Endpoint) *failure {
 	defer func() { e.End(outcome) }()
 	ctx, cancel := context.WithCancelCause(overall)
 	defer cancel(nil)
-	stop := c.boundTry(e, cancel)
-	answer, err := c.ask(ctx, e)
+	stop := c.limitAttempt(e, cancel)
+	resp, err := c.roundTrip(ctx, e)
 	stop()
 	if err == nil && ctx.Err() != nil { // It came too late.
-		answer.Body.Close()
+		resp.Body.Close()
 		err = ctx.Err()
 	}
 	if err != nil {
-		why, unseen := c.judge(ctx, err)
-		if outcome = balance.OutcomeOf(err); why == clientGone || why == bodyTooLate ||
+		why, notProcessed := c.classifyFailure(ctx, err)
+		if outcome = balance.OutcomeOf(err); why == clientGone || why == bodyTimedOut ||
 			why == overflow || why == refused {
 			outcome = balance.Neutral
 		}
@@ -241,10 +241,10 @@ func (c *call) try(overall context.Context, e *balance.Endpoint) *failure {
 			c.redial.Failed(e, err)
 			if ctx.Err() != nil {
 				// The backend's policy may drop this client's SYNs and serve others.
-				outcome, unseen = balance.Neutral, true
+				outcome, notProcessed = balance.Neutral, true
 			}
 		}
-		if overall.Err() == nil && c.mayRepeat(why, unseen) {
+		if overall.Err() == nil && c.mayRetry(why, notProcessed) {
 			if why != refused {
 				c.query.Tried = append(c.query.Tried, e)
 			}
@@ -253,15 +253,15 @@ func (c *call) try(overall context.Context, e *balance.Endpoint) *failure {
 		c.fail(why)
 		return nil
 	}
-	defer answer.Body.Close()
-	if unavailable(answer) {
-		if c.hasBetter(overall, e, answer) {
+	defer resp.Body.Close()
+	if unavailable(resp) {
+		if c.shouldRetryResponse(overall, e, resp) {
 			return refused
 		}
 	} else {
 		outcome = balance.Success
 	}
-	if why := c.pass(ctx, answer); why == clientGone {
+	if why := c.forwardResponse(ctx, resp); why == clientGone {
 		outcome = balance.Neutral
 	} else if why != nil {
 		outcome = balance.Failure
@@ -269,17 +269,17 @@ func (c *call) try(overall context.Context, e *balance.Endpoint) *failure {
 	return nil
 }
 
-// lookEvery is the interval between checks for a dead backend node.
-const lookEvery = 100 * time.Millisecond
+// nodeCheckInterval is the interval between checks for a dead backend node.
+const nodeCheckInterval = 100 * time.Millisecond
 
-// boundTry cancels the attempt when it times out, or when the backend's node
+// limitAttempt cancels the attempt when it times out, or when the backend's node
 // dies and the request is idempotent.
-func (c *call) boundTry(e *balance.Endpoint, cancel context.CancelCauseFunc) (stop func()) {
+func (c *call) limitAttempt(e *balance.Endpoint, cancel context.CancelCauseFunc) (stop func()) {
 	limit := c.record.Port.Route().Options.TryTimeout
 	sure := c.idempotent() && !exchange.NodeDown(e)
 	answered := make(chan struct{})
 	go func() {
-		ticker := time.NewTicker(lookEvery)
+		ticker := time.NewTicker(nodeCheckInterval)
 		defer ticker.Stop()
 		var late <-chan time.Time
 		if limit > 0 {
@@ -294,7 +294,7 @@ func (c *call) boundTry(e *balance.Endpoint, cancel context.CancelCauseFunc) (st
 					late = time.After(limit) // The timeout starts at the end of the request.
 					continue
 				}
-				cancel(tooLate)
+				cancel(timedOut)
 			case <-ticker.C:
 				if !sure || !exchange.NodeDown(e) {
 					continue
@@ -308,24 +308,24 @@ func (c *call) boundTry(e *balance.Endpoint, cancel context.CancelCauseFunc) (st
 	return func() { answered <- struct{}{} }
 }
 
-// ask sends the request and waits for the response headers.
-func (c *call) ask(ctx context.Context, e *balance.Endpoint) (*http.Response, error) {
+// roundTrip sends the request and waits for the response headers.
+func (c *call) roundTrip(ctx context.Context, e *balance.Endpoint) (*http.Response, error) {
 	pod := c.client.Who()
 	backend, err := c.pool(e).take(ctx, c.env, e, pod, connKind{identity: pod.Identity, protocol: c.protocol()})
 	if err != nil {
 		return nil, err
 	}
 	c.sent.Store(false)
-	trace := &httptrace.ClientTrace{WroteHeaders: func() { c.sent.Store(true) }, Got1xxResponse: c.inform}
+	trace := &httptrace.ClientTrace{WroteHeaders: func() { c.sent.Store(true) }, Got1xxResponse: c.forwardInterim}
 	return backend.RoundTrip(c.request(ctx, e).WithContext(httptrace.WithClientTrace(ctx, trace)))
 }
 
-// inform forwards a 1xx response.
-func (c *call) inform(status int, fields textproto.MIMEHeader) error {
-	c.informing.Lock()
-	defer c.informing.Unlock()
-	// askForBody sends the 100. HTTP/1.0 has no 1xx responses.
-	if c.informed || status == http.StatusContinue || !c.r.ProtoAtLeast(1, 1) {
+// forwardInterim forwards a 1xx response.
+func (c *call) forwardInterim(status int, fields textproto.MIMEHeader) error {
+	c.interimMu.Lock()
+	defer c.interimMu.Unlock()
+	// sendContinue sends the 100. HTTP/1.0 has no 1xx responses.
+	if c.interimDone || status == http.StatusContinue || !c.r.ProtoAtLeast(1, 1) {
 		return nil
 	}
 	to := c.w.Header()
@@ -338,22 +338,22 @@ func (c *call) inform(status int, fields textproto.MIMEHeader) error {
 	return nil
 }
 
-// askForBody sends 100 Continue. net/http would do so when the body is read,
-// but that could interleave with inform's output.
-func (c *call) askForBody() {
-	c.informing.Lock()
-	defer c.informing.Unlock()
-	if !c.informed {
+// sendContinue sends 100 Continue. net/http would do so when the body is read,
+// but that could interleave with forwardInterim's output.
+func (c *call) sendContinue() {
+	c.interimMu.Lock()
+	defer c.interimMu.Unlock()
+	if !c.interimDone {
 		c.w.WriteHeader(http.StatusContinue)
 		c.expectStatus()
 	}
 }
 
-// settle stops 1xx responses, so that the final headers can be written.
-func (c *call) settle() {
-	c.informing.Lock()
-	defer c.informing.Unlock()
-	c.informed = true
+// stopInterim stops 1xx responses, so that the final headers can be written.
+func (c *call) stopInterim() {
+	c.interimMu.Lock()
+	defer c.interimMu.Unlock()
+	c.interimDone = true
 }
 
 // end records the request, and aborts a response that cannot be completed.
@@ -362,9 +362,9 @@ func (c *call) end() {
 	c.record.In = c.body.count()
 	c.env.Observer.End(&c.record)
 	switch http1 := c.r.ProtoMajor == 1; {
-	case c.cutOff:
+	case c.truncated:
 		if http1 {
-			c.conn.cut()
+			c.conn.interrupt()
 		}
 		panic(http.ErrAbortHandler) // The partial response must not look complete.
 	case http1 && !c.body.ended():
@@ -374,14 +374,14 @@ func (c *call) end() {
 
 // fail sends a proxy-generated response.
 func (c *call) fail(f *failure) {
-	c.settle()
+	c.stopInterim()
 	c.record.Local = f.text
 	if f == clientGone {
-		c.cutOff = true
+		c.truncated = true
 		return
 	}
 	h := c.w.Header()
-	if leaving(c.env, c.client) || c.r.ProtoMajor == 1 && !c.body.ended() {
+	if shouldClose(c.env, c.client) || c.r.ProtoMajor == 1 && !c.body.ended() {
 		h.Set("Connection", "close")
 	}
 	if c.grpc {

@@ -27,11 +27,11 @@ var longAgo = time.Unix(1, 0)
 type conn struct {
 	net.Conn
 	read []byte // bytes already read
-	// over means that further input is unwanted.
-	over atomic.Bool
-	// hard makes Close send a reset, so that a truncated response does not look
-	// complete.
-	hard atomic.Bool
+	// readsDone means that further input is unwanted.
+	readsDone atomic.Bool
+	// resetOnClose makes Close send a reset, so that a truncated response does
+	// not look complete.
+	resetOnClose atomic.Bool
 	// idle is set from the end of a response until net/http is seen to have a part
 	// of the next request, which it may have read ahead.
 	idle atomic.Bool
@@ -39,12 +39,12 @@ type conn struct {
 	deadlines atomic.Int32
 	// bufferSize is the size of net/http's read buffer.
 	bufferSize int
-	// resting means that net/http is done with the connection, but it stays open.
-	resting     bool
+	// parked means that net/http is done with the connection, but it stays open.
+	parked      bool
 	headTimeout time.Duration
 
-	presence presence
-	pin      atomic.Pointer[exchange.Pin]
+	halfClose halfCloseState
+	pin       atomic.Pointer[exchange.Pin]
 }
 
 // SetReadDeadline detects pipelining. After a response net/http sets the idle
@@ -69,7 +69,7 @@ func (c *conn) Read(p []byte) (int, error) {
 		return n, nil
 	}
 	// net/http may read again after EOF, but serves no more requests.
-	if c.over.Load() || c.resting {
+	if c.readsDone.Load() || c.parked {
 		return 0, io.EOF
 	}
 	if idle {
@@ -87,12 +87,12 @@ func (c *conn) Read(p []byte) (int, error) {
 func (c *conn) begin(p []byte) (int, error) {
 	c.Conn.SetReadDeadline(time.Now().Add(exchange.Pause))
 	n, err := c.Conn.Read(p)
-	if errors.Is(err, os.ErrDeadlineExceeded) && !c.over.Load() {
+	if errors.Is(err, os.ErrDeadlineExceeded) && !c.readsDone.Load() {
 		c.Conn.SetReadDeadline(time.Time{})
 		if transport.SocketOf(c.Conn).Buffered() {
 			return c.begin(p)
 		}
-		c.resting = true
+		c.parked = true
 		return 0, io.EOF
 	}
 	var end time.Time
@@ -105,24 +105,25 @@ func (c *conn) begin(p []byte) (int, error) {
 
 // stopReading makes net/http treat the request as ended.
 func (c *conn) stopReading() {
-	c.over.Store(true)
+	c.readsDone.Store(true)
 	c.Conn.SetReadDeadline(longAgo)
 }
 
-// cut interrupts all I/O, when the proxy stops or a response cannot be completed.
-func (c *conn) cut() {
-	c.hard.Store(true)
-	c.over.Store(true)
+// interrupt interrupts all I/O, when the proxy stops or a response cannot be
+// completed.
+func (c *conn) interrupt() {
+	c.resetOnClose.Store(true)
+	c.readsDone.Store(true)
 	c.Conn.SetDeadline(longAgo)
 }
 
 // Close performs a lingering close, so that a client that is still sending can
 // read the last response.
 func (c *conn) Close() error {
-	if c.resting {
+	if c.parked {
 		return nil
 	}
-	if c.hard.Load() {
+	if c.resetOnClose.Load() {
 		transport.Abort(c.Conn)
 		return c.Conn.Close()
 	}
@@ -134,7 +135,7 @@ func (c *conn) Close() error {
 	defer copyBuffers.Put(buffer)
 	for end := time.Now().Add(lingerTime); time.Now().Before(end); {
 		c.Conn.SetReadDeadline(time.Now().Add(lingerPause))
-		if c.hard.Load() {
+		if c.resetOnClose.Load() {
 			break
 		}
 		if _, err := c.Conn.Read(buffer[:]); err != nil {

@@ -7,7 +7,8 @@ import (
 )
 
 // net/http reads a new connection twice: for HTTP/2's preface, and then for a
-// request. What comes after the first has found nothing is for the next server.
+// request. Data that arrives after the first read found nothing belongs to the
+// next server.
 func TestRestingConnectionIsNotRead(t *testing.T) {
 	l := listen(t)
 	client, err := net.Dial("tcp", l.Addr().String())
@@ -22,8 +23,8 @@ func TestRestingConnectionIsNotRead(t *testing.T) {
 	defer accepted.Close()
 	c, got := &conn{Conn: accepted}, make([]byte, 3)
 	c.idle.Store(true)
-	if _, err := c.Read(got); err != io.EOF || !c.resting {
-		t.Fatalf("a client that is silent: %v, resting %v", err, c.resting)
+	if _, err := c.Read(got); err != io.EOF || !c.parked {
+		t.Fatalf("a client that is silent: %v, resting %v", err, c.parked)
 	}
 	io.WriteString(client, "GET")
 	if n, err := c.Read(got); n != 0 || err != io.EOF {

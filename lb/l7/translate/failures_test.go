@@ -13,7 +13,7 @@ import (
 	"causeway/lb"
 )
 
-// TestClientsThatLeave have their backends told.
+// A client's disconnect reaches its backend.
 func TestClientsThatLeave(t *testing.T) {
 	inBoth(t, func(t *testing.T, http2 bool, app lb.AppProtocol) {
 		asked, told := make(chan struct{}), make(chan struct{})
@@ -32,9 +32,9 @@ func TestClientsThatLeave(t *testing.T) {
 			done := make(chan struct{})
 			go func() {
 				defer close(done)
-				if answer, err := p.client(http2).Do(r); err == nil {
-					io.Copy(io.Discard, answer.Body)
-					answer.Body.Close()
+				if resp, err := p.client(http2).Do(r); err == nil {
+					io.Copy(io.Discard, resp.Body)
+					resp.Body.Close()
 				}
 			}()
 			wait(t, asked, path+" was not asked for")
@@ -52,18 +52,18 @@ func wait(t *testing.T, c <-chan struct{}, otherwise string) {
 	t.Helper()
 	select {
 	case <-c:
-	case <-time.After(patience):
+	case <-time.After(testTimeout):
 		t.Fatal(otherwise)
 	}
 }
 
-// TestEarlyAnswers reach clients that go on sending for a while.
+// Early responses reach clients that are still sending.
 func TestEarlyAnswers(t *testing.T) {
 	p := start(t, lb.AppHTTP2, nil, serve(t, true, func(w http.ResponseWriter, _ *http.Request) {
 		http.Error(w, "too much", http.StatusRequestEntityTooLarge)
 	}))
 	const size = 64 << 20
-	c, r := p.say("POST / HTTP/1.1", "Host: web", fmt.Sprint("Content-Length: ", size), "", "")
+	c, r := p.sendRaw("POST / HTTP/1.1", "Host: web", fmt.Sprint("Content-Length: ", size), "", "")
 	sent := make(chan error, 1)
 	go func() { // It does not read before it has sent all.
 		_, err := io.CopyN(c, zeros{}, size)
@@ -72,12 +72,13 @@ func TestEarlyAnswers(t *testing.T) {
 	if err := <-sent; err != nil {
 		t.Fatalf("the client could not go on: %v", err)
 	}
-	answer, err := http.ReadResponse(r, nil)
+	resp, err := http.ReadResponse(r, nil)
 	if err != nil {
 		t.Fatal(err)
 	}
-	if body, err := io.ReadAll(answer.Body); answer.StatusCode != 413 || string(body) != "too much\n" || !answer.Close || err != nil {
-		t.Errorf("%s %q, %v, close: %v", answer.Status, body, err, answer.Close)
+	if body, err := io.ReadAll(resp.Body); resp.StatusCode != 413 || string(body) != "too much\n" ||
+		!resp.Close || err != nil {
+		t.Errorf("%s %q, %v, close: %v", resp.Status, body, err, resp.Close)
 	}
 }
 
@@ -92,12 +93,12 @@ func TestAnswersThatBreakOff(t *testing.T) {
 			http.NewResponseController(w).Flush()
 			panic(http.ErrAbortHandler)
 		}))
-		answer, err := p.client(http2).Get("http://" + p.address)
+		resp, err := p.client(http2).Get("http://" + p.address)
 		if err != nil {
 			t.Fatal(err)
 		}
-		defer answer.Body.Close()
-		if all, err := io.ReadAll(answer.Body); err == nil {
+		defer resp.Body.Close()
+		if all, err := io.ReadAll(resp.Body); err == nil {
 			t.Errorf("it looks whole: %q", all)
 		}
 		if r := p.record(); r.Local != "connection lost" || r.Status != 200 {
@@ -106,13 +107,13 @@ func TestAnswersThatBreakOff(t *testing.T) {
 	})
 }
 
-// TestRetries: what may be repeated is, and nothing else.
+// Only requests that are safe to repeat are retried.
 func TestRetries(t *testing.T) {
 	inBoth(t, func(t *testing.T, http2 bool, app lb.AppProtocol) {
 		var asked atomic.Int64
 		for _, tc := range []struct {
 			name string
-			post int // what a POST gets that meets the backend
+			post int // the status of a POST that reaches the bad backend
 			bad  http.HandlerFunc
 		}{
 			{"dead", 200, nil},
@@ -128,18 +129,19 @@ func TestRetries(t *testing.T) {
 			if tc.bad != nil {
 				address = serve(t, !http2, tc.bad)
 			}
-			p := start(t, app, func(s *setup) { s.options.OutlierFailures = 0 }, address, serve(t, !http2, func(w http.ResponseWriter, r *http.Request) { io.Copy(w, r.Body) }))
+			p := start(t, app, func(s *setup) { s.options.OutlierFailures = 0 }, address,
+				serve(t, !http2, func(w http.ResponseWriter, r *http.Request) { io.Copy(w, r.Body) }))
 			c := p.client(http2)
 			for _, method := range []string{"PUT", "POST"} {
 				want := map[string]int{"PUT": 200, "POST": tc.post}[method]
 				asked.Store(0)
 				met := int64(0)
-				for range 4 { // Every other one meets the bad backend first.
-					answer, got := p.do(c, method, "/", strings.NewReader("body"))
-					if answer.StatusCode == want && want != 200 {
+				for range 4 { // Every other request reaches the bad backend first.
+					resp, got := p.do(c, method, "/", strings.NewReader("body"))
+					if resp.StatusCode == want && want != 200 {
 						met++
-					} else if answer.StatusCode != 200 || got != "body" {
-						t.Errorf("%s with a %s backend: %s, %q", method, tc.name, answer.Status, got)
+					} else if resp.StatusCode != 200 || got != "body" {
+						t.Errorf("%s with a %s backend: %s, %q", method, tc.name, resp.Status, got)
 					}
 				}
 				if n := asked.Load(); tc.bad != nil && n == 0 || want != 200 && n != met {
@@ -153,8 +155,8 @@ func TestRetries(t *testing.T) {
 func TestNobodyThere(t *testing.T) {
 	inBoth(t, func(t *testing.T, http2 bool, app lb.AppProtocol) {
 		p := start(t, app, nil)
-		if answer, body := p.do(p.client(http2), "GET", "/", nil); answer.StatusCode != 503 || body != "no backend\n" {
-			t.Errorf("%s %s", answer.Status, body)
+		if resp, body := p.do(p.client(http2), "GET", "/", nil); resp.StatusCode != 503 || body != "no backend\n" {
+			t.Errorf("%s %s", resp.Status, body)
 		}
 		if r := p.record(); r.Local != "no backend" || r.Status != 503 {
 			t.Errorf("%+v", r)
@@ -166,78 +168,80 @@ func TestTimeouts(t *testing.T) {
 	inBoth(t, func(t *testing.T, http2 bool, app lb.AppProtocol) {
 		slow := serve(t, !http2, func(w http.ResponseWriter, r *http.Request) { <-r.Context().Done() })
 		p := start(t, app, func(s *setup) { s.options.Timeout = 50 * time.Millisecond }, slow)
-		if answer, _ := p.do(p.client(http2), "GET", "/never", nil); answer.StatusCode != http.StatusGatewayTimeout {
-			t.Error("the request's: ", answer.Status)
+		if resp, _ := p.do(p.client(http2), "GET", "/never", nil); resp.StatusCode != http.StatusGatewayTimeout {
+			t.Error("the request's: ", resp.Status)
 		}
 		other := serve(t, !http2, func(http.ResponseWriter, *http.Request) {})
 		p = start(t, app, func(s *setup) { s.options.TryTimeout = time.Second }, slow, other)
-		for range 2 { // One of them meets the slow backend first.
-			if answer, _ := p.do(p.client(http2), "GET", "/", nil); answer.StatusCode != 200 {
-				t.Error("a try's: ", answer.Status)
+		for range 2 { // One of them reaches the slow backend first.
+			if resp, _ := p.do(p.client(http2), "GET", "/", nil); resp.StatusCode != 200 {
+				t.Error("a try's: ", resp.Status)
 			}
 		}
 	})
 }
 
-// TestQuietRequests are cut where nothing moves, and nowhere else.
+// The idle timeout ends only requests that make no progress.
 func TestQuietRequests(t *testing.T) {
 	const limit = 300 * time.Millisecond
 	inBoth(t, func(t *testing.T, http2 bool, app lb.AppProtocol) {
-		p := start(t, app, func(s *setup) { s.options.IdleTimeout = limit }, serve(t, !http2, func(w http.ResponseWriter, r *http.Request) {
-			switch r.URL.Path {
-			case "/works":
-				time.Sleep(3 * limit)
-			case "/quiet":
-				io.WriteString(w, "event\n")
-				http.NewResponseController(w).Flush()
-				<-r.Context().Done()
-			default:
-				io.Copy(io.Discard, r.Body)
-			}
-		}))
+		p := start(t, app, func(s *setup) { s.options.IdleTimeout = limit },
+			serve(t, !http2, func(w http.ResponseWriter, r *http.Request) {
+				switch r.URL.Path {
+				case "/works":
+					time.Sleep(3 * limit)
+				case "/quiet":
+					io.WriteString(w, "event\n")
+					http.NewResponseController(w).Flush()
+					<-r.Context().Done()
+				default:
+					io.Copy(io.Discard, r.Body)
+				}
+			}))
 		c := p.client(http2)
-		if answer, _ := p.do(c, "GET", "/works", nil); answer.StatusCode != 200 {
-			t.Errorf("a backend that works: %s", answer.Status)
+		if resp, _ := p.do(c, "GET", "/works", nil); resp.StatusCode != 200 {
+			t.Errorf("a backend that works: %s", resp.Status)
 		}
 		p.record()
-		answer, err := c.Get("http://" + p.address + "/quiet")
+		resp, err := c.Get("http://" + p.address + "/quiet")
 		if err != nil {
 			t.Fatal(err)
 		}
-		if all, err := io.ReadAll(answer.Body); err == nil {
+		if all, err := io.ReadAll(resp.Body); err == nil {
 			t.Errorf("a quiet answer looks whole: %q", all)
 		}
-		answer.Body.Close()
+		resp.Body.Close()
 		if r := p.record(); r.Local != "quiet for too long" {
 			t.Errorf("%+v", r)
 		}
 		body, stuck := io.Pipe()
 		defer stuck.Close()
 		go stuck.Write([]byte("half"))
-		if answer, err = c.Post("http://"+p.address+"/upload", "text/plain", body); err != nil {
+		if resp, err = c.Post("http://"+p.address+"/upload", "text/plain", body); err != nil {
 			t.Fatal(err)
 		}
-		if answer.Body.Close(); answer.StatusCode != http.StatusRequestTimeout {
-			t.Errorf("a client that stopped sending: %s", answer.Status)
+		if resp.Body.Close(); resp.StatusCode != http.StatusRequestTimeout {
+			t.Errorf("a client that stopped sending: %s", resp.Status)
 		}
 	})
 }
 
-// TestConnectionsAreSharedWithinAnIdentity, up to the service's limit.
+// The service's connection limit applies too.
 func TestConnectionsAreSharedWithinAnIdentity(t *testing.T) {
 	inBoth(t, func(t *testing.T, http2 bool, app lb.AppProtocol) {
-		p := start(t, app, func(s *setup) { s.options.MaxConnections = 1 }, serve(t, !http2, func(w http.ResponseWriter, r *http.Request) { fmt.Fprint(w, r.RemoteAddr) }))
+		p := start(t, app, func(s *setup) { s.options.MaxConnections = 1 },
+			serve(t, !http2, func(w http.ResponseWriter, r *http.Request) { fmt.Fprint(w, r.RemoteAddr) }))
 		results := make(chan string)
 		for range 20 {
 			go func() {
-				answer, err := p.client(http2).Get("http://" + p.address)
+				resp, err := p.client(http2).Get("http://" + p.address)
 				if err != nil {
 					results <- err.Error()
 					return
 				}
-				defer answer.Body.Close()
-				from, _ := io.ReadAll(answer.Body)
-				results <- fmt.Sprint(answer.StatusCode, " ", string(from))
+				defer resp.Body.Close()
+				from, _ := io.ReadAll(resp.Body)
+				results <- fmt.Sprint(resp.StatusCode, " ", string(from))
 			}()
 		}
 		used := map[string]bool{}
@@ -247,15 +251,15 @@ func TestConnectionsAreSharedWithinAnIdentity(t *testing.T) {
 				t.Error(next)
 			}
 		}
-		// Go replaces a connection of HTTP/1 whose writer gets no processor for 50 ms.
+		// Go replaces an HTTP/1 connection whose writer gets no CPU for 50 ms.
 		if len(used) > 3 || len(used) > 1 && !http2 {
 			t.Errorf("the backend was asked by %v", used)
 		}
 		p.mu.Lock()
 		p.identity = 7
 		p.mu.Unlock()
-		if answer, from := p.do(p.client(http2), "GET", "/", nil); answer.StatusCode != 200 || used["200 "+from] {
-			t.Errorf("a client of another identity has the connection, too: %s, %s", answer.Status, from)
+		if resp, from := p.do(p.client(http2), "GET", "/", nil); resp.StatusCode != 200 || used["200 "+from] {
+			t.Errorf("a client of another identity has the connection, too: %s, %s", resp.Status, from)
 		}
 	})
 }
@@ -267,13 +271,13 @@ func TestOverflow(t *testing.T) {
 	c := p.client(true)
 	statuses := make(chan int)
 	ask := func() {
-		answer, err := c.Get("http://" + p.address)
+		resp, err := c.Get("http://" + p.address)
 		if err != nil {
 			statuses <- 0
 			return
 		}
-		answer.Body.Close()
-		statuses <- answer.StatusCode
+		resp.Body.Close()
+		statuses <- resp.StatusCode
 	}
 	go ask()
 	wait(t, asked, "the first was not served")
@@ -289,16 +293,18 @@ func TestOverflow(t *testing.T) {
 	}
 }
 
-// TestDrain: no request meets a closed connection.
+// No request hits a closed connection.
 func TestDrain(t *testing.T) {
 	inBoth(t, func(t *testing.T, http2 bool, app lb.AppProtocol) {
-		p := start(t, app, nil, serve(t, !http2, func(w http.ResponseWriter, _ *http.Request) { io.WriteString(w, "hello") }))
+		p := start(t, app, nil, serve(t, !http2, func(w http.ResponseWriter, _ *http.Request) {
+			io.WriteString(w, "hello")
+		}))
 		c := p.client(http2)
 		p.do(c, "GET", "/", nil)
 		close(p.drain)
-		answer, body := p.do(c, "GET", "/", nil)
-		if answer.StatusCode != 200 || body != "hello" || !http2 && !answer.Close {
-			t.Errorf("%s %s, close: %v", answer.Status, body, answer.Close)
+		resp, body := p.do(c, "GET", "/", nil)
+		if resp.StatusCode != 200 || body != "hello" || !http2 && !resp.Close {
+			t.Errorf("%s %s, close: %v", resp.Status, body, resp.Close)
 		}
 	})
 }

@@ -41,7 +41,7 @@ func options(h http.Header, name string) func(func(string) bool) {
 	}
 }
 
-func has(h http.Header, name, option string) bool {
+func hasOption(h http.Header, name, option string) bool {
 	for o := range options(h, name) {
 		if o == option {
 			return true
@@ -57,7 +57,7 @@ func (c *call) request(ctx context.Context, e *balance.Endpoint) *http.Request {
 	if _, ok := header["User-Agent"]; !ok {
 		header["User-Agent"] = nil // The transport would add its own.
 	}
-	if has(in.Header, "Te", "trailers") {
+	if hasOption(in.Header, "Te", "trailers") {
 		header["Te"] = []string{"trailers"}
 		if !c.http2 {
 			header["Connection"] = []string{"TE"} // RFC 9110, 10.1.4
@@ -99,22 +99,22 @@ func target(in *http.Request, address string) *url.URL {
 	}
 }
 
-// answerFields sets the client's response headers.
-func (c *call) answerFields(answer *http.Response) {
+// setResponseHeaders sets the client's response headers.
+func (c *call) setResponseHeaders(resp *http.Response) {
 	to := c.w.Header()
-	for name, values := range endToEnd(answer.Header) {
+	for name, values := range endToEnd(resp.Header) {
 		to[name] = values
 	}
 	if _, ok := to["Content-Type"]; !ok {
 		to["Content-Type"] = nil // net/http would guess one.
 	}
-	for name := range answer.Trailer {
+	for name := range resp.Trailer {
 		to.Add("Trailer", name)
 		if c.r.ProtoMajor == 1 {
 			delete(to, "Content-Length")
 		}
 	}
-	if leaving(c.env, c.client) || c.r.ProtoMajor == 1 && !c.body.ended() {
+	if shouldClose(c.env, c.client) || c.r.ProtoMajor == 1 && !c.body.ended() {
 		to.Set("Connection", "close")
 	}
 }

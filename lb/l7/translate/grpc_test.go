@@ -29,10 +29,13 @@ func TestUnavailableIsRetriedOnlyOnRequest(t *testing.T) {
 					w.Header().Set(exchange.PushbackHeader, tc.pushback)
 				}
 			}
-			p := start(t, lb.AppHTTP2, func(s *setup) { s.options.RetryUnavailable = tc.optIn }, serve(t, true, h), serve(t, true, h), serve(t, true, h))
+			p := start(t, lb.AppHTTP2, func(s *setup) { s.options.RetryUnavailable = tc.optIn }, serve(t, true, h),
+				serve(t, true, h), serve(t, true, h))
 			began := time.Now()
-			response, _ := p.do(p.client(http2), "POST", "/s/m", strings.NewReader("m"), "Content-Type", "application/grpc")
-			if n, took := executions.Load(), time.Since(began); n != tc.executions || took < tc.atLeast || response.Header.Get("Grpc-Status") != "14" {
+			response, _ := p.do(p.client(http2), "POST", "/s/m", strings.NewReader("m"), "Content-Type",
+				"application/grpc")
+			if n, took := executions.Load(), time.Since(began); n != tc.executions || took < tc.atLeast ||
+				response.Header.Get("Grpc-Status") != "14" {
 				t.Errorf("%+v: %d executions in %v, %v", tc, n, took, response.Header)
 			}
 		}
@@ -41,10 +44,11 @@ func TestUnavailableIsRetriedOnlyOnRequest(t *testing.T) {
 
 // One connection carries many open streams, and survives their cancellation.
 func TestManyStreamsAndCancellations(t *testing.T) {
-	p := start(t, lb.AppHTTP1, func(s *setup) { s.limits.Streams = 0 }, serve(t, false, func(w http.ResponseWriter, r *http.Request) {
-		http.NewResponseController(w).Flush()
-		<-r.Context().Done()
-	}))
+	p := start(t, lb.AppHTTP1, func(s *setup) { s.limits.Streams = 0 },
+		serve(t, false, func(w http.ResponseWriter, r *http.Request) {
+			http.NewResponseController(w).Flush()
+			<-r.Context().Done()
+		}))
 	c := p.client(true)
 	var dials atomic.Int32
 	c.Transport.(*http.Transport).DialContext = func(ctx context.Context, network, address string) (net.Conn, error) {

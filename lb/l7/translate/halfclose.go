@@ -22,15 +22,15 @@ const (
 	probeWait = 250 * time.Millisecond
 )
 
-// presence distinguishes an HTTP/1 client that has left from one that has
+// halfCloseState distinguishes an HTTP/1 client that has left from one that has
 // half-closed and awaits its responses. Both send a FIN, at which net/http
 // cancels the request, and HTTP/2 cannot pass a FIN on. Only a closed socket
 // answers data with a reset, so the first byte of the response, always "H", is
 // sent ahead as a probe.
-type presence struct {
-	ctx   context.Context // ends when the client has left
-	leave context.CancelFunc
-	fin   atomic.Bool
+type halfCloseState struct {
+	ctx    context.Context // ends when the client has left
+	cancel context.CancelFunc
+	fin    atomic.Bool
 
 	mu       sync.Mutex // held while writing
 	atStatus bool       // the next write begins a status line
@@ -40,13 +40,13 @@ type presence struct {
 
 // expectStatus notes that the next write begins a status line.
 func (c *conn) expectStatus() {
-	c.presence.mu.Lock()
-	defer c.presence.mu.Unlock()
-	c.presence.atStatus = true
+	c.halfClose.mu.Lock()
+	defer c.halfClose.mu.Unlock()
+	c.halfClose.atStatus = true
 }
 
 func (c *conn) Write(b []byte) (int, error) {
-	p := &c.presence
+	p := &c.halfClose
 	p.mu.Lock()
 	defer p.mu.Unlock()
 	if len(b) == 0 {
@@ -60,7 +60,7 @@ func (c *conn) Write(b []byte) (int, error) {
 	n, err := c.Conn.Write(b[sent:])
 	p.probed = p.fin.Load()
 	if err != nil {
-		p.leave()
+		p.cancel()
 	}
 	return sent + n, err
 }
@@ -70,18 +70,18 @@ func (c *conn) readFailed(err error) {
 	switch {
 	case errors.Is(err, os.ErrDeadlineExceeded):
 	case err != io.EOF:
-		c.presence.leave()
-	case !c.presence.fin.Swap(true):
+		c.halfClose.cancel()
+	case !c.halfClose.fin.Swap(true):
 		go c.watchHalfClosed()
 	}
 }
 
 func (c *conn) watchHalfClosed() {
-	defer c.presence.leave()
+	defer c.halfClose.cancel()
 	began := time.Now()
 	for wait := probeDelay; ; wait = min(2*wait, time.Second) {
 		select {
-		case <-c.presence.ctx.Done():
+		case <-c.halfClose.ctx.Done():
 			return
 		case <-time.After(wait):
 		}
@@ -93,7 +93,7 @@ func (c *conn) watchHalfClosed() {
 
 // probe reports whether anything has been sent since the FIN.
 func (c *conn) probe() bool {
-	p := &c.presence
+	p := &c.halfClose
 	p.mu.Lock()
 	defer p.mu.Unlock()
 	if !p.probed && p.atStatus {

@@ -22,8 +22,8 @@ import (
 	"causeway/lb/l7/state"
 )
 
-// patience is how long tests wait for what has to happen.
-const patience = 20 * time.Second
+// testTimeout limits the wait for an expected event.
+const testTimeout = 20 * time.Second
 
 var web = lb.PortKey{Service: lb.Name{Namespace: "shop", Name: "web"}, Port: "80", Protocol: lb.TCP, Family: lb.IPv4}
 
@@ -44,13 +44,13 @@ type proxy struct {
 func (p *proxy) Begin(*balance.Port, exchange.Protocol) {}
 func (p *proxy) End(r *exchange.Record)                 { p.ended <- *r }
 
-// record of the next request that has ended.
+// record returns the record of the next finished request.
 func (p *proxy) record() exchange.Record {
 	p.Helper()
 	select {
 	case r := <-p.ended:
 		return r
-	case <-time.After(patience):
+	case <-time.After(testTimeout):
 		p.Fatal("no request has ended")
 		panic("")
 	}
@@ -61,7 +61,7 @@ type setup struct {
 	limits  exchange.Limits
 }
 
-// start serves clients with backends that speak what app says.
+// start starts a proxy whose backends speak app.
 func start(t *testing.T, app lb.AppProtocol, change func(*setup), backends ...string) *proxy {
 	t.Helper()
 	s := setup{lb.DefaultL7Options(), exchange.DefaultLimits()}
@@ -72,7 +72,9 @@ func start(t *testing.T, app lb.AppProtocol, change func(*setup), backends ...st
 	updates := []state.Update{{Reset: true}, {Route: &lb.Route{Port: web, Number: 80, App: app, Options: s.options}}}
 	for _, b := range backends {
 		a := netip.MustParseAddrPort(b)
-		updates = append(updates, state.Update{Target: &lb.Target{TargetKey: lb.TargetKey{Port: web, Address: a.Addr(), Number: a.Port()}, Cluster: "east"}})
+		updates = append(updates, state.Update{Target: &lb.Target{
+			TargetKey: lb.TargetKey{Port: web, Address: a.Addr(), Number: a.Port()}, Cluster: "east",
+		}})
 	}
 	p.table.Apply(append(updates, state.Update{Synced: true}))
 	p.env = &exchange.Env{
@@ -100,7 +102,8 @@ func start(t *testing.T, app lb.AppProtocol, change func(*setup), backends ...st
 			p.mu.Unlock()
 			serving.Go(func() {
 				client := &exchange.Client{Conn: conn, Port: p.table.Ports()[0], Pod: pod,
-					Frontend: netip.MustParseAddrPort(p.address), Address: netip.MustParseAddrPort(conn.RemoteAddr().String())}
+					Frontend: netip.MustParseAddrPort(p.address),
+					Address:  netip.MustParseAddrPort(conn.RemoteAddr().String())}
 				for Serve(ctx, p.env, client) { // It is idle.
 				}
 			})
@@ -119,29 +122,29 @@ func listen(t *testing.T) net.Listener {
 	return l
 }
 
-// speaks is one version of HTTP.
-func speaks(http2 bool) *http.Protocols {
+// onlyProtocol returns protocols with only one HTTP version.
+func onlyProtocol(http2 bool) *http.Protocols {
 	p := new(http.Protocols)
 	p.SetHTTP1(!http2)
 	p.SetUnencryptedHTTP2(http2)
 	return p
 }
 
-// serve starts a backend that speaks one version of HTTP alone.
+// serve starts a backend that speaks only one HTTP version.
 func serve(t *testing.T, http2 bool, h http.HandlerFunc) string {
 	t.Helper()
 	l := listen(t)
-	s := &http.Server{Handler: h, Protocols: speaks(http2), DisableGeneralOptionsHandler: true}
+	s := &http.Server{Handler: h, Protocols: onlyProtocol(http2), DisableGeneralOptionsHandler: true}
 	go s.Serve(l)
 	t.Cleanup(func() { s.Close() })
 	return l.Addr().String()
 }
 
-// client of one version of HTTP.
+// client returns a client of one HTTP version.
 func (p *proxy) client(http2 bool) *http.Client {
-	t := &http.Transport{Protocols: speaks(http2), DisableCompression: true, ExpectContinueTimeout: patience}
+	t := &http.Transport{Protocols: onlyProtocol(http2), DisableCompression: true, ExpectContinueTimeout: testTimeout}
 	p.Cleanup(t.CloseIdleConnections)
-	return &http.Client{Transport: t, Timeout: patience}
+	return &http.Client{Transport: t, Timeout: testTimeout}
 }
 
 func (p *proxy) do(c *http.Client, method, path string, body io.Reader, fields ...string) (*http.Response, string) {
@@ -153,34 +156,35 @@ func (p *proxy) do(c *http.Client, method, path string, body io.Reader, fields .
 	for pair := range slices.Chunk(fields, 2) {
 		r.Header.Add(pair[0], pair[1])
 	}
-	answer, err := c.Do(r)
+	resp, err := c.Do(r)
 	if err != nil {
 		p.Fatal(err)
 	}
-	defer answer.Body.Close()
-	all, err := io.ReadAll(answer.Body)
+	defer resp.Body.Close()
+	all, err := io.ReadAll(resp.Body)
 	if err != nil {
 		p.Fatal(err)
 	}
-	return answer, string(all)
+	return resp, string(all)
 }
 
-// say sends what no library would, and returns the connection to read from.
-func (p *proxy) say(lines ...string) (*net.TCPConn, *bufio.Reader) {
+// sendRaw sends raw lines, and returns the connection to read from.
+func (p *proxy) sendRaw(lines ...string) (*net.TCPConn, *bufio.Reader) {
 	p.Helper()
 	c, err := net.Dial("tcp", p.address)
 	if err != nil {
 		p.Fatal(err)
 	}
 	p.Cleanup(func() { c.Close() })
-	c.SetDeadline(time.Now().Add(patience))
+	c.SetDeadline(time.Now().Add(testTimeout))
 	if _, err := io.WriteString(c, strings.Join(lines, "\r\n")); err != nil {
 		p.Fatal(err)
 	}
 	return c.(*net.TCPConn), bufio.NewReader(c)
 }
 
-// pairs are what the engine is for: a client of one version, and a backend of the other.
+// pairs lists the combinations of a client of one HTTP version and a backend of
+// the other.
 var pairs = []struct {
 	name   string
 	client bool // speaks HTTP/2

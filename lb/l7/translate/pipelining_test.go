@@ -46,7 +46,7 @@ func TestPipeliningAtEverySplit(t *testing.T) {
 	rest := "POST /b HTTP/1.1\r\nHost: a\r\nContent-Length: 2\r\n\r\nhi" + getRequest("/slow") + getRequest("/c")
 	conns, readers := make([]*net.TCPConn, len(rest)+1), make([]*bufio.Reader, len(rest)+1)
 	for i := range conns {
-		conns[i], readers[i] = p.say(getRequest("/a") + rest[:i])
+		conns[i], readers[i] = p.sendRaw(getRequest("/a") + rest[:i])
 		expectBodies(t, readers[i], "/a")
 	}
 	time.Sleep(3 * exchange.Pause) // The pause is the input under test.
@@ -63,7 +63,7 @@ func TestPipeliningAtEverySplit(t *testing.T) {
 func TestHalfClosedClientGetsItsResponses(t *testing.T) {
 	p := start(t, lb.AppHTTP2, nil, serve(t, true, slowEcho))
 	for _, paths := range [][]string{{"/a"}, {"/slow"}, {"/a", "/slow", "/b"}} {
-		c, r := p.say()
+		c, r := p.sendRaw()
 		for _, path := range paths {
 			io.WriteString(c, getRequest(path))
 		}
@@ -77,7 +77,7 @@ func TestHalfClosedClientGetsItsResponses(t *testing.T) {
 
 func TestTruncatedBodyIsNotTheBackendsFailure(t *testing.T) {
 	p := start(t, lb.AppHTTP2, nil, serve(t, true, slowEcho))
-	c, _ := p.say("PUT / HTTP/1.1", "Host: a", "Content-Length: 5", "", "he")
+	c, _ := p.sendRaw("PUT / HTTP/1.1", "Host: a", "Content-Length: 5", "", "he")
 	c.CloseWrite()
 	if r := p.record(); r.Local != "client gone" || r.Retries != 0 {
 		t.Errorf("%+v", r)

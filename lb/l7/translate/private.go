@@ -51,7 +51,7 @@ func (p *pool) End() {
 func (c *conn) releasePin(client *exchange.Client) {
 	switch pin := c.pin.Load(); {
 	case pin == nil:
-	case c.resting:
+	case c.parked:
 		client.Idle = pin
 	default:
 		pin.End()

@@ -9,30 +9,30 @@ import (
 	"causeway/lb/l7/exchange"
 )
 
-// mostRefusals is the number of refusals that are retried. Further ones reach
+// maxRefusals is the number of refusals that are retried. Further ones reach
 // the client.
-const mostRefusals = 5
+const maxRefusals = 5
 
-// mayRepeat reports whether a request without a response may be retried. A
+// mayRetry reports whether a request without a response may be retried. A
 // request that no backend has seen adds no load, so it needs no budget.
-func (c *call) mayRepeat(why *failure, unseen bool) bool {
+func (c *call) mayRetry(why *failure, notProcessed bool) bool {
 	switch {
-	case why == clientGone || why == bodyTooLate || !c.body.repeatable():
+	case why == clientGone || why == bodyTimedOut || !c.body.replayable():
 		return false
 	case why == refused:
 		c.refusals++
-		return c.refusals <= mostRefusals
-	case unseen:
+		return c.refusals <= maxRefusals
+	case notProcessed:
 		return true
 	}
 	return c.idempotent() && c.retry()
 }
 
 func (c *call) retry() bool {
-	if !c.record.Port.Retry(c.again + 1) {
+	if !c.record.Port.Retry(c.retries + 1) {
 		return false
 	}
-	c.again++
+	c.retries++
 	return true
 }
 
@@ -60,23 +60,23 @@ func (c *call) idempotent() bool {
 }
 
 // unavailable reports whether a response means that the backend cannot serve now.
-func unavailable(answer *http.Response) bool {
-	switch answer.StatusCode {
+func unavailable(resp *http.Response) bool {
+	switch resp.StatusCode {
 	case http.StatusBadGateway, http.StatusServiceUnavailable, http.StatusGatewayTimeout:
 		return true
 	}
-	return answer.Header.Get("Grpc-Status") == "14"
+	return resp.Header.Get("Grpc-Status") == "14"
 }
 
-// hasBetter reports whether to retry on another backend instead of forwarding
-// such a response. A gRPC call may have had effects despite UNAVAILABLE, so its
-// retry is opt-in.
-func (c *call) hasBetter(ctx context.Context, e *balance.Endpoint, answer *http.Response) bool {
+// shouldRetryResponse reports whether to retry on another backend instead of
+// forwarding such a response. A gRPC call may have had effects despite
+// UNAVAILABLE, so its retry is opt-in.
+func (c *call) shouldRetryResponse(ctx context.Context, e *balance.Endpoint, resp *http.Response) bool {
 	optedIn := c.record.Port.Route().Options.RetryUnavailable &&
-		isGRPC(c.r.Header.Get("Content-Type")) && answer.Header.Get("Grpc-Status") == "14"
+		isGRPC(c.r.Header.Get("Content-Type")) && resp.Header.Get("Grpc-Status") == "14"
 	deadline, _ := ctx.Deadline()
-	delay, allowed := exchange.Pushback(answer.Header.Values(exchange.PushbackHeader), deadline)
-	if !allowed || c.pin != nil || !c.body.repeatable() || !c.idempotent() && !optedIn {
+	delay, allowed := exchange.Pushback(resp.Header.Values(exchange.PushbackHeader), deadline)
+	if !allowed || c.pin != nil || !c.body.replayable() || !c.idempotent() && !optedIn {
 		return false
 	}
 	before := c.query.Tried

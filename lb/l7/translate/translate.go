@@ -35,10 +35,10 @@ func Serve(ctx context.Context, env *exchange.Env, client *exchange.Client) (idl
 	conn := &conn{Conn: client.Conn, read: client.Read, headTimeout: env.Limits.HeaderTimeout}
 	conn.idle.Store(len(client.Read) == 0)
 	client.Read = nil
-	conn.presence.ctx, conn.presence.leave = context.WithCancel(ctx)
+	conn.halfClose.ctx, conn.halfClose.cancel = context.WithCancel(ctx)
 	conn.pin.Store(client.Pin())
 	defer conn.releasePin(client)
-	defer context.AfterFunc(ctx, conn.cut)()
+	defer context.AfterFunc(ctx, conn.interrupt)()
 
 	var calls sync.WaitGroup
 	defer calls.Wait()           // HTTP/2 handlers may briefly outlive their connection.
@@ -91,11 +91,11 @@ func Serve(ctx context.Context, env *exchange.Env, client *exchange.Client) (idl
 		}
 	}()
 	_ = server.Serve(only)
-	return conn.resting
+	return conn.parked
 }
 
-// leaving reports whether the connection should close after the next response.
-func leaving(env *exchange.Env, client *exchange.Client) bool {
+// shouldClose reports whether the connection should close after the next response.
+func shouldClose(env *exchange.Env, client *exchange.Client) bool {
 	select {
 	case <-env.Draining:
 		return true

@@ -23,10 +23,10 @@ const (
 	// continueWait is how long a body waits for 100 Continue, which not all
 	// backends send.
 	continueWait = time.Second
-	// answerBuffer is the HTTP/2 receive window per response, in bytes. A slow
+	// responseWindow is the HTTP/2 receive window per response, in bytes. A slow
 	// client makes the proxy buffer that much, and a distant backend can send
 	// that much per RTT.
-	answerBuffer = 256 << 10
+	responseWindow = 256 << 10
 	// pingTimeout gives a backend that is merely busy time to answer a PING.
 	pingTimeout = 30 * time.Second
 	// grpcPingInterval exceeds the 5 minutes that gRPC servers demand between PINGs
@@ -47,11 +47,11 @@ type pool struct {
 	mu      sync.Mutex
 	conns   []*backend
 	open    int               // conns, plus those being dialed
-	making  map[connKind]bool // an HTTP/2 connection is being opened
+	dialing map[connKind]bool // an HTTP/2 connection is being opened
 	waiting int               // requests waiting for a connection
 
 	// freed is closed when a connection may have become free. Its lock is the innermost.
-	freeing sync.Mutex
+	freedMu sync.Mutex
 	freed   chan struct{}
 }
 
@@ -69,7 +69,7 @@ type backend struct {
 	idle *time.Timer // closes it
 }
 
-func newPool() any { return &pool{making: map[connKind]bool{}, freed: make(chan struct{})} }
+func newPool() any { return &pool{dialing: map[connKind]bool{}, freed: make(chan struct{})} }
 
 func poolOf(e *balance.Endpoint) *pool {
 	return e.Keep(balance.KeepTranslated, newPool).(*pool)
@@ -89,12 +89,12 @@ func (p *pool) take(
 	defer p.mu.Unlock()
 	for {
 		freed := p.nextFreed()
-		if b := p.free(kind); b != nil {
+		if b := p.reserve(kind); b != nil {
 			return b, nil
 		}
-		made := kind.protocol != exchange.HTTP1 && p.making[kind]
+		dialing := kind.protocol != exchange.HTTP1 && p.dialing[kind]
 		switch {
-		case made: // Wait for it: it will have many slots.
+		case dialing: // Wait for it: it will have many slots.
 		case limit <= 0 || p.open < limit || p.evict(kind):
 			return p.add(ctx, env, e, pod, kind)
 		case !waits && p.waiting >= options.MaxPending:
@@ -116,9 +116,9 @@ func (p *pool) take(
 	}
 }
 
-// free reserves a slot on an existing connection. It prefers the newest, so
+// reserve reserves a slot on an existing connection. It prefers the newest, so
 // that surplus connections expire. p.mu is held.
-func (p *pool) free(kind connKind) *backend {
+func (p *pool) reserve(kind connKind) *backend {
 	for i, b := range slices.Backward(p.conns) {
 		if p.private {
 			b = p.conns[len(p.conns)-1-i] // The oldest has the login.
@@ -159,13 +159,13 @@ func (p *pool) add(
 	http2 := kind.protocol != exchange.HTTP1
 	p.open++
 	if http2 {
-		p.making[kind] = true
+		p.dialing[kind] = true
 	}
 	p.mu.Unlock()
 	b, err := p.dial(ctx, env, e, pod, kind)
 	p.mu.Lock()
 	if http2 {
-		delete(p.making, kind)
+		delete(p.dialing, kind)
 	}
 	defer p.signal()
 	if err != nil {
@@ -188,7 +188,7 @@ func (p *pool) dial(
 		silence = grpcPingInterval
 	}
 	if http2 {
-		socket = newGreeter(socket)
+		socket = newPrefaceConn(socket)
 	}
 	transport := &http.Transport{
 		DialContext:            func(context.Context, string, string) (net.Conn, error) { return socket, nil },
@@ -197,7 +197,7 @@ func (p *pool) dial(
 		MaxResponseHeaderBytes: int64(env.Limits.AnswerHeaderBytes),
 		ExpectContinueTimeout:  continueWait,
 		HTTP2: &http.HTTP2Config{
-			SendPingTimeout: silence, PingTimeout: pingTimeout, MaxReceiveBufferPerStream: answerBuffer,
+			SendPingTimeout: silence, PingTimeout: pingTimeout, MaxReceiveBufferPerStream: responseWindow,
 		},
 	}
 	transport.Protocols.SetHTTP1(!http2)
@@ -208,7 +208,7 @@ func (p *pool) dial(
 		return nil, exchange.GreetingError(err, kind.tls)
 	}
 	err = conn.Reserve()
-	if g, ok := socket.(*greeter); ok && err == nil {
+	if g, ok := socket.(*prefaceConn); ok && err == nil {
 		err = g.wait(ctx, env.Limits.UpstreamGreeting)
 	}
 	if err != nil {
@@ -225,15 +225,15 @@ func (p *pool) dial(
 	})
 	conn.SetStateHook(func(*http.ClientConn) {
 		if conn.InFlight() == 0 {
-			b.idle.Reset(p.keptFor(b, env, e))
+			b.idle.Reset(p.idleTimeout(b, env, e))
 		}
 		p.signal()
 	})
 	return b, nil
 }
 
-// keptFor returns the connection's idle timeout.
-func (p *pool) keptFor(b *backend, env *exchange.Env, e *balance.Endpoint) time.Duration {
+// idleTimeout returns the connection's idle timeout.
+func (p *pool) idleTimeout(b *backend, env *exchange.Env, e *balance.Endpoint) time.Duration {
 	select {
 	case <-e.Removed():
 		return 0
@@ -254,14 +254,14 @@ func (p *pool) keptFor(b *backend, env *exchange.Env, e *balance.Endpoint) time.
 
 // nextFreed returns the channel that the next signal closes.
 func (p *pool) nextFreed() <-chan struct{} {
-	p.freeing.Lock()
-	defer p.freeing.Unlock()
+	p.freedMu.Lock()
+	defer p.freedMu.Unlock()
 	return p.freed
 }
 
 func (p *pool) signal() {
-	p.freeing.Lock()
-	defer p.freeing.Unlock()
+	p.freedMu.Lock()
+	defer p.freedMu.Unlock()
 	close(p.freed)
 	p.freed = make(chan struct{})
 }

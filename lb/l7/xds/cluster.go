@@ -92,10 +92,11 @@ func protocols(app lb.AppProtocol) *upstream.HttpProtocolOptions {
 					Http2ProtocolOptions: &core.Http2ProtocolOptions{},
 				}}}}
 	}
-	return &upstream.HttpProtocolOptions{UpstreamProtocolOptions: &upstream.HttpProtocolOptions_UseDownstreamProtocolConfig{
-		UseDownstreamProtocolConfig: &upstream.HttpProtocolOptions_UseDownstreamHttpConfig{
-			Http2ProtocolOptions: &core.Http2ProtocolOptions{},
-		}}}
+	return &upstream.HttpProtocolOptions{
+		UpstreamProtocolOptions: &upstream.HttpProtocolOptions_UseDownstreamProtocolConfig{
+			UseDownstreamProtocolConfig: &upstream.HttpProtocolOptions_UseDownstreamHttpConfig{
+				Http2ProtocolOptions: &core.Http2ProtocolOptions{},
+			}}}
 }
 
 // breakers allows at least one pending request. Envoy also queues the request

@@ -25,7 +25,7 @@ import (
 	"causeway/testbed/bubble"
 )
 
-// envoy speaks state of the world as Envoy does.
+// envoy is a state-of-the-world xDS client that behaves like Envoy.
 type envoy struct {
 	t      testing.TB
 	stream discovery.AggregatedDiscoveryService_StreamAggregatedResourcesClient
@@ -40,7 +40,7 @@ func (e envoy) ask(kind string, last *discovery.DiscoveryResponse, names ...stri
 	}
 }
 
-// get waits for the next answer, which must be of that kind and have those resources.
+// get waits for the next response, and checks its type and resources.
 func (e envoy) get(kind string, names ...string) *discovery.DiscoveryResponse {
 	e.t.Helper()
 	r, err := e.stream.Recv()
@@ -65,15 +65,17 @@ func (e envoy) get(kind string, names ...string) *discovery.DiscoveryResponse {
 	return r
 }
 
-// TestWarmingClustersGetTheirEndpoints: Envoy asks for the endpoints of a cluster that has
-// changed, though it has them, and does not use the cluster before.
+// Envoy requests the endpoints of a changed cluster even though it has them,
+// and does not use the cluster until they arrive.
 func TestWarmingClustersGetTheirEndpoints(t *testing.T) {
 	m := newMesh(t)
 	east, west := startBackend(t, "east"), startBackend(t, "west")
 	m.set(lb.DefaultL7Options(), east)
-	ctx, cancel := context.WithTimeout(t.Context(), patience)
+	ctx, cancel := context.WithTimeout(t.Context(), testTimeout)
 	defer cancel()
-	stream, err := m.dial(&tls.Config{RootCAs: m.roots, Certificates: []tls.Certificate{m.leaf}}).StreamAggregatedResources(ctx)
+	stream, err := m.dial(&tls.Config{
+		RootCAs: m.roots, Certificates: []tls.Certificate{m.leaf},
+	}).StreamAggregatedResources(ctx)
 	if err != nil {
 		t.Fatal(err)
 	}
@@ -90,33 +92,38 @@ func TestWarmingClustersGetTheirEndpoints(t *testing.T) {
 	m.set(o, east)
 	clusters = e.get(resource.ClusterType, name)
 	e.ask(resource.ClusterType, clusters)
-	e.ask(resource.EndpointType, endpoints, name) // It warms.
+	e.ask(resource.EndpointType, endpoints, name) // The cluster is warming.
 	before := endpoints
 	endpoints = e.get(resource.EndpointType, name)
 
-	// The same, while other endpoints are on their way.
+	// The same, with another endpoint update in flight.
 	e.ask(resource.EndpointType, before, name)
 	e.ask(resource.EndpointType, endpoints, name)
 	endpoints = e.get(resource.EndpointType, name)
 	e.ask(resource.EndpointType, endpoints, name)
 
-	// What is acknowledged is not sent again: the next answer is that to the next change.
+	// Acknowledged resources are not resent: the next response is for the next
+	// change.
 	m.set(o, east, west)
 	if next := e.get(resource.EndpointType, name); next.GetVersionInfo() == endpoints.GetVersionInfo() {
 		t.Error("endpoints were sent again that nobody has asked for")
 	}
 }
 
-// TestEnvoyMayPing: a client that asks every 30 s whether the connection is alive, as
-// Envoy's documentation proposes, keeps it.
+// A client that sends a keepalive PING every 30 s, as Envoy's documentation
+// suggests, keeps its connection.
 func TestEnvoyMayPing(t *testing.T) {
 	bubble.Test(t, func(t *testing.T) {
 		listener := bufconn.Listen(1 << 20)
 		m := newMeshAt(t, listener)
 		m.set(lb.DefaultL7Options())
 		conn, err := grpc.NewClient("passthrough:///127.0.0.1",
-			grpc.WithContextDialer(func(ctx context.Context, _ string) (net.Conn, error) { return listener.DialContext(ctx) }),
-			grpc.WithTransportCredentials(credentials.NewTLS(&tls.Config{RootCAs: m.roots, Certificates: []tls.Certificate{m.leaf}, ServerName: "127.0.0.1"})),
+			grpc.WithContextDialer(func(ctx context.Context, _ string) (net.Conn, error) {
+				return listener.DialContext(ctx)
+			}),
+			grpc.WithTransportCredentials(credentials.NewTLS(&tls.Config{
+				RootCAs: m.roots, Certificates: []tls.Certificate{m.leaf}, ServerName: "127.0.0.1",
+			})),
 			grpc.WithKeepaliveParams(keepalive.ClientParameters{Time: 30 * time.Second, Timeout: 5 * time.Second}))
 		if err != nil {
 			t.Fatal(err)
@@ -129,7 +136,7 @@ func TestEnvoyMayPing(t *testing.T) {
 		e := envoy{t, stream}
 		e.ask(resource.ClusterType, nil)
 		e.ask(resource.ClusterType, e.get(resource.ClusterType, shopPort.String()))
-		time.Sleep(time.Hour) // of the bubble
+		time.Sleep(time.Hour) // fake time
 		o := lb.DefaultL7Options()
 		o.Algorithm = lb.Random
 		m.set(o)
@@ -137,7 +144,7 @@ func TestEnvoyMayPing(t *testing.T) {
 	})
 }
 
-// TestHealthChecksNameAHost that servers take: net/http refuses what is none.
+// net/http rejects an invalid Host header.
 func TestHealthChecksNameAHost(t *testing.T) {
 	backend := httptest.NewServer(http.HandlerFunc(func(http.ResponseWriter, *http.Request) {}))
 	defer backend.Close()
@@ -161,10 +168,10 @@ func TestHealthChecksNameAHost(t *testing.T) {
 	}
 }
 
-// TestPlain500sEjectNobody, as at the nodes' proxies.
+// This matches the node proxy.
 func TestPlain500sEjectNobody(t *testing.T) {
 	o := clusterOf(&lb.Route{Port: shopPort, Options: lb.DefaultL7Options()}).GetOutlierDetection()
-	if enforced := o.GetEnforcingConsecutive_5Xx(); enforced == nil || enforced.GetValue() != 0 { // 100 if it is not said
+	if enforced := o.GetEnforcingConsecutive_5Xx(); enforced == nil || enforced.GetValue() != 0 { // the default is 100
 		t.Errorf("got %v", o)
 	}
 	if o.GetConsecutiveGatewayFailure().GetValue() != 5 || o.GetEnforcingConsecutiveGatewayFailure().GetValue() != 100 {
@@ -172,7 +179,7 @@ func TestPlain500sEjectNobody(t *testing.T) {
 	}
 }
 
-// TestQuietStreams: what a Service says of them holds for Envoy, which has a bound of its own otherwise.
+// The Service's idle timeout overrides Envoy's default.
 func TestQuietStreams(t *testing.T) {
 	for _, idle := range []time.Duration{0, time.Hour} {
 		o := lb.DefaultL7Options()
@@ -184,13 +191,14 @@ func TestQuietStreams(t *testing.T) {
 	}
 }
 
-// TestEnvoySpeaksWhatBackendsDo, whatever its own clients speak.
+// The upstream protocol does not depend on that of Envoy's clients.
 func TestEnvoySpeaksWhatBackendsDo(t *testing.T) {
 	for app, want := range map[lb.AppProtocol]string{
 		lb.AppUnknown: "as the client", lb.AppHTTP: "as the client", lb.AppHTTP1: "HTTP/1", lb.AppHTTP2: "HTTP/2",
 	} {
 		options := new(upstream.HttpProtocolOptions)
-		if err := clusterOf(&lb.Route{Port: shopPort, App: app}).GetTypedExtensionProtocolOptions()["envoy.extensions.upstreams.http.v3.HttpProtocolOptions"].UnmarshalTo(options); err != nil {
+		all := clusterOf(&lb.Route{Port: shopPort, App: app}).GetTypedExtensionProtocolOptions()
+		if err := all["envoy.extensions.upstreams.http.v3.HttpProtocolOptions"].UnmarshalTo(options); err != nil {
 			t.Fatal(err)
 		}
 		got := "nothing"

@@ -11,7 +11,9 @@ import (
 )
 
 func TestEnvoyChecksThePortThatServesTheCheck(t *testing.T) {
-	for kind, want := range map[lb.HealthKind][2]uint32{lb.HealthHTTP: {0, 8080}, lb.HealthGRPC: {9000, 0}, lb.HealthTCP: {}} {
+	for kind, want := range map[lb.HealthKind][2]uint32{
+		lb.HealthHTTP: {0, 8080}, lb.HealthGRPC: {9000, 0}, lb.HealthTCP: {},
+	} {
 		rows := rowsOf(lb.L7Options{Health: lb.HealthCheck{Kind: kind}}, "east")
 		route, target := rows.Routes[0], rows.Targets[0]
 		rows.Routes[0].Port.Port, rows.Targets[0].Port.Port = "http", "http"
@@ -19,7 +21,8 @@ func TestEnvoyChecksThePortThatServesTheCheck(t *testing.T) {
 		rows.Routes, rows.Targets = append(rows.Routes, route), append(rows.Targets, target)
 		for i, r := range rows.Routes {
 			assignment := Resources(rows)[resource.EndpointType][r.Port.String()].(*endpoint.ClusterLoadAssignment)
-			if got := assignment.Endpoints[0].LbEndpoints[0].GetEndpoint().GetHealthCheckConfig().GetPortValue(); got != want[i] {
+			got := assignment.Endpoints[0].LbEndpoints[0].GetEndpoint().GetHealthCheckConfig().GetPortValue()
+			if got != want[i] {
 				t.Errorf("%s check of %s goes to port %d, want %d", kind, r.Port, got, want[i])
 			}
 		}
@@ -29,7 +32,8 @@ func TestEnvoyChecksThePortThatServesTheCheck(t *testing.T) {
 func TestClientsRetryUnavailableOnlyIfAsked(t *testing.T) {
 	for _, asked := range []bool{false, true} {
 		route := routeOf(&lb.Route{Port: shopPort, Options: lb.L7Options{Retries: 2, RetryUnavailable: asked}})
-		if on := route.VirtualHosts[0].Routes[0].GetRoute().RetryPolicy.RetryOn; strings.Contains(on, "unavailable") != asked {
+		on := route.VirtualHosts[0].Routes[0].GetRoute().RetryPolicy.RetryOn
+		if strings.Contains(on, "unavailable") != asked {
 			t.Errorf("asked %v: retry_on is %q", asked, on)
 		}
 	}

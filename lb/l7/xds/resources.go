@@ -143,13 +143,14 @@ func endpointsOf(
 			Priority: uint32(l.priority), LoadBalancingWeight: wrapperspb.UInt32(uint32(l.weight)),
 		}
 		for _, t := range l.targets {
+			socket := &core.SocketAddress{
+				Address:       t.Address.String(),
+				PortSpecifier: &core.SocketAddress_PortValue{PortValue: uint32(t.Number)},
+			}
+			address := &core.Address{Address: &core.Address_SocketAddress{SocketAddress: socket}}
 			e := &endpoint.LbEndpoint{
-				HostIdentifier: &endpoint.LbEndpoint_Endpoint{Endpoint: &endpoint.Endpoint{Address: &core.Address{Address: &core.Address_SocketAddress{
-					SocketAddress: &core.SocketAddress{
-						Address:       t.Address.String(),
-						PortSpecifier: &core.SocketAddress_PortValue{PortValue: uint32(t.Number)},
-					}}}}},
-				HealthStatus: core.HealthStatus_HEALTHY,
+				HostIdentifier: &endpoint.LbEndpoint_Endpoint{Endpoint: &endpoint.Endpoint{Address: address}},
+				HealthStatus:   core.HealthStatus_HEALTHY,
 			}
 			if port, ok := checkAt[t.Address]; ok {
 				e.GetEndpoint().HealthCheckConfig = &endpoint.Endpoint_HealthCheckConfig{PortValue: uint32(port)}

@@ -35,12 +35,12 @@ func localities(rows *Rows, o lb.L7Options, targets []lb.Target) []locality {
 		byCluster[t.Cluster] = append(byCluster[t.Cluster], t)
 	}
 	var out []locality
-	for cluster, its := range byCluster {
-		slices.SortFunc(its, func(a, b lb.Target) int {
+	for cluster, owner := range byCluster {
+		slices.SortFunc(owner, func(a, b lb.Target) int {
 			return cmp.Or(a.Address.Compare(b.Address), cmp.Compare(a.Number, b.Number))
 		})
 		out = append(out, locality{
-			cluster: cluster, priority: rank(rows, o, cluster), weight: weight(o, cluster, its), targets: its,
+			cluster: cluster, priority: rank(rows, o, cluster), weight: weight(o, cluster, owner), targets: owner,
 		})
 	}
 	slices.SortFunc(out, func(a, b locality) int {
@@ -61,7 +61,7 @@ func rank(rows *Rows, o lb.L7Options, cluster string) int {
 	own := cluster == rows.Self
 	switch {
 	case len(o.Weights) > 0:
-		if named(o, cluster) > 0 {
+		if configuredWeight(o, cluster) > 0 {
 			return 0
 		}
 		return 1
@@ -73,14 +73,14 @@ func rank(rows *Rows, o lb.L7Options, cluster string) int {
 	case o.Affinity == lb.AffinityLocal && !own, o.Affinity == lb.AffinityRemote && own:
 		return 1
 	case o.Affinity == lb.AffinityNearest && !own:
-		return nearness(rows, cluster)
+		return rttRank(rows, cluster)
 	}
 	return 0
 }
 
-// nearness returns the number of nearer clusters, including the local one.
+// rttRank returns the number of nearer clusters, including the local one.
 // Clusters with an unknown RTT come last.
-func nearness(rows *Rows, cluster string) int {
+func rttRank(rows *Rows, cluster string) int {
 	rtt, known := rows.RTT[cluster]
 	if !known {
 		return len(rows.RTT) + 1
@@ -97,7 +97,7 @@ func nearness(rows *Rows, cluster string) int {
 // weight returns a cluster's weight within its rank: the configured weight, or
 // else its number of usable backends, which gives each backend an equal share.
 func weight(o lb.L7Options, cluster string, targets []lb.Target) int {
-	if w := named(o, cluster); w > 0 {
+	if w := configuredWeight(o, cluster); w > 0 {
 		return w
 	}
 	n := 0
@@ -109,7 +109,7 @@ func weight(o lb.L7Options, cluster string, targets []lb.Target) int {
 	return max(n, 1)
 }
 
-func named(o lb.L7Options, cluster string) int {
+func configuredWeight(o lb.L7Options, cluster string) int {
 	for _, w := range o.Weights {
 		if w.Cluster == cluster {
 			return w.Weight

@@ -14,7 +14,8 @@ import (
 	"causeway/lb"
 )
 
-// rowsOf returns the rows of a port with so many backends in each cluster, given as "east east west!"; ! is a quarantined one.
+// rowsOf returns the rows of a port with backends given by cluster, as in "east
+// east west!", where ! marks a quarantined one.
 func rowsOf(o lb.L7Options, backends string) Rows {
 	rows := Rows{
 		Self: "east", Routes: []lb.Route{{Port: shopPort, Number: 80, Options: o}},
@@ -37,7 +38,7 @@ func TestLocalities(t *testing.T) {
 		name     string
 		options  func(*lb.L7Options)
 		backends string
-		want     string // priority, cluster, weight, its backends that are well of all
+		want     string // priority, cluster, weight, healthy/all backends
 	}{
 		{"each backend the same", affinity(lb.AffinityNone), "east east west", "0 east 2 2/2, 0 west 1 1/1"},
 		{"quarantined ones count nothing", affinity(lb.AffinityNone), "east east! west", "0 east 1 1/2, 0 west 1 1/1"},
@@ -47,13 +48,15 @@ func TestLocalities(t *testing.T) {
 		{"remote", affinity(lb.AffinityRemote), "west east", "0 west 1 1/1, 1 east 1 1/1"},
 		{"nearest", affinity(lb.AffinityNearest), "south west east north", "0 east 1 1/1, 1 north 1 1/1, 2 west 1 1/1, 3 south 1 1/1"},
 		{"failover", func(o *lb.L7Options) { o.Failover = []string{"west", "gone", "east"} }, "north east west", "0 west 1 1/1, 1 east 1 1/1, 2 north 1 1/1"},
-		{"weights", weights(lb.ClusterWeight{Cluster: "east", Weight: 90}, lb.ClusterWeight{Cluster: "north"}, lb.ClusterWeight{Cluster: "west", Weight: 10}),
+		{"weights", weights(lb.ClusterWeight{Cluster: "east", Weight: 90}, lb.ClusterWeight{Cluster: "north"},
+			lb.ClusterWeight{Cluster: "west", Weight: 10}),
 			"east west west north south", "0 east 90 1/1, 0 west 10 2/2, 1 north 1 1/1, 1 south 1 1/1"},
 	} {
 		t.Run(test.name, func(t *testing.T) {
 			o := lb.DefaultL7Options()
 			test.options(&o)
-			assignment := Resources(rowsOf(o, test.backends))[resource.EndpointType][shopPort.String()].(*endpoint.ClusterLoadAssignment)
+			endpoints := Resources(rowsOf(o, test.backends))[resource.EndpointType]
+			assignment := endpoints[shopPort.String()].(*endpoint.ClusterLoadAssignment)
 			var got []string
 			for _, l := range assignment.GetEndpoints() {
 				well := 0
@@ -62,7 +65,8 @@ func TestLocalities(t *testing.T) {
 						well++
 					}
 				}
-				got = append(got, fmt.Sprintf("%d %s %d %d/%d", l.GetPriority(), l.GetLocality().GetZone(), l.GetLoadBalancingWeight().GetValue(), well, len(l.GetLbEndpoints())))
+				got = append(got, fmt.Sprintf("%d %s %d %d/%d", l.GetPriority(), l.GetLocality().GetZone(),
+					l.GetLoadBalancingWeight().GetValue(), well, len(l.GetLbEndpoints())))
 			}
 			if strings.Join(got, ", ") != test.want {
 				t.Errorf("got  %s\nwant %s", strings.Join(got, ", "), test.want)
@@ -71,18 +75,22 @@ func TestLocalities(t *testing.T) {
 	}
 }
 
-// TestResourcesAreValid holds all that is made to Envoy's own rules.
+// All generated resources pass Envoy's validation.
 func TestResourcesAreValid(t *testing.T) {
 	for _, change := range []func(*lb.L7Options){
 		func(*lb.L7Options) {},
 		func(o *lb.L7Options) {
-			o.Algorithm, o.Health = lb.LeastRequest, lb.HealthCheck{Kind: lb.HealthHTTP, Path: "/", Interval: 1e9, Timeout: 1e9}
+			o.Algorithm, o.Health = lb.LeastRequest, lb.HealthCheck{
+				Kind: lb.HealthHTTP, Path: "/", Interval: 1e9, Timeout: 1e9,
+			}
 		},
 		func(o *lb.L7Options) {
 			o.Algorithm, o.Health = lb.Random, lb.HealthCheck{Kind: lb.HealthGRPC, Interval: 1e9, Timeout: 1e9}
 		},
 		func(o *lb.L7Options) {
-			o.Algorithm, o.HashHeader, o.Health = lb.Hashed, "x-user", lb.HealthCheck{Kind: lb.HealthTCP, Interval: 1e9, Timeout: 1e9}
+			o.Algorithm, o.HashHeader, o.Health = lb.Hashed, "x-user", lb.HealthCheck{
+				Kind: lb.HealthTCP, Interval: 1e9, Timeout: 1e9,
+			}
 		},
 		func(o *lb.L7Options) { o.Algorithm, o.HashCookie, o.Timeout, o.TryTimeout = lb.Hashed, "sid", 2e9, 1e9 },
 		func(o *lb.L7Options) { o.Retries, o.RetryBudget, o.OutlierFailures, o.MaxPending = 0, 0, 0, 0 },

@@ -23,9 +23,9 @@ import (
 const (
 	maxRequest = 1 << 20 // bytes of one request, which may list resources by name
 	maxStreams = 16      // per connection; a client needs one
-	// leastPing is the minimum interval between a client's keepalive pings.
+	// minPingInterval is the minimum interval between a client's keepalive pings.
 	// Envoy's documentation suggests 30 s, and gRPC clients use at least 10 s.
-	leastPing = 5 * time.Second
+	minPingInterval = 5 * time.Second
 )
 
 // Server pushes resource changes to xDS clients. Set must not be called
@@ -33,9 +33,9 @@ const (
 type Server struct {
 	caches map[resource.Type]*cache.LinearCache
 	// delta holds the endpoints for delta xDS clients; see forCluster.
-	delta *cache.LinearCache
-	mux   *cache.MuxCache
-	now   Set
+	delta   *cache.LinearCache
+	mux     *cache.MuxCache
+	current Set
 }
 
 // deltaEndpoints is the key of Server.delta among the caches.
@@ -44,7 +44,8 @@ const deltaEndpoints = "delta endpoints"
 // NewServer returns a Server without resources.
 func NewServer() *Server {
 	s := &Server{
-		caches: map[resource.Type]*cache.LinearCache{}, delta: cache.NewLinearCache(resource.EndpointType), now: Set{},
+		caches: map[resource.Type]*cache.LinearCache{},
+		delta:  cache.NewLinearCache(resource.EndpointType), current: Set{},
 	}
 	s.mux = &cache.MuxCache{
 		Classify: func(r *cache.Request) string { return r.GetTypeUrl() },
@@ -71,7 +72,7 @@ func (s *Server) Set(set Set) error {
 	for _, kind := range kinds {
 		changed := map[string]types.Resource{}
 		for name, r := range set[kind] {
-			if old, ok := s.now[kind][name]; !ok || !proto.Equal(old, r) {
+			if old, ok := s.current[kind][name]; !ok || !proto.Equal(old, r) {
 				changed[name] = r
 			}
 		}
@@ -97,7 +98,7 @@ func (s *Server) Set(set Set) error {
 	}
 	for _, kind := range slices.Backward(kinds) {
 		var gone []string
-		for name := range s.now[kind] {
+		for name := range s.current[kind] {
 			if _, ok := set[kind][name]; !ok {
 				gone = append(gone, name)
 			}
@@ -113,7 +114,7 @@ func (s *Server) Set(set Set) error {
 			}
 		}
 	}
-	s.now = set
+	s.current = set
 	return nil
 }
 
@@ -122,7 +123,9 @@ func (s *Server) Serve(ctx context.Context, listener net.Listener, config *tls.C
 	g := grpc.NewServer(grpc.Creds(credentials.NewTLS(config)), grpc.MaxRecvMsgSize(maxRequest),
 		grpc.MaxConcurrentStreams(maxStreams),
 		grpc.KeepaliveParams(keepalive.ServerParameters{Time: time.Minute, Timeout: 20 * time.Second}),
-		grpc.KeepaliveEnforcementPolicy(keepalive.EnforcementPolicy{MinTime: leastPing, PermitWithoutStream: true}))
+		grpc.KeepaliveEnforcementPolicy(keepalive.EnforcementPolicy{
+			MinTime: minPingInterval, PermitWithoutStream: true,
+		}))
 	discovery.RegisterAggregatedDiscoveryServiceServer(g, server.NewServer(ctx, s.mux, newWarming().callbacks()))
 	stop := context.AfterFunc(ctx, g.Stop)
 	defer stop()

@@ -31,7 +31,7 @@ type warming struct {
 // exchange is the state of a stream's endpoint requests.
 type exchange struct {
 	sent, acknowledged string // response nonces
-	asked              bool   // a repeated request awaits its response
+	pending            bool   // a repeated request awaits its response
 }
 
 func newWarming() *warming { return &warming{streams: map[int64]*exchange{}} }
@@ -60,14 +60,14 @@ func (w *warming) request(id int64, r *discovery.DiscoveryRequest) error {
 		return nil // This is the first request.
 	}
 	if e.acknowledged == e.sent || r.GetResponseNonce() != e.sent {
-		e.asked = true
+		e.pending = true
 	}
 	if r.GetResponseNonce() != e.sent {
 		return nil // A stale request is ignored. The ACK of the response that it crossed follows.
 	}
 	e.acknowledged = e.sent
-	if e.asked {
-		e.asked, r.VersionInfo = false, ""
+	if e.pending {
+		e.pending, r.VersionInfo = false, ""
 	}
 	return nil
 }
@@ -89,23 +89,23 @@ type warmingCache struct{ *cache.LinearCache }
 
 func (c warmingCache) CreateWatch(r *cache.Request, s cache.Subscription, to chan cache.Response) (func(), error) {
 	if r.GetVersionInfo() == "" {
-		s = forgetful{s}
+		s = resendSubscription{s}
 	}
 	return c.LinearCache.CreateWatch(r, s, to)
 }
 
-// forgetful is a subscription that reports no resources as sent.
-type forgetful struct{ cache.Subscription }
+// resendSubscription is a subscription that reports no resources as sent.
+type resendSubscription struct{ cache.Subscription }
 
-func (forgetful) ReturnedResources() map[string]string { return map[string]string{} }
+func (resendSubscription) ReturnedResources() map[string]string { return map[string]string{} }
 
 // forCluster tags endpoints with a hash of their cluster. With delta xDS, Envoy
 // waits for a changed cluster's endpoints without requesting them, and the
 // server sends only resources that differ.
-func forCluster(endpoints, its types.Resource) types.Resource {
-	raw, err := proto.MarshalOptions{Deterministic: true}.Marshal(its)
+func forCluster(endpoints, owner types.Resource) types.Resource {
+	raw, err := proto.MarshalOptions{Deterministic: true}.Marshal(owner)
 	if err != nil {
-		panic(fmt.Sprintf("xds: %T does not marshal: %v", its, err))
+		panic(fmt.Sprintf("xds: %T does not marshal: %v", owner, err))
 	}
 	mark := &structpb.Struct{
 		Fields: map[string]*structpb.Value{"cluster": structpb.NewStringValue(fmt.Sprintf("%x", xxhash.Sum64(raw)))},

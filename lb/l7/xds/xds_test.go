@@ -30,9 +30,11 @@ import (
 	"causeway/lb"
 )
 
-const patience = 20 * time.Second
+const testTimeout = 20 * time.Second
 
-var shopPort = lb.PortKey{Service: lb.Name{Namespace: "web", Name: "shop"}, Port: "grpc", Protocol: lb.TCP, Family: lb.IPv4}
+var shopPort = lb.PortKey{
+	Service: lb.Name{Namespace: "web", Name: "shop"}, Port: "grpc", Protocol: lb.TCP, Family: lb.IPv4,
+}
 
 // backend is a real gRPC server that counts its calls.
 type backend struct {
@@ -48,7 +50,9 @@ func startBackend(t *testing.T, cluster string) *backend {
 	if err != nil {
 		t.Fatal(err)
 	}
-	b.server = grpc.NewServer(grpc.UnaryInterceptor(func(ctx context.Context, r any, _ *grpc.UnaryServerInfo, h grpc.UnaryHandler) (any, error) {
+	b.server = grpc.NewServer(grpc.UnaryInterceptor(func(
+		ctx context.Context, r any, _ *grpc.UnaryServerInfo, h grpc.UnaryHandler,
+	) (any, error) {
 		b.calls.Add(1)
 		return h(ctx, r)
 	}))
@@ -56,7 +60,10 @@ func startBackend(t *testing.T, cluster string) *backend {
 	go b.server.Serve(listener) //nolint:errcheck // it ends with the test
 	t.Cleanup(b.server.Stop)
 	at := netip.MustParseAddrPort(listener.Addr().String())
-	b.target = lb.Target{TargetKey: lb.TargetKey{Port: shopPort, Address: at.Addr(), Number: at.Port()}, Cluster: cluster, Node: "node1", Local: cluster == "east"}
+	b.target = lb.Target{
+		TargetKey: lb.TargetKey{Port: shopPort, Address: at.Addr(), Number: at.Port()}, Cluster: cluster, Node: "node1",
+		Local: cluster == "east",
+	}
 	return b
 }
 
@@ -105,8 +112,9 @@ func newMeshAt(t *testing.T, listener net.Listener) *mesh {
 	ctx, cancel := context.WithCancel(t.Context())
 	done := make(chan error, 1)
 	go func() {
-		done <- m.server.Serve(ctx, listener, &tls.Config{MinVersion: tls.VersionTLS13, Certificates: []tls.Certificate{m.leaf},
-			ClientAuth: tls.RequireAndVerifyClientCert, ClientCAs: m.roots})
+		done <- m.server.Serve(ctx, listener, &tls.Config{MinVersion: tls.VersionTLS13,
+			Certificates: []tls.Certificate{m.leaf},
+			ClientAuth:   tls.RequireAndVerifyClientCert, ClientCAs: m.roots})
 	}()
 	t.Cleanup(func() {
 		cancel()
@@ -130,7 +138,7 @@ func (m *mesh) set(o lb.L7Options, backends ...*backend) {
 	}
 }
 
-// client is grpc-go's own xDS client, with a bootstrap file's content as a user writes it.
+// client returns grpc-go's xDS client, bootstrapped as a user would.
 func (m *mesh) client(target string) func() error {
 	m.t.Helper()
 	bootstrap, err := json.Marshal(map[string]any{
@@ -138,7 +146,8 @@ func (m *mesh) client(target string) func() error {
 			"server_uri":      m.address,
 			"server_features": []string{"xds_v3"},
 			"channel_creds": []any{map[string]any{"type": "tls", "config": map[string]string{
-				"ca_certificate_file": m.file("ca"), "certificate_file": m.file("cert"), "private_key_file": m.file("key")}}},
+				"ca_certificate_file": m.file("ca"), "certificate_file": m.file("cert"),
+				"private_key_file": m.file("key")}}},
 		}},
 		"node": map[string]string{"id": "test"},
 	})
@@ -149,26 +158,28 @@ func (m *mesh) client(target string) func() error {
 	if err != nil {
 		m.t.Fatal(err)
 	}
-	conn, err := grpc.NewClient("xds:///"+target, grpc.WithResolvers(builder), grpc.WithTransportCredentials(insecure.NewCredentials()))
+	conn, err := grpc.NewClient("xds:///"+target, grpc.WithResolvers(builder),
+		grpc.WithTransportCredentials(insecure.NewCredentials()))
 	if err != nil {
 		m.t.Fatal(err)
 	}
 	m.t.Cleanup(func() { conn.Close() })
 	return func() error {
-		ctx, cancel := context.WithTimeout(m.t.Context(), patience)
+		ctx, cancel := context.WithTimeout(m.t.Context(), testTimeout)
 		defer cancel()
 		ctx = metadata.NewOutgoingContext(ctx, m.header)
-		_, err := grpc_health_v1.NewHealthClient(conn).Check(ctx, &grpc_health_v1.HealthCheckRequest{}, grpc.WaitForReady(true))
+		_, err := grpc_health_v1.NewHealthClient(conn).Check(ctx, &grpc_health_v1.HealthCheckRequest{},
+			grpc.WaitForReady(true))
 		return err
 	}
 }
 
-// reach calls until each of the backends was called, so that all connections are there.
+// reach calls until each backend has been called, so that all connections are open.
 func reach(t *testing.T, call func() error, backends ...*backend) {
 	t.Helper()
 	for _, b := range backends {
 		before := b.calls.Load()
-		for deadline := time.Now().Add(patience); b.calls.Load() == before; {
+		for deadline := time.Now().Add(testTimeout); b.calls.Load() == before; {
 			if err := call(); err != nil || time.Now().After(deadline) {
 				t.Fatalf("backend %s was not called: %v", b.target.Address, err)
 			}
@@ -230,7 +241,8 @@ func TestGRPCFollowsWeightsAndChanges(t *testing.T) {
 		t.Errorf("3000 calls went %v, want about 300 to west", got)
 	}
 
-	// One goes: it gets nothing as soon as the client knows, and no call fails.
+	// A quarantined backend gets no calls once the client has the update, and
+	// no call fails.
 	more.target.Quarantined = true
 	m.set(o, east, west, more)
 	quiet(t, call, more)
@@ -281,7 +293,7 @@ func TestGRPCFailsOverInOrder(t *testing.T) {
 // quiet calls until 50 calls in a row do not reach the backend.
 func quiet(t *testing.T, call func() error, b *backend) {
 	t.Helper()
-	for deadline := time.Now().Add(patience); spread(t, 50, call, b)[0] > 0; {
+	for deadline := time.Now().Add(testTimeout); spread(t, 50, call, b)[0] > 0; {
 		if time.Now().After(deadline) {
 			t.Fatalf("%s of %s is called for ever", b.target.Address, b.target.Cluster)
 		}
@@ -302,9 +314,11 @@ func TestDeltaSendsOnlyWhatChanged(t *testing.T) {
 	m := newMesh(t)
 	east, west := startBackend(t, "east"), startBackend(t, "west")
 	m.set(lb.DefaultL7Options(), east)
-	ctx, cancel := context.WithTimeout(t.Context(), patience)
+	ctx, cancel := context.WithTimeout(t.Context(), testTimeout)
 	defer cancel()
-	stream, err := m.dial(&tls.Config{RootCAs: m.roots, Certificates: []tls.Certificate{m.leaf}}).DeltaAggregatedResources(ctx)
+	stream, err := m.dial(&tls.Config{
+		RootCAs: m.roots, Certificates: []tls.Certificate{m.leaf},
+	}).DeltaAggregatedResources(ctx)
 	if err != nil {
 		t.Fatal(err)
 	}
@@ -314,21 +328,26 @@ func TestDeltaSendsOnlyWhatChanged(t *testing.T) {
 		if err != nil {
 			t.Fatal(err)
 		}
-		if err := stream.Send(&discovery.DeltaDiscoveryRequest{TypeUrl: r.GetTypeUrl(), ResponseNonce: r.GetNonce()}); err != nil {
+		if err := stream.Send(&discovery.DeltaDiscoveryRequest{
+			TypeUrl: r.GetTypeUrl(), ResponseNonce: r.GetNonce(),
+		}); err != nil {
 			t.Fatal(err)
 		}
 		return r
 	}
 	node := &core.Node{Id: "raw"}
 	for _, kind := range []string{resource.ClusterType, resource.EndpointType} {
-		if err := stream.Send(&discovery.DeltaDiscoveryRequest{Node: node, TypeUrl: kind, ResourceNamesSubscribe: []string{"*"}}); err != nil {
+		if err := stream.Send(&discovery.DeltaDiscoveryRequest{
+			Node: node, TypeUrl: kind, ResourceNamesSubscribe: []string{"*"},
+		}); err != nil {
 			t.Fatal(err)
 		}
-		if r := next(); r.GetTypeUrl() != kind || len(r.GetResources()) != 1 || r.GetResources()[0].GetName() != "web/shop:grpc/TCP" {
+		if r := next(); r.GetTypeUrl() != kind || len(r.GetResources()) != 1 ||
+			r.GetResources()[0].GetName() != "web/shop:grpc/TCP" {
 			t.Fatalf("got %v", r)
 		}
 	}
-	m.set(lb.DefaultL7Options(), east, west) // endpoints alone change
+	m.set(lb.DefaultL7Options(), east, west) // only the endpoints change
 	if r := next(); r.GetTypeUrl() != resource.EndpointType || len(r.GetResources()) != 1 {
 		t.Fatalf("got %v, want the endpoints", r)
 	}
@@ -359,9 +378,10 @@ func TestClientsWithoutACertificateAreRefused(t *testing.T) {
 	m.set(lb.DefaultL7Options(), startBackend(t, "east"))
 	other := newMesh(t)
 	for name, config := range map[string]*tls.Config{
-		"none": {RootCAs: m.roots}, "another authority's": {RootCAs: m.roots, Certificates: []tls.Certificate{other.leaf}},
+		"none":                {RootCAs: m.roots},
+		"another authority's": {RootCAs: m.roots, Certificates: []tls.Certificate{other.leaf}},
 	} {
-		ctx, cancel := context.WithTimeout(t.Context(), patience)
+		ctx, cancel := context.WithTimeout(t.Context(), testTimeout)
 		stream, err := m.dial(config).StreamAggregatedResources(ctx)
 		if err == nil {
 			_ = stream.Send(&discovery.DiscoveryRequest{Node: &core.Node{Id: "x"}, TypeUrl: resource.ClusterType})

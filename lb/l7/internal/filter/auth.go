@@ -27,16 +27,18 @@ const authTimeout = 10 * time.Second
 var externalServers = sync.OnceValue(func() *http.Transport {
 	dialer := net.Dialer{Timeout: authTimeout, Control: rejectNodeLocal}
 	return &http.Transport{
-		DialContext: dialer.DialContext, TLSClientConfig: &tls.Config{RootCAs: systemCAs()}, TLSHandshakeTimeout: authTimeout,
-		DisableCompression: true, MaxIdleConnsPerHost: 64, IdleConnTimeout: sideIdle, MaxResponseHeaderBytes: maxSideHeaders,
+		DialContext: dialer.DialContext, TLSClientConfig: &tls.Config{RootCAs: systemCAs()},
+		TLSHandshakeTimeout: authTimeout,
+		DisableCompression:  true, MaxIdleConnsPerHost: 64, IdleConnTimeout: sideIdle,
+		MaxResponseHeaderBytes: maxSideHeaders,
 	}
 })
 
 // awsMetadata6 is the one metadata address in common use that is not link-local.
 var awsMetadata6 = netip.MustParseAddr("fd00:ec2::254")
 
-// rejectNodeLocal keeps a route's author from using the proxy, which runs in the
-// node's network namespace, to reach what only the node may.
+// rejectNodeLocal keeps a route's author from reaching node-local addresses
+// through the proxy, which runs in the node's network namespace.
 func rejectNodeLocal(_, address string, _ syscall.RawConn) error {
 	to, err := netip.ParseAddrPort(address)
 	if a := to.Addr().Unmap(); err != nil || !a.IsGlobalUnicast() || a == awsMetadata6 {
@@ -48,9 +50,9 @@ func rejectNodeLocal(_, address string, _ syscall.RawConn) error {
 func (r *request) authorize(a *routing.Auth, b *backend) {
 	ctx, cancel := context.WithTimeout(r.ctx, authTimeout)
 	defer cancel()
-	response, err := r.ask(ctx, a, b)
+	response, err := r.sendAuthRequest(ctx, a, b)
 	if err != nil {
-		// The URL may have the request's query in it.
+		// The URL may contain the request's query, which must not be logged.
 		if u := (*url.Error)(nil); errors.As(err, &u) {
 			err = u.Err
 		}
@@ -66,7 +68,7 @@ func (r *request) authorize(a *routing.Auth, b *backend) {
 	}
 	switch status := response.StatusCode; {
 	case status/100 == 2:
-		r.adopt(a.ResponseHeaders, response.Header)
+		r.copyAuthHeaders(a.ResponseHeaders, response.Header)
 		pass("set-cookie")
 	case status == http.StatusUnauthorized && a.SignIn != "":
 		pass("set-cookie")
@@ -76,20 +78,21 @@ func (r *request) authorize(a *routing.Auth, b *backend) {
 		pass("www-authenticate")
 		r.respond(status, "not authorized")
 	default:
-		r.conn.f.warn("authorization server sent an unexpected status", "route", r.entry.Rule.Route.ID, "status", status)
+		r.conn.f.warn("authorization server sent an unexpected status",
+			"route", r.entry.Rule.Route.ID, "status", status)
 		r.respond(http.StatusInternalServerError, "authorization failed")
 	}
 }
 
-// adopt replaces request headers by the authorization server's. The client's own
-// go even if the server sent none.
-func (r *request) adopt(names []string, from http.Header) {
-	if slices.ContainsFunc(names, belongsToHop) {
-		names = slices.DeleteFunc(slices.Clone(names), belongsToHop)
+// copyAuthHeaders replaces request headers with the authorization server's. The
+// client's are removed even if the server sent none.
+func (r *request) copyAuthHeaders(names []string, from http.Header) {
+	if slices.ContainsFunc(names, isReservedHeader) {
+		names = slices.DeleteFunc(slices.Clone(names), isReservedHeader)
 	}
 	for _, name := range names {
 		// An edit of X-User also removes X_User, but not the other way around.
-		if plain := strings.ReplaceAll(name, "_", "-"); plain != name && !belongsToHop(plain) {
+		if plain := strings.ReplaceAll(name, "_", "-"); plain != name && !isReservedHeader(plain) {
 			r.removeHeader(strings.ToLower(plain))
 		}
 	}
@@ -102,8 +105,9 @@ func (r *request) adopt(names []string, from http.Header) {
 	}
 }
 
-// belongsToHop reports whether a header is one that an [exchange.Edit] must not name.
-func belongsToHop(name string) bool {
+// isReservedHeader reports whether a header is one that an [exchange.Edit] must
+// not name.
+func isReservedHeader(name string) bool {
 	switch strings.ToLower(name) {
 	case "host", "content-length", "transfer-encoding", "connection", "proxy-connection", "keep-alive", "upgrade", "te":
 		return true
@@ -111,12 +115,12 @@ func belongsToHop(name string) bool {
 	return false
 }
 
-func (r *request) ask(ctx context.Context, a *routing.Auth, b *backend) (*http.Response, error) {
+func (r *request) sendAuthRequest(ctx context.Context, a *routing.Auth, b *backend) (*http.Response, error) {
 	request, err := http.NewRequestWithContext(ctx, cmp.Or(a.Method, http.MethodGet), r.substitute(a.URL), nil)
 	if err != nil {
 		return nil, err
 	}
-	asked := exchange.Plan{Screen: r.plan.Screen, Request: slices.Clip(r.plan.Request)}
+	edited := exchange.Plan{Screen: r.plan.Screen, Request: slices.Clip(r.plan.Request)}
 	// ingress-nginx's names, and those that servers written for Traefik read.
 	uri := r.uri()
 	for _, h := range [...][2]string{
@@ -129,9 +133,9 @@ func (r *request) ask(ctx context.Context, a *routing.Auth, b *backend) (*http.R
 		{"x-forwarded-method", string(r.Method)},
 		{forwardedHost, string(r.Authority)},
 	} {
-		asked.Request = append(asked.Request, exchange.Edit{Op: exchange.Set, Name: h[0], Value: h[1]})
+		edited.Request = append(edited.Request, exchange.Edit{Op: exchange.Set, Name: h[0], Value: h[1]})
 	}
-	request.Header = editedHeaders(r.message, &asked)
+	request.Header = editedHeaders(r.message, &edited)
 	if b == nil {
 		return externalServers().RoundTrip(request)
 	}
@@ -142,7 +146,7 @@ func (r *request) ask(ctx context.Context, a *routing.Auth, b *backend) (*http.R
 	return r.conn.f.side.send(to, request)
 }
 
-// uri is the normalized path with the query, which is what the backend gets.
+// uri returns the normalized path and the query, as the backend gets them.
 func (r *request) uri() string { return string(r.withQuery(append([]byte{}, r.Path...))) }
 
 func (r *request) substitute(text string) string {

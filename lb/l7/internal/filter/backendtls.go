@@ -38,7 +38,8 @@ func (f *Filters) tlsFor(b *backend, certificate routing.ID, app lb.AppProtocol)
 		return c.config
 	}
 	t := b.TLS
-	key := sha256.Sum256(fmt.Appendf(nil, "%q %q %q %q %t %q %q", t.Hostname, t.DNSNames, t.URIs, t.CAs, t.Unverified, certificate, app))
+	key := sha256.Sum256(fmt.Appendf(nil, "%q %q %q %q %t %q %q", t.Hostname, t.DNSNames, t.URIs, t.CAs, t.Unverified,
+		certificate, app))
 	config := f.backendTLS.get(key, func() *tls.Config { return f.newBackendConfig(t, certificate, app) })
 	b.tls.Store(&boundConfig{certificate, app, config})
 	return config
@@ -70,9 +71,13 @@ func (c *backendConfigs) forget(key [sha256.Size]byte) {
 var alpn = map[lb.AppProtocol][]string{lb.AppHTTP1: {"http/1.1"}, lb.AppHTTP2: {"h2"}}
 
 func (f *Filters) newBackendConfig(t *routing.BackendTLS, certificate routing.ID, app lb.AppProtocol) *tls.Config {
-	cfg := &tls.Config{MinVersion: tls.VersionTLS12, ServerName: t.Hostname, NextProtos: alpn[app], InsecureSkipVerify: t.Unverified}
+	cfg := &tls.Config{
+		MinVersion: tls.VersionTLS12, ServerName: t.Hostname, NextProtos: alpn[app], InsecureSkipVerify: t.Unverified,
+	}
 	if certificate != (routing.ID{}) {
-		cfg.GetClientCertificate = func(*tls.CertificateRequestInfo) (*tls.Certificate, error) { return f.certificates.get(certificate) }
+		cfg.GetClientCertificate = func(*tls.CertificateRequestInfo) (*tls.Certificate, error) {
+			return f.certificates.get(certificate)
+		}
 	}
 	if t.Unverified {
 		return cfg

@@ -19,12 +19,12 @@ type Conn struct {
 	// address is the client's IP as text.
 	address string
 
-	// Of a connection to a Gateway:
+	// For a connection to a Gateway:
 	port     match.Port
 	internal bool
-	tls      *session // nil in plain text
+	tls      *session // nil without TLS
 
-	// Of a connection to a Service:
+	// For a connection to a Service:
 	service   routing.ServicePort
 	namespace string
 }
@@ -41,7 +41,10 @@ func (f *Filters) Service(client *exchange.Client) *Conn {
 		return nil
 	}
 	namespace, _, _ := strings.Cut(client.Pod.Endpoint, "/")
-	return &Conn{f: f, client: client, address: client.Address.Addr().String(), service: servicePort(client.Port), namespace: namespace}
+	return &Conn{
+		f: f, client: client, address: client.Address.Addr().String(), service: servicePort(client.Port),
+		namespace: namespace,
+	}
 }
 
 // HasRoutes reports whether any route has a port as its parent.
@@ -74,7 +77,7 @@ type request struct {
 }
 
 // Route implements [exchange.Router].
-func (c *Conn) Route(m exchange.Message, plan *exchange.Plan) { c.route(c.f.life, false, m, plan) }
+func (c *Conn) Route(m exchange.Message, plan *exchange.Plan) { c.route(c.f.ctx, false, m, plan) }
 
 func (c *Conn) await(ctx context.Context, m exchange.Message, plan *exchange.Plan) {
 	c.route(ctx, true, m, plan)
@@ -100,7 +103,8 @@ func (c *Conn) route(ctx context.Context, mayBlock bool, m exchange.Message, pla
 	}
 	rule := prepared(found.Entry.Rule)
 	if rule.blocks && !mayBlock {
-		// Only the plan has changed yet, so start again where waiting is allowed.
+		// Only the plan has changed so far, so routing can restart where
+		// blocking is allowed.
 		plan.Reset()
 		plan.Await = c.await
 		return
@@ -120,7 +124,7 @@ func (r *request) parse() bool {
 	return err == nil
 }
 
-func (r *request) settle(found match.Result, err error) match.Result {
+func (r *request) checkMatch(found match.Result, err error) match.Result {
 	switch {
 	case err != nil:
 		r.respond(http.StatusBadRequest, err.Error())
@@ -137,7 +141,7 @@ func (r *request) findInGateway() (none match.Result) {
 	r.parent = c.port.Gateway
 	if r.gateway = index.Gateway(c.port.Gateway); r.gateway == nil {
 		r.parent = routing.ID{}
-		return r.settle(none, nil)
+		return r.checkMatch(none, nil)
 	}
 	if !c.Admits(r.gateway) {
 		r.respond(http.StatusForbidden, "source not allowed")
@@ -148,7 +152,7 @@ func (r *request) findInGateway() (none match.Result) {
 	}
 	l := index.Listener(c.port, r.Host)
 	if l == nil {
-		return r.settle(none, nil)
+		return r.checkMatch(none, nil)
 	}
 	if !c.serves(l) {
 		r.respond(http.StatusMisdirectedRequest, "misdirected request")
@@ -156,7 +160,7 @@ func (r *request) findInGateway() (none match.Result) {
 	}
 	r.forwardAtEdge(l)
 	r.Plain = !r.from.HTTPS
-	return r.settle(index.Find(l, &r.Request))
+	return r.checkMatch(index.Find(l, &r.Request))
 }
 
 // serves reports whether the connection was set up for a listener. A client may
@@ -170,7 +174,9 @@ func (c *Conn) serves(l *match.Listener) bool {
 
 func (r *request) findInMesh() (none match.Result) {
 	c, index := r.conn, r.conn.f.Index
-	r.parent = routing.ID{Kind: routing.KindService, Namespace: c.service.Service.Namespace, Name: c.service.Service.Name}
+	r.parent = routing.ID{
+		Kind: routing.KindService, Namespace: c.service.Service.Namespace, Name: c.service.Service.Name,
+	}
 	r.forwardInMesh()
 	if !index.AppliesInMesh(c.service, c.namespace) {
 		r.toService()
@@ -184,7 +190,7 @@ func (r *request) findInMesh() (none match.Result) {
 		r.toService()
 		return none
 	}
-	return r.settle(found, err)
+	return r.checkMatch(found, err)
 }
 
 // toService forwards a request that no route applies to, as if there were none.

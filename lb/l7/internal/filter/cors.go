@@ -26,7 +26,7 @@ func newCORS(c *routing.CORS) *cors {
 	}
 	p := &cors{CORS: c, methods: list(c.Methods), headers: list(c.Headers), expose: list(c.Expose)}
 	if p.expose == "*" && c.Credentials {
-		p.expose = "" // With credentials, browsers take "*" for a header's name.
+		p.expose = "" // With credentials, browsers treat "*" as a literal header name.
 	}
 	for _, o := range c.Origins {
 		p.origins = append(p.origins, canonicalOrigin(o))
@@ -37,7 +37,7 @@ func newCORS(c *routing.CORS) *cors {
 func canonicalOrigin(origin string) string {
 	origin = strings.ToLower(origin)
 	if scheme, _, ok := strings.Cut(origin, "://"); ok {
-		return strings.TrimSuffix(origin, ":"+usualPorts[scheme])
+		return strings.TrimSuffix(origin, ":"+defaultPorts[scheme])
 	}
 	return origin
 }
@@ -90,9 +90,9 @@ func (c *cors) apply(r *request) {
 		return
 	}
 	// An echo works with credentials too, and covers Authorization, unlike "*".
-	orEcho := func(configured, asked string) string {
+	orEcho := func(configured, requested string) string {
 		if configured == "*" {
-			return asked
+			return requested
 		}
 		return configured
 	}

@@ -32,14 +32,14 @@ type Config struct {
 	Log  *slog.Logger
 }
 
-// Filters is a proxy's routing state. Only Apply is not safe for concurrent use
-// with itself.
+// Filters is a proxy's routing state. It is safe for concurrent use, but calls
+// of Apply must not overlap.
 type Filters struct {
 	// Index is for lookups only.
 	Index *match.Index
 
 	cfg          Config
-	life         context.Context
+	ctx          context.Context
 	certificates certificates
 	backendTLS   backendConfigs
 	limiter      limiter
@@ -53,7 +53,7 @@ type Filters struct {
 
 // New returns empty state. Mirrored requests end with ctx.
 func New(ctx context.Context, cfg Config) *Filters {
-	f := &Filters{Index: match.NewIndex(), cfg: cfg, life: ctx, rows: map[routing.Key]int{}}
+	f := &Filters{Index: match.NewIndex(), cfg: cfg, ctx: ctx, rows: map[routing.Key]int{}}
 	f.side.dial, f.warnings.Interval = cfg.Dial, time.Second
 	context.AfterFunc(ctx, f.side.close)
 	return f
@@ -94,7 +94,9 @@ func (f *Filters) apply(c routing.Change) {
 	}
 	if key.Table == routing.Routes {
 		f.cfg.Observer.KeepRules(key.ID, func(name string) bool {
-			return c.Route != nil && slices.ContainsFunc(c.Route.Rules, func(r routing.Rule) bool { return r.Name == name })
+			return c.Route != nil && slices.ContainsFunc(c.Route.Rules, func(r routing.Rule) bool {
+				return r.Name == name
+			})
 		})
 	}
 	if key.Table == routing.Gateways && c.Gone != nil {

@@ -48,7 +48,7 @@ func (r *request) forwardAsIngress(rule *rule) {
 	r.copyHeader(forwardedHost, "x-original-forwarded-host")
 }
 
-// copyHeader replaces a header by the value that was sent for another.
+// copyHeader sets the header to to the value that the client sent in from.
 func (r *request) copyHeader(from, to string) {
 	if value := r.message.Field(from); len(value) > 0 {
 		r.setHeader(to, string(value))
@@ -57,7 +57,8 @@ func (r *request) copyHeader(from, to string) {
 	}
 }
 
-// forwardInMesh adds what the proxy adds without a route, and removes nothing.
+// forwardInMesh adds the same X-Forwarded headers as the proxy does without a
+// route, and removes none.
 func (r *request) forwardInMesh() {
 	chain := r.conn.address
 	if earlier := bytes.Trim(r.message.Field(match.ForwardedFor), ", "); len(earlier) > 0 {

@@ -11,7 +11,7 @@ import (
 	"causeway/internal/routing/match"
 )
 
-// session is what a connection's TLS handshake has established.
+// session holds the result of a connection's TLS handshake.
 type session struct {
 	listener *match.Listener
 	name     []byte // the SNI, in canonical form
@@ -49,7 +49,8 @@ func (f *Filters) ServerConfig() *tls.Config {
 	return &tls.Config{GetConfigForClient: func(hello *tls.ClientHelloInfo) (*tls.Config, error) {
 		c := hello.Context().Value(connKey{}).(*Conn)
 		l, name := c.ListenerFor(hello.ServerName)
-		if l == nil || l.Passthrough || l.Protocol != routing.HTTPS && l.Protocol != routing.TLS || l.Protocol == routing.TLS && f.Index.FindStream(l, name) == nil {
+		if l == nil || l.Passthrough || l.Protocol != routing.HTTPS && l.Protocol != routing.TLS ||
+			l.Protocol == routing.TLS && f.Index.FindStream(l, name) == nil {
 			return &tls.Config{SessionTicketsDisabled: true}, nil
 		}
 		c.tls.listener, c.tls.name = l, name
@@ -71,10 +72,11 @@ func (f *Filters) listenerConfig(l *match.Listener) *tls.Config {
 	if cfg, ok := l.Prepared.Load().(*tls.Config); ok {
 		return cfg
 	}
-	cfg := &tls.Config{MinVersion: tls.VersionTLS12, CipherSuites: cipherSuites, GetCertificate: func(hello *tls.ClientHelloInfo) (*tls.Certificate, error) {
+	cfg := &tls.Config{MinVersion: tls.VersionTLS12, CipherSuites: cipherSuites}
+	cfg.GetCertificate = func(hello *tls.ClientHelloInfo) (*tls.Certificate, error) {
 		name, _ := match.Hostname([]byte(hello.ServerName))
 		return f.certificates.choose(f.Index.Certificates(l, name), hello), nil
-	}}
+	}
 	if l.Protocol == routing.HTTPS {
 		cfg.NextProtos = []string{"h2", "http/1.1"}
 	}
@@ -98,7 +100,7 @@ var cipherSuites = []uint16{
 	tls.TLS_ECDHE_ECDSA_WITH_CHACHA20_POLY1305_SHA256, tls.TLS_ECDHE_RSA_WITH_CHACHA20_POLY1305_SHA256,
 }
 
-// poolOf trusts nothing if pem has no certificates.
+// poolOf parses CA certificates. The pool trusts nothing if pem has none.
 func poolOf(pem string) *x509.CertPool {
 	pool := x509.NewCertPool()
 	pool.AppendCertsFromPEM([]byte(pem))

@@ -16,9 +16,9 @@ import (
 // maxLimited is how many clients a generation of the limiter remembers.
 const maxLimited = 1 << 16
 
-// limiter implements the generic cell rate algorithm, which needs one time per
-// client. It keeps two generations, so that the least recent clients are
-// forgotten first, and it outlives changes of routes.
+// limiter implements the generic cell rate algorithm (GCRA), which stores one
+// timestamp per client. It keeps two generations, so that the least recent
+// clients are evicted first, and it outlives route changes.
 type limiter struct {
 	mu                sync.Mutex
 	current, previous map[uint64]time.Duration // when each bucket is full again
@@ -51,7 +51,8 @@ func (r *request) limit(l *routing.RateLimit) {
 	}
 }
 
-// take admits a request and returns 0, or returns how long until it would.
+// take admits a request and returns 0, or returns the wait until it would be
+// admitted.
 func (m *limiter) take(key uint64, l *routing.RateLimit, now time.Duration) (wait time.Duration) {
 	interval := l.Per / time.Duration(max(l.Requests, 1))
 	m.mu.Lock()

@@ -64,7 +64,7 @@ func (r *request) redirect(d *routing.Redirect) {
 			return
 		}
 		scheme := cmp.Or(d.Scheme, r.from.Scheme())
-		if port := r.redirectPort(d); port != "" && port != usualPorts[scheme] {
+		if port := r.redirectPort(d); port != "" && port != defaultPorts[scheme] {
 			host += ":" + port
 		}
 		location = scheme + "://" + host + string(r.withQuery(path))
@@ -73,7 +73,7 @@ func (r *request) redirect(d *routing.Redirect) {
 	r.respond(cmp.Or(d.Status, http.StatusFound), "redirect")
 }
 
-var usualPorts = map[string]string{"http": "80", "https": "443"}
+var defaultPorts = map[string]string{"http": "80", "https": "443"}
 
 // redirectPort returns the Location's port, or "" for the scheme's own.
 func (r *request) redirectPort(d *routing.Redirect) string {

@@ -15,20 +15,20 @@ import (
 	"causeway/lb/l7/observe"
 )
 
-// rule is a rule in the form that requests use. It is made on first use, so
-// routes without traffic take little memory.
+// rule is a compiled routing rule. It is built on first use, so routes without
+// traffic take little memory.
 type rule struct {
 	*match.Rule
 	limits   *exchange.RouteLimits
 	steps    []step
 	backends []backend
-	total    uint64 // of the weights
+	total    uint64 // sum of the weights
 	// blocks is set if a step waits for another server.
 	blocks  bool
 	pattern *regexp.Regexp // of a canary's header
 
-	turn     atomic.Uint64
-	counters atomic.Pointer[observe.Route] // under the parent that used it last
+	position atomic.Uint64
+	counters atomic.Pointer[observe.Route] // cached for the last parent
 }
 
 // step is a filter with its constant parts prepared.
@@ -52,7 +52,7 @@ func prepared(m *match.Rule) *rule {
 		return r
 	}
 	r := &rule{Rule: m, limits: limitsOf(m.Rule), backends: make([]backend, len(m.Backends))}
-	r.turn.Store(rand.Uint64())
+	r.position.Store(rand.Uint64())
 	r.steps = r.prepareSteps(m.Filters)
 	for i := range m.Backends {
 		b := &r.backends[i]
@@ -60,7 +60,7 @@ func prepared(m *match.Rule) *rule {
 		r.total += uint64(max(b.Weight, 0))
 	}
 	if m.Canary != nil && m.Canary.HeaderPattern != "" {
-		r.pattern, _ = regexp.Compile(m.Canary.HeaderPattern) // One that is invalid selects nothing.
+		r.pattern, _ = regexp.Compile(m.Canary.HeaderPattern) // An invalid pattern matches nothing.
 	}
 	m.Prepared.CompareAndSwap(nil, r)
 	return m.Prepared.Load().(*rule)
@@ -107,7 +107,9 @@ func editsOf(h *routing.HeaderEdit) (edits []exchange.Edit) {
 }
 
 func limitsOf(r *routing.Rule) *exchange.RouteLimits {
-	l := exchange.RouteLimits{Timeout: r.Timeout, AttemptTimeout: r.BackendTimeout, IdleTimeout: r.IdleTimeout, MaxBody: r.MaxBody}
+	l := exchange.RouteLimits{
+		Timeout: r.Timeout, AttemptTimeout: r.BackendTimeout, IdleTimeout: r.IdleTimeout, MaxBody: r.MaxBody,
+	}
 	if r.Retry != nil {
 		l.Retry = &exchange.RetryRule{Attempts: r.Retry.Attempts, Codes: r.Retry.Codes, Backoff: r.Retry.Backoff}
 	}
@@ -126,7 +128,7 @@ func (r *rule) next() *backend {
 	if len(r.backends) < 2 {
 		return r.at(0)
 	}
-	return r.at(r.turn.Add(golden))
+	return r.at(r.position.Add(golden))
 }
 
 // at returns the backend whose share of all 64-bit numbers contains point.

@@ -11,7 +11,7 @@ import (
 	"causeway/lb/l7/observe"
 )
 
-// serve completes the plan by a rule.
+// serve completes the plan according to a rule.
 func (r *request) serve(rule *rule, found match.Result) {
 	if rule.Route.ID.Kind == routing.KindIngress {
 		r.forwardAsIngress(rule)
@@ -34,7 +34,7 @@ func (r *request) serve(rule *rule, found match.Result) {
 	}
 	r.plan.Limits = rule.limits
 	if rule.Session != nil {
-		r.keepSession(rule.Session)
+		r.applyAffinity(rule.Session)
 	}
 	chosen := rule
 	if canary := found.Canary; canary != nil && canary.Closed == nil && r.selects(prepared(canary)) {

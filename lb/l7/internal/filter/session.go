@@ -13,11 +13,13 @@ import (
 	"causeway/lb/l7/exchange"
 )
 
-var sameSites = map[string]http.SameSite{"lax": http.SameSiteLaxMode, "strict": http.SameSiteStrictMode, "none": http.SameSiteNoneMode}
+var sameSites = map[string]http.SameSite{
+	"lax": http.SameSiteLaxMode, "strict": http.SameSiteStrictMode, "none": http.SameSiteNoneMode,
+}
 
-// keepSession hashes the client's cookie, or a new one. The value is random, so
+// applyAffinity hashes the client's cookie, or a new one. The value is random, so
 // it reveals no backend and works on every node.
-func (r *request) keepSession(s *routing.Session) {
+func (r *request) applyAffinity(s *routing.Session) {
 	value := cookie(r.message, s.Cookie)
 	if value == "" {
 		value = rand.Text()
@@ -69,7 +71,7 @@ func (r *request) selects(canary *rule) bool {
 	}
 	point := r.plan.Hash
 	if !r.plan.Hashed {
-		point = canary.turn.Add(golden)
+		point = canary.position.Add(golden)
 	}
 	share, _ := bits.Mul64(point, uint64(max(cmp.Or(c.Total, 100), 0)))
 	return int(share) < c.Weight

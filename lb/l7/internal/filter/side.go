@@ -27,7 +27,7 @@ const (
 )
 
 // sideClient sends the proxy's own requests, to mirrors and authorization
-// servers. They use net/http, because they are not on most routes' path.
+// servers. It uses net/http, because most routes have neither.
 type sideClient struct {
 	dial func(context.Context, *balance.Endpoint, state.Client) (net.Conn, error)
 	// mirrored is the memory that copies of requests hold, in bytes.
@@ -89,7 +89,8 @@ func (s *sideClient) pool(key poolKey) *http.Transport {
 			to := ctx.Value(dialKey{}).(dialTo)
 			return s.dial(ctx, to.endpoint, to.client)
 		},
-		TLSClientConfig: key.tls.Clone(), TLSHandshakeTimeout: authTimeout, Protocols: new(http.Protocols), DisableCompression: true,
+		TLSClientConfig: key.tls.Clone(), TLSHandshakeTimeout: authTimeout, Protocols: new(http.Protocols),
+		DisableCompression:  true,
 		MaxIdleConnsPerHost: 64, IdleConnTimeout: sideIdle, MaxResponseHeaderBytes: maxSideHeaders,
 	}
 	t.Protocols.SetHTTP1(!key.http2)
@@ -123,7 +124,7 @@ func (s *sideClient) send(d destination, request *http.Request) (*http.Response,
 		}
 		e.Begin()
 		response, err := s.pool(d.poolKey).RoundTrip(attempt)
-		e.End(balance.Neutral) // Side requests eject nothing that routes use.
+		e.End(balance.Neutral) // These requests must not get a backend ejected.
 		if err == nil || request.Body != nil || request.Context().Err() != nil || len(query.Tried) == 2 {
 			return response, err
 		}
@@ -131,7 +132,7 @@ func (s *sideClient) send(d destination, request *http.Request) (*http.Response,
 	}
 }
 
-// policyView shows a request to the client's policy.
+// policyView adapts a request for policy evaluation.
 type policyView struct{ r *http.Request }
 
 func (v policyView) Method() []byte { return []byte(v.r.Method) }
@@ -161,7 +162,9 @@ func editedHeaders(m exchange.Message, plan *exchange.Plan) http.Header {
 			h.Add(e.Name, e.Value)
 		}
 	}
-	for _, name := range [...]string{"Content-Length", "Transfer-Encoding", "Expect", "Trailer", "Upgrade", "Connection"} {
+	for _, name := range [...]string{
+		"Content-Length", "Transfer-Encoding", "Expect", "Trailer", "Upgrade", "Connection",
+	} {
 		delete(h, name)
 	}
 	if h["User-Agent"] == nil {

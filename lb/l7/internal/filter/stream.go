@@ -10,7 +10,7 @@ import (
 	"causeway/lb/l7/observe"
 )
 
-// Stream is where a connection to a TCP or TLS listener goes.
+// Stream is the destination of a connection to a TCP or TLS listener.
 type Stream struct {
 	// Port is nil if the connection is to be reset, for Reason.
 	Port   *balance.Port
@@ -33,7 +33,7 @@ func (c *Conn) Stream(l *match.Listener, serverName []byte) Stream {
 	switch {
 	case rule.Closed != nil:
 		s.Reason = "route is invalid"
-	case !c.passes(rule.steps):
+	case !c.allowsStream(rule.steps):
 		s.Reason = "source not allowed"
 	case b == nil || b.Invalid != "":
 		s.Reason = "invalid backend"
@@ -46,9 +46,10 @@ func (c *Conn) Stream(l *match.Listener, serverName []byte) Stream {
 	return s
 }
 
-// passes applies source ranges. No other access control can be enforced without
-// requests, so those reject the connection, as does a filter of a newer controller.
-func (c *Conn) passes(steps []step) bool {
+// allowsStream applies source ranges. No other access control can be enforced
+// without requests, so those reject the connection, as does a filter of a newer
+// controller.
+func (c *Conn) allowsStream(steps []step) bool {
 	for _, s := range steps {
 		if s.Auth != nil || s.RateLimit != nil || *s.Filter == (routing.Filter{}) ||
 			s.Sources != nil && !s.Sources.Admits(c.client.Address.Addr()) {

@@ -18,7 +18,8 @@ type Handshake struct {
 	session *Session
 	rule    *policy.Inspection
 	offered []string
-	// origin is Origin's Secret, and own the one for the client. Either may be nil.
+	// origin is Origin's Secret, and own is the one presented to the client.
+	// Either may be nil.
 	origin, own *secret
 }
 
@@ -29,11 +30,14 @@ func (s *Session) Terminate(ctx context.Context, rule *policy.Inspection, offere
 	s.stage = policy.Terminated
 	h = &Handshake{session: s, rule: rule, offered: offered}
 	if len(rule.HTTP) > 0 {
-		h.offered = slices.DeleteFunc(slices.Clone(offered), func(p string) bool { return p != "h2" && p != "http/1.1" && p != "http/1.0" })
+		h.offered = slices.DeleteFunc(slices.Clone(offered), func(p string) bool {
+			return p != "h2" && p != "http/1.1" && p != "http/1.0"
+		})
 	}
 	if rule.Issue {
-		err = s.keys.now.Load().issuer.check(s.ServerName)
-	} else if h.own, err = s.keys.secret(rule.Terminate); err == nil && len(rule.ServerNames) > 0 && h.own.pair.Leaf.VerifyHostname(s.ServerName) != nil {
+		err = s.keys.current.Load().issuer.check(s.ServerName)
+	} else if h.own, err = s.keys.secret(rule.Terminate); err == nil && len(rule.ServerNames) > 0 &&
+		h.own.pair.Leaf.VerifyHostname(s.ServerName) != nil {
 		err = fmt.Errorf("%w: the certificate of %s does not cover this name", ErrUnavailable, rule.Terminate)
 	}
 	if err != nil || !rule.Encrypt {
@@ -61,13 +65,13 @@ func originConfig(from *secret, name string, protocols []string) *tls.Config {
 }
 
 // Client returns the configuration for the client, given the protocol that the
-// server has chosen. It comes second, so that certificates are only issued for
-// names that a server has proven.
+// server has chosen. It runs after the server's handshake, so that certificates
+// are issued only for names that a server has authenticated as.
 func (h *Handshake) Client(protocol string) (cfg *tls.Config, err error) {
 	s := h.session
 	if h.Origin == nil && len(h.rule.HTTP) > 0 {
-		// A plaintext server cannot be asked. Only clients without HTTP/1.1, such as
-		// gRPC's, get HTTP/2.
+		// A plaintext server has no ALPN. Only clients without HTTP/1.1, such
+		// as gRPC's, get HTTP/2.
 		for _, p := range []string{"h2", "http/1.1"} {
 			if slices.Contains(h.offered, p) {
 				protocol = p
@@ -83,7 +87,7 @@ func (h *Handshake) Client(protocol string) (cfg *tls.Config, err error) {
 	var leaf *tls.Certificate
 	if h.own != nil {
 		leaf = h.own.pair
-	} else if leaf, err = s.keys.now.Load().issuer.certificate(s.ServerName); err != nil {
+	} else if leaf, err = s.keys.current.Load().issuer.certificate(s.ServerName); err != nil {
 		return nil, err
 	}
 	cfg.Certificates = []tls.Certificate{*leaf}

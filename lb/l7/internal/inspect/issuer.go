@@ -22,8 +22,8 @@ import (
 const (
 	// issueRate is in certificates per second. Names that are cached do not count.
 	issueRate, issueBurst = 100, 500
-	// generation is how many certificates each half of the cache holds.
-	generation = 1024
+	// cacheGeneration is how many certificates each half of the cache holds.
+	cacheGeneration = 1024
 )
 
 // ErrRateLimited means that too many new names have been requested.
@@ -56,7 +56,7 @@ func (i *issuer) is(in *inspection.Issuer) bool {
 	return i != nil && bytes.Equal(i.ca.Raw, in.Certificate)
 }
 
-// check returns why there can be no certificate for a name. i may be nil.
+// check returns an error if no certificate can be issued for name. i may be nil.
 func (i *issuer) check(name string) error {
 	switch {
 	case i == nil:
@@ -69,7 +69,7 @@ func (i *issuer) check(name string) error {
 	return nil
 }
 
-// isHostname keeps a client from ordering a wildcard certificate by its SNI.
+// isHostname keeps a client from obtaining a wildcard certificate through its SNI.
 func isHostname(name string) bool {
 	return name != "" && len(name) <= 253 && strings.Trim(name, "abcdefghijklmnopqrstuvwxyz0123456789-_.") == ""
 }
@@ -88,7 +88,7 @@ func (i *issuer) certificate(name string) (leaf *tls.Certificate, err error) {
 			return nil, err
 		}
 	}
-	if len(i.current) == generation {
+	if len(i.current) == cacheGeneration {
 		i.current, i.previous = map[string]*tls.Certificate{}, i.current
 	}
 	i.current[name] = leaf

@@ -17,7 +17,10 @@ import (
 
 func testIssuer(t *testing.T, lifetime time.Duration, limit *rate.Limiter) *issuer {
 	key, _ := ecdsa.GenerateKey(elliptic.P256(), rand.Reader)
-	ca := &x509.Certificate{NotAfter: time.Now().Add(lifetime), IsCA: true, BasicConstraintsValid: true, PermittedDNSDomains: []string{"a.example"}}
+	ca := &x509.Certificate{
+		NotAfter: time.Now().Add(lifetime), IsCA: true, BasicConstraintsValid: true,
+		PermittedDNSDomains: []string{"a.example"},
+	}
 	der, _ := x509.CreateCertificate(rand.Reader, ca, ca, key.Public(), key)
 	private, _ := x509.MarshalPKCS8PrivateKey(key)
 	i, err := newIssuer(&inspection.Issuer{Certificate: der, Key: private}, limit)
@@ -28,7 +31,7 @@ func testIssuer(t *testing.T, lifetime time.Duration, limit *rate.Limiter) *issu
 }
 
 func TestIssuanceIsBounded(t *testing.T) {
-	const allowed = 2*generation + 100
+	const allowed = 2*cacheGeneration + 100
 	i := testIssuer(t, time.Hour, rate.NewLimiter(0, allowed))
 	busy, _ := i.certificate("a.example")
 	for n := range allowed - 1 {
@@ -37,7 +40,7 @@ func TestIssuanceIsBounded(t *testing.T) {
 			t.Fatalf("after %d names: %v; the busy name's certificate is cached: %v", n, err, again == busy)
 		}
 	}
-	if n := len(i.current) + len(i.previous); n > 2*generation {
+	if n := len(i.current) + len(i.previous); n > 2*cacheGeneration {
 		t.Errorf("the cache has %d certificates", n)
 	}
 	if _, err := i.certificate("new.a.example"); !errors.Is(err, ErrRateLimited) {
@@ -49,7 +52,8 @@ func TestIssuerRejects(t *testing.T) {
 	unlimited := rate.NewLimiter(rate.Inf, 0)
 	valid := testIssuer(t, time.Hour, unlimited)
 	for name, i := range map[string]*issuer{
-		"xa.example": valid, "*.a.example": valid, "": valid, "expired.a.example": testIssuer(t, -time.Hour, unlimited), "absent.a.example": nil,
+		"xa.example": valid, "*.a.example": valid, "": valid, "expired.a.example": testIssuer(t, -time.Hour, unlimited),
+		"absent.a.example": nil,
 	} {
 		if _, err := i.certificate(name); !errors.Is(err, ErrUnavailable) {
 			t.Errorf("%q: %v", name, err)

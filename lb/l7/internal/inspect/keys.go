@@ -27,10 +27,10 @@ const keyWait = 2 * time.Second
 // Keys holds the Secrets and the CA that the agent has sent. It is safe for
 // concurrent use.
 type Keys struct {
-	log *slog.Logger
-	now atomic.Pointer[keySet]
-	// issuing and logging outlive the sets.
-	issuing, logging *rate.Limiter
+	log     *slog.Logger
+	current atomic.Pointer[keySet]
+	// These rate limiters outlive the key sets.
+	issueLimit, logLimit *rate.Limiter
 }
 
 // keySet is replaced with each update.
@@ -38,7 +38,7 @@ type keySet struct {
 	secrets  map[policy.SecretUse]*secret
 	issuer   *issuer
 	replaced chan struct{}
-	// missed maps a SecretUse or a domain to when it was first needed in vain.
+	// missed maps a SecretUse or a domain to when it was first found missing.
 	missed sync.Map
 }
 
@@ -50,15 +50,15 @@ type secret struct {
 
 // NewKeys returns an empty set of keys.
 func NewKeys(log *slog.Logger) *Keys {
-	k := &Keys{log: log, issuing: rate.NewLimiter(issueRate, issueBurst), logging: rate.NewLimiter(10, 100)}
-	k.now.Store(&keySet{replaced: make(chan struct{})})
+	k := &Keys{log: log, issueLimit: rate.NewLimiter(issueRate, issueBurst), logLimit: rate.NewLimiter(10, 100)}
+	k.current.Store(&keySet{replaced: make(chan struct{})})
 	return k
 }
 
-// Apply replaces the keys. What is unchanged keeps its identity, and with that its
+// Apply replaces the keys. Unchanged ones keep their pointers, and so their
 // connections and cached certificates. Calls must not overlap.
 func (k *Keys) Apply(update *inspection.Keys) {
-	old := k.now.Load()
+	old := k.current.Load()
 	next := &keySet{secrets: map[policy.SecretUse]*secret{}, replaced: make(chan struct{})}
 	for _, use := range update.Keep {
 		if s := old.secrets[use]; s != nil {
@@ -77,11 +77,11 @@ func (k *Keys) Apply(update *inspection.Keys) {
 		next.issuer = old.issuer
 	case in != nil:
 		var err error
-		if next.issuer, err = newIssuer(in, k.issuing); err != nil {
+		if next.issuer, err = newIssuer(in, k.issueLimit); err != nil {
 			k.log.Error("the agent has sent an invalid inspection CA", "error", err)
 		}
 	}
-	k.now.Store(next)
+	k.current.Store(next)
 	close(old.replaced)
 }
 
@@ -105,7 +105,7 @@ func parseSecret(in inspection.Secret) *secret {
 var ErrUnavailable = errors.New("TLS key unavailable")
 
 func (k *Keys) secret(use policy.SecretUse) (*secret, error) {
-	switch s := k.now.Load().secrets[use]; {
+	switch s := k.current.Load().secrets[use]; {
 	case s == nil:
 		return nil, fmt.Errorf("%w: %s has not arrived", ErrUnavailable, use)
 	case s.Problem != "":
@@ -117,10 +117,10 @@ func (k *Keys) secret(use policy.SecretUse) (*secret, error) {
 	}
 }
 
-// awaited returns until when it is worth waiting for the keys of rules.
-func (set *keySet) awaited(rules []*policy.L7) (until time.Time) {
-	miss := func(what any) {
-		since, _ := set.missed.LoadOrStore(what, time.Now())
+// waitDeadline returns the deadline for waiting for the keys that rules need.
+func (set *keySet) waitDeadline(rules []*policy.L7) (until time.Time) {
+	miss := func(key any) {
+		since, _ := set.missed.LoadOrStore(key, time.Now())
 		if t := since.(time.Time).Add(keyWait); t.After(until) {
 			until = t
 		}
@@ -149,8 +149,8 @@ func (k *Keys) await(ctx context.Context, rules []*policy.L7) {
 	ctx, cancel := context.WithTimeout(ctx, keyWait)
 	defer cancel()
 	for ctx.Err() == nil {
-		set := k.now.Load()
-		left := time.Until(set.awaited(rules))
+		set := k.current.Load()
+		left := time.Until(set.waitDeadline(rules))
 		if left <= 0 {
 			return
 		}
@@ -162,9 +162,9 @@ func (k *Keys) await(ctx context.Context, rules []*policy.L7) {
 	}
 }
 
-// Warn logs an event that traffic has caused, unless there are too many.
+// Warn logs an event that traffic has caused, subject to a rate limit.
 func (k *Keys) Warn(message string, args ...any) {
-	if k.logging.Allow() {
+	if k.logLimit.Allow() {
 		k.log.Warn(message, args...)
 	}
 }

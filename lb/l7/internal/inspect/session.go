@@ -39,10 +39,10 @@ type Session struct {
 	stage     policy.Stage
 	app       lb.AppProtocol
 	protocols []string         // ALPN, for further connections to the server
-	clientCA  policy.SecretUse // that the client's certificate is from
-	first     *tls.Config      // of the handshake's rule
+	clientCA  policy.SecretUse // the CA that verified the client's certificate
+	first     *tls.Config      // the origin configuration of the handshake's rule
 
-	// complete is a verdict whose keys need not be waited for.
+	// complete is the last verdict whose keys needed no waiting.
 	complete atomic.Pointer[gate.Verdict]
 	view     atomic.Pointer[keyView]
 	mu       sync.Mutex
@@ -61,8 +61,8 @@ func (k *Keys) Session(client *exchange.Client, pass *gate.Pass) *Session {
 	return &Session{Pass: pass, keys: k, client: client}
 }
 
-// RouteRequests makes s decide about the client's requests. It returns the
-// configuration that the handshake's connection to the server counts under.
+// RouteRequests makes s the client's router and guard. It returns the
+// configuration under which the handshake's connection to the server is pooled.
 func (s *Session) RouteRequests(http2 bool) *tls.Config {
 	s.app = lb.AppHTTP1
 	if http2 {
@@ -79,7 +79,7 @@ func (s *Session) RouteRequests(http2 bool) *tls.Config {
 // the client sent it.
 func (s *Session) Allows(netip.AddrPort, policy.Request) bool { return true }
 
-func (s *Session) said(r policy.Request) policy.Said {
+func (s *Session) traffic(r policy.Request) policy.Said {
 	return policy.Said{Request: r, ServerName: s.ServerName, Stage: s.stage, Rewrites: true, Keys: s.keyView()}
 }
 
@@ -91,7 +91,7 @@ type keyView struct {
 }
 
 func (s *Session) keyView() *keyView {
-	view, set := s.view.Load(), s.keys.now.Load()
+	view, set := s.view.Load(), s.keys.current.Load()
 	if view == nil || view.set != set {
 		view = &keyView{set, s.clientCA}
 		s.view.Store(view)
@@ -101,14 +101,14 @@ func (s *Session) keyView() *keyView {
 
 // AllowsStream reports whether any protocol is allowed inside TLS.
 func (s *Session) AllowsStream() bool {
-	said := s.said(nil)
-	return s.Verdict(s.client.Server.Address()).Permits(&said)
+	traffic := s.traffic(nil)
+	return s.Verdict(s.client.Server.Address()).Permits(&traffic)
 }
 
 // Route implements exchange.Router.
 func (s *Session) Route(r exchange.Message, plan *exchange.Plan) {
 	if v := s.Verdict(s.client.Server.Address()); v != s.complete.Load() {
-		if time.Now().Before(s.keys.now.Load().awaited(v.Rules())) {
+		if time.Now().Before(s.keys.current.Load().waitDeadline(v.Rules())) {
 			plan.Await = func(ctx context.Context, r exchange.Message, plan *exchange.Plan) {
 				s.keys.await(ctx, v.Rules())
 				s.route(r, plan)
@@ -121,8 +121,8 @@ func (s *Session) Route(r exchange.Message, plan *exchange.Plan) {
 }
 
 func (s *Session) route(r exchange.Message, plan *exchange.Plan) {
-	said, server := s.said(r), s.client.Server.Address()
-	rewrite, allowed := s.Decide(server, &said)
+	traffic, server := s.traffic(r), s.client.Server.Address()
+	rewrite, allowed := s.Decide(server, &traffic)
 	if !allowed && s.misdirected(server, r) {
 		plan.Status, plan.Reason = http.StatusMisdirectedRequest, "misdirected request"
 		return
@@ -160,7 +160,8 @@ func (s *Session) edit(plan *exchange.Plan, mismatches []policy.HeaderCheck) {
 	for _, m := range mismatches {
 		switch m.Mismatch {
 		case policy.MismatchLog:
-			s.keys.Warn("a header does not match its policy", "header", m.Name, "client", s.client.Address.Addr(), "server", s.serverAddress(), "serverName", s.ServerName)
+			s.keys.Warn("a header does not match its policy", "header", m.Name, "client", s.client.Address.Addr(),
+				"server", s.serverAddress(), "serverName", s.ServerName)
 		case policy.MismatchAdd:
 			plan.Request = append(plan.Request, exchange.Edit{Op: exchange.Add, Name: m.Name, Value: m.Value})
 		case policy.MismatchReplace:
@@ -190,7 +191,9 @@ func (s *Session) originFor(rule *policy.Inspection, r policy.Request) (*tls.Con
 	}
 	s.mu.Lock()
 	defer s.mu.Unlock()
-	i := slices.IndexFunc(s.origins, func(o origin) bool { return o.use == rule.Originate && o.config.ServerName == name })
+	i := slices.IndexFunc(s.origins, func(o origin) bool {
+		return o.use == rule.Originate && o.config.ServerName == name
+	})
 	if i < 0 {
 		if i = len(s.origins); i == maxOrigins {
 			return nil, errManyHosts
@@ -210,8 +213,8 @@ func (s *Session) originSecret(rule *policy.Inspection) (*secret, error) {
 	return s.keys.secret(rule.Originate)
 }
 
-// originName returns what the server's certificate must be for: the name that a
-// client with its own TLS would have checked.
+// originName returns the name to verify in the server's certificate: the one
+// that a client with its own TLS would have checked.
 func (s *Session) originName(r policy.Request) string {
 	switch {
 	case s.stage == policy.Untouched:

@@ -17,7 +17,8 @@ func TestHTTP1RequestsDoNotAllocate(t *testing.T) {
 	defer l.Close()
 	r.addTarget(web, l.Addr().String())
 	r.plan(func(p *exchange.Plan) {
-		p.Path, p.Request, p.Response = append(p.Path, "/new"...), append(p.Request, edits[0]), append(p.Response, edits[0])
+		p.Path = append(p.Path, "/new"...)
+		p.Request, p.Response = append(p.Request, edits[0]), append(p.Response, edits[0])
 	})
 	request, response := []byte("GET / HTTP/1.1\r\nHost: a\r\n\r\n"), []byte("HTTP/1.1 204 No Content\r\n\r\n")
 	client, buffer := r.connect(), make([]byte, 1000)

@@ -30,14 +30,16 @@ import (
 	"causeway/lb/l7/state"
 )
 
-// patience is how long tests wait for what has to happen.
-const patience = 30 * time.Second
+// testTimeout limits the wait for an expected event.
+const testTimeout = 30 * time.Second
 
-// hop is how a client or a backend is spoken to.
+// hop is the protocol of a client or backend connection.
 type hop struct{ http2, tls bool }
 
 func (h hop) String() string {
-	return map[hop]string{{false, false}: "http1", {false, true}: "http1+tls", {true, false}: "h2c", {true, true}: "h2"}[h]
+	return map[hop]string{
+		{false, false}: "http1", {false, true}: "http1+tls", {true, false}: "h2c", {true, true}: "h2",
+	}[h]
 }
 
 func (h hop) protocols() *http.Protocols {
@@ -79,8 +81,8 @@ func must[T any](v T, err error) T {
 // pair is a client's hop and a backend's.
 type pair struct{ client, backend hop }
 
-// forPairs runs test for every pair that only accepts, or for all if that is nil.
-// They run at once, because most of their time is spent waiting.
+// forPairs runs test for the pairs that only accepts, or for all if only is
+// nil. They run in parallel, because they mostly wait.
 func forPairs(t *testing.T, only func(pair) bool, test func(*rig)) {
 	t.Parallel()
 	hops := []hop{{false, false}, {false, true}, {true, false}, {true, true}}
@@ -119,17 +121,25 @@ type rig struct {
 }
 
 func newRig(t *testing.T, p pair) *rig {
-	r := &rig{T: t, pair: p, table: balance.NewTable(), drain: make(chan struct{}), records: make(chan exchange.Record, 1000)}
+	r := &rig{
+		T: t, pair: p, table: balance.NewTable(), drain: make(chan struct{}), records: make(chan exchange.Record, 1000),
+	}
 	r.table.Apply([]state.Update{{Route: &lb.Route{Port: web, Number: 80, Options: lb.DefaultL7Options()}}})
 	r.port, _ = r.table.Port(web)
 	if p.backend.tls {
 		r.backendTLS = p.backend.config()
 	}
 	r.plan(func(*exchange.Plan) {})
-	r.env = &exchange.Env{Dial: r.dial, Observer: r, Limits: exchange.GatewayLimits(), Draining: r.drain, Log: slog.New(slog.DiscardHandler)}
+	r.env = &exchange.Env{
+		Dial: r.dial, Observer: r, Limits: exchange.GatewayLimits(), Draining: r.drain,
+		Log: slog.New(slog.DiscardHandler),
+	}
 	r.http = &http.Transport{
-		Protocols: p.client.protocols(), TLSClientConfig: p.client.config(), DisableCompression: true, ExpectContinueTimeout: time.Hour,
-		DialContext: func(context.Context, string, string) (net.Conn, error) { return net.Dial("tcp", r.address) },
+		Protocols: p.client.protocols(), TLSClientConfig: p.client.config(), DisableCompression: true,
+		ExpectContinueTimeout: time.Hour,
+		DialContext: func(context.Context, string, string) (net.Conn, error) {
+			return net.Dial("tcp", r.address)
+		},
 	}
 	l := must(net.Listen("tcp", "127.0.0.1:0"))
 	r.address = l.Addr().String()
@@ -156,11 +166,13 @@ func (r *rig) dial(ctx context.Context, e *balance.Endpoint, _ state.Client) (ne
 	return new(net.Dialer).DialContext(ctx, "tcp", e.Address().String())
 }
 
-// serve does what the proxy does with a connection: it resumes an idle one only
-// when its socket is readable.
+// serve treats a connection as the proxy does: it resumes an idle one only when
+// its socket is readable.
 func (r *rig) serve(ctx context.Context, tcp *net.TCPConn) {
 	r.mu.Lock()
-	client := &exchange.Client{Conn: tcp, Port: r.port, Router: r, Guard: r.guard, Address: netip.MustParseAddrPort(tcp.RemoteAddr().String())}
+	client := &exchange.Client{
+		Conn: tcp, Port: r.port, Router: r, Guard: r.guard, Address: netip.MustParseAddrPort(tcp.RemoteAddr().String()),
+	}
 	r.mu.Unlock()
 	defer func() { client.Conn.Close() }()
 	if r.client.tls {
@@ -240,7 +252,7 @@ func (r *rig) request(method, path string, body io.Reader, headers ...string) *h
 	if r.client.tls {
 		scheme = "https"
 	}
-	ctx, cancel := context.WithTimeout(context.Background(), patience)
+	ctx, cancel := context.WithTimeout(context.Background(), testTimeout)
 	r.Cleanup(cancel)
 	request := must(http.NewRequestWithContext(ctx, method, scheme+"://shop.test"+path, body))
 	for header := range slices.Chunk(headers, 2) {
@@ -286,7 +298,7 @@ func (r *rig) get(path string, headers ...string) response {
 func (r *rig) connect() net.Conn {
 	conn := must(net.Dial("tcp", r.address))
 	r.Cleanup(func() { conn.Close() })
-	conn.SetDeadline(time.Now().Add(patience))
+	conn.SetDeadline(time.Now().Add(testTimeout))
 	if r.client.tls {
 		return tls.Client(conn, r.client.config())
 	}
@@ -310,7 +322,7 @@ func (r *rig) eventuallyEvery(interval time.Duration, what string, holds func() 
 	r.Helper()
 	tick := time.NewTicker(interval)
 	defer tick.Stop()
-	for end := time.Now().Add(patience); !holds(); <-tick.C {
+	for end := time.Now().Add(testTimeout); !holds(); <-tick.C {
 		if time.Now().After(end) {
 			r.Fatalf("timed out waiting until %s", what)
 		}
@@ -326,7 +338,7 @@ func echo(w http.ResponseWriter, r *http.Request) {
 	}
 }
 
-func say(text string) http.HandlerFunc {
+func respondWith(text string) http.HandlerFunc {
 	return func(w http.ResponseWriter, _ *http.Request) { io.WriteString(w, text) }
 }
 

@@ -51,12 +51,16 @@ func TestRetryRules(t *testing.T) {
 		{"a timeout", func() http.HandlerFunc { return failing(1, -1) }, exchange.RetryRule{Attempts: 100}, 10 * short, "200 body", 0},
 	} {
 		t.Run(test.name, func(t *testing.T) {
-			forPairs(t, func(p pair) bool { return !p.client.tls && (test.attempt == 0 || !p.backend.tls) }, func(r *rig) {
+			forPairs(t, func(p pair) bool {
+				return !p.client.tls && (test.attempt == 0 ||
+					!p.backend.tls)
+			}, func(r *rig) {
 				r.addBackend(test.backend())
 				r.limit(exchange.RouteLimits{Retry: &test.rule, AttemptTimeout: &test.attempt})
 				r.equal("response", r.do(r.request("POST", "/", strings.NewReader("body"))), test.want)
 				record := r.record()
-				if test.attempts > 0 && record.Retries+1 != test.attempts || record.Took < time.Duration(record.Retries)*test.rule.Backoff {
+				if test.attempts > 0 && record.Retries+1 != test.attempts ||
+					record.Took < time.Duration(record.Retries)*test.rule.Backoff {
 					r.Errorf("%d attempts in %v", record.Retries+1, record.Took)
 				}
 			})

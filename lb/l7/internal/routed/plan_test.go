@@ -42,24 +42,29 @@ func TestRewritesAndEdits(t *testing.T) {
 			for i := 0; i < len(unedited); i += 2 {
 				w.Header().Add(unedited[i], unedited[i+1])
 			}
-			fmt.Fprintln(w, req.ProtoMajor == 2, req.TLS != nil, req.Host, req.RequestURI, editable(req.Header), req.Header["X-Forwarded-For"], req.Header["Cookie"])
+			fmt.Fprintln(w, req.ProtoMajor == 2, req.TLS != nil, req.Host, req.RequestURI, editable(req.Header),
+				req.Header["X-Forwarded-For"], req.Header["Cookie"])
 		})
 		seen := make(chan string, 1)
 		r.route(func(m exchange.Message, p *exchange.Plan) {
 			var set []string
 			for name, value := range m.Fields() {
-				if strings.EqualFold(string(name), "x-set") || strings.EqualFold(string(name), "host") || name[0] == ':' {
+				if strings.EqualFold(string(name), "x-set") || strings.EqualFold(string(name), "host") ||
+					name[0] == ':' {
 					set = append(set, string(value))
 				}
 			}
-			seen <- fmt.Sprintf("%s %s %s %s %s %t", m.Method(), m.Host(), m.Path(), m.Field("x-keep"), set, m.Field("x-empty") != nil)
+			seen <- fmt.Sprintf("%s %s %s %s %s %t", m.Method(), m.Host(), m.Path(), m.Field("x-keep"), set,
+				m.Field("x-empty") != nil)
 			p.Host, p.Path = append(p.Host, "inner.test"...), append(p.Path, "/new%2F?q=2"...)
 			p.Request, p.Response, p.Route = append(p.Request, edits...), append(p.Response, edits...), "the route"
 		})
 		for range 2 {
-			got := r.get("/old?q=1", append(unedited[:len(unedited):len(unedited)], "Cookie", "a=1; b=2", "X-Empty", "")...)
+			got := r.get("/old?q=1", append(unedited[:len(unedited):len(unedited)], "Cookie", "a=1; b=2",
+				"X-Empty", "")...)
 			r.equal("the router's view", <-seen, "GET shop.test /old?q=1 old [old older] true")
-			r.equal("the backend's view", got, fmt.Sprintln(200, r.backend.http2, r.backend.tls, "inner.test /new%2F?q=2", edited, "[] [a=1; b=2]"))
+			r.equal("the backend's view", got,
+				fmt.Sprintln(200, r.backend.http2, r.backend.tls, "inner.test /new%2F?q=2", edited, "[] [a=1; b=2]"))
 			r.equal("response headers", editable(got.Header), edited)
 			record := r.record()
 			r.equal("record", []any{record.Route, record.Status, record.Port == r.port}, "[the route 200 true]")
@@ -87,18 +92,21 @@ func TestLocalResponses(t *testing.T) {
 			{"GET", exchange.Plan{Port: r.port, Response: location}, `503 "no backend\n" [11] "text/plain" [https://shop.test/]`, "14"},
 		} {
 			r.plan(func(p *exchange.Plan) {
-				p.Port, p.App, p.Status, p.Reason, p.Body = test.plan.Port, lb.AppUnknown, test.plan.Status, test.plan.Reason, test.plan.Body
+				p.Port, p.App = test.plan.Port, lb.AppUnknown
+				p.Status, p.Reason, p.Body = test.plan.Status, test.plan.Reason, test.plan.Body
 				p.Response = append(p.Response, test.plan.Response...)
 			})
 			got := r.do(r.request(test.method, "/", nil))
 			media, _, _ := strings.Cut(strings.Join(got.Header["Content-Type"], ","), ";")
-			r.equal("response", fmt.Sprintf("%d %q %s %q %s", got.StatusCode, got.text, got.Header["Content-Length"], media, got.Header["Location"]), test.want)
+			r.equal("response", fmt.Sprintf("%d %q %s %q %s", got.StatusCode, got.text, got.Header["Content-Length"],
+				media, got.Header["Location"]), test.want)
 			if record := r.record(); record.Status != got.StatusCode || record.Local == "" {
 				r.Errorf("%s: the record has status %d and reason %q", test.want, record.Status, record.Local)
 			}
 			if r.client.http2 {
 				got = r.do(r.request("POST", "/a.B/C", nil, "Content-Type", "application/grpc"))
-				r.equal("gRPC", []any{got, got.Header["Content-Type"], got.Header["Grpc-Status"]}, "[200  [application/grpc] ["+test.grpc+"]]")
+				r.equal("gRPC", []any{got, got.Header["Content-Type"], got.Header["Grpc-Status"]},
+					"[200  [application/grpc] ["+test.grpc+"]]")
 				r.record()
 			}
 		}
@@ -111,7 +119,8 @@ type guard string
 
 func (g guard) Refused(netip.AddrPort) {}
 func (g guard) Allows(_ netip.AddrPort, r policy.Request) bool {
-	return fmt.Sprintf("%s%s %s,%s,%s", r.Host(), r.Path(), r.Field("x-add"), r.Field("x-set"), r.Field("x-remove")) == string(g)
+	return fmt.Sprintf("%s%s %s,%s,%s", r.Host(), r.Path(), r.Field("x-add"), r.Field("x-set"),
+		r.Field("x-remove")) == string(g)
 }
 
 func TestPolicySeesTheForwardedRequest(t *testing.T) {
@@ -119,7 +128,7 @@ func TestPolicySeesTheForwardedRequest(t *testing.T) {
 		r.mu.Lock()
 		r.guard = guard("inner.test/public old, new,new,")
 		r.mu.Unlock()
-		r.addBackend(say("hello"))
+		r.addBackend(respondWith("hello"))
 		for path, want := range map[string]string{"/public": "200 hello", "/secret": "403 denied by policy\n"} {
 			r.plan(func(p *exchange.Plan) {
 				p.Host, p.Path, p.Request = []byte("inner.test"), []byte(path), append(p.Request, edits...)
@@ -132,7 +141,7 @@ func TestPolicySeesTheForwardedRequest(t *testing.T) {
 func TestHashSelectsTheBackend(t *testing.T) {
 	forPairs(t, func(p pair) bool { return !p.client.tls && !p.backend.tls }, func(r *rig) {
 		for _, name := range []string{"a", "b", "c"} {
-			r.addBackend(say(name))
+			r.addBackend(respondWith(name))
 		}
 		used := map[string]bool{}
 		for hash := range uint64(30) {
@@ -147,7 +156,7 @@ func TestHashSelectsTheBackend(t *testing.T) {
 	})
 }
 
-// mirror reports what it got when it ends.
+// mirror reports the body that it received when the request ends.
 type mirror struct {
 	mu    sync.Mutex
 	body  []byte
@@ -246,7 +255,7 @@ func TestOneConnectionReachesEveryKindOfBackend(t *testing.T) {
 			key := web
 			key.Port = h.String()
 			r.table.Apply([]state.Update{{Route: &lb.Route{Port: key, Options: lb.DefaultL7Options()}}})
-			r.addServer(key, h, h.config(), say(h.String()))
+			r.addServer(key, h, h.config(), respondWith(h.String()))
 			r.plan(func(p *exchange.Plan) {
 				if p.Port, _ = r.table.Port(key); h.http2 {
 					p.App = lb.AppHTTP2
@@ -270,7 +279,7 @@ func TestBackendTLSFailures(t *testing.T) {
 	forPairs(t, func(p pair) bool { return p.backend.tls && !p.client.tls }, func(r *rig) {
 		server := r.backend.config()
 		server.ClientAuth = tls.RequireAnyClientCert
-		r.addServer(web, r.backend, server, say("hello"))
+		r.addServer(web, r.backend, server, respondWith("hello"))
 		r.equal("a good configuration", r.get("/"), "200 hello")
 		wrongName, noCertificate := r.backend.config(), r.backend.config()
 		wrongName.ServerName, noCertificate.Certificates = "other.test", nil
@@ -290,7 +299,7 @@ func TestReplacedTLSConfigurationIsReleased(t *testing.T) {
 		r.mu.Lock()
 		r.env.Limits.UpstreamIdle = short
 		r.mu.Unlock()
-		r.addBackend(say("hello"))
+		r.addBackend(respondWith("hello"))
 		var used weak.Pointer[tls.Config]
 		r.plan(func(p *exchange.Plan) {
 			p.TLS = r.backend.config()

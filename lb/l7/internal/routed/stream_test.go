@@ -147,7 +147,9 @@ func TestWebSocket(t *testing.T) {
 		r.addBackend(func(w http.ResponseWriter, req *http.Request) {
 			conn, in, _ := w.(http.Hijacker).Hijack()
 			defer conn.Close()
-			fmt.Fprintf(conn, "HTTP/1.1 101 Switching Protocols\r\nConnection: Upgrade\r\nUpgrade: %s\r\nX-Set: old\r\n\r\n", req.Header.Get("Upgrade"))
+			fmt.Fprintf(conn,
+				"HTTP/1.1 101 Switching Protocols\r\nConnection: Upgrade\r\nUpgrade: %s\r\nX-Set: old\r\n\r\n",
+				req.Header.Get("Upgrade"))
 			io.Copy(conn, in.Reader)
 			io.WriteString(conn, " bye")
 		})
@@ -160,7 +162,8 @@ func TestWebSocket(t *testing.T) {
 			r.equal("status", got.StatusCode, "501")
 			return
 		}
-		r.equal("response", []any{got.StatusCode, got.Header["Upgrade"], got.Header["X-Set"]}, "[101 [websocket] [new]]")
+		r.equal("response", []any{got.StatusCode, got.Header["Upgrade"], got.Header["X-Set"]},
+			"[101 [websocket] [new]]")
 		io.WriteString(conn, "hello")
 		conn.(halfCloser).CloseWrite()
 		rest, err := io.ReadAll(in)
@@ -174,7 +177,8 @@ func TestPipelining(t *testing.T) {
 		conn := r.connect()
 		// More than the engine reads at once, so that the rest is buffered by TLS.
 		const requests = 20
-		io.WriteString(conn, strings.Repeat("GET http://a/b HTTP/1.1\r\nHost: c\r\nX-Pad: "+strings.Repeat("x", 981)+"\r\n\r\n", requests))
+		io.WriteString(conn, strings.Repeat("GET http://a/b HTTP/1.1\r\nHost: c\r\nX-Pad: "+strings.Repeat("x", 981)+
+			"\r\n\r\n", requests))
 		in := bufio.NewReader(conn)
 		for range requests {
 			r.equal("response", string(must(io.ReadAll(must(http.ReadResponse(in, nil)).Body))), "a/b")
@@ -187,7 +191,7 @@ func TestPipelining(t *testing.T) {
 
 func TestDraining(t *testing.T) {
 	forPairs(t, func(p pair) bool { return !p.backend.tls }, func(r *rig) {
-		r.addBackend(say("hello"))
+		r.addBackend(respondWith("hello"))
 		r.get("/")
 		close(r.drain)
 		r.eventually("the client has reconnected", func() bool {
@@ -221,10 +225,14 @@ func (r *rig) rawHTTP2(paths ...string) *xhttp2.Framer {
 	encoder := hpack.NewEncoder(&block)
 	for i, path := range paths {
 		block.Reset()
-		for _, f := range [][2]string{{":method", "GET"}, {":scheme", "http"}, {":path", path}, {":authority", "a"}, {"host", "b"}} {
+		for _, f := range [][2]string{
+			{":method", "GET"}, {":scheme", "http"}, {":path", path}, {":authority", "a"}, {"host", "b"},
+		} {
 			encoder.WriteField(hpack.HeaderField{Name: f[0], Value: f[1]})
 		}
-		frames.WriteHeaders(xhttp2.HeadersFrameParam{StreamID: uint32(2*i + 1), BlockFragment: block.Bytes(), EndStream: true, EndHeaders: true})
+		frames.WriteHeaders(xhttp2.HeadersFrameParam{
+			StreamID: uint32(2*i + 1), BlockFragment: block.Bytes(), EndStream: true, EndHeaders: true,
+		})
 	}
 	return frames
 }

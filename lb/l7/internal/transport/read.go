@@ -14,7 +14,7 @@ type inputBuffer [64 << 10]byte
 
 var inputBuffers = sync.Pool{New: func() any { return new(inputBuffer) }}
 
-// input is what has been received and not yet returned to the caller.
+// input holds the data that has been received and not yet returned to the caller.
 type input struct {
 	buffer *inputBuffer
 	rest   []byte // ciphertext that crypto/tls has not taken
@@ -114,8 +114,8 @@ func (c *Conn) decrypt(fd uintptr, p []byte) (n int, err error) {
 			n += got
 			in.plaintext = n == len(p)
 		} else if empty || drained && n > 0 {
-			// Before ErrAgain, the socket itself must have returned it: a FIN that came
-			// with an incomplete record wakes nobody a second time.
+			// Return ErrAgain only after the socket has: a FIN that arrived
+			// with an incomplete record causes no second wakeup.
 			break
 		} else {
 			drained, err = in.fill(fd)

@@ -31,7 +31,7 @@ func SocketOf(conn net.Conn) (s Socket) {
 	return s
 }
 
-// Receive reads what is available, or returns ErrAgain, io.EOF or another error.
+// Receive reads the available data, or returns ErrAgain, io.EOF or another error.
 func (s Socket) Receive(fd uintptr, p []byte) (int, error) {
 	if s.tls != nil {
 		return s.tls.receive(fd, p)
@@ -56,8 +56,8 @@ func (s Socket) Buffered() bool { return s.tls != nil && s.tls.Buffered() }
 // Encrypted reports whether the connection uses TLS.
 func (s Socket) Encrypted() bool { return s.tls != nil }
 
-// Send writes what the socket takes. After ErrAgain the caller must pass the rest
-// of p to the connection's Write, even if that is empty.
+// Send writes as much as the socket accepts. After ErrAgain the caller must
+// pass the rest of p to the connection's Write, even if that is empty.
 func (s Socket) Send(fd uintptr, p []byte) (int, error) {
 	if s.tls != nil {
 		return s.tls.send(fd, p)
@@ -69,8 +69,8 @@ func (s Socket) Send(fd uintptr, p []byte) (int, error) {
 	return n, err
 }
 
-// Abort makes Close reset conn, so that the peer cannot take what it has
-// received as complete.
+// Abort makes Close reset conn, so that the peer cannot mistake partial data
+// for a complete message.
 func Abort(conn net.Conn) {
 	if c, ok := conn.(interface{ SetLinger(int) error }); ok {
 		_ = c.SetLinger(0) // It fails only if conn is closed.

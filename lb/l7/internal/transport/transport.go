@@ -1,10 +1,10 @@
 // Package transport lets the engines treat TCP and TLS connections alike.
 //
-// The engines wait for a socket without holding a buffer, write without blocking
-// and park idle connections in an epoll set. A [tls.Conn] allows none of that.
-// [Conn] therefore does the socket I/O itself. It hands crypto/tls one record at
-// a time, so it knows what is buffered, and collects the records that crypto/tls
-// writes, so a large write takes one system call.
+// The engines wait for a socket without holding a buffer, write without
+// blocking and park idle connections in an epoll set. A [tls.Conn] allows none
+// of that. [Conn] therefore does the socket I/O itself. It hands crypto/tls one
+// record at a time, so it knows whether data is buffered, and collects the
+// records that crypto/tls writes, so a large write takes one system call.
 package transport
 
 import (
@@ -91,8 +91,9 @@ var errBypass = errors.New("raw I/O on a TLS connection")
 func (controlOnly) Read(func(uintptr) bool) error  { return errBypass }
 func (controlOnly) Write(func(uintptr) bool) error { return errBypass }
 
-// SetLinger is that of [net.TCPConn]. After SetLinger(0), Close also omits
-// close_notify, so that the peer cannot take what it has received as complete.
+// SetLinger is like [net.TCPConn.SetLinger]. After SetLinger(0), Close also
+// omits close_notify, so that the peer cannot mistake partial data for a
+// complete message.
 func (c *Conn) SetLinger(sec int) error {
 	c.aborted.Store(sec == 0)
 	return c.tcp.SetLinger(sec)

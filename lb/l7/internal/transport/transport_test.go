@@ -41,7 +41,10 @@ func connect(t *testing.T, version uint16) (*Conn, *tls.Conn, *held) {
 	public, key, _ := ed25519.GenerateKey(nil)
 	template := &x509.Certificate{DNSNames: []string{"a"}, NotAfter: time.Now().Add(time.Hour)}
 	der := must(x509.CreateCertificate(rand.Reader, template, template, public, key))
-	cfg := &tls.Config{Certificates: []tls.Certificate{{Certificate: [][]byte{der}, PrivateKey: key}}, RootCAs: x509.NewCertPool(), ServerName: "a", MaxVersion: version}
+	cfg := &tls.Config{
+		Certificates: []tls.Certificate{{Certificate: [][]byte{der}, PrivateKey: key}}, RootCAs: x509.NewCertPool(),
+		ServerName: "a", MaxVersion: version,
+	}
 	cfg.RootCAs.AddCert(must(x509.ParseCertificate(der)))
 
 	l := must(net.Listen("tcp", "127.0.0.1:0"))

@@ -150,5 +150,5 @@ func (c *Conn) sendQueued(fd uintptr) error {
 	return err
 }
 
-// CloseRead is that of [net.TCPConn].
+// CloseRead is like [net.TCPConn.CloseRead].
 func (c *Conn) CloseRead() error { return c.tcp.CloseRead() }

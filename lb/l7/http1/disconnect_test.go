@@ -14,8 +14,7 @@ import (
 	"causeway/internal/dev/testenv"
 )
 
-// TestClientLeaves: a backend learns as soon as without a proxy that nobody waits
-// for its answer any more.
+// A backend sees its client disconnect as promptly as without a proxy.
 func TestClientLeaves(t *testing.T) {
 	begun, left := make(chan struct{}, 10), make(chan struct{}, 10)
 	backend := web(t, func(w http.ResponseWriter, r *http.Request) {
@@ -59,15 +58,14 @@ func TestClientLeaves(t *testing.T) {
 	}
 }
 
-// TestClientIsReset: a connection that fails ends the backend's as well, whatever that
-// does with ends.
+// A client's reset closes the backend connection, even if the backend ignores EOF.
 func TestClientIsReset(t *testing.T) {
 	begun, left := make(chan struct{}, 1), make(chan struct{}, 1)
 	p := start(t, nil, listen(t, func(c net.Conn) {
 		c.Read(make([]byte, 4096))
 		begun <- struct{}{}
 		io.WriteString(c, "HTTP/1.1 200 OK\r\n")
-		for { // It goes on with its head until it can't.
+		for { // Keep sending headers until the write fails.
 			if _, err := io.WriteString(c, "A: b\r\n"); err != nil {
 				left <- struct{}{}
 				return
@@ -86,18 +84,18 @@ func TestClientIsReset(t *testing.T) {
 	}
 }
 
-// TestHalfClosed: a client that only says that it sends nothing more still gets its
-// answer, if the backend gives one to such clients.
+// A half-closed client still gets its response, if the backend serves such clients.
 func TestHalfClosed(t *testing.T) {
 	p := start(t, nil, listen(t, func(c net.Conn) {
 		r := bufio.NewReader(c)
 		if _, err := http.ReadRequest(r); err != nil {
 			return
 		}
-		n, err := io.Copy(io.Discard, r) // until the client's end
+		n, err := io.Copy(io.Discard, r) // until the client's EOF
 		fmt.Fprintf(c, "HTTP/1.1 200 OK\r\nContent-Length: 7\r\n\r\n%d %v", n, err)
 	}))
-	if answers, end := p.raw(t, "POST / HTTP/1.1\r\nHost: a\r\n\r\n"); fmt.Sprint(answers) != "[200 0 <nil>]" || end != io.EOF {
-		t.Errorf("%q, %v", answers, end)
+	if responses, end := p.raw(t, "POST / HTTP/1.1\r\nHost: a\r\n\r\n"); fmt.Sprint(responses) != "[200 0 <nil>]" ||
+		end != io.EOF {
+		t.Errorf("%q, %v", responses, end)
 	}
 }

@@ -11,8 +11,8 @@ import (
 	"causeway/lb/l7/exchange"
 )
 
-// TestDeadConnectionIsLeft has the first connection to a backend lose all that is sent
-// on it, as when a firewall has forgotten it. New ones work.
+// The first connection to a backend drops all data, as when a firewall has lost
+// its state. New connections work.
 func TestDeadConnectionIsLeft(t *testing.T) {
 	backend := echoServer(t, func(_ context.Context, v string) (string, error) { return v, nil })
 	l := listen(t)
@@ -47,7 +47,7 @@ func TestDeadConnectionIsLeft(t *testing.T) {
 	}()
 	p := newProxy(t, func(_ *lb.L7Options, l *exchange.Limits) { l.UpstreamSilence = time.Second }, l.Addr().String())
 	cc := p.dial()
-	if _, err := say(cc, t.Context(), "x"); err != nil {
+	if _, err := callUnary(cc, t.Context(), "x"); err != nil {
 		t.Fatal(err)
 	}
 	dead.Store(true)
@@ -55,7 +55,7 @@ func TestDeadConnectionIsLeft(t *testing.T) {
 	defer cancel()
 	for {
 		short, cancel := context.WithTimeout(ctx, 200*time.Millisecond)
-		_, err := say(cc, short, "x")
+		_, err := callUnary(cc, short, "x")
 		cancel()
 		if err == nil {
 			return

@@ -6,17 +6,16 @@ import (
 	"golang.org/x/net/http2"
 )
 
-// TestAnEarlyAnswerArrivesWhole: curl ends its body as soon as it sees that it was
-// refused, and still wants to know why.
+// curl ends its body as soon as it sees a rejection, and still reads the response.
 func TestAnEarlyAnswerArrivesWhole(t *testing.T) {
 	ended := make(chan struct{})
-	p := newProxy(t, nil, liar(t, func(r *raw, id uint32) {
-		r.answer(id, false, ":status", "413")
+	p := newProxy(t, nil, scriptedBackend(t, func(r *raw, id uint32) {
+		r.respond(id, false, ":status", "413")
 		<-ended
 		r.WriteData(id, true, []byte("too large"))
 	}))
 	r := newRaw(p)
-	r.ask(1, false, "content-length", "100")
+	r.request(1, false, "content-length", "100")
 	r.until("the answer's head", func(x http2.Frame) bool { _, ok := x.(*http2.MetaHeadersFrame); return ok })
 	r.WriteData(1, true, []byte("a part"))
 	r.WritePing(false, [8]byte{})

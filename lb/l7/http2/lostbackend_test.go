@@ -13,11 +13,11 @@ import (
 	"causeway/lb/l7/state"
 )
 
-// dying is a gRPC server that sends each caller one whole message and some bytes of the
-// next, and breaks its connection when die is closed.
-func dying(t testing.TB, part int, die chan struct{}) string {
-	return liar(t, func(r *raw, id uint32) {
-		r.answer(id, false, ":status", "200", "content-type", "application/grpc")
+// dyingBackend starts a gRPC server that sends each caller one message and part
+// of the next, and breaks its connection when die is closed.
+func dyingBackend(t testing.TB, part int, die chan struct{}) string {
+	return scriptedBackend(t, func(r *raw, id uint32) {
+		r.respond(id, false, ":status", "200", "content-type", "application/grpc")
 		r.WriteData(id, false, []byte("\x00\x00\x00\x00\x03\x0a\x01x"))
 		r.WriteData(id, false, append([]byte("\x00\x00\x01\x00\x00"), make([]byte, 1<<16)...)[:part])
 		go func() {
@@ -27,8 +27,8 @@ func dying(t testing.TB, part int, die chan struct{}) string {
 	})
 }
 
-// listenTo opens a stream and waits for its first message.
-func listenTo(t testing.TB, cc *grpc.ClientConn) grpc.ClientStream {
+// openAndReceive opens a stream and waits for its first message.
+func openAndReceive(t testing.TB, cc *grpc.ClientConn) grpc.ClientStream {
 	t.Helper()
 	s, err := cc.NewStream(t.Context(), &grpc.StreamDesc{ServerStreams: true, ClientStreams: true}, "/test.Echo/Talk")
 	if err != nil {
@@ -47,9 +47,9 @@ func TestBackendLostInAMessageIsUnavailable(t *testing.T) {
 	for name, part := range map[string]int{"between messages": 0, "in a head": 3, "in a body": 1000} {
 		t.Run(name, func(t *testing.T) {
 			die := make(chan struct{})
-			p := newProxy(t, nil, dying(t, part, die))
+			p := newProxy(t, nil, dyingBackend(t, part, die))
 			cc := p.dial()
-			streams := []grpc.ClientStream{listenTo(t, cc), listenTo(t, cc)}
+			streams := []grpc.ClientStream{openAndReceive(t, cc), openAndReceive(t, cc)}
 			close(die)
 			for _, s := range streams {
 				if err := s.RecvMsg(new(wrapperspb.StringValue)); status.Code(err) != codes.Unavailable {
@@ -65,13 +65,14 @@ func TestBackendLostInAMessageIsUnavailable(t *testing.T) {
 	}
 }
 
-// TestLostBackendHarmsNoOtherCall has one call at a backend that dies in a message, and
-// one at a healthy backend.
+// One call's backend dies in the middle of a message, and the other's is healthy.
 func TestLostBackendHarmsNoOtherCall(t *testing.T) {
 	die := make(chan struct{})
-	p := newProxy(t, nil, dying(t, 1000, die), echoServer(t, func(_ context.Context, v string) (string, error) { return v, nil }))
+	p := newProxy(t, nil, dyingBackend(t, 1000, die), echoServer(t, func(_ context.Context, v string) (string, error) {
+		return v, nil
+	}))
 	cc := p.dial()
-	streams := []grpc.ClientStream{listenTo(t, cc), listenTo(t, cc)}
+	streams := []grpc.ClientStream{openAndReceive(t, cc), openAndReceive(t, cc)}
 	close(die)
 	p.records(1)
 	well := 0
@@ -85,21 +86,21 @@ func TestLostBackendHarmsNoOtherCall(t *testing.T) {
 	}
 }
 
-// TestCallsGoOnWhenAConnectionEndsWithALoss has a client make one call after the other
-// while its connection ends with a stream whose backend was lost.
+// A client makes sequential calls while its connection is closed because
+// another stream lost its backend.
 func TestCallsGoOnWhenAConnectionEndsWithALoss(t *testing.T) {
 	good := targetAt(echoServer(t, func(_ context.Context, v string) (string, error) { return v, nil }))
 	good.Port = key
 	for range 50 {
 		die := make(chan struct{})
-		bad := dying(t, 1000, die)
+		bad := dyingBackend(t, 1000, die)
 		p := newProxy(t, nil, bad)
 		cc := p.dial()
-		s := listenTo(t, cc)
-		gone := targetAt(bad).TargetKey
-		gone.Port = key
-		p.table.Apply([]state.Update{{Target: good}, {TargetGone: &gone}})
-		if _, err := say(cc, t.Context(), "x"); err != nil {
+		s := openAndReceive(t, cc)
+		retired := targetAt(bad).TargetKey
+		retired.Port = key
+		p.table.Apply([]state.Update{{Target: good}, {TargetGone: &retired}})
+		if _, err := callUnary(cc, t.Context(), "x"); err != nil {
 			t.Fatal(err)
 		}
 		close(die)
@@ -109,26 +110,26 @@ func TestCallsGoOnWhenAConnectionEndsWithALoss(t *testing.T) {
 				lost = lost || r.Local != ""
 			}
 			p.seen.mu.Unlock()
-			if _, err := say(cc, t.Context(), "x"); err != nil {
+			if _, err := callUnary(cc, t.Context(), "x"); err != nil {
 				t.Fatal(err)
 			}
 		}
 		if err := s.RecvMsg(new(wrapperspb.StringValue)); err == nil {
 			t.Fatal("the lost stream goes on")
 		}
-		if _, err := say(cc, t.Context(), "x"); err != nil {
+		if _, err := callUnary(cc, t.Context(), "x"); err != nil {
 			t.Fatal(err)
 		}
 	}
 }
 
-// TestUnsentPartOfAMessageIsForgotten has a client that takes nothing when its backend
-// is lost in a message: what waits for it ends with the last whole one.
+// The client is not reading when its backend dies in the middle of a message.
+// The buffered data must end with the last complete one.
 func TestUnsentPartOfAMessageIsForgotten(t *testing.T) {
 	die := make(chan struct{})
-	p := newProxy(t, nil, dying(t, 40_000, die))
+	p := newProxy(t, nil, dyingBackend(t, 40_000, die))
 	r := newRaw(p, http2.Setting{ID: http2.SettingInitialWindowSize, Val: 8})
-	r.ask(1, true, "content-type", "application/grpc")
+	r.request(1, true, "content-type", "application/grpc")
 	got := 0
 	ended := func(f http2.Frame) bool {
 		if d, ok := f.(*http2.DataFrame); ok {

@@ -12,18 +12,18 @@ const copySize = 32 << 10
 
 var copyBuffers = sync.Pool{New: func() any { return new([copySize]byte) }}
 
-// pass forwards the response to the client. It returns the cause if the
+// forwardResponse forwards the response to the client. It returns the cause if the
 // response is truncated.
-func (c *call) pass(ctx context.Context, answer *http.Response) *failure {
-	c.settle()
+func (c *call) forwardResponse(ctx context.Context, resp *http.Response) *failure {
+	c.stopInterim()
 	c.body.commit()
-	c.quiet.answering()
-	c.answerFields(answer)
-	c.record.Status, c.record.Local = answer.StatusCode, ""
-	c.w.WriteHeader(answer.StatusCode)
-	if why := c.passBody(ctx, answer); why != nil {
+	c.idle.markResponding()
+	c.setResponseHeaders(resp)
+	c.record.Status, c.record.Local = resp.StatusCode, ""
+	c.w.WriteHeader(resp.StatusCode)
+	if why := c.forwardBody(ctx, resp); why != nil {
 		c.record.Local = why.text
-		c.cutOff = !c.grpc || why == clientGone
+		c.truncated = !c.grpc || why == clientGone
 		if c.grpc {
 			c.record.GRPC = why.grpc
 			c.w.Header().Set(http.TrailerPrefix+"Grpc-Status", strconv.Itoa(why.grpc))
@@ -31,13 +31,13 @@ func (c *call) pass(ctx context.Context, answer *http.Response) *failure {
 		}
 		return why
 	}
-	for name, values := range answer.Trailer {
+	for name, values := range resp.Trailer {
 		c.w.Header()[http.TrailerPrefix+name] = values
 	}
 	if c.grpc {
-		status := answer.Trailer.Get("Grpc-Status")
+		status := resp.Trailer.Get("Grpc-Status")
 		if status == "" {
-			status = answer.Header.Get("Grpc-Status")
+			status = resp.Header.Get("Grpc-Status")
 		}
 		if n, err := strconv.Atoi(status); err == nil {
 			c.record.GRPC = n
@@ -46,22 +46,22 @@ func (c *call) pass(ctx context.Context, answer *http.Response) *failure {
 	return nil
 }
 
-func (c *call) passBody(ctx context.Context, answer *http.Response) *failure {
-	if c.r.Method == http.MethodHead || answer.ContentLength == 0 {
+func (c *call) forwardBody(ctx context.Context, resp *http.Response) *failure {
+	if c.r.Method == http.MethodHead || resp.ContentLength == 0 {
 		return nil
 	}
 	out := http.NewResponseController(c.w)
-	if answer.ContentLength < 0 {
+	if resp.ContentLength < 0 {
 		_ = out.Flush() // A streaming response may start long before its first message.
 	}
 	buffer := copyBuffers.Get().(*[copySize]byte)
 	defer copyBuffers.Put(buffer)
 	for {
-		n, err := answer.Body.Read(buffer[:])
-		c.quiet.moved()
+		n, err := resp.Body.Read(buffer[:])
+		c.idle.touch()
 		if n > 0 {
 			if _, err := c.w.Write(buffer[:n]); err != nil {
-				why, _ := c.judge(ctx, clientGone)
+				why, _ := c.classifyFailure(ctx, clientGone)
 				return why
 			}
 			c.record.Out += int64(n)
@@ -73,7 +73,7 @@ func (c *call) passBody(ctx context.Context, answer *http.Response) *failure {
 			return nil
 		}
 		if err != nil {
-			why, _ := c.judge(ctx, lost)
+			why, _ := c.classifyFailure(ctx, connectionLost)
 			return why
 		}
 	}

@@ -9,15 +9,15 @@ import (
 	"time"
 )
 
-// quietConn is a client's connection on which nobody says anything until asked.
+// quietConn is a client connection without traffic unless the test sends some.
 type quietConn struct {
 	t testing.TB
 	net.Conn
 	r *bufio.Reader
 }
 
-// open a WebSocket, as far as the engine knows, or a stream that has begun. Both say
-// what they are told.
+// open starts an upgraded connection or a streaming response. Both echo their
+// input.
 func (p *proxy) open(t testing.TB, fields string) quietConn {
 	t.Helper()
 	c := quietConn{t, p.dial(t), nil}
@@ -30,14 +30,14 @@ func (p *proxy) open(t testing.TB, fields string) quietConn {
 	return c
 }
 
-func (c quietConn) cut() {
+func (c quietConn) expectClosed() {
 	c.t.Helper()
 	if b, err := c.r.ReadByte(); err == nil {
 		c.t.Errorf("it says %q instead of being cut", b)
 	}
 }
 
-func (c quietConn) stays(what string) {
+func (c quietConn) expectOpen(what string) {
 	c.t.Helper()
 	io.WriteString(c, "x")
 	if b, err := c.r.ReadByte(); err != nil || b != 'x' {
@@ -45,7 +45,7 @@ func (c quietConn) stays(what string) {
 	}
 }
 
-// TestQuiet: what is quiet is cut by the annotation, and by nothing else.
+// Only the idle timeout annotation closes a quiet connection.
 func TestQuiet(t *testing.T) {
 	const short = 200 * time.Millisecond
 	const socket, stream = "Connection: Upgrade\r\nUpgrade: websocket\r\n", "Content-Length: 1000\r\n"
@@ -69,10 +69,11 @@ func TestQuiet(t *testing.T) {
 	}
 	byDefault, bounded := proxyWith(0), proxyWith(short)
 	defaultSocket, defaultStream := byDefault.open(t, socket), byDefault.open(t, stream)
-	// These began last and are cut, so that the others had the time for it.
+	// These start last, so once they are closed, the others have been idle for
+	// longer.
 	boundedSocket, boundedStream := bounded.open(t, socket), bounded.open(t, stream)
-	boundedSocket.cut()
-	boundedStream.cut()
-	defaultSocket.stays("a WebSocket without the annotation")
-	defaultStream.stays("a stream without the annotation")
+	boundedSocket.expectClosed()
+	boundedStream.expectClosed()
+	defaultSocket.expectOpen("a WebSocket without the annotation")
+	defaultStream.expectOpen("a stream without the annotation")
 }

@@ -6,21 +6,23 @@ import (
 	"time"
 )
 
-// greeter wraps a new HTTP/2 connection to signal the backend's first bytes.
+// prefaceConn wraps a new HTTP/2 connection to signal the backend's first bytes.
 // The transport would send immediately, but a stopping server drops the
 // connections that it has not greeted, along with their requests.
-type greeter struct {
+type prefaceConn struct {
 	net.Conn
-	spoken bool       // owned by the reader
-	first  chan error // result of the first Read
+	received bool       // owned by the reader
+	first    chan error // result of the first Read
 }
 
-func newGreeter(conn net.Conn) *greeter { return &greeter{Conn: conn, first: make(chan error, 1)} }
+func newPrefaceConn(conn net.Conn) *prefaceConn {
+	return &prefaceConn{Conn: conn, first: make(chan error, 1)}
+}
 
-func (g *greeter) Read(p []byte) (int, error) {
+func (g *prefaceConn) Read(p []byte) (int, error) {
 	n, err := g.Conn.Read(p)
-	if !g.spoken {
-		g.spoken = true
+	if !g.received {
+		g.received = true
 		g.first <- err
 	}
 	return n, err
@@ -28,7 +30,7 @@ func (g *greeter) Read(p []byte) (int, error) {
 
 // wait blocks until the backend's SETTINGS start to arrive. A limit of 0 means
 // none.
-func (g *greeter) wait(ctx context.Context, limit time.Duration) error {
+func (g *prefaceConn) wait(ctx context.Context, limit time.Duration) error {
 	if limit > 0 {
 		var cancel context.CancelFunc
 		ctx, cancel = context.WithTimeout(ctx, limit)

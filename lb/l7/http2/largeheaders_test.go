@@ -15,7 +15,7 @@ import (
 	"google.golang.org/grpc/status"
 )
 
-// TestLongErrorsArrive: calls that fail with a stack trace, many at once.
+// Many concurrent calls fail with a stack trace.
 func TestLongErrorsArrive(t *testing.T) {
 	const size = 700 << 10
 	p := newProxy(t, nil, echoServer(t, func(context.Context, string) (string, error) {
@@ -25,7 +25,7 @@ func TestLongErrorsArrive(t *testing.T) {
 	var callers sync.WaitGroup
 	for range 8 {
 		callers.Go(func() {
-			_, err := say(cc, t.Context(), "x")
+			_, err := callUnary(cc, t.Context(), "x")
 			if s := status.Convert(err); s.Code() != codes.InvalidArgument || len(s.Message()) != size {
 				t.Errorf("%v with %d bytes: %.100s", s.Code(), len(s.Message()), s.Message())
 			}
@@ -34,10 +34,11 @@ func TestLongErrorsArrive(t *testing.T) {
 	callers.Wait()
 }
 
-// TestLongHeadsAreBounded: a client that does not read them has some held for it, and is told that others were too much.
+// For a client that does not read, some large header blocks are buffered, and
+// the other requests fail.
 func TestLongHeadsAreBounded(t *testing.T) {
-	const streams, size = 48, 900 << 10 // a quarter more than may be held
-	field := strings.Repeat("~", size)  // HPACK makes it no shorter.
+	const streams, size = 48, 900 << 10 // a quarter above the limit
+	field := strings.Repeat("~", size)  // HPACK cannot compress it.
 	var answered atomic.Int32
 	p := newProxy(t, nil, webServer(t, func(w http.ResponseWriter, _ *http.Request) {
 		w.Header().Set("long", field)
@@ -48,20 +49,20 @@ func TestLongHeadsAreBounded(t *testing.T) {
 	runtime.GC()
 	runtime.ReadMemStats(&before)
 	r := newRaw(p, http2.Setting{ID: http2.SettingMaxHeaderListSize, Val: 2 << 20})
-	r.SetDeadline(time.Time{}) // The race detector looks at each byte, several times.
+	r.SetDeadline(time.Time{}) // The race detector makes each byte slow.
 	for id := uint32(1); id < 2*streams; id += 2 {
-		r.ask(id, true)
+		r.request(id, true)
 	}
 	for late := time.After(5 * time.Minute); answered.Load() < streams; {
 		select {
 		case <-late:
-			t.Fatalf("%d answers have come, %d bytes are held", answered.Load(), wideNow.Load())
+			t.Fatalf("%d answers have come, %d bytes are held", answered.Load(), extraTotal.Load())
 		case <-time.After(time.Millisecond):
 		}
 	}
 	runtime.GC()
 	runtime.ReadMemStats(&after)
-	if grown := int64(after.HeapAlloc) - int64(before.HeapAlloc); grown > 3*widestClient {
+	if grown := int64(after.HeapAlloc) - int64(before.HeapAlloc); grown > 3*maxExtraPerClient {
 		t.Errorf("%d MiB are held", grown>>20)
 	}
 	got := map[string]int{}
@@ -71,7 +72,7 @@ func TestLongHeadsAreBounded(t *testing.T) {
 		}
 		return got["200"]+got["502"] == streams
 	})
-	if got["200"] < widestClient/size/2 || got["502"] == 0 {
+	if got["200"] < maxExtraPerClient/size/2 || got["502"] == 0 {
 		t.Errorf("%v", got)
 	}
 }

@@ -7,10 +7,10 @@ import "bytes"
 // others to stay transparent. Requests are never repaired, because parsing one
 // differently from the backend enables request smuggling (RFC 9112, 11.2).
 
-// findAnswerEnd returns the end of the response head at the start of b, or 0 if
+// findResponseEnd returns the end of the response head at the start of b, or 0 if
 // it is incomplete. The first seen bytes have already been scanned. Lines may
 // end in a bare LF.
-func findAnswerEnd(b []byte, seen int) int {
+func findResponseEnd(b []byte, seen int) int {
 	for at := max(seen-2, 0); ; {
 		i := bytes.IndexByte(b[at:], '\n')
 		if i < 0 {
@@ -26,23 +26,23 @@ func findAnswerEnd(b []byte, seen int) int {
 	}
 }
 
-// mendAnswer returns a normalized response head: CRLF line ends, no folded
+// repairResponse returns a normalized response head: CRLF line ends, no folded
 // lines, and no whitespace before a colon.
-func mendAnswer(raw []byte) []byte {
-	mended := make([]byte, 0, len(raw)+len(raw)/8)
+func repairResponse(raw []byte) []byte {
+	repaired := make([]byte, 0, len(raw)+len(raw)/8)
 	for at, n := 0, 0; at < len(raw); n++ {
 		end := at + bytes.IndexByte(raw[at:], '\n')
 		line := bytes.TrimSuffix(raw[at:end], headEnd[:1])
 		at = end + 1
 		if n > 1 && len(line) > 0 && (line[0] == ' ' || line[0] == '\t') {
-			mended = append(mended[:len(mended)-2], ' ') // It continues the previous field.
+			repaired = append(repaired[:len(repaired)-2], ' ') // It continues the previous field.
 			line = bytes.TrimLeft(line, " \t")
 		}
 		if name, value, found := bytes.Cut(line, []byte{':'}); n > 0 && found {
-			mended = append(append(mended, bytes.TrimRight(name, " \t")...), ':')
+			repaired = append(append(repaired, bytes.TrimRight(name, " \t")...), ':')
 			line = value
 		}
-		mended = append(append(mended, line...), "\r\n"...)
+		repaired = append(append(repaired, line...), "\r\n"...)
 	}
-	return mended
+	return repaired
 }

@@ -6,20 +6,20 @@ import (
 	"golang.org/x/sys/unix"
 )
 
-// mostAsked limits the clients polled in one sweep. Each takes a system call,
+// maxPolled limits the clients polled in one sweep. Each takes a system call,
 // and tens of thousands may be waiting.
-const mostAsked = 1000
+const maxPolled = 1000
 
-// departure is the state of a client's connection while its request is served.
-type departure uint8
+// peerState is the state of a client's connection while its request is served.
+type peerState uint8
 
 const (
-	present departure = iota
-	// halfClosed means that the client sent a FIN. It may have left, or may
+	peerOpen peerState = iota
+	// peerHalfClosed means that the client sent a FIN. It may have left, or may
 	// still await its response.
-	halfClosed
-	// departed means that the connection was reset or has failed.
-	departed
+	peerHalfClosed
+	// peerGone means that the connection was reset or has failed.
+	peerGone
 )
 
 // watchClient starts watching for the client to disconnect. The backend now has the
@@ -30,10 +30,10 @@ func (x *transfer) watchClient(u *upstream) {
 	}
 }
 
-// tellOfEnd propagates a client's disconnect to its backend. A half-close is
-// forwarded as one, so the backend sees the same as without a proxy, and
-// decides whether to respond.
-func (c *conn) tellOfEnd(u *upstream) {
+// propagateDisconnect propagates a client's disconnect to its backend. A
+// half-close is forwarded as one, so the backend sees the same as without a
+// proxy, and decides whether to respond.
+func (c *conn) propagateDisconnect(u *upstream) {
 	if c.Raw == nil {
 		return
 	}
@@ -44,35 +44,35 @@ func (c *conn) tellOfEnd(u *upstream) {
 	if c.served.Load() != u {
 		return
 	}
-	left := present
-	c.Raw.Control(func(fd uintptr) { left = c.departure(fd) })
-	if u.left >= left {
+	state := peerOpen
+	c.Raw.Control(func(fd uintptr) { state = c.pollPeer(fd) })
+	if u.clientState >= state {
 		return
 	}
-	u.left = left
-	if left == departed || !u.closeWrite() {
+	u.clientState = state
+	if state == peerGone || !u.closeWrite() {
 		u.conn.SetDeadline(longAgo) // Close would wait for the reader.
 	}
 }
 
-// departure polls the peer's side of the connection.
-func (l *link) departure(fd uintptr) departure {
+// pollPeer polls the peer's side of the connection.
+func (l *link) pollPeer(fd uintptr) peerState {
 	p := []unix.PollFd{{Fd: int32(fd), Events: unix.POLLRDHUP}}
 	if l.Encrypted() {
 		p[0].Events |= unix.POLLIN // close_notify may come without a FIN.
 	}
 	if n, err := unix.Poll(p, 0); (err != nil || n == 0) && !l.Buffered() {
-		return present
+		return peerOpen
 	}
 	if p[0].Revents&(unix.POLLERR|unix.POLLHUP) != 0 {
-		return departed
+		return peerGone
 	}
 	// Unread requests may precede the EOF.
 	switch l.Peek(fd) {
 	case nil, errAgain:
-		return present
+		return peerOpen
 	case io.EOF:
-		return halfClosed
+		return peerHalfClosed
 	}
-	return departed
+	return peerGone
 }

@@ -16,29 +16,31 @@ import (
 	"causeway/lb/l7/exchange"
 )
 
-// TestLargeFieldsEndTheirStreamAlone has another stream open on the same connection.
+// Another stream is open on the same connection.
 func TestLargeFieldsEndTheirStreamAlone(t *testing.T) {
-	large := strings.Repeat("~", 100<<10) // HPACK makes it no shorter.
+	large := strings.Repeat("~", 100<<10) // HPACK cannot compress it.
 	t.Run("of a backend", func(t *testing.T) {
 		first, open := uint32(0), make(chan struct{})
-		p := newProxy(t, nil, liar(t, func(r *raw, id uint32) {
+		p := newProxy(t, nil, scriptedBackend(t, func(r *raw, id uint32) {
 			if first == 0 {
 				first = id
 				close(open)
 				return
 			}
-			r.head(id, ":status", "200", "content-type", "application/grpc", "grpc-status", "3", "grpc-message", strings.Repeat(large, 15))
-			r.answer(first, true, ":status", "200", "after", "it")
+			r.head(id, ":status", "200", "content-type", "application/grpc", "grpc-status", "3", "grpc-message",
+				strings.Repeat(large, 15))
+			r.respond(first, true, ":status", "200", "after", "it")
 		}))
 		r := newRaw(p)
-		r.ask(1, true)
-		// Streams keep no order: one that waits for the connection may be overtaken.
+		r.request(1, true)
+		// Streams are unordered: one that waits for the connection may be
+		// overtaken.
 		select {
 		case <-open:
 		case <-time.After(time.Minute):
 			t.Fatal("the first request does not reach the backend")
 		}
-		r.ask(3, true, "content-type", "application/grpc")
+		r.request(3, true, "content-type", "application/grpc")
 		got := map[uint32]string{}
 		r.until("two answers", func(f http2.Frame) bool {
 			if h, ok := f.(*http2.MetaHeadersFrame); ok {
@@ -58,7 +60,7 @@ func TestLargeFieldsEndTheirStreamAlone(t *testing.T) {
 		p := newProxy(t, nil, webServer(t, func(http.ResponseWriter, *http.Request) {}))
 		r := newRaw(p)
 		r.head(1, ":method", "GET", ":scheme", "http", ":path", "/", ":authority", "x", "large", large)
-		r.ask(3, true)
+		r.request(3, true)
 		got := map[uint32]string{}
 		r.until("two answers", func(f http2.Frame) bool {
 			if h, ok := f.(*http2.MetaHeadersFrame); ok {
@@ -79,14 +81,16 @@ func (r *raw) head(id uint32, fields ...string) {
 		r.enc.WriteField(hpack.HeaderField{Name: fields[i], Value: fields[i+1]})
 	}
 	part := r.buf.Next(maxFrame)
-	r.WriteHeaders(http2.HeadersFrameParam{StreamID: id, BlockFragment: part, EndStream: true, EndHeaders: r.buf.Len() == 0})
+	r.WriteHeaders(http2.HeadersFrameParam{
+		StreamID: id, BlockFragment: part, EndStream: true, EndHeaders: r.buf.Len() == 0,
+	})
 	for r.buf.Len() > 0 {
 		part = r.buf.Next(maxFrame)
 		r.WriteContinuation(id, r.buf.Len() == 0, part)
 	}
 }
 
-// TestClientsMayCancel: who takes the first message of a stream and leaves is no flood.
+// Canceling streams after their first message is not a reset flood.
 func TestClientsMayCancel(t *testing.T) {
 	const resets = 10
 	p := newProxy(t, func(_ *lb.L7Options, l *exchange.Limits) { l.Resets = resets }, echoServer(t, nil))
@@ -117,14 +121,14 @@ func TestClientsMayCancel(t *testing.T) {
 	}
 }
 
-// TestAnswersMayComeBeforeUploadsEnd: the client goes on sending until it hears that
-// a stream was reset, and many may be by then.
+// The client keeps sending until it sees a stream's reset, and many streams may
+// be reset by then.
 func TestAnswersMayComeBeforeUploadsEnd(t *testing.T) {
 	const uploads = 200
-	p := newProxy(t, nil, liar(t, func(r *raw, id uint32) { r.answer(id, true, ":status", "429") }))
+	p := newProxy(t, nil, scriptedBackend(t, func(r *raw, id uint32) { r.respond(id, true, ":status", "429") }))
 	r := newRaw(p)
 	for id := uint32(1); id < 2*uploads; id += 2 {
-		r.ask(id, false)
+		r.request(id, false)
 	}
 	left := uploads
 	r.until("all resets", func(f http2.Frame) bool {
@@ -136,7 +140,7 @@ func TestAnswersMayComeBeforeUploadsEnd(t *testing.T) {
 	for id := uint32(1); id < 2*uploads; id += 2 {
 		r.WriteData(id, false, []byte("more"))
 	}
-	r.ask(2*uploads+1, true)
+	r.request(2*uploads+1, true)
 	r.until("another answer", func(f http2.Frame) bool {
 		if g, ok := f.(*http2.GoAwayFrame); ok {
 			t.Fatalf("%v, %s", g.ErrCode, g.DebugData())

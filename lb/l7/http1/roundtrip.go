@@ -9,24 +9,24 @@ import (
 type phase uint8
 
 const (
-	phaseSend   phase = iota // sending the request
-	phaseAnswer              // waiting for response headers
-	phaseBody                // copying the rest of the response body
+	phaseSend     phase = iota // sending the request
+	phaseResponse              // waiting for response headers
+	phaseBody                  // copying the rest of the response body
 )
 
 var (
 	// errStale means that a pooled connection was closed, or had unsolicited
 	// data, before anything was sent on it.
 	errStale = errors.New("the reused connection was closed")
-	// errEarly means that the backend closed before its response was complete.
-	errEarly = errors.New("the backend closed early")
+	// errClosedEarly means that the backend closed before its response was complete.
+	errClosedEarly = errors.New("the backend closed early")
 	// errClientGone means that a write to the client failed.
 	errClientGone = errors.New("the client disconnected")
 )
 
-// ask sends the available part of a request, and reads the response headers
-// into x.ans.buf.
-func (u *upstream) ask(x *transfer, request []byte) error {
+// roundTrip sends the available part of a request, and reads the response headers
+// into x.resp.
+func (u *upstream) roundTrip(x *transfer, request []byte) error {
 	u.x, u.request, u.sent, u.err = x, request, 0, nil
 	u.phase = phaseSend
 	return u.run()
@@ -34,7 +34,7 @@ func (u *upstream) ask(x *transfer, request []byte) error {
 
 // next reads the headers of the next response.
 func (u *upstream) next() error {
-	u.phase = phaseAnswer
+	u.phase = phaseResponse
 	if done, err := u.parse(0); done || err != nil {
 		return err
 	}
@@ -52,7 +52,7 @@ func (u *upstream) run() error {
 func (u *upstream) readable(fd uintptr) bool {
 	switch u.phase {
 	case phaseSend:
-		if u.used && !u.quiet(fd) {
+		if u.reused && !u.isIdle(fd) {
 			u.err = errStale
 			return true
 		}
@@ -66,15 +66,15 @@ func (u *upstream) readable(fd uintptr) bool {
 			// The backend may have responded before it closed.
 		} else if u.x.afterSend != nil {
 			u.x.afterSend()
-		} else if u.x.uploads() {
+		} else if u.x.needsUpload() {
 			u.x.startUpload(u)
-		} else if u.x.req.whole {
+		} else if u.x.req.complete {
 			u.x.watchClient(u)
 		}
-		u.phase = phaseAnswer
-		return u.sent < len(u.request) && u.readAnswer(fd)
-	case phaseAnswer:
-		return u.readAnswer(fd)
+		u.phase = phaseResponse
+		return u.sent < len(u.request) && u.readResponse(fd)
+	case phaseResponse:
+		return u.readResponse(fd)
 	default:
 		return u.copyBody(fd)
 	}
@@ -86,29 +86,29 @@ func (u *upstream) send(fd uintptr) error {
 	return err
 }
 
-// readAnswer reads the available data until the response headers are complete.
-func (u *upstream) readAnswer(fd uintptr) bool {
+// readResponse reads the available data until the response headers are complete.
+func (u *upstream) readResponse(fd uintptr) bool {
 	x := u.x
 	for {
-		if x.ans.buf == nil {
-			x.ans.buf = x.takeAnswerBuffer()
+		if x.resp.buf == nil {
+			x.resp.buf = x.newResponseBuffer()
 		}
-		n, err := u.tryRead(fd, x.ans.buf.space())
+		n, err := u.tryRead(fd, x.resp.buf.space())
 		if err == errAgain {
-			if x.ans.buf.len() == 0 {
-				x.ans.releaseBuffer()
+			if x.resp.buf.len() == 0 {
+				x.resp.releaseBuffer()
 			}
 			return false
 		}
 		if err != nil {
 			u.err = err
 			if err == io.EOF {
-				u.err = errEarly
+				u.err = errClosedEarly
 			}
 			return true
 		}
-		seen := x.ans.buf.len()
-		x.ans.buf.w += n
+		seen := x.resp.buf.len()
+		x.resp.buf.w += n
 		done, err := u.parse(seen)
 		if err != nil {
 			u.err = err
@@ -119,11 +119,11 @@ func (u *upstream) readAnswer(fd uintptr) bool {
 	}
 }
 
-// takeAnswerBuffer returns a small buffer where it may be held for long: by a tunnel,
-// or by a Call, which has no client connection to write to.
-func (x *transfer) takeAnswerBuffer() *buffer {
-	if x.c.conn == nil || x.req.asksUpgrade() {
-		return takeBuffer(answerBuffer)
+// newResponseBuffer returns a small buffer where it may be held for long: by a
+// tunnel, or by a Call, which has no client connection to write to.
+func (x *transfer) newResponseBuffer() *buffer {
+	if x.c.conn == nil || x.req.forwardsUpgrade() {
+		return takeBuffer(responseBuffer)
 	}
 	return takeResponseBuffer()
 }
@@ -132,24 +132,24 @@ func (x *transfer) takeAnswerBuffer() *buffer {
 // have already been scanned.
 func (u *upstream) parse(seen int) (bool, error) {
 	x := u.x
-	if x.ans.buf == nil || x.ans.buf.len() == 0 {
+	if x.resp.buf == nil || x.resp.buf.len() == 0 {
 		return false, nil
 	}
 	limits := &x.c.env.Limits
-	end := findAnswerEnd(x.ans.buf.bytes(), seen)
+	end := findResponseEnd(x.resp.buf.bytes(), seen)
 	switch {
 	case end == 0:
-		if limits.AnswerHeaderBytes > 0 && x.ans.buf.len() >= limits.AnswerHeaderBytes {
-			return false, largeHead
+		if limits.AnswerHeaderBytes > 0 && x.resp.buf.len() >= limits.AnswerHeaderBytes {
+			return false, headersTooLarge
 		}
-		if len(x.ans.buf.space()) == 0 {
-			x.ans.buf = x.ans.buf.grown(x.ans.buf.len() + answerBuffer)
+		if len(x.resp.buf.space()) == 0 {
+			x.resp.buf = x.resp.buf.grown(x.resp.buf.len() + responseBuffer)
 		}
 		return false, nil
 	case limits.AnswerHeaderBytes > 0 && end > limits.AnswerHeaderBytes:
-		return false, largeHead
+		return false, headersTooLarge
 	}
-	if p := x.ans.parseAnswer(x.ans.buf.bytes()[:end], limits.AnswerHeaderFields); p != nil {
+	if p := x.resp.parseResponse(x.resp.buf.bytes()[:end], limits.AnswerHeaderFields); p != nil {
 		return false, p
 	}
 	return true, nil

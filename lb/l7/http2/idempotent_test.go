@@ -15,8 +15,8 @@ func webClient(t testing.TB) *http.Client {
 	return &http.Client{Transport: transport}
 }
 
-// TestOnlyIdempotentRequestsAreRepeated: a backend that took a request and whose
-// connection broke may have done what it was asked.
+// If the connection breaks after a backend has received a request, the backend
+// may have executed it.
 func TestOnlyIdempotentRequestsAreRepeated(t *testing.T) {
 	for _, test := range []struct {
 		method, kind string
@@ -33,7 +33,7 @@ func TestOnlyIdempotentRequestsAreRepeated(t *testing.T) {
 				taken.Add(1)
 				r.Close()
 			}
-			p := newProxy(t, nil, liar(t, dies), liar(t, dies), liar(t, dies))
+			p := newProxy(t, nil, scriptedBackend(t, dies), scriptedBackend(t, dies), scriptedBackend(t, dies))
 			ask, _ := http.NewRequest(test.method, "http://"+p.address+"/pay", strings.NewReader("5 pounds"))
 			ask.Header.Set("Content-Type", test.kind)
 			answer, err := webClient(t).Do(ask)

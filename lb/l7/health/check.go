@@ -14,8 +14,8 @@ import (
 	"causeway/lb/l7/balance"
 )
 
-// maxAnswer limits how much of a response is read, in bytes.
-const maxAnswer = 64 << 10
+// maxResponse limits how much of a response is read, in bytes.
+const maxResponse = 64 << 10
 
 // checkHTTP passes if the status is from 200 to 399.
 func checkHTTP(ctx context.Context, conn net.Conn, e *balance.Endpoint, path string, http2 bool) error {
@@ -23,7 +23,7 @@ func checkHTTP(ctx context.Context, conn net.Conn, e *balance.Endpoint, path str
 		Protocols:              new(http.Protocols),
 		DialContext:            func(context.Context, string, string) (net.Conn, error) { return conn, nil },
 		DisableKeepAlives:      true,
-		MaxResponseHeaderBytes: maxAnswer,
+		MaxResponseHeaderBytes: maxResponse,
 	}
 	transport.Protocols.SetHTTP1(!http2)
 	transport.Protocols.SetUnencryptedHTTP2(http2)
@@ -33,20 +33,21 @@ func checkHTTP(ctx context.Context, conn net.Conn, e *balance.Endpoint, path str
 		return fmt.Errorf("GET %s: %w", path, err)
 	}
 	request.Header.Set("User-Agent", userAgent)
-	answer, err := transport.RoundTrip(request) // does not follow redirects
+	response, err := transport.RoundTrip(request) // does not follow redirects
 	if err != nil {
 		return checkError{fmt.Errorf("GET %s: %w", path, err), notServed}
 	}
-	defer answer.Body.Close()
-	_, _ = io.CopyN(io.Discard, answer.Body, maxAnswer)
+	defer response.Body.Close()
+	_, _ = io.CopyN(io.Discard, response.Body, maxResponse)
 	// gRPC servers reject a GET with 415, or with 200 and a gRPC error.
-	if answer.StatusCode == http.StatusUnsupportedMediaType || answer.Header.Get("Grpc-Status") != "" ||
-		strings.HasPrefix(answer.Header.Get("Content-Type"), "application/grpc") {
-		return checkError{fmt.Errorf("GET %s: status %d from a gRPC server; set %s to grpc, or add the port that serves this path to the Service",
-			path, answer.StatusCode, lb.AnnotationL7Health), wrongProtocol}
+	if response.StatusCode == http.StatusUnsupportedMediaType || response.Header.Get("Grpc-Status") != "" ||
+		strings.HasPrefix(response.Header.Get("Content-Type"), "application/grpc") {
+		return checkError{fmt.Errorf("GET %s: status %d from a gRPC server; set %s to grpc, "+
+			"or add the port that serves this path to the Service",
+			path, response.StatusCode, lb.AnnotationL7Health), wrongProtocol}
 	}
-	if answer.StatusCode < 200 || answer.StatusCode >= 400 {
-		return checkError{fmt.Errorf("GET %s: status %d", path, answer.StatusCode), kindOfStatus(answer.StatusCode)}
+	if response.StatusCode < 200 || response.StatusCode >= 400 {
+		return checkError{fmt.Errorf("GET %s: status %d", path, response.StatusCode), kindOfStatus(response.StatusCode)}
 	}
 	return nil
 }
@@ -55,7 +56,7 @@ func checkHTTP(ctx context.Context, conn net.Conn, e *balance.Endpoint, path str
 func kindOfStatus(status int) failureKind {
 	if status == http.StatusTooManyRequests ||
 		status >= 500 && status != http.StatusNotImplemented && status != http.StatusHTTPVersionNotSupported {
-		return reportedSick
+		return reportedUnhealthy
 	}
 	return notServed
 }
@@ -75,7 +76,7 @@ func checkGRPC(ctx context.Context, conn net.Conn, e *balance.Endpoint, service 
 	transport := &http.Transport{
 		Protocols:              new(http.Protocols),
 		DialContext:            func(context.Context, string, string) (net.Conn, error) { return conn, nil },
-		MaxResponseHeaderBytes: maxAnswer,
+		MaxResponseHeaderBytes: maxResponse,
 	}
 	transport.Protocols.SetUnencryptedHTTP2(true)
 	defer transport.CloseIdleConnections()
@@ -87,33 +88,34 @@ func checkGRPC(ctx context.Context, conn net.Conn, e *balance.Endpoint, service 
 	request.Header.Set("Content-Type", "application/grpc")
 	request.Header.Set("Te", "trailers")
 	request.Header.Set("User-Agent", userAgent)
-	answer, err := transport.RoundTrip(request)
+	response, err := transport.RoundTrip(request)
 	if err != nil {
 		return checkError{fmt.Errorf("gRPC health: %w", err), notServed}
 	}
-	defer answer.Body.Close()
-	body, err := io.ReadAll(io.LimitReader(answer.Body, maxAnswer))
+	defer response.Body.Close()
+	body, err := io.ReadAll(io.LimitReader(response.Body, maxResponse))
 	if err != nil {
 		return fmt.Errorf("gRPC health: %w", err)
 	}
-	status := answer.Trailer.Get("Grpc-Status")
+	status := response.Trailer.Get("Grpc-Status")
 	if status == "" {
-		status = answer.Header.Get("Grpc-Status") // trailers only
+		status = response.Header.Get("Grpc-Status") // trailers only
 	}
-	if answer.StatusCode != http.StatusOK || status != "0" {
-		kind := reportedSick
+	if response.StatusCode != http.StatusOK || status != "0" {
+		kind := reportedUnhealthy
 		if status == "" || status == "5" || status == "12" { // not gRPC, NOT_FOUND, UNIMPLEMENTED
 			kind = notServed
 		}
 		return checkError{
-			fmt.Errorf("gRPC health of service %q: HTTP status %d, gRPC status %q", service, answer.StatusCode, status),
+			fmt.Errorf("gRPC health of service %q: HTTP status %d, gRPC status %q",
+				service, response.StatusCode, status),
 			kind,
 		}
 	}
-	if serving := healthAnswer(body); serving != 1 {
+	if serving := parseHealthResponse(body); serving != 1 {
 		return checkError{
 			fmt.Errorf("gRPC health of service %q: %s",
-				service, servingNames[min(serving, uint64(len(servingNames)-1))]), reportedSick,
+				service, servingNames[min(serving, uint64(len(servingNames)-1))]), reportedUnhealthy,
 		}
 	}
 	return nil
@@ -131,9 +133,9 @@ func healthRequest(service string) []byte {
 	return append(binary.BigEndian.AppendUint32([]byte{0}, uint32(len(message))), message...)
 }
 
-// healthAnswer parses a length-prefixed HealthCheckResponse{status = 1}. It
+// parseHealthResponse parses a length-prefixed HealthCheckResponse{status = 1}. It
 // returns 0 (UNKNOWN) for a malformed message.
-func healthAnswer(body []byte) uint64 {
+func parseHealthResponse(body []byte) uint64 {
 	if len(body) < 7 || body[0] != 0 || binary.BigEndian.Uint32(body[1:]) != uint32(len(body)-5) || body[5] != 1<<3 {
 		return 0
 	}

@@ -16,25 +16,25 @@ const (
 	kinds
 )
 
-// keeper caches other packages' values on an endpoint or port, which saves a
+// valueCache caches other packages' values on an endpoint or port, which saves a
 // lookup per request.
-type keeper struct {
-	making sync.Mutex
-	kept   [kinds]atomic.Pointer[any]
+type valueCache struct {
+	initMu sync.Mutex
+	values [kinds]atomic.Pointer[any]
 }
 
 // Keep returns the cached value of the given kind, creating it on first use.
 // Later calls take no lock.
-func (k *keeper) Keep(kind int, make func() any) any {
-	if kept := k.kept[kind].Load(); kept != nil {
+func (k *valueCache) Keep(kind int, make func() any) any {
+	if kept := k.values[kind].Load(); kept != nil {
 		return *kept
 	}
-	k.making.Lock()
-	defer k.making.Unlock()
-	if kept := k.kept[kind].Load(); kept != nil {
+	k.initMu.Lock()
+	defer k.initMu.Unlock()
+	if kept := k.values[kind].Load(); kept != nil {
 		return *kept
 	}
 	made := make()
-	k.kept[kind].Store(&made)
+	k.values[kind].Store(&made)
 	return made
 }

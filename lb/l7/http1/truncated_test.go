@@ -10,7 +10,7 @@ import (
 	"testing"
 )
 
-// TestBackendBreaksOff: a client gets all that there is of an answer, and sees that it is not the whole.
+// The client receives all of a truncated response, and can detect the truncation.
 func TestBackendBreaksOff(t *testing.T) {
 	for name, test := range map[string]struct {
 		head  string
@@ -18,14 +18,14 @@ func TestBackendBreaksOff(t *testing.T) {
 	}{
 		"with a length": {"HTTP/1.1 200 OK\r\nContent-Length: 2000\r\n\r\n", false},
 		"in chunks":     {"HTTP/1.1 200 OK\r\nTransfer-Encoding: chunked\r\n\r\n7d0\r\n", false},
-		"to its end":    {"HTTP/1.1 200 OK\r\n\r\n", true}, // An end like any other would make it look whole.
+		"to its end":    {"HTTP/1.1 200 OK\r\n\r\n", true}, // A FIN would make it look complete.
 	} {
 		t.Run(name, func(t *testing.T) {
 			sent, read := test.head+strings.Repeat("x", 1000), make(chan struct{})
 			p := start(t, nil, listen(t, func(c net.Conn) {
 				c.Read(make([]byte, 4096))
 				io.WriteString(c, sent)
-				<-read // A reset would take from the client what it has not read.
+				<-read // A reset would discard the client's unread data.
 				if test.reset {
 					c.(*net.TCPConn).SetLinger(0)
 				}
@@ -40,7 +40,7 @@ func TestBackendBreaksOff(t *testing.T) {
 				close(read)
 			} else {
 				close(read)
-				p.records.wait(t, 1) // The client reads when it is over.
+				p.records.wait(t, 1) // The client reads only after the request has ended.
 				if _, err := io.ReadFull(c, got); string(got) != sent {
 					t.Fatalf("the client gets %d bytes of %d: %v", len(got), len(sent), err)
 				}
@@ -56,7 +56,7 @@ func TestBackendBreaksOff(t *testing.T) {
 	}
 }
 
-// TestNobodyListens: nothing was processed, so that a client may ask again, as 503 says.
+// The request was not processed, so the status is 503 and the client may retry.
 func TestNobodyListens(t *testing.T) {
 	l, err := net.Listen("tcp", "127.0.0.1:0")
 	if err != nil {
@@ -64,12 +64,14 @@ func TestNobodyListens(t *testing.T) {
 	}
 	l.Close()
 	p := start(t, nil, netip.MustParseAddrPort(l.Addr().String()))
-	if answers, _ := p.raw(t, "GET / HTTP/1.1\r\nHost: a\r\n\r\n"); len(answers) != 1 || answers[0] != "503 connect failed" {
-		t.Errorf("%q", answers)
+	if responses, _ := p.raw(t, "GET / HTTP/1.1\r\nHost: a\r\n\r\n"); len(responses) != 1 ||
+		responses[0] != "503 connect failed" {
+		t.Errorf("%q", responses)
 	}
 }
 
-// TestNothingIsWrittenAfterADeadline: also not in the short way, by which an answer that never pauses would go on for ever.
+// This includes the write that bypasses the poller, or else a response that
+// never pauses would never time out.
 func TestNothingIsWrittenAfterADeadline(t *testing.T) {
 	socket, err := net.Dial("tcp", listen(t, func(c net.Conn) { io.Copy(io.Discard, c) }).String())
 	if err != nil {
@@ -82,7 +84,7 @@ func TestNothingIsWrittenAfterADeadline(t *testing.T) {
 		if _, err := c.write([]byte("x")); err != nil {
 			t.Error(err)
 		}
-		c.cut()
+		c.interrupt()
 		if _, err := c.write([]byte("x")); !errors.Is(err, os.ErrDeadlineExceeded) {
 			t.Errorf("%v instead of the deadline", err)
 		}

@@ -18,8 +18,9 @@ import (
 	"causeway/lb/l7/exchange"
 )
 
-// greeter is a backend that leaves each connection to f, once its preface is read.
-func greeter(t testing.TB, f func(net.Conn)) string {
+// prefaceBackend starts a backend that passes each connection to f after reading its
+// preface.
+func prefaceBackend(t testing.TB, f func(net.Conn)) string {
 	l := listen(t)
 	go func() {
 		for {
@@ -37,14 +38,14 @@ func greeter(t testing.TB, f func(net.Conn)) string {
 	return l.Addr().String()
 }
 
-// testUngreeted: a server that stops closes the connections that it has not
-// greeted yet. No call is lost with them, as none is without a proxy.
+// testUngreeted checks that no call is lost when a stopping server closes the
+// connections on which it has not sent SETTINGS, just as without a proxy.
 func testUngreeted(t *testing.T) {
 	var once sync.Once
 	tried := make(chan struct{})
-	stopping := greeter(t, func(conn net.Conn) {
+	stopping := prefaceBackend(t, func(conn net.Conn) {
 		once.Do(func() { close(tried) })
-		// Time for a proxy that does not wait to send the call.
+		// Give a proxy that does not wait for SETTINGS time to send the call.
 		conn.SetReadDeadline(time.Now().Add(100 * time.Millisecond))
 		io.Copy(io.Discard, conn)
 	})
@@ -56,8 +57,7 @@ func testUngreeted(t *testing.T) {
 	}
 }
 
-// TestBackendThatTakesNoStream: a call neither waits for ever for such a backend,
-// nor has it dialled without end.
+// A call neither waits forever for such a backend, nor redials it endlessly.
 func TestBackendThatTakesNoStream(t *testing.T) {
 	for name, greet := range map[string]func(*http2.Framer){
 		"is silent": func(*http2.Framer) {},
@@ -71,20 +71,21 @@ func TestBackendThatTakesNoStream(t *testing.T) {
 	} {
 		t.Run(name, func(t *testing.T) {
 			var dials atomic.Int64
-			backend := greeter(t, func(conn net.Conn) {
+			backend := prefaceBackend(t, func(conn net.Conn) {
 				dials.Add(1)
 				together := bufio.NewWriter(conn)
 				greet(http2.NewFramer(together, nil))
 				together.Flush()
 				io.Copy(io.Discard, conn)
 			})
-			p := newProxy(t, func(_ *lb.L7Options, l *exchange.Limits) { l.UpstreamGreeting = 200 * time.Millisecond }, backend)
+			p := newProxy(t, func(_ *lb.L7Options, l *exchange.Limits) { l.UpstreamGreeting = 200 * time.Millisecond },
+				backend)
 			ctx, cancel := context.WithTimeout(t.Context(), time.Minute)
 			defer cancel()
-			if _, err := say(p.dial(), ctx, "x"); status.Code(err) != codes.Unavailable {
+			if _, err := callUnary(p.dial(), ctx, "x"); status.Code(err) != codes.Unavailable {
 				t.Errorf("%v", err)
 			}
-			if n := dials.Load(); n > 1+mostForgiven {
+			if n := dials.Load(); n > 1+maxForgivenRefusals {
 				t.Errorf("%d connections for one call", n)
 			}
 		})
