@@ -40,7 +40,17 @@ type ciliumEgress struct {
 	ciliumTo
 }
 
-func (r *reader) cilium(p *policy.Policy, body json.RawMessage) {
+// ciliumReader reads a CiliumNetworkPolicy or CiliumClusterwideNetworkPolicy.
+type ciliumReader struct {
+	*reader
+	// shared is true if the policy belongs to another cluster.
+	shared bool
+	// issues is true if the policy has the TLS inspection annotation, and issued
+	// once that has applied to a rule.
+	issues, issued bool
+}
+
+func (r *ciliumReader) read(p *policy.Policy, body json.RawMessage) {
 	var o struct {
 		Spec  json.RawMessage   `json:"spec"`
 		Specs []json.RawMessage `json:"specs"`
@@ -57,7 +67,7 @@ func (r *reader) cilium(p *policy.Policy, body json.RawMessage) {
 }
 
 // ciliumSpec reads one spec of an object whose top level has the damage d.
-func (r *reader) ciliumSpec(at string, text json.RawMessage, d damage) (spec policy.Spec) {
+func (r *ciliumReader) ciliumSpec(at string, text json.RawMessage, d damage) (spec policy.Spec) {
 	var s ciliumSpec
 	before := len(r.refused)
 	d = max(d, r.decode(at, text, &s))
@@ -84,12 +94,12 @@ func (r *reader) ciliumSpec(at string, text json.RawMessage, d damage) (spec pol
 		return all
 	}
 	ingress := func(field string, list []json.RawMessage, action policy.Action) []policy.Rule {
-		return rules(r, at+field, policy.Ingress, list, func(rule *policy.Rule, in *ciliumIngress) []policy.Rule {
+		return rules(r.reader, at+field, policy.Ingress, list, func(rule *policy.Rule, in *ciliumIngress) []policy.Rule {
 			return read(rule, action, in.ciliumRule, ".from", ciliumTo(in.ciliumFrom))
 		})
 	}
 	egress := func(field string, list []json.RawMessage, action policy.Action) []policy.Rule {
-		return rules(r, at+field, policy.Egress, list, func(rule *policy.Rule, out *ciliumEgress) []policy.Rule {
+		return rules(r.reader, at+field, policy.Egress, list, func(rule *policy.Rule, out *ciliumEgress) []policy.Rule {
 			return read(rule, action, out.ciliumRule, ".to", out.ciliumTo)
 		})
 	}
@@ -109,7 +119,7 @@ func deniesHost(rule policy.Rule) bool {
 }
 
 // ciliumRule returns a rule for each list of ports, as each may have its own rules at L7.
-func (r *reader) ciliumRule(rule *policy.Rule, written ciliumRule, side string, peers ciliumTo) (all []policy.Rule) {
+func (r *ciliumReader) ciliumRule(rule *policy.Rule, written ciliumRule, side string, peers ciliumTo) (all []policy.Rule) {
 	at := rule.Name
 	rule.Peers = r.ciliumPeers(at+side, peers)
 	if !peers.any() && len(written.ToPorts)+len(written.ICMPs) > 0 {

@@ -83,7 +83,7 @@ var (
 	}
 )
 
-func (r *reader) ciliumPeers(at string, p ciliumTo) (peers []policy.Peer) {
+func (r *ciliumReader) ciliumPeers(at string, p ciliumTo) (peers []policy.Peer) {
 	if count(len(p.Endpoints) > 0, len(p.Entities) > 0, len(p.CIDR) > 0, len(p.CIDRSet) > 0, len(p.Nodes) > 0, len(p.Services) > 0, len(p.FQDNs) > 0) > 1 {
 		r.warn(at+"*", "the rule matches the union of several kinds of peers, which Cilium rejects; write one rule for each kind")
 	}
@@ -111,7 +111,7 @@ func (r *reader) ciliumPeers(at string, p ciliumTo) (peers []policy.Peer) {
 	return peers
 }
 
-func (r *reader) entity(at, name string) []policy.Peer {
+func (r *ciliumReader) entity(at, name string) []policy.Peer {
 	peers, known := entities[name]
 	if !known {
 		r.refuse(at, "%.80q is not an entity; there are all, world, cluster, cluster-mesh, host, remote-node, ingress and kube-apiserver, among others", name)
@@ -119,7 +119,7 @@ func (r *reader) entity(at, name string) []policy.Peer {
 	return peers
 }
 
-func (r *reader) endpoints(at string, text labelSelector) []policy.Peer {
+func (r *ciliumReader) endpoints(at string, text labelSelector) []policy.Peer {
 	s := r.selector(at, text)
 	if len(s) == 1 && !s[0].Not {
 		if name, reserved := strings.CutPrefix(s[0].Key, "reserved:"); reserved {
@@ -136,7 +136,7 @@ func (r *reader) endpoints(at string, text labelSelector) []policy.Peer {
 
 // withoutSources takes from keys what says where Cilium has a label from. No pod has a
 // reserved label, so those keys may stay where a selector excludes them.
-func (r *reader) withoutSources(at string, s policy.Selector) policy.Selector {
+func (r *ciliumReader) withoutSources(at string, s policy.Selector) policy.Selector {
 	for i := range s {
 		switch source, key, has := strings.Cut(s[i].Key, ":"); {
 		case !has, source == "reserved" && s[i].Not:
@@ -150,11 +150,11 @@ func (r *reader) withoutSources(at string, s policy.Selector) policy.Selector {
 	return s
 }
 
-func (r *reader) reference(at, kind string, text labelSelector) *policy.Reference {
+func (r *ciliumReader) reference(at, kind string, text labelSelector) *policy.Reference {
 	return &policy.Reference{Kind: kind, Select: r.withoutSources(at, r.selector(at, text))}
 }
 
-func (r *reader) cidrSet(at string, set ciliumCIDR) policy.Peer {
+func (r *ciliumReader) cidrSet(at string, set ciliumCIDR) policy.Peer {
 	r.one(at, "cidr, cidrGroupRef and cidrGroupSelector", set.CIDR != "", set.GroupRef != "", given(set.GroupSelector))
 	p := policy.Peer{Except: r.prefixes(at+".except", set.Except), Outside: true}
 	switch {
@@ -168,7 +168,7 @@ func (r *reader) cidrSet(at string, set ciliumCIDR) policy.Peer {
 	return p
 }
 
-func (r *reader) service(at string, s ciliumService) policy.Peer {
+func (r *ciliumReader) service(at string, s ciliumService) policy.Peer {
 	r.one(at, "k8sService and k8sServiceSelector", s.ByName != nil, s.ByLabels != nil)
 	of, namespace := &policy.Reference{Kind: policy.KindService}, ""
 	switch {
@@ -183,7 +183,7 @@ func (r *reader) service(at string, s ciliumService) policy.Peer {
 	return policy.Peer{Of: of}
 }
 
-func (r *reader) names(at string, names []ciliumName) (patterns []policy.Pattern) {
+func (r *ciliumReader) names(at string, names []ciliumName) (patterns []policy.Pattern) {
 	for i, n := range names {
 		r.one(item(at, i), "matchName and matchPattern", n.Name != "", n.Pattern != "")
 		if strings.Contains(n.Name, "*") {

@@ -38,7 +38,7 @@ type ciliumICMP struct {
 // withoutPorts are the other IP protocols that toPorts can name. ANY excludes them.
 var withoutPorts = []string{"VRRP", "IGMP", "GRE", "IPIP", "IPV6", "ESP", "AH"}
 
-func (r *reader) ciliumPorts(at string, rule policy.Rule, written ciliumPorts) (all []policy.Rule) {
+func (r *ciliumReader) ciliumPorts(at string, rule policy.Rule, written ciliumPorts) (all []policy.Rule) {
 	spoken := withPorts // the protocols by which what is allowed can be said
 	contents := r.inspect(at, &rule, r.l7(at, written), written)
 	if rule.L7 = contents[0]; rule.L7 != nil {
@@ -85,7 +85,7 @@ func (r *reader) ciliumPorts(at string, rule policy.Rule, written ciliumPorts) (
 	return all
 }
 
-func (r *reader) l7(at string, written ciliumPorts) *policy.L7 {
+func (r *ciliumReader) l7(at string, written ciliumPorts) *policy.L7 {
 	l7 := &policy.L7{DNS: r.names(at+".rules.dns", written.Rules.DNS)}
 	for i, h := range written.Rules.HTTP {
 		l7.HTTP = append(l7.HTTP, r.http(item(at+".rules.http", i), h))
@@ -99,7 +99,7 @@ func (r *reader) l7(at string, written ciliumPorts) *policy.L7 {
 	return l7
 }
 
-func (r *reader) http(at string, h ciliumHTTP) policy.HTTP {
+func (r *ciliumReader) http(at string, h ciliumHTTP) policy.HTTP {
 	rule := policy.HTTP{
 		Method: r.expression(at+".method", h.Method), Host: r.expression(at+".host", h.Host), Path: r.expression(at+".path", h.Path),
 	}
@@ -125,7 +125,7 @@ func (r *reader) http(at string, h ciliumHTTP) policy.HTTP {
 	return rule
 }
 
-func (r *reader) expression(at, text string) *policy.Expression {
+func (r *ciliumReader) expression(at, text string) *policy.Expression {
 	if text == "" {
 		return nil
 	}
@@ -154,7 +154,7 @@ var icmpTypes = map[policy.Protocol]map[numberOrName]uint64{
 	},
 }
 
-func (r *reader) icmps(at string, list []ciliumICMP) (ports []policy.Port) {
+func (r *ciliumReader) icmps(at string, list []ciliumICMP) (ports []policy.Port) {
 	for i, icmp := range list {
 		for j, f := range icmp.Fields {
 			protocol, family := map[string]policy.Protocol{"": policy.ICMP, "IPv4": policy.ICMP, "IPv6": policy.ICMPv6}[f.Family]

@@ -10,7 +10,7 @@ import (
 )
 
 // ciliumSubject returns the pods that an endpointSelector applies to.
-func (r *reader) ciliumSubject(at string, text labelSelector) policy.Selector {
+func (r *ciliumReader) ciliumSubject(at string, text labelSelector) policy.Selector {
 	s := r.selector(at, text)
 	for _, q := range s {
 		name, reserved := strings.CutPrefix(q.Key, "reserved:")
@@ -44,7 +44,7 @@ func hasMatchLabel(text labelSelector, key string) bool {
 }
 
 // defaultDeny returns the directions in which a spec isolates its subject.
-func (r *reader) defaultDeny(at string, s ciliumSpec) (isolates [2]bool) {
+func (r *ciliumReader) defaultDeny(at string, s ciliumSpec) (isolates [2]bool) {
 	var enable struct {
 		Ingress *bool `json:"ingress"`
 		Egress  *bool `json:"egress"`

@@ -33,7 +33,7 @@ const notShared = "a shared policy cannot use this cluster's Secrets or its insp
 
 // inspect converts the L7 rule of one toPorts entry, which may be nil, if it
 // involves TLS or header checks. It returns the rules that the entry stands for.
-func (r *reader) inspect(at string, rule *policy.Rule, l7 *policy.L7, written ciliumPorts) []*policy.L7 {
+func (r *ciliumReader) inspect(at string, rule *policy.Rule, l7 *policy.L7, written ciliumPorts) []*policy.L7 {
 	plain := *cmp.Or(l7, new(policy.L7))
 	in := &policy.Inspection{
 		Namespace: r.namespace, ServerNames: plain.ServerNames, HTTP: plain.HTTP, Encrypt: written.OriginatingTLS != nil,
@@ -86,7 +86,7 @@ func fqdnsOf(peers []policy.Peer) (names []policy.Pattern) {
 	return names
 }
 
-func (r *reader) checkIssuable(at string, names []policy.Pattern) {
+func (r *ciliumReader) checkIssuable(at string, names []policy.Pattern) {
 	if r.issued = true; r.shared {
 		r.refuse(at, notShared)
 	}
@@ -98,14 +98,14 @@ func (r *reader) checkIssuable(at string, names []policy.Pattern) {
 }
 
 // readInspectAnnotation reads the annotation before the specs.
-func (r *reader) readInspectAnnotation(d *policy.Document) {
+func (r *ciliumReader) readInspectAnnotation(d *policy.Document) {
 	if r.issues = d.Inspect == "true"; !r.issues && d.Inspect != "" && d.Inspect != "false" {
 		r.refuse("annotation "+policy.InspectAnnotation, `%.80q is neither "true" nor "false"`, d.Inspect)
 	}
 }
 
 // checkInspections warns about settings under which nothing is inspected.
-func (r *reader) checkInspections(p *policy.Policy) {
+func (r *ciliumReader) checkInspections(p *policy.Policy) {
 	if r.issues && !r.issued {
 		r.warn("annotation "+policy.InspectAnnotation, "it has no effect: it applies to Cilium's egress rules that have rules.http, and serverNames or toFQDNs")
 	}
@@ -118,7 +118,7 @@ func (r *reader) checkInspections(p *policy.Policy) {
 	}
 }
 
-func (r *reader) tlsContext(at string, purpose policy.Purpose, written *ciliumTLS) policy.SecretUse {
+func (r *ciliumReader) tlsContext(at string, purpose policy.Purpose, written *ciliumTLS) policy.SecretUse {
 	if written == nil {
 		return policy.SecretUse{}
 	}
@@ -132,7 +132,7 @@ func (r *reader) tlsContext(at string, purpose policy.Purpose, written *ciliumTL
 	return use
 }
 
-func (r *reader) secret(at string, purpose policy.Purpose, s *ciliumSecret) policy.SecretUse {
+func (r *ciliumReader) secret(at string, purpose policy.Purpose, s *ciliumSecret) policy.SecretUse {
 	use := policy.SecretUse{From: r.namespace, Purpose: purpose, Namespace: cmp.Or(s.Namespace, r.namespace), Name: s.Name}
 	switch {
 	case use.Name == "":
@@ -154,7 +154,7 @@ func isObjectName(name string) bool {
 // reservedHeaders route or frame a request, or are for one hop only.
 var reservedHeaders = []string{"host", "content-length", "transfer-encoding", "connection", "proxy-connection", "keep-alive", "upgrade", "te", "trailer", "expect"}
 
-func (r *reader) headerCheck(at string, h ciliumHeader) policy.HeaderCheck {
+func (r *ciliumReader) headerCheck(at string, h ciliumHeader) policy.HeaderCheck {
 	c := policy.HeaderCheck{Name: strings.ToLower(h.Name), Value: h.Value, Mismatch: h.Mismatch}
 	if h.Secret != nil {
 		c.Secret = r.secret(at+".secret", policy.ForHeader, h.Secret)

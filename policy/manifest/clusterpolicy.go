@@ -58,7 +58,10 @@ type clusterPort struct {
 	} `json:"destinationPort"`
 }
 
-func (r *reader) clusterPolicy(p *policy.Policy, body json.RawMessage) {
+// clusterPolicyReader reads a ClusterNetworkPolicy.
+type clusterPolicyReader struct{ *reader }
+
+func (r clusterPolicyReader) read(p *policy.Policy, body json.RawMessage) {
 	var s struct {
 		Tier     string            `json:"tier"`
 		Priority int               `json:"priority"`
@@ -82,13 +85,13 @@ func (r *reader) clusterPolicy(p *policy.Policy, body json.RawMessage) {
 	if d = max(d, r.since(before)); d != intact {
 		p.Priority = 0 // No other policy may accept what this one was meant to deny.
 	}
-	ingress := rules(r, "spec.ingress", policy.Ingress, s.Ingress, func(rule *policy.Rule, in *clusterIngress) []policy.Rule {
+	ingress := rules(r.reader, "spec.ingress", policy.Ingress, s.Ingress, func(rule *policy.Rule, in *clusterIngress) []policy.Rule {
 		for i, from := range in.From {
 			rule.Peers = append(rule.Peers, podsOrGateway(r.clusterPods(item(rule.Name+".from", i), from)))
 		}
 		return r.clusterRule(rule, in.clusterRule)
 	})
-	egress := rules(r, "spec.egress", policy.Egress, s.Egress, func(rule *policy.Rule, out *clusterEgress) []policy.Rule {
+	egress := rules(r.reader, "spec.egress", policy.Egress, s.Egress, func(rule *policy.Rule, out *clusterEgress) []policy.Rule {
 		for i, to := range out.To {
 			rule.Peers = append(rule.Peers, r.clusterPeer(item(rule.Name+".to", i), to, out.Action)...)
 		}
@@ -97,7 +100,7 @@ func (r *reader) clusterPolicy(p *policy.Policy, body json.RawMessage) {
 	p.Specs = []policy.Spec{failClosed("spec", policy.Spec{Subject: subject, Rules: slices.Concat(ingress, egress)}, d)}
 }
 
-func (r *reader) clusterPods(at string, p clusterPods) policy.Selector {
+func (r clusterPolicyReader) clusterPods(at string, p clusterPods) policy.Selector {
 	r.one(at, "namespaces and pods", given(p.Namespaces), p.Pods != nil)
 	switch {
 	case p.Pods != nil && !given(p.Namespaces):
@@ -108,7 +111,7 @@ func (r *reader) clusterPods(at string, p clusterPods) policy.Selector {
 	return nil
 }
 
-func (r *reader) clusterPeer(at string, p clusterPeer, action string) (peers []policy.Peer) {
+func (r clusterPolicyReader) clusterPeer(at string, p clusterPeer, action string) (peers []policy.Peer) {
 	pods := given(p.Namespaces) || p.Pods != nil
 	r.one(at, "namespaces, pods, nodes, networks and domainNames", pods, given(p.Nodes), len(p.Networks) > 0, len(p.DomainNames) > 0)
 	switch {
@@ -131,7 +134,7 @@ func (r *reader) clusterPeer(at string, p clusterPeer, action string) (peers []p
 	return peers
 }
 
-func (r *reader) clusterRule(rule *policy.Rule, written clusterRule) []policy.Rule {
+func (r clusterPolicyReader) clusterRule(rule *policy.Rule, written clusterRule) []policy.Rule {
 	action, known := map[string]policy.Action{"Accept": policy.Allow, "Deny": policy.Deny, "Pass": policy.Pass}[written.Action]
 	if rule.Action = action; !known {
 		rule.Action = policy.Deny
@@ -149,7 +152,7 @@ func (r *reader) clusterRule(rule *policy.Rule, written clusterRule) []policy.Ru
 	return []policy.Rule{*rule}
 }
 
-func (r *reader) clusterProtocol(at string, p clusterProtocol) (ports []policy.Port) {
+func (r clusterPolicyReader) clusterProtocol(at string, p clusterProtocol) (ports []policy.Port) {
 	r.one(at, "tcp, udp, sctp and destinationNamedPort", p.TCP != nil, p.UDP != nil, p.SCTP != nil, p.Named != "")
 	for i, of := range []*clusterPort{p.TCP, p.UDP, p.SCTP} {
 		f := portField{Protocol: withPorts[i], Port: p.Named}

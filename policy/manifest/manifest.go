@@ -113,8 +113,9 @@ func Parse(d *policy.Document) (*policy.Policy, error) { return ParseIn(d.Cluste
 // ParseIn is [Parse] for the cluster that enforces the policy. If that is not
 // the document's own, rules that need keys are rejected.
 func ParseIn(cluster string, d *policy.Document) (*policy.Policy, error) {
-	r := reader{namespace: d.Namespace, shared: cluster != d.Cluster}
-	r.readInspectAnnotation(d)
+	r := &reader{namespace: d.Namespace}
+	cilium := ciliumReader{reader: r, shared: cluster != d.Cluster}
+	cilium.readInspectAnnotation(d) // for every kind, to warn where it has no effect
 	p := &policy.Policy{Ref: d.Ref, Tier: policy.Network, Audit: d.Audit == "true"}
 	if d.Audit != "" && d.Audit != "true" && d.Audit != "false" {
 		r.refuse("annotation "+policy.AuditAnnotation, `%.80q is neither "true" nor "false"`, d.Audit)
@@ -126,27 +127,25 @@ func ParseIn(cluster string, d *policy.Document) (*policy.Policy, error) {
 	}
 	switch d.Kind {
 	case policy.KindNetworkPolicy:
-		r.networkPolicy(p, d.Body)
+		networkPolicyReader{r}.read(p, d.Body)
 	case policy.KindClusterNetworkPolicy:
-		r.clusterPolicy(p, d.Body)
+		clusterPolicyReader{r}.read(p, d.Body)
 	case policy.KindCilium, policy.KindCiliumClusterwide:
-		r.cilium(p, d.Body)
+		cilium.read(p, d.Body)
 	default:
 		r.refuse("kind", "%.80q is not known to this version", d.Kind)
 	}
-	r.checkInspections(p)
+	cilium.checkInspections(p)
 	p.Warnings = r.warnings
 	return p, r.err()
 }
 
-// reader reads one object, and notes what it refuses.
+// reader decodes the values that all policy kinds share, and collects the errors
+// and warnings of one object. Each kind has a reader that builds on it.
 type reader struct {
 	namespace string
 	refused   []string
 	warnings  []string
-	// shared: the policy is another cluster's. issues: it has the annotation for
-	// TLS inspection, and issued: that applies to a rule.
-	shared, issues, issued bool
 }
 
 // maxMessages bounds the errors and the warnings that are reported for an object.

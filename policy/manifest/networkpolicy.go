@@ -27,7 +27,10 @@ type networkEgress struct {
 	Ports []portField   `json:"ports"`
 }
 
-func (r *reader) networkPolicy(p *policy.Policy, body json.RawMessage) {
+// networkPolicyReader reads a NetworkPolicy.
+type networkPolicyReader struct{ *reader }
+
+func (r networkPolicyReader) read(p *policy.Policy, body json.RawMessage) {
 	var s struct {
 		PodSelector labelSelector     `json:"podSelector"`
 		PolicyTypes []string          `json:"policyTypes"`
@@ -56,19 +59,19 @@ func (r *reader) networkPolicy(p *policy.Policy, body json.RawMessage) {
 	}
 	d = r.since(before) // This kind has no deny rules that could have been missed.
 	if spec.Isolates[policy.Ingress] {
-		spec.Rules = rules(r, "spec.ingress", policy.Ingress, s.Ingress, func(rule *policy.Rule, in *networkIngress) []policy.Rule {
+		spec.Rules = rules(r.reader, "spec.ingress", policy.Ingress, s.Ingress, func(rule *policy.Rule, in *networkIngress) []policy.Rule {
 			return r.networkRule(*rule, ".from", in.From, in.Ports)
 		})
 	}
 	if spec.Isolates[policy.Egress] {
-		spec.Rules = append(spec.Rules, rules(r, "spec.egress", policy.Egress, s.Egress, func(rule *policy.Rule, out *networkEgress) []policy.Rule {
+		spec.Rules = append(spec.Rules, rules(r.reader, "spec.egress", policy.Egress, s.Egress, func(rule *policy.Rule, out *networkEgress) []policy.Rule {
 			return r.networkRule(*rule, ".to", out.To, out.Ports)
 		})...)
 	}
 	p.Specs = []policy.Spec{failClosed("spec", spec, d)}
 }
 
-func (r *reader) networkRule(rule policy.Rule, field string, peers []networkPeer, ports []portField) []policy.Rule {
+func (r networkPolicyReader) networkRule(rule policy.Rule, field string, peers []networkPeer, ports []portField) []policy.Rule {
 	if len(peers) == 0 {
 		rule.Peers = anybody
 	}
@@ -82,7 +85,7 @@ func (r *reader) networkRule(rule policy.Rule, field string, peers []networkPeer
 	return []policy.Rule{rule}
 }
 
-func (r *reader) networkPeer(at string, p networkPeer) policy.Peer {
+func (r networkPolicyReader) networkPeer(at string, p networkPeer) policy.Peer {
 	r.one(at, "ipBlock and selectors", p.IPBlock != nil, given(p.PodSelector) || given(p.NamespaceSelector))
 	if p.IPBlock != nil {
 		return policy.Peer{Block: r.prefix(at+".ipBlock.cidr", p.IPBlock.CIDR), Except: r.prefixes(at+".ipBlock.except", p.IPBlock.Except)}

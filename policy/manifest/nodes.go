@@ -7,7 +7,7 @@ import (
 )
 
 // nodes returns a spec that is about nodes, without its rules.
-func (r *reader) nodes(at string, s ciliumSpec) policy.Spec {
+func (r *ciliumReader) nodes(at string, s ciliumSpec) policy.Spec {
 	switch {
 	case r.namespace != "":
 		r.refuse(at+".nodeSelector", "it is only supported in a CiliumClusterwideNetworkPolicy")
@@ -25,7 +25,7 @@ func (r *reader) nodes(at string, s ciliumSpec) policy.Spec {
 }
 
 // ofNode refuses what takes the proxy, or two pods.
-func (r *reader) ofNode(rules []policy.Rule) {
+func (r *ciliumReader) ofNode(rules []policy.Rule) {
 	const why = "node rules can only match peers and ports"
 	for _, rule := range rules {
 		if rule.L7 != nil {
