@@ -44,7 +44,7 @@ func (b *routeBuilder) resolveBackend(ref reference, number *int32) (backend rou
 	// A consumer route redirects only its own namespace's clients, which could
 	// connect to the backend themselves.
 	if slices.ContainsFunc(b.attachments, func(a attachment) bool { return !a.consumer }) {
-		if p := b.permit(b.row.ID, ref); p != nil {
+		if p := b.refs().permit(b.row.ID, ref); p != nil {
 			return backend, p
 		}
 	}
@@ -52,7 +52,7 @@ func (b *routeBuilder) resolveBackend(ref reference, number *int32) (backend rou
 	if number == nil {
 		return backend, problemf(gatewayv1.RouteReasonBackendNotFound, "the reference to %s has no port", ref.ID)
 	}
-	port, p := b.servicePort(ref.ID, intstr.FromInt32(*number), b.row.Protocol())
+	port, p := b.refs().servicePort(ref.ID, intstr.FromInt32(*number), b.row.Protocol())
 	if p != nil {
 		return backend, p
 	}

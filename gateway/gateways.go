@@ -70,7 +70,7 @@ func resolveGateway(r *run, id routing.ID) {
 	}
 	tls := valueOr(o.Spec.TLS, gatewayv1.GatewayTLSConfig{})
 	if tls.Backend != nil && tls.Backend.ClientCertificateRef != nil {
-		g.request.clientCertificate, _, g.unresolved = r.certificate(id, *tls.Backend.ClientCertificateRef, string(gatewayv1.GatewayReasonInvalidClientCertificateRef))
+		g.request.clientCertificate, _, g.unresolved = r.refs().certificate(id, *tls.Backend.ClientCertificateRef, string(gatewayv1.GatewayReasonInvalidClientCertificateRef))
 	}
 	if tls.Frontend != nil {
 		g.validation = map[int32]*clientValidation{}
@@ -194,7 +194,7 @@ func mergeListeners(r *run, id routing.ID) {
 	slices.SortFunc(sets, func(a, b resolvedSet) int { return a.age.compare(b.age) })
 	for _, set := range sets {
 		switch of := set.age.id; {
-		case !r.selects(g.sets, id.Namespace, of.Namespace):
+		case !r.refs().selects(g.sets, id.Namespace, of.Namespace):
 			p := problemf(gatewayv1.ListenerSetReasonNotAllowed, "allowedListeners of %s does not select namespace %s", id, of.Namespace)
 			mergedGroups.publish(r, of, "", listenerGroup{gateway: id, rejected: p})
 		case g.rejected != nil:

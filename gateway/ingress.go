@@ -208,7 +208,7 @@ func (r ingressResolver) Backend(service lb.Name, port networkingv1.ServiceBacke
 
 func (r ingressResolver) Import(name lb.Name) routing.Backend {
 	id := routing.ID{Kind: kindServiceImport, Namespace: name.Namespace, Name: name.Name}
-	s, exists := r.service(id)
+	s, exists := r.refs().service(id)
 	switch {
 	case !exists:
 		return routing.Backend{Invalid: id.String() + " does not exist"}
@@ -219,7 +219,7 @@ func (r ingressResolver) Import(name lb.Name) routing.Backend {
 }
 
 func (r ingressResolver) resolve(id routing.ID, wanted intstr.IntOrString) routing.Backend {
-	port, p := r.servicePort(id, wanted, lb.TCP)
+	port, p := r.refs().servicePort(id, wanted, lb.TCP)
 	if p != nil {
 		return routing.Backend{ServicePort: routing.ServicePort{Service: lb.Name{Namespace: id.Namespace, Name: id.Name}, Port: wanted.String()}, Invalid: p.message}
 	}
@@ -232,6 +232,6 @@ func (r ingressResolver) HasService(name lb.Name) bool {
 }
 
 func (r ingressResolver) Certificate(secret routing.ID) error {
-	_, _, err := r.keyPair(secret.Namespace, secret.Name)
+	_, _, err := r.refs().keyPair(secret.Namespace, secret.Name)
 	return err
 }

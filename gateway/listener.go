@@ -145,7 +145,7 @@ func (r *run) resolveTLS(o Object, l *listener, tls *gatewayv1.ListenerTLSConfig
 		first = problemf(gatewayv1.ListenerReasonInvalidCertificateRef, "terminating TLS needs tls.certificateRefs")
 	}
 	for _, ref := range tls.CertificateRefs {
-		id, names, p := r.certificate(idOf(o), ref, string(gatewayv1.ListenerReasonInvalidCertificateRef))
+		id, names, p := r.refs().certificate(idOf(o), ref, string(gatewayv1.ListenerReasonInvalidCertificateRef))
 		if first = cmp.Or(first, p); p == nil && !slices.Contains(l.Certificates, id) {
 			l.Certificates, l.certificateNames = append(l.Certificates, id), append(l.certificateNames, names...)
 		}
@@ -183,7 +183,7 @@ func (r *run) resolveValidation(gateway routing.ID, spec *gatewayv1.FrontendTLSV
 	case spec.Mode != "" && spec.Mode != gatewayv1.AllowValidOnly && !v.fallback:
 		v.problem = problemf(gatewayv1.ListenerReasonUnsupportedValue, "client certificate validation mode %.32q is unknown", spec.Mode)
 	default:
-		v.cas, v.problem = r.trust(gateway, refs, string(gatewayv1.ListenerReasonInvalidCACertificateKind))
+		v.cas, v.problem = r.refs().trust(gateway, refs, string(gatewayv1.ListenerReasonInvalidCACertificateKind))
 	}
 	return v
 }

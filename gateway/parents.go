@@ -99,7 +99,7 @@ func (r *run) attachToListeners(a *attachment, route routing.ID, hostnames []str
 		if !a.selects(l.name, int32(l.port)) {
 			continue
 		}
-		if selected = true; !slices.Contains(l.kinds, route.Kind) || !r.selects(l.namespaces, to.Namespace, route.Namespace) {
+		if selected = true; !slices.Contains(l.kinds, route.Kind) || !r.refs().selects(l.namespaces, to.Namespace, route.Namespace) {
 			continue
 		}
 		allowed = true
@@ -146,7 +146,7 @@ func intersect(listener string, route []string) (common []string, ok bool) {
 
 func (r *run) attachToService(a *attachment, route, to routing.ID) *problem {
 	a.consumer, a.terminates = to.Namespace != route.Namespace, true
-	s, exists := r.service(to)
+	s, exists := r.refs().service(to)
 	switch {
 	case r.cfg.Chained:
 		return problemf(gatewayv1.RouteReasonUnsupportedValue, "a %s cannot be a parent in chained mode, where Causeway does not handle its cluster IP", to.Kind)

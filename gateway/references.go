@@ -14,6 +14,13 @@ import (
 	"causeway/internal/routing"
 )
 
+// resolver follows references to Secrets, ConfigMaps, Services and namespaces,
+// and checks that they are permitted. The task that it reads for runs again when
+// one of them changes.
+type resolver struct{ run *run }
+
+func (r *run) refs() resolver { return resolver{r} }
+
 // reference is an object's group and ID, with defaults applied.
 type reference struct {
 	group string
@@ -63,11 +70,11 @@ func publishGrant(r *run, id routing.ID) {
 
 // permit must be called before a lookup, so that a status does not reveal what
 // exists in another namespace.
-func (r *run) permit(from routing.ID, to reference) *problem {
+func (r resolver) permit(from routing.ID, to reference) *problem {
 	if from.Namespace == to.Namespace {
 		return nil
 	}
-	for _, granted := range grants.all(r, routing.ID{Namespace: to.Namespace}, from.Kind+"/"+from.Namespace) {
+	for _, granted := range grants.all(r.run, routing.ID{Namespace: to.Namespace}, from.Kind+"/"+from.Namespace) {
 		if slices.ContainsFunc(granted, func(g gatewayv1.ReferenceGrantTo) bool {
 			return to.is(string(g.Group), string(g.Kind)) && (g.Name == nil || string(*g.Name) == to.Name)
 		}) {
@@ -79,7 +86,7 @@ func (r *run) permit(from routing.ID, to reference) *problem {
 
 // certificate resolves a reference to a key pair. invalid is the reason for any
 // problem other than a missing ReferenceGrant.
-func (r *run) certificate(from routing.ID, to gatewayv1.SecretObjectReference, invalid string) (routing.ID, []string, *problem) {
+func (r resolver) certificate(from routing.ID, to gatewayv1.SecretObjectReference, invalid string) (routing.ID, []string, *problem) {
 	ref := refer(to.Group, to.Kind, to.Namespace, to.Name, coreKind(routing.KindSecret, from.Namespace))
 	if p := r.permit(from, ref); p != nil {
 		return routing.ID{}, nil, p
@@ -96,7 +103,7 @@ func (r *run) certificate(from routing.ID, to gatewayv1.SecretObjectReference, i
 
 // trust returns the PEM of the valid references, and the first problem.
 // invalidKind is the reason for a reference to an unsupported kind.
-func (r *run) trust(from routing.ID, refs []reference, invalidKind string) (pem string, first *problem) {
+func (r resolver) trust(from routing.ID, refs []reference, invalidKind string) (pem string, first *problem) {
 	for _, ref := range refs {
 		p := r.permit(from, ref)
 		if p == nil {
@@ -141,12 +148,12 @@ func parseNamespaces(from gatewayv1.FromNamespaces, selector *metav1.LabelSelect
 var namespaceLabels = newView(func(n *corev1.Namespace) map[string]string { return n.Labels })
 
 // selects reports whether an object in namespace own admits one in other.
-func (r *run) selects(n namespaces, own, other string) bool {
+func (r resolver) selects(n namespaces, own, other string) bool {
 	if n.from != gatewayv1.NamespacesFromSelector {
 		return n.from == gatewayv1.NamespacesFromAll || n.from == gatewayv1.NamespacesFromSame && own == other
 	}
 	// Outside Kubernetes, a namespace need not have an object.
-	has, _ := namespaceLabels.get(r, "", other)
+	has, _ := namespaceLabels.get(r.run, "", other)
 	set := labels.Set{}
 	maps.Copy(set, has)
 	set[corev1.LabelMetadataName] = other

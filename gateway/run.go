@@ -101,7 +101,7 @@ func (t *topic[V]) count(r *run, id routing.ID, part string) int {
 var rows = newTopic[routing.Change]("rows")
 
 // row publishes a row, and with it those of the certificates that it refers to,
-// which must have passed [run.keyPair]. It fails if the row is too large.
+// which must have passed [resolver.keyPair]. It fails if the row is too large.
 func (r *run) row(c routing.Change) error {
 	if _, err := c.Encode(); err != nil {
 		return err

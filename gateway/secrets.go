@@ -53,9 +53,9 @@ var keyPairs = newView(func(s *corev1.Secret) keyPairSummary {
 
 // keyPair checks a TLS Secret, and returns its ID and its certificate's DNS
 // names. The error never contains key material.
-func (r *run) keyPair(namespace, name string) (routing.ID, []string, error) {
+func (r resolver) keyPair(namespace, name string) (routing.ID, []string, error) {
 	id := routing.ID{Kind: routing.KindSecret, Namespace: namespace, Name: name}
-	pair, exists := keyPairs.get(r, namespace, name)
+	pair, exists := keyPairs.get(r.run, namespace, name)
 	switch {
 	case !exists:
 		return id, nil, fmt.Errorf("%s does not exist", id)
@@ -66,7 +66,7 @@ func (r *run) keyPair(namespace, name string) (routing.ID, []string, error) {
 }
 
 func publishCertificate(r *run, id routing.ID) {
-	if _, _, err := r.keyPair(id.Namespace, id.Name); err != nil {
+	if _, _, err := r.refs().keyPair(id.Namespace, id.Name); err != nil {
 		return
 	}
 	s := get[*corev1.Secret](r, id.Namespace, id.Name)
@@ -117,14 +117,14 @@ func parseCAs(text []byte) caBundle {
 var errCAKind = errors.New("CA certificates must be in a ConfigMap or Secret")
 
 // caCertificates returns the PEM certificates in a ConfigMap's or Secret's ca.crt.
-func (r *run) caCertificates(id routing.ID) (string, error) {
+func (r resolver) caCertificates(id routing.ID) (string, error) {
 	var bundle caBundle
 	var exists bool
 	switch id.Kind {
 	case "ConfigMap":
-		bundle, exists = configMapCAs.get(r, id.Namespace, id.Name)
+		bundle, exists = configMapCAs.get(r.run, id.Namespace, id.Name)
 	case routing.KindSecret:
-		bundle, exists = secretCAs.get(r, id.Namespace, id.Name)
+		bundle, exists = secretCAs.get(r.run, id.Namespace, id.Name)
 	default:
 		return "", errCAKind
 	}

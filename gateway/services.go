@@ -57,15 +57,15 @@ var (
 )
 
 // service returns a Service or ServiceImport.
-func (r *run) service(id routing.ID) (service, bool) {
+func (r resolver) service(id routing.ID) (service, bool) {
 	if id.Kind == kindServiceImport {
-		return serviceImports.get(r, id.Namespace, id.Name)
+		return serviceImports.get(r.run, id.Namespace, id.Name)
 	}
-	return services.get(r, id.Namespace, id.Name)
+	return services.get(r.run, id.Namespace, id.Name)
 }
 
 // servicePort finds a port of a Service or ServiceImport by number or name.
-func (r *run) servicePort(id routing.ID, port intstr.IntOrString, protocol lb.Protocol) (servicePort, *problem) {
+func (r resolver) servicePort(id routing.ID, port intstr.IntOrString, protocol lb.Protocol) (servicePort, *problem) {
 	s, exists := r.service(id)
 	switch {
 	case !exists:

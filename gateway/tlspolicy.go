@@ -72,7 +72,7 @@ func resolvePolicy(r *run, id routing.ID) {
 	for _, ref := range o.Spec.Validation.CACertificateRefs {
 		refs = append(refs, refer(&ref.Group, &ref.Kind, nil, ref.Name, coreKind("", id.Namespace)))
 	}
-	tls.CAs, policy.unresolved = r.trust(id, refs, string(gatewayv1.BackendTLSPolicyReasonInvalidKind))
+	tls.CAs, policy.unresolved = r.refs().trust(id, refs, string(gatewayv1.BackendTLSPolicyReasonInvalidKind))
 	if err != nil {
 		policy.rejected = problemf(gatewayv1.PolicyReasonInvalid, "%v", err)
 	} else if len(refs) > 0 && tls.CAs == "" {
@@ -129,7 +129,7 @@ func policyForPort(policies []tlsPolicy, name string) *tlsPolicy {
 func (r *run) policyOutcome(id, target routing.ID) (rejected, unresolved *problem) {
 	policies := tlsPolicies.all(r, target, "")
 	own := policies[slices.IndexFunc(policies, func(p tlsPolicy) bool { return p.age.id == id })]
-	s, exists := r.service(target)
+	s, exists := r.refs().service(target)
 	for _, section := range own.sections {
 		switch winner := oldestPolicy(policies, section).age.id; {
 		case !exists:
