@@ -36,7 +36,7 @@ func (c *Cluster) Adapt(ctx context.Context, o *Options, keepRouting bool) (f Fi
 	if o.Mode != ModeChained {
 		return f, nil
 	}
-	s, err := c.survey(ctx)
+	s, err := c.detector.survey(ctx)
 	if err != nil {
 		return f, err
 	}
@@ -52,17 +52,17 @@ func (c *Cluster) Adapt(ctx context.Context, o *Options, keepRouting bool) (f Fi
 	if err := c.adaptPorts(ctx, o, &f); err != nil {
 		return f, err
 	}
-	f.Warnings = append(f.Warnings, c.bypassWarnings(ctx, s)...)
+	f.Warnings = append(f.Warnings, c.detector.bypassWarnings(ctx, s)...)
 	return f, c.adaptStore(ctx, s, o, &f)
 }
 
 func (c *Cluster) adaptAddresses(ctx context.Context, s survey, o *Options, keepRouting bool, f *Findings) (err error) {
-	if err := c.detectServiceCIDRs(ctx, o); err != nil {
+	if err := c.detector.detectServiceCIDRs(ctx, o); err != nil {
 		return err
 	}
 	why := s.whyByAddress()
 	if why == "" && !o.RouteByAddress && len(o.PodCIDRs) == 0 {
-		if o.PodCIDRs, err = c.clusterCIDRs(ctx, s); err != nil {
+		if o.PodCIDRs, err = c.detector.clusterCIDRs(ctx, s); err != nil {
 			return err
 		}
 		if len(o.PodCIDRs) == 0 && len(s.nodes) > 0 {
@@ -74,7 +74,7 @@ func (c *Cluster) adaptAddresses(ctx context.Context, s survey, o *Options, keep
 		f.detect("routing by pod address: %s", why)
 	}
 	if o.RouteByAddress && len(o.PodCIDRs) == 0 {
-		if o.PodCIDRs, err = c.podRanges(ctx, s, o.ServiceCIDRs); err != nil {
+		if o.PodCIDRs, err = c.detector.podRanges(ctx, s, o.ServiceCIDRs); err != nil {
 			return err
 		}
 	}
@@ -90,16 +90,16 @@ func (c *Cluster) adaptAddresses(ctx context.Context, s survey, o *Options, keep
 }
 
 // clusterCIDRs returns the CIDRs from which Nodes get their pod CIDRs, or nil.
-func (c *Cluster) clusterCIDRs(ctx context.Context, s survey) ([]netip.Prefix, error) {
+func (det detector) clusterCIDRs(ctx context.Context, s survey) ([]netip.Prefix, error) {
 	var kubeadm Options
-	if err := c.askKubeadm(ctx, &kubeadm); err != nil || len(kubeadm.PodCIDRs) > 0 {
+	if err := det.askKubeadm(ctx, &kubeadm); err != nil || len(kubeadm.PodCIDRs) > 0 {
 		return kubeadm.PodCIDRs, err
 	}
-	pods, err := listObjects[corev1.Pod](ctx, c, metav1.NamespaceSystem, metav1.ListOptions{
+	pods, err := listObjects[corev1.Pod](ctx, det.api, metav1.NamespaceSystem, metav1.ListOptions{
 		LabelSelector: "component in (kube-controller-manager, kube-proxy)", Limit: podSample,
 	})
 	if err != nil && !unreadable(err) {
-		return nil, fmt.Errorf("the API server %s: list Pods: %w", c.host, err)
+		return nil, fmt.Errorf("the API server %s: list Pods: %w", det.api.host, err)
 	}
 	candidates := []string{setting(s.daemon("kube-proxy"), "--cluster-cidr")}
 	for _, p := range pods {
@@ -109,7 +109,7 @@ func (c *Cluster) clusterCIDRs(ctx context.Context, s survey) ([]netip.Prefix, e
 		if plugin := networks[d.Name]; plugin != "Flannel" && plugin != "Canal" {
 			continue
 		}
-		config, err := c.pluginConfig(ctx, &d)
+		config, err := det.pluginConfig(ctx, &d)
 		if err != nil {
 			return nil, err
 		}
@@ -139,7 +139,7 @@ func (s survey) nodeCIDRsWithin(cidrs []string) bool {
 // podRanges returns the CIDRs of a cluster that is routed by address: its
 // plugin's pools, or else the networks around its pods. Agents add any that
 // pods use later.
-func (c *Cluster) podRanges(ctx context.Context, s survey, services []netip.Prefix) ([]netip.Prefix, error) {
+func (det detector) podRanges(ctx context.Context, s survey, services []netip.Prefix) ([]netip.Prefix, error) {
 	var pools []string
 	for _, pool := range s.pools {
 		uses, _, _ := unstructured.NestedStringSlice(pool.Object, "spec", "allowedUses")
@@ -148,7 +148,7 @@ func (c *Cluster) podRanges(ctx context.Context, s survey, services []netip.Pref
 			pools = append(pools, cidr)
 		}
 	}
-	configs, err := c.listOptional(ctx, "acn.azure.com/v1alpha", "NodeNetworkConfig", podSample)
+	configs, err := det.api.listOptional(ctx, "acn.azure.com/v1alpha", "NodeNetworkConfig", podSample)
 	if err != nil {
 		return nil, err
 	}
@@ -182,9 +182,9 @@ func (c *Cluster) podRanges(ctx context.Context, s survey, services []netip.Pref
 // adaptPorts moves the tunnels off UDP ports that the CNI plugin uses. Nodes
 // announce these ports, so other clusters need not match them.
 func (c *Cluster) adaptPorts(ctx context.Context, o *Options, f *Findings) error {
-	used, err := c.pluginPorts(ctx)
+	used, err := c.detector.pluginPorts(ctx)
 	if err != nil {
-		return fmt.Errorf("find the CNI plugin's UDP ports at %s: %w", c.host, err)
+		return fmt.Errorf("find the CNI plugin's UDP ports at %s: %w", c.api.host, err)
 	}
 	if user := userOf(used, DefaultVXLANPort); user != "" && o.VXLANPort == 0 {
 		o.VXLANPort = o.freePort(used, otherVXLANPort)
@@ -212,7 +212,7 @@ func (c *Cluster) adaptStore(ctx context.Context, s survey, o *Options, f *Findi
 	if o.StorageClass != "" || len(o.StoreNodes) > 0 {
 		return nil
 	}
-	if err := c.checkStorage(ctx, *o); !errors.Is(err, errNoDefaultClass) {
+	if err := c.preflight.checkStorage(ctx, *o); !errors.Is(err, errNoDefaultClass) {
 		return nil // the preflight checks report other errors
 	}
 	members := cmp.Or(o.Members, DefaultMembers)

@@ -44,7 +44,7 @@ func isAdmission(e entry) bool { return e.GetAPIVersion() == admissionAPI }
 
 // supported removes the admission policy if the cluster is known to be too old
 // for it, and reports that.
-func (c *Cluster) supported(ctx context.Context, all []entry, report func(Step)) []entry {
+func (c *apiClient) supported(ctx context.Context, all []entry, report func(Step)) []entry {
 	if !c.olderThan(ctx, admissionSince) {
 		return all
 	}
@@ -55,7 +55,7 @@ func (c *Cluster) supported(ctx context.Context, all []entry, report func(Step))
 }
 
 // olderThan reports whether the API server is known to predate a version.
-func (c *Cluster) olderThan(ctx context.Context, since string) bool {
+func (c *apiClient) olderThan(ctx context.Context, since string) bool {
 	server, _ := c.version(ctx)
 	v, err := version.ParseGeneric(server)
 	return err == nil && v.LessThan(version.MustParseGeneric(since))

@@ -22,19 +22,19 @@ import (
 func (c *Cluster) CheckAgentChange(
 	ctx context.Context, has, wanted Options, skipVirtual bool,
 ) (warnings []string, err error) {
-	_, err = getObject[appsv1.DaemonSet](ctx, c, has.Namespace, AgentName)
+	_, err = getObject[appsv1.DaemonSet](ctx, c.api, has.Namespace, AgentName)
 	switch {
 	case apierrors.IsNotFound(err):
 		return c.CheckPlatform(ctx, wanted, skipVirtual)
 	case err != nil:
-		return nil, fmt.Errorf("the API server %s: %w", c.host, err)
+		return nil, fmt.Errorf("the API server %s: %w", c.api.host, err)
 	case maps.Equal(has.Agent.NodeSelector, wanted.Agent.NodeSelector) &&
 		reflect.DeepEqual(has.Agent.Tolerations, wanted.Agent.Tolerations):
 		return nil, nil
 	}
-	nodes, err := listObjects[corev1.Node](ctx, c, "", metav1.ListOptions{})
+	nodes, err := listObjects[corev1.Node](ctx, c.api, "", metav1.ListOptions{})
 	if err != nil {
-		return nil, fmt.Errorf("the API server %s: list Nodes: %w", c.host, err)
+		return nil, fmt.Errorf("the API server %s: list Nodes: %w", c.api.host, err)
 	}
 	if err := checkAgentsStay(nodes, has.Agent, wanted.Agent); err != nil {
 		return nil, err

@@ -14,36 +14,10 @@ import (
 	"k8s.io/apimachinery/pkg/runtime"
 	"k8s.io/apimachinery/pkg/runtime/schema"
 	"k8s.io/client-go/dynamic"
-	"k8s.io/client-go/rest"
-
-	"causeway/k8s"
 )
 
 // FieldManager is the field manager name for server-side apply.
 const FieldManager = "causeway"
-
-// Cluster is a client for a Kubernetes cluster's API server.
-type Cluster struct {
-	host    string
-	core    rest.Interface
-	dynamic dynamic.Interface
-}
-
-// Open returns a client without connecting.
-func Open(cfg *rest.Config) (*Cluster, error) {
-	cfg = rest.CopyConfig(cfg)
-	cfg.UserAgent = "clustermesh"
-	cfg.QPS, cfg.Burst = 50, 100 // a short-lived client that sends about forty requests
-	core, err := k8s.CoreClient(cfg)
-	if err != nil {
-		return nil, err
-	}
-	d, err := dynamic.NewForConfig(cfg)
-	if err != nil {
-		return nil, fmt.Errorf("kubernetes: %w", err)
-	}
-	return &Cluster{host: cfg.Host, core: core, dynamic: d}, nil
-}
 
 // Outcomes for an object.
 const (
@@ -116,7 +90,7 @@ func (e entry) resource() schema.GroupVersionResource {
 	return plural
 }
 
-func (c *Cluster) of(e entry) dynamic.ResourceInterface {
+func (c *apiClient) of(e entry) dynamic.ResourceInterface {
 	if e.GetNamespace() == "" {
 		return c.dynamic.Resource(e.resource())
 	}
@@ -126,7 +100,7 @@ func (c *Cluster) of(e entry) dynamic.ResourceInterface {
 // apply creates or updates all objects and reports each outcome. It detects
 // field ownership conflicts before changing anything, and force takes those
 // fields over. With dry, it changes nothing.
-func (c *Cluster) apply(ctx context.Context, all []entry, force, dry bool, report func(Step)) error {
+func (c *apiClient) apply(ctx context.Context, all []entry, force, dry bool, report func(Step)) error {
 	before := make([]*unstructured.Unstructured, len(all))
 	var conflicts error
 	for i, e := range all {
@@ -201,7 +175,7 @@ func stripped(u *unstructured.Unstructured) map[string]any {
 }
 
 // explain adds the object's name and advice to an API error.
-func (c *Cluster) explain(e entry, err error) error {
+func (c *apiClient) explain(e entry, err error) error {
 	var status apierrors.APIStatus
 	switch {
 	case apierrors.IsConflict(err) && errors.As(err, &status) && status.Status().Details != nil:

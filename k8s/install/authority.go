@@ -25,7 +25,7 @@ const (
 // dry, it creates nothing.
 func (c *Cluster) ensureAuthority(ctx context.Context, o Options, dry bool, report func(Step)) error {
 	name := "Secret " + o.Namespace + "/" + AuthorityName
-	has, err := getObject[corev1.Secret](ctx, c, o.Namespace, AuthorityName)
+	has, err := getObject[corev1.Secret](ctx, c.api, o.Namespace, AuthorityName)
 	switch {
 	case apierrors.IsNotFound(err):
 	case err != nil:
@@ -50,7 +50,7 @@ func (c *Cluster) ensureAuthority(ctx context.Context, o Options, dry bool, repo
 		ObjectMeta: o.values().meta(AuthorityName, ""), Type: corev1.SecretTypeOpaque,
 		Data: map[string][]byte{authorityCert: authority.CertPEM(), authorityKey: authority.KeyPEM()},
 	}
-	if _, err := createObject(ctx, c, secret); err != nil {
+	if _, err := createObject(ctx, c.api, secret); err != nil {
 		return fmt.Errorf("%s: %w", name, err)
 	}
 	report(Step{Object: name, Did: Created})
@@ -66,13 +66,13 @@ const restartedAt = "kubectl.kubernetes.io/restartedAt"
 // not trust each other. Agents then restart as in an upgrade.
 func (c *Cluster) ReplaceAuthority(ctx context.Context, o Options, a *pki.Authority, report func(Step)) error {
 	secret := &corev1.Secret{ObjectMeta: metav1.ObjectMeta{Namespace: o.Namespace, Name: AuthorityName}}
-	if err := patchObject(ctx, c, secret, map[string]any{
+	if err := patchObject(ctx, c.api, secret, map[string]any{
 		"data": map[string][]byte{authorityCert: a.CertPEM(), authorityKey: a.KeyPEM()},
 	}); err != nil {
 		return err
 	}
 	report(Step{Object: "Secret " + o.Namespace + "/" + AuthorityName, Did: Configured})
-	members, err := listObjects[corev1.Pod](ctx, c, o.Namespace, metav1.ListOptions{
+	members, err := listObjects[corev1.Pod](ctx, c.api, o.Namespace, metav1.ListOptions{
 		LabelSelector: labelComponent + " in (" + storeComponent + "," + controllerComponent + ")",
 	})
 	if err != nil {
@@ -83,19 +83,19 @@ func (c *Cluster) ReplaceAuthority(ctx context.Context, o Options, a *pki.Author
 		if err != nil {
 			return err
 		}
-		if err := c.delete(ctx, e, report); err != nil {
+		if err := c.api.delete(ctx, e, report); err != nil {
 			return err
 		}
 	}
 	agents := &appsv1.DaemonSet{ObjectMeta: metav1.ObjectMeta{Namespace: o.Namespace, Name: AgentName}}
-	return patchObject(ctx, c, agents,
+	return patchObject(ctx, c.api, agents,
 		map[string]any{"spec": map[string]any{"template": map[string]any{"metadata": map[string]any{
 			"annotations": map[string]string{restartedAt: time.Now().Format(time.RFC3339)},
 		}}}})
 }
 
 // patchObject patches an existing object.
-func patchObject[T any, P typed[T]](ctx context.Context, c *Cluster, object P, change map[string]any) error {
+func patchObject[T any, P typed[T]](ctx context.Context, c *apiClient, object P, change map[string]any) error {
 	e, err := asEntry(object)
 	if err != nil {
 		return err

@@ -20,22 +20,28 @@ const minimumVersion = "1.28.0"
 // defaultClass is the annotation that marks the default StorageClass.
 const defaultClass = "storageclass.kubernetes.io/is-default-class"
 
+// preflight checks whether options can work in a cluster, before it is changed.
+type preflight struct {
+	api      *apiClient
+	detector detector
+}
+
 // CheckCluster runs preflight checks for the options and returns all failures
 // together.
 func (c *Cluster) CheckCluster(ctx context.Context, o Options) error {
-	server, err := c.version(ctx)
+	server, err := c.api.version(ctx)
 	if err != nil {
-		return fmt.Errorf("the API server %s: %w", c.host, err)
+		return fmt.Errorf("the API server %s: %w", c.api.host, err)
 	}
 	if v, err := version.ParseGeneric(server); err != nil || v.LessThan(version.MustParseGeneric(minimumVersion)) {
-		return fmt.Errorf("the API server %s has version %s: at least %s is required", c.host, server, minimumVersion)
+		return fmt.Errorf("the API server %s has version %s: at least %s is required", c.api.host, server, minimumVersion)
 	}
-	return errors.Join(c.checkPermissions(ctx, o), c.checkNetwork(ctx, o), c.checkAddresses(ctx, o),
-		c.checkCilium(ctx, o), c.checkPorts(ctx, o), c.checkStore(ctx, o))
+	return errors.Join(c.preflight.checkPermissions(ctx, o), c.preflight.checkNetwork(ctx, o), c.preflight.checkAddresses(ctx, o),
+		c.preflight.checkCilium(ctx, o), c.preflight.checkPorts(ctx, o), c.preflight.checkStore(ctx, o))
 }
 
 // checkPermissions checks that the user may create each kind of object.
-func (c *Cluster) checkPermissions(ctx context.Context, o Options) error {
+func (pf preflight) checkPermissions(ctx context.Context, o Options) error {
 	objects, err := Objects(o)
 	if err != nil {
 		return err
@@ -46,7 +52,7 @@ func (c *Cluster) checkPermissions(ctx context.Context, o Options) error {
 	}
 	type right struct{ verb, group, resource, namespace string }
 	wanted := []right{{"create", "", "secrets", o.Namespace}, {"get", "", "secrets", o.Namespace}}
-	for _, e := range c.supported(ctx, all, func(Step) {}) {
+	for _, e := range pf.api.supported(ctx, all, func(Step) {}) {
 		for _, verb := range []string{"get", "create", "patch"} {
 			r := right{verb, e.resource().Group, e.resource().Resource, e.GetNamespace()}
 			if !slices.Contains(wanted, r) {
@@ -62,27 +68,27 @@ func (c *Cluster) checkPermissions(ctx context.Context, o Options) error {
 				"verb": r.verb, "group": r.group, "resource": r.resource, "namespace": r.namespace,
 			},
 		}
-		answer, err := c.of(review).Create(ctx, review.Unstructured, metav1.CreateOptions{})
+		answer, err := pf.api.of(review).Create(ctx, review.Unstructured, metav1.CreateOptions{})
 		if err != nil {
-			return fmt.Errorf("the API server %s: check RBAC permissions: %w", c.host, err)
+			return fmt.Errorf("the API server %s: check RBAC permissions: %w", pf.api.host, err)
 		}
 		if allowed, _, err := unstructured.NestedBool(answer.Object, "status", "allowed"); err != nil || !allowed {
 			missing = append(missing, r.verb+" "+r.resource)
 		}
 	}
 	if len(missing) > 0 {
-		return fmt.Errorf("you are not allowed to %s at %s: this requires more permissions, such as the ClusterRole cluster-admin", strings.Join(missing, ", "), c.host)
+		return fmt.Errorf("you are not allowed to %s at %s: this requires more permissions, such as the ClusterRole cluster-admin", strings.Join(missing, ", "), pf.api.host)
 	}
 	return nil
 }
 
 // checkAddresses rejects routing by node CIDR behind a plugin with its own IPAM.
 // Agents could connect none of its pods, so no new pod would start.
-func (c *Cluster) checkAddresses(ctx context.Context, o Options) error {
+func (pf preflight) checkAddresses(ctx context.Context, o Options) error {
 	if o.Mode != ModeChained || o.RouteByAddress {
 		return nil
 	}
-	s, err := c.survey(ctx)
+	s, err := pf.detector.survey(ctx)
 	if err != nil {
 		return err
 	}
@@ -94,27 +100,27 @@ func (c *Cluster) checkAddresses(ctx context.Context, o Options) error {
 
 // checkStore checks that a new etcd cluster can be scheduled. An existing one
 // is exempt, because it keeps running when nodes or StorageClasses are removed.
-func (c *Cluster) checkStore(ctx context.Context, o Options) error {
-	has, err := c.Installed(ctx, o.Namespace)
+func (pf preflight) checkStore(ctx context.Context, o Options) error {
+	has, err := pf.api.installed(ctx, o.Namespace)
 	if err == nil {
-		return c.checkStoreChange(ctx, *has, o)
+		return pf.checkStoreChange(ctx, *has, o)
 	}
 	if !errors.Is(err, ErrNotInstalled) {
 		return err
 	}
-	return errors.Join(c.checkStorage(ctx, o), c.checkNodes(ctx, o))
+	return errors.Join(pf.checkStorage(ctx, o), pf.checkNodes(ctx, o))
 }
 
 var errNoDefaultClass = errors.New("there is no default StorageClass for the etcd volumes")
 
 // checkStorage rejects volume claims that could never be bound.
-func (c *Cluster) checkStorage(ctx context.Context, o Options) error {
+func (pf preflight) checkStorage(ctx context.Context, o Options) error {
 	if len(o.StoreNodes) > 0 {
 		return nil
 	}
-	classes, err := c.of(ofKind("storage.k8s.io/v1", "StorageClass")).List(ctx, metav1.ListOptions{})
+	classes, err := pf.api.of(ofKind("storage.k8s.io/v1", "StorageClass")).List(ctx, metav1.ListOptions{})
 	if err != nil {
-		return fmt.Errorf("the API server %s: list StorageClasses: %w", c.host, err)
+		return fmt.Errorf("the API server %s: list StorageClasses: %w", pf.api.host, err)
 	}
 	var names []string
 	for _, class := range classes.Items {
@@ -131,10 +137,10 @@ func (c *Cluster) checkStorage(ctx context.Context, o Options) error {
 }
 
 // checkNodes rejects more etcd members than nodes, since each member needs its own.
-func (c *Cluster) checkNodes(ctx context.Context, o Options) error {
-	nodes, err := listObjects[corev1.Node](ctx, c, "", metav1.ListOptions{})
+func (pf preflight) checkNodes(ctx context.Context, o Options) error {
+	nodes, err := listObjects[corev1.Node](ctx, pf.api, "", metav1.ListOptions{})
 	if err != nil {
-		return fmt.Errorf("the API server %s: list Nodes: %w", c.host, err)
+		return fmt.Errorf("the API server %s: list Nodes: %w", pf.api.host, err)
 	}
 	if n := len(nodes); n < o.Members {
 		return fmt.Errorf("the cluster has %d nodes, but the %d etcd members need one each: pass --etcd-members 1",

@@ -39,10 +39,10 @@ func (a *ciliumAgents) String() string {
 }
 
 // findCilium returns nil if the cluster has no Cilium, or the user cannot see it.
-func (c *Cluster) findCilium(ctx context.Context) (*ciliumAgents, error) {
-	daemons, err := listObjects[appsv1.DaemonSet](ctx, c, metav1.NamespaceAll, metav1.ListOptions{})
+func (det detector) findCilium(ctx context.Context) (*ciliumAgents, error) {
+	daemons, err := listObjects[appsv1.DaemonSet](ctx, det.api, metav1.NamespaceAll, metav1.ListOptions{})
 	if err != nil && !unreadable(err) {
-		return nil, fmt.Errorf("the API server %s: list DaemonSets to detect Cilium: %w", c.host, err)
+		return nil, fmt.Errorf("the API server %s: list DaemonSets to detect Cilium: %w", det.api.host, err)
 	}
 	i := slices.IndexFunc(daemons, func(d appsv1.DaemonSet) bool {
 		selectsNodes := d.Status.DesiredNumberScheduled > 0 || d.Status.ObservedGeneration == 0
@@ -52,11 +52,11 @@ func (c *Cluster) findCilium(ctx context.Context) (*ciliumAgents, error) {
 		return nil, nil
 	}
 	found := &ciliumAgents{DaemonSet: &daemons[i]}
-	config, err := getObject[corev1.ConfigMap](ctx, c, found.Namespace, ciliumConfigName)
+	config, err := getObject[corev1.ConfigMap](ctx, det.api, found.Namespace, ciliumConfigName)
 	if err == nil {
 		found.config = config.Data
 	} else if !unreadable(err) {
-		return nil, fmt.Errorf("the API server %s: ConfigMap %s/%s: %w", c.host, found.Namespace, ciliumConfigName, err)
+		return nil, fmt.Errorf("the API server %s: ConfigMap %s/%s: %w", det.api.host, found.Namespace, ciliumConfigName, err)
 	}
 	return found, nil
 }
@@ -64,7 +64,7 @@ func (c *Cluster) findCilium(ctx context.Context) (*ciliumAgents, error) {
 // adaptToCilium selects the WireGuard ports that agents would fall back to, so
 // that the options show them, and warns about what Cilium does not see.
 func (c *Cluster) adaptToCilium(ctx context.Context, o *Options, f *Findings) error {
-	found, err := c.findCilium(ctx)
+	found, err := c.detector.findCilium(ctx)
 	if found == nil {
 		return err
 	}
@@ -78,11 +78,11 @@ func (c *Cluster) adaptToCilium(ctx context.Context, o *Options, f *Findings) er
 }
 
 // checkCilium rejects a Cilium that Causeway cannot run alongside.
-func (c *Cluster) checkCilium(ctx context.Context, o Options) error {
+func (pf preflight) checkCilium(ctx context.Context, o Options) error {
 	if o.Mode != ModeChained {
 		return nil
 	}
-	found, err := c.findCilium(ctx)
+	found, err := pf.detector.findCilium(ctx)
 	if found == nil {
 		return err
 	}
@@ -101,7 +101,7 @@ func (c *Cluster) checkCilium(ctx context.Context, o Options) error {
 		errs = append(errs, fmt.Errorf("%s needs UDP port %d for WireGuard: pass other --wireguard-ports",
 			found, cilium.WireGuardPort))
 	}
-	evidence, err := c.ciliumMesh(ctx, found)
+	evidence, err := pf.detector.ciliumMesh(ctx, found)
 	if evidence != "" {
 		err = fmt.Errorf("%s has ClusterMesh enabled (%s), and %s", found, evidence, cilium.MeshAdvice)
 	}
@@ -121,21 +121,21 @@ func (a *ciliumAgents) version() *version.Version {
 }
 
 // ciliumMesh names an object that shows Cilium's ClusterMesh, or returns "".
-func (c *Cluster) ciliumMesh(ctx context.Context, a *ciliumAgents) (string, error) {
+func (det detector) ciliumMesh(ctx context.Context, a *ciliumAgents) (string, error) {
 	if a.config["clustermesh-enable-mcs-api"] == "true" {
 		return "clustermesh-enable-mcs-api in ConfigMap " + ciliumConfigName, nil
 	}
-	if _, err := getObject[corev1.Service](ctx, c, a.Namespace, cilium.MeshService); err == nil {
+	if _, err := getObject[corev1.Service](ctx, det.api, a.Namespace, cilium.MeshService); err == nil {
 		return "Service " + cilium.MeshService, nil
 	} else if !unreadable(err) {
-		return "", fmt.Errorf("the API server %s: Service %s/%s: %w", c.host, a.Namespace, cilium.MeshService, err)
+		return "", fmt.Errorf("the API server %s: Service %s/%s: %w", det.api.host, a.Namespace, cilium.MeshService, err)
 	}
 	// It has an entry for each remote cluster, also with an external etcd.
 	const peers = "cilium-clustermesh"
-	if secret, err := getObject[corev1.Secret](ctx, c, a.Namespace, peers); err == nil && len(secret.Data) > 0 {
+	if secret, err := getObject[corev1.Secret](ctx, det.api, a.Namespace, peers); err == nil && len(secret.Data) > 0 {
 		return "Secret " + peers, nil
 	} else if err != nil && !unreadable(err) {
-		return "", fmt.Errorf("the API server %s: Secret %s/%s: %w", c.host, a.Namespace, peers, err)
+		return "", fmt.Errorf("the API server %s: Secret %s/%s: %w", det.api.host, a.Namespace, peers, err)
 	}
 	return "", nil
 }
@@ -160,8 +160,8 @@ func (a *ciliumAgents) warnings(cluster string) []string {
 
 // withoutCiliumCRDs removes the cilium.io CRDs if the cluster runs Cilium. Its
 // operator owns them, even those that it has not created.
-func (c *Cluster) withoutCiliumCRDs(ctx context.Context, all []entry, report func(Step)) ([]entry, error) {
-	found, err := c.findCilium(ctx)
+func (m crdManager) withoutCiliumCRDs(ctx context.Context, all []entry, report func(Step)) ([]entry, error) {
+	found, err := m.detector.findCilium(ctx)
 	if found == nil {
 		return all, err
 	}

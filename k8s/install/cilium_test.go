@@ -34,7 +34,7 @@ func TestAdaptToCilium(t *testing.T) {
 		if err != nil || !o.RouteByAddress || !slices.Equal(o.Ports.WireGuard, []uint16{51881, 51882}) {
 			t.Fatalf("%s: routeByAddress %t, ports %v, error %v", name, o.RouteByAddress, o.Ports.WireGuard, err)
 		}
-		if err := cluster.checkCilium(t.Context(), o); err != nil {
+		if err := cluster.preflight.checkCilium(t.Context(), o); err != nil {
 			t.Errorf("%s: the detected options were rejected: %v", name, err)
 		}
 		if w := f.Warnings; len(w) != 1+min(len(c.warning), 1) || !strings.Contains(w[0], "bypasses Cilium") || !strings.Contains(w[len(w)-1], c.warning) {
@@ -62,7 +62,7 @@ func TestPreflightRejectsCilium(t *testing.T) {
 		"hidden Secret": {more: objects{"cilium-clustermesh": forbidden, "cilium-config": forbidden}},
 	} {
 		o := Options{Mode: ModeChained, RouteByAddress: true, Ports: Ports{WireGuard: []uint16{51900, c.port}}}
-		err := ciliumCluster(t, "cilium", c.tag, c.config, c.more).checkCilium(t.Context(), o)
+		err := ciliumCluster(t, "cilium", c.tag, c.config, c.more).preflight.checkCilium(t.Context(), o)
 		if (err == nil) != (c.want == "") || err != nil && !strings.Contains(err.Error(), c.want) {
 			t.Errorf("%s: got %v, want %q", name, err, c.want)
 		}
@@ -72,7 +72,7 @@ func TestPreflightRejectsCilium(t *testing.T) {
 // On AKS and GKE, Cilium lacks some of its CRDs.
 func TestCiliumKeepsItsCRDs(t *testing.T) {
 	for daemonSet, want := range map[string]bool{"anetd": false, "kindnet": true} {
-		apply, err := ciliumCluster(t, daemonSet, "", "", nil).definitionsToApply(t.Context(), func(Step) {}, installedByUs)
+		apply, err := ciliumCluster(t, daemonSet, "", "", nil).crds.definitionsToApply(t.Context(), func(Step) {}, installedByUs)
 		got := slices.ContainsFunc(apply, func(e entry) bool { return strings.HasSuffix(e.GetName(), ciliumSuffix) })
 		if err != nil || got != want || len(apply) == 0 {
 			t.Errorf("with %s: %d CRDs, cilium.io among them: %t, error: %v", daemonSet, len(apply), got, err)

@@ -16,16 +16,16 @@ type cniDirs struct{ bin, conf string }
 
 // detectCNIDirs sets the runtime's CNI directories if the nodes show that they
 // are not the defaults.
-func (c *Cluster) detectCNIDirs(ctx context.Context, o *Options) error {
+func (det detector) detectCNIDirs(ctx context.Context, o *Options) error {
 	if o.CNIBinDir != "" || o.CNIConfDir != "" {
 		return nil
 	}
-	nodes, err := listObjects[corev1.Node](ctx, c, "", metav1.ListOptions{})
+	nodes, err := listObjects[corev1.Node](ctx, det.api, "", metav1.ListOptions{})
 	if apierrors.IsNotFound(err) {
 		return nil
 	}
 	if err != nil {
-		return fmt.Errorf("the API server %s: list Nodes: %w", c.host, err)
+		return fmt.Errorf("the API server %s: list Nodes: %w", det.api.host, err)
 	}
 	for i := range nodes {
 		dirs := cniDirsOf(&nodes[i])

@@ -78,7 +78,7 @@ func (c *Cluster) retire(ctx context.Context, has *Options, wanted Options, s Se
 		}
 	}
 	for _, e := range gone {
-		if err := c.delete(ctx, e, s.Report); err != nil {
+		if err := c.api.delete(ctx, e, s.Report); err != nil {
 			return err
 		}
 	}
@@ -109,27 +109,27 @@ func (c *Cluster) cleanUp(ctx context.Context, v values, keptPool []string, repo
 		return err
 	}
 	binding, controller, job := all[0], all[1], all[2]
-	if _, err := c.of(binding).Get(ctx, binding.GetName(), metav1.GetOptions{}); apierrors.IsNotFound(err) {
+	if _, err := c.api.of(binding).Get(ctx, binding.GetName(), metav1.GetOptions{}); apierrors.IsNotFound(err) {
 		return nil
 	} else if err != nil {
-		return c.explain(binding, err)
+		return c.api.explain(binding, err)
 	}
 	for _, e := range []entry{controller, job} { // An earlier attempt may have left its Job.
-		if err := c.delete(ctx, e, report); err != nil {
+		if err := c.api.delete(ctx, e, report); err != nil {
 			return err
 		}
 	}
-	if err := c.apply(ctx, []entry{job}, true, false, report); err != nil {
+	if err := c.api.apply(ctx, []entry{job}, true, false, report); err != nil {
 		return err
 	}
-	return errors.Join(c.waitForJob(ctx, job, report), c.delete(ctx, job, report))
+	return errors.Join(c.rollouts.waitForJob(ctx, job, report), c.api.delete(ctx, job, report))
 }
 
 // waitForJob returns errCleanup, with the last known cause, if the Job fails.
-func (c *Cluster) waitForJob(ctx context.Context, job entry, report func(Step)) error {
+func (rw rolloutWaiter) waitForJob(ctx context.Context, job entry, report func(Step)) error {
 	// A Job that runs out of time deletes its pods, and the cause with them.
 	cause := ""
-	err := c.waitFor(ctx, job, func(s Step) {
+	err := rw.waitFor(ctx, job, func(s Step) {
 		if s.Did == Waiting {
 			cause = s.Text
 		}
@@ -171,16 +171,16 @@ func (c *Cluster) uninstallController(ctx context.Context, v values, report func
 		return err
 	}
 	report(Step{Object: "routes", Did: Left, Text: "warning: " + err.Error()})
-	services, err := listObjects[corev1.Service](ctx, c, metav1.NamespaceAll, metav1.ListOptions{
+	services, err := listObjects[corev1.Service](ctx, c.api, metav1.NamespaceAll, metav1.ListOptions{
 		LabelSelector: gateway.LabelServiceProxy + "=" + gateway.ServiceProxyName,
 	})
 	if err != nil {
-		return fmt.Errorf("listing generated Services at %s: %w", c.host, err)
+		return fmt.Errorf("listing generated Services at %s: %w", c.api.host, err)
 	}
 	for i := range services {
 		e, err := asEntry(&services[i])
 		if err == nil {
-			err = c.delete(ctx, e, report)
+			err = c.api.delete(ctx, e, report)
 		}
 		if err != nil {
 			return err

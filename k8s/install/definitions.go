@@ -20,6 +20,13 @@ import (
 	"causeway/k8s/relay"
 )
 
+// crdManager decides which CRDs to apply or delete. Most are shared with other
+// software, which may own them.
+type crdManager struct {
+	api      *apiClient
+	detector detector
+}
+
 // definitions returns [CRDs] as separate entries.
 func definitions() ([]entry, error) { return parseDefinitions(CRDs()) }
 
@@ -37,7 +44,7 @@ func parseDefinitions(documents []byte) (all []entry, err error) {
 // CRDs is like the function CRDs, but omits and reports those that other
 // software has installed in this cluster, or that are newer there.
 func (c *Cluster) CRDs(ctx context.Context, report func(Step)) ([]byte, error) {
-	apply, err := c.definitionsToApply(ctx, report, func(has *unstructured.Unstructured) bool {
+	apply, err := c.crds.definitionsToApply(ctx, report, func(has *unstructured.Unstructured) bool {
 		if strings.HasSuffix(has.GetName(), ciliumSuffix) {
 			return isCiliumSubstitute(has)
 		}
@@ -52,29 +59,29 @@ func (c *Cluster) CRDs(ctx context.Context, report func(Step)) ([]byte, error) {
 // definitionsToApply returns the CRDs to create or update, and reports the rest.
 // Those outside Causeway's own API group are shared with other software, so an
 // existing one is only updated if ours accepts it.
-func (c *Cluster) definitionsToApply(
+func (m crdManager) definitionsToApply(
 	ctx context.Context, report func(Step), ours func(*unstructured.Unstructured) bool,
 ) ([]entry, error) {
 	all, err := definitions()
 	if err != nil {
 		return nil, err
 	}
-	if all, err = c.withoutCiliumCRDs(ctx, all, report); err != nil {
+	if all, err = m.withoutCiliumCRDs(ctx, all, report); err != nil {
 		return nil, err
 	}
-	return c.applicable(ctx, all, report, ours)
+	return m.applicable(ctx, all, report, ours)
 }
 
-func (c *Cluster) applicable(
+func (m crdManager) applicable(
 	ctx context.Context, all []entry, report func(Step), ours func(*unstructured.Unstructured) bool,
 ) (apply []entry, err error) {
 	for _, e := range all {
-		has, err := c.of(e).Get(ctx, e.GetName(), metav1.GetOptions{})
+		has, err := m.api.of(e).Get(ctx, e.GetName(), metav1.GetOptions{})
 		switch {
 		case apierrors.IsNotFound(err):
 			apply = append(apply, e)
 		case err != nil:
-			return nil, c.explain(e, err)
+			return nil, m.api.explain(e, err)
 		case !inOwnGroup(has) && !ours(has):
 			report(Step{Object: e.String(), Did: Left, Text: "managed by other software"})
 		case newer(has, e.Unstructured):
@@ -89,29 +96,29 @@ func (c *Cluster) applicable(
 // removeDefinitions deletes or reports Causeway's CRDs on uninstall. Deleting a
 // CRD deletes its objects, so that requires purge unless there are none. MCS-API's
 // CRDs always require it, since CoreDNS may not become ready without them.
-func (c *Cluster) removeDefinitions(ctx context.Context, purge bool, report func(Step)) error {
+func (m crdManager) removeDefinitions(ctx context.Context, purge bool, report func(Step)) error {
 	all, err := definitions()
 	if err != nil {
 		return err
 	}
-	if err := c.removeEach(ctx, all, purge, report); err != nil {
+	if err := m.removeEach(ctx, all, purge, report); err != nil {
 		return err
 	}
-	return c.removeGatewayDefinitions(ctx, purge, report)
+	return m.removeGatewayDefinitions(ctx, purge, report)
 }
 
-func (c *Cluster) removeEach(ctx context.Context, all []entry, purge bool, report func(Step)) error {
+func (m crdManager) removeEach(ctx context.Context, all []entry, purge bool, report func(Step)) error {
 	for _, e := range all {
-		has, err := c.of(e).Get(ctx, e.GetName(), metav1.GetOptions{})
+		has, err := m.api.of(e).Get(ctx, e.GetName(), metav1.GetOptions{})
 		switch {
 		case apierrors.IsNotFound(err):
 			continue
 		case err != nil:
-			return c.explain(e, err)
+			return m.api.explain(e, err)
 		case inOwnGroup(has), purge && installedByUs(has) && onlyOurs(has):
-			err = c.delete(ctx, e, report)
+			err = m.api.delete(ctx, e, report)
 		case isCiliumSubstitute(has):
-			err = c.removeIfUnused(ctx, e, report)
+			err = m.removeIfUnused(ctx, e, report)
 		case installedByUs(has) && onlyOurs(has):
 			report(Step{Object: e.String(), Did: Left, Text: "--purge deletes it"})
 		case installedByUs(has):
@@ -126,11 +133,11 @@ func (c *Cluster) removeEach(ctx context.Context, all []entry, purge bool, repor
 
 // removeIfUnused deletes a cilium.io CRD that has no objects, or else warns.
 // Before 1.18, Cilium's operator fails on a CiliumCIDRGroup stored as v2.
-func (c *Cluster) removeIfUnused(ctx context.Context, e entry, report func(Step)) error {
+func (m crdManager) removeIfUnused(ctx context.Context, e entry, report func(Step)) error {
 	resource := schema.ParseGroupResource(e.GetName()).WithVersion("v2")
-	objects, err := c.dynamic.Resource(resource).List(ctx, metav1.ListOptions{Limit: 1})
+	objects, err := m.api.dynamic.Resource(resource).List(ctx, metav1.ListOptions{Limit: 1})
 	if err == nil && len(objects.Items) == 0 {
-		return c.delete(ctx, e, report)
+		return m.api.delete(ctx, e, report)
 	}
 	reason := "it still has objects"
 	if err != nil {

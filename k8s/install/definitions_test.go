@@ -49,7 +49,7 @@ func TestCRDLifecycle(t *testing.T) {
 		inUse   = "ciliumclusterwidenetworkpolicies.cilium.io"
 		foreign = "ciliumnetworkpolicies.cilium.io"
 	)
-	ctx, crds := t.Context(), c.of(ofKind("apiextensions.k8s.io/v1", "CustomResourceDefinition"))
+	ctx, crds := t.Context(), c.api.of(ofKind("apiextensions.k8s.io/v1", "CustomResourceDefinition"))
 	must := func(_ any, err error) {
 		t.Helper()
 		if err != nil {
@@ -69,7 +69,7 @@ func TestCRDLifecycle(t *testing.T) {
 	policy := ofKind("cilium.io/v2", "CiliumClusterwideNetworkPolicy")
 	policy.SetName("kept")
 	policy.Object["spec"] = map[string]any{"endpointSelector": map[string]any{}, "ingress": []any{map[string]any{}}}
-	must(c.of(policy).Create(ctx, policy.Unstructured, metav1.CreateOptions{}))
+	must(c.api.of(policy).Create(ctx, policy.Unstructured, metav1.CreateOptions{}))
 
 	var steps did
 	report := func(s Step) { steps = append(steps, s) }
@@ -99,7 +99,7 @@ func TestCRDLifecycle(t *testing.T) {
 		t.Errorf("no warning in %v", steps)
 	}
 	expect("uninstall", map[string]string{queries: Deleted, unused: Deleted, inUse: Left, foreign: ""})
-	must(c.of(policy).Get(ctx, "kept", metav1.GetOptions{}))
+	must(c.api.of(policy).Get(ctx, "kept", metav1.GetOptions{}))
 	must(crds.Get(ctx, foreign, metav1.GetOptions{}))
 }
 
@@ -152,7 +152,7 @@ func testAbsentCRDs(t *testing.T, cp *controlPlane, c *testClient) {
 	defer stop()
 	for round := range 2 { // absent from the start, then deleted while watched
 		for _, e := range all {
-			must(c.delete(ctx, e, func(Step) {}))
+			must(c.api.delete(ctx, e, func(Step) {}))
 		}
 		if round == 0 {
 			running.Go(func() { source.Run(ctx) })
@@ -162,7 +162,7 @@ func testAbsentCRDs(t *testing.T, cp *controlPlane, c *testClient) {
 		lastMiss.Store(new(time.Now()))
 		testenv.Within(t, 2*time.Minute, "ten seconds without a 404", func() bool { return policies.Listed() && time.Since(*lastMiss.Load()) > 10*time.Second })
 		watched.Clear()
-		must(c.apply(ctx, all, false, false, func(Step) {}))
+		must(c.api.apply(ctx, all, false, false, func(Step) {}))
 		start := time.Now()
 		for _, e := range all {
 			resource, _, _ := strings.Cut(e.GetName(), ".")

@@ -18,28 +18,32 @@ import (
 	"sigs.k8s.io/yaml"
 )
 
+// detector finds out how a cluster is set up: its CIDRs, platform and CNI plugin.
+// It changes nothing in the cluster.
+type detector struct{ api *apiClient }
+
 // Detect fills in unset CIDRs and the API server address from the cluster.
 // Options that cannot be detected stay empty, and Check names the flags to pass.
 func (c *Cluster) Detect(ctx context.Context, o *Options) error {
-	if err := c.detectServiceCIDRs(ctx, o); err != nil {
+	if err := c.detector.detectServiceCIDRs(ctx, o); err != nil {
 		return err
 	}
 	if len(o.PodCIDRs) == 0 && !o.RouteByAddress {
-		if err := c.askKubeadm(ctx, o); err != nil {
+		if err := c.detector.askKubeadm(ctx, o); err != nil {
 			return err
 		}
 	}
 	if o.APIServer == "" && o.Mode == ModeCNI {
-		server, err := apiServer(c.host)
+		server, err := apiServer(c.api.host)
 		if errors.Is(err, errLoopback) {
-			server, err = c.advertised(ctx, err)
+			server, err = c.detector.advertised(ctx, err)
 		}
 		if err != nil {
 			return err
 		}
 		o.APIServer = server
 	}
-	return c.detectCNIDirs(ctx, o)
+	return c.detector.detectCNIDirs(ctx, o)
 }
 
 // errLoopback means that the kubeconfig has a loopback address, which nodes
@@ -50,10 +54,10 @@ var errLoopback = errors.New("is a loopback address: pass --api-server host:port
 // "kubernetes", for when the kubeconfig has none that nodes can use. It returns
 // why unless there is exactly one endpoint, because agents must not depend on
 // one of several control plane machines.
-func (c *Cluster) advertised(ctx context.Context, why error) (string, error) {
-	slice, err := getObject[discoveryv1.EndpointSlice](ctx, c, metav1.NamespaceDefault, "kubernetes")
+func (det detector) advertised(ctx context.Context, why error) (string, error) {
+	slice, err := getObject[discoveryv1.EndpointSlice](ctx, det.api, metav1.NamespaceDefault, "kubernetes")
 	if err != nil {
-		return "", fmt.Errorf("the API server %s: EndpointSlice default/kubernetes: %w: %w", c.host, err, why)
+		return "", fmt.Errorf("the API server %s: EndpointSlice default/kubernetes: %w: %w", det.api.host, err, why)
 	}
 	if len(slice.Endpoints) != 1 || len(slice.Endpoints[0].Addresses) == 0 || len(slice.Ports) == 0 ||
 		slice.Ports[0].Port == nil {
@@ -64,13 +68,13 @@ func (c *Cluster) advertised(ctx context.Context, why error) (string, error) {
 
 // askKubeadm fills in options from kubeadm's cluster configuration, if there is
 // one.
-func (c *Cluster) askKubeadm(ctx context.Context, o *Options) error {
-	kept, err := getObject[corev1.ConfigMap](ctx, c, "kube-system", "kubeadm-config")
+func (det detector) askKubeadm(ctx context.Context, o *Options) error {
+	kept, err := getObject[corev1.ConfigMap](ctx, det.api, "kube-system", "kubeadm-config")
 	if apierrors.IsNotFound(err) || apierrors.IsForbidden(err) {
 		return nil
 	}
 	if err != nil {
-		return fmt.Errorf("the API server %s: ConfigMap kube-system/kubeadm-config: %w", c.host, err)
+		return fmt.Errorf("the API server %s: ConfigMap kube-system/kubeadm-config: %w", det.api.host, err)
 	}
 	var config struct {
 		Networking struct {

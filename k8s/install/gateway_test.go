@@ -112,7 +112,7 @@ func TestGatewayCRDOwnership(t *testing.T) {
 	}
 	version := func(e entry) string {
 		t.Helper()
-		has, err := c.of(e).Get(ctx, e.GetName(), metav1.GetOptions{})
+		has, err := c.api.of(e).Get(ctx, e.GetName(), metav1.GetOptions{})
 		if apierrors.IsNotFound(err) {
 			return "missing"
 		}
@@ -127,7 +127,7 @@ func TestGatewayCRDOwnership(t *testing.T) {
 		annotations := e.GetAnnotations()
 		annotations[bundleVersionAnnotation] = before.version
 		e.SetAnnotations(annotations)
-		must(c.of(e).Apply(ctx, e.GetName(), e.Unstructured, metav1.ApplyOptions{FieldManager: before.manager}))
+		must(c.api.of(e).Apply(ctx, e.GetName(), e.Unstructured, metav1.ApplyOptions{FieldManager: before.manager}))
 	}
 	want := func(when string, versions map[string]string) {
 		t.Helper()
@@ -144,16 +144,16 @@ func TestGatewayCRDOwnership(t *testing.T) {
 	want("after a dry run", map[string]string{"gateways": "missing", "udproutes": "v1.5.0"})
 	must(nil, c.Install(ctx, o, Settings{Report: report}))
 	want("installed", map[string]string{"gateways": current, "referencegrants": "v1.2.0", "tcproutes": "v1.99.0", "udproutes": current})
-	must(c.of(gatewayClass()).Get(ctx, "causeway", metav1.GetOptions{}))
+	must(c.api.of(gatewayClass()).Get(ctx, "causeway", metav1.GetOptions{}))
 
 	other := gatewayClass()
 	other.SetName("other")
 	other.Object["spec"] = map[string]any{"controllerName": "example.com/gateway"}
-	must(c.of(other).Create(ctx, other.Unstructured, metav1.CreateOptions{}))
-	must(nil, c.removeDefinitions(ctx, true, report))
+	must(c.api.of(other).Create(ctx, other.Unstructured, metav1.CreateOptions{}))
+	must(nil, c.crds.removeDefinitions(ctx, true, report))
 	want("purged while another controller uses them", map[string]string{"gateways": current, "gatewayclasses": current})
-	must(nil, errors.Join(c.delete(ctx, other, report), c.removeDefinitions(ctx, false, report)))
+	must(nil, errors.Join(c.api.delete(ctx, other, report), c.crds.removeDefinitions(ctx, false, report)))
 	want("uninstalled", map[string]string{"gateways": current})
-	must(nil, c.removeDefinitions(ctx, true, report))
+	must(nil, c.crds.removeDefinitions(ctx, true, report))
 	want("purged", map[string]string{"gateways": "missing", "referencegrants": "v1.2.0"})
 }

@@ -48,28 +48,28 @@ const (
 )
 
 // gatewayDefinitionsToApply is definitionsToApply for Gateway API's CRDs.
-func (c *Cluster) gatewayDefinitionsToApply(ctx context.Context, report func(Step)) ([]entry, error) {
+func (m crdManager) gatewayDefinitionsToApply(ctx context.Context, report func(Step)) ([]entry, error) {
 	all, err := parseDefinitions(GatewayCRDs())
 	if err != nil {
 		return nil, err
 	}
-	if c.olderThan(ctx, tlsRouteSince) {
+	if m.api.olderThan(ctx, tlsRouteSince) {
 		report(Step{
 			Object: "CustomResourceDefinition " + tlsRouteCRD, Did: Left,
 			Text: "warning: not installed, as it requires Kubernetes " + tlsRouteSince,
 		})
 		all = slices.DeleteFunc(all, func(e entry) bool { return e.GetName() == tlsRouteCRD })
 	}
-	return c.applicable(ctx, all, report, installedByUs)
+	return m.applicable(ctx, all, report, installedByUs)
 }
 
 // waitForGatewayClassCRD returns when GatewayClasses can be created.
-func (c *Cluster) waitForGatewayClassCRD(ctx context.Context) error {
+func (m crdManager) waitForGatewayClassCRD(ctx context.Context) error {
 	crd := ofKind("apiextensions.k8s.io/v1", "CustomResourceDefinition")
 	crd.SetName("gatewayclasses." + gatewayGroup)
 	ctx, cancel := context.WithTimeout(ctx, 2*time.Minute)
 	defer cancel()
-	err := c.watch(ctx, crd, func(has *unstructured.Unstructured) (bool, error) {
+	err := m.api.watch(ctx, crd, func(has *unstructured.Unstructured) (bool, error) {
 		if has == nil {
 			return false, errors.New("it was deleted")
 		}
@@ -91,13 +91,13 @@ func (c *Cluster) waitForGatewayClassCRD(ctx context.Context) error {
 
 // otherGatewayClass returns the name of a GatewayClass of another controller, or
 // "". That controller depends on the CRDs, whoever installed them.
-func (c *Cluster) otherGatewayClass(ctx context.Context) (string, error) {
-	classes, err := c.of(gatewayClass()).List(ctx, metav1.ListOptions{})
+func (m crdManager) otherGatewayClass(ctx context.Context) (string, error) {
+	classes, err := m.api.of(gatewayClass()).List(ctx, metav1.ListOptions{})
 	if apierrors.IsNotFound(err) {
 		return "", nil
 	}
 	if err != nil {
-		return "", fmt.Errorf("listing GatewayClasses at %s: %w", c.host, err)
+		return "", fmt.Errorf("listing GatewayClasses at %s: %w", m.api.host, err)
 	}
 	for _, class := range classes.Items {
 		if name, _, _ := unstructured.NestedString(class.Object, "spec",
@@ -109,19 +109,19 @@ func (c *Cluster) otherGatewayClass(ctx context.Context) (string, error) {
 }
 
 // removeGatewayDefinitions deletes, with purge, the CRDs that only Causeway uses.
-func (c *Cluster) removeGatewayDefinitions(ctx context.Context, purge bool, report func(Step)) error {
+func (m crdManager) removeGatewayDefinitions(ctx context.Context, purge bool, report func(Step)) error {
 	all, err := parseDefinitions(GatewayCRDs())
 	if err != nil {
 		return err
 	}
-	other, err := c.otherGatewayClass(ctx)
+	other, err := m.otherGatewayClass(ctx)
 	if err != nil {
 		return err
 	}
 	if other == "" {
-		return c.removeEach(ctx, all, purge, report)
+		return m.removeEach(ctx, all, purge, report)
 	}
-	return c.removeEach(ctx, all, false, func(s Step) {
+	return m.removeEach(ctx, all, false, func(s Step) {
 		s.Text = "GatewayClass " + other + " of another controller uses it"
 		report(s)
 	})

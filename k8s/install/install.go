@@ -33,6 +33,10 @@ func NewStoreToken() string { return strings.ToLower(rand.Text()) }
 // Installed returns the options of the installation in a namespace, or
 // ErrNotInstalled if there is none.
 func (c *Cluster) Installed(ctx context.Context, namespace string) (*Options, error) {
+	return c.api.installed(ctx, namespace)
+}
+
+func (c *apiClient) installed(ctx context.Context, namespace string) (*Options, error) {
 	kept, err := getObject[corev1.ConfigMap](ctx, c, namespace, OptionsName)
 	switch {
 	case apierrors.IsNotFound(err):
@@ -53,7 +57,7 @@ func (c *Cluster) Installed(ctx context.Context, namespace string) (*Options, er
 
 // helmRelease returns the Helm release that owns a namespace's agents, or "" if
 // there is none or the user cannot read them.
-func (c *Cluster) helmRelease(ctx context.Context, namespace string) string {
+func (c *apiClient) helmRelease(ctx context.Context, namespace string) string {
 	agents, err := getObject[appsv1.DaemonSet](ctx, c, namespace, AgentName)
 	if err != nil {
 		return ""
@@ -67,7 +71,7 @@ func (c *Cluster) Install(ctx context.Context, o Options, s Settings) error {
 	if err := o.Check(); err != nil {
 		return err
 	}
-	if err := c.checkMonitoring(ctx, o); err != nil {
+	if err := c.preflight.checkMonitoring(ctx, o); err != nil {
 		return err
 	}
 	moved := -1
@@ -90,13 +94,13 @@ func (c *Cluster) Install(ctx context.Context, o Options, s Settings) error {
 	if err != nil {
 		return err
 	}
-	all = c.supported(ctx, all, s.Report)
-	types, err := c.definitionsToApply(ctx, s.Report, installedByUs)
+	all = c.api.supported(ctx, all, s.Report)
+	types, err := c.crds.definitionsToApply(ctx, s.Report, installedByUs)
 	if err != nil {
 		return err
 	}
 	if o.Gateway.Enabled {
-		crds, err := c.gatewayDefinitionsToApply(ctx, s.Report)
+		crds, err := c.crds.gatewayDefinitionsToApply(ctx, s.Report)
 		if err != nil {
 			return err
 		}
@@ -112,7 +116,7 @@ func (c *Cluster) Install(ctx context.Context, o Options, s Settings) error {
 		if volume >= 0 {
 			s.Report(Step{Object: rest[volume].String(), Did: Configured, Text: "recreated on " + o.StoreNodes[moved]})
 		}
-		if err := c.apply(ctx, all, s.ForceConflicts, true, s.Report); err != nil {
+		if err := c.api.apply(ctx, all, s.ForceConflicts, true, s.Report); err != nil {
 			return err
 		}
 		if err := c.retire(ctx, has, o, s); err != nil {
@@ -120,7 +124,7 @@ func (c *Cluster) Install(ctx context.Context, o Options, s Settings) error {
 		}
 		return c.ensureAuthority(ctx, o, true, s.Report)
 	}
-	if err := c.apply(ctx, all, s.ForceConflicts, true, func(Step) {}); err != nil {
+	if err := c.api.apply(ctx, all, s.ForceConflicts, true, func(Step) {}); err != nil {
 		return err
 	}
 	if err := c.retire(ctx, has, o, s); err != nil {
@@ -131,16 +135,16 @@ func (c *Cluster) Install(ctx context.Context, o Options, s Settings) error {
 			return err
 		}
 	}
-	if err := c.apply(ctx, first, s.ForceConflicts, false, s.Report); err != nil {
+	if err := c.api.apply(ctx, first, s.ForceConflicts, false, s.Report); err != nil {
 		return err
 	}
 	if err := c.ensureAuthority(ctx, o, false, s.Report); err != nil {
 		return err
 	}
 	if o.Gateway.Enabled {
-		if err := c.waitForGatewayClassCRD(ctx); err != nil {
+		if err := c.crds.waitForGatewayClassCRD(ctx); err != nil {
 			return err
 		}
 	}
-	return c.apply(ctx, rest, s.ForceConflicts, false, s.Report)
+	return c.api.apply(ctx, rest, s.ForceConflicts, false, s.Report)
 }

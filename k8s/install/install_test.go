@@ -230,7 +230,7 @@ func TestOnARealAPIServer(t *testing.T) {
 		policy.SetNamespace("default")
 		policy.SetName("closed")
 		before := c.PolicyWarning(ctx)
-		if _, err := c.of(policy).Create(ctx, policy.Unstructured, metav1.CreateOptions{}); err != nil {
+		if _, err := c.api.of(policy).Create(ctx, policy.Unstructured, metav1.CreateOptions{}); err != nil {
 			t.Fatal(err)
 		}
 		if after := c.PolicyWarning(ctx); before != "" || !strings.Contains(after, "default/closed") {
@@ -273,7 +273,7 @@ func TestOnARealAPIServer(t *testing.T) {
 	})
 	t.Run("purged, nothing is left but what others have installed too", func(t *testing.T) {
 		const exports, imports = "serviceexports.multicluster.x-k8s.io", "serviceimports.multicluster.x-k8s.io"
-		definitions := c.dynamic.Resource(schema.GroupVersionResource{Group: "apiextensions.k8s.io", Version: "v1", Resource: "customresourcedefinitions"})
+		definitions := c.api.dynamic.Resource(schema.GroupVersionResource{Group: "apiextensions.k8s.io", Version: "v1", Resource: "customresourcedefinitions"})
 		patch := []byte(`{"metadata":{"labels":{"from":"somebody"}}}`)
 		if _, err := definitions.Patch(ctx, imports, types.MergePatchType, patch, metav1.PatchOptions{FieldManager: "somebody"}); err != nil {
 			t.Fatal(err)

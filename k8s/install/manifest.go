@@ -16,7 +16,7 @@ func Manifest(o Options) ([]byte, error) {
 // Manifest is like the function Manifest, but omits and reports the objects
 // that this cluster's version does not support.
 func (c *Cluster) Manifest(ctx context.Context, o Options, report func(Step)) ([]byte, error) {
-	return manifest(o, func(all []entry) []entry { return c.supported(ctx, all, report) })
+	return manifest(o, func(all []entry) []entry { return c.api.supported(ctx, all, report) })
 }
 
 func manifest(o Options, filter func([]entry) []entry) ([]byte, error) {

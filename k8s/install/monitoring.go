@@ -64,12 +64,12 @@ func (o *Options) monitoringObjects() (all []runtime.Object) {
 }
 
 // checkMonitoring rejects objects whose CRD the cluster does not have.
-func (c *Cluster) checkMonitoring(ctx context.Context, o Options) error {
+func (pf preflight) checkMonitoring(ctx context.Context, o Options) error {
 	for _, m := range o.Metrics.monitors() {
 		if !m.enabled {
 			continue
 		}
-		_, err := c.of(ofKind(monitoringAPI, m.kind)).List(ctx, metav1.ListOptions{Limit: 1})
+		_, err := pf.api.of(ofKind(monitoringAPI, m.kind)).List(ctx, metav1.ListOptions{Limit: 1})
 		if apierrors.IsNotFound(err) {
 			return fmt.Errorf("%s: the cluster has no %s CRD: install the Prometheus Operator first, or pass %[1]s=false", m.flag, m.kind)
 		}

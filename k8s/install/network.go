@@ -22,13 +22,13 @@ var networks = map[string]string{
 }
 
 // checkNetwork rejects ModeCNI in a cluster that already has a pod network.
-func (c *Cluster) checkNetwork(ctx context.Context, o Options) error {
+func (pf preflight) checkNetwork(ctx context.Context, o Options) error {
 	if o.Mode != ModeCNI {
 		return nil
 	}
-	all, err := listObjects[appsv1.DaemonSet](ctx, c, metav1.NamespaceAll, metav1.ListOptions{})
+	all, err := listObjects[appsv1.DaemonSet](ctx, pf.api, metav1.NamespaceAll, metav1.ListOptions{})
 	if err != nil {
-		return fmt.Errorf("the API server %s: list DaemonSets to detect another CNI plugin: %w", c.host, err)
+		return fmt.Errorf("the API server %s: list DaemonSets to detect another CNI plugin: %w", pf.api.host, err)
 	}
 	ours := false
 	for _, d := range all {
@@ -41,12 +41,12 @@ func (c *Cluster) checkNetwork(ctx context.Context, o Options) error {
 				name, d.Namespace, d.Name))
 		}
 	}
-	if _, err := c.Installed(ctx, o.Namespace); ours || err == nil {
+	if _, err := pf.api.installed(ctx, o.Namespace); ours || err == nil {
 		return nil
 	} else if !errors.Is(err, ErrNotInstalled) {
 		return err
 	}
-	return c.checkUnused(ctx)
+	return pf.checkUnused(ctx)
 }
 
 func anotherNetwork(how string) error {
@@ -57,17 +57,17 @@ func anotherNetwork(how string) error {
 // checkUnused rejects a cluster whose pod network comes from anything but an
 // earlier installation. Not every CNI plugin has a DaemonSet; k3s embeds its
 // own. But with any plugin, pods have addresses and nodes are ready.
-func (c *Cluster) checkUnused(ctx context.Context) error {
-	former, err := c.purgedAt(ctx)
+func (pf preflight) checkUnused(ctx context.Context) error {
+	former, err := pf.purgedAt(ctx)
 	if err != nil {
 		return err
 	}
 	const some = 500 // enough to find one
-	pods, err := listObjects[corev1.Pod](ctx, c, metav1.NamespaceAll, metav1.ListOptions{
+	pods, err := listObjects[corev1.Pod](ctx, pf.api, metav1.NamespaceAll, metav1.ListOptions{
 		FieldSelector: "status.phase=Running", Limit: some,
 	})
 	if err != nil {
-		return fmt.Errorf("the API server %s: list Pods to detect another CNI plugin: %w", c.host, err)
+		return fmt.Errorf("the API server %s: list Pods to detect another CNI plugin: %w", pf.api.host, err)
 	}
 	for _, p := range pods {
 		if !p.Spec.HostNetwork && p.Status.PodIP != "" && former.Before(p.CreationTimestamp.Time) {
@@ -78,9 +78,9 @@ func (c *Cluster) checkUnused(ctx context.Context) error {
 	if !former.IsZero() {
 		return nil // an earlier installation's nodes stay ready
 	}
-	nodes, err := listObjects[corev1.Node](ctx, c, "", metav1.ListOptions{})
+	nodes, err := listObjects[corev1.Node](ctx, pf.api, "", metav1.ListOptions{})
 	if err != nil {
-		return fmt.Errorf("the API server %s: list Nodes: %w", c.host, err)
+		return fmt.Errorf("the API server %s: list Nodes: %w", pf.api.host, err)
 	}
 	for _, n := range nodes {
 		for _, condition := range n.Status.Conditions {
@@ -97,13 +97,13 @@ func (c *Cluster) checkUnused(ctx context.Context) error {
 const annotationPurged = "causeway.io/purged"
 
 // purgedAt returns when the last installation was purged, or the zero Time.
-func (c *Cluster) purgedAt(ctx context.Context) (at time.Time, err error) {
-	system, err := getObject[corev1.Namespace](ctx, c, "", metav1.NamespaceSystem)
+func (pf preflight) purgedAt(ctx context.Context) (at time.Time, err error) {
+	system, err := getObject[corev1.Namespace](ctx, pf.api, "", metav1.NamespaceSystem)
 	if apierrors.IsNotFound(err) {
 		return at, nil
 	}
 	if err != nil {
-		return at, fmt.Errorf("the API server %s: Namespace %s: %w", c.host, metav1.NamespaceSystem, err)
+		return at, fmt.Errorf("the API server %s: Namespace %s: %w", pf.api.host, metav1.NamespaceSystem, err)
 	}
 	if text := system.Annotations[annotationPurged]; text != "" {
 		if at, err = time.Parse(time.RFC3339, text); err != nil {
@@ -125,8 +125,8 @@ func (c *Cluster) markPurged(ctx context.Context) error {
 		return err
 	}
 	tidy(e.Object)
-	if _, err := c.of(e).Apply(ctx, e.GetName(), e.Unstructured, options(true, false)); err != nil {
-		return c.explain(e, err)
+	if _, err := c.api.of(e).Apply(ctx, e.GetName(), e.Unstructured, options(true, false)); err != nil {
+		return c.api.explain(e, err)
 	}
 	return nil
 }

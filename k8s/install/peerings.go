@@ -43,7 +43,7 @@ func peeringRules() []rbacv1.PolicyRule {
 // keepPeerings removes the Peering CRD from the objects to delete, unless it is
 // known to be unused.
 func (c *Cluster) keepPeerings(ctx context.Context, remove []entry, report func(Step)) []entry {
-	list, err := c.of(ofKind(peerings.APIVersion, peerings.Kind)).List(ctx, metav1.ListOptions{Limit: 1})
+	list, err := c.api.of(ofKind(peerings.APIVersion, peerings.Kind)).List(ctx, metav1.ListOptions{Limit: 1})
 	if apierrors.IsNotFound(err) || err == nil && len(list.Items) == 0 {
 		return remove
 	}
@@ -77,20 +77,20 @@ func (c *Cluster) PeeringEnd(ctx context.Context, namespace string) (end Peering
 		}
 	}
 	// Unlike the options, this ConfigMap also exists with Helm.
-	switch agent, err := getObject[corev1.ConfigMap](ctx, c, namespace, AgentName); {
+	switch agent, err := getObject[corev1.ConfigMap](ctx, c.api, namespace, AgentName); {
 	case apierrors.IsNotFound(err):
 	case err != nil:
-		return end, fmt.Errorf("the API server %s: %w", c.host, err)
+		return end, fmt.Errorf("the API server %s: %w", c.api.host, err)
 	default:
 		if err := yaml.Unmarshal([]byte(agent.Data["agent.yaml"]), &config); err != nil {
 			return end, fmt.Errorf("ConfigMap %s/%s: %w", namespace, AgentName, err)
 		}
 	}
-	nodes, err := listObjects[corev1.Node](ctx, c, "", metav1.ListOptions{
+	nodes, err := listObjects[corev1.Node](ctx, c.api, "", metav1.ListOptions{
 		LabelSelector: corev1.LabelOSStable + "=linux",
 	})
 	if err != nil {
-		return end, fmt.Errorf("the API server %s: list Nodes: %w", c.host, err)
+		return end, fmt.Errorf("the API server %s: list Nodes: %w", c.api.host, err)
 	}
 	end.Name = config.Cluster.Name
 	port := strconv.Itoa(cmp.Or(config.Peering.Port, peering.DefaultPort))
@@ -106,12 +106,12 @@ func (c *Cluster) PeeringEnd(ctx context.Context, namespace string) (end Peering
 	if end.Transit = config.Peering.TransitEndpoints; len(end.Transit) > 0 {
 		return end, nil
 	}
-	service, err := getObject[corev1.Service](ctx, c, namespace, k8s.TransitService)
+	service, err := getObject[corev1.Service](ctx, c.api, namespace, k8s.TransitService)
 	if apierrors.IsNotFound(err) {
 		return end, nil
 	}
 	if err != nil {
-		return end, fmt.Errorf("the API server %s: %w", c.host, err)
+		return end, fmt.Errorf("the API server %s: %w", c.api.host, err)
 	}
 	var each []*corev1.Node
 	for i := range nodes {

@@ -37,7 +37,7 @@ func realNodes() *corev1.Affinity {
 // work. It returns warnings about nodes that get no agent. Windows nodes are
 // always left out, and virtual ones only with skipVirtual.
 func (c *Cluster) CheckPlatform(ctx context.Context, o Options, skipVirtual bool) (warnings []string, err error) {
-	s, err := c.survey(ctx)
+	s, err := c.detector.survey(ctx)
 	if err != nil {
 		return nil, err
 	}

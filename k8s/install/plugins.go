@@ -84,17 +84,17 @@ func (s survey) calicoBPF() string {
 
 // bypassWarnings describes the other plugins' policies that do not see traffic
 // between clusters, which Causeway takes off the pod's veth before they do.
-func (c *Cluster) bypassWarnings(ctx context.Context, s survey) (warnings []string) {
+func (det detector) bypassWarnings(ctx context.Context, s survey) (warnings []string) {
 	const instead = ": restrict it with Kubernetes NetworkPolicies, which Causeway enforces"
 	if s.daemon("calico-node") != nil || s.daemon("canal") != nil || s.daemon("rke2-canal") != nil || len(s.pools) > 0 {
 		warnings = append(warnings,
 			"traffic between clusters bypasses Calico's GlobalNetworkPolicies and its own NetworkPolicies"+
-				c.example(ctx, "crd.projectcalico.org/v1", "GlobalNetworkPolicy", "NetworkPolicy")+instead)
+				det.example(ctx, "crd.projectcalico.org/v1", "GlobalNetworkPolicy", "NetworkPolicy")+instead)
 	}
 	if aws := s.daemon("aws-node"); aws != nil {
 		warnings = append(warnings,
 			"VPC security groups and network ACLs see traffic between clusters only as a tunnel between nodes"+instead)
-		if example := c.example(ctx, "vpcresources.k8s.aws/v1beta1", "SecurityGroupPolicy"); example != "" ||
+		if example := det.example(ctx, "vpcresources.k8s.aws/v1beta1", "SecurityGroupPolicy"); example != "" ||
 			setting(aws, "ENABLE_POD_ENI") == "true" {
 			warnings = append(warnings, "traffic between clusters bypasses security groups for pods"+example+instead)
 		}
@@ -113,9 +113,9 @@ func (c *Cluster) bypassWarnings(ctx context.Context, s survey) (warnings []stri
 
 // example returns " (such as KIND NAME)" for an object of one of the kinds, or
 // "". It only illustrates a warning, so it ignores errors.
-func (c *Cluster) example(ctx context.Context, apiVersion string, kinds ...string) string {
+func (det detector) example(ctx context.Context, apiVersion string, kinds ...string) string {
 	for _, kind := range kinds {
-		if found, _ := c.listOptional(ctx, apiVersion, kind, 1); len(found) > 0 {
+		if found, _ := det.api.listOptional(ctx, apiVersion, kind, 1); len(found) > 0 {
 			return fmt.Sprintf(" (such as %s %s)",
 				kind, strings.TrimPrefix(found[0].GetNamespace()+"/"+found[0].GetName(), "/"))
 		}

@@ -60,13 +60,13 @@ func (o *Options) freePort(used []portUse, port int) uint16 {
 
 // checkPorts rejects a port that the cluster's CNI plugin uses. Only one of the
 // two could bind it, so a reboot could take the node's pod network down.
-func (c *Cluster) checkPorts(ctx context.Context, o Options) error {
+func (pf preflight) checkPorts(ctx context.Context, o Options) error {
 	if o.Mode != ModeChained {
 		return nil
 	}
-	used, err := c.pluginPorts(ctx)
+	used, err := pf.detector.pluginPorts(ctx)
 	if err != nil {
-		return fmt.Errorf("find the CNI plugin's UDP ports at %s: %w", c.host, err)
+		return fmt.Errorf("find the CNI plugin's UDP ports at %s: %w", pf.api.host, err)
 	}
 	vxlan := int(cmp.Or(o.VXLANPort, DefaultVXLANPort))
 	for _, u := range used {
@@ -84,16 +84,16 @@ func (c *Cluster) checkPorts(ctx context.Context, o Options) error {
 }
 
 // pluginPorts infers the ports of known CNI plugins from their objects.
-func (c *Cluster) pluginPorts(ctx context.Context) ([]portUse, error) {
-	daemons, err := listObjects[appsv1.DaemonSet](ctx, c, metav1.NamespaceAll, metav1.ListOptions{})
+func (det detector) pluginPorts(ctx context.Context) ([]portUse, error) {
+	daemons, err := listObjects[appsv1.DaemonSet](ctx, det.api, metav1.NamespaceAll, metav1.ListOptions{})
 	if err != nil && !unreadable(err) {
 		return nil, err
 	}
-	nodes, err := listObjects[corev1.Node](ctx, c, "", metav1.ListOptions{})
+	nodes, err := listObjects[corev1.Node](ctx, det.api, "", metav1.ListOptions{})
 	if err != nil && !unreadable(err) {
 		return nil, err
 	}
-	used, err := c.calicoPorts(ctx, daemons, nodes)
+	used, err := det.calicoPorts(ctx, daemons, nodes)
 	if err != nil {
 		return nil, err
 	}
@@ -103,7 +103,7 @@ func (c *Cluster) pluginPorts(ctx context.Context) ([]portUse, error) {
 		if !known {
 			continue
 		}
-		config, err := c.pluginConfig(ctx, &d)
+		config, err := det.pluginConfig(ctx, &d)
 		if err != nil {
 			return nil, err
 		}
@@ -127,7 +127,7 @@ func (c *Cluster) pluginPorts(ctx context.Context) ([]portUse, error) {
 func unreadable(err error) bool { return apierrors.IsNotFound(err) || apierrors.IsForbidden(err) }
 
 // pluginConfig merges the ConfigMaps that configure a plugin's DaemonSet.
-func (c *Cluster) pluginConfig(ctx context.Context, d *appsv1.DaemonSet) (map[string]string, error) {
+func (det detector) pluginConfig(ctx context.Context, d *appsv1.DaemonSet) (map[string]string, error) {
 	var names []string
 	if d.Name == "cilium" {
 		names = append(names, "cilium-config") // Read through the API, not mounted.
@@ -139,7 +139,7 @@ func (c *Cluster) pluginConfig(ctx context.Context, d *appsv1.DaemonSet) (map[st
 	}
 	config := map[string]string{}
 	for _, name := range names {
-		m, err := getObject[corev1.ConfigMap](ctx, c, d.Namespace, name)
+		m, err := getObject[corev1.ConfigMap](ctx, det.api, d.Namespace, name)
 		if unreadable(err) {
 			continue
 		} else if err != nil {
@@ -197,14 +197,14 @@ func configuredPorts(daemonSet string, config map[string]string) (ports []int) {
 
 // calicoPorts returns Calico's VXLAN ports if it uses VXLAN. Felix prefers its
 // environment to a node's FelixConfiguration, and that to the default one.
-func (c *Cluster) calicoPorts(
+func (det detector) calicoPorts(
 	ctx context.Context, daemons []appsv1.DaemonSet, nodes []corev1.Node,
 ) (used []portUse, err error) {
-	pools, err := c.calicoObjects(ctx, "IPPool")
+	pools, err := det.calicoObjects(ctx, "IPPool")
 	if err != nil {
 		return nil, err
 	}
-	configs, err := c.calicoObjects(ctx, "FelixConfiguration")
+	configs, err := det.calicoObjects(ctx, "FelixConfiguration")
 	if err != nil {
 		return nil, err
 	}
@@ -271,9 +271,9 @@ func calicoVXLAN(pools, configs []unstructured.Unstructured, nodes []corev1.Node
 }
 
 // calicoObjects lists a kind from the first of Calico's API groups that is served.
-func (c *Cluster) calicoObjects(ctx context.Context, kind string) ([]unstructured.Unstructured, error) {
+func (det detector) calicoObjects(ctx context.Context, kind string) ([]unstructured.Unstructured, error) {
 	for _, apiVersion := range []string{"crd.projectcalico.org/v1", "projectcalico.org/v3"} {
-		list, err := c.of(ofKind(apiVersion, kind)).List(ctx, metav1.ListOptions{})
+		list, err := det.api.of(ofKind(apiVersion, kind)).List(ctx, metav1.ListOptions{})
 		if err == nil {
 			return list.Items, nil
 		} else if !unreadable(err) {

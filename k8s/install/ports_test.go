@@ -83,7 +83,7 @@ func TestPreflightFindsPortConflicts(t *testing.T) {
 		"Antrea VXLAN":       {objects{"daemonsets": daemon("antrea-agent", ""), "cfg": config(`antrea-agent.conf: 'tunnelType: vxlan'`)}, 0, "Antrea"},
 		"Cilium WireGuard":   {objects{"daemonsets": daemon("cilium", ""), "cilium-config": config(`enable-wireguard: 'true'`)}, 0, "51871"},
 	} {
-		err := clusterOf(t, tc.objects).checkPorts(t.Context(), Options{Mode: ModeChained, VXLANPort: tc.port})
+		err := clusterOf(t, tc.objects).preflight.checkPorts(t.Context(), Options{Mode: ModeChained, VXLANPort: tc.port})
 		if (err == nil) != (tc.want == "") || err != nil && !strings.Contains(err.Error(), tc.want) {
 			t.Errorf("%s: got %v, want %q", name, err, tc.want)
 		}

@@ -28,38 +28,38 @@ func (c *Cluster) Prepare(ctx context.Context, p Preparation, report func(Step))
 			return err
 		}
 	}
-	crds, err := c.definitionsToApply(ctx, report, func(has *unstructured.Unstructured) bool {
+	crds, err := c.crds.definitionsToApply(ctx, report, func(has *unstructured.Unstructured) bool {
 		return installedByUs(has) || isCiliumSubstitute(has)
 	})
 	if err != nil {
 		return err
 	}
 	// Earlier charts had the user apply them with kubectl, which owns their fields.
-	if err := c.apply(ctx, crds, true, false, report); err != nil {
+	if err := c.api.apply(ctx, crds, true, false, report); err != nil {
 		return err
 	}
 	if p.Gateway {
 		return c.PrepareGateway(ctx, report)
 	}
 	class := gatewayClass()
-	switch has, err := c.of(class).Get(ctx, class.GetName(), metav1.GetOptions{}); {
+	switch has, err := c.api.of(class).Get(ctx, class.GetName(), metav1.GetOptions{}); {
 	case apierrors.IsNotFound(err):
 	case err != nil:
-		return c.explain(class, err)
+		return c.api.explain(class, err)
 	case installedByUs(has):
-		return c.delete(ctx, class, report)
+		return c.api.delete(ctx, class, report)
 	}
 	return nil
 }
 
 // generateAuthority only ever creates the Secret, so the first writer wins.
 func (c *Cluster) generateAuthority(ctx context.Context, p Preparation, report func(Step)) error {
-	store, err := getObject[appsv1.StatefulSet](ctx, c, p.Namespace, StoreName)
+	store, err := getObject[appsv1.StatefulSet](ctx, c.api, p.Namespace, StoreName)
 	if err != nil && !apierrors.IsNotFound(err) {
 		return fmt.Errorf("StatefulSet %s/%s: %w", p.Namespace, StoreName, err)
 	}
 	if err == nil && store.Status.ReadyReplicas > 0 {
-		if _, err := getObject[corev1.Secret](ctx, c, p.Namespace, AuthorityName); apierrors.IsNotFound(err) {
+		if _, err := getObject[corev1.Secret](ctx, c.api, p.Namespace, AuthorityName); apierrors.IsNotFound(err) {
 			return fmt.Errorf("the Secret %s/%s is missing, but etcd is running with its CA: restore the Secret, because a new CA would cut off all agents and peers",
 				p.Namespace, AuthorityName)
 		}
@@ -74,17 +74,17 @@ func (c *Cluster) generateAuthority(ctx context.Context, p Preparation, report f
 // PrepareGateway applies Gateway API's CRDs by the same rules as Install, and
 // the GatewayClass.
 func (c *Cluster) PrepareGateway(ctx context.Context, report func(Step)) error {
-	crds, err := c.gatewayDefinitionsToApply(ctx, report)
+	crds, err := c.crds.gatewayDefinitionsToApply(ctx, report)
 	if err != nil {
 		return err
 	}
-	if err := c.apply(ctx, crds, false, false, report); err != nil {
+	if err := c.api.apply(ctx, crds, false, false, report); err != nil {
 		return err
 	}
-	if err := c.waitForGatewayClassCRD(ctx); err != nil {
+	if err := c.crds.waitForGatewayClassCRD(ctx); err != nil {
 		return err
 	}
-	return c.apply(ctx, []entry{gatewayClass()}, false, false, report)
+	return c.api.apply(ctx, []entry{gatewayClass()}, false, false, report)
 }
 
 // StopGateway deletes the controller's Deployment and the GatewayClass. It rejects
@@ -94,9 +94,9 @@ func (c *Cluster) StopGateway(ctx context.Context, namespace string, report func
 	if err != nil {
 		return err
 	}
-	has, err := c.of(controller).Get(ctx, ControllerName, metav1.GetOptions{})
+	has, err := c.api.of(controller).Get(ctx, ControllerName, metav1.GetOptions{})
 	if err != nil && !apierrors.IsNotFound(err) {
-		return c.explain(controller, err)
+		return c.api.explain(controller, err)
 	}
 	if err == nil && slices.ContainsFunc(has.GetManagedFields(), func(f metav1.ManagedFieldsEntry) bool {
 		return f.Manager == "kubectl-client-side-apply" ||
@@ -104,8 +104,8 @@ func (c *Cluster) StopGateway(ctx context.Context, namespace string, report func
 	}) {
 		return fmt.Errorf("%s was applied with kubectl, so it stays: render the chart without --validate and --api-versions, or delete the Deployment first", controller)
 	}
-	if err := c.delete(ctx, controller, report); err != nil {
+	if err := c.api.delete(ctx, controller, report); err != nil {
 		return err
 	}
-	return c.delete(ctx, gatewayClass(), report)
+	return c.api.delete(ctx, gatewayClass(), report)
 }

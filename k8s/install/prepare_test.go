@@ -94,7 +94,7 @@ func TestPrepare(t *testing.T) {
 	}
 	must(nil, err)
 	o := testOptions()
-	must(createObject(ctx, c, o.values().makeNamespace()))
+	must(createObject(ctx, c.api, o.values().makeNamespace()))
 	// One CRD is another operator's, and kubectl applied the rest for an earlier chart.
 	const foreign = "serviceimports.multicluster.x-k8s.io"
 	all, err := definitions()
@@ -105,7 +105,7 @@ func TestPrepare(t *testing.T) {
 			manager = "other"
 		}
 		e.Object["spec"].(map[string]any)["names"].(map[string]any)["shortNames"] = []any{"old" + e.GetName()[:9]}
-		must(c.of(e).Apply(ctx, e.GetName(), e.Unstructured, metav1.ApplyOptions{FieldManager: manager}))
+		must(c.api.of(e).Apply(ctx, e.GetName(), e.Unstructured, metav1.ApplyOptions{FieldManager: manager}))
 	}
 	p := Preparation{Namespace: o.Namespace, ClusterName: o.ClusterName, Authority: true}
 	var jobs errgroup.Group
@@ -123,15 +123,15 @@ func TestPrepare(t *testing.T) {
 			t.Errorf("the steps are %v", d)
 		}
 	}
-	first, err := getObject[corev1.Secret](ctx, c, o.Namespace, AuthorityName)
+	first, err := getObject[corev1.Secret](ctx, c.api, o.Namespace, AuthorityName)
 	must(nil, err)
 	must(nil, c.Prepare(ctx, p, func(Step) {}))
-	if again, err := getObject[corev1.Secret](ctx, c, o.Namespace, AuthorityName); err != nil || created != 1 || !bytes.Equal(again.Data[authorityKey], first.Data[authorityKey]) {
+	if again, err := getObject[corev1.Secret](ctx, c.api, o.Namespace, AuthorityName); err != nil || created != 1 || !bytes.Equal(again.Data[authorityKey], first.Data[authorityKey]) {
 		t.Errorf("%d Jobs created the CA, or a later one replaced it; error: %v", created, err)
 	}
 	secret, err := asEntry(first)
 	must(nil, err)
-	must(c.of(secret).Patch(ctx, AuthorityName, types.MergePatchType, []byte(`{"data":{"ca.key":null}}`), metav1.PatchOptions{}))
+	must(c.api.of(secret).Patch(ctx, AuthorityName, types.MergePatchType, []byte(`{"data":{"ca.key":null}}`), metav1.PatchOptions{}))
 	if err := c.Prepare(ctx, p, func(Step) {}); err == nil || !strings.Contains(err.Error(), "not a valid CA") {
 		t.Errorf("with a damaged Secret: %v", err)
 	}

@@ -26,12 +26,12 @@ const (
 type warnings map[string]string
 
 // warningsOf returns the latest warning for each object in a namespace.
-func (c *Cluster) warningsOf(ctx context.Context, namespace string) (warnings, error) {
-	events, err := listObjects[corev1.Event](ctx, c, namespace, metav1.ListOptions{
+func (rw rolloutWaiter) warningsOf(ctx context.Context, namespace string) (warnings, error) {
+	events, err := listObjects[corev1.Event](ctx, rw.api, namespace, metav1.ListOptions{
 		FieldSelector: "type=" + corev1.EventTypeWarning,
 	})
 	if err != nil {
-		return nil, fmt.Errorf("the Events of %s at %s: %w", namespace, c.host, err)
+		return nil, fmt.Errorf("the Events of %s at %s: %w", namespace, rw.api.host, err)
 	}
 	when := func(e corev1.Event) time.Time { return cmp.Or(e.LastTimestamp.Time, e.EventTime.Time) }
 	slices.SortStableFunc(events, func(a, b corev1.Event) int { return when(a).Compare(when(b)) })

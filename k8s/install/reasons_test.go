@@ -61,7 +61,7 @@ func testNoPods(t *testing.T, c *testClient, o Options) {
 		if err := c.CoreV1().Pods(o.Namespace).DeleteCollection(t.Context(), now, agents); err != nil {
 			t.Fatal(err)
 		}
-		text, done, err := c.look(t.Context(), all[0], agentComponent, new(diagnosis))
+		text, done, err := c.rollouts.look(t.Context(), all[0], agentComponent, new(diagnosis))
 		return err == nil && !done && strings.Contains(text, "insufficient quota")
 	})
 	if err := c.Install(t.Context(), o, Settings{Report: func(Step) {}}); err != nil {

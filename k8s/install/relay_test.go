@@ -79,7 +79,7 @@ func checkRelay(t *testing.T, c *testClient, cp *controlPlane, namespace string)
 	}
 	const secret = "nobody else reads this"
 	objects := func() []byte {
-		text, err := c.core.Get().AbsPath("/apis/causeway.io/v1/agentqueries").SetHeader("Accept", "application/json").DoRaw(t.Context())
+		text, err := c.api.core.Get().AbsPath("/apis/causeway.io/v1/agentqueries").SetHeader("Accept", "application/json").DoRaw(t.Context())
 		if err != nil {
 			t.Fatal(err)
 		}

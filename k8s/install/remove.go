@@ -53,7 +53,7 @@ func (c *Cluster) Uninstall(ctx context.Context, namespace string, purge bool, r
 		remove = append(remove, undo) // last, because an agent that restarts prepares its node again
 	}
 	for _, e := range remove {
-		if err := c.delete(ctx, e, report); err != nil {
+		if err := c.api.delete(ctx, e, report); err != nil {
 			return err
 		}
 	}
@@ -61,7 +61,7 @@ func (c *Cluster) Uninstall(ctx context.Context, namespace string, purge bool, r
 	if err != nil {
 		return err
 	}
-	if err := c.removeDefinitions(ctx, purge, report); err != nil {
+	if err := c.crds.removeDefinitions(ctx, purge, report); err != nil {
 		return err
 	}
 	if purge && o.Mode == ModeCNI {
@@ -75,7 +75,7 @@ func (c *Cluster) Uninstall(ctx context.Context, namespace string, purge bool, r
 			report(Step{Object: e.String(), Did: Left, Text: "--purge deletes it"})
 			continue
 		}
-		if err := c.delete(ctx, e, report); err != nil {
+		if err := c.api.delete(ctx, e, report); err != nil {
 			return err
 		}
 	}
@@ -86,7 +86,7 @@ func (c *Cluster) Uninstall(ctx context.Context, namespace string, purge bool, r
 // and the namespace.
 func (c *Cluster) kept(ctx context.Context, o *Options) (out []entry, err error) {
 	v := o.values()
-	claims, err := listObjects[corev1.PersistentVolumeClaim](ctx, c, v.namespace, metav1.ListOptions{
+	claims, err := listObjects[corev1.PersistentVolumeClaim](ctx, c.api, v.namespace, metav1.ListOptions{
 		LabelSelector: labelComponent + "=" + storeComponent,
 	})
 	if err != nil {
@@ -107,7 +107,7 @@ func (c *Cluster) kept(ctx context.Context, o *Options) (out []entry, err error)
 }
 
 // delete deletes an object and its dependents, and waits until it is gone.
-func (c *Cluster) delete(ctx context.Context, e entry, report func(Step)) error {
+func (c *apiClient) delete(ctx context.Context, e entry, report func(Step)) error {
 	how := metav1.DeletePropagationBackground
 	if slices.Contains([]string{"DaemonSet", "StatefulSet", "Deployment", "Job"}, e.GetKind()) {
 		how = metav1.DeletePropagationForeground // wait for its pods too

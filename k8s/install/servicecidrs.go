@@ -13,11 +13,11 @@ import (
 )
 
 // detectServiceCIDRs sets the Service CIDRs if they are unset and can be found.
-func (c *Cluster) detectServiceCIDRs(ctx context.Context, o *Options) error {
+func (det detector) detectServiceCIDRs(ctx context.Context, o *Options) error {
 	if len(o.ServiceCIDRs) > 0 {
 		return nil
 	}
-	found, err := c.of(ofKind("networking.k8s.io/v1", "ServiceCIDR")).Get(ctx, "kubernetes", metav1.GetOptions{})
+	found, err := det.api.of(ofKind("networking.k8s.io/v1", "ServiceCIDR")).Get(ctx, "kubernetes", metav1.GetOptions{})
 	switch {
 	case err == nil:
 		cidrs, _, err := unstructured.NestedStringSlice(found.Object, "spec", "cidrs")
@@ -29,14 +29,14 @@ func (c *Cluster) detectServiceCIDRs(ctx context.Context, o *Options) error {
 		}
 		return nil
 	case !unreadable(err): // an API server before 1.33 has none
-		return fmt.Errorf("the API server %s: ServiceCIDR kubernetes: %w", c.host, err)
+		return fmt.Errorf("the API server %s: ServiceCIDR kubernetes: %w", det.api.host, err)
 	}
 	var kubeadm Options
-	if err := c.askKubeadm(ctx, &kubeadm); err != nil {
+	if err := det.askKubeadm(ctx, &kubeadm); err != nil {
 		return err
 	}
 	if o.ServiceCIDRs = kubeadm.ServiceCIDRs; len(o.ServiceCIDRs) == 0 {
-		o.ServiceCIDRs = c.askAllocator(ctx)
+		o.ServiceCIDRs = det.askAllocator(ctx)
 	}
 	return nil
 }
@@ -48,14 +48,14 @@ var validRange = sync.OnceValue(func() *regexp.Regexp {
 // askAllocator finds the Service CIDRs of a managed cluster before Kubernetes
 // 1.33, which no object holds. The API server names them when it rejects a
 // cluster IP outside them, even in a dry run.
-func (c *Cluster) askAllocator(ctx context.Context) (cidrs []netip.Prefix) {
+func (det detector) askAllocator(ctx context.Context) (cidrs []netip.Prefix) {
 	for _, outside := range []string{"192.0.2.1", "2001:db8::1"} {
 		e, err := asEntry(&corev1.Service{
 			ObjectMeta: metav1.ObjectMeta{Namespace: metav1.NamespaceDefault, GenerateName: "causeway-"},
 			Spec:       corev1.ServiceSpec{ClusterIP: outside, Ports: []corev1.ServicePort{{Port: 443}}},
 		})
 		if err == nil {
-			_, err = c.of(e).Create(ctx, e.Unstructured, metav1.CreateOptions{DryRun: []string{metav1.DryRunAll}})
+			_, err = det.api.of(e).Create(ctx, e.Unstructured, metav1.CreateOptions{DryRun: []string{metav1.DryRunAll}})
 		}
 		if match := validRange().FindStringSubmatch(fmt.Sprint(err)); match != nil {
 			if cidr, err := netip.ParsePrefix(match[1]); err == nil &&

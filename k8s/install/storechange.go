@@ -43,25 +43,25 @@ func memberName(i int) string { return StoreName + "-" + strconv.Itoa(i) }
 
 // checkStoreChange rejects a change that would stop a member needed for quorum.
 // Kubernetes replaces this StatefulSet's pods without checking the others.
-func (c *Cluster) checkStoreChange(ctx context.Context, has, o Options) error {
+func (pf preflight) checkStoreChange(ctx context.Context, has, o Options) error {
 	moved, err := has.movedMember(&o)
 	if err != nil {
 		return err
 	}
 	if moved >= 0 {
-		nodes, err := listObjects[corev1.Node](ctx, c, "", metav1.ListOptions{})
+		nodes, err := listObjects[corev1.Node](ctx, pf.api, "", metav1.ListOptions{})
 		if err != nil {
-			return fmt.Errorf("the API server %s: list Nodes: %w", c.host, err)
+			return fmt.Errorf("the API server %s: list Nodes: %w", pf.api.host, err)
 		}
 		if err := checkStoreNodes(nodes, Options{StoreNodes: o.StoreNodes[moved : moved+1]}); err != nil {
 			return err
 		}
 	}
-	pods, err := listObjects[corev1.Pod](ctx, c, o.Namespace, metav1.ListOptions{
+	pods, err := listObjects[corev1.Pod](ctx, pf.api, o.Namespace, metav1.ListOptions{
 		LabelSelector: labelComponent + "=" + storeComponent,
 	})
 	if err != nil {
-		return fmt.Errorf("the API server %s: list the etcd Pods: %w", c.host, err)
+		return fmt.Errorf("the API server %s: list the etcd Pods: %w", pf.api.host, err)
 	}
 	return keepsMajority(has, o, moved, pods)
 }
@@ -112,11 +112,11 @@ func (c *Cluster) vacate(ctx context.Context, namespace string, volume entry, re
 		e := ofKind("v1", object[0])
 		e.SetNamespace(namespace)
 		e.SetName(object[1])
-		if err := c.of(e).Delete(ctx, e.GetName(), metav1.DeleteOptions{}); err != nil && !apierrors.IsNotFound(err) {
-			return c.explain(e, err)
+		if err := c.api.of(e).Delete(ctx, e.GetName(), metav1.DeleteOptions{}); err != nil && !apierrors.IsNotFound(err) {
+			return c.api.explain(e, err)
 		}
 	}
-	if err := c.delete(ctx, volume, report); err != nil {
+	if err := c.api.delete(ctx, volume, report); err != nil {
 		return fmt.Errorf("member %s has not left its node: if the node is gone, delete its Node object and try again: %w", volume.GetName(), err)
 	}
 	return nil

@@ -70,12 +70,12 @@ func (c *Cluster) PlaceStore(ctx context.Context, o *Options) error {
 	if o.Mode != ModeCNI || o.StorageClass != "" || len(o.StoreNodes) > 0 {
 		return nil
 	}
-	nodes, err := listObjects[corev1.Node](ctx, c, "", metav1.ListOptions{})
+	nodes, err := listObjects[corev1.Node](ctx, c.api, "", metav1.ListOptions{})
 	if apierrors.IsNotFound(err) {
 		return nil
 	}
 	if err != nil {
-		return fmt.Errorf("the API server %s: list Nodes: %w", c.host, err)
+		return fmt.Errorf("the API server %s: list Nodes: %w", c.api.host, err)
 	}
 	o.StoreNodes = chooseNodes(o.storeCandidates(nodes), o.Members)
 	if n := len(o.StoreNodes); n < o.Members {

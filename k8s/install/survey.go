@@ -29,35 +29,35 @@ type survey struct {
 	pools, blocks, felixConfigs []unstructured.Unstructured
 }
 
-func (c *Cluster) survey(ctx context.Context) (s survey, err error) {
-	if s.nodes, err = listObjects[corev1.Node](ctx, c, "", metav1.ListOptions{}); err != nil && !unreadable(err) {
-		return s, fmt.Errorf("the API server %s: list Nodes: %w", c.host, err)
+func (det detector) survey(ctx context.Context) (s survey, err error) {
+	if s.nodes, err = listObjects[corev1.Node](ctx, det.api, "", metav1.ListOptions{}); err != nil && !unreadable(err) {
+		return s, fmt.Errorf("the API server %s: list Nodes: %w", det.api.host, err)
 	}
-	if s.daemons, err = listObjects[appsv1.DaemonSet](ctx, c, metav1.NamespaceAll, metav1.ListOptions{}); err != nil &&
+	if s.daemons, err = listObjects[appsv1.DaemonSet](ctx, det.api, metav1.NamespaceAll, metav1.ListOptions{}); err != nil &&
 		!unreadable(err) {
-		return s, fmt.Errorf("the API server %s: list DaemonSets: %w", c.host, err)
+		return s, fmt.Errorf("the API server %s: list DaemonSets: %w", det.api.host, err)
 	}
-	s.pods, err = listObjects[corev1.Pod](ctx, c, metav1.NamespaceAll, metav1.ListOptions{
+	s.pods, err = listObjects[corev1.Pod](ctx, det.api, metav1.NamespaceAll, metav1.ListOptions{
 		FieldSelector: "status.phase=Running", Limit: podSample,
 	})
 	if err != nil && !unreadable(err) {
-		return s, fmt.Errorf("the API server %s: list Pods: %w", c.host, err)
+		return s, fmt.Errorf("the API server %s: list Pods: %w", det.api.host, err)
 	}
 	s.pods = slices.DeleteFunc(s.pods, func(p corev1.Pod) bool { return p.Spec.HostNetwork || p.Status.PodIP == "" })
 	for kind, to := range map[string]*[]unstructured.Unstructured{
 		"IPPool": &s.pools, "FelixConfiguration": &s.felixConfigs,
 	} {
-		if *to, err = c.calicoObjects(ctx, kind); err != nil {
-			return s, fmt.Errorf("the API server %s: list Calico's %ss: %w", c.host, kind, err)
+		if *to, err = det.calicoObjects(ctx, kind); err != nil {
+			return s, fmt.Errorf("the API server %s: list Calico's %ss: %w", det.api.host, kind, err)
 		}
 	}
-	s.blocks, err = c.listOptional(ctx, "crd.projectcalico.org/v1", "IPAMBlock", 1)
+	s.blocks, err = det.api.listOptional(ctx, "crd.projectcalico.org/v1", "IPAMBlock", 1)
 	return s, err
 }
 
 // listOptional lists up to limit objects (0: all) of a kind that the cluster may
 // not have, or the user may not read.
-func (c *Cluster) listOptional(
+func (c *apiClient) listOptional(
 	ctx context.Context, apiVersion, kind string, limit int64,
 ) ([]unstructured.Unstructured, error) {
 	list, err := c.of(ofKind(apiVersion, kind)).List(ctx, metav1.ListOptions{Limit: limit})

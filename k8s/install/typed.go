@@ -70,7 +70,7 @@ func fromEntry[T any](from *unstructured.Unstructured) (*T, error) {
 }
 
 // getObject fetches an object. namespace is empty for cluster-scoped kinds.
-func getObject[T any, P typed[T]](ctx context.Context, c *Cluster, namespace, name string) (*T, error) {
+func getObject[T any, P typed[T]](ctx context.Context, c *apiClient, namespace, name string) (*T, error) {
 	e, err := asEntry(P(new(T)))
 	if err != nil {
 		return nil, err
@@ -85,7 +85,7 @@ func getObject[T any, P typed[T]](ctx context.Context, c *Cluster, namespace, na
 
 // listObjects returns the objects of a namespace, or of all.
 func listObjects[T any, P typed[T]](
-	ctx context.Context, c *Cluster, namespace string, o metav1.ListOptions,
+	ctx context.Context, c *apiClient, namespace string, o metav1.ListOptions,
 ) (all []T, err error) {
 	e, err := asEntry(P(new(T)))
 	if err != nil {
@@ -107,7 +107,7 @@ func listObjects[T any, P typed[T]](
 }
 
 // createObject creates an object and returns the API server's result.
-func createObject[T any, P typed[T]](ctx context.Context, c *Cluster, object P) (*T, error) {
+func createObject[T any, P typed[T]](ctx context.Context, c *apiClient, object P) (*T, error) {
 	e, err := asEntry(object)
 	if err != nil {
 		return nil, err
@@ -120,7 +120,7 @@ func createObject[T any, P typed[T]](ctx context.Context, c *Cluster, object P) 
 }
 
 // version returns the API server's version, such as "v1.34.1".
-func (c *Cluster) version(ctx context.Context) (string, error) {
+func (c *apiClient) version(ctx context.Context) (string, error) {
 	answer, err := c.core.Get().AbsPath("/version").DoRaw(ctx)
 	if err != nil {
 		return "", err

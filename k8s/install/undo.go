@@ -28,21 +28,21 @@ func (c *Cluster) giveNodesBack(ctx context.Context, v values, purge bool, repor
 	if err != nil {
 		return entry{}, err
 	}
-	if err := c.apply(ctx, all, true, false, report); err != nil {
+	if err := c.api.apply(ctx, all, true, false, report); err != nil {
 		return entry{}, err
 	}
-	return all[0], c.waitFor(ctx, all[0], report)
+	return all[0], c.rollouts.waitFor(ctx, all[0], report)
 }
 
 // nodesToGiveBack reports whether agents have written CNI configurations to
 // nodes. It also sets v's image to one that is known to run, because the
 // configured one may not exist.
 func (c *Cluster) nodesToGiveBack(ctx context.Context, v *values, report func(Step)) (bool, error) {
-	pods, err := listObjects[corev1.Pod](ctx, c, v.namespace, metav1.ListOptions{
+	pods, err := listObjects[corev1.Pod](ctx, c.api, v.namespace, metav1.ListOptions{
 		LabelSelector: metav1.FormatLabelSelector(&metav1.LabelSelector{MatchLabels: AgentLabels()}),
 	})
 	if err != nil {
-		return false, fmt.Errorf("the agents' pods at %s: %w", c.host, err)
+		return false, fmt.Errorf("the agents' pods at %s: %w", c.api.host, err)
 	}
 	old := false
 	for _, p := range pods {

@@ -38,12 +38,15 @@ func (c *Cluster) Wait(ctx context.Context, o Options, report func(Step)) error 
 		if err != nil {
 			return err
 		}
-		if err := c.waitFor(ctx, all[0], report); err != nil {
+		if err := c.rollouts.waitFor(ctx, all[0], report); err != nil {
 			return err
 		}
 	}
 	return nil
 }
+
+// rolloutWaiter waits for the pods of workloads and Jobs, and explains delays.
+type rolloutWaiter struct{ api *apiClient }
 
 // askInterval is the polling interval for pending pods, whose status changes
 // without a change to their owner.
@@ -74,12 +77,12 @@ func transient(err error) bool {
 }
 
 // waitFor polls one object until its pods are ready, and reports its progress.
-func (c *Cluster) waitFor(ctx context.Context, e entry, report func(Step)) error {
+func (rw rolloutWaiter) waitFor(ctx context.Context, e entry, report func(Step)) error {
 	component := e.GetLabels()[labelComponent]
 	said := "no status seen"
 	var last diagnosis
 	for {
-		text, done, err := c.look(ctx, e, component, &last)
+		text, done, err := rw.look(ctx, e, component, &last)
 		if err != nil && ctx.Err() == nil && transient(err) {
 			text, err = "will retry: "+err.Error(), nil
 		}
@@ -104,22 +107,22 @@ func (c *Cluster) waitFor(ctx context.Context, e entry, report func(Step)) error
 }
 
 // look describes the rollout progress of an object's pods, and any cause of delay.
-func (c *Cluster) look(
+func (rw rolloutWaiter) look(
 	ctx context.Context, e entry, component string, last *diagnosis,
 ) (text string, done bool, err error) {
-	object, err := c.of(e).Get(ctx, e.GetName(), metav1.GetOptions{})
+	object, err := rw.api.of(e).Get(ctx, e.GetName(), metav1.GetOptions{})
 	if apierrors.IsNotFound(err) {
 		return "", false, fmt.Errorf("%s was deleted while waiting for its pods", e)
 	}
 	if err != nil {
-		return "", false, c.explain(e, err)
+		return "", false, rw.api.explain(e, err)
 	}
 	text, done, err = progress(object)
 	if err != nil || done {
 		return text, done, err
 	}
 	if time.Now().After(last.expires) {
-		if *last, err = c.diagnose(ctx, e, component); err != nil {
+		if *last, err = rw.diagnose(ctx, e, component); err != nil {
 			return "", false, err
 		}
 	}
@@ -134,14 +137,14 @@ func (c *Cluster) look(
 }
 
 // diagnose lists an object's pods and their Events.
-func (c *Cluster) diagnose(ctx context.Context, e entry, component string) (diagnosis, error) {
-	pods, err := listObjects[corev1.Pod](ctx, c, e.GetNamespace(), metav1.ListOptions{
+func (rw rolloutWaiter) diagnose(ctx context.Context, e entry, component string) (diagnosis, error) {
+	pods, err := listObjects[corev1.Pod](ctx, rw.api, e.GetNamespace(), metav1.ListOptions{
 		LabelSelector: metav1.FormatLabelSelector(&metav1.LabelSelector{MatchLabels: selector(component)}),
 	})
 	if err != nil {
-		return diagnosis{}, fmt.Errorf("the pods of %s at %s: %w", e, c.host, err)
+		return diagnosis{}, fmt.Errorf("the pods of %s at %s: %w", e, rw.api.host, err)
 	}
-	w, err := c.warningsOf(ctx, e.GetNamespace())
+	w, err := rw.warningsOf(ctx, e.GetNamespace())
 	if err != nil {
 		return diagnosis{}, err
 	}
@@ -194,7 +197,7 @@ func progress(object *unstructured.Unstructured) (text string, done bool, err er
 // watch calls seen with an object's current state and with every change, until
 // seen returns done or an error, or ctx ends. It passes nil if the object does
 // not exist.
-func (c *Cluster) watch(
+func (c *apiClient) watch(
 	ctx context.Context, e entry, seen func(*unstructured.Unstructured) (done bool, err error),
 ) error {
 	only := metav1.ListOptions{FieldSelector: fields.OneTermEqualSelector("metadata.name", e.GetName()).String()}

@@ -1,0 +1,47 @@
+package install
+
+import (
+	"fmt"
+
+	"k8s.io/client-go/dynamic"
+	"k8s.io/client-go/rest"
+
+	"causeway/k8s"
+)
+
+// Cluster is a client for a Kubernetes cluster's API server.
+type Cluster struct {
+	api       *apiClient
+	detector  detector
+	preflight preflight
+	crds      crdManager
+	rollouts  rolloutWaiter
+}
+
+// Open returns a client without connecting.
+func Open(cfg *rest.Config) (*Cluster, error) {
+	cfg = rest.CopyConfig(cfg)
+	cfg.UserAgent = "clustermesh"
+	cfg.QPS, cfg.Burst = 50, 100 // a short-lived client that sends about forty requests
+	core, err := k8s.CoreClient(cfg)
+	if err != nil {
+		return nil, err
+	}
+	d, err := dynamic.NewForConfig(cfg)
+	if err != nil {
+		return nil, fmt.Errorf("kubernetes: %w", err)
+	}
+	api := &apiClient{host: cfg.Host, core: core, dynamic: d}
+	det := detector{api}
+	return &Cluster{
+		api: api, detector: det, preflight: preflight{api, det}, crds: crdManager{api, det},
+		rollouts: rolloutWaiter{api},
+	}, nil
+}
+
+// apiClient reads, applies, watches and deletes objects of any kind.
+type apiClient struct {
+	host    string
+	core    rest.Interface
+	dynamic dynamic.Interface
+}
