@@ -28,6 +28,9 @@ type bundleOptions struct {
 	cpuProfile      time.Duration
 }
 
+// bundler writes support bundles.
+type bundler struct{ *env }
+
 func newBundleCommand(e *env) *cobra.Command {
 	var file string
 	var all bool
@@ -65,18 +68,18 @@ Exit codes:
 			}
 			defer c.Close()
 			if all {
-				return e.bundleAll(cmd, c, file, o)
+				return bundler{e}.bundleAll(cmd, c, file, o)
 			}
 			if file == "-" {
 				return c.BundleWithProfile(cmd.Context(), e.out, o.cpuProfile)
 			}
 			if file == "" {
-				if file, err = e.bundleName(cmd.Context(), c); err != nil {
+				if file, err = (bundler{e}).bundleName(cmd.Context(), c); err != nil {
 					return err
 				}
 			}
 			o.progress = e.terminalErr
-			return e.bundle(cmd.Context(), c, file, o, e.out)
+			return bundler{e}.bundle(cmd.Context(), c, file, o, e.out)
 		},
 	}
 	cmd.Flags().StringVar(&file, "output", "", "output `FILE`, or - for stdout")
@@ -87,7 +90,7 @@ Exit codes:
 }
 
 // bundleAll writes a file for each node of the cluster into a folder.
-func (e *env) bundleAll(cmd *cobra.Command, c *api.Client, folder string, o bundleOptions) error {
+func (bd bundler) bundleAll(cmd *cobra.Command, c *api.Client, folder string, o bundleOptions) error {
 	if folder == "-" {
 		return usageError("--all-nodes writes several files: specify a directory with --output")
 	}
@@ -97,26 +100,26 @@ func (e *env) bundleAll(cmd *cobra.Command, c *api.Client, folder string, o bund
 		}
 	}
 	var saying sync.Mutex
-	failed, err := e.onEachNode(cmd, c, func(ctx context.Context, _ string, c *api.Client) error {
-		name, err := e.bundleName(ctx, c)
+	failed, err := bd.onEachNode(cmd, c, func(ctx context.Context, _ string, c *api.Client) error {
+		name, err := bd.bundleName(ctx, c)
 		if err != nil {
 			return err
 		}
 		var report bytes.Buffer
-		err = e.bundle(ctx, c, filepath.Join(folder, name), o, &report)
+		err = bd.bundle(ctx, c, filepath.Join(folder, name), o, &report)
 		saying.Lock()
 		defer saying.Unlock()
-		fmt.Fprint(e.out, report.String())
+		fmt.Fprint(bd.out, report.String())
 		return err
 	})
-	return cmp.Or(err, e.sayFailed(failed))
+	return cmp.Or(err, bd.sayFailed(failed))
 }
 
 // unfit matches what does not belong into a file's name.
 var unfit = regexp.MustCompile(`[^A-Za-z0-9-]+`)
 
 // bundleName returns the name of the file if none is given. A node that is too ill to say who it is gets a bundle too.
-func (e *env) bundleName(ctx context.Context, c *api.Client) (string, error) {
+func (bd bundler) bundleName(ctx context.Context, c *api.Client) (string, error) {
 	bounded, cancel := context.WithTimeout(ctx, bundleNameTimeout)
 	defer cancel()
 	who := "node"
@@ -129,17 +132,17 @@ func (e *env) bundleName(ctx context.Context, c *api.Client) (string, error) {
 	case err == nil:
 		who = unfit.ReplaceAllString(s.Cluster+"-"+s.Node, "_")
 	}
-	return fmt.Sprintf("causeway-%s-%s.tar.gz", who, e.now().UTC().Format("20060102T150405Z")), nil
+	return fmt.Sprintf("causeway-%s-%s.tar.gz", who, bd.now().UTC().Format("20060102T150405Z")), nil
 }
 
 // bundle writes the file, or leaves none and nothing of it.
-func (e *env) bundle(ctx context.Context, c *api.Client, file string, o bundleOptions, report io.Writer) error {
+func (bd bundler) bundle(ctx context.Context, c *api.Client, file string, o bundleOptions, report io.Writer) error {
 	if err := mayWrite(file, o.force); err != nil {
 		return err
 	}
 	count := &byteCount{}
 	if o.progress {
-		count.show = e.err
+		count.show = bd.err
 	}
 	err := atomicfile.WriteFunc(file, 0o600, func(w io.Writer) error {
 		count.w = w

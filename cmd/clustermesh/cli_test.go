@@ -92,9 +92,11 @@ func cli(t *testing.T, vars map[string]string, args ...string) result {
 
 func testEnv(out, errs io.Writer, vars map[string]string) *env {
 	return &env{
-		in: strings.NewReader("from stdin\n"), out: out, err: errs,
-		now:     func() time.Time { return time.Date(2025, 6, 1, 12, 0, 0, 0, time.UTC) },
-		getenv:  func(k string) string { return vars[k] },
+		console: console{
+			in: strings.NewReader("from stdin\n"), out: out, err: errs,
+			now:    func() time.Time { return time.Date(2025, 6, 1, 12, 0, 0, 0, time.UTC) },
+			getenv: func(k string) string { return vars[k] },
+		},
 		connect: api.NewClient,
 		testbed: fakeTestbed{},
 	}

@@ -20,6 +20,9 @@ import (
 // maxToken is as much of standard input as is read for a token, in bytes.
 const maxToken = 64 << 10
 
+// connector implements the connect command.
+type connector struct{ *console }
+
 func newConnectCommand(e *env) *cobra.Command {
 	req := api.ConnectRequest{}
 	var timeout time.Duration
@@ -83,20 +86,20 @@ Exit codes:
 				req.Path = "" // Older agents reject the field.
 			}
 			if manifests.path = req.Path; manifests.wanted() {
-				return e.printPeerings(cmd.Context(), manifests, kube, args, f)
+				return connector{&e.console}.printPeerings(cmd.Context(), manifests, kube, args, f)
 			}
 			if kube.wanted() {
-				return e.connectContexts(cmd, kube, args, req, timeout, f)
+				return connector{&e.console}.connectContexts(cmd, kube, args, req, timeout, f)
 			}
 			c, err := e.adminClient(cmd)
 			if err != nil {
 				return err
 			}
 			defer c.Close()
-			if req.Token, err = e.tokenArgument(cmd.Context(), args); err != nil {
+			if req.Token, err = (connector{&e.console}).tokenArgument(cmd.Context(), args); err != nil {
 				return err
 			}
-			return e.join(cmd.Context(), c, req, timeout, f)
+			return connector{&e.console}.join(cmd.Context(), c, req, timeout, f)
 		},
 	}
 	e.outputFlag(cmd, &f)
@@ -121,15 +124,15 @@ func pathChoices() (all []string) {
 type noPathError struct{ error }
 
 // tokenArgument returns the token that the arguments give, or standard input.
-func (e *env) tokenArgument(ctx context.Context, args []string) (string, error) {
+func (cn connector) tokenArgument(ctx context.Context, args []string) (string, error) {
 	if len(args) == 1 && args[0] != "-" {
 		return args[0], nil
 	}
-	if e.terminalIn {
+	if cn.terminalIn {
 		if len(args) == 0 {
 			return "", usageError("no token specified: run clustermesh token create in the other cluster, then pass the token as an argument, or pass - to read it from stdin")
 		}
-		fmt.Fprint(e.err, "token: ")
+		fmt.Fprint(cn.err, "token: ")
 	}
 	type line struct {
 		text string
@@ -137,7 +140,7 @@ func (e *env) tokenArgument(ctx context.Context, args []string) (string, error) 
 	}
 	read := make(chan line, 1)
 	go func() { // Nothing ends a read: after Ctrl-C it waits until the process has ended.
-		text, err := bufio.NewReader(io.LimitReader(e.textIn(), maxToken)).ReadString('\n')
+		text, err := bufio.NewReader(io.LimitReader(cn.textIn(), maxToken)).ReadString('\n')
 		read <- line{strings.TrimSpace(text), err}
 	}()
 	select {
@@ -155,12 +158,12 @@ func (e *env) tokenArgument(ctx context.Context, args []string) (string, error) 
 }
 
 // join connects, and shows what happens.
-func (e *env) join(ctx context.Context, c *api.Client, req api.ConnectRequest, timeout time.Duration, f format) error {
+func (cn connector) join(ctx context.Context, c *api.Client, req api.ConnectRequest, timeout time.Duration, f format) error {
 	bounded, cancel := context.WithTimeout(ctx, timeout)
 	defer cancel()
-	v := &connectView{p: e.printer(), out: e.out, f: f, token: req.Token, live: e.terminal && f == formatTable}
+	v := &connectView{p: cn.printer(), out: cn.out, f: f, token: req.Token, live: cn.terminal && f == formatTable}
 	event, waiting := v.event, v.waiting
-	if v.live && e.summarize() {
+	if v.live && cn.summarize() {
 		phases := &phaseView{connectView: v}
 		defer phases.clearProgress()
 		event, waiting = phases.event, phases.waiting

@@ -30,7 +30,7 @@ func (k *kubeConnect) wanted() bool { return k.context != "" || k.to != "" }
 const tokenMargin = time.Minute
 
 // connectContexts has agents of both clusters do it.
-func (e *env) connectContexts(cmd *cobra.Command, k kubeConnect, args []string, req api.ConnectRequest, timeout time.Duration, f format) error {
+func (cn connector) connectContexts(cmd *cobra.Command, k kubeConnect, args []string, req api.ConnectRequest, timeout time.Duration, f format) error {
 	switch {
 	case len(args) > 0:
 		return usageError("a token cannot be combined with --context or --to, which create their own token")
@@ -50,12 +50,12 @@ func (e *env) connectContexts(cmd *cobra.Command, k kubeConnect, args []string, 
 	}
 	defer to.Close()
 	for _, name := range []string{k.context, k.to} {
-		e.warnOfPolicies(cmd.Context(), kubeFlags{kubeconfig: k.kubeconfig, context: name})
+		cn.warnOfPolicies(cmd.Context(), kubeFlags{kubeconfig: k.kubeconfig, context: name})
 	}
-	if err := e.joinClusters(cmd.Context(), from, to, req, timeout, f); err != nil {
+	if err := cn.joinClusters(cmd.Context(), from, to, req, timeout, f); err != nil {
 		return err
 	}
-	e.next(f, nextOfConnect(k.context)...)
+	cn.next(f, nextOfConnect(k.context)...)
 	return nil
 }
 
@@ -64,11 +64,11 @@ const tidyTimeout = 10 * time.Second
 
 // joinClusters has one cluster use a token of the other. The token is never shown,
 // and does not outlive a failure. It comes from to, unless only from can be dialed.
-func (e *env) joinClusters(ctx context.Context, from, to *api.Client, req api.ConnectRequest, timeout time.Duration, f format) error {
+func (cn connector) joinClusters(ctx context.Context, from, to *api.Client, req api.ConnectRequest, timeout time.Duration, f format) error {
 	var unused []issuedToken
 	defer func() {
 		for _, t := range unused {
-			e.deleteToken(ctx, t, timeout+tokenMargin)
+			cn.deleteToken(ctx, t, timeout+tokenMargin)
 		}
 	}()
 	issue := func(issuer, joiner *api.Client) error {
@@ -81,7 +81,7 @@ func (e *env) joinClusters(ctx context.Context, from, to *api.Client, req api.Co
 	}
 	use := func(i int) error {
 		req.Token = unused[i].Text
-		err := e.join(ctx, unused[i].joiner, req, timeout, f)
+		err := cn.join(ctx, unused[i].joiner, req, timeout, f)
 		if err == nil {
 			unused = slices.Delete(unused, i, i+1)
 		}
@@ -98,7 +98,7 @@ func (e *env) joinClusters(ctx context.Context, from, to *api.Client, req api.Co
 	if len(unused) == 0 || len(unused[0].Transit) == 0 || !errors.As(err, new(noPathError)) || !canReverse() {
 		return err
 	}
-	fmt.Fprintf(e.err, "%s; trying the other direction\n", clean(err.Error()))
+	fmt.Fprintf(cn.err, "%s; trying the other direction\n", clean(err.Error()))
 	return use(1)
 }
 
@@ -108,10 +108,10 @@ type issuedToken struct {
 	issuer, joiner *api.Client
 }
 
-func (e *env) deleteToken(ctx context.Context, t issuedToken, ttl time.Duration) {
+func (cn connector) deleteToken(ctx context.Context, t issuedToken, ttl time.Duration) {
 	ctx, cancel := context.WithTimeout(context.WithoutCancel(ctx), tidyTimeout)
 	defer cancel()
 	if err := t.issuer.DeleteToken(ctx, t.ID); err != nil && !errors.Is(err, api.ErrNotFound) {
-		fmt.Fprintf(e.err, "failed to delete token %s at %s, which expires within %s: %s\n", printable(t.ID), printable(t.issuer.Socket()), duration(ttl), clean(err.Error()))
+		fmt.Fprintf(cn.err, "failed to delete token %s at %s, which expires within %s: %s\n", printable(t.ID), printable(t.issuer.Socket()), duration(ttl), clean(err.Error()))
 	}
 }

@@ -43,7 +43,7 @@ func (m *manifestFlags) wanted() bool {
 	return m.dry || m.dir+m.ends[0].Name+m.ends[1].Name != "" || len(m.ends[0].Endpoints)+len(m.ends[1].Endpoints)+len(m.ends[0].Transit)+len(m.ends[1].Transit) > 0
 }
 
-func (e *env) printPeerings(ctx context.Context, m manifestFlags, k kubeConnect, args []string, f format) error {
+func (cn connector) printPeerings(ctx context.Context, m manifestFlags, k kubeConnect, args []string, f format) error {
 	switch {
 	case !m.dry:
 		return usageError("--output-dir, --cluster-name, --endpoints, --transit-endpoints and their --to- forms require --dry-run")
@@ -63,15 +63,15 @@ func (e *env) printPeerings(ctx context.Context, m manifestFlags, k kubeConnect,
 		return usageError("%v: see --cluster-name and --endpoints, and their --to- forms", err)
 	}
 	if m.dir != "" {
-		err = e.writePeerings(m, manifests)
+		err = cn.writePeerings(m, manifests)
 	} else {
 		for i, end := range m.ends {
-			_, failed := fmt.Fprintf(e.out, "---\n# For cluster %s: kubectl apply -l %s=%[1]s -f FILE\n%[3]s", end.Name, install.ClusterLabel, manifests[i])
+			_, failed := fmt.Fprintf(cn.out, "---\n# For cluster %s: kubectl apply -l %s=%[1]s -f FILE\n%[3]s", end.Name, install.ClusterLabel, manifests[i])
 			err = cmp.Or(err, failed)
 		}
 	}
 	if err == nil {
-		fmt.Fprintln(e.err, "warning: the Secrets let a cluster join the mesh; encrypt them before you commit them")
+		fmt.Fprintln(cn.err, "warning: the Secrets let a cluster join the mesh; encrypt them before you commit them")
 	}
 	return err
 }
@@ -95,7 +95,7 @@ func completeEnd(ctx context.Context, end *install.PeeringEnd, k kubeFlags) erro
 
 // writePeerings writes both files or neither. It replaces none, because the two
 // must have the same secret.
-func (e *env) writePeerings(m manifestFlags, manifests [2][]byte) error {
+func (cn connector) writePeerings(m manifestFlags, manifests [2][]byte) error {
 	var paths [2]string
 	for i, end := range m.ends {
 		paths[i] = filepath.Join(m.dir, end.Name, "peering-"+m.ends[1-i].Name+".yaml")
@@ -109,6 +109,6 @@ func (e *env) writePeerings(m manifestFlags, manifests [2][]byte) error {
 			return err
 		}
 	}
-	_, err := fmt.Fprintf(e.out, "wrote %s\nwrote %s\n", printable(paths[0]), printable(paths[1]))
+	_, err := fmt.Fprintf(cn.out, "wrote %s\nwrote %s\n", printable(paths[0]), printable(paths[1]))
 	return err
 }

@@ -27,7 +27,7 @@ installed in that cluster. Without these flags, all CRDs are printed and no clus
 				if err != nil {
 					return err
 				}
-				if text, err = c.CRDs(cmd.Context(), e.reportOmitted); err != nil {
+				if text, err = c.CRDs(cmd.Context(), (installer{&e.console}).reportOmitted); err != nil {
 					return err
 				}
 			}
@@ -41,6 +41,6 @@ installed in that cluster. Without these flags, all CRDs are printed and no clus
 }
 
 // reportOmitted notes on stderr that an object is missing from a printed manifest.
-func (e *env) reportOmitted(s install.Step) {
-	fmt.Fprintf(e.err, "omitted %s: %s\n", printable(s.Object), printable(s.Text))
+func (ins installer) reportOmitted(s install.Step) {
+	fmt.Fprintf(ins.err, "omitted %s: %s\n", printable(s.Object), printable(s.Text))
 }

@@ -80,10 +80,10 @@ func (e *env) clientAt(cmd *cobra.Command, cluster, node string) (*api.Client, e
 }
 
 // sayFailed tells which nodes are missing in what was said.
-func (e *env) sayFailed(failed []string) error {
+func (con *console) sayFailed(failed []string) error {
 	if len(failed) == 0 {
 		return nil
 	}
-	fmt.Fprintf(e.err, "not queried:\n  %s\n", strings.Join(failed, "\n  "))
+	fmt.Fprintf(con.err, "not queried:\n  %s\n", strings.Join(failed, "\n  "))
 	return &exitError{code: exitFailed}
 }

@@ -238,7 +238,7 @@ func (e *env) rotate(ctx context.Context, c *api.Client, wait bool, timeout time
 	if !wait {
 		return nil
 	}
-	if err := e.waitRotated(ctx, c, begun.Key, timeout); err != nil {
+	if err := waitRotated(ctx, c, begun.Key, timeout); err != nil {
 		return err
 	}
 	p.printf("all traffic uses the new key, and the old key was removed\n")
@@ -246,7 +246,7 @@ func (e *env) rotate(ctx context.Context, c *api.Client, wait bool, timeout time
 }
 
 // waitRotated asks until nothing is left of the change to a key.
-func (e *env) waitRotated(ctx context.Context, c *api.Client, key identity.WireGuardKey, timeout time.Duration) error {
+func waitRotated(ctx context.Context, c *api.Client, key identity.WireGuardKey, timeout time.Duration) error {
 	bounded, cancel := context.WithTimeout(ctx, timeout)
 	defer cancel()
 	last := "the agent did not respond"

@@ -58,6 +58,10 @@ type installFlags struct {
 	had                     string // the image before an upgrade
 }
 
+// installer implements install and upgrade, and reports the steps of any command
+// that changes an installation.
+type installer struct{ *console }
+
 func newInstallCommand(e *env) *cobra.Command {
 	i := &installFlags{}
 	cmd := &cobra.Command{
@@ -89,7 +93,7 @@ Exit codes:
   clustermesh install --context east --dry-run
   clustermesh install --context east --dry-run -o yaml >causeway.yaml`,
 		Args: cobra.NoArgs,
-		RunE: func(cmd *cobra.Command, _ []string) error { return e.install(cmd, i, false) },
+		RunE: func(cmd *cobra.Command, _ []string) error { return installer{&e.console}.install(cmd, i, false) },
 	}
 	i.add(e, cmd)
 	cmd.Flags().BoolVar(&i.skipVirtual, "skip-virtual-nodes", false, "accept Fargate and virtual kubelet nodes, whose pods stay outside the mesh")
@@ -117,7 +121,7 @@ that key is compromised.`,
   clustermesh upgrade --context east --node-credentials
   clustermesh upgrade --context east --new-authority`,
 		Args: cobra.NoArgs,
-		RunE: func(cmd *cobra.Command, _ []string) error { return e.install(cmd, i, true) },
+		RunE: func(cmd *cobra.Command, _ []string) error { return installer{&e.console}.install(cmd, i, true) },
 	}
 	i.add(e, cmd)
 	cmd.Flags().BoolVar(&i.newAuthority, "new-authority", false, "replace the cluster's CA; disconnect all peers first")
@@ -199,25 +203,25 @@ func upgradedImage(has, version string) string {
 }
 
 // install installs or upgrades.
-func (e *env) install(cmd *cobra.Command, i *installFlags, upgrade bool) error {
+func (ins installer) install(cmd *cobra.Command, i *installFlags, upgrade bool) error {
 	c, err := i.kube.open()
 	if err != nil {
 		return err
 	}
-	o, err := i.options(e, cmd, c, upgrade)
+	o, err := i.options(ins, cmd, c, upgrade)
 	if err != nil {
 		return err
 	}
-	e.reportImage(i, o.Image, cmd.Flags().Changed("image"))
+	ins.reportImage(i, o.Image, cmd.Flags().Changed("image"))
 	if i.f != formatTable && i.dry {
-		manifest, err := c.Manifest(cmd.Context(), *o, e.reportOmitted)
+		manifest, err := c.Manifest(cmd.Context(), *o, ins.reportOmitted)
 		if err != nil {
 			return err
 		}
 		if i.f == formatJSON {
 			return usageError("--dry-run only supports -o yaml")
 		}
-		_, err = e.out.Write(manifest)
+		_, err = ins.out.Write(manifest)
 		return err
 	}
 	if err := o.Check(); err != nil {
@@ -238,8 +242,8 @@ func (e *env) install(cmd *cobra.Command, i *installFlags, upgrade bool) error {
 			return err
 		}
 	}
-	e.warnOfPolicies(cmd.Context(), i.kube)
-	created, say := false, e.reportSteps(i.f, i.dry)
+	ins.warnOfPolicies(cmd.Context(), i.kube)
+	created, say := false, ins.reportSteps(i.f, i.dry)
 	report := func(s install.Step) {
 		created = created || s.Did == install.Created
 		say(s)
@@ -266,36 +270,36 @@ func (e *env) install(cmd *cobra.Command, i *installFlags, upgrade bool) error {
 	if upgrade || !created {
 		return nil
 	}
-	e.next(i.f, nextOfInstall(i.kube.context)...)
+	ins.next(i.f, nextOfInstall(i.kube.context)...)
 	return nil
 }
 
 // reportImage says whether an upgrade changes the image, or keeps one that is not
 // of the CLI's version.
-func (e *env) reportImage(i *installFlags, image string, chosen bool) {
+func (ins installer) reportImage(i *installFlags, image string, chosen bool) {
 	own := upgradedImage(image, buildVersion())
 	switch {
 	case i.had == "":
 	case i.had != image && i.f == formatTable:
-		e.printer().printf("image: %s → %s\n", printable(i.had), printable(image))
+		ins.printer().printf("image: %s → %s\n", printable(i.had), printable(image))
 	case i.had != image:
-		fmt.Fprintf(e.err, "image: %s → %s\n", printable(i.had), printable(image))
+		fmt.Fprintf(ins.err, "image: %s → %s\n", printable(i.had), printable(image))
 	case own != image && !chosen:
-		fmt.Fprintf(e.err, "warning: the image stays %s, which may not support this CLI's options; to upgrade it too, add --image %s\n", printable(image), printable(own))
+		fmt.Fprintf(ins.err, "warning: the image stays %s, which may not support this CLI's options; to upgrade it too, add --image %s\n", printable(image), printable(own))
 	}
 }
 
 // warnOfPolicies tells of NetworkPolicies in a cluster, as far as the user may see them.
-func (e *env) warnOfPolicies(ctx context.Context, k kubeFlags) {
+func (con *console) warnOfPolicies(ctx context.Context, k kubeFlags) {
 	if c, err := k.open(); err == nil {
 		if warning := c.PolicyWarning(ctx); warning != "" {
-			fmt.Fprintf(e.err, "warning: in %s %s\n", printable(cmp.Or(k.context, "this cluster")), printable(warning))
+			fmt.Fprintf(con.err, "warning: in %s %s\n", printable(cmp.Or(k.context, "this cluster")), printable(warning))
 		}
 	}
 }
 
 // options are those of the installation that there is, or new ones, with what the flags say and what the cluster does.
-func (i *installFlags) options(e *env, cmd *cobra.Command, c *install.Cluster, upgrade bool) (*install.Options, error) {
+func (i *installFlags) options(ins installer, cmd *cobra.Command, c *install.Cluster, upgrade bool) (*install.Options, error) {
 	o, err := c.Installed(cmd.Context(), i.kube.namespace)
 	isNew := false
 	switch {
@@ -401,7 +405,7 @@ func (i *installFlags) options(e *env, cmd *cobra.Command, c *install.Cluster, u
 		return nil, usageError("the cluster has no name yet: set --cluster-name, which identifies it to other clusters")
 	}
 	if isNew {
-		if err := e.adapt(cmd, i, c, o); err != nil {
+		if err := ins.adapt(cmd, i, c, o); err != nil {
 			return nil, err
 		}
 	} else if i.check {
@@ -410,7 +414,7 @@ func (i *installFlags) options(e *env, cmd *cobra.Command, c *install.Cluster, u
 			return nil, err
 		}
 		for _, warning := range warnings {
-			fmt.Fprintln(e.err, "warning:", printable(warning))
+			fmt.Fprintln(ins.err, "warning:", printable(warning))
 		}
 	}
 	o.SetDefaults()
@@ -424,15 +428,15 @@ func (i *installFlags) options(e *env, cmd *cobra.Command, c *install.Cluster, u
 var conditional = map[string]string{install.Created: "would create", install.Configured: "would change", install.Deleted: "would delete"}
 
 // reportSteps prints what becomes of each object, or with dry would become.
-func (e *env) reportSteps(f format, dry bool) func(install.Step) {
-	p := e.printer()
+func (ins installer) reportSteps(f format, dry bool) func(install.Step) {
+	p := ins.printer()
 	width := len(install.Configured)
 	if dry {
 		width = len(conditional[install.Created])
 	}
 	return func(s install.Step) {
 		if f != formatTable {
-			_ = encode(e.out, f, s, true)
+			_ = encode(ins.out, f, s, true)
 			return
 		}
 		colour := map[string]string{install.Unchanged: faint, install.Waiting: faint, install.Ready: green, install.Deleted: yellow}[s.Did]
@@ -487,7 +491,7 @@ until the node reboots, and new pods wait for a CNI plugin.`,
 					return err
 				}
 			}
-			return c.Uninstall(cmd.Context(), k.namespace, purge, e.reportSteps(f, false))
+			return c.Uninstall(cmd.Context(), k.namespace, purge, installer{&e.console}.reportSteps(f, false))
 		},
 	}
 	k.add(cmd)
@@ -498,13 +502,13 @@ until the node reboots, and new pods wait for a CNI plugin.`,
 }
 
 // confirm asks a person, and refuses where there is none.
-func (e *env) confirm(question string) error {
-	if !e.terminalIn {
+func (con *console) confirm(question string) error {
+	if !con.terminalIn {
 		return usageError("cannot ask for confirmation without a terminal: pass --yes")
 	}
-	fmt.Fprintf(e.err, "%s [y/N] ", printable(question))
+	fmt.Fprintf(con.err, "%s [y/N] ", printable(question))
 	var answer string
-	_, _ = fmt.Fscanln(e.in, &answer)
+	_, _ = fmt.Fscanln(con.in, &answer)
 	if a := strings.ToLower(answer); a != "y" && a != "yes" {
 		return &exitError{exitFailed, errors.New("not confirmed; nothing was changed")}
 	}

@@ -25,7 +25,7 @@ func (k *kubeFlags) clusterName() string {
 
 // adapt rejects an unsupported platform, and fits the options of a new
 // installation to the cluster. It reports on stderr, since stdout may be YAML.
-func (e *env) adapt(cmd *cobra.Command, i *installFlags, c *install.Cluster, o *install.Options) (err error) {
+func (ins installer) adapt(cmd *cobra.Command, i *installFlags, c *install.Cluster, o *install.Options) (err error) {
 	var warnings []string
 	if i.check {
 		if warnings, err = c.CheckPlatform(cmd.Context(), *o, i.skipVirtual); err != nil {
@@ -40,10 +40,10 @@ func (e *env) adapt(cmd *cobra.Command, i *installFlags, c *install.Cluster, o *
 		found.Detected = slices.Insert(found.Detected, 0, "cluster name: "+o.ClusterName)
 	}
 	for _, line := range found.Detected {
-		fmt.Fprintln(e.err, printable(line))
+		fmt.Fprintln(ins.err, printable(line))
 	}
 	for _, warning := range slices.Concat(warnings, found.Warnings) {
-		fmt.Fprintln(e.err, "warning:", printable(warning))
+		fmt.Fprintln(ins.err, "warning:", printable(warning))
 	}
 	return nil
 }

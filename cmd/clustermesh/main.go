@@ -31,32 +31,40 @@ const (
 	exitInterrupted = 130 // Ctrl-C or SIGTERM ended it early
 )
 
-// env is what commands see of the world, so that tests can run them in process.
+// env holds the commands' dependencies, so that tests can run them in process.
+// Its own methods select the agent or cluster that a command queries.
 type env struct {
-	in       io.Reader
-	out, err io.Writer
-	terminal bool // out is a terminal
-	// terminalIn and terminalErr: so are in and err. What is written to err for people is for terminals only.
-	terminalIn, terminalErr bool
-	now                     func() time.Time
-	getenv                  func(string) string
-	connect                 func(socket string) *api.Client
-	testbed                 testbedSockets
-	// context is the kubeconfig's whose cluster a command asks now, by a client of
-	// inCluster; empty: an agent's socket is.
+	console
+	connect func(socket string) *api.Client
+	testbed testbedSockets
+	// context is the kubeconfig context being queried, through a client from
+	// inCluster. If it is empty, commands use an agent's socket.
 	context   string
 	inCluster func(cmd *cobra.Command, context, node string) (*api.Client, error)
 	// adminInCluster is inCluster for adminClient.
 	adminInCluster func(cmd *cobra.Command, context string) (*api.Client, error)
 	// execInCluster is inCluster without the relay. See streamingClient.
 	execInCluster func(cmd *cobra.Command, context string) (*api.Client, error)
-	// wide: tables are as wide as they take, and not as width says that the terminal is.
-	wide bool
-	// verbose: a terminal gets the full output, as pipes always do.
-	verbose bool
-	width   func() int
-	// allContexts: whoever asks does not know which of them have Causeway.
+	// allContexts is set by --all-contexts, so some contexts may lack Causeway.
 	allContexts bool
+}
+
+// console holds the standard streams, and the settings that format output.
+type console struct {
+	in       io.Reader
+	out, err io.Writer
+	// terminal, terminalIn and terminalErr are true if out, in and err are
+	// terminals. Hints for people are written to err only if it is one.
+	terminal, terminalIn, terminalErr bool
+
+	now    func() time.Time
+	getenv func(string) string
+	// width returns the terminal's width. Tables are truncated to it, unless wide
+	// is set.
+	width func() int
+	wide  bool
+	// verbose gives a terminal the full output, which pipes always get.
+	verbose bool
 }
 
 // exitError ends the program with a code of its own. Without err, nothing is printed.
@@ -82,24 +90,25 @@ func usageError(format string, args ...any) error {
 func main() {
 	runIfPlugin()
 	os.Exit(run(contextOfSignals(), &env{
-		in:          os.Stdin,
-		out:         os.Stdout,
-		err:         os.Stderr,
-		terminal:    isScreen(os.Stdout),
-		terminalIn:  term.IsTerminal(int(os.Stdin.Fd())),
-		terminalErr: isScreen(os.Stderr),
-		now:         time.Now,
-		getenv:      os.Getenv,
-		connect:     api.NewClient,
-		testbed:     localTestbed{},
-		inCluster:   clusterClient,
-
-		adminInCluster: clusterAdminClient,
-		width: func() int {
-			width, _, _ := term.GetSize(int(os.Stdout.Fd())) // 0: it does not say
-			return width
+		console: console{
+			in:          os.Stdin,
+			out:         os.Stdout,
+			err:         os.Stderr,
+			terminal:    isScreen(os.Stdout),
+			terminalIn:  term.IsTerminal(int(os.Stdin.Fd())),
+			terminalErr: isScreen(os.Stderr),
+			now:         time.Now,
+			getenv:      os.Getenv,
+			width: func() int {
+				width, _, _ := term.GetSize(int(os.Stdout.Fd())) // 0 if unknown
+				return width
+			},
 		},
-		execInCluster: execClient,
+		connect:        api.NewClient,
+		testbed:        localTestbed{},
+		inCluster:      clusterClient,
+		adminInCluster: clusterAdminClient,
+		execInCluster:  execClient,
 	}, os.Args[1:]))
 }
 

@@ -7,12 +7,12 @@ import (
 
 // next says what to type after a command that has done its work. It goes to standard error: programs that
 // read the output don't get it.
-func (e *env) next(f format, lines ...string) {
+func (con *console) next(f format, lines ...string) {
 	if f != formatTable {
 		return
 	}
 	for _, line := range lines {
-		fmt.Fprintf(e.err, "next: %s\n", line)
+		fmt.Fprintf(con.err, "next: %s\n", line)
 	}
 }
 

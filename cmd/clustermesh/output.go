@@ -38,7 +38,7 @@ func (f *format) Set(s string) error {
 }
 
 // outputFlag gives a command -o.
-func (e *env) outputFlag(cmd *cobra.Command, f *format) { formatFlag(cmd, f, &e.wide) }
+func (con *console) outputFlag(cmd *cobra.Command, f *format) { formatFlag(cmd, f, &con.wide) }
 
 func formatFlag(cmd *cobra.Command, f *format, isWide *bool) {
 	cmd.Flags().VarP(tableWidth{f, isWide}, "output", "o", "output `FORMAT`: table, wide (not truncated), json or yaml")
@@ -47,12 +47,12 @@ func formatFlag(cmd *cobra.Command, f *format, isWide *bool) {
 }
 
 // verboseFlag gives a command -v.
-func (e *env) verboseFlag(cmd *cobra.Command, usage string) {
-	cmd.Flags().BoolVarP(&e.verbose, "verbose", "v", false, usage+" (the default unless on a terminal)")
+func (con *console) verboseFlag(cmd *cobra.Command, usage string) {
+	cmd.Flags().BoolVarP(&con.verbose, "verbose", "v", false, usage+" (the default unless on a terminal)")
 }
 
 // summarize reports whether to print a summary instead of the full output.
-func (e *env) summarize() bool { return e.terminal && !e.verbose && !e.wide }
+func (con *console) summarize() bool { return con.terminal && !con.verbose && !con.wide }
 
 // wide is a table as wide as it takes.
 const wide = "wide"
@@ -80,10 +80,10 @@ type printer struct {
 	width  int // that tables are to fit into; 0: any
 }
 
-func (e *env) printer() *printer {
-	p := &printer{w: e.out, colour: e.terminal && e.getenv("NO_COLOR") == "", now: e.now()}
-	if e.terminal && !e.wide && e.width != nil {
-		p.width = e.width()
+func (con *console) printer() *printer {
+	p := &printer{w: con.out, colour: con.terminal && con.getenv("NO_COLOR") == "", now: con.now()}
+	if con.terminal && !con.wide && con.width != nil {
+		p.width = con.width()
 	}
 	return p
 }

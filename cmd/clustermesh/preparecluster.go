@@ -30,7 +30,7 @@ API's CRDs and the GatewayClass; without it, the GatewayClass is deleted.`,
 				return err
 			}
 			p.Namespace = k.namespace
-			return c.Prepare(cmd.Context(), p, e.reportSteps(formatTable, false))
+			return c.Prepare(cmd.Context(), p, installer{&e.console}.reportSteps(formatTable, false))
 		},
 	}
 	k.add(cmd)

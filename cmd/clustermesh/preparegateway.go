@@ -23,7 +23,7 @@ runs it on helm uninstall.`,
 			if err != nil {
 				return err
 			}
-			report := e.reportSteps(formatTable, false)
+			report := installer{&e.console}.reportSteps(formatTable, false)
 			if undo {
 				return c.StopGateway(cmd.Context(), k.namespace, report)
 			}

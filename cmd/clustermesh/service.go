@@ -183,12 +183,12 @@ Common annotations (see docs/use/annotations.md):
 }
 
 // readFile reads what -f names.
-func (e *env) readFile(name string) ([]byte, error) {
+func (con *console) readFile(name string) ([]byte, error) {
 	switch name {
 	case "":
 		return nil, usageError("no manifest specified: use -f FILE, or -f - for stdin")
 	case "-":
-		b, err := io.ReadAll(e.in)
+		b, err := io.ReadAll(con.in)
 		if err != nil {
 			return nil, fmt.Errorf("reading stdin: %w", err)
 		}

@@ -13,9 +13,9 @@ func asUTF8(r io.Reader) io.Reader { return transform.NewReader(r, unicode.BOMOv
 
 // textIn returns stdin as UTF-8. A terminal is read directly, because looking for
 // the mark would wait for three bytes.
-func (e *env) textIn() io.Reader {
-	if e.terminalIn {
-		return e.in
+func (con *console) textIn() io.Reader {
+	if con.terminalIn {
+		return con.in
 	}
-	return asUTF8(e.in)
+	return asUTF8(con.in)
 }

@@ -16,6 +16,9 @@ import (
 	"github.com/spf13/cobra"
 )
 
+// troubleshooter implements the troubleshoot command.
+type troubleshooter struct{ *env }
+
 func newTroubleshootCommand(e *env) *cobra.Command {
 	f := formatTable
 	var from string
@@ -55,12 +58,12 @@ Exit codes:
 			defer c.Close()
 			what := strings.Join(args, "")
 			if name, ok := strings.CutPrefix(what, servicePrefix); ok {
-				return e.troubleshootService(cmd, c, name, from, f)
+				return troubleshooter{e}.troubleshootService(cmd, c, name, from, f)
 			}
 			if from != "" {
 				return usageError("--from requires a service: clustermesh troubleshoot service/NAMESPACE/NAME --from pod/NAMESPACE/NAME")
 			}
-			return e.troubleshoot(cmd, c, what, f)
+			return troubleshooter{e}.troubleshoot(cmd, c, what, f)
 		},
 	}
 	e.outputFlag(cmd, &f)
@@ -68,10 +71,10 @@ Exit codes:
 	return cmd
 }
 
-func (e *env) troubleshoot(cmd *cobra.Command, c *api.Client, peer string, f format) error {
+func (ts troubleshooter) troubleshoot(cmd *cobra.Command, c *api.Client, peer string, f format) error {
 	ctx := cmd.Context()
-	v := &walkView{p: e.printer(), out: e.out, f: f, live: e.terminal && f == formatTable, verdicts: map[string]bool{}}
-	v.flows = func(peer string) *recentFlows { return e.peerFlows(cmd, peer) }
+	v := &walkView{p: ts.printer(), out: ts.out, f: f, live: ts.terminal && f == formatTable, verdicts: map[string]bool{}}
+	v.flows = func(peer string) *recentFlows { return ts.peerFlows(cmd, peer) }
 	err := follow(ctx, func(ctx context.Context) iter.Seq2[api.TroubleshootEvent, error] {
 		return c.Troubleshoot(ctx, api.TroubleshootRequest{Peer: peer})
 	}, v.event, v.waiting)

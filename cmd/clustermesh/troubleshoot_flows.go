@@ -48,28 +48,28 @@ type flowFailure struct {
 }
 
 // peerFlows reads the recent connections between this cluster and a peer.
-func (e *env) peerFlows(cmd *cobra.Command, peer string) *recentFlows {
+func (ts troubleshooter) peerFlows(cmd *cobra.Command, peer string) *recentFlows {
 	end := flow.EndFilter{Clusters: []string{peer}}
-	return e.readRecent(cmd, []flow.Filter{{Source: end}, {Destination: end}}, func(*flowjoin.Connection) bool { return true })
+	return ts.readRecent(cmd, []flow.Filter{{Source: end}, {Destination: end}}, func(*flowjoin.Connection) bool { return true })
 }
 
-func (e *env) serviceFlows(cmd *cobra.Command, service lb.Name) *recentFlows {
+func (ts troubleshooter) serviceFlows(cmd *cobra.Command, service lb.Name) *recentFlows {
 	// The filter matches by prefix.
-	return e.readRecent(cmd, []flow.Filter{{Services: []string{service.String()}}}, func(c *flowjoin.Connection) bool {
+	return ts.readRecent(cmd, []flow.Filter{{Services: []string{service.String()}}}, func(c *flowjoin.Connection) bool {
 		return c.Service != nil && c.Service.Name == service
 	})
 }
 
 // readRecent returns nil if the agent does not have flows.
-func (e *env) readRecent(cmd *cobra.Command, filters []flow.Filter, keep func(*flowjoin.Connection) bool) *recentFlows {
-	c, err := e.streamingClient(cmd)
+func (ts troubleshooter) readRecent(cmd *cobra.Command, filters []flow.Filter, keep func(*flowjoin.Connection) bool) *recentFlows {
+	c, err := ts.streamingClient(cmd)
 	if err != nil {
 		return &recentFlows{Error: err.Error()}
 	}
 	defer c.Close()
 	q := flowjoin.Query{Query: flow.Query{
 		Include: filters, Exclude: []flow.Filter{{Kinds: []flow.Kind{flow.KindRequest, flow.KindDNS}}},
-		Since: e.now().Add(-recentWindow), Last: recentLimit,
+		Since: ts.now().Add(-recentWindow), Last: recentLimit,
 	}}
 	recent, err := summarizeFlows(cmd.Context(), c.Observer(), q, keep)
 	switch {

@@ -25,7 +25,7 @@ type serviceWalk struct {
 }
 
 // troubleshootService looks at a service, NAMESPACE/NAME or NAME of the namespace default.
-func (e *env) troubleshootService(cmd *cobra.Command, c *api.Client, text, from string, f format) error {
+func (ts troubleshooter) troubleshootService(cmd *cobra.Command, c *api.Client, text, from string, f format) error {
 	ctx := cmd.Context()
 	namespace, name, ok := strings.Cut(text, "/")
 	if !ok {
@@ -46,20 +46,20 @@ func (e *env) troubleshootService(cmd *cobra.Command, c *api.Client, text, from 
 	}
 	w := serviceWalk{Service: of.String(), OK: true, Steps: overview.Walk(&services[i], tries)}
 	if from != "" {
-		steps, err := e.tryFrom(cmd, c, of, from)
+		steps, err := ts.tryFrom(cmd, c, of, from)
 		if err != nil {
 			return err
 		}
 		w.Steps = append(w.Steps, steps...)
 	}
-	w.Flows = e.serviceFlows(cmd, of)
+	w.Flows = ts.serviceFlows(cmd, of)
 	if broken := slices.IndexFunc(w.Steps, func(s overview.Step) bool { return !s.OK }); broken >= 0 {
 		w.OK, w.Verdict = false, w.Steps[broken].Detail
 	}
 	if f != formatTable {
-		err = encode(e.out, f, w, false)
+		err = encode(ts.out, f, w, false)
 	} else {
-		printServiceWalk(e.printer(), &w)
+		printServiceWalk(ts.printer(), &w)
 	}
 	if err == nil && !w.OK {
 		return &exitError{code: exitFailed}
@@ -68,7 +68,7 @@ func (e *env) troubleshootService(cmd *cobra.Command, c *api.Client, text, from 
 }
 
 // tryFrom has the agent of a pod's node connect to a service as the pod does.
-func (e *env) tryFrom(cmd *cobra.Command, c *api.Client, of lb.Name, from string) (steps []overview.Step, err error) {
+func (ts troubleshooter) tryFrom(cmd *cobra.Command, c *api.Client, of lb.Name, from string) (steps []overview.Step, err error) {
 	pod := strings.TrimPrefix(from, "pod/")
 	if !strings.Contains(pod, "/") {
 		pod = "default/" + pod
@@ -87,7 +87,7 @@ func (e *env) tryFrom(cmd *cobra.Command, c *api.Client, of lb.Name, from string
 	}
 	at := c
 	if node := addresses[i].Node; node != status.Node {
-		if at, err = e.clientAt(cmd, status.Cluster, node); err != nil {
+		if at, err = ts.clientAt(cmd, status.Cluster, node); err != nil {
 			return nil, fmt.Errorf("the pod's node %s: %w", node, err)
 		}
 		defer at.Close()
