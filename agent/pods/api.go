@@ -16,7 +16,7 @@ import (
 // Handle registers the local API handlers that add, update and delete pods.
 func (p *Pods) Handle(mux *http.ServeMux) {
 	mux.HandleFunc("GET "+api.PathCNI, func(w http.ResponseWriter, _ *http.Request) {
-		reason := p.whyNoSandboxes()
+		reason := p.sandboxes.notReadyReason()
 		api.Answer(w, api.CNI{Ready: reason == "", Reason: reason}, nil)
 	})
 	mux.HandleFunc("POST "+api.PathEndpoints, p.post)
@@ -46,24 +46,24 @@ func (p *Pods) patch(w http.ResponseWriter, r *http.Request) {
 		api.Answer(w, nil, err)
 		return
 	}
-	ep, err := p.setState(r.PathValue("namespace")+"/"+r.PathValue("name"), patch.State)
+	ep, err := p.registry.setState(r.PathValue("namespace")+"/"+r.PathValue("name"), patch.State)
 	api.Answer(w, api.Endpoint{Endpoint: ep}, err)
 }
 
 func (p *Pods) del(w http.ResponseWriter, r *http.Request) {
 	id := r.PathValue("namespace") + "/" + r.PathValue("name")
 	if sandbox := r.URL.Query().Get("sandbox"); sandbox != "" {
-		api.Answer(w, struct{}{}, p.deleteSandbox(r.Context(), id, sandbox))
+		api.Answer(w, struct{}{}, p.registry.deleteSandbox(r.Context(), id, sandbox))
 		return
 	}
-	api.Answer(w, struct{}{}, p.delete(r.Context(), id))
+	api.Answer(w, struct{}{}, p.registry.delete(r.Context(), id))
 }
 
 // add connects a pod through the entry point for its kind.
 func (p *Pods) add(ctx context.Context, req api.EndpointRequest) (identity.Endpoint, error) {
 	ep, err := checkEndpoint(req)
 	if err == nil {
-		err = p.checkChained(ep)
+		err = p.registry.checkChained(ep)
 	}
 	switch {
 	case err != nil:
@@ -71,31 +71,31 @@ func (p *Pods) add(ctx context.Context, req api.EndpointRequest) (identity.Endpo
 	case ep.Sandbox == "":
 		return p.addDeclared(ctx, ep)
 	case ep.Chained:
-		return p.addChained(ctx, ep)
+		return p.sandboxes.addChained(ctx, ep)
 	}
-	return p.addSandbox(ctx, ep)
+	return p.sandboxes.addSandbox(ctx, ep)
 }
 
 // addDeclared connects a network namespace as a pod with the labels in the
 // request.
 func (p *Pods) addDeclared(ctx context.Context, ep identity.Endpoint) (identity.Endpoint, error) {
-	if old, ok := p.get(ep.ID()); ok {
-		return ep, api.Conflict("endpoint %s already exists, with address %s", ep.ID(), listed(old.Addresses()))
+	if old, ok := p.registry.get(ep.ID()); ok {
+		return ep, api.Conflict("endpoint %s already exists, with address %s", ep.ID(), joinAddresses(old.Addresses()))
 	}
 	if ep.Chained {
-		return p.addGiven(ctx, ep)
+		return p.addPreconfigured(ctx, ep)
 	}
-	return p.connect(ctx, ep, p.makeLink)
+	return p.registry.connect(ctx, ep, p.registry.allocateLink)
 }
 
 // setState changes an endpoint's state.
-func (p *Pods) setState(id string, state identity.EndpointState) (identity.Endpoint, error) {
+func (r *registry) setState(id string, state identity.EndpointState) (identity.Endpoint, error) {
 	if !validState(state) {
 		return identity.Endpoint{}, api.Invalid("state %q: want ready, not-ready or terminating", state)
 	}
-	p.mu.Lock()
-	defer p.mu.Unlock()
-	ep, ok := p.byID[id]
+	r.mu.Lock()
+	defer r.mu.Unlock()
+	ep, ok := r.byID[id]
 	if !ok {
 		return ep, api.Missing("endpoint %s does not exist on this node", id)
 	}
@@ -103,13 +103,13 @@ func (p *Pods) setState(id string, state identity.EndpointState) (identity.Endpo
 		return ep, api.Conflict("endpoint %s is a Kubernetes pod: its readiness comes from EndpointSlices", id)
 	}
 	ep.State = state
-	return ep, p.put(ep)
+	return ep, r.put(ep)
 }
 
 // delete disconnects an endpoint of any kind.
-func (p *Pods) delete(ctx context.Context, id string) error {
-	was, err := p.disconnect(ctx, id, func(identity.Endpoint) bool { return true })
-	if !was {
+func (r *registry) delete(ctx context.Context, id string) error {
+	removed, err := r.disconnect(ctx, id, func(identity.Endpoint) bool { return true })
+	if !removed {
 		return api.Missing("endpoint %s does not exist on this node", id)
 	}
 	return err
@@ -134,7 +134,7 @@ func checkEndpoint(req api.EndpointRequest) (identity.Endpoint, error) {
 		return ep, api.Invalid("%w", err)
 	}
 	if len(req.Addresses) > 0 {
-		if err := setGiven(&ep, req.Addresses); err != nil {
+		if err := setAssignedAddresses(&ep, req.Addresses); err != nil {
 			return ep, err
 		}
 	}

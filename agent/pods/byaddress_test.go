@@ -54,7 +54,7 @@ func TestClaimsOfANumberedNode(t *testing.T) {
 		if err := p.Restore(); err != nil {
 			t.Fatal(err)
 		}
-		return p.get("default/a")
+		return p.registry.get("default/a")
 	}
 	if got, _ := restored(); got.Claimed != ep.Claimed {
 		t.Errorf("a restart changed the claim from %d to %d", ep.Claimed, got.Claimed)

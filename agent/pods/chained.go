@@ -16,21 +16,21 @@ import (
 
 // addChained connects a pod to which another plugin has already given an
 // interface and addresses. It is idempotent for the same sandbox and addresses.
-func (p *Pods) addChained(ctx context.Context, ep identity.Endpoint) (identity.Endpoint, error) {
-	old, err := p.former(ep)
+func (s *sandboxes) addChained(ctx context.Context, ep identity.Endpoint) (identity.Endpoint, error) {
+	old, err := s.existing(ep)
 	switch {
 	case err != nil:
 		return ep, err
 	case old.Sandbox == ep.Sandbox && slices.Equal(old.Addresses(), ep.Addresses()):
-		return p.addAgain(ctx, old, ep)
+		return s.addExisting(ctx, old, ep)
 	}
-	if ep, err = p.succeed(ctx, old, ep); err != nil {
+	if ep, err = s.replacePrevious(ctx, old, ep); err != nil {
 		return ep, err
 	}
-	if err := p.replaceOwners(ctx, ep); err != nil {
+	if err := s.registry.removeStaleOwners(ctx, ep); err != nil {
 		return ep, err
 	}
-	return p.connectLabelled(ctx, ep, p.link)
+	return s.connectPod(ctx, ep, s.registry.attachLink)
 }
 
 // chainedLinks finds pods' interfaces, but never modifies them.
@@ -51,10 +51,10 @@ func (chainedLinks) Delete(string) error { return nil }
 // Keep does nothing, because the primary CNI plugin manages the interfaces.
 func (chainedLinks) Keep([]identity.Endpoint, Repair) error { return nil }
 
-// isAnother reports whether link has the name of an endpoint's interface but is
+// isDifferentLink reports whether link has the name of an endpoint's interface but is
 // a different one. A different MAC alone proves nothing: systemd-udevd changes
 // the MAC of another plugin's interface a few milliseconds after its creation.
-func isAnother(link datapath.PodLink, ep identity.Endpoint) bool {
+func isDifferentLink(link datapath.PodLink, ep identity.Endpoint) bool {
 	return link.HostMAC != ep.HostMAC && link.IfIndex != ep.IfIndex
 }
 
@@ -67,12 +67,12 @@ func withLink(ep identity.Endpoint, link datapath.PodLink) identity.Endpoint {
 	return ep
 }
 
-// setGiven sets the addresses that another plugin has assigned to a pod, at
+// setAssignedAddresses sets the addresses that another plugin has assigned to a pod, at
 // most one per family.
-func setGiven(ep *identity.Endpoint, given []netip.Addr) error {
+func setAssignedAddresses(ep *identity.Endpoint, given []netip.Addr) error {
 	given = slices.SortedFunc(slices.Values(given), netip.Addr.Compare) // IPv4 before IPv6
 	if len(given) > 2 || len(given) == 2 && given[0].Is4() == given[1].Is4() {
-		return api.Invalid("addresses %s: want one address, or one IPv4 and one IPv6 address", listed(given))
+		return api.Invalid("addresses %s: want one address, or one IPv4 and one IPv6 address", joinAddresses(given))
 	}
 	ep.Chained, ep.Address = true, given[0]
 	if len(given) == 2 {
@@ -83,21 +83,21 @@ func setGiven(ep *identity.Endpoint, given []netip.Addr) error {
 
 // checkChained rejects a pod that does not match the cluster's mode, or has an
 // address that this node cannot have.
-func (p *Pods) checkChained(ep identity.Endpoint) error {
+func (r *registry) checkChained(ep identity.Endpoint) error {
 	switch {
-	case p.cfg.Node.Chained && !ep.Chained:
+	case r.cfg.Node.Chained && !ep.Chained:
 		return api.Unsupported("this cluster is in chained mode (cluster.chained in the agent configuration), so Causeway does not create pod interfaces: " +
 			"list its plugin after the primary CNI plugin, with \"chained\": true")
-	case ep.Chained && ep.Sandbox == "" && (p.cfg.Kubernetes != nil || !p.cfg.Node.Chained):
+	case ep.Chained && ep.Sandbox == "" && (r.cfg.Kubernetes != nil || !r.cfg.Node.Chained):
 		return api.Invalid("addresses require a sandbox: only pods set up by another CNI plugin have their own")
-	case !p.cfg.Node.Chained && ep.Chained:
+	case !r.cfg.Node.Chained && ep.Chained:
 		return api.Unsupported("this cluster is in CNI mode, so Causeway does not adopt pods from another CNI plugin: set cluster.chained in the agent configuration, " +
 			"or remove \"chained\" from the plugin configuration")
 	}
 	for _, a := range ep.Addresses() {
 		switch {
-		case !ep.Chained || p.mayHave(a):
-		case p.cfg.Node.Numbered():
+		case !ep.Chained || r.validAddress(a):
+		case r.cfg.Node.Numbered():
 			return api.Invalid(
 				"pod %s has address %s, which is reserved or in an IP family that cluster.serviceCIDRs does not have",
 				ep.ID(), a)
@@ -108,27 +108,27 @@ func (p *Pods) checkChained(ep identity.Endpoint) error {
 	return nil
 }
 
-// replaceOwners removes the endpoints whose addresses the other plugin has
+// removeStaleOwners removes the endpoints whose addresses the other plugin has
 // reassigned to ep. Those pods were deleted without notice.
-func (p *Pods) replaceOwners(ctx context.Context, ep identity.Endpoint) error {
-	p.mu.Lock()
-	holders := p.holders(ep.Addresses())
-	p.mu.Unlock()
+func (r *registry) removeStaleOwners(ctx context.Context, ep identity.Endpoint) error {
+	r.mu.Lock()
+	holders := r.addressOwners(ep.Addresses())
+	r.mu.Unlock()
 	var errs []error
 	for _, other := range holders {
 		if other.ID() == ep.ID() {
 			continue
 		}
-		p.cfg.Log.Info("removed a stale pod whose address was reassigned", "endpoint", other.ID(), "now", ep.ID())
-		errs = append(errs, p.deleteSandbox(ctx, other.ID(), other.Sandbox))
+		r.cfg.Log.Info("removed a stale pod whose address was reassigned", "endpoint", other.ID(), "now", ep.ID())
+		errs = append(errs, r.deleteSandbox(ctx, other.ID(), other.Sandbox))
 	}
 	return errors.Join(errs...)
 }
 
-// holders returns the endpoints that have any of the addresses. The caller must
+// addressOwners returns the endpoints that have any of the addresses. The caller must
 // hold mu.
-func (p *Pods) holders(addresses []netip.Addr) (holders []identity.Endpoint) {
-	for _, ep := range p.byID {
+func (r *registry) addressOwners(addresses []netip.Addr) (holders []identity.Endpoint) {
+	for _, ep := range r.byID {
 		if slices.ContainsFunc(ep.Addresses(), func(a netip.Addr) bool { return slices.Contains(addresses, a) }) {
 			holders = append(holders, ep)
 		}

@@ -67,7 +67,7 @@ func testCNIChained(t *testing.T) {
 	}
 	has := func(what string) {
 		t.Helper()
-		ep, _ := n.pods.get("default/shop-1")
+		ep, _ := n.pods.registry.get("default/shop-1")
 		if !ep.Chained || ep.Address.String() != "10.1.1.7" || ep.Address6.IsValid() || ep.HostLink != "oone" || ep.IfIndex == 0 || ep.MTU != 1500 || ep.Labels["app"] != "shop" {
 			t.Errorf("%s the endpoint is %+v", what, ep)
 		}
@@ -123,9 +123,9 @@ func testFoundPods(t *testing.T) {
 	n := newCNINode(t)
 	t.Setenv(pluginLinks, "") // the kernel's
 	n.links, n.cfg.Node.Chained, n.conf = chainedLinks{}, true, `,"chained":true`
-	pause := foundPause
-	foundPause = 20 * time.Millisecond
-	t.Cleanup(func() { foundPause = pause })
+	pause := discoveryDelay
+	discoveryDelay = 20 * time.Millisecond
+	t.Cleanup(func() { discoveryDelay = pause })
 	// connected returns a pod that another plugin has connected.
 	connected := func(link, address string) (netns string) {
 		netns = startTestPod(t)
@@ -149,7 +149,7 @@ func testFoundPods(t *testing.T) {
 	old, lost := runs("old", "10.1.1.7"), runs("lost", "10.1.1.8")
 	n.source.run(old, lost, ending)
 	has("default/old=found-uid-old")
-	if ep, _ := n.pods.get("default/old"); !ep.Chained || ep.HostLink != "before" || ep.Interface != "net1" || ep.Labels["app"] != "shop" || ep.IfIndex == 0 {
+	if ep, _ := n.pods.registry.get("default/old"); !ep.Chained || ep.HostLink != "before" || ep.Interface != "net1" || ep.Labels["app"] != "shop" || ep.IfIndex == 0 {
 		t.Errorf("the pod that ran before is %+v", ep)
 	}
 	tabletest.Eventually(t, "status says which pod is not connected, and why", func() bool {
@@ -176,12 +176,12 @@ func testFoundPods(t *testing.T) {
 	connected("after", "10.1.1.17")
 	n.source.run(runs("old", "10.1.1.17"))
 	tabletest.Eventually(t, "the pod has its new link", func() bool {
-		ep, _ := n.pods.get("default/old")
+		ep, _ := n.pods.registry.get("default/old")
 		return ep.HostLink == "after"
 	})
 	n.source.run(old)
 	tabletest.Eventually(t, "the pod has its old link", func() bool {
-		ep, _ := n.pods.get("default/old")
+		ep, _ := n.pods.registry.get("default/old")
 		return ep.HostLink == "before"
 	})
 

@@ -155,7 +155,7 @@ func testCNIOnNode(t *testing.T) {
 		if err := n.check(t, s); err != nil {
 			t.Errorf("CHECK %s: %v", what, err)
 		}
-		ep, ok := n.pods.get("default/shop-1")
+		ep, ok := n.pods.registry.get("default/shop-1")
 		if !ok || ep.Interface != s.IfName {
 			t.Fatalf("%s the endpoint is %+v", what, ep)
 		}

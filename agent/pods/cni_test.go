@@ -396,7 +396,7 @@ func TestCNIResultInEveryVersion(t *testing.T) {
 		n.version = version
 		s := sandbox(t, "sandbox-"+version, "default/shop-1", "uid-1")
 		got := n.add(t, s)
-		ep, _ := n.pods.get("default/shop-1")
+		ep, _ := n.pods.registry.get("default/shop-1")
 		var interfaces, ips, routes []string
 		for _, i := range got.Interfaces {
 			interfaces = append(interfaces, fmt.Sprintf("%s %s %d %s", i.Name, i.Mac, i.Mtu, i.Sandbox))
@@ -433,12 +433,12 @@ func TestCNIPodsHaveTheLabelsThatKubernetesKnows(t *testing.T) {
 	long := strings.Repeat("a.b", 84)
 	n.source.set("web/"+long, "uid-2", identity.Labels{"app": "cart"})
 	n.add(t, sandbox(t, "one", "web/"+long, "uid-2"))
-	ep, ok := n.pods.get("web/" + long)
+	ep, ok := n.pods.registry.get("web/" + long)
 	if !ok || ep.Labels.String() != "app=cart,io.kubernetes.pod.namespace=web" || ep.Identity.Cluster() != 1 || ep.State != identity.EndpointReady || ep.UID != "uid-2" {
 		t.Errorf("the endpoint is %+v", ep)
 	}
 	// Whether a pod of Kubernetes is a backend is not for the local API to say.
-	if _, err := n.pods.setState(ep.ID(), identity.EndpointNotReady); err == nil || !strings.Contains(err.Error(), "EndpointSlices") {
+	if _, err := n.pods.registry.setState(ep.ID(), identity.EndpointNotReady); err == nil || !strings.Contains(err.Error(), "EndpointSlices") {
 		t.Errorf("its state was changed: %v", err)
 	}
 }
@@ -463,7 +463,7 @@ func TestCNIAddAgainIsTheSameAlsoAfterARestart(t *testing.T) {
 	if err := n.check(t, s); err != nil {
 		t.Errorf("CHECK after a restart: %v", err)
 	}
-	if err := os.Remove(filepath.Join(n.links.(fileLinks).dir, n.pods.byID["default/shop-1"].HostLink)); err != nil {
+	if err := os.Remove(filepath.Join(n.links.(fileLinks).dir, n.pods.registry.byID["default/shop-1"].HostLink)); err != nil {
 		t.Fatal(err)
 	}
 	same("after somebody has removed its link")
@@ -573,7 +573,7 @@ func TestCNICheckSeesWhatIsNotAsItWas(t *testing.T) {
 	refused(t, "without its link", n.check(t, s), types.ErrInvalidNetNS, "eth0")
 
 	// The agent has it anew, and the runtime does not know.
-	if err := n.pods.delete(t.Context(), "default/shop-1"); err != nil {
+	if err := n.pods.registry.delete(t.Context(), "default/shop-1"); err != nil {
 		t.Fatal(err)
 	}
 	refused(t, "without its endpoint", n.check(t, s), types.ErrUnknownContainer, "no pod with sandbox one")
@@ -773,7 +773,7 @@ func TestAPodsLabelsChangeWhileItRuns(t *testing.T) {
 	n := newCNINode(t)
 	n.start(t)
 	n.add(t, sandbox(t, "one", "default/shop-1", "uid-1"))
-	before, _ := n.pods.get("default/shop-1")
+	before, _ := n.pods.registry.get("default/shop-1")
 	txn := n.tables.DB.WriteTxn(n.tables.Endpoints)
 	changes, err := n.tables.Endpoints.Changes(txn)
 	if err != nil {
@@ -804,9 +804,9 @@ func TestAPodsLabelsChangeWhileItRuns(t *testing.T) {
 
 	// The store is away: it keeps what it has, says so, and gets the new one when the store is back.
 	identityPatience(t, 20*time.Millisecond)
-	pause := relabelPause
-	relabelPause = 20 * time.Millisecond
-	t.Cleanup(func() { relabelPause = pause })
+	pause := relabelRetryInterval
+	relabelRetryInterval = 20 * time.Millisecond
+	t.Cleanup(func() { relabelRetryInterval = pause })
 	n.restart(t)
 	n.store.Disconnect()
 	n.pods.Relabel("default", "shop-1", identity.Labels{"app": "other"})
@@ -835,8 +835,8 @@ func TestAPodsLabelsChangeWhileItRuns(t *testing.T) {
 	n.pods.Relabel("default", "nobody", identity.Labels{"app": "x"})
 	n.pods.Relabel("default", "shop-1", identity.Labels{"app": "x"})
 	n.pods.Relabel("default", "shop-1", identity.Labels{"app": "other"})
-	n.pods.relabelAll(t.Context())
-	if left := n.pods.relabels.list(); len(left) != 0 || n.tables.Endpoints.Revision(n.tables.DB.ReadTxn()) != revision {
+	n.pods.relabeler.relabelAll(t.Context())
+	if left := n.pods.relabeler.queue.list(); len(left) != 0 || n.tables.Endpoints.Revision(n.tables.DB.ReadTxn()) != revision {
 		t.Errorf("to be relabelled are %v, and the row has changed", left)
 	}
 }

@@ -43,7 +43,7 @@ func TestPodWhoseLinkGoesAfterTheStart(t *testing.T) {
 			delete(n.links.made, pod.ep.HostLink)
 		}
 	}
-	next.disconnectGone(t.Context())
+	next.registry.disconnectGone(t.Context())
 	for _, pod := range pods {
 		_, _, has := cfg.Tables.Endpoints.Get(cfg.Tables.DB.ReadTxn(), cfg.Tables.Endpoints.ByKey(pod.ep.ID()))
 		if want := pod.namespace || pod.link; has != want {
@@ -54,13 +54,13 @@ func TestPodWhoseLinkGoesAfterTheStart(t *testing.T) {
 	// A new pod of the same name is not in doubt, even if somebody removes its link.
 	again := pods[3].ep
 	again.NetNS = pods[0].ep.NetNS
-	again, err := next.enter(again, next.makeLink)
+	again, err := next.registry.create(again, next.registry.allocateLink)
 	if err != nil {
 		t.Fatal(err)
 	}
 	delete(n.links.made, again.HostLink)
-	next.disconnectGone(t.Context())
-	if _, has := next.get(again.ID()); !has {
+	next.registry.disconnectGone(t.Context())
+	if _, has := next.registry.get(again.ID()); !has {
 		t.Error("a new pod is forgotten for the one that had its name")
 	}
 }

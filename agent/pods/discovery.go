@@ -4,6 +4,7 @@ import (
 	"context"
 	"errors"
 	"fmt"
+	"log/slog"
 	"maps"
 	"net/netip"
 	"slices"
@@ -20,74 +21,77 @@ import (
 // runtime will ever add them. They are discovered while running and connected
 // to other clusters, without a restart.
 
-// foundPause is the delay before looking for an unconnected pod's interface,
+// discoveryDelay is the delay before looking for an unconnected pod's interface,
 // because its container runtime may be about to add it. After a failure the
-// delay doubles, up to foundPauseMost.
-var foundPause = time.Second // a variable for tests
+// delay doubles, up to maxDiscoveryDelay.
+var discoveryDelay = time.Second // a variable for tests
 
-const foundPauseMost = time.Minute
+const maxDiscoveryDelay = time.Minute
 
-// recheckPause is the interval between checks of the pods' interfaces.
-const recheckPause = 5 * time.Second
+// recheckInterval is the interval between checks of the pods' interfaces.
+const recheckInterval = 5 * time.Second
 
-// foundPods tracks the running pods that could not be connected. It is safe for
-// concurrent use.
-type foundPods struct {
+// discovery connects the running pods that no container runtime adds.
+type discovery struct {
+	kubernetes   kubernetes
+	outsideChain bool
+	registry     *registry
+	sandboxes    *sandboxes
+	log          *slog.Logger
+
 	mu sync.Mutex
-	// failed holds the reasons, by endpoint ID.
+	// failed holds the errors of the pods that could not be connected, by
+	// endpoint ID.
 	failed map[string]error
 }
 
-func (f *foundPods) set(failed map[string]error) {
-	f.mu.Lock()
-	defer f.mu.Unlock()
-	f.failed = failed
+func (d *discovery) setFailed(failed map[string]error) {
+	d.mu.Lock()
+	defer d.mu.Unlock()
+	d.failed = failed
 }
 
-func (f *foundPods) problems() (problems []string) {
-	f.mu.Lock()
-	defer f.mu.Unlock()
-	for _, id := range slices.Sorted(maps.Keys(f.failed)) {
+func (d *discovery) problems() (problems []string) {
+	d.mu.Lock()
+	defer d.mu.Unlock()
+	for _, id := range slices.Sorted(maps.Keys(d.failed)) {
 		problems = append(problems, fmt.Sprintf(
 			"pod %s is not connected to other clusters: the container runtime did not report it, and %v",
-			id, f.failed[id]))
+			id, d.failed[id]))
 	}
 	return problems
 }
 
-// connectFound connects running pods that no container runtime adds, and
+// run connects running pods that no container runtime adds, and
 // removes them when they are gone, until ctx is done.
-func (p *Pods) connectFound(ctx context.Context) error {
-	if !p.cfg.Node.Chained || p.cfg.Kubernetes == nil {
-		return nil
-	}
-	pause, before := foundPause, map[string]bool{}
+func (d *discovery) run(ctx context.Context) error {
+	delay, before := discoveryDelay, map[string]bool{}
 	for {
-		running, changed := p.cfg.Kubernetes.RunningPods()
-		if err := p.forgetFound(ctx, running); err != nil {
-			p.cfg.Log.Warn("failed to remove deleted pods; will retry", "error", err)
+		running, changed := d.kubernetes.RunningPods()
+		if err := d.removeGone(ctx, running); err != nil {
+			d.log.Warn("failed to remove deleted pods; will retry", "error", err)
 		}
-		missing := p.notConnected(running)
-		failed := p.connectAll(ctx, slices.DeleteFunc(slices.Clone(missing), func(pod k8s.RunningPod) bool {
-			return !before[pod.UID] && !p.cfg.OutsideChain
+		missing := d.registry.notConnected(running)
+		failed := d.connectAll(ctx, slices.DeleteFunc(slices.Clone(missing), func(pod k8s.RunningPod) bool {
+			return !before[pod.UID] && !d.outsideChain
 		}))
-		p.found.set(failed)
+		d.setFailed(failed)
 		before = map[string]bool{}
 		for _, pod := range missing {
 			before[pod.UID] = true
 		}
 		var again <-chan time.Time
 		if len(missing) > 0 {
-			again = time.After(pause)
-		} else if p.cfg.OutsideChain { // nothing reports a deleted or recreated interface
-			again = time.After(recheckPause)
+			again = time.After(delay)
+		} else if d.outsideChain { // nothing reports a deleted or recreated interface
+			again = time.After(recheckInterval)
 		}
 		if len(failed) > 0 {
-			pause = min(2*pause, foundPauseMost)
+			delay = min(2*delay, maxDiscoveryDelay)
 		}
 		select {
 		case <-changed:
-			pause = foundPause
+			delay = discoveryDelay
 		case <-again:
 		case <-ctx.Done():
 			return nil
@@ -98,12 +102,12 @@ func (p *Pods) connectFound(ctx context.Context) error {
 // notConnected returns the pods without an endpoint. It omits terminating pods,
 // which are about to lose their interface, and pods whose address an endpoint
 // has, which are gone.
-func (p *Pods) notConnected(running []k8s.RunningPod) (missing []k8s.RunningPod) {
-	p.mu.Lock()
-	defer p.mu.Unlock()
+func (r *registry) notConnected(running []k8s.RunningPod) (missing []k8s.RunningPod) {
+	r.mu.Lock()
+	defer r.mu.Unlock()
 	for _, pod := range running {
-		_, connected := p.byID[pod.Namespace+"/"+pod.Name]
-		if !connected && !pod.Ending && len(p.holders(pod.Addresses)) == 0 {
+		_, connected := r.byID[pod.Namespace+"/"+pod.Name]
+		if !connected && !pod.Ending && len(r.addressOwners(pod.Addresses)) == 0 {
 			missing = append(missing, pod)
 		}
 	}
@@ -111,7 +115,7 @@ func (p *Pods) notConnected(running []k8s.RunningPod) (missing []k8s.RunningPod)
 }
 
 // connectAll connects pods, and returns the errors by endpoint ID.
-func (p *Pods) connectAll(ctx context.Context, pods []k8s.RunningPod) map[string]error {
+func (d *discovery) connectAll(ctx context.Context, pods []k8s.RunningPod) map[string]error {
 	failed := map[string]error{}
 	if len(pods) == 0 {
 		return failed
@@ -129,11 +133,11 @@ func (p *Pods) connectAll(ctx context.Context, pods []k8s.RunningPod) map[string
 			failed[id] = err
 		case !found:
 			failed[id] = fmt.Errorf("no veth leads to its address %s; recreate the pod", pod.Addresses[0])
-		case p.cfg.OutsideChain && place.UID != "" && place.UID != pod.UID:
+		case d.outsideChain && place.UID != "" && place.UID != pod.UID:
 			// After a reboot, a pod's status has its old address for a while.
 			failed[id] = fmt.Errorf("its address %s now belongs to another pod", pod.Addresses[0])
 		default:
-			if err := p.addFound(ctx, pod, place); err != nil && ctx.Err() == nil {
+			if err := d.addDiscovered(ctx, pod, place); err != nil && ctx.Err() == nil {
 				failed[id] = err
 			}
 		}
@@ -141,52 +145,48 @@ func (p *Pods) connectAll(ctx context.Context, pods []k8s.RunningPod) map[string
 	return failed
 }
 
-// addFound connects a running pod that another plugin has set up and no
+// addDiscovered connects a running pod that another plugin has set up and no
 // container runtime adds.
-func (p *Pods) addFound(ctx context.Context, pod k8s.RunningPod, at datapath.PodPlace) error {
+func (d *discovery) addDiscovered(ctx context.Context, pod k8s.RunningPod, at datapath.PodPlace) error {
 	ep, err := checkEndpoint(api.EndpointRequest{
 		Namespace: pod.Namespace, Name: pod.Name, UID: pod.UID, Sandbox: identity.FoundSandbox(pod.UID),
 		NetNS: at.NetNS, Interface: at.Interface, Addresses: pod.Addresses,
 	})
 	if err == nil {
-		err = p.checkChained(ep)
+		err = d.registry.checkChained(ep)
 	}
 	if err != nil {
 		return err
 	}
-	if ep.Labels, err = p.podLabels(ctx, ep); err != nil {
+	if ep.Labels, err = d.sandboxes.podLabels(ctx, ep); err != nil {
 		return err
 	}
-	if ep, err = p.connectLabelled(ctx, ep, p.linkFound); err != nil {
+	if ep, err = d.sandboxes.connectPod(ctx, ep, d.registry.attachIfUnused); err != nil {
 		return err
 	}
-	p.cfg.Log.Info("connected a running pod", "endpoint", ep.ID(), "addresses", listed(ep.Addresses()))
+	d.log.Info("connected a running pod", "endpoint", ep.ID(), "addresses", joinAddresses(ep.Addresses()))
 	return nil
 }
 
-// linkFound is the place function for a discovered pod. It fails if another
+// attachIfUnused is the linkSetup for a discovered pod. It fails if another
 // endpoint has one of the pod's addresses, because the container runtime is
 // more authoritative.
-func (p *Pods) linkFound(ep identity.Endpoint) (identity.Endpoint, error) {
-	if len(p.holders(ep.Addresses())) > 0 {
+func (r *registry) attachIfUnused(ep identity.Endpoint) (identity.Endpoint, error) {
+	if len(r.addressOwners(ep.Addresses())) > 0 {
 		return ep, api.Conflict("an address of %s belongs to another endpoint", ep.ID())
 	}
-	return p.link(ep)
+	return r.attachLink(ep)
 }
 
-// forgetFound removes discovered pods whose interfaces are gone, which their
+// removeGone removes discovered pods whose interfaces are gone, which their
 // container runtime may not report, or whose addresses have changed.
-func (p *Pods) forgetFound(ctx context.Context, running []k8s.RunningPod) error {
-	p.mu.Lock()
-	found := slices.DeleteFunc(slices.Collect(maps.Values(p.byID)), func(ep identity.Endpoint) bool {
-		return !ep.Found()
-	})
-	p.mu.Unlock()
+func (d *discovery) removeGone(ctx context.Context, running []k8s.RunningPod) error {
+	found := slices.DeleteFunc(d.registry.list(), func(ep identity.Endpoint) bool { return !ep.Found() })
 	var errs []error
 	for _, ep := range found {
-		link, there, err := p.links.Find(ep.HostLink)
-		if err == nil && (!there || isAnother(link, ep) || hasMoved(ep, running)) {
-			err = p.deleteSandbox(ctx, ep.ID(), ep.Sandbox)
+		link, there, err := d.registry.links.Find(ep.HostLink)
+		if err == nil && (!there || isDifferentLink(link, ep) || hasMoved(ep, running)) {
+			err = d.registry.deleteSandbox(ctx, ep.ID(), ep.Sandbox)
 		}
 		errs = append(errs, err)
 	}

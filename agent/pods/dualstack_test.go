@@ -80,7 +80,7 @@ func dualStackConfig(t *testing.T, store kvstore.Store) Config {
 
 func newWithLinks(cfg Config, links podLinks) *Pods {
 	p := New(cfg)
-	p.links = links
+	p.registry.links = links
 	return p
 }
 
@@ -186,7 +186,7 @@ func TestADualStackPodIsReachedAtBothItsAddresses(t *testing.T) {
 		return count == 2
 	})
 
-	if err := n.pods.delete(t.Context(), ep.ID()); err != nil {
+	if err := n.pods.registry.delete(t.Context(), ep.ID()); err != nil {
 		t.Fatal(err)
 	}
 	tabletest.Until(t, n.tables, n.tables.Publications, "both addresses are withdrawn", func(txn statedb.ReadTxn) bool {
@@ -239,8 +239,8 @@ func TestPodsOfAnEarlierLife(t *testing.T) {
 			before := newWithLinks(cfg, links)
 			kept := identity.Endpoint{Namespace: "default", Name: "a", Labels: identity.Labels{"app": "a"}, Identity: identity.Compose(1, 300), HostLink: "cwa",
 				Address: test.address, Address6: test.address6}
-			before.byID[kept.ID()], links.made["cwa"] = kept, kept
-			if err := before.save(); err != nil {
+			before.registry.byID[kept.ID()], links.made["cwa"] = kept, kept
+			if err := before.registry.save(); err != nil {
 				t.Fatal(err)
 			}
 
@@ -253,8 +253,8 @@ func TestPodsOfAnEarlierLife(t *testing.T) {
 				t.Fatal(err)
 			}
 			got := ""
-			if ep, ok := after.get("default/a"); ok {
-				got = strings.ReplaceAll(listed(ep.Addresses()), ",", "")
+			if ep, ok := after.registry.get("default/a"); ok {
+				got = strings.ReplaceAll(joinAddresses(ep.Addresses()), ",", "")
 			}
 			if got != test.want {
 				t.Errorf("it has %q, want %q", got, test.want)
@@ -263,7 +263,7 @@ func TestPodsOfAnEarlierLife(t *testing.T) {
 				t.Errorf("problems are %q, want %q", problems, test.wantProblem)
 			}
 			var next identity.Endpoint
-			if err := after.pools.next(&next); err != nil || slices.Contains(strings.Fields(test.want), next.Address.String()) {
+			if err := after.registry.pools.next(&next); err != nil || slices.Contains(strings.Fields(test.want), next.Address.String()) {
 				t.Errorf("the next pod gets %s (%v)", next.Address, err)
 			}
 		})

@@ -22,11 +22,11 @@ type hostPorts struct {
 	cluster   string
 	clusterID uint8
 	node      string
-	// others is true if another CNI plugin connects the pods and serves their
+	// chained is true if another CNI plugin connects the pods and serves their
 	// host ports.
-	others bool
-	// have holds the slice of each existing service.
-	have map[lb.Name]lb.Slice
+	chained bool
+	// current holds the slice of each existing service.
+	current map[lb.Name]lb.Slice
 	// complete is closed when the tables have the host ports of all pods that
 	// existed at startup.
 	complete chan struct{}
@@ -36,7 +36,7 @@ func newHostPorts(tables *table.Tables, source kubernetes, node identity.Node) *
 	return &hostPorts{
 		tables: tables, source: source, cluster: node.Cluster, clusterID: uint8(node.ClusterID), node: node.Name,
 		complete: make(chan struct{}),
-		others:   node.Chained,
+		chained:  node.Chained,
 	}
 }
 
@@ -51,7 +51,7 @@ func (h *hostPorts) Run(ctx context.Context) error {
 	listed, all := h.source.PodsListed(), false
 	for {
 		running, changed := h.source.RunningPods()
-		if err := h.step(running); err != nil {
+		if err := h.reconcile(running); err != nil {
 			return fmt.Errorf("pod host ports: %w", err)
 		}
 		if all {
@@ -68,15 +68,15 @@ func (h *hostPorts) Run(ctx context.Context) error {
 	}
 }
 
-func (h *hostPorts) step(running []k8s.RunningPod) error {
-	running = slices.DeleteFunc(running, func(p k8s.RunningPod) bool { return h.others || len(p.HostPorts) == 0 })
-	if len(running) == 0 && len(h.have) == 0 {
+func (h *hostPorts) reconcile(running []k8s.RunningPod) error {
+	running = slices.DeleteFunc(running, func(p k8s.RunningPod) bool { return h.chained || len(p.HostPorts) == 0 })
+	if len(running) == 0 && len(h.current) == 0 {
 		return nil // as on most nodes
 	}
 	t := h.tables
 	txn := t.DB.WriteTxn(t.Services, t.Backends)
 	defer txn.Abort()
-	gone := maps.Clone(h.have)
+	gone := maps.Clone(h.current)
 	now := map[lb.Name]lb.Slice{}
 	for _, p := range running {
 		service, slice := h.rows(p)
@@ -98,7 +98,7 @@ func (h *hostPorts) step(running []k8s.RunningPod) error {
 		}
 	}
 	txn.Commit()
-	h.have = now
+	h.current = now
 	return nil
 }
 

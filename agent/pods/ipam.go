@@ -95,22 +95,22 @@ func (p addressPools) next(ep *identity.Endpoint) error {
 
 func (p addressPools) take(addresses []netip.Addr) {
 	for _, a := range addresses {
-		if pool := p.of(a); pool != nil {
+		if pool := p.containing(a); pool != nil {
 			pool.take(a)
 		}
 	}
 }
 
-func (p addressPools) give(addresses []netip.Addr) {
+func (p addressPools) release(addresses []netip.Addr) {
 	for _, a := range addresses {
-		if pool := p.of(a); pool != nil {
+		if pool := p.containing(a); pool != nil {
 			delete(pool.used, a)
 		}
 	}
 }
 
-// of returns the pool whose CIDR contains a, or nil.
-func (p addressPools) of(a netip.Addr) *addressPool {
+// containing returns the pool whose CIDR contains a, or nil.
+func (p addressPools) containing(a netip.Addr) *addressPool {
 	for _, pool := range p {
 		if pool.cidr.Contains(a) {
 			return pool

@@ -37,7 +37,7 @@ func TestNodesRunOutOfAddresses(t *testing.T) {
 			t.Errorf("%s gave %s, want %s", test.cidr, got, test.want)
 		}
 		free := netip.MustParseAddr(given[1])
-		addressPools{pool}.give([]netip.Addr{free})
+		addressPools{pool}.release([]netip.Addr{free})
 		if a, err := pool.next(); err != nil || a != free {
 			t.Errorf("the free one is %s (%v), want %s", a, err, free)
 		}
@@ -70,7 +70,7 @@ func TestPodsGetAnAddressOfEachRange(t *testing.T) {
 			t.Errorf("of %s a pod gets %s and %q, want %s and %q", test.ranges, ep.Address, second, test.first, test.second)
 		}
 		for _, own := range []netip.Addr{node.PodSide(), node.TunnelAddress(0), node.TunnelAddress(1)} {
-			if pool := pools.of(own); pool == nil || !pool.reserves(own) {
+			if pool := pools.containing(own); pool == nil || !pool.reserves(own) {
 				t.Errorf("of %s a pod may get the node's own %s", test.ranges, own)
 			}
 		}

@@ -27,25 +27,27 @@ type Repair = func(kind, thing string, repair func() error) bool
 // KeepLinks restores the configuration of the pods' host-side interfaces. It
 // blocks pods from being added or deleted meanwhile. Vanished pods are left to
 // Run, because releasing their identities blocks on etcd.
-func (p *Pods) KeepLinks(repair Repair) error {
+func (p *Pods) KeepLinks(repair Repair) error { return p.registry.keepLinks(repair) }
+
+func (r *registry) keepLinks(repair Repair) error {
 	select {
-	case p.linksChanged <- struct{}{}:
+	case r.linksChanged <- struct{}{}:
 	default:
 	}
-	p.mu.Lock()
-	defer p.mu.Unlock()
-	return p.links.Keep(slices.Collect(maps.Values(p.byID)), repair)
+	r.mu.Lock()
+	defer r.mu.Unlock()
+	return r.links.Keep(slices.Collect(maps.Values(r.byID)), repair)
 }
 
 // findLink returns a pod's interface, or false if it no longer exists.
-func (p *Pods) findLink(ep identity.Endpoint) (datapath.PodLink, bool, error) {
-	link, ok, err := p.links.Find(ep.HostLink)
-	if p.cfg.Node.Numbered() && link.IfIndex != ep.IfIndex {
+func (r *registry) findLink(ep identity.Endpoint) (datapath.PodLink, bool, error) {
+	link, ok, err := r.links.Find(ep.HostLink)
+	if r.cfg.Node.Numbered() && link.IfIndex != ep.IfIndex {
 		// Calico and Azure CNI give all links one MAC, and Calico gives a recreated
 		// pod's link the same name. The old address may be on another node by now.
 		return link, false, err
 	}
-	return link, ok && !(ep.Chained && isAnother(link, ep)), err
+	return link, ok && !(ep.Chained && isDifferentLink(link, ep)), err
 }
 
 type kernelLinks struct{}

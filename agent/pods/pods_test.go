@@ -50,10 +50,10 @@ func TestWhoAskedMayBeGoneWhenAnEndpointIsDeleted(t *testing.T) {
 		if _, err := p.cfg.Identities.Allocate(context.Background(), ep.Labels); err != nil {
 			t.Fatal(err)
 		}
-		p.byID[ep.ID()] = ep
+		p.registry.byID[ep.ID()] = ep
 		ctx, cancel := context.WithCancel(context.Background())
 		cancel()
-		if err := p.delete(ctx, ep.ID()); err != nil {
+		if err := p.registry.delete(ctx, ep.ID()); err != nil {
 			t.Fatal(err)
 		}
 		if n := used(t, store); n != 0 {
@@ -70,7 +70,7 @@ func TestKnownLabelsNeedNoStore(t *testing.T) {
 		tabletest.Put(t, p.cfg.Tables, p.cfg.Tables.Identities, identity.Identity{Cluster: "east", Number: identity.Compose(1, 300), Labels: labels})
 		store.Disconnect()
 		identityPatience(t, 20*time.Millisecond)
-		if n, err := p.allocate(context.Background(), labels); err != nil || n != identity.Compose(1, 300) {
+		if n, err := p.identities.allocate(context.Background(), labels); err != nil || n != identity.Compose(1, 300) {
 			t.Fatalf("the identity of labels that are known is %d (%v)", n, err)
 		}
 	}
@@ -91,12 +91,12 @@ func TestWhatAnAddInVainMadeIsTakenBack(t *testing.T) {
 	}
 	later := ep
 	later.Address = netip.MustParseAddr("10.1.1.6")
-	p.byID[ep.ID()] = later
-	if err := p.undo(context.Background(), ep); err != nil || len(p.byID) != 1 {
+	p.registry.byID[ep.ID()] = later
+	if err := p.registry.rollBack(context.Background(), ep); err != nil || len(p.registry.byID) != 1 {
 		t.Fatalf("an endpoint that came later was taken back (%v)", err)
 	}
-	p.byID[ep.ID()] = ep
-	if err := p.undo(context.Background(), ep); err != nil || len(p.byID) != 0 || used(t, store) != 0 {
-		t.Errorf("%d endpoints and %d identities remain (%v)", len(p.byID), used(t, store), err)
+	p.registry.byID[ep.ID()] = ep
+	if err := p.registry.rollBack(context.Background(), ep); err != nil || len(p.registry.byID) != 0 || used(t, store) != 0 {
+		t.Errorf("%d endpoints and %d identities remain (%v)", len(p.registry.byID), used(t, store), err)
 	}
 }

@@ -3,6 +3,7 @@ package pods
 import (
 	"context"
 	"fmt"
+	"log/slog"
 	"maps"
 	"slices"
 	"sync"
@@ -11,28 +12,42 @@ import (
 	"causeway/identity"
 )
 
-// relabelPause is the retry interval for allocating the identity of a pod's new
+// relabelRetryInterval is the retry interval for allocating the identity of a pod's new
 // labels.
-var relabelPause = 5 * time.Second // a variable for tests
+var relabelRetryInterval = 5 * time.Second // a variable for tests
+
+// relabeler applies changes of Kubernetes pods' labels and owners to their
+// endpoints.
+type relabeler struct {
+	queue      *relabelQueue
+	registry   *registry
+	identities *identitySource
+	kubernetes kubernetes
+	log        *slog.Logger
+}
 
 // Relabel queues a Kubernetes pod's current labels. If they changed, Run updates
 // the pod's identity without interrupting traffic. Relabel does not block and
 // may be called for every pod at startup. Non-Kubernetes endpoints are
 // unaffected.
 func (p *Pods) Relabel(namespace, name string, labels identity.Labels) {
-	p.relabels.put(namespace+"/"+name, withNamespace(labels, namespace))
+	p.relabeler.enqueue(namespace, name, labels)
+}
+
+func (r *relabeler) enqueue(namespace, name string, labels identity.Labels) {
+	r.queue.put(namespace+"/"+name, withNamespace(labels, namespace))
 }
 
 // followLabels updates the identities of endpoints whose labels have changed,
 // until ctx is done.
-func (p *Pods) followLabels(ctx context.Context) error {
+func (r *relabeler) followLabels(ctx context.Context) error {
 	for {
 		var again <-chan time.Time
-		if !p.relabelAll(ctx) {
-			again = time.After(relabelPause)
+		if !r.relabelAll(ctx) {
+			again = time.After(relabelRetryInterval)
 		}
 		select {
-		case <-p.relabels.more:
+		case <-r.queue.wake:
 		case <-again:
 		case <-ctx.Done():
 			return nil
@@ -41,13 +56,13 @@ func (p *Pods) followLabels(ctx context.Context) error {
 }
 
 // relabelAll processes the queued labels, and reports whether all succeeded.
-func (p *Pods) relabelAll(ctx context.Context) bool {
+func (r *relabeler) relabelAll(ctx context.Context) bool {
 	all := true
-	for id, labels := range p.relabels.list() {
-		if err := p.relabel(ctx, id, labels); err != nil && ctx.Err() == nil {
+	for id, labels := range r.queue.list() {
+		if err := r.relabel(ctx, id, labels); err != nil && ctx.Err() == nil {
 			all = false
-			if p.relabels.fail(id, labels, err) {
-				p.cfg.Log.Warn("failed to update a pod's identity after a label change; will retry",
+			if r.queue.fail(id, labels, err) {
+				r.log.Warn("failed to update a pod's identity after a label change; will retry",
 					"endpoint", id, "error", err)
 			}
 		}
@@ -55,126 +70,126 @@ func (p *Pods) relabelAll(ctx context.Context) bool {
 	return all
 }
 
-func (p *Pods) relabel(ctx context.Context, id string, labels identity.Labels) error {
-	if err := p.updateWorkload(id); err != nil {
+func (r *relabeler) relabel(ctx context.Context, id string, labels identity.Labels) error {
+	if err := r.updateWorkload(id); err != nil {
 		return err
 	}
-	ep, ok := p.get(id)
+	ep, ok := r.registry.get(id)
 	if !ok || ep.Sandbox == "" || maps.Equal(ep.Labels, labels) {
-		p.relabels.done(id, labels)
+		r.queue.done(id, labels)
 		return nil
 	}
-	number, err := p.allocate(ctx, labels)
+	number, err := r.identities.allocate(ctx, labels)
 	if err != nil {
 		return err
 	}
-	return p.switchIdentity(ctx, ep, labels, number)
+	return r.registry.switchIdentity(ctx, ep, labels, number)
 }
 
 // switchIdentity gives an endpoint new labels and their identity, for which the
 // caller holds a reference. It releases the old identity, or the new one if the
 // endpoint is gone.
-func (p *Pods) switchIdentity(
+func (r *registry) switchIdentity(
 	ctx context.Context, old identity.Endpoint, labels identity.Labels, number identity.Number,
 ) error {
-	p.mu.Lock()
-	ep, ok := p.byID[old.ID()]
+	r.mu.Lock()
+	ep, ok := r.byID[old.ID()]
 	if !ok || ep.Sandbox != old.Sandbox {
-		p.mu.Unlock()
-		p.release(ctx, labels)
+		r.mu.Unlock()
+		r.identities.release(ctx, labels)
 		return nil
 	}
 	former := ep.Labels
-	p.cfg.Log.Info("pod labels changed", "endpoint", ep.ID(), "labels", labels.String(), "identity", number,
+	r.cfg.Log.Info("pod labels changed", "endpoint", ep.ID(), "labels", labels.String(), "identity", number,
 		"before", ep.Identity)
 	ep.Labels, ep.Identity = labels, number
-	p.byID[ep.ID()] = ep
-	p.relabels.done(ep.ID(), labels) // before the row becomes visible
-	err := p.insert(ep)
-	if failed := p.save(); failed != nil {
+	r.byID[ep.ID()] = ep
+	r.relabels.done(ep.ID(), labels) // before the row becomes visible
+	err := r.insertRow(ep)
+	if failed := r.save(); failed != nil {
 		// The source reports the labels again after a restart.
-		p.cfg.Log.Error("failed to save a pod's new labels; they will be lost on restart",
+		r.cfg.Log.Error("failed to save a pod's new labels; they will be lost on restart",
 			"endpoint", ep.ID(), "error", failed)
 	}
-	p.mu.Unlock()
-	p.release(ctx, former)
+	r.mu.Unlock()
+	r.identities.release(ctx, former)
 	return err
 }
 
-// relabels holds the labels that wait for an identity, by endpoint ID. It has
-// its own lock, because Pods.mu is held while interfaces are created. It is
+// relabelQueue holds the labels that wait for an identity, by endpoint ID. It has
+// its own lock, because registry.mu is held while interfaces are created. It is
 // safe for concurrent use.
-type relabels struct {
-	// more is signaled when there is work.
-	more chan struct{}
+type relabelQueue struct {
+	// wake is signaled when there is work.
+	wake chan struct{}
 
-	mu     sync.Mutex
-	wanted map[string]relabelling
+	mu      sync.Mutex
+	pending map[string]pendingLabels
 }
 
-type relabelling struct {
+type pendingLabels struct {
 	labels identity.Labels
 	err    error // from the last attempt
 }
 
-func newRelabels() relabels {
-	return relabels{more: make(chan struct{}, 1), wanted: map[string]relabelling{}}
+func newRelabelQueue() *relabelQueue {
+	return &relabelQueue{wake: make(chan struct{}, 1), pending: map[string]pendingLabels{}}
 }
 
-func (r *relabels) put(id string, labels identity.Labels) {
+func (r *relabelQueue) put(id string, labels identity.Labels) {
 	r.mu.Lock()
 	defer r.mu.Unlock()
-	r.wanted[id] = relabelling{labels: labels}
+	r.pending[id] = pendingLabels{labels: labels}
 	select {
-	case r.more <- struct{}{}:
+	case r.wake <- struct{}{}:
 	default:
 	}
 }
 
-func (r *relabels) drop(id string) {
+func (r *relabelQueue) drop(id string) {
 	r.mu.Lock()
 	defer r.mu.Unlock()
-	delete(r.wanted, id)
+	delete(r.pending, id)
 }
 
-func (r *relabels) list() map[string]identity.Labels {
+func (r *relabelQueue) list() map[string]identity.Labels {
 	r.mu.Lock()
 	defer r.mu.Unlock()
 	all := map[string]identity.Labels{}
-	for id, w := range r.wanted {
+	for id, w := range r.pending {
 		all[id] = w.labels
 	}
 	return all
 }
 
 // done removes labels that have been applied, unless they have changed again.
-func (r *relabels) done(id string, labels identity.Labels) {
+func (r *relabelQueue) done(id string, labels identity.Labels) {
 	r.mu.Lock()
 	defer r.mu.Unlock()
-	if maps.Equal(r.wanted[id].labels, labels) {
-		delete(r.wanted, id)
+	if maps.Equal(r.pending[id].labels, labels) {
+		delete(r.pending, id)
 	}
 }
 
 // fail records why labels could not be applied. It returns true for the first
 // failure.
-func (r *relabels) fail(id string, labels identity.Labels, err error) bool {
+func (r *relabelQueue) fail(id string, labels identity.Labels, err error) bool {
 	r.mu.Lock()
 	defer r.mu.Unlock()
-	now, ok := r.wanted[id]
+	now, ok := r.pending[id]
 	if !ok || !maps.Equal(now.labels, labels) {
 		return false
 	}
-	r.wanted[id] = relabelling{labels: labels, err: err}
+	r.pending[id] = pendingLabels{labels: labels, err: err}
 	return now.err == nil
 }
 
 // problems describes the pods that still have the identity of their old labels.
-func (r *relabels) problems() (problems []string) {
+func (r *relabelQueue) problems() (problems []string) {
 	r.mu.Lock()
 	defer r.mu.Unlock()
-	for _, id := range slices.Sorted(maps.Keys(r.wanted)) {
-		if failed := r.wanted[id].err; failed != nil {
+	for _, id := range slices.Sorted(maps.Keys(r.pending)) {
+		if failed := r.pending[id].err; failed != nil {
 			problems = append(problems, fmt.Sprintf("endpoint %s still has the identity of its old labels: %v",
 				id, failed))
 		}

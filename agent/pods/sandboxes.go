@@ -3,6 +3,7 @@ package pods
 import (
 	"context"
 	"fmt"
+	"log/slog"
 	"maps"
 	"regexp"
 	"sync"
@@ -26,15 +27,24 @@ type kubernetes interface {
 	PodsListed() <-chan struct{}
 }
 
-// podPatience is how long a request waits for its pod to appear in the API
+// podLookupTimeout is how long a request waits for its pod to appear in the API
 // server. The CNI plugin retries.
-const podPatience = 5 * time.Second
+const podLookupTimeout = 5 * time.Second
 
 // containerID matches the CNI specification's format for CNI_CONTAINERID, with
 // a length limit.
 var containerID = sync.OnceValue(func() *regexp.Regexp {
 	return regexp.MustCompile(`^[A-Za-z0-9][-A-Za-z0-9_.]{0,255}$`)
 })
+
+// sandboxes connects the Kubernetes pods that a container runtime adds.
+type sandboxes struct {
+	// kubernetes is nil outside Kubernetes.
+	kubernetes kubernetes
+	registry   *registry
+	relabeler  *relabeler
+	log        *slog.Logger
+}
 
 // checkSandbox validates a request for a Kubernetes pod.
 func checkSandbox(req api.EndpointRequest) error {
@@ -56,18 +66,13 @@ func checkSandbox(req api.EndpointRequest) error {
 // noKubernetes explains why Kubernetes pods cannot be added.
 const noKubernetes = "this node's agent is not connected to Kubernetes and cannot look up pod labels; set kubernetes.kubeconfig or kubernetes.inCluster in its configuration"
 
-// whyNoSandboxes explains why no Kubernetes pod can be added now, or returns
+// notReadyReason explains why no Kubernetes pod can be added now, or returns
 // "".
-func (p *Pods) whyNoSandboxes() string {
-	if p.cfg.Kubernetes == nil {
+func (s *sandboxes) notReadyReason() string {
+	if s.kubernetes == nil {
 		return noKubernetes
 	}
-	p.mu.Lock()
-	defer p.mu.Unlock()
-	if p.cfg.Node.Chained {
-		return "" // the other plugin allocates addresses
-	}
-	if err := p.pools.next(new(identity.Endpoint)); err != nil {
+	if err := s.registry.checkFreeAddress(); err != nil {
 		return err.Error()
 	}
 	return ""
@@ -75,46 +80,46 @@ func (p *Pods) whyNoSandboxes() string {
 
 // addSandbox connects a container runtime's sandbox, creating its interface and
 // addresses. It is idempotent for the same sandbox.
-func (p *Pods) addSandbox(ctx context.Context, ep identity.Endpoint) (identity.Endpoint, error) {
-	old, err := p.former(ep)
+func (s *sandboxes) addSandbox(ctx context.Context, ep identity.Endpoint) (identity.Endpoint, error) {
+	old, err := s.existing(ep)
 	switch {
 	case err != nil:
 		return ep, err
 	case old.Sandbox == ep.Sandbox:
-		return p.addAgain(ctx, old, ep)
+		return s.addExisting(ctx, old, ep)
 	}
-	if ep, err = p.succeed(ctx, old, ep); err != nil {
+	if ep, err = s.replacePrevious(ctx, old, ep); err != nil {
 		return ep, err
 	}
-	return p.connectLabelled(ctx, ep, p.makeLink)
+	return s.connectPod(ctx, ep, s.registry.allocateLink)
 }
 
-// former returns the existing Kubernetes pod with ep's name, which may be ep
+// existing returns the existing Kubernetes pod with ep's name, which may be ep
 // itself, or the zero value.
-func (p *Pods) former(ep identity.Endpoint) (identity.Endpoint, error) {
-	if p.cfg.Kubernetes == nil {
+func (s *sandboxes) existing(ep identity.Endpoint) (identity.Endpoint, error) {
+	if s.kubernetes == nil {
 		return ep, api.Unsupported("pod %s: %s", ep.ID(), noKubernetes)
 	}
-	old, had := p.get(ep.ID())
+	old, had := s.registry.get(ep.ID())
 	if had && old.Sandbox == "" {
 		return ep, api.Conflict("endpoint %s already exists and is not a Kubernetes pod: it was added through the agent API and must be deleted first", ep.ID())
 	}
 	return old, nil
 }
 
-// succeed returns ep with its labels, and removes the previous pod with that
+// replacePrevious returns ep with its labels, and removes the previous pod with that
 // name. That pod must be gone, because names are unique at any time.
-func (p *Pods) succeed(ctx context.Context, old, ep identity.Endpoint) (identity.Endpoint, error) {
+func (s *sandboxes) replacePrevious(ctx context.Context, old, ep identity.Endpoint) (identity.Endpoint, error) {
 	if err := checkNetNS(ep.NetNS); err != nil {
 		return ep, err
 	}
-	labels, err := p.podLabels(ctx, ep)
+	labels, err := s.podLabels(ctx, ep)
 	if err != nil {
 		return ep, err
 	}
 	if old.Sandbox != "" {
-		p.cfg.Log.Info("replaced a pod's sandbox", "endpoint", ep.ID(), "before", old.Sandbox, "now", ep.Sandbox)
-		if err := p.deleteSandbox(ctx, old.ID(), old.Sandbox); err != nil {
+		s.log.Info("replaced a pod's sandbox", "endpoint", ep.ID(), "before", old.Sandbox, "now", ep.Sandbox)
+		if err := s.registry.deleteSandbox(ctx, old.ID(), old.Sandbox); err != nil {
 			return ep, fmt.Errorf("clean up %s, sandbox %s: %w", old.ID(), old.Sandbox, err)
 		}
 	}
@@ -122,35 +127,35 @@ func (p *Pods) succeed(ctx context.Context, old, ep identity.Endpoint) (identity
 	return ep, nil
 }
 
-// connectLabelled connects a Kubernetes pod, whose labels may change meanwhile.
-func (p *Pods) connectLabelled(ctx context.Context, ep identity.Endpoint, at place) (identity.Endpoint, error) {
-	ep.Workload = p.workloadOf(ep)
-	ep, err := p.connect(ctx, ep, at)
+// connectPod connects a Kubernetes pod, whose labels may change meanwhile.
+func (s *sandboxes) connectPod(ctx context.Context, ep identity.Endpoint, setup linkSetup) (identity.Endpoint, error) {
+	ep.Workload = workloadOf(s.kubernetes, ep)
+	ep, err := s.registry.connect(ctx, ep, setup)
 	if err != nil {
 		return ep, err
 	}
-	p.catchUp(ctx, ep)
+	s.syncLabels(ctx, ep)
 	return ep, nil
 }
 
-// catchUp applies label changes that happened before the endpoint existed. It
+// syncLabels applies label changes that happened before the endpoint existed. It
 // repeats until the labels are stable. Later changes arrive through Relabel.
-func (p *Pods) catchUp(ctx context.Context, ep identity.Endpoint) {
-	for said := ep.Labels; ; {
-		now, err := p.podLabels(ctx, ep)
-		if err != nil || maps.Equal(now, said) {
+func (s *sandboxes) syncLabels(ctx context.Context, ep identity.Endpoint) {
+	for last := ep.Labels; ; {
+		now, err := s.podLabels(ctx, ep)
+		if err != nil || maps.Equal(now, last) {
 			return // an error means that the pod is gone, or about to be
 		}
-		p.Relabel(ep.Namespace, ep.Name, now)
-		said = now
+		s.relabeler.enqueue(ep.Namespace, ep.Name, now)
+		last = now
 	}
 }
 
-// podLabels returns a Kubernetes pod's labels, waiting up to podPatience.
-func (p *Pods) podLabels(ctx context.Context, ep identity.Endpoint) (identity.Labels, error) {
-	ctx, cancel := context.WithTimeout(ctx, podPatience)
+// podLabels returns a Kubernetes pod's labels, waiting up to podLookupTimeout.
+func (s *sandboxes) podLabels(ctx context.Context, ep identity.Endpoint) (identity.Labels, error) {
+	ctx, cancel := context.WithTimeout(ctx, podLookupTimeout)
 	defer cancel()
-	labels, err := p.cfg.Kubernetes.PodLabels(ctx, ep.Namespace, ep.Name, ep.UID)
+	labels, err := s.kubernetes.PodLabels(ctx, ep.Namespace, ep.Name, ep.UID)
 	if err != nil {
 		return nil, api.Unavailable("pod %s cannot be connected yet: %w", ep.ID(), err)
 	}
@@ -168,42 +173,17 @@ func withNamespace(labels identity.Labels, namespace string) identity.Labels {
 	return all
 }
 
-// addAgain handles a sandbox that is already connected. It recreates the
+// addExisting handles a sandbox that is already connected. It recreates the
 // interface if that was removed.
-func (p *Pods) addAgain(ctx context.Context, old, ep identity.Endpoint) (identity.Endpoint, error) {
+func (s *sandboxes) addExisting(ctx context.Context, old, ep identity.Endpoint) (identity.Endpoint, error) {
 	if old.NetNS != ep.NetNS || old.Interface != ep.Interface {
 		return ep, api.Conflict(
 			"sandbox %s of pod %s is already connected, as %s in %s: a pod can have only one Causeway interface",
 			ep.Sandbox, ep.ID(), old.Interface, old.NetNS)
 	}
-	ep, err := p.connectAgain(old)
+	ep, err := s.registry.recreateLink(old)
 	if err != nil {
 		return ep, err
 	}
-	return ep, p.waitReady(ctx, ep)
-}
-
-func (p *Pods) connectAgain(old identity.Endpoint) (identity.Endpoint, error) {
-	p.mu.Lock()
-	defer p.mu.Unlock()
-	ep, ok := p.byID[old.ID()]
-	if !ok || ep.Sandbox != old.Sandbox {
-		return ep, api.Unavailable("endpoint %s was deleted concurrently", old.ID())
-	}
-	link, err := p.links.Create(ep)
-	if err != nil {
-		return ep, err
-	}
-	if ep.IfIndex == link.IfIndex && ep.HostMAC == link.HostMAC && ep.MAC == link.MAC {
-		return ep, nil
-	}
-	ep = withLink(ep, link)
-	return ep, p.put(ep)
-}
-
-// deleteSandbox disconnects a Kubernetes pod if it exists and has that sandbox,
-// and otherwise does nothing.
-func (p *Pods) deleteSandbox(ctx context.Context, id, sandbox string) error {
-	_, err := p.disconnect(ctx, id, func(ep identity.Endpoint) bool { return ep.Sandbox == sandbox })
-	return err
+	return ep, s.registry.waitReady(ctx, ep)
 }

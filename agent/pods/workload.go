@@ -2,13 +2,13 @@ package pods
 
 import "causeway/identity"
 
-// owners is a Kubernetes source that knows the pods' controllers.
-type owners interface {
+// workloadSource is a Kubernetes source that knows the pods' controllers.
+type workloadSource interface {
 	PodWorkload(namespace, name, uid string) string
 }
 
-func (p *Pods) workloadOf(ep identity.Endpoint) string {
-	if source, ok := p.cfg.Kubernetes.(owners); ok {
+func workloadOf(k kubernetes, ep identity.Endpoint) string {
+	if source, ok := k.(workloadSource); ok {
 		return source.PodWorkload(ep.Namespace, ep.Name, ep.UID)
 	}
 	return ""
@@ -16,20 +16,25 @@ func (p *Pods) workloadOf(ep identity.Endpoint) string {
 
 // updateWorkload follows a change of a pod's owner. It also completes the
 // endpoints that an earlier release has created.
-func (p *Pods) updateWorkload(id string) error {
-	old, ok := p.get(id)
+func (r *relabeler) updateWorkload(id string) error {
+	old, ok := r.registry.get(id)
 	if !ok || old.Sandbox == "" {
 		return nil
 	}
-	workload := p.workloadOf(old)
-	p.mu.Lock()
-	defer p.mu.Unlock()
-	ep, ok := p.byID[id]
+	return r.registry.setWorkload(old, workloadOf(r.kubernetes, old))
+}
+
+// setWorkload sets the workload of an endpoint, unless its sandbox was replaced.
+func (r *registry) setWorkload(old identity.Endpoint, workload string) error {
+	id := old.ID()
+	r.mu.Lock()
+	defer r.mu.Unlock()
+	ep, ok := r.byID[id]
 	if !ok || ep.Sandbox != old.Sandbox || workload == "" || workload == ep.Workload {
 		return nil
 	}
 	// It is not saved: the source reports every pod again after a restart.
 	ep.Workload = workload
-	p.byID[id] = ep
-	return p.insert(ep)
+	r.byID[id] = ep
+	return r.insertRow(ep)
 }

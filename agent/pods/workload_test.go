@@ -19,7 +19,7 @@ func TestEndpointFollowsItsPodsOwner(t *testing.T) {
 	n.source.owner.Store("ReplicaSet/shop")
 	n.start(t)
 	n.add(t, sandbox(t, "one", "default/shop-1", "uid-1"))
-	if ep, _ := n.pods.get("default/shop-1"); ep.Workload != "ReplicaSet/shop" {
+	if ep, _ := n.pods.registry.get("default/shop-1"); ep.Workload != "ReplicaSet/shop" {
 		t.Errorf("the workload is %q", ep.Workload)
 	}
 	n.source.owner.Store("Deployment/shop")
