@@ -70,7 +70,8 @@ func resolveGateway(r *run, id routing.ID) {
 	}
 	tls := valueOr(o.Spec.TLS, gatewayv1.GatewayTLSConfig{})
 	if tls.Backend != nil && tls.Backend.ClientCertificateRef != nil {
-		g.request.clientCertificate, _, g.unresolved = r.refs().certificate(id, *tls.Backend.ClientCertificateRef, string(gatewayv1.GatewayReasonInvalidClientCertificateRef))
+		g.request.clientCertificate, _, g.unresolved = r.refs().certificate(id, *tls.Backend.ClientCertificateRef,
+			string(gatewayv1.GatewayReasonInvalidClientCertificateRef))
 	}
 	if tls.Frontend != nil {
 		g.validation = map[int32]*clientValidation{}

@@ -99,7 +99,8 @@ func (r *run) attachToListeners(a *attachment, route routing.ID, hostnames []str
 		if !a.selects(l.name, int32(l.port)) {
 			continue
 		}
-		if selected = true; !slices.Contains(l.kinds, route.Kind) || !r.refs().selects(l.namespaces, to.Namespace, route.Namespace) {
+		if selected = true; !slices.Contains(l.kinds, route.Kind) ||
+			!r.refs().selects(l.namespaces, to.Namespace, route.Namespace) {
 			continue
 		}
 		allowed = true

@@ -86,7 +86,9 @@ func (r resolver) permit(from routing.ID, to reference) *problem {
 
 // certificate resolves a reference to a key pair. invalid is the reason for any
 // problem other than a missing ReferenceGrant.
-func (r resolver) certificate(from routing.ID, to gatewayv1.SecretObjectReference, invalid string) (routing.ID, []string, *problem) {
+func (r resolver) certificate(
+	from routing.ID, to gatewayv1.SecretObjectReference, invalid string,
+) (routing.ID, []string, *problem) {
 	ref := refer(to.Group, to.Kind, to.Namespace, to.Name, coreKind(routing.KindSecret, from.Namespace))
 	if p := r.permit(from, ref); p != nil {
 		return routing.ID{}, nil, p

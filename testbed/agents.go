@@ -18,8 +18,14 @@ import (
 	"sigs.k8s.io/yaml"
 )
 
+// agentRunner configures and starts the nodes' agents.
+type agentRunner struct {
+	layout
+	store *stateStore
+}
+
 // writeAgentConfig writes the configuration of a node's agent. Which clusters it is joined with is in its cluster's store.
-func (b *Bed) writeAgentConfig(s *State, c ClusterState, n NodeState, o *Options) error {
+func (ar *agentRunner) writeAgentConfig(s *State, c ClusterState, n NodeState, o *Options) error {
 	cfg := agent.Config{
 		Cluster: agent.ClusterConfig{
 			Name: c.Name, ID: c.ID,
@@ -28,18 +34,19 @@ func (b *Bed) writeAgentConfig(s *State, c ClusterState, n NodeState, o *Options
 			Chained:      c.Chained,
 		},
 		Node:    agent.NodeConfig{Name: n.Name, Address: n.Address, OtherAddress: n.OtherAddress, PodCIDRs: n.PodCIDRs},
-		KVStore: b.kvstoreConfig(c, b.nodePKI(c.Name, n.Name)),
+		KVStore: ar.kvstoreConfig(c, ar.nodePKI(c.Name, n.Name)),
 		// The mesh is named by the bed's ID, so that two beds never mix.
-		Gossip: agent.GossipConfig{KeyFile: b.gossipKey(c.Name, n.Name), Mesh: b.id},
+		Gossip: agent.GossipConfig{KeyFile: ar.gossipKey(c.Name, n.Name), Mesh: ar.id},
 		// A process that is WireGuard stays when its agent is killed, and goes with its node.
 		Encryption: agent.EncryptionConfig{
-			Mode: c.Encryption, DeviceName: b.wireGuardName(c.ID, nodeNumber(n.Name)), Cgroup: s.cgroup(plan.CgroupWireGuard(c.Name, n.Name)),
+			Mode: c.Encryption, DeviceName: ar.wireGuardName(c.ID, nodeNumber(n.Name)),
+			Cgroup: s.cgroup(plan.CgroupWireGuard(c.Name, n.Name)),
 		},
 		// So does the L7 proxy.
 		Proxy:    agent.ProxyConfig{Cgroup: s.cgroup(plan.CgroupProxy(c.Name, n.Name))},
-		Socket:   b.socket(c.Name, n.Name),
-		StateDir: b.path(c.Name, n.Name, "state"),
-		BPFFS:    b.bpffs(c.Name, n.Name),
+		Socket:   ar.socket(c.Name, n.Name),
+		StateDir: ar.path(c.Name, n.Name, "state"),
+		BPFFS:    ar.bpffs(c.Name, n.Name),
 		Cgroup:   s.cgroup(plan.CgroupNode(c.Name, n.Name)),
 		LogLevel: o.LogLevel,
 		BigTCP:   o.BigTCP,
@@ -50,9 +57,9 @@ func (b *Bed) writeAgentConfig(s *State, c ClusterState, n NodeState, o *Options
 		cfg.Cluster.RouteByAddress, cfg.Cluster.PodCIDRs, cfg.Node.PodCIDRs = true, nil, nil
 	}
 	if o.Kubernetes {
-		cfg.Kubernetes.Kubeconfig = b.agentKubeconfig(c.Name, n.Name)
+		cfg.Kubernetes.Kubeconfig = ar.kube().agentKubeconfig(c.Name, n.Name)
 	}
-	b.configureFeatures(&cfg, o)
+	ar.configureFeatures(&cfg, o)
 	c.configureNAT(&cfg)
 	if o.configure != nil {
 		o.configure(&cfg)
@@ -64,7 +71,7 @@ func (b *Bed) writeAgentConfig(s *State, c ClusterState, n NodeState, o *Options
 	if err != nil {
 		return fmt.Errorf("writing the configuration of agent %s/%s: %w", c.Name, n.Name, err)
 	}
-	return writeFile(b.agentConfig(c.Name, n.Name), doc, 0o600)
+	return writeFile(ar.agentConfig(c.Name, n.Name), doc, 0o600)
 }
 
 func (l layout) agentConfig(cluster, n string) string { return l.path(cluster, n, "agent.yaml") }
@@ -98,29 +105,8 @@ func (l layout) giveCertificate(cluster, node string) error {
 	return nil
 }
 
-// startAgent starts a node's agent for the first time and waits until it is well. With Kubernetes the node's kubelet comes along.
-func (b *Bed) startAgent(ctx context.Context, s *State, c *ClusterState, n *NodeState) error {
-	if err := b.admit(ctx, c, n.Name); err != nil {
-		return err
-	}
-	p, err := b.launchAgent(ctx, s, c.Name, n.Name)
-	if err != nil {
-		return err
-	}
-	if c.Kubernetes != nil {
-		// The kubelet registers the Node, without which the agent is not well, and finds an agent that connects its pods.
-		if err := b.waitAgentAnswers(ctx, c.Name, n.Name, p); err != nil {
-			return err
-		}
-		if err := b.startKubelet(ctx, s, c, n); err != nil {
-			return err
-		}
-	}
-	return b.waitAgent(ctx, c.Name, n.Name, p, 1)
-}
-
 // launchAgent starts a node's agent and records it.
-func (b *Bed) launchAgent(ctx context.Context, s *State, cluster, node string) (*Process, error) {
+func (ar *agentRunner) launchAgent(ctx context.Context, s *State, cluster, node string) (*Process, error) {
 	cgroup := s.cgroup(plan.CgroupAgent(cluster, node))
 	for _, dir := range []string{cgroup, s.cgroup(plan.CgroupWireGuard(cluster, node)), s.cgroup(plan.CgroupProxy(cluster, node))} {
 		if err := host.MakeCgroup(dir); err != nil {
@@ -128,21 +114,22 @@ func (b *Bed) launchAgent(ctx context.Context, s *State, cluster, node string) (
 		}
 	}
 	// A killed agent leaves its socket, which would look like one that does not answer.
-	if err := os.Remove(b.socket(cluster, node)); err != nil && !errors.Is(err, fs.ErrNotExist) {
+	if err := os.Remove(ar.socket(cluster, node)); err != nil && !errors.Is(err, fs.ErrNotExist) {
 		return nil, err
 	}
-	env, err := b.agentEnviron(cluster, node)
+	env, err := ar.agentEnviron(cluster, node)
 	if err != nil {
 		return nil, err
 	}
 	p, err := spawn(spec{
-		argv: []string{b.binary(), "agent", "--config", b.agentConfig(cluster, node)},
-		env:  env, netns: b.nodeNS(cluster, node), cgroup: cgroup, log: b.agentLog(cluster, node), mounts: b.hostsMount(),
+		argv: []string{ar.binary(), "agent", "--config", ar.agentConfig(cluster, node)},
+		env:  env, netns: ar.nodeNS(cluster, node), cgroup: cgroup, log: ar.agentLog(cluster, node),
+		mounts: ar.hostsMount(),
 	})
 	if err != nil {
 		return nil, err
 	}
-	return p, b.update(ctx, func(s *State) error {
+	return p, ar.store.update(ctx, func(s *State) error {
 		n, err := s.node(cluster, node)
 		if err == nil {
 			n.Agent = p
@@ -152,15 +139,15 @@ func (b *Bed) launchAgent(ctx context.Context, s *State, cluster, node string) (
 }
 
 // waitAgent waits until the agent is well and has synced with all the stores.
-func (b *Bed) waitAgent(ctx context.Context, cluster, node string, p *Process, stores int) error {
-	return b.pollAgent(ctx, cluster, node, p, func(ctx context.Context, c *api.Client) string {
+func (ar *agentRunner) waitAgent(ctx context.Context, cluster, node string, p *Process, stores int) error {
+	return ar.pollAgent(ctx, cluster, node, p, func(ctx context.Context, c *api.Client) string {
 		return agentProblem(ctx, c, stores)
 	})
 }
 
 // waitAgentAnswers waits until the agent answers, however it is: it may be cut off from a store.
-func (b *Bed) waitAgentAnswers(ctx context.Context, cluster, node string, p *Process) error {
-	return b.pollAgent(ctx, cluster, node, p, func(ctx context.Context, c *api.Client) string {
+func (ar *agentRunner) waitAgentAnswers(ctx context.Context, cluster, node string, p *Process) error {
+	return ar.pollAgent(ctx, cluster, node, p, func(ctx context.Context, c *api.Client) string {
 		if _, err := c.Status(ctx); err != nil {
 			return err.Error()
 		}
@@ -169,8 +156,10 @@ func (b *Bed) waitAgentAnswers(ctx context.Context, cluster, node string, p *Pro
 }
 
 // pollAgent asks an agent until it has no problem, has ended, or ctx has.
-func (b *Bed) pollAgent(ctx context.Context, cluster, node string, p *Process, problemOf func(context.Context, *api.Client) string) error {
-	client := b.Client(cluster, node)
+func (ar *agentRunner) pollAgent(
+	ctx context.Context, cluster, node string, p *Process, problemOf func(context.Context, *api.Client) string,
+) error {
+	client := ar.client(cluster, node)
 	defer client.Close()
 	var problem string
 	for {
@@ -183,14 +172,16 @@ func (b *Bed) pollAgent(ctx context.Context, cluster, node string, p *Process, p
 			problem = now
 		}
 		if !p.alive() {
-			return withLog(fmt.Errorf("agent %s/%s exited immediately after starting", cluster, node), b.agentLog(cluster, node))
+			return withLog(fmt.Errorf("agent %s/%s exited immediately after starting",
+				cluster, node), ar.agentLog(cluster, node))
 		}
 		select {
 		case <-ctx.Done():
 			if errors.Is(context.Cause(ctx), context.Canceled) {
 				return ctx.Err()
 			}
-			return withLog(fmt.Errorf("agent %s/%s is not healthy (%s): %w", cluster, node, problem, context.Cause(ctx)), b.agentLog(cluster, node))
+			return withLog(fmt.Errorf("agent %s/%s is not healthy (%s): %w",
+				cluster, node, problem, context.Cause(ctx)), ar.agentLog(cluster, node))
 		case <-time.After(5 * host.PollInterval):
 		}
 	}

@@ -62,7 +62,7 @@ listen transit
 
 // startBalancer starts the cluster's HAProxy, if it has one, in place of any
 // that is running.
-func (b *Bed) startBalancer(ctx context.Context, s *State, c *ClusterState) error {
+func (fb *fabric) startBalancer(ctx context.Context, s *State, c *ClusterState) error {
 	lb := c.Router.Balancer
 	if lb == nil {
 		return nil
@@ -71,7 +71,7 @@ func (b *Bed) startBalancer(ctx context.Context, s *State, c *ClusterState) erro
 	for i, target := range c.balancerTargets() {
 		config += fmt.Sprintf("\tserver target%d %s\n", i, target)
 	}
-	file, log, cgroup := b.path(c.Name, "haproxy.cfg"), b.path(c.Name, "haproxy.log"), s.cgroup(c.Name, routerName, "balancer")
+	file, log, cgroup := fb.path(c.Name, "haproxy.cfg"), fb.path(c.Name, "haproxy.log"), s.cgroup(c.Name, routerName, "balancer")
 	if err := errors.Join(writeFile(file, []byte(config), 0o600), host.MakeCgroup(cgroup)); err != nil {
 		return err
 	}
@@ -79,26 +79,28 @@ func (b *Bed) startBalancer(ctx context.Context, s *State, c *ClusterState) erro
 		if err := host.KillCgroup(ctx, cgroup); err != nil {
 			return err
 		}
-		b.exits.of(*lb.Process)
+		fb.exits.of(*lb.Process)
 	}
-	ns := b.nodeNS(c.Name, routerName)
-	p, err := spawn(spec{argv: []string{"haproxy", "-db", "-f", file}, env: b.environ(""), netns: ns, cgroup: cgroup, log: log})
+	ns := fb.nodeNS(c.Name, routerName)
+	p, err := spawn(spec{
+		argv: []string{"haproxy", "-db", "-f", file}, env: fb.environ(""), netns: ns, cgroup: cgroup, log: log,
+	})
 	if err != nil {
 		return err
 	}
-	err = b.update(ctx, func(s *State) error {
+	err = fb.store.update(ctx, func(s *State) error {
 		c, err := s.cluster(c.Name)
 		if err != nil {
 			return err
 		}
 		c.Router.Balancer.Process = p
-		return b.writeHosts(s)
+		return fb.writeHosts(s)
 	})
 	if err != nil {
 		return err
 	}
 	return waitWell(ctx, "load balancer of cluster "+c.Name, log, p, func(ctx context.Context) error {
-		conn, err := b.dialIn(ctx, ns, "tcp", lb.Address.String())
+		conn, err := dialIn(ctx, ns, "tcp", lb.Address.String())
 		if err == nil {
 			conn.Close()
 		}
@@ -108,7 +110,7 @@ func (b *Bed) startBalancer(ctx context.Context, s *State, c *ClusterState) erro
 
 // writeHosts publishes the load balancers' names. It writes in place, because
 // running processes have this file mounted.
-func (b *Bed) writeHosts(s *State) error {
+func (fb *fabric) writeHosts(s *State) error {
 	var hosts strings.Builder
 	hosts.WriteString("127.0.0.1 localhost\n::1 localhost\n")
 	for _, c := range s.Clusters {
@@ -116,7 +118,7 @@ func (b *Bed) writeHosts(s *State) error {
 			fmt.Fprintf(&hosts, "%s %s\n", c.Router.Balancer.Address.Addr(), plan.BalancerName(c.Name))
 		}
 	}
-	return os.WriteFile(b.hostsFile(), []byte(hosts.String()), 0o644)
+	return os.WriteFile(fb.hostsFile(), []byte(hosts.String()), 0o644)
 }
 
 func (l layout) hostsFile() string { return l.path("etc.hosts") }
@@ -132,21 +134,23 @@ func (l layout) hostsMount() func() error {
 
 // changeBalancer restarts a load balancer with changed settings, which breaks
 // all its connections.
-func (b *Bed) changeBalancer(ctx context.Context, cluster string, change func(*ClusterState, *BalancerState) error) error {
-	return b.changeRouter(ctx, cluster, func(c *ClusterState) error {
+func (fb *fabric) changeBalancer(
+	ctx context.Context, cluster string, change func(*ClusterState, *BalancerState) error,
+) error {
+	return fb.changeRouter(ctx, cluster, func(c *ClusterState) error {
 		if c.Router.Balancer == nil {
 			return fmt.Errorf("cluster %s has no load balancer: start the test-bed with --nat %[1]s=%s", cluster, NATLoadBalancer)
 		}
 		return change(c, c.Router.Balancer)
 	}, func(s *State, c *ClusterState) error {
-		return errors.Join(b.flushMappings(cluster), b.startBalancer(ctx, s, c))
+		return errors.Join(fb.flushMappings(cluster), fb.startBalancer(ctx, s, c))
 	})
 }
 
 // MoveBalancer gives a cluster's load balancer another public address, to which
 // its host name then resolves. The old address drops all packets.
 func (b *Bed) MoveBalancer(ctx context.Context, cluster string) error {
-	return b.changeBalancer(ctx, cluster, func(c *ClusterState, lb *BalancerState) error {
+	return b.fabric.changeBalancer(ctx, cluster, func(c *ClusterState, lb *BalancerState) error {
 		to := c.onInternet(plan.HostBalancer)
 		if lb.Address.Addr() == to {
 			to = to.Next()
@@ -159,7 +163,7 @@ func (b *Bed) MoveBalancer(ctx context.Context, cluster string) error {
 // PointBalancer sets the targets of a cluster's load balancer, as a cloud
 // controller would for a Service's node port. No nodes means all of them.
 func (b *Bed) PointBalancer(ctx context.Context, cluster string, port uint16, nodes ...string) error {
-	return b.changeBalancer(ctx, cluster, func(c *ClusterState, lb *BalancerState) error {
+	return b.fabric.changeBalancer(ctx, cluster, func(c *ClusterState, lb *BalancerState) error {
 		lb.NodePort, lb.Nodes = port, nil
 		for _, n := range c.Nodes {
 			if len(nodes) == 0 || slices.Contains(nodes, n.Name) {

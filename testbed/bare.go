@@ -25,20 +25,20 @@ func (v Victim) ofBare() bool {
 }
 
 // host is a directory of a node that pods know by another path.
-func (l layout) host(cluster, n, name string) string { return l.path(cluster, n, "host", name) }
+func (l kubeLayout) host(cluster, n, name string) string { return l.path(cluster, n, "host", name) }
 
 // hostPaths are what hostPath volumes and persistent ones have of a node, less what is the machine's, as flags of a kubelet.
-func (b *Bed) hostPaths(s *State, cluster, n string) (flags []string) {
+func (kr *kubeletRunner) hostPaths(s *State, cluster, n string) (flags []string) {
 	for _, p := range [][2]string{
-		{"/etc/cni/net.d", b.cni(cluster, n, "conf")},
-		{"/opt/cni/bin", b.cni(cluster, n, "bin")},
-		{"/run/causeway", b.host(cluster, n, "run")},
-		{"/run/wireguard", b.host(cluster, n, "wireguard")},
-		{"/var/lib/causeway", b.host(cluster, n, "lib")},
-		{ciliumRunDir, b.host(cluster, n, "cilium")},
-		{"/sys/fs/bpf", b.bpffs(cluster, n)},
+		{"/etc/cni/net.d", kr.kube().cni(cluster, n, "conf")},
+		{"/opt/cni/bin", kr.kube().cni(cluster, n, "bin")},
+		{"/run/causeway", kr.kube().host(cluster, n, "run")},
+		{"/run/wireguard", kr.kube().host(cluster, n, "wireguard")},
+		{"/var/lib/causeway", kr.kube().host(cluster, n, "lib")},
+		{ciliumRunDir, kr.kube().host(cluster, n, "cilium")},
+		{"/sys/fs/bpf", kr.bpffs(cluster, n)},
 		{"/sys/fs/cgroup", s.cgroup(plan.CgroupNode(cluster, n))},
-		{volumesPath, filepath.Join(b.volumes(cluster), filepath.Base(volumesPath))},
+		{volumesPath, filepath.Join(kr.kube().volumes(cluster), filepath.Base(volumesPath))},
 	} {
 		flags = append(flags, "--host-path="+p[0]+"="+p[1])
 	}
@@ -46,29 +46,30 @@ func (b *Bed) hostPaths(s *State, cluster, n string) (flags []string) {
 }
 
 // prepareBareNode makes a node's own directories. The agent that is installed has its socket where the bed's commands look for one.
-func (b *Bed) prepareBareNode(cluster, n string) error {
-	if err := os.MkdirAll(b.host(cluster, n, "run"), 0o700); err != nil {
+func (pn *podNetworking) prepareBareNode(cluster, n string) error {
+	if err := os.MkdirAll(pn.kube().host(cluster, n, "run"), 0o700); err != nil {
 		return err
 	}
-	return os.Symlink(filepath.Join("host", "run", "agent.sock"), b.socket(cluster, n))
+	return os.Symlink(filepath.Join("host", "run", "agent.sock"), pn.socket(cluster, n))
 }
 
 // startBareNodes starts the kubelets, and waits until all is well but that there may be no network yet.
-func (b *Bed) startBareNodes(ctx context.Context, s *State) error {
-	if err := b.eachNode(ctx, s, b.startKubelet); err != nil {
+func (kr *kubeletRunner) startBareNodes(ctx context.Context, s *State) error {
+	if err := eachNode(ctx, s, kr.startKubelet); err != nil {
 		return err
 	}
-	return b.eachCluster(ctx, s, func(ctx context.Context, _ *State, c *ClusterState) error {
-		client, err := b.kubernetesHTTP(c)
+	return eachCluster(ctx, s, func(ctx context.Context, _ *State, c *ClusterState) error {
+		client, err := kr.controlPlanes.kubernetesHTTP(c)
 		if err != nil {
 			return err
 		}
 		defer client.CloseIdleConnections()
-		first, err := b.kubeletOf(c.Name, c.Nodes[0].Name)
+		first, err := kr.kubeletOf(c.Name, c.Nodes[0].Name)
 		if err != nil {
 			return err
 		}
-		return waitWell(ctx, "kubelet of "+c.Name+"/"+c.Nodes[0].Name, b.kubeletLog(c.Name, c.Nodes[0].Name), first, func(ctx context.Context) error {
+		return waitWell(ctx, "kubelet of "+c.Name+
+			"/"+c.Nodes[0].Name, kr.kube().kubeletLog(c.Name, c.Nodes[0].Name), first, func(ctx context.Context) error {
 			problems, err := notReady(ctx, client, c)
 			if err != nil {
 				return err
@@ -90,8 +91,8 @@ func withoutNetwork(problem string) bool {
 }
 
 // kubeletOf returns the process of a node's kubelet as it is now.
-func (b *Bed) kubeletOf(cluster, node string) (*Process, error) {
-	s, err := b.readState()
+func (kr *kubeletRunner) kubeletOf(cluster, node string) (*Process, error) {
+	s, err := kr.readState()
 	if err != nil {
 		return nil, err
 	}

@@ -122,8 +122,45 @@ var ErrAlreadyUp = errors.New("a test-bed is already up")
 // processes.
 type Bed struct {
 	layout
-	mu    sync.Mutex // orders this process's changes of the state file
-	exits exitCodes
+	store    *stateStore
+	exits    *exitCodes
+	executor executor
+
+	fabric   *fabric
+	networks *podNetworking
+	faults   *faultInjector
+
+	kvstores      *kvstoreRunner
+	controlPlanes *controlPlaneRunner
+	kubelets      *kubeletRunner
+	agents        *agentRunner
+	pods          *podRunner
+	supervisor    *supervisor
+}
+
+// newBed wires up a bed without touching its directory. Its components keep
+// their state in the state file, because other processes use the bed too.
+func newBed(l layout) *Bed {
+	store, exits := &stateStore{layout: l}, new(exitCodes)
+	b := &Bed{
+		layout:   l,
+		store:    store,
+		exits:    exits,
+		executor: executor{l},
+		fabric:   &fabric{layout: l, store: store, exits: exits},
+		networks: &podNetworking{layout: l, store: store},
+		faults:   &faultInjector{layout: l, store: store},
+		kvstores: &kvstoreRunner{layout: l, store: store},
+		agents:   &agentRunner{layout: l, store: store},
+	}
+	b.controlPlanes = &controlPlaneRunner{layout: l, store: store, executor: b.executor, networks: b.networks}
+	b.kubelets = &kubeletRunner{layout: l, store: store, controlPlanes: b.controlPlanes, networks: b.networks}
+	b.pods = &podRunner{layout: l, store: store, exits: exits, networks: b.networks}
+	b.supervisor = &supervisor{
+		layout: l, store: store, exits: exits, kvstores: b.kvstores, controlPlanes: b.controlPlanes,
+		kubelets: b.kubelets, agents: b.agents, pods: b.pods,
+	}
+	return b
 }
 
 // Open returns the test-bed running in dir, or [ErrNoBed].
@@ -132,7 +169,7 @@ func Open(dir string) (*Bed, error) {
 	if err != nil {
 		return nil, err
 	}
-	b := &Bed{layout: l}
+	b := newBed(l)
 	s, err := b.readState()
 	if err != nil {
 		return nil, err
@@ -159,8 +196,10 @@ func (b *Bed) State() (*State, error) { return b.readState() }
 func (b *Bed) BinDir() string { return b.binDir() }
 
 // Client returns a client for a node's agent. The caller must close it.
-func (b *Bed) Client(cluster, node string) *api.Client {
-	return api.NewClient(b.socket(cluster, node))
+func (b *Bed) Client(cluster, node string) *api.Client { return b.client(cluster, node) }
+
+func (l layout) client(cluster, node string) *api.Client {
+	return api.NewClient(l.socket(cluster, node))
 }
 
 // PinDir returns the bpf file system of a node, where its agent pins programs and maps.
@@ -171,23 +210,6 @@ func (b *Bed) AgentLog(cluster, node string) string { return b.agentLog(cluster,
 
 // Down tears the test-bed down; see [Clean].
 func (b *Bed) Down(ctx context.Context) error { return Clean(ctx, b.dir) }
-
-// within runs fn as an operation on a bed that must stay up meanwhile.
-func (b *Bed) within(ctx context.Context, fn func(*State) error) error {
-	lock, err := b.operate(ctx, false)
-	if errors.Is(err, os.ErrNotExist) {
-		return fmt.Errorf("%w in %s", ErrNoBed, b.dir)
-	}
-	if err != nil {
-		return err
-	}
-	defer lock.unlock()
-	s, err := b.readState()
-	if err != nil {
-		return err
-	}
-	return fn(s)
-}
 
 // exitCodes remembers how the children of this process ended: the kernel tells it once.
 type exitCodes struct {

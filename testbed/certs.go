@@ -28,7 +28,7 @@ const expiredFor = time.Minute
 // Expire replaces a cluster's client certificate for peer with an expired one,
 // to simulate a missed renewal. Reconnecting the clusters fixes it.
 func (b *Bed) Expire(ctx context.Context, cluster, peer string) error {
-	return b.within(ctx, func(s *State) error {
+	return b.store.within(ctx, func(s *State) error {
 		c, err := s.cluster(cluster)
 		if err != nil {
 			return err
@@ -36,7 +36,7 @@ func (b *Bed) Expire(ctx context.Context, cluster, peer string) error {
 		if _, err := s.cluster(peer); err != nil {
 			return err
 		}
-		store, err := b.storeOf(ctx, c)
+		store, err := b.kvstores.storeOf(ctx, c)
 		if err != nil {
 			return err
 		}
@@ -75,8 +75,8 @@ func (b *Bed) expire(ctx context.Context, store kvstore.Store, cluster, peer str
 }
 
 // storeOf opens a cluster's store as root.
-func (b *Bed) storeOf(ctx context.Context, c *ClusterState) (kvstore.Store, error) {
-	root, err := b.rootConfig(c)
+func (kr *kvstoreRunner) storeOf(ctx context.Context, c *ClusterState) (kvstore.Store, error) {
+	root, err := kr.rootConfig(c)
 	if err != nil {
 		return nil, err
 	}

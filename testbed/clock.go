@@ -42,12 +42,12 @@ func (s *State) wrongClocks() (nodes []identity.NodeName) {
 
 // changeClocks records the offset of nodes, then restarts their agents so that they have it.
 func (b *Bed) changeClocks(ctx context.Context, choose func(*State) ([]identity.NodeName, error), offset time.Duration) error {
-	return b.within(ctx, func(s *State) error {
+	return b.store.within(ctx, func(s *State) error {
 		nodes, err := choose(s)
 		if err != nil || len(nodes) == 0 {
 			return err
 		}
-		err = b.update(ctx, func(s *State) error {
+		err = b.store.update(ctx, func(s *State) error {
 			for _, name := range nodes {
 				n, err := s.node(name.Cluster, name.Node)
 				if err != nil {
@@ -78,7 +78,8 @@ func (b *Bed) renewAgents(ctx context.Context, s *State, nodes []identity.NodeNa
 			continue
 		}
 		v := Victim{Kind: kindAgent, Cluster: name.Cluster, Node: name.Node}
-		if err := b.killProcess(ctx, s.cgroup(plan.CgroupAgent(name.Cluster, name.Node)), n.Agent, v); err != nil {
+		if err := b.supervisor.killProcess(ctx, s.cgroup(plan.CgroupAgent(name.Cluster, name.Node)),
+			n.Agent, v); err != nil {
 			return fmt.Errorf("restarting %v with a new clock offset: %w", v, err)
 		}
 		killed = append(killed, name)
@@ -86,7 +87,7 @@ func (b *Bed) renewAgents(ctx context.Context, s *State, nodes []identity.NodeNa
 	g, ctx := errgroup.WithContext(ctx)
 	for _, name := range killed {
 		g.Go(func() error {
-			if err := b.restartAgent(ctx, s, name.Cluster, name.Node); err != nil {
+			if err := b.agents.restartAgent(ctx, s, name.Cluster, name.Node); err != nil {
 				return fmt.Errorf("restarting agent %v with a new clock offset: %w", name, err)
 			}
 			return nil
@@ -115,9 +116,9 @@ func (s *State) nodesOf(place string) (nodes []identity.NodeName, err error) {
 }
 
 // agentEnviron is the environment of a node's agent, with the offset of its clock as it is recorded now.
-func (b *Bed) agentEnviron(cluster, node string) ([]string, error) {
-	env := b.environ(b.socket(cluster, node))
-	s, err := b.readState()
+func (ar *agentRunner) agentEnviron(cluster, node string) ([]string, error) {
+	env := ar.environ(ar.socket(cluster, node))
+	s, err := ar.readState()
 	if err != nil {
 		return nil, err
 	}

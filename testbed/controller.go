@@ -40,13 +40,15 @@ func (c *ClusterState) AddressPool() (ranges []AddressRange) {
 }
 
 // ControllerLog returns the path of the log of a cluster's controller.
-func (b *Bed) ControllerLog(cluster string) string { return b.partLog(cluster, partController) }
+func (b *Bed) ControllerLog(cluster string) string { return b.kube().partLog(cluster, partController) }
 
-func (l layout) controllerKubeconfig(cluster string) string {
+func (l kubeLayout) controllerKubeconfig(cluster string) string {
 	return l.kubernetes(cluster, "controller.kubeconfig")
 }
 
-func (l layout) controllerSocket(cluster string) string { return l.path(cluster, "controller.sock") }
+func (l kubeLayout) controllerSocket(cluster string) string {
+	return l.path(cluster, "controller.sock")
+}
 
 // parts lists the processes on the control plane's machine, other than the
 // cluster's own etcd.
@@ -57,19 +59,21 @@ func (k *KubernetesState) parts() []string {
 	return controlPlane
 }
 
-func (b *Bed) controllerCommand(c *ClusterState) []string {
-	ca := filepath.Join(b.pki(c.Name), caFile)
+func (cr *controlPlaneRunner) controllerCommand(c *ClusterState) []string {
+	ca := filepath.Join(cr.pki(c.Name), caFile)
 	return append([]string{
-		b.binary(), "controller", fmt.Sprintf("--gateway=%t", c.Kubernetes.Gateway), "--address-pool=" + joined(c.AddressPool()), fmt.Sprintf("--chained=%t", c.Chained),
+		cr.binary(), "controller", fmt.Sprintf("--gateway=%t", c.Kubernetes.Gateway),
+		"--address-pool=" + joined(c.AddressPool()), fmt.Sprintf("--chained=%t", c.Chained),
 		"--etcd-endpoints=https://" + plan.KVStoreEndpoint(c.KVStore.Address), "--ca=" + ca + ".crt", "--ca-key=" + ca + ".key",
-		"--kubeconfig=" + b.controllerKubeconfig(c.Name), "--health-socket=" + b.controllerSocket(c.Name),
-	}, b.nodeAPIFlags(c)...)
+		"--kubeconfig=" + cr.kube().controllerKubeconfig(c.Name),
+		"--health-socket=" + cr.kube().controllerSocket(c.Name),
+	}, cr.nodeAPIFlags(c)...)
 }
 
 // waitController waits until the controller is ready or, if it cannot be because
 // etcd or the API server is down, only until it responds.
-func (b *Bed) waitController(ctx context.Context, cluster string, p *Process) error {
-	s, err := b.readState()
+func (cr *controlPlaneRunner) waitController(ctx context.Context, cluster string, p *Process) error {
+	s, err := cr.readState()
 	if err != nil {
 		return err
 	}
@@ -77,8 +81,9 @@ func (b *Bed) waitController(ctx context.Context, cluster string, p *Process) er
 	if err != nil {
 		return err
 	}
-	socket, degraded := b.controllerSocket(cluster), s.withoutAPIServer(cluster) || !c.KVStore.Process.alive()
-	return waitWell(ctx, "controller of cluster "+cluster, b.ControllerLog(cluster), p, func(ctx context.Context) error {
+	socket, degraded := cr.kube().controllerSocket(cluster), s.withoutAPIServer(cluster) || !c.KVStore.Process.alive()
+	return waitWell(ctx, "controller of cluster "+
+		cluster, cr.kube().partLog(cluster, partController), p, func(ctx context.Context) error {
 		if err := controller.Ready(ctx, socket); !degraded || !errors.Is(err, controller.ErrNotReady) {
 			return err
 		}
@@ -88,35 +93,36 @@ func (b *Bed) waitController(ctx context.Context, cluster string, p *Process) er
 
 // bringUpController installs what the enabled features need, and starts a
 // cluster's controller.
-func (b *Bed) bringUpController(ctx context.Context, s *State, c *ClusterState) error {
+func (cr *controlPlaneRunner) bringUpController(ctx context.Context, s *State, c *ClusterState) error {
 	rules, err := json.Marshal(install.ControllerRules(c.Kubernetes.Gateway))
 	if err != nil {
 		return err
 	}
-	if err := b.applyManifest(ctx, c.Name, fmt.Sprintf(controllerManifest, install.ControllerName, rules, install.DefaultNamespace)); err != nil {
+	if err := cr.executor.applyManifest(ctx, c.Name,
+		fmt.Sprintf(controllerManifest, install.ControllerName, rules, install.DefaultNamespace)); err != nil {
 		return fmt.Errorf("create the controller's RBAC objects in cluster %s: %w", c.Name, err)
 	}
 	if c.Kubernetes.Gateway {
-		if err := b.bringUpGateway(ctx, c); err != nil {
+		if err := cr.bringUpGateway(ctx, c); err != nil {
 			return err
 		}
 	}
 	if c.Kubernetes.NodeAPI {
-		if err := b.bringUpNodeAPI(ctx, c); err != nil {
+		if err := cr.bringUpNodeAPI(ctx, c); err != nil {
 			return err
 		}
 	}
-	return b.startParts(ctx, s, c, partController)
+	return cr.startParts(ctx, s, c, partController)
 }
 
 // bringUpGateway installs Gateway API.
-func (b *Bed) bringUpGateway(ctx context.Context, c *ClusterState) error {
-	if err := b.applyManifest(ctx, c.Name, string(install.GatewayCRDs())); err != nil {
+func (cr *controlPlaneRunner) bringUpGateway(ctx context.Context, c *ClusterState) error {
+	if err := cr.executor.applyManifest(ctx, c.Name, string(install.GatewayCRDs())); err != nil {
 		return fmt.Errorf("install Gateway API in cluster %s: %w", c.Name, err)
 	}
 	// The GatewayClass is rejected until its CRD is established.
 	for {
-		err := b.applyManifest(ctx, c.Name, string(install.GatewayClasses()))
+		err := cr.executor.applyManifest(ctx, c.Name, string(install.GatewayClasses()))
 		if err == nil {
 			return nil
 		}
@@ -127,8 +133,9 @@ func (b *Bed) bringUpGateway(ctx context.Context, c *ClusterState) error {
 	}
 }
 
-func (b *Bed) applyManifest(ctx context.Context, cluster, manifest string) error {
-	return b.runTool(ctx, cluster, manifest, "kubectl", "apply", "--server-side", "--validate=false", "--field-manager=testbed", "-f", "-")
+func (ex executor) applyManifest(ctx context.Context, cluster, manifest string) error {
+	return ex.runTool(ctx, cluster, manifest, "kubectl", "apply", "--server-side", "--validate=false",
+		"--field-manager=testbed", "-f", "-")
 }
 
 const controllerManifest = `

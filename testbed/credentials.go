@@ -36,45 +36,50 @@ func (o *Options) credentials(cluster string) *CredentialsState {
 func (l layout) joinToken(cluster, node string) string { return l.path(cluster, node, "join-token") }
 
 // holderFlags returns the kvstore's flags for per-node credentials.
-func (b *Bed) holderFlags(c *ClusterState) (flags []string) {
+func (kr *kvstoreRunner) holderFlags(c *ClusterState) (flags []string) {
 	if c.Credentials == nil {
 		return nil
 	}
-	flags = []string{"--node-credentials", "--admin-socket=" + b.holderSocket(c.Name)}
+	flags = []string{"--node-credentials", "--admin-socket=" + kr.holderSocket(c.Name)}
 	if c.Credentials.WorkloadIdentity {
-		flags = append(flags, "--trust-domain="+b.TrustDomain(c.Name), "--svid-ttl="+c.Credentials.SVIDTTL)
+		flags = append(flags, "--trust-domain="+kr.trustDomain(c.Name), "--svid-ttl="+c.Credentials.SVIDTTL)
 	}
 	return flags
 }
 
 // admit gives a node what it needs to authenticate for the first time.
-func (b *Bed) admit(ctx context.Context, c *ClusterState, node string) error {
+func (ar *agentRunner) admit(ctx context.Context, c *ClusterState, node string) error {
 	if c.Credentials == nil {
-		return b.giveCertificate(c.Name, node)
+		return ar.giveCertificate(c.Name, node)
 	}
-	return b.GiveJoinToken(ctx, c.Name, api.JoinTokenRequest{Node: node})
+	return ar.giveJoinToken(ctx, c.Name, api.JoinTokenRequest{Node: node})
 }
 
 // GiveJoinToken creates a join token, and writes it to the node's token file.
 func (b *Bed) GiveJoinToken(ctx context.Context, cluster string, r api.JoinTokenRequest) error {
-	holder := api.NewClient(b.holderSocket(cluster))
+	return b.agents.giveJoinToken(ctx, cluster, r)
+}
+
+func (ar *agentRunner) giveJoinToken(ctx context.Context, cluster string, r api.JoinTokenRequest) error {
+	holder := api.NewClient(ar.holderSocket(cluster))
 	defer holder.Close()
 	for {
 		// The socket opens a moment after etcd responds.
 		token, err := holder.CreateJoinToken(ctx, r)
 		if err == nil {
-			return writeFile(b.joinToken(cluster, r.Node), []byte(token.Token+"\n"), 0o600)
+			return writeFile(ar.joinToken(cluster, r.Node), []byte(token.Token+"\n"), 0o600)
 		}
 		if rejected, ok := errors.AsType[*api.Error](err); ok && rejected.Status < 500 || ctx.Err() != nil {
-			return withLog(fmt.Errorf("create a join token for %s/%s: %w", cluster, r.Node, err), b.kvstoreLog(cluster))
+			return withLog(fmt.Errorf("create a join token for %s/%s: %w",
+				cluster, r.Node, err), ar.kvstoreLog(cluster))
 		}
 		time.Sleep(host.PollInterval)
 	}
 }
 
 // rootConfig is how to reach a cluster's etcd as root, from within its namespace.
-func (b *Bed) rootConfig(c *ClusterState) (kvstore.Config, error) {
-	ca := filepath.Join(b.pki(c.Name), caFile)
+func (kr *kvstoreRunner) rootConfig(c *ClusterState) (kvstore.Config, error) {
+	ca := filepath.Join(kr.pki(c.Name), caFile)
 	// pki.ReadAuthority would finish the rename of an etcd that is still starting.
 	cert, certErr := os.ReadFile(ca + ".crt")
 	key, keyErr := os.ReadFile(ca + ".key")
@@ -84,7 +89,7 @@ func (b *Bed) rootConfig(c *ClusterState) (kvstore.Config, error) {
 	}
 	root := nodecreds.RootConfig([]string{plan.KVStoreEndpoint(c.KVStore.Address)}, authority)
 	root.Dial = func(ctx context.Context, address string) (net.Conn, error) {
-		return b.dialIn(ctx, b.kvstoreNS(c.Name), "tcp", address)
+		return dialIn(ctx, kr.kvstoreNS(c.Name), "tcp", address)
 	}
 	return root, nil
 }

@@ -33,16 +33,22 @@ func Clean(ctx context.Context, dir string) error {
 		return err
 	}
 	defer lock.unlock()
-	return l.clean(ctx)
+	return l.teardown().clean(ctx)
 }
 
+// teardown finds and removes a bed's resources by their names, so it works
+// without a valid state file.
+type teardown struct{ layout }
+
+func (l layout) teardown() teardown { return teardown{l} }
+
 // clean is Clean under the lock.
-func (l layout) clean(ctx context.Context) error {
-	m, _ := l.readMarker()
-	if err := l.wipe(ctx); err != nil {
+func (t teardown) clean(ctx context.Context) error {
+	m, _ := t.readMarker()
+	if err := t.wipe(ctx); err != nil {
 		return err
 	}
-	return l.removeDir(m)
+	return t.removeDir(m)
 }
 
 // Leftovers lists the namespaces, cgroups, mounts, sockets and files of the
@@ -60,7 +66,7 @@ func Leftovers(dir string) ([]string, error) {
 	for _, n := range names {
 		left = append(left, "network namespace "+n)
 	}
-	for _, root := range l.cgroupRoots() {
+	for _, root := range l.teardown().cgroupRoots() {
 		left = append(left, "cgroup "+root)
 	}
 	points, err := mountsBelow(l.dir)
@@ -70,45 +76,45 @@ func Leftovers(dir string) ([]string, error) {
 	for _, p := range points {
 		left = append(left, "mount "+p)
 	}
-	sockets, err := l.wireGuardSockets()
+	sockets, err := l.teardown().wireGuardSockets()
 	if err != nil {
 		return nil, err
 	}
 	for _, s := range sockets {
 		left = append(left, "socket "+s)
 	}
-	if l.ownsDir() {
+	if l.teardown().ownsDir() {
 		left = append(left, "directory "+l.dir)
 	}
 	return left, nil
 }
 
 // ownsDir tells whether the files in the bed's directory are a bed's. A directory that somebody named by mistake is not.
-func (l layout) ownsDir() bool {
-	if _, err := os.Stat(l.dir); err != nil {
+func (t teardown) ownsDir() bool {
+	if _, err := os.Stat(t.dir); err != nil {
 		return false
 	}
 	// A bed that was killed at its very beginning has not finished its marker.
-	if fileExists(l.marker()) || fileExists(l.marker()+unfinished) || l.isDefault() {
+	if fileExists(t.marker()) || fileExists(t.marker()+unfinished) || t.isDefault() {
 		return true
 	}
-	_, err := l.readState()
+	_, err := t.readState()
 	return err == nil
 }
 
 // cgroupRoots returns the bed's cgroups that exist, whichever mount they were made through.
-func (l layout) cgroupRoots() []string {
-	mounts := []string{l.ownCgroupMount()}
+func (t teardown) cgroupRoots() []string {
+	mounts := []string{t.ownCgroupMount()}
 	if m, err := findCgroupMount(); err == nil && m != "" {
 		mounts = append(mounts, m)
 	}
 	var roots []string
 	for _, m := range mounts {
-		root := filepath.Join(m, l.id)
+		root := filepath.Join(m, t.id)
 		if _, err := os.Stat(filepath.Join(root, "cgroup.procs")); err != nil {
 			continue
 		}
-		if owner := cgroupOwner(root); owner == "" || owner == l.dir {
+		if owner := cgroupOwner(root); owner == "" || owner == t.dir {
 			roots = append(roots, root)
 		}
 	}
@@ -116,48 +122,48 @@ func (l layout) cgroupRoots() []string {
 }
 
 // wipe removes everything of the bed but its directory and marker, for which see removeDir.
-func (l layout) wipe(ctx context.Context) error {
-	s, stateErr := l.readState()
+func (t teardown) wipe(ctx context.Context) error {
+	s, stateErr := t.readState()
 	if stateErr == nil && s.Phase != PhaseStopping {
 		s.Phase = PhaseStopping
 		// A full disk must not keep anything from being removed.
-		_ = l.writeState(s)
+		_ = t.writeState(s)
 	}
 	// Processes first: everything else is held by them. If one does not end, the rest goes all the same.
-	killErr := l.killAll(ctx, s)
+	killErr := t.killAll(ctx, s)
 	errs := new(collector)
 	errs.add(killErr)
-	names, err := l.listNS()
+	names, err := t.listNS()
 	errs.add(err)
 	for _, n := range names {
 		errs.run(func() error { return deleteNS(n) })
 	}
 	if killErr == nil {
-		for _, root := range l.cgroupRoots() {
+		for _, root := range t.cgroupRoots() {
 			errs.run(func() error { return host.RemoveCgroup(ctx, root) })
 		}
 	}
-	errs.run(l.removeWireGuardSockets)
-	errs.run(func() error { return l.unmountAll(ctx, func(p string) bool { return p != l.ownCgroupMount() }) })
+	errs.run(t.removeWireGuardSockets)
+	errs.run(func() error { return t.unmountAll(ctx, func(p string) bool { return p != t.ownCgroupMount() }) })
 	if err := errs.wait(); err != nil {
 		return err
 	}
 	// The cgroups are gone only now, and their file system with them.
-	if err := l.unmountAll(ctx, func(string) bool { return true }); err != nil {
+	if err := t.unmountAll(ctx, func(string) bool { return true }); err != nil {
 		return err
 	}
-	if !l.ownsDir() {
+	if !t.ownsDir() {
 		return nil
 	}
-	return l.removeFiles()
+	return t.removeFiles()
 }
 
 // killAll kills every process of the bed, by cgroup and by what the state has recorded.
-func (l layout) killAll(ctx context.Context, s *State) error {
+func (t teardown) killAll(ctx context.Context, s *State) error {
 	ctx, cancel := context.WithTimeout(ctx, killPatience)
 	defer cancel()
 	var errs []error
-	for _, root := range l.cgroupRoots() {
+	for _, root := range t.cgroupRoots() {
 		errs = append(errs, host.KillCgroup(ctx, root))
 	}
 	boot, err := bootID()
@@ -197,8 +203,8 @@ func (s *State) processes() []*Process {
 	return slices.DeleteFunc(ps, func(p *Process) bool { return p == nil })
 }
 
-func (l layout) unmountAll(ctx context.Context, which func(string) bool) error {
-	points, err := mountsBelow(l.dir)
+func (t teardown) unmountAll(ctx context.Context, which func(string) bool) error {
+	points, err := mountsBelow(t.dir)
 	if err != nil {
 		return err
 	}
@@ -212,17 +218,17 @@ func (l layout) unmountAll(ctx context.Context, which func(string) bool) error {
 }
 
 // removeFiles empties the bed's directory but for its marker. It must not reach into a mount.
-func (l layout) removeFiles() error {
-	if points, err := mountsBelow(l.dir); err != nil || len(points) > 0 {
+func (t teardown) removeFiles() error {
+	if points, err := mountsBelow(t.dir); err != nil || len(points) > 0 {
 		return errors.Join(err, fmt.Errorf("still mounted in the test-bed's directory: %v", points))
 	}
-	entries, err := os.ReadDir(l.dir)
+	entries, err := os.ReadDir(t.dir)
 	if err != nil {
 		return err
 	}
 	var errs []error
 	for _, e := range entries {
-		if p := l.path(e.Name()); p != l.marker() {
+		if p := t.path(e.Name()); p != t.marker() {
 			errs = append(errs, os.RemoveAll(p))
 		}
 	}
@@ -230,16 +236,16 @@ func (l layout) removeFiles() error {
 }
 
 // removeDir removes the marker and the directories that were made for the bed.
-func (l layout) removeDir(m marker) error {
+func (t teardown) removeDir(m marker) error {
 	releaseNetnsDir()
-	if err := os.Remove(l.marker()); err != nil && !errors.Is(err, fs.ErrNotExist) {
+	if err := os.Remove(t.marker()); err != nil && !errors.Is(err, fs.ErrNotExist) {
 		return err
 	}
 	dirs := m.Dirs
-	if l.isDefault() {
-		dirs = append(dirs, l.dir)
+	if t.isDefault() {
+		dirs = append(dirs, t.dir)
 	}
-	if common := filepath.Dir(DefaultDir); strings.HasPrefix(l.dir, common+"/") {
+	if common := filepath.Dir(DefaultDir); strings.HasPrefix(t.dir, common+"/") {
 		dirs = append(dirs, common) // whichever of several beds has made it
 	}
 	for _, d := range dirs {

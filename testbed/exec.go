@@ -31,7 +31,14 @@ type Stdio struct {
 // killed it. The name "clustermesh" resolves to the test-bed's binary.
 // Canceling ctx sends SIGTERM.
 func (b *Bed) Exec(ctx context.Context, t Target, argv []string, io Stdio) (int, error) {
-	cmd, err := b.startExec(ctx, t, argv, io)
+	return b.executor.run(ctx, t, argv, io)
+}
+
+// executor runs commands in the namespace and cgroup of a [Target].
+type executor struct{ layout }
+
+func (ex executor) run(ctx context.Context, t Target, argv []string, io Stdio) (int, error) {
+	cmd, err := ex.startExec(ctx, t, argv, io)
 	if err != nil {
 		return -1, err
 	}
@@ -50,8 +57,8 @@ func (b *Bed) Exec(ctx context.Context, t Target, argv []string, io Stdio) (int,
 }
 
 // startExec starts a command at a target; the caller waits for it. When ctx ends it gets SIGTERM, and SIGKILL soon after.
-func (b *Bed) startExec(ctx context.Context, t Target, argv []string, io Stdio) (*exec.Cmd, error) {
-	pl, path, err := b.prepareExec(t, argv)
+func (ex executor) startExec(ctx context.Context, t Target, argv []string, io Stdio) (*exec.Cmd, error) {
+	pl, path, err := ex.prepareExec(t, argv)
 	if err != nil {
 		return nil, err
 	}
@@ -61,7 +68,7 @@ func (b *Bed) startExec(ctx context.Context, t Target, argv []string, io Stdio) 
 	}
 	defer cg.Close()
 	cmd := exec.CommandContext(ctx, path)
-	cmd.Args, cmd.Env = argv, pl.environ(b.layout)
+	cmd.Args, cmd.Env = argv, pl.environ(ex.layout)
 	cmd.Stdin, cmd.Stdout, cmd.Stderr = io.In, io.Out, io.Err
 	cmd.SysProcAttr = &syscall.SysProcAttr{UseCgroupFD: true, CgroupFD: int(cg.Fd())}
 	cmd.Cancel = func() error { return cmd.Process.Signal(syscall.SIGTERM) }
@@ -76,7 +83,7 @@ func (b *Bed) startExec(ctx context.Context, t Target, argv []string, io Stdio) 
 // Become replaces this process with a command running in t, which takes over
 // the terminal, signals and exit status. It returns only on failure.
 func (b *Bed) Become(t Target, argv []string) error {
-	pl, path, err := b.prepareExec(t, argv)
+	pl, path, err := b.executor.prepareExec(t, argv)
 	if err != nil {
 		return err
 	}
@@ -106,19 +113,19 @@ var (
 	ErrCannotRun = errors.New("cannot be run")
 )
 
-func (b *Bed) prepareExec(t Target, argv []string) (place, string, error) {
+func (ex executor) prepareExec(t Target, argv []string) (place, string, error) {
 	if len(argv) == 0 {
 		return place{}, "", errors.New("no command given; put it after --")
 	}
-	s, err := b.readState()
+	s, err := ex.readState()
 	if err != nil {
 		return place{}, "", err
 	}
-	pl, err := b.find(s, t)
+	pl, err := ex.find(s, t)
 	if err != nil {
 		return place{}, "", err
 	}
-	path, err := lookPath(argv[0], b.binDir())
+	path, err := lookPath(argv[0], ex.binDir())
 	if err != nil {
 		return place{}, "", err
 	}

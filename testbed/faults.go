@@ -8,9 +8,16 @@ import (
 	"causeway/testbed/internal/host"
 )
 
+// faultInjector applies partitions, packet loss, path MTUs and link flaps to
+// the underlay.
+type faultInjector struct {
+	layout
+	store *stateStore
+}
+
 // applyFaults makes the underlay lose what losses and mtus say and nothing else.
-func (b *Bed) applyFaults(losses map[fault.Flow]float64, mtus map[path]int) (err error) {
-	f, err := b.openFaults()
+func (fi *faultInjector) applyFaults(losses map[fault.Flow]float64, mtus map[path]int) (err error) {
+	f, err := fi.openFaults()
 	if err != nil {
 		return err
 	}
@@ -47,17 +54,17 @@ func applyLosses(f *fault.Faults, want map[fault.Flow]float64) error {
 
 // openFaults makes sure that every port of the underlay has the program that loses packets. It is
 // there only in a bed that has been partitioned.
-func (b *Bed) openFaults() (*fault.Faults, error) {
-	if err := mountBPF(b.faultsDir()); err != nil {
+func (fi *faultInjector) openFaults() (*fault.Faults, error) {
+	if err := mountBPF(fi.faultsDir()); err != nil {
 		return nil, err
 	}
-	f, err := fault.Open(b.faultsDir())
+	f, err := fault.Open(fi.faultsDir())
 	if err != nil {
 		return nil, err
 	}
-	ports, err := b.ports()
+	ports, err := fi.underlay().ports()
 	if err == nil {
-		err = host.InNS(b.underlayNS(), func() error {
+		err = host.InNS(fi.underlayNS(), func() error {
 			for _, port := range ports {
 				if err := f.Attach(port); err != nil {
 					return err
@@ -73,12 +80,12 @@ func (b *Bed) openFaults() (*fault.Faults, error) {
 }
 
 // partitions returns the recorded partitions, and the loss on all links, with what each has lost.
-func (b *Bed) partitions(s *State) ([]Partition, Loss, error) {
+func (fi *faultInjector) partitions(s *State) ([]Partition, Loss, error) {
 	list, everyLink := append([]Partition{}, s.Partitions...), Loss{Percent: s.Loss}
 	if len(list) == 0 && s.Loss == 0 {
 		return list, everyLink, nil
 	}
-	lost, err := b.lost()
+	lost, err := fi.lost()
 	if err != nil {
 		return nil, everyLink, err
 	}
@@ -96,8 +103,8 @@ func (b *Bed) partitions(s *State) ([]Partition, Loss, error) {
 }
 
 // lost returns how many packets of each flow the underlay has lost.
-func (b *Bed) lost() (map[fault.Flow]uint64, error) {
-	f, err := fault.Open(b.faultsDir())
+func (fi *faultInjector) lost() (map[fault.Flow]uint64, error) {
+	f, err := fault.Open(fi.faultsDir())
 	if err != nil {
 		return nil, err
 	}

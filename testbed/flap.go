@@ -44,19 +44,19 @@ func (b *Bed) Flap(ctx context.Context, node identity.NodeName, o FlapOptions) (
 		return 0, err
 	}
 	for began := time.Now(); o.again(times, time.Since(began)); times++ {
-		if err := b.flapOnce(ctx, node, o); err != nil {
+		if err := b.faults.flapOnce(ctx, node, o); err != nil {
 			return times, err
 		}
 	}
 	return times, nil
 }
 
-func (b *Bed) flapOnce(ctx context.Context, node identity.NodeName, o FlapOptions) error {
-	if err := b.setLink(ctx, node, false); err != nil {
+func (fi *faultInjector) flapOnce(ctx context.Context, node identity.NodeName, o FlapOptions) error {
+	if err := fi.setLink(ctx, node, false); err != nil {
 		return err
 	}
 	early := wait.SleepErr(ctx, o.Down)
-	if err := b.setLink(context.WithoutCancel(ctx), node, true); err != nil {
+	if err := fi.setLink(context.WithoutCancel(ctx), node, true); err != nil {
 		return errors.Join(early, err)
 	}
 	if early != nil {
@@ -67,9 +67,9 @@ func (b *Bed) flapOnce(ctx context.Context, node identity.NodeName, o FlapOption
 
 // setLink sets the link of a node that is not killed. It holds the state's lock, under which a kill is recorded before the
 // link is cut, so that no link of a killed node comes up.
-func (b *Bed) setLink(ctx context.Context, node identity.NodeName, up bool) error {
-	return b.within(ctx, func(*State) error {
-		return b.update(ctx, func(s *State) error {
+func (fi *faultInjector) setLink(ctx context.Context, node identity.NodeName, up bool) error {
+	return fi.store.within(ctx, func(*State) error {
+		return fi.store.update(ctx, func(s *State) error {
 			n, err := s.node(node.Cluster, node.Node)
 			if err != nil {
 				return err
@@ -77,7 +77,7 @@ func (b *Bed) setLink(ctx context.Context, node identity.NodeName, up bool) erro
 			if n.Down {
 				return fmt.Errorf("node %v was killed: its link stays down; start it with: clustermesh testbed start node %[1]v", node)
 			}
-			return b.setPorts([]string{portName(node.Cluster, node.Node)}, up)
+			return fi.underlay().setPorts([]string{portName(node.Cluster, node.Node)}, up)
 		})
 	})
 }

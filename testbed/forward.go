@@ -27,8 +27,7 @@ func Forward(ctx context.Context, netns, to string) error {
 	if err != nil {
 		return err
 	}
-	b := new(Bed)
-	return forward(ctx, ln, func(ctx context.Context) (net.Conn, error) { return b.dialIn(ctx, netns, "tcp", to) })
+	return forward(ctx, ln, func(ctx context.Context) (net.Conn, error) { return dialIn(ctx, netns, "tcp", to) })
 }
 
 // inheritedListener is what a test-bed hands over to processes that it starts.
@@ -100,7 +99,7 @@ func join(a, b net.Conn) {
 
 // startForward starts the process that makes a cluster's API server reachable at 127.0.0.1 of the machine, at the port that it had before if it
 // had one.
-func (b *Bed) startForward(ctx context.Context, s *State, c *ClusterState) error {
+func (cr *controlPlaneRunner) startForward(ctx context.Context, s *State, c *ClusterState) error {
 	cgroup := s.cgroup(cgroupPart(c.Name, partForward))
 	if err := host.MakeCgroup(cgroup); err != nil {
 		return err
@@ -116,14 +115,17 @@ func (b *Bed) startForward(ctx context.Context, s *State, c *ClusterState) error
 	}
 	defer f.Close()
 	p, err := spawn(spec{
-		argv: []string{b.binary(), "testbed", "forward", b.kvstoreNS(c.Name), netip.AddrPortFrom(c.KVStore.Address, apiServerPort).String()},
-		env:  b.environ(""), cgroup: cgroup, log: b.partLog(c.Name, partForward), files: []*os.File{f},
+		argv: []string{
+			cr.binary(), "testbed", "forward", cr.kvstoreNS(c.Name),
+			netip.AddrPortFrom(c.KVStore.Address, apiServerPort).String(),
+		},
+		env: cr.environ(""), cgroup: cgroup, log: cr.kube().partLog(c.Name, partForward), files: []*os.File{f},
 	})
 	if err != nil {
 		return err
 	}
 	c.Kubernetes.Port = ln.Addr().(*net.TCPAddr).AddrPort().Port()
-	err = b.update(ctx, func(s *State) error {
+	err = cr.store.update(ctx, func(s *State) error {
 		stored, err := s.cluster(c.Name)
 		if err == nil {
 			stored.Kubernetes.Port = c.Kubernetes.Port
@@ -133,5 +135,5 @@ func (b *Bed) startForward(ctx context.Context, s *State, c *ClusterState) error
 	if err != nil {
 		return err
 	}
-	return b.recordPart(ctx, c.Name, partForward, p)
+	return cr.recordPart(ctx, c.Name, partForward, p)
 }

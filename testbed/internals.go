@@ -28,12 +28,12 @@ func (i internals) PKI(c string) string                  { return i.b.pki(c) }
 func (i internals) BPFFS(c, n string) string             { return i.b.bpffs(c, n) }
 func (i internals) GossipKey(c, n string) string         { return i.b.gossipKey(c, n) }
 func (i internals) AgentConfig(c, n string) string       { return i.b.agentConfig(c, n) }
-func (i internals) CNI(c, n, name string) string         { return i.b.cni(c, n, name) }
-func (i internals) KubernetesPKI(c, name string) string  { return i.b.kubernetesPKI(c, name) }
-func (i internals) AdminKubeconfig(c string) string      { return i.b.adminKubeconfig(c) }
-func (i internals) AgentKubeconfig(c, n string) string   { return i.b.agentKubeconfig(c, n) }
-func (i internals) KubeletKubeconfig(c, n string) string { return i.b.kubeletKubeconfig(c, n) }
-func (i internals) KubeletCert(c, n string) string       { return i.b.kubeletCert(c, n) }
+func (i internals) CNI(c, n, name string) string         { return i.b.kube().cni(c, n, name) }
+func (i internals) KubernetesPKI(c, name string) string  { return i.b.kube().kubernetesPKI(c, name) }
+func (i internals) AdminKubeconfig(c string) string      { return i.b.kube().adminKubeconfig(c) }
+func (i internals) AgentKubeconfig(c, n string) string   { return i.b.kube().agentKubeconfig(c, n) }
+func (i internals) KubeletKubeconfig(c, n string) string { return i.b.kube().kubeletKubeconfig(c, n) }
+func (i internals) KubeletCert(c, n string) string       { return i.b.kube().kubeletCert(c, n) }
 
 // Network namespaces.
 func (i internals) UnderlayNS() string         { return i.b.underlayNS() }
@@ -44,7 +44,7 @@ func (i internals) PodNS(c, pod string) string { return i.b.podNS(c, pod) }
 func (i internals) ListNS() ([]string, error)  { return i.b.listNS() }
 
 func (i internals) DialIn(ctx context.Context, ns, network, address string) (net.Conn, error) {
-	return i.b.dialIn(ctx, ns, network, address)
+	return dialIn(ctx, ns, network, address)
 }
 
 // Dialer returns the dialer of the load generator.
@@ -52,16 +52,16 @@ func (internals) Dialer(o LoadOptions) *net.Dialer { return o.dialer() }
 
 // Uplink recreates the interface between a node and the underlay.
 func (i internals) Uplink(c string, n NodeState) error {
-	return i.b.uplink(i.b.nodeNS(c, n.Name), plan.BridgeName, portName(c, n.Name), n.addresses()...)
+	return i.b.underlay().uplink(i.b.nodeNS(c, n.Name), plan.BridgeName, portName(c, n.Name), n.addresses()...)
 }
 
 func (i internals) Update(ctx context.Context, change func(*State) error) error {
-	return i.b.update(ctx, change)
+	return i.b.store.update(ctx, change)
 }
 
 // LaunchAgent starts an agent and does not wait for it to be ready.
 func (i internals) LaunchAgent(ctx context.Context, s *State, c, n string) (*Process, error) {
-	return i.b.launchAgent(ctx, s, c, n)
+	return i.b.agents.launchAgent(ctx, s, c, n)
 }
 
 // Spawn starts a process in a cgroup of the bed, so that it ends with the bed.
@@ -79,12 +79,12 @@ func (internals) WireGuardProcesses(s *State, c, n string) ([]*Process, error) {
 }
 
 func (i internals) MeasureScale(ctx context.Context, c string, o ScaleOptions) (*ScaleResult, error) {
-	return i.b.measureScale(ctx, c, o)
+	return scaleBench{i.b}.measureScale(ctx, c, o)
 }
 
 // KubernetesAPI returns an administrator's client for a cluster's API server.
 func (i internals) KubernetesAPI(c *ClusterState) (*kubeapi.Client, error) {
-	return i.b.kubernetesAPI(c)
+	return i.b.controlPlanes.kubernetesAPI(c)
 }
 
 // ExtraNode returns the addresses of node n, for a machine that a test adds to
@@ -97,12 +97,12 @@ func (internals) ExtraNode(c *ClusterState, name string, n int) (NodeState, neti
 
 // CertifyNode issues the Kubernetes credentials of such a machine.
 func (i internals) CertifyNode(c *ClusterState, n *NodeState) error {
-	file := i.b.kubernetesPKI(c.Name, kubernetesCA)
+	file := i.b.kube().kubernetesPKI(c.Name, kubernetesCA)
 	ca, err := pki.ReadAuthority(file+".crt", file+".key")
 	if err != nil {
 		return err
 	}
-	return i.b.certifyNode(c, n, ca, time.Now())
+	return kubeIssuer{i.b.kube()}.certifyNode(c, n, ca, time.Now())
 }
 
 // BuildKubernetesCommands builds commands of the bed's Kubernetes version.

@@ -29,9 +29,9 @@ type ipam struct {
 	// preference. The node has leased addresses to that many pods.
 	pools func(c *ClusterState, n *NodeState, leased int) []netip.Prefix
 	// add connects a pod and returns the CNI result.
-	add func(context.Context, *Bed, attachment) ([]byte, error)
+	add func(context.Context, *podNetworking, attachment) ([]byte, error)
 	// del undoes add. It must tolerate a pod that is partly connected or gone.
-	del func(context.Context, *Bed, attachment) error
+	del func(context.Context, *podNetworking, attachment) error
 }
 
 // attachment is a pod's connection to its node.
@@ -48,7 +48,7 @@ type attachment struct {
 // ReserveAddress makes the next pod with this name get the address a, on
 // whichever node it starts. If another pod still has a, that start fails.
 func (b *Bed) ReserveAddress(ctx context.Context, cluster, namespace, pod string, a netip.Addr) error {
-	return b.update(ctx, func(s *State) error {
+	return b.store.update(ctx, func(s *State) error {
 		c, err := s.cluster(cluster)
 		if err != nil {
 			return err
@@ -120,20 +120,20 @@ func hostsOf(cidrs []netip.Prefix) iter.Seq[netip.Addr] {
 
 // attach leases an address to a sandbox and connects it. After a failure, the
 // caller must call detach.
-func (b *Bed) attach(ctx context.Context, a *attachment) (result []byte, err error) {
-	err = b.update(ctx, func(s *State) (err error) {
+func (pn *podNetworking) attach(ctx context.Context, a *attachment) (result []byte, err error) {
+	err = pn.store.update(ctx, func(s *State) (err error) {
 		a.Lease, err = s.lease(a.cluster, a.node, a.Lease)
 		return err
 	})
 	if err != nil {
 		return nil, err
 	}
-	return a.cluster.network().ipam.add(ctx, b, *a)
+	return a.cluster.network().ipam.add(ctx, pn, *a)
 }
 
 // detach disconnects a sandbox, and then releases its address.
-func (b *Bed) detach(ctx context.Context, a *attachment) error {
-	s, err := b.readState()
+func (pn *podNetworking) detach(ctx context.Context, a *attachment) error {
+	s, err := pn.readState()
 	if err != nil {
 		return err
 	}
@@ -142,10 +142,10 @@ func (b *Bed) detach(ctx context.Context, a *attachment) error {
 		return nil
 	}
 	a.Lease = s.Leases[i]
-	if err := a.cluster.network().ipam.del(ctx, b, *a); err != nil {
+	if err := a.cluster.network().ipam.del(ctx, pn, *a); err != nil {
 		return err
 	}
-	return b.update(ctx, func(s *State) error {
+	return pn.store.update(ctx, func(s *State) error {
 		s.Leases = slices.DeleteFunc(s.Leases, a.sameSandbox)
 		return nil
 	})
@@ -165,14 +165,15 @@ func (s *State) attachment(l Lease, netns string) (*attachment, error) {
 }
 
 // plainAttachment returns the attachment of a pod that [Bed.RunPod] starts.
-func (b *Bed) plainAttachment(s *State, cluster, node, namespace, name string) (*attachment, error) {
-	return s.attachment(Lease{Cluster: cluster, Node: node, Pod: namespace + "/" + name, Sandbox: name}, host.NetnsPath(b.podNS(cluster, name)))
+func (pn *podNetworking) plainAttachment(s *State, cluster, node, namespace, name string) (*attachment, error) {
+	return s.attachment(Lease{Cluster: cluster, Node: node, Pod: namespace + "/" + name, Sandbox: name},
+		host.NetnsPath(pn.podNS(cluster, name)))
 }
 
 // attachPod connects a pod of [Bed.RunPod] and returns its addresses. It returns
 // none if connecting the pod is the agent's job.
-func (b *Bed) attachPod(ctx context.Context, s *State, spec *PodSpec) ([]netip.Addr, error) {
-	a, err := b.plainAttachment(s, spec.Cluster, spec.Node, spec.Namespace, spec.Name)
+func (pn *podNetworking) attachPod(ctx context.Context, s *State, spec *PodSpec) ([]netip.Addr, error) {
+	a, err := pn.plainAttachment(s, spec.Cluster, spec.Node, spec.Namespace, spec.Name)
 	switch {
 	case err != nil:
 		return nil, err
@@ -182,14 +183,14 @@ func (b *Bed) attachPod(ctx context.Context, s *State, spec *PodSpec) ([]netip.A
 		return nil, nil
 	}
 	a.Address = spec.Address
-	_, err = b.attach(ctx, a)
+	_, err = pn.attach(ctx, a)
 	return []netip.Addr{a.Address}, err
 }
 
-func (b *Bed) detachPod(ctx context.Context, s *State, cluster, node, namespace, name string) error {
-	a, err := b.plainAttachment(s, cluster, node, namespace, name)
+func (pn *podNetworking) detachPod(ctx context.Context, s *State, cluster, node, namespace, name string) error {
+	a, err := pn.plainAttachment(s, cluster, node, namespace, name)
 	if a == nil {
 		return err
 	}
-	return b.detach(ctx, a)
+	return pn.detach(ctx, a)
 }

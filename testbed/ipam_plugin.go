@@ -20,17 +20,17 @@ import (
 const podInterface = "eth0"
 
 // installPlugin installs [RunPlugin] on a node as the CNI plugin name.
-func (b *Bed) installPlugin(c *ClusterState, n *NodeState, name string) error {
-	return b.installCommand(c, n, name, b.binary(), "testbed", "cni", "--dir", b.dir, c.Name+"/"+n.Name)
+func (pn *podNetworking) installPlugin(c *ClusterState, n *NodeState, name string) error {
+	return pn.installCommand(c, n, name, pn.binary(), "testbed", "cni", "--dir", pn.dir, c.Name+"/"+n.Name)
 }
 
 // installCommand installs a CNI plugin on a node that runs argv.
-func (b *Bed) installCommand(c *ClusterState, n *NodeState, name string, argv ...string) error {
+func (pn *podNetworking) installCommand(c *ClusterState, n *NodeState, name string, argv ...string) error {
 	script := "#!/bin/sh\nexec"
 	for _, arg := range argv {
 		script += " '" + strings.ReplaceAll(arg, "'", `'\''`) + "'"
 	}
-	return writeFile(b.cni(c.Name, n.Name, "bin", name), []byte(script+"\n"), 0o700)
+	return writeFile(pn.kube().cni(c.Name, n.Name, "bin", name), []byte(script+"\n"), 0o700)
 }
 
 // RunPlugin handles one CNI call to the primary plugin of a node whose pod
@@ -54,8 +54,8 @@ func runPlugin(ctx context.Context, dir, node string, getenv func(string) string
 	if err != nil {
 		return nil, err
 	}
-	b := &Bed{layout: l}
-	s, err := b.readState()
+	pn := newBed(l).networks
+	s, err := pn.readState()
 	if err != nil {
 		return nil, err
 	}
@@ -81,9 +81,9 @@ func runPlugin(ctx context.Context, dir, node string, getenv func(string) string
 	case lease.Sandbox == "":
 		return nil, errors.New("CNI_CONTAINERID is not set")
 	case command == "ADD":
-		return b.attach(ctx, a)
+		return pn.attach(ctx, a)
 	case command == "DEL":
-		return nil, b.detach(ctx, a)
+		return nil, pn.detach(ctx, a)
 	default:
 		return nil, fmt.Errorf("unsupported CNI command %q", command)
 	}
@@ -105,8 +105,8 @@ func (v routedVeth) name(a attachment) string {
 	return fmt.Sprintf("%s%x", v.prefix, sha256.Sum256([]byte(a.Sandbox)))[:len(v.prefix)+11]
 }
 
-func (v routedVeth) add(ctx context.Context, b *Bed, a attachment) error {
-	node, pod, name := b.nodeNS(a.Cluster, a.Node), filepath.Base(a.netns), v.name(a)
+func (v routedVeth) add(ctx context.Context, pn *podNetworking, a attachment) error {
+	node, pod, name := pn.nodeNS(a.Cluster, a.Node), filepath.Base(a.netns), v.name(a)
 	err := runIP(ctx, node, fmt.Sprintf("link add %s address %s mtu %d up type veth peer name %s mtu %[3]d netns %[5]s\nroute replace %s dev %[1]s",
 		name, v.mac, v.mtu, podInterface, pod, a.Address))
 	if err != nil {
@@ -122,8 +122,8 @@ func (v routedVeth) add(ctx context.Context, b *Bed, a attachment) error {
 	return runIP(ctx, pod, commands)
 }
 
-func (v routedVeth) del(b *Bed, a attachment) error {
-	return host.WithHandle(b.nodeNS(a.Cluster, a.Node), func(h *netlink.Handle) error {
+func (v routedVeth) del(pn *podNetworking, a attachment) error {
+	return host.WithHandle(pn.nodeNS(a.Cluster, a.Node), func(h *netlink.Handle) error {
 		link, err := h.LinkByName(v.name(a))
 		if errors.As(err, &netlink.LinkNotFoundError{}) {
 			return nil

@@ -11,7 +11,7 @@ import (
 )
 
 // connectAll joins all clusters as people do: a token of the first one for each of the others, one after the other, who learn of each other by it.
-func (b *Bed) connectAll(ctx context.Context, s *State) error {
+func (b builder) connectAll(ctx context.Context, s *State) error {
 	// Nobody could use the token of a cluster that only dials out.
 	first := s.Clusters[max(0, slices.IndexFunc(s.Clusters, func(c ClusterState) bool { return c.Router == nil || c.Router.NAT != NATDialOut }))]
 	for _, c := range s.Clusters {
@@ -26,8 +26,8 @@ func (b *Bed) connectAll(ctx context.Context, s *State) error {
 	if err != nil {
 		return err
 	}
-	return b.eachNode(ctx, now, func(ctx context.Context, s *State, c *ClusterState, n *NodeState) error {
-		return b.waitAgent(ctx, c.Name, n.Name, n.Agent, len(s.Clusters))
+	return eachNode(ctx, now, func(ctx context.Context, s *State, c *ClusterState, n *NodeState) error {
+		return b.agents.waitAgent(ctx, c.Name, n.Name, n.Agent, len(s.Clusters))
 	})
 }
 

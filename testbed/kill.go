@@ -68,13 +68,25 @@ func (v Victim) String() string {
 // and its etcd. WireGuard and the L7 proxy survive a killed agent, and the
 // agent restarts them if they are killed individually.
 func (b *Bed) Kill(ctx context.Context, v Victim) error {
-	_, err := b.killAt(ctx, v)
+	_, err := b.supervisor.killAt(ctx, v)
 	return err
 }
 
+// supervisor kills and restarts components, and cuts the power of machines.
+type supervisor struct {
+	layout
+	store         *stateStore
+	exits         *exitCodes
+	kvstores      *kvstoreRunner
+	controlPlanes *controlPlaneRunner
+	kubelets      *kubeletRunner
+	agents        *agentRunner
+	pods          *podRunner
+}
+
 // killAt is Kill; it also returns the moment just before anything was taken away.
-func (b *Bed) killAt(ctx context.Context, v Victim) (at time.Time, err error) {
-	err = b.within(ctx, func(s *State) error {
+func (sv *supervisor) killAt(ctx context.Context, v Victim) (at time.Time, err error) {
+	err = sv.store.within(ctx, func(s *State) error {
 		c, err := s.cluster(v.Cluster)
 		if err != nil {
 			return err
@@ -85,19 +97,19 @@ func (b *Bed) killAt(ctx context.Context, v Victim) (at time.Time, err error) {
 		at = time.Now()
 		switch v.Kind {
 		case kindKVStore:
-			return b.killProcess(ctx, s.cgroup(plan.CgroupKVStore(v.Cluster)), c.KVStore.Process, v)
+			return sv.killProcess(ctx, s.cgroup(plan.CgroupKVStore(v.Cluster)), c.KVStore.Process, v)
 		case kindWireGuard:
-			return b.killWireGuard(ctx, s, v)
+			return killWireGuard(ctx, s, v)
 		case kindProxy:
-			return b.killProxy(ctx, s, v)
+			return killProxy(ctx, s, v)
 		case kindTransit:
-			return b.killTransit(ctx, s, v)
+			return killTransit(ctx, s, v)
 		case kindAgent:
 			n, err := s.node(v.Cluster, v.Node)
 			if err != nil {
 				return err
 			}
-			return b.killProcess(ctx, s.cgroup(plan.CgroupAgent(v.Cluster, v.Node)), n.Agent, v)
+			return sv.killProcess(ctx, s.cgroup(plan.CgroupAgent(v.Cluster, v.Node)), n.Agent, v)
 		case kindKubelet:
 			n, err := s.node(v.Cluster, v.Node)
 			if err != nil {
@@ -106,9 +118,9 @@ func (b *Bed) killAt(ctx context.Context, v Victim) (at time.Time, err error) {
 			if c.Kubernetes == nil {
 				return errNoKubernetes
 			}
-			return b.killProcess(ctx, s.cgroup(cgroupKubelet(v.Cluster, v.Node)), n.Kubelet, v)
+			return sv.killProcess(ctx, s.cgroup(cgroupKubelet(v.Cluster, v.Node)), n.Kubelet, v)
 		case kindAPIServer, kindControllerManager, kindScheduler, kindController:
-			return b.killPart(ctx, s, c, v)
+			return sv.killPart(ctx, s, c, v)
 		}
 		m, err := s.machines(v, false)
 		if err != nil {
@@ -117,20 +129,20 @@ func (b *Bed) killAt(ctx context.Context, v Victim) (at time.Time, err error) {
 		if m.none() {
 			return fmt.Errorf("%v is already down; start it with: clustermesh testbed start %[1]v", v)
 		}
-		at, err = b.powerOff(ctx, s, m)
+		at, err = sv.powerOff(ctx, s, m)
 		return err
 	})
 	return at, err
 }
 
-func (b *Bed) killProcess(ctx context.Context, cgroup string, p *Process, v Victim) error {
+func (sv *supervisor) killProcess(ctx context.Context, cgroup string, p *Process, v Victim) error {
 	if !p.alive() {
 		return fmt.Errorf("%v is not running; start it with: clustermesh testbed start %[1]v", v)
 	}
 	if err := host.KillCgroup(ctx, cgroup); err != nil {
 		return err
 	}
-	b.exits.of(*p)
+	sv.exits.of(*p)
 	return nil
 }
 
@@ -177,13 +189,13 @@ func (m machines) ports() (names []string) {
 }
 
 // powerOff takes the machines' links down, then all of their processes, and returns the moment just before the first link.
-func (b *Bed) powerOff(ctx context.Context, s *State, m machines) (time.Time, error) {
-	if err := b.setDown(ctx, m, true); err != nil {
+func (sv *supervisor) powerOff(ctx context.Context, s *State, m machines) (time.Time, error) {
+	if err := sv.setDown(ctx, m, true); err != nil {
 		return time.Time{}, err
 	}
 	at := time.Now()
 	// The links first, so that no dying process says goodbye.
-	if err := errors.Join(b.setPorts(m.ports(), false), b.setPublicPorts(m.ports(), false)); err != nil {
+	if err := errors.Join(sv.underlay().setPorts(m.ports(), false), sv.setPublicPorts(m.ports(), false)); err != nil {
 		return at, err
 	}
 	errs := new(collector)
@@ -197,7 +209,7 @@ func (b *Bed) powerOff(ctx context.Context, s *State, m machines) (time.Time, er
 	}
 	err := errs.wait()
 	for _, p := range m.processes() {
-		b.exits.of(*p)
+		sv.exits.of(*p)
 	}
 	return at, err
 }
@@ -219,8 +231,8 @@ func (m machines) processes() (ps []*Process) {
 }
 
 // setDown records that the machines are down, or no more.
-func (b *Bed) setDown(ctx context.Context, m machines, down bool) error {
-	return b.update(ctx, func(s *State) error {
+func (sv *supervisor) setDown(ctx context.Context, m machines, down bool) error {
+	return sv.store.update(ctx, func(s *State) error {
 		for _, n := range m.nodes {
 			n, err := s.node(m.cluster.Name, n.Name)
 			if err != nil {
@@ -239,14 +251,14 @@ func (b *Bed) setDown(ctx context.Context, m machines, down bool) error {
 // Start restarts a killed component and waits until it is healthy. For a node
 // it also restarts the pods, and for a cluster every stopped component.
 func (b *Bed) Start(ctx context.Context, v Victim) error {
-	return b.startAt(ctx, v, func(time.Time) {})
+	return b.supervisor.startAt(ctx, v, func(time.Time) {})
 }
 
 // startAt is Start; begun is told the moment when the links are up again, or the process is there.
-func (b *Bed) startAt(ctx context.Context, v Victim, begun func(time.Time)) error {
+func (sv *supervisor) startAt(ctx context.Context, v Victim, begun func(time.Time)) error {
 	ctx, cancel := context.WithTimeoutCause(ctx, startTimeout, fmt.Errorf("%v was not healthy within %v", v, startTimeout))
 	defer cancel()
-	return b.within(ctx, func(s *State) error {
+	return sv.store.within(ctx, func(s *State) error {
 		c, err := s.cluster(v.Cluster)
 		if err != nil {
 			return err
@@ -256,11 +268,11 @@ func (b *Bed) startAt(ctx context.Context, v Victim, begun func(time.Time)) erro
 		}
 		switch v.Kind {
 		case kindCluster:
-			return b.startCluster(ctx, s, v, begun)
+			return sv.startCluster(ctx, s, v, begun)
 		case kindKVStore:
-			return b.restartKVStore(ctx, s, c, v, begun)
+			return sv.restartKVStore(ctx, s, c, v, begun)
 		case kindAPIServer, kindControllerManager, kindScheduler, kindController:
-			return b.restartPart(ctx, s, c, v, begun)
+			return sv.controlPlanes.restartPart(ctx, s, c, v, begun)
 		case kindWireGuard, kindProxy, kindTransit:
 			return fmt.Errorf("%v is started by the node's agent once the agent is running", v)
 		}
@@ -272,7 +284,7 @@ func (b *Bed) startAt(ctx context.Context, v Victim, begun func(time.Time)) erro
 		case v.Kind == kindNode && !n.Down:
 			return fmt.Errorf("%v is not down", v)
 		case v.Kind == kindNode:
-			return b.startNode(ctx, s, v, begun)
+			return sv.startNode(ctx, s, v, begun)
 		case n.Down:
 			return fmt.Errorf("the node of %v is down; start it with: clustermesh testbed start node %s/%s", v, v.Cluster, v.Node)
 		case v.Kind == kindKubelet && c.Kubernetes == nil:
@@ -281,41 +293,43 @@ func (b *Bed) startAt(ctx context.Context, v Victim, begun func(time.Time)) erro
 			return fmt.Errorf("%v runs already", v)
 		case v.Kind == kindKubelet:
 			begun(time.Now())
-			return b.startKubelet(ctx, s, c, n)
+			return sv.kubelets.startKubelet(ctx, s, c, n)
 		}
 		begun(time.Now())
-		return b.restartAgent(ctx, s, v.Cluster, v.Node)
+		return sv.agents.restartAgent(ctx, s, v.Cluster, v.Node)
 	})
 }
 
-func (b *Bed) restartKVStore(ctx context.Context, s *State, c *ClusterState, v Victim, begun func(time.Time)) error {
+func (sv *supervisor) restartKVStore(
+	ctx context.Context, s *State, c *ClusterState, v Victim, begun func(time.Time),
+) error {
 	if c.KVStore.Process.alive() {
 		return fmt.Errorf("%v runs already", v)
 	}
 	if c.KVStore.Down {
-		if err := b.powerOn(ctx, machines{cluster: c, store: true}); err != nil {
+		if err := sv.powerOn(ctx, machines{cluster: c, store: true}); err != nil {
 			return err
 		}
 	}
 	begun(time.Now())
-	return b.startKVStore(ctx, s, c)
+	return sv.kvstores.startKVStore(ctx, s, c)
 }
 
 // powerOn plugs machines in again.
-func (b *Bed) powerOn(ctx context.Context, m machines) error {
-	if err := errors.Join(b.setPorts(m.ports(), true), b.setPublicPorts(m.ports(), true)); err != nil {
+func (sv *supervisor) powerOn(ctx context.Context, m machines) error {
+	if err := errors.Join(sv.underlay().setPorts(m.ports(), true), sv.setPublicPorts(m.ports(), true)); err != nil {
 		return err
 	}
-	return b.setDown(ctx, m, false)
+	return sv.setDown(ctx, m, false)
 }
 
 // restartAgent waits for the agent itself, not for stores: one that is down is no fault of the agent.
-func (b *Bed) restartAgent(ctx context.Context, s *State, cluster, node string) error {
-	p, err := b.launchAgent(ctx, s, cluster, node)
+func (ar *agentRunner) restartAgent(ctx context.Context, s *State, cluster, node string) error {
+	p, err := ar.launchAgent(ctx, s, cluster, node)
 	if err != nil {
 		return err
 	}
-	now, err := b.readState()
+	now, err := ar.readState()
 	if err != nil {
 		return err
 	}
@@ -326,9 +340,9 @@ func (b *Bed) restartAgent(ctx context.Context, s *State, cluster, node string) 
 		}
 	}
 	if stores < len(now.Clusters) || now.faulty() || now.missing(cluster, node) || now.withoutAPIServer(cluster) {
-		return b.waitAgentAnswers(ctx, cluster, node, p)
+		return ar.waitAgentAnswers(ctx, cluster, node, p)
 	}
-	return b.waitAgent(ctx, cluster, node, p, 1) // its own; which clusters it is joined with is not the bed's to know
+	return ar.waitAgent(ctx, cluster, node, p, 1) // its own; which clusters it is joined with is not the bed's to know
 }
 
 // faulty tells whether there is a fault that an agent would rightly complain about.
@@ -355,37 +369,37 @@ func (s *State) withoutAPIServer(cluster string) bool {
 }
 
 // startNode brings a node back: its pods' commands before its link, so that no connection finds a pod without its server.
-func (b *Bed) startNode(ctx context.Context, s *State, v Victim, begun func(time.Time)) error {
+func (sv *supervisor) startNode(ctx context.Context, s *State, v Victim, begun func(time.Time)) error {
 	m, err := s.machines(v, true)
 	if err != nil {
 		return err
 	}
-	if err := b.startPods(ctx, s, m); err != nil {
+	if err := sv.pods.startPods(ctx, s, m); err != nil {
 		return err
 	}
-	if err := b.powerOn(ctx, m); err != nil {
+	if err := sv.powerOn(ctx, m); err != nil {
 		return err
 	}
 	begun(time.Now())
-	return b.restartNode(ctx, s, m.cluster, m.nodes[0])
+	return sv.restartNode(ctx, s, m.cluster, m.nodes[0])
 }
 
 // restartNode starts what of a node does not run but its pods: its agent, then its kubelet.
-func (b *Bed) restartNode(ctx context.Context, s *State, c *ClusterState, n *NodeState) error {
+func (sv *supervisor) restartNode(ctx context.Context, s *State, c *ClusterState, n *NodeState) error {
 	if !s.Bare && !n.Agent.alive() {
-		if err := b.restartAgent(ctx, s, c.Name, n.Name); err != nil {
+		if err := sv.agents.restartAgent(ctx, s, c.Name, n.Name); err != nil {
 			return err
 		}
 	}
 	if c.Kubernetes == nil || n.Kubelet.alive() {
 		return nil
 	}
-	return b.startKubelet(ctx, s, c, n)
+	return sv.kubelets.startKubelet(ctx, s, c, n)
 }
 
 // startCluster starts all of a cluster that does not run, at once, as machines do that have power again: agents wait for no store. What was on machines
 // that are down comes in the order of startNode.
-func (b *Bed) startCluster(ctx context.Context, s *State, v Victim, begun func(time.Time)) error {
+func (sv *supervisor) startCluster(ctx context.Context, s *State, v Victim, begun func(time.Time)) error {
 	m, err := s.machines(v, true)
 	if err != nil {
 		return err
@@ -401,49 +415,49 @@ func (b *Bed) startCluster(ctx context.Context, s *State, v Victim, begun func(t
 	if m.none() && storeRuns && len(nodes) == 0 && len(m.cluster.Kubernetes.stopped()) == 0 {
 		return fmt.Errorf("%v is not down: all its components are running", v)
 	}
-	if err := b.startPods(ctx, s, m); err != nil {
+	if err := sv.pods.startPods(ctx, s, m); err != nil {
 		return err
 	}
-	if err := b.powerOn(ctx, m); err != nil {
+	if err := sv.powerOn(ctx, m); err != nil {
 		return err
 	}
 	begun(time.Now())
 	store := m.cluster.KVStore.Process
 	if !storeRuns {
 		// It is recorded before any agent starts, which is well only when it has synced with the stores that run.
-		if store, err = b.launchKVStore(ctx, s, m.cluster); err != nil {
+		if store, err = sv.kvstores.launchKVStore(ctx, s, m.cluster); err != nil {
 			return err
 		}
 	}
 	g, ctx := errgroup.WithContext(ctx)
 	g.Go(func() error {
 		if !s.Bare {
-			if err := b.waitKVStore(ctx, m.cluster, store); err != nil {
+			if err := sv.kvstores.waitKVStore(ctx, m.cluster, store); err != nil {
 				return err
 			}
 		}
-		return b.restartKubernetes(ctx, s, m.cluster)
+		return sv.controlPlanes.restartKubernetes(ctx, s, m.cluster)
 	})
 	for _, n := range nodes {
-		g.Go(func() error { return b.restartNode(ctx, s, m.cluster, n) })
+		g.Go(func() error { return sv.restartNode(ctx, s, m.cluster, n) })
 	}
 	return g.Wait()
 }
 
 // startPods starts the commands of the pods on machines that are down, and waits until those that have a port listen on it.
-func (b *Bed) startPods(ctx context.Context, s *State, m machines) error {
+func (pr *podRunner) startPods(ctx context.Context, s *State, m machines) error {
 	g, gctx := errgroup.WithContext(ctx)
 	for i := range s.Pods {
 		pod := &s.Pods[i]
 		if pod.Cluster != m.cluster.Name || !m.has(pod.Node) || pod.Process == nil || pod.Process.alive() {
 			continue
 		}
-		p, err := b.startPod(ctx, s, pod)
+		p, err := pr.startPod(ctx, s, pod)
 		if err != nil {
 			return errors.Join(err, g.Wait())
 		}
 		if pod.ReadyPort != 0 {
-			g.Go(func() error { return b.waitPod(gctx, s, pod, p) })
+			g.Go(func() error { return pr.waitPod(gctx, s, pod, p) })
 		}
 	}
 	return g.Wait()

@@ -82,13 +82,22 @@ type KubernetesState struct {
 
 // Kubeconfig returns the path of a kubeconfig for use on the host, with a
 // context for each Kubernetes cluster.
-func (b *Bed) Kubeconfig() string { return b.path(kubeconfigName) }
+func (b *Bed) Kubeconfig() string { return b.kube().kubeconfig() }
 
-func (l layout) kubernetes(cluster string, parts ...string) string {
+// kubeLayout names the files of a bed's Kubernetes clusters.
+type kubeLayout struct{ dir string }
+
+func (l layout) kube() kubeLayout { return kubeLayout{l.dir} }
+
+func (l kubeLayout) path(parts ...string) string { return layout{dir: l.dir}.path(parts...) }
+
+func (l kubeLayout) kubeconfig() string { return l.path(kubeconfigName) }
+
+func (l kubeLayout) kubernetes(cluster string, parts ...string) string {
 	return l.path(append([]string{cluster, "kubernetes"}, parts...)...)
 }
-func (l layout) etcdData(cluster string) string      { return l.kubernetes(cluster, "etcd") }
-func (l layout) partLog(cluster, part string) string { return l.kubernetes(cluster, part+".log") }
+func (l kubeLayout) etcdData(cluster string) string      { return l.kubernetes(cluster, "etcd") }
+func (l kubeLayout) partLog(cluster, part string) string { return l.kubernetes(cluster, part+".log") }
 
 // cgroupPart is the cgroup of a part. The forwarder and the proxy to nodes are no processes of the cluster's machine, and outlive it.
 func cgroupPart(cluster, part string) string {
@@ -116,11 +125,20 @@ func (c *ClusterState) dnsAddress() netip.Addr {
 	return a
 }
 
+// controlPlaneRunner starts the Kubernetes control planes and Causeway's
+// controller, and applies their initial objects.
+type controlPlaneRunner struct {
+	layout
+	store    *stateStore
+	executor executor
+	networks *podNetworking
+}
+
 // partCommand returns the command line of a part of a cluster's control plane.
-func (b *Bed) partCommand(c *ClusterState, part string) []string {
-	cert := func(name string) string { return b.kubernetesPKI(c.Name, name) }
+func (cr *controlPlaneRunner) partCommand(c *ClusterState, part string) []string {
+	cert := func(name string) string { return cr.kube().kubernetesPKI(c.Name, name) }
 	program := func(name string, args ...string) []string {
-		return append([]string{filepath.Join(b.binDir(), name)}, args...)
+		return append([]string{filepath.Join(cr.binDir(), name)}, args...)
 	}
 	// manager is what controller-manager and scheduler have in common. They are alone, so there is no leader to elect.
 	manager := func(name, kubeconfig string, port uint16, args ...string) []string {
@@ -134,7 +152,7 @@ func (b *Bed) partCommand(c *ClusterState, part string) []string {
 	switch part {
 	case partEtcd:
 		peer := urlAt(etcdPeerPort)
-		return program("etcd", "--name="+etcdName, "--data-dir="+b.etcdData(c.Name),
+		return program("etcd", "--name="+etcdName, "--data-dir="+cr.kube().etcdData(c.Name),
 			"--listen-client-urls="+urlAt(etcdPort), "--advertise-client-urls="+urlAt(etcdPort),
 			"--listen-peer-urls="+peer, "--initial-advertise-peer-urls="+peer, "--initial-cluster="+etcdName+"="+peer,
 			// A killed process loses nothing that it has written; only a machine could.
@@ -144,7 +162,8 @@ func (b *Bed) partCommand(c *ClusterState, part string) []string {
 			"--bind-address="+c.KVStore.Address.String(), "--advertise-address="+c.KVStore.Address.String(), fmt.Sprintf("--secure-port=%d", apiServerPort),
 			"--etcd-servers="+urlAt(etcdPort),
 			"--tls-cert-file="+cert(apiServerCert)+".crt", "--tls-private-key-file="+cert(apiServerCert)+".key",
-			"--client-ca-file="+cert(kubernetesCA)+".crt", "--authentication-config="+b.kubernetes(c.Name, "authentication.yaml"),
+			"--client-ca-file="+cert(kubernetesCA)+".crt",
+			"--authentication-config="+cr.kube().kubernetes(c.Name, "authentication.yaml"),
 			"--authorization-mode=Node,RBAC", "--enable-admission-plugins=NodeRestriction", "--allow-privileged",
 			"--service-account-issuer=https://kubernetes.default.svc."+clusterDomain,
 			"--service-account-key-file="+cert(serviceAccountCert)+".crt", "--service-account-signing-key-file="+cert(serviceAccountCert)+".key",
@@ -155,10 +174,11 @@ func (b *Bed) partCommand(c *ClusterState, part string) []string {
 			"--requestheader-client-ca-file="+cert(frontProxyCA)+".crt", "--requestheader-allowed-names="+frontProxyCert,
 			"--requestheader-username-headers=X-Remote-User", "--requestheader-group-headers=X-Remote-Group", "--requestheader-extra-headers-prefix=X-Remote-Extra-",
 			"--proxy-client-cert-file="+cert(frontProxyCert)+".crt", "--proxy-client-key-file="+cert(frontProxyCert)+".key",
-			"--audit-policy-file="+b.kubernetes(c.Name, "audit-policy.yaml"), "--audit-log-path="+b.AuditLog(c.Name), "--audit-log-maxbackup=1",
-			"--egress-selector-config-file="+b.kubernetes(c.Name, "egress.yaml"), "--profiling=false")
+			"--audit-policy-file="+cr.kube().kubernetes(c.Name, "audit-policy.yaml"),
+			"--audit-log-path="+cr.kube().auditLog(c.Name), "--audit-log-maxbackup=1",
+			"--egress-selector-config-file="+cr.kube().kubernetes(c.Name, "egress.yaml"), "--profiling=false")
 	case partControllerManager:
-		command := manager("kube-controller-manager", b.managerKubeconfig(c.Name), controllerManagerPort,
+		command := manager("kube-controller-manager", cr.kube().managerKubeconfig(c.Name), controllerManagerPort,
 			"--use-service-account-credentials", "--service-account-private-key-file="+cert(serviceAccountCert)+".key", "--root-ca-file="+cert(kubernetesCA)+".crt",
 			"--cluster-signing-cert-file="+cert(kubernetesCA)+".crt", "--cluster-signing-key-file="+cert(kubernetesCA)+".key",
 			// The bed gives each node its ranges; the kubelet says them.
@@ -168,9 +188,9 @@ func (b *Bed) partCommand(c *ClusterState, part string) []string {
 		}
 		return command
 	case partScheduler:
-		return manager("kube-scheduler", b.schedulerKubeconfig(c.Name), schedulerPort)
+		return manager("kube-scheduler", cr.kube().schedulerKubeconfig(c.Name), schedulerPort)
 	case partController:
-		return b.controllerCommand(c)
+		return cr.controllerCommand(c)
 	}
 	panic("not a control plane component: " + part)
 }
@@ -204,7 +224,9 @@ rules:
 
 // AuditLog returns the path of the API server's audit log of agent requests,
 // which has one audit.k8s.io/v1 Event per line.
-func (b *Bed) AuditLog(cluster string) string { return b.kubernetes(cluster, "audit.log") }
+func (b *Bed) AuditLog(cluster string) string { return b.kube().auditLog(cluster) }
+
+func (l kubeLayout) auditLog(cluster string) string { return l.kubernetes(cluster, "audit.log") }
 
 // partHealth is the URL that answers with 200 if a part is well.
 func partHealth(c *ClusterState, part string) string {
@@ -220,80 +242,84 @@ func partHealth(c *ClusterState, part string) string {
 }
 
 // prepareKubernetes makes each cluster's API server reachable, then what all that runs reads.
-func (b *Bed) prepareKubernetes(ctx context.Context, s *State) error {
+func (cr *controlPlaneRunner) prepareKubernetes(ctx context.Context, s *State) error {
 	for _, c := range s.Clusters {
-		if err := os.MkdirAll(b.volumes(c.Name), 0o700); err != nil {
+		if err := os.MkdirAll(cr.kube().volumes(c.Name), 0o700); err != nil {
 			return err
 		}
 		for name, content := range map[string]string{
-			"authentication.yaml": authenticationConfig, "audit-policy.yaml": auditPolicy, "egress.yaml": fmt.Sprintf(egressConfig, b.egressSocket(c.Name)),
+			"authentication.yaml": authenticationConfig, "audit-policy.yaml": auditPolicy,
+			"egress.yaml": fmt.Sprintf(egressConfig, cr.kube().egressSocket(c.Name)),
 		} {
-			if err := writeFile(b.kubernetes(c.Name, name), []byte(content), 0o600); err != nil {
+			if err := writeFile(cr.kube().kubernetes(c.Name, name), []byte(content), 0o600); err != nil {
 				return err
 			}
 		}
 	}
 	// First, because kubeconfigs have its port.
-	if err := b.eachCluster(ctx, s, b.startForward); err != nil {
+	if err := eachCluster(ctx, s, cr.startForward); err != nil {
 		return err
 	}
-	if err := b.eachCluster(ctx, s, b.startEgress); err != nil {
+	if err := eachCluster(ctx, s, cr.startEgress); err != nil {
 		return err
 	}
-	return b.certifyKubernetes(s)
+	return kubeIssuer{cr.kube()}.certifyKubernetes(s)
 }
 
 // startControlPlane starts all of a cluster's control plane that does not run and waits until it is well.
-func (b *Bed) startControlPlane(ctx context.Context, s *State, c *ClusterState) error {
-	if err := b.startParts(ctx, s, c, partEtcd); err != nil {
+func (cr *controlPlaneRunner) startControlPlane(ctx context.Context, s *State, c *ClusterState) error {
+	if err := cr.startParts(ctx, s, c, partEtcd); err != nil {
 		return err
 	}
-	if err := b.startParts(ctx, s, c, partAPIServer); err != nil {
+	if err := cr.startParts(ctx, s, c, partAPIServer); err != nil {
 		return err
 	}
-	return b.startParts(ctx, s, c, partControllerManager, partScheduler)
+	return cr.startParts(ctx, s, c, partControllerManager, partScheduler)
 }
 
 // startParts starts those of the parts that do not run, and waits until all of them are well.
-func (b *Bed) startParts(ctx context.Context, s *State, c *ClusterState, parts ...string) error {
+func (cr *controlPlaneRunner) startParts(ctx context.Context, s *State, c *ClusterState, parts ...string) error {
 	g, ctx := errgroup.WithContext(ctx)
 	for _, part := range parts {
 		g.Go(func() error {
 			p := c.Kubernetes.Processes[part]
 			if !p.alive() {
 				var err error
-				if p, err = b.startPart(ctx, s, c, part); err != nil {
+				if p, err = cr.startPart(ctx, s, c, part); err != nil {
 					return err
 				}
 			}
-			return b.waitPart(ctx, c, part, p)
+			return cr.waitPart(ctx, c, part, p)
 		})
 	}
 	return g.Wait()
 }
 
-func (b *Bed) startPart(ctx context.Context, s *State, c *ClusterState, part string) (*Process, error) {
+func (cr *controlPlaneRunner) startPart(ctx context.Context, s *State, c *ClusterState, part string) (*Process, error) {
 	cgroup := s.cgroup(cgroupPart(c.Name, part))
 	if err := host.MakeCgroup(cgroup); err != nil {
 		return nil, err
 	}
-	argv := b.partCommand(c, part)
+	argv := cr.partCommand(c, part)
 	if part == partControllerManager && (!s.Bare || c.Chained) {
 		argv = append(argv, "--enable-hostpath-provisioner") // elsewhere, what makes volumes is pods, which have no network yet
 	}
-	sp := spec{argv: argv, env: host.Sharing(b.environ("")), lax: true, netns: b.kvstoreNS(c.Name), cgroup: cgroup, log: b.partLog(c.Name, part)}
+	sp := spec{
+		argv: argv, env: host.Sharing(cr.environ("")), lax: true, netns: cr.kvstoreNS(c.Name), cgroup: cgroup,
+		log: cr.kube().partLog(c.Name, part),
+	}
 	if part == partControllerManager {
-		sp.mounts = func() error { return b.mountVolumes(c.Name) }
+		sp.mounts = func() error { return cr.kube().mountVolumes(c.Name) }
 	}
 	p, err := spawn(sp)
 	if err != nil {
 		return nil, err
 	}
-	return p, b.recordPart(ctx, c.Name, part, p)
+	return p, cr.recordPart(ctx, c.Name, part, p)
 }
 
-func (b *Bed) recordPart(ctx context.Context, cluster, part string, p *Process) error {
-	return b.update(ctx, func(s *State) error {
+func (cr *controlPlaneRunner) recordPart(ctx context.Context, cluster, part string, p *Process) error {
+	return cr.store.update(ctx, func(s *State) error {
 		c, err := s.cluster(cluster)
 		if err != nil {
 			return err
@@ -307,17 +333,19 @@ func (b *Bed) recordPart(ctx context.Context, cluster, part string, p *Process) 
 }
 
 // waitPart asks a part for its health until it is well.
-func (b *Bed) waitPart(ctx context.Context, c *ClusterState, part string, p *Process) error {
+func (cr *controlPlaneRunner) waitPart(ctx context.Context, c *ClusterState, part string, p *Process) error {
 	if part == partController {
-		return b.waitController(ctx, c.Name, p)
+		return cr.waitController(ctx, c.Name, p)
 	}
-	client, err := b.kubernetesHTTP(c)
+	client, err := cr.kubernetesHTTP(c)
 	if err != nil {
 		return err
 	}
 	defer client.CloseIdleConnections()
 	what := fmt.Sprintf("Kubernetes %s of cluster %s", part, c.Name)
-	return waitWell(ctx, what, b.partLog(c.Name, part), p, func(ctx context.Context) error { return askHealth(ctx, client, partHealth(c, part)) })
+	return waitWell(ctx, what, cr.kube().partLog(c.Name, part), p, func(ctx context.Context) error {
+		return askHealth(ctx, client, partHealth(c, part))
+	})
 }
 
 // waitWell asks until there is no error, the process has ended, or ctx has.
@@ -342,8 +370,8 @@ func waitWell(ctx context.Context, what, log string, p *Process, ask func(contex
 }
 
 // kubernetesHTTP returns a client that speaks to a cluster's control plane as its administrator, from within its namespace.
-func (b *Bed) kubernetesHTTP(c *ClusterState) (*http.Client, error) {
-	k, err := readKubeconfig(b.adminKubeconfig(c.Name))
+func (cr *controlPlaneRunner) kubernetesHTTP(c *ClusterState) (*http.Client, error) {
+	k, err := readKubeconfig(cr.kube().adminKubeconfig(c.Name))
 	if err != nil {
 		return nil, err
 	}
@@ -355,7 +383,7 @@ func (b *Bed) kubernetesHTTP(c *ClusterState) (*http.Client, error) {
 	pool := x509.NewCertPool()
 	pool.AppendCertsFromPEM(k.Clusters[i].Cluster.CA)
 	dial := func(ctx context.Context, network, address string) (net.Conn, error) {
-		return b.dialIn(ctx, b.kvstoreNS(c.Name), network, address)
+		return dialIn(ctx, cr.kvstoreNS(c.Name), network, address)
 	}
 	return &http.Client{
 		Timeout:   5 * time.Second,
@@ -395,10 +423,11 @@ type KubernetesStatus struct {
 }
 
 // kubernetesStatus asks a cluster's API server how it and its nodes are.
-func (b *Bed) kubernetesStatus(ctx context.Context, c *ClusterState) *KubernetesStatus {
+func (cr *controlPlaneRunner) kubernetesStatus(ctx context.Context, c *ClusterState) *KubernetesStatus {
 	st := &KubernetesStatus{Server: apiServerURL(loopback, c.Kubernetes.Port), Parts: map[string]ProcessStatus{}, Problems: []string{}}
 	for _, part := range c.Kubernetes.parts() {
-		st.Parts[part] = processStatus(c.Kubernetes.Processes[part], c.KVStore.Address, b.kvstoreNS(c.Name), b.partLog(c.Name, part))
+		st.Parts[part] = processStatus(c.Kubernetes.Processes[part], c.KVStore.Address, cr.kvstoreNS(c.Name),
+			cr.kube().partLog(c.Name, part))
 	}
 	for _, part := range slices.Sorted(maps.Keys(st.Parts)) {
 		if !st.Parts[part].Alive {
@@ -408,7 +437,7 @@ func (b *Bed) kubernetesStatus(ctx context.Context, c *ClusterState) *Kubernetes
 	ctx, cancel := context.WithTimeout(ctx, statusTimeout)
 	defer cancel()
 	err := func() error {
-		client, err := b.kubernetesHTTP(c)
+		client, err := cr.kubernetesHTTP(c)
 		if err != nil {
 			return err
 		}
@@ -481,8 +510,8 @@ var kubernetesManifest string
 const afterAgents = "# What follows bare clusters have too.\n"
 
 // bringUpKubernetes starts a cluster's control plane for the first time, and applies what the cluster has from the start.
-func (b *Bed) bringUpKubernetes(ctx context.Context, s *State, c *ClusterState) error {
-	if err := b.startControlPlane(ctx, s, c); err != nil {
+func (cr *controlPlaneRunner) bringUpKubernetes(ctx context.Context, s *State, c *ClusterState) error {
+	if err := cr.startControlPlane(ctx, s, c); err != nil {
 		return err
 	}
 	kubeadm, err := kubeadmConfig(c)
@@ -506,18 +535,19 @@ func (b *Bed) bringUpKubernetes(ctx context.Context, s *State, c *ClusterState) 
 		return err
 	}
 	// Definitions first: cluster DNS watches ServiceImports from its start.
-	if err := b.runTool(ctx, c.Name, c.initialCRDs()+"\n---\n"+manifest+nodes, "kubectl", "apply", "--server-side", "--field-manager=testbed", "-f", "-"); err != nil {
+	if err := cr.executor.runTool(ctx, c.Name, c.initialCRDs()+"\n---\n"+manifest+nodes, "kubectl", "apply",
+		"--server-side", "--field-manager=testbed", "-f", "-"); err != nil {
 		return fmt.Errorf("applying the initial Kubernetes objects of cluster %s: %w", c.Name, err)
 	}
-	return b.applyNetwork(ctx, s, c)
+	return cr.applyNetwork(ctx, s, c)
 }
 
 // kubeconfigOf returns the kubeconfig for commands on a cluster's machines; empty if it has no Kubernetes.
-func (b *Bed) kubeconfigOf(s *State, cluster string) string {
+func (ex executor) kubeconfigOf(s *State, cluster string) string {
 	if !s.hasKubernetes() {
 		return ""
 	}
-	return b.adminKubeconfig(cluster)
+	return ex.kube().adminKubeconfig(cluster)
 }
 
 // hasKubernetes tells whether the bed's clusters are Kubernetes clusters.

@@ -4,8 +4,8 @@ import (
 	"causeway/testbed/internal/kubeapi"
 )
 
-func (b *Bed) kubernetesAPI(c *ClusterState) (*kubeapi.Client, error) {
-	client, err := b.kubernetesHTTP(c)
+func (cr *controlPlaneRunner) kubernetesAPI(c *ClusterState) (*kubeapi.Client, error) {
+	client, err := cr.kubernetesHTTP(c)
 	if err != nil {
 		return nil, err
 	}

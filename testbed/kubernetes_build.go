@@ -248,7 +248,7 @@ func removeOldBuilds(cache string, keep int) error {
 }
 
 // installKubernetes puts the program into the bed, and gives it the names that it is called by. The other programs come along if they are beside it, where agnhost has to be.
-func (b *Bed) installKubernetes(program string) error {
+func (b builder) installKubernetes(program string) error {
 	if err := host.PlaceProgram(program, filepath.Join(b.binDir(), kubernetesProgram)); err != nil {
 		return err
 	}

@@ -38,30 +38,35 @@ func userNode(node string) pki.Request {
 	return pki.Request{User: "system:node:" + node, Groups: []string{"system:nodes"}}
 }
 
-func (l layout) kubernetesPKI(cluster, name string) string { return l.kubernetes(cluster, "pki", name) }
+func (l kubeLayout) kubernetesPKI(cluster, name string) string {
+	return l.kubernetes(cluster, "pki", name)
+}
 
 // kubeconfigs of a cluster; the one of its agents and kubelet is in each node's directory.
-func (l layout) adminKubeconfig(cluster string) string {
+func (l kubeLayout) adminKubeconfig(cluster string) string {
 	return l.kubernetes(cluster, "admin.kubeconfig")
 }
-func (l layout) managerKubeconfig(cluster string) string {
+func (l kubeLayout) managerKubeconfig(cluster string) string {
 	return l.kubernetes(cluster, "controller-manager.kubeconfig")
 }
-func (l layout) schedulerKubeconfig(cluster string) string {
+func (l kubeLayout) schedulerKubeconfig(cluster string) string {
 	return l.kubernetes(cluster, "scheduler.kubeconfig")
 }
-func (l layout) agentKubeconfig(cluster, node string) string {
+func (l kubeLayout) agentKubeconfig(cluster, node string) string {
 	return l.path(cluster, node, "kubernetes", "agent.kubeconfig")
 }
-func (l layout) kubeletKubeconfig(cluster, node string) string {
+func (l kubeLayout) kubeletKubeconfig(cluster, node string) string {
 	return l.path(cluster, node, "kubernetes", "kubelet.kubeconfig")
 }
-func (l layout) kubeletCert(cluster, node string) string {
+func (l kubeLayout) kubeletCert(cluster, node string) string {
 	return l.path(cluster, node, "kubernetes", "kubelet")
 }
 
+// kubeIssuer writes the certificates and kubeconfigs of Kubernetes clusters.
+type kubeIssuer struct{ kubeLayout }
+
 // certifyKubernetes makes all certificates and kubeconfigs of the bed's clusters.
-func (b *Bed) certifyKubernetes(s *State) error {
+func (ki kubeIssuer) certifyKubernetes(s *State) error {
 	now := time.Now()
 	inside, outside := newKubeconfig(), newKubeconfig()
 	authorities := map[string]*pki.Authority{}
@@ -71,7 +76,7 @@ func (b *Bed) certifyKubernetes(s *State) error {
 			return err
 		}
 		authorities[c.Name] = authority
-		if err := b.certifyControlPlane(&c, authority, now); err != nil {
+		if err := ki.certifyControlPlane(&c, authority, now); err != nil {
 			return err
 		}
 		admin, err := authority.Issue(userAdmin, now)
@@ -83,34 +88,34 @@ func (b *Bed) certifyKubernetes(s *State) error {
 	}
 	for _, c := range s.Clusters {
 		inside.CurrentContext = c.Name
-		if err := inside.write(b.adminKubeconfig(c.Name)); err != nil {
+		if err := inside.write(ki.adminKubeconfig(c.Name)); err != nil {
 			return err
 		}
 		for _, n := range c.Nodes {
-			if err := b.certifyNode(&c, &n, authorities[c.Name], now); err != nil {
+			if err := ki.certifyNode(&c, &n, authorities[c.Name], now); err != nil {
 				return err
 			}
 		}
 	}
 	outside.CurrentContext = s.Clusters[0].Name
-	return outside.write(b.Kubeconfig())
+	return outside.write(ki.kubeconfig())
 }
 
 // certifyControlPlane makes what a cluster's control plane has.
-func (b *Bed) certifyControlPlane(c *ClusterState, authority *pki.Authority, now time.Time) error {
-	if err := os.MkdirAll(b.kubernetes(c.Name, "pki"), 0o700); err != nil {
+func (ki kubeIssuer) certifyControlPlane(c *ClusterState, authority *pki.Authority, now time.Time) error {
+	if err := os.MkdirAll(ki.kubernetes(c.Name, "pki"), 0o700); err != nil {
 		return err
 	}
 	// The managers sign for others, as a kubelet's certificate that it asks for.
 	ca := pki.Pair{Cert: authority.CertPEM(), Key: authority.KeyPEM()}
-	if err := b.writePair(b.kubernetesPKI(c.Name, kubernetesCA), ca); err != nil {
+	if err := writePair(ki.kubernetesPKI(c.Name, kubernetesCA), ca); err != nil {
 		return err
 	}
 	front, err := pki.NewAuthority(c.Name, now)
 	if err != nil {
 		return err
 	}
-	if err := writeFile(b.kubernetesPKI(c.Name, frontProxyCA)+".crt", front.CertPEM(), 0o600); err != nil {
+	if err := writeFile(ki.kubernetesPKI(c.Name, frontProxyCA)+".crt", front.CertPEM(), 0o600); err != nil {
 		return err
 	}
 	hosts := []string{c.KVStore.Address.String(), loopback.String(), "localhost", "kubernetes"}
@@ -135,15 +140,15 @@ func (b *Bed) certifyControlPlane(c *ClusterState, authority *pki.Authority, now
 		if err != nil {
 			return err
 		}
-		if err := b.writePair(b.kubernetesPKI(c.Name, cert.name), pair); err != nil {
+		if err := writePair(ki.kubernetesPKI(c.Name, cert.name), pair); err != nil {
 			return err
 		}
 	}
 	for file, user := range map[string]pki.Request{
-		b.managerKubeconfig(c.Name): userControllerManager, b.schedulerKubeconfig(c.Name): userScheduler,
-		b.controllerKubeconfig(c.Name): userController,
+		ki.managerKubeconfig(c.Name): userControllerManager, ki.schedulerKubeconfig(c.Name): userScheduler,
+		ki.controllerKubeconfig(c.Name): userController,
 	} {
-		if err := b.writeKubeconfig(file, c, authority, user, now); err != nil {
+		if err := writeKubeconfig(file, c, authority, user, now); err != nil {
 			return err
 		}
 	}
@@ -151,8 +156,8 @@ func (b *Bed) certifyControlPlane(c *ClusterState, authority *pki.Authority, now
 }
 
 // certifyNode makes what a node's agent and its kubelet have.
-func (b *Bed) certifyNode(c *ClusterState, n *NodeState, authority *pki.Authority, now time.Time) error {
-	if err := os.MkdirAll(b.path(c.Name, n.Name, "kubernetes"), 0o700); err != nil {
+func (ki kubeIssuer) certifyNode(c *ClusterState, n *NodeState, authority *pki.Authority, now time.Time) error {
+	if err := os.MkdirAll(ki.path(c.Name, n.Name, "kubernetes"), 0o700); err != nil {
 		return err
 	}
 	serving := pki.Request{User: "system:node:" + n.objectName(), Groups: []string{"system:nodes"}, Server: true, Hosts: []string{n.objectName()}}
@@ -163,16 +168,17 @@ func (b *Bed) certifyNode(c *ClusterState, n *NodeState, authority *pki.Authorit
 	if err != nil {
 		return err
 	}
-	if err := b.writePair(b.kubeletCert(c.Name, n.Name), pair); err != nil {
+	if err := writePair(ki.kubeletCert(c.Name, n.Name), pair); err != nil {
 		return err
 	}
-	if err := b.writeKubeconfig(b.kubeletKubeconfig(c.Name, n.Name), c, authority, userNode(n.objectName()), now); err != nil {
+	if err := writeKubeconfig(ki.kubeletKubeconfig(c.Name, n.Name), c, authority,
+		userNode(n.objectName()), now); err != nil {
 		return err
 	}
-	return b.writeKubeconfig(b.agentKubeconfig(c.Name, n.Name), c, authority, userAgent, now)
+	return writeKubeconfig(ki.agentKubeconfig(c.Name, n.Name), c, authority, userAgent, now)
 }
 
-func (b *Bed) writePair(path string, p pki.Pair) error {
+func writePair(path string, p pki.Pair) error {
 	if err := writeFile(path+".crt", p.Cert, 0o600); err != nil {
 		return err
 	}
@@ -180,7 +186,7 @@ func (b *Bed) writePair(path string, p pki.Pair) error {
 }
 
 // writeKubeconfig writes one for a user of a cluster's API server at its own address.
-func (b *Bed) writeKubeconfig(file string, c *ClusterState, authority *pki.Authority, user pki.Request, now time.Time) error {
+func writeKubeconfig(file string, c *ClusterState, authority *pki.Authority, user pki.Request, now time.Time) error {
 	pair, err := authority.Issue(user, now)
 	if err != nil {
 		return err

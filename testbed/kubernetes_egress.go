@@ -21,7 +21,7 @@ const partEgress = "egress"
 const egressDial = 3 * time.Second
 
 // egressSocket is where the API server finds the proxy.
-func (l layout) egressSocket(cluster string) string { return l.path(cluster, "egress.sock") }
+func (l kubeLayout) egressSocket(cluster string) string { return l.path(cluster, "egress.sock") }
 
 const egressConfig = `apiVersion: apiserver.k8s.io/v1beta1
 kind: EgressSelectorConfiguration
@@ -33,12 +33,12 @@ egressSelections:
 `
 
 // startEgress starts the process that dials for a cluster's API server. It outlives the API server, as the forwarder does.
-func (b *Bed) startEgress(ctx context.Context, s *State, c *ClusterState) error {
+func (cr *controlPlaneRunner) startEgress(ctx context.Context, s *State, c *ClusterState) error {
 	cgroup := s.cgroup(cgroupPart(c.Name, partEgress))
 	if err := host.MakeCgroup(cgroup); err != nil {
 		return err
 	}
-	ln, err := net.ListenUnix("unix", &net.UnixAddr{Name: b.egressSocket(c.Name), Net: "unix"})
+	ln, err := net.ListenUnix("unix", &net.UnixAddr{Name: cr.kube().egressSocket(c.Name), Net: "unix"})
 	if err != nil {
 		return fmt.Errorf("starting the proxy to the nodes of cluster %s for its API server: %w", c.Name, err)
 	}
@@ -49,11 +49,14 @@ func (b *Bed) startEgress(ctx context.Context, s *State, c *ClusterState) error 
 		return err
 	}
 	defer f.Close()
-	p, err := spawn(spec{argv: []string{b.binary(), "testbed", "egress", c.Name, "--dir", b.dir}, env: b.environ(""), cgroup: cgroup, log: b.partLog(c.Name, partEgress), files: []*os.File{f}})
+	p, err := spawn(spec{
+		argv: []string{cr.binary(), "testbed", "egress", c.Name, "--dir", cr.dir}, env: cr.environ(""), cgroup: cgroup,
+		log: cr.kube().partLog(c.Name, partEgress), files: []*os.File{f},
+	})
 	if err != nil {
 		return err
 	}
-	return b.recordPart(ctx, c.Name, partEgress, p)
+	return cr.recordPart(ctx, c.Name, partEgress, p)
 }
 
 // Egress runs an HTTP CONNECT proxy into a cluster's node network, on the
@@ -64,7 +67,6 @@ func Egress(ctx context.Context, dir, cluster string) error {
 	if err != nil {
 		return err
 	}
-	b := &Bed{layout: l}
 	ln, err := inheritedListener()
 	if err != nil {
 		return err
@@ -74,7 +76,7 @@ func Egress(ctx context.Context, dir, cluster string) error {
 			http.Error(w, "this proxy supports only CONNECT", http.StatusMethodNotAllowed)
 			return
 		}
-		out, err := b.dialFromNode(r.Context(), cluster, r.RequestURI)
+		out, err := dialFromNode(r.Context(), l, cluster, r.RequestURI)
 		if err != nil {
 			http.Error(w, err.Error(), http.StatusBadGateway)
 			return
@@ -98,9 +100,9 @@ func Egress(ctx context.Context, dir, cluster string) error {
 	return nil
 }
 
-// dialFromNode connects from the first of a cluster's nodes that is up and gets through.
-func (b *Bed) dialFromNode(ctx context.Context, cluster, address string) (net.Conn, error) {
-	s, err := b.readState()
+// dialFromNode connects from the first running node that can reach the address.
+func dialFromNode(ctx context.Context, l layout, cluster, address string) (net.Conn, error) {
+	s, err := l.readState()
 	if err != nil {
 		return nil, err
 	}
@@ -115,7 +117,7 @@ func (b *Bed) dialFromNode(ctx context.Context, cluster, address string) (net.Co
 		}
 		var conn net.Conn
 		dialing, cancel := context.WithTimeout(ctx, egressDial)
-		conn, err = b.dialIn(dialing, b.nodeNS(cluster, n.Name), "tcp", address)
+		conn, err = dialIn(dialing, l.nodeNS(cluster, n.Name), "tcp", address)
 		cancel()
 		if err == nil {
 			return conn, nil

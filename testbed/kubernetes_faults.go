@@ -23,18 +23,20 @@ var errNoKubernetes = errors.New("this test-bed has no Kubernetes: start one wit
 const revisionBump = 1_000_000_000
 
 // killPart ends one part of a cluster's Kubernetes.
-func (b *Bed) killPart(ctx context.Context, s *State, c *ClusterState, v Victim) error {
+func (sv *supervisor) killPart(ctx context.Context, s *State, c *ClusterState, v Victim) error {
 	if c.Kubernetes == nil {
 		return errNoKubernetes
 	}
 	if v.Kind == kindController && !c.Kubernetes.hasController() {
 		return errNoController
 	}
-	return b.killProcess(ctx, s.cgroup(cgroupPart(c.Name, v.Kind)), c.Kubernetes.Processes[v.Kind], v)
+	return sv.killProcess(ctx, s.cgroup(cgroupPart(c.Name, v.Kind)), c.Kubernetes.Processes[v.Kind], v)
 }
 
 // restartPart starts one part again, and what the API server needs if it is that.
-func (b *Bed) restartPart(ctx context.Context, s *State, c *ClusterState, v Victim, begun func(time.Time)) error {
+func (cr *controlPlaneRunner) restartPart(
+	ctx context.Context, s *State, c *ClusterState, v Victim, begun func(time.Time),
+) error {
 	switch {
 	case c.Kubernetes == nil:
 		return errNoKubernetes
@@ -46,28 +48,28 @@ func (b *Bed) restartPart(ctx context.Context, s *State, c *ClusterState, v Vict
 		return fmt.Errorf("%v runs already", v)
 	}
 	if v.Kind == kindAPIServer {
-		if err := b.startParts(ctx, s, c, partEtcd); err != nil {
+		if err := cr.startParts(ctx, s, c, partEtcd); err != nil {
 			return err
 		}
 	}
 	begun(time.Now())
-	return b.startParts(ctx, s, c, v.Kind)
+	return cr.startParts(ctx, s, c, v.Kind)
 }
 
 // restartKubernetes starts all of a cluster's control plane that does not run; nothing if the cluster has none.
-func (b *Bed) restartKubernetes(ctx context.Context, s *State, c *ClusterState) error {
+func (cr *controlPlaneRunner) restartKubernetes(ctx context.Context, s *State, c *ClusterState) error {
 	if c.Kubernetes == nil {
 		return nil
 	}
 	if !c.Kubernetes.Processes[partForward].alive() {
-		if err := b.startForward(ctx, s, c); err != nil {
+		if err := cr.startForward(ctx, s, c); err != nil {
 			return err
 		}
 	}
-	if err := b.startControlPlane(ctx, s, c); err != nil || !c.Kubernetes.hasController() {
+	if err := cr.startControlPlane(ctx, s, c); err != nil || !c.Kubernetes.hasController() {
 		return err
 	}
-	return b.startParts(ctx, s, c, partController)
+	return cr.startParts(ctx, s, c, partController)
 }
 
 // stopped returns the parts of a cluster's Kubernetes that do not run.
@@ -100,7 +102,7 @@ func (b *Bed) SnapshotKubernetes(ctx context.Context, cluster, file string) erro
 	if err != nil {
 		return err
 	}
-	return b.within(ctx, func(s *State) error {
+	return b.store.within(ctx, func(s *State) error {
 		c, err := s.kubernetesCluster(cluster)
 		if err != nil {
 			return err
@@ -108,7 +110,7 @@ func (b *Bed) SnapshotKubernetes(ctx context.Context, cluster, file string) erro
 		if !c.Kubernetes.Processes[partEtcd].alive() {
 			return fmt.Errorf("the Kubernetes etcd of cluster %s is not running; start it with: clustermesh testbed start apiserver %[1]s", cluster)
 		}
-		return b.runTool(ctx, cluster, "", "etcdctl", "--endpoints="+urlAt(etcdPort), "snapshot", "save", file)
+		return b.executor.runTool(ctx, cluster, "", "etcdctl", "--endpoints="+urlAt(etcdPort), "snapshot", "save", file)
 	})
 }
 
@@ -126,19 +128,20 @@ func (b *Bed) RestoreKubernetes(ctx context.Context, cluster, file string) error
 	}
 	ctx, cancel := context.WithTimeoutCause(ctx, startTimeout, fmt.Errorf("the restored control plane was not healthy within %v", startTimeout))
 	defer cancel()
-	return b.within(ctx, func(s *State) error {
+	return b.store.within(ctx, func(s *State) error {
 		c, err := s.kubernetesCluster(cluster)
 		if err != nil {
 			return err
 		}
 		// Beside the old one, so that a file that is no snapshot changes nothing.
-		restored := b.etcdData(cluster) + ".restored"
+		restored := b.kube().etcdData(cluster) + ".restored"
 		if err := os.RemoveAll(restored); err != nil {
 			return err
 		}
 		defer os.RemoveAll(restored)
 		peer := urlAt(etcdPeerPort)
-		err = b.runTool(ctx, cluster, "", "etcdutl", "snapshot", "restore", file, "--data-dir="+restored, "--name="+etcdName,
+		err = b.executor.runTool(ctx, cluster, "", "etcdutl", "snapshot", "restore", file, "--data-dir="+restored,
+			"--name="+etcdName,
 			"--initial-advertise-peer-urls="+peer, "--initial-cluster="+etcdName+"="+peer, fmt.Sprintf("--bump-revision=%d", revisionBump), "--mark-compacted")
 		if err != nil {
 			return err
@@ -151,13 +154,13 @@ func (b *Bed) RestoreKubernetes(ctx context.Context, cluster, file string) error
 				b.exits.of(*p)
 			}
 		}
-		if err := os.RemoveAll(b.etcdData(cluster)); err != nil {
+		if err := os.RemoveAll(b.kube().etcdData(cluster)); err != nil {
 			return err
 		}
-		if err := os.Rename(restored, b.etcdData(cluster)); err != nil {
+		if err := os.Rename(restored, b.kube().etcdData(cluster)); err != nil {
 			return err
 		}
-		return b.startControlPlane(ctx, s, c)
+		return b.controlPlanes.startControlPlane(ctx, s, c)
 	})
 }
 
@@ -170,9 +173,9 @@ func (s *State) kubernetesCluster(name string) (*ClusterState, error) {
 }
 
 // runTool runs one of the bed's programs on a cluster's machine, with a text as its input; what it said is in the error if it fails.
-func (b *Bed) runTool(ctx context.Context, cluster, input string, argv ...string) error {
+func (ex executor) runTool(ctx context.Context, cluster, input string, argv ...string) error {
 	var out bytes.Buffer
-	code, err := b.Exec(ctx, Target{Cluster: cluster}, argv, Stdio{In: strings.NewReader(input), Out: &out, Err: &out})
+	code, err := ex.run(ctx, Target{Cluster: cluster}, argv, Stdio{In: strings.NewReader(input), Out: &out, Err: &out})
 	if err == nil && code != 0 {
 		err = fmt.Errorf("%s: exit code %d: %s", argv[0], code, strings.TrimSpace(out.String()))
 	}

@@ -20,12 +20,12 @@ import (
 // cniPlugin is the name that the bed's program is called by as a CNI plugin.
 const cniPlugin = "causeway-cni"
 
-func (l layout) kubeletLog(cluster, n string) string { return l.path(cluster, n, "kubelet.log") }
-func (l layout) cni(cluster, n string, parts ...string) string {
+func (l kubeLayout) kubeletLog(cluster, n string) string { return l.path(cluster, n, "kubelet.log") }
+func (l kubeLayout) cni(cluster, n string, parts ...string) string {
 	return l.path(append([]string{cluster, n, "cni"}, parts...)...)
 }
-func (l layout) imagesFile() string { return l.path("bin", "images.yaml") }
-func (l layout) imagesCert() string { return l.path("bin", "localhost") }
+func (l kubeLayout) imagesFile() string { return l.path("bin", "images.yaml") }
+func (l kubeLayout) imagesCert() string { return l.path("bin", "localhost") }
 
 func cgroupKubelet(cluster, n string) string { return filepath.Join(cluster, n, "kubelet") }
 
@@ -42,13 +42,21 @@ type image struct {
 	Files map[string]string `json:"files,omitempty"`
 }
 
+// kubeletRunner starts the kubelets and waits for their nodes.
+type kubeletRunner struct {
+	layout
+	store         *stateStore
+	controlPlanes *controlPlaneRunner
+	networks      *podNetworking
+}
+
 // images of the bed, of which the first that matches counts.
-func (b *Bed) images() []image {
-	program := func(name string) []string { return []string{filepath.Join(b.binDir(), name)} }
+func (kr *kubeletRunner) images() []image {
+	program := func(name string) []string { return []string{filepath.Join(kr.binDir(), name)} }
 	// What Kubernetes' own tests look for in their image.
 	agnhost := map[string]string{
-		"/agnhost": filepath.Join(b.binDir(), agnhostProgram), "/coredns": filepath.Join(b.binDir(), "coredns"),
-		"/localhost.crt": b.imagesCert() + ".crt", "/localhost.key": b.imagesCert() + ".key",
+		"/agnhost": filepath.Join(kr.binDir(), agnhostProgram), "/coredns": filepath.Join(kr.binDir(), "coredns"),
+		"/localhost.crt": kr.kube().imagesCert() + ".crt", "/localhost.key": kr.kube().imagesCert() + ".key",
 	}
 	images := []image{
 		{Image: "*pause*", Command: program(agnhostProgram), Args: []string{"pause"}},
@@ -59,9 +67,12 @@ func (b *Bed) images() []image {
 		{Image: "*coredns*", Command: program("coredns")},
 		{Image: "*kube-proxy*", Command: program("kube-proxy")},
 		{Image: "*echo-basic*", Command: program(echoProgram)},
-		{Image: "*causeway/serve*", Command: []string{b.binary(), "testbed", "serve"}},
+		{Image: "*causeway/serve*", Command: []string{kr.binary(), "testbed", "serve"}},
 		// The program is where the real image has it.
-		{Image: "*causeway/clustermesh*", Command: []string{"/clustermesh"}, Files: map[string]string{"/clustermesh": b.binary()}},
+		{
+			Image: "*causeway/clustermesh*", Command: []string{"/clustermesh"},
+			Files: map[string]string{"/clustermesh": kr.binary()},
+		},
 		{Image: "*busybox*", Args: []string{"sh"}},
 		{Image: "*alpine*", Args: []string{"sh"}},
 		{Image: "*debian*", Args: []string{"bash"}},
@@ -70,7 +81,9 @@ func (b *Bed) images() []image {
 	}
 	for i := range images {
 		// The bed's programs are found in containers as on nodes.
-		images[i].Env = map[string]string{"PATH": b.binDir() + ":/usr/local/sbin:/usr/local/bin:/usr/sbin:/usr/bin:/sbin:/bin"}
+		images[i].Env = map[string]string{
+			"PATH": kr.binDir() + ":/usr/local/sbin:/usr/local/bin:/usr/sbin:/usr/bin:/sbin:/bin",
+		}
 		// What the bed's other processes are told of their share of the machine.
 		for _, name := range []string{"GOMAXPROCS", "GOGC"} {
 			if value, set := os.LookupEnv(name); set {
@@ -82,7 +95,7 @@ func (b *Bed) images() []image {
 }
 
 // writeImages writes the table of images, which all kubelets read, and the certificate that one of them serves with.
-func (b *Bed) writeImages() error {
+func (kr *kubeletRunner) writeImages() error {
 	authority, err := pki.NewAuthority("images", time.Now())
 	if err != nil {
 		return err
@@ -91,51 +104,53 @@ func (b *Bed) writeImages() error {
 	if err != nil {
 		return err
 	}
-	if err := b.writePair(b.imagesCert(), localhost); err != nil {
+	if err := writePair(kr.kube().imagesCert(), localhost); err != nil {
 		return err
 	}
-	doc, err := yaml.Marshal(b.images())
+	doc, err := yaml.Marshal(kr.images())
 	if err != nil {
 		return err
 	}
-	return writeFile(b.imagesFile(), doc, 0o600)
+	return writeFile(kr.kube().imagesFile(), doc, 0o600)
 }
 
 // prepareCNI installs a node's CNI plugins and their configuration. A bare
 // test-bed leaves Causeway's part to the installer.
-func (b *Bed) prepareCNI(c ClusterState, n NodeState, bare bool) (err error) {
+func (pn *podNetworking) prepareCNI(c ClusterState, n NodeState, bare bool) (err error) {
 	for _, dir := range []string{"conf", "bin"} {
-		if err := os.MkdirAll(b.cni(c.Name, n.Name, dir), 0o700); err != nil {
+		if err := os.MkdirAll(pn.kube().cni(c.Name, n.Name, dir), 0o700); err != nil {
 			return err
 		}
 	}
 	list := conflist{Version: "1.1.0"}
 	if prepare := c.network().prepareNode; prepare != nil {
-		if list, err = prepare(b, &c, &n); err != nil {
+		if list, err = prepare(pn, &c, &n); err != nil {
 			return err
 		}
 	}
 	if bare {
-		if err := b.prepareBareNode(c.Name, n.Name); err != nil || list.file == "" {
+		if err := pn.prepareBareNode(c.Name, n.Name); err != nil || list.file == "" {
 			return err
 		}
-		return b.writeNetwork(c, n, list)
+		return pn.writeNetwork(c, n, list)
 	}
-	if err := os.Symlink(b.binary(), b.cni(c.Name, n.Name, "bin", cniPlugin)); err != nil {
+	if err := os.Symlink(pn.binary(), pn.kube().cni(c.Name, n.Name, "bin", cniPlugin)); err != nil {
 		return err
 	}
-	own := map[string]any{"type": cniPlugin, "socket": b.socket(c.Name, n.Name), "logFile": b.path(c.Name, n.Name, "cni.log")}
+	own := map[string]any{
+		"type": cniPlugin, "socket": pn.socket(c.Name, n.Name), "logFile": pn.path(c.Name, n.Name, "cni.log"),
+	}
 	if c.Chained {
 		own["chained"] = true
 	}
 	list.file, list.Name, list.Plugins = "10-causeway.conflist", "causeway", append(list.Plugins, own)
-	return b.writeNetwork(c, n, list)
+	return pn.writeNetwork(c, n, list)
 }
 
 // linkPlugins installs programs of the test-bed as CNI plugins of a node.
-func (b *Bed) linkPlugins(c *ClusterState, n *NodeState, names ...string) error {
+func (pn *podNetworking) linkPlugins(c *ClusterState, n *NodeState, names ...string) error {
 	for _, name := range names {
-		if err := os.Symlink(filepath.Join(b.binDir(), name), b.cni(c.Name, n.Name, "bin", name)); err != nil {
+		if err := os.Symlink(filepath.Join(pn.binDir(), name), pn.kube().cni(c.Name, n.Name, "bin", name)); err != nil {
 			return err
 		}
 	}
@@ -143,12 +158,12 @@ func (b *Bed) linkPlugins(c *ClusterState, n *NodeState, names ...string) error 
 }
 
 // writeNetwork writes a node's network configuration.
-func (b *Bed) writeNetwork(c ClusterState, n NodeState, list conflist) error {
+func (pn *podNetworking) writeNetwork(c ClusterState, n NodeState, list conflist) error {
 	conf, err := json.MarshalIndent(list, "", "  ")
 	if err != nil {
 		return err
 	}
-	return writeFile(b.cni(c.Name, n.Name, "conf", list.file), append(conf, '\n'), 0o600)
+	return writeFile(pn.kube().cni(c.Name, n.Name, "conf", list.file), append(conf, '\n'), 0o600)
 }
 
 // nodesManifest returns a cluster's Nodes with the fields that a cloud
@@ -178,9 +193,9 @@ func nodesManifest(c *ClusterState) (string, error) {
 }
 
 // startKubelet starts a node's kubelet.
-func (b *Bed) startKubelet(ctx context.Context, s *State, c *ClusterState, n *NodeState) error {
+func (kr *kubeletRunner) startKubelet(ctx context.Context, s *State, c *ClusterState, n *NodeState) error {
 	if start := c.network().startNode; start != nil {
-		if err := start(ctx, b, s, c, n); err != nil {
+		if err := start(ctx, kr.networks, s, c, n); err != nil {
 			return err
 		}
 	}
@@ -188,20 +203,26 @@ func (b *Bed) startKubelet(ctx context.Context, s *State, c *ClusterState, n *No
 	if err := host.MakeCgroup(cgroup); err != nil {
 		return err
 	}
-	cert := b.kubeletCert(c.Name, n.Name)
+	cert := kr.kube().kubeletCert(c.Name, n.Name)
 	p, err := spawn(spec{
-		argv: append([]string{filepath.Join(b.binDir(), "kubelet"),
-			"--kubeconfig=" + b.kubeletKubeconfig(c.Name, n.Name), "--node-name=" + n.objectName(), "--node-ip=" + joined(n.addresses()), "--pod-cidr=" + joined(n.PodCIDRs),
-			"--root-dir=" + b.path(c.Name, n.Name, "kubelet"), "--cgroup=" + s.cgroup(c.Name, n.Name, "pods"),
-			"--cni-conf-dir=" + b.cni(c.Name, n.Name, "conf"), "--cni-bin-dir=" + b.cni(c.Name, n.Name, "bin"),
-			"--cluster-dns=" + c.dnsAddress().String(), "--cluster-domain=" + clusterDomain, "--images=" + b.imagesFile(),
-			"--server-cert=" + cert + ".crt", "--server-key=" + cert + ".key", "--netns-prefix=" + b.id + "-" + c.Name, "--client-ca=" + b.kubernetesPKI(c.Name, kubernetesCA) + ".crt"}, b.hostPaths(s, c.Name, n.Name)...),
-		env: host.Sharing(b.environ(b.socket(c.Name, n.Name))), netns: b.nodeNS(c.Name, n.Name), cgroup: cgroup, log: b.kubeletLog(c.Name, n.Name), binDir: b.binDir(),
+		argv: append([]string{filepath.Join(kr.binDir(), "kubelet"),
+			"--kubeconfig=" + kr.kube().kubeletKubeconfig(c.Name, n.Name), "--node-name=" + n.objectName(),
+			"--node-ip=" + joined(n.addresses()), "--pod-cidr=" + joined(n.PodCIDRs),
+			"--root-dir=" + kr.path(c.Name, n.Name, "kubelet"), "--cgroup=" + s.cgroup(c.Name, n.Name, "pods"),
+			"--cni-conf-dir=" + kr.kube().cni(c.Name, n.Name, "conf"),
+			"--cni-bin-dir=" + kr.kube().cni(c.Name, n.Name, "bin"),
+			"--cluster-dns=" + c.dnsAddress().String(), "--cluster-domain=" + clusterDomain,
+			"--images=" + kr.kube().imagesFile(),
+			"--server-cert=" + cert + ".crt", "--server-key=" + cert + ".key", "--netns-prefix=" + kr.id + "-" + c.Name,
+			"--client-ca=" + kr.kube().kubernetesPKI(c.Name, kubernetesCA) + ".crt"},
+			kr.hostPaths(s, c.Name, n.Name)...),
+		env: host.Sharing(kr.environ(kr.socket(c.Name, n.Name))), netns: kr.nodeNS(c.Name, n.Name), cgroup: cgroup,
+		log: kr.kube().kubeletLog(c.Name, n.Name), binDir: kr.binDir(),
 	})
 	if err != nil {
 		return err
 	}
-	return b.update(ctx, func(s *State) error {
+	return kr.store.update(ctx, func(s *State) error {
 		n, err := s.node(c.Name, n.Name)
 		if err == nil {
 			n.Kubelet = p
@@ -211,13 +232,13 @@ func (b *Bed) startKubelet(ctx context.Context, s *State, c *ClusterState, n *No
 }
 
 // waitKubernetes waits until every node of a cluster is ready and its DNS answers.
-func (b *Bed) waitKubernetes(ctx context.Context, _ *State, c *ClusterState) error {
-	client, err := b.kubernetesHTTP(c)
+func (kr *kubeletRunner) waitKubernetes(ctx context.Context, _ *State, c *ClusterState) error {
+	client, err := kr.controlPlanes.kubernetesHTTP(c)
 	if err != nil {
 		return err
 	}
 	defer client.CloseIdleConnections()
-	s, err := b.readState()
+	s, err := kr.readState()
 	if err != nil {
 		return err
 	}
@@ -225,7 +246,8 @@ func (b *Bed) waitKubernetes(ctx context.Context, _ *State, c *ClusterState) err
 	if err != nil {
 		return err
 	}
-	return waitWell(ctx, "kubelet of "+c.Name+"/"+now.Name, b.kubeletLog(c.Name, now.Name), now.Kubelet, func(ctx context.Context) error {
+	return waitWell(ctx, "kubelet of "+c.Name+
+		"/"+now.Name, kr.kube().kubeletLog(c.Name, now.Name), now.Kubelet, func(ctx context.Context) error {
 		return readiness(ctx, client, c)
 	})
 }

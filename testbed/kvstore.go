@@ -13,34 +13,41 @@ import (
 	"causeway/testbed/internal/plan"
 )
 
+// kvstoreRunner starts the clusters' etcd servers and connects to them.
+type kvstoreRunner struct {
+	layout
+	store *stateStore
+}
+
 // startKVStore starts a cluster's etcd and waits until it answers.
-func (b *Bed) startKVStore(ctx context.Context, s *State, c *ClusterState) error {
-	p, err := b.launchKVStore(ctx, s, c)
+func (kr *kvstoreRunner) startKVStore(ctx context.Context, s *State, c *ClusterState) error {
+	p, err := kr.launchKVStore(ctx, s, c)
 	if err != nil {
 		return err
 	}
-	return b.waitKVStore(ctx, c, p)
+	return kr.waitKVStore(ctx, c, p)
 }
 
 // launchKVStore starts a cluster's etcd and records it.
-func (b *Bed) launchKVStore(ctx context.Context, s *State, c *ClusterState) (*Process, error) {
+func (kr *kvstoreRunner) launchKVStore(ctx context.Context, s *State, c *ClusterState) (*Process, error) {
 	cgroup := s.cgroup(plan.CgroupKVStore(c.Name))
 	if err := host.MakeCgroup(cgroup); err != nil {
 		return nil, err
 	}
 	p, err := spawn(spec{
-		argv: append([]string{b.binary(), "kvstore",
-			"--data-dir", b.path(c.Name, kvstoreName, "data"),
+		argv: append([]string{kr.binary(), "kvstore",
+			"--data-dir", kr.path(c.Name, kvstoreName, "data"),
 			"--listen-client", plan.KVStoreEndpoint(c.KVStore.Address),
-			"--pki", b.pki(c.Name), "--cluster", c.Name,
+			"--pki", kr.pki(c.Name), "--cluster", c.Name,
 			// A killed process loses nothing that it has written; only a machine could.
-			"--unsafe-no-fsync"}, b.holderFlags(c)...),
-		env: b.environ(""), netns: b.kvstoreNS(c.Name), cgroup: cgroup, log: b.kvstoreLog(c.Name), mounts: b.hostsMount(),
+			"--unsafe-no-fsync"}, kr.holderFlags(c)...),
+		env: kr.environ(""), netns: kr.kvstoreNS(c.Name), cgroup: cgroup, log: kr.kvstoreLog(c.Name),
+		mounts: kr.hostsMount(),
 	})
 	if err != nil {
 		return nil, err
 	}
-	return p, b.update(ctx, func(s *State) error {
+	return p, kr.store.update(ctx, func(s *State) error {
 		c, err := s.cluster(c.Name)
 		if err == nil {
 			c.KVStore.Process = p
@@ -50,12 +57,12 @@ func (b *Bed) launchKVStore(ctx context.Context, s *State, c *ClusterState) (*Pr
 }
 
 // waitKVStore asks the store for its health until it is well.
-func (b *Bed) waitKVStore(ctx context.Context, c *ClusterState, p *Process) error {
+func (kr *kvstoreRunner) waitKVStore(ctx context.Context, c *ClusterState, p *Process) error {
 	var client *http.Client
 	for {
 		var err error
 		if client == nil { // The store makes the certificates for it when it starts first.
-			if client, err = b.kvstoreHTTP(c); err == nil {
+			if client, err = kr.kvstoreHTTP(c); err == nil {
 				defer client.CloseIdleConnections()
 			}
 		}
@@ -66,27 +73,29 @@ func (b *Bed) waitKVStore(ctx context.Context, c *ClusterState, p *Process) erro
 			return nil
 		}
 		if !p.alive() {
-			return withLog(fmt.Errorf("the etcd of cluster %s exited immediately after starting", c.Name), b.kvstoreLog(c.Name))
+			return withLog(fmt.Errorf("the etcd of cluster %s exited immediately after starting",
+				c.Name), kr.kvstoreLog(c.Name))
 		}
 		select {
 		case <-ctx.Done():
 			if errors.Is(context.Cause(ctx), context.Canceled) {
 				return ctx.Err()
 			}
-			return withLog(fmt.Errorf("the etcd of cluster %s does not respond (%w): %w", c.Name, err, context.Cause(ctx)), b.kvstoreLog(c.Name))
+			return withLog(fmt.Errorf("the etcd of cluster %s does not respond (%w): %w",
+				c.Name, err, context.Cause(ctx)), kr.kvstoreLog(c.Name))
 		case <-time.After(2 * host.PollInterval):
 		}
 	}
 }
 
 // kvstoreHTTP returns a client that speaks to a store from within the store's namespace.
-func (b *Bed) kvstoreHTTP(c *ClusterState) (*http.Client, error) {
-	root, err := b.rootConfig(c)
+func (kr *kvstoreRunner) kvstoreHTTP(c *ClusterState) (*http.Client, error) {
+	root, err := kr.rootConfig(c)
 	if err != nil {
 		return nil, err
 	}
 	dial := func(ctx context.Context, network, address string) (net.Conn, error) {
-		return b.dialIn(ctx, b.kvstoreNS(c.Name), network, address)
+		return dialIn(ctx, kr.kvstoreNS(c.Name), network, address)
 	}
 	return &http.Client{
 		Timeout:   time.Second,
@@ -94,8 +103,8 @@ func (b *Bed) kvstoreHTTP(c *ClusterState) (*http.Client, error) {
 	}, nil
 }
 
-// dialIn makes a connection from within a network namespace.
-func (b *Bed) dialIn(ctx context.Context, ns, network, address string) (conn net.Conn, err error) {
+// dialIn connects from inside a network namespace.
+func dialIn(ctx context.Context, ns, network, address string) (conn net.Conn, err error) {
 	err = host.InNS(ns, func() (err error) {
 		conn, err = new(net.Dialer).DialContext(ctx, network, address)
 		return err

@@ -52,7 +52,7 @@ func (b *Bed) SetPathMTU(ctx context.Context, p PathMTU) error {
 	if err := checkMTU(p.Size); err != nil {
 		return err
 	}
-	return b.changeFaults(ctx, func(s *State) error {
+	return b.faults.changeFaults(ctx, func(s *State) error {
 		if err := s.checkPlaces(p.A, p.B); err != nil {
 			return err
 		}
@@ -114,12 +114,12 @@ func applyMTUs(f *fault.Faults, want map[path]int) error {
 }
 
 // pathMTUs returns the recorded limits with what each has lost.
-func (b *Bed) pathMTUs(s *State) ([]PathMTU, error) {
+func (fi *faultInjector) pathMTUs(s *State) ([]PathMTU, error) {
 	list := append([]PathMTU{}, s.PathMTUs...)
 	if len(list) == 0 {
 		return list, nil
 	}
-	f, err := fault.Open(b.faultsDir())
+	f, err := fault.Open(fi.faultsDir())
 	if err != nil {
 		return nil, err
 	}

@@ -211,7 +211,7 @@ func (c *ClusterState) seenFromOutside(machine string) ([]netip.Addr, error) {
 }
 
 // killTransit kills a node's transit process. Its agent starts another one.
-func (b *Bed) killTransit(ctx context.Context, s *State, v Victim) error {
+func killTransit(ctx context.Context, s *State, v Victim) error {
 	if _, err := s.node(v.Cluster, v.Node); err != nil {
 		return err
 	}

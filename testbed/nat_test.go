@@ -90,7 +90,7 @@ func testNATRouters(t *testing.T, underlay Underlay) {
 	ask := func(from, network string, to netip.AddrPort) (string, netip.AddrPort) {
 		ctx, cancel := context.WithTimeout(ctx, 500*time.Millisecond)
 		defer cancel()
-		conn, err := b.dialIn(ctx, b.nodeNS(from, "node1"), network, to.String())
+		conn, err := dialIn(ctx, b.nodeNS(from, "node1"), network, to.String())
 		if err != nil {
 			return "", netip.AddrPort{}
 		}
@@ -120,7 +120,7 @@ func testNATRouters(t *testing.T, underlay Underlay) {
 		want("east", network, at(west.Router.Outside), "", netip.Addr{})
 	}
 
-	conn, err := b.dialIn(ctx, b.nodeNS("west", "node1"), "udp", public.String())
+	conn, err := dialIn(ctx, b.nodeNS("west", "node1"), "udp", public.String())
 	must(err)
 	defer conn.Close()
 	_, before := reflect1(conn, time.Minute)

@@ -68,17 +68,17 @@ type podNetwork struct {
 	build func(ctx context.Context, tell func(string, ...any)) (dir string, err error)
 	// prepareNode installs a node's CNI plugins, and returns their configuration.
 	// No network namespace exists yet.
-	prepareNode func(*Bed, *ClusterState, *NodeState) (conflist, error)
+	prepareNode func(*podNetworking, *ClusterState, *NodeState) (conflist, error)
 	// connect configures the cluster's network namespaces.
-	connect func(context.Context, *Bed, *State, *ClusterState) error
+	connect func(context.Context, *podNetworking, *State, *ClusterState) error
 	// describeNode returns a Node's additional labels and its provider ID.
 	describeNode func(*ClusterState, *NodeState) (labels map[string]string, providerID string)
 	// manifests are applied in order once the API server is up. Each may use the
 	// CRDs of those before it.
-	manifests func(*Bed, *State, *ClusterState) ([]string, error)
+	manifests func(*podNetworking, *State, *ClusterState) ([]string, error)
 	// startNode runs before each start of a node's kubelet, so it must tolerate
 	// finding its processes running.
-	startNode func(context.Context, *Bed, *State, *ClusterState, *NodeState) error
+	startNode func(context.Context, *podNetworking, *State, *ClusterState, *NodeState) error
 }
 
 func podNetworks() map[Network]podNetwork {
@@ -197,17 +197,24 @@ func (o *Options) buildNetworks(ctx context.Context) (dirs []string, err error) 
 	return dirs, nil
 }
 
+// podNetworking sets up the clusters' CNI plugins and cloud networks, and assigns
+// pod addresses for the networks that the bed models.
+type podNetworking struct {
+	layout
+	store *stateStore
+}
+
 // connectNetworks configures the clusters' pod networks on their nodes.
-func (b *Bed) connectNetworks(ctx context.Context, s *State) error {
-	if err := b.makeVPC(ctx, s); err != nil {
+func (pn *podNetworking) connectNetworks(ctx context.Context, s *State) error {
+	if err := pn.makeVPC(ctx, s); err != nil {
 		return err
 	}
-	return b.eachCluster(ctx, s, func(ctx context.Context, s *State, c *ClusterState) error {
+	return eachCluster(ctx, s, func(ctx context.Context, s *State, c *ClusterState) error {
 		connect := c.network().connect
 		if connect == nil {
 			return nil
 		}
-		if err := connect(ctx, b, s, c); err != nil {
+		if err := connect(ctx, pn, s, c); err != nil {
 			return fmt.Errorf("setting up network %s of cluster %s: %w", c.Network, c.Name, err)
 		}
 		return nil
@@ -215,21 +222,23 @@ func (b *Bed) connectNetworks(ctx context.Context, s *State) error {
 }
 
 // applyNetwork creates the Kubernetes objects of a cluster's pod network.
-func (b *Bed) applyNetwork(ctx context.Context, s *State, c *ClusterState) error {
+func (cr *controlPlaneRunner) applyNetwork(ctx context.Context, s *State, c *ClusterState) error {
 	if c.network().manifests == nil {
 		return nil
 	}
-	manifests, err := c.network().manifests(b, s, c)
+	manifests, err := c.network().manifests(cr.networks, s, c)
 	if err != nil {
 		return err
 	}
 	for i, manifest := range manifests {
 		if i > 0 {
-			if err := b.runTool(ctx, c.Name, "", "kubectl", "wait", "--for=condition=Established", "--timeout=2m", "crd", "--all"); err != nil {
+			if err := cr.executor.runTool(ctx, c.Name, "", "kubectl", "wait", "--for=condition=Established",
+				"--timeout=2m", "crd", "--all"); err != nil {
 				return err
 			}
 		}
-		if err := b.runTool(ctx, c.Name, manifest, "kubectl", "apply", "--server-side", "--field-manager=testbed", "-f", "-"); err != nil {
+		if err := cr.executor.runTool(ctx, c.Name, manifest, "kubectl", "apply", "--server-side",
+			"--field-manager=testbed", "-f", "-"); err != nil {
 			return fmt.Errorf("applying the objects of network %s in cluster %s: %w", c.Network, c.Name, err)
 		}
 	}

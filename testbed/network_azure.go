@@ -32,23 +32,23 @@ func azureNetwork() podNetwork {
 		needs: vpcCommands(), managed: true, ipv4Only: true, noNodeCIDR: true, podCIDRs: subnetCIDRs,
 		ipam: &ipam{
 			pools: subnetPools,
-			add: func(ctx context.Context, b *Bed, a attachment) ([]byte, error) {
-				if err := b.assignInVPC(ctx, a.cluster.nics(a.node)[0], a.Address); err != nil {
+			add: func(ctx context.Context, pn *podNetworking, a attachment) ([]byte, error) {
+				if err := pn.assignInVPC(ctx, a.cluster.nics(a.node)[0], a.Address); err != nil {
 					return nil, err
 				}
-				return addAzurePod(ctx, b, a)
+				return addAzurePod(ctx, pn, a)
 			},
-			del: func(ctx context.Context, b *Bed, a attachment) error {
-				return errors.Join(azureVeth.del(b, a), b.unassignInVPC(ctx, a.cluster.nics(a.node)[0], a.Address))
+			del: func(ctx context.Context, pn *podNetworking, a attachment) error {
+				return errors.Join(azureVeth.del(pn, a), pn.unassignInVPC(ctx, a.cluster.nics(a.node)[0], a.Address))
 			},
 		},
-		prepareNode: func(b *Bed, c *ClusterState, n *NodeState) (conflist, error) {
+		prepareNode: func(pn *podNetworking, c *ClusterState, n *NodeState) (conflist, error) {
 			plugin := map[string]any{"type": "azure-vnet", "mode": "transparent", "ipam": map[string]string{"type": "azure-cns"}}
-			return conflist{file: "10-azure.conflist", Version: azureCNIVersion, Name: "azure", Plugins: []any{plugin}}, b.installPlugin(c, n, "azure-vnet")
+			return conflist{file: "10-azure.conflist", Version: azureCNIVersion, Name: "azure", Plugins: []any{plugin}}, pn.installPlugin(c, n, "azure-vnet")
 		},
 		connect:      connectAzure,
 		describeNode: describeAzureNode,
-		manifests: func(*Bed, *State, *ClusterState) ([]string, error) {
+		manifests: func(*podNetworking, *State, *ClusterState) ([]string, error) {
 			return []string{standInDaemonSet("kube-system", "azure-ip-masq-agent", standInContainer("azure-ip-masq-agent"))}, nil
 		},
 	}
@@ -62,7 +62,7 @@ func azureOverlayNetwork() podNetwork {
 	network.ipam = &ipam{
 		pools: func(c *ClusterState, n *NodeState, _ int) []netip.Prefix { return []netip.Prefix{overlayCIDR(c, n)} },
 		add:   addAzurePod,
-		del:   func(_ context.Context, b *Bed, a attachment) error { return azureVeth.del(b, a) },
+		del:   func(_ context.Context, pn *podNetworking, a attachment) error { return azureVeth.del(pn, a) },
 	}
 	network.connect = connectAzureOverlay
 	network.describeNode = func(c *ClusterState, n *NodeState) (map[string]string, string) {
@@ -84,16 +84,16 @@ func overlayCIDR(c *ClusterState, n *NodeState) netip.Prefix {
 	return plan.NodePodCIDRs(c.rangesID(), nodeNumber(n.Name))[0]
 }
 
-func addAzurePod(ctx context.Context, b *Bed, a attachment) ([]byte, error) {
-	return cniResult(azureCNIVersion, podInterface, a), azureVeth.add(ctx, b, a)
+func addAzurePod(ctx context.Context, pn *podNetworking, a attachment) ([]byte, error) {
+	return cniResult(azureCNIVersion, podInterface, a), azureVeth.add(ctx, pn, a)
 }
 
-func connectAzure(ctx context.Context, b *Bed, s *State, c *ClusterState) error {
+func connectAzure(ctx context.Context, pn *podNetworking, s *State, c *ClusterState) error {
 	for _, n := range c.Nodes {
-		if err := b.joinVPC(ctx, s, c, &n); err != nil {
+		if err := pn.joinVPC(ctx, s, c, &n); err != nil {
 			return err
 		}
-		if err := runNFT(ctx, b.nodeNS(c.Name, n.Name), fmt.Sprintf(azureMasquerade, c.PodCIDRs()[0])); err != nil {
+		if err := runNFT(ctx, pn.nodeNS(c.Name, n.Name), fmt.Sprintf(azureMasquerade, c.PodCIDRs()[0])); err != nil {
 			return err
 		}
 	}
@@ -102,12 +102,13 @@ func connectAzure(ctx context.Context, b *Bed, s *State, c *ClusterState) error 
 
 // connectAzureOverlay routes between the nodes' /24s. Azure does this in its
 // fabric; routes on the nodes let two clusters use the same overlay CIDR.
-func connectAzureOverlay(ctx context.Context, b *Bed, s *State, c *ClusterState) error {
-	if err := connectAzure(ctx, b, s, c); err != nil {
+func connectAzureOverlay(ctx context.Context, pn *podNetworking, s *State, c *ClusterState) error {
+	if err := connectAzure(ctx, pn, s, c); err != nil {
 		return err
 	}
 	for _, n := range c.Nodes {
-		if err := runNFT(ctx, b.underlayNS(), fmt.Sprintf("add element netdev vpc %s { %s }", c.nics(&n)[0].set, overlayCIDR(c, &n))); err != nil {
+		if err := runNFT(ctx, pn.underlayNS(), fmt.Sprintf("add element netdev vpc %s { %s }",
+			c.nics(&n)[0].set, overlayCIDR(c, &n))); err != nil {
 			return err
 		}
 		routes := ""
@@ -116,7 +117,7 @@ func connectAzureOverlay(ctx context.Context, b *Bed, s *State, c *ClusterState)
 				routes += fmt.Sprintf("route add %s via %s\n", overlayCIDR(c, &other), other.Address)
 			}
 		}
-		if err := runIP(ctx, b.nodeNS(c.Name, n.Name), routes); err != nil {
+		if err := runIP(ctx, pn.nodeNS(c.Name, n.Name), routes); err != nil {
 			return err
 		}
 	}
@@ -128,7 +129,7 @@ func describeAzureNode(c *ClusterState, n *NodeState) (map[string]string, string
 		fmt.Sprintf("azure:///subscriptions/0/resourceGroups/mc_%s/providers/Microsoft.Compute/virtualMachineScaleSets/nodepool1/virtualMachines/%d", c.Name, nodeNumber(n.Name))
 }
 
-func azureOverlayManifests(_ *Bed, _ *State, c *ClusterState) ([]string, error) {
+func azureOverlayManifests(_ *podNetworking, _ *State, c *ClusterState) ([]string, error) {
 	objects := standInDaemonSet("kube-system", "azure-cns", standInContainer("cns-container"))
 	for _, n := range c.Nodes {
 		objects += manifestOf(map[string]any{

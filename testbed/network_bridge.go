@@ -16,17 +16,21 @@ var referencePlugins = []string{"bridge", "host-local"}
 func bridgeNetwork() podNetwork {
 	return podNetwork{
 		needs: map[string]string{"nft": "nftables"},
-		prepareNode: func(b *Bed, c *ClusterState, n *NodeState) (conflist, error) {
-			list := conflist{file: "10-bridge.conflist", Version: "1.1.0", Name: "bridge", Plugins: []any{b.bridgePlugin(*c, *n)}}
-			return list, b.linkPlugins(c, n, referencePlugins...)
+		prepareNode: func(pn *podNetworking, c *ClusterState, n *NodeState) (conflist, error) {
+			list := conflist{
+				file: "10-bridge.conflist", Version: "1.1.0", Name: "bridge", Plugins: []any{pn.bridgePlugin(*c, *n)},
+			}
+			return list, pn.linkPlugins(c, n, referencePlugins...)
 		},
-		connect: func(_ context.Context, b *Bed, _ *State, c *ClusterState) error { return b.routeBetweenNodes(c) },
+		connect: func(_ context.Context, pn *podNetworking, _ *State, c *ClusterState) error {
+			return pn.routeBetweenNodes(c)
+		},
 	}
 }
 
 // bridgePlugin returns the object of a node's network configuration that has pods on a bridge, with addresses of the node's ranges, behind which all that leaves the node has
 // the node's address.
-func (b *Bed) bridgePlugin(c ClusterState, n NodeState) map[string]any {
+func (pn *podNetworking) bridgePlugin(c ClusterState, n NodeState) map[string]any {
 	var ranges, routes []any
 	for _, pods := range n.PodCIDRs {
 		ranges = append(ranges, []any{map[string]string{"subnet": pods.String()}})
@@ -38,14 +42,17 @@ func (b *Bed) bridgePlugin(c ClusterState, n NodeState) map[string]any {
 	}
 	return map[string]any{
 		"type": "bridge", "bridge": "cni0", "isGateway": true, "hairpinMode": true, "ipMasq": true, "ipMasqBackend": "nftables",
-		"ipam": map[string]any{"type": "host-local", "dataDir": b.cni(c.Name, n.Name, "addresses"), "ranges": ranges, "routes": routes},
+		"ipam": map[string]any{
+			"type": "host-local", "dataDir": pn.kube().cni(c.Name, n.Name, "addresses"), "ranges": ranges,
+			"routes": routes,
+		},
 	}
 }
 
 // routeBetweenNodes gives each node of a cluster the way to the others' pods, in the underlay's family, as the other plugin's network has it.
-func (b *Bed) routeBetweenNodes(c *ClusterState) error {
+func (pn *podNetworking) routeBetweenNodes(c *ClusterState) error {
 	for _, from := range c.Nodes {
-		err := host.WithHandle(b.nodeNS(c.Name, from.Name), func(h *netlink.Handle) error {
+		err := host.WithHandle(pn.nodeNS(c.Name, from.Name), func(h *netlink.Handle) error {
 			for _, to := range c.Nodes {
 				for _, pods := range to.PodCIDRs {
 					if to.Name == from.Name || pods.Addr().Is4() != to.Address.Is4() {

@@ -65,19 +65,19 @@ func calicoNetwork() podNetwork {
 		needs: vpcCommands(), ipv4Only: true, vxlanPort: 4799,
 		ipam: &ipam{
 			pools: calicoPools,
-			add: func(ctx context.Context, b *Bed, a attachment) ([]byte, error) {
-				if err := calicoVeth.add(ctx, b, a); err != nil {
+			add: func(ctx context.Context, pn *podNetworking, a attachment) ([]byte, error) {
+				if err := calicoVeth.add(ctx, pn, a); err != nil {
 					return nil, err
 				}
-				return cniResult(calicoCNIVersion, calicoVeth.name(a), a), b.routeBorrowed(ctx, a, "")
+				return cniResult(calicoCNIVersion, calicoVeth.name(a), a), pn.routeBorrowed(ctx, a, "")
 			},
-			del: func(ctx context.Context, b *Bed, a attachment) error {
-				return errors.Join(calicoVeth.del(b, a), b.routeBorrowed(ctx, a, "route delete "+a.Address.String()))
+			del: func(ctx context.Context, pn *podNetworking, a attachment) error {
+				return errors.Join(calicoVeth.del(pn, a), pn.routeBorrowed(ctx, a, "route delete "+a.Address.String()))
 			},
 		},
-		prepareNode: func(b *Bed, c *ClusterState, n *NodeState) (conflist, error) {
+		prepareNode: func(pn *podNetworking, c *ClusterState, n *NodeState) (conflist, error) {
 			plugin := map[string]any{"type": "calico", "datastore_type": "kubernetes", "mtu": calicoMTU, "ipam": map[string]string{"type": "calico-ipam"}}
-			return conflist{file: "10-calico.conflist", Version: calicoCNIVersion, Name: "k8s-pod-network", Plugins: []any{plugin}}, b.installPlugin(c, n, "calico")
+			return conflist{file: "10-calico.conflist", Version: calicoCNIVersion, Name: "k8s-pod-network", Plugins: []any{plugin}}, pn.installPlugin(c, n, "calico")
 		},
 		connect:   connectCalico,
 		manifests: calicoManifests,
@@ -107,7 +107,7 @@ func calicoRoute(c *ClusterState, to fmt.Stringer, via *NodeState) string {
 
 // routeBorrowed gives the other nodes a route to a borrowed address, and then
 // runs the ip commands in after on each.
-func (b *Bed) routeBorrowed(ctx context.Context, a attachment, after string) error {
+func (pn *podNetworking) routeBorrowed(ctx context.Context, a attachment, after string) error {
 	if calicoBlock(a.cluster, a.node).Contains(a.Address) {
 		return nil
 	}
@@ -115,24 +115,25 @@ func (b *Bed) routeBorrowed(ctx context.Context, a attachment, after string) err
 		if n.Name == a.Node {
 			continue
 		}
-		if err := runIP(ctx, b.nodeNS(a.Cluster, n.Name), calicoRoute(a.cluster, a.Address, a.node)+after); err != nil {
+		if err := runIP(ctx, pn.nodeNS(a.Cluster, n.Name),
+			calicoRoute(a.cluster, a.Address, a.node)+after); err != nil {
 			return err
 		}
 	}
 	return nil
 }
 
-func connectCalico(ctx context.Context, b *Bed, s *State, c *ClusterState) error {
+func connectCalico(ctx context.Context, pn *podNetworking, s *State, c *ClusterState) error {
 	mac := func(n *NodeState) string { return fmt.Sprintf("66:00:00:00:%02x:%02x", c.ID, nodeNumber(n.Name)) }
 	var nodes []netip.Addr
 	for _, n := range c.Nodes {
 		nodes = append(nodes, n.Address)
 	}
 	for _, n := range c.Nodes {
-		if err := b.joinVPC(ctx, s, c, &n); err != nil {
+		if err := pn.joinVPC(ctx, s, c, &n); err != nil {
 			return err
 		}
-		ns, block := b.nodeNS(c.Name, n.Name), calicoBlock(c, &n)
+		ns, block := pn.nodeNS(c.Name, n.Name), calicoBlock(c, &n)
 		links := fmt.Sprintf("link add %s address %s mtu %d up type vxlan id 4096 dstport 4789 local %s dev %s nolearning\n"+
 			"address add %s dev %[1]s\nroute add blackhole %[7]s\n", calicoDevice, mac(&n), calicoMTU, n.Address, plan.UplinkName, block.Addr(), block)
 		fdb := ""
@@ -156,7 +157,7 @@ func connectCalico(ctx context.Context, b *Bed, s *State, c *ClusterState) error
 	return nil
 }
 
-func calicoManifests(_ *Bed, _ *State, c *ClusterState) ([]string, error) {
+func calicoManifests(_ *podNetworking, _ *State, c *ClusterState) ([]string, error) {
 	const group = "crd.projectcalico.org"
 	crds := standInCRD(group, "v1", "NetworkPolicy", "networkpolicies", "Namespaced") +
 		standInCRD(group, "v1", "GlobalNetworkPolicy", "globalnetworkpolicies", "Cluster")

@@ -49,9 +49,9 @@ func ciliumNetwork(replaceKubeProxy bool) podNetwork {
 			return nil
 		},
 		build:       buildCilium,
-		prepareNode: (*Bed).prepareCiliumNode,
-		manifests: func(b *Bed, _ *State, c *ClusterState) ([]string, error) {
-			manifest, err := b.ciliumManifest(c, replaceKubeProxy)
+		prepareNode: (*podNetworking).prepareCiliumNode,
+		manifests: func(pn *podNetworking, _ *State, c *ClusterState) ([]string, error) {
+			manifest, err := pn.ciliumManifest(c, replaceKubeProxy)
 			return []string{manifest}, err
 		},
 	}
@@ -84,7 +84,7 @@ func ciliumSource() (string, error) {
 	return k.goOutput(context.Background(), "list", "-m", "-f", "{{.Dir}}", module)
 }
 
-func (b *Bed) ciliumManifest(c *ClusterState, replaceKubeProxy bool) (string, error) {
+func (pn *podNetworking) ciliumManifest(c *ClusterState, replaceKubeProxy bool) (string, error) {
 	source, err := ciliumSource()
 	if err != nil {
 		return "", err
@@ -98,7 +98,8 @@ func (b *Bed) ciliumManifest(c *ClusterState, replaceKubeProxy bool) (string, er
 		ipam = "kubernetes"
 	}
 	return strings.NewReplacer(
-		"{{.Bin}}", b.binDir(), "{{.Source}}", source, "{{.Clang}}", clang, "{{.IPAM}}", ipam, "{{.Replace}}", strconv.FormatBool(replaceKubeProxy),
+		"{{.Bin}}", pn.binDir(), "{{.Source}}", source, "{{.Clang}}", clang, "{{.IPAM}}", ipam, "{{.Replace}}",
+		strconv.FormatBool(replaceKubeProxy),
 		"{{.APIServer}}", c.KVStore.Address.String(), "{{.APIServerPort}}", fmt.Sprint(apiServerPort),
 	).Replace(ciliumManifest), nil
 }
@@ -124,12 +125,12 @@ exec unshare --mount sh -ec '
 	exec /proc/self/fd/3' 3<%s
 `
 
-func (b *Bed) prepareCiliumNode(c *ClusterState, n *NodeState) (conflist, error) {
-	run := b.host(c.Name, n.Name, "cilium")
+func (pn *podNetworking) prepareCiliumNode(c *ClusterState, n *NodeState) (conflist, error) {
+	run := pn.kube().host(c.Name, n.Name, "cilium")
 	if err := os.MkdirAll(run, 0o700); err != nil {
 		return conflist{}, err
 	}
 	quote := func(s string) string { return "'" + strings.ReplaceAll(s, "'", `'\''`) + "'" }
-	script := fmt.Sprintf(ciliumPlugin, quote(run), quote(filepath.Join(b.binDir(), "cilium-cni")))
-	return conflist{}, writeFile(b.cni(c.Name, n.Name, "bin", "cilium-cni"), []byte(script), 0o700)
+	script := fmt.Sprintf(ciliumPlugin, quote(run), quote(filepath.Join(pn.binDir(), "cilium-cni")))
+	return conflist{}, writeFile(pn.kube().cni(c.Name, n.Name, "bin", "cilium-cni"), []byte(script), 0o700)
 }

@@ -25,26 +25,30 @@ func (l layout) nodeToken(cluster, node string) string {
 }
 
 // configureFeatures enables the agent's features that may use the controller.
-func (b *Bed) configureFeatures(cfg *agent.Config, o *Options) {
+func (ar *agentRunner) configureFeatures(cfg *agent.Config, o *Options) {
 	if o.hasNodeAPI() {
-		cfg.NodeAPI = agent.NodeAPIConfig{Namespace: install.DefaultNamespace, TokenFile: b.nodeToken(cfg.Cluster.Name, cfg.Node.Name)}
+		cfg.NodeAPI = agent.NodeAPIConfig{
+			Namespace: install.DefaultNamespace, TokenFile: ar.nodeToken(cfg.Cluster.Name, cfg.Node.Name),
+		}
 	}
 	if cfg.WorkloadIdentity.Enabled = o.WorkloadIdentity; o.WorkloadIdentity && !o.Kubernetes {
 		cfg.WorkloadIdentity.TTL = o.SVIDTTL
 	}
 	if o.credentials(cfg.Cluster.Name) != nil {
-		cfg.NodeCredentials = agent.NodeCredentialsConfig{Enabled: true, JoinTokenFile: b.joinToken(cfg.Cluster.Name, cfg.Node.Name)}
+		cfg.NodeCredentials = agent.NodeCredentialsConfig{
+			Enabled: true, JoinTokenFile: ar.joinToken(cfg.Cluster.Name, cfg.Node.Name),
+		}
 		cfg.WorkloadIdentity.TTL = ""
 	}
 }
 
 // nodeAPIFlags returns the controller's flags for the node API and its features.
-func (b *Bed) nodeAPIFlags(c *ClusterState) (flags []string) {
+func (cr *controlPlaneRunner) nodeAPIFlags(c *ClusterState) (flags []string) {
 	if c.Kubernetes.NodeAPI {
 		flags = append(flags, "--node-api-address="+c.KVStore.Address.String())
 	}
 	if c.Kubernetes.WorkloadIdentity {
-		flags = append(flags, "--trust-domain="+b.TrustDomain(c.Name), "--svid-ttl="+c.Kubernetes.SVIDTTL)
+		flags = append(flags, "--trust-domain="+cr.trustDomain(c.Name), "--svid-ttl="+c.Kubernetes.SVIDTTL)
 	}
 	if c.Kubernetes.TLSInspection {
 		flags = append(flags, "--tls-inspection", "--cluster="+c.Name)
@@ -53,11 +57,13 @@ func (b *Bed) nodeAPIFlags(c *ClusterState) (flags []string) {
 }
 
 // TrustDomain returns a cluster's SPIFFE trust domain.
-func (b *Bed) TrustDomain(cluster string) string { return svid.TrustDomain(cluster, b.id) }
+func (b *Bed) TrustDomain(cluster string) string { return b.trustDomain(cluster) }
+
+func (l layout) trustDomain(cluster string) string { return svid.TrustDomain(cluster, l.id) }
 
 // bringUpNodeAPI creates what an installation has for the node API. The bed's
 // agents are not pods, so each one's token is bound to a placeholder on its node.
-func (b *Bed) bringUpNodeAPI(ctx context.Context, c *ClusterState) error {
+func (cr *controlPlaneRunner) bringUpNodeAPI(ctx context.Context, c *ClusterState) error {
 	objects := install.NodeAPIObjects(install.DefaultNamespace)
 	if c.Kubernetes.WorkloadIdentity {
 		objects = append(objects, install.WorkloadIdentityObjects(install.DefaultNamespace)...)
@@ -73,11 +79,11 @@ func (b *Bed) bringUpNodeAPI(ctx context.Context, c *ClusterState) error {
 	for _, n := range c.Nodes {
 		manifest += fmt.Sprintf(placeholderManifest, install.AgentName, install.DefaultNamespace, n.Name)
 	}
-	if err := b.applyManifest(ctx, c.Name, asUsers(manifest)); err != nil {
+	if err := cr.executor.applyManifest(ctx, c.Name, asUsers(manifest)); err != nil {
 		return fmt.Errorf("set up the node API in cluster %s: %w", c.Name, err)
 	}
 	for _, n := range c.Nodes {
-		if err := b.issueNodeToken(ctx, c.Name, n.Name); err != nil {
+		if err := cr.issueNodeToken(ctx, c.Name, n.Name); err != nil {
 			return err
 		}
 	}
@@ -95,9 +101,9 @@ func asUsers(manifest string) string {
 	return manifest
 }
 
-func (b *Bed) issueNodeToken(ctx context.Context, cluster, node string) error {
+func (cr *controlPlaneRunner) issueNodeToken(ctx context.Context, cluster, node string) error {
 	var token, failure bytes.Buffer
-	code, err := b.Exec(ctx, Target{Cluster: cluster}, []string{
+	code, err := cr.executor.run(ctx, Target{Cluster: cluster}, []string{
 		"kubectl", "--namespace", install.DefaultNamespace, "create", "token", install.AgentName, "--audience", nodeapi.Audience,
 		"--duration=720h", "--bound-object-kind=Pod", "--bound-object-name", install.AgentName + "-" + node,
 	}, Stdio{Out: &token, Err: &failure})
@@ -107,7 +113,7 @@ func (b *Bed) issueNodeToken(ctx context.Context, cluster, node string) error {
 	if err != nil {
 		return fmt.Errorf("issue the token of %s/%s: %w", cluster, node, err)
 	}
-	return writeFile(b.nodeToken(cluster, node), token.Bytes(), 0o600)
+	return writeFile(cr.nodeToken(cluster, node), token.Bytes(), 0o600)
 }
 
 const agentAccountManifest = `

@@ -56,7 +56,7 @@ func (b *Bed) Partition(ctx context.Context, p Partition) error {
 	if err := checkLoss(p.Loss); err != nil {
 		return err
 	}
-	return b.changeFaults(ctx, func(s *State) error {
+	return b.faults.changeFaults(ctx, func(s *State) error {
 		if err := s.checkPlaces(p.A, p.B); err != nil {
 			return err
 		}
@@ -72,7 +72,7 @@ func (b *Bed) Partition(ctx context.Context, p Partition) error {
 
 // Heal removes all partitions and MTU limits between x and y, in either order.
 func (b *Bed) Heal(ctx context.Context, x, y string) error {
-	return b.changeFaults(ctx, func(s *State) error {
+	return b.faults.changeFaults(ctx, func(s *State) error {
 		between := func(a, b string) bool { return a == x && b == y || a == y && b == x }
 		before := len(s.Partitions) + len(s.PathMTUs)
 		s.Partitions = slices.DeleteFunc(s.Partitions, func(q Partition) bool { return between(q.A, q.B) })
@@ -97,7 +97,7 @@ func (b *Bed) Heal(ctx context.Context, x, y string) error {
 // HealAll removes all partitions, MTU limits, global packet loss and clock
 // skew. Agents with skewed clocks are restarted.
 func (b *Bed) HealAll(ctx context.Context) error {
-	err := b.changeFaults(ctx, func(s *State) error {
+	err := b.faults.changeFaults(ctx, func(s *State) error {
 		s.Partitions, s.PathMTUs, s.Loss = nil, nil, 0
 		return nil
 	})
@@ -113,16 +113,16 @@ func (b *Bed) LoseEverywhere(ctx context.Context, percent float64) error {
 			return err
 		}
 	}
-	return b.changeFaults(ctx, func(s *State) error {
+	return b.faults.changeFaults(ctx, func(s *State) error {
 		s.Loss = percent
 		return nil
 	})
 }
 
 // changeFaults changes the recorded partitions, MTUs and loss, then makes the underlay lose what they say.
-func (b *Bed) changeFaults(ctx context.Context, change func(*State) error) error {
-	return b.within(ctx, func(*State) error {
-		return b.update(ctx, func(s *State) error {
+func (fi *faultInjector) changeFaults(ctx context.Context, change func(*State) error) error {
+	return fi.store.within(ctx, func(*State) error {
+		return fi.store.update(ctx, func(s *State) error {
 			before := *s
 			before.Partitions, before.PathMTUs = slices.Clone(s.Partitions), slices.Clone(s.PathMTUs)
 			if err := change(s); err != nil {
@@ -140,11 +140,11 @@ func (b *Bed) changeFaults(ctx context.Context, change func(*State) error) error
 				return err
 			}
 			// What may have been set must be on record, should this process end here.
-			if err := b.writeState(s); err != nil {
+			if err := fi.writeState(s); err != nil {
 				return err
 			}
-			if err := b.applyFaults(want, mtus); err != nil {
-				return errors.Join(err, b.writeState(&before))
+			if err := fi.applyFaults(want, mtus); err != nil {
+				return errors.Join(err, fi.writeState(&before))
 			}
 			return nil
 		})

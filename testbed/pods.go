@@ -90,15 +90,15 @@ func (b *Bed) RunPod(ctx context.Context, spec PodSpec) (*PodStatus, error) {
 		return nil, err
 	}
 	var status *PodStatus
-	err := b.within(ctx, func(s *State) error {
-		if err := b.recordPod(ctx, &spec); err != nil {
+	err := b.store.within(ctx, func(s *State) error {
+		if err := b.pods.recordPod(ctx, &spec); err != nil {
 			return err
 		}
-		err := b.makePod(ctx, s, &spec)
+		err := b.pods.makePod(ctx, s, &spec)
 		if err != nil {
 			cleanCtx, cancel := context.WithTimeout(context.WithoutCancel(ctx), cleanTimeout)
 			defer cancel()
-			return errors.Join(err, b.removePod(cleanCtx, s, spec.Cluster, spec.Node, spec.Namespace, spec.Name))
+			return errors.Join(err, b.pods.removePod(cleanCtx, s, spec.Cluster, spec.Node, spec.Namespace, spec.Name))
 		}
 		s, err = b.readState()
 		if err != nil {
@@ -106,16 +106,24 @@ func (b *Bed) RunPod(ctx context.Context, spec PodSpec) (*PodStatus, error) {
 		}
 		p, err := s.pod(spec.Cluster, spec.Name)
 		if err == nil {
-			status = b.podStatus(p)
+			status = b.pods.podStatus(p)
 		}
 		return err
 	})
 	return status, err
 }
 
+// podRunner creates and removes the pods that run without Kubernetes.
+type podRunner struct {
+	layout
+	store    *stateStore
+	exits    *exitCodes
+	networks *podNetworking
+}
+
 // recordPod takes the pod's name, before anything of it is made.
-func (b *Bed) recordPod(ctx context.Context, spec *PodSpec) error {
-	return b.update(ctx, func(s *State) error {
+func (pr *podRunner) recordPod(ctx context.Context, spec *PodSpec) error {
+	return pr.store.update(ctx, func(s *State) error {
 		n, err := s.node(spec.Cluster, spec.Node)
 		if err != nil {
 			return err
@@ -134,21 +142,21 @@ func (b *Bed) recordPod(ctx context.Context, spec *PodSpec) error {
 	})
 }
 
-func (b *Bed) makePod(ctx context.Context, s *State, spec *PodSpec) error {
-	ns := b.podNS(spec.Cluster, spec.Name)
+func (pr *podRunner) makePod(ctx context.Context, s *State, spec *PodSpec) error {
+	ns := pr.podNS(spec.Cluster, spec.Name)
 	if err := createNS(ns); err != nil {
 		return err
 	}
 	if err := host.MakeCgroup(s.cgroup(plan.CgroupPod(spec.Cluster, spec.Node, spec.Name))); err != nil {
 		return err
 	}
-	client := b.Client(spec.Cluster, spec.Node)
+	client := pr.client(spec.Cluster, spec.Node)
 	defer client.Close()
 	state := identity.EndpointReady
 	if spec.ReadyPort != 0 {
 		state = identity.EndpointNotReady
 	}
-	addresses, err := b.attachPod(ctx, s, spec)
+	addresses, err := pr.networks.attachPod(ctx, s, spec)
 	if err != nil {
 		return fmt.Errorf("connecting pod %s/%s to %s: %w", spec.Cluster, spec.Name, spec.Node, err)
 	}
@@ -160,11 +168,11 @@ func (b *Bed) makePod(ctx context.Context, s *State, spec *PodSpec) error {
 	}
 	pod := PodState{Cluster: spec.Cluster, Name: spec.Name, Node: spec.Node, Command: spec.Command, Env: spec.Env, ReadyPort: spec.ReadyPort}
 	pod.Address, pod.Address6 = ep.Address, ep.Address6
-	p, err := b.startPod(ctx, s, &pod)
+	p, err := pr.startPod(ctx, s, &pod)
 	if err != nil {
 		return err
 	}
-	if err := b.waitPod(ctx, s, &pod, p); err != nil {
+	if err := pr.waitPod(ctx, s, &pod, p); err != nil {
 		return err
 	}
 	if spec.ReadyPort == 0 {
@@ -174,17 +182,17 @@ func (b *Bed) makePod(ctx context.Context, s *State, spec *PodSpec) error {
 }
 
 // startPod starts a pod's command in its namespace and cgroup, and records the process and the pod's addresses.
-func (b *Bed) startPod(ctx context.Context, s *State, pod *PodState) (*Process, error) {
+func (pr *podRunner) startPod(ctx context.Context, s *State, pod *PodState) (*Process, error) {
 	p, err := spawn(spec{
-		argv: pod.Command, env: append(b.environ(""), pod.Env...), binDir: b.binDir(),
-		netns:  b.podNS(pod.Cluster, pod.Name),
+		argv: pod.Command, env: append(pr.environ(""), pod.Env...), binDir: pr.binDir(),
+		netns:  pr.podNS(pod.Cluster, pod.Name),
 		cgroup: s.cgroup(plan.CgroupPod(pod.Cluster, pod.Node, pod.Name)),
-		log:    b.podLog(pod.Cluster, pod.Node, pod.Name),
+		log:    pr.podLog(pod.Cluster, pod.Node, pod.Name),
 	})
 	if err != nil {
 		return nil, err
 	}
-	return p, b.update(ctx, func(s *State) error {
+	return p, pr.store.update(ctx, func(s *State) error {
 		rec, err := s.pod(pod.Cluster, pod.Name)
 		if err == nil {
 			rec.Process, rec.Address, rec.Address6 = p, pod.Address, pod.Address6
@@ -194,7 +202,7 @@ func (b *Bed) startPod(ctx context.Context, s *State, pod *PodState) (*Process, 
 }
 
 // waitPod waits until the pod listens on its port, or if it has none just long enough to see it fail at once.
-func (b *Bed) waitPod(ctx context.Context, s *State, pod *PodState, p *Process) error {
+func (pr *podRunner) waitPod(ctx context.Context, s *State, pod *PodState, p *Process) error {
 	patience := earlyExit
 	if pod.ReadyPort != 0 {
 		patience = readyTimeout
@@ -203,12 +211,12 @@ func (b *Bed) waitPod(ctx context.Context, s *State, pod *PodState, p *Process) 
 	defer cancel()
 	for {
 		if pod.ReadyPort != 0 {
-			if listening, err := listens(b.podNS(pod.Cluster, pod.Name), pod.ReadyPort); err != nil || listening {
+			if listening, err := listens(pr.podNS(pod.Cluster, pod.Name), pod.ReadyPort); err != nil || listening {
 				return err
 			}
 		}
 		if !p.alive() {
-			if err := b.podEnded(s, pod, p); err != nil || pod.ReadyPort == 0 {
+			if err := pr.podEnded(s, pod, p); err != nil || pod.ReadyPort == 0 {
 				return err
 			}
 		}
@@ -217,15 +225,16 @@ func (b *Bed) waitPod(ctx context.Context, s *State, pod *PodState, p *Process) 
 			if pod.ReadyPort == 0 && errors.Is(ctx.Err(), context.DeadlineExceeded) {
 				return nil
 			}
-			return withLog(fmt.Errorf("pod %s/%s does not listen on port %d: %w", pod.Cluster, pod.Name, pod.ReadyPort, ctx.Err()), b.podLog(pod.Cluster, pod.Node, pod.Name))
+			return withLog(fmt.Errorf("pod %s/%s does not listen on port %d: %w",
+				pod.Cluster, pod.Name, pod.ReadyPort, ctx.Err()), pr.podLog(pod.Cluster, pod.Node, pod.Name))
 		case <-time.After(host.PollInterval / 2):
 		}
 	}
 }
 
 // podEnded tells what is wrong about a pod whose command has ended early: a command that puts itself into the background is well.
-func (b *Bed) podEnded(s *State, pod *PodState, p *Process) error {
-	code, known := b.exits.of(*p)
+func (pr *podRunner) podEnded(s *State, pod *PodState, p *Process) error {
+	code, known := pr.exits.of(*p)
 	populated, err := host.CgroupPopulated(s.cgroup(plan.CgroupPod(pod.Cluster, pod.Node, pod.Name)))
 	if err != nil {
 		return err
@@ -233,19 +242,20 @@ func (b *Bed) podEnded(s *State, pod *PodState, p *Process) error {
 	if populated || (known && code == 0 && pod.ReadyPort == 0) {
 		return nil
 	}
-	return withLog(fmt.Errorf("pod %s/%s: %s exited immediately after starting, with status %d", pod.Cluster, pod.Name, pod.Command[0], code), b.podLog(pod.Cluster, pod.Node, pod.Name))
+	return withLog(fmt.Errorf("pod %s/%s: %s exited immediately after starting, with status %d",
+		pod.Cluster, pod.Name, pod.Command[0], code), pr.podLog(pod.Cluster, pod.Node, pod.Name))
 }
 
 // DeletePod withdraws a pod as a backend, stops its processes (SIGTERM, then
 // SIGKILL after grace) and removes it. If its agent is down or the withdrawal
 // does not reach every node, it still removes the pod and returns a warning.
 func (b *Bed) DeletePod(ctx context.Context, cluster, name string, grace time.Duration) (warning string, err error) {
-	err = b.within(ctx, func(s *State) error {
+	err = b.store.within(ctx, func(s *State) error {
 		pod, err := s.pod(cluster, name)
 		if err != nil {
 			return err
 		}
-		client := b.Client(cluster, pod.Node)
+		client := b.client(cluster, pod.Node)
 		defer client.Close()
 		err = client.PatchEndpoint(ctx, pod.Namespace, name, api.EndpointPatch{State: identity.EndpointTerminating})
 		switch {
@@ -254,20 +264,20 @@ func (b *Bed) DeletePod(ctx context.Context, cluster, name string, grace time.Du
 		case err != nil && !isNotFound(err):
 			return fmt.Errorf("withdrawing pod %s/%s: %w", cluster, name, err)
 		case err == nil:
-			if warning, err = b.waitWithdrawn(ctx, s, pod); err != nil {
+			if warning, err = b.pods.waitWithdrawn(ctx, s, pod); err != nil {
 				return err
 			}
 		}
-		if err := b.endPod(ctx, s, pod, grace); err != nil {
+		if err := endPod(ctx, s, pod, grace); err != nil {
 			return err
 		}
-		return b.removePod(ctx, s, cluster, pod.Node, pod.Namespace, name)
+		return b.pods.removePod(ctx, s, cluster, pod.Node, pod.Namespace, name)
 	})
 	return warning, err
 }
 
 // endPod lets the pod's command end by itself, for as long as grace.
-func (b *Bed) endPod(ctx context.Context, s *State, pod *PodState, grace time.Duration) error {
+func endPod(ctx context.Context, s *State, pod *PodState, grace time.Duration) error {
 	if err := pod.Process.signal(unix.SIGTERM); err != nil {
 		return err
 	}
@@ -280,29 +290,29 @@ func (b *Bed) endPod(ctx context.Context, s *State, pod *PodState, grace time.Du
 }
 
 // removePod removes whatever there is of a pod.
-func (b *Bed) removePod(ctx context.Context, s *State, cluster, node, namespace, name string) error {
+func (pr *podRunner) removePod(ctx context.Context, s *State, cluster, node, namespace, name string) error {
 	cgroup := s.cgroup(plan.CgroupPod(cluster, node, name))
 	if err := host.KillCgroup(ctx, cgroup); err != nil {
 		return err
 	}
-	client := b.Client(cluster, node)
+	client := pr.client(cluster, node)
 	defer client.Close()
 	err := client.DeleteEndpoint(ctx, namespace, name)
 	if err != nil && !isNotFound(err) && !errors.Is(err, api.ErrNoAgent) {
 		return fmt.Errorf("disconnecting pod %s/%s: %w", cluster, name, err)
 	}
-	if err := b.detachPod(ctx, s, cluster, node, namespace, name); err != nil {
+	if err := pr.networks.detachPod(ctx, s, cluster, node, namespace, name); err != nil {
 		return fmt.Errorf("disconnecting pod %s/%s: %w", cluster, name, err)
 	}
-	if err := deleteNS(b.podNS(cluster, name)); err != nil {
+	if err := deleteNS(pr.podNS(cluster, name)); err != nil {
 		return err
 	}
 	if err := host.RemoveCgroup(ctx, cgroup); err != nil {
 		return err
 	}
-	return b.update(ctx, func(s *State) error {
+	return pr.store.update(ctx, func(s *State) error {
 		if p, err := s.pod(cluster, name); err == nil && p.Process != nil {
-			b.exits.of(*p.Process)
+			pr.exits.of(*p.Process)
 		}
 		s.removePod(cluster, name)
 		return nil
@@ -320,21 +330,21 @@ func (b *Bed) Pods() ([]PodStatus, error) {
 	if err != nil {
 		return nil, err
 	}
-	return b.podStatuses(s), nil
+	return b.pods.podStatuses(s), nil
 }
 
-func (b *Bed) podStatuses(s *State) []PodStatus {
+func (pr *podRunner) podStatuses(s *State) []PodStatus {
 	pods := make([]PodStatus, 0, len(s.Pods))
 	for i := range s.Pods {
-		pods = append(pods, *b.podStatus(&s.Pods[i]))
+		pods = append(pods, *pr.podStatus(&s.Pods[i]))
 	}
 	return pods
 }
 
-func (b *Bed) podStatus(p *PodState) *PodStatus {
+func (pr *podRunner) podStatus(p *PodState) *PodStatus {
 	st := &PodStatus{
 		Cluster: p.Cluster, Name: p.Name, Namespace: p.Namespace, Node: p.Node, Address: p.Address, Address6: p.Address6, Labels: p.Labels,
-		Command: p.Command, Log: b.podLog(p.Cluster, p.Node, p.Name), State: "creating",
+		Command: p.Command, Log: pr.podLog(p.Cluster, p.Node, p.Name), State: "creating",
 	}
 	if st.Labels == nil {
 		st.Labels = map[string]string{}
@@ -344,7 +354,7 @@ func (b *Bed) podStatus(p *PodState) *PodStatus {
 		st.PID, st.State = p.Process.PID, "running"
 	case p.Process != nil:
 		st.State = "exited"
-		if code, ok := b.exits.of(*p.Process); ok {
+		if code, ok := pr.exits.of(*p.Process); ok {
 			st.ExitCode = &code
 		}
 	}

@@ -8,7 +8,7 @@ import (
 )
 
 // killProxy kills a node's L7 proxy, and those that finish what they have. Its agent starts another one.
-func (b *Bed) killProxy(ctx context.Context, s *State, v Victim) error {
+func killProxy(ctx context.Context, s *State, v Victim) error {
 	if _, err := s.node(v.Cluster, v.Node); err != nil {
 		return err
 	}

@@ -27,8 +27,16 @@ var routerSysctls = []string{
 	"netfilter/nf_conntrack_tcp_timeout_established=60", "netfilter/nf_conntrack_tcp_loose=0",
 }
 
+// fabric builds and changes the network around the nodes: the underlay, NAT
+// routers, load balancers and the outside world.
+type fabric struct {
+	layout
+	store *stateStore
+	exits *exitCodes
+}
+
 // makeSwitches adds the private networks and the public one to the underlay.
-func (b *Bed) makeSwitches(s *State) error {
+func (fb *fabric) makeSwitches(s *State) error {
 	bridges := map[string]bool{}
 	for i := range s.Clusters {
 		if c := &s.Clusters[i]; c.Router != nil {
@@ -37,7 +45,7 @@ func (b *Bed) makeSwitches(s *State) error {
 	}
 	delete(bridges, plan.BridgeName)
 	for name := range bridges {
-		if err := b.makeBridge(name); err != nil {
+		if err := fb.underlay().makeBridge(name); err != nil {
 			return err
 		}
 	}
@@ -46,19 +54,19 @@ func (b *Bed) makeSwitches(s *State) error {
 
 // makeRouter connects a cluster's machines to the public network, if the
 // cluster is behind NAT.
-func (b *Bed) makeRouter(ctx context.Context, s *State, c *ClusterState) error {
+func (fb *fabric) makeRouter(ctx context.Context, s *State, c *ClusterState) error {
 	if c.Router == nil {
 		return nil
 	}
-	ns, internet := b.nodeNS(c.Name, routerName), plan.Internet(c.Router.Outside.Is6())
-	if err := b.plug(ns, c.bridge(), portName(c.Name, routerName), c.Router.Inside); err != nil {
+	ns, internet := fb.nodeNS(c.Name, routerName), plan.Internet(c.Router.Outside.Is6())
+	if err := fb.underlay().plug(ns, c.bridge(), portName(c.Name, routerName), c.Router.Inside); err != nil {
 		return err
 	}
 	var outside []netip.Prefix
 	for _, a := range c.outsideAddresses() {
 		outside = append(outside, netip.PrefixFrom(a, internet.Bits()))
 	}
-	if err := b.cable(ns, publicName, internetBridge, portName(c.Name, "outside"), outside...); err != nil {
+	if err := fb.underlay().cable(ns, publicName, internetBridge, portName(c.Name, "outside"), outside...); err != nil {
 		return err
 	}
 	if err := runNFT(ctx, ns, c.routerRules()); err != nil {
@@ -67,16 +75,16 @@ func (b *Bed) makeRouter(ctx context.Context, s *State, c *ClusterState) error {
 	if err := setSysctls(ns, routerSysctls...); err != nil {
 		return fmt.Errorf("configuring the router of cluster %s: %w", c.Name, err)
 	}
-	machines := []string{b.kvstoreNS(c.Name)}
+	machines := []string{fb.kvstoreNS(c.Name)}
 	for _, n := range c.Nodes {
-		machines = append(machines, b.nodeNS(c.Name, n.Name))
+		machines = append(machines, fb.nodeNS(c.Name, n.Name))
 	}
 	for _, ns := range machines {
 		if err := runIP(ctx, ns, fmt.Sprintf("route add %s via %s", internet, c.Router.Inside)); err != nil {
 			return err
 		}
 	}
-	return b.startBalancer(ctx, s, c)
+	return fb.startBalancer(ctx, s, c)
 }
 
 const routerTable = `table inet router
@@ -147,11 +155,13 @@ func (c *ClusterState) routerRules() string {
 
 // changeRouter changes a router's recorded state, applies it, and then calls
 // after, if that is not nil.
-func (b *Bed) changeRouter(ctx context.Context, cluster string, change func(*ClusterState) error, after func(*State, *ClusterState) error) error {
-	return b.within(ctx, func(*State) error {
+func (fb *fabric) changeRouter(
+	ctx context.Context, cluster string, change func(*ClusterState) error, after func(*State, *ClusterState) error,
+) error {
+	return fb.store.within(ctx, func(*State) error {
 		var now *State
 		var c *ClusterState
-		err := b.update(ctx, func(s *State) (err error) {
+		err := fb.store.update(ctx, func(s *State) (err error) {
 			if c, err = s.withRouter(cluster); err != nil {
 				return err
 			}
@@ -159,7 +169,7 @@ func (b *Bed) changeRouter(ctx context.Context, cluster string, change func(*Clu
 				return err
 			}
 			now = s
-			return runNFT(ctx, b.nodeNS(cluster, routerName), c.routerRules())
+			return runNFT(ctx, fb.nodeNS(cluster, routerName), c.routerRules())
 		})
 		if err != nil || after == nil {
 			return err
@@ -178,7 +188,7 @@ func (s *State) withRouter(cluster string) (*ClusterState, error) {
 
 // BlockUDP makes a cluster's router drop all UDP, or forward it again.
 func (b *Bed) BlockUDP(ctx context.Context, cluster string, blocked bool) error {
-	return b.changeRouter(ctx, cluster, func(c *ClusterState) error {
+	return b.fabric.changeRouter(ctx, cluster, func(c *ClusterState) error {
 		c.Router.UDPBlocked = blocked
 		return nil
 	}, nil)
@@ -187,24 +197,26 @@ func (b *Bed) BlockUDP(ctx context.Context, cluster string, blocked bool) error 
 // ExpireNAT makes a cluster's router forget all its mappings. UDP flows get new
 // ports, and the packets of open TCP connections are dropped.
 func (b *Bed) ExpireNAT(ctx context.Context, cluster string) error {
-	return b.within(ctx, func(s *State) error {
+	return b.store.within(ctx, func(s *State) error {
 		if _, err := s.withRouter(cluster); err != nil {
 			return err
 		}
-		return b.flushMappings(cluster)
+		return b.fabric.flushMappings(cluster)
 	})
 }
 
-func (b *Bed) flushMappings(cluster string) error {
+func (fb *fabric) flushMappings(cluster string) error {
 	// The package's function opens its socket in the thread's namespace.
-	err := host.InNS(b.nodeNS(cluster, routerName), func() error { return netlink.ConntrackTableFlush(netlink.ConntrackTable) })
+	err := host.InNS(fb.nodeNS(cluster, routerName), func() error {
+		return netlink.ConntrackTableFlush(netlink.ConntrackTable)
+	})
 	if err != nil {
 		return fmt.Errorf("flushing the NAT mappings of cluster %s: %w", cluster, err)
 	}
 	return nil
 }
 
-func (b *Bed) findRouter(s *State, cluster string) (place, error) {
+func (ex executor) findRouter(s *State, cluster string) (place, error) {
 	_, err := s.withRouter(cluster)
-	return place{netns: b.nodeNS(cluster, routerName), cgroup: s.cgroup(cluster, routerName, "exec")}, err
+	return place{netns: ex.nodeNS(cluster, routerName), cgroup: s.cgroup(cluster, routerName, "exec")}, err
 }

@@ -136,13 +136,16 @@ func Scale(ctx context.Context, o ScaleOptions) (*ScaleResult, error) {
 	if err != nil {
 		return nil, err
 	}
-	result, err := bed.measureScale(ctx, "west", o)
+	result, err := scaleBench{bed}.measureScale(ctx, "west", o)
 	// Also when ctx has ended: Ctrl-C must not leave anything.
 	return result, errors.Join(err, bed.Down(context.WithoutCancel(ctx)))
 }
 
+// scaleBench measures the agents of a running bed under a large state.
+type scaleBench struct{ *Bed }
+
 // measureScale fills a cluster of the bed, and measures.
-func (b *Bed) measureScale(ctx context.Context, cluster string, o ScaleOptions) (*ScaleResult, error) {
+func (b scaleBench) measureScale(ctx context.Context, cluster string, o ScaleOptions) (*ScaleResult, error) {
 	s, err := b.readState()
 	if err != nil {
 		return nil, err
@@ -151,7 +154,7 @@ func (b *Bed) measureScale(ctx context.Context, cluster string, o ScaleOptions) 
 	if err != nil {
 		return nil, err
 	}
-	api, err := b.kubernetesAPI(c)
+	api, err := b.controlPlanes.kubernetesAPI(c)
 	if err != nil {
 		return nil, err
 	}
@@ -169,7 +172,7 @@ func (b *Bed) measureScale(ctx context.Context, cluster string, o ScaleOptions) 
 		return nil, err
 	}
 	tell("every agent and datapath has them")
-	m := &scaleMeasurement{bed: b, state: s, o: o, setReady: f.change, frontend: frontend}
+	m := &scaleMeasurement{bed: b.Bed, state: s, o: o, setReady: f.change, frontend: frontend}
 	defer m.close()
 	if err := m.watch(ctx, c); err != nil {
 		return nil, err
@@ -178,17 +181,17 @@ func (b *Bed) measureScale(ctx context.Context, cluster string, o ScaleOptions) 
 }
 
 // waitFilled waits until every agent has all endpoints in its kernel.
-func (b *Bed) waitFilled(ctx context.Context, s *State, o ScaleOptions) error {
+func (b scaleBench) waitFilled(ctx context.Context, s *State, o ScaleOptions) error {
 	ctx, cancel := context.WithTimeoutCause(ctx, fillTimeout, fmt.Errorf("not every agent had all endpoints within %v", fillTimeout))
 	defer cancel()
-	return b.eachNode(ctx, s, func(ctx context.Context, _ *State, c *ClusterState, n *NodeState) error {
+	return eachNode(ctx, s, func(ctx context.Context, _ *State, c *ClusterState, n *NodeState) error {
 		return b.pollScale(ctx, identity.NodeName{Cluster: c.Name, Node: n.Name}, map[string]int{"targets": o.Endpoints})
 	})
 }
 
 // pollScale waits until an agent has applied at least the given number of rows of
 // each table. Status scans the targets, so it is not requested often.
-func (b *Bed) pollScale(ctx context.Context, n identity.NodeName, rows map[string]int) error {
+func (b scaleBench) pollScale(ctx context.Context, n identity.NodeName, rows map[string]int) error {
 	client := b.Client(n.Cluster, n.Node)
 	defer client.Close()
 	for {

@@ -83,7 +83,8 @@ func (m *scaleMeasurement) watch(ctx context.Context, home *ClusterState) error 
 				continue // one of each
 			}
 			parts[part] = true
-			a, err := m.bed.measured(m.state, identity.NodeName{Cluster: c.Name, Node: n.Name}, part, n.Agent)
+			a, err := scaleBench{m.bed}.measured(m.state, identity.NodeName{Cluster: c.Name, Node: n.Name},
+				part, n.Agent)
 			if err != nil {
 				return err
 			}
@@ -95,7 +96,7 @@ func (m *scaleMeasurement) watch(ctx context.Context, home *ClusterState) error 
 	return nil
 }
 
-func (b *Bed) measured(s *State, n identity.NodeName, part string, p *Process) (a *measuredAgent, err error) {
+func (b scaleBench) measured(s *State, n identity.NodeName, part string, p *Process) (a *measuredAgent, err error) {
 	a = &measuredAgent{node: n, part: part, process: p, netns: b.nodeNS(n.Cluster, n.Node)}
 	for _, c := range s.Clusters {
 		a.stores = append(a.stores, c.KVStore.Address)

@@ -56,7 +56,7 @@ func scaleDirect(ctx context.Context, o ScaleOptions) (*ScaleResult, error) {
 	if err != nil {
 		return nil, err
 	}
-	result, err := bed.measureDirect(ctx, o)
+	result, err := scaleBench{bed}.measureDirect(ctx, o)
 	return result, errors.Join(err, bed.Down(context.WithoutCancel(ctx)))
 }
 
@@ -69,7 +69,7 @@ func (o *ScaleOptions) raiseLimits(cfg *agent.Config) {
 	}
 }
 
-func (b *Bed) measureDirect(ctx context.Context, o ScaleOptions) (*ScaleResult, error) {
+func (b scaleBench) measureDirect(ctx context.Context, o ScaleOptions) (*ScaleResult, error) {
 	tell := progress(o.Progress)
 	s, err := b.readState()
 	if err != nil {
@@ -85,7 +85,7 @@ func (b *Bed) measureDirect(ctx context.Context, o ScaleOptions) (*ScaleResult, 
 	}
 	peers := planPeers(o, s.Clusters[1:])
 	for _, p := range peers {
-		if p.store, err = b.storeOf(ctx, p.cluster); err != nil {
+		if p.store, err = b.kvstores.storeOf(ctx, p.cluster); err != nil {
 			return nil, err
 		}
 		defer p.store.Close()
@@ -104,7 +104,10 @@ func (b *Bed) measureDirect(ctx context.Context, o ScaleOptions) (*ScaleResult, 
 		return nil, err
 	}
 	tell("the agent and its datapath have them")
-	m := &scaleMeasurement{bed: b, state: s, o: o, setReady: peers[0].setReady, frontend: netip.AddrPortFrom(peers[0].clusterIP(0), 80), agents: []*measuredAgent{a}}
+	m := &scaleMeasurement{
+		bed: b.Bed, state: s, o: o, setReady: peers[0].setReady,
+		frontend: netip.AddrPortFrom(peers[0].clusterIP(0), 80), agents: []*measuredAgent{a},
+	}
 	defer m.close()
 	if err := m.waitInService(ctx); err != nil {
 		return nil, withLog(err, b.agentLog(measuredCluster, nodeName(1)))
@@ -126,7 +129,7 @@ func (b *Bed) measureDirect(ctx context.Context, o ScaleOptions) (*ScaleResult, 
 
 // cutFromStores keeps a peer's agent from importing the whole mesh. Its gossip
 // still shows that the peer is reachable.
-func (b *Bed) cutFromStores(s *State, cluster string) error {
+func (b scaleBench) cutFromStores(s *State, cluster string) error {
 	return host.InNS(b.nodeNS(cluster, nodeName(1)), func() error {
 		for _, c := range s.Clusters {
 			to := &net.IPNet{IP: c.KVStore.Address.AsSlice(), Mask: net.CIDRMask(32, 32)}
@@ -139,11 +142,11 @@ func (b *Bed) cutFromStores(s *State, cluster string) error {
 }
 
 // syncMeasured starts the measured agent, and waits until it has everything.
-func (b *Bed) syncMeasured(ctx context.Context, s *State, o ScaleOptions) (*measuredAgent, *ScaleSync, error) {
+func (b scaleBench) syncMeasured(ctx context.Context, s *State, o ScaleOptions) (*measuredAgent, *ScaleSync, error) {
 	ctx, cancel := context.WithTimeoutCause(ctx, fillTimeout, fmt.Errorf("the agent did not have all endpoints within %v", fillTimeout))
 	defer cancel()
 	node, began := identity.NodeName{Cluster: measuredCluster, Node: nodeName(1)}, time.Now()
-	process, err := b.launchAgent(ctx, s, node.Cluster, node.Node)
+	process, err := b.agents.launchAgent(ctx, s, node.Cluster, node.Node)
 	if err != nil {
 		return nil, nil, err
 	}
@@ -174,7 +177,7 @@ func (m *scaleMeasurement) waitInService(ctx context.Context) error {
 	}
 }
 
-func (b *Bed) storeUsage(p *directPeer) (ScaleStore, error) {
+func (b scaleBench) storeUsage(p *directPeer) (ScaleStore, error) {
 	rss, err := p.cluster.KVStore.Process.memory("VmRSS")
 	if err != nil {
 		return ScaleStore{}, err

@@ -174,11 +174,11 @@ func (w *bedWorld) mark(v Victim, dead bool) {
 func (w *bedWorld) kill(ctx context.Context, v Victim) (time.Time, error) {
 	// What is about to die is not looked at any more.
 	w.mark(v, true)
-	return w.bed.killAt(ctx, v)
+	return w.bed.supervisor.killAt(ctx, v)
 }
 
 func (w *bedWorld) start(ctx context.Context, v Victim, begun func(time.Time)) error {
-	return w.bed.startAt(ctx, v, func(at time.Time) {
+	return w.bed.supervisor.startAt(ctx, v, func(at time.Time) {
 		w.mark(v, false)
 		begun(at)
 	})

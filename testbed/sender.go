@@ -27,7 +27,7 @@ func (w *bedWorld) send(from Target, rate float64) (stop func() (*LoadResult, er
 	timeout := sendTimeout * time.Duration(max(1, w.patience))
 	var out, stderr bytes.Buffer
 	// It ends by a signal of ours alone, so that what it has counted is not lost with a context.
-	cmd, err := w.bed.startExec(context.Background(), from, []string{
+	cmd, err := w.bed.executor.startExec(context.Background(), from, []string{
 		"clustermesh", "testbed", "load", "--url", url, "--rate", strconv.FormatFloat(rate, 'g', -1, 64),
 		"--duration", "24h", "--timeout", timeout.String(), "-o", "json",
 	}, Stdio{Out: &out, Err: &stderr})

@@ -12,6 +12,7 @@ import (
 	"path/filepath"
 	"slices"
 	"strings"
+	"sync"
 	"time"
 
 	"causeway/identity"
@@ -252,24 +253,30 @@ func writeFile(path string, content []byte, mode os.FileMode) error {
 	return nil
 }
 
+// stateStore serializes access to the state file, within and between processes.
+type stateStore struct {
+	layout
+	mu sync.Mutex
+}
+
 // update changes the stored state under its lock.
-func (b *Bed) update(ctx context.Context, change func(*State) error) error {
+func (st *stateStore) update(ctx context.Context, change func(*State) error) error {
 	// The mutex only keeps this process's own goroutines from polling for the file's lock.
-	b.mu.Lock()
-	defer b.mu.Unlock()
-	lock, err := lockFile(ctx, b.path("state.lock"), unix.LOCK_EX)
+	st.mu.Lock()
+	defer st.mu.Unlock()
+	lock, err := lockFile(ctx, st.path("state.lock"), unix.LOCK_EX)
 	if err != nil {
 		return err
 	}
 	defer lock.unlock()
-	s, err := b.readState()
+	s, err := st.readState()
 	if err != nil {
 		return err
 	}
 	if err := change(s); err != nil {
 		return err
 	}
-	return b.writeState(s)
+	return st.writeState(s)
 }
 
 func (s *State) cluster(name string) (*ClusterState, error) {
@@ -316,4 +323,21 @@ func (s *State) removePod(cluster, name string) {
 // cgroup returns a directory of the bed's tree.
 func (s *State) cgroup(parts ...string) string {
 	return filepath.Join(append([]string{s.CgroupRoot}, parts...)...)
+}
+
+// within runs fn under the operation lock, so the bed stays up meanwhile.
+func (st *stateStore) within(ctx context.Context, fn func(*State) error) error {
+	lock, err := st.operate(ctx, false)
+	if errors.Is(err, os.ErrNotExist) {
+		return fmt.Errorf("%w in %s", ErrNoBed, st.dir)
+	}
+	if err != nil {
+		return err
+	}
+	defer lock.unlock()
+	s, err := st.readState()
+	if err != nil {
+		return err
+	}
+	return fn(s)
 }

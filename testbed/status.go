@@ -83,17 +83,17 @@ func (b *Bed) Status(ctx context.Context) (*Status, error) {
 	if err != nil {
 		return nil, err
 	}
-	partitions, loss, err := b.partitions(s)
+	partitions, loss, err := b.faults.partitions(s)
 	if err != nil {
 		return nil, err
 	}
-	mtus, err := b.pathMTUs(s)
+	mtus, err := b.faults.pathMTUs(s)
 	if err != nil {
 		return nil, err
 	}
 	st := &Status{
 		Dir: b.dir, ID: b.id, Phase: s.Phase, Bare: s.Bare, Created: s.Created, OK: true, Underlay: b.underlayNS(), UnderlayFamily: s.Underlay,
-		Pods: b.podStatuses(s), Partitions: partitions, PathMTUs: mtus, Loss: loss,
+		Pods: b.pods.podStatuses(s), Partitions: partitions, PathMTUs: mtus, Loss: loss,
 		Clusters: make([]ClusterStatus, len(s.Clusters)),
 	}
 	var g errgroup.Group
@@ -106,7 +106,7 @@ func (b *Bed) Status(ctx context.Context) (*Status, error) {
 		}
 		if c.Kubernetes != nil {
 			g.Go(func() error {
-				st.Clusters[i].Kubernetes = b.kubernetesStatus(ctx, &c)
+				st.Clusters[i].Kubernetes = b.controlPlanes.kubernetesStatus(ctx, &c)
 				return nil
 			})
 		}
@@ -158,7 +158,7 @@ func (b *Bed) nodeStatus(ctx context.Context, s *State, cluster string, n NodeSt
 		client := b.Client(cluster, n.Name)
 		defer client.Close()
 		problem := agentProblem(ctx, client, 1)
-		if s.Bare && !fileExists(b.host(cluster, n.Name, "run/agent.sock")) {
+		if s.Bare && !fileExists(b.kube().host(cluster, n.Name, "run/agent.sock")) {
 			problem = "no agent is installed"
 		}
 		if st.OK = problem == "" && err == nil; problem != "" {

@@ -77,42 +77,42 @@ func (pl place) environ(l layout) []string {
 	return append(env, "KUBECONFIG="+pl.kubeconfig, "KUBECACHEDIR="+filepath.Join(filepath.Dir(pl.kubeconfig), "cache"))
 }
 
-func (b *Bed) find(s *State, t Target) (place, error) {
+func (ex executor) find(s *State, t Target) (place, error) {
 	switch {
 	case t.Cluster == "":
-		return place{netns: b.underlayNS(), cgroup: s.cgroup(underlayName, "exec")}, nil
+		return place{netns: ex.underlayNS(), cgroup: s.cgroup(underlayName, "exec")}, nil
 	case t.Cluster == worldName:
 		if !s.hasKubernetes() {
 			return place{}, errNoWorld
 		}
-		return place{netns: b.worldNS(), cgroup: s.worldCgroup("exec")}, nil
+		return place{netns: ex.worldNS(), cgroup: s.worldCgroup("exec")}, nil
 	case t.Pod != "":
 		p, err := s.pod(t.Cluster, t.Pod)
 		if err != nil {
 			return place{}, err
 		}
-		return place{netns: b.podNS(t.Cluster, t.Pod), cgroup: s.cgroup(plan.CgroupPod(t.Cluster, p.Node, t.Pod))}, nil
+		return place{netns: ex.podNS(t.Cluster, t.Pod), cgroup: s.cgroup(plan.CgroupPod(t.Cluster, p.Node, t.Pod))}, nil
 	case t.Node == vmName:
-		return b.findVM(s, t.Cluster)
+		return ex.findVM(s, t.Cluster)
 	case t.Node == routerName:
-		return b.findRouter(s, t.Cluster)
+		return ex.findRouter(s, t.Cluster)
 	case t.Node != "":
 		if _, err := s.node(t.Cluster, t.Node); err != nil {
 			return place{}, err
 		}
 		return place{
-			netns:      b.nodeNS(t.Cluster, t.Node),
+			netns:      ex.nodeNS(t.Cluster, t.Node),
 			cgroup:     s.cgroup(t.Cluster, t.Node, "exec"),
-			socket:     b.socket(t.Cluster, t.Node),
-			kubeconfig: b.kubeconfigOf(s, t.Cluster),
+			socket:     ex.socket(t.Cluster, t.Node),
+			kubeconfig: ex.kubeconfigOf(s, t.Cluster),
 		}, nil
 	}
 	if _, err := s.cluster(t.Cluster); err != nil {
 		return place{}, err
 	}
 	return place{
-		netns:      b.kvstoreNS(t.Cluster),
+		netns:      ex.kvstoreNS(t.Cluster),
 		cgroup:     s.cgroup(filepath.Join(t.Cluster, kvstoreName, "exec")),
-		kubeconfig: b.kubeconfigOf(s, t.Cluster),
+		kubeconfig: ex.kubeconfigOf(s, t.Cluster),
 	}, nil
 }

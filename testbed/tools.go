@@ -41,7 +41,7 @@ func buildTools(ctx context.Context, module string, tell func(string, ...any), p
 }
 
 // installTools copies the programs in dirs to the test-bed's bin directory.
-func (b *Bed) installTools(dirs []string) error {
+func (b builder) installTools(dirs []string) error {
 	for _, dir := range dirs {
 		programs, err := os.ReadDir(dir)
 		if err != nil {

@@ -24,17 +24,23 @@ func loopbackUp(h *netlink.Handle) error {
 	return h.LinkSetUp(lo)
 }
 
-// makeUnderlay makes the namespace that stands for the network between the machines: one switch.
-func (l layout) makeUnderlay() error {
-	if err := createNS(l.underlayNS()); err != nil {
+// underlayNetwork is the network between a bed's machines: bridges in a
+// namespace of their own.
+type underlayNetwork struct{ ns string }
+
+func (l layout) underlay() underlayNetwork { return underlayNetwork{l.underlayNS()} }
+
+// makeUnderlay creates the namespace and its main switch.
+func (u underlayNetwork) makeUnderlay() error {
+	if err := createNS(u.ns); err != nil {
 		return err
 	}
-	return l.makeBridge(plan.BridgeName)
+	return u.makeBridge(plan.BridgeName)
 }
 
 // makeBridge adds a switch to the underlay.
-func (l layout) makeBridge(name string) error {
-	return host.WithHandle(l.underlayNS(), func(h *netlink.Handle) error {
+func (u underlayNetwork) makeBridge(name string) error {
+	return host.WithHandle(u.ns, func(h *netlink.Handle) error {
 		attrs := netlink.NewLinkAttrs()
 		attrs.Name, attrs.MTU = name, underlayMTU
 		// What asks for IPv6 addresses is multicast, and goes to all ports: there are no routers that would say who wants what.
@@ -59,27 +65,27 @@ func missingKind(err error, kind, option string) error {
 }
 
 // plug makes a namespace and connects it to the underlay, its side with the given address.
-func (l layout) plug(ns, bridge, port string, addresses ...netip.Addr) error {
+func (u underlayNetwork) plug(ns, bridge, port string, addresses ...netip.Addr) error {
 	if err := createNS(ns); err != nil {
 		return err
 	}
-	return l.uplink(ns, bridge, port, addresses...)
+	return u.uplink(ns, bridge, port, addresses...)
 }
 
 // uplink connects a namespace to the underlay.
-func (l layout) uplink(ns, bridge, port string, addresses ...netip.Addr) error {
-	return l.cable(ns, plan.UplinkName, bridge, port, plan.OnUnderlay(addresses)...)
+func (u underlayNetwork) uplink(ns, bridge, port string, addresses ...netip.Addr) error {
+	return u.cable(ns, plan.UplinkName, bridge, port, plan.OnUnderlay(addresses)...)
 }
 
 // cable creates an interface in a namespace, whose peer is a port of one of the
 // underlay's switches.
-func (l layout) cable(ns, device, bridge, port string, addresses ...netip.Prefix) error {
+func (u underlayNetwork) cable(ns, device, bridge, port string, addresses ...netip.Prefix) error {
 	fd, err := netns.GetFromPath(host.NetnsPath(ns))
 	if err != nil {
 		return err
 	}
 	defer fd.Close()
-	err = host.WithHandle(l.underlayNS(), func(h *netlink.Handle) error {
+	err = host.WithHandle(u.ns, func(h *netlink.Handle) error {
 		br, err := h.LinkByName(bridge)
 		if err != nil {
 			return err
@@ -101,8 +107,8 @@ func (l layout) cable(ns, device, bridge, port string, addresses ...netip.Prefix
 }
 
 // setPorts plugs ports of the underlay in or out, one right after the other.
-func (l layout) setPorts(ports []string, up bool) error {
-	return host.WithHandle(l.underlayNS(), func(h *netlink.Handle) error {
+func (u underlayNetwork) setPorts(ports []string, up bool) error {
+	return host.WithHandle(u.ns, func(h *netlink.Handle) error {
 		links := make([]netlink.Link, len(ports))
 		for i, port := range ports {
 			link, err := h.LinkByName(port)
@@ -125,9 +131,9 @@ func (l layout) setPorts(ports []string, up bool) error {
 }
 
 // ports returns the interface indexes of the underlay's ports, within its namespace.
-func (l layout) ports() ([]int, error) {
+func (u underlayNetwork) ports() ([]int, error) {
 	var indexes []int
-	err := host.WithHandle(l.underlayNS(), func(h *netlink.Handle) error {
+	err := host.WithHandle(u.ns, func(h *netlink.Handle) error {
 		links, err := datapath.Dump(h.LinkList)
 		for _, link := range links {
 			if link.Attrs().MasterIndex != 0 {

@@ -55,17 +55,17 @@ func Up(ctx context.Context, o Options) (*Bed, error) {
 	if o.toolDirs, err = o.buildNetworks(ctx); err != nil {
 		return nil, err
 	}
-	b := &Bed{layout: l}
-	lock, err := b.claim(ctx)
+	b := newBed(l)
+	lock, err := builder{b}.claim(ctx)
 	if err != nil {
 		return nil, err
 	}
 	defer lock.unlock()
-	if err := b.up(ctx, &o); err != nil {
+	if err := (builder{b}).up(ctx, &o); err != nil {
 		// Also when ctx has ended: Ctrl-C must not leave anything.
 		cleanCtx, cancel := context.WithTimeout(context.WithoutCancel(ctx), cleanTimeout)
 		defer cancel()
-		if cleanErr := b.clean(cleanCtx); cleanErr != nil {
+		if cleanErr := b.teardown().clean(cleanCtx); cleanErr != nil {
 			err = errors.Join(err, fmt.Errorf("and cleaning up failed: %w", cleanErr))
 		}
 		return nil, err
@@ -73,8 +73,11 @@ func Up(ctx context.Context, o Options) (*Bed, error) {
 	return b, nil
 }
 
+// builder implements [Up]: it starts a new bed's components in dependency order.
+type builder struct{ *Bed }
+
 // claim makes the directory the bed's, locks it, and removes what an earlier bed left.
-func (b *Bed) claim(ctx context.Context) (*fileLock, error) {
+func (b builder) claim(ctx context.Context) (*fileLock, error) {
 	for {
 		if err := b.makeDir(); err != nil {
 			return nil, err
@@ -90,7 +93,7 @@ func (b *Bed) claim(ctx context.Context) (*fileLock, error) {
 			lock.unlock()
 			return nil, err
 		}
-		if err := b.wipe(ctx); err != nil {
+		if err := b.teardown().wipe(ctx); err != nil {
 			lock.unlock()
 			return nil, fmt.Errorf("cleaning up an earlier test-bed: %w", err)
 		}
@@ -99,11 +102,11 @@ func (b *Bed) claim(ctx context.Context) (*fileLock, error) {
 }
 
 // makeDir makes the bed's directory and marks it.
-func (b *Bed) makeDir() error {
-	if b.ownsDir() && fileExists(b.marker()) {
+func (b builder) makeDir() error {
+	if b.teardown().ownsDir() && fileExists(b.marker()) {
 		return nil
 	}
-	if entries, err := os.ReadDir(b.dir); err == nil && len(entries) > 0 && !b.ownsDir() {
+	if entries, err := os.ReadDir(b.dir); err == nil && len(entries) > 0 && !b.teardown().ownsDir() {
 		return fmt.Errorf("%s is not empty and not a test-bed's directory: choose another with --dir", b.dir)
 	}
 	var made []string
@@ -122,7 +125,7 @@ func fileExists(path string) bool {
 }
 
 // checkFree tells whether a bed is up in the directory that must not be disturbed.
-func (b *Bed) checkFree() error {
+func (b builder) checkFree() error {
 	s, err := b.readState()
 	if err != nil || s.Phase != PhaseUp {
 		return nil // none, damaged, or cut off in the middle: we hold the lock
@@ -140,7 +143,7 @@ func (b *Bed) checkFree() error {
 }
 
 // up makes everything, in the order that its parts need each other.
-func (b *Bed) up(ctx context.Context, o *Options) error {
+func (b builder) up(ctx context.Context, o *Options) error {
 	ctx, cancel := context.WithTimeoutCause(ctx, o.Timeout, fmt.Errorf("the test-bed was not ready within %v", o.Timeout))
 	defer cancel()
 	tell := progress(o.Progress)
@@ -151,13 +154,13 @@ func (b *Bed) up(ctx context.Context, o *Options) error {
 	if err := b.prepare(s, o); err != nil {
 		return err
 	}
-	if err := b.makeNetwork(ctx, s); err != nil {
+	if err := b.fabric.makeNetwork(ctx, s); err != nil {
 		return err
 	}
-	if err := b.eachCluster(ctx, s, b.makeRouter); err != nil {
+	if err := eachCluster(ctx, s, b.fabric.makeRouter); err != nil {
 		return err
 	}
-	if err := b.connectNetworks(ctx, s); err != nil {
+	if err := b.networks.connectNetworks(ctx, s); err != nil {
 		return err
 	}
 	nodes := 0
@@ -169,7 +172,7 @@ func (b *Bed) up(ctx context.Context, o *Options) error {
 		return err
 	}
 	if o.Gateway || o.hasNodeAPI() {
-		if err := b.eachCluster(ctx, s, b.bringUpController); err != nil {
+		if err := eachCluster(ctx, s, b.controlPlanes.bringUpController); err != nil {
 			return err
 		}
 		installed := ""
@@ -181,16 +184,16 @@ func (b *Bed) up(ctx context.Context, o *Options) error {
 	if err := b.startNodes(ctx, s, o, nodes, tell); err != nil {
 		return err
 	}
-	return b.update(ctx, func(s *State) error {
+	return b.store.update(ctx, func(s *State) error {
 		s.Phase = PhaseUp
 		return nil
 	})
 }
 
 // startNodes starts what runs on the nodes, joins the clusters, and waits until all is well.
-func (b *Bed) startNodes(ctx context.Context, s *State, o *Options, nodes int, tell func(string, ...any)) error {
+func (b builder) startNodes(ctx context.Context, s *State, o *Options, nodes int, tell func(string, ...any)) error {
 	if s.Bare {
-		if err := b.startBareNodes(ctx, s); err != nil {
+		if err := b.kubelets.startBareNodes(ctx, s); err != nil {
 			return err
 		}
 		waiting := 0
@@ -207,7 +210,7 @@ func (b *Bed) startNodes(ctx context.Context, s *State, o *Options, nodes int, t
 		}
 		return nil
 	}
-	if err := b.eachNode(ctx, s, b.startAgent); err != nil {
+	if err := eachNode(ctx, s, b.startAgent); err != nil {
 		return err
 	}
 	tell("%s", count(nodes, "agent")+verb(nodes, " is", " are")+" healthy")
@@ -218,7 +221,7 @@ func (b *Bed) startNodes(ctx context.Context, s *State, o *Options, nodes int, t
 		tell("%d clusters are connected, and every agent watches all of them", len(s.Clusters))
 	}
 	if s.hasKubernetes() {
-		if err := b.eachCluster(ctx, s, b.waitKubernetes); err != nil {
+		if err := eachCluster(ctx, s, b.kubelets.waitKubernetes); err != nil {
 			return err
 		}
 		tell("%s", count(nodes, "Kubernetes node")+verb(nodes, " is", " are")+" ready, and cluster DNS is available")
@@ -227,11 +230,11 @@ func (b *Bed) startNodes(ctx context.Context, s *State, o *Options, nodes int, t
 }
 
 // startClusters starts the clusters' stores, and the control planes of their Kubernetes beside them.
-func (b *Bed) startClusters(ctx context.Context, s *State, tell func(string, ...any)) error {
+func (b builder) startClusters(ctx context.Context, s *State, tell func(string, ...any)) error {
 	g, ctx := errgroup.WithContext(ctx)
 	if !s.Bare {
 		g.Go(func() error {
-			if err := b.eachCluster(ctx, s, b.startKVStore); err != nil {
+			if err := eachCluster(ctx, s, b.kvstores.startKVStore); err != nil {
 				return err
 			}
 			tell("%s", count(len(s.Clusters), "etcd server")+verb(len(s.Clusters), " is", " are")+" ready")
@@ -239,12 +242,12 @@ func (b *Bed) startClusters(ctx context.Context, s *State, tell func(string, ...
 		})
 	}
 	if s.hasKubernetes() {
-		g.Go(func() error { return b.startWorld(ctx, s) })
+		g.Go(func() error { return b.fabric.startWorld(ctx, s) })
 		g.Go(func() error {
-			if err := b.prepareKubernetes(ctx, s); err != nil {
+			if err := b.controlPlanes.prepareKubernetes(ctx, s); err != nil {
 				return err
 			}
-			if err := b.eachCluster(ctx, s, b.bringUpKubernetes); err != nil {
+			if err := eachCluster(ctx, s, b.controlPlanes.bringUpKubernetes); err != nil {
 				return err
 			}
 			tell("%s", count(len(s.Clusters), "Kubernetes control plane")+verb(len(s.Clusters), " is", " are")+" healthy")
@@ -278,7 +281,7 @@ func verb(n int, one, many string) string {
 }
 
 // prepare writes down what is going to be made, then makes what is not network: files, cgroups.
-func (b *Bed) prepare(s *State, o *Options) error {
+func (b builder) prepare(s *State, o *Options) error {
 	mount, err := b.cgroupMount()
 	if err != nil {
 		return err
@@ -297,7 +300,7 @@ func (b *Bed) prepare(s *State, o *Options) error {
 		if err := b.installKubernetes(o.KubernetesProgram); err != nil {
 			return err
 		}
-		if err := b.writeImages(); err != nil {
+		if err := b.kubelets.writeImages(); err != nil {
 			return err
 		}
 	}
@@ -325,7 +328,7 @@ func (b *Bed) prepare(s *State, o *Options) error {
 	return nil
 }
 
-func (b *Bed) prepareNode(s *State, c ClusterState, n NodeState, o *Options) error {
+func (b builder) prepareNode(s *State, c ClusterState, n NodeState, o *Options) error {
 	for _, dir := range []string{"state", "pods"} {
 		if err := os.MkdirAll(b.path(c.Name, n.Name, dir), 0o700); err != nil {
 			return err
@@ -338,15 +341,15 @@ func (b *Bed) prepareNode(s *State, c ClusterState, n NodeState, o *Options) err
 		return err
 	}
 	if o.Kubernetes || c.Chained {
-		if err := b.prepareCNI(c, n, o.Bare); err != nil || o.Bare {
+		if err := b.networks.prepareCNI(c, n, o.Bare); err != nil || o.Bare {
 			return err
 		}
 	}
-	return b.writeAgentConfig(s, c, n, o)
+	return b.agents.writeAgentConfig(s, c, n, o)
 }
 
 // installBinary copies the program into the bed: the original may be gone while the bed is up, as "go run" removes it.
-func (b *Bed) installBinary(from string) error {
+func (b builder) installBinary(from string) error {
 	if from == "" {
 		from = "/proc/self/exe"
 	}
@@ -357,36 +360,38 @@ func (b *Bed) installBinary(from string) error {
 }
 
 // makeNetwork makes the underlay and the namespace of every store and node.
-func (b *Bed) makeNetwork(ctx context.Context, s *State) error {
+func (fb *fabric) makeNetwork(ctx context.Context, s *State) error {
 	// From the first namespace on, /run/netns stays.
-	if err := withNetnsDir(ctx, b.makeUnderlay); err != nil {
+	if err := withNetnsDir(ctx, fb.underlay().makeUnderlay); err != nil {
 		return err
 	}
-	if err := b.makeSwitches(s); err != nil {
+	if err := fb.makeSwitches(s); err != nil {
 		return err
 	}
 	g, ctx := errgroup.WithContext(ctx)
 	g.SetLimit(parallel)
 	for _, c := range s.Clusters {
 		g.Go(func() error {
-			return b.plug(b.kvstoreNS(c.Name), c.bridge(), portName(c.Name, kvstoreName), c.KVStore.Address)
+			return fb.underlay().plug(fb.kvstoreNS(c.Name), c.bridge(), portName(c.Name, kvstoreName),
+				c.KVStore.Address)
 		})
 		for _, n := range c.Nodes {
 			g.Go(func() error {
 				if ctx.Err() != nil {
 					return context.Cause(ctx)
 				}
-				return b.plug(b.nodeNS(c.Name, n.Name), c.bridge(), portName(c.Name, n.Name), n.addresses()...)
+				return fb.underlay().plug(fb.nodeNS(c.Name, n.Name), c.bridge(), portName(c.Name, n.Name),
+					n.addresses()...)
 			})
 		}
 	}
 	if err := g.Wait(); err != nil || !s.hasKubernetes() {
 		return err
 	}
-	return b.makeWorld(s)
+	return fb.makeWorld(s)
 }
 
-func (b *Bed) eachCluster(ctx context.Context, s *State, fn func(context.Context, *State, *ClusterState) error) error {
+func eachCluster(ctx context.Context, s *State, fn func(context.Context, *State, *ClusterState) error) error {
 	g, ctx := errgroup.WithContext(ctx)
 	for i := range s.Clusters {
 		g.Go(func() error { return fn(ctx, s, &s.Clusters[i]) })
@@ -394,7 +399,7 @@ func (b *Bed) eachCluster(ctx context.Context, s *State, fn func(context.Context
 	return g.Wait()
 }
 
-func (b *Bed) eachNode(ctx context.Context, s *State, fn func(context.Context, *State, *ClusterState, *NodeState) error) error {
+func eachNode(ctx context.Context, s *State, fn func(context.Context, *State, *ClusterState, *NodeState) error) error {
 	g, ctx := errgroup.WithContext(ctx)
 	for i := range s.Clusters {
 		c := &s.Clusters[i]
@@ -403,4 +408,26 @@ func (b *Bed) eachNode(ctx context.Context, s *State, fn func(context.Context, *
 		}
 	}
 	return g.Wait()
+}
+
+// startAgent starts a node's agent for the first time, and waits until it is
+// healthy. With Kubernetes it also starts the node's kubelet.
+func (b builder) startAgent(ctx context.Context, s *State, c *ClusterState, n *NodeState) error {
+	if err := b.agents.admit(ctx, c, n.Name); err != nil {
+		return err
+	}
+	p, err := b.agents.launchAgent(ctx, s, c.Name, n.Name)
+	if err != nil {
+		return err
+	}
+	if c.Kubernetes != nil {
+		// The kubelet registers the Node, without which the agent is not well, and finds an agent that connects its pods.
+		if err := b.agents.waitAgentAnswers(ctx, c.Name, n.Name, p); err != nil {
+			return err
+		}
+		if err := b.kubelets.startKubelet(ctx, s, c, n); err != nil {
+			return err
+		}
+	}
+	return b.agents.waitAgent(ctx, c.Name, n.Name, p, 1)
 }

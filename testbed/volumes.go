@@ -15,10 +15,10 @@ import (
 const volumesPath = "/tmp/hostpath_pv"
 
 // volumes is what a cluster's controller-manager has as /tmp.
-func (l layout) volumes(cluster string) string { return l.kubernetes(cluster, "tmp") }
+func (l kubeLayout) volumes(cluster string) string { return l.kubernetes(cluster, "tmp") }
 
 // mountVolumes gives the calling thread's mount namespace a cluster's volumes. The bed itself stays to be seen if it lies in /tmp too.
-func (l layout) mountVolumes(cluster string) error {
+func (l kubeLayout) mountVolumes(cluster string) error {
 	bed, err := unix.OpenTree(unix.AT_FDCWD, l.dir, unix.OPEN_TREE_CLONE|unix.OPEN_TREE_CLOEXEC)
 	if err != nil {
 		return fmt.Errorf("opening %s: %w", l.dir, err)

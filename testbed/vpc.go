@@ -78,7 +78,7 @@ const vpcPortRules = `table netdev vpc {
 `
 
 // makeVPC starts the VPC's router, and adds each cluster's VM.
-func (b *Bed) makeVPC(ctx context.Context, s *State) error {
+func (pn *podNetworking) makeVPC(ctx context.Context, s *State) error {
 	// A bridge without its own MAC address changes it when ports are added.
 	router := "link set " + plan.BridgeName + " address 02:00:00:00:00:01\n"
 	var answered []string
@@ -89,81 +89,86 @@ func (b *Bed) makeVPC(ctx context.Context, s *State) error {
 		}
 		router += fmt.Sprintf("address replace %s/%d dev %s\n", c.gateway(), plan.VPC.Bits(), plan.BridgeName)
 		answered = append(answered, c.gateway().String(), plan.VPCPods(c.rangesID()).String())
-		if err := b.startVM(ctx, s, c); err != nil {
+		if err := pn.startVM(ctx, s, c); err != nil {
 			return fmt.Errorf("starting the VM of cluster %s: %w", c.Name, err)
 		}
 	}
 	if answered == nil {
 		return nil
 	}
-	if err := runIP(ctx, b.underlayNS(), router); err != nil {
+	if err := runIP(ctx, pn.underlayNS(), router); err != nil {
 		return err
 	}
-	if err := runNFT(ctx, b.underlayNS(), fmt.Sprintf(vpcRouterRules, strings.Join(answered, ", "))); err != nil {
+	if err := runNFT(ctx, pn.underlayNS(), fmt.Sprintf(vpcRouterRules, strings.Join(answered, ", "))); err != nil {
 		return err
 	}
-	return setSysctls(b.underlayNS(), "ipv4/ip_forward=1", "ipv4/conf/all/send_redirects=0", "ipv4/conf/br0/send_redirects=0",
+	return setSysctls(pn.underlayNS(), "ipv4/ip_forward=1", "ipv4/conf/all/send_redirects=0",
+		"ipv4/conf/br0/send_redirects=0",
 		"ipv4/conf/br0/proxy_arp_pvlan=1", "ipv4/neigh/br0/proxy_delay=0")
 }
 
 // joinVPC enables the source check on a node's ports, and makes it a router.
-func (b *Bed) joinVPC(ctx context.Context, s *State, c *ClusterState, n *NodeState) error {
+func (pn *podNetworking) joinVPC(ctx context.Context, s *State, c *ClusterState, n *NodeState) error {
 	rules := ""
 	for _, nic := range c.nics(n) {
 		rules += fmt.Sprintf(vpcPortRules, nic.set, nic.address, nic.port)
 	}
-	if err := runNFT(ctx, b.underlayNS(), rules); err != nil {
+	if err := runNFT(ctx, pn.underlayNS(), rules); err != nil {
 		return err
 	}
 	// The default route leads to the external host if there is one, which must
 	// reach the node's address, as it would through an internet gateway.
-	ns, route := b.nodeNS(c.Name, n.Name), fmt.Sprintf("route add default via %s", c.gateway())
+	ns, route := pn.nodeNS(c.Name, n.Name), fmt.Sprintf("route add default via %s", c.gateway())
 	if s.hasKubernetes() {
-		ns, route = b.worldNS(), fmt.Sprintf("route add %s via %s", n.Address, plan.PublicAddresses(c.ID, nodeNumber(n.Name))[0].Addr())
+		ns, route = pn.worldNS(), fmt.Sprintf("route add %s via %s", n.Address,
+			plan.PublicAddresses(c.ID, nodeNumber(n.Name))[0].Addr())
 	}
 	if err := runIP(ctx, ns, route); err != nil {
 		return err
 	}
-	return setSysctls(b.nodeNS(c.Name, n.Name), "ipv4/ip_forward=1")
+	return setSysctls(pn.nodeNS(c.Name, n.Name), "ipv4/ip_forward=1")
 }
 
 // assignInVPC makes an interface the owner of an address.
-func (b *Bed) assignInVPC(ctx context.Context, to nic, a netip.Addr) error {
-	if err := runNFT(ctx, b.underlayNS(), fmt.Sprintf("add element netdev vpc %s { %s }", to.set, a)); err != nil {
+func (pn *podNetworking) assignInVPC(ctx context.Context, to nic, a netip.Addr) error {
+	if err := runNFT(ctx, pn.underlayNS(), fmt.Sprintf("add element netdev vpc %s { %s }", to.set, a)); err != nil {
 		return err
 	}
-	return runIP(ctx, b.underlayNS(), fmt.Sprintf("route replace %s via %s", a, to.address))
+	return runIP(ctx, pn.underlayNS(), fmt.Sprintf("route replace %s via %s", a, to.address))
 }
 
 // unassignInVPC undoes assignInVPC, even if that failed or never ran.
-func (b *Bed) unassignInVPC(ctx context.Context, from nic, a netip.Addr) error {
-	if err := runNFT(ctx, b.underlayNS(), fmt.Sprintf("add element netdev vpc %s { %s }\ndelete element netdev vpc %[1]s { %[2]s }", from.set, a)); err != nil {
+func (pn *podNetworking) unassignInVPC(ctx context.Context, from nic, a netip.Addr) error {
+	if err := runNFT(ctx, pn.underlayNS(), fmt.Sprintf(
+		"add element netdev vpc %s { %s }\ndelete element netdev vpc %[1]s { %[2]s }", from.set, a)); err != nil {
 		return err
 	}
-	return runIP(ctx, b.underlayNS(), fmt.Sprintf("route replace %s via %s\nroute delete %[1]s", a, from.address))
+	return runIP(ctx, pn.underlayNS(), fmt.Sprintf("route replace %s via %s\nroute delete %[1]s", a, from.address))
 }
 
-func (b *Bed) startVM(ctx context.Context, s *State, c *ClusterState) error {
-	ns, cgroup := b.nodeNS(c.Name, vmName), s.cgroup(vmCgroup(c.Name, "server")...)
-	if err := b.plug(ns, plan.BridgeName, portName(c.Name, vmName), c.VM); err != nil {
+func (pn *podNetworking) startVM(ctx context.Context, s *State, c *ClusterState) error {
+	ns, cgroup := pn.nodeNS(c.Name, vmName), s.cgroup(vmCgroup(c.Name, "server")...)
+	if err := pn.underlay().plug(ns, plan.BridgeName, portName(c.Name, vmName), c.VM); err != nil {
 		return err
 	}
 	if err := host.MakeCgroup(cgroup); err != nil {
 		return err
 	}
 	p, err := spawn(spec{
-		argv: []string{b.binary(), "testbed", "serve", "--name", c.Name + "/" + vmName, "--listen", fmt.Sprintf(":%d", VMPort)},
-		env:  b.environ(""), netns: ns, cgroup: cgroup, log: b.path(c.Name, vmName+".log"),
+		argv: []string{
+			pn.binary(), "testbed", "serve", "--name", c.Name + "/" + vmName, "--listen", fmt.Sprintf(":%d", VMPort),
+		},
+		env: pn.environ(""), netns: ns, cgroup: cgroup, log: pn.path(c.Name, vmName+".log"),
 	})
 	if err != nil {
 		return err
 	}
-	return b.update(ctx, func(s *State) error { s.World = append(s.World, p); return nil })
+	return pn.store.update(ctx, func(s *State) error { s.World = append(s.World, p); return nil })
 }
 
 func vmCgroup(cluster, part string) []string { return []string{cluster, vmName, part} }
 
-func (b *Bed) findVM(s *State, cluster string) (place, error) {
+func (ex executor) findVM(s *State, cluster string) (place, error) {
 	c, err := s.cluster(cluster)
 	if err != nil {
 		return place{}, err
@@ -171,7 +176,7 @@ func (b *Bed) findVM(s *State, cluster string) (place, error) {
 	if !c.VM.IsValid() {
 		return place{}, fmt.Errorf("cluster %s has no VM: start it with a network such as --network %[1]s=%s", cluster, NetworkAWS)
 	}
-	return place{netns: b.nodeNS(cluster, vmName), cgroup: s.cgroup(vmCgroup(cluster, "exec")...)}, nil
+	return place{netns: ex.nodeNS(cluster, vmName), cgroup: s.cgroup(vmCgroup(cluster, "exec")...)}, nil
 }
 
 // vpcCommands are the commands that every network in the VPC needs.

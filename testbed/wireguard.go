@@ -30,14 +30,14 @@ func (l layout) wireGuardName(c identity.ClusterID, n int) string {
 var wireGuardSocket = regexp.MustCompile(`^[0-9a-f]{4}w[0-9]\.sock$`)
 
 // wireGuardSockets returns the sockets of the bed's devices.
-func (l layout) wireGuardSockets() ([]string, error) {
+func (t teardown) wireGuardSockets() ([]string, error) {
 	entries, err := os.ReadDir(wireGuardDir)
 	if errors.Is(err, fs.ErrNotExist) {
 		return nil, nil
 	}
 	var sockets []string
 	for _, e := range entries {
-		if rest, ok := strings.CutPrefix(e.Name(), l.id+"-"); ok && wireGuardSocket.MatchString(rest) {
+		if rest, ok := strings.CutPrefix(e.Name(), t.id+"-"); ok && wireGuardSocket.MatchString(rest) {
 			sockets = append(sockets, filepath.Join(wireGuardDir, e.Name()))
 		}
 	}
@@ -45,8 +45,8 @@ func (l layout) wireGuardSockets() ([]string, error) {
 }
 
 // removeWireGuardSockets removes what killed processes have left.
-func (l layout) removeWireGuardSockets() error {
-	sockets, err := l.wireGuardSockets()
+func (t teardown) removeWireGuardSockets() error {
+	sockets, err := t.wireGuardSockets()
 	errs := []error{err}
 	for _, s := range sockets {
 		if err := os.Remove(s); err != nil && !errors.Is(err, fs.ErrNotExist) {
@@ -81,7 +81,7 @@ func processesIn(cgroup string) ([]*Process, error) {
 }
 
 // killWireGuard kills a node's WireGuard processes, which its agent starts anew.
-func (b *Bed) killWireGuard(ctx context.Context, s *State, v Victim) error {
+func killWireGuard(ctx context.Context, s *State, v Victim) error {
 	if _, err := s.node(v.Cluster, v.Node); err != nil {
 		return err
 	}

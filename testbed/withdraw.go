@@ -23,7 +23,7 @@ const (
 // waitWithdrawn returns when no node sends new connections to pod any more. The
 // warning names one that still does. Behind a partition that is no surprise, so
 // nobody is waited for then.
-func (b *Bed) waitWithdrawn(ctx context.Context, s *State, pod *PodState) (warning string, err error) {
+func (pr *podRunner) waitWithdrawn(ctx context.Context, s *State, pod *PodState) (warning string, err error) {
 	if len(s.Partitions) > 0 {
 		return "", wait.SleepErr(ctx, withdrawTime)
 	}
@@ -31,7 +31,7 @@ func (b *Bed) waitWithdrawn(ctx context.Context, s *State, pod *PodState) (warni
 	defer cancel()
 	for _, c := range s.Clusters {
 		for _, n := range c.Nodes {
-			if warning == "" && !withdrawnAt(watching, b.Client(c.Name, n.Name), pod) {
+			if warning == "" && !withdrawnAt(watching, pr.client(c.Name, n.Name), pod) {
 				warning = fmt.Sprintf("%s/%s has not confirmed the withdrawal within %v: requests from there may fail", c.Name, n.Name, withdrawTimeout)
 			}
 		}

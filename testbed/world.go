@@ -36,22 +36,22 @@ func (l layout) worldFile(name string) string   { return l.path(worldName, name)
 func (s *State) worldCgroup(part string) string { return s.cgroup(filepath.Join(worldName, part)) }
 
 // makeWorld makes the machine outside, which is the public network's switch too, and plugs all nodes in.
-func (b *Bed) makeWorld(s *State) error {
-	if err := createNS(b.worldNS()); err != nil {
+func (fb *fabric) makeWorld(s *State) error {
+	if err := createNS(fb.worldNS()); err != nil {
 		return err
 	}
-	err := host.WithHandle(b.worldNS(), func(h *netlink.Handle) error {
+	err := host.WithHandle(fb.worldNS(), func(h *netlink.Handle) error {
 		attrs := netlink.NewLinkAttrs()
 		attrs.Name, attrs.MTU = plan.BridgeName, underlayMTU
 		snooping := false
 		if err := h.LinkAdd(&netlink.Bridge{LinkAttrs: attrs, MulticastSnooping: &snooping}); err != nil {
 			return err
 		}
-		if err := giveAddresses(b.worldNS(), plan.BridgeName, plan.WorldRouters...); err != nil {
+		if err := giveAddresses(fb.worldNS(), plan.BridgeName, plan.WorldRouters...); err != nil {
 			return err
 		}
 		for _, a := range plan.WorldHosts {
-			if err := giveAddresses(b.worldNS(), "lo", netip.PrefixFrom(a, a.BitLen())); err != nil {
+			if err := giveAddresses(fb.worldNS(), "lo", netip.PrefixFrom(a, a.BitLen())); err != nil {
 				return err
 			}
 		}
@@ -62,13 +62,17 @@ func (b *Bed) makeWorld(s *State) error {
 	}
 	// Who asks for what is not there is told so, as by any router.
 	for _, family := range []string{"ipv4/ip_forward", "ipv6/conf/all/forwarding"} {
-		if err := host.InNS(b.worldNS(), func() error { return os.WriteFile("/proc/sys/net/"+family, []byte("1"), 0) }); err != nil {
+		if err := host.InNS(fb.worldNS(), func() error {
+			return os.WriteFile("/proc/sys/net/"+family,
+				[]byte("1"), 0)
+		}); err != nil {
 			return err
 		}
 	}
 	for _, c := range s.Clusters {
 		for i, n := range c.Nodes {
-			if err := b.plugPublic(b.nodeNS(c.Name, n.Name), portName(c.Name, n.Name), plan.PublicAddresses(c.ID, i+1)); err != nil {
+			if err := fb.plugPublic(fb.nodeNS(c.Name, n.Name), portName(c.Name, n.Name),
+				plan.PublicAddresses(c.ID, i+1)); err != nil {
 				return fmt.Errorf("connecting %s/%s to the external network: %w", c.Name, n.Name, err)
 			}
 		}
@@ -77,13 +81,13 @@ func (b *Bed) makeWorld(s *State) error {
 }
 
 // plugPublic gives a node its second link, and its default routes there.
-func (b *Bed) plugPublic(ns, port string, addresses []netip.Prefix) error {
+func (fb *fabric) plugPublic(ns, port string, addresses []netip.Prefix) error {
 	fd, err := netns.GetFromPath(host.NetnsPath(ns))
 	if err != nil {
 		return err
 	}
 	defer fd.Close()
-	err = host.WithHandle(b.worldNS(), func(h *netlink.Handle) error {
+	err = host.WithHandle(fb.worldNS(), func(h *netlink.Handle) error {
 		br, err := h.LinkByName(plan.BridgeName)
 		if err != nil {
 			return err
@@ -186,8 +190,8 @@ const worldCorefile = `%s:53 {
 `
 
 // startWorld starts the servers of the machine outside, and waits until they answer.
-func (b *Bed) startWorld(ctx context.Context, s *State) error {
-	zone, corefile := b.worldFile("zone"), b.worldFile("Corefile")
+func (fb *fabric) startWorld(ctx context.Context, s *State) error {
+	zone, corefile := fb.worldFile("zone"), fb.worldFile("Corefile")
 	for file, content := range map[string]string{
 		zone:     fmt.Sprintf(worldZone, plan.WorldDomain, plan.WorldHosts[0], plan.WorldHosts[1]),
 		corefile: fmt.Sprintf(worldCorefile, plan.WorldDomain, zone),
@@ -201,22 +205,22 @@ func (b *Bed) startWorld(ctx context.Context, s *State) error {
 		argv []string
 		port uint16
 	}{
-		{"dns", []string{filepath.Join(b.binDir(), "coredns"), "-conf", corefile}, 53},
-		{"web", []string{b.binary(), "testbed", "world"}, 80},
+		{"dns", []string{filepath.Join(fb.binDir(), "coredns"), "-conf", corefile}, 53},
+		{"web", []string{fb.binary(), "testbed", "world"}, 80},
 	} {
-		cgroup, log := s.worldCgroup(server.name), b.worldFile(server.name+".log")
+		cgroup, log := s.worldCgroup(server.name), fb.worldFile(server.name+".log")
 		if err := host.MakeCgroup(cgroup); err != nil {
 			return err
 		}
-		p, err := spawn(spec{argv: server.argv, env: b.environ(""), netns: b.worldNS(), cgroup: cgroup, log: log})
+		p, err := spawn(spec{argv: server.argv, env: fb.environ(""), netns: fb.worldNS(), cgroup: cgroup, log: log})
 		if err != nil {
 			return err
 		}
-		if err := b.update(ctx, func(s *State) error { s.World = append(s.World, p); return nil }); err != nil {
+		if err := fb.store.update(ctx, func(s *State) error { s.World = append(s.World, p); return nil }); err != nil {
 			return err
 		}
 		err = waitWell(ctx, server.name+" server outside the clusters", log, p, func(ctx context.Context) error {
-			conn, err := b.dialIn(ctx, b.worldNS(), "tcp", netip.AddrPortFrom(plan.WorldHosts[0], server.port).String())
+			conn, err := dialIn(ctx, fb.worldNS(), "tcp", netip.AddrPortFrom(plan.WorldHosts[0], server.port).String())
 			if err == nil {
 				conn.Close()
 			}

@@ -158,7 +158,9 @@ func (cn connector) tokenArgument(ctx context.Context, args []string) (string, e
 }
 
 // join connects, and shows what happens.
-func (cn connector) join(ctx context.Context, c *api.Client, req api.ConnectRequest, timeout time.Duration, f format) error {
+func (cn connector) join(
+	ctx context.Context, c *api.Client, req api.ConnectRequest, timeout time.Duration, f format,
+) error {
 	bounded, cancel := context.WithTimeout(ctx, timeout)
 	defer cancel()
 	v := &connectView{p: cn.printer(), out: cn.out, f: f, token: req.Token, live: cn.terminal && f == formatTable}

@@ -30,7 +30,9 @@ func (k *kubeConnect) wanted() bool { return k.context != "" || k.to != "" }
 const tokenMargin = time.Minute
 
 // connectContexts has agents of both clusters do it.
-func (cn connector) connectContexts(cmd *cobra.Command, k kubeConnect, args []string, req api.ConnectRequest, timeout time.Duration, f format) error {
+func (cn connector) connectContexts(
+	cmd *cobra.Command, k kubeConnect, args []string, req api.ConnectRequest, timeout time.Duration, f format,
+) error {
 	switch {
 	case len(args) > 0:
 		return usageError("a token cannot be combined with --context or --to, which create their own token")
@@ -64,7 +66,9 @@ const tidyTimeout = 10 * time.Second
 
 // joinClusters has one cluster use a token of the other. The token is never shown,
 // and does not outlive a failure. It comes from to, unless only from can be dialed.
-func (cn connector) joinClusters(ctx context.Context, from, to *api.Client, req api.ConnectRequest, timeout time.Duration, f format) error {
+func (cn connector) joinClusters(
+	ctx context.Context, from, to *api.Client, req api.ConnectRequest, timeout time.Duration, f format,
+) error {
 	var unused []issuedToken
 	defer func() {
 		for _, t := range unused {
@@ -112,6 +116,7 @@ func (cn connector) deleteToken(ctx context.Context, t issuedToken, ttl time.Dur
 	ctx, cancel := context.WithTimeout(context.WithoutCancel(ctx), tidyTimeout)
 	defer cancel()
 	if err := t.issuer.DeleteToken(ctx, t.ID); err != nil && !errors.Is(err, api.ErrNotFound) {
-		fmt.Fprintf(cn.err, "failed to delete token %s at %s, which expires within %s: %s\n", printable(t.ID), printable(t.issuer.Socket()), duration(ttl), clean(err.Error()))
+		fmt.Fprintf(cn.err, "failed to delete token %s at %s, which expires within %s: %s\n",
+			printable(t.ID), printable(t.issuer.Socket()), duration(ttl), clean(err.Error()))
 	}
 }

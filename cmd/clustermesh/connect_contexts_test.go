@@ -37,7 +37,8 @@ func TestJoinClusters(t *testing.T) {
 		at := func(name string, a *fakeAgent) *api.Client {
 			return api.NewDialingClient(name, dialTo(a.socket))
 		}
-		err := connector{&e.console}.joinClusters(t.Context(), at("east", from), at("west", to), api.ConnectRequest{Isolated: true}, time.Minute, formatTable)
+		err := connector{&e.console}.joinClusters(t.Context(), at("east", from), at("west", to),
+			api.ConnectRequest{Isolated: true}, time.Minute, formatTable)
 		if code := exitCode(t.Context(), err, true); code != c.code || !strings.Contains(out.String()+errs.String(), c.said) {
 			t.Errorf("%s: code %d, %v, said %q and %q", c.name, code, err, out.String(), errs.String())
 		}

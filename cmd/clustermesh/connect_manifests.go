@@ -66,7 +66,8 @@ func (cn connector) printPeerings(ctx context.Context, m manifestFlags, k kubeCo
 		err = cn.writePeerings(m, manifests)
 	} else {
 		for i, end := range m.ends {
-			_, failed := fmt.Fprintf(cn.out, "---\n# For cluster %s: kubectl apply -l %s=%[1]s -f FILE\n%[3]s", end.Name, install.ClusterLabel, manifests[i])
+			_, failed := fmt.Fprintf(cn.out, "---\n# For cluster %s: kubectl apply -l %s=%[1]s -f FILE\n%[3]s",
+				end.Name, install.ClusterLabel, manifests[i])
 			err = cmp.Or(err, failed)
 		}
 	}

@@ -285,7 +285,8 @@ func (ins installer) reportImage(i *installFlags, image string, chosen bool) {
 	case i.had != image:
 		fmt.Fprintf(ins.err, "image: %s → %s\n", printable(i.had), printable(image))
 	case own != image && !chosen:
-		fmt.Fprintf(ins.err, "warning: the image stays %s, which may not support this CLI's options; to upgrade it too, add --image %s\n", printable(image), printable(own))
+		fmt.Fprintf(ins.err, "warning: the image stays %s, which may not support this CLI's options; to upgrade it too, add --image %s\n",
+			printable(image), printable(own))
 	}
 }
 
@@ -293,13 +294,16 @@ func (ins installer) reportImage(i *installFlags, image string, chosen bool) {
 func (con *console) warnOfPolicies(ctx context.Context, k kubeFlags) {
 	if c, err := k.open(); err == nil {
 		if warning := c.PolicyWarning(ctx); warning != "" {
-			fmt.Fprintf(con.err, "warning: in %s %s\n", printable(cmp.Or(k.context, "this cluster")), printable(warning))
+			fmt.Fprintf(con.err, "warning: in %s %s\n", printable(cmp.Or(k.context, "this cluster")),
+				printable(warning))
 		}
 	}
 }
 
 // options are those of the installation that there is, or new ones, with what the flags say and what the cluster does.
-func (i *installFlags) options(ins installer, cmd *cobra.Command, c *install.Cluster, upgrade bool) (*install.Options, error) {
+func (i *installFlags) options(
+	ins installer, cmd *cobra.Command, c *install.Cluster, upgrade bool,
+) (*install.Options, error) {
 	o, err := c.Installed(cmd.Context(), i.kube.namespace)
 	isNew := false
 	switch {

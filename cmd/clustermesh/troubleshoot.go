@@ -73,7 +73,8 @@ Exit codes:
 
 func (ts troubleshooter) troubleshoot(cmd *cobra.Command, c *api.Client, peer string, f format) error {
 	ctx := cmd.Context()
-	v := &walkView{p: ts.printer(), out: ts.out, f: f, live: ts.terminal && f == formatTable, verdicts: map[string]bool{}}
+	v := &walkView{p: ts.printer(), out: ts.out, f: f, live: ts.terminal &&
+		f == formatTable, verdicts: map[string]bool{}}
 	v.flows = func(peer string) *recentFlows { return ts.peerFlows(cmd, peer) }
 	err := follow(ctx, func(ctx context.Context) iter.Seq2[api.TroubleshootEvent, error] {
 		return c.Troubleshoot(ctx, api.TroubleshootRequest{Peer: peer})

@@ -50,7 +50,9 @@ type flowFailure struct {
 // peerFlows reads the recent connections between this cluster and a peer.
 func (ts troubleshooter) peerFlows(cmd *cobra.Command, peer string) *recentFlows {
 	end := flow.EndFilter{Clusters: []string{peer}}
-	return ts.readRecent(cmd, []flow.Filter{{Source: end}, {Destination: end}}, func(*flowjoin.Connection) bool { return true })
+	return ts.readRecent(cmd, []flow.Filter{{Source: end}, {Destination: end}}, func(*flowjoin.Connection) bool {
+		return true
+	})
 }
 
 func (ts troubleshooter) serviceFlows(cmd *cobra.Command, service lb.Name) *recentFlows {
@@ -61,7 +63,9 @@ func (ts troubleshooter) serviceFlows(cmd *cobra.Command, service lb.Name) *rece
 }
 
 // readRecent returns nil if the agent does not have flows.
-func (ts troubleshooter) readRecent(cmd *cobra.Command, filters []flow.Filter, keep func(*flowjoin.Connection) bool) *recentFlows {
+func (ts troubleshooter) readRecent(
+	cmd *cobra.Command, filters []flow.Filter, keep func(*flowjoin.Connection) bool,
+) *recentFlows {
 	c, err := ts.streamingClient(cmd)
 	if err != nil {
 		return &recentFlows{Error: err.Error()}

@@ -68,7 +68,9 @@ func (ts troubleshooter) troubleshootService(cmd *cobra.Command, c *api.Client, 
 }
 
 // tryFrom has the agent of a pod's node connect to a service as the pod does.
-func (ts troubleshooter) tryFrom(cmd *cobra.Command, c *api.Client, of lb.Name, from string) (steps []overview.Step, err error) {
+func (ts troubleshooter) tryFrom(
+	cmd *cobra.Command, c *api.Client, of lb.Name, from string,
+) (steps []overview.Step, err error) {
 	pod := strings.TrimPrefix(from, "pod/")
 	if !strings.Contains(pod, "/") {
 		pod = "default/" + pod

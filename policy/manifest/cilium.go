@@ -119,7 +119,9 @@ func deniesHost(rule policy.Rule) bool {
 }
 
 // ciliumRule returns a rule for each list of ports, as each may have its own rules at L7.
-func (r *ciliumReader) ciliumRule(rule *policy.Rule, written ciliumRule, side string, peers ciliumTo) (all []policy.Rule) {
+func (r *ciliumReader) ciliumRule(
+	rule *policy.Rule, written ciliumRule, side string, peers ciliumTo,
+) (all []policy.Rule) {
 	at := rule.Name
 	rule.Peers = r.ciliumPeers(at+side, peers)
 	if !peers.any() && len(written.ToPorts)+len(written.ICMPs) > 0 {

@@ -71,7 +71,9 @@ func (r networkPolicyReader) read(p *policy.Policy, body json.RawMessage) {
 	p.Specs = []policy.Spec{failClosed("spec", spec, d)}
 }
 
-func (r networkPolicyReader) networkRule(rule policy.Rule, field string, peers []networkPeer, ports []portField) []policy.Rule {
+func (r networkPolicyReader) networkRule(
+	rule policy.Rule, field string, peers []networkPeer, ports []portField,
+) []policy.Rule {
 	if len(peers) == 0 {
 		rule.Peers = anybody
 	}
