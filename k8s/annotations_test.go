@@ -30,7 +30,7 @@ func TestUnimplementedCiliumAnnotations(t *testing.T) {
 		s := annotatedService(others)
 		s.Annotations[key] = value
 		row, remarks, _ := serviceRow(s, nil)
-		if !row.Global || !maps.Equal(row.Annotations, others) || len(remarks) != 1 || remarks[0].refused() || !strings.Contains(remarks[0].message, key) {
+		if !row.Global || !maps.Equal(row.Annotations, others) || len(remarks) != 1 || remarks[0].isUserError() || !strings.Contains(remarks[0].message, key) {
 			t.Errorf("%s: %+v, %v", key, row, remarks)
 		}
 		if d, err := convert(s); err != nil || !d.Global || !maps.Equal(d.Annotations, others) || len(d.Warnings) != 1 {

@@ -26,7 +26,7 @@ import (
 	"k8s.io/client-go/rest"
 )
 
-// apiServer is a real kube-apiserver on loopback, with an etcd of its own.
+// apiServer is a real kube-apiserver on loopback, with its own etcd.
 type apiServer struct {
 	dir     string
 	address string // host:port
@@ -37,10 +37,11 @@ type apiServer struct {
 	client  *kubernetes.Clientset
 }
 
-// adminToken is that of a user who may do everything, guestToken of one who may do nothing.
+// adminToken has all permissions, and guestToken has none.
 const adminToken, guestToken = "admin-secret", "guest-secret"
 
-// kubernetesProgram is what runs kube-apiserver: the test-bed's, built once for all who need it.
+// kubernetesProgram returns the test-bed's Kubernetes binary, which is built
+// once and shared.
 var kubernetesProgram = sync.OnceValues(func() (string, error) {
 	build := exec.Command("go", "run", "causeway/cmd/clustermesh", "testbed", "kubernetes", "build")
 	build.Stderr = os.Stderr
@@ -51,7 +52,7 @@ var kubernetesProgram = sync.OnceValues(func() (string, error) {
 	return strings.TrimSpace(string(program)), nil
 })
 
-// startAPIServer starts one, which the test ends.
+// startAPIServer starts an API server that stops when the test ends.
 func startAPIServer(t testing.TB) *apiServer {
 	t.Helper()
 	if !testenv.Includes(t, testenv.TierMerge) {
@@ -109,7 +110,7 @@ func (s *apiServer) startEtcd(t testing.TB) {
 	}
 }
 
-// start runs the program and returns when it is ready.
+// start runs the API server and waits until it is ready.
 func (s *apiServer) start(t testing.TB) {
 	t.Helper()
 	s.log = &bytes.Buffer{}
@@ -132,7 +133,7 @@ func (s *apiServer) start(t testing.TB) {
 			s.kill()
 			t.Fatalf("the API server does not get ready: %s", s.log)
 		}
-		time.Sleep(50 * time.Millisecond) // it says so nowhere else
+		time.Sleep(50 * time.Millisecond) // readiness can only be polled
 	}
 }
 
@@ -158,7 +159,7 @@ func (s *apiServer) ready() bool {
 	return response.StatusCode == http.StatusOK
 }
 
-// kill ends it at once.
+// kill stops the API server immediately.
 func (s *apiServer) kill() {
 	if s.cmd != nil {
 		_ = s.cmd.Process.Kill()
@@ -167,7 +168,7 @@ func (s *apiServer) kill() {
 	}
 }
 
-// kubeconfig writes one whose current context is the token's user.
+// kubeconfig writes a kubeconfig whose current context uses the token.
 func (s *apiServer) kubeconfig(t testing.TB, token string) string {
 	t.Helper()
 	return s.write(t, "kubeconfig-"+token, fmt.Sprintf(`apiVersion: v1

@@ -54,7 +54,8 @@ func benchService(name string, i int) *corev1.Service {
 	}
 }
 
-// wire returns an object as it comes over the wire, so that it is made of as many pieces of memory.
+// wire encodes and decodes an object, so that it has as many allocations as a
+// received one.
 func wire[T any, P interface {
 	*T
 	Marshal() ([]byte, error)
@@ -77,7 +78,7 @@ func benchSource(b testing.TB) (*Source, *table.Tables) {
 		b.Fatal(err)
 	}
 	s := newSource(Config{Node: "node-1", Cluster: "east", ClusterID: 1, Tables: tables, Refusals: table.NewRefusals(), Log: slog.New(slog.DiscardHandler)})
-	s.pace = rate.NewLimiter(rate.Inf, 0)
+	s.txnLimiter = rate.NewLimiter(rate.Inf, 0)
 	close(s.synced)
 	return s, tables
 }
@@ -100,7 +101,8 @@ func heap() uint64 {
 	return m.HeapAlloc
 }
 
-// BenchmarkMemory measures what 10,000 services with 10 endpoints each take: all together, and what an informer's store with slimmed objects would take besides.
+// BenchmarkMemory measures the memory of 10,000 services with 10 endpoints
+// each, and the additional cost of an informer's store with stripped objects.
 func BenchmarkMemory(b *testing.B) {
 	const services, endpoints = 10_000, 10
 	perThousand := func(bytes uint64) float64 { return float64(bytes) / (services * endpoints / 1000) }
@@ -148,7 +150,8 @@ func BenchmarkMemory(b *testing.B) {
 	})
 }
 
-// BenchmarkEndpointChange is what one endpoint's change costs in a service of 10,000: the whole slice comes over the wire, and one row is written.
+// BenchmarkEndpointChange measures one endpoint change in a service of 10,000:
+// the whole slice is received, and one row is written.
 func BenchmarkEndpointChange(b *testing.B) {
 	s, tables := benchSource(b)
 	into := s.sliceStore()
@@ -188,7 +191,8 @@ func BenchmarkEndpointChange(b *testing.B) {
 	}
 }
 
-// cpuTime is what this process has used so far, on a machine that others use too.
+// cpuTime returns this process's CPU time, which other load on the machine does
+// not inflate.
 func cpuTime(b *testing.B) time.Duration {
 	var usage syscall.Rusage
 	if err := syscall.Getrusage(syscall.RUSAGE_SELF, &usage); err != nil {

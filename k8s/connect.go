@@ -100,7 +100,7 @@ func Connect(cfg Config) (*Source, error) {
 		return nil, err
 	}
 	rc.QPS, rc.Burst = leadingRate, leadingBurst
-	if s.leading, err = clientFor(rc, "/api", corev1.SchemeGroupVersion); err != nil {
+	if s.leaderClient, err = clientFor(rc, "/api", corev1.SchemeGroupVersion); err != nil {
 		return nil, err
 	}
 	// Custom resources do not support protobuf.

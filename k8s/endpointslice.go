@@ -20,8 +20,8 @@ const ManagedBy = "causeway.io"
 // readEndpoint decodes an endpoint. active is false if it gets no connections
 // or has no usable address. Only the first address counts, as specified in
 // https://kubernetes.io/docs/reference/kubernetes-api/service-resources/endpoint-slice-v1/.
-// Node names and hints are interned in common.
-func readEndpoint(data []byte, common shared) (b lb.Backend, active bool, err error) {
+// Node names and hints are interned in pool.
+func readEndpoint(data []byte, pool interner) (b lb.Backend, active bool, err error) {
 	var e discoveryv1.Endpoint
 	if err := e.Unmarshal(data); err != nil {
 		return b, false, err
@@ -36,7 +36,7 @@ func readEndpoint(data []byte, common shared) (b lb.Backend, active bool, err er
 	}
 	b = lb.Backend{Address: address.Unmap(), Terminating: terminating}
 	if e.NodeName != nil {
-		b.Node = common.node(*e.NodeName)
+		b.Node = pool.node(*e.NodeName)
 	}
 	if r := e.TargetRef; r != nil && r.Kind == "Pod" {
 		b.Endpoint = r.Namespace + "/" + r.Name
@@ -44,31 +44,31 @@ func readEndpoint(data []byte, common shared) (b lb.Backend, active bool, err er
 	if e.Hostname != nil {
 		b.Hostname = *e.Hostname
 	}
-	b.Hints = common.hint(e.Hints)
+	b.Hints = pool.hint(e.Hints)
 	return b, true, nil
 }
 
-// shared interns the values that many endpoints have in common.
-type shared struct {
+// interner interns the values that many endpoints have in common.
+type interner struct {
 	names *nodeNames
 	nodes map[string]string
 	hints map[string]*lb.Hints
 }
 
-func newShared(names *nodeNames) shared {
-	return shared{names: names, nodes: map[string]string{}, hints: map[string]*lb.Hints{}}
+func newInterner(names *nodeNames) interner {
+	return interner{names: names, nodes: map[string]string{}, hints: map[string]*lb.Hints{}}
 }
 
-func (s shared) node(name string) string {
-	if kept, ok := s.nodes[name]; ok {
-		return kept
+func (s interner) node(name string) string {
+	if interned, ok := s.nodes[name]; ok {
+		return interned
 	}
 	s.nodes[name] = s.names.label(name)
 	return s.nodes[name]
 }
 
 // hint returns the interned hints, or nil if there are none.
-func (s shared) hint(h *discoveryv1.EndpointHints) *lb.Hints {
+func (s interner) hint(h *discoveryv1.EndpointHints) *lb.Hints {
 	if h == nil || len(h.ForNodes)+len(h.ForZones) == 0 {
 		return nil
 	}
@@ -76,8 +76,8 @@ func (s shared) hint(h *discoveryv1.EndpointHints) *lb.Hints {
 	if err != nil {
 		return nil // unreachable: h was just unmarshaled
 	}
-	if kept, ok := s.hints[string(key)]; ok {
-		return kept
+	if interned, ok := s.hints[string(key)]; ok {
+		return interned
 	}
 	hints := new(lb.Hints)
 	for _, n := range h.ForNodes {
@@ -128,16 +128,16 @@ func backendPorts(ports []discoveryv1.EndpointPort) []lb.BackendPort {
 	return out
 }
 
-// numbered matches EndpointSlice names that could be mistaken for a part of
+// numericSuffix matches EndpointSlice names that could be mistaken for a part of
 // another slice.
-var numbered = regexp.MustCompile(`\.[0-9]+$`)
+var numericSuffix = regexp.MustCompile(`\.[0-9]+$`)
 
 // partName names one of the parts into which lb.Place divides an EndpointSlice.
 // The first part has the object's name, and later ones add ".1", ".2" and so
 // on. If the object's name already has such a suffix, its first part adds ".0",
 // which keeps all names unique.
 func partName(object string, part int) string {
-	if part == 0 && !numbered.MatchString(object) {
+	if part == 0 && !numericSuffix.MatchString(object) {
 		return object
 	}
 	return object + "." + strconv.Itoa(part)

@@ -14,8 +14,8 @@ import (
 type endpointSlices struct {
 	*Source
 	known map[types.NamespacedName]knownSlice
-	// shared interns node names and hints.
-	shared shared
+	// interner interns node names and hints.
+	interner interner
 }
 
 func (e *endpointSlices) all(txn statedb.WriteTxn, objects []*wireSlice) error {
@@ -52,11 +52,11 @@ func (e *endpointSlices) put(txn statedb.WriteTxn, object *wireSlice) error {
 	if service.Name == "" {
 		return nil // belongs to no Service
 	}
-	now, news, err := old.read(object, e.shared)
+	now, diff, err := old.read(object, e.interner)
 	if err != nil {
 		return err
 	}
-	return e.write(txn, key, now, news)
+	return e.write(txn, key, now, diff)
 }
 
 func (e *endpointSlices) drop(txn statedb.WriteTxn, object *wireSlice) error {
@@ -65,26 +65,26 @@ func (e *endpointSlices) drop(txn statedb.WriteTxn, object *wireSlice) error {
 
 func (e *endpointSlices) remove(txn statedb.WriteTxn, key types.NamespacedName) error {
 	old := e.known[key]
-	var news sliceNews
+	var diff sliceDiff
 	for _, endpoint := range old.endpoints {
 		if endpoint.address.IsValid() {
-			news.gone = append(news.gone, old.row(endpoint.address, endpoint.part))
+			diff.removed = append(diff.removed, old.row(endpoint.address, endpoint.part))
 		}
 	}
-	return e.write(txn, key, knownSlice{service: old.service}, news)
+	return e.write(txn, key, knownSlice{service: old.service}, diff)
 }
 
 // write applies a slice's changes to its rows. Other slices may list the same
 // addresses, with the same or different ports; lb.Targets resolves that.
-func (e *endpointSlices) write(txn statedb.WriteTxn, key types.NamespacedName, now knownSlice, news sliceNews) error {
+func (e *endpointSlices) write(txn statedb.WriteTxn, key types.NamespacedName, now knownSlice, diff sliceDiff) error {
 	t := e.cfg.Tables
-	for _, b := range news.words {
+	for _, b := range diff.updated {
 		b.Cluster, b.ClusterID = e.cfg.Cluster, e.cfg.ClusterID
 		if _, err := table.Put(txn, t.Backends, b, lb.Backend.Equal); err != nil {
 			return err
 		}
 	}
-	for _, b := range news.gone {
+	for _, b := range diff.removed {
 		b.Cluster = e.cfg.Cluster
 		if err := table.Remove(txn, t.Backends, table.BackendKey(b)); err != nil {
 			return err

@@ -16,7 +16,8 @@ import (
 	"causeway/lb"
 )
 
-// endpoint of a slice; its conditions are ready, serving and terminating as letters: "rst", "-" for none of these.
+// endpoint returns an endpoint. conditions has a letter each for ready, serving
+// and terminating: "rst", or "-" for none.
 func endpoint(address, conditions string) discoveryv1.Endpoint {
 	e := discoveryv1.Endpoint{Addresses: []string{address}}
 	if conditions != "" {
@@ -37,7 +38,8 @@ func newSlice(name, service string, endpoints ...discoveryv1.Endpoint) *discover
 	}
 }
 
-// waitBackends returns when a service has these backends: "ADDRESS SLICE", with " terminating".
+// waitBackends waits until a service has these backends, as "ADDRESS SLICE"
+// with an optional " terminating".
 func (h *harness) waitBackends(name lb.Name, want ...string) {
 	h.t.Helper()
 	h.wait(func(read statedb.ReadTxn) string {
@@ -83,7 +85,7 @@ func testEndpointSlices(t *testing.T, h *harness) {
 
 	t.Run("fields", func(t *testing.T) {
 		e := endpoint("10.1.0.7", "rs")
-		e.Addresses = append(e.Addresses, "10.1.0.8") // which means nothing
+		e.Addresses = append(e.Addresses, "10.1.0.8") // only the first address counts
 		e.NodeName, e.Hostname, e.Zone = ptr.To("node1"), ptr.To("shop-0"), ptr.To("zone")
 		e.TargetRef = &corev1.ObjectReference{Kind: "Pod", Namespace: namespace, Name: "shop-0.x"}
 		s := newSlice("fields", "fields", e)
@@ -103,7 +105,7 @@ func testEndpointSlices(t *testing.T, h *harness) {
 			}
 			return ""
 		})
-		s.Endpoints[0].Zone = ptr.To("other") // nothing that a row has
+		s.Endpoints[0].Zone = ptr.To("other") // not part of a row
 		revision := h.tables.Backends.Revision(h.tables.DB.ReadTxn())
 		apply(s)
 		s = newSlice("marker", "marker", endpoint("10.1.9.9", ""))
@@ -161,7 +163,8 @@ func testEndpointSlices(t *testing.T, h *harness) {
 	})
 }
 
-// testLargeSlice has one of more endpoints than a slice of ours, and changes one of them.
+// testLargeSlice changes one endpoint of an EndpointSlice that is larger than a
+// stored slice.
 func testLargeSlice(t *testing.T, h *harness) {
 	namespace := h.namespace("large")
 	name := lb.Name{Namespace: namespace, Name: "shop"}

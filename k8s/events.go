@@ -28,13 +28,13 @@ const (
 
 // Limits on Events: the rate per second, the burst, the queue length, and the
 // number remembered to suppress duplicates. Duplicates are suppressed for
-// eventLife, which is how long Kubernetes retains Events.
+// eventTTL, which is how long Kubernetes retains Events.
 const (
 	eventRate  = 1
 	eventBurst = 10
 	maxEvents  = 200
 	maxSent    = 2000
-	eventLife  = time.Hour
+	eventTTL   = time.Hour
 	eventRetry = 5 * time.Second
 	// maxEventMessage is Kubernetes' limit, in bytes.
 	maxEventMessage = 1024
@@ -43,14 +43,14 @@ const (
 // recorder writes Events. An Event's name derives from its content, so the API
 // server stores it once, however many nodes report it.
 type recorder struct {
-	s       *Source
-	waiting chan *corev1.Event
+	s     *Source
+	queue chan *corev1.Event
 	// sent records when each Event was queued. Source.mu guards it.
 	sent map[string]time.Time
 }
 
 func newRecorder(s *Source) *recorder {
-	return &recorder{s: s, waiting: make(chan *corev1.Event, maxEvents), sent: map[string]time.Time{}}
+	return &recorder{s: s, queue: make(chan *corev1.Event, maxEvents), sent: map[string]time.Time{}}
 }
 
 // Event records an Event on a Service, visible in "kubectl describe service",
@@ -62,11 +62,11 @@ func (s *Source) Event(service lb.Name, kind EventKind, reason, message string) 
 	s.mu.Lock()
 	defer s.mu.Unlock()
 	uid, ok := s.services.known[service]
-	row, _, there := s.cfg.Tables.Services.Get(s.cfg.Tables.DB.ReadTxn(),
+	row, _, exists := s.cfg.Tables.Services.Get(s.cfg.Tables.DB.ReadTxn(),
 		s.cfg.Tables.Services.ByKey(s.cfg.Cluster+"/"+service.String()))
-	if there {
+	if exists {
 		if _, derived := row.Object.DerivedOf(); derived {
-			if e := s.joined.ownExport(service); e != nil {
+			if e := s.activeMulticluster.localExport(service); e != nil {
 				s.events.record(corev1.ObjectReference{
 					APIVersion: v1beta1.GroupVersion.String(), Kind: v1beta1.ServiceExportKindName,
 					Namespace: e.Namespace, Name: e.Name, UID: e.UID,
@@ -86,8 +86,8 @@ func serviceReference(name lb.Name, uid types.UID) corev1.ObjectReference {
 	}
 }
 
-// warn records a remark as a warning Event on a Service. s.mu must be held.
-func (s *Source) warn(service lb.Name, r remark) {
+// warn records a warning as an Event on a Service. s.mu must be held.
+func (s *Source) warn(service lb.Name, r serviceWarning) {
 	s.events.record(serviceReference(service, s.services.known[service]), EventWarning, r.reason, r.message, time.Now())
 }
 
@@ -106,14 +106,14 @@ func (r *recorder) record(of corev1.ObjectReference, kind EventKind, reason, mes
 		ReportingController: "causeway.io/agent", ReportingInstance: r.s.cfg.Node,
 	}
 	key := e.Namespace + "/" + e.Name
-	if at, ok := r.sent[key]; ok && now.Sub(at) < eventLife {
+	if at, ok := r.sent[key]; ok && now.Sub(at) < eventTTL {
 		return
 	}
 	if len(r.sent) >= maxSent {
 		clear(r.sent) // the API server still rejects duplicates
 	}
 	select {
-	case r.waiting <- e:
+	case r.queue <- e:
 		r.sent[key] = now
 	default:
 		r.s.cfg.Log.Warn("too many Events; dropping this one",
@@ -137,7 +137,7 @@ func (r *recorder) run(ctx context.Context) error {
 	limit := rate.NewLimiter(eventRate, eventBurst)
 	for {
 		select {
-		case e := <-r.waiting:
+		case e := <-r.queue:
 			for limit.Wait(ctx) == nil && !r.write(ctx, e) {
 				select {
 				case <-time.After(eventRetry):

@@ -43,18 +43,18 @@ type Inspection struct {
 	watched inspectionCache
 
 	mu     sync.Mutex
-	recent map[string]*recentRead
+	recent map[string]*cachedRead
 }
 
-// recentRead lets requests from many nodes share one API server request.
-type recentRead struct {
+// cachedRead lets requests from many nodes share one API server request.
+type cachedRead struct {
 	at   time.Time
 	read func() ([]byte, error)
 }
 
 const (
-	recentFor          = time.Second
-	inspectionRequests = 10 * time.Second
+	readCacheTTL             = time.Second
+	inspectionRequestTimeout = 10 * time.Second
 )
 
 // NewInspection returns a provider that fails until Run has listed the policies.
@@ -64,7 +64,7 @@ func NewInspection(rc *rest.Config, cfg InspectionConfig) (*Inspection, error) {
 	rc.ContentType, rc.AcceptContentTypes = runtime.ContentTypeJSON, runtime.ContentTypeJSON
 	core, errCore := CoreClient(rc)
 	client, errDynamic := dynamic.NewForConfig(rc)
-	in := &Inspection{cfg: cfg, core: core, dynamic: client, recent: map[string]*recentRead{}}
+	in := &Inspection{cfg: cfg, core: core, dynamic: client, recent: map[string]*cachedRead{}}
 	in.watched.init(cfg.Cluster)
 	return in, errors.Join(errCore, errDynamic)
 }
@@ -114,7 +114,7 @@ func (in *Inspection) podsOn(ctx context.Context, node string) (all []policy.End
 			pod.Status.Phase == corev1.PodFailed {
 			continue
 		}
-		labels, err := podLabels(pod, passing)
+		labels, err := podLabels(pod, volatileLabels)
 		if namespace, known := in.watched.namespace(pod.Namespace); err == nil && known {
 			all = append(all, policy.End{
 				Kind: policy.Pod, Cluster: in.cfg.Cluster, Labels: labels, Namespace: namespace,
@@ -124,15 +124,15 @@ func (in *Inspection) podsOn(ctx context.Context, node string) (all []policy.End
 	return all, nil
 }
 
-// get decodes an object or list that is at most recentFor old.
+// get decodes an object or list that is at most readCacheTTL old.
 func (in *Inspection) get(path string, into any) error {
 	in.mu.Lock()
-	maps.DeleteFunc(in.recent, func(_ string, r *recentRead) bool { return time.Since(r.at) > recentFor })
+	maps.DeleteFunc(in.recent, func(_ string, r *cachedRead) bool { return time.Since(r.at) > readCacheTTL })
 	r := in.recent[path]
 	if r == nil {
-		r = &recentRead{time.Now(), sync.OnceValues(func() ([]byte, error) {
+		r = &cachedRead{time.Now(), sync.OnceValues(func() ([]byte, error) {
 			// The request is shared, so one caller must not cancel it.
-			ctx, cancel := context.WithTimeout(context.Background(), inspectionRequests)
+			ctx, cancel := context.WithTimeout(context.Background(), inspectionRequestTimeout)
 			defer cancel()
 			return in.core.Get().AbsPath(path).DoRaw(ctx)
 		})}

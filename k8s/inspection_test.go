@@ -22,7 +22,7 @@ import (
 	"causeway/internal/trust/inspection"
 )
 
-// keyCluster is an API server with one provider of keys.
+// keyCluster is an API server with one key provider.
 type keyCluster struct {
 	*testing.T
 	*apiServer

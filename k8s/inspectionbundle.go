@@ -20,17 +20,17 @@ import (
 )
 
 const (
-	// bundleRepair is how often all bundles are written again, in case one was
-	// changed or the root was replaced.
-	bundleRepair = time.Minute
-	bundleRetry  = 2 * time.Second
+	// bundleRepairInterval is how often all bundles are written again, in case
+	// one was changed or the root was replaced.
+	bundleRepairInterval = time.Minute
+	bundleRetry          = 2 * time.Second
 )
 
 // publishBundles writes the root's certificate to the namespaces that need it.
 // All replicas write the same. ConfigMaps are never deleted, since pods that
 // mount one could not start again.
 func (in *Inspection) publishBundles(ctx context.Context) {
-	repair := time.NewTicker(bundleRepair)
+	repair := time.NewTicker(bundleRepairInterval)
 	defer repair.Stop()
 	written, logged := map[string]bool{}, ""
 	for {
@@ -95,7 +95,7 @@ func (in *Inspection) applyBundle(ctx context.Context, namespace, bundle string)
 		return err
 	}
 	return in.core.Patch(types.ApplyPatchType).Namespace(namespace).Resource("configmaps").Name(inspection.BundleName).
-		Param("fieldManager", "causeway-controller").Param("force", "true").Timeout(inspectionRequests).
+		Param("fieldManager", "causeway-controller").Param("force", "true").Timeout(inspectionRequestTimeout).
 		Body(body).Do(ctx).Error()
 }
 

@@ -124,10 +124,10 @@ func (k *inspectionKind) Replace(items []any, _ string) error { return k.write(t
 
 func (k *inspectionKind) write(replace bool, put, gone []any) error {
 	key := func(item any) string { return cache.MetaObjectToName(item.(*unstructured.Unstructured)).String() }
-	kept := map[string]inspectionObject{}
+	objects := map[string]inspectionObject{}
 	for _, item := range put {
 		if o, ok := k.read(item.(*unstructured.Unstructured)); ok {
-			kept[key(item)] = o
+			objects[key(item)] = o
 		}
 	}
 	k.c.mu.Lock()
@@ -138,7 +138,7 @@ func (k *inspectionKind) write(replace bool, put, gone []any) error {
 	for _, item := range slices.Concat(put, gone) {
 		delete(k.objects, key(item))
 	}
-	maps.Copy(k.objects, kept)
+	maps.Copy(k.objects, objects)
 	select {
 	case k.c.changed <- struct{}{}:
 	default:

@@ -19,16 +19,16 @@ type knownSlice struct {
 	parts   []string         // part names, also shared by the rows
 	// endpoints is in the slice's order.
 	endpoints []knownEndpoint
-	// twice means that some address is duplicated, so endpoints cannot be
+	// hasDuplicates means that some address is duplicated, so endpoints cannot be
 	// evaluated independently.
-	twice bool
+	hasDuplicates bool
 }
 
 // knownEndpoint is one endpoint of a slice.
 type knownEndpoint struct {
-	// bytes is a hash of the encoded endpoint. Its seed is per process, so
+	// hash is a hash of the encoded endpoint. Its seed is per process, so
 	// collisions cannot be crafted.
-	bytes uint64
+	hash uint64
 	// address is invalid if the endpoint gets no connections, or a duplicate
 	// takes precedence.
 	address netip.Addr
@@ -38,28 +38,28 @@ type knownEndpoint struct {
 
 var endpointKey = maphash.MakeSeed()
 
-// sliceNews holds the changes to an EndpointSlice.
-type sliceNews struct {
-	// words holds the new and changed rows, without their cluster.
-	words []lb.Backend
-	// gone holds the removed rows, with only their key fields set.
-	gone []lb.Backend
+// sliceDiff holds the changes to an EndpointSlice.
+type sliceDiff struct {
+	// updated holds the new and changed rows, without their cluster.
+	updated []lb.Backend
+	// removed holds the removed rows, with only their key fields set.
+	removed []lb.Backend
 }
 
 // read compares a slice with its previous state, and returns the new state and
 // the changes. It decodes only changed endpoints, unless the slice has
 // duplicate addresses.
-func (k knownSlice) read(s *wireSlice, common shared) (knownSlice, sliceNews, error) {
-	now, news, err := k.compare(s, common, !k.twice)
-	if now.twice && !k.twice { // A duplicate may supersede an unchanged endpoint.
-		return k.compare(s, common, false)
+func (k knownSlice) read(s *wireSlice, pool interner) (knownSlice, sliceDiff, error) {
+	now, diff, err := k.compare(s, pool, !k.hasDuplicates)
+	if now.hasDuplicates && !k.hasDuplicates { // A duplicate may supersede an unchanged endpoint.
+		return k.compare(s, pool, false)
 	}
-	return now, news, err
+	return now, diff, err
 }
 
 // compare implements read. Unless trusted is set, it also decodes unchanged
 // endpoints.
-func (k knownSlice) compare(s *wireSlice, common shared, trusted bool) (now knownSlice, news sliceNews, err error) {
+func (k knownSlice) compare(s *wireSlice, pool interner, trusted bool) (now knownSlice, diff sliceDiff, err error) {
 	now = knownSlice{service: k.service, ports: backendPorts(s.ports), parts: k.parts}
 	if slices.Equal(now.ports, k.ports) {
 		now.ports = k.ports
@@ -71,22 +71,22 @@ func (k knownSlice) compare(s *wireSlice, common shared, trusted bool) (now know
 		now.endpoints = make([]knownEndpoint, len(s.endpoints))
 	}
 	for i := range now.endpoints {
-		now.endpoints[i].bytes = maphash.Bytes(endpointKey, s.endpoints[i])
+		now.endpoints[i].hash = maphash.Bytes(endpointKey, s.endpoints[i])
 	}
-	fresh, was := now.match(k.endpoints, trusted)
-	words, err := now.decode(s, fresh, common)
+	fresh, oldParts := now.match(k.endpoints, trusted)
+	backends, err := now.decode(s, fresh, pool)
 	if err != nil {
-		return k, news, err
+		return k, diff, err
 	}
-	now.place(s.Name, words, was)
-	for i, b := range words {
+	now.assignParts(s.Name, backends, oldParts)
+	for i, b := range backends {
 		b.Service, b.Ports, b.Slice = now.service, now.ports, now.parts[now.endpoints[i].part]
-		news.words = append(news.words, b)
+		diff.updated = append(diff.updated, b)
 	}
-	for address, part := range was {
-		news.gone = append(news.gone, k.row(address, part))
+	for address, part := range oldParts {
+		diff.removed = append(diff.removed, k.row(address, part))
 	}
-	return now, news, nil
+	return now, diff, nil
 }
 
 // row returns a row with the key fields of an address in a slice part.
@@ -97,76 +97,76 @@ func (k knownSlice) row(address netip.Addr, part int) lb.Backend {
 // match copies the state of unchanged endpoints from old, if trusted is set. It
 // returns the indexes of the other endpoints, and the parts of the unmatched
 // old addresses.
-func (k *knownSlice) match(old []knownEndpoint, trusted bool) (fresh []int, was map[netip.Addr]int) {
+func (k *knownSlice) match(old []knownEndpoint, trusted bool) (fresh []int, oldParts map[netip.Addr]int) {
 	now := k.endpoints
 	from, to, oldTo := 0, len(now), len(old)
 	if trusted { // Usually only one endpoint has changed, so match the prefix and suffix first.
-		for from < min(to, oldTo) && now[from].bytes == old[from].bytes {
+		for from < min(to, oldTo) && now[from].hash == old[from].hash {
 			now[from] = old[from]
 			from++
 		}
-		for from < min(to, oldTo) && now[to-1].bytes == old[oldTo-1].bytes {
+		for from < min(to, oldTo) && now[to-1].hash == old[oldTo-1].hash {
 			to, oldTo = to-1, oldTo-1
 			now[to] = old[oldTo]
 		}
 	}
 	rest := make(map[uint64]knownEndpoint, oldTo-from)
-	was = make(map[netip.Addr]int, oldTo-from)
+	oldParts = make(map[netip.Addr]int, oldTo-from)
 	for _, e := range old[from:oldTo] {
-		rest[e.bytes] = e
+		rest[e.hash] = e
 		if e.address.IsValid() {
-			was[e.address] = e.part
+			oldParts[e.address] = e.part
 		}
 	}
 	for i := from; i < to; i++ {
-		if e, ok := rest[now[i].bytes]; ok && trusted {
+		if e, ok := rest[now[i].hash]; ok && trusted {
 			now[i] = e
-			delete(rest, e.bytes)
-			delete(was, e.address)
+			delete(rest, e.hash)
+			delete(oldParts, e.address)
 			continue
 		}
 		fresh = append(fresh, i)
 	}
-	return fresh, was
+	return fresh, oldParts
 }
 
 // decode decodes the fresh endpoints, and returns the active ones by index.
-func (k *knownSlice) decode(s *wireSlice, fresh []int, common shared) (map[int]lb.Backend, error) {
-	words := make(map[int]lb.Backend, len(fresh))
+func (k *knownSlice) decode(s *wireSlice, fresh []int, pool interner) (map[int]lb.Backend, error) {
+	backends := make(map[int]lb.Backend, len(fresh))
 	if len(fresh) == 0 {
-		return words, nil
+		return backends, nil
 	}
-	speaks := make(map[netip.Addr]int, len(k.endpoints))
+	winners := make(map[netip.Addr]int, len(k.endpoints))
 	for i, e := range k.endpoints {
 		if e.address.IsValid() {
-			speaks[e.address] = i
+			winners[e.address] = i
 		}
 	}
 	for _, i := range fresh {
-		b, active, err := readEndpoint(s.endpoints[i], common)
+		b, active, err := readEndpoint(s.endpoints[i], pool)
 		if err != nil {
 			return nil, fmt.Errorf("EndpointSlice %s/%s, endpoint %d: %w", s.Namespace, s.Name, i, err)
 		}
 		if !active {
 			continue
 		}
-		if other, twice := speaks[b.Address]; twice {
-			k.twice = true
-			if !words[other].Terminating {
+		if other, duplicate := winners[b.Address]; duplicate {
+			k.hasDuplicates = true
+			if !backends[other].Terminating {
 				continue // among duplicates, the first ready endpoint wins
 			}
-			delete(words, other)
+			delete(backends, other)
 			k.endpoints[other].address = netip.Addr{}
 		}
-		speaks[b.Address], words[i], k.endpoints[i].address = i, b, b.Address
+		winners[b.Address], backends[i], k.endpoints[i].address = i, b, b.Address
 	}
-	return words, nil
+	return backends, nil
 }
 
-// place assigns each changed endpoint to a part: the one that its address had
+// assignParts assigns each changed endpoint to a part: the one that its address had
 // before, or else the first with free capacity, in address order. Afterwards,
-// was holds only the removed addresses.
-func (k *knownSlice) place(object string, words map[int]lb.Backend, was map[netip.Addr]int) {
+// oldParts holds only the removed addresses.
+func (k *knownSlice) assignParts(object string, backends map[int]lb.Backend, oldParts map[netip.Addr]int) {
 	held := make([]int, len(k.parts))
 	var homeless []int
 	for i := range k.endpoints {
@@ -174,14 +174,14 @@ func (k *knownSlice) place(object string, words map[int]lb.Backend, was map[neti
 		if !e.address.IsValid() {
 			continue
 		}
-		if _, fresh := words[i]; fresh {
-			part, there := was[e.address]
-			if !there {
+		if _, fresh := backends[i]; fresh {
+			part, existed := oldParts[e.address]
+			if !existed {
 				homeless = append(homeless, i)
 				continue
 			}
 			e.part = part
-			delete(was, e.address)
+			delete(oldParts, e.address)
 		}
 		held[e.part]++
 	}

@@ -16,7 +16,7 @@ import (
 	"k8s.io/utils/ptr"
 )
 
-// onWire returns a slice as it comes over the wire.
+// onWire returns a slice as it is received.
 func onWire(t testing.TB, s *discoveryv1.EndpointSlice) *wireSlice {
 	t.Helper()
 	data, err := s.Marshal()
@@ -30,19 +30,20 @@ func onWire(t testing.TB, s *discoveryv1.EndpointSlice) *wireSlice {
 	return read
 }
 
-// said is an address that a slice names.
-type said struct {
+// sliceAddress is an address in a slice.
+type sliceAddress struct {
 	slice   string
 	address netip.Addr
 }
 
-// modelSlices says by the API's own types, and without regard to what was before, which backends a service has.
-func modelSlices(all map[string]*discoveryv1.EndpointSlice) map[lb.Name]map[said]lb.Backend {
-	model := map[lb.Name]map[said]lb.Backend{}
+// modelSlices is the reference model. It computes each service's backends from
+// scratch, with the API's own types.
+func modelSlices(all map[string]*discoveryv1.EndpointSlice) map[lb.Name]map[sliceAddress]lb.Backend {
+	model := map[lb.Name]map[sliceAddress]lb.Backend{}
 	for name, s := range all {
 		service := lb.Name{Namespace: s.Namespace, Name: s.Labels[discoveryv1.LabelServiceName]}
 		if model[service] == nil {
-			model[service] = map[said]lb.Backend{}
+			model[service] = map[sliceAddress]lb.Backend{}
 		}
 		words := map[netip.Addr]lb.Backend{}
 		for _, e := range s.Endpoints {
@@ -62,13 +63,13 @@ func modelSlices(all map[string]*discoveryv1.EndpointSlice) map[lb.Name]map[said
 			}
 		}
 		for a, b := range words {
-			model[service][said{name, a}] = b
+			model[service][sliceAddress{name, a}] = b
 		}
 	}
 	return model
 }
 
-// Slices are changed at random, by one endpoint mostly, and the rows must be what a reading of all slices from the beginning gives.
+// After random changes, mostly to one endpoint, the rows must match the model.
 func TestSlicesLikeModel(t *testing.T) {
 	testenv.Release(t, testenv.Large)
 	for seed := range uint64(30) {
@@ -105,7 +106,7 @@ func runSlicesLikeModel(t *testing.T, r *rand.Rand) {
 				t.Fatal(err)
 			}
 		}
-		if r.IntN(20) == 0 { // The API server was away, and lists.
+		if r.IntN(20) == 0 { // The source relists after an outage.
 			var list []any
 			for _, s := range all {
 				list = append(list, onWire(t, s))
@@ -117,7 +118,7 @@ func runSlicesLikeModel(t *testing.T, r *rand.Rand) {
 		model := modelSlices(all)
 		for _, service := range []string{"shop", "cart"} {
 			name := lb.Name{Namespace: "default", Name: service}
-			got, parts := map[said]lb.Backend{}, map[string]int{}
+			got, parts := map[sliceAddress]lb.Backend{}, map[string]int{}
 			for _, b := range tables.BackendsOf(tables.DB.ReadTxn(), name) {
 				parts[b.Slice]++
 				for object := range all {
@@ -125,11 +126,11 @@ func runSlicesLikeModel(t *testing.T, r *rand.Rand) {
 						b.Slice = object
 					}
 				}
-				got[said{b.Slice, b.Address}] = lb.Backend{Address: b.Address, Terminating: b.Terminating, Hostname: b.Hostname, Ports: b.Ports, Hints: b.Hints, Slice: b.Slice}
+				got[sliceAddress{b.Slice, b.Address}] = lb.Backend{Address: b.Address, Terminating: b.Terminating, Hostname: b.Hostname, Ports: b.Ports, Hints: b.Hints, Slice: b.Slice}
 			}
 			want := model[name]
 			if want == nil {
-				want = map[said]lb.Backend{}
+				want = map[sliceAddress]lb.Backend{}
 			}
 			if !reflect.DeepEqual(got, want) {
 				t.Fatalf("step %d: service %s has\n%+v\nwant\n%+v", step, service, got, want)
@@ -151,7 +152,7 @@ func runSlicesLikeModel(t *testing.T, r *rand.Rand) {
 	}
 }
 
-// randomEndpoint has one of so few addresses that some are there several times.
+// randomEndpoint draws from so few addresses that some are duplicated.
 func randomEndpoint(r *rand.Rand) discoveryv1.Endpoint {
 	e := endpoint(fmt.Sprintf("10.1.0.%d", 1+r.IntN(200)), []string{"rs", "rs", "rs", "st", "-", ""}[r.IntN(6)])
 	if r.IntN(3) == 0 {
@@ -182,7 +183,7 @@ func changeAtRandom(r *rand.Rand, s *discoveryv1.EndpointSlice) {
 	}
 }
 
-// An endpoint that has not changed is not decoded: its bytes are wrong here, and nobody minds.
+// An unchanged endpoint is not decoded, so its corrupt bytes go unnoticed.
 func TestUnchangedEndpointsAreNotRead(t *testing.T) {
 	s, _ := benchSource(t)
 	into := s.sliceStore()
@@ -191,28 +192,28 @@ func TestUnchangedEndpointsAreNotRead(t *testing.T) {
 		t.Fatal(err)
 	}
 	known := s.endpointSlices.known[types.NamespacedName{Name: "a"}]
-	read := func(slice *discoveryv1.EndpointSlice) sliceNews {
+	read := func(slice *discoveryv1.EndpointSlice) sliceDiff {
 		t.Helper()
-		_, news, err := known.read(onWire(t, slice), s.endpointSlices.shared)
+		_, news, err := known.read(onWire(t, slice), s.endpointSlices.interner)
 		if err != nil {
 			t.Fatal(err)
 		}
 		return news
 	}
-	if news := read(slice); len(news.words)+len(news.gone) > 0 {
+	if news := read(slice); len(news.updated)+len(news.removed) > 0 {
 		t.Errorf("the same slice says %+v", news)
 	}
 	slice.Endpoints[1] = endpoint("10.1.0.9", "")
-	if news := read(slice); len(news.words) != 1 || news.words[0].Address.String() != "10.1.0.9" || len(news.gone) != 1 || news.gone[0].Address.String() != "10.1.0.2" {
+	if news := read(slice); len(news.updated) != 1 || news.updated[0].Address.String() != "10.1.0.9" || len(news.removed) != 1 || news.removed[0].Address.String() != "10.1.0.2" {
 		t.Errorf("a slice with one new endpoint says %+v", news)
 	}
 	slice.Endpoints = append(slice.Endpoints[:0:0], slice.Endpoints[0], slice.Endpoints[2])
-	if news := read(slice); len(news.words) != 0 || len(news.gone) != 1 {
+	if news := read(slice); len(news.updated) != 0 || len(news.removed) != 1 {
 		t.Errorf("a slice with one endpoint less says %+v", news)
 	}
 }
 
-// What is read of bytes is what the API's own types make of them.
+// wireSlice must decode the same values as the API's own types.
 func FuzzWireSlice(f *testing.F) {
 	e := endpoint("10.1.0.1", "rs")
 	e.TargetRef = &corev1.ObjectReference{Kind: "Pod", Namespace: "default", Name: "shop-1"}
@@ -228,7 +229,7 @@ func FuzzWireSlice(f *testing.F) {
 		var theirs discoveryv1.EndpointSlice
 		failed := ours.Unmarshal(data)
 		if err := theirs.Unmarshal(data); err != nil {
-			return // What is in an endpoint is not looked at, so less is refused.
+			return // wireSlice does not decode endpoints, so it rejects less.
 		}
 		if failed != nil {
 			t.Fatal(failed)

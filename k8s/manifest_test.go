@@ -11,7 +11,7 @@ import (
 	"causeway/lb"
 )
 
-// shop is an ordinary manifest, as people write them.
+// shop is a typical manifest.
 const shop = `# The shop.
 apiVersion: v1
 kind: Service
@@ -64,7 +64,7 @@ func TestAL7Service(t *testing.T) {
 	}
 }
 
-// TestDocumentedManifest holds the manifest of docs/use/annotations.md to what is read.
+// TestDocumentedManifest parses the manifest in docs/use/annotations.md.
 func TestDocumentedManifest(t *testing.T) {
 	page, err := os.ReadFile("../docs/use/annotations.md")
 	if err != nil {
@@ -78,7 +78,8 @@ func TestDocumentedManifest(t *testing.T) {
 	}
 }
 
-// exported is what "kubectl get service -o json" prints: with everything that the API server adds.
+// exported is the output of "kubectl get service -o json", with all fields that
+// the API server adds.
 const exported = `{"apiVersion":"v1","kind":"List","metadata":{"resourceVersion":""},"items":[
 {"apiVersion":"v1","kind":"Service","metadata":{"name":"cart","namespace":"default","uid":"1-2","resourceVersion":"77","creationTimestamp":"2026-01-02T03:04:05Z",
  "managedFields":[{"manager":"kubectl","operation":"Update","apiVersion":"v1","time":"2026-01-02T03:04:05Z","fieldsType":"FieldsV1","fieldsV1":{"f:spec":{}}}]},
@@ -183,7 +184,7 @@ func TestParseServicesRefuses(t *testing.T) {
 		{"    prometheus.io/scrape: \"true\"\n", annotations(lb.MaxAnnotations), "service web/shop: 130 annotations, at most 128 are allowed"},
 		{"affinity: local", "affinity: near", `document 1: service web/shop: annotation service.cilium.io/affinity has the value "near"; allowed values are`},
 		{"service.cilium.io/global", "service.cilium.io/globle", `annotation "service.cilium.io/globle" is not known`},
-		{`global: "true"`, `global: true`, "document 1: "}, // not a string: Kubernetes refuses it too
+		{`global: "true"`, `global: true`, "document 1: "}, // not a string; Kubernetes rejects it too
 		{"selector:\n    app: shop", "type: ClusterIP", "spec.selector is missing"},
 		{"app: shop", "app: sh op", "spec.selector \"app\": \"sh op\""},
 		{"app: shop", "a p p: shop", "spec.selector \"a p p\""},
@@ -276,7 +277,8 @@ func TestListsRefuse(t *testing.T) {
 	}
 }
 
-// FuzzParseServices holds that whatever is accepted can be stored, and says the same once read again.
+// FuzzParseServices checks that every accepted Service can be stored, and
+// survives a round trip.
 func FuzzParseServices(f *testing.F) {
 	f.Add([]byte(shop))
 	f.Add([]byte(exported))

@@ -37,12 +37,12 @@ const LabelSourceCluster = v1beta1.LabelSourceCluster
 const ExportedBy = "export." + ManagedBy
 
 const (
-	// mirrorCompare is the interval between full resyncs with the API server,
-	// which repair external changes.
-	mirrorCompare = 5 * time.Minute
+	// mirrorResyncInterval is the interval between full resyncs with the API
+	// server, which repair external changes.
+	mirrorResyncInterval = 5 * time.Minute
 	// Bounds of the exponential backoff after a failed write.
-	mirrorRetry     = 200 * time.Millisecond
-	mirrorRetryMost = 30 * time.Second
+	mirrorRetry    = 200 * time.Millisecond
+	mirrorRetryMax = 30 * time.Second
 )
 
 // MirrorConfig provides the agent state that Mirror and Multicluster need.
@@ -67,7 +67,7 @@ func (s *Source) Mirror(ctx context.Context, cfg MirrorConfig) error {
 	m := &mirror{Source: s, cfg: cfg, dirty: map[lb.Name]struct{}{}, ownNames: map[lb.Name]map[string]bool{}}
 	follow := table.NewFollow(t,
 		table.When(func() <-chan struct{} { return cfg.Changed }, func(read statedb.ReadTxn) error {
-			m.all(read)
+			m.markAll(read)
 			return nil
 		}),
 		table.Each(t.Services, func(_ statedb.ReadTxn, s lb.Service, _ bool) error {
@@ -86,10 +86,10 @@ func (s *Source) Mirror(ctx context.Context, cfg MirrorConfig) error {
 			return nil
 		}),
 	)
-	compare, retry := time.Now().Add(mirrorCompare), backoff{}
+	compare, retry := time.Now().Add(mirrorResyncInterval), backoff{}
 	return follow.Run(ctx, func(read statedb.ReadTxn) (again time.Time, err error) {
 		if now := time.Now(); !now.Before(compare) {
-			m.have, compare = nil, now.Add(mirrorCompare)
+			m.existing, compare = nil, now.Add(mirrorResyncInterval)
 		}
 		if err := m.step(ctx, read); err != nil && ctx.Err() == nil {
 			s.cfg.Log.Warn("failed to mirror some endpoints of other clusters; will retry", "error", err)
@@ -101,22 +101,22 @@ func (s *Source) Mirror(ctx context.Context, cfg MirrorConfig) error {
 }
 
 // backoff is the exponential delay between write attempts.
-type backoff struct{ pause time.Duration }
+type backoff struct{ delay time.Duration }
 
 // next returns when to try again.
 func (b *backoff) next() time.Time {
-	b.pause = min(max(2*b.pause, mirrorRetry), mirrorRetryMost)
-	return time.Now().Add(b.pause)
+	b.delay = min(max(2*b.delay, mirrorRetry), mirrorRetryMax)
+	return time.Now().Add(b.delay)
 }
 
 // mirror holds the state of Mirror.
 type mirror struct {
 	*Source
 	cfg MirrorConfig
-	// have holds the existing EndpointSlices by service and name. It is nil
+	// existing holds the existing EndpointSlices by service and name. It is nil
 	// until they are listed.
-	have  map[lb.Name]map[string]mirrored
-	dirty map[lb.Name]struct{}
+	existing map[lb.Name]map[string]mirrored
+	dirty    map[lb.Name]struct{}
 	// ownNames holds the hostnames that both the local and a remote cluster use.
 	ownNames map[lb.Name]map[string]bool
 }
@@ -130,15 +130,15 @@ type mirrored struct {
 // step reconciles the dirty services' EndpointSlices. Services that fail stay
 // dirty.
 func (m *mirror) step(ctx context.Context, read statedb.ReadTxn) error {
-	if m.have == nil {
+	if m.existing == nil {
 		if err := m.list(ctx); err != nil {
 			return err
 		}
-		m.all(read)
+		m.markAll(read)
 	}
 	var errs []error
 	for name := range m.dirty {
-		if err := m.service(ctx, read, name); err != nil {
+		if err := m.reconcile(ctx, read, name); err != nil {
 			errs = append(errs, err)
 			if apierrors.ReasonForError(err) == metav1.StatusReasonUnknown {
 				break // the API server is unreachable
@@ -150,12 +150,12 @@ func (m *mirror) step(ctx context.Context, read statedb.ReadTxn) error {
 	return errors.Join(errs...)
 }
 
-// all marks every service dirty, including deleted ones.
-func (m *mirror) all(read statedb.ReadTxn) {
+// markAll marks every service dirty, including deleted ones.
+func (m *mirror) markAll(read statedb.ReadTxn) {
 	for row := range m.Source.cfg.Tables.Services.All(read) {
 		m.dirty[row.Object.Name] = struct{}{}
 	}
-	for name := range m.have {
+	for name := range m.existing {
 		m.dirty[name] = struct{}{}
 	}
 }
@@ -176,7 +176,7 @@ func (m *mirror) list(ctx context.Context) error {
 			m.note(have, &page.Items[i])
 		}
 		if options.Continue = page.Continue; options.Continue == "" {
-			m.have = have
+			m.existing = have
 			return nil
 		}
 	}
@@ -190,37 +190,37 @@ func (m *mirror) note(have map[lb.Name]map[string]mirrored, s *discoveryv1.Endpo
 	have[name][s.Name] = mirrored{s.Labels[LabelSourceCluster], hashOf(s)}
 }
 
-// service reconciles a service's EndpointSlices, writing only those that differ.
-func (m *mirror) service(ctx context.Context, read statedb.ReadTxn, name lb.Name) error {
+// reconcile reconciles a service's EndpointSlices, writing only those that differ.
+func (m *mirror) reconcile(ctx context.Context, read statedb.ReadTxn, name lb.Name) error {
 	m.mu.Lock()
 	owner, known := m.services.known[name]
 	m.mu.Unlock()
 	want := map[string]*discoveryv1.EndpointSlice{}
 	if known {
-		want = m.want(read, name, owner)
+		want = m.desired(read, name, owner)
 	}
 	for _, key := range slices.Sorted(maps.Keys(want)) {
-		if m.have[name][key].hash == hashOf(want[key]) {
+		if m.existing[name][key].hash == hashOf(want[key]) {
 			continue
 		}
 		written, err := m.apply(ctx, want[key])
 		if err != nil {
 			return fmt.Errorf("EndpointSlice %s/%s: %w", name.Namespace, key, err)
 		}
-		m.note(m.have, written)
+		m.note(m.existing, written)
 	}
-	for _, key := range slices.Sorted(maps.Keys(m.have[name])) {
-		if _, wanted := want[key]; wanted || known && !m.settled(m.have[name][key].cluster) {
+	for _, key := range slices.Sorted(maps.Keys(m.existing[name])) {
+		if _, wanted := want[key]; wanted || known && !m.settled(m.existing[name][key].cluster) {
 			continue
 		}
 		err := m.slices.Delete().Namespace(name.Namespace).Resource("endpointslices").Name(key).Do(ctx).Error()
 		if err != nil && !apierrors.IsNotFound(err) {
 			return fmt.Errorf("EndpointSlice %s/%s: %w", name.Namespace, key, err)
 		}
-		delete(m.have[name], key)
+		delete(m.existing[name], key)
 	}
-	if len(m.have[name]) == 0 {
-		delete(m.have, name)
+	if len(m.existing[name]) == 0 {
+		delete(m.existing, name)
 		delete(m.ownNames, name)
 	}
 	return nil
@@ -231,8 +231,8 @@ func (m *mirror) settled(cluster string) bool {
 	return cluster == m.Source.cfg.Cluster || m.cfg.Settled(cluster)
 }
 
-// want returns a service's desired EndpointSlices.
-func (m *mirror) want(read statedb.ReadTxn, name lb.Name, owner types.UID) map[string]*discoveryv1.EndpointSlice {
+// desired returns a service's desired EndpointSlices.
+func (m *mirror) desired(read statedb.ReadTxn, name lb.Name, owner types.UID) map[string]*discoveryv1.EndpointSlice {
 	view, t := m.cfg.View(read, name), m.Source.cfg.Tables
 	clusters := lb.MirroredClusters(view)
 	var endpoints []mirrorEndpoint
@@ -253,7 +253,7 @@ func (m *mirror) want(read statedb.ReadTxn, name lb.Name, owner types.UID) map[s
 			imported = of.Name
 			for _, b := range lb.ExportedBackends(derived, t.BackendsOf(read, of)) {
 				endpoints = append(endpoints, mirrorEndpoint{
-					Backend: b, own: true, object: m.Source.names.object(b.Node),
+					Backend: b, local: true, object: m.Source.names.object(b.Node),
 				})
 			}
 		}
@@ -286,8 +286,8 @@ func (m *mirror) apply(ctx context.Context, s *discoveryv1.EndpointSlice) (*disc
 // mirrorEndpoint is a backend to mirror.
 type mirrorEndpoint struct {
 	lb.Backend
-	down bool // its node is down
-	own  bool // it is in the local cluster
+	down  bool // its node is down
+	local bool // it is in the local cluster
 	// object is a local backend's Node name in Kubernetes, if that differs from
 	// Node.
 	object string
@@ -324,7 +324,7 @@ func mirrorSlices(
 			if imported != "" {
 				s.Labels[v1beta1.LabelServiceName] = imported
 			}
-			if e.own {
+			if e.local {
 				s.Labels[discoveryv1.LabelManagedBy] = ExportedBy
 			}
 			out[name] = s
@@ -340,7 +340,7 @@ func mirrorSlices(
 		if e.Hostname != "" {
 			endpoint.Hostname = &e.Hostname
 		}
-		if e.own { // a remote node's name could be mistaken for a local one
+		if e.local { // a remote node's name could be mistaken for a local one
 			endpoint.NodeName, endpoint.TargetRef = pointer(cmp.Or(e.object, e.Node)), podReference(e.Endpoint)
 		}
 		s.Endpoints = append(s.Endpoints, endpoint)

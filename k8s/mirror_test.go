@@ -21,7 +21,7 @@ import (
 	"k8s.io/apimachinery/pkg/types"
 )
 
-// inWest is a backend of cluster west.
+// inWest returns a backend in cluster west.
 func inWest(service lb.Name, address, slice string, change ...func(*lb.Backend)) lb.Backend {
 	b := lb.Backend{
 		Cluster: "west", ClusterID: 2, Service: service, Address: netip.MustParseAddr(address), Node: "node7", Slice: slice,
@@ -33,7 +33,8 @@ func inWest(service lb.Name, address, slice string, change ...func(*lb.Backend))
 	return b
 }
 
-// mirrorText is what EndpointSlices say: "CLUSTER: PORTS: ADDRESS CONDITIONS…", sorted.
+// mirrorText formats EndpointSlices as sorted lines of "CLUSTER: PORTS: ADDRESS
+// CONDITIONS…".
 func mirrorText(list []discoveryv1.EndpointSlice) []string {
 	out := []string{}
 	for _, s := range list {
@@ -89,7 +90,7 @@ func TestMirrorSlices(t *testing.T) {
 	}
 }
 
-// TestMirror has EndpointSlices of a real API server follow what another cluster has.
+// TestMirror mirrors another cluster's backends to a real API server.
 func TestMirror(t *testing.T) {
 	testenv.Merge(t, testenv.Kubernetes)
 	api := startAPIServer(t)
@@ -163,7 +164,7 @@ func TestMirror(t *testing.T) {
 			t.Fatal(err)
 		}
 		defer watch.Stop()
-		end := time.After(patience)
+		end := time.After(waitTimeout)
 		for {
 			list, err := eps.List(t.Context(), metav1.ListOptions{LabelSelector: discoveryv1.LabelManagedBy + "=" + ManagedBy})
 			if err != nil {
@@ -201,7 +202,7 @@ func TestMirror(t *testing.T) {
 		t.Errorf("what is mirrored is taken for this cluster's: %+v", own)
 	}
 
-	// Somebody changes them while nobody leads.
+	// The slices are modified while there is no leader.
 	end()
 	if err := eps.Delete(t.Context(), before[0].Name, metav1.DeleteOptions{}); err != nil {
 		t.Fatal(err)
@@ -215,7 +216,7 @@ func TestMirror(t *testing.T) {
 	if _, err := eps.Create(t.Context(), stale, metav1.CreateOptions{}); err != nil {
 		t.Fatal(err)
 	}
-	// The next one has not read west's store.
+	// The next leader has not synced west yet.
 	settled.Store(false)
 	end = lead()
 	defer func() { end() }()

@@ -85,11 +85,11 @@ func (s *Source) multicluster(ctx context.Context, cfg MirrorConfig) error {
 	join := func(m *multicluster) {
 		s.mu.Lock()
 		defer s.mu.Unlock()
-		s.joined = m
+		s.activeMulticluster = m
 	}
 	join(m)
 	defer join(nil)
-	tasks, ctx := errgroup.WithContext(s.quietly(ctx))
+	tasks, ctx := errgroup.WithContext(s.withDebugLogging(ctx))
 	m.follow(ctx, tasks)
 	tasks.Go(func() error { return m.run(ctx) })
 	return tasks.Wait()
@@ -97,8 +97,8 @@ func (s *Source) multicluster(ctx context.Context, cfg MirrorConfig) error {
 
 // follow starts watching ServiceExports, ServiceImports and Namespaces.
 func (m *multicluster) follow(ctx context.Context, tasks *errgroup.Group) {
-	follow(ctx, tasks, m.Source, m.mcs, keep(m, v1beta1.ServiceExportPluralName, m.exports))
-	follow(ctx, tasks, m.Source, m.mcs, keep(m, v1beta1.ServiceImportPluralName, m.imports))
+	follow(ctx, tasks, m.Source, m.mcs, cachedKind(m, v1beta1.ServiceExportPluralName, m.exports))
+	follow(ctx, tasks, m.Source, m.mcs, cachedKind(m, v1beta1.ServiceImportPluralName, m.imports))
 	follow(ctx, tasks, m.Source, m.core, kind[*corev1.Namespace]{
 		name: "namespaces",
 		slim: func(n *corev1.Namespace) { n.ManagedFields, n.Labels, n.Annotations = nil, nil, nil },
@@ -120,32 +120,33 @@ func (m *multicluster) follow(ctx context.Context, tasks *errgroup.Group) {
 	})
 }
 
-// keep returns a kind whose objects are cached in kept, by derived Service name.
-func keep[T object](m *multicluster, name string, kept map[lb.Name]T) kind[T] {
+// cachedKind returns a kind whose objects are stored in cached, by derived
+// Service name.
+func cachedKind[T object](m *multicluster, name string, cached map[lb.Name]T) kind[T] {
 	put := func(_ statedb.WriteTxn, o T) error {
 		key := derivedName(o)
-		if has, known := kept[key]; known && has.GetUID() == o.GetUID() {
+		if has, known := cached[key]; known && has.GetUID() == o.GetUID() {
 			if order, err := resourceversion.CompareResourceVersion(has.GetResourceVersion(),
 				o.GetResourceVersion()); err == nil && order > 0 {
 				return nil // the cache already has the result of a later write
 			}
 		}
-		kept[key] = o
+		cached[key] = o
 		m.mark(key)
 		return nil
 	}
 	return kind[T]{
 		name: name, crd: name + "." + v1beta1.GroupName, slim: func(o T) { o.SetManagedFields(nil) }, put: put,
 		drop: func(_ statedb.WriteTxn, o T) error {
-			delete(kept, derivedName(o))
+			delete(cached, derivedName(o))
 			m.mark(derivedName(o))
 			return nil
 		},
 		all: func(txn statedb.WriteTxn, all []T) error {
-			for gone := range kept {
+			for gone := range cached {
 				m.mark(gone)
 			}
-			clear(kept)
+			clear(cached)
 			for _, o := range all {
 				_ = put(txn, o) // it cannot fail
 			}
@@ -199,9 +200,9 @@ func (m *multicluster) noteListed(kind string) {
 	}
 }
 
-// sawService evicts a changed Service from the cache, and queues the services
+// serviceChanged evicts a changed Service from the cache, and queues the services
 // that depend on it. Source.mu must be held. m may be nil.
-func (m *multicluster) sawService(name lb.Name) {
+func (m *multicluster) serviceChanged(name lb.Name) {
 	if m == nil {
 		return
 	}
@@ -212,20 +213,20 @@ func (m *multicluster) sawService(name lb.Name) {
 	}
 }
 
-// object returns a Service from the cache or the API server, stripped by
+// getService returns a Service from the cache or the API server, stripped by
 // slimService. It returns nil if the Service does not exist.
-func (m *multicluster) object(ctx context.Context, name lb.Name) (*corev1.Service, error) {
+func (m *multicluster) getService(ctx context.Context, name lb.Name) (*corev1.Service, error) {
 	m.mu.Lock()
 	object, known := m.objects[name]
 	if !known {
-		m.objects[name] = nil // sawService deletes this if the Service changes during the request
+		m.objects[name] = nil // serviceChanged deletes this if the Service changes during the request
 	}
 	m.mu.Unlock()
 	if known {
 		return object, nil
 	}
 	read := &corev1.Service{}
-	err := m.leading.Get().Namespace(name.Namespace).Resource("services").Name(name.Name).Do(ctx).Into(read)
+	err := m.leaderClient.Get().Namespace(name.Namespace).Resource("services").Name(name.Name).Do(ctx).Into(read)
 	if err != nil && !apierrors.IsNotFound(err) {
 		m.mu.Lock()
 		delete(m.objects, name)
@@ -235,13 +236,13 @@ func (m *multicluster) object(ctx context.Context, name lb.Name) (*corev1.Servic
 	if err != nil {
 		return nil, nil
 	}
-	m.noteService(name, read)
+	m.cacheService(name, read)
 	return read, nil
 }
 
-// noteService caches a Service from a response, unless it changed during the
+// cacheService caches a Service from a response, unless it changed during the
 // request.
-func (m *multicluster) noteService(name lb.Name, object *corev1.Service) {
+func (m *multicluster) cacheService(name lb.Name, object *corev1.Service) {
 	slimService(object)
 	m.mu.Lock()
 	defer m.mu.Unlock()
@@ -297,7 +298,7 @@ func (m *multicluster) step(ctx context.Context, read statedb.ReadTxn) error {
 	m.mu.Unlock()
 	var errs []error
 	for key := range dirty {
-		err := m.service(ctx, read, key)
+		err := m.reconcile(ctx, read, key)
 		if err == nil {
 			delete(dirty, key)
 			continue

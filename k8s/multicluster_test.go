@@ -25,14 +25,16 @@ import (
 	"sigs.k8s.io/mcs-api/pkg/apis/v1beta1"
 )
 
-// mesh is cluster east, whose API server is real, in a mesh with west, which is rows of tables.
+// mesh is two clusters: east has a real API server, and west exists only as
+// table rows.
 type mesh struct {
 	*harness
 	settled atomic.Bool
 	changed [2]chan struct{}
 }
 
-// joinMesh has east take part in MCS-API until the test ends. The API server gets the types of it when agents run already.
+// joinMesh runs MCS-API in east until the test ends. The CRDs are installed
+// after the agents have started.
 func joinMesh(t *testing.T) *mesh {
 	api := startAPIServer(t)
 	m := &mesh{harness: newHarness(t, api, api.kubeconfig(t, adminToken)).run().waitSynced(), changed: [2]chan struct{}{make(chan struct{}, 1), make(chan struct{}, 1)}}
@@ -61,16 +63,16 @@ func joinMesh(t *testing.T) *mesh {
 	return m
 }
 
-// until returns when f finds nothing missing.
+// until waits until f reports nothing missing.
 func (m *mesh) until(t *testing.T, what string, f func() (missing string)) {
 	t.Helper()
 	var missing string
-	if !testenv.Poll(patience, func() bool { missing = f(); return missing == "" }) {
+	if !testenv.Poll(waitTimeout, func() bool { missing = f(); return missing == "" }) {
 		t.Fatalf("%s: %s", what, missing)
 	}
 }
 
-// export makes a ServiceExport, as soon as the API server has its type.
+// export creates a ServiceExport as soon as its CRD is served.
 func (m *mesh) export(t *testing.T, name lb.Name, spec v1beta1.ServiceExportSpec) {
 	t.Helper()
 	m.until(t, "ServiceExport", func() string {
@@ -82,7 +84,8 @@ func (m *mesh) export(t *testing.T, name lb.Name, spec v1beta1.ServiceExportSpec
 	})
 }
 
-// conditions waits until a ServiceExport says so: "Conflict=False/NoConflicts Ready=… Valid=…".
+// conditions waits for a ServiceExport's conditions, as
+// "Conflict=False/NoConflicts Ready=… Valid=…".
 func (m *mesh) conditions(t *testing.T, name lb.Name, want string) {
 	t.Helper()
 	m.until(t, want, func() string {
@@ -104,7 +107,8 @@ func (m *mesh) conditions(t *testing.T, name lb.Name, want string) {
 	})
 }
 
-// imported waits until a ServiceImport is as ok says, or gone if ok is nil.
+// imported waits until ok accepts a ServiceImport, or until it is gone if ok is
+// nil.
 func (m *mesh) imported(t *testing.T, what string, name lb.Name, ok func(*v1beta1.ServiceImport) bool) (i v1beta1.ServiceImport) {
 	t.Helper()
 	m.until(t, what, func() string {
@@ -118,7 +122,7 @@ func (m *mesh) imported(t *testing.T, what string, name lb.Name, ok func(*v1beta
 	return i
 }
 
-// west has the cluster west export a service, or not any more.
+// west sets or removes cluster west's export of a service.
 func (m *mesh) west(t *testing.T, name lb.Name, e *lb.Export) {
 	t.Helper()
 	txn := m.tables.DB.WriteTxn(m.tables.Services)
@@ -139,7 +143,8 @@ func (m *mesh) west(t *testing.T, name lb.Name, e *lb.Export) {
 	}
 }
 
-// slices waits until there are these EndpointSlices of a multi-cluster service, as mirrorText has them.
+// slices waits for a multi-cluster service's EndpointSlices, in mirrorText's
+// format.
 func (m *mesh) slices(t *testing.T, name lb.Name, want ...string) {
 	t.Helper()
 	m.until(t, "EndpointSlices", func() string {
@@ -160,7 +165,7 @@ func httpService(name string) *corev1.Service {
 	return s
 }
 
-// TestMulticluster shows what becomes of ServiceExports at a real API server.
+// TestMulticluster tests ServiceExports against a real API server.
 func TestMulticluster(t *testing.T) {
 	testenv.Merge(t, testenv.Kubernetes)
 	m := joinMesh(t)
@@ -207,7 +212,7 @@ func TestMulticluster(t *testing.T) {
 			})
 		},
 		"exported there": func(t *testing.T, name lb.Name, create func(*corev1.Service)) {
-			create(httpService(name.Name)) // which nobody exports
+			create(httpService(name.Name)) // not exported
 			m.west(t, name, &lb.Export{Since: 1, Ports: []lb.ExportPort{{Name: "http", Protocol: lb.TCP, Port: 80}}, Families: []string{"IPv4"}})
 			m.imported(t, "with an address", name, func(i *v1beta1.ServiceImport) bool {
 				return len(i.Spec.IPs) == 1 && len(i.Status.Clusters) == 1 && i.Status.Clusters[0].Cluster == "west"
@@ -251,7 +256,7 @@ func TestMulticluster(t *testing.T) {
 				return ""
 			})
 			m.imported(t, "put right", name, func(i *v1beta1.ServiceImport) bool { return len(i.Spec.IPs) > 0 && i.Spec.IPs[0] != "192.0.2.1" })
-			// What others see of the Service changes without anything in a row.
+			// This changes the export, but no row.
 			patch(m.api.client.CoreV1().RESTClient(), "services", name.Name, `{"spec":{"trafficDistribution":"PreferClose"}}`)
 			m.imported(t, "as the Service is now", name, func(i *v1beta1.ServiceImport) bool { return value(i.Spec.TrafficDistribution) == "PreferClose" })
 			if err := remove(t.Context(), m.mcs, "serviceimports", name); err != nil {

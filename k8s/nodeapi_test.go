@@ -70,7 +70,7 @@ func (b nodeAPIBed) authenticate(ctx context.Context, token string) (string, err
 	return b.kube.Authenticate(ctx, "agent", token)
 }
 
-// serve runs a controller's node API, and returns its signer as token's node sees it.
+// serve runs a controller's node API, and returns its signer for the token's node.
 func (b nodeAPIBed) serve(token string) svid.Authority {
 	log, etcd := slog.New(slog.DiscardHandler), kvstore.NewMemory()
 	b.Cleanup(func() { etcd.Close() })

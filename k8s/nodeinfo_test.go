@@ -66,7 +66,7 @@ func TestExternalIPsOfTheOwnNode(t *testing.T) {
 	}
 	var s Source
 	slimNode(node)
-	if s.sawNode(node); s.own.ExternalIPv4 != v4 || s.own.ExternalIPv6 != v6 {
-		t.Errorf("from the watch: %+v", s.own)
+	if s.updateOwnNode(node); s.ownNode.ExternalIPv4 != v4 || s.ownNode.ExternalIPv6 != v6 {
+		t.Errorf("from the watch: %+v", s.ownNode)
 	}
 }

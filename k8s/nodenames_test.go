@@ -20,7 +20,7 @@ func TestBackendsHaveTheMeshNameOfTheirNode(t *testing.T) {
 		t.Fatal(err)
 	}
 	var names nodeNames
-	b, _, err := readEndpoint(data, newShared(&names))
+	b, _, err := readEndpoint(data, newInterner(&names))
 	if err != nil || b.Node != identity.NodeLabel(eksNode) || names.object(b.Node) != eksNode {
 		t.Errorf("the backend is on %q, whose Node is %q: %v", b.Node, names.object(b.Node), err)
 	}

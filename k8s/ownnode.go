@@ -35,16 +35,16 @@ type OwnNode struct {
 func (s *Source) OwnNode() (OwnNode, bool) {
 	s.mu.Lock()
 	defer s.mu.Unlock()
-	return s.own, s.nodesListed
+	return s.ownNode, s.nodesListed
 }
 
 // OnNode registers f to receive this node's initial state, before the first rows
 // are written, and every later change. Call it before Run. f must not block.
 func (s *Source) OnNode(f func(OwnNode)) { s.onNode = f }
 
-// sawNode records this agent's Node, which is nil if it does not exist. s.mu
+// updateOwnNode records this agent's Node, which is nil if it does not exist. s.mu
 // must be held.
-func (s *Source) sawNode(node *corev1.Node) {
+func (s *Source) updateOwnNode(node *corev1.Node) {
 	now := OwnNode{}
 	if node != nil {
 		tainted := slices.ContainsFunc(node.Spec.Taints, func(t corev1.Taint) bool { return t.Key == taintToBeDeleted })
@@ -60,7 +60,7 @@ func (s *Source) sawNode(node *corev1.Node) {
 			}
 		}
 	}
-	s.node, s.own = now.There, now
+	s.node, s.ownNode = now.There, now
 	if s.onNode != nil {
 		s.onNode(now)
 	}

@@ -13,10 +13,10 @@ import (
 	"causeway/policy"
 )
 
-// passing holds the labels that vary between a workload's pods or revisions.
+// volatileLabels holds the labels that vary between a workload's pods or revisions.
 // Identities are per workload, and so omit them. See
 // https://kubernetes.io/docs/reference/labels-annotations-taints/.
-var passing = map[string]bool{
+var volatileLabels = map[string]bool{
 	"pod-template-hash":                        true,
 	"controller-revision-hash":                 true,
 	"pod-template-generation":                  true,
@@ -31,9 +31,9 @@ var passing = map[string]bool{
 
 // IsPassing reports whether key is a per-pod or per-revision label, which
 // identities include only while a policy refers to it.
-func IsPassing(key string) bool { return passing[key] }
+func IsPassing(key string) bool { return volatileLabels[key] }
 
-// podLabels returns a pod's identity labels, including the passing labels that
+// podLabels returns a pod's identity labels, including the volatile labels that
 // are in used. Errors are user-facing.
 func podLabels(pod *corev1.Pod, used map[string]bool) (identity.Labels, error) {
 	labels := identity.Labels{identity.NamespaceLabel: pod.Namespace}
@@ -43,7 +43,7 @@ func podLabels(pod *corev1.Pod, used map[string]bool) (identity.Labels, error) {
 				key, value, pod.Namespace)
 		}
 		ours := key == policy.ServiceAccountLabel || strings.HasPrefix(key, policy.PortLabels)
-		if !ours && (!passing[key] || used[key]) {
+		if !ours && (!volatileLabels[key] || used[key]) {
 			labels[key] = value
 		}
 	}
@@ -68,15 +68,15 @@ func podLabels(pod *corev1.Pod, used map[string]bool) (identity.Labels, error) {
 // UseLabels sets the label keys that policies refer to. Keys that are normally
 // excluded (see IsPassing) then become part of pod identities.
 func (p *Policies) UseLabels(keys map[string]bool) {
-	used := maps.Clone(passing)
+	used := maps.Clone(volatileLabels)
 	maps.DeleteFunc(used, func(key string, _ bool) bool { return !keys[key] })
 	p.s.mu.Lock()
 	defer p.s.mu.Unlock()
 	pods := p.s.pods
-	if !pods.held && maps.Equal(used, pods.used) {
+	if !pods.labelsPending && maps.Equal(used, pods.policyLabels) {
 		return
 	}
-	pods.held, pods.used = false, used
+	pods.labelsPending, pods.policyLabels = false, used
 	for key, pod := range pods.known {
 		pod.labels = nil // forces a notification
 		pods.known[key] = pod

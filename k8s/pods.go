@@ -38,14 +38,14 @@ type pods struct {
 	known map[types.NamespacedName]knownPod
 	// changed is closed when a pod is added or deleted, or its labels or
 	// addresses change.
-	changed chan struct{}
-	told    func(namespace, name string, labels identity.Labels)
+	changed  chan struct{}
+	onLabels func(namespace, name string, labels identity.Labels)
 	// listed is closed when all pods of the node are known.
 	listed chan struct{}
-	// used holds the passing labels that policies refer to. held means that
-	// these are not known yet.
-	used map[string]bool
-	held bool
+	// policyLabels holds the volatile labels that policies refer to.
+	// labelsPending means that these are not known yet.
+	policyLabels  map[string]bool
+	labelsPending bool
 }
 
 type knownPod struct {
@@ -53,11 +53,11 @@ type knownPod struct {
 	uid    types.UID
 	labels identity.Labels
 	err    error // why there are no labels
-	// addresses is the result of runningAddresses. ending means that the pod is
-	// terminating.
-	addresses []netip.Addr
-	ending    bool
-	hostPorts []HostPort // immutable
+	// addresses is the result of runningAddresses. terminating means that the
+	// pod is terminating.
+	addresses   []netip.Addr
+	terminating bool
+	hostPorts   []HostPort // immutable
 }
 
 // RunningPod is a pod that runs on this node and does not use the host network.
@@ -83,7 +83,7 @@ func (s *Source) RunningPods() (running []RunningPod, changed <-chan struct{}) {
 		if len(pod.addresses) > 0 {
 			running = append(running, RunningPod{
 				Namespace: key.Namespace, Name: key.Name, UID: string(pod.uid), Addresses: pod.addresses,
-				HostPorts: pod.hostPorts, Ending: pod.ending,
+				HostPorts: pod.hostPorts, Ending: pod.terminating,
 			})
 		}
 	}
@@ -99,7 +99,9 @@ func newPods(s *Source) *pods {
 
 // OnPodLabels registers f to be called when a pod on this node is first seen and
 // when its labels or its owner change. Call it before Run. f must not block.
-func (s *Source) OnPodLabels(f func(namespace, name string, labels identity.Labels)) { s.pods.told = f }
+func (s *Source) OnPodLabels(f func(namespace, name string, labels identity.Labels)) {
+	s.pods.onLabels = f
+}
 
 // PodLabels returns the identity labels of a pod on this node: its namespace and
 // its labels, except those that vary within a workload. It waits until ctx is
@@ -110,7 +112,7 @@ func (s *Source) PodLabels(ctx context.Context, namespace, name, uid string) (id
 	for {
 		s.mu.Lock()
 		pod, ok := s.pods.known[key]
-		changed, held := s.pods.changed, s.pods.held
+		changed, held := s.pods.changed, s.pods.labelsPending
 		s.mu.Unlock()
 		switch {
 		case held:
@@ -161,7 +163,7 @@ func (p *pods) all(_ statedb.WriteTxn, objects []*corev1.Pod) error {
 	for key := range gone {
 		p.forget(key)
 	}
-	if !closed(p.listed) {
+	if !isClosed(p.listed) {
 		close(p.listed)
 	}
 	return nil
@@ -169,10 +171,10 @@ func (p *pods) all(_ statedb.WriteTxn, objects []*corev1.Pod) error {
 
 func (p *pods) forget(key types.NamespacedName) {
 	delete(p.known, key)
-	p.tellChanged()
+	p.notify()
 }
 
-func (p *pods) tellChanged() {
+func (p *pods) notify() {
 	close(p.changed)
 	p.changed = make(chan struct{})
 }
@@ -180,36 +182,36 @@ func (p *pods) tellChanged() {
 func (p *pods) put(_ statedb.WriteTxn, object *corev1.Pod) error {
 	key := types.NamespacedName{Namespace: object.Namespace, Name: object.Name}
 	slimPod(object)
-	labels, err := podLabels(object, p.used)
-	ports, left := hostPorts(object)
+	labels, err := podLabels(object, p.policyLabels)
+	ports, skipped := hostPorts(object)
 	now := knownPod{
 		object: object, uid: object.UID, labels: labels, err: err, addresses: runningAddresses(object),
-		ending: object.DeletionTimestamp != nil, hostPorts: ports,
+		terminating: object.DeletionTimestamp != nil, hostPorts: ports,
 	}
 	old, had := p.known[key]
 	same := had && old.uid == object.UID && old.err == nil && err == nil && maps.Equal(old.labels, labels) &&
 		workloadOf(old.object) == workloadOf(object)
 	p.known[key] = now
-	if same && slices.Equal(old.addresses, now.addresses) && old.ending == now.ending {
+	if same && slices.Equal(old.addresses, now.addresses) && old.terminating == now.terminating {
 		return nil
 	}
-	p.tellChanged()
+	p.notify()
 	if !had || old.uid != object.UID {
 		of := corev1.ObjectReference{
 			APIVersion: "v1", Kind: "Pod", Namespace: object.Namespace, Name: object.Name, UID: object.UID,
 		}
-		for _, what := range left {
+		for _, message := range skipped {
 			if !p.cfg.Chained { // otherwise the primary plugin serves host ports
-				p.events.record(of, EventWarning, ReasonUnsupported, what, time.Now())
+				p.events.record(of, EventWarning, ReasonUnsupported, message, time.Now())
 			}
 		}
 	}
 	switch {
-	case same, p.held:
+	case same, p.labelsPending:
 	case err != nil:
 		p.cfg.Log.Warn("a pod's labels are not valid for an identity", "pod", key, "reason", err)
-	case p.told != nil:
-		p.told(key.Namespace, key.Name, maps.Clone(labels))
+	case p.onLabels != nil:
+		p.onLabels(key.Namespace, key.Name, maps.Clone(labels))
 	}
 	return nil
 }
@@ -225,7 +227,7 @@ type HostPort struct {
 
 // hostPorts returns a pod's host ports, and a user-facing message for each
 // unsupported one.
-func hostPorts(pod *corev1.Pod) (ports []HostPort, left []string) {
+func hostPorts(pod *corev1.Pod) (ports []HostPort, skipped []string) {
 	if pod.Spec.HostNetwork {
 		return nil, nil
 	}
@@ -236,13 +238,13 @@ func hostPorts(pod *corev1.Pod) (ports []HostPort, left []string) {
 			}
 			port, err := convertHostPort(p)
 			if err != nil {
-				left = append(left, fmt.Sprintf("hostPort %d is not served: %v", p.HostPort, err))
+				skipped = append(skipped, fmt.Sprintf("hostPort %d is not served: %v", p.HostPort, err))
 				continue
 			}
 			ports = append(ports, port)
 		}
 	}
-	return ports, left
+	return ports, skipped
 }
 
 func convertHostPort(p corev1.ContainerPort) (port HostPort, err error) {

@@ -29,9 +29,9 @@ func testPods(t *testing.T, shared *harness) {
 	namespace := shared.namespace("pods")
 	pods := shared.api.client.CoreV1().Pods(namespace)
 	h := newHarness(t, shared.api, shared.api.kubeconfig(t, adminToken))
-	told := make(chan string, 100)
+	notified := make(chan string, 100)
 	h.OnPodLabels(func(namespace, name string, labels identity.Labels) {
-		told <- namespace + "/" + name + " " + labels.String()
+		notified <- namespace + "/" + name + " " + labels.String()
 	})
 	h.run().waitSynced()
 	create := func(pod *corev1.Pod) *corev1.Pod {
@@ -43,7 +43,7 @@ func testPods(t *testing.T, shared *harness) {
 		return pod
 	}
 
-	// Who asks first waits.
+	// A lookup waits for the pod to appear.
 	type answer struct {
 		labels identity.Labels
 		err    error
@@ -63,14 +63,14 @@ func testPods(t *testing.T, shared *harness) {
 		if got.err != nil || !reflect.DeepEqual(got.labels, want) {
 			t.Fatalf("got %v, %v, want %v", got.labels, got.err, want)
 		}
-	case <-time.After(patience):
+	case <-time.After(waitTimeout):
 		t.Fatal("no answer although the pod is there")
 	}
-	if got := <-told; got != namespace+"/shop "+want.String() {
+	if got := <-notified; got != namespace+"/shop "+want.String() {
 		t.Errorf("told of %s", got)
 	}
 
-	// A label that is no matter, and one that is.
+	// One label is not part of the identity, and one is.
 	shop.Labels["controller-revision-hash"] = "x"
 	shop, err := pods.Update(t.Context(), shop, metav1.UpdateOptions{})
 	if err != nil {
@@ -81,14 +81,14 @@ func testPods(t *testing.T, shared *harness) {
 		t.Fatal(err)
 	}
 	want["tier"] = "front"
-	if got := <-told; got != namespace+"/shop "+want.String() {
+	if got := <-notified; got != namespace+"/shop "+want.String() {
 		t.Errorf("told of %s, want %s", got, want)
 	}
 	if got, err := h.PodLabels(t.Context(), namespace, "shop", string(shop.UID)); err != nil || !reflect.DeepEqual(got, want) {
 		t.Errorf("got %v, %v", got, err)
 	}
 
-	// A pod of another UID, and one of another node, are not it.
+	// Neither a pod with another UID nor one on another node matches.
 	short, cancel := context.WithCancel(t.Context())
 	cancel()
 	_, err = h.PodLabels(short, namespace, "shop", "another")
@@ -99,14 +99,14 @@ func testPods(t *testing.T, shared *harness) {
 		t.Errorf("got %v", err)
 	}
 
-	// It runs, and its addresses are known as long as it does.
+	// A pod's addresses are known while it runs.
 	runs := func(phase corev1.PodPhase, want ...RunningPod) {
 		t.Helper()
 		shop.Status.Phase, shop.Status.PodIPs = phase, []corev1.PodIP{{IP: "10.1.1.7"}, {IP: "fd00::7"}}
 		if shop, err = pods.UpdateStatus(t.Context(), shop, metav1.UpdateOptions{}); err != nil {
 			t.Fatal(err)
 		}
-		for deadline := time.After(patience); ; {
+		for deadline := time.After(waitTimeout); ; {
 			got, changed := h.RunningPods()
 			if reflect.DeepEqual(got, want) {
 				return
@@ -121,7 +121,8 @@ func testPods(t *testing.T, shared *harness) {
 	runs(corev1.PodRunning, RunningPod{namespace, "shop", string(shop.UID), []netip.Addr{netip.MustParseAddr("10.1.1.7"), netip.MustParseAddr("fd00::7")}, []HostPort{{Port: 80, Target: 8080, Protocol: lb.TCP}, {53, 53, lb.UDP, netip.MustParseAddr("127.0.0.1")}}, false})
 	runs(corev1.PodSucceeded)
 
-	// Host ports at which nobody answers, of a pod with a name as long as an Event's: each has its Event.
+	// Each unsupported host port gets its own Event, even if the pod's name is
+	// as long as an Event's can be.
 	deaf := newPod(strings.Repeat("a", 236)+"-name", "node1", nil)
 	for port := range int32(2) {
 		deaf.Spec.Containers[0].Ports = append(deaf.Spec.Containers[0].Ports, corev1.ContainerPort{ContainerPort: 8080, HostPort: 81 + port, Protocol: corev1.ProtocolSCTP})
@@ -131,7 +132,7 @@ func testPods(t *testing.T, shared *harness) {
 		h.waitEvent(t, "Pod", deaf, fmt.Sprintf("Unsupported: hostPort %d is not served: protocol SCTP is not available", 81+port))
 	}
 
-	// Labels that no identity can have.
+	// These labels are invalid for an identity.
 	many := map[string]string{}
 	for i := range identity.MaxLabels {
 		many[fmt.Sprintf("label-%d", i)] = "x"
@@ -141,7 +142,7 @@ func testPods(t *testing.T, shared *harness) {
 		t.Errorf("got %v", err)
 	}
 
-	// It is deleted, and another one of the name comes.
+	// The pod is deleted and recreated with the same name.
 	if err := pods.Delete(t.Context(), "shop", metav1.DeleteOptions{GracePeriodSeconds: new(int64)}); err != nil {
 		t.Fatal(err)
 	}
@@ -175,10 +176,10 @@ func TestPodLabels(t *testing.T) {
 	}
 }
 
-// testRefused has a source that may read nothing.
+// testRefused runs a source without permissions.
 func testRefused(t *testing.T, api *apiServer) {
 	h := newHarness(t, api, api.kubeconfig(t, guestToken)).run()
-	deadline := time.After(patience)
+	deadline := time.After(waitTimeout)
 	for {
 		problems := strings.Join(h.Problems(), "\n")
 		if h.Status().Connected && strings.Contains(problems, "services cannot be read") && strings.Contains(problems, "forbidden") {
@@ -187,7 +188,7 @@ func testRefused(t *testing.T, api *apiServer) {
 		select {
 		case <-deadline:
 			t.Fatalf("%+v, problems: %s", h.Status(), problems)
-		case <-time.After(10 * time.Millisecond): // nothing tells of it but asking
+		case <-time.After(10 * time.Millisecond): // the status can only be polled
 		}
 	}
 	if h.Status().Synced || strings.Contains(h.Status().LastError, guestToken) {

@@ -53,7 +53,7 @@ func (s *Source) Policies() (*Policies, error) {
 		p.kinds[t.Kind] = newPolicyKind(p, t)
 		p.kinds[t.Kind].demand.hold(true)
 	}
-	s.policies, s.pods.held = p, true
+	s.policies, s.pods.labelsPending = p, true
 	return p, nil
 }
 
@@ -70,7 +70,7 @@ func (p *Policies) Listed() bool {
 			return false
 		}
 	}
-	return closed(p.s.synced)
+	return isClosed(p.s.synced)
 }
 
 // Follow starts watching the given kinds and reports whether all have been
@@ -137,15 +137,15 @@ func (p *Policies) IsBehind(ctx context.Context) (bool, error) {
 		if err != nil {
 			return false, fmt.Errorf("listing %s: %w", t.Resource, err)
 		}
-		there, here := map[string]policy.ID{}, map[string]policy.ID{}
+		remote, local := map[string]policy.ID{}, map[string]policy.ID{}
 		for i := range list.Items {
 			d, _ := k.document(&list.Items[i])
-			there[d.Key()] = d.Version()
+			remote[d.Key()] = d.Version()
 		}
 		for _, d := range k.rows() {
-			here[d.Key()] = d.Version()
+			local[d.Key()] = d.Version()
 		}
-		if !maps.Equal(there, here) {
+		if !maps.Equal(remote, local) {
 			return true, nil
 		}
 	}

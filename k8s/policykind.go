@@ -153,21 +153,21 @@ func (k *policyKind) Delete(o any) error {
 }
 
 func (k *policyKind) Replace(objects []any, _ string) error {
-	there := map[policy.Ref]bool{}
+	present := map[policy.Ref]bool{}
 	for _, o := range objects {
-		there[k.ref(o.(*unstructured.Unstructured))] = true
+		present[k.ref(o.(*unstructured.Unstructured))] = true
 	}
 	defer k.listed.Store(true)
-	return k.write(objects, slices.DeleteFunc(k.rows(), func(d *policy.Document) bool { return there[d.Ref] }))
+	return k.write(objects, slices.DeleteFunc(k.rows(), func(d *policy.Document) bool { return present[d.Ref] }))
 }
 
 func (k *policyKind) write(objects []any, gone []*policy.Document) (err error) {
 	var documents []policy.Document
 	for _, item := range objects {
 		o := item.(*unstructured.Unstructured)
-		d, left := k.document(o)
-		if documents = append(documents, d); left != nil {
-			k.p.warn(referenceTo(o), "Refused", left.Error())
+		d, partErr := k.document(o)
+		if documents = append(documents, d); partErr != nil {
+			k.p.warn(referenceTo(o), "Refused", partErr.Error())
 		}
 		k.p.remember(d.Ref, o)
 	}

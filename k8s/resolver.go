@@ -18,9 +18,9 @@ import (
 )
 
 const (
-	// podAnswerTTL is how long a pod lookup is cached. A client that cannot
+	// podLookupTTL is how long a pod lookup is cached. A client that cannot
 	// connect resolves the name many times per second.
-	podAnswerTTL  = 2 * time.Second
+	podLookupTTL  = 2 * time.Second
 	lookupTimeout = 5 * time.Second
 	// maxDNS is the maximum size of a DNS message, in bytes (RFC 1035, 4.2.2).
 	maxDNS = 1<<16 - 1
@@ -44,7 +44,7 @@ func PodResolver(cfg *rest.Config, service, namespace string) (*net.Resolver, er
 func podResolver(
 	service, namespace string, get func(ctx context.Context, name string) (*corev1.Pod, error),
 ) *net.Resolver {
-	p := &podNames{suffix: "." + service + "." + namespace + ".svc.", get: get, known: map[string]podAnswer{}}
+	p := &podNames{suffix: "." + service + "." + namespace + ".svc.", get: get, known: map[string]podLookup{}}
 	return &net.Resolver{PreferGo: true, Dial: p.dial}
 }
 
@@ -54,13 +54,13 @@ type podNames struct {
 	get    func(ctx context.Context, name string) (*corev1.Pod, error)
 
 	mu    sync.Mutex
-	known map[string]podAnswer
+	known map[string]podLookup
 }
 
-type podAnswer struct {
+type podLookup struct {
 	addresses []netip.Addr
 	code      dnsmessage.RCode
-	until     time.Time
+	expires   time.Time
 }
 
 // dial returns a connection to the in-process server. It is not a net.PacketConn,
@@ -76,19 +76,19 @@ func (p *podNames) dial(_ context.Context, network, server string) (net.Conn, er
 		if err != nil {
 			return // the client is gone
 		}
-		answer, err := p.answer(ctx, query)
-		if err == nil && answer == nil {
-			answer, err = forward(ctx, network, server, query)
+		response, err := p.respond(ctx, query)
+		if err == nil && response == nil {
+			response, err = forward(ctx, network, server, query)
 		}
 		if err == nil {
-			_ = writeMessage(ours, answer)
+			_ = writeMessage(ours, response)
 		}
 	}()
 	return theirs, nil
 }
 
-// answer returns the response to a query for a pod name, or nil for other queries.
-func (p *podNames) answer(ctx context.Context, query []byte) ([]byte, error) {
+// respond returns the response to a query for a pod name, or nil for other queries.
+func (p *podNames) respond(ctx context.Context, query []byte) ([]byte, error) {
 	var m dnsmessage.Message
 	if err := m.Unpack(query); err != nil {
 		return nil, err
@@ -124,13 +124,13 @@ func (p *podNames) answer(ctx context.Context, query []byte) ([]byte, error) {
 	return reply.Pack()
 }
 
-func (p *podNames) find(ctx context.Context, name string) podAnswer {
+func (p *podNames) find(ctx context.Context, name string) podLookup {
 	p.mu.Lock()
 	defer p.mu.Unlock()
-	if known, ok := p.known[name]; ok && time.Now().Before(known.until) {
+	if known, ok := p.known[name]; ok && time.Now().Before(known.expires) {
 		return known
 	}
-	found := podAnswer{until: time.Now().Add(podAnswerTTL)}
+	found := podLookup{expires: time.Now().Add(podLookupTTL)}
 	pod, err := p.get(ctx, name)
 	switch {
 	case apierrors.IsNotFound(err):
@@ -168,9 +168,9 @@ func forward(ctx context.Context, network, server string, query []byte) ([]byte,
 	if _, err := conn.Write(query); err != nil {
 		return nil, err
 	}
-	answer := make([]byte, maxDNS)
-	n, err := conn.Read(answer)
-	return answer[:n], err
+	response := make([]byte, maxDNS)
+	n, err := conn.Read(response)
+	return response[:n], err
 }
 
 func readMessage(r io.Reader) ([]byte, error) {

@@ -48,7 +48,7 @@ func TestPodResolver(t *testing.T) {
 	}
 }
 
-// TestPodResolverForwards has what is no pod's name asked of the server that it would have been asked of.
+// TestPodResolverForwards checks that other names go to the usual DNS server.
 func TestPodResolverForwards(t *testing.T) {
 	server, err := net.ListenPacket("udp", "127.0.0.1:0")
 	if err != nil {

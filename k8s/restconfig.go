@@ -25,7 +25,7 @@ func RESTConfig(kubeconfig, context string, inCluster bool) (*rest.Config, error
 		}
 		return cfg, nil
 	}
-	rules := rulesOf(kubeconfig)
+	rules := loadingRules(kubeconfig)
 	cfg, err := clientcmd.NewNonInteractiveDeferredLoadingClientConfig(rules,
 		&clientcmd.ConfigOverrides{CurrentContext: context}).ClientConfig()
 	if err == nil {
@@ -39,7 +39,7 @@ func RESTConfig(kubeconfig, context string, inCluster bool) (*rest.Config, error
 		err)
 }
 
-func rulesOf(kubeconfig string) *clientcmd.ClientConfigLoadingRules {
+func loadingRules(kubeconfig string) *clientcmd.ClientConfigLoadingRules {
 	rules := clientcmd.NewDefaultClientConfigLoadingRules()
 	rules.ExplicitPath = kubeconfig
 	return rules
@@ -48,7 +48,7 @@ func rulesOf(kubeconfig string) *clientcmd.ClientConfigLoadingRules {
 // Contexts lists the contexts in a kubeconfig file. An empty path has the same
 // default as in RESTConfig.
 func Contexts(kubeconfig string) ([]string, error) {
-	loaded, err := rulesOf(kubeconfig).Load()
+	loaded, err := loadingRules(kubeconfig).Load()
 	if err != nil {
 		return nil, fmt.Errorf("kubernetes: %w: specify a file with --kubeconfig", err)
 	}
@@ -57,7 +57,7 @@ func Contexts(kubeconfig string) ([]string, error) {
 
 // CurrentContext returns the current context of a kubeconfig file, or "".
 func CurrentContext(kubeconfig string) string {
-	loaded, err := rulesOf(kubeconfig).Load()
+	loaded, err := loadingRules(kubeconfig).Load()
 	if err != nil {
 		return ""
 	}
@@ -67,7 +67,7 @@ func CurrentContext(kubeconfig string) string {
 // Clusters is like Contexts, but returns one context per API server: the current
 // context, or else the first.
 func Clusters(kubeconfig string) (names []string, err error) {
-	loaded, err := rulesOf(kubeconfig).Load()
+	loaded, err := loadingRules(kubeconfig).Load()
 	if err != nil {
 		return nil, fmt.Errorf("kubernetes: %w: specify a file with --kubeconfig", err)
 	}

@@ -39,14 +39,14 @@ const (
 	ReasonConflict = "ConflictBetweenClusters"
 )
 
-// remark describes a part of a Service that cannot be applied.
-type remark struct {
+// serviceWarning describes a part of a Service that cannot be applied.
+type serviceWarning struct {
 	reason, message string
 }
 
-// refused reports whether the Service's author must fix something, as opposed
+// isUserError reports whether the Service's author must fix something, as opposed
 // to a limitation of Causeway.
-func (r remark) refused() bool { return r.reason != ReasonUnsupported }
+func (r serviceWarning) isUserError() bool { return r.reason != ReasonUnsupported }
 
 // serviceRow converts a Kubernetes Service to a row of the services table,
 // without its cluster. ok is false if Causeway must not serve it, because it
@@ -56,12 +56,12 @@ func (r remark) refused() bool { return r.reason != ReasonUnsupported }
 // the annotations of former. For a new Service, former is nil, and the row is
 // neither global nor balanced at L7. Native Kubernetes fields always follow the
 // spec. The row has no selector, because its backends come from EndpointSlices.
-func serviceRow(s *corev1.Service, former *lb.Service) (row lb.Service, remarks []remark, ok bool) {
+func serviceRow(s *corev1.Service, former *lb.Service) (row lb.Service, warnings []serviceWarning, ok bool) {
 	_, others := s.Labels[labelServiceProxyName]
-	_, nobodys := s.Labels[labelHeadless]
+	_, unserved := s.Labels[labelHeadless]
 	// A truly headless Service still needs a row for cross-cluster DNS.
-	nobodys = nobodys && s.Spec.ClusterIP != corev1.ClusterIPNone
-	if s.Spec.Type == corev1.ServiceTypeExternalName || others || nobodys {
+	unserved = unserved && s.Spec.ClusterIP != corev1.ClusterIPNone
+	if s.Spec.Type == corev1.ServiceTypeExternalName || others || unserved {
 		return lb.Service{}, nil, false
 	}
 	row = lb.Service{
@@ -76,7 +76,7 @@ func serviceRow(s *corev1.Service, former *lb.Service) (row lb.Service, remarks 
 		SessionAffinity:     sessionAffinity(&s.Spec),
 	}
 	unsupported := func(format string, args ...any) {
-		remarks = append(remarks, remark{ReasonUnsupported, fmt.Sprintf(format, args...)})
+		warnings = append(warnings, serviceWarning{ReasonUnsupported, fmt.Sprintf(format, args...)})
 	}
 	for _, p := range s.Spec.Ports {
 		port, supported := rowPort(p)
@@ -93,8 +93,8 @@ func serviceRow(s *corev1.Service, former *lb.Service) (row lb.Service, remarks 
 			row.SourceRanges = sourceRanges(s.Spec.LoadBalancerSourceRanges, unsupported)
 		}
 	}
-	remarks = append(remarks, annotate(&row, s.Annotations, former)...)
-	return row, remarks, true
+	warnings = append(warnings, annotate(&row, s.Annotations, former)...)
+	return row, warnings, true
 }
 
 func sessionAffinity(spec *corev1.ServiceSpec) uint32 {
@@ -190,41 +190,41 @@ func parseAddresses(texts []string, field string, unsupported func(string, ...an
 
 // annotate applies a Service's annotations to row. If they are invalid, it
 // applies those of former.
-func annotate(row *lb.Service, annotations map[string]string, former *lb.Service) (remarks []remark) {
+func annotate(row *lb.Service, annotations map[string]string, former *lb.Service) (all []serviceWarning) {
 	// Read as an allow list, a deny list would admit exactly the wrong clients.
 	if strings.EqualFold(annotations["service.cilium.io/src-ranges-policy"], "deny") {
 		row.SourceRanges = nil
 	}
 	annotations, warnings := lb.NormalizeAnnotations(ourAnnotations(annotations))
 	for _, warning := range warnings {
-		remarks = append(remarks, remark{ReasonUnsupported, warning})
+		all = append(all, serviceWarning{ReasonUnsupported, warning})
 	}
 	ours := ourAnnotations(annotations)
 	switch options, err := lb.ParseAnnotations(ours); {
 	case err == nil:
 		row.Global, row.Shared, row.Affinity, row.Annotations = options.Global, options.Shared, options.Affinity, ours
 	case former == nil:
-		remarks = append(remarks, remark{
+		all = append(all, serviceWarning{
 			ReasonInvalidAnnotation,
 			fmt.Sprintf("%v; all of the Service's annotations are ignored until this is fixed", err),
 		})
 	default:
 		row.Global, row.Shared, row.Affinity, row.Annotations = former.Global, former.Shared, former.Affinity, former.Annotations
-		remarks = append(remarks, remark{
+		all = append(all, serviceWarning{
 			ReasonInvalidAnnotation,
 			fmt.Sprintf("%v; the Service's previous annotations apply until this is fixed", err),
 		})
 	}
 	if !row.Global {
-		return remarks
+		return all
 	}
 	stored := row.Exported()
 	stored.Cluster, stored.ClusterID = strings.Repeat("c", 63), 255
 	if err := lb.CheckService(stored); err != nil {
 		row.Global, row.Shared = false, false
-		remarks = append(remarks, remark{ReasonNotGlobal, fmt.Sprintf("the Service is not global: %v", err)})
+		all = append(all, serviceWarning{ReasonNotGlobal, fmt.Sprintf("the Service is not global: %v", err)})
 	}
-	return remarks
+	return all
 }
 
 // poolAnnotations request addresses from the pool. Only the controller reads them.

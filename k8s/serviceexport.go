@@ -23,18 +23,18 @@ type exportState struct {
 	invalid string
 	// export is published to other clusters if it is valid.
 	export lb.Export
-	there  bool
+	exists bool
 	// merged combines the exports of all clusters, if any.
 	merged lb.Import
 	// problem is why this cluster cannot provide the exported service.
 	problem error
 }
 
-func (s *exportState) valid() bool { return s.there && s.invalid == "" }
+func (s *exportState) valid() bool { return s.exists && s.invalid == "" }
 
-// exported evaluates a ServiceExport.
-func (m *multicluster) exported(ctx context.Context, e *v1beta1.ServiceExport) (exportState, error) {
-	service, err := m.object(ctx, lb.Name{Namespace: e.Namespace, Name: e.Name})
+// evaluateExport evaluates a ServiceExport.
+func (m *multicluster) evaluateExport(ctx context.Context, e *v1beta1.ServiceExport) (exportState, error) {
+	service, err := m.getService(ctx, lb.Name{Namespace: e.Namespace, Name: e.Name})
 	if err != nil {
 		return exportState{}, err
 	}
@@ -43,7 +43,7 @@ func (m *multicluster) exported(ctx context.Context, e *v1beta1.ServiceExport) (
 
 // exportOf evaluates a ServiceExport and its Service, which may be nil.
 func exportOf(e *v1beta1.ServiceExport, service *corev1.Service) exportState {
-	state := exportState{there: true}
+	state := exportState{exists: true}
 	switch {
 	case service == nil:
 		state.reason, state.invalid = v1beta1.ServiceExportReasonNoService, "no Service with this name exists in this namespace"
@@ -76,17 +76,17 @@ func exportOf(e *v1beta1.ServiceExport, service *corev1.Service) exportState {
 	return state
 }
 
-// ownExport returns the local ServiceExport behind a derived Service, or nil.
+// localExport returns the local ServiceExport behind a derived Service, or nil.
 // Source.mu must be held. m may be nil.
-func (m *multicluster) ownExport(derived lb.Name) *v1beta1.ServiceExport {
+func (m *multicluster) localExport(derived lb.Name) *v1beta1.ServiceExport {
 	if m == nil {
 		return nil
 	}
 	return m.exports[derived]
 }
 
-// report writes a ServiceExport's status.
-func (m *multicluster) report(ctx context.Context, e *v1beta1.ServiceExport, state exportState) error {
+// writeExportStatus writes a ServiceExport's status.
+func (m *multicluster) writeExportStatus(ctx context.Context, e *v1beta1.ServiceExport, state exportState) error {
 	now := conditions(e.Status.Conditions, e.Generation, state.conditions()...)
 	if sameConditions(e.Status.Conditions, now) {
 		return nil

@@ -25,9 +25,9 @@ import (
 // annotationDerived on a ServiceImport names its derived Service.
 const annotationDerived = "multicluster.kubernetes.io/derived-service"
 
-// service reconciles a multi-cluster service: its ServiceImport, its derived
+// reconcile reconciles a multi-cluster service: its ServiceImport, its derived
 // Service and its ServiceExport's status.
-func (m *multicluster) service(ctx context.Context, read statedb.ReadTxn, key lb.Name) error {
+func (m *multicluster) reconcile(ctx context.Context, read statedb.ReadTxn, key lb.Name) error {
 	m.mu.Lock()
 	export, imported, usable := m.exports[key], m.imports[key], m.namespaces[key.Namespace]
 	m.mu.Unlock()
@@ -37,11 +37,11 @@ func (m *multicluster) service(ctx context.Context, read statedb.ReadTxn, key lb
 	if export != nil && export.DeletionTimestamp != nil {
 		export = nil
 	}
-	name, exports := m.others(read, key)
+	name, exports := m.remoteExports(read, key)
 	var state exportState
 	if export != nil {
 		var err error
-		if state, err = m.exported(ctx, export); err != nil {
+		if state, err = m.evaluateExport(ctx, export); err != nil {
 			return err
 		}
 		if name = export.Name; state.valid() {
@@ -70,7 +70,7 @@ func (m *multicluster) service(ctx context.Context, read statedb.ReadTxn, key lb
 	if err != nil || export == nil {
 		return err
 	}
-	return m.report(ctx, export, state)
+	return m.writeExportStatus(ctx, export, state)
 }
 
 // lastKnown reconstructs an export from a ServiceImport. It counts as the oldest
@@ -97,9 +97,9 @@ func lastKnown(i *v1beta1.ServiceImport) lb.Export {
 	return e
 }
 
-// others returns the service name and the remote clusters' exports for a
+// remoteExports returns the service name and the remote clusters' exports for a
 // derived Service.
-func (m *multicluster) others(read statedb.ReadTxn, key lb.Name) (name string, exports map[string]lb.Export) {
+func (m *multicluster) remoteExports(read statedb.ReadTxn, key lb.Name) (name string, exports map[string]lb.Export) {
 	exports = map[string]lb.Export{}
 	for _, s := range m.Source.cfg.Tables.ServicesNamed(read, key) {
 		if e, ok := s.Export(); ok && s.Cluster != m.Source.cfg.Cluster {
@@ -116,7 +116,7 @@ func (m *multicluster) withdraw(ctx context.Context, key lb.Name, imported *v1be
 	if imported == nil || imported.Annotations[annotationDerived] != key.Name {
 		return nil // absent, or not ours
 	}
-	if err := remove(ctx, m.leading, "services", key); err != nil {
+	if err := remove(ctx, m.leaderClient, "services", key); err != nil {
 		return err
 	}
 	return remove(ctx, m.mcs, v1beta1.ServiceImportPluralName, lb.Name{Namespace: key.Namespace, Name: imported.Name})
@@ -127,7 +127,7 @@ func (m *multicluster) provide(
 	ctx context.Context, name lb.Name, state exportState, imported *v1beta1.ServiceImport,
 ) error {
 	if imported == nil { // Create the import first, as the derived Service's owner. Its IPs follow below.
-		derived, err := m.object(ctx, lb.DerivedName(name))
+		derived, err := m.getService(ctx, lb.DerivedName(name))
 		if err != nil {
 			return err
 		}
@@ -168,7 +168,7 @@ func (m *multicluster) applyImport(
 	m.mu.Lock()
 	defer m.mu.Unlock()
 	// An uncached import is new or was deleted, which the watch will report.
-	if _, there := m.imports[lb.DerivedName(name)]; there {
+	if _, cached := m.imports[lb.DerivedName(name)]; cached {
 		m.imports[lb.DerivedName(name)] = written
 	}
 	return written, nil
@@ -261,12 +261,12 @@ func (m *multicluster) derive(
 	ctx context.Context, name lb.Name, state exportState, owner types.UID,
 ) (*corev1.Service, error) {
 	key := lb.DerivedName(name)
-	has, err := m.object(ctx, key)
+	has, err := m.getService(ctx, key)
 	if err != nil {
 		return nil, err
 	}
 	if has != nil && (has.Spec.ClusterIP == corev1.ClusterIPNone) != state.merged.Headless { // immutable field
-		if err := remove(ctx, m.leading, "services", key); err != nil {
+		if err := remove(ctx, m.leaderClient, "services", key); err != nil {
 			return nil, err
 		}
 		has = nil
@@ -284,14 +284,14 @@ func (m *multicluster) derive(
 			return has, nil
 		}
 		written := &corev1.Service{}
-		err = apply(ctx, m.leading, "services", "", key, want, written)
+		err = apply(ctx, m.leaderClient, "services", "", key, want, written)
 		if has != nil && apierrors.IsInvalid(err) { // an immutable field changed
-			if err = remove(ctx, m.leading, "services", key); err == nil {
-				err = apply(ctx, m.leading, "services", "", key, want, written)
+			if err = remove(ctx, m.leaderClient, "services", key); err == nil {
+				err = apply(ctx, m.leaderClient, "services", "", key, want, written)
 			}
 		}
 		if err == nil {
-			m.noteService(key, written)
+			m.cacheService(key, written)
 			return written, nil
 		}
 		if !apierrors.IsInvalid(err) {
@@ -398,7 +398,7 @@ func apply(
 	}
 	err = request.VersionedParams(&metav1.PatchOptions{FieldManager: ManagedBy, Force: &force}, metav1.ParameterCodec).
 		Body(body).Do(ctx).Into(written)
-	return explain(err, resource, name)
+	return describeError(err, resource, name)
 }
 
 // remove deletes an object if it exists.
@@ -407,12 +407,12 @@ func remove(ctx context.Context, client rest.Interface, resource string, name lb
 	if apierrors.IsNotFound(err) {
 		return nil
 	}
-	return explain(err, resource, name)
+	return describeError(err, resource, name)
 }
 
-// explain adds the object's name to an API error. It returns errNotServed if
+// describeError adds the object's name to an API error. It returns errNotServed if
 // the resource is not installed.
-func explain(err error, resource string, name lb.Name) error {
+func describeError(err error, resource string, name lb.Name) error {
 	switch {
 	case err == nil:
 		return nil

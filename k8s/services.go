@@ -48,10 +48,10 @@ func (s *services) put(txn statedb.WriteTxn, object *corev1.Service) error {
 		former = &row.Object
 	}
 	s.known[name] = object.UID
-	s.joined.sawService(name)
-	row, remarks, ok := serviceRow(object, former)
+	s.activeMulticluster.serviceChanged(name)
+	row, warnings, ok := serviceRow(object, former)
 	if _, derived := row.DerivedOf(); !derived { // a derived Service has no author to notify
-		s.show(name, remarks)
+		s.reportWarnings(name, warnings)
 	}
 	if !ok {
 		return table.Remove(txn, t.Services, key)
@@ -67,28 +67,28 @@ func (s *services) drop(txn statedb.WriteTxn, object *corev1.Service) error {
 
 func (s *services) remove(txn statedb.WriteTxn, name lb.Name) error {
 	delete(s.known, name)
-	s.joined.sawService(name)
-	s.cfg.Refusals.Clear(s.cfg.Cluster, refusalKey(name))
+	s.activeMulticluster.serviceChanged(name)
+	s.cfg.Refusals.Clear(s.cfg.Cluster, rejectionKey(name))
 	return table.Remove(txn, s.cfg.Tables.Services, s.cfg.Cluster+"/"+name.String())
 }
 
-// show reports a Service's remarks as Events and refusals.
-func (s *services) show(name lb.Name, remarks []remark) {
-	refused := false
-	for _, r := range remarks {
-		if r.refused() {
-			refused = true
-			s.cfg.Refusals.Add(s.cfg.Cluster, refusalKey(name), errors.New(r.message))
+// reportWarnings reports a Service's warnings as Events and rejections.
+func (s *services) reportWarnings(name lb.Name, warnings []serviceWarning) {
+	rejected := false
+	for _, r := range warnings {
+		if r.isUserError() {
+			rejected = true
+			s.cfg.Refusals.Add(s.cfg.Cluster, rejectionKey(name), errors.New(r.message))
 		}
 		s.warn(name, r)
 	}
-	if !refused {
-		s.cfg.Refusals.Clear(s.cfg.Cluster, refusalKey(name))
+	if !rejected {
+		s.cfg.Refusals.Clear(s.cfg.Cluster, rejectionKey(name))
 	}
 }
 
-// refusalKey returns a Service's key in the refusals.
-func refusalKey(name lb.Name) string { return "Service " + name.String() }
+// rejectionKey returns a Service's key in the refusals.
+func rejectionKey(name lb.Name) string { return "Service " + name.String() }
 
 // sameService reports whether all fields are equal.
 func sameService(a, b lb.Service) bool { return reflect.DeepEqual(a, b) }

@@ -27,16 +27,18 @@ func addresses(texts ...string) (list []netip.Addr) {
 	return list
 }
 
-// serviceCases has every field of a Service that Causeway looks at, or does not although one might think so.
+// serviceCases covers every Service field that Causeway reads, or might be
+// expected to.
 var serviceCases = []struct {
 	name    string
 	labels  map[string]string
 	spec    corev1.ServiceSpec
 	ingress []corev1.LoadBalancerIngress
-	// want changes the row of a Service of TCP port 80 with the cluster IPs that the API server gave it.
+	// want modifies the default row: TCP port 80, with the cluster IPs that the
+	// API server assigned.
 	want func(row *lb.Service, made *corev1.Service)
 	none bool // no row
-	// event is what the Service's Event says, if it has one.
+	// event is the message of the Service's Event, if any.
 	event string
 }{
 	{name: "cluster-ip", spec: corev1.ServiceSpec{}},
@@ -65,7 +67,7 @@ var serviceCases = []struct {
 		want: func(row *lb.Service, made *corev1.Service) {
 			row.Ports[0].NodePort = uint16(made.Spec.Ports[0].NodePort)
 		}},
-	// The API server gives out the range's first ports only when they are asked for.
+	// The API server allocates the first ports of the range only on request.
 	{name: "given-node-port", spec: corev1.ServiceSpec{Type: corev1.ServiceTypeNodePort, Ports: []corev1.ServicePort{{Port: 80, NodePort: 30034}}},
 		want: func(row *lb.Service, _ *corev1.Service) { row.Ports[0].NodePort = 30034 }},
 	{name: "load-balancer", spec: corev1.ServiceSpec{Type: corev1.ServiceTypeLoadBalancer, ExternalIPs: []string{"198.51.100.7", "2001:db8::7"}},
@@ -131,7 +133,7 @@ var serviceCases = []struct {
 		want:  func(row *lb.Service, _ *corev1.Service) { row.Ports[0].Name = "http" },
 		event: "Unsupported: port 3868/SCTP has no effect"},
 	{name: "traffic-distribution", spec: corev1.ServiceSpec{TrafficDistribution: ptr.To(corev1.ServiceTrafficDistributionPreferClose)}},
-	{name: "more-ports-than-others-take", spec: corev1.ServiceSpec{Ports: manyPorts(70)}, // which is no matter while it is not global
+	{name: "more-ports-than-others-take", spec: corev1.ServiceSpec{Ports: manyPorts(70)}, // allowed unless it is global
 		want: func(row *lb.Service, made *corev1.Service) {
 			row.Ports = nil
 			for _, p := range made.Spec.Ports {
@@ -147,7 +149,8 @@ func manyPorts(n int) (ports []corev1.ServicePort) {
 	return ports
 }
 
-// TestEveryFieldIsDocumented: docs/use/services.md says of each field of a Service what comes of it.
+// TestEveryFieldIsDocumented checks that docs/use/services.md describes the
+// effect of each Service field.
 func TestEveryFieldIsDocumented(t *testing.T) {
 	doc, err := os.ReadFile("../docs/use/services.md")
 	if err != nil {
@@ -213,7 +216,7 @@ func testServices(t *testing.T, h *harness) {
 			if tc.event != "" {
 				h.waitEvent(t, "Service", made, tc.event)
 			}
-			if got := h.refusal(name); got != "" {
+			if got := h.rejection(name); got != "" {
 				t.Errorf("refused: %s", got)
 			}
 			if err := services.Delete(t.Context(), tc.name, metav1.DeleteOptions{}); err != nil {
@@ -224,7 +227,7 @@ func testServices(t *testing.T, h *harness) {
 	}
 }
 
-// waitSeen returns when all that was done to Services before has been seen.
+// waitSeen waits until the source has seen all earlier changes to Services.
 func waitSeen(h *harness, namespace string) {
 	h.t.Helper()
 	services := h.api.client.CoreV1().Services(namespace)
@@ -258,18 +261,19 @@ func plainService(name string) *corev1.Service {
 	return &corev1.Service{ObjectMeta: metav1.ObjectMeta{Name: name}, Spec: corev1.ServiceSpec{Ports: []corev1.ServicePort{{Port: 80}}}}
 }
 
-// waitEvent returns when an object of a kind has an Event, which must be "REASON: message…".
+// waitEvent waits until an object has an Event, which must match "REASON:
+// message…".
 func (h *harness) waitEvent(t *testing.T, kind string, of metav1.Object, want string) {
 	t.Helper()
 	events := h.api.client.CoreV1().Events(of.GetNamespace())
 	options := metav1.ListOptions{FieldSelector: "involvedObject.kind=" + kind + ",involvedObject.uid=" + string(of.GetUID())}
-	watch, err := events.Watch(t.Context(), options) // which begins with those that are there
+	watch, err := events.Watch(t.Context(), options) // starts with the existing Events
 	if err != nil {
 		t.Fatal(err)
 	}
 	defer watch.Stop()
 	var others []string
-	for deadline := time.After(patience); ; {
+	for deadline := time.After(waitTimeout); ; {
 		select {
 		case ev := <-watch.ResultChan():
 			e, ok := ev.Object.(*corev1.Event)
@@ -346,7 +350,7 @@ func testAnnotations(t *testing.T, h *harness) {
 			}
 			h.wait(func(read statedb.ReadTxn) string {
 				got := h.service(read, name)
-				switch refused := h.refusal(name); {
+				switch refused := h.rejection(name); {
 				case got == nil:
 					return "it has no row"
 				case got.Global != tc.global || got.Shared != tc.shared || got.Affinity != tc.affinity:

@@ -39,13 +39,13 @@ type Source struct {
 	slices rest.Interface
 	// wireSlices is like slices, but decodes into wireSlice.
 	wireSlices rest.Interface
-	// mcs (for MCS-API types) and leading (for Services) are the leader agent's
-	// clients.
-	mcs, leading rest.Interface
-	api          contact
-	events       *recorder
-	policies     *Policies // nil unless policies are watched
-	names        nodeNames
+	// mcs (for MCS-API types) and leaderClient (for Services) are the leader
+	// agent's clients.
+	mcs, leaderClient rest.Interface
+	api               connectionMonitor
+	events            *recorder
+	policies          *Policies // nil unless policies are watched
+	names             nodeNames
 
 	synced chan struct{}
 
@@ -54,19 +54,20 @@ type Source struct {
 	endpointSlices *endpointSlices
 	pods           *pods
 	// node reports whether this agent's Node exists, once nodesListed is set.
-	// own is its state, and onNode receives the changes.
+	// ownNode is its state, and onNode receives the changes.
 	node, nodesListed bool
-	own               OwnNode
+	ownNode           OwnNode
 	onNode            func(OwnNode)
-	// joined is Multicluster's state, or nil unless it runs on this agent.
-	joined *multicluster
-	// first holds the initial lists until all kinds have been listed.
-	first map[string]func(statedb.WriteTxn) error
-	// gathered holds the changes for the next transaction. due means that one
-	// is scheduled.
-	gathered []func(statedb.WriteTxn) error
-	due      bool
-	pace     *rate.Limiter // limits transactions
+	// activeMulticluster is Multicluster's state, or nil unless it runs on this
+	// agent.
+	activeMulticluster *multicluster
+	// initialLists holds the initial lists until all kinds have been listed.
+	initialLists map[string]func(statedb.WriteTxn) error
+	// batch holds the changes for the next transaction. batchScheduled means
+	// that one is scheduled.
+	batch          []func(statedb.WriteTxn) error
+	batchScheduled bool
+	txnLimiter     *rate.Limiter // limits transactions
 }
 
 // A watch delivers changes one by one, but their consumers, on this node and
@@ -80,12 +81,12 @@ const (
 
 func newSource(cfg Config) *Source {
 	s := &Source{
-		cfg: cfg, api: contact{pace: usualPace}, synced: make(chan struct{}),
-		first: map[string]func(statedb.WriteTxn) error{}, pace: rate.NewLimiter(changeRate, changeBurst),
+		cfg: cfg, api: connectionMonitor{timing: defaultProbeTiming}, synced: make(chan struct{}),
+		initialLists: map[string]func(statedb.WriteTxn) error{}, txnLimiter: rate.NewLimiter(changeRate, changeBurst),
 	}
 	s.services = &services{Source: s, known: map[lb.Name]types.UID{}}
 	s.endpointSlices = &endpointSlices{
-		Source: s, known: map[types.NamespacedName]knownSlice{}, shared: newShared(&s.names),
+		Source: s, known: map[types.NamespacedName]knownSlice{}, interner: newInterner(&s.names),
 	}
 	s.pods = newPods(s)
 	s.events = newRecorder(s)
@@ -100,7 +101,7 @@ func (s *Source) Synced() <-chan struct{} { return s.synced }
 // Run watches the API server until ctx is done. It never fails; Status reports
 // errors.
 func (s *Source) Run(ctx context.Context) error {
-	ctx = s.quietly(ctx)
+	ctx = s.withDebugLogging(ctx)
 	tasks, ctx := errgroup.WithContext(ctx)
 	serviceOf := fmt.Sprintf("%s,%s!=%s", discoveryv1.LabelServiceName, discoveryv1.LabelManagedBy, ManagedBy)
 	follow(ctx, tasks, s, s.core, kind[*corev1.Service]{
@@ -119,11 +120,11 @@ func (s *Source) Run(ctx context.Context) error {
 		name: "nodes", fields: fields.OneTermEqualSelector(metav1.ObjectNameField, s.cfg.Node), slim: slimNode,
 		all: func(_ statedb.WriteTxn, nodes []*corev1.Node) error {
 			s.nodesListed = true
-			s.sawNode(append(nodes, nil)[0])
+			s.updateOwnNode(append(nodes, nil)[0])
 			return nil
 		},
-		put:    func(_ statedb.WriteTxn, node *corev1.Node) error { s.sawNode(node); return nil },
-		drop:   func(statedb.WriteTxn, *corev1.Node) error { s.sawNode(nil); return nil },
+		put:    func(_ statedb.WriteTxn, node *corev1.Node) error { s.updateOwnNode(node); return nil },
+		drop:   func(statedb.WriteTxn, *corev1.Node) error { s.updateOwnNode(nil); return nil },
 		tables: true, // The zone affects how rows are interpreted.
 	})
 	if s.policies != nil {
@@ -182,9 +183,9 @@ type store[T object] struct {
 	ctx  context.Context // Run's context, for waiting on other kinds
 }
 
-func (st *store[T]) Add(o any) error    { return st.one(o, st.kind.put) }
-func (st *store[T]) Update(o any) error { return st.one(o, st.kind.put) }
-func (st *store[T]) Delete(o any) error { return st.one(o, st.kind.drop) }
+func (st *store[T]) Add(o any) error    { return st.applyOne(o, st.kind.put) }
+func (st *store[T]) Update(o any) error { return st.applyOne(o, st.kind.put) }
+func (st *store[T]) Delete(o any) error { return st.applyOne(o, st.kind.drop) }
 func (st *store[T]) Resync() error      { return nil }
 
 // Transformer strips unused fields from objects while a list is being read.
@@ -197,8 +198,8 @@ func (st *store[T]) Transformer() cache.TransformFunc {
 	}
 }
 
-// one applies one change.
-func (st *store[T]) one(o any, f func(statedb.WriteTxn, T) error) error {
+// applyOne applies one change.
+func (st *store[T]) applyOne(o any, f func(statedb.WriteTxn, T) error) error {
 	object, ok := o.(T)
 	if !ok {
 		return fmt.Errorf("%s: got a %T", st.kind.name, o)
@@ -235,12 +236,12 @@ func (st *store[T]) Replace(list []any, _ string) error {
 // their backends.
 func (s *Source) replace(ctx context.Context, name string, all func(statedb.WriteTxn) error) error {
 	s.mu.Lock()
-	if closed(s.synced) {
+	if isClosed(s.synced) {
 		defer s.mu.Unlock()
-		return errors.Join(s.applyGathered(), s.transact(all)) // The gathered changes predate the list.
+		return errors.Join(s.applyBatch(), s.transact(all)) // The batched changes predate the list.
 	}
-	s.first[name] = all
-	if len(s.first) < tableKinds {
+	s.initialLists[name] = all
+	if len(s.initialLists) < tableKinds {
 		s.mu.Unlock()
 		select {
 		case <-s.synced:
@@ -250,14 +251,14 @@ func (s *Source) replace(ctx context.Context, name string, all func(statedb.Writ
 	}
 	defer s.mu.Unlock()
 	err := s.transact(func(txn statedb.WriteTxn) error {
-		for _, f := range s.first {
+		for _, f := range s.initialLists {
 			if err := f(txn); err != nil {
 				return err
 			}
 		}
 		return nil
 	})
-	s.first = nil
+	s.initialLists = nil
 	if err == nil {
 		close(s.synced)
 	}
@@ -270,30 +271,30 @@ const tableKinds = 3
 // change applies f immediately if the rate limit allows, and otherwise in the
 // next batch. s.mu must be held.
 func (s *Source) change(ctx context.Context, f func(statedb.WriteTxn) error) error {
-	s.gathered = append(s.gathered, f)
-	if s.due {
+	s.batch = append(s.batch, f)
+	if s.batchScheduled {
 		return nil
 	}
-	wait := s.pace.Reserve().Delay()
+	wait := s.txnLimiter.Reserve().Delay()
 	if wait == 0 {
-		return s.applyGathered()
+		return s.applyBatch()
 	}
-	s.due = true
+	s.batchScheduled = true
 	time.AfterFunc(wait, func() {
 		s.mu.Lock()
 		defer s.mu.Unlock()
-		if s.due = false; ctx.Err() == nil {
-			_ = s.applyGathered() // it logs errors
+		if s.batchScheduled = false; ctx.Err() == nil {
+			_ = s.applyBatch() // it logs errors
 		}
 	})
 	return nil
 }
 
-// applyGathered applies the gathered changes in order. One failure does not
+// applyBatch applies the batched changes in order. One failure does not
 // block the others. s.mu must be held.
-func (s *Source) applyGathered() error {
-	changes := s.gathered
-	if s.gathered = nil; len(changes) == 0 {
+func (s *Source) applyBatch() error {
+	changes := s.batch
+	if s.batch = nil; len(changes) == 0 {
 		return nil
 	}
 	var errs []error
@@ -322,7 +323,7 @@ func (s *Source) transact(f func(statedb.WriteTxn) error) error {
 	return nil
 }
 
-func closed(c <-chan struct{}) bool {
+func isClosed(c <-chan struct{}) bool {
 	select {
 	case <-c:
 		return true

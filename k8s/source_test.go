@@ -69,23 +69,23 @@ func (h *harness) run() *harness {
 	return h
 }
 
-// patience is how long a test waits for what must come.
-const patience = 30 * time.Second
+// waitTimeout limits the wait for an expected result.
+const waitTimeout = 30 * time.Second
 
 func (h *harness) waitSynced() *harness {
 	h.t.Helper()
 	select {
 	case <-h.Synced():
-	case <-time.After(patience):
+	case <-time.After(waitTimeout):
 		h.t.Fatalf("not synced: %+v", h.Status())
 	}
 	return h
 }
 
-// wait returns when the tables are as ok says, which explains what is missing.
+// wait waits until ok reports nothing missing from the tables.
 func (h *harness) wait(ok func(statedb.ReadTxn) (missing string)) {
 	h.t.Helper()
-	end := time.After(patience)
+	end := time.After(waitTimeout)
 	for {
 		read := h.tables.DB.ReadTxn()
 		_, services := h.tables.Services.AllWatch(read)
@@ -97,7 +97,7 @@ func (h *harness) wait(ok func(statedb.ReadTxn) (missing string)) {
 		select {
 		case <-services:
 		case <-backends:
-		case <-time.After(20 * time.Millisecond): // what is refused is in no table
+		case <-time.After(20 * time.Millisecond): // rejections are not in a table, so poll
 		case <-end:
 			h.t.Fatal(missing)
 		}
@@ -112,24 +112,24 @@ func (h *harness) service(read statedb.ReadTxn, name lb.Name) *lb.Service {
 	return &row.Object
 }
 
-// backends lists those of a service, ordered by address.
+// backends lists a service's backends, ordered by address.
 func (h *harness) backends(read statedb.ReadTxn, name lb.Name) []lb.Backend {
 	list := h.tables.BackendsOf(read, name)
 	slices.SortFunc(list, func(a, b lb.Backend) int { return a.Address.Compare(b.Address) })
 	return list
 }
 
-// refusal is what stands refused of a Service; "" if nothing does.
-func (h *harness) refusal(name lb.Name) string {
+// rejection returns why a Service is rejected, or "".
+func (h *harness) rejection(name lb.Name) string {
 	for _, r := range h.refusals.List() {
-		if r.Key == refusalKey(name) {
+		if r.Key == rejectionKey(name) {
 			return r.Reason
 		}
 	}
 	return ""
 }
 
-// namespace makes one for a test.
+// namespace creates a namespace for a test.
 func (h *harness) namespace(name string) string {
 	h.t.Helper()
 	_, err := h.api.client.CoreV1().Namespaces().Create(h.t.Context(), &corev1.Namespace{ObjectMeta: metav1.ObjectMeta{Name: name}}, metav1.CreateOptions{})
@@ -139,10 +139,11 @@ func (h *harness) namespace(name string) string {
 	return name
 }
 
-// Changes that come in turmoil are in the tables together and in their order, and a list after them is the last word.
+// A burst of changes is applied in one transaction and in order, and a later
+// list supersedes it.
 func TestChangesAreGathered(t *testing.T) {
 	s, tables := benchSource(t)
-	s.pace = rate.NewLimiter(rate.Every(200*time.Millisecond), 2)
+	s.txnLimiter = rate.NewLimiter(rate.Every(200*time.Millisecond), 2)
 	into := s.serviceStore()
 	into.ctx = t.Context()
 	must := func(err error) {
@@ -178,7 +179,7 @@ func TestChangesAreGathered(t *testing.T) {
 	}
 }
 
-// TestAgainstAPIServer shows what becomes of objects that are applied at a real API server.
+// TestAgainstAPIServer checks the rows for objects applied to a real API server.
 func TestAgainstAPIServer(t *testing.T) {
 	testenv.Merge(t, testenv.Kubernetes)
 	api := startAPIServer(t)

@@ -36,8 +36,8 @@ func (r *registry) withClaim(ep identity.Endpoint) identity.Endpoint {
 	return ep
 }
 
-// addPreconfigured connects a pod with the labels, interface and addresses given in the
-// request. It is how chained mode works without Kubernetes.
+// addPreconfigured connects a pod with the labels, interface and addresses given
+// in the request. It is how chained mode works without Kubernetes.
 func (p *Pods) addPreconfigured(ctx context.Context, ep identity.Endpoint) (identity.Endpoint, error) {
 	if err := checkNetNS(ep.NetNS); err != nil {
 		return ep, err

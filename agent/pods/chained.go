@@ -51,9 +51,10 @@ func (chainedLinks) Delete(string) error { return nil }
 // Keep does nothing, because the primary CNI plugin manages the interfaces.
 func (chainedLinks) Keep([]identity.Endpoint, Repair) error { return nil }
 
-// isDifferentLink reports whether link has the name of an endpoint's interface but is
-// a different one. A different MAC alone proves nothing: systemd-udevd changes
-// the MAC of another plugin's interface a few milliseconds after its creation.
+// isDifferentLink reports whether link has the name of an endpoint's interface
+// but is a different one. A different MAC alone proves nothing: systemd-udevd
+// changes the MAC of another plugin's interface a few milliseconds after its
+// creation.
 func isDifferentLink(link datapath.PodLink, ep identity.Endpoint) bool {
 	return link.HostMAC != ep.HostMAC && link.IfIndex != ep.IfIndex
 }
@@ -67,16 +68,16 @@ func withLink(ep identity.Endpoint, link datapath.PodLink) identity.Endpoint {
 	return ep
 }
 
-// setAssignedAddresses sets the addresses that another plugin has assigned to a pod, at
-// most one per family.
-func setAssignedAddresses(ep *identity.Endpoint, given []netip.Addr) error {
-	given = slices.SortedFunc(slices.Values(given), netip.Addr.Compare) // IPv4 before IPv6
-	if len(given) > 2 || len(given) == 2 && given[0].Is4() == given[1].Is4() {
-		return api.Invalid("addresses %s: want one address, or one IPv4 and one IPv6 address", joinAddresses(given))
+// setAssignedAddresses sets the addresses that another plugin has assigned to a
+// pod, at most one per family.
+func setAssignedAddresses(ep *identity.Endpoint, assigned []netip.Addr) error {
+	assigned = slices.SortedFunc(slices.Values(assigned), netip.Addr.Compare) // IPv4 before IPv6
+	if len(assigned) > 2 || len(assigned) == 2 && assigned[0].Is4() == assigned[1].Is4() {
+		return api.Invalid("addresses %s: want one address, or one IPv4 and one IPv6 address", joinAddresses(assigned))
 	}
-	ep.Chained, ep.Address = true, given[0]
-	if len(given) == 2 {
-		ep.Address6 = given[1]
+	ep.Chained, ep.Address = true, assigned[0]
+	if len(assigned) == 2 {
+		ep.Address6 = assigned[1]
 	}
 	return nil
 }
@@ -125,8 +126,8 @@ func (r *registry) removeStaleOwners(ctx context.Context, ep identity.Endpoint) 
 	return errors.Join(errs...)
 }
 
-// addressOwners returns the endpoints that have any of the addresses. The caller must
-// hold mu.
+// addressOwners returns the endpoints that have any of the addresses. The caller
+// must hold mu.
 func (r *registry) addressOwners(addresses []netip.Addr) (holders []identity.Endpoint) {
 	for _, ep := range r.byID {
 		if slices.ContainsFunc(ep.Addresses(), func(a netip.Addr) bool { return slices.Contains(addresses, a) }) {

@@ -18,7 +18,8 @@ import (
 	"causeway/k8s"
 )
 
-// otherPlugin connects pods by veths of its own, with an address that its configuration says.
+// otherPlugin is a CNI plugin that creates its own veths, with the address in
+// its configuration.
 const otherPlugin = `#!/bin/sh -e
 config=$(cat)
 pid=$(echo "$CNI_NETNS" | cut -d/ -f3)
@@ -38,12 +39,12 @@ VERSION) echo '{"cniVersion":"1.1.0","supportedVersions":["1.1.0"]}' ;;
 esac
 `
 
-// TestCNIChained has another plugin connect pods, and this one come after it.
+// TestCNIChained runs Causeway's plugin after another one.
 func TestCNIChained(t *testing.T) { onNode(t, testCNIChained) }
 
 func testCNIChained(t *testing.T) {
 	n := newCNINode(t)
-	t.Setenv(pluginLinks, "") // the kernel's
+	t.Setenv(pluginLinks, "") // use real interfaces
 	n.links, n.cfg.Node.Chained, n.conf = chainedLinks{}, true, `,"chained":true`
 	if err := os.WriteFile(filepath.Join(n.runtime.Path[0], "other"), []byte(otherPlugin), 0o755); err != nil {
 		t.Fatal(err)
@@ -76,13 +77,13 @@ func testCNIChained(t *testing.T) {
 		}
 	}
 	has("at first")
-	shell(t, "", "ip link set oone address 02:11:22:33:44:55") // as systemd-udevd does with every new one
+	shell(t, "", "ip link set oone address 02:11:22:33:44:55") // as systemd-udevd does for every new interface
 	n.restart(t)
 	has("after a restart, with another MAC of its link")
 	shell(t, one.NetNS, "ip address del 10.1.1.7/24 dev eth0")
-	refused(t, "without its address", n.check(t, one), types.ErrInternal, "has lost the address 10.1.1.7")
+	wantCNIError(t, "without its address", n.check(t, one), types.ErrInternal, "has lost the address 10.1.1.7")
 
-	// The agent has not heard that the pod is gone, and its address is another's.
+	// The agent missed the pod's deletion, and the address has been reassigned.
 	n.source.set("default/shop-2", "uid-2", identity.Labels{"app": "shop"})
 	two := sandboxAt(startTestPod(t), "two", "default/shop-2", "uid-2")
 	n.add(t, two)
@@ -106,22 +107,22 @@ func testCNIChained(t *testing.T) {
 
 	give("10.9.9.9")
 	_, err := n.tryAdd(t, two)
-	refused(t, "an address of nobody's range", err, types.ErrInvalidEnvironmentVariables, "outside this node's pod CIDRs")
+	wantCNIError(t, "an address of nobody's range", err, types.ErrInvalidEnvironmentVariables, "outside this node's pod CIDRs")
 	n.del(t, two)
 	n.before = ""
 	_, err = n.tryAdd(t, two)
-	refused(t, "after no other plugin", err, types.ErrInvalidNetworkConfig, "prevResult is missing")
+	wantCNIError(t, "after no other plugin", err, types.ErrInvalidNetworkConfig, "prevResult is missing")
 	n.conf = ""
 	_, err = n.tryAdd(t, two)
-	refused(t, "a plugin that is not chained", err, types.ErrInvalidNetworkConfig, "this cluster is in chained mode")
+	wantCNIError(t, "a plugin that is not chained", err, types.ErrInvalidNetworkConfig, "this cluster is in chained mode")
 }
 
-// TestFoundPods connects pods that ran before the agent came, for which no runtime will ever ask.
+// TestFoundPods connects pods that predate the agent, which no runtime will add.
 func TestFoundPods(t *testing.T) { onNode(t, testFoundPods) }
 
 func testFoundPods(t *testing.T) {
 	n := newCNINode(t)
-	t.Setenv(pluginLinks, "") // the kernel's
+	t.Setenv(pluginLinks, "") // use real interfaces
 	n.links, n.cfg.Node.Chained, n.conf = chainedLinks{}, true, `,"chained":true`
 	pause := discoveryDelay
 	discoveryDelay = 20 * time.Millisecond
@@ -159,7 +160,7 @@ func testFoundPods(t *testing.T) {
 	n.restart(t)
 	has("default/old=found-uid-old")
 
-	// What the runtime knows counts: a sweep leaves the pod alone, and its end is the pod's.
+	// The runtime is authoritative: GC keeps the pod, and DEL removes it.
 	if err := n.runtime.GCNetworkList(t.Context(), n.network(t), &libcni.GCArgs{}); err != nil {
 		t.Error(err)
 	}
@@ -170,7 +171,8 @@ func testFoundPods(t *testing.T) {
 	n.del(t, &libcni.RuntimeConf{ContainerID: "its-name", NetNS: netns, IfName: "net1", Args: sandboxAt(netns, "its-name", "default/old", "uid-old").Args})
 	has("")
 
-	// It follows the pod to another address, even if the old link is still there.
+	// The endpoint follows the pod to a new address, even if the old interface
+	// remains.
 	n.source.run(old)
 	has("default/old=found-uid-old")
 	connected("after", "10.1.1.17")
@@ -185,14 +187,14 @@ func testFoundPods(t *testing.T) {
 		return ep.HostLink == "before"
 	})
 
-	// Without a word from the runtime, it goes with its link.
+	// Without a DEL, the endpoint is removed when its interface disappears.
 	n.source.run(old)
 	has("default/old=found-uid-old")
 	shell(t, "", "ip link del before")
 	n.source.run()
 	has("")
 
-	// The API server still has a pod whose address is another's by now.
+	// The API server still lists a pod whose address has been reassigned.
 	n.source.set("default/new", "uid-new", identity.Labels{"app": "shop"})
 	if err := os.WriteFile(filepath.Join(n.runtime.Path[0], "other"), []byte(otherPlugin), 0o755); err != nil {
 		t.Fatal(err)

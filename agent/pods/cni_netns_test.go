@@ -20,19 +20,20 @@ import (
 	"github.com/containernetworking/cni/pkg/types"
 )
 
-// Environment of the test's own binary when it is a node or a pod, each in a network namespace of its own.
+// These variables make the test binary act as a node or a pod, each in its own
+// network namespace.
 const (
 	beNode = "CAUSEWAY_TEST_BE_NODE"
 	bePod  = "CAUSEWAY_TEST_BE_POD"
 )
 
-// podPort is where pods answer.
+// podPort is the port on which test pods listen.
 const podPort = 8080
 
-// TestCNIInNetworkNamespaces runs the agent's end of it with the kernel's own links.
+// TestCNIInNetworkNamespaces runs the agent's side with real interfaces.
 func TestCNIInNetworkNamespaces(t *testing.T) { onNode(t, testCNIOnNode) }
 
-// onNode has a test run itself again in a network namespace, which is the node.
+// onNode reruns a test in a new network namespace, which acts as the node.
 func onNode(t *testing.T, test func(*testing.T)) {
 	t.Helper()
 	testenv.Root(t)
@@ -50,14 +51,15 @@ func onNode(t *testing.T, test func(*testing.T)) {
 	}
 }
 
-// runTestPod is a pod's process: on each connection it connects to the address that it is sent, and says from where it did.
+// runTestPod is a pod's process. For each connection, it dials the address that
+// it receives, and responds with the source address that it used.
 func runTestPod() error {
 	listener, err := net.Listen("tcp", fmt.Sprintf(":%d", podPort))
 	if err != nil {
 		return err
 	}
 	go func() {
-		_, _ = io.Copy(io.Discard, os.Stdin) // ends with the test
+		_, _ = io.Copy(io.Discard, os.Stdin) // exit with the test
 		os.Exit(0)
 	}()
 	fmt.Println("ready")
@@ -111,7 +113,8 @@ func startTestPod(t *testing.T) string {
 	return fmt.Sprintf("/proc/%d/ns/net", pod.Process.Pid)
 }
 
-// shell runs a command on the node, or with a path in that network namespace.
+// shell runs a command on the node, or in the network namespace netns if that
+// is set.
 func shell(t *testing.T, netns, command string) {
 	t.Helper()
 	c := exec.Command("sh", "-ec", command)
@@ -123,7 +126,8 @@ func shell(t *testing.T, netns, command string) {
 	}
 }
 
-// reaches asserts that the node reaches a pod, and the pod the node, at an address of the same family.
+// reaches asserts that the node and a pod reach each other, at addresses of the
+// same family.
 func reaches(t *testing.T, pod, node netip.Addr) {
 	t.Helper()
 	listener, err := net.ListenTCP("tcp", net.TCPAddrFromAddrPort(netip.AddrPortFrom(node, 0)))
@@ -138,8 +142,8 @@ func reaches(t *testing.T, pod, node netip.Addr) {
 	}
 	defer conn.Close()
 	fmt.Fprintln(conn, listener.Addr())
-	if said, err := bufio.NewReader(conn).ReadString('\n'); err != nil || strings.TrimSpace(said) != pod.String() {
-		t.Errorf("the pod reaches the node from %q (%v), want from %s", said, err, pod)
+	if source, err := bufio.NewReader(conn).ReadString('\n'); err != nil || strings.TrimSpace(source) != pod.String() {
+		t.Errorf("the pod reaches the node from %q (%v), want from %s", source, err, pod)
 	}
 }
 
@@ -147,7 +151,7 @@ func testCNIOnNode(t *testing.T) {
 	node4, node6 := netip.MustParseAddr("172.29.1.11"), netip.MustParseAddr("fd00:29::11")
 	shell(t, "", fmt.Sprintf("ip link set lo up; ip address add %s/32 dev lo; ip address add %s/128 dev lo nodad", node4, node6))
 	n := newCNINode(t)
-	t.Setenv(pluginLinks, "") // the kernel's
+	t.Setenv(pluginLinks, "") // use real interfaces
 	n.links = kernelLinks{}
 	n.start(t)
 	connected := func(what string, s *libcni.RuntimeConf) {
@@ -182,7 +186,7 @@ func testCNIOnNode(t *testing.T) {
 	connected("after a restart", one)
 
 	shell(t, one.NetNS, "ip -6 route del default")
-	refused(t, "without a default route", n.check(t, one), types.ErrInternal, "has lost the default route for fd00:10:0:1::2")
+	wantCNIError(t, "without a default route", n.check(t, one), types.ErrInternal, "has lost the default route for fd00:10:0:1::2")
 
 	two := sandboxAt(startTestPod(t), "two", "default/shop-1", "uid-1")
 	two.IfName = "net1.5"
@@ -209,9 +213,9 @@ func testCNIOnNode(t *testing.T) {
 
 	shell(t, two.NetNS, "ip link add net1.5 type bridge")
 	_, err := n.tryAdd(t, two)
-	refused(t, "an interface that is there", err, types.ErrInternal, "already has an interface net1.5 that is not Causeway's")
+	wantCNIError(t, "an interface that is there", err, types.ErrInternal, "already has an interface net1.5 that is not Causeway's")
 	_, err = n.tryAdd(t, sandboxAt("/proc/self/ns/net", "three", "default/shop-1", "uid-1"))
-	refused(t, "the node's own network namespace", err, types.ErrInternal, "the network namespace of the node itself")
+	wantCNIError(t, "the node's own network namespace", err, types.ErrInternal, "the network namespace of the node itself")
 	if got := n.sandboxes(); got != "" {
 		t.Errorf("after refusals the agent has %s", got)
 	}

@@ -35,31 +35,34 @@ import (
 	"causeway/kvstore"
 )
 
-// Environment of the test's own binary when it is the plugin: how long it tries again, and the directory of the links where the kernel is a fake.
+// These variables configure the test binary when it acts as the plugin: its
+// retry timeout, and the directory of fake interfaces.
 const (
-	pluginPatience = "CAUSEWAY_TEST_CNI_PATIENCE"
-	pluginLinks    = "CAUSEWAY_TEST_CNI_LINKS"
+	pluginTimeout = "CAUSEWAY_TEST_CNI_PATIENCE"
+	pluginLinks   = "CAUSEWAY_TEST_CNI_LINKS"
 )
 
-// runTestPlugin is what the program does that a runtime finds under the plugin's name.
+// runTestPlugin is the main function when a runtime runs the test binary as the
+// plugin.
 func runTestPlugin() int {
-	patience, err := time.ParseDuration(os.Getenv(pluginPatience))
+	timeout, err := time.ParseDuration(os.Getenv(pluginTimeout))
 	if err != nil {
 		fmt.Fprintln(os.Stderr, err)
 		return 1
 	}
-	p := &cni.Plugin{Version: "test", Patience: patience, Remove: datapath.DeletePodEnd, Look: func(netns, name string) (cni.Interface, error) {
+	p := &cni.Plugin{Version: "test", Patience: timeout, Remove: datapath.DeletePodEnd, Look: func(netns, name string) (cni.Interface, error) {
 		end, err := datapath.LookAtPodEnd(netns, name)
 		return cni.Interface(end), err
 	}}
 	if dir := os.Getenv(pluginLinks); dir != "" {
 		links := fileLinks{dir}
-		p.Look, p.Remove = links.look, links.remove
+		p.Look, p.Remove = links.lookup, links.remove
 	}
 	return p.Run()
 }
 
-// fileLinks are pods' links that exist as files in a directory, named by the node's end, so that agent and plugin see the same.
+// fileLinks fakes pod interfaces as files, named after the host side, so that
+// the agent and the plugin process share them.
 type fileLinks struct{ dir string }
 
 type fileLink struct {
@@ -102,7 +105,7 @@ func (f fileLinks) Delete(hostLink string) error {
 	return nil
 }
 
-// find returns the link that a pod's end is of, by the name of the node's.
+// find returns the host-side name and the link of a pod's interface.
 func (f fileLinks) find(netns, name string) (string, fileLink, error) {
 	for _, hostLink := range f.names() {
 		data, err := os.ReadFile(filepath.Join(f.dir, hostLink))
@@ -128,7 +131,7 @@ func (f fileLinks) names() (names []string) {
 	return names
 }
 
-func (f fileLinks) look(netns, name string) (cni.Interface, error) {
+func (f fileLinks) lookup(netns, name string) (cni.Interface, error) {
 	_, link, err := f.find(netns, name)
 	return link.End, err
 }
@@ -141,20 +144,20 @@ func (f fileLinks) remove(netns, name string) error {
 	return errors.Join(err, f.Delete(hostLink))
 }
 
-// fakePods are the pods that an API server has told of.
+// fakePods fakes the pods that an API server reports.
 type fakePods struct {
 	owner  atomic.Value // of every pod
 	mu     sync.Mutex
 	labels map[string]identity.Labels // by NAMESPACE/NAME
 	uids   map[string]string
-	// asked is called, if set, before each answer.
+	// asked, if set, is called before each response.
 	asked func(id string)
-	// running are those that run, changed what tells that there are others.
+	// running holds the running pods, and changed is closed when they change.
 	running []k8s.RunningPod
 	changed chan struct{}
 }
 
-// run says which pods run now.
+// run sets the running pods.
 func (f *fakePods) run(pods ...k8s.RunningPod) {
 	f.mu.Lock()
 	defer f.mu.Unlock()
@@ -191,7 +194,8 @@ func (f *fakePods) PodLabels(_ context.Context, namespace, name, uid string) (id
 	return labels, nil
 }
 
-// cniNode is an agent without a kernel, but for links, that answers on its socket, and a container runtime before it.
+// cniNode is a container runtime and an agent that serves its socket. Apart
+// from interfaces, it does not use the kernel.
 type cniNode struct {
 	cfg    Config
 	socket string
@@ -203,7 +207,8 @@ type cniNode struct {
 	stop   func()
 
 	runtime *libcni.CNIConfig
-	// conf is more of the plugin's object, as in `"logLevel":"debug"`, before another plugin's with a comma.
+	// conf holds additional plugin fields, such as `"logLevel":"debug"`. before
+	// is a preceding plugin's object, with a comma.
 	conf, before, version string
 }
 
@@ -211,7 +216,7 @@ func newCNINode(t *testing.T) *cniNode {
 	t.Helper()
 	store, links := kvstore.NewMemory(), t.TempDir()
 	t.Setenv(pluginLinks, links)
-	t.Setenv(pluginPatience, tabletest.Patience.String())
+	t.Setenv(pluginTimeout, tabletest.Patience.String())
 	return &cniNode{
 		cfg: dualStackConfig(t, store), socket: filepath.Join(t.TempDir(), "agent.sock"), store: store, links: fileLinks{links}, version: "1.1.0",
 		source:  &fakePods{labels: map[string]identity.Labels{"default/shop-1": {"app": "shop"}}, uids: map[string]string{"default/shop-1": "uid-1"}, changed: make(chan struct{})},
@@ -219,10 +224,11 @@ func newCNINode(t *testing.T) *cniNode {
 	}
 }
 
-// newRuntime returns a container runtime's library, which finds the test's own binary as the plugin.
+// newRuntime returns a container runtime's CNI library that runs the test
+// binary as the plugin.
 func newRuntime(t *testing.T) *libcni.CNIConfig {
 	t.Helper()
-	t.Setenv("GORACE", "atexit_sleep_ms=0") // by default a program with the race detector takes a second to end
+	t.Setenv("GORACE", "atexit_sleep_ms=0") // by default, the race detector delays exit by a second
 	self, err := os.Executable()
 	if err != nil {
 		t.Fatal(err)
@@ -234,7 +240,7 @@ func newRuntime(t *testing.T) *libcni.CNIConfig {
 	return libcni.NewCNIConfigWithCacheDir([]string{bin}, t.TempDir(), nil)
 }
 
-// start begins a life of the agent's, which ends with the test or by stop.
+// start runs the agent until the test ends or stop is called.
 func (n *cniNode) start(t *testing.T) {
 	t.Helper()
 	listener, err := net.Listen("unix", n.socket)
@@ -265,7 +271,7 @@ func (n *cniNode) start(t *testing.T) {
 	t.Cleanup(n.stop)
 }
 
-// serve answers what the plugin asks until ctx ends.
+// serve handles the plugin's requests until ctx ends.
 func (n *cniNode) serve(ctx context.Context, listener net.Listener) error {
 	mux := http.NewServeMux()
 	n.pods.Handle(mux)
@@ -279,7 +285,7 @@ func (n *cniNode) serve(ctx context.Context, listener net.Listener) error {
 	return <-stopped
 }
 
-// list answers as the agent does: once, or with ?watch=true again whenever something changes.
+// list responds as the agent does: once, or on every change with ?watch=true.
 func (n *cniNode) list(w http.ResponseWriter, r *http.Request) {
 	for {
 		answers := n.tables.Endpoints.Answers()
@@ -319,7 +325,7 @@ func (n *cniNode) network(t *testing.T) *libcni.NetworkConfigList {
 	return list
 }
 
-// sandbox is a pod's, as a kubelet has the runtime make it.
+// sandbox returns a pod's sandbox, with the arguments that a kubelet passes.
 func sandbox(t *testing.T, id, pod, uid string) *libcni.RuntimeConf {
 	t.Helper()
 	netns := filepath.Join(t.TempDir(), id)
@@ -366,7 +372,7 @@ func (n *cniNode) check(t *testing.T, s *libcni.RuntimeConf) error {
 	return n.runtime.CheckNetworkList(t.Context(), n.network(t), s)
 }
 
-// sandboxes lists the pods that the agent has, as POD=SANDBOX.
+// sandboxes lists the agent's pods as POD=SANDBOX.
 func (n *cniNode) sandboxes() string {
 	var all []string
 	for row := range n.tables.Endpoints.All(n.tables.DB.ReadTxn()) {
@@ -375,8 +381,8 @@ func (n *cniNode) sandboxes() string {
 	return strings.Join(all, " ")
 }
 
-// refused asserts the code that the CNI specification has for an error, and a part of its text.
-func refused(t *testing.T, what string, err error, code uint, text string) {
+// wantCNIError asserts an error's CNI code and a substring of its message.
+func wantCNIError(t *testing.T, what string, err error, code uint, text string) {
 	t.Helper()
 	var refusal *types.Error
 	if !errors.As(err, &refusal) || refusal.Code != code || !strings.Contains(refusal.Error(), text) {
@@ -409,7 +415,7 @@ func TestCNIResultInEveryVersion(t *testing.T) {
 		}
 		mtu := ep.MTU
 		if version < "1.0.0" {
-			mtu = 0 // results have none
+			mtu = 0 // results have no MTU
 		}
 		if fmt.Sprint(interfaces) != fmt.Sprintf("[%s 02:00:00:00:00:01 %d  eth0 02:00:00:00:00:02 %d %s]", ep.HostLink, mtu, mtu, s.NetNS) ||
 			fmt.Sprint(ips) != fmt.Sprintf("[%s/32 by 169.254.1.1 on 1 %s/128 by fe80::1 on 1]", ep.Address, ep.Address6) ||
@@ -424,7 +430,7 @@ func TestCNIResultInEveryVersion(t *testing.T) {
 	}
 	n.version = "2.0.0"
 	_, err = n.tryAdd(t, sandbox(t, "sandbox-x", "default/shop-1", "uid-1"))
-	refused(t, "a version that is not known", err, types.ErrIncompatibleCNIVersion, "incompatible")
+	wantCNIError(t, "a version that is not known", err, types.ErrIncompatibleCNIVersion, "incompatible")
 }
 
 func TestCNIPodsHaveTheLabelsThatKubernetesKnows(t *testing.T) {
@@ -437,7 +443,7 @@ func TestCNIPodsHaveTheLabelsThatKubernetesKnows(t *testing.T) {
 	if !ok || ep.Labels.String() != "app=cart,io.kubernetes.pod.namespace=web" || ep.Identity.Cluster() != 1 || ep.State != identity.EndpointReady || ep.UID != "uid-2" {
 		t.Errorf("the endpoint is %+v", ep)
 	}
-	// Whether a pod of Kubernetes is a backend is not for the local API to say.
+	// The local API cannot set the readiness of a Kubernetes pod.
 	if _, err := n.pods.registry.setState(ep.ID(), identity.EndpointNotReady); err == nil || !strings.Contains(err.Error(), "EndpointSlices") {
 		t.Errorf("its state was changed: %v", err)
 	}
@@ -457,7 +463,7 @@ func TestCNIAddAgainIsTheSameAlsoAfterARestart(t *testing.T) {
 	}
 	same("again")
 	n.store.Disconnect()
-	n.source.labels = nil // the API server is away, too
+	n.source.labels = nil // the API server is unavailable too
 	n.restart(t)
 	same("after a restart")
 	if err := n.check(t, s); err != nil {
@@ -473,25 +479,27 @@ func TestCNIAddAgainIsTheSameAlsoAfterARestart(t *testing.T) {
 	other := *s
 	other.IfName = "net1"
 	_, err := n.tryAdd(t, &other)
-	refused(t, "a second interface", err, types.ErrInternal, "a pod can have only one Causeway interface")
+	wantCNIError(t, "a second interface", err, types.ErrInternal, "a pod can have only one Causeway interface")
 }
 
-// impatiently has the plugin give up soon in a call that is to fail. If a busy
-// machine lets the time end before the first try has, the call gets more.
-func impatiently(t *testing.T, call func() error) error {
-	defer t.Setenv(pluginPatience, tabletest.Patience.String())
-	for patience := 100 * time.Millisecond; ; patience *= 4 {
-		t.Setenv(pluginPatience, patience.String())
+// withShortTimeout runs a call that should fail with a short plugin timeout. If
+// that expires before the first attempt ends, as on a busy machine, it retries
+// with a longer one.
+func withShortTimeout(t *testing.T, call func() error) error {
+	defer t.Setenv(pluginTimeout, tabletest.Patience.String())
+	for timeout := 100 * time.Millisecond; ; timeout *= 4 {
+		t.Setenv(pluginTimeout, timeout.String())
 		err := call()
-		if patience >= tabletest.Patience || !strings.Contains(fmt.Sprint(err), "did not respond in time") {
+		if timeout >= tabletest.Patience || !strings.Contains(fmt.Sprint(err), "did not respond in time") {
 			return err
 		}
 	}
 }
 
-// addInVain returns why the plugin gives up an ADD that it tries again and again.
-func (n *cniNode) addInVain(t *testing.T, s *libcni.RuntimeConf) error {
-	return impatiently(t, func() error {
+// addUntilTimeout returns the error of an ADD that the plugin retries until it
+// times out.
+func (n *cniNode) addUntilTimeout(t *testing.T, s *libcni.RuntimeConf) error {
+	return withShortTimeout(t, func() error {
 		_, err := n.tryAdd(t, s)
 		return err
 	})
@@ -502,7 +510,7 @@ func TestCNIAnotherSandboxTakesThePlace(t *testing.T) {
 	n.start(t)
 	one, two := sandbox(t, "one", "default/shop-1", "uid-1"), sandbox(t, "two", "default/shop-1", "uid-2")
 	before := n.add(t, one)
-	n.source.set("default/shop-1", "uid-2", identity.Labels{"app": "shop", "version": "2"}) // as a StatefulSet's pod comes again
+	n.source.set("default/shop-1", "uid-2", identity.Labels{"app": "shop", "version": "2"}) // recreated, as in a StatefulSet
 	after := n.add(t, two)
 	if n.sandboxes() != "default/shop-1=two" || after.IPs[0].Address.IP.Equal(before.IPs[0].Address.IP) {
 		t.Errorf("the agent has %s at %s, before it was at %s", n.sandboxes(), after.IPs[0].Address.IP, before.IPs[0].Address.IP)
@@ -513,17 +521,17 @@ func TestCNIAnotherSandboxTakesThePlace(t *testing.T) {
 	if used := used(t, n.store); used != 1 {
 		t.Errorf("%d identities are in use, want the new labels' alone", used)
 	}
-	n.del(t, one) // comes late
+	n.del(t, one) // a late DEL
 	if err := n.check(t, two); err != nil || n.sandboxes() != "default/shop-1=two" {
 		t.Errorf("after DEL of the former sandbox the agent has %s, CHECK says %v", n.sandboxes(), err)
 	}
-	err := n.addInVain(t, one) // comes even later, when its pod is gone
-	refused(t, "ADD of the former sandbox", err, types.ErrTryAgainLater, "told of no such pod")
+	err := n.addUntilTimeout(t, one) // a late ADD, after its pod is gone
+	wantCNIError(t, "ADD of the former sandbox", err, types.ErrTryAgainLater, "told of no such pod")
 	if err := os.Remove(one.NetNS); err != nil {
 		t.Fatal(err)
 	}
 	_, err = n.tryAdd(t, one)
-	refused(t, "ADD of a sandbox without a network namespace", err, types.ErrInvalidEnvironmentVariables, "does not exist")
+	wantCNIError(t, "ADD of a sandbox without a network namespace", err, types.ErrInvalidEnvironmentVariables, "does not exist")
 	n.del(t, two)
 	if n.sandboxes() != "" || len(n.links.(fileLinks).names()) != 0 || used(t, n.store) != 0 {
 		t.Errorf("after DEL there are %q, links %q and %d identities in use", n.sandboxes(), n.links.(fileLinks).names(), used(t, n.store))
@@ -543,7 +551,7 @@ func TestCNICheckSeesWhatIsNotAsItWas(t *testing.T) {
 	}
 	for _, test := range []struct {
 		change func(*cni.Interface)
-		want   string // empty: it is fine
+		want   string // empty for success
 	}{
 		{func(i *cni.Interface) { i.MTU = 1280 }, ""},
 		{func(i *cni.Interface) {
@@ -562,7 +570,7 @@ func TestCNICheckSeesWhatIsNotAsItWas(t *testing.T) {
 			t.Fatal(err)
 		}
 		if err := n.check(t, s); test.want != "" {
-			refused(t, test.want, err, types.ErrInternal, test.want)
+			wantCNIError(t, test.want, err, types.ErrInternal, test.want)
 		} else if err != nil {
 			t.Errorf("%+v: %v", link.End, err)
 		}
@@ -570,17 +578,17 @@ func TestCNICheckSeesWhatIsNotAsItWas(t *testing.T) {
 	if err := links.Delete(hostLink); err != nil {
 		t.Fatal(err)
 	}
-	refused(t, "without its link", n.check(t, s), types.ErrInvalidNetNS, "eth0")
+	wantCNIError(t, "without its link", n.check(t, s), types.ErrInvalidNetNS, "eth0")
 
-	// The agent has it anew, and the runtime does not know.
+	// The agent has recreated the endpoint without the runtime's knowledge.
 	if err := n.pods.registry.delete(t.Context(), "default/shop-1"); err != nil {
 		t.Fatal(err)
 	}
-	refused(t, "without its endpoint", n.check(t, s), types.ErrUnknownContainer, "no pod with sandbox one")
+	wantCNIError(t, "without its endpoint", n.check(t, s), types.ErrUnknownContainer, "no pod with sandbox one")
 	if _, err := n.pods.add(t.Context(), api.EndpointRequest{Name: "shop-1", Sandbox: "one", NetNS: s.NetNS}); err != nil {
 		t.Fatal(err)
 	}
-	refused(t, "with another address", n.check(t, s), types.ErrInternal, "its address 10.1.1.5 does not match prevResult")
+	wantCNIError(t, "with another address", n.check(t, s), types.ErrInternal, "its address 10.1.1.5 does not match prevResult")
 }
 
 func TestCNIGarbageIsCollected(t *testing.T) {
@@ -613,25 +621,26 @@ func TestCNIGarbageIsCollected(t *testing.T) {
 func TestCNIStatus(t *testing.T) {
 	n := newCNINode(t)
 	status := func() error { return n.runtime.GetStatusNetworkList(t.Context(), n.network(t)) }
-	refused(t, "without an agent", status(), types.ErrPluginNotAvailable, "no agent is running at "+n.socket)
+	wantCNIError(t, "without an agent", status(), types.ErrPluginNotAvailable, "no agent is running at "+n.socket)
 	n.cfg.Node.PodCIDRs = []netip.Prefix{netip.MustParsePrefix("10.1.1.0/29")}
 	n.start(t)
 	if err := status(); err != nil {
 		t.Error(err)
 	}
-	for _, name := range []string{"a", "b", "c"} { // as many as there are addresses
+	for _, name := range []string{"a", "b", "c"} { // exhaust the addresses
 		n.source.set("default/"+name, "", identity.Labels{"app": name})
 		n.add(t, sandbox(t, name, "default/"+name, ""))
 	}
-	refused(t, "without addresses", status(), types.ErrPluginNotAvailable, "this node's pod CIDR 10.1.1.0/29 has no free addresses")
+	wantCNIError(t, "without addresses", status(), types.ErrPluginNotAvailable, "this node's pod CIDR 10.1.1.0/29 has no free addresses")
 	n.source = nil
 	n.restart(t)
-	refused(t, "without Kubernetes", status(), types.ErrPluginNotAvailable, "not connected to Kubernetes")
+	wantCNIError(t, "without Kubernetes", status(), types.ErrPluginNotAvailable, "not connected to Kubernetes")
 	_, err := n.tryAdd(t, sandbox(t, "one", "default/shop-1", "uid-1"))
-	refused(t, "ADD without Kubernetes", err, types.ErrInvalidNetworkConfig, "set kubernetes.kubeconfig")
+	wantCNIError(t, "ADD without Kubernetes", err, types.ErrInvalidNetworkConfig, "set kubernetes.kubeconfig")
 }
 
-// TestCNIWithoutAnAgent: pods go although nobody is there to be told, for good, and none comes.
+// TestCNIWithoutAnAgent checks that pods can be deleted permanently while the
+// agent is down, and that none can be added.
 func TestCNIWithoutAnAgent(t *testing.T) {
 	n := newCNINode(t)
 	n.start(t)
@@ -643,7 +652,7 @@ func TestCNIWithoutAnAgent(t *testing.T) {
 	n.stop()
 	n.del(t, goes)
 	n.del(t, goes)
-	hostLink, _, err := n.links.(fileLinks).find(went.NetNS, "eth0") // a link goes with its network namespace
+	hostLink, _, err := n.links.(fileLinks).find(went.NetNS, "eth0") // an interface disappears with its network namespace
 	if err != nil {
 		t.Fatal(err)
 	}
@@ -655,10 +664,10 @@ func TestCNIWithoutAnAgent(t *testing.T) {
 	if len(n.links.(fileLinks).names()) != 1 {
 		t.Errorf("links are %q, want that of the pod that stays", n.links.(fileLinks).names())
 	}
-	err = n.addInVain(t, sandbox(t, "new", "default/shop-1", "uid-1"))
-	refused(t, "ADD", err, types.ErrTryAgainLater, "no agent is running at "+n.socket)
-	err = impatiently(t, func() error { return n.check(t, stays) })
-	refused(t, "CHECK", err, types.ErrTryAgainLater, "no agent is running")
+	err = n.addUntilTimeout(t, sandbox(t, "new", "default/shop-1", "uid-1"))
+	wantCNIError(t, "ADD", err, types.ErrTryAgainLater, "no agent is running at "+n.socket)
+	err = withShortTimeout(t, func() error { return n.check(t, stays) })
+	wantCNIError(t, "CHECK", err, types.ErrTryAgainLater, "no agent is running")
 	n.start(t)
 	if got := n.sandboxes(); got != "default/shop-1=stays" {
 		t.Errorf("the next agent has %s", got)
@@ -678,11 +687,11 @@ func TestCNIWaitsForAPodThatIsNotKnownYet(t *testing.T) {
 	if tries.Load() < 3 {
 		t.Errorf("it was there after %d tries", tries.Load())
 	}
-	err := n.addInVain(t, sandbox(t, "two", "default/late", "uid-10"))
-	refused(t, "a pod of another UID", err, types.ErrTryAgainLater, "pod default/late cannot be connected yet: the API server has told of no such pod")
+	err := n.addUntilTimeout(t, sandbox(t, "two", "default/late", "uid-10"))
+	wantCNIError(t, "a pod of another UID", err, types.ErrTryAgainLater, "pod default/late cannot be connected yet: the API server has told of no such pod")
 }
 
-// TestCNIAddsOnceTheAgentRuns starts the agent when the plugin has found none.
+// TestCNIAddsOnceTheAgentRuns starts the agent after the plugin's first attempt.
 func TestCNIAddsOnceTheAgentRuns(t *testing.T) {
 	n := newCNINode(t)
 	n.conf = fmt.Sprintf(`,"logFile":%q`, filepath.Join(t.TempDir(), "log"))
@@ -702,7 +711,7 @@ func TestCNIAddsOnceTheAgentRuns(t *testing.T) {
 	waitLog(t, n, "command=ADD container=one", "msg=done")
 }
 
-// waitLog waits until the plugin's log has all of the texts.
+// waitLog waits until the plugin's log contains all of the texts.
 func waitLog(t *testing.T, n *cniNode, texts ...string) {
 	t.Helper()
 	var conf struct {
@@ -756,19 +765,20 @@ func TestCNIRefusesWithAReason(t *testing.T) {
 			test.change(s)
 		}
 		_, err := n.tryAdd(t, s)
-		refused(t, test.what, err, test.code, test.text)
+		wantCNIError(t, test.what, err, test.code, test.text)
 	}
 	if got := n.sandboxes(); got != before || len(n.links.(fileLinks).names()) != 1 {
 		t.Errorf("afterwards the agent has %s, before it had %s", got, before)
 	}
-	// What the specification and runtimes have is no reason.
+	// Keys from the specification and from runtimes are accepted.
 	n.conf = `,"args":{"cni":{}},"dns":{"nameservers":["192.0.2.53"]},"ipMasq":false,"capabilities":{"portMappings":false},"cni.dev/x":1,"ipam":{}`
 	if got := n.add(t, sandbox(t, "one", "default/shop-1", "uid-1")); len(got.DNS.Nameservers) != 1 {
 		t.Errorf("the network's DNS is not in the result: %+v", got.DNS)
 	}
 }
 
-// TestAPodsLabelsChangeWhileItRuns: its identity follows, as soon as there is one, and it is never without.
+// TestAPodsLabelsChangeWhileItRuns checks that a pod gets its new identity as
+// soon as that is allocated, and always has one.
 func TestAPodsLabelsChangeWhileItRuns(t *testing.T) {
 	n := newCNINode(t)
 	n.start(t)
@@ -802,8 +812,9 @@ func TestAPodsLabelsChangeWhileItRuns(t *testing.T) {
 	}
 	waitUsed(t, n.store, 1)
 
-	// The store is away: it keeps what it has, says so, and gets the new one when the store is back.
-	identityPatience(t, 20*time.Millisecond)
+	// While etcd is unavailable, the pod keeps its identity and a problem is
+	// reported. It gets the new one when etcd is back.
+	setIdentityTimeout(t, 20*time.Millisecond)
 	pause := relabelRetryInterval
 	relabelRetryInterval = 20 * time.Millisecond
 	t.Cleanup(func() { relabelRetryInterval = pause })
@@ -815,7 +826,7 @@ func TestAPodsLabelsChangeWhileItRuns(t *testing.T) {
 		if time.Now().After(deadline) {
 			t.Fatal("status does not say that the pod has the identity of its former labels")
 		}
-		time.Sleep(time.Millisecond) // nothing tells of it
+		time.Sleep(time.Millisecond) // there is no notification
 	}
 	if p := n.pods.Problems()[0]; !strings.Contains(p, "endpoint default/shop-1 still has the identity of its old labels") {
 		t.Errorf("the problem is %q", p)
@@ -825,7 +836,8 @@ func TestAPodsLabelsChangeWhileItRuns(t *testing.T) {
 	if p := n.pods.Problems(); len(p) != 0 {
 		t.Errorf("problems remain: %q", p)
 	}
-	// Others are left alone, and what has changed back meanwhile is as it was.
+	// Other endpoints, and labels that have changed back meanwhile, cause no
+	// update.
 	if _, err := n.pods.add(t.Context(), api.EndpointRequest{Name: "by-hand", NetNS: "/proc/self/ns/net"}); err != nil {
 		t.Fatal(err)
 	}
@@ -841,7 +853,7 @@ func TestAPodsLabelsChangeWhileItRuns(t *testing.T) {
 	}
 }
 
-// waitUsed waits until so many identities are in use.
+// waitUsed waits until want identities are in use.
 func waitUsed(t *testing.T, store *kvstore.Memory, want int) {
 	t.Helper()
 	for deadline := time.Now().Add(tabletest.Patience); used(t, store) != want; time.Sleep(time.Millisecond) {
@@ -851,7 +863,8 @@ func waitUsed(t *testing.T, store *kvstore.Memory, want int) {
 	}
 }
 
-// TestLabelsThatChangeWhileAPodIsAdded: the source tells of a change when there is no endpoint yet that it could be of.
+// TestLabelsThatChangeWhileAPodIsAdded has the source report a change before
+// the endpoint exists.
 func TestLabelsThatChangeWhileAPodIsAdded(t *testing.T) {
 	n := newCNINode(t)
 	var asked atomic.Int32

@@ -15,9 +15,9 @@ import (
 // the last reference to the pod's namespace is gone, and nothing reports that
 // pod again.
 
-// noteMissingNetNS records a restored pod whose namespace is missing. That alone is no
-// proof, because this agent may not see the path that an earlier one was given.
-// The caller must hold mu.
+// noteMissingNetNS records a restored pod whose namespace is missing. That alone
+// is no proof, because this agent may not see the path that an earlier one was
+// given. The caller must hold mu.
 func (r *registry) noteMissingNetNS(ep identity.Endpoint) {
 	if _, err := os.Stat(ep.NetNS); errors.Is(err, fs.ErrNotExist) {
 		r.missingNetNS = append(r.missingNetNS, ep)
@@ -46,8 +46,8 @@ func (r *registry) disconnectGone(ctx context.Context) {
 			if !now.Created.Equal(ep.Created) {
 				return false // another pod has the name now
 			}
-			_, there, err := r.findLink(now)
-			return err == nil && !there
+			_, exists, err := r.findLink(now)
+			return err == nil && !exists
 		})
 		if removed {
 			r.cfg.Log.Info("endpoint was deleted while the agent was down", "endpoint", ep.ID(), "address", ep.Address)

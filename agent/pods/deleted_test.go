@@ -14,7 +14,8 @@ func TestPodWhoseLinkGoesAfterTheStart(t *testing.T) {
 	n := startDualStackNode(t)
 	pods := []struct {
 		name string
-		// What is left of it: the namespace at the start, the link a little later.
+		// Whether the namespace exists at startup, and the interface a little
+		// later.
 		namespace, link bool
 		ep              identity.Endpoint
 	}{{name: "whole", namespace: true, link: true}, {name: "unseen", link: true}, {name: "unplugged", namespace: true}, {name: "gone"}}
@@ -51,7 +52,7 @@ func TestPodWhoseLinkGoesAfterTheStart(t *testing.T) {
 		}
 	}
 
-	// A new pod of the same name is not in doubt, even if somebody removes its link.
+	// A new pod with the same name is kept, even if its interface is removed.
 	again := pods[3].ep
 	again.NetNS = pods[0].ep.NetNS
 	again, err := next.registry.create(again, next.registry.allocateLink)

@@ -184,8 +184,8 @@ func (d *discovery) removeGone(ctx context.Context, running []k8s.RunningPod) er
 	found := slices.DeleteFunc(d.registry.list(), func(ep identity.Endpoint) bool { return !ep.Found() })
 	var errs []error
 	for _, ep := range found {
-		link, there, err := d.registry.links.Find(ep.HostLink)
-		if err == nil && (!there || isDifferentLink(link, ep) || hasMoved(ep, running)) {
+		link, exists, err := d.registry.links.Find(ep.HostLink)
+		if err == nil && (!exists || isDifferentLink(link, ep) || hasMoved(ep, running)) {
 			err = d.registry.deleteSandbox(ctx, ep.ID(), ep.Sandbox)
 		}
 		errs = append(errs, err)

@@ -25,7 +25,7 @@ import (
 	"causeway/lb"
 )
 
-// fakeLinks are pods' links that exist in name only.
+// fakeLinks records pod interfaces without creating them.
 type fakeLinks struct {
 	made map[string]identity.Endpoint // by host link
 	fail error
@@ -56,16 +56,16 @@ func (f *fakeLinks) Delete(hostLink string) error {
 	return nil
 }
 
-// agreeable is a target that agrees with whatever it is told.
-type agreeable[T any] struct{}
+// nopTarget is a reconciler target that accepts every change.
+type nopTarget[T any] struct{}
 
-func (agreeable[T]) Update(context.Context, T) error { return nil }
-func (agreeable[T]) Delete(context.Context, T) error { return nil }
-func (agreeable[T]) Prune(context.Context, iter.Seq[T], func(identity.ClusterID) bool) error {
+func (nopTarget[T]) Update(context.Context, T) error { return nil }
+func (nopTarget[T]) Delete(context.Context, T) error { return nil }
+func (nopTarget[T]) Prune(context.Context, iter.Seq[T], func(identity.ClusterID) bool) error {
 	return nil
 }
 
-// dualStackConfig is that of a node whose pods have two addresses.
+// dualStackConfig returns the configuration of a dual-stack node.
 func dualStackConfig(t *testing.T, store kvstore.Store) Config {
 	log := slog.New(slog.DiscardHandler)
 	return Config{
@@ -84,7 +84,7 @@ func newWithLinks(cfg Config, links podLinks) *Pods {
 	return p
 }
 
-// dualStackNode is an agent without a kernel: the sources and what follows from them.
+// dualStackNode runs an agent's sources and derived tables, without a kernel.
 type dualStackNode struct {
 	tables *table.Tables
 	pods   *Pods
@@ -112,9 +112,9 @@ func startDualStackNode(t *testing.T) dualStackNode {
 	return n
 }
 
-// reconciler has a kernel that agrees with whatever it is told of endpoints.
+// reconciler returns an endpoint reconciler that always succeeds.
 func reconciler(cfg Config) *reconcile.Reconciler[identity.Endpoint] {
-	return reconcile.New("endpoints", cfg.Tables, cfg.Tables.Endpoints, agreeable[identity.Endpoint]{}, func(identity.ClusterID) bool { return true }, cfg.Log)
+	return reconcile.New("endpoints", cfg.Tables, cfg.Tables.Endpoints, nopTarget[identity.Endpoint]{}, func(identity.ClusterID) bool { return true }, cfg.Log)
 }
 
 func (n dualStackNode) add(t *testing.T, name string) identity.Endpoint {
@@ -137,7 +137,7 @@ func (n dualStackNode) published(txn statedb.ReadTxn, kind string) string {
 	return strings.Join(keys, " ")
 }
 
-// backends lists the addresses that a frontend leads to.
+// backends lists a frontend's backend addresses.
 func (n dualStackNode) backends(txn statedb.ReadTxn, frontend string) string {
 	row, _, ok := n.tables.Frontends.Get(txn, n.tables.Frontends.ByKey(frontend))
 	if !ok {
@@ -213,8 +213,9 @@ func TestAnAddressThatWasNotNeededIsFreeAgain(t *testing.T) {
 	}
 }
 
-// TestPodsOfAnEarlierLife holds that pods keep their addresses over restarts, as far as the ranges of the node still have them, and that
-// who has to do something about one is told.
+// TestPodsOfAnEarlierLife checks that pods keep their addresses across restarts
+// if the node's CIDRs still contain them, and that a pod that needs attention
+// is reported.
 func TestPodsOfAnEarlierLife(t *testing.T) {
 	ip := netip.MustParseAddr
 	for _, test := range []struct {

@@ -44,8 +44,8 @@ func TestNodesRunOutOfAddresses(t *testing.T) {
 	}
 }
 
-// TestPodsGetAnAddressOfEachRange holds for any ranges that a node may have: a pod gets an address of each family, and none of those that the
-// node is known by on the pods' side.
+// TestPodsGetAnAddressOfEachRange checks, for any pod CIDRs, that a pod gets
+// one address per family, and none of the node's own.
 func TestPodsGetAnAddressOfEachRange(t *testing.T) {
 	for _, test := range []struct{ ranges, first, second string }{
 		{"10.1.1.0/24", "10.1.1.4", ""},
@@ -79,7 +79,7 @@ func TestPodsGetAnAddressOfEachRange(t *testing.T) {
 
 func TestARangeThatIsTakenInPartIsNotSearched(t *testing.T) {
 	pool := newAddressPool(netip.MustParsePrefix("fd00:1::/64"), 2)
-	for range 70_000 { // more than IPv4's widest ranges of a node have
+	for range 70_000 { // more than a node's largest IPv4 CIDR holds
 		a, err := pool.next()
 		if err != nil {
 			t.Fatal(err)

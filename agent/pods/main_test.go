@@ -11,7 +11,7 @@ import (
 	"causeway/k8s/cni"
 )
 
-// The test's own binary is the plugin that a container runtime starts, and the pod.
+// The test binary also acts as the CNI plugin and as a pod.
 func TestMain(m *testing.M) {
 	if filepath.Base(os.Args[0]) == cni.Name {
 		os.Exit(runTestPlugin())

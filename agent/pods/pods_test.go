@@ -20,7 +20,7 @@ func newTestPods(t *testing.T, store kvstore.Store) *Pods {
 	return New(cfg)
 }
 
-// used lists the references to identities in the store.
+// used counts the references to identities in the store.
 func used(t *testing.T, store kvstore.Store) int {
 	t.Helper()
 	entries, err := store.List(context.Background(), identity.IdentitiesPrefix("east")+"refs/")
@@ -63,20 +63,20 @@ func TestWhoAskedMayBeGoneWhenAnEndpointIsDeleted(t *testing.T) {
 }
 
 func TestKnownLabelsNeedNoStore(t *testing.T) {
-	for range 8 { // it was a matter of luck
+	for range 8 { // the bug was intermittent
 		store := kvstore.Waiting{Memory: kvstore.NewMemory()}
 		p := newTestPods(t, store)
 		labels := identity.Labels{"app": "a"}
 		tabletest.Put(t, p.cfg.Tables, p.cfg.Tables.Identities, identity.Identity{Cluster: "east", Number: identity.Compose(1, 300), Labels: labels})
 		store.Disconnect()
-		identityPatience(t, 20*time.Millisecond)
+		setIdentityTimeout(t, 20*time.Millisecond)
 		if n, err := p.identities.allocate(context.Background(), labels); err != nil || n != identity.Compose(1, 300) {
 			t.Fatalf("the identity of labels that are known is %d (%v)", n, err)
 		}
 	}
 }
 
-func identityPatience(t *testing.T, d time.Duration) {
+func setIdentityTimeout(t *testing.T, d time.Duration) {
 	before := identityTimeout
 	identityTimeout = d
 	t.Cleanup(func() { identityTimeout = before })

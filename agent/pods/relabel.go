@@ -12,8 +12,8 @@ import (
 	"causeway/identity"
 )
 
-// relabelRetryInterval is the retry interval for allocating the identity of a pod's new
-// labels.
+// relabelRetryInterval is the retry interval for allocating the identity of a
+// pod's new labels.
 var relabelRetryInterval = 5 * time.Second // a variable for tests
 
 // relabeler applies changes of Kubernetes pods' labels and owners to their

@@ -107,8 +107,8 @@ func (s *sandboxes) existing(ep identity.Endpoint) (identity.Endpoint, error) {
 	return old, nil
 }
 
-// replacePrevious returns ep with its labels, and removes the previous pod with that
-// name. That pod must be gone, because names are unique at any time.
+// replacePrevious returns ep with its labels, and removes the previous pod with
+// that name. That pod must be gone, because names are unique at any time.
 func (s *sandboxes) replacePrevious(ctx context.Context, old, ep identity.Endpoint) (identity.Endpoint, error) {
 	if err := checkNetNS(ep.NetNS); err != nil {
 		return ep, err

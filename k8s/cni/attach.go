@@ -35,13 +35,13 @@ func (p *Plugin) add(ctx context.Context, c *call) error {
 
 // attach asks the agent to create the pod's interface, or to adopt an existing
 // one that has the given addresses.
-func (c *call) attach(ctx context.Context, pod *pod, given []netip.Addr) (result *types100.Result, err error) {
+func (c *call) attach(ctx context.Context, pod *pod, assigned []netip.Addr) (result *types100.Result, err error) {
 	req := api.EndpointRequest{
 		Namespace: string(pod.K8S_POD_NAMESPACE), Name: string(pod.K8S_POD_NAME), UID: string(pod.K8S_POD_UID),
-		Sandbox: c.ContainerID, NetNS: c.Netns, Interface: c.IfName, Addresses: given,
+		Sandbox: c.ContainerID, NetNS: c.Netns, Interface: c.IfName, Addresses: assigned,
 	}
 	began := time.Now()
-	err = c.persist(ctx, func() error {
+	err = c.retry(ctx, func() error {
 		ep, err := c.client.AddEndpoint(ctx, req)
 		if err == nil {
 			result = resultOf(ep, c.conf.DNS)

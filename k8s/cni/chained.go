@@ -26,11 +26,11 @@ func (c *call) addChained(ctx context.Context) error {
 	if err != nil {
 		return err
 	}
-	given := addressesOn(got, c.IfName)
-	if len(given) == 0 {
+	assigned := addressesOn(got, c.IfName)
+	if len(assigned) == 0 {
 		return badConfig("chained is set, but the plugins before %s assigned no address to %s", Name, c.IfName)
 	}
-	if _, err := c.attach(ctx, pod, given); c.unlessSkipped(err) != nil {
+	if _, err := c.attach(ctx, pod, assigned); c.unlessSkipped(err) != nil {
 		return err
 	}
 	return types.PrintResult(c.conf.PrevResult, c.conf.CNIVersion)
@@ -56,9 +56,9 @@ func addressesOn(got *types100.Result, name string) (all []netip.Addr) {
 // chainedDifferences describes how an endpoint differs from prevResult. Another
 // plugin created the interface, so only addresses are compared.
 func chainedDifferences(got *types100.Result, ep *api.Endpoint) (all []string) {
-	told := addressesOn(got, ep.Interface)
+	reported := addressesOn(got, ep.Interface)
 	for _, a := range ep.Addresses() {
-		if !slices.Contains(told, a) {
+		if !slices.Contains(reported, a) {
 			all = append(all, fmt.Sprintf("its address %s does not match prevResult", a))
 		}
 	}

@@ -14,8 +14,9 @@ import (
 	"causeway/agent/api"
 )
 
-// anew is the advice for a damaged pod network, which is not repaired in place.
-const anew = "delete the pod to recreate it"
+// recreateAdvice is the advice for a damaged pod network, which is not repaired
+// in place.
+const recreateAdvice = "delete the pod to recreate it"
 
 // check handles CHECK. It compares prevResult with the agent's and the kernel's
 // state, and allows additions by other plugins in the chain.
@@ -29,15 +30,15 @@ func (p *Plugin) check(ctx context.Context, c *call) error {
 		return c.unlessSkipped(err)
 	}
 	if all := differences(got, ep); len(all) > 0 {
-		return types.NewError(types.ErrInternal, fmt.Sprintf("pod %s: %s", ep.ID(), strings.Join(all, "; ")), anew)
+		return types.NewError(types.ErrInternal, fmt.Sprintf("pod %s: %s", ep.ID(), strings.Join(all, "; ")), recreateAdvice)
 	}
-	there, err := p.Look(c.Netns, c.IfName)
+	actual, err := p.Look(c.Netns, c.IfName)
 	if err != nil {
 		return types.NewError(types.ErrInvalidNetNS, fmt.Sprintf("pod %s: %v", ep.ID(), err), "")
 	}
-	if all := faults(there, ep); len(all) > 0 {
+	if all := interfaceProblems(actual, ep); len(all) > 0 {
 		return types.NewError(types.ErrInternal, fmt.Sprintf("pod %s: %s in %s %s",
-			ep.ID(), c.IfName, c.Netns, strings.Join(all, ", ")), anew)
+			ep.ID(), c.IfName, c.Netns, strings.Join(all, ", ")), recreateAdvice)
 	}
 	return nil
 }
@@ -100,23 +101,24 @@ func differences(got *types100.Result, ep *api.Endpoint) (all []string) {
 	return all
 }
 
-// faults describes how the pod's interface differs from the agent's configuration.
-// Later plugins in the chain may lower the MTU, add addresses or change routes.
-func faults(there Interface, ep *api.Endpoint) (all []string) {
-	if !there.Up {
+// interfaceProblems describes how the pod's interface differs from the agent's
+// configuration. Later plugins in the chain may lower the MTU, add addresses or
+// change routes.
+func interfaceProblems(actual Interface, ep *api.Endpoint) (all []string) {
+	if !actual.Up {
 		all = append(all, "is not up")
 	}
-	if there.MAC != ep.MAC {
-		all = append(all, fmt.Sprintf("has the MAC %s, want %s", there.MAC, ep.MAC))
+	if actual.MAC != ep.MAC {
+		all = append(all, fmt.Sprintf("has the MAC %s, want %s", actual.MAC, ep.MAC))
 	}
-	if there.MTU > ep.MTU {
-		all = append(all, fmt.Sprintf("has an MTU of %d bytes, but the mesh MTU is %d", there.MTU, ep.MTU))
+	if actual.MTU > ep.MTU {
+		all = append(all, fmt.Sprintf("has an MTU of %d bytes, but the mesh MTU is %d", actual.MTU, ep.MTU))
 	}
 	for _, a := range ep.Addresses() {
-		if !slices.Contains(there.Addresses, a) {
+		if !slices.Contains(actual.Addresses, a) {
 			all = append(all, "has lost the address "+a.String())
 		}
-		if !ep.Chained && !slices.ContainsFunc(there.Gateways, func(g netip.Addr) bool { return g.Is6() == a.Is6() }) {
+		if !ep.Chained && !slices.ContainsFunc(actual.Gateways, func(g netip.Addr) bool { return g.Is6() == a.Is6() }) {
 			all = append(all, "has lost the default route for "+a.String())
 		}
 	}
@@ -130,7 +132,7 @@ func (p *Plugin) status(ctx context.Context, c *call) error {
 		return nil
 	}
 	if err != nil {
-		return types.NewError(types.ErrPluginNotAvailable, refusal(err).Error(), "")
+		return types.NewError(types.ErrPluginNotAvailable, cniError(err).Error(), "")
 	}
 	if !state.Ready {
 		return types.NewError(types.ErrPluginNotAvailable, state.Reason, "")

@@ -32,8 +32,8 @@ const Name = "causeway-cni"
 // agent that is still starting or pod labels that have not arrived.
 const DefaultPatience = 20 * time.Second
 
-// retryPause is the delay between attempts.
-const retryPause = 200 * time.Millisecond
+// retryInterval is the delay between attempts.
+const retryInterval = 200 * time.Millisecond
 
 // Interface is the kernel state of a pod's network interface.
 type Interface struct {
@@ -65,17 +65,17 @@ type Plugin struct {
 // prints a description of the plugin to stderr.
 func (p *Plugin) Run() int {
 	about := fmt.Sprintf("%s %s is Causeway's CNI plugin. It is run by container runtimes; see docs/use/cni.md for its configuration.", Name, p.Version)
-	refusal := skel.PluginMainFuncsWithError(skel.CNIFuncs{
-		Add:    func(args *skel.CmdArgs) error { return p.answer("ADD", args, p.add) },
-		Del:    func(args *skel.CmdArgs) error { return p.answer("DEL", args, p.del) },
-		Check:  func(args *skel.CmdArgs) error { return p.answer("CHECK", args, p.check) },
-		GC:     func(args *skel.CmdArgs) error { return p.answer("GC", args, p.gc) },
-		Status: func(args *skel.CmdArgs) error { return p.answer("STATUS", args, p.status) },
+	cniErr := skel.PluginMainFuncsWithError(skel.CNIFuncs{
+		Add:    func(args *skel.CmdArgs) error { return p.handle("ADD", args, p.add) },
+		Del:    func(args *skel.CmdArgs) error { return p.handle("DEL", args, p.del) },
+		Check:  func(args *skel.CmdArgs) error { return p.handle("CHECK", args, p.check) },
+		GC:     func(args *skel.CmdArgs) error { return p.handle("GC", args, p.gc) },
+		Status: func(args *skel.CmdArgs) error { return p.handle("STATUS", args, p.status) },
 	}, version.PluginSupports("0.3.0", "0.3.1", "0.4.0", "1.0.0", "1.1.0"), about)
-	if refusal == nil {
+	if cniErr == nil {
 		return 0
 	}
-	if err := refusal.Print(); err != nil {
+	if err := cniErr.Print(); err != nil {
 		fmt.Fprintln(os.Stderr, "error:", err)
 	}
 	return 1
@@ -89,9 +89,9 @@ type call struct {
 	log    *slog.Logger
 }
 
-// answer decodes the configuration, runs do with the Patience timeout, and logs
+// handle decodes the configuration, runs do with the Patience timeout, and logs
 // the outcome.
-func (p *Plugin) answer(verb string, args *skel.CmdArgs, do func(context.Context, *call) error) error {
+func (p *Plugin) handle(verb string, args *skel.CmdArgs, do func(context.Context, *call) error) error {
 	conf, err := decodeConfig(args.StdinData)
 	if err != nil {
 		return err
@@ -109,7 +109,7 @@ func (p *Plugin) answer(verb string, args *skel.CmdArgs, do func(context.Context
 	began := time.Now()
 	err = do(ctx, &call{CmdArgs: args, conf: conf, client: client, log: log})
 	if err != nil {
-		failed := refusal(err)
+		failed := cniError(err)
 		log.Error("failed", "code", failed.Code, "error", failed.Error(), "took", time.Since(began))
 		return failed
 	}
@@ -132,13 +132,13 @@ func openLog(conf *Config) (*slog.Logger, io.Closer) {
 	return slog.New(slog.NewTextHandler(file, &slog.HandlerOptions{Level: conf.level})), file
 }
 
-// persist retries do until it succeeds, fails permanently or ctx ends. On
+// retry retries do until it succeeds, fails permanently or ctx ends. On
 // timeout it returns the last error from before the deadline, if there was one.
-func (c *call) persist(ctx context.Context, do func() error) error {
+func (c *call) retry(ctx context.Context, do func() error) error {
 	var why error
 	for {
 		err := do()
-		if err == nil || !passing(err) {
+		if err == nil || !isTransient(err) {
 			return err
 		}
 		if why == nil || ctx.Err() == nil {
@@ -148,15 +148,15 @@ func (c *call) persist(ctx context.Context, do func() error) error {
 			why = err
 		}
 		select {
-		case <-time.After(retryPause):
+		case <-time.After(retryInterval):
 		case <-ctx.Done():
 			return why
 		}
 	}
 }
 
-// passing reports whether err is transient.
-func passing(err error) bool {
+// isTransient reports whether err is transient.
+func isTransient(err error) bool {
 	var refused *api.Error
 	if errors.As(err, &refused) {
 		return codeOf(refused.Status) == types.ErrTryAgainLater
@@ -165,8 +165,8 @@ func passing(err error) bool {
 	return !errors.As(err, &known) && !errors.Is(err, fs.ErrPermission)
 }
 
-// refusal converts err to a CNI error with the appropriate code.
-func refusal(err error) *types.Error {
+// cniError converts err to a CNI error with the appropriate code.
+func cniError(err error) *types.Error {
 	var known *types.Error
 	if errors.As(err, &known) {
 		return known

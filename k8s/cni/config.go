@@ -36,9 +36,9 @@ type Config struct {
 	level slog.Level
 }
 
-// ours lists the allowed configuration keys. Runtimes may add keys that start
-// with "cni.dev/".
-var ours = []string{
+// allowedKeys lists the allowed configuration keys. Runtimes may add keys that
+// start with "cni.dev/".
+var allowedKeys = []string{
 	"cniVersion", "name", "type", "capabilities", "runtimeConfig", "args", "ipMasq", "ipam", "dns",
 	"prevResult", "chained", "socket", "logFile", "logLevel",
 }
@@ -55,7 +55,7 @@ func decodeConfig(data []byte) (*Config, error) {
 		return nil, types.NewError(types.ErrDecodingFailure, fmt.Sprintf("network configuration: %v", err), "")
 	}
 	for _, key := range slices.Sorted(maps.Keys(keys)) {
-		if !slices.Contains(ours, key) && !strings.HasPrefix(key, "cni.dev/") {
+		if !slices.Contains(allowedKeys, key) && !strings.HasPrefix(key, "cni.dev/") {
 			return nil, badConfig("unknown key %q: %s supports chained, socket, logFile, logLevel and the standard CNI keys", key, Name)
 		}
 	}
@@ -63,11 +63,11 @@ func decodeConfig(data []byte) (*Config, error) {
 	if err := json.Unmarshal(data, conf); err != nil {
 		return nil, types.NewError(types.ErrDecodingFailure, fmt.Sprintf("network configuration: %v", err), "")
 	}
-	return conf, conf.settle()
+	return conf, conf.setDefaultsAndValidate()
 }
 
-// settle applies defaults and validates the configuration.
-func (c *Config) settle() error {
+// setDefaultsAndValidate applies defaults and validates the configuration.
+func (c *Config) setDefaultsAndValidate() error {
 	if c.Socket == "" {
 		c.Socket = cmp.Or(os.Getenv(api.SocketEnv), api.DefaultSocket)
 	}

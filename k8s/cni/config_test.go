@@ -28,10 +28,10 @@ func TestConfigIsRefusedWithAReason(t *testing.T) {
 	for _, test := range []struct {
 		conf string
 		code uint
-		want string // empty: it is accepted
+		want string // empty if it is accepted
 	}{
 		{`"socket":"/run/x.sock","logFile":"/var/log/x","logLevel":"debug","cni.dev/anything":[],"args":{},"runtimeConfig":{},"prevResult":{},"dns":{}`, 0, ""},
-		{`"Socket":"/run/x.sock"`, types.ErrInvalidNetworkConfig, `unknown key "Socket"`}, // which encoding/json would take for socket
+		{`"Socket":"/run/x.sock"`, types.ErrInvalidNetworkConfig, `unknown key "Socket"`}, // encoding/json would match it to "socket"
 		{`"mtu":1400`, types.ErrInvalidNetworkConfig, `unknown key "mtu"`},
 		{`"socket":"x.sock"`, types.ErrInvalidNetworkConfig, `socket "x.sock": want an absolute path`},
 		{`"logLevel":"loud"`, types.ErrInvalidNetworkConfig, `logLevel "loud": want debug, info, warn or error`},
@@ -52,7 +52,8 @@ func TestConfigIsRefusedWithAReason(t *testing.T) {
 	}
 }
 
-// TestCodes: what time may change is worth another try to whoever called, and what it does not change is not tried again.
+// TestCodes checks that transient errors are reported as retryable, and that
+// permanent ones are not retried.
 func TestCodes(t *testing.T) {
 	for _, test := range []struct {
 		err    error
@@ -69,20 +70,21 @@ func TestCodes(t *testing.T) {
 		{&fs.PathError{Err: fs.ErrPermission}, types.ErrIOFailure, false},
 		{types.NewError(types.ErrUnknownContainer, "x", ""), types.ErrUnknownContainer, false},
 	} {
-		if got := refusal(test.err); got.Code != test.code || got.Msg == "" || passing(test.err) != test.passes {
-			t.Errorf("%v: code %d, passing %v; want %d, %v", test.err, got.Code, passing(test.err), test.code, test.passes)
+		if got := cniError(test.err); got.Code != test.code || got.Msg == "" || isTransient(test.err) != test.passes {
+			t.Errorf("%v: code %d, passing %v; want %d, %v", test.err, got.Code, isTransient(test.err), test.code, test.passes)
 		}
 	}
 }
 
-// TestAnAgentThatDoesNotAnswer: the plugin gives up in time, and says what it is about.
+// TestAnAgentThatDoesNotAnswer checks that the plugin times out with an error
+// that names the cause.
 func TestAnAgentThatDoesNotAnswer(t *testing.T) {
 	socket := filepath.Join(t.TempDir(), "s")
 	listener, err := net.Listen("unix", socket)
 	if err != nil {
 		t.Fatal(err)
 	}
-	defer listener.Close() // nobody accepts
+	defer listener.Close() // nothing accepts connections
 	conf, err := json.Marshal(map[string]string{"cniVersion": "1.1.0", "name": "pods", "type": Name, "socket": socket})
 	if err != nil {
 		t.Fatal(err)
@@ -94,7 +96,7 @@ func TestAnAgentThatDoesNotAnswer(t *testing.T) {
 	for verb, do := range map[string]func(context.Context, *call) error{"ADD": p.add, "DEL": p.del, "STATUS": p.status} {
 		args := &skel.CmdArgs{ContainerID: "one", Netns: "/run/netns/one", IfName: "eth0", Args: "K8S_POD_NAMESPACE=default;K8S_POD_NAME=shop-1", StdinData: conf}
 		var refusal *types.Error
-		if err := p.answer(verb, args, do); !errors.As(err, &refusal) || !strings.Contains(refusal.Error(), "did not respond in time") {
+		if err := p.handle(verb, args, do); !errors.As(err, &refusal) || !strings.Contains(refusal.Error(), "did not respond in time") {
 			t.Errorf("%s: %#v", verb, err)
 		}
 	}

@@ -83,7 +83,7 @@ func (c *Cluster) adaptAddresses(ctx context.Context, s survey, o *Options, keep
 		cidrs []netip.Prefix
 	}{{"pod", o.PodCIDRs}, {"Service", o.ServiceCIDRs}} {
 		if len(found.cidrs) > 0 {
-			f.detect("%s CIDRs: %s", found.what, strings.Join(texts(found.cidrs), ", "))
+			f.detect("%s CIDRs: %s", found.what, strings.Join(toStrings(found.cidrs), ", "))
 		}
 	}
 	return nil
@@ -92,7 +92,7 @@ func (c *Cluster) adaptAddresses(ctx context.Context, s survey, o *Options, keep
 // clusterCIDRs returns the CIDRs from which Nodes get their pod CIDRs, or nil.
 func (det detector) clusterCIDRs(ctx context.Context, s survey) ([]netip.Prefix, error) {
 	var kubeadm Options
-	if err := det.askKubeadm(ctx, &kubeadm); err != nil || len(kubeadm.PodCIDRs) > 0 {
+	if err := det.readKubeadmConfig(ctx, &kubeadm); err != nil || len(kubeadm.PodCIDRs) > 0 {
 		return kubeadm.PodCIDRs, err
 	}
 	pods, err := listObjects[corev1.Pod](ctx, det.api, metav1.NamespaceSystem, metav1.ListOptions{
@@ -118,7 +118,7 @@ func (det detector) clusterCIDRs(ctx context.Context, s survey) ([]netip.Prefix,
 		candidates = append(candidates, strings.Trim(flannel.Network+","+flannel.IPv6Network, ","))
 	}
 	for _, text := range candidates {
-		if cidrs, err := prefixes(strings.Split(text, ",")); err == nil && s.nodeCIDRsWithin(texts(cidrs)) {
+		if cidrs, err := prefixes(strings.Split(text, ",")); err == nil && s.nodeCIDRsWithin(toStrings(cidrs)) {
 			return cidrs, nil
 		}
 	}
@@ -220,7 +220,7 @@ func (c *Cluster) adaptStore(ctx context.Context, s survey, o *Options, f *Findi
 		o.StoreNodes = chosen
 		f.Warnings = append(f.Warnings,
 			fmt.Sprintf("there is no default StorageClass, so etcd stores its data on the disks of %s. "+
-				"If nodes are replaced regularly, install with --etcd-storage-class instead", someNodes(chosen)))
+				"If nodes are replaced regularly, install with --etcd-storage-class instead", summarizeNodes(chosen)))
 	}
 	return nil
 }

@@ -45,8 +45,9 @@ func TestAdapt(t *testing.T) {
 		given   Options
 		// want is RouteByAddress, PodCIDRs, VXLANPort, the WireGuard ports, Members and StoreNodes.
 		want string
-		// said are parts of the findings, and warnings is how many there are.
-		said     []string
+		// findings holds substrings of the findings, and warnings counts the
+		// warnings.
+		findings []string
 		warnings int
 	}{
 		"kubeadm": {
@@ -55,11 +56,11 @@ func TestAdapt(t *testing.T) {
 		},
 		"new EKS": {
 			objects: objects{"nodes": "[" + yamlNode("n0", "", "", "6.1.0") + "]", "daemonsets": yamlDaemon("aws-node", ""), "pods": yamlPod("192.168.7.9"), "storageclasses": "[{metadata: {name: gp2}}]"},
-			want:    "true [192.168.0.0/16] 0 [] 1 [n0]", said: []string{"AWS VPC CNI", "one member", "no default StorageClass", "VPC security groups"}, warnings: 3,
+			want:    "true [192.168.0.0/16] 0 [] 1 [n0]", findings: []string{"AWS VPC CNI", "one member", "no default StorageClass", "VPC security groups"}, warnings: 3,
 		},
 		"EKS with policies": {
 			objects: objects{"nodes": threeNodes("", false), "daemonsets": yamlDaemon("aws-node", "args: [--enable-network-policy=true]"), "securitygrouppolicies": "[{metadata: {name: db, namespace: shop}}]"},
-			want:    "true [] 0 [] 0 []", said: []string{"SecurityGroupPolicy shop/db", "network policy agent"}, warnings: 3,
+			want:    "true [] 0 [] 0 []", findings: []string{"SecurityGroupPolicy shop/db", "network policy agent"}, warnings: 3,
 		},
 		"EKS with aws-node turned off": {
 			objects: objects{"nodes": threeNodes("", true), "kubeadm-config": kubeadm, "daemonsets": "[{metadata: {name: aws-node}, status: {observedGeneration: 2}}]"},
@@ -67,15 +68,15 @@ func TestAdapt(t *testing.T) {
 		},
 		"AKS node subnet": {
 			objects: objects{"nodes": threeNodes(labelAKS+": mc", false), "pods": yamlPod("10.224.0.9"), "daemonsets": yamlDaemon("azure-npm", "")},
-			want:    "true [10.224.0.0/16] 0 [] 0 []", said: []string{"plugin: Azure CNI\n", "Network Policy Manager"}, warnings: 1,
+			want:    "true [10.224.0.0/16] 0 [] 0 []", findings: []string{"plugin: Azure CNI\n", "Network Policy Manager"}, warnings: 1,
 		},
 		"AKS overlay": {
 			objects: objects{"nodes": threeNodes(labelAKSNetwork+": overlay", false), "nodenetworkconfigs": "[{status: {networkContainers: [{subnetAddressSpace: 10.240.0.0/18}]}}, {status: {networkContainers: [{subnetAddressSpace: 10.240.0.0/18}]}}]"},
-			want:    "true [10.240.0.0/18] 0 [] 0 []", said: []string{"Azure CNI Overlay"},
+			want:    "true [10.240.0.0/18] 0 [] 0 []", findings: []string{"Azure CNI Overlay"},
 		},
 		"Calico IPAM": {
 			objects: calico,
-			want:    "true [192.168.0.0/16] 4799 [] 0 []", said: []string{"GlobalNetworkPolicy deny", "4789 is used by Calico"}, warnings: 1,
+			want:    "true [192.168.0.0/16] 4799 [] 0 []", findings: []string{"GlobalNetworkPolicy deny", "4789 is used by Calico"}, warnings: 1,
 		},
 		"flags win": {
 			objects: calico, given: Options{VXLANPort: 5000, PodCIDRs: []netip.Prefix{netip.MustParsePrefix("192.168.0.0/18")}, Members: 3},
@@ -87,7 +88,7 @@ func TestAdapt(t *testing.T) {
 		},
 		"unknown IPAM": {
 			objects: objects{"nodes": threeNodes("", true), "kubeadm-config": kubeadm, "pods": yamlPod("10.32.0.4")},
-			want:    "true [10.32.0.0/16] 0 [] 0 []", said: []string{"pod default/web has the address 10.32.0.4"},
+			want:    "true [10.32.0.0/16] 0 [] 0 []", findings: []string{"pod default/web has the address 10.32.0.4"},
 		},
 		"GKE": {
 			objects: objects{"nodes": threeNodes("", true), "pods": "[{spec: {hostNetwork: true, containers: [{command: [sh, -c, 'exec kube-proxy --cluster-cidr=10.244.0.0/14 --v=2']}]}}]"},
@@ -95,7 +96,7 @@ func TestAdapt(t *testing.T) {
 		},
 		"kube-proxy has a wrong CIDR": {
 			objects: objects{"nodes": threeNodes("", true), "daemonsets": yamlDaemon("kube-proxy", "args: [--cluster-cidr=10.1.0.0/16]")},
-			want:    "true [] 0 [] 0 []", said: []string{"--pod-cidr"},
+			want:    "true [] 0 [] 0 []", findings: []string{"--pod-cidr"},
 		},
 		"WireGuard's port is taken": {
 			objects:  objects{"nodes": threeNodes("", false), "daemonsets": yamlDaemon("cilium", ""), "cilium-config": "{apiVersion: v1, kind: ConfigMap, data: {enable-wireguard: 'true'}}"},
@@ -118,10 +119,10 @@ func TestAdapt(t *testing.T) {
 			if got := fmt.Sprint(o.RouteByAddress, o.PodCIDRs, o.VXLANPort, o.Ports.WireGuard, o.Members, o.StoreNodes); got != tc.want {
 				t.Errorf("got options %s, want %s", got, tc.want)
 			}
-			said := strings.Join(append(f.Detected, f.Warnings...), "\n")
-			for _, want := range tc.said {
-				if !strings.Contains(said, want) {
-					t.Errorf("%q is not in:\n%s", want, said)
+			findings := strings.Join(append(f.Detected, f.Warnings...), "\n")
+			for _, want := range tc.findings {
+				if !strings.Contains(findings, want) {
+					t.Errorf("%q is not in:\n%s", want, findings)
 				}
 			}
 			if len(f.Warnings) != tc.warnings {

@@ -55,7 +55,7 @@ func checkAgentsStay(nodes []corev1.Node, has, wanted Workload) error {
 		return nil
 	}
 	return fmt.Errorf("--agent-node-selector and --agent-tolerations would remove the agent from %s without cleaning up, and new pods might not start there: "+
-		"keep them selected and tolerated, or run clustermesh uninstall without --purge and install with the new settings", someNodes(lost))
+		"keep them selected and tolerated, or run clustermesh uninstall without --purge and install with the new settings", summarizeNodes(lost))
 }
 
 func runsAgent(w Workload, n *corev1.Node) bool {

@@ -52,14 +52,14 @@ func entries(objects []runtime.Object) (out []entry, err error) {
 		if err != nil {
 			return nil, fmt.Errorf("install: %w", err)
 		}
-		tidy(fields)
+		removeEmptyFields(fields)
 		out = append(out, entry{&unstructured.Unstructured{Object: fields}})
 	}
 	return out, nil
 }
 
-// tidy removes the empty fields that typed objects marshal.
-func tidy(fields map[string]any) {
+// removeEmptyFields removes the empty fields that typed objects marshal.
+func removeEmptyFields(fields map[string]any) {
 	delete(fields, "status")
 	for _, path := range [][]string{
 		{"metadata", "creationTimestamp"}, {"spec", "template", "metadata", "creationTimestamp"},
@@ -90,7 +90,7 @@ func (e entry) resource() schema.GroupVersionResource {
 	return plural
 }
 
-func (c *apiClient) of(e entry) dynamic.ResourceInterface {
+func (c *apiClient) resource(e entry) dynamic.ResourceInterface {
 	if e.GetNamespace() == "" {
 		return c.dynamic.Resource(e.resource())
 	}
@@ -104,7 +104,7 @@ func (c *apiClient) apply(ctx context.Context, all []entry, force, dry bool, rep
 	before := make([]*unstructured.Unstructured, len(all))
 	var conflicts error
 	for i, e := range all {
-		has, err := c.of(e).Get(ctx, e.GetName(), metav1.GetOptions{})
+		has, err := c.resource(e).Get(ctx, e.GetName(), metav1.GetOptions{})
 		switch {
 		case apierrors.IsNotFound(err):
 			continue
@@ -114,13 +114,13 @@ func (c *apiClient) apply(ctx context.Context, all []entry, force, dry bool, rep
 			return fmt.Errorf("%s is being deleted: try again when it is gone", e)
 		}
 		before[i] = has
-		after, err := c.of(e).Apply(ctx, e.GetName(), e.Unstructured, options(force, true))
+		after, err := c.resource(e).Apply(ctx, e.GetName(), e.Unstructured, applyOptions(force, true))
 		if err != nil {
 			conflicts = errors.Join(conflicts, c.explain(e, err))
 			continue
 		}
 		if dry {
-			report(Step{Object: e.String(), Did: changed(has, after), Text: differences(has, after)})
+			report(Step{Object: e.String(), Did: applyOutcome(has, after), Text: differences(has, after)})
 		}
 	}
 	if conflicts != nil {
@@ -133,20 +133,20 @@ func (c *apiClient) apply(ctx context.Context, all []entry, force, dry bool, rep
 			}
 			continue
 		}
-		after, err := c.of(e).Apply(ctx, e.GetName(), e.Unstructured, options(force, false))
+		after, err := c.resource(e).Apply(ctx, e.GetName(), e.Unstructured, applyOptions(force, false))
 		if err != nil {
 			return c.explain(e, err)
 		}
 		step := Step{Object: e.String(), Did: Created}
 		if before[i] != nil {
-			step.Did = changed(before[i], after)
+			step.Did = applyOutcome(before[i], after)
 		}
 		report(step)
 	}
 	return nil
 }
 
-func options(force, dry bool) metav1.ApplyOptions {
+func applyOptions(force, dry bool) metav1.ApplyOptions {
 	o := metav1.ApplyOptions{FieldManager: FieldManager, Force: force}
 	if dry {
 		o.DryRun = []string{metav1.DryRunAll}
@@ -154,9 +154,9 @@ func options(force, dry bool) metav1.ApplyOptions {
 	return o
 }
 
-// changed returns the outcome of an apply, ignoring concurrent writes by
+// applyOutcome returns the outcome of an apply, ignoring concurrent writes by
 // controllers.
-func changed(before, after *unstructured.Unstructured) string {
+func applyOutcome(before, after *unstructured.Unstructured) string {
 	if reflect.DeepEqual(stripped(before), stripped(after)) {
 		return Unchanged
 	}

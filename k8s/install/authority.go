@@ -104,7 +104,7 @@ func patchObject[T any, P typed[T]](ctx context.Context, c *apiClient, object P,
 	if err != nil {
 		return err
 	}
-	if _, err := c.of(e).Patch(ctx, e.GetName(), types.MergePatchType, patch,
+	if _, err := c.resource(e).Patch(ctx, e.GetName(), types.MergePatchType, patch,
 		metav1.PatchOptions{FieldManager: FieldManager}); err != nil {
 		return c.explain(e, err)
 	}

@@ -16,27 +16,27 @@ import (
 // Stand-ins for values that must have a specific type, such as a member count
 // or a size.
 const (
-	membersStandIn = 77777
-	portStandIn    = 55555
-	sizeStandIn    = "77777Gi"
+	membersPlaceholder = 77777
+	portPlaceholder    = 55555
+	sizePlaceholder    = "77777Gi"
 )
 
 // clusterName is the template expression for the cluster's name.
 const clusterName = `required "clusterName is required: set it to the cluster's name in the mesh" .Values.clusterName`
 
-// charted returns the values for a chart's objects. They are stand-ins, which
-// the replacements turn into template actions. Whole values are quoted, so that
-// user input cannot inject YAML.
-func charted() (values, []replacement) {
+// placeholderValues returns the values for a chart's objects. They are
+// placeholders, which the replacements turn into template actions. Whole values
+// are quoted, so that user input cannot inject YAML.
+func placeholderValues() (values, []replacement) {
 	v := values{
 		clusterName: "x-clusterName-x", clusterID: "x-clusterID-x", namespace: "x-namespace-x",
 		image: "x-image-x", mode: "x-mode-x", podCIDRs: "x-podCIDRs-x",
 		serviceCIDRs: "x-serviceCIDRs-x", apiHost: "x-apiHost-x", apiPort: "x-apiPort-x",
 		encryption: "x-encryption-x", logLevel: "x-logLevel-x", masquerade: "x-masquerade-x",
-		chained: "x-chained-x", members: membersStandIn,
+		chained: "x-chained-x", members: membersPlaceholder,
 		initialCluster: "x-initialCluster-x", storeEndpoints: "x-storeEndpoints-x",
-		storageClass: "x-storageClass-x", storageSize: sizeStandIn, storeToken: "x-storeToken-x",
-		metricsListen: "x-metricsListen-x", metricsPort: portStandIn,
+		storageClass: "x-storageClass-x", storageSize: sizePlaceholder, storeToken: "x-storeToken-x",
+		metricsListen: "x-metricsListen-x", metricsPort: portPlaceholder,
 		cniBinDir: "x-cniBinDir-x", cniConfDir: "x-cniConfDir-x", cniBinKind: "x-cniBinKind-x",
 		cniConfKind: "x-cniConfKind-x",
 		config:      "x-config-x", configHash: "x-configHash-x", onNodes: true,
@@ -47,8 +47,8 @@ func charted() (values, []replacement) {
 		workloadCASecret: "x-workloadCASecret-x",
 	}
 	var ports, settings []replacement
-	v.ports, ports = chartedPorts()
-	v.settings = chartedSettings(&settings)
+	v.ports, ports = placeholderPorts()
+	v.settings = placeholderSettings(&settings)
 	v.agentYAML() // It collects the settings' replacements.
 	return v, slices.Concat(transitReplacements(), ports, []replacement{
 		// Fields that are omitted unless their value is set.
@@ -59,54 +59,54 @@ func charted() (values, []replacement) {
 		},
 		{regexp.MustCompile(`(?m)^( *)ports:\n( *)- containerPort: 55555\n( *)hostPort: 55555\n *name: metrics\n *protocol: TCP\n`),
 			"$1{{- with int .Values.metrics.port }}\n${1}ports:\n${2}- containerPort: {{ . }}\n${3}hostPort: {{ . }}\n${3}name: " + MetricsPortName + "\n${3}protocol: TCP\n$1{{- end }}\n"},
-		part("x-metricsListen-x", `with int .Values.metrics.port }}:{{ . }}{{ end`),
-		whole("x-cniBinDir-x", ".Values.cni.binDir"), whole("x-cniConfDir-x", ".Values.cni.confDir"),
-		part("x-cniBinDir-x", ".Values.cni.binDir"), part("x-cniConfDir-x", ".Values.cni.confDir"),
-		part("x-cniBinKind-x", cniKindAction(".Values.cni.binDir", DefaultCNIBinDir)),
-		part("x-cniConfKind-x", cniKindAction(".Values.cni.confDir", DefaultCNIConfDir)),
-		{regexp.MustCompile(`- x-storeNode-x`), "- {{ $$node | quote }}"}, part("x-storeIndex-x", "$$i"),
+		replacePart("x-metricsListen-x", `with int .Values.metrics.port }}:{{ . }}{{ end`),
+		replaceWhole("x-cniBinDir-x", ".Values.cni.binDir"), replaceWhole("x-cniConfDir-x", ".Values.cni.confDir"),
+		replacePart("x-cniBinDir-x", ".Values.cni.binDir"), replacePart("x-cniConfDir-x", ".Values.cni.confDir"),
+		replacePart("x-cniBinKind-x", cniKindAction(".Values.cni.binDir", DefaultCNIBinDir)),
+		replacePart("x-cniConfKind-x", cniKindAction(".Values.cni.confDir", DefaultCNIConfDir)),
+		{regexp.MustCompile(`- x-storeNode-x`), "- {{ $$node | quote }}"}, replacePart("x-storeIndex-x", "$$i"),
 		{regexp.MustCompile(`(?m)^( *)- name: KUBERNETES_SERVICE_HOST\n( *)value: x-apiHost-x\n *- name: KUBERNETES_SERVICE_PORT\n *value: x-apiPort-x\n`),
 			"$1{{- with .Values.apiServer.host }}\n$1- name: KUBERNETES_SERVICE_HOST\n${2}value: {{ . | quote }}\n$1- name: KUBERNETES_SERVICE_PORT\n${2}value: {{ $$.Values.apiServer.port | quote }}\n$1{{- end }}\n"},
 		{regexp.MustCompile(`(?m)^ *x-config-x$`), `    {{- include "causeway.agentConfig" . | nindent 4 }}`},
-		whole("x-configHash-x", `include "causeway.agentConfig" . | sha256sum`),
-		part("x-masquerade-x", `default dict .Values.masquerade | toJson`),
+		replaceWhole("x-configHash-x", `include "causeway.agentConfig" . | sha256sum`),
+		replacePart("x-masquerade-x", `default dict .Values.masquerade | toJson`),
 		{regexp.MustCompile(`"x-clusterName-x"`), "{{ " + clusterName + " | quote }}"},
 		{regexp.MustCompile(`"x-logLevel-x"`), "{{ .Values.logLevel | quote }}"},
 		{regexp.MustCompile(`"x-encryption-x"`), `{{ include "causeway.encryption" . | quote }}`},
-		whole("x-image-x", ".Values.image"), whole("x-namespace-x", ".Release.Namespace"),
-		part("x-clusterName-x", clusterName),
-		part("x-clusterID-x", "int .Values.clusterID"), part("x-namespace-x", ".Release.Namespace"),
-		part("x-mode-x", ".Values.mode"), part("x-chained-x", `eq .Values.mode "`+ModeChained+`"`),
+		replaceWhole("x-image-x", ".Values.image"), replaceWhole("x-namespace-x", ".Release.Namespace"),
+		replacePart("x-clusterName-x", clusterName),
+		replacePart("x-clusterID-x", "int .Values.clusterID"), replacePart("x-namespace-x", ".Release.Namespace"),
+		replacePart("x-mode-x", ".Values.mode"), replacePart("x-chained-x", `eq .Values.mode "`+ModeChained+`"`),
 		// "required" accepts an empty list.
-		part("x-podCIDRs-x", `default list .Values.podCIDRs | toJson`),
-		part("x-serviceCIDRs-x", `required "serviceCIDRs is required: set it to the cluster's Service CIDRs" (default nil .Values.serviceCIDRs) | toJson`),
-		part("77777Gi", ".Values.etcd.storageSize"), part("77777", "int .Values.etcd.members"),
-		part("x-initialCluster-x", `include "causeway.initialCluster" .`),
-		part("x-storeEndpoints-x", `include "causeway.storeEndpoints" .`),
+		replacePart("x-podCIDRs-x", `default list .Values.podCIDRs | toJson`),
+		replacePart("x-serviceCIDRs-x", `required "serviceCIDRs is required: set it to the cluster's Service CIDRs" (default nil .Values.serviceCIDRs) | toJson`),
+		replacePart("77777Gi", ".Values.etcd.storageSize"), replacePart("77777", "int .Values.etcd.members"),
+		replacePart("x-initialCluster-x", `include "causeway.initialCluster" .`),
+		replacePart("x-storeEndpoints-x", `include "causeway.storeEndpoints" .`),
 		dnsReplacement(),
-		part("x-storeToken-x", "default .Release.Name .Values.etcd.token"),
+		replacePart("x-storeToken-x", "default .Release.Name .Values.etcd.token"),
 	}, controllerReplacements(), flowReplacements(), nodeAPIReplacements(), credentialsReplacements(), settings)
 }
 
 type replacement struct {
-	of *regexp.Regexp
-	by string
+	pattern *regexp.Regexp
+	action  string
 }
 
-func part(standIn, action string) replacement {
-	return replacement{regexp.MustCompile(regexp.QuoteMeta(standIn)), "{{ " + action + " }}"}
+func replacePart(placeholder, action string) replacement {
+	return replacement{regexp.MustCompile(regexp.QuoteMeta(placeholder)), "{{ " + action + " }}"}
 }
 
-func whole(standIn, action string) replacement {
-	return replacement{regexp.MustCompile(`(?m): ` + regexp.QuoteMeta(standIn) + `$`), ": {{ " + action + " | quote }}"}
+func replaceWhole(placeholder, action string) replacement {
+	return replacement{regexp.MustCompile(`(?m): ` + regexp.QuoteMeta(placeholder) + `$`), ": {{ " + action + " | quote }}"}
 }
 
 // Chart returns the Helm chart's files, keyed by path. The chart creates the
 // same objects as [Objects], except for the namespace and options, which Helm
 // manages. A hook creates the CA and the CRDs.
 func Chart() (map[string][]byte, error) {
-	v, replacements := charted()
-	config, err := templated("the agents' configuration", []byte(v.agentYAML()), replacements)
+	v, replacements := placeholderValues()
+	config, err := toTemplate("the agents' configuration", []byte(v.agentYAML()), replacements)
 	if err != nil {
 		return nil, err
 	}
@@ -151,7 +151,7 @@ func template(e entry, condition string, replacements []replacement) (name strin
 	if text, err = yaml.Marshal(e.Object); err != nil {
 		return "", nil, fmt.Errorf("chart: %s: %w", e, err)
 	}
-	if text, err = templated(e.String(), text, replacements); err != nil {
+	if text, err = toTemplate(e.String(), text, replacements); err != nil {
 		return "", nil, err
 	}
 	name = strings.ToLower(e.GetKind()) + "-" + strings.TrimPrefix(e.GetName(), "causeway-") + ".yaml"
@@ -181,16 +181,16 @@ func cniKindAction(value, usual string) string {
 		corev1.HostPathDirectory, corev1.HostPathDirectoryOrCreate, ModeChained, value, usual)
 }
 
-// templated replaces stand-ins with template actions.
-func templated(what string, text []byte, replacements []replacement) ([]byte, error) {
+// toTemplate replaces placeholders with template actions.
+func toTemplate(name string, text []byte, replacements []replacement) ([]byte, error) {
 	if bytes.Contains(text, []byte("{{")) {
-		return nil, fmt.Errorf("chart: %s has what a template would take for an action", what)
+		return nil, fmt.Errorf("chart: %s has what a template would take for an action", name)
 	}
 	for _, r := range replacements {
-		text = r.of.ReplaceAll(text, []byte(r.by))
+		text = r.pattern.ReplaceAll(text, []byte(r.action))
 	}
 	if left := regexp.MustCompile(`x-[A-Za-z]+-x`).Find(text); left != nil {
-		return nil, fmt.Errorf("chart: %s: nothing takes the place of %s", what, left)
+		return nil, fmt.Errorf("chart: %s: nothing takes the place of %s", name, left)
 	}
 	return text, nil
 }

@@ -17,7 +17,7 @@ var (
 	helmSet     = regexp.MustCompile(`--set '?([^'\s]+)`)
 )
 
-// Helm takes the manual's command, and each value of it reaches an object.
+// Helm accepts the manual's command, and each of its values reaches an object.
 func TestHelmInstallOfTheManual(t *testing.T) {
 	page, err := os.ReadFile("../../docs/use/install-kubernetes.md")
 	if err != nil {

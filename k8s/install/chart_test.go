@@ -21,7 +21,7 @@ import (
 	"sigs.k8s.io/yaml"
 )
 
-// TestChartIsCurrent compares the chart with what it would be made anew.
+// TestChartIsCurrent compares the committed chart with a generated one.
 func TestChartIsCurrent(t *testing.T) {
 	files, err := Chart()
 	if err != nil {
@@ -46,7 +46,8 @@ func TestChartIsCurrent(t *testing.T) {
 	}
 }
 
-// TestChartIsTheInstallation has the chart make the same objects as the command does of the same options.
+// TestChartIsTheInstallation checks that the chart and the CLI create the same
+// objects from the same options.
 func TestChartIsTheInstallation(t *testing.T) {
 	for name, change := range map[string]func(*Options){
 		"as it is":     func(*Options) {},
@@ -143,7 +144,7 @@ func plain(t *testing.T, object any) (out map[string]any) {
 	return out
 }
 
-// render has Helm make the objects of the chart.
+// render returns the objects that Helm renders from the chart.
 func render(t *testing.T, o Options) map[string]any {
 	t.Helper()
 	objects, err := renderWith(t, o, "")
@@ -174,7 +175,7 @@ func renderWith(t *testing.T, o Options, more string) (map[string]any, error) {
 	given := map[string]any{
 		"flows": plain(t, o.Flows), "hubble": plain(t, o.Hubble), "tracing": plain(t, o.Tracing),
 		"nodeCredentials": o.NodeCredentials, "clusterName": o.ClusterName, "clusterID": float64(o.ClusterID), "image": o.Image, "mode": o.Mode, "vxlanPort": float64(o.VXLANPort),
-		"podCIDRs": texts(o.PodCIDRs), "serviceCIDRs": texts(o.ServiceCIDRs), "encryption": string(o.Encryption), "bigTCP": string(o.BigTCP),
+		"podCIDRs": toStrings(o.PodCIDRs), "serviceCIDRs": toStrings(o.ServiceCIDRs), "encryption": string(o.Encryption), "bigTCP": string(o.BigTCP),
 		"apiServer": map[string]any{"host": host, "port": port}, "masquerade": plain(t, o.Masquerade),
 		"gateway": plain(t, o.Gateway), "addressPool": o.AddressPool, "logLevel": cmp.Or(o.LogLevel, "info"),
 		"workloadIdentity": plain(t, o.WorkloadIdentity), "tlsInspection": map[string]any{"enabled": o.TLSInspection},

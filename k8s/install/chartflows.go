@@ -37,13 +37,13 @@ dashboards:
 `
 
 func flowReplacements() []replacement {
-	items := func(standIn, template string) replacement {
-		return replacement{regexp.MustCompile(`(?m)^( *)- ` + standIn + `$`),
+	items := func(placeholder, template string) replacement {
+		return replacement{regexp.MustCompile(`(?m)^( *)- ` + placeholder + `$`),
 			`$1{{- range include "` + template + `" . | fromYamlArray }}` + "\n$1- {{ toJson . }}\n$1{{- end }}"}
 	}
 	return []replacement{
-		part("x-flows-x", `include "causeway.flows" . }}{{ include "causeway.hubble" .`),
-		part("x-tracing-x", `include "causeway.tracing" .`),
+		replacePart("x-flows-x", `include "causeway.flows" . }}{{ include "causeway.hubble" .`),
+		replacePart("x-tracing-x", `include "causeway.tracing" .`),
 		items(`mountPath: ""\n *name: x-flowVolumes-x`, "causeway.flowMounts"),
 		items("name: x-flowVolumes-x", "causeway.flowVolumes"),
 	}

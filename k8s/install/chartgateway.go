@@ -34,14 +34,14 @@ func controllerReplacements() []replacement {
 	return []replacement{
 		listItems("x-controllerArgs-x", "causeway.controllerArgs"),
 		listItems("x-setupArgs-x", "causeway.setupArgs"),
-		part("x-storeURLs-x", `include "causeway.storeEndpoints" . | fromJsonArray | join ","`),
-		part("x-logLevel-x", ".Values.logLevel"),
+		replacePart("x-storeURLs-x", `include "causeway.storeEndpoints" . | fromJsonArray | join ","`),
+		replacePart("x-logLevel-x", ".Values.logLevel"),
 	}
 }
 
 // listItems replaces an item of a list with the words that a template yields.
-func listItems(standIn, template string) replacement {
-	return replacement{regexp.MustCompile(`(?m)^( *)- ` + standIn + `$`),
+func listItems(placeholder, template string) replacement {
+	return replacement{regexp.MustCompile(`(?m)^( *)- ` + placeholder + `$`),
 		`$1{{- range include "` + template + `" . | splitList " " | compact }}` + "\n$1- {{ quote . }}\n$1{{- end }}"}
 }
 

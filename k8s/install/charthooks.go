@@ -58,8 +58,8 @@ func (v values) hookParts() []chartPart {
 		binding.Subjects[0].Name = setupName
 		return hook(setupEvents, 0, v.controllerClusterRole(name, rules), binding)
 	}
-	namespace := v.makeNamespace()
-	namespace.Annotations = keptAnnotations()
+	namespace := v.namespaceObject()
+	namespace.Annotations = retainAnnotations()
 	return []chartPart{
 		{`dig "createNamespace" false .Values.AsMap`, []runtime.Object{namespace}},
 		{"", slices.Concat(
@@ -139,9 +139,9 @@ func hook(events string, weight int, objects ...runtime.Object) []runtime.Object
 	return objects
 }
 
-// keptAnnotations stop Helm, Argo CD and Flux from deleting an object that holds
+// retainAnnotations stop Helm, Argo CD and Flux from deleting an object that holds
 // users' data.
-func keptAnnotations() map[string]string {
+func retainAnnotations() map[string]string {
 	return map[string]string{
 		"helm.sh/resource-policy": "keep", "argocd.argoproj.io/sync-options": "Prune=false,Delete=false",
 		"kustomize.toolkit.fluxcd.io/prune": "disabled",

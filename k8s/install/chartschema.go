@@ -200,7 +200,7 @@ func schemaOf(value string, t reflect.Type) (schema jsonSchema) {
 		if c.value == value && c.pattern != "" {
 			schema["pattern"] = c.anchored()
 		} else if c.value == value {
-			schema["minimum"], schema["maximum"] = c.least, c.most
+			schema["minimum"], schema["maximum"] = c.min, c.max
 		}
 	}
 	return schema

@@ -32,12 +32,12 @@ func valueAt(name string) string {
 	return `(dig "` + strings.ReplaceAll(name, ".", `" "`) + `" "" $.Values.AsMap)`
 }
 
-// action replaces a stand-in with a template action, in which $ is not special.
-func action(standIn, text string) replacement {
-	return part(standIn, strings.ReplaceAll(text, "$", "$$"))
+// action replaces a placeholder with a template action, in which $ is not special.
+func action(placeholder, text string) replacement {
+	return replacePart(placeholder, strings.ReplaceAll(text, "$", "$$"))
 }
 
-// workloadActions is [values.customize] for the chart. It puts stand-ins into an
+// workloadActions is [values.customize] for the chart. It puts placeholders into an
 // object's pod template, if it has one, and returns their replacements.
 func workloadActions(e entry) (replacements []replacement) {
 	found, _, _ := unstructured.NestedFieldNoCopy(e.Object, "spec", "template", "spec")
@@ -48,15 +48,15 @@ func workloadActions(e entry) (replacements []replacement) {
 	workload := workloadOf[e.GetLabels()[labelComponent]]
 	// The field keeps its value unless the chart's value is set.
 	replace := func(in map[string]any, field, value, expression string) {
-		standIn := fmt.Sprintf("x-field%s-x", strings.Repeat("x", len(replacements)))
+		placeholder := fmt.Sprintf("x-field%s-x", strings.Repeat("x", len(replacements)))
 		text := fmt.Sprintf("${1}{{- with %s }}\n${1}%s: {{ %s | toJson }}\n",
 			strings.ReplaceAll(valueAt(value), "$", "$$"), field, expression)
 		if usual := jsonText(in[field]); usual != "null" {
 			text += fmt.Sprintf("${1}{{- else }}\n${1}%s: %s\n", field, usual)
 		}
-		in[field] = standIn
+		in[field] = placeholder
 		replacements = append(replacements, replacement{
-			regexp.MustCompile(`(?m)^( *)` + field + `: ` + standIn + `$`), text + "${1}{{- end }}",
+			regexp.MustCompile(`(?m)^( *)` + field + `: ` + placeholder + `$`), text + "${1}{{- end }}",
 		})
 	}
 	replace(pod, "imagePullSecrets", "imagePullSecrets", ".")
@@ -96,8 +96,8 @@ func portAt(value string, usual uint16) string {
 	return fmt.Sprintf("(%s | int | default %d)", valueAt(value), usual)
 }
 
-// chartedPorts returns stand-ins for the ports, and their replacements.
-func chartedPorts() (ports Ports, replacements []replacement) {
+// placeholderPorts returns placeholders for the ports, and their replacements.
+func placeholderPorts() (ports Ports, replacements []replacement) {
 	for i, p := range ports.Options() {
 		*p.Port = uint16(54401 + i)
 		replacements = append(replacements, action(strconv.Itoa(int(*p.Port)), portAt("ports."+p.Value, p.Default)))

@@ -68,11 +68,11 @@ func (pf preflight) checkPermissions(ctx context.Context, o Options) error {
 				"verb": r.verb, "group": r.group, "resource": r.resource, "namespace": r.namespace,
 			},
 		}
-		answer, err := pf.api.of(review).Create(ctx, review.Unstructured, metav1.CreateOptions{})
+		result, err := pf.api.resource(review).Create(ctx, review.Unstructured, metav1.CreateOptions{})
 		if err != nil {
 			return fmt.Errorf("the API server %s: check RBAC permissions: %w", pf.api.host, err)
 		}
-		if allowed, _, err := unstructured.NestedBool(answer.Object, "status", "allowed"); err != nil || !allowed {
+		if allowed, _, err := unstructured.NestedBool(result.Object, "status", "allowed"); err != nil || !allowed {
 			missing = append(missing, r.verb+" "+r.resource)
 		}
 	}
@@ -118,7 +118,7 @@ func (pf preflight) checkStorage(ctx context.Context, o Options) error {
 	if len(o.StoreNodes) > 0 {
 		return nil
 	}
-	classes, err := pf.api.of(ofKind("storage.k8s.io/v1", "StorageClass")).List(ctx, metav1.ListOptions{})
+	classes, err := pf.api.resource(ofKind("storage.k8s.io/v1", "StorageClass")).List(ctx, metav1.ListOptions{})
 	if err != nil {
 		return fmt.Errorf("the API server %s: list StorageClasses: %w", pf.api.host, err)
 	}

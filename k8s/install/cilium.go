@@ -15,8 +15,8 @@ import (
 	"causeway/internal/cilium"
 )
 
-// besideCilium reports whether Cilium connects the node's pods.
-func (f NodeFiles) besideCilium() bool {
+// alongsideCilium reports whether Cilium connects the node's pods.
+func (f NodeFiles) alongsideCilium() bool {
 	found, _ := cilium.InChain(f.ConfDir)
 	return found && f.Mode == ModeChained
 }

@@ -85,13 +85,13 @@ func (v values) agentYAML() string {
 		"  keyFile: " + pkiDir + "/agent.key" + more("kvstore"),
 		"encryption:",
 		"  mode: " + strconv.Quote(v.encryption),
-		"  cgroup: " + outlivingCgrp + "/wireguard" + more("encryption"),
+		"  cgroup: " + companionCgroup + "/wireguard" + more("encryption"),
 		"masquerade: " + v.masquerade + optional("gossip") + optional("peering") + optional("transit") +
 			optional("maps") + optional("controlPorts"),
 		"metrics:",
 		"  listen: " + strconv.Quote(v.metricsListen),
 		"proxy:",
-		"  cgroup: " + outlivingCgrp + "/proxy" + v.tracing + v.flows,
+		"  cgroup: " + companionCgroup + "/proxy" + v.tracing + v.flows,
 		"logLevel: " + strconv.Quote(v.logLevel),
 		"socket: " + api.DefaultSocket,
 		"stateDir: " + stateDir + more("") + v.features + optional("nodeCredentials") + optional("workloadIdentity"),
@@ -130,8 +130,8 @@ func (o *Options) settingsText(section string, header bool) (text string) {
 	return text
 }
 
-// chartedSettings is settingsText for the chart. It adds to replacements.
-func chartedSettings(replacements *[]replacement) func(string, bool) string {
+// placeholderSettings is settingsText for the chart. It adds to replacements.
+func placeholderSettings(replacements *[]replacement) func(string, bool) string {
 	return func(section string, header bool) string {
 		text, anySet := "", "or false"
 		for _, s := range agentSettings {
@@ -150,10 +150,10 @@ func chartedSettings(replacements *[]replacement) func(string, bool) string {
 		if header {
 			text = "{{ if " + anySet + " }}\n" + section + ":{{ end }}" + text
 		}
-		standIn := "x-settings" + section + "-x"
+		placeholder := "x-settings" + section + "-x"
 		*replacements = append(*replacements, replacement{
-			regexp.MustCompile(standIn), strings.ReplaceAll(text, "$", "$$"),
+			regexp.MustCompile(placeholder), strings.ReplaceAll(text, "$", "$$"),
 		})
-		return standIn
+		return placeholder
 	}
 }

@@ -55,14 +55,14 @@ func (v values) job(name, component string, pod corev1.PodSpec) entry {
 	return job
 }
 
-// retire removes a feature or the whole controller if the installed options
+// removeDisabled removes a feature or the whole controller if the installed options
 // have it and the wanted ones do not. It runs before the new options are stored,
 // so that a repeated command finishes an interrupted one.
-func (c *Cluster) retire(ctx context.Context, has *Options, wanted Options, s Settings) error {
+func (c *Cluster) removeDisabled(ctx context.Context, has *Options, wanted Options, s Settings) error {
 	if has == nil {
 		return nil
 	}
-	gone, err := surplus(*has, wanted)
+	gone, err := obsoleteObjects(*has, wanted)
 	if err != nil || len(gone) == 0 {
 		return err
 	}
@@ -85,17 +85,17 @@ func (c *Cluster) retire(ctx context.Context, has *Options, wanted Options, s Se
 	return nil
 }
 
-// surplus returns the objects that are no longer wanted, in the
+// obsoleteObjects returns the objects that are no longer wanted, in the
 // order of deletion.
-func surplus(has, wanted Options) ([]entry, error) {
+func obsoleteObjects(has, wanted Options) ([]entry, error) {
 	old, err := entries(withKinds(has.optionalObjects()))
 	if err != nil {
 		return nil, err
 	}
-	kept, err := entries(withKinds(wanted.optionalObjects()))
+	retained, err := entries(withKinds(wanted.optionalObjects()))
 	slices.Reverse(old)
 	return slices.DeleteFunc(old, func(e entry) bool {
-		return slices.ContainsFunc(kept, func(k entry) bool { return k.String() == e.String() })
+		return slices.ContainsFunc(retained, func(k entry) bool { return k.String() == e.String() })
 	}), err
 }
 
@@ -109,7 +109,7 @@ func (c *Cluster) cleanUp(ctx context.Context, v values, keptPool []string, repo
 		return err
 	}
 	binding, controller, job := all[0], all[1], all[2]
-	if _, err := c.api.of(binding).Get(ctx, binding.GetName(), metav1.GetOptions{}); apierrors.IsNotFound(err) {
+	if _, err := c.api.resource(binding).Get(ctx, binding.GetName(), metav1.GetOptions{}); apierrors.IsNotFound(err) {
 		return nil
 	} else if err != nil {
 		return c.api.explain(binding, err)

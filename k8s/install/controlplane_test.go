@@ -28,15 +28,16 @@ import (
 	"k8s.io/client-go/rest"
 )
 
-// controlPlane is a real kube-apiserver and kube-controller-manager on the loopback, with RBAC and an etcd of their own.
+// controlPlane is a real kube-apiserver and kube-controller-manager on
+// loopback, with RBAC and their own etcd.
 type controlPlane struct {
 	admin *rest.Config
-	// userToken is of a user who may nothing.
+	// userToken has no permissions.
 	userToken string
 }
 
-// limitedPriorities is what GKE's API servers have: pods of these priorities need
-// a ResourceQuota that names them.
+// limitedPriorities is GKE's admission configuration: pods with these
+// priorities need a ResourceQuota that names them.
 const limitedPriorities = `apiVersion: apiserver.config.k8s.io/v1
 kind: AdmissionConfiguration
 plugins:
@@ -49,7 +50,8 @@ plugins:
       matchScopes: [{scopeName: PriorityClass, operator: In, values: [system-cluster-critical, system-node-critical]}]
 `
 
-// kubernetesProgram is Kubernetes, of which the test-bed's is taken: it is built once for all who need it.
+// kubernetesProgram returns the test-bed's Kubernetes binary, which is built
+// once and shared.
 func kubernetesProgram(t *testing.T) string {
 	t.Helper()
 	build := exec.Command("go", "run", "causeway/cmd/clustermesh", "testbed", "kubernetes", "build")
@@ -61,7 +63,7 @@ func kubernetesProgram(t *testing.T) string {
 	return strings.TrimSpace(string(program))
 }
 
-// testClient is a Cluster with client-go's own client beside it.
+// testClient combines a Cluster and client-go's clientset.
 type testClient struct {
 	*Cluster
 	kubernetes.Interface
@@ -133,7 +135,8 @@ func startControlPlane(t *testing.T) *controlPlane {
 	return c
 }
 
-// runProgram runs one of Kubernetes' programs until the test ends, and shows what it said if the test fails.
+// runProgram runs a Kubernetes component until the test ends, and logs its
+// output if the test fails.
 func runProgram(t *testing.T, program string, args ...string) {
 	t.Helper()
 	var log bytes.Buffer

@@ -76,7 +76,7 @@ func (m crdManager) applicable(
 	ctx context.Context, all []entry, report func(Step), ours func(*unstructured.Unstructured) bool,
 ) (apply []entry, err error) {
 	for _, e := range all {
-		has, err := m.api.of(e).Get(ctx, e.GetName(), metav1.GetOptions{})
+		has, err := m.api.resource(e).Get(ctx, e.GetName(), metav1.GetOptions{})
 		switch {
 		case apierrors.IsNotFound(err):
 			apply = append(apply, e)
@@ -109,17 +109,17 @@ func (m crdManager) removeDefinitions(ctx context.Context, purge bool, report fu
 
 func (m crdManager) removeEach(ctx context.Context, all []entry, purge bool, report func(Step)) error {
 	for _, e := range all {
-		has, err := m.api.of(e).Get(ctx, e.GetName(), metav1.GetOptions{})
+		has, err := m.api.resource(e).Get(ctx, e.GetName(), metav1.GetOptions{})
 		switch {
 		case apierrors.IsNotFound(err):
 			continue
 		case err != nil:
 			return m.api.explain(e, err)
-		case inOwnGroup(has), purge && installedByUs(has) && onlyOurs(has):
+		case inOwnGroup(has), purge && installedByUs(has) && onlyManagedByUs(has):
 			err = m.api.delete(ctx, e, report)
 		case isCiliumSubstitute(has):
 			err = m.removeIfUnused(ctx, e, report)
-		case installedByUs(has) && onlyOurs(has):
+		case installedByUs(has) && onlyManagedByUs(has):
 			report(Step{Object: e.String(), Did: Left, Text: "--purge deletes it"})
 		case installedByUs(has):
 			report(Step{Object: e.String(), Did: Left, Text: "other software has labeled or annotated it"})
@@ -181,8 +181,8 @@ func specManagedBy(o *unstructured.Unstructured, managers ...string) (managed bo
 	return managed
 }
 
-// onlyOurs reports whether nobody else has set any field outside the status.
-func onlyOurs(o *unstructured.Unstructured) bool {
+// onlyManagedByUs reports whether nobody else has set any field outside the status.
+func onlyManagedByUs(o *unstructured.Unstructured) bool {
 	return !slices.ContainsFunc(o.GetManagedFields(), func(f metav1.ManagedFieldsEntry) bool {
 		return f.Manager != FieldManager && f.Subresource == ""
 	})

@@ -49,7 +49,7 @@ func TestCRDLifecycle(t *testing.T) {
 		inUse   = "ciliumclusterwidenetworkpolicies.cilium.io"
 		foreign = "ciliumnetworkpolicies.cilium.io"
 	)
-	ctx, crds := t.Context(), c.api.of(ofKind("apiextensions.k8s.io/v1", "CustomResourceDefinition"))
+	ctx, crds := t.Context(), c.api.resource(ofKind("apiextensions.k8s.io/v1", "CustomResourceDefinition"))
 	must := func(_ any, err error) {
 		t.Helper()
 		if err != nil {
@@ -60,7 +60,7 @@ func TestCRDLifecycle(t *testing.T) {
 	must(nil, err)
 	for _, e := range all {
 		e.SetAnnotations(map[string]string{"from": "an older release"})
-		must(crds.Apply(ctx, e.GetName(), e.Unstructured, options(false, false)))
+		must(crds.Apply(ctx, e.GetName(), e.Unstructured, applyOptions(false, false)))
 		must(crds.Patch(ctx, e.GetName(), types.MergePatchType, []byte(`{"metadata":{"labels":{"app":"x"}}}`), metav1.PatchOptions{FieldManager: "argocd-controller"}))
 	}
 	must(crds.Patch(ctx, foreign, types.MergePatchType,
@@ -69,9 +69,9 @@ func TestCRDLifecycle(t *testing.T) {
 	policy := ofKind("cilium.io/v2", "CiliumClusterwideNetworkPolicy")
 	policy.SetName("kept")
 	policy.Object["spec"] = map[string]any{"endpointSelector": map[string]any{}, "ingress": []any{map[string]any{}}}
-	must(c.api.of(policy).Create(ctx, policy.Unstructured, metav1.CreateOptions{}))
+	must(c.api.resource(policy).Create(ctx, policy.Unstructured, metav1.CreateOptions{}))
 
-	var steps did
+	var steps stepLog
 	report := func(s Step) { steps = append(steps, s) }
 	expect := func(command string, want map[string]string) {
 		t.Helper()
@@ -99,7 +99,7 @@ func TestCRDLifecycle(t *testing.T) {
 		t.Errorf("no warning in %v", steps)
 	}
 	expect("uninstall", map[string]string{queries: Deleted, unused: Deleted, inUse: Left, foreign: ""})
-	must(c.api.of(policy).Get(ctx, "kept", metav1.GetOptions{}))
+	must(c.api.resource(policy).Get(ctx, "kept", metav1.GetOptions{}))
 	must(crds.Get(ctx, foreign, metav1.GetOptions{}))
 }
 

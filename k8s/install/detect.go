@@ -29,14 +29,14 @@ func (c *Cluster) Detect(ctx context.Context, o *Options) error {
 		return err
 	}
 	if len(o.PodCIDRs) == 0 && !o.RouteByAddress {
-		if err := c.detector.askKubeadm(ctx, o); err != nil {
+		if err := c.detector.readKubeadmConfig(ctx, o); err != nil {
 			return err
 		}
 	}
 	if o.APIServer == "" && o.Mode == ModeCNI {
 		server, err := apiServer(c.api.host)
 		if errors.Is(err, errLoopback) {
-			server, err = c.detector.advertised(ctx, err)
+			server, err = c.detector.advertisedAPIServer(ctx, err)
 		}
 		if err != nil {
 			return err
@@ -50,11 +50,11 @@ func (c *Cluster) Detect(ctx context.Context, o *Options) error {
 // cannot use.
 var errLoopback = errors.New("is a loopback address: pass --api-server host:port, as nodes reach it")
 
-// advertised returns the API server's address from the endpoints of the Service
-// "kubernetes", for when the kubeconfig has none that nodes can use. It returns
-// why unless there is exactly one endpoint, because agents must not depend on
-// one of several control plane machines.
-func (det detector) advertised(ctx context.Context, why error) (string, error) {
+// advertisedAPIServer returns the API server's address from the endpoints of the
+// Service "kubernetes", for when the kubeconfig has none that nodes can use. It
+// returns why unless there is exactly one endpoint, because agents must not
+// depend on one of several control plane machines.
+func (det detector) advertisedAPIServer(ctx context.Context, why error) (string, error) {
 	slice, err := getObject[discoveryv1.EndpointSlice](ctx, det.api, metav1.NamespaceDefault, "kubernetes")
 	if err != nil {
 		return "", fmt.Errorf("the API server %s: EndpointSlice default/kubernetes: %w: %w", det.api.host, err, why)
@@ -66,10 +66,10 @@ func (det detector) advertised(ctx context.Context, why error) (string, error) {
 	return net.JoinHostPort(slice.Endpoints[0].Addresses[0], strconv.Itoa(int(*slice.Ports[0].Port))), nil
 }
 
-// askKubeadm fills in options from kubeadm's cluster configuration, if there is
-// one.
-func (det detector) askKubeadm(ctx context.Context, o *Options) error {
-	kept, err := getObject[corev1.ConfigMap](ctx, det.api, "kube-system", "kubeadm-config")
+// readKubeadmConfig fills in options from kubeadm's cluster configuration, if
+// there is one.
+func (det detector) readKubeadmConfig(ctx context.Context, o *Options) error {
+	configMap, err := getObject[corev1.ConfigMap](ctx, det.api, "kube-system", "kubeadm-config")
 	if apierrors.IsNotFound(err) || apierrors.IsForbidden(err) {
 		return nil
 	}
@@ -82,7 +82,7 @@ func (det detector) askKubeadm(ctx context.Context, o *Options) error {
 			ServiceSubnet string `json:"serviceSubnet"`
 		} `json:"networking"`
 	}
-	if err := yaml.Unmarshal([]byte(kept.Data["ClusterConfiguration"]), &config); err != nil {
+	if err := yaml.Unmarshal([]byte(configMap.Data["ClusterConfiguration"]), &config); err != nil {
 		return fmt.Errorf("ConfigMap kube-system/kubeadm-config: ClusterConfiguration: %w: pass --pod-cidr and --service-cidr", err)
 	}
 	for _, f := range []struct {

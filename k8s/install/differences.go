@@ -10,14 +10,14 @@ import (
 	"k8s.io/apimachinery/pkg/apis/meta/v1/unstructured"
 )
 
-// shownDifferences is the maximum number of changed fields shown per object.
-const shownDifferences = 4
+// maxShownDifferences is the maximum number of changed fields shown per object.
+const maxShownDifferences = 4
 
 // differences describes an object's changed fields for the user.
 func differences(before, after *unstructured.Unstructured) string {
 	all := fieldDifferences("", stripped(before), stripped(after))
-	if more := len(all) - shownDifferences; more > 0 {
-		all = append(all[:shownDifferences], fmt.Sprintf("and %d more", more))
+	if more := len(all) - maxShownDifferences; more > 0 {
+		all = append(all[:maxShownDifferences], fmt.Sprintf("and %d more", more))
 	}
 	return strings.Join(all, ", ")
 }
@@ -50,20 +50,20 @@ func fieldDifferences(path string, before, after any) (all []string) {
 	case string: // compare files line by line
 		if a, ok := after.(string); ok {
 			was, is := strings.Split(b, "\n"), strings.Split(a, "\n")
-			return []string{path + ": " + linesBut(was, is) + " → " + linesBut(is, was)}
+			return []string{path + ": " + linesNotIn(was, is) + " → " + linesNotIn(is, was)}
 		}
 	}
-	return []string{path + ": " + short(before) + " → " + short(after)}
+	return []string{path + ": " + abbreviate(before) + " → " + abbreviate(after)}
 }
 
-// linesBut returns the lines that others lack.
-func linesBut(lines, others []string) string {
+// linesNotIn returns the lines that others lack.
+func linesNotIn(lines, others []string) string {
 	only := slices.DeleteFunc(slices.Clone(lines), func(line string) bool { return slices.Contains(others, line) })
-	return short(strings.Join(only, "; "))
+	return abbreviate(strings.Join(only, "; "))
 }
 
-// short formats a value, truncated to fit on a line.
-func short(value any) string {
+// abbreviate formats a value, truncated to fit on a line.
+func abbreviate(value any) string {
 	if value == nil || value == "" {
 		return "none"
 	}

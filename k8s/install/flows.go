@@ -66,9 +66,9 @@ type Tracing struct {
 // same values, but only by failing to start.
 type constraint struct {
 	value, flag string
-	// A string must match pattern, and a number must be from least to most.
+	// A string must match pattern, and a number must be from min to max.
 	pattern, want string
-	least, most   float64
+	min, max      float64
 }
 
 const (
@@ -79,8 +79,8 @@ const (
 )
 
 var constraints = []constraint{
-	{value: "flows.buffer", flag: "--flow-buffer", least: 128, most: 1 << 20},
-	{value: "flows.metricSeries", flag: "--flow-metric-series", least: 64, most: 1 << 16},
+	{value: "flows.buffer", flag: "--flow-buffer", min: 128, max: 1 << 20},
+	{value: "flows.metricSeries", flag: "--flow-metric-series", min: 64, max: 1 << 16},
 	{
 		value: "flows.export.file.path", flag: "--flow-file", pattern: `(/[A-Za-z0-9_][A-Za-z0-9._-]*){2,}`,
 		want: "the path of a file on nodes, such as /var/log/causeway/flows.json",
@@ -89,8 +89,8 @@ var constraints = []constraint{
 		value: "flows.export.file.format", flag: "--flow-file-format", pattern: "hubble|causeway",
 		want: "hubble or causeway",
 	},
-	{value: "flows.export.file.maxSize", flag: "--flow-file-size", least: 1, most: 1 << 20},
-	{value: "flows.export.file.maxBackups", flag: "--flow-file-backups", least: 1, most: 1 << 20},
+	{value: "flows.export.file.maxSize", flag: "--flow-file-size", min: 1, max: 1 << 20},
+	{value: "flows.export.file.maxBackups", flag: "--flow-file-backups", min: 1, max: 1 << 20},
 	{
 		value: "flows.export.otlp.endpoint", flag: "--flow-otlp", pattern: hostPattern + ":" + portPattern,
 		want: "HOST:PORT",
@@ -101,17 +101,17 @@ var constraints = []constraint{
 		value: "flows.export.otlp.headersSecret", flag: "--flow-otlp-headers-secret",
 		pattern: secretPattern, want: secretName,
 	},
-	{value: "limits.addresses", flag: "--max-addresses", least: 64, most: 1 << 24},
-	{value: "limits.backends", flag: "--max-backends", least: 64, most: 1 << 24},
-	{value: "limits.frontends", flag: "--max-frontends", least: 64, most: 1 << 24},
-	{value: "limits.peerEntries", flag: "--max-peer-entries", least: 1000, most: 1 << 26},
-	{value: "hubble.port", flag: "--hubble-port", least: 0, most: 65535},
-	{value: "hubble.loopbackPort", flag: "--hubble-loopback-port", least: 0, most: 65535},
+	{value: "limits.addresses", flag: "--max-addresses", min: 64, max: 1 << 24},
+	{value: "limits.backends", flag: "--max-backends", min: 64, max: 1 << 24},
+	{value: "limits.frontends", flag: "--max-frontends", min: 64, max: 1 << 24},
+	{value: "limits.peerEntries", flag: "--max-peer-entries", min: 1000, max: 1 << 26},
+	{value: "hubble.port", flag: "--hubble-port", min: 0, max: 65535},
+	{value: "hubble.loopbackPort", flag: "--hubble-loopback-port", min: 0, max: 65535},
 	{
 		value: "tracing.endpoint", flag: "--trace-otlp", pattern: "https?://" + hostPattern + ":" + portPattern,
 		want: "http://HOST:PORT or https://HOST:PORT",
 	},
-	{value: "tracing.sampleRate", flag: "--trace-sample-rate", least: 0, most: 1},
+	{value: "tracing.sampleRate", flag: "--trace-sample-rate", min: 0, max: 1},
 }
 
 func (c constraint) anchored() string { return "^(" + c.pattern + ")?$" }
@@ -124,8 +124,8 @@ func (c constraint) check(v reflect.Value) error {
 			return fmt.Errorf("%s: want %s", c.flag, c.want) // A URL may hold a password.
 		}
 	default:
-		if n := v.Convert(reflect.TypeFor[float64]()).Float(); !(n >= c.least && n <= c.most) {
-			return fmt.Errorf("%s %v: want %.0f to %.0f", c.flag, v, c.least, c.most)
+		if n := v.Convert(reflect.TypeFor[float64]()).Float(); !(n >= c.min && n <= c.max) {
+			return fmt.Errorf("%s %v: want %.0f to %.0f", c.flag, v, c.min, c.max)
 		}
 	}
 	return nil

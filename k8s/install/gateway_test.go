@@ -102,7 +102,7 @@ func TestGatewayCRDOwnership(t *testing.T) {
 	crd := func(resource string) entry {
 		return crds[slices.IndexFunc(crds, func(e entry) bool { return e.GetName() == resource+"."+gatewayGroup })]
 	}
-	var steps did
+	var steps stepLog
 	report := func(s Step) { steps = append(steps, s) }
 	must := func(_ any, err error) {
 		t.Helper()
@@ -112,7 +112,7 @@ func TestGatewayCRDOwnership(t *testing.T) {
 	}
 	version := func(e entry) string {
 		t.Helper()
-		has, err := c.api.of(e).Get(ctx, e.GetName(), metav1.GetOptions{})
+		has, err := c.api.resource(e).Get(ctx, e.GetName(), metav1.GetOptions{})
 		if apierrors.IsNotFound(err) {
 			return "missing"
 		}
@@ -127,7 +127,7 @@ func TestGatewayCRDOwnership(t *testing.T) {
 		annotations := e.GetAnnotations()
 		annotations[bundleVersionAnnotation] = before.version
 		e.SetAnnotations(annotations)
-		must(c.api.of(e).Apply(ctx, e.GetName(), e.Unstructured, metav1.ApplyOptions{FieldManager: before.manager}))
+		must(c.api.resource(e).Apply(ctx, e.GetName(), e.Unstructured, metav1.ApplyOptions{FieldManager: before.manager}))
 	}
 	want := func(when string, versions map[string]string) {
 		t.Helper()
@@ -144,12 +144,12 @@ func TestGatewayCRDOwnership(t *testing.T) {
 	want("after a dry run", map[string]string{"gateways": "missing", "udproutes": "v1.5.0"})
 	must(nil, c.Install(ctx, o, Settings{Report: report}))
 	want("installed", map[string]string{"gateways": current, "referencegrants": "v1.2.0", "tcproutes": "v1.99.0", "udproutes": current})
-	must(c.api.of(gatewayClass()).Get(ctx, "causeway", metav1.GetOptions{}))
+	must(c.api.resource(gatewayClass()).Get(ctx, "causeway", metav1.GetOptions{}))
 
 	other := gatewayClass()
 	other.SetName("other")
 	other.Object["spec"] = map[string]any{"controllerName": "example.com/gateway"}
-	must(c.api.of(other).Create(ctx, other.Unstructured, metav1.CreateOptions{}))
+	must(c.api.resource(other).Create(ctx, other.Unstructured, metav1.CreateOptions{}))
 	must(nil, c.crds.removeDefinitions(ctx, true, report))
 	want("purged while another controller uses them", map[string]string{"gateways": current, "gatewayclasses": current})
 	must(nil, errors.Join(c.api.delete(ctx, other, report), c.crds.removeDefinitions(ctx, false, report)))

@@ -92,7 +92,7 @@ func (m crdManager) waitForGatewayClassCRD(ctx context.Context) error {
 // otherGatewayClass returns the name of a GatewayClass of another controller, or
 // "". That controller depends on the CRDs, whoever installed them.
 func (m crdManager) otherGatewayClass(ctx context.Context) (string, error) {
-	classes, err := m.api.of(gatewayClass()).List(ctx, metav1.ListOptions{})
+	classes, err := m.api.resource(gatewayClass()).List(ctx, metav1.ListOptions{})
 	if apierrors.IsNotFound(err) {
 		return "", nil
 	}

@@ -37,7 +37,7 @@ func (c *Cluster) Installed(ctx context.Context, namespace string) (*Options, er
 }
 
 func (c *apiClient) installed(ctx context.Context, namespace string) (*Options, error) {
-	kept, err := getObject[corev1.ConfigMap](ctx, c, namespace, OptionsName)
+	configMap, err := getObject[corev1.ConfigMap](ctx, c, namespace, OptionsName)
 	switch {
 	case apierrors.IsNotFound(err):
 		if release := c.helmRelease(ctx, namespace); release != "" {
@@ -48,7 +48,7 @@ func (c *apiClient) installed(ctx context.Context, namespace string) (*Options, 
 		return nil, fmt.Errorf("the API server %s: %w", c.host, err)
 	}
 	o := &Options{}
-	if err := yaml.UnmarshalStrict([]byte(kept.Data[optionsKey]), o); err != nil {
+	if err := yaml.UnmarshalStrict([]byte(configMap.Data[optionsKey]), o); err != nil {
 		return nil, fmt.Errorf("ConfigMap %s/%s has no options that this version can read: %w",
 			namespace, OptionsName, err)
 	}
@@ -119,7 +119,7 @@ func (c *Cluster) Install(ctx context.Context, o Options, s Settings) error {
 		if err := c.api.apply(ctx, all, s.ForceConflicts, true, s.Report); err != nil {
 			return err
 		}
-		if err := c.retire(ctx, has, o, s); err != nil {
+		if err := c.removeDisabled(ctx, has, o, s); err != nil {
 			return err
 		}
 		return c.ensureAuthority(ctx, o, true, s.Report)
@@ -127,11 +127,11 @@ func (c *Cluster) Install(ctx context.Context, o Options, s Settings) error {
 	if err := c.api.apply(ctx, all, s.ForceConflicts, true, func(Step) {}); err != nil {
 		return err
 	}
-	if err := c.retire(ctx, has, o, s); err != nil {
+	if err := c.removeDisabled(ctx, has, o, s); err != nil {
 		return err
 	}
 	if volume >= 0 {
-		if err := c.vacate(ctx, o.Namespace, rest[volume], s.Report); err != nil {
+		if err := c.evictMember(ctx, o.Namespace, rest[volume], s.Report); err != nil {
 			return err
 		}
 	}

@@ -32,10 +32,10 @@ func testOptions() Options {
 	return o
 }
 
-// did are the steps of an object, by its name, and all that was done.
-type did []Step
+// stepLog records the reported steps.
+type stepLog []Step
 
-func (d did) all(t *testing.T, want string) {
+func (d stepLog) all(t *testing.T, want string) {
 	t.Helper()
 	if len(d) == 0 {
 		t.Error("nothing was reported")
@@ -47,7 +47,7 @@ func (d did) all(t *testing.T, want string) {
 	}
 }
 
-func (d did) of(what string) string {
+func (d stepLog) of(what string) string {
 	for _, s := range d {
 		if s.Object == what {
 			return s.Did
@@ -59,7 +59,7 @@ func (d did) of(what string) string {
 func TestOnARealAPIServer(t *testing.T) {
 	testenv.Release(t, testenv.Install)
 	cp := startControlPlane(t)
-	// Only against a hang: all the parts together take over five minutes on a
+	// This only guards against a hang. The subtests take over five minutes on a
 	// busy machine.
 	ctx, cancel := context.WithTimeout(t.Context(), 30*time.Minute)
 	defer cancel()
@@ -68,13 +68,13 @@ func TestOnARealAPIServer(t *testing.T) {
 		t.Fatal(err)
 	}
 	o := testOptions()
-	install := func(o Options, s Settings) (steps did, err error) {
+	install := func(o Options, s Settings) (steps stepLog, err error) {
 		t.Helper()
 		s.Report = func(s Step) { steps = append(steps, s) }
 		err = c.Install(ctx, o, s)
 		return steps, err
 	}
-	must := func(steps did, err error) did {
+	must := func(steps stepLog, err error) stepLog {
 		t.Helper()
 		if err != nil {
 			t.Fatal(err)
@@ -230,7 +230,7 @@ func TestOnARealAPIServer(t *testing.T) {
 		policy.SetNamespace("default")
 		policy.SetName("closed")
 		before := c.PolicyWarning(ctx)
-		if _, err := c.api.of(policy).Create(ctx, policy.Unstructured, metav1.CreateOptions{}); err != nil {
+		if _, err := c.api.resource(policy).Create(ctx, policy.Unstructured, metav1.CreateOptions{}); err != nil {
 			t.Fatal(err)
 		}
 		if after := c.PolicyWarning(ctx); before != "" || !strings.Contains(after, "default/closed") {
@@ -253,7 +253,7 @@ func TestOnARealAPIServer(t *testing.T) {
 		}
 	})
 	t.Run("uninstalled, and installed again as the same cluster", func(t *testing.T) {
-		var steps did
+		var steps stepLog
 		report := func(s Step) { steps = append(steps, s) }
 		if err := c.Uninstall(ctx, o.Namespace, false, report); err != nil {
 			t.Fatal(err)
@@ -312,7 +312,7 @@ func TestOnARealAPIServer(t *testing.T) {
 	})
 }
 
-// prepareCluster makes three nodes and a default StorageClass, as a cluster has them.
+// prepareCluster creates three nodes and a default StorageClass.
 func prepareCluster(t *testing.T, c *testClient) {
 	t.Helper()
 	testenv.Within(t, 2*time.Minute, "pods may be made", func() bool {
@@ -387,7 +387,8 @@ func TestAPIServer(t *testing.T) {
 	}
 }
 
-// TestRulesAreTheLeast holds what an agent must never get: an extension of its rights has to be thought about here.
+// TestRulesAreTheLeast lists the permissions that an agent must never get, so
+// that any extension needs a review here.
 func TestRulesAreTheLeast(t *testing.T) {
 	for _, rule := range AgentRules() {
 		for _, never := range []string{"*", "secrets", "leases", "configmaps", "pods/exec", "serviceaccounts"} {

@@ -15,26 +15,26 @@ import (
 	"time"
 )
 
-// followPause is the polling interval for the primary plugin's network
+// configPollInterval is the polling interval for the primary plugin's network
 // configuration.
-var followPause = 5 * time.Second // a variable for tests
+var configPollInterval = 5 * time.Second // a variable for tests
 
 // FollowConfig keeps a node's chained CNI configuration in sync with the primary
 // plugin's until ctx is done. It does not recreate a missing configuration,
 // since that means it was uninstalled.
 func FollowConfig(ctx context.Context, confDir string, log *slog.Logger) {
-	f, said := NodeFiles{Mode: ModeChained, ConfDir: confDir}, ""
+	f, lastError := NodeFiles{Mode: ModeChained, ConfDir: confDir}, ""
 	for {
 		changed, err := f.follow()
 		switch {
-		case err != nil && err.Error() != said:
-			said = err.Error()
+		case err != nil && err.Error() != lastError:
+			lastError = err.Error()
 			log.Warn("failed to update the CNI configuration from the primary plugin's; will retry", "error", err)
 		case changed:
 			log.Info("updated the CNI configuration after the primary plugin's changed")
 		}
 		select {
-		case <-time.After(followPause):
+		case <-time.After(configPollInterval):
 		case <-ctx.Done():
 			return
 		}
@@ -50,14 +50,14 @@ func (f NodeFiles) follow() (changed bool, err error) {
 	if err != nil {
 		return false, err
 	}
-	if f.besideCilium() {
+	if f.alongsideCilium() {
 		return true, remove(name)
 	}
 	want, err := f.config()
 	if err != nil || bytes.Equal(has, want) {
 		return false, err
 	}
-	return true, place(name, bytes.NewReader(want), 0o644)
+	return true, writeAtomically(name, bytes.NewReader(want), 0o644)
 }
 
 // config returns the network configuration: our plugin alone, or chained after
@@ -197,9 +197,9 @@ func isMultus(plugin any) bool {
 	return fields["delegates"] != nil || fields["type"] == "multus" || fields["type"] == "multus-shim"
 }
 
-// leaveOthers removes our plugin from the files that Multus and similar tools
-// copied it to. They would keep calling it.
-func (f NodeFiles) leaveOthers() error {
+// removeFromOtherConfigs removes our plugin from the files that Multus and
+// similar tools copied it to. They would keep calling it.
+func (f NodeFiles) removeFromOtherConfigs() error {
 	files, err := f.otherConfigs()
 	if err != nil {
 		return err
@@ -216,7 +216,7 @@ func (f NodeFiles) leaveOthers() error {
 		if err != nil {
 			return err
 		}
-		if err := place(c.name, bytes.NewReader(text), info.Mode()); err != nil {
+		if err := writeAtomically(c.name, bytes.NewReader(text), info.Mode()); err != nil {
 			return err
 		}
 	}

@@ -124,8 +124,8 @@ func (c *Cluster) markPurged(ctx context.Context) error {
 	if err != nil {
 		return err
 	}
-	tidy(e.Object)
-	if _, err := c.api.of(e).Apply(ctx, e.GetName(), e.Unstructured, options(true, false)); err != nil {
+	removeEmptyFields(e.Object)
+	if _, err := c.api.resource(e).Apply(ctx, e.GetName(), e.Unstructured, applyOptions(true, false)); err != nil {
 		return c.api.explain(e, err)
 	}
 	return nil

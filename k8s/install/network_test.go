@@ -9,8 +9,8 @@ import (
 	metav1 "k8s.io/apimachinery/pkg/apis/meta/v1"
 )
 
-// wantTaken checks whether Causeway may be the network of a cluster: an empty
-// want is that it may.
+// wantTaken checks whether Causeway may become a cluster's CNI plugin. An empty
+// want means that it may.
 func wantTaken(t *testing.T, c *testClient, o Options, want string) {
 	t.Helper()
 	err := c.CheckCluster(t.Context(), o)
@@ -19,8 +19,7 @@ func wantTaken(t *testing.T, c *testClient, o Options, want string) {
 	}
 }
 
-// runningPod makes a pod that has an address, as one that a CNI plugin has
-// connected.
+// runningPod creates a pod with an address, as if a CNI plugin had connected it.
 func runningPod(t *testing.T, c *testClient, name, node string, hostNetwork bool) {
 	t.Helper()
 	pods := c.CoreV1().Pods("default")
@@ -44,7 +43,7 @@ func deletePod(t *testing.T, c *testClient, name string) {
 	}
 }
 
-// setReady has a node say whether it is ready.
+// setReady sets a node's Ready condition.
 func setReady(t *testing.T, c *testClient, name string, ready corev1.ConditionStatus) {
 	t.Helper()
 	node, err := c.CoreV1().Nodes().Get(t.Context(), name, metav1.GetOptions{})
@@ -57,8 +56,8 @@ func setReady(t *testing.T, c *testClient, name string, ready corev1.ConditionSt
 	}
 }
 
-// testTakeover has pods and nodes of a cluster show that it has a network,
-// while no DaemonSet does.
+// testTakeover detects an existing pod network from pods and nodes, without a
+// DaemonSet.
 func testTakeover(t *testing.T, c *testClient, o Options) {
 	t.Run("by its pods", func(t *testing.T) {
 		runningPod(t, c, "static", "node1", true)
@@ -72,9 +71,9 @@ func testTakeover(t *testing.T, c *testClient, o Options) {
 	wantTaken(t, c, o, "")
 }
 
-// testNotTakenFromItself has a cluster whose installation was purged: pods keep
-// the network that they had from it, and it may come again. What another plugin
-// has connected since is not its.
+// testNotTakenFromItself checks that Causeway can be reinstalled after a purge,
+// although pods still have its addresses. A pod that another plugin has
+// connected since then prevents it.
 func testNotTakenFromItself(t *testing.T, c *testClient, o Options) {
 	setReady(t, c, "node2", corev1.ConditionTrue)
 	wantTaken(t, c, o, "")

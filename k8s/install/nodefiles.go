@@ -54,20 +54,20 @@ func PrepareNode(f NodeFiles, now time.Time) error {
 	if err := f.prepareCertificate(now); err != nil {
 		return err
 	}
-	if f.besideCilium() {
+	if f.alongsideCilium() {
 		return remove(filepath.Join(f.ConfDir, configName), filepath.Join(f.ConfDir, lastConfigName))
 	}
 	config, err := f.config()
 	if err != nil {
 		return err
 	}
-	if err := placeProgram(f.Program, filepath.Join(f.BinDir, pluginName)); err != nil {
+	if err := installProgram(f.Program, filepath.Join(f.BinDir, pluginName)); err != nil {
 		return fmt.Errorf("prepare node: the CNI plugin: %w", err)
 	}
 	name := filepath.Join(f.ConfDir, configName)
 	// Skip needless writes, which would trigger the directory's watchers.
 	if has, err := os.ReadFile(name); err != nil || !bytes.Equal(has, config) {
-		if err := place(name, bytes.NewReader(config), 0o644); err != nil {
+		if err := writeAtomically(name, bytes.NewReader(config), 0o644); err != nil {
 			return fmt.Errorf("prepare node: the CNI configuration: %w", err)
 		}
 	}
@@ -97,7 +97,7 @@ func UndoNode(f NodeFiles) error {
 	if err := remove(names...); err != nil || f.Mode != ModeChained {
 		return err
 	}
-	return f.leaveOthers()
+	return f.removeFromOtherConfigs()
 }
 
 // GiveBackNode hands a ModeCNI node over to another CNI plugin and reports
@@ -149,9 +149,9 @@ func readAuthority(dir string) (*pki.Authority, error) {
 	return authority, nil
 }
 
-// placeProgram copies a binary, unless the destination is identical.
-func placeProgram(from, to string) error {
-	if same(from, to) {
+// installProgram copies a binary, unless the destination is identical.
+func installProgram(from, to string) error {
+	if sameContent(from, to) {
 		return nil
 	}
 	f, err := os.Open(from)
@@ -159,10 +159,10 @@ func placeProgram(from, to string) error {
 		return err
 	}
 	defer f.Close()
-	return place(to, f, 0o755)
+	return writeAtomically(to, f, 0o755)
 }
 
-func same(a, b string) bool {
+func sameContent(a, b string) bool {
 	x, err := os.Open(a)
 	if err != nil {
 		return false
@@ -181,14 +181,14 @@ func same(a, b string) bool {
 			return false
 		}
 		if errX != nil || errY != nil {
-			return ended(errX) && ended(errY)
+			return isEOF(errX) && isEOF(errY)
 		}
 	}
 }
 
-func ended(err error) bool { return errors.Is(err, io.EOF) || errors.Is(err, io.ErrUnexpectedEOF) }
+func isEOF(err error) bool { return errors.Is(err, io.EOF) || errors.Is(err, io.ErrUnexpectedEOF) }
 
-// place atomically and durably replaces a file on the node.
-func place(name string, content io.Reader, mode fs.FileMode) error {
+// writeAtomically durably replaces a file on the node.
+func writeAtomically(name string, content io.Reader, mode fs.FileMode) error {
 	return atomicfile.Copy(name, content, mode)
 }

@@ -59,7 +59,7 @@ func TestPrepareNode(t *testing.T) {
 		if err != nil || after.Mode() != 0o755 || f.read(t, plugin) != content {
 			t.Errorf("the plugin is %v, %v", after, err)
 		}
-		// A program that runs is never written to: another one takes its place.
+		// A running binary is replaced, never overwritten.
 		if before != nil && os.SameFile(before, after) != (had == content) {
 			t.Errorf("the plugin %q was replaced by %q in its file, or by itself", had, content)
 		}
@@ -102,7 +102,7 @@ func TestPrepareNodeChained(t *testing.T) {
 		write(t, filepath.Join(f.ConfDir, "README"), []byte("none"))
 		write(t, filepath.Join(f.ConfDir, name), []byte(other))
 		var before string
-		for range 2 { // the second time ours is there
+		for range 2 { // the second time, our configuration exists
 			if err := PrepareNode(f, time.Now()); err != nil {
 				t.Fatal(err)
 			}
@@ -126,7 +126,7 @@ func TestPrepareNodeChained(t *testing.T) {
 	}
 }
 
-// testFollow changes the other plugin's configuration, then gives it back.
+// testFollow changes the other plugin's configuration, and then restores the node.
 func testFollow(t *testing.T, f NodeFiles, name string) {
 	t.Helper()
 	if changed, err := f.follow(); changed || err != nil {
@@ -145,7 +145,7 @@ func testFollow(t *testing.T, f NodeFiles, name string) {
 	if _, err := os.Stat(filepath.Join(f.ConfDir, configName)); !os.IsNotExist(err) {
 		t.Errorf("the configuration is left: %v", err)
 	}
-	// Pods that were started with the plugin are deleted with it.
+	// The runtime needs the plugin to delete the pods that it set up.
 	if _, err := os.Stat(filepath.Join(f.BinDir, pluginName)); err != nil {
 		t.Error(err)
 	}

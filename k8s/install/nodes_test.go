@@ -29,7 +29,7 @@ func TestChooseNodes(t *testing.T) {
 	cordoned.Spec.Unschedulable = true
 	nodes := []corev1.Node{
 		testClusterNode("b1", "b"), testClusterNode("a2", "a"), cordoned, testClusterNode("a1", "a"), testClusterNode("b0", "b", taint("gpu", corev1.TaintEffectNoSchedule)),
-		// As all nodes of a new cluster are.
+		// All nodes of a new cluster start as not ready.
 		testClusterNode("c1", "c", taint(corev1.TaintNodeNotReady, corev1.TaintEffectNoSchedule), taint(corev1.TaintNodeNotReady, corev1.TaintEffectNoExecute)),
 	}
 	for n, want := range map[int][]string{1: {"a1"}, 3: {"a1", "b1", "c1"}, 5: {"a1", "b1", "c1", "a2"}} {
@@ -39,7 +39,7 @@ func TestChooseNodes(t *testing.T) {
 	}
 }
 
-// Labels, annotations and versions are those that these distributions' nodes have.
+// The labels, annotations and versions are those of each distribution's nodes.
 func TestCNIDirsOfDistributions(t *testing.T) {
 	node := func(kubelet string, labels, annotations map[string]string) *corev1.Node {
 		return &corev1.Node{ObjectMeta: metav1.ObjectMeta{Labels: labels, Annotations: annotations}, Status: corev1.NodeStatus{NodeInfo: corev1.NodeSystemInfo{KubeletVersion: kubelet}}}
@@ -65,7 +65,7 @@ func TestCNIDirsOfDistributions(t *testing.T) {
 	}
 }
 
-// A store that is there needs no place: to look for one would refuse an upgrade
+// An existing etcd skips the placement checks, which would reject the upgrade
 // of a cluster that has lost a node or its StorageClass.
 func TestStoreThatHasItsPlaces(t *testing.T) {
 	o := testOptions()

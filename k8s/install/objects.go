@@ -52,12 +52,12 @@ const (
 
 // Paths on nodes.
 const (
-	stateDir      = "/var/lib/causeway"
-	pkiDir        = stateDir + "/pki"
-	storeDataDir  = "/var/lib/causeway-etcd"
-	configDir     = "/etc/causeway"
-	authorityDir  = "/authority"
-	outlivingCgrp = "/sys/fs/cgroup/causeway"
+	stateDir        = "/var/lib/causeway"
+	pkiDir          = stateDir + "/pki"
+	storeDataDir    = "/var/lib/causeway-etcd"
+	configDir       = "/etc/causeway"
+	authorityDir    = "/authority"
+	companionCgroup = "/sys/fs/cgroup/causeway"
 )
 
 // Priority classes of the agents and etcd.
@@ -112,7 +112,7 @@ func (o *Options) values() values {
 	v := values{
 		clusterName: o.ClusterName, clusterID: strconv.Itoa(int(o.ClusterID)), namespace: o.Namespace,
 		image: o.Image, mode: o.Mode,
-		podCIDRs: list(texts(o.PodCIDRs)), serviceCIDRs: list(texts(o.ServiceCIDRs)),
+		podCIDRs: list(toStrings(o.PodCIDRs)), serviceCIDRs: list(toStrings(o.ServiceCIDRs)),
 		encryption: string(o.Encryption), logLevel: cmp.Or(o.LogLevel, "info"), masquerade: o.Masquerade.text(),
 		ports: o.Ports.WithDefaults(), pullSecrets: o.ImagePullSecrets, workloads: o.Workloads(),
 		settings: o.settingsText,
@@ -160,7 +160,7 @@ func (o *Options) cniKind(dir, usual string) string {
 	return string(corev1.HostPathDirectoryOrCreate)
 }
 
-func texts(prefixes []netip.Prefix) (out []string) {
+func toStrings(prefixes []netip.Prefix) (out []string) {
 	for _, p := range prefixes {
 		out = append(out, p.String())
 	}
@@ -179,13 +179,13 @@ func list(texts []string) string {
 // Objects returns an installation's objects in creation order, except for the CA
 // Secret. The options must have passed Check.
 func Objects(o Options) ([]runtime.Object, error) {
-	kept, err := yaml.Marshal(o)
+	stored, err := yaml.Marshal(o)
 	if err != nil {
 		return nil, fmt.Errorf("install: options: %w", err)
 	}
 	v := o.values()
-	options := &corev1.ConfigMap{ObjectMeta: v.meta(OptionsName, ""), Data: map[string]string{optionsKey: string(kept)}}
-	all := append([]runtime.Object{v.makeNamespace(), options}, v.objects()...)
+	options := &corev1.ConfigMap{ObjectMeta: v.meta(OptionsName, ""), Data: map[string]string{optionsKey: string(stored)}}
+	all := append([]runtime.Object{v.namespaceObject(), options}, v.objects()...)
 	for i, node := range o.StoreNodes {
 		all = append(all, v.storeVolume(strconv.Itoa(i), node))
 	}
@@ -207,8 +207,8 @@ func (v values) objects() []runtime.Object {
 		v.serviceAccount(AgentName, agentComponent), v.agentClusterRole(), v.agentClusterRoleBinding(),
 		v.serviceAccount(StoreName, storeComponent), v.storeRole(), v.storeRoleBinding(),
 		readerPolicy(), readerPolicyBinding(),
-		v.personClusterRole(ReaderName, relay.Queries),
-		v.personClusterRole(OperatorName, relay.Queries, relay.Commands),
+		v.userClusterRole(ReaderName, relay.Queries),
+		v.userClusterRole(OperatorName, relay.Queries, relay.Commands),
 		v.agentConfig(),
 		v.storeService(), v.storeBudget(), v.store(),
 		v.agent(), v.peeringService(),
@@ -240,7 +240,7 @@ func selector(component string) map[string]string {
 // AgentLabels returns the labels that select agent pods.
 func AgentLabels() map[string]string { return selector(agentComponent) }
 
-func (v values) makeNamespace() *corev1.Namespace {
+func (v values) namespaceObject() *corev1.Namespace {
 	meta := v.clusterMeta(v.namespace, "")
 	// Agents are privileged and use the host network; see node.go.
 	meta.Labels["pod-security.kubernetes.io/enforce"] = "privileged"

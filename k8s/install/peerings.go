@@ -28,7 +28,7 @@ func peeringDefinition() runtime.Object {
 	all, err := parseDefinitions(peerings.Definition)
 	utilruntime.Must(err) // It is embedded.
 	all[0].SetLabels(labels(""))
-	all[0].SetAnnotations(keptAnnotations())
+	all[0].SetAnnotations(retainAnnotations())
 	return all[0].Unstructured
 }
 
@@ -43,7 +43,7 @@ func peeringRules() []rbacv1.PolicyRule {
 // keepPeerings removes the Peering CRD from the objects to delete, unless it is
 // known to be unused.
 func (c *Cluster) keepPeerings(ctx context.Context, remove []entry, report func(Step)) []entry {
-	list, err := c.api.of(ofKind(peerings.APIVersion, peerings.Kind)).List(ctx, metav1.ListOptions{Limit: 1})
+	list, err := c.api.resource(ofKind(peerings.APIVersion, peerings.Kind)).List(ctx, metav1.ListOptions{Limit: 1})
 	if apierrors.IsNotFound(err) || err == nil && len(list.Items) == 0 {
 		return remove
 	}

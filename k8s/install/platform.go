@@ -17,9 +17,9 @@ import (
 // minimumKernel is the oldest Linux that has the BPF features the agent needs.
 const minimumKernel = "6.1"
 
-// realNodes keeps a DaemonSet that tolerates every taint off virtual nodes,
-// where its pods would stay pending and block rollouts.
-func realNodes() *corev1.Affinity {
+// supportedNodeAffinity keeps a DaemonSet that tolerates every taint off virtual
+// nodes, where its pods would stay pending and block rollouts.
+func supportedNodeAffinity() *corev1.Affinity {
 	var term corev1.NodeSelectorTerm
 	for _, v := range k8s.VirtualNodes {
 		term.MatchExpressions = append(term.MatchExpressions, corev1.NodeSelectorRequirement{
@@ -56,13 +56,13 @@ func (s survey) checkPlatform(o Options, skipVirtual bool) (warnings []string, e
 	}
 	var usable int
 	var old []string
-	left := map[string][]string{}
+	unsupported := map[string][]string{}
 	for _, n := range s.nodes {
 		if selected, _ := o.Agent.admits(&n); !selected {
 			continue
 		}
-		if what := k8s.UnsupportedNode(&n); what != "" {
-			left[what] = append(left[what], n.Name)
+		if reason := k8s.UnsupportedNode(&n); reason != "" {
+			unsupported[reason] = append(unsupported[reason], n.Name)
 			continue
 		}
 		usable++
@@ -75,15 +75,15 @@ func (s survey) checkPlatform(o Options, skipVirtual bool) (warnings []string, e
 	if len(old) > 0 {
 		errs = append(errs, fmt.Errorf("the kernel is too old on %s: the agent needs Linux %s or later; "+
 			"use a newer node image, such as Amazon Linux 2023, Azure Linux 3 or Ubuntu 24.04",
-			someNodes(old), minimumKernel))
+			summarizeNodes(old), minimumKernel))
 	}
-	for _, what := range slices.Sorted(maps.Keys(left)) {
-		fact := fmt.Sprintf("%s, used by %s, cannot run Causeway's agent", what, someNodes(left[what]))
+	for _, reason := range slices.Sorted(maps.Keys(unsupported)) {
+		fact := fmt.Sprintf("%s, used by %s, cannot run Causeway's agent", reason, summarizeNodes(unsupported[reason]))
 		switch {
 		case usable == 0:
 			errs = append(errs,
 				fmt.Errorf("%s, and no other node can: add Linux nodes that allow privileged DaemonSets", fact))
-		case what != k8s.Windows && !skipVirtual:
+		case reason != k8s.Windows && !skipVirtual:
 			errs = append(errs, fmt.Errorf("%s, so pods there could neither reach other clusters nor serve them: move those pods, or pass --skip-virtual-nodes to accept this", fact))
 		default:
 			warnings = append(warnings, fact+": pods there can neither reach other clusters nor serve them")
@@ -92,8 +92,8 @@ func (s survey) checkPlatform(o Options, skipVirtual bool) (warnings []string, e
 	return warnings, errors.Join(errs...)
 }
 
-// someNodes names the first few nodes, and counts the rest.
-func someNodes(names []string) string {
+// summarizeNodes names the first few nodes, and counts the rest.
+func summarizeNodes(names []string) string {
 	const few = 3
 	switch {
 	case len(names) == 1:

@@ -12,7 +12,7 @@ import (
 // cluster. It returns "" if there are none or the user cannot list them.
 func (c *Cluster) PolicyWarning(ctx context.Context) string {
 	policies := ofKind("networking.k8s.io/v1", "NetworkPolicy")
-	found, err := c.api.of(policies).List(ctx, metav1.ListOptions{Limit: 1})
+	found, err := c.api.resource(policies).List(ctx, metav1.ListOptions{Limit: 1})
 	if err != nil || len(found.Items) == 0 {
 		return ""
 	}

@@ -273,7 +273,7 @@ func calicoVXLAN(pools, configs []unstructured.Unstructured, nodes []corev1.Node
 // calicoObjects lists a kind from the first of Calico's API groups that is served.
 func (det detector) calicoObjects(ctx context.Context, kind string) ([]unstructured.Unstructured, error) {
 	for _, apiVersion := range []string{"crd.projectcalico.org/v1", "projectcalico.org/v3"} {
-		list, err := det.api.of(ofKind(apiVersion, kind)).List(ctx, metav1.ListOptions{})
+		list, err := det.api.resource(ofKind(apiVersion, kind)).List(ctx, metav1.ListOptions{})
 		if err == nil {
 			return list.Items, nil
 		} else if !unreadable(err) {

@@ -42,7 +42,7 @@ func (c *Cluster) Prepare(ctx context.Context, p Preparation, report func(Step))
 		return c.PrepareGateway(ctx, report)
 	}
 	class := gatewayClass()
-	switch has, err := c.api.of(class).Get(ctx, class.GetName(), metav1.GetOptions{}); {
+	switch has, err := c.api.resource(class).Get(ctx, class.GetName(), metav1.GetOptions{}); {
 	case apierrors.IsNotFound(err):
 	case err != nil:
 		return c.api.explain(class, err)
@@ -94,7 +94,7 @@ func (c *Cluster) StopGateway(ctx context.Context, namespace string, report func
 	if err != nil {
 		return err
 	}
-	has, err := c.api.of(controller).Get(ctx, ControllerName, metav1.GetOptions{})
+	has, err := c.api.resource(controller).Get(ctx, ControllerName, metav1.GetOptions{})
 	if err != nil && !apierrors.IsNotFound(err) {
 		return c.api.explain(controller, err)
 	}

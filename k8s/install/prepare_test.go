@@ -94,7 +94,7 @@ func TestPrepare(t *testing.T) {
 	}
 	must(nil, err)
 	o := testOptions()
-	must(createObject(ctx, c.api, o.values().makeNamespace()))
+	must(createObject(ctx, c.api, o.values().namespaceObject()))
 	// One CRD is another operator's, and kubectl applied the rest for an earlier chart.
 	const foreign = "serviceimports.multicluster.x-k8s.io"
 	all, err := definitions()
@@ -105,11 +105,11 @@ func TestPrepare(t *testing.T) {
 			manager = "other"
 		}
 		e.Object["spec"].(map[string]any)["names"].(map[string]any)["shortNames"] = []any{"old" + e.GetName()[:9]}
-		must(c.api.of(e).Apply(ctx, e.GetName(), e.Unstructured, metav1.ApplyOptions{FieldManager: manager}))
+		must(c.api.resource(e).Apply(ctx, e.GetName(), e.Unstructured, metav1.ApplyOptions{FieldManager: manager}))
 	}
 	p := Preparation{Namespace: o.Namespace, ClusterName: o.ClusterName, Authority: true}
 	var jobs errgroup.Group
-	steps := make([]did, 4)
+	steps := make([]stepLog, 4)
 	for i := range steps {
 		jobs.Go(func() error { return c.Prepare(ctx, p, func(s Step) { steps[i] = append(steps[i], s) }) })
 	}
@@ -131,7 +131,7 @@ func TestPrepare(t *testing.T) {
 	}
 	secret, err := asEntry(first)
 	must(nil, err)
-	must(c.api.of(secret).Patch(ctx, AuthorityName, types.MergePatchType, []byte(`{"data":{"ca.key":null}}`), metav1.PatchOptions{}))
+	must(c.api.resource(secret).Patch(ctx, AuthorityName, types.MergePatchType, []byte(`{"data":{"ca.key":null}}`), metav1.PatchOptions{}))
 	if err := c.Prepare(ctx, p, func(Step) {}); err == nil || !strings.Contains(err.Error(), "not a valid CA") {
 		t.Errorf("with a damaged Secret: %v", err)
 	}

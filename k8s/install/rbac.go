@@ -16,7 +16,7 @@ const (
 	OperatorName = "causeway-operator"
 )
 
-func (v values) personClusterRole(name string, kinds ...relay.Kind) *rbacv1.ClusterRole {
+func (v values) userClusterRole(name string, kinds ...relay.Kind) *rbacv1.ClusterRole {
 	rule := rbacv1.PolicyRule{
 		APIGroups: []string{relay.Group}, Verbs: []string{"create", "get", "list", "watch", "patch"},
 	}

@@ -22,8 +22,8 @@ import (
 	"causeway/k8s/relay"
 )
 
-// checkRelay has a person who may run nothing in pods ask agents nevertheless, all with
-// the rights that an installation brings.
+// checkRelay queries agents as a user without pods/exec, using only the
+// installed RBAC rules.
 func checkRelay(t *testing.T, c *testClient, cp *controlPlane, namespace string) {
 	token, err := c.CoreV1().ServiceAccounts(namespace).CreateToken(t.Context(), AgentName, &authenticationv1.TokenRequest{}, metav1.CreateOptions{})
 	if err != nil {
@@ -68,7 +68,7 @@ func checkRelay(t *testing.T, c *testClient, cp *controlPlane, namespace string)
 			return relay.Dial(ctx, person, relay.Queries, node)
 		}}}
 	}
-	say := func(client *http.Client, path, body string) (string, error) {
+	send := func(client *http.Client, path, body string) (string, error) {
 		answer, err := client.Post("http://agent"+path, "", strings.NewReader(body))
 		if err != nil {
 			return "", err
@@ -87,8 +87,8 @@ func checkRelay(t *testing.T, c *testClient, cp *controlPlane, namespace string)
 	}
 	for _, node := range nodes {
 		client := ask(node)
-		for _, body := range []string{secret, strings.Repeat("0123456789abcdef", 1<<17)} { // as much as several parts
-			if got, err := say(client, "/a", body); err != nil || got != node+" /a "+body {
+		for _, body := range []string{secret, strings.Repeat("0123456789abcdef", 1<<17)} { // spans several parts
+			if got, err := send(client, "/a", body); err != nil || got != node+" /a "+body {
 				t.Fatalf("%s: %.100q, %v", node, got, err)
 			}
 		}
@@ -100,21 +100,21 @@ func checkRelay(t *testing.T, c *testClient, cp *controlPlane, namespace string)
 	operator := &http.Client{Timeout: time.Minute, Transport: &http.Transport{DialContext: func(ctx context.Context, _, _ string) (net.Conn, error) {
 		return relay.Dial(ctx, cp.admin, relay.Commands, "node1")
 	}}}
-	if got, err := say(operator, "/change", "x"); err != nil || got != "node1 /change x" {
+	if got, err := send(operator, "/change", "x"); err != nil || got != "node1 /change x" {
 		t.Errorf("a command: %q, %v", got, err)
 	}
 	operator.CloseIdleConnections()
 	any := ask("")
-	if got, err := say(any, "/b", ""); err != nil || !strings.HasSuffix(got, " /b ") {
+	if got, err := send(any, "/b", ""); err != nil || !strings.HasSuffix(got, " /b ") {
 		t.Errorf("any agent: %q, %v", got, err)
 	}
 	any.CloseIdleConnections()
 
-	// The other one answers when the first in turn is gone, although nobody knows it yet.
+	// The second agent responds if the first is down, even before that is detected.
 	stop["node1"]()
 	for range 4 {
 		client := ask("")
-		if got, err := say(client, "/c", ""); err != nil || got != "node2 /c " {
+		if got, err := send(client, "/c", ""); err != nil || got != "node2 /c " {
 			t.Errorf("with node1 gone: %q, %v", got, err)
 		}
 		client.CloseIdleConnections()

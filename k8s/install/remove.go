@@ -34,7 +34,7 @@ func (c *Cluster) Uninstall(ctx context.Context, namespace string, purge bool, r
 		remove = c.keepPeerings(ctx, remove, report)
 	}
 	v := o.values()
-	back, err := c.nodesToGiveBack(ctx, &v, report)
+	back, err := c.needsNodeRestore(ctx, &v, report)
 	if err != nil {
 		return err
 	}
@@ -46,7 +46,7 @@ func (c *Cluster) Uninstall(ctx context.Context, namespace string, purge bool, r
 	if back {
 		// Do this first. Without agents, no pod can start while nodes still
 		// call the plugin.
-		undo, err := c.giveNodesBack(ctx, v, purge && v.onNodes, report)
+		undo, err := c.restoreNodes(ctx, v, purge && v.onNodes, report)
 		if err != nil {
 			return err
 		}
@@ -57,7 +57,7 @@ func (c *Cluster) Uninstall(ctx context.Context, namespace string, purge bool, r
 			return err
 		}
 	}
-	kept, err := c.kept(ctx, o)
+	retained, err := c.retainedObjects(ctx, o)
 	if err != nil {
 		return err
 	}
@@ -70,7 +70,7 @@ func (c *Cluster) Uninstall(ctx context.Context, namespace string, purge bool, r
 		}
 	}
 	slices.Reverse(keep) // the namespace last
-	for _, e := range slices.Concat(kept, keep) {
+	for _, e := range slices.Concat(retained, keep) {
 		if !purge {
 			report(Step{Object: e.String(), Did: Left, Text: "--purge deletes it"})
 			continue
@@ -82,9 +82,9 @@ func (c *Cluster) Uninstall(ctx context.Context, namespace string, purge bool, r
 	return nil
 }
 
-// kept returns the objects that outlive an installation, other than the options
-// and the namespace.
-func (c *Cluster) kept(ctx context.Context, o *Options) (out []entry, err error) {
+// retainedObjects returns the objects that outlive an installation, other than
+// the options and the namespace.
+func (c *Cluster) retainedObjects(ctx context.Context, o *Options) (out []entry, err error) {
 	v := o.values()
 	claims, err := listObjects[corev1.PersistentVolumeClaim](ctx, c.api, v.namespace, metav1.ListOptions{
 		LabelSelector: labelComponent + "=" + storeComponent,
@@ -112,7 +112,7 @@ func (c *apiClient) delete(ctx context.Context, e entry, report func(Step)) erro
 	if slices.Contains([]string{"DaemonSet", "StatefulSet", "Deployment", "Job"}, e.GetKind()) {
 		how = metav1.DeletePropagationForeground // wait for its pods too
 	}
-	err := c.of(e).Delete(ctx, e.GetName(), metav1.DeleteOptions{PropagationPolicy: &how})
+	err := c.resource(e).Delete(ctx, e.GetName(), metav1.DeleteOptions{PropagationPolicy: &how})
 	switch {
 	case apierrors.IsNotFound(err):
 		return nil

@@ -17,7 +17,7 @@ func (det detector) detectServiceCIDRs(ctx context.Context, o *Options) error {
 	if len(o.ServiceCIDRs) > 0 {
 		return nil
 	}
-	found, err := det.api.of(ofKind("networking.k8s.io/v1", "ServiceCIDR")).Get(ctx, "kubernetes", metav1.GetOptions{})
+	found, err := det.api.resource(ofKind("networking.k8s.io/v1", "ServiceCIDR")).Get(ctx, "kubernetes", metav1.GetOptions{})
 	switch {
 	case err == nil:
 		cidrs, _, err := unstructured.NestedStringSlice(found.Object, "spec", "cidrs")
@@ -32,11 +32,11 @@ func (det detector) detectServiceCIDRs(ctx context.Context, o *Options) error {
 		return fmt.Errorf("the API server %s: ServiceCIDR kubernetes: %w", det.api.host, err)
 	}
 	var kubeadm Options
-	if err := det.askKubeadm(ctx, &kubeadm); err != nil {
+	if err := det.readKubeadmConfig(ctx, &kubeadm); err != nil {
 		return err
 	}
 	if o.ServiceCIDRs = kubeadm.ServiceCIDRs; len(o.ServiceCIDRs) == 0 {
-		o.ServiceCIDRs = det.askAllocator(ctx)
+		o.ServiceCIDRs = det.probeServiceCIDRs(ctx)
 	}
 	return nil
 }
@@ -45,17 +45,17 @@ var validRange = sync.OnceValue(func() *regexp.Regexp {
 	return regexp.MustCompile(`range of valid IPs is ([0-9a-f.:]+/[0-9]+)`)
 })
 
-// askAllocator finds the Service CIDRs of a managed cluster before Kubernetes
+// probeServiceCIDRs finds the Service CIDRs of a managed cluster before Kubernetes
 // 1.33, which no object holds. The API server names them when it rejects a
 // cluster IP outside them, even in a dry run.
-func (det detector) askAllocator(ctx context.Context) (cidrs []netip.Prefix) {
+func (det detector) probeServiceCIDRs(ctx context.Context) (cidrs []netip.Prefix) {
 	for _, outside := range []string{"192.0.2.1", "2001:db8::1"} {
 		e, err := asEntry(&corev1.Service{
 			ObjectMeta: metav1.ObjectMeta{Namespace: metav1.NamespaceDefault, GenerateName: "causeway-"},
 			Spec:       corev1.ServiceSpec{ClusterIP: outside, Ports: []corev1.ServicePort{{Port: 443}}},
 		})
 		if err == nil {
-			_, err = det.api.of(e).Create(ctx, e.Unstructured, metav1.CreateOptions{DryRun: []string{metav1.DryRunAll}})
+			_, err = det.api.resource(e).Create(ctx, e.Unstructured, metav1.CreateOptions{DryRun: []string{metav1.DryRunAll}})
 		}
 		if match := validRange().FindStringSubmatch(fmt.Sprint(err)); match != nil {
 			if cidr, err := netip.ParsePrefix(match[1]); err == nil &&

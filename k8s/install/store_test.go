@@ -9,7 +9,7 @@ import (
 
 func TestStoreRunsBeforeCloudController(t *testing.T) {
 	taint := corev1.Taint{Key: "node.cloudprovider.kubernetes.io/uninitialized", Value: "true", Effect: corev1.TaintEffectNoSchedule}
-	if node := testClusterNode("a", "", taint); !takesMember(&node) {
+	if node := testClusterNode("a", "", taint); !canRunMember(&node) {
 		t.Error("an uninitialized node is not chosen")
 	}
 	pod := values{storageSize: DefaultStorage}.store().Spec.Template.Spec

@@ -23,12 +23,12 @@ func (o *Options) movedMember(wanted *Options) (int, error) {
 	if slices.Equal(o.StoreNodes, wanted.StoreNodes) {
 		return -1, nil
 	}
-	refuse := func(why string) (int, error) {
+	reject := func(why string) (int, error) {
 		return -1, fmt.Errorf("--etcd-nodes: cannot change the installed value %q to %q: %s",
 			strings.Join(o.StoreNodes, ","), strings.Join(wanted.StoreNodes, ","), why)
 	}
 	if len(o.StoreNodes) < 2 {
-		return refuse("the data cannot be moved; uninstall with --purge first, which disconnects all other clusters")
+		return reject("the data cannot be moved; uninstall with --purge first, which disconnects all other clusters")
 	}
 	for i := range min(len(o.StoreNodes), len(wanted.StoreNodes)) {
 		if slices.Equal(o.StoreNodes[:i], wanted.StoreNodes[:i]) &&
@@ -36,7 +36,7 @@ func (o *Options) movedMember(wanted *Options) (int, error) {
 			return i, nil
 		}
 	}
-	return refuse("only one member can move at a time: replace one node, and leave the rest unchanged")
+	return reject("only one member can move at a time: replace one node, and leave the rest unchanged")
 }
 
 func memberName(i int) string { return StoreName + "-" + strconv.Itoa(i) }
@@ -63,30 +63,30 @@ func (pf preflight) checkStoreChange(ctx context.Context, has, o Options) error 
 	if err != nil {
 		return fmt.Errorf("the API server %s: list the etcd Pods: %w", pf.api.host, err)
 	}
-	return keepsMajority(has, o, moved, pods)
+	return checkQuorum(has, o, moved, pods)
 }
 
-// keepsMajority implements the rule of checkStoreChange.
-func keepsMajority(has, o Options, moved int, pods []corev1.Pod) error {
-	var away []string
+// checkQuorum implements the rule of checkStoreChange.
+func checkQuorum(has, o Options, moved int, pods []corev1.Pod) error {
+	var unavailable []string
 	restarts := false // whether a ready member restarts; none does in the rollback of a failed upgrade
 	for i := range o.Members {
 		j := slices.IndexFunc(pods, func(p corev1.Pod) bool { return p.Name == memberName(i) && isReady(&p) })
 		if j < 0 || i == moved {
-			away = append(away, memberName(i))
+			unavailable = append(unavailable, memberName(i))
 		} else if pods[j].Spec.Containers[0].Image != o.Image {
 			restarts = true
 		}
 	}
 	has.Image = o.Image
 	restarts = restarts || !reflect.DeepEqual(has.values().store().Spec.Template, o.values().store().Spec.Template)
-	switch left, majority := o.Members-len(away), o.Members/2+1; {
+	switch left, majority := o.Members-len(unavailable), o.Members/2+1; {
 	case moved >= 0 && left < majority:
-		return fmt.Errorf("without %s etcd has no quorum to copy the moved member's data from: restore the other members first", strings.Join(away, " and "))
-	case restarts && len(away) > 0 && left == majority:
+		return fmt.Errorf("without %s etcd has no quorum to copy the moved member's data from: restore the other members first", strings.Join(unavailable, " and "))
+	case restarts && len(unavailable) > 0 && left == majority:
 		return fmt.Errorf("etcd would lose quorum while its members are replaced, because it is running without %s: restore that first, "+
 			"or move it with --etcd-nodes and change nothing else; --check=false proceeds anyway",
-			strings.Join(away, " and "))
+			strings.Join(unavailable, " and "))
 	}
 	return nil
 }
@@ -101,9 +101,9 @@ func isReady(p *corev1.Pod) bool {
 // be unresponsive.
 const vacateTimeout = 2 * time.Minute
 
-// vacate deletes a member's volume, whose node is immutable, along with its
+// evictMember deletes a member's volume, whose node is immutable, along with its
 // claim and pod. The StatefulSet recreates the claim and pod.
-func (c *Cluster) vacate(ctx context.Context, namespace string, volume entry, report func(Step)) error {
+func (c *Cluster) evictMember(ctx context.Context, namespace string, volume entry, report func(Step)) error {
 	ctx, cancel := context.WithTimeout(ctx, vacateTimeout)
 	defer cancel()
 	for _, object := range [][2]string{
@@ -112,7 +112,7 @@ func (c *Cluster) vacate(ctx context.Context, namespace string, volume entry, re
 		e := ofKind("v1", object[0])
 		e.SetNamespace(namespace)
 		e.SetName(object[1])
-		if err := c.api.of(e).Delete(ctx, e.GetName(), metav1.DeleteOptions{}); err != nil && !apierrors.IsNotFound(err) {
+		if err := c.api.resource(e).Delete(ctx, e.GetName(), metav1.DeleteOptions{}); err != nil && !apierrors.IsNotFound(err) {
 			return c.api.explain(e, err)
 		}
 	}

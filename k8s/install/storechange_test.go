@@ -15,7 +15,7 @@ import (
 
 func TestStoreKeepsItsMajority(t *testing.T) {
 	for name, tc := range map[string]struct {
-		members      string // the image of each; "-": it is not ready
+		members      string // each member's image, or "-" if it is not ready
 		image, nodes string
 		want         string
 	}{
@@ -42,7 +42,7 @@ func TestStoreKeepsItsMajority(t *testing.T) {
 		}
 		moved, err := has.movedMember(&o)
 		if err == nil {
-			err = keepsMajority(has, o, moved, pods)
+			err = checkQuorum(has, o, moved, pods)
 		}
 		if !strings.Contains(fmt.Sprint(err), tc.want) {
 			t.Errorf("%s: %v, want %s", name, err, tc.want)
@@ -50,7 +50,7 @@ func TestStoreKeepsItsMajority(t *testing.T) {
 	}
 }
 
-// testMove has the last member go to another node, and back.
+// testMove moves the last member to another node and back.
 func testMove(t *testing.T, c *testClient, o Options) {
 	o.StoreNodes = append(slices.Clone(o.StoreNodes[:2]), "host4")
 	if err := c.CheckCluster(t.Context(), o); err == nil || !strings.Contains(err.Error(), "no node has the label") {

@@ -26,7 +26,7 @@ import (
 func (v values) storeVolume(i, node string) *corev1.PersistentVolume {
 	kind := corev1.HostPathDirectoryOrCreate
 	meta := v.clusterMeta(StoreName+"-"+i, storeComponent)
-	meta.Annotations = keptAnnotations() // because the claims are kept
+	meta.Annotations = retainAnnotations() // because the claims are kept
 	return &corev1.PersistentVolume{
 		ObjectMeta: meta,
 		Spec: corev1.PersistentVolumeSpec{
@@ -98,28 +98,28 @@ func (o *Options) storeCandidates(nodes []corev1.Node) (eligible []corev1.Node) 
 
 // chooseNodes returns up to n nodes, by their hostnames.
 func chooseNodes(nodes []corev1.Node, n int) (chosen []string) {
-	left := slices.DeleteFunc(slices.Clone(nodes), func(n corev1.Node) bool { return !takesMember(&n) })
+	eligible := slices.DeleteFunc(slices.Clone(nodes), func(n corev1.Node) bool { return !canRunMember(&n) })
 	perZone := map[string]int{}
 	zone := func(n corev1.Node) string { return n.Labels[corev1.LabelTopologyZone] }
-	for ; len(chosen) < n && len(left) > 0; left = left[1:] {
-		slices.SortFunc(left, func(a, b corev1.Node) int {
+	for ; len(chosen) < n && len(eligible) > 0; eligible = eligible[1:] {
+		slices.SortFunc(eligible, func(a, b corev1.Node) int {
 			return cmp.Or(cmp.Compare(perZone[zone(a)], perZone[zone(b)]), strings.Compare(a.Name, b.Name))
 		})
-		chosen = append(chosen, left[0].Labels[corev1.LabelHostname])
-		perZone[zone(left[0])]++
+		chosen = append(chosen, eligible[0].Labels[corev1.LabelHostname])
+		perZone[zone(eligible[0])]++
 	}
 	return chosen
 }
 
-// takesMember reports whether an etcd pod can be scheduled on a node.
-func takesMember(n *corev1.Node) bool {
+// canRunMember reports whether an etcd pod can be scheduled on a node.
+func canRunMember(n *corev1.Node) bool {
 	if n.Spec.Unschedulable || n.Labels[corev1.LabelHostname] == "" || n.Labels[corev1.LabelOSStable] != "linux" {
 		return false
 	}
 	return !slices.ContainsFunc(n.Spec.Taints, func(taint corev1.Taint) bool {
-		passes := taint.Effect == corev1.TaintEffectPreferNoSchedule ||
+		tolerated := taint.Effect == corev1.TaintEffectPreferNoSchedule ||
 			taint.Key == corev1.TaintNodeNotReady // even with NoExecute, which pods tolerate for some minutes
-		return !passes &&
+		return !tolerated &&
 			!slices.ContainsFunc(storeTolerations, func(t corev1.Toleration) bool {
 				return t.Key == taint.Key && t.Effect == taint.Effect
 			})

@@ -60,7 +60,7 @@ func (det detector) survey(ctx context.Context) (s survey, err error) {
 func (c *apiClient) listOptional(
 	ctx context.Context, apiVersion, kind string, limit int64,
 ) ([]unstructured.Unstructured, error) {
-	list, err := c.of(ofKind(apiVersion, kind)).List(ctx, metav1.ListOptions{Limit: limit})
+	list, err := c.resource(ofKind(apiVersion, kind)).List(ctx, metav1.ListOptions{Limit: limit})
 	switch {
 	case unreadable(err):
 		return nil, nil

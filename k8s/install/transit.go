@@ -127,11 +127,11 @@ transit:
   addresses: []
 `
 
-const transitPortStandIn = 54399
+const transitPortPlaceholder = 54399
 
 func (v values) transitPart() chartPart {
 	return chartPart{"(.Values.transit).service", v.transitObjects(Transit{
-		Service: "x-transitService-x", ServicePort: transitPortStandIn,
+		Service: "x-transitService-x", ServicePort: transitPortPlaceholder,
 		Annotations: map[string]string{"x-transitAnnotations-x": ""},
 	})}
 }
@@ -143,10 +143,10 @@ func transitReplacements() []replacement {
 			"${1}{{- with .Values.transit.annotations }}\n${1}annotations: {{ toJson . }}\n${1}{{- end }}"},
 		{regexp.MustCompile(`(?m)^( *)externalTrafficPolicy: Local$`),
 			"${1}{{- if eq .Values.transit.service \"LoadBalancer\" }}\n${0}\n${1}{{- end }}"},
-		{regexp.MustCompile(fmt.Sprintf(`(?m)^( *)- name: udp\n *port: %d\n.*\n.*$`, transitPortStandIn)),
+		{regexp.MustCompile(fmt.Sprintf(`(?m)^( *)- name: udp\n *port: %d\n.*\n.*$`, transitPortPlaceholder)),
 			"${1}{{- if not .Values.transit.tcpOnly }}\n${0}\n${1}{{- end }}"},
-		action(strconv.Itoa(transitPortStandIn),
+		action(strconv.Itoa(transitPortPlaceholder),
 			valueAt("transit.servicePort")+" | int | default "+portAt("ports.transit", transit.DefaultPort)),
-		whole("x-transitService-x", ".Values.transit.service"),
+		replaceWhole("x-transitService-x", ".Values.transit.service"),
 	}
 }

@@ -76,7 +76,7 @@ func getObject[T any, P typed[T]](ctx context.Context, c *apiClient, namespace, 
 		return nil, err
 	}
 	e.SetNamespace(namespace)
-	found, err := c.of(e).Get(ctx, name, metav1.GetOptions{})
+	found, err := c.resource(e).Get(ctx, name, metav1.GetOptions{})
 	if err != nil {
 		return nil, err
 	}
@@ -92,7 +92,7 @@ func listObjects[T any, P typed[T]](
 		return nil, err
 	}
 	e.SetNamespace(namespace)
-	found, err := c.of(e).List(ctx, o)
+	found, err := c.resource(e).List(ctx, o)
 	if err != nil {
 		return nil, err
 	}
@@ -112,23 +112,23 @@ func createObject[T any, P typed[T]](ctx context.Context, c *apiClient, object P
 	if err != nil {
 		return nil, err
 	}
-	made, err := c.of(e).Create(ctx, e.Unstructured, metav1.CreateOptions{FieldManager: FieldManager})
+	created, err := c.resource(e).Create(ctx, e.Unstructured, metav1.CreateOptions{FieldManager: FieldManager})
 	if err != nil {
 		return nil, err
 	}
-	return fromEntry[T](made)
+	return fromEntry[T](created)
 }
 
 // version returns the API server's version, such as "v1.34.1".
 func (c *apiClient) version(ctx context.Context) (string, error) {
-	answer, err := c.core.Get().AbsPath("/version").DoRaw(ctx)
+	body, err := c.core.Get().AbsPath("/version").DoRaw(ctx)
 	if err != nil {
 		return "", err
 	}
 	var info struct {
 		GitVersion string `json:"gitVersion"`
 	}
-	if err := json.Unmarshal(answer, &info); err != nil {
+	if err := json.Unmarshal(body, &info); err != nil {
 		return "", fmt.Errorf("its version: %w", err)
 	}
 	return info.GitVersion, nil

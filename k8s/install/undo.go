@@ -18,10 +18,10 @@ const (
 	undoComponent = "undo"
 )
 
-// giveNodesBack waits until every node can connect pods without Causeway. It
+// restoreNodes waits until every node can connect pods without Causeway. It
 // returns the DaemonSet that keeps it so until it is deleted. With purge,
 // deleting it also removes etcd's data from the nodes.
-func (c *Cluster) giveNodesBack(ctx context.Context, v values, purge bool, report func(Step)) (entry, error) {
+func (c *Cluster) restoreNodes(ctx context.Context, v values, purge bool, report func(Step)) (entry, error) {
 	undo := runtime.Object(v.undo(purge))
 	setKind(undo)
 	all, err := entries([]runtime.Object{undo})
@@ -34,10 +34,10 @@ func (c *Cluster) giveNodesBack(ctx context.Context, v values, purge bool, repor
 	return all[0], c.rollouts.waitFor(ctx, all[0], report)
 }
 
-// nodesToGiveBack reports whether agents have written CNI configurations to
+// needsNodeRestore reports whether agents have written CNI configurations to
 // nodes. It also sets v's image to one that is known to run, because the
 // configured one may not exist.
-func (c *Cluster) nodesToGiveBack(ctx context.Context, v *values, report func(Step)) (bool, error) {
+func (c *Cluster) needsNodeRestore(ctx context.Context, v *values, report func(Step)) (bool, error) {
 	pods, err := listObjects[corev1.Pod](ctx, c.api, v.namespace, metav1.ListOptions{
 		LabelSelector: metav1.FormatLabelSelector(&metav1.LabelSelector{MatchLabels: AgentLabels()}),
 	})
@@ -101,7 +101,7 @@ func (v values) undo(purge bool) *appsv1.DaemonSet {
 					HostNetwork: true, AutomountServiceAccountToken: &no, EnableServiceLinks: &no,
 					PriorityClassName: nodeCritical,
 					Tolerations:       []corev1.Toleration{{Operator: corev1.TolerationOpExists}},
-					Affinity:          realNodes(),
+					Affinity:          supportedNodeAffinity(),
 					NodeSelector:      map[string]string{corev1.LabelOSStable: "linux"},
 					InitContainers: []corev1.Container{{
 						Name: "undo", Image: v.image, Command: command, VolumeMounts: mounts,

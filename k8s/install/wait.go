@@ -48,9 +48,9 @@ func (c *Cluster) Wait(ctx context.Context, o Options, report func(Step)) error 
 // rolloutWaiter waits for the pods of workloads and Jobs, and explains delays.
 type rolloutWaiter struct{ api *apiClient }
 
-// askInterval is the polling interval for pending pods, whose status changes
+// pollInterval is the polling interval for pending pods, whose status changes
 // without a change to their owner.
-const askInterval = time.Second
+const pollInterval = time.Second
 
 // podsPerSecond bounds the average rate at which those pods are listed, and
 // maxListInterval the time between two lists.
@@ -79,38 +79,38 @@ func transient(err error) bool {
 // waitFor polls one object until its pods are ready, and reports its progress.
 func (rw rolloutWaiter) waitFor(ctx context.Context, e entry, report func(Step)) error {
 	component := e.GetLabels()[labelComponent]
-	said := "no status seen"
+	lastStatus := "no status seen"
 	var last diagnosis
 	for {
-		text, done, err := rw.look(ctx, e, component, &last)
+		text, done, err := rw.poll(ctx, e, component, &last)
 		if err != nil && ctx.Err() == nil && transient(err) {
 			text, err = "will retry: "+err.Error(), nil
 		}
 		switch {
 		case ctx.Err() != nil:
 			return fmt.Errorf("%s: not ready in time (%s): see more with kubectl -n %s describe pods -l %s=%s",
-				e, said, e.GetNamespace(), labelComponent, component)
+				e, lastStatus, e.GetNamespace(), labelComponent, component)
 		case err != nil:
 			return err
 		case done:
 			report(Step{Object: e.String(), Did: Ready, Text: text})
 			return nil
-		case text != said:
-			said = text
+		case text != lastStatus:
+			lastStatus = text
 			report(Step{Object: e.String(), Did: Waiting, Text: text})
 		}
 		select {
 		case <-ctx.Done():
-		case <-time.After(askInterval):
+		case <-time.After(pollInterval):
 		}
 	}
 }
 
-// look describes the rollout progress of an object's pods, and any cause of delay.
-func (rw rolloutWaiter) look(
+// poll describes the rollout progress of an object's pods, and any cause of delay.
+func (rw rolloutWaiter) poll(
 	ctx context.Context, e entry, component string, last *diagnosis,
 ) (text string, done bool, err error) {
-	object, err := rw.api.of(e).Get(ctx, e.GetName(), metav1.GetOptions{})
+	object, err := rw.api.resource(e).Get(ctx, e.GetName(), metav1.GetOptions{})
 	if apierrors.IsNotFound(err) {
 		return "", false, fmt.Errorf("%s was deleted while waiting for its pods", e)
 	}
@@ -202,7 +202,7 @@ func (c *apiClient) watch(
 ) error {
 	only := metav1.ListOptions{FieldSelector: fields.OneTermEqualSelector("metadata.name", e.GetName()).String()}
 	for {
-		list, err := c.of(e).List(ctx, only)
+		list, err := c.resource(e).List(ctx, only)
 		if err != nil {
 			return c.explain(e, err)
 		}
@@ -215,7 +215,7 @@ func (c *apiClient) watch(
 		}
 		from := only
 		from.ResourceVersion = list.GetResourceVersion()
-		w, err := c.of(e).Watch(ctx, from)
+		w, err := c.resource(e).Watch(ctx, from)
 		if err != nil {
 			return c.explain(e, err)
 		}

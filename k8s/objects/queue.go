@@ -15,7 +15,7 @@ import (
 // Bounds of the backoff for a write that fails.
 const (
 	firstRetry = 200 * time.Millisecond
-	lastRetry  = 30 * time.Second
+	maxRetry   = 30 * time.Second
 )
 
 // write is one request. It returns an error if it should be retried.
@@ -36,7 +36,7 @@ type queue struct {
 func newQueue(perSecond rate.Limit, burst, workers int, log *slog.Logger) *queue {
 	return &queue{
 		limit: rate.NewLimiter(perSecond, burst), workers: workers, log: log, pending: map[routing.ID]write{},
-		keys: workqueue.NewTypedRateLimitingQueue(workqueue.NewTypedItemExponentialFailureRateLimiter[routing.ID](firstRetry, lastRetry)),
+		keys: workqueue.NewTypedRateLimitingQueue(workqueue.NewTypedItemExponentialFailureRateLimiter[routing.ID](firstRetry, maxRetry)),
 	}
 }
 

@@ -69,9 +69,9 @@ func (c *Cluster) createNamespace(ctx context.Context) error {
 	defer cancel()
 	err := c.core.Post().Resource("namespaces").Body(ns).Do(creating).Error()
 	if !apierrors.IsAlreadyExists(err) && !apierrors.IsForbidden(err) {
-		beating, stop := context.WithCancel(context.WithoutCancel(ctx))
+		heartbeatCtx, stop := context.WithCancel(context.WithoutCancel(ctx))
 		c.stopHeartbeat = stop
-		go c.heartbeat(beating)
+		go c.heartbeat(heartbeatCtx)
 	}
 	if err != nil {
 		return explain("create namespace "+ns.Name, err)

@@ -48,10 +48,10 @@ func schedulable(n corev1.Node) bool {
 		return c.Type == corev1.NodeReady && c.Status == corev1.ConditionTrue
 	})
 	// These taints report a condition, such as memory pressure or a shutdown.
-	unwell := slices.ContainsFunc(n.Spec.Taints, func(t corev1.Taint) bool {
+	unhealthy := slices.ContainsFunc(n.Spec.Taints, func(t corev1.Taint) bool {
 		return strings.HasPrefix(t.Key, "node.kubernetes.io/") || t.Effect == corev1.TaintEffectNoExecute
 	})
-	return ready && !unwell && !n.Spec.Unschedulable && n.Labels[corev1.LabelOSStable] != "windows"
+	return ready && !unhealthy && !n.Spec.Unschedulable && n.Labels[corev1.LabelOSStable] != "windows"
 }
 
 func tolerations(nodes ...corev1.Node) (all []corev1.Toleration) {

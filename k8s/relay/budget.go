@@ -67,7 +67,7 @@ func (b budget) throttle(put putFunc) putFunc {
 	}
 }
 
-// maxPart returns a part size whose cost is repaid well within goneAfter, even
+// maxPart returns a part size whose cost is repaid well within peerTimeout, even
 // if it is incompressible and heartbeats store it again.
 func (b budget) maxPart() int {
 	const seconds = 12

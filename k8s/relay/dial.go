@@ -13,12 +13,12 @@ import (
 	"k8s.io/client-go/rest"
 )
 
-// answerTimeout is how long an agent may take to accept, including the time
+// acceptTimeout is how long an agent may take to accept, including the time
 // spent waiting for a dead agent's turn.
-const answerTimeout = 15 * time.Second
+const acceptTimeout = 15 * time.Second
 
-// tidyTimeout bounds the deletion of a connection's object.
-const tidyTimeout = 5 * time.Second
+// cleanupTimeout bounds the deletion of a connection's object.
+const cleanupTimeout = 5 * time.Second
 
 // Dial connects to the local API of a node's agent, or of any agent if node is
 // empty. Close ends the connection; ctx only bounds the dial.
@@ -34,8 +34,8 @@ func Dial(ctx context.Context, cfg *rest.Config, kind Kind, node string) (net.Co
 	if err != nil {
 		return nil, err
 	}
-	mine := half{Node: node, Key: keys.public[:]}
-	object, err := create(ctx, client, kind, mine)
+	own := half{Node: node, Key: keys.public[:]}
+	object, err := create(ctx, client, kind, own)
 	if apierrors.IsNotFound(err) {
 		return nil, fmt.Errorf("the cluster lacks the CRD %s.%s from a later Causeway release: run clustermesh upgrade, or clustermesh crds after a helm upgrade: %w", kind, Group, err)
 	} else if err != nil {
@@ -43,38 +43,38 @@ func Dial(ctx context.Context, cfg *rest.Config, kind Kind, node string) (net.Co
 	}
 	running, cancel := context.WithCancel(context.WithoutCancel(ctx))
 	cost := budget{rate.NewLimiter(pollRate, queryBurst)}
-	e := &end{keys: keys, mine: mine, maxPart: newBudget(kind).maxPart(), put: func(ctx context.Context, h half, keepData bool) error {
+	e := &end{keys: keys, ownHalf: own, maxPart: newBudget(kind).maxPart(), put: func(ctx context.Context, h half, keepData bool) error {
 		return client.Patch(types.MergePatchType).Resource(string(kind)).Name(object.Name).
 			Body(object.patch("spec", h, keepData)).Do(ctx).Error()
 	}}
 	if object.inSlot() {
 		e.maxPart = slotPartSize
 	}
-	e.theirs, e.over = followPeer(running, client, kind, object, cost, func(o *session) half { return o.Status })
-	tidy := func() {
+	e.peerHalf, e.deleted = followPeer(running, client, kind, object, cost, func(o *session) half { return o.Status })
+	cleanUp := func() {
 		cancel()
 		if !object.inSlot() {
 			remove(ctx, client, kind, object, nil)
-		} else if !e.mine.Ended {
-			ctx, cancel := context.WithTimeout(context.WithoutCancel(ctx), tidyTimeout)
+		} else if !e.ownHalf.Ended {
+			ctx, cancel := context.WithTimeout(context.WithoutCancel(ctx), cleanupTimeout)
 			defer cancel()
 			_ = e.put(ctx, half{Ended: true}, true) // On failure the agent times out.
 		}
 	}
-	taken, err := e.answer(ctx, kind, node)
+	taken, err := e.awaitAccept(ctx, kind, node)
 	if err == nil {
-		err = keys.meet(taken.Key)
+		err = keys.deriveShared(taken.Key)
 	}
 	if err != nil {
-		tidy()
+		cleanUp()
 		return nil, err
 	}
 	near, far := net.Pipe()
 	done := make(chan struct{})
 	go func() {
 		defer close(done)
-		defer tidy()
-		_ = e.carry(running, far)
+		defer cleanUp()
+		_ = e.relay(running, far)
 	}()
 	return &connection{near, done, cost}, nil
 }
@@ -94,30 +94,30 @@ func (c *connection) Close() error {
 	err := c.Conn.Close()
 	select {
 	case <-c.done:
-	case <-time.After(tidyTimeout):
+	case <-time.After(cleanupTimeout):
 	}
 	return err
 }
 
-// answer waits for an agent to accept the connection.
-func (e *end) answer(ctx context.Context, kind Kind, node string) (half, error) {
-	late := time.After(answerTimeout)
+// awaitAccept waits for an agent to accept the connection.
+func (e *end) awaitAccept(ctx context.Context, kind Kind, node string) (half, error) {
+	timeout := time.After(acceptTimeout)
 	for {
 		select {
 		case <-ctx.Done():
 			return half{}, ctx.Err()
-		case <-late:
+		case <-timeout:
 			if kind == ControllerCommands {
-				return half{}, fmt.Errorf("no controller responded within %s: check that it is ready with kubectl get pods -A -l app.kubernetes.io/name=causeway", answerTimeout)
+				return half{}, fmt.Errorf("no controller responded within %s: check that it is ready with kubectl get pods -A -l app.kubernetes.io/name=causeway", acceptTimeout)
 			}
-			whose := "no agent responded"
+			reason := "no agent responded"
 			if node != "" {
-				whose = fmt.Sprintf("node %q has no agent, or it did not respond", node)
+				reason = fmt.Sprintf("node %q has no agent, or it did not respond", node)
 			}
-			return half{}, fmt.Errorf("%s within %s: check that the agents are ready with kubectl get pods -A -l app.kubernetes.io/name=causeway", whose, answerTimeout)
-		case <-e.over:
+			return half{}, fmt.Errorf("%s within %s: check that the agents are ready with kubectl get pods -A -l app.kubernetes.io/name=causeway", reason, acceptTimeout)
+		case <-e.deleted:
 			return half{}, errors.New("the connection's object was deleted")
-		case h := <-e.theirs:
+		case h := <-e.peerHalf:
 			if h.Key != nil {
 				return h, nil
 			}

@@ -16,22 +16,22 @@ import (
 	"causeway/k8s/internal/watch"
 )
 
-// retryMost caps the backoff while the API server is unavailable.
-const retryMost = time.Minute
+// maxRetryDelay caps the backoff while the API server is unavailable.
+const maxRetryDelay = time.Minute
 
-// selecting describes a watch on the selected objects of a kind.
-func selecting(client rest.Interface, kind Kind, labels, fields string) watch.Kind {
+// selectedWatch describes a watch on the selected objects of a kind.
+func selectedWatch(client rest.Interface, kind Kind, labels, fields string) watch.Kind {
 	return watch.Kind{
 		Name: string(kind), Example: &session{}, From: watch.From(client, string(kind), labels, fields),
-		Backoff:   &wait.Backoff{Duration: 100 * time.Millisecond, Cap: retryMost, Steps: 12, Factor: 2, Jitter: 1},
+		Backoff:   &wait.Backoff{Duration: 100 * time.Millisecond, Cap: maxRetryDelay, Steps: 12, Factor: 2, Jitter: 1},
 		ListFirst: true,
 	}
 }
 
-// unansweredOf selects the objects that no agent has accepted. Its list waits
+// unansweredWatch selects the objects that no agent has accepted. Its list waits
 // for the CRD, and reports after each attempt whether the kind is served.
-func unansweredOf(client rest.Interface, kind Kind, served func(bool)) watch.Kind {
-	k := selecting(client, kind, unanswered, "")
+func unansweredWatch(client rest.Interface, kind Kind, served func(bool)) watch.Kind {
+	k := selectedWatch(client, kind, unanswered, "")
 	k.CRD, k.CRDClient, k.Listed = string(kind)+"."+Group, client, func(err error) { served(err == nil) }
 	return k
 }
@@ -43,7 +43,7 @@ func followPeer(
 ) (<-chan half, <-chan struct{}) {
 	latest, deleted := make(chan half, 1), make(chan struct{})
 	markDeleted := sync.OnceFunc(func() { close(deleted) })
-	from := selecting(client, kind, "", fields.OneTermEqualSelector(metav1.ObjectNameField, object.Name).String())
+	from := selectedWatch(client, kind, "", fields.OneTermEqualSelector(metav1.ObjectNameField, object.Name).String())
 	go follow(ctx, from, func(o *session) {
 		if o.UID == object.UID { // Slot names are reused.
 			b.charge(o)
@@ -71,16 +71,16 @@ func replace(latest chan half, h half) {
 // or no longer selected, until ctx ends.
 func follow(ctx context.Context, from watch.Kind, seen, gone func(*session)) {
 	ctx = klog.NewContext(ctx, logr.Discard()) // Dial reports failures itself.
-	watch.Run(ctx, from, &seenBy{seen: seen, gone: gone})
+	watch.Run(ctx, from, &callbackStore{seen: seen, gone: gone})
 }
 
-// seenBy is a reflector's store. Only one goroutine calls it.
-type seenBy struct {
+// callbackStore is a reflector's store. Only one goroutine calls it.
+type callbackStore struct {
 	seen, gone func(*session)
 	known      map[types.UID]*session
 }
 
-func (s *seenBy) Add(o any) error {
+func (s *callbackStore) Add(o any) error {
 	if object, ok := o.(*session); ok {
 		if s.known == nil {
 			s.known = map[types.UID]*session{}
@@ -91,9 +91,9 @@ func (s *seenBy) Add(o any) error {
 	return nil
 }
 
-func (s *seenBy) Update(o any) error { return s.Add(o) }
+func (s *callbackStore) Update(o any) error { return s.Add(o) }
 
-func (s *seenBy) Delete(o any) error {
+func (s *callbackStore) Delete(o any) error {
 	if object, ok := o.(*session); ok {
 		delete(s.known, object.UID)
 		s.gone(object)
@@ -101,7 +101,7 @@ func (s *seenBy) Delete(o any) error {
 	return nil
 }
 
-func (s *seenBy) Replace(list []any, _ string) error {
+func (s *callbackStore) Replace(list []any, _ string) error {
 	before := s.known
 	s.known = map[types.UID]*session{}
 	for _, o := range list {
@@ -116,4 +116,4 @@ func (s *seenBy) Replace(list []any, _ string) error {
 	return nil
 }
 
-func (s *seenBy) Resync() error { return nil }
+func (s *callbackStore) Resync() error { return nil }

@@ -22,16 +22,16 @@ const (
 	// unanswered labels the objects that no agent has accepted. Agents watch
 	// only these, or each would receive the traffic of every connection.
 	unanswered = Group + "/unanswered"
-	// mostServed limits an agent's connections per kind, so that readers cannot
+	// maxConnections limits an agent's connections per kind, so that readers cannot
 	// lock operators out.
-	mostServed = 32
-	// turnTime is how long an agent waits for each agent that ranks before it.
-	turnTime = time.Second
-	// sweepEvery is the interval between scans for objects that both ends have
+	maxConnections = 32
+	// rankDelay is how long an agent waits for each agent that ranks before it.
+	rankDelay = time.Second
+	// sweepInterval is the interval between scans for objects that both ends have
 	// abandoned.
-	sweepEvery = 3 * time.Minute
+	sweepInterval = 3 * time.Minute
 	// abandonAfter is when an unanswered object is deleted: its client has given up.
-	abandonAfter = answerTimeout + 5*time.Second
+	abandonAfter = acceptTimeout + 5*time.Second
 )
 
 // Server accepts relayed connections for one agent or controller replica.
@@ -43,8 +43,8 @@ type Server struct {
 
 	listeners map[Kind]*listener
 
-	mu    sync.Mutex
-	calls map[types.UID]context.CancelFunc // pending objects that this agent may accept
+	mu      sync.Mutex
+	pending map[types.UID]context.CancelFunc // pending objects that this agent may accept
 }
 
 // NewServer returns the relay server for a node's agent. alive lists the
@@ -66,7 +66,7 @@ func newServer(cfg *rest.Config, node string, alive func() []string, log *slog.L
 	}
 	s := &Server{
 		node: node, alive: alive, log: log, client: client, listeners: map[Kind]*listener{},
-		calls: map[types.UID]context.CancelFunc{},
+		pending: map[types.UID]context.CancelFunc{},
 	}
 	for _, kind := range kinds {
 		s.listeners[kind] = &listener{conns: make(chan net.Conn), ended: make(chan struct{})}
@@ -83,11 +83,11 @@ func (s *Server) Run(ctx context.Context) error {
 	defer running.Wait()
 	for kind := range s.listeners {
 		running.Go(func() {
-			follow(ctx, unansweredOf(s.client, kind, s.listeners[kind].installed.Store),
-				func(o *session) { s.ring(ctx, &running, kind, o) }, s.drop)
+			follow(ctx, unansweredWatch(s.client, kind, s.listeners[kind].installed.Store),
+				func(o *session) { s.handlePending(ctx, &running, kind, o) }, s.cancelPending)
 		})
 	}
-	sweep := time.NewTicker(sweepEvery)
+	sweep := time.NewTicker(sweepInterval)
 	defer sweep.Stop()
 	left := map[types.UID]string{}
 	for {
@@ -103,17 +103,17 @@ func (s *Server) Run(ctx context.Context) error {
 	}
 }
 
-// ring handles each version of an unanswered object.
-func (s *Server) ring(ctx context.Context, running *sync.WaitGroup, kind Kind, o *session) {
-	s.drop(o) // This version supersedes the last.
+// handlePending handles each version of an unanswered object.
+func (s *Server) handlePending(ctx context.Context, running *sync.WaitGroup, kind Kind, o *session) {
+	s.cancelPending(o) // This version supersedes the last.
 	if o.Status.Node != "" {
 		return
 	}
-	turn := time.Duration(s.turn(o)) * turnTime
+	turn := time.Duration(s.rank(o)) * rankDelay
 	s.mu.Lock()
 	defer s.mu.Unlock()
 	waiting, cancel := context.WithCancel(ctx)
-	s.calls[o.UID] = cancel
+	s.pending[o.UID] = cancel
 	running.Go(func() {
 		abandoned := time.After(abandonAfter + turn)
 		var accept <-chan time.Time
@@ -130,7 +130,7 @@ func (s *Server) ring(ctx context.Context, running *sync.WaitGroup, kind Kind, o
 				remove(ctx, s.client, kind, o, &o.ResourceVersion)
 				return
 			case <-accept:
-				if err := s.take(ctx, kind, o); err != nil && ctx.Err() == nil {
+				if err := s.accept(ctx, kind, o); err != nil && ctx.Err() == nil {
 					s.log.Debug("relayed connection ended", "object", o.Name, "error", err)
 				}
 			}
@@ -138,19 +138,20 @@ func (s *Server) ring(ctx context.Context, running *sync.WaitGroup, kind Kind, o
 	})
 }
 
-// drop stops waiting to accept an object. An accepted connection continues.
-func (s *Server) drop(o *session) {
+// cancelPending stops waiting to accept an object. An accepted connection
+// continues.
+func (s *Server) cancelPending(o *session) {
 	s.mu.Lock()
 	defer s.mu.Unlock()
-	if cancel := s.calls[o.UID]; cancel != nil {
+	if cancel := s.pending[o.UID]; cancel != nil {
 		cancel()
-		delete(s.calls, o.UID)
+		delete(s.pending, o.UID)
 	}
 }
 
-// turn returns this agent's rank for an object. All agents compute the same
+// rank returns this agent's rank for an object. All agents compute the same
 // order, so they need no coordination.
-func (s *Server) turn(o *session) int {
+func (s *Server) rank(o *session) int {
 	weight := func(node string) uint64 {
 		h := fnv.New64a()
 		_, _ = h.Write([]byte(string(o.UID) + "/" + node))
@@ -165,25 +166,25 @@ func (s *Server) turn(o *session) int {
 	return before
 }
 
-// take accepts and serves a connection, unless another agent was faster.
-func (s *Server) take(ctx context.Context, kind Kind, o *session) error {
+// accept accepts and serves a connection, unless another agent was faster.
+func (s *Server) accept(ctx context.Context, kind Kind, o *session) error {
 	listener := s.listeners[kind]
 	defer listener.served.Add(-1)
-	if listener.served.Add(1) > mostServed {
+	if listener.served.Add(1) > maxConnections {
 		return errors.New("too many connections to this agent")
 	}
 	keys, err := newKeys(false)
 	if err != nil {
 		return err
 	}
-	if err := keys.meet(o.Spec.Key); err != nil {
+	if err := keys.deriveShared(o.Spec.Key); err != nil {
 		return err
 	}
-	mine := half{Node: s.node, Key: keys.public[:]}
+	own := half{Node: s.node, Key: keys.public[:]}
 	taken := *o
-	taken.Status = mine
+	taken.Status = own
 	// This fails with a conflict if the object has changed.
-	if err := s.client.Put().Resource(string(kind)).Name(o.Name).SubResource("status").Body(taken.text(kind)).
+	if err := s.client.Put().Resource(string(kind)).Name(o.Name).SubResource("status").Body(taken.marshal(kind)).
 		SetHeader("Content-Type", runtime.ContentTypeJSON).Do(ctx).Error(); err != nil {
 		return err
 	}
@@ -192,16 +193,16 @@ func (s *Server) take(ctx context.Context, kind Kind, o *session) error {
 	defer remove(ctx, s.client, kind, o, nil)
 	cost := newBudget(kind)
 	cost.charge(o)
-	e := &end{keys: keys, mine: mine, maxPart: cost.maxPart(), put: cost.throttle(func(ctx context.Context, h half, keepData bool) error {
+	e := &end{keys: keys, ownHalf: own, maxPart: cost.maxPart(), put: cost.throttle(func(ctx context.Context, h half, keepData bool) error {
 		return s.client.Patch(types.MergePatchType).Resource(string(kind)).Name(o.Name).SubResource("status").
 			Body(o.patch("status", h, keepData)).Do(ctx).Error()
 	})}
-	e.theirs, e.over = followPeer(ctx, s.client, kind, o, cost, func(o *session) half { return o.Spec })
+	e.peerHalf, e.deleted = followPeer(ctx, s.client, kind, o, cost, func(o *session) half { return o.Spec })
 	near, far := net.Pipe()
-	if !listener.give(ctx, near) {
+	if !listener.deliver(ctx, near) {
 		return nil
 	}
-	err = e.carry(ctx, far)
+	err = e.relay(ctx, far)
 	if o.inSlot() {
 		// Hold the slot until its budget has refilled, or reconnecting would
 		// bypass the rate limit.
@@ -245,7 +246,7 @@ type listener struct {
 	installed atomic.Bool  // whether the kind's CRD exists
 }
 
-func (l *listener) give(ctx context.Context, c net.Conn) bool {
+func (l *listener) deliver(ctx context.Context, c net.Conn) bool {
 	select {
 	case l.conns <- c:
 		return true

@@ -77,8 +77,8 @@ type half struct {
 // The heartbeat interval of an idle end, and the silence after which its peer
 // considers it gone.
 const (
-	beatEvery = 30 * time.Second
-	goneAfter = 2 * time.Minute
+	heartbeatInterval = 30 * time.Second
+	peerTimeout       = 2 * time.Minute
 )
 
 func (s *session) DeepCopyObject() runtime.Object {
@@ -118,9 +118,9 @@ func clientOf(cfg *rest.Config) (rest.Interface, error) {
 	return client, nil
 }
 
-// text encodes the object as JSON. The kinds share one Go type, so client-go
+// marshal encodes the object as JSON. The kinds share one Go type, so client-go
 // cannot set the kind.
-func (s session) text(kind Kind) []byte {
+func (s session) marshal(kind Kind) []byte {
 	s.APIVersion, s.Kind = Group+"/v1", kindNames[kind]
 	text, err := json.Marshal(s)
 	if err != nil {
@@ -133,7 +133,7 @@ func (s session) text(kind Kind) []byte {
 // is not nil, the object must still have that resource version. Objects that a
 // failure leaves behind are deleted by Server.sweep.
 func remove(ctx context.Context, client rest.Interface, kind Kind, o *session, version *string) {
-	ctx, cancel := context.WithTimeout(context.WithoutCancel(ctx), tidyTimeout)
+	ctx, cancel := context.WithTimeout(context.WithoutCancel(ctx), cleanupTimeout)
 	defer cancel()
 	options := &metav1.DeleteOptions{Preconditions: &metav1.Preconditions{UID: &o.UID, ResourceVersion: version}}
 	_ = client.Delete().Resource(string(kind)).Name(o.Name).Body(options).Do(ctx)

@@ -40,7 +40,7 @@ func create(ctx context.Context, client rest.Interface, kind Kind, spec half) (*
 	post := func(meta metav1.ObjectMeta) (*session, error) {
 		meta.Labels = map[string]string{unanswered: ""}
 		created := &session{}
-		return created, client.Post().Resource(string(kind)).Body(session{ObjectMeta: meta, Spec: spec}.text(kind)).
+		return created, client.Post().Resource(string(kind)).Body(session{ObjectMeta: meta, Spec: spec}.marshal(kind)).
 			SetHeader("Content-Type", runtime.ContentTypeJSON).Do(ctx).Into(created)
 	}
 	user, err := restrictedUser(ctx, client, kind)
@@ -50,7 +50,7 @@ func create(ctx context.Context, client rest.Interface, kind Kind, spec half) (*
 	if user == "" {
 		return post(metav1.ObjectMeta{GenerateName: "clustermesh-"})
 	}
-	deadline := time.Now().Add(answerTimeout)
+	deadline := time.Now().Add(acceptTimeout)
 	order := rand.Perm(slots)
 	for i := 0; i < slots || time.Now().Before(deadline); i++ {
 		created, err := post(metav1.ObjectMeta{

@@ -20,25 +20,25 @@ const (
 	// partSize is the maximum size of a part in bytes, before compression.
 	// Base64 adds a third, and etcd limits an object to 1.5 MiB.
 	partSize = 512 << 10
-	// gatherTime is how long to wait for more data for a part, and for a part
+	// batchDelay is how long to wait for more data for a part, and for a part
 	// that can carry an acknowledgement.
-	gatherTime = 5 * time.Millisecond
+	batchDelay = 5 * time.Millisecond
 )
 
 // keys holds one end's encryption keys.
 type keys struct {
 	public, private *[32]byte
 	shared          [32]byte
-	asks            bool // true for the client
+	isClient        bool // true for the client
 }
 
-func newKeys(asks bool) (*keys, error) {
+func newKeys(isClient bool) (*keys, error) {
 	public, private, err := box.GenerateKey(rand.Reader)
-	return &keys{public: public, private: private, asks: asks}, err
+	return &keys{public: public, private: private, isClient: isClient}, err
 }
 
-// meet derives the shared key from the peer's public key.
-func (k *keys) meet(other []byte) error {
+// deriveShared derives the shared key from the peer's public key.
+func (k *keys) deriveShared(other []byte) error {
 	if len(other) != 32 {
 		return errors.New("the remote end sent no key")
 	}
@@ -47,10 +47,10 @@ func (k *keys) meet(other []byte) error {
 }
 
 // nonce returns a nonce that is unique to a part and direction.
-func nonce(part int, ofAsking bool) *[24]byte {
+func nonce(part int, fromClient bool) *[24]byte {
 	n := new([24]byte)
 	binary.BigEndian.PutUint64(n[:], uint64(part))
-	if ofAsking {
+	if fromClient {
 		n[23] = 1
 	}
 	return n
@@ -61,11 +61,11 @@ func (k *keys) seal(part int, data []byte) []byte {
 	w, _ := flate.NewWriter(&small, flate.DefaultCompression) // The level is valid.
 	_, _ = w.Write(data)                                      // Writing to a buffer cannot fail.
 	_ = w.Close()
-	return box.SealAfterPrecomputation(nil, small.Bytes(), nonce(part, k.asks), &k.shared)
+	return box.SealAfterPrecomputation(nil, small.Bytes(), nonce(part, k.isClient), &k.shared)
 }
 
 func (k *keys) open(part int, sealed []byte) ([]byte, error) {
-	small, ok := box.OpenAfterPrecomputation(nil, sealed, nonce(part, !k.asks), &k.shared)
+	small, ok := box.OpenAfterPrecomputation(nil, sealed, nonce(part, !k.isClient), &k.shared)
 	if !ok {
 		return nil, fmt.Errorf("part %d failed authentication", part)
 	}
@@ -84,25 +84,26 @@ type putFunc func(ctx context.Context, h half, keepData bool) error
 
 // end is one end of a connection.
 type end struct {
-	keys *keys
-	mine half
-	// theirs delivers the peer's half. over is closed when the object is deleted.
-	theirs <-chan half
-	over   <-chan struct{}
-	put    putFunc
+	keys    *keys
+	ownHalf half
+	// peerHalf delivers the peer's half. deleted is closed when the object is
+	// deleted.
+	peerHalf <-chan half
+	deleted  <-chan struct{}
+	put      putFunc
 	// maxPart is the most that this end sends at once, up to partSize.
 	maxPart int
 }
 
-// carry relays data between local and the peer until either closes.
-func (e *end) carry(ctx context.Context, local net.Conn) error {
+// relay relays data between local and the peer until either closes.
+func (e *end) relay(ctx context.Context, local net.Conn) error {
 	ctx, cancel := context.WithCancel(ctx)
 	defer cancel()
 	defer local.Close()
-	said := make(chan []byte)
-	go readParts(ctx, local, e.maxPart, said)
+	outgoing := make(chan []byte)
+	go readParts(ctx, local, e.maxPart, outgoing)
 	started := time.Now()
-	beat := time.NewTicker(beatEvery)
+	beat := time.NewTicker(heartbeatInterval)
 	defer beat.Stop()
 	var (
 		theirs half
@@ -112,31 +113,31 @@ func (e *end) carry(ctx context.Context, local net.Conn) error {
 		stored int // bytes of this end's data in the object
 	)
 	for {
-		next := said
-		if theirs.Got < e.mine.Part {
+		next := outgoing
+		if theirs.Got < e.ownHalf.Part {
 			next = nil
 		}
 		write := false
 		select {
 		case <-ctx.Done():
 			return ctx.Err()
-		case <-e.over:
+		case <-e.deleted:
 			return nil
-		case h := <-e.theirs:
+		case h := <-e.peerHalf:
 			// The watch also reports this end's own writes, and may repeat old
 			// versions. Neither shows that the peer is alive.
 			if !h.after(theirs) {
 				continue
 			}
 			theirs, heard = h, time.Now()
-			if stored > objectOverhead && theirs.Got == e.mine.Part {
-				due = time.After(gatherTime) // Or later versions would store it again.
+			if stored > objectOverhead && theirs.Got == e.ownHalf.Part {
+				due = time.After(batchDelay) // Or later versions would store it again.
 			}
 		case data, ok := <-next:
-			if e.mine.Ended = !ok; ok {
-				e.mine.Part++
-				e.mine.Data = e.keys.seal(e.mine.Part, data)
-				stored = len(e.mine.Data)
+			if e.ownHalf.Ended = !ok; ok {
+				e.ownHalf.Part++
+				e.ownHalf.Data = e.keys.seal(e.ownHalf.Part, data)
+				stored = len(e.ownHalf.Data)
 			}
 			write = true
 		case err := <-given:
@@ -144,12 +145,12 @@ func (e *end) carry(ctx context.Context, local net.Conn) error {
 				return nil // Local has hung up.
 			}
 			given = nil
-			e.mine.Got++
-			due = time.After(gatherTime)
+			e.ownHalf.Got++
+			due = time.After(batchDelay)
 		case <-due:
 			write = true
 		case now := <-beat.C:
-			if now.Sub(heard) > goneAfter {
+			if now.Sub(heard) > peerTimeout {
 				return errors.New("the remote end has disconnected")
 			}
 			write = true
@@ -158,22 +159,22 @@ func (e *end) carry(ctx context.Context, local net.Conn) error {
 			due = nil
 			// Counting time keeps both ends' beats in step even if writes are
 			// throttled, which the admission policy requires.
-			e.mine.Beat = int(time.Since(started) / beatEvery)
-			inFlight := theirs.Got < e.mine.Part
+			e.ownHalf.Beat = int(time.Since(started) / heartbeatInterval)
+			inFlight := theirs.Got < e.ownHalf.Part
 			if !inFlight {
 				stored = 0
 			}
-			if err := e.put(ctx, e.mine, inFlight); err != nil || e.mine.Ended {
+			if err := e.put(ctx, e.ownHalf, inFlight); err != nil || e.ownHalf.Ended {
 				return err
 			}
-			e.mine.Data = nil // The object has it.
-			beat.Reset(beatEvery)
+			e.ownHalf.Data = nil // The object has it.
+			beat.Reset(heartbeatInterval)
 		}
 		switch {
 		case given != nil:
-		case theirs.Part > e.mine.Got+1:
-			return fmt.Errorf("part %d was lost", e.mine.Got+1)
-		case theirs.Part > e.mine.Got:
+		case theirs.Part > e.ownHalf.Got+1:
+			return fmt.Errorf("part %d was lost", e.ownHalf.Got+1)
+		case theirs.Part > e.ownHalf.Got:
 			data, err := e.keys.open(theirs.Part, theirs.Data)
 			if err != nil {
 				return err
@@ -203,7 +204,7 @@ func readParts(ctx context.Context, from net.Conn, limit int, parts chan<- []byt
 		n, err := from.Read(data)
 		data = data[:n]
 		for err == nil && len(data) < limit { // Batch data that follows immediately.
-			_ = from.SetReadDeadline(time.Now().Add(gatherTime))
+			_ = from.SetReadDeadline(time.Now().Add(batchDelay))
 			if len(data) == cap(data) {
 				data = append(data, make([]byte, min(len(data), limit-len(data)))...)[:len(data)]
 			}

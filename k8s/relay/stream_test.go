@@ -20,7 +20,7 @@ func keyPair(t *testing.T) (client, agent *keys) {
 	t.Helper()
 	client, err1 := newKeys(true)
 	agent, err2 := newKeys(false)
-	if err := errors.Join(err1, err2, client.meet(agent.public[:]), agent.meet(client.public[:])); err != nil {
+	if err := errors.Join(err1, err2, client.deriveShared(agent.public[:]), agent.deriveShared(client.public[:])); err != nil {
 		t.Fatal(err)
 	}
 	return client, agent
@@ -48,8 +48,8 @@ type memory struct {
 func newMemory(t *testing.T, seed uint64) *memory {
 	m := &memory{history: []session{{}}, cost: newBudget(Queries)}
 	client, agent := keyPair(t)
-	m.client = &end{keys: client, maxPart: slotPartSize, put: m.put("spec"), theirs: m.watch(t, seed, func(s session) half { return s.Status })}
-	m.agent = &end{keys: agent, maxPart: partSize, put: m.put("status"), theirs: m.watch(t, ^seed, func(s session) half { return s.Spec })}
+	m.client = &end{keys: client, maxPart: slotPartSize, put: m.put("spec"), peerHalf: m.watch(t, seed, func(s session) half { return s.Status })}
+	m.agent = &end{keys: agent, maxPart: partSize, put: m.put("status"), peerHalf: m.watch(t, ^seed, func(s session) half { return s.Spec })}
 	return m
 }
 
@@ -61,7 +61,7 @@ func (m *memory) put(which string) putFunc {
 		// Decoding into an existing value has the effect of a merge patch.
 		err := json.Unmarshal(next.patch(which, h, keepData), &next)
 		m.history = append(m.history, next)
-		m.stored += len(next.text(Queries))
+		m.stored += len(next.marshal(Queries))
 		m.cost.charge(&next)
 		return err
 	}
@@ -97,7 +97,7 @@ func (m *memory) total() int {
 func start(t *testing.T, e *end) (net.Conn, <-chan error) {
 	near, far := net.Pipe()
 	done := make(chan error, 1)
-	go func() { done <- e.carry(t.Context(), far) }()
+	go func() { done <- e.relay(t.Context(), far) }()
 	return near, done
 }
 
@@ -146,7 +146,7 @@ func TestStreamRejectsBadParts(t *testing.T) {
 			theirs := make(chan half, 2)
 			theirs <- half{Part: 1, Data: first}
 			theirs <- tc.second
-			conn, done := start(t, &end{keys: agent, theirs: theirs, maxPart: partSize, put: func(context.Context, half, bool) error { return nil }})
+			conn, done := start(t, &end{keys: agent, peerHalf: theirs, maxPart: partSize, put: func(context.Context, half, bool) error { return nil }})
 			got, _ := io.ReadAll(conn)
 			if err := <-done; string(got) != "first" || err == nil || !strings.Contains(err.Error(), tc.want) {
 				t.Errorf("%s: delivered %.20q, error %v, want %q", name, got, err, tc.want)
@@ -163,7 +163,7 @@ func TestStreamEndsWhenThePeerIsGone(t *testing.T) {
 			if err == nil {
 				t.Error("no error")
 			}
-		case <-time.After(2 * goneAfter):
+		case <-time.After(2 * peerTimeout):
 			t.Error("the agent's own heartbeats keep the connection open")
 		}
 	})

@@ -27,16 +27,16 @@ func dial(ctx context.Context, a Agent, args ...string) (net.Conn, error) {
 	running, end := context.WithCancel(context.WithoutCancel(ctx))
 	ended := make(chan error, 1)
 	go func() {
-		var said bytes.Buffer
-		err := a.Run(running, args, far, far, &said)
-		ended <- refusal(a, err, said.String())
+		var stderr bytes.Buffer
+		err := a.Run(running, args, far, far, &stderr)
+		ended <- dialError(a, err, stderr.String())
 		far.Close()
 		end()
 	}()
-	giveUp := context.AfterFunc(ctx, func() { near.Close() })
+	stopAbort := context.AfterFunc(ctx, func() { near.Close() })
 	var first [1]byte
 	_, err := io.ReadFull(near, first[:])
-	if !giveUp() && ctx.Err() != nil {
+	if !stopAbort() && ctx.Err() != nil {
 		err = ctx.Err()
 	}
 	if err == nil && first[0] == SocketReady {
@@ -50,15 +50,15 @@ func dial(ctx context.Context, a Agent, args ...string) (net.Conn, error) {
 	return nil, <-ended
 }
 
-// refusal explains why the connection failed.
-func refusal(a Agent, err error, said string) error {
-	said = strings.TrimSpace(said)
+// dialError explains why the connection failed.
+func dialError(a Agent, err error, stderr string) error {
+	stderr = strings.TrimSpace(stderr)
 	var exit *ExitError
 	switch {
-	case strings.Contains(said, "unknown command"):
+	case strings.Contains(stderr, "unknown command"):
 		return fmt.Errorf("%s is too old for remote queries from this CLI: run clustermesh upgrade, or run the command in its pod", a)
-	case errors.As(err, &exit) && said != "":
-		return fmt.Errorf("%s: %s", a, said)
+	case errors.As(err, &exit) && stderr != "":
+		return fmt.Errorf("%s: %s", a, stderr)
 	case err == nil:
 		err = errors.New("failed to connect to the agent's socket")
 	}
@@ -71,12 +71,12 @@ type connection struct {
 	end context.CancelFunc
 }
 
-// endGrace is how long the command may take to exit after its stdin closes. If
+// exitGrace is how long the command may take to exit after its stdin closes. If
 // it were canceled immediately, client-go would log an error to stderr.
-const endGrace = time.Second
+const exitGrace = time.Second
 
 func (c *connection) Close() error {
 	err := c.Conn.Close()
-	time.AfterFunc(endGrace, c.end)
+	time.AfterFunc(exitGrace, c.end)
 	return err
 }

@@ -27,7 +27,7 @@ func Reach(ctx context.Context, cfg *rest.Config, at Place) (net.Conn, error) {
 		return nil, err
 	}
 	namespace := cmp.Or(at.Namespace, install.DefaultNamespace)
-	run, err := may(ctx, core, authorizationv1.ResourceAttributes{
+	run, err := isAllowed(ctx, core, authorizationv1.ResourceAttributes{
 		Verb: "create", Resource: "pods", Subresource: "exec", Namespace: namespace,
 	})
 	if err != nil {
@@ -50,9 +50,9 @@ func Reach(ctx context.Context, cfg *rest.Config, at Place) (net.Conn, error) {
 			at.Cluster, ErrExecRequired, namespace, install.ReaderName, install.OperatorName)
 	}
 	for _, kind := range []relay.Kind{relay.Commands, relay.Queries} {
-		if ask, err := may(ctx, core, authorizationv1.ResourceAttributes{
+		if canRelay, err := isAllowed(ctx, core, authorizationv1.ResourceAttributes{
 			Verb: "create", Group: relay.Group, Resource: string(kind),
-		}); err != nil || !ask {
+		}); err != nil || !canRelay {
 			continue
 		}
 		conn, err := relay.Dial(ctx, cfg, kind, at.Node)
@@ -65,16 +65,16 @@ func Reach(ctx context.Context, cfg *rest.Config, at Place) (net.Conn, error) {
 		at.Cluster, install.ReaderName, install.OperatorName, install.ReaderName)
 }
 
-// may asks the API server whether the user is authorized for an action.
-func may(ctx context.Context, core rest.Interface, what authorizationv1.ResourceAttributes) (bool, error) {
-	question, err := json.Marshal(authorizationv1.SelfSubjectAccessReview{
-		Spec: authorizationv1.SelfSubjectAccessReviewSpec{ResourceAttributes: &what},
+// isAllowed asks the API server whether the user is authorized for an action.
+func isAllowed(ctx context.Context, core rest.Interface, attributes authorizationv1.ResourceAttributes) (bool, error) {
+	request, err := json.Marshal(authorizationv1.SelfSubjectAccessReview{
+		Spec: authorizationv1.SelfSubjectAccessReviewSpec{ResourceAttributes: &attributes},
 	})
 	if err != nil {
 		return false, err
 	}
 	text, err := core.Post().AbsPath("/apis/authorization.k8s.io/v1/selfsubjectaccessreviews").
-		SetHeader("Content-Type", "application/json").SetHeader("Accept", "application/json").Body(question).DoRaw(ctx)
+		SetHeader("Content-Type", "application/json").SetHeader("Accept", "application/json").Body(request).DoRaw(ctx)
 	if err != nil {
 		return false, err
 	}

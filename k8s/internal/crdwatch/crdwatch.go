@@ -21,7 +21,7 @@ const (
 	// An API server may serve a resource some seconds after its CRD changes, so
 	// a change is followed by retries at doubling intervals within these bounds.
 	firstRetry = 100 * time.Millisecond
-	lastRetry  = 30 * time.Second
+	maxRetry   = 30 * time.Second
 
 	// metadataOnly omits the schema, which can be hundreds of kilobytes.
 	metadataOnly = "application/json;as=PartialObjectMetadata;g=meta.k8s.io;v=v1,application/json"
@@ -55,7 +55,7 @@ func Retry[T any](ctx context.Context, client rest.Interface, name string, try f
 			delay = firstRetry
 			retry = time.After(delay)
 		case <-retry:
-			if delay *= 2; delay <= lastRetry {
+			if delay *= 2; delay <= maxRetry {
 				retry = time.After(delay)
 			}
 		}
@@ -81,8 +81,8 @@ func Follow(
 		interrupted()
 		switch {
 		case apierrors.IsForbidden(err), apierrors.IsNotFound(err):
-			delay = max(delay, lastRetry/8)
-		case time.Since(start) > lastRetry:
+			delay = max(delay, maxRetry/8)
+		case time.Since(start) > maxRetry:
 			delay = firstRetry
 		}
 		select {
@@ -90,7 +90,7 @@ func Follow(
 			return
 		case <-time.After(wait.Jitter(delay, 1)):
 		}
-		delay = min(2*delay, lastRetry)
+		delay = min(2*delay, maxRetry)
 	}
 }
 

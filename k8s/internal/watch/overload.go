@@ -14,8 +14,8 @@ const (
 	// overloadAfter is how long an API server may fail before retries slow down.
 	// One that is starting fails for some seconds.
 	overloadAfter = 15 * time.Second
-	// overloadMost is the longest pause, as in client-go. Jitter can double it.
-	overloadMost = 30 * time.Second
+	// maxOverloadPause is the longest pause, as in client-go. Jitter can double it.
+	maxOverloadPause = 30 * time.Second
 )
 
 // overload slows one reflector's retries while the API server responds with 429
@@ -34,7 +34,7 @@ func (o *overload) pause(ctx context.Context, err error) {
 		o.since = time.Now()
 	}
 	select {
-	case <-time.After(wait.Jitter(min((time.Since(o.since)-overloadAfter)/2, overloadMost), 1)):
+	case <-time.After(wait.Jitter(min((time.Since(o.since)-overloadAfter)/2, maxOverloadPause), 1)):
 	case <-ctx.Done():
 	}
 }

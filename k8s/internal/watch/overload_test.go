@@ -16,7 +16,7 @@ func TestOverloadedServerIsSpared(t *testing.T) {
 		requests := func(err error, during time.Duration) (n int) {
 			for began := time.Now(); time.Since(began) < during; n++ {
 				o.pause(t.Context(), err)
-				time.Sleep(lastRetry)
+				time.Sleep(maxRetry)
 			}
 			return n
 		}

@@ -50,7 +50,7 @@ type Kind struct {
 // so that nodes do not all reconnect at once.
 const (
 	firstRetry = 200 * time.Millisecond
-	lastRetry  = 3 * time.Second
+	maxRetry   = 3 * time.Second
 )
 
 // Run keeps store up to date until ctx ends. It retries every failure.
@@ -58,7 +58,7 @@ func Run(ctx context.Context, k Kind, store cache.ReflectorStore) {
 	s := &source{Kind: k, store: store}
 	backoff := k.Backoff
 	if backoff == nil {
-		backoff = &wait.Backoff{Duration: firstRetry, Cap: lastRetry, Steps: 10, Factor: 2, Jitter: 1}
+		backoff = &wait.Backoff{Duration: firstRetry, Cap: maxRetry, Steps: 10, Factor: 2, Jitter: 1}
 	}
 	from := listWatch{&cache.ListWatch{ListWithContextFunc: s.list, WatchFuncWithContext: s.watch}, k.ListFirst}
 	cache.NewReflectorWithOptions(from, k.Example, store, cache.ReflectorOptions{Name: k.Name, Backoff: backoff}).

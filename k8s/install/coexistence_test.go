@@ -10,12 +10,12 @@ import (
 	"time"
 )
 
-// Other programs write into the directory of network configurations too. These
-// tests do to it what the sources of these programs do.
+// Other programs also write to the CNI configuration directory. These tests
+// imitate their source code.
 
 const calico = `{"cniVersion":"0.3.1","name":"k8s-pod-network","plugins":[{"type":"calico","ipam":{"type":"host-local"}},{"type":"portmap","capabilities":{"portMappings":true}}]}`
 
-// first returns the configuration that a runtime takes, or Istio, or Multus,
+// first returns the configuration that a runtime or Istio uses, or Multus,
 // which skips its own.
 func (f NodeFiles) first(t *testing.T, skip string) string {
 	t.Helper()
@@ -32,7 +32,7 @@ func (f NodeFiles) first(t *testing.T, skip string) string {
 	return ""
 }
 
-// pluginTypes of a configuration's plugins, in their order.
+// pluginTypes returns the types of a configuration's plugins, in order.
 func pluginTypes(t *testing.T, fields map[string]any) (out []string) {
 	t.Helper()
 	plugins, _ := fields["plugins"].([]any)
@@ -63,8 +63,8 @@ func writeFields(t *testing.T, name string, fields map[string]any) {
 	write(t, name, text)
 }
 
-// istio is istio/cni/pkg/install: its plugin has to be in the configuration that
-// is in force, and is put at its end if it is not. It tells whether it was.
+// istio imitates istio/cni/pkg/install, which appends its plugin to the active
+// configuration if it is missing. It reports whether the plugin was present.
 func istio(t *testing.T, f NodeFiles) (content bool) {
 	t.Helper()
 	name := f.first(t, "")
@@ -77,9 +77,9 @@ func istio(t *testing.T, f NodeFiles) (content bool) {
 	return false
 }
 
-// leaveIstio is what it does at its end: it takes its plugin out of the file in
-// which it was last.
-func leaveIstio(t *testing.T, name string) {
+// stopIstio imitates Istio's shutdown, which removes its plugin from the file
+// that it last wrote.
+func stopIstio(t *testing.T, name string) {
 	t.Helper()
 	fields := readFields(t, name)
 	fields["plugins"] = slices.DeleteFunc(fields["plugins"].([]any), func(p any) bool { return pluginType(p) == "istio-cni" })
@@ -123,12 +123,12 @@ func TestBesideIstio(t *testing.T) {
 		if changed, err := f.follow(); !changed || err != nil {
 			t.Errorf("a change of the network was not followed (%v)", err)
 		}
-		if !istio(t, f) && !istioFirst { // what it had put into the network's own file has gone with that
+		if !istio(t, f) && !istioFirst { // its entry in the network's own file was overwritten
 			t.Error("Istio has to add its plugin again after a change of the network")
 		}
 		want("after a change of the network", "calico", "bandwidth", pluginName, "istio-cni")
 
-		leaveIstio(t, own)
+		stopIstio(t, own)
 		if changed, err := f.follow(); changed || err != nil {
 			t.Errorf("Istio has gone, and its plugin is back (%v)", err)
 		}
@@ -136,8 +136,9 @@ func TestBesideIstio(t *testing.T) {
 	}
 }
 
-// multus is multus-cni/pkg/server/config: it calls what the first configuration
-// has that is not its own, as that is when it starts or when that file changes.
+// multus imitates multus-cni/pkg/server/config, which delegates to the first
+// configuration other than its own. It reads that at startup and when the file
+// changes.
 func multus(t *testing.T, f NodeFiles) {
 	t.Helper()
 	const own = "00-multus"
@@ -162,7 +163,7 @@ func TestBesideMultus(t *testing.T) {
 		if err := PrepareNode(f, time.Now()); err != nil {
 			t.Fatal(err)
 		}
-		multus(t, f) // started anew
+		multus(t, f) // restarted
 		if got, want := called(), []string{"calico", "portmap", pluginName}; !slices.Equal(got, want) {
 			t.Errorf("Multus calls %v, want %v", got, want)
 		}
@@ -178,7 +179,7 @@ func TestBesideMultus(t *testing.T) {
 	}
 }
 
-// A node that was Causeway's goes to whatever network comes, and not before.
+// A node keeps Causeway's configuration until another network is installed.
 func TestGiveBackNode(t *testing.T) {
 	f := testNode(t, ModeCNI)
 	give := func(want bool) {

@@ -13,12 +13,12 @@ import (
 )
 
 const (
-	// mostReasons limits the reasons shown at once. Even many failing pods have
+	// maxReasons limits the reasons shown at once. Even many failing pods have
 	// few distinct reasons.
-	mostReasons = 3
-	// longestReason is in bytes. A longer message keeps its end, which is the
+	maxReasons = 3
+	// maxReasonLength is in bytes. A longer message keeps its end, which is the
 	// most specific part.
-	longestReason = 300
+	maxReasonLength = 300
 )
 
 // warnings holds the messages of warning Events, by the kind and name of the
@@ -75,8 +75,8 @@ func reasons(pods []corev1.Pod, w warnings) string {
 		}
 	}
 	slices.Sort(all)
-	if more := len(all) - mostReasons; more > 0 {
-		all = append(all[:mostReasons], fmt.Sprintf("and %d more", more))
+	if more := len(all) - maxReasons; more > 0 {
+		all = append(all[:maxReasons], fmt.Sprintf("and %d more", more))
 	}
 	return strings.Join(all, "; ")
 }
@@ -132,8 +132,8 @@ func containerReason(s *corev1.ContainerStatus) string {
 // tail returns the last line of a text, or the end of it.
 func tail(text string) string {
 	text = text[strings.LastIndexByte(text, '\n')+1:]
-	if len(text) > longestReason {
-		text = "…" + strings.ToValidUTF8(text[len(text)-longestReason:], "")
+	if len(text) > maxReasonLength {
+		text = "…" + strings.ToValidUTF8(text[len(text)-maxReasonLength:], "")
 	}
 	return text
 }

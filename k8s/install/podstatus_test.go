@@ -37,13 +37,13 @@ func TestReasons(t *testing.T) {
 			t.Errorf("got  %q\nwant %q", got, want)
 		}
 	}
-	if got := tail(strings.Repeat("ä", 1000)); len(got) > longestReason+len("…") || !strings.HasPrefix(got, "…ä") {
+	if got := tail(strings.Repeat("ä", 1000)); len(got) > maxReasonLength+len("…") || !strings.HasPrefix(got, "…ä") {
 		t.Errorf("a long message is %d bytes: %.20s", len(got), got)
 	}
 }
 
-// testNoPods takes away what admits agents' pods: then there is none that could
-// say why.
+// testNoPods deletes the quota that admits the agents' pods, so that no pod can
+// explain the failure.
 func testNoPods(t *testing.T, c *testClient, o Options) {
 	now := metav1.DeleteOptions{GracePeriodSeconds: new(int64)}
 	if err := c.CoreV1().ResourceQuotas(o.Namespace).Delete(t.Context(), "causeway-priorities", metav1.DeleteOptions{}); err != nil {
@@ -57,11 +57,12 @@ func testNoPods(t *testing.T, c *testClient, o Options) {
 	all[0].SetAPIVersion("apps/v1")
 	all[0].SetKind("DaemonSet")
 	testenv.Within(t, 2*time.Minute, "the API server's reason", func() bool {
-		// It may know the quota for half a minute more, and admit new ones.
+		// The API server may cache the quota for another half minute, and admit
+		// new pods.
 		if err := c.CoreV1().Pods(o.Namespace).DeleteCollection(t.Context(), now, agents); err != nil {
 			t.Fatal(err)
 		}
-		text, done, err := c.rollouts.look(t.Context(), all[0], agentComponent, new(diagnosis))
+		text, done, err := c.rollouts.poll(t.Context(), all[0], agentComponent, new(diagnosis))
 		return err == nil && !done && strings.Contains(text, "insufficient quota")
 	})
 	if err := c.Install(t.Context(), o, Settings{Report: func(Step) {}}); err != nil {

@@ -34,29 +34,30 @@ type Status struct {
 	LastError string
 }
 
-// awayAfter is how long the API server may be unresponsive before that is
+// unavailableAfter is how long the API server may be unresponsive before that is
 // reported as a problem. A failover takes less.
-const awayAfter = 5 * time.Second
+const unavailableAfter = 5 * time.Second
 
-// pace configures API server health checks: the silence after which to probe,
-// the interval at which to check for it, and the probe timeout. Idle watches
-// send something only once a minute.
-type pace struct {
-	quiet, look, answer time.Duration
+// probeTiming configures API server health checks: the silence after which to
+// probe, the interval at which to check for it, and the probe timeout. Idle
+// watches send something only once a minute.
+type probeTiming struct {
+	idle, interval, timeout time.Duration
 }
 
-var usualPace = pace{quiet: 10 * time.Second, look: 2 * time.Second, answer: 5 * time.Second}
+var defaultProbeTiming = probeTiming{idle: 10 * time.Second, interval: 2 * time.Second, timeout: 5 * time.Second}
 
-// contact tracks whether the API server responds. It is safe for concurrent use.
-type contact struct {
-	pace     pace
-	mu       sync.Mutex
-	started  time.Time
-	answered time.Time // last time any data was received
-	failed   error     // why the latest request got no response, or nil
-	since    time.Time // start of the failure
-	version  string
-	refused  map[string]error // list and watch errors, by kind
+// connectionMonitor tracks whether the API server responds. It is safe for
+// concurrent use.
+type connectionMonitor struct {
+	timing       probeTiming
+	mu           sync.Mutex
+	started      time.Time
+	lastResponse time.Time // last time any data was received
+	failed       error     // why the latest request got no response, or nil
+	since        time.Time // start of the failure
+	version      string
+	kindErrors   map[string]error // list and watch errors, by kind
 }
 
 // Status returns the state of the API server connection.
@@ -65,13 +66,13 @@ func (s *Source) Status() Status {
 	c.mu.Lock()
 	defer c.mu.Unlock()
 	status := Status{
-		Connected: c.failed == nil && !c.answered.IsZero(), Synced: closed(s.synced), Server: s.server,
+		Connected: c.failed == nil && !c.lastResponse.IsZero(), Synced: isClosed(s.synced), Server: s.server,
 		Version: c.version,
 	}
 	if c.failed != nil {
 		status.LastError = c.failed.Error()
-	} else if kinds := slices.Sorted(maps.Keys(c.refused)); len(kinds) > 0 {
-		status.LastError = c.refused[kinds[0]].Error()
+	} else if kinds := slices.Sorted(maps.Keys(c.kindErrors)); len(kinds) > 0 {
+		status.LastError = c.kindErrors[kinds[0]].Error()
 	}
 	return status
 }
@@ -81,19 +82,19 @@ func (s *Source) Problems() (problems []string) {
 	status := s.Status()
 	c := &s.api
 	c.mu.Lock()
-	since, refused := cmp.Or(c.since, c.started), maps.Clone(c.refused)
+	since, kindErrors := cmp.Or(c.since, c.started), maps.Clone(c.kindErrors)
 	c.mu.Unlock()
 	switch {
 	case since.IsZero():
 		return nil // Run has not started
-	case !status.Connected && time.Since(since) > awayAfter:
+	case !status.Connected && time.Since(since) > unavailableAfter:
 		return []string{fmt.Sprintf("Kubernetes: the API server %s has not responded since %s: %s; using the last known state",
 			status.Server, since.UTC().Format(time.RFC3339), cmp.Or(status.LastError, "it has not been reached yet"))}
 	case !status.Connected:
 		return nil
 	}
-	for _, kind := range slices.Sorted(maps.Keys(refused)) {
-		problems = append(problems, fmt.Sprintf("Kubernetes: %s cannot be read: %v", kind, refused[kind]))
+	for _, kind := range slices.Sorted(maps.Keys(kindErrors)) {
+		problems = append(problems, fmt.Sprintf("Kubernetes: %s cannot be read: %v", kind, kindErrors[kind]))
 	}
 	s.mu.Lock()
 	node, known := s.node, s.nodesListed
@@ -105,7 +106,7 @@ func (s *Source) Problems() (problems []string) {
 }
 
 // transport wraps next to record the outcome of each request.
-func (c *contact) transport(next http.RoundTripper) http.RoundTripper {
+func (c *connectionMonitor) transport(next http.RoundTripper) http.RoundTripper {
 	return roundTripper(func(r *http.Request) (*http.Response, error) {
 		response, err := next.RoundTrip(r)
 		if err != nil {
@@ -114,8 +115,8 @@ func (c *contact) transport(next http.RoundTripper) http.RoundTripper {
 			}
 			return response, err
 		}
-		c.noteAnswer()
-		response.Body = body{response.Body, c}
+		c.noteResponse()
+		response.Body = monitoredBody{response.Body, c}
 		return response, nil
 	})
 }
@@ -124,27 +125,28 @@ type roundTripper func(*http.Request) (*http.Response, error)
 
 func (f roundTripper) RoundTrip(r *http.Request) (*http.Response, error) { return f(r) }
 
-// body records every read as contact, because a watch is one long response.
-type body struct {
+// monitoredBody records every read as contact, because a watch is one long
+// response.
+type monitoredBody struct {
 	io.ReadCloser
-	c *contact
+	c *connectionMonitor
 }
 
-func (b body) Read(p []byte) (int, error) {
+func (b monitoredBody) Read(p []byte) (int, error) {
 	n, err := b.ReadCloser.Read(p)
 	if n > 0 {
-		b.c.noteAnswer()
+		b.c.noteResponse()
 	}
 	return n, err
 }
 
-func (c *contact) noteAnswer() {
+func (c *connectionMonitor) noteResponse() {
 	c.mu.Lock()
 	defer c.mu.Unlock()
-	c.answered, c.failed, c.since = time.Now(), nil, time.Time{}
+	c.lastResponse, c.failed, c.since = time.Now(), nil, time.Time{}
 }
 
-func (c *contact) noteFailure(err error) {
+func (c *connectionMonitor) noteFailure(err error) {
 	c.mu.Lock()
 	defer c.mu.Unlock()
 	if c.failed == nil {
@@ -155,57 +157,57 @@ func (c *contact) noteFailure(err error) {
 
 // noteKind records the result of starting a list or watch. An expired watch is not
 // an error, because the reflector relists. Neither is a kind that is not installed.
-func (c *contact) noteKind(kind string, err error) {
+func (c *connectionMonitor) noteKind(kind string, err error) {
 	c.mu.Lock()
 	defer c.mu.Unlock()
 	switch {
 	case err == nil, apierrors.IsNotFound(err):
-		delete(c.refused, kind)
+		delete(c.kindErrors, kind)
 	case errors.Is(err, context.Canceled), apierrors.IsResourceExpired(err), apierrors.IsGone(err):
-	case c.refused == nil:
-		c.refused = map[string]error{kind: err}
+	case c.kindErrors == nil:
+		c.kindErrors = map[string]error{kind: err}
 	default:
-		c.refused[kind] = err
+		c.kindErrors[kind] = err
 	}
 }
 
 // watch probes the API server when it is silent, and logs outages and
 // recoveries, until ctx ends.
-func (c *contact) watch(ctx context.Context, client rest.Interface, log *slog.Logger) error {
+func (c *connectionMonitor) watch(ctx context.Context, client rest.Interface, log *slog.Logger) error {
 	c.mu.Lock()
 	c.started = time.Now()
 	c.mu.Unlock()
-	look := time.NewTicker(c.pace.look)
-	defer look.Stop()
-	away := false
+	ticker := time.NewTicker(c.timing.interval)
+	defer ticker.Stop()
+	unavailable := false
 	for {
 		c.mu.Lock()
-		ask := c.version == "" || c.failed != nil || time.Since(c.answered) > c.pace.quiet
+		needsProbe := c.version == "" || c.failed != nil || time.Since(c.lastResponse) > c.timing.idle
 		c.mu.Unlock()
-		if ask {
-			c.ask(ctx, client)
+		if needsProbe {
+			c.probe(ctx, client)
 		}
 		c.mu.Lock()
 		failed := c.failed
 		c.mu.Unlock()
-		if away != (failed != nil) && ctx.Err() == nil {
-			if away = failed != nil; away {
+		if unavailable != (failed != nil) && ctx.Err() == nil {
+			if unavailable = failed != nil; unavailable {
 				log.Warn("the Kubernetes API server is not responding; using the last known state", "error", failed)
 			} else {
 				log.Info("the Kubernetes API server is responding again")
 			}
 		}
 		select {
-		case <-look.C:
+		case <-ticker.C:
 		case <-ctx.Done():
 			return nil
 		}
 	}
 }
 
-// ask probes /version, which needs no permissions.
-func (c *contact) ask(ctx context.Context, client rest.Interface) {
-	ctx, cancel := context.WithTimeout(ctx, c.pace.answer)
+// probe probes /version, which needs no permissions.
+func (c *connectionMonitor) probe(ctx context.Context, client rest.Interface) {
+	ctx, cancel := context.WithTimeout(ctx, c.timing.timeout)
 	defer cancel()
 	data, err := client.Get().AbsPath("/version").MaxRetries(0).Do(ctx).Raw()
 	var info version.Info
@@ -217,21 +219,21 @@ func (c *contact) ask(ctx context.Context, client rest.Interface) {
 	c.version = info.GitVersion
 }
 
-// quiet is a log handler that demotes client-go's messages to debug level,
+// debugHandler is a log handler that demotes client-go's messages to debug level,
 // because Status reports the same problems more concisely. It drops more
 // verbose messages, such as request bodies.
-type quiet struct{ slog.Handler }
+type debugHandler struct{ slog.Handler }
 
-// quietly returns a context in which client-go logs through quiet.
-func (s *Source) quietly(ctx context.Context) context.Context {
-	return klog.NewContext(ctx, logr.FromSlogHandler(quiet{s.cfg.Log.Handler()}))
+// withDebugLogging returns a context in which client-go logs through debugHandler.
+func (s *Source) withDebugLogging(ctx context.Context) context.Context {
+	return klog.NewContext(ctx, logr.FromSlogHandler(debugHandler{s.cfg.Log.Handler()}))
 }
 
-func (q quiet) Enabled(ctx context.Context, level slog.Level) bool {
+func (q debugHandler) Enabled(ctx context.Context, level slog.Level) bool {
 	return level >= slog.LevelDebug && q.Handler.Enabled(ctx, slog.LevelDebug)
 }
 
-func (q quiet) Handle(ctx context.Context, r slog.Record) error {
+func (q debugHandler) Handle(ctx context.Context, r slog.Record) error {
 	if !q.Enabled(ctx, r.Level) {
 		return nil // logr does not call Enabled for errors.
 	}
@@ -239,5 +241,9 @@ func (q quiet) Handle(ctx context.Context, r slog.Record) error {
 	return q.Handler.Handle(ctx, r)
 }
 
-func (q quiet) WithAttrs(attrs []slog.Attr) slog.Handler { return quiet{q.Handler.WithAttrs(attrs)} }
-func (q quiet) WithGroup(name string) slog.Handler       { return quiet{q.Handler.WithGroup(name)} }
+func (q debugHandler) WithAttrs(attrs []slog.Attr) slog.Handler {
+	return debugHandler{q.Handler.WithAttrs(attrs)}
+}
+func (q debugHandler) WithGroup(name string) slog.Handler {
+	return debugHandler{q.Handler.WithGroup(name)}
+}

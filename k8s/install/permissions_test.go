@@ -15,7 +15,8 @@ import (
 	"causeway/k8s"
 )
 
-// rightsUsed runs something as an agent's ServiceAccount of an installation, and returns which rights it has made use of, as "get pods", and which it was denied.
+// rightsUsed runs a function as the agents' ServiceAccount, and returns the
+// permissions that it used, such as "get pods", and those that were denied.
 func rightsUsed(t *testing.T, c *testClient, admin *rest.Config, namespace string, run func(ctx context.Context, agent *rest.Config) error) (used, denied []string) {
 	t.Helper()
 	token, err := c.CoreV1().ServiceAccounts(namespace).CreateToken(t.Context(), AgentName, &authenticationv1.TokenRequest{}, metav1.CreateOptions{})
@@ -52,7 +53,8 @@ type roundTripper func(*http.Request) (*http.Response, error)
 
 func (f roundTripper) RoundTrip(r *http.Request) (*http.Response, error) { return f(r) }
 
-// rightOf is the right that a request takes; empty if it is about no resource.
+// rightOf returns the permission that a request needs, or "" for a non-resource
+// request.
 func rightOf(r *http.Request) string {
 	parts := strings.Split(strings.Trim(r.URL.Path, "/"), "/")
 	skip := map[string]int{"api": 2, "apis": 3}[parts[0]]
@@ -75,7 +77,7 @@ func rightOf(r *http.Request) string {
 	return verb + " " + parts[0]
 }
 
-// unusedRights are those of AgentRules that are not among the used ones.
+// unusedRights returns the permissions in AgentRules that are not in used.
 func unusedRights(used []string) (unused []string) {
 	for _, rule := range AgentRules() {
 		for _, resource := range rule.Resources {
@@ -89,17 +91,17 @@ func unusedRights(used []string) (unused []string) {
 	return unused
 }
 
-// checkRights has an installation's agents do what they do to begin with, and what they must not.
+// checkRights runs an agent's startup requests, and some that must be denied.
 func checkRights(t *testing.T, c *testClient, admin *rest.Config, namespace string) {
 	used, denied := rightsUsed(t, c, admin, namespace, func(ctx context.Context, agent *rest.Config) error {
 		resolver, err := k8s.PodResolver(agent, StoreName, namespace)
 		if err != nil {
 			return err
 		}
-		_, _ = resolver.LookupHost(ctx, StoreName+"-0."+StoreName+"."+namespace+".svc") // pods are nowhere: there is no scheduler
+		_, _ = resolver.LookupHost(ctx, StoreName+"-0."+StoreName+"."+namespace+".svc") // without a scheduler, pods have no address
 		_, err = k8s.NodeInfo(ctx, agent, "node1")
 		if err != nil && strings.Contains(err.Error(), "no InternalIP") {
-			err = nil // it was read, and there is no kubelet
+			err = nil // the Node was read, but has no kubelet
 		}
 		return err
 	})

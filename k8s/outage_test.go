@@ -21,23 +21,23 @@ import (
 	metav1 "k8s.io/apimachinery/pkg/apis/meta/v1"
 )
 
-// path is a way to an API server that can be cut.
-type path struct {
+// faultProxy is a TCP proxy to an API server that can simulate outages.
+type faultProxy struct {
 	address string
 	mu      sync.Mutex
 	cut     bool
-	silent  chan struct{} // closed when nothing more is let through
+	silent  chan struct{} // closed to drop all data
 	conns   map[net.Conn]struct{}
 }
 
-// pathTo leads to an address until the test ends.
-func pathTo(t testing.TB, to string) *path {
+// proxyTo forwards connections to an address until the test ends.
+func proxyTo(t testing.TB, to string) *faultProxy {
 	t.Helper()
 	l, err := net.Listen("tcp", "127.0.0.1:0")
 	if err != nil {
 		t.Fatal(err)
 	}
-	p := &path{address: l.Addr().String(), conns: map[net.Conn]struct{}{}, silent: make(chan struct{})}
+	p := &faultProxy{address: l.Addr().String(), conns: map[net.Conn]struct{}{}, silent: make(chan struct{})}
 	var running sync.WaitGroup
 	running.Add(1)
 	go func() {
@@ -61,7 +61,7 @@ func pathTo(t testing.TB, to string) *path {
 	return p
 }
 
-func (p *path) add(conns ...net.Conn) bool {
+func (p *faultProxy) add(conns ...net.Conn) bool {
 	p.mu.Lock()
 	defer p.mu.Unlock()
 	for _, c := range conns {
@@ -74,13 +74,13 @@ func (p *path) add(conns ...net.Conn) bool {
 	return !p.cut
 }
 
-func (p *path) pipe(to, from net.Conn) {
+func (p *faultProxy) pipe(to, from net.Conn) {
 	defer to.Close()
 	defer from.Close()
 	buffer := make([]byte, 32<<10)
 	for {
 		n, err := from.Read(buffer)
-		if closed(p.silent) {
+		if isClosed(p.silent) {
 			_, _ = io.Copy(io.Discard, from) // until it is cut
 			return
 		}
@@ -90,8 +90,8 @@ func (p *path) pipe(to, from net.Conn) {
 	}
 }
 
-// setCut ends all connections, and refuses new ones, or lets them through again.
-func (p *path) setCut(cut bool) {
+// setCut closes all connections and rejects new ones, or accepts them again.
+func (p *faultProxy) setCut(cut bool) {
 	p.mu.Lock()
 	defer p.mu.Unlock()
 	p.cut = cut
@@ -101,23 +101,23 @@ func (p *path) setCut(cut bool) {
 	}
 }
 
-// waitStatus returns when the source's state is as ok says.
+// waitStatus waits until ok accepts the source's status.
 func (h *harness) waitStatus(what string, ok func(Status) bool) {
 	h.t.Helper()
-	end := time.Now().Add(patience)
+	end := time.Now().Add(waitTimeout)
 	for !ok(h.Status()) {
 		if time.Now().After(end) {
 			h.t.Fatalf("%s: %+v", what, h.Status())
 		}
-		time.Sleep(5 * time.Millisecond) // nothing tells of it but asking
+		time.Sleep(5 * time.Millisecond) // the status can only be polled
 	}
 }
 
-// TestAway has the API server go away and come back, in all ways.
+// TestAway covers each way in which the API server can fail and recover.
 func TestAway(t *testing.T) {
 	testenv.Merge(t, testenv.Kubernetes)
 	api := startAPIServer(t)
-	path := pathTo(t, api.address)
+	path := proxyTo(t, api.address)
 	direct := api.address
 	api.address = path.address
 	kubeconfig := api.kubeconfig(t, adminToken)
@@ -150,7 +150,7 @@ func TestAway(t *testing.T) {
 
 	h := newHarness(t, api, kubeconfig)
 	h.api = api
-	h.Source.api.pace = pace{quiet: 300 * time.Millisecond, look: 50 * time.Millisecond, answer: 300 * time.Millisecond}
+	h.Source.api.timing = probeTiming{idle: 300 * time.Millisecond, interval: 50 * time.Millisecond, timeout: 300 * time.Millisecond}
 	_, first := h.tables.Services.AllWatch(h.tables.DB.ReadTxn())
 	h.run()
 	<-first
@@ -178,7 +178,7 @@ func TestAway(t *testing.T) {
 		path.setCut(true)
 		late := newHarness(t, api, kubeconfig).run()
 		late.waitStatus("it does not say why", func(s Status) bool { return !s.Connected && s.LastError != "" })
-		if closed(late.Synced()) || late.tables.Services.NumObjects(late.tables.DB.ReadTxn()) != 0 {
+		if isClosed(late.Synced()) || late.tables.Services.NumObjects(late.tables.DB.ReadTxn()) != 0 {
 			t.Error("it has read something")
 		}
 		path.setCut(false)
@@ -216,8 +216,8 @@ func TestAway(t *testing.T) {
 		before := revision()
 		api.kill()
 		h.waitStatus("still connected", away)
-		// Not before it has been away for a while is it a problem.
-		end := time.Now().Add(patience)
+		// An outage becomes a problem only after a delay.
+		end := time.Now().Add(waitTimeout)
 		for len(h.Problems()) == 0 {
 			if time.Now().After(end) {
 				t.Fatal("it is no problem")
@@ -251,7 +251,8 @@ func TestAway(t *testing.T) {
 	})
 }
 
-// TestWatchExpires has an API server without streams of lists, whose watches expire: what was deleted meanwhile is only in what the next list has not.
+// TestWatchExpires uses an API server without streaming lists, whose watches
+// expire. A deletion in the gap shows only as an object missing from the next list.
 func TestWatchExpires(t *testing.T) {
 	var lists atomic.Int32
 	server := httptest.NewServer(http.HandlerFunc(func(w http.ResponseWriter, r *http.Request) {

@@ -11,7 +11,8 @@ import (
 	"k8s.io/klog/v2"
 )
 
-// An API server that is starting forbids everything, until it has read the roles.
+// An API server that is starting forbids everything until it has loaded the
+// RBAC roles.
 func TestKindThatIsNotInstalledIsNoProblem(t *testing.T) {
 	s, kind := new(Source), schema.GroupResource{Resource: "clusternetworkpolicies"}
 	if s.api.noteKind(kind.Resource, apierrors.NewForbidden(kind, "", errors.New("no role"))); s.Status().LastError == "" {
@@ -22,13 +23,13 @@ func TestKindThatIsNotInstalledIsNoProblem(t *testing.T) {
 	}
 }
 
-// A kind that is not installed is an error to client-go, every few seconds.
+// client-go logs an error every few seconds for a kind that is not installed.
 func TestErrorsOfClientGoAreForDebugging(t *testing.T) {
 	for level, want := range map[slog.Level]int{slog.LevelInfo: 0, slog.LevelDebug: 1} {
 		var log strings.Builder
 		s := new(Source)
 		s.cfg.Log = slog.New(slog.NewTextHandler(&log, &slog.HandlerOptions{Level: level}))
-		klog.FromContext(s.quietly(t.Context())).Error(errors.New("not found"), "Failed to watch")
+		klog.FromContext(s.withDebugLogging(t.Context())).Error(errors.New("not found"), "Failed to watch")
 		if strings.Count(log.String(), "Failed to watch") != want {
 			t.Errorf("at level %s the log has %q", level, &log)
 		}
