@@ -30,7 +30,8 @@ func TestUnimplementedCiliumAnnotations(t *testing.T) {
 		s := annotatedService(others)
 		s.Annotations[key] = value
 		row, remarks, _ := serviceRow(s, nil)
-		if !row.Global || !maps.Equal(row.Annotations, others) || len(remarks) != 1 || remarks[0].isUserError() || !strings.Contains(remarks[0].message, key) {
+		if !row.Global || !maps.Equal(row.Annotations, others) || len(remarks) != 1 || remarks[0].isUserError() ||
+			!strings.Contains(remarks[0].message, key) {
 			t.Errorf("%s: %+v, %v", key, row, remarks)
 		}
 		if d, err := convert(s); err != nil || !d.Global || !maps.Equal(d.Annotations, others) || len(d.Warnings) != 1 {
@@ -40,7 +41,9 @@ func TestUnimplementedCiliumAnnotations(t *testing.T) {
 }
 
 func TestPoolAnnotationsAreAccepted(t *testing.T) {
-	s := annotatedService(map[string]string{lb.AnnotationGlobal: "true", "causeway.io/load-balancer-ips": "192.0.2.1", "lbipam.cilium.io/ips": "192.0.2.1"})
+	s := annotatedService(map[string]string{
+		lb.AnnotationGlobal: "true", "causeway.io/load-balancer-ips": "192.0.2.1", "lbipam.cilium.io/ips": "192.0.2.1",
+	})
 	if row, remarks, _ := serviceRow(s, nil); !row.Global || len(row.Annotations) != 1 || remarks != nil {
 		t.Errorf("%+v, %v", row, remarks)
 	}

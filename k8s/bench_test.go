@@ -77,14 +77,19 @@ func benchSource(b testing.TB) (*Source, *table.Tables) {
 	if err != nil {
 		b.Fatal(err)
 	}
-	s := newSource(Config{Node: "node-1", Cluster: "east", ClusterID: 1, Tables: tables, Refusals: table.NewRefusals(), Log: slog.New(slog.DiscardHandler)})
+	s := newSource(Config{
+		Node: "node-1", Cluster: "east", ClusterID: 1, Tables: tables, Refusals: table.NewRefusals(),
+		Log: slog.New(slog.DiscardHandler),
+	})
 	s.txnLimiter = rate.NewLimiter(rate.Inf, 0)
 	close(s.synced)
 	return s, tables
 }
 
 func (s *Source) serviceStore() *store[*corev1.Service] {
-	return &store[*corev1.Service]{s: s, kind: kind[*corev1.Service]{slim: slimService, all: s.services.all, put: s.services.put, drop: s.services.drop, tables: true}}
+	return &store[*corev1.Service]{s: s, kind: kind[*corev1.Service]{
+		slim: slimService, all: s.services.all, put: s.services.put, drop: s.services.drop, tables: true,
+	}}
 }
 
 func (s *Source) sliceStore() *store[*wireSlice] {

@@ -95,7 +95,8 @@ func Connect(cfg Config) (*Source, error) {
 		return nil, err
 	}
 	wire := rest.CopyConfig(rc)
-	wire.AcceptContentTypes, wire.NegotiatedSerializer = runtime.ContentTypeProtobuf, serializer.NewCodecFactory(wireScheme()).WithoutConversion()
+	wire.AcceptContentTypes = runtime.ContentTypeProtobuf
+	wire.NegotiatedSerializer = serializer.NewCodecFactory(wireScheme()).WithoutConversion()
 	if s.wireSlices, err = clientFor(wire, "/apis", discoveryv1.SchemeGroupVersion); err != nil {
 		return nil, err
 	}
@@ -146,7 +147,9 @@ func fromKubeconfig(file, name string) (*rest.Config, error) {
 	}
 	loaded, err := (&clientcmd.ClientConfigLoadingRules{ExplicitPath: file}).Load()
 	if err != nil { // The parser's error may quote secrets from the file.
-		return nil, fmt.Errorf("kubernetes.kubeconfig %s is not a kubeconfig; run kubectl --kubeconfig %s config view for details", file, file)
+		return nil, fmt.Errorf(
+			"kubernetes.kubeconfig %s is not a kubeconfig; run kubectl --kubeconfig %s config view for details",
+			file, file)
 	}
 	rc, err := clientcmd.NewDefaultClientConfig(*loaded,
 		&clientcmd.ConfigOverrides{CurrentContext: name}).ClientConfig()

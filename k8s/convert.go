@@ -102,10 +102,13 @@ func checkSupported(spec *corev1.ServiceSpec) error {
 		return fmt.Errorf("spec.internalTrafficPolicy %.80q is not available in this version, only Cluster is", *p)
 	}
 	if spec.PublishNotReadyAddresses {
-		return errors.New("spec.publishNotReadyAddresses is not available in this version: only ready endpoints are backends")
+		return errors.New(
+			"spec.publishNotReadyAddresses is not available in this version: only ready endpoints are backends")
 	}
 	if d := spec.TrafficDistribution; d != nil {
-		return fmt.Errorf("spec.trafficDistribution %.80q is not available in this version; annotation %s chooses between clusters", *d, lb.AnnotationAffinity)
+		return fmt.Errorf(
+			"spec.trafficDistribution %.80q is not available in this version; annotation %s chooses between clusters",
+			*d, lb.AnnotationAffinity)
 	}
 	return nil
 }
@@ -142,7 +145,8 @@ func checkType(spec *corev1.ServiceSpec) error {
 
 func checkSelector(selector map[string]string) error {
 	if len(selector) == 0 {
-		return errors.New("spec.selector is missing: it selects the backends, and manually created EndpointSlices are not supported here")
+		return errors.New("spec.selector is missing: " +
+			"it selects the backends, and manually created EndpointSlices are not supported here")
 	}
 	if len(selector) > lb.MaxSelector {
 		return fmt.Errorf("spec.selector has %d labels, at most %d are allowed", len(selector), lb.MaxSelector)
@@ -190,7 +194,9 @@ func convertPort(p corev1.ServicePort) (lb.ServicePort, error) {
 	switch zero := (intstr.IntOrString{}); {
 	case p.TargetPort == zero: // the same as port
 	case p.TargetPort.Type == intstr.String:
-		return lb.ServicePort{}, fmt.Errorf("targetPort %.80q is a name: use the number, because there is no container spec to resolve it", p.TargetPort.StrVal)
+		return lb.ServicePort{}, fmt.Errorf(
+			"targetPort %.80q is a name: use the number, because there is no container spec to resolve it",
+			p.TargetPort.StrVal)
 	default:
 		if target, err = portNumber("targetPort", p.TargetPort.IntVal); err != nil {
 			return lb.ServicePort{}, err

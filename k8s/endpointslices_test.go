@@ -90,7 +90,8 @@ func testEndpointSlices(t *testing.T, h *harness) {
 		e.TargetRef = &corev1.ObjectReference{Kind: "Pod", Namespace: namespace, Name: "shop-0.x"}
 		s := newSlice("fields", "fields", e)
 		s.Ports = []discoveryv1.EndpointPort{
-			slicePort("http", 8080), {Name: ptr.To("dns"), Port: ptr.To[int32](53), Protocol: ptr.To(corev1.ProtocolUDP)},
+			slicePort("http", 8080),
+			{Name: ptr.To("dns"), Port: ptr.To[int32](53), Protocol: ptr.To(corev1.ProtocolUDP)},
 			{Name: ptr.To("any")}, {Name: ptr.To("sig"), Port: ptr.To[int32](3868), Protocol: ptr.To(corev1.ProtocolSCTP)},
 		}
 		apply(s)
@@ -117,8 +118,10 @@ func testEndpointSlices(t *testing.T, h *harness) {
 	})
 
 	t.Run("conditions", func(t *testing.T) {
-		apply(newSlice("shop-a", "shop", endpoint("10.1.0.1", ""), endpoint("10.1.0.2", "rs"), endpoint("10.1.0.3", "st"), endpoint("10.1.0.4", "t"),
-			endpoint("10.1.0.5", "s"), endpoint("10.1.0.6", "-"), endpoint("10.1.0.7", "rst"), endpoint("240.1.2.3", "r")))
+		apply(newSlice("shop-a", "shop", endpoint("10.1.0.1", ""), endpoint("10.1.0.2", "rs"),
+			endpoint("10.1.0.3", "st"), endpoint("10.1.0.4", "t"),
+			endpoint("10.1.0.5", "s"), endpoint("10.1.0.6", "-"), endpoint("10.1.0.7", "rst"),
+			endpoint("240.1.2.3", "r")))
 		h.waitBackends(shop, "10.1.0.1 shop-a", "10.1.0.2 shop-a", "10.1.0.3 shop-a terminating", "10.1.0.7 shop-a")
 	})
 	t.Run("other slices add, whoever wrote them", func(t *testing.T) {

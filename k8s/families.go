@@ -37,7 +37,8 @@ func clusterIPs(spec *corev1.ServiceSpec) ([]netip.Addr, error) {
 			}
 			return nil, nil
 		case corev1.ClusterIPNone:
-			return nil, errors.New("spec.clusterIP None (a headless Service) has no address to balance, which Causeway does not serve")
+			return nil, errors.New(
+				"spec.clusterIP None (a headless Service) has no address to balance, which Causeway does not serve")
 		}
 		ip, err := netip.ParseAddr(text)
 		if err == nil {
@@ -84,10 +85,12 @@ func convertFamilies(spec *corev1.ServiceSpec, ips []netip.Addr) (lb.FamilyReque
 		*p == corev1.IPFamilyPolicyRequireDualStack:
 		request.Policy = lb.FamilyPolicy(*p)
 	default:
-		return lb.FamilyRequest{}, fmt.Errorf("spec.ipFamilyPolicy %.80q is not one of SingleStack, PreferDualStack and RequireDualStack", *p)
+		return lb.FamilyRequest{}, fmt.Errorf(
+			"spec.ipFamilyPolicy %.80q is not one of SingleStack, PreferDualStack and RequireDualStack", *p)
 	}
 	if request.Policy == lb.SingleStack && len(families) == maxFamilies {
-		return lb.FamilyRequest{}, errors.New("spec.ipFamilyPolicy SingleStack: spec.ipFamilies or spec.clusterIPs list two families; use PreferDualStack or RequireDualStack, or list only one")
+		return lb.FamilyRequest{}, errors.New("spec.ipFamilyPolicy SingleStack: spec.ipFamilies or spec.clusterIPs " +
+			"list two families; use PreferDualStack or RequireDualStack, or list only one")
 	}
 	return request, nil
 }

@@ -41,7 +41,8 @@ func (c keyCluster) eventually(what, want string, get func() string) {
 func (c keyCluster) put(path, apiVersion, kind, metadata, fields string) {
 	c.Helper()
 	name := path[strings.LastIndex(path, "/")+1:]
-	body, err := yaml.YAMLToJSON(fmt.Appendf(nil, "{apiVersion: %s, kind: %s, metadata: {name: %s, %s}, %s}", apiVersion, kind, name, metadata, fields))
+	body, err := yaml.YAMLToJSON(fmt.Appendf(nil, "{apiVersion: %s, kind: %s, metadata: {name: %s, %s}, %s}",
+		apiVersion, kind, name, metadata, fields))
 	if err != nil {
 		c.Fatal(err)
 	}
@@ -50,18 +51,22 @@ func (c keyCluster) put(path, apiVersion, kind, metadata, fields string) {
 		prefix = "/api/"
 	}
 	c.eventually("applying "+path, "<nil>", func() string {
-		return fmt.Sprint(c.client.CoreV1().RESTClient().Patch(types.ApplyPatchType).AbsPath(prefix+apiVersion+"/"+path).Param("fieldManager", "test").Body(body).Do(c.Context()).Error())
+		return fmt.Sprint(c.client.CoreV1().RESTClient().Patch(types.ApplyPatchType).AbsPath(prefix+apiVersion+
+			"/"+path).Param("fieldManager", "test").Body(body).Do(c.Context()).Error())
 	})
 }
 
 func (c keyCluster) crd(group, version, kind, plural, scope string) {
-	c.put("customresourcedefinitions/"+plural+"."+group, "apiextensions.k8s.io/v1", "CustomResourceDefinition", "annotations: {api-approved.kubernetes.io: unapproved}",
+	c.put("customresourcedefinitions/"+plural+"."+group, "apiextensions.k8s.io/v1", "CustomResourceDefinition",
+		"annotations: {api-approved.kubernetes.io: unapproved}",
 		fmt.Sprintf(`spec: {group: %s, scope: %s, names: {kind: %s, plural: %s}, versions: [{name: %s, served: true, storage: true,
-  schema: {openAPIV3Schema: {type: object, x-kubernetes-preserve-unknown-fields: true}}}]}`, group, scope, kind, plural, version))
+  schema: {openAPIV3Schema: {type: object, x-kubernetes-preserve-unknown-fields: true}}}]}`,
+			group, scope, kind, plural, version))
 }
 
 func (c keyCluster) pod(namespace, name, node, metadata string) {
-	c.put("namespaces/"+namespace+"/pods/"+name, "v1", "Pod", "labels: {app: app}, "+metadata, "spec: {nodeName: "+node+", containers: [{name: a, image: a}]}")
+	c.put("namespaces/"+namespace+"/pods/"+name, "v1", "Pod", "labels: {app: app}, "+metadata,
+		"spec: {nodeName: "+node+", containers: [{name: a, image: a}]}")
 }
 
 func (c keyCluster) secret(namespace, name string) {
@@ -102,7 +107,9 @@ func (c keyCluster) wantBundles(namespaces string) {
 	c.Helper()
 	c.eventually("bundles", namespaces, func() string {
 		root, errRoot := c.client.CoreV1().Secrets("system").Get(c.Context(), inspection.RootName, metav1.GetOptions{})
-		list, err := c.client.CoreV1().ConfigMaps("").List(c.Context(), metav1.ListOptions{FieldSelector: "metadata.name=" + inspection.BundleName})
+		list, err := c.client.CoreV1().ConfigMaps("").List(c.Context(), metav1.ListOptions{
+			FieldSelector: "metadata.name=" + inspection.BundleName,
+		})
 		if err != nil || errRoot != nil {
 			return fmt.Sprint(err, errRoot)
 		}
@@ -122,7 +129,10 @@ func TestInspectionKeysOfNodes(t *testing.T) {
 	c := keyCluster{T: t, apiServer: startAPIServer(t)}
 	c.public, _ = x509.MarshalPKIXPublicKey(key.Public())
 	var err error
-	c.provider, err = NewInspection(&rest.Config{Host: "https://" + c.address, BearerToken: adminToken, TLSClientConfig: rest.TLSClientConfig{CAFile: c.file("ca.crt")}},
+	c.provider, err = NewInspection(&rest.Config{
+		Host: "https://" + c.address, BearerToken: adminToken,
+		TLSClientConfig: rest.TLSClientConfig{CAFile: c.file("ca.crt")},
+	},
 		InspectionConfig{Cluster: "east", Namespace: "system", Log: slog.New(slog.DiscardHandler)})
 	if err != nil {
 		t.Fatal(err)
@@ -148,9 +158,11 @@ func TestInspectionKeysOfNodes(t *testing.T) {
 	policy := func(name, metadata, spec string) {
 		c.put("namespaces/shop/ciliumnetworkpolicies/"+name, "cilium.io/v2", "CiliumNetworkPolicy", metadata, spec)
 	}
-	policy("app", annotated+"}", inspectionSpec("app: app", "api.example", "name: own", "namespace: keys, name: granted", "namespace: system, name: "+inspection.RootName))
+	policy("app", annotated+"}", inspectionSpec("app: app", "api.example", "name: own",
+		"namespace: keys, name: granted", "namespace: system, name: "+inspection.RootName))
 	policy("other-pods", annotated+"}", inspectionSpec("app: other", "other.example", "name: absent"))
-	policy("audited", annotated+`, causeway.io/audit: "true"}`, inspectionSpec("app: app", "audited.example", "name: absent"))
+	policy("audited", annotated+`, causeway.io/audit: "true"}`,
+		inspectionSpec("app: app", "audited.example", "name: absent"))
 	c.wantBundles("shop")
 
 	c.pod("web", "same-labels", "node2", "")
@@ -162,14 +174,17 @@ func TestInspectionKeysOfNodes(t *testing.T) {
 
 	c.crd("gateway.networking.k8s.io", "v1beta1", "ReferenceGrant", "referencegrants", "Namespaced")
 	for _, namespace := range []string{"keys", "system"} {
-		c.put("namespaces/"+namespace+"/referencegrants/shop", "gateway.networking.k8s.io/v1beta1", "ReferenceGrant", "",
+		c.put("namespaces/"+namespace+"/referencegrants/shop", "gateway.networking.k8s.io/v1beta1",
+			"ReferenceGrant", "",
 			`spec: {from: [{group: cilium.io, kind: CiliumNetworkPolicy, namespace: shop}], to: [{group: "", kind: Secret}]}`)
 	}
-	c.wantKeys("node1", "api.example", "value-of-own", "value-of-granted", "policies cannot use Secrets in Causeway's namespace, which holds its CAs")
+	c.wantKeys("node1", "api.example", "value-of-own", "value-of-granted",
+		"policies cannot use Secrets in Causeway's namespace, which holds its CAs")
 
 	c.put("ciliumclusterwidenetworkpolicies/web", "cilium.io/v2", "CiliumClusterwideNetworkPolicy", annotated+"}",
 		inspectionSpec("io.cilium.k8s.namespace.labels.team: web", `"*.cdn.example"`, "namespace: keys, name: granted"))
-	c.wantKeys("node2", "cdn.example", "no ReferenceGrant in namespace keys allows references from CiliumClusterwideNetworkPolicy")
+	c.wantKeys("node2", "cdn.example",
+		"no ReferenceGrant in namespace keys allows references from CiliumClusterwideNetworkPolicy")
 	c.wantBundles("shop web")
 
 	if err := c.client.CoreV1().Pods("shop").Delete(t.Context(), "app", *metav1.NewDeleteOptions(0)); err != nil {

@@ -91,12 +91,15 @@ func (k *inspectionKind) run(ctx context.Context, client dynamic.Interface, core
 	resource := client.Resource(schema.GroupVersionResource{
 		Group: k.Group, Version: k.Versions[0], Resource: k.Resource,
 	})
-	kind := watch.Kind{Name: k.Resource, Example: &unstructured.Unstructured{}, Listed: k.note, Watched: k.note, From: &cache.ListWatch{
-		ListWithContextFunc: func(ctx context.Context, o metav1.ListOptions) (runtime.Object, error) {
-			return resource.List(ctx, o)
+	kind := watch.Kind{
+		Name: k.Resource, Example: &unstructured.Unstructured{}, Listed: k.note, Watched: k.note,
+		From: &cache.ListWatch{
+			ListWithContextFunc: func(ctx context.Context, o metav1.ListOptions) (runtime.Object, error) {
+				return resource.List(ctx, o)
+			},
+			WatchFuncWithContext: resource.Watch,
 		},
-		WatchFuncWithContext: resource.Watch,
-	}}
+	}
 	if k.Group != "" {
 		kind.CRD, kind.CRDClient, kind.EmptyIfAbsent = k.Resource+"."+k.Group, core, true
 	}

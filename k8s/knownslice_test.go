@@ -55,7 +55,10 @@ func modelSlices(all map[string]*discoveryv1.EndpointSlice) map[lb.Name]map[slic
 			if other, twice := words[a]; twice && !other.Terminating {
 				continue
 			}
-			words[a] = lb.Backend{Address: a, Terminating: terminating, Hostname: ptr.Deref(e.Hostname, ""), Ports: backendPorts(s.Ports), Slice: name}
+			words[a] = lb.Backend{
+				Address: a, Terminating: terminating, Hostname: ptr.Deref(e.Hostname, ""), Ports: backendPorts(s.Ports),
+				Slice: name,
+			}
 			if e.Hints != nil {
 				b := words[a]
 				b.Hints = &lb.Hints{Zones: []string{e.Hints.ForZones[0].Name}}
@@ -126,7 +129,10 @@ func runSlicesLikeModel(t *testing.T, r *rand.Rand) {
 						b.Slice = object
 					}
 				}
-				got[sliceAddress{b.Slice, b.Address}] = lb.Backend{Address: b.Address, Terminating: b.Terminating, Hostname: b.Hostname, Ports: b.Ports, Hints: b.Hints, Slice: b.Slice}
+				got[sliceAddress{b.Slice, b.Address}] = lb.Backend{
+					Address: b.Address, Terminating: b.Terminating, Hostname: b.Hostname, Ports: b.Ports,
+					Hints: b.Hints, Slice: b.Slice,
+				}
 			}
 			want := model[name]
 			if want == nil {
@@ -204,7 +210,8 @@ func TestUnchangedEndpointsAreNotRead(t *testing.T) {
 		t.Errorf("the same slice says %+v", news)
 	}
 	slice.Endpoints[1] = endpoint("10.1.0.9", "")
-	if news := read(slice); len(news.updated) != 1 || news.updated[0].Address.String() != "10.1.0.9" || len(news.removed) != 1 || news.removed[0].Address.String() != "10.1.0.2" {
+	if news := read(slice); len(news.updated) != 1 || news.updated[0].Address.String() != "10.1.0.9" ||
+		len(news.removed) != 1 || news.removed[0].Address.String() != "10.1.0.2" {
 		t.Errorf("a slice with one new endpoint says %+v", news)
 	}
 	slice.Endpoints = append(slice.Endpoints[:0:0], slice.Endpoints[0], slice.Endpoints[2])
@@ -234,7 +241,8 @@ func FuzzWireSlice(f *testing.F) {
 		if failed != nil {
 			t.Fatal(failed)
 		}
-		if !reflect.DeepEqual(ours.ObjectMeta, theirs.ObjectMeta) || ours.addressType != theirs.AddressType || !reflect.DeepEqual(ours.ports, theirs.Ports) || len(ours.endpoints) != len(theirs.Endpoints) {
+		if !reflect.DeepEqual(ours.ObjectMeta, theirs.ObjectMeta) || ours.addressType != theirs.AddressType ||
+			!reflect.DeepEqual(ours.ports, theirs.Ports) || len(ours.endpoints) != len(theirs.Endpoints) {
 			t.Fatalf("got %+v\nwant %+v", ours, theirs)
 		}
 		for i, data := range ours.endpoints {

@@ -143,7 +143,9 @@ func parseDocument(document []byte) ([]Declaration, error) {
 	case kind.APIVersion == "v1" && (kind.Kind == "List" || kind.Kind == "ServiceList"):
 		return parseList(document)
 	}
-	return nil, fmt.Errorf("kind %q of apiVersion %q is not supported, only Service and List of apiVersion v1 are: apply it with kubectl", kind.Kind, kind.APIVersion)
+	return nil, fmt.Errorf(
+		"kind %q of apiVersion %q is not supported, only Service and List of apiVersion v1 are: apply it with kubectl",
+		kind.Kind, kind.APIVersion)
 }
 
 // list is a List whose items keep their own kinds.
@@ -166,7 +168,9 @@ func parseList(document []byte) ([]Declaration, error) {
 		}
 		itemless := l.Kind == "ServiceList" && kind.Kind == "" && kind.APIVersion == ""
 		if !itemless && (kind.Kind != "Service" || kind.APIVersion != "v1") {
-			return nil, fmt.Errorf("item %d: kind %q of apiVersion %q is not supported, only Service of apiVersion v1 is", i+1, kind.Kind, kind.APIVersion)
+			return nil, fmt.Errorf(
+				"item %d: kind %q of apiVersion %q is not supported, only Service of apiVersion v1 is",
+				i+1, kind.Kind, kind.APIVersion)
 		}
 		s, err := parseService(item)
 		if err != nil {

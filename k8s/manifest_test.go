@@ -47,19 +47,22 @@ var parsedShop = lb.Service{
 
 func TestParseServices(t *testing.T) {
 	got, err := ParseServices([]byte(shop))
-	if err != nil || !reflect.DeepEqual(got, []Declaration{{Service: parsedShop, Families: lb.FamilyRequest{Policy: lb.SingleStack}}}) {
+	if err != nil || !reflect.DeepEqual(got,
+		[]Declaration{{Service: parsedShop, Families: lb.FamilyRequest{Policy: lb.SingleStack}}}) {
 		t.Errorf("got  %+v, %v\nwant %+v", got, err, parsedShop)
 	}
 }
 
 func TestAL7Service(t *testing.T) {
-	file := strings.NewReplacer("affinity: local", "affinity: nearest\n    service.cilium.io/lb-l7: enabled\n    causeway.io/l7-retries: \"3\"",
+	file := strings.NewReplacer("affinity: local",
+		"affinity: nearest\n    service.cilium.io/lb-l7: enabled\n    causeway.io/l7-retries: \"3\"",
 		"  - name: http", "  - appProtocol: kubernetes.io/h2c\n    name: http").Replace(shop)
 	services, err := ParseServices([]byte(file))
 	if err != nil {
 		t.Fatal(err)
 	}
-	if s := services[0]; s.Affinity != lb.AffinityNearest || s.Ports[0].AppProtocol != "kubernetes.io/h2c" || s.Annotations["causeway.io/l7-retries"] != "3" {
+	if s := services[0]; s.Affinity != lb.AffinityNearest || s.Ports[0].AppProtocol != "kubernetes.io/h2c" ||
+		s.Annotations["causeway.io/l7-retries"] != "3" {
 		t.Errorf("got %+v", s)
 	}
 }
@@ -149,7 +152,8 @@ func TestRequestedClusterIPs(t *testing.T) {
 		for _, ip := range services[0].ClusterIPs {
 			ips = append(ips, ip.String())
 		}
-		if want := (lb.FamilyRequest{Policy: test.policy, Families: test.families}); strings.Join(ips, " ") != test.ips || !reflect.DeepEqual(services[0].Families, want) {
+		want := lb.FamilyRequest{Policy: test.policy, Families: test.families}
+		if strings.Join(ips, " ") != test.ips || !reflect.DeepEqual(services[0].Families, want) {
 			t.Errorf("%s: %s, %+v; want %s, %+v", test.fields, ips, services[0].Families, test.ips, want)
 		}
 	}

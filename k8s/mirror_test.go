@@ -78,8 +78,10 @@ func TestMirrorSlices(t *testing.T) {
 	} {
 		var list []discoveryv1.EndpointSlice
 		for key, s := range mirrorSlices(name, "uid", "", test.endpoints) {
-			if !strings.HasPrefix(key, "shop-west-") || s.Name != key || s.Namespace != "web" || s.OwnerReferences[0].UID != "uid" ||
-				s.Labels[discoveryv1.LabelServiceName] != "shop" || s.Labels[discoveryv1.LabelManagedBy] != ManagedBy || (s.AddressType == "IPv4") != strings.Contains(s.Endpoints[0].Addresses[0], ".") {
+			if !strings.HasPrefix(key, "shop-west-") || s.Name != key || s.Namespace != "web" ||
+				s.OwnerReferences[0].UID != "uid" ||
+				s.Labels[discoveryv1.LabelServiceName] != "shop" || s.Labels[discoveryv1.LabelManagedBy] != ManagedBy ||
+				(s.AddressType == "IPv4") != strings.Contains(s.Endpoints[0].Addresses[0], ".") {
 				t.Errorf("%s: %s is %+v", test.name, key, s)
 			}
 			list = append(list, *s)
@@ -145,9 +147,12 @@ func TestMirror(t *testing.T) {
 		ctx, cancel := context.WithCancel(context.Background())
 		done := make(chan error, 1)
 		go func() {
-			done <- h.Mirror(ctx, MirrorConfig{Changed: changed, Settled: func(cluster string) bool { return cluster == "north" || settled.Load() }, View: func(txn statedb.ReadTxn, name lb.Name) lb.ServiceView {
-				return lb.ServiceView{Self: "east", SelfID: 1, Declared: h.tables.ServicesNamed(txn, name)}
-			}})
+			done <- h.Mirror(ctx, MirrorConfig{
+				Changed: changed, Settled: func(cluster string) bool { return cluster == "north" || settled.Load() },
+				View: func(txn statedb.ReadTxn, name lb.Name) lb.ServiceView {
+					return lb.ServiceView{Self: "east", SelfID: 1, Declared: h.tables.ServicesNamed(txn, name)}
+				},
+			})
 		}()
 		return func() {
 			cancel()
@@ -166,7 +171,9 @@ func TestMirror(t *testing.T) {
 		defer watch.Stop()
 		end := time.After(waitTimeout)
 		for {
-			list, err := eps.List(t.Context(), metav1.ListOptions{LabelSelector: discoveryv1.LabelManagedBy + "=" + ManagedBy})
+			list, err := eps.List(t.Context(), metav1.ListOptions{
+				LabelSelector: discoveryv1.LabelManagedBy + "=" + ManagedBy,
+			})
 			if err != nil {
 				t.Fatal(err)
 			}
@@ -207,7 +214,8 @@ func TestMirror(t *testing.T) {
 	if err := eps.Delete(t.Context(), before[0].Name, metav1.DeleteOptions{}); err != nil {
 		t.Fatal(err)
 	}
-	if _, err := eps.Patch(t.Context(), before[1].Name, types.MergePatchType, []byte(`{"endpoints":[]}`), metav1.PatchOptions{}); err != nil {
+	if _, err := eps.Patch(t.Context(), before[1].Name, types.MergePatchType, []byte(`{"endpoints":[]}`),
+		metav1.PatchOptions{}); err != nil {
 		t.Fatal(err)
 	}
 	left := wait("changed by somebody", "west: http=8080/TCP")

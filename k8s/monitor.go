@@ -88,7 +88,8 @@ func (s *Source) Problems() (problems []string) {
 	case since.IsZero():
 		return nil // Run has not started
 	case !status.Connected && time.Since(since) > unavailableAfter:
-		return []string{fmt.Sprintf("Kubernetes: the API server %s has not responded since %s: %s; using the last known state",
+		return []string{fmt.Sprintf(
+			"Kubernetes: the API server %s has not responded since %s: %s; using the last known state",
 			status.Server, since.UTC().Format(time.RFC3339), cmp.Or(status.LastError, "it has not been reached yet"))}
 	case !status.Connected:
 		return nil
@@ -100,7 +101,9 @@ func (s *Source) Problems() (problems []string) {
 	node, known := s.node, s.nodesListed
 	s.mu.Unlock()
 	if known && !node {
-		problems = append(problems, fmt.Sprintf("Kubernetes has no Node %s: node.name must match this machine's Node, or its pods cannot be found", s.cfg.Node))
+		problems = append(problems, fmt.Sprintf(
+			"Kubernetes has no Node %s: node.name must match this machine's Node, or its pods cannot be found",
+			s.cfg.Node))
 	}
 	return problems
 }

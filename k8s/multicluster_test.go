@@ -37,14 +37,20 @@ type mesh struct {
 // after the agents have started.
 func joinMesh(t *testing.T) *mesh {
 	api := startAPIServer(t)
-	m := &mesh{harness: newHarness(t, api, api.kubeconfig(t, adminToken)).run().waitSynced(), changed: [2]chan struct{}{make(chan struct{}, 1), make(chan struct{}, 1)}}
+	m := &mesh{
+		harness: newHarness(t, api, api.kubeconfig(t, adminToken)).run().waitSynced(),
+		changed: [2]chan struct{}{make(chan struct{}, 1), make(chan struct{}, 1)},
+	}
 	m.settled.Store(true)
 	ctx, cancel := context.WithCancel(context.Background())
 	tasks, ctx := errgroup.WithContext(ctx)
 	config := func(i int) MirrorConfig {
-		return MirrorConfig{Changed: m.changed[i], Settled: func(string) bool { return m.settled.Load() }, View: func(txn statedb.ReadTxn, name lb.Name) lb.ServiceView {
-			return lb.ServiceView{Self: "east", SelfID: 1, Declared: m.tables.ServicesNamed(txn, name)}
-		}}
+		return MirrorConfig{
+			Changed: m.changed[i], Settled: func(string) bool { return m.settled.Load() },
+			View: func(txn statedb.ReadTxn, name lb.Name) lb.ServiceView {
+				return lb.ServiceView{Self: "east", SelfID: 1, Declared: m.tables.ServicesNamed(txn, name)}
+			},
+		}
 	}
 	tasks.Go(func() error { return m.Multicluster(ctx, config(0)) })
 	tasks.Go(func() error { return m.Mirror(ctx, config(1)) })
@@ -55,7 +61,8 @@ func joinMesh(t *testing.T) *mesh {
 		}
 	})
 	for _, text := range [][]byte{crd.ServiceExportCRD, crd.ServiceImportCRD} {
-		err := api.client.CoreV1().RESTClient().Post().AbsPath("/apis/apiextensions.k8s.io/v1/customresourcedefinitions").SetHeader("Content-Type", "application/yaml").Body(text).Do(t.Context()).Error()
+		err := api.client.CoreV1().RESTClient().Post().AbsPath(
+			"/apis/apiextensions.k8s.io/v1/customresourcedefinitions").SetHeader("Content-Type", "application/yaml").Body(text).Do(t.Context()).Error()
 		if err != nil {
 			t.Fatal(err)
 		}
@@ -76,7 +83,9 @@ func (m *mesh) until(t *testing.T, what string, f func() (missing string)) {
 func (m *mesh) export(t *testing.T, name lb.Name, spec v1beta1.ServiceExportSpec) {
 	t.Helper()
 	m.until(t, "ServiceExport", func() string {
-		err := m.mcs.Post().Namespace(name.Namespace).Resource("serviceexports").Body(&v1beta1.ServiceExport{ObjectMeta: metav1.ObjectMeta{Name: name.Name}, Spec: spec}).Do(t.Context()).Error()
+		err := m.mcs.Post().Namespace(name.Namespace).Resource("serviceexports").
+			Body(&v1beta1.ServiceExport{ObjectMeta: metav1.ObjectMeta{Name: name.Name}, Spec: spec}).
+			Do(t.Context()).Error()
 		if err != nil {
 			return err.Error()
 		}
@@ -90,7 +99,8 @@ func (m *mesh) conditions(t *testing.T, name lb.Name, want string) {
 	t.Helper()
 	m.until(t, want, func() string {
 		var e v1beta1.ServiceExport
-		if err := m.mcs.Get().Namespace(name.Namespace).Resource("serviceexports").Name(name.Name).Do(t.Context()).Into(&e); err != nil {
+		if err := m.mcs.Get().Namespace(name.Namespace).Resource("serviceexports").Name(name.Name).
+			Do(t.Context()).Into(&e); err != nil {
 			return err.Error()
 		}
 		has := map[string]string{}
@@ -109,7 +119,9 @@ func (m *mesh) conditions(t *testing.T, name lb.Name, want string) {
 
 // imported waits until ok accepts a ServiceImport, or until it is gone if ok is
 // nil.
-func (m *mesh) imported(t *testing.T, what string, name lb.Name, ok func(*v1beta1.ServiceImport) bool) (i v1beta1.ServiceImport) {
+func (m *mesh) imported(
+	t *testing.T, what string, name lb.Name, ok func(*v1beta1.ServiceImport) bool,
+) (i v1beta1.ServiceImport) {
 	t.Helper()
 	m.until(t, what, func() string {
 		i = v1beta1.ServiceImport{}
@@ -148,7 +160,9 @@ func (m *mesh) west(t *testing.T, name lb.Name, e *lb.Export) {
 func (m *mesh) slices(t *testing.T, name lb.Name, want ...string) {
 	t.Helper()
 	m.until(t, "EndpointSlices", func() string {
-		list, err := m.api.client.DiscoveryV1().EndpointSlices(name.Namespace).List(t.Context(), metav1.ListOptions{LabelSelector: v1beta1.LabelServiceName + "=" + name.Name})
+		list, err := m.api.client.DiscoveryV1().EndpointSlices(name.Namespace).List(t.Context(), metav1.ListOptions{
+			LabelSelector: v1beta1.LabelServiceName + "=" + name.Name,
+		})
 		if err != nil {
 			return err.Error()
 		}
@@ -172,25 +186,37 @@ func TestMulticluster(t *testing.T) {
 	const exported, noConflicts = "Valid=True/Valid Ready=True/Exported ", "Conflict=False/NoConflicts"
 	for name, test := range map[string]func(t *testing.T, name lb.Name, create func(*corev1.Service)){
 		"exported here": func(t *testing.T, name lb.Name, create func(*corev1.Service)) {
-			m.export(t, name, v1beta1.ServiceExportSpec{ExportedLabels: map[string]string{"team": "shop"}, ExportedAnnotations: map[string]string{"note": "a b"}})
+			m.export(t, name, v1beta1.ServiceExportSpec{
+				ExportedLabels:      map[string]string{"team": "shop"},
+				ExportedAnnotations: map[string]string{"note": "a b"},
+			})
 			m.conditions(t, name, "Valid=False/NoService Ready=False/Failed "+noConflicts)
 			shop := httpService(name.Name)
 			shop.Spec.SessionAffinity, shop.Spec.SessionAffinityConfig = affinity(10)
 			shop.Spec.TrafficDistribution = pointer("PreferClose")
-			shop.Spec.Ports = append(shop.Spec.Ports, corev1.ServicePort{Name: "sctp", Port: 142, Protocol: corev1.ProtocolSCTP})
+			shop.Spec.Ports = append(shop.Spec.Ports, corev1.ServicePort{
+				Name: "sctp", Port: 142, Protocol: corev1.ProtocolSCTP,
+			})
 			create(shop)
 			m.conditions(t, name, exported+noConflicts)
-			i := m.imported(t, "with an address", name, func(i *v1beta1.ServiceImport) bool { return len(i.Spec.IPs) > 0 && len(i.Status.Clusters) > 0 })
-			derived, err := m.api.client.CoreV1().Services(name.Namespace).Get(t.Context(), i.Annotations[annotationDerived], metav1.GetOptions{})
+			i := m.imported(t, "with an address", name, func(i *v1beta1.ServiceImport) bool {
+				return len(i.Spec.IPs) > 0 && len(i.Status.Clusters) > 0
+			})
+			derived, err := m.api.client.CoreV1().Services(name.Namespace).Get(t.Context(),
+				i.Annotations[annotationDerived], metav1.GetOptions{})
 			if err != nil {
 				t.Fatal(err)
 			}
-			if !reflect.DeepEqual(i.Spec.IPs, derived.Spec.ClusterIPs) || len(i.Spec.IPs) != len(i.Spec.IPFamilies) || derived.OwnerReferences[0].UID != i.UID || len(derived.Spec.Selector) > 0 {
+			if !reflect.DeepEqual(i.Spec.IPs, derived.Spec.ClusterIPs) || len(i.Spec.IPs) != len(i.Spec.IPFamilies) ||
+				derived.OwnerReferences[0].UID != i.UID || len(derived.Spec.Selector) > 0 {
 				t.Errorf("the import %+v is not of the derived Service %+v", i.Spec, derived)
 			}
-			if i.Spec.Type != v1beta1.ClusterSetIP || len(i.Spec.Ports) != 2 || !reflect.DeepEqual(i.Spec.SessionAffinityConfig, shop.Spec.SessionAffinityConfig) ||
-				value(i.Spec.TrafficDistribution) != "PreferClose" || value(i.Spec.InternalTrafficPolicy) != corev1.ServiceInternalTrafficPolicyCluster ||
-				i.Labels["team"] != "shop" || i.Annotations["note"] != "a b" || i.Status.Clusters[0].Cluster != "east" || i.Status.EndpointSliceObjects != "Present" {
+			if i.Spec.Type != v1beta1.ClusterSetIP || len(i.Spec.Ports) != 2 ||
+				!reflect.DeepEqual(i.Spec.SessionAffinityConfig, shop.Spec.SessionAffinityConfig) ||
+				value(i.Spec.TrafficDistribution) != "PreferClose" ||
+				value(i.Spec.InternalTrafficPolicy) != corev1.ServiceInternalTrafficPolicyCluster ||
+				i.Labels["team"] != "shop" || i.Annotations["note"] != "a b" ||
+				i.Status.Clusters[0].Cluster != "east" || i.Status.EndpointSliceObjects != "Present" {
 				t.Errorf("it is %+v", i)
 			}
 			m.slices(t, name, "east: http=8080/TCP; 10.1.0.5 rs")
@@ -204,7 +230,9 @@ func TestMulticluster(t *testing.T) {
 			})
 			m.Event(lb.DerivedName(name), EventWarning, ReasonNoHealthyBackend, "none")
 			m.until(t, "an Event where its author looks", func() string {
-				list, err := m.api.client.CoreV1().Events(name.Namespace).List(t.Context(), metav1.ListOptions{FieldSelector: "involvedObject.kind=ServiceExport,involvedObject.name=" + name.Name})
+				list, err := m.api.client.CoreV1().Events(name.Namespace).List(t.Context(), metav1.ListOptions{
+					FieldSelector: "involvedObject.kind=ServiceExport,involvedObject.name=" + name.Name,
+				})
 				if err != nil || len(list.Items) != 1 {
 					return fmt.Sprintf("%v, %v", list, err)
 				}
@@ -213,7 +241,10 @@ func TestMulticluster(t *testing.T) {
 		},
 		"exported there": func(t *testing.T, name lb.Name, create func(*corev1.Service)) {
 			create(httpService(name.Name)) // not exported
-			m.west(t, name, &lb.Export{Since: 1, Ports: []lb.ExportPort{{Name: "http", Protocol: lb.TCP, Port: 80}}, Families: []string{"IPv4"}})
+			m.west(t, name, &lb.Export{
+				Since: 1, Ports: []lb.ExportPort{{Name: "http", Protocol: lb.TCP, Port: 80}},
+				Families: []string{"IPv4"},
+			})
 			m.imported(t, "with an address", name, func(i *v1beta1.ServiceImport) bool {
 				return len(i.Spec.IPs) == 1 && len(i.Status.Clusters) == 1 && i.Status.Clusters[0].Cluster == "west"
 			})
@@ -225,28 +256,38 @@ func TestMulticluster(t *testing.T) {
 			create(httpService(name.Name))
 			m.export(t, name, v1beta1.ServiceExportSpec{})
 			m.slices(t, name, "east: http=8080/TCP; 10.1.0.5 rs")
-			m.west(t, name, &lb.Export{Since: 1, Headless: true, Ports: []lb.ExportPort{{Name: "http", Protocol: lb.TCP, Port: 81}}, InternalTrafficPolicy: "Cluster"})
+			m.west(t, name, &lb.Export{
+				Since: 1, Headless: true, Ports: []lb.ExportPort{{Name: "http", Protocol: lb.TCP, Port: 81}},
+				InternalTrafficPolicy: "Cluster",
+			})
 			m.conditions(t, name, exported+"Conflict=True/PortConflict,TypeConflict,IPFamilyConflict")
 			m.imported(t, "the older one's", name, func(i *v1beta1.ServiceImport) bool {
-				return i.Spec.Type == v1beta1.Headless && len(i.Spec.IPs) == 0 && len(i.Spec.Ports) == 1 && i.Spec.Ports[0].Port == 81 && len(i.Status.Clusters) == 2
+				return i.Spec.Type == v1beta1.Headless && len(i.Spec.IPs) == 0 && len(i.Spec.Ports) == 1 &&
+					i.Spec.Ports[0].Port == 81 && len(i.Status.Clusters) == 2
 			})
 			m.west(t, name, nil)
 			m.conditions(t, name, exported+noConflicts)
-			m.imported(t, "the own one's", name, func(i *v1beta1.ServiceImport) bool { return len(i.Spec.IPs) > 0 && i.Spec.Ports[0].Port == 80 })
+			m.imported(t, "the own one's", name, func(i *v1beta1.ServiceImport) bool {
+				return len(i.Spec.IPs) > 0 && i.Spec.Ports[0].Port == 80
+			})
 		},
 		"changed by somebody": func(t *testing.T, name lb.Name, create func(*corev1.Service)) {
 			create(httpService(name.Name))
 			m.export(t, name, v1beta1.ServiceExportSpec{})
-			m.imported(t, "there", name, func(i *v1beta1.ServiceImport) bool { return len(i.Spec.IPs) > 0 && len(i.Status.Clusters) > 0 })
+			m.imported(t, "there", name, func(i *v1beta1.ServiceImport) bool {
+				return len(i.Spec.IPs) > 0 && len(i.Status.Clusters) > 0
+			})
 			m.slices(t, name, "east: http=8080/TCP; 10.1.0.5 rs")
 			patch := func(client rest.Interface, resource, object, text string) {
 				t.Helper()
-				if err := client.Patch(types.MergePatchType).Namespace(name.Namespace).Resource(resource).Name(object).Body([]byte(text)).Do(t.Context()).Error(); err != nil {
+				if err := client.Patch(types.MergePatchType).Namespace(name.Namespace).Resource(resource).Name(object).
+					Body([]byte(text)).Do(t.Context()).Error(); err != nil {
 					t.Fatal(err)
 				}
 			}
 			services, derived := m.api.client.CoreV1().Services(name.Namespace), lb.DerivedName(name).Name
-			patch(m.api.client.CoreV1().RESTClient(), "services", derived, `{"spec":{"ports":[{"name":"http","port":81}]}}`)
+			patch(m.api.client.CoreV1().RESTClient(), "services", derived,
+				`{"spec":{"ports":[{"name":"http","port":81}]}}`)
 			patch(m.mcs, "serviceimports", name.Name, `{"spec":{"ips":["192.0.2.1"]}}`)
 			m.until(t, "put right", func() string {
 				s, err := services.Get(t.Context(), derived, metav1.GetOptions{})
@@ -255,17 +296,27 @@ func TestMulticluster(t *testing.T) {
 				}
 				return ""
 			})
-			m.imported(t, "put right", name, func(i *v1beta1.ServiceImport) bool { return len(i.Spec.IPs) > 0 && i.Spec.IPs[0] != "192.0.2.1" })
+			m.imported(t, "put right", name, func(i *v1beta1.ServiceImport) bool {
+				return len(i.Spec.IPs) > 0 && i.Spec.IPs[0] != "192.0.2.1"
+			})
 			// This changes the export, but no row.
-			patch(m.api.client.CoreV1().RESTClient(), "services", name.Name, `{"spec":{"trafficDistribution":"PreferClose"}}`)
-			m.imported(t, "as the Service is now", name, func(i *v1beta1.ServiceImport) bool { return value(i.Spec.TrafficDistribution) == "PreferClose" })
+			patch(m.api.client.CoreV1().RESTClient(), "services", name.Name,
+				`{"spec":{"trafficDistribution":"PreferClose"}}`)
+			m.imported(t, "as the Service is now", name, func(i *v1beta1.ServiceImport) bool {
+				return value(i.Spec.TrafficDistribution) == "PreferClose"
+			})
 			if err := remove(t.Context(), m.mcs, "serviceimports", name); err != nil {
 				t.Fatal(err)
 			}
-			m.imported(t, "back", name, func(i *v1beta1.ServiceImport) bool { return len(i.Spec.IPs) > 0 && len(i.Status.Clusters) > 0 })
+			m.imported(t, "back", name, func(i *v1beta1.ServiceImport) bool {
+				return len(i.Spec.IPs) > 0 && len(i.Status.Clusters) > 0
+			})
 		},
 		"an alias": func(t *testing.T, name lb.Name, create func(*corev1.Service)) {
-			create(&corev1.Service{ObjectMeta: metav1.ObjectMeta{Name: name.Name}, Spec: corev1.ServiceSpec{Type: corev1.ServiceTypeExternalName, ExternalName: "example.com"}})
+			create(&corev1.Service{
+				ObjectMeta: metav1.ObjectMeta{Name: name.Name},
+				Spec:       corev1.ServiceSpec{Type: corev1.ServiceTypeExternalName, ExternalName: "example.com"},
+			})
 			m.export(t, name, v1beta1.ServiceExportSpec{})
 			m.conditions(t, name, "Valid=False/InvalidServiceType Ready=False/Failed "+noConflicts)
 			m.imported(t, "none", name, nil)
@@ -283,8 +334,13 @@ func TestMulticluster(t *testing.T) {
 		"by both, then by none": func(t *testing.T, name lb.Name, create func(*corev1.Service)) {
 			create(httpService(name.Name))
 			m.export(t, name, v1beta1.ServiceExportSpec{})
-			m.west(t, name, &lb.Export{Since: time.Now().Unix() + 100, Ports: []lb.ExportPort{{Name: "http", Protocol: lb.TCP, Port: 80}}, Families: []string{"IPv4"}, InternalTrafficPolicy: "Cluster"})
-			both := m.imported(t, "by both", name, func(i *v1beta1.ServiceImport) bool { return len(i.Status.Clusters) == 2 })
+			m.west(t, name, &lb.Export{
+				Since: time.Now().Unix() + 100, Ports: []lb.ExportPort{{Name: "http", Protocol: lb.TCP, Port: 80}},
+				Families: []string{"IPv4"}, InternalTrafficPolicy: "Cluster",
+			})
+			both := m.imported(t, "by both", name, func(i *v1beta1.ServiceImport) bool {
+				return len(i.Status.Clusters) == 2
+			})
 			if err := remove(t.Context(), m.mcs, "serviceexports", name); err != nil {
 				t.Fatal(err)
 			}
@@ -297,17 +353,21 @@ func TestMulticluster(t *testing.T) {
 			m.slices(t, name)
 			m.west(t, name, nil)
 			m.imported(t, "gone", name, nil)
-			_, err := m.api.client.CoreV1().Services(name.Namespace).Get(t.Context(), lb.DerivedName(name).Name, metav1.GetOptions{})
+			_, err := m.api.client.CoreV1().Services(name.Namespace).Get(t.Context(), lb.DerivedName(name).Name,
+				metav1.GetOptions{})
 			if err == nil {
 				t.Error("the derived Service is still there")
 			}
 		},
 	} {
 		t.Run(name, func(t *testing.T) {
-			name := lb.Name{Namespace: m.namespace(strings.ReplaceAll(strings.ReplaceAll(name, " ", "-"), ",", "")), Name: "shop"}
+			name := lb.Name{
+				Namespace: m.namespace(strings.ReplaceAll(strings.ReplaceAll(name, " ", "-"), ",", "")), Name: "shop",
+			}
 			test(t, name, func(s *corev1.Service) {
 				t.Helper()
-				if _, err := m.api.client.CoreV1().Services(name.Namespace).Create(t.Context(), s, metav1.CreateOptions{}); err != nil {
+				if _, err := m.api.client.CoreV1().Services(name.Namespace).Create(t.Context(), s,
+					metav1.CreateOptions{}); err != nil {
 					t.Fatal(err)
 				}
 				slice := &discoveryv1.EndpointSlice{
@@ -317,7 +377,8 @@ func TestMulticluster(t *testing.T) {
 						Addresses: []string{"10.1.0.5"}, NodeName: pointer("node1"), TargetRef: &corev1.ObjectReference{Kind: "Pod", Namespace: name.Namespace, Name: "pod"},
 					}},
 				}
-				if _, err := m.api.client.DiscoveryV1().EndpointSlices(name.Namespace).Create(t.Context(), slice, metav1.CreateOptions{}); err != nil {
+				if _, err := m.api.client.DiscoveryV1().EndpointSlices(name.Namespace).Create(t.Context(), slice,
+					metav1.CreateOptions{}); err != nil {
 					t.Fatal(err)
 				}
 			})
@@ -325,16 +386,22 @@ func TestMulticluster(t *testing.T) {
 	}
 	t.Run("a cluster that is not known yet", func(t *testing.T) {
 		name := lb.Name{Namespace: m.namespace("unknown"), Name: "shop"}
-		m.west(t, name, &lb.Export{Since: 1, Ports: []lb.ExportPort{{Name: "http", Protocol: lb.TCP, Port: 80}}, Families: []string{"IPv4"}})
-		before := m.imported(t, "there", name, func(i *v1beta1.ServiceImport) bool { return len(i.Spec.IPs) == 1 && len(i.Status.Clusters) == 1 })
-		if _, err := m.api.client.CoreV1().Services(name.Namespace).Create(t.Context(), httpService(name.Name), metav1.CreateOptions{}); err != nil {
+		m.west(t, name, &lb.Export{
+			Since: 1, Ports: []lb.ExportPort{{Name: "http", Protocol: lb.TCP, Port: 80}}, Families: []string{"IPv4"},
+		})
+		before := m.imported(t, "there", name, func(i *v1beta1.ServiceImport) bool {
+			return len(i.Spec.IPs) == 1 && len(i.Status.Clusters) == 1
+		})
+		if _, err := m.api.client.CoreV1().Services(name.Namespace).Create(t.Context(), httpService(name.Name),
+			metav1.CreateOptions{}); err != nil {
 			t.Fatal(err)
 		}
 		m.export(t, name, v1beta1.ServiceExportSpec{})
 		exported := func(want bool) {
 			t.Helper()
 			m.until(t, fmt.Sprintf("exported here: %t", want), func() string {
-				s, err := m.api.client.CoreV1().Services(name.Namespace).Get(t.Context(), lb.DerivedName(name).Name, metav1.GetOptions{})
+				s, err := m.api.client.CoreV1().Services(name.Namespace).Get(t.Context(), lb.DerivedName(name).Name,
+					metav1.GetOptions{})
 				if err != nil || (s.Annotations[lb.AnnotationExport] != "") != want {
 					return fmt.Sprintf("%+v, %v", s, err)
 				}
@@ -351,7 +418,8 @@ func TestMulticluster(t *testing.T) {
 		other := lb.Name{Namespace: name.Namespace, Name: "later"}
 		m.west(t, other, &lb.Export{Since: 1, Ports: []lb.ExportPort{{Name: "http", Protocol: lb.TCP, Port: 80}}})
 		m.imported(t, "what comes later", other, func(i *v1beta1.ServiceImport) bool { return len(i.Spec.IPs) > 0 })
-		if now := m.imported(t, "kept", name, func(*v1beta1.ServiceImport) bool { return true }); now.UID != before.UID || !reflect.DeepEqual(now.Spec, before.Spec) || len(now.Status.Clusters) != 1 {
+		now := m.imported(t, "kept", name, func(*v1beta1.ServiceImport) bool { return true })
+		if now.UID != before.UID || !reflect.DeepEqual(now.Spec, before.Spec) || len(now.Status.Clusters) != 1 {
 			t.Errorf("it was %+v and is %+v", before, now)
 		}
 		m.settled.Store(true)

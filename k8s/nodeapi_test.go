@@ -59,9 +59,12 @@ func (b nodeAPIBed) token(account string, pod *corev1.Pod, audiences ...string) 
 	b.Helper()
 	request := &authenticationv1.TokenRequest{Spec: authenticationv1.TokenRequestSpec{Audiences: audiences}}
 	if pod != nil {
-		request.Spec.BoundObjectRef = &authenticationv1.BoundObjectReference{APIVersion: "v1", Kind: "Pod", Name: pod.Name, UID: pod.UID}
+		request.Spec.BoundObjectRef = &authenticationv1.BoundObjectReference{
+			APIVersion: "v1", Kind: "Pod", Name: pod.Name, UID: pod.UID,
+		}
 	}
-	request, err := b.client.CoreV1().ServiceAccounts("default").CreateToken(b.Context(), account, request, metav1.CreateOptions{})
+	request, err := b.client.CoreV1().ServiceAccounts("default").CreateToken(b.Context(), account, request,
+		metav1.CreateOptions{})
 	b.check(nil, err)
 	return request.Status.Token
 }
@@ -74,7 +77,10 @@ func (b nodeAPIBed) authenticate(ctx context.Context, token string) (string, err
 func (b nodeAPIBed) serve(token string) svid.Authority {
 	log, etcd := slog.New(slog.DiscardHandler), kvstore.NewMemory()
 	b.Cleanup(func() { etcd.Close() })
-	issuer, err := svid.NewIssuer(svid.Config{TrustDomain: "east.mesh", TTL: time.Hour, Store: &svid.EtcdStore{Etcd: etcd, Cluster: "east"}, Etcd: etcd, Log: log})
+	issuer, err := svid.NewIssuer(svid.Config{
+		TrustDomain: "east.mesh", TTL: time.Hour, Store: &svid.EtcdStore{Etcd: etcd, Cluster: "east"}, Etcd: etcd,
+		Log: log,
+	})
 	b.check(nil, err)
 	b.check(nil, issuer.Sync(b.Context()))
 	server, err := nodeapi.NewServer(nodeapi.ServerConfig{Authenticate: b.authenticate, Directory: b.kube, Log: log})
@@ -100,10 +106,13 @@ func TestNodeAPIAgainstAPIServer(t *testing.T) {
 	b.kube, err = NewNodeAPI(rc, "default")
 	b.check(nil, err)
 	core, ctx := b.client.CoreV1(), t.Context()
-	b.until("the namespace exists", func() bool { _, err := core.Namespaces().Get(ctx, "default", metav1.GetOptions{}); return err == nil })
-	b.check(core.ConfigMaps("default").Create(ctx, &corev1.ConfigMap{ObjectMeta: metav1.ObjectMeta{Name: nodeapi.DirectoryName}}, metav1.CreateOptions{}))
+	b.until("the namespace exists",
+		func() bool { _, err := core.Namespaces().Get(ctx, "default", metav1.GetOptions{}); return err == nil })
+	b.check(core.ConfigMaps("default").Create(ctx,
+		&corev1.ConfigMap{ObjectMeta: metav1.ObjectMeta{Name: nodeapi.DirectoryName}}, metav1.CreateOptions{}))
 	for _, name := range []string{"agent", "web"} {
-		b.check(core.ServiceAccounts("default").Create(ctx, &corev1.ServiceAccount{ObjectMeta: metav1.ObjectMeta{Name: name}}, metav1.CreateOptions{}))
+		b.check(core.ServiceAccounts("default").Create(ctx,
+			&corev1.ServiceAccount{ObjectMeta: metav1.ObjectMeta{Name: name}}, metav1.CreateOptions{}))
 	}
 	agent, web := b.pod("agent1", "agent", "node1", nil), b.pod("web", "web", "node1", nil)
 	good := b.token("agent", agent, nodeapi.Audience)
@@ -123,7 +132,8 @@ func TestNodeAPIAgainstAPIServer(t *testing.T) {
 		b.check(nil, core.Pods("default").Delete(ctx, deleted.Name, *metav1.NewDeleteOptions(0)))
 		b.pod("agent2", "agent", "node3", nil)
 		for name, token := range tokens {
-			if node, err := b.authenticate(ctx, token); !errors.Is(err, nodeapi.ErrDenied) || strings.Contains(err.Error(), token) {
+			if node, err := b.authenticate(ctx, token); !errors.Is(err, nodeapi.ErrDenied) ||
+				strings.Contains(err.Error(), token) {
 				t.Errorf("%s: node %q, %v", name, node, err)
 			}
 		}
@@ -136,7 +146,9 @@ func TestNodeAPIAgainstAPIServer(t *testing.T) {
 		b.check(nil, err)
 		signer := b.serve(good)
 		sign := func(pod *corev1.Pod) ([]*x509.Certificate, error) {
-			return signer.Sign(ctx, svid.Pod{Namespace: "default", Name: pod.Name, UID: string(pod.UID), ServiceAccount: "admin"}, csr)
+			return signer.Sign(ctx, svid.Pod{
+				Namespace: "default", Name: pod.Name, UID: string(pod.UID), ServiceAccount: "admin",
+			}, csr)
 		}
 		chain, err := sign(web)
 		b.check(nil, err)
@@ -164,11 +176,13 @@ func TestNodeAPIAgainstAPIServer(t *testing.T) {
 	})
 
 	t.Run("only one replica can create the CA", func(t *testing.T) {
-		secret, err := core.Secrets("default").Create(ctx, &corev1.Secret{ObjectMeta: metav1.ObjectMeta{Name: "ca"}}, metav1.CreateOptions{})
+		secret, err := core.Secrets("default").Create(ctx, &corev1.Secret{ObjectMeta: metav1.ObjectMeta{Name: "ca"}},
+			metav1.CreateOptions{})
 		b.check(nil, err)
 		b.check(nil, b.kube.PatchSecret(ctx, "ca", secret.ResourceVersion, "state", []byte("first")))
 		conflict := b.kube.PatchSecret(ctx, "ca", secret.ResourceVersion, "state", []byte("second"))
-		if secret, err := b.kube.Secret(ctx, "ca"); !apierrors.IsConflict(conflict) || string(secret.Data["state"]) != "first" {
+		if secret, err := b.kube.Secret(ctx, "ca"); !apierrors.IsConflict(conflict) ||
+			string(secret.Data["state"]) != "first" {
 			t.Errorf("second write: %v; read: %q, %v", conflict, secret.Data, err)
 		}
 	})

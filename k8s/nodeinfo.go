@@ -78,7 +78,8 @@ func nodeIPs(node *corev1.Node) (out NodeAddresses, err error) {
 		}
 	}
 	if !out.Address.IsValid() {
-		return out, fmt.Errorf("kubernetes: node %s has no InternalIP in its status: set node.address in the agent's configuration, or the kubelet's --node-ip", node.Name)
+		return out, fmt.Errorf("kubernetes: node %s has no InternalIP in its status: "+
+			"set node.address in the agent's configuration, or the kubelet's --node-ip", node.Name)
 	}
 	return out, nil
 }
@@ -100,7 +101,9 @@ func nodeAddresses(node *corev1.Node) (NodeAddresses, error) {
 		out.PodCIDRs = append(out.PodCIDRs, prefix)
 	}
 	if len(out.PodCIDRs) == 0 {
-		return out, fmt.Errorf("kubernetes: node %s has no spec.podCIDRs yet: run kube-controller-manager with --allocate-node-cidrs and --cluster-cidr, or set node.podCIDRs in the agent's configuration; if the CNI plugin assigns addresses without node CIDRs, set cluster.routeByAddress", node.Name)
+		return out, fmt.Errorf("kubernetes: node %s has no spec.podCIDRs yet: run kube-controller-manager with "+
+			"--allocate-node-cidrs and --cluster-cidr, or set node.podCIDRs in the agent's configuration; "+
+			"if the CNI plugin assigns addresses without node CIDRs, set cluster.routeByAddress", node.Name)
 	}
 	return out, nil
 }

@@ -11,7 +11,10 @@ import (
 
 func TestNodeAddresses(t *testing.T) {
 	node := func(podCIDR string, podCIDRs []string, addresses ...corev1.NodeAddress) *corev1.Node {
-		n := &corev1.Node{Spec: corev1.NodeSpec{PodCIDR: podCIDR, PodCIDRs: podCIDRs}, Status: corev1.NodeStatus{Addresses: addresses}}
+		n := &corev1.Node{
+			Spec:   corev1.NodeSpec{PodCIDR: podCIDR, PodCIDRs: podCIDRs},
+			Status: corev1.NodeStatus{Addresses: addresses},
+		}
 		n.Name = "node1"
 		return n
 	}
@@ -56,9 +59,13 @@ func TestNodeAddresses(t *testing.T) {
 
 // The agent reads its ExternalIPs at startup, and then follows the watch.
 func TestExternalIPsOfTheOwnNode(t *testing.T) {
-	node := &corev1.Node{Status: corev1.NodeStatus{Addresses: []corev1.NodeAddress{{Type: corev1.NodeInternalIP, Address: "10.0.0.5"}}}}
+	node := &corev1.Node{Status: corev1.NodeStatus{Addresses: []corev1.NodeAddress{{
+		Type: corev1.NodeInternalIP, Address: "10.0.0.5",
+	}}}}
 	for _, a := range []string{"not an IP", "127.0.0.1", "2001:db8::5", "198.51.100.5", "198.51.100.6"} {
-		node.Status.Addresses = append(node.Status.Addresses, corev1.NodeAddress{Type: corev1.NodeExternalIP, Address: a})
+		node.Status.Addresses = append(node.Status.Addresses, corev1.NodeAddress{
+			Type: corev1.NodeExternalIP, Address: a,
+		})
 	}
 	v4, v6 := netip.MustParseAddr("198.51.100.5"), netip.MustParseAddr("2001:db8::5")
 	if got, err := nodeIPs(node); err != nil || !slices.Equal(got.ExternalIPs, []netip.Addr{v6, v4, v4.Next()}) {

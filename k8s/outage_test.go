@@ -130,7 +130,8 @@ func TestAway(t *testing.T) {
 		if _, err := services.Create(t.Context(), plainService(name), metav1.CreateOptions{}); err != nil {
 			t.Fatal(err)
 		}
-		if _, err := slices.Create(t.Context(), newSlice(name, name, endpoint(address, "")), metav1.CreateOptions{}); err != nil {
+		if _, err := slices.Create(t.Context(), newSlice(name, name, endpoint(address, "")),
+			metav1.CreateOptions{}); err != nil {
 			t.Fatal(err)
 		}
 	}
@@ -150,7 +151,9 @@ func TestAway(t *testing.T) {
 
 	h := newHarness(t, api, kubeconfig)
 	h.api = api
-	h.Source.api.timing = probeTiming{idle: 300 * time.Millisecond, interval: 50 * time.Millisecond, timeout: 300 * time.Millisecond}
+	h.Source.api.timing = probeTiming{
+		idle: 300 * time.Millisecond, interval: 50 * time.Millisecond, timeout: 300 * time.Millisecond,
+	}
 	_, first := h.tables.Services.AllWatch(h.tables.DB.ReadTxn())
 	h.run()
 	<-first
@@ -224,7 +227,8 @@ func TestAway(t *testing.T) {
 			}
 			time.Sleep(10 * time.Millisecond)
 		}
-		if got := h.Problems()[0]; !strings.Contains(got, "has not responded since") || !strings.Contains(got, "using the last known state") {
+		if got := h.Problems()[0]; !strings.Contains(got, "has not responded since") ||
+			!strings.Contains(got, "using the last known state") {
 			t.Errorf("the problem is %q", got)
 		}
 		api.start(t)
@@ -288,22 +292,27 @@ func TestWatchExpires(t *testing.T) {
 					items += `,{"metadata":{"namespace":"web","name":"goes"},"spec":{"clusterIP":"10.96.0.3","clusterIPs":["10.96.0.3"]}}`
 				}
 			}
-			fmt.Fprintf(w, `{"kind":"%sList","apiVersion":"%s","metadata":{"resourceVersion":"%d"},"items":[%s]}`, kind, api, version, items)
+			fmt.Fprintf(w, `{"kind":"%sList","apiVersion":"%s","metadata":{"resourceVersion":"%d"},"items":[%s]}`,
+				kind, api, version, items)
 		}
 	}))
 	defer server.Close()
 	file := filepath.Join(t.TempDir(), "kubeconfig")
-	if err := os.WriteFile(file, []byte("clusters: [{name: c, cluster: {server: \""+server.URL+"\"}}]\ncontexts: [{name: c, context: {cluster: c}}]\ncurrent-context: c\n"), 0o600); err != nil {
+	if err := os.WriteFile(file, []byte("clusters: [{name: c, cluster: {server: \""+server.URL+
+		"\"}}]\ncontexts: [{name: c, context: {cluster: c}}]\ncurrent-context: c\n"), 0o600); err != nil {
 		t.Fatal(err)
 	}
 	h := newHarness(t, nil, file).run().waitSynced()
 	h.wait(func(read statedb.ReadTxn) string {
-		stays, goes := h.service(read, lb.Name{Namespace: "web", Name: "stays"}), h.service(read, lb.Name{Namespace: "web", Name: "goes"})
+		stays, goes := h.service(read, lb.Name{Namespace: "web", Name: "stays"}), h.service(read,
+			lb.Name{Namespace: "web", Name: "goes"})
 		if stays == nil || goes != nil || lists.Load() < 2 {
 			return fmt.Sprintf("after %d lists: stays %v, goes %v", lists.Load(), stays, goes)
 		}
 		return ""
 	})
-	h.waitStatus("its version is not known", func(s Status) bool { return s.Connected && s.Version == "v1.2.3" && s.LastError == "" })
+	h.waitStatus("its version is not known", func(s Status) bool {
+		return s.Connected && s.Version == "v1.2.3" && s.LastError == ""
+	})
 	h.stop()
 }

@@ -54,8 +54,13 @@ func testPods(t *testing.T, shared *harness) {
 		asked <- answer{labels, err}
 	}()
 	create(newPod("elsewhere", "node2", map[string]string{"app": "other"}))
-	shop := newPod("shop", "node1", map[string]string{"app": "shop", "pod-template-hash": "abc", "statefulset.kubernetes.io/pod-name": "shop"})
-	shop.Spec.Containers[0].Ports = []corev1.ContainerPort{{ContainerPort: 8080, HostPort: 80}, {ContainerPort: 53, HostPort: 53, Protocol: corev1.ProtocolUDP, HostIP: "127.0.0.1"}, {ContainerPort: 81}}
+	shop := newPod("shop", "node1", map[string]string{
+		"app": "shop", "pod-template-hash": "abc", "statefulset.kubernetes.io/pod-name": "shop",
+	})
+	shop.Spec.Containers[0].Ports = []corev1.ContainerPort{
+		{ContainerPort: 8080, HostPort: 80},
+		{ContainerPort: 53, HostPort: 53, Protocol: corev1.ProtocolUDP, HostIP: "127.0.0.1"}, {ContainerPort: 81},
+	}
 	shop = create(shop)
 	want := identity.Labels{"app": "shop", identity.NamespaceLabel: namespace}
 	select {
@@ -84,7 +89,8 @@ func testPods(t *testing.T, shared *harness) {
 	if got := <-notified; got != namespace+"/shop "+want.String() {
 		t.Errorf("told of %s, want %s", got, want)
 	}
-	if got, err := h.PodLabels(t.Context(), namespace, "shop", string(shop.UID)); err != nil || !reflect.DeepEqual(got, want) {
+	if got, err := h.PodLabels(t.Context(), namespace, "shop", string(shop.UID)); err != nil ||
+		!reflect.DeepEqual(got, want) {
 		t.Errorf("got %v, %v", got, err)
 	}
 
@@ -92,10 +98,12 @@ func testPods(t *testing.T, shared *harness) {
 	short, cancel := context.WithCancel(t.Context())
 	cancel()
 	_, err = h.PodLabels(short, namespace, "shop", "another")
-	if err == nil || !errors.Is(err, context.Canceled) || !strings.Contains(err.Error(), "another pod with that name exists") {
+	if err == nil || !errors.Is(err, context.Canceled) ||
+		!strings.Contains(err.Error(), "another pod with that name exists") {
 		t.Errorf("got %v", err)
 	}
-	if _, err = h.PodLabels(short, namespace, "elsewhere", ""); err == nil || !strings.Contains(err.Error(), "is not known to be on node node1") {
+	if _, err = h.PodLabels(short, namespace, "elsewhere", ""); err == nil ||
+		!strings.Contains(err.Error(), "is not known to be on node node1") {
 		t.Errorf("got %v", err)
 	}
 
@@ -118,18 +126,26 @@ func testPods(t *testing.T, shared *harness) {
 			}
 		}
 	}
-	runs(corev1.PodRunning, RunningPod{namespace, "shop", string(shop.UID), []netip.Addr{netip.MustParseAddr("10.1.1.7"), netip.MustParseAddr("fd00::7")}, []HostPort{{Port: 80, Target: 8080, Protocol: lb.TCP}, {53, 53, lb.UDP, netip.MustParseAddr("127.0.0.1")}}, false})
+	runs(corev1.PodRunning, RunningPod{
+		namespace, "shop", string(shop.UID),
+		[]netip.Addr{netip.MustParseAddr("10.1.1.7"), netip.MustParseAddr("fd00::7")},
+		[]HostPort{{Port: 80, Target: 8080, Protocol: lb.TCP}, {53, 53, lb.UDP, netip.MustParseAddr("127.0.0.1")}},
+		false,
+	})
 	runs(corev1.PodSucceeded)
 
 	// Each unsupported host port gets its own Event, even if the pod's name is
 	// as long as an Event's can be.
 	deaf := newPod(strings.Repeat("a", 236)+"-name", "node1", nil)
 	for port := range int32(2) {
-		deaf.Spec.Containers[0].Ports = append(deaf.Spec.Containers[0].Ports, corev1.ContainerPort{ContainerPort: 8080, HostPort: 81 + port, Protocol: corev1.ProtocolSCTP})
+		deaf.Spec.Containers[0].Ports = append(deaf.Spec.Containers[0].Ports, corev1.ContainerPort{
+			ContainerPort: 8080, HostPort: 81 + port, Protocol: corev1.ProtocolSCTP,
+		})
 	}
 	deaf = create(deaf)
 	for port := range 2 {
-		h.waitEvent(t, "Pod", deaf, fmt.Sprintf("Unsupported: hostPort %d is not served: protocol SCTP is not available", 81+port))
+		h.waitEvent(t, "Pod", deaf,
+			fmt.Sprintf("Unsupported: hostPort %d is not served: protocol SCTP is not available", 81+port))
 	}
 
 	// These labels are invalid for an identity.
@@ -138,7 +154,8 @@ func testPods(t *testing.T, shared *harness) {
 		many[fmt.Sprintf("label-%d", i)] = "x"
 	}
 	create(newPod("many", "node1", many))
-	if _, err = h.PodLabels(t.Context(), namespace, "many", ""); err == nil || !strings.Contains(err.Error(), "65 labels, 1 to 64 are allowed") {
+	if _, err = h.PodLabels(t.Context(), namespace, "many", ""); err == nil ||
+		!strings.Contains(err.Error(), "65 labels, 1 to 64 are allowed") {
 		t.Errorf("got %v", err)
 	}
 
@@ -182,7 +199,8 @@ func testRefused(t *testing.T, api *apiServer) {
 	deadline := time.After(waitTimeout)
 	for {
 		problems := strings.Join(h.Problems(), "\n")
-		if h.Status().Connected && strings.Contains(problems, "services cannot be read") && strings.Contains(problems, "forbidden") {
+		if h.Status().Connected && strings.Contains(problems, "services cannot be read") &&
+			strings.Contains(problems, "forbidden") {
 			break
 		}
 		select {

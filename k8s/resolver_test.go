@@ -21,7 +21,9 @@ func TestPodResolver(t *testing.T) {
 		asked.Add(1)
 		switch name {
 		case "etcd-0":
-			return &corev1.Pod{Status: corev1.PodStatus{PodIPs: []corev1.PodIP{{IP: "192.0.2.7"}, {IP: "2001:db8::7"}}}}, nil
+			return &corev1.Pod{Status: corev1.PodStatus{PodIPs: []corev1.PodIP{
+				{IP: "192.0.2.7"}, {IP: "2001:db8::7"},
+			}}}, nil
 		case "etcd-1":
 			return nil, apierrors.NewNotFound(schema.GroupResource{Resource: "pods"}, name)
 		}

@@ -209,7 +209,8 @@ func annotate(row *lb.Service, annotations map[string]string, former *lb.Service
 			fmt.Sprintf("%v; all of the Service's annotations are ignored until this is fixed", err),
 		})
 	default:
-		row.Global, row.Shared, row.Affinity, row.Annotations = former.Global, former.Shared, former.Affinity, former.Annotations
+		row.Global, row.Shared, row.Affinity = former.Global, former.Shared, former.Affinity
+		row.Annotations = former.Annotations
 		all = append(all, serviceWarning{
 			ReasonInvalidAnnotation,
 			fmt.Sprintf("%v; the Service's previous annotations apply until this is fixed", err),

@@ -46,10 +46,12 @@ func exportOf(e *v1beta1.ServiceExport, service *corev1.Service) exportState {
 	state := exportState{exists: true}
 	switch {
 	case service == nil:
-		state.reason, state.invalid = v1beta1.ServiceExportReasonNoService, "no Service with this name exists in this namespace"
+		state.reason = v1beta1.ServiceExportReasonNoService
+		state.invalid = "no Service with this name exists in this namespace"
 		return state
 	case service.Spec.Type == corev1.ServiceTypeExternalName:
-		state.reason, state.invalid = v1beta1.ServiceExportReasonInvalidServiceType, "the Service has type ExternalName, which is a DNS alias without endpoints"
+		state.reason, state.invalid = v1beta1.ServiceExportReasonInvalidServiceType, "the Service has type "+
+			"ExternalName, which is a DNS alias without endpoints"
 		return state
 	}
 	state.export = lb.Export{
@@ -71,7 +73,8 @@ func exportOf(e *v1beta1.ServiceExport, service *corev1.Service) exportState {
 	if err := state.export.Check(); err != nil {
 		state.reason, state.invalid = "Unsupported", err.Error()
 	} else if !balanced && !state.export.Headless {
-		state.reason, state.invalid = "Unsupported", "the Service has no TCP or UDP port, and other protocols are not supported"
+		state.reason, state.invalid = "Unsupported", "the Service has no TCP or UDP port, "+
+			"and other protocols are not supported"
 	}
 	return state
 }

@@ -246,7 +246,8 @@ func importStatus(imported *v1beta1.ServiceImport, merged lb.Import, err error) 
 		Reason: string(v1beta1.ServiceImportReasonReady),
 	}
 	if err != nil {
-		ready.Status, ready.Reason, ready.Message = metav1.ConditionFalse, string(v1beta1.ServiceImportReasonIPFamilyNotSupported), err.Error()
+		ready.Status, ready.Reason = metav1.ConditionFalse, string(v1beta1.ServiceImportReasonIPFamilyNotSupported)
+		ready.Message = err.Error()
 	}
 	status.Conditions = conditions(imported.Status.Conditions, imported.Generation, ready)
 	return status
@@ -342,7 +343,8 @@ func derivedService(name lb.Name, state exportState, owner types.UID, family cor
 		o.Spec.ClusterIP = corev1.ClusterIPNone
 		return o
 	}
-	o.Spec.InternalTrafficPolicy = pointer(corev1.ServiceInternalTrafficPolicy(cmp.Or(merged.InternalTrafficPolicy, string(corev1.ServiceInternalTrafficPolicyCluster))))
+	o.Spec.InternalTrafficPolicy = pointer(corev1.ServiceInternalTrafficPolicy(cmp.Or(merged.InternalTrafficPolicy,
+		string(corev1.ServiceInternalTrafficPolicyCluster))))
 	o.Spec.SessionAffinity, o.Spec.SessionAffinityConfig = affinity(merged.SessionAffinity)
 	return o
 }

@@ -85,7 +85,9 @@ var serviceCases = []struct {
 	}, ingress: []corev1.LoadBalancerIngress{{IP: "203.0.113.9"}},
 		want: func(row *lb.Service, _ *corev1.Service) {
 			row.ExternalIPs, row.RestrictedIPs = addresses("198.51.100.8", "203.0.113.9"), addresses("203.0.113.9")
-			row.SourceRanges = []netip.Prefix{netip.MustParsePrefix("192.0.2.0/24"), netip.MustParsePrefix("2001:db8::/32")}
+			row.SourceRanges = []netip.Prefix{
+				netip.MustParsePrefix("192.0.2.0/24"), netip.MustParsePrefix("2001:db8::/32"),
+			}
 		}},
 	{name: "load-balancer-source-range-refused", spec: corev1.ServiceSpec{
 		Type: corev1.ServiceTypeLoadBalancer, AllocateLoadBalancerNodePorts: ptr.To(false), LoadBalancerSourceRanges: []string{"192.0.002.0/24"},
@@ -137,7 +139,9 @@ var serviceCases = []struct {
 		want: func(row *lb.Service, made *corev1.Service) {
 			row.Ports = nil
 			for _, p := range made.Spec.Ports {
-				row.Ports = append(row.Ports, lb.ServicePort{Name: p.Name, Protocol: lb.TCP, Port: uint16(p.Port), TargetPort: uint16(p.Port)})
+				row.Ports = append(row.Ports, lb.ServicePort{
+					Name: p.Name, Protocol: lb.TCP, Port: uint16(p.Port), TargetPort: uint16(p.Port),
+				})
 			}
 		}},
 }
@@ -156,7 +160,10 @@ func TestEveryFieldIsDocumented(t *testing.T) {
 	if err != nil {
 		t.Fatal(err)
 	}
-	for prefix, of := range map[string]reflect.Type{"": reflect.TypeFor[corev1.ServiceSpec](), "ports.": reflect.TypeFor[corev1.ServicePort](), "conditions.": reflect.TypeFor[discoveryv1.EndpointConditions]()} {
+	for prefix, of := range map[string]reflect.Type{
+		"": reflect.TypeFor[corev1.ServiceSpec](), "ports.": reflect.TypeFor[corev1.ServicePort](),
+		"conditions.": reflect.TypeFor[discoveryv1.EndpointConditions](),
+	} {
 		for i := range of.NumField() {
 			field, _, _ := strings.Cut(of.Field(i).Tag.Get("json"), ",")
 			if says := regexp.MustCompile("`" + regexp.QuoteMeta(prefix+field) + "[`:]"); !says.Match(doc) {
@@ -258,7 +265,9 @@ func (h *harness) waitGone(name lb.Name) {
 }
 
 func plainService(name string) *corev1.Service {
-	return &corev1.Service{ObjectMeta: metav1.ObjectMeta{Name: name}, Spec: corev1.ServiceSpec{Ports: []corev1.ServicePort{{Port: 80}}}}
+	return &corev1.Service{
+		ObjectMeta: metav1.ObjectMeta{Name: name}, Spec: corev1.ServiceSpec{Ports: []corev1.ServicePort{{Port: 80}}},
+	}
 }
 
 // waitEvent waits until an object has an Event, which must match "REASON:
@@ -266,7 +275,9 @@ func plainService(name string) *corev1.Service {
 func (h *harness) waitEvent(t *testing.T, kind string, of metav1.Object, want string) {
 	t.Helper()
 	events := h.api.client.CoreV1().Events(of.GetNamespace())
-	options := metav1.ListOptions{FieldSelector: "involvedObject.kind=" + kind + ",involvedObject.uid=" + string(of.GetUID())}
+	options := metav1.ListOptions{
+		FieldSelector: "involvedObject.kind=" + kind + ",involvedObject.uid=" + string(of.GetUID()),
+	}
 	watch, err := events.Watch(t.Context(), options) // starts with the existing Events
 	if err != nil {
 		t.Fatal(err)
@@ -284,7 +295,8 @@ func (h *harness) waitEvent(t *testing.T, kind string, of metav1.Object, want st
 				others = append(others, e.Reason+": "+e.Message)
 				continue
 			}
-			if e.Type != corev1.EventTypeWarning || e.InvolvedObject.Name != of.GetName() || e.ReportingController == "" {
+			if e.Type != corev1.EventTypeWarning || e.InvolvedObject.Name != of.GetName() ||
+				e.ReportingController == "" {
 				t.Errorf("the Event is %+v", e)
 			}
 			return

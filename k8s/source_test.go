@@ -132,7 +132,8 @@ func (h *harness) rejection(name lb.Name) string {
 // namespace creates a namespace for a test.
 func (h *harness) namespace(name string) string {
 	h.t.Helper()
-	_, err := h.api.client.CoreV1().Namespaces().Create(h.t.Context(), &corev1.Namespace{ObjectMeta: metav1.ObjectMeta{Name: name}}, metav1.CreateOptions{})
+	_, err := h.api.client.CoreV1().Namespaces().Create(h.t.Context(),
+		&corev1.Namespace{ObjectMeta: metav1.ObjectMeta{Name: name}}, metav1.CreateOptions{})
 	if err != nil {
 		h.t.Fatal(err)
 	}

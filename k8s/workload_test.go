@@ -25,7 +25,9 @@ func TestWorkloadOf(t *testing.T) {
 			OwnerReferences: []metav1.OwnerReference{{Kind: "ConfigMap", Name: "not-a-controller"}},
 		}}
 		if kind, name, ok := strings.Cut(owner, "/"); ok {
-			pod.OwnerReferences = append(pod.OwnerReferences, metav1.OwnerReference{Kind: kind, Name: name, Controller: new(true)})
+			pod.OwnerReferences = append(pod.OwnerReferences, metav1.OwnerReference{
+				Kind: kind, Name: name, Controller: new(true),
+			})
 		}
 		slimPod(pod)
 		if got := workloadOf(pod); got != want {

@@ -31,10 +31,13 @@ func (l *calicoLink) Find(string) (datapath.PodLink, bool, error) {
 
 func TestClaimsOfANumberedNode(t *testing.T) {
 	cfg, link := dualStackConfig(t, kvstore.NewMemory()), &calicoLink{index: 7}
-	cfg.Node.PodCIDRs, cfg.Node.Number, cfg.Node.Families, cfg.Node.Chained = nil, 9, []identity.Family{identity.IPv4}, true
+	cfg.Node.PodCIDRs, cfg.Node.Number, cfg.Node.Families = nil, 9, []identity.Family{identity.IPv4}
+	cfg.Node.Chained = true
 	tabletest.Run(t, reconciler(cfg).Run)
 	add := func(ip string) (identity.Endpoint, error) {
-		return newWithLinks(cfg, link).add(t.Context(), api.EndpointRequest{Name: "a", NetNS: "/proc/self/ns/net", Addresses: []netip.Addr{netip.MustParseAddr(ip)}})
+		return newWithLinks(cfg, link).add(t.Context(), api.EndpointRequest{
+			Name: "a", NetNS: "/proc/self/ns/net", Addresses: []netip.Addr{netip.MustParseAddr(ip)},
+		})
 	}
 	if _, err := add("fd00::7"); err == nil || !strings.Contains(err.Error(), "IP family") {
 		t.Errorf("an IPv6 pod in an IPv4 cluster: %v", err)
@@ -42,13 +45,17 @@ func TestClaimsOfANumberedNode(t *testing.T) {
 
 	// The address's previous node has a clock that is an hour ahead.
 	ahead := uint64(time.Now().Add(time.Hour).UnixNano())
-	tabletest.Put(t, cfg.Tables, cfg.Tables.Claims, identity.Address{Cluster: "east", Prefix: netip.MustParsePrefix("10.0.1.7/32"), Node: "node2", Claimed: ahead})
+	tabletest.Put(t, cfg.Tables, cfg.Tables.Claims, identity.Address{
+		Cluster: "east", Prefix: netip.MustParsePrefix("10.0.1.7/32"), Node: "node2", Claimed: ahead,
+	})
 	ep, err := add("10.0.1.7")
 	if err != nil || ep.Claimed <= ahead {
 		t.Fatalf("the claim is %d, want one after %d: %v", ep.Claimed, ahead, err)
 	}
 
-	tabletest.Put(t, cfg.Tables, cfg.Tables.Claims, identity.Address{Cluster: "east", Prefix: netip.MustParsePrefix("10.0.1.7/32"), Node: "node3", Claimed: ep.Claimed + 1})
+	tabletest.Put(t, cfg.Tables, cfg.Tables.Claims, identity.Address{
+		Cluster: "east", Prefix: netip.MustParsePrefix("10.0.1.7/32"), Node: "node3", Claimed: ep.Claimed + 1,
+	})
 	restored := func() (identity.Endpoint, bool) {
 		p := newWithLinks(cfg, link)
 		if err := p.Restore(); err != nil {

@@ -87,12 +87,14 @@ func setAssignedAddresses(ep *identity.Endpoint, assigned []netip.Addr) error {
 func (r *registry) checkChained(ep identity.Endpoint) error {
 	switch {
 	case r.cfg.Node.Chained && !ep.Chained:
-		return api.Unsupported("this cluster is in chained mode (cluster.chained in the agent configuration), so Causeway does not create pod interfaces: " +
+		return api.Unsupported("this cluster is in chained mode (cluster.chained in the agent configuration), " +
+			"so Causeway does not create pod interfaces: " +
 			"list its plugin after the primary CNI plugin, with \"chained\": true")
 	case ep.Chained && ep.Sandbox == "" && (r.cfg.Kubernetes != nil || !r.cfg.Node.Chained):
 		return api.Invalid("addresses require a sandbox: only pods set up by another CNI plugin have their own")
 	case !r.cfg.Node.Chained && ep.Chained:
-		return api.Unsupported("this cluster is in CNI mode, so Causeway does not adopt pods from another CNI plugin: set cluster.chained in the agent configuration, " +
+		return api.Unsupported("this cluster is in CNI mode, so Causeway does not adopt pods from another CNI " +
+			"plugin: set cluster.chained in the agent configuration, " +
 			"or remove \"chained\" from the plugin configuration")
 	}
 	for _, a := range ep.Addresses() {
@@ -103,7 +105,9 @@ func (r *registry) checkChained(ep identity.Endpoint) error {
 				"pod %s has address %s, which is reserved or in an IP family that cluster.serviceCIDRs does not have",
 				ep.ID(), a)
 		default:
-			return api.Invalid("pod %s has address %s, which is outside this node's pod CIDRs and unreachable from other clusters: configure the primary CNI plugin to allocate from node.podCIDRs (by default, the Node's CIDRs)", ep.ID(), a)
+			return api.Invalid("pod %s has address %s, which is outside this node's pod CIDRs and unreachable from "+
+				"other clusters: configure the primary CNI plugin to allocate from node.podCIDRs (by default, "+
+				"the Node's CIDRs)", ep.ID(), a)
 		}
 	}
 	return nil

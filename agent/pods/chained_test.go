@@ -69,7 +69,8 @@ func testCNIChained(t *testing.T) {
 	has := func(what string) {
 		t.Helper()
 		ep, _ := n.pods.registry.get("default/shop-1")
-		if !ep.Chained || ep.Address.String() != "10.1.1.7" || ep.Address6.IsValid() || ep.HostLink != "oone" || ep.IfIndex == 0 || ep.MTU != 1500 || ep.Labels["app"] != "shop" {
+		if !ep.Chained || ep.Address.String() != "10.1.1.7" || ep.Address6.IsValid() || ep.HostLink != "oone" ||
+			ep.IfIndex == 0 || ep.MTU != 1500 || ep.Labels["app"] != "shop" {
 			t.Errorf("%s the endpoint is %+v", what, ep)
 		}
 		if err := n.check(t, one); err != nil {
@@ -107,14 +108,16 @@ func testCNIChained(t *testing.T) {
 
 	give("10.9.9.9")
 	_, err := n.tryAdd(t, two)
-	wantCNIError(t, "an address of nobody's range", err, types.ErrInvalidEnvironmentVariables, "outside this node's pod CIDRs")
+	wantCNIError(t, "an address of nobody's range",
+		err, types.ErrInvalidEnvironmentVariables, "outside this node's pod CIDRs")
 	n.del(t, two)
 	n.before = ""
 	_, err = n.tryAdd(t, two)
 	wantCNIError(t, "after no other plugin", err, types.ErrInvalidNetworkConfig, "prevResult is missing")
 	n.conf = ""
 	_, err = n.tryAdd(t, two)
-	wantCNIError(t, "a plugin that is not chained", err, types.ErrInvalidNetworkConfig, "this cluster is in chained mode")
+	wantCNIError(t, "a plugin that is not chained",
+		err, types.ErrInvalidNetworkConfig, "this cluster is in chained mode")
 }
 
 // TestFoundPods connects pods that predate the agent, which no runtime will add.
@@ -130,13 +133,16 @@ func testFoundPods(t *testing.T) {
 	// connected returns a pod that another plugin has connected.
 	connected := func(link, address string) (netns string) {
 		netns = startTestPod(t)
-		shell(t, "", fmt.Sprintf("ip link add %s type veth peer name net1 netns %s; ip link set %[1]s up", link, strings.Split(netns, "/")[2]))
+		shell(t, "", fmt.Sprintf("ip link add %s type veth peer name net1 netns %s; ip link set %[1]s up",
+			link, strings.Split(netns, "/")[2]))
 		shell(t, netns, "ip link set net1 up; ip address add "+address+"/24 dev net1")
 		return netns
 	}
 	runs := func(name, address string) k8s.RunningPod {
 		n.source.set("default/"+name, "uid-"+name, identity.Labels{"app": "shop"})
-		return k8s.RunningPod{Namespace: "default", Name: name, UID: "uid-" + name, Addresses: []netip.Addr{netip.MustParseAddr(address)}}
+		return k8s.RunningPod{
+			Namespace: "default", Name: name, UID: "uid-" + name, Addresses: []netip.Addr{netip.MustParseAddr(address)},
+		}
 	}
 	has := func(want string) {
 		t.Helper()
@@ -150,12 +156,14 @@ func testFoundPods(t *testing.T) {
 	old, lost := runs("old", "10.1.1.7"), runs("lost", "10.1.1.8")
 	n.source.run(old, lost, ending)
 	has("default/old=found-uid-old")
-	if ep, _ := n.pods.registry.get("default/old"); !ep.Chained || ep.HostLink != "before" || ep.Interface != "net1" || ep.Labels["app"] != "shop" || ep.IfIndex == 0 {
+	if ep, _ := n.pods.registry.get("default/old"); !ep.Chained || ep.HostLink != "before" || ep.Interface != "net1" ||
+		ep.Labels["app"] != "shop" || ep.IfIndex == 0 {
 		t.Errorf("the pod that ran before is %+v", ep)
 	}
 	tabletest.Eventually(t, "status says which pod is not connected, and why", func() bool {
 		p := n.pods.Problems()
-		return len(p) == 1 && strings.Contains(p[0], "default/lost is not connected") && strings.Contains(p[0], "no veth leads to its address 10.1.1.8")
+		return len(p) == 1 && strings.Contains(p[0], "default/lost is not connected") &&
+			strings.Contains(p[0], "no veth leads to its address 10.1.1.8")
 	})
 	n.restart(t)
 	has("default/old=found-uid-old")
@@ -168,7 +176,10 @@ func testFoundPods(t *testing.T) {
 		t.Errorf("after a sweep the agent has %q", got)
 	}
 	n.source.run()
-	n.del(t, &libcni.RuntimeConf{ContainerID: "its-name", NetNS: netns, IfName: "net1", Args: sandboxAt(netns, "its-name", "default/old", "uid-old").Args})
+	n.del(t, &libcni.RuntimeConf{
+		ContainerID: "its-name", NetNS: netns, IfName: "net1",
+		Args: sandboxAt(netns, "its-name", "default/old", "uid-old").Args,
+	})
 	has("")
 
 	// The endpoint follows the pod to a new address, even if the old interface

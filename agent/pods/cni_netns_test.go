@@ -149,7 +149,8 @@ func reaches(t *testing.T, pod, node netip.Addr) {
 
 func testCNIOnNode(t *testing.T) {
 	node4, node6 := netip.MustParseAddr("172.29.1.11"), netip.MustParseAddr("fd00:29::11")
-	shell(t, "", fmt.Sprintf("ip link set lo up; ip address add %s/32 dev lo; ip address add %s/128 dev lo nodad", node4, node6))
+	shell(t, "", fmt.Sprintf("ip link set lo up; ip address add %s/32 dev lo; ip address add %s/128 dev lo nodad",
+		node4, node6))
 	n := newCNINode(t)
 	t.Setenv(pluginLinks, "") // use real interfaces
 	n.links = kernelLinks{}
@@ -186,11 +187,13 @@ func testCNIOnNode(t *testing.T) {
 	connected("after a restart", one)
 
 	shell(t, one.NetNS, "ip -6 route del default")
-	wantCNIError(t, "without a default route", n.check(t, one), types.ErrInternal, "has lost the default route for fd00:10:0:1::2")
+	wantCNIError(t, "without a default route",
+		n.check(t, one), types.ErrInternal, "has lost the default route for fd00:10:0:1::2")
 
 	two := sandboxAt(startTestPod(t), "two", "default/shop-1", "uid-1")
 	two.IfName = "net1.5"
-	shell(t, two.NetNS, "echo 1 >/proc/sys/net/ipv6/conf/all/disable_ipv6; echo 2 >/proc/sys/net/ipv6/conf/default/accept_dad")
+	shell(t, two.NetNS,
+		"echo 1 >/proc/sys/net/ipv6/conf/all/disable_ipv6; echo 2 >/proc/sys/net/ipv6/conf/default/accept_dad")
 	n.add(t, two)
 	connected("in another sandbox, which had no IPv6,", two)
 	if _, err := datapath.LookAtPodEnd(one.NetNS, one.IfName); err == nil {
@@ -213,9 +216,11 @@ func testCNIOnNode(t *testing.T) {
 
 	shell(t, two.NetNS, "ip link add net1.5 type bridge")
 	_, err := n.tryAdd(t, two)
-	wantCNIError(t, "an interface that is there", err, types.ErrInternal, "already has an interface net1.5 that is not Causeway's")
+	wantCNIError(t, "an interface that is there",
+		err, types.ErrInternal, "already has an interface net1.5 that is not Causeway's")
 	_, err = n.tryAdd(t, sandboxAt("/proc/self/ns/net", "three", "default/shop-1", "uid-1"))
-	wantCNIError(t, "the node's own network namespace", err, types.ErrInternal, "the network namespace of the node itself")
+	wantCNIError(t, "the node's own network namespace",
+		err, types.ErrInternal, "the network namespace of the node itself")
 	if got := n.sandboxes(); got != "" {
 		t.Errorf("after refusals the agent has %s", got)
 	}

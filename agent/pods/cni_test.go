@@ -50,10 +50,13 @@ func runTestPlugin() int {
 		fmt.Fprintln(os.Stderr, err)
 		return 1
 	}
-	p := &cni.Plugin{Version: "test", Patience: timeout, Remove: datapath.DeletePodEnd, Look: func(netns, name string) (cni.Interface, error) {
-		end, err := datapath.LookAtPodEnd(netns, name)
-		return cni.Interface(end), err
-	}}
+	p := &cni.Plugin{
+		Version: "test", Patience: timeout, Remove: datapath.DeletePodEnd,
+		Look: func(netns, name string) (cni.Interface, error) {
+			end, err := datapath.LookAtPodEnd(netns, name)
+			return cni.Interface(end), err
+		},
+	}
 	if dir := os.Getenv(pluginLinks); dir != "" {
 		links := fileLinks{dir}
 		p.Look, p.Remove = links.lookup, links.remove
@@ -71,7 +74,10 @@ type fileLink struct {
 }
 
 func (f fileLinks) Create(ep identity.Endpoint) (datapath.PodLink, error) {
-	link := fileLink{NetNS: ep.NetNS, Name: ep.Interface, End: cni.Interface{MAC: "02:00:00:00:00:02", MTU: ep.MTU, Up: true, Addresses: ep.Addresses()}}
+	link := fileLink{
+		NetNS: ep.NetNS, Name: ep.Interface,
+		End: cni.Interface{MAC: "02:00:00:00:00:02", MTU: ep.MTU, Up: true, Addresses: ep.Addresses()},
+	}
 	for _, a := range ep.Addresses() {
 		link.End.Gateways = append(link.End.Gateways, datapath.PodGateway(a))
 	}
@@ -292,7 +298,9 @@ func (n *cniNode) list(w http.ResponseWriter, r *http.Request) {
 		rows, changed := n.tables.Endpoints.AllWatch(n.tables.DB.ReadTxn())
 		all := []api.Endpoint{}
 		for row := range rows {
-			all = append(all, api.Endpoint{Endpoint: row.Object, Status: api.RowStatus{Kind: string(row.Status().Kind), Error: row.Status().Error}})
+			all = append(all, api.Endpoint{
+				Endpoint: row.Object, Status: api.RowStatus{Kind: string(row.Status().Kind), Error: row.Status().Error},
+			})
 		}
 		if r.URL.Query().Get("watch") != "true" {
 			api.Answer(w, all, nil)
@@ -318,7 +326,9 @@ func (n *cniNode) restart(t *testing.T) {
 
 func (n *cniNode) network(t *testing.T) *libcni.NetworkConfigList {
 	t.Helper()
-	list, err := libcni.NetworkConfFromBytes(fmt.Appendf(nil, `{"cniVersion":%q,"name":"causeway","plugins":[%s{"type":"causeway-cni","socket":%q%s}]}`, n.version, n.before, n.socket, n.conf))
+	list, err := libcni.NetworkConfFromBytes(fmt.Appendf(nil,
+		`{"cniVersion":%q,"name":"causeway","plugins":[%s{"type":"causeway-cni","socket":%q%s}]}`,
+		n.version, n.before, n.socket, n.conf))
 	if err != nil {
 		t.Fatal(err)
 	}
@@ -417,8 +427,10 @@ func TestCNIResultInEveryVersion(t *testing.T) {
 		if version < "1.0.0" {
 			mtu = 0 // results have no MTU
 		}
-		if fmt.Sprint(interfaces) != fmt.Sprintf("[%s 02:00:00:00:00:01 %d  eth0 02:00:00:00:00:02 %d %s]", ep.HostLink, mtu, mtu, s.NetNS) ||
-			fmt.Sprint(ips) != fmt.Sprintf("[%s/32 by 169.254.1.1 on 1 %s/128 by fe80::1 on 1]", ep.Address, ep.Address6) ||
+		if fmt.Sprint(interfaces) != fmt.Sprintf("[%s 02:00:00:00:00:01 %d  eth0 02:00:00:00:00:02 %d %s]",
+			ep.HostLink, mtu, mtu, s.NetNS) ||
+			fmt.Sprint(ips) != fmt.Sprintf("[%s/32 by 169.254.1.1 on 1 %s/128 by fe80::1 on 1]",
+				ep.Address, ep.Address6) ||
 			fmt.Sprint(routes) != "[0.0.0.0/0 by 169.254.1.1 ::/0 by fe80::1]" || !got.DNS.IsEmpty() {
 			t.Errorf("version %s: %s, %s, %s, DNS %+v", version, interfaces, ips, routes, got.DNS)
 		}
@@ -440,11 +452,13 @@ func TestCNIPodsHaveTheLabelsThatKubernetesKnows(t *testing.T) {
 	n.source.set("web/"+long, "uid-2", identity.Labels{"app": "cart"})
 	n.add(t, sandbox(t, "one", "web/"+long, "uid-2"))
 	ep, ok := n.pods.registry.get("web/" + long)
-	if !ok || ep.Labels.String() != "app=cart,io.kubernetes.pod.namespace=web" || ep.Identity.Cluster() != 1 || ep.State != identity.EndpointReady || ep.UID != "uid-2" {
+	if !ok || ep.Labels.String() != "app=cart,io.kubernetes.pod.namespace=web" || ep.Identity.Cluster() != 1 ||
+		ep.State != identity.EndpointReady || ep.UID != "uid-2" {
 		t.Errorf("the endpoint is %+v", ep)
 	}
 	// The local API cannot set the readiness of a Kubernetes pod.
-	if _, err := n.pods.registry.setState(ep.ID(), identity.EndpointNotReady); err == nil || !strings.Contains(err.Error(), "EndpointSlices") {
+	if _, err := n.pods.registry.setState(ep.ID(), identity.EndpointNotReady); err == nil ||
+		!strings.Contains(err.Error(), "EndpointSlices") {
 		t.Errorf("its state was changed: %v", err)
 	}
 }
@@ -469,7 +483,8 @@ func TestCNIAddAgainIsTheSameAlsoAfterARestart(t *testing.T) {
 	if err := n.check(t, s); err != nil {
 		t.Errorf("CHECK after a restart: %v", err)
 	}
-	if err := os.Remove(filepath.Join(n.links.(fileLinks).dir, n.pods.registry.byID["default/shop-1"].HostLink)); err != nil {
+	if err := os.Remove(filepath.Join(n.links.(fileLinks).dir,
+		n.pods.registry.byID["default/shop-1"].HostLink)); err != nil {
 		t.Fatal(err)
 	}
 	same("after somebody has removed its link")
@@ -510,10 +525,12 @@ func TestCNIAnotherSandboxTakesThePlace(t *testing.T) {
 	n.start(t)
 	one, two := sandbox(t, "one", "default/shop-1", "uid-1"), sandbox(t, "two", "default/shop-1", "uid-2")
 	before := n.add(t, one)
-	n.source.set("default/shop-1", "uid-2", identity.Labels{"app": "shop", "version": "2"}) // recreated, as in a StatefulSet
+	// Recreated, as in a StatefulSet.
+	n.source.set("default/shop-1", "uid-2", identity.Labels{"app": "shop", "version": "2"})
 	after := n.add(t, two)
 	if n.sandboxes() != "default/shop-1=two" || after.IPs[0].Address.IP.Equal(before.IPs[0].Address.IP) {
-		t.Errorf("the agent has %s at %s, before it was at %s", n.sandboxes(), after.IPs[0].Address.IP, before.IPs[0].Address.IP)
+		t.Errorf("the agent has %s at %s, before it was at %s",
+			n.sandboxes(), after.IPs[0].Address.IP, before.IPs[0].Address.IP)
 	}
 	if _, _, err := n.links.(fileLinks).find(one.NetNS, "eth0"); err == nil {
 		t.Error("the former sandbox still has its link")
@@ -531,10 +548,12 @@ func TestCNIAnotherSandboxTakesThePlace(t *testing.T) {
 		t.Fatal(err)
 	}
 	_, err = n.tryAdd(t, one)
-	wantCNIError(t, "ADD of a sandbox without a network namespace", err, types.ErrInvalidEnvironmentVariables, "does not exist")
+	wantCNIError(t, "ADD of a sandbox without a network namespace",
+		err, types.ErrInvalidEnvironmentVariables, "does not exist")
 	n.del(t, two)
 	if n.sandboxes() != "" || len(n.links.(fileLinks).names()) != 0 || used(t, n.store) != 0 {
-		t.Errorf("after DEL there are %q, links %q and %d identities in use", n.sandboxes(), n.links.(fileLinks).names(), used(t, n.store))
+		t.Errorf("after DEL there are %q, links %q and %d identities in use",
+			n.sandboxes(), n.links.(fileLinks).names(), used(t, n.store))
 	}
 	n.del(t, two)
 }
@@ -555,7 +574,9 @@ func TestCNICheckSeesWhatIsNotAsItWas(t *testing.T) {
 	}{
 		{func(i *cni.Interface) { i.MTU = 1280 }, ""},
 		{func(i *cni.Interface) {
-			i.Addresses, i.Gateways = append(i.Addresses, netip.MustParseAddr("192.0.2.7")), []netip.Addr{netip.MustParseAddr("192.0.2.1"), netip.MustParseAddr("fd00::1")}
+			i.Addresses, i.Gateways = append(i.Addresses, netip.MustParseAddr("192.0.2.7")), []netip.Addr{
+				netip.MustParseAddr("192.0.2.1"), netip.MustParseAddr("fd00::1"),
+			}
 		}, ""},
 		{func(i *cni.Interface) { i.MAC = "02:00:00:00:00:09" }, "has the MAC 02:00:00:00:00:09, want 02:00:00:00:00:02"},
 		{func(i *cni.Interface) { i.MTU = 1500 }, "MTU of 1500 bytes, but the mesh MTU is 1390"},
@@ -585,10 +606,12 @@ func TestCNICheckSeesWhatIsNotAsItWas(t *testing.T) {
 		t.Fatal(err)
 	}
 	wantCNIError(t, "without its endpoint", n.check(t, s), types.ErrUnknownContainer, "no pod with sandbox one")
-	if _, err := n.pods.add(t.Context(), api.EndpointRequest{Name: "shop-1", Sandbox: "one", NetNS: s.NetNS}); err != nil {
+	if _, err := n.pods.add(t.Context(),
+		api.EndpointRequest{Name: "shop-1", Sandbox: "one", NetNS: s.NetNS}); err != nil {
 		t.Fatal(err)
 	}
-	wantCNIError(t, "with another address", n.check(t, s), types.ErrInternal, "its address 10.1.1.5 does not match prevResult")
+	wantCNIError(t, "with another address", n.check(t, s), types.ErrInternal,
+		"its address 10.1.1.5 does not match prevResult")
 }
 
 func TestCNIGarbageIsCollected(t *testing.T) {
@@ -602,7 +625,10 @@ func TestCNIGarbageIsCollected(t *testing.T) {
 		n.source.set("default/"+name, "", identity.Labels{"app": name})
 		n.add(t, sandbox(t, name, "default/"+name, ""))
 	}
-	valid := &libcni.GCArgs{ValidAttachments: []types.GCAttachment{{ContainerID: "kept", IfName: "eth0"}, {ContainerID: "other-interface", IfName: "net1"}, {ContainerID: "unknown", IfName: "eth0"}}}
+	valid := &libcni.GCArgs{ValidAttachments: []types.GCAttachment{
+		{ContainerID: "kept", IfName: "eth0"}, {ContainerID: "other-interface", IfName: "net1"},
+		{ContainerID: "unknown", IfName: "eth0"},
+	}}
 	for range 2 {
 		if err := n.runtime.GCNetworkList(t.Context(), n.network(t), valid); err != nil {
 			t.Fatal(err)
@@ -631,7 +657,8 @@ func TestCNIStatus(t *testing.T) {
 		n.source.set("default/"+name, "", identity.Labels{"app": name})
 		n.add(t, sandbox(t, name, "default/"+name, ""))
 	}
-	wantCNIError(t, "without addresses", status(), types.ErrPluginNotAvailable, "this node's pod CIDR 10.1.1.0/29 has no free addresses")
+	wantCNIError(t, "without addresses", status(), types.ErrPluginNotAvailable,
+		"this node's pod CIDR 10.1.1.0/29 has no free addresses")
 	n.source = nil
 	n.restart(t)
 	wantCNIError(t, "without Kubernetes", status(), types.ErrPluginNotAvailable, "not connected to Kubernetes")
@@ -644,7 +671,8 @@ func TestCNIStatus(t *testing.T) {
 func TestCNIWithoutAnAgent(t *testing.T) {
 	n := newCNINode(t)
 	n.start(t)
-	stays, goes, went := sandbox(t, "stays", "default/shop-1", "uid-1"), sandbox(t, "goes", "default/goes", ""), sandbox(t, "went", "default/went", "")
+	stays, goes, went := sandbox(t, "stays", "default/shop-1",
+		"uid-1"), sandbox(t, "goes", "default/goes", ""), sandbox(t, "went", "default/went", "")
 	for _, s := range []*libcni.RuntimeConf{stays, goes, went} {
 		n.source.set("default/"+s.ContainerID, "", identity.Labels{"app": s.ContainerID})
 		n.add(t, s)
@@ -652,7 +680,8 @@ func TestCNIWithoutAnAgent(t *testing.T) {
 	n.stop()
 	n.del(t, goes)
 	n.del(t, goes)
-	hostLink, _, err := n.links.(fileLinks).find(went.NetNS, "eth0") // an interface disappears with its network namespace
+	// An interface disappears with its network namespace.
+	hostLink, _, err := n.links.(fileLinks).find(went.NetNS, "eth0")
 	if err != nil {
 		t.Fatal(err)
 	}
@@ -688,7 +717,8 @@ func TestCNIWaitsForAPodThatIsNotKnownYet(t *testing.T) {
 		t.Errorf("it was there after %d tries", tries.Load())
 	}
 	err := n.addUntilTimeout(t, sandbox(t, "two", "default/late", "uid-10"))
-	wantCNIError(t, "a pod of another UID", err, types.ErrTryAgainLater, "pod default/late cannot be connected yet: the API server has told of no such pod")
+	wantCNIError(t, "a pod of another UID", err, types.ErrTryAgainLater,
+		"pod default/late cannot be connected yet: the API server has told of no such pod")
 }
 
 // TestCNIAddsOnceTheAgentRuns starts the agent after the plugin's first attempt.
@@ -801,9 +831,10 @@ func TestAPodsLabelsChangeWhileItRuns(t *testing.T) {
 		})
 	}
 	n.pods.Relabel("default", "shop-1", identity.Labels{"app": "shop", "version": "2"})
-	is("it has the identity of its new labels", "app=shop,io.kubernetes.pod.namespace=default,version=2", func(ep identity.Endpoint) bool {
-		return ep.Identity != before.Identity && ep.Address == before.Address && ep.HostLink == before.HostLink
-	})
+	is("it has the identity of its new labels", "app=shop,io.kubernetes.pod.namespace=default,version=2",
+		func(ep identity.Endpoint) bool {
+			return ep.Identity != before.Identity && ep.Address == before.Address && ep.HostLink == before.HostLink
+		})
 	seq, _ := changes.Next(n.tables.DB.ReadTxn())
 	for change := range seq {
 		if change.Deleted {
@@ -828,11 +859,13 @@ func TestAPodsLabelsChangeWhileItRuns(t *testing.T) {
 		}
 		time.Sleep(time.Millisecond) // there is no notification
 	}
-	if p := n.pods.Problems()[0]; !strings.Contains(p, "endpoint default/shop-1 still has the identity of its old labels") {
+	if p := n.pods.Problems()[0]; !strings.Contains(p,
+		"endpoint default/shop-1 still has the identity of its old labels") {
 		t.Errorf("the problem is %q", p)
 	}
 	n.store.Reconnect()
-	is("it has the identity of its new labels", "app=other,io.kubernetes.pod.namespace=default", func(identity.Endpoint) bool { return true })
+	is("it has the identity of its new labels", "app=other,io.kubernetes.pod.namespace=default",
+		func(identity.Endpoint) bool { return true })
 	if p := n.pods.Problems(); len(p) != 0 {
 		t.Errorf("problems remain: %q", p)
 	}
@@ -848,7 +881,8 @@ func TestAPodsLabelsChangeWhileItRuns(t *testing.T) {
 	n.pods.Relabel("default", "shop-1", identity.Labels{"app": "x"})
 	n.pods.Relabel("default", "shop-1", identity.Labels{"app": "other"})
 	n.pods.relabeler.relabelAll(t.Context())
-	if left := n.pods.relabeler.queue.list(); len(left) != 0 || n.tables.Endpoints.Revision(n.tables.DB.ReadTxn()) != revision {
+	if left := n.pods.relabeler.queue.list(); len(left) != 0 ||
+		n.tables.Endpoints.Revision(n.tables.DB.ReadTxn()) != revision {
 		t.Errorf("to be relabelled are %v, and the row has changed", left)
 	}
 }
@@ -875,8 +909,9 @@ func TestLabelsThatChangeWhileAPodIsAdded(t *testing.T) {
 	}
 	n.start(t)
 	n.add(t, sandbox(t, "one", "default/shop-1", "uid-1"))
-	tabletest.Until(t, n.tables, n.tables.Endpoints, "it has the labels that the pod has now", func(txn statedb.ReadTxn) bool {
-		row, _, ok := n.tables.Endpoints.Get(txn, n.tables.Endpoints.ByKey("default/shop-1"))
-		return ok && row.Object.Labels["app"] == "changed"
-	})
+	tabletest.Until(t, n.tables, n.tables.Endpoints, "it has the labels that the pod has now",
+		func(txn statedb.ReadTxn) bool {
+			row, _, ok := n.tables.Endpoints.Get(txn, n.tables.Endpoints.ByKey("default/shop-1"))
+			return ok && row.Object.Labels["app"] == "changed"
+		})
 }

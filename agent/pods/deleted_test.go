@@ -18,12 +18,17 @@ func TestPodWhoseLinkGoesAfterTheStart(t *testing.T) {
 		// later.
 		namespace, link bool
 		ep              identity.Endpoint
-	}{{name: "whole", namespace: true, link: true}, {name: "unseen", link: true}, {name: "unplugged", namespace: true}, {name: "gone"}}
+	}{
+		{name: "whole", namespace: true, link: true}, {name: "unseen", link: true},
+		{name: "unplugged", namespace: true}, {name: "gone"},
+	}
 	for i, pod := range pods {
 		path := filepath.Join(t.TempDir(), "netns")
 		err := os.WriteFile(path, nil, 0o600)
 		if err == nil {
-			pods[i].ep, err = n.pods.add(t.Context(), api.EndpointRequest{Name: pod.name, NetNS: path, Labels: map[string]string{"app": "shop"}})
+			pods[i].ep, err = n.pods.add(t.Context(), api.EndpointRequest{
+				Name: pod.name, NetNS: path, Labels: map[string]string{"app": "shop"},
+			})
 		}
 		if err == nil && !pod.namespace {
 			err = os.Remove(path)

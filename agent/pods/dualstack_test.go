@@ -114,12 +114,15 @@ func startDualStackNode(t *testing.T) dualStackNode {
 
 // reconciler returns an endpoint reconciler that always succeeds.
 func reconciler(cfg Config) *reconcile.Reconciler[identity.Endpoint] {
-	return reconcile.New("endpoints", cfg.Tables, cfg.Tables.Endpoints, nopTarget[identity.Endpoint]{}, func(identity.ClusterID) bool { return true }, cfg.Log)
+	return reconcile.New("endpoints", cfg.Tables, cfg.Tables.Endpoints, nopTarget[identity.Endpoint]{},
+		func(identity.ClusterID) bool { return true }, cfg.Log)
 }
 
 func (n dualStackNode) add(t *testing.T, name string) identity.Endpoint {
 	t.Helper()
-	ep, err := n.pods.add(t.Context(), api.EndpointRequest{Name: name, NetNS: "/proc/self/ns/net", Labels: map[string]string{"app": "shop"}})
+	ep, err := n.pods.add(t.Context(), api.EndpointRequest{
+		Name: name, NetNS: "/proc/self/ns/net", Labels: map[string]string{"app": "shop"},
+	})
 	if err != nil {
 		t.Fatal(err)
 	}
@@ -166,25 +169,29 @@ func TestADualStackPodIsReachedAtBothItsAddresses(t *testing.T) {
 		t.Errorf("its link was made with %s and %s", link.Address, link.Address6)
 	}
 	tabletest.Until(t, n.tables, n.tables.Publications, "both addresses are published", func(txn statedb.ReadTxn) bool {
-		return n.published(txn, "addresses") == "10.1.1.4 fd00:10:0:1::2" && n.published(txn, "slices") == "default/shop/node1"
+		return n.published(txn, "addresses") == "10.1.1.4 fd00:10:0:1::2" &&
+			n.published(txn, "slices") == "default/shop/node1"
 	})
-	tabletest.Until(t, n.tables, n.tables.Targets, "each frontend leads to the address of its family", func(txn statedb.ReadTxn) bool {
-		return n.backends(txn, "100.64.64.2:80/TCP") == "10.1.1.4:8080" && n.backends(txn, "[fd00:1::2]:80/TCP") == "[fd00:10:0:1::2]:8080"
-	})
+	tabletest.Until(t, n.tables, n.tables.Targets, "each frontend leads to the address of its family",
+		func(txn statedb.ReadTxn) bool {
+			return n.backends(txn, "100.64.64.2:80/TCP") == "10.1.1.4:8080" &&
+				n.backends(txn, "[fd00:1::2]:80/TCP") == "[fd00:10:0:1::2]:8080"
+		})
 
 	change := identity.Renumbered{Labels: ep.Labels, Old: ep.Identity, New: ep.Identity + 1}
 	if err := n.pods.Renumber(change); err != nil {
 		t.Fatal(err)
 	}
-	tabletest.Until(t, n.tables, n.tables.Addresses, "both addresses have the new identity", func(txn statedb.ReadTxn) bool {
-		count := 0
-		for row := range n.tables.Addresses.All(txn) {
-			if row.Object.Identity == change.New {
-				count++
+	tabletest.Until(t, n.tables, n.tables.Addresses, "both addresses have the new identity",
+		func(txn statedb.ReadTxn) bool {
+			count := 0
+			for row := range n.tables.Addresses.All(txn) {
+				if row.Object.Identity == change.New {
+					count++
+				}
 			}
-		}
-		return count == 2
-	})
+			return count == 2
+		})
 
 	if err := n.pods.registry.delete(t.Context(), ep.ID()); err != nil {
 		t.Fatal(err)
@@ -192,7 +199,9 @@ func TestADualStackPodIsReachedAtBothItsAddresses(t *testing.T) {
 	tabletest.Until(t, n.tables, n.tables.Publications, "both addresses are withdrawn", func(txn statedb.ReadTxn) bool {
 		return n.published(txn, "addresses") == "" && n.published(txn, "slices") == ""
 	})
-	tabletest.Until(t, n.tables, n.tables.Targets, "nobody is led there", func(txn statedb.ReadTxn) bool { return tabletest.Keys(txn, n.tables.Targets) == "" })
+	tabletest.Until(t, n.tables, n.tables.Targets, "nobody is led there", func(txn statedb.ReadTxn) bool {
+		return tabletest.Keys(txn, n.tables.Targets) == ""
+	})
 	if len(n.links.made) != 0 {
 		t.Errorf("links remain: %v", n.links.made)
 	}
@@ -207,7 +216,8 @@ func TestAnAddressThatWasNotNeededIsFreeAgain(t *testing.T) {
 	cfg.Node.PodCIDRs = []netip.Prefix{netip.MustParsePrefix("10.1.1.0/29"), netip.MustParsePrefix("fd00:10:0:1::/125")}
 	p := newWithLinks(cfg, links)
 	for range 20 { // more than there are addresses
-		if _, err := p.add(t.Context(), api.EndpointRequest{Name: "a", NetNS: "/proc/self/ns/net"}); err == nil || !strings.Contains(err.Error(), "no such device") {
+		if _, err := p.add(t.Context(), api.EndpointRequest{Name: "a", NetNS: "/proc/self/ns/net"}); err == nil ||
+			!strings.Contains(err.Error(), "no such device") {
 			t.Fatalf("a pod without a link: %v", err)
 		}
 	}
@@ -238,7 +248,8 @@ func TestPodsOfAnEarlierLife(t *testing.T) {
 		t.Run(test.name, func(t *testing.T) {
 			links, cfg := &fakeLinks{made: map[string]identity.Endpoint{}}, dualStackConfig(t, kvstore.NewMemory())
 			before := newWithLinks(cfg, links)
-			kept := identity.Endpoint{Namespace: "default", Name: "a", Labels: identity.Labels{"app": "a"}, Identity: identity.Compose(1, 300), HostLink: "cwa",
+			kept := identity.Endpoint{Namespace: "default", Name: "a", Labels: identity.Labels{"app": "a"},
+				Identity: identity.Compose(1, 300), HostLink: "cwa",
 				Address: test.address, Address6: test.address6}
 			before.registry.byID[kept.ID()], links.made["cwa"] = kept, kept
 			if err := before.registry.save(); err != nil {
@@ -260,11 +271,13 @@ func TestPodsOfAnEarlierLife(t *testing.T) {
 			if got != test.want {
 				t.Errorf("it has %q, want %q", got, test.want)
 			}
-			if problems := strings.Join(after.Problems(), "; "); !strings.HasPrefix(problems, test.wantProblem) || (problems == "") != (test.wantProblem == "") {
+			if problems := strings.Join(after.Problems(), "; "); !strings.HasPrefix(problems, test.wantProblem) ||
+				(problems == "") != (test.wantProblem == "") {
 				t.Errorf("problems are %q, want %q", problems, test.wantProblem)
 			}
 			var next identity.Endpoint
-			if err := after.registry.pools.next(&next); err != nil || slices.Contains(strings.Fields(test.want), next.Address.String()) {
+			if err := after.registry.pools.next(&next); err != nil ||
+				slices.Contains(strings.Fields(test.want), next.Address.String()) {
 				t.Errorf("the next pod gets %s (%v)", next.Address, err)
 			}
 		})

@@ -67,7 +67,8 @@ func TestPodsGetAnAddressOfEachRange(t *testing.T) {
 			second = ep.Address6.String()
 		}
 		if ep.Address.String() != test.first || second != test.second {
-			t.Errorf("of %s a pod gets %s and %q, want %s and %q", test.ranges, ep.Address, second, test.first, test.second)
+			t.Errorf("of %s a pod gets %s and %q, want %s and %q",
+				test.ranges, ep.Address, second, test.first, test.second)
 		}
 		for _, own := range []netip.Addr{node.PodSide(), node.TunnelAddress(0), node.TunnelAddress(1)} {
 			if pool := pools.containing(own); pool == nil || !pool.reserves(own) {

@@ -46,7 +46,10 @@ func TestWhoAskedMayBeGoneWhenAnEndpointIsDeleted(t *testing.T) {
 	store := kvstore.NewMemory()
 	for range 20 {
 		p := newTestPods(t, store)
-		ep := identity.Endpoint{Namespace: "default", Name: "a", Labels: identity.Labels{"app": "a"}, Address: netip.MustParseAddr("10.1.1.5"), HostLink: "cwnone"}
+		ep := identity.Endpoint{
+			Namespace: "default", Name: "a", Labels: identity.Labels{"app": "a"},
+			Address: netip.MustParseAddr("10.1.1.5"), HostLink: "cwnone",
+		}
 		if _, err := p.cfg.Identities.Allocate(context.Background(), ep.Labels); err != nil {
 			t.Fatal(err)
 		}
@@ -67,7 +70,9 @@ func TestKnownLabelsNeedNoStore(t *testing.T) {
 		store := kvstore.Waiting{Memory: kvstore.NewMemory()}
 		p := newTestPods(t, store)
 		labels := identity.Labels{"app": "a"}
-		tabletest.Put(t, p.cfg.Tables, p.cfg.Tables.Identities, identity.Identity{Cluster: "east", Number: identity.Compose(1, 300), Labels: labels})
+		tabletest.Put(t, p.cfg.Tables, p.cfg.Tables.Identities, identity.Identity{
+			Cluster: "east", Number: identity.Compose(1, 300), Labels: labels,
+		})
 		store.Disconnect()
 		setIdentityTimeout(t, 20*time.Millisecond)
 		if n, err := p.identities.allocate(context.Background(), labels); err != nil || n != identity.Compose(1, 300) {
@@ -85,7 +90,10 @@ func setIdentityTimeout(t *testing.T, d time.Duration) {
 func TestWhatAnAddInVainMadeIsTakenBack(t *testing.T) {
 	store := kvstore.NewMemory()
 	p := newTestPods(t, store)
-	ep := identity.Endpoint{Namespace: "default", Name: "a", Labels: identity.Labels{"app": "a"}, Address: netip.MustParseAddr("10.1.1.5"), HostLink: "cwnone", Created: time.Now()}
+	ep := identity.Endpoint{
+		Namespace: "default", Name: "a", Labels: identity.Labels{"app": "a"}, Address: netip.MustParseAddr("10.1.1.5"),
+		HostLink: "cwnone", Created: time.Now(),
+	}
 	if _, err := p.cfg.Identities.Allocate(context.Background(), ep.Labels); err != nil {
 		t.Fatal(err)
 	}
@@ -96,7 +104,8 @@ func TestWhatAnAddInVainMadeIsTakenBack(t *testing.T) {
 		t.Fatalf("an endpoint that came later was taken back (%v)", err)
 	}
 	p.registry.byID[ep.ID()] = ep
-	if err := p.registry.rollBack(context.Background(), ep); err != nil || len(p.registry.byID) != 0 || used(t, store) != 0 {
+	if err := p.registry.rollBack(context.Background(), ep); err != nil || len(p.registry.byID) != 0 ||
+		used(t, store) != 0 {
 		t.Errorf("%d endpoints and %d identities remain (%v)", len(p.registry.byID), used(t, store), err)
 	}
 }

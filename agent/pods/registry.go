@@ -59,7 +59,9 @@ type linkSetup func(ep identity.Endpoint) (identity.Endpoint, error)
 // connect is the common path of all entry points. It gives a pod with known
 // labels an identity, an interface and a row, and returns once the pod can send
 // and receive. It rolls back on failure or if ctx is done.
-func (r *registry) connect(ctx context.Context, ep identity.Endpoint, setup linkSetup) (_ identity.Endpoint, err error) {
+func (r *registry) connect(
+	ctx context.Context, ep identity.Endpoint, setup linkSetup,
+) (_ identity.Endpoint, err error) {
 	ep.Identity, err = r.identities.allocate(ctx, ep.Labels)
 	if err != nil {
 		return ep, err
@@ -159,7 +161,9 @@ func (r *registry) rollBack(ctx context.Context, ep identity.Endpoint) error {
 
 // disconnect removes an endpoint and frees its resources, if it exists and
 // match returns true for it. It reports whether it did.
-func (r *registry) disconnect(ctx context.Context, id string, match func(identity.Endpoint) bool) (removed bool, err error) {
+func (r *registry) disconnect(
+	ctx context.Context, id string, match func(identity.Endpoint) bool,
+) (removed bool, err error) {
 	r.mu.Lock()
 	ep, ok := r.byID[id]
 	if !ok || !match(ep) {

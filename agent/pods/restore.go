@@ -103,7 +103,8 @@ func (r *registry) tunnelAddressConflicts() (problems []string) {
 		ep := r.byID[id]
 		for _, a := range ep.Addresses() {
 			if pool := r.pools.containing(a); pool != nil && pool.reserves(a) {
-				problems = append(problems, fmt.Sprintf("endpoint %s uses %s, this node's tunnel address, so pods can reach it but the node cannot; recreate the pod", id, a))
+				problems = append(problems, fmt.Sprintf("endpoint %s uses %s, this node's tunnel address, "+
+					"so pods can reach it but the node cannot; recreate the pod", id, a))
 			}
 		}
 	}

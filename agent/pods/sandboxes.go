@@ -64,7 +64,8 @@ func checkSandbox(req api.EndpointRequest) error {
 }
 
 // noKubernetes explains why Kubernetes pods cannot be added.
-const noKubernetes = "this node's agent is not connected to Kubernetes and cannot look up pod labels; set kubernetes.kubeconfig or kubernetes.inCluster in its configuration"
+const noKubernetes = "this node's agent is not connected to Kubernetes and cannot look up pod labels; " +
+	"set kubernetes.kubeconfig or kubernetes.inCluster in its configuration"
 
 // notReadyReason explains why no Kubernetes pod can be added now, or returns
 // "".
@@ -102,7 +103,8 @@ func (s *sandboxes) existing(ep identity.Endpoint) (identity.Endpoint, error) {
 	}
 	old, had := s.registry.get(ep.ID())
 	if had && old.Sandbox == "" {
-		return ep, api.Conflict("endpoint %s already exists and is not a Kubernetes pod: it was added through the agent API and must be deleted first", ep.ID())
+		return ep, api.Conflict("endpoint %s already exists and is not a Kubernetes pod: "+
+			"it was added through the agent API and must be deleted first", ep.ID())
 	}
 	return old, nil
 }

@@ -20,7 +20,8 @@ func (p *Plugin) add(ctx context.Context, c *call) error {
 		return c.addChained(ctx)
 	}
 	if c.conf.RawPrevResult != nil {
-		return badConfig("prevResult is set, but %s creates the pod's interface itself: list it first, or set \"chained\": true to run it after the plugin that creates the interface", Name)
+		return badConfig("prevResult is set, but %s creates the pod's interface itself: "+
+			"list it first, or set \"chained\": true to run it after the plugin that creates the interface", Name)
 	}
 	pod, err := podOf(c.Args)
 	if err != nil {

@@ -16,7 +16,9 @@ import (
 // created, and passes their result through unchanged.
 func (c *call) addChained(ctx context.Context) error {
 	if c.conf.RawPrevResult == nil {
-		return badConfig("chained is set, but prevResult is missing: list %s after the plugin that creates the pod's interface", Name)
+		return badConfig(
+			"chained is set, but prevResult is missing: list %s after the plugin that creates the pod's interface",
+			Name)
 	}
 	got, err := c.previous()
 	if err != nil {

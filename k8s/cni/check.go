@@ -30,7 +30,8 @@ func (p *Plugin) check(ctx context.Context, c *call) error {
 		return c.unlessSkipped(err)
 	}
 	if all := differences(got, ep); len(all) > 0 {
-		return types.NewError(types.ErrInternal, fmt.Sprintf("pod %s: %s", ep.ID(), strings.Join(all, "; ")), recreateAdvice)
+		return types.NewError(types.ErrInternal, fmt.Sprintf("pod %s: %s", ep.ID(), strings.Join(all, "; ")),
+			recreateAdvice)
 	}
 	actual, err := p.Look(c.Netns, c.IfName)
 	if err != nil {

@@ -64,7 +64,9 @@ type Plugin struct {
 // writes the result to stdout and returns the exit code. Without a command, it
 // prints a description of the plugin to stderr.
 func (p *Plugin) Run() int {
-	about := fmt.Sprintf("%s %s is Causeway's CNI plugin. It is run by container runtimes; see docs/use/cni.md for its configuration.", Name, p.Version)
+	about := fmt.Sprintf(
+		"%s %s is Causeway's CNI plugin. It is run by container runtimes; see docs/use/cni.md for its configuration.",
+		Name, p.Version)
 	cniErr := skel.PluginMainFuncsWithError(skel.CNIFuncs{
 		Add:    func(args *skel.CmdArgs) error { return p.handle("ADD", args, p.add) },
 		Del:    func(args *skel.CmdArgs) error { return p.handle("DEL", args, p.del) },

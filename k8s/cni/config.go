@@ -56,7 +56,8 @@ func decodeConfig(data []byte) (*Config, error) {
 	}
 	for _, key := range slices.Sorted(maps.Keys(keys)) {
 		if !slices.Contains(allowedKeys, key) && !strings.HasPrefix(key, "cni.dev/") {
-			return nil, badConfig("unknown key %q: %s supports chained, socket, logFile, logLevel and the standard CNI keys", key, Name)
+			return nil, badConfig(
+				"unknown key %q: %s supports chained, socket, logFile, logLevel and the standard CNI keys", key, Name)
 		}
 	}
 	conf := new(Config)

@@ -46,7 +46,8 @@ func TestConfigIsRefusedWithAReason(t *testing.T) {
 		if test.want == "" && err == nil {
 			continue
 		}
-		if !errors.As(err, &refusal) || refusal.Code != test.code || !strings.Contains(refusal.Msg, test.want) || test.want == "" {
+		if !errors.As(err, &refusal) || refusal.Code != test.code || !strings.Contains(refusal.Msg, test.want) ||
+			test.want == "" {
 			t.Errorf("%s: %#v, want code %d and %q", text, err, test.code, test.want)
 		}
 	}
@@ -71,7 +72,8 @@ func TestCodes(t *testing.T) {
 		{types.NewError(types.ErrUnknownContainer, "x", ""), types.ErrUnknownContainer, false},
 	} {
 		if got := cniError(test.err); got.Code != test.code || got.Msg == "" || isTransient(test.err) != test.passes {
-			t.Errorf("%v: code %d, passing %v; want %d, %v", test.err, got.Code, isTransient(test.err), test.code, test.passes)
+			t.Errorf("%v: code %d, passing %v; want %d, %v",
+				test.err, got.Code, isTransient(test.err), test.code, test.passes)
 		}
 	}
 }
@@ -93,10 +95,16 @@ func TestAnAgentThatDoesNotAnswer(t *testing.T) {
 		t.Error("the plugin removed a link of a pod whose agent may be alive")
 		return nil
 	}}
-	for verb, do := range map[string]func(context.Context, *call) error{"ADD": p.add, "DEL": p.del, "STATUS": p.status} {
-		args := &skel.CmdArgs{ContainerID: "one", Netns: "/run/netns/one", IfName: "eth0", Args: "K8S_POD_NAMESPACE=default;K8S_POD_NAME=shop-1", StdinData: conf}
+	for verb, do := range map[string]func(context.Context, *call) error{
+		"ADD": p.add, "DEL": p.del, "STATUS": p.status,
+	} {
+		args := &skel.CmdArgs{
+			ContainerID: "one", Netns: "/run/netns/one", IfName: "eth0",
+			Args: "K8S_POD_NAMESPACE=default;K8S_POD_NAME=shop-1", StdinData: conf,
+		}
 		var refusal *types.Error
-		if err := p.handle(verb, args, do); !errors.As(err, &refusal) || !strings.Contains(refusal.Error(), "did not respond in time") {
+		if err := p.handle(verb, args, do); !errors.As(err, &refusal) ||
+			!strings.Contains(refusal.Error(), "did not respond in time") {
 			t.Errorf("%s: %#v", verb, err)
 		}
 	}
@@ -112,7 +120,8 @@ func FuzzConfig(f *testing.F) {
 		switch {
 		case err != nil && (!errors.As(err, &refusal) || refusal.Msg == ""):
 			t.Errorf("%q is refused without a reason: %v", data, err)
-		case err == nil && (!filepath.IsAbs(conf.Socket) || conf.LogFile != "" && !filepath.IsAbs(conf.LogFile) || !conf.IPAM.IsEmpty() || conf.IPMasq):
+		case err == nil && (!filepath.IsAbs(conf.Socket) || conf.LogFile != "" && !filepath.IsAbs(conf.LogFile) ||
+			!conf.IPAM.IsEmpty() || conf.IPMasq):
 			t.Errorf("%q is accepted as %+v", data, conf)
 		case err == nil:
 			c := &call{conf: conf}
@@ -127,7 +136,8 @@ func FuzzArgs(f *testing.F) {
 	f.Fuzz(func(t *testing.T, args string) {
 		pod, err := podOf(args)
 		var refusal *types.Error
-		if err == nil && (pod.K8S_POD_NAME == "" || pod.K8S_POD_NAMESPACE == "") || err != nil && !errors.As(err, &refusal) {
+		if err == nil && (pod.K8S_POD_NAME == "" || pod.K8S_POD_NAMESPACE == "") ||
+			err != nil && !errors.As(err, &refusal) {
 			t.Errorf("%q is %+v, %v", args, pod, err)
 		}
 	})

@@ -28,7 +28,8 @@ func threeNodes(labels string, cidrs bool) string {
 }
 
 func yamlDaemon(name, container string) string {
-	return "[{metadata: {name: " + name + ", namespace: kube-system}, spec: {template: {spec: {containers: [{" + container + "}]}}}}]"
+	return "[{metadata: {name: " + name +
+		", namespace: kube-system}, spec: {template: {spec: {containers: [{" + container + "}]}}}}]"
 }
 
 func yamlPod(address string) string {
@@ -39,7 +40,10 @@ func TestAdapt(t *testing.T) {
 	type objects = map[string]string
 	const kubeadm = `{apiVersion: v1, kind: ConfigMap, data: {ClusterConfiguration: "networking: {podSubnet: 10.244.0.0/16}"}}`
 	const pools = "[{metadata: {name: a}, spec: {cidr: 192.168.0.0/16, vxlanMode: Always}}, {spec: {cidr: 'fd00::/48'}}, {spec: {cidr: 203.0.113.0/24, allowedUses: [LoadBalancer]}}]"
-	calico := objects{"nodes": threeNodes("", true), "ippools": pools, "ipamblocks": "[{}]", "kubeadm-config": kubeadm, "globalnetworkpolicies": "[{metadata: {name: deny}}]"}
+	calico := objects{
+		"nodes": threeNodes("", true), "ippools": pools, "ipamblocks": "[{}]", "kubeadm-config": kubeadm,
+		"globalnetworkpolicies": "[{metadata: {name: deny}}]",
+	}
 	for name, tc := range map[string]struct {
 		objects objects
 		given   Options
@@ -116,7 +120,8 @@ func TestAdapt(t *testing.T) {
 			if err != nil {
 				t.Fatal(err)
 			}
-			if got := fmt.Sprint(o.RouteByAddress, o.PodCIDRs, o.VXLANPort, o.Ports.WireGuard, o.Members, o.StoreNodes); got != tc.want {
+			if got := fmt.Sprint(o.RouteByAddress, o.PodCIDRs, o.VXLANPort, o.Ports.WireGuard, o.Members,
+				o.StoreNodes); got != tc.want {
 				t.Errorf("got options %s, want %s", got, tc.want)
 			}
 			findings := strings.Join(append(f.Detected, f.Warnings...), "\n")
@@ -136,7 +141,8 @@ func TestServiceCIDRsFromARejection(t *testing.T) {
 	const rejection = `{apiVersion: v1, kind: Status, status: Failure, code: 422, reason: Invalid, message: 'Service "causeway-x" is invalid: spec.clusterIPs: ` +
 		`Invalid value: []string{"192.0.2.1"}: failed to allocate IP 192.0.2.1: the provided IP (192.0.2.1) is not in the valid range. The range of valid IPs is 172.20.0.0/16'}`
 	var o Options
-	err := clusterOf(t, map[string]string{"kubernetes": forbidden, "services": rejection}).detector.detectServiceCIDRs(t.Context(), &o)
+	err := clusterOf(t,
+		map[string]string{"kubernetes": forbidden, "services": rejection}).detector.detectServiceCIDRs(t.Context(), &o)
 	if got := fmt.Sprint(o.ServiceCIDRs); err != nil || got != "[172.20.0.0/16]" {
 		t.Errorf("got %s, %v", got, err)
 	}
@@ -166,12 +172,16 @@ func TestUnsupportedPlatforms(t *testing.T) {
 		"OpenShift":             {nodes: []string{yamlNode("a", "node.openshift.io/os_id: rhcos", "", "5.14.0")}, err: "OpenShift"},
 		"Calico eBPF":           {nodes: []string{good}, felix: "[{metadata: {name: default}, spec: {bpfEnabled: true}}]", err: "eBPF"},
 	} {
-		c := clusterOf(t, map[string]string{"nodes": "[" + strings.Join(tc.nodes, ",") + "]", "felixconfigurations": tc.felix})
-		warnings, err := c.CheckPlatform(t.Context(), Options{Mode: ModeChained, Agent: Workload{NodeSelector: tc.selector}}, tc.skipVirtual)
+		c := clusterOf(t, map[string]string{
+			"nodes": "[" + strings.Join(tc.nodes, ",") + "]", "felixconfigurations": tc.felix,
+		})
+		warnings, err := c.CheckPlatform(t.Context(),
+			Options{Mode: ModeChained, Agent: Workload{NodeSelector: tc.selector}}, tc.skipVirtual)
 		if (err == nil) != (tc.err == "") || err != nil && !strings.Contains(err.Error(), tc.err) {
 			t.Errorf("%s: got error %v, want %q", name, err, tc.err)
 		}
-		if got := strings.Join(warnings, "\n"); (got == "") != (tc.warning == "") || !strings.Contains(got, tc.warning) {
+		if got := strings.Join(warnings, "\n"); (got == "") != (tc.warning == "") ||
+			!strings.Contains(got, tc.warning) {
 			t.Errorf("%s: got warning %q, want %q", name, got, tc.warning)
 		}
 	}

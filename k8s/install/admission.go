@@ -49,7 +49,8 @@ func (c *apiClient) supported(ctx context.Context, all []entry, report func(Step
 		return all
 	}
 	report(Step{Object: "ValidatingAdmissionPolicy " + ReaderName, Did: Left, Text: fmt.Sprintf(
-		"warning: not installed, as it requires Kubernetes %s; without it, users with the ClusterRole %s can disrupt each other and fill the cluster's etcd",
+		"warning: not installed, as it requires Kubernetes %s; "+
+			"without it, users with the ClusterRole %s can disrupt each other and fill the cluster's etcd",
 		admissionSince, ReaderName)})
 	return slices.DeleteFunc(all, isAdmission)
 }

@@ -114,7 +114,8 @@ func TestReaderLimits(t *testing.T) {
 		{"anna", `"spec":{"ended":false}`, "next step"},
 	} {
 		subresource := map[string][]string{agentUser: {"status"}}[tc[0]]
-		_, err := queries(tc[0]).Patch(ctx, "reader-0", types.MergePatchType, []byte("{"+tc[1]+"}"), metav1.PatchOptions{}, subresource...)
+		_, err := queries(tc[0]).Patch(ctx, "reader-0", types.MergePatchType, []byte("{"+tc[1]+"}"),
+			metav1.PatchOptions{}, subresource...)
 		check(tc[0]+" "+tc[1], err, tc[2])
 	}
 	check("delete as a reader", queries("ben").Delete(ctx, "reader-0", metav1.DeleteOptions{}), "forbidden")
@@ -130,7 +131,8 @@ func TestReaderLimits(t *testing.T) {
 	defer stop()
 	nodes := []string{"a", "b", "c", "d", "e", "f", "g", "h"}
 	for _, node := range nodes {
-		server, err := relay.NewServer(cp.as(agentUser), node, func() []string { return nodes }, slog.New(slog.DiscardHandler))
+		server, err := relay.NewServer(cp.as(agentUser), node, func() []string { return nodes },
+			slog.New(slog.DiscardHandler))
 		if err != nil {
 			t.Fatal(err)
 		}

@@ -54,8 +54,10 @@ func checkAgentsStay(nodes []corev1.Node, has, wanted Workload) error {
 	if len(lost) == 0 {
 		return nil
 	}
-	return fmt.Errorf("--agent-node-selector and --agent-tolerations would remove the agent from %s without cleaning up, and new pods might not start there: "+
-		"keep them selected and tolerated, or run clustermesh uninstall without --purge and install with the new settings", summarizeNodes(lost))
+	return fmt.Errorf("--agent-node-selector and --agent-tolerations would remove the agent from %s without "+
+		"cleaning up, and new pods might not start there: "+
+		"keep them selected and tolerated, "+
+		"or run clustermesh uninstall without --purge and install with the new settings", summarizeNodes(lost))
 }
 
 func runsAgent(w Workload, n *corev1.Node) bool {

@@ -186,7 +186,9 @@ func (c *apiClient) explain(e entry, err error) error {
 			}
 		}
 		if len(owners) > 0 {
-			return fmt.Errorf("%s: other field managers own fields that the installation sets: %s; release those fields, or take them over with --force-conflicts", e, strings.Join(owners, ", "))
+			return fmt.Errorf("%s: other field managers own fields that the installation sets: %s; "+
+				"release those fields, or take them over with --force-conflicts",
+				e, strings.Join(owners, ", "))
 		}
 	case apierrors.IsForbidden(err):
 		return fmt.Errorf("%s: %w: this requires more permissions, such as the ClusterRole cluster-admin", e, err)

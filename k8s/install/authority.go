@@ -32,7 +32,8 @@ func (c *Cluster) ensureAuthority(ctx context.Context, o Options, dry bool, repo
 		return fmt.Errorf("%s: %w", name, err)
 	default:
 		if _, err := pki.ParseAuthority(has.Data[authorityCert], has.Data[authorityKey]); err != nil {
-			return fmt.Errorf("%s: its %s and %s are not a valid CA: %w: restore them, or delete the Secret to create a new CA, after which all peers must be reconnected",
+			return fmt.Errorf("%s: its %s and %s are not a valid CA: %w: "+
+				"restore them, or delete the Secret to create a new CA, after which all peers must be reconnected",
 				name, authorityCert, authorityKey, err)
 		}
 		report(Step{Object: name, Did: Unchanged})

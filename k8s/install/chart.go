@@ -52,21 +52,30 @@ func placeholderValues() (values, []replacement) {
 	v.agentYAML() // It collects the settings' replacements.
 	return v, slices.Concat(transitReplacements(), ports, []replacement{
 		// Fields that are omitted unless their value is set.
-		{regexp.MustCompile(`(?m)^( *)storageClassName: x-storageClass-x\n`), "$1{{- if or .Values.etcd.storageClass .Values.etcd.nodes }}\n${1}storageClassName: {{ .Values.etcd.storageClass | quote }}\n$1{{- end }}\n"},
+		{
+			regexp.MustCompile(`(?m)^( *)storageClassName: x-storageClass-x\n`),
+			"$1{{- if or .Values.etcd.storageClass .Values.etcd.nodes }}\n${1}storageClassName: " +
+				"{{ .Values.etcd.storageClass | quote }}\n$1{{- end }}\n",
+		},
 		{
 			regexp.MustCompile(`(?m)^( *)seLinuxOptions:\n *type: spc_t\n`),
 			"$1{{- if .Values.etcd.nodes }}\n${1}seLinuxOptions:\n$1  type: spc_t\n$1{{- end }}\n",
 		},
-		{regexp.MustCompile(`(?m)^( *)ports:\n( *)- containerPort: 55555\n( *)hostPort: 55555\n *name: metrics\n *protocol: TCP\n`),
-			"$1{{- with int .Values.metrics.port }}\n${1}ports:\n${2}- containerPort: {{ . }}\n${3}hostPort: {{ . }}\n${3}name: " + MetricsPortName + "\n${3}protocol: TCP\n$1{{- end }}\n"},
+		{regexp.MustCompile(
+			`(?m)^( *)ports:\n( *)- containerPort: 55555\n( *)hostPort: 55555\n *name: metrics\n *protocol: TCP\n`),
+			"$1{{- with int .Values.metrics.port }}\n${1}ports:\n${2}- containerPort: {{ . }}\n${3}hostPort: " +
+				"{{ . }}\n${3}name: " + MetricsPortName + "\n${3}protocol: TCP\n$1{{- end }}\n"},
 		replacePart("x-metricsListen-x", `with int .Values.metrics.port }}:{{ . }}{{ end`),
 		replaceWhole("x-cniBinDir-x", ".Values.cni.binDir"), replaceWhole("x-cniConfDir-x", ".Values.cni.confDir"),
 		replacePart("x-cniBinDir-x", ".Values.cni.binDir"), replacePart("x-cniConfDir-x", ".Values.cni.confDir"),
 		replacePart("x-cniBinKind-x", cniKindAction(".Values.cni.binDir", DefaultCNIBinDir)),
 		replacePart("x-cniConfKind-x", cniKindAction(".Values.cni.confDir", DefaultCNIConfDir)),
 		{regexp.MustCompile(`- x-storeNode-x`), "- {{ $$node | quote }}"}, replacePart("x-storeIndex-x", "$$i"),
-		{regexp.MustCompile(`(?m)^( *)- name: KUBERNETES_SERVICE_HOST\n( *)value: x-apiHost-x\n *- name: KUBERNETES_SERVICE_PORT\n *value: x-apiPort-x\n`),
-			"$1{{- with .Values.apiServer.host }}\n$1- name: KUBERNETES_SERVICE_HOST\n${2}value: {{ . | quote }}\n$1- name: KUBERNETES_SERVICE_PORT\n${2}value: {{ $$.Values.apiServer.port | quote }}\n$1{{- end }}\n"},
+		{regexp.MustCompile(`(?m)^( *)- name: KUBERNETES_SERVICE_HOST\n( *)value: x-apiHost-x\n` +
+			` *- name: KUBERNETES_SERVICE_PORT\n *value: x-apiPort-x\n`),
+			"$1{{- with .Values.apiServer.host }}\n$1- name: KUBERNETES_SERVICE_HOST\n${2}value: " +
+				"{{ . | quote }}\n$1- name: KUBERNETES_SERVICE_PORT\n${2}value: " +
+				"{{ $$.Values.apiServer.port | quote }}\n$1{{- end }}\n"},
 		{regexp.MustCompile(`(?m)^ *x-config-x$`), `    {{- include "causeway.agentConfig" . | nindent 4 }}`},
 		replaceWhole("x-configHash-x", `include "causeway.agentConfig" . | sha256sum`),
 		replacePart("x-masquerade-x", `default dict .Values.masquerade | toJson`),
@@ -79,7 +88,8 @@ func placeholderValues() (values, []replacement) {
 		replacePart("x-mode-x", ".Values.mode"), replacePart("x-chained-x", `eq .Values.mode "`+ModeChained+`"`),
 		// "required" accepts an empty list.
 		replacePart("x-podCIDRs-x", `default list .Values.podCIDRs | toJson`),
-		replacePart("x-serviceCIDRs-x", `required "serviceCIDRs is required: set it to the cluster's Service CIDRs" (default nil .Values.serviceCIDRs) | toJson`),
+		replacePart("x-serviceCIDRs-x", `required "serviceCIDRs is required: set it to the cluster's Service CIDRs" `+
+			`(default nil .Values.serviceCIDRs) | toJson`),
 		replacePart("77777Gi", ".Values.etcd.storageSize"), replacePart("77777", "int .Values.etcd.members"),
 		replacePart("x-initialCluster-x", `include "causeway.initialCluster" .`),
 		replacePart("x-storeEndpoints-x", `include "causeway.storeEndpoints" .`),
@@ -98,7 +108,9 @@ func replacePart(placeholder, action string) replacement {
 }
 
 func replaceWhole(placeholder, action string) replacement {
-	return replacement{regexp.MustCompile(`(?m): ` + regexp.QuoteMeta(placeholder) + `$`), ": {{ " + action + " | quote }}"}
+	return replacement{
+		regexp.MustCompile(`(?m): ` + regexp.QuoteMeta(placeholder) + `$`), ": {{ " + action + " | quote }}",
+	}
 }
 
 // Chart returns the Helm chart's files, keyed by path. The chart creates the

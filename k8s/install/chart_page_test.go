@@ -13,8 +13,9 @@ import (
 )
 
 var (
-	helmInstall = regexp.MustCompile(`(?m)^helm install (\S+) (\S+) -n (\S+) --create-namespace((?:[ \\\n]+--set \S+)+)$`)
-	helmSet     = regexp.MustCompile(`--set '?([^'\s]+)`)
+	helmInstall = regexp.MustCompile(
+		`(?m)^helm install (\S+) (\S+) -n (\S+) --create-namespace((?:[ \\\n]+--set \S+)+)$`)
+	helmSet = regexp.MustCompile(`--set '?([^'\s]+)`)
 )
 
 // Helm accepts the manual's command, and each of its values reaches an object.
@@ -37,7 +38,8 @@ func TestHelmInstallOfTheManual(t *testing.T) {
 			t.Fatalf("%s: %v", set[0], err)
 		}
 	}
-	values, err := chartutil.ToRenderValues(chart, given, chartutil.ReleaseOptions{Name: command[1], Namespace: command[3]}, chartutil.DefaultCapabilities)
+	values, err := chartutil.ToRenderValues(chart, given,
+		chartutil.ReleaseOptions{Name: command[1], Namespace: command[3]}, chartutil.DefaultCapabilities)
 	if err != nil {
 		t.Fatal(err)
 	}

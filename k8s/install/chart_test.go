@@ -91,7 +91,10 @@ func TestChartIsTheInstallation(t *testing.T) {
 		"transit":               func(o *Options) { o.Transit.Service = "NodePort" },
 		"transit at an address": func(o *Options) { o.Transit.Addresses = []string{"mesh.example.com:443", "[2001:db8::1]:7970"} },
 		"transit load balancer": func(o *Options) {
-			o.Transit = Transit{Service: "LoadBalancer", ServicePort: 443, TCPOnly: true, Annotations: map[string]string{"example.com/type": `a: "b",c`}}
+			o.Transit = Transit{
+				Service: "LoadBalancer", ServicePort: 443, TCPOnly: true,
+				Annotations: map[string]string{"example.com/type": `a: "b",c`},
+			}
 		},
 		"transit on another port": func(o *Options) { o.Transit.Service, o.Ports.Transit = "LoadBalancer", 8443 },
 		"node credentials":        func(o *Options) { o.NodeCredentials = true },
@@ -193,7 +196,8 @@ func renderWith(t *testing.T, o Options, more string) (map[string]any, error) {
 	if given, err = chartutil.ReadValues([]byte(strings.ReplaceAll(jsonText(given), ":null", ":[]"))); err != nil {
 		t.Fatal(err)
 	}
-	values, err := chartutil.ToRenderValues(chart, given, chartutil.ReleaseOptions{Name: "causeway", Namespace: o.Namespace}, chartutil.DefaultCapabilities)
+	values, err := chartutil.ToRenderValues(chart, given,
+		chartutil.ReleaseOptions{Name: "causeway", Namespace: o.Namespace}, chartutil.DefaultCapabilities)
 	if err != nil {
 		return nil, err
 	}

@@ -59,7 +59,8 @@ func flowHelpers() string {
 			fmt.Fprintf(&settings, "{{ $_ := set $otlp %q %q }}", setting, secretsDir+s.volume+"/"+s.files[setting])
 		}
 		fmt.Fprintf(&settings, "{{ end }}{{ $_ := unset $otlp %q }}\n", s.value)
-		with := fmt.Sprintf(`{{- with and (dig "flows" "export" "otlp" "endpoint" "" $values) (dig "flows" "export" "otlp" %q "" $values) }}`, s.value)
+		with := fmt.Sprintf(`{{- with and (dig "flows" "export" "otlp" "endpoint" "" $values) `+
+			`(dig "flows" "export" "otlp" %q "" $values) }}`, s.value)
 		fmt.Fprintf(&volumes,
 			"%s\n- {name: %s, secret: {secretName: {{ quote . }}, optional: true, defaultMode: 256}}\n{{- end }}\n",
 			with, s.volume)

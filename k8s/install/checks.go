@@ -34,10 +34,12 @@ func (c *Cluster) CheckCluster(ctx context.Context, o Options) error {
 		return fmt.Errorf("the API server %s: %w", c.api.host, err)
 	}
 	if v, err := version.ParseGeneric(server); err != nil || v.LessThan(version.MustParseGeneric(minimumVersion)) {
-		return fmt.Errorf("the API server %s has version %s: at least %s is required", c.api.host, server, minimumVersion)
+		return fmt.Errorf("the API server %s has version %s: at least %s is required",
+			c.api.host, server, minimumVersion)
 	}
-	return errors.Join(c.preflight.checkPermissions(ctx, o), c.preflight.checkNetwork(ctx, o), c.preflight.checkAddresses(ctx, o),
-		c.preflight.checkCilium(ctx, o), c.preflight.checkPorts(ctx, o), c.preflight.checkStore(ctx, o))
+	pf := c.preflight
+	return errors.Join(pf.checkPermissions(ctx, o), pf.checkNetwork(ctx, o), pf.checkAddresses(ctx, o),
+		pf.checkCilium(ctx, o), pf.checkPorts(ctx, o), pf.checkStore(ctx, o))
 }
 
 // checkPermissions checks that the user may create each kind of object.
@@ -77,7 +79,9 @@ func (pf preflight) checkPermissions(ctx context.Context, o Options) error {
 		}
 	}
 	if len(missing) > 0 {
-		return fmt.Errorf("you are not allowed to %s at %s: this requires more permissions, such as the ClusterRole cluster-admin", strings.Join(missing, ", "), pf.api.host)
+		return fmt.Errorf(
+			"you are not allowed to %s at %s: this requires more permissions, such as the ClusterRole cluster-admin",
+			strings.Join(missing, ", "), pf.api.host)
 	}
 	return nil
 }

@@ -56,7 +56,8 @@ func (det detector) findCilium(ctx context.Context) (*ciliumAgents, error) {
 	if err == nil {
 		found.config = config.Data
 	} else if !unreadable(err) {
-		return nil, fmt.Errorf("the API server %s: ConfigMap %s/%s: %w", det.api.host, found.Namespace, ciliumConfigName, err)
+		return nil, fmt.Errorf("the API server %s: ConfigMap %s/%s: %w",
+			det.api.host, found.Namespace, ciliumConfigName, err)
 	}
 	return found, nil
 }
@@ -92,10 +93,13 @@ func (pf preflight) checkCilium(ctx context.Context, o Options) error {
 			found, mode, cilium.NetkitAdvice))
 	}
 	if v := found.version(); v != nil && v.LessThan(version.MajorMinor(1, 14)) {
-		errs = append(errs, fmt.Errorf("%s has version %s, whose socket programs exclude all others: upgrade it to 1.14 or later, and reboot the nodes", found, v))
+		errs = append(errs, fmt.Errorf("%s has version %s, whose socket programs exclude all others: "+
+			"upgrade it to 1.14 or later, and reboot the nodes", found, v))
 	}
 	if !o.RouteByAddress {
-		errs = append(errs, fmt.Errorf("%s can give pods the addresses that Causeway reserves in a Node's pod CIDR: pass --route-by-address", found))
+		errs = append(errs, fmt.Errorf(
+			"%s can give pods the addresses that Causeway reserves in a Node's pod CIDR: pass --route-by-address",
+			found))
 	}
 	if slices.Contains(o.Ports.WireGuard, cilium.WireGuardPort) {
 		errs = append(errs, fmt.Errorf("%s needs UDP port %d for WireGuard: pass other --wireguard-ports",
@@ -128,7 +132,8 @@ func (det detector) ciliumMesh(ctx context.Context, a *ciliumAgents) (string, er
 	if _, err := getObject[corev1.Service](ctx, det.api, a.Namespace, cilium.MeshService); err == nil {
 		return "Service " + cilium.MeshService, nil
 	} else if !unreadable(err) {
-		return "", fmt.Errorf("the API server %s: Service %s/%s: %w", det.api.host, a.Namespace, cilium.MeshService, err)
+		return "", fmt.Errorf("the API server %s: Service %s/%s: %w",
+			det.api.host, a.Namespace, cilium.MeshService, err)
 	}
 	// It has an entry for each remote cluster, also with an external etcd.
 	const peers = "cilium-clustermesh"
@@ -141,14 +146,16 @@ func (det detector) ciliumMesh(ctx context.Context, a *ciliumAgents) (string, er
 }
 
 func (a *ciliumAgents) warnings(cluster string) []string {
-	warnings := []string{fmt.Sprintf("traffic between clusters bypasses %s, its policies and its Hubble: Causeway enforces NetworkPolicy, "+
+	warnings := []string{fmt.Sprintf("traffic between clusters bypasses %s, its policies and its Hubble: "+
+		"Causeway enforces NetworkPolicy, "+
 		"CiliumNetworkPolicy and CiliumClusterwideNetworkPolicy for that traffic, but no other kind", a)}
 	if a.Name == gkeCiliumName {
 		warnings = append(warnings,
 			"Google does not support third-party eBPF programs, such as Causeway's, on nodes with GKE Dataplane V2")
 	}
 	if a.config["enable-host-firewall"] == "true" {
-		warnings = append(warnings, "Cilium's host firewall is enabled: its policies must allow Causeway's ports from the nodes of all clusters")
+		warnings = append(warnings, "Cilium's host firewall is enabled: "+
+			"its policies must allow Causeway's ports from the nodes of all clusters")
 	}
 	if name := a.config["cluster-name"]; name != "" && name != "default" && name != cluster {
 		warnings = append(warnings,

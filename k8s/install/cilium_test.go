@@ -29,7 +29,9 @@ func TestAdaptToCilium(t *testing.T) {
 		"host firewall": {"cilium", "enable-host-firewall: 'true'", "host firewall"},
 		"Dataplane V2":  {"anetd", "", "Google does not support"},
 	} {
-		cluster, o := ciliumCluster(t, c.daemonSet, "v1.20.2", c.config, nil), Options{Mode: ModeChained, ClusterName: "west"}
+		cluster, o := ciliumCluster(t, c.daemonSet, "v1.20.2", c.config, nil), Options{
+			Mode: ModeChained, ClusterName: "west",
+		}
 		f, err := cluster.Adapt(t.Context(), &o, false)
 		if err != nil || !o.RouteByAddress || !slices.Equal(o.Ports.WireGuard, []uint16{51881, 51882}) {
 			t.Fatalf("%s: routeByAddress %t, ports %v, error %v", name, o.RouteByAddress, o.Ports.WireGuard, err)
@@ -37,7 +39,8 @@ func TestAdaptToCilium(t *testing.T) {
 		if err := cluster.preflight.checkCilium(t.Context(), o); err != nil {
 			t.Errorf("%s: the detected options were rejected: %v", name, err)
 		}
-		if w := f.Warnings; len(w) != 1+min(len(c.warning), 1) || !strings.Contains(w[0], "bypasses Cilium") || !strings.Contains(w[len(w)-1], c.warning) {
+		if w := f.Warnings; len(w) != 1+min(len(c.warning), 1) || !strings.Contains(w[0], "bypasses Cilium") ||
+			!strings.Contains(w[len(w)-1], c.warning) {
 			t.Errorf("%s: the warnings are %q", name, w)
 		}
 	}
@@ -72,7 +75,8 @@ func TestPreflightRejectsCilium(t *testing.T) {
 // On AKS and GKE, Cilium lacks some of its CRDs.
 func TestCiliumKeepsItsCRDs(t *testing.T) {
 	for daemonSet, want := range map[string]bool{"anetd": false, "kindnet": true} {
-		apply, err := ciliumCluster(t, daemonSet, "", "", nil).crds.definitionsToApply(t.Context(), func(Step) {}, installedByUs)
+		apply, err := ciliumCluster(t, daemonSet, "", "", nil).crds.definitionsToApply(t.Context(), func(Step) {},
+			installedByUs)
 		got := slices.ContainsFunc(apply, func(e entry) bool { return strings.HasSuffix(e.GetName(), ciliumSuffix) })
 		if err != nil || got != want || len(apply) == 0 {
 			t.Errorf("with %s: %d CRDs, cilium.io among them: %t, error: %v", daemonSet, len(apply), got, err)

@@ -52,11 +52,15 @@ func TestCiliumCRDsRejectTyposWithoutPruning(t *testing.T) {
 	}
 	create := func(kind, name, body string, dryRun ...string) (*unstructured.Unstructured, error) {
 		var o unstructured.Unstructured
-		if err := yaml.Unmarshal([]byte("{apiVersion: cilium.io/v2, kind: "+kind+", metadata: {name: "+name+"}, "+body+"}"), &o); err != nil {
+		if err := yaml.Unmarshal([]byte("{apiVersion: cilium.io/v2, kind: "+kind+", metadata: {name: "+name+"}, "+body+
+			"}"), &o); err != nil {
 			t.Fatal(err)
 		}
-		got, err := resource(kind).Create(t.Context(), &o, metav1.CreateOptions{DryRun: dryRun, FieldValidation: metav1.FieldValidationIgnore})
-		if err == nil && (!reflect.DeepEqual(got.Object["spec"], o.Object["spec"]) || !reflect.DeepEqual(got.Object["specs"], o.Object["specs"])) {
+		got, err := resource(kind).Create(t.Context(), &o, metav1.CreateOptions{
+			DryRun: dryRun, FieldValidation: metav1.FieldValidationIgnore,
+		})
+		if err == nil && (!reflect.DeepEqual(got.Object["spec"], o.Object["spec"]) ||
+			!reflect.DeepEqual(got.Object["specs"], o.Object["specs"])) {
 			t.Errorf("%s was changed to %v", body, got)
 		}
 		return got, err
@@ -67,7 +71,8 @@ func TestCiliumCRDsRejectTyposWithoutPruning(t *testing.T) {
 	anything, _ := json.Marshal(opaqueSchema)
 	applyCiliumCRDs(t, client, regexp.MustCompile(`[A-Z]+_SCHEMA`).ReplaceAll(ciliumDefinitions, anything))
 	var stored *unstructured.Unstructured
-	testenv.Within(t, 2*time.Minute, "a policy with typos is stored", func() bool { stored, _ = create(cnp, "stored", typos); return stored != nil })
+	testenv.Within(t, 2*time.Minute, "a policy with typos is stored",
+		func() bool { stored, _ = create(cnp, "stored", typos); return stored != nil })
 	applyCiliumCRDs(t, client, withCiliumSchemas(ciliumDefinitions))
 
 	for _, c := range [][2]string{
@@ -91,7 +96,8 @@ func TestCiliumCRDsRejectTyposWithoutPruning(t *testing.T) {
 		}
 	}
 
-	if _, err := create(cnp, "indented", "spec: {endpointSelector: {}, ingress: [{}]}, egress: [{}]"); !apierrors.IsInvalid(err) {
+	if _, err := create(cnp, "indented",
+		"spec: {endpointSelector: {}, ingress: [{}]}, egress: [{}]"); !apierrors.IsInvalid(err) {
 		t.Errorf("rules outside of the spec: got %v, want them rejected", err)
 	}
 
@@ -100,7 +106,8 @@ func TestCiliumCRDsRejectTyposWithoutPruning(t *testing.T) {
 		t.Errorf("the stored policy must keep its typos: %v, %v", got, err)
 	}
 	fix := []byte(`{"spec": {"endpointSelector": {"matchLabel": null}, "ingress": [{}]}}`)
-	if _, err := resource(cnp).Patch(t.Context(), "stored", types.MergePatchType, fix, metav1.PatchOptions{}); err != nil {
+	if _, err := resource(cnp).Patch(t.Context(), "stored", types.MergePatchType, fix,
+		metav1.PatchOptions{}); err != nil {
 		t.Errorf("correcting the stored policy: %v", err)
 	}
 	status := []byte(`{"status": {"conditions": [{"type": "Valid", "status": "True"}]}}`)
@@ -112,7 +119,9 @@ func TestCiliumCRDsRejectTyposWithoutPruning(t *testing.T) {
 
 func applyCiliumCRDs(t *testing.T, client dynamic.Interface, manifests []byte) {
 	t.Helper()
-	crds := client.Resource(schema.GroupVersionResource{Group: "apiextensions.k8s.io", Version: "v1", Resource: "customresourcedefinitions"})
+	crds := client.Resource(schema.GroupVersionResource{
+		Group: "apiextensions.k8s.io", Version: "v1", Resource: "customresourcedefinitions",
+	})
 	for text := range strings.SplitSeq(string(manifests), "\n---\n") {
 		if len(text) > 200<<10 {
 			t.Errorf("a CRD of %d bytes may not fit into the annotation of kubectl apply", len(text))
@@ -121,7 +130,8 @@ func applyCiliumCRDs(t *testing.T, client dynamic.Interface, manifests []byte) {
 		if err := yaml.Unmarshal([]byte(text), &crd); err != nil {
 			t.Fatal(err)
 		}
-		if _, err := crds.Apply(t.Context(), crd.GetName(), &crd, metav1.ApplyOptions{FieldManager: FieldManager}); err != nil {
+		if _, err := crds.Apply(t.Context(), crd.GetName(), &crd,
+			metav1.ApplyOptions{FieldManager: FieldManager}); err != nil {
 			t.Fatal(err)
 		}
 	}

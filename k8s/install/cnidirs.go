@@ -30,7 +30,8 @@ func (det detector) detectCNIDirs(ctx context.Context, o *Options) error {
 	for i := range nodes {
 		dirs := cniDirsOf(&nodes[i])
 		if first := cniDirsOf(&nodes[0]); dirs != first {
-			return fmt.Errorf("nodes %s and %s use different CNI directories, but an installation supports only one: use nodes of the same kind and version, or pass --cni-bin-dir and --cni-conf-dir",
+			return fmt.Errorf("nodes %s and %s use different CNI directories, but an installation supports only "+
+				"one: use nodes of the same kind and version, or pass --cni-bin-dir and --cni-conf-dir",
 				nodes[0].Name, nodes[i].Name)
 		}
 		o.CNIBinDir, o.CNIConfDir = dirs.bin, dirs.conf

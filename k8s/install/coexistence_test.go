@@ -24,7 +24,8 @@ func (f NodeFiles) first(t *testing.T, skip string) string {
 		t.Fatal(err)
 	}
 	for _, e := range entries {
-		if ext := filepath.Ext(e.Name()); (ext == ".conf" || ext == ".conflist") && !strings.HasPrefix(e.Name(), ".") && (skip == "" || !strings.HasPrefix(e.Name(), skip)) {
+		if ext := filepath.Ext(e.Name()); (ext == ".conf" || ext == ".conflist") && !strings.HasPrefix(e.Name(), ".") &&
+			(skip == "" || !strings.HasPrefix(e.Name(), skip)) {
 			return filepath.Join(f.ConfDir, e.Name())
 		}
 	}
@@ -82,7 +83,9 @@ func istio(t *testing.T, f NodeFiles) (content bool) {
 func stopIstio(t *testing.T, name string) {
 	t.Helper()
 	fields := readFields(t, name)
-	fields["plugins"] = slices.DeleteFunc(fields["plugins"].([]any), func(p any) bool { return pluginType(p) == "istio-cni" })
+	fields["plugins"] = slices.DeleteFunc(fields["plugins"].([]any), func(p any) bool {
+		return pluginType(p) == "istio-cni"
+	})
 	writeFields(t, name, fields)
 }
 
@@ -102,7 +105,8 @@ func TestBesideIstio(t *testing.T) {
 		}
 		want := func(when string, all ...string) {
 			t.Helper()
-			if got := pluginTypes(t, readFields(t, own)); !slices.Equal(slices.Sorted(slices.Values(got)), slices.Sorted(slices.Values(all))) || got[0] != "calico" {
+			if got := pluginTypes(t, readFields(t, own)); !slices.Equal(slices.Sorted(slices.Values(got)),
+				slices.Sorted(slices.Values(all))) || got[0] != "calico" {
 				t.Errorf("%s: plugins are %v, want %v", when, got, all)
 			}
 		}

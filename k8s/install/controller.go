@@ -73,17 +73,21 @@ func (v values) controller() *appsv1.Deployment {
 	}, v.controllerArgs...))
 	pod.PriorityClassName = clusterCritical
 	pod.Affinity = &corev1.Affinity{PodAntiAffinity: &corev1.PodAntiAffinity{
-		PreferredDuringSchedulingIgnoredDuringExecution: []corev1.WeightedPodAffinityTerm{{Weight: 100, PodAffinityTerm: corev1.PodAffinityTerm{
-			LabelSelector: &metav1.LabelSelector{MatchLabels: selector(controllerComponent)},
-			TopologyKey:   corev1.LabelHostname,
-		}}},
+		PreferredDuringSchedulingIgnoredDuringExecution: []corev1.WeightedPodAffinityTerm{{
+			Weight: 100, PodAffinityTerm: corev1.PodAffinityTerm{
+				LabelSelector: &metav1.LabelSelector{MatchLabels: selector(controllerComponent)},
+				TopologyKey:   corev1.LabelHostname,
+			},
+		}},
 	}}
 	// etcd's nodes have the CA key already. Spreading the replicas weighs more.
 	pod.Affinity.PodAffinity = &corev1.PodAffinity{
-		PreferredDuringSchedulingIgnoredDuringExecution: []corev1.WeightedPodAffinityTerm{{Weight: 50, PodAffinityTerm: corev1.PodAffinityTerm{
-			LabelSelector: &metav1.LabelSelector{MatchLabels: selector(storeComponent)},
-			TopologyKey:   corev1.LabelHostname,
-		}}},
+		PreferredDuringSchedulingIgnoredDuringExecution: []corev1.WeightedPodAffinityTerm{{
+			Weight: 50, PodAffinityTerm: corev1.PodAffinityTerm{
+				LabelSelector: &metav1.LabelSelector{MatchLabels: selector(storeComponent)},
+				TopologyKey:   corev1.LabelHostname,
+			},
+		}},
 	}
 	pod.Volumes = append(pod.Volumes, corev1.Volume{
 		Name: "health", VolumeSource: corev1.VolumeSource{EmptyDir: &corev1.EmptyDirVolumeSource{}},

@@ -109,7 +109,8 @@ func startControlPlane(t *testing.T) *controlPlane {
 	write(t, file("tokens.csv"), []byte("admin-token,admin,admin,system:masters\nuser-token,user,user\n"))
 	write(t, file("admission.yaml"), []byte(limitedPriorities))
 	host, port, _ := net.SplitHostPort(serverAddress)
-	runProgram(t, program, "kube-apiserver", "--etcd-servers=https://"+storeAddress, "--etcd-cafile="+file("pki/ca.crt"), "--etcd-certfile="+file("pki/agent.crt"), "--etcd-keyfile="+file("pki/agent.key"),
+	runProgram(t, program, "kube-apiserver", "--etcd-servers=https://"+storeAddress, "--etcd-cafile="+
+		file("pki/ca.crt"), "--etcd-certfile="+file("pki/agent.crt"), "--etcd-keyfile="+file("pki/agent.key"),
 		"--bind-address="+host, "--secure-port="+port, "--cert-dir="+file("server"), "--authorization-mode=RBAC", "--token-auth-file="+file("tokens.csv"), "--anonymous-auth=false",
 		"--service-account-key-file="+file("sa.key"), "--service-account-signing-key-file="+file("sa.key"), "--service-account-issuer=https://kubernetes.default.svc",
 		"--service-cluster-ip-range=10.96.0.0/16", "--allow-privileged=true", "--endpoint-reconciler-type=none",
@@ -128,10 +129,13 @@ func startControlPlane(t *testing.T) *controlPlane {
 		return code == http.StatusOK
 	})
 	write(t, file("kubeconfig"), fmt.Appendf(nil, "apiVersion: v1\nkind: Config\ncurrent-context: c\nclusters: [{name: c, cluster: {server: %q, insecure-skip-tls-verify: true}}]\n"+
-		"users: [{name: c, user: {token: admin-token}}]\ncontexts: [{name: c, context: {cluster: c, user: c}}]\n", c.admin.Host))
+		"users: [{name: c, user: {token: admin-token}}]\ncontexts: [{name: c, context: {cluster: c, user: c}}]\n",
+		c.admin.Host))
 	_, managerPort, _ := net.SplitHostPort(managerAddress)
-	runProgram(t, program, "kube-controller-manager", "--kubeconfig="+file("kubeconfig"), "--bind-address=127.0.0.1", "--secure-port="+managerPort, "--cert-dir="+file("manager"),
-		"--leader-elect=false", "--service-account-private-key-file="+file("sa.key"), "--use-service-account-credentials=false")
+	runProgram(t, program, "kube-controller-manager", "--kubeconfig="+file("kubeconfig"), "--bind-address=127.0.0.1",
+		"--secure-port="+managerPort, "--cert-dir="+file("manager"),
+		"--leader-elect=false", "--service-account-private-key-file="+file("sa.key"),
+		"--use-service-account-credentials=false")
 	return c
 }
 

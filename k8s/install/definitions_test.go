@@ -61,7 +61,8 @@ func TestCRDLifecycle(t *testing.T) {
 	for _, e := range all {
 		e.SetAnnotations(map[string]string{"from": "an older release"})
 		must(crds.Apply(ctx, e.GetName(), e.Unstructured, applyOptions(false, false)))
-		must(crds.Patch(ctx, e.GetName(), types.MergePatchType, []byte(`{"metadata":{"labels":{"app":"x"}}}`), metav1.PatchOptions{FieldManager: "argocd-controller"}))
+		must(crds.Patch(ctx, e.GetName(), types.MergePatchType, []byte(`{"metadata":{"labels":{"app":"x"}}}`),
+			metav1.PatchOptions{FieldManager: "argocd-controller"}))
 	}
 	must(crds.Patch(ctx, foreign, types.MergePatchType,
 		[]byte(`{"spec":{"versions":[{"name":"v2","served":true,"storage":true,"schema":{"openAPIV3Schema":{"type":"object"}}}]}}`),
@@ -133,11 +134,15 @@ func testAbsentCRDs(t *testing.T, cp *controlPlane, c *testClient) {
 	front := httptest.NewServer(proxy)
 	defer front.Close()
 	kubeconfig := filepath.Join(t.TempDir(), "kubeconfig")
-	write(t, kubeconfig, []byte("current-context: c\nclusters: [{name: c, cluster: {server: '"+front.URL+"'}}]\ncontexts: [{name: c, context: {cluster: c}}]"))
+	write(t, kubeconfig, []byte("current-context: c\nclusters: [{name: c, cluster: {server: '"+front.URL+
+		"'}}]\ncontexts: [{name: c, context: {cluster: c}}]"))
 	tables, err := table.NewTables()
 	must(err)
 	log := slog.New(slog.DiscardHandler)
-	source, err := k8s.Connect(k8s.Config{Kubeconfig: kubeconfig, Node: "node1", Cluster: "east", ClusterID: 1, Tables: tables, Refusals: table.NewRefusals(), Log: log})
+	source, err := k8s.Connect(k8s.Config{
+		Kubeconfig: kubeconfig, Node: "node1", Cluster: "east", ClusterID: 1, Tables: tables,
+		Refusals: table.NewRefusals(), Log: log,
+	})
 	must(err)
 	policies, err := source.Policies()
 	must(err)
@@ -160,13 +165,16 @@ func testAbsentCRDs(t *testing.T, cp *controlPlane, c *testClient) {
 			running.Go(func() { server.Run(ctx) })
 		}
 		lastMiss.Store(new(time.Now()))
-		testenv.Within(t, 2*time.Minute, "ten seconds without a 404", func() bool { return policies.Listed() && time.Since(*lastMiss.Load()) > 10*time.Second })
+		testenv.Within(t, 2*time.Minute, "ten seconds without a 404", func() bool {
+			return policies.Listed() && time.Since(*lastMiss.Load()) > 10*time.Second
+		})
 		watched.Clear()
 		must(c.api.apply(ctx, all, false, false, func(Step) {}))
 		start := time.Now()
 		for _, e := range all {
 			resource, _, _ := strings.Cut(e.GetName(), ".")
-			testenv.Within(t, 2*time.Minute, "a watch of "+resource, func() bool { _, ok := watched.Load("watch " + resource); return ok })
+			testenv.Within(t, 2*time.Minute, "a watch of "+resource,
+				func() bool { _, ok := watched.Load("watch " + resource); return ok })
 		}
 		t.Logf("all kinds watched %s after their CRDs were applied", time.Since(start))
 	}

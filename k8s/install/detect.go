@@ -83,7 +83,8 @@ func (det detector) readKubeadmConfig(ctx context.Context, o *Options) error {
 		} `json:"networking"`
 	}
 	if err := yaml.Unmarshal([]byte(configMap.Data["ClusterConfiguration"]), &config); err != nil {
-		return fmt.Errorf("ConfigMap kube-system/kubeadm-config: ClusterConfiguration: %w: pass --pod-cidr and --service-cidr", err)
+		return fmt.Errorf(
+			"ConfigMap kube-system/kubeadm-config: ClusterConfiguration: %w: pass --pod-cidr and --service-cidr", err)
 	}
 	for _, f := range []struct {
 		to   *[]netip.Prefix
@@ -118,7 +119,8 @@ func apiServer(host string) (string, error) {
 			host)
 	}
 	if strings.Trim(u.Path, "/") != "" {
-		return "", fmt.Errorf("the kubeconfig's API server is at %s, behind a path-based proxy that agents cannot use: pass --api-server host:port, as nodes reach the API server directly", host)
+		return "", fmt.Errorf("the kubeconfig's API server is at %s, behind a path-based proxy that agents cannot "+
+			"use: pass --api-server host:port, as nodes reach the API server directly", host)
 	}
 	name, port := u.Hostname(), u.Port()
 	if port == "" {

@@ -84,7 +84,8 @@ func (v values) dnsObjects(clusterIP string) []runtime.Object {
 func (v values) dnsServer() *appsv1.Deployment {
 	pod := v.unprivilegedPod(dnsComponent, []string{"dns", fmt.Sprintf("--listen=:%d", dnsPort)})
 	// It is an ordinary pod, which has to leave a node that is not ready.
-	pod.ServiceAccountName, pod.HostNetwork, pod.Tolerations, pod.PriorityClassName = DNSName, false, nil, clusterCritical
+	pod.ServiceAccountName, pod.HostNetwork, pod.Tolerations = DNSName, false, nil
+	pod.PriorityClassName = clusterCritical
 	pods := &metav1.LabelSelector{MatchLabels: selector(dnsComponent)}
 	pod.TopologySpreadConstraints = []corev1.TopologySpreadConstraint{
 		{MaxSkew: 1, TopologyKey: corev1.LabelHostname, WhenUnsatisfiable: corev1.ScheduleAnyway, LabelSelector: pods},

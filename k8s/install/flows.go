@@ -143,7 +143,8 @@ func (o *Options) checkFlows() error {
 	case e.OTLP.Endpoint == "" && e.OTLP != FlowOTLP{}:
 		return errors.New("the --flow-otlp-* flags require --flow-otlp")
 	case e.OTLP.Insecure && e.OTLP.CASecret+e.OTLP.CertSecret != "":
-		return errors.New("--flow-otlp-insecure disables TLS, so it cannot be combined with --flow-otlp-ca-secret or --flow-otlp-cert-secret")
+		return errors.New("--flow-otlp-insecure disables TLS, " +
+			"so it cannot be combined with --flow-otlp-ca-secret or --flow-otlp-cert-secret")
 	}
 	if _, err := (flow.Query{Include: o.Flows.Export.Include, Exclude: o.Flows.Export.Exclude}).Compile(); err != nil {
 		return fmt.Errorf("--flow-include or --flow-exclude: %w", err)

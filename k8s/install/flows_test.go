@@ -37,7 +37,8 @@ func TestFlagsAndChartRejectTheSameSettings(t *testing.T) {
 		o := testOptions()
 		withExport(&o)
 		change(&o.Flows, &o.Tracing)
-		if err := o.Check(); err == nil || !strings.Contains(err.Error(), flag) || strings.Contains(err.Error(), "hunter2") {
+		if err := o.Check(); err == nil || !strings.Contains(err.Error(), flag) ||
+			strings.Contains(err.Error(), "hunter2") {
 			t.Errorf("got %v, want an error about %s", err, flag)
 		}
 		if _, err := renderWith(t, o, ""); err == nil {
@@ -45,7 +46,8 @@ func TestFlagsAndChartRejectTheSameSettings(t *testing.T) {
 		}
 	}
 	o := testOptions()
-	if _, err := renderWith(t, o, "flows: {export: {include: [{verdict: [dropped]}]}}"); err == nil || !strings.Contains(err.Error(), "verdict") {
+	if _, err := renderWith(t, o, "flows: {export: {include: [{verdict: [dropped]}]}}"); err == nil ||
+		!strings.Contains(err.Error(), "verdict") {
 		t.Errorf("an unknown filter in the chart: %v", err)
 	}
 	for _, h := range []Hubble{{Port: 65536}, {LoopbackPort: -1}} {
@@ -76,13 +78,15 @@ func TestChartTakesTheSampleRateAsAString(t *testing.T) {
 // Agents of the previous release reject unknown fields, which would break a rollback.
 func TestDefaultsAddNothingToTheConfiguration(t *testing.T) {
 	o := testOptions()
-	if config := o.AgentConfig(); strings.Contains(config, "flows") || strings.Contains(config, "trace") || strings.Contains(config, "hubble") {
+	if config := o.AgentConfig(); strings.Contains(config, "flows") || strings.Contains(config, "trace") ||
+		strings.Contains(config, "hubble") {
 		t.Errorf("the default configuration is:\n%s", config)
 	}
 }
 
 func TestChartHasTheDashboards(t *testing.T) {
-	objects, err := renderWith(t, testOptions(), "dashboards: {enabled: true, namespace: monitoring, labels: {team: 7}, annotations: {grafana_folder: Mesh}}")
+	objects, err := renderWith(t, testOptions(),
+		"dashboards: {enabled: true, namespace: monitoring, labels: {team: 7}, annotations: {grafana_folder: Mesh}}")
 	if err != nil {
 		t.Fatal(err)
 	}
@@ -91,13 +95,16 @@ func TestChartHasTheDashboards(t *testing.T) {
 			Metadata struct{ Labels, Annotations map[string]string }
 			Data     map[string]string
 		}
-		if err := json.Unmarshal([]byte(jsonText(objects["ConfigMap monitoring/"+strings.TrimSuffix(name, ".json")+"-dashboard"])), &got); err != nil {
+		if err := json.Unmarshal([]byte(jsonText(objects["ConfigMap monitoring/"+strings.TrimSuffix(name, ".json")+
+			"-dashboard"])), &got); err != nil {
 			t.Fatal(err)
 		}
-		if m := got.Metadata; m.Labels["grafana_dashboard"] != "1" || m.Labels["team"] != "7" || m.Annotations["grafana_folder"] != "Mesh" {
+		if m := got.Metadata; m.Labels["grafana_dashboard"] != "1" || m.Labels["team"] != "7" ||
+			m.Annotations["grafana_folder"] != "Mesh" {
 			t.Errorf("%s has the metadata %v", name, m)
 		}
-		if strings.TrimSpace(got.Data[name]) != strings.TrimSpace(string(want)) || !strings.Contains(got.Data[name], "{{") {
+		if strings.TrimSpace(got.Data[name]) != strings.TrimSpace(string(want)) ||
+			!strings.Contains(got.Data[name], "{{") {
 			t.Errorf("Helm has changed %s", name)
 		}
 	}

@@ -127,7 +127,8 @@ func TestGatewayCRDOwnership(t *testing.T) {
 		annotations := e.GetAnnotations()
 		annotations[bundleVersionAnnotation] = before.version
 		e.SetAnnotations(annotations)
-		must(c.api.resource(e).Apply(ctx, e.GetName(), e.Unstructured, metav1.ApplyOptions{FieldManager: before.manager}))
+		must(c.api.resource(e).Apply(ctx, e.GetName(), e.Unstructured,
+			metav1.ApplyOptions{FieldManager: before.manager}))
 	}
 	want := func(when string, versions map[string]string) {
 		t.Helper()
@@ -143,7 +144,9 @@ func TestGatewayCRDOwnership(t *testing.T) {
 	must(nil, c.Install(ctx, o, Settings{Report: report, DryRun: true}))
 	want("after a dry run", map[string]string{"gateways": "missing", "udproutes": "v1.5.0"})
 	must(nil, c.Install(ctx, o, Settings{Report: report}))
-	want("installed", map[string]string{"gateways": current, "referencegrants": "v1.2.0", "tcproutes": "v1.99.0", "udproutes": current})
+	want("installed", map[string]string{
+		"gateways": current, "referencegrants": "v1.2.0", "tcproutes": "v1.99.0", "udproutes": current,
+	})
 	must(c.api.resource(gatewayClass()).Get(ctx, "causeway", metav1.GetOptions{}))
 
 	other := gatewayClass()

@@ -41,7 +41,9 @@ func (c *apiClient) installed(ctx context.Context, namespace string) (*Options, 
 	switch {
 	case apierrors.IsNotFound(err):
 		if release := c.helmRelease(ctx, namespace); release != "" {
-			return nil, fmt.Errorf("%w by this command in the namespace %s of %s, but by Helm: use helm upgrade or helm uninstall for its release %s", ErrNotInstalled, namespace, c.host, release)
+			return nil, fmt.Errorf("%w by this command in the namespace %s of %s, but by Helm: "+
+				"use helm upgrade or helm uninstall for its release %s",
+				ErrNotInstalled, namespace, c.host, release)
 		}
 		return nil, fmt.Errorf("%w in the namespace %s of %s", ErrNotInstalled, namespace, c.host)
 	case err != nil:

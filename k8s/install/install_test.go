@@ -93,7 +93,8 @@ func TestOnARealAPIServer(t *testing.T) {
 		if err := c.CheckCluster(ctx, o); err != nil {
 			t.Error(err)
 		}
-		if err := c.PlaceStore(ctx, &o); err != nil || !slices.Equal(o.StoreNodes, []string{"host1", "host2", "host3"}) {
+		if err := c.PlaceStore(ctx, &o); err != nil ||
+			!slices.Equal(o.StoreNodes, []string{"host1", "host2", "host3"}) {
 			t.Errorf("the store is on %v, %v", o.StoreNodes, err)
 		}
 		if err := c.CheckCluster(ctx, o); err != nil {
@@ -105,23 +106,29 @@ func TestOnARealAPIServer(t *testing.T) {
 		if err != nil {
 			t.Fatal(err)
 		}
-		if err := nobody.CheckCluster(ctx, o); err == nil || !strings.Contains(err.Error(), "you are not allowed to") || !strings.Contains(err.Error(), "patch daemonsets") {
+		if err := nobody.CheckCluster(ctx, o); err == nil || !strings.Contains(err.Error(), "you are not allowed to") ||
+			!strings.Contains(err.Error(), "patch daemonsets") {
 			t.Errorf("a user who may nothing: %v", err)
 		}
 	})
 	t.Run("ranges are detected", func(t *testing.T) {
 		got := Options{Mode: ModeChained}
-		if err := c.Detect(ctx, &got); err != nil || len(got.ServiceCIDRs) != 1 || got.ServiceCIDRs[0] != o.ServiceCIDRs[0] || len(got.PodCIDRs) != 0 {
+		if err := c.Detect(ctx, &got); err != nil || len(got.ServiceCIDRs) != 1 ||
+			got.ServiceCIDRs[0] != o.ServiceCIDRs[0] || len(got.PodCIDRs) != 0 {
 			t.Errorf("got %v, %v", got, err)
 		}
-		kubeadm := &corev1.ConfigMap{ObjectMeta: metav1.ObjectMeta{Name: "kubeadm-config", Namespace: "kube-system"}, Data: map[string]string{
-			"ClusterConfiguration": "kind: ClusterConfiguration\nnetworking:\n  podSubnet: 10.1.0.0/16,fd00:1::/48\n  serviceSubnet: 10.9.0.0/16\n",
-		}}
+		kubeadm := &corev1.ConfigMap{
+			ObjectMeta: metav1.ObjectMeta{Name: "kubeadm-config", Namespace: "kube-system"},
+			Data: map[string]string{
+				"ClusterConfiguration": "kind: ClusterConfiguration\nnetworking:\n  podSubnet: 10.1.0.0/16,fd00:1::/48\n  serviceSubnet: 10.9.0.0/16\n",
+			},
+		}
 		if _, err := c.CoreV1().ConfigMaps("kube-system").Create(ctx, kubeadm, metav1.CreateOptions{}); err != nil {
 			t.Fatal(err)
 		}
 		got = Options{Mode: ModeChained}
-		if err := c.Detect(ctx, &got); err != nil || len(got.PodCIDRs) != 2 || got.ServiceCIDRs[0] != o.ServiceCIDRs[0] {
+		if err := c.Detect(ctx, &got); err != nil || len(got.PodCIDRs) != 2 ||
+			got.ServiceCIDRs[0] != o.ServiceCIDRs[0] {
 			t.Errorf("got %v, %v", got, err)
 		}
 		if err := c.Detect(ctx, &Options{Mode: ModeCNI}); err == nil || !strings.Contains(err.Error(), "--api-server") {
@@ -129,12 +136,18 @@ func TestOnARealAPIServer(t *testing.T) {
 		}
 	})
 	t.Run("addresses that are not the nodes' are refused before", func(t *testing.T) {
-		node, err := c.CoreV1().Nodes().Create(ctx, &corev1.Node{ObjectMeta: metav1.ObjectMeta{Name: "own-addresses"}, Spec: corev1.NodeSpec{PodCIDR: "10.1.9.0/24", PodCIDRs: []string{"10.1.9.0/24"}}}, metav1.CreateOptions{})
+		node, err := c.CoreV1().Nodes().Create(ctx, &corev1.Node{
+			ObjectMeta: metav1.ObjectMeta{Name: "own-addresses"},
+			Spec:       corev1.NodeSpec{PodCIDR: "10.1.9.0/24", PodCIDRs: []string{"10.1.9.0/24"}},
+		}, metav1.CreateOptions{})
 		if err != nil {
 			t.Fatal(err)
 		}
 		pods := c.CoreV1().Pods("default")
-		pod, err := pods.Create(ctx, &corev1.Pod{ObjectMeta: metav1.ObjectMeta{Name: "web"}, Spec: corev1.PodSpec{NodeName: node.Name, Containers: []corev1.Container{{Name: "web", Image: "none"}}}}, metav1.CreateOptions{})
+		pod, err := pods.Create(ctx, &corev1.Pod{
+			ObjectMeta: metav1.ObjectMeta{Name: "web"},
+			Spec:       corev1.PodSpec{NodeName: node.Name, Containers: []corev1.Container{{Name: "web", Image: "none"}}},
+		}, metav1.CreateOptions{})
 		if err != nil {
 			t.Fatal(err)
 		}
@@ -142,18 +155,21 @@ func TestOnARealAPIServer(t *testing.T) {
 		chained.Mode, chained.APIServer = ModeChained, ""
 		check := func(address, want string) {
 			t.Helper()
-			pod.Status.Phase, pod.Status.PodIP, pod.Status.PodIPs = corev1.PodRunning, address, []corev1.PodIP{{IP: address}}
+			pod.Status.Phase, pod.Status.PodIP = corev1.PodRunning, address
+			pod.Status.PodIPs = []corev1.PodIP{{IP: address}}
 			if pod, err = pods.UpdateStatus(ctx, pod, metav1.UpdateOptions{}); err != nil {
 				t.Fatal(err)
 			}
-			if err := c.CheckCluster(ctx, chained); want == "" && err != nil || want != "" && (err == nil || !strings.Contains(err.Error(), want)) {
+			if err := c.CheckCluster(ctx, chained); want == "" && err != nil ||
+				want != "" && (err == nil || !strings.Contains(err.Error(), want)) {
 				t.Errorf("a pod with the address %s: %v, want %q", address, err, want)
 			}
 		}
 		check("10.1.9.7", "")
 		check("192.168.3.7", "pod default/web has the address 192.168.3.7, which is outside the pod CIDRs of its node own-addresses (10.1.9.0/24)")
 		now := metav1.DeleteOptions{GracePeriodSeconds: new(int64)}
-		if err := errors.Join(pods.Delete(ctx, "web", now), c.CoreV1().Nodes().Delete(ctx, node.Name, now)); err != nil {
+		if err := errors.Join(pods.Delete(ctx, "web", now),
+			c.CoreV1().Nodes().Delete(ctx, node.Name, now)); err != nil {
 			t.Fatal(err)
 		}
 	})
@@ -168,9 +184,10 @@ func TestOnARealAPIServer(t *testing.T) {
 		must(install(o, Settings{})).all(t, Created)
 		testenv.Within(t, 2*time.Minute, "each member's claim has the volume on its node", func() bool {
 			claims, err := c.CoreV1().PersistentVolumeClaims(o.Namespace).List(ctx, metav1.ListOptions{})
-			return err == nil && len(claims.Items) == 3 && !slices.ContainsFunc(claims.Items, func(claim corev1.PersistentVolumeClaim) bool {
-				return claim.Status.Phase != corev1.ClaimBound || "data-"+claim.Spec.VolumeName != claim.Name
-			})
+			return err == nil && len(claims.Items) == 3 &&
+				!slices.ContainsFunc(claims.Items, func(claim corev1.PersistentVolumeClaim) bool {
+					return claim.Status.Phase != corev1.ClaimBound || "data-"+claim.Spec.VolumeName != claim.Name
+				})
 		})
 		must(install(o, Settings{})).all(t, Unchanged)
 		must(install(o, Settings{DryRun: true})).all(t, Unchanged)
@@ -180,11 +197,15 @@ func TestOnARealAPIServer(t *testing.T) {
 	})
 	t.Run("the controllers make pods of it", func(t *testing.T) {
 		testenv.Within(t, 2*time.Minute, "the store's three pods", func() bool {
-			pods, err := c.CoreV1().Pods(o.Namespace).List(ctx, metav1.ListOptions{LabelSelector: labelComponent + "=" + storeComponent})
+			pods, err := c.CoreV1().Pods(o.Namespace).List(ctx, metav1.ListOptions{
+				LabelSelector: labelComponent + "=" + storeComponent,
+			})
 			return err == nil && len(pods.Items) == 3
 		})
 		testenv.Within(t, 2*time.Minute, "an agent a node", func() bool {
-			pods, err := c.CoreV1().Pods(o.Namespace).List(ctx, metav1.ListOptions{LabelSelector: labelComponent + "=" + agentComponent})
+			pods, err := c.CoreV1().Pods(o.Namespace).List(ctx, metav1.ListOptions{
+				LabelSelector: labelComponent + "=" + agentComponent,
+			})
 			return err == nil && len(pods.Items) == 3
 		})
 	})
@@ -238,14 +259,18 @@ func TestOnARealAPIServer(t *testing.T) {
 		}
 	})
 	t.Run("fields of others are not taken by the way", func(t *testing.T) {
-		patch, _ := json.Marshal(map[string]any{"rules": []rbacv1.PolicyRule{{APIGroups: []string{""}, Resources: []string{"pods"}, Verbs: []string{"get"}}}})
-		if _, err := c.RbacV1().ClusterRoles().Patch(ctx, AgentName, types.MergePatchType, patch, metav1.PatchOptions{FieldManager: "somebody"}); err != nil {
+		patch, _ := json.Marshal(map[string]any{"rules": []rbacv1.PolicyRule{{
+			APIGroups: []string{""}, Resources: []string{"pods"}, Verbs: []string{"get"},
+		}}})
+		if _, err := c.RbacV1().ClusterRoles().Patch(ctx, AgentName, types.MergePatchType, patch,
+			metav1.PatchOptions{FieldManager: "somebody"}); err != nil {
 			t.Fatal(err)
 		}
 		o := o
 		o.Image = "causeway/clustermesh:later"
 		steps, err := install(o, Settings{})
-		if err == nil || !strings.Contains(err.Error(), `"somebody"`) || !strings.Contains(err.Error(), "--force-conflicts") || len(steps) != 0 {
+		if err == nil || !strings.Contains(err.Error(), `"somebody"`) ||
+			!strings.Contains(err.Error(), "--force-conflicts") || len(steps) != 0 {
 			t.Errorf("conflict: %v after %v", err, steps)
 		}
 		if got := must(install(o, Settings{ForceConflicts: true})).of("ClusterRole causeway-agent"); got != Configured {
@@ -267,18 +292,23 @@ func TestOnARealAPIServer(t *testing.T) {
 			}
 		}
 		again := must(install(o, Settings{}))
-		if again.of("Secret causeway-system/causeway-authority") != Unchanged || again.of("DaemonSet causeway-system/causeway-agent") != Created {
+		if again.of("Secret causeway-system/causeway-authority") != Unchanged ||
+			again.of("DaemonSet causeway-system/causeway-agent") != Created {
 			t.Errorf("again: %v", again)
 		}
 	})
 	t.Run("purged, nothing is left but what others have installed too", func(t *testing.T) {
 		const exports, imports = "serviceexports.multicluster.x-k8s.io", "serviceimports.multicluster.x-k8s.io"
-		definitions := c.api.dynamic.Resource(schema.GroupVersionResource{Group: "apiextensions.k8s.io", Version: "v1", Resource: "customresourcedefinitions"})
+		definitions := c.api.dynamic.Resource(schema.GroupVersionResource{
+			Group: "apiextensions.k8s.io", Version: "v1", Resource: "customresourcedefinitions",
+		})
 		patch := []byte(`{"metadata":{"labels":{"from":"somebody"}}}`)
-		if _, err := definitions.Patch(ctx, imports, types.MergePatchType, patch, metav1.PatchOptions{FieldManager: "somebody"}); err != nil {
+		if _, err := definitions.Patch(ctx, imports, types.MergePatchType, patch,
+			metav1.PatchOptions{FieldManager: "somebody"}); err != nil {
 			t.Fatal(err)
 		}
-		if steps := must(install(o, Settings{})); steps.of("CustomResourceDefinition "+exports) != Unchanged || steps.of("CustomResourceDefinition "+imports) != Unchanged {
+		if steps := must(install(o, Settings{})); steps.of("CustomResourceDefinition "+exports) != Unchanged ||
+			steps.of("CustomResourceDefinition "+imports) != Unchanged {
 			t.Errorf("installed again: %v", steps)
 		}
 		if err := c.Uninstall(ctx, o.Namespace, true, func(Step) {}); err != nil {
@@ -290,7 +320,8 @@ func TestOnARealAPIServer(t *testing.T) {
 		if _, err := definitions.Get(ctx, imports, metav1.GetOptions{}); err != nil {
 			t.Errorf("%s, which others have: %v", imports, err)
 		}
-		if volumes, err := c.CoreV1().PersistentVolumes().List(ctx, metav1.ListOptions{}); err != nil || len(volumes.Items) != 0 {
+		if volumes, err := c.CoreV1().PersistentVolumes().List(ctx, metav1.ListOptions{}); err != nil ||
+			len(volumes.Items) != 0 {
 			t.Errorf("volumes: %v, %v", volumes, err)
 		}
 		if _, err := c.CoreV1().Namespaces().Get(ctx, o.Namespace, metav1.GetOptions{}); !apierrors.IsNotFound(err) {
@@ -319,12 +350,18 @@ func prepareCluster(t *testing.T, c *testClient) {
 		_, err := c.CoreV1().ServiceAccounts("default").Get(t.Context(), "default", metav1.GetOptions{})
 		return err == nil
 	})
-	class := &storagev1.StorageClass{ObjectMeta: metav1.ObjectMeta{Name: "local", Annotations: map[string]string{defaultClass: "true"}}, Provisioner: "example.com/none"}
+	class := &storagev1.StorageClass{
+		ObjectMeta:  metav1.ObjectMeta{Name: "local", Annotations: map[string]string{defaultClass: "true"}},
+		Provisioner: "example.com/none",
+	}
 	if _, err := c.StorageV1().StorageClasses().Create(t.Context(), class, metav1.CreateOptions{}); err != nil {
 		t.Fatal(err)
 	}
 	for _, n := range []string{"1", "2", "3"} {
-		node := &corev1.Node{ObjectMeta: metav1.ObjectMeta{Name: "node" + n, Labels: map[string]string{corev1.LabelOSStable: "linux", corev1.LabelHostname: "host" + n}}}
+		node := &corev1.Node{ObjectMeta: metav1.ObjectMeta{
+			Name:   "node" + n,
+			Labels: map[string]string{corev1.LabelOSStable: "linux", corev1.LabelHostname: "host" + n},
+		}}
 		if _, err := c.CoreV1().Nodes().Create(t.Context(), node, metav1.CreateOptions{}); err != nil {
 			t.Fatal(err)
 		}
@@ -347,7 +384,9 @@ func TestOptionsSayWhatIsWrong(t *testing.T) {
 			o.Mode, o.Encryption, o.Masquerade.Enabled = ModeChained, "off", new(true)
 		},
 		"--masquerade=false": func(o *Options) {
-			o.Masquerade = Masquerade{Enabled: new(false), Exclude: []netip.Prefix{netip.MustParsePrefix("192.0.2.0/24")}}
+			o.Masquerade = Masquerade{
+				Enabled: new(false), Exclude: []netip.Prefix{netip.MustParsePrefix("192.0.2.0/24")},
+			}
 		},
 		"--api-server":           func(o *Options) { o.APIServer = "https://192.0.2.1:6443" },
 		"--etcd-members 2":       func(o *Options) { o.Members = 2 },

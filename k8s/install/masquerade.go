@@ -19,7 +19,8 @@ type Masquerade struct {
 func (o *Options) checkMasquerade() error {
 	m := o.Masquerade
 	if o.Mode == ModeChained && (m.Enabled != nil || len(m.Exclude) > 0) {
-		return fmt.Errorf("--masquerade and --masquerade-exclude have no effect with --mode %s, because the primary CNI plugin masquerades pod traffic: configure it there", ModeChained)
+		return fmt.Errorf("--masquerade and --masquerade-exclude have no effect with --mode %s, "+
+			"because the primary CNI plugin masquerades pod traffic: configure it there", ModeChained)
 	}
 	if m.Enabled != nil && !*m.Enabled && len(m.Exclude) > 0 {
 		return errors.New("--masquerade-exclude has no effect with --masquerade=false: omit one of them")

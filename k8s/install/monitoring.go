@@ -71,7 +71,9 @@ func (pf preflight) checkMonitoring(ctx context.Context, o Options) error {
 		}
 		_, err := pf.api.resource(ofKind(monitoringAPI, m.kind)).List(ctx, metav1.ListOptions{Limit: 1})
 		if apierrors.IsNotFound(err) {
-			return fmt.Errorf("%s: the cluster has no %s CRD: install the Prometheus Operator first, or pass %[1]s=false", m.flag, m.kind)
+			return fmt.Errorf(
+				"%s: the cluster has no %s CRD: install the Prometheus Operator first, or pass %[1]s=false",
+				m.flag, m.kind)
 		}
 	}
 	return nil

@@ -14,7 +14,8 @@ import (
 func wantTaken(t *testing.T, c *testClient, o Options, want string) {
 	t.Helper()
 	err := c.CheckCluster(t.Context(), o)
-	if want == "" && err != nil || want != "" && (err == nil || !strings.Contains(err.Error(), want) || !strings.Contains(err.Error(), "--mode chained")) {
+	if want == "" && err != nil || want != "" &&
+		(err == nil || !strings.Contains(err.Error(), want) || !strings.Contains(err.Error(), "--mode chained")) {
 		t.Errorf("got %v, want %q", err, want)
 	}
 }
@@ -29,7 +30,8 @@ func runningPod(t *testing.T, c *testClient, name, node string, hostNetwork bool
 	if err != nil {
 		t.Fatal(err)
 	}
-	pod.Status.Phase, pod.Status.PodIP, pod.Status.PodIPs = corev1.PodRunning, "10.1.1.7", []corev1.PodIP{{IP: "10.1.1.7"}}
+	pod.Status.Phase, pod.Status.PodIP = corev1.PodRunning, "10.1.1.7"
+	pod.Status.PodIPs = []corev1.PodIP{{IP: "10.1.1.7"}}
 	if _, err := pods.UpdateStatus(t.Context(), pod, metav1.UpdateOptions{}); err != nil {
 		t.Fatal(err)
 	}
@@ -38,7 +40,8 @@ func runningPod(t *testing.T, c *testClient, name, node string, hostNetwork bool
 
 func deletePod(t *testing.T, c *testClient, name string) {
 	t.Helper()
-	if err := c.CoreV1().Pods("default").Delete(context.WithoutCancel(t.Context()), name, metav1.DeleteOptions{GracePeriodSeconds: new(int64)}); err != nil {
+	if err := c.CoreV1().Pods("default").Delete(context.WithoutCancel(t.Context()), name,
+		metav1.DeleteOptions{GracePeriodSeconds: new(int64)}); err != nil {
 		t.Error(err)
 	}
 }

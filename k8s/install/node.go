@@ -134,7 +134,8 @@ func (v values) agent() *appsv1.DaemonSet {
 					ServiceAccountName: AgentName, HostNetwork: true, HostPID: true,
 					DNSPolicy: corev1.DNSDefault, PriorityClassName: nodeCritical,
 					EnableServiceLinks: &no, TerminationGracePeriodSeconds: &grace,
-					Tolerations: []corev1.Toleration{{Operator: corev1.TolerationOpExists}}, Affinity: supportedNodeAffinity(),
+					Tolerations: []corev1.Toleration{{Operator: corev1.TolerationOpExists}},
+					Affinity:    supportedNodeAffinity(),
 					NodeSelector: map[string]string{
 						corev1.LabelOSStable: "linux",
 					},

@@ -111,7 +111,8 @@ func nodeAPIReplacements() []replacement {
 		optional(`- name: ` + tokenVolume + `\n(?:.*\n){5} *path: token\n`),
 		optional(`- mountPath: ` + tokenDir + `\n.*\n.*\n`),
 		optional(`- name: ` + nodeAPIEnv + `\n(?:.*\n){4}`),
-		replacePart("x-features-x", "if "+nodeAPIEnabled+" }}"+nodeAPIText("{{ .Release.Namespace | quote }}")+"{{ end"),
+		replacePart("x-features-x",
+			"if "+nodeAPIEnabled+" }}"+nodeAPIText("{{ .Release.Namespace | quote }}")+"{{ end"),
 		{
 			regexp.MustCompile(`x-workloadCASecret-x`),
 			`{{ default "` + WorkloadCAName + `" .Values.workloadIdentity.caSecret | quote }}`,

@@ -68,7 +68,8 @@ func TestPrepareNode(t *testing.T) {
 		CNIVersion, Name string
 		Plugins          []map[string]any
 	}
-	if err := json.Unmarshal([]byte(f.read(t, f.ConfDir, configName)), &config); err != nil || config.Name != "causeway" || len(config.Plugins) != 1 || config.Plugins[0]["type"] != pluginName {
+	if err := json.Unmarshal([]byte(f.read(t, f.ConfDir, configName)), &config); err != nil ||
+		config.Name != "causeway" || len(config.Plugins) != 1 || config.Plugins[0]["type"] != pluginName {
 		t.Errorf("configuration %+v, %v", config, err)
 	}
 	for dir, n := range map[string]int{f.BinDir: 1, f.ConfDir: 1, f.PKI: 3} {
@@ -111,10 +112,12 @@ func TestPrepareNodeChained(t *testing.T) {
 				CNIVersion, Name string
 				Plugins          []map[string]any
 			}
-			if err := json.Unmarshal([]byte(text), &config); err != nil || config.Name != "net" || config.CNIVersion != "0.4.0" {
+			if err := json.Unmarshal([]byte(text), &config); err != nil || config.Name != "net" ||
+				config.CNIVersion != "0.4.0" {
 				t.Fatalf("%s: %s, %v", name, text, err)
 			}
-			if first, last := config.Plugins[0], config.Plugins[len(config.Plugins)-1]; first["type"] != "bridge" || first["ipam"] == nil || last["type"] != pluginName || last["chained"] != true {
+			if first, last := config.Plugins[0], config.Plugins[len(config.Plugins)-1]; first["type"] != "bridge" ||
+				first["ipam"] == nil || last["type"] != pluginName || last["chained"] != true {
 				t.Errorf("%s: %s", name, text)
 			}
 			if before != "" && text != before {
@@ -133,8 +136,10 @@ func testFollow(t *testing.T, f NodeFiles, name string) {
 		t.Errorf("nothing has changed, and it followed (%v)", err)
 	}
 	write(t, filepath.Join(f.ConfDir, name), []byte(`{"cniVersion":"1.0.0","name":"other","type":"ptp"}`))
-	if changed, err := f.follow(); !changed || err != nil || !strings.Contains(f.read(t, f.ConfDir, configName), `"ptp"`) {
-		t.Errorf("the other plugin's configuration has changed, and ours is %s (%v)", f.read(t, f.ConfDir, configName), err)
+	if changed, err := f.follow(); !changed || err != nil ||
+		!strings.Contains(f.read(t, f.ConfDir, configName), `"ptp"`) {
+		t.Errorf("the other plugin's configuration has changed, and ours is %s (%v)",
+			f.read(t, f.ConfDir, configName), err)
 	}
 	if err := UndoNode(f); err != nil {
 		t.Fatal(err)

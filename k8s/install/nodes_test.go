@@ -28,9 +28,11 @@ func TestChooseNodes(t *testing.T) {
 	cordoned := testClusterNode("a0", "a")
 	cordoned.Spec.Unschedulable = true
 	nodes := []corev1.Node{
-		testClusterNode("b1", "b"), testClusterNode("a2", "a"), cordoned, testClusterNode("a1", "a"), testClusterNode("b0", "b", taint("gpu", corev1.TaintEffectNoSchedule)),
+		testClusterNode("b1", "b"), testClusterNode("a2", "a"), cordoned, testClusterNode("a1", "a"),
+		testClusterNode("b0", "b", taint("gpu", corev1.TaintEffectNoSchedule)),
 		// All nodes of a new cluster start as not ready.
-		testClusterNode("c1", "c", taint(corev1.TaintNodeNotReady, corev1.TaintEffectNoSchedule), taint(corev1.TaintNodeNotReady, corev1.TaintEffectNoExecute)),
+		testClusterNode("c1", "c", taint(corev1.TaintNodeNotReady, corev1.TaintEffectNoSchedule),
+			taint(corev1.TaintNodeNotReady, corev1.TaintEffectNoExecute)),
 	}
 	for n, want := range map[int][]string{1: {"a1"}, 3: {"a1", "b1", "c1"}, 5: {"a1", "b1", "c1", "a2"}} {
 		if got := chooseNodes(nodes, n); !slices.Equal(got, want) {
@@ -42,7 +44,10 @@ func TestChooseNodes(t *testing.T) {
 // The labels, annotations and versions are those of each distribution's nodes.
 func TestCNIDirsOfDistributions(t *testing.T) {
 	node := func(kubelet string, labels, annotations map[string]string) *corev1.Node {
-		return &corev1.Node{ObjectMeta: metav1.ObjectMeta{Labels: labels, Annotations: annotations}, Status: corev1.NodeStatus{NodeInfo: corev1.NodeSystemInfo{KubeletVersion: kubelet}}}
+		return &corev1.Node{
+			ObjectMeta: metav1.ObjectMeta{Labels: labels, Annotations: annotations},
+			Status:     corev1.NodeStatus{NodeInfo: corev1.NodeSystemInfo{KubeletVersion: kubelet}},
+		}
 	}
 	flannel := map[string]string{"flannel.alpha.coreos.com/backend-type": "vxlan"}
 	const k3sConf = "/var/lib/rancher/k3s/agent/etc/cni/net.d"
@@ -75,16 +80,24 @@ func TestStoreThatHasItsPlaces(t *testing.T) {
 	}
 	for _, installed := range []bool{false, true} {
 		server := httptest.NewServer(http.HandlerFunc(func(w http.ResponseWriter, r *http.Request) {
-			answer := map[string]any{"kind": "Status", "apiVersion": "v1", "status": "Failure", "reason": "NotFound", "code": http.StatusNotFound}
+			answer := map[string]any{
+				"kind": "Status", "apiVersion": "v1", "status": "Failure", "reason": "NotFound",
+				"code": http.StatusNotFound,
+			}
 			switch {
 			case strings.HasSuffix(r.URL.Path, "/nodes"):
-				answer = map[string]any{"kind": "NodeList", "apiVersion": "v1", "items": []corev1.Node{testClusterNode("a", ""), testClusterNode("b", "")}}
+				answer = map[string]any{
+					"kind": "NodeList", "apiVersion": "v1",
+					"items": []corev1.Node{testClusterNode("a", ""), testClusterNode("b", "")},
+				}
 			case strings.HasSuffix(r.URL.Path, "/pods"):
 				answer = map[string]any{"kind": "PodList", "apiVersion": "v1", "items": []any{}}
 			case strings.HasSuffix(r.URL.Path, "/storageclasses"):
 				answer = map[string]any{"kind": "StorageClassList", "apiVersion": "storage.k8s.io/v1", "items": []any{}}
 			case installed && strings.HasSuffix(r.URL.Path, "/"+OptionsName):
-				answer = map[string]any{"kind": "ConfigMap", "apiVersion": "v1", "data": map[string]string{optionsKey: string(kept)}}
+				answer = map[string]any{
+					"kind": "ConfigMap", "apiVersion": "v1", "data": map[string]string{optionsKey: string(kept)},
+				}
 			}
 			w.Header().Set("Content-Type", "application/json")
 			if answer["kind"] == "Status" {
@@ -98,7 +111,8 @@ func TestStoreThatHasItsPlaces(t *testing.T) {
 			t.Fatal(err)
 		}
 		err = c.preflight.checkStore(t.Context(), o)
-		if installed && err != nil || !installed && (err == nil || !strings.Contains(err.Error(), "--etcd-members 1") || !strings.Contains(err.Error(), "--etcd-storage-class")) {
+		if installed && err != nil || !installed && (err == nil || !strings.Contains(err.Error(), "--etcd-members 1") ||
+			!strings.Contains(err.Error(), "--etcd-storage-class")) {
 			t.Errorf("installed %v: %v", installed, err)
 		}
 	}

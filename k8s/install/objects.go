@@ -184,7 +184,9 @@ func Objects(o Options) ([]runtime.Object, error) {
 		return nil, fmt.Errorf("install: options: %w", err)
 	}
 	v := o.values()
-	options := &corev1.ConfigMap{ObjectMeta: v.meta(OptionsName, ""), Data: map[string]string{optionsKey: string(stored)}}
+	options := &corev1.ConfigMap{
+		ObjectMeta: v.meta(OptionsName, ""), Data: map[string]string{optionsKey: string(stored)},
+	}
 	all := append([]runtime.Object{v.namespaceObject(), options}, v.objects()...)
 	for i, node := range o.StoreNodes {
 		all = append(all, v.storeVolume(strconv.Itoa(i), node))

@@ -181,10 +181,12 @@ func (o *Options) Check() error {
 		return fmt.Errorf("--route-by-address requires --mode %s", ModeChained)
 	}
 	if len(o.PodCIDRs) == 0 && !o.RouteByAddress {
-		return errors.New("the cluster's pod CIDRs are not known: pass --pod-cidr with the value of kube-controller-manager's --cluster-cidr, such as 10.244.0.0/16")
+		return errors.New("the cluster's pod CIDRs are not known: " +
+			"pass --pod-cidr with the value of kube-controller-manager's --cluster-cidr, such as 10.244.0.0/16")
 	}
 	if len(o.ServiceCIDRs) == 0 {
-		return errors.New("the cluster's service CIDRs are not known: pass --service-cidr with the value of kube-apiserver's --service-cluster-ip-range, such as 10.96.0.0/12")
+		return errors.New("the cluster's service CIDRs are not known: " +
+			"pass --service-cidr with the value of kube-apiserver's --service-cluster-ip-range, such as 10.96.0.0/12")
 	}
 	if err := o.checkDNS(); err != nil {
 		return err
@@ -215,7 +217,8 @@ func (o *Options) Check() error {
 		return fmt.Errorf("--big-tcp: %w", err)
 	}
 	if o.Mode == ModeChained && o.BigTCP == api.BigTCPOn {
-		return fmt.Errorf("--big-tcp on is not supported with --mode %s, because the primary CNI plugin owns the pods' interfaces: configure it there", ModeChained)
+		return fmt.Errorf("--big-tcp on is not supported with --mode %s, "+
+			"because the primary CNI plugin owns the pods' interfaces: configure it there", ModeChained)
 	}
 	if o.LogLevel != "" && new(slog.Level).UnmarshalText([]byte(o.LogLevel)) != nil {
 		return fmt.Errorf("--log-level %q is not one of debug, info, warn and error", o.LogLevel)
@@ -239,7 +242,8 @@ func (o *Options) Check() error {
 		return err
 	}
 	if o.Mode == ModeChained && o.Encryption == identity.EncryptAll {
-		return fmt.Errorf("--encryption %s is not supported with --mode %s, because the primary CNI plugin carries traffic within the cluster: want %s or %s",
+		return fmt.Errorf("--encryption %s is not supported with --mode %s, "+
+			"because the primary CNI plugin carries traffic within the cluster: want %s or %s",
 			identity.EncryptAll, ModeChained, identity.EncryptInterCluster, identity.EncryptOff)
 	}
 	if err := o.checkListeners(); err != nil {
@@ -255,7 +259,9 @@ func (o *Options) Check() error {
 		}
 	}
 	if o.Members != 1 && o.Members != 3 && o.Members != 5 {
-		return fmt.Errorf("--etcd-members %d: want 3, which tolerates one failure, 5, or 1 for a cluster of one or two nodes", o.Members)
+		return fmt.Errorf(
+			"--etcd-members %d: want 3, which tolerates one failure, 5, or 1 for a cluster of one or two nodes",
+			o.Members)
 	}
 	if q, err := resource.ParseQuantity(o.StorageSize); err != nil || q.Sign() <= 0 {
 		return fmt.Errorf("--etcd-storage-size %q is not a size, such as %s", o.StorageSize, DefaultStorage)
@@ -271,7 +277,8 @@ func (o *Options) Check() error {
 			strings.Join(o.StoreNodes, ","), o.Members)
 	}
 	if len(o.StoreNodes) > 0 && o.StorageClass != "" {
-		return errors.New("--etcd-nodes and --etcd-storage-class are mutually exclusive: the data is either on the nodes' disks or in volumes of a class")
+		return errors.New("--etcd-nodes and --etcd-storage-class are mutually exclusive: " +
+			"the data is either on the nodes' disks or in volumes of a class")
 	}
 	for _, d := range [][2]string{{"--cni-bin-dir", o.CNIBinDir}, {"--cni-conf-dir", o.CNIConfDir}} {
 		if d[1] != "" && !dirPath().MatchString(d[1]) {
@@ -310,7 +317,9 @@ func (o *Options) CheckChange(wanted *Options) error {
 		},
 	} {
 		if f.has != f.wants {
-			return fmt.Errorf("%s: cannot change the installed value %q to %q: %s; uninstall with --purge first, which disconnects all other clusters", f.flag, f.has, f.wants, f.why)
+			return fmt.Errorf("%s: cannot change the installed value %q to %q: %s; "+
+				"uninstall with --purge first, which disconnects all other clusters",
+				f.flag, f.has, f.wants, f.why)
 		}
 	}
 	_, err := o.movedMember(wanted)

@@ -17,9 +17,13 @@ import (
 
 // rightsUsed runs a function as the agents' ServiceAccount, and returns the
 // permissions that it used, such as "get pods", and those that were denied.
-func rightsUsed(t *testing.T, c *testClient, admin *rest.Config, namespace string, run func(ctx context.Context, agent *rest.Config) error) (used, denied []string) {
+func rightsUsed(
+	t *testing.T, c *testClient, admin *rest.Config, namespace string,
+	run func(ctx context.Context, agent *rest.Config) error,
+) (used, denied []string) {
 	t.Helper()
-	token, err := c.CoreV1().ServiceAccounts(namespace).CreateToken(t.Context(), AgentName, &authenticationv1.TokenRequest{}, metav1.CreateOptions{})
+	token, err := c.CoreV1().ServiceAccounts(namespace).CreateToken(t.Context(), AgentName,
+		&authenticationv1.TokenRequest{}, metav1.CreateOptions{})
 	if err != nil {
 		t.Fatal(err)
 	}
@@ -64,7 +68,9 @@ func rightOf(r *http.Request) string {
 	if parts = parts[skip:]; parts[0] == "namespaces" && len(parts) > 2 {
 		parts = parts[2:]
 	}
-	verb := map[string]string{http.MethodPost: "create", http.MethodPut: "update", http.MethodPatch: "patch", http.MethodDelete: "delete"}[r.Method]
+	verb := map[string]string{
+		http.MethodPost: "create", http.MethodPut: "update", http.MethodPatch: "patch", http.MethodDelete: "delete",
+	}[r.Method]
 	switch {
 	case verb != "":
 	case r.URL.Query().Get("watch") == "true" || r.URL.Query().Get("watch") == "1":
@@ -98,7 +104,8 @@ func checkRights(t *testing.T, c *testClient, admin *rest.Config, namespace stri
 		if err != nil {
 			return err
 		}
-		_, _ = resolver.LookupHost(ctx, StoreName+"-0."+StoreName+"."+namespace+".svc") // without a scheduler, pods have no address
+		// Without a scheduler, pods have no address.
+		_, _ = resolver.LookupHost(ctx, StoreName+"-0."+StoreName+"."+namespace+".svc")
 		_, err = k8s.NodeInfo(ctx, agent, "node1")
 		if err != nil && strings.Contains(err.Error(), "no InternalIP") {
 			err = nil // the Node was read, but has no kubelet
@@ -109,7 +116,8 @@ func checkRights(t *testing.T, c *testClient, admin *rest.Config, namespace stri
 	if len(denied) != 0 || !slices.Equal(used, []string{"get nodes", "get pods"}) {
 		t.Errorf("used %v, denied %v", used, denied)
 	}
-	if unused := unusedRights(used); slices.Contains(unused, "get nodes") || !slices.Contains(unused, "watch services") {
+	if unused := unusedRights(used); slices.Contains(unused, "get nodes") ||
+		!slices.Contains(unused, "watch services") {
 		t.Errorf("unused %v", unused)
 	}
 	_, denied = rightsUsed(t, c, admin, namespace, func(ctx context.Context, agent *rest.Config) error {

@@ -47,11 +47,14 @@ func (c *Cluster) CheckPlatform(ctx context.Context, o Options, skipVirtual bool
 func (s survey) checkPlatform(o Options, skipVirtual bool) (warnings []string, err error) {
 	switch {
 	case s.hasNodeLabel("node.openshift.io/os_id"):
-		return nil, errors.New("OpenShift is not supported: its operators own the CNI configuration, and its pod network is not a chain of veth plugins")
+		return nil, errors.New("OpenShift is not supported: " +
+			"its operators own the CNI configuration, and its pod network is not a chain of veth plugins")
 	case slices.ContainsFunc(s.nodes, func(n corev1.Node) bool { return strings.HasPrefix(n.Name, "gk3-") }):
-		return nil, errors.New("GKE Autopilot is not supported: it does not allow the agent's privileged pods; use a GKE Standard cluster")
+		return nil, errors.New(
+			"GKE Autopilot is not supported: it does not allow the agent's privileged pods; use a GKE Standard cluster")
 	case o.Mode == ModeChained && s.calicoBPF() != "":
-		return nil, fmt.Errorf("the eBPF data plane of Calico (enabled by %s) is not supported: it translates Services before Causeway can, "+
+		return nil, fmt.Errorf("the eBPF data plane of Calico (enabled by %s) is not supported: "+
+			"it translates Services before Causeway can, "+
 			"so global Services would never use other clusters; switch Calico to iptables or nftables", s.calicoBPF())
 	}
 	var usable int
@@ -84,7 +87,8 @@ func (s survey) checkPlatform(o Options, skipVirtual bool) (warnings []string, e
 			errs = append(errs,
 				fmt.Errorf("%s, and no other node can: add Linux nodes that allow privileged DaemonSets", fact))
 		case reason != k8s.Windows && !skipVirtual:
-			errs = append(errs, fmt.Errorf("%s, so pods there could neither reach other clusters nor serve them: move those pods, or pass --skip-virtual-nodes to accept this", fact))
+			errs = append(errs, fmt.Errorf("%s, so pods there could neither reach other clusters nor serve them: "+
+				"move those pods, or pass --skip-virtual-nodes to accept this", fact))
 		default:
 			warnings = append(warnings, fact+": pods there can neither reach other clusters nor serve them")
 		}

@@ -99,7 +99,8 @@ func (det detector) bypassWarnings(ctx context.Context, s survey) (warnings []st
 			warnings = append(warnings, "traffic between clusters bypasses security groups for pods"+example+instead)
 		}
 		if setting(aws, "--enable-network-policy") == "true" {
-			warnings = append(warnings, "traffic between clusters bypasses the AWS network policy agent, including its strict mode and AWS's own policy kinds"+instead)
+			warnings = append(warnings, "traffic between clusters bypasses the AWS network policy agent, "+
+				"including its strict mode and AWS's own policy kinds"+instead)
 		}
 	}
 	if s.daemon("azure-npm") != nil {

@@ -100,7 +100,8 @@ func reason(p *corev1.Pod, warning string) string {
 			// With an external cloud provider, the kubelet leaves the node's IP to
 			// a controller that may itself be waiting for the pod network.
 			if p.Spec.HostNetwork && p.Status.HostIP == "" && p.Status.PodIP == "" {
-				why += " (the node has no IP yet: set the kubelet's --node-ip, or run the cloud controller in the host network)"
+				why += " (the node has no IP yet: " +
+					"set the kubelet's --node-ip, or run the cloud controller in the host network)"
 			}
 			return s.Name + ": " + why
 		}

@@ -14,15 +14,26 @@ import (
 
 func TestReasons(t *testing.T) {
 	pod := func(node string, conditions []corev1.PodCondition, containers ...corev1.ContainerStatus) corev1.Pod {
-		return corev1.Pod{ObjectMeta: metav1.ObjectMeta{Name: "causeway-etcd-0"}, Spec: corev1.PodSpec{NodeName: node}, Status: corev1.PodStatus{Conditions: conditions, ContainerStatuses: containers}}
+		return corev1.Pod{
+			ObjectMeta: metav1.ObjectMeta{Name: "causeway-etcd-0"}, Spec: corev1.PodSpec{NodeName: node},
+			Status: corev1.PodStatus{Conditions: conditions, ContainerStatuses: containers},
+		}
 	}
 	ready := []corev1.PodCondition{{Type: corev1.PodReady, Status: corev1.ConditionTrue}}
 	waiting := func(reason, message string) corev1.ContainerStatus {
-		return corev1.ContainerStatus{Name: "etcd", State: corev1.ContainerState{Waiting: &corev1.ContainerStateWaiting{Reason: reason, Message: message}}}
+		return corev1.ContainerStatus{
+			Name:  "etcd",
+			State: corev1.ContainerState{Waiting: &corev1.ContainerStateWaiting{Reason: reason, Message: message}},
+		}
 	}
 	crashed := waiting("CrashLoopBackOff", "back-off 10s restarting failed container")
-	crashed.LastTerminationState.Terminated = &corev1.ContainerStateTerminated{ExitCode: 1, Message: "starting\nerror: no space left\n"}
-	again := corev1.ContainerStatus{Name: "agent", Ready: true, LastTerminationState: crashed.LastTerminationState, State: corev1.ContainerState{Running: &corev1.ContainerStateRunning{}}}
+	crashed.LastTerminationState.Terminated = &corev1.ContainerStateTerminated{
+		ExitCode: 1, Message: "starting\nerror: no space left\n",
+	}
+	again := corev1.ContainerStatus{
+		Name: "agent", Ready: true, LastTerminationState: crashed.LastTerminationState,
+		State: corev1.ContainerState{Running: &corev1.ContainerStateRunning{}},
+	}
 	for want, pods := range map[string][]corev1.Pod{
 		"": {pod("node1", ready, again), pod("node2", nil, waiting("ContainerCreating", "")), pod("node3", nil)},
 		"causeway-etcd-0: it cannot be scheduled: 0/2 nodes are available": {pod("", []corev1.PodCondition{{Type: corev1.PodScheduled, Status: corev1.ConditionFalse, Message: "0/2 nodes are available"}})},
@@ -30,7 +41,8 @@ func TestReasons(t *testing.T) {
 			pod("node2", nil, waiting("ImagePullBackOff", "no such image")), pod("node1", nil, crashed),
 		},
 		"a: etcd: x; b: etcd: x; c: etcd: x; and 1 more": {
-			pod("d", nil, waiting("x", "")), pod("c", nil, waiting("x", "")), pod("b", nil, waiting("x", "")), pod("a", nil, waiting("x", "")),
+			pod("d", nil, waiting("x", "")), pod("c", nil, waiting("x", "")), pod("b", nil, waiting("x", "")),
+			pod("a", nil, waiting("x", "")),
 		},
 	} {
 		if got := reasons(pods, nil); got != want {
@@ -46,7 +58,8 @@ func TestReasons(t *testing.T) {
 // explain the failure.
 func testNoPods(t *testing.T, c *testClient, o Options) {
 	now := metav1.DeleteOptions{GracePeriodSeconds: new(int64)}
-	if err := c.CoreV1().ResourceQuotas(o.Namespace).Delete(t.Context(), "causeway-priorities", metav1.DeleteOptions{}); err != nil {
+	if err := c.CoreV1().ResourceQuotas(o.Namespace).Delete(t.Context(), "causeway-priorities",
+		metav1.DeleteOptions{}); err != nil {
 		t.Fatal(err)
 	}
 	agents := metav1.ListOptions{LabelSelector: labelComponent + "=" + agentComponent}
@@ -71,9 +84,14 @@ func testNoPods(t *testing.T, c *testClient, o Options) {
 }
 
 func TestReasonNamesAMissingNodeIP(t *testing.T) {
-	crashed := corev1.ContainerStatus{Name: "etcd", State: corev1.ContainerState{Terminated: &corev1.ContainerStateTerminated{ExitCode: 1}}}
+	crashed := corev1.ContainerStatus{
+		Name: "etcd", State: corev1.ContainerState{Terminated: &corev1.ContainerStateTerminated{ExitCode: 1}},
+	}
 	for ip, want := range map[string]bool{"": true, "192.0.2.1": false} {
-		pod := corev1.Pod{Spec: corev1.PodSpec{HostNetwork: true}, Status: corev1.PodStatus{HostIP: ip, ContainerStatuses: []corev1.ContainerStatus{crashed}}}
+		pod := corev1.Pod{
+			Spec:   corev1.PodSpec{HostNetwork: true},
+			Status: corev1.PodStatus{HostIP: ip, ContainerStatuses: []corev1.ContainerStatus{crashed}},
+		}
 		if got := reason(&pod, ""); strings.Contains(got, "--node-ip") != want {
 			t.Errorf("host IP %q: %s", ip, got)
 		}

@@ -16,7 +16,8 @@ func (c *Cluster) PolicyWarning(ctx context.Context) string {
 	if err != nil || len(found.Items) == 0 {
 		return ""
 	}
-	return fmt.Sprintf("there are NetworkPolicies, such as %s/%s, and Causeway enforces them: their selectors allow no pod of another cluster "+
+	return fmt.Sprintf("there are NetworkPolicies, such as %s/%s, and Causeway enforces them: "+
+		"their selectors allow no pod of another cluster "+
 		"unless they name it; clustermesh policy drops shows what they deny", found.Items[0].GetNamespace(),
 		found.Items[0].GetName())
 }

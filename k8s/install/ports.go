@@ -74,7 +74,9 @@ func (pf preflight) checkPorts(ctx context.Context, o Options) error {
 		i := slices.IndexFunc(own, func(l listener) bool { return l.udp && l.port == u.port })
 		switch {
 		case u.port == vxlan:
-			return fmt.Errorf("UDP port %d is used by %s, so Causeway cannot use it for VXLAN: choose another, such as --vxlan-port %d", vxlan, u.user, o.freePort(used, otherVXLANPort))
+			return fmt.Errorf("UDP port %d is used by %s, so Causeway cannot use it for VXLAN: "+
+				"choose another, such as --vxlan-port %d",
+				vxlan, u.user, o.freePort(used, otherVXLANPort))
 		case i >= 0:
 			return fmt.Errorf("UDP port %d is used by %s, and Causeway's agents need it too: choose another with %s",
 				u.port, u.user, own[i].flag)

@@ -56,7 +56,8 @@ func TestPreflightFindsPortConflicts(t *testing.T) {
 	const pool = "[{metadata: {name: pool}, spec: {vxlanMode: CrossSubnet}}]"
 	const moved = "[{metadata: {name: default}, spec: {vxlanPort: 4799}}]"
 	daemon := func(name, env string) string {
-		return "[{metadata: {name: " + name + ", namespace: net}, spec: {template: {spec: {containers: [{env: [" + env + "]}], volumes: [{configMap: {name: cfg}}]}}}}]"
+		return "[{metadata: {name: " + name + ", namespace: net}, spec: {template: {spec: {containers: [{env: [" + env +
+			"]}], volumes: [{configMap: {name: cfg}}]}}}}]"
 	}
 	config := func(data string) string { return "{apiVersion: v1, kind: ConfigMap, data: {" + data + "}}" }
 	for name, tc := range map[string]struct {
@@ -83,7 +84,9 @@ func TestPreflightFindsPortConflicts(t *testing.T) {
 		"Antrea VXLAN":       {objects{"daemonsets": daemon("antrea-agent", ""), "cfg": config(`antrea-agent.conf: 'tunnelType: vxlan'`)}, 0, "Antrea"},
 		"Cilium WireGuard":   {objects{"daemonsets": daemon("cilium", ""), "cilium-config": config(`enable-wireguard: 'true'`)}, 0, "51871"},
 	} {
-		err := clusterOf(t, tc.objects).preflight.checkPorts(t.Context(), Options{Mode: ModeChained, VXLANPort: tc.port})
+		err := clusterOf(t, tc.objects).preflight.checkPorts(t.Context(), Options{
+			Mode: ModeChained, VXLANPort: tc.port,
+		})
 		if (err == nil) != (tc.want == "") || err != nil && !strings.Contains(err.Error(), tc.want) {
 			t.Errorf("%s: got %v, want %q", name, err, tc.want)
 		}
@@ -91,11 +94,17 @@ func TestPreflightFindsPortConflicts(t *testing.T) {
 }
 
 func TestAdmissionPolicyFollowsTheVersion(t *testing.T) {
-	defer func(v chartutil.KubeVersion) { chartutil.DefaultCapabilities.KubeVersion = v }(chartutil.DefaultCapabilities.KubeVersion)
-	for version, want := range map[string]bool{"v1.28.0": false, "v1.29.9-eks-1": false, "v1.30.0-gke.1": true, "v1.34.1+k3s1": true} {
+	defer func(v chartutil.KubeVersion) {
+		chartutil.DefaultCapabilities.KubeVersion = v
+	}(chartutil.DefaultCapabilities.KubeVersion)
+	for version, want := range map[string]bool{
+		"v1.28.0": false, "v1.29.9-eks-1": false, "v1.30.0-gke.1": true, "v1.34.1+k3s1": true,
+	} {
 		warned := false
-		text, err := clusterOf(t, map[string]string{"version": "gitVersion: " + version}).Manifest(t.Context(), testOptions(), func(Step) { warned = true })
-		if got := strings.Contains(string(text), "ValidatingAdmissionPolicy"); err != nil || got != want || warned == want {
+		text, err := clusterOf(t, map[string]string{"version": "gitVersion: " + version}).Manifest(t.Context(),
+			testOptions(), func(Step) { warned = true })
+		if got := strings.Contains(string(text), "ValidatingAdmissionPolicy"); err != nil || got != want ||
+			warned == want {
 			t.Errorf("%s: policy %v, warning %v, error %v", version, got, warned, err)
 		}
 		chartutil.DefaultCapabilities.KubeVersion.Version = version

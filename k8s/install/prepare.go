@@ -60,7 +60,8 @@ func (c *Cluster) generateAuthority(ctx context.Context, p Preparation, report f
 	}
 	if err == nil && store.Status.ReadyReplicas > 0 {
 		if _, err := getObject[corev1.Secret](ctx, c.api, p.Namespace, AuthorityName); apierrors.IsNotFound(err) {
-			return fmt.Errorf("the Secret %s/%s is missing, but etcd is running with its CA: restore the Secret, because a new CA would cut off all agents and peers",
+			return fmt.Errorf("the Secret %s/%s is missing, but etcd is running with its CA: "+
+				"restore the Secret, because a new CA would cut off all agents and peers",
 				p.Namespace, AuthorityName)
 		}
 	}
@@ -102,7 +103,8 @@ func (c *Cluster) StopGateway(ctx context.Context, namespace string, report func
 		return f.Manager == "kubectl-client-side-apply" ||
 			f.Manager == "kubectl" && f.Operation == metav1.ManagedFieldsOperationApply
 	}) {
-		return fmt.Errorf("%s was applied with kubectl, so it stays: render the chart without --validate and --api-versions, or delete the Deployment first", controller)
+		return fmt.Errorf("%s was applied with kubectl, so it stays: "+
+			"render the chart without --validate and --api-versions, or delete the Deployment first", controller)
 	}
 	if err := c.api.delete(ctx, controller, report); err != nil {
 		return err

@@ -22,7 +22,8 @@ func TestChartIsDeterministic(t *testing.T) {
 	if err != nil {
 		t.Fatal(err)
 	}
-	varying := regexp.MustCompile(`\{\{[^}]*\b(lookup|rand[A-Z]\w*|gen[A-Z]\w*|uuidv4|now|keys|Revision|IsInstall|IsUpgrade)\b`)
+	varying := regexp.MustCompile(
+		`\{\{[^}]*\b(lookup|rand[A-Z]\w*|gen[A-Z]\w*|uuidv4|now|keys|Revision|IsInstall|IsUpgrade)\b`)
 	for name, text := range files {
 		if found := varying.Find(text); found != nil && strings.HasPrefix(name, "templates/") {
 			t.Errorf("%s has %s", name, found)
@@ -44,7 +45,8 @@ func TestChartIsDeterministic(t *testing.T) {
 		text := jsonText(object)
 		// kubectl apply stores the object in an annotation. The API server would replace
 		// a zero port, which is drift.
-		if len(text) > 128<<10 || regexp.MustCompile(`ttlSecondsAfterFinished|pre-delete|"targetPort":0`).MatchString(text) {
+		if len(text) > 128<<10 ||
+			regexp.MustCompile(`ttlSecondsAfterFinished|pre-delete|"targetPort":0`).MatchString(text) {
 			t.Errorf("%s is unfit for kubectl apply: %.500s", name, text)
 		}
 	}
@@ -67,13 +69,16 @@ func TestSetupJobIsNamedAfterItsSpec(t *testing.T) {
 	if other, _ := job("image: example.com/causeway:v2"); other == usual {
 		t.Errorf("a new image keeps the immutable %s", usual)
 	}
-	if _, text := job("authority: {generate: false}"); strings.Contains(text, "--authority") || strings.Contains(text, "secrets") {
+	if _, text := job("authority: {generate: false}"); strings.Contains(text, "--authority") ||
+		strings.Contains(text, "secrets") {
 		t.Errorf("with the user's own CA: %s", text)
 	}
 }
 
 func TestCleanupHookNeedsACluster(t *testing.T) {
-	defer func(v chartutil.VersionSet) { chartutil.DefaultCapabilities.APIVersions = v }(chartutil.DefaultCapabilities.APIVersions)
+	defer func(v chartutil.VersionSet) {
+		chartutil.DefaultCapabilities.APIVersions = v
+	}(chartutil.DefaultCapabilities.APIVersions)
 	chartutil.DefaultCapabilities.APIVersions = chartutil.VersionSet{"batch/v1/Job"}
 	o := testOptions()
 	o.Gateway.Enabled = true
@@ -119,19 +124,22 @@ func TestPrepare(t *testing.T) {
 		if d.of("Secret "+o.Namespace+"/"+AuthorityName) == Created {
 			created++
 		}
-		if d.of("CustomResourceDefinition "+foreign) != Left || d.of("CustomResourceDefinition ciliumnetworkpolicies.cilium.io") == Left {
+		if d.of("CustomResourceDefinition "+foreign) != Left ||
+			d.of("CustomResourceDefinition ciliumnetworkpolicies.cilium.io") == Left {
 			t.Errorf("the steps are %v", d)
 		}
 	}
 	first, err := getObject[corev1.Secret](ctx, c.api, o.Namespace, AuthorityName)
 	must(nil, err)
 	must(nil, c.Prepare(ctx, p, func(Step) {}))
-	if again, err := getObject[corev1.Secret](ctx, c.api, o.Namespace, AuthorityName); err != nil || created != 1 || !bytes.Equal(again.Data[authorityKey], first.Data[authorityKey]) {
+	if again, err := getObject[corev1.Secret](ctx, c.api, o.Namespace, AuthorityName); err != nil || created != 1 ||
+		!bytes.Equal(again.Data[authorityKey], first.Data[authorityKey]) {
 		t.Errorf("%d Jobs created the CA, or a later one replaced it; error: %v", created, err)
 	}
 	secret, err := asEntry(first)
 	must(nil, err)
-	must(c.api.resource(secret).Patch(ctx, AuthorityName, types.MergePatchType, []byte(`{"data":{"ca.key":null}}`), metav1.PatchOptions{}))
+	must(c.api.resource(secret).Patch(ctx, AuthorityName, types.MergePatchType, []byte(`{"data":{"ca.key":null}}`),
+		metav1.PatchOptions{}))
 	if err := c.Prepare(ctx, p, func(Step) {}); err == nil || !strings.Contains(err.Error(), "not a valid CA") {
 		t.Errorf("with a damaged Secret: %v", err)
 	}

@@ -113,13 +113,16 @@ func AgentRules() []rbacv1.PolicyRule {
 			Verbs:     []string{"update", "patch"},
 		},
 		// crdwatch: agents wait for these CRDs while they are not installed.
-		{APIGroups: []string{"apiextensions.k8s.io"}, Resources: []string{"customresourcedefinitions"}, Verbs: []string{"watch"}, ResourceNames: []string{
-			"serviceexports." + v1beta1.GroupName, "serviceimports." + v1beta1.GroupName,
-			"clusternetworkpolicies.policy.networking.k8s.io",
-			"ciliumnetworkpolicies.cilium.io", "ciliumclusterwidenetworkpolicies.cilium.io",
-			"ciliumcidrgroups.cilium.io",
-			string(relay.Queries) + "." + relay.Group, string(relay.Commands) + "." + relay.Group,
-		}},
+		{
+			APIGroups: []string{"apiextensions.k8s.io"}, Resources: []string{"customresourcedefinitions"},
+			Verbs: []string{"watch"}, ResourceNames: []string{
+				"serviceexports." + v1beta1.GroupName, "serviceimports." + v1beta1.GroupName,
+				"clusternetworkpolicies.policy.networking.k8s.io",
+				"ciliumnetworkpolicies.cilium.io", "ciliumclusterwidenetworkpolicies.cilium.io",
+				"ciliumcidrgroups.cilium.io",
+				string(relay.Queries) + "." + relay.Group, string(relay.Commands) + "." + relay.Group,
+			},
+		},
 		// No Leases: the leader is elected in Causeway's own etcd, which works
 		// without the API server. No Secrets, and no way to run a pod: either
 		// would give an agent the CA key.

@@ -25,14 +25,16 @@ import (
 // checkRelay queries agents as a user without pods/exec, using only the
 // installed RBAC rules.
 func checkRelay(t *testing.T, c *testClient, cp *controlPlane, namespace string) {
-	token, err := c.CoreV1().ServiceAccounts(namespace).CreateToken(t.Context(), AgentName, &authenticationv1.TokenRequest{}, metav1.CreateOptions{})
+	token, err := c.CoreV1().ServiceAccounts(namespace).CreateToken(t.Context(), AgentName,
+		&authenticationv1.TokenRequest{}, metav1.CreateOptions{})
 	if err != nil {
 		t.Fatal(err)
 	}
 	agent, person := rest.CopyConfig(cp.admin), rest.CopyConfig(cp.admin)
 	agent.BearerToken, person.BearerToken = token.Status.Token, cp.userToken
 
-	if _, err := relay.Dial(t.Context(), person, relay.Queries, ""); err == nil || !strings.Contains(err.Error(), "forbidden") {
+	if _, err := relay.Dial(t.Context(), person, relay.Queries, ""); err == nil ||
+		!strings.Contains(err.Error(), "forbidden") {
 		t.Errorf("without any right: %v", err)
 	}
 	_, err = c.RbacV1().ClusterRoleBindings().Create(t.Context(), &rbacv1.ClusterRoleBinding{
@@ -64,9 +66,11 @@ func checkRelay(t *testing.T, c *testClient, cp *controlPlane, namespace string)
 	}
 
 	ask := func(node string) *http.Client {
-		return &http.Client{Timeout: time.Minute, Transport: &http.Transport{DialContext: func(ctx context.Context, _, _ string) (net.Conn, error) {
-			return relay.Dial(ctx, person, relay.Queries, node)
-		}}}
+		return &http.Client{Timeout: time.Minute, Transport: &http.Transport{
+			DialContext: func(ctx context.Context, _, _ string) (net.Conn, error) {
+				return relay.Dial(ctx, person, relay.Queries, node)
+			},
+		}}
 	}
 	send := func(client *http.Client, path, body string) (string, error) {
 		answer, err := client.Post("http://agent"+path, "", strings.NewReader(body))
@@ -79,7 +83,8 @@ func checkRelay(t *testing.T, c *testClient, cp *controlPlane, namespace string)
 	}
 	const secret = "nobody else reads this"
 	objects := func() []byte {
-		text, err := c.api.core.Get().AbsPath("/apis/causeway.io/v1/agentqueries").SetHeader("Accept", "application/json").DoRaw(t.Context())
+		text, err := c.api.core.Get().AbsPath("/apis/causeway.io/v1/agentqueries").
+			SetHeader("Accept", "application/json").DoRaw(t.Context())
 		if err != nil {
 			t.Fatal(err)
 		}
@@ -92,14 +97,17 @@ func checkRelay(t *testing.T, c *testClient, cp *controlPlane, namespace string)
 				t.Fatalf("%s: %.100q, %v", node, got, err)
 			}
 		}
-		if text := objects(); !bytes.Contains(text, []byte(`"node":"`+node+`"`)) || bytes.Contains(text, []byte(secret)) {
+		if text := objects(); !bytes.Contains(text, []byte(`"node":"`+node+`"`)) ||
+			bytes.Contains(text, []byte(secret)) {
 			t.Errorf("the connection's object: %.2000s", text)
 		}
 		client.CloseIdleConnections()
 	}
-	operator := &http.Client{Timeout: time.Minute, Transport: &http.Transport{DialContext: func(ctx context.Context, _, _ string) (net.Conn, error) {
-		return relay.Dial(ctx, cp.admin, relay.Commands, "node1")
-	}}}
+	operator := &http.Client{Timeout: time.Minute, Transport: &http.Transport{
+		DialContext: func(ctx context.Context, _, _ string) (net.Conn, error) {
+			return relay.Dial(ctx, cp.admin, relay.Commands, "node1")
+		},
+	}}
 	if got, err := send(operator, "/change", "x"); err != nil || got != "node1 /change x" {
 		t.Errorf("a command: %q, %v", got, err)
 	}
@@ -119,5 +127,7 @@ func checkRelay(t *testing.T, c *testClient, cp *controlPlane, namespace string)
 		}
 		client.CloseIdleConnections()
 	}
-	testenv.Within(t, 2*time.Minute, "nothing is left of the connections", func() bool { return !bytes.Contains(objects(), []byte(`"uid"`)) })
+	testenv.Within(t, 2*time.Minute, "nothing is left of the connections", func() bool {
+		return !bytes.Contains(objects(), []byte(`"uid"`))
+	})
 }

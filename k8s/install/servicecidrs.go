@@ -17,7 +17,8 @@ func (det detector) detectServiceCIDRs(ctx context.Context, o *Options) error {
 	if len(o.ServiceCIDRs) > 0 {
 		return nil
 	}
-	found, err := det.api.resource(ofKind("networking.k8s.io/v1", "ServiceCIDR")).Get(ctx, "kubernetes", metav1.GetOptions{})
+	found, err := det.api.resource(ofKind("networking.k8s.io/v1", "ServiceCIDR")).Get(ctx, "kubernetes",
+		metav1.GetOptions{})
 	switch {
 	case err == nil:
 		cidrs, _, err := unstructured.NestedStringSlice(found.Object, "spec", "cidrs")
@@ -55,7 +56,8 @@ func (det detector) probeServiceCIDRs(ctx context.Context) (cidrs []netip.Prefix
 			Spec:       corev1.ServiceSpec{ClusterIP: outside, Ports: []corev1.ServicePort{{Port: 443}}},
 		})
 		if err == nil {
-			_, err = det.api.resource(e).Create(ctx, e.Unstructured, metav1.CreateOptions{DryRun: []string{metav1.DryRunAll}})
+			_, err = det.api.resource(e).Create(ctx, e.Unstructured,
+				metav1.CreateOptions{DryRun: []string{metav1.DryRunAll}})
 		}
 		if match := validRange().FindStringSubmatch(fmt.Sprint(err)); match != nil {
 			if cidr, err := netip.ParsePrefix(match[1]); err == nil &&

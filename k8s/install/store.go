@@ -125,10 +125,12 @@ func (v values) store() *appsv1.StatefulSet {
 					// A node is not ready without a network, which needs the
 					// agents, which need etcd.
 					Tolerations: storeTolerations, NodeSelector: map[string]string{corev1.LabelOSStable: "linux"},
-					Affinity: &corev1.Affinity{PodAntiAffinity: &corev1.PodAntiAffinity{RequiredDuringSchedulingIgnoredDuringExecution: []corev1.PodAffinityTerm{{
-						LabelSelector: &metav1.LabelSelector{MatchLabels: selector(storeComponent)},
-						TopologyKey:   corev1.LabelHostname,
-					}}}},
+					Affinity: &corev1.Affinity{PodAntiAffinity: &corev1.PodAntiAffinity{
+						RequiredDuringSchedulingIgnoredDuringExecution: []corev1.PodAffinityTerm{{
+							LabelSelector: &metav1.LabelSelector{MatchLabels: selector(storeComponent)},
+							TopologyKey:   corev1.LabelHostname,
+						}},
+					}},
 					Containers: []corev1.Container{{
 						Name: "etcd", Image: v.image, Command: []string{Program},
 						Args: append([]string{

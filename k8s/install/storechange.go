@@ -82,9 +82,12 @@ func checkQuorum(has, o Options, moved int, pods []corev1.Pod) error {
 	restarts = restarts || !reflect.DeepEqual(has.values().store().Spec.Template, o.values().store().Spec.Template)
 	switch left, majority := o.Members-len(unavailable), o.Members/2+1; {
 	case moved >= 0 && left < majority:
-		return fmt.Errorf("without %s etcd has no quorum to copy the moved member's data from: restore the other members first", strings.Join(unavailable, " and "))
+		return fmt.Errorf(
+			"without %s etcd has no quorum to copy the moved member's data from: restore the other members first",
+			strings.Join(unavailable, " and "))
 	case restarts && len(unavailable) > 0 && left == majority:
-		return fmt.Errorf("etcd would lose quorum while its members are replaced, because it is running without %s: restore that first, "+
+		return fmt.Errorf("etcd would lose quorum while its members are replaced, "+
+			"because it is running without %s: restore that first, "+
 			"or move it with --etcd-nodes and change nothing else; --check=false proceeds anyway",
 			strings.Join(unavailable, " and "))
 	}
@@ -112,12 +115,15 @@ func (c *Cluster) evictMember(ctx context.Context, namespace string, volume entr
 		e := ofKind("v1", object[0])
 		e.SetNamespace(namespace)
 		e.SetName(object[1])
-		if err := c.api.resource(e).Delete(ctx, e.GetName(), metav1.DeleteOptions{}); err != nil && !apierrors.IsNotFound(err) {
+		if err := c.api.resource(e).Delete(ctx, e.GetName(), metav1.DeleteOptions{}); err != nil &&
+			!apierrors.IsNotFound(err) {
 			return c.api.explain(e, err)
 		}
 	}
 	if err := c.api.delete(ctx, volume, report); err != nil {
-		return fmt.Errorf("member %s has not left its node: if the node is gone, delete its Node object and try again: %w", volume.GetName(), err)
+		return fmt.Errorf(
+			"member %s has not left its node: if the node is gone, delete its Node object and try again: %w",
+			volume.GetName(), err)
 	}
 	return nil
 }

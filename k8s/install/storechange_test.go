@@ -34,7 +34,10 @@ func TestStoreKeepsItsMajority(t *testing.T) {
 		o.Image, o.StoreNodes = tc.image, strings.Fields(tc.nodes)
 		var pods []corev1.Pod
 		for i, image := range strings.Fields(tc.members) {
-			pod := corev1.Pod{ObjectMeta: metav1.ObjectMeta{Name: memberName(i)}, Spec: corev1.PodSpec{Containers: []corev1.Container{{Image: image}}}}
+			pod := corev1.Pod{
+				ObjectMeta: metav1.ObjectMeta{Name: memberName(i)},
+				Spec:       corev1.PodSpec{Containers: []corev1.Container{{Image: image}}},
+			}
 			if image != "-" {
 				pod.Status.Conditions = []corev1.PodCondition{{Type: corev1.PodReady, Status: corev1.ConditionTrue}}
 			}
@@ -66,7 +69,8 @@ func testMove(t *testing.T, c *testClient, o Options) {
 		}
 		testenv.Within(t, 2*time.Minute, "the member's claim has a volume on "+step.node, func() bool {
 			v, err := c.CoreV1().PersistentVolumes().Get(t.Context(), memberName(2), metav1.GetOptions{})
-			return err == nil && v.Status.Phase == corev1.VolumeBound && v.Spec.NodeAffinity.Required.NodeSelectorTerms[0].MatchExpressions[0].Values[0] == step.node
+			return err == nil && v.Status.Phase == corev1.VolumeBound &&
+				v.Spec.NodeAffinity.Required.NodeSelectorTerms[0].MatchExpressions[0].Values[0] == step.node
 		})
 	}
 }

@@ -30,7 +30,9 @@ func (v values) storeVolume(i, node string) *corev1.PersistentVolume {
 	return &corev1.PersistentVolume{
 		ObjectMeta: meta,
 		Spec: corev1.PersistentVolumeSpec{
-			Capacity:                      corev1.ResourceList{corev1.ResourceStorage: resource.MustParse(v.storageSize)},
+			Capacity: corev1.ResourceList{
+				corev1.ResourceStorage: resource.MustParse(v.storageSize),
+			},
 			AccessModes:                   []corev1.PersistentVolumeAccessMode{corev1.ReadWriteOnce},
 			PersistentVolumeReclaimPolicy: corev1.PersistentVolumeReclaimRetain,
 			PersistentVolumeSource: corev1.PersistentVolumeSource{
@@ -41,11 +43,13 @@ func (v values) storeVolume(i, node string) *corev1.PersistentVolume {
 				APIVersion: "v1", Kind: "PersistentVolumeClaim", Namespace: v.namespace,
 				Name: "data-" + StoreName + "-" + i,
 			},
-			NodeAffinity: &corev1.VolumeNodeAffinity{Required: &corev1.NodeSelector{NodeSelectorTerms: []corev1.NodeSelectorTerm{{
-				MatchExpressions: []corev1.NodeSelectorRequirement{
-					{Key: corev1.LabelHostname, Operator: corev1.NodeSelectorOpIn, Values: []string{node}},
-				},
-			}}}},
+			NodeAffinity: &corev1.VolumeNodeAffinity{Required: &corev1.NodeSelector{
+				NodeSelectorTerms: []corev1.NodeSelectorTerm{{
+					MatchExpressions: []corev1.NodeSelectorRequirement{
+						{Key: corev1.LabelHostname, Operator: corev1.NodeSelectorOpIn, Values: []string{node}},
+					},
+				}},
+			}},
 		},
 	}
 }
@@ -79,7 +83,9 @@ func (c *Cluster) PlaceStore(ctx context.Context, o *Options) error {
 	}
 	o.StoreNodes = chooseNodes(o.storeCandidates(nodes), o.Members)
 	if n := len(o.StoreNodes); n < o.Members {
-		return fmt.Errorf("%d of the cluster's %d nodes can run etcd members, but %d members need one each: pass --etcd-members 1, or see --etcd-tolerations and --etcd-node-selector", n, len(nodes), o.Members)
+		return fmt.Errorf("%d of the cluster's %d nodes can run etcd members, but %d members need one each: "+
+			"pass --etcd-members 1, or see --etcd-tolerations and --etcd-node-selector",
+			n, len(nodes), o.Members)
 	}
 	return nil
 }

@@ -33,7 +33,8 @@ func (det detector) survey(ctx context.Context) (s survey, err error) {
 	if s.nodes, err = listObjects[corev1.Node](ctx, det.api, "", metav1.ListOptions{}); err != nil && !unreadable(err) {
 		return s, fmt.Errorf("the API server %s: list Nodes: %w", det.api.host, err)
 	}
-	if s.daemons, err = listObjects[appsv1.DaemonSet](ctx, det.api, metav1.NamespaceAll, metav1.ListOptions{}); err != nil &&
+	if s.daemons, err = listObjects[appsv1.DaemonSet](ctx, det.api, metav1.NamespaceAll,
+		metav1.ListOptions{}); err != nil &&
 		!unreadable(err) {
 		return s, fmt.Errorf("the API server %s: list DaemonSets: %w", det.api.host, err)
 	}

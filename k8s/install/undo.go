@@ -59,7 +59,11 @@ func (c *Cluster) needsNodeRestore(ctx context.Context, v *values, report func(S
 		}
 	}
 	if old {
-		report(Step{Object: "nodes", Did: Left, Text: "they still use Causeway's CNI configuration: run clustermesh prepare-node --undo on each before installing another CNI plugin"})
+		report(Step{
+			Object: "nodes", Did: Left,
+			Text: "they still use Causeway's CNI configuration: " +
+				"run clustermesh prepare-node --undo on each before installing another CNI plugin",
+		})
 	}
 	return v.mode == ModeChained, nil
 }

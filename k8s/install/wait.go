@@ -166,7 +166,8 @@ func progress(object *unstructured.Unstructured) (text string, done bool, err er
 			return "", false, err
 		}
 		s := d.Status
-		want, updated, ready, seen = s.DesiredNumberScheduled, s.UpdatedNumberScheduled, s.NumberReady, s.ObservedGeneration >= d.Generation
+		want, updated, ready = s.DesiredNumberScheduled, s.UpdatedNumberScheduled, s.NumberReady
+		seen = s.ObservedGeneration >= d.Generation
 	case "Job":
 		return jobProgress(object)
 	case "Deployment":
@@ -183,7 +184,8 @@ func progress(object *unstructured.Unstructured) (text string, done bool, err er
 			return "", false, err
 		}
 		s := d.Status
-		want, updated, ready, seen = *d.Spec.Replicas, s.UpdatedReplicas, s.ReadyReplicas, s.ObservedGeneration >= d.Generation
+		want, updated, ready = *d.Spec.Replicas, s.UpdatedReplicas, s.ReadyReplicas
+		seen = s.ObservedGeneration >= d.Generation
 		if s.UpdateRevision == s.CurrentRevision {
 			updated = s.Replicas
 		}

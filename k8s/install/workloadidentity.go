@@ -32,7 +32,8 @@ type WorkloadIdentity struct {
 
 func (w WorkloadIdentity) check(mode string) error {
 	if w.Enabled && mode == ModeChained {
-		return errors.New("--workload-identity is not supported with --mode chained, where Causeway cannot verify a caller's source IP")
+		return errors.New("--workload-identity is not supported with --mode chained, " +
+			"where Causeway cannot verify a caller's source IP")
 	}
 	if !w.Enabled && w != (WorkloadIdentity{}) {
 		return errors.New("--svid-ttl and --workload-ca-secret require --workload-identity")

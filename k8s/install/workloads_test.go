@@ -77,7 +77,8 @@ func TestEveryPodHasItsComponentsSettings(t *testing.T) {
 		pod, component := workload.Spec.Template.Spec, workloadOf[workload.Spec.Template.Labels[labelComponent]]
 		tolerations := jsonText(pod.Tolerations)
 		if len(pod.ImagePullSecrets) != 1 || pod.NodeSelector["pool"] != component ||
-			!strings.Contains(tolerations, `"value":"`+component) || !strings.Contains(tolerations, corev1.TaintNodeNotReady) {
+			!strings.Contains(tolerations, `"value":"`+component) ||
+			!strings.Contains(tolerations, corev1.TaintNodeNotReady) {
 			t.Errorf("%s has %v, %v and %s", name, pod.ImagePullSecrets, pod.NodeSelector, tolerations)
 		}
 		for _, c := range append(pod.InitContainers, pod.Containers...) {
@@ -152,7 +153,8 @@ func TestPodOptionsAreStored(t *testing.T) {
 	if err == nil {
 		err = yaml.UnmarshalStrict(text, &stored)
 	}
-	if err != nil || jsonText(o.values().agent()) != jsonText(stored.values().agent()) || !reflect.DeepEqual(o.Ports, stored.Ports) {
+	if err != nil || jsonText(o.values().agent()) != jsonText(stored.values().agent()) ||
+		!reflect.DeepEqual(o.Ports, stored.Ports) {
 		t.Errorf("error %v; stored:\n%s", err, text)
 	}
 }

@@ -25,7 +25,8 @@ func TestFeedHasOnlyRelevantChanges(t *testing.T) {
 	secrets, a, b := c.resources["Secret"], IDOf(secret("a", "", "")), IDOf(secret("b", "", ""))
 	_ = secrets.Replace([]any{secret("a", "1", "old"), secret("b", "2", "old")}, "")
 	feed := c.Follow()
-	if all, _ := json.Marshal(c.Get(a)); len(feed.Take()) != 2 || strings.Contains(string(all), "password") || !strings.Contains(string(all), "tls.key") {
+	if all, _ := json.Marshal(c.Get(a)); len(feed.Take()) != 2 || strings.Contains(string(all), "password") ||
+		!strings.Contains(string(all), "tls.key") {
 		t.Errorf("the feed lacks an object, or the cache has %s", all)
 	}
 	_ = secrets.Update(secret("a", "3", "old"))
@@ -35,7 +36,8 @@ func TestFeedHasOnlyRelevantChanges(t *testing.T) {
 	_ = secrets.Replace([]any{secret("a", "4", "new")}, "")
 	<-feed.Ready()
 	changed := feed.Take()
-	if gone, reported := changed[b]; !reported || gone != nil || string(changed[a].(*corev1.Secret).Data["tls.key"]) != "new" {
+	if gone, reported := changed[b]; !reported || gone != nil ||
+		string(changed[a].(*corev1.Secret).Data["tls.key"]) != "new" {
 		t.Errorf("a relist with a renewal and a deletion is reported as %v", changed)
 	}
 	if c.Problem() == nil {

@@ -36,7 +36,8 @@ type queue struct {
 func newQueue(perSecond rate.Limit, burst, workers int, log *slog.Logger) *queue {
 	return &queue{
 		limit: rate.NewLimiter(perSecond, burst), workers: workers, log: log, pending: map[routing.ID]write{},
-		keys: workqueue.NewTypedRateLimitingQueue(workqueue.NewTypedItemExponentialFailureRateLimiter[routing.ID](firstRetry, maxRetry)),
+		keys: workqueue.NewTypedRateLimitingQueue(
+			workqueue.NewTypedItemExponentialFailureRateLimiter[routing.ID](firstRetry, maxRetry)),
 	}
 }
 

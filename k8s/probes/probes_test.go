@@ -25,7 +25,9 @@ func TestCandidates(t *testing.T) {
 		var agents []corev1.Pod
 		for _, text := range strings.Fields(nodes) {
 			name, trait, _ := strings.Cut(text, ":")
-			n := corev1.Node{ObjectMeta: metav1.ObjectMeta{Name: name}, Spec: corev1.NodeSpec{Unschedulable: trait == "cordoned"}}
+			n := corev1.Node{
+				ObjectMeta: metav1.ObjectMeta{Name: name}, Spec: corev1.NodeSpec{Unschedulable: trait == "cordoned"},
+			}
 			if trait != "down" {
 				n.Status.Conditions = []corev1.NodeCondition{{Type: corev1.NodeReady, Status: corev1.ConditionTrue}}
 			}
@@ -38,7 +40,9 @@ func TestCandidates(t *testing.T) {
 			case "tainted":
 				n.Spec.Taints = []corev1.Taint{{Key: "gpu", Effect: corev1.TaintEffectNoSchedule}}
 			case "pressure":
-				n.Spec.Taints = []corev1.Taint{{Key: corev1.TaintNodeMemoryPressure, Effect: corev1.TaintEffectNoSchedule}}
+				n.Spec.Taints = []corev1.Taint{{
+					Key: corev1.TaintNodeMemoryPressure, Effect: corev1.TaintEffectNoSchedule,
+				}}
 			}
 			all = append(all, n)
 		}
@@ -57,7 +61,9 @@ func TestCandidates(t *testing.T) {
 
 func TestOnlySilentRunsAreAbandoned(t *testing.T) {
 	run := func(beat, keep string) []corev1.Namespace {
-		return []corev1.Namespace{{ObjectMeta: metav1.ObjectMeta{UID: "1", Annotations: map[string]string{annotationHeartbeat: beat, annotationKeep: keep}}}}
+		return []corev1.Namespace{{ObjectMeta: metav1.ObjectMeta{
+			UID: "1", Annotations: map[string]string{annotationHeartbeat: beat, annotationKeep: keep},
+		}}}
 	}
 	for name, tt := range map[string]struct {
 		before, now []corev1.Namespace

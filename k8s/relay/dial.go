@@ -37,16 +37,21 @@ func Dial(ctx context.Context, cfg *rest.Config, kind Kind, node string) (net.Co
 	own := half{Node: node, Key: keys.public[:]}
 	object, err := create(ctx, client, kind, own)
 	if apierrors.IsNotFound(err) {
-		return nil, fmt.Errorf("the cluster lacks the CRD %s.%s from a later Causeway release: run clustermesh upgrade, or clustermesh crds after a helm upgrade: %w", kind, Group, err)
+		return nil, fmt.Errorf("the cluster lacks the CRD %s.%s from a later Causeway release: "+
+			"run clustermesh upgrade, or clustermesh crds after a helm upgrade: %w",
+			kind, Group, err)
 	} else if err != nil {
 		return nil, err
 	}
 	running, cancel := context.WithCancel(context.WithoutCancel(ctx))
 	cost := budget{rate.NewLimiter(pollRate, queryBurst)}
-	e := &end{keys: keys, ownHalf: own, maxPart: newBudget(kind).maxPart(), put: func(ctx context.Context, h half, keepData bool) error {
-		return client.Patch(types.MergePatchType).Resource(string(kind)).Name(object.Name).
-			Body(object.patch("spec", h, keepData)).Do(ctx).Error()
-	}}
+	e := &end{
+		keys: keys, ownHalf: own, maxPart: newBudget(kind).maxPart(),
+		put: func(ctx context.Context, h half, keepData bool) error {
+			return client.Patch(types.MergePatchType).Resource(string(kind)).Name(object.Name).
+				Body(object.patch("spec", h, keepData)).Do(ctx).Error()
+		},
+	}
 	if object.inSlot() {
 		e.maxPart = slotPartSize
 	}
@@ -108,13 +113,17 @@ func (e *end) awaitAccept(ctx context.Context, kind Kind, node string) (half, er
 			return half{}, ctx.Err()
 		case <-timeout:
 			if kind == ControllerCommands {
-				return half{}, fmt.Errorf("no controller responded within %s: check that it is ready with kubectl get pods -A -l app.kubernetes.io/name=causeway", acceptTimeout)
+				return half{}, fmt.Errorf("no controller responded within %s: "+
+					"check that it is ready with kubectl get pods -A -l app.kubernetes.io/name=causeway",
+					acceptTimeout)
 			}
 			reason := "no agent responded"
 			if node != "" {
 				reason = fmt.Sprintf("node %q has no agent, or it did not respond", node)
 			}
-			return half{}, fmt.Errorf("%s within %s: check that the agents are ready with kubectl get pods -A -l app.kubernetes.io/name=causeway", reason, acceptTimeout)
+			return half{}, fmt.Errorf("%s within %s: "+
+				"check that the agents are ready with kubectl get pods -A -l app.kubernetes.io/name=causeway",
+				reason, acceptTimeout)
 		case <-e.deleted:
 			return half{}, errors.New("the connection's object was deleted")
 		case h := <-e.peerHalf:

@@ -193,10 +193,13 @@ func (s *Server) accept(ctx context.Context, kind Kind, o *session) error {
 	defer remove(ctx, s.client, kind, o, nil)
 	cost := newBudget(kind)
 	cost.charge(o)
-	e := &end{keys: keys, ownHalf: own, maxPart: cost.maxPart(), put: cost.throttle(func(ctx context.Context, h half, keepData bool) error {
-		return s.client.Patch(types.MergePatchType).Resource(string(kind)).Name(o.Name).SubResource("status").
-			Body(o.patch("status", h, keepData)).Do(ctx).Error()
-	})}
+	e := &end{
+		keys: keys, ownHalf: own, maxPart: cost.maxPart(),
+		put: cost.throttle(func(ctx context.Context, h half, keepData bool) error {
+			return s.client.Patch(types.MergePatchType).Resource(string(kind)).Name(o.Name).SubResource("status").
+				Body(o.patch("status", h, keepData)).Do(ctx).Error()
+		}),
+	}
 	e.peerHalf, e.deleted = followPeer(ctx, s.client, kind, o, cost, func(o *session) half { return o.Spec })
 	near, far := net.Pipe()
 	if !listener.deliver(ctx, near) {

@@ -65,7 +65,8 @@ func create(ctx context.Context, client rest.Interface, kind Kind, spec half) (*
 		case <-time.After(time.Duration(i) * 5 * time.Millisecond):
 		}
 	}
-	return nil, fmt.Errorf("all %d reader connections are in use: retry later, or see their owners with kubectl describe %s", slots, kind)
+	return nil, fmt.Errorf(
+		"all %d reader connections are in use: retry later, or see their owners with kubectl describe %s", slots, kind)
 }
 
 // restrictedUser returns the caller's user name if AdmissionPolicy applies to

@@ -20,7 +20,8 @@ func keyPair(t *testing.T) (client, agent *keys) {
 	t.Helper()
 	client, err1 := newKeys(true)
 	agent, err2 := newKeys(false)
-	if err := errors.Join(err1, err2, client.deriveShared(agent.public[:]), agent.deriveShared(client.public[:])); err != nil {
+	if err := errors.Join(err1, err2, client.deriveShared(agent.public[:]),
+		agent.deriveShared(client.public[:])); err != nil {
 		t.Fatal(err)
 	}
 	return client, agent
@@ -48,8 +49,14 @@ type memory struct {
 func newMemory(t *testing.T, seed uint64) *memory {
 	m := &memory{history: []session{{}}, cost: newBudget(Queries)}
 	client, agent := keyPair(t)
-	m.client = &end{keys: client, maxPart: slotPartSize, put: m.put("spec"), peerHalf: m.watch(t, seed, func(s session) half { return s.Status })}
-	m.agent = &end{keys: agent, maxPart: partSize, put: m.put("status"), peerHalf: m.watch(t, ^seed, func(s session) half { return s.Spec })}
+	m.client = &end{
+		keys: client, maxPart: slotPartSize, put: m.put("spec"),
+		peerHalf: m.watch(t, seed, func(s session) half { return s.Status }),
+	}
+	m.agent = &end{
+		keys: agent, maxPart: partSize, put: m.put("status"),
+		peerHalf: m.watch(t, ^seed, func(s session) half { return s.Spec }),
+	}
 	return m
 }
 
@@ -146,7 +153,10 @@ func TestStreamRejectsBadParts(t *testing.T) {
 			theirs := make(chan half, 2)
 			theirs <- half{Part: 1, Data: first}
 			theirs <- tc.second
-			conn, done := start(t, &end{keys: agent, peerHalf: theirs, maxPart: partSize, put: func(context.Context, half, bool) error { return nil }})
+			conn, done := start(t, &end{
+				keys: agent, peerHalf: theirs, maxPart: partSize,
+				put: func(context.Context, half, bool) error { return nil },
+			})
 			got, _ := io.ReadAll(conn)
 			if err := <-done; string(got) != "first" || err == nil || !strings.Contains(err.Error(), tc.want) {
 				t.Errorf("%s: delivered %.20q, error %v, want %q", name, got, err, tc.want)
@@ -199,7 +209,8 @@ func TestBusyStreamStaysWithinBudget(t *testing.T) {
 			go io.Copy(io.Discard, to)
 			time.Sleep(10 * time.Minute)
 			if got := m.total(); got < 8<<20 || got > 14<<20 || len(clientDone)+len(agentDone) > 0 {
-				t.Errorf("upload %v: stored %d bytes in ten minutes; %d ends gave up", upload, got, len(clientDone)+len(agentDone))
+				t.Errorf("upload %v: stored %d bytes in ten minutes; %d ends gave up",
+					upload, got, len(clientDone)+len(agentDone))
 			}
 		})
 	}

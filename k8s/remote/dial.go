@@ -56,7 +56,8 @@ func dialError(a Agent, err error, stderr string) error {
 	var exit *ExitError
 	switch {
 	case strings.Contains(stderr, "unknown command"):
-		return fmt.Errorf("%s is too old for remote queries from this CLI: run clustermesh upgrade, or run the command in its pod", a)
+		return fmt.Errorf(
+			"%s is too old for remote queries from this CLI: run clustermesh upgrade, or run the command in its pod", a)
 	case errors.As(err, &exit) && stderr != "":
 		return fmt.Errorf("%s: %s", a, stderr)
 	case err == nil:

@@ -24,8 +24,11 @@ func TestAskingEveryNodeListsEachPodOnce(t *testing.T) {
 			list := corev1.PodList{TypeMeta: metav1.TypeMeta{APIVersion: "v1", Kind: "PodList"}}
 			for i := range nodes {
 				pod := corev1.Pod{Spec: corev1.PodSpec{NodeName: fmt.Sprint("node", i, domain)}}
-				pod.Name, pod.Status.Conditions = fmt.Sprint("agent", i), []corev1.PodCondition{{Type: corev1.PodReady, Status: corev1.ConditionTrue}}
-				if only := r.URL.Query().Get("fieldSelector"); only == "" || only == "spec.nodeName="+pod.Spec.NodeName {
+				pod.Name, pod.Status.Conditions = fmt.Sprint("agent", i), []corev1.PodCondition{{
+					Type: corev1.PodReady, Status: corev1.ConditionTrue,
+				}}
+				if only := r.URL.Query().Get("fieldSelector"); only == "" ||
+					only == "spec.nodeName="+pod.Spec.NodeName {
 					list.Items = append(list.Items, pod)
 				}
 			}
@@ -36,7 +39,9 @@ func TestAskingEveryNodeListsEachPodOnce(t *testing.T) {
 		defer server.Close()
 		cfg := &rest.Config{Host: server.URL}
 		for i := range nodes {
-			agent, err := FindAgent(t.Context(), cfg, Place{Cluster: "east", Node: identity.NodeLabel(fmt.Sprint("node", i, domain))})
+			agent, err := FindAgent(t.Context(), cfg, Place{
+				Cluster: "east", Node: identity.NodeLabel(fmt.Sprint("node", i, domain)),
+			})
 			if err != nil || !strings.HasSuffix(fmt.Sprint(agent), fmt.Sprint("/agent", i)) {
 				t.Fatalf("node%d%s: found %v, %v", i, domain, agent, err)
 			}
@@ -44,7 +49,8 @@ func TestAskingEveryNodeListsEachPodOnce(t *testing.T) {
 		if got := listed.Load(); got > 2*nodes {
 			t.Errorf("%d pods were listed for %d nodes", got, nodes)
 		}
-		if _, err := FindAgent(t.Context(), cfg, Place{Cluster: "east", Node: "other"}); err == nil || !strings.Contains(err.Error(), "agents run on node0") {
+		if _, err := FindAgent(t.Context(), cfg, Place{Cluster: "east", Node: "other"}); err == nil ||
+			!strings.Contains(err.Error(), "agents run on node0") {
 			t.Errorf("an unknown node: %v", err)
 		}
 	}

@@ -62,7 +62,8 @@ func execHolder(
 			return nil, false, err
 		}
 	}
-	return nil, true, fmt.Errorf("no replica is ready, and only the controller has the CA key: check kubectl -n %s get pods", namespace)
+	return nil, true, fmt.Errorf(
+		"no replica is ready, and only the controller has the CA key: check kubectl -n %s get pods", namespace)
 }
 
 // deployedAsHolder looks at the controller's Deployment, in all namespaces if

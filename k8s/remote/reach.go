@@ -46,7 +46,8 @@ func Reach(ctx context.Context, cfg *rest.Config, at Place) (net.Conn, error) {
 		return Dial(ctx, agent)
 	}
 	if at.NoRelay {
-		return nil, fmt.Errorf("%s: %w: ask an administrator for the RBAC permissions \"create pods/exec\" and \"list pods\" in namespace %s; the ClusterRoles %s and %s do not include them",
+		return nil, fmt.Errorf("%s: %w: ask an administrator for the RBAC permissions \"create pods/exec\" and "+
+			"\"list pods\" in namespace %s; the ClusterRoles %s and %s do not include them",
 			at.Cluster, ErrExecRequired, namespace, install.ReaderName, install.OperatorName)
 	}
 	for _, kind := range []relay.Kind{relay.Commands, relay.Queries} {
@@ -61,7 +62,8 @@ func Reach(ctx context.Context, cfg *rest.Config, at Place) (net.Conn, error) {
 		}
 		return conn, nil
 	}
-	return nil, fmt.Errorf("%s: you are not allowed to query its agents: ask an administrator for the ClusterRole %s, or %s to also make changes: kubectl create clusterrolebinding NAME --clusterrole %s --user YOU",
+	return nil, fmt.Errorf("%s: you are not allowed to query its agents: ask an administrator for the ClusterRole "+
+		"%s, or %s to also make changes: kubectl create clusterrolebinding NAME --clusterrole %s --user YOU",
 		at.Cluster, install.ReaderName, install.OperatorName, install.ReaderName)
 }
 
