@@ -172,7 +172,8 @@ func TestPodsReachPods(t *testing.T) {
 		} {
 			t.Run(name, func(t *testing.T) { client.ns.reach(t, n.addPod(301).echo()) })
 		}
-		if want, got := map[bool]string{false: "tcx", true: "clsact"}[opts.clsact], m.nodes[0].dp.Attach(); got != want {
+		want, got := map[bool]string{false: "tcx", true: "clsact"}[opts.clsact], m.nodes[0].dp.Attach()
+		if got != want {
 			t.Errorf("programs are attached by %s, not %s", got, want)
 		}
 	})

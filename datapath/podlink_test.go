@@ -95,7 +95,8 @@ func TestCreatePodLink(t *testing.T) {
 			if len(routes) != 1 || routes[0].LinkIndex != first.IfIndex {
 				t.Errorf("the node reaches the pod by %v, want link %d", routes, first.IfIndex)
 			}
-			if err := datapath.RepairPodLink(datapath.PodLinkConfig{HostLink: "nothing", Address: cfg.Address, MTU: 1450}, first.MAC); err == nil {
+			missing := datapath.PodLinkConfig{HostLink: "nothing", Address: cfg.Address, MTU: 1450}
+			if err := datapath.RepairPodLink(missing, first.MAC); err == nil {
 				t.Error("a link that isn't there was repaired")
 			}
 		})

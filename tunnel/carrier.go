@@ -42,10 +42,11 @@ func WatchCarrier(ctx context.Context, node netip.Addr) error {
 		select {
 		case u, ok := <-updates:
 			if !ok {
-				return errors.Join(fmt.Errorf("the watch on interface %s ended", link.Attrs().Name), first(failed))
+				return errors.Join(fmt.Errorf("the watch on interface %s ended",
+					link.Attrs().Name), pendingError(failed))
 			}
 			if u.Attrs().Index == link.Attrs().Index && u.Attrs().RawFlags&unix.IFF_LOWER_UP != 0 {
-				if err := forgetUnanswered(link.Attrs().Index); err != nil {
+				if err := flushUnresolved(link.Attrs().Index); err != nil {
 					return err
 				}
 			}
@@ -55,7 +56,7 @@ func WatchCarrier(ctx context.Context, node netip.Addr) error {
 	}
 }
 
-func first(errs <-chan error) error {
+func pendingError(errs <-chan error) error {
 	select {
 	case err := <-errs:
 		return err
@@ -64,8 +65,8 @@ func first(errs <-chan error) error {
 	}
 }
 
-// forgetUnanswered deletes a link's incomplete and failed neighbor entries.
-func forgetUnanswered(link int) error {
+// flushUnresolved deletes a link's incomplete and failed neighbor entries.
+func flushUnresolved(link int) error {
 	neighbours, err := dump(func() ([]netlink.Neigh, error) { return netlink.NeighList(link, netlink.FAMILY_ALL) })
 	if err != nil {
 		return fmt.Errorf("listing neighbours: %w", err)

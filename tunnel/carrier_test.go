@@ -11,16 +11,21 @@ import (
 	"github.com/vishvananda/netns"
 )
 
-// TestWatchCarrier: what was asked for in vain while the link was down is forgotten when it is up, so that it is asked for at once.
+// Neighbor entries that failed while the link was down are flushed when it
+// comes up, so that they are resolved at once.
 func TestWatchCarrier(t *testing.T) {
 	inNode(t, func() {
 		link, err := netlink.LinkByName("eth0")
 		must(t, err)
 		peer, err := netlink.LinkByName("peer")
 		must(t, err)
-		stuck := &netlink.Neigh{LinkIndex: link.Attrs().Index, IP: net.IPv4(172, 29, 1, 99), State: netlink.NUD_FAILED, Family: netlink.FAMILY_V4}
+		stuck := &netlink.Neigh{
+			LinkIndex: link.Attrs().Index, IP: net.IPv4(172, 29, 1, 99), State: netlink.NUD_FAILED,
+			Family: netlink.FAMILY_V4,
+		}
 		must(t, netlink.NeighSet(stuck))
-		known := &netlink.Neigh{LinkIndex: link.Attrs().Index, IP: net.IPv4(172, 29, 1, 98), State: netlink.NUD_PERMANENT, Family: netlink.FAMILY_V4,
+		known := &netlink.Neigh{LinkIndex: link.Attrs().Index, IP: net.IPv4(172, 29, 1, 98),
+			State: netlink.NUD_PERMANENT, Family: netlink.FAMILY_V4,
 			HardwareAddr: net.HardwareAddr{2, 0, 0, 0, 0, 1}}
 		must(t, netlink.NeighSet(known))
 
@@ -36,7 +41,8 @@ func TestWatchCarrier(t *testing.T) {
 			}
 			done <- WatchCarrier(ctx, self)
 		}()
-		// The subscription may be a moment away: the carrier comes again until it has been seen.
+		// The subscription may not be active yet, so flap the carrier until it
+		// is noticed.
 		deadline := time.Now().Add(10 * time.Second)
 		for has(t, link, "172.29.1.99") {
 			if time.Now().After(deadline) {
@@ -56,7 +62,9 @@ func TestWatchCarrier(t *testing.T) {
 
 func has(t *testing.T, link netlink.Link, ip string) bool {
 	t.Helper()
-	list, err := dump(func() ([]netlink.Neigh, error) { return netlink.NeighList(link.Attrs().Index, netlink.FAMILY_V4) })
+	list, err := dump(func() ([]netlink.Neigh, error) {
+		return netlink.NeighList(link.Attrs().Index, netlink.FAMILY_V4)
+	})
 	must(t, err)
 	for _, n := range list {
 		if n.IP.Equal(net.ParseIP(ip)) {

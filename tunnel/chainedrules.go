@@ -58,7 +58,7 @@ func (c *ChainedRules) chain() chain {
 			}, toOwnSource(family)))
 		}
 	}
-	return chain{"keep-source", nftables.ChainTypeNAT, nftables.ChainHookPostrouting, beforeOthers, rules}
+	return chain{"keep-source", nftables.ChainTypeNAT, nftables.ChainHookPostrouting, priorityBeforeSNAT, rules}
 }
 
 // toOwnSource maps a connection of the given family to its existing source IP.

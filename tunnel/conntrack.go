@@ -27,7 +27,7 @@ type ConntrackDrops struct {
 
 // ConntrackDrops reads the counters of the firewall's network namespace.
 func (f *Firewall) ConntrackDrops() (ConntrackDrops, error) {
-	conn, err := netlink.Dial(unix.NETLINK_NETFILTER, &netlink.Config{NetNS: int(f.space.handle)})
+	conn, err := netlink.Dial(unix.NETLINK_NETFILTER, &netlink.Config{NetNS: int(f.netns.handle)})
 	if err != nil {
 		return ConntrackDrops{}, fmt.Errorf("opening a netlink socket: %w", err)
 	}

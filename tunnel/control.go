@@ -19,33 +19,34 @@ type control interface {
 
 // Response timeouts for a userspace process. A stopped process will never
 // respond. A running one may only be short of CPU, and killing it, with all its
-// sessions, would make that worse. perPeer allows for the key computation when
-// a peer is added, and for its lines of output when it is read.
+// sessions, would make that worse. timeoutPerPeer allows for the key
+// computation when a peer is added, and for its lines of output when it is
+// read.
 const (
-	stoppedWithin = 2 * time.Second
-	answerWithin  = 10 * time.Second
-	perPeer       = 2 * time.Millisecond
+	stoppedTimeout  = 2 * time.Second
+	responseTimeout = 10 * time.Second
+	timeoutPerPeer  = 2 * time.Millisecond
 )
 
 // How long a stopped or a running process may be unresponsive before it is
 // killed and restarted.
 const (
-	stoppedFor = 3 * time.Second
-	silentFor  = 20 * time.Second
+	killStoppedAfter      = 3 * time.Second
+	killUnresponsiveAfter = 20 * time.Second
 )
 
-// errNoAnswer means that a userspace process did not respond in time.
-var errNoAnswer = errors.New("no response")
+// errNoResponse means that a userspace process did not respond in time.
+var errNoResponse = errors.New("no response")
 
-// silence makes an error match errNoAnswer without changing its text.
-type silence struct{ error }
+// noResponseError makes an error match errNoResponse without changing its text.
+type noResponseError struct{ error }
 
-func (s silence) Is(target error) bool { return target == errNoAnswer }
+func (s noResponseError) Is(target error) bool { return target == errNoResponse }
 
 // device reads the slot's device.
 func (s *slot) device() (device *wgtypes.Device, err error) {
 	answer := make(chan *wgtypes.Device, 1)
-	client, name := s.control, s.name // copied: the call may outlive the device
+	client, name := s.control, s.link.name // copied: the call may outlive the device
 	err = s.call(len(s.sessions), func() error {
 		device, err := client.Device(name)
 		answer <- device
@@ -59,7 +60,7 @@ func (s *slot) device() (device *wgtypes.Device, err error) {
 
 // change writes to the slot's device.
 func (s *slot) change(cfg wgtypes.Config) error {
-	client, name := s.control, s.name
+	client, name := s.control, s.link.name
 	return s.call(len(cfg.Peers), func() error { return client.ConfigureDevice(name, cfg) })
 }
 
@@ -67,46 +68,36 @@ func (s *slot) change(cfg wgtypes.Config) error {
 // of peers involved. After a timeout, f returns when the process exits. Kernel
 // devices always respond.
 func (s *slot) call(peers int, f func() error) error {
-	if s.kind != KindUserspace {
+	if s.link.kind != KindUserspace {
 		return f()
 	}
 	start, done := time.Now(), make(chan error, 1)
 	go func() { done <- f() }()
-	last := time.After(answerWithin + time.Duration(peers)*perPeer)
-	for first := time.After(stoppedWithin); ; {
+	last := time.After(responseTimeout + time.Duration(peers)*timeoutPerPeer)
+	for first := time.After(stoppedTimeout); ; {
 		select {
 		case err := <-done:
-			s.process.silent = time.Time{}
+			s.link.process.unresponsiveSince = time.Time{}
 			return err
 		case <-first:
-			if !stopped(s.process.pid) {
+			if !stopped(s.link.process.pid) {
 				continue
 			}
 		case <-last:
 		}
 		break
 	}
-	if s.process.silent.IsZero() {
-		s.process.silent = start
+	if s.link.process.unresponsiveSince.IsZero() {
+		s.link.process.unresponsiveSince = start
 	}
 	why := "is not responding"
-	if stopped(s.process.pid) {
+	if stopped(s.link.process.pid) {
 		why = "is not responding because it is stopped"
 	}
-	return silence{
+	return noResponseError{
 		fmt.Errorf("WireGuard process %d of %s %s; if this persists, it will be killed and restarted",
-			s.process.pid, s.name, why),
+			s.link.process.pid, s.link.name, why),
 	}
-}
-
-// stuck reports whether the slot's process has been unresponsive long enough to
-// be killed.
-func (s *slot) stuck(now time.Time) bool {
-	patience := silentFor
-	if stopped(s.process.pid) {
-		patience = stoppedFor
-	}
-	return !s.process.silent.IsZero() && now.Sub(s.process.silent) > patience
 }
 
 // stopped reports whether a signal or debugger has stopped a process (states T

@@ -20,40 +20,40 @@ import (
 // follows that. It is safe for concurrent use.
 type crossings struct {
 	mu sync.Mutex
-	// asked holds the send time of each unanswered initiation.
-	asked map[*device.Peer]time.Time
-	// full is the size of asked at which old entries are pruned.
-	full int
-	// again holds the scheduled handshakes.
-	again map[*device.Peer]anotherHandshake
+	// pending holds the send time of each unanswered initiation.
+	pending map[*device.Peer]time.Time
+	// pruneAt is the size of pending at which old entries are pruned.
+	pruneAt int
+	// scheduled holds the scheduled handshakes.
+	scheduled map[*device.Peer]scheduledHandshake
 }
 
-type anotherHandshake struct {
+type scheduledHandshake struct {
 	since time.Time
 	timer *time.Timer
 }
 
 const (
-	// crossWithin is the maximum expected RTT. A peer whose initiation arrives
+	// crossingWindow is the maximum expected RTT. A peer whose initiation arrives
 	// later than this had already received ours.
-	crossWithin = time.Second
+	crossingWindow = time.Second
 	// The new handshake starts after a random delay in this range, because the
 	// peer may schedule one too. A peer rejects an initiation that follows
 	// another within device.HandshakeInitationRate.
-	againFirst, againLast = 2 * device.HandshakeInitationRate, 500 * time.Millisecond
+	minRetryDelay, maxRetryDelay = 2 * device.HandshakeInitationRate, 500 * time.Millisecond
 )
 
 // deviceLogger returns a logger that writes one line per error to log, and
 // tracks handshakes.
 func deviceLogger(log io.Writer) *device.Logger {
-	c := &crossings{asked: map[*device.Peer]time.Time{}, again: map[*device.Peer]anotherHandshake{}}
+	c := &crossings{pending: map[*device.Peer]time.Time{}, scheduled: map[*device.Peer]scheduledHandshake{}}
 	return &device.Logger{
-		Verbosef: c.follow, Errorf: func(format string, args ...any) { fmt.Fprintf(log, format+"\n", args...) },
+		Verbosef: c.onLog, Errorf: func(format string, args ...any) { fmt.Fprintf(log, format+"\n", args...) },
 	}
 }
 
-// follow receives the library's verbose log messages.
-func (c *crossings) follow(format string, args ...any) {
+// onLog receives the library's verbose log messages.
+func (c *crossings) onLog(format string, args ...any) {
 	if len(args) == 0 {
 		return
 	}
@@ -66,45 +66,46 @@ func (c *crossings) follow(format string, args ...any) {
 	defer c.mu.Unlock()
 	switch format {
 	case "%v - Sending handshake initiation":
-		c.forgetOld(now)
-		c.asked[peer] = now
+		c.pruneExpired(now)
+		c.pending[peer] = now
 	case "%v - Received handshake response":
-		delete(c.asked, peer)
+		delete(c.pending, peer)
 	case "%v - Received handshake initiation":
-		if a, waits := c.again[peer]; waits && now.Sub(a.since) > device.HandshakeInitationRate {
+		if a, waits := c.scheduled[peer]; waits && now.Sub(a.since) > device.HandshakeInitationRate {
 			a.timer.Stop() // The peer was first.
-			delete(c.again, peer)
+			delete(c.scheduled, peer)
 		}
-		if at, unanswered := c.asked[peer]; unanswered && now.Sub(at) < crossWithin {
-			c.handshakeAgain(peer, now)
+		if at, unanswered := c.pending[peer]; unanswered && now.Sub(at) < crossingWindow {
+			c.scheduleHandshake(peer, now)
 		}
-		delete(c.asked, peer)
+		delete(c.pending, peer)
 	}
 }
 
-// forgetOld deletes expired initiations, so that removed peers do not leak
+// pruneExpired deletes expired initiations, so that removed peers do not leak
 // memory. It scans only when the map has doubled. c.mu must be held.
-func (c *crossings) forgetOld(now time.Time) {
-	if len(c.asked) < c.full {
+func (c *crossings) pruneExpired(now time.Time) {
+	if len(c.pending) < c.pruneAt {
 		return
 	}
-	for peer, at := range c.asked {
-		if now.Sub(at) > crossWithin {
-			delete(c.asked, peer)
+	for peer, at := range c.pending {
+		if now.Sub(at) > crossingWindow {
+			delete(c.pending, peer)
 		}
 	}
-	c.full = 2*len(c.asked) + 16
+	c.pruneAt = 2*len(c.pending) + 16
 }
 
-// handshakeAgain schedules another handshake with a peer. c.mu must be held.
-func (c *crossings) handshakeAgain(peer *device.Peer, now time.Time) {
-	if _, waits := c.again[peer]; waits {
+// scheduleHandshake schedules another handshake with a peer. c.mu must be held.
+func (c *crossings) scheduleHandshake(peer *device.Peer, now time.Time) {
+	if _, waits := c.scheduled[peer]; waits {
 		return
 	}
-	c.again[peer] = anotherHandshake{now, time.AfterFunc(againFirst+rand.N(againLast-againFirst), func() {
+	delay := minRetryDelay + rand.N(maxRetryDelay-minRetryDelay)
+	c.scheduled[peer] = scheduledHandshake{now, time.AfterFunc(delay, func() {
 		c.mu.Lock()
-		_, waits := c.again[peer]
-		delete(c.again, peer)
+		_, waits := c.scheduled[peer]
+		delete(c.scheduled, peer)
 		c.mu.Unlock()
 		if waits {
 			peer.ExpireCurrentKeypairs()            // otherwise the initiation is delayed by 5 s

@@ -17,7 +17,8 @@ import (
 	"golang.zx2c4.com/wireguard/wgctrl/wgtypes"
 )
 
-// crossing keeps a side's first handshake back until that side answers one of the other, so that both get there at once.
+// crossing holds back one side's first initiation until that side responds to
+// the other's, so that both arrive together.
 type crossing struct {
 	conn.Bind
 	mu      sync.Mutex
@@ -39,19 +40,21 @@ func (c *crossing) Send(packets [][]byte, to conn.Endpoint) error {
 	return c.Bind.Send(packets, to)
 }
 
-// TestCrossedHandshakes: two handshakes that cross leave no session, or one of which a direction is dead. Packets get through soon all the same.
+// Crossed handshakes leave no session, or one that works in one direction only.
+// Traffic must still recover quickly.
 func TestCrossedHandshakes(t *testing.T) {
 	var took []time.Duration
 	for range 10 {
 		took = append(took, crossHandshakes(t))
 	}
-	// WireGuard asks again after 5 s. A busy machine may be late now and then, not most times.
+	// WireGuard retries after 5 s. Use the median, because a busy machine is
+	// occasionally late.
 	if slices.Sort(took); took[len(took)/2] > 3*time.Second {
 		t.Errorf("packets got through after %s", took)
 	}
 }
 
-// crossHandshakes returns how long it took until packets got through both ways.
+// crossHandshakes returns the time until packets pass in both directions.
 func crossHandshakes(t *testing.T) time.Duration {
 	binds := bindtest.NewChannelBinds()
 	cross := &crossing{Bind: binds[1]}
@@ -70,19 +73,20 @@ func crossHandshakes(t *testing.T) time.Duration {
 	var peers [2]*device.Peer
 	for i, d := range devices {
 		other := keys[1-i].PublicKey()
-		must(t, d.IpcSet(fmt.Sprintf("private_key=%s\npublic_key=%s\nendpoint=127.0.0.1:%d\nallowed_ip=%s/32\n", hex.EncodeToString(keys[i][:]), hex.EncodeToString(other[:]), i+1, addresses[1-i])))
+		must(t, d.IpcSet(fmt.Sprintf("private_key=%s\npublic_key=%s\nendpoint=127.0.0.1:%d\nallowed_ip=%s/32\n",
+			hex.EncodeToString(keys[i][:]), hex.EncodeToString(other[:]), i+1, addresses[1-i])))
 		must(t, d.Up())
 		peers[i] = d.LookupPeer(device.NoisePublicKey(other))
 	}
 	start := time.Now()
 	must(t, peers[1].SendHandshakeInitiation(false))
 	must(t, peers[0].SendHandshakeInitiation(false))
-	late := time.After(patience)
+	late := time.After(testTimeout)
 	for there := [2]bool{}; there != [2]bool{true, true}; {
 		for to := range links {
 			select {
 			case links[1-to].Outbound <- tuntest.Ping(addresses[to], addresses[1-to]):
-			case <-links[to].Inbound: // What is not taken holds the device up.
+			case <-links[to].Inbound: // Unread packets block the device.
 				there[to] = true
 			case <-late:
 				t.Fatalf("what has got to each side is %v", there)

@@ -19,7 +19,8 @@ func TestDumpIsAskedForAgain(t *testing.T) {
 	if err != nil || !slices.Equal(got, []int{1, 2}) || calls != 3 {
 		t.Errorf("got %v, %v after %d calls", got, err, calls)
 	}
-	if got, err := dump(func() ([]int, error) { return []int{1}, netlink.ErrDumpInterrupted }); got != nil || !errors.Is(err, netlink.ErrDumpInterrupted) {
+	if got, err := dump(func() ([]int, error) { return []int{1}, netlink.ErrDumpInterrupted }); got != nil ||
+		!errors.Is(err, netlink.ErrDumpInterrupted) {
 		t.Errorf("a list that never holds still: %v, %v", got, err)
 	}
 }

@@ -26,9 +26,9 @@ const firstPort, lastPort = 32768, 65535
 // Without a range the kernel keeps lower ports privileged, which NFS requires.
 const firstUnprivilegedPort = 1024
 
-// beforeOthers is a hook priority just ahead of kube-proxy's and iptables'
+// priorityBeforeSNAT is a hook priority just ahead of kube-proxy's and iptables'
 // SNAT. The first rule to translate a connection wins.
-const beforeOthers = 99
+const priorityBeforeSNAT = 99
 
 // FirewallConfig configures Causeway's netfilter rules on a node.
 type FirewallConfig struct {
@@ -59,7 +59,7 @@ type Firewall struct {
 	chains   []chain
 	mark     []byte // see markOf
 	podLinks string
-	space    *namespace
+	netns    *namespace
 }
 
 // chain is an nftables base chain and its rules.
@@ -80,12 +80,12 @@ func NewFirewall(cfg FirewallConfig) (*Firewall, error) {
 		return nil, err
 	}
 	all := chains(cfg)
-	return &Firewall{table: firewallTable, chains: all, mark: markOf(all), podLinks: cfg.PodLinks, space: space}, nil
+	return &Firewall{table: firewallTable, chains: all, mark: markOf(all), podLinks: cfg.PodLinks, netns: space}, nil
 }
 
 // Close releases the namespace handle. The table remains.
 func (f *Firewall) Close() error {
-	f.space.close()
+	f.netns.close()
 	return nil
 }
 
@@ -96,7 +96,7 @@ func (f *Firewall) Keep(r *Repairs) error {
 	if err != nil {
 		return err
 	}
-	if right, err := f.right(conn); right && err == nil {
+	if right, err := f.installed(conn); right && err == nil {
 		return nil
 	}
 	r.Do("firewall", "nftables table inet "+f.table+", or the pod rules in the iptables FORWARD chain,", f.Ensure)
@@ -110,7 +110,7 @@ func (f *Firewall) Ensure() error {
 	if err != nil {
 		return err
 	}
-	if right, err := f.right(conn); right || err != nil {
+	if right, err := f.installed(conn); right || err != nil {
 		return err
 	}
 	var change transaction
@@ -123,22 +123,22 @@ func (f *Firewall) Ensure() error {
 			change.addRule(f.table, c.name, r, f.mark)
 		}
 	}
-	if err := change.commit(f.space); err != nil {
+	if err := change.commit(f.netns); err != nil {
 		return fmt.Errorf("write nftables table inet %s: %w", f.table, explainNftables(err))
 	}
 	return f.allowForwarding(conn)
 }
 
 func (f *Firewall) open() (*nftables.Conn, error) {
-	conn, err := nftables.New(nftables.WithNetNSFd(int(f.space.handle)))
+	conn, err := nftables.New(nftables.WithNetNSFd(int(f.netns.handle)))
 	if err != nil {
 		return nil, fmt.Errorf("opening nftables: %w", err)
 	}
 	return conn, nil
 }
 
-// right reports whether the table and the FORWARD rules are in place.
-func (f *Firewall) right(conn *nftables.Conn) (bool, error) {
+// installed reports whether the table and the FORWARD rules are in place.
+func (f *Firewall) installed(conn *nftables.Conn) (bool, error) {
 	if complete, err := f.complete(conn); !complete || err != nil {
 		return false, err
 	}
@@ -232,7 +232,9 @@ func chains(cfg FirewallConfig) []chain {
 		}))
 	}
 	rules = append(rules, append(isFrom(cfg.PodLinks), &expr.Masq{}))
-	return append(all, chain{"masquerade", nftables.ChainTypeNAT, nftables.ChainHookPostrouting, beforeOthers, rules})
+	return append(all, chain{
+		"masquerade", nftables.ChainTypeNAT, nftables.ChainHookPostrouting, priorityBeforeSNAT, rules,
+	})
 }
 
 // isFrom matches packets whose input interface name starts with links.

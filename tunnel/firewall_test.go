@@ -22,8 +22,9 @@ import (
 	"causeway/internal/dev/testenv"
 )
 
-// street is a pod behind a node, and a machine outside that knows the node alone.
-type street struct {
+// natTopology is a pod behind a node, and an external machine that has a route
+// only to the node.
+type natTopology struct {
 	t                  *testing.T
 	pod, node, outside netns.NsHandle
 	sourcePort         int
@@ -35,11 +36,13 @@ var (
 	streetOutside = []netip.Addr{netip.MustParseAddr("198.18.0.1"), netip.MustParseAddr("2001:db8::1")}
 )
 
-func newStreet(t *testing.T) *street {
-	s := &street{t: t, pod: newSpace(t), node: newSpace(t), outside: newSpace(t), sourcePort: 1234}
+func newNATTopology(t *testing.T) *natTopology {
+	s := &natTopology{t: t, pod: newNamespace(t), node: newNamespace(t), outside: newNamespace(t), sourcePort: 1234}
 	ends := func(name, peer string, to netns.NsHandle) {
 		in(t, s.node, func() {
-			must(t, netlink.LinkAdd(&netlink.Veth{LinkAttrs: attrs(name), PeerName: peer, PeerNamespace: netlink.NsFd(int(to))}))
+			must(t, netlink.LinkAdd(&netlink.Veth{
+				LinkAttrs: attrs(name), PeerName: peer, PeerNamespace: netlink.NsFd(int(to)),
+			}))
 		})
 	}
 	ends("cwpod", "eth0", s.pod)
@@ -72,12 +75,13 @@ func newStreet(t *testing.T) *street {
 		must(t, setSysctl("ipv4/ip_forward", "1"))
 		must(t, forwardIPv6())
 	})
-	settled(t, s.pod, s.node, s.outside)
+	awaitReady(t, s.pod, s.node, s.outside)
 	return s
 }
 
-// serve returns what comes over TCP and UDP at port 7 outside, after the address and port that it came from.
-func (s *street) serve() {
+// serve echoes TCP and UDP on the external machine's port 7, after the client's
+// address and port.
+func (s *natTopology) serve() {
 	for _, a := range streetOutside {
 		at := netip.AddrPortFrom(a, 7).String()
 		var stream net.Listener
@@ -113,13 +117,16 @@ func (s *street) serve() {
 	}
 }
 
-// ask sends a packet, or connects, from sourcePort of the pod, and returns whom the machine outside saw.
-func (s *street) ask(network string, to netip.AddrPort, size int) (saw netip.AddrPort, err error) {
-	return s.askWithin(patience, network, to, size)
+// ask sends a datagram or connects from the pod's sourcePort, and returns the
+// source that the external machine saw.
+func (s *natTopology) ask(network string, to netip.AddrPort, size int) (saw netip.AddrPort, err error) {
+	return s.askWithin(testTimeout, network, to, size)
 }
 
-// askWithin is ask with a limit: a short one where no answer is expected.
-func (s *street) askWithin(limit time.Duration, network string, to netip.AddrPort, size int) (saw netip.AddrPort, err error) {
+// askWithin is ask with a timeout, which is short if no response is expected.
+func (s *natTopology) askWithin(
+	limit time.Duration, network string, to netip.AddrPort, size int,
+) (saw netip.AddrPort, err error) {
 	in(s.t, s.pod, func() {
 		var conn net.Conn
 		d := net.Dialer{Timeout: limit, Control: reuse}
@@ -161,9 +168,10 @@ func (s *street) askWithin(limit time.Duration, network string, to netip.AddrPor
 	return saw, err
 }
 
-// What pods send to where nobody knows them has their node's address, and they get what is answered.
+// Pod traffic to external destinations gets the node's address, and responses
+// reach the pod.
 func TestFirewallMasquerades(t *testing.T) {
-	s := newStreet(t)
+	s := newNATTopology(t)
 	s.serve()
 	var f *Firewall
 	known := netip.MustParsePrefix("198.18.0.128/25")
@@ -176,8 +184,8 @@ func TestFirewallMasquerades(t *testing.T) {
 	repairs := newRepairs(slog.New(slog.DiscardHandler))
 	ensure := func(want bool) {
 		t.Helper()
-		before := repairs.counted()["firewall"]
-		if err := f.Keep(repairs); err != nil || repairs.counted()["firewall"] > before != want {
+		before := repairs.snapshotCounts()["firewall"]
+		if err := f.Keep(repairs); err != nil || repairs.snapshotCounts()["firewall"] > before != want {
 			t.Fatalf("put back: %v, want %v; %v, %q", !want, want, err, repairs.problems())
 		}
 	}
@@ -191,7 +199,8 @@ func TestFirewallMasquerades(t *testing.T) {
 			}{{"tcp", 0}, {"udp", 1}, {"udp", 60000}} {
 				saw, err := s.ask(a.network, netip.AddrPortFrom(to, 7), a.size)
 				if err != nil || saw.Addr() != streetNode[i] || saw.Port() < firstPort {
-					t.Errorf("%s with %d bytes to %s: seen as %v (%v), want %s from port %d up", a.network, a.size, to, saw, err, streetNode[i], firstPort)
+					t.Errorf("%s with %d bytes to %s: seen as %v (%v), want %s from port %d up",
+						a.network, a.size, to, saw, err, streetNode[i], firstPort)
 				}
 			}
 			if _, err := s.ask("udp", netip.AddrPortFrom(to, 9), 1); !errors.Is(err, unix.ECONNREFUSED) {
@@ -257,7 +266,9 @@ func TestFirewallMasquerades(t *testing.T) {
 		in(t, s.outside, func() {
 			link, err := netlink.LinkByName("eth0")
 			must(t, err)
-			must(t, netlink.AddrAdd(link, &netlink.Addr{IPNet: &net.IPNet{IP: there.AsSlice(), Mask: net.CIDRMask(32, 32)}}))
+			must(t, netlink.AddrAdd(link, &netlink.Addr{IPNet: &net.IPNet{
+				IP: there.AsSlice(), Mask: net.CIDRMask(32, 32),
+			}}))
 			must(t, netlink.RouteAdd(&netlink.Route{Dst: mustCIDR("10.1.1.0/24"), Gw: streetNode[0].AsSlice()}))
 			ln, err := net.Listen("tcp", netip.AddrPortFrom(there, 8).String())
 			must(t, err)
@@ -289,9 +300,9 @@ func TestFirewallMasquerades(t *testing.T) {
 	})
 }
 
-// Packets of the tunnel take no entry in conntrack; others do.
+// Tunnel packets create no conntrack entry. Other packets do.
 func TestFirewallLeavesTunnelUntracked(t *testing.T) {
-	s := newStreet(t)
+	s := newNATTopology(t)
 	in(t, s.node, func() {
 		f, err := NewFirewall(FirewallConfig{VXLANPort: DefaultPort, PodLinks: "cw"})
 		must(t, err)
@@ -335,7 +346,7 @@ func TestFirewallLeavesTunnelUntracked(t *testing.T) {
 // Connections for which no port is left are counted.
 func TestFirewallCountsMissingPorts(t *testing.T) {
 	const ports, connections = 10, 15
-	s := newStreet(t)
+	s := newNATTopology(t)
 	s.serve()
 	var f *Firewall
 	in(t, s.node, func() {
@@ -361,7 +372,8 @@ func TestFirewallCountsMissingPorts(t *testing.T) {
 	})
 	drops, err := f.ConntrackDrops()
 	if err != nil || drops.NoPort != connections-ports || drops.Full != 0 {
-		t.Errorf("of %d connections through %d ports %d were answered; counted are %+v, %v", connections, ports, answered, drops, err)
+		t.Errorf("of %d connections through %d ports %d were answered; counted are %+v, %v",
+			connections, ports, answered, drops, err)
 	}
 }
 
@@ -371,19 +383,19 @@ func reuse(_, _ string, c syscall.RawConn) error {
 	return errors.Join(err, failed)
 }
 
-// The upkeep looks at the table whenever a link changes, so with each pod. What a
-// look allocates stands for its work: a busy machine does not change that.
+// Upkeep checks the table on every link change, and thus for every pod. Allocations
+// measure a check's work, because they do not depend on the machine's load.
 func TestFirewallLookGrowsWithItsRules(t *testing.T) {
 	work := func(ranges int) (allocations float64) {
 		cfg := FirewallConfig{VXLANPort: 4789, PodLinks: "cw"}
 		for i := range ranges {
 			cfg.Exclude = append(cfg.Exclude, netip.PrefixFrom(netip.AddrFrom4([4]byte{10, 9, byte(i), 0}), 24))
 		}
-		in(t, newSpace(t), func() {
+		in(t, newNamespace(t), func() {
 			f, err := NewFirewall(cfg)
 			must(t, err)
 			defer f.Close()
-			// The run that is not counted makes the table.
+			// The warm-up run creates the table.
 			allocations = testing.AllocsPerRun(1, func() { must(t, f.Ensure()) })
 		})
 		return allocations
@@ -393,7 +405,7 @@ func TestFirewallLookGrowsWithItsRules(t *testing.T) {
 	}
 }
 
-func (s *street) firewall(cfg FirewallConfig) {
+func (s *natTopology) firewall(cfg FirewallConfig) {
 	in(s.t, s.node, func() {
 		f, err := NewFirewall(cfg)
 		must(s.t, err)
@@ -404,7 +416,7 @@ func (s *street) firewall(cfg FirewallConfig) {
 
 func TestFirewallKeepsPortsPrivileged(t *testing.T) {
 	testenv.Default(t)
-	s := newStreet(t)
+	s := newNATTopology(t)
 	s.serve()
 	s.firewall(FirewallConfig{VXLANPort: DefaultPort, PodLinks: "cw"})
 	for _, s.sourcePort = range []int{665, 1023, 1024, 30080} {
@@ -425,7 +437,7 @@ func TestFirewallKeepsPortsPrivileged(t *testing.T) {
 
 func TestFirewallForwardsWithoutMasquerading(t *testing.T) {
 	testenv.Default(t)
-	s := newStreet(t)
+	s := newNATTopology(t)
 	s.serve()
 	in(t, s.outside, func() {
 		for _, node := range streetNode {
@@ -452,7 +464,8 @@ func dropForwarded(conn *nftables.Conn) (forward []*nftables.Chain) {
 	for _, family := range []nftables.TableFamily{nftables.TableFamilyIPv4, nftables.TableFamilyIPv6} {
 		table := conn.AddTable(&nftables.Table{Name: "filter", Family: family})
 		forward = append(forward, conn.AddChain(&nftables.Chain{
-			Name: "FORWARD", Table: table, Type: nftables.ChainTypeFilter, Hooknum: nftables.ChainHookForward, Priority: nftables.ChainPriorityFilter, Policy: &policy,
+			Name: "FORWARD", Table: table, Type: nftables.ChainTypeFilter, Hooknum: nftables.ChainHookForward,
+			Priority: nftables.ChainPriorityFilter, Policy: &policy,
 		}))
 	}
 	return forward

@@ -23,8 +23,8 @@ const (
 // forwardMark is the comment of our rules in iptables' chains.
 var forwardMark = userdata.AppendString(nil, userdata.TypeComment, "causeway")
 
-// answered is xt_conntrack's state mask for ESTABLISHED and RELATED.
-const answered = 1<<1 | 1<<2
+// ctEstablishedRelated is xt_conntrack's state mask for ESTABLISHED and RELATED.
+const ctEstablishedRelated = 1<<1 | 1<<2
 
 // closedChains returns the FORWARD chains that have a drop policy and lack our
 // rules.
@@ -52,7 +52,8 @@ func (f *Firewall) allowForwarding(conn *nftables.Conn) error {
 	}
 	accept := []expr.Any{&expr.Counter{}, &expr.Verdict{Kind: expr.VerdictAccept}}
 	back := &xt.ConntrackMtinfo3{ConntrackMtinfo2: xt.ConntrackMtinfo2{
-		ConntrackMtinfoBase: xt.ConntrackMtinfoBase{MatchFlags: uint16(xt.ConntrackState)}, StateMask: answered,
+		ConntrackMtinfoBase: xt.ConntrackMtinfoBase{MatchFlags: uint16(xt.ConntrackState)},
+		StateMask:           ctEstablishedRelated,
 	}}
 	for _, chain := range closed {
 		for _, exprs := range [][]expr.Any{

@@ -24,8 +24,8 @@ import (
 
 var gatewayIPs = []netip.Addr{netip.MustParseAddr("100.64.64.7"), netip.MustParseAddr("fd00:64::7")}
 
-// serveGatewayIPs makes gatewayIPs local on the street's node.
-func (s *street) serveGatewayIPs() (locals *LocalAddresses, routes *VirtualIPs) {
+// serveGatewayIPs makes gatewayIPs local on the node.
+func (s *natTopology) serveGatewayIPs() (locals *LocalAddresses, routes *VirtualIPs) {
 	in(s.t, s.node, func() {
 		lo, err := netlink.LinkByName("lo")
 		must(s.t, errors.Join(err, netlink.LinkSetUp(lo)))
@@ -38,7 +38,7 @@ func (s *street) serveGatewayIPs() (locals *LocalAddresses, routes *VirtualIPs) 
 	return locals, routes
 }
 
-func (s *street) gatewayRules(cfg GatewayRulesConfig) (rules *GatewayRules) {
+func (s *natTopology) gatewayRules(cfg GatewayRulesConfig) (rules *GatewayRules) {
 	in(s.t, s.node, func() {
 		var err error
 		rules, err = NewGatewayRules(cfg)
@@ -48,7 +48,7 @@ func (s *street) gatewayRules(cfg GatewayRulesConfig) (rules *GatewayRules) {
 	return rules
 }
 
-// gatewayState counts what the calling thread's namespace has for Gateways.
+// gatewayState counts the Gateway state in the calling thread's namespace.
 func gatewayState(t *testing.T) (routes, groups, tables int) {
 	memberships, err := os.ReadFile("/proc/thread-self/net/igmp6")
 	must(t, err)
@@ -58,20 +58,24 @@ func gatewayState(t *testing.T) (routes, groups, tables int) {
 }
 
 func TestGatewayStateIsKeptAndRemoved(t *testing.T) {
-	s := newStreet(t)
+	s := newNATTopology(t)
 	locals, _ := s.serveGatewayIPs()
 	rules, solicited := s.gatewayRules(GatewayRulesConfig{PodLinks: "cw"}), new(Solicited)
 	in(t, s.node, func() {
 		expect := func(when string, wantRoutes, wantOthers int) {
 			t.Helper()
-			if routes, groups, tables := gatewayState(t); routes != wantRoutes || groups != wantOthers || tables != wantOthers {
-				t.Errorf("%s: %d routes, %d multicast groups and %d tables; want %d, %d and %[6]d", when, routes, groups, tables, wantRoutes, wantOthers)
+			if routes, groups, tables := gatewayState(t); routes != wantRoutes || groups != wantOthers ||
+				tables != wantOthers {
+				t.Errorf("%s: %d routes, %d multicast groups and %d tables; want %d, %d and %[6]d",
+					when, routes, groups, tables, wantRoutes, wantOthers)
 			}
 		}
 		eth1, err := netlink.LinkByName("eth1")
 		must(t, err)
 		must(t, solicited.Set(map[LinkAddress]bool{{gatewayIPs[1], eth1.Attrs().Index}: true}))
-		must(t, locals.Prune(t.Context(), func(func(lb.Frontend) bool) {}, func(identity.ClusterID) bool { return true }))
+		must(t, locals.Prune(t.Context(), func(func(lb.Frontend) bool) {}, func(identity.ClusterID) bool {
+			return true
+		}))
 		expect("after pruning Services", 2, 1)
 
 		routes, err := NewVirtualIPs(locals) // as after a restart
@@ -82,14 +86,15 @@ func TestGatewayStateIsKeptAndRemoved(t *testing.T) {
 		must(t, errors.Join(routes.Keep(repairs), rules.Keep(repairs), solicited.Keep(repairs)))
 		expect("after repairs", 2, 1)
 
-		must(t, errors.Join(routes.Retain(map[netip.Addr]bool{gatewayIPs[0]: true}), rules.Clear(), new(Solicited).Set(nil)))
+		must(t, errors.Join(routes.Retain(map[netip.Addr]bool{gatewayIPs[0]: true}), rules.Clear(),
+			new(Solicited).Set(nil)))
 		expect("with one address left", 1, 0)
 	})
 }
 
 // sourceSeen returns the source IP that the external machine sees when a user
 // connects from the node's pod-side address.
-func (s *street) sourceSeen(uid int, to netip.Addr) (saw netip.Addr) {
+func (s *natTopology) sourceSeen(uid int, to netip.Addr) (saw netip.Addr) {
 	source := netip.MustParseAddr("10.1.1.1")
 	if to.Is6() {
 		source = netip.MustParseAddr("fd00:10:1:1::1")
@@ -97,7 +102,8 @@ func (s *street) sourceSeen(uid int, to netip.Addr) (saw netip.Addr) {
 	in(s.t, s.node, func() {
 		must(s.t, unix.Setfsuid(uid)) // for this thread
 		defer unix.Setfsuid(0)
-		conn, err := (&net.Dialer{Timeout: patience, LocalAddr: &net.TCPAddr{IP: source.AsSlice()}}).Dial("tcp", netip.AddrPortFrom(to, 7).String())
+		conn, err := (&net.Dialer{Timeout: testTimeout, LocalAddr: &net.TCPAddr{IP: source.AsSlice()}}).Dial("tcp",
+			netip.AddrPortFrom(to, 7).String())
 		if must(s.t, err); err != nil {
 			return
 		}
@@ -110,7 +116,7 @@ func (s *street) sourceSeen(uid int, to netip.Addr) (saw netip.Addr) {
 	return saw
 }
 
-func (s *street) routePodsBack() {
+func (s *natTopology) routePodsBack() {
 	in(s.t, s.outside, func() {
 		for _, gw := range streetNode {
 			must(s.t, netlink.RouteAdd(&netlink.Route{Gw: gw.AsSlice()}))
@@ -119,7 +125,10 @@ func (s *street) routePodsBack() {
 }
 
 // foreignRule adds a table with one rule, as other software would.
-func foreignRule(t *testing.T, kind nftables.ChainType, hook *nftables.ChainHook, priority *nftables.ChainPriority, exprs ...expr.Any) {
+func foreignRule(
+	t *testing.T, kind nftables.ChainType, hook *nftables.ChainHook, priority *nftables.ChainPriority,
+	exprs ...expr.Any,
+) {
 	conn := new(nftables.Conn)
 	table := conn.AddTable(&nftables.Table{Name: "foreign-" + string(kind), Family: nftables.TableFamilyINet})
 	chain := conn.AddChain(&nftables.Chain{Name: "chain", Table: table, Type: kind, Hooknum: hook, Priority: priority})
@@ -128,38 +137,46 @@ func foreignRule(t *testing.T, kind nftables.ChainType, hook *nftables.ChainHook
 }
 
 func TestGatewayIsMasqueradedToExternalBackends(t *testing.T) {
-	s := newStreet(t)
+	s := newNATTopology(t)
 	s.serve()
 	s.routePodsBack()
 	s.gatewayRules(GatewayRulesConfig{PodLinks: "cw"})
 	for i, to := range streetOutside {
-		if gateway, other := s.sourceSeen(routing.ProxyUID, to), s.sourceSeen(0, to); gateway != streetNode[i] || other == streetNode[i] {
-			t.Errorf("the backend sees the gateway as %s and root as %s; only the gateway should be %s", gateway, other, streetNode[i])
+		if gateway, other := s.sourceSeen(routing.ProxyUID, to), s.sourceSeen(0, to); gateway != streetNode[i] ||
+			other == streetNode[i] {
+			t.Errorf("the backend sees the gateway as %s and root as %s; only the gateway should be %s",
+				gateway, other, streetNode[i])
 		}
 	}
 }
 
 func TestGatewayKeepsItsSourceBesideAPrimaryPlugin(t *testing.T) {
-	s := newStreet(t)
+	s := newNATTopology(t)
 	s.serve()
 	s.routePodsBack()
 	in(t, s.node, func() {
 		eth1, err := netlink.LinkByName("eth1")
-		must(t, errors.Join(err, netlink.LinkSetDown(eth1), netlink.LinkSetName(eth1, DefaultName), netlink.LinkSetUp(eth1)))
-		must(t, netlink.AddrReplace(eth1, &netlink.Addr{IPNet: &net.IPNet{IP: streetNode[1].AsSlice(), Mask: net.CIDRMask(64, 128)}, Flags: unix.IFA_F_NODAD}))
-		foreignRule(t, nftables.ChainTypeNAT, nftables.ChainHookPostrouting, nftables.ChainPriorityNATSource, &expr.Masq{})
+		must(t, errors.Join(err, netlink.LinkSetDown(eth1), netlink.LinkSetName(eth1, DefaultName),
+			netlink.LinkSetUp(eth1)))
+		must(t, netlink.AddrReplace(eth1, &netlink.Addr{
+			IPNet: &net.IPNet{IP: streetNode[1].AsSlice(), Mask: net.CIDRMask(64, 128)}, Flags: unix.IFA_F_NODAD,
+		}))
+		foreignRule(t, nftables.ChainTypeNAT, nftables.ChainHookPostrouting,
+			nftables.ChainPriorityNATSource, &expr.Masq{})
 	})
-	settled(t, s.node, s.outside)
+	awaitReady(t, s.node, s.outside)
 	s.gatewayRules(GatewayRulesConfig{Chained: true})
 	for i, to := range streetOutside {
-		if gateway, other := s.sourceSeen(routing.ProxyUID, to), s.sourceSeen(0, to); gateway == streetNode[i] || other != streetNode[i] {
-			t.Errorf("the peer sees the gateway as %s and root as %s; only root should be %s", gateway, other, streetNode[i])
+		if gateway, other := s.sourceSeen(routing.ProxyUID, to), s.sourceSeen(0, to); gateway == streetNode[i] ||
+			other != streetNode[i] {
+			t.Errorf("the peer sees the gateway as %s and root as %s; only root should be %s",
+				gateway, other, streetNode[i])
 		}
 	}
 }
 
 func TestHostReachesGatewayBesideKubeProxy(t *testing.T) {
-	s := newStreet(t)
+	s := newNATTopology(t)
 	s.serveGatewayIPs()
 	reaches := func(a netip.Addr, limit time.Duration) (ok bool) {
 		in(t, s.node, func() {
@@ -180,7 +197,7 @@ func TestHostReachesGatewayBesideKubeProxy(t *testing.T) {
 	}
 	s.gatewayRules(GatewayRulesConfig{Chained: true})
 	for _, a := range gatewayIPs {
-		if !reaches(a, patience) {
+		if !reaches(a, testTimeout) {
 			t.Errorf("a host process does not reach cluster IP %s", a)
 		}
 	}

@@ -45,7 +45,7 @@ func NewGatewayRules(cfg GatewayRulesConfig) (*GatewayRules, error) {
 	if err != nil {
 		return nil, err
 	}
-	return &GatewayRules{cfg: cfg, f: Firewall{table: gatewayTable, space: space}}, nil
+	return &GatewayRules{cfg: cfg, f: Firewall{table: gatewayTable, netns: space}}, nil
 }
 
 // Close releases the namespace handle. The table remains.
@@ -101,7 +101,7 @@ func (cfg GatewayRulesConfig) chains(clusterIPs []netip.Addr) []chain {
 				untracked(clusterIPs),
 			},
 			{
-				"keep-source", nftables.ChainTypeNAT, nftables.ChainHookPostrouting, beforeOthers,
+				"keep-source", nftables.ChainTypeNAT, nftables.ChainHookPostrouting, priorityBeforeSNAT,
 				[]rule{cfg.keepSource(unix.NFPROTO_IPV4), cfg.keepSource(unix.NFPROTO_IPV6)},
 			},
 		}
@@ -113,7 +113,7 @@ func (cfg GatewayRulesConfig) chains(clusterIPs []netip.Addr) []chain {
 		linkIs(expr.CmpOpNeq, cfg.PodLinks))
 	return []chain{
 		{
-			"masquerade", nftables.ChainTypeNAT, nftables.ChainHookPostrouting, beforeOthers,
+			"masquerade", nftables.ChainTypeNAT, nftables.ChainHookPostrouting, priorityBeforeSNAT,
 			[]rule{append(external, &expr.Masq{})},
 		},
 	}

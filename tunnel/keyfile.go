@@ -33,7 +33,9 @@ func loadKey(path string) (wgtypes.Key, error) {
 		return wgtypes.Key{}, fmt.Errorf("reading WireGuard's private key: %w", err)
 	}
 	if info.Mode().Perm()&0o077 != 0 {
-		return wgtypes.Key{}, fmt.Errorf("WireGuard's private key %s is readable by other users (mode %04o): run chmod 600 on it, or remove it to get a new key if it may have leaked", path, info.Mode().Perm())
+		return wgtypes.Key{}, fmt.Errorf("WireGuard's private key %s is readable by other users (mode %04o): "+
+			"run chmod 600 on it, or remove it to get a new key if it may have leaked",
+			path, info.Mode().Perm())
 	}
 	text, err := io.ReadAll(io.LimitReader(file, 256))
 	if err != nil {

@@ -100,7 +100,7 @@ func (l *LocalAddresses) Update(_ context.Context, f lb.Frontend) error {
 	if err := l.untrack(key); err != nil {
 		return err
 	}
-	err := l.forget(f.FrontendKey)
+	err := l.release(f.FrontendKey)
 	l.frontends[f.FrontendKey] = key
 	l.used[key]++
 	return err
@@ -111,7 +111,7 @@ func (l *LocalAddresses) Update(_ context.Context, f lb.Frontend) error {
 func (l *LocalAddresses) Delete(_ context.Context, f lb.Frontend) error {
 	l.mu.Lock()
 	defer l.mu.Unlock()
-	return l.forget(f.FrontendKey)
+	return l.release(f.FrontendKey)
 }
 
 // Prune removes stale routes of synced clusters.
@@ -163,7 +163,7 @@ func (l *LocalAddresses) Keep(repairs *Repairs) error {
 	for key := range l.used {
 		keep(key, l.route(key))
 	}
-	if l.untracked != nil && !l.untracked.isRight() {
+	if l.untracked != nil && !l.untracked.inSync() {
 		repairs.Do("firewall", "nftables table inet "+proxiedTable, l.untrackAll)
 	}
 	return nil
@@ -185,7 +185,7 @@ func (u *UnusedAddresses) Update(_ context.Context, f lb.Frontend) error {
 	}
 	u.l.mu.Lock()
 	defer u.l.mu.Unlock()
-	return u.l.forget(f.FrontendKey)
+	return u.l.release(f.FrontendKey)
 }
 
 // Delete does nothing: LocalAddresses does it.
@@ -196,9 +196,9 @@ func (u *UnusedAddresses) Prune(context.Context, iter.Seq[lb.Frontend], func(ide
 	return nil
 }
 
-// forget releases a frontend's route, and deletes the route if no other
+// release releases a frontend's route, and deletes the route if no other
 // frontend uses it.
-func (l *LocalAddresses) forget(f lb.FrontendKey) error {
+func (l *LocalAddresses) release(f lb.FrontendKey) error {
 	key, known := l.frontends[f]
 	if !known {
 		return nil

@@ -13,12 +13,13 @@ import (
 	"causeway/lb"
 )
 
-// localRoutes are our routes in the table "local", with their source.
+// localRoutes returns our routes in the table "local", with their source.
 func localRoutes(t *testing.T) map[string]string {
 	t.Helper()
 	got := map[string]string{}
 	for _, family := range []int{netlink.FAMILY_V4, netlink.FAMILY_V6} {
-		list, err := netlink.RouteListFiltered(family, &netlink.Route{Table: unix.RT_TABLE_LOCAL, Protocol: routeProtocol}, netlink.RT_FILTER_TABLE|netlink.RT_FILTER_PROTOCOL)
+		list, err := netlink.RouteListFiltered(family, &netlink.Route{Table: unix.RT_TABLE_LOCAL, Protocol: routeProtocol},
+			netlink.RT_FILTER_TABLE|netlink.RT_FILTER_PROTOCOL)
 		must(t, err)
 		for _, r := range list {
 			if r.Type == unix.RTN_LOCAL {
@@ -31,11 +32,13 @@ func localRoutes(t *testing.T) map[string]string {
 
 func l7Frontend(address string, port uint16, cluster uint8) lb.Frontend {
 	return lb.Frontend{
-		FrontendKey: lb.FrontendKey{Address: netip.MustParseAddr(address), Port: port, Protocol: lb.TCP}, ClusterID: cluster, L7: true,
+		FrontendKey: lb.FrontendKey{Address: netip.MustParseAddr(address), Port: port, Protocol: lb.TCP},
+		ClusterID:   cluster, L7: true,
 	}
 }
 
-// TestLocalAddresses: an address is local as long as a frontend there is balanced at L7, whose routes outlive an agent until nobody wants them.
+// An address is local while it has an L7 frontend. Its route outlives the agent
+// until it is pruned.
 func TestLocalAddresses(t *testing.T) {
 	inNode(t, func() {
 		lo, err := netlink.LinkByName("lo")
@@ -54,20 +57,29 @@ func TestLocalAddresses(t *testing.T) {
 			}
 		}
 		expect("at first", nil)
-		web, api, six, other := l7Frontend("100.64.64.1", 80, 1), l7Frontend("100.64.64.1", 81, 1), l7Frontend("fd00:64::1", 80, 1), l7Frontend("100.64.64.2", 80, 2)
+		web := l7Frontend("100.64.64.1", 80, 1)
+		api := l7Frontend("100.64.64.1", 81, 1)
+		six := l7Frontend("fd00:64::1", 80, 1)
+		other := l7Frontend("100.64.64.2", 80, 2)
 		for range 2 {
 			for _, f := range []lb.Frontend{web, api, six, other} {
 				must(t, local.Update(t.Context(), f))
 			}
-			expect("with all", map[string]string{"100.64.64.1/32": ownFrom, "fd00:64::1/128": "from <nil>", "100.64.64.2/32": ownFrom})
+			expect("with all", map[string]string{
+				"100.64.64.1/32": ownFrom, "fd00:64::1/128": "from <nil>", "100.64.64.2/32": ownFrom,
+			})
 		}
 		web.L7 = false
 		must(t, local.Update(t.Context(), web))
 		must(t, local.Unused().Update(t.Context(), web))
-		expect("one of two at L4", map[string]string{"100.64.64.1/32": ownFrom, "fd00:64::1/128": "from <nil>", "100.64.64.2/32": ownFrom})
+		expect("one of two at L4", map[string]string{
+			"100.64.64.1/32": ownFrom, "fd00:64::1/128": "from <nil>", "100.64.64.2/32": ownFrom,
+		})
 		api.L7 = false
 		must(t, local.Update(t.Context(), api))
-		expect("both at L4, but programs don't know it", map[string]string{"100.64.64.1/32": ownFrom, "fd00:64::1/128": "from <nil>", "100.64.64.2/32": ownFrom})
+		expect("both at L4, but programs don't know it", map[string]string{
+			"100.64.64.1/32": ownFrom, "fd00:64::1/128": "from <nil>", "100.64.64.2/32": ownFrom,
+		})
 		must(t, local.Unused().Update(t.Context(), api))
 		must(t, local.Delete(t.Context(), six))
 		expect("without two", map[string]string{"100.64.64.2/32": ownFrom})
@@ -75,7 +87,7 @@ func TestLocalAddresses(t *testing.T) {
 		must(t, local.Close())
 		api.L7 = true
 
-		// Another agent knows nothing of them.
+		// A new agent does not know the routes.
 		local, err = NewLocalAddresses(self, sides)
 		must(t, err)
 		defer local.Close()
@@ -89,7 +101,8 @@ func TestLocalAddresses(t *testing.T) {
 	})
 }
 
-// TestLocalAddressesOfTheOtherFamily: the node's own clients come from its address on the pods' side, never from the service's.
+// The node's own clients use its pod-side address as the source, never the
+// service's.
 func TestLocalAddressesOfTheOtherFamily(t *testing.T) {
 	inNode(t, func() {
 		lo, err := netlink.LinkByName("lo")

@@ -37,13 +37,22 @@ func TestNumberedNodesShareRoutes(t *testing.T) {
 		}
 		node := func(number, mtu int) identity.Tunnel {
 			n := testNode(2, number)
-			n.Node, n.Number, n.Families, n.AddressAliased, n.MTU = fmt.Sprint("node", number), uint16(number), []identity.Family{identity.IPv4}, true, mtu
-			n.Ranges = identity.Aliases{{Real: netip.MustParsePrefix("172.29.0.0/16"), Local: netip.MustParsePrefix("100.66.0.0/16")}}
+			n.Node = fmt.Sprint("node", number)
+			n.Number = uint16(number)
+			n.Families = []identity.Family{identity.IPv4}
+			n.AddressAliased = true
+			n.MTU = mtu
+			n.Ranges = identity.Aliases{{
+				Real: netip.MustParsePrefix("172.29.0.0/16"), Local: netip.MustParsePrefix("100.66.0.0/16"),
+			}}
 			return n
 		}
 		wide, narrow := node(1, 1400), node(2, 1300)
 		must(t, errors.Join(routes.Update(t.Context(), narrow), routes.Update(t.Context(), wide)))
-		expect("with both", map[string]int{"100.66.0.0/16": 1300, "254.3.0.1/32": 1400, "254.3.128.1/32": 1400, "254.3.0.2/32": 1300, "254.3.128.2/32": 1300})
+		expect("with both", map[string]int{
+			"100.66.0.0/16": 1300, "254.3.0.1/32": 1400, "254.3.128.1/32": 1400, "254.3.0.2/32": 1300,
+			"254.3.128.2/32": 1300,
+		})
 		must(t, routes.Delete(t.Context(), narrow))
 		expect("with one", map[string]int{"100.66.0.0/16": 1400, "254.3.0.1/32": 1400, "254.3.128.1/32": 1400})
 		must(t, routes.Delete(t.Context(), wide))
@@ -52,12 +61,15 @@ func TestNumberedNodesShareRoutes(t *testing.T) {
 }
 
 func TestMeshPortsEscapeThePluginsSNAT(t *testing.T) {
-	s := newStreet(t)
+	s := newNATTopology(t)
 	const ours, other = 51871, 51000
 	in(t, s.node, func() {
-		foreignRule(t, nftables.ChainTypeNAT, nftables.ChainHookPostrouting, nftables.ChainPriorityNATSource, &expr.Masq{FullyRandom: true})
+		foreignRule(t, nftables.ChainTypeNAT, nftables.ChainHookPostrouting, nftables.ChainPriorityNATSource,
+			&expr.Masq{FullyRandom: true})
 	})
-	s.firewall(FirewallConfig{VXLANPort: DefaultPort, Chained: &ChainedRules{Node: streetNode[0], Ports: []uint16{ours}, Numbered: true}})
+	s.firewall(FirewallConfig{
+		VXLANPort: DefaultPort, Chained: &ChainedRules{Node: streetNode[0], Ports: []uint16{ours}, Numbered: true},
+	})
 	var server *net.UDPConn
 	in(t, s.outside, func() {
 		var err error
@@ -67,7 +79,9 @@ func TestMeshPortsEscapeThePluginsSNAT(t *testing.T) {
 	defer server.Close()
 	seen := func(port int) uint16 {
 		in(t, s.node, func() {
-			conn, err := net.DialUDP("udp4", &net.UDPAddr{Port: port}, &net.UDPAddr{IP: streetOutside[0].AsSlice(), Port: 7})
+			conn, err := net.DialUDP("udp4", &net.UDPAddr{Port: port}, &net.UDPAddr{
+				IP: streetOutside[0].AsSlice(), Port: 7,
+			})
 			must(t, err)
 			defer conn.Close()
 			_, err = conn.Write([]byte("hello"))
@@ -86,7 +100,7 @@ func TestMeshPortsEscapeThePluginsSNAT(t *testing.T) {
 }
 
 func TestL7AddressesEscapeKubeProxy(t *testing.T) {
-	s := newStreet(t)
+	s := newNATTopology(t)
 	frontend := l7Frontend("100.64.64.7", 7, 1)
 	var locals *LocalAddresses
 	start := func() {
@@ -104,10 +118,12 @@ func TestL7AddressesEscapeKubeProxy(t *testing.T) {
 		must(t, errors.Join(err, netlink.LinkSetUp(lo)))
 		foreignRule(t, nftables.ChainTypeNAT, nftables.ChainHookPrerouting, nftables.ChainPriorityNATDest,
 			append(isTo(netip.PrefixFrom(frontend.Address, 32)),
-				&expr.Immediate{Register: 1, Data: streetOutside[0].AsSlice()}, &expr.NAT{Type: expr.NATTypeDestNAT, Family: 2, RegAddrMin: 1})...)
+				&expr.Immediate{Register: 1, Data: streetOutside[0].AsSlice()}, &expr.NAT{
+					Type: expr.NATTypeDestNAT, Family: 2, RegAddrMin: 1,
+				})...)
 	})
 	s.firewall(FirewallConfig{VXLANPort: DefaultPort, PodLinks: "cw"})
-	// Nobody listens on the node, whereas kube-proxy's backend answers.
+	// Nothing listens on the node, whereas kube-proxy's backend responds.
 	expect := func(when string, kubeProxy bool) {
 		t.Helper()
 		s.sourcePort++

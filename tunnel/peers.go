@@ -27,15 +27,15 @@ type peer struct {
 	endpoint netip.AddrPort
 	// relayed is true if endpoint leads to the transit nodes. The peer never roams.
 	relayed bool
-	// small is the size in bytes to which the kernel must fragment outer
+	// fragmentSize is the size in bytes to which the kernel must fragment outer
 	// packets, or 0 if they always fit.
-	small int
+	fragmentSize int
 	// learned is the source of the last packets, if it differs from endpoint.
 	learned netip.AddrPort
 }
 
-// goesTo returns the learned endpoint, or else the configured one.
-func (p *peer) goesTo() netip.AddrPort {
+// currentEndpoint returns the learned endpoint, or else the configured one.
+func (p *peer) currentEndpoint() netip.AddrPort {
 	if p.learned.IsValid() {
 		return p.learned
 	}
@@ -45,7 +45,7 @@ func (p *peer) goesTo() netip.AddrPort {
 // same reports whether p and q have the same kernel configuration.
 func (p *peer) same(q *peer) bool {
 	return p.remote == q.remote && p.key == q.key && p.address == q.address && p.endpoint == q.endpoint &&
-		p.small == q.small
+		p.fragmentSize == q.fragmentSize
 }
 
 // peers is the desired set of peers. Each key and tunnel address belongs to the
@@ -71,36 +71,36 @@ func newPeers() *peers {
 	}
 }
 
-// own holds this node's keys and tunnel addresses, which no peer may claim.
-type own struct {
+// localClaims holds this node's keys and tunnel addresses, which no peer may claim.
+type localClaims struct {
 	keys      []identity.WireGuardKey
 	addresses []netip.Addr
 }
 
-func (w *WireGuard) own() own {
-	o := own{addresses: slices.Concat(w.cfg.Tunnel[:], w.cfg.MeshTunnel[:])}
+func (w *WireGuard) localClaims() localClaims {
+	o := localClaims{addresses: slices.Concat(w.cfg.Tunnel[:], w.cfg.MeshTunnel[:])}
 	for _, s := range w.inUse() {
 		o.keys = append(o.keys, s.public)
 	}
 	return o
 }
 
-// difference lists the peers that a change to a node's row affects.
-type difference struct {
-	gone, added []*peer
-	changed     []changedPeer // same key, different settings
+// peerDiff lists the peers that a change to a node's row affects.
+type peerDiff struct {
+	removed, added []*peer
+	changed        []changedPeer // same key, different settings
 }
 
 type changedPeer struct{ old, new *peer }
 
-func (d difference) empty() bool { return len(d.gone)+len(d.added)+len(d.changed) == 0 }
+func (d peerDiff) empty() bool { return len(d.removed)+len(d.added)+len(d.changed) == 0 }
 
 // set replaces a node's peers with those of its row, and returns the
 // difference. Rejected keys are skipped and reported in the error.
-func (p *peers) set(t identity.Tunnel, own own) (difference, error) {
+func (p *peers) set(t identity.Tunnel, own localClaims) (peerDiff, error) {
 	want, err := p.wanted(t, own)
 	name := t.NodeName()
-	var d difference
+	var d peerDiff
 	var old []*peer
 	if n := p.nodes[name]; n != nil {
 		old = n.peers
@@ -109,7 +109,7 @@ func (p *peers) set(t identity.Tunnel, own own) (difference, error) {
 		i := slices.IndexFunc(want, func(q *peer) bool { return q.key == o.key })
 		switch {
 		case i < 0:
-			d.gone = append(d.gone, o)
+			d.removed = append(d.removed, o)
 		case want[i].same(o):
 			want[i] = o
 		default:
@@ -137,7 +137,7 @@ func (p *peers) set(t identity.Tunnel, own own) (difference, error) {
 
 // wanted returns the peers for a row. During a mode change, a node in plain
 // mode has peers too.
-func (p *peers) wanted(t identity.Tunnel, own own) (list []*peer, err error) {
+func (p *peers) wanted(t identity.Tunnel, own localClaims) (list []*peer, err error) {
 	if t.Mode != identity.TunnelWireGuard && !t.Either || t.Self {
 		return nil, nil
 	}
@@ -151,9 +151,9 @@ func (p *peers) wanted(t identity.Tunnel, own own) (list []*peer, err error) {
 			q.endpoint, q.relayed = p.transitEndpoint(q.node, k.Slot), true
 		}
 		if t.MTU > 0 && t.MTU < smallMTU && q.address.Is4() {
-			q.small = t.MTU + OverheadIPv4
+			q.fragmentSize = t.MTU + OverheadIPv4
 		}
-		if err := p.mayHave(q, list, own); err != nil {
+		if err := p.validate(q, list, own); err != nil {
 			errs = append(errs, err)
 			continue
 		}
@@ -162,8 +162,8 @@ func (p *peers) wanted(t identity.Tunnel, own own) (list []*peer, err error) {
 	return list, errors.Join(errs...)
 }
 
-// mayHave rejects a peer whose key or tunnel address is invalid or already taken.
-func (p *peers) mayHave(q *peer, beside []*peer, own own) error {
+// validate rejects a peer whose key or tunnel address is invalid or already taken.
+func (p *peers) validate(q *peer, beside []*peer, own localClaims) error {
 	switch {
 	case !q.address.IsValid():
 		return fmt.Errorf("node %s has no tunnel address for slot %d: its first pod CIDR is missing or too small",
@@ -180,7 +180,9 @@ func (p *peers) mayHave(q *peer, beside []*peer, own own) error {
 	}
 	if o := p.byAddress[q.address]; o != nil && o.node != q.node {
 		if isMeshTunnel(q.address) {
-			return fmt.Errorf("nodes %s and %s have the same tunnel address, %s: give one of them a pod CIDR that differs in its second or third byte", q.node, o.node, q.address)
+			return fmt.Errorf("nodes %s and %s have the same tunnel address, %s: "+
+				"give one of them a pod CIDR that differs in its second or third byte",
+				q.node, o.node, q.address)
 		}
 		return fmt.Errorf("node %s claims the tunnel address %s, which belongs to node %s: their pod CIDRs overlap",
 			q.node, q.address, o.node)

@@ -24,14 +24,14 @@ func PrepareWireGuard(ctx context.Context, cfg WireGuardConfig) (wait func()) {
 	}
 	var work sync.WaitGroup
 	work.Go(func() {
-		defer w.letGo()
+		defer w.release()
 		for number := range uint8(identity.TunnelSlots) {
 			if _, err := os.Stat(keyFile(w.cfg.StateDir, number)); err != nil {
 				continue
 			}
-			s := &slot{number: number, name: w.cfg.deviceName(number)}
-			if link, err := w.findDevice(s); link == nil && err == nil {
-				_, _ = w.ensureDevice(ctx, s, time.Now())
+			l := &w.bareSlot(number).link
+			if link, err := l.find(); link == nil && err == nil {
+				_, _ = l.ensure(ctx, time.Now())
 			}
 		}
 	})

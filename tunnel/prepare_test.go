@@ -10,7 +10,7 @@ import (
 	"golang.zx2c4.com/wireguard/wgctrl/wgtypes"
 )
 
-// prepare returns a slot's device after PrepareWireGuard, nil if there is none.
+// prepare returns a slot's device after PrepareWireGuard, or nil.
 func (m *machine) prepare(slot uint8) (link netlink.Link) {
 	m.t.Helper()
 	var err error
@@ -27,7 +27,7 @@ func (m *machine) prepare(slot uint8) (link netlink.Link) {
 
 func TestPreparedDeviceIsShutUntilOpened(t *testing.T) {
 	eachKind(t, func(t *testing.T, kind string) {
-		a, b := two(t, kind)
+		a, b := connectedPair(t, kind)
 		a.awaitSaved(hasPeers)
 		a.close()
 		a.removeDevice(0)
@@ -56,23 +56,24 @@ func TestPreparedDeviceIsShutUntilOpened(t *testing.T) {
 			t.Error("a slot without a key has a device")
 		}
 
-		told := 0
-		a.cfg.OnDevice = func(_ uint8, index int) error { told = index; return nil }
+		reported := 0
+		a.cfg.OnDevice = func(_ uint8, index int) error { reported = index; return nil }
 		a.open()
 		awaitPacket(t, b, a, 0, 0)
 		status, err := a.wg.Status()
 		must(t, err)
-		if want := link.Attrs().Index; status.Devices[0].Index != want || told != want || len(status.Repairs) > 0 {
-			t.Errorf("want device %d taken over without a repair; the data path is told of %d, and the status is %+v", want, told, status)
+		if want := link.Attrs().Index; status.Devices[0].Index != want || reported != want || len(status.Repairs) > 0 {
+			t.Errorf("want device %d taken over without a repair; the data path is told of %d, and the status is %+v",
+				want, reported, status)
 		}
 	})
 }
 
-// Until the programs are loaded a start may fail, and must leave what carries
-// packets as it was: also a device of another kind than is configured now.
+// A start may still fail before the programs are loaded, so it must not touch a
+// device that carries traffic, even one of another kind than is now configured.
 func TestPreparingSparesTheDeviceThatIsThere(t *testing.T) {
 	eachKind(t, func(t *testing.T, kind string) {
-		a, b := two(t, kind)
+		a, b := connectedPair(t, kind)
 		before, err := a.wg.Status()
 		must(t, err)
 		a.close()

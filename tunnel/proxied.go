@@ -52,7 +52,7 @@ func (l *LocalAddresses) Untrack() error {
 	l.mu.Lock()
 	defer l.mu.Unlock()
 	l.untracked = &proxiedRules{
-		f:     Firewall{table: proxiedTable, chains: chains, mark: markOf(chains), space: space},
+		f:     Firewall{table: proxiedTable, chains: chains, mark: markOf(chains), netns: space},
 		table: &nftables.Table{Name: proxiedTable, Family: nftables.TableFamilyINet},
 	}
 	return l.untrackAll()
@@ -111,7 +111,7 @@ func (p *proxiedRules) set(is4 bool) *nftables.Set {
 	return set
 }
 
-func (p *proxiedRules) isRight() bool {
+func (p *proxiedRules) inSync() bool {
 	conn, err := p.f.open()
 	if err != nil {
 		return false

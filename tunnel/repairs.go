@@ -10,79 +10,83 @@ import (
 	"time"
 )
 
-// An object is contested once it has been restored manyTimes, each within
-// calmAfter of the last. Its repairs then back off exponentially, so that
-// Causeway and the other program do not keep the machine busy.
+// An object is contested once it has been restored contestedThreshold times,
+// each within contestedWindow of the last. Its repairs then back off
+// exponentially, so that Causeway and the other program do not keep the machine
+// busy.
 const (
-	manyTimes    = 10
-	calmAfter    = time.Minute
-	firstTruce   = time.Second
-	longestTruce = 30 * time.Second
-	// failedPause is the minimum delay after a failed repair.
-	failedPause = time.Second
+	contestedThreshold = 10
+	contestedWindow    = time.Minute
+	minRepairBackoff   = time.Second
+	maxRepairBackoff   = 30 * time.Second
+	// failedRepairDelay is the minimum delay after a failed repair.
+	failedRepairDelay = time.Second
 )
 
-// damage tracks external changes to one object.
-type damage struct {
-	kind  string
-	times int       // number of repairs
-	first time.Time // first repair
-	last  time.Time // last attempt
-	truce time.Duration
-	err   error // of the last attempt
+// repairHistory tracks external changes to one object.
+type repairHistory struct {
+	kind    string
+	count   int       // number of repairs
+	first   time.Time // first repair
+	last    time.Time // last attempt
+	backoff time.Duration
+	err     error // of the last attempt
 	// missing means that the last check found it missing.
 	missing bool
 }
 
 // due reports whether the backoff has elapsed.
-func (d *damage) due(now time.Time) bool { return now.Sub(d.last) >= d.truce }
+func (d *repairHistory) due(now time.Time) bool { return now.Sub(d.last) >= d.backoff }
 
-// note records a repair attempt.
-func (d *damage) note(err error, now time.Time) {
-	if d.over(now) {
-		d.times = 0
+// record records a repair attempt.
+func (d *repairHistory) record(err error, now time.Time) {
+	if d.expired(now) {
+		d.count = 0
 	}
-	d.last, d.err, d.truce = now, err, failedPause
+	d.last, d.err, d.backoff = now, err, failedRepairDelay
 	if err != nil {
 		return
 	}
-	if d.times == 0 {
+	if d.count == 0 {
 		d.first = now
 	}
-	d.times++
-	d.truce = 0
-	if d.fought() {
-		d.truce = min(firstTruce<<min(d.times-manyTimes, 10), longestTruce)
+	d.count++
+	d.backoff = 0
+	if d.contested() {
+		d.backoff = min(minRepairBackoff<<min(d.count-contestedThreshold, 10), maxRepairBackoff)
 	}
 }
 
-// fought reports whether another program keeps changing the object.
-func (d *damage) fought() bool { return d.times >= manyTimes }
+// contested reports whether another program keeps changing the object.
+func (d *repairHistory) contested() bool { return d.count >= contestedThreshold }
 
-// fight returns advice for a contested object, to follow its name.
-func (d *damage) fight() string {
+// advice returns advice for a contested object, to follow its name.
+func (d *repairHistory) advice() string {
 	return fmt.Sprintf("is repeatedly removed or changed by another program, and is restored at most every %s: %s",
-		d.truce, findOut(d.kind))
+		d.backoff, troubleshootingHint(d.kind))
 }
 
-// over reports whether the object has been stable long enough to reset the count.
-func (d *damage) over(now time.Time) bool { return now.Sub(d.last) > calmAfter+d.truce }
+// expired reports whether the object has been stable long enough to reset the
+// count.
+func (d *repairHistory) expired(now time.Time) bool {
+	return now.Sub(d.last) > contestedWindow+d.backoff
+}
 
 // Repairs counts and rate-limits repairs. It is safe for concurrent use.
 type Repairs struct {
 	log *slog.Logger
 	now func() time.Time
 
-	mu     sync.Mutex
-	counts map[string]uint64
-	things map[string]*damage
-	// round holds the objects restored since the last settle, by kind.
+	mu      sync.Mutex
+	counts  map[string]uint64
+	objects map[string]*repairHistory
+	// round holds the objects restored since the last finish, by kind.
 	round map[string][]string
 }
 
 func newRepairs(log *slog.Logger) *Repairs {
 	return &Repairs{
-		log: log, now: time.Now, counts: map[string]uint64{}, things: map[string]*damage{},
+		log: log, now: time.Now, counts: map[string]uint64{}, objects: map[string]*repairHistory{},
 		round: map[string][]string{},
 	}
 }
@@ -94,26 +98,26 @@ func newRepairs(log *slog.Logger) *Repairs {
 func (r *Repairs) Do(kind, thing string, repair func() error) bool {
 	r.mu.Lock()
 	defer r.mu.Unlock()
-	d := r.things[thing]
+	d := r.objects[thing]
 	if d == nil {
-		d = &damage{kind: kind}
-		r.things[thing] = d
+		d = &repairHistory{kind: kind}
+		r.objects[thing] = d
 	}
 	now := r.now()
 	d.missing = true
 	if !d.due(now) {
 		return false
 	}
-	fought, before := d.fought(), d.err
+	wasContested, before := d.contested(), d.err
 	err := repair()
-	d.note(err, now)
+	d.record(err, now)
 	switch {
 	case err != nil && (before == nil || before.Error() != err.Error()):
 		r.log.Error("failed to restore required network state; will retry", "what", thing, "error", err)
-	case err == nil && d.fought() && !fought:
+	case err == nil && d.contested() && !wasContested:
 		r.log.Warn("another program keeps removing or changing required network state; restoring it less often",
-			"what", thing, "times", d.times)
-	case err == nil && !fought:
+			"what", thing, "times", d.count)
+	case err == nil && !wasContested:
 		r.round[kind] = append(r.round[kind], thing)
 	}
 	if err != nil {
@@ -128,13 +132,13 @@ func (r *Repairs) Do(kind, thing string, repair func() error) bool {
 func (r *Repairs) begin() {
 	r.mu.Lock()
 	defer r.mu.Unlock()
-	for _, d := range r.things {
+	for _, d := range r.objects {
 		d.missing = false
 	}
 }
 
-// settle ends a round of checks. Objects not reported missing are healthy.
-func (r *Repairs) settle() {
+// finish ends a round of checks. Objects not reported missing are healthy.
+func (r *Repairs) finish() {
 	r.mu.Lock()
 	defer r.mu.Unlock()
 	for kind, things := range r.round {
@@ -143,16 +147,16 @@ func (r *Repairs) settle() {
 	}
 	clear(r.round)
 	now := r.now()
-	maps.DeleteFunc(r.things, func(_ string, d *damage) bool {
+	maps.DeleteFunc(r.objects, func(_ string, d *repairHistory) bool {
 		if !d.missing {
 			d.err = nil
 		}
-		return !d.missing && d.over(now)
+		return !d.missing && d.expired(now)
 	})
 }
 
-// counted returns the number of repairs by kind.
-func (r *Repairs) counted() map[string]uint64 {
+// snapshotCounts returns the number of repairs by kind.
+func (r *Repairs) snapshotCounts() map[string]uint64 {
 	r.mu.Lock()
 	defer r.mu.Unlock()
 	return maps.Clone(r.counts)
@@ -163,16 +167,16 @@ func (r *Repairs) counted() map[string]uint64 {
 func (r *Repairs) problems() (list []string) {
 	r.mu.Lock()
 	defer r.mu.Unlock()
-	type trouble struct{ kind, text string }
-	first, more := map[trouble]string{}, map[trouble]int{}
-	for _, thing := range slices.Sorted(maps.Keys(r.things)) {
-		d := r.things[thing]
-		t := trouble{kind: d.kind}
+	type problem struct{ kind, text string }
+	first, more := map[problem]string{}, map[problem]int{}
+	for _, thing := range slices.Sorted(maps.Keys(r.objects)) {
+		d := r.objects[thing]
+		t := problem{kind: d.kind}
 		switch {
 		case d.err != nil:
 			t.text = fmt.Sprintf("is missing and cannot be restored: %v", d.err)
-		case d.fought() && !d.over(r.now()):
-			t.text = d.fight()
+		case d.contested() && !d.expired(r.now()):
+			t.text = d.advice()
 		default:
 			continue
 		}
@@ -192,15 +196,18 @@ func (r *Repairs) problems() (list []string) {
 	return list
 }
 
-// findOut returns advice on finding the program that removes objects of a kind.
-func findOut(kind string) string {
+// troubleshootingHint returns advice on finding the program that removes
+// objects of a kind.
+func troubleshootingHint(kind string) string {
 	switch kind {
 	case "sysctl":
 		return "look for the setting in /etc/sysctl.conf and /etc/sysctl.d, and for tools that override it"
 	case "firewall":
 		return "\"nft monitor\" shows when it happens"
 	case "link", "device", "address":
-		return "\"ip monitor link address\" shows when it happens; configure systemd-networkd, NetworkManager or other network tools to ignore it"
+		return "\"ip monitor link address\" shows when it happens; configure systemd-networkd, " +
+			"NetworkManager or other network tools to ignore it"
 	}
-	return "\"ip monitor route rule\" shows when it happens; configure systemd-networkd, NetworkManager or other network tools to ignore it"
+	return "\"ip monitor route rule\" shows when it happens; configure systemd-networkd, " +
+		"NetworkManager or other network tools to ignore it"
 }

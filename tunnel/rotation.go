@@ -25,7 +25,8 @@ func (w *WireGuard) Begin(ctx context.Context) (identity.TunnelKey, error) {
 			return w.begin(ctx, number)
 		}
 	}
-	return identity.TunnelKey{}, errors.New("the node already has a new WireGuard key; the old one must be removed before another is created")
+	return identity.TunnelKey{}, errors.New(
+		"the node already has a new WireGuard key; the old one must be removed before another is created")
 }
 
 func (w *WireGuard) begin(ctx context.Context, number uint8) (identity.TunnelKey, error) {
@@ -35,20 +36,20 @@ func (w *WireGuard) begin(ctx context.Context, number uint8) (identity.TunnelKey
 	}
 	now := time.Now()
 	s := w.newSlot(number, key, now.UTC().Round(0))
-	s.young = true
+	s.newKey = true
 	w.slots[number] = s
-	err = w.bring(ctx, s, now)
+	err = w.reconcileSlot(ctx, s, now)
 	if err == nil {
-		err = w.keepSlots()
+		err = w.saveSlots()
 	}
 	if err != nil {
-		return identity.TunnelKey{}, errors.Join(fmt.Errorf("create a new WireGuard key: %w", err), w.end(ctx, s))
+		return identity.TunnelKey{}, errors.Join(fmt.Errorf("create a new WireGuard key: %w", err), w.end(s))
 	}
 	// Peers learn of the key only now, however long the device took to start,
 	// so restart the delay that lets them initiate first.
 	for peerKey, x := range s.sessions {
-		if p := w.peers.byKey[peerKey]; p != nil && x.asked == 0 && !x.shaken {
-			x.due = s.firstAsk(p, time.Now())
+		if p := w.peers.byKey[peerKey]; p != nil && x.attempts == 0 && !x.established {
+			x.due = s.firstAttempt(p, time.Now())
 		}
 	}
 	w.wake()
@@ -64,7 +65,7 @@ func (w *WireGuard) Prefer(slot uint8) error {
 	}
 	old := w.preferred
 	w.preferred = slot
-	if err := w.keepSlots(); err != nil {
+	if err := w.saveSlots(); err != nil {
 		w.preferred = old
 		return err
 	}
@@ -73,7 +74,7 @@ func (w *WireGuard) Prefer(slot uint8) error {
 
 // End removes a slot's key, device, peers, rule and routes. It fails for the
 // preferred slot.
-func (w *WireGuard) End(ctx context.Context, slot uint8) error {
+func (w *WireGuard) End(_ context.Context, slot uint8) error {
 	w.mu.Lock()
 	defer w.mu.Unlock()
 	if slot >= identity.TunnelSlots || w.slots[slot] == nil {
@@ -82,40 +83,40 @@ func (w *WireGuard) End(ctx context.Context, slot uint8) error {
 	if slot == w.preferred {
 		return fmt.Errorf("the WireGuard key in slot %d is in use: switch to the other key first", slot)
 	}
-	return w.end(ctx, w.slots[slot])
+	return w.end(w.slots[slot])
 }
 
 // end removes a slot. If it fails, the next attempt removes the remainder.
-func (w *WireGuard) end(ctx context.Context, s *slot) error {
-	w.forget(s)
-	if err := w.removeSlot(ctx, s); err != nil {
+func (w *WireGuard) end(s *slot) error {
+	w.sessions.reset(s)
+	if err := w.removeSlot(s); err != nil {
 		return err
 	}
 	s.disconnect()
 	w.slots[s.number] = nil
-	return w.keepSlots()
+	return w.saveSlots()
 }
 
-func (w *WireGuard) removeSlot(ctx context.Context, s *slot) error {
-	link, err := w.links.LinkByName(s.name)
+func (w *WireGuard) removeSlot(s *slot) error {
+	link, err := w.links.LinkByName(s.link.name)
 	if errors.As(err, &netlink.LinkNotFoundError{}) {
 		link, err = nil, nil
 	}
 	if err != nil {
-		return fmt.Errorf("finding device %s: %w", s.name, err)
+		return fmt.Errorf("finding device %s: %w", s.link.name, err)
 	}
 	if link == nil || link.Attrs().Alias == wireGuardAlias {
-		// errHopeless means a foreign process or socket, which is left alone.
-		if err := w.removeDevice(ctx, s, link); err != nil && !errors.Is(err, errHopeless) {
+		// errPermanent means a foreign process or socket, which is left alone.
+		if err := s.link.remove(link); err != nil && !errors.Is(err, errPermanent) {
 			return err
 		}
 	}
-	if err := w.removeRouting(s); err != nil {
+	if err := s.routing.remove(); err != nil {
 		return err
 	}
-	for _, file := range []string{keyFile(w.cfg.StateDir, s.number), w.words(s).Path} {
+	for _, file := range []string{keyFile(w.cfg.StateDir, s.number), s.link.process.output.Path} {
 		if err := os.Remove(file); err != nil && !errors.Is(err, fs.ErrNotExist) {
-			return fmt.Errorf("removing a file of %s: %w", s.name, err)
+			return fmt.Errorf("removing a file of %s: %w", s.link.name, err)
 		}
 	}
 	return nil
@@ -129,12 +130,12 @@ func (w *WireGuard) Received(slot uint8) (uint64, error) {
 	if slot >= identity.TunnelSlots || w.slots[slot] == nil {
 		return 0, fmt.Errorf("there is no WireGuard key in slot %d", slot)
 	}
-	link, err := w.links.LinkByName(w.slots[slot].name)
+	link, err := w.links.LinkByName(w.slots[slot].link.name)
 	if err != nil {
-		return 0, fmt.Errorf("finding device %s: %w", w.slots[slot].name, err)
+		return 0, fmt.Errorf("finding device %s: %w", w.slots[slot].link.name, err)
 	}
 	if link.Attrs().Statistics == nil {
-		return 0, fmt.Errorf("the kernel has no statistics for device %s", w.slots[slot].name)
+		return 0, fmt.Errorf("the kernel has no statistics for device %s", w.slots[slot].link.name)
 	}
 	return link.Attrs().Statistics.RxBytes, nil
 }
@@ -148,15 +149,15 @@ func HasWireGuard(cfg WireGuardConfig) bool {
 // RemoveWireGuard deletes the node's WireGuard devices, rules, routes and
 // stored keys, and stops the userspace processes. Use it when encryption is
 // disabled.
-func RemoveWireGuard(ctx context.Context, cfg WireGuardConfig) error {
+func RemoveWireGuard(_ context.Context, cfg WireGuardConfig) error {
 	w, err := newWireGuard(cfg)
 	if err != nil {
 		return err
 	}
-	defer w.letGo()
+	defer w.release()
 	var errs []error
 	for number := range uint8(identity.TunnelSlots) {
-		errs = append(errs, w.removeSlot(ctx, &slot{number: number, name: w.cfg.deviceName(number)}))
+		errs = append(errs, w.removeSlot(w.bareSlot(number)))
 	}
 	for _, name := range []string{slotsName, peersName} {
 		if err := os.Remove(filepath.Join(cfg.StateDir, name)); err != nil && !errors.Is(err, fs.ErrNotExist) {

@@ -8,7 +8,8 @@ import (
 	"github.com/vishvananda/netlink"
 )
 
-// TestRoutesOfBothFamilies: a node's routes have the MTU of its row, those of IPv6 not less than IPv6 allows, and follow it.
+// A node's routes follow the MTU in its row, but IPv6 routes stay at or above
+// the IPv6 minimum.
 func TestRoutesOfBothFamilies(t *testing.T) {
 	inNode(t, func() {
 		device, err := EnsureVXLAN(Config{Address: self, IPv6: true})
@@ -42,7 +43,7 @@ func TestRoutesOfBothFamilies(t *testing.T) {
 			"10.1.1.0/24": "1390 from 172.29.1.10", "fd10:1:1::/64": "1390 from <nil>",
 			"10.2.0.0/24": "1100 from 172.29.1.10", "fd10:2::/64": "1280 from <nil>",
 		})
-		near.MTU, far.MTU = 9000, 1350 // more than the device has, and a path that is wider again
+		near.MTU, far.MTU = 9000, 1350 // above the device's MTU, and a path that has widened
 		must(t, routes.Update(t.Context(), near))
 		must(t, routes.Update(t.Context(), far))
 		expect("with other MTUs", map[string]string{

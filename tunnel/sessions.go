@@ -24,192 +24,189 @@ const (
 // larger key lets the other go first, and a peer without a session is removed
 // and re-added, which allows an immediate retry.
 const (
-	letGoFirst   = 500 * time.Millisecond
-	firstWait    = time.Second
-	longestWait  = 10 * time.Second
-	asksAtOnce   = 200 // initiations per batch, to spread out the responses
-	betweenAsks  = 20 * time.Millisecond
-	mostAsks     = 2000             // batch limit when polls are slow
-	askKeepalive = 25 * time.Second // arbitrary: enabling keepalive triggers a handshake
+	initiatorHeadStart  = 500 * time.Millisecond
+	minHandshakeBackoff = time.Second
+	maxHandshakeBackoff = 10 * time.Second
+	initiationBatch     = 200 // initiations per batch, to spread out the responses
+	batchInterval       = 20 * time.Millisecond
+	maxInitiationBatch  = 2000             // batch limit when polls are slow
+	triggerKeepalive    = 25 * time.Second // arbitrary: enabling keepalive triggers a handshake
 )
 
 // session is the state of one peer on a slot's device.
 type session struct {
-	shaken    bool
-	handshake time.Time // time of the last handshake
-	received  int64     // bytes
-	sent      int64     // bytes
-	// failing is when packets were first sent on the expired session, or zero.
-	failing time.Time
-	// asked counts the handshake attempts without a session. due is the time of
+	established bool
+	handshake   time.Time // time of the last handshake
+	received    int64     // bytes
+	sent        int64     // bytes
+	// failingSince is when packets were first sent on the expired session, or zero.
+	failingSince time.Time
+	// attempts counts the handshake attempts without a session. due is the time of
 	// the next attempt, or zero if none is scheduled.
-	asked int
-	due   time.Time
+	attempts int
+	due      time.Time
 }
 
-// see updates x from the device's peer, and reports whether it has a session.
-func (x *session) see(have *wgtypes.Peer, now time.Time) bool {
+// update updates x from the device's peer, and reports whether it has a session.
+func (x *session) update(have *wgtypes.Peer, now time.Time) bool {
 	if have.LastHandshakeTime.Unix() <= 0 {
 		return false
 	}
 	if !have.LastHandshakeTime.Equal(x.handshake) || now.Sub(have.LastHandshakeTime) < rejectAfter {
-		x.failing = time.Time{}
+		x.failingSince = time.Time{}
 		return true
 	}
 	// The first packet renews an idle session. If that fails, the session is lost.
-	if have.TransmitBytes > x.sent && x.failing.IsZero() {
-		x.failing = now
+	if have.TransmitBytes > x.sent && x.failingSince.IsZero() {
+		x.failingSince = now
 	}
-	return x.shaken && (x.failing.IsZero() || now.Sub(x.failing) < rekeyTimeout)
+	return x.established && (x.failingSince.IsZero() || now.Sub(x.failingSince) < rekeyTimeout)
+}
+
+// sessionTracker schedules the handshakes of the slots' sessions, and publishes
+// their state. WireGuard.mu guards it.
+type sessionTracker struct {
+	keepalive time.Duration
+	peers     *peers
+	saved     *peersFile // persists learned endpoints
+	view      *view
 }
 
 // observe records the device's state for a desired peer.
-func (w *WireGuard) observe(s *slot, p *peer, have *wgtypes.Peer, now time.Time) {
+func (t *sessionTracker) observe(s *slot, p *peer, have *wgtypes.Peer, now time.Time) {
 	x, known := s.sessions[p.key]
 	if !known {
 		x = &session{}
 		s.sessions[p.key] = x
 	}
-	shaken := x.see(have, now)
+	established := x.update(have, now)
 	x.handshake, x.received, x.sent = have.LastHandshakeTime, have.ReceiveBytes, have.TransmitBytes
-	if have.Endpoint != nil && shaken {
-		w.learn(p, have.Endpoint.AddrPort(), now)
+	if have.Endpoint != nil && established {
+		t.learnEndpoint(p, have.Endpoint.AddrPort(), now)
 	}
 	switch {
-	case shaken:
-		x.asked, x.due = 0, time.Time{}
-	case x.shaken || !known:
-		x.asked, x.due = 0, s.firstAsk(p, now)
-		s.pace.hurry()
+	case established:
+		x.attempts, x.due = 0, time.Time{}
+	case x.established || !known:
+		x.attempts, x.due = 0, s.firstAttempt(p, now)
+		s.polls.speedUp()
 	}
-	x.shaken = shaken
-	w.view.set(pair{p.node, s.number, p.remote}, shaken)
+	x.established = established
+	t.view.set(pair{p.node, s.number, p.remote}, established)
 }
 
-// learn records the source address of a peer's packets.
-func (w *WireGuard) learn(p *peer, from netip.AddrPort, now time.Time) {
+// learnEndpoint records the source address of a peer's packets.
+func (t *sessionTracker) learnEndpoint(p *peer, from netip.AddrPort, now time.Time) {
 	from = netip.AddrPortFrom(from.Addr().Unmap(), from.Port())
 	if from == p.endpoint || p.relayed {
 		from = netip.AddrPort{}
 	}
 	if p.learned != from {
 		p.learned = from
-		w.saved.change(now)
+		t.saved.markDirty(now)
 	}
 }
 
-// expect starts waiting for a newly added peer's session. asked means that the
+// expect starts waiting for a newly added peer's session. initiated means that the
 // handshake was already initiated.
-func (w *WireGuard) expect(s *slot, p *peer, now time.Time, asked bool) {
+func (t *sessionTracker) expect(s *slot, p *peer, now time.Time, initiated bool) {
 	x := &session{}
-	if asked {
-		x.asked, x.due = 1, s.nextAsk(p, 1, now)
+	if initiated {
+		x.attempts, x.due = 1, s.nextAttempt(p, 1, now)
 	} else {
-		x.due = s.firstAsk(p, now)
+		x.due = s.firstAttempt(p, now)
 	}
 	s.sessions[p.key] = x
-	s.pace.hurry()
-	w.view.set(pair{p.node, s.number, p.remote}, false)
+	s.polls.speedUp()
+	t.view.set(pair{p.node, s.number, p.remote}, false)
 }
 
-// goesFirst reports whether this side initiates first.
-func (s *slot) goesFirst(p *peer) bool { return bytes.Compare(s.public[:], p.key[:]) < 0 }
+// initiatesFirst reports whether this side initiates first.
+func (s *slot) initiatesFirst(p *peer) bool { return bytes.Compare(s.public[:], p.key[:]) < 0 }
 
-// firstAsk returns when to initiate the first handshake. After a device is
+// firstAttempt returns when to initiate the first handshake. After a device is
 // recreated, its peers probably still hold the old session and will not initiate.
-func (s *slot) firstAsk(p *peer, now time.Time) time.Time {
-	if !p.goesTo().IsValid() {
+func (s *slot) firstAttempt(p *peer, now time.Time) time.Time {
+	if !p.currentEndpoint().IsValid() {
 		return time.Time{}
 	}
-	if s.goesFirst(p) || s.fresh && !s.young {
+	if s.initiatesFirst(p) || s.fresh && !s.newKey {
 		return now
 	}
-	return now.Add(letGoFirst)
+	return now.Add(initiatorHeadStart)
 }
 
-// nextAsk returns when to retry, given the number of attempts so far.
-func (s *slot) nextAsk(p *peer, asked int, now time.Time) time.Time {
-	if !p.goesTo().IsValid() {
+// nextAttempt returns when to retry, given the number of attempts so far.
+func (s *slot) nextAttempt(p *peer, attempts int, now time.Time) time.Time {
+	if !p.currentEndpoint().IsValid() {
 		return time.Time{}
 	}
-	wait := min(firstWait<<max(min(asked-2, 10), 0), longestWait)
-	if !s.goesFirst(p) {
-		wait += letGoFirst
+	wait := min(minHandshakeBackoff<<max(min(attempts-2, 10), 0), maxHandshakeBackoff)
+	if !s.initiatesFirst(p) {
+		wait += initiatorHeadStart
 	}
 	return now.Add(wait + rand.N(wait/10))
 }
 
-// forget discards the sessions of a removed device.
-func (w *WireGuard) forget(s *slot) {
+// move records that a peer's key has moved to another of its node's slots.
+func (t *sessionTracker) move(s *slot, c changedPeer) {
+	x := s.sessions[c.old.key]
+	t.view.set(pair{c.old.node, s.number, c.old.remote}, false)
+	t.view.set(pair{c.new.node, s.number, c.new.remote}, x != nil && x.established)
+}
+
+// drop forgets a peer's session.
+func (t *sessionTracker) drop(s *slot, p *peer) {
+	delete(s.sessions, p.key)
+	t.view.set(pair{p.node, s.number, p.remote}, false)
+}
+
+// reset discards the sessions of a removed device.
+func (t *sessionTracker) reset(s *slot) {
 	for key := range s.sessions {
-		if p := w.peers.byKey[key]; p != nil {
-			w.view.set(pair{p.node, s.number, p.remote}, false)
+		if p := t.peers.byKey[key]; p != nil {
+			t.view.set(pair{p.node, s.number, p.remote}, false)
 		}
 	}
 	s.sessions = map[identity.WireGuardKey]*session{}
-	s.pace = pace{}
+	s.polls = pollSchedule{}
 }
 
-// ask initiates the handshakes that are due. Retries re-add the peer, so they
-// run only if again is set, which requires that the device was just polled.
-func (w *WireGuard) ask(s *slot, again bool, now time.Time) error {
+// initiate initiates the handshakes that are due. Retries re-add the peer, so they
+// run only if polled is set, meaning that the device was just polled.
+func (t *sessionTracker) initiate(s *slot, polled bool, now time.Time) error {
 	var list []wgtypes.PeerConfig
-	asked, limit := 0, asksAtOnce
-	if again {
+	initiated, limit := 0, initiationBatch
+	if polled {
 		// Slow polls are infrequent, so use larger batches.
-		limit = min(asksAtOnce*max(1, int(lookShare*s.pace.cost/betweenAsks)), mostAsks)
+		limit = min(initiationBatch*max(1, int(pollTimeDivisor*s.polls.cost/batchInterval)), maxInitiationBatch)
 	}
 	for key, x := range s.sessions {
-		if x.due.IsZero() || x.due.After(now) || x.asked > 0 && !again {
+		if x.due.IsZero() || x.due.After(now) || x.attempts > 0 && !polled {
 			continue
 		}
-		p := w.peers.byKey[key]
+		p := t.peers.byKey[key]
 		if p == nil {
 			continue
 		}
-		if asked == limit {
-			x.due = later(x.due, now.Add(betweenAsks))
+		if initiated == limit {
+			x.due = later(x.due, now.Add(batchInterval))
 			continue
 		}
-		asked++
-		if x.asked == 0 {
-			list = append(list, w.askFor(p)...)
+		initiated++
+		if x.attempts == 0 {
+			list = append(list, p.initiation(t.keepalive)...)
 		} else {
-			list = append(list, w.addAgain(p, x.asked)...)
+			list = append(list, p.reinitiation(x.attempts, t.keepalive)...)
 			x.handshake, x.sent, x.received = time.Time{}, 0, 0
 		}
-		x.asked++
-		x.due = s.nextAsk(p, x.asked, now)
+		x.attempts++
+		x.due = s.nextAttempt(p, x.attempts, now)
 	}
-	if asked > 0 {
-		s.pace.hurry()
+	if initiated > 0 {
+		s.polls.speedUp()
 	}
 	return s.set(wgtypes.Config{Peers: list})
-}
-
-// askFor returns the changes that trigger a handshake. Enabling persistent
-// keepalive makes WireGuard send a packet, for which it needs a session.
-func (w *WireGuard) askFor(p *peer) []wgtypes.PeerConfig {
-	on, usual := askKeepalive, w.cfg.Keepalive
-	change := func(d *time.Duration) wgtypes.PeerConfig {
-		return wgtypes.PeerConfig{PublicKey: wgtypes.Key(p.key), UpdateOnly: true, PersistentKeepaliveInterval: d}
-	}
-	if usual > 0 {
-		off := time.Duration(0)
-		return []wgtypes.PeerConfig{change(&off), change(&usual)}
-	}
-	return []wgtypes.PeerConfig{change(&on), change(&usual)}
-}
-
-// addAgain returns the changes that remove the peer, re-add it and trigger a
-// handshake. Attempts alternate between the learned and the configured endpoint.
-func (w *WireGuard) addAgain(p *peer, asked int) []wgtypes.PeerConfig {
-	endpoint := p.goesTo()
-	if asked%2 == 0 && p.endpoint.IsValid() {
-		endpoint = p.endpoint
-	}
-	list := []wgtypes.PeerConfig{{PublicKey: wgtypes.Key(p.key), Remove: true}, w.peerConfig(p, endpoint)}
-	return append(list, w.askFor(p)...)
 }
 
 // Renew restarts the sessions with an unresponsive node that have had no
@@ -228,12 +225,12 @@ func (w *WireGuard) Renew(node identity.NodeName, since time.Time) {
 		for _, p := range n.peers {
 			x := s.sessions[p.key]
 			// Peers without a session are already being retried.
-			if !s.ready || x == nil || !x.shaken || x.handshake.After(since) ||
-				!s.goesFirst(p) && now.Sub(since) < letGoFirst+firstWait {
+			if !s.ready || x == nil || !x.established || x.handshake.After(since) ||
+				!s.initiatesFirst(p) && now.Sub(since) < initiatorHeadStart+minHandshakeBackoff {
 				continue
 			}
-			list = append(list, w.addAgain(p, 1)...)
-			w.expect(s, p, now, true)
+			list = append(list, p.reinitiation(1, w.cfg.Keepalive)...)
+			w.sessions.expect(s, p, now, true)
 		}
 		if err := s.set(wgtypes.Config{Peers: list}); err != nil {
 			w.fail(s, err, now)
@@ -256,7 +253,7 @@ func (w *WireGuard) Retry(cluster string) {
 	for _, s := range w.inUse() {
 		for key, x := range s.sessions {
 			if p := w.peers.byKey[key]; p != nil && p.node.Cluster == cluster {
-				x.retry(s.goesFirst(p), now)
+				x.retry(s.initiatesFirst(p), now)
 			}
 		}
 	}
@@ -266,11 +263,11 @@ func (w *WireGuard) Retry(cluster string) {
 // retry brings the next attempt forward. Both ends see the path come up at the
 // same time, so they still take turns.
 func (x *session) retry(first bool, now time.Time) {
-	if x.shaken || x.asked == 0 || x.due.IsZero() {
+	if x.established || x.attempts == 0 || x.due.IsZero() {
 		return
 	}
-	x.asked, x.due = 1, now.Add(retryGrace)
+	x.attempts, x.due = 1, now.Add(retryGrace)
 	if !first {
-		x.due = x.due.Add(letGoFirst / 2)
+		x.due = x.due.Add(initiatorHeadStart / 2)
 	}
 }

@@ -11,7 +11,7 @@ import (
 	"causeway/identity"
 )
 
-// TestSessionThatIsOld: an idle session is one until packets that should renew it don't.
+// An idle session counts as established until a packet fails to renew it.
 func TestSessionThatIsOld(t *testing.T) {
 	start := time.Now()
 	have := wgtypes.Peer{LastHandshakeTime: start}
@@ -19,8 +19,8 @@ func TestSessionThatIsOld(t *testing.T) {
 	see := func(at time.Duration, sent int64, want bool, what string) {
 		t.Helper()
 		have.TransmitBytes = sent
-		got := x.see(&have, start.Add(at))
-		x.shaken, x.handshake, x.sent = got, have.LastHandshakeTime, sent
+		got := x.update(&have, start.Add(at))
+		x.established, x.handshake, x.sent = got, have.LastHandshakeTime, sent
 		if got != want {
 			t.Errorf("%s after %s there is a session: %t", what, at, got)
 		}
@@ -38,14 +38,14 @@ func TestSessionThatIsOld(t *testing.T) {
 	see(20*time.Minute, 0, false, "added anew,")
 }
 
-// splittingControl is a device that hears of changes as the kernel's does through wgctrl:
-// in a list of more than 32, a key's later entries have lost their endpoint and keepalive.
-type splittingControl struct{ peers map[wgtypes.Key]*heardPeer }
+// splittingControl receives changes as a kernel device does through wgctrl: in a
+// list of more than 32, a key's later entries lose their endpoint and keepalive.
+type splittingControl struct{ peers map[wgtypes.Key]*recordedPeer }
 
-type heardPeer struct {
-	endpoint  bool
-	keepalive time.Duration
-	asked     int // how often keepalive began, which has the kernel ask for a session
+type recordedPeer struct {
+	endpoint    bool
+	keepalive   time.Duration
+	initiations int // times that keepalive was enabled, which triggers a handshake
 }
 
 func (c splittingControl) ConfigureDevice(_ string, cfg wgtypes.Config) error {
@@ -61,13 +61,13 @@ func (c splittingControl) ConfigureDevice(_ string, cfg wgtypes.Config) error {
 		}
 		have := c.peers[p.PublicKey]
 		if have == nil {
-			have = &heardPeer{}
+			have = &recordedPeer{}
 			c.peers[p.PublicKey] = have
 		}
 		have.endpoint = have.endpoint || p.Endpoint != nil
 		if k := p.PersistentKeepaliveInterval; k != nil {
 			if have.keepalive == 0 && *k > 0 && have.endpoint {
-				have.asked++
+				have.initiations++
 			}
 			have.keepalive = *k
 		}
@@ -78,32 +78,34 @@ func (c splittingControl) ConfigureDevice(_ string, cfg wgtypes.Config) error {
 func (splittingControl) Device(string) (*wgtypes.Device, error) { return &wgtypes.Device{}, nil }
 func (splittingControl) Close() error                           { return nil }
 
-// TestAskingMany asks more peers at once than wgctrl sends to the kernel in one
-// message: for the first time, and again. Each is asked, and stays as it should be.
+// TestAskingMany initiates and retries more handshakes at once than fit in one
+// wgctrl message. Each peer must get one and keep its configuration.
 func TestAskingMany(t *testing.T) {
 	for _, usual := range []time.Duration{0, 25 * time.Second} {
-		device, now := splittingControl{map[wgtypes.Key]*heardPeer{}}, time.Now()
-		w := &WireGuard{cfg: WireGuardConfig{Keepalive: usual}, peers: newPeers(), view: view{shaken: map[pair]bool{}, changed: make(chan struct{})}}
-		s := &slot{kind: KindKernel, control: device, sessions: map[identity.WireGuardKey]*session{}}
+		device, now := splittingControl{map[wgtypes.Key]*recordedPeer{}}, time.Now()
+		tracker := &sessionTracker{keepalive: usual, peers: newPeers()}
+		s := &slot{link: slotLink{kind: KindKernel}, control: device, sessions: map[identity.WireGuardKey]*session{}}
 		var list []wgtypes.PeerConfig
 		for i := range 50 {
 			address := netip.MustParseAddr(fmt.Sprint("10.1.1.", i+1))
-			p := &peer{key: identity.WireGuardKey{1, byte(i)}, address: address, endpoint: netip.AddrPortFrom(address, 51871)}
-			w.peers.byKey[p.key] = p
-			list = append(list, w.peerConfig(p, p.endpoint))
+			p := &peer{
+				key: identity.WireGuardKey{1, byte(i)}, address: address, endpoint: netip.AddrPortFrom(address, 51871),
+			}
+			tracker.peers.byKey[p.key] = p
+			list = append(list, p.config(p.endpoint, usual))
 			s.sessions[p.key] = &session{due: now}
 		}
 		must(t, s.set(wgtypes.Config{Peers: list}))
 		for round := range 3 {
 			for _, have := range device.peers {
-				have.asked = 0
+				have.initiations = 0
 			}
-			must(t, w.ask(s, round > 0, now.Add(time.Duration(round)*time.Minute)))
+			must(t, tracker.initiate(s, round > 0, now.Add(time.Duration(round)*time.Minute)))
 			if len(device.peers) != 50 {
 				t.Errorf("round %d: %d peers are left of 50", round, len(device.peers))
 			}
 			for key, have := range device.peers {
-				if !have.endpoint || have.keepalive != usual || have.asked == 0 {
+				if !have.endpoint || have.keepalive != usual || have.initiations == 0 {
 					t.Errorf("round %d, keepalive %s: peer %s is %+v", round, usual, key, *have)
 					break
 				}
@@ -112,20 +114,20 @@ func TestAskingMany(t *testing.T) {
 	}
 }
 
-// TestSilentPeersStay: peers that never answer are asked again and again, and stay as
-// they should be, so that nothing is there to repair.
+// Unresponsive peers are retried repeatedly and keep their configuration, so
+// nothing needs repair.
 func TestSilentPeersStay(t *testing.T) {
 	eachKind(t, func(t *testing.T, kind string) {
 		a := machines(t, kind, 1, families{})[0]
 		a.open()
-		for _, row := range crowd(40) {
+		for _, row := range unreachableNodes(40) {
 			must(t, a.wg.Update(t.Context(), row))
 		}
 		awaitStatus(t, a, "each asked three times", func(now WireGuardStatus) bool {
 			a.wg.mu.Lock()
 			defer a.wg.mu.Unlock()
 			for _, x := range a.wg.slots[0].sessions {
-				if x.asked < 3 {
+				if x.attempts < 3 {
 					return false
 				}
 			}
@@ -146,15 +148,16 @@ func TestSilentPeersStay(t *testing.T) {
 
 func TestRetryWhenThePathComesUp(t *testing.T) {
 	now := time.Now()
-	backedOff := session{asked: 6, due: now.Add(longestWait)}
+	backedOff := session{attempts: 6, due: now.Add(maxHandshakeBackoff)}
 	first, second := backedOff, backedOff
 	first.retry(true, now)
 	second.retry(false, now)
-	if !now.Before(first.due) || !first.due.Before(second.due) || second.due.Sub(now) > firstWait/2 {
+	if !now.Before(first.due) || !first.due.Before(second.due) || second.due.Sub(now) > minHandshakeBackoff/2 {
 		t.Errorf("the ends ask after %s and %s, want soon and in turn", first.due.Sub(now), second.due.Sub(now))
 	}
 	for name, x := range map[string]session{
-		"established": {shaken: true}, "waiting for its first turn": {due: now.Add(letGoFirst)}, "without an endpoint": {asked: 1},
+		"established": {established: true}, "waiting for its first turn": {due: now.Add(initiatorHeadStart)},
+		"without an endpoint": {attempts: 1},
 	} {
 		before := x
 		if x.retry(true, now); x != before {

@@ -3,8 +3,6 @@ package tunnel
 import (
 	"errors"
 	"fmt"
-	"net"
-	"net/netip"
 	"strings"
 	"time"
 
@@ -52,9 +50,9 @@ func (s *slot) read(now time.Time) (*wgtypes.Device, error) {
 	start := time.Now()
 	device, err := s.device()
 	if err != nil {
-		return nil, fmt.Errorf("reading WireGuard device %s: %w", s.name, err)
+		return nil, fmt.Errorf("reading WireGuard device %s: %w", s.link.name, err)
 	}
-	s.pace.read(now, costOf(time.Since(start), len(device.Peers)))
+	s.polls.record(now, costOf(time.Since(start), len(device.Peers)))
 	return device, nil
 }
 
@@ -64,25 +62,25 @@ func (s *slot) set(cfg wgtypes.Config) error {
 	if cfg.PrivateKey == nil && cfg.ListenPort == nil && len(cfg.Peers) == 0 {
 		return nil
 	}
-	calls := eachKeyOnce(cfg.Peers)
+	calls := splitByKey(cfg.Peers)
 	for _, peers := range calls {
 		cfg.Peers = peers
 		if err := s.change(cfg); err != nil {
-			return fmt.Errorf("configuring WireGuard device %s: %w", s.name, err)
+			return fmt.Errorf("configuring WireGuard device %s: %w", s.link.name, err)
 		}
 		cfg = wgtypes.Config{} // only the first call sets the key and port
 	}
 	return nil
 }
 
-// wholeList is how many entries wgctrl sends to the kernel in one message.
-const wholeList = 32
+// wgctrlBatchSize is how many entries wgctrl sends to the kernel in one message.
+const wgctrlBatchSize = 32
 
-// eachKeyOnce splits a long list so that no part repeats a key, preserving the
+// splitByKey splits a long list so that no part repeats a key, preserving the
 // order of each key's entries. wgctrl sends long lists in batches, and then passes
 // the endpoint, keepalive and ReplaceAllowedIPs of a key's first entry only.
-func eachKeyOnce(list []wgtypes.PeerConfig) (calls [][]wgtypes.PeerConfig) {
-	if len(list) <= wholeList {
+func splitByKey(list []wgtypes.PeerConfig) (calls [][]wgtypes.PeerConfig) {
+	if len(list) <= wgctrlBatchSize {
 		return [][]wgtypes.PeerConfig{list}
 	}
 	seen := make(map[wgtypes.Key]int, len(list))
@@ -113,45 +111,18 @@ func (w *WireGuard) repairPeers(s *slot, device *wgtypes.Device, now time.Time) 
 			continue
 		}
 		seen[key] = true
-		w.observe(s, want, have, now)
-		if !w.isRight(want, have) {
-			list = append(list, w.peerConfig(want, want.goesTo()))
+		w.sessions.observe(s, want, have, now)
+		if !want.matches(have, w.cfg.Keepalive) {
+			list = append(list, want.config(want.currentEndpoint(), w.cfg.Keepalive))
 		}
 	}
 	for key, want := range w.peers.byKey {
 		if seen[key] {
 			continue
 		}
-		list = append(list, w.peerConfig(want, want.goesTo()))
-		w.expect(s, want, now, false)
+		list = append(list, want.config(want.currentEndpoint(), w.cfg.Keepalive))
+		w.sessions.expect(s, want, now, false)
 	}
 	w.repaired("peer", s, len(list))
 	return list
-}
-
-// isRight reports whether the device's peer matches want, allowing for roaming.
-func (w *WireGuard) isRight(want *peer, have *wgtypes.Peer) bool {
-	if len(have.AllowedIPs) != 1 || have.PersistentKeepaliveInterval != w.cfg.Keepalive.Truncate(time.Second) ||
-		have.Endpoint == nil && want.endpoint.IsValid() {
-		return false
-	}
-	if want.relayed && want.endpoint.IsValid() && have.Endpoint.AddrPort().Addr().Unmap() != want.endpoint.Addr() {
-		return false
-	}
-	ip, ok := netip.AddrFromSlice(have.AllowedIPs[0].IP)
-	ones, bits := have.AllowedIPs[0].Mask.Size()
-	return ok && ip.Unmap() == want.address && ones == bits
-}
-
-// peerConfig returns the desired configuration of a peer.
-func (w *WireGuard) peerConfig(p *peer, endpoint netip.AddrPort) wgtypes.PeerConfig {
-	keepalive := w.cfg.Keepalive
-	cfg := wgtypes.PeerConfig{
-		PublicKey: wgtypes.Key(p.key), ReplaceAllowedIPs: true, AllowedIPs: []net.IPNet{*host(p.address)},
-		PersistentKeepaliveInterval: &keepalive,
-	}
-	if endpoint.IsValid() {
-		cfg.Endpoint = net.UDPAddrFromAddrPort(endpoint)
-	}
-	return cfg
 }

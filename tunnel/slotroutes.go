@@ -33,60 +33,72 @@ type slotRoute struct {
 	tos int
 }
 
-// ensureRoutes reconciles the slot's addresses, routes and rules, and counts
-// the repairs.
-func (w *WireGuard) ensureRoutes(s *slot) error {
-	if err := w.ensureAddresses(s); err != nil {
+// slotRouting maintains a slot's tunnel addresses, routing table and rules.
+type slotRouting struct {
+	links *netlink.Handle
+	link  *slotLink
+	table int
+	// addresses holds the primary tunnel address, and then any secondary one.
+	addresses []netip.Addr
+	unlisted  bool // see WireGuardConfig.Unlisted
+	// repaired is called with the number of objects of a kind that were missing.
+	repaired func(kind string, n int)
+}
+
+// tunnelAddresses returns this node's tunnel addresses for a slot.
+func (cfg *WireGuardConfig) tunnelAddresses(slot uint8) []netip.Addr {
+	if mesh := cfg.MeshTunnel[slot]; mesh.IsValid() && mesh != cfg.Tunnel[slot] {
+		return []netip.Addr{cfg.Tunnel[slot], mesh}
+	}
+	return []netip.Addr{cfg.Tunnel[slot]}
+}
+
+// ensure reconciles the addresses, routes and rules. It deletes unknown routes
+// only if prune is set.
+func (t *slotRouting) ensure(peers *peers, prune bool) error {
+	if err := t.ensureAddresses(); err != nil {
 		return err
 	}
-	have, err := w.listRoutes(s)
+	have, err := t.listRoutes()
 	if err != nil {
 		return err
 	}
-	want := w.wantedRoutes(s)
+	want := t.wantedRoutes(peers)
 	missing := 0
 	for key, route := range want {
 		if h, ok := have[key]; ok && h.LinkIndex == route.LinkIndex && h.MTU == route.MTU && h.Type == route.Type {
 			continue
 		}
 		missing++
-		if err := w.setRoute(route); err != nil {
+		if err := t.setRoute(route); err != nil {
 			return err
 		}
 	}
-	w.repaired("route", s, missing)
+	t.repaired("route", missing)
 	for key, route := range have {
-		if _, ok := want[key]; !ok && w.pruned {
-			if err := w.removeRoute(&route); err != nil {
+		if _, ok := want[key]; !ok && prune {
+			if err := t.removeRoute(&route); err != nil {
 				return err
 			}
 		}
 	}
 	// Add the rules last, when their table is complete.
-	return w.ensureRules(s)
-}
-
-// addresses returns this node's tunnel addresses of a slot.
-func (w *WireGuard) addresses(s *slot) []netip.Addr {
-	if mesh := w.cfg.MeshTunnel[s.number]; mesh.IsValid() && mesh != w.cfg.Tunnel[s.number] {
-		return []netip.Addr{w.cfg.Tunnel[s.number], mesh}
-	}
-	return []netip.Addr{w.cfg.Tunnel[s.number]}
+	return t.ensureRules()
 }
 
 func isMeshTunnel(a netip.Addr) bool {
 	return slices.ContainsFunc(identity.MeshTunnelRanges, func(p netip.Prefix) bool { return p.Contains(a) })
 }
 
-func (w *WireGuard) ensureAddresses(s *slot) error {
-	if w.cfg.Unlisted && w.cfg.Tunnel[s.number].Is4() {
-		return w.ensureUnlistedAddresses(s)
+func (t *slotRouting) ensureAddresses() error {
+	if t.unlisted && t.addresses[0].Is4() {
+		return t.ensureUnlistedAddresses()
 	}
-	link := &netlink.GenericLink{LinkAttrs: netlink.LinkAttrs{Index: s.index}}
-	missing := w.addresses(s)
-	list, err := dump(func() ([]netlink.Addr, error) { return w.links.AddrList(link, familyOf(missing[0])) })
+	link := &netlink.GenericLink{LinkAttrs: netlink.LinkAttrs{Index: t.link.index}}
+	missing := slices.Clone(t.addresses)
+	list, err := dump(func() ([]netlink.Addr, error) { return t.links.AddrList(link, familyOf(missing[0])) })
 	if err != nil {
-		return fmt.Errorf("listing the addresses of %s: %w", s.name, err)
+		return fmt.Errorf("listing the addresses of %s: %w", t.link.name, err)
 	}
 	for _, a := range list {
 		ip, _ := netip.AddrFromSlice(a.IP)
@@ -97,15 +109,15 @@ func (w *WireGuard) ensureAddresses(s *slot) error {
 		case i >= 0 || isMeshTunnel(ip):
 			// Left by an earlier agent, either with a scope that the kernel cannot
 			// change in place, or with a cluster ID that a peer may now have.
-			if err := w.links.AddrDel(link, &a); err != nil && !errors.Is(err, unix.EADDRNOTAVAIL) {
-				return fmt.Errorf("remove address %s from %s: %w", ip, s.name, err)
+			if err := t.links.AddrDel(link, &a); err != nil && !errors.Is(err, unix.EADDRNOTAVAIL) {
+				return fmt.Errorf("remove address %s from %s: %w", ip, t.link.name, err)
 			}
 		}
 	}
-	w.repaired("address", s, len(missing))
+	t.repaired("address", len(missing))
 	for _, ip := range missing {
-		if err := w.links.AddrReplace(link, tunnelAddress(ip)); err != nil {
-			return fmt.Errorf("configure %s with address %s: %w", s.name, ip, err)
+		if err := t.links.AddrReplace(link, tunnelAddress(ip)); err != nil {
+			return fmt.Errorf("configure %s with address %s: %w", t.link.name, ip, err)
 		}
 	}
 	return nil
@@ -122,25 +134,25 @@ func tunnelAddress(a netip.Addr) *netlink.Addr {
 	return &netlink.Addr{IPNet: host(a), Flags: unix.IFA_F_NODAD, ValidLft: forever} // The address is unique.
 }
 
-func (w *WireGuard) ensureRules(s *slot) error {
-	have, err := w.listRules(s)
+func (t *slotRouting) ensureRules() error {
+	have, err := t.listRules()
 	if err != nil {
 		return err
 	}
-	missing := w.addresses(s)
+	missing := slices.Clone(t.addresses)
 	for _, r := range have {
 		if i := slices.IndexFunc(missing, func(a netip.Addr) bool { return sameNet(r.Src, host(a)) }); i >= 0 &&
 			r.Dst == nil && r.Mark == 0 {
 			missing = slices.Delete(missing, i, i+1)
 			continue
 		}
-		if err := w.links.RuleDel(&r); err != nil && !errors.Is(err, unix.ENOENT) {
+		if err := t.links.RuleDel(&r); err != nil && !errors.Is(err, unix.ENOENT) {
 			return fmt.Errorf("removing a rule for table %d: %w", r.Table, err)
 		}
 	}
-	w.repaired("rule", s, len(missing))
+	t.repaired("rule", len(missing))
 	for _, from := range missing {
-		if err := w.links.RuleAdd(s.rule(from)); err != nil && !errors.Is(err, unix.EEXIST) {
+		if err := t.links.RuleAdd(t.rule(from)); err != nil && !errors.Is(err, unix.EEXIST) {
 			return fmt.Errorf("add the rule for traffic from %s: %w", from, err)
 		}
 	}
@@ -148,18 +160,18 @@ func (w *WireGuard) ensureRules(s *slot) error {
 }
 
 // rule directs packets from a tunnel address to the slot's table.
-func (s *slot) rule(from netip.Addr) *netlink.Rule {
+func (t *slotRouting) rule(from netip.Addr) *netlink.Rule {
 	rule := netlink.NewRule()
-	rule.Priority, rule.Table = rulePriority, slotTable+int(s.number)
+	rule.Priority, rule.Table = rulePriority, t.table
 	rule.Family, rule.Src = familyOf(from), host(from)
 	return rule
 }
 
 // listRules returns the rules of our priority that lead to the slot's table.
-func (w *WireGuard) listRules(s *slot) ([]netlink.Rule, error) {
-	filter := s.rule(w.cfg.Tunnel[s.number])
+func (t *slotRouting) listRules() ([]netlink.Rule, error) {
+	filter := t.rule(t.addresses[0])
 	list, err := dump(func() ([]netlink.Rule, error) {
-		return w.links.RuleListFiltered(filter.Family, filter, netlink.RT_FILTER_TABLE|netlink.RT_FILTER_PRIORITY)
+		return t.links.RuleListFiltered(filter.Family, filter, netlink.RT_FILTER_TABLE|netlink.RT_FILTER_PRIORITY)
 	})
 	if err != nil {
 		return nil, fmt.Errorf("listing routing rules: %w", err)
@@ -167,15 +179,15 @@ func (w *WireGuard) listRules(s *slot) ([]netlink.Rule, error) {
 	return list, nil
 }
 
-func (w *WireGuard) wantedRoutes(s *slot) map[slotRoute]*netlink.Route {
-	family := familyOf(w.cfg.Tunnel[s.number])
-	want := make(map[slotRoute]*netlink.Route, len(w.peers.byKey)+1)
-	want[slotRoute{}] = w.unreachable(s)
-	for _, p := range w.peers.byKey {
+func (t *slotRouting) wantedRoutes(peers *peers) map[slotRoute]*netlink.Route {
+	family := familyOf(t.addresses[0])
+	want := make(map[slotRoute]*netlink.Route, len(peers.byKey)+1)
+	want[slotRoute{}] = t.unreachable()
+	for _, p := range peers.byKey {
 		if familyOf(p.address) != family {
 			continue // VXLAN packets have one family.
 		}
-		for _, r := range w.peerRoutes(s, p) {
+		for _, r := range t.peerRoutes(p) {
 			want[slotRoute{p.address, r.Tos}] = r
 		}
 	}
@@ -183,40 +195,40 @@ func (w *WireGuard) wantedRoutes(s *slot) map[slotRoute]*netlink.Route {
 }
 
 // peerRoutes returns a peer's routes in the slot's table.
-func (w *WireGuard) peerRoutes(s *slot, p *peer) []*netlink.Route {
+func (t *slotRouting) peerRoutes(p *peer) []*netlink.Route {
 	route := netlink.Route{
-		LinkIndex: s.index, Dst: host(p.address), Table: slotTable + int(s.number), Protocol: routeProtocol,
+		LinkIndex: t.link.index, Dst: host(p.address), Table: t.table, Protocol: routeProtocol,
 		Scope: netlink.SCOPE_LINK, Type: unix.RTN_UNICAST,
 	}
 	if p.address.Is6() {
 		route.Scope, route.Priority = netlink.SCOPE_UNIVERSE, 1024
 	}
 	list := []*netlink.Route{&route}
-	if p.small > 0 {
+	if p.fragmentSize > 0 {
 		small := route
-		small.Tos, small.MTU, small.MTULock = smallTOS, p.small, true
+		small.Tos, small.MTU, small.MTULock = smallTOS, p.fragmentSize, true
 		list = append(list, &small)
 	}
 	return list
 }
 
 // unreachable returns the default route of the slot's table.
-func (w *WireGuard) unreachable(s *slot) *netlink.Route {
+func (t *slotRouting) unreachable() *netlink.Route {
 	dst := &net.IPNet{IP: net.IPv4zero.To4(), Mask: net.CIDRMask(0, 32)}
-	if w.cfg.Tunnel[s.number].Is6() {
+	if t.addresses[0].Is6() {
 		dst = &net.IPNet{IP: net.IPv6zero, Mask: net.CIDRMask(0, 128)}
 	}
 	return &netlink.Route{
-		Dst: dst, Table: slotTable + int(s.number), Protocol: routeProtocol, Type: unix.RTN_UNREACHABLE,
+		Dst: dst, Table: t.table, Protocol: routeProtocol, Type: unix.RTN_UNREACHABLE,
 		Priority: unreachableMetric,
 	}
 }
 
 // listRoutes returns the routes in the slot's table.
-func (w *WireGuard) listRoutes(s *slot) (map[slotRoute]netlink.Route, error) {
-	filter := &netlink.Route{Table: slotTable + int(s.number)}
+func (t *slotRouting) listRoutes() (map[slotRoute]netlink.Route, error) {
+	filter := &netlink.Route{Table: t.table}
 	list, err := dump(func() ([]netlink.Route, error) {
-		return w.links.RouteListFiltered(familyOf(w.cfg.Tunnel[s.number]), filter, netlink.RT_FILTER_TABLE)
+		return t.links.RouteListFiltered(familyOf(t.addresses[0]), filter, netlink.RT_FILTER_TABLE)
 	})
 	if err != nil {
 		return nil, fmt.Errorf("listing the routes to tunnel addresses: %w", err)
@@ -238,38 +250,38 @@ func (w *WireGuard) listRoutes(s *slot) (map[slotRoute]netlink.Route, error) {
 	return have, nil
 }
 
-func (w *WireGuard) setRoute(route *netlink.Route) error {
-	if err := w.links.RouteReplace(route); err != nil {
+func (t *slotRouting) setRoute(route *netlink.Route) error {
+	if err := t.links.RouteReplace(route); err != nil {
 		return fmt.Errorf("setting the route to tunnel address %s: %w", route.Dst, err)
 	}
 	return nil
 }
 
-func (w *WireGuard) removeRoute(route *netlink.Route) error {
-	if err := w.links.RouteDel(route); err != nil && !errors.Is(err, unix.ESRCH) {
+func (t *slotRouting) removeRoute(route *netlink.Route) error {
+	if err := t.links.RouteDel(route); err != nil && !errors.Is(err, unix.ESRCH) {
 		return fmt.Errorf("removing the route to tunnel address %s: %w", route.Dst, err)
 	}
 	return nil
 }
 
-// removeRouting deletes the slot's rules and remaining routes.
-func (w *WireGuard) removeRouting(s *slot) error {
-	rules, err := w.listRules(s)
+// remove deletes the slot's rules and remaining routes.
+func (t *slotRouting) remove() error {
+	rules, err := t.listRules()
 	if err != nil {
 		return err
 	}
-	routes, err := w.listRoutes(s)
+	routes, err := t.listRoutes()
 	if err != nil {
 		return err
 	}
 	var errs []error
 	for _, r := range rules {
-		if err := w.links.RuleDel(&r); err != nil && !errors.Is(err, unix.ENOENT) {
+		if err := t.links.RuleDel(&r); err != nil && !errors.Is(err, unix.ENOENT) {
 			errs = append(errs, fmt.Errorf("remove the rule for traffic from %s: %w", r.Src, err))
 		}
 	}
 	for _, r := range routes {
-		errs = append(errs, w.removeRoute(&r))
+		errs = append(errs, t.removeRoute(&r))
 	}
 	return errors.Join(errs...)
 }
@@ -287,3 +299,47 @@ func host(a netip.Addr) *net.IPNet {
 }
 
 func sameNet(a, b *net.IPNet) bool { return a != nil && b != nil && a.String() == b.String() }
+
+// apply updates the routes of the peers in d.
+func (t *slotRouting) apply(d peerDiff) error {
+	want := map[slotRoute]bool{}
+	family := familyOf(t.addresses[0])
+	add := func(p *peer) error {
+		if familyOf(p.address) != family {
+			return nil
+		}
+		for _, r := range t.peerRoutes(p) {
+			want[slotRoute{p.address, r.Tos}] = true
+			if err := t.setRoute(r); err != nil {
+				return err
+			}
+		}
+		return nil
+	}
+	for _, p := range d.added {
+		if err := add(p); err != nil {
+			return err
+		}
+	}
+	old := d.removed
+	for _, c := range d.changed {
+		old = append(old[:len(old):len(old)], c.old)
+		if err := add(c.new); err != nil {
+			return err
+		}
+	}
+	for _, p := range old {
+		if familyOf(p.address) != family {
+			continue
+		}
+		for _, r := range t.peerRoutes(p) {
+			if want[slotRoute{p.address, r.Tos}] {
+				continue
+			}
+			if err := t.removeRoute(r); err != nil {
+				return err
+			}
+		}
+	}
+	return nil
+}

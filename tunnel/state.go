@@ -23,11 +23,11 @@ const (
 
 // slotState records which slots are in use.
 type slotState struct {
-	Slots     []keptSlot `json:"slots"`
-	Preferred uint8      `json:"preferred"`
+	Slots     []savedSlot `json:"slots"`
+	Preferred uint8       `json:"preferred"`
 }
 
-type keptSlot struct {
+type savedSlot struct {
 	Slot uint8     `json:"slot"`
 	Made time.Time `json:"made"`
 }
@@ -36,20 +36,20 @@ type keptSlot struct {
 // files, the key files win: an existing key is in use, because other nodes may
 // know it.
 func loadSlotState(dir string, log *slog.Logger) (slotState, error) {
-	var told slotState
+	var stored slotState
 	data, err := os.ReadFile(filepath.Join(dir, slotsName))
 	switch {
 	case errors.Is(err, fs.ErrNotExist):
 	case err != nil:
 		return slotState{}, fmt.Errorf("read the WireGuard slot state: %w", err)
 	default:
-		if err := json.Unmarshal(data, &told); err != nil {
+		if err := json.Unmarshal(data, &stored); err != nil {
 			log.Warn("the WireGuard slot file is corrupt; using the existing keys",
 				"file", filepath.Join(dir, slotsName), "error", err)
-			told = slotState{}
+			stored = slotState{}
 		}
 	}
-	state := slotState{Preferred: told.Preferred}
+	state := slotState{Preferred: stored.Preferred}
 	preferred := false
 	for slot := range uint8(identity.TunnelSlots) {
 		info, err := os.Stat(keyFile(dir, slot))
@@ -59,13 +59,13 @@ func loadSlotState(dir string, log *slog.Logger) (slotState, error) {
 		if err != nil {
 			return slotState{}, fmt.Errorf("finding WireGuard's private key: %w", err)
 		}
-		kept := keptSlot{Slot: slot, Made: info.ModTime()}
-		for _, t := range told.Slots {
+		saved := savedSlot{Slot: slot, Made: info.ModTime()}
+		for _, t := range stored.Slots {
 			if t.Slot == slot && !t.Made.IsZero() {
-				kept = t
+				saved = t
 			}
 		}
-		state.Slots = append(state.Slots, kept)
+		state.Slots = append(state.Slots, saved)
 		preferred = preferred || slot == state.Preferred
 	}
 	if !preferred && len(state.Slots) > 0 {
@@ -114,22 +114,22 @@ type peersFile struct {
 }
 
 const (
-	// saveAfter is the minimum write delay. Slow writes increase the delay.
-	saveAfter = 200 * time.Millisecond
-	// saveWithin caps the delay, because a slow write may have been a one-off
+	// minSaveDelay is the minimum write delay. Slow writes increase the delay.
+	minSaveDelay = 200 * time.Millisecond
+	// maxSaveDelay caps the delay, because a slow write may have been a one-off
 	// stall of the disk or machine.
-	saveWithin = 10 * time.Second
+	maxSaveDelay = 10 * time.Second
 )
 
-func (f *peersFile) change(now time.Time) {
+func (f *peersFile) markDirty(now time.Time) {
 	if f.due.IsZero() {
-		f.due = now.Add(min(max(saveAfter, 20*f.took), saveWithin))
+		f.due = now.Add(min(max(minSaveDelay, 20*f.took), maxSaveDelay))
 	}
 }
 
 // flush writes the file if it is out of date.
 func (f *peersFile) flush(p *peers) error {
-	if f == nil || f.due.IsZero() {
+	if f.due.IsZero() {
 		return nil
 	}
 	start := time.Now()
@@ -149,7 +149,6 @@ func (f *peersFile) flush(p *peers) error {
 // loadPeers restores the saved peers. It ignores a corrupt file, since etcd
 // supplies the peers shortly afterwards.
 func (w *WireGuard) loadPeers() {
-	w.saved = &peersFile{path: filepath.Join(w.cfg.StateDir, peersName)}
 	data, err := os.ReadFile(w.saved.path)
 	if errors.Is(err, fs.ErrNotExist) {
 		return
@@ -164,7 +163,7 @@ func (w *WireGuard) loadPeers() {
 		return
 	}
 	for _, t := range state.Nodes {
-		if _, err := w.peers.set(t, w.own()); err != nil {
+		if _, err := w.peers.set(t, w.localClaims()); err != nil {
 			w.log.Warn("rejected a saved WireGuard peer", "node", t.NodeName(), "error", err)
 		}
 	}

@@ -45,9 +45,9 @@ func setSysctls(device string, forward6 bool) error {
 	return forwardIPv6()
 }
 
-// keepSysctls restores the sysctls, which tools such as "sysctl --system"
+// restoreSysctls restores the sysctls, which tools such as "sysctl --system"
 // overwrite whenever they run.
-func keepSysctls(r *Repairs, device string, forward6 bool) {
+func restoreSysctls(r *Repairs, device string, forward6 bool) {
 	for _, s := range sysctlsOf(device) {
 		if !isSet(s) {
 			r.Do("sysctl", "sysctl net/"+s.path, func() error { return setSysctl(s.path, s.value) })

@@ -13,7 +13,8 @@ func sysctl(t *testing.T, path string) string {
 	return strings.TrimSpace(string(data))
 }
 
-// TestForwardIPv6: a node that becomes a router goes on listening to router advertisements where it did, and nowhere else.
+// With forwarding on, a node still accepts router advertisements on exactly the
+// links where it did before.
 func TestForwardIPv6(t *testing.T) {
 	inNode(t, func() {
 		if _, err := os.Stat("/proc/sys/net/ipv6"); err != nil {
@@ -30,7 +31,10 @@ func TestForwardIPv6(t *testing.T) {
 		}
 		for range 2 {
 			must(t, setSysctls(DefaultName, true))
-			for path, want := range map[string]string{"all/forwarding": "1", "eth0/forwarding": "1", "eth0/accept_ra": "2", "peer/accept_ra": "0", DefaultName + "/accept_ra": "0"} {
+			for path, want := range map[string]string{
+				"all/forwarding": "1", "eth0/forwarding": "1", "eth0/accept_ra": "2", "peer/accept_ra": "0",
+				DefaultName + "/accept_ra": "0",
+			} {
 				if got := sysctl(t, "ipv6/conf/"+path); got != want {
 					t.Errorf("%s is %s, want %s", path, got, want)
 				}

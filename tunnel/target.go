@@ -19,7 +19,7 @@ import (
 func (w *WireGuard) Update(_ context.Context, t identity.Tunnel) error {
 	w.mu.Lock()
 	defer w.mu.Unlock()
-	d, err := w.peers.set(t, w.own())
+	d, err := w.peers.set(t, w.localClaims())
 	return errors.Join(err, w.apply(d, time.Now()))
 }
 
@@ -32,7 +32,7 @@ func (w *WireGuard) Delete(_ context.Context, t identity.Tunnel) error {
 
 func (w *WireGuard) remove(t identity.Tunnel) error {
 	t.Mode = identity.TunnelClosed
-	d, err := w.peers.set(t, w.own())
+	d, err := w.peers.set(t, w.localClaims())
 	return errors.Join(err, w.apply(d, time.Now()))
 }
 
@@ -64,7 +64,7 @@ func (w *WireGuard) Prune(
 
 // apply writes d to the ready devices. The others get the full state when they
 // become ready.
-func (w *WireGuard) apply(d difference, now time.Time) error {
+func (w *WireGuard) apply(d peerDiff, now time.Time) error {
 	var errs []error
 	for _, s := range w.inUse() {
 		if s.ready && !d.empty() {
@@ -73,11 +73,11 @@ func (w *WireGuard) apply(d difference, now time.Time) error {
 			}
 		}
 		if !s.ready {
-			errs = append(errs, fmt.Errorf("device %s does not exist yet: %w", s.name, s.problem))
+			errs = append(errs, fmt.Errorf("device %s does not exist yet: %w", s.link.name, s.problem))
 		}
 	}
 	if !d.empty() {
-		w.saved.change(now)
+		w.saved.markDirty(now)
 		w.wake()
 	}
 	return errors.Join(errs...)
@@ -85,88 +85,37 @@ func (w *WireGuard) apply(d difference, now time.Time) error {
 
 // applyTo writes d to one device, with one WireGuard call and one netlink call
 // per route.
-func (w *WireGuard) applyTo(s *slot, d difference, now time.Time) error {
+func (w *WireGuard) applyTo(s *slot, d peerDiff, now time.Time) error {
 	var list []wgtypes.PeerConfig
-	for _, p := range d.gone {
+	for _, p := range d.removed {
 		list = append(list, wgtypes.PeerConfig{PublicKey: wgtypes.Key(p.key), Remove: true})
-		w.drop(s, p)
+		w.sessions.drop(s, p)
 	}
 	for _, c := range d.changed {
 		list = append(list, w.changePeer(s, c)...)
 	}
 	for _, p := range d.added {
-		list = append(list, w.peerConfig(p, p.goesTo()))
-		first := s.goesFirst(p) && p.goesTo().IsValid()
+		list = append(list, p.config(p.currentEndpoint(), w.cfg.Keepalive))
+		first := s.initiatesFirst(p) && p.currentEndpoint().IsValid()
 		if first {
-			list = append(list, w.askFor(p)...)
+			list = append(list, p.initiation(w.cfg.Keepalive)...)
 		}
-		w.expect(s, p, now, first)
+		w.sessions.expect(s, p, now, first)
 	}
 	if err := s.set(wgtypes.Config{Peers: list}); err != nil {
 		return err
 	}
-	return w.applyRoutes(s, d)
+	return s.routing.apply(d)
 }
 
 // changePeer returns the changes that update a peer whose key is unchanged.
 func (w *WireGuard) changePeer(s *slot, c changedPeer) []wgtypes.PeerConfig {
 	if c.old.remote != c.new.remote {
-		x := s.sessions[c.old.key]
-		w.view.set(pair{c.old.node, s.number, c.old.remote}, false)
-		w.view.set(pair{c.new.node, s.number, c.new.remote}, x != nil && x.shaken)
+		w.sessions.move(s, c)
 	}
-	cfg := w.peerConfig(c.new, c.new.endpoint)
+	cfg := c.new.config(c.new.endpoint, w.cfg.Keepalive)
 	if c.old.endpoint == c.new.endpoint {
 		cfg.Endpoint = nil // It may have roamed.
 	}
 	return []wgtypes.PeerConfig{cfg}
-}
-
-// drop forgets a peer's session.
-func (w *WireGuard) drop(s *slot, p *peer) {
-	delete(s.sessions, p.key)
-	w.view.set(pair{p.node, s.number, p.remote}, false)
-}
-
-func (w *WireGuard) applyRoutes(s *slot, d difference) error {
-	want := map[slotRoute]bool{}
-	family := familyOf(w.cfg.Tunnel[s.number])
-	add := func(p *peer) error {
-		if familyOf(p.address) != family {
-			return nil
-		}
-		for _, r := range w.peerRoutes(s, p) {
-			want[slotRoute{p.address, r.Tos}] = true
-			if err := w.setRoute(r); err != nil {
-				return err
-			}
-		}
-		return nil
-	}
-	for _, p := range d.added {
-		if err := add(p); err != nil {
-			return err
-		}
-	}
-	old := d.gone
-	for _, c := range d.changed {
-		old = append(old[:len(old):len(old)], c.old)
-		if err := add(c.new); err != nil {
-			return err
-		}
-	}
-	for _, p := range old {
-		if familyOf(p.address) != family {
-			continue
-		}
-		for _, r := range w.peerRoutes(s, p) {
-			if want[slotRoute{p.address, r.Tos}] {
-				continue
-			}
-			if err := w.removeRoute(r); err != nil {
-				return err
-			}
-		}
-	}
-	return nil
 }

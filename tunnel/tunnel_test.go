@@ -18,8 +18,8 @@ import (
 	"golang.org/x/sys/unix"
 )
 
-// The process counts as being where its first thread is, so that one is kept
-// from the tests, which take theirs into other namespaces.
+// A process's namespace is that of its main thread, so reserve that thread: the
+// tests move theirs into other namespaces.
 func init() { runtime.LockOSThread() }
 
 func TestMain(m *testing.M) {
@@ -30,7 +30,8 @@ func TestMain(m *testing.M) {
 
 var self = netip.MustParseAddr("172.29.1.10")
 
-// inNode runs f in a network namespace of its own, with eth0 at self and an MTU of 1500.
+// inNode runs f in a new network namespace, where eth0 has the address self and
+// an MTU of 1500.
 func inNode(t *testing.T, f func()) {
 	t.Helper()
 	testenv.Root(t)
@@ -59,7 +60,8 @@ func TestEnsureVXLAN(t *testing.T) {
 		}
 		link, err := netlink.LinkByName(DefaultName)
 		must(t, err)
-		if vxlan := link.(*netlink.Vxlan); !vxlan.FlowBased || vxlan.Learning || vxlan.Port != DefaultPort || vxlan.Flags&unix.IFF_UP == 0 {
+		if vxlan := link.(*netlink.Vxlan); !vxlan.FlowBased || vxlan.Learning || vxlan.Port != DefaultPort ||
+			vxlan.Flags&unix.IFF_UP == 0 {
 			t.Errorf("the device is %+v", vxlan)
 		}
 
@@ -69,7 +71,7 @@ func TestEnsureVXLAN(t *testing.T) {
 		}
 		other, err := net.ParseMAC("02:11:22:33:44:55")
 		must(t, err)
-		must(t, netlink.LinkSetHardwareAddr(link, other)) // as systemd-udevd does with an address that the kernel has chosen
+		must(t, netlink.LinkSetHardwareAddr(link, other)) // as systemd-udevd does to a MAC that the kernel chose
 		if again, err = EnsureVXLAN(Config{Address: self}); err != nil || again != first {
 			t.Errorf("with another MAC it was %+v, %v; want %+v", again, err, first)
 		}
@@ -130,7 +132,8 @@ func TestFindUnderlay(t *testing.T) {
 		if index, mtu, err := FindUnderlay(self); err != nil || mtu != 1500 || index != link.Attrs().Index {
 			t.Errorf("got link %d, MTU %d, %v", index, mtu, err)
 		}
-		if _, _, err := FindUnderlay(netip.MustParseAddr("192.0.2.1")); err == nil || !strings.Contains(err.Error(), "192.0.2.1") {
+		if _, _, err := FindUnderlay(netip.MustParseAddr("192.0.2.1")); err == nil ||
+			!strings.Contains(err.Error(), "192.0.2.1") {
 			t.Errorf("an address that no link has: %v", err)
 		}
 	})
@@ -194,7 +197,7 @@ func TestRoutes(t *testing.T) {
 		expect("a CIDR less", "10.1.1.0/24", "10.2.0.0/24")
 		must(t, routes.Close())
 
-		routes = open() // As an agent that starts.
+		routes = open() // as a starting agent does
 		defer routes.Close()
 		none := func(func(identity.Tunnel) bool) {}
 		prune := func(desired iter.Seq[identity.Tunnel], synced ...identity.ClusterID) {
@@ -237,7 +240,7 @@ func mustCIDR(s string) *net.IPNet {
 	return n
 }
 
-// TestRemove: what this package has made goes, and nothing of others.
+// Remove deletes this package's state and nothing else.
 func TestRemove(t *testing.T) {
 	inNode(t, func() {
 		lo, err := netlink.LinkByName("lo")
@@ -245,16 +248,22 @@ func TestRemove(t *testing.T) {
 		must(t, netlink.LinkSetUp(lo))
 		_, err = EnsureVXLAN(Config{Address: self})
 		must(t, err)
-		_, err = NewLocalAddresses(self, []netip.Addr{netip.MustParseAddr("10.1.0.1"), netip.MustParseAddr("fd10:1::1")})
+		_, err = NewLocalAddresses(self, []netip.Addr{
+			netip.MustParseAddr("10.1.0.1"), netip.MustParseAddr("fd10:1::1"),
+		})
 		must(t, err)
 		for _, ip := range []string{"192.0.2.1", "2001:db8::1"} {
-			for priority, table := range map[int]int{rulePriority: slotTable + 1, rulePriority + 1: slotTable + 1} { // the second is somebody else's
+			// The second rule is foreign.
+			for priority, table := range map[int]int{rulePriority: slotTable + 1, rulePriority + 1: slotTable + 1} {
 				rule := netlink.NewRule()
 				rule.Src, rule.Priority, rule.Table = host(netip.MustParseAddr(ip)), priority, table
 				rule.Family = familyOf(netip.MustParseAddr(ip))
 				must(t, netlink.RuleAdd(rule))
 			}
-			unreachable := netlink.Route{Table: slotTable + 1, Protocol: routeProtocol, Type: unix.RTN_UNREACHABLE, Priority: unreachableMetric, Dst: host(netip.MustParseAddr(ip))}
+			unreachable := netlink.Route{
+				Table: slotTable + 1, Protocol: routeProtocol, Type: unix.RTN_UNREACHABLE, Priority: unreachableMetric,
+				Dst: host(netip.MustParseAddr(ip)),
+			}
 			must(t, netlink.RouteReplace(&unreachable))
 			unreachable.Protocol, unreachable.Priority = unix.RTPROT_STATIC, 1
 			must(t, netlink.RouteReplace(&unreachable))
@@ -268,9 +277,11 @@ func TestRemove(t *testing.T) {
 			t.Errorf("%d links are left, want 3", len(links))
 		}
 		for _, family := range []int{netlink.FAMILY_V4, netlink.FAMILY_V6} {
-			ours, err := netlink.RouteListFiltered(family, &netlink.Route{Protocol: routeProtocol}, netlink.RT_FILTER_PROTOCOL|netlink.RT_FILTER_TABLE)
+			ours, err := netlink.RouteListFiltered(family, &netlink.Route{Protocol: routeProtocol},
+				netlink.RT_FILTER_PROTOCOL|netlink.RT_FILTER_TABLE)
 			must(t, err)
-			left, err := netlink.RouteListFiltered(family, &netlink.Route{Table: slotTable + 1}, netlink.RT_FILTER_TABLE)
+			left, err := netlink.RouteListFiltered(family, &netlink.Route{Table: slotTable + 1},
+				netlink.RT_FILTER_TABLE)
 			must(t, err)
 			if len(ours) != 0 || len(left) != 1 {
 				t.Errorf("routes left: %v of ours, %v in the table, want none and another's", ours, left)

@@ -23,9 +23,10 @@ func KeepUnderlay(node netip.Addr, index, mtu int) func(*Repairs) error {
 		}
 		if len(indexes) == 0 {
 			r.Do("address", "the node's address "+node.String(), func() error {
-				return fmt.Errorf("no interface has it, so this node is unreachable: check \"ip address\" and the node's network configuration")
+				return fmt.Errorf("no interface has it, so this node is unreachable: " +
+					"check \"ip address\" and the node's network configuration")
 			})
-			return errRestWaits
+			return errDependencyMissing
 		}
 		if !slices.Contains(indexes, index) {
 			return fmt.Errorf("%w: the node's address %s moved to another interface, with index %d instead of %d",
@@ -51,7 +52,7 @@ func AwaitAddress(ctx context.Context, node netip.Addr) error {
 			return err
 		}
 		select {
-		case <-time.After(checkPause):
+		case <-time.After(minCheckInterval):
 		case <-ctx.Done():
 			return ctx.Err()
 		}

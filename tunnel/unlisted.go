@@ -16,58 +16,58 @@ import (
 
 // ensureUnlistedAddresses makes a slot's IPv4 tunnel addresses local without
 // assigning them to its device. The routes disappear with the device.
-func (w *WireGuard) ensureUnlistedAddresses(s *slot) error {
-	link := &netlink.GenericLink{LinkAttrs: netlink.LinkAttrs{Index: s.index}}
-	assigned, err := dump(func() ([]netlink.Addr, error) { return w.links.AddrList(link, netlink.FAMILY_V4) })
+func (t *slotRouting) ensureUnlistedAddresses() error {
+	link := &netlink.GenericLink{LinkAttrs: netlink.LinkAttrs{Index: t.link.index}}
+	assigned, err := dump(func() ([]netlink.Addr, error) { return t.links.AddrList(link, netlink.FAMILY_V4) })
 	if err != nil {
-		return fmt.Errorf("listing the addresses of %s: %w", s.name, err)
+		return fmt.Errorf("listing the addresses of %s: %w", t.link.name, err)
 	}
 	isPlaceholder := func(a netlink.Addr) bool { return sameNet(a.IPNet, host(deviceAddress)) }
 	// The kernel flushes a device's routes when it loses its last address.
 	if !slices.ContainsFunc(assigned, isPlaceholder) {
-		if err := w.links.AddrReplace(link, &netlink.Addr{
+		if err := t.links.AddrReplace(link, &netlink.Addr{
 			IPNet: host(deviceAddress), Scope: unix.RT_SCOPE_HOST,
 		}); err != nil {
-			return fmt.Errorf("configure %s with address %s: %w", s.name, deviceAddress, err)
+			return fmt.Errorf("configure %s with address %s: %w", t.link.name, deviceAddress, err)
 		}
 	}
-	if err := w.ensureLocalRoutes(s); err != nil {
+	if err := t.ensureLocalRoutes(); err != nil {
 		return err
 	}
 	// An earlier release assigned these.
 	for _, a := range slices.DeleteFunc(assigned, isPlaceholder) {
-		if err := w.links.AddrDel(link, &a); err != nil {
-			return fmt.Errorf("remove address %s from %s: %w", a.IP, s.name, err)
+		if err := t.links.AddrDel(link, &a); err != nil {
+			return fmt.Errorf("remove address %s from %s: %w", a.IP, t.link.name, err)
 		}
 	}
 	return nil
 }
 
-func (w *WireGuard) ensureLocalRoutes(s *slot) error {
+func (t *slotRouting) ensureLocalRoutes() error {
 	// The metric keeps the route apart from the kernel's for an assigned address.
 	local := netlink.Route{
-		LinkIndex: s.index, Table: unix.RT_TABLE_LOCAL, Type: unix.RTN_LOCAL, Scope: netlink.SCOPE_HOST,
+		LinkIndex: t.link.index, Table: unix.RT_TABLE_LOCAL, Type: unix.RTN_LOCAL, Scope: netlink.SCOPE_HOST,
 		Protocol: routeProtocol, Priority: routeMetric,
 	}
 	have, err := dump(func() ([]netlink.Route, error) {
-		return w.links.RouteListFiltered(netlink.FAMILY_V4, &local,
+		return t.links.RouteListFiltered(netlink.FAMILY_V4, &local,
 			netlink.RT_FILTER_OIF|netlink.RT_FILTER_PROTOCOL|netlink.RT_FILTER_TABLE)
 	})
 	if err != nil {
-		return fmt.Errorf("listing the local routes of %s: %w", s.name, err)
+		return fmt.Errorf("listing the local routes of %s: %w", t.link.name, err)
 	}
-	missing := w.addresses(s)
+	missing := slices.Clone(t.addresses)
 	for _, r := range have {
 		if i := slices.IndexFunc(missing, func(a netip.Addr) bool { return sameNet(r.Dst, host(a)) }); i >= 0 {
 			missing = slices.Delete(missing, i, i+1)
-		} else if err := w.removeRoute(&r); err != nil {
+		} else if err := t.removeRoute(&r); err != nil {
 			return err
 		}
 	}
-	w.repaired("address", s, len(missing))
+	t.repaired("address", len(missing))
 	for _, a := range missing {
 		local.Dst = host(a)
-		if err := w.setRoute(&local); err != nil {
+		if err := t.setRoute(&local); err != nil {
 			return err
 		}
 	}

@@ -5,11 +5,11 @@ import (
 	"testing"
 )
 
-// An upgrade takes the tunnel addresses off the devices, and a rollback puts them
-// back.
+// An upgrade removes the tunnel addresses from the devices, and a rollback
+// restores them.
 func TestUnlistingAddressesLosesNothing(t *testing.T) {
 	eachKind(t, func(t *testing.T, kind string) {
-		a, b := two(t, kind)
+		a, b := connectedPair(t, kind)
 		s := newStream(t, a, b)
 		for _, unlisted := range []bool{true, true, false} {
 			for _, m := range []*machine{a, b} {
@@ -33,7 +33,7 @@ func TestUnlistingAddressesLosesNothing(t *testing.T) {
 				})
 			}
 		}
-		if sent, lost, _ := s.end(patience); lost > 0 {
+		if sent, lost, _ := s.end(testTimeout); lost > 0 {
 			t.Errorf("%d of %d packets were lost", lost, sent)
 		}
 	})

@@ -14,9 +14,9 @@ import (
 // so it must be set up again.
 var ErrMoved = errors.New("the underlay network has changed")
 
-// errRestWaits ends a round of checks early, because the remaining checks
+// errDependencyMissing ends a round of checks early, because the remaining checks
 // depend on a missing object.
-var errRestWaits = errors.New("other repairs depend on it")
+var errDependencyMissing = errors.New("other repairs depend on it")
 
 // Upkeep restores the agent's kernel configuration after external changes. It
 // watches netlink events and also reconciles periodically, because the kernel
@@ -24,9 +24,9 @@ var errRestWaits = errors.New("other repairs depend on it")
 // [WireGuard] does its own repairs.
 type Upkeep struct {
 	log     *slog.Logger
-	space   *namespace
+	netns   *namespace
 	repairs *Repairs
-	parts   []func(*Repairs) error
+	checks  []func(*Repairs) error
 }
 
 // NewUpkeep returns an Upkeep for the calling thread's network namespace.
@@ -35,41 +35,41 @@ func NewUpkeep(log *slog.Logger) (*Upkeep, error) {
 	if err != nil {
 		return nil, err
 	}
-	return &Upkeep{log: log, space: space, repairs: newRepairs(log)}, nil
+	return &Upkeep{log: log, netns: space, repairs: newRepairs(log)}, nil
 }
 
 // Add registers a check. Run calls the checks in order, inside the network
-// namespace. look compares actual and desired state, and calls [Repairs.Do] for
+// namespace. check compares actual and desired state, and calls [Repairs.Do] for
 // each difference. It must not mistake the agent's concurrent updates for
 // external changes.
-func (u *Upkeep) Add(look func(*Repairs) error) { u.parts = append(u.parts, look) }
+func (u *Upkeep) Add(check func(*Repairs) error) { u.checks = append(u.checks, check) }
 
 // Problems describes objects that are missing, or that other software keeps
 // removing.
 func (u *Upkeep) Problems() []string { return u.repairs.problems() }
 
 // Repairs returns the number of repairs by kind.
-func (u *Upkeep) Repairs() map[string]uint64 { return u.repairs.counted() }
+func (u *Upkeep) Repairs() map[string]uint64 { return u.repairs.snapshotCounts() }
 
 // Close releases the namespace handle. Call it after Run returns.
 func (u *Upkeep) Close() error {
-	u.space.close()
+	u.netns.close()
 	return nil
 }
 
-// longestWaitToLook is the maximum delay between a netlink event and the next
+// maxCheckDelay is the maximum delay between a netlink event and the next
 // round of checks.
-const longestWaitToLook = time.Second
+const maxCheckDelay = time.Second
 
 // Run reconciles until ctx is canceled. It returns [ErrMoved] if the original
 // state cannot be restored.
 func (u *Upkeep) Run(ctx context.Context) error {
-	watcher, err := watch(u.space, concerns)
+	watcher, err := watch(u.netns, parseUpkeepEvent)
 	if err != nil {
 		return err
 	}
 	defer watcher.stop()
-	return u.space.run(func() error { return u.run(ctx, watcher) })
+	return u.netns.run(func() error { return u.run(ctx, watcher) })
 }
 
 func (u *Upkeep) run(ctx context.Context, watcher *watcher) error {
@@ -80,7 +80,7 @@ func (u *Upkeep) run(ctx context.Context, watcher *watcher) error {
 		select {
 		case <-ctx.Done():
 			return nil
-		case <-watcher.losses:
+		case <-watcher.events:
 			if soonest.Before(due) {
 				due = soonest
 				timer.Reset(time.Until(due))
@@ -89,26 +89,26 @@ func (u *Upkeep) run(ctx context.Context, watcher *watcher) error {
 			return errors.New("the watch on interfaces, addresses, routes and rules ended")
 		case <-timer.C:
 			start := time.Now()
-			if err := u.look(); err != nil {
+			if err := u.check(); err != nil {
 				return err
 			}
-			soonest = time.Now().Add(min(max(checkPause, lookShare*time.Since(start)), longestWaitToLook))
-			due = later(start.Add(checkEvery), soonest)
+			soonest = time.Now().Add(min(max(minCheckInterval, pollTimeDivisor*time.Since(start)), maxCheckDelay))
+			due = later(start.Add(checkInterval), soonest)
 			timer.Reset(time.Until(due))
 		}
 	}
 }
 
-// look runs all checks once.
-func (u *Upkeep) look() error {
+// check runs all checks once.
+func (u *Upkeep) check() error {
 	u.repairs.begin()
-	defer u.repairs.settle()
-	for _, look := range u.parts {
-		err := look(u.repairs)
+	defer u.repairs.finish()
+	for _, check := range u.checks {
+		err := check(u.repairs)
 		if errors.Is(err, ErrMoved) {
 			return err
 		}
-		if errors.Is(err, errRestWaits) {
+		if errors.Is(err, errDependencyMissing) {
 			return nil
 		}
 		if err != nil {
@@ -118,15 +118,16 @@ func (u *Upkeep) look() error {
 	return nil
 }
 
-// concerns reports whether a netlink message may indicate an external change.
-func concerns(m syscall.NetlinkMessage) (loss, bool) {
+// parseUpkeepEvent reports whether a netlink message may indicate an external
+// change.
+func parseUpkeepEvent(m syscall.NetlinkMessage) (netlinkEvent, bool) {
 	switch m.Header.Type {
 	case unix.RTM_NEWLINK, unix.RTM_DELLINK, unix.RTM_NEWADDR, unix.RTM_DELADDR, unix.RTM_DELRULE, unix.RTM_NEWNETCONF:
-		return loss{slot: -1}, true
+		return netlinkEvent{slot: -1}, true
 	case unix.RTM_DELROUTE:
 		// Ignore the kernel's own routes: their link events are reported too.
 		const protocol = 5 // offset in struct rtmsg, rtnetlink(7)
-		return loss{slot: -1}, len(m.Data) > protocol && m.Data[protocol] != unix.RTPROT_KERNEL
+		return netlinkEvent{slot: -1}, len(m.Data) > protocol && m.Data[protocol] != unix.RTPROT_KERNEL
 	}
-	return loss{}, false
+	return netlinkEvent{}, false
 }

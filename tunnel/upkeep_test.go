@@ -17,8 +17,9 @@ import (
 	"causeway/internal/dev/testenv"
 )
 
-// keptNode is a node of this network namespace that has all that Upkeep looks after.
-type keptNode struct {
+// upkeepNode is a node in this network namespace with every object that Upkeep
+// maintains.
+type upkeepNode struct {
 	device Device
 	routes *Routes
 	local  *LocalAddresses
@@ -26,24 +27,26 @@ type keptNode struct {
 	ended  chan error
 }
 
-// keepNode looks after a node until the returned function is called.
-func keepNode(t *testing.T) (*keptNode, func()) {
+// startUpkeep maintains a node until the returned function is called.
+func startUpkeep(t *testing.T) (*upkeepNode, func()) {
 	lo, err := netlink.LinkByName("lo")
 	must(t, err)
 	must(t, netlink.LinkSetUp(lo))
 	cfg := Config{Address: self, IPv6: true}
-	n := &keptNode{ended: make(chan error, 1)}
+	n := &upkeepNode{ended: make(chan error, 1)}
 	n.device, err = EnsureVXLAN(cfg)
 	must(t, err)
 	n.routes, err = NewRoutes(n.device, self)
 	must(t, err)
-	n.local, err = NewLocalAddresses(self, []netip.Addr{netip.MustParseAddr("10.1.0.1"), netip.MustParseAddr("fd10:1::1")})
+	n.local, err = NewLocalAddresses(self, []netip.Addr{
+		netip.MustParseAddr("10.1.0.1"), netip.MustParseAddr("fd10:1::1"),
+	})
 	must(t, err)
 	n.upkeep, err = NewUpkeep(slog.New(slog.NewTextHandler(testLog{t}, nil)))
 	must(t, err)
 	index, mtu, err := FindUnderlay(self)
 	must(t, err)
-	attach := func() error { // as the data path does, before it is up
+	attach := func() error { // as the datapath does, before the link is up
 		link, err := netlink.LinkByIndex(n.device.Index)
 		if err == nil && link.Attrs().Flags&unix.IFF_UP != 0 {
 			err = errors.New("it is up already")
@@ -63,7 +66,7 @@ func keepNode(t *testing.T) (*keptNode, func()) {
 	}
 }
 
-// waitFor waits until something is so; the bound is for what never is.
+// waitFor polls until a condition holds. The timeout only ends a failing test.
 func waitFor(t *testing.T, what string, is func() bool) {
 	t.Helper()
 	if !testenv.Poll(time.Minute, is) {
@@ -71,8 +74,9 @@ func waitFor(t *testing.T, what string, is func() bool) {
 	}
 }
 
-// goesTo returns the link and the source with which the node sends to an address.
-func goesTo(to string) (string, string) {
+// routeTo returns the link and source address that the node uses to reach an
+// address.
+func routeTo(to string) (string, string) {
 	routes, err := netlink.RouteGet(netip.MustParseAddr(to).AsSlice())
 	if err != nil || len(routes) == 0 {
 		return "", ""
@@ -86,7 +90,7 @@ func goesTo(to string) (string, string) {
 
 func TestUpkeep(t *testing.T) {
 	inNode(t, func() {
-		n, end := keepNode(t)
+		n, end := startUpkeep(t)
 		defer end()
 		for _, cidrs := range [][]string{{"10.1.1.0/24", "fd10:1:1::/64"}, {"10.2.0.0/24"}} {
 			must(t, n.routes.Update(t.Context(), testNode(len(cidrs), 5, cidrs...)))
@@ -94,16 +98,21 @@ func TestUpkeep(t *testing.T) {
 		must(t, n.local.Update(t.Context(), l7Frontend("100.64.64.1", 80, 1)))
 		isWell := func() bool {
 			link, err := netlink.LinkByName(DefaultName)
-			if err != nil || link.Attrs().Index != n.device.Index || link.Attrs().Flags&unix.IFF_UP == 0 || link.Attrs().MTU != n.device.MTU || link.Attrs().HardwareAddr.String() != n.device.MAC {
+			if err != nil || link.Attrs().Index != n.device.Index || link.Attrs().Flags&unix.IFF_UP == 0 ||
+				link.Attrs().MTU != n.device.MTU || link.Attrs().HardwareAddr.String() != n.device.MAC {
 				return false
 			}
-			for to, by := range map[string]string{"10.1.1.7": DefaultName, "fd10:1:1::7": DefaultName, "10.2.0.7": DefaultName, "10.1.0.1": "lo", "fd10:1::1": "lo", "100.64.64.1": "lo"} {
-				if link, _ := goesTo(to); link != by {
+			for to, by := range map[string]string{
+				"10.1.1.7": DefaultName, "fd10:1:1::7": DefaultName, "10.2.0.7": DefaultName, "10.1.0.1": "lo",
+				"fd10:1::1": "lo", "100.64.64.1": "lo",
+			} {
+				if link, _ := routeTo(to); link != by {
 					return false
 				}
 			}
-			_, from := goesTo("10.2.0.7")
-			return from == self.String() && sysctl(t, "ipv4/ip_forward") == "1" && sysctl(t, "ipv6/conf/all/forwarding") == "1" &&
+			_, from := routeTo("10.2.0.7")
+			return from == self.String() && sysctl(t, "ipv4/ip_forward") == "1" &&
+				sysctl(t, "ipv6/conf/all/forwarding") == "1" &&
 				sysctl(t, "ipv4/conf/"+DefaultName+"/rp_filter") == "2"
 		}
 		waitFor(t, "the node is well at first", isWell)
@@ -128,19 +137,32 @@ func TestUpkeep(t *testing.T) {
 			kind, what string
 			harm       func()
 		}{
-			{"route", "routes to pods removed", func() { remove(netlink.Route{Protocol: routeProtocol}, netlink.RT_FILTER_PROTOCOL) }},
+			{"route", "routes to pods removed", func() {
+				remove(netlink.Route{Protocol: routeProtocol},
+					netlink.RT_FILTER_PROTOCOL)
+			}},
 			{"route", "local routes removed", func() {
-				remove(netlink.Route{Protocol: routeProtocol, Table: unix.RT_TABLE_LOCAL}, netlink.RT_FILTER_PROTOCOL|netlink.RT_FILTER_TABLE)
+				remove(netlink.Route{Protocol: routeProtocol, Table: unix.RT_TABLE_LOCAL},
+					netlink.RT_FILTER_PROTOCOL|netlink.RT_FILTER_TABLE)
 			}},
 			{"device", "device set down", func() { must(t, netlink.LinkSetDown(device())) }},
-			{"route", "device set down and up", func() { must(t, errors.Join(netlink.LinkSetDown(device()), netlink.LinkSetUp(device()))) }},
+			{"route", "device set down and up", func() {
+				must(t,
+					errors.Join(netlink.LinkSetDown(device()), netlink.LinkSetUp(device())))
+			}},
 			{"device", "device with another MTU", func() { must(t, netlink.LinkSetMTU(device(), 1300)) }},
 			{"device", "device with another MAC", func() {
 				must(t, netlink.LinkSetHardwareAddr(device(), net.HardwareAddr{2, 1, 2, 3, 4, 5}))
 			}},
 			{"device", "device removed", func() { must(t, netlink.LinkDel(device())) }},
-			{"sysctl", "forwarding off", func() { must(t, os.WriteFile("/proc/sys/net/ipv4/ip_forward", []byte("0"), 0o644)) }},
-			{"sysctl", "IPv6 forwarding off", func() { must(t, os.WriteFile("/proc/sys/net/ipv6/conf/all/forwarding", []byte("0"), 0o644)) }},
+			{"sysctl", "forwarding off", func() {
+				must(t, os.WriteFile("/proc/sys/net/ipv4/ip_forward",
+					[]byte("0"), 0o644))
+			}},
+			{"sysctl", "IPv6 forwarding off", func() {
+				must(t, os.WriteFile("/proc/sys/net/ipv6/conf/all/forwarding",
+					[]byte("0"), 0o644))
+			}},
 			{"sysctl", "strict filter", func() {
 				must(t, os.WriteFile("/proc/sys/net/ipv4/conf/"+DefaultName+"/rp_filter", []byte("1"), 0o644))
 			}},
@@ -150,7 +172,9 @@ func TestUpkeep(t *testing.T) {
 				list, err := netlink.AddrList(link, netlink.FAMILY_V4)
 				must(t, err)
 				must(t, netlink.AddrDel(link, &list[0]))
-				waitFor(t, "status names the address", func() bool { return strings.Contains(strings.Join(n.upkeep.Problems(), "\n"), self.String()) })
+				waitFor(t, "status names the address", func() bool {
+					return strings.Contains(strings.Join(n.upkeep.Problems(), "\n"), self.String())
+				})
 				must(t, netlink.AddrAdd(link, &netlink.Addr{IPNet: list[0].IPNet}))
 			}},
 		} {
@@ -160,10 +184,10 @@ func TestUpkeep(t *testing.T) {
 		}
 		waitFor(t, "no problem is left", func() bool { return len(n.upkeep.Problems()) == 0 })
 
-		// Somebody who does not give up is named, and what is its own stays.
+		// A persistent conflict is reported, and the foreign device is left alone.
 		must(t, netlink.LinkDel(device()))
 		other := &netlink.Bridge{LinkAttrs: attrs(DefaultName)}
-		for netlink.LinkAdd(other) != nil { // the agent was faster
+		for netlink.LinkAdd(other) != nil { // The agent was faster.
 			must(t, netlink.LinkDel(device()))
 		}
 		waitFor(t, "the other device is named", func() bool {
@@ -174,7 +198,7 @@ func TestUpkeep(t *testing.T) {
 	})
 }
 
-// TestMovedUnderlay: what was set up for a link does not fit another one.
+// The configuration for one underlay link does not apply to another.
 func TestMovedUnderlay(t *testing.T) {
 	for what, change := range map[string]func(netlink.Link){
 		"another MTU": func(l netlink.Link) { must(t, netlink.LinkSetMTU(l, 1400)) },
@@ -188,7 +212,7 @@ func TestMovedUnderlay(t *testing.T) {
 		},
 	} {
 		inNode(t, func() {
-			n, end := keepNode(t)
+			n, end := startUpkeep(t)
 			link, err := netlink.LinkByName("eth0")
 			must(t, err)
 			change(link)
@@ -201,44 +225,45 @@ func TestMovedUnderlay(t *testing.T) {
 	}
 }
 
-// TestFight: what somebody removes again and again is put back ever more seldom,
-// and named until it has been left alone for a while.
+// An object that keeps being removed is restored with backoff, and reported
+// until it has been stable for a while.
 func TestFight(t *testing.T) {
 	now := time.Unix(0, 0)
 	r := newRepairs(slog.New(slog.NewTextHandler(testLog{t}, nil)))
 	r.now = func() time.Time { return now }
 	last, longest, times := now, time.Duration(0), 0
-	for now.Unix() < 600 { // removed at once, each time
+	for now.Unix() < 600 { // removed again immediately each time
 		r.begin()
 		r.Do("route", "the route to 10.1.2.0/24", func() error {
 			last, longest, times = now, max(longest, now.Sub(last)), times+1
 			return nil
 		})
-		r.settle()
+		r.finish()
 		problems := r.problems()
-		if named := len(problems) == 1 && strings.Contains(problems[0], "the route to 10.1.2.0/24 is repeatedly removed or changed"); named != (times >= manyTimes) {
+		if named := len(problems) == 1 && strings.Contains(problems[0],
+			"the route to 10.1.2.0/24 is repeatedly removed or changed"); named != (times >= contestedThreshold) {
 			t.Fatalf("after %d times the problems are %q", times, problems)
 		}
 		now = now.Add(50 * time.Millisecond)
 	}
-	if longest != longestTruce || times > 40 {
+	if longest != maxRepairBackoff || times > 40 {
 		t.Errorf("put back %d times in 10 minutes, with %s between at most", times, longest)
 	}
-	now = now.Add(longestTruce + calmAfter + time.Second)
+	now = now.Add(maxRepairBackoff + contestedWindow + time.Second)
 	r.begin()
-	r.settle()
+	r.finish()
 	if problems := r.problems(); len(problems) > 0 {
 		t.Errorf("it was left alone, and the problems are %q", problems)
 	}
-	// What fails is tried again, and told as long as it is missing.
+	// A failed repair is retried, and reported while the object is missing.
 	r.begin()
 	r.Do("route", "a route", func() error { return errors.New("no such link") })
-	r.settle()
+	r.finish()
 	if problems := r.problems(); len(problems) != 1 || !strings.Contains(problems[0], "no such link") {
 		t.Errorf("the problems are %q", problems)
 	}
 	r.begin()
-	r.settle()
+	r.finish()
 	if problems := r.problems(); len(problems) > 0 {
 		t.Errorf("it is there, and the problems are %q", problems)
 	}

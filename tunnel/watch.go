@@ -13,28 +13,28 @@ import (
 	"causeway/identity"
 )
 
-// loss is a netlink event that may have damaged a slot. A check then finds the
-// actual damage.
-type loss struct {
+// netlinkEvent is a netlink event that may have damaged a slot. A check then
+// finds the actual damage.
+type netlinkEvent struct {
 	link int // index of the link that changed or lost an address, or 0
 	slot int // slot whose table lost a route, or -1 for any
 }
 
-// lossOf parses an rtnetlink(7) message. ok is false if it is irrelevant.
-func lossOf(m syscall.NetlinkMessage) (l loss, ok bool) {
+// parseSlotEvent parses an rtnetlink(7) message. ok is false if it is irrelevant.
+func parseSlotEvent(m syscall.NetlinkMessage) (l netlinkEvent, ok bool) {
 	switch m.Header.Type {
 	case unix.RTM_NEWLINK, unix.RTM_DELLINK, unix.RTM_DELADDR: // Both headers have the index at offset 4.
 		if len(m.Data) < 8 {
-			return loss{}, false
+			return netlinkEvent{}, false
 		}
-		return loss{link: int(binary.NativeEndian.Uint32(m.Data[4:])), slot: -1}, true
+		return netlinkEvent{link: int(binary.NativeEndian.Uint32(m.Data[4:])), slot: -1}, true
 	case unix.RTM_DELRULE:
-		return loss{slot: -1}, true
+		return netlinkEvent{slot: -1}, true
 	case unix.RTM_DELROUTE:
 		slot := int(tableOf(m.Data)) - slotTable
-		return loss{slot: slot}, slot >= 0 && slot < identity.TunnelSlots
+		return netlinkEvent{slot: slot}, slot >= 0 && slot < identity.TunnelSlots
 	}
-	return loss{}, false
+	return netlinkEvent{}, false
 }
 
 // tableOf returns the table ID in a route message.
@@ -56,8 +56,8 @@ func tableOf(data []byte) uint32 {
 
 // watcher reports netlink events until it is stopped.
 type watcher struct {
-	read   func(syscall.NetlinkMessage) (loss, bool)
-	losses chan loss
+	parse  func(syscall.NetlinkMessage) (netlinkEvent, bool)
+	events chan netlinkEvent
 	socket *nl.NetlinkSocket
 	cancel context.CancelFunc
 	ended  chan struct{}
@@ -65,8 +65,8 @@ type watcher struct {
 
 // watch subscribes to a network namespace's rtnetlink messages, and reports
 // those that read accepts.
-func watch(space *namespace, read func(syscall.NetlinkMessage) (loss, bool)) (*watcher, error) {
-	v := &watcher{read: read, losses: make(chan loss), ended: make(chan struct{})}
+func watch(space *namespace, read func(syscall.NetlinkMessage) (netlinkEvent, bool)) (*watcher, error) {
+	v := &watcher{parse: read, events: make(chan netlinkEvent), ended: make(chan struct{})}
 	err := space.run(func() error {
 		var err error
 		v.socket, err = nl.Subscribe(unix.NETLINK_ROUTE, unix.RTNLGRP_LINK, unix.RTNLGRP_IPV4_IFADDR,
@@ -91,7 +91,7 @@ func (v *watcher) run(ctx context.Context) {
 		messages, _, err := v.socket.Receive()
 		if errors.Is(err, unix.ENOBUFS) {
 			// Messages were lost, so check everything.
-			if !v.tell(ctx, loss{slot: -1}) {
+			if !v.emit(ctx, netlinkEvent{slot: -1}) {
 				return
 			}
 			continue
@@ -100,16 +100,16 @@ func (v *watcher) run(ctx context.Context) {
 			return
 		}
 		for _, m := range messages {
-			if l, ok := v.read(m); ok && !v.tell(ctx, l) {
+			if l, ok := v.parse(m); ok && !v.emit(ctx, l) {
 				return
 			}
 		}
 	}
 }
 
-func (v *watcher) tell(ctx context.Context, l loss) bool {
+func (v *watcher) emit(ctx context.Context, l netlinkEvent) bool {
 	select {
-	case v.losses <- l:
+	case v.events <- l:
 		return true
 	case <-ctx.Done():
 		return false

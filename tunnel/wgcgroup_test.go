@@ -15,7 +15,7 @@ import (
 	"golang.org/x/sys/unix"
 )
 
-// cgroupRoot returns where cgroup v2 is mounted; it mounts it if it is nowhere.
+// cgroupRoot returns the cgroup v2 mount point, and mounts one if necessary.
 func cgroupRoot(t *testing.T) string {
 	t.Helper()
 	data, err := os.ReadFile("/proc/self/mounts")
@@ -35,7 +35,8 @@ func cgroupRoot(t *testing.T) string {
 	return dir
 }
 
-// TestProcessInCgroup: the process in user space is put where it is configured to be, so that what ends the agent's processes spares it.
+// The userspace process runs in the configured cgroup, so that it survives when
+// the agent's is killed.
 func TestProcessInCgroup(t *testing.T) {
 	if !slices.Contains(kinds(t), KindUserspace) {
 		testenv.KernelLacks(t, "TUN devices")
@@ -44,7 +45,8 @@ func TestProcessInCgroup(t *testing.T) {
 	dir := filepath.Join(cgroupRoot(t), name)
 	t.Cleanup(func() {
 		var err error
-		for deadline := time.Now().Add(5 * time.Second); time.Now().Before(deadline); time.Sleep(5 * time.Millisecond) { // A process takes a moment to leave.
+		// A process takes a moment to exit.
+		for deadline := time.Now().Add(5 * time.Second); time.Now().Before(deadline); time.Sleep(5 * time.Millisecond) {
 			if err = os.Remove(dir); err == nil || errors.Is(err, os.ErrNotExist) {
 				return
 			}
@@ -58,7 +60,8 @@ func TestProcessInCgroup(t *testing.T) {
 	must(t, err)
 	data, err := os.ReadFile(fmt.Sprintf("/proc/%d/cgroup", status.Devices[0].PID))
 	must(t, err)
-	if !strings.Contains("\n"+string(data), "\n0::") || !strings.Contains(string(data), "/"+name+"\n") || len(status.Problems) > 0 {
+	if !strings.Contains("\n"+string(data), "\n0::") || !strings.Contains(string(data), "/"+name+"\n") ||
+		len(status.Problems) > 0 {
 		t.Errorf("the process is in %q; problems are %q", data, status.Problems)
 	}
 }

@@ -17,18 +17,23 @@ import (
 
 func TestKeysHaveOneOwner(t *testing.T) {
 	eachKind(t, func(t *testing.T, kind string) {
-		a, b := two(t, kind)
+		a, b := connectedPair(t, kind)
 		thief := b.row
 		thief.Node, thief.Address = "thief", netip.MustParseAddr("172.29.1.66")
 		thief.PodCIDRs = []netip.Prefix{netip.MustParsePrefix("10.1.66.0/24")}
 		other := thief
-		other.Node, other.PodCIDRs, other.Keys = "other", b.row.PodCIDRs, []identity.TunnelKey{{Slot: 0, Key: identity.WireGuardKey{1}, Port: 51871}}
+		other.Node, other.PodCIDRs, other.Keys = "other", b.row.PodCIDRs, []identity.TunnelKey{{
+			Slot: 0, Key: identity.WireGuardKey{1}, Port: 51871,
+		}}
 		mine := thief
 		mine.Node, mine.Keys = "mine", a.wg.Keys()
 		for _, c := range []struct {
 			row  identity.Tunnel
 			want string
-		}{{thief, "node east/thief claims the WireGuard key"}, {other, "node east/other claims the tunnel address"}, {mine, "claims this node's WireGuard key"}} {
+		}{
+			{thief, "node east/thief claims the WireGuard key"},
+			{other, "node east/other claims the tunnel address"}, {mine, "claims this node's WireGuard key"},
+		} {
 			if err := a.wg.Update(t.Context(), c.row); err == nil || !strings.Contains(err.Error(), c.want) {
 				t.Errorf("%s: %v", c.row.Node, err)
 			}
@@ -93,7 +98,8 @@ func TestOpenWireGuardRefuses(t *testing.T) {
 	}
 }
 
-// TestProcessThatEnds has a process that ends at once: it is a problem, not an error, and tried ever more seldom.
+// A process that exits immediately is reported as a problem rather than an
+// error, and restarted with backoff.
 func TestProcessThatEnds(t *testing.T) {
 	kinds(t)
 	m := machines(t, KindUserspace, 1, families{})[0]
@@ -123,13 +129,17 @@ func TestProcessThatEnds(t *testing.T) {
 	awaitStatus(t, m, "device that works", func(s WireGuardStatus) bool { return len(s.Problems) == 0 })
 }
 
-// TestDamagedState starts with files that are cut off or garbage: with the keys that are there, and without peers.
+// With truncated or corrupt state files, WireGuard starts with the existing
+// keys and no peers.
 func TestDamagedState(t *testing.T) {
 	eachKind(t, func(t *testing.T, kind string) {
-		a, b := two(t, kind)
+		a, b := connectedPair(t, kind)
 		a.awaitSaved(hasPeers)
 		key := a.wg.Keys()[0]
-		for _, damage := range []string{"", "{", `{"slots":[{"slot":77}],"preferred":9}`, "\x00\xff", `{"nodes":[{"cluster":"east"`, `{"nodes":[{"node":"x","mode":"wireguard","keys":[{"key":"AAAA"}]}]}`} {
+		for _, damage := range []string{
+			"", "{", `{"slots":[{"slot":77}],"preferred":9}`, "\x00\xff",
+			`{"nodes":[{"cluster":"east"`, `{"nodes":[{"node":"x","mode":"wireguard","keys":[{"key":"AAAA"}]}]}`,
+		} {
 			a.close()
 			must(t, os.WriteFile(filepath.Join(a.cfg.StateDir, slotsName), []byte(damage), 0o600))
 			must(t, os.WriteFile(filepath.Join(a.cfg.StateDir, peersName), []byte(damage), 0o600))
@@ -137,7 +147,7 @@ func TestDamagedState(t *testing.T) {
 			if keys := a.wg.Keys(); len(keys) != 1 || keys[0] != key {
 				t.Errorf("%q: keys are %v, want %v", damage, keys, key)
 			}
-			awaitPacket(t, b, a, 0, 0) // The device has its peers still.
+			awaitPacket(t, b, a, 0, 0) // The device still has its peers.
 			must(t, a.wg.Update(t.Context(), b.row))
 			a.awaitSession(b, 0, 0)
 		}
@@ -145,10 +155,12 @@ func TestDamagedState(t *testing.T) {
 }
 
 func FuzzDecodePeers(f *testing.F) {
-	row := identity.Tunnel{Cluster: "east", ClusterID: 1, Node: "node1", Mode: identity.TunnelWireGuard, Address: netip.MustParseAddr("172.29.1.1"),
-		PodCIDRs: []netip.Prefix{netip.MustParsePrefix("10.1.1.0/24")}, Keys: []identity.TunnelKey{{Slot: 1, Key: identity.WireGuardKey{1}, Port: 51872}}}
+	row := identity.Tunnel{Cluster: "east", ClusterID: 1, Node: "node1", Mode: identity.TunnelWireGuard,
+		Address:  netip.MustParseAddr("172.29.1.1"),
+		PodCIDRs: []netip.Prefix{netip.MustParsePrefix("10.1.1.0/24")},
+		Keys:     []identity.TunnelKey{{Slot: 1, Key: identity.WireGuardKey{1}, Port: 51872}}}
 	p := newPeers()
-	if _, err := p.set(row, own{}); err != nil {
+	if _, err := p.set(row, localClaims{}); err != nil {
 		f.Fatal(err)
 	}
 	p.byKey[identity.WireGuardKey{1}].learned = netip.MustParseAddrPort("192.0.2.1:5")
@@ -169,7 +181,7 @@ func FuzzDecodePeers(f *testing.F) {
 		}
 		p := newPeers()
 		for _, row := range state.Nodes {
-			_, _ = p.set(row, own{}) // It may be refused, and must not be half there:
+			_, _ = p.set(row, localClaims{}) // It may be rejected, but never partially applied.
 		}
 		for key, q := range p.byKey {
 			if q.key != key || p.byAddress[q.address] != q || !q.address.IsValid() || p.nodes[q.node] == nil {

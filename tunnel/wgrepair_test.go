@@ -14,7 +14,7 @@ import (
 	"causeway/identity"
 )
 
-// occupy takes a UDP port of the machine.
+// occupy binds a UDP port on the machine.
 func (m *machine) occupy(port uint16) *net.UDPConn {
 	m.t.Helper()
 	var conn *net.UDPConn
@@ -34,7 +34,7 @@ func (m *machine) link() netlink.Link {
 	return link
 }
 
-// configure changes the machine's device behind the agent's back.
+// configure changes the machine's device without the agent's knowledge.
 func (m *machine) configure(cfg wgtypes.Config) {
 	m.t.Helper()
 	m.in(func() {
@@ -52,12 +52,12 @@ func TestRepairs(t *testing.T) {
 			a, b := list[0], list[1]
 			a.open()
 			b.open()
-			meet(t, a, b)
+			connectAll(t, a, b)
 			a.awaitSession(b, 0, 0)
 			none := func(func(identity.Tunnel) bool) {}
 			must(t, a.wg.Prune(t.Context(), none, func(identity.ClusterID) bool { return false }))
 			family := familyOf(a.tunnel(0))
-			stranger, err := wgtypes.GeneratePrivateKey()
+			foreignKey, err := wgtypes.GeneratePrivateKey()
 			must(t, err)
 			key := wgtypes.Key(b.wg.Keys()[0].Key)
 			for _, c := range []struct {
@@ -76,7 +76,8 @@ func TestRepairs(t *testing.T) {
 					}
 				}},
 				{"route", func() {
-					routes, err := netlink.RouteListFiltered(family, &netlink.Route{Table: slotTable}, netlink.RT_FILTER_TABLE)
+					routes, err := netlink.RouteListFiltered(family, &netlink.Route{Table: slotTable},
+						netlink.RT_FILTER_TABLE)
 					must(t, err)
 					if len(routes) != 2 {
 						t.Errorf("routes are %v, want one to the peer and one that is unreachable", routes)
@@ -92,14 +93,22 @@ func TestRepairs(t *testing.T) {
 						must(t, netlink.AddrDel(a.link(), &addr))
 					}
 				}},
-				{"peer", func() { a.configure(wgtypes.Config{Peers: []wgtypes.PeerConfig{{PublicKey: key, Remove: true}}}) }},
+				{"peer", func() {
+					a.configure(wgtypes.Config{
+						Peers: []wgtypes.PeerConfig{{PublicKey: key, Remove: true}},
+					})
+				}},
 				{"peer", func() {
 					all := net.IPNet{IP: a.tunnel(0).AsSlice(), Mask: net.CIDRMask(8, a.tunnel(0).BitLen())}
-					a.configure(wgtypes.Config{Peers: []wgtypes.PeerConfig{{PublicKey: key, AllowedIPs: []net.IPNet{all}}}})
+					a.configure(wgtypes.Config{Peers: []wgtypes.PeerConfig{{
+						PublicKey: key, AllowedIPs: []net.IPNet{all},
+					}}})
 				}},
 				{"peer", func() {
 					mine := *host(b.tunnel(0))
-					a.configure(wgtypes.Config{Peers: []wgtypes.PeerConfig{{PublicKey: stranger.PublicKey(), AllowedIPs: []net.IPNet{mine}}}})
+					a.configure(wgtypes.Config{Peers: []wgtypes.PeerConfig{{
+						PublicKey: foreignKey.PublicKey(), AllowedIPs: []net.IPNet{mine},
+					}}})
 				}},
 			} {
 				before, err := a.wg.Status()
@@ -138,10 +147,11 @@ func TestPortTaken(t *testing.T) {
 	})
 }
 
-// TestNothingInTheClear sends from the tunnel address to what is no peer: it must not take another way out.
+// A packet from the tunnel address to a destination that is not a peer must not
+// leave by another route.
 func TestNothingInTheClear(t *testing.T) {
 	eachKind(t, func(t *testing.T, kind string) {
-		a, b := two(t, kind)
+		a, b := connectedPair(t, kind)
 		must(t, a.wg.Delete(t.Context(), b.row))
 		for _, to := range []netip.Addr{b.tunnel(0), b.row.Address} {
 			conn := a.socketAt(a.tunnel(0))
@@ -161,14 +171,17 @@ func TestAllowedIPsBind(t *testing.T) {
 		for _, m := range list {
 			m.open()
 		}
-		meet(t, list...)
+		connectAll(t, list...)
 		b.awaitSession(a, 0, 0)
 		a.awaitSession(b, 0, 0)
-		// b takes c's tunnel address, and sends with it.
+		// b spoofs c's tunnel address.
 		b.in(func() {
 			must(t, netlink.AddrAdd(b.link(), &netlink.Addr{IPNet: host(c.tunnel(0))}))
 			rule := netlink.NewRule()
-			rule.Priority, rule.Table, rule.Src, rule.Family = rulePriority, slotTable, host(c.tunnel(0)), netlink.FAMILY_V4
+			rule.Priority = rulePriority
+			rule.Table = slotTable
+			rule.Src = host(c.tunnel(0))
+			rule.Family = netlink.FAMILY_V4
 			must(t, netlink.RuleAdd(rule))
 		})
 		forged, honest, at := b.socketAt(c.tunnel(0)), b.socketAt(b.tunnel(0)), a.socketAt(a.tunnel(0))
@@ -178,7 +191,7 @@ func TestAllowedIPsBind(t *testing.T) {
 		_, err = honest.WriteToUDPAddrPort([]byte("honest"), to)
 		must(t, err)
 		buffer := make([]byte, 100)
-		must(t, at.SetReadDeadline(time.Now().Add(patience)))
+		must(t, at.SetReadDeadline(time.Now().Add(testTimeout)))
 		n, err := at.Read(buffer)
 		if err != nil || string(buffer[:n]) != "honest" {
 			t.Errorf("%q came first, %v", buffer[:n], err)

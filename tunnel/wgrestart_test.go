@@ -12,14 +12,14 @@ import (
 	"golang.org/x/sys/unix"
 )
 
-// two returns two machines with a session.
-func two(t *testing.T, kind string) (a, b *machine) {
+// connectedPair returns two machines with a session.
+func connectedPair(t *testing.T, kind string) (a, b *machine) {
 	t.Helper()
 	list := machines(t, kind, 2, families{})
 	a, b = list[0], list[1]
 	a.open()
 	b.open()
-	meet(t, a, b)
+	connectAll(t, a, b)
 	a.awaitSession(b, 0, 0)
 	b.awaitSession(a, 0, 0)
 	return a, b
@@ -27,7 +27,7 @@ func two(t *testing.T, kind string) (a, b *machine) {
 
 func TestAgentRestartLosesNothing(t *testing.T) {
 	eachKind(t, func(t *testing.T, kind string) {
-		a, b := two(t, kind)
+		a, b := connectedPair(t, kind)
 		before, err := a.wg.Status()
 		must(t, err)
 		s := newStream(t, a, b)
@@ -40,7 +40,7 @@ func TestAgentRestartLosesNothing(t *testing.T) {
 				s.next(100)
 			}
 		}
-		if sent, lost, _ := s.end(patience); lost > 0 {
+		if sent, lost, _ := s.end(testTimeout); lost > 0 {
 			t.Errorf("%d of %d packets were lost", lost, sent)
 		}
 		after, err := a.wg.Status()
@@ -55,9 +55,9 @@ func TestProcessKilled(t *testing.T) {
 	if !slices.Contains(kinds(t), KindUserspace) {
 		testenv.KernelLacks(t, "TUN devices")
 	}
-	a, b := two(t, KindUserspace)
+	a, b := connectedPair(t, KindUserspace)
 	s := newStream(t, a, b)
-	quickest := patience // The machine may be busy with other things: one of the kills shows what it takes.
+	fastest := testTimeout // Use the fastest recovery, because the machine may be busy.
 	for _, m := range []*machine{a, b, a, b} {
 		s.next(100)
 		status, err := m.wg.Status()
@@ -65,16 +65,17 @@ func TestProcessKilled(t *testing.T) {
 		killed := time.Now()
 		must(t, unix.Kill(status.Devices[0].PID, unix.SIGKILL))
 		awaitStatus(t, m, "a new process", func(now WireGuardStatus) bool {
-			return now.Devices[0].PID != 0 && now.Devices[0].PID != status.Devices[0].PID && now.Devices[0].Index != status.Devices[0].Index && now.Devices[0].Index != 0
+			return now.Devices[0].PID != 0 && now.Devices[0].PID != status.Devices[0].PID &&
+				now.Devices[0].Index != status.Devices[0].Index && now.Devices[0].Index != 0
 		})
 		s.next(1)
-		quickest = min(quickest, time.Since(killed))
+		fastest = min(fastest, time.Since(killed))
 		s.next(100)
 	}
 	_, _, gap := s.end(time.Second)
-	t.Logf("packets arrive again after %s, the longest gap was %s", quickest, gap)
-	if quickest > 5*time.Second { // after which WireGuard alone asks again
-		t.Errorf("after each kill nothing arrived for %s or longer", quickest)
+	t.Logf("packets arrive again after %s, the longest gap was %s", fastest, gap)
+	if fastest > 5*time.Second { // WireGuard's own retry interval
+		t.Errorf("after each kill nothing arrived for %s or longer", fastest)
 	}
 	status, err := a.wg.Status()
 	must(t, err)
@@ -83,25 +84,26 @@ func TestProcessKilled(t *testing.T) {
 	}
 }
 
-// awaitStatus waits until a machine's status is as it should be.
+// awaitStatus waits until a machine's status satisfies a condition.
 func awaitStatus(t *testing.T, m *machine, what string, right func(WireGuardStatus) bool) {
 	t.Helper()
-	for deadline := time.Now().Add(patience); ; time.Sleep(5 * time.Millisecond) {
+	for deadline := time.Now().Add(testTimeout); ; time.Sleep(5 * time.Millisecond) {
 		status, err := m.wg.Status()
 		if err == nil && right(status) {
 			return
 		}
 		if time.Now().After(deadline) {
-			t.Fatalf("no %s within %s: %+v, %v", what, patience, status, err)
+			t.Fatalf("no %s within %s: %+v, %v", what, testTimeout, status, err)
 		}
 	}
 }
 
-// TestNodeComesBack lets a node lose its device while no agent runs, so that the other one has a session with nobody.
+// A node loses its device while no agent runs, which leaves the other node with
+// a stale session.
 func TestNodeComesBack(t *testing.T) {
 	eachKind(t, func(t *testing.T, kind string) {
-		a, b := two(t, kind)
-		for _, m := range []*machine{a, b} { // whichever has the smaller key
+		a, b := connectedPair(t, kind)
+		for _, m := range []*machine{a, b} { // Either may have the smaller key.
 			other := b
 			if m == b {
 				other = a
@@ -112,7 +114,8 @@ func TestNodeComesBack(t *testing.T) {
 			start := time.Now()
 			m.open()
 			awaitPacket(t, other, m, 0, 0)
-			// WireGuard alone takes a session for dead when nothing has come for 15 s.
+			// WireGuard itself notices a dead session only after 15 s without a
+			// packet.
 			if took := time.Since(start); took > 12*time.Second {
 				t.Errorf("%s is reachable %s after its agent's start", m.row.Node, took)
 			}
@@ -121,11 +124,11 @@ func TestNodeComesBack(t *testing.T) {
 	})
 }
 
-// TestBothComeBack lets both ask at once.
+// TestBothComeBack makes both nodes initiate at once.
 func TestBothComeBack(t *testing.T) {
 	eachKind(t, func(t *testing.T, kind string) {
-		a, b := two(t, kind)
-		quickest := patience
+		a, b := connectedPair(t, kind)
+		fastest := testTimeout
 		for range 3 {
 			for _, m := range []*machine{a, b} {
 				m.awaitSaved(hasPeers)
@@ -138,12 +141,12 @@ func TestBothComeBack(t *testing.T) {
 			a.awaitSession(b, 0, 0)
 			b.awaitSession(a, 0, 0)
 			t.Logf("sessions after %s", time.Since(start))
-			quickest = min(quickest, time.Since(start))
+			fastest = min(fastest, time.Since(start))
 			awaitPacket(t, a, b, 0, 0)
 		}
-		// WireGuard alone asks again after 5 s, and both may ask at once again.
-		if quickest > 5*time.Second {
-			t.Errorf("there was never a session before %s", quickest)
+		// WireGuard itself retries after 5 s, and the retries may cross again.
+		if fastest > 5*time.Second {
+			t.Errorf("there was never a session before %s", fastest)
 		}
 	})
 }
@@ -151,7 +154,7 @@ func TestBothComeBack(t *testing.T) {
 // A node is out of service while its agent starts, and a disk may be slow.
 func TestStartLeavesUnchangedSlotsAlone(t *testing.T) {
 	eachKind(t, func(t *testing.T, kind string) {
-		a, _ := two(t, kind)
+		a, _ := connectedPair(t, kind)
 		a.close()
 		path := filepath.Join(a.cfg.StateDir, slotsName)
 		before, err := os.Stat(path)

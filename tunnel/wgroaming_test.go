@@ -11,15 +11,16 @@ import (
 	"github.com/vishvananda/netlink"
 )
 
-// nat is a relay that does to UDP what a NAT does: b sees packets of a from a port of the relay's, which changes.
+// nat is a UDP relay that acts as a NAT: b sees a's packets come from a relay
+// port, which can change.
 type nat struct {
 	t      *testing.T
-	inside *net.UDPConn // where a sends to
+	inside *net.UDPConn // a's destination
 	b      netip.AddrPort
 
 	mu      sync.Mutex
 	a       netip.AddrPort
-	outside *net.UDPConn // what b sees
+	outside *net.UDPConn // the source that b sees
 	done    sync.WaitGroup
 }
 
@@ -27,7 +28,7 @@ type nat struct {
 func newNAT(t *testing.T, hub *machine, b netip.AddrPort) *nat {
 	n := &nat{t: t, b: b}
 	n.inside = n.listen(hub, b.Port())
-	n.forget(hub)
+	n.rebind(hub)
 	n.done.Add(1)
 	go n.toB()
 	t.Cleanup(func() {
@@ -51,8 +52,9 @@ func (n *nat) listen(hub *machine, port uint16) *net.UDPConn {
 	return conn
 }
 
-// forget makes the relay take another port toward b, as a NAT that has forgotten.
-func (n *nat) forget(hub *machine) {
+// rebind makes the relay use another port toward b, like a NAT whose mapping
+// has expired.
+func (n *nat) rebind(hub *machine) {
 	n.t.Helper()
 	conn := n.listen(hub, 0)
 	n.mu.Lock()
@@ -83,7 +85,7 @@ func (n *nat) toB() {
 		n.a = from
 		out := n.outside
 		n.mu.Unlock()
-		_, _ = out.WriteToUDPAddrPort(buffer[:size], n.b) // It may be lost, as on any way.
+		_, _ = out.WriteToUDPAddrPort(buffer[:size], n.b) // Loss is acceptable.
 	}
 }
 
@@ -99,7 +101,7 @@ func (n *nat) toA(conn *net.UDPConn) {
 		to := n.a
 		n.mu.Unlock()
 		if to.IsValid() {
-			_, _ = n.inside.WriteToUDPAddrPort(buffer[:size], to) // It may be lost, as on any way.
+			_, _ = n.inside.WriteToUDPAddrPort(buffer[:size], to) // Loss is acceptable.
 		}
 	}
 }
@@ -113,12 +115,13 @@ func TestBehindNAT(t *testing.T) {
 		b.open()
 		relay := newNAT(t, hub, netip.AddrPortFrom(b.row.Address, b.cfg.Ports[0]))
 		hidden, seen := a.row, b.row
-		hidden.Address = netip.MustParseAddr("172.29.1.77") // nobody's
+		hidden.Address = netip.MustParseAddr("172.29.1.77") // unassigned
 		seen.Address = hub.row.Address
 		must(t, b.wg.Update(t.Context(), hidden))
 		must(t, a.wg.Update(t.Context(), seen))
-		// If the handshake is late, b may add its peer anew in the midst of it. Then
-		// only a can make another, and it does for packets that get no answer.
+		// If the handshake is late, b may re-add its peer in the middle of it.
+		// Then only a can initiate another, which it does when its packets get
+		// no response.
 		awaitPacket(t, a, b, 0, 0)
 		b.awaitSession(a, 0, 0)
 		awaitPacket(t, b, a, 0, 0)
@@ -127,40 +130,44 @@ func TestBehindNAT(t *testing.T) {
 		}
 		awaitStatus(t, b, "endpoint at the NAT", atRelay)
 
-		// A row that says the same again changes nothing.
+		// A row with the same endpoint does not undo the roaming.
 		hidden.MTU--
 		must(t, b.wg.Update(t.Context(), hidden))
 		awaitStatus(t, b, "endpoint at the NAT", atRelay)
 
-		// Keepalive tells b of the new port, without anybody's packets.
-		relay.forget(hub)
+		// Keepalives alone teach b the new port.
+		relay.rebind(hub)
 		awaitStatus(t, b, "endpoint at the NAT's new port", atRelay)
 		awaitPacket(t, b, a, 0, 0)
 
-		// b knows the way when its device is made anew.
+		// b remembers the endpoint when its device is recreated.
 		b.awaitSaved(func(s peersState) bool {
 			return s.Endpoints[a.wg.Keys()[0].Key] == netip.AddrPortFrom(hub.row.Address, relay.port())
 		})
 		b.removeDevice(0)
-		awaitStatus(t, b, "new device", func(s WireGuardStatus) bool { return s.Repairs["device"] == 1 && len(s.Peers) == 1 })
+		awaitStatus(t, b, "new device", func(s WireGuardStatus) bool {
+			return s.Repairs["device"] == 1 && len(s.Peers) == 1
+		})
 		awaitPacket(t, b, a, 0, 0)
 	})
 }
 
 func TestRoaming(t *testing.T) {
 	eachKind(t, func(t *testing.T, kind string) {
-		a, b := two(t, kind)
+		a, b := connectedPair(t, kind)
 		awaitPacket(t, a, b, 0, 0)
 		a.in(func() { a.address(netip.MustParsePrefix("172.29.1.101/24")) })
 		awaitPacket(t, a, b, 0, 0)
 		awaitPacket(t, b, a, 0, 0)
 		moved := netip.MustParseAddrPort("172.29.1.101:51871")
-		awaitStatus(t, b, "endpoint at the new address", func(s WireGuardStatus) bool { return s.Peers[0].Endpoint == moved })
-		a.row.Address = moved.Addr() // and now its row says so
+		awaitStatus(t, b, "endpoint at the new address", func(s WireGuardStatus) bool {
+			return s.Peers[0].Endpoint == moved
+		})
+		a.row.Address = moved.Addr() // The row catches up.
 		must(t, b.wg.Update(t.Context(), a.row))
 		awaitPacket(t, b, a, 0, 0)
 
-		// Its row says so before it has sent anything.
+		// The row changes before a has sent anything.
 		a.in(func() { a.address(netip.MustParsePrefix("172.29.1.102/24")) })
 		a.row.Address = netip.MustParseAddr("172.29.1.102")
 		must(t, b.wg.Update(t.Context(), a.row))
@@ -168,12 +175,13 @@ func TestRoaming(t *testing.T) {
 	})
 }
 
-// TestSmallPath has the kernel cut what is too large for a peer's path, where it is marked as such.
+// The kernel fragments marked packets that exceed a peer's path MTU.
 func TestSmallPath(t *testing.T) {
 	eachKind(t, func(t *testing.T, kind string) {
-		a, b := two(t, kind)
+		a, b := connectedPair(t, kind)
 		mtus := func() (small, usual int) {
-			routes, err := netlink.RouteListFiltered(netlink.FAMILY_V4, &netlink.Route{Table: slotTable}, netlink.RT_FILTER_TABLE)
+			routes, err := netlink.RouteListFiltered(netlink.FAMILY_V4, &netlink.Route{Table: slotTable},
+				netlink.RT_FILTER_TABLE)
 			must(t, err)
 			for _, r := range routes {
 				if r.Dst != nil && r.Dst.IP.Equal(b.tunnel(0).AsSlice()) && r.Tos == smallTOS && r.MTULock {
@@ -182,12 +190,15 @@ func TestSmallPath(t *testing.T) {
 			}
 			return small, len(routes)
 		}
-		for _, c := range []struct{ mtu, small, routes int }{{1390, 0, 2}, {1200, 1250, 3}, {1100, 1150, 3}, {1280, 0, 2}, {1200, 1250, 3}} {
+		for _, c := range []struct {
+			mtu, small, routes int
+		}{{1390, 0, 2}, {1200, 1250, 3}, {1100, 1150, 3}, {1280, 0, 2}, {1200, 1250, 3}} {
 			b.row.MTU = c.mtu
 			must(t, a.wg.Update(t.Context(), b.row))
 			a.in(func() {
 				if small, routes := mtus(); small != c.small || routes != c.routes {
-					t.Errorf("at an MTU of %d: %d for small ones and %d routes, want %d and %d", c.mtu, small, routes, c.small, c.routes)
+					t.Errorf("at an MTU of %d: %d for small ones and %d routes, want %d and %d",
+						c.mtu, small, routes, c.small, c.routes)
 				}
 			})
 		}

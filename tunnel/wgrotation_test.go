@@ -11,7 +11,7 @@ import (
 
 func TestRotationLosesNothing(t *testing.T) {
 	eachKind(t, func(t *testing.T, kind string) {
-		a, b := two(t, kind)
+		a, b := connectedPair(t, kind)
 		s := newStream(t, b, a)
 		old := uint8(0)
 		for range 3 {
@@ -30,7 +30,7 @@ func TestRotationLosesNothing(t *testing.T) {
 			a.awaitSession(b, key.Slot, 0)
 			s.use(0, key.Slot)
 			s.next(50)
-			a.close() // in the midst of it
+			a.close() // during the rotation
 			a.open()
 			if keys := a.wg.Keys(); len(keys) != 2 || keys[0].Slot != old {
 				t.Errorf("after a restart the keys are %v", keys)
@@ -52,7 +52,7 @@ func TestRotationLosesNothing(t *testing.T) {
 			old = key.Slot
 		}
 		s.next(50)
-		if sent, lost, gap := s.end(patience); lost > 0 {
+		if sent, lost, gap := s.end(testTimeout); lost > 0 {
 			t.Errorf("%d of %d packets were lost, the longest pause took %s", lost, sent, gap)
 		}
 		if status, err := b.wg.Status(); err != nil || len(status.Peers) != 1 {
@@ -61,10 +61,10 @@ func TestRotationLosesNothing(t *testing.T) {
 	})
 }
 
-// awaitQuiet waits until nothing comes in a slot any more.
+// awaitQuiet waits until a slot receives no more traffic.
 func (m *machine) awaitQuiet(slot uint8) {
 	m.t.Helper()
-	for deadline := time.Now().Add(patience); ; {
+	for deadline := time.Now().Add(testTimeout); ; {
 		before, err := m.wg.Received(slot)
 		must(m.t, err)
 		time.Sleep(20 * time.Millisecond)

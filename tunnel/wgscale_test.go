@@ -21,8 +21,8 @@ import (
 	"causeway/identity"
 )
 
-// crowd returns rows of n nodes that nobody answers for.
-func crowd(n int) []identity.Tunnel {
+// unreachableNodes returns the rows of n nodes that never respond.
+func unreachableNodes(n int) []identity.Tunnel {
 	rows := make([]identity.Tunnel, n)
 	for i := range rows {
 		rows[i] = crowded(i)
@@ -42,40 +42,40 @@ func crowded(i int) identity.Tunnel {
 	}
 }
 
-// counted is a control that counts.
-type counted struct {
+// countingControl counts the calls to a control.
+type countingControl struct {
 	control
 	reads, changes, peers int
 }
 
-func (c *counted) Device(name string) (*wgtypes.Device, error) {
+func (c *countingControl) Device(name string) (*wgtypes.Device, error) {
 	c.reads++
 	return c.control.Device(name)
 }
 
-func (c *counted) ConfigureDevice(name string, cfg wgtypes.Config) error {
+func (c *countingControl) ConfigureDevice(name string, cfg wgtypes.Config) error {
 	c.changes++
 	c.peers += len(cfg.Peers)
 	return c.control.ConfigureDevice(name, cfg)
 }
 
-// TestOneChangeCostsOneCall: what one node's change costs does not depend on how many nodes there are.
+// The cost of one node's change does not depend on the number of nodes.
 func TestOneChangeCostsOneCall(t *testing.T) {
 	eachKind(t, func(t *testing.T, kind string) {
 		m := machines(t, kind, 1, families{})[0]
 		var err error
-		m.in(func() { m.wg, err = OpenWireGuard(t.Context(), m.cfg) }) // Nothing runs, so whatever is called is the change's.
+		m.in(func() { m.wg, err = OpenWireGuard(t.Context(), m.cfg) }) // Without Run, every call is due to the change.
 		if err != nil {
 			t.Fatal(err)
 		}
 		m.stop = func() { must(t, m.wg.Close()) }
-		rows := crowd(300)
+		rows := unreachableNodes(300)
 		for _, row := range rows[1:] {
 			must(t, m.wg.Update(t.Context(), row))
 		}
 		moved := rows[7]
 		moved.Address = netip.MustParseAddr("192.0.200.1")
-		count := &counted{control: m.wg.slots[0].control}
+		count := &countingControl{control: m.wg.slots[0].control}
 		m.wg.slots[0].control = count
 		for _, c := range []struct {
 			what    string
@@ -90,17 +90,22 @@ func TestOneChangeCostsOneCall(t *testing.T) {
 			count.reads, count.changes, count.peers = 0, 0, 0
 			must(t, c.change())
 			if count.reads != 0 || count.changes != c.changes || count.peers > 3 {
-				t.Errorf("%s costs %d reads and %d changes of %d peers; want no reads, %d changes", c.what, count.reads, count.changes, count.peers, c.changes)
+				t.Errorf("%s costs %d reads and %d changes of %d peers; want no reads, %d changes",
+					c.what, count.reads, count.changes, count.peers, c.changes)
 			}
 		}
 	})
 }
 
-// TestLooksAreBounded: looking at many peers takes a twentieth of the time at most, however long one look takes.
+// Polling many peers takes at most a twentieth of the time, however long one
+// poll takes.
 func TestLooksAreBounded(t *testing.T) {
 	now := time.Now()
-	s := &slot{pace: pace{wait: quickLook, last: now, cost: time.Second}, checked: now, checkCost: time.Second}
-	s.sessions = map[identity.WireGuardKey]*session{{1}: {asked: 1, due: now.Add(time.Second)}}
+	s := &slot{
+		polls: pollSchedule{interval: minPollInterval, last: now, cost: time.Second}, checked: now,
+		checkCost: time.Second,
+	}
+	s.sessions = map[identity.WireGuardKey]*session{{1}: {attempts: 1, due: now.Add(time.Second)}}
 	if wait := s.next(now).Sub(now); wait < 19*time.Second {
 		t.Errorf("a device whose look takes a second is looked at again after %s", wait)
 	}
@@ -111,16 +116,20 @@ func TestLooksAreBounded(t *testing.T) {
 	if cost := costOf(time.Second, 10_000); cost != time.Second {
 		t.Errorf("a look at 10,000 peers that takes a second costs %s", cost)
 	}
-	if cost := costOf(time.Second, 1); lookShare*cost > 100*time.Millisecond {
+	if cost := costOf(time.Second, 1); pollTimeDivisor*cost > 100*time.Millisecond {
 		t.Errorf("a look at one peer that waits for a second costs %s", cost)
 	}
-	s = &slot{pace: pace{wait: quickLook, last: now, cost: time.Millisecond}, checked: now, sessions: s.sessions}
-	if wait := s.next(now).Sub(now); wait > 2*quickLook {
+	s = &slot{
+		polls: pollSchedule{interval: minPollInterval, last: now, cost: time.Millisecond}, checked: now,
+		sessions: s.sessions,
+	}
+	if wait := s.next(now).Sub(now); wait > 2*minPollInterval {
 		t.Errorf("a device whose look takes a millisecond is looked at again after %s", wait)
 	}
 }
 
-// BenchmarkPeers is what 10,000 nodes cost, none of which answers: the worst case, since all of them are asked again and again.
+// BenchmarkPeers measures the cost of 10,000 unresponsive nodes. That is the
+// worst case, because all of them are retried continually.
 func BenchmarkPeers(b *testing.B) {
 	const n = 10_000
 	for _, kind := range kinds(b) {
@@ -135,7 +144,7 @@ func BenchmarkPeers(b *testing.B) {
 func benchPeers(b *testing.B, kind string, n int) {
 	m := machines(b, kind, 1, families{})[0]
 	m.cfg.Log = slog.New(slog.NewTextHandler(io.Discard, nil))
-	rows := crowd(n)
+	rows := unreachableNodes(n)
 	before := m.memory(0)
 	m.open()
 	pid := m.process()
@@ -170,7 +179,7 @@ func benchPeers(b *testing.B, kind string, n int) {
 	must(b, m.wg.Prune(context.Background(), slices.Values(rows), func(identity.ClusterID) bool { return true }))
 	b.ReportMetric(float64(time.Since(start).Milliseconds()), "ms/restart")
 
-	// What goes on for ever.
+	// Measure the steady state.
 	const window = 10 * time.Second
 	used, usedThere, start := cpu(b), cpuOf(b, pid), time.Now()
 	<-time.After(window)
@@ -181,20 +190,20 @@ func benchPeers(b *testing.B, kind string, n int) {
 	}
 	m.wg.mu.Lock()
 	s := m.wg.slots[0]
-	b.ReportMetric(float64(s.pace.cost.Microseconds())/1000, "ms/look")
+	b.ReportMetric(float64(s.polls.cost.Microseconds())/1000, "ms/look")
 	b.ReportMetric(float64(s.checkCost.Microseconds())/1000, "ms/check")
 	m.wg.mu.Unlock()
 	m.close()
 }
 
-// process returns the machine's process in user space, 0 if it has none.
+// process returns the PID of the machine's userspace process, or 0.
 func (m *machine) process() int {
 	m.wg.mu.Lock()
 	defer m.wg.mu.Unlock()
-	return m.wg.slots[0].process.pid
+	return m.wg.slots[0].link.process.pid
 }
 
-// memory returns the bytes that a process has in memory; of this one, those that are in use.
+// memory returns a process's resident bytes or, for this process, the bytes in use.
 func (m *machine) memory(pid int) int64 {
 	m.t.Helper()
 	if pid == 0 {
@@ -214,7 +223,7 @@ func (m *machine) memory(pid int) int64 {
 	return pages * int64(os.Getpagesize())
 }
 
-// cpu returns the processor time that this process has used.
+// cpu returns the CPU time that this process has used.
 func cpu(b *testing.B) time.Duration {
 	b.Helper()
 	var u unix.Rusage
@@ -222,7 +231,7 @@ func cpu(b *testing.B) time.Duration {
 	return time.Duration(u.Utime.Nano() + u.Stime.Nano())
 }
 
-// cpuOf returns that of another process, in the kernel's ticks of 10 ms (proc(5)).
+// cpuOf returns another process's CPU time, in ticks of 10 ms (proc(5)).
 func cpuOf(b *testing.B, pid int) time.Duration {
 	b.Helper()
 	if pid == 0 {

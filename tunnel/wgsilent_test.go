@@ -14,37 +14,39 @@ import (
 func stopProcess(t *testing.T, pid int) {
 	t.Helper()
 	must(t, unix.Kill(pid, unix.SIGSTOP))
-	for deadline := time.Now().Add(patience); !stopped(pid); time.Sleep(time.Millisecond) {
+	for deadline := time.Now().Add(testTimeout); !stopped(pid); time.Sleep(time.Millisecond) {
 		if time.Now().After(deadline) {
 			t.Fatalf("process %d does not stop", pid)
 		}
 	}
 }
 
-// TestProcessStopped stops WireGuard's process. Nobody waits for it for ever, it is named as the problem, and another one takes its place.
+// Calls to a stopped WireGuard process time out. It is reported as a problem,
+// and replaced.
 func TestProcessStopped(t *testing.T) {
 	if !slices.Contains(kinds(t), KindUserspace) {
 		testenv.KernelLacks(t, "TUN devices")
 	}
-	a, b := two(t, KindUserspace)
+	a, b := connectedPair(t, KindUserspace)
 	status, err := a.wg.Status()
 	must(t, err)
 	pid := status.Devices[0].PID
 	stopProcess(t, pid)
 	moved := b.row
-	moved.MTU-- // nothing that the device has
+	moved.MTU-- // does not affect the device
 	moved.Keys = slices.Clone(moved.Keys)
 	moved.Keys[0].Port++
 	start := time.Now()
 	if err := a.wg.Update(t.Context(), moved); err == nil || !strings.Contains(err.Error(), "it is stopped") {
 		t.Errorf("a change of a peer is answered with %v", err)
 	}
-	if took := time.Since(start); took > patience {
+	if took := time.Since(start); took > testTimeout {
 		t.Errorf("a change of a peer takes %s", took)
 	}
 	start = time.Now()
 	status, err = a.wg.Status()
-	if took := time.Since(start); err != nil || took > patience || !slices.ContainsFunc(status.Problems, func(p string) bool { return strings.Contains(p, "it is stopped") }) {
+	if took := time.Since(start); err != nil || took > testTimeout ||
+		!slices.ContainsFunc(status.Problems, func(p string) bool { return strings.Contains(p, "it is stopped") }) {
 		t.Errorf("after %s the problems are %q, %v", took, status.Problems, err)
 	}
 	awaitStatus(t, a, "a new process", func(now WireGuardStatus) bool {
@@ -57,12 +59,12 @@ func TestProcessStopped(t *testing.T) {
 	}
 }
 
-// TestProcessGoesOn continues a stopped process in time: it stays, with its sessions.
+// A stopped process that continues in time is kept, with its sessions.
 func TestProcessGoesOn(t *testing.T) {
 	if !slices.Contains(kinds(t), KindUserspace) {
 		testenv.KernelLacks(t, "TUN devices")
 	}
-	a, b := two(t, KindUserspace)
+	a, b := connectedPair(t, KindUserspace)
 	status, err := a.wg.Status()
 	must(t, err)
 	stopProcess(t, status.Devices[0].PID)

@@ -65,29 +65,29 @@ func (w *WireGuard) Status() (WireGuardStatus, error) {
 		if s.problem != nil {
 			status.Problems = append(status.Problems, s.problem.Error())
 		}
-		for _, what := range slices.Sorted(maps.Keys(s.damages)) {
-			if d := s.damages[what]; d.fought() && !d.over(time.Now()) {
+		for _, what := range slices.Sorted(maps.Keys(s.repairs)) {
+			if d := s.repairs[what]; d.contested() && !d.expired(time.Now()) {
 				status.Problems = append(status.Problems,
-					fmt.Sprintf("the %s of WireGuard's device %s %s", what, s.name, d.fight()))
+					fmt.Sprintf("the %s of WireGuard's device %s %s", what, s.link.name, d.advice()))
 			}
 		}
 		status.Devices = append(status.Devices, w.deviceStatus(s))
-		if s.control == nil || errors.Is(s.problem, errNoAnswer) ||
-			s.problem != nil && s.kind == KindUserspace && !alive(s.process.pid) {
+		if s.control == nil || errors.Is(s.problem, errNoResponse) ||
+			s.problem != nil && s.link.kind == KindUserspace && !alive(s.link.process.pid) {
 			continue
 		}
 		device, err := s.device()
 		if errors.Is(err, fs.ErrNotExist) {
 			status.Problems = append(status.Problems,
-				fmt.Sprintf("device %s is missing and is being recreated", s.name))
+				fmt.Sprintf("device %s is missing and is being recreated", s.link.name))
 			continue
 		}
-		if errors.Is(err, errNoAnswer) {
+		if errors.Is(err, errNoResponse) {
 			status.Problems = append(status.Problems, err.Error())
 			continue
 		}
 		if err != nil {
-			return status, fmt.Errorf("reading WireGuard device %s: %w", s.name, err)
+			return status, fmt.Errorf("reading WireGuard device %s: %w", s.link.name, err)
 		}
 		status.Peers = append(status.Peers, w.peerStatus(s, device)...)
 	}
@@ -96,13 +96,13 @@ func (w *WireGuard) Status() (WireGuardStatus, error) {
 
 func (w *WireGuard) deviceStatus(s *slot) WireGuardDevice {
 	d := WireGuardDevice{
-		Slot: s.number, Name: s.name, Kind: s.kind, Key: s.public, Port: w.cfg.Ports[s.number],
-		Address: w.cfg.Tunnel[s.number], MTU: w.cfg.MTU, Made: s.made,
+		Slot: s.number, Name: s.link.name, Kind: s.link.kind, Key: s.public, Port: w.cfg.Ports[s.number],
+		Address: w.cfg.Tunnel[s.number], MTU: w.cfg.MTU, Made: s.created,
 	}
-	if s.kind == KindUserspace {
-		d.PID = s.process.pid
+	if s.link.kind == KindUserspace {
+		d.PID = s.link.process.pid
 	}
-	link, err := w.links.LinkByName(s.name)
+	link, err := w.links.LinkByName(s.link.name)
 	if err != nil {
 		return d
 	}

@@ -11,15 +11,16 @@ import (
 	"time"
 )
 
-// stream sends numbered packets from one machine to another, one a millisecond, and counts those that arrive.
+// stream sends a numbered packet from one machine to another every millisecond,
+// and counts those that arrive.
 type stream struct {
 	t        *testing.T
 	from, to *machine
-	in       map[uint8]*net.UDPConn // of the receiver, by slot
+	in       map[uint8]*net.UDPConn // the receiver's sockets, by slot
 	out      map[uint8]*net.UDPConn
 
 	mu       sync.Mutex
-	local    uint8 // the pair of slots that is sent with
+	local    uint8 // the pair of slots in use
 	remote   uint8
 	sent     uint32
 	arrived  map[uint32]time.Time
@@ -31,7 +32,8 @@ type stream struct {
 
 func newStream(t *testing.T, from, to *machine) *stream {
 	s := &stream{
-		t: t, from: from, to: to, in: map[uint8]*net.UDPConn{}, out: map[uint8]*net.UDPConn{}, arrived: map[uint32]time.Time{}, stopping: make(chan struct{}),
+		t: t, from: from, to: to, in: map[uint8]*net.UDPConn{}, out: map[uint8]*net.UDPConn{},
+		arrived: map[uint32]time.Time{}, stopping: make(chan struct{}),
 	}
 	s.use(0, 0)
 	s.sending.Add(1)
@@ -39,7 +41,7 @@ func newStream(t *testing.T, from, to *machine) *stream {
 	return s
 }
 
-// use makes the packets from now on go from a slot to a slot.
+// use switches the stream to another pair of slots.
 func (s *stream) use(local, remote uint8) {
 	s.mu.Lock()
 	defer s.mu.Unlock()
@@ -70,7 +72,7 @@ func (s *stream) send() {
 		s.when = append(s.when, time.Now())
 		out, to := s.out[s.local], netip.AddrPortFrom(s.to.tunnel(s.remote), 4789)
 		s.mu.Unlock()
-		// What cannot be sent is lost, and counted as such.
+		// A packet that cannot be sent counts as lost.
 		_, _ = out.WriteToUDPAddrPort(binary.BigEndian.AppendUint32(nil, n), to)
 	}
 }
@@ -84,7 +86,7 @@ func (s *stream) receive(in *net.UDPConn) {
 			return
 		}
 		if err != nil || n != 4 {
-			continue // the kernel's word on one that was sent earlier
+			continue // an ICMP error for an earlier packet
 		}
 		s.mu.Lock()
 		s.arrived[binary.BigEndian.Uint32(buffer)] = time.Now()
@@ -99,23 +101,23 @@ func (s *stream) count() (sent uint32, arrived int) {
 	return s.sent, len(s.arrived)
 }
 
-// next waits for so many packets more to arrive.
+// next waits for n more packets to arrive.
 func (s *stream) next(n int) {
 	s.t.Helper()
 	_, from := s.count()
-	for deadline := time.Now().Add(patience); ; time.Sleep(2 * time.Millisecond) {
+	for deadline := time.Now().Add(testTimeout); ; time.Sleep(2 * time.Millisecond) {
 		if _, arrived := s.count(); arrived >= from+n {
 			return
 		}
 		if time.Now().After(deadline) {
 			sent, arrived := s.count()
-			s.t.Fatalf("nothing arrives for %s: %d sent, %d arrived", patience, sent, arrived)
+			s.t.Fatalf("nothing arrives for %s: %d sent, %d arrived", testTimeout, sent, arrived)
 		}
 	}
 }
 
-// end stops sending, and returns how many packets were sent and how many were lost, and the longest time without any arriving.
-// Those that are late are waited for so long.
+// end stops sending, and returns the number of packets sent and lost, and the
+// longest gap between arrivals. It allows wait for late packets.
 func (s *stream) end(wait time.Duration) (sent uint32, lost int, gap time.Duration) {
 	close(s.stopping)
 	s.sending.Wait()

@@ -6,6 +6,7 @@ import (
 	"fmt"
 	"log/slog"
 	"net/netip"
+	"path/filepath"
 	"slices"
 	"sync"
 	"time"
@@ -81,10 +82,10 @@ type WireGuardConfig struct {
 type WireGuard struct {
 	cfg   WireGuardConfig
 	log   *slog.Logger
-	space *namespace
+	netns *namespace
 	links *netlink.Handle
-	// kick wakes Run.
-	kick chan struct{}
+	// wakeup wakes Run.
+	wakeup chan struct{}
 
 	// mu is held while reading or changing kernel state.
 	mu        sync.Mutex
@@ -93,9 +94,10 @@ type WireGuard struct {
 	peers     *peers
 	// pruned is set once the tables have synced. From then on, unknown peers
 	// and routes are stale.
-	pruned  bool
-	saved   *peersFile
-	repairs map[string]uint64
+	pruned   bool
+	saved    *peersFile
+	sessions sessionTracker
+	repairs  map[string]uint64
 
 	// view serves reads that must not wait for the kernel. Lock order: mu, then
 	// view.mu.
@@ -104,10 +106,10 @@ type WireGuard struct {
 
 // view is the state that can be read without WireGuard.mu.
 type view struct {
-	mu      sync.Mutex
-	keys    []identity.TunnelKey
-	shaken  map[pair]bool
-	changed chan struct{}
+	mu          sync.Mutex
+	keys        []identity.TunnelKey
+	established map[pair]bool
+	changed     chan struct{}
 }
 
 // pair is a session's two ends.
@@ -131,7 +133,9 @@ func (cfg *WireGuardConfig) check() error {
 		cfg.Log = slog.Default()
 	}
 	if n := len(cfg.deviceName(0)); n >= unix.IFNAMSIZ {
-		return fmt.Errorf("WireGuard device name %s has %d characters with the slot's number; Linux allows %d: shorten it", cfg.deviceName(0), n, unix.IFNAMSIZ-1)
+		return fmt.Errorf(
+			"WireGuard device name %s has %d characters with the slot's number; Linux allows %d: shorten it",
+			cfg.deviceName(0), n, unix.IFNAMSIZ-1)
 	}
 	if !slices.Contains([]string{KindAuto, KindKernel, KindUserspace}, cfg.Kind) {
 		return fmt.Errorf("kind of WireGuard device %q is not one of %s, %s and %s",
@@ -147,7 +151,9 @@ func (cfg *WireGuardConfig) check() error {
 		return fmt.Errorf("WireGuard's UDP ports are %v: want two distinct ports", cfg.Ports)
 	}
 	if cfg.MTU < minMTU || cfg.MTU > 65535 {
-		return fmt.Errorf("MTU of %d bytes for WireGuard devices: want %d to 65535; check the MTU of the underlay interface", cfg.MTU, minMTU)
+		return fmt.Errorf(
+			"MTU of %d bytes for WireGuard devices: want %d to 65535; check the MTU of the underlay interface",
+			cfg.MTU, minMTU)
 	}
 	for i, a := range cfg.Tunnel {
 		if !a.IsValid() {
@@ -178,7 +184,7 @@ func OpenWireGuard(ctx context.Context, cfg WireGuardConfig) (_ *WireGuard, err 
 	}
 	defer func() {
 		if err != nil {
-			w.letGo()
+			w.release()
 		}
 	}()
 	w.mu.Lock()
@@ -188,7 +194,7 @@ func OpenWireGuard(ctx context.Context, cfg WireGuardConfig) (_ *WireGuard, err 
 	}
 	w.loadPeers()
 	for _, s := range w.inUse() {
-		if err := w.bring(ctx, s, time.Now()); err != nil && errors.Is(err, errHopeless) {
+		if err := w.reconcileSlot(ctx, s, time.Now()); err != nil && errors.Is(err, errPermanent) {
 			return nil, err
 		}
 	}
@@ -203,15 +209,17 @@ func newWireGuard(cfg WireGuardConfig) (_ *WireGuard, err error) {
 		return nil, err
 	}
 	w := &WireGuard{
-		cfg: cfg, log: cfg.Log, kick: make(chan struct{}, 1), peers: newPeers(), repairs: map[string]uint64{},
-		view: view{shaken: map[pair]bool{}, changed: make(chan struct{})},
+		cfg: cfg, log: cfg.Log, wakeup: make(chan struct{}, 1), peers: newPeers(), repairs: map[string]uint64{},
+		view: view{established: map[pair]bool{}, changed: make(chan struct{})},
 	}
 	w.peers.transitEndpoint = cfg.TransitEndpoint
-	if w.space, err = currentNamespace(); err != nil {
+	w.saved = &peersFile{path: filepath.Join(cfg.StateDir, peersName)}
+	w.sessions = sessionTracker{keepalive: cfg.Keepalive, peers: w.peers, saved: w.saved, view: &w.view}
+	if w.netns, err = currentNamespace(); err != nil {
 		return nil, err
 	}
 	if w.links, err = netlink.NewHandle(unix.NETLINK_ROUTE); err != nil {
-		w.space.close()
+		w.netns.close()
 		return nil, fmt.Errorf("opening a netlink socket: %w", err)
 	}
 	return w, nil
@@ -224,12 +232,12 @@ func (w *WireGuard) loadSlots() error {
 	if err != nil {
 		return err
 	}
-	for _, kept := range state.Slots {
-		key, err := loadKey(keyFile(w.cfg.StateDir, kept.Slot))
+	for _, saved := range state.Slots {
+		key, err := loadKey(keyFile(w.cfg.StateDir, saved.Slot))
 		if err != nil {
 			return err
 		}
-		w.slots[kept.Slot] = w.newSlot(kept.Slot, key, kept.Made)
+		w.slots[saved.Slot] = w.newSlot(saved.Slot, key, saved.Made)
 	}
 	w.preferred = state.Preferred
 	if len(state.Slots) == 0 {
@@ -239,15 +247,15 @@ func (w *WireGuard) loadSlots() error {
 		}
 		w.slots[0], w.preferred = w.newSlot(0, key, time.Now().UTC().Round(0)), 0
 	}
-	return w.keepSlots()
+	return w.saveSlots()
 }
 
-// keepSlots saves the slots to disk and publishes them to Keys.
-func (w *WireGuard) keepSlots() error {
+// saveSlots saves the slots to disk and publishes them to Keys.
+func (w *WireGuard) saveSlots() error {
 	state := slotState{Preferred: w.preferred}
 	var keys []identity.TunnelKey
 	for _, s := range w.inUse() {
-		state.Slots = append(state.Slots, keptSlot{Slot: s.number, Made: s.made})
+		state.Slots = append(state.Slots, savedSlot{Slot: s.number, Made: s.created})
 		key := identity.TunnelKey{Slot: s.number, Key: s.public, Port: w.cfg.Ports[s.number]}
 		if s.number == w.preferred {
 			keys = slices.Insert(keys, 0, key)
@@ -261,7 +269,7 @@ func (w *WireGuard) keepSlots() error {
 	w.view.mu.Lock()
 	defer w.view.mu.Unlock()
 	w.view.keys = keys
-	w.view.tell()
+	w.view.notify()
 	return nil
 }
 
@@ -281,18 +289,18 @@ func (w *WireGuard) Close() error {
 	w.mu.Lock()
 	defer w.mu.Unlock()
 	err := w.saved.flush(w.peers)
-	w.letGo()
+	w.release()
 	return err
 }
 
-func (w *WireGuard) letGo() {
+func (w *WireGuard) release() {
 	for _, s := range w.inUse() {
 		s.disconnect()
 	}
 	if w.links != nil {
 		w.links.Close()
 	}
-	w.space.close()
+	w.netns.close()
 }
 
 // Keys returns the public keys of the slots that are in use, the preferred one first.
@@ -315,26 +323,26 @@ func (w *WireGuard) Changed() <-chan struct{} {
 func (w *WireGuard) Shaken(node identity.NodeName, local, remote uint8) bool {
 	w.view.mu.Lock()
 	defer w.view.mu.Unlock()
-	return w.view.shaken[pair{node, local, remote}]
+	return w.view.established[pair{node, local, remote}]
 }
 
 // set records whether a pair has a session.
-func (v *view) set(p pair, shaken bool) {
+func (v *view) set(p pair, established bool) {
 	v.mu.Lock()
 	defer v.mu.Unlock()
-	if v.shaken[p] == shaken {
+	if v.established[p] == established {
 		return
 	}
-	if shaken {
-		v.shaken[p] = true
+	if established {
+		v.established[p] = true
 	} else {
-		delete(v.shaken, p)
+		delete(v.established, p)
 	}
-	v.tell()
+	v.notify()
 }
 
-// tell wakes the callers waiting on Changed. v.mu must be held.
-func (v *view) tell() {
+// notify wakes the callers waiting on Changed. v.mu must be held.
+func (v *view) notify() {
 	close(v.changed)
 	v.changed = make(chan struct{})
 }

@@ -28,10 +28,10 @@ import (
 	"golang.org/x/sys/unix"
 )
 
-// serveArgument makes the test's program be WireGuard's process in user space.
+// serveArgument makes the test binary run as the userspace WireGuard process.
 const serveArgument = "serve-wireguard"
 
-// endArgument makes it end at once, after it has noted its start in a file.
+// endArgument makes it record its start in a file, and exit immediately.
 const endArgument = "end-at-once"
 
 func endIfAsked() {
@@ -46,7 +46,7 @@ func endIfAsked() {
 	os.Exit(1)
 }
 
-// serveIfAsked never returns in a process that was started as WireGuard's.
+// serveIfAsked never returns in a process that was started to run WireGuard.
 func serveIfAsked() {
 	if len(os.Args) != 5 || os.Args[1] != serveArgument {
 		return
@@ -63,10 +63,11 @@ func serveIfAsked() {
 	os.Exit(0)
 }
 
-// deviceNumber makes the names of devices differ between nodes: their sockets are in one directory.
+// deviceNumber makes device names unique across nodes, whose sockets share a
+// directory.
 var deviceNumber atomic.Uint32
 
-// machine is a node: a network namespace, with a link to a switch that all machines of the test are at.
+// machine is a node: a network namespace with a link to the test's shared switch.
 type machine struct {
 	t      testing.TB
 	number int
@@ -77,10 +78,10 @@ type machine struct {
 	stop   func()
 }
 
-// families are the ways that underlay and pods may be addressed in.
+// families selects the IP families of the underlay and the pods.
 type families struct{ underlay6, pods6 bool }
 
-// kinds returns the kinds of device that this kernel can have.
+// kinds returns the device kinds that this kernel supports.
 func kinds(t testing.TB) []string {
 	t.Helper()
 	testenv.Root(t)
@@ -97,7 +98,8 @@ func kinds(t testing.TB) []string {
 	return list
 }
 
-// eachKind runs a test with each kind of device, beside others: each has machines of its own, and waits for them most of the time.
+// eachKind runs a test in parallel for each device kind. Each has its own
+// machines, and spends most of its time waiting.
 func eachKind(t *testing.T, f func(t *testing.T, kind string)) {
 	t.Parallel()
 	for _, kind := range kinds(t) {
@@ -105,8 +107,8 @@ func eachKind(t *testing.T, f func(t *testing.T, kind string)) {
 	}
 }
 
-// newSpace makes a network namespace that ends with the test.
-func newSpace(t testing.TB) netns.NsHandle {
+// newNamespace creates a network namespace for the duration of the test.
+func newNamespace(t testing.TB) netns.NsHandle {
 	t.Helper()
 	made := make(chan netns.NsHandle)
 	go func() {
@@ -141,18 +143,18 @@ func in(t testing.TB, space netns.NsHandle, f func()) {
 	<-done
 }
 
-// settled waits until the namespaces' interfaces and addresses carry traffic.
-func settled(t testing.TB, spaces ...netns.NsHandle) {
+// awaitReady waits until the namespaces' interfaces and addresses carry traffic.
+func awaitReady(t testing.TB, spaces ...netns.NsHandle) {
 	t.Helper()
 	for _, space := range spaces {
 		in(t, space, func() { settle.Links(t) })
 	}
 }
 
-// machines makes nodes on one underlay.
+// machines creates nodes on one underlay.
 func machines(t testing.TB, kind string, n int, f families) []*machine {
 	t.Helper()
-	hub := newSpace(t)
+	hub := newNamespace(t)
 	in(t, hub, func() {
 		bridge := &netlink.Bridge{LinkAttrs: attrs("hub")}
 		must(t, netlink.LinkAdd(bridge))
@@ -177,18 +179,25 @@ func newMachine(t testing.TB, hub netns.NsHandle, kind string, number int, f fam
 	if f.pods6 {
 		pods = netip.MustParsePrefix(fmt.Sprintf("fd10:%d::/64", number))
 	}
-	m := &machine{t: t, number: number, space: newSpace(t)}
-	m.row = identity.Tunnel{Cluster: "east", ClusterID: 1, Node: fmt.Sprint("node", number), Mode: identity.TunnelWireGuard, Address: underlay.Addr(), PodCIDRs: []netip.Prefix{pods}, MTU: 1390}
+	m := &machine{t: t, number: number, space: newNamespace(t)}
+	m.row = identity.Tunnel{
+		Cluster: "east", ClusterID: 1, Node: fmt.Sprint("node", number), Mode: identity.TunnelWireGuard,
+		Address: underlay.Addr(), PodCIDRs: []netip.Prefix{pods}, MTU: 1390,
+	}
 	m.cfg = WireGuardConfig{
-		StateDir: filepath.Join(t.TempDir(), "state"), Node: underlay.Addr(), Ports: [2]uint16{51871, 51872}, Kind: kind, MTU: WireGuardMTU(1500, underlay.Addr()),
-		Name: fmt.Sprintf("wgt%d-%d-", os.Getpid()%100000, deviceNumber.Add(1)), Command: []string{program, serveArgument},
-		Log: slog.New(slog.NewTextHandler(testLog{t}, nil)),
+		StateDir: filepath.Join(t.TempDir(), "state"), Node: underlay.Addr(), Ports: [2]uint16{51871, 51872},
+		Kind: kind, MTU: WireGuardMTU(1500, underlay.Addr()),
+		Name:    fmt.Sprintf("wgt%d-%d-", os.Getpid()%100000, deviceNumber.Add(1)),
+		Command: []string{program, serveArgument},
+		Log:     slog.New(slog.NewTextHandler(testLog{t}, nil)),
 	}
 	for slot := range m.cfg.Tunnel {
 		m.cfg.Tunnel[slot] = m.row.TunnelAddress(uint8(slot))
 	}
 	in(t, hub, func() {
-		link := &netlink.Veth{LinkAttrs: attrs(fmt.Sprint("port", number)), PeerName: "eth0", PeerNamespace: netlink.NsFd(m.space)}
+		link := &netlink.Veth{
+			LinkAttrs: attrs(fmt.Sprint("port", number)), PeerName: "eth0", PeerNamespace: netlink.NsFd(m.space),
+		}
 		must(t, netlink.LinkAdd(link))
 		bridge, err := netlink.LinkByName("hub")
 		must(t, err)
@@ -201,7 +210,7 @@ func newMachine(t testing.TB, hub netns.NsHandle, kind string, number int, f fam
 		must(t, err)
 		must(t, netlink.LinkSetUp(link))
 	})
-	settled(t, hub, m.space)
+	awaitReady(t, hub, m.space)
 	t.Cleanup(func() {
 		m.close()
 		m.in(func() { must(t, RemoveWireGuard(context.Background(), m.cfg)) })
@@ -212,7 +221,7 @@ func newMachine(t testing.TB, hub netns.NsHandle, kind string, number int, f fam
 	return m
 }
 
-// testLog writes what is logged into the test's log.
+// testLog forwards log output to the test's log.
 type testLog struct{ t testing.TB }
 
 func (l testLog) Write(p []byte) (int, error) {
@@ -222,7 +231,7 @@ func (l testLog) Write(p []byte) (int, error) {
 
 func (m *machine) in(f func()) { m.t.Helper(); in(m.t, m.space, f) }
 
-// address gives the machine's underlay link an address, its only one.
+// address replaces the address of the machine's underlay link.
 func (m *machine) address(p netip.Prefix) {
 	m.t.Helper()
 	link, err := netlink.LinkByName("eth0")
@@ -233,7 +242,7 @@ func (m *machine) address(p netip.Prefix) {
 	if p.Addr().Is6() {
 		addr.Flags = unix.IFA_F_NODAD
 	}
-	must(m.t, setSysctl("ipv4/conf/eth0/promote_secondaries", "1")) // otherwise the new one goes with the old
+	must(m.t, setSysctl("ipv4/conf/eth0/promote_secondaries", "1")) // or deleting the old address deletes the new one
 	must(m.t, netlink.AddrAdd(link, addr))
 	for _, a := range old {
 		must(m.t, netlink.AddrDel(link, &a))
@@ -260,7 +269,7 @@ func (m *machine) open() {
 	m.row.Keys = m.wg.Keys()
 }
 
-// close stops it, as an agent that ends.
+// close stops it, as an exiting agent does.
 func (m *machine) close() {
 	if m.stop != nil {
 		m.stop()
@@ -268,8 +277,8 @@ func (m *machine) close() {
 	}
 }
 
-// meet tells each machine of the others.
-func meet(t *testing.T, list ...*machine) {
+// connectAll configures each machine with the others as peers.
+func connectAll(t *testing.T, list ...*machine) {
 	t.Helper()
 	for _, m := range list {
 		for _, other := range list {
@@ -280,16 +289,17 @@ func meet(t *testing.T, list ...*machine) {
 	}
 }
 
-// tunnel returns a machine's tunnel address of a slot.
+// tunnel returns the machine's tunnel address for a slot.
 func (m *machine) tunnel(slot uint8) netip.Addr { return m.cfg.Tunnel[slot] }
 
-// patience is for what happens at once unless the machine is busy with other things.
-const patience = time.Minute
+// testTimeout bounds the wait for events that are immediate on an idle machine.
+const testTimeout = time.Minute
 
-// awaitSession waits until m has a session with another, from slot to slot.
+// awaitSession waits until m has a session between its local slot and another
+// machine's remote slot.
 func (m *machine) awaitSession(other *machine, local, remote uint8) {
 	m.t.Helper()
-	deadline := time.After(patience)
+	deadline := time.After(testTimeout)
 	for {
 		changed := m.wg.Changed()
 		if m.wg.Shaken(other.row.NodeName(), local, remote) {
@@ -299,7 +309,8 @@ func (m *machine) awaitSession(other *machine, local, remote uint8) {
 		case <-changed:
 		case <-deadline:
 			status, err := m.wg.Status()
-			m.t.Fatalf("%s has no session with %s after %s: %+v %v", m.row.Node, other.row.Node, patience, status, err)
+			m.t.Fatalf("%s has no session with %s after %s: %+v %v",
+				m.row.Node, other.row.Node, testTimeout, status, err)
 		}
 	}
 }
@@ -319,14 +330,14 @@ func (m *machine) socketAt(a netip.Addr) *net.UDPConn {
 	return conn
 }
 
-// awaitPacket sends from one machine's slot to another's until a packet gets there.
+// awaitPacket sends from one machine's slot to another's until a packet arrives.
 func awaitPacket(t *testing.T, from, to *machine, local, remote uint8) {
 	t.Helper()
 	a, b := from.socketAt(from.tunnel(local)), to.socketAt(to.tunnel(remote))
 	defer a.Close()
 	defer b.Close()
 	buffer := make([]byte, 100)
-	for deadline := time.Now().Add(patience); time.Now().Before(deadline); {
+	for deadline := time.Now().Add(testTimeout); time.Now().Before(deadline); {
 		_, err := a.WriteToUDPAddrPort([]byte("hello"), netip.AddrPortFrom(to.tunnel(remote), 4789))
 		if err != nil && !errors.Is(err, unix.EHOSTUNREACH) && !errors.Is(err, unix.ENETUNREACH) {
 			t.Logf("sending: %v", err)
@@ -339,25 +350,28 @@ func awaitPacket(t *testing.T, from, to *machine, local, remote uint8) {
 			return
 		}
 	}
-	t.Fatalf("nothing gets from %s to %s within %s", from.row.Node, to.row.Node, patience)
+	t.Fatalf("nothing gets from %s to %s within %s", from.row.Node, to.row.Node, testTimeout)
 }
 
 func TestWireGuardHandshake(t *testing.T) {
 	eachKind(t, func(t *testing.T, kind string) {
-		for name, f := range map[string]families{"IPv4": {}, "IPv6 underlay": {underlay6: true}, "IPv6 pods": {pods6: true}, "IPv6": {true, true}} {
+		for name, f := range map[string]families{
+			"IPv4": {}, "IPv6 underlay": {underlay6: true}, "IPv6 pods": {pods6: true}, "IPv6": {true, true},
+		} {
 			t.Run(name, func(t *testing.T) {
 				list := machines(t, kind, 2, f)
 				a, b := list[0], list[1]
 				a.open()
 				b.open()
-				meet(t, a, b)
+				connectAll(t, a, b)
 				a.awaitSession(b, 0, 0)
 				b.awaitSession(a, 0, 0)
 				awaitPacket(t, a, b, 0, 0)
 				awaitPacket(t, b, a, 0, 0)
 				status, err := a.wg.Status()
 				must(t, err)
-				if len(status.Devices) != 1 || status.Devices[0].Kind != kind || len(status.Peers) != 1 || status.Peers[0].Keepalive != 0 || len(status.Problems) > 0 || len(status.Repairs) > 0 {
+				if len(status.Devices) != 1 || status.Devices[0].Kind != kind || len(status.Peers) != 1 ||
+					status.Peers[0].Keepalive != 0 || len(status.Problems) > 0 || len(status.Repairs) > 0 {
 					t.Errorf("status is %+v", status)
 				}
 			})
@@ -365,11 +379,11 @@ func TestWireGuardHandshake(t *testing.T) {
 	})
 }
 
-// awaitSaved waits until the file of peers is as it should be.
+// awaitSaved waits until the peers file satisfies a condition.
 func (m *machine) awaitSaved(right func(peersState) bool) {
 	m.t.Helper()
 	path := filepath.Join(m.cfg.StateDir, peersName)
-	for deadline := time.Now().Add(saveWithin + 30*time.Second); ; time.Sleep(5 * time.Millisecond) {
+	for deadline := time.Now().Add(maxSaveDelay + 30*time.Second); ; time.Sleep(5 * time.Millisecond) {
 		data, err := os.ReadFile(path)
 		if state, e := decodePeers(data); err == nil && e == nil && right(state) {
 			return
@@ -380,8 +394,8 @@ func (m *machine) awaitSaved(right func(peersState) bool) {
 	}
 }
 
-// TestPeersAreSavedSoonAfterASlowWrite: a restart finds the peers of seconds ago,
-// also if the disk has stood still before.
+// A restart finds peers that were added seconds ago, even if the disk stalled
+// earlier.
 func TestPeersAreSavedSoonAfterASlowWrite(t *testing.T) {
 	for took, want := range map[time.Duration]time.Duration{
 		time.Millisecond:      200 * time.Millisecond,
@@ -389,13 +403,13 @@ func TestPeersAreSavedSoonAfterASlowWrite(t *testing.T) {
 		30 * time.Second:      10 * time.Second,
 	} {
 		file, now := &peersFile{took: took}, time.Now()
-		if file.change(now); file.due.Sub(now) != want {
+		if file.markDirty(now); file.due.Sub(now) != want {
 			t.Errorf("after a write of %s the next waits for %s, want %s", took, file.due.Sub(now), want)
 		}
 	}
 }
 
-// removeDevice removes a slot's device, as somebody does by hand.
+// removeDevice deletes a slot's device, as an operator might.
 func (m *machine) removeDevice(slot uint8) {
 	m.t.Helper()
 	name := m.cfg.deviceName(slot)
@@ -411,5 +425,5 @@ func (m *machine) removeDevice(slot uint8) {
 	}
 }
 
-// hasPeers tells whether there are peers in the file.
+// hasPeers reports whether the file lists any peers.
 func hasPeers(s peersState) bool { return len(s.Nodes) > 0 }

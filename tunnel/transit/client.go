@@ -27,12 +27,14 @@ import (
 )
 
 const (
-	// dialTimeout limits Dial, which retries every dialPause until there is a link.
-	dialTimeout = 5 * time.Second
-	dialPause   = 200 * time.Millisecond
-	// outagePause is how long Dial waits for the link to come up before each try.
-	// A try costs every transit node a TLS handshake, and all nodes keep trying.
-	outagePause = 1500 * time.Millisecond
+	// dialTimeout limits Dial, which retries every dialRetryDelay until there
+	// is a link.
+	dialTimeout    = 5 * time.Second
+	dialRetryDelay = 200 * time.Millisecond
+	// outageRetryDelay is how long Dial waits for the link to come up before
+	// each try. A try costs every transit node a TLS handshake, and all nodes
+	// keep trying.
+	outageRetryDelay = 1500 * time.Millisecond
 	// ReportInterval is the longest time between two reports of the process.
 	ReportInterval = time.Second
 	// reportTimeout is how long a process may be silent before it counts as hung.
@@ -111,7 +113,10 @@ func (c *Client) Config() *Config {
 func (c *Client) Configure(cfg *Config) error {
 	c.mu.Lock()
 	if cfg != nil {
-		cfg = &Config{Self: c.self, Relays: cfg.Relays, Peers: slices.Clone(cfg.Peers), Nodes: cfg.Nodes, Guests: cfg.Guests, Services: cfg.Services}
+		cfg = &Config{
+			Self: c.self, Relays: cfg.Relays, Peers: slices.Clone(cfg.Peers), Nodes: cfg.Nodes, Guests: cfg.Guests,
+			Services: cfg.Services,
+		}
 		c.endpoints.fill(cfg.Peers)
 	}
 	c.config = cfg
@@ -214,7 +219,9 @@ func (c *Client) Changed() <-chan struct{} {
 func (c *Client) Dial(ctx context.Context, target Target) (net.Conn, error) {
 	ctx, cancel := context.WithTimeout(ctx, dialTimeout)
 	defer cancel()
-	request := wire.Request{Purpose: wire.ForStream, Cluster: target.Cluster, Service: string(target.Service), Address: target.Address}
+	request := wire.Request{
+		Purpose: wire.ForStream, Cluster: target.Cluster, Service: string(target.Service), Address: target.Address,
+	}
 	var last error
 	for {
 		if last != nil || target.Service == Store { // Only etcd is redialed continuously.
@@ -237,19 +244,20 @@ func (c *Client) Dial(ctx context.Context, target Target) (net.Conn, error) {
 			last = err
 		}
 		select {
-		case <-time.After(dialPause):
+		case <-time.After(dialRetryDelay):
 		case <-ctx.Done():
-			return nil, fmt.Errorf("reach %s of cluster %s through a transit node: %w", target.Service, target.Cluster, last)
+			return nil, fmt.Errorf("reach %s of cluster %s through a transit node: %w",
+				target.Service, target.Cluster, last)
 		}
 	}
 }
 
-// awaitLink waits until the link to a cluster is up, for at most outagePause:
+// awaitLink waits until the link to a cluster is up, for at most outageRetryDelay:
 // a transit node can report why it is down, and streams may work without it. It
 // leaves the caller half of its time.
 func (c *Client) awaitLink(ctx context.Context, cluster string) {
 	deadline, _ := ctx.Deadline()
-	ctx, cancel := context.WithTimeout(ctx, min(outagePause, time.Until(deadline)/2))
+	ctx, cancel := context.WithTimeout(ctx, min(outageRetryDelay, time.Until(deadline)/2))
 	defer cancel()
 	for changed := c.Changed(); ctx.Err() == nil && !c.Up(cluster); changed = c.Changed() {
 		select {

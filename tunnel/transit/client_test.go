@@ -31,7 +31,7 @@ func TestDialSparesTransitNodesWhileTheLinkIsDown(t *testing.T) {
 		t.Fatal(err)
 	}
 	c.SetStatus(Status{Running: true, Peers: []PeerStatus{{Cluster: "west"}}})
-	ctx, cancel := context.WithTimeout(t.Context(), 5*dialPause)
+	ctx, cancel := context.WithTimeout(t.Context(), 5*dialRetryDelay)
 	defer cancel()
 	if _, err := c.Dial(ctx, Target{Cluster: "west", Service: Store}); err == nil || tries.Load() > 2 {
 		t.Errorf("Dial tried %d times and returned %v, want two tries at most and an error", tries.Load(), err)

@@ -65,7 +65,9 @@ func open(ctx context.Context, address netip.AddrPort, key wire.Key, request wir
 
 // DialFirst dials candidates with a head start for each, and returns the first
 // connection. Of several errors it prefers one that a server sent.
-func DialFirst[C any](ctx context.Context, candidates []C, dial func(context.Context, C) (net.Conn, error)) (net.Conn, error) {
+func DialFirst[C any](
+	ctx context.Context, candidates []C, dial func(context.Context, C) (net.Conn, error),
+) (net.Conn, error) {
 	type result struct {
 		conn net.Conn
 		err  error
@@ -139,7 +141,7 @@ func checkUDP(ctx context.Context, endpoint string, key wire.Key) error {
 			return nil, err
 		}
 		defer context.AfterFunc(ctx, func() { conn.Close() })()
-		if err := greet(conn, key); err != nil {
+		if err := sendHello(conn, key); err != nil {
 			conn.Close()
 			return nil, err
 		}
@@ -155,8 +157,8 @@ func checkUDP(ctx context.Context, endpoint string, key wire.Key) error {
 	return nil
 }
 
-// greet repeats a hello until it is welcomed or the socket fails.
-func greet(conn *net.UDPConn, key wire.Key) error {
+// sendHello repeats a hello until it is welcomed or the socket fails.
+func sendHello(conn *net.UDPConn, key wire.Key) error {
 	hello, buf := wire.NewHello(key, 0, wire.Greeting{}), make([]byte, wire.HandshakeSize+1)
 	for {
 		if _, err := conn.Write(hello[:]); err != nil {

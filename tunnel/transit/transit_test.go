@@ -28,7 +28,8 @@ func TestChoose(t *testing.T) {
 	for i := range nodes {
 		nodes[i].Down = i > 1
 	}
-	if got := Choose(nodes); len(got) != MaxRelays || !slices.Contains(got, nodes[0]) || !slices.Contains(got, nodes[1]) {
+	if got := Choose(nodes); len(got) != MaxRelays || !slices.Contains(got, nodes[0]) ||
+		!slices.Contains(got, nodes[1]) {
 		t.Errorf("with two survivors: %v", got)
 	}
 	nodes[7].Preferred = true

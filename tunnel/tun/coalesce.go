@@ -51,7 +51,7 @@ func (c *coalescer) add(packet []byte) {
 		g.open = false
 	}
 	g := c.begin(w)
-	g.open = w.joins && !(w.tcp && w.flags()&tcpPSH != 0)
+	g.open = w.coalescible && !(w.tcp && w.flags()&tcpPSH != 0)
 }
 
 // find returns the group that a packet of the flow may join, or nil.
@@ -80,7 +80,7 @@ func (c *coalescer) begin(w wire) *group {
 // did.
 func (g *group) join(w *wire) bool {
 	payload, size, n := len(w.packet)-w.headers, len(g.first.payload()), len(g.packets)
-	if !w.joins || payload > size || g.length+payload > maxPacket || n == maxSegments || !w.follows(&g.first, n) {
+	if !w.coalescible || payload > size || g.length+payload > maxPacket || n == maxSegments || !w.follows(&g.first, n) {
 		return false
 	}
 	if w.tcp && w.sequence() != g.first.sequence()+uint32(n*size) {

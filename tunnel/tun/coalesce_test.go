@@ -8,8 +8,9 @@ import (
 	"testing"
 )
 
-// wirePackets are the packets on the wire that a large one becomes, in VXLAN between IPv4 or IPv6 addresses.
-func wirePackets(t testing.TB, outer int, l large) (packets [][]byte) {
+// wirePackets returns the segments of a GSO packet, in VXLAN between IPv4 or
+// IPv6 addresses.
+func wirePackets(t testing.TB, outer int, l gsoPacket) (packets [][]byte) {
 	t.Helper()
 	h, packet := encapsulate(outer, l)
 	var s segments
@@ -24,8 +25,9 @@ func wirePackets(t testing.TB, outer int, l large) (packets [][]byte) {
 	return packets
 }
 
-// encapsulate puts VXLAN around a frame, as the kernel does before it hands it over.
-func encapsulate(outer int, l large) (header, []byte) {
+// encapsulate wraps a frame in VXLAN, as the kernel does before passing it to
+// the device.
+func encapsulate(outer int, l gsoPacket) (header, []byte) {
 	vxlan := make([]byte, udpHeaderLength+vxlanHeaderLength)
 	binary.BigEndian.PutUint16(vxlan, 50000)
 	binary.BigEndian.PutUint16(vxlan[2:], vxlanPort)
@@ -49,8 +51,8 @@ func encapsulate(outer int, l large) (header, []byte) {
 	return h, packet
 }
 
-// gathered returns the groups that the packets become.
-func gathered(packets [][]byte) []group {
+// coalesced returns the groups that the packets form.
+func coalesced(packets [][]byte) []group {
 	c := coalescer{port: vxlanPort}
 	for _, p := range packets {
 		c.add(p)
@@ -58,7 +60,7 @@ func gathered(packets [][]byte) []group {
 	return c.groups
 }
 
-// split takes a group apart as the kernel would.
+// split segments a group as the kernel would.
 func (g *group) split(t testing.TB) (packets [][]byte) {
 	t.Helper()
 	if len(g.packets) == 1 {
@@ -88,13 +90,14 @@ func TestRoundTrip(t *testing.T) {
 	for _, outer := range []int{4, 6} {
 		for _, l := range largePackets() {
 			packets := wirePackets(t, outer, l)
-			groups := gathered(packets)
+			groups := coalesced(packets)
 			want := (len(packets) + maxSegments - 1) / maxSegments
-			if l.ends {
-				want++ // What ends a connection stays apart.
+			if l.fin {
+				want++ // A FIN is not coalesced.
 			}
 			if len(groups) != want {
-				t.Errorf("outer IPv%d, %s: %d packets become %d, want %d", outer, l.name, len(packets), len(groups), want)
+				t.Errorf("outer IPv%d, %s: %d packets become %d, want %d",
+					outer, l.name, len(packets), len(groups), want)
 			}
 			var again [][]byte
 			for i := range groups {
@@ -112,7 +115,7 @@ func expectSame(t *testing.T, about string, got, want [][]byte) {
 	}
 }
 
-// TestFlowsTakeTurns mixes the packets of two connections.
+// TestFlowsTakeTurns interleaves the packets of two connections.
 func TestFlowsTakeTurns(t *testing.T) {
 	other := tcpPacket(4, 5000, 1300, tcpACK, nil)
 	a, b := wirePackets(t, 4, tcpPacket(4, 5000, 1300, tcpACK, nil)), wirePackets(t, 4, other)
@@ -123,7 +126,7 @@ func TestFlowsTakeTurns(t *testing.T) {
 	for i := range a {
 		mixed = append(mixed, a[i], b[i])
 	}
-	groups := gathered(mixed)
+	groups := coalesced(mixed)
 	if len(groups) != 2 {
 		t.Fatalf("there are %d groups, want one for each connection", len(groups))
 	}
@@ -131,7 +134,7 @@ func TestFlowsTakeTurns(t *testing.T) {
 	expectSame(t, "second", groups[1].split(t), b)
 }
 
-// changeInner changes the inner headers and makes all checksums right again.
+// changeInner edits the inner headers and recomputes all checksums.
 func changeInner(packet []byte, change func(ip, transport []byte)) {
 	w, ok := parse(packet, vxlanPort)
 	if !ok {
@@ -149,11 +152,13 @@ func changeInner(packet []byte, change func(ip, transport []byte)) {
 	udp := packet[w.outer:w.network]
 	if binary.BigEndian.Uint16(udp[udpChecksum:]) != 0 {
 		binary.BigEndian.PutUint16(udp[udpChecksum:], 0)
-		binary.BigEndian.PutUint16(udp[udpChecksum:], notZero(^add(pseudo(packet, protocolUDP, len(packet)-w.outer), sum(packet[w.outer:]))))
+		binary.BigEndian.PutUint16(udp[udpChecksum:],
+			notZero(^add(pseudo(packet, protocolUDP, len(packet)-w.outer), sum(packet[w.outer:]))))
 	}
 }
 
-// TestWhatStaysApart changes the second of three packets so that it must cross as it is. None may get lost, nor overtake another of its flow.
+// TestWhatStaysApart edits the second of three packets so that it cannot be
+// coalesced. No packet may be lost or reordered within its flow.
 func TestWhatStaysApart(t *testing.T) {
 	inner := func(change func(ip, transport []byte)) func(p []byte) {
 		return func(p []byte) { changeInner(p, change) }
@@ -198,7 +203,7 @@ func TestWhatStaysApart(t *testing.T) {
 		}
 		packets := wirePackets(t, 4, l)
 		c.change(packets[1])
-		groups := gathered(packets)
+		groups := coalesced(packets)
 		if len(groups) != c.groups {
 			t.Errorf("%s: there are %d groups, want %d", c.name, len(groups), c.groups)
 		}
@@ -206,20 +211,21 @@ func TestWhatStaysApart(t *testing.T) {
 	}
 }
 
-// TestIdentificationsCount has packets that may be fragmented, which are put together only if splitting counts their identifications the same.
+// Packets that may be fragmented are coalesced only if segmentation would
+// reproduce their IP IDs.
 func TestIdentificationsCount(t *testing.T) {
 	for _, step := range []byte{1, 2} {
 		packets := wirePackets(t, 4, tcpPacket(4, 3*1300, 1300, tcpACK, nil))
 		for i, p := range packets {
 			changeInner(p, func(ip, tcp []byte) { ip[5], ip[6] = byte(i)*step, 0 })
 		}
-		if got, want := len(gathered(packets)) == 1, step == 1; got != want {
+		if got, want := len(coalesced(packets)) == 1, step == 1; got != want {
 			t.Errorf("with identifications %d apart, they are put together: %v, want %v", step, got, want)
 		}
 	}
 }
 
-// expectOrder expects every packet in the groups, those of a flow in the order in which they came.
+// expectOrder checks that the groups hold every packet, in order within each flow.
 func expectOrder(t testing.TB, about string, groups []group, packets [][]byte) {
 	t.Helper()
 	place := map[*byte]int{}
@@ -247,16 +253,16 @@ func expectOrder(t testing.TB, about string, groups []group, packets [][]byte) {
 	}
 }
 
-// TestShortLastPacketEndsGroup has a packet shorter than the first, after which nothing may follow.
+// A packet that is shorter than the first must be the last of its group.
 func TestShortLastPacketEndsGroup(t *testing.T) {
 	packets := slices.Concat(wirePackets(t, 4, udpPacket(4, 3000, 1200)), wirePackets(t, 4, udpPacket(4, 3000, 1200)))
-	groups := gathered(packets)
+	groups := coalesced(packets)
 	if len(groups) != 2 || len(groups[0].packets) != 3 || len(groups[1].packets) != 3 {
 		t.Errorf("there are %d groups, want two of 3 packets", len(groups))
 	}
 }
 
-// TestBatchAfterBatch has the memory of a batch used again for the next.
+// TestBatchAfterBatch reuses a batch's memory for the next one.
 func TestBatchAfterBatch(t *testing.T) {
 	c := coalescer{port: vxlanPort}
 	for range 3 {

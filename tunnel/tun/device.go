@@ -147,7 +147,7 @@ func (d *Device) Read(bufs [][]byte, sizes []int, offset int) (int, error) {
 		size := s.length()
 		if len(bufs[n]) < offset+size {
 			d.counts.oversized.Add(1)
-			s.refuse(nil)
+			s.reject(nil)
 			break
 		}
 		s.take(bufs[n][offset:])

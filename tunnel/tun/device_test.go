@@ -11,7 +11,7 @@ import (
 	"golang.zx2c4.com/wireguard/tun"
 )
 
-// open makes a device in the namespace.
+// open creates a device in the namespace.
 func open(t testing.TB, n namespace, name string, mtu int) *Device {
 	t.Helper()
 	var d *Device

@@ -7,17 +7,18 @@ import (
 	"testing"
 )
 
-// smallPackets are large ones that are small, since fuzzers spend much time with what is long.
-func smallPackets() (all []large) {
+// smallPackets returns short GSO packets, because long inputs slow the fuzzer down.
+func smallPackets() (all []gsoPacket) {
 	for _, family := range []int{4, 6} {
-		all = append(all, tcpPacket(family, 100, 30, tcpACK|tcpPSH, nil), tcpPacket(family, 20, 7, tcpACK|tcpFIN, []byte{1, 1, 8, 10, 1, 2, 3, 4, 5, 6, 7, 8}),
+		all = append(all, tcpPacket(family, 100, 30, tcpACK|tcpPSH, nil),
+			tcpPacket(family, 20, 7, tcpACK|tcpFIN, []byte{1, 1, 8, 10, 1, 2, 3, 4, 5, 6, 7, 8}),
 			tcpPacket(family, 5, 30, tcpACK, nil), udpPacket(family, 100, 33), udpPacket(family, 3, 33))
 	}
 	return all
 }
 
-// FuzzSegments gives the device what a kernel that is out of its mind would: nothing may panic, no packet may be larger than the
-// MTU, and what is sound comes out sound.
+// FuzzSegments feeds the device malformed kernel input. It must not panic or
+// exceed the MTU, and valid input must produce valid output.
 func FuzzSegments(f *testing.F) {
 	for _, outer := range []int{4, 6} {
 		for _, l := range smallPackets() {
@@ -55,8 +56,9 @@ func FuzzSegments(f *testing.F) {
 	})
 }
 
-// FuzzCoalesce gives a batch of packets from the wire, made from sound ones with bytes changed. None may get lost, be doubled or overtake another of
-// its flow, and groups that are split again are the packets that they were made of.
+// FuzzCoalesce coalesces a batch of mutated valid packets. None may be lost,
+// duplicated or reordered within its flow, and segmenting a group must
+// reproduce its packets.
 func FuzzCoalesce(f *testing.F) {
 	f.Add(uint8(0), uint8(0), []byte{})
 	f.Add(uint8(3), uint8(12), []byte{1, 0, 20, 7, 2, 0, 63, 1, 0, 1, 0, 0})
@@ -75,7 +77,7 @@ func FuzzCoalesce(f *testing.F) {
 		for i := range before {
 			before[i] = bytes.Clone(before[i])
 		}
-		groups := gathered(packets)
+		groups := coalesced(packets)
 		expectOrder(t, l.name, groups, packets)
 		if !slices.EqualFunc(packets, before, bytes.Equal) {
 			t.Fatal("packets were changed")
@@ -88,8 +90,8 @@ func FuzzCoalesce(f *testing.F) {
 	})
 }
 
-// sameButForIdentification compares packets, but for IPv4's identifications: nobody reads those of the outer header, nor of a packet that must not be
-// fragmented.
+// sameButForIdentification compares packets, ignoring the IPv4 IDs that no
+// receiver uses: those of the outer header, and of packets with DF set.
 func sameButForIdentification(a, b []byte) bool {
 	x, y := bytes.Clone(a), bytes.Clone(b)
 	for _, p := range [][]byte{x, y} {
@@ -106,7 +108,7 @@ func sameButForIdentification(a, b []byte) bool {
 	return bytes.Equal(x, y)
 }
 
-// FuzzParse gives anything for a packet from the wire.
+// FuzzParse parses arbitrary bytes as a packet from the wire.
 func FuzzParse(f *testing.F) {
 	for _, outer := range []int{4, 6} {
 		for _, l := range smallPackets() {
@@ -114,7 +116,7 @@ func FuzzParse(f *testing.F) {
 		}
 	}
 	f.Fuzz(func(t *testing.T, b []byte) {
-		groups := gathered([][]byte{b, b, bytes.Clone(b)})
+		groups := coalesced([][]byte{b, b, bytes.Clone(b)})
 		n := 0
 		for i := range groups {
 			n += len(groups[i].split(t))

@@ -13,16 +13,16 @@ import (
 
 // link tracks the interface's up state and MTU.
 type link struct {
-	name   string
-	index  uint32
-	socket int // for ioctls in the interface's namespace, from any thread
-	news   *os.File
-	setMTU func(int)
-	up     bool
-	mtu    int
-	events chan tun.Event
-	quit   chan struct{}
-	done   chan struct{}
+	name          string
+	index         uint32
+	socket        int // for ioctls in the interface's namespace, from any thread
+	netlinkSocket *os.File
+	setMTU        func(int)
+	up            bool
+	mtu           int
+	events        chan tun.Event
+	quit          chan struct{}
+	done          chan struct{}
 }
 
 // watchLink sets the interface's MTU and starts tracking it. It calls setMTU
@@ -35,7 +35,7 @@ func watchLink(name string, mtu int, setMTU func(int)) (*link, error) {
 	if err := l.open(mtu); err != nil {
 		return nil, errors.Join(err, l.release())
 	}
-	go l.follow()
+	go l.watch()
 	return l, nil
 }
 
@@ -77,38 +77,38 @@ func (l *link) subscribe() error {
 		unix.Close(fd)
 		return err
 	}
-	l.news = os.NewFile(uintptr(fd), "netlink")
+	l.netlinkSocket = os.NewFile(uintptr(fd), "netlink")
 	return nil
 }
 
-// follow processes link events until close.
-func (l *link) follow() {
+// watch processes link events until close.
+func (l *link) watch() {
 	defer close(l.done)
 	defer close(l.events)
 	buffer := make([]byte, 1<<16)
-	for l.look() && l.await(buffer) {
+	for l.refresh() && l.await(buffer) {
 	}
 }
 
 // await waits for an event about the interface. It returns false after close.
 func (l *link) await(buffer []byte) bool {
 	for {
-		n, err := l.news.Read(buffer)
+		n, err := l.netlinkSocket.Read(buffer)
 		if errors.Is(err, unix.ENOBUFS) { // Events were lost.
 			return true
 		}
 		if err != nil {
 			return false
 		}
-		if l.concerns(buffer[:n]) {
+		if l.isRelevant(buffer[:n]) {
 			return true
 		}
 	}
 }
 
-// concerns reports whether b has a netlink message about the interface. It
+// isRelevant reports whether b has a netlink message about the interface. It
 // assumes so if b cannot be parsed.
-func (l *link) concerns(b []byte) bool {
+func (l *link) isRelevant(b []byte) bool {
 	messages, err := syscall.ParseNetlinkMessage(b)
 	if err != nil {
 		return true
@@ -121,9 +121,9 @@ func (l *link) concerns(b []byte) bool {
 	return false
 }
 
-// look reads the interface's state and sends an event for each change. It
+// refresh reads the interface's state and sends an event for each change. It
 // returns false after close.
-func (l *link) look() bool {
+func (l *link) refresh() bool {
 	flags, err1 := unix.NewIfreq(l.name)
 	mtu, err2 := unix.NewIfreq(l.name)
 	if errors.Join(err1, err2) != nil || unix.IoctlIfreq(l.socket, unix.SIOCGIFFLAGS, flags) != nil ||
@@ -133,21 +133,21 @@ func (l *link) look() bool {
 	if now := int(mtu.Uint32()); now != l.mtu {
 		l.mtu = now
 		l.setMTU(now)
-		if !l.tell(tun.EventMTUUpdate) {
+		if !l.emit(tun.EventMTUUpdate) {
 			return false
 		}
 	}
 	if now := flags.Uint16()&unix.IFF_UP != 0; now != l.up {
 		l.up = now
 		if now {
-			return l.tell(tun.EventUp)
+			return l.emit(tun.EventUp)
 		}
-		return l.tell(tun.EventDown)
+		return l.emit(tun.EventDown)
 	}
 	return true
 }
 
-func (l *link) tell(e tun.Event) bool {
+func (l *link) emit(e tun.Event) bool {
 	select {
 	case l.events <- e:
 		return true
@@ -159,16 +159,16 @@ func (l *link) tell(e tun.Event) bool {
 // close stops tracking and closes the events channel.
 func (l *link) close() error {
 	close(l.quit)
-	err := l.news.Close()
+	err := l.netlinkSocket.Close()
 	<-l.done
-	l.news = nil
+	l.netlinkSocket = nil
 	return errors.Join(err, l.release())
 }
 
 // release closes any open sockets.
 func (l *link) release() (err error) {
-	if l.news != nil {
-		err = l.news.Close()
+	if l.netlinkSocket != nil {
+		err = l.netlinkSocket.Close()
 	}
 	if l.socket >= 0 {
 		err = errors.Join(err, unix.Close(l.socket))

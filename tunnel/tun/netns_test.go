@@ -11,7 +11,7 @@ import (
 	"github.com/vishvananda/netns"
 )
 
-// namespace is a network namespace without a name, which goes when it is closed.
+// namespace is an anonymous network namespace, which disappears when it is closed.
 type namespace struct{ handle netns.NsHandle }
 
 func newNamespace(t testing.TB) namespace {
@@ -32,7 +32,7 @@ func newNamespace(t testing.TB) namespace {
 	return n
 }
 
-// do runs f on a thread that is in the namespace.
+// do runs f on a thread in the namespace.
 func (n namespace) do(t testing.TB, f func()) {
 	t.Helper()
 	onThread(func() {
@@ -47,7 +47,7 @@ func (n namespace) do(t testing.TB, f func()) {
 	}
 }
 
-// onThread runs f on a thread of its own, which ends with f.
+// onThread runs f on a dedicated thread, which exits with f.
 func onThread(f func()) {
 	done := make(chan struct{})
 	go func() {
@@ -82,7 +82,7 @@ func up(t testing.TB, name string) {
 	must(t, netlink.LinkSetUp(link))
 }
 
-// sysctl switches one on or off in the thread's namespace.
+// sysctl sets a boolean sysctl in the thread's namespace.
 func sysctl(name string, on bool) error {
 	value := "0"
 	if on {

@@ -22,9 +22,9 @@ const (
 // offload holds the offloads negotiated with the kernel.
 type offload struct {
 	tunnel bool
-	// beyond is added to the outer transport offset passed to the kernel; see
+	// offsetBias is added to the outer transport offset passed to the kernel; see
 	// probe.
-	beyond uint16
+	offsetBias uint16
 }
 
 // attach creates the TUN device and returns its non-blocking descriptor.
@@ -49,7 +49,9 @@ func attach(name string) (int, error) {
 	}
 	unix.Close(fd)
 	if errors.Is(err, unix.EBUSY) || errors.Is(err, unix.EINVAL) || errors.Is(err, unix.EEXIST) {
-		return -1, fmt.Errorf("create TUN device %s: the name is in use or invalid: remove that interface, or choose another name: %w", strings.ToValidUTF8(name, "?"), err)
+		return -1, fmt.Errorf(
+			"create TUN device %s: the name is in use or invalid: remove that interface, or choose another name: %w",
+			strings.ToValidUTF8(name, "?"), err)
 	}
 	return -1, fmt.Errorf("create TUN device %s: %w", name, err)
 }
@@ -62,7 +64,7 @@ func negotiate(fd int) offload {
 	const plain = tcp | offloadUDP4 | offloadUDP6
 	if unix.IoctlSetInt(fd, unix.TUNSETOFFLOAD, plain|offloadTunnel|offloadTunnelChecksum) == nil {
 		if beyond, ok := probe(fd); ok {
-			return offload{tunnel: true, beyond: beyond}
+			return offload{tunnel: true, offsetBias: beyond}
 		}
 	}
 	for _, less := range []int{plain, tcp, unix.TUN_F_CSUM} {
@@ -83,7 +85,7 @@ func negotiate(fd int) offload {
 func probe(fd int) (beyond uint16, ok bool) {
 	packet := probePacket()
 	for _, beyond := range []uint16{0, ethernetHeaderLength} {
-		o := offload{tunnel: true, beyond: beyond}
+		o := offload{tunnel: true, offsetBias: beyond}
 		try := append([]byte(nil), packet...)
 		o.adapt(try)
 		if _, err := unix.Write(fd, try); errors.Is(err, unix.EIO) {
@@ -123,6 +125,6 @@ func probePacket() []byte {
 // adapt adjusts a coalesced packet's virtio header for this kernel.
 func (o offload) adapt(packet []byte) {
 	h := decodeHeader(packet)
-	h.outerTransport += o.beyond
+	h.outerTransport += o.offsetBias
 	h.encode(packet)
 }

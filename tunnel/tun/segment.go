@@ -67,25 +67,25 @@ func (s *segments) load(h header, packet []byte, mtu int) error {
 	*s = segments{packet: packet}
 	if h.gsoType == gsoNone {
 		if len(packet) > mtu {
-			return s.refuse(errTooLarge)
+			return s.reject(errTooLarge)
 		}
 		if h.flags&needsChecksum != 0 && !completeChecksum(packet, int(h.checksumStart), int(h.checksumOffset)) {
-			return s.refuse(errMalformed)
+			return s.reject(errMalformed)
 		}
 		s.headers = len(packet)
 		return nil
 	}
 	if !s.describe(h) {
-		return s.refuse(errMalformed)
+		return s.reject(errMalformed)
 	}
 	if s.headers+min(s.size, len(packet)-s.headers) > mtu {
-		return s.refuse(errTooLarge)
+		return s.reject(errTooLarge)
 	}
 	return nil
 }
 
-// refuse discards all segments and returns err.
-func (s *segments) refuse(err error) error {
+// reject discards all segments and returns err.
+func (s *segments) reject(err error) error {
 	*s = segments{}
 	return err
 }

@@ -14,8 +14,9 @@ import (
 	"golang.org/x/sys/unix"
 )
 
-// TestSegmentsAreTheKernels sends the same large packets through a VXLAN device over this device twice: so that the kernel splits them, and so
-// that this device does. The packets must be the same to the byte.
+// TestSegmentsAreTheKernels sends the same GSO packets twice through a VXLAN
+// device on top of this one. The kernel segments them once, and this device
+// once. The results must be identical.
 func TestSegmentsAreTheKernels(t *testing.T) {
 	for _, outer := range []struct {
 		name         string
@@ -44,40 +45,42 @@ func TestSegmentsAreTheKernels(t *testing.T) {
 	}
 }
 
-// large is a packet for the VXLAN device with the kernel's header for it.
-type large struct {
+// gsoPacket is a frame for the VXLAN device, with its virtio header.
+type gsoPacket struct {
 	name     string
 	header   header
 	frame    []byte
 	segments int
-	ends     bool // has FIN
+	fin      bool // has FIN
 }
 
-func largePackets() (all []large) {
+func largePackets() (all []gsoPacket) {
 	for _, family := range []int{4, 6} {
 		name := func(s string) string { return fmt.Sprintf("IPv%d %s", family, s) }
 		all = append(all,
-			tcpPacket(family, 5000, 1300, tcpACK, nil).called(name("TCP")),
-			tcpPacket(family, 2600, 1300, tcpACK|tcpPSH, nil).called(name("TCP of two full segments with PSH")),
-			tcpPacket(family, 2601, 1300, tcpACK|tcpPSH|tcpFIN, nil).called(name("TCP with FIN and a byte more")),
-			tcpPacket(family, 50000, 1201, tcpACK, []byte{1, 1, 8, 10, 1, 2, 3, 4, 5, 6, 7, 8}).called(name("TCP with options and an odd size")),
-			tcpPacket(family, 1000, 1300, tcpACK, nil).called(name("TCP in one packet")),
-			// Linux 7.3 makes none of less than 8 bytes, which is TCP_MIN_GSO_SIZE.
-			tcpPacket(family, 3000, 9, tcpACK, nil).called(name("TCP of very small segments")),
-			udpPacket(family, 9*1200+77, 1200).called(name("UDP")),
-			udpPacket(family, 4*1001, 1001).called(name("UDP of an odd size")),
-			udpPacket(family, 900, 1200).called(name("UDP in one packet")),
+			tcpPacket(family, 5000, 1300, tcpACK, nil).named(name("TCP")),
+			tcpPacket(family, 2600, 1300, tcpACK|tcpPSH, nil).named(name("TCP of two full segments with PSH")),
+			tcpPacket(family, 2601, 1300, tcpACK|tcpPSH|tcpFIN, nil).named(name("TCP with FIN and a byte more")),
+			tcpPacket(family, 50000, 1201, tcpACK,
+				[]byte{1, 1, 8, 10, 1, 2, 3, 4, 5, 6, 7, 8}).named(name("TCP with options and an odd size")),
+			tcpPacket(family, 1000, 1300, tcpACK, nil).named(name("TCP in one packet")),
+			// Linux 7.3 creates no segment below TCP_MIN_GSO_SIZE, which is 8
+			// bytes.
+			tcpPacket(family, 3000, 9, tcpACK, nil).named(name("TCP of very small segments")),
+			udpPacket(family, 9*1200+77, 1200).named(name("UDP")),
+			udpPacket(family, 4*1001, 1001).named(name("UDP of an odd size")),
+			udpPacket(family, 900, 1200).named(name("UDP in one packet")),
 		)
 	}
 	return all
 }
 
-func (l large) called(name string) large {
+func (l gsoPacket) named(name string) gsoPacket {
 	l.name = name
 	return l
 }
 
-// frame makes an Ethernet frame with IP around the transport header and payload.
+// frame wraps a transport header and payload in IP and Ethernet.
 func frame(family int, protocol byte, transport []byte, checksum int) (frame []byte, networkLength int) {
 	ethernet := []byte{0x02, 0, 0, 0, 0, 2, 0x02, 0, 0, 0, 0, 1, 0, 0}
 	binary.BigEndian.PutUint16(ethernet[12:], etherType(byte(family)))
@@ -103,11 +106,11 @@ func payload(length int) []byte {
 	return b
 }
 
-func tcpPacket(family, length, size int, flags byte, options []byte) large {
+func tcpPacket(family, length, size int, flags byte, options []byte) gsoPacket {
 	tcp := append(make([]byte, tcpHeaderLength), options...)
 	binary.BigEndian.PutUint16(tcp, 40000)
 	binary.BigEndian.PutUint16(tcp[2:], 80)
-	binary.BigEndian.PutUint32(tcp[tcpSequence:], 0xfffff000) // goes round
+	binary.BigEndian.PutUint32(tcp[tcpSequence:], 0xfffff000) // wraps around
 	tcp[12], tcp[tcpFlags], tcp[15] = byte(len(tcp)/4)<<4, flags, 200
 	headers := len(tcp)
 	f, network := frame(family, protocolTCP, append(tcp, payload(length)...), tcpChecksum)
@@ -116,11 +119,11 @@ func tcpPacket(family, length, size int, flags byte, options []byte) large {
 		kind = gsoTCP6
 	}
 	l := describe(f, network, headers, kind, length, size, tcpChecksum)
-	l.ends = flags&tcpFIN != 0
+	l.fin = flags&tcpFIN != 0
 	return l
 }
 
-func udpPacket(family, length, size int) large {
+func udpPacket(family, length, size int) gsoPacket {
 	udp := make([]byte, udpHeaderLength)
 	binary.BigEndian.PutUint16(udp, 40000)
 	binary.BigEndian.PutUint16(udp[2:], 53)
@@ -129,15 +132,18 @@ func udpPacket(family, length, size int) large {
 	return describe(f, network, udpHeaderLength, gsoUDP, length, size, udpChecksum)
 }
 
-func describe(frame []byte, network, headers int, kind byte, length, size, checksum int) large {
-	h := header{flags: needsChecksum, checksumStart: uint16(ethernetHeaderLength + network), checksumOffset: uint16(checksum)}
+func describe(frame []byte, network, headers int, kind byte, length, size, checksum int) gsoPacket {
+	h := header{
+		flags: needsChecksum, checksumStart: uint16(ethernetHeaderLength + network), checksumOffset: uint16(checksum),
+	}
 	if length > size {
 		h.gsoType, h.gsoSize, h.headers = kind, uint16(size), uint16(ethernetHeaderLength+network+headers)
 	}
-	return large{header: h, frame: frame, segments: (length + size - 1) / size}
+	return gsoPacket{header: h, frame: frame, segments: (length + size - 1) / size}
 }
 
-// splitter sends frames into a VXLAN device, and reads what comes out of the TUN device below.
+// splitter sends frames into a VXLAN device, and reads the result from the TUN
+// device below.
 type splitter struct {
 	ns     namespace
 	device *Device
@@ -148,9 +154,12 @@ func newSplitter(t *testing.T, local, other netip.Addr, checksum bool) *splitter
 	s := &splitter{ns: newNamespace(t)}
 	s.device = open(t, s.ns, "wg0", wireGuardMTU)
 	s.ns.do(t, func() {
-		// Nothing of its own goes through the device.
+		// Keep the kernel's own IPv6 traffic off the device.
 		must(t, sysctl("net/ipv6/conf/default/disable_ipv6", !local.Is6()))
-		must(t, netlink.LinkAdd(&netlink.Vxlan{LinkAttrs: attrs("vxlan0"), VxlanId: 42, Port: vxlanPort, Group: other.AsSlice(), SrcAddr: local.AsSlice(), UDPCSum: checksum}))
+		must(t, netlink.LinkAdd(&netlink.Vxlan{
+			LinkAttrs: attrs("vxlan0"), VxlanId: 42, Port: vxlanPort, Group: other.AsSlice(), SrcAddr: local.AsSlice(),
+			UDPCSum: checksum,
+		}))
 		must(t, sysctl("net/ipv6/conf/vxlan0/disable_ipv6", true))
 		if local.Is6() {
 			must(t, sysctl("net/ipv6/conf/wg0/addr_gen_mode", true))
@@ -165,17 +174,19 @@ func newSplitter(t *testing.T, local, other netip.Addr, checksum bool) *splitter
 	return s
 }
 
-// split returns the packets on the wire that the frame becomes.
-func (s *splitter) split(t *testing.T, l large, ours bool) (packets [][]byte) {
+// split returns the wire packets that a frame produces.
+func (s *splitter) split(t *testing.T, l gsoPacket, ours bool) (packets [][]byte) {
 	t.Helper()
 	offloads := 0
 	if ours {
-		offloads = unix.TUN_F_CSUM | unix.TUN_F_TSO4 | unix.TUN_F_TSO6 | offloadUDP4 | offloadUDP6 | offloadTunnel | offloadTunnelChecksum
+		offloads = unix.TUN_F_CSUM | unix.TUN_F_TSO4 | unix.TUN_F_TSO6 | offloadUDP4 | offloadUDP6 |
+			offloadTunnel | offloadTunnelChecksum
 	}
 	must(t, s.device.raw.Control(func(fd uintptr) { must(t, unix.IoctlSetInt(int(fd), unix.TUNSETOFFLOAD, offloads)) }))
 	s.ns.do(t, func() { must(t, sendFrame(s.vxlan, l)) })
 
-	bufs, sizes := make([][]byte, 7), make([]int, 7) // fewer than segments, so that one Read goes on with what another left
+	// fewer than the segments, so that a Read resumes the previous one's packet
+	bufs, sizes := make([][]byte, 7), make([]int, 7)
 	for i := range bufs {
 		bufs[i] = make([]byte, 4+wireGuardMTU)
 	}
@@ -199,13 +210,13 @@ func (s *splitter) split(t *testing.T, l large, ours bool) (packets [][]byte) {
 	return packets
 }
 
-// isVXLAN tells VXLAN from what IPv6 says of itself on a new interface.
+// isVXLAN distinguishes VXLAN from the IPv6 control traffic of a new interface.
 func isVXLAN(p []byte) bool {
 	length, protocol := parseIP(p)
 	return protocol == protocolUDP && binary.BigEndian.Uint16(p[length+2:]) == vxlanPort
 }
 
-func sendFrame(index int, l large) error {
+func sendFrame(index int, l gsoPacket) error {
 	fd, err := unix.Socket(unix.AF_PACKET, unix.SOCK_RAW|unix.SOCK_CLOEXEC, 0)
 	if err != nil {
 		return err
@@ -216,13 +227,15 @@ func sendFrame(index int, l large) error {
 	}
 	var h [headerSize]byte
 	l.header.encode(h[:])
-	_, err = unix.SendmsgN(fd, append(h[:10:10], l.frame...), nil, &unix.SockaddrLinklayer{Protocol: htons(unix.ETH_P_ALL), Ifindex: index}, 0)
+	_, err = unix.SendmsgN(fd, append(h[:10:10], l.frame...), nil, &unix.SockaddrLinklayer{
+		Protocol: htons(unix.ETH_P_ALL), Ifindex: index,
+	}, 0)
 	return err
 }
 
 func htons(v uint16) uint16 { return v<<8 | v>>8 }
 
-// compare expects the same packets, but for where the counting of the outer IPv4 header's identification begins.
+// compare expects identical packets, except for the initial outer IPv4 ID.
 func compare(t *testing.T, got, want [][]byte) {
 	t.Helper()
 	if len(got) != len(want) {

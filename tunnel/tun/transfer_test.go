@@ -19,8 +19,8 @@ import (
 	"golang.org/x/sys/unix"
 )
 
-// TestTransfer sends through WireGuard with this device at both ends, and VXLAN inside. All must arrive as it was sent, and the kernel must find
-// no checksum wrong.
+// TestTransfer sends through VXLAN in WireGuard, with this device at both ends.
+// All data must arrive intact, with no checksum errors in the kernel.
 func TestTransfer(t *testing.T) {
 	testenv.Release(t, testenv.Large)
 	for _, outer := range []int{4, 6} {
@@ -31,13 +31,17 @@ func TestTransfer(t *testing.T) {
 			}
 			bursts := uint32(200)
 			if loss > 0 {
-				bursts = 15 // Each loss costs the wait for what does not come.
+				bursts = 15 // Each loss costs a timeout.
 			}
 			for family, inner := range []int{4, 6} {
-				t.Run(fmt.Sprintf("outer%d/loss%.0f%%/tcp%d", outer, loss*100, inner), func(t *testing.T) { p.transferTCP(t, family, 8<<20) })
-				t.Run(fmt.Sprintf("outer%d/loss%.0f%%/udp%d", outer, loss*100, inner), func(t *testing.T) { p.transferUDP(t, family, bursts) })
+				t.Run(fmt.Sprintf("outer%d/loss%.0f%%/tcp%d", outer, loss*100, inner), func(t *testing.T) {
+					p.transferTCP(t, family, 8<<20)
+				})
+				t.Run(fmt.Sprintf("outer%d/loss%.0f%%/udp%d", outer, loss*100, inner), func(t *testing.T) {
+					p.transferUDP(t, family, bursts)
+				})
 			}
-			p.expectSound(t)
+			p.expectNoErrors(t)
 			p.expectLarge(t, loss)
 			if lost := p[0].bind.lostPackets(); (loss > 0) != (lost > 0) {
 				t.Errorf("%d packets were lost on the way, at a loss of %g", lost, loss)
@@ -46,7 +50,8 @@ func TestTransfer(t *testing.T) {
 	}
 }
 
-// TestTransferWithoutTunnels has a kernel that does not know of packets of tunnels, at one end or at both.
+// TestTransferWithoutTunnels simulates a kernel without tunnel offload, at one
+// end or both.
 func TestTransferWithoutTunnels(t *testing.T) {
 	for _, c := range []struct {
 		name string
@@ -66,22 +71,24 @@ func TestTransferWithoutTunnels(t *testing.T) {
 				p.transferTCP(t, family, 2<<20)
 				p.transferUDP(t, family, 20)
 			}
-			p.expectSound(t)
+			p.expectNoErrors(t)
 		})
 	}
 }
 
-// withoutTunnels has the kernel leave checksums alone to the device, as one before 6.17 would that knows no large packets.
+// withoutTunnels limits the device to checksum offload, as on a kernel before
+// 6.17, which has no tunnel GSO.
 func withoutTunnels(d *Device) {
 	d.offload = offload{}
 	d.raw.Control(func(fd uintptr) { unix.IoctlSetInt(int(fd), unix.TUNSETOFFLOAD, unix.TUN_F_CSUM) })
 }
 
-// TestRefusedIsWrittenOneByOne has a kernel that does not take packets put together, though it said that it would.
+// TestRefusedIsWrittenOneByOne simulates a kernel that rejects coalesced
+// packets despite advertising support.
 func TestRefusedIsWrittenOneByOne(t *testing.T) {
 	p := newPair(t, false, func(i int, d *Device) {
 		if d.Tunnels() {
-			d.offload.beyond = 0xf000 // an offset that no kernel takes
+			d.offload.offsetBias = 0xf000 // an offset that no kernel accepts
 		}
 	})
 	p.transferTCP(t, 0, 2<<20)
@@ -90,11 +97,14 @@ func TestRefusedIsWrittenOneByOne(t *testing.T) {
 	}
 }
 
-// expectSound reports what the kernel or the devices found wrong.
-func (p *pair) expectSound(t *testing.T) {
+// expectNoErrors reports the errors that the kernel or the devices have counted.
+func (p *pair) expectNoErrors(t *testing.T) {
 	t.Helper()
 	for i, n := range p {
-		for _, counter := range []string{"Tcp.InCsumErrors", "Udp.InCsumErrors", "Udp6.InCsumErrors", "Ip.InHdrErrors", "Ip6.InHdrErrors", "Ip.ReasmReqds", "Ip6.ReasmReqds"} {
+		for _, counter := range []string{
+			"Tcp.InCsumErrors", "Udp.InCsumErrors", "Udp6.InCsumErrors", "Ip.InHdrErrors", "Ip6.InHdrErrors",
+			"Ip.ReasmReqds", "Ip6.ReasmReqds",
+		} {
 			if got := n.counter(t, counter); got != 0 {
 				t.Errorf("node %d: %s is %d", i, counter, got)
 			}
@@ -105,7 +115,7 @@ func (p *pair) expectSound(t *testing.T) {
 	}
 }
 
-// expectLarge reports if packets crossed one by one where the kernel takes large ones.
+// expectLarge fails if packets crossed unbatched although the kernel supports GSO.
 func (p *pair) expectLarge(t *testing.T, loss float64) {
 	t.Helper()
 	if !p[0].device.Tunnels() || loss > 0 {
@@ -113,7 +123,9 @@ func (p *pair) expectLarge(t *testing.T, loss float64) {
 	}
 	sent, _ := p[0].perPacket(t)
 	if _, received := p[1].perPacket(t); sent < 4*wireGuardMTU || received < 4*wireGuardMTU {
-		t.Errorf("a packet into the device has %d bytes on average, and one out of the other %d; they were not large ones", sent, received)
+		t.Errorf(
+			"a packet into the device has %d bytes on average, and one out of the other %d; they were not large ones",
+			sent, received)
 	}
 }
 
@@ -155,7 +167,8 @@ func (p *pair) transferTCP(t *testing.T, family int, length int64) {
 
 const datagram = 1200
 
-// transferUDP sends bursts that the kernel passes on as one packet, until so many have arrived in full; what is lost of a burst is sent anew.
+// transferUDP sends bursts that the kernel passes on as one packet, until that
+// many have arrived in full. It resends the lost parts of a burst.
 func (p *pair) transferUDP(t *testing.T, family int, bursts uint32) {
 	const burst = 20
 	at := netip.AddrPortFrom(p[1].inside[family], 7001)
@@ -179,7 +192,8 @@ func (p *pair) transferUDP(t *testing.T, family int, bursts uint32) {
 		for i := range burst {
 			binary.BigEndian.PutUint32(message[i*datagram:], n)
 			binary.BigEndian.PutUint32(message[i*datagram+4:], uint32(i))
-			mathrand.NewChaCha8([32]byte{byte(n), byte(i)}).Read(message[i*datagram+8 : min((i+1)*datagram, len(message))])
+			part := message[i*datagram+8 : min((i+1)*datagram, len(message))]
+			mathrand.NewChaCha8([32]byte{byte(n), byte(i)}).Read(part)
 		}
 		missing := map[uint32]bool{}
 		for i := range uint32(burst) {
@@ -196,7 +210,7 @@ func (p *pair) transferUDP(t *testing.T, family int, bursts uint32) {
 	}
 }
 
-// receiveBurst reads until all of the burst is there, or nothing comes for a while.
+// receiveBurst reads until the burst is complete, or times out.
 func receiveBurst(t *testing.T, c net.Conn, buffer, message []byte, missing map[uint32]bool) {
 	for len(missing) > 0 {
 		must(t, c.SetReadDeadline(time.Now().Add(200*time.Millisecond)))
@@ -205,7 +219,7 @@ func receiveBurst(t *testing.T, c net.Conn, buffer, message []byte, missing map[
 			return
 		}
 		if !bytes.Equal(buffer[:4], message[:4]) {
-			continue // of an earlier burst, that came twice
+			continue // a duplicate from an earlier burst
 		}
 		i := binary.BigEndian.Uint32(buffer[4:])
 		if from := int(i) * datagram; !bytes.Equal(buffer[:n], message[from:min(from+datagram, len(message))]) {
@@ -221,7 +235,9 @@ func setSegmentSize(c *net.UDPConn, size int) error {
 		return err
 	}
 	var failed error
-	err = raw.Control(func(fd uintptr) { failed = syscall.SetsockoptInt(int(fd), unix.SOL_UDP, unix.UDP_SEGMENT, size) })
+	err = raw.Control(func(fd uintptr) {
+		failed = syscall.SetsockoptInt(int(fd), unix.SOL_UDP, unix.UDP_SEGMENT, size)
+	})
 	if err == nil {
 		err = failed
 	}

@@ -8,14 +8,14 @@ import (
 // wire is a parsed VXLAN packet that carries TCP or UDP. Only its TCP header
 // may have options.
 type wire struct {
-	packet    []byte
-	flow      uint64 // flow hash; collisions are rare
-	outer     int    // offset of the outer UDP header
-	network   int    // offset of the inner IP header
-	transport int    // offset of the inner transport header
-	headers   int    // length of all headers
-	tcp       bool
-	joins     bool // eligible for coalescing
+	packet      []byte
+	flow        uint64 // flow hash; collisions are rare
+	outer       int    // offset of the outer UDP header
+	network     int    // offset of the inner IP header
+	transport   int    // offset of the inner transport header
+	headers     int    // length of all headers
+	tcp         bool
+	coalescible bool // eligible for coalescing
 }
 
 // payload returns the inner transport payload.
@@ -76,14 +76,14 @@ func (w *wire) parseTransport(protocol byte) bool {
 			return false
 		}
 		w.tcp, w.headers = true, w.transport+length
-		w.joins = transport[12]&0xf == 0 && transport[tcpFlags]&^tcpPSH == tcpACK && len(transport) > length
+		w.coalescible = transport[12]&0xf == 0 && transport[tcpFlags]&^tcpPSH == tcpACK && len(transport) > length
 	case protocolUDP:
 		if len(transport) < udpHeaderLength || !udpFits(transport) {
 			return false
 		}
 		w.headers = w.transport + udpHeaderLength
 		// A packet without a checksum would get one when it is split again.
-		w.joins = len(transport) > udpHeaderLength && binary.BigEndian.Uint16(transport[udpChecksum:]) != 0
+		w.coalescible = len(transport) > udpHeaderLength && binary.BigEndian.Uint16(transport[udpChecksum:]) != 0
 	default:
 		return false
 	}

@@ -23,13 +23,13 @@ import (
 	"golang.zx2c4.com/wireguard/device"
 )
 
-// pair is two nodes with WireGuard between them, and VXLAN inside of it.
+// pair is two nodes connected by VXLAN inside WireGuard.
 type pair [2]*endNode
 
 type endNode struct {
 	ns       namespace
 	underlay netip.Addr
-	tunnel   [2]netip.Addr // IPv4, IPv6: the ends of VXLAN
+	tunnel   [2]netip.Addr // VXLAN endpoints: IPv4, IPv6
 	inside   [2]netip.Addr // addresses on the VXLAN device
 	device   *Device
 	key      *ecdh.PrivateKey
@@ -41,16 +41,22 @@ const (
 	wireGuardMTU  = 1440
 )
 
-// newPair connects two nodes. VXLAN runs between their IPv6 tunnel addresses if outer6. change may change a device before it is used.
+// newPair connects two nodes. With outer6, VXLAN runs between their IPv6 tunnel
+// addresses. change may modify a device before it is used.
 func newPair(t testing.TB, outer6 bool, change func(i int, d *Device)) *pair {
 	t.Helper()
 	p := &pair{}
 	for i := range p {
 		n := byte(i + 1)
 		p[i] = &endNode{
-			ns: newNamespace(t), underlay: netip.AddrFrom4([4]byte{10, 77, 0, n}), bind: &lossyBind{Bind: conn.NewDefaultBind()},
-			tunnel: [2]netip.Addr{netip.AddrFrom4([4]byte{10, 88, 0, n}), netip.AddrFrom16([16]byte{0: 0xfd, 1: 0x88, 15: n})},
-			inside: [2]netip.Addr{netip.AddrFrom4([4]byte{10, 99, 0, n}), netip.AddrFrom16([16]byte{0: 0xfd, 1: 0x99, 15: n})},
+			ns: newNamespace(t), underlay: netip.AddrFrom4([4]byte{10, 77, 0, n}),
+			bind: &lossyBind{Bind: conn.NewDefaultBind()},
+			tunnel: [2]netip.Addr{
+				netip.AddrFrom4([4]byte{10, 88, 0, n}), netip.AddrFrom16([16]byte{0: 0xfd, 1: 0x88, 15: n}),
+			},
+			inside: [2]netip.Addr{
+				netip.AddrFrom4([4]byte{10, 99, 0, n}), netip.AddrFrom16([16]byte{0: 0xfd, 1: 0x99, 15: n}),
+			},
 		}
 		var err error
 		if p[i].key, err = ecdh.X25519().GenerateKey(rand.Reader); err != nil {
@@ -62,25 +68,27 @@ func newPair(t testing.TB, outer6 bool, change func(i int, d *Device)) *pair {
 		}
 	}
 	p[0].ns.do(t, func() {
-		must(t, netlink.LinkAdd(&netlink.Veth{LinkAttrs: attrs("eth0"), PeerName: "eth0", PeerNamespace: netlink.NsFd(int(p[1].ns.handle))}))
+		must(t, netlink.LinkAdd(&netlink.Veth{
+			LinkAttrs: attrs("eth0"), PeerName: "eth0", PeerNamespace: netlink.NsFd(int(p[1].ns.handle)),
+		}))
 	})
 	family := 0
 	if outer6 {
 		family = 1
 	}
-	for i := range slices.Backward(p[:]) { // The one that asks for a session is there last.
+	for i := range slices.Backward(p[:]) { // The initiator starts last.
 		p[i].connect(t, p[1-i], family)
 	}
 	p.await(t, family)
 	return p
 }
 
-// await waits until the nodes reach each other in VXLAN.
+// await waits until the nodes reach each other over VXLAN.
 func (p *pair) await(t testing.TB, family int) {
 	to := netip.AddrPortFrom(p[1].inside[family], 9).String()
 	p[0].ns.do(t, func() {
 		for begin := time.Now(); time.Since(begin) < 20*time.Second; {
-			// Nobody listens there; that it is refused says that it got there.
+			// Nothing listens there, so a refusal proves that the packet arrived.
 			if _, err := net.DialTimeout("tcp", to, 200*time.Millisecond); errors.Is(err, unix.ECONNREFUSED) {
 				return
 			}
@@ -89,9 +97,10 @@ func (p *pair) await(t testing.TB, family int) {
 	})
 }
 
-// connect makes a node's end.
+// connect sets up a node's end.
 func (n *endNode) connect(t testing.TB, other *endNode, family int) {
-	// One alone knows where the other is: handshakes of both at once would destroy each other, and cost seconds.
+	// Only one node knows the other's endpoint. Simultaneous handshakes would
+	// cancel each other, and cost seconds.
 	endpoint := ""
 	if n.underlay.Less(other.underlay) {
 		endpoint = fmt.Sprintf("endpoint=%s\n", netip.AddrPortFrom(other.underlay, wireGuardPort))
@@ -101,16 +110,18 @@ func (n *endNode) connect(t testing.TB, other *endNode, family int) {
 		up(t, "eth0")
 		d := device.NewDevice(n.device, n.bind, device.NewLogger(device.LogLevelSilent, ""))
 		t.Cleanup(d.Close)
-		must(t, d.IpcSet(fmt.Sprintf("private_key=%s\nlisten_port=%d\npublic_key=%s\n%sallowed_ip=%s/32\nallowed_ip=%s/128\n",
+		must(t, d.IpcSet(fmt.Sprintf(
+			"private_key=%s\nlisten_port=%d\npublic_key=%s\n%sallowed_ip=%s/32\nallowed_ip=%s/128\n",
 			hex.EncodeToString(n.key.Bytes()), wireGuardPort, hex.EncodeToString(other.key.PublicKey().Bytes()),
 			endpoint, other.tunnel[0], other.tunnel[1])))
 		addAddress(t, "wg0", n.tunnel[0], 24)
 		addAddress(t, "wg0", n.tunnel[1], 64)
-		must(t, d.Up()) // before the device says that it is up, which would open the sockets in whatever namespace the thread is in
+		must(t, d.Up()) // before the link-up event, which would open the sockets in an arbitrary thread's namespace
 		up(t, "wg0")
 
 		must(t, netlink.LinkAdd(&netlink.Vxlan{
-			LinkAttrs: attrs("vxlan0"), VxlanId: 42, Port: vxlanPort, Group: other.tunnel[family].AsSlice(), SrcAddr: n.tunnel[family].AsSlice(), UDPCSum: family == 1,
+			LinkAttrs: attrs("vxlan0"), VxlanId: 42, Port: vxlanPort, Group: other.tunnel[family].AsSlice(),
+			SrcAddr: n.tunnel[family].AsSlice(), UDPCSum: family == 1,
 		}))
 		link, err := netlink.LinkByName("vxlan0")
 		must(t, err)
@@ -128,10 +139,12 @@ func addAddress(t testing.TB, name string, addr netip.Addr, bits int) {
 		t.Errorf("finding %s: %v", name, err)
 		return
 	}
-	must(t, netlink.AddrAdd(link, &netlink.Addr{IPNet: &net.IPNet{IP: addr.AsSlice(), Mask: net.CIDRMask(bits, addr.BitLen())}, Flags: 2 /* IFA_F_NODAD */}))
+	must(t, netlink.AddrAdd(link, &netlink.Addr{
+		IPNet: &net.IPNet{IP: addr.AsSlice(), Mask: net.CIDRMask(bits, addr.BitLen())}, Flags: unix.IFA_F_NODAD,
+	}))
 }
 
-// lossyBind loses a part of what is sent.
+// lossyBind drops a fraction of the packets sent.
 type lossyBind struct {
 	conn.Bind
 	mu   sync.Mutex
@@ -139,14 +152,14 @@ type lossyBind struct {
 	lost int
 }
 
-// lose loses that part from now on.
+// lose sets the loss rate.
 func (b *lossyBind) lose(part float64) {
 	b.mu.Lock()
 	defer b.mu.Unlock()
 	b.loss = part
 }
 
-// lostPackets is how many were lost.
+// lostPackets returns the number of dropped packets.
 func (b *lossyBind) lostPackets() int {
 	b.mu.Lock()
 	defer b.mu.Unlock()
@@ -157,7 +170,8 @@ func (b *lossyBind) Send(bufs [][]byte, to conn.Endpoint) error {
 	b.mu.Lock()
 	kept := make([][]byte, 0, len(bufs))
 	for _, p := range bufs {
-		// What is smaller is a handshake, or nothing; that is lost for seconds.
+		// Smaller packets are handshakes or keepalives, and losing a handshake
+		// costs seconds.
 		if len(p) > 160 && mathrand.Float64() < b.loss {
 			b.lost++
 			continue
@@ -171,7 +185,7 @@ func (b *lossyBind) Send(bufs [][]byte, to conn.Endpoint) error {
 	return b.Bind.Send(kept, to)
 }
 
-// counter returns one of the namespace's, of /proc/net/snmp or of its IPv6 brother.
+// counter returns one of the namespace's counters from /proc/net/snmp or snmp6.
 func (n *endNode) counter(t testing.TB, name string) (value int) {
 	t.Helper()
 	n.ns.do(t, func() {
@@ -208,7 +222,8 @@ func (n *endNode) counter(t testing.TB, name string) (value int) {
 	return value
 }
 
-// perPacket returns how many bytes a packet has on average that goes into the node's WireGuard device, and that comes out of it.
+// perPacket returns the average size in bytes of the packets that enter and
+// leave the node's WireGuard device.
 func (n *endNode) perPacket(t testing.TB) (in, out int) {
 	t.Helper()
 	n.ns.do(t, func() {

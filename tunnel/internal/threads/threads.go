@@ -22,9 +22,9 @@ const (
 	busyShare = 0.5
 	// spareCPUs is how many CPUs must be idle for the process to use all.
 	spareCPUs = 0.6
-	// A load below calmLoad CPUs for calmIntervals leads back to one thread.
-	calmLoad      = 0.25
-	calmIntervals = 20
+	// A load below lowLoad CPUs for lowLoadIntervals leads back to one thread.
+	lowLoad          = 0.25
+	lowLoadIntervals = 20
 )
 
 // Adapt manages GOMAXPROCS until stop is called. It never exceeds the current value.
@@ -63,7 +63,7 @@ func Adapt() (stop func()) {
 type governor struct {
 	all, threads int
 	idleTime     func() (time.Duration, bool)
-	calm         int // consecutive intervals
+	lowStreak    int // consecutive intervals
 
 	// The last sample. The machine's idle time is read only while it matters.
 	at         time.Time
@@ -77,11 +77,11 @@ func (g *governor) step(now time.Time, used time.Duration) {
 	load := float64(used-g.used) / elapsed
 	before, known := g.idle, g.idleKnown
 	g.at, g.used, g.idleKnown = now, used, false
-	if g.calm++; load >= calmLoad {
-		g.calm = 0
+	if g.lowStreak++; load >= lowLoad {
+		g.lowStreak = 0
 	}
 	switch {
-	case g.calm >= calmIntervals:
+	case g.lowStreak >= lowLoadIntervals:
 		g.threads = 1
 	case g.threads < g.all && load >= busyShare*float64(g.threads):
 		g.threads = max(1, g.all/4)

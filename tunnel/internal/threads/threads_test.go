@@ -17,10 +17,13 @@ func TestGovernor(t *testing.T) {
 		"light load":   {{0.1, 7, 1}, {0.4, 6, 1}, {0.4, 6, 1}},
 		"no idle CPU":  {{1, 0.2, 2}, {2, 0.2, 2}, {2, 0.2, 2}, {2, 1, 8}},
 		"short bursts": {{1, 6, 2}, {0, 8, 2}, {2, 6, 2}},
-		"calm again":   slices.Concat(busy, slices.Repeat([]sample{{0.1, 7, 8}}, calmIntervals-1), []sample{{0.1, 7, 1}}, busy),
+		"calm again": slices.Concat(busy, slices.Repeat([]sample{{0.1, 7, 8}}, lowLoadIntervals-1),
+			[]sample{{0.1, 7, 1}}, busy),
 	} {
 		var idle, used time.Duration
-		g := governor{all: 8, threads: 1, at: time.Unix(0, 0), idleTime: func() (time.Duration, bool) { return idle, true }}
+		g := governor{all: 8, threads: 1, at: time.Unix(0, 0), idleTime: func() (time.Duration, bool) {
+			return idle, true
+		}}
 		for i, s := range samples {
 			used += time.Duration(s.used * float64(interval))
 			idle += time.Duration(s.idle * float64(interval))

@@ -35,7 +35,10 @@ func open(t *testing.T, b conn.Bind) *end {
 		watchdog.Stop()
 		b.Close()
 	})
-	e := &end{Bind: b, receivers: receivers, port: port, sizes: make([]int, b.BatchSize()), from: make([]conn.Endpoint, b.BatchSize())}
+	e := &end{
+		Bind: b, receivers: receivers, port: port, sizes: make([]int, b.BatchSize()),
+		from: make([]conn.Endpoint, b.BatchSize()),
+	}
 	for range b.BatchSize() {
 		e.bufs = append(e.bufs, make([]byte, 1<<16))
 	}
@@ -101,7 +104,8 @@ func TestExchangesPackets(t *testing.T) {
 					{9000, 9000, 60000},
 				} {
 					back := exchange(t, a, b, a.endpoint(t, ip, b), sizes...)
-					if got, want := exchange(t, b, a, back, sizes...).DstToString(), a.endpoint(t, ip, b).DstToString(); got != want {
+					got, want := exchange(t, b, a, back, sizes...).DstToString(), a.endpoint(t, ip, b).DstToString()
+					if got != want {
 						t.Errorf("the response came from %s, want %s", got, want)
 					}
 				}
@@ -138,7 +142,10 @@ func TestSendsWhenTheKernelRejectsSegmentation(t *testing.T) {
 	bind := New()
 	a, b := open(t, bind), open(t, New())
 	// Without checksums, UDP_SEGMENT fails with EINVAL, as it does above the path MTU.
-	if err := control(bind.v4.Load().raw, func(fd int) error { return unix.SetsockoptInt(fd, unix.SOL_SOCKET, unix.SO_NO_CHECK, 1) }); err != nil {
+	if err := control(bind.v4.Load().raw, func(fd int) error {
+		return unix.SetsockoptInt(fd, unix.SOL_SOCKET,
+			unix.SO_NO_CHECK, 1)
+	}); err != nil {
 		t.Fatal(err)
 	}
 	exchange(t, a, b, a.endpoint(t, "127.0.0.1", b), 32, 1000, 1000, 1000)

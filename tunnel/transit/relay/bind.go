@@ -130,7 +130,8 @@ func (r *receiver) configure(cfg *transit.Config) error {
 	}
 	if e == nil {
 		var err error
-		e, err = newEdge(cfg.Self, r.slot, conn.IdealBatchSize/maxSegments, new(drops), func(from netip.Addr, _ uint8, run wire.Run) {
+		const batch = conn.IdealBatchSize / maxSegments
+		e, err = newEdge(cfg.Self, r.slot, batch, new(drops), func(from netip.Addr, _ uint8, run wire.Run) {
 			r.collect(netip.AddrPortFrom(from, cfg.ForwardPort), run)
 		})
 		if err != nil {

@@ -31,14 +31,14 @@ type dialer struct {
 	changed chan struct{}
 	slots   chan struct{}
 	failure atomic.Pointer[error]
-	// lacked is as of the last tick, and only for the hub's ticker.
-	lacked int
+	// wasMissing is as of the last tick, and only for the hub's ticker.
+	wasMissing int
 }
 
-// redialPause returns the time between rounds. The first come quickly, because
+// redialDelay returns the time between rounds. The first come quickly, because
 // a load balancer may need several tries. A dialer that has a link eventually
 // slows down: the missing transit node may not be behind the load balancer.
-func redialPause(round int, linked bool) time.Duration {
+func redialDelay(round int, linked bool) time.Duration {
 	const quick, quickRounds, patientRounds = 100 * time.Millisecond, 10, 100
 	if linked && round > patientRounds {
 		return 30 * time.Second
@@ -46,10 +46,10 @@ func redialPause(round int, linked bool) time.Duration {
 	return min(quick<<min(max(round-quickRounds, 0), 5), 2*time.Second)
 }
 
-// outagePause limits the time between rounds after the last link was
+// outageRedialDelay limits the time between rounds after the last link was
 // lost. A peer that restarts cannot dial back, so its recovery waits for a round.
 // A TCP attempt that hangs holds a slot for connectTimeout, so those are rarer.
-func outagePause(k kind, outage time.Duration) time.Duration {
+func outageRedialDelay(k kind, outage time.Duration) time.Duration {
 	switch {
 	case outage > time.Minute:
 		return 2 * time.Second
@@ -68,7 +68,7 @@ func (d *dialer) count() (lacking int, linked bool) {
 	}
 	met := make([]wire.NodeID, 0, transit.MaxRelays)
 	for _, link := range *d.peer.links.Load() {
-		if link.dialed && link.kind == d.kind && link.present() {
+		if link.dialed && link.kind == d.kind && link.viable() {
 			linked = true
 			if link.grant == s.keys[0] && !slices.Contains(met, link.id) {
 				met = append(met, link.id)
@@ -80,10 +80,10 @@ func (d *dialer) count() (lacking int, linked bool) {
 
 func (d *dialer) tick() {
 	lacking, _ := d.count()
-	if lacking != d.lacked { // A success also makes another try worthwhile.
+	if lacking != d.wasMissing { // A success also makes another try worthwhile.
 		wake(d.changed)
 	}
-	d.lacked = lacking
+	d.wasMissing = lacking
 }
 
 func (d *dialer) run() {
@@ -110,9 +110,9 @@ func (d *dialer) run() {
 			for _, endpoint := range s.addresses {
 				d.attempt(&attempts, func() error { return d.dialAll(&attempts, endpoint, g) })
 			}
-			pause := redialPause(round, linked)
+			pause := redialDelay(round, linked)
 			if !lost.IsZero() {
-				pause = min(pause, outagePause(d.kind, time.Since(lost)))
+				pause = min(pause, outageRedialDelay(d.kind, time.Since(lost)))
 			}
 			// Hubs that redial in step would always meet the same node behind a
 			// round-robin load balancer.

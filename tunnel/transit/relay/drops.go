@@ -17,7 +17,9 @@ const (
 	reasons
 )
 
-var reasonNames = [reasons]string{"malformed", "unauthenticated", "replayed", "unknown-node", "no-path", "congested", "too-big", "over-limit"}
+var reasonNames = [reasons]string{
+	"malformed", "unauthenticated", "replayed", "unknown-node", "no-path", "congested", "too-big", "over-limit",
+}
 
 // drops counts by reason.
 type drops [reasons]atomic.Uint64

@@ -59,7 +59,9 @@ type edge struct {
 
 // newEdge opens an edge for a WireGuard slot or wire.AnySlot. The caller must
 // poll its port.
-func newEdge(self transit.Self, slot uint8, batch int, d *drops, deliver func(netip.Addr, uint8, wire.Run)) (*edge, error) {
+func newEdge(
+	self transit.Self, slot uint8, batch int, d *drops, deliver func(netip.Addr, uint8, wire.Run),
+) (*edge, error) {
 	socket, err := listenUDP(nil, "udp", netip.AddrPortFrom(self.Address, 0).String(), "", batch)
 	if err != nil {
 		return nil, fmt.Errorf("open a socket to the transit nodes: %w", err)
@@ -123,7 +125,7 @@ func (e *edge) configure(cfg *transit.Config) (err error) {
 		u.grant = newGrant(e.ctx, key, u)
 		u.reaches.Store(&reaches{})
 		now.uplinks = append(now.uplinks, u)
-		e.tasks.Go(u.keep)
+		e.tasks.Go(u.maintain)
 	}
 	e.routes.Store(now)
 	for _, u := range before.uplinks {
@@ -161,7 +163,7 @@ func (e *edge) tick(now time.Time) {
 		if !p.closed() && p.tick(now, interval) {
 			p.ping(now, used)
 		}
-		if !u.present() {
+		if !u.viable() {
 			wake(u.lost)
 		}
 	}
@@ -244,15 +246,15 @@ type uplink struct {
 	lost    chan struct{}
 }
 
-// present reports whether there is a session that works or is too new to tell.
-func (u *uplink) present() bool {
+// viable reports whether there is a session that works or is too new to tell.
+func (u *uplink) viable() bool {
 	p := u.path.Load()
-	return p != nil && p.present()
+	return p != nil && p.viable()
 }
 
-func (u *uplink) keep() {
+func (u *uplink) maintain() {
 	for wait, hellos := firstHelloWait, 0; u.grant.ctx.Err() == nil; {
-		if u.present() {
+		if u.viable() {
 			wait = firstHelloWait
 			select {
 			case <-u.lost:

@@ -24,22 +24,22 @@ func newTarget(t *testing.T) (target *node, west *cluster, key wire.Key) {
 	return east.nodes[0], west, key
 }
 
-// spied records a connection's first write, and calls delay before it returns
-// the first response.
-type spied struct {
+// observedConn records a connection's first write, and calls delay before it
+// returns the first response.
+type observedConn struct {
 	net.Conn
 	first []byte
 	delay func()
 }
 
-func (s *spied) Write(b []byte) (int, error) {
+func (s *observedConn) Write(b []byte) (int, error) {
 	if s.first == nil {
 		s.first = append(s.first, b...)
 	}
 	return s.Conn.Write(b)
 }
 
-func (s *spied) Read(b []byte) (int, error) {
+func (s *observedConn) Read(b []byte) (int, error) {
 	n, err := s.Conn.Read(b)
 	if delay := s.delay; delay != nil {
 		s.delay = nil
@@ -48,12 +48,12 @@ func (s *spied) Read(b []byte) (int, error) {
 	return n, err
 }
 
-func dialFrom(t *testing.T, source string, to *node) *spied {
+func dialFrom(t *testing.T, source string, to *node) *observedConn {
 	t.Helper()
 	conn, err := (&net.Dialer{LocalAddr: &net.TCPAddr{IP: net.ParseIP(source)}}).Dial("tcp", to.exposed().String())
 	must(t, err)
 	t.Cleanup(func() { conn.Close() })
-	return &spied{Conn: conn}
+	return &observedConn{Conn: conn}
 }
 
 func TestPeerConnectsWhileAStrangerWithItsKeyIDFloods(t *testing.T) {
@@ -64,7 +64,8 @@ func TestPeerConnectsWhileAStrangerWithItsKeyIDFloods(t *testing.T) {
 		_, _, err := wire.Open(t.Context(), conn, key, request)
 		return err
 	}
-	// The stranger has a ClientHello of the peer, and one made from the ID alone.
+	// The unauthenticated client has a ClientHello of the peer, and one made
+	// from the ID alone.
 	captured, forged := dialFrom(t, "127.0.0.1", target), dialFrom(t, "127.0.0.1", target)
 	must(t, open(captured, key))
 	if open(forged, wire.Key{ID: key.ID}) == nil {
@@ -97,7 +98,7 @@ func TestPeerConnectsWhileAStrangerWithItsKeyIDFloods(t *testing.T) {
 			return err == nil
 		})
 	}
-	// Behind a load balancer, the peer has the stranger's address.
+	// Behind a load balancer, the peer has the same address as the flood.
 	survives("the peer", "127.0.0.1", func(conn net.Conn) error { return open(conn, key) })
 	survives("an older peer, which sends no proof", "127.0.0.2", func(conn net.Conn) error {
 		config, err := key.TLS(true)
@@ -147,7 +148,7 @@ func (d *udpDialer) exchange(request []byte) []byte {
 	d.t.Helper()
 	_, err := d.conn.WriteToUDPAddrPort(request, d.to)
 	must(d.t, err)
-	must(d.t, d.conn.SetReadDeadline(time.Now().Add(patience)))
+	must(d.t, d.conn.SetReadDeadline(time.Now().Add(testTimeout)))
 	buf := make([]byte, 1500)
 	n, err := d.conn.Read(buf)
 	must(d.t, err)
@@ -188,13 +189,13 @@ func TestReplayedHellosDisplaceNoSession(t *testing.T) {
 		captured = append(captured, greet(t, target, recent()).hello, greet(t, target, undated()).hello)
 		archived = append(archived, undated()) // from before the process started
 	}
-	stranger := listenUDP(t)
+	outsider := listenUDP(t)
 	replay := func(hellos []*wire.Handshake) {
 		for i, hello := range hellos {
-			_, err := stranger.WriteToUDPAddrPort(hello[:], target.exposed())
+			_, err := outsider.WriteToUDPAddrPort(hello[:], target.exposed())
 			must(t, err)
 			if i%50 == 49 {
-				greet(t, target, recent()) // Its welcome shows that those are handled.
+				greet(t, target, recent()) // Its welcome shows that the earlier ones were handled.
 			}
 		}
 	}

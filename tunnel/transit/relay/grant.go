@@ -64,8 +64,8 @@ func (k *keyring) all() map[wire.KeyID]*grant {
 	return nil
 }
 
-// keep returns the ring's grant for a key and owner, or a new one.
-func (k *keyring) keep(ctx context.Context, key wire.Key, o owner) *grant {
+// findOrCreate returns the ring's grant for a key and owner, or a new one.
+func (k *keyring) findOrCreate(ctx context.Context, key wire.Key, o owner) *grant {
 	if g := k.all()[key.ID]; g != nil && g.owner == o {
 		return g
 	}

@@ -36,7 +36,9 @@ func exchange(t *testing.T, to netip.AddrPort, datagrams ...[]byte) (responses [
 
 func (n *node) awaitDrops(reason string, least int) {
 	n.t.Helper()
-	testenv.Eventually(n.t, "drops are counted as "+reason, func() bool { return n.client.Status().Drops[reason] >= uint64(least) })
+	testenv.Eventually(n.t, "drops are counted as "+reason, func() bool {
+		return n.client.Status().Drops[reason] >= uint64(least)
+	})
 }
 
 func TestStrangersGetNoResponse(t *testing.T) {
@@ -51,16 +53,20 @@ func TestStrangersGetNoResponse(t *testing.T) {
 	copy(frame, []byte{byte(wire.Data), 0, 0, 0})
 	// Each port rejects the keys of the other.
 	for at, misplaced := range map[netip.AddrPort]wire.Key{
-		target.exposed(): ownNode, netip.AddrPortFrom(target.self.Address, target.self.ClusterPort): wire.LinkKey(link, "west"),
+		target.exposed(): ownNode,
+		netip.AddrPortFrom(target.self.Address, target.self.ClusterPort): wire.LinkKey(link, "west"),
 	} {
 		forged := wire.NewHello(wire.LinkKey(link, "west"), 1, wire.Greeting{})
 		forged[40] ^= 1
 		datagrams := [][]byte{{}, {0x10}, datagram(wire.HandshakeSize), frame, forged[:]}
-		for _, key := range []wire.Key{misplaced, unknownNode, wire.LinkKey(secret(), "west"), wire.LinkKey(link, "east")} {
+		for _, key := range []wire.Key{
+			misplaced, unknownNode, wire.LinkKey(secret(), "west"), wire.LinkKey(link, "east"),
+		} {
 			datagrams = append(datagrams, wire.NewHello(key, 1, wire.Greeting{})[:])
 			conn, err := net.Dial("tcp", at.String())
 			must(t, err)
-			if _, _, err := wire.Open(t.Context(), conn, key, wire.Request{Purpose: wire.ForData}); !errors.Is(err, wire.ErrRejected) {
+			if _, _, err := wire.Open(t.Context(), conn, key,
+				wire.Request{Purpose: wire.ForData}); !errors.Is(err, wire.ErrRejected) {
 				t.Errorf("TLS to %s with a wrong key: %v", at, err)
 			}
 		}
@@ -144,7 +150,8 @@ func TestPeerCannotPoseAsAnotherOrChooseADestination(t *testing.T) {
 	p := newPair(t)
 	north := newCluster(t, "north", 3, 1, 1, false)
 	join(north, p.east, p.balancer.address.String())
-	conn, err := openLink(t, p.east.nodes[0], wire.LinkKey(north.peers[p.east].Keys[0], "north"), wire.Request{Purpose: wire.ForData})
+	conn, err := openLink(t, p.east.nodes[0], wire.LinkKey(north.peers[p.east].Keys[0], "north"),
+		wire.Request{Purpose: wire.ForData})
 	must(t, err)
 	send := func(h wire.Header) []byte {
 		sent := datagram(200)
@@ -177,8 +184,12 @@ func TestGuestReachesOnlyThePeeringAPI(t *testing.T) {
 	c.guests = []transit.Guest{{Key: key, Expires: time.Now().Add(time.Hour)}}
 	c.services = map[transit.Service][]string{transit.Store: {serve(t, "etcd")}, transit.PeeringAPI: {serve(t, "api")}}
 	c.configure()
-	for _, request := range []wire.Request{{Purpose: wire.ForStream, Service: string(transit.Store)}, {Purpose: wire.ForData}, {Purpose: wire.ForControl}} {
-		if _, err := openLink(t, c.nodes[0], wire.GuestKey(key), request); err == nil || !strings.Contains(err.Error(), "peering API only") {
+	for _, request := range []wire.Request{
+		{Purpose: wire.ForStream, Service: string(transit.Store)}, {Purpose: wire.ForData},
+		{Purpose: wire.ForControl},
+	} {
+		if _, err := openLink(t, c.nodes[0], wire.GuestKey(key), request); err == nil ||
+			!strings.Contains(err.Error(), "peering API only") {
 			t.Errorf("%+v: %v", request, err)
 		}
 	}
@@ -207,7 +218,7 @@ func TestIdleConnectionsAreBoundedAndLockNobodyOut(t *testing.T) {
 		}()
 		_, err = openLink(t, target, wire.GuestKey(key), check)
 		must(t, err)
-		must(t, idle[0].SetReadDeadline(time.Now().Add(patience)))
+		must(t, idle[0].SetReadDeadline(time.Now().Add(testTimeout)))
 		if _, err := idle[0].Read(make([]byte, 1)); errors.Is(err, os.ErrDeadlineExceeded) {
 			t.Fatal("the oldest connection is still open")
 		}

@@ -31,21 +31,21 @@ const (
 // ticks instead of time, so a pause of this process does not mark the path down.
 type health struct {
 	up atomic.Bool
-	// answered is the time of the last response on the process's clock, or 0.
-	answered atomic.Int64
+	// lastResponse is the time of the last response on the process's clock, or 0.
+	lastResponse atomic.Int64
 	// used is set if the path has carried traffic since the last probe.
 	used atomic.Bool
 
 	mu sync.Mutex
 	// probes holds the recent probes. Their random tokens make a response prove
 	// that the other end receives at the path's address.
-	probes  [64]probe
-	sent    uint64
-	last    time.Time
-	waiting bool
-	silent  int // ticks since the first unanswered probe
-	needed  int // responses until the path is up again
-	rtt     time.Duration
+	probes      [64]probe
+	sent        uint64
+	last        time.Time
+	waiting     bool
+	missedTicks int // ticks since the first unanswered probe
+	needed      int // responses until the path is up again
+	rtt         time.Duration
 }
 
 type probe struct {
@@ -64,9 +64,9 @@ func (h *health) tick(now time.Time, interval time.Duration) bool {
 	h.mu.Lock()
 	defer h.mu.Unlock()
 	if h.waiting {
-		h.silent++
+		h.missedTicks++
 	}
-	late := h.silent - int(2*h.rtt/tick)
+	late := h.missedTicks - int(2*h.rtt/tick)
 	if h.rtt > 0 && (late >= downAfter || h.needed > 0 && late >= 2) {
 		h.up.Store(false)
 		h.needed = upAfter
@@ -74,11 +74,11 @@ func (h *health) tick(now time.Time, interval time.Duration) bool {
 	if h.used.Load() {
 		interval = min(interval, activeProbe)
 	}
-	return h.silent > int(h.rtt/tick) || !h.up.Load() || now.Sub(h.last) > interval-tick/2
+	return h.missedTicks > int(h.rtt/tick) || !h.up.Load() || now.Sub(h.last) > interval-tick/2
 }
 
-// doubtful reports whether a path that is still up has missed responses.
-func (h *health) doubtful() bool {
+// degraded reports whether a path that is still up has missed responses.
+func (h *health) degraded() bool {
 	rtt, silent := h.state()
 	return h.up.Load() && silent > 1+int(rtt/tick)
 }
@@ -95,8 +95,8 @@ func (h *health) probe(now time.Time) uint64 {
 	return token
 }
 
-// answer records a response, unless it matches no probe.
-func (h *health) answer(now time.Time, token uint64) {
+// recordResponse records a response, unless it matches no probe.
+func (h *health) recordResponse(now time.Time, token uint64) {
 	h.mu.Lock()
 	defer h.mu.Unlock()
 	p := &h.probes[token%uint64(len(h.probes))]
@@ -110,8 +110,8 @@ func (h *health) answer(now time.Time, token uint64) {
 		h.rtt += (sample - h.rtt) / 8
 	}
 	*p = probe{}
-	h.waiting, h.silent, h.needed = false, 0, max(h.needed-1, 0)
-	h.answered.Store(clock(now))
+	h.waiting, h.missedTicks, h.needed = false, 0, max(h.needed-1, 0)
+	h.lastResponse.Store(clock(now))
 	if h.needed == 0 {
 		h.up.Store(true)
 	}
@@ -121,5 +121,5 @@ func (h *health) answer(now time.Time, token uint64) {
 func (h *health) state() (rtt time.Duration, silent int) {
 	h.mu.Lock()
 	defer h.mu.Unlock()
-	return h.rtt, h.silent
+	return h.rtt, h.missedTicks
 }

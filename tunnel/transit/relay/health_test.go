@@ -5,8 +5,8 @@ import (
 	"time"
 )
 
-// probed runs a path for some ticks with a round trip of whole ticks. lost says
-// which probes get no response. It returns the state after each tick.
+// probed runs a path for some ticks with a round trip of whole ticks. lost selects
+// the probes that get no response. It returns the state after each tick.
 func probed(h *health, now *time.Time, ticks, rtt int, lost func(i int) bool) (up []bool) {
 	due := map[int]uint64{}
 	for i := range ticks {
@@ -17,7 +17,7 @@ func probed(h *health, now *time.Time, ticks, rtt int, lost func(i int) bool) (u
 			}
 		}
 		if token, ok := due[i]; ok {
-			h.answer(now.Add(time.Millisecond), token)
+			h.recordResponse(now.Add(time.Millisecond), token)
 		}
 		up = append(up, h.up.Load())
 	}
@@ -50,7 +50,7 @@ func TestGuessedResponsesDoNotCount(t *testing.T) {
 	h, now := &health{}, time.Now()
 	token := h.probe(now)
 	for _, guess := range []uint64{0, token + 1, token ^ 1<<40} {
-		if h.answer(now, guess); h.up.Load() {
+		if h.recordResponse(now, guess); h.up.Load() {
 			t.Errorf("the token %x counts for %x", guess, token)
 		}
 	}

@@ -88,7 +88,7 @@ func (h *hub) listen(address string, keys *keyring) error {
 	}
 	socket.enlargeBuffers(h.agent)
 	h.tasks.Go(newPort(socket, h.drops, h.greeting, keys).serve)
-	h.tasks.Go(func() { newGate(h, keys).serve(listener) })
+	h.tasks.Go(func() { newAcceptor(h, keys).serve(listener) })
 	h.tasks.Go(func() {
 		<-h.ctx.Done()
 		socket.close()
@@ -129,11 +129,11 @@ func (h *hub) configure(cfg *transit.Config) error {
 		}
 		now.peers, now.byID[p.id] = append(now.peers, p), p
 		for _, secret := range settings.Keys {
-			outside = append(outside, h.outside.keep(p.ctx, wire.LinkKey(secret, p.cluster), p))
+			outside = append(outside, h.outside.findOrCreate(p.ctx, wire.LinkKey(secret, p.cluster), p))
 		}
 	}
 	for _, guest := range cfg.Guests {
-		g := h.outside.keep(h.ctx, wire.GuestKey(guest.Key), nil)
+		g := h.outside.findOrCreate(h.ctx, wire.GuestKey(guest.Key), nil)
 		g.expires.Store(guest.Expires.Unix())
 		outside = append(outside, g)
 	}
@@ -197,7 +197,7 @@ func (h *hub) tick(now time.Time) {
 	h.swept = now
 	for _, m := range t.members {
 		m.each(func(p *path) {
-			if clock(now)-p.heard.Load() > int64(sessionTimeout) {
+			if clock(now)-p.lastProbe.Load() > int64(sessionTimeout) {
 				p.close()
 			} else if changed {
 				p.signal(wire.Reach, reaches)

@@ -68,7 +68,8 @@ func kernelWireGuard(t *testing.T, n, peer *node, key, peerKey wgtypes.Key, addr
 		return errors.Join(client.ConfigureDevice("wg0", wgtypes.Config{
 			PrivateKey: &key, ListenPort: new(int(n.self.WireGuardPorts[0])),
 			Peers: []wgtypes.PeerConfig{{
-				PublicKey: peerKey.PublicKey(), Endpoint: net.UDPAddrFromAddrPort(n.client.Endpoint(peer.name(), 0)), AllowedIPs: []net.IPNet{*ip.IPNet},
+				PublicKey: peerKey.PublicKey(), Endpoint: net.UDPAddrFromAddrPort(n.client.Endpoint(peer.name(), 0)),
+				AllowedIPs: []net.IPNet{*ip.IPNet},
 			}},
 		}), netlink.AddrAdd(link, ip), netlink.LinkSetUp(link))
 	}))
@@ -83,7 +84,8 @@ func TestKernelWireGuard(t *testing.T) {
 	// On an emulated machine, a datagram takes longer than reaches waits.
 	testenv.Eventually(t, "the link is up", func() bool { return a.client.Up("west") && b.client.Up("east") })
 	keyA, keyB := wgtypes.Key(datagram(32)), wgtypes.Key(datagram(32))
-	server, client := kernelWireGuard(t, a, b, keyA, keyB, "192.0.2.1"), kernelWireGuard(t, b, a, keyB, keyA, "192.0.2.2")
+	server := kernelWireGuard(t, a, b, keyA, keyB, "192.0.2.1")
+	client := kernelWireGuard(t, b, a, keyB, keyA, "192.0.2.2")
 
 	var listener net.Listener
 	must(t, inNamespace(server, func() (err error) {
@@ -99,17 +101,17 @@ func TestKernelWireGuard(t *testing.T) {
 	}()
 	var conn net.Conn
 	must(t, inNamespace(client, func() (err error) {
-		conn, err = net.DialTimeout("tcp", "192.0.2.1:80", 4*patience)
+		conn, err = net.DialTimeout("tcp", "192.0.2.1:80", 4*testTimeout)
 		return err
 	}))
 	defer conn.Close()
-	must(t, conn.SetDeadline(time.Now().Add(4*patience)))
+	must(t, conn.SetDeadline(time.Now().Add(4*testTimeout)))
 	sent := datagram(1 << 20)
 	go conn.Write(sent)
 	if got, err := io.ReadAll(io.LimitReader(conn, int64(len(sent)))); err != nil || !bytes.Equal(got, sent) {
 		t.Fatalf("%d bytes came back: %v", len(got), err)
 	}
-	// WireGuard roams to the source of what it receives.
+	// WireGuard roams to the source of received packets.
 	must(t, inNamespace(server, func() error {
 		control, err := wgctrl.New()
 		if err != nil {

@@ -45,14 +45,14 @@ func TestRecentStampsAreBounded(t *testing.T) {
 }
 
 func TestLobby(t *testing.T) {
-	l, now := lobby{grace: time.Second}, time.Now()
+	l, now := admissionQueue{grace: time.Second}, time.Now()
 	var evicted []string
 	enter := func(ip string) bool {
 		return l.enter(netip.MustParseAddr(ip), now, func() { evicted = append(evicted, ip) }) != nil
 	}
 	enter("192.0.2.1")
 	enter("2001:db8::1")
-	for range lobbySize - 2 {
+	for range admissionQueueSize - 2 {
 		enter("2001:db8::2")
 	}
 	if enter("2001:db8::3") || len(evicted) > 0 {
@@ -65,11 +65,11 @@ func TestLobby(t *testing.T) {
 	if !enter("2001:db8::3") || len(evicted) != 2 || evicted[1] != "2001:db8::2" {
 		t.Errorf("after the grace period, the flood displaced %v, want its own", evicted)
 	}
-	if len(l.visitors) != lobbySize {
-		t.Errorf("the lobby has %d connections", len(l.visitors))
+	if len(l.conns) != admissionQueueSize {
+		t.Errorf("the lobby has %d connections", len(l.conns))
 	}
-	for len(l.visitors) > 0 {
-		l.leave(l.visitors[0])
+	for len(l.conns) > 0 {
+		l.leave(l.conns[0])
 	}
 	if len(l.sources) > 0 {
 		t.Errorf("the empty lobby remembers %v", l.sources)

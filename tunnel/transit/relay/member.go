@@ -48,7 +48,7 @@ func (m *member) session(slot uint8) *path {
 	}
 	now := clock(time.Now())
 	for _, i := range [...]uint8{slot, wire.AnySlot} {
-		if p := m.sessions[i].Load(); p != nil && !p.closed() && now-p.heard.Load() < int64(sessionSilence) {
+		if p := m.sessions[i].Load(); p != nil && !p.closed() && now-p.lastProbe.Load() < int64(sessionSilence) {
 			return p
 		}
 	}

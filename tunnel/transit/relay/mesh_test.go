@@ -19,8 +19,8 @@ import (
 	"causeway/tunnel/transit/relay"
 )
 
-// patience is generous: the tests assert what happens, not how fast.
-const patience = 30 * time.Second
+// testTimeout is generous, because the tests check behavior and not speed.
+const testTimeout = 30 * time.Second
 
 // node runs a real transit process and its client on loopback. Plain UDP
 // sockets stand in for kernel WireGuard.
@@ -97,7 +97,8 @@ func newCluster(t testing.TB, name string, id uint8, nodes, relays int, exposed 
 		t.Cleanup(func() { os.RemoveAll(dir) })
 		n := &node{t: t, cluster: c, dir: dir, wireGuard: [2]*net.UDPConn{listenUDP(t), listenUDP(t)}}
 		n.self = transit.Self{
-			Cluster: name, Node: fmt.Sprint("node", i+1), Address: netip.MustParseAddr("127.0.0.1"), ClusterPort: freePort(), ForwardPort: freePort(),
+			Cluster: name, Node: fmt.Sprint("node", i+1), Address: netip.MustParseAddr("127.0.0.1"),
+			ClusterPort: freePort(), ForwardPort: freePort(),
 			WireGuardPorts: [2]uint16{addressOf(n.wireGuard[0]).Port(), addressOf(n.wireGuard[1]).Port()},
 		}
 		if exposed {
@@ -145,7 +146,10 @@ func (n *node) config() *transit.Config {
 	c := n.cluster
 	cfg := &transit.Config{Guests: c.guests, Services: c.services}
 	for i, m := range c.nodes {
-		member := transit.Member{Name: m.self.Node, Key: m.client.PublicKey(), Address: netip.AddrPortFrom(m.self.Address, m.self.ClusterPort)}
+		member := transit.Member{
+			Name: m.self.Node, Key: m.client.PublicKey(),
+			Address: netip.AddrPortFrom(m.self.Address, m.self.ClusterPort),
+		}
 		if cfg.Nodes = append(cfg.Nodes, member); i < c.relays {
 			cfg.Relays = append(cfg.Relays, member)
 		}
@@ -168,7 +172,9 @@ func (c *cluster) configure() {
 // join makes dialer dial listener at an address.
 func join(dialer, listener *cluster, address string) {
 	keys := [][]byte{secret()}
-	dialer.peers[listener] = &transit.Peer{Cluster: listener.name, ID: listener.id, Keys: keys, Addresses: []string{address}}
+	dialer.peers[listener] = &transit.Peer{
+		Cluster: listener.name, ID: listener.id, Keys: keys, Addresses: []string{address},
+	}
 	listener.peers[dialer] = &transit.Peer{Cluster: dialer.name, ID: dialer.id, Keys: keys}
 	dialer.configure()
 	listener.configure()
@@ -204,14 +210,17 @@ func (p pair) awaitLinks(t testing.TB) {
 				return len(up) == 6
 			})
 		}
-		testenv.Eventually(t, "node3 has two ways", func() bool { return len(ends[0].nodes[2].client.Status().Peer(ends[1].name).Via) == 2 })
+		testenv.Eventually(t, "node3 has two ways", func() bool {
+			return len(ends[0].nodes[2].client.Status().Peer(ends[1].name).Via) == 2
+		})
 	}
 }
 
 func (p pair) awaitTransport(t testing.TB, transport string) {
 	t.Helper()
 	testenv.Eventually(t, fmt.Sprintf("the transport is %q", transport), func() bool {
-		return p.west.nodes[2].client.Status().Peer("east").Transport == transport && p.east.nodes[2].client.Status().Peer("west").Transport == transport
+		return p.west.nodes[2].client.Status().Peer("east").Transport == transport &&
+			p.east.nodes[2].client.Status().Peer("west").Transport == transport
 	})
 }
 
@@ -278,7 +287,7 @@ func serve(t testing.TB, name string) string {
 func serverOf(t testing.TB, conn net.Conn) (name string) {
 	t.Helper()
 	t.Cleanup(func() { conn.Close() })
-	must(t, conn.SetDeadline(time.Now().Add(patience)))
+	must(t, conn.SetDeadline(time.Now().Add(testTimeout)))
 	_, err := fmt.Fscanln(conn, &name)
 	must(t, err)
 	return name

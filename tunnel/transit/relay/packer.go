@@ -20,7 +20,8 @@ func (p *packer) add(e *edge, slot uint8, to netip.Addr, datagram []byte) {
 		e.drops.add(dropMalformed, 1)
 		return
 	}
-	if length == 0 || slot != p.slot || to != p.to || size > p.run.Size || length%p.run.Size != 0 || length+size > maxWrite {
+	if length == 0 || slot != p.slot || to != p.to || size > p.run.Size || length%p.run.Size != 0 ||
+		length+size > maxWrite {
 		p.flush(e)
 		p.slot, p.to, p.run.Size = slot, to, size
 	}

@@ -58,16 +58,19 @@ type path struct {
 	cancel context.CancelFunc
 
 	health
-	// heard is the time of the last probe received, as from clock.
-	heard          atomic.Int64
+	// lastProbe is the time of the last probe received, as from clock.
+	lastProbe      atomic.Int64
 	sent, received atomic.Uint64
 }
 
 func newPath(k kind, g *grant, remote wire.Greeting, address netip.AddrPort, dialed bool, d *drops) *path {
 	remote.Node = wire.Printable(remote.Node, 63)
-	p := &path{kind: k, grant: g, remote: remote, id: wire.IDOf(remote.Node), address: address, dialed: dialed, since: time.Now(), drops: d}
+	p := &path{
+		kind: k, grant: g, remote: remote, id: wire.IDOf(remote.Node), address: address, dialed: dialed,
+		since: time.Now(), drops: d,
+	}
 	p.ctx, p.cancel = context.WithCancel(g.ctx)
-	p.heard.Store(clock(p.since))
+	p.lastProbe.Store(clock(p.since))
 	return p
 }
 
@@ -118,7 +121,7 @@ func (p *path) pong(ping wire.Run, body []byte) []byte {
 	if len(payload) < tokenSize {
 		return nil
 	}
-	p.heard.Store(clock(time.Now()))
+	p.lastProbe.Store(clock(time.Now()))
 	p.signal(wire.Pong, append(payload[:tokenSize:tokenSize], body...))
 	return payload[tokenSize:]
 }
@@ -135,7 +138,7 @@ func (p *path) deliver(h wire.Header, run wire.Run) {
 		return
 	case h.Kind == wire.Pong:
 		// The owner comes first, so that it knows the body when the path is up.
-		defer p.answer(time.Now(), binary.BigEndian.Uint64(payload))
+		defer p.recordResponse(time.Now(), binary.BigEndian.Uint64(payload))
 	}
 	p.grant.owner.receive(p, h, run)
 }
@@ -170,7 +173,7 @@ const (
 func (p *path) rank(h wire.Header, c class, near wire.NodeID) rank {
 	switch {
 	case !p.up.Load():
-		return rank{classDown, uint64(p.answered.Load())}
+		return rank{classDown, uint64(p.lastResponse.Load())}
 	case p.id == near:
 		return rank{c, 1<<64 - 1}
 	}
@@ -179,9 +182,9 @@ func (p *path) rank(h wire.Header, c class, near wire.NodeID) rank {
 	return rank{c, (x ^ x>>29) * 0xbf58476d1ce4e5b9}
 }
 
-// present reports whether a path works, or may still turn out to. Otherwise its
+// viable reports whether a path works, or may still turn out to. Otherwise its
 // dialer opens another. TCP gets time for a retransmission.
-func (p *path) present() bool {
+func (p *path) viable() bool {
 	rtt, silent := p.state()
 	switch {
 	case p.closed():

@@ -61,7 +61,9 @@ func newPeer(h *hub, cfg transit.Peer) *peer {
 	p.settings.Store(&settings{})
 	p.links.Store(new([]*path))
 	for k := range kinds {
-		p.dialers[k] = &dialer{peer: p, kind: k, changed: make(chan struct{}, 1), slots: make(chan struct{}, maxAttempts)}
+		p.dialers[k] = &dialer{
+			peer: p, kind: k, changed: make(chan struct{}, 1), slots: make(chan struct{}, maxAttempts),
+		}
 		h.tasks.Go(p.dialers[k].run)
 	}
 	return p
@@ -70,11 +72,12 @@ func newPeer(h *hub, cfg transit.Peer) *peer {
 func (p *peer) configure(cfg transit.Peer) {
 	now := &settings{addresses: cfg.Addresses, transport: cfg.Transport}
 	for _, secret := range cfg.Keys {
-		now.keys = append(now.keys, p.dialKeys.keep(p.ctx, wire.LinkKey(secret, p.hub.self.Cluster), p))
+		now.keys = append(now.keys, p.dialKeys.findOrCreate(p.ctx, wire.LinkKey(secret, p.hub.self.Cluster), p))
 	}
 	before := p.settings.Swap(now)
 	p.dialKeys.replace(now.keys)
-	if before.transport != now.transport || !slices.Equal(before.addresses, now.addresses) || !slices.Equal(before.keys, now.keys) {
+	if before.transport != now.transport || !slices.Equal(before.addresses, now.addresses) ||
+		!slices.Equal(before.keys, now.keys) {
 		for _, d := range p.dialers {
 			wake(d.changed)
 		}
@@ -100,7 +103,7 @@ func (p *peer) attach(link *path) bool {
 		return false
 	}
 	if !s.allows(link.kind) || slices.ContainsFunc(links, func(l *path) bool {
-		return duplicates(l, link) && l.present() && (l.grant == link.grant || slices.Index(s.keys, l.grant) == 0)
+		return duplicates(l, link) && l.viable() && (l.grant == link.grant || slices.Index(s.keys, l.grant) == 0)
 	}) {
 		return false
 	}
@@ -166,7 +169,7 @@ func (p *peer) tick(now time.Time) (best reach) {
 	if p.busy.Swap(false) {
 		p.busyAt = now
 	}
-	doubt := slices.ContainsFunc(links, (*path).doubtful)
+	doubt := slices.ContainsFunc(links, (*path).degraded)
 	for i, link := range links {
 		if link.kind == forStreams || link.closed() {
 			continue
@@ -180,7 +183,9 @@ func (p *peer) tick(now time.Time) (best reach) {
 		}
 		due := link.tick(now, interval)
 		rtt, silent := link.state()
-		replaced := slices.ContainsFunc(links[i+1:], func(l *path) bool { return duplicates(l, link) && l.up.Load() && !l.closed() })
+		replaced := slices.ContainsFunc(links[i+1:], func(l *path) bool {
+			return duplicates(l, link) && l.up.Load() && !l.closed()
+		})
 		if silent > closeAfter || replaced || !s.allows(link.kind) {
 			link.close()
 			continue
@@ -197,7 +202,8 @@ func (p *peer) tick(now time.Time) (best reach) {
 		d.tick()
 	}
 	if best.class != p.class {
-		p.hub.log.Info("the path to a peer changed", "peer", p.cluster, "transport", cmp.Or(best.class.transport(), "none"))
+		p.hub.log.Info("the path to a peer changed",
+			"peer", p.cluster, "transport", cmp.Or(best.class.transport(), "none"))
 	}
 	p.class = best.class
 	return best

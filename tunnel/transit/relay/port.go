@@ -157,14 +157,15 @@ func (p *port) handshake(datagram []byte, from tuple) {
 	case !ok:
 		p.drops.add(dropMalformed, 1)
 	case message.Kind() == wire.Welcome:
-		p.welcomed(message, from)
+		p.handleWelcome(message, from)
 	default:
-		p.greeted(*message, from)
+		p.handleHello(*message, from)
 	}
 }
 
-// greeted responds to a hello. A stranger gets no response and leaves no state.
-func (p *port) greeted(hello wire.Handshake, from tuple) {
+// handleHello responds to a hello. An unauthenticated sender gets no response
+// and leaves no state.
+func (p *port) handleHello(hello wire.Handshake, from tuple) {
 	var g *grant
 	if p.keys != nil {
 		g = p.keys.find(hello.KeyID())
@@ -209,20 +210,20 @@ func (p *port) enqueue(b backlog, s *session, hello *wire.Handshake) {
 	}
 	s.hello, s.backlog, p.halfOpen[b] = hello, b, append(p.halfOpen[b], s)
 	s.timeout = time.AfterFunc(halfOpenTimeout, func() {
-		if p.settle(s) {
+		if p.endHalfOpen(s) {
 			s.cancel()
 		}
 	})
 }
 
-// settle ends a session's half-open state, and reports whether it was in it.
-func (p *port) settle(s *session) bool {
+// endHalfOpen ends a session's half-open state, and reports whether it was in it.
+func (p *port) endHalfOpen(s *session) bool {
 	p.mu.Lock()
 	defer p.mu.Unlock()
 	return p.dequeue(s)
 }
 
-// dequeue is settle for a caller that holds mu.
+// dequeue is endHalfOpen for a caller that holds mu.
 func (p *port) dequeue(s *session) bool {
 	s.timeout.Stop() // It would keep the session in memory.
 	waiting := p.halfOpen[s.backlog]
@@ -239,7 +240,7 @@ func (p *port) dequeue(s *session) bool {
 
 // confirm passes a session to its owner when its first frame arrives.
 func (p *port) confirm(s *session, first wire.Header) bool {
-	if !p.settle(s) || first.Kind == wire.Close || !s.grant.owner.attach(s.path) {
+	if !p.endHalfOpen(s) || first.Kind == wire.Close || !s.grant.owner.attach(s.path) {
 		s.cancel()
 		return false
 	}
@@ -277,7 +278,9 @@ func (p *port) add(g *grant, hello, welcome *wire.Handshake, t tuple, dialed boo
 // dial sends one hello and waits for its welcome. The port must be polled.
 func (p *port) dial(ctx context.Context, g *grant, to netip.AddrPort) (*path, error) {
 	p.mu.Lock()
-	d := &dialing{hello: wire.NewHello(g.key, p.freeIndex(), p.greeting()), grant: g, to: to, opened: make(chan *path, 1)}
+	d := &dialing{
+		hello: wire.NewHello(g.key, p.freeIndex(), p.greeting()), grant: g, to: to, opened: make(chan *path, 1),
+	}
 	p.dials[d.hello.Index()] = d
 	p.mu.Unlock()
 	err := p.socket.write(wire.Run{Bytes: d.hello[:], Size: len(d.hello)}, tuple{remote: to})
@@ -298,7 +301,7 @@ func (p *port) dial(ctx context.Context, g *grant, to netip.AddrPort) (*path, er
 	return nil, err
 }
 
-func (p *port) welcomed(welcome *wire.Handshake, from tuple) {
+func (p *port) handleWelcome(welcome *wire.Handshake, from tuple) {
 	p.mu.Lock()
 	defer p.mu.Unlock()
 	d := p.dials[welcome.Answers()]

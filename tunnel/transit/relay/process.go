@@ -161,9 +161,10 @@ func (p *process) report(ctx context.Context, conn net.Conn) {
 	var at time.Time
 	encoder := json.NewEncoder(conn)
 	everyTick(ctx, func(now time.Time) {
-		if now.Sub(at) < transit.ReportInterval && slices.EqualFunc(last, p.status(false).Peers, func(a, b transit.PeerStatus) bool {
-			return a.Cluster == b.Cluster && a.Transport == b.Transport && slices.Equal(a.Via, b.Via)
-		}) {
+		if now.Sub(at) < transit.ReportInterval &&
+			slices.EqualFunc(last, p.status(false).Peers, func(a, b transit.PeerStatus) bool {
+				return a.Cluster == b.Cluster && a.Transport == b.Transport && slices.Equal(a.Via, b.Via)
+			}) {
 			return
 		}
 		status := p.status(true)

@@ -93,7 +93,8 @@ func TestExpiredMappingsAndNewAddressesHeal(t *testing.T) {
 	p.west.peers[p.east].Transport = transit.UDP // TCP must not hide a failure.
 	p.west.configure()
 	testenv.Eventually(t, "the TCP links are closed", func() bool {
-		return !slices.ContainsFunc(slices.Concat(p.west.nodes[0].client.Status().Peer("east").Links, p.west.nodes[1].client.Status().Peer("east").Links),
+		return !slices.ContainsFunc(slices.Concat(p.west.nodes[0].client.Status().Peer("east").Links,
+			p.west.nodes[1].client.Status().Peer("east").Links),
 			func(l transit.LinkStatus) bool { return l.Transport == transit.TCP && !l.Control })
 	})
 	p.balancer.expire()
@@ -116,7 +117,9 @@ func TestStaleTransitNodeHandsOver(t *testing.T) {
 	cfg.Nodes = cfg.Nodes[:2]
 	must(t, stale.client.Configure(cfg))
 	p.balancer.change(func() { p.balancer.silent[p.east.nodes[1].exposed()] = true })
-	testenv.Eventually(t, "the stale transit node rejects node3", func() bool { return !p.east.nodes[2].client.Status().Relays[0].Up })
+	testenv.Eventually(t, "the stale transit node rejects node3", func() bool {
+		return !p.east.nodes[2].client.Status().Relays[0].Up
+	})
 	testenv.Eventually(t, "a datagram reaches node3", func() bool { return p.west.nodes[2].reaches(p.east.nodes[2]) })
 }
 
@@ -126,7 +129,8 @@ func TestStreamsReachOnlyConfiguredServices(t *testing.T) {
 	other := serve(t, "other")
 	for _, c := range []*cluster{p.east, p.west} {
 		c.services = map[transit.Service][]string{
-			transit.Store: {serve(t, c.name+"-etcd1"), serve(t, c.name+"-etcd2")}, transit.PeeringAPI: {serve(t, c.name+"-api")},
+			transit.Store:      {serve(t, c.name+"-etcd1"), serve(t, c.name+"-etcd2")},
+			transit.PeeringAPI: {serve(t, c.name+"-api")},
 		}
 		c.configure()
 	}
@@ -151,7 +155,9 @@ func TestStreamsReachOnlyConfiguredServices(t *testing.T) {
 		}
 	}
 	testenv.Eventually(t, "closed streams are released", func() bool {
-		return !slices.ContainsFunc(p.east.nodes, func(n *node) bool { return n.client.Status().Peer("west").Streams > 0 })
+		return !slices.ContainsFunc(p.east.nodes, func(n *node) bool {
+			return n.client.Status().Peer("west").Streams > 0
+		})
 	})
 	_, err := p.west.nodes[2].client.Dial(t.Context(), transit.Target{Cluster: "east", Service: "ssh", Address: other})
 	if err == nil || !strings.Contains(err.Error(), `no address for the service "ssh"`) {
@@ -163,7 +169,9 @@ func TestGuests(t *testing.T) {
 	t.Parallel()
 	c := newCluster(t, "east", 1, 1, 1, true)
 	valid, expired, endpoint := secret(), secret(), c.nodes[0].exposed().String()
-	c.guests = []transit.Guest{{Key: valid, Expires: time.Now().Add(time.Hour)}, {Key: expired, Expires: time.Now().Add(-time.Second)}}
+	c.guests = []transit.Guest{
+		{Key: valid, Expires: time.Now().Add(time.Hour)}, {Key: expired, Expires: time.Now().Add(-time.Second)},
+	}
 	c.services = map[transit.Service][]string{transit.PeeringAPI: {serve(t, "api")}}
 	c.configure()
 	testenv.Eventually(t, "the guest is admitted", func() bool {
@@ -182,7 +190,8 @@ func TestGuests(t *testing.T) {
 	}
 	ctx, cancel := context.WithTimeout(t.Context(), time.Second)
 	defer cancel()
-	if tcp, udp := transit.Check(ctx, endpoint, expired); tcp == nil || udp == nil || !strings.Contains(udp.Error(), "no response over UDP") {
+	if tcp, udp := transit.Check(ctx, endpoint, expired); tcp == nil || udp == nil ||
+		!strings.Contains(udp.Error(), "no response over UDP") {
 		t.Errorf("checking an expired key: TCP %v, UDP %v", tcp, udp)
 	}
 }
@@ -198,14 +207,17 @@ func TestKeysCanBeReplacedAndRemoved(t *testing.T) {
 	p.west.configure()
 	testenv.Eventually(t, "pod traffic has moved to the new key", func() bool {
 		links := p.west.nodes[0].client.Status().Peer("east").Links
-		return !slices.ContainsFunc(links, func(l transit.LinkStatus) bool { return !l.Control && l.Since.Before(replaced) })
+		return !slices.ContainsFunc(links, func(l transit.LinkStatus) bool {
+			return !l.Control && l.Since.Before(replaced)
+		})
 	})
 	east.Keys, west.Keys = keys[:1], keys[:1]
 	p.east.configure()
 	p.west.configure()
 	p.awaitTraffic(t)
 	testenv.Eventually(t, "no link has the old key", func() bool {
-		return !slices.ContainsFunc(slices.Concat(p.west.nodes[0].client.Status().Peer("east").Links, p.west.nodes[1].client.Status().Peer("east").Links),
+		return !slices.ContainsFunc(slices.Concat(p.west.nodes[0].client.Status().Peer("east").Links,
+			p.west.nodes[1].client.Status().Peer("east").Links),
 			func(l transit.LinkStatus) bool { return l.Since.Before(replaced) })
 	})
 	stream, err := p.west.nodes[2].client.Dial(t.Context(), transit.Target{Cluster: "east", Service: transit.Store})
@@ -238,7 +250,9 @@ func TestBind(t *testing.T) {
 	}
 	arrivals, ended := make(chan arrival, 1024), make(chan error, 1)
 	go func() {
-		buffers, sizes, sources := make([][]byte, bind.BatchSize()), make([]int, bind.BatchSize()), make([]conn.Endpoint, bind.BatchSize())
+		buffers := make([][]byte, bind.BatchSize())
+		sizes := make([]int, bind.BatchSize())
+		sources := make([]conn.Endpoint, bind.BatchSize())
 		for i := range buffers {
 			buffers[i] = make([]byte, 2000)
 		}

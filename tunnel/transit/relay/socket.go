@@ -139,7 +139,8 @@ func (s *socket) read() ([]packet, error) {
 	var n uintptr
 	var errno unix.Errno
 	err := s.raw.Read(func(fd uintptr) bool {
-		n, _, errno = unix.RawSyscall6(unix.SYS_RECVMMSG, fd, uintptr(unsafe.Pointer(&s.headers[0])), uintptr(len(s.headers)), unix.MSG_DONTWAIT, 0, 0)
+		n, _, errno = unix.RawSyscall6(unix.SYS_RECVMMSG, fd, uintptr(unsafe.Pointer(&s.headers[0])),
+			uintptr(len(s.headers)), unix.MSG_DONTWAIT, 0, 0)
 		return errno != unix.EAGAIN
 	})
 	if err != nil || errno != 0 {

@@ -39,7 +39,8 @@ func (e *edge) status(peers []transit.Peer) (relays []transit.RelayStatus, paths
 		case len(relays) == 0:
 			status.Error = "this cluster has no transit node"
 		case !slices.ContainsFunc(relays, func(r transit.RelayStatus) bool { return r.Up }):
-			status.Error = fmt.Sprintf("no transit node of this cluster responds; check UDP port %d within the cluster", uplinks[0].relay.Address.Port())
+			status.Error = fmt.Sprintf("no transit node of this cluster responds; check UDP port %d within the cluster",
+				uplinks[0].relay.Address.Port())
 		default:
 			status.Error = "no transit node of this cluster has a link to the peer"
 		}
@@ -59,22 +60,23 @@ func (p *peer) describe(status *transit.PeerStatus) {
 		}
 		rtt, _ := link.state()
 		s := transit.LinkStatus{
-			Transport: classOf(link).transport(), Control: link.kind == forStreams, Remote: link.remote.Node, Address: link.address.String(),
-			Dialed: link.dialed, Up: link.kind == forStreams || link.up.Load(), RTT: rtt, Since: link.since,
+			Transport: classOf(link).transport(), Control: link.kind == forStreams, Remote: link.remote.Node,
+			Address: link.address.String(),
+			Dialed:  link.dialed, Up: link.kind == forStreams || link.up.Load(), RTT: rtt, Since: link.since,
 			SentBytes: link.sent.Load(), ReceivedBytes: link.received.Load(),
 		}
 		status.Links, up[link.kind] = append(status.Links, s), up[link.kind] || s.Up
 	}
 	switch {
 	case !up[forStreams]:
-		status.Error = p.whyNo(forStreams)
+		status.Error = p.noLinkReason(forStreams)
 	case !up[overUDP] && p.settings.Load().allows(overUDP):
-		status.Error = p.whyNo(overUDP)
+		status.Error = p.noLinkReason(overUDP)
 	}
 }
 
-// whyNo explains why there is no link of a kind.
-func (p *peer) whyNo(k kind) string {
+// noLinkReason explains why there is no link of a kind.
+func (p *peer) noLinkReason(k kind) string {
 	transport := "TCP"
 	if k == overUDP {
 		transport = "UDP"

@@ -80,7 +80,9 @@ func (p *peer) serveStream(ctx context.Context, stream net.Conn) {
 		return
 	}
 	if request, err := readRequest(stream); err == nil {
-		p.hub.splice(ctx, stream, func(ctx context.Context) (net.Conn, error) { return p.hub.dialService(ctx, request) })
+		p.hub.splice(ctx, stream, func(ctx context.Context) (net.Conn, error) {
+			return p.hub.dialService(ctx, request)
+		})
 	}
 }
 
@@ -137,7 +139,8 @@ func (h *hub) splice(ctx context.Context, conn net.Conn, dial func(context.Conte
 func (h *hub) dialService(ctx context.Context, request wire.Request) (net.Conn, error) {
 	addresses := slices.Clone(h.tables.Load().services[transit.Service(request.Service)])
 	if len(addresses) == 0 {
-		return nil, fmt.Errorf("transit node %s/%s knows no address for the service %.20q", h.self.Cluster, h.self.Node, request.Service)
+		return nil, fmt.Errorf("transit node %s/%s knows no address for the service %.20q",
+			h.self.Cluster, h.self.Node, request.Service)
 	}
 	if i := slices.Index(addresses, request.Address); i > 0 {
 		addresses[0], addresses[i] = addresses[i], addresses[0]
@@ -159,7 +162,7 @@ func (h *hub) dialPeer(ctx context.Context, request wire.Request) (net.Conn, err
 	}
 	links := p.streamLinks()
 	if len(links) == 0 {
-		return nil, fmt.Errorf("transit node %s has no link: %s", h.self.Node, p.whyNo(forStreams))
+		return nil, fmt.Errorf("transit node %s has no link: %s", h.self.Node, p.noLinkReason(forStreams))
 	}
 	onward := wire.Request{Purpose: wire.ForStream, Service: request.Service, Address: request.Address}
 	return transit.DialFirst(ctx, links, func(ctx context.Context, link *path) (net.Conn, error) {

@@ -55,7 +55,7 @@ func (n *node) command() *exec.Cmd {
 	return cmd
 }
 
-// follow plays a new agent with the node's current settings until n.stop.
+// follow acts as a new agent with the node's current settings until n.stop.
 func (n *node) follow() {
 	var err error
 	n.client, err = transit.NewClient(n.dir, n.self)
@@ -130,7 +130,7 @@ func wantUnprivileged(t *testing.T, pid int) {
 	}
 }
 
-// wantReadOnlyConfig checks what the process's user may do in its directory.
+// wantReadOnlyConfig checks the permissions of the process's user in its directory.
 func wantReadOnlyConfig(t *testing.T, dir string) {
 	t.Helper()
 	files, _ := filepath.Glob(dir + "/*")
@@ -268,7 +268,7 @@ func TestProcessDoesNotRunIfItCannotDropRoot(t *testing.T) {
 			started <- errors.Join(unix.Prctl(unix.PR_CAPBSET_DROP, lacking, 0, 0, 0), cmd.Start())
 		}()
 		must(t, <-started)
-		timeout := time.AfterFunc(patience, func() { _ = cmd.Process.Kill() })
+		timeout := time.AfterFunc(testTimeout, func() { _ = cmd.Process.Kill() })
 		err := cmd.Wait()
 		if !timeout.Stop() || err == nil || !strings.Contains(output.String(), "cannot switch to user 64733") {
 			t.Errorf("without capability %d, the process ended with %v and logged %q", lacking, err, &output)

@@ -27,9 +27,9 @@ func Serve(ctx context.Context, dir string, allowed []netip.AddrPort) error {
 	defer context.AfterFunc(ctx, func() { conn.Close() })()
 	for request, control := make([]byte, 2), make([]byte, unix.CmsgSpace(4)); ; {
 		n, controlSize, _, _, err := conn.(*net.UnixConn).ReadMsgUnix(request, control)
-		fds, failure := attached(control[:max(controlSize, 0)]), error(unix.EINVAL)
+		fds, failure := receivedFDs(control[:max(controlSize, 0)]), error(unix.EINVAL)
 		if n == len(request) && len(fds) == 1 {
-			failure = perform(fds[0], binary.BigEndian.Uint16(request), allowed)
+			failure = handleRequest(fds[0], binary.BigEndian.Uint16(request), allowed)
 		}
 		for _, fd := range fds {
 			_ = unix.Close(fd)
@@ -44,7 +44,7 @@ func Serve(ctx context.Context, dir string, allowed []netip.AddrPort) error {
 	}
 }
 
-func attached(control []byte) (fds []int) {
+func receivedFDs(control []byte) (fds []int) {
 	messages, _ := unix.ParseSocketControlMessage(control) // The kernel wrote it.
 	for _, m := range messages {
 		more, _ := unix.ParseUnixRights(&m)
@@ -53,8 +53,8 @@ func attached(control []byte) (fds []int) {
 	return fds
 }
 
-// perform returns nil or a unix.Errno.
-func perform(fd int, port uint16, allowed []netip.AddrPort) error {
+// handleRequest returns nil or a unix.Errno.
+func handleRequest(fd int, port uint16, allowed []netip.AddrPort) error {
 	family, err := unix.GetsockoptInt(fd, unix.SOL_SOCKET, unix.SO_DOMAIN)
 	if err != nil {
 		return err

@@ -23,7 +23,7 @@ func TestAgentRejectsOtherRequests(t *testing.T) {
 		if err != nil {
 			t.Fatal(err)
 		}
-		if err := perform(fd, c.port, allowed); err != c.want {
+		if err := handleRequest(fd, c.port, allowed); err != c.want {
 			t.Errorf("%s: got %v, want %v", name, err, c.want)
 		}
 		unix.Close(fd)

@@ -116,5 +116,7 @@ func NewSession(key Key, hello, welcome *Handshake, dialer bool) (*Sealer, *Open
 	if !dialer {
 		out, in, index = in, out, hello.Index()
 	}
-	return &Sealer{mac: newMAC(derive(key.secret[:], salt, out)), index: index}, &Opener{mac: newMAC(derive(key.secret[:], salt, in))}
+	return &Sealer{mac: newMAC(derive(key.secret[:], salt, out)), index: index}, &Opener{
+		mac: newMAC(derive(key.secret[:], salt, in)),
+	}
 }

@@ -51,7 +51,8 @@ func (k Key) TLS(dialer bool) (*tls.Config, error) {
 		return nil, fmt.Errorf("create a transit certificate: %w", err)
 	}
 	return &tls.Config{
-		MinVersion: tls.VersionTLS13, ServerName: hex.EncodeToString(k.ID[:]) + nameSuffix, NextProtos: []string{protocol},
+		MinVersion: tls.VersionTLS13, ServerName: hex.EncodeToString(k.ID[:]) + nameSuffix,
+		NextProtos:   []string{protocol},
 		Certificates: []tls.Certificate{{Certificate: [][]byte{cert}, PrivateKey: own}},
 		ClientAuth:   tls.RequireAnyClientCert, InsecureSkipVerify: true, // VerifyConnection checks the pinned key.
 		VerifyConnection: func(state tls.ConnectionState) error {

@@ -110,7 +110,8 @@ func FuzzRecord(f *testing.F) {
 		sealer, opener := fixedSession()
 		sealer.Seal(h, run)
 		for at, frame := range run.All() {
-			if err := open(opener, frame); err != nil || !slices.Equal(frame[HeaderSize:], run2.Bytes[at+HeaderSize:at+len(frame)]) {
+			if err := open(opener, frame); err != nil ||
+				!slices.Equal(frame[HeaderSize:], run2.Bytes[at+HeaderSize:at+len(frame)]) {
 				t.Fatalf("the frame at %d: %v", at, err)
 			}
 		}

@@ -38,24 +38,24 @@ func (k *VXLANKeeper) Keep(r *Repairs) error {
 		if _, err := netlink.LinkByIndex(k.device.Index); err == nil {
 			return fmt.Errorf("%w: device %s was removed, and another one has its index", ErrMoved, k.cfg.Name)
 		}
-		r.Do("device", thing, k.makeAnew)
+		r.Do("device", thing, k.recreate)
 	case link.Attrs().Alias != deviceAlias:
 		r.Do("device", thing, func() error {
 			return fmt.Errorf("another device (%s) has its name: rename or remove that device", link.Type())
 		})
 	case link.Attrs().Index != k.device.Index:
 		return fmt.Errorf("%w: device %s has another index", ErrMoved, k.cfg.Name)
-	case !k.isRight(link.Attrs()):
+	case !k.matches(link.Attrs()):
 		r.Do("device", thing, func() error { return k.configure(link) })
 	}
 	if link, err = netlink.LinkByName(k.cfg.Name); err != nil || link.Attrs().Index != k.device.Index {
-		return errRestWaits
+		return errDependencyMissing
 	}
-	keepSysctls(r, k.cfg.Name, k.cfg.IPv6)
+	restoreSysctls(r, k.cfg.Name, k.cfg.IPv6)
 	return nil
 }
 
-func (k *VXLANKeeper) isRight(a *netlink.LinkAttrs) bool {
+func (k *VXLANKeeper) matches(a *netlink.LinkAttrs) bool {
 	return a.Flags&net.FlagUp != 0 && a.RawFlags&unix.IFF_NOARP != 0 && a.MTU == k.cfg.MTU &&
 		a.HardwareAddr.String() == k.device.MAC
 }
@@ -72,9 +72,9 @@ func (k *VXLANKeeper) configure(link netlink.Link) error {
 	return configure(link, k.cfg)
 }
 
-// makeAnew recreates the device with its previous index, which the BPF programs
+// recreate recreates the device with its previous index, which the BPF programs
 // refer to.
-func (k *VXLANKeeper) makeAnew() error {
+func (k *VXLANKeeper) recreate() error {
 	link, err := addLink(k.cfg, k.device.Index)
 	if err != nil {
 		return err

@@ -12,19 +12,19 @@ import (
 // otherwise continues slowly to detect damage. It slows down further when many
 // peers make each poll expensive.
 const (
-	quickLook  = 20 * time.Millisecond
-	slowLook   = 500 * time.Millisecond
-	idleLook   = 3 * time.Second
-	lookShare  = 20 // polling takes at most 1/lookShare of the time
-	checkEvery = 3 * time.Second
-	checkPause = 50 * time.Millisecond // between full checks after a netlink event
+	minPollInterval  = 20 * time.Millisecond
+	maxPollInterval  = 500 * time.Millisecond
+	idlePollInterval = 3 * time.Second
+	pollTimeDivisor  = 20 // polling takes at most 1/pollTimeDivisor of the time
+	checkInterval    = 3 * time.Second
+	minCheckInterval = 50 * time.Millisecond // between full checks after a netlink event
 )
 
-// pace schedules the polls of a device.
-type pace struct {
-	wait time.Duration // poll interval while handshakes are pending
-	last time.Time     // time of the last poll
-	cost time.Duration // duration of the last poll
+// pollSchedule schedules the polls of a device.
+type pollSchedule struct {
+	interval time.Duration // poll interval while handshakes are pending
+	last     time.Time     // time of the last poll
+	cost     time.Duration // duration of the last poll
 }
 
 // costOf estimates the cost of an operation from its duration, capped by the
@@ -35,30 +35,30 @@ func costOf(took time.Duration, peers int) time.Duration {
 	return min(took, time.Duration(peers+fixed)*each)
 }
 
-// hurry resets the poll interval to its minimum.
-func (p *pace) hurry() { p.wait = quickLook }
+// speedUp resets the poll interval to its minimum.
+func (p *pollSchedule) speedUp() { p.interval = minPollInterval }
 
-func (p *pace) read(now time.Time, cost time.Duration) {
+func (p *pollSchedule) record(now time.Time, cost time.Duration) {
 	p.last, p.cost = now, cost
-	p.wait = min(p.wait*2, slowLook)
+	p.interval = min(p.interval*2, maxPollInterval)
 }
 
 // next returns the time of the next poll.
-func (p *pace) next(awaited bool) time.Time {
-	wait := idleLook
-	if awaited {
-		wait = max(p.wait, quickLook)
+func (p *pollSchedule) next(pending bool) time.Time {
+	wait := idlePollInterval
+	if pending {
+		wait = max(p.interval, minPollInterval)
 	}
-	return later(p.last.Add(wait), p.soonest())
+	return later(p.last.Add(wait), p.earliest())
 }
 
-// soonest returns the earliest time that lookShare allows for the next poll.
-func (p *pace) soonest() time.Time { return p.last.Add(lookShare * p.cost) }
+// earliest returns the earliest time that pollTimeDivisor allows for the next poll.
+func (p *pollSchedule) earliest() time.Time { return p.last.Add(pollTimeDivisor * p.cost) }
 
 // Run restores deleted devices, rules and routes, initiates needed sessions and
 // tracks handshakes, until ctx is canceled.
 func (w *WireGuard) Run(ctx context.Context) error {
-	watcher, err := watch(w.space, lossOf)
+	watcher, err := watch(w.netns, parseSlotEvent)
 	if err != nil {
 		return err
 	}
@@ -69,11 +69,11 @@ func (w *WireGuard) Run(ctx context.Context) error {
 		select {
 		case <-ctx.Done():
 			return nil
-		case l := <-watcher.losses:
-			w.suspect(l)
+		case l := <-watcher.events:
+			w.scheduleCheck(l)
 		case <-watcher.ended:
 			return errors.New("the watch on interfaces, addresses, routes and rules ended")
-		case <-w.kick:
+		case <-w.wakeup:
 		case <-timer.C:
 		}
 		w.mu.Lock()
@@ -83,14 +83,14 @@ func (w *WireGuard) Run(ctx context.Context) error {
 	}
 }
 
-// suspect schedules an early check of the slots that l may affect, or an
+// scheduleCheck schedules an early check of the slots that l may affect, or an
 // immediate one if l concerns the slot's link.
-func (w *WireGuard) suspect(l loss) {
+func (w *WireGuard) scheduleCheck(l netlinkEvent) {
 	w.mu.Lock()
 	defer w.mu.Unlock()
 	for _, s := range w.inUse() {
 		switch {
-		case l.link != 0 && l.link == s.index:
+		case l.link != 0 && l.link == s.link.index:
 			s.checked = time.Time{}
 		case l.link == 0 && (l.slot < 0 || l.slot == int(s.number)):
 			s.suspect = true
@@ -100,16 +100,16 @@ func (w *WireGuard) suspect(l loss) {
 
 // checkDue returns the time of the slot's next full check.
 func (s *slot) checkDue() time.Time {
-	pause := checkEvery
+	pause := checkInterval
 	if s.suspect {
-		pause = checkPause
+		pause = minCheckInterval
 	}
-	return later(s.checked.Add(max(pause, lookShare*s.checkCost)), s.truce)
+	return later(s.checked.Add(max(pause, pollTimeDivisor*s.checkCost)), s.backoffUntil)
 }
 
 // step runs the work that is due, and returns when to run next.
 func (w *WireGuard) step(ctx context.Context, now time.Time) (next time.Time) {
-	next = now.Add(idleLook)
+	next = now.Add(idlePollInterval)
 	for _, s := range w.inUse() {
 		if at := w.stepSlot(ctx, s, now); at.Before(next) {
 			next = at
@@ -135,69 +135,69 @@ func (w *WireGuard) stepSlot(ctx context.Context, s *slot, now time.Time) (next 
 		return due
 	}
 	if !s.ready || !s.checkDue().After(now) {
-		if w.bring(ctx, s, now) != nil {
+		if w.reconcileSlot(ctx, s, now) != nil {
 			return s.retry
 		}
 	}
-	awaited, dueAgain := s.awaited(now)
-	looked := s.pace.last.Equal(now)
-	if !looked && (!s.pace.next(awaited).After(now) || dueAgain && !s.pace.soonest().After(now)) {
-		if err := w.look(s, now); err != nil {
+	pending, retryDue := s.pendingHandshakes(now)
+	polled := s.polls.last.Equal(now)
+	if !polled && (!s.polls.next(pending).After(now) || retryDue && !s.polls.earliest().After(now)) {
+		if err := w.poll(s, now); err != nil {
 			w.fail(s, err, now)
 			return s.retry
 		}
-		looked = true
+		polled = true
 	}
-	if err := w.ask(s, looked, now); err != nil {
+	if err := w.sessions.initiate(s, polled, now); err != nil {
 		w.fail(s, err, now)
 		return s.retry
 	}
 	return s.next(now)
 }
 
-// awaited reports whether any peer lacks a session, and whether a handshake
-// retry is due.
-func (s *slot) awaited(now time.Time) (awaited, dueAgain bool) {
+// pendingHandshakes reports whether any peer lacks a session, and whether a
+// handshake retry is due.
+func (s *slot) pendingHandshakes(now time.Time) (pending, retryDue bool) {
 	for _, x := range s.sessions {
-		if x.shaken {
+		if x.established {
 			continue
 		}
-		awaited = true
-		if x.asked > 0 && !x.due.IsZero() && !x.due.After(now) {
+		pending = true
+		if x.attempts > 0 && !x.due.IsZero() && !x.due.After(now) {
 			return true, true
 		}
 	}
-	return awaited, false
+	return pending, false
 }
 
 // next returns when the slot next needs work.
 func (s *slot) next(now time.Time) time.Time {
-	awaited := false
+	pending := false
 	next := s.checkDue()
 	for _, x := range s.sessions {
-		if x.shaken {
+		if x.established {
 			continue
 		}
-		awaited = true
+		pending = true
 		due := x.due
 		if due.IsZero() {
 			continue
 		}
-		if x.asked > 0 {
-			due = later(due, s.pace.soonest()) // A retry needs a poll first.
+		if x.attempts > 0 {
+			due = later(due, s.polls.earliest()) // A retry needs a poll first.
 		}
 		if due.Before(next) {
 			next = due
 		}
 	}
-	if at := s.pace.next(awaited); at.Before(next) {
+	if at := s.polls.next(pending); at.Before(next) {
 		next = at
 	}
 	return next
 }
 
-// look polls the device, updates its sessions and repairs its peers.
-func (w *WireGuard) look(s *slot, now time.Time) error {
+// poll polls the device, updates its sessions and repairs its peers.
+func (w *WireGuard) poll(s *slot, now time.Time) error {
 	device, err := s.read(now)
 	if err != nil {
 		return err
@@ -207,15 +207,15 @@ func (w *WireGuard) look(s *slot, now time.Time) error {
 
 // fail marks the slot as not ready, and schedules its repair.
 func (w *WireGuard) fail(s *slot, err error, now time.Time) {
-	w.log.Warn("rechecking the WireGuard device", "device", s.name, "error", err)
+	w.log.Warn("rechecking the WireGuard device", "device", s.link.name, "error", err)
 	s.ready, s.problem = false, err
-	s.retry = later(now, s.truce)
+	s.retry = later(now, s.backoffUntil)
 	w.wake()
 }
 
 func (w *WireGuard) wake() {
 	select {
-	case w.kick <- struct{}{}:
+	case w.wakeup <- struct{}{}:
 	default:
 	}
 }

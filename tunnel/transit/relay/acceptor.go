@@ -18,7 +18,7 @@ import (
 
 const (
 	// unprovenRate limits the handshakes per second and port that start without
-	// a fresh proof. It bounds the CPU that a stranger with a key ID can use.
+	// a fresh proof. It bounds the CPU that an attacker with a key ID can use.
 	unprovenRate = 500
 	// unprovenGrace covers the wait for that limit and a slow round trip.
 	unprovenGrace = 2 * time.Second
@@ -33,29 +33,29 @@ const (
 
 var errOverLimit = errors.New("too many handshakes")
 
-// gate authenticates the TCP connections to one port. A connection counts against
-// its key's limit only once it has proved the key: by a fresh proof in its
-// ClientHello, or else by completing the handshake.
-type gate struct {
+// acceptor authenticates the TCP connections to one port. A connection counts
+// against its key's limit only once it has proved the key: by a fresh proof in
+// its ClientHello, or else by completing the handshake.
+type acceptor struct {
 	hub  *hub
 	keys *keyring
 	// anonymous has the connections that have not named a known key yet, and
 	// unproven those that have, but without a fresh proof: older releases, nodes
-	// with a wrong clock, and strangers who have seen the key's ID.
-	anonymous, unproven lobby
+	// with a wrong clock, and attackers who have seen the key's ID.
+	anonymous, unproven admissionQueue
 	unprovenHandshakes  *rate.Limiter
 }
 
-func newGate(h *hub, keys *keyring) *gate {
-	return &gate{
-		hub: h, keys: keys, unproven: lobby{grace: unprovenGrace},
+func newAcceptor(h *hub, keys *keyring) *acceptor {
+	return &acceptor{
+		hub: h, keys: keys, unproven: admissionQueue{grace: unprovenGrace},
 		unprovenHandshakes: rate.NewLimiter(unprovenRate, unprovenRate),
 	}
 }
 
-func (g *gate) serve(listener net.Listener) {
+func (g *acceptor) serve(listener net.Listener) {
 	acceptAll(listener, func(conn net.Conn) {
-		a := &applicant{gate: g, conn: conn, from: unmapped(conn.RemoteAddr().(*net.TCPAddr).AddrPort())}
+		a := &handshakeConn{acceptor: g, conn: conn, from: unmapped(conn.RemoteAddr().(*net.TCPAddr).AddrPort())}
 		a.ctx, a.cancel = context.WithTimeout(g.hub.ctx, connectTimeout)
 		a.enter(&g.anonymous) // Without a grace period there is always room.
 		g.hub.tasks.Go(func() {
@@ -71,49 +71,49 @@ func (g *gate) serve(listener net.Listener) {
 	})
 }
 
-// applicant is a connection during its TLS handshake.
-type applicant struct {
-	gate *gate
-	conn net.Conn
-	from netip.AddrPort
+// handshakeConn is a connection during its TLS handshake.
+type handshakeConn struct {
+	acceptor *acceptor
+	conn     net.Conn
+	from     netip.AddrPort
 	// ctx ends when the handshake times out or the connection is evicted.
 	ctx    context.Context
 	cancel context.CancelFunc
 
-	lobby   *lobby // nil once the key is proved
-	visitor *visitor
-	grant   *grant
+	queue *admissionQueue // nil once the key is proved
+	entry *pendingConn
+	grant *grant
 }
 
-// enter moves the connection to a lobby, and reports whether there was room.
-func (a *applicant) enter(l *lobby) bool {
+// enter moves the connection to a queue, and reports whether there was room.
+func (a *handshakeConn) enter(l *admissionQueue) bool {
 	a.leave()
-	a.visitor = l.enter(a.from.Addr(), time.Now(), func() {
-		a.gate.hub.drops.add(dropOverLimit, 1)
+	a.entry = l.enter(a.from.Addr(), time.Now(), func() {
+		a.acceptor.hub.drops.add(dropOverLimit, 1)
 		a.cancel() // This makes HandshakeContext close the connection.
 	})
-	if a.visitor != nil {
-		a.lobby = l
+	if a.entry != nil {
+		a.queue = l
 	}
-	return a.visitor != nil
+	return a.entry != nil
 }
 
-func (a *applicant) leave() {
-	if a.lobby != nil {
-		a.lobby.leave(a.visitor)
-		a.lobby = nil
+func (a *handshakeConn) leave() {
+	if a.queue != nil {
+		a.queue.leave(a.entry)
+		a.queue = nil
 	}
 }
 
 // authenticate runs the TLS handshake, and returns nil if that fails.
-func (a *applicant) authenticate() *tls.Conn {
+func (a *handshakeConn) authenticate() *tls.Conn {
 	defer a.cancel()
 	defer a.leave()
 	meter := &metered{unscheduled(a.conn), maxHandshakeBytes}
 	conn := tls.Server(&corkable{Conn: meter}, &tls.Config{GetConfigForClient: a.admit})
 	err := conn.HandshakeContext(a.ctx)
-	if err == nil && a.lobby != nil {
-		err = a.proved()
+	if err == nil && a.queue != nil {
+		err = a.markProven()
 	}
 	switch {
 	case err == nil:
@@ -121,18 +121,18 @@ func (a *applicant) authenticate() *tls.Conn {
 		_ = a.conn.(*net.TCPConn).SetKeepAliveConfig(wire.KeepAlive) // It fails only if closed.
 		return conn
 	case errors.Is(err, errOverLimit):
-		a.gate.hub.drops.add(dropOverLimit, 1)
+		a.acceptor.hub.drops.add(dropOverLimit, 1)
 	case errors.Is(a.ctx.Err(), context.Canceled): // The eviction was counted.
 	case meter.budget < maxHandshakeBytes: // A health check sends nothing.
-		a.gate.hub.drops.add(dropUnauthenticated, 1)
+		a.acceptor.hub.drops.add(dropUnauthenticated, 1)
 	}
 	return nil
 }
 
 // admit decides on a ClientHello before any public-key operation.
-func (a *applicant) admit(hello *tls.ClientHelloInfo) (*tls.Config, error) {
+func (a *handshakeConn) admit(hello *tls.ClientHelloInfo) (*tls.Config, error) {
 	if id, ok := wire.KeyIDOf(hello.ServerName); ok {
-		a.grant = a.gate.keys.find(id)
+		a.grant = a.acceptor.keys.find(id)
 	}
 	if a.grant == nil {
 		return nil, wire.ErrRejected
@@ -140,7 +140,7 @@ func (a *applicant) admit(hello *tls.ClientHelloInfo) (*tls.Config, error) {
 	wait := a.waitUnproven
 	stamp, valid := a.grant.key.VerifyProof(hello.SupportedProtos)
 	if valid && a.grant.stamps.classify(stamp, time.Now()) == fresh {
-		wait = a.proved
+		wait = a.markProven
 	}
 	if err := wait(); err != nil {
 		a.conn.Close() // The dialer would report an alert as a rejected key.
@@ -149,27 +149,27 @@ func (a *applicant) admit(hello *tls.ClientHelloInfo) (*tls.Config, error) {
 	return a.grant.listener()
 }
 
-// proved moves the connection from the strangers' limits to its key's.
-func (a *applicant) proved() error {
+// markProven moves the connection from the unauthenticated limits to its key's.
+func (a *handshakeConn) markProven() error {
 	a.leave()
 	return a.wait(a.grant.handshakes)
 }
 
-// waitUnproven waits for a share of the handshakes that strangers may start.
-func (a *applicant) waitUnproven() error {
-	if !a.enter(&a.gate.unproven) {
+// waitUnproven waits for a share of the handshakes that unproven clients may start.
+func (a *handshakeConn) waitUnproven() error {
+	if !a.enter(&a.acceptor.unproven) {
 		return errOverLimit
 	}
 	select {
-	case a.visitor.source.turn <- struct{}{}:
-		defer func() { <-a.visitor.source.turn }()
-		return a.wait(a.gate.unprovenHandshakes)
+	case a.entry.source.turn <- struct{}{}:
+		defer func() { <-a.entry.source.turn }()
+		return a.wait(a.acceptor.unprovenHandshakes)
 	case <-a.ctx.Done():
 		return a.ctx.Err()
 	}
 }
 
-func (a *applicant) wait(limit *rate.Limiter) error {
+func (a *handshakeConn) wait(limit *rate.Limiter) error {
 	if limit.Wait(a.ctx) != nil {
 		return cmp.Or(a.ctx.Err(), errOverLimit)
 	}
@@ -194,7 +194,7 @@ func (m *metered) Read(b []byte) (int, error) {
 	return n, err
 }
 
-func (g *gate) handle(conn *tls.Conn, by *grant, from netip.AddrPort) {
+func (g *acceptor) handle(conn *tls.Conn, by *grant, from netip.AddrPort) {
 	h := g.hub
 	request, err := readRequest(conn)
 	if err != nil {
@@ -213,7 +213,7 @@ func (g *gate) handle(conn *tls.Conn, by *grant, from netip.AddrPort) {
 	}
 }
 
-func (g *gate) serveGuest(conn net.Conn, guest *grant, request wire.Request) {
+func (g *acceptor) serveGuest(conn net.Conn, guest *grant, request wire.Request) {
 	h := g.hub
 	defer guest.streams.Add(-1)
 	switch {

@@ -7,25 +7,25 @@ import (
 	"time"
 )
 
-// lobbySize is the number of connections in a lobby.
-const lobbySize = 256
+// admissionQueueSize is the number of connections in a queue.
+const admissionQueueSize = 256
 
-// lobby limits TCP connections that have not proved a key. When it is full, the
-// source with the most connections loses its oldest, so a flood from a few
-// addresses displaces only itself. There is no fixed limit per source, because
-// all connections may come from a load balancer's address.
-type lobby struct {
+// admissionQueue limits TCP connections that have not proved a key. When it is
+// full, the source with the most connections loses its oldest, so a flood from
+// a few addresses displaces only itself. There is no fixed limit per source,
+// because all connections may come from a load balancer's address.
+type admissionQueue struct {
 	// grace protects a new connection from others of its own source, or of an
 	// equally busy one. Those are rejected instead, so that some handshakes
 	// complete however many arrive.
 	grace time.Duration
 
-	mu       sync.Mutex
-	visitors []*visitor // oldest first
-	sources  map[netip.Prefix]*source
+	mu      sync.Mutex
+	conns   []*pendingConn // oldest first
+	sources map[netip.Prefix]*source
 }
 
-// source is an IPv4 address or an IPv6 /64 with connections in a lobby.
+// source is an IPv4 address or an IPv6 /64 with connections in a queue.
 type source struct {
 	prefix netip.Prefix
 	count  int
@@ -34,7 +34,7 @@ type source struct {
 	turn chan struct{}
 }
 
-type visitor struct {
+type pendingConn struct {
 	source *source
 	since  time.Time
 	evict  func()
@@ -48,11 +48,11 @@ func sourceOf(ip netip.Addr) netip.Prefix {
 
 // enter adds a connection, or returns nil if there is no room. If it displaces
 // another, it calls that one's evict.
-func (l *lobby) enter(from netip.Addr, now time.Time, evict func()) *visitor {
+func (l *admissionQueue) enter(from netip.Addr, now time.Time, evict func()) *pendingConn {
 	l.mu.Lock()
 	defer l.mu.Unlock()
 	prefix := sourceOf(from)
-	if len(l.visitors) >= lobbySize && !l.makeRoom(prefix, now) {
+	if len(l.conns) >= admissionQueueSize && !l.makeRoom(prefix, now) {
 		return nil
 	}
 	if l.sources == nil {
@@ -61,16 +61,16 @@ func (l *lobby) enter(from netip.Addr, now time.Time, evict func()) *visitor {
 	if l.sources[prefix] == nil {
 		l.sources[prefix] = &source{prefix: prefix, turn: make(chan struct{}, 1)}
 	}
-	v := &visitor{l.sources[prefix], now, evict}
+	v := &pendingConn{l.sources[prefix], now, evict}
 	v.source.count++
-	l.visitors = append(l.visitors, v)
+	l.conns = append(l.conns, v)
 	return v
 }
 
 // makeRoom needs mu.
-func (l *lobby) makeRoom(newcomer netip.Prefix, now time.Time) bool {
+func (l *admissionQueue) makeRoom(newcomer netip.Prefix, now time.Time) bool {
 	// MaxFunc returns the first of equal elements, which is the oldest.
-	victim := slices.MaxFunc(l.visitors, func(a, b *visitor) int { return a.source.count - b.source.count })
+	victim := slices.MaxFunc(l.conns, func(a, b *pendingConn) int { return a.source.count - b.source.count })
 	count := 1
 	if s := l.sources[newcomer]; s != nil {
 		count += s.count
@@ -84,16 +84,16 @@ func (l *lobby) makeRoom(newcomer netip.Prefix, now time.Time) bool {
 }
 
 // leave removes a connection, unless it has left already.
-func (l *lobby) leave(v *visitor) {
+func (l *admissionQueue) leave(v *pendingConn) {
 	l.mu.Lock()
 	defer l.mu.Unlock()
 	l.remove(v)
 }
 
 // remove needs mu.
-func (l *lobby) remove(v *visitor) {
-	if i := slices.Index(l.visitors, v); i >= 0 {
-		l.visitors = slices.Delete(l.visitors, i, i+1)
+func (l *admissionQueue) remove(v *pendingConn) {
+	if i := slices.Index(l.conns, v); i >= 0 {
+		l.conns = slices.Delete(l.conns, i, i+1)
 		if v.source.count--; v.source.count == 0 {
 			delete(l.sources, v.source.prefix)
 		}
