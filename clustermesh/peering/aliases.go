@@ -73,9 +73,9 @@ type noNameError struct{ error }
 
 // aliasesFor allocates a cluster's aliases, given the records of all other
 // peers.
-func (s *Service) aliasesFor(ctx context.Context, before Peer, now side) (identity.Aliases, error) {
-	plan := addressPlan{self: s.Cluster(), pool: s.Aliases, networks: now.networks()}
-	entries, err := s.Store.List(ctx, PeersPrefix)
+func (l *localCluster) aliasesFor(ctx context.Context, before Peer, now side) (identity.Aliases, error) {
+	plan := addressPlan{self: l.Cluster(), pool: l.Aliases, networks: now.networks()}
+	entries, err := l.Store.List(ctx, PeersPrefix)
 	if err != nil {
 		return nil, fmt.Errorf("list the peers: %w", err)
 	}
@@ -92,8 +92,8 @@ func (s *Service) aliasesFor(ctx context.Context, before Peer, now side) (identi
 		}
 		plan.others = append(plan.others, p)
 	}
-	if s.Networks != nil {
-		networks, err := s.Networks()
+	if l.Networks != nil {
+		networks, err := l.Networks()
 		if err != nil {
 			return nil, err
 		}
@@ -135,13 +135,13 @@ func addressesOf(endpoints []string) (all []netip.Addr) {
 
 // tryAliases returns the aliases that a new peer would get, or the conflict
 // that prevents them. It writes nothing.
-func (s *Service) tryAliases(
+func (l *localCluster) tryAliases(
 	ctx context.Context, own, peer side,
 ) (aliases identity.Aliases, conflicts []string, err error) {
 	if len(rangeConflicts(own, peer)) > 0 {
 		return nil, nil, nil // rangeConflicts reports the reason
 	}
-	aliases, err = s.aliasesFor(ctx, Peer{Path: cmp.Or(own.path, peer.path).path()}, peer)
+	aliases, err = l.aliasesFor(ctx, Peer{Path: cmp.Or(own.path, peer.path).path()}, peer)
 	if errors.As(err, new(noNameError)) {
 		return nil, []string{err.Error()}, nil
 	}
@@ -150,7 +150,7 @@ func (s *Service) tryAliases(
 
 // writeNamed updates a record with the CIDRs in now and their aliases, and
 // writes it together with ops if the conditions hold.
-func (s *Service) writeNamed(
+func (l *localCluster) writeNamed(
 	ctx context.Context, p *Peer, now side, conds []kvstore.Condition, ops ...kvstore.Op,
 ) error {
 	before := *p
@@ -159,14 +159,14 @@ func (s *Service) writeNamed(
 		p.Cluster.Capabilities = now.info.Capabilities // they determine which CIDRs are valid
 	}
 	for {
-		mark, err := s.beginNaming(ctx)
+		mark, err := l.beginNaming(ctx)
 		if err != nil {
 			return err
 		}
-		aliases, err := s.aliasesFor(ctx, before, now)
+		aliases, err := l.aliasesFor(ctx, before, now)
 		if err == nil {
 			p.setAliases(aliases)
-			err = s.Store.Txn(ctx, append(slices.Clip(conds), mark), append(slices.Clip(ops),
+			err = l.Store.Txn(ctx, append(slices.Clip(conds), mark), append(slices.Clip(ops),
 				kvstore.Op{Kind: kvstore.OpPut, Key: PeerKey(p.Name()), Value: EncodePeer(*p)}, kvstore.Op{
 					Kind: kvstore.OpDelete, Key: namingKey,
 				}))
@@ -174,7 +174,7 @@ func (s *Service) writeNamed(
 		if err == nil {
 			return nil
 		}
-		if overtaken := s.endNaming(ctx, mark); !overtaken || !errors.Is(err, kvstore.ErrConflict) {
+		if overtaken := l.endNaming(ctx, mark); !overtaken || !errors.Is(err, kvstore.ErrConflict) {
 			return err
 		}
 	}
@@ -182,12 +182,12 @@ func (s *Service) writeNamed(
 
 // beginNaming returns a condition that holds until another allocation is
 // stored.
-func (s *Service) beginNaming(ctx context.Context) (kvstore.Condition, error) {
+func (l *localCluster) beginNaming(ctx context.Context) (kvstore.Condition, error) {
 	for {
-		if err := s.Store.Create(ctx, namingKey, []byte("{}")); err != nil && !errors.Is(err, kvstore.ErrConflict) {
+		if err := l.Store.Create(ctx, namingKey, []byte("{}")); err != nil && !errors.Is(err, kvstore.ErrConflict) {
 			return kvstore.Condition{}, err
 		}
-		if mark, err := s.Store.Get(ctx, namingKey); !errors.Is(err, kvstore.ErrNotFound) {
+		if mark, err := l.Store.Get(ctx, namingKey); !errors.Is(err, kvstore.ErrNotFound) {
 			return kvstore.Condition{Key: namingKey, Revision: mark.Revision}, err
 		}
 	}
@@ -195,22 +195,19 @@ func (s *Service) beginNaming(ctx context.Context) (kvstore.Condition, error) {
 
 // endNaming abandons an allocation, and reports whether another one was stored
 // first. If etcd is unavailable, the next allocation deletes the key.
-func (s *Service) endNaming(ctx context.Context, mark kvstore.Condition) (overtaken bool) {
+func (l *localCluster) endNaming(ctx context.Context, mark kvstore.Condition) (overtaken bool) {
 	ctx, cancel := context.WithTimeout(context.WithoutCancel(ctx), undoing)
 	defer cancel()
-	err := s.Store.Txn(ctx, []kvstore.Condition{mark}, []kvstore.Op{{Kind: kvstore.OpDelete, Key: namingKey}})
+	err := l.Store.Txn(ctx, []kvstore.Condition{mark}, []kvstore.Op{{Kind: kvstore.OpDelete, Key: namingKey}})
 	return errors.Is(err, kvstore.ErrConflict)
 }
 
-// Settle updates a peer's record with its current CIDRs and allocates aliases
-// where needed. Any agent may call it. The known record is the one applied on
-// this node. It supplies the aliases if the stored record has none, because
-// agents of earlier releases drop them when writing.
-func (s *Service) Settle(ctx context.Context, known Peer, now identity.ClusterInfo) error {
-	if s.delegates() {
-		return s.askHolder(ctx, methodSettle, known.Name(), nil)
+func (m *recordMaintainer) settle(ctx context.Context, known Peer, now identity.ClusterInfo) error {
+	local, err := m.node.describe(ctx)
+	if err != nil {
+		return err
 	}
-	p, found, err := s.record(ctx, known.Name())
+	p, found, err := m.records.get(ctx, known.Name())
 	if err != nil || !found || p.User != known.User || p.State == Left {
 		return err
 	}
@@ -223,11 +220,11 @@ func (s *Service) Settle(ctx context.Context, known Peer, now identity.ClusterIn
 	}
 	peer := side{info: now, store: p.StoreEndpoints, endpoints: p.Endpoints}
 	// Check before writing, because another agent has usually done the work.
-	aliases, err := s.aliasesFor(ctx, p.Peer, peer)
-	if err != nil || slices.Equal(aliases, stored) && p.Settled(now, s.Cluster()) {
+	aliases, err := local.aliasesFor(ctx, p.Peer, peer)
+	if err != nil || slices.Equal(aliases, stored) && p.Settled(now, local.Cluster()) {
 		return err
 	}
-	err = s.writeNamed(ctx, &p.Peer, peer, []kvstore.Condition{{Key: PeerKey(p.Name()), Revision: p.revision}})
+	err = local.writeNamed(ctx, &p.Peer, peer, []kvstore.Condition{{Key: PeerKey(p.Name()), Revision: p.revision}})
 	if errors.Is(err, kvstore.ErrConflict) {
 		return nil // the change to the record triggers another call
 	}

@@ -134,7 +134,7 @@ func newK3s(t *testing.T, name string, id identity.ClusterID, change ...func(*cl
 }
 
 func (c *cluster) recordOf(peer string) Peer {
-	p, _, err := c.record(c.t.Context(), peer)
+	p, _, err := c.records.get(c.t.Context(), peer)
 	must(c.t, err)
 	return p.Peer
 }

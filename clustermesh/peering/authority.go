@@ -9,6 +9,7 @@ import (
 	"fmt"
 	"time"
 
+	"causeway/clustermesh/internal/nodelink"
 	"causeway/identity/pki"
 	"causeway/kvstore"
 )
@@ -109,7 +110,7 @@ func RootConfig(endpoints []string, a *pki.Authority, now time.Time) (kvstore.Co
 // creates the agent user and stores the CA. It is idempotent, and does not
 // modify an etcd that holds a different CA.
 func PrepareStore(ctx context.Context, root kvstore.Config, a *pki.Authority) (err error) {
-	if err := a.Try(serverName("cluster"), time.Now()); err != nil {
+	if err := a.Try(nodelink.ServerName("cluster"), time.Now()); err != nil {
 		return err
 	}
 	// This comes first because it fails at once, with the reason, if etcd is

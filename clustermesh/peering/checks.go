@@ -12,6 +12,7 @@ import (
 	"syscall"
 	"time"
 
+	"causeway/clustermesh/internal/nodelink"
 	"causeway/identity/pki"
 	"causeway/internal/wait/hedge"
 	"causeway/tunnel/transit"
@@ -24,7 +25,7 @@ const probeTimeout = 3 * time.Second
 // probe checks one endpoint in steps: name resolution, TCP and TLS. It reports
 // each step when it ends, and the steps after a failure as skipped.
 type probe struct {
-	s        *Service
+	network  *network
 	from, to string
 	endpoint string
 	config   *tls.Config
@@ -46,6 +47,19 @@ func (p probe) open(ctx context.Context) (*tls.Conn, error) {
 	conn, err := p.connect(ctx, addresses, port)
 	if err != nil {
 		p.skip(CheckTLS)
+		return nil, err
+	}
+	return p.secure(ctx, conn)
+}
+
+// openAsGuest is open for a transit port.
+func (p probe) openAsGuest(ctx context.Context, key []byte) (*tls.Conn, error) {
+	var conn net.Conn
+	err := p.step(ctx, CheckTransitPort, func(context.Context) (detail string, err error) {
+		conn, err = p.network.enterAsGuest(ctx, p.endpoint, key)
+		return "it accepts the token", err
+	})
+	if err != nil {
 		return nil, err
 	}
 	return p.secure(ctx, conn)
@@ -98,7 +112,7 @@ func (p probe) connect(ctx context.Context, addresses []string, port string) (co
 			err  error
 		}
 		attempts, ok := hedge.First(ctx, addresses, func(ctx context.Context, address string) (attempt, bool) {
-			conn, err := p.s.dialer(ctx, "tcp", net.JoinHostPort(address, port))
+			conn, err := p.network.dial(ctx, "tcp", net.JoinHostPort(address, port))
 			return attempt{conn, err}, err == nil
 		}, func(late attempt) { late.conn.Close() })
 		last := attempts[len(attempts)-1]
@@ -161,7 +175,7 @@ func tlsHandshake(
 
 // probeStore probes the endpoints of a cluster's etcd until one works. It reads
 // nothing, because it has no client certificate yet.
-func (s *Service) probeStore(ctx context.Context, from string, of side, report func(Check)) error {
+func (n *network) probeStore(ctx context.Context, from string, of side, report func(Check)) error {
 	authority, err := pki.ParseCert(of.pem)
 	if err != nil {
 		return err
@@ -171,15 +185,15 @@ func (s *Service) probeStore(ctx context.Context, from string, of side, report f
 	err = probeAny(ctx, storeHostPorts(of.store), report, func(ctx context.Context, endpoint string, report func(Check)) (net.Conn, error) {
 		config := &tls.Config{
 			MinVersion: tls.VersionTLS12, RootCAs: roots, ServerName: hostOf(endpoint), NextProtos: []string{"h2"},
-			Time: s.Now,
+			Time: n.Now,
 		}
 		if len(of.storeNames) > 0 {
 			config.InsecureSkipVerify = true
 			config.VerifyConnection = func(state tls.ConnectionState) error {
-				return verifyStore(of.pem, of.storeNames, state.PeerCertificates, s.Now())
+				return verifyStore(of.pem, of.storeNames, state.PeerCertificates, n.Now())
 			}
 		}
-		return probe{s, from, of.info.Name, endpoint, config, report}.open(ctx)
+		return probe{n, from, of.info.Name, endpoint, config, report}.open(ctx)
 	})
 	if err != nil {
 		return fmt.Errorf("%s's etcd cannot be reached: %w", of.info.Name, err)
@@ -189,9 +203,9 @@ func (s *Service) probeStore(ctx context.Context, from string, of side, report f
 
 // probeTransit connects to a cluster's transit port. Without a key, it can
 // check only TCP.
-func (s *Service) probeTransit(ctx context.Context, cluster string, endpoints []string, report func(Check)) error {
+func (n *network) probeTransit(ctx context.Context, cluster string, endpoints []string, report func(Check)) error {
 	return probeAny(ctx, endpoints, report, func(ctx context.Context, endpoint string, report func(Check)) (net.Conn, error) {
-		p := probe{s, s.Self.Cluster, cluster, endpoint, nil, report}
+		p := probe{n, n.Self.Cluster, cluster, endpoint, nil, report}
 		host, port, _ := net.SplitHostPort(endpoint) // validated by parseSide
 		addresses, err := p.resolve(ctx, host)
 		if err != nil {
@@ -261,9 +275,9 @@ func causeOf(check string, err error) string {
 		return "the token is used, expired or deleted, or the address belongs to another cluster: create a new token"
 	case check == CheckTransitPort:
 		return "a firewall drops the traffic, or the load balancer reaches no transit node"
-	case errors.Is(err, errOwnNode):
+	case errors.Is(err, nodelink.ErrOwnNode):
 		return "the clusters use the same addresses, so they need public addresses or transit nodes"
-	case errors.Is(err, errOther):
+	case errors.Is(err, nodelink.ErrOtherCA):
 		return "compare the fingerprint with clustermesh certs in that cluster; if it has a new CA, use a new token"
 	case errors.Is(err, syscall.ECONNREFUSED):
 		return "nothing is listening: check that the server is running on this port"

@@ -148,7 +148,7 @@ func TestAnotherIDIsTaken(t *testing.T) {
 		"more in the way":    {overlapping, renumber, 0},
 		"nothing in the way": {apart, renumber, 0},
 	} {
-		c := &connect{s: &Service{Config: Config{Renumber: test.renumber}}, own: test.own, issuer: west}
+		c := &connect{local: &localCluster{Config: &Config{Renumber: test.renumber}}, own: test.own, issuer: west}
 		if got := c.otherID(conflicts(test.own, west)); got != test.want {
 			t.Errorf("%s: it takes %d, want %d; conflicts: %q", name, got, test.want, conflicts(test.own, west))
 		}

@@ -34,24 +34,21 @@ type ConnectOptions struct {
 	Path PathChoice
 }
 
-// Connect connects to the cluster that issued token and to its peers, and
-// reports progress. It returns nil only after verifying a round trip in both
-// directions. On failure it rolls back, except that failing to connect to the
-// issuer's peers, which the error reports, leaves the issuer connected. The
-// token is consumed once certificates have been exchanged, even if a later step
-// fails.
-func (s *Service) Connect(ctx context.Context, token string, o ConnectOptions, report func(Event)) error {
-	t, err := ParseToken(token)
-	if err != nil {
-		return err
-	}
-	if err := o.Path.Check(); err != nil {
-		return err
-	}
-	if s, err = s.describe(ctx); err != nil {
-		return err
-	}
-	lock, err := s.lockConnecting(ctx)
+// connector runs connects, as the joiner.
+type connector struct {
+	keys    keySource
+	node    nodeAccess
+	network *network
+	records *recordStore
+	tokens  *tokenStore
+	client  *peerClient
+}
+
+// connect implements [Service.Connect].
+func (n *connector) connect(
+	ctx context.Context, local *localCluster, t Token, o ConnectOptions, report func(Event),
+) error {
+	lock, err := lockConnecting(ctx, local.Config)
 	if err != nil {
 		return err
 	}
@@ -64,26 +61,43 @@ func (s *Service) Connect(ctx context.Context, token string, o ConnectOptions, r
 		e.At = time.Since(began)
 		report(e)
 	}
-	c := &connect{s: s, token: t, isolated: o.Isolated, choice: o.Path, report: ordered, began: began}
-	if err := c.run(ctx); err != nil {
+	c := n.newConnect(local, t, progress{ordered, began})
+	c.isolated, c.choice = o.Isolated, o.Path
+	if err := c.run(ctx); err != nil || c.isolated {
 		return err
 	}
+	by := &introduction{connector: n, local: local, progress: c.progress, own: c.own, peer: c.peer}
 	if c.own.leads {
-		return c.introduceOwnPeers(ctx)
+		return by.introduceOwnPeers(ctx)
 	}
-	return s.connectPeersOf(ctx, c, lock)
+	return by.connectPeers(ctx, c.issuer.peers, lock)
+}
+
+func (n *connector) newConnect(local *localCluster, t Token, p progress) *connect {
+	return &connect{connector: n, local: local, progress: p, issuerConn: issuerConn{network: n.network, token: t}}
+}
+
+// progress reports the events of a connect and of its introductions.
+type progress struct {
+	report func(Event)
+	began  time.Time
+}
+
+// done reports a new connection. path is from [pathWords].
+func (r progress) done(p Peer, path string) {
+	text := fmt.Sprintf("connected with %s (ID %d) in %s, path: %s",
+		p.Name(), p.Cluster.ID, time.Since(r.began).Round(100*time.Millisecond), path)
+	r.report(Event{Stage: StageDone, Peer: p.Name(), Text: text, Path: p.Choice(), Notice: p.Path.Indirect()})
 }
 
 // connect is the state of an attempt to join one cluster.
 type connect struct {
-	s        *Service
-	token    Token
+	connector *connector
+	local     *localCluster
+	progress
+	issuerConn
 	isolated bool
 	choice   PathChoice
-	report   func(Event)
-	began    time.Time
-	link     *link // authenticated by the token, until certificates are exchanged
-	endpoint string
 	own      side
 	issuer   side
 	// request is the issuer's CSR for its user in the local etcd.
@@ -130,16 +144,8 @@ func (c *connect) run(ctx context.Context) (err error) {
 		c.rollBack(ctx, err)
 		return err
 	}
-	c.done(ctx, c.peer)
+	c.done(c.peer, pathWords(ctx, c.connector.node, c.peer))
 	return nil
-}
-
-// done reports a new connection.
-func (c *connect) done(ctx context.Context, p Peer) {
-	path := c.s.pathWords(ctx, p)
-	text := fmt.Sprintf("connected with %s (ID %d) in %s, path: %s",
-		p.Name(), p.Cluster.ID, time.Since(c.began).Round(100*time.Millisecond), path)
-	c.report(Event{Stage: StageDone, Peer: p.Name(), Text: text, Path: p.Choice(), Notice: p.Path.Indirect()})
 }
 
 func (c *connect) say(stage Stage, format string, args ...any) {
@@ -157,19 +163,19 @@ func (c *connect) checked(stage Stage) func(Check) {
 
 // preflight finds all obstacles to connecting. It writes nothing.
 func (c *connect) preflight(ctx context.Context) (err error) {
-	if c.own, err = c.s.side(ctx); err != nil {
+	if c.own, err = c.local.side(ctx); err != nil {
 		return err
 	}
 	if err := c.refuseLocally(); err != nil {
 		return err
 	}
-	if now := c.s.Now(); now.After(c.token.Expires) {
+	if now := c.local.Now(); now.After(c.token.Expires) {
 		// The issuer's clock decides. If the clocks disagree, the clock check
 		// reports it.
 		c.notice(StagePreflight, "the token expired %s ago according to this node's clock",
 			now.Sub(c.token.Expires).Round(time.Second))
 	}
-	if err := c.dial(ctx); err != nil {
+	if err := c.dial(ctx, c.own, c.checked(StagePreflight)); err != nil {
 		return err
 	}
 	answer, err := c.look(ctx)
@@ -180,7 +186,7 @@ func (c *connect) preflight(ctx context.Context) (err error) {
 		return err
 	}
 	c.linkKey = newLinkKey(nil)
-	c.aliases, _, err = c.s.tryAliases(ctx, c.own, c.issuer)
+	c.aliases, _, err = c.local.tryAliases(ctx, c.own, c.issuer)
 	return err
 }
 
@@ -189,18 +195,14 @@ func (c *connect) preflight(ctx context.Context) (err error) {
 func (c *connect) refuseLocally() error {
 	switch t := c.token; {
 	case t.Authority == c.own.authority:
-		return errors.New(sameAuthority(c.s.Self.Cluster, t.Cluster))
-	case t.Mesh != c.s.Mesh:
+		return errors.New(sameAuthority(c.local.Self.Cluster, t.Cluster))
+	case t.Mesh != c.local.Mesh:
 		return fmt.Errorf("the token is for mesh %s, but this cluster is in mesh %s: set the same gossip.mesh in both",
-			t.Mesh, c.s.Mesh)
-	case t.Cluster == c.s.Self.Cluster:
+			t.Mesh, c.local.Mesh)
+	case t.Cluster == c.local.Self.Cluster:
 		return fmt.Errorf("both clusters are named %s: change cluster.name in one of them", t.Cluster)
 	}
 	return nil
-}
-
-func (c *connect) credential() *Credential {
-	return &Credential{Id: c.token.ID, Secret: c.token.Secret}
 }
 
 // look requests the issuer's description and compares clocks.
@@ -231,7 +233,7 @@ var ErrRenumbered = errors.New(
 // and was assigned automatically. Otherwise it returns 0.
 func (c *connect) otherID(all []string) identity.ClusterID {
 	free := freeID(c.own, c.issuer)
-	if c.s.Renumber == nil || len(all) == 0 || free == 0 {
+	if c.local.Renumber == nil || len(all) == 0 || free == 0 {
 		return 0
 	}
 	ids := idConflicts(c.own, c.issuer)
@@ -250,7 +252,7 @@ func (c *connect) renumber(ctx context.Context, id identity.ClusterID) error {
 	c.say(StageRenumber,
 		"cluster ID %d of %s is already used in the mesh of %s: switching to ID %d and restarting the agents",
 		c.own.info.ID, c.own.info.Name, c.token.Cluster, id)
-	if err := c.s.Renumber(ctx, id); err != nil {
+	if err := c.local.Renumber(ctx, id); err != nil {
 		return err
 	}
 	return ErrRenumbered
@@ -267,18 +269,11 @@ func (e *ConflictError) Error() string {
 	return fmt.Sprintf("cannot connect with cluster %s: %s", e.Cluster, strings.Join(e.Conflicts, "; "))
 }
 
-func (c *connect) ask(ctx context.Context, own side, probe bool) (*LookResponse, error) {
-	ctx, cancel := context.WithTimeout(ctx, joinTimeout)
-	defer cancel()
-	answer, err := c.link.Look(ctx, &LookRequest{Token: c.credential(), Joiner: own.message(), Probe: probe})
-	return answer, fromPeer(c.token.Cluster, err)
-}
-
 // readIssuer parses the issuer's description, and rejects a cluster that does
 // not match the token.
 func (c *connect) readIssuer(answer *LookResponse) (side, error) {
 	if got := answer.GetIssuer().GetProtocol(); got != Protocol {
-		return side{}, errors.New(protocolConflict(c.s.Self.Cluster, Protocol, c.token.Cluster, got))
+		return side{}, errors.New(protocolConflict(c.local.Self.Cluster, Protocol, c.token.Cluster, got))
 	}
 	issuer, err := parseSide(answer.GetIssuer())
 	if err != nil {
@@ -292,13 +287,13 @@ func (c *connect) readIssuer(answer *LookResponse) (side, error) {
 }
 
 func (c *connect) checkClock(theirs time.Time, rtt time.Duration) error {
-	skew := theirs.Sub(c.s.Now().Add(-rtt / 2))
+	skew := theirs.Sub(c.local.Now().Add(-rtt / 2))
 	ahead := "ahead of"
 	if skew < 0 {
 		ahead, skew = "behind", -skew
 	}
 	check := Check{
-		Name: CheckClock, From: c.s.Self.Cluster, To: c.token.Cluster, Target: c.endpoint, Outcome: OK, Took: rtt,
+		Name: CheckClock, From: c.local.Self.Cluster, To: c.token.Cluster, Target: c.endpoint, Outcome: OK, Took: rtt,
 		Detail: fmt.Sprintf("%s's clock is %s %s this node's", c.token.Cluster, skew.Round(time.Millisecond), ahead),
 	}
 	if skew > maxSkew {
@@ -322,7 +317,7 @@ func (c *connect) plan() {
 	c.planAliases()
 	c.say(StagePlan, "%s and %s each get a user in the other's etcd, with read-only access to its exports",
 		c.own.info.Name, i.Name)
-	if c.s.accessAt(c.issuer) == AccessFull {
+	if c.local.accessAt(c.issuer) == AccessFull {
 		c.notice(StagePlan, "%s", FullAccessWarning(i.Name))
 	}
 	if string(c.own.ring) != string(c.issuer.ring) {
@@ -397,11 +392,11 @@ func (c *connect) verify(ctx context.Context) error {
 	}
 	there := make(chan error, 1)
 	go func() {
-		there <- c.callPeer(ctx, func(l *link) error { return c.s.remoteVerify(ctx, l, true, report) })
+		there <- c.callPeer(ctx, func(l *link) error { return c.connector.client.remoteVerify(ctx, l, true, report) })
 	}()
-	here := c.s.Verify(ctx, c.peer, true, report)
+	here := c.local.Verify(ctx, c.peer, true, report)
 	if here != nil {
-		here = fmt.Errorf("as seen from cluster %s: %w", c.s.Self.Cluster, here)
+		here = fmt.Errorf("as seen from cluster %s: %w", c.local.Self.Cluster, here)
 		cancel() // the peer's remaining results no longer matter
 	}
 	theirs := <-there
@@ -426,14 +421,14 @@ func (c *connect) confirm(ctx context.Context) error {
 	if err != nil {
 		return err
 	}
-	p, found, err := c.s.record(ctx, c.peer.Name())
+	p, found, err := c.connector.records.get(ctx, c.peer.Name())
 	switch {
 	case err != nil:
 		return err
 	case !found || p.Connection() != c.peer.Connection():
 		return fmt.Errorf("peer %s was disconnected by another command", c.peer.Name())
 	}
-	return c.s.connected(ctx, p)
+	return c.connector.records.markConnected(ctx, p)
 }
 
 // joined formats prefixes as a comma-separated list.

@@ -105,7 +105,7 @@ func TestDisconnect(t *testing.T) {
 	first := east.peer("west")
 
 	// The peer is up: it is told at once, as far as a busy machine allows.
-	east.tellFor = time.Minute
+	east.disconnector.notifyTimeout = time.Minute
 	began := time.Now()
 	done, err := east.Disconnect(t.Context(), "west", false)
 	if err != nil || !done.Known || !done.Told || time.Since(began) > 20*time.Second {
@@ -141,7 +141,7 @@ func TestDisconnect(t *testing.T) {
 
 	// The peer is down: it finds out when it asks, and can do nothing until then.
 	west.stop()
-	east.tellFor = tellFor
+	east.disconnector.notifyTimeout = tellFor
 	began = time.Now()
 	done, err = east.Disconnect(t.Context(), "west", false)
 	if err != nil || !done.Known || done.Told || done.Reason == "" || time.Since(began) > 20*time.Second {
@@ -164,8 +164,8 @@ func TestDisconnect(t *testing.T) {
 	for what, err := range map[string]error{
 		"report": second(west.Ask(t.Context(), record)), "renew": west.Renew(t.Context(), "east"),
 		"verify":  west.AskChecks(t.Context(), record, func(Check) {}),
-		"confirm": west.call(t.Context(), record, func(l *link) error { return second(l.Confirm(t.Context(), &ConfirmRequest{})) }),
-		"invite":  west.call(t.Context(), record, func(l *link) error { return second(l.Invite(t.Context(), &InviteRequest{Cluster: "x"})) }),
+		"confirm": west.client.call(t.Context(), record, func(l *link) error { return second(l.Confirm(t.Context(), &ConfirmRequest{})) }),
+		"invite":  west.client.call(t.Context(), record, func(l *link) error { return second(l.Invite(t.Context(), &InviteRequest{Cluster: "x"})) }),
 	} {
 		if !errors.Is(err, ErrLeft) {
 			t.Errorf("%s: %v, want ErrLeft", what, err)

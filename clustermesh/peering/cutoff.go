@@ -41,14 +41,14 @@ type CutOffResult struct {
 // If the error is nil, the work is recorded in etcd, and the CA holders retry the
 // steps that are not done. Calling CutOff again would start all of them over.
 func (h *Holder) CutOff(ctx context.Context) ([]CutOffResult, error) {
-	peers, err := h.listPeers(ctx)
+	peers, err := h.records.list(ctx)
 	if err != nil {
 		return nil, err
 	}
 	var results []CutOffResult
 	err = h.locked(ctx, func() error {
 		for _, p := range peers {
-			if err := h.update(ctx, p, func(p *Peer) { p.Exposed = h.Now() }); err != nil {
+			if err := h.records.update(ctx, p, func(p *Peer) { p.Exposed = h.Now() }); err != nil {
 				return err
 			}
 		}
@@ -60,20 +60,6 @@ func (h *Holder) CutOff(ctx context.Context) ([]CutOffResult, error) {
 		return err
 	})
 	return results, err
-}
-
-// listPeers returns the readable records of the peers that have not left.
-func (s *Service) listPeers(ctx context.Context) (peers []Peer, err error) {
-	entries, err := s.Store.List(ctx, PeersPrefix)
-	if err != nil {
-		return nil, fmt.Errorf("list the peers: %w", err)
-	}
-	for _, e := range entries {
-		if p, err := DecodePeer(e.Key, e.Value); err == nil && p.State != Left {
-			peers = append(peers, p)
-		}
-	}
-	return peers, nil
 }
 
 func (h *Holder) wakeUp() {
@@ -127,20 +113,20 @@ func (h *Holder) keepUp(ctx context.Context) error {
 // needsUpkeep excludes a joining peer, whose record the connect is still
 // writing.
 func (h *Holder) needsUpkeep(p Peer, all bool) bool {
-	return !p.Exposed.IsZero() || p.State == Connected && (all || p.Access != AccessRead || p.Seal != h.seal(p))
+	return !p.Exposed.IsZero() || p.State == Connected && (all || p.Access != AccessRead || p.Seal != sealOf(h.cfg.Authority, p))
 }
 
 func (h *Holder) hasUpkeep(ctx context.Context, all bool) bool {
 	if _, err := h.Store.Get(ctx, rotationKey); err == nil {
 		return true
 	}
-	peers, _ := h.listPeers(ctx) // the store logs its outages
+	peers, _ := h.records.list(ctx) // the store logs its outages
 	return slices.ContainsFunc(peers, func(p Peer) bool { return h.needsUpkeep(p, all) })
 }
 
 // upkeep tries each piece of outstanding work once. The caller holds upkeepKey.
 func (h *Holder) upkeep(ctx context.Context, all bool) ([]CutOffResult, error) {
-	peers, err := h.listPeers(ctx)
+	peers, err := h.records.list(ctx)
 	if err != nil {
 		return nil, err
 	}

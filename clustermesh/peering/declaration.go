@@ -154,14 +154,10 @@ func contactFailed(self, peer string, left bool, err error) *Standing {
 // outlives the declaration, which therefore needs no finalizer.
 const declaredPrefix = kvstore.PrivatePrefix + "declared/"
 
-// checkUndeclared rejects a disconnect that a declaration would undo.
-func (s *Service) checkUndeclared(ctx context.Context, peer string) error {
-	if s.delegates() {
-		return nil // a node can neither read the key nor disconnect
-	}
+func (m *recordMaintainer) checkUndeclared(ctx context.Context, peer string) error {
 	ctx, cancel := context.WithTimeout(ctx, askTimeout)
 	defer cancel()
-	if _, err := s.Store.Get(ctx, declaredPrefix+peer); err == nil {
+	if _, err := m.Store.Get(ctx, declaredPrefix+peer); err == nil {
 		return fmt.Errorf("peer %s is managed by a Peering resource, which would connect it again: run kubectl delete peering %[1]s instead", peer)
 	}
 	return nil

@@ -28,22 +28,21 @@ type Disconnected struct {
 	Reason string `json:"reason,omitempty"`
 }
 
-// Disconnect removes a peer and its state, and revokes its etcd user and
-// certificate. It takes under a second, even if the peer is unreachable. With
-// force, it does not try to notify the peer, and ignores its [Declaration].
-func (s *Service) Disconnect(ctx context.Context, name string, force bool) (Disconnected, error) {
-	if err := s.checkUndeclared(ctx, name); err != nil && !force {
-		return Disconnected{Cluster: name}, err
-	}
-	return s.disconnect(ctx, name, force)
+// disconnector ends connections at this cluster's request.
+type disconnector struct {
+	*Config
+	records *recordStore
+	client  *peerClient
+	// notifyTimeout equals the constant, except in tests.
+	notifyTimeout time.Duration
 }
 
-func (s *Service) disconnect(ctx context.Context, name string, force bool) (Disconnected, error) {
+func (d *disconnector) disconnect(ctx context.Context, name string, force bool) (Disconnected, error) {
 	done := Disconnected{Cluster: name}
 	if err := checkClusterName(name); err != nil {
 		return done, err
 	}
-	p, found, err := s.record(ctx, name)
+	p, found, err := d.records.get(ctx, name)
 	if err != nil {
 		return done, fmt.Errorf("disconnect %s: the local etcd is required, so nothing was changed: %w", name, err)
 	}
@@ -52,12 +51,12 @@ func (s *Service) disconnect(ctx context.Context, name string, force bool) (Disc
 	}
 	done.Known = true
 	told := make(chan error, 1)
-	go func() { told <- s.tellDisconnected(ctx, p.Peer, force) }()
+	go func() { told <- d.tellDisconnected(ctx, p.Peer, force) }()
 	reason := sync.OnceValue(func() error { return <-told })
 	if p.ByTransit() {
 		_ = reason() // the record keeps up the link that the call needs
 	}
-	err = s.remove(ctx, p.Peer)
+	err = d.remove(ctx, p.Peer)
 	if reason := reason(); reason == nil {
 		done.Told = true
 	} else {
@@ -66,13 +65,13 @@ func (s *Service) disconnect(ctx context.Context, name string, force bool) (Disc
 	if err != nil {
 		return done, err
 	}
-	s.Log.Info("Disconnected", "cluster", name, "told", done.Told)
-	if s.Forgotten == nil {
+	d.Log.Info("Disconnected", "cluster", name, "told", done.Told)
+	if d.Forgotten == nil {
 		return done, nil
 	}
 	forget, cancel := context.WithTimeout(ctx, forgetFor)
 	defer cancel()
-	if err := s.Forgotten(forget, name); err != nil {
+	if err := d.Forgotten(forget, name); err != nil {
 		return done, fmt.Errorf("peer %s is disconnected, but this node has not finished cleaning up: %w", name, err)
 	}
 	return done, nil
@@ -80,11 +79,11 @@ func (s *Service) disconnect(ctx context.Context, name string, force bool) (Disc
 
 // remove revokes the peer's user before deleting its record, so that a failure
 // leaves a record to retry with.
-func (s *Service) remove(ctx context.Context, p Peer) error {
-	if err := s.revoke(ctx, p.User); err != nil {
+func (d *disconnector) remove(ctx context.Context, p Peer) error {
+	if err := d.records.revoke(ctx, p.User); err != nil {
 		return fmt.Errorf("disconnect %s: the peer record remains, try again: %w", p.Name(), err)
 	}
-	if err := s.deleteRecord(ctx, p); err != nil {
+	if err := d.records.delete(ctx, p); err != nil {
 		return fmt.Errorf(
 			"disconnect %s: its etcd user was revoked, but the peer record could not be deleted, try again: %w",
 			p.Name(), err)
@@ -92,14 +91,14 @@ func (s *Service) remove(ctx context.Context, p Peer) error {
 	return nil
 }
 
-func (s *Service) tellDisconnected(ctx context.Context, p Peer, force bool) error {
+func (d *disconnector) tellDisconnected(ctx context.Context, p Peer, force bool) error {
 	if force {
 		return errors.New("notification was skipped")
 	}
 	if p.State == Left {
 		return nil // the peer disconnected first
 	}
-	patience := s.tellFor
+	patience := d.notifyTimeout
 	if p.Restricted { // the call takes a second hop, to the peer's CA holder
 		patience *= 2
 	}
@@ -108,13 +107,13 @@ func (s *Service) tellDisconnected(ctx context.Context, p Peer, force bool) erro
 	}
 	ctx, cancel := context.WithTimeout(ctx, patience)
 	defer cancel()
-	return s.tellLeave(ctx, p, false)
+	return d.client.tellLeave(ctx, p, false)
 }
 
 // tellLeave notifies a peer that this cluster has disconnected it. It also
 // succeeds if the peer knows of no connection.
-func (s *Service) tellLeave(ctx context.Context, p Peer, undo bool) error {
-	err := s.call(ctx, p, func(l *link) error {
+func (c *peerClient) tellLeave(ctx context.Context, p Peer, undo bool) error {
+	err := c.call(ctx, p, func(l *link) error {
 		if p.ByTransit() {
 			return depart(ctx, l, &LeaveRequest{Undo: undo})
 		}

@@ -8,6 +8,7 @@ import (
 	"testing"
 	"time"
 
+	"causeway/clustermesh/internal/nodelink"
 	"causeway/identity"
 )
 
@@ -45,10 +46,10 @@ func TestEtcdProxyServesOnlyThisClustersNodes(t *testing.T) {
 	_, err := east.agent.DialEtcdProxy(ctx, "node3", at)
 	wantError(t, err, `is node "node2", not node3`)
 
-	asPeer := mustGet[pinned](t)(pinOf(west.peer("east")))
-	asPeer.isNode = east.agent.nodeVerifier("east")
-	config := asPeer.tls(at, time.Now)
-	config.ServerName = proxyServerName("east")
+	asPeer := mustGet[nodelink.Pin](t)(pinOf(west.peer("east")))
+	asPeer.VerifyNode = east.agent.auth.NodeVerifier("east")
+	config := asPeer.TLS(at, time.Now)
+	config.ServerName = nodelink.ProxyServerName("east")
 	if served(mustGet[net.Conn](t)((&tls.Dialer{Config: config}).DialContext(ctx, "tcp", at)), nil) {
 		t.Error("a peer may read other peers' entries")
 	}

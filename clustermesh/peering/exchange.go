@@ -7,8 +7,6 @@ import (
 	"net"
 	"slices"
 
-	"google.golang.org/grpc/codes"
-
 	"causeway/identity/pki"
 	"causeway/kvstore"
 )
@@ -32,7 +30,7 @@ func (c *connect) rollBack(ctx context.Context, why error) {
 		// prevent cleaning up the local etcd.
 		ctx, cancel := context.WithTimeout(context.WithoutCancel(ctx), undoing)
 		if err := c.undo[i](ctx); err != nil {
-			c.s.Log.Warn("failed to fully roll back a failed connect", "cluster", c.token.Cluster, "error", err)
+			c.local.Log.Warn("failed to fully roll back a failed connect", "cluster", c.token.Cluster, "error", err)
 			c.say(StageUndo, "%s", plain(err.Error()))
 		}
 		cancel()
@@ -43,18 +41,18 @@ func (c *connect) rollBack(ctx context.Context, why error) {
 // join exchanges certificates and creates a user for each cluster in the
 // other's etcd.
 func (c *connect) join(ctx context.Context) error {
-	old, replaces, err := c.s.record(ctx, c.token.Cluster)
+	old, replaces, err := c.connector.records.get(ctx, c.token.Cluster)
 	if err != nil {
 		return err
 	}
-	authority, err := c.s.Authority(ctx)
+	authority, err := c.connector.keys.authority(ctx)
 	if err != nil {
 		return err
 	}
 	user := pki.PeerUser(c.issuer.info.Name)
-	err = c.s.administer(ctx, func(access Administrator) error {
+	err = c.connector.records.administer(ctx, func(access Administrator) error {
 		// Revoke even if the outcome of GrantRead is unknown.
-		c.undo.add(func(ctx context.Context) error { return c.s.revoke(ctx, user) })
+		c.undo.add(func(ctx context.Context) error { return c.connector.records.revoke(ctx, user) })
 		return access.GrantRead(ctx, user, kvstore.Prefix)
 	})
 	if err != nil {
@@ -82,24 +80,24 @@ func (c *connect) join(ctx context.Context) error {
 // tries the token's endpoint, because the link may not be up.
 func (c *connect) tellUndo(ctx context.Context) error {
 	if !c.peer.ByTransit() {
-		return c.s.tellLeave(ctx, c.peer, true)
+		return c.connector.client.tellLeave(ctx, c.peer, true)
 	}
 	dial := func(ctx context.Context, at string) (net.Conn, error) {
 		if slices.Contains(c.token.Transit, at) {
-			return c.s.guestDialer(ctx, at, guestKey(c.token.Secret))
+			return c.network.dialGuest(ctx, at, guestKey(c.token.Secret))
 		}
-		return c.s.dialer(ctx, "tcp", at)
+		return c.network.dialTCP(ctx, at)
 	}
 	first, cancel := context.WithTimeout(ctx, undoing/2)
 	defer cancel()
-	err := c.s.callAt(first, c.peer, dial, []string{c.endpoint}, func(l *link) error {
+	err := c.connector.client.callAt(first, c.peer, dial, []string{c.endpoint}, func(l *link) error {
 		_, err := l.Leave(first, &LeaveRequest{Undo: true})
 		return err
 	})
 	if err == nil || errors.Is(err, ErrLeft) {
 		return nil
 	}
-	return c.s.tellLeave(ctx, c.peer, true)
+	return c.connector.client.tellLeave(ctx, c.peer, true)
 }
 
 // exchange signs the issuer's CSR and requests this cluster's certificate. If a
@@ -115,10 +113,10 @@ func (c *connect) exchange(
 	}
 	var keys [][]byte
 	if c.own.leads {
-		keys = c.s.Ring().Keys
+		keys = c.local.Ring().Keys
 	}
 	for again := true; ; again = false {
-		cert, err := authority.Sign(c.request, pki.Request{User: user}, c.s.Now())
+		cert, err := authority.Sign(c.request, pki.Request{User: user}, c.local.Now())
 		if err != nil {
 			return nil, nil, fmt.Errorf("cluster %s: %w", c.token.Cluster, err)
 		}
@@ -149,7 +147,7 @@ func (c *connect) trust(answer *JoinResponse, key []byte, user string) error {
 	if err != nil {
 		return err
 	}
-	leaf, err := checkSigned(answer.GetCertificate(), authority, c.s.Self.Cluster, c.s.Now())
+	leaf, err := checkSigned(answer.GetCertificate(), authority, c.local.Self.Cluster, c.local.Now())
 	if err != nil {
 		return fmt.Errorf("the certificate issued by cluster %s is invalid: %w", c.token.Cluster, err)
 	}
@@ -161,10 +159,10 @@ func (c *connect) trust(answer *JoinResponse, key []byte, user string) error {
 		return fmt.Errorf("cluster %s: %w", c.token.Cluster, err)
 	}
 	c.peer = Peer{
-		Cluster: c.issuer.info, State: Joining, Since: c.s.Now(),
+		Cluster: c.issuer.info, State: Joining, Since: c.local.Now(),
 		Authority: string(c.issuer.pem), Cert: string(pair.Cert), Key: string(pair.Key), User: user,
 		UserExpires: c.peer.UserExpires, Isolated: c.isolated,
-		Restricted: c.issuer.restricted, Access: c.s.accessAt(c.issuer),
+		Restricted: c.issuer.restricted, Access: c.local.accessAt(c.issuer),
 	}
 	c.peer.setPath(c.own.path, c.issuer, c.linkKey)
 	return nil
@@ -174,65 +172,30 @@ func (c *connect) trust(answer *JoinResponse, key []byte, user string) error {
 // meanwhile.
 func (c *connect) write(ctx context.Context, old stored, replaces bool) error {
 	key := PeerKey(c.peer.Name())
-	err := c.s.writeNamed(ctx, &c.peer, c.issuer, []kvstore.Condition{{Key: key, Revision: old.revision}})
+	err := c.local.writeNamed(ctx, &c.peer, c.issuer, []kvstore.Condition{{Key: key, Revision: old.revision}})
 	if errors.Is(err, kvstore.ErrConflict) {
 		return fmt.Errorf("another command is connecting or disconnecting peer %s; try again with a new token",
 			c.peer.Name())
 	}
-	c.undo.add(func(ctx context.Context) error { return c.s.deleteRecord(ctx, c.peer) })
+	c.undo.add(func(ctx context.Context) error { return c.connector.records.delete(ctx, c.peer) })
 	if err != nil {
 		return fmt.Errorf("write the record of peer %s: %w", c.peer.Name(), err)
 	}
 	if replaces {
-		return c.s.revoke(ctx, old.User)
+		return c.connector.records.revoke(ctx, old.User)
 	}
 	return nil
-}
-
-// deleteRecord deletes a peer's record if it still belongs to the same
-// connection.
-func (s *Service) deleteRecord(ctx context.Context, of Peer) error {
-	p, found, err := s.record(ctx, of.Name())
-	if err != nil || !found || p.Connection() != of.Connection() {
-		return err
-	}
-	key := PeerKey(of.Name())
-	err = s.Store.Txn(ctx, []kvstore.Condition{{Key: key, Revision: p.revision}}, []kvstore.Op{
-		{Kind: kvstore.OpDelete, Key: key}, {Kind: kvstore.OpDelete, Key: newStoreKey},
-	})
-	if errors.Is(err, kvstore.ErrConflict) { // concurrent renewal
-		return s.deleteRecord(ctx, of)
-	}
-	return err
 }
 
 // adopt switches to the mesh's gossip keys.
 func (c *connect) adopt(ctx context.Context, keys [][]byte) error {
-	own := c.s.Ring().Keys
+	own := c.local.Ring().Keys
 	if len(own) > 0 && string(own[0]) == string(keys[0]) {
 		return nil
 	}
-	if err := c.s.Adopt(ctx, keys); err != nil {
+	if err := c.local.Adopt(ctx, keys); err != nil {
 		return fmt.Errorf("switch to the gossip keys of %s's mesh: %w", c.peer.Name(), err)
 	}
 	c.say(StageJoin, "switched to the gossip keys of %s's mesh", c.peer.Name())
 	return nil
-}
-
-func reasonIn(err error) Refusal_Reason {
-	var e *remoteError
-	if errors.As(err, &e) {
-		return e.reason
-	}
-	return Refusal_UNKNOWN
-}
-
-// codeOf returns the gRPC code of a peer's error, or OK if err did not come
-// from a peer.
-func codeOf(err error) codes.Code {
-	var e *remoteError
-	if errors.As(err, &e) {
-		return e.code
-	}
-	return codes.OK
 }

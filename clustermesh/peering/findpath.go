@@ -2,134 +2,27 @@ package peering
 
 import (
 	"context"
-	"crypto/tls"
-	"errors"
 	"fmt"
 	"net"
 	"slices"
 	"strings"
-	"syscall"
 	"time"
 
+	"causeway/clustermesh/internal/nodelink"
 	"causeway/internal/wait"
-	"causeway/internal/wait/hedge"
-	"causeway/tunnel/transit"
 )
 
 // The joiner's search for a path. Preflight tries the control plane of all
 // candidates at once. Only packets can show that the data path works too, so the
 // next candidate takes over if verification fails.
 
-// dial opens the connection for the token's requests, at whichever address of the
-// token responds first. That does not decide the path.
-func (c *connect) dial(ctx context.Context) (err error) {
-	direct, clashes := c.foreignEndpoints()
-	if len(direct)+len(c.token.Transit) == 0 {
-		return &NoPathError{&ConflictError{Cluster: c.token.Cluster, Conflicts: clashes}, tokenAdvice(c.own, c.token)}
-	}
-	type attempt struct {
-		endpoint string
-		conn     *tls.Conn
-		checks   []Check
-		err      error
-	}
-	attempts, ok := hedge.First(ctx,
-		slices.Concat(direct, c.token.Transit), func(ctx context.Context, endpoint string) (a attempt, ok bool) {
-			a.endpoint = endpoint
-			p := c.apiProbe(endpoint, func(check Check) { a.checks = append(a.checks, check) })
-			if slices.Contains(c.token.Transit, endpoint) {
-				a.conn, a.err = p.openAsGuest(ctx, guestKey(c.token.Secret))
-			} else {
-				a.conn, a.err = p.open(ctx)
-			}
-			return a, a.err == nil
-		}, func(late attempt) { late.conn.Close() })
-	last := attempts[len(attempts)-1]
-	if ok && slices.Contains(c.token.Transit, last.endpoint) {
-		attempts = []attempt{last} // behind NAT, the other attempts were bound to fail
-	}
-	var cause error
-	for _, a := range attempts {
-		for _, check := range a.checks {
-			c.checked(StagePreflight)(check)
-		}
-		if cause == nil || errors.Is(a.err, errOther) || len(c.token.Transit) > 0 && a.endpoint == c.token.Transit[0] {
-			cause = a.err
-		}
-	}
-	if ok {
-		c.endpoint = last.endpoint
-		c.link, err = over(last.conn, c.token.Cluster)
-		return err
-	}
-	err = fmt.Errorf("cluster %s cannot be reached: %w", c.token.Cluster, cause)
-	if ctx.Err() != nil || errors.Is(cause, transit.ErrRejected) {
-		return err
-	}
-	return &NoPathError{err, tokenAdvice(c.own, c.token)}
-}
-
-// foreignEndpoints returns the token's API endpoints, except those at which
-// something of this mesh would respond instead. clashes explains the latter.
-func (c *connect) foreignEndpoints() (endpoints, clashes []string) {
-	for _, at := range c.token.Endpoints {
-		theirs := side{endpoints: []string{at}, exposure: Exposure{Nodes: addressesOf([]string{at})}}
-		theirs.info.Name = c.token.Cluster
-		switch found := nodeConflicts(c.own, theirs); {
-		case len(found) == 0:
-			endpoints = append(endpoints, at)
-		case clashes == nil:
-			clashes = found
-		}
-	}
-	return endpoints, clashes
-}
-
-func (c *connect) apiProbe(endpoint string, report func(Check)) probe {
-	who := pinned{cluster: c.token.Cluster, authority: c.token.Authority, by: "token", self: c.own.authority}
-	return probe{c.s, c.s.Self.Cluster, c.token.Cluster, endpoint, who.tls(endpoint, c.s.Now), report}
-}
-
-// openAsGuest is open for a transit port.
-func (p probe) openAsGuest(ctx context.Context, key []byte) (*tls.Conn, error) {
-	var conn net.Conn
-	err := p.step(ctx, CheckTransitPort, func(context.Context) (detail string, err error) {
-		conn, err = p.s.enterAsGuest(ctx, p.endpoint, key)
-		return "it accepts the token", err
-	})
-	if err != nil {
-		return nil, err
-	}
-	return p.secure(ctx, conn)
-}
-
-// enterAsGuest retries for up to twice probeTimeout while something responds. A
-// new guest key takes a moment to reach the transit nodes, and a load balancer
-// to find them.
-func (s *Service) enterAsGuest(ctx context.Context, endpoint string, key []byte) (net.Conn, error) {
-	ctx, cancel := context.WithTimeout(ctx, 2*probeTimeout)
-	defer cancel()
-	var last error
-	for delay := 100 * time.Millisecond; ; delay = min(2*delay, 500*time.Millisecond) {
-		attempt, stop := context.WithTimeout(ctx, probeTimeout)
-		conn, err := s.guestDialer(attempt, endpoint, key)
-		silent := attempt.Err() != nil
-		if stop(); err == nil {
-			return conn, nil
-		}
-		if last == nil || !silent && !errors.Is(last, transit.ErrRejected) {
-			last = err
-		}
-		_, unresolved := errors.AsType[*net.DNSError](err)
-		if silent || unresolved || errors.Is(err, syscall.ENETUNREACH) || !wait.Sleep(ctx, delay) {
-			return nil, last
-		}
-	}
-}
-
 // trial is the preflight of one path.
 type trial struct {
-	path PathChoice
+	// These are copies, because the connect changes its own while a fallback's
+	// trial is still running.
+	issuerConn
+	own, issuer side
+	path        PathChoice
 	// The other fields may be read once done is closed.
 	done   chan struct{}
 	checks []Check
@@ -139,7 +32,7 @@ type trial struct {
 // findPath sets c.own.path to the best path that passes preflight, and c.fallbacks
 // to those after it. first is the issuer's response about the direct path.
 func (c *connect) findPath(ctx context.Context, first *LookResponse) error {
-	c.own.leads = shouldLead(c.own, c.issuer, c.s.Renumber == nil)
+	c.own.leads = shouldLead(c.own, c.issuer, c.local.Renumber == nil)
 	var viable []PathChoice
 	var fewest []string
 	for _, path := range candidatePaths(c.own, c.issuer, c.choice) {
@@ -174,7 +67,7 @@ func (c *connect) findPath(ctx context.Context, first *LookResponse) error {
 	c.reportTrials(trials...)
 	err := trials[0].err
 	if len(c.rejected) > 1 {
-		err = fmt.Errorf("no path to cluster %s works: %w", c.token.Cluster, joinErrors(c.rejected))
+		err = fmt.Errorf("no path to cluster %s works: %w", c.token.Cluster, nodelink.JoinErrors(c.rejected))
 	}
 	if ctx.Err() != nil {
 		return err
@@ -200,7 +93,7 @@ func (c *connect) conflictsOn(ctx context.Context, path PathChoice, answer *Look
 			return nil, err
 		}
 	}
-	_, unnamed, err := c.s.tryAliases(ctx, own, c.issuer)
+	_, unnamed, err := c.local.tryAliases(ctx, own, c.issuer)
 	if err != nil {
 		return nil, err
 	}
@@ -231,14 +124,10 @@ func (c *connect) resolveConflicts(ctx context.Context, all []string) error {
 }
 
 func (c *connect) startTrial(ctx context.Context, path PathChoice) *trial {
-	t := &trial{path: path, done: make(chan struct{})}
-	// The connect changes its fields while a fallback's trial is still running.
-	snapshot := &connect{
-		s: c.s, token: c.token, link: c.link, endpoint: c.endpoint, own: c.asOn(path), issuer: c.issuer,
-	}
+	t := &trial{issuerConn: c.issuerConn, own: c.asOn(path), issuer: c.issuer, path: path, done: make(chan struct{})}
 	c.trials.Go(func() {
 		defer close(t.done)
-		t.checks, t.err = snapshot.tryPath(ctx)
+		t.checks, t.err = t.tryPath(ctx)
 	})
 	return t
 }
@@ -251,22 +140,22 @@ func (c *connect) reportTrials(trials ...*trial) {
 	}
 }
 
-// tryPath probes c.own.path from both clusters at once. A transit path needs one
+// tryPath probes t.own.path from both clusters at once. A transit path needs one
 // direction to work, and the others both.
-func (c *connect) tryPath(ctx context.Context) (checks []Check, err error) {
-	byTransit := c.own.path.byTransit()
-	if byTransit && slices.Contains(c.token.Transit, c.endpoint) {
+func (t *trial) tryPath(ctx context.Context) (checks []Check, err error) {
+	byTransit := t.own.path.byTransit()
+	if byTransit && slices.Contains(t.token.Transit, t.endpoint) {
 		return nil, nil
 	}
 	ctx, cancel := context.WithCancel(ctx)
 	defer cancel()
-	probes := []func(context.Context, func(Check)) error{c.probeIssuer, c.probeBack}
+	probes := []func(context.Context, func(Check)) error{t.probeIssuer, t.probeBack}
 	switch {
 	case !byTransit:
-		probes = append(probes, c.probeAPI)
-	case len(c.issuer.exposure.Transit) == 0:
+		probes = append(probes, t.probeAPI)
+	case len(t.issuer.exposure.Transit) == 0:
 		probes = probes[1:]
-	case len(c.own.exposure.Transit) == 0:
+	case len(t.own.exposure.Transit) == 0:
 		probes = probes[:1]
 	}
 	type result struct {
@@ -296,50 +185,50 @@ func (c *connect) tryPath(ctx context.Context) (checks []Check, err error) {
 }
 
 // probeIssuer tries the issuer's etcd, or its transit port.
-func (c *connect) probeIssuer(ctx context.Context, report func(Check)) error {
-	if !c.own.path.byTransit() {
-		return c.s.probeStore(ctx, c.s.Self.Cluster, c.issuer.on(c.own.path.path()), report)
+func (t *trial) probeIssuer(ctx context.Context, report func(Check)) error {
+	if !t.own.path.byTransit() {
+		return t.network.probeStore(ctx, t.network.Self.Cluster, t.issuer.on(t.own.path.path()), report)
 	}
-	return probeAny(ctx, c.issuer.exposure.Transit, report, func(ctx context.Context, at string, report func(Check)) (net.Conn, error) {
-		return c.apiProbe(at, report).openAsGuest(ctx, guestKey(c.token.Secret))
+	return probeAny(ctx, t.issuer.exposure.Transit, report, func(ctx context.Context, at string, report func(Check)) (net.Conn, error) {
+		return t.apiProbe(t.own, at, report).openAsGuest(ctx, guestKey(t.token.Secret))
 	})
 }
 
 // probeAPI tries the issuer's peering API, unless dial has.
-func (c *connect) probeAPI(ctx context.Context, report func(Check)) error {
-	endpoints := c.issuer.on(c.own.path.path()).endpoints
-	if slices.Contains(endpoints, c.endpoint) || len(candidatePaths(c.own, c.issuer, ChooseAuto)) == 1 {
+func (t *trial) probeAPI(ctx context.Context, report func(Check)) error {
+	endpoints := t.issuer.on(t.own.path.path()).endpoints
+	if slices.Contains(endpoints, t.endpoint) || len(candidatePaths(t.own, t.issuer, ChooseAuto)) == 1 {
 		return nil
 	}
 	err := probeAny(ctx, endpoints, report, func(ctx context.Context, at string, report func(Check)) (net.Conn, error) {
-		return c.apiProbe(at, report).open(ctx)
+		return t.apiProbe(t.own, at, report).open(ctx)
 	})
 	if err != nil {
-		return fmt.Errorf("%s's peering API cannot be reached: %w", c.token.Cluster, err)
+		return fmt.Errorf("%s's peering API cannot be reached: %w", t.token.Cluster, err)
 	}
 	return nil
 }
 
 // probeBack asks the issuer to probe this cluster's etcd or transit port.
-func (c *connect) probeBack(ctx context.Context, report func(Check)) error {
-	answer, err := c.ask(ctx, c.own, true)
+func (t *trial) probeBack(ctx context.Context, report func(Check)) error {
+	answer, err := t.ask(ctx, t.own, true)
 	if err != nil {
 		return err
 	}
-	return c.reportProbes(answer, report)
+	return t.reportProbes(answer, report)
 }
 
 // reportProbes reports the issuer's probes, and returns an error if none
 // succeeded.
-func (c *connect) reportProbes(answer *LookResponse, report func(Check)) error {
-	what, final, targets := "etcd", CheckTLS, c.own.on(c.own.path.path()).store
-	if c.own.path.byTransit() {
-		what, final, targets = "transit port", CheckTCP, c.own.exposure.Transit
+func (t *trial) reportProbes(answer *LookResponse, report func(Check)) error {
+	what, final, targets := "etcd", CheckTLS, t.own.on(t.own.path.path()).store
+	if t.own.path.byTransit() {
+		what, final, targets = "transit port", CheckTCP, t.own.exposure.Transit
 	}
 	var failed *checkError
 	reached := false
 	for _, m := range answer.GetProbes()[:min(len(answer.GetProbes()), 3*maxEndpoints)] {
-		check := m.check(c.token.Cluster, c.s.Self.Cluster)
+		check := m.check(t.token.Cluster, t.network.Self.Cluster)
 		report(check)
 		if check.Outcome == Failed && failed == nil {
 			failed = &checkError{check, nil}
@@ -351,9 +240,9 @@ func (c *connect) reportProbes(answer *LookResponse, report func(Check)) error {
 		return nil
 	case failed == nil:
 		return fmt.Errorf("cluster %s did not report within %s whether it can reach this cluster's %s at %s",
-			c.token.Cluster, probing, what, strings.Join(targets, ", "))
+			t.token.Cluster, probing, what, strings.Join(targets, ", "))
 	}
-	return fmt.Errorf("cluster %s cannot reach this cluster's %s: %w", c.token.Cluster, what, failed)
+	return fmt.Errorf("cluster %s cannot reach this cluster's %s: %w", t.token.Cluster, what, failed)
 }
 
 // planPath reports the chosen path, and why better ones were rejected.
@@ -420,8 +309,8 @@ func (c *connect) reroute(ctx context.Context, path PathChoice) error {
 	ctx, cancel := context.WithTimeout(ctx, joinTimeout)
 	defer cancel()
 	c.own.path = path
-	err := c.s.call(ctx, c.peer, func(l *link) error {
-		_, err := NewPathsClient(l.conn).Reroute(ctx, &RerouteRequest{
+	err := c.connector.client.call(ctx, c.peer, func(l *link) error {
+		_, err := NewPathsClient(l.GRPC).Reroute(ctx, &RerouteRequest{
 			Joiner: c.own.message(), LinkKey: c.linkKeyMessage(),
 		})
 		return err
@@ -429,12 +318,12 @@ func (c *connect) reroute(ctx context.Context, path PathChoice) error {
 	if err != nil {
 		return err
 	}
-	p, found, err := c.s.record(ctx, c.peer.Name())
+	p, found, err := c.connector.records.get(ctx, c.peer.Name())
 	if err == nil && (!found || p.Connection() != c.peer.Connection()) {
 		err = fmt.Errorf("peer %s was disconnected by another command", c.peer.Name())
 	}
 	if err == nil {
-		err = c.s.writePath(ctx, &p, path, c.issuer, c.linkKey)
+		err = c.local.writePath(ctx, &p, path, c.issuer, c.linkKey)
 	}
 	if err == nil {
 		c.peer = p.Peer
@@ -457,7 +346,7 @@ const linkFor = 15 * time.Second
 func (c *connect) callPeer(ctx context.Context, ask func(*link) error) error {
 	for began := time.Now(); ; {
 		reached := !c.peer.ByTransit()
-		err := c.s.call(ctx, c.peer, func(l *link) error {
+		err := c.connector.client.call(ctx, c.peer, func(l *link) error {
 			reached = true
 			return ask(l)
 		})
@@ -468,12 +357,12 @@ func (c *connect) callPeer(ctx context.Context, ask func(*link) error) error {
 }
 
 // pathWords describes the path to a peer for the last line of a connect.
-func (s *Service) pathWords(ctx context.Context, p Peer) string {
+func pathWords(ctx context.Context, node nodeAccess, p Peer) string {
 	if !p.ByTransit() {
 		return string(p.Choice())
 	}
 	// Without a report, the transport is left out.
-	switch r, _ := s.ownReport(ctx, p.Name()); r.Transport {
+	switch r, _ := node.report(ctx, p.Name()); r.Transport {
 	case TransportUDP:
 		return "transit over UDP"
 	case TransportTCP:

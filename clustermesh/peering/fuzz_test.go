@@ -44,10 +44,10 @@ func newHandlers(f *testing.F) *handlers {
 	c.StoreEndpoints = []string{"https://192.0.2.1:2379"}
 	c.Log = slog.New(slog.DiscardHandler)
 	c.Administer = func(context.Context, *pki.Authority) (Administrator, error) { return (*memoryAccess)(c), nil }
-	c.dialer = func(context.Context, string, string) (net.Conn, error) { return nil, errors.New("there is no network") }
-	c.trust.authority = c.authority
+	c.network.dial = func(context.Context, string, string) (net.Conn, error) { return nil, errors.New("there is no network") }
+	c.key().ca = c.authority
 	must(f, StoreAuthority(f.Context(), store, c.authority))
-	h := &handlers{cluster: c, server: &server{Service: c.Service}, secret: make([]byte, secretSize)}
+	h := &handlers{cluster: c, server: c.api, secret: make([]byte, secretSize)}
 	h.peer = samplePeer(f)
 	h.peer.Cluster, h.peer.User = sampleInfo("north", 3), "peer-north-aaaaaaaa"
 	return h
@@ -68,7 +68,7 @@ func (h *handlers) reset() {
 	must(h.t, h.Store.Put(ctx, tokenKey(tokenID), encodeTokenRecord(record)))
 	must(h.t, h.Store.Put(ctx, PeerKey("north"), EncodePeer(h.peer)))
 	h.users = map[string]string{h.peer.User: kvstore.Prefix}
-	h.attempts = attempts{}
+	h.tokens.attempts = attempts{}
 }
 
 // contents of the store and its users, to see that nothing was written.
@@ -175,9 +175,11 @@ func FuzzAnswers(f *testing.F) {
 	f.Add(mustGet[[]byte](f)(proto.Marshal(&JoinResponse{Certificate: issuer.pem, Keys: [][]byte{make([]byte, 32)}})))
 	own := sampleSide("east", 1)
 	east := bareCluster(f, "east", 1)
+	local := mustGet[*localCluster](f)(east.role.describe(f.Context()))
 	f.Fuzz(func(t *testing.T, answer []byte) {
 		look, join := &LookResponse{}, &JoinResponse{}
-		c := &connect{s: east.Service, token: Token{Cluster: "west"}, own: own, issuer: issuer, report: func(Event) {}}
+		c := east.connector.newConnect(local, Token{Cluster: "west"}, progress{report: func(Event) {}})
+		c.own, c.issuer = own, issuer
 		if proto.Unmarshal(answer, look) == nil {
 			if side, err := parseSide(look.GetIssuer()); err == nil {
 				conflicts(own, side)
@@ -187,7 +189,7 @@ func FuzzAnswers(f *testing.F) {
 					t.Errorf("a side that can be read is refused: %v", err)
 				}
 			}
-			_ = c.reportProbes(look, untold)
+			_ = (&trial{issuerConn: c.issuerConn, own: own}).reportProbes(look, untold)
 		}
 		if proto.Unmarshal(answer, join) == nil {
 			if err := c.trust(join, nil, "peer-west-aaaaaaaa"); err == nil {

@@ -54,16 +54,25 @@ func putGuest(id string, secret []byte, expires time.Time) kvstore.Op {
 	}
 }
 
-// TransitGuests returns the guests that the transit port must admit, ordered by ID.
-func (s *Service) TransitGuests() []Guest {
-	h := &s.holders
+// listGuests implements [Service.TransitGuests].
+func (h *holderDirectory) listGuests() []Guest {
 	h.mu.Lock()
 	defer h.mu.Unlock()
 	return slices.SortedFunc(maps.Values(h.guests), func(a, b Guest) int { return cmp.Compare(a.ID, b.ID) })
 }
 
+// ownTransit returns the configured transit addresses, or else the published ones.
+func (h *holderDirectory) ownTransit(configured []string) []string {
+	if len(configured) > 0 {
+		return configured[:min(len(configured), maxEndpoints)]
+	}
+	h.mu.Lock()
+	defer h.mu.Unlock()
+	return h.transit
+}
+
 // applyTransit handles an event if it is about transit. h.mu must be held.
-func (h *holders) applyTransit(e kvstore.Event) (handled bool) {
+func (h *holderDirectory) applyTransit(e kvstore.Event) (handled bool) {
 	switch {
 	case e.Key == transitEndpointsKey:
 		h.transit = nil
@@ -107,7 +116,7 @@ func putIfChanged(ctx context.Context, store kvstore.Store, key string, value []
 }
 
 // forgetGuests deletes the guests for which gone is true.
-func (s *Service) forgetGuests(ctx context.Context, gone func(Guest) bool) error {
+func (s *tokenStore) forgetGuests(ctx context.Context, gone func(Guest) bool) error {
 	entries, err := s.Store.List(ctx, guestsPrefix)
 	for _, e := range entries {
 		var g Guest
@@ -123,7 +132,7 @@ func (s *Service) forgetGuests(ctx context.Context, gone func(Guest) bool) error
 
 // admitDeclared makes the declared peers guests, and removes the guests of
 // former ones.
-func (s *Service) admitDeclared(ctx context.Context, all []Declaration) error {
+func (s *tokenStore) admitDeclared(ctx context.Context, all []Declaration) error {
 	declared := map[string]bool{}
 	for _, d := range all {
 		if d.Check(s.Self.Cluster) != nil {

@@ -24,6 +24,7 @@ import (
 	"go.uber.org/goleak"
 
 	"causeway/clustermesh/gossip"
+	"causeway/clustermesh/internal/nodelink"
 	"causeway/identity"
 	"causeway/identity/pki"
 	"causeway/internal/dev/testenv"
@@ -253,7 +254,21 @@ func (c *cluster) serveOn(listener net.Listener) {
 		}
 	})
 	c.t.Cleanup(c.stop)
-	testenv.Eventually(c.t, "the authority is known", func() bool { _, err := c.serverTLS(nil); return err == nil })
+	testenv.Eventually(c.t, "the authority is known", func() bool { _, err := c.key().serverTLS(nil); return err == nil })
+}
+
+// key returns the CA key of a cluster's Service, which may be a CA holder's.
+func (c *cluster) key() *caKey {
+	if r, ok := c.role.(*holderRole); ok {
+		return r.caKey
+	}
+	return c.role.(*keyedAgent).caKey
+}
+
+// newConnect returns a connect that has not started, and whose events are dropped.
+func (c *cluster) newConnect(token Token) *connect {
+	local := mustGet[*localCluster](c.t)(c.role.describe(c.t.Context()))
+	return c.connector.newConnect(local, token, progress{func(Event) {}, time.Now()})
 }
 
 // comeBack serves again where it did before.
@@ -275,7 +290,7 @@ func (c *cluster) token(o TokenOptions) string {
 // peer returns the record of a peer that there must be.
 func (c *cluster) peer(name string) Peer {
 	c.t.Helper()
-	p, found, err := c.record(c.t.Context(), name)
+	p, found, err := c.records.get(c.t.Context(), name)
 	if err != nil || !found {
 		c.t.Fatalf("%s has no record of %s: %v", c.Self.Cluster, name, err)
 	}
@@ -285,7 +300,7 @@ func (c *cluster) peer(name string) Peer {
 // state of a peer; empty if there is no record.
 func (c *cluster) state(name string) State {
 	c.t.Helper()
-	p, _, err := c.record(c.t.Context(), name)
+	p, _, err := c.records.get(c.t.Context(), name)
 	must(c.t, err)
 	return p.State
 }
@@ -425,7 +440,8 @@ func (c *cluster) callAs(t testing.TB, to *cluster, user string, ask func(*link)
 	t.Helper()
 	pair := mustGet[pki.Pair](t)(to.authority.Issue(pki.Request{User: user}, time.Now()))
 	cert := mustGet[tls.Certificate](t)(pair.TLS())
-	l, err := c.reach(t.Context(), pinned{cluster: to.Self.Cluster, authority: to.authority.Fingerprint(), cert: &cert}, []string{to.endpoint})
+	who := nodelink.Pin{Cluster: to.Self.Cluster, CA: to.authority.Fingerprint(), Cert: &cert}
+	l, err := c.network.reach(t.Context(), c.network.dialTCP, who, []string{to.endpoint})
 	must(t, err)
 	defer l.Close()
 	return fromPeer(to.Self.Cluster, ask(l))

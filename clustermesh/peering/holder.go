@@ -3,7 +3,6 @@ package peering
 import (
 	"context"
 	"crypto/rand"
-	"crypto/tls"
 	"errors"
 	"fmt"
 	"log/slog"
@@ -15,16 +14,16 @@ import (
 
 	"golang.org/x/sync/errgroup"
 	"google.golang.org/grpc"
-	"google.golang.org/grpc/credentials"
 
-	"causeway/clustermesh/gossip"
+	"causeway/clustermesh/internal/nodelink"
 	"causeway/identity"
 	"causeway/identity/pki"
 	"causeway/internal/wait"
 	"causeway/kvstore"
 )
 
-// DefaultHolderPort is the TCP port on which a CA holder serves its cluster's agents.
+// DefaultHolderPort is the TCP port on which a CA holder serves its
+// cluster's agents. Its calls are frozen: new ones use the node API.
 const DefaultHolderPort = 7968
 
 // HolderConfig configures a [Holder].
@@ -58,8 +57,10 @@ type Holder struct {
 	Declarations Declarations
 
 	cfg    HolderConfig
-	agents agents
-	stores storeHosts
+	agents *agentClient
+	hints  hints
+	// rekeyPause equals the constant, except in tests.
+	rekeyPause time.Duration
 	// wake requests a round of upkeep.
 	wake chan struct{}
 
@@ -69,54 +70,63 @@ type Holder struct {
 
 // NewHolder returns a Holder. Call Run to start it.
 func NewHolder(cfg HolderConfig) *Holder {
-	h := &Holder{cfg: cfg, wake: make(chan struct{}, 1)}
-	h.agents.cluster = cfg.Self.Cluster
-	h.Service = New(Config{
-		Self: cfg.Self, Store: cfg.Store, Administer: cfg.Administer, Now: cfg.Now, Log: cfg.Log,
-		Verify: h.verify, Forgotten: h.forgotten, Follows: h.follows, Known: h.agents.ofPeer,
-		AnswerPolicy: func(ctx context.Context, peer string, question []byte) (answer []byte, err error) {
-			err = h.askAgent(ctx, methodPolicy, policyCall{peer, question}, into(&answer))
-			return answer, err
-		},
-	})
-	h.holder, h.trust.authority = h, cfg.Authority
+	h := &Holder{cfg: cfg, rekeyPause: rekeyPause, wake: make(chan struct{}, 1)}
+	r := &holderRole{restricted: cfg.NodeCredentials, pairing: pairingServer{h: h}}
+	h.Service = newService(Config{
+		Self: cfg.Self, Store: cfg.Store, Administer: cfg.Administer, Follows: h.follows, Now: cfg.Now, Log: cfg.Log,
+	}, r)
+	h.agents = newAgentClient(h.Service, cfg)
+	h.Verify, h.Forgotten, h.AnswerPolicy = h.agents.verify, h.agents.forgotten, h.agents.answerPolicy
+	h.Known = h.agents.directory.ofPeer
+	r.caKey = &caKey{Config: &h.Config, ca: cfg.Authority}
+	r.agentClient = h.agents
+	r.recordMaintainer = newRecordMaintainer(h.Service)
 	return h
 }
 
-// restricted reports whether this is the CA holder of nodes without the CA key.
-func (s *Service) restricted() bool { return s.holder != nil && s.holder.cfg.NodeCredentials }
+// holderRole is the role of a Holder's Service. Its CA never changes, and it calls
+// an agent for the work that needs a node.
+type holderRole struct {
+	*caKey
+	*agentClient
+	*recordMaintainer
+	// restricted is true if the agents have no CA key.
+	restricted bool
+	pairing    PairingServer
+}
+
+// run serves the connections that agents pass through.
+func (r *holderRole) run(ctx context.Context, s *Service, forwarded net.Listener) error {
+	port := newPort(s, s.api.services(r.pairing), noServices)
+	tasks, ctx := errgroup.WithContext(ctx)
+	tasks.Go(func() error { return s.renewer.run(ctx) })
+	tasks.Go(func() error { return port.Serve(ctx, forwarded, r.serverTLS) })
+	return tasks.Wait()
+}
+
+func (r *holderRole) seal(p *Peer) {
+	if r.restricted {
+		p.Seal = sealOf(r.ca, *p)
+	}
+}
 
 // Run serves the cluster's agents on listener, and peers through them, until ctx
 // is done. address is where agents reach the listener, as host:port. With shared
 // credentials no agent calls, and listener may be nil.
 func (h *Holder) Run(ctx context.Context, listener net.Listener, address string) error {
 	tasks, ctx := errgroup.WithContext(ctx)
-	tasks.Go(func() error { return h.agents.watch(ctx, h.Store) })
+	tasks.Go(func() error { return h.agents.directory.watch(ctx, h.Store) })
 	if !h.cfg.NodeCredentials {
 		return tasks.Wait()
 	}
-	forwarded := newConnQueue(listener.Addr())
-	tasks.Go(func() error { return h.serve(ctx, forwarded) })
-	tasks.Go(func() error { return h.serveAgents(ctx, listener, forwarded) })
+	forwarded := nodelink.NewQueue(listener.Addr())
+	tasks.Go(func() error { return h.Service.Run(ctx, forwarded) })
+	local := func(g grpc.ServiceRegistrar) { RegisterLocalServer(g, h.holderMethods()) }
+	tasks.Go(func() error { return nodelink.ServeHolder(ctx, listener, h.auth, local, forwarded) })
 	tasks.Go(func() error { return h.announce(ctx, address) })
 	tasks.Go(func() error { return h.watchPeers(ctx) })
-	tasks.Go(func() error { return h.renewAll(ctx) })
 	tasks.Go(func() error { return h.keepUp(ctx) })
 	return tasks.Wait()
-}
-
-func (h *Holder) serveAgents(ctx context.Context, listener net.Listener, forwarded *connQueue) error {
-	first := newFirstRequests()
-	secure := credentials.NewTLS(&tls.Config{MinVersion: tls.VersionTLS13, GetConfigForClient: h.localTLS})
-	g := grpc.NewServer(append(serverLimits(first), grpc.Creds(tunnelDispatcher{secure, h.Service, forwarded}),
-		grpc.WaitForHandlers(true))...)
-	RegisterLocalServer(g, h.holderMethods())
-	defer g.Stop()
-	defer context.AfterFunc(ctx, g.Stop)()
-	if err := g.Serve(limitListener(listener, first)); ctx.Err() == nil {
-		return fmt.Errorf("serve agents at %s: %w", listener.Addr(), err)
-	}
-	return nil
 }
 
 // replicaTTL is how long agents keep trying a holder that has died.
@@ -183,84 +193,17 @@ func (h *Holder) follows(cluster, user string) bool {
 	})
 }
 
-// verifyMargin is how much earlier than its caller an agent times out.
-const verifyMargin = 200 * time.Millisecond
-
-func (h *Holder) verify(ctx context.Context, p Peer, wait bool, report func(Check)) error {
-	timeout := maxVerify
-	if deadline, ok := ctx.Deadline(); ok {
-		timeout = time.Until(deadline) - verifyMargin
-	}
-	return h.askAgent(ctx, methodVerify, verifyCall{p, wait, timeout}, each(report))
-}
-
-// forgotten succeeds without agents, because a disconnect needs only etcd.
-func (h *Holder) forgotten(ctx context.Context, cluster string) error {
-	if err := h.askAgent(ctx, methodForgotten, cluster, nil); !errors.Is(err, errNoAgent) {
-		return err
-	}
-	return nil
-}
-
-// describe returns a Service that knows the cluster's description. In a holder
-// that is a copy for one operation, which lasts until ctx is done. On failure it
-// returns s.
-func (s *Service) describe(ctx context.Context) (*Service, error) {
-	if s.holder == nil || s.described {
-		return s, nil
-	}
-	d, err := s.holder.description(ctx)
-	if err != nil {
-		return s, err
-	}
-	return s.holder.describedBy(ctx, d), nil
-}
-
-func (h *Holder) description(ctx context.Context) (d Description, err error) {
-	ctx, cancel := context.WithTimeout(ctx, joinTimeout)
-	defer cancel()
-	if err := h.askAgent(ctx, methodDescribe, nil, into(&d)); err != nil {
-		return d, err
-	}
-	if d.Cluster.Name != h.Self.Cluster {
-		return d, fmt.Errorf("an agent is configured for cluster %.80q instead of %s", d.Cluster.Name, h.Self.Cluster)
-	}
-	return d, nil
-}
-
-func (h *Holder) describedBy(ctx context.Context, d Description) *Service {
-	s := &Service{Config: h.Config, shared: h.shared, described: true}
-	s.Mesh, s.Aliases, s.Requires, s.StoreEndpoints = d.Mesh, d.Aliases, d.Requires, d.StoreEndpoints
-	s.Cluster = func() identity.ClusterInfo { return d.Cluster }
-	s.Endpoints = func() []string { return d.Endpoints }
-	s.Exposure, s.TransitEndpoints = func(context.Context) Exposure { return d.Exposure }, d.Exposure.Transit
-	s.Ring = func() gossip.Ring { return d.Ring }
-	s.Adopt = func(ctx context.Context, keys [][]byte) error {
-		return h.askAgent(ctx, methodAdopt, keys, into(&d.Ring))
-	}
-	s.Networks = func() (all []Network, err error) {
-		err = h.askAgent(ctx, methodNetworks, nil, each(func(some []Network) { all = append(all, some...) }))
-		return all, err
-	}
-	if h.cfg.NodeCredentials {
-		s.Resolve = h.servedByEtcd
-	}
-	if d.Assigned {
-		s.Renumber = h.cfg.Renumber
-	}
-	return s
-}
-
 // renumberFor bounds the wait for an agent to restart with a new cluster ID.
 const renumberFor = 30 * time.Second
 
 // Connect is [Service.Connect]. If the cluster must change its ID, it waits for
 // the agents and continues, so it never returns ErrRenumbered.
 func (h *Holder) Connect(ctx context.Context, token string, o ConnectOptions, report func(Event)) error {
-	if _, err := ParseToken(token); err != nil {
+	t, err := ParseToken(token)
+	if err != nil {
 		return err
 	}
-	d, err := h.description(ctx)
+	d, err := h.agents.description(ctx)
 	if err != nil {
 		return err
 	}
@@ -268,26 +211,29 @@ func (h *Holder) Connect(ctx context.Context, token string, o ConnectOptions, re
 		return fmt.Errorf("this cluster must be healthy before it can connect to another: %s",
 			plain(strings.Join(d.Problems, "; ")))
 	}
+	if err := o.Path.Check(); err != nil {
+		return err
+	}
 	began := time.Now()
 	timed := func(e Event) {
 		e.At = time.Since(began)
 		report(e)
 	}
-	if err = h.describedBy(ctx, d).Connect(ctx, token, o, timed); !errors.Is(err, ErrRenumbered) {
+	if err = h.connector.connect(ctx, h.agents.describedBy(ctx, d), t, o, timed); !errors.Is(err, ErrRenumbered) {
 		return err
 	}
 	if d, err = h.awaitNewID(ctx, d.Cluster.ID); err != nil {
 		return err
 	}
 	d.Assigned = false // at most once
-	return h.describedBy(ctx, d).Connect(ctx, token, o, timed)
+	return h.connector.connect(ctx, h.agents.describedBy(ctx, d), t, o, timed)
 }
 
 func (h *Holder) awaitNewID(ctx context.Context, old identity.ClusterID) (Description, error) {
 	ctx, cancel := context.WithTimeout(ctx, renumberFor)
 	defer cancel()
 	for {
-		d, err := h.description(ctx)
+		d, err := h.agents.description(ctx)
 		if err == nil && d.Cluster.ID != old && len(d.Problems) == 0 && d.Ring.At != 0 {
 			return d, nil
 		}

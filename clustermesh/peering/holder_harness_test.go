@@ -9,6 +9,7 @@ import (
 	"strings"
 	"sync"
 	"testing"
+	"time"
 
 	"google.golang.org/grpc"
 	"google.golang.org/grpc/credentials"
@@ -51,7 +52,7 @@ func (c *cluster) storeRing() {
 }
 
 func (c *cluster) storedKeys() [][]byte {
-	ring, _, err := c.readRing(c.t.Context())
+	ring, _, err := c.rings.readRing(c.t.Context())
 	must(c.t, err)
 	return ring.Keys
 }
@@ -77,9 +78,10 @@ func (g *guarded) startHolder() {
 		Self: identity.NodeName{Cluster: cfg.Self.Cluster, Node: "holder"}, Authority: g.authority, Store: cfg.Store, Etcd: cfg.StoreEndpoints,
 		Administer: cfg.Administer, NodeCredentials: true, Now: cfg.Now, Log: cfg.Log,
 	})
+	h.rekeyPause = time.Millisecond
 	// A node entry cannot have a loopback address.
-	dial := h.dialer
-	h.dialer = func(ctx context.Context, network, address string) (net.Conn, error) {
+	dial := h.network.dial
+	h.network.dial = func(ctx context.Context, network, address string) (net.Conn, error) {
 		return dial(ctx, network, strings.Replace(address, "192.0.2.1:", "127.0.0.1:", 1))
 	}
 	for _, prepare := range g.prepare {
@@ -89,7 +91,7 @@ func (g *guarded) startHolder() {
 	listener := mustGet[net.Listener](g.t)(net.Listen("tcp", "127.0.0.1:0"))
 	g.stopHolder = background(g.t, func(ctx context.Context) error { return h.Run(ctx, listener, listener.Addr().String()) })
 	testenv.Eventually(g.t, "the holder and the agent know each other", func() bool {
-		return len(h.agents.endpoints("")) > 0 && len(g.agent.holders.addresses()) > 0
+		return len(h.agents.directory.endpoints("")) > 0 && len(g.agent.holders.addresses()) > 0
 	})
 }
 
@@ -148,8 +150,8 @@ func (g *guarded) watch(other *guarded) {
 func (c *cluster) downgrade() (stop func()) {
 	c.stop()
 	listener := mustGet[net.Listener](c.t)(net.Listen("tcp", c.endpoint))
-	g := grpc.NewServer(grpc.Creds(credentials.NewTLS(&tls.Config{GetConfigForClient: c.serverTLS})))
-	RegisterPeeringServer(g, &server{Service: c.Service})
+	g := grpc.NewServer(grpc.Creds(credentials.NewTLS(&tls.Config{GetConfigForClient: c.key().serverTLS})))
+	RegisterPeeringServer(g, c.api)
 	return background(c.t, func(ctx context.Context) error {
 		defer context.AfterFunc(ctx, g.Stop)()
 		_ = g.Serve(listener)

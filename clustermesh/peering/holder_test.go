@@ -12,6 +12,7 @@ import (
 	"testing"
 	"time"
 
+	"causeway/clustermesh/internal/nodelink"
 	"causeway/identity"
 	"causeway/identity/pki"
 	"causeway/internal/dev/testenv"
@@ -35,7 +36,7 @@ func TestHoldersConnectWithEachKindOfCluster(t *testing.T) {
 	if east.peer("west").Cert == before {
 		t.Error("the agent's request did not renew the certificate")
 	}
-	east.tellFor = time.Minute
+	east.disconnector.notifyTimeout = time.Minute
 	if done := mustGet[Disconnected](t)(east.Disconnect(t.Context(), "north", false)); !done.Told || north.state("east") != Left {
 		t.Errorf("disconnect: %+v, and north has east as %q", done, north.state("east"))
 	}
@@ -52,9 +53,9 @@ func changes(ctx context.Context) map[string]func(*link) error {
 		"Confirm":   func(l *link) error { return only(l.Confirm(ctx, &ConfirmRequest{})) },
 		"Leave":     func(l *link) error { return only(l.Leave(ctx, &LeaveRequest{})) },
 		"Restrict": func(l *link) error {
-			return only(NewControlClient(l.conn).Restrict(ctx, &RestrictRequest{Request: request}))
+			return only(NewControlClient(l.GRPC).Restrict(ctx, &RestrictRequest{Request: request}))
 		},
-		"Keyring": func(l *link) error { return only(NewControlClient(l.conn).Keyring(ctx, &KeyringRequest{})) },
+		"Keyring": func(l *link) error { return only(NewControlClient(l.GRPC).Keyring(ctx, &KeyringRequest{})) },
 	}
 }
 
@@ -69,7 +70,7 @@ func TestNodeCanOnlyRead(t *testing.T) {
 
 	// The best proof that a node can make is with its Hubble server's certificate.
 	request, key, _ := pki.NewRequest()
-	signed, _, err := east.agent.SignServer(ctx, request, []string{serverName("east"), "127.0.0.1", "192.0.2.9", HubbleServerName})
+	signed, _, err := east.agent.SignServer(ctx, request, []string{nodelink.ServerName("east"), "127.0.0.1", "192.0.2.9", HubbleServerName})
 	must(t, err)
 	own := mustGet[tls.Certificate](t)(pki.Pair{Cert: signed, Key: key}.TLS())
 	if got := own.Leaf; !slices.Equal(got.DNSNames, []string{HubbleServerName}) || len(got.IPAddresses) != 1 {
@@ -78,9 +79,9 @@ func TestNodeCanOnlyRead(t *testing.T) {
 	// It has also seen the holder's certificate, but not its key.
 	stolen := tls.Certificate{Certificate: [][]byte{east.ServingCert().Raw}, PrivateKey: own.PrivateKey}
 	for _, prover := range []*tls.Certificate{nil, &own, &stolen} {
-		who := mustGet[pinned](t)(pinOf(record))
-		who.prover = prover
-		l := mustGet[*link](t)(east.agent.reach(ctx, who, record.Endpoints))
+		who := mustGet[nodelink.Pin](t)(pinOf(record))
+		who.ProofCert = prover
+		l := mustGet[*link](t)(east.agent.network.reach(ctx, east.agent.network.dialTCP, who, record.Endpoints))
 		for name, call := range changes(ctx) {
 			if err := call(l); err == nil || !strings.Contains(err.Error(), "needs the CA key of cluster east") {
 				t.Errorf("%s by a node: %v", name, err)
@@ -93,11 +94,10 @@ func TestNodeCanOnlyRead(t *testing.T) {
 func TestOnlyTheHolderCallsAgents(t *testing.T) {
 	east := newGuarded(t, "east", 1)
 	second := east.addNode("node2", "127.0.0.1:0")
-	own := mustGet[pinned](t)(second.pinOwn())
-	own.flows, own.isNode = true, second.nodeVerifier("east")
-	l := mustGet[*link](t)(second.reach(t.Context(), own, []string{east.endpoint}))
+	own := mustGet[nodelink.Pin](t)(second.auth.PinOwnNodes())
+	l := mustGet[*link](t)(second.network.reach(t.Context(), second.network.dialTCP, own, []string{east.endpoint}))
 	defer l.Close()
-	wantError(t, callLocal(t.Context(), l, methodDescribe, nil, nil), "only for the cluster's CA holder")
+	wantError(t, callLocal(t.Context(), l.Conn, methodDescribe, nil, nil), "only for the cluster's CA holder")
 }
 
 func TestRevokedNodeIsRejectedInBothClusters(t *testing.T) {
@@ -140,7 +140,7 @@ func TestReportsDoNotNeedTheHolder(t *testing.T) {
 
 func TestHolderSeesTheClientsAddress(t *testing.T) {
 	east, west, north := newGuarded(t, "east", 1), newCluster(t, "west", 2), newCluster(t, "north", 3)
-	west.dialer = (&net.Dialer{LocalAddr: &net.TCPAddr{IP: net.IPv4(127, 0, 0, 2)}}).DialContext
+	west.network.dial = (&net.Dialer{LocalAddr: &net.TCPAddr{IP: net.IPv4(127, 0, 0, 2)}}).DialContext
 	wrong := mustGet[Token](t)(east.CreateToken(t.Context(), TokenOptions{}))
 	wrong.Secret[0]++
 	var err error
@@ -244,14 +244,14 @@ func TestNodeCannotRestoreAForgedRecord(t *testing.T) {
 	}
 	joining := genuine
 	joining.State = Joining
-	if joining.Seal = east.holder.seal(joining); restored(joining) {
+	if joining.Seal = sealOf(east.authority, joining); restored(joining) {
 		t.Fatal("a node brought back a join that was never confirmed")
 	}
 	if !restored(genuine) {
 		t.Fatal("a new etcd did not get the record back")
 	}
 	// A connect can also be rolled back after this side has confirmed it.
-	must(t, west.tellLeave(ctx, west.peer("east"), true))
+	must(t, west.client.tellLeave(ctx, west.peer("east"), true))
 	if restored(genuine) {
 		t.Error("a node brought back a connect that was rolled back")
 	}
@@ -263,7 +263,7 @@ func TestNodeCannotPoseAsEtcd(t *testing.T) {
 	listener := mustGet[net.Listener](t)(tls.Listen("tcp", "127.0.0.2:0", &tls.Config{Certificates: []tls.Certificate{mustGet[tls.Certificate](t)(pair.TLS())}}))
 	acceptAll(t, listener, func(conn net.Conn) { _ = conn.(*tls.Conn).Handshake() })
 	etcd, node := east.agentConfig.StoreEndpoints[0], "https://"+listener.Addr().String()
-	if got, err := east.holder.servedByEtcd(t.Context(), []string{node, etcd}); !slices.Equal(got, []string{etcd}) {
+	if got, err := east.holder.agents.stores.servedByEtcd(t.Context(), []string{node, etcd}); !slices.Equal(got, []string{etcd}) {
 		t.Errorf("peers are sent to %v: %v", got, err)
 	}
 	from := net.TCPAddrFromAddrPort(netip.MustParseAddrPort("192.0.2.1:4000"))

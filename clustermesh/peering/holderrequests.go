@@ -14,6 +14,7 @@ import (
 
 	"google.golang.org/grpc/codes"
 
+	"causeway/clustermesh/internal/nodelink"
 	"causeway/identity"
 	"causeway/identity/pki"
 	"causeway/internal/wait"
@@ -29,25 +30,25 @@ func (h *Holder) holderMethods() localServer {
 			if err := checkClusterName(cluster); err != nil {
 				return err
 			}
-			p, found, err := h.record(ctx, cluster)
+			p, found, err := h.records.get(ctx, cluster)
 			if err != nil || !found {
 				return err
 			}
 			return h.hints.once(ctx, name+" "+cluster, func(ctx context.Context) error { return do(ctx, p.Peer) })
 		})
 	}
-	admit := func(c nodeCaller) error {
-		if !h.agents.allow(c.node) {
-			return refuse(codes.ResourceExhausted, Refusal_UNKNOWN, "node %s is making too many requests", c.node)
+	admit := func(c nodelink.Caller) error {
+		if !h.agents.directory.allow(c.Node) {
+			return refuse(codes.ResourceExhausted, Refusal_UNKNOWN, "node %s is making too many requests", c.Node)
 		}
 		return nil
 	}
-	return localServer{s: h.Service, admit: admit, methods: map[string]localMethod{
+	return localServer{auth: h.auth, admit: admit, methods: map[string]localMethod{
 		methodCheck:  about(methodCheck, h.check),
 		methodSettle: about(methodSettle, h.settle),
 		methodRenew:  about(methodRenew, func(ctx context.Context, p Peer) error { return h.Renew(ctx, p.Name()) }),
 		methodRelocate: about(methodRelocate, func(ctx context.Context, p Peer) error {
-			h.learnPeer(ctx, p.Name())
+			h.agents.learnPeer(ctx, p.Name())
 			return h.Relocate(ctx, p.Name())
 		}),
 		methodRestore: method(func(ctx context.Context, p Peer, _ func(any)) error { return h.restoreCopy(ctx, p) }),
@@ -95,30 +96,26 @@ func (h *hints) once(ctx context.Context, key string, do func(context.Context) e
 
 // settle is Settle with the CIDRs that the peer's etcd announces.
 func (h *Holder) settle(ctx context.Context, p Peer) error {
-	now, err := h.readCluster(ctx, p)
+	now, err := h.client.readCluster(ctx, p)
 	if err != nil {
 		return fmt.Errorf("read the CIDRs of peer %s: %w", p.Name(), err)
 	}
-	s, err := h.describe(ctx)
-	if err != nil {
-		return err
-	}
-	return s.Settle(ctx, p, now)
+	return h.Settle(ctx, p, now)
 }
 
-func (s *Service) readCluster(ctx context.Context, p Peer) (info identity.ClusterInfo, err error) {
+func (c *peerClient) readCluster(ctx context.Context, p Peer) (info identity.ClusterInfo, err error) {
 	who, err := pinOf(p)
 	if err != nil {
 		return info, err
 	}
 	roots := x509.NewCertPool()
 	roots.AppendCertsFromPEM([]byte(p.Authority))
-	config := &tls.Config{RootCAs: roots, Certificates: []tls.Certificate{*who.cert}, MinVersion: tls.VersionTLS12}
+	config := &tls.Config{RootCAs: roots, Certificates: []tls.Certificate{*who.Cert}, MinVersion: tls.VersionTLS12}
 	if p.Path.Indirect() {
 		config.InsecureSkipVerify = true
-		config.VerifyConnection = func(state tls.ConnectionState) error { return p.VerifyStore(state, s.Now()) }
+		config.VerifyConnection = func(state tls.ConnectionState) error { return p.VerifyStore(state, c.Now()) }
 	}
-	store, err := kvstore.Dial(ctx, kvstore.Config{Endpoints: p.StoreEndpoints, TLS: config, Dial: s.StoreDialer(p)})
+	store, err := kvstore.Dial(ctx, kvstore.Config{Endpoints: p.StoreEndpoints, TLS: config, Dial: c.dialerOf(p, ServiceStore)})
 	if err != nil {
 		return info, err
 	}
@@ -134,10 +131,10 @@ func (s *Service) readCluster(ctx context.Context, p Peer) (info identity.Cluste
 	return info, err
 }
 
-// seal authenticates the parts of a record that grant access. Endpoints and
+// sealOf authenticates the parts of a record that grant access. Endpoints and
 // CIDRs are left out: they change, and are checked against the peer.
-func (h *Holder) seal(p Peer) string {
-	key := sha256.Sum256(append([]byte("causeway peer record\n"), h.cfg.Authority.KeyPEM()...))
+func sealOf(ca *pki.Authority, p Peer) string {
+	key := sha256.Sum256(append([]byte("causeway peer record\n"), ca.KeyPEM()...))
 	mac := hmac.New(sha256.New, key[:])
 	mac.Write(encode([]any{
 		p.Name(), p.Cluster.ID, p.State, p.Authority, p.User, p.FirstUser, p.Isolated, p.Restricted, p.Exposed.IsZero(),
@@ -169,13 +166,13 @@ func (h *Holder) restoreCopy(ctx context.Context, p Peer) error {
 		return err
 	case p.State == Joining:
 		err = errors.New("the peer was never connected")
-	case !hmac.Equal([]byte(p.Seal), []byte(h.seal(p))):
+	case !hmac.Equal([]byte(p.Seal), []byte(sealOf(h.cfg.Authority, p))):
 		err = errors.New("the CA holder did not write it")
 	default:
 		return h.Restore(ctx, []Peer{p})
 	}
 	h.Log.Warn("ignored a node's copy of a lost peer record: run clustermesh kvstore restore, or reconnect the peer",
-		"peer", p.Name(), "node", nodeCallerOf(ctx).node, "reason", err)
+		"peer", p.Name(), "node", nodelink.CallerOf(ctx).Node, "reason", err)
 	return nil
 }
 
@@ -192,7 +189,7 @@ const (
 // signServer signs for the address that the node connects from, loopback and
 // HubbleServerName. Any other host could be etcd's.
 func (h *Holder) signServer(ctx context.Context, c signCall, send func(any)) error {
-	hosts := allowedHosts(c.Hosts, remoteAddr(ctx))
+	hosts := allowedHosts(c.Hosts, nodelink.RemoteAddr(ctx))
 	cert, err := h.cfg.Authority.Sign(c.Request, pki.Request{
 		User: nodeServerUser, Server: true, Hosts: hosts, Validity: nodeServerValidity,
 	}, h.Now())

@@ -16,39 +16,46 @@ import (
 // both introduces them: it obtains a token from one and passes it to the other,
 // over mutually authenticated connections.
 
-// connectPeersOf joins the peers of a cluster that has just been joined.
-func (s *Service) connectPeersOf(ctx context.Context, c *connect, lock *connectLock) error {
-	if c.isolated {
-		return nil
-	}
+// introduction is the state of the connects that one peer brokers.
+type introduction struct {
+	*connector
+	local *localCluster
+	progress
+	own side
+	// peer is the introducer.
+	peer Peer
+}
+
+// connectPeers joins the introducer's peers.
+func (by *introduction) connectPeers(ctx context.Context, peers []known, lock *connectLock) error {
 	var failed []string
 	var errs []error
-	for _, k := range c.issuer.peers {
+	for _, k := range peers {
 		name := k.info.Name
-		if here, already := c.own.peer(name); !k.introduced || name == s.Self.Cluster || already && !here.replaceable {
+		if here, already := by.own.peer(name); !k.introduced || name == by.local.Self.Cluster || already && !here.replaceable {
 			continue
 		}
 		err := lock.refresh(ctx)
 		if err == nil {
-			err = s.connectIntroduced(ctx, c, k)
+			err = by.connectIntroduced(ctx, k)
 		}
 		if err != nil {
-			c.report(Event{Stage: StageUndo, Peer: name, Text: plain(err.Error())})
+			by.report(Event{Stage: StageUndo, Peer: name, Text: plain(err.Error())})
 			failed = append(failed, name)
 			errs = append(errs, fmt.Errorf("%s: %w", name, err))
 		}
 	}
 	if len(errs) > 0 {
 		return fmt.Errorf("connected with %s, but not with %w; run clustermesh connect again with a token from %s",
-			c.peer.Name(), errors.Join(errs...), strings.Join(failed, " and from "))
+			by.peer.Name(), errors.Join(errs...), strings.Join(failed, " and from "))
 	}
 	return nil
 }
 
-func (s *Service) connectIntroduced(ctx context.Context, by *connect, k known) error {
+func (by *introduction) connectIntroduced(ctx context.Context, k known) error {
 	name := k.info.Name
 	var text string
-	err := s.call(ctx, by.peer, func(l *link) error {
+	err := by.client.call(ctx, by.peer, func(l *link) error {
 		ctx, cancel := context.WithTimeout(ctx, joinTimeout)
 		defer cancel()
 		answer, err := l.Introduce(ctx, &IntroduceRequest{To: name})
@@ -69,7 +76,7 @@ func (s *Service) connectIntroduced(ctx context.Context, by *connect, k known) e
 	if dialsOnly && k.byTransit && by.canInvite(k) {
 		return by.invite(ctx, name)
 	}
-	c := &connect{s: s, token: t, report: by.report, began: by.began}
+	c := by.newConnect(by.local, t, by.progress)
 	err = c.run(ctx)
 	noPath, ok := errors.AsType[*NoPathError](err)
 	switch {
@@ -84,18 +91,18 @@ func (s *Service) connectIntroduced(ctx context.Context, by *connect, k known) e
 	// One of the clusters is behind NAT, so this follows from their setup and
 	// is not a failure.
 	why := fmt.Sprintf("neither it nor %s exposes a transit port: %s, and connect them with a token from that cluster",
-		s.Self.Cluster, howToExpose)
+		by.local.Self.Cluster, howToExpose)
 	if !slices.Contains(k.info.Capabilities, CapabilityPaths) {
 		why = tooOldForPaths(k.info)
 	}
-	s.Log.Info("an introduced cluster is unreachable", "cluster", name, "error", noPath.Err)
+	by.local.Log.Info("an introduced cluster is unreachable", "cluster", name, "error", noPath.Err)
 	c.notice(StagePreflight, "not connected with %s, which cannot be reached: %s", name, why)
 	return nil
 }
 
-// introduction returns the caller's record and that of another peer, if the two
+// authorizeIntroduction returns the caller's record and that of another peer, if the two
 // may be introduced.
-func (v *server) introduction(ctx context.Context, name string) (_, _ Peer, err error) {
+func (v *server) authorizeIntroduction(ctx context.Context, name string) (_, _ Peer, err error) {
 	caller, err := v.controller(ctx)
 	if err != nil {
 		return Peer{}, Peer{}, err
@@ -103,7 +110,7 @@ func (v *server) introduction(ctx context.Context, name string) (_, _ Peer, err 
 	if err := checkClusterName(name); err != nil {
 		return Peer{}, Peer{}, refuse(codes.InvalidArgument, Refusal_UNKNOWN, "%s", err)
 	}
-	to, found, err := v.record(ctx, name)
+	to, found, err := v.records.get(ctx, name)
 	if err != nil {
 		return Peer{}, Peer{}, v.ownStoreFailed(err)
 	}
@@ -119,11 +126,11 @@ func mayIntroduce(a, b Peer) bool {
 
 // Introduce obtains a token from another peer on the caller's behalf.
 func (v *server) Introduce(ctx context.Context, req *IntroduceRequest) (*IntroduceResponse, error) {
-	caller, to, err := v.introduction(ctx, req.GetTo())
+	caller, to, err := v.authorizeIntroduction(ctx, req.GetTo())
 	if err != nil {
 		return nil, err
 	}
-	text, err := v.invitation(ctx, to, caller.Name())
+	text, err := v.client.invitation(ctx, to, caller.Name())
 	if err != nil {
 		return nil, refuse(codes.FailedPrecondition, Refusal_UNKNOWN, "failed to get a token from cluster %s: %s",
 			to.Name(), err)
@@ -133,10 +140,10 @@ func (v *server) Introduce(ctx context.Context, req *IntroduceRequest) (*Introdu
 
 // invitation asks a peer for a token for another cluster, and rejects a token
 // that is not the peer's own.
-func (s *Service) invitation(ctx context.Context, to Peer, cluster string) (text string, err error) {
+func (c *peerClient) invitation(ctx context.Context, to Peer, cluster string) (text string, err error) {
 	ctx, cancel := context.WithTimeout(ctx, askTimeout)
 	defer cancel()
-	err = s.ask(ctx, to, func(l *link) error {
+	err = c.ask(ctx, to, func(l *link) error {
 		answer, err := l.Invite(ctx, &InviteRequest{Cluster: cluster})
 		text = answer.GetToken()
 		return err
@@ -177,7 +184,11 @@ func (v *server) Invite(ctx context.Context, req *InviteRequest) (*InviteRespons
 		return nil, refuse(codes.FailedPrecondition, Refusal_UNKNOWN,
 			"cluster %s is not allowed to introduce cluster %s", caller.Name(), req.GetCluster())
 	}
-	t, err := v.makeToken(ctx, TokenOptions{TTL: introductionTTL}, req.GetCluster())
+	local, err := v.node.describe(ctx)
+	if err != nil {
+		return nil, v.ownStoreFailed(err)
+	}
+	t, err := v.tokens.create(ctx, local, TokenOptions{TTL: introductionTTL}, req.GetCluster())
 	if err != nil {
 		return nil, v.ownStoreFailed(err)
 	}

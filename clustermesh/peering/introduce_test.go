@@ -58,7 +58,7 @@ func TestIsolated(t *testing.T) {
 				t.Errorf("not told:\n%s", e)
 			}
 			// Nor is it introduced if it asks, or to who comes later.
-			err = north.call(t.Context(), north.peer("west"), func(l *link) error { return second(l.Introduce(t.Context(), &IntroduceRequest{To: "east"})) })
+			err = north.client.call(t.Context(), north.peer("west"), func(l *link) error { return second(l.Introduce(t.Context(), &IntroduceRequest{To: "east"})) })
 			wantError(t, err, "cannot introduce cluster east")
 			south := newCluster(t, "south", 4)
 			south.mustConnect(west)
@@ -92,20 +92,20 @@ func TestIntroductionsAreForPeers(t *testing.T) {
 	west, east, north := newCluster(t, "west", 2), newCluster(t, "east", 1), newCluster(t, "north", 3)
 	east.mustConnect(west)
 	for _, to := range []string{"north", "east", "west", "../x", ""} {
-		err := east.call(t.Context(), east.peer("west"), func(l *link) error { return second(l.Introduce(t.Context(), &IntroduceRequest{To: to})) })
+		err := east.client.call(t.Context(), east.peer("west"), func(l *link) error { return second(l.Introduce(t.Context(), &IntroduceRequest{To: to})) })
 		if err == nil {
 			t.Errorf("introduced to %q", to)
 		}
 	}
 	for _, cluster := range []string{"east", "west", "../x", ""} {
-		err := east.call(t.Context(), east.peer("west"), func(l *link) error { return second(l.Invite(t.Context(), &InviteRequest{Cluster: cluster})) })
+		err := east.client.call(t.Context(), east.peer("west"), func(l *link) error { return second(l.Invite(t.Context(), &InviteRequest{Cluster: cluster})) })
 		if err == nil {
 			t.Errorf("invited %q", cluster)
 		}
 	}
 	// A token that is for one cluster is for no other.
 	var text string
-	must(t, east.call(t.Context(), east.peer("west"), func(l *link) error {
+	must(t, east.client.call(t.Context(), east.peer("west"), func(l *link) error {
 		answer, err := l.Invite(t.Context(), &InviteRequest{Cluster: "south"})
 		text = answer.GetToken()
 		return err

@@ -11,6 +11,7 @@ import (
 
 	"google.golang.org/grpc/codes"
 
+	"causeway/clustermesh/internal/nodelink"
 	"causeway/identity/pki"
 	"causeway/kvstore"
 )
@@ -73,83 +74,39 @@ func (p *pending) drop(id string) {
 	delete(p.keys, id)
 }
 
-// errNoRing means that this node has just started. The gossip keys that it
-// generated locally must not be given to other clusters.
-var errNoRing = errors.New("this node has not read the cluster's gossip keys from etcd yet; try again")
-
-// side returns the description of this cluster and its peers.
-func (s *Service) side(ctx context.Context) (side, error) {
-	authority, err := s.Authority(ctx)
-	if err != nil {
-		return side{}, err
-	}
-	ring := s.Ring()
-	if ring.At == 0 {
-		return side{}, errNoRing
-	}
-	me, err := s.ownAddresses(ctx)
-	if err != nil {
-		return side{}, err
-	}
-	me.protocol, me.mesh, me.info, me.authority, me.pem = Protocol, s.Mesh, s.Cluster(), authority.Fingerprint(), authority.CertPEM()
-	me.ring, me.requires, me.restricted, me.restricts = ringOf(ring), s.Requires, s.restricted(), true
-	entries, err := s.Store.List(ctx, PeersPrefix)
-	if err != nil {
-		return side{}, fmt.Errorf("list the peers: %w", err)
-	}
-	for _, e := range entries {
-		p, err := DecodePeer(e.Key, e.Value)
-		if err != nil {
-			return side{}, err // the unreadable record may hide a conflict
-		}
-		cert, err := pki.ParseCert([]byte(p.Authority))
-		if err != nil {
-			return side{}, err
-		}
-		if p.Path.Indirect() {
-			p.Endpoints = nil // its node IPs need not be unique
-		}
-		me.peers = append(me.peers, known{
-			info: p.Cluster, state: p.State, since: p.Since, replaceable: replaceable(p, s.Now()),
-			authority:  pki.FingerprintOf(cert),
-			introduced: p.State == Connected && !p.Isolated, byTransit: p.ByTransit(), endpoints: p.Endpoints,
-		})
-	}
-	return me, nil
-}
-
 // greet validates the token and the joiner's description, and returns both
-// sides. It modifies v, which must belong to one request.
-func (v *server) greet(ctx context.Context, c *Credential, m *Side) (t presented, joiner, issuer side, err error) {
+// sides.
+func (v *server) greet(
+	ctx context.Context, c *Credential, m *Side,
+) (t presented, local *localCluster, joiner, issuer side, err error) {
 	if m.GetProtocol() != Protocol {
 		name := plain(m.GetCluster().GetName())
-		return t, joiner, issuer, refuse(codes.FailedPrecondition, Refusal_CONFLICT, "%s",
+		return t, local, joiner, issuer, refuse(codes.FailedPrecondition, Refusal_CONFLICT, "%s",
 			protocolConflict(name, m.GetProtocol(), v.Self.Cluster, Protocol))
 	}
 	if t, err = v.present(ctx, c, m.GetCluster().GetName()); err != nil {
-		return t, joiner, issuer, err
+		return t, local, joiner, issuer, err
 	}
 	if joiner, err = parseSide(m); err != nil {
-		return t, joiner, issuer, refuse(codes.InvalidArgument, Refusal_UNKNOWN, "invalid cluster information: %s",
+		return t, local, joiner, issuer, refuse(codes.InvalidArgument, Refusal_UNKNOWN, "invalid cluster information: %s",
 			plain(err.Error()))
 	}
 	if t.ForAuthority != nil && string(t.ForAuthority) != string(joiner.authority[:]) {
-		return t, joiner, issuer, refuse(codes.PermissionDenied, Refusal_TOKEN,
+		return t, local, joiner, issuer, refuse(codes.PermissionDenied, Refusal_TOKEN,
 			"the token was issued to a cluster with another CA")
 	}
-	if v.Service, err = v.describe(ctx); err == nil {
-		issuer, err = v.side(ctx)
+	if local, err = v.node.describe(ctx); err == nil {
+		issuer, err = local.side(ctx)
 	}
 	if err != nil {
-		return t, joiner, issuer, v.ownStoreFailed(err)
+		return t, local, joiner, issuer, v.ownStoreFailed(err)
 	}
-	return t, joiner, issuer, nil
+	return t, local, joiner, issuer, nil
 }
 
 // Look describes this cluster and any conflicts with the caller.
 func (v *server) Look(ctx context.Context, req *LookRequest) (*LookResponse, error) {
-	v = &server{Service: v.Service}
-	t, joiner, issuer, err := v.greet(ctx, req.GetToken(), req.GetJoiner())
+	t, local, joiner, issuer, err := v.greet(ctx, req.GetToken(), req.GetJoiner())
 	if err != nil {
 		return nil, err
 	}
@@ -162,7 +119,7 @@ func (v *server) Look(ctx context.Context, req *LookRequest) (*LookResponse, err
 	if err != nil {
 		return nil, v.ownStoreFailed(err)
 	}
-	_, unnamed, err := v.tryAliases(ctx, issuer, joiner)
+	_, unnamed, err := local.tryAliases(ctx, issuer, joiner)
 	if err != nil {
 		return nil, v.ownStoreFailed(err)
 	}
@@ -183,9 +140,9 @@ func (v *server) probeJoiner(ctx context.Context, joiner side) (results []*Check
 	defer cancel()
 	report := func(c Check) { results = append(results, checkMessage(c)) }
 	if joiner.path.byTransit() {
-		_ = v.probeTransit(ctx, joiner.info.Name, joiner.exposure.Transit, report)
+		_ = v.network.probeTransit(ctx, joiner.info.Name, joiner.exposure.Transit, report)
 	} else {
-		_ = v.probeStore(ctx, v.Self.Cluster, joiner.on(joiner.path.path()), report)
+		_ = v.network.probeStore(ctx, v.Self.Cluster, joiner.on(joiner.path.path()), report)
 	}
 	return results
 }
@@ -193,8 +150,7 @@ func (v *server) probeJoiner(ctx context.Context, joiner side) (results []*Check
 // Join consumes the token, creates an etcd user for the joining cluster, and
 // writes its peer record.
 func (v *server) Join(ctx context.Context, req *JoinRequest) (*JoinResponse, error) {
-	v = &server{Service: v.Service}
-	t, joiner, issuer, err := v.greet(ctx, req.GetToken(), req.GetJoiner())
+	t, local, joiner, issuer, err := v.greet(ctx, req.GetToken(), req.GetJoiner())
 	if err != nil {
 		return nil, err
 	}
@@ -206,7 +162,7 @@ func (v *server) Join(ctx context.Context, req *JoinRequest) (*JoinResponse, err
 		return nil, refuse(codes.FailedPrecondition, Refusal_LOOK_AGAIN,
 			"node %s has not seen this token: another node handled the earlier requests", v.Self.Node)
 	}
-	p, err := v.trusted(joiner, req.GetCertificate(), key)
+	p, err := v.trusted(local, joiner, req.GetCertificate(), key)
 	if err != nil {
 		return nil, refuse(codes.InvalidArgument, Refusal_UNKNOWN,
 			"the certificate issued for cluster %s is invalid: %s", v.Self.Cluster, plain(err.Error()))
@@ -217,14 +173,14 @@ func (v *server) Join(ctx context.Context, req *JoinRequest) (*JoinResponse, err
 		return nil, err
 	}
 	p.setPath(joiner.path, joiner, linkKey)
-	answer := &JoinResponse{Keys: v.Ring().Keys}
+	answer := &JoinResponse{Keys: local.Ring().Keys}
 	if joiner.leads {
 		if answer.Keys = req.GetKeys(); checkKeys(answer.Keys) != nil {
 			return nil, refuse(codes.InvalidArgument, Refusal_UNKNOWN, "the gossip keys are invalid")
 		}
 	}
-	err = v.administer(ctx, func(access Administrator) error {
-		answer.Certificate, err = v.admit(ctx, access, t, joiner, p, req.GetRequest())
+	err = v.records.administer(ctx, func(access Administrator) error {
+		answer.Certificate, err = v.admit(ctx, local, access, t, joiner, p, req.GetRequest())
 		return err
 	})
 	if err != nil {
@@ -232,7 +188,7 @@ func (v *server) Join(ctx context.Context, req *JoinRequest) (*JoinResponse, err
 	}
 	v.pending.drop(t.ID)
 	if joiner.leads {
-		if err := v.follow(ctx, p.Name(), answer.Keys); err != nil {
+		if err := v.follow(ctx, local, p.Name(), answer.Keys); err != nil {
 			return nil, err
 		}
 	}
@@ -240,13 +196,13 @@ func (v *server) Join(ctx context.Context, req *JoinRequest) (*JoinResponse, err
 		guest := putGuest(t.ID, req.GetToken().GetSecret(), v.Now().Add(guestLinger))
 		_ = v.Store.Put(ctx, guest.Key, guest.Value) // on failure, the guest expires with the token
 	}
-	v.Log.Info("a cluster is joining", "cluster", joiner.info.Name, "token", t.ID, "from", remoteAddr(ctx))
+	v.Log.Info("a cluster is joining", "cluster", joiner.info.Name, "token", t.ID, "from", nodelink.RemoteAddr(ctx))
 	return answer, nil
 }
 
 // trusted builds the record of a joiner that has signed a certificate for this
 // cluster's key.
-func (v *server) trusted(joiner side, cert, key []byte) (Peer, error) {
+func (v *server) trusted(local *localCluster, joiner side, cert, key []byte) (Peer, error) {
 	authority, err := pki.ParseAuthorityCert(joiner.pem)
 	if err != nil {
 		return Peer{}, err
@@ -263,7 +219,7 @@ func (v *server) trusted(joiner side, cert, key []byte) (Peer, error) {
 		Cluster: joiner.info, State: Joining, Since: v.Now(),
 		Authority: string(joiner.pem), Cert: string(pair.Cert), Key: string(pair.Key),
 		User:       pki.PeerUser(joiner.info.Name),
-		Restricted: joiner.restricted, Access: v.accessAt(joiner),
+		Restricted: joiner.restricted, Access: local.accessAt(joiner),
 	}, nil
 }
 
@@ -274,9 +230,9 @@ var errBadRequest = errors.New("the CSR was rejected")
 // and consumes the token in one transaction, so that a token is used if and
 // only if there is a record. It rolls back on failure.
 func (v *server) admit(
-	ctx context.Context, access Administrator, t presented, joiner side, p Peer, request []byte,
+	ctx context.Context, local *localCluster, access Administrator, t presented, joiner side, p Peer, request []byte,
 ) (cert []byte, err error) {
-	authority, err := v.Authority(ctx)
+	authority, err := v.keys.authority(ctx)
 	if err != nil {
 		return nil, err
 	}
@@ -289,7 +245,7 @@ func (v *server) admit(
 		return nil, err
 	}
 	p.UserExpires = leaf.NotAfter
-	old, replaces, err := v.record(ctx, p.Name())
+	old, replaces, err := v.records.get(ctx, p.Name())
 	if err != nil {
 		return nil, err
 	}
@@ -297,7 +253,7 @@ func (v *server) admit(
 		return nil, fmt.Errorf("create user %s in the local etcd: %w", p.User, err)
 	}
 	used, use := t.usedBy(p.Name(), v.Now())
-	err = v.writeNamed(ctx, &p, joiner, []kvstore.Condition{
+	err = local.writeNamed(ctx, &p, joiner, []kvstore.Condition{
 		used, {Key: PeerKey(p.Name()), Revision: old.revision},
 	}, use)
 	after, cancel := context.WithTimeout(context.WithoutCancel(ctx), undoing)
@@ -306,7 +262,7 @@ func (v *server) admit(
 		return nil, errors.Join(fmt.Errorf("write the record of peer %s: %w",
 			p.Name(), err), access.Revoke(after, p.User))
 	}
-	v.forgetUsedBy(after, p.Name(), t.ID)
+	v.tokens.forgetUsedBy(after, p.Name(), t.ID)
 	if replaces {
 		if err := access.Revoke(after, old.User); err != nil {
 			v.Log.Error("failed to remove the etcd user of an earlier connection; remove it with etcdctl",

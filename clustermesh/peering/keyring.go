@@ -12,6 +12,7 @@ import (
 	"google.golang.org/grpc/codes"
 
 	"causeway/clustermesh/gossip"
+	"causeway/clustermesh/internal/nodelink"
 	"causeway/kvstore"
 	"causeway/lb"
 )
@@ -71,7 +72,7 @@ func (h *Holder) rotateIfDue(ctx context.Context) []CutOffResult {
 // rotate replaces the gossip keys in steps that keep all nodes compatible. Each
 // attempt has a new key, because gossip may have revealed an earlier attempt's.
 func (h *Holder) rotate(ctx context.Context) error {
-	ring, _, err := h.readRing(ctx)
+	ring, _, err := h.rings.readRing(ctx)
 	if err != nil {
 		return err
 	}
@@ -83,7 +84,7 @@ func (h *Holder) rotate(ctx context.Context) error {
 	for _, keys := range [][][]byte{nil, append(slices.Clip(old), key), append([][]byte{key}, old...), {key}} {
 		ring.At = max(ring.At+1, uint64(time.Now().UnixMilli()))
 		step, cancel := context.WithTimeout(ctx, keyringTimeout)
-		err := h.spreadRing(step, &KeyringRequest{At: ring.At, Keys: keys})
+		err := h.rings.spreadRing(step, &KeyringRequest{At: ring.At, Keys: keys})
 		cancel()
 		if err != nil {
 			return err
@@ -113,24 +114,32 @@ func (c controlServer) Keyring(ctx context.Context, req *KeyringRequest) (*Keyri
 	}
 	ctx, cancel := context.WithTimeout(ctx, keyringTimeout)
 	defer cancel()
-	if err := v.spreadRing(ctx, req); err != nil {
+	if err := v.rings.spreadRing(ctx, req); err != nil {
 		return nil, refuse(codes.Aborted, Refusal_UNKNOWN, "%s", plain(err.Error()))
 	}
 	return &KeyringResponse{}, nil
 }
 
+// ringUpdater applies the steps of a rotation of the gossip keys.
+type ringUpdater struct {
+	*Config
+	records *recordStore
+	client  *peerClient
+	node    nodeAccess
+}
+
 // spreadRing applies one step locally, and in the peers that no other cluster
 // covers.
-func (s *Service) spreadRing(ctx context.Context, req *KeyringRequest) error {
-	peers, err := s.listPeers(ctx)
+func (u *ringUpdater) spreadRing(ctx context.Context, req *KeyringRequest) error {
+	peers, err := u.records.list(ctx)
 	if err != nil {
 		return err
 	}
 	peers = slices.DeleteFunc(peers, func(p Peer) bool {
-		return slices.Contains(req.GetCovered(), p.Name()) || replaceable(p, s.Now())
+		return slices.Contains(req.GetCovered(), p.Name()) || replaceable(p, u.Now())
 	})
 	next := &KeyringRequest{
-		At: req.GetAt(), Keys: req.GetKeys(), Covered: append(slices.Clone(req.GetCovered()), s.Self.Cluster),
+		At: req.GetAt(), Keys: req.GetKeys(), Covered: append(slices.Clone(req.GetCovered()), u.Self.Cluster),
 	}
 	for _, p := range peers {
 		next.Covered = append(next.Covered, p.Name())
@@ -139,26 +148,26 @@ func (s *Service) spreadRing(ctx context.Context, req *KeyringRequest) error {
 	errs := make([]error, len(peers)+1)
 	var calls sync.WaitGroup
 	for i, p := range peers {
-		calls.Go(func() { errs[i+1] = s.sendRing(ctx, p, next) })
+		calls.Go(func() { errs[i+1] = u.sendRing(ctx, p, next) })
 	}
 	if len(req.GetKeys()) > 0 {
-		errs[0] = s.applyRing(ctx, StoredRing{At: req.GetAt(), Keys: req.GetKeys()})
+		errs[0] = u.applyRing(ctx, StoredRing{At: req.GetAt(), Keys: req.GetKeys()})
 	}
 	calls.Wait()
 	if errs = slices.DeleteFunc(errs, func(err error) bool { return err == nil }); len(errs) > 0 {
-		return joinErrors(errs)
+		return nodelink.JoinErrors(errs)
 	}
 	return nil
 }
 
-func (s *Service) sendRing(ctx context.Context, p Peer, req *KeyringRequest) error {
+func (u *ringUpdater) sendRing(ctx context.Context, p Peer, req *KeyringRequest) error {
 	if len(req.GetKeys()) == 0 {
 		var cancel context.CancelFunc
 		ctx, cancel = context.WithTimeout(ctx, askTimeout)
 		defer cancel()
 	}
-	err := s.ask(ctx, p, func(l *link) error {
-		_, err := NewControlClient(l.conn).Keyring(ctx, req)
+	err := u.client.ask(ctx, p, func(l *link) error {
+		_, err := NewControlClient(l.GRPC).Keyring(ctx, req)
 		return err
 	})
 	switch {
@@ -172,38 +181,34 @@ func (s *Service) sendRing(ctx context.Context, p Peer, req *KeyringRequest) err
 }
 
 // applyRing stores a ring, and waits until the cluster's live nodes use it.
-func (s *Service) applyRing(ctx context.Context, ring StoredRing) error {
+func (u *ringUpdater) applyRing(ctx context.Context, ring StoredRing) error {
 	for {
-		old, revision, err := s.readRing(ctx)
+		old, revision, err := u.readRing(ctx)
 		switch {
 		case err != nil:
 		case old.At == ring.At && slices.EqualFunc(old.Keys, ring.Keys, bytes.Equal): // it arrived by two paths
 		case old.At >= ring.At:
-			err = fmt.Errorf("the gossip keys of cluster %s were changed at the same time", s.Self.Cluster)
+			err = fmt.Errorf("the gossip keys of cluster %s were changed at the same time", u.Self.Cluster)
 		default:
-			err = s.Store.CompareAndSwap(ctx, RingKey, revision, encode(ring))
+			err = u.Store.CompareAndSwap(ctx, RingKey, revision, encode(ring))
 		}
 		switch {
 		case errors.Is(err, kvstore.ErrConflict):
 		case err != nil:
 			return err
-		case s.holder != nil:
-			return s.holder.askAgent(ctx, methodRingApplied, ring.Keys, nil)
-		case s.Node != nil:
-			return s.Node.RingApplied(ctx, ring.Keys)
 		default:
-			return nil
+			return u.node.awaitRing(ctx, ring.Keys)
 		}
 	}
 }
 
-func (s *Service) readRing(ctx context.Context) (ring StoredRing, revision int64, err error) {
-	entry, err := s.Store.Get(ctx, RingKey)
+func (u *ringUpdater) readRing(ctx context.Context) (ring StoredRing, revision int64, err error) {
+	entry, err := u.Store.Get(ctx, RingKey)
 	if err == nil {
 		err = lb.Unmarshal(entry.Value, &ring)
 	}
 	if err != nil {
-		return ring, 0, fmt.Errorf("read the gossip keys of cluster %s: %w", s.Self.Cluster, err)
+		return ring, 0, fmt.Errorf("read the gossip keys of cluster %s: %w", u.Self.Cluster, err)
 	}
 	return ring, entry.Revision, nil
 }

@@ -16,11 +16,15 @@ import (
 	"google.golang.org/grpc/status"
 
 	"causeway/clustermesh/gossip"
+	"causeway/clustermesh/internal/nodelink"
 	"causeway/identity"
 )
 
 // The methods of the service Local. A request is one JSON value, and a response
 // is any number of them.
+//
+// Local is frozen: it stays, with the CA holder's port 7968, for compatibility with
+// released agents and holders. New calls use the node API (internal/trust/nodeapi).
 const (
 	// A CA holder calls these on an agent.
 	methodDescribe    = "describe"     // null → Description
@@ -94,15 +98,15 @@ func method[T any](handle func(ctx context.Context, request T, send func(any)) e
 // localServer serves Local to the callers that admit accepts.
 type localServer struct {
 	UnimplementedLocalServer
-	s       *Service
-	admit   func(nodeCaller) error
+	auth    *nodelink.Authenticator
+	admit   func(nodelink.Caller) error
 	methods map[string]localMethod
 }
 
 func (l localServer) Call(req *LocalRequest, stream grpc.ServerStreamingServer[LocalResponse]) error {
-	caller := nodeCallerOf(stream.Context())
-	if err := l.s.authorize(caller); err != nil {
-		return err
+	caller := nodelink.CallerOf(stream.Context())
+	if err := l.auth.Authorize(caller); err != nil {
+		return asRefusal(err)
 	}
 	if err := l.admit(caller); err != nil {
 		return err
@@ -128,17 +132,17 @@ func (l localServer) Call(req *LocalRequest, stream grpc.ServerStreamingServer[L
 const maxLocalResponse = 16 << 20
 
 // callLocal makes one call. receive gets each value of the response, and may be nil.
-func callLocal(ctx context.Context, l *link, method string, request any, receive func([]byte) error) error {
+func callLocal(ctx context.Context, l *nodelink.Conn, method string, request any, receive func([]byte) error) error {
 	ctx, cancel := context.WithCancel(ctx)
 	defer cancel()
-	stream, err := NewLocalClient(l.conn).Call(ctx, &LocalRequest{Method: method, Json: encode(request)})
+	stream, err := NewLocalClient(l.GRPC).Call(ctx, &LocalRequest{Method: method, Json: encode(request)})
 	for size := 0; err == nil; {
 		var item *LocalResponse
 		if item, err = stream.Recv(); err != nil || receive == nil {
 			continue
 		}
 		if size += len(item.GetJson()); size > maxLocalResponse || receive(item.GetJson()) != nil {
-			return fmt.Errorf("%s sent an invalid response to %q", l.secured.RemoteAddr(), method)
+			return fmt.Errorf("%s sent an invalid response to %q", l.TLS.RemoteAddr(), method)
 		}
 	}
 	switch {
@@ -149,7 +153,7 @@ func callLocal(ctx context.Context, l *link, method string, request any, receive
 	case status.Code(err) == codes.Aborted:
 		return errors.New(plain(status.Convert(err).Message()))
 	}
-	return fmt.Errorf("call %q at %s: %s", method, l.secured.RemoteAddr(), plain(status.Convert(err).Message()))
+	return fmt.Errorf("call %q at %s: %s", method, l.TLS.RemoteAddr(), plain(status.Convert(err).Message()))
 }
 
 // into decodes a response into v.
@@ -169,65 +173,66 @@ func each[T any](use func(T)) func([]byte) error {
 	}
 }
 
-// networksPerMessage keeps a message under maxMessage.
+// networksPerMessage keeps a message under nodelink.MaxMessage.
 const networksPerMessage = 500
 
 // agentMethods answers a CA holder from this agent's Config.
-func (s *Service) agentMethods() localServer {
-	admit := func(c nodeCaller) error {
-		if !c.hasCAKey {
+func agentMethods(local *localCluster, auth *nodelink.Authenticator, client *peerClient) localServer {
+	admit := func(c nodelink.Caller) error {
+		if !c.HasCAKey {
 			return refuse(codes.PermissionDenied, Refusal_UNKNOWN, "the request is only for the cluster's CA holder")
 		}
 		return nil
 	}
-	return localServer{s: s, admit: admit, methods: map[string]localMethod{
+	return localServer{auth: auth, admit: admit, methods: map[string]localMethod{
 		methodDescribe: method(func(ctx context.Context, _ any, send func(any)) (err error) {
-			d := s.Node.Describe(ctx)
-			d.Mesh, d.Cluster, d.Aliases, d.Requires, d.Endpoints, d.Ring = s.Mesh, s.Cluster(), s.Aliases, s.Requires, s.ownEndpoints(), s.Ring()
-			d.Exposure = s.ownExposure(ctx)
-			if d.StoreEndpoints, err = s.ownStoreEndpoints(ctx); err == nil {
+			d := local.Node.Describe(ctx)
+			d.Mesh, d.Cluster, d.Aliases, d.Requires = local.Mesh, local.Cluster(), local.Aliases, local.Requires
+			d.Endpoints, d.Ring = local.ownEndpoints(), local.Ring()
+			d.Exposure = local.ownExposure(ctx)
+			if d.StoreEndpoints, err = local.ownStoreEndpoints(ctx); err == nil {
 				send(d)
 			}
 			return err
 		}),
 		methodNetworks: method(func(_ context.Context, _ any, send func(any)) error {
-			if s.Networks == nil {
+			if local.Networks == nil {
 				return nil
 			}
-			all, err := s.Networks()
+			all, err := local.Networks()
 			for some := range slices.Chunk(all, networksPerMessage) {
 				send(some)
 			}
 			return err
 		}),
 		methodKnown: method(func(_ context.Context, peer string, send func(any)) error {
-			send(s.endpointsOf(Peer{Cluster: identity.ClusterInfo{Name: peer}}))
+			send(client.endpointsOf(Peer{Cluster: identity.ClusterInfo{Name: peer}}))
 			return nil
 		}),
 		methodVerify: method(func(ctx context.Context, c verifyCall, send func(any)) error {
 			ctx, cancel := context.WithTimeout(ctx, c.Timeout)
 			defer cancel()
-			return s.Verify(ctx, c.Peer, c.Wait, func(check Check) { send(check) })
+			return local.Verify(ctx, c.Peer, c.Wait, func(check Check) { send(check) })
 		}),
 		methodReport: method(func(_ context.Context, peer string, send func(any)) error {
-			send(s.Report(peer))
+			send(local.Report(peer))
 			return nil
 		}),
 		methodPolicy: method(func(ctx context.Context, c policyCall, send func(any)) error {
-			answer, err := s.AnswerPolicy(ctx, c.Peer, c.Question)
+			answer, err := local.AnswerPolicy(ctx, c.Peer, c.Question)
 			send(answer)
 			return err
 		}),
 		methodForgotten: method(func(ctx context.Context, peer string, _ func(any)) error {
-			return s.Forgotten(ctx, peer)
+			return local.Forgotten(ctx, peer)
 		}),
 		methodAdopt: method(func(ctx context.Context, keys [][]byte, send func(any)) error {
-			err := s.Adopt(ctx, keys)
-			send(s.Ring())
+			err := local.Adopt(ctx, keys)
+			send(local.Ring())
 			return err
 		}),
 		methodRingApplied: method(func(ctx context.Context, keys [][]byte, _ func(any)) error {
-			return s.Node.RingApplied(ctx, keys)
+			return local.Node.RingApplied(ctx, keys)
 		}),
 	}}
 }

@@ -18,28 +18,6 @@ import (
 // that its peers recorded when they connected. Peers therefore query its
 // current endpoints, at any of its nodes that they know.
 
-// ownStoreEndpoints returns up to maxEndpoints endpoints at which peers reach
-// this cluster's etcd.
-func (s *Service) ownStoreEndpoints(ctx context.Context) (store []string, err error) {
-	store = s.StoreEndpoints
-	if s.Resolve != nil {
-		store, err = s.Resolve(ctx, store)
-	}
-	return store[:min(len(store), maxEndpoints)], err
-}
-
-// ownAddresses returns a side that has only this cluster's addresses.
-func (s *Service) ownAddresses(ctx context.Context) (own side, err error) {
-	own.endpoints, own.exposure = s.ownEndpoints(), s.ownExposure(ctx)
-	own.store, err = s.ownStoreEndpoints(ctx)
-	if e := own.exposure; err != nil && e.PublicNodes > 0 && len(e.LocalStore) > 0 {
-		// peering.storeEndpoints may be public addresses, which etcd's certificate
-		// need not cover on the public path.
-		own.store, err = e.LocalStore, nil
-	}
-	return own, err
-}
-
 // Locate returns this cluster's current endpoints on the caller's path.
 func (v *server) Locate(ctx context.Context, req *LocateRequest) (*LocateResponse, error) {
 	p, err := v.caller(ctx)
@@ -49,18 +27,18 @@ func (v *server) Locate(ctx context.Context, req *LocateRequest) (*LocateRespons
 	if req.GetCluster() != "" {
 		return v.locateOther(ctx, p.Peer, req.GetCluster()), nil
 	}
-	s, err := v.describe(ctx)
+	local, err := v.node.describe(ctx)
 	if err != nil {
 		return nil, v.ownStoreFailed(err)
 	}
-	own, err := s.ownAddresses(ctx)
+	own, err := local.ownAddresses(ctx)
 	if err != nil {
 		return nil, v.ownStoreFailed(err)
 	}
 	// Any node of the peer can make this call, so its addresses are only a hint.
 	if p.Transit != nil && len(except(req.GetTransit(), p.Transit.Addresses)) > 0 {
 		if err := v.hints.once(ctx,
-			"moved "+p.Name(), func(ctx context.Context) error { return v.relocate(ctx, p.Name(), nil) }); err != nil {
+			"moved "+p.Name(), func(ctx context.Context) error { return v.locator.relocate(ctx, p.Name(), nil) }); err != nil {
 			return nil, refuse(codes.Unavailable, Refusal_UNKNOWN, "it could not query the new transit addresses: %s",
 				plain(err.Error()))
 		}
@@ -76,35 +54,30 @@ func (v *server) locateOther(ctx context.Context, caller Peer, name string) *Loc
 	if checkClusterName(name) != nil {
 		return &LocateResponse{}
 	}
-	other, found, _ := v.record(ctx, name)
+	other, found, _ := v.records.get(ctx, name)
 	if !found || other.Transit == nil || !mayIntroduce(caller, other.Peer) {
 		return &LocateResponse{}
 	}
 	return &LocateResponse{Transit: other.Transit.Addresses}
 }
 
-// Relocate queries a peer's endpoints and updates its record if they have
-// changed. A transit peer also learns this cluster's transit addresses. Any agent
-// may call it; the first write wins.
-func (s *Service) Relocate(ctx context.Context, name string) error {
-	ctx, cancel := context.WithTimeout(ctx, joinTimeout)
-	defer cancel()
-	if s.delegates() {
-		return s.askHolder(ctx, methodRelocate, name, nil)
-	}
-	own, _ := s.describe(ctx) // without an agent, the peer's endpoints can still be queried
-	return s.relocate(ctx, name, own.OwnTransit())
+// locator updates the endpoints in peer records.
+type locator struct {
+	*Config
+	records *recordStore
+	client  *peerClient
+	network *network
 }
 
-func (s *Service) relocate(ctx context.Context, name string, ownTransit []string) error {
-	p, found, err := s.record(ctx, name)
+func (r *locator) relocate(ctx context.Context, name string, ownTransit []string) error {
+	p, found, err := r.records.get(ctx, name)
 	if err != nil || !found || p.State != Connected {
 		return err
 	}
-	told, err := s.locate(ctx, p.Peer, &LocateRequest{Transit: ownTransit})
+	told, err := r.locate(ctx, p.Peer, &LocateRequest{Transit: ownTransit})
 	if err != nil {
 		if p.Transit != nil && codeOf(err) == codes.OK { // no response at all
-			err = errors.Join(err, s.askOthersFor(ctx, p.Peer))
+			err = errors.Join(err, r.askOthersFor(ctx, p.Peer))
 		}
 		return err
 	}
@@ -121,19 +94,19 @@ func (s *Service) relocate(ctx context.Context, name string, ownTransit []string
 		p.StoreNames = withNew(p.StoreNames, told.GetStoreNames())
 	}
 	if p.Transit != nil {
-		s.moveTransit(ctx, &p.Peer, told)
-	} else if err := s.moveEndpoints(ctx, &p.Peer, told); err != nil {
+		r.moveTransit(ctx, &p.Peer, told)
+	} else if err := r.moveEndpoints(ctx, &p.Peer, told); err != nil {
 		return err
 	}
 	if string(EncodePeer(p.Peer)) == before {
 		return nil
 	}
-	if err := s.swap(ctx, p); errors.Is(err, kvstore.ErrConflict) {
+	if err := r.records.swap(ctx, p); errors.Is(err, kvstore.ErrConflict) {
 		return nil
 	} else if err != nil {
 		return err
 	}
-	s.Log.Info("a peer's endpoints changed",
+	r.Log.Info("a peer's endpoints changed",
 		"peer", name, "store", p.StoreEndpoints, "api", p.Endpoints, "transit", told.GetTransit())
 	return nil
 }
@@ -141,10 +114,10 @@ func (s *Service) relocate(ctx context.Context, name string, ownTransit []string
 // locateTimeout leaves a Relocate time for its probes, or for asking other peers.
 const locateTimeout = 6 * time.Second
 
-func (s *Service) locate(ctx context.Context, p Peer, req *LocateRequest) (told *LocateResponse, err error) {
+func (r *locator) locate(ctx context.Context, p Peer, req *LocateRequest) (told *LocateResponse, err error) {
 	ctx, cancel := context.WithTimeout(ctx, locateTimeout)
 	defer cancel()
-	err = s.call(ctx, p, func(l *link) (err error) {
+	err = r.client.call(ctx, p, func(l *link) (err error) {
 		told, err = l.Locate(ctx, req)
 		return err
 	})
@@ -152,7 +125,7 @@ func (s *Service) locate(ctx context.Context, p Peer, req *LocateRequest) (told 
 }
 
 // moveEndpoints updates a record whose endpoints are dialed from here.
-func (s *Service) moveEndpoints(ctx context.Context, p *Peer, told *LocateResponse) error {
+func (r *locator) moveEndpoints(ctx context.Context, p *Peer, told *LocateResponse) error {
 	who, err := pinOf(*p)
 	if err != nil {
 		return err
@@ -162,13 +135,13 @@ func (s *Service) moveEndpoints(ctx context.Context, p *Peer, told *LocateRespon
 	var probes sync.WaitGroup
 	probes.Go(func() {
 		store = moved(p.StoreEndpoints, told.GetStoreEndpoints(), func(at string) bool {
-			return s.probeStore(ctx, s.Self.Cluster, side{
+			return r.network.probeStore(ctx, r.Self.Cluster, side{
 				info: p.Cluster, pem: []byte(p.Authority), store: []string{at}, storeNames: p.StoreNames,
 			}, untold) == nil
 		})
 	})
 	api := moved(p.Endpoints, told.GetEndpoints(), func(at string) bool {
-		conn, err := probe{s, s.Self.Cluster, p.Name(), at, who.tls(at, s.Now), untold}.open(ctx)
+		conn, err := probe{r.network, r.Self.Cluster, p.Name(), at, who.TLS(at, r.Now), untold}.open(ctx)
 		if err == nil {
 			_ = conn.Close() // nothing was sent
 		}
@@ -183,7 +156,7 @@ func untold(Check) {}
 
 // moveTransit updates a transit peer's record. Its etcd and API endpoints are only
 // preferences for its own transit nodes, and need no probes.
-func (s *Service) moveTransit(ctx context.Context, p *Peer, told *LocateResponse) {
+func (r *locator) moveTransit(ctx context.Context, p *Peer, told *LocateResponse) {
 	p.StoreEndpoints = withNew(p.StoreEndpoints, told.GetStoreEndpoints())
 	if len(except(p.Endpoints, told.GetEndpoints())) == len(p.Endpoints) { // each agent lists different nodes
 		p.Endpoints = told.GetEndpoints()
@@ -191,7 +164,7 @@ func (s *Service) moveTransit(ctx context.Context, p *Peer, told *LocateResponse
 	// A new load balancer may not work yet, so keep old addresses while they
 	// respond.
 	kept := answering(except(p.Transit.Addresses, told.GetTransit()), func(at string) bool {
-		return s.probeTransit(ctx, p.Name(), []string{at}, untold) == nil
+		return r.network.probeTransit(ctx, p.Name(), []string{at}, untold) == nil
 	})
 	if now := merged(told.GetTransit(), kept); len(except(now, p.Transit.Addresses))+len(except(p.Transit.Addresses, now)) > 0 {
 		p.Transit.Addresses = now
@@ -200,28 +173,28 @@ func (s *Service) moveTransit(ctx context.Context, p *Peer, told *LocateResponse
 
 // askOthersFor learns the transit addresses of an unreachable peer from the other
 // peers. A wrong address costs only a failed handshake.
-func (s *Service) askOthersFor(ctx context.Context, lost Peer) error {
-	peers, err := s.listPeers(ctx)
+func (r *locator) askOthersFor(ctx context.Context, lost Peer) error {
+	peers, err := r.records.list(ctx)
 	if err != nil {
 		return err
 	}
 	peers = slices.DeleteFunc(peers, func(p Peer) bool { return !mayIntroduce(p, lost) })
 	told, ok := hedge.First(ctx, peers, func(ctx context.Context, p Peer) ([]string, bool) {
-		told, _ := s.locate(ctx, p, &LocateRequest{Cluster: lost.Name()})
+		told, _ := r.locate(ctx, p, &LocateRequest{Cluster: lost.Name()})
 		fresh := except(told.GetTransit(), lost.Transit.Addresses)
 		return fresh[:min(len(fresh), 2)], checkEndpoints(fresh) == nil
 	}, nil)
 	if !ok {
 		return nil
 	}
-	return s.addTransit(ctx, lost, told[len(told)-1], false)
+	return r.addTransit(ctx, lost, told[len(told)-1], false)
 }
 
 // addTransit adds addresses to a transit peer's record. If there is no room, they
 // replace the last ones only if they are preferred.
-func (s *Service) addTransit(ctx context.Context, p Peer, addresses []string, preferred bool) error {
-	s.Log.Info("adding transit addresses of a peer", "peer", p.Name(), "transit", addresses)
-	return s.update(ctx, p, func(p *Peer) {
+func (r *locator) addTransit(ctx context.Context, p Peer, addresses []string, preferred bool) error {
+	r.Log.Info("adding transit addresses of a peer", "peer", p.Name(), "transit", addresses)
+	return r.records.update(ctx, p, func(p *Peer) {
 		switch t := p.Transit; {
 		case t != nil && preferred:
 			t.Addresses = merged(addresses, t.Addresses)

@@ -23,21 +23,21 @@ type connecting struct {
 // connectLock is held during a connect. It has no lease, because leases far
 // outlive a process. Instead, a lock older than joiningFor is taken over.
 type connectLock struct {
-	s        *Service
+	*Config
 	revision int64
 }
 
-func (s *Service) lockConnecting(ctx context.Context) (*connectLock, error) {
-	entry, err := s.Store.Get(ctx, connectingKey)
+func lockConnecting(ctx context.Context, cfg *Config) (*connectLock, error) {
+	entry, err := cfg.Store.Get(ctx, connectingKey)
 	if err == nil {
 		var other connecting
-		if json.Unmarshal(entry.Value, &other) == nil && s.Now().Sub(other.At).Abs() < joiningFor {
-			return nil, busy(other, s.Now())
+		if json.Unmarshal(entry.Value, &other) == nil && cfg.Now().Sub(other.At).Abs() < joiningFor {
+			return nil, busy(other, cfg.Now())
 		}
 	} else if !errors.Is(err, kvstore.ErrNotFound) {
 		return nil, fmt.Errorf("cannot read the local etcd: %w", err)
 	}
-	l := &connectLock{s, entry.Revision}
+	l := &connectLock{cfg, entry.Revision}
 	return l, l.refresh(ctx)
 }
 
@@ -48,8 +48,8 @@ func busy(other connecting, now time.Time) error {
 
 // refresh acquires or renews the lock.
 func (l *connectLock) refresh(ctx context.Context) error {
-	value := encode(connecting{l.s.Self.Node, l.s.Now().UTC()})
-	err := l.s.Store.Txn(ctx, []kvstore.Condition{{Key: connectingKey, Revision: l.revision}}, []kvstore.Op{{
+	value := encode(connecting{l.Self.Node, l.Now().UTC()})
+	err := l.Store.Txn(ctx, []kvstore.Condition{{Key: connectingKey, Revision: l.revision}}, []kvstore.Op{{
 		Kind: kvstore.OpPut, Key: connectingKey, Value: value,
 	}})
 	if errors.Is(err, kvstore.ErrConflict) {
@@ -58,7 +58,7 @@ func (l *connectLock) refresh(ctx context.Context) error {
 	if err != nil {
 		return fmt.Errorf("cannot write to the local etcd: %w", err)
 	}
-	entry, err := l.s.Store.Get(ctx, connectingKey)
+	entry, err := l.Store.Get(ctx, connectingKey)
 	if err != nil {
 		return fmt.Errorf("cannot read the local etcd: %w", err)
 	}
@@ -72,11 +72,11 @@ func (l *connectLock) refresh(ctx context.Context) error {
 func (l *connectLock) release(ctx context.Context) {
 	ctx, cancel := context.WithTimeout(context.WithoutCancel(ctx), undoing)
 	defer cancel()
-	err := l.s.Store.Txn(ctx, []kvstore.Condition{{Key: connectingKey, Revision: l.revision}}, []kvstore.Op{{
+	err := l.Store.Txn(ctx, []kvstore.Condition{{Key: connectingKey, Revision: l.revision}}, []kvstore.Op{{
 		Kind: kvstore.OpDelete, Key: connectingKey,
 	}})
 	if err != nil && !errors.Is(err, kvstore.ErrConflict) {
-		l.s.Log.Warn("failed to release the connect lock; other connects must wait for it to expire",
+		l.Log.Warn("failed to release the connect lock; other connects must wait for it to expire",
 			"for", joiningFor, "error", err)
 	}
 }

@@ -24,7 +24,7 @@ const meetFor = 100 * time.Second
 type meetStream = grpc.ServerStreamingServer[MeetEvent]
 
 // meet runs connects on a peer's behalf, and sends their notices and results.
-func (h pathsServer) meet(stream meetStream, run func(context.Context, *connect, *connectLock) error) error {
+func (h pathsServer) meet(stream meetStream, run func(context.Context, *introduction, *connectLock) error) error {
 	ctx, cancel := context.WithTimeout(stream.Context(), meetFor)
 	defer cancel()
 	caller, err := h.v.controller(ctx)
@@ -35,25 +35,26 @@ func (h pathsServer) meet(stream meetStream, run func(context.Context, *connect,
 		return refuse(codes.FailedPrecondition, Refusal_UNKNOWN, "cluster %s is not allowed to introduce clusters",
 			caller.Name())
 	}
-	s, err := h.v.describe(ctx)
+	local, err := h.v.node.describe(ctx)
 	if err != nil {
 		return h.v.ownStoreFailed(err)
 	}
-	lock, err := s.lockConnecting(ctx)
+	lock, err := lockConnecting(ctx, local.Config)
 	if err != nil {
 		return status.Error(codes.Aborted, err.Error())
 	}
 	defer lock.release(ctx)
 	var sending sync.Mutex
-	by := &connect{s: s, peer: caller.Peer, began: time.Now(), report: func(e Event) {
+	report := func(e Event) {
 		if e.Notice || e.Stage == StageDone {
 			sending.Lock()
 			defer sending.Unlock()
 			_ = stream.Send(&MeetEvent{Text: e.Text}) // if the client is gone, ctx is canceled
 		}
-	}}
-	if by.own, err = s.side(ctx); err != nil {
-		return s.ownStoreFailed(err)
+	}
+	by := &introduction{connector: h.v.connector, local: local, progress: progress{report, time.Now()}, peer: caller.Peer}
+	if by.own, err = local.side(ctx); err != nil {
+		return h.v.ownStoreFailed(err)
 	}
 	if err := run(ctx, by, lock); err != nil {
 		return status.Error(codes.Aborted, err.Error())
@@ -63,27 +64,28 @@ func (h pathsServer) meet(stream meetStream, run func(context.Context, *connect,
 
 // Meet connects to the cluster of a token.
 func (h pathsServer) Meet(req *MeetRequest, stream meetStream) error {
-	return h.meet(stream, func(ctx context.Context, by *connect, _ *connectLock) error {
+	return h.meet(stream, func(ctx context.Context, by *introduction, _ *connectLock) error {
 		t, err := ParseToken(req.GetToken())
 		if err != nil {
 			return err
 		}
-		by.s.Log.Info("a peer is introducing a cluster", "peer", by.peer.Name(), "cluster", t.Cluster, "token", t)
-		return (&connect{s: by.s, token: t, report: by.report, began: by.began}).run(ctx)
+		by.local.Log.Info("a peer is introducing a cluster", "peer", by.peer.Name(), "cluster", t.Cluster, "token", t)
+		return by.newConnect(by.local, t, by.progress).run(ctx)
 	})
 }
 
 // MeetPeers connects to the peers of a caller that has led its connect.
 func (h pathsServer) MeetPeers(req *MeetPeersRequest, stream meetStream) error {
-	return h.meet(stream, func(ctx context.Context, by *connect, lock *connectLock) error {
+	return h.meet(stream, func(ctx context.Context, by *introduction, lock *connectLock) error {
+		var peers []known
 		for _, m := range req.GetPeers()[:min(len(req.GetPeers()), maxPeers)] {
 			k, err := m.known()
 			if err != nil {
 				return err
 			}
-			by.issuer.peers = append(by.issuer.peers, k)
+			peers = append(peers, k)
 		}
-		return by.s.connectPeersOf(ctx, by, lock)
+		return by.connectPeers(ctx, peers, lock)
 	})
 }
 
@@ -91,15 +93,15 @@ func (h pathsServer) MeetPeers(req *MeetPeersRequest, stream meetStream) error {
 func (h pathsServer) Forward(req *ForwardRequest, stream meetStream) error {
 	ctx, cancel := context.WithTimeout(stream.Context(), meetFor)
 	defer cancel()
-	caller, to, err := h.v.introduction(ctx, req.GetTo())
+	caller, to, err := h.v.authorizeIntroduction(ctx, req.GetTo())
 	if err != nil {
 		return err
 	}
 	if err := checkTokenOf(caller, req.GetToken()); err != nil {
 		return refuse(codes.InvalidArgument, Refusal_UNKNOWN, "%s", err)
 	}
-	err = h.v.ask(ctx, to, func(l *link) error {
-		events, err := NewPathsClient(l.conn).Meet(ctx, &MeetRequest{Token: req.GetToken()})
+	err = h.v.client.ask(ctx, to, func(l *link) error {
+		events, err := NewPathsClient(l.GRPC).Meet(ctx, &MeetRequest{Token: req.GetToken()})
 		return receiveMeet(events, err, func(text string) { _ = stream.Send(&MeetEvent{Text: text}) })
 	})
 	if err != nil {
@@ -125,65 +127,64 @@ func receiveMeet(events grpc.ServerStreamingClient[MeetEvent], err error, show f
 }
 
 // relayed returns a function that shows the events of a connect in another cluster.
-func (c *connect) relayed(cluster string) func(string) {
+func (by *introduction) relayed(cluster string) func(string) {
 	return func(text string) {
-		c.report(Event{Stage: StageVerify, Peer: cluster, Text: fmt.Sprintf("in %s: %s", cluster, text), Notice: true})
+		by.report(Event{Stage: StageVerify, Peer: cluster, Text: fmt.Sprintf("in %s: %s", cluster, text), Notice: true})
 	}
 }
 
-// invite asks a peer of c's peer to connect to this cluster.
-func (c *connect) invite(ctx context.Context, name string) error {
-	s := c.s
-	t, err := s.makeToken(ctx, TokenOptions{TTL: introductionTTL}, name)
+// invite asks a peer of the introducer to connect to this cluster.
+func (by *introduction) invite(ctx context.Context, name string) error {
+	t, err := by.tokens.create(ctx, by.local, TokenOptions{TTL: introductionTTL}, name)
 	if err != nil {
 		return err
 	}
-	err = s.call(ctx, c.peer, func(l *link) error {
-		events, err := NewPathsClient(l.conn).Forward(ctx, &ForwardRequest{To: name, Token: t.String()})
-		return receiveMeet(events, err, c.relayed(name))
+	err = by.client.call(ctx, by.peer, func(l *link) error {
+		events, err := NewPathsClient(l.GRPC).Forward(ctx, &ForwardRequest{To: name, Token: t.String()})
+		return receiveMeet(events, err, by.relayed(name))
 	})
 	if err != nil {
 		tidy, cancel := context.WithTimeout(context.WithoutCancel(ctx), undoing)
 		defer cancel()
-		_ = s.DeleteToken(tidy, t.ID) // on failure, the token expires
+		_ = by.tokens.delete(tidy, t.ID) // on failure, the token expires
 		return err
 	}
-	p, found, err := s.record(ctx, name)
+	p, found, err := by.records.get(ctx, name)
 	if err == nil && (!found || p.State != Connected) {
-		err = fmt.Errorf("cluster %s reported success, but %s has not connected", c.peer.Name(), name)
+		err = fmt.Errorf("cluster %s reported success, but %s has not connected", by.peer.Name(), name)
 	}
 	if err == nil {
-		c.done(ctx, p.Peer)
+		by.done(p.Peer, pathWords(ctx, by.node, p.Peer))
 	}
 	return err
 }
 
 // introduceOwnPeers asks the issuer to connect to the peers of a joiner that
 // leads.
-func (c *connect) introduceOwnPeers(ctx context.Context) error {
+func (by *introduction) introduceOwnPeers(ctx context.Context) error {
 	req := &MeetPeersRequest{}
-	for _, k := range c.own.peers {
-		if k.introduced && k.info.Name != c.peer.Name() {
+	for _, k := range by.own.peers {
+		if k.introduced && k.info.Name != by.peer.Name() {
 			req.Peers = append(req.Peers, k.message())
 		}
 	}
-	if c.isolated || len(req.Peers) == 0 {
+	if len(req.Peers) == 0 {
 		return nil
 	}
-	err := c.s.call(ctx, c.peer, func(l *link) error {
-		events, err := NewPathsClient(l.conn).MeetPeers(ctx, req)
-		return receiveMeet(events, err, c.relayed(c.peer.Name()))
+	err := by.client.call(ctx, by.peer, func(l *link) error {
+		events, err := NewPathsClient(l.GRPC).MeetPeers(ctx, req)
+		return receiveMeet(events, err, by.relayed(by.peer.Name()))
 	})
 	if err != nil {
 		return fmt.Errorf("connected with %s, but it is not connected with all of this cluster's peers: %w",
-			c.peer.Name(), err)
+			by.peer.Name(), err)
 	}
 	return nil
 }
 
-// canInvite reports whether c's peer can ask its peer k to dial this cluster.
-func (c *connect) canInvite(k known) bool {
-	return len(c.own.exposure.Transit) > 0 &&
+// canInvite reports whether the introducer can ask its peer k to dial this cluster.
+func (by *introduction) canInvite(k known) bool {
+	return len(by.own.exposure.Transit) > 0 &&
 		slices.Contains(k.info.Capabilities, CapabilityPaths) &&
-		slices.Contains(c.peer.Cluster.Capabilities, CapabilityPaths)
+		slices.Contains(by.peer.Cluster.Capabilities, CapabilityPaths)
 }

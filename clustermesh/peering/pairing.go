@@ -14,6 +14,7 @@ import (
 	"google.golang.org/grpc"
 	"google.golang.org/grpc/codes"
 
+	"causeway/clustermesh/internal/nodelink"
 	"causeway/identity/pki"
 )
 
@@ -57,7 +58,7 @@ func pairProofs(secret []byte, conn *tls.ConnectionState, client, server party) 
 // rank decides which cluster joins the other. The joiner changes its gossip keys,
 // and its ID if that is taken, so it should have no peers and no configured ID.
 func (h *Holder) rank(ctx context.Context, toward string) (rank uint32, err error) {
-	d, err := h.description(ctx)
+	d, err := h.agents.description(ctx)
 	if err != nil {
 		return 0, err
 	}
@@ -81,16 +82,24 @@ const (
 	rankHasPeers
 )
 
+// noPairing is an agent's Pairing service.
+type noPairing struct{ UnimplementedPairingServer }
+
+func (noPairing) Pair(*PairRequest, grpc.ServerStreamingServer[PairResponse]) error {
+	return refuse(codes.Unimplemented, Refusal_UNKNOWN, "it has no controller with per-node credentials")
+}
+
+// pairingServer is a CA holder's Pairing service.
 type pairingServer struct {
 	UnimplementedPairingServer
-	s *Service
+	h *Holder
 }
 
 // Pair authenticates a declared peer, and gives it a token if it asks for one.
 func (p pairingServer) Pair(req *PairRequest, stream grpc.ServerStreamingServer[PairResponse]) error {
-	h := p.s.holder
-	if h == nil || h.Declarations == nil {
-		return refuse(codes.Unimplemented, Refusal_UNKNOWN, "it has no controller with per-node credentials")
+	h := p.h
+	if h.Declarations == nil {
+		return noPairing{}.Pair(req, stream)
 	}
 	ctx, cancel := context.WithTimeout(stream.Context(), pairFor)
 	defer cancel()
@@ -106,19 +115,19 @@ func (p pairingServer) Pair(req *PairRequest, stream grpc.ServerStreamingServer[
 	}
 	// If this cluster joined another meanwhile, the caller would get outdated gossip
 	// keys. Two callers at once could pick the same ID.
-	lock, err := h.lockConnecting(ctx)
+	lock, err := lockConnecting(ctx, &h.Config)
 	if err != nil {
 		return refuse(codes.Aborted, Refusal_UNKNOWN, "it is busy with another connect")
 	}
 	defer lock.release(ctx)
-	s, err := h.describe(ctx)
+	local, err := h.agents.describe(ctx)
 	if err != nil {
-		return h.ownStoreFailed(err)
+		return h.api.ownStoreFailed(err)
 	}
-	token, err := s.makeToken(ctx, TokenOptions{TTL: pairFor, Isolated: true, authority: string(req.GetAuthority())},
-		req.GetCluster())
+	options := TokenOptions{TTL: pairFor, Isolated: true, authority: string(req.GetAuthority())}
+	token, err := h.tokens.create(ctx, local, options, req.GetCluster())
 	if err != nil {
-		return h.ownStoreFailed(err)
+		return h.api.ownStoreFailed(err)
 	}
 	answer.Token = token.String()
 	if err = stream.Send(answer); err == nil {
@@ -133,8 +142,8 @@ func (p pairingServer) Pair(req *PairRequest, stream grpc.ServerStreamingServer[
 // authenticatePair verifies the caller's proof, and returns a response with the
 // server's. Until then it reveals only whether the caller's name is declared.
 func (h *Holder) authenticatePair(ctx context.Context, req *PairRequest) (*PairResponse, error) {
-	source := sourceOf(remoteAddr(ctx))
-	if err := h.attempts.allowed(source, h.Now()); err != nil {
+	source := nodelink.SourceOf(nodelink.RemoteAddr(ctx))
+	if err := h.tokens.attempts.allowed(source, h.Now()); err != nil {
 		return nil, refuse(codes.ResourceExhausted, Refusal_TOKEN, "%s", err)
 	}
 	if checkClusterName(req.GetCluster()) != nil || len(req.GetAuthority()) != len(pki.Fingerprint{}) {
@@ -148,11 +157,11 @@ func (h *Holder) authenticatePair(ctx context.Context, req *PairRequest) (*PairR
 		return nil, refuse(codes.FailedPrecondition, Refusal_UNKNOWN,
 			"its Peering for this cluster, or that Peering's Secret, is missing or invalid")
 	}
-	want, own, err := pairProofs(d.Secret, tlsStateOf(ctx), party{
+	want, own, err := pairProofs(d.Secret, nodelink.TLSState(ctx), party{
 		d.Peer, pki.Fingerprint(req.GetAuthority()),
 	}, h.party())
 	if err != nil || !hmac.Equal(req.GetProof(), want) {
-		h.attempts.fail(source, h.Now())
+		h.tokens.attempts.fail(source, h.Now())
 		h.Log.Warn("rejected a wrong proof of a Peering's secret", "cluster", d.Peer, "from", source)
 		return nil, refuse(codes.PermissionDenied, Refusal_TOKEN, "the proof does not match its secret")
 	}
@@ -162,14 +171,16 @@ func (h *Holder) authenticatePair(ctx context.Context, req *PairRequest) (*PairR
 
 func (h *Holder) party() party { return party{h.Self.Cluster, h.cfg.Authority.Fingerprint()} }
 
-// pinDeclared accepts any CA but this cluster's, and dials both kinds of endpoint.
-func (h *Holder) pinDeclared(d Declaration) pinned {
-	return pinned{cluster: d.Peer, anyAuthority: true, self: h.party().authority, dial: func(ctx context.Context, at string) (net.Conn, error) {
+// reachDeclared accepts any CA but this cluster's, and dials both kinds of endpoint.
+func (h *Holder) reachDeclared(ctx context.Context, d Declaration) (*link, error) {
+	dial := func(ctx context.Context, at string) (net.Conn, error) {
 		if slices.Contains(d.transit(), at) {
-			return h.guestDialer(ctx, at, guestKey(d.Secret))
+			return h.network.dialGuest(ctx, at, guestKey(d.Secret))
 		}
-		return h.dialer(ctx, "tcp", at)
-	}}
+		return h.network.dialTCP(ctx, at)
+	}
+	who := nodelink.Pin{Cluster: d.Peer, AnyCA: true, OwnCA: h.party().authority}
+	return h.network.reach(ctx, dial, who, slices.Concat(d.endpoints(), d.transit()))
 }
 
 var errWrongProof = errors.New("the server did not prove that it has the secret")
@@ -181,18 +192,18 @@ func (h *Holder) pair(ctx context.Context, d Declaration, join bool, use func(*P
 	defer cancel(nil)
 	timeout := time.AfterFunc(pairTimeout, func() { cancel(context.DeadlineExceeded) })
 	defer timeout.Stop()
-	l, err := h.reach(ctx, h.pinDeclared(d), slices.Concat(d.endpoints(), d.transit()))
+	l, err := h.reachDeclared(ctx, d)
 	if err != nil {
 		return err
 	}
 	defer l.Close()
-	conn := l.secured.(*tls.Conn).ConnectionState()
+	conn := l.TLS.ConnectionState()
 	client, server := h.party(), party{d.Peer, pki.FingerprintOf(conn.PeerCertificates[len(conn.PeerCertificates)-1])}
 	own, want, err := pairProofs(d.Secret, &conn, client, server)
 	if err != nil {
 		return err
 	}
-	stream, err := NewPairingClient(l.conn).Pair(ctx, &PairRequest{
+	stream, err := NewPairingClient(l.GRPC).Pair(ctx, &PairRequest{
 		Cluster: client.cluster, Authority: client.authority[:], Proof: own, Join: join,
 	})
 	if err != nil {
@@ -212,10 +223,10 @@ func (h *Holder) pair(ctx context.Context, d Declaration, join bool, use func(*P
 			return fmt.Errorf("cluster %s sent an invalid token", d.Peer)
 		}
 		// The address that has just worked comes first.
-		if slices.Contains(d.transit(), l.endpoint) {
-			t.setEndpoints(t.Endpoints, nil, merged([]string{l.endpoint}, t.Transit))
+		if slices.Contains(d.transit(), l.Endpoint) {
+			t.setEndpoints(t.Endpoints, nil, merged([]string{l.Endpoint}, t.Transit))
 		} else {
-			t.setEndpoints(merged([]string{l.secured.RemoteAddr().String()}, t.Endpoints), nil,
+			t.setEndpoints(merged([]string{l.TLS.RemoteAddr().String()}, t.Endpoints), nil,
 				merged(d.transit(), t.Transit))
 		}
 		answer.Token = t.String()

@@ -1,7 +1,6 @@
 package peering
 
 import (
-	"context"
 	"errors"
 	"fmt"
 	"net/netip"
@@ -109,37 +108,6 @@ type Exposure struct {
 
 // MaxExposedNodes keeps a cluster's description within one message.
 const MaxExposedNodes = 4096
-
-// ownExposure adds the addresses from PublishTransit to the configured ones.
-func (s *Service) ownExposure(ctx context.Context) (e Exposure) {
-	if s.Exposure == nil {
-		return e
-	}
-	e = s.Exposure(ctx)
-	if e.Transit = s.OwnTransit(); s.holder != nil && s.Resolve != nil && len(e.LocalStore) > 0 {
-		// These are the names by which peers verify etcd, and they come from a node.
-		e.LocalStore, _ = s.Resolve(ctx, e.LocalStore)
-	}
-	for _, list := range []*[]string{&e.LocalStore, &e.PublicStore, &e.PublicEndpoints} {
-		// A peer would reject the whole description, even for the direct path.
-		*list = slices.DeleteFunc(slices.Clone(*list), func(at string) bool {
-			return checkStoreEndpoints([]string{at}) != nil
-		})
-		*list = (*list)[:min(len(*list), maxEndpoints)]
-	}
-	e.Nodes = e.Nodes[:min(len(e.Nodes), MaxExposedNodes)]
-	return e
-}
-
-// OwnTransit returns the transit addresses that this cluster advertises.
-func (s *Service) OwnTransit() []string {
-	if len(s.TransitEndpoints) > 0 {
-		return s.TransitEndpoints[:min(len(s.TransitEndpoints), maxEndpoints)]
-	}
-	s.holders.mu.Lock()
-	defer s.holders.mu.Unlock()
-	return s.holders.transit
-}
 
 func (e Exposure) message() *Reachability {
 	m := &Reachability{

@@ -91,8 +91,8 @@ func (n *internet) add(name string, id identity.ClusterID, options ...func(*site
 
 // attach puts a process of a cluster behind its NAT.
 func (n *internet) attach(s *site, process *Service) {
-	process.guestDialer, process.rekeyPause, process.tellFor = n.guest, time.Millisecond, 5*time.Second
-	process.dialer = func(ctx context.Context, _, address string) (net.Conn, error) {
+	process.network.dialGuest, process.disconnector.notifyTimeout = n.guest, 5*time.Second
+	process.network.dial = func(ctx context.Context, _, address string) (net.Conn, error) {
 		address = strings.Replace(address, "192.0.2.1:", "127.0.0.1:", 1) // as in startHolder
 		for _, to := range n.all() {
 			for _, at := range []string{to.endpoint, to.store} {
@@ -292,7 +292,7 @@ func TestOldPeerIsNamed(t *testing.T) {
 	n := newInternet(t)
 	n.routed = true
 	east, west := newCluster(t, "east", 1), n.add("west", 2, exposed)
-	east.guestDialer = n.guest
+	east.network.dialGuest = n.guest
 	_, err := west.connect(east.token(TokenOptions{}), ConnectOptions{Path: ChooseTransit})
 	wantError(t, err, "cluster east", "upgrade Causeway")
 	// A cluster without the capability can still use a token with transit addresses.
@@ -413,8 +413,8 @@ func TestRevocationReplacesTheLinkKey(t *testing.T) {
 	}
 	wantPath(t, east, west, ChooseTransit)
 	// Every node has the certificate, which alone must not change the key.
-	err := west.node.call(t.Context(), here, func(l *link) error {
-		_, err := NewPathsClient(l.conn).Rekey(t.Context(), &RekeyRequest{Step: RekeyRequest_ONLY, Key: newLinkKey(here.Transit.Keys).message()})
+	err := west.node.client.call(t.Context(), here, func(l *link) error {
+		_, err := NewPathsClient(l.GRPC).Rekey(t.Context(), &RekeyRequest{Step: RekeyRequest_ONLY, Key: newLinkKey(here.Transit.Keys).message()})
 		return err
 	})
 	if err == nil || len(east.peer("west").Transit.Keys) != 1 {

@@ -42,27 +42,27 @@ func (h pathsServer) Reroute(ctx context.Context, req *RerouteRequest) (*Reroute
 		return nil, refuse(codes.FailedPrecondition, Refusal_UNKNOWN,
 			"the path of an established connection cannot change: disconnect and connect again")
 	}
-	s, err := h.v.describe(ctx)
+	local, err := h.v.node.describe(ctx)
 	if err != nil {
 		return nil, h.v.ownStoreFailed(err)
 	}
-	own, err := s.side(ctx)
+	own, err := local.side(ctx)
 	if err != nil {
-		return nil, s.ownStoreFailed(err)
+		return nil, h.v.ownStoreFailed(err)
 	}
 	if !joiner.path.path().Indirect() || pathObstacle(joiner, own, joiner.path) != "" {
 		return nil, refuse(codes.FailedPrecondition, Refusal_CONFLICT, "it cannot switch to the path %q", joiner.path)
 	}
-	if err := s.writePath(ctx, &p, joiner.path, joiner, key); err != nil {
-		return nil, s.ownStoreFailed(err)
+	if err := local.writePath(ctx, &p, joiner.path, joiner, key); err != nil {
+		return nil, h.v.ownStoreFailed(err)
 	}
 	return &RerouteResponse{}, nil
 }
 
 // writePath changes a record's path, and its aliases to match.
-func (s *Service) writePath(ctx context.Context, p *stored, path PathChoice, to side, key LinkKey) error {
+func (l *localCluster) writePath(ctx context.Context, p *stored, path PathChoice, to side, key LinkKey) error {
 	p.setPath(path, to, key)
-	return s.writeNamed(ctx, &p.Peer, to, []kvstore.Condition{{Key: PeerKey(p.Name()), Revision: p.revision}})
+	return l.writeNamed(ctx, &p.Peer, to, []kvstore.Condition{{Key: PeerKey(p.Name()), Revision: p.revision}})
 }
 
 // Depart is Leave for a caller on the transit path.
@@ -78,7 +78,7 @@ func (h pathsServer) Depart(req *LeaveRequest, stream grpc.ServerStreamingServer
 }
 
 func depart(ctx context.Context, l *link, req *LeaveRequest) error {
-	stream, err := NewPathsClient(l.conn).Depart(ctx, req)
+	stream, err := NewPathsClient(l.GRPC).Depart(ctx, req)
 	if err == nil {
 		_, err = stream.Recv()
 	}
@@ -88,8 +88,8 @@ func depart(ctx context.Context, l *link, req *LeaveRequest) error {
 // Renumber switches to a free ID for a joiner that leads, if the ID is the only
 // conflict.
 func (h pathsServer) Renumber(ctx context.Context, req *RenumberRequest) (*RenumberResponse, error) {
-	v := &server{Service: h.v.Service}
-	_, joiner, issuer, err := v.greet(ctx, req.GetToken(), req.GetJoiner())
+	v := h.v
+	_, local, joiner, issuer, err := v.greet(ctx, req.GetToken(), req.GetJoiner())
 	if err != nil {
 		return nil, err
 	}
@@ -97,7 +97,7 @@ func (h pathsServer) Renumber(ctx context.Context, req *RenumberRequest) (*Renum
 	if len(all) == 0 {
 		return &RenumberResponse{}, nil
 	}
-	if issuer.info.ID = free; !joiner.leads || v.Service.Renumber == nil || free == 0 ||
+	if issuer.info.ID = free; !joiner.leads || local.Renumber == nil || free == 0 ||
 		len(conflicts(joiner, issuer)) > 0 {
 		return nil, refuse(codes.FailedPrecondition, Refusal_CONFLICT, "%s", strings.Join(all, "; "))
 	}
@@ -105,7 +105,7 @@ func (h pathsServer) Renumber(ctx context.Context, req *RenumberRequest) (*Renum
 	// An agent that serves this call restarts as a result.
 	ctx, cancel := context.WithTimeout(context.WithoutCancel(ctx), joinTimeout)
 	defer cancel()
-	if err := v.Service.Renumber(ctx, free); err != nil {
+	if err := local.Renumber(ctx, free); err != nil {
 		return nil, v.ownStoreFailed(err)
 	}
 	return &RenumberResponse{}, nil
@@ -119,7 +119,7 @@ func (c *connect) renumberIssuer(ctx context.Context, conflicts []string) error 
 	ctx, cancel := context.WithTimeout(ctx, renumberFor)
 	defer cancel()
 	old := c.issuer.info
-	_, err := NewPathsClient(c.link.conn).Renumber(ctx, &RenumberRequest{
+	_, err := NewPathsClient(c.link.GRPC).Renumber(ctx, &RenumberRequest{
 		Token: c.credential(), Joiner: c.own.message(),
 	})
 	switch err = fromPeer(old.Name, err); {
@@ -131,8 +131,8 @@ func (c *connect) renumberIssuer(ctx context.Context, conflicts []string) error 
 	c.notice(StagePreflight, "cluster ID %d of %s is already used in the mesh of %s: %[2]s is switching to a free ID and restarting its agents",
 		old.ID, old.Name, c.own.info.Name)
 	for wait.Sleep(ctx, 200*time.Millisecond) {
-		again := &connect{s: c.s, token: c.token, own: c.own, report: func(Event) {}}
-		if again.dial(ctx) != nil {
+		again := issuerConn{network: c.network, token: c.token}
+		if again.dial(ctx, c.own, untold) != nil {
 			continue
 		}
 		answer, err := again.ask(ctx, c.own, false)
@@ -147,18 +147,18 @@ func (c *connect) renumberIssuer(ctx context.Context, conflicts []string) error 
 
 // follow adopts the gossip keys of a joiner that leads. If that fails, it removes
 // the joiner's record again.
-func (v *server) follow(ctx context.Context, joiner string, keys [][]byte) error {
-	if string(v.Ring().Keys[0]) == string(keys[0]) {
+func (v *server) follow(ctx context.Context, local *localCluster, joiner string, keys [][]byte) error {
+	if string(local.Ring().Keys[0]) == string(keys[0]) {
 		return nil
 	}
-	err := v.Adopt(ctx, keys)
+	err := local.Adopt(ctx, keys)
 	if err == nil {
 		return nil
 	}
 	ctx, cancel := context.WithTimeout(context.WithoutCancel(ctx), undoing)
 	defer cancel()
-	if p, found, _ := v.record(ctx, joiner); found { // otherwise the record expires
-		err = errors.Join(err, v.left(ctx, p))
+	if p, found, _ := v.records.get(ctx, joiner); found { // otherwise the record expires
+		err = errors.Join(err, v.records.markLeft(ctx, p))
 	}
 	return refuse(codes.FailedPrecondition, Refusal_UNKNOWN, "it cannot switch to the gossip keys of %s's mesh: %s",
 		joiner, plain(err.Error()))

@@ -2,10 +2,10 @@
 // inter-cluster API and peer records. Each cluster stores its peer records
 // (records.go) in its own etcd.
 //
-// With shared credentials, every agent has the CA key and runs a full
-// [Service]. With node credentials, only a [Holder] has the key (holder.go). An
-// agent's Service then passes the API's connections through to it
-// (passthrough.go), and serves only node-local requests (nodeserver.go).
+// A [Service] has one of three roles (role.go). With shared credentials, every
+// agent has the CA key and does all the work itself. With node credentials, only
+// a [Holder] has the key. An agent then passes the API's connections through to
+// it, and serves only node-local requests. The transport is in package nodelink.
 package peering
 
 import (
@@ -17,13 +17,10 @@ import (
 	"net/netip"
 	"time"
 
-	"golang.org/x/sync/errgroup"
-
 	"causeway/clustermesh/gossip"
 	"causeway/identity"
 	"causeway/identity/pki"
 	"causeway/kvstore"
-	"causeway/tunnel/transit"
 )
 
 // Protocol is the peering API version. Clusters with different versions reject
@@ -303,68 +300,6 @@ type Config struct {
 	// Now returns the current time. The default is time.Now.
 	Now func() time.Time
 	Log *slog.Logger
-}
-
-// Service serves the peering API on a node and runs locally requested peering
-// operations.
-type Service struct {
-	Config
-	*shared
-	// described is true for a Holder's copy whose Config an agent has filled in.
-	described bool
-}
-
-// shared is the state that a Service has in common with its copies.
-type shared struct {
-	// holder is nil in an agent.
-	holder   *Holder
-	holders  holders
-	trust    trust
-	pending  pending
-	attempts attempts
-	renewals renewals
-	hints    hints
-	pool     flowPool
-	// verifying is a semaphore that limits concurrent Verify calls from peers.
-	verifying chan struct{}
-	// dialer opens connections to peers. Tests of untrusted input disable it.
-	dialer func(ctx context.Context, network, address string) (net.Conn, error)
-	// guestDialer opens a stream to the peering API behind a transit port.
-	guestDialer func(ctx context.Context, endpoint string, key []byte) (net.Conn, error)
-	// tellFor and rekeyPause equal the constants, except in tests.
-	tellFor, rekeyPause time.Duration
-}
-
-// New returns a Service. Call Run to start it.
-func New(cfg Config) *Service {
-	if cfg.Now == nil {
-		cfg.Now = time.Now
-	}
-	if len(cfg.Aliases) == 0 {
-		cfg.Aliases = DefaultAliases
-	}
-	if cfg.Log == nil {
-		cfg.Log = slog.New(slog.DiscardHandler)
-	}
-	return &Service{Config: cfg, shared: &shared{
-		verifying: make(chan struct{}, maxVerifying), dialer: kvstore.NewDialer().DialContext,
-		guestDialer: transit.DialGuest, tellFor: tellFor, rekeyPause: rekeyPause,
-	}}
-}
-
-// Run serves the API on listener and renews peer certificates until ctx is
-// done. It rejects connections until it has read the CA from the local etcd,
-// because it has no serving certificate before then.
-func (s *Service) Run(ctx context.Context, listener net.Listener) error {
-	defer s.pool.closeAll()
-	tasks, ctx := errgroup.WithContext(ctx)
-	tasks.Go(func() error { return s.watchHolders(ctx) })
-	if !s.delegates() {
-		tasks.Go(func() error { return s.watchAuthority(ctx) })
-		tasks.Go(func() error { return s.renewAll(ctx) })
-	}
-	tasks.Go(func() error { return s.serve(ctx, listener) })
-	return tasks.Wait()
 }
 
 // ErrLeft means that a peer has disconnected this cluster.

@@ -19,13 +19,12 @@ func (v *server) Policy(ctx context.Context, req *PolicyMessage) (*PolicyMessage
 	return &PolicyMessage{Json: answer}, err
 }
 
-// AskPolicy sends a network policy query to a peer. It returns
-// errors.ErrUnsupported if the peer's release does not support policies.
-func (s *Service) AskPolicy(ctx context.Context, peer Peer, question []byte) (answer []byte, err error) {
+// askPolicy implements [Service.AskPolicy].
+func (c *peerClient) askPolicy(ctx context.Context, peer Peer, question []byte) (answer []byte, err error) {
 	ctx, cancel := context.WithTimeout(ctx, askTimeout)
 	defer cancel()
 	older := false
-	err = s.askNode(ctx, peer, func(l *link) error {
+	err = c.askNode(ctx, peer, func(l *link) error {
 		m, err := l.Policy(ctx, &PolicyMessage{Json: question})
 		answer, older = m.GetJson(), status.Code(err) == codes.Unimplemented
 		return err

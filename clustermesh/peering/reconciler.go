@@ -11,6 +11,8 @@ import (
 	"strings"
 	"sync"
 	"time"
+
+	"causeway/clustermesh/internal/nodelink"
 )
 
 const (
@@ -113,7 +115,7 @@ func (r *Reconciler) mark(ctx context.Context, all []Declaration) error {
 		if !r.h.Declarations.Deleted(ctx, peer) {
 			continue
 		}
-		_, err := r.h.disconnect(ctx, peer, false)
+		_, err := r.h.disconnector.disconnect(ctx, peer, false)
 		if err == nil {
 			err = r.h.Store.Delete(ctx, declaredPrefix+peer)
 		}
@@ -121,12 +123,12 @@ func (r *Reconciler) mark(ctx context.Context, all []Declaration) error {
 			r.h.Log.Warn("failed to disconnect the peer of a deleted Peering; retrying", "cluster", peer, "error", err)
 		}
 	}
-	return r.h.admitDeclared(ctx, all)
+	return r.h.tokens.admitDeclared(ctx, all)
 }
 
 // observe updates t, unless it is backing off and its record has not changed.
 func (r *Reconciler) observe(ctx context.Context, t *tracked) {
-	p, found, err := r.h.record(ctx, t.Peer)
+	p, found, err := r.h.records.get(ctx, t.Peer)
 	if err != nil {
 		t.last, t.next = *standing(ReasonPending, "%s", err), time.Time{}
 		return
@@ -158,7 +160,7 @@ func (r *Reconciler) check(ctx context.Context, t *tracked, p Peer) {
 	// A new address in the spec restores a link that has lost all others.
 	if p.Transit != nil && checkEndpoints(t.transit()) == nil && t.Version != t.applied {
 		if fresh := except(t.transit(), p.Transit.Addresses); len(fresh) == 0 ||
-			r.h.addTransit(ctx, p, fresh, true) == nil {
+			r.h.locator.addTransit(ctx, p, fresh, true) == nil {
 			t.applied = t.Version
 		}
 	}
@@ -167,7 +169,7 @@ func (r *Reconciler) check(ctx context.Context, t *tracked, p Peer) {
 	case errors.Is(err, ErrLeft):
 		t.last = *standing(ReasonPeerDisconnected, "cluster %s has disconnected this cluster", t.Peer)
 		return
-	case errors.Is(err, errOther):
+	case errors.Is(err, nodelink.ErrOtherCA):
 		t.last = *standing(ReasonPeerCAChanged, "cluster %s has a new CA, or the connection is intercepted: if it was reinstalled, delete this Peering and create it again", t.Peer)
 	case err != nil:
 		t.last = *standing(ReasonPeerUnreachable, "run clustermesh troubleshoot %s: %s", t.Peer, err)
@@ -176,7 +178,7 @@ func (r *Reconciler) check(ctx context.Context, t *tracked, p Peer) {
 			t.Peer, theirs.Problems[0])
 	default:
 		t.last = *standing(ReasonConnected, "connected with cluster %s since %s", t.Peer, stamp(p.Since))
-		if t.last.Message += ", path: " + r.h.pathWords(ctx, p); !t.Path.allows(p.Choice()) {
+		if t.last.Message += ", path: " + pathWords(ctx, r.h.agents, p); !t.Path.allows(p.Choice()) {
 			t.last.Message += "; to apply spec.path, delete this Peering and create it again"
 		}
 		t.next, t.pause = r.h.Now().Add(checkEvery), 0
@@ -187,20 +189,20 @@ func (r *Reconciler) check(ctx context.Context, t *tracked, p Peer) {
 // await describes a declaration without addresses.
 func (r *Reconciler) await(ctx context.Context, t *tracked) {
 	self := r.h.Self.Cluster
-	switch s, err := r.h.describe(ctx); {
+	switch local, err := r.h.agents.describe(ctx); {
 	case err != nil:
 		t.last = *standing(ReasonPending, "this cluster's agents are not ready: %s", err)
 	case t.record == Left:
 		t.last = *standing(ReasonPeerDisconnected, "cluster %s has disconnected this cluster: to reconnect, create the Peering %s there; otherwise delete this one",
 			t.Peer, self)
-	case len(s.OwnTransit()) == 0:
+	case len(local.ownTransit()) == 0:
 		t.last = *standing(ReasonWaitingForPeer,
 			"the spec has no endpoints, so cluster %s must dial this one, which has no transit address yet: %s",
 			t.Peer, howToExpose)
 	default:
 		t.last = *standing(ReasonWaitingForPeer,
 			"waiting for cluster %s to dial this one: the Peering %s there needs spec.transitEndpoints %s",
-			t.Peer, self, strings.Join(s.OwnTransit(), ", "))
+			t.Peer, self, strings.Join(local.ownTransit(), ", "))
 	}
 }
 

@@ -17,6 +17,7 @@ import (
 	"google.golang.org/grpc"
 	"google.golang.org/grpc/credentials"
 
+	"causeway/clustermesh/internal/nodelink"
 	"causeway/identity"
 	"causeway/identity/pki"
 	"causeway/internal/dev/testenv"
@@ -52,7 +53,7 @@ type declaring struct {
 
 func newDeclaring(t *testing.T, name string, id identity.ClusterID) *declaring {
 	g := migrate(newCluster(t, name, id, func(c *cluster) { c.Report = func(string) Report { return Report{} } }))
-	g.tellFor = time.Minute
+	g.disconnector.notifyTimeout = time.Minute
 	return &declaring{guarded: g, reconciler: NewReconciler(g.holder)}
 }
 
@@ -229,7 +230,7 @@ func impostor(t *testing.T, name string) (*tls.Config, net.Listener) {
 }
 
 func (c *cluster) awaitServerTLS() (config *tls.Config, err error) {
-	testenv.Eventually(c.t, "a server certificate", func() bool { config, err = c.serverTLS(nil); return err == nil })
+	testenv.Eventually(c.t, "a server certificate", func() bool { config, err = c.key().serverTLS(nil); return err == nil })
 	return config, err
 }
 
@@ -237,9 +238,9 @@ func TestProofIsUselessToAnInterceptor(t *testing.T) {
 	east, west := newDeclaring(t, "east", 1), newDeclaring(t, "west", 2)
 	declareBoth(east, west)
 	// It even has east's certificate, so only the TLS channel differs.
-	listener := tls.NewListener(mustGet[net.Listener](t)(net.Listen("tcp", "127.0.0.1:0")), mustGet[*tls.Config](t)(east.serverTLS(nil)))
+	listener := tls.NewListener(mustGet[net.Listener](t)(net.Listen("tcp", "127.0.0.1:0")), mustGet[*tls.Config](t)(east.key().serverTLS(nil)))
 	acceptAll(t, listener, func(client net.Conn) {
-		server, err := tls.Dial("tcp", east.endpoint, pinned{cluster: "east", anyAuthority: true}.tls("", time.Now))
+		server, err := tls.Dial("tcp", east.endpoint, nodelink.Pin{Cluster: "east", AnyCA: true}.TLS("", time.Now))
 		if err != nil {
 			return
 		}

@@ -3,11 +3,11 @@ package peering
 import (
 	"errors"
 	"fmt"
-	"strings"
-	"unicode"
 
 	"google.golang.org/grpc/codes"
 	"google.golang.org/grpc/status"
+
+	"causeway/clustermesh/internal/nodelink"
 )
 
 // refuse returns the error for a rejected request, with a code and reason for
@@ -18,6 +18,16 @@ func refuse(code codes.Code, reason Refusal_Reason, format string, args ...any) 
 		made = with
 	}
 	return made.Err()
+}
+
+// asRefusal adds the detail that all of this API's rejections have to a gRPC
+// status from nodelink.
+func asRefusal(err error) error {
+	if err == nil {
+		return nil
+	}
+	s := status.Convert(err)
+	return refuse(s.Code(), Refusal_UNKNOWN, "%s", s.Message())
 }
 
 // reasonOf returns the Refusal reason in a gRPC error.
@@ -65,18 +75,23 @@ func fromPeer(cluster string, err error) error {
 	return &remoteError{cluster: cluster, reason: reasonOf(err), code: s.Code(), message: plain(s.Message())}
 }
 
-// maxSentence limits displayed text from another cluster, in bytes.
-const maxSentence = 1000
+// plain turns text from another cluster into one printable line.
+func plain(text string) string { return nodelink.Sanitize(text) }
 
-// plain sanitizes text from another cluster into one printable line.
-func plain(text string) string {
-	if len(text) > maxSentence {
-		text = text[:maxSentence] + "…"
+func reasonIn(err error) Refusal_Reason {
+	var e *remoteError
+	if errors.As(err, &e) {
+		return e.reason
 	}
-	return strings.Map(func(r rune) rune {
-		if !unicode.IsPrint(r) {
-			return ' '
-		}
-		return r
-	}, strings.ToValidUTF8(text, "?"))
+	return Refusal_UNKNOWN
+}
+
+// codeOf returns the gRPC code of a peer's error, or OK if err did not come
+// from a peer.
+func codeOf(err error) codes.Code {
+	var e *remoteError
+	if errors.As(err, &e) {
+		return e.code
+	}
+	return codes.OK
 }

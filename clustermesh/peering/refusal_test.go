@@ -17,6 +17,7 @@ import (
 	"google.golang.org/grpc/codes"
 	"google.golang.org/grpc/status"
 
+	"causeway/clustermesh/internal/nodelink"
 	"causeway/identity"
 	"causeway/identity/pki"
 	"causeway/internal/dev/testenv"
@@ -139,7 +140,7 @@ func TestTokensAreForgotten(t *testing.T) {
 func TestManInTheMiddle(t *testing.T) {
 	west, east := newCluster(t, "west", 2), newCluster(t, "east", 1)
 	mallory := mustGet[*pki.Authority](t)(pki.NewAuthority("west", time.Now()))
-	pair := mustGet[pki.Pair](t)(mallory.Issue(pki.Request{User: "x", Server: true, Hosts: []string{serverName("west")}}, time.Now()))
+	pair := mustGet[pki.Pair](t)(mallory.Issue(pki.Request{User: "x", Server: true, Hosts: []string{nodelink.ServerName("west")}}, time.Now()))
 	cert := mustGet[tls.Certificate](t)(pair.TLS())
 	cert.Certificate = append(cert.Certificate, mallory.Cert.Raw)
 	listener := mustGet[net.Listener](t)(tls.Listen("tcp", "127.0.0.1:0", &tls.Config{Certificates: []tls.Certificate{cert}, NextProtos: []string{"h2"}}))
@@ -193,7 +194,7 @@ func joinRequest(t testing.TB, joiner *cluster, text string) (*connect, *JoinReq
 	t.Helper()
 	token, err := ParseToken(text)
 	must(t, err)
-	c := &connect{s: joiner.Service, token: token, report: func(Event) {}, began: time.Now()}
+	c := joiner.newConnect(token)
 	must(t, c.preflight(t.Context()))
 	t.Cleanup(c.link.Close)
 	authority, err := joiner.Authority(t.Context())
@@ -298,10 +299,10 @@ func TestLookedAtAnotherNode(t *testing.T) {
 	text := west.token(TokenOptions{})
 	token, err := ParseToken(text)
 	must(t, err)
-	c := &connect{s: east.Service, token: token, report: func(Event) {}, began: time.Now()}
+	c := east.newConnect(token)
 	defer func() { c.link.Close() }()
 	must(t, c.preflight(t.Context()))
-	west.pending.drop(token.ID)
+	west.api.pending.drop(token.ID)
 	must(t, c.join(t.Context()))
 	if west.state("east") != Joining {
 		t.Error("not joined")

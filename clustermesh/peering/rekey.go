@@ -67,8 +67,8 @@ func rekeyed(keys []LinkKey, step RekeyRequest_Step, key LinkKey) []LinkKey {
 	return slices.Insert(others, 0, used)
 }
 
-func (s *Service) applyRekey(ctx context.Context, p Peer, step RekeyRequest_Step, key LinkKey) error {
-	return s.update(ctx, p, func(p *Peer) {
+func (r *recordStore) applyRekey(ctx context.Context, p Peer, step RekeyRequest_Step, key LinkKey) error {
+	return r.update(ctx, p, func(p *Peer) {
 		if p.Transit != nil {
 			p.Transit.Keys = rekeyed(p.Transit.Keys, step, key)
 		}
@@ -92,7 +92,7 @@ func (h pathsServer) Rekey(ctx context.Context, req *RekeyRequest) (*RekeyRespon
 		return nil, refuse(codes.FailedPrecondition, Refusal_UNKNOWN,
 			"the step is unknown, or the connection does not use transit nodes")
 	}
-	if err := h.v.applyRekey(ctx, p.Peer, req.GetStep(), key); err != nil {
+	if err := h.v.records.applyRekey(ctx, p.Peer, req.GetStep(), key); err != nil {
 		return nil, h.v.ownStoreFailed(err)
 	}
 	return &RekeyResponse{}, nil
@@ -100,31 +100,31 @@ func (h pathsServer) Rekey(ctx context.Context, req *RekeyRequest) (*RekeyRespon
 
 // rekey replaces the link key of a transit peer. The peer takes each step first,
 // so a failure never leaves this cluster with a key that the peer rejects.
-func (s *Service) rekey(ctx context.Context, p Peer) error {
+func (h *Holder) rekey(ctx context.Context, p Peer) error {
 	key := newLinkKey(p.Transit.Keys)
 	for _, step := range []RekeyRequest_Step{RekeyRequest_ACCEPT, RekeyRequest_USE, RekeyRequest_ONLY} {
-		if step != RekeyRequest_ACCEPT && !wait.Sleep(ctx, s.rekeyPause) {
+		if step != RekeyRequest_ACCEPT && !wait.Sleep(ctx, h.rekeyPause) {
 			return ctx.Err()
 		}
-		err := s.askRekey(ctx, p, step, key)
+		err := h.client.askRekey(ctx, p, step, key)
 		if err == nil {
-			err = s.applyRekey(ctx, p, step, key)
+			err = h.records.applyRekey(ctx, p, step, key)
 		}
 		if err != nil {
 			return fmt.Errorf("replace the link key: %w", err)
 		}
 	}
-	s.Log.Info("replaced the link key", "peer", p.Name())
+	h.Log.Info("replaced the link key", "peer", p.Name())
 	return nil
 }
 
 // askRekey retries, because a step may close the link that carries its response.
-func (s *Service) askRekey(ctx context.Context, p Peer, step RekeyRequest_Step, key LinkKey) error {
+func (c *peerClient) askRekey(ctx context.Context, p Peer, step RekeyRequest_Step, key LinkKey) error {
 	ctx, cancel := context.WithTimeout(ctx, restrictTimeout)
 	defer cancel()
 	for {
-		err := s.call(ctx, p, func(l *link) error {
-			_, err := NewPathsClient(l.conn).Rekey(ctx, &RekeyRequest{Step: step, Key: key.message()})
+		err := c.call(ctx, p, func(l *link) error {
+			_, err := NewPathsClient(l.GRPC).Rekey(ctx, &RekeyRequest{Step: step, Key: key.message()})
 			return err
 		})
 		if code := codeOf(err); err == nil || code != codes.OK && code != codes.Unavailable ||

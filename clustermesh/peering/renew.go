@@ -23,42 +23,49 @@ const (
 	renewSoon = time.Minute
 )
 
-// renewals records failed renewals.
-type renewals struct {
-	mu       sync.Mutex
-	problems map[string]string // by peer
+// renewer schedules renewals and records their failures.
+type renewer struct {
+	*Config
+	// request is the role's [maintainer.renew].
+	request func(ctx context.Context, name string) error
+
+	mu     sync.Mutex
+	failed map[string]string // by peer
 }
 
-func (r *renewals) set(peer string, err error) {
+// renew implements [Service.Renew].
+func (r *renewer) renew(ctx context.Context, name string) error {
+	ctx, cancel := context.WithTimeout(ctx, joinTimeout)
+	defer cancel()
+	err := checkClusterName(name)
+	if err == nil {
+		err = r.request(ctx, name)
+	}
 	r.mu.Lock()
 	defer r.mu.Unlock()
-	if r.problems == nil {
-		r.problems = map[string]string{}
+	if r.failed == nil {
+		r.failed = map[string]string{}
 	}
-	delete(r.problems, peer)
+	delete(r.failed, name)
 	if err != nil {
-		r.problems[peer] = err.Error()
+		r.failed[name] = err.Error()
 	}
+	return err
 }
 
-// Problems returns one sentence for each peer at which this cluster's
-// certificate could not be renewed. With node credentials it also reports a
-// missing CA holder and an unfinished rotation of the gossip keys.
-func (s *Service) Problems() (all []string) {
-	s.renewals.mu.Lock()
-	defer s.renewals.mu.Unlock()
-	for _, peer := range slices.Sorted(maps.Keys(s.renewals.problems)) {
-		all = append(all, fmt.Sprintf("peer %s: %s", peer, s.renewals.problems[peer]))
-	}
-	if s.delegates() {
-		all = append(all, s.holders.problems()...)
+// problems returns one sentence for each peer whose last renewal failed.
+func (r *renewer) problems() (all []string) {
+	r.mu.Lock()
+	defer r.mu.Unlock()
+	for _, peer := range slices.Sorted(maps.Keys(r.failed)) {
+		all = append(all, fmt.Sprintf("peer %s: %s", peer, r.failed[peer]))
 	}
 	return all
 }
 
-// renewAll renews due certificates until ctx is done. Every agent runs it, and
+// run renews due certificates until ctx is done. Every agent runs it, and
 // the first write wins.
-func (s *Service) renewAll(ctx context.Context) error {
+func (r *renewer) run(ctx context.Context) error {
 	next := time.NewTimer(renewSoon/2 + rand.N(renewSoon))
 	defer next.Stop()
 	for {
@@ -67,14 +74,14 @@ func (s *Service) renewAll(ctx context.Context) error {
 			return nil
 		case <-next.C:
 		}
-		s.renewDue(ctx)
+		r.renewDue(ctx)
 		next.Reset(renewEvery + rand.N(renewEvery))
 	}
 }
 
 // renewDue renews the certificates that are due now.
-func (s *Service) renewDue(ctx context.Context) {
-	entries, err := s.Store.List(ctx, PeersPrefix)
+func (r *renewer) renewDue(ctx context.Context) {
+	entries, err := r.Store.List(ctx, PeersPrefix)
 	if err != nil {
 		return // reported by the store's status
 	}
@@ -83,33 +90,17 @@ func (s *Service) renewDue(ctx context.Context) {
 		if err != nil || p.State == Left {
 			continue // reported by the watcher of the records
 		}
-		if cert, err := pki.ParseCert([]byte(p.Cert)); err == nil && pki.Due(cert, s.Now()) {
-			if err := s.Renew(ctx, p.Name()); err != nil {
-				s.Log.Warn("failed to renew this cluster's certificate for a peer",
+		if cert, err := pki.ParseCert([]byte(p.Cert)); err == nil && pki.Due(cert, r.Now()) {
+			if err := r.renew(ctx, p.Name()); err != nil {
+				r.Log.Warn("failed to renew this cluster's certificate for a peer",
 					"peer", p.Name(), "until", cert.NotAfter, "error", err)
 			}
 		}
 	}
 }
 
-// Renew requests a new client certificate from a peer and saves it in the
-// peer's record.
-func (s *Service) Renew(ctx context.Context, name string) error {
-	err := s.renew(ctx, name)
-	s.renewals.set(name, err)
-	return err
-}
-
-func (s *Service) renew(ctx context.Context, name string) error {
-	if err := checkClusterName(name); err != nil {
-		return err
-	}
-	ctx, cancel := context.WithTimeout(ctx, joinTimeout)
-	defer cancel()
-	if s.delegates() {
-		return s.askHolder(ctx, methodRenew, name, nil)
-	}
-	p, found, err := s.record(ctx, name)
+func (m *recordMaintainer) renew(ctx context.Context, name string) error {
+	p, found, err := m.records.get(ctx, name)
 	if err != nil {
 		return err
 	}
@@ -121,24 +112,24 @@ func (s *Service) renew(ctx context.Context, name string) error {
 		return err
 	}
 	var answer *RenewResponse
-	err = s.ask(ctx, p.Peer, func(l *link) (err error) {
+	err = m.client.ask(ctx, p.Peer, func(l *link) (err error) {
 		answer, err = l.Renew(ctx, &RenewRequest{Request: request})
 		return err
 	})
 	if err != nil {
 		return err
 	}
-	pair, err := p.renewed(answer.GetCertificate(), key, s.Self.Cluster, s.Now())
+	pair, err := p.renewed(answer.GetCertificate(), key, m.Self.Cluster, m.Now())
 	if err != nil {
 		return fmt.Errorf("the new certificate from cluster %s is invalid: %w", name, err)
 	}
 	p.Cert, p.Key = string(pair.Cert), string(pair.Key)
-	if err := s.swap(ctx, p); errors.Is(err, kvstore.ErrConflict) {
-		return s.renewedByOther(ctx, p)
+	if err := m.records.swap(ctx, p); errors.Is(err, kvstore.ErrConflict) {
+		return m.renewedByOther(ctx, p)
 	} else if err != nil {
 		return err
 	}
-	s.Log.Info("renewed this cluster's certificate for a peer", "peer", name)
+	m.Log.Info("renewed this cluster's certificate for a peer", "peer", name)
 	return nil
 }
 
@@ -180,8 +171,8 @@ func userIn(cert string) string {
 
 // renewedByOther handles a write conflict: either another agent renewed first,
 // or the peer's own renewal changed the record.
-func (s *Service) renewedByOther(ctx context.Context, tried stored) error {
-	now, found, err := s.record(ctx, tried.Name())
+func (m *recordMaintainer) renewedByOther(ctx context.Context, tried stored) error {
+	now, found, err := m.records.get(ctx, tried.Name())
 	if err != nil || !found || now.User != tried.User {
 		return err
 	}
@@ -189,9 +180,9 @@ func (s *Service) renewedByOther(ctx context.Context, tried stored) error {
 	if err != nil {
 		return err
 	}
-	if !pki.Due(last, s.Now()) {
+	if !pki.Due(last, m.Now()) {
 		return nil
 	}
 	now.Cert, now.Key = tried.Cert, tried.Key
-	return s.swap(ctx, now)
+	return m.records.swap(ctx, now)
 }

@@ -16,7 +16,7 @@ func TestRenew(t *testing.T) {
 	before, theirs := east.peer("west"), west.peer("east")
 	cert := func(p Peer) string { return mustCert(t, p.Cert).Subject.CommonName }
 
-	east.renewDue(t.Context())
+	east.renewer.renewDue(t.Context())
 	if east.peer("west").Cert != before.Cert {
 		t.Error("renewed what is not due")
 	}
@@ -24,7 +24,7 @@ func TestRenew(t *testing.T) {
 	later := 65 * 24 * time.Hour
 	east.clock.set(later)
 	west.clock.set(later)
-	east.renewDue(t.Context())
+	east.renewer.renewDue(t.Context())
 	after := east.peer("west")
 	if after.Cert == before.Cert || after.Key == before.Key || cert(after) != cert(before) {
 		t.Errorf("renewed for user %s, key or certificate is the same", cert(after))

@@ -8,25 +8,16 @@ import (
 	"causeway/kvstore"
 )
 
-// Restore recreates peer records and users from an agent's copy after etcd has
-// lost them. Existing records are not modified. Any agent may call it.
-func (s *Service) Restore(ctx context.Context, peers []Peer) error {
-	if s.delegates() {
-		for _, p := range peers {
-			if err := s.askHolder(ctx, methodRestore, p, nil); err != nil {
-				return err
-			}
-		}
-		return nil
-	}
-	return s.administer(ctx, func(access Administrator) error {
+// restore implements [Service.Restore].
+func (r *recordStore) restore(ctx context.Context, peers []Peer) error {
+	return r.administer(ctx, func(access Administrator) error {
 		for _, p := range peers {
 			if p.State != Left {
 				if err := access.GrantRead(ctx, p.User, kvstore.Prefix); err != nil {
 					return fmt.Errorf("recreate user %s in the local etcd: %w", p.User, err)
 				}
 			}
-			if err := s.Store.Create(ctx, PeerKey(p.Name()), EncodePeer(p)); err != nil &&
+			if err := r.Store.Create(ctx, PeerKey(p.Name()), EncodePeer(p)); err != nil &&
 				!errors.Is(err, kvstore.ErrConflict) {
 				return fmt.Errorf("restore the record of peer %s: %w", p.Name(), err)
 			}
@@ -41,13 +32,10 @@ func (s *Service) Restore(ctx context.Context, peers []Peer) error {
 // that it was disconnected, because it would drop its side of the connection.
 const newStoreKey = kvstore.PrivatePrefix + "new-store"
 
-// RestorePeer calls write, which restores p's record from a backup, and makes
-// the etcd users match the resulting record, because etcd stores users apart
-// from keys. overwrite is true if write replaces an existing record. It is
-// idempotent.
-func (s *Service) RestorePeer(ctx context.Context, p Peer, overwrite bool, write func() error) error {
-	return s.administer(ctx, func(access Administrator) error {
-		old, found, err := s.record(ctx, p.Name())
+// restoreFromBackup implements [Service.RestorePeer].
+func (r *recordStore) restoreFromBackup(ctx context.Context, p Peer, overwrite bool, write func() error) error {
+	return r.administer(ctx, func(access Administrator) error {
+		old, found, err := r.get(ctx, p.Name())
 		if err != nil && old.revision == 0 { // a damaged record can be overwritten
 			return err
 		}
@@ -60,7 +48,7 @@ func (s *Service) RestorePeer(ctx context.Context, p Peer, overwrite bool, write
 		if err := write(); err != nil {
 			return err
 		}
-		now, found, err := s.record(ctx, p.Name())
+		now, found, err := r.get(ctx, p.Name())
 		if err != nil && now.revision == 0 {
 			return err
 		}
@@ -69,10 +57,4 @@ func (s *Service) RestorePeer(ctx context.Context, p Peer, overwrite bool, write
 		}
 		return access.GrantRead(ctx, now.User, kvstore.Prefix)
 	})
-}
-
-// FinishRestore records that a backup has been restored. Peers that still have
-// no record are then told that they are disconnected.
-func (s *Service) FinishRestore(ctx context.Context) error {
-	return s.Store.Txn(ctx, nil, []kvstore.Op{{Kind: kvstore.OpDelete, Key: newStoreKey}})
 }

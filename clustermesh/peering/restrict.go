@@ -30,9 +30,9 @@ func FullAccessWarning(peer string) string {
 }
 
 // accessAt returns the Access of a new connection.
-func (s *Service) accessAt(peer side) Access {
+func (l *localCluster) accessAt(peer side) Access {
 	switch {
-	case !s.restricted():
+	case !l.restricted:
 		return ""
 	case peer.restricts:
 		return AccessRead
@@ -60,9 +60,9 @@ func (c controlServer) Restrict(ctx context.Context, req *RestrictRequest) (*Res
 	var cert []byte
 	switch {
 	case len(req.GetRequest()) > 0:
-		cert, err = v.replaceUser(ctx, p, req.GetRequest())
+		cert, err = v.records.replaceUser(ctx, p, req.GetRequest())
 	case !p.Restricted:
-		err = v.update(ctx, p.Peer, func(p *Peer) { p.Restricted = true })
+		err = v.records.update(ctx, p.Peer, func(p *Peer) { p.Restricted = true })
 	}
 	if errors.Is(err, errBadRequest) {
 		return nil, refuse(codes.InvalidArgument, Refusal_UNKNOWN, "%s", plain(err.Error()))
@@ -75,13 +75,13 @@ func (c controlServer) Restrict(ctx context.Context, req *RestrictRequest) (*Res
 
 // replaceUser gives a peer a new user. The old one goes first, so that a failure
 // never leaves a user that no record names.
-func (s *Service) replaceUser(ctx context.Context, p stored, request []byte) (cert []byte, err error) {
-	authority, err := s.Authority(ctx)
+func (r *recordStore) replaceUser(ctx context.Context, p stored, request []byte) (cert []byte, err error) {
+	authority, err := r.keys.authority(ctx)
 	if err != nil {
 		return nil, err
 	}
 	old, user := p.User, pki.PeerUser(p.Name())
-	if cert, err = authority.Sign(request, pki.Request{User: user}, s.Now()); err != nil {
+	if cert, err = authority.Sign(request, pki.Request{User: user}, r.Now()); err != nil {
 		return nil, fmt.Errorf("%w: %w", errBadRequest, err)
 	}
 	leaf, err := pki.ParseCert(cert)
@@ -91,13 +91,13 @@ func (s *Service) replaceUser(ctx context.Context, p stored, request []byte) (ce
 	p.FirstUser, p.User, p.UserExpires, p.Restricted = p.Connection(), user, leaf.NotAfter, true
 	ctx, cancel := context.WithTimeout(context.WithoutCancel(ctx), joinTimeout)
 	defer cancel()
-	err = s.administer(ctx, func(access Administrator) error {
+	err = r.administer(ctx, func(access Administrator) error {
 		if err := access.Revoke(ctx, old); err != nil {
 			return err
 		}
 		err := access.GrantRead(ctx, user, kvstore.Prefix)
 		if err == nil {
-			err = s.swap(ctx, p)
+			err = r.swap(ctx, p)
 		}
 		if err != nil {
 			return errors.Join(err, access.Revoke(ctx, user))
@@ -105,7 +105,7 @@ func (s *Service) replaceUser(ctx context.Context, p stored, request []byte) (ce
 		return nil
 	})
 	if err == nil {
-		s.Log.Info("replaced a peer's user at its request", "cluster", p.Name(), "user", user)
+		r.Log.Info("replaced a peer's user at its request", "cluster", p.Name(), "user", user)
 	}
 	return cert, err
 }
@@ -127,14 +127,14 @@ func (h *Holder) restrict(ctx context.Context, p Peer) error {
 	if err := h.restrictUser(ctx, p, false); err != nil {
 		return err
 	}
-	now, found, err := h.record(ctx, p.Name())
+	now, found, err := h.records.get(ctx, p.Name())
 	if err != nil || !found || now.Transit == nil {
 		return err
 	}
 	if err := h.rekey(ctx, now.Peer); err != nil {
 		return err
 	}
-	return h.update(ctx, p, func(now *Peer) { now.clearExposed(p.Exposed) })
+	return h.records.update(ctx, p, func(now *Peer) { now.clearExposed(p.Exposed) })
 }
 
 // clearExposed does nothing if another node was revoked after since.
@@ -155,8 +155,8 @@ func (h *Holder) restrictUser(ctx context.Context, p Peer, last bool) error {
 		}
 	}
 	var answer *RestrictResponse
-	err = h.ask(ctx, p, func(l *link) (err error) {
-		answer, err = NewControlClient(l.conn).Restrict(ctx, &RestrictRequest{Request: request})
+	err = h.client.ask(ctx, p, func(l *link) (err error) {
+		answer, err = NewControlClient(l.GRPC).Restrict(ctx, &RestrictRequest{Request: request})
 		return err
 	})
 	switch {
@@ -173,7 +173,7 @@ func (h *Holder) restrictUser(ctx context.Context, p Peer, last bool) error {
 	if err != nil {
 		return fmt.Errorf("the new certificate from cluster %s is invalid: %w", p.Name(), err)
 	}
-	err = h.update(ctx, p, func(now *Peer) {
+	err = h.records.update(ctx, p, func(now *Peer) {
 		now.Cert, now.Key, now.Access = string(pair.Cert), string(pair.Key), AccessRead
 		if last {
 			now.clearExposed(p.Exposed)
@@ -186,10 +186,10 @@ func (h *Holder) restrictUser(ctx context.Context, p Peer, last bool) error {
 }
 
 func (h *Holder) setAccess(ctx context.Context, p Peer, access Access) error {
-	if p.Access == access && p.Seal == h.seal(p) {
+	if p.Access == access && p.Seal == sealOf(h.cfg.Authority, p) {
 		return nil
 	}
-	return h.update(ctx, p, func(p *Peer) { p.Access = access })
+	return h.records.update(ctx, p, func(p *Peer) { p.Access = access })
 }
 
 // check asks a peer that has rejected an agent. If the peer has left, Ask records
@@ -197,17 +197,17 @@ func (h *Holder) setAccess(ctx context.Context, p Peer, access Access) error {
 func (h *Holder) check(ctx context.Context, of Peer) error {
 	// The lock keeps a replacement in progress from looking like a lost one.
 	return h.locked(ctx, func() error {
-		p, found, err := h.record(ctx, of.Name())
+		p, found, err := h.records.get(ctx, of.Name())
 		if err != nil || !found || p.State == Left {
 			return err
 		}
-		err = h.ask(ctx, p.Peer, func(l *link) error {
+		err = h.client.ask(ctx, p.Peer, func(l *link) error {
 			_, err := l.Report(ctx, &ReportRequest{})
 			return err
 		})
 		switch {
 		case reasonIn(err) == Refusal_REPLACED:
-			return h.update(ctx, p.Peer, func(p *Peer) { p.Exposed = h.Now() })
+			return h.records.update(ctx, p.Peer, func(p *Peer) { p.Exposed = h.Now() })
 		case errors.Is(err, ErrLeft):
 			return nil
 		}

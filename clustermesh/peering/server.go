@@ -2,72 +2,45 @@ package peering
 
 import (
 	"context"
-	"crypto/tls"
 	"encoding/pem"
 	"errors"
-	"fmt"
-	"net"
 	"sync"
 	"time"
 
 	"google.golang.org/grpc"
 	"google.golang.org/grpc/codes"
-	"google.golang.org/grpc/credentials"
-	"google.golang.org/grpc/peer"
 
+	"causeway/clustermesh/internal/nodelink"
 	"causeway/identity/pki"
 	"causeway/kvstore"
 )
 
+// maxVerifying limits concurrent Verify calls from peers.
+const maxVerifying = 2
+
 // server implements the peering API for other clusters.
 type server struct {
 	UnimplementedPeeringServer
-	*Service
-}
+	*Config
+	keys      keySource
+	node      nodeAccess
+	network   *network
+	records   *recordStore
+	tokens    *tokenStore
+	client    *peerClient
+	locator   *locator
+	rings     *ringUpdater
+	connector *connector
 
-// serve serves the API until ctx is done.
-func (s *Service) serve(ctx context.Context, listener net.Listener) error {
-	first := newFirstRequests()
-	var creds credentials.TransportCredentials = credentials.NewTLS(&tls.Config{
-		MinVersion: tls.VersionTLS13, GetConfigForClient: s.selectTLS,
-	})
-	node := s.startNodeServer(listener.Addr())
-	defer node.stop()
-	creds = nodeDispatcher{creds, node}
-	if s.delegates() {
-		through := newPassthrough(ctx, s, creds, first)
-		defer through.stop()
-		creds = through
-	}
-	g := grpc.NewServer(append(serverLimits(first), grpc.Creds(creds))...)
-	RegisterFlowsServer(g, flowRejecter{Service: s})
-	if !s.delegates() {
-		RegisterPeeringServer(g, &server{Service: s})
-		RegisterPairingServer(g, pairingServer{s: s})
-		RegisterControlServer(g, controlServer{v: &server{Service: s}})
-		RegisterPathsServer(g, pathsServer{v: &server{Service: s}})
-	}
-	stop := context.AfterFunc(ctx, g.Stop) // Stop cancels the handlers and waits for them
-	err := g.Serve(limitListener(listener, first))
-	if !stop() || err == nil {
-		g.Stop() // the Stop in AfterFunc may still be running
-		return nil
-	}
-	return fmt.Errorf("serve the peering API at %s: %w", listener.Addr(), err)
-}
-
-// remoteAddr returns the client address of the request in ctx.
-func remoteAddr(ctx context.Context) net.Addr {
-	if from, ok := peer.FromContext(ctx); ok {
-		return from.Addr
-	}
-	return &net.TCPAddr{}
+	pending   pending
+	hints     hints
+	verifying chan struct{} // semaphore
 }
 
 // ownStoreFailed returns the error for a request that failed for a local
 // reason. It hides the details, which may reveal the contents of etcd.
-func (s *Service) ownStoreFailed(err error) error {
-	s.Log.Warn("failed to handle a peer's request", "error", err)
+func (v *server) ownStoreFailed(err error) error {
+	v.Log.Warn("failed to handle a peer's request", "error", err)
 	if errors.Is(err, errNoRing) {
 		return refuse(codes.Unavailable, Refusal_UNKNOWN, "%s", errNoRing)
 	}
@@ -77,75 +50,16 @@ func (s *Service) ownStoreFailed(err error) error {
 	if errors.Is(err, kvstore.ErrUnavailable) || errors.Is(err, context.DeadlineExceeded) {
 		return refuse(codes.Unavailable, Refusal_UNKNOWN, "its etcd is unavailable; try again")
 	}
-	if s.holder != nil {
-		return refuse(codes.Internal, Refusal_UNKNOWN,
-			"internal error; see the log of its controller, or of clustermesh kvstore")
-	}
-	return refuse(codes.Internal, Refusal_UNKNOWN, "internal error; see its agent's log")
-}
-
-// stored is a record with its revision, for compare-and-swap.
-type stored struct {
-	Peer
-	revision int64
-}
-
-// record reads a peer's record. found is false if there is none.
-func (s *Service) record(ctx context.Context, cluster string) (p stored, found bool, err error) {
-	entry, err := s.Store.Get(ctx, PeerKey(cluster))
-	if errors.Is(err, kvstore.ErrNotFound) {
-		return p, false, nil
-	}
-	if err != nil {
-		return p, false, fmt.Errorf("read the record of peer %s: %w", cluster, err)
-	}
-	p.revision = entry.Revision
-	p.Peer, err = DecodePeer(entry.Key, entry.Value)
-	return p, err == nil, err
-}
-
-// swap writes a record if it has not changed since it was read.
-func (s *Service) swap(ctx context.Context, p stored) error {
-	if s.restricted() {
-		p.Seal = s.holder.seal(p.Peer)
-	}
-	if err := s.Store.CompareAndSwap(ctx, PeerKey(p.Name()), p.revision, EncodePeer(p.Peer)); err != nil {
-		return fmt.Errorf("write the record of peer %s: %w", p.Name(), err)
-	}
-	return nil
-}
-
-// update changes the record of a connection, and retries if another write comes
-// in between. It does nothing if the connection has ended.
-func (s *Service) update(ctx context.Context, of Peer, change func(*Peer)) error {
-	for {
-		p, found, err := s.record(ctx, of.Name())
-		if err != nil || !found || p.Connection() != of.Connection() {
-			return err
-		}
-		change(&p.Peer)
-		if err := s.swap(ctx, p); !errors.Is(err, kvstore.ErrConflict) {
-			return err
-		}
-	}
+	return refuse(codes.Internal, Refusal_UNKNOWN, "internal error; see %s", v.node.logLocation())
 }
 
 // userOf returns the user of the certificate that this cluster's CA has signed
 // for the caller, or "".
 func userOf(ctx context.Context) string {
-	if chains := tlsStateOf(ctx).VerifiedChains; len(chains) > 0 {
+	if chains := nodelink.TLSState(ctx).VerifiedChains; len(chains) > 0 {
 		return chains[0][0].Subject.CommonName
 	}
-	return nodeCallerOf(ctx).user
-}
-
-func tlsStateOf(ctx context.Context) *tls.ConnectionState {
-	if from, ok := peer.FromContext(ctx); ok {
-		if info, ok := from.AuthInfo.(credentials.TLSInfo); ok {
-			return &info.State
-		}
-	}
-	return &tls.ConnectionState{}
+	return nodelink.CallerOf(ctx).User
 }
 
 // controller is like caller, for a request that changes state. It rejects the
@@ -156,6 +70,15 @@ func (v *server) controller(ctx context.Context) (stored, error) {
 		err = v.checkProof(ctx, p.Peer)
 	}
 	return p, err
+}
+
+// checkProof rejects a request unless it comes from a holder of p's CA key.
+func (v *server) checkProof(ctx context.Context, p Peer) error {
+	if err := nodelink.VerifyProof(ctx, p.Name(), []byte(p.Authority), v.Now()); err != nil {
+		return refuse(codes.PermissionDenied, Refusal_UNKNOWN,
+			"the request needs the CA key of cluster %s, whose nodes may only read: %s", p.Name(), err)
+	}
+	return nil
 }
 
 // caller returns the record of the peer that sent a request, identified by the
@@ -182,14 +105,14 @@ func (v *server) connectionOf(ctx context.Context) (stored, error) {
 	if !ok {
 		return stored{}, left
 	}
-	p, found, err := v.record(ctx, cluster)
+	p, found, err := v.records.get(ctx, cluster)
 	if err == nil && !found {
 		if _, err = v.Store.Get(ctx, newStoreKey); err == nil {
 			return stored{}, refuse(codes.Unavailable, Refusal_UNKNOWN,
 				"its etcd is new and has no record of this cluster: run clustermesh kvstore restore there, or disconnect and reconnect")
 		}
 		if errors.Is(err, kvstore.ErrNotFound) { // a restore may just have finished
-			p, found, err = v.record(ctx, cluster)
+			p, found, err = v.records.get(ctx, cluster)
 		}
 	}
 	if err != nil {
@@ -211,23 +134,10 @@ func (v *server) Confirm(ctx context.Context, _ *ConfirmRequest) (*ConfirmRespon
 	if err != nil {
 		return nil, err
 	}
-	if err := v.connected(ctx, p); err != nil {
+	if err := v.records.markConnected(ctx, p); err != nil {
 		return nil, v.ownStoreFailed(err)
 	}
 	return &ConfirmResponse{}, nil
-}
-
-// connected marks a record as Connected.
-func (s *Service) connected(ctx context.Context, p stored) error {
-	if p.State == Connected {
-		return nil
-	}
-	p.State, p.Since = Connected, s.Now()
-	if err := s.swap(ctx, p); err != nil {
-		return err
-	}
-	s.Log.Info("Connected", "cluster", p.Name())
-	return nil
 }
 
 // Verify runs all connectivity checks against the caller.
@@ -249,7 +159,7 @@ func (v *server) Verify(req *VerifyRequest, stream grpc.ServerStreamingServer[Ve
 		return refuse(codes.ResourceExhausted, Refusal_UNKNOWN, "it is busy running checks for other peers; try again")
 	}
 	var sending sync.Mutex // Send is not safe for concurrent use
-	failed := v.Service.Verify(ctx, p.Peer, req.GetWait(), func(c Check) {
+	failed := v.Config.Verify(ctx, p.Peer, req.GetWait(), func(c Check) {
 		sending.Lock()
 		defer sending.Unlock()
 		_ = stream.Send(&VerifyEvent{Check: checkMessage(c)}) // if the client is gone, ctx is canceled
@@ -269,7 +179,7 @@ func (v *server) Report(ctx context.Context, _ *ReportRequest) (*ReportResponse,
 	if err != nil {
 		return nil, err
 	}
-	r, err := v.ownReport(ctx, p.Name())
+	r, err := v.node.report(ctx, p.Name())
 	if err != nil {
 		return nil, v.ownStoreFailed(err)
 	}
@@ -280,21 +190,13 @@ func (v *server) Report(ctx context.Context, _ *ReportRequest) (*ReportResponse,
 	}, nil
 }
 
-func (s *Service) ownReport(ctx context.Context, peer string) (r Report, err error) {
-	if s.holder == nil {
-		return s.Report(peer), nil
-	}
-	err = s.holder.askAgent(ctx, methodReport, peer, into(&r))
-	return r, err
-}
-
 // Renew signs a new certificate for the caller's user.
 func (v *server) Renew(ctx context.Context, req *RenewRequest) (*RenewResponse, error) {
 	p, err := v.controller(ctx)
 	if err != nil {
 		return nil, err
 	}
-	authority, err := v.Authority(ctx)
+	authority, err := v.keys.authority(ctx)
 	if err != nil {
 		return nil, v.ownStoreFailed(err)
 	}
@@ -307,7 +209,7 @@ func (v *server) Renew(ctx context.Context, req *RenewRequest) (*RenewResponse, 
 		return nil, v.ownStoreFailed(err)
 	}
 	p.UserExpires = leaf.NotAfter
-	if err := v.swap(ctx, p); err != nil {
+	if err := v.records.swap(ctx, p); err != nil {
 		return nil, v.ownStoreFailed(err)
 	}
 	return &RenewResponse{Certificate: cert}, nil
@@ -332,51 +234,10 @@ func (v *server) leave(ctx context.Context, p stored, undo bool) error {
 	// The caller waits for less than a second, and does not call again.
 	ctx, cancel := context.WithTimeout(context.WithoutCancel(ctx), undoing)
 	defer cancel()
-	if err := v.left(ctx, p); err != nil {
+	if err := v.records.markLeft(ctx, p); err != nil {
 		return v.ownStoreFailed(err)
 	}
 	return nil
-}
-
-// left revokes a peer's user and marks its record as Left. The record of a peer
-// that never connected is deleted.
-func (s *Service) left(ctx context.Context, p stored) error {
-	// Revoke first, so that a peer marked as Left never has access.
-	if err := s.revoke(ctx, p.User); err != nil {
-		return err
-	}
-	s.Log.Info("a peer disconnected", "cluster", p.Name())
-	if p.State == Joining {
-		key := PeerKey(p.Name())
-		return s.Store.Txn(ctx, []kvstore.Condition{{Key: key, Revision: p.revision}}, []kvstore.Op{
-			{Kind: kvstore.OpDelete, Key: key}, {Kind: kvstore.OpDelete, Key: newStoreKey},
-		})
-	}
-	p.State, p.Since, p.Transit = Left, s.Now(), nil
-	return s.swap(ctx, p)
-}
-
-// administer calls do with root access to the local etcd.
-func (s *Service) administer(ctx context.Context, do func(Administrator) error) error {
-	authority, err := s.Authority(ctx)
-	if err != nil {
-		return err
-	}
-	access, err := s.Administer(ctx, authority)
-	if err != nil {
-		return fmt.Errorf("administer the local etcd: %w", err)
-	}
-	defer access.Close()
-	return do(access)
-}
-
-func (s *Service) revoke(ctx context.Context, user string) error {
-	return s.administer(ctx, func(a Administrator) error {
-		if err := a.Revoke(ctx, user); err != nil {
-			return fmt.Errorf("revoke user %s in the local etcd: %w", user, err)
-		}
-		return nil
-	})
 }
 
 func certPEM(der []byte) []byte {

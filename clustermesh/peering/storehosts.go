@@ -27,18 +27,22 @@ func allowedHosts(hosts []string, from net.Addr) []string {
 	})
 }
 
-// storeHosts remembers the hosts that etcd's certificates cover.
-type storeHosts struct{ known sync.Map }
+// storeHosts finds and caches the hosts that etcd's certificates cover.
+type storeHosts struct {
+	cfg     HolderConfig
+	network *network
+	known   sync.Map
+}
 
 // storeProbeTimeout bounds the wait for an etcd member that is down.
 const storeProbeTimeout = time.Second
 
 // servedByEtcd keeps the endpoints whose host is in a certificate of etcd. An agent
 // supplies the endpoints, and could otherwise send peers to a server of its own.
-func (h *Holder) servedByEtcd(ctx context.Context, endpoints []string) ([]string, error) {
+func (h *storeHosts) servedByEtcd(ctx context.Context, endpoints []string) ([]string, error) {
 	endpoints = endpoints[:min(len(endpoints), maxEndpoints)]
 	unknown := func(endpoint string) bool {
-		_, ok := h.stores.known.Load(hostOf(endpoint))
+		_, ok := h.known.Load(hostOf(endpoint))
 		return !ok
 	}
 	if slices.ContainsFunc(endpoints, unknown) {
@@ -49,7 +53,7 @@ func (h *Holder) servedByEtcd(ctx context.Context, endpoints []string) ([]string
 			if cert := h.storeCertAt(ctx, at); cert != nil {
 				for _, endpoint := range endpoints {
 					if cert.VerifyHostname(hostOf(endpoint)) == nil {
-						h.stores.known.Store(hostOf(endpoint), true)
+						h.known.Store(hostOf(endpoint), true)
 					}
 				}
 			}
@@ -65,10 +69,10 @@ func (h *Holder) servedByEtcd(ctx context.Context, endpoints []string) ([]string
 }
 
 // storeCertAt returns the certificate of the etcd member at an endpoint, or nil.
-func (h *Holder) storeCertAt(ctx context.Context, endpoint string) *x509.Certificate {
+func (h *storeHosts) storeCertAt(ctx context.Context, endpoint string) *x509.Certificate {
 	dial := h.cfg.Dial
 	if dial == nil {
-		dial = func(ctx context.Context, address string) (net.Conn, error) { return h.dialer(ctx, "tcp", address) }
+		dial = h.network.dialTCP
 	}
 	conn, err := dial(ctx, strings.TrimPrefix(endpoint, "https://"))
 	if err != nil {
@@ -79,7 +83,7 @@ func (h *Holder) storeCertAt(ctx context.Context, endpoint string) *x509.Certifi
 	roots.AddCert(h.cfg.Authority.Cert)
 	_, state, err := tlsHandshake(ctx, conn, &tls.Config{
 		MinVersion: tls.VersionTLS12, RootCAs: roots, ServerName: hostOf(endpoint), NextProtos: []string{"h2"},
-		Time: h.Now,
+		Time: h.network.Now,
 	})
 	if err != nil || state.PeerCertificates[0].Subject.CommonName == nodeServerUser {
 		return nil

@@ -15,6 +15,8 @@ import (
 	"google.golang.org/grpc"
 	"google.golang.org/grpc/codes"
 	"google.golang.org/grpc/status"
+
+	"causeway/clustermesh/internal/nodelink"
 )
 
 // Connections to a peer's etcd and peering API, on any path. TLS is always end to
@@ -29,25 +31,14 @@ const (
 // DialFunc connects to a host:port.
 type DialFunc = func(ctx context.Context, address string) (net.Conn, error)
 
-// StoreDialer returns the dialer for a peer's etcd. It remains valid while the
-// record's path does not change.
-func (s *Service) StoreDialer(p Peer) DialFunc { return s.dialerOf(p, ServiceStore) }
-
-func (s *Service) dialerOf(p Peer, service string) DialFunc {
-	cluster, byTransit := p.Name(), p.ByTransit()
-	return func(ctx context.Context, address string) (conn net.Conn, err error) {
-		switch {
-		case !byTransit:
-			return s.dialer(ctx, "tcp", address)
-		case s.holder != nil:
-			conn, err = s.holder.dialThroughAgent(ctx, &EgressMessage{
-				Cluster: cluster, Service: service, Address: address,
-			})
-		case s.DialTransit != nil:
-			conn, err = s.DialTransit(ctx, cluster, service, address)
-		default:
-			err = errors.New("this process has no access to transit nodes")
-		}
+// dialerOf returns the dialer for a service of a peer, on its record's path.
+func (c *peerClient) dialerOf(p Peer, service string) DialFunc {
+	if !p.ByTransit() {
+		return c.network.dialTCP
+	}
+	cluster := p.Name()
+	return func(ctx context.Context, address string) (net.Conn, error) {
+		conn, err := c.node.dialTransit(ctx, cluster, service, address)
 		if err != nil {
 			return nil, fmt.Errorf("through transit: %w", err)
 		}
@@ -85,17 +76,18 @@ func verifyStore(authority []byte, names []string, chain []*x509.Certificate, no
 // egressChunk is the most data in one EgressMessage.
 const egressChunk = 16 << 10
 
-// dialThroughAgent opens a transit stream at an agent, since a CA holder has no
+// dialTransit opens a transit stream at an agent, since a CA holder has no
 // transit process.
-func (h *Holder) dialThroughAgent(ctx context.Context, to *EgressMessage) (net.Conn, error) {
-	l, err := h.reachAgent(ctx)
+func (c *agentClient) dialTransit(ctx context.Context, cluster, service, address string) (net.Conn, error) {
+	l, err := c.connect(ctx)
 	if err != nil {
 		return nil, err
 	}
 	stop := context.AfterFunc(ctx, l.Close)
-	stream, err := NewEgressClient(l.conn).Open(context.WithoutCancel(ctx))
+	stream, err := NewEgressClient(l.GRPC).Open(context.WithoutCancel(ctx))
 	if err == nil {
-		_ = stream.Send(to) // Recv reports any failure
+		// Recv reports any failure.
+		_ = stream.Send(&EgressMessage{Cluster: cluster, Service: service, Address: address})
 		_, err = stream.Recv()
 	}
 	if !stop() {
@@ -103,9 +95,9 @@ func (h *Holder) dialThroughAgent(ctx context.Context, to *EgressMessage) (net.C
 	}
 	if err != nil {
 		l.Close()
-		h.agents.mu.Lock()
-		h.agents.last = "" // another agent may have a link
-		h.agents.mu.Unlock()
+		c.directory.mu.Lock()
+		c.directory.last = "" // another agent may have a link
+		c.directory.mu.Unlock()
 		return nil, errors.New(plain(status.Convert(err).Message()))
 	}
 	near, far := net.Pipe()
@@ -146,22 +138,22 @@ func (w egressWriter) Write(b []byte) (int, error) {
 	return len(b), w.stream.Send(&EgressMessage{Data: slices.Clone(b)}) // gRPC may keep a message
 }
 
-// egressServer is the agent's end of dialThroughAgent.
+// egressServer is the agent's end of [agentClient.dialTransit].
 type egressServer struct {
 	UnimplementedEgressServer
-	s *Service
+	cfg *Config
 }
 
 func (e egressServer) Open(stream grpc.BidiStreamingServer[EgressMessage, EgressMessage]) error {
 	ctx := stream.Context()
-	if !nodeCallerOf(ctx).hasCAKey || e.s.DialTransit == nil {
+	if !nodelink.CallerOf(ctx).HasCAKey || e.cfg.DialTransit == nil {
 		return refuse(codes.PermissionDenied, Refusal_UNKNOWN, "the request is only for the cluster's CA holder")
 	}
 	to, err := stream.Recv()
 	if err != nil {
 		return err
 	}
-	conn, err := e.s.DialTransit(ctx, to.GetCluster(), to.GetService(), to.GetAddress())
+	conn, err := e.cfg.DialTransit(ctx, to.GetCluster(), to.GetService(), to.GetAddress())
 	if err != nil {
 		return status.Error(codes.Aborted, err.Error())
 	}

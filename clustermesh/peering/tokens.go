@@ -11,6 +11,7 @@ import (
 
 	"google.golang.org/grpc/codes"
 
+	"causeway/clustermesh/internal/nodelink"
 	"causeway/kvstore"
 	"causeway/lb"
 )
@@ -39,35 +40,29 @@ type TokenOptions struct {
 	authority string
 }
 
-// CreateToken creates a single-use join token.
-func (s *Service) CreateToken(ctx context.Context, o TokenOptions) (Token, error) {
-	if o.TTL == 0 {
-		o.TTL = DefaultTTL
-	}
-	if o.TTL < minTTL || o.TTL > maxTTL {
-		return Token{}, fmt.Errorf("invalid token TTL %s: must be between %s and %s", o.TTL, minTTL, maxTTL)
-	}
-	return s.makeToken(ctx, o, "")
+// tokenStore creates and checks join tokens, and the transit guests that go with
+// them (guests.go).
+type tokenStore struct {
+	*Config
+	keys     keySource
+	attempts attempts
 }
 
-// makeToken creates a token for the cluster named only, or for any cluster if
+// create creates a token for the cluster named only, or for any cluster if
 // only is empty.
-func (s *Service) makeToken(ctx context.Context, o TokenOptions, only string) (Token, error) {
-	authority, err := s.Authority(ctx)
+func (s *tokenStore) create(ctx context.Context, local *localCluster, o TokenOptions, only string) (Token, error) {
+	authority, err := s.keys.authority(ctx)
 	if err != nil {
-		return Token{}, err
-	}
-	if s, err = s.describe(ctx); err != nil {
 		return Token{}, err
 	}
 	if err := s.forgetTokens(ctx); err != nil {
 		return Token{}, err
 	}
 	t, now := newToken(), s.Now()
-	t.Mesh, t.Cluster, t.Authority = s.Mesh, s.Self.Cluster, authority.Fingerprint()
+	t.Mesh, t.Cluster, t.Authority = local.Mesh, s.Self.Cluster, authority.Fingerprint()
 	t.Expires = now.Add(o.TTL).Truncate(time.Second).UTC()
-	exposure := s.ownExposure(ctx)
-	t.setEndpoints(s.ownEndpoints(), exposure.PublicEndpoints, exposure.Transit)
+	exposure := local.ownExposure(ctx)
+	t.setEndpoints(local.ownEndpoints(), exposure.PublicEndpoints, exposure.Transit)
 	if _, err := ParseToken(t.String()); err != nil {
 		return Token{}, fmt.Errorf(
 			"create a token: %w: set peering.endpoints to addresses that other clusters can reach", err)
@@ -88,16 +83,9 @@ func (s *Service) makeToken(ctx context.Context, o TokenOptions, only string) (T
 	return t, nil
 }
 
-// ownEndpoints returns up to maxEndpoints endpoints at which peers reach this
-// cluster's API.
-func (s *Service) ownEndpoints() []string {
-	endpoints := slices.Clone(s.Endpoints())
-	return endpoints[:min(len(endpoints), maxEndpoints)]
-}
-
 // forgetTokens deletes old token records and expired guests. It fails if
 // maxTokens remain.
-func (s *Service) forgetTokens(ctx context.Context) error {
+func (s *tokenStore) forgetTokens(ctx context.Context) error {
 	entries, err := s.Store.List(ctx, tokensPrefix)
 	if err != nil {
 		return fmt.Errorf("list the tokens: %w", err)
@@ -125,8 +113,8 @@ func (s *Service) forgetTokens(ctx context.Context) error {
 
 // forgetUsedBy deletes the records of a cluster's used tokens except the
 // newest, so that repeated joins leave only one. A failure is harmless.
-func (s *Service) forgetUsedBy(ctx context.Context, cluster, newest string) {
-	records, err := s.Tokens(ctx)
+func (s *tokenStore) forgetUsedBy(ctx context.Context, cluster, newest string) {
+	records, err := s.list(ctx)
 	for _, r := range records {
 		if err == nil && r.UsedBy == cluster && r.ID != newest {
 			err = s.Store.Delete(ctx, tokenKey(r.ID))
@@ -145,9 +133,8 @@ func (r TokenRecord) forgotten() time.Time {
 	return r.Expires.Add(rememberTokens)
 }
 
-// Tokens lists the token records. Used and expired tokens are retained for a
-// limited time.
-func (s *Service) Tokens(ctx context.Context) (records []TokenRecord, err error) {
+// list implements [Service.Tokens].
+func (s *tokenStore) list(ctx context.Context) (records []TokenRecord, err error) {
 	entries, err := s.Store.List(ctx, tokensPrefix)
 	if err != nil {
 		return nil, fmt.Errorf("list the tokens: %w", err)
@@ -169,8 +156,8 @@ func (s *Service) Tokens(ctx context.Context) (records []TokenRecord, err error)
 // ErrNoToken means that the token does not exist. Older CLIs match on its text.
 var ErrNoToken = errors.New("there is no token")
 
-// DeleteToken revokes a token, or returns [ErrNoToken].
-func (s *Service) DeleteToken(ctx context.Context, id string) error {
+// delete revokes a token, or returns [ErrNoToken].
+func (s *tokenStore) delete(ctx context.Context, id string) error {
 	if err := checkID(id); err != nil {
 		return err
 	}
@@ -196,15 +183,15 @@ type presented struct {
 }
 
 // present validates a client's token. Its error is suitable as the response.
-func (s *Service) present(ctx context.Context, c *Credential, cluster string) (presented, error) {
-	source := sourceOf(remoteAddr(ctx))
-	if err := s.attempts.allowed(source, s.Now()); err != nil {
+func (v *server) present(ctx context.Context, c *Credential, cluster string) (presented, error) {
+	source := nodelink.SourceOf(nodelink.RemoteAddr(ctx))
+	if err := v.tokens.attempts.allowed(source, v.Now()); err != nil {
 		// Not logged: the earlier failures were, and these are unbounded.
 		return presented{}, refuse(codes.ResourceExhausted, Refusal_TOKEN, "%s", err)
 	}
-	p, wrong, err := s.findToken(ctx, c)
+	p, wrong, err := v.tokens.findToken(ctx, c)
 	if err != nil {
-		return presented{}, s.ownStoreFailed(err)
+		return presented{}, v.ownStoreFailed(err)
 	}
 	if wrong == "" && p.For != "" && p.For != cluster {
 		wrong = fmt.Sprintf("the token is only valid for cluster %s", p.For)
@@ -212,14 +199,14 @@ func (s *Service) present(ctx context.Context, c *Credential, cluster string) (p
 	if wrong == "" {
 		return p, nil
 	}
-	s.attempts.fail(source, s.Now())
-	s.Log.Warn("rejected a token", "id", plain(c.GetId()), "from", source, "why", wrong)
+	v.tokens.attempts.fail(source, v.Now())
+	v.Log.Warn("rejected a token", "id", plain(c.GetId()), "from", source, "why", wrong)
 	return presented{}, refuse(codes.PermissionDenied, Refusal_TOKEN, "%s", wrong)
 }
 
 // findToken returns a token's record, or the reason that the token is invalid.
 // An error is a failure of the local etcd.
-func (s *Service) findToken(ctx context.Context, c *Credential) (p presented, wrong string, err error) {
+func (s *tokenStore) findToken(ctx context.Context, c *Credential) (p presented, wrong string, err error) {
 	const unknown = "unknown token: it was deleted, or created by another cluster; create a new one"
 	if checkID(c.GetId()) != nil || len(c.GetSecret()) != secretSize {
 		return p, unknown, nil

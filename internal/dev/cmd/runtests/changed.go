@@ -12,7 +12,7 @@ import (
 // watched has the directories whose changes each release area is likely to
 // catch. TestEveryPackageBelongsToAnArea requires an area for every package.
 var watched = map[string][]string{
-	"store": {"kvstore", "internal/kv", "clustermesh/peering", "internal/trust/caholder", "internal/trust/nodecreds", "internal/atomicfile"},
+	"store": {"kvstore", "internal/kv", "clustermesh/peering", "clustermesh/internal/nodelink", "internal/trust/caholder", "internal/trust/nodecreds", "internal/atomicfile"},
 	"mesh": {
 		"agent", "clustermesh", "identity", "cmd", "lb", "companion", "tunnel/transit", "internal/trust/svid", "internal/trust/nodeapi",
 		"internal/trust/nodecreds", "internal/trust/caholder", "internal/wait", "internal/packed", "internal/tcpreset", "internal/unroot",

@@ -1,8 +1,7 @@
-package peering
+package nodelink
 
 import (
 	"context"
-	"errors"
 	"net"
 	"net/netip"
 	"sync"
@@ -23,32 +22,28 @@ const (
 	// connections of all nodes of all transit peers.
 	maxConnectionsFromSelf = 96
 	maxStreams             = 16 // per connection
-	maxMessage             = 256 << 10
-	// firstRequest bounds the TLS handshake and the first request together.
-	firstRequest = 5 * time.Second
-	idleAfter    = 2 * time.Minute
+	// MaxMessage is the size limit of a gRPC message, in bytes.
+	MaxMessage = 256 << 10
+	// firstRequestTimeout bounds the TLS handshake and the first request together.
+	firstRequestTimeout = 5 * time.Second
+	idleTimeout         = 2 * time.Minute
 	// maxAge closes connections that a never-ending request keeps busy.
-	maxAge       = 10 * time.Minute
-	maxVerifying = 2
-	// maxFailures limits the rejected tokens per address within failuresWithin.
-	maxFailures     = 8
-	failuresWithin  = time.Minute
-	maxFailedSource = 1024 // addresses tracked
+	maxAge = 10 * time.Minute
 )
 
 func serverLimits(first *firstRequests) []grpc.ServerOption {
 	return []grpc.ServerOption{
-		grpc.ConnectionTimeout(firstRequest),
-		grpc.MaxRecvMsgSize(maxMessage), grpc.MaxSendMsgSize(maxMessage),
+		grpc.ConnectionTimeout(firstRequestTimeout),
+		grpc.MaxRecvMsgSize(MaxMessage), grpc.MaxSendMsgSize(MaxMessage),
 		grpc.MaxConcurrentStreams(maxStreams),
 		grpc.MaxHeaderListSize(8 << 10),
 		grpc.KeepaliveParams(keepalive.ServerParameters{
-			MaxConnectionIdle: idleAfter, MaxConnectionAge: maxAge, MaxConnectionAgeGrace: 30 * time.Second,
+			MaxConnectionIdle: idleTimeout, MaxConnectionAge: maxAge, MaxConnectionAgeGrace: 30 * time.Second,
 			Time: 30 * time.Second, Timeout: 10 * time.Second,
 		}),
 		grpc.KeepaliveEnforcementPolicy(keepalive.EnforcementPolicy{MinTime: 10 * time.Second}),
 		grpc.UnaryInterceptor(func(ctx context.Context, req any, _ *grpc.UnaryServerInfo, handle grpc.UnaryHandler) (any, error) {
-			first.came(ctx)
+			first.received(ctx)
 			return handle(ctx, req)
 		}),
 		grpc.StreamInterceptor(func(srv any, stream grpc.ServerStream, _ *grpc.StreamServerInfo, handle grpc.StreamHandler) error {
@@ -69,7 +64,7 @@ func newFirstRequests() *firstRequests { return &firstRequests{waiting: map[stri
 func (f *firstRequests) expect(conn net.Conn) {
 	f.mu.Lock()
 	defer f.mu.Unlock()
-	f.waiting[conn.RemoteAddr().String()] = time.AfterFunc(firstRequest, func() { conn.Close() })
+	f.waiting[conn.RemoteAddr().String()] = time.AfterFunc(firstRequestTimeout, func() { conn.Close() })
 }
 
 func (f *firstRequests) forget(remote string) {
@@ -81,8 +76,8 @@ func (f *firstRequests) forget(remote string) {
 	}
 }
 
-// came records that a complete request has arrived on the connection of ctx.
-func (f *firstRequests) came(ctx context.Context) {
+// received records that a complete request has arrived on the connection of ctx.
+func (f *firstRequests) received(ctx context.Context) {
 	if from, ok := peer.FromContext(ctx); ok {
 		f.forget(from.Addr.String())
 	}
@@ -98,7 +93,7 @@ type firstMessage struct {
 func (m *firstMessage) RecvMsg(message any) error {
 	err := m.ServerStream.RecvMsg(message)
 	if err == nil {
-		m.first.came(m.Context())
+		m.first.received(m.Context())
 	}
 	return err
 }
@@ -123,25 +118,25 @@ func (l *limitedListener) Accept() (net.Conn, error) {
 		if err != nil {
 			return nil, err
 		}
-		source := sourceOf(conn.RemoteAddr())
+		source := SourceOf(conn.RemoteAddr())
 		limit := maxConnectionsPerAddress
-		if source == sourceOf(conn.LocalAddr()) && !source.Addr().IsLoopback() {
+		if source == SourceOf(conn.LocalAddr()) && !source.Addr().IsLoopback() {
 			limit = maxConnectionsFromSelf
 		}
-		if !l.take(source, limit) {
+		if !l.acquire(source, limit) {
 			conn.Close()
 			continue
 		}
 		limited := &limitedConn{Conn: conn, release: sync.OnceFunc(func() {
 			l.first.forget(conn.RemoteAddr().String())
-			l.give(source)
+			l.release(source)
 		})}
 		l.first.expect(limited)
 		return limited, nil
 	}
 }
 
-func (l *limitedListener) take(source netip.Prefix, limit int) bool {
+func (l *limitedListener) acquire(source netip.Prefix, limit int) bool {
 	l.mu.Lock()
 	defer l.mu.Unlock()
 	if l.total >= maxConnections || l.by[source] >= limit {
@@ -152,7 +147,7 @@ func (l *limitedListener) take(source netip.Prefix, limit int) bool {
 	return true
 }
 
-func (l *limitedListener) give(source netip.Prefix) {
+func (l *limitedListener) release(source netip.Prefix) {
 	l.mu.Lock()
 	defer l.mu.Unlock()
 	l.total--
@@ -174,9 +169,9 @@ func (c *limitedConn) Close() error {
 // releaseSlot stops counting a connection that another server has taken over.
 func (c *limitedConn) releaseSlot() { c.release() }
 
-// sourceOf returns the key for per-source limits: an IPv4 address, or an IPv6
+// SourceOf returns the key for per-source limits: an IPv4 address, or an IPv6
 // /64, because one machine may have all of it.
-func sourceOf(remote net.Addr) netip.Prefix {
+func SourceOf(remote net.Addr) netip.Prefix {
 	from, err := netip.ParseAddrPort(remote.String())
 	if err != nil {
 		return netip.Prefix{} // all such sources share one limit
@@ -188,44 +183,4 @@ func sourceOf(remote net.Addr) netip.Prefix {
 	}
 	prefix, _ := address.Prefix(bits) // the length is valid
 	return prefix
-}
-
-// attempts counts each source's recently rejected tokens.
-type attempts struct {
-	mu     sync.Mutex
-	failed map[netip.Prefix][]time.Time
-}
-
-var errTooMany = errors.New("too many rejected tokens from this address: wait a minute")
-
-// allowed returns errTooMany for a source that has failed too often.
-func (a *attempts) allowed(source netip.Prefix, now time.Time) error {
-	a.mu.Lock()
-	defer a.mu.Unlock()
-	if len(a.recent(source, now)) >= maxFailures {
-		return errTooMany
-	}
-	return nil
-}
-
-func (a *attempts) fail(source netip.Prefix, now time.Time) {
-	a.mu.Lock()
-	defer a.mu.Unlock()
-	if a.failed == nil || len(a.failed) >= maxFailedSource {
-		a.failed = map[netip.Prefix][]time.Time{} // counting cannot stop a client with this many addresses
-	}
-	a.failed[source] = append(a.recent(source, now), now)
-}
-
-// recent drops a source's expired failures and returns the rest. The caller
-// must hold mu.
-func (a *attempts) recent(source netip.Prefix, now time.Time) []time.Time {
-	times := a.failed[source]
-	for len(times) > 0 && now.Sub(times[0]) > failuresWithin {
-		times = times[1:]
-	}
-	if len(times) == 0 {
-		delete(a.failed, source)
-	}
-	return times
 }

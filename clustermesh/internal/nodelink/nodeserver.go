@@ -1,7 +1,8 @@
-package peering
+package nodelink
 
 import (
 	"context"
+	"crypto/tls"
 	"errors"
 	"net"
 	"sync"
@@ -11,7 +12,6 @@ import (
 	"google.golang.org/grpc/credentials"
 	"google.golang.org/grpc/credentials/insecure"
 	"google.golang.org/grpc/keepalive"
-	"google.golang.org/grpc/peer"
 )
 
 // The node server handles the requests that only this node can answer: flows,
@@ -29,19 +29,28 @@ const (
 	revokedWithin = 200 * time.Millisecond
 )
 
-// flowServerName is the TLS server name that selects the node server.
-func flowServerName(cluster string) string { return "flows." + serverName(cluster) }
-
 // nodeDispatcher moves connections for the node server to it.
 type nodeDispatcher struct {
 	credentials.TransportCredentials
 	node *nodeServer
 }
 
+// dispatcher returns the front server's credentials.
+func (n *nodeServer) dispatcher(apiTLS TLSFunc) nodeDispatcher {
+	selectTLS := func(hello *tls.ClientHelloInfo) (*tls.Config, error) {
+		if servedByNode(n.Auth.Self.Cluster, hello.ServerName) {
+			return n.Auth.localTLS(hello)
+		}
+		return apiTLS(hello)
+	}
+	return nodeDispatcher{credentials.NewTLS(&tls.Config{MinVersion: tls.VersionTLS13, GetConfigForClient: selectTLS}), n}
+}
+
 func (d nodeDispatcher) ServerHandshake(raw net.Conn) (net.Conn, credentials.AuthInfo, error) {
 	conn, auth, err := d.TransportCredentials.ServerHandshake(raw)
 	info, ok := auth.(credentials.TLSInfo)
-	if err != nil || !ok || !d.node.servedByNode(info.State.ServerName) || !d.node.admit(conn, info) {
+	if err != nil || !ok || !servedByNode(d.node.Auth.Self.Cluster, info.State.ServerName) ||
+		!d.node.admit(conn, info) {
 		return conn, auth, err
 	}
 	if limited, ok := raw.(interface{ releaseSlot() }); ok {
@@ -50,49 +59,13 @@ func (d nodeDispatcher) ServerHandshake(raw net.Conn) (net.Conn, credentials.Aut
 	return nil, nil, credentials.ErrConnDispatched
 }
 
-// connQueue is a listener for connections that were accepted elsewhere.
-type connQueue struct {
-	address net.Addr
-	conns   chan net.Conn
-	closed  chan struct{}
-	closing sync.Once
-}
-
-func newConnQueue(address net.Addr) *connQueue {
-	return &connQueue{address: address, conns: make(chan net.Conn), closed: make(chan struct{})}
-}
-
-func (q *connQueue) push(conn net.Conn) {
-	select {
-	case q.conns <- conn:
-	case <-q.closed:
-		conn.Close()
-	}
-}
-
-func (q *connQueue) Addr() net.Addr { return q.address }
-
-func (q *connQueue) Close() error {
-	q.closing.Do(func() { close(q.closed) })
-	return nil
-}
-
-func (q *connQueue) Accept() (net.Conn, error) {
-	select {
-	case conn := <-q.conns:
-		return conn, nil
-	case <-q.closed:
-		return nil, net.ErrClosed
-	}
-}
-
 // nodeServer serves the admitted connections.
 type nodeServer struct {
-	*Service
+	*Server
 	grpc     *grpc.Server
-	admitted *connQueue
+	admitted *Queue
 	// proxied are the connections for the etcd proxy.
-	proxied   *connQueue
+	proxied   *Queue
 	stopProxy context.CancelFunc
 	running   sync.WaitGroup
 
@@ -100,24 +73,19 @@ type nodeServer struct {
 	open map[string]int // connections by peer ("" is this cluster), or by proxy client
 }
 
-func (s *Service) startNodeServer(address net.Addr) *nodeServer {
-	n := &nodeServer{Service: s, admitted: newConnQueue(address), open: map[string]int{}}
+func (s *Server) startNodeServer(address net.Addr) *nodeServer {
+	n := &nodeServer{Server: s, admitted: NewQueue(address), open: map[string]int{}}
 	n.grpc = grpc.NewServer(
-		grpc.Creds(admittedCredentials{insecure.NewCredentials()}), grpc.ConnectionTimeout(firstRequest),
+		grpc.Creds(admittedCredentials{insecure.NewCredentials()}), grpc.ConnectionTimeout(firstRequestTimeout),
 		grpc.WaitForHandlers(true),
-		grpc.MaxRecvMsgSize(maxMessage), grpc.MaxSendMsgSize(maxMessage), grpc.MaxConcurrentStreams(maxFlowStreams),
+		grpc.MaxRecvMsgSize(MaxMessage), grpc.MaxSendMsgSize(MaxMessage), grpc.MaxConcurrentStreams(maxFlowStreams),
 		grpc.MaxHeaderListSize(8<<10),
 		grpc.ReadBufferSize(flowBuffer), grpc.WriteBufferSize(flowBuffer),
 		grpc.KeepaliveParams(keepalive.ServerParameters{
-			MaxConnectionIdle: idleAfter, Time: 10 * time.Second, Timeout: 10 * time.Second,
+			MaxConnectionIdle: idleTimeout, Time: 10 * time.Second, Timeout: 10 * time.Second,
 		}),
 	)
-	RegisterFlowsServer(n.grpc, flowServer{Service: s})
-	if s.Node != nil {
-		RegisterPeeringServer(n.grpc, nodePeering{v: &server{Service: s}})
-		RegisterLocalServer(n.grpc, s.agentMethods())
-		RegisterEgressServer(n.grpc, egressServer{s: s})
-	}
+	s.RegisterNode(n.grpc)
 	n.running.Go(func() { _ = n.grpc.Serve(n.admitted) }) // Accept fails only after stop
 	n.serveProxy(address)
 	return n
@@ -132,20 +100,20 @@ func (n *nodeServer) stop() {
 
 // admit takes over a connection, unless it is unauthorized or beyond the limits.
 func (n *nodeServer) admit(conn net.Conn, info credentials.TLSInfo) bool {
-	if info.State.ServerName == proxyServerName(n.Self.Cluster) {
+	if info.State.ServerName == ProxyServerName(n.Auth.Self.Cluster) {
 		return n.admitProxied(conn, &info.State)
 	}
-	caller, err := n.identify(&info.State)
-	if err != nil || !n.count(caller.peer, 1) {
+	caller, err := n.Auth.identify(&info.State)
+	if err != nil || !n.count(caller.Peer, 1) {
 		return false
 	}
 	closed := make(chan struct{})
 	admitted := &admittedConn{caller: caller, limitedConn: limitedConn{Conn: conn, release: sync.OnceFunc(func() {
 		close(closed)
-		n.count(caller.peer, -1)
+		n.count(caller.Peer, -1)
 	})}}
 	n.admitted.push(admitted)
-	if !caller.hasCAKey {
+	if !caller.HasCAKey {
 		go n.closeIfRevoked(admitted, closed, revokedWithin)
 	}
 	return true
@@ -179,7 +147,7 @@ func (n *nodeServer) closeIfRevoked(conn *admittedConn, closed <-chan struct{}, 
 	for {
 		select {
 		case <-tick.C:
-			if err := n.authorize(conn.caller); err != nil {
+			if err := n.Auth.Authorize(conn.caller); err != nil {
 				conn.Close()
 			}
 		case <-closed:
@@ -190,7 +158,7 @@ func (n *nodeServer) closeIfRevoked(conn *admittedConn, closed <-chan struct{}, 
 
 type admittedConn struct {
 	limitedConn
-	caller nodeCaller
+	caller Caller
 }
 
 // admittedCredentials passes on the result of the first server's handshake.
@@ -204,30 +172,4 @@ func (admittedCredentials) ServerHandshake(conn net.Conn) (net.Conn, credentials
 		return nil, nil, errors.New("the connection was not admitted")
 	}
 	return conn, admitted.caller, nil
-}
-
-// nodeCallerOf returns the zero value outside the node server.
-func nodeCallerOf(ctx context.Context) (c nodeCaller) {
-	if from, ok := peer.FromContext(ctx); ok {
-		c, _ = from.AuthInfo.(nodeCaller)
-	}
-	return c
-}
-
-// nodePeering is the part of the peering API that needs no CA key.
-type nodePeering struct {
-	UnimplementedPeeringServer
-	v *server
-}
-
-func (n nodePeering) Report(ctx context.Context, req *ReportRequest) (*ReportResponse, error) {
-	return n.v.Report(ctx, req)
-}
-
-func (n nodePeering) Policy(ctx context.Context, req *PolicyMessage) (*PolicyMessage, error) {
-	return n.v.Policy(ctx, req)
-}
-
-func (n nodePeering) Verify(req *VerifyRequest, stream grpc.ServerStreamingServer[VerifyEvent]) error {
-	return n.v.Verify(req, stream)
 }

@@ -1,4 +1,4 @@
-package peering
+package nodelink
 
 import (
 	"context"
@@ -32,8 +32,8 @@ type flowPool struct {
 // flowTarget is a connection, an attempt at one, or a recent timeout.
 type flowTarget struct {
 	key   string
-	ready chan struct{} // closed when link or err is set
-	link  *link
+	ready chan struct{} // closed when conn or err is set
+	conn  *Conn
 	err   error
 	// The pool's mutex guards the rest.
 	since  time.Time
@@ -43,7 +43,7 @@ type flowTarget struct {
 
 // get returns a connection, which must be passed to put.
 func (p *flowPool) get(
-	ctx context.Context, key string, dial func(context.Context) (*link, error),
+	ctx context.Context, key string, dial func(context.Context) (*Conn, error),
 ) (t *flowTarget, reused bool, err error) {
 	p.mu.Lock()
 	if p.targets == nil {
@@ -59,7 +59,7 @@ func (p *flowPool) get(
 		p.targets[key] = t
 		go p.connect(t, dial)
 	} else {
-		reused = t.link != nil
+		reused = t.conn != nil
 	}
 	t.users++
 	p.mu.Unlock()
@@ -75,7 +75,7 @@ func (p *flowPool) get(
 	return t, reused, err
 }
 
-func (p *flowPool) connect(t *flowTarget, dial func(context.Context) (*link, error)) {
+func (p *flowPool) connect(t *flowTarget, dial func(context.Context) (*Conn, error)) {
 	p.dials <- struct{}{}
 	release := sync.OnceFunc(func() { <-p.dials })
 	defer time.AfterFunc(flowDialSlot, release).Stop()
@@ -84,12 +84,12 @@ func (p *flowPool) connect(t *flowTarget, dial func(context.Context) (*link, err
 	defer cancel()
 	l, err := dial(ctx)
 	deadline, _ := ctx.Deadline()
-	timedOut := errors.Is(err, errNoReply) && !time.Now().Before(deadline)
+	timedOut := errors.Is(err, ErrNoReply) && !time.Now().Before(deadline)
 	if timedOut {
-		err = fmt.Errorf("%w: no connection to its peering port within %s", errNoReply, flowConnectTimeout)
+		err = fmt.Errorf("%w: no connection to its peering port within %s", ErrNoReply, flowConnectTimeout)
 	}
 	p.mu.Lock()
-	t.link, t.err = l, err
+	t.conn, t.err = l, err
 	if timedOut {
 		p.expireIn(t, flowTimeoutMemory)
 	}
@@ -106,7 +106,7 @@ func (p *flowPool) put(t *flowTarget, broken bool) {
 	switch {
 	case broken || p.targets[t.key] != t:
 		p.retire(t)
-	case t.users == 0 && t.link != nil:
+	case t.users == 0 && t.conn != nil:
 		p.expireIn(t, flowIdle)
 	}
 }
@@ -121,7 +121,7 @@ func (p *flowPool) expireIn(t *flowTarget, d time.Duration) {
 	t.expiry = time.AfterFunc(d, func() {
 		p.mu.Lock()
 		defer p.mu.Unlock()
-		if t.users == 0 || t.link == nil {
+		if t.users == 0 || t.conn == nil {
 			p.retire(t)
 		}
 	})
@@ -132,11 +132,11 @@ func (p *flowPool) retire(t *flowTarget) {
 	if p.targets[t.key] == t {
 		delete(p.targets, t.key)
 	}
-	if t.users == 0 && t.link != nil {
+	if t.users == 0 && t.conn != nil {
 		if t.expiry != nil {
 			t.expiry.Stop()
 		}
-		go t.link.Close() // TLS's closing alert may block for seconds
+		go t.conn.Close() // TLS's closing alert may block for seconds
 	}
 }
 

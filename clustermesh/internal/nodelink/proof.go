@@ -1,4 +1,4 @@
-package peering
+package nodelink
 
 import (
 	"context"
@@ -10,8 +10,8 @@ import (
 	"crypto/x509"
 	"errors"
 	"fmt"
+	"time"
 
-	"google.golang.org/grpc/codes"
 	"google.golang.org/grpc/metadata"
 
 	"causeway/identity/pki"
@@ -59,18 +59,11 @@ func prove(cert *tls.Certificate, state *tls.ConnectionState) (proof, error) {
 	return proof{proofCertKey: string(cert.Certificate[0]), proofSignatureKey: string(signature)}, nil
 }
 
-// checkProof rejects a request unless it comes from a holder of p's CA key.
-func (s *Service) checkProof(ctx context.Context, p Peer) error {
-	if err := s.verifyProof(ctx, p); err != nil {
-		return refuse(codes.PermissionDenied, Refusal_UNKNOWN,
-			"the request needs the CA key of cluster %s, whose nodes may only read: %s", p.Name(), err)
-	}
-	return nil
-}
-
-func (s *Service) verifyProof(ctx context.Context, p Peer) error {
-	certs, signatures := metadata.ValueFromIncomingContext(ctx, proofCertKey), metadata.ValueFromIncomingContext(ctx, proofSignatureKey)
-	state := tlsStateOf(ctx)
+// VerifyProof checks that a request comes from a holder of a cluster's CA key.
+func VerifyProof(ctx context.Context, cluster string, caPEM []byte, now time.Time) error {
+	certs := metadata.ValueFromIncomingContext(ctx, proofCertKey)
+	signatures := metadata.ValueFromIncomingContext(ctx, proofSignatureKey)
+	state := TLSState(ctx)
 	if len(certs) != 1 || len(signatures) != 1 || !state.HandshakeComplete {
 		return errors.New("it has no proof")
 	}
@@ -78,11 +71,11 @@ func (s *Service) verifyProof(ctx context.Context, p Peer) error {
 	if err != nil {
 		return errors.New("the proof's certificate is invalid")
 	}
-	ca, err := pki.ParseCert([]byte(p.Authority))
+	ca, err := pki.ParseCert(caPEM)
 	if err != nil {
 		return err
 	}
-	if err := verifyIssued(leaf, ca, s.Now()); err != nil || leaf.Subject.CommonName != serverName(p.Name()) {
+	if err := verifyIssued(leaf, ca, now); err != nil || leaf.Subject.CommonName != ServerName(cluster) {
 		return errors.New("the proof's certificate is not a valid one for that cluster's peering API")
 	}
 	digest, err := proofDigest(state)

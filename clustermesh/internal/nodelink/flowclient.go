@@ -1,4 +1,4 @@
-package peering
+package nodelink
 
 import (
 	"context"
@@ -30,45 +30,48 @@ const (
 
 var (
 	errNoFlows = errors.New("does not support flows; upgrade it")
-	errNoReply = errors.New("not responding")
+	// ErrNoReply means that a node or peer did not respond.
+	ErrNoReply = errors.New("not responding")
 )
 
-// AskNodeFlows sends a flow request to an agent of this cluster, at host:port,
-// and passes each item of the response to receive. Its errors do not name the
-// node.
-func (s *Service) AskNodeFlows(
-	ctx context.Context, endpoint string, request []byte, receive func(item []byte) error,
-) error {
-	return s.askFlows(ctx, "node "+endpoint, request, receive, func(ctx context.Context) (*link, error) {
-		own, err := s.pinOwn()
+// FlowClient reads flows from node servers, over pooled connections.
+type FlowClient struct {
+	Auth *Authenticator
+	// Dialer connects to this cluster's nodes.
+	Dialer Dialer
+	// Open starts the gRPC call. recv returns the items of the next batch.
+	Open func(ctx context.Context, conn *grpc.ClientConn, request []byte) (recv func() ([][]byte, error), err error)
+
+	pool flowPool
+}
+
+// Close closes the pooled connections, each after its last request.
+func (c *FlowClient) Close() { c.pool.closeAll() }
+
+// ReadNode sends a request to an agent of this cluster, at host:port, and passes
+// each item of the response to receive.
+func (c *FlowClient) ReadNode(ctx context.Context, endpoint string, request []byte, receive func([]byte) error) error {
+	return c.read(ctx, "node "+endpoint, request, receive, func(ctx context.Context) (*Conn, error) {
+		own, err := c.Auth.PinOwnNodes()
 		if err != nil {
-			return nil, fmt.Errorf("cannot be queried from node %s: %w", s.Self.Node, err)
+			return nil, fmt.Errorf("cannot be queried from node %s: %w", c.Auth.Self.Node, err)
 		}
-		own.flows, own.isNode = true, s.nodeVerifier(own.cluster)
-		conn, err := s.dialTLS(ctx, own, endpoint)
+		conn, err := c.Dialer.DialTLS(ctx, own, endpoint)
 		if err != nil {
-			return nil, fmt.Errorf("%w: %w", errNoReply, err)
+			return nil, fmt.Errorf("%w: %w", ErrNoReply, err)
 		}
-		return own.link(conn, flowOptions(nodeFlowWindow)...)
+		return own.newConn(conn, flowOptions(nodeFlowWindow)...)
 	})
 }
 
-// AskPeerFlows is AskNodeFlows for a peer, any of whose agents responds.
-func (s *Service) AskPeerFlows(ctx context.Context, p Peer, request []byte, receive func(item []byte) error) error {
-	return s.askFlows(ctx, "peer "+p.User+" "+p.Name(), request, receive, func(ctx context.Context) (*link, error) {
-		who, err := pinOf(p)
-		if err != nil {
-			return nil, err
-		}
-		if end := who.cert.Leaf.NotAfter; s.Now().After(end) {
-			return nil, fmt.Errorf("this cluster's certificate for it expired at %s: reconnect with a new token",
-				stamp(end))
-		}
-		l, err := s.reachNodeOf(ctx, p, flowOptions(peerFlowWindow)...)
-		if err != nil {
-			return nil, fmt.Errorf("%w: %s", errNoReply, plain(err.Error()))
-		}
-		return l, nil
+// ReadPeer is ReadNode for a peer. Requests with the same key share a connection,
+// which dial opens. If no agent responds, its error must wrap [ErrNoReply].
+func (c *FlowClient) ReadPeer(
+	ctx context.Context, key string, request []byte, receive func([]byte) error,
+	dial func(context.Context, ...grpc.DialOption) (*Conn, error),
+) error {
+	return c.read(ctx, "peer "+key, request, receive, func(ctx context.Context) (*Conn, error) {
+		return dial(ctx, flowOptions(peerFlowWindow)...)
 	})
 }
 
@@ -79,12 +82,12 @@ func flowOptions(window int32) []grpc.DialOption {
 	}
 }
 
-func (s *Service) askFlows(
+func (c *FlowClient) read(
 	ctx context.Context, key string, request []byte, receive func([]byte) error,
-	dial func(context.Context) (*link, error),
+	dial func(context.Context) (*Conn, error),
 ) error {
 	for first := true; ; first = false {
-		conn, reused, err := s.pool.get(ctx, key, dial)
+		target, reused, err := c.pool.get(ctx, key, dial)
 		if err != nil {
 			return err
 		}
@@ -92,8 +95,8 @@ func (s *Service) askFlows(
 		if reused && first {
 			call.timeout = flowReuseTimeout
 		}
-		err = call.run(ctx, conn.link)
-		s.pool.put(conn, call.broken)
+		err = call.run(ctx, c, target.conn)
+		c.pool.put(target, call.broken)
 		if !call.broken || call.responded || !reused || !first {
 			return err
 		}
@@ -110,27 +113,27 @@ type flowCall struct {
 	responded, broken bool
 }
 
-func (c *flowCall) run(caller context.Context, l *link) error {
+func (c *flowCall) run(caller context.Context, client *FlowClient, conn *Conn) error {
 	ctx, cancel := context.WithCancel(caller)
 	defer cancel()
 	// The timer runs only while waiting for the server, not for a slow receive.
 	silent := time.AfterFunc(c.timeout, cancel)
 	defer silent.Stop()
-	stream, err := NewFlowsClient(l.conn).Read(ctx, &FlowRequest{Json: c.request})
+	recv, err := client.Open(ctx, conn.GRPC, c.request)
 	for err == nil {
-		var batch *FlowBatch
-		if batch, err = stream.Recv(); err != nil {
+		var batch [][]byte
+		if batch, err = recv(); err != nil {
 			break
 		}
 		silent.Stop()
-		if l.trusted != nil {
-			if err := l.trusted(); err != nil {
+		if conn.verifyNode != nil {
+			if err := conn.verifyNode(); err != nil {
 				c.broken = true
 				return err
 			}
 		}
 		c.responded = true
-		for _, item := range batch.GetItems() {
+		for _, item := range batch {
 			if len(item) > MaxFlowItem {
 				return fmt.Errorf("sent an item of %d bytes, and the limit is %d", len(item), MaxFlowItem)
 			}
@@ -153,13 +156,13 @@ func (c *flowCall) run(caller context.Context, l *link) error {
 func (c *flowCall) explain(err error, timedOut bool) error {
 	switch code := status.Code(err); {
 	case timedOut && c.responded:
-		return fmt.Errorf("%w: no heartbeat for %s", errNoReply, flowSilence)
+		return fmt.Errorf("%w: no heartbeat for %s", ErrNoReply, flowSilence)
 	case timedOut:
-		return fmt.Errorf("%w: no response within %s", errNoReply, c.timeout)
+		return fmt.Errorf("%w: no response within %s", ErrNoReply, c.timeout)
 	case code == codes.Unimplemented:
 		return errNoFlows
 	case code == codes.Unavailable, code == codes.Canceled:
-		return fmt.Errorf("%w: the connection was closed", errNoReply)
+		return fmt.Errorf("%w: the connection was closed", ErrNoReply)
 	}
-	return errors.New(plain(status.Convert(err).Message()))
+	return errors.New(Sanitize(status.Convert(err).Message()))
 }

@@ -1,4 +1,4 @@
-package peering
+package nodelink
 
 import (
 	"bytes"
@@ -19,28 +19,18 @@ import (
 // never sees a token. It forwards the bytes to a CA holder inside its own mTLS
 // connection, after a header with the client's address.
 
-// tunnelServerName is the TLS server name of such a connection.
-func tunnelServerName(cluster string) string { return "tunnel." + serverName(cluster) }
-
 // tunnelHeaderSize holds an IPv6 or IPv4-mapped address and a port.
 const tunnelHeaderSize = 18
 
 // passthrough takes all connections except those for the node server.
 type passthrough struct {
 	credentials.TransportCredentials
-	s       *Service
+	server  *Server
+	holders HolderDialer
 	first   *firstRequests
 	ctx     context.Context
 	cancel  context.CancelFunc
 	running sync.WaitGroup
-}
-
-func newPassthrough(
-	ctx context.Context, s *Service, next credentials.TransportCredentials, first *firstRequests,
-) *passthrough {
-	p := &passthrough{TransportCredentials: next, s: s, first: first}
-	p.ctx, p.cancel = context.WithCancel(ctx)
-	return p
 }
 
 func (p *passthrough) stop() {
@@ -53,14 +43,14 @@ func (p *passthrough) ServerHandshake(raw net.Conn) (net.Conn, credentials.AuthI
 	if err != nil {
 		return nil, nil, err
 	}
-	if p.s.servedByNode(name) {
+	if servedByNode(p.server.Auth.Self.Cluster, name) {
 		return p.TransportCredentials.ServerHandshake(conn)
 	}
 	p.first.forget(raw.RemoteAddr().String()) // the holder sees the requests
 	p.running.Go(func() {
 		defer conn.Close()
 		if err := p.forward(conn); err != nil {
-			p.s.Log.Debug("failed to forward a peering connection", "from", raw.RemoteAddr(), "error", err)
+			p.server.Log.Debug("failed to forward a peering connection", "from", raw.RemoteAddr(), "error", err)
 		}
 	})
 	return nil, nil, credentials.ErrConnDispatched
@@ -71,7 +61,7 @@ func (p *passthrough) forward(client net.Conn) error {
 	if err != nil {
 		return err
 	}
-	holder, err := p.s.dialHolder(p.ctx, tunnelServerName(p.s.Self.Cluster))
+	holder, err := p.holders.dialTLS(p.ctx, tunnelServerName(p.server.Auth.Self.Cluster))
 	if err != nil {
 		return err
 	}
@@ -132,53 +122,3 @@ func (c *replayConn) releaseSlot() {
 type muteConn struct{ net.Conn }
 
 func (muteConn) Write(b []byte) (int, error) { return len(b), nil }
-
-// tunnelDispatcher is the holder's end. It authenticates agents, and moves the
-// connections that they forward to the peering API.
-type tunnelDispatcher struct {
-	credentials.TransportCredentials
-	s   *Service
-	api *connQueue
-}
-
-func (d tunnelDispatcher) ServerHandshake(raw net.Conn) (net.Conn, credentials.AuthInfo, error) {
-	conn, auth, err := d.TransportCredentials.ServerHandshake(raw)
-	if err != nil {
-		return nil, nil, err
-	}
-	state := auth.(credentials.TLSInfo).State
-	caller, err := d.s.identify(&state)
-	if err == nil && caller.node == "" {
-		err = errors.New("the client is not a node")
-	}
-	if err != nil {
-		return nil, nil, err
-	}
-	if state.ServerName != tunnelServerName(d.s.Self.Cluster) {
-		return conn, caller, nil
-	}
-	var header [tunnelHeaderSize]byte
-	if _, err := io.ReadFull(conn, header[:]); err != nil {
-		return nil, nil, err
-	}
-	if limited, ok := raw.(*limitedConn); ok {
-		limited.releaseSlot()
-	}
-	from := netip.AddrPortFrom(netip.AddrFrom16([16]byte(header[:16])).Unmap(), binary.BigEndian.Uint16(header[16:]))
-	d.api.push(&forwardedConn{conn, forwardedAddr{net.TCPAddrFromAddrPort(from), caller.node}})
-	return nil, nil, credentials.ErrConnDispatched
-}
-
-// forwardedConn is a client's connection that came through an agent.
-type forwardedConn struct {
-	net.Conn
-	from forwardedAddr
-}
-
-func (c *forwardedConn) RemoteAddr() net.Addr { return c.from }
-
-// forwardedAddr is the client's address, with the node that it connected to.
-type forwardedAddr struct {
-	net.Addr
-	node string
-}

@@ -1,4 +1,4 @@
-package peering
+package nodelink
 
 import (
 	"context"
@@ -11,7 +11,7 @@ import (
 )
 
 // Nodes forward peers' etcds to each other on the peering port. This file only
-// authenticates those connections; Config.ServeEtcdProxy serves them.
+// authenticates those connections; Server.ServeEtcdProxy serves them.
 const (
 	// A node opens one connection for each peer that a proxy forwards. With
 	// shared credentials, nodes are indistinguishable.
@@ -21,36 +21,28 @@ const (
 	proxyRevokedWithin = 2 * time.Second
 )
 
-// proxyServerName is the TLS server name that selects a node's etcd proxy.
-func proxyServerName(cluster string) string { return "etcd." + serverName(cluster) }
-
-// servedByNode reports whether the agent itself serves a TLS server name.
-func (s *Service) servedByNode(name string) bool {
-	return name == flowServerName(s.Self.Cluster) || name == proxyServerName(s.Self.Cluster)
-}
-
 // DialEtcdProxy connects to the etcd proxy of a node of this cluster, at host:port.
 // With node credentials, no other node can pose as that one.
-func (s *Service) DialEtcdProxy(ctx context.Context, node, endpoint string) (net.Conn, error) {
-	own, err := s.pinOwn()
+func (a *Authenticator) DialEtcdProxy(ctx context.Context, node, endpoint string) (net.Conn, error) {
+	own, err := a.pinOwn()
 	if err != nil {
 		return nil, err
 	}
-	own.isNode = func(cert *x509.Certificate) error {
+	own.VerifyNode = func(cert *x509.Certificate) error {
 		if cert.Subject.CommonName != node {
 			return fmt.Errorf("%s is node %.80q, not %s", endpoint, cert.Subject.CommonName, node)
 		}
-		return s.nodeVerifier(own.cluster)(cert)
+		return a.NodeVerifier(own.Cluster)(cert)
 	}
-	config := own.tls(endpoint, s.Now)
-	config.ServerName = proxyServerName(own.cluster)
+	config := own.TLS(endpoint, a.Now)
+	config.ServerName = ProxyServerName(own.Cluster)
 	return (&tls.Dialer{Config: config}).DialContext(ctx, "tcp", endpoint)
 }
 
-// serveProxy runs Config.ServeEtcdProxy until the node server stops.
+// serveProxy runs Server.ServeEtcdProxy until the node server stops.
 func (n *nodeServer) serveProxy(address net.Addr) {
 	ctx, cancel := context.WithCancel(context.Background())
-	n.proxied, n.stopProxy = newConnQueue(address), cancel
+	n.proxied, n.stopProxy = NewQueue(address), cancel
 	if n.ServeEtcdProxy == nil {
 		n.proxied.Close()
 		return
@@ -66,12 +58,12 @@ func (n *nodeServer) serveProxy(address net.Addr) {
 // admitProxied takes over a connection for the etcd proxy. Peers are not admitted:
 // they must not read other peers' entries.
 func (n *nodeServer) admitProxied(conn net.Conn, state *tls.ConnectionState) bool {
-	caller, err := n.identify(state)
-	if err != nil || caller.node == "" && !caller.hasCAKey {
+	caller, err := n.Auth.identify(state)
+	if err != nil || caller.Node == "" && !caller.HasCAKey {
 		return false
 	}
-	key, limit := "proxy/"+caller.node, maxProxyConnectionsPerNode
-	if caller.node == "" {
+	key, limit := "proxy/"+caller.Node, maxProxyConnectionsPerNode
+	if caller.Node == "" {
 		limit = maxProxyConnections
 	}
 	if !n.countUpTo(key, 1, limit) {
@@ -83,7 +75,7 @@ func (n *nodeServer) admitProxied(conn net.Conn, state *tls.ConnectionState) boo
 		n.countUpTo(key, -1, limit)
 	})}}
 	n.proxied.push(admitted)
-	if !caller.hasCAKey {
+	if !caller.HasCAKey {
 		go n.closeIfRevoked(admitted, closed, proxyRevokedWithin)
 	}
 	return true

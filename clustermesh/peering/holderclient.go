@@ -1,0 +1,164 @@
+package peering
+
+import (
+	"context"
+	"encoding/json"
+	"errors"
+	"maps"
+	"math/rand/v2"
+	"net"
+	"slices"
+	"strings"
+	"sync"
+
+	"causeway/clustermesh/internal/nodelink"
+	"causeway/identity"
+	"causeway/kvstore"
+)
+
+// This file has the agent's side of the CA holders: discovery and calls.
+
+// HoldersPrefix contains the data that CA holders publish for agents. Nodes may
+// only read it.
+const HoldersPrefix = kvstore.PrivatePrefix + "holders/"
+
+const (
+	// replicasPrefix has a leased key for each running holder, with its host:port.
+	replicasPrefix = HoldersPrefix + "replicas/"
+)
+
+// holderDirectory is an agent's copy of HoldersPrefix.
+type holderDirectory struct {
+	*Config
+
+	mu       sync.Mutex
+	listed   bool
+	replicas map[string]string
+	rotation *rotation
+	guests   map[string]Guest // by key
+	// transit holds the addresses written by PublishTransit.
+	transit []string
+}
+
+func (h *holderDirectory) watch(ctx context.Context) error {
+	for batch := range h.Store.Watch(ctx, HoldersPrefix) {
+		h.mu.Lock()
+		if h.replicas == nil {
+			h.replicas = map[string]string{}
+		}
+		changed := false
+		for _, e := range batch.Events {
+			switch gone := e.Kind == kvstore.EventDelete; {
+			case h.applyTransit(e):
+				changed = true
+			case e.Key == rotationKey && gone:
+				h.rotation = nil
+			case e.Key == rotationKey:
+				h.rotation = new(rotation)
+				_ = json.Unmarshal(e.Value, h.rotation) // even with a bad value, the key means that a rotation is due
+			case gone:
+				delete(h.replicas, e.Key)
+			case strings.HasPrefix(e.Key, replicasPrefix):
+				h.replicas[e.Key] = string(e.Value)
+			}
+		}
+		h.listed = h.listed || batch.Listed
+		h.mu.Unlock()
+		if changed && h.TransitChanged != nil {
+			h.TransitChanged()
+		}
+	}
+	return nil
+}
+
+func (h *holderDirectory) addresses() []string {
+	h.mu.Lock()
+	defer h.mu.Unlock()
+	all := slices.Compact(slices.Sorted(maps.Values(h.replicas)))
+	rand.Shuffle(len(all), func(i, j int) { all[i], all[j] = all[j], all[i] })
+	return all
+}
+
+func (h *holderDirectory) problems() (all []string) {
+	h.mu.Lock()
+	defer h.mu.Unlock()
+	if h.listed && len(h.replicas) == 0 {
+		all = append(all, nodelink.ErrNoHolder.Error()+
+			": traffic is unaffected, but clusters cannot connect or disconnect, and certificates are not renewed")
+	}
+	if r := h.rotation; r != nil && r.Problem != "" {
+		all = append(all, "a revoked node still knows the gossip keys, and rotating them is retried: "+r.Problem)
+	}
+	return all
+}
+
+// holderClient calls the cluster's CA holders. It is the maintainer of an agent
+// without the CA key.
+type holderClient struct {
+	*Config
+	holders *holderDirectory
+	dialer  nodelink.HolderDialer
+}
+
+func newHolderClient(cfg *Config, auth *nodelink.Authenticator, holders *holderDirectory) *holderClient {
+	c := &holderClient{Config: cfg, holders: holders}
+	c.dialer = nodelink.HolderDialer{Auth: auth, Addresses: holders.addresses, Dial: c.dialFromNode}
+	return c
+}
+
+// dialFromNode connects from the node's address, which is the only one that a CA
+// holder puts into the node's certificates.
+func (c *holderClient) dialFromNode(ctx context.Context, address string) (net.Conn, error) {
+	d := kvstore.NewDialer()
+	if from := c.Address.Addr(); from.IsValid() {
+		d.LocalAddr = &net.TCPAddr{IP: from.AsSlice()}
+	}
+	return d.DialContext(ctx, "tcp", address)
+}
+
+// call calls a method of any CA holder.
+func (c *holderClient) call(ctx context.Context, method string, request any, receive func([]byte) error) error {
+	conn, err := c.dialer.Connect(ctx)
+	if err != nil {
+		return err
+	}
+	defer conn.Close()
+	ctx, cancel := context.WithTimeout(ctx, 2*joinTimeout)
+	defer cancel()
+	return callLocal(ctx, conn, method, request, receive)
+}
+
+func (c *holderClient) renew(ctx context.Context, name string) error {
+	return c.call(ctx, methodRenew, name, nil)
+}
+
+func (c *holderClient) relocate(ctx context.Context, name string) error {
+	return c.call(ctx, methodRelocate, name, nil)
+}
+
+func (c *holderClient) settle(ctx context.Context, known Peer, _ identity.ClusterInfo) error {
+	return c.call(ctx, methodSettle, known.Name(), nil)
+}
+
+func (c *holderClient) restore(ctx context.Context, peers []Peer) error {
+	for _, p := range peers {
+		if err := c.call(ctx, methodRestore, p, nil); err != nil {
+			return err
+		}
+	}
+	return nil
+}
+
+func (c *holderClient) problems() []string { return c.holders.problems() }
+
+func (c *holderClient) handleRejection(ctx context.Context, p Peer, err error) {
+	if !errors.Is(err, ErrLeft) && reasonIn(err) != Refusal_REPLACED {
+		return
+	}
+	if err := c.call(ctx, methodCheck, p.Name(), nil); err != nil {
+		c.Log.Debug("failed to report a peer's rejection to the CA holder", "cluster", p.Name(), "error", err)
+	}
+}
+
+// checkUndeclared passes, because a node can neither read the key nor disconnect.
+func (*holderClient) checkUndeclared(context.Context, string) error { return nil }

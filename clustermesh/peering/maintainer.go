@@ -1,0 +1,51 @@
+package peering
+
+import (
+	"context"
+	"errors"
+)
+
+// recordMaintainer is the maintainer of a process that has the CA key, and writes
+// the records itself. Its other methods are in aliases.go, renew.go and
+// declaration.go.
+type recordMaintainer struct {
+	*Config
+	node    nodeAccess
+	records *recordStore
+	client  *peerClient
+	locator *locator
+}
+
+func newRecordMaintainer(s *Service) *recordMaintainer {
+	return &recordMaintainer{&s.Config, s.role, s.records, s.client, s.locator}
+}
+
+func (m *recordMaintainer) relocate(ctx context.Context, name string) error {
+	var ownTransit []string
+	// Without an agent, a CA holder can still query the peer's endpoints.
+	if local, err := m.node.describe(ctx); err == nil {
+		ownTransit = local.ownTransit()
+	}
+	return m.locator.relocate(ctx, name, ownTransit)
+}
+
+func (m *recordMaintainer) restore(ctx context.Context, peers []Peer) error {
+	return m.records.restore(ctx, peers)
+}
+
+func (*recordMaintainer) problems() []string { return nil }
+
+// handleRejection revokes the access of a peer that has disconnected this cluster. If
+// that fails, the next request to the peer tries again.
+func (m *recordMaintainer) handleRejection(ctx context.Context, p Peer, result error) {
+	if !errors.Is(result, ErrLeft) {
+		return
+	}
+	now, found, err := m.records.get(ctx, p.Name())
+	if err != nil || !found || now.State == Left || now.User != p.User {
+		return // the record may belong to a newer connection
+	}
+	if err := m.records.markLeft(ctx, now); err != nil {
+		m.Log.Warn("failed to record that a peer disconnected this cluster", "cluster", p.Name(), "error", err)
+	}
+}

@@ -1,0 +1,77 @@
+package peering
+
+import (
+	"context"
+	"errors"
+	"net"
+	"syscall"
+	"time"
+
+	"google.golang.org/grpc"
+
+	"causeway/clustermesh/internal/nodelink"
+	"causeway/internal/wait"
+	"causeway/tunnel/transit"
+)
+
+// network opens this process's connections to other clusters and nodes, and probes
+// their endpoints (checks.go).
+type network struct {
+	*Config
+	// dial opens a TCP connection. Tests of untrusted input disable it.
+	dial func(ctx context.Context, network, address string) (net.Conn, error)
+	// dialGuest opens a stream to the peering API behind a transit port.
+	dialGuest func(ctx context.Context, endpoint string, key []byte) (net.Conn, error)
+}
+
+func (n *network) dialTCP(ctx context.Context, address string) (net.Conn, error) {
+	return n.dial(ctx, "tcp", address)
+}
+
+func (n *network) dialer(dial DialFunc) nodelink.Dialer {
+	return nodelink.Dialer{Dial: dial, Now: func() time.Time { return n.Now() }}
+}
+
+// link is a connection to a node of another cluster.
+type link struct {
+	PeeringClient
+	*nodelink.Conn
+}
+
+func newLink(conn *nodelink.Conn, err error) (*link, error) {
+	if err != nil {
+		return nil, err
+	}
+	return &link{NewPeeringClient(conn.GRPC), conn}, nil
+}
+
+// reach connects to the first endpoint that authenticates as who.
+func (n *network) reach(
+	ctx context.Context, dial DialFunc, who nodelink.Pin, endpoints []string, options ...grpc.DialOption,
+) (*link, error) {
+	return newLink(n.dialer(dial).Connect(ctx, who, endpoints, options...))
+}
+
+// enterAsGuest retries for up to twice probeTimeout while something responds. A
+// new guest key takes a moment to reach the transit nodes, and a load balancer
+// to find them.
+func (n *network) enterAsGuest(ctx context.Context, endpoint string, key []byte) (net.Conn, error) {
+	ctx, cancel := context.WithTimeout(ctx, 2*probeTimeout)
+	defer cancel()
+	var last error
+	for delay := 100 * time.Millisecond; ; delay = min(2*delay, 500*time.Millisecond) {
+		attempt, stop := context.WithTimeout(ctx, probeTimeout)
+		conn, err := n.dialGuest(attempt, endpoint, key)
+		silent := attempt.Err() != nil
+		if stop(); err == nil {
+			return conn, nil
+		}
+		if last == nil || !silent && !errors.Is(last, transit.ErrRejected) {
+			last = err
+		}
+		_, unresolved := errors.AsType[*net.DNSError](err)
+		if silent || unresolved || errors.Is(err, syscall.ENETUNREACH) || !wait.Sleep(ctx, delay) {
+			return nil, last
+		}
+	}
+}

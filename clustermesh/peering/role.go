@@ -1,0 +1,73 @@
+package peering
+
+import (
+	"context"
+	"crypto/tls"
+	"crypto/x509"
+	"net"
+
+	"causeway/identity"
+	"causeway/identity/pki"
+)
+
+// role is the part of a Service that depends on where the CA key is. It is chosen
+// once, by [New] or [NewHolder]. Other components see only one of its parts.
+//
+//	role          keySource        nodeAccess   maintainer
+//	keyedAgent    caKey            localNode    recordMaintainer
+//	keylessAgent  NodeCredentials  localNode    holderClient
+//	holderRole    caKey            agentClient  recordMaintainer
+type role interface {
+	keySource
+	nodeAccess
+	maintainer
+	// run serves the peering port and does the role's background work until ctx
+	// is done.
+	run(ctx context.Context, s *Service, listener net.Listener) error
+}
+
+// keySource holds a process's keys.
+type keySource interface {
+	// authority returns the CA with its key, or ErrNoCAKey.
+	authority(ctx context.Context) (*pki.Authority, error)
+	// credentials is [nodelink.Authenticator.Credentials].
+	credentials() (ca *x509.Certificate, own *tls.Certificate, err error)
+	// servingCert returns the peering API's certificate, or nil.
+	servingCert() *x509.Certificate
+	// proofCert returns the certificate that proves possession of the CA key to
+	// peers, or nil.
+	proofCert() *tls.Certificate
+	// seal sets a record's Seal, if agents' copies of it must be verifiable.
+	seal(p *Peer)
+}
+
+// nodeAccess provides the data and services that exist only on a node.
+type nodeAccess interface {
+	// lookupNode is [nodelink.Authenticator.LookupNode].
+	lookupNode(name identity.NodeName) (identity.Node, bool)
+	// describe returns the cluster's description for one operation, which lasts
+	// until ctx is done.
+	describe(ctx context.Context) (*localCluster, error)
+	// report is Config.Report, and dialTransit is Config.DialTransit.
+	report(ctx context.Context, peer string) (Report, error)
+	dialTransit(ctx context.Context, cluster, service, address string) (net.Conn, error)
+	// awaitRing is NodeConfig.RingApplied.
+	awaitRing(ctx context.Context, keys [][]byte) error
+	// logLocation names this process's log in an error for a peer.
+	logLocation() string
+}
+
+// maintainer keeps the peer records current. Its first methods implement the
+// Service methods of the same names.
+type maintainer interface {
+	renew(ctx context.Context, name string) error
+	relocate(ctx context.Context, name string) error
+	settle(ctx context.Context, known Peer, now identity.ClusterInfo) error
+	restore(ctx context.Context, peers []Peer) error
+	problems() []string
+	// handleRejection acts on the result of a call to p, if it shows that the
+	// record is outdated.
+	handleRejection(ctx context.Context, p Peer, err error)
+	// checkUndeclared rejects a disconnect that a declaration would undo.
+	checkUndeclared(ctx context.Context, peer string) error
+}

@@ -1,0 +1,284 @@
+package peering
+
+import (
+	"context"
+	"crypto/x509"
+	"fmt"
+	"log/slog"
+	"net"
+	"time"
+
+	"google.golang.org/grpc"
+
+	"causeway/clustermesh/internal/nodelink"
+	"causeway/identity"
+	"causeway/identity/pki"
+	"causeway/kvstore"
+	"causeway/tunnel/transit"
+)
+
+// Service serves the peering API on a node and runs locally requested peering
+// operations. Self and Node must not change after [New].
+type Service struct {
+	Config
+	role role
+
+	network      *network
+	auth         *nodelink.Authenticator
+	holders      *holderDirectory
+	holderClient *holderClient
+	records      *recordStore
+	tokens       *tokenStore
+	client       *peerClient
+	flows        *nodelink.FlowClient
+	renewer      *renewer
+	locator      *locator
+	rings        *ringUpdater
+	connector    *connector
+	disconnector *disconnector
+	api          *server
+}
+
+// New returns a Service. Call Run to start it.
+func New(cfg Config) *Service {
+	if cfg.Node != nil && cfg.Node.Credentials != nil {
+		return newKeylessAgent(cfg)
+	}
+	return newKeyedAgent(cfg)
+}
+
+// newService wires the components that all roles have. It does not call r, so the
+// role can then be completed with those components.
+func newService(cfg Config, r role) *Service {
+	if cfg.Now == nil {
+		cfg.Now = time.Now
+	}
+	if len(cfg.Aliases) == 0 {
+		cfg.Aliases = DefaultAliases
+	}
+	if cfg.Log == nil {
+		cfg.Log = slog.New(slog.DiscardHandler)
+	}
+	s := &Service{Config: cfg, role: r}
+	c := &s.Config // callers may still set fields before Run
+	s.network = &network{Config: c, dial: kvstore.NewDialer().DialContext, dialGuest: transit.DialGuest}
+	s.auth = &nodelink.Authenticator{
+		Self: c.Self, Credentials: r.credentials, LookupNode: r.lookupNode,
+		Follows: func(cluster, user string) bool { return c.Follows != nil && c.Follows(cluster, user) },
+		Now:     func() time.Time { return c.Now() },
+	}
+	s.holders = &holderDirectory{Config: c}
+	s.holderClient = newHolderClient(c, s.auth, s.holders)
+	s.records = &recordStore{Config: c, keys: r}
+	s.tokens = &tokenStore{Config: c, keys: r}
+	s.client = &peerClient{
+		Config: c, network: s.network, auth: s.auth, keys: r, node: r, handleRejection: r.handleRejection,
+	}
+	s.flows = &nodelink.FlowClient{Auth: s.auth, Dialer: s.network.dialer(s.network.dialTCP), Open: openFlows}
+	s.renewer = &renewer{Config: c, request: r.renew}
+	s.locator = &locator{Config: c, records: s.records, client: s.client, network: s.network}
+	s.rings = &ringUpdater{Config: c, records: s.records, client: s.client, node: r}
+	s.connector = &connector{
+		keys: r, node: r, network: s.network, records: s.records, tokens: s.tokens, client: s.client,
+	}
+	s.disconnector = &disconnector{Config: c, records: s.records, client: s.client, notifyTimeout: tellFor}
+	s.api = &server{
+		Config: c, keys: r, node: r, network: s.network, records: s.records, tokens: s.tokens, client: s.client,
+		locator: s.locator, rings: s.rings, connector: s.connector, verifying: make(chan struct{}, maxVerifying),
+	}
+	return s
+}
+
+// Run serves the API on listener and renews peer certificates until ctx is
+// done. It rejects connections until it has read the CA from the local etcd,
+// because it has no serving certificate before then.
+func (s *Service) Run(ctx context.Context, listener net.Listener) error {
+	defer s.flows.Close()
+	return s.role.run(ctx, s, listener)
+}
+
+// Authority returns this cluster's CA, loading it from the local etcd if
+// necessary. On a node with its own credentials it returns [ErrNoCAKey].
+func (s *Service) Authority(ctx context.Context) (*pki.Authority, error) {
+	return s.role.authority(ctx)
+}
+
+// ServingCert returns this node's peering API server certificate, or nil if
+// none has been needed yet.
+func (s *Service) ServingCert() *x509.Certificate {
+	return s.role.servingCert()
+}
+
+// SignServer has the CA holder sign a CSR for a server on this node. It returns
+// the certificate and the CA's, as PEM. The certificate covers those of hosts that
+// [Holder] allows.
+func (s *Service) SignServer(ctx context.Context, request []byte, hosts []string) (cert, ca []byte, err error) {
+	own, _, err := s.role.credentials()
+	if err != nil {
+		return nil, nil, err
+	}
+	err = s.holderClient.call(ctx, methodSign, signCall{request, hosts}, into(&cert))
+	return cert, certPEM(own.Raw), err
+}
+
+// CreateToken creates a single-use join token.
+func (s *Service) CreateToken(ctx context.Context, o TokenOptions) (Token, error) {
+	if o.TTL == 0 {
+		o.TTL = DefaultTTL
+	}
+	if o.TTL < minTTL || o.TTL > maxTTL {
+		return Token{}, fmt.Errorf("invalid token TTL %s: must be between %s and %s", o.TTL, minTTL, maxTTL)
+	}
+	local, err := s.role.describe(ctx)
+	if err != nil {
+		return Token{}, err
+	}
+	return s.tokens.create(ctx, local, o, "")
+}
+
+// Tokens lists the token records. Used and expired tokens are retained for a
+// limited time.
+func (s *Service) Tokens(ctx context.Context) (records []TokenRecord, err error) {
+	return s.tokens.list(ctx)
+}
+
+// DeleteToken revokes a token, or returns [ErrNoToken].
+func (s *Service) DeleteToken(ctx context.Context, id string) error {
+	return s.tokens.delete(ctx, id)
+}
+
+// Connect connects to the cluster that issued token and to its peers, and
+// reports progress. It returns nil only after verifying a round trip in both
+// directions. On failure it rolls back, except that failing to connect to the
+// issuer's peers, which the error reports, leaves the issuer connected. The
+// token is consumed once certificates have been exchanged, even if a later step
+// fails.
+func (s *Service) Connect(ctx context.Context, token string, o ConnectOptions, report func(Event)) error {
+	t, err := ParseToken(token)
+	if err != nil {
+		return err
+	}
+	if err := o.Path.Check(); err != nil {
+		return err
+	}
+	local, err := s.role.describe(ctx)
+	if err != nil {
+		return err
+	}
+	return s.connector.connect(ctx, local, t, o, report)
+}
+
+// Disconnect removes a peer and its state, and revokes its etcd user and
+// certificate. It takes under a second, even if the peer is unreachable. With
+// force, it does not try to notify the peer, and ignores its [Declaration].
+func (s *Service) Disconnect(ctx context.Context, name string, force bool) (Disconnected, error) {
+	if err := s.role.checkUndeclared(ctx, name); err != nil && !force {
+		return Disconnected{Cluster: name}, err
+	}
+	return s.disconnector.disconnect(ctx, name, force)
+}
+
+// Renew requests a new client certificate from a peer and saves it in the
+// peer's record.
+func (s *Service) Renew(ctx context.Context, name string) error {
+	return s.renewer.renew(ctx, name)
+}
+
+// Problems returns one sentence for each peer at which this cluster's
+// certificate could not be renewed. With node credentials it also reports a
+// missing CA holder and an unfinished rotation of the gossip keys.
+func (s *Service) Problems() (all []string) {
+	return append(s.renewer.problems(), s.role.problems()...)
+}
+
+// Relocate queries a peer's endpoints and updates its record if they have
+// changed. A transit peer also learns this cluster's transit addresses. Any agent
+// may call it; the first write wins.
+func (s *Service) Relocate(ctx context.Context, name string) error {
+	ctx, cancel := context.WithTimeout(ctx, joinTimeout)
+	defer cancel()
+	return s.role.relocate(ctx, name)
+}
+
+// Settle updates a peer's record with its current CIDRs and allocates aliases
+// where needed. Any agent may call it. The known record is the one applied on
+// this node. It supplies the aliases if the stored record has none, because
+// agents of earlier releases drop them when writing.
+func (s *Service) Settle(ctx context.Context, known Peer, now identity.ClusterInfo) error {
+	return s.role.settle(ctx, known, now)
+}
+
+// Restore recreates peer records and users from an agent's copy after etcd has
+// lost them. Existing records are not modified. Any agent may call it.
+func (s *Service) Restore(ctx context.Context, peers []Peer) error {
+	return s.role.restore(ctx, peers)
+}
+
+// RestorePeer calls write, which restores p's record from a backup, and makes
+// the etcd users match the resulting record, because etcd stores users apart
+// from keys. overwrite is true if write replaces an existing record. It is
+// idempotent.
+func (s *Service) RestorePeer(ctx context.Context, p Peer, overwrite bool, write func() error) error {
+	return s.records.restoreFromBackup(ctx, p, overwrite, write)
+}
+
+// FinishRestore records that a backup has been restored. Peers that still have
+// no record are then told that they are disconnected.
+func (s *Service) FinishRestore(ctx context.Context) error {
+	return s.Store.Txn(ctx, nil, []kvstore.Op{{Kind: kvstore.OpDelete, Key: newStoreKey}})
+}
+
+// Ask requests a peer's view of the connection. It returns ErrLeft if the peer
+// has disconnected this cluster.
+func (s *Service) Ask(ctx context.Context, peer Peer) (report Report, err error) {
+	return s.client.askReport(ctx, peer)
+}
+
+// AskChecks asks a peer to run each connectivity check against this cluster
+// once, and passes the results to report.
+func (s *Service) AskChecks(ctx context.Context, peer Peer, report func(Check)) error {
+	return s.client.askNode(ctx, peer, func(l *link) error { return s.client.remoteVerify(ctx, l, false, report) })
+}
+
+// AskPolicy sends a network policy query to a peer. It returns
+// errors.ErrUnsupported if the peer's release does not support policies.
+func (s *Service) AskPolicy(ctx context.Context, peer Peer, question []byte) (answer []byte, err error) {
+	return s.client.askPolicy(ctx, peer, question)
+}
+
+// AskNodeFlows sends a flow request to an agent of this cluster, at host:port,
+// and passes each item of the response to receive. Its errors do not name the
+// node.
+func (s *Service) AskNodeFlows(
+	ctx context.Context, endpoint string, request []byte, receive func(item []byte) error,
+) error {
+	return s.flows.ReadNode(ctx, endpoint, request, receive)
+}
+
+// AskPeerFlows is AskNodeFlows for a peer, any of whose agents responds.
+func (s *Service) AskPeerFlows(ctx context.Context, p Peer, request []byte, receive func(item []byte) error) error {
+	dial := func(ctx context.Context, options ...grpc.DialOption) (*nodelink.Conn, error) {
+		return s.client.dialFlows(ctx, p, options...)
+	}
+	return s.flows.ReadPeer(ctx, p.User+" "+p.Name(), request, receive, dial)
+}
+
+// DialEtcdProxy connects to the etcd proxy of a node of this cluster, at host:port.
+// With node credentials, no other node can pose as that one.
+func (s *Service) DialEtcdProxy(ctx context.Context, node, endpoint string) (net.Conn, error) {
+	return s.auth.DialEtcdProxy(ctx, node, endpoint)
+}
+
+// StoreDialer returns the dialer for a peer's etcd. It remains valid while the
+// record's path does not change.
+func (s *Service) StoreDialer(p Peer) DialFunc { return s.client.dialerOf(p, ServiceStore) }
+
+// TransitGuests returns the guests that the transit port must admit, ordered by ID.
+func (s *Service) TransitGuests() []Guest {
+	return s.holders.listGuests()
+}
+
+// OwnTransit returns the transit addresses that this cluster advertises.
+func (s *Service) OwnTransit() []string {
+	return s.holders.ownTransit(s.TransitEndpoints)
+}
