@@ -2,12 +2,15 @@ package controller
 
 import (
 	"context"
+	"errors"
 	"fmt"
 	"net/netip"
 
 	"golang.org/x/sync/errgroup"
 
+	"causeway/internal/trust/caholder"
 	"causeway/internal/trust/nodeapi"
+	"causeway/internal/trust/nodecreds"
 	"causeway/k8s"
 )
 
@@ -28,42 +31,44 @@ func (c *controller) startNodeAPI(ctx context.Context, tasks *errgroup.Group) er
 	if err != nil {
 		return err
 	}
-	credentials, err := c.newCredentials(kube)
-	if err != nil {
-		return err
-	}
-	cfg := nodeapi.ServerConfig{
-		Directory: kube, Log: c.Log,
+	cfg := caholder.NodeAPIConfig{SVID: c.svidConfig(kube), Log: c.Log, Kubernetes: &caholder.Kubernetes{
+		Directory: kube, Nodes: nodeObjects{kube}, Accounts: kube,
 		Authenticate: func(ctx context.Context, token string) (string, error) {
 			return kube.Authenticate(ctx, c.NodeAPI.ServiceAccount, token)
 		},
+	}}
+	if c.Holder.NodeCredentials {
+		if c.holder == nil { // Nothing would reject revoked nodes.
+			return errors.New("per-node credentials require the cluster's name and its CA key")
+		}
+		cfg.Holder, cfg.Mirror = c.holder, k8s.RevokedNodes{API: kube}
 	}
-	if credentials != nil {
-		cfg.Admit = credentials.Admit
-	}
-	if c.nodes, err = nodeapi.NewServer(cfg); err != nil {
+	nodes, err := caholder.NewNodeAPI(cfg)
+	if err != nil {
 		return err
 	}
-	if credentials != nil {
-		credentials.Register(c.nodes)
-		tasks.Go(func() error { return credentials.Run(ctx) })
-	}
-	if err := c.registerNodeServices(ctx, tasks, kube); err != nil {
+	c.nodes = nodes.Server
+	if err := c.startTLSInspection(ctx, tasks); err != nil {
 		return err
 	}
 	listener, err := nodeapi.Listen(ctx, c.NodeAPI.Address)
 	if err != nil {
 		return fmt.Errorf("node API: %w", err)
 	}
-	tasks.Go(func() error { return c.nodes.Serve(ctx, listener) })
+	tasks.Go(func() error { return nodes.Run(ctx, listener) })
 	return nil
 }
 
-// registerNodeServices registers the enabled features on c.nodes, and starts
-// their background work.
-func (c *controller) registerNodeServices(ctx context.Context, tasks *errgroup.Group, kube *k8s.NodeAPI) error {
-	if err := c.startWorkloadIdentity(ctx, tasks, kube); err != nil {
-		return err
+// nodeObjects implements [nodecreds.Nodes].
+type nodeObjects struct{ kube *k8s.NodeAPI }
+
+func (n nodeObjects) Get(ctx context.Context, name string) (*nodecreds.NodeObject, error) {
+	node, err := n.kube.Node(ctx, name)
+	if node == nil {
+		return nil, err
 	}
-	return c.startTLSInspection(ctx, tasks)
+	claims := nodecreds.Claims{Addresses: node.Addresses, PodCIDRs: node.PodCIDRs}
+	return &nodecreds.NodeObject{UID: node.UID, Claims: claims}, nil
 }
+
+func (n nodeObjects) Names(ctx context.Context) ([]string, error) { return n.kube.NodeNames(ctx) }

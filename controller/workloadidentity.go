@@ -5,7 +5,6 @@ import (
 	"fmt"
 	"time"
 
-	"golang.org/x/sync/errgroup"
 	corev1 "k8s.io/api/core/v1"
 	apierrors "k8s.io/apimachinery/pkg/api/errors"
 
@@ -31,8 +30,8 @@ type WorkloadIdentity struct {
 	StateSecret, CASecret string
 }
 
-// startWorkloadIdentity registers the SVID signer, if it is enabled.
-func (c *controller) startWorkloadIdentity(ctx context.Context, tasks *errgroup.Group, kube *k8s.NodeAPI) error {
+// svidConfig returns the SVID issuer's configuration, or nil if it is disabled.
+func (c *controller) svidConfig(kube *k8s.NodeAPI) *svid.Config {
 	w := c.WorkloadIdentity
 	if w.TrustDomain == "" {
 		return nil
@@ -44,13 +43,7 @@ func (c *controller) startWorkloadIdentity(ctx context.Context, tasks *errgroup.
 	if w.CASecret != "" {
 		cfg.External = caSecret{kube, c.NodeAPI.Namespace, w.CASecret}
 	}
-	issuer, err := svid.NewIssuer(cfg)
-	if err != nil {
-		return err
-	}
-	svid.Register(c.nodes, issuer, kube)
-	tasks.Go(func() error { return issuer.Run(ctx) })
-	return nil
+	return &cfg
 }
 
 // caSecret is a Secret as an [svid.Store] or an [svid.External].

@@ -136,27 +136,20 @@ func (c *storeCerts) serveHolder(ctx context.Context, addr net.Addr, authority *
 	}
 	defer listener.Close()
 	holder := c.newHolder(listener.Addr(), root.Endpoints, authority, store, log)
-	credentials := holder.Credentials(nodecreds.Config{Root: root, Mirror: nodecreds.DirMirror(filepath.Join(c.dir, "revoked"))})
-	nodes, err := nodeapi.NewServer(nodeapi.ServerConfig{TLS: credentials.ServerTLS(), Identify: credentials.Identify, Admit: credentials.Admit, Log: log})
+	cfg := caholder.NodeAPIConfig{Holder: holder, Mirror: nodecreds.DirMirror(filepath.Join(c.dir, "revoked")), Log: log}
+	if domain := c.holder.trustDomain; domain != "" {
+		ttl, _ := svid.ParseTTL(c.holder.svidTTL) // checkHolder has checked it.
+		cfg.SVID = &svid.Config{
+			TrustDomain: domain, TTL: ttl, Store: &svid.EtcdStore{Etcd: store, Cluster: c.cluster}, Etcd: store, Log: log,
+		}
+	}
+	nodes, err := caholder.NewNodeAPI(cfg)
 	if err != nil {
 		return err
 	}
-	credentials.Register(nodes)
-	run := []func(context.Context) error{credentials.Run, holder.Run}
-	if domain := c.holder.trustDomain; domain != "" {
-		ttl, _ := svid.ParseTTL(c.holder.svidTTL) // checkHolder has checked it.
-		issuer, err := svid.NewIssuer(svid.Config{TrustDomain: domain, TTL: ttl, Store: &svid.EtcdStore{Etcd: store, Cluster: c.cluster}, Etcd: store, Log: log})
-		if err != nil {
-			return err
-		}
-		svid.Register(nodes, issuer, credentials)
-		run = append(run, issuer.Run)
-	}
 	tasks, ctx := errgroup.WithContext(ctx)
-	tasks.Go(func() error { return nodes.Serve(ctx, listener) })
-	for _, f := range run {
-		tasks.Go(func() error { return f(ctx) })
-	}
+	tasks.Go(func() error { return nodes.Run(ctx, listener) })
+	tasks.Go(func() error { return holder.Run(ctx) })
 	ready()
 	return tasks.Wait()
 }

@@ -1,7 +1,7 @@
 // Package caholder runs the operations that need the cluster's CA key: peering,
-// backups and client certificates. The controller hosts a [Holder] on Kubernetes,
-// and clustermesh kvstore does elsewhere. With shared credentials, agents also
-// serve the same [Routes] themselves.
+// backups and certificates. The controller hosts a [Holder] and its [NodeAPI] on
+// Kubernetes, and clustermesh kvstore does elsewhere. With shared credentials,
+// agents also serve the same [Routes] themselves.
 package caholder
 
 import (

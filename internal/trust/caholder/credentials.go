@@ -15,13 +15,15 @@ import (
 
 const dialTimeout = 2 * time.Second
 
-// Credentials returns the service for nodes' certificates, and adds its routes to
-// the admin API. cfg needs only Root, Nodes and Mirror. The caller runs the service.
-func (h *Holder) Credentials(cfg nodecreds.Config) *nodecreds.Service {
-	cfg.Cluster, cfg.Authority, cfg.Store, cfg.Log = h.cfg.Cluster, h.cfg.Authority, h.cfg.Store, h.cfg.Log
-	cfg.OnRevoke, cfg.Running = h.cutOff, agentListens
-	cfg.KeyHosts = h.keyHosts
-	s := nodecreds.New(cfg)
+// newCredentials returns the service for nodes' certificates, and adds its routes to
+// the admin API. nodes is nil without Kubernetes.
+func (h *Holder) newCredentials(nodes nodecreds.Nodes, mirror nodecreds.Mirror) *nodecreds.Service {
+	root := nodecreds.RootConfig(h.cfg.Endpoints, h.cfg.Authority)
+	root.Dial = h.cfg.Dial
+	s := nodecreds.New(nodecreds.Config{
+		Cluster: h.cfg.Cluster, Authority: h.cfg.Authority, Store: h.cfg.Store, Root: root, Nodes: nodes, Mirror: mirror,
+		OnRevoke: h.cutOff, Running: agentListens, KeyHosts: h.keyHosts, Log: h.cfg.Log,
+	})
 	s.Handle(h.Mux)
 	return s
 }
