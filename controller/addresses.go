@@ -22,10 +22,13 @@ type addresses struct {
 }
 
 func newAddresses(p pool.Pool) *addresses {
-	return &addresses{pool: p, allocator: pool.New(p), services: map[string]*corev1.Service{}, announced: map[routing.ID]*routing.Announcement{}}
+	return &addresses{
+		pool: p, allocator: pool.New(p), services: map[string]*corev1.Service{},
+		announced: map[routing.ID]*routing.Announcement{},
+	}
 }
 
-// addressChanges is what an update asks of the API server.
+// addressChanges holds the API server writes that an update needs.
 type addressChanges struct {
 	statuses []*corev1.Service
 	problems []pool.Result
@@ -49,7 +52,9 @@ func (a *addresses) warn(w *objects.Writer, results []pool.Result) {
 	}
 }
 
-func (a *addresses) assign(changed map[routing.ID]objects.Object, now time.Time) (rows []routing.Change, changes addressChanges) {
+func (a *addresses) assign(
+	changed map[routing.ID]objects.Object, now time.Time,
+) (rows []routing.Change, changes addressChanges) {
 	for id, o := range changed {
 		switch id.Kind {
 		case "Node":

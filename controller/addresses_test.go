@@ -27,7 +27,9 @@ type balancer struct {
 func newBalancer(t *testing.T) *balancer {
 	b := &balancer{t: t, service: &corev1.Service{
 		ObjectMeta: metav1.ObjectMeta{Namespace: "shop", Name: "web", Annotations: map[string]string{}},
-		Spec:       corev1.ServiceSpec{Type: corev1.ServiceTypeLoadBalancer, IPFamilies: []corev1.IPFamily{corev1.IPv4Protocol}},
+		Spec: corev1.ServiceSpec{
+			Type: corev1.ServiceTypeLoadBalancer, IPFamilies: []corev1.IPFamily{corev1.IPv4Protocol},
+		},
 	}}
 	b.restart("10.0.0.0/24")
 	return b
@@ -66,7 +68,8 @@ func (b *balancer) expect(edit func(*corev1.Service), status, announced, event s
 	}
 	events := fmt.Sprint(b.events)
 	if got != status || b.announced != announced || !strings.Contains(events, event) || event == "" && b.events != nil {
-		b.t.Fatalf("got status %q, announcement %q and Events %s; want %q, %q and %q", got, b.announced, events, status, announced, event)
+		b.t.Fatalf("got status %q, announcement %q and Events %s; want %q, %q and %q",
+			got, b.announced, events, status, announced, event)
 	}
 	if marked := len(b.service.Status.Conditions) > 0; marked != (announced != "") {
 		b.t.Fatalf("with announcement %q, the conditions are %v", announced, b.service.Status.Conditions)
@@ -84,7 +87,8 @@ func TestRequestedAddresses(t *testing.T) {
 	b.expect(unchanged, "10.0.0.1", "[10.0.0.1] local=false", "")
 	b.expect(func(s *corev1.Service) { s.Spec.LoadBalancerIP = "10.0.0.7" }, "10.0.0.7", "[10.0.0.7] local=false", "")
 	b.expect(annotate("lbipam.cilium.io/ips", "10.0.0.8"), "10.0.0.8", "[10.0.0.8] local=false", "")
-	b.expect(annotate(gateway.AnnotationRequestedIPs, "10.0.0."), "10.0.0.8", "[10.0.0.8] local=false", "InvalidAddressRequest")
+	b.expect(annotate(gateway.AnnotationRequestedIPs, "10.0.0."), "10.0.0.8", "[10.0.0.8] local=false",
+		"InvalidAddressRequest")
 	b.expect(annotate(gateway.AnnotationRequestedIPs, "10.9.9.9"), "", "", "not in the address pool")
 }
 
@@ -104,7 +108,8 @@ func TestOtherControllers(t *testing.T) {
 	for _, foreign := range []corev1.LoadBalancerIngress{{IP: "10.0.0.9"}, {Hostname: "lb.example"}} {
 		b := newBalancer(t)
 		b.expect(unchanged, "10.0.0.1", "[10.0.0.1] local=false", "")
-		b.expect(func(s *corev1.Service) { s.Status.LoadBalancer.Ingress[0] = foreign }, foreign.IP+foreign.Hostname, "", "")
+		b.expect(func(s *corev1.Service) { s.Status.LoadBalancer.Ingress[0] = foreign },
+			foreign.IP+foreign.Hostname, "", "")
 		b.restart("10.0.0.0/24")
 		b.expect(unchanged, foreign.IP+foreign.Hostname, "", "")
 	}
@@ -113,9 +118,11 @@ func TestOtherControllers(t *testing.T) {
 
 func TestTrafficPolicyAndType(t *testing.T) {
 	b := newBalancer(t)
-	b.expect(func(s *corev1.Service) { s.Spec.ExternalTrafficPolicy = corev1.ServiceExternalTrafficPolicyLocal }, "10.0.0.1", "[10.0.0.1] local=true", "")
+	b.expect(func(s *corev1.Service) { s.Spec.ExternalTrafficPolicy = corev1.ServiceExternalTrafficPolicyLocal },
+		"10.0.0.1", "[10.0.0.1] local=true", "")
 	b.expect(func(s *corev1.Service) {
 		s.Labels = map[string]string{gateway.LabelServiceProxy: gateway.ServiceProxyName}
 	}, "10.0.0.1", "[10.0.0.1] local=false", "")
-	b.expect(func(s *corev1.Service) { s.Spec.Type, s.Status.LoadBalancer.Ingress = corev1.ServiceTypeClusterIP, nil }, "", "", "")
+	b.expect(func(s *corev1.Service) { s.Spec.Type, s.Status.LoadBalancer.Ingress = corev1.ServiceTypeClusterIP, nil },
+		"", "", "")
 }

@@ -103,7 +103,10 @@ func connect(ctx context.Context, cfg Config) (*controller, error) {
 	}
 	host, _ := os.Hostname() // It only labels the leader key and Events.
 	c := &controller{Config: cfg, rest: rest, instance: fmt.Sprintf("%s-%d", host, os.Getpid())}
-	if c.api, err = objects.New(objects.Config{REST: rest, Gateway: cfg.Gateway != nil, Instance: c.instance, Log: cfg.Log}); err != nil {
+	c.api, err = objects.New(objects.Config{
+		REST: rest, Gateway: cfg.Gateway != nil, Instance: c.instance, Log: cfg.Log,
+	})
+	if err != nil {
 		return nil, err
 	}
 	store, err := cfg.Etcd.config(cfg.Log)

@@ -86,9 +86,13 @@ func placeholder(s *corev1.Service) *discoveryv1.EndpointSlice {
 				discoveryv1.LabelServiceName: s.Name, discoveryv1.LabelManagedBy: "gateway.causeway.io",
 				gateway.LabelServiceProxy: gateway.ServiceProxyName,
 			},
-			OwnerReferences: []metav1.OwnerReference{{APIVersion: "v1", Kind: routing.KindService, Name: s.Name, UID: s.UID}},
+			OwnerReferences: []metav1.OwnerReference{{
+				APIVersion: "v1", Kind: routing.KindService, Name: s.Name, UID: s.UID,
+			}},
 		},
 		AddressType: family,
-		Endpoints:   []discoveryv1.Endpoint{{Addresses: []string{address}, Conditions: discoveryv1.EndpointConditions{Ready: new(true)}}},
+		Endpoints: []discoveryv1.Endpoint{{
+			Addresses: []string{address}, Conditions: discoveryv1.EndpointConditions{Ready: new(true)},
+		}},
 	}
 }

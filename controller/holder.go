@@ -42,7 +42,8 @@ func (c *controller) newHolder() error {
 		return err
 	}
 	c.holder = caholder.New(caholder.Config{
-		Cluster: c.Holder.Cluster, Name: "controller-" + c.instance, Authority: ca, Store: c.store, Endpoints: c.Etcd.Endpoints, Dial: dial,
+		Cluster: c.Holder.Cluster, Name: "controller-" + c.instance, Authority: ca, Store: c.store,
+		Endpoints: c.Etcd.Endpoints, Dial: dial,
 		NodeCredentials: c.Holder.NodeCredentials, Socket: c.Holder.Socket, Log: c.Log,
 		// Replicas on one node share the port.
 		Listen: func(ctx context.Context) (net.Listener, error) {

@@ -20,7 +20,9 @@ func (c *controller) startTLSInspection(ctx context.Context, tasks *errgroup.Gro
 	if !c.TLSInspection.Enabled {
 		return nil
 	}
-	provider, err := k8s.NewInspection(c.rest, k8s.InspectionConfig{Cluster: c.TLSInspection.Cluster, Namespace: c.NodeAPI.Namespace, Log: c.Log})
+	provider, err := k8s.NewInspection(c.rest, k8s.InspectionConfig{
+		Cluster: c.TLSInspection.Cluster, Namespace: c.NodeAPI.Namespace, Log: c.Log,
+	})
 	if err != nil {
 		return err
 	}

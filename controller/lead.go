@@ -23,7 +23,7 @@ type task interface {
 }
 
 // lead runs the tasks for one term. Rows go to etcd without delay. Writes to the
-// API server wait for them, so a status never reports what is not stored.
+// API server wait for them, so a status never reports unstored rows.
 func (c *controller) lead(ctx context.Context, term *publish.Term) error {
 	if err := c.api.Problem(); err != nil {
 		return err
@@ -36,7 +36,7 @@ func (c *controller) lead(ctx context.Context, term *publish.Term) error {
 	defer cancel()
 	writing.Go(func() { writer.Run(ctx, term.Wait) })
 
-	// Without a pool, this task only takes back what an earlier pool assigned.
+	// Without a pool, this task only withdraws an earlier pool's addresses.
 	addresses := newAddresses(c.Pool)
 	advertiser := newAdvertiser(c.Holder.Namespace)
 	writing.Go(func() { advertiser.run(ctx, c.store, c.Log) })

@@ -79,7 +79,8 @@ func (c *controller) reconcilePeerings(ctx context.Context, client *peerings.Cli
 		}
 	}
 	watching.Go(func() {
-		for ctx.Err() == nil && !slices.ContainsFunc(all, func(d peering.Declaration) bool { return client.Get(d.Peer) == nil }) {
+		for ctx.Err() == nil &&
+			!slices.ContainsFunc(all, func(d peering.Declaration) bool { return client.Get(d.Peer) == nil }) {
 			wait.Sleep(ctx, time.Second)
 		}
 		cancel()

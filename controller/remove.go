@@ -38,7 +38,8 @@ func (c *controller) removeRows(ctx context.Context) error {
 	ctx, cancel := context.WithTimeout(ctx, removeTimeout)
 	defer cancel()
 	removed := false
-	err := publish.Lead(ctx, c.store, publish.Config{Holder: c.instance, Log: c.Log}, func(ctx context.Context, term *publish.Term) error {
+	election := publish.Config{Holder: c.instance, Log: c.Log}
+	err := publish.Lead(ctx, c.store, election, func(ctx context.Context, term *publish.Term) error {
 		term.Write(nil)
 		err := term.Wait(ctx)
 		if removed = err == nil; removed {
@@ -52,7 +53,8 @@ func (c *controller) removeRows(ctx context.Context) error {
 	case status.LastError != "":
 		return fmt.Errorf("the gateway rows were not deleted: etcd: %s", status.LastError)
 	}
-	return errors.New("the gateway rows were not deleted, because a controller is still the leader: stop it and try again")
+	return errors.New(
+		"the gateway rows were not deleted, because a controller is still the leader: stop it and try again")
 }
 
 // removeServices retries, because a status write may conflict.

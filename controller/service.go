@@ -25,7 +25,8 @@ var requestAnnotations = []string{gateway.AnnotationRequestedIPs, "lbipam.cilium
 
 // relevant reports whether a Service may need or have a load balancer IP.
 func relevant(s *corev1.Service) bool {
-	return s != nil && (s.Spec.Type == corev1.ServiceTypeLoadBalancer || meta.FindStatusCondition(s.Status.Conditions, conditionAssigned) != nil)
+	return s != nil && (s.Spec.Type == corev1.ServiceTypeLoadBalancer ||
+		meta.FindStatusCondition(s.Status.Conditions, conditionAssigned) != nil)
 }
 
 func assignedMessage(ingress []corev1.LoadBalancerIngress) string {
@@ -51,7 +52,8 @@ func requestOf(s *corev1.Service, p pool.Pool) (pool.Service, []pool.Problem) {
 	class := s.Spec.LoadBalancerClass
 	request := pool.Service{
 		Name: s.Namespace + "/" + s.Name, Created: s.CreationTimestamp.Time,
-		Wanted: s.Spec.Type == corev1.ServiceTypeLoadBalancer && !p.Empty() && (class == nil || *class == gateway.PoolClass) && !assignedByOther(s),
+		Wanted: s.Spec.Type == corev1.ServiceTypeLoadBalancer && !p.Empty() &&
+			(class == nil || *class == gateway.PoolClass) && !assignedByOther(s),
 	}
 	request.Required = s.Spec.IPFamilyPolicy != nil && *s.Spec.IPFamilyPolicy == corev1.IPFamilyPolicyRequireDualStack
 	for _, family := range s.Spec.IPFamilies {
@@ -63,7 +65,9 @@ func requestOf(s *corev1.Service, p pool.Pool) (pool.Service, []pool.Problem) {
 		}
 	}
 	if p.Empty() && class != nil && *class == gateway.PoolClass {
-		return request, []pool.Problem{{Reason: pool.ReasonUnavailable, Message: "There is no address pool: configure one with --address-pool"}}
+		return request, []pool.Problem{{
+			Reason: pool.ReasonUnavailable, Message: "There is no address pool: configure one with --address-pool",
+		}}
 	}
 	var err error
 	if request.Requested, err = requestedIPs(s); err != nil && request.Wanted {
@@ -85,7 +89,8 @@ func requestedIPs(s *corev1.Service) (ips []netip.Addr, err error) {
 	for field := range strings.SplitSeq(text, ",") {
 		ip, err := netip.ParseAddr(strings.TrimSpace(field))
 		if err != nil || len(ips) == most {
-			return nil, fmt.Errorf("%s is %.200q: expected up to %d IP addresses, separated by commas", source, text, most)
+			return nil, fmt.Errorf("%s is %.200q: expected up to %d IP addresses, separated by commas",
+				source, text, most)
 		}
 		ips = append(ips, ip.Unmap())
 	}
@@ -97,10 +102,13 @@ func requestedIPs(s *corev1.Service) (ips []netip.Addr, err error) {
 func withAddresses(s *corev1.Service, ips []netip.Addr, now time.Time) *corev1.Service {
 	var ingress []corev1.LoadBalancerIngress
 	for _, ip := range ips {
-		ingress = append(ingress, corev1.LoadBalancerIngress{IP: ip.String(), IPMode: new(corev1.LoadBalancerIPModeVIP)})
+		ingress = append(ingress, corev1.LoadBalancerIngress{
+			IP: ip.String(), IPMode: new(corev1.LoadBalancerIPModeVIP),
+		})
 	}
 	marker, message := meta.FindStatusCondition(s.Status.Conditions, conditionAssigned), assignedMessage(ingress)
-	if len(ips) == 0 && marker == nil || len(ips) > 0 && marker != nil && marker.Message == message && assignedMessage(s.Status.LoadBalancer.Ingress) == message {
+	if len(ips) == 0 && marker == nil || len(ips) > 0 && marker != nil && marker.Message == message &&
+		assignedMessage(s.Status.LoadBalancer.Ingress) == message {
 		return nil
 	}
 	updated := s.DeepCopy()
@@ -110,7 +118,8 @@ func withAddresses(s *corev1.Service, ips []netip.Addr, now time.Time) *corev1.S
 	meta.RemoveStatusCondition(&updated.Status.Conditions, conditionAssigned)
 	if len(ips) > 0 {
 		updated.Status.Conditions = append(updated.Status.Conditions, metav1.Condition{
-			Type: conditionAssigned, Status: metav1.ConditionTrue, Reason: "Assigned", Message: message, LastTransitionTime: metav1.NewTime(now),
+			Type: conditionAssigned, Status: metav1.ConditionTrue, Reason: "Assigned", Message: message,
+			LastTransitionTime: metav1.NewTime(now),
 		})
 	}
 	return updated

@@ -30,7 +30,10 @@ type transitEndpoints struct {
 }
 
 func newTransitEndpoints(namespace string) *transitEndpoints {
-	return &transitEndpoints{id: routing.ID{Kind: routing.KindService, Namespace: namespace, Name: k8s.TransitService}, nodes: map[string]*corev1.Node{}}
+	return &transitEndpoints{
+		id:    routing.ID{Kind: routing.KindService, Namespace: namespace, Name: k8s.TransitService},
+		nodes: map[string]*corev1.Node{},
+	}
 }
 
 func (t *transitEndpoints) update(changed map[routing.ID]objects.Object) ([]routing.Change, func(*objects.Writer)) {
@@ -67,8 +70,12 @@ func transitSlice(s *corev1.Service, nodes map[string]*corev1.Node) *discoveryv1
 		TypeMeta: metav1.TypeMeta{APIVersion: discoveryv1.SchemeGroupVersion.String(), Kind: "EndpointSlice"},
 		ObjectMeta: metav1.ObjectMeta{
 			Namespace: s.Namespace, Name: s.Name,
-			Labels:          map[string]string{discoveryv1.LabelServiceName: s.Name, discoveryv1.LabelManagedBy: "transit.causeway.io"},
-			OwnerReferences: []metav1.OwnerReference{{APIVersion: "v1", Kind: routing.KindService, Name: s.Name, UID: s.UID}},
+			Labels: map[string]string{
+				discoveryv1.LabelServiceName: s.Name, discoveryv1.LabelManagedBy: "transit.causeway.io",
+			},
+			OwnerReferences: []metav1.OwnerReference{{
+				APIVersion: "v1", Kind: routing.KindService, Name: s.Name, UID: s.UID,
+			}},
 		},
 		AddressType: discoveryv1.AddressTypeIPv4, Endpoints: []discoveryv1.Endpoint{},
 	}
@@ -76,7 +83,9 @@ func transitSlice(s *corev1.Service, nodes map[string]*corev1.Node) *discoveryv1
 		slice.AddressType = discoveryv1.AddressTypeIPv6
 	}
 	for _, p := range s.Spec.Ports {
-		slice.Ports = append(slice.Ports, discoveryv1.EndpointPort{Name: &p.Name, Protocol: &p.Protocol, Port: new(cmp.Or(p.TargetPort.IntVal, p.Port))})
+		slice.Ports = append(slice.Ports, discoveryv1.EndpointPort{
+			Name: &p.Name, Protocol: &p.Protocol, Port: new(cmp.Or(p.TargetPort.IntVal, p.Port)),
+		})
 	}
 	var candidates []transit.Candidate
 	for _, name := range slices.Sorted(maps.Keys(nodes)) {
@@ -87,15 +96,19 @@ func transitSlice(s *corev1.Service, nodes map[string]*corev1.Node) *discoveryv1
 		ready := slices.ContainsFunc(n.Status.Conditions, func(c corev1.NodeCondition) bool {
 			return c.Type == corev1.NodeReady && c.Status == corev1.ConditionTrue
 		})
-		candidates = append(candidates, transit.Candidate{Name: name, Preferred: n.Labels[k8s.LabelTransit] == "true", Down: !ready})
+		candidates = append(candidates, transit.Candidate{
+			Name: name, Preferred: n.Labels[k8s.LabelTransit] == "true", Down: !ready,
+		})
 	}
 	for _, c := range transit.Choose(candidates) {
 		n := nodes[c.Name]
 		for _, a := range n.Status.Addresses {
 			ip, err := netip.ParseAddr(a.Address)
-			if err == nil && a.Type == corev1.NodeInternalIP && ip.Is6() == (slice.AddressType == discoveryv1.AddressTypeIPv6) {
+			if err == nil && a.Type == corev1.NodeInternalIP &&
+				ip.Is6() == (slice.AddressType == discoveryv1.AddressTypeIPv6) {
 				slice.Endpoints = append(slice.Endpoints, discoveryv1.Endpoint{
-					Addresses: []string{ip.String()}, NodeName: &n.Name, Conditions: discoveryv1.EndpointConditions{Ready: new(!c.Down)},
+					Addresses: []string{ip.String()}, NodeName: &n.Name,
+					Conditions: discoveryv1.EndpointConditions{Ready: new(!c.Down)},
 				})
 				break
 			}

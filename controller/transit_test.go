@@ -20,7 +20,8 @@ func TestTransitEndpointsFollowNodes(t *testing.T) {
 		return &corev1.Node{ObjectMeta: metav1.ObjectMeta{Name: fmt.Sprintf("ip-%d.ec2.internal", n), Labels: labels}, Status: corev1.NodeStatus{
 			Conditions: []corev1.NodeCondition{{Type: corev1.NodeReady, Status: ready}},
 			Addresses: []corev1.NodeAddress{
-				{Type: corev1.NodeExternalIP, Address: "203.0.113.1"}, {Type: corev1.NodeInternalIP, Address: fmt.Sprint("10.0.0.", n)},
+				{Type: corev1.NodeExternalIP, Address: "203.0.113.1"},
+				{Type: corev1.NodeInternalIP, Address: fmt.Sprint("10.0.0.", n)},
 			},
 		}}
 	}
@@ -38,7 +39,9 @@ func TestTransitEndpointsFollowNodes(t *testing.T) {
 		return slices.Sorted(slices.Values(ready))
 	}
 	all := []objects.Object{&corev1.Service{ObjectMeta: metav1.ObjectMeta{Namespace: "mesh", Name: k8s.TransitService}, Spec: corev1.ServiceSpec{
-		Ports: []corev1.ServicePort{{Name: "udp", Protocol: corev1.ProtocolUDP, Port: 443, TargetPort: intstr.FromInt32(7970)}},
+		Ports: []corev1.ServicePort{{
+			Name: "udp", Protocol: corev1.ProtocolUDP, Port: 443, TargetPort: intstr.FromInt32(7970),
+		}},
 	}}}
 	for n := range 6 {
 		all = append(all, node(n, corev1.ConditionTrue, nil))
@@ -54,7 +57,8 @@ func TestTransitEndpointsFollowNodes(t *testing.T) {
 		t.Errorf("with Fargate nodes: %q, want %q", got, before)
 	}
 	labeled := map[string]string{k8s.LabelTransit: "true"}
-	if got := change(node(1, corev1.ConditionTrue, labeled), node(4, corev1.ConditionTrue, labeled)); !slices.Equal(got, []string{"10.0.0.1", "10.0.0.4"}) {
+	if got := change(node(1, corev1.ConditionTrue, labeled), node(4, corev1.ConditionTrue, labeled)); !slices.Equal(got,
+		[]string{"10.0.0.1", "10.0.0.4"}) {
 		t.Errorf("with two labeled nodes: %q", got)
 	}
 	if got := change(node(4, corev1.ConditionUnknown, labeled)); !slices.Equal(got, []string{"10.0.0.1"}) {

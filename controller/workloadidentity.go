@@ -64,7 +64,9 @@ func (s caSecret) get(ctx context.Context) (*corev1.Secret, error) {
 
 func (s caSecret) Load(ctx context.Context) (svid.Stored, error) {
 	secret, err := s.get(ctx)
-	return svid.Stored{Data: secret.Data[stateItem], Version: secret.ResourceVersion, Request: secret.Annotations[rotateAnnotation]}, err
+	return svid.Stored{
+		Data: secret.Data[stateItem], Version: secret.ResourceVersion, Request: secret.Annotations[rotateAnnotation],
+	}, err
 }
 
 func (s caSecret) Save(ctx context.Context, data []byte, version string) error {
@@ -78,6 +80,7 @@ func (s caSecret) Save(ctx context.Context, data []byte, version string) error {
 func (s caSecret) KeyPair(ctx context.Context) (svid.KeyPair, error) {
 	secret, err := s.get(ctx)
 	return svid.KeyPair{
-		Chain: string(secret.Data[corev1.TLSCertKey]), Key: string(secret.Data[corev1.TLSPrivateKeyKey]), Roots: string(secret.Data["ca.crt"]),
+		Chain: string(secret.Data[corev1.TLSCertKey]), Key: string(secret.Data[corev1.TLSPrivateKeyKey]),
+		Roots: string(secret.Data["ca.crt"]),
 	}, err
 }

@@ -161,7 +161,7 @@ func (c *agentClient) connect(ctx context.Context) (*nodelink.Conn, error) {
 	if len(endpoints) == 0 {
 		return nil, fmt.Errorf("%w: etcd lists no agent of this release", errNoAgent)
 	}
-	dial, cancel := context.WithTimeout(ctx, askTimeout)
+	dial, cancel := context.WithTimeout(ctx, requestTimeout)
 	defer cancel()
 	l, err := c.network.dialer(c.network.dialTCP).Connect(dial, own, endpoints)
 	if err != nil {
@@ -201,7 +201,7 @@ func (*agentClient) logLocation() string {
 const verifyMargin = 200 * time.Millisecond
 
 func (c *agentClient) verify(ctx context.Context, p Peer, wait bool, report func(Check)) error {
-	timeout := maxVerify
+	timeout := maxVerifyTimeout
 	if deadline, ok := ctx.Deadline(); ok {
 		timeout = time.Until(deadline) - verifyMargin
 	}

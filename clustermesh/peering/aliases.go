@@ -16,13 +16,13 @@ import (
 )
 
 // This file stores aliases in peer records. The allocation rules are in
-// choose.go.
+// aliasplan.go.
 
-// namingKey exists while aliases are being allocated. The transaction that
+// allocationKey exists while aliases are being allocated. The transaction that
 // stores an allocation deletes it, on the condition that it is unchanged since
 // before the records were read. Of two concurrent allocations one is therefore
 // retried, and no node ever waits for one that has died.
-const namingKey = kvstore.PrivatePrefix + "naming"
+const allocationKey = kvstore.PrivatePrefix + "naming"
 
 // setAliases sets the record's aliases and their checksum.
 func (p *Peer) setAliases(aliases identity.Aliases) {
@@ -42,7 +42,8 @@ func aliasesSum(cluster string, aliases identity.Aliases) string {
 // every connection to the peer.
 func (p *Peer) CheckAliases() error {
 	if p.AliasesSum != aliasesSum(p.Name(), p.Aliases) {
-		return fmt.Errorf("the aliases of cluster %s were edited manually and are rejected: restore the previous value of %s; to change aliases, set peering.aliases, then disconnect and reconnect the cluster",
+		return fmt.Errorf("the aliases of cluster %s were edited manually and are rejected: restore the previous "+
+			"value of %s; to change aliases, set peering.aliases, then disconnect and reconnect the cluster",
 			p.Name(), PeerKey(p.Name()))
 	}
 	return nil
@@ -68,8 +69,8 @@ func (p *Peer) Settled(now, self identity.ClusterInfo) bool {
 		})
 }
 
-// noNameError explains why a peer's CIDRs cannot be given aliases.
-type noNameError struct{ error }
+// aliasError explains why a peer's CIDRs cannot be given aliases.
+type aliasError struct{ error }
 
 // aliasesFor allocates a cluster's aliases, given the records of all other
 // peers.
@@ -88,7 +89,7 @@ func (l *localCluster) aliasesFor(ctx context.Context, before Peer, now side) (i
 			continue
 		}
 		if err := p.CheckAliases(); err != nil {
-			return nil, noNameError{err}
+			return nil, aliasError{err}
 		}
 		plan.others = append(plan.others, p)
 	}
@@ -101,7 +102,7 @@ func (l *localCluster) aliasesFor(ctx context.Context, before Peer, now side) (i
 	}
 	aliases, err := plan.choose(before, now.info)
 	if err != nil {
-		return nil, noNameError{err}
+		return nil, aliasError{err}
 	}
 	return aliases, nil
 }
@@ -142,15 +143,15 @@ func (l *localCluster) tryAliases(
 		return nil, nil, nil // rangeConflicts reports the reason
 	}
 	aliases, err = l.aliasesFor(ctx, Peer{Path: cmp.Or(own.path, peer.path).path()}, peer)
-	if errors.As(err, new(noNameError)) {
+	if errors.As(err, new(aliasError)) {
 		return nil, []string{err.Error()}, nil
 	}
 	return aliases, nil, err
 }
 
-// writeNamed updates a record with the CIDRs in now and their aliases, and
+// writeWithAliases updates a record with the CIDRs in now and their aliases, and
 // writes it together with ops if the conditions hold.
-func (l *localCluster) writeNamed(
+func (l *localCluster) writeWithAliases(
 	ctx context.Context, p *Peer, now side, conds []kvstore.Condition, ops ...kvstore.Op,
 ) error {
 	before := *p
@@ -159,7 +160,7 @@ func (l *localCluster) writeNamed(
 		p.Cluster.Capabilities = now.info.Capabilities // they determine which CIDRs are valid
 	}
 	for {
-		mark, err := l.beginNaming(ctx)
+		mark, err := l.beginAllocation(ctx)
 		if err != nil {
 			return err
 		}
@@ -168,37 +169,37 @@ func (l *localCluster) writeNamed(
 			p.setAliases(aliases)
 			err = l.Store.Txn(ctx, append(slices.Clip(conds), mark), append(slices.Clip(ops),
 				kvstore.Op{Kind: kvstore.OpPut, Key: PeerKey(p.Name()), Value: EncodePeer(*p)}, kvstore.Op{
-					Kind: kvstore.OpDelete, Key: namingKey,
+					Kind: kvstore.OpDelete, Key: allocationKey,
 				}))
 		}
 		if err == nil {
 			return nil
 		}
-		if overtaken := l.endNaming(ctx, mark); !overtaken || !errors.Is(err, kvstore.ErrConflict) {
+		if overtaken := l.abortAllocation(ctx, mark); !overtaken || !errors.Is(err, kvstore.ErrConflict) {
 			return err
 		}
 	}
 }
 
-// beginNaming returns a condition that holds until another allocation is
+// beginAllocation returns a condition that holds until another allocation is
 // stored.
-func (l *localCluster) beginNaming(ctx context.Context) (kvstore.Condition, error) {
+func (l *localCluster) beginAllocation(ctx context.Context) (kvstore.Condition, error) {
 	for {
-		if err := l.Store.Create(ctx, namingKey, []byte("{}")); err != nil && !errors.Is(err, kvstore.ErrConflict) {
+		if err := l.Store.Create(ctx, allocationKey, []byte("{}")); err != nil && !errors.Is(err, kvstore.ErrConflict) {
 			return kvstore.Condition{}, err
 		}
-		if mark, err := l.Store.Get(ctx, namingKey); !errors.Is(err, kvstore.ErrNotFound) {
-			return kvstore.Condition{Key: namingKey, Revision: mark.Revision}, err
+		if mark, err := l.Store.Get(ctx, allocationKey); !errors.Is(err, kvstore.ErrNotFound) {
+			return kvstore.Condition{Key: allocationKey, Revision: mark.Revision}, err
 		}
 	}
 }
 
-// endNaming abandons an allocation, and reports whether another one was stored
+// abortAllocation abandons an allocation, and reports whether another one was stored
 // first. If etcd is unavailable, the next allocation deletes the key.
-func (l *localCluster) endNaming(ctx context.Context, mark kvstore.Condition) (overtaken bool) {
-	ctx, cancel := context.WithTimeout(context.WithoutCancel(ctx), undoing)
+func (l *localCluster) abortAllocation(ctx context.Context, mark kvstore.Condition) (overtaken bool) {
+	ctx, cancel := context.WithTimeout(context.WithoutCancel(ctx), rollbackTimeout)
 	defer cancel()
-	err := l.Store.Txn(ctx, []kvstore.Condition{mark}, []kvstore.Op{{Kind: kvstore.OpDelete, Key: namingKey}})
+	err := l.Store.Txn(ctx, []kvstore.Condition{mark}, []kvstore.Op{{Kind: kvstore.OpDelete, Key: allocationKey}})
 	return errors.Is(err, kvstore.ErrConflict)
 }
 
@@ -224,7 +225,9 @@ func (m *recordMaintainer) settle(ctx context.Context, known Peer, now identity.
 	if err != nil || slices.Equal(aliases, stored) && p.Settled(now, local.Cluster()) {
 		return err
 	}
-	err = local.writeNamed(ctx, &p.Peer, peer, []kvstore.Condition{{Key: PeerKey(p.Name()), Revision: p.revision}})
+	err = local.writeWithAliases(ctx, &p.Peer, peer, []kvstore.Condition{{
+		Key: PeerKey(p.Name()), Revision: p.revision,
+	}})
 	if errors.Is(err, kvstore.ErrConflict) {
 		return nil // the change to the record triggers another call
 	}

@@ -36,7 +36,7 @@ const (
 
 func TestChooseAliases(t *testing.T) {
 	for name, tc := range map[string]struct {
-		history     []string // the peer's ranges, one after the other
+		history     []string // the peer's successive CIDRs
 		pool, route string
 		want        string
 	}{
@@ -57,7 +57,10 @@ func TestChooseAliases(t *testing.T) {
 				"the pool is [198.18.0.0/15], and 198.19.0.0/24 is in use (a route)"},
 	} {
 		t.Run(name, func(t *testing.T) {
-			plan := addressPlan{self: withRanges("east", 1, k3s), others: []Peer{{Cluster: sampleInfo("north", 3)}}, pool: DefaultAliases}
+			plan := addressPlan{
+				self: withRanges("east", 1, k3s), others: []Peer{{Cluster: sampleInfo("north", 3)}},
+				pool: DefaultAliases,
+			}
 			if tc.pool != "" {
 				plan.pool = rangesOf(tc.pool)
 			}
@@ -96,7 +99,8 @@ func TestHowManyPeersTheDefaultHolds(t *testing.T) {
 	}
 }
 
-// However peers' ranges change: no address means two things, and none that stays is renamed.
+// Whatever changes a peer's CIDRs go through, no address is ambiguous, and an
+// address that remains keeps its alias.
 func TestAliasesOfAnyHistory(t *testing.T) {
 	random := rand.New(rand.NewPCG(3, 4))
 	peers := make([]Peer, 4)
@@ -107,11 +111,15 @@ func TestAliasesOfAnyHistory(t *testing.T) {
 		}
 		now := withRanges("west", 2, netip.PrefixFrom(at, 19+random.IntN(5)).Masked().String()+"; 10.43.0.0/24")
 		i := random.IntN(len(peers))
-		plan := addressPlan{self: withRanges("east", 1, "10.42.0.0/22; 10.43.0.0/24"), others: slices.Concat(peers[:i], peers[i+1:]), pool: DefaultAliases}
+		plan := addressPlan{
+			self: withRanges("east", 1, "10.42.0.0/22; 10.43.0.0/24"), others: slices.Concat(peers[:i], peers[i+1:]),
+			pool: DefaultAliases,
+		}
 		before := peers[i]
 		aliases, err := plan.choose(before, now)
 		must(t, err)
-		if len(before.Cluster.PodCIDRs) > 0 && before.Cluster.PodCIDRs[0].Contains(at) && before.Aliases.Local(at) != aliases.Local(at) {
+		if len(before.Cluster.PodCIDRs) > 0 && before.Cluster.PodCIDRs[0].Contains(at) &&
+			before.Aliases.Local(at) != aliases.Local(at) {
 			t.Fatalf("step %d: %s was %s, and is %s", step, at, before.Aliases.Local(at), aliases.Local(at))
 		}
 		peers[i] = Peer{Cluster: now, Aliases: aliases}
@@ -139,12 +147,12 @@ func (c *cluster) recordOf(peer string) Peer {
 	return p.Peer
 }
 
-// South joins between hub's look at its records and its write of north's.
+// South joins after hub has read its records, but before it writes north's.
 func TestTwoJoinersAtOnceGetDifferentNames(t *testing.T) {
 	var meanwhile atomic.Pointer[func()]
 	hub := newK3s(t, "hub", 1, func(c *cluster) {
 		c.Networks = func() ([]Network, error) {
-			if _, err := c.Store.Get(t.Context(), namingKey); err == nil {
+			if _, err := c.Store.Get(t.Context(), allocationKey); err == nil {
 				if f := meanwhile.Swap(nil); f != nil {
 					(*f)()
 				}
@@ -162,7 +170,9 @@ func TestTwoJoinersAtOnceGetDifferentNames(t *testing.T) {
 	}
 	meanwhile.Store(new(join(newK3s(t, "south", 3))))
 	join(newK3s(t, "north", 2))()
-	for peer, want := range map[string]string{"south": "10.42.0.0/16 is 100.104.0.0/16", "north": "10.42.0.0/16 is 100.106.0.0/16"} {
+	for peer, want := range map[string]string{
+		"south": "10.42.0.0/16 is 100.104.0.0/16", "north": "10.42.0.0/16 is 100.106.0.0/16",
+	} {
 		if got := hub.recordOf(peer).Aliases.String(); !strings.HasPrefix(got, want) {
 			t.Errorf("%s: %s, want %s", peer, got, want)
 		}
@@ -174,8 +184,8 @@ func TestNoRoomOnEitherSideChangesNothing(t *testing.T) {
 	west, east := newK3s(t, "west", 2, full), newK3s(t, "east", 1, full)
 	_, err := east.connect(west.token(TokenOptions{}), ConnectOptions{})
 	wantError(t, err, "east has no free /16 for the alias of west's 10.42.0.0/16", "west has no free /16")
-	east.empty()
-	west.empty()
+	east.wantEmpty()
+	west.wantEmpty()
 }
 
 func TestAliasesThatAnOlderAgentDroppedComeBack(t *testing.T) {
@@ -183,7 +193,7 @@ func TestAliasesThatAnOlderAgentDroppedComeBack(t *testing.T) {
 	_, err := east.connect(west.token(TokenOptions{}), ConnectOptions{})
 	must(t, err)
 	known, dropped := east.recordOf("west"), east.recordOf("west")
-	known.Aliases[0].Local = rangesOf("100.110.0.0/16")[0] // not what would be chosen now
+	known.Aliases[0].Local = rangesOf("100.110.0.0/16")[0] // differs from a new allocation
 	dropped.setAliases(nil)
 	must(t, east.Store.Put(t.Context(), PeerKey("west"), EncodePeer(dropped)))
 	must(t, east.Settle(t.Context(), known, west.Cluster()))
@@ -194,14 +204,15 @@ func TestAliasesThatAnOlderAgentDroppedComeBack(t *testing.T) {
 
 func TestNodesHaveToBeUnique(t *testing.T) {
 	east := side{info: withRanges("east", 1, k3s), endpoints: []string{"192.0.2.1:7958"}}
-	east.peers = []known{{info: sampleInfo("green", 3), state: Connected, endpoints: []string{"192.0.2.3:7958"}}}
+	east.peers = []knownPeer{{info: sampleInfo("green", 3), state: Connected, endpoints: []string{"192.0.2.3:7958"}}}
 	for at, want := range map[string]string{
 		"192.0.2.3:7958": "if green is gone, run in east: clustermesh disconnect green",
 		"192.0.2.2:7958": "[]",
 		"192.0.2.1:7958": "both east and west have a node at 192.0.2.1:7958: " + nodesAreUnique,
 		"10.43.0.9:7958": "west has a node at 10.43.0.9, in service CIDR 10.43.0.0/16 of east: " + nodesAreUnique,
 	} {
-		if got := fmt.Sprint(nodeConflicts(east, side{info: withRanges("west", 2, kubeadm), endpoints: []string{at}})); !strings.Contains(got, want) {
+		if got := fmt.Sprint(nodeConflicts(east,
+			side{info: withRanges("west", 2, kubeadm), endpoints: []string{at}})); !strings.Contains(got, want) {
 			t.Errorf("got %s, want %s", got, want)
 		}
 	}

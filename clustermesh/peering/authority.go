@@ -81,7 +81,8 @@ func checkAuthority(ctx context.Context, store kvstore.Store, a *pki.Authority) 
 	}
 	if has.Fingerprint() != a.Fingerprint() {
 		return false, fmt.Errorf("%w: %.16s…, but the files have %.16s…. If etcd is correct, restore that CA's files. "+
-			"If the files are correct, delete the key %s with etcdctl and a certificate for user %s, then reconnect all peers",
+			"If the files are correct, delete the key %s with etcdctl and a certificate for user %s, "+
+			"then reconnect all peers",
 			ErrOtherAuthority, has.Fingerprint(), a.Fingerprint(), AuthorityKey, pki.UserRoot)
 	}
 	return true, nil

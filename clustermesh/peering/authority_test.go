@@ -41,7 +41,8 @@ func TestStoreAuthority(t *testing.T) {
 		t.Errorf("it cannot sign: %v", err)
 	}
 	err = StoreAuthority(ctx, store, other)
-	if !errors.Is(err, ErrOtherAuthority) || !strings.Contains(err.Error(), a.Fingerprint().String()[:16]) || !strings.Contains(err.Error(), "delete the key causeway/private/v1/ca") {
+	if !errors.Is(err, ErrOtherAuthority) || !strings.Contains(err.Error(), a.Fingerprint().String()[:16]) ||
+		!strings.Contains(err.Error(), "delete the key causeway/private/v1/ca") {
 		t.Errorf("another authority: %v", err)
 	}
 	if after, err := store.Get(ctx, AuthorityKey); err != nil || string(after.Value) != string(before.Value) {

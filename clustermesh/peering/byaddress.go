@@ -40,7 +40,8 @@ func (c *connect) noticeAllAliased() {
 	if own.ByAddress() {
 		shared = own.Name
 	}
-	c.notice(StagePlan, "%s has no pod CIDRs per node, and may share its subnets with other machines: %s and %s will reach each other's pods only at alias IPs",
+	c.notice(StagePlan, "%s has no pod CIDRs per node, and may share its subnets with other machines: "+
+		"%s and %s will reach each other's pods only at alias IPs",
 		shared, own.Name, peer.Name)
 	c.notice(StagePlan, "aliases for %s in %s: %v; see clustermesh peers for later ones",
 		peer.Name, own.Name, c.aliases)

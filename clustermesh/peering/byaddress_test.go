@@ -31,7 +31,8 @@ func TestRoutingByAddressAliasesEverything(t *testing.T) {
 	east := newCluster(t, "east", 1, describedAs(eks))
 	west := newCluster(t, "west", 2, describedAs(current("west", 2, k3s)))
 	west.mustConnect(east)
-	if got := east.recordOf("west").Aliases.String(); got != "10.42.0.0/16 is 100.104.0.0/16, 10.43.0.0/16 is 100.105.0.0/16" {
+	const want = "10.42.0.0/16 is 100.104.0.0/16, 10.43.0.0/16 is 100.105.0.0/16"
+	if got := east.recordOf("west").Aliases.String(); got != want {
 		t.Errorf("east has %s", got)
 	}
 	if got := west.recordOf("east").Aliases.String(); got != "172.20.0.0/16 is 100.104.0.0/16" {
@@ -56,7 +57,8 @@ func TestRoutingByAddressAliasesEverything(t *testing.T) {
 
 func TestOlderPeerIsToldToUpgrade(t *testing.T) {
 	const advice = "upgrade Causeway on all nodes of old"
-	eks := newCluster(t, "east", 1, describedAs(identity.ByAddressCluster(current("east", 1, "10.0.0.0/16; 172.20.0.0/16"))))
+	eks := newCluster(t, "east", 1,
+		describedAs(identity.ByAddressCluster(current("east", 1, "10.0.0.0/16; 172.20.0.0/16"))))
 	old := newCluster(t, "old", 2, describedAs(withRanges("old", 2, k3s)))
 	for _, pair := range [][2]*cluster{{eks, old}, {old, eks}} {
 		_, err := pair[0].connect(pair[1].token(TokenOptions{}), ConnectOptions{})
@@ -88,9 +90,11 @@ func TestMessagesStayReadableForOlderReleases(t *testing.T) {
 
 func TestNodesMayShareASubnetWithAnotherClustersPods(t *testing.T) {
 	east, west := sampleSide("east", 1), sampleSide("west", 2)
-	east.info, east.endpoints = identity.ByAddressCluster(current("east", 1, "10.0.0.0/16; 172.20.0.0/16")), []string{"10.0.0.11:7958"}
+	east.info, east.endpoints = identity.ByAddressCluster(current("east", 1,
+		"10.0.0.0/16; 172.20.0.0/16")), []string{"10.0.0.11:7958"}
 	west.info, west.endpoints = current("west", 2, "10.0.0.0/17; 172.20.0.0/16"), []string{"10.0.200.11:7958"}
-	if got := conflicts(east, west); len(got) != 1 || !strings.Contains(got[0], "east has a node at 10.0.0.11, in pod CIDR 10.0.0.0/17 of west") {
+	if got := conflicts(east, west); len(got) != 1 ||
+		!strings.Contains(got[0], "east has a node at 10.0.0.11, in pod CIDR 10.0.0.0/17 of west") {
 		t.Errorf("an ordinary cluster's pod CIDR must not contain nodes: %q", got)
 	}
 	if west.info = identity.ByAddressCluster(west.info); len(conflicts(east, west)) > 0 {

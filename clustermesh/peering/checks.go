@@ -76,7 +76,7 @@ func (p probe) step(ctx context.Context, name string, do func(context.Context) (
 		Took: time.Since(began),
 	}
 	if err != nil {
-		c.Outcome, c.Detail, c.Cause = Failed, plain(err.Error()), causeOf(name, err)
+		c.Outcome, c.Detail, c.Cause = Failed, sanitize(err.Error()), causeOf(name, err)
 		p.report(c)
 		return &checkError{c, err}
 	}
@@ -132,7 +132,7 @@ func (p probe) secure(ctx context.Context, conn net.Conn) (secured *tls.Conn, er
 			return "", err
 		}
 		return fmt.Sprintf("%s, valid until %s", tls.VersionName(server.Version),
-			stamp(server.PeerCertificates[0].NotAfter)), nil
+			formatTime(server.PeerCertificates[0].NotAfter)), nil
 	})
 	if err != nil {
 		conn.Close()
@@ -182,7 +182,7 @@ func (n *network) probeStore(ctx context.Context, from string, of side, report f
 	}
 	roots := x509.NewCertPool()
 	roots.AddCert(authority)
-	err = probeAny(ctx, storeHostPorts(of.store), report, func(ctx context.Context, endpoint string, report func(Check)) (net.Conn, error) {
+	open := func(ctx context.Context, endpoint string, report func(Check)) (net.Conn, error) {
 		config := &tls.Config{
 			MinVersion: tls.VersionTLS12, RootCAs: roots, ServerName: hostOf(endpoint), NextProtos: []string{"h2"},
 			Time: n.Now,
@@ -194,8 +194,8 @@ func (n *network) probeStore(ctx context.Context, from string, of side, report f
 			}
 		}
 		return probe{n, from, of.info.Name, endpoint, config, report}.open(ctx)
-	})
-	if err != nil {
+	}
+	if err := probeAny(ctx, storeHostPorts(of.store), report, open); err != nil {
 		return fmt.Errorf("%s's etcd cannot be reached: %w", of.info.Name, err)
 	}
 	return nil
@@ -204,7 +204,7 @@ func (n *network) probeStore(ctx context.Context, from string, of side, report f
 // probeTransit connects to a cluster's transit port. Without a key, it can
 // check only TCP.
 func (n *network) probeTransit(ctx context.Context, cluster string, endpoints []string, report func(Check)) error {
-	return probeAny(ctx, endpoints, report, func(ctx context.Context, endpoint string, report func(Check)) (net.Conn, error) {
+	open := func(ctx context.Context, endpoint string, report func(Check)) (net.Conn, error) {
 		p := probe{n, n.Self.Cluster, cluster, endpoint, nil, report}
 		host, port, _ := net.SplitHostPort(endpoint) // validated by parseSide
 		addresses, err := p.resolve(ctx, host)
@@ -212,7 +212,8 @@ func (n *network) probeTransit(ctx context.Context, cluster string, endpoints []
 			return nil, err
 		}
 		return p.connect(ctx, addresses, port)
-	})
+	}
+	return probeAny(ctx, endpoints, report, open)
 }
 
 // probeAny tries endpoints until one works, and otherwise returns the first
@@ -284,13 +285,17 @@ func causeOf(check string, err error) string {
 	case errors.Is(err, syscall.EHOSTUNREACH), errors.Is(err, syscall.ENETUNREACH):
 		return "this node has no route to it"
 	case errors.Is(err, os.ErrDeadlineExceeded), errors.Is(err, context.DeadlineExceeded):
-		return "a firewall or security group drops the packets, or no host has this address: allow this port between the clusters' nodes"
+		return "a firewall or security group drops the packets, or no host has this address: " +
+			"allow this port between the clusters' nodes"
 	case errors.As(err, &invalid) && invalid.Reason == x509.Expired:
-		return "the certificate has expired, or a clock is wrong: compare the clocks with date, and synchronize them with NTP"
+		return "the certificate has expired, or a clock is wrong: compare the clocks with date, " +
+			"and synchronize them with NTP"
 	case errors.As(err, &unknown):
-		return "the server's certificate is not signed by the cluster's CA: check which certificate the server was started with"
+		return "the server's certificate is not signed by the cluster's CA: " +
+			"check which certificate the server was started with"
 	case errors.As(err, &hosts):
-		return "the server's certificate does not cover this name or address: add it to the certificate, or use another in peering.storeEndpoints"
+		return "the server's certificate does not cover this name or address: add it to the certificate, " +
+			"or use another in peering.storeEndpoints"
 	case errors.As(err, &notTLS):
 		return "the server does not speak TLS: check the port"
 	case errors.Is(err, syscall.ECONNRESET), check == CheckTLS:

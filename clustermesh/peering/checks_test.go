@@ -13,13 +13,15 @@ import (
 	"causeway/internal/dev/testenv"
 )
 
-// TestConnectWithAuthoritiesOfOpenSSL: its default configuration writes no key usage.
+// OpenSSL's default configuration writes no key usage.
 func TestConnectWithAuthoritiesOfOpenSSL(t *testing.T) {
 	testenv.Tools(t, "openssl")
 	madeWith := func(newkey ...string) func(*cluster) {
 		return func(c *cluster) {
 			cert, key := filepath.Join(t.TempDir(), "ca.crt"), filepath.Join(t.TempDir(), "ca.key")
-			args := append([]string{"req", "-x509", "-nodes", "-subj", "/CN=our own", "-keyout", key, "-out", cert, "-newkey"}, newkey...)
+			args := append([]string{
+				"req", "-x509", "-nodes", "-subj", "/CN=our own", "-keyout", key, "-out", cert, "-newkey",
+			}, newkey...)
 			if out, err := exec.Command("openssl", args...).CombinedOutput(); err != nil {
 				t.Fatalf("openssl %q: %v\n%s", args, err, out)
 			}
@@ -35,7 +37,7 @@ func TestConnectWithAuthoritiesOfOpenSSL(t *testing.T) {
 	}
 }
 
-// TestConnectWithStoresOfTLS12: they refuse who has no certificate yet in the midst of the handshake.
+// With TLS 1.2, etcd rejects a client without a certificate during the handshake.
 func TestConnectWithStoresOfTLS12(t *testing.T) {
 	old := func(c *cluster) {
 		own := x509.NewCertPool()

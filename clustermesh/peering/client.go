@@ -17,10 +17,10 @@ import (
 )
 
 const (
-	// askTimeout limits a request to a peer.
-	askTimeout = 3 * time.Second
-	// maxVerify limits a round of checks requested by a peer.
-	maxVerify = time.Minute
+	// requestTimeout limits a request to a peer.
+	requestTimeout = 3 * time.Second
+	// maxVerifyTimeout limits a round of checks requested by a peer.
+	maxVerifyTimeout = time.Minute
 )
 
 // peerClient calls the peering API of connected clusters.
@@ -59,49 +59,51 @@ func (c *peerClient) endpointsOf(p Peer) []string {
 
 // call sends a request to a peer, authenticated with the certificate in its
 // record.
-func (c *peerClient) call(ctx context.Context, p Peer, ask func(*link) error) error {
-	return c.callAt(ctx, p, c.dialerOf(p, ServiceAPI), c.endpointsOf(p), ask)
+func (c *peerClient) call(ctx context.Context, p Peer, send func(*link) error) error {
+	return c.callAt(ctx, p, c.dialerOf(p, ServiceAPI), c.endpointsOf(p), send)
 }
 
-func (c *peerClient) callAt(ctx context.Context, p Peer, dial DialFunc, endpoints []string, ask func(*link) error) error {
-	who, err := pinOf(p)
+func (c *peerClient) callAt(
+	ctx context.Context, p Peer, dial DialFunc, endpoints []string, send func(*link) error,
+) error {
+	pin, err := pinOf(p)
 	if err != nil {
 		return err
 	}
-	if end := who.Cert.Leaf.NotAfter; c.Now().After(end) {
+	if end := pin.Cert.Leaf.NotAfter; c.Now().After(end) {
 		// The peer would just close the connection, without a reason.
 		return fmt.Errorf("this cluster's certificate for cluster %s expired at %s: reconnect with a new token from %s",
-			p.Name(), stamp(end), p.Name())
+			p.Name(), formatTime(end), p.Name())
 	}
-	who.ProofCert = c.keys.proofCert()
-	l, err := c.network.reach(ctx, dial, who, endpoints)
+	pin.ProofCert = c.keys.proofCert()
+	l, err := c.network.reach(ctx, dial, pin, endpoints)
 	if err != nil {
 		return err
 	}
 	defer l.Close()
-	return fromPeer(p.Name(), ask(l))
+	return fromPeer(p.Name(), send(l))
 }
 
-// ask is like call, but also acts on a response that the peer has disconnected
+// request is like call, but also acts on a response that the peer has disconnected
 // this cluster.
-func (c *peerClient) ask(ctx context.Context, p Peer, ask func(*link) error) error {
-	err := c.call(ctx, p, ask)
+func (c *peerClient) request(ctx context.Context, p Peer, send func(*link) error) error {
+	err := c.call(ctx, p, send)
 	c.handleRejection(ctx, p, err)
 	return err
 }
 
-// askNode is like ask, for a request that any of the peer's agents can answer.
+// requestNode is like request, for a request that any of the peer's agents can answer.
 // If the peer has node credentials, the request goes directly to an agent, so
 // that it does not depend on the peer's CA holder. Only the holder is trusted
 // to report a disconnect.
-func (c *peerClient) askNode(ctx context.Context, p Peer, ask func(*link) error) error {
+func (c *peerClient) requestNode(ctx context.Context, p Peer, send func(*link) error) error {
 	if !p.Restricted {
-		return c.ask(ctx, p, ask)
+		return c.request(ctx, p, send)
 	}
 	l, err := c.reachNodeOf(ctx, p)
 	if err == nil {
 		defer l.Close()
-		err = fromPeer(p.Name(), ask(l))
+		err = fromPeer(p.Name(), send(l))
 		if code := codeOf(err); code == codes.OK || code == codes.Unknown {
 			return err
 		}
@@ -109,37 +111,37 @@ func (c *peerClient) askNode(ctx context.Context, p Peer, ask func(*link) error)
 	if ctx.Err() != nil && !errors.Is(err, ErrLeft) {
 		return err
 	}
-	return c.ask(ctx, p, ask)
+	return c.request(ctx, p, send)
 }
 
 // reachNodeOf connects to the node server of one of a peer's agents.
 func (c *peerClient) reachNodeOf(ctx context.Context, p Peer, options ...grpc.DialOption) (*link, error) {
-	who, err := pinOf(p)
+	pin, err := pinOf(p)
 	if err != nil {
 		return nil, err
 	}
-	who.NodeServer, who.VerifyNode = true, c.auth.NodeVerifier(p.Name())
-	return c.network.reach(ctx, c.dialerOf(p, ServiceAPI), who, c.endpointsOf(p), options...)
+	pin.NodeServer, pin.VerifyNode = true, c.auth.NodeVerifier(p.Name())
+	return c.network.reach(ctx, c.dialerOf(p, ServiceAPI), pin, c.endpointsOf(p), options...)
 }
 
-// askReport implements [Service.Ask].
-func (c *peerClient) askReport(ctx context.Context, peer Peer) (report Report, err error) {
-	ctx, cancel := context.WithTimeout(ctx, askTimeout)
+// requestReport implements [Service.Ask].
+func (c *peerClient) requestReport(ctx context.Context, peer Peer) (report Report, err error) {
+	ctx, cancel := context.WithTimeout(ctx, requestTimeout)
 	defer cancel()
-	err = c.askNode(ctx, peer, func(l *link) error {
+	err = c.requestNode(ctx, peer, func(l *link) error {
 		r, err := l.Report(ctx, &ReportRequest{})
 		if err != nil {
 			return err
 		}
 		report = Report{
 			At:   time.UnixMilli(r.GetAt()).UTC(),
-			Node: identity.NodeName{Cluster: peer.Name(), Node: plain(r.GetNode())},
+			Node: identity.NodeName{Cluster: peer.Name(), Node: sanitize(r.GetNode())},
 			RTT:  max(0, time.Duration(r.GetRtt())), Last: max(0, time.Duration(r.GetLast())),
 			Loss: min(100, max(0, r.GetLoss())),
-			MTU:  int(min(1<<16, max(0, r.GetMtu()))), State: State(plain(r.GetState())),
+			MTU:  int(min(1<<16, max(0, r.GetMtu()))), State: State(sanitize(r.GetState())),
 		}
 		for _, problem := range r.GetProblems()[:min(len(r.GetProblems()), 16)] {
-			report.Problems = append(report.Problems, plain(problem))
+			report.Problems = append(report.Problems, sanitize(problem))
 		}
 		return nil
 	})
@@ -167,7 +169,7 @@ func (c *peerClient) remoteVerify(ctx context.Context, l *link, wait bool, repor
 		case event.GetCheck() != nil:
 			report(event.GetCheck().check(l.Cluster, c.Self.Cluster))
 		case event.GetFailure() != "":
-			return fmt.Errorf("as seen from cluster %s: %s", l.Cluster, plain(event.GetFailure()))
+			return fmt.Errorf("as seen from cluster %s: %s", l.Cluster, sanitize(event.GetFailure()))
 		default:
 			return nil
 		}

@@ -16,7 +16,7 @@ type side struct {
 	protocol  uint32
 	mesh      string
 	info      identity.ClusterInfo
-	peers     []known
+	peers     []knownPeer
 	authority pki.Fingerprint
 	pem       []byte // CA certificate
 	store     []string
@@ -33,8 +33,8 @@ type side struct {
 	leads bool
 }
 
-// known is a cluster for which a side has a peer record.
-type known struct {
+// knownPeer is a cluster for which a side has a peer record.
+type knownPeer struct {
 	info        identity.ClusterInfo
 	state       State
 	since       time.Time
@@ -45,14 +45,14 @@ type known struct {
 	endpoints   []string // known only on the side that has the record, and only on the direct path
 }
 
-// joiningFor is how long a peer may stay Joining before its record may be
+// joiningTTL is how long a peer may stay Joining before its record may be
 // replaced.
-const joiningFor = 2 * time.Minute
+const joiningTTL = 2 * time.Minute
 
 // replaceable reports whether a new connection may replace a record without a
 // disconnect.
 func replaceable(p Peer, now time.Time) bool {
-	if p.State == Left || p.State == Joining && now.Sub(p.Since) > joiningFor || now.After(p.UserExpires) {
+	if p.State == Left || p.State == Joining && now.Sub(p.Since) > joiningTTL || now.After(p.UserExpires) {
 		return true
 	}
 	cert, err := pki.ParseCert([]byte(p.Cert))
@@ -101,7 +101,8 @@ func sameAuthority(joiner, issuer string) string {
 		return fmt.Sprintf(
 			"the token is of this very cluster, %s: run connect in the cluster that is to be joined with it", joiner)
 	}
-	return fmt.Sprintf("clusters %s and %s have the same certificate authority, so each could take itself for the other: give one of them another",
+	return fmt.Sprintf("clusters %s and %s have the same certificate authority, "+
+		"so each could take itself for the other: give one of them another",
 		joiner, issuer)
 }
 
@@ -124,11 +125,13 @@ func nameConflicts(joiner, issuer side) (all []string) {
 	there, connectedThere := issuer.peer(ours)
 	switch {
 	case connectedHere && !here.replaceable && here.authority != issuer.authority:
-		all = append(all, fmt.Sprintf("this cluster has another peer called %s: if that one was built anew, disconnect first, with clustermesh disconnect %[1]s", theirs))
+		all = append(all, fmt.Sprintf("this cluster has another peer called %s: if that one was built anew, "+
+			"disconnect first, with clustermesh disconnect %[1]s", theirs))
 	case connectedHere && !here.replaceable:
 		all = append(all, alreadyConnected(here, theirs, theirs))
 	case connectedThere && !there.replaceable && there.authority != joiner.authority:
-		all = append(all, fmt.Sprintf("cluster %s is connected with another cluster called %s: give this one another cluster.name, or run in %s: clustermesh disconnect %s",
+		all = append(all, fmt.Sprintf("cluster %s is connected with another cluster called %s: "+
+			"give this one another cluster.name, or run in %s: clustermesh disconnect %s",
 			theirs, ours, theirs, ours))
 	}
 	// Otherwise the issuer's record is of a connection that this cluster ended
@@ -137,13 +140,13 @@ func nameConflicts(joiner, issuer side) (all []string) {
 	return all
 }
 
-func alreadyConnected(k known, with, name string) string {
+func alreadyConnected(k knownPeer, with, name string) string {
 	if k.state == Joining {
 		return fmt.Sprintf("this cluster is being connected with %s since %s: wait for that, or try again %s later",
-			with, stamp(k.since), joiningFor)
+			with, formatTime(k.since), joiningTTL)
 	}
 	return fmt.Sprintf("already connected with %s since %s: disconnect first, with clustermesh disconnect %s",
-		with, stamp(k.since), name)
+		with, formatTime(k.since), name)
 }
 
 func idConflicts(joiner, issuer side) (all []string) {
@@ -166,7 +169,8 @@ func idConflicts(joiner, issuer side) (all []string) {
 // anotherID explains how to change a cluster's ID. A configured ID is never
 // changed automatically.
 func anotherID(cluster string, free identity.ClusterID) string {
-	return fmt.Sprintf("leave cluster.id out of the configuration of %s's agents and start them again, one after the other; then it takes one that is free (such as %d) when it joins",
+	return fmt.Sprintf("leave cluster.id out of the configuration of %s's agents and start them again, "+
+		"one after the other; then it takes one that is free (such as %d) when it joins",
 		cluster, free)
 }
 
@@ -227,7 +231,8 @@ func predecessors(newcomer, of side) (all []string) {
 	for _, k := range of.peers {
 		i := slices.IndexFunc(k.endpoints, func(at string) bool { return slices.Contains(newcomer.endpoints, at) })
 		if i >= 0 && k.state != Left && k.info.Name != newcomer.info.Name {
-			all = append(all, fmt.Sprintf("%s has a node at %s, where %s knows its peer %s: if %[4]s is gone, run in %[3]s: clustermesh disconnect %[4]s; otherwise %[5]s",
+			all = append(all, fmt.Sprintf("%s has a node at %s, where %s knows its peer %s: if %[4]s is gone, "+
+				"run in %[3]s: clustermesh disconnect %[4]s; otherwise %[5]s",
 				newcomer.info.Name, k.endpoints[i], of.info.Name, k.info.Name, nodesAreUnique))
 		}
 	}
@@ -253,7 +258,8 @@ func rangeConflicts(joiner, issuer side) (all []string) {
 			for _, x := range ranges(a) {
 				for _, y := range ranges(b) {
 					if x.prefix.Overlaps(y.prefix) {
-						all = append(all, fmt.Sprintf("%s %s of %s and %s %s of %s overlap, and the agents of %s are too old to give ranges local names: update Causeway there",
+						all = append(all, fmt.Sprintf("%s %s of %s and %s %s of %s overlap, "+
+							"and the agents of %s are too old to give ranges local names: update Causeway there",
 							x.kind, x.prefix, a.Name, y.kind, y.prefix, b.Name, old.Name))
 					}
 				}
@@ -285,7 +291,8 @@ func capabilityConflicts(joiner, issuer side) (all []string) {
 			switch {
 			case slices.Contains(has.info.Capabilities, capability):
 			case capability == identity.CapabilityRouteByAddress:
-				all = append(all, fmt.Sprintf("the nodes of cluster %s have no pod CIDRs, and some or all nodes of cluster %s run a release that cannot reach such nodes: upgrade Causeway on all nodes of %[2]s",
+				all = append(all, fmt.Sprintf("the nodes of cluster %s have no pod CIDRs, and some or all nodes of "+
+					"cluster %s run a release that cannot reach such nodes: upgrade Causeway on all nodes of %[2]s",
 					needs.info.Name, has.info.Name))
 			default:
 				all = append(all, fmt.Sprintf(
@@ -311,7 +318,7 @@ func meshConflicts(joiner, issuer side) (all []string) {
 		return nil // already in the same mesh
 	}
 	for _, p := range joiner.peers {
-		known := slices.ContainsFunc(issuer.peers, func(k known) bool {
+		known := slices.ContainsFunc(issuer.peers, func(k knownPeer) bool {
 			return k.authority == p.authority && k.state != Left
 		})
 		if p.state == Left || known || p.authority == issuer.authority {
@@ -319,7 +326,8 @@ func meshConflicts(joiner, issuer side) (all []string) {
 		}
 		ours, theirs := joiner.info.Name, issuer.info.Name
 		if len(issuer.others(joiner)) > 1 {
-			return []string{fmt.Sprintf("cluster %s is in a mesh with %s, and %s in another: meshes don't merge, so disconnect %s from its peers first, and then connect it",
+			return []string{fmt.Sprintf("cluster %s is in a mesh with %s, and %s in another: meshes don't merge, "+
+				"so disconnect %s from its peers first, and then connect it",
 				ours, p.info.Name, theirs, ours)}
 		}
 		return []string{fmt.Sprintf(
@@ -329,10 +337,10 @@ func meshConflicts(joiner, issuer side) (all []string) {
 	return nil
 }
 
-func (s side) peer(name string) (known, bool) {
-	i := slices.IndexFunc(s.peers, func(k known) bool { return k.info.Name == name })
+func (s side) peer(name string) (knownPeer, bool) {
+	i := slices.IndexFunc(s.peers, func(k knownPeer) bool { return k.info.Name == name })
 	if i < 0 {
-		return known{}, false
+		return knownPeer{}, false
 	}
 	return s.peers[i], true
 }
@@ -349,5 +357,5 @@ func (s side) others(than side) []identity.ClusterInfo {
 	return all
 }
 
-// stamp formats a time for display.
-func stamp(t time.Time) string { return t.UTC().Format(time.RFC3339) }
+// formatTime formats a time for display.
+func formatTime(t time.Time) string { return t.UTC().Format(time.RFC3339) }

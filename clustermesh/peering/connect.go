@@ -19,9 +19,9 @@ const (
 	// maxSkew is the maximum clock skew between two clusters. The validity of
 	// certificates and tokens depends on their clocks.
 	maxSkew = 30 * time.Second
-	// verifyFor limits the wait for a round trip after certificates are
+	// verifyTimeout limits the wait for a round trip after certificates are
 	// exchanged.
-	verifyFor = 45 * time.Second
+	verifyTimeout = 45 * time.Second
 	// joinTimeout limits a single request of the exchange.
 	joinTimeout = 10 * time.Second
 )
@@ -83,7 +83,7 @@ type progress struct {
 	began  time.Time
 }
 
-// done reports a new connection. path is from [pathWords].
+// done reports a new connection. path is from [describePath].
 func (r progress) done(p Peer, path string) {
 	text := fmt.Sprintf("connected with %s (ID %d) in %s, path: %s",
 		p.Name(), p.Cluster.ID, time.Since(r.began).Round(100*time.Millisecond), path)
@@ -144,11 +144,11 @@ func (c *connect) run(ctx context.Context) (err error) {
 		c.rollBack(ctx, err)
 		return err
 	}
-	c.done(c.peer, pathWords(ctx, c.connector.node, c.peer))
+	c.done(c.peer, describePath(ctx, c.connector.node, c.peer))
 	return nil
 }
 
-func (c *connect) say(stage Stage, format string, args ...any) {
+func (c *connect) info(stage Stage, format string, args ...any) {
 	c.report(Event{Stage: stage, Peer: c.token.Cluster, Text: fmt.Sprintf(format, args...)})
 }
 
@@ -157,7 +157,7 @@ func (c *connect) notice(stage Stage, format string, args ...any) {
 	c.report(Event{Stage: stage, Peer: c.token.Cluster, Text: fmt.Sprintf(format, args...), Notice: true})
 }
 
-func (c *connect) checked(stage Stage) func(Check) {
+func (c *connect) checkReporter(stage Stage) func(Check) {
 	return func(check Check) { c.report(Event{Stage: stage, Peer: c.token.Cluster, Check: &check}) }
 }
 
@@ -166,7 +166,7 @@ func (c *connect) preflight(ctx context.Context) (err error) {
 	if c.own, err = c.local.side(ctx); err != nil {
 		return err
 	}
-	if err := c.refuseLocally(); err != nil {
+	if err := c.checkToken(); err != nil {
 		return err
 	}
 	if now := c.local.Now(); now.After(c.token.Expires) {
@@ -175,14 +175,14 @@ func (c *connect) preflight(ctx context.Context) (err error) {
 		c.notice(StagePreflight, "the token expired %s ago according to this node's clock",
 			now.Sub(c.token.Expires).Round(time.Second))
 	}
-	if err := c.dial(ctx, c.own, c.checked(StagePreflight)); err != nil {
+	if err := c.dial(ctx, c.own, c.checkReporter(StagePreflight)); err != nil {
 		return err
 	}
-	answer, err := c.look(ctx)
+	resp, err := c.describeIssuer(ctx)
 	if err != nil {
 		return err
 	}
-	if err := c.findPath(ctx, answer); err != nil {
+	if err := c.findPath(ctx, resp); err != nil {
 		return err
 	}
 	c.linkKey = newLinkKey(nil)
@@ -190,9 +190,9 @@ func (c *connect) preflight(ctx context.Context) (err error) {
 	return err
 }
 
-// refuseLocally returns the conflicts that can be detected without contacting
+// checkToken returns the conflicts that can be detected without contacting
 // the issuer.
-func (c *connect) refuseLocally() error {
+func (c *connect) checkToken() error {
 	switch t := c.token; {
 	case t.Authority == c.own.authority:
 		return errors.New(sameAuthority(c.local.Self.Cluster, t.Cluster))
@@ -205,22 +205,22 @@ func (c *connect) refuseLocally() error {
 	return nil
 }
 
-// look requests the issuer's description and compares clocks.
-func (c *connect) look(ctx context.Context) (*LookResponse, error) {
+// describeIssuer requests the issuer's description and compares clocks.
+func (c *connect) describeIssuer(ctx context.Context) (*LookResponse, error) {
 	began := time.Now()
-	answer, err := c.ask(ctx, c.own, false)
+	resp, err := c.look(ctx, c.own, false)
 	if err != nil {
 		return nil, err
 	}
 	rtt := time.Since(began)
-	if c.issuer, err = c.readIssuer(answer); err != nil {
+	if c.issuer, err = c.readIssuer(resp); err != nil {
 		return nil, err
 	}
 	if slices.Contains(c.token.Transit, c.endpoint) { // it may come from a Peering, or be outdated
 		c.issuer.exposure.Transit = merged([]string{c.endpoint}, c.issuer.exposure.Transit)
 	}
-	c.request, c.isolated = answer.GetRequest(), c.isolated || answer.GetIsolated()
-	return answer, c.checkClock(time.UnixMilli(answer.GetClock()), rtt)
+	c.request, c.isolated = resp.GetRequest(), c.isolated || resp.GetIsolated()
+	return resp, c.checkClock(time.UnixMilli(resp.GetClock()), rtt)
 }
 
 // ErrRenumbered means that the local cluster is switching to a new ID because
@@ -229,9 +229,9 @@ func (c *connect) look(ctx context.Context) (*LookResponse, error) {
 var ErrRenumbered = errors.New(
 	"the cluster is changing its ID and its agents are restarting; connect again with the same token")
 
-// otherID returns a new ID for the local cluster if its ID is the only conflict
+// replacementID returns a new ID for the local cluster if its ID is the only conflict
 // and was assigned automatically. Otherwise it returns 0.
-func (c *connect) otherID(all []string) identity.ClusterID {
+func (c *connect) replacementID(all []string) identity.ClusterID {
 	free := freeID(c.own, c.issuer)
 	if c.local.Renumber == nil || len(all) == 0 || free == 0 {
 		return 0
@@ -249,7 +249,7 @@ func (c *connect) otherID(all []string) identity.ClusterID {
 }
 
 func (c *connect) renumber(ctx context.Context, id identity.ClusterID) error {
-	c.say(StageRenumber,
+	c.info(StageRenumber,
 		"cluster ID %d of %s is already used in the mesh of %s: switching to ID %d and restarting the agents",
 		c.own.info.ID, c.own.info.Name, c.token.Cluster, id)
 	if err := c.local.Renumber(ctx, id); err != nil {
@@ -271,11 +271,11 @@ func (e *ConflictError) Error() string {
 
 // readIssuer parses the issuer's description, and rejects a cluster that does
 // not match the token.
-func (c *connect) readIssuer(answer *LookResponse) (side, error) {
-	if got := answer.GetIssuer().GetProtocol(); got != Protocol {
+func (c *connect) readIssuer(resp *LookResponse) (side, error) {
+	if got := resp.GetIssuer().GetProtocol(); got != Protocol {
 		return side{}, errors.New(protocolConflict(c.local.Self.Cluster, Protocol, c.token.Cluster, got))
 	}
-	issuer, err := parseSide(answer.GetIssuer())
+	issuer, err := parseSide(resp.GetIssuer())
 	if err != nil {
 		return side{}, fmt.Errorf("cluster %s sent invalid cluster information: %w", c.token.Cluster, err)
 	}
@@ -301,7 +301,7 @@ func (c *connect) checkClock(theirs time.Time, rtt time.Duration) error {
 			"certificates and tokens require clocks within %s of each other: synchronize them, for example with NTP",
 			maxSkew)
 	}
-	c.checked(StagePreflight)(check)
+	c.checkReporter(StagePreflight)(check)
 	if check.Outcome != OK {
 		return &checkError{check, nil}
 	}
@@ -311,11 +311,11 @@ func (c *connect) checkClock(theirs time.Time, rtt time.Duration) error {
 // plan reports the planned changes.
 func (c *connect) plan() {
 	i := c.issuer.info
-	c.say(StagePlan, "%s has cluster ID %d, pod CIDR %s, service CIDR %s, version %s",
-		i.Name, i.ID, joined(i.PodCIDRs), joined(i.ServiceCIDRs), i.Version)
+	c.info(StagePlan, "%s has cluster ID %d, pod CIDR %s, service CIDR %s, version %s",
+		i.Name, i.ID, formatPrefixes(i.PodCIDRs), formatPrefixes(i.ServiceCIDRs), i.Version)
 	c.planPath()
 	c.planAliases()
-	c.say(StagePlan, "%s and %s each get a user in the other's etcd, with read-only access to its exports",
+	c.info(StagePlan, "%s and %s each get a user in the other's etcd, with read-only access to its exports",
 		c.own.info.Name, i.Name)
 	if c.local.accessAt(c.issuer) == AccessFull {
 		c.notice(StagePlan, "%s", FullAccessWarning(i.Name))
@@ -325,7 +325,7 @@ func (c *connect) plan() {
 		if c.own.leads {
 			follower, leader = leader, follower
 		}
-		c.say(StagePlan, "%s will switch to the gossip keys of %s's mesh", follower, leader)
+		c.info(StagePlan, "%s will switch to the gossip keys of %s's mesh", follower, leader)
 	}
 	var joined, apart []string
 	for _, k := range c.issuer.peers {
@@ -338,7 +338,7 @@ func (c *connect) plan() {
 		}
 	}
 	if len(joined) > 0 {
-		c.say(StagePlan, "peers of %s that will be connected next: %s", i.Name, strings.Join(joined, ", "))
+		c.info(StagePlan, "peers of %s that will be connected next: %s", i.Name, strings.Join(joined, ", "))
 	}
 	if len(apart) > 0 {
 		c.notice(StagePlan, "peers of %s that will not be connected because of isolation: %s",
@@ -358,7 +358,8 @@ func (c *connect) planAliases() {
 			c.notice(StagePlan, "%s of %s overlaps another cluster's CIDR: %s will use the alias %s",
 				a.Real, i.Name, c.own.info.Name, a.Local)
 		} else {
-			c.notice(StagePlan, "%s of %s overlaps another cluster's CIDR and is too large for an alias: clients in %s reach global services through their own cluster's IPs",
+			c.notice(StagePlan, "%s of %s overlaps another cluster's CIDR and is too large for an alias: "+
+				"clients in %s reach global services through their own cluster's IPs",
 				a.Real, i.Name, c.own.info.Name)
 		}
 	}
@@ -374,14 +375,14 @@ func (c *connect) planAliases() {
 
 // verify checks that packets make the round trip in both directions.
 func (c *connect) verify(ctx context.Context) error {
-	ctx, cancel := context.WithTimeout(ctx, verifyFor)
+	ctx, cancel := context.WithTimeout(ctx, verifyTimeout)
 	defer cancel()
 	var fallingBack sync.Mutex
 	report := func(check Check) {
 		if errors.Is(ctx.Err(), context.Canceled) {
 			return // the check failed because it was canceled
 		}
-		c.checked(StageVerify)(check)
+		c.checkReporter(StageVerify)(check)
 		if check.Outcome == Failed {
 			fallingBack.Lock()
 			defer fallingBack.Unlock()
@@ -431,8 +432,8 @@ func (c *connect) confirm(ctx context.Context) error {
 	return c.connector.records.markConnected(ctx, p)
 }
 
-// joined formats prefixes as a comma-separated list.
-func joined(prefixes []netip.Prefix) string {
+// formatPrefixes formats prefixes as a comma-separated list.
+func formatPrefixes(prefixes []netip.Prefix) string {
 	texts := make([]string, len(prefixes))
 	for i, p := range prefixes {
 		texts[i] = p.String()

@@ -67,7 +67,7 @@ func TestConnect(t *testing.T) {
 	if got, err := store.Get(t.Context(), kvstore.Prefix+"cluster"); err != nil || string(got.Value) != "exported" {
 		t.Errorf("east reads %q, %v", got.Value, err)
 	}
-	for what, err := range map[string]error{
+	for name, err := range map[string]error{
 		"writing":                    store.Put(t.Context(), kvstore.Prefix+"cluster", nil),
 		"deleting":                   store.Delete(t.Context(), kvstore.Prefix+"cluster"),
 		"reading the authority":      second(store.Get(t.Context(), AuthorityKey)),
@@ -77,7 +77,7 @@ func TestConnect(t *testing.T) {
 		"writing outside the prefix": store.Put(t.Context(), "other", nil),
 	} {
 		if !errors.Is(err, kvstore.ErrDenied) {
-			t.Errorf("%s: %v, want denied", what, err)
+			t.Errorf("%s: %v, want denied", name, err)
 		}
 	}
 	_, err = east.connect(text, ConnectOptions{})
@@ -88,11 +88,13 @@ func TestConnect(t *testing.T) {
 
 func second[T any](_ T, err error) error { return err }
 
-// dialAs opens a cluster's store as a peer does, by the peer's record.
+// dialAs connects to a cluster's etcd with the credentials in a peer's record.
 func (c *cluster) dialAs(record Peer) kvstore.Store {
 	authority, err := pki.ParseCert([]byte(record.Authority))
 	must(c.t, err)
-	store, err := kvstore.Dial(context.Background(), c.storeConfig(authority, pki.Pair{Cert: []byte(record.Cert), Key: []byte(record.Key)}))
+	store, err := kvstore.Dial(context.Background(), c.storeConfig(authority, pki.Pair{
+		Cert: []byte(record.Cert), Key: []byte(record.Key),
+	}))
 	must(c.t, err)
 	c.t.Cleanup(func() { store.Close() })
 	return store
@@ -104,7 +106,7 @@ func TestDisconnect(t *testing.T) {
 	east.mustConnect(west)
 	first := east.peer("west")
 
-	// The peer is up: it is told at once, as far as a busy machine allows.
+	// The peer is up, and is notified promptly, allowing for a busy machine.
 	east.disconnector.notifyTimeout = time.Minute
 	began := time.Now()
 	done, err := east.Disconnect(t.Context(), "west", false)
@@ -112,7 +114,8 @@ func TestDisconnect(t *testing.T) {
 		t.Fatalf("%+v in %s, %v", done, time.Since(began), err)
 	}
 	if east.state("west") != "" || west.state("east") != Left || len(east.readers())+len(west.readers()) != 0 {
-		t.Errorf("left: %q and %q, users %q and %q", east.state("west"), west.state("east"), east.readers(), west.readers())
+		t.Errorf("left: %q and %q, users %q and %q",
+			east.state("west"), west.state("east"), east.readers(), west.readers())
 	}
 	if len(east.forgot) != 1 {
 		t.Error("did not wait until west is forgotten")
@@ -121,7 +124,7 @@ func TestDisconnect(t *testing.T) {
 		t.Errorf("again: %+v, %v", done, err)
 	}
 
-	// Connected anew, it is another user, and the first certificate stays worthless.
+	// A reconnect creates a new user, and the first certificate stays revoked.
 	east.mustConnect(west)
 	again := east.peer("west")
 	if again.User == first.User {
@@ -139,9 +142,10 @@ func TestDisconnect(t *testing.T) {
 	_, err = west.dialAs(again).Get(t.Context(), kvstore.Prefix+"cluster")
 	must(t, err)
 
-	// The peer is down: it finds out when it asks, and can do nothing until then.
+	// The peer is down. It has no access, and learns of the disconnect on its next
+	// request.
 	west.stop()
-	east.disconnector.notifyTimeout = tellFor
+	east.disconnector.notifyTimeout = notifyTimeout
 	began = time.Now()
 	done, err = east.Disconnect(t.Context(), "west", false)
 	if err != nil || !done.Known || done.Told || done.Reason == "" || time.Since(began) > 20*time.Second {
@@ -154,28 +158,30 @@ func TestDisconnect(t *testing.T) {
 	if _, err := east.dialAs(record).Get(t.Context(), kvstore.Prefix+"cluster"); err == nil {
 		t.Error("west still reads east's store")
 	}
-	west.comeBack()
+	west.restart()
 	if _, err := west.Ask(t.Context(), record); !errors.Is(err, ErrLeft) {
 		t.Errorf("west asks: %v, want ErrLeft", err)
 	}
 	if west.state("east") != Left || len(west.readers()) != 0 {
 		t.Errorf("west's record is %q, users %q", west.state("east"), west.readers())
 	}
-	for what, err := range map[string]error{
+	for name, err := range map[string]error{
 		"report": second(west.Ask(t.Context(), record)), "renew": west.Renew(t.Context(), "east"),
-		"verify":  west.AskChecks(t.Context(), record, func(Check) {}),
-		"confirm": west.client.call(t.Context(), record, func(l *link) error { return second(l.Confirm(t.Context(), &ConfirmRequest{})) }),
-		"invite":  west.client.call(t.Context(), record, func(l *link) error { return second(l.Invite(t.Context(), &InviteRequest{Cluster: "x"})) }),
+		"verify": west.AskChecks(t.Context(), record, func(Check) {}),
+		"confirm": west.client.call(t.Context(),
+			record, func(l *link) error { return second(l.Confirm(t.Context(), &ConfirmRequest{})) }),
+		"invite": west.client.call(t.Context(),
+			record, func(l *link) error { return second(l.Invite(t.Context(), &InviteRequest{Cluster: "x"})) }),
 	} {
 		if !errors.Is(err, ErrLeft) {
-			t.Errorf("%s: %v, want ErrLeft", what, err)
+			t.Errorf("%s: %v, want ErrLeft", name, err)
 		}
 	}
-	// It is connected anew without a disconnect in west.
+	// It reconnects without a disconnect in west.
 	east.mustConnect(west)
 }
 
-// TestDisconnectOnABusyNode: to be late with the kernel is no failure.
+// A slow datapath cleanup does not fail a disconnect.
 func TestDisconnectOnABusyNode(t *testing.T) {
 	west, east := newCluster(t, "west", 2), newCluster(t, "east", 1)
 	east.mustConnect(west)
@@ -214,8 +220,8 @@ func TestDisconnectSaysWhatIsMissing(t *testing.T) {
 	}
 }
 
-// empty fails unless nothing is left of a connection.
-func (c *cluster) empty() {
+// wantEmpty fails if any state of a connection remains.
+func (c *cluster) wantEmpty() {
 	c.t.Helper()
 	entries, err := c.Store.List(c.t.Context(), PeersPrefix)
 	must(c.t, err)
@@ -253,8 +259,8 @@ func TestNothingIsLeftOfAFailedConnect(t *testing.T) {
 			if !strings.Contains(e.String(), "undo west: rolling back") {
 				t.Errorf("no word of it in\n%s", e)
 			}
-			east.empty()
-			west.empty()
+			east.wantEmpty()
+			west.wantEmpty()
 			_, err = east.connect(text, ConnectOptions{})
 			wantError(t, err, "the token was already used by cluster east")
 		})
@@ -268,8 +274,8 @@ func TestCanceledConnect(t *testing.T) {
 	east.setVerify(func(ctx context.Context, _ Peer) error { cancel(); <-ctx.Done(); return ctx.Err() })
 	err := east.Connect(ctx, west.token(TokenOptions{}), ConnectOptions{}, func(Event) {})
 	wantError(t, err, "context canceled")
-	east.empty()
-	west.empty()
+	east.wantEmpty()
+	west.wantEmpty()
 }
 
 func TestOneConnectAtATime(t *testing.T) {
@@ -281,8 +287,8 @@ func TestOneConnectAtATime(t *testing.T) {
 	})
 	east.mustConnect(west)
 
-	// One that died is not waited for.
-	must(t, east.Store.Put(t.Context(), connectingKey, encode(connecting{"node2", time.Now().Add(-3 * time.Minute)})))
+	// The lock of a connect that died is taken over.
+	must(t, east.Store.Put(t.Context(), connectingKey, encode(lockOwner{"node2", time.Now().Add(-3 * time.Minute)})))
 	_, err := east.connect(west.token(TokenOptions{}), ConnectOptions{})
 	wantError(t, err, "already connected")
 }

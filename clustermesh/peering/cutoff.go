@@ -15,13 +15,13 @@ import (
 const (
 	// upkeepKey is held while a CA holder changes credentials at peers.
 	upkeepKey = kvstore.PrivatePrefix + "peering-upkeep"
-	// Unfinished work is retried after retrySoon, doubling up to retryRarely.
-	retrySoon   = time.Second
-	retryRarely = 30 * time.Second
-	// reassertEvery is how often peers are asked again to restrict this
+	// Unfinished work is retried after minUpkeepRetry, doubling up to maxUpkeepRetry.
+	minUpkeepRetry = time.Second
+	maxUpkeepRetry = 30 * time.Second
+	// reassertInterval is how often peers are asked again to restrict this
 	// cluster, because an agent of an older release drops the restriction when
 	// it rewrites a record.
-	reassertEvery = time.Hour
+	reassertInterval = time.Hour
 )
 
 // CutOffResult is the outcome of one step of [Holder.CutOff].
@@ -86,11 +86,11 @@ func (h *Holder) locked(ctx context.Context, do func() error) error {
 	}
 }
 
-// keepUp converts existing connections and completes partial CutOff calls.
-func (h *Holder) keepUp(ctx context.Context) error {
+// runUpkeep converts existing connections and completes partial CutOff calls.
+func (h *Holder) runUpkeep(ctx context.Context) error {
 	var asserted time.Time
-	for delay := retrySoon; ; delay = min(2*delay, retryRarely) {
-		all := time.Since(asserted) > reassertEvery
+	for delay := minUpkeepRetry; ; delay = min(2*delay, maxUpkeepRetry) {
+		all := time.Since(asserted) > reassertInterval
 		if h.hasUpkeep(ctx, all) {
 			err := h.locked(ctx, func() error {
 				_, err := h.upkeep(ctx, all)
@@ -103,7 +103,7 @@ func (h *Holder) keepUp(ctx context.Context) error {
 		select {
 		case <-time.After(delay):
 		case <-h.wake:
-			delay = retrySoon / 2
+			delay = minUpkeepRetry / 2
 		case <-ctx.Done():
 			return nil
 		}
@@ -113,7 +113,8 @@ func (h *Holder) keepUp(ctx context.Context) error {
 // needsUpkeep excludes a joining peer, whose record the connect is still
 // writing.
 func (h *Holder) needsUpkeep(p Peer, all bool) bool {
-	return !p.Exposed.IsZero() || p.State == Connected && (all || p.Access != AccessRead || p.Seal != sealOf(h.cfg.Authority, p))
+	return !p.Exposed.IsZero() ||
+		p.State == Connected && (all || p.Access != AccessRead || p.Seal != sealOf(h.cfg.Authority, p))
 }
 
 func (h *Holder) hasUpkeep(ctx context.Context, all bool) bool {
@@ -150,7 +151,8 @@ func peerResult(peer string, err error) CutOffResult {
 	case err == nil:
 		r.Detail = "replaced this cluster's user and certificate"
 	case errors.Is(err, errOlderPeer):
-		r.Detail = fmt.Sprintf("the node keeps its access, because %[1]s runs an older release: upgrade %[1]s, or disconnect and reconnect it", peer)
+		r.Detail = fmt.Sprintf("the node keeps its access, because %[1]s runs an older release: upgrade %[1]s, "+
+			"or disconnect and reconnect it", peer)
 	default:
 		r.Detail = fmt.Sprintf("the node keeps its access until a retry succeeds: %s", err)
 	}

@@ -85,7 +85,7 @@ type Standing struct {
 }
 
 func standing(reason, format string, args ...any) *Standing {
-	return &Standing{Reason: reason, Message: plain(fmt.Sprintf(format, args...))}
+	return &Standing{Reason: reason, Message: sanitize(fmt.Sprintf(format, args...))}
 }
 
 // Check returns why the cluster named self cannot use d, or nil.
@@ -132,9 +132,12 @@ func withPort(endpoints []string, port int) (all []string) {
 func contactFailed(self, peer string, left bool, err error) *Standing {
 	switch code := codeOf(err); {
 	case errors.Is(err, transit.ErrRejected) && !left:
-		return standing(ReasonWaitingForPeer, "the transit port of cluster %s rejects this cluster: create the Peering %s there, with the same secret", peer, self)
+		return standing(ReasonWaitingForPeer,
+			"the transit port of cluster %s rejects this cluster: create the Peering %s there, with the same secret",
+			peer, self)
 	case (code == codes.NotFound || errors.Is(err, transit.ErrRejected)) && left:
-		return standing(ReasonPeerDisconnected, "cluster %s has disconnected this cluster: to reconnect, create the Peering %s there; otherwise delete this one", peer, self)
+		return standing(ReasonPeerDisconnected, "cluster %s has disconnected this cluster: to reconnect, "+
+			"create the Peering %s there; otherwise delete this one", peer, self)
 	case code == codes.NotFound:
 		return standing(ReasonWaitingForPeer, "cluster %s has no Peering named %s yet: create it there", peer, self)
 	case code == codes.FailedPrecondition:
@@ -143,11 +146,15 @@ func contactFailed(self, peer string, left bool, err error) *Standing {
 	case code == codes.Aborted:
 		return standing(ReasonWaitingForPeer, "cluster %s is busy with another connect", peer)
 	case code == codes.PermissionDenied || code == codes.ResourceExhausted || errors.Is(err, errWrongProof):
-		return standing(ReasonSecretMismatch, "cluster %s has a different secret, or the connection is intercepted: use the same secret in both clusters", peer)
+		return standing(ReasonSecretMismatch,
+			"cluster %s has a different secret, or the connection is intercepted: use the same secret in both clusters",
+			peer)
 	case code == codes.Unimplemented:
-		return standing(ReasonPeerTooOld, "cluster %s does not support Peering resources: upgrade Causeway there and migrate it to per-node credentials, or use clustermesh connect", peer)
+		return standing(ReasonPeerTooOld, "cluster %s does not support Peering resources: "+
+			"upgrade Causeway there and migrate it to per-node credentials, or use clustermesh connect", peer)
 	}
-	return standing(ReasonPeerUnreachable, "check that Causeway runs in cluster %s and that spec.endpoints are reachable, or behind NAT set spec.transitEndpoints in one cluster: %s", peer, err)
+	return standing(ReasonPeerUnreachable, "check that Causeway runs in cluster %s and that spec.endpoints are "+
+		"reachable, or behind NAT set spec.transitEndpoints in one cluster: %s", peer, err)
 }
 
 // declaredPrefix has a key for each peer that has had a declaration. The key
@@ -155,10 +162,11 @@ func contactFailed(self, peer string, left bool, err error) *Standing {
 const declaredPrefix = kvstore.PrivatePrefix + "declared/"
 
 func (m *recordMaintainer) checkUndeclared(ctx context.Context, peer string) error {
-	ctx, cancel := context.WithTimeout(ctx, askTimeout)
+	ctx, cancel := context.WithTimeout(ctx, requestTimeout)
 	defer cancel()
 	if _, err := m.Store.Get(ctx, declaredPrefix+peer); err == nil {
-		return fmt.Errorf("peer %s is managed by a Peering resource, which would connect it again: run kubectl delete peering %[1]s instead", peer)
+		return fmt.Errorf("peer %s is managed by a Peering resource, which would connect it again: "+
+			"run kubectl delete peering %[1]s instead", peer)
 	}
 	return nil
 }

@@ -9,12 +9,12 @@ import (
 )
 
 const (
-	// tellFor is how long a peer has to acknowledge a disconnect.
-	tellFor = 400 * time.Millisecond
-	// forgetFor limits the wait for this node to remove a peer's state. Removal
+	// notifyTimeout is how long a peer has to acknowledge a disconnect.
+	notifyTimeout = 400 * time.Millisecond
+	// cleanupTimeout limits the wait for this node to remove a peer's state. Removal
 	// continues in the background after a timeout. It must be long enough for a
 	// busy node, or a successful disconnect would be reported as failed.
-	forgetFor = 5 * time.Second
+	cleanupTimeout = 5 * time.Second
 )
 
 // Disconnected is the result of Disconnect.
@@ -50,9 +50,9 @@ func (d *disconnector) disconnect(ctx context.Context, name string, force bool) 
 		return done, nil
 	}
 	done.Known = true
-	told := make(chan error, 1)
-	go func() { told <- d.tellDisconnected(ctx, p.Peer, force) }()
-	reason := sync.OnceValue(func() error { return <-told })
+	notified := make(chan error, 1)
+	go func() { notified <- d.notify(ctx, p.Peer, force) }()
+	reason := sync.OnceValue(func() error { return <-notified })
 	if p.ByTransit() {
 		_ = reason() // the record keeps up the link that the call needs
 	}
@@ -69,9 +69,9 @@ func (d *disconnector) disconnect(ctx context.Context, name string, force bool) 
 	if d.Forgotten == nil {
 		return done, nil
 	}
-	forget, cancel := context.WithTimeout(ctx, forgetFor)
+	cleanup, cancel := context.WithTimeout(ctx, cleanupTimeout)
 	defer cancel()
-	if err := d.Forgotten(forget, name); err != nil {
+	if err := d.Forgotten(cleanup, name); err != nil {
 		return done, fmt.Errorf("peer %s is disconnected, but this node has not finished cleaning up: %w", name, err)
 	}
 	return done, nil
@@ -91,28 +91,28 @@ func (d *disconnector) remove(ctx context.Context, p Peer) error {
 	return nil
 }
 
-func (d *disconnector) tellDisconnected(ctx context.Context, p Peer, force bool) error {
+func (d *disconnector) notify(ctx context.Context, p Peer, force bool) error {
 	if force {
 		return errors.New("notification was skipped")
 	}
 	if p.State == Left {
 		return nil // the peer disconnected first
 	}
-	patience := d.notifyTimeout
+	timeout := d.notifyTimeout
 	if p.Restricted { // the call takes a second hop, to the peer's CA holder
-		patience *= 2
+		timeout *= 2
 	}
 	if p.ByTransit() { // the call passes through each cluster's transit nodes
-		patience *= 2
+		timeout *= 2
 	}
-	ctx, cancel := context.WithTimeout(ctx, patience)
+	ctx, cancel := context.WithTimeout(ctx, timeout)
 	defer cancel()
-	return d.client.tellLeave(ctx, p, false)
+	return d.client.sendLeave(ctx, p, false)
 }
 
-// tellLeave notifies a peer that this cluster has disconnected it. It also
+// sendLeave notifies a peer that this cluster has disconnected it. It also
 // succeeds if the peer knows of no connection.
-func (c *peerClient) tellLeave(ctx context.Context, p Peer, undo bool) error {
+func (c *peerClient) sendLeave(ctx context.Context, p Peer, undo bool) error {
 	err := c.call(ctx, p, func(l *link) error {
 		if p.ByTransit() {
 			return depart(ctx, l, &LeaveRequest{Undo: undo})

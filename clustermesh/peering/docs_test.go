@@ -11,7 +11,8 @@ import (
 	"time"
 )
 
-// TestDocumentedFormats holds docs/develop/formats.md to what is written and read here.
+// TestDocumentedFormats checks docs/develop/formats.md against the encoders and
+// decoders.
 func TestDocumentedFormats(t *testing.T) {
 	page := string(mustGet[[]byte](t)(os.ReadFile("../../docs/develop/formats.md")))
 
@@ -33,14 +34,16 @@ func TestDocumentedFormats(t *testing.T) {
 	p.Authority, p.Cert, p.Key = "…", "…", "…"
 	same(t, documented(t, page, `{"cluster": {"name": "west"`), EncodePeer(p))
 
-	for _, key := range []string{AuthorityKey, RingKey, PeerKey("CLUSTER"), tokenKey("ID"), connectingKey, newStoreKey} {
+	for _, key := range []string{
+		AuthorityKey, RingKey, PeerKey("CLUSTER"), tokenKey("ID"), connectingKey, newStoreKey,
+	} {
 		if name := "| `" + strings.TrimPrefix(key, "causeway/private/v1/") + "` |"; !strings.Contains(page, name) {
 			t.Errorf("the page hasn't %s", name)
 		}
 	}
 }
 
-// documented returns the JSON document of the page that begins so.
+// documented returns the JSON document in page that starts with begin.
 func documented(t *testing.T, page, begin string) []byte {
 	t.Helper()
 	var value json.RawMessage

@@ -14,7 +14,7 @@ import (
 
 func TestEtcdProxyServesOnlyThisClustersNodes(t *testing.T) {
 	t.Parallel()
-	east := newGuarded(t, "east", 1)
+	east := newHolderCluster(t, "east", 1)
 	west := newCluster(t, "west", 2)
 	west.mustConnect(east.cluster)
 	east.agentConfig.ServeEtcdProxy = func(ctx context.Context, l net.Listener) error {

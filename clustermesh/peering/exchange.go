@@ -24,14 +24,14 @@ func (c *connect) rollBack(ctx context.Context, why error) {
 	if len(c.undo) == 0 {
 		return
 	}
-	c.say(StageUndo, "rolling back after a failure: %s", plain(why.Error()))
+	c.info(StageUndo, "rolling back after a failure: %s", sanitize(why.Error()))
 	for i := len(c.undo) - 1; i >= 0; i-- {
 		// Each step has its own timeout, so that an unresponsive peer does not
 		// prevent cleaning up the local etcd.
-		ctx, cancel := context.WithTimeout(context.WithoutCancel(ctx), undoing)
+		ctx, cancel := context.WithTimeout(context.WithoutCancel(ctx), rollbackTimeout)
 		if err := c.undo[i](ctx); err != nil {
 			c.local.Log.Warn("failed to fully roll back a failed connect", "cluster", c.token.Cluster, "error", err)
-			c.say(StageUndo, "%s", plain(err.Error()))
+			c.info(StageUndo, "%s", sanitize(err.Error()))
 		}
 		cancel()
 	}
@@ -58,29 +58,29 @@ func (c *connect) join(ctx context.Context) error {
 	if err != nil {
 		return fmt.Errorf("create user %s in the local etcd: %w", user, err)
 	}
-	c.say(StageJoin, "created a read-only etcd user for %s", c.issuer.info.Name)
-	answer, key, err := c.exchange(ctx, authority, user)
+	c.info(StageJoin, "created a read-only etcd user for %s", c.issuer.info.Name)
+	resp, key, err := c.exchange(ctx, authority, user)
 	if err != nil {
 		return err
 	}
-	if err := c.trust(answer, key, user); err != nil {
+	if err := c.buildRecord(resp, key, user); err != nil {
 		return err
 	}
-	c.say(StageJoin, "exchanged certificates with %s", c.issuer.info.Name)
+	c.info(StageJoin, "exchanged certificates with %s", c.issuer.info.Name)
 	err = c.write(ctx, old, replaces)
 	// This is undone first, while the record still keeps a transit link up.
-	c.undo.add(c.tellUndo)
+	c.undo.add(c.undoAtIssuer)
 	if err != nil {
 		return err
 	}
-	return c.adopt(ctx, answer.GetKeys())
+	return c.adopt(ctx, resp.GetKeys())
 }
 
-// tellUndo asks the issuer to forget this cluster. For a transit peer, it first
+// undoAtIssuer asks the issuer to forget this cluster. For a transit peer, it first
 // tries the token's endpoint, because the link may not be up.
-func (c *connect) tellUndo(ctx context.Context) error {
+func (c *connect) undoAtIssuer(ctx context.Context) error {
 	if !c.peer.ByTransit() {
-		return c.connector.client.tellLeave(ctx, c.peer, true)
+		return c.connector.client.sendLeave(ctx, c.peer, true)
 	}
 	dial := func(ctx context.Context, at string) (net.Conn, error) {
 		if slices.Contains(c.token.Transit, at) {
@@ -88,7 +88,7 @@ func (c *connect) tellUndo(ctx context.Context) error {
 		}
 		return c.network.dialTCP(ctx, at)
 	}
-	first, cancel := context.WithTimeout(ctx, undoing/2)
+	first, cancel := context.WithTimeout(ctx, rollbackTimeout/2)
 	defer cancel()
 	err := c.connector.client.callAt(first, c.peer, dial, []string{c.endpoint}, func(l *link) error {
 		_, err := l.Leave(first, &LeaveRequest{Undo: true})
@@ -97,14 +97,14 @@ func (c *connect) tellUndo(ctx context.Context) error {
 	if err == nil || errors.Is(err, ErrLeft) {
 		return nil
 	}
-	return c.connector.client.tellLeave(ctx, c.peer, true)
+	return c.connector.client.sendLeave(ctx, c.peer, true)
 }
 
 // exchange signs the issuer's CSR and requests this cluster's certificate. If a
 // different node responds than the one that handled Look, it repeats Look once.
 func (c *connect) exchange(
 	ctx context.Context, authority *pki.Authority, user string,
-) (answer *JoinResponse, key []byte, err error) {
+) (resp *JoinResponse, key []byte, err error) {
 	ctx, cancel := context.WithTimeout(ctx, joinTimeout)
 	defer cancel()
 	request, key, err := pki.NewRequest()
@@ -123,17 +123,17 @@ func (c *connect) exchange(
 		if leaf, err := pki.ParseCert(cert); err == nil {
 			c.peer.UserExpires = leaf.NotAfter
 		}
-		answer, err = c.link.Join(ctx, &JoinRequest{
+		resp, err = c.link.Join(ctx, &JoinRequest{
 			Token: c.credential(), Joiner: c.own.message(), Certificate: cert, Request: request, Isolated: c.isolated,
 			LinkKey: c.linkKeyMessage(), Keys: keys,
 		})
 		if err == nil {
-			return answer, key, nil
+			return resp, key, nil
 		}
 		if err = fromPeer(c.token.Cluster, err); !again || reasonIn(err) != Refusal_LOOK_AGAIN {
 			return nil, nil, err
 		}
-		look, err := c.ask(ctx, c.own, false)
+		look, err := c.look(ctx, c.own, false)
 		if err != nil {
 			return nil, nil, err
 		}
@@ -141,13 +141,13 @@ func (c *connect) exchange(
 	}
 }
 
-// trust builds the peer record from the issuer's response.
-func (c *connect) trust(answer *JoinResponse, key []byte, user string) error {
+// buildRecord builds the peer record from the issuer's response.
+func (c *connect) buildRecord(resp *JoinResponse, key []byte, user string) error {
 	authority, err := pki.ParseAuthorityCert(c.issuer.pem)
 	if err != nil {
 		return err
 	}
-	leaf, err := checkSigned(answer.GetCertificate(), authority, c.local.Self.Cluster, c.local.Now())
+	leaf, err := checkSigned(resp.GetCertificate(), authority, c.local.Self.Cluster, c.local.Now())
 	if err != nil {
 		return fmt.Errorf("the certificate issued by cluster %s is invalid: %w", c.token.Cluster, err)
 	}
@@ -155,7 +155,7 @@ func (c *connect) trust(answer *JoinResponse, key []byte, user string) error {
 	if _, err := pair.TLS(); err != nil {
 		return fmt.Errorf("the certificate issued by cluster %s is for a different key", c.token.Cluster)
 	}
-	if err := checkKeys(answer.GetKeys()); err != nil {
+	if err := checkKeys(resp.GetKeys()); err != nil {
 		return fmt.Errorf("cluster %s: %w", c.token.Cluster, err)
 	}
 	c.peer = Peer{
@@ -170,9 +170,9 @@ func (c *connect) trust(answer *JoinResponse, key []byte, user string) error {
 
 // write stores the peer record, unless another command has written one
 // meanwhile.
-func (c *connect) write(ctx context.Context, old stored, replaces bool) error {
+func (c *connect) write(ctx context.Context, old storedPeer, replaces bool) error {
 	key := PeerKey(c.peer.Name())
-	err := c.local.writeNamed(ctx, &c.peer, c.issuer, []kvstore.Condition{{Key: key, Revision: old.revision}})
+	err := c.local.writeWithAliases(ctx, &c.peer, c.issuer, []kvstore.Condition{{Key: key, Revision: old.revision}})
 	if errors.Is(err, kvstore.ErrConflict) {
 		return fmt.Errorf("another command is connecting or disconnecting peer %s; try again with a new token",
 			c.peer.Name())
@@ -196,6 +196,6 @@ func (c *connect) adopt(ctx context.Context, keys [][]byte) error {
 	if err := c.local.Adopt(ctx, keys); err != nil {
 		return fmt.Errorf("switch to the gossip keys of %s's mesh: %w", c.peer.Name(), err)
 	}
-	c.say(StageJoin, "switched to the gossip keys of %s's mesh", c.peer.Name())
+	c.info(StageJoin, "switched to the gossip keys of %s's mesh", c.peer.Name())
 	return nil
 }

@@ -21,7 +21,8 @@ func encryptionConflicts(joiner, issuer side) []string {
 	if issuer.info.EncryptionMode().Covers(false) {
 		encrypts, plain = plain, encrypts
 	}
-	return []string{fmt.Sprintf("cluster %s encrypts (encryption.mode %s) and cluster %s does not (%s): give both all or inter-cluster, or both off, as encryption.mode of all of their agents",
+	return []string{fmt.Sprintf("cluster %s encrypts (encryption.mode %s) and cluster %s does not (%s): "+
+		"give both all or inter-cluster, or both off, as encryption.mode of all of their agents",
 		encrypts.Name, encrypts.EncryptionMode(), plain.Name, plain.EncryptionMode())}
 }
 
@@ -30,12 +31,15 @@ func encryptionConflicts(joiner, issuer side) []string {
 func familyConflicts(joiner, issuer side) (all []string) {
 	a, b := podFamilies(joiner.info), podFamilies(issuer.info)
 	if !a.meets(b) {
-		all = append(all, fmt.Sprintf("pods of cluster %s have %s addresses only and those of cluster %s %s ones, so none could reach another: give one of the clusters a range of the other family too, in cluster.podCIDRs",
+		all = append(all, fmt.Sprintf("pods of cluster %s have %s addresses only and those of cluster %s %s ones, so "+
+			"none could reach another: give one of the clusters a range of the other family too, in cluster.podCIDRs",
 			joiner.info.Name, a, issuer.info.Name, b))
 	}
 	a, b = endpointFamilies(joiner), endpointFamilies(issuer)
 	if a != (families{}) && b != (families{}) && !a.meets(b) {
-		all = append(all, fmt.Sprintf("cluster %s is reached at %s addresses only and cluster %s at %s ones, so their nodes cannot reach each other: give the nodes of one an address of the other family as node.address, or name endpoints that the other can reach in peering.endpoints and peering.storeEndpoints",
+		all = append(all, fmt.Sprintf("cluster %s is reached at %s addresses only and cluster %s at %s ones, so "+
+			"their nodes cannot reach each other: give the nodes of one an address of the other family as "+
+			"node.address, or name endpoints that the other can reach in peering.endpoints and peering.storeEndpoints",
 			joiner.info.Name, a, issuer.info.Name, b))
 	}
 	return all

@@ -75,31 +75,31 @@ func (c *connect) findPath(ctx context.Context, first *LookResponse) error {
 	return &NoPathError{err, pathAdvice(c.own, c.issuer, c.choice)}
 }
 
-// asOn returns this cluster's description for a request about a path.
-func (c *connect) asOn(path PathChoice) side {
+// ownSideOn returns this cluster's description for a request about a path.
+func (c *connect) ownSideOn(path PathChoice) side {
 	own := c.own
 	own.path = path
 	return own
 }
 
 // conflictsOn returns the conflicts that either cluster finds on a path.
-func (c *connect) conflictsOn(ctx context.Context, path PathChoice, answer *LookResponse) (all []string, err error) {
-	own := c.asOn(path)
+func (c *connect) conflictsOn(ctx context.Context, path PathChoice, resp *LookResponse) (all []string, err error) {
+	own := c.ownSideOn(path)
 	if obstacle := pathObstacle(own, c.issuer, path); obstacle != "" {
 		return []string{obstacle}, nil // an older issuer would describe the direct path
 	}
 	if path != ChooseDirect || own.leads {
-		if answer, err = c.ask(ctx, own, false); err != nil {
+		if resp, err = c.look(ctx, own, false); err != nil {
 			return nil, err
 		}
 	}
-	_, unnamed, err := c.local.tryAliases(ctx, own, c.issuer)
+	_, aliasConflicts, err := c.local.tryAliases(ctx, own, c.issuer)
 	if err != nil {
 		return nil, err
 	}
-	all = append(conflicts(own, c.issuer), unnamed...)
-	for _, conflict := range answer.GetConflicts()[:min(len(answer.GetConflicts()), 64)] {
-		if sentence := plain(conflict); !slices.Contains(all, sentence) {
+	all = append(conflicts(own, c.issuer), aliasConflicts...)
+	for _, conflict := range resp.GetConflicts()[:min(len(resp.GetConflicts()), 64)] {
+		if sentence := sanitize(conflict); !slices.Contains(all, sentence) {
 			all = append(all, sentence)
 		}
 	}
@@ -113,7 +113,7 @@ func (c *connect) resolveConflicts(ctx context.Context, all []string) error {
 	if c.own.leads && len(except(all, ids)) == 0 {
 		return c.renumberIssuer(ctx, all)
 	}
-	if id := c.otherID(all); id != 0 {
+	if id := c.replacementID(all); id != 0 {
 		return c.renumber(ctx, id)
 	}
 	err := &ConflictError{Cluster: c.token.Cluster, Conflicts: all}
@@ -124,7 +124,9 @@ func (c *connect) resolveConflicts(ctx context.Context, all []string) error {
 }
 
 func (c *connect) startTrial(ctx context.Context, path PathChoice) *trial {
-	t := &trial{issuerConn: c.issuerConn, own: c.asOn(path), issuer: c.issuer, path: path, done: make(chan struct{})}
+	t := &trial{
+		issuerConn: c.issuerConn, own: c.ownSideOn(path), issuer: c.issuer, path: path, done: make(chan struct{}),
+	}
 	c.trials.Go(func() {
 		defer close(t.done)
 		t.checks, t.err = t.tryPath(ctx)
@@ -135,7 +137,7 @@ func (c *connect) startTrial(ctx context.Context, path PathChoice) *trial {
 func (c *connect) reportTrials(trials ...*trial) {
 	for _, t := range trials {
 		for _, check := range t.checks {
-			c.checked(StagePreflight)(check)
+			c.checkReporter(StagePreflight)(check)
 		}
 	}
 }
@@ -189,9 +191,10 @@ func (t *trial) probeIssuer(ctx context.Context, report func(Check)) error {
 	if !t.own.path.byTransit() {
 		return t.network.probeStore(ctx, t.network.Self.Cluster, t.issuer.on(t.own.path.path()), report)
 	}
-	return probeAny(ctx, t.issuer.exposure.Transit, report, func(ctx context.Context, at string, report func(Check)) (net.Conn, error) {
+	open := func(ctx context.Context, at string, report func(Check)) (net.Conn, error) {
 		return t.apiProbe(t.own, at, report).openAsGuest(ctx, guestKey(t.token.Secret))
-	})
+	}
+	return probeAny(ctx, t.issuer.exposure.Transit, report, open)
 }
 
 // probeAPI tries the issuer's peering API, unless dial has.
@@ -211,23 +214,23 @@ func (t *trial) probeAPI(ctx context.Context, report func(Check)) error {
 
 // probeBack asks the issuer to probe this cluster's etcd or transit port.
 func (t *trial) probeBack(ctx context.Context, report func(Check)) error {
-	answer, err := t.ask(ctx, t.own, true)
+	resp, err := t.look(ctx, t.own, true)
 	if err != nil {
 		return err
 	}
-	return t.reportProbes(answer, report)
+	return t.reportProbes(resp, report)
 }
 
 // reportProbes reports the issuer's probes, and returns an error if none
 // succeeded.
-func (t *trial) reportProbes(answer *LookResponse, report func(Check)) error {
-	what, final, targets := "etcd", CheckTLS, t.own.on(t.own.path.path()).store
+func (t *trial) reportProbes(resp *LookResponse, report func(Check)) error {
+	service, final, targets := "etcd", CheckTLS, t.own.on(t.own.path.path()).store
 	if t.own.path.byTransit() {
-		what, final, targets = "transit port", CheckTCP, t.own.exposure.Transit
+		service, final, targets = "transit port", CheckTCP, t.own.exposure.Transit
 	}
 	var failed *checkError
 	reached := false
-	for _, m := range answer.GetProbes()[:min(len(answer.GetProbes()), 3*maxEndpoints)] {
+	for _, m := range resp.GetProbes()[:min(len(resp.GetProbes()), 3*maxEndpoints)] {
 		check := m.check(t.token.Cluster, t.network.Self.Cluster)
 		report(check)
 		if check.Outcome == Failed && failed == nil {
@@ -240,20 +243,20 @@ func (t *trial) reportProbes(answer *LookResponse, report func(Check)) error {
 		return nil
 	case failed == nil:
 		return fmt.Errorf("cluster %s did not report within %s whether it can reach this cluster's %s at %s",
-			t.token.Cluster, probing, what, strings.Join(targets, ", "))
+			t.token.Cluster, joinerProbeTimeout, service, strings.Join(targets, ", "))
 	}
-	return fmt.Errorf("cluster %s cannot reach this cluster's %s: %w", t.token.Cluster, what, failed)
+	return fmt.Errorf("cluster %s cannot reach this cluster's %s: %w", t.token.Cluster, service, failed)
 }
 
 // planPath reports the chosen path, and why better ones were rejected.
 func (c *connect) planPath() {
 	for _, why := range c.rejected {
-		c.say(StagePlan, "rejected path %s", plain(why.Error()))
+		c.info(StagePlan, "rejected path %s", sanitize(why.Error()))
 	}
 	ours, theirs := c.own.info.Name, c.issuer.info.Name
 	switch a, b := c.own.exposure, c.issuer.exposure; {
 	case c.own.path == ChooseDirect:
-		c.say(StagePlan, "path: direct, between the node IPs")
+		c.info(StagePlan, "path: direct, between the node IPs")
 	case c.own.path == ChoosePublic:
 		c.notice(StagePlan, "path: public, between the nodes' public addresses, with encryption")
 		for _, s := range []side{c.own, c.issuer} {
@@ -338,26 +341,26 @@ func (c *connect) linkKeyMessage() *TransitKey {
 	return c.linkKey.message()
 }
 
-// linkFor bounds the start of the transit processes and their first link.
-const linkFor = 15 * time.Second
+// linkTimeout bounds the start of the transit processes and their first link.
+const linkTimeout = 15 * time.Second
 
 // callPeer calls the cluster being joined. It retries while a transit link
 // comes up, because nodes start using the link at different times.
-func (c *connect) callPeer(ctx context.Context, ask func(*link) error) error {
+func (c *connect) callPeer(ctx context.Context, send func(*link) error) error {
 	for began := time.Now(); ; {
 		reached := !c.peer.ByTransit()
 		err := c.connector.client.call(ctx, c.peer, func(l *link) error {
 			reached = true
-			return ask(l)
+			return send(l)
 		})
-		if reached || time.Since(began) > linkFor || !wait.Sleep(ctx, 100*time.Millisecond) {
+		if reached || time.Since(began) > linkTimeout || !wait.Sleep(ctx, 100*time.Millisecond) {
 			return err
 		}
 	}
 }
 
-// pathWords describes the path to a peer for the last line of a connect.
-func pathWords(ctx context.Context, node nodeAccess, p Peer) string {
+// describePath describes the path to a peer for the last line of a connect.
+func describePath(ctx context.Context, node nodeAccess, p Peer) string {
 	if !p.ByTransit() {
 		return string(p.Choice())
 	}

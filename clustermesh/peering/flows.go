@@ -50,17 +50,17 @@ func openFlows(ctx context.Context, conn *grpc.ClientConn, request []byte) (func
 
 // dialFlows connects to the node server of one of a peer's agents.
 func (c *peerClient) dialFlows(ctx context.Context, p Peer, options ...grpc.DialOption) (*nodelink.Conn, error) {
-	who, err := pinOf(p)
+	pin, err := pinOf(p)
 	if err != nil {
 		return nil, err
 	}
-	if end := who.Cert.Leaf.NotAfter; c.Now().After(end) {
+	if end := pin.Cert.Leaf.NotAfter; c.Now().After(end) {
 		return nil, fmt.Errorf("this cluster's certificate for it expired at %s: reconnect with a new token",
-			stamp(end))
+			formatTime(end))
 	}
 	l, err := c.reachNodeOf(ctx, p, options...)
 	if err != nil {
-		return nil, fmt.Errorf("%w: %s", nodelink.ErrNoReply, plain(err.Error()))
+		return nil, fmt.Errorf("%w: %s", nodelink.ErrNoReply, sanitize(err.Error()))
 	}
 	return l.Conn, nil
 }

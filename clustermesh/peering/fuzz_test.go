@@ -25,11 +25,11 @@ import (
 	"causeway/kvstore"
 )
 
-// handlers feeds requests to the API as they come off the wire, without a network: nothing is reached from here.
+// handlers feeds encoded requests to the API. Its dialer is disabled.
 type handlers struct {
 	*cluster
 	server *server
-	secret []byte // of a token that works, with the ID tokenID
+	secret []byte // of the valid token tokenID
 	peer   Peer   // connected
 }
 
@@ -44,7 +44,9 @@ func newHandlers(f *testing.F) *handlers {
 	c.StoreEndpoints = []string{"https://192.0.2.1:2379"}
 	c.Log = slog.New(slog.DiscardHandler)
 	c.Administer = func(context.Context, *pki.Authority) (Administrator, error) { return (*memoryAccess)(c), nil }
-	c.network.dial = func(context.Context, string, string) (net.Conn, error) { return nil, errors.New("there is no network") }
+	c.network.dial = func(context.Context, string, string) (net.Conn, error) {
+		return nil, errors.New("there is no network")
+	}
 	c.key().ca = c.authority
 	must(f, StoreAuthority(f.Context(), store, c.authority))
 	h := &handlers{cluster: c, server: c.api, secret: make([]byte, secretSize)}
@@ -53,7 +55,7 @@ func newHandlers(f *testing.F) *handlers {
 	return h
 }
 
-// reset brings the store back to how every request finds it.
+// reset restores the store to its initial state.
 func (h *handlers) reset() {
 	ctx := context.Background()
 	for _, prefix := range []string{tokensPrefix, PeersPrefix} {
@@ -68,10 +70,10 @@ func (h *handlers) reset() {
 	must(h.t, h.Store.Put(ctx, tokenKey(tokenID), encodeTokenRecord(record)))
 	must(h.t, h.Store.Put(ctx, PeerKey("north"), EncodePeer(h.peer)))
 	h.users = map[string]string{h.peer.User: kvstore.Prefix}
-	h.tokens.attempts = attempts{}
+	h.tokens.failures = failureLimiter{}
 }
 
-// contents of the store and its users, to see that nothing was written.
+// contents lists the entries and users of the store, to detect writes.
 func (h *handlers) contents() (all []string) {
 	entries, err := h.Store.List(context.Background(), "")
 	must(h.t, err)
@@ -81,7 +83,8 @@ func (h *handlers) contents() (all []string) {
 	return append(all, strings.Join(h.readers(), ","))
 }
 
-// as makes the context of a request from who has a certificate for a user; from a stranger if that is empty.
+// as returns the context of a request with a certificate for user, or without one
+// if user is empty.
 func (h *handlers) as(user string) context.Context {
 	info := credentials.TLSInfo{}
 	if user != "" {
@@ -89,10 +92,12 @@ func (h *handlers) as(user string) context.Context {
 		cert.Subject.CommonName = user
 		info.State = tls.ConnectionState{VerifiedChains: [][]*x509.Certificate{{cert}}}
 	}
-	return peer.NewContext(context.Background(), &peer.Peer{Addr: &net.TCPAddr{IP: net.IPv4(192, 0, 2, 9), Port: 1}, AuthInfo: info})
+	return peer.NewContext(context.Background(), &peer.Peer{
+		Addr: &net.TCPAddr{IP: net.IPv4(192, 0, 2, 9), Port: 1}, AuthInfo: info,
+	})
 }
 
-// call has a method decode and handle a request.
+// call decodes a request and passes it to a method.
 func (h *handlers) call(ctx context.Context, method int, request []byte) error {
 	decode := func(m any) error {
 		if err := proto.Unmarshal(request, m.(proto.Message)); err != nil {
@@ -124,15 +129,16 @@ func (s *fakeStream) RecvMsg(m any) error {
 	return s.request(m)
 }
 
-// FuzzRequests feeds bytes to every method, from a stranger, from a peer and from one that is none any more. Nothing panics, no answer is without a
-// kind that clients know, and nothing is written but by who may.
+// FuzzRequests feeds bytes to every method, from an unauthenticated client, a peer
+// and a former peer. No handler may panic, return an error without a gRPC code, or
+// write for an unauthorized client.
 func FuzzRequests(f *testing.F) {
 	h := newHandlers(f)
 	methods := len(Peering_ServiceDesc.Methods) + len(Peering_ServiceDesc.Streams)
 	joiner := sampleSide("east", 1)
 	joiner.pem = mustGet[*pki.Authority](f)(pki.NewAuthority("east", time.Now())).CertPEM()
 	joiner.store, joiner.endpoints = []string{"https://192.0.2.2:2379"}, []string{"192.0.2.2:7958"}
-	joiner.peers = []known{sampleKnown("south", 4, Left)}
+	joiner.peers = []knownPeer{sampleKnown("south", 4, Left)}
 	request, _, err := pki.NewRequest()
 	must(f, err)
 	for _, secret := range [][]byte{h.secret, make([]byte, 3)} {
@@ -141,7 +147,8 @@ func FuzzRequests(f *testing.F) {
 			for _, m := range []proto.Message{
 				&LookRequest{Token: token, Joiner: joiner.message(), Probe: true},
 				&JoinRequest{Token: token, Joiner: joiner.message(), Certificate: joiner.pem, Request: request},
-				&VerifyRequest{Wait: true, Timeout: 1}, &RenewRequest{Request: request}, &LeaveRequest{Undo: true}, &IntroduceRequest{To: "north"}, &InviteRequest{Cluster: "south"},
+				&VerifyRequest{Wait: true, Timeout: 1}, &RenewRequest{Request: request}, &LeaveRequest{Undo: true},
+				&IntroduceRequest{To: "north"}, &InviteRequest{Cluster: "south"},
 			} {
 				f.Add(i, i%3, mustGet[[]byte](f)(proto.Marshal(m)))
 			}
@@ -159,28 +166,34 @@ func FuzzRequests(f *testing.F) {
 		if code := status.Code(err); err != nil && code == codes.Unknown {
 			t.Errorf("the answer is of no kind: %v", err)
 		}
-		// The joiner's authority is needed to sign for the pending key, so here not even the token writes anything.
+		// Signing the pending CSR needs the joiner's CA, so even a valid token writes
+		// nothing here.
 		if after := h.contents(); user != h.peer.User && !slices.Equal(before, after) {
-			t.Errorf("method %d as %q has changed\n%s\nto\n%s", method, user, strings.Join(before, "\n"), strings.Join(after, "\n"))
+			t.Errorf("method %d as %q has changed\n%s\nto\n%s",
+				method, user, strings.Join(before, "\n"), strings.Join(after, "\n"))
 		}
 	})
 }
 
-// FuzzAnswers feeds bytes to what a joiner reads of an issuer that it does not trust yet.
+// FuzzAnswers feeds bytes to the joiner's parsers for responses of an untrusted
+// issuer.
 func FuzzAnswers(f *testing.F) {
 	issuer := sampleSide("west", 2, sampleKnown("south", 4, Connected))
 	issuer.pem = mustGet[*pki.Authority](f)(pki.NewAuthority("west", time.Now())).CertPEM()
 	issuer.store, issuer.endpoints = []string{"192.0.2.2:2379"}, []string{"192.0.2.2:7958"}
-	f.Add(mustGet[[]byte](f)(proto.Marshal(&LookResponse{Issuer: issuer.message(), Conflicts: []string{"x"}, Probes: []*CheckResult{checkMessage(Check{Name: CheckTCP, Outcome: OK})}})))
+	f.Add(mustGet[[]byte](f)(proto.Marshal(&LookResponse{
+		Issuer: issuer.message(), Conflicts: []string{"x"},
+		Probes: []*CheckResult{checkMessage(Check{Name: CheckTCP, Outcome: OK})},
+	})))
 	f.Add(mustGet[[]byte](f)(proto.Marshal(&JoinResponse{Certificate: issuer.pem, Keys: [][]byte{make([]byte, 32)}})))
 	own := sampleSide("east", 1)
 	east := bareCluster(f, "east", 1)
 	local := mustGet[*localCluster](f)(east.role.describe(f.Context()))
-	f.Fuzz(func(t *testing.T, answer []byte) {
+	f.Fuzz(func(t *testing.T, resp []byte) {
 		look, join := &LookResponse{}, &JoinResponse{}
 		c := east.connector.newConnect(local, Token{Cluster: "west"}, progress{report: func(Event) {}})
 		c.own, c.issuer = own, issuer
-		if proto.Unmarshal(answer, look) == nil {
+		if proto.Unmarshal(resp, look) == nil {
 			if side, err := parseSide(look.GetIssuer()); err == nil {
 				conflicts(own, side)
 				conflicts(side, own)
@@ -189,10 +202,10 @@ func FuzzAnswers(f *testing.F) {
 					t.Errorf("a side that can be read is refused: %v", err)
 				}
 			}
-			_ = (&trial{issuerConn: c.issuerConn, own: own}).reportProbes(look, untold)
+			_ = (&trial{issuerConn: c.issuerConn, own: own}).reportProbes(look, discardCheck)
 		}
-		if proto.Unmarshal(answer, join) == nil {
-			if err := c.trust(join, nil, "peer-west-aaaaaaaa"); err == nil {
+		if proto.Unmarshal(resp, join) == nil {
+			if err := c.buildRecord(join, nil, "peer-west-aaaaaaaa"); err == nil {
 				t.Error("a certificate without its key is accepted")
 			}
 		}

@@ -28,7 +28,7 @@ const (
 	// peeringGuest and a peer's name are the ID of a Peering's guest.
 	peeringGuest = "peering-"
 	// guestLinger lets the guest of a used token finish or roll back its connect.
-	guestLinger = joiningFor
+	guestLinger = joiningTTL
 )
 
 // Guest may open streams to the peering API through the transit port.
@@ -38,9 +38,9 @@ type Guest struct {
 	Expires time.Time `json:"expires"`
 }
 
-// never is the expiry of a Peering's guest, which is deleted with the Peering
+// noExpiry is the expiry of a Peering's guest, which is deleted with the Peering
 // instead.
-var never = time.Date(2200, time.January, 1, 0, 0, 0, 0, time.UTC)
+var noExpiry = time.Date(2200, time.January, 1, 0, 0, 0, 0, time.UTC)
 
 func guestKey(secret []byte) []byte {
 	mac := hmac.New(sha256.New, secret)
@@ -115,8 +115,8 @@ func putIfChanged(ctx context.Context, store kvstore.Store, key string, value []
 	return store.Put(ctx, key, value)
 }
 
-// forgetGuests deletes the guests for which gone is true.
-func (s *tokenStore) forgetGuests(ctx context.Context, gone func(Guest) bool) error {
+// pruneGuests deletes the guests for which gone is true.
+func (s *tokenStore) pruneGuests(ctx context.Context, gone func(Guest) bool) error {
 	entries, err := s.Store.List(ctx, guestsPrefix)
 	for _, e := range entries {
 		var g Guest
@@ -139,12 +139,12 @@ func (s *tokenStore) admitDeclared(ctx context.Context, all []Declaration) error
 			continue
 		}
 		declared[d.Peer] = true
-		op := putGuest(peeringGuest+d.Peer, d.Secret, never)
+		op := putGuest(peeringGuest+d.Peer, d.Secret, noExpiry)
 		if err := putIfChanged(ctx, s.Store, op.Key, op.Value); err != nil {
 			return err
 		}
 	}
-	return s.forgetGuests(ctx, func(g Guest) bool {
+	return s.pruneGuests(ctx, func(g Guest) bool {
 		peer, ok := strings.CutPrefix(g.ID, peeringGuest)
 		return ok && !declared[peer]
 	})

@@ -46,9 +46,11 @@ func serverMain(dir string) int {
 	ctx, stop := signal.NotifyContext(context.Background(), syscall.SIGTERM)
 	defer stop()
 	cfg := kvstore.ServerConfig{
-		DataDir: filepath.Join(dir, "data"), ListenClient: os.Getenv(serverEnv + "_LISTEN"), UnsafeNoFsync: true, LogLevel: "error",
-		CAFile: filepath.Join(dir, "ca.crt"), CertFile: filepath.Join(dir, "server.crt"), KeyFile: filepath.Join(dir, "server.key"),
-		Ready: func(net.Addr) { fmt.Println("ready") },
+		DataDir: filepath.Join(dir, "data"), ListenClient: os.Getenv(serverEnv + "_LISTEN"), UnsafeNoFsync: true,
+		LogLevel: "error",
+		CAFile:   filepath.Join(dir, "ca.crt"), CertFile: filepath.Join(dir, "server.crt"),
+		KeyFile: filepath.Join(dir, "server.key"),
+		Ready:   func(net.Addr) { fmt.Println("ready") },
 	}
 	if err := kvstore.Serve(ctx, cfg); err != nil {
 		fmt.Println(err)
@@ -64,7 +66,8 @@ func must(t testing.TB, err error) {
 	}
 }
 
-// mustGet returns a value that there must be.
+// mustGet returns a function that fails the test on an error, and otherwise
+// returns the value.
 func mustGet[T any](t testing.TB) func(v T, err error) T {
 	return func(v T, err error) T {
 		t.Helper()
@@ -82,7 +85,7 @@ func wantError(t testing.TB, err error, parts ...string) {
 	}
 }
 
-// clock is one that can be set.
+// clock is real time with an adjustable offset.
 type clock struct {
 	mu    sync.Mutex
 	ahead time.Duration
@@ -100,7 +103,7 @@ func (c *clock) set(ahead time.Duration) {
 	c.ahead = ahead
 }
 
-// cluster is one with a single node.
+// cluster is a test cluster with a single node.
 type cluster struct {
 	*Service
 	t         testing.TB
@@ -112,14 +115,15 @@ type cluster struct {
 	mu      sync.Mutex
 	keys    [][]byte
 	verify  func(ctx context.Context, p Peer) error
-	users   map[string]string // of a store in memory: what they may read
-	ringAt  uint64            // of keys; 0: nobody has agreed on them
+	users   map[string]string // readable prefix by user, for an in-memory store
+	ringAt  uint64            // version of keys; 0 until the nodes agree on them
 	noAdmin error
 	forgot  []string
 	log     strings.Builder
 }
 
-// newCluster starts one with a store in memory, and something that speaks TLS where its etcd would be.
+// newCluster starts a cluster with an in-memory store, and a TLS listener in place
+// of etcd.
 func newCluster(t testing.TB, name string, id identity.ClusterID, change ...func(*cluster)) *cluster {
 	c := bareCluster(t, name, id)
 	c.authority = mustGet[*pki.Authority](t)(pki.NewAuthority(name, time.Now()))
@@ -139,7 +143,7 @@ func newCluster(t testing.TB, name string, id identity.ClusterID, change ...func
 	return c
 }
 
-// newEtcdCluster starts one with an etcd in a process of its own.
+// newEtcdCluster starts a cluster with etcd in a child process.
 func newEtcdCluster(t testing.TB, name string, id identity.ClusterID) *cluster {
 	c := bareCluster(t, name, id)
 	dir := t.TempDir()
@@ -170,7 +174,10 @@ func (c *cluster) storeConfig(authority *x509.Certificate, pair pki.Pair) kvstor
 	roots := x509.NewCertPool()
 	roots.AddCert(authority)
 	cert := mustGet[tls.Certificate](c.t)(pair.TLS())
-	return kvstore.Config{Endpoints: c.StoreEndpoints, TLS: &tls.Config{RootCAs: roots, Certificates: []tls.Certificate{cert}, MinVersion: tls.VersionTLS13}}
+	return kvstore.Config{
+		Endpoints: c.StoreEndpoints,
+		TLS:       &tls.Config{RootCAs: roots, Certificates: []tls.Certificate{cert}, MinVersion: tls.VersionTLS13},
+	}
 }
 
 func (c *cluster) dial(authority *pki.Authority, pair pki.Pair) kvstore.Store {
@@ -183,7 +190,8 @@ func bareCluster(t testing.TB, name string, id identity.ClusterID) *cluster {
 	c := &cluster{t: t, clock: &clock{}, users: map[string]string{}, keys: [][]byte{gossip.NewKey()}, ringAt: 1}
 	info := sampleInfo(name, id)
 	c.Service = New(Config{
-		Self: identity.NodeName{Cluster: name, Node: "node1"}, Mesh: "causeway", Cluster: func() identity.ClusterInfo { return info },
+		Self: identity.NodeName{Cluster: name, Node: "node1"}, Mesh: "causeway",
+		Cluster:   func() identity.ClusterInfo { return info },
 		Endpoints: func() []string { return []string{c.endpoint} },
 		Ring: func() gossip.Ring {
 			c.mu.Lock()
@@ -207,7 +215,10 @@ func bareCluster(t testing.TB, name string, id identity.ClusterID) *cluster {
 			return nil
 		},
 		Report: func(peer string) Report {
-			return Report{At: c.clock.now(), Node: identity.NodeName{Cluster: name, Node: "node1"}, Problems: []string{"none with " + peer}, RTT: time.Millisecond, MTU: 1450}
+			return Report{
+				At: c.clock.now(), Node: identity.NodeName{Cluster: name, Node: "node1"},
+				Problems: []string{"none with " + peer}, RTT: time.Millisecond, MTU: 1450,
+			}
 		},
 		Forgotten: func(_ context.Context, cluster string) error {
 			c.mu.Lock()
@@ -220,7 +231,7 @@ func bareCluster(t testing.TB, name string, id identity.ClusterID) *cluster {
 	return c
 }
 
-// logWriter keeps what the service logs, to look for secrets.
+// logWriter records the service's log, so that tests can check it for secrets.
 type logWriter struct{ c *cluster }
 
 func (w *logWriter) Write(line []byte) (int, error) {
@@ -235,7 +246,7 @@ func (c *cluster) logged() string {
 	return c.log.String()
 }
 
-// start serves the API until the test ends or stop is called; start again is at another port.
+// start serves the API on a new port until the test ends or stop is called.
 func (c *cluster) start() {
 	must(c.t, StoreAuthority(c.t.Context(), c.Store, c.authority))
 	listener := mustGet[net.Listener](c.t)(net.Listen("tcp", "127.0.0.1:0"))
@@ -254,7 +265,8 @@ func (c *cluster) serveOn(listener net.Listener) {
 		}
 	})
 	c.t.Cleanup(c.stop)
-	testenv.Eventually(c.t, "the authority is known", func() bool { _, err := c.key().serverTLS(nil); return err == nil })
+	testenv.Eventually(c.t, "the authority is known",
+		func() bool { _, err := c.key().serverTLS(nil); return err == nil })
 }
 
 // key returns the CA key of a cluster's Service, which may be a CA holder's.
@@ -271,8 +283,8 @@ func (c *cluster) newConnect(token Token) *connect {
 	return c.connector.newConnect(local, token, progress{func(Event) {}, time.Now()})
 }
 
-// comeBack serves again where it did before.
-func (c *cluster) comeBack() {
+// restart serves the API again on its previous port.
+func (c *cluster) restart() {
 	c.serveOn(mustGet[net.Listener](c.t)(net.Listen("tcp", c.endpoint)))
 }
 
@@ -287,7 +299,7 @@ func (c *cluster) token(o TokenOptions) string {
 	return mustGet[Token](c.t)(c.CreateToken(c.t.Context(), o)).String()
 }
 
-// peer returns the record of a peer that there must be.
+// peer returns a peer's record, which must exist.
 func (c *cluster) peer(name string) Peer {
 	c.t.Helper()
 	p, found, err := c.records.get(c.t.Context(), name)
@@ -297,7 +309,7 @@ func (c *cluster) peer(name string) Peer {
 	return p.Peer
 }
 
-// state of a peer; empty if there is no record.
+// state returns a peer's state, or "" if there is no record.
 func (c *cluster) state(name string) State {
 	c.t.Helper()
 	p, _, err := c.records.get(c.t.Context(), name)
@@ -305,7 +317,7 @@ func (c *cluster) state(name string) State {
 	return p.State
 }
 
-// readers lists the users that peers have.
+// readers lists the peers' etcd users.
 func (c *cluster) readers() []string {
 	c.t.Helper()
 	if _, memory := c.Store.(*kvstore.Memory); memory {
@@ -318,7 +330,7 @@ func (c *cluster) readers() []string {
 	return mustGet[[]string](c.t)(access.Readers(c.t.Context()))
 }
 
-// events keeps what a connect reports.
+// events records the events of a connect.
 type events struct {
 	mu  sync.Mutex
 	all []Event
@@ -330,7 +342,7 @@ func (e *events) report(event Event) {
 	e.all = append(e.all, event)
 }
 
-// String has a line for each.
+// String returns one line per event.
 func (e *events) String() string {
 	var text strings.Builder
 	for _, event := range e.all {
@@ -376,7 +388,9 @@ func (a *memoryAccess) Close() error { return nil }
 
 // tlsListener completes TLS handshakes as a store's server would, and nothing else.
 func (c *cluster) tlsListener(change ...func(*tls.Config)) string {
-	pair := mustGet[pki.Pair](c.t)(c.authority.Issue(pki.Request{User: "server", Server: true, Hosts: []string{"127.0.0.1"}, Validity: 365 * 24 * time.Hour}, time.Now()))
+	pair := mustGet[pki.Pair](c.t)(c.authority.Issue(pki.Request{
+		User: "server", Server: true, Hosts: []string{"127.0.0.1"}, Validity: 365 * 24 * time.Hour,
+	}, time.Now()))
 	cert := mustGet[tls.Certificate](c.t)(pair.TLS())
 	config := &tls.Config{Certificates: []tls.Certificate{cert}, MinVersion: tls.VersionTLS13}
 	for _, change := range change {
@@ -435,13 +449,13 @@ func mustCert(t testing.TB, text string) *x509.Certificate {
 	return mustGet[*x509.Certificate](t)(pki.ParseCert([]byte(text)))
 }
 
-// callAs asks a cluster as somebody who has a certificate of its authority for a user.
+// callAs calls a cluster with a certificate that its CA has issued for user.
 func (c *cluster) callAs(t testing.TB, to *cluster, user string, ask func(*link) error) error {
 	t.Helper()
 	pair := mustGet[pki.Pair](t)(to.authority.Issue(pki.Request{User: user}, time.Now()))
 	cert := mustGet[tls.Certificate](t)(pair.TLS())
-	who := nodelink.Pin{Cluster: to.Self.Cluster, CA: to.authority.Fingerprint(), Cert: &cert}
-	l, err := c.network.reach(t.Context(), c.network.dialTCP, who, []string{to.endpoint})
+	pin := nodelink.Pin{Cluster: to.Self.Cluster, CA: to.authority.Fingerprint(), Cert: &cert}
+	l, err := c.network.reach(t.Context(), c.network.dialTCP, pin, []string{to.endpoint})
 	must(t, err)
 	defer l.Close()
 	return fromPeer(to.Self.Cluster, ask(l))

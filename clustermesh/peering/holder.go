@@ -56,9 +56,9 @@ type Holder struct {
 	// Declarations, if not nil, lets declared peers pair. Set it before Run.
 	Declarations Declarations
 
-	cfg    HolderConfig
-	agents *agentClient
-	hints  hints
+	cfg       HolderConfig
+	agents    *agentClient
+	coalescer coalescer
 	// rekeyPause equals the constant, except in tests.
 	rekeyPause time.Duration
 	// wake requests a round of upkeep.
@@ -125,7 +125,7 @@ func (h *Holder) Run(ctx context.Context, listener net.Listener, address string)
 	tasks.Go(func() error { return nodelink.ServeHolder(ctx, listener, h.auth, local, forwarded) })
 	tasks.Go(func() error { return h.announce(ctx, address) })
 	tasks.Go(func() error { return h.watchPeers(ctx) })
-	tasks.Go(func() error { return h.keepUp(ctx) })
+	tasks.Go(func() error { return h.runUpkeep(ctx) })
 	return tasks.Wait()
 }
 
@@ -193,8 +193,8 @@ func (h *Holder) follows(cluster, user string) bool {
 	})
 }
 
-// renumberFor bounds the wait for an agent to restart with a new cluster ID.
-const renumberFor = 30 * time.Second
+// renumberTimeout bounds the wait for an agent to restart with a new cluster ID.
+const renumberTimeout = 30 * time.Second
 
 // Connect is [Service.Connect]. If the cluster must change its ID, it waits for
 // the agents and continues, so it never returns ErrRenumbered.
@@ -209,7 +209,7 @@ func (h *Holder) Connect(ctx context.Context, token string, o ConnectOptions, re
 	}
 	if len(d.Problems) > 0 {
 		return fmt.Errorf("this cluster must be healthy before it can connect to another: %s",
-			plain(strings.Join(d.Problems, "; ")))
+			sanitize(strings.Join(d.Problems, "; ")))
 	}
 	if err := o.Path.Check(); err != nil {
 		return err
@@ -230,7 +230,7 @@ func (h *Holder) Connect(ctx context.Context, token string, o ConnectOptions, re
 }
 
 func (h *Holder) awaitNewID(ctx context.Context, old identity.ClusterID) (Description, error) {
-	ctx, cancel := context.WithTimeout(ctx, renumberFor)
+	ctx, cancel := context.WithTimeout(ctx, renumberTimeout)
 	defer cancel()
 	for {
 		d, err := h.agents.description(ctx)
@@ -238,7 +238,9 @@ func (h *Holder) awaitNewID(ctx context.Context, old identity.ClusterID) (Descri
 			return d, nil
 		}
 		if !wait.Sleep(ctx, 100*time.Millisecond) {
-			return d, fmt.Errorf("the agents were restarting with a new cluster ID and were not ready within %s: check their logs, then connect again", renumberFor)
+			return d, fmt.Errorf("the agents were restarting with a new cluster ID and were not ready within %s: "+
+				"check their logs, then connect again",
+				renumberTimeout)
 		}
 	}
 }

@@ -18,8 +18,8 @@ import (
 	"causeway/internal/dev/testenv"
 )
 
-// guarded is a cluster with node credentials. Its Service is the CA holder's.
-type guarded struct {
+// holderCluster is a cluster with node credentials. Its Service is the CA holder's.
+type holderCluster struct {
 	*cluster
 	holder *Holder
 	// agentConfig is the Config that the cluster had with shared credentials.
@@ -27,21 +27,21 @@ type guarded struct {
 	agent       *Service
 	stopHolder  func()
 	declared    declarations
-	others      []*guarded // whose nodes its agents know
+	others      []*holderCluster // whose nodes its agents know
 	// prepare changes the holder and the agents before they run.
 	prepare []func(*Service)
 }
 
-func newGuarded(t *testing.T, name string, id identity.ClusterID) *guarded {
+func newHolderCluster(t *testing.T, name string, id identity.ClusterID) *holderCluster {
 	return migrate(newCluster(t, name, id))
 }
 
 // migrate replaces a cluster's agent with a CA holder and an agent without the CA key.
-func migrate(c *cluster, prepare ...func(*Service)) *guarded {
+func migrate(c *cluster, prepare ...func(*Service)) *holderCluster {
 	c.stop()
 	must(c.t, c.Store.Delete(c.t.Context(), AuthorityKey))
 	c.storeRing()
-	g := &guarded{cluster: c, agentConfig: c.Config, prepare: prepare}
+	g := &holderCluster{cluster: c, agentConfig: c.Config, prepare: prepare}
 	g.agent = g.addNode("node1", c.endpoint)
 	g.startHolder()
 	return g
@@ -72,10 +72,11 @@ func background(t testing.TB, run func(context.Context) error) (stop func()) {
 	return stop
 }
 
-func (g *guarded) startHolder() {
+func (g *holderCluster) startHolder() {
 	cfg := g.agentConfig
 	h := NewHolder(HolderConfig{
-		Self: identity.NodeName{Cluster: cfg.Self.Cluster, Node: "holder"}, Authority: g.authority, Store: cfg.Store, Etcd: cfg.StoreEndpoints,
+		Self: identity.NodeName{Cluster: cfg.Self.Cluster, Node: "holder"}, Authority: g.authority, Store: cfg.Store,
+		Etcd:       cfg.StoreEndpoints,
 		Administer: cfg.Administer, NodeCredentials: true, Now: cfg.Now, Log: cfg.Log,
 	})
 	h.rekeyPause = time.Millisecond
@@ -89,14 +90,16 @@ func (g *guarded) startHolder() {
 	}
 	g.holder, g.Service, h.Declarations = h, h.Service, &g.declared
 	listener := mustGet[net.Listener](g.t)(net.Listen("tcp", "127.0.0.1:0"))
-	g.stopHolder = background(g.t, func(ctx context.Context) error { return h.Run(ctx, listener, listener.Addr().String()) })
+	g.stopHolder = background(g.t, func(ctx context.Context) error {
+		return h.Run(ctx, listener, listener.Addr().String())
+	})
 	testenv.Eventually(g.t, "the holder and the agent know each other", func() bool {
 		return len(h.agents.directory.endpoints("")) > 0 && len(g.agent.holders.addresses()) > 0
 	})
 }
 
 // addNode registers a node and starts its agent.
-func (g *guarded) addNode(name, address string) *Service {
+func (g *holderCluster) addNode(name, address string) *Service {
 	t, cfg := g.t, g.agentConfig
 	listener := mustGet[net.Listener](t)(net.Listen("tcp", address))
 	public, private, err := ed25519.GenerateKey(nil)
@@ -104,8 +107,10 @@ func (g *guarded) addNode(name, address string) *Service {
 	cfg.Self.Node, cfg.Administer, cfg.Address = name, nil, netip.MustParseAddrPort(listener.Addr().String())
 	info := cfg.Cluster()
 	must(t, cfg.Store.Put(t.Context(), identity.NodeKey(info.Name, name), identity.EncodeNode(identity.Node{
-		Cluster: info.Name, ClusterID: info.ID, Name: name, Address: netip.MustParseAddr("192.0.2.1"), Instance: name, GossipKey: public,
-		PodCIDRs: []netip.Prefix{netip.PrefixFrom(info.PodCIDRs[0].Addr(), 24)}, PeeringPort: cfg.Address.Port(), Version: identity.Version{Incarnation: 1, Sequence: 1},
+		Cluster: info.Name, ClusterID: info.ID, Name: name, Address: netip.MustParseAddr("192.0.2.1"), Instance: name,
+		GossipKey: public,
+		PodCIDRs:  []netip.Prefix{netip.PrefixFrom(info.PodCIDRs[0].Addr(), 24)}, PeeringPort: cfg.Address.Port(),
+		Version: identity.Version{Incarnation: 1, Sequence: 1},
 	})))
 	cfg.Follows = func(cluster, user string) bool {
 		entry, err := cfg.Store.Get(context.Background(), PeerKey(cluster))
@@ -128,11 +133,12 @@ func (g *guarded) addNode(name, address string) *Service {
 	return agent
 }
 
-func (g *guarded) lookup(name identity.NodeName) (identity.Node, bool) {
+func (g *holderCluster) lookup(name identity.NodeName) (identity.Node, bool) {
 	g.mu.Lock()
 	defer g.mu.Unlock()
-	for _, c := range append([]*guarded{g}, g.others...) {
-		if entry, err := c.agentConfig.Store.Get(context.Background(), identity.NodeKey(name.Cluster, name.Node)); err == nil {
+	for _, c := range append([]*holderCluster{g}, g.others...) {
+		if entry, err := c.agentConfig.Store.Get(context.Background(),
+			identity.NodeKey(name.Cluster, name.Node)); err == nil {
 			n, err := identity.DecodeNode(entry.Key, entry.Value)
 			return n, err == nil
 		}
@@ -140,7 +146,7 @@ func (g *guarded) lookup(name identity.NodeName) (identity.Node, bool) {
 	return identity.Node{}, false
 }
 
-func (g *guarded) watch(other *guarded) {
+func (g *holderCluster) watch(other *holderCluster) {
 	g.mu.Lock()
 	defer g.mu.Unlock()
 	g.others = append(g.others, other)

@@ -19,13 +19,16 @@ import (
 )
 
 func TestHoldersConnectWithEachKindOfCluster(t *testing.T) {
-	east, west, north := newGuarded(t, "east", 1), newCluster(t, "west", 2), newGuarded(t, "north", 3)
+	east, west, north := newHolderCluster(t, "east", 1), newCluster(t, "west", 2), newHolderCluster(t, "north", 3)
 	west.mustConnect(east.cluster)
 	north.mustConnect(west) // which introduces east
-	for _, pair := range [][2]*cluster{{east.cluster, west}, {west, east.cluster}, {north.cluster, east.cluster}, {east.cluster, north.cluster}} {
+	for _, pair := range [][2]*cluster{
+		{east.cluster, west}, {west, east.cluster}, {north.cluster, east.cluster}, {east.cluster, north.cluster},
+	} {
 		p := pair[0].peer(pair[1].Self.Cluster)
 		if p.State != Connected || p.Restricted != (pair[1] != west) || (p.Access == AccessRead) != (pair[0] != west) {
-			t.Errorf("%s has %s as %s, restricted: %t, access: %q", pair[0].Self.Cluster, p.Name(), p.State, p.Restricted, p.Access)
+			t.Errorf("%s has %s as %s, restricted: %t, access: %q",
+				pair[0].Self.Cluster, p.Name(), p.State, p.Restricted, p.Access)
 		}
 	}
 	if !reflect.DeepEqual(north.agent.Ring().Keys, east.agent.Ring().Keys) {
@@ -37,7 +40,8 @@ func TestHoldersConnectWithEachKindOfCluster(t *testing.T) {
 		t.Error("the agent's request did not renew the certificate")
 	}
 	east.disconnector.notifyTimeout = time.Minute
-	if done := mustGet[Disconnected](t)(east.Disconnect(t.Context(), "north", false)); !done.Told || north.state("east") != Left {
+	if done := mustGet[Disconnected](t)(east.Disconnect(t.Context(), "north", false)); !done.Told ||
+		north.state("east") != Left {
 		t.Errorf("disconnect: %+v, and north has east as %q", done, north.state("east"))
 	}
 }
@@ -60,7 +64,7 @@ func changes(ctx context.Context) map[string]func(*link) error {
 }
 
 func TestNodeCanOnlyRead(t *testing.T) {
-	east, west := newGuarded(t, "east", 1), newCluster(t, "west", 2)
+	east, west := newHolderCluster(t, "east", 1), newCluster(t, "west", 2)
 	east.mustConnect(west)
 	record, ctx := east.peer("west"), t.Context()
 	if _, err := east.agent.CreateToken(ctx, TokenOptions{}); !errors.Is(err, ErrNoCAKey) {
@@ -70,7 +74,9 @@ func TestNodeCanOnlyRead(t *testing.T) {
 
 	// The best proof that a node can make is with its Hubble server's certificate.
 	request, key, _ := pki.NewRequest()
-	signed, _, err := east.agent.SignServer(ctx, request, []string{nodelink.ServerName("east"), "127.0.0.1", "192.0.2.9", HubbleServerName})
+	signed, _, err := east.agent.SignServer(ctx, request, []string{
+		nodelink.ServerName("east"), "127.0.0.1", "192.0.2.9", HubbleServerName,
+	})
 	must(t, err)
 	own := mustGet[tls.Certificate](t)(pki.Pair{Cert: signed, Key: key}.TLS())
 	if got := own.Leaf; !slices.Equal(got.DNSNames, []string{HubbleServerName}) || len(got.IPAddresses) != 1 {
@@ -79,9 +85,9 @@ func TestNodeCanOnlyRead(t *testing.T) {
 	// It has also seen the holder's certificate, but not its key.
 	stolen := tls.Certificate{Certificate: [][]byte{east.ServingCert().Raw}, PrivateKey: own.PrivateKey}
 	for _, prover := range []*tls.Certificate{nil, &own, &stolen} {
-		who := mustGet[nodelink.Pin](t)(pinOf(record))
-		who.ProofCert = prover
-		l := mustGet[*link](t)(east.agent.network.reach(ctx, east.agent.network.dialTCP, who, record.Endpoints))
+		pin := mustGet[nodelink.Pin](t)(pinOf(record))
+		pin.ProofCert = prover
+		l := mustGet[*link](t)(east.agent.network.reach(ctx, east.agent.network.dialTCP, pin, record.Endpoints))
 		for name, call := range changes(ctx) {
 			if err := call(l); err == nil || !strings.Contains(err.Error(), "needs the CA key of cluster east") {
 				t.Errorf("%s by a node: %v", name, err)
@@ -92,7 +98,7 @@ func TestNodeCanOnlyRead(t *testing.T) {
 }
 
 func TestOnlyTheHolderCallsAgents(t *testing.T) {
-	east := newGuarded(t, "east", 1)
+	east := newHolderCluster(t, "east", 1)
 	second := east.addNode("node2", "127.0.0.1:0")
 	own := mustGet[nodelink.Pin](t)(second.auth.PinOwnNodes())
 	l := mustGet[*link](t)(second.network.reach(t.Context(), second.network.dialTCP, own, []string{east.endpoint}))
@@ -101,7 +107,7 @@ func TestOnlyTheHolderCallsAgents(t *testing.T) {
 }
 
 func TestRevokedNodeIsRejectedInBothClusters(t *testing.T) {
-	east, west := newGuarded(t, "east", 1), newGuarded(t, "west", 2)
+	east, west := newHolderCluster(t, "east", 1), newHolderCluster(t, "west", 2)
 	west.watch(east)
 	east.mustConnect(west.cluster)
 	second, ctx := east.addNode("node2", "127.0.0.1:0"), t.Context()
@@ -109,8 +115,10 @@ func TestRevokedNodeIsRejectedInBothClusters(t *testing.T) {
 	viaSecond.Endpoints = []string{second.Address.String()}
 	discard := func([]byte) error { return nil }
 	calls := map[string]func() error{
-		"it reads flows":         func() error { return second.AskNodeFlows(ctx, east.endpoint, nil, discard) },
-		"a node reads its flows": func() error { return east.agent.AskNodeFlows(ctx, second.Address.String(), nil, discard) },
+		"it reads flows": func() error { return second.AskNodeFlows(ctx, east.endpoint, nil, discard) },
+		"a node reads its flows": func() error {
+			return east.agent.AskNodeFlows(ctx, second.Address.String(), nil, discard)
+		},
 		"a peer reads its flows": func() error { return west.agent.AskPeerFlows(ctx, viaSecond, nil, discard) },
 		"it calls the holder":    func() error { return second.Relocate(ctx, "west") },
 	}
@@ -124,14 +132,17 @@ func TestRevokedNodeIsRejectedInBothClusters(t *testing.T) {
 }
 
 func TestReportsDoNotNeedTheHolder(t *testing.T) {
-	east, west := newGuarded(t, "east", 1), newGuarded(t, "west", 2)
+	east, west := newHolderCluster(t, "east", 1), newHolderCluster(t, "west", 2)
 	west.watch(east)
 	east.mustConnect(west.cluster)
 	east.stopHolder()
-	if r := mustGet[Report](t)(west.agent.Ask(t.Context(), west.peer("east"))); r.Node.Node != "node1" || r.State != Connected {
+	if r := mustGet[Report](t)(west.agent.Ask(t.Context(), west.peer("east"))); r.Node.Node != "node1" ||
+		r.State != Connected {
 		t.Errorf("got %+v", r)
 	}
-	testenv.Eventually(t, "status reports the holder", func() bool { return strings.Contains(strings.Join(east.agent.Problems(), ""), "is not running") })
+	testenv.Eventually(t, "status reports the holder", func() bool {
+		return strings.Contains(strings.Join(east.agent.Problems(), ""), "is not running")
+	})
 	east.startHolder()
 	if problems := east.agent.Problems(); len(problems) > 0 {
 		t.Error(problems)
@@ -139,7 +150,7 @@ func TestReportsDoNotNeedTheHolder(t *testing.T) {
 }
 
 func TestHolderSeesTheClientsAddress(t *testing.T) {
-	east, west, north := newGuarded(t, "east", 1), newCluster(t, "west", 2), newCluster(t, "north", 3)
+	east, west, north := newHolderCluster(t, "east", 1), newCluster(t, "west", 2), newCluster(t, "north", 3)
 	west.network.dial = (&net.Dialer{LocalAddr: &net.TCPAddr{IP: net.IPv4(127, 0, 0, 2)}}).DialContext
 	wrong := mustGet[Token](t)(east.CreateToken(t.Context(), TokenOptions{}))
 	wrong.Secret[0]++
@@ -153,7 +164,7 @@ func TestHolderSeesTheClientsAddress(t *testing.T) {
 
 func TestCutOff(t *testing.T) {
 	// South is behind west, and not connected with east.
-	east, west, south := newGuarded(t, "east", 1), newCluster(t, "west", 2), newGuarded(t, "south", 3)
+	east, west, south := newHolderCluster(t, "east", 1), newCluster(t, "west", 2), newHolderCluster(t, "south", 3)
 	west.mustConnect(east.cluster)
 	mustGet[*events](t)(south.connect(west.token(TokenOptions{Isolated: true}), ConnectOptions{}))
 	west.storeRing()
@@ -164,14 +175,16 @@ func TestCutOff(t *testing.T) {
 		t.Fatalf("got %+v", results)
 	}
 	now, after := east.peer("west"), west.peer("east")
-	if users := west.readers(); slices.Contains(users, stolen.OwnUser()) || !slices.Contains(users, now.OwnUser()) || after.Connection() != before.Connection() {
+	if users := west.readers(); slices.Contains(users, stolen.OwnUser()) || !slices.Contains(users, now.OwnUser()) ||
+		after.Connection() != before.Connection() {
 		t.Errorf("west has the users %v; east had %s and has %s", users, stolen.OwnUser(), now.OwnUser())
 	}
 	_, err := east.agent.Ask(t.Context(), stolen)
 	wantError(t, err, "was replaced")
 	mustGet[Report](t)(east.agent.Ask(t.Context(), east.peer("west")))
 	keys := east.storedKeys()
-	if len(keys) != 1 || slices.Equal(keys[0], oldKey) || !reflect.DeepEqual(west.storedKeys(), keys) || !reflect.DeepEqual(south.agent.Ring().Keys, keys) {
+	if len(keys) != 1 || slices.Equal(keys[0], oldKey) || !reflect.DeepEqual(west.storedKeys(), keys) ||
+		!reflect.DeepEqual(south.agent.Ring().Keys, keys) {
 		t.Error("the three clusters do not have one new gossip key")
 	}
 
@@ -206,9 +219,12 @@ func TestCutOffIsRetriedUntilThePeerCanTakePart(t *testing.T) {
 		return strings.Contains(strings.Join(east.agent.Problems(), ""), "still knows the gossip keys")
 	})
 
-	west.comeBack()
-	testenv.Eventually(t, "the work is finished", func() bool { return len(east.agent.Problems()) == 0 && east.peer("west").Exposed.IsZero() })
-	if p := east.peer("west"); p.Access != AccessRead || slices.Contains(west.readers(), stolen.OwnUser()) || !west.peer("east").Restricted {
+	west.restart()
+	testenv.Eventually(t, "the work is finished", func() bool {
+		return len(east.agent.Problems()) == 0 && east.peer("west").Exposed.IsZero()
+	})
+	if p := east.peer("west"); p.Access != AccessRead || slices.Contains(west.readers(), stolen.OwnUser()) ||
+		!west.peer("east").Restricted {
 		t.Errorf("access %q; west's users: %v", p.Access, west.readers())
 	}
 }
@@ -225,7 +241,7 @@ func TestMigrationKeepsTheUser(t *testing.T) {
 }
 
 func TestNodeCannotRestoreAForgedRecord(t *testing.T) {
-	east, west, ctx := newGuarded(t, "east", 1), newCluster(t, "west", 2), t.Context()
+	east, west, ctx := newHolderCluster(t, "east", 1), newCluster(t, "west", 2), t.Context()
 	east.mustConnect(west)
 	genuine := east.peer("west")
 	forged := genuine
@@ -251,23 +267,29 @@ func TestNodeCannotRestoreAForgedRecord(t *testing.T) {
 		t.Fatal("a new etcd did not get the record back")
 	}
 	// A connect can also be rolled back after this side has confirmed it.
-	must(t, west.client.tellLeave(ctx, west.peer("east"), true))
+	must(t, west.client.sendLeave(ctx, west.peer("east"), true))
 	if restored(genuine) {
 		t.Error("a node brought back a connect that was rolled back")
 	}
 }
 
 func TestNodeCannotPoseAsEtcd(t *testing.T) {
-	east := newGuarded(t, "east", 1)
-	pair := mustGet[pki.Pair](t)(east.authority.Issue(pki.Request{User: nodeServerUser, Server: true, Hosts: []string{"127.0.0.2"}}, time.Now()))
-	listener := mustGet[net.Listener](t)(tls.Listen("tcp", "127.0.0.2:0", &tls.Config{Certificates: []tls.Certificate{mustGet[tls.Certificate](t)(pair.TLS())}}))
+	east := newHolderCluster(t, "east", 1)
+	pair := mustGet[pki.Pair](t)(east.authority.Issue(pki.Request{
+		User: nodeServerUser, Server: true, Hosts: []string{"127.0.0.2"},
+	}, time.Now()))
+	listener := mustGet[net.Listener](t)(tls.Listen("tcp", "127.0.0.2:0", &tls.Config{
+		Certificates: []tls.Certificate{mustGet[tls.Certificate](t)(pair.TLS())},
+	}))
 	acceptAll(t, listener, func(conn net.Conn) { _ = conn.(*tls.Conn).Handshake() })
 	etcd, node := east.agentConfig.StoreEndpoints[0], "https://"+listener.Addr().String()
-	if got, err := east.holder.agents.stores.servedByEtcd(t.Context(), []string{node, etcd}); !slices.Equal(got, []string{etcd}) {
+	stores := &east.holder.agents.stores
+	if got, err := stores.servedByEtcd(t.Context(), []string{node, etcd}); !slices.Equal(got, []string{etcd}) {
 		t.Errorf("peers are sent to %v: %v", got, err)
 	}
 	from := net.TCPAddrFromAddrPort(netip.MustParseAddrPort("192.0.2.1:4000"))
-	if got := allowedHosts([]string{"192.0.2.1", "192.0.2.2", "etcd.example.com"}, from); !slices.Equal(got, []string{"192.0.2.1"}) {
+	if got := allowedHosts([]string{"192.0.2.1", "192.0.2.2", "etcd.example.com"},
+		from); !slices.Equal(got, []string{"192.0.2.1"}) {
 		t.Errorf("a node at %s gets a certificate for %v", from, got)
 	}
 }

@@ -25,7 +25,7 @@ import (
 // so a request only names a peer, and the holder gets the facts from that peer.
 
 func (h *Holder) holderMethods() localServer {
-	about := func(name string, do func(context.Context, Peer) error) localMethod {
+	forPeer := func(name string, do func(context.Context, Peer) error) localMethod {
 		return method(func(ctx context.Context, cluster string, _ func(any)) error {
 			if err := checkClusterName(cluster); err != nil {
 				return err
@@ -34,20 +34,20 @@ func (h *Holder) holderMethods() localServer {
 			if err != nil || !found {
 				return err
 			}
-			return h.hints.once(ctx, name+" "+cluster, func(ctx context.Context) error { return do(ctx, p.Peer) })
+			return h.coalescer.do(ctx, name+" "+cluster, func(ctx context.Context) error { return do(ctx, p.Peer) })
 		})
 	}
 	admit := func(c nodelink.Caller) error {
 		if !h.agents.directory.allow(c.Node) {
-			return refuse(codes.ResourceExhausted, Refusal_UNKNOWN, "node %s is making too many requests", c.Node)
+			return reject(codes.ResourceExhausted, Refusal_UNKNOWN, "node %s is making too many requests", c.Node)
 		}
 		return nil
 	}
 	return localServer{auth: h.auth, admit: admit, methods: map[string]localMethod{
-		methodCheck:  about(methodCheck, h.check),
-		methodSettle: about(methodSettle, h.settle),
-		methodRenew:  about(methodRenew, func(ctx context.Context, p Peer) error { return h.Renew(ctx, p.Name()) }),
-		methodRelocate: about(methodRelocate, func(ctx context.Context, p Peer) error {
+		methodCheck:  forPeer(methodCheck, h.check),
+		methodSettle: forPeer(methodSettle, h.settle),
+		methodRenew:  forPeer(methodRenew, func(ctx context.Context, p Peer) error { return h.Renew(ctx, p.Name()) }),
+		methodRelocate: forPeer(methodRelocate, func(ctx context.Context, p Peer) error {
 			h.agents.learnPeer(ctx, p.Name())
 			return h.Relocate(ctx, p.Name())
 		}),
@@ -56,34 +56,34 @@ func (h *Holder) holderMethods() localServer {
 	}}
 }
 
-// hintPause is the minimum interval between the starts of two runs of one
+// minRunInterval is the minimum interval between the starts of two runs of one
 // request, because every node notices the same change.
-const hintPause = 500 * time.Millisecond
+const minRunInterval = 500 * time.Millisecond
 
-// hints coalesces identical requests.
-type hints struct{ byKey sync.Map }
+// coalescer merges identical requests.
+type coalescer struct{ byKey sync.Map }
 
-type hint struct {
+type coalescedRun struct {
 	turn  chan struct{} // lock of capacity 1, held during a run
 	began time.Time
 	err   error
 }
 
-// once returns the result of a run of do that began after the call.
-func (h *hints) once(ctx context.Context, key string, do func(context.Context) error) error {
-	asked := time.Now()
-	stored, _ := h.byKey.LoadOrStore(key, &hint{turn: make(chan struct{}, 1)})
-	last := stored.(*hint)
+// do returns the result of a run of do that began after the call.
+func (h *coalescer) do(ctx context.Context, key string, do func(context.Context) error) error {
+	requested := time.Now()
+	stored, _ := h.byKey.LoadOrStore(key, &coalescedRun{turn: make(chan struct{}, 1)})
+	last := stored.(*coalescedRun)
 	select {
 	case last.turn <- struct{}{}:
 		defer func() { <-last.turn }()
 	case <-ctx.Done():
 		return ctx.Err()
 	}
-	if last.began.After(asked) {
+	if last.began.After(requested) {
 		return last.err
 	}
-	if !wait.Sleep(ctx, hintPause-time.Since(last.began)) {
+	if !wait.Sleep(ctx, minRunInterval-time.Since(last.began)) {
 		return ctx.Err()
 	}
 	// A caller that hangs up must not fail the others.
@@ -104,18 +104,20 @@ func (h *Holder) settle(ctx context.Context, p Peer) error {
 }
 
 func (c *peerClient) readCluster(ctx context.Context, p Peer) (info identity.ClusterInfo, err error) {
-	who, err := pinOf(p)
+	pin, err := pinOf(p)
 	if err != nil {
 		return info, err
 	}
 	roots := x509.NewCertPool()
 	roots.AppendCertsFromPEM([]byte(p.Authority))
-	config := &tls.Config{RootCAs: roots, Certificates: []tls.Certificate{*who.Cert}, MinVersion: tls.VersionTLS12}
+	config := &tls.Config{RootCAs: roots, Certificates: []tls.Certificate{*pin.Cert}, MinVersion: tls.VersionTLS12}
 	if p.Path.Indirect() {
 		config.InsecureSkipVerify = true
 		config.VerifyConnection = func(state tls.ConnectionState) error { return p.VerifyStore(state, c.Now()) }
 	}
-	store, err := kvstore.Dial(ctx, kvstore.Config{Endpoints: p.StoreEndpoints, TLS: config, Dial: c.dialerOf(p, ServiceStore)})
+	store, err := kvstore.Dial(ctx, kvstore.Config{
+		Endpoints: p.StoreEndpoints, TLS: config, Dial: c.dialerOf(p, ServiceStore),
+	})
 	if err != nil {
 		return info, err
 	}

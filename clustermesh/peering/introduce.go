@@ -27,12 +27,13 @@ type introduction struct {
 }
 
 // connectPeers joins the introducer's peers.
-func (by *introduction) connectPeers(ctx context.Context, peers []known, lock *connectLock) error {
+func (by *introduction) connectPeers(ctx context.Context, peers []knownPeer, lock *connectLock) error {
 	var failed []string
 	var errs []error
 	for _, k := range peers {
 		name := k.info.Name
-		if here, already := by.own.peer(name); !k.introduced || name == by.local.Self.Cluster || already && !here.replaceable {
+		if here, already := by.own.peer(name); !k.introduced || name == by.local.Self.Cluster ||
+			already && !here.replaceable {
 			continue
 		}
 		err := lock.refresh(ctx)
@@ -40,7 +41,7 @@ func (by *introduction) connectPeers(ctx context.Context, peers []known, lock *c
 			err = by.connectIntroduced(ctx, k)
 		}
 		if err != nil {
-			by.report(Event{Stage: StageUndo, Peer: name, Text: plain(err.Error())})
+			by.report(Event{Stage: StageUndo, Peer: name, Text: sanitize(err.Error())})
 			failed = append(failed, name)
 			errs = append(errs, fmt.Errorf("%s: %w", name, err))
 		}
@@ -52,14 +53,14 @@ func (by *introduction) connectPeers(ctx context.Context, peers []known, lock *c
 	return nil
 }
 
-func (by *introduction) connectIntroduced(ctx context.Context, k known) error {
+func (by *introduction) connectIntroduced(ctx context.Context, k knownPeer) error {
 	name := k.info.Name
 	var text string
 	err := by.client.call(ctx, by.peer, func(l *link) error {
 		ctx, cancel := context.WithTimeout(ctx, joinTimeout)
 		defer cancel()
-		answer, err := l.Introduce(ctx, &IntroduceRequest{To: name})
-		text = answer.GetToken()
+		resp, err := l.Introduce(ctx, &IntroduceRequest{To: name})
+		text = resp.GetToken()
 		return err
 	})
 	if err != nil {
@@ -103,19 +104,19 @@ func (by *introduction) connectIntroduced(ctx context.Context, k known) error {
 // authorizeIntroduction returns the caller's record and that of another peer, if the two
 // may be introduced.
 func (v *server) authorizeIntroduction(ctx context.Context, name string) (_, _ Peer, err error) {
-	caller, err := v.controller(ctx)
+	caller, err := v.privilegedCaller(ctx)
 	if err != nil {
 		return Peer{}, Peer{}, err
 	}
 	if err := checkClusterName(name); err != nil {
-		return Peer{}, Peer{}, refuse(codes.InvalidArgument, Refusal_UNKNOWN, "%s", err)
+		return Peer{}, Peer{}, reject(codes.InvalidArgument, Refusal_UNKNOWN, "%s", err)
 	}
 	to, found, err := v.records.get(ctx, name)
 	if err != nil {
-		return Peer{}, Peer{}, v.ownStoreFailed(err)
+		return Peer{}, Peer{}, v.localFailure(err)
 	}
 	if !found || !mayIntroduce(caller.Peer, to.Peer) {
-		return Peer{}, Peer{}, refuse(codes.FailedPrecondition, Refusal_UNKNOWN, "cannot introduce cluster %s", name)
+		return Peer{}, Peer{}, reject(codes.FailedPrecondition, Refusal_UNKNOWN, "cannot introduce cluster %s", name)
 	}
 	return caller.Peer, to.Peer, nil
 }
@@ -130,22 +131,22 @@ func (v *server) Introduce(ctx context.Context, req *IntroduceRequest) (*Introdu
 	if err != nil {
 		return nil, err
 	}
-	text, err := v.client.invitation(ctx, to, caller.Name())
+	text, err := v.client.requestToken(ctx, to, caller.Name())
 	if err != nil {
-		return nil, refuse(codes.FailedPrecondition, Refusal_UNKNOWN, "failed to get a token from cluster %s: %s",
+		return nil, reject(codes.FailedPrecondition, Refusal_UNKNOWN, "failed to get a token from cluster %s: %s",
 			to.Name(), err)
 	}
 	return &IntroduceResponse{Token: text}, nil
 }
 
-// invitation asks a peer for a token for another cluster, and rejects a token
+// requestToken asks a peer for a token for another cluster, and rejects a token
 // that is not the peer's own.
-func (c *peerClient) invitation(ctx context.Context, to Peer, cluster string) (text string, err error) {
-	ctx, cancel := context.WithTimeout(ctx, askTimeout)
+func (c *peerClient) requestToken(ctx context.Context, to Peer, cluster string) (text string, err error) {
+	ctx, cancel := context.WithTimeout(ctx, requestTimeout)
 	defer cancel()
-	err = c.ask(ctx, to, func(l *link) error {
-		answer, err := l.Invite(ctx, &InviteRequest{Cluster: cluster})
-		text = answer.GetToken()
+	err = c.request(ctx, to, func(l *link) error {
+		resp, err := l.Invite(ctx, &InviteRequest{Cluster: cluster})
+		text = resp.GetToken()
 		return err
 	})
 	if err != nil {
@@ -172,25 +173,25 @@ func checkTokenOf(p Peer, text string) error {
 
 // Invite creates a token for a cluster that a peer introduces.
 func (v *server) Invite(ctx context.Context, req *InviteRequest) (*InviteResponse, error) {
-	caller, err := v.controller(ctx)
+	caller, err := v.privilegedCaller(ctx)
 	if err != nil {
 		return nil, err
 	}
 	if err := checkClusterName(req.GetCluster()); err != nil {
-		return nil, refuse(codes.InvalidArgument, Refusal_UNKNOWN, "%s", err)
+		return nil, reject(codes.InvalidArgument, Refusal_UNKNOWN, "%s", err)
 	}
 	if caller.State != Connected || caller.Isolated || req.GetCluster() == v.Self.Cluster ||
 		req.GetCluster() == caller.Name() {
-		return nil, refuse(codes.FailedPrecondition, Refusal_UNKNOWN,
+		return nil, reject(codes.FailedPrecondition, Refusal_UNKNOWN,
 			"cluster %s is not allowed to introduce cluster %s", caller.Name(), req.GetCluster())
 	}
 	local, err := v.node.describe(ctx)
 	if err != nil {
-		return nil, v.ownStoreFailed(err)
+		return nil, v.localFailure(err)
 	}
 	t, err := v.tokens.create(ctx, local, TokenOptions{TTL: introductionTTL}, req.GetCluster())
 	if err != nil {
-		return nil, v.ownStoreFailed(err)
+		return nil, v.localFailure(err)
 	}
 	v.Log.Info("a peer is introducing a cluster", "peer", caller.Name(), "cluster", req.GetCluster(), "token", t)
 	return &InviteResponse{Token: t.String()}, nil

@@ -14,7 +14,10 @@ func TestThirdClusterIsIntroduced(t *testing.T) {
 	if err != nil {
 		t.Fatalf("%v\n%s", err, e)
 	}
-	for _, line := range []string{"plan west: peers of west that will be connected next: east", "done west: connected with west", "done east: connected with east (ID 1)"} {
+	for _, line := range []string{
+		"plan west: peers of west that will be connected next: east", "done west: connected with west",
+		"done east: connected with east (ID 1)",
+	} {
 		if !strings.Contains(e.String(), line) {
 			t.Errorf("no %q in\n%s", line, e)
 		}
@@ -57,8 +60,10 @@ func TestIsolated(t *testing.T) {
 			if !strings.Contains(e.String(), "peers of west that will not be connected because of isolation: east") {
 				t.Errorf("not told:\n%s", e)
 			}
-			// Nor is it introduced if it asks, or to who comes later.
-			err = north.client.call(t.Context(), north.peer("west"), func(l *link) error { return second(l.Introduce(t.Context(), &IntroduceRequest{To: "east"})) })
+			// It is not introduced on request either, nor to clusters that join later.
+			err = north.client.call(t.Context(), north.peer("west"), func(l *link) error {
+				return second(l.Introduce(t.Context(), &IntroduceRequest{To: "east"}))
+			})
 			wantError(t, err, "cannot introduce cluster east")
 			south := newCluster(t, "south", 4)
 			south.mustConnect(west)
@@ -81,33 +86,38 @@ func TestFailedIntroductionUndoesNothingElse(t *testing.T) {
 	_, err := north.connect(west.token(TokenOptions{}), ConnectOptions{})
 	wantError(t, err, "connected with west, but not with east: ", "no echo came back", "again with a token from east")
 	if north.state("west") != Connected || north.state("east") != "" || east.state("north") != "" {
-		t.Errorf("north says west is %q and east %q, east says north is %q", north.state("west"), north.state("east"), east.state("north"))
+		t.Errorf("north says west is %q and east %q, east says north is %q",
+			north.state("west"), north.state("east"), east.state("north"))
 	}
 	north.setVerify(nil)
-	north.mustConnect(east) // as the error says
+	north.mustConnect(east) // as the error advises
 }
 
-// TestIntroductionsAreForPeers: what a peer may not have others do for it.
+// A peer cannot request introductions that it is not entitled to.
 func TestIntroductionsAreForPeers(t *testing.T) {
 	west, east, north := newCluster(t, "west", 2), newCluster(t, "east", 1), newCluster(t, "north", 3)
 	east.mustConnect(west)
 	for _, to := range []string{"north", "east", "west", "../x", ""} {
-		err := east.client.call(t.Context(), east.peer("west"), func(l *link) error { return second(l.Introduce(t.Context(), &IntroduceRequest{To: to})) })
+		err := east.client.call(t.Context(), east.peer("west"), func(l *link) error {
+			return second(l.Introduce(t.Context(), &IntroduceRequest{To: to}))
+		})
 		if err == nil {
 			t.Errorf("introduced to %q", to)
 		}
 	}
 	for _, cluster := range []string{"east", "west", "../x", ""} {
-		err := east.client.call(t.Context(), east.peer("west"), func(l *link) error { return second(l.Invite(t.Context(), &InviteRequest{Cluster: cluster})) })
+		err := east.client.call(t.Context(), east.peer("west"), func(l *link) error {
+			return second(l.Invite(t.Context(), &InviteRequest{Cluster: cluster}))
+		})
 		if err == nil {
 			t.Errorf("invited %q", cluster)
 		}
 	}
-	// A token that is for one cluster is for no other.
+	// A token for one cluster is invalid for any other.
 	var text string
 	must(t, east.client.call(t.Context(), east.peer("west"), func(l *link) error {
-		answer, err := l.Invite(t.Context(), &InviteRequest{Cluster: "south"})
-		text = answer.GetToken()
+		resp, err := l.Invite(t.Context(), &InviteRequest{Cluster: "south"})
+		text = resp.GetToken()
 		return err
 	}))
 	_, err := north.connect(text, ConnectOptions{})

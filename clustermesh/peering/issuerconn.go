@@ -55,7 +55,8 @@ func (c *issuerConn) dial(ctx context.Context, own side, report func(Check)) (er
 		for _, check := range a.checks {
 			report(check)
 		}
-		if cause == nil || errors.Is(a.err, nodelink.ErrOtherCA) || len(c.token.Transit) > 0 && a.endpoint == c.token.Transit[0] {
+		if cause == nil || errors.Is(a.err, nodelink.ErrOtherCA) ||
+			len(c.token.Transit) > 0 && a.endpoint == c.token.Transit[0] {
 			cause = a.err
 		}
 	}
@@ -88,17 +89,17 @@ func (c *issuerConn) foreignEndpoints(own side) (endpoints, clashes []string) {
 }
 
 func (c *issuerConn) apiProbe(own side, endpoint string, report func(Check)) probe {
-	who := nodelink.Pin{Cluster: c.token.Cluster, CA: c.token.Authority, Source: "token", OwnCA: own.authority}
-	return probe{c.network, c.network.Self.Cluster, c.token.Cluster, endpoint, who.TLS(endpoint, c.network.Now), report}
+	pin := nodelink.Pin{Cluster: c.token.Cluster, CA: c.token.Authority, Source: "token", OwnCA: own.authority}
+	return probe{c.network, c.network.Self.Cluster, c.token.Cluster, endpoint, pin.TLS(endpoint, c.network.Now), report}
 }
 
 func (c *issuerConn) credential() *Credential {
 	return &Credential{Id: c.token.ID, Secret: c.token.Secret}
 }
 
-func (c *issuerConn) ask(ctx context.Context, own side, probe bool) (*LookResponse, error) {
+func (c *issuerConn) look(ctx context.Context, own side, probe bool) (*LookResponse, error) {
 	ctx, cancel := context.WithTimeout(ctx, joinTimeout)
 	defer cancel()
-	answer, err := c.link.Look(ctx, &LookRequest{Token: c.credential(), Joiner: own.message(), Probe: probe})
-	return answer, fromPeer(c.token.Cluster, err)
+	resp, err := c.link.Look(ctx, &LookRequest{Token: c.credential(), Joiner: own.message(), Probe: probe})
+	return resp, fromPeer(c.token.Cluster, err)
 }

@@ -19,16 +19,16 @@ import (
 // This file has the issuer's part of a connect: Look and Join.
 
 const (
-	// probing limits the issuer's probes during a Look.
-	probing = 2 * time.Second
-	// undoing limits a rollback, which runs after the operation's context has
+	// joinerProbeTimeout limits the issuer's probes during a Look.
+	joinerProbeTimeout = 2 * time.Second
+	// rollbackTimeout limits a rollback, which runs after the operation's context has
 	// ended.
-	undoing = 3 * time.Second
+	rollbackTimeout = 3 * time.Second
 )
 
-// pending holds this cluster's outstanding CSRs and their keys, by token ID.
+// pendingCSRs holds this cluster's outstanding CSRs and their keys, by token ID.
 // They are kept only in memory.
-type pending struct {
+type pendingCSRs struct {
 	mu   sync.Mutex
 	keys map[string]pendingKey
 }
@@ -39,7 +39,7 @@ type pendingKey struct {
 }
 
 // request returns the CSR for a token, creating it on first use.
-func (p *pending) request(t TokenRecord, now time.Time) ([]byte, error) {
+func (p *pendingCSRs) request(t TokenRecord, now time.Time) ([]byte, error) {
 	p.mu.Lock()
 	defer p.mu.Unlock()
 	for id, k := range p.keys {
@@ -61,52 +61,53 @@ func (p *pending) request(t TokenRecord, now time.Time) ([]byte, error) {
 	return request, nil
 }
 
-func (p *pending) key(id string) (key []byte, ok bool) {
+func (p *pendingCSRs) key(id string) (key []byte, ok bool) {
 	p.mu.Lock()
 	defer p.mu.Unlock()
 	k, ok := p.keys[id]
 	return k.key, ok
 }
 
-func (p *pending) drop(id string) {
+func (p *pendingCSRs) drop(id string) {
 	p.mu.Lock()
 	defer p.mu.Unlock()
 	delete(p.keys, id)
 }
 
-// greet validates the token and the joiner's description, and returns both
+// authenticateJoiner validates the token and the joiner's description, and returns both
 // sides.
-func (v *server) greet(
+func (v *server) authenticateJoiner(
 	ctx context.Context, c *Credential, m *Side,
-) (t presented, local *localCluster, joiner, issuer side, err error) {
+) (t presentedToken, local *localCluster, joiner, issuer side, err error) {
 	if m.GetProtocol() != Protocol {
-		name := plain(m.GetCluster().GetName())
-		return t, local, joiner, issuer, refuse(codes.FailedPrecondition, Refusal_CONFLICT, "%s",
+		name := sanitize(m.GetCluster().GetName())
+		return t, local, joiner, issuer, reject(codes.FailedPrecondition, Refusal_CONFLICT, "%s",
 			protocolConflict(name, m.GetProtocol(), v.Self.Cluster, Protocol))
 	}
-	if t, err = v.present(ctx, c, m.GetCluster().GetName()); err != nil {
+	if t, err = v.authenticateToken(ctx, c, m.GetCluster().GetName()); err != nil {
 		return t, local, joiner, issuer, err
 	}
 	if joiner, err = parseSide(m); err != nil {
-		return t, local, joiner, issuer, refuse(codes.InvalidArgument, Refusal_UNKNOWN, "invalid cluster information: %s",
-			plain(err.Error()))
+		return t, local, joiner, issuer, reject(codes.InvalidArgument, Refusal_UNKNOWN,
+			"invalid cluster information: %s",
+			sanitize(err.Error()))
 	}
 	if t.ForAuthority != nil && string(t.ForAuthority) != string(joiner.authority[:]) {
-		return t, local, joiner, issuer, refuse(codes.PermissionDenied, Refusal_TOKEN,
+		return t, local, joiner, issuer, reject(codes.PermissionDenied, Refusal_TOKEN,
 			"the token was issued to a cluster with another CA")
 	}
 	if local, err = v.node.describe(ctx); err == nil {
 		issuer, err = local.side(ctx)
 	}
 	if err != nil {
-		return t, local, joiner, issuer, v.ownStoreFailed(err)
+		return t, local, joiner, issuer, v.localFailure(err)
 	}
 	return t, local, joiner, issuer, nil
 }
 
 // Look describes this cluster and any conflicts with the caller.
 func (v *server) Look(ctx context.Context, req *LookRequest) (*LookResponse, error) {
-	t, local, joiner, issuer, err := v.greet(ctx, req.GetToken(), req.GetJoiner())
+	t, local, joiner, issuer, err := v.authenticateJoiner(ctx, req.GetToken(), req.GetJoiner())
 	if err != nil {
 		return nil, err
 	}
@@ -117,26 +118,26 @@ func (v *server) Look(ctx context.Context, req *LookRequest) (*LookResponse, err
 	}
 	request, err := v.pending.request(t.TokenRecord, v.Now())
 	if err != nil {
-		return nil, v.ownStoreFailed(err)
+		return nil, v.localFailure(err)
 	}
-	_, unnamed, err := local.tryAliases(ctx, issuer, joiner)
+	_, aliasConflicts, err := local.tryAliases(ctx, issuer, joiner)
 	if err != nil {
-		return nil, v.ownStoreFailed(err)
+		return nil, v.localFailure(err)
 	}
-	answer := &LookResponse{
-		Issuer: issuer.message(), Request: request, Conflicts: append(conflicts(joiner, issuer), unnamed...),
+	resp := &LookResponse{
+		Issuer: issuer.message(), Request: request, Conflicts: append(conflicts(joiner, issuer), aliasConflicts...),
 		Isolated: t.Isolated,
 	}
 	if req.GetProbe() {
-		answer.Probes = v.probeJoiner(ctx, joiner)
+		resp.Probes = v.probeJoiner(ctx, joiner)
 	}
-	answer.Clock = v.Now().UnixMilli()
-	return answer, nil
+	resp.Clock = v.Now().UnixMilli()
+	return resp, nil
 }
 
 // probeJoiner tries to reach the joiner's etcd or transit port from here.
 func (v *server) probeJoiner(ctx context.Context, joiner side) (results []*CheckResult) {
-	ctx, cancel := context.WithTimeout(ctx, probing)
+	ctx, cancel := context.WithTimeout(ctx, joinerProbeTimeout)
 	defer cancel()
 	report := func(c Check) { results = append(results, checkMessage(c)) }
 	if joiner.path.byTransit() {
@@ -150,22 +151,22 @@ func (v *server) probeJoiner(ctx context.Context, joiner side) (results []*Check
 // Join consumes the token, creates an etcd user for the joining cluster, and
 // writes its peer record.
 func (v *server) Join(ctx context.Context, req *JoinRequest) (*JoinResponse, error) {
-	t, local, joiner, issuer, err := v.greet(ctx, req.GetToken(), req.GetJoiner())
+	t, local, joiner, issuer, err := v.authenticateJoiner(ctx, req.GetToken(), req.GetJoiner())
 	if err != nil {
 		return nil, err
 	}
 	if all := conflicts(joiner, issuer); len(all) > 0 {
-		return nil, refuse(codes.FailedPrecondition, Refusal_CONFLICT, "%s", strings.Join(all, "; "))
+		return nil, reject(codes.FailedPrecondition, Refusal_CONFLICT, "%s", strings.Join(all, "; "))
 	}
 	key, ok := v.pending.key(t.ID)
 	if !ok {
-		return nil, refuse(codes.FailedPrecondition, Refusal_LOOK_AGAIN,
+		return nil, reject(codes.FailedPrecondition, Refusal_LOOK_AGAIN,
 			"node %s has not seen this token: another node handled the earlier requests", v.Self.Node)
 	}
-	p, err := v.trusted(local, joiner, req.GetCertificate(), key)
+	p, err := v.joinerRecord(local, joiner, req.GetCertificate(), key)
 	if err != nil {
-		return nil, refuse(codes.InvalidArgument, Refusal_UNKNOWN,
-			"the certificate issued for cluster %s is invalid: %s", v.Self.Cluster, plain(err.Error()))
+		return nil, reject(codes.InvalidArgument, Refusal_UNKNOWN,
+			"the certificate issued for cluster %s is invalid: %s", v.Self.Cluster, sanitize(err.Error()))
 	}
 	p.Isolated = t.Isolated || req.GetIsolated()
 	linkKey, err := linkKeyOf(joiner.path, req.GetLinkKey())
@@ -173,14 +174,14 @@ func (v *server) Join(ctx context.Context, req *JoinRequest) (*JoinResponse, err
 		return nil, err
 	}
 	p.setPath(joiner.path, joiner, linkKey)
-	answer := &JoinResponse{Keys: local.Ring().Keys}
+	resp := &JoinResponse{Keys: local.Ring().Keys}
 	if joiner.leads {
-		if answer.Keys = req.GetKeys(); checkKeys(answer.Keys) != nil {
-			return nil, refuse(codes.InvalidArgument, Refusal_UNKNOWN, "the gossip keys are invalid")
+		if resp.Keys = req.GetKeys(); checkKeys(resp.Keys) != nil {
+			return nil, reject(codes.InvalidArgument, Refusal_UNKNOWN, "the gossip keys are invalid")
 		}
 	}
 	err = v.records.administer(ctx, func(access Administrator) error {
-		answer.Certificate, err = v.admit(ctx, local, access, t, joiner, p, req.GetRequest())
+		resp.Certificate, err = v.admit(ctx, local, access, t, joiner, p, req.GetRequest())
 		return err
 	})
 	if err != nil {
@@ -188,7 +189,7 @@ func (v *server) Join(ctx context.Context, req *JoinRequest) (*JoinResponse, err
 	}
 	v.pending.drop(t.ID)
 	if joiner.leads {
-		if err := v.follow(ctx, local, p.Name(), answer.Keys); err != nil {
+		if err := v.adoptJoinerKeys(ctx, local, p.Name(), resp.Keys); err != nil {
 			return nil, err
 		}
 	}
@@ -197,12 +198,12 @@ func (v *server) Join(ctx context.Context, req *JoinRequest) (*JoinResponse, err
 		_ = v.Store.Put(ctx, guest.Key, guest.Value) // on failure, the guest expires with the token
 	}
 	v.Log.Info("a cluster is joining", "cluster", joiner.info.Name, "token", t.ID, "from", nodelink.RemoteAddr(ctx))
-	return answer, nil
+	return resp, nil
 }
 
-// trusted builds the record of a joiner that has signed a certificate for this
+// joinerRecord builds the record of a joiner that has signed a certificate for this
 // cluster's key.
-func (v *server) trusted(local *localCluster, joiner side, cert, key []byte) (Peer, error) {
+func (v *server) joinerRecord(local *localCluster, joiner side, cert, key []byte) (Peer, error) {
 	authority, err := pki.ParseAuthorityCert(joiner.pem)
 	if err != nil {
 		return Peer{}, err
@@ -230,7 +231,8 @@ var errBadRequest = errors.New("the CSR was rejected")
 // and consumes the token in one transaction, so that a token is used if and
 // only if there is a record. It rolls back on failure.
 func (v *server) admit(
-	ctx context.Context, local *localCluster, access Administrator, t presented, joiner side, p Peer, request []byte,
+	ctx context.Context, local *localCluster, access Administrator, t presentedToken, joiner side, p Peer,
+	request []byte,
 ) (cert []byte, err error) {
 	authority, err := v.keys.authority(ctx)
 	if err != nil {
@@ -253,16 +255,16 @@ func (v *server) admit(
 		return nil, fmt.Errorf("create user %s in the local etcd: %w", p.User, err)
 	}
 	used, use := t.usedBy(p.Name(), v.Now())
-	err = local.writeNamed(ctx, &p, joiner, []kvstore.Condition{
+	err = local.writeWithAliases(ctx, &p, joiner, []kvstore.Condition{
 		used, {Key: PeerKey(p.Name()), Revision: old.revision},
 	}, use)
-	after, cancel := context.WithTimeout(context.WithoutCancel(ctx), undoing)
+	after, cancel := context.WithTimeout(context.WithoutCancel(ctx), rollbackTimeout)
 	defer cancel()
 	if err != nil {
 		return nil, errors.Join(fmt.Errorf("write the record of peer %s: %w",
 			p.Name(), err), access.Revoke(after, p.User))
 	}
-	v.tokens.forgetUsedBy(after, p.Name(), t.ID)
+	v.tokens.pruneUsedBy(after, p.Name(), t.ID)
 	if replaces {
 		if err := access.Revoke(after, old.User); err != nil {
 			v.Log.Error("failed to remove the etcd user of an earlier connection; remove it with etcdctl",
@@ -276,21 +278,21 @@ func (v *server) admit(
 // a concurrent join.
 func (v *server) joinFailed(ctx context.Context, req *JoinRequest, cluster string, err error) error {
 	if errors.Is(err, errBadRequest) {
-		return refuse(codes.InvalidArgument, Refusal_UNKNOWN, "%s", plain(err.Error()))
+		return reject(codes.InvalidArgument, Refusal_UNKNOWN, "%s", sanitize(err.Error()))
 	}
-	if unnamed, ok := errors.AsType[noNameError](err); ok {
-		return refuse(codes.FailedPrecondition, Refusal_CONFLICT, "%s", plain(unnamed.Error()))
+	if conflict, ok := errors.AsType[aliasError](err); ok {
+		return reject(codes.FailedPrecondition, Refusal_CONFLICT, "%s", sanitize(conflict.Error()))
 	}
 	if errors.Is(err, kvstore.ErrUnsafe) {
 		v.Log.Error("cannot admit another cluster", "cluster", cluster, "error", err)
-		return refuse(codes.FailedPrecondition, Refusal_UNKNOWN,
-			"it cannot accept peers until its etcd is upgraded: %s", plain(err.Error()))
+		return reject(codes.FailedPrecondition, Refusal_UNKNOWN,
+			"it cannot accept peers until its etcd is upgraded: %s", sanitize(err.Error()))
 	}
 	if !errors.Is(err, kvstore.ErrConflict) {
-		return v.ownStoreFailed(err)
+		return v.localFailure(err)
 	}
-	if _, err := v.present(ctx, req.GetToken(), cluster); err != nil {
+	if _, err := v.authenticateToken(ctx, req.GetToken(), cluster); err != nil {
 		return err
 	}
-	return refuse(codes.Aborted, Refusal_CONFLICT, "another command is connecting cluster %s; try again", cluster)
+	return reject(codes.Aborted, Refusal_CONFLICT, "another command is connecting cluster %s; try again", cluster)
 }

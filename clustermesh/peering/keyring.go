@@ -61,12 +61,12 @@ func (h *Holder) rotateIfDue(ctx context.Context) []CutOffResult {
 		return []CutOffResult{{Done: true, Detail: "rotated the gossip keys in all clusters"}}
 	}
 	var r rotation
-	if lb.Unmarshal(entry.Value, &r) == nil && r.Problem != plain(err.Error()) {
-		r.Problem = plain(err.Error())
+	if lb.Unmarshal(entry.Value, &r) == nil && r.Problem != sanitize(err.Error()) {
+		r.Problem = sanitize(err.Error())
 		h.Log.Warn("failed to rotate the gossip keys; will retry", "error", err)
 		_ = h.Store.CompareAndSwap(ctx, rotationKey, entry.Revision, encode(r)) // only for status
 	}
-	return []CutOffResult{{Detail: "the node can read gossip until a retry succeeds: " + plain(err.Error())}}
+	return []CutOffResult{{Detail: "the node can read gossip until a retry succeeds: " + sanitize(err.Error())}}
 }
 
 // rotate replaces the gossip keys in steps that keep all nodes compatible. Each
@@ -84,7 +84,7 @@ func (h *Holder) rotate(ctx context.Context) error {
 	for _, keys := range [][][]byte{nil, append(slices.Clip(old), key), append([][]byte{key}, old...), {key}} {
 		ring.At = max(ring.At+1, uint64(time.Now().UnixMilli()))
 		step, cancel := context.WithTimeout(ctx, keyringTimeout)
-		err := h.rings.spreadRing(step, &KeyringRequest{At: ring.At, Keys: keys})
+		err := h.rings.distribute(step, &KeyringRequest{At: ring.At, Keys: keys})
 		cancel()
 		if err != nil {
 			return err
@@ -110,12 +110,12 @@ func (c controlServer) Keyring(ctx context.Context, req *KeyringRequest) (*Keyri
 		err = errors.New("it lists too many clusters, or its time is in the future")
 	}
 	if err != nil {
-		return nil, refuse(codes.InvalidArgument, Refusal_UNKNOWN, "%s", err)
+		return nil, reject(codes.InvalidArgument, Refusal_UNKNOWN, "%s", err)
 	}
 	ctx, cancel := context.WithTimeout(ctx, keyringTimeout)
 	defer cancel()
-	if err := v.rings.spreadRing(ctx, req); err != nil {
-		return nil, refuse(codes.Aborted, Refusal_UNKNOWN, "%s", plain(err.Error()))
+	if err := v.rings.distribute(ctx, req); err != nil {
+		return nil, reject(codes.Aborted, Refusal_UNKNOWN, "%s", sanitize(err.Error()))
 	}
 	return &KeyringResponse{}, nil
 }
@@ -128,9 +128,9 @@ type ringUpdater struct {
 	node    nodeAccess
 }
 
-// spreadRing applies one step locally, and in the peers that no other cluster
+// distribute applies one step locally, and in the peers that no other cluster
 // covers.
-func (u *ringUpdater) spreadRing(ctx context.Context, req *KeyringRequest) error {
+func (u *ringUpdater) distribute(ctx context.Context, req *KeyringRequest) error {
 	peers, err := u.records.list(ctx)
 	if err != nil {
 		return err
@@ -163,10 +163,10 @@ func (u *ringUpdater) spreadRing(ctx context.Context, req *KeyringRequest) error
 func (u *ringUpdater) sendRing(ctx context.Context, p Peer, req *KeyringRequest) error {
 	if len(req.GetKeys()) == 0 {
 		var cancel context.CancelFunc
-		ctx, cancel = context.WithTimeout(ctx, askTimeout)
+		ctx, cancel = context.WithTimeout(ctx, requestTimeout)
 		defer cancel()
 	}
-	err := u.client.ask(ctx, p, func(l *link) error {
+	err := u.client.request(ctx, p, func(l *link) error {
 		_, err := NewControlClient(l.GRPC).Keyring(ctx, req)
 		return err
 	})

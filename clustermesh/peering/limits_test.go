@@ -17,35 +17,38 @@ import (
 func TestHugeMessagesAreRefused(t *testing.T) {
 	west, east := newCluster(t, "west", 2), newCluster(t, "east", 1)
 	c, _ := joinRequest(t, east, west.token(TokenOptions{}))
-	_, err := c.link.Look(t.Context(), &LookRequest{Token: c.credential(), Joiner: &Side{Mesh: strings.Repeat("x", nodelink.MaxMessage+1)}})
+	_, err := c.link.Look(t.Context(), &LookRequest{
+		Token: c.credential(), Joiner: &Side{Mesh: strings.Repeat("x", nodelink.MaxMessage+1)},
+	})
 	if status.Code(err) != codes.ResourceExhausted {
 		t.Errorf("got %v", err)
 	}
-	if _, err := c.ask(t.Context(), c.own, false); err != nil {
+	if _, err := c.look(t.Context(), c.own, false); err != nil {
 		t.Errorf("after that: %v", err)
 	}
 }
 
-// TestGuessing: after a few tokens that are none nobody at that address is listened to for a minute.
+// After a few invalid tokens, all tokens from that address are rejected for a
+// minute.
 func TestGuessing(t *testing.T) {
 	west, east := newCluster(t, "west", 2), newCluster(t, "east", 1)
 	c, _ := joinRequest(t, east, west.token(TokenOptions{}))
 	right := c.token
 	for range maxFailures {
 		c.token.Secret = newToken().Secret
-		_, err := c.ask(t.Context(), c.own, false)
+		_, err := c.look(t.Context(), c.own, false)
 		wantError(t, err, "unknown token")
 	}
 	c.token = right
-	_, err := c.ask(t.Context(), c.own, false)
+	_, err := c.look(t.Context(), c.own, false)
 	wantError(t, err, "too many rejected tokens from this address: wait a minute")
-	west.clock.set(failuresWithin + time.Second)
-	if _, err := c.ask(t.Context(), c.own, false); err != nil {
+	west.clock.set(failureWindow + time.Second)
+	if _, err := c.look(t.Context(), c.own, false); err != nil {
 		t.Errorf("a minute later: %v", err)
 	}
 }
 
-// TestChecksForOthersAreBounded: a peer that asks for many at once does not make this node do all of them at once.
+// A peer's concurrent Verify calls do not all run at once.
 func TestChecksForOthersAreBounded(t *testing.T) {
 	west, east := newCluster(t, "west", 2), newCluster(t, "east", 1)
 	east.mustConnect(west)
@@ -74,7 +77,8 @@ func TestChecksForOthersAreBounded(t *testing.T) {
 	// can miss.
 	const busy = "it is busy running checks for other peers; try again"
 	err := ask(time.Second)
-	for until := time.Now().Add(30 * time.Second); err != nil && !strings.Contains(err.Error(), busy) && time.Now().Before(until); {
+	for until := time.Now().Add(30 * time.Second); err != nil && !strings.Contains(err.Error(), busy) &&
+		time.Now().Before(until); {
 		err = ask(time.Second)
 	}
 	wantError(t, err, busy)
@@ -86,7 +90,8 @@ func TestChecksForOthersAreBounded(t *testing.T) {
 	must(t, ask(time.Minute))
 }
 
-// TestStrangersGetNothing: what is for peers needs a certificate of the own authority, and one that a record names.
+// Calls for peers need a certificate from this cluster's CA, for a user that a
+// record names.
 func TestStrangersGetNothing(t *testing.T) {
 	west, east := newCluster(t, "west", 2), newCluster(t, "east", 1)
 	c, _ := joinRequest(t, east, west.token(TokenOptions{}))

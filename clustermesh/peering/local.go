@@ -113,7 +113,7 @@ func (l localServer) Call(req *LocalRequest, stream grpc.ServerStreamingServer[L
 	}
 	handle := l.methods[req.GetMethod()]
 	if handle == nil {
-		return refuse(codes.Unimplemented, Refusal_UNKNOWN, "unknown method %.40q: run the same release on all nodes",
+		return reject(codes.Unimplemented, Refusal_UNKNOWN, "unknown method %.40q: run the same release on all nodes",
 			req.GetMethod())
 	}
 	var sending sync.Mutex
@@ -151,9 +151,9 @@ func callLocal(ctx context.Context, l *nodelink.Conn, method string, request any
 	case ctx.Err() != nil:
 		return ctx.Err()
 	case status.Code(err) == codes.Aborted:
-		return errors.New(plain(status.Convert(err).Message()))
+		return errors.New(sanitize(status.Convert(err).Message()))
 	}
-	return fmt.Errorf("call %q at %s: %s", method, l.TLS.RemoteAddr(), plain(status.Convert(err).Message()))
+	return fmt.Errorf("call %q at %s: %s", method, l.TLS.RemoteAddr(), sanitize(status.Convert(err).Message()))
 }
 
 // into decodes a response into v.
@@ -180,7 +180,7 @@ const networksPerMessage = 500
 func agentMethods(local *localCluster, auth *nodelink.Authenticator, client *peerClient) localServer {
 	admit := func(c nodelink.Caller) error {
 		if !c.HasCAKey {
-			return refuse(codes.PermissionDenied, Refusal_UNKNOWN, "the request is only for the cluster's CA holder")
+			return reject(codes.PermissionDenied, Refusal_UNKNOWN, "the request is only for the cluster's CA holder")
 		}
 		return nil
 	}

@@ -34,13 +34,13 @@ func (l *localCluster) side(ctx context.Context) (side, error) {
 	if ring.At == 0 {
 		return side{}, errNoRing
 	}
-	me, err := l.ownAddresses(ctx)
+	own, err := l.ownAddresses(ctx)
 	if err != nil {
 		return side{}, err
 	}
-	me.protocol, me.mesh, me.info = Protocol, l.Mesh, l.Cluster()
-	me.authority, me.pem = authority.Fingerprint(), authority.CertPEM()
-	me.ring, me.requires, me.restricted, me.restricts = ringOf(ring), l.Requires, l.restricted, true
+	own.protocol, own.mesh, own.info = Protocol, l.Mesh, l.Cluster()
+	own.authority, own.pem = authority.Fingerprint(), authority.CertPEM()
+	own.ring, own.requires, own.restricted, own.restricts = ringOf(ring), l.Requires, l.restricted, true
 	entries, err := l.Store.List(ctx, PeersPrefix)
 	if err != nil {
 		return side{}, fmt.Errorf("list the peers: %w", err)
@@ -57,13 +57,13 @@ func (l *localCluster) side(ctx context.Context) (side, error) {
 		if p.Path.Indirect() {
 			p.Endpoints = nil // its node IPs need not be unique
 		}
-		me.peers = append(me.peers, known{
+		own.peers = append(own.peers, knownPeer{
 			info: p.Cluster, state: p.State, since: p.Since, replaceable: replaceable(p, l.Now()),
 			authority:  pki.FingerprintOf(cert),
 			introduced: p.State == Connected && !p.Isolated, byTransit: p.ByTransit(), endpoints: p.Endpoints,
 		})
 	}
-	return me, nil
+	return own, nil
 }
 
 // ownAddresses returns a side that has only this cluster's addresses.

@@ -29,18 +29,18 @@ func (v *server) Locate(ctx context.Context, req *LocateRequest) (*LocateRespons
 	}
 	local, err := v.node.describe(ctx)
 	if err != nil {
-		return nil, v.ownStoreFailed(err)
+		return nil, v.localFailure(err)
 	}
 	own, err := local.ownAddresses(ctx)
 	if err != nil {
-		return nil, v.ownStoreFailed(err)
+		return nil, v.localFailure(err)
 	}
 	// Any node of the peer can make this call, so its addresses are only a hint.
 	if p.Transit != nil && len(except(req.GetTransit(), p.Transit.Addresses)) > 0 {
-		if err := v.hints.once(ctx,
-			"moved "+p.Name(), func(ctx context.Context) error { return v.locator.relocate(ctx, p.Name(), nil) }); err != nil {
-			return nil, refuse(codes.Unavailable, Refusal_UNKNOWN, "it could not query the new transit addresses: %s",
-				plain(err.Error()))
+		relocate := func(ctx context.Context) error { return v.locator.relocate(ctx, p.Name(), nil) }
+		if err := v.coalescer.do(ctx, "moved "+p.Name(), relocate); err != nil {
+			return nil, reject(codes.Unavailable, Refusal_UNKNOWN, "it could not query the new transit addresses: %s",
+				sanitize(err.Error()))
 		}
 	}
 	own = own.on(p.Path)
@@ -74,16 +74,16 @@ func (r *locator) relocate(ctx context.Context, name string, ownTransit []string
 	if err != nil || !found || p.State != Connected {
 		return err
 	}
-	told, err := r.locate(ctx, p.Peer, &LocateRequest{Transit: ownTransit})
+	advertised, err := r.locate(ctx, p.Peer, &LocateRequest{Transit: ownTransit})
 	if err != nil {
 		if p.Transit != nil && codeOf(err) == codes.OK { // no response at all
-			err = errors.Join(err, r.askOthersFor(ctx, p.Peer))
+			err = errors.Join(err, r.locateThroughPeers(ctx, p.Peer))
 		}
 		return err
 	}
-	err = errors.Join(checkStoreEndpoints(told.GetStoreEndpoints()), checkEndpoints(told.GetEndpoints()),
-		checkOptionalEndpoints(told.GetTransit()))
-	if names := len(told.GetStoreNames()); p.Path.Indirect() && (names == 0 || names > maxStoreNames) {
+	err = errors.Join(checkStoreEndpoints(advertised.GetStoreEndpoints()), checkEndpoints(advertised.GetEndpoints()),
+		checkOptionalEndpoints(advertised.GetTransit()))
+	if names := len(advertised.GetStoreNames()); p.Path.Indirect() && (names == 0 || names > maxStoreNames) {
 		err = fmt.Errorf("it sent %d names for its etcd", names)
 	}
 	if err != nil {
@@ -91,11 +91,11 @@ func (r *locator) relocate(ctx context.Context, name string, ownTransit []string
 	}
 	before := string(EncodePeer(p.Peer))
 	if p.Path.Indirect() {
-		p.StoreNames = withNew(p.StoreNames, told.GetStoreNames())
+		p.StoreNames = withNew(p.StoreNames, advertised.GetStoreNames())
 	}
 	if p.Transit != nil {
-		r.moveTransit(ctx, &p.Peer, told)
-	} else if err := r.moveEndpoints(ctx, &p.Peer, told); err != nil {
+		r.updateTransit(ctx, &p.Peer, advertised)
+	} else if err := r.updateEndpoints(ctx, &p.Peer, advertised); err != nil {
 		return err
 	}
 	if string(EncodePeer(p.Peer)) == before {
@@ -107,26 +107,26 @@ func (r *locator) relocate(ctx context.Context, name string, ownTransit []string
 		return err
 	}
 	r.Log.Info("a peer's endpoints changed",
-		"peer", name, "store", p.StoreEndpoints, "api", p.Endpoints, "transit", told.GetTransit())
+		"peer", name, "store", p.StoreEndpoints, "api", p.Endpoints, "transit", advertised.GetTransit())
 	return nil
 }
 
 // locateTimeout leaves a Relocate time for its probes, or for asking other peers.
 const locateTimeout = 6 * time.Second
 
-func (r *locator) locate(ctx context.Context, p Peer, req *LocateRequest) (told *LocateResponse, err error) {
+func (r *locator) locate(ctx context.Context, p Peer, req *LocateRequest) (advertised *LocateResponse, err error) {
 	ctx, cancel := context.WithTimeout(ctx, locateTimeout)
 	defer cancel()
 	err = r.client.call(ctx, p, func(l *link) (err error) {
-		told, err = l.Locate(ctx, req)
+		advertised, err = l.Locate(ctx, req)
 		return err
 	})
-	return told, err
+	return advertised, err
 }
 
-// moveEndpoints updates a record whose endpoints are dialed from here.
-func (r *locator) moveEndpoints(ctx context.Context, p *Peer, told *LocateResponse) error {
-	who, err := pinOf(*p)
+// updateEndpoints updates a record whose endpoints are dialed from here.
+func (r *locator) updateEndpoints(ctx context.Context, p *Peer, advertised *LocateResponse) error {
+	pin, err := pinOf(*p)
 	if err != nil {
 		return err
 	}
@@ -134,14 +134,14 @@ func (r *locator) moveEndpoints(ctx context.Context, p *Peer, told *LocateRespon
 	var store []string
 	var probes sync.WaitGroup
 	probes.Go(func() {
-		store = moved(p.StoreEndpoints, told.GetStoreEndpoints(), func(at string) bool {
+		store = updatedEndpoints(p.StoreEndpoints, advertised.GetStoreEndpoints(), func(at string) bool {
 			return r.network.probeStore(ctx, r.Self.Cluster, side{
 				info: p.Cluster, pem: []byte(p.Authority), store: []string{at}, storeNames: p.StoreNames,
-			}, untold) == nil
+			}, discardCheck) == nil
 		})
 	})
-	api := moved(p.Endpoints, told.GetEndpoints(), func(at string) bool {
-		conn, err := probe{r.network, r.Self.Cluster, p.Name(), at, who.TLS(at, r.Now), untold}.open(ctx)
+	api := updatedEndpoints(p.Endpoints, advertised.GetEndpoints(), func(at string) bool {
+		conn, err := probe{r.network, r.Self.Cluster, p.Name(), at, pin.TLS(at, r.Now), discardCheck}.open(ctx)
 		if err == nil {
 			_ = conn.Close() // nothing was sent
 		}
@@ -152,42 +152,43 @@ func (r *locator) moveEndpoints(ctx context.Context, p *Peer, told *LocateRespon
 	return nil
 }
 
-func untold(Check) {}
+func discardCheck(Check) {}
 
-// moveTransit updates a transit peer's record. Its etcd and API endpoints are only
+// updateTransit updates a transit peer's record. Its etcd and API endpoints are only
 // preferences for its own transit nodes, and need no probes.
-func (r *locator) moveTransit(ctx context.Context, p *Peer, told *LocateResponse) {
-	p.StoreEndpoints = withNew(p.StoreEndpoints, told.GetStoreEndpoints())
-	if len(except(p.Endpoints, told.GetEndpoints())) == len(p.Endpoints) { // each agent lists different nodes
-		p.Endpoints = told.GetEndpoints()
+func (r *locator) updateTransit(ctx context.Context, p *Peer, advertised *LocateResponse) {
+	p.StoreEndpoints = withNew(p.StoreEndpoints, advertised.GetStoreEndpoints())
+	if len(except(p.Endpoints, advertised.GetEndpoints())) == len(p.Endpoints) { // each agent lists different nodes
+		p.Endpoints = advertised.GetEndpoints()
 	}
 	// A new load balancer may not work yet, so keep old addresses while they
 	// respond.
-	kept := answering(except(p.Transit.Addresses, told.GetTransit()), func(at string) bool {
-		return r.network.probeTransit(ctx, p.Name(), []string{at}, untold) == nil
+	stillUp := responsive(except(p.Transit.Addresses, advertised.GetTransit()), func(at string) bool {
+		return r.network.probeTransit(ctx, p.Name(), []string{at}, discardCheck) == nil
 	})
-	if now := merged(told.GetTransit(), kept); len(except(now, p.Transit.Addresses))+len(except(p.Transit.Addresses, now)) > 0 {
+	now := merged(advertised.GetTransit(), stillUp)
+	if len(except(now, p.Transit.Addresses))+len(except(p.Transit.Addresses, now)) > 0 {
 		p.Transit.Addresses = now
 	}
 }
 
-// askOthersFor learns the transit addresses of an unreachable peer from the other
+// locateThroughPeers learns the transit addresses of an unreachable peer from the other
 // peers. A wrong address costs only a failed handshake.
-func (r *locator) askOthersFor(ctx context.Context, lost Peer) error {
+func (r *locator) locateThroughPeers(ctx context.Context, lost Peer) error {
 	peers, err := r.records.list(ctx)
 	if err != nil {
 		return err
 	}
 	peers = slices.DeleteFunc(peers, func(p Peer) bool { return !mayIntroduce(p, lost) })
-	told, ok := hedge.First(ctx, peers, func(ctx context.Context, p Peer) ([]string, bool) {
-		told, _ := r.locate(ctx, p, &LocateRequest{Cluster: lost.Name()})
-		fresh := except(told.GetTransit(), lost.Transit.Addresses)
+	advertised, ok := hedge.First(ctx, peers, func(ctx context.Context, p Peer) ([]string, bool) {
+		advertised, _ := r.locate(ctx, p, &LocateRequest{Cluster: lost.Name()})
+		fresh := except(advertised.GetTransit(), lost.Transit.Addresses)
 		return fresh[:min(len(fresh), 2)], checkEndpoints(fresh) == nil
 	}, nil)
 	if !ok {
 		return nil
 	}
-	return r.addTransit(ctx, lost, told[len(told)-1], false)
+	return r.addTransit(ctx, lost, advertised[len(advertised)-1], false)
 }
 
 // addTransit adds addresses to a transit peer's record. If there is no room, they
@@ -204,11 +205,11 @@ func (r *locator) addTransit(ctx context.Context, p Peer, addresses []string, pr
 	})
 }
 
-// withNew returns told if it has an item that recorded lacks. A shorter list may
+// withNew returns advertised if it has an item that recorded lacks. A shorter list may
 // only be missing a member that is restarting.
-func withNew(recorded, told []string) []string {
-	if len(except(told, recorded)) > 0 {
-		return told
+func withNew(recorded, advertised []string) []string {
+	if len(except(advertised, recorded)) > 0 {
+		return advertised
 	}
 	return recorded
 }
@@ -220,41 +221,41 @@ func merged(first, then []string) []string {
 	return all[:min(len(all), maxEndpoints)]
 }
 
-// moved returns a record's new endpoints. The list changes only if a recorded
+// updatedEndpoints returns a record's new endpoints. The list changes only if a recorded
 // endpoint is unresponsive, and gains only endpoints that present the peer's
 // certificate. Nodes that report different lists therefore do not make it flap,
 // and a peer cannot supply another party's address.
-func moved(recorded, told []string, answers func(endpoint string) bool) []string {
-	fresh := except(slices.Compact(slices.Sorted(slices.Values(told))), recorded)
+func updatedEndpoints(recorded, advertised []string, responds func(endpoint string) bool) []string {
+	fresh := except(slices.Compact(slices.Sorted(slices.Values(advertised))), recorded)
 	if len(fresh) == 0 {
 		return recorded
 	}
-	well := answering(recorded, answers)
-	if len(well) == len(recorded) {
+	up := responsive(recorded, responds)
+	if len(up) == len(recorded) {
 		return recorded
 	}
-	if fresh = answering(fresh, answers); len(fresh) == 0 {
+	if fresh = responsive(fresh, responds); len(fresh) == 0 {
 		return recorded
 	}
 	// An unresponsive endpoint that is still advertised may just be restarting.
-	away := except(except(recorded, well), except(recorded, told))
-	all := slices.Concat(well, fresh, away)
+	restarting := except(except(recorded, up), except(recorded, advertised))
+	all := slices.Concat(up, fresh, restarting)
 	return all[:min(len(all), maxEndpoints)]
 }
 
-// answering probes all endpoints concurrently, and returns those that respond.
-func answering(endpoints []string, answers func(string) bool) []string {
-	well := make([]string, len(endpoints))
-	var asked sync.WaitGroup
+// responsive probes all endpoints concurrently, and returns those that respond.
+func responsive(endpoints []string, responds func(string) bool) []string {
+	up := make([]string, len(endpoints))
+	var probes sync.WaitGroup
 	for i, at := range endpoints {
-		asked.Go(func() {
-			if answers(at) {
-				well[i] = at
+		probes.Go(func() {
+			if responds(at) {
+				up[i] = at
 			}
 		})
 	}
-	asked.Wait()
-	return except(well, []string{""})
+	probes.Wait()
+	return except(up, []string{""})
 }
 
 func except(all, not []string) []string {

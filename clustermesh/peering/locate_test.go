@@ -7,7 +7,7 @@ import (
 
 func TestMoved(t *testing.T) {
 	// An endpoint is a letter.
-	for _, c := range []struct{ about, recorded, told, answer, want string }{
+	for _, c := range []struct{ about, recorded, advertised, responsive, want string }{
 		{"nothing has moved", "abc", "cba", "abc", "abc"},
 		{"one has moved", "abc", "abd", "abd", "abd"},
 		{"all have moved", "abc", "def", "def", "def"},
@@ -19,7 +19,9 @@ func TestMoved(t *testing.T) {
 		{"one is told twice", "a", "bb", "b", "b"},
 		{"more than a record holds", "abcdefgh", "ijk", "abcdefgijk", "abcdefgi"},
 	} {
-		got := moved(strings.Split(c.recorded, ""), strings.Split(c.told, ""), func(at string) bool { return strings.Contains(c.answer, at) })
+		got := updatedEndpoints(strings.Split(c.recorded, ""), strings.Split(c.advertised, ""), func(at string) bool {
+			return strings.Contains(c.responsive, at)
+		})
 		if strings.Join(got, "") != c.want {
 			t.Errorf("%s: the record has %q, want %q", c.about, got, c.want)
 		}

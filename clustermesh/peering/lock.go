@@ -14,14 +14,14 @@ import (
 // that only one runs at a time.
 const connectingKey = kvstore.PrivatePrefix + "connecting"
 
-// connecting is the value at connectingKey.
-type connecting struct {
+// lockOwner is the value at connectingKey.
+type lockOwner struct {
 	Node string    `json:"node"`
 	At   time.Time `json:"at"`
 }
 
 // connectLock is held during a connect. It has no lease, because leases far
-// outlive a process. Instead, a lock older than joiningFor is taken over.
+// outlive a process. Instead, a lock older than joiningTTL is taken over.
 type connectLock struct {
 	*Config
 	revision int64
@@ -30,9 +30,9 @@ type connectLock struct {
 func lockConnecting(ctx context.Context, cfg *Config) (*connectLock, error) {
 	entry, err := cfg.Store.Get(ctx, connectingKey)
 	if err == nil {
-		var other connecting
-		if json.Unmarshal(entry.Value, &other) == nil && cfg.Now().Sub(other.At).Abs() < joiningFor {
-			return nil, busy(other, cfg.Now())
+		var other lockOwner
+		if json.Unmarshal(entry.Value, &other) == nil && cfg.Now().Sub(other.At).Abs() < joiningTTL {
+			return nil, lockHeldError(other, cfg.Now())
 		}
 	} else if !errors.Is(err, kvstore.ErrNotFound) {
 		return nil, fmt.Errorf("cannot read the local etcd: %w", err)
@@ -41,14 +41,14 @@ func lockConnecting(ctx context.Context, cfg *Config) (*connectLock, error) {
 	return l, l.refresh(ctx)
 }
 
-func busy(other connecting, now time.Time) error {
+func lockHeldError(other lockOwner, now time.Time) error {
 	return fmt.Errorf("node %s has been running a connect for %s: wait for it to finish",
-		plain(other.Node), now.Sub(other.At).Abs().Round(time.Second))
+		sanitize(other.Node), now.Sub(other.At).Abs().Round(time.Second))
 }
 
 // refresh acquires or renews the lock.
 func (l *connectLock) refresh(ctx context.Context) error {
-	value := encode(connecting{l.Self.Node, l.Now().UTC()})
+	value := encode(lockOwner{l.Self.Node, l.Now().UTC()})
 	err := l.Store.Txn(ctx, []kvstore.Condition{{Key: connectingKey, Revision: l.revision}}, []kvstore.Op{{
 		Kind: kvstore.OpPut, Key: connectingKey, Value: value,
 	}})
@@ -70,13 +70,13 @@ func (l *connectLock) refresh(ctx context.Context) error {
 }
 
 func (l *connectLock) release(ctx context.Context) {
-	ctx, cancel := context.WithTimeout(context.WithoutCancel(ctx), undoing)
+	ctx, cancel := context.WithTimeout(context.WithoutCancel(ctx), rollbackTimeout)
 	defer cancel()
 	err := l.Store.Txn(ctx, []kvstore.Condition{{Key: connectingKey, Revision: l.revision}}, []kvstore.Op{{
 		Kind: kvstore.OpDelete, Key: connectingKey,
 	}})
 	if err != nil && !errors.Is(err, kvstore.ErrConflict) {
 		l.Log.Warn("failed to release the connect lock; other connects must wait for it to expire",
-			"for", joiningFor, "error", err)
+			"for", joiningTTL, "error", err)
 	}
 }

@@ -17,27 +17,27 @@ import (
 // A cluster that only dials out must be the one that uses a token. These calls let
 // an introduction run in that cluster, and bring its result back to the user.
 
-// meetFor bounds a connect at another cluster's request. It is below joiningFor,
+// meetTimeout bounds a connect at another cluster's request. It is below joiningTTL,
 // after which the connect lock expires.
-const meetFor = 100 * time.Second
+const meetTimeout = 100 * time.Second
 
 type meetStream = grpc.ServerStreamingServer[MeetEvent]
 
 // meet runs connects on a peer's behalf, and sends their notices and results.
 func (h pathsServer) meet(stream meetStream, run func(context.Context, *introduction, *connectLock) error) error {
-	ctx, cancel := context.WithTimeout(stream.Context(), meetFor)
+	ctx, cancel := context.WithTimeout(stream.Context(), meetTimeout)
 	defer cancel()
-	caller, err := h.v.controller(ctx)
+	caller, err := h.v.privilegedCaller(ctx)
 	if err != nil {
 		return err
 	}
 	if caller.State != Connected || caller.Isolated {
-		return refuse(codes.FailedPrecondition, Refusal_UNKNOWN, "cluster %s is not allowed to introduce clusters",
+		return reject(codes.FailedPrecondition, Refusal_UNKNOWN, "cluster %s is not allowed to introduce clusters",
 			caller.Name())
 	}
 	local, err := h.v.node.describe(ctx)
 	if err != nil {
-		return h.v.ownStoreFailed(err)
+		return h.v.localFailure(err)
 	}
 	lock, err := lockConnecting(ctx, local.Config)
 	if err != nil {
@@ -52,9 +52,11 @@ func (h pathsServer) meet(stream meetStream, run func(context.Context, *introduc
 			_ = stream.Send(&MeetEvent{Text: e.Text}) // if the client is gone, ctx is canceled
 		}
 	}
-	by := &introduction{connector: h.v.connector, local: local, progress: progress{report, time.Now()}, peer: caller.Peer}
+	by := &introduction{
+		connector: h.v.connector, local: local, progress: progress{report, time.Now()}, peer: caller.Peer,
+	}
 	if by.own, err = local.side(ctx); err != nil {
-		return h.v.ownStoreFailed(err)
+		return h.v.localFailure(err)
 	}
 	if err := run(ctx, by, lock); err != nil {
 		return status.Error(codes.Aborted, err.Error())
@@ -77,7 +79,7 @@ func (h pathsServer) Meet(req *MeetRequest, stream meetStream) error {
 // MeetPeers connects to the peers of a caller that has led its connect.
 func (h pathsServer) MeetPeers(req *MeetPeersRequest, stream meetStream) error {
 	return h.meet(stream, func(ctx context.Context, by *introduction, lock *connectLock) error {
-		var peers []known
+		var peers []knownPeer
 		for _, m := range req.GetPeers()[:min(len(req.GetPeers()), maxPeers)] {
 			k, err := m.known()
 			if err != nil {
@@ -91,16 +93,16 @@ func (h pathsServer) MeetPeers(req *MeetPeersRequest, stream meetStream) error {
 
 // Forward asks another peer to use the caller's token.
 func (h pathsServer) Forward(req *ForwardRequest, stream meetStream) error {
-	ctx, cancel := context.WithTimeout(stream.Context(), meetFor)
+	ctx, cancel := context.WithTimeout(stream.Context(), meetTimeout)
 	defer cancel()
 	caller, to, err := h.v.authorizeIntroduction(ctx, req.GetTo())
 	if err != nil {
 		return err
 	}
 	if err := checkTokenOf(caller, req.GetToken()); err != nil {
-		return refuse(codes.InvalidArgument, Refusal_UNKNOWN, "%s", err)
+		return reject(codes.InvalidArgument, Refusal_UNKNOWN, "%s", err)
 	}
-	err = h.v.client.ask(ctx, to, func(l *link) error {
+	err = h.v.client.request(ctx, to, func(l *link) error {
 		events, err := NewPathsClient(l.GRPC).Meet(ctx, &MeetRequest{Token: req.GetToken()})
 		return receiveMeet(events, err, func(text string) { _ = stream.Send(&MeetEvent{Text: text}) })
 	})
@@ -117,7 +119,7 @@ func receiveMeet(events grpc.ServerStreamingClient[MeetEvent], err error, show f
 	for n := 0; err == nil; n++ {
 		var e *MeetEvent
 		if e, err = events.Recv(); err == nil && n < maxMeetEvents {
-			show(plain(e.GetText()))
+			show(sanitize(e.GetText()))
 		}
 	}
 	if errors.Is(err, io.EOF) {
@@ -144,9 +146,9 @@ func (by *introduction) invite(ctx context.Context, name string) error {
 		return receiveMeet(events, err, by.relayed(name))
 	})
 	if err != nil {
-		tidy, cancel := context.WithTimeout(context.WithoutCancel(ctx), undoing)
+		cleanup, cancel := context.WithTimeout(context.WithoutCancel(ctx), rollbackTimeout)
 		defer cancel()
-		_ = by.tokens.delete(tidy, t.ID) // on failure, the token expires
+		_ = by.tokens.delete(cleanup, t.ID) // on failure, the token expires
 		return err
 	}
 	p, found, err := by.records.get(ctx, name)
@@ -154,7 +156,7 @@ func (by *introduction) invite(ctx context.Context, name string) error {
 		err = fmt.Errorf("cluster %s reported success, but %s has not connected", by.peer.Name(), name)
 	}
 	if err == nil {
-		by.done(p.Peer, pathWords(ctx, by.node, p.Peer))
+		by.done(p.Peer, describePath(ctx, by.node, p.Peer))
 	}
 	return err
 }
@@ -183,7 +185,7 @@ func (by *introduction) introduceOwnPeers(ctx context.Context) error {
 }
 
 // canInvite reports whether the introducer can ask its peer k to dial this cluster.
-func (by *introduction) canInvite(k known) bool {
+func (by *introduction) canInvite(k knownPeer) bool {
 	return len(by.own.exposure.Transit) > 0 &&
 		slices.Contains(k.info.Capabilities, CapabilityPaths) &&
 		slices.Contains(by.peer.Cluster.Capabilities, CapabilityPaths)

@@ -45,11 +45,11 @@ func newLink(conn *nodelink.Conn, err error) (*link, error) {
 	return &link{NewPeeringClient(conn.GRPC), conn}, nil
 }
 
-// reach connects to the first endpoint that authenticates as who.
+// reach connects to the first endpoint that authenticates as pin.
 func (n *network) reach(
-	ctx context.Context, dial DialFunc, who nodelink.Pin, endpoints []string, options ...grpc.DialOption,
+	ctx context.Context, dial DialFunc, pin nodelink.Pin, endpoints []string, options ...grpc.DialOption,
 ) (*link, error) {
-	return newLink(n.dialer(dial).Connect(ctx, who, endpoints, options...))
+	return newLink(n.dialer(dial).Connect(ctx, pin, endpoints, options...))
 }
 
 // enterAsGuest retries for up to twice probeTimeout while something responds. A

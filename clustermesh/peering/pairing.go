@@ -23,10 +23,10 @@ import (
 
 const (
 	pairLabel = "EXPORTER-causeway-pairing-v1"
-	// pairTimeout bounds the first contact, and pairFor the connect that follows.
-	// The latter must be below joiningFor, after which the connect lock expires.
-	pairTimeout = 8 * time.Second
-	pairFor     = 100 * time.Second
+	// pairTimeout bounds the first contact, and pairConnectTimeout the connect that follows.
+	// The latter must be below joiningTTL, after which the connect lock expires.
+	pairTimeout        = 8 * time.Second
+	pairConnectTimeout = 100 * time.Second
 )
 
 // A party is one end of a pairing.
@@ -86,7 +86,7 @@ const (
 type noPairing struct{ UnimplementedPairingServer }
 
 func (noPairing) Pair(*PairRequest, grpc.ServerStreamingServer[PairResponse]) error {
-	return refuse(codes.Unimplemented, Refusal_UNKNOWN, "it has no controller with per-node credentials")
+	return reject(codes.Unimplemented, Refusal_UNKNOWN, "it has no controller with per-node credentials")
 }
 
 // pairingServer is a CA holder's Pairing service.
@@ -101,41 +101,41 @@ func (p pairingServer) Pair(req *PairRequest, stream grpc.ServerStreamingServer[
 	if h.Declarations == nil {
 		return noPairing{}.Pair(req, stream)
 	}
-	ctx, cancel := context.WithTimeout(stream.Context(), pairFor)
+	ctx, cancel := context.WithTimeout(stream.Context(), pairConnectTimeout)
 	defer cancel()
-	answer, err := h.authenticatePair(ctx, req)
+	resp, err := h.authenticatePair(ctx, req)
 	if err != nil {
 		return err
 	}
-	if answer.Rank, err = h.rank(ctx, req.GetCluster()); err != nil {
-		return refuse(codes.Unavailable, Refusal_UNKNOWN, "its agents or its etcd are not ready")
+	if resp.Rank, err = h.rank(ctx, req.GetCluster()); err != nil {
+		return reject(codes.Unavailable, Refusal_UNKNOWN, "its agents or its etcd are not ready")
 	}
 	if !req.GetJoin() {
-		return stream.Send(answer)
+		return stream.Send(resp)
 	}
 	// If this cluster joined another meanwhile, the caller would get outdated gossip
 	// keys. Two callers at once could pick the same ID.
 	lock, err := lockConnecting(ctx, &h.Config)
 	if err != nil {
-		return refuse(codes.Aborted, Refusal_UNKNOWN, "it is busy with another connect")
+		return reject(codes.Aborted, Refusal_UNKNOWN, "it is busy with another connect")
 	}
 	defer lock.release(ctx)
 	local, err := h.agents.describe(ctx)
 	if err != nil {
-		return h.api.ownStoreFailed(err)
+		return h.api.localFailure(err)
 	}
-	options := TokenOptions{TTL: pairFor, Isolated: true, authority: string(req.GetAuthority())}
+	options := TokenOptions{TTL: pairConnectTimeout, Isolated: true, authority: string(req.GetAuthority())}
 	token, err := h.tokens.create(ctx, local, options, req.GetCluster())
 	if err != nil {
-		return h.api.ownStoreFailed(err)
+		return h.api.localFailure(err)
 	}
-	answer.Token = token.String()
-	if err = stream.Send(answer); err == nil {
+	resp.Token = token.String()
+	if err = stream.Send(resp); err == nil {
 		<-ctx.Done()
 	}
-	tidy, cancel := context.WithTimeout(context.WithoutCancel(ctx), undoing)
+	cleanup, cancel := context.WithTimeout(context.WithoutCancel(ctx), rollbackTimeout)
 	defer cancel()
-	_ = h.DeleteToken(tidy, token.ID) // on failure, the token expires
+	_ = h.DeleteToken(cleanup, token.ID) // on failure, the token expires
 	return err
 }
 
@@ -143,27 +143,27 @@ func (p pairingServer) Pair(req *PairRequest, stream grpc.ServerStreamingServer[
 // server's. Until then it reveals only whether the caller's name is declared.
 func (h *Holder) authenticatePair(ctx context.Context, req *PairRequest) (*PairResponse, error) {
 	source := nodelink.SourceOf(nodelink.RemoteAddr(ctx))
-	if err := h.tokens.attempts.allowed(source, h.Now()); err != nil {
-		return nil, refuse(codes.ResourceExhausted, Refusal_TOKEN, "%s", err)
+	if err := h.tokens.failures.allowed(source, h.Now()); err != nil {
+		return nil, reject(codes.ResourceExhausted, Refusal_TOKEN, "%s", err)
 	}
 	if checkClusterName(req.GetCluster()) != nil || len(req.GetAuthority()) != len(pki.Fingerprint{}) {
-		return nil, refuse(codes.InvalidArgument, Refusal_UNKNOWN, "invalid cluster name or CA fingerprint")
+		return nil, reject(codes.InvalidArgument, Refusal_UNKNOWN, "invalid cluster name or CA fingerprint")
 	}
 	d, found := h.Declarations.Lookup(ctx, req.GetCluster())
 	if !found {
-		return nil, refuse(codes.NotFound, Refusal_UNKNOWN, "it has no Peering for this cluster")
+		return nil, reject(codes.NotFound, Refusal_UNKNOWN, "it has no Peering for this cluster")
 	}
 	if d.Check(h.Self.Cluster) != nil {
-		return nil, refuse(codes.FailedPrecondition, Refusal_UNKNOWN,
+		return nil, reject(codes.FailedPrecondition, Refusal_UNKNOWN,
 			"its Peering for this cluster, or that Peering's Secret, is missing or invalid")
 	}
 	want, own, err := pairProofs(d.Secret, nodelink.TLSState(ctx), party{
 		d.Peer, pki.Fingerprint(req.GetAuthority()),
 	}, h.party())
 	if err != nil || !hmac.Equal(req.GetProof(), want) {
-		h.tokens.attempts.fail(source, h.Now())
+		h.tokens.failures.fail(source, h.Now())
 		h.Log.Warn("rejected a wrong proof of a Peering's secret", "cluster", d.Peer, "from", source)
-		return nil, refuse(codes.PermissionDenied, Refusal_TOKEN, "the proof does not match its secret")
+		return nil, reject(codes.PermissionDenied, Refusal_TOKEN, "the proof does not match its secret")
 	}
 	return &PairResponse{Proof: own, Problem: d.Problem, CannotDial: d.passive() ||
 		d.Unreachable, Path: string(d.Path)}, nil
@@ -179,8 +179,8 @@ func (h *Holder) reachDeclared(ctx context.Context, d Declaration) (*link, error
 		}
 		return h.network.dialTCP(ctx, at)
 	}
-	who := nodelink.Pin{Cluster: d.Peer, AnyCA: true, OwnCA: h.party().authority}
-	return h.network.reach(ctx, dial, who, slices.Concat(d.endpoints(), d.transit()))
+	pin := nodelink.Pin{Cluster: d.Peer, AnyCA: true, OwnCA: h.party().authority}
+	return h.network.reach(ctx, dial, pin, slices.Concat(d.endpoints(), d.transit()))
 }
 
 var errWrongProof = errors.New("the server did not prove that it has the secret")
@@ -209,16 +209,16 @@ func (h *Holder) pair(ctx context.Context, d Declaration, join bool, use func(*P
 	if err != nil {
 		return fromPeer(d.Peer, err)
 	}
-	answer, err := stream.Recv()
+	resp, err := stream.Recv()
 	if err != nil {
 		return fromPeer(d.Peer, err)
 	}
-	if !hmac.Equal(answer.GetProof(), want) {
+	if !hmac.Equal(resp.GetProof(), want) {
 		return errWrongProof
 	}
 	timeout.Stop()
 	if join {
-		t, err := ParseToken(answer.GetToken())
+		t, err := ParseToken(resp.GetToken())
 		if err != nil || (party{t.Cluster, t.Authority}) != server {
 			return fmt.Errorf("cluster %s sent an invalid token", d.Peer)
 		}
@@ -229,7 +229,7 @@ func (h *Holder) pair(ctx context.Context, d Declaration, join bool, use func(*P
 			t.setEndpoints(merged([]string{l.TLS.RemoteAddr().String()}, t.Endpoints), nil,
 				merged(d.transit(), t.Transit))
 		}
-		answer.Token = t.String()
+		resp.Token = t.String()
 	}
-	return use(answer)
+	return use(resp)
 }

@@ -170,7 +170,8 @@ func orElse(list, fallback []string) []string {
 // setPath points a record at a cluster. key is used on the transit path only.
 func (p *Peer) setPath(choice PathChoice, to side, key LinkKey) {
 	to = to.on(choice.path())
-	p.Path, p.StoreEndpoints, p.Endpoints, p.StoreNames, p.Transit = choice.path(), to.store, to.endpoints, to.storeNames, nil
+	p.Path, p.Transit = choice.path(), nil
+	p.StoreEndpoints, p.Endpoints, p.StoreNames = to.store, to.endpoints, to.storeNames
 	if choice.byTransit() {
 		p.Transit = &Transit{Addresses: to.exposure.Transit, Keys: []LinkKey{key}, Transport: choice.transport()}
 	}
@@ -203,10 +204,12 @@ func pathObstacle(joiner, issuer side, choice PathChoice) string {
 	return ""
 }
 
-const howToExpose = "expose one with clustermesh upgrade --transit loadbalancer, or with the setting peering.transitEndpoints"
+const howToExpose = "expose one with clustermesh upgrade --transit loadbalancer, " +
+	"or with the setting peering.transitEndpoints"
 
 func tooOldForPaths(c identity.ClusterInfo) string {
-	return fmt.Sprintf("cluster %s (version %s) supports neither public addresses nor transit nodes: upgrade Causeway on all of its nodes",
+	return fmt.Sprintf("cluster %s (version %s) supports neither public addresses nor transit nodes: "+
+		"upgrade Causeway on all of its nodes",
 		c.Name, c.Version)
 }
 
@@ -270,7 +273,8 @@ func tokenAdvice(own side, t Token) string {
 	case len(t.Transit) > 0:
 		return fmt.Sprintf("allow TCP, and if possible UDP, from this cluster to %s", strings.Join(t.Transit, " or "))
 	case len(own.exposure.Transit) > 0:
-		return fmt.Sprintf("cluster %s exposes no transit port, but this cluster does: create the token here, in %s, and run connect in %[1]s, whose release must support transit nodes",
+		return fmt.Sprintf("cluster %s exposes no transit port, but this cluster does: create the token here, in %s, "+
+			"and run connect in %[1]s, whose release must support transit nodes",
 			t.Cluster, own.info.Name)
 	}
 	return "if the clusters' nodes cannot reach each other, one cluster needs a transit port: " + howToExpose +

@@ -73,7 +73,8 @@ func (n *internet) add(name string, id identity.ClusterID, options ...func(*site
 		c.Exposure = func(context.Context) Exposure {
 			e := Exposure{LocalStore: c.StoreEndpoints, Nodes: s.nodes, PrivateNodes: 1}
 			if s.public {
-				e.PublicStore, e.PublicEndpoints = []string{publicOf(c.StoreEndpoints[0])}, []string{publicOf(c.endpoint)}
+				e.PublicStore = []string{publicOf(c.StoreEndpoints[0])}
+				e.PublicEndpoints = []string{publicOf(c.endpoint)}
 				e.PublicNodes, e.PrivateNodes = 1, 0
 			}
 			return e
@@ -169,7 +170,7 @@ func (s *site) transitWith(peer string) *Transit {
 }
 
 // guard gives a site node credentials.
-func (n *internet) guard(s *site) *guarded {
+func (n *internet) guard(s *site) *holderCluster {
 	g := migrate(s.cluster, func(h *Service) { n.attach(s, h) })
 	s.node = g.agent
 	return g
@@ -180,7 +181,8 @@ func wantPath(t *testing.T, a, b *site, path PathChoice) {
 	for _, pair := range [][2]*site{{a, b}, {b, a}} {
 		p := pair[0].peer(pair[1].Self.Cluster)
 		if p.State != Connected || p.Choice() != path {
-			t.Errorf("%s has %s as %s on the path %s, want connected on %s", pair[0].Self.Cluster, p.Name(), p.State, p.Choice(), path)
+			t.Errorf("%s has %s as %s on the path %s, want connected on %s",
+				pair[0].Self.Cluster, p.Name(), p.State, p.Choice(), path)
 		}
 		if _, err := pair[0].node.Ask(t.Context(), p); err != nil {
 			t.Errorf("%s asks %s: %v", pair[0].Self.Cluster, p.Name(), err)
@@ -235,7 +237,8 @@ func TestConnectFindsThePath(t *testing.T) {
 				t.Fatalf("%v\n%s", err, events)
 			}
 			wantPath(t, east, west, c.want)
-			if last := events.all[len(events.all)-1]; last.Path != c.want || !strings.Contains(last.Text, "path: "+strings.TrimSuffix(string(c.want), "-tcp")) {
+			if last := events.all[len(events.all)-1]; last.Path != c.want ||
+				!strings.Contains(last.Text, "path: "+strings.TrimSuffix(string(c.want), "-tcp")) {
 				t.Errorf("the last event is %+v", last)
 			}
 		})
@@ -275,7 +278,8 @@ func TestTransitLeavesNothingBehind(t *testing.T) {
 	if wantNoPeers(t, east); west.peer("east").Transit != nil {
 		t.Error("the record of a peer that left has link keys")
 	}
-	if shown := fmt.Sprintf("%v %+v", key, Transit{Keys: []LinkKey{key}}); strings.Contains(shown, fmt.Sprint(key.Key)) {
+	if shown := fmt.Sprintf("%v %+v", key,
+		Transit{Keys: []LinkKey{key}}); strings.Contains(shown, fmt.Sprint(key.Key)) {
 		t.Error("a formatted link key shows its bytes")
 	}
 
@@ -313,7 +317,8 @@ func TestTokenKeepsTransitAddresses(t *testing.T) {
 	}
 	token.setEndpoints(list("10.0.0.%d:7958", 8), list("203.0.113.%d:7958", 4), list("[2001:db8::%d]:443", 5))
 	got := mustGet[Token](t)(ParseToken(token.String()))
-	if !slices.Equal(got.Endpoints, append(list("10.0.0.%d:7958", 2), list("203.0.113.%d:7958", 2)...)) || !slices.Equal(got.Transit, list("[2001:db8::%d]:443", 3)) {
+	if !slices.Equal(got.Endpoints, append(list("10.0.0.%d:7958", 2), list("203.0.113.%d:7958", 2)...)) ||
+		!slices.Equal(got.Transit, list("[2001:db8::%d]:443", 3)) {
 		t.Errorf("endpoints %q, transit %q", got.Endpoints, got.Transit)
 	}
 }
@@ -337,21 +342,24 @@ func TestDialOnlyClusterLeads(t *testing.T) {
 		second.id = id
 		return nil
 	}
-	second.comeBack()
+	second.restart()
 	dc.mustConnect(second.cluster)
 	wantPath(t, dc, second, ChooseTransit)
 	wantPath(t, first, second, ChooseTransit)
-	if got := dc.peer("second").Cluster.ID; got != 3 || string(second.Ring().Keys[0]) != string(first.Ring().Keys[0]) || string(dc.Ring().Keys[0]) != string(first.Ring().Keys[0]) {
+	if got := dc.peer("second").Cluster.ID; got != 3 || string(second.Ring().Keys[0]) != string(first.Ring().Keys[0]) ||
+		string(dc.Ring().Keys[0]) != string(first.Ring().Keys[0]) {
 		t.Errorf("second has the ID %d, or the clusters have different gossip keys", got)
 	}
 }
 
 func TestIntroductionsChooseAPathPerPair(t *testing.T) {
 	n := newInternet(t)
-	hub, a, b, cloud := n.add("hub", 1, exposed, oneToOne), n.add("a", 2), n.add("b", 3), n.add("cloud", 4, exposed, oneToOne)
+	hub, a, b := n.add("hub", 1, exposed, oneToOne), n.add("a", 2), n.add("b", 3)
+	cloud := n.add("cloud", 4, exposed, oneToOne)
 	a.mustConnect(hub.cluster)
 	events, err := b.connect(hub.token(TokenOptions{}), ConnectOptions{})
-	if err != nil || b.state("a") != "" || !strings.Contains(events.String(), "not connected with a, which cannot be reached: neither it nor b exposes a transit port") {
+	if err != nil || b.state("a") != "" || !strings.Contains(events.String(),
+		"not connected with a, which cannot be reached: neither it nor b exposes a transit port") {
 		t.Errorf("two dial-only clusters: %v\n%s", err, events)
 	}
 	wantPath(t, b, hub, ChooseTransit)
@@ -371,7 +379,7 @@ func TestPeersLearnTransitAddresses(t *testing.T) {
 		n.mu.Lock()
 		east.transit, east.TransitEndpoints = working, []string{advertised}
 		n.mu.Unlock()
-		east.comeBack()
+		east.restart()
 	}
 	wantAt := func(want ...string) {
 		t.Helper()
@@ -399,7 +407,8 @@ func TestRevocationReplacesTheLinkKey(t *testing.T) {
 	eastHolder, westHolder := n.guard(east), n.guard(west)
 	eastHolder.watch(westHolder)
 	westHolder.watch(eastHolder)
-	if err := westHolder.holder.Connect(t.Context(), east.token(TokenOptions{}), ConnectOptions{}, func(Event) {}); err != nil {
+	if err := westHolder.holder.Connect(t.Context(), east.token(TokenOptions{}),
+		ConnectOptions{}, func(Event) {}); err != nil {
 		t.Fatal(err)
 	}
 	old := west.peer("east").Transit.Keys[0]
@@ -408,13 +417,16 @@ func TestRevocationReplacesTheLinkKey(t *testing.T) {
 	if !results[0].Done || !strings.Contains(results[0].Detail, "link key") || !here.Exposed.IsZero() {
 		t.Errorf("results: %+v", results)
 	}
-	if keys := here.Transit.Keys; len(keys) != 1 || keys[0].ID <= old.ID || string(encode(keys)) != string(encode(there.Transit.Keys)) {
+	if keys := here.Transit.Keys; len(keys) != 1 || keys[0].ID <= old.ID ||
+		string(encode(keys)) != string(encode(there.Transit.Keys)) {
 		t.Errorf("the keys were %v, and are %v and %v", old, keys, there.Transit.Keys)
 	}
 	wantPath(t, east, west, ChooseTransit)
 	// Every node has the certificate, which alone must not change the key.
 	err := west.node.client.call(t.Context(), here, func(l *link) error {
-		_, err := NewPathsClient(l.GRPC).Rekey(t.Context(), &RekeyRequest{Step: RekeyRequest_ONLY, Key: newLinkKey(here.Transit.Keys).message()})
+		_, err := NewPathsClient(l.GRPC).Rekey(t.Context(), &RekeyRequest{
+			Step: RekeyRequest_ONLY, Key: newLinkKey(here.Transit.Keys).message(),
+		})
 		return err
 	})
 	if err == nil || len(east.peer("west").Transit.Keys) != 1 {
@@ -429,11 +441,13 @@ func TestConcurrentRekeysConverge(t *testing.T) {
 	var explore func(state [2][]LinkKey, done [2]int)
 	explore = func(state [2][]LinkKey, done [2]int) {
 		for i := range 2 {
-			if !slices.ContainsFunc(state[1-i], func(k LinkKey) bool { return k.ID == state[i][0].ID }) && done[1-i] == 0 {
+			if !slices.ContainsFunc(state[1-i], func(k LinkKey) bool { return k.ID == state[i][0].ID }) &&
+				done[1-i] == 0 {
 				t.Fatalf("after the steps %v, a key in use is rejected: %v", done, state)
 			}
 		}
-		if done == [2]int{6, 6} && (len(state[0]) != 1 || len(state[1]) != 1 || state[0][0].ID != state[1][0].ID || state[0][0].ID == first.ID) {
+		if done == [2]int{6, 6} && (len(state[0]) != 1 || len(state[1]) != 1 || state[0][0].ID != state[1][0].ID ||
+			state[0][0].ID == first.ID) {
 			t.Fatalf("the clusters end with %v", state)
 		}
 		for by := range 2 {
@@ -448,7 +462,8 @@ func TestConcurrentRekeysConverge(t *testing.T) {
 }
 
 func TestVerifyStore(t *testing.T) {
-	ca, other := mustGet[*pki.Authority](t)(pki.NewAuthority("east", time.Now())), mustGet[*pki.Authority](t)(pki.NewAuthority("east", time.Now()))
+	ca := mustGet[*pki.Authority](t)(pki.NewAuthority("east", time.Now()))
+	other := mustGet[*pki.Authority](t)(pki.NewAuthority("east", time.Now()))
 	p := Peer{Authority: string(ca.CertPEM()), StoreNames: []string{"10.0.0.2", "etcd.internal"}}
 	for _, c := range []struct {
 		by         *pki.Authority
@@ -456,9 +471,12 @@ func TestVerifyStore(t *testing.T) {
 		ok         bool
 	}{
 		{ca, "server", "etcd.internal", true}, {ca, "server", "10.0.0.2", true},
-		{ca, "server", "10.0.0.3", false}, {other, "server", "10.0.0.2", false}, {ca, nodeServerUser, "10.0.0.2", false},
+		{ca, "server", "10.0.0.3", false}, {other, "server", "10.0.0.2", false},
+		{ca, nodeServerUser, "10.0.0.2", false},
 	} {
-		pair := mustGet[pki.Pair](t)(c.by.Issue(pki.Request{User: c.user, Server: true, Hosts: []string{c.host}}, time.Now()))
+		pair := mustGet[pki.Pair](t)(c.by.Issue(pki.Request{
+			User: c.user, Server: true, Hosts: []string{c.host},
+		}, time.Now()))
 		var state tls.ConnectionState
 		state.PeerCertificates = append(state.PeerCertificates, mustCert(t, string(pair.Cert)))
 		if err := p.VerifyStore(state, time.Now()); (err == nil) != c.ok {
@@ -472,11 +490,14 @@ func TestPeeringsConnectThroughTransit(t *testing.T) {
 	for _, names := range [][2]string{{"east", "west"}, {"west", "east"}} {
 		n := newInternet(t)
 		cloud, dc := n.add(names[0], 1, exposed), n.add(names[1], 2)
-		holders := []*guarded{n.guard(cloud), n.guard(dc)}
+		holders := []*holderCluster{n.guard(cloud), n.guard(dc)}
 		holders[0].watch(holders[1])
 		holders[1].watch(holders[0])
 		secret := []byte("a shared secret of at least 32 bytes")
-		declared := []Declaration{{Peer: names[1], Secret: secret, Path: ChooseTransitTCP}, {Peer: names[0], Secret: secret, TransitEndpoints: []string{"198.51.100.1"}}}
+		declared := []Declaration{
+			{Peer: names[1], Secret: secret, Path: ChooseTransitTCP},
+			{Peer: names[0], Secret: secret, TransitEndpoints: []string{"198.51.100.1"}},
+		}
 		var standings [2]Standing
 		var reconcilers []*Reconciler
 		for i, g := range holders {
@@ -490,7 +511,8 @@ func TestPeeringsConnectThroughTransit(t *testing.T) {
 		if s := round(1); s.Reason != ReasonWaitingForPeer || !strings.Contains(s.Message, "transit port") {
 			t.Errorf("before the other controller has run: %+v", s)
 		}
-		if s := round(0); s.Reason != ReasonWaitingForPeer || !strings.Contains(s.Message, "spec.transitEndpoints "+cloud.transit[0]) {
+		if s := round(0); s.Reason != ReasonWaitingForPeer ||
+			!strings.Contains(s.Message, "spec.transitEndpoints "+cloud.transit[0]) {
 			t.Errorf("a Peering without endpoints: %+v", s)
 		}
 		testenv.Eventually(t, "both are connected", func() bool { return round(1).PeerID != 0 && round(0).PeerID != 0 })

@@ -22,7 +22,7 @@ type pathsServer struct {
 
 // Reroute changes the path of the caller's record while it is joining.
 func (h pathsServer) Reroute(ctx context.Context, req *RerouteRequest) (*RerouteResponse, error) {
-	p, err := h.v.controller(ctx)
+	p, err := h.v.privilegedCaller(ctx)
 	if err != nil {
 		return nil, err
 	}
@@ -31,43 +31,43 @@ func (h pathsServer) Reroute(ctx context.Context, req *RerouteRequest) (*Reroute
 		err = errors.New("it describes another cluster")
 	}
 	if err != nil {
-		return nil, refuse(codes.InvalidArgument, Refusal_UNKNOWN, "invalid cluster information: %s",
-			plain(err.Error()))
+		return nil, reject(codes.InvalidArgument, Refusal_UNKNOWN, "invalid cluster information: %s",
+			sanitize(err.Error()))
 	}
 	key, err := linkKeyOf(joiner.path, req.GetLinkKey())
 	if err != nil {
 		return nil, err
 	}
 	if p.State != Joining {
-		return nil, refuse(codes.FailedPrecondition, Refusal_UNKNOWN,
+		return nil, reject(codes.FailedPrecondition, Refusal_UNKNOWN,
 			"the path of an established connection cannot change: disconnect and connect again")
 	}
 	local, err := h.v.node.describe(ctx)
 	if err != nil {
-		return nil, h.v.ownStoreFailed(err)
+		return nil, h.v.localFailure(err)
 	}
 	own, err := local.side(ctx)
 	if err != nil {
-		return nil, h.v.ownStoreFailed(err)
+		return nil, h.v.localFailure(err)
 	}
 	if !joiner.path.path().Indirect() || pathObstacle(joiner, own, joiner.path) != "" {
-		return nil, refuse(codes.FailedPrecondition, Refusal_CONFLICT, "it cannot switch to the path %q", joiner.path)
+		return nil, reject(codes.FailedPrecondition, Refusal_CONFLICT, "it cannot switch to the path %q", joiner.path)
 	}
 	if err := local.writePath(ctx, &p, joiner.path, joiner, key); err != nil {
-		return nil, h.v.ownStoreFailed(err)
+		return nil, h.v.localFailure(err)
 	}
 	return &RerouteResponse{}, nil
 }
 
 // writePath changes a record's path, and its aliases to match.
-func (l *localCluster) writePath(ctx context.Context, p *stored, path PathChoice, to side, key LinkKey) error {
+func (l *localCluster) writePath(ctx context.Context, p *storedPeer, path PathChoice, to side, key LinkKey) error {
 	p.setPath(path, to, key)
-	return l.writeNamed(ctx, &p.Peer, to, []kvstore.Condition{{Key: PeerKey(p.Name()), Revision: p.revision}})
+	return l.writeWithAliases(ctx, &p.Peer, to, []kvstore.Condition{{Key: PeerKey(p.Name()), Revision: p.revision}})
 }
 
 // Depart is Leave for a caller on the transit path.
 func (h pathsServer) Depart(req *LeaveRequest, stream grpc.ServerStreamingServer[LeaveResponse]) error {
-	p, err := h.v.controller(stream.Context())
+	p, err := h.v.privilegedCaller(stream.Context())
 	if err != nil {
 		return err
 	}
@@ -89,7 +89,7 @@ func depart(ctx context.Context, l *link, req *LeaveRequest) error {
 // conflict.
 func (h pathsServer) Renumber(ctx context.Context, req *RenumberRequest) (*RenumberResponse, error) {
 	v := h.v
-	_, local, joiner, issuer, err := v.greet(ctx, req.GetToken(), req.GetJoiner())
+	_, local, joiner, issuer, err := v.authenticateJoiner(ctx, req.GetToken(), req.GetJoiner())
 	if err != nil {
 		return nil, err
 	}
@@ -99,14 +99,14 @@ func (h pathsServer) Renumber(ctx context.Context, req *RenumberRequest) (*Renum
 	}
 	if issuer.info.ID = free; !joiner.leads || local.Renumber == nil || free == 0 ||
 		len(conflicts(joiner, issuer)) > 0 {
-		return nil, refuse(codes.FailedPrecondition, Refusal_CONFLICT, "%s", strings.Join(all, "; "))
+		return nil, reject(codes.FailedPrecondition, Refusal_CONFLICT, "%s", strings.Join(all, "; "))
 	}
 	v.Log.Info("changing the cluster ID to join another cluster's mesh", "cluster", joiner.info.Name, "id", free)
 	// An agent that serves this call restarts as a result.
 	ctx, cancel := context.WithTimeout(context.WithoutCancel(ctx), joinTimeout)
 	defer cancel()
 	if err := local.Renumber(ctx, free); err != nil {
-		return nil, v.ownStoreFailed(err)
+		return nil, v.localFailure(err)
 	}
 	return &RenumberResponse{}, nil
 }
@@ -116,7 +116,7 @@ var errIssuerRenumbered = errors.New("the other cluster has changed its ID")
 
 // renumberIssuer asks the issuer to change its ID, and waits for its agents.
 func (c *connect) renumberIssuer(ctx context.Context, conflicts []string) error {
-	ctx, cancel := context.WithTimeout(ctx, renumberFor)
+	ctx, cancel := context.WithTimeout(ctx, renumberTimeout)
 	defer cancel()
 	old := c.issuer.info
 	_, err := NewPathsClient(c.link.GRPC).Renumber(ctx, &RenumberRequest{
@@ -128,26 +128,28 @@ func (c *connect) renumberIssuer(ctx context.Context, conflicts []string) error 
 	case err != nil && codeOf(err) != codes.Unavailable:
 		return err
 	}
-	c.notice(StagePreflight, "cluster ID %d of %s is already used in the mesh of %s: %[2]s is switching to a free ID and restarting its agents",
+	c.notice(StagePreflight, "cluster ID %d of %s is already used in the mesh of %s: "+
+		"%[2]s is switching to a free ID and restarting its agents",
 		old.ID, old.Name, c.own.info.Name)
 	for wait.Sleep(ctx, 200*time.Millisecond) {
 		again := issuerConn{network: c.network, token: c.token}
-		if again.dial(ctx, c.own, untold) != nil {
+		if again.dial(ctx, c.own, discardCheck) != nil {
 			continue
 		}
-		answer, err := again.ask(ctx, c.own, false)
+		resp, err := again.look(ctx, c.own, false)
 		again.link.Close()
-		if err == nil && answer.GetIssuer().GetCluster().GetId() != uint32(old.ID) {
+		if err == nil && resp.GetIssuer().GetCluster().GetId() != uint32(old.ID) {
 			return errIssuerRenumbered
 		}
 	}
-	return fmt.Errorf("the agents of cluster %s were restarting with a new cluster ID and were not ready within %s: check their logs, then connect again",
-		old.Name, renumberFor)
+	return fmt.Errorf("the agents of cluster %s were restarting with a new cluster ID and were not ready within %s: "+
+		"check their logs, then connect again",
+		old.Name, renumberTimeout)
 }
 
-// follow adopts the gossip keys of a joiner that leads. If that fails, it removes
+// adoptJoinerKeys adopts the gossip keys of a joiner that leads. If that fails, it removes
 // the joiner's record again.
-func (v *server) follow(ctx context.Context, local *localCluster, joiner string, keys [][]byte) error {
+func (v *server) adoptJoinerKeys(ctx context.Context, local *localCluster, joiner string, keys [][]byte) error {
 	if string(local.Ring().Keys[0]) == string(keys[0]) {
 		return nil
 	}
@@ -155,11 +157,11 @@ func (v *server) follow(ctx context.Context, local *localCluster, joiner string,
 	if err == nil {
 		return nil
 	}
-	ctx, cancel := context.WithTimeout(context.WithoutCancel(ctx), undoing)
+	ctx, cancel := context.WithTimeout(context.WithoutCancel(ctx), rollbackTimeout)
 	defer cancel()
 	if p, found, _ := v.records.get(ctx, joiner); found { // otherwise the record expires
 		err = errors.Join(err, v.records.markLeft(ctx, p))
 	}
-	return refuse(codes.FailedPrecondition, Refusal_UNKNOWN, "it cannot switch to the gossip keys of %s's mesh: %s",
-		joiner, plain(err.Error()))
+	return reject(codes.FailedPrecondition, Refusal_UNKNOWN, "it cannot switch to the gossip keys of %s's mesh: %s",
+		joiner, sanitize(err.Error()))
 }

@@ -19,12 +19,12 @@ func (v *server) Policy(ctx context.Context, req *PolicyMessage) (*PolicyMessage
 	return &PolicyMessage{Json: answer}, err
 }
 
-// askPolicy implements [Service.AskPolicy].
-func (c *peerClient) askPolicy(ctx context.Context, peer Peer, question []byte) (answer []byte, err error) {
-	ctx, cancel := context.WithTimeout(ctx, askTimeout)
+// requestPolicy implements [Service.AskPolicy].
+func (c *peerClient) requestPolicy(ctx context.Context, peer Peer, question []byte) (answer []byte, err error) {
+	ctx, cancel := context.WithTimeout(ctx, requestTimeout)
 	defer cancel()
 	older := false
-	err = c.askNode(ctx, peer, func(l *link) error {
+	err = c.requestNode(ctx, peer, func(l *link) error {
 		m, err := l.Policy(ctx, &PolicyMessage{Json: question})
 		answer, older = m.GetJson(), status.Code(err) == codes.Unimplemented
 		return err

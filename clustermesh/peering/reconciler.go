@@ -16,8 +16,8 @@ import (
 )
 
 const (
-	// checkEvery is how often a working connection is checked.
-	checkEvery = 15 * time.Second
+	// checkInterval is how often a working connection is checked.
+	checkInterval = 15 * time.Second
 	// mismatchRetry keeps a wrong secret below the peer's maxFailures.
 	mismatchRetry = 15 * time.Second
 	// The pause after a failed connect doubles within these bounds.
@@ -28,11 +28,11 @@ const (
 // declaration was deleted. Only one may run in a cluster at a time.
 type Reconciler struct {
 	h       *Holder
-	tracked map[string]*tracked
+	tracked map[string]*declarationState
 }
 
-// tracked is a Reconciler's state for one declaration.
-type tracked struct {
+// declarationState is a Reconciler's state for one declaration.
+type declarationState struct {
 	Declaration
 	// record is the state of the peer's record, or empty for none.
 	record State
@@ -46,7 +46,9 @@ type tracked struct {
 }
 
 // NewReconciler returns a Reconciler. h.Declarations must be set.
-func NewReconciler(h *Holder) *Reconciler { return &Reconciler{h: h, tracked: map[string]*tracked{}} }
+func NewReconciler(h *Holder) *Reconciler {
+	return &Reconciler{h: h, tracked: map[string]*declarationState{}}
+}
 
 // Reconcile runs one round, and reports the standing of each declaration at least
 // once, but never concurrently. Call it every few seconds: it keeps its own
@@ -54,12 +56,12 @@ func NewReconciler(h *Holder) *Reconciler { return &Reconciler{h: h, tracked: ma
 func (r *Reconciler) Reconcile(ctx context.Context, all []Declaration, report func(peer string, s Standing)) {
 	err := r.mark(ctx, all)
 	previous := r.tracked
-	r.tracked = map[string]*tracked{}
+	r.tracked = map[string]*declarationState{}
 	var contacts sync.WaitGroup
 	for _, d := range all {
 		t := previous[d.Peer]
 		if t == nil || t.Version != d.Version || !bytes.Equal(t.Secret, d.Secret) {
-			t = &tracked{}
+			t = &declarationState{}
 		}
 		t.Declaration, t.rank, r.tracked[d.Peer] = d, nil, t
 		if err != nil {
@@ -74,11 +76,11 @@ func (r *Reconciler) Reconcile(ctx context.Context, all []Declaration, report fu
 	}
 	// One connect per round, to the best candidate. Clusters that start together
 	// thus join the same one, and do not form meshes that cannot merge.
-	candidates := slices.DeleteFunc(slices.Collect(maps.Values(r.tracked)), func(t *tracked) bool {
+	candidates := slices.DeleteFunc(slices.Collect(maps.Values(r.tracked)), func(t *declarationState) bool {
 		return t.rank == nil
 	})
 	if len(candidates) > 0 {
-		t := slices.MaxFunc(candidates, func(a, b *tracked) int {
+		t := slices.MaxFunc(candidates, func(a, b *declarationState) int {
 			return compareRanks(*a.rank, a.Peer, *b.rank, b.Peer)
 		})
 		r.join(ctx, t)
@@ -127,7 +129,7 @@ func (r *Reconciler) mark(ctx context.Context, all []Declaration) error {
 }
 
 // observe updates t, unless it is backing off and its record has not changed.
-func (r *Reconciler) observe(ctx context.Context, t *tracked) {
+func (r *Reconciler) observe(ctx context.Context, t *declarationState) {
 	p, found, err := r.h.records.get(ctx, t.Peer)
 	if err != nil {
 		t.last, t.next = *standing(ReasonPending, "%s", err), time.Time{}
@@ -151,12 +153,12 @@ func (r *Reconciler) observe(ctx context.Context, t *tracked) {
 	case t.passive():
 		r.await(ctx, t)
 	default:
-		r.meet(ctx, t)
+		r.negotiate(ctx, t)
 	}
 }
 
 // check asks a connected peer whether the connection works.
-func (r *Reconciler) check(ctx context.Context, t *tracked, p Peer) {
+func (r *Reconciler) check(ctx context.Context, t *declarationState, p Peer) {
 	// A new address in the spec restores a link that has lost all others.
 	if p.Transit != nil && checkEndpoints(t.transit()) == nil && t.Version != t.applied {
 		if fresh := except(t.transit(), p.Transit.Addresses); len(fresh) == 0 ||
@@ -170,30 +172,32 @@ func (r *Reconciler) check(ctx context.Context, t *tracked, p Peer) {
 		t.last = *standing(ReasonPeerDisconnected, "cluster %s has disconnected this cluster", t.Peer)
 		return
 	case errors.Is(err, nodelink.ErrOtherCA):
-		t.last = *standing(ReasonPeerCAChanged, "cluster %s has a new CA, or the connection is intercepted: if it was reinstalled, delete this Peering and create it again", t.Peer)
+		t.last = *standing(ReasonPeerCAChanged, "cluster %s has a new CA, or the connection is intercepted: "+
+			"if it was reinstalled, delete this Peering and create it again", t.Peer)
 	case err != nil:
 		t.last = *standing(ReasonPeerUnreachable, "run clustermesh troubleshoot %s: %s", t.Peer, err)
 	case len(theirs.Problems) > 0:
 		t.last = *standing(ReasonDegraded, "run clustermesh troubleshoot %s: that cluster reports: %s",
 			t.Peer, theirs.Problems[0])
 	default:
-		t.last = *standing(ReasonConnected, "connected with cluster %s since %s", t.Peer, stamp(p.Since))
-		if t.last.Message += ", path: " + pathWords(ctx, r.h.agents, p); !t.Path.allows(p.Choice()) {
+		t.last = *standing(ReasonConnected, "connected with cluster %s since %s", t.Peer, formatTime(p.Since))
+		if t.last.Message += ", path: " + describePath(ctx, r.h.agents, p); !t.Path.allows(p.Choice()) {
 			t.last.Message += "; to apply spec.path, delete this Peering and create it again"
 		}
-		t.next, t.pause = r.h.Now().Add(checkEvery), 0
+		t.next, t.pause = r.h.Now().Add(checkInterval), 0
 	}
 	t.last.PeerID, t.last.Path = p.Cluster.ID, p.Choice()
 }
 
 // await describes a declaration without addresses.
-func (r *Reconciler) await(ctx context.Context, t *tracked) {
+func (r *Reconciler) await(ctx context.Context, t *declarationState) {
 	self := r.h.Self.Cluster
 	switch local, err := r.h.agents.describe(ctx); {
 	case err != nil:
 		t.last = *standing(ReasonPending, "this cluster's agents are not ready: %s", err)
 	case t.record == Left:
-		t.last = *standing(ReasonPeerDisconnected, "cluster %s has disconnected this cluster: to reconnect, create the Peering %s there; otherwise delete this one",
+		t.last = *standing(ReasonPeerDisconnected, "cluster %s has disconnected this cluster: to reconnect, "+
+			"create the Peering %s there; otherwise delete this one",
 			t.Peer, self)
 	case len(local.ownTransit()) == 0:
 		t.last = *standing(ReasonWaitingForPeer,
@@ -206,25 +210,25 @@ func (r *Reconciler) await(ctx context.Context, t *tracked) {
 	}
 }
 
-// meet authenticates the peer, and finds out which cluster joins the other.
-func (r *Reconciler) meet(ctx context.Context, t *tracked) {
+// negotiate authenticates the peer, and finds out which cluster joins the other.
+func (r *Reconciler) negotiate(ctx context.Context, t *declarationState) {
 	self := r.h.Self.Cluster
 	own, err := r.h.rank(ctx, t.Peer)
 	if err != nil {
 		t.last = *standing(ReasonPending, "this cluster's agents are not ready: %s", err)
 		return
 	}
-	err = r.h.pair(ctx, t.Declaration, false, func(answer *PairResponse) error {
+	err = r.h.pair(ctx, t.Declaration, false, func(resp *PairResponse) error {
 		switch {
-		case compareRanks(answer.GetRank(), t.Peer, own, self) > 0 ||
-			answer.GetCannotDial() && len(t.TransitEndpoints) > 0:
-			t.rank = new(answer.GetRank())
+		case compareRanks(resp.GetRank(), t.Peer, own, self) > 0 ||
+			resp.GetCannotDial() && len(t.TransitEndpoints) > 0:
+			t.rank = new(resp.GetRank())
 			if t.pause == 0 { // a retry keeps showing the last failure
 				t.last = *standing(ReasonConnecting, "joining cluster %s", t.Peer)
 			}
-		case answer.GetProblem() != "":
+		case resp.GetProblem() != "":
 			t.last = *standing(ReasonWaitingForPeer, "cluster %s failed to join this one, and reports: %s",
-				t.Peer, answer.GetProblem())
+				t.Peer, resp.GetProblem())
 		default:
 			t.last = *standing(ReasonWaitingForPeer,
 				"waiting for cluster %s to join: if it does not, see the status of the Peering %s there", t.Peer, self)
@@ -236,7 +240,7 @@ func (r *Reconciler) meet(ctx context.Context, t *tracked) {
 	}
 }
 
-func (r *Reconciler) contactFailed(t *tracked, err error) {
+func (r *Reconciler) contactFailed(t *declarationState, err error) {
 	t.last = *contactFailed(r.h.Self.Cluster, t.Peer, t.record == Left, err)
 	if t.last.Reason == ReasonSecretMismatch || t.last.Reason == ReasonPeerTooOld {
 		t.next = r.h.Now().Add(mismatchRetry)
@@ -245,20 +249,20 @@ func (r *Reconciler) contactFailed(t *tracked, err error) {
 
 // join connects to the peer. The connection is isolated: a peer that it
 // introduced would have no declaration, and so would never be disconnected.
-func (r *Reconciler) join(ctx context.Context, t *tracked) {
-	ctx, cancel := context.WithTimeout(ctx, pairFor)
+func (r *Reconciler) join(ctx context.Context, t *declarationState) {
+	ctx, cancel := context.WithTimeout(ctx, pairConnectTimeout)
 	defer cancel()
 	var failure error
-	err := r.h.pair(ctx, t.Declaration, true, func(answer *PairResponse) error {
-		path, ok := t.Path.narrowed(PathChoice(answer.GetPath()))
+	err := r.h.pair(ctx, t.Declaration, true, func(resp *PairResponse) error {
+		path, ok := t.Path.narrowed(PathChoice(resp.GetPath()))
 		if !ok {
 			failure = &ConflictError{Cluster: t.Peer, Conflicts: []string{
 				fmt.Sprintf("spec.path is %s here and %.40s there: use the same path in both Peerings",
-					t.Path, answer.GetPath()),
+					t.Path, resp.GetPath()),
 			}}
 			return nil
 		}
-		failure = r.h.Connect(ctx, answer.GetToken(), ConnectOptions{Isolated: true, Path: path}, func(e Event) {
+		failure = r.h.Connect(ctx, resp.GetToken(), ConnectOptions{Isolated: true, Path: path}, func(e Event) {
 			if e.Notice || e.Stage == StageRenumber {
 				r.h.Log.Info(e.Text, "cluster", t.Peer)
 			}

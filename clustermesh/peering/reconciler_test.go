@@ -46,7 +46,7 @@ func (s *declarations) Deleted(ctx context.Context, peer string) bool {
 
 // declaring is a cluster with a Reconciler.
 type declaring struct {
-	*guarded
+	*holderCluster
 	reconciler *Reconciler
 	standings  map[string]Standing
 }
@@ -54,7 +54,7 @@ type declaring struct {
 func newDeclaring(t *testing.T, name string, id identity.ClusterID) *declaring {
 	g := migrate(newCluster(t, name, id, func(c *cluster) { c.Report = func(string) Report { return Report{} } }))
 	g.disconnector.notifyTimeout = time.Minute
-	return &declaring{guarded: g, reconciler: NewReconciler(g.holder)}
+	return &declaring{holderCluster: g, reconciler: NewReconciler(g.holder)}
 }
 
 func (c *declaring) declare(peer, secret string, endpoints ...string) {
@@ -63,7 +63,9 @@ func (c *declaring) declare(peer, secret string, endpoints ...string) {
 	if c.declared.all == nil {
 		c.declared.all = map[string]Declaration{}
 	}
-	c.declared.all[peer] = Declaration{Peer: peer, Secret: []byte(secret), Endpoints: endpoints, Version: strings.Join(endpoints, ",")}
+	c.declared.all[peer] = Declaration{
+		Peer: peer, Secret: []byte(secret), Endpoints: endpoints, Version: strings.Join(endpoints, ","),
+	}
 }
 
 func (c *declaring) undeclare(peer string) {
@@ -83,7 +85,9 @@ func (c *declaring) round() {
 		t.next = time.Time{}
 	}
 	c.standings = map[string]Standing{}
-	c.reconciler.Reconcile(c.t.Context(), slices.Collect(maps.Values(c.declared.all)), func(peer string, s Standing) { c.standings[peer] = s })
+	c.reconciler.Reconcile(c.t.Context(), slices.Collect(maps.Values(c.declared.all)), func(peer string, s Standing) {
+		c.standings[peer] = s
+	})
 }
 
 func (c *declaring) want(peer, reason, text string) {
@@ -205,7 +209,9 @@ func TestStandingsSayWhatToFix(t *testing.T) {
 	declareBoth(east, west)
 	west.want("east", ReasonConflict, "cluster ID 1")
 	west.declared.mu.Lock()
-	west.declared.all["east"] = Declaration{Peer: "east", Endpoints: []string{east.endpoint}, SecretErr: errors.New("no Secret")}
+	west.declared.all["east"] = Declaration{
+		Peer: "east", Endpoints: []string{east.endpoint}, SecretErr: errors.New("no Secret"),
+	}
 	west.declared.mu.Unlock()
 	west.want("east", ReasonSecretMissing, "no Secret")
 	east.want("west", ReasonWaitingForPeer, "not accepted")
@@ -216,7 +222,7 @@ func TestStandingsSayWhatToFix(t *testing.T) {
 	}
 	west.declare("east", testSecret, east.endpoint)
 	east.want("west", ReasonSecretMismatch, "") // The address is rate-limited.
-	west.clock.set(failuresWithin + time.Second)
+	west.clock.set(failureWindow + time.Second)
 	east.want("west", ReasonWaitingForPeer, "to join")
 	if tokens := mustGet[[]TokenRecord](t)(west.Tokens(t.Context())); len(tokens)+len(west.readers()) > 0 {
 		t.Errorf("west has the tokens %v and the users %v", tokens, west.readers())
@@ -230,7 +236,8 @@ func impostor(t *testing.T, name string) (*tls.Config, net.Listener) {
 }
 
 func (c *cluster) awaitServerTLS() (config *tls.Config, err error) {
-	testenv.Eventually(c.t, "a server certificate", func() bool { config, err = c.key().serverTLS(nil); return err == nil })
+	testenv.Eventually(c.t, "a server certificate",
+		func() bool { config, err = c.key().serverTLS(nil); return err == nil })
 	return config, err
 }
 
@@ -238,7 +245,8 @@ func TestProofIsUselessToAnInterceptor(t *testing.T) {
 	east, west := newDeclaring(t, "east", 1), newDeclaring(t, "west", 2)
 	declareBoth(east, west)
 	// It even has east's certificate, so only the TLS channel differs.
-	listener := tls.NewListener(mustGet[net.Listener](t)(net.Listen("tcp", "127.0.0.1:0")), mustGet[*tls.Config](t)(east.key().serverTLS(nil)))
+	listener := tls.NewListener(mustGet[net.Listener](t)(net.Listen("tcp", "127.0.0.1:0")),
+		mustGet[*tls.Config](t)(east.key().serverTLS(nil)))
 	acceptAll(t, listener, func(client net.Conn) {
 		server, err := tls.Dial("tcp", east.endpoint, nodelink.Pin{Cluster: "east", AnyCA: true}.TLS("", time.Now))
 		if err != nil {
@@ -275,10 +283,11 @@ func TestServerMustProveTheSecret(t *testing.T) {
 func TestPairingTokenIsForOneCA(t *testing.T) {
 	east, west, twin := newDeclaring(t, "east", 1), newDeclaring(t, "west", 2), newCluster(t, "west", 3)
 	declareBoth(east, west)
-	must(t, west.holder.pair(t.Context(), west.declared.all["east"], true, func(answer *PairResponse) error {
-		_, err := twin.connect(answer.GetToken(), ConnectOptions{})
+	must(t, west.holder.pair(t.Context(), west.declared.all["east"], true, func(resp *PairResponse) error {
+		_, err := twin.connect(resp.GetToken(), ConnectOptions{})
 		wantError(t, err, "another CA")
-		if token := mustGet[Token](t)(ParseToken(answer.GetToken())); token.Authority != pki.FingerprintOf(east.authority.Cert) {
+		token := mustGet[Token](t)(ParseToken(resp.GetToken()))
+		if token.Authority != pki.FingerprintOf(east.authority.Cert) {
 			t.Error("the token does not pin east's CA")
 		}
 		return nil

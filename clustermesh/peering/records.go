@@ -180,9 +180,9 @@ func WatchPeers(ctx context.Context, store kvstore.Store) <-chan Peers {
 		var out chan<- Peers // nil until there is something new to deliver
 		listed := false
 		for {
-			var news Peers
+			var latest Peers
 			if out != nil {
-				news = w.all()
+				latest = w.all()
 			}
 			select {
 			case batch, open := <-changes:
@@ -193,7 +193,7 @@ func WatchPeers(ctx context.Context, store kvstore.Store) <-chan Peers {
 				if listed = listed || batch.Listed; listed {
 					out = lists
 				}
-			case out <- news:
+			case out <- latest:
 				out, w.lost = nil, false
 			}
 		}

@@ -21,8 +21,10 @@ func samplePeer(t testing.TB) Peer {
 	pair := mustGet[pki.Pair](t)(authority.Issue(pki.Request{User: "peer-east-aaaaaaaa"}, time.Now()))
 	return Peer{
 		Cluster: sampleInfo("west", 2), State: Connected, Since: time.Date(2026, 10, 1, 12, 0, 0, 0, time.UTC),
-		StoreEndpoints: []string{"https://172.29.2.2:2379"}, Endpoints: []string{"172.29.2.11:7958"}, Authority: string(authority.CertPEM()),
-		Cert: string(pair.Cert), Key: string(pair.Key), User: "peer-west-bbbbbbbb", UserExpires: time.Date(2026, 12, 30, 12, 0, 0, 0, time.UTC),
+		StoreEndpoints: []string{"https://172.29.2.2:2379"}, Endpoints: []string{"172.29.2.11:7958"},
+		Authority: string(authority.CertPEM()),
+		Cert:      string(pair.Cert), Key: string(pair.Key), User: "peer-west-bbbbbbbb",
+		UserExpires: time.Date(2026, 12, 30, 12, 0, 0, 0, time.UTC),
 	}
 }
 
@@ -92,7 +94,7 @@ func testWatchPeers(t *testing.T) {
 	west.State = Left
 	put(west)
 	must(t, store.Put(ctx, PeerKey("north"), []byte("{}")))
-	synctest.Wait() // The reader is four lists behind now, and gets the newest alone.
+	synctest.Wait() // The reader is now four lists behind, and gets only the newest.
 	list := <-lists
 	if got, want := names(list), "north=connected west=left "; got != want || list.Damaged[PeerKey("north")] == nil {
 		t.Errorf("got %q of which %v is damaged; want %q, and north", got, list.Damaged, want)
@@ -102,7 +104,7 @@ func testWatchPeers(t *testing.T) {
 		t.Errorf("got %q, of which %v is damaged", names(list), list.Damaged)
 	}
 	cancel()
-	for range lists { // it ends
+	for range lists { // until the channel is closed
 	}
 }
 
@@ -133,7 +135,7 @@ func FuzzTokenRecord(f *testing.F) {
 	})
 }
 
-// TestWatchPeersOutlivesItsStore: a store that was emptied has withdrawn nobody, and gets back what it has lost.
+// Wiping the store disconnects no peer, and the lost records are restored.
 func TestWatchPeersOutlivesItsStore(t *testing.T) {
 	west := samplePeer(t)
 	w := peersWatch{peers: map[string]Peer{}, damaged: map[string]error{}}

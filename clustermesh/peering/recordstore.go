@@ -15,14 +15,14 @@ type recordStore struct {
 	keys keySource
 }
 
-// stored is a record with its revision, for compare-and-swap.
-type stored struct {
+// storedPeer is a record with its revision, for compare-and-swap.
+type storedPeer struct {
 	Peer
 	revision int64
 }
 
 // get reads a peer's record. found is false if there is none.
-func (r *recordStore) get(ctx context.Context, cluster string) (p stored, found bool, err error) {
+func (r *recordStore) get(ctx context.Context, cluster string) (p storedPeer, found bool, err error) {
 	entry, err := r.Store.Get(ctx, PeerKey(cluster))
 	if errors.Is(err, kvstore.ErrNotFound) {
 		return p, false, nil
@@ -36,7 +36,7 @@ func (r *recordStore) get(ctx context.Context, cluster string) (p stored, found 
 }
 
 // swap writes a record if it has not changed since it was read.
-func (r *recordStore) swap(ctx context.Context, p stored) error {
+func (r *recordStore) swap(ctx context.Context, p storedPeer) error {
 	r.keys.seal(&p.Peer)
 	if err := r.Store.CompareAndSwap(ctx, PeerKey(p.Name()), p.revision, EncodePeer(p.Peer)); err != nil {
 		return fmt.Errorf("write the record of peer %s: %w", p.Name(), err)
@@ -91,7 +91,7 @@ func (r *recordStore) delete(ctx context.Context, of Peer) error {
 }
 
 // markConnected marks a record as Connected.
-func (r *recordStore) markConnected(ctx context.Context, p stored) error {
+func (r *recordStore) markConnected(ctx context.Context, p storedPeer) error {
 	if p.State == Connected {
 		return nil
 	}
@@ -105,7 +105,7 @@ func (r *recordStore) markConnected(ctx context.Context, p stored) error {
 
 // markLeft revokes a peer's user and marks its record as Left. The record of a peer
 // that never connected is deleted.
-func (r *recordStore) markLeft(ctx context.Context, p stored) error {
+func (r *recordStore) markLeft(ctx context.Context, p storedPeer) error {
 	// Revoke first, so that a peer marked as Left never has access.
 	if err := r.revoke(ctx, p.User); err != nil {
 		return err

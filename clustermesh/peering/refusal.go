@@ -10,14 +10,14 @@ import (
 	"causeway/clustermesh/internal/nodelink"
 )
 
-// refuse returns the error for a rejected request, with a code and reason for
+// reject returns the error for a rejected request, with a code and reason for
 // programs and a message for users.
-func refuse(code codes.Code, reason Refusal_Reason, format string, args ...any) error {
-	made := status.New(code, fmt.Sprintf(format, args...))
-	if with, err := made.WithDetails(&Refusal{Reason: reason}); err == nil {
-		made = with
+func reject(code codes.Code, reason Refusal_Reason, format string, args ...any) error {
+	s := status.New(code, fmt.Sprintf(format, args...))
+	if detailed, err := s.WithDetails(&Refusal{Reason: reason}); err == nil {
+		s = detailed
 	}
-	return made.Err()
+	return s.Err()
 }
 
 // asRefusal adds the detail that all of this API's rejections have to a gRPC
@@ -27,7 +27,7 @@ func asRefusal(err error) error {
 		return nil
 	}
 	s := status.Convert(err)
-	return refuse(s.Code(), Refusal_UNKNOWN, "%s", s.Message())
+	return reject(s.Code(), Refusal_UNKNOWN, "%s", s.Message())
 }
 
 // reasonOf returns the Refusal reason in a gRPC error.
@@ -72,11 +72,11 @@ func fromPeer(cluster string, err error) error {
 		return err
 	}
 	s := status.Convert(err)
-	return &remoteError{cluster: cluster, reason: reasonOf(err), code: s.Code(), message: plain(s.Message())}
+	return &remoteError{cluster: cluster, reason: reasonOf(err), code: s.Code(), message: sanitize(s.Message())}
 }
 
-// plain turns text from another cluster into one printable line.
-func plain(text string) string { return nodelink.Sanitize(text) }
+// sanitize turns text from another cluster into one printable line.
+func sanitize(text string) string { return nodelink.Sanitize(text) }
 
 func reasonIn(err error) Refusal_Reason {
 	var e *remoteError

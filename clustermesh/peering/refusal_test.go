@@ -25,7 +25,8 @@ import (
 	"causeway/testbed/port"
 )
 
-// TestConnectRefused reads what is said about tokens that are no good. None of them changes anything.
+// TestConnectRefused checks the errors for invalid tokens, and that nothing is
+// written.
 func TestConnectRefused(t *testing.T) {
 	west, east := newCluster(t, "west", 2), newCluster(t, "east", 1)
 	prod := newCluster(t, "prod", 3)
@@ -61,7 +62,7 @@ func TestConnectRefused(t *testing.T) {
 		wantError(t, err, tc.want...)
 	}
 	for _, c := range []*cluster{east, west, prod, namesake} {
-		c.empty()
+		c.wantEmpty()
 	}
 	if log := west.logged(); strings.Count(log, "rejected a token") != 2 || !strings.Contains(log, wrong.ID) {
 		t.Errorf("refused tokens are logged as\n%s", log)
@@ -81,7 +82,7 @@ func TestExpiredToken(t *testing.T) {
 	if !strings.Contains(e.String(), "ago according to this node's clock") {
 		t.Errorf("not told beforehand:\n%s", e)
 	}
-	// By the issuer's clock it is good, so the joiner's is wrong.
+	// The token is valid by the issuer's clock, so the joiner's clock is wrong.
 	west.clock.set(0)
 	e, err = east.connect(text, ConnectOptions{})
 	wantError(t, err, "clock", "behind this node's", "synchronize them, for example with NTP")
@@ -89,7 +90,7 @@ func TestExpiredToken(t *testing.T) {
 		t.Errorf("not told beforehand:\n%s", e)
 	}
 	both(0)
-	west.empty()
+	west.wantEmpty()
 	if _, err := east.connect(text, ConnectOptions{}); err != nil {
 		t.Errorf("once the clocks are right: %v", err)
 	}
@@ -108,7 +109,8 @@ func TestCreateTokenRefuses(t *testing.T) {
 	wantError(t, err, "0 endpoints", "peering.endpoints")
 }
 
-// TestTokensAreForgotten: used and expired ones are shown for an hour, and hold nothing that works.
+// Used and expired tokens are listed for an hour, and their records hold no
+// secret.
 func TestTokensAreForgotten(t *testing.T) {
 	west, east := newCluster(t, "west", 2), newCluster(t, "east", 1)
 	text := west.token(TokenOptions{})
@@ -136,19 +138,23 @@ func TestTokensAreForgotten(t *testing.T) {
 	}
 }
 
-// TestManInTheMiddle: somebody who answers with an authority of his own learns nothing.
+// A server with another CA receives no data.
 func TestManInTheMiddle(t *testing.T) {
 	west, east := newCluster(t, "west", 2), newCluster(t, "east", 1)
 	mallory := mustGet[*pki.Authority](t)(pki.NewAuthority("west", time.Now()))
-	pair := mustGet[pki.Pair](t)(mallory.Issue(pki.Request{User: "x", Server: true, Hosts: []string{nodelink.ServerName("west")}}, time.Now()))
+	pair := mustGet[pki.Pair](t)(mallory.Issue(pki.Request{
+		User: "x", Server: true, Hosts: []string{nodelink.ServerName("west")},
+	}, time.Now()))
 	cert := mustGet[tls.Certificate](t)(pair.TLS())
 	cert.Certificate = append(cert.Certificate, mallory.Cert.Raw)
-	listener := mustGet[net.Listener](t)(tls.Listen("tcp", "127.0.0.1:0", &tls.Config{Certificates: []tls.Certificate{cert}, NextProtos: []string{"h2"}}))
+	listener := mustGet[net.Listener](t)(tls.Listen("tcp", "127.0.0.1:0", &tls.Config{
+		Certificates: []tls.Certificate{cert}, NextProtos: []string{"h2"},
+	}))
 	var mu sync.Mutex
 	var read int
 	var connections int
 	acceptAll(t, listener, func(conn net.Conn) {
-		n, _ := conn.Read(make([]byte, 1)) // completes the handshake, and would return what is sent over it
+		n, _ := conn.Read(make([]byte, 1)) // completes the handshake, and counts any application data
 		mu.Lock()
 		defer mu.Unlock()
 		connections++
@@ -159,7 +165,8 @@ func TestManInTheMiddle(t *testing.T) {
 	token.Endpoints = []string{listener.Addr().String()}
 	e, err := east.connect(token.String(), ConnectOptions{})
 	wantError(t, err, "the CA at "+listener.Addr().String()+" has fingerprint "+mallory.Fingerprint().String(),
-		"the token specifies "+west.authority.Fingerprint().String(), "the connection is intercepted, or cluster west has a new CA; nothing was sent")
+		"the token specifies "+west.authority.Fingerprint().String(),
+		"the connection is intercepted, or cluster west has a new CA; nothing was sent")
 	if !strings.Contains(e.String(), "TLS and chain east→west "+listener.Addr().String()+"/tcp failed") {
 		t.Errorf("the check is not shown:\n%s", e)
 	}
@@ -171,16 +178,20 @@ func TestManInTheMiddle(t *testing.T) {
 	if read != 0 {
 		t.Error("something was sent to him")
 	}
-	east.empty()
+	east.wantEmpty()
 
 	// Another endpoint of the token is the real one.
 	token.Endpoints = append(token.Endpoints, west.endpoint)
 	if e, err := east.connect(token.String(), ConnectOptions{}); err != nil {
 		t.Errorf("%v\n%s", err, e)
 	}
-	// With west's real authority in front of a certificate that mallory signed he fares no better.
-	forged := tls.Certificate{Certificate: [][]byte{cert.Certificate[0], west.authority.Cert.Raw}, PrivateKey: cert.PrivateKey}
-	second := mustGet[net.Listener](t)(tls.Listen("tcp", "127.0.0.1:0", &tls.Config{Certificates: []tls.Certificate{forged}, NextProtos: []string{"h2"}}))
+	// A chain with west's real CA and a leaf that mallory signed is rejected too.
+	forged := tls.Certificate{
+		Certificate: [][]byte{cert.Certificate[0], west.authority.Cert.Raw}, PrivateKey: cert.PrivateKey,
+	}
+	second := mustGet[net.Listener](t)(tls.Listen("tcp", "127.0.0.1:0", &tls.Config{
+		Certificates: []tls.Certificate{forged}, NextProtos: []string{"h2"},
+	}))
 	acceptAll(t, second, func(conn net.Conn) { _ = conn.(*tls.Conn).Handshake() })
 	p := east.peer("west")
 	p.Endpoints = []string{second.Addr().String()}
@@ -189,7 +200,8 @@ func TestManInTheMiddle(t *testing.T) {
 	}
 }
 
-// joinRequest does what Connect does until the exchange, and returns what it would send.
+// joinRequest runs a connect's preflight, and returns the Join request that would
+// follow.
 func joinRequest(t testing.TB, joiner *cluster, text string) (*connect, *JoinRequest) {
 	t.Helper()
 	token, err := ParseToken(text)
@@ -213,7 +225,8 @@ func TestReplay(t *testing.T) {
 	must(t, err)
 	users := west.readers()
 	_, err = c.link.Join(t.Context(), req)
-	if status.Code(err) != codes.PermissionDenied || !strings.Contains(status.Convert(err).Message(), "the token was already used by cluster east at ") {
+	if status.Code(err) != codes.PermissionDenied ||
+		!strings.Contains(status.Convert(err).Message(), "the token was already used by cluster east at ") {
 		t.Errorf("the same request again: %v", err)
 	}
 	if !slices.Equal(west.readers(), users) {
@@ -221,14 +234,15 @@ func TestReplay(t *testing.T) {
 	}
 }
 
-// TestTwoWithOneToken: of two clusters that use a token at the same moment one gets through, and the other leaves nothing.
+// If two clusters use a token concurrently, one succeeds and the other leaves no
+// state.
 func TestTwoWithOneToken(t *testing.T) {
 	var arrived sync.WaitGroup
 	west := newCluster(t, "west", 2, func(c *cluster) {
 		administer := c.Administer
 		c.Administer = func(ctx context.Context, a *pki.Authority) (Administrator, error) {
 			arrived.Done()
-			arrived.Wait() // both have been found to have a good token by then
+			arrived.Wait() // until both tokens have been validated
 			return administer(ctx, a)
 		}
 	})
@@ -267,33 +281,44 @@ func TestJoinRefuses(t *testing.T) {
 		change func(*JoinRequest)
 		want   string
 	}{
-		"signed by another authority": {func(r *JoinRequest) { r.Certificate = sign(stranger, c.request, pki.PeerUser("west")) }, "not signed by the accompanying CA"},
-		"for another key":             {func(r *JoinRequest) { r.Certificate = sign(east.authority, other, pki.PeerUser("west")) }, "does not match the requested key"},
-		"for another user":            {func(r *JoinRequest) { r.Certificate = sign(east.authority, c.request, pki.PeerUser("north")) }, "not a user of cluster west"},
-		"no certificate":              {func(r *JoinRequest) { r.Certificate = []byte("x") }, "is invalid"},
-		"no request":                  {func(r *JoinRequest) { r.Request = []byte("x") }, "CSR was rejected"},
-		"a leaf as the authority":     {func(r *JoinRequest) { r.Joiner.Authority = r.Certificate }, "is not a CA certificate"},
-		"another mesh":                {func(r *JoinRequest) { r.Joiner.Mesh = "prod" }, "of mesh prod"},
-		"west's ranges":               {func(r *JoinRequest) { r.Joiner.Cluster.PodCidrs = []string{"10.2.0.0/16"} }, "overlap"},
-		"another protocol":            {func(r *JoinRequest) { r.Joiner.Protocol = 2 }, "update Causeway in west"},
-		"no name":                     {func(r *JoinRequest) { r.Joiner.Cluster.Name = "../x" }, "DNS label"},
-		"no endpoints":                {func(r *JoinRequest) { r.Joiner.Endpoints = nil }, "0 endpoints"},
-		"no side":                     {func(r *JoinRequest) { r.Joiner = nil }, "version 0"},
-		"no token":                    {func(r *JoinRequest) { r.Token = nil }, "unknown token"},
+		"signed by another authority": {func(r *JoinRequest) {
+			r.Certificate = sign(stranger, c.request,
+				pki.PeerUser("west"))
+		}, "not signed by the accompanying CA"},
+		"for another key": {func(r *JoinRequest) {
+			r.Certificate = sign(east.authority, other,
+				pki.PeerUser("west"))
+		}, "does not match the requested key"},
+		"for another user": {func(r *JoinRequest) {
+			r.Certificate = sign(east.authority, c.request,
+				pki.PeerUser("north"))
+		}, "not a user of cluster west"},
+		"no certificate":          {func(r *JoinRequest) { r.Certificate = []byte("x") }, "is invalid"},
+		"no request":              {func(r *JoinRequest) { r.Request = []byte("x") }, "CSR was rejected"},
+		"a leaf as the authority": {func(r *JoinRequest) { r.Joiner.Authority = r.Certificate }, "is not a CA certificate"},
+		"another mesh":            {func(r *JoinRequest) { r.Joiner.Mesh = "prod" }, "of mesh prod"},
+		"west's ranges":           {func(r *JoinRequest) { r.Joiner.Cluster.PodCidrs = []string{"10.2.0.0/16"} }, "overlap"},
+		"another protocol":        {func(r *JoinRequest) { r.Joiner.Protocol = 2 }, "update Causeway in west"},
+		"no name":                 {func(r *JoinRequest) { r.Joiner.Cluster.Name = "../x" }, "DNS label"},
+		"no endpoints":            {func(r *JoinRequest) { r.Joiner.Endpoints = nil }, "0 endpoints"},
+		"no side":                 {func(r *JoinRequest) { r.Joiner = nil }, "version 0"},
+		"no token":                {func(r *JoinRequest) { r.Token = nil }, "unknown token"},
 	} {
-		req := &JoinRequest{Token: good.Token, Joiner: c.own.message(), Certificate: good.Certificate, Request: good.Request}
+		req := &JoinRequest{
+			Token: good.Token, Joiner: c.own.message(), Certificate: good.Certificate, Request: good.Request,
+		}
 		tc.change(req)
 		_, err := c.link.Join(t.Context(), req)
 		if !strings.Contains(status.Convert(err).Message(), tc.want) {
 			t.Errorf("%s: got %v, want %q", name, err, tc.want)
 		}
 	}
-	west.empty()
+	west.wantEmpty()
 	_, err = c.link.Join(t.Context(), good)
 	must(t, err)
 }
 
-// TestLookedAtAnotherNode: the node that answers Join has not seen the Look, as behind a load balancer.
+// The node that handles Join has not seen the Look, as behind a load balancer.
 func TestLookedAtAnotherNode(t *testing.T) {
 	west, east := newCluster(t, "west", 2), newCluster(t, "east", 1)
 	text := west.token(TokenOptions{})
@@ -309,18 +334,19 @@ func TestLookedAtAnotherNode(t *testing.T) {
 	}
 }
 
-// TestKeysThatNobodyAgreedOnStay: a node that has only begun has gossip keys of its own making. A cluster that got them would never hear the others.
+// A node that has just started has locally generated gossip keys. A cluster that
+// adopted them could not gossip with the others.
 func TestKeysThatNobodyAgreedOnStay(t *testing.T) {
 	west, east := newCluster(t, "west", 2), newCluster(t, "east", 1)
 	token := west.token(TokenOptions{})
-	for _, begun := range []*cluster{west, east} {
-		begun.ringAt = 0
+	for _, starting := range []*cluster{west, east} {
+		starting.ringAt = 0
 		_, err := east.connect(token, ConnectOptions{})
 		wantError(t, err, "has not read the cluster's gossip keys from etcd yet")
-		begun.ringAt = 1
+		starting.ringAt = 1
 	}
-	east.empty()
-	west.empty()
+	east.wantEmpty()
+	west.wantEmpty()
 	if _, err := east.connect(token, ConnectOptions{}); err != nil {
 		t.Errorf("both agree now, and the token was not used: %v", err)
 	}
@@ -333,26 +359,28 @@ func TestConflictsAreToldBeforeAnythingIsWritten(t *testing.T) {
 	east.Cluster = func() identity.ClusterInfo { return info }
 	e, err := east.connect(west.token(TokenOptions{}), ConnectOptions{})
 	wantError(t, err, "cluster ID 2 of east is taken by west: leave cluster.id out of the configuration of east's agents and start them again, one after the other; then it takes one that is free (such as 1) when it joins",
-		"pod CIDR 10.2.0.0/16 of east and pod CIDR 10.2.0.0/16 of west overlap", "service CIDR 100.64.2.128/25 of east and service CIDR 100.64.2.0/24 of west overlap")
+		"pod CIDR 10.2.0.0/16 of east and pod CIDR 10.2.0.0/16 of west overlap",
+		"service CIDR 100.64.2.128/25 of east and service CIDR 100.64.2.0/24 of west overlap")
 	var conflict *ConflictError
 	if !errors.As(err, &conflict) || len(conflict.Conflicts) != 3 {
 		t.Errorf("conflicts are %#v\n%s", conflict, e)
 	}
-	east.empty()
-	west.empty()
+	east.wantEmpty()
+	west.wantEmpty()
 }
 
-// TestStoreMustBeReachable in both directions, as long as there is nothing to be taken back.
+// Preflight checks etcd in both directions, before there is anything to roll back.
 func TestStoreMustBeReachable(t *testing.T) {
 	closed := "https://" + port.Reserve(t)
-	away := func(c *cluster) { c.StoreEndpoints = []string{closed} }
-	oneAway := func(c *cluster) { c.StoreEndpoints = append([]string{closed}, c.StoreEndpoints...) }
-	well := func(*cluster) {}
+	down := func(c *cluster) { c.StoreEndpoints = []string{closed} }
+	oneDown := func(c *cluster) { c.StoreEndpoints = append([]string{closed}, c.StoreEndpoints...) }
+	up := func(*cluster) {}
 	for _, tc := range []struct {
 		west, east func(*cluster)
 		want       string // of the error
 	}{
-		{away, well, "west's etcd cannot be reached: TCP to "}, {well, away, "cluster west cannot reach this cluster's etcd: TCP to "}, {oneAway, oneAway, ""},
+		{down, up, "west's etcd cannot be reached: TCP to "},
+		{up, down, "cluster west cannot reach this cluster's etcd: TCP to "}, {oneDown, oneDown, ""},
 	} {
 		west, east := newCluster(t, "west", 2, tc.west), newCluster(t, "east", 1, tc.east)
 		e, err := east.connect(west.token(TokenOptions{}), ConnectOptions{})
@@ -363,11 +391,12 @@ func TestStoreMustBeReachable(t *testing.T) {
 			continue
 		}
 		wantError(t, err, tc.want, "nothing is listening")
-		if text := e.String(); !strings.Contains(text, "/tcp failed") || !regexp.MustCompile("TLS and chain .* skipped").MatchString(text) {
+		if text := e.String(); !strings.Contains(text, "/tcp failed") ||
+			!regexp.MustCompile("TLS and chain .* skipped").MatchString(text) {
 			t.Errorf("no check has failed, or none was skipped, in\n%s", text)
 		}
-		east.empty()
-		west.empty()
+		east.wantEmpty()
+		west.wantEmpty()
 	}
 }
 
@@ -392,7 +421,7 @@ func TestAskWithoutAPeer(t *testing.T) {
 	east.mustConnect(west)
 	record := east.peer("west")
 
-	// It answers at an address that the record does not know.
+	// The peer responds at an address that its record lacks.
 	gone := record
 	gone.Endpoints = []string{port.Reserve(t)}
 	east.Known = func(string) []string { return []string{west.endpoint} }
@@ -413,7 +442,7 @@ func TestAskWithoutAPeer(t *testing.T) {
 	wantError(t, err, "as seen from cluster west: no [31m echo")
 }
 
-// TestNamesAreResolved: an endpoint may be a name, and one that is none is told as that.
+// An endpoint may be a DNS name, and a failure to resolve it is reported as such.
 func TestNamesAreResolved(t *testing.T) {
 	west, east := newCluster(t, "west", 2), newCluster(t, "east", 1)
 	_, port, err := net.SplitHostPort(west.endpoint)
@@ -427,7 +456,8 @@ func TestNamesAreResolved(t *testing.T) {
 	}
 	for _, line := range []string{
 		"name resolution east→west no-such-host.invalid:7958/tcp failed", "the name does not resolve",
-		"TCP east→west no-such-host.invalid:7958/tcp skipped", "name resolution east→west localhost:" + port + "/tcp ok",
+		"TCP east→west no-such-host.invalid:7958/tcp skipped",
+		"name resolution east→west localhost:" + port + "/tcp ok",
 	} {
 		if !strings.Contains(e.String(), line) {
 			t.Errorf("no %q in\n%s", line, e)
@@ -435,7 +465,7 @@ func TestNamesAreResolved(t *testing.T) {
 	}
 }
 
-// TestUnsafeStoreLetsNobodyIn: whoever joins is told why, from either side.
+// The joiner gets the reason, whichever side has the unsafe etcd.
 func TestUnsafeStoreLetsNobodyIn(t *testing.T) {
 	unsafe := func(c *cluster) { c.noAdmin = fmt.Errorf("https://store: %w: update it", kvstore.ErrUnsafe) }
 	west, east := newCluster(t, "west", 2, unsafe), newCluster(t, "east", 1)
@@ -443,6 +473,6 @@ func TestUnsafeStoreLetsNobodyIn(t *testing.T) {
 	wantError(t, err, "until its etcd is upgraded", "https://store", "update it")
 	_, err = west.connect(east.token(TokenOptions{}), ConnectOptions{})
 	wantError(t, err, "local etcd", "https://store", "update it")
-	east.empty()
-	west.empty()
+	east.wantEmpty()
+	west.wantEmpty()
 }

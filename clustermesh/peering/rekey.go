@@ -40,7 +40,7 @@ func (k LinkKey) message() *TransitKey { return &TransitKey{Id: k.ID, Key: k.Key
 // linkKeyOf returns the key of a request, which needs one only for transit.
 func linkKeyOf(path PathChoice, m *TransitKey) (LinkKey, error) {
 	if path.byTransit() && (len(m.GetKey()) != linkKeySize || m.GetId() >= 1<<62) {
-		return LinkKey{}, refuse(codes.InvalidArgument, Refusal_UNKNOWN, "the link key is invalid")
+		return LinkKey{}, reject(codes.InvalidArgument, Refusal_UNKNOWN, "the link key is invalid")
 	}
 	return LinkKey{ID: m.GetId(), Key: m.GetKey()}, nil
 }
@@ -89,11 +89,11 @@ func (h pathsServer) Rekey(ctx context.Context, req *RekeyRequest) (*RekeyRespon
 		return nil, err
 	}
 	if _, known := RekeyRequest_Step_name[int32(req.GetStep())]; !known || p.Transit == nil {
-		return nil, refuse(codes.FailedPrecondition, Refusal_UNKNOWN,
+		return nil, reject(codes.FailedPrecondition, Refusal_UNKNOWN,
 			"the step is unknown, or the connection does not use transit nodes")
 	}
 	if err := h.v.records.applyRekey(ctx, p.Peer, req.GetStep(), key); err != nil {
-		return nil, h.v.ownStoreFailed(err)
+		return nil, h.v.localFailure(err)
 	}
 	return &RekeyResponse{}, nil
 }
@@ -106,7 +106,7 @@ func (h *Holder) rekey(ctx context.Context, p Peer) error {
 		if step != RekeyRequest_ACCEPT && !wait.Sleep(ctx, h.rekeyPause) {
 			return ctx.Err()
 		}
-		err := h.client.askRekey(ctx, p, step, key)
+		err := h.client.requestRekey(ctx, p, step, key)
 		if err == nil {
 			err = h.records.applyRekey(ctx, p, step, key)
 		}
@@ -118,8 +118,8 @@ func (h *Holder) rekey(ctx context.Context, p Peer) error {
 	return nil
 }
 
-// askRekey retries, because a step may close the link that carries its response.
-func (c *peerClient) askRekey(ctx context.Context, p Peer, step RekeyRequest_Step, key LinkKey) error {
+// requestRekey retries, because a step may close the link that carries its response.
+func (c *peerClient) requestRekey(ctx context.Context, p Peer, step RekeyRequest_Step, key LinkKey) error {
 	ctx, cancel := context.WithTimeout(ctx, restrictTimeout)
 	defer cancel()
 	for {

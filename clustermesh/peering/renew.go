@@ -15,12 +15,12 @@ import (
 )
 
 const (
-	// renewEvery is the interval between checks for due certificates, which
+	// renewInterval is the interval between checks for due certificates, which
 	// then have a month left. Up to the same again is added as jitter, so that
 	// a cluster's nodes do not all renew at once.
-	renewEvery = time.Hour
-	// renewSoon is the average delay before the first check.
-	renewSoon = time.Minute
+	renewInterval = time.Hour
+	// firstRenewDelay is the average delay before the first check.
+	firstRenewDelay = time.Minute
 )
 
 // renewer schedules renewals and records their failures.
@@ -66,7 +66,7 @@ func (r *renewer) problems() (all []string) {
 // run renews due certificates until ctx is done. Every agent runs it, and
 // the first write wins.
 func (r *renewer) run(ctx context.Context) error {
-	next := time.NewTimer(renewSoon/2 + rand.N(renewSoon))
+	next := time.NewTimer(firstRenewDelay/2 + rand.N(firstRenewDelay))
 	defer next.Stop()
 	for {
 		select {
@@ -75,7 +75,7 @@ func (r *renewer) run(ctx context.Context) error {
 		case <-next.C:
 		}
 		r.renewDue(ctx)
-		next.Reset(renewEvery + rand.N(renewEvery))
+		next.Reset(renewInterval + rand.N(renewInterval))
 	}
 }
 
@@ -111,15 +111,15 @@ func (m *recordMaintainer) renew(ctx context.Context, name string) error {
 	if err != nil {
 		return err
 	}
-	var answer *RenewResponse
-	err = m.client.ask(ctx, p.Peer, func(l *link) (err error) {
-		answer, err = l.Renew(ctx, &RenewRequest{Request: request})
+	var resp *RenewResponse
+	err = m.client.request(ctx, p.Peer, func(l *link) (err error) {
+		resp, err = l.Renew(ctx, &RenewRequest{Request: request})
 		return err
 	})
 	if err != nil {
 		return err
 	}
-	pair, err := p.renewed(answer.GetCertificate(), key, m.Self.Cluster, m.Now())
+	pair, err := p.renewed(resp.GetCertificate(), key, m.Self.Cluster, m.Now())
 	if err != nil {
 		return fmt.Errorf("the new certificate from cluster %s is invalid: %w", name, err)
 	}
@@ -171,7 +171,7 @@ func userIn(cert string) string {
 
 // renewedByOther handles a write conflict: either another agent renewed first,
 // or the peer's own renewal changed the record.
-func (m *recordMaintainer) renewedByOther(ctx context.Context, tried stored) error {
+func (m *recordMaintainer) renewedByOther(ctx context.Context, tried storedPeer) error {
 	now, found, err := m.records.get(ctx, tried.Name())
 	if err != nil || !found || now.User != tried.User {
 		return err

@@ -20,7 +20,7 @@ func TestRenew(t *testing.T) {
 	if east.peer("west").Cert != before.Cert {
 		t.Error("renewed what is not due")
 	}
-	// Two thirds of its life are over.
+	// Two thirds of its lifetime have passed.
 	later := 65 * 24 * time.Hour
 	east.clock.set(later)
 	west.clock.set(later)
@@ -47,14 +47,14 @@ func TestRenew(t *testing.T) {
 		t.Errorf("problems %q", problems)
 	}
 	wantError(t, east.Renew(t.Context(), "north"), "unknown peer north")
-	west.comeBack()
+	west.restart()
 	must(t, east.Renew(t.Context(), "west"))
 	if problems := east.Problems(); len(problems) != 1 { // north's
 		t.Errorf("problems %q", problems)
 	}
 }
 
-// TestExpiredCertificate: it opens nothing any more, and the clusters can be connected anew.
+// An expired certificate grants no access, and the clusters can reconnect.
 func TestExpiredCertificate(t *testing.T) {
 	west, east := newCluster(t, "west", 2), newCluster(t, "east", 1)
 	east.mustConnect(west)
@@ -70,7 +70,7 @@ func TestExpiredCertificate(t *testing.T) {
 	}
 }
 
-// TestServingCertificate is renewed by itself, and made anew when the authority is another.
+// The serving certificate is reissued when it is due, and when the CA changes.
 func TestServingCertificate(t *testing.T) {
 	west, east := newCluster(t, "west", 2), newCluster(t, "east", 1)
 	east.mustConnect(west)
@@ -89,13 +89,14 @@ func TestServingCertificate(t *testing.T) {
 		return err == nil && got.Fingerprint() == authority.Fingerprint()
 	})
 	_, err = east.Ask(t.Context(), east.peer("west"))
-	wantError(t, err, "has fingerprint "+authority.Fingerprint().String(), "the record specifies ", "cluster west has a new CA")
+	wantError(t, err, "has fingerprint "+authority.Fingerprint().String(), "the record specifies ",
+		"cluster west has a new CA")
 	if errors.Is(err, ErrLeft) {
 		t.Error("taken for a peer that has left")
 	}
 }
 
-// TestRenewedIsChecked: what a peer sends instead of the certificate that was asked for does not get into the record.
+// A certificate other than the requested one is not written to the record.
 func TestRenewedIsChecked(t *testing.T) {
 	authority := mustGet[*pki.Authority](t)(pki.NewAuthority("west", time.Now()))
 	issue := func(by *pki.Authority, user string) pki.Pair {

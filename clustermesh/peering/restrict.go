@@ -25,7 +25,8 @@ const (
 
 // FullAccessWarning explains AccessFull.
 func FullAccessWarning(peer string) string {
-	return fmt.Sprintf("%[1]s runs an older release that cannot restrict this cluster's nodes: root on any node, even a revoked one, can read %[1]s's exports, "+
+	return fmt.Sprintf("%[1]s runs an older release that cannot restrict this cluster's nodes: root on any node, "+
+		"even a revoked one, can read %[1]s's exports, "+
 		"disconnect it and introduce clusters to it; upgrade %[1]s", peer)
 }
 
@@ -65,17 +66,17 @@ func (c controlServer) Restrict(ctx context.Context, req *RestrictRequest) (*Res
 		err = v.records.update(ctx, p.Peer, func(p *Peer) { p.Restricted = true })
 	}
 	if errors.Is(err, errBadRequest) {
-		return nil, refuse(codes.InvalidArgument, Refusal_UNKNOWN, "%s", plain(err.Error()))
+		return nil, reject(codes.InvalidArgument, Refusal_UNKNOWN, "%s", sanitize(err.Error()))
 	}
 	if err != nil {
-		return nil, v.ownStoreFailed(err)
+		return nil, v.localFailure(err)
 	}
 	return &RestrictResponse{Certificate: cert}, nil
 }
 
 // replaceUser gives a peer a new user. The old one goes first, so that a failure
 // never leaves a user that no record names.
-func (r *recordStore) replaceUser(ctx context.Context, p stored, request []byte) (cert []byte, err error) {
+func (r *recordStore) replaceUser(ctx context.Context, p storedPeer, request []byte) (cert []byte, err error) {
 	authority, err := r.keys.authority(ctx)
 	if err != nil {
 		return nil, err
@@ -154,9 +155,9 @@ func (h *Holder) restrictUser(ctx context.Context, p Peer, last bool) error {
 			return err
 		}
 	}
-	var answer *RestrictResponse
-	err = h.client.ask(ctx, p, func(l *link) (err error) {
-		answer, err = NewControlClient(l.GRPC).Restrict(ctx, &RestrictRequest{Request: request})
+	var resp *RestrictResponse
+	err = h.client.request(ctx, p, func(l *link) (err error) {
+		resp, err = NewControlClient(l.GRPC).Restrict(ctx, &RestrictRequest{Request: request})
 		return err
 	})
 	switch {
@@ -169,7 +170,7 @@ func (h *Holder) restrictUser(ctx context.Context, p Peer, last bool) error {
 	case request == nil:
 		return h.setAccess(ctx, p, AccessRead)
 	}
-	pair, err := p.issued(answer.GetCertificate(), key, h.Self.Cluster, h.Now())
+	pair, err := p.issued(resp.GetCertificate(), key, h.Self.Cluster, h.Now())
 	if err != nil {
 		return fmt.Errorf("the new certificate from cluster %s is invalid: %w", p.Name(), err)
 	}
@@ -192,7 +193,7 @@ func (h *Holder) setAccess(ctx context.Context, p Peer, access Access) error {
 	return h.records.update(ctx, p, func(p *Peer) { p.Access = access })
 }
 
-// check asks a peer that has rejected an agent. If the peer has left, Ask records
+// check asks a peer that has rejected an agent. If the peer has left, request records
 // it. If the record has a replaced user, as after a restore, it gets a new one.
 func (h *Holder) check(ctx context.Context, of Peer) error {
 	// The lock keeps a replacement in progress from looking like a lost one.
@@ -201,7 +202,7 @@ func (h *Holder) check(ctx context.Context, of Peer) error {
 		if err != nil || !found || p.State == Left {
 			return err
 		}
-		err = h.client.ask(ctx, p.Peer, func(l *link) error {
+		err = h.client.request(ctx, p.Peer, func(l *link) error {
 			_, err := l.Report(ctx, &ReportRequest{})
 			return err
 		})

@@ -32,25 +32,25 @@ type server struct {
 	rings     *ringUpdater
 	connector *connector
 
-	pending   pending
-	hints     hints
+	pending   pendingCSRs
+	coalescer coalescer
 	verifying chan struct{} // semaphore
 }
 
-// ownStoreFailed returns the error for a request that failed for a local
+// localFailure returns the error for a request that failed for a local
 // reason. It hides the details, which may reveal the contents of etcd.
-func (v *server) ownStoreFailed(err error) error {
+func (v *server) localFailure(err error) error {
 	v.Log.Warn("failed to handle a peer's request", "error", err)
 	if errors.Is(err, errNoRing) {
-		return refuse(codes.Unavailable, Refusal_UNKNOWN, "%s", errNoRing)
+		return reject(codes.Unavailable, Refusal_UNKNOWN, "%s", errNoRing)
 	}
 	if errors.Is(err, errNoAgent) {
-		return refuse(codes.Unavailable, Refusal_UNKNOWN, "%s; try again", errNoAgent)
+		return reject(codes.Unavailable, Refusal_UNKNOWN, "%s; try again", errNoAgent)
 	}
 	if errors.Is(err, kvstore.ErrUnavailable) || errors.Is(err, context.DeadlineExceeded) {
-		return refuse(codes.Unavailable, Refusal_UNKNOWN, "its etcd is unavailable; try again")
+		return reject(codes.Unavailable, Refusal_UNKNOWN, "its etcd is unavailable; try again")
 	}
-	return refuse(codes.Internal, Refusal_UNKNOWN, "internal error; see %s", v.node.logLocation())
+	return reject(codes.Internal, Refusal_UNKNOWN, "internal error; see %s", v.node.logLocation())
 }
 
 // userOf returns the user of the certificate that this cluster's CA has signed
@@ -62,9 +62,9 @@ func userOf(ctx context.Context) string {
 	return nodelink.CallerOf(ctx).User
 }
 
-// controller is like caller, for a request that changes state. It rejects the
+// privilegedCaller is like caller, for a request that changes state. It rejects the
 // nodes of a peer with node credentials.
-func (v *server) controller(ctx context.Context) (stored, error) {
+func (v *server) privilegedCaller(ctx context.Context) (storedPeer, error) {
 	p, err := v.caller(ctx)
 	if err == nil && p.Restricted {
 		err = v.checkProof(ctx, p.Peer)
@@ -75,7 +75,7 @@ func (v *server) controller(ctx context.Context) (stored, error) {
 // checkProof rejects a request unless it comes from a holder of p's CA key.
 func (v *server) checkProof(ctx context.Context, p Peer) error {
 	if err := nodelink.VerifyProof(ctx, p.Name(), []byte(p.Authority), v.Now()); err != nil {
-		return refuse(codes.PermissionDenied, Refusal_UNKNOWN,
+		return reject(codes.PermissionDenied, Refusal_UNKNOWN,
 			"the request needs the CA key of cluster %s, whose nodes may only read: %s", p.Name(), err)
 	}
 	return nil
@@ -83,59 +83,60 @@ func (v *server) checkProof(ctx context.Context, p Peer) error {
 
 // caller returns the record of the peer that sent a request, identified by the
 // certificate that this cluster's CA signed for it.
-func (v *server) caller(ctx context.Context) (stored, error) {
+func (v *server) caller(ctx context.Context) (storedPeer, error) {
 	p, err := v.connectionOf(ctx)
 	if err == nil && p.User != userOf(ctx) {
-		return stored{}, refuse(codes.PermissionDenied, Refusal_REPLACED,
+		return storedPeer{}, reject(codes.PermissionDenied, Refusal_REPLACED,
 			"this cluster's certificate there was replaced after a node was revoked")
 	}
 	return p, err
 }
 
 // connectionOf is like caller, but also accepts a user that has been replaced.
-func (v *server) connectionOf(ctx context.Context) (stored, error) {
+func (v *server) connectionOf(ctx context.Context) (storedPeer, error) {
 	user := userOf(ctx)
 	if user == "" {
-		return stored{}, refuse(codes.Unauthenticated, Refusal_UNKNOWN,
+		return storedPeer{}, reject(codes.Unauthenticated, Refusal_UNKNOWN,
 			"the request requires a certificate signed by cluster %s", v.Self.Cluster)
 	}
-	left := refuse(codes.PermissionDenied, Refusal_LEFT,
+	left := reject(codes.PermissionDenied, Refusal_LEFT,
 		"it is no longer connected to this cluster: disconnect it here too, or reconnect with a new token")
 	cluster, ok := pki.ClusterOf(user)
 	if !ok {
-		return stored{}, left
+		return storedPeer{}, left
 	}
 	p, found, err := v.records.get(ctx, cluster)
 	if err == nil && !found {
 		if _, err = v.Store.Get(ctx, newStoreKey); err == nil {
-			return stored{}, refuse(codes.Unavailable, Refusal_UNKNOWN,
-				"its etcd is new and has no record of this cluster: run clustermesh kvstore restore there, or disconnect and reconnect")
+			return storedPeer{}, reject(codes.Unavailable, Refusal_UNKNOWN,
+				"its etcd is new and has no record of this cluster: run clustermesh kvstore restore there, "+
+					"or disconnect and reconnect")
 		}
 		if errors.Is(err, kvstore.ErrNotFound) { // a restore may just have finished
 			p, found, err = v.records.get(ctx, cluster)
 		}
 	}
 	if err != nil {
-		return stored{}, v.ownStoreFailed(err)
+		return storedPeer{}, v.localFailure(err)
 	}
 	if !found && v.Follows != nil && v.Follows(cluster, user) {
-		return stored{}, refuse(codes.Unavailable, Refusal_UNKNOWN,
+		return storedPeer{}, reject(codes.Unavailable, Refusal_UNKNOWN,
 			"its etcd currently has no record of this cluster; try again")
 	}
 	if !found || p.User != user && p.FirstUser == "" || p.State == Left {
-		return stored{}, left
+		return storedPeer{}, left
 	}
 	return p, nil
 }
 
 // Confirm moves the caller from Joining to Connected.
 func (v *server) Confirm(ctx context.Context, _ *ConfirmRequest) (*ConfirmResponse, error) {
-	p, err := v.controller(ctx)
+	p, err := v.privilegedCaller(ctx)
 	if err != nil {
 		return nil, err
 	}
 	if err := v.records.markConnected(ctx, p); err != nil {
-		return nil, v.ownStoreFailed(err)
+		return nil, v.localFailure(err)
 	}
 	return &ConfirmResponse{}, nil
 }
@@ -146,9 +147,9 @@ func (v *server) Verify(req *VerifyRequest, stream grpc.ServerStreamingServer[Ve
 	if err != nil {
 		return err
 	}
-	timeout := time.Duration(min(req.GetTimeout(), maxVerify.Milliseconds())) * time.Millisecond
+	timeout := time.Duration(min(req.GetTimeout(), maxVerifyTimeout.Milliseconds())) * time.Millisecond
 	if timeout <= 0 {
-		timeout = maxVerify
+		timeout = maxVerifyTimeout
 	}
 	ctx, cancel := context.WithTimeout(stream.Context(), timeout)
 	defer cancel()
@@ -156,7 +157,7 @@ func (v *server) Verify(req *VerifyRequest, stream grpc.ServerStreamingServer[Ve
 	case v.verifying <- struct{}{}:
 		defer func() { <-v.verifying }()
 	case <-ctx.Done():
-		return refuse(codes.ResourceExhausted, Refusal_UNKNOWN, "it is busy running checks for other peers; try again")
+		return reject(codes.ResourceExhausted, Refusal_UNKNOWN, "it is busy running checks for other peers; try again")
 	}
 	var sending sync.Mutex // Send is not safe for concurrent use
 	failed := v.Config.Verify(ctx, p.Peer, req.GetWait(), func(c Check) {
@@ -168,7 +169,7 @@ func (v *server) Verify(req *VerifyRequest, stream grpc.ServerStreamingServer[Ve
 	defer sending.Unlock()
 	last := &VerifyEvent{}
 	if failed != nil {
-		last.Failure = plain(failed.Error())
+		last.Failure = sanitize(failed.Error())
 	}
 	return stream.Send(last)
 }
@@ -181,7 +182,7 @@ func (v *server) Report(ctx context.Context, _ *ReportRequest) (*ReportResponse,
 	}
 	r, err := v.node.report(ctx, p.Name())
 	if err != nil {
-		return nil, v.ownStoreFailed(err)
+		return nil, v.localFailure(err)
 	}
 	return &ReportResponse{
 		At: r.At.UnixMilli(), Cluster: r.Node.Cluster, Node: r.Node.Node, Problems: r.Problems, Rtt: int64(r.RTT),
@@ -192,32 +193,32 @@ func (v *server) Report(ctx context.Context, _ *ReportRequest) (*ReportResponse,
 
 // Renew signs a new certificate for the caller's user.
 func (v *server) Renew(ctx context.Context, req *RenewRequest) (*RenewResponse, error) {
-	p, err := v.controller(ctx)
+	p, err := v.privilegedCaller(ctx)
 	if err != nil {
 		return nil, err
 	}
 	authority, err := v.keys.authority(ctx)
 	if err != nil {
-		return nil, v.ownStoreFailed(err)
+		return nil, v.localFailure(err)
 	}
 	cert, err := authority.Sign(req.GetRequest(), pki.Request{User: p.User}, v.Now())
 	if err != nil {
-		return nil, refuse(codes.InvalidArgument, Refusal_UNKNOWN, "the CSR was rejected: %s", err)
+		return nil, reject(codes.InvalidArgument, Refusal_UNKNOWN, "the CSR was rejected: %s", err)
 	}
 	leaf, err := pki.ParseCert(cert)
 	if err != nil {
-		return nil, v.ownStoreFailed(err)
+		return nil, v.localFailure(err)
 	}
 	p.UserExpires = leaf.NotAfter
 	if err := v.records.swap(ctx, p); err != nil {
-		return nil, v.ownStoreFailed(err)
+		return nil, v.localFailure(err)
 	}
 	return &RenewResponse{Certificate: cert}, nil
 }
 
 // Leave revokes the caller's user and records that it has left.
 func (v *server) Leave(ctx context.Context, req *LeaveRequest) (*LeaveResponse, error) {
-	p, err := v.controller(ctx)
+	p, err := v.privilegedCaller(ctx)
 	if err != nil {
 		return nil, err
 	}
@@ -227,15 +228,15 @@ func (v *server) Leave(ctx context.Context, req *LeaveRequest) (*LeaveResponse, 
 	return &LeaveResponse{}, nil
 }
 
-func (v *server) leave(ctx context.Context, p stored, undo bool) error {
+func (v *server) leave(ctx context.Context, p storedPeer, undo bool) error {
 	if undo {
-		p.State = Joining // so that left deletes the record
+		p.State = Joining // so that markLeft deletes the record
 	}
 	// The caller waits for less than a second, and does not call again.
-	ctx, cancel := context.WithTimeout(context.WithoutCancel(ctx), undoing)
+	ctx, cancel := context.WithTimeout(context.WithoutCancel(ctx), rollbackTimeout)
 	defer cancel()
 	if err := v.records.markLeft(ctx, p); err != nil {
-		return v.ownStoreFailed(err)
+		return v.localFailure(err)
 	}
 	return nil
 }

@@ -81,7 +81,7 @@ func newService(cfg Config, r role) *Service {
 	s.connector = &connector{
 		keys: r, node: r, network: s.network, records: s.records, tokens: s.tokens, client: s.client,
 	}
-	s.disconnector = &disconnector{Config: c, records: s.records, client: s.client, notifyTimeout: tellFor}
+	s.disconnector = &disconnector{Config: c, records: s.records, client: s.client, notifyTimeout: notifyTimeout}
 	s.api = &server{
 		Config: c, keys: r, node: r, network: s.network, records: s.records, tokens: s.tokens, client: s.client,
 		locator: s.locator, rings: s.rings, connector: s.connector, verifying: make(chan struct{}, maxVerifying),
@@ -231,19 +231,19 @@ func (s *Service) FinishRestore(ctx context.Context) error {
 // Ask requests a peer's view of the connection. It returns ErrLeft if the peer
 // has disconnected this cluster.
 func (s *Service) Ask(ctx context.Context, peer Peer) (report Report, err error) {
-	return s.client.askReport(ctx, peer)
+	return s.client.requestReport(ctx, peer)
 }
 
 // AskChecks asks a peer to run each connectivity check against this cluster
 // once, and passes the results to report.
 func (s *Service) AskChecks(ctx context.Context, peer Peer, report func(Check)) error {
-	return s.client.askNode(ctx, peer, func(l *link) error { return s.client.remoteVerify(ctx, l, false, report) })
+	return s.client.requestNode(ctx, peer, func(l *link) error { return s.client.remoteVerify(ctx, l, false, report) })
 }
 
 // AskPolicy sends a network policy query to a peer. It returns
 // errors.ErrUnsupported if the peer's release does not support policies.
 func (s *Service) AskPolicy(ctx context.Context, peer Peer, question []byte) (answer []byte, err error) {
-	return s.client.askPolicy(ctx, peer, question)
+	return s.client.requestPolicy(ctx, peer, question)
 }
 
 // AskNodeFlows sends a flow request to an agent of this cluster, at host:port,

@@ -60,12 +60,13 @@ func (h *storeHosts) servedByEtcd(ctx context.Context, endpoints []string) ([]st
 			return struct{}{}, !slices.ContainsFunc(endpoints, unknown)
 		}, nil)
 	}
-	kept := slices.DeleteFunc(slices.Clone(endpoints), unknown)
-	if len(kept) == 0 {
-		return nil, fmt.Errorf("etcd's certificate covers none of the endpoints %s: add their hosts to it, or change peering.storeEndpoints",
-			plain(strings.Join(endpoints, ", ")))
+	covered := slices.DeleteFunc(slices.Clone(endpoints), unknown)
+	if len(covered) == 0 {
+		return nil, fmt.Errorf("etcd's certificate covers none of the endpoints %s: add their hosts to it, "+
+			"or change peering.storeEndpoints",
+			sanitize(strings.Join(endpoints, ", ")))
 	}
-	return kept, nil
+	return covered, nil
 }
 
 // storeCertAt returns the certificate of the etcd member at an endpoint, or nil.

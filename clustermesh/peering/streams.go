@@ -98,7 +98,7 @@ func (c *agentClient) dialTransit(ctx context.Context, cluster, service, address
 		c.directory.mu.Lock()
 		c.directory.last = "" // another agent may have a link
 		c.directory.mu.Unlock()
-		return nil, errors.New(plain(status.Convert(err).Message()))
+		return nil, errors.New(sanitize(status.Convert(err).Message()))
 	}
 	near, far := net.Pipe()
 	go func() { // until the caller closes its end
@@ -147,7 +147,7 @@ type egressServer struct {
 func (e egressServer) Open(stream grpc.BidiStreamingServer[EgressMessage, EgressMessage]) error {
 	ctx := stream.Context()
 	if !nodelink.CallerOf(ctx).HasCAKey || e.cfg.DialTransit == nil {
-		return refuse(codes.PermissionDenied, Refusal_UNKNOWN, "the request is only for the cluster's CA holder")
+		return reject(codes.PermissionDenied, Refusal_UNKNOWN, "the request is only for the cluster's CA holder")
 	}
 	to, err := stream.Recv()
 	if err != nil {

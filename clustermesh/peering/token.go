@@ -135,8 +135,8 @@ var (
 		"not a token: expected a single line that begins with %q, as printed by clustermesh token create", TokenPrefix)
 	errNewToken = errors.New(
 		"the token is from a newer Causeway version: upgrade this cluster, or create a token with this version")
-	errBroken  = errors.New("the token is truncated or mistyped (checksum mismatch): copy the whole line again")
-	errWrapped = errors.New("the token contains whitespace: paste it as one line")
+	errCorruptToken = errors.New("the token is truncated or mistyped (checksum mismatch): copy the whole line again")
+	errWrapped      = errors.New("the token contains whitespace: paste it as one line")
 )
 
 var tokenVersion = regexp.MustCompile(`^cm[0-9]{1,3}\.`)
@@ -151,18 +151,19 @@ func ParseToken(text string) (Token, error) {
 	case !ours:
 		return Token{}, errNoToken
 	case len(text) > maxToken:
-		return Token{}, fmt.Errorf("the token has %d characters, but the maximum is %d: copy only the line printed by clustermesh token create",
+		return Token{}, fmt.Errorf("the token has %d characters, but the maximum is %d: "+
+			"copy only the line printed by clustermesh token create",
 			len(text), maxToken)
 	case strings.ContainsAny(payload, " \t\r\n\v\f"):
 		return Token{}, errWrapped
 	}
 	raw, err := base64.RawURLEncoding.Strict().DecodeString(payload)
 	if err != nil || len(raw) <= checksumSize {
-		return Token{}, errBroken
+		return Token{}, errCorruptToken
 	}
 	body, sum := raw[:len(raw)-checksumSize], sha256.Sum256(raw[:len(raw)-checksumSize])
 	if !bytes.Equal(raw[len(body):], sum[:checksumSize]) {
-		return Token{}, errBroken
+		return Token{}, errCorruptToken
 	}
 	t, err := decodeToken(body)
 	if err != nil {

@@ -14,7 +14,9 @@ import (
 
 func sampleToken() Token {
 	t := newToken()
-	t.Mesh, t.Cluster, t.Endpoints = "causeway", "west", []string{"172.29.2.11:7958", "[fd00::1]:7958", "west.example:7958"}
+	t.Mesh, t.Cluster, t.Endpoints = "causeway", "west", []string{
+		"172.29.2.11:7958", "[fd00::1]:7958", "west.example:7958",
+	}
 	t.Authority[0], t.Expires = 7, time.Date(2026, 10, 1, 12, 0, 0, 0, time.UTC)
 	return t
 }
@@ -79,7 +81,8 @@ func TestTokenIsRefused(t *testing.T) {
 	}
 }
 
-// Whatever single character is mistyped, it is noticed, and the error shows nothing of the token.
+// Any single mistyped character is detected, and the error does not quote the
+// token.
 func TestTokenMistyped(t *testing.T) {
 	token := sampleToken()
 	text := token.String()
@@ -121,7 +124,8 @@ func FuzzParseToken(f *testing.F) {
 	})
 }
 
-// FuzzToken reads what has a valid checksum, which FuzzParseToken hardly ever finds.
+// FuzzToken parses inputs with a valid checksum, which FuzzParseToken rarely
+// finds.
 func FuzzToken(f *testing.F) {
 	raw, _ := base64.RawURLEncoding.DecodeString(sampleToken().String()[len(TokenPrefix):])
 	f.Add(raw[:len(raw)-checksumSize])

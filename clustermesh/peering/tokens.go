@@ -22,9 +22,9 @@ const (
 	// introductionTTL is the lifetime of a token that is created for one
 	// cluster and handed over automatically.
 	introductionTTL = 5 * time.Minute
-	// rememberTokens is how long used and expired tokens are kept, so that a
+	// tokenRetention is how long used and expired tokens are kept, so that a
 	// late client gets the reason for the rejection.
-	rememberTokens = time.Hour
+	tokenRetention = time.Hour
 	// maxTokens limits the stored token records.
 	maxTokens = 256
 )
@@ -45,7 +45,7 @@ type TokenOptions struct {
 type tokenStore struct {
 	*Config
 	keys     keySource
-	attempts attempts
+	failures failureLimiter
 }
 
 // create creates a token for the cluster named only, or for any cluster if
@@ -55,7 +55,7 @@ func (s *tokenStore) create(ctx context.Context, local *localCluster, o TokenOpt
 	if err != nil {
 		return Token{}, err
 	}
-	if err := s.forgetTokens(ctx); err != nil {
+	if err := s.prune(ctx); err != nil {
 		return Token{}, err
 	}
 	t, now := newToken(), s.Now()
@@ -83,18 +83,18 @@ func (s *tokenStore) create(ctx context.Context, local *localCluster, o TokenOpt
 	return t, nil
 }
 
-// forgetTokens deletes old token records and expired guests. It fails if
+// prune deletes old token records and expired guests. It fails if
 // maxTokens remain.
-func (s *tokenStore) forgetTokens(ctx context.Context) error {
+func (s *tokenStore) prune(ctx context.Context) error {
 	entries, err := s.Store.List(ctx, tokensPrefix)
 	if err != nil {
 		return fmt.Errorf("list the tokens: %w", err)
 	}
-	left := 0
+	remaining := 0
 	for _, e := range entries {
 		r, err := decodeTokenRecord(e.Key, e.Value)
-		if err == nil && s.Now().Before(r.forgotten()) {
-			left++
+		if err == nil && s.Now().Before(r.retainedUntil()) {
+			remaining++
 			continue
 		}
 		if err != nil {
@@ -104,16 +104,17 @@ func (s *tokenStore) forgetTokens(ctx context.Context) error {
 			return fmt.Errorf("delete an old token: %w", err)
 		}
 	}
-	if left >= maxTokens {
+	if remaining >= maxTokens {
 		return fmt.Errorf(
-			"there are already %d tokens: delete some with clustermesh token delete, or wait for them to expire", left)
+			"there are already %d tokens: delete some with clustermesh token delete, or wait for them to expire",
+			remaining)
 	}
-	return s.forgetGuests(ctx, func(g Guest) bool { return s.Now().After(g.Expires) })
+	return s.pruneGuests(ctx, func(g Guest) bool { return s.Now().After(g.Expires) })
 }
 
-// forgetUsedBy deletes the records of a cluster's used tokens except the
+// pruneUsedBy deletes the records of a cluster's used tokens except the
 // newest, so that repeated joins leave only one. A failure is harmless.
-func (s *tokenStore) forgetUsedBy(ctx context.Context, cluster, newest string) {
+func (s *tokenStore) pruneUsedBy(ctx context.Context, cluster, newest string) {
 	records, err := s.list(ctx)
 	for _, r := range records {
 		if err == nil && r.UsedBy == cluster && r.ID != newest {
@@ -125,12 +126,12 @@ func (s *tokenStore) forgetUsedBy(ctx context.Context, cluster, newest string) {
 	}
 }
 
-// forgotten returns the time at which the record may be deleted.
-func (r TokenRecord) forgotten() time.Time {
+// retainedUntil returns the time at which the record may be deleted.
+func (r TokenRecord) retainedUntil() time.Time {
 	if !r.UsedAt.IsZero() {
-		return r.UsedAt.Add(rememberTokens)
+		return r.UsedAt.Add(tokenRetention)
 	}
-	return r.Expires.Add(rememberTokens)
+	return r.Expires.Add(tokenRetention)
 }
 
 // list implements [Service.Tokens].
@@ -145,7 +146,7 @@ func (s *tokenStore) list(ctx context.Context) (records []TokenRecord, err error
 			s.Log.Warn("cannot read a token record", "key", e.Key, "error", err)
 			continue
 		}
-		if s.Now().Before(r.forgotten()) {
+		if s.Now().Before(r.retainedUntil()) {
 			records = append(records, r)
 		}
 	}
@@ -176,37 +177,37 @@ func (s *tokenStore) delete(ctx context.Context, id string) error {
 	return nil
 }
 
-// presented is the record of a token that a client has presented.
-type presented struct {
+// presentedToken is the record of a token that a client has presented.
+type presentedToken struct {
 	TokenRecord
 	revision int64
 }
 
-// present validates a client's token. Its error is suitable as the response.
-func (v *server) present(ctx context.Context, c *Credential, cluster string) (presented, error) {
+// authenticateToken validates a client's token. Its error is suitable as the response.
+func (v *server) authenticateToken(ctx context.Context, c *Credential, cluster string) (presentedToken, error) {
 	source := nodelink.SourceOf(nodelink.RemoteAddr(ctx))
-	if err := v.tokens.attempts.allowed(source, v.Now()); err != nil {
+	if err := v.tokens.failures.allowed(source, v.Now()); err != nil {
 		// Not logged: the earlier failures were, and these are unbounded.
-		return presented{}, refuse(codes.ResourceExhausted, Refusal_TOKEN, "%s", err)
+		return presentedToken{}, reject(codes.ResourceExhausted, Refusal_TOKEN, "%s", err)
 	}
-	p, wrong, err := v.tokens.findToken(ctx, c)
+	p, invalid, err := v.tokens.findToken(ctx, c)
 	if err != nil {
-		return presented{}, v.ownStoreFailed(err)
+		return presentedToken{}, v.localFailure(err)
 	}
-	if wrong == "" && p.For != "" && p.For != cluster {
-		wrong = fmt.Sprintf("the token is only valid for cluster %s", p.For)
+	if invalid == "" && p.For != "" && p.For != cluster {
+		invalid = fmt.Sprintf("the token is only valid for cluster %s", p.For)
 	}
-	if wrong == "" {
+	if invalid == "" {
 		return p, nil
 	}
-	v.tokens.attempts.fail(source, v.Now())
-	v.Log.Warn("rejected a token", "id", plain(c.GetId()), "from", source, "why", wrong)
-	return presented{}, refuse(codes.PermissionDenied, Refusal_TOKEN, "%s", wrong)
+	v.tokens.failures.fail(source, v.Now())
+	v.Log.Warn("rejected a token", "id", sanitize(c.GetId()), "from", source, "why", invalid)
+	return presentedToken{}, reject(codes.PermissionDenied, Refusal_TOKEN, "%s", invalid)
 }
 
 // findToken returns a token's record, or the reason that the token is invalid.
 // An error is a failure of the local etcd.
-func (s *tokenStore) findToken(ctx context.Context, c *Credential) (p presented, wrong string, err error) {
+func (s *tokenStore) findToken(ctx context.Context, c *Credential) (p presentedToken, invalid string, err error) {
 	const unknown = "unknown token: it was deleted, or created by another cluster; create a new one"
 	if checkID(c.GetId()) != nil || len(c.GetSecret()) != secretSize {
 		return p, unknown, nil
@@ -229,16 +230,16 @@ func (s *tokenStore) findToken(ctx context.Context, c *Credential) (p presented,
 	case r.UsedBy != "":
 		return p, fmt.Sprintf(
 			"the token was already used by cluster %s at %s: tokens are single-use, so create a new one",
-			r.UsedBy, stamp(r.UsedAt)), nil
+			r.UsedBy, formatTime(r.UsedAt)), nil
 	case !now.Before(r.Expires):
 		return p, fmt.Sprintf("the token expired %s ago, at %s: create a new one",
-			now.Sub(r.Expires).Round(time.Second), stamp(r.Expires)), nil
+			now.Sub(r.Expires).Round(time.Second), formatTime(r.Expires)), nil
 	}
-	return presented{r, entry.Revision}, "", nil
+	return presentedToken{r, entry.Revision}, "", nil
 }
 
 // usedBy returns the conditional write that marks a token as used.
-func (p presented) usedBy(cluster string, now time.Time) (kvstore.Condition, kvstore.Op) {
+func (p presentedToken) usedBy(cluster string, now time.Time) (kvstore.Condition, kvstore.Op) {
 	p.UsedBy, p.UsedAt = cluster, now
 	key := tokenKey(p.ID)
 	return kvstore.Condition{Key: key, Revision: p.revision}, kvstore.Op{

@@ -62,7 +62,7 @@ func (m *Cluster) info() (c identity.ClusterInfo, err error) {
 	return c, identity.CheckCluster(c)
 }
 
-func (k known) message() *Known {
+func (k knownPeer) message() *Known {
 	return &Known{
 		Cluster: clusterMessage(k.info), State: string(k.state), Since: k.since.UnixMilli(), Replaceable: k.replaceable,
 		Introduced: k.introduced, Authority: k.authority[:],
@@ -70,7 +70,7 @@ func (k known) message() *Known {
 	}
 }
 
-func (m *Known) known() (k known, err error) {
+func (m *Known) known() (k knownPeer, err error) {
 	if k.info, err = m.GetCluster().info(); err != nil {
 		return k, err
 	}
@@ -139,7 +139,7 @@ func parseSide(m *Side) (s side, err error) {
 		return s, errors.New("it lists too many peers or requirements")
 	}
 	for i, capability := range s.requires {
-		s.requires[i] = plain(capability)
+		s.requires[i] = sanitize(capability)
 	}
 	for _, p := range m.GetPeers() {
 		k, err := p.known()
@@ -176,8 +176,8 @@ func checkKeys(keys [][]byte) error {
 
 func checkMessage(c Check) *CheckResult {
 	return &CheckResult{
-		Name: c.Name, From: c.From, To: c.To, Target: plain(c.Target), Outcome: string(c.Outcome),
-		Detail: plain(c.Detail), Cause: plain(c.Cause), Took: int64(c.Took),
+		Name: c.Name, From: c.From, To: c.To, Target: sanitize(c.Target), Outcome: string(c.Outcome),
+		Detail: sanitize(c.Detail), Cause: sanitize(c.Cause), Took: int64(c.Took),
 	}
 }
 
@@ -185,8 +185,9 @@ func checkMessage(c Check) *CheckResult {
 // of the message.
 func (m *CheckResult) check(by, toward string) Check {
 	c := Check{
-		Name: plain(m.GetName()), From: by, To: toward, Target: plain(m.GetTarget()), Detail: plain(m.GetDetail()),
-		Cause:   plain(m.GetCause()),
+		Name: sanitize(m.GetName()), From: by, To: toward, Target: sanitize(m.GetTarget()),
+		Detail:  sanitize(m.GetDetail()),
+		Cause:   sanitize(m.GetCause()),
 		Outcome: Failed, Took: max(0, time.Duration(m.GetTook())),
 	}
 	if o := Outcome(m.GetOutcome()); o == OK || o == Skipped {

@@ -28,8 +28,8 @@ import (
 	"golang.org/x/sync/errgroup"
 )
 
-// holderFlags configure what "clustermesh kvstore" does with the CA key when nodes
-// do not have it.
+// holderFlags configure "clustermesh kvstore" as the CA holder of nodes that do not
+// have the CA key.
 type holderFlags struct {
 	nodeCredentials bool
 	// externalIssuer leaves the services to the controller.
@@ -44,12 +44,19 @@ type holderFlags struct {
 }
 
 func (h *holderFlags) add(flags *pflag.FlagSet) {
-	flags.BoolVar(&h.nodeCredentials, "node-credentials", false, "keep the CA key from nodes, and give each its own etcd user; migrates an existing cluster")
-	flags.BoolVar(&h.externalIssuer, "external-issuer", false, "with --node-credentials, leave issuing to the Kubernetes controller")
-	flags.StringVar(&h.listen, "listen-nodes", "", fmt.Sprintf("`HOST:PORT` of the node API, with --node-credentials (default: --listen-client's host, port %d)", nodeapi.Port))
-	flags.Uint16Var(&h.port, "holder-port", peering.DefaultHolderPort, "TCP `PORT` to which agents forward peering, with --node-credentials")
-	flags.StringVar(&h.socket, "admin-socket", api.DefaultAdminSocket, "Unix socket `PATH` for commands that need the CA key, with --node-credentials")
-	flags.StringVar(&h.trustDomain, "trust-domain", "", "with --node-credentials, issue SVIDs in this trust `DOMAIN`, which must be CLUSTER.MESH")
+	flags.BoolVar(&h.nodeCredentials, "node-credentials", false,
+		"keep the CA key from nodes, and give each its own etcd user; migrates an existing cluster")
+	flags.BoolVar(&h.externalIssuer, "external-issuer", false,
+		"with --node-credentials, leave issuing to the Kubernetes controller")
+	flags.StringVar(&h.listen, "listen-nodes", "", fmt.Sprintf(
+		"`HOST:PORT` of the node API, with --node-credentials (default: --listen-client's host, port %d)",
+		nodeapi.Port))
+	flags.Uint16Var(&h.port, "holder-port", peering.DefaultHolderPort,
+		"TCP `PORT` to which agents forward peering, with --node-credentials")
+	flags.StringVar(&h.socket, "admin-socket", api.DefaultAdminSocket,
+		"Unix socket `PATH` for commands that need the CA key, with --node-credentials")
+	flags.StringVar(&h.trustDomain, "trust-domain", "",
+		"with --node-credentials, issue SVIDs in this trust `DOMAIN`, which must be CLUSTER.MESH")
 	flags.StringVar(&h.svidTTL, "svid-ttl", "", "SVID lifetime, a `DURATION` from 10s to 24h (default 1h)")
 }
 
@@ -67,13 +74,15 @@ func (c *storeCerts) checkHolder(cfg kvstore.ServerConfig) error {
 	case h.externalIssuer && serves:
 		return usageError("--listen-nodes and --trust-domain have no effect with --external-issuer")
 	case h.nodeCredentials && !h.externalIssuer && everywhere && h.advertise == "":
-		return usageError("--node-credentials needs an address that agents can reach: give --listen-client a host, or set --advertise-client")
+		return usageError("--node-credentials needs an address that agents can reach: give --listen-client a host, " +
+			"or set --advertise-client")
 	case h.svidTTL != "" && h.trustDomain == "":
 		return usageError("--svid-ttl requires --trust-domain")
 	case ttlErr != nil:
 		return usageError("--svid-ttl: %v", ttlErr)
 	case h.trustDomain != "" && !strings.HasPrefix(h.trustDomain, c.cluster+"."):
-		return usageError("--trust-domain %q: want %s.MESH, where MESH is the agents' gossip.mesh (default causeway)", h.trustDomain, c.cluster)
+		return usageError("--trust-domain %q: want %s.MESH, where MESH is the agents' gossip.mesh (default causeway)",
+			h.trustDomain, c.cluster)
 	}
 	return nil
 }
@@ -98,7 +107,8 @@ func prepareShared(ctx context.Context, root kvstore.Config, authority *pki.Auth
 	case err != nil:
 		return err
 	case mode == api.CredentialsPerNode && !mayRevert:
-		return errors.New("kvstore: this cluster's nodes have their own credentials: run clustermesh kvstore with --node-credentials")
+		return errors.New(
+			"kvstore: this cluster's nodes have their own credentials: run clustermesh kvstore with --node-credentials")
 	}
 	if err := peering.PrepareStore(ctx, root, authority); err != nil || !mayRevert || mode == api.CredentialsShared {
 		return err
@@ -136,11 +146,14 @@ func (c *storeCerts) serveHolder(ctx context.Context, addr net.Addr, authority *
 	}
 	defer listener.Close()
 	holder := c.newHolder(listener.Addr(), root.Endpoints, authority, store, log)
-	cfg := caholder.NodeAPIConfig{Holder: holder, Mirror: nodecreds.DirMirror(filepath.Join(c.dir, "revoked")), Log: log}
+	cfg := caholder.NodeAPIConfig{
+		Holder: holder, Mirror: nodecreds.DirMirror(filepath.Join(c.dir, "revoked")), Log: log,
+	}
 	if domain := c.holder.trustDomain; domain != "" {
 		ttl, _ := svid.ParseTTL(c.holder.svidTTL) // checkHolder has checked it.
 		cfg.SVID = &svid.Config{
-			TrustDomain: domain, TTL: ttl, Store: &svid.EtcdStore{Etcd: store, Cluster: c.cluster}, Etcd: store, Log: log,
+			TrustDomain: domain, TTL: ttl, Store: &svid.EtcdStore{Etcd: store, Cluster: c.cluster},
+			Etcd: store, Log: log,
 		}
 	}
 	nodes, err := caholder.NewNodeAPI(cfg)
@@ -155,11 +168,14 @@ func (c *storeCerts) serveHolder(ctx context.Context, addr net.Addr, authority *
 }
 
 // newHolder returns a CA holder that listens on the node API's IP.
-func (c *storeCerts) newHolder(nodeAPI net.Addr, etcd []string, authority *pki.Authority, store kvstore.Store, log *slog.Logger) *caholder.Holder {
+func (c *storeCerts) newHolder(
+	nodeAPI net.Addr, etcd []string, authority *pki.Authority, store kvstore.Store, log *slog.Logger,
+) *caholder.Holder {
 	ip, port := nodeAPI.(*net.TCPAddr).IP, strconv.Itoa(int(c.holder.port))
 	name, _ := os.Hostname() // It only labels tokens and messages.
 	cfg := caholder.Config{
-		Cluster: c.cluster, Name: cmp.Or(name, "kvstore"), Authority: authority, Store: store, Endpoints: etcd, NodeCredentials: true, Socket: c.holder.socket, Log: log,
+		Cluster: c.cluster, Name: cmp.Or(name, "kvstore"), Authority: authority, Store: store, Endpoints: etcd,
+		NodeCredentials: true, Socket: c.holder.socket, Log: log,
 		Listen: func(ctx context.Context) (net.Listener, error) {
 			return new(net.ListenConfig).Listen(ctx, "tcp", net.JoinHostPort(ip.String(), port))
 		},

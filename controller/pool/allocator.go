@@ -19,7 +19,7 @@ const (
 	ReasonUnavailable = "AddressUnavailable"
 )
 
-// Service is what the allocator needs to know about a Service.
+// Service is the allocator's view of a Kubernetes Service.
 type Service struct {
 	// Name is NAMESPACE/NAME.
 	Name string
@@ -61,9 +61,9 @@ type Allocator struct {
 	pool     Pool
 	services map[string]*entry
 	owners   map[netip.Addr]*entry
-	// shown and nodeIPs map an address to the Services or nodes that have it.
-	shown, nodeIPs map[netip.Addr][]string
-	nodes          map[string][]netip.Addr
+	// statusIPs and nodeIPs map an address to the Services or nodes that have it.
+	statusIPs, nodeIPs map[netip.Addr][]string
+	nodes              map[string][]netip.Addr
 	// released holds the addresses that are used last, oldest first: DNS records
 	// and clients may still point at them.
 	released []netip.Addr
@@ -78,7 +78,7 @@ type Allocator struct {
 func New(p Pool) *Allocator {
 	return &Allocator{
 		pool: p, services: map[string]*entry{}, owners: map[netip.Addr]*entry{},
-		shown: map[netip.Addr][]string{}, nodeIPs: map[netip.Addr][]string{}, nodes: map[string][]netip.Addr{},
+		statusIPs: map[netip.Addr][]string{}, nodeIPs: map[netip.Addr][]string{}, nodes: map[string][]netip.Addr{},
 		dirty: map[string]*entry{}, waiting: map[string]*entry{},
 	}
 }
@@ -90,7 +90,7 @@ func (a *Allocator) Put(s Service) {
 		e = &entry{}
 		a.services[s.Name] = e
 	}
-	a.reindex(a.shown, s.Name, e.Status, s.Status)
+	a.reindex(a.statusIPs, s.Name, e.Status, s.Status)
 	e.Service, a.dirty[s.Name] = s, e
 }
 
@@ -100,7 +100,7 @@ func (a *Allocator) Delete(name string) {
 	if e == nil {
 		return
 	}
-	a.reindex(a.shown, name, e.Status, nil)
+	a.reindex(a.statusIPs, name, e.Status, nil)
 	a.release(e, func(netip.Addr) bool { return true })
 	delete(a.services, name)
 	delete(a.dirty, name)
@@ -137,7 +137,7 @@ func (a *Allocator) reindex(index map[netip.Addr][]string, name string, before, 
 // Flush allocates addresses, and returns the results that may have changed.
 func (a *Allocator) Flush() (results []Result) {
 	for _, e := range a.dirty {
-		a.release(e, func(address netip.Addr) bool { return !a.suits(e, address) })
+		a.release(e, func(address netip.Addr) bool { return !a.eligible(e, address) })
 	}
 	if a.freed {
 		maps.Copy(a.dirty, a.waiting)
@@ -179,9 +179,10 @@ func (e *entry) holds(f Family) bool {
 	return slices.ContainsFunc(e.held, func(held netip.Addr) bool { return familyOf(held) == f })
 }
 
-// suits reports whether a Service may have an address, other Services aside.
-func (a *Allocator) suits(e *entry, address netip.Addr) bool {
-	return e.Wanted && a.pool.Contains(address) && a.nodeIPs[address] == nil && slices.Contains(e.Families, familyOf(address)) &&
+// eligible reports whether a Service may have an address, other Services aside.
+func (a *Allocator) eligible(e *entry, address netip.Addr) bool {
+	return e.Wanted && a.pool.Contains(address) && a.nodeIPs[address] == nil &&
+		slices.Contains(e.Families, familyOf(address)) &&
 		(len(e.Requested) == 0 || slices.Contains(e.Requested, address))
 }
 
@@ -201,26 +202,28 @@ func (a *Allocator) release(e *entry, unwanted func(netip.Addr) bool) {
 	})
 }
 
-// recover takes over what an earlier allocator assigned.
+// recover takes over an earlier allocator's assignments.
 func (a *Allocator) recover(e *entry) {
 	e.problems = nil
 	if len(e.held) > 0 {
 		return
 	}
 	for _, address := range e.Status {
-		if a.owners[address] == nil && a.suits(e, address) {
+		if a.owners[address] == nil && a.eligible(e, address) {
 			a.take(e, address)
 		}
 	}
 }
 
-// user names who prevents a Service from getting an address, or returns "".
-func (a *Allocator) user(e *entry, address netip.Addr) string {
+// conflict describes the holder of an address that a Service cannot get, or
+// returns "".
+func (a *Allocator) conflict(e *entry, address netip.Addr) string {
 	if nodes := a.nodeIPs[address]; nodes != nil {
 		return "node " + nodes[0]
 	}
 	// The other Service is not named: it may be another tenant's.
-	if a.owners[address] != nil || slices.ContainsFunc(a.shown[address], func(name string) bool { return name != e.Name }) {
+	if a.owners[address] != nil ||
+		slices.ContainsFunc(a.statusIPs[address], func(name string) bool { return name != e.Name }) {
 		return "another Service"
 	}
 	return ""
@@ -230,20 +233,23 @@ func (a *Allocator) user(e *entry, address netip.Addr) string {
 func (a *Allocator) grant(e *entry) {
 	for _, address := range e.Requested {
 		var why string
-		switch user := a.user(e, address); {
+		switch user := a.conflict(e, address); {
 		case !e.Wanted || slices.Contains(e.held, address):
 			continue
 		case !a.pool.Contains(address):
 			why = fmt.Sprintf("is not in the address pool (%s): request another or extend the pool", a.pool)
 		case !slices.Contains(e.Families, familyOf(address)):
-			why = fmt.Sprintf("is %s, which is not in spec.ipFamilies: request another or change spec.ipFamilyPolicy", familyOf(address))
+			why = fmt.Sprintf("is %s, which is not in spec.ipFamilies: request another or change spec.ipFamilyPolicy",
+				familyOf(address))
 		case user != "":
 			why = "is in use by " + user + ": request another or free it"
 		default:
 			a.take(e, address)
 			continue
 		}
-		e.problems = append(e.problems, Problem{ReasonUnavailable, fmt.Sprintf("The requested address %s %s", address, why)})
+		e.problems = append(e.problems, Problem{
+			ReasonUnavailable, fmt.Sprintf("The requested address %s %s", address, why),
+		})
 	}
 }
 
@@ -258,14 +264,17 @@ func (a *Allocator) fill(e *entry) {
 		case !a.pool.has(f):
 			if e.Required || !slices.ContainsFunc(e.Families, a.pool.has) {
 				e.problems = append(e.problems, Problem{ReasonUnavailable,
-					fmt.Sprintf("The address pool (%s) has no %s addresses: add some or change spec.ipFamilies", a.pool, f)})
+					fmt.Sprintf("The address pool (%s) has no %s addresses: add some or change spec.ipFamilies",
+						a.pool, f)})
 			}
 		default:
 			if address, ok := a.next(e, f); ok {
 				a.take(e, address)
 			} else {
 				e.problems = append(e.problems, Problem{ReasonExhausted,
-					fmt.Sprintf("The address pool (%s) has no free %s address: extend it or delete a LoadBalancer Service", a.pool, f)})
+					fmt.Sprintf(
+						"The address pool (%s) has no free %s address: extend it or delete a LoadBalancer Service",
+						a.pool, f)})
 			}
 		}
 	}
@@ -278,12 +287,12 @@ func (a *Allocator) next(e *entry, f Family) (netip.Addr, bool) {
 		recent[address] = true
 	}
 	for address := range a.pool.addresses(f) {
-		if !recent[address] && a.user(e, address) == "" {
+		if !recent[address] && a.conflict(e, address) == "" {
 			return address, true
 		}
 	}
 	for _, address := range a.released {
-		if familyOf(address) == f && a.user(e, address) == "" {
+		if familyOf(address) == f && a.conflict(e, address) == "" {
 			return address, true
 		}
 	}

@@ -41,7 +41,9 @@ func Parse(entries []string) (Pool, error) {
 		}
 		for _, cidr := range unusable {
 			if prefix := netip.MustParsePrefix(cidr); s.overlaps(span{first: prefix.Addr(), last: lastOf(prefix)}) {
-				return Pool{}, fmt.Errorf("address pool %q overlaps the reserved range %s: use unicast addresses on the nodes' network", text, cidr)
+				return Pool{}, fmt.Errorf(
+					"address pool %q overlaps the reserved range %s: use unicast addresses on the nodes' network",
+					text, cidr)
 			}
 		}
 		if i := slices.IndexFunc(p.spans, s.overlaps); i >= 0 {

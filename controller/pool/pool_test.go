@@ -35,13 +35,15 @@ func TestParse(t *testing.T) {
 		"fd00::/126 fd00::9-fd00::a":   "fd00::1 fd00::2 fd00::3 fd00::9 fd00::a",
 	} {
 		p := mustParse(t, text)
-		if got := slices.AppendSeq(slices.Collect(p.addresses(IPv4)), p.addresses(IPv6)); !slices.Equal(got, addrs(want)) {
+		if got := slices.AppendSeq(slices.Collect(p.addresses(IPv4)),
+			p.addresses(IPv6)); !slices.Equal(got, addrs(want)) {
 			t.Errorf("%s has %v, want %s", text, got, want)
 		}
 	}
 	for text, want := range map[string]string{
-		"ten": "expected a CIDR", "10.0.0.0/33": "expected a CIDR", "10.0.0.1-9": "expected a CIDR", "fd00::1%eth0": "expected a CIDR",
-		"10.0.0.1/24": "use 10.0.0.0/24", "10.0.0.9-10.0.0.1": "ends before", "10.0.0.1-fd00::1": "mixes",
+		"ten": "expected a CIDR", "10.0.0.0/33": "expected a CIDR", "10.0.0.1-9": "expected a CIDR",
+		"fd00::1%eth0": "expected a CIDR",
+		"10.0.0.1/24":  "use 10.0.0.0/24", "10.0.0.9-10.0.0.1": "ends before", "10.0.0.1-fd00::1": "mixes",
 		"10.0.0.0/24 10.0.0.7": `overlaps "10.0.0.0/24"`, "0.0.0.0/0": "reserved", "126.0.0.1-128.0.0.1": "127.0.0.0/8",
 		"::ffff:10.0.0.1": "reserved", "ff02::1": "reserved",
 	} {
@@ -61,7 +63,9 @@ type cluster struct {
 }
 
 func newCluster(t *testing.T, pool string) *cluster {
-	return &cluster{t: t, Allocator: New(mustParse(t, pool)), services: map[string]Service{}, problems: map[string]string{}}
+	return &cluster{
+		t: t, Allocator: New(mustParse(t, pool)), services: map[string]Service{}, problems: map[string]string{},
+	}
 }
 
 func (c *cluster) put(name string, edits ...func(*Service)) {
@@ -107,7 +111,8 @@ func (c *cluster) expect(name, addresses, problem string) {
 	c.t.Helper()
 	c.settle()
 	got := c.problems[name]
-	if !slices.Equal(c.services[name].Status, addrs(addresses)) || !strings.Contains(got, problem) || problem == "" && got != "[]" {
+	if !slices.Equal(c.services[name].Status, addrs(addresses)) || !strings.Contains(got, problem) ||
+		problem == "" && got != "[]" {
 		c.t.Fatalf("%s has %v and %s, want [%s] and %q", name, c.services[name].Status, got, addresses, problem)
 	}
 }
@@ -218,7 +223,8 @@ func TestRandomHistories(t *testing.T) {
 			before := maps.Clone(c.services)
 			c.restart(c.pool)
 			c.settle()
-			if !maps.EqualFunc(before, c.services, func(a, b Service) bool { return slices.Equal(a.Status, b.Status) }) {
+			if !maps.EqualFunc(before,
+				c.services, func(a, b Service) bool { return slices.Equal(a.Status, b.Status) }) {
 				t.Fatalf("a restart changed %v to %v", before, c.services)
 			}
 		}

@@ -14,7 +14,8 @@ import (
 	"causeway/internal/dev/testenv"
 )
 
-// closedWithin tells how long it takes until the other side closes a connection, whatever it sends until then.
+// closedWithin returns the time until the server closes a connection, and discards
+// its data.
 func closedWithin(t testing.TB, conn net.Conn, limit time.Duration) time.Duration {
 	t.Helper()
 	began := time.Now()
@@ -25,7 +26,7 @@ func closedWithin(t testing.TB, conn net.Conn, limit time.Duration) time.Duratio
 	return time.Since(began)
 }
 
-// TestSlowConnectionsAreClosed: whoever connects and does not ask for something soon.
+// A connection that does not deliver a request in time is closed.
 func TestSlowConnectionsAreClosed(t *testing.T) {
 	west := startServer(t)
 	active, err := dialer.Connect(t.Context(), west.pin, []string{west.endpoint})
@@ -42,7 +43,10 @@ func TestSlowConnectionsAreClosed(t *testing.T) {
 	must(t, err)
 	trickle := west.secured()
 	var all sync.WaitGroup
-	for name, conn := range map[string]net.Conn{"silent": west.connection(), "half a handshake": half, "no request": west.secured(), "no request after HTTP/2's": greeted, "trickle": trickle} {
+	for name, conn := range map[string]net.Conn{
+		"silent": west.connection(), "half a handshake": half, "no request": west.secured(),
+		"no request after HTTP/2's": greeted, "trickle": trickle,
+	} {
 		all.Go(func() {
 			if took := closedWithin(t, conn, 2*firstRequestTimeout); took > firstRequestTimeout+2*time.Second {
 				t.Errorf("%s: closed after %s", name, took)
@@ -50,7 +54,7 @@ func TestSlowConnectionsAreClosed(t *testing.T) {
 		})
 	}
 	all.Go(func() {
-		for i := 0; ; i++ { // one byte after the other, as slowly as it gets
+		for i := 0; ; i++ { // one byte at a time
 			if _, err := trickle.Write([]byte{preface[i%len(preface)]}); err != nil || i == len(preface)-2 {
 				return
 			}
@@ -63,7 +67,7 @@ func TestSlowConnectionsAreClosed(t *testing.T) {
 	})
 	all.Wait()
 
-	// Who has asked for something in time is left alone.
+	// A connection that sent a request in time stays open.
 	if err := checkHealth(t.Context(), active); err != nil {
 		t.Error(err)
 	}
@@ -94,7 +98,8 @@ func TestSources(t *testing.T) {
 		a, b string
 		same bool
 	}{
-		{"10.0.0.1:1", "10.0.0.1:2", true}, {"10.0.0.1:1", "10.0.0.2:1", false}, {"[::ffff:10.0.0.1]:1", "10.0.0.1:1", true},
+		{"10.0.0.1:1", "10.0.0.1:2", true}, {"10.0.0.1:1", "10.0.0.2:1", false},
+		{"[::ffff:10.0.0.1]:1", "10.0.0.1:1", true},
 		{"[fd00::1]:1", "[fd00::2:1]:1", true}, {"[fd00::1]:1", "[fd00:0:0:1::1]:1", false},
 	} {
 		if got := SourceOf(at(tc.a)) == SourceOf(at(tc.b)); got != tc.same {

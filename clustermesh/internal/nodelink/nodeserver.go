@@ -43,7 +43,9 @@ func (n *nodeServer) dispatcher(apiTLS TLSFunc) nodeDispatcher {
 		}
 		return apiTLS(hello)
 	}
-	return nodeDispatcher{credentials.NewTLS(&tls.Config{MinVersion: tls.VersionTLS13, GetConfigForClient: selectTLS}), n}
+	return nodeDispatcher{
+		credentials.NewTLS(&tls.Config{MinVersion: tls.VersionTLS13, GetConfigForClient: selectTLS}), n,
+	}
 }
 
 func (d nodeDispatcher) ServerHandshake(raw net.Conn) (net.Conn, credentials.AuthInfo, error) {

@@ -75,7 +75,8 @@ func (p Pin) verify(endpoint string, chain []*x509.Certificate, now time.Time) e
 		return fmt.Errorf("%s is %w, not of cluster %s", endpoint, ErrOwnNode, p.Cluster)
 	}
 	if got := pki.FingerprintOf(authority); got != p.CA && !p.AnyCA {
-		return fmt.Errorf("%w: the CA at %s has fingerprint %s, but the %s specifies %s: the connection is intercepted, or cluster %s has a new CA; nothing was sent",
+		return fmt.Errorf("%w: the CA at %s has fingerprint %s, but the %s specifies %s: "+
+			"the connection is intercepted, or cluster %s has a new CA; nothing was sent",
 			ErrOtherCA, endpoint, got, p.Source, p.CA, p.Cluster)
 	}
 	roots := x509.NewCertPool()
@@ -84,7 +85,8 @@ func (p Pin) verify(endpoint string, chain []*x509.Certificate, now time.Time) e
 		return fmt.Errorf("the server at %s is not cluster %s: its certificate is for %.100q",
 			endpoint, p.Cluster, chain[0].DNSNames)
 	}
-	if _, err := chain[0].Verify(x509.VerifyOptions{Roots: roots, DNSName: ServerName(p.Cluster), CurrentTime: now}); err != nil {
+	options := x509.VerifyOptions{Roots: roots, DNSName: ServerName(p.Cluster), CurrentTime: now}
+	if _, err := chain[0].Verify(options); err != nil {
 		return fmt.Errorf("the certificate at %s is signed by cluster %s but is invalid: %w", endpoint, p.Cluster, err)
 	}
 	return nil

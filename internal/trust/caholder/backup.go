@@ -36,9 +36,12 @@ type Backups struct {
 // others again.
 func BackupPrefixes(cluster string) []string {
 	return []string{
-		peering.AuthorityKey, peering.RingKey, ClusterIDKey, peering.PeersPrefix, nodecreds.RevokedPrefix, policy.ExportPrefix(cluster),
-		kvstore.PrivatePrefix + "policy/declared/", kvstore.PrivatePrefix + "gateway/objects/", kvstore.PrivatePrefix + "policy/keys/",
-		lb.ServicesPrefix(cluster), kvstore.Prefix + "clusterips/" + cluster + "/", identity.IDsPrefix(cluster), identity.LabelsPrefix(cluster),
+		peering.AuthorityKey, peering.RingKey, ClusterIDKey, peering.PeersPrefix, nodecreds.RevokedPrefix,
+		policy.ExportPrefix(cluster),
+		kvstore.PrivatePrefix + "policy/declared/", kvstore.PrivatePrefix + "gateway/objects/",
+		kvstore.PrivatePrefix + "policy/keys/",
+		lb.ServicesPrefix(cluster), kvstore.Prefix + "clusterips/" + cluster + "/", identity.IDsPrefix(cluster),
+		identity.LabelsPrefix(cluster),
 	}
 }
 
@@ -69,7 +72,9 @@ func (b Backups) Backup(ctx context.Context) (out api.Backup, err error) {
 func (b Backups) Restore(ctx context.Context, from api.Backup, overwrite bool) (done api.Restored, err error) {
 	switch {
 	case from.Version != api.BackupVersion:
-		return done, api.Invalid("the backup has format version %d, but this release supports version %d: restore it with the release that created it, or a later one", from.Version, api.BackupVersion)
+		return done, api.Invalid("the backup has format version %d, but this release supports version %d: "+
+			"restore it with the release that created it, or a later one",
+			from.Version, api.BackupVersion)
 	case from.Cluster != b.Cluster:
 		return done, api.Invalid("the backup is of cluster %q, but this is cluster %q", from.Cluster, b.Cluster)
 	}
@@ -80,9 +85,9 @@ func (b Backups) Restore(ctx context.Context, from api.Backup, overwrite bool) (
 		err = b.restoreEntry(ctx, from.Entries[0], true, &done)
 		return done, err
 	}
-	kept := BackupPrefixes(b.Cluster)
+	prefixes := BackupPrefixes(b.Cluster)
 	for _, e := range from.Entries {
-		if !slices.ContainsFunc(kept, func(prefix string) bool { return strings.HasPrefix(e.Key, prefix) }) {
+		if !slices.ContainsFunc(prefixes, func(prefix string) bool { return strings.HasPrefix(e.Key, prefix) }) {
 			return done, api.Invalid("the backup contains the unexpected key %q; nothing was changed", e.Key)
 		}
 	}
@@ -95,7 +100,8 @@ func (b Backups) Restore(ctx context.Context, from api.Backup, overwrite bool) (
 			}
 		case strings.HasPrefix(e.Key, peering.PeersPrefix):
 			if peers[e.Key], err = peering.DecodePeer(e.Key, e.Value); err != nil {
-				return done, api.Invalid("the backup is damaged: %v; nothing was changed; use --skip-peer to omit that peer", err)
+				return done, api.Invalid(
+					"the backup is damaged: %v; nothing was changed; use --skip-peer to omit that peer", err)
 			}
 		}
 	}
@@ -107,7 +113,8 @@ func (b Backups) Restore(ctx context.Context, from api.Backup, overwrite bool) (
 			err = write()
 		}
 		if err != nil {
-			return done, fmt.Errorf("restored %d of %d entries; try again for the rest: %w", done.Written, len(from.Entries), err)
+			return done, fmt.Errorf("restored %d of %d entries; try again for the rest: %w",
+				done.Written, len(from.Entries), err)
 		}
 	}
 	return done, b.Peering.FinishRestore(ctx)
@@ -129,11 +136,11 @@ func (b Backups) restoreEntry(ctx context.Context, e api.BackupEntry, overwrite 
 	store := b.Store
 	err := store.Create(ctx, e.Key, e.Value)
 	if errors.Is(err, kvstore.ErrConflict) {
-		var there kvstore.Entry
-		there, err = store.Get(ctx, e.Key)
+		var existing kvstore.Entry
+		existing, err = store.Get(ctx, e.Key)
 		switch {
 		case err != nil:
-		case bytes.Equal(there.Value, e.Value):
+		case bytes.Equal(existing.Value, e.Value):
 			done.Same++
 			return nil
 		case !overwrite:
@@ -170,6 +177,8 @@ func (b Backups) checkCA(ctx context.Context, value []byte) error {
 	} else if own.Fingerprint() == ca.Fingerprint() {
 		return nil
 	}
-	return api.Invalid("the backup was made under a different CA (%.16s…); nothing was changed. To use it, run clustermesh kvstore restore FILE --extract-ca DIR, "+
-		"reinstall with an empty etcd and those files (as the Secret causeway-authority, or in the --pki directory), and restore again", ca.Fingerprint())
+	return api.Invalid("the backup was made under a different CA (%.16s…); nothing was changed. To use it, "+
+		"run clustermesh kvstore restore FILE --extract-ca DIR, "+
+		"reinstall with an empty etcd and those files (as the Secret causeway-authority, or in the --pki directory), "+
+		"and restore again", ca.Fingerprint())
 }

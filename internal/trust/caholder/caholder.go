@@ -61,8 +61,10 @@ type Holder struct {
 func New(cfg Config) *Holder {
 	h := &Holder{cfg: cfg, Mux: http.NewServeMux()}
 	h.Peering = peering.NewHolder(peering.HolderConfig{
-		Self: identity.NodeName{Cluster: cfg.Cluster, Node: cfg.Name}, Authority: cfg.Authority, NodeCredentials: cfg.NodeCredentials,
-		Store: cfg.Store, Etcd: cfg.Endpoints, Dial: cfg.Dial, Administer: h.administer, Log: cfg.Log.With("from", "peering"),
+		Self: identity.NodeName{Cluster: cfg.Cluster, Node: cfg.Name}, Authority: cfg.Authority,
+		NodeCredentials: cfg.NodeCredentials,
+		Store:           cfg.Store, Etcd: cfg.Endpoints, Dial: cfg.Dial, Administer: h.administer,
+		Log: cfg.Log.With("from", "peering"),
 		Renumber: func(ctx context.Context, id identity.ClusterID) error {
 			return Renumber(ctx, cfg.Store, cfg.Cluster, id)
 		},
@@ -72,9 +74,13 @@ func New(cfg Config) *Holder {
 		backups.CA = cfg.Authority
 	}
 	// Holder.Connect checks the cluster's health itself.
-	Routes{Peering: h.Peering, Store: backups, Problems: func() []string { return nil }, Now: time.Now, outlivesAgents: true}.Handle(h.Mux)
+	Routes{
+		Peering: h.Peering, Store: backups, Problems: func() []string { return nil }, Now: time.Now,
+		outlivesAgents: true,
+	}.Handle(h.Mux)
 	h.Mux.HandleFunc("/", func(w http.ResponseWriter, r *http.Request) {
-		api.Answer(w, nil, api.Missing("%s %s: this is the socket of the cluster's CA holder; send the request to an agent", r.Method, r.URL.Path))
+		api.Answer(w, nil, api.Missing(
+			"%s %s: this is the socket of the cluster's CA holder; send the request to an agent", r.Method, r.URL.Path))
 	})
 	return h
 }

@@ -59,7 +59,8 @@ func TestBackupHasTheCAButEtcdNeverDoes(t *testing.T) {
 		t.Fatal(err)
 	}
 	backup, err := client.Backup(ctx)
-	if err != nil || len(backup.Entries) != 2 || string(backup.Entries[0].Value) != string(peering.EncodeAuthority(ca)) {
+	if err != nil || len(backup.Entries) != 2 ||
+		string(backup.Entries[0].Value) != string(peering.EncodeAuthority(ca)) {
 		t.Fatalf("the backup lacks the CA or the ID: %v", err)
 	}
 	if err := store.Delete(ctx, ClusterIDKey); err != nil {
@@ -79,7 +80,8 @@ func TestBackupHasTheCAButEtcdNeverDoes(t *testing.T) {
 
 func TestWithoutAgents(t *testing.T) {
 	client, _, _ := start(t)
-	if _, err := client.CreateToken(t.Context(), api.TokenRequest{}); err == nil || !strings.Contains(err.Error(), "no agent") {
+	if _, err := client.CreateToken(t.Context(), api.TokenRequest{}); err == nil ||
+		!strings.Contains(err.Error(), "no agent") {
 		t.Errorf("creating a token: %v", err)
 	}
 	if done, err := client.Disconnect(t.Context(), "west", false); err != nil || done.Known {
@@ -90,7 +92,9 @@ func TestWithoutAgents(t *testing.T) {
 func TestAgentWithoutTheKeySaysWhereToAsk(t *testing.T) {
 	mux := http.NewServeMux()
 	Routes{Elsewhere: "ask the controller"}.Handle(mux)
-	for _, path := range []string{api.PathTokens, api.PathConnect, api.PathBackup, api.PathRestore, api.PathXDSCert, api.PathHubbleCert} {
+	for _, path := range []string{
+		api.PathTokens, api.PathConnect, api.PathBackup, api.PathRestore, api.PathXDSCert, api.PathHubbleCert,
+	} {
 		response := httptest.NewRecorder()
 		mux.ServeHTTP(response, httptest.NewRequest(http.MethodPost, path, strings.NewReader("{}")))
 		if response.Code != http.StatusForbidden || !strings.Contains(response.Body.String(), "ask the controller") {

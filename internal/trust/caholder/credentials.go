@@ -21,7 +21,8 @@ func (h *Holder) newCredentials(nodes nodecreds.Nodes, mirror nodecreds.Mirror) 
 	root := nodecreds.RootConfig(h.cfg.Endpoints, h.cfg.Authority)
 	root.Dial = h.cfg.Dial
 	s := nodecreds.New(nodecreds.Config{
-		Cluster: h.cfg.Cluster, Authority: h.cfg.Authority, Store: h.cfg.Store, Root: root, Nodes: nodes, Mirror: mirror,
+		Cluster: h.cfg.Cluster, Authority: h.cfg.Authority, Store: h.cfg.Store, Root: root,
+		Nodes: nodes, Mirror: mirror,
 		OnRevoke: h.cutOff, Running: agentListens, KeyHosts: h.keyHosts, Log: h.cfg.Log,
 	})
 	s.Handle(h.Mux)
@@ -72,7 +73,8 @@ func (h *Holder) keyHosts(ctx context.Context) (all []netip.Addr) {
 // agentListens stands in for gossip, in which a CA holder takes no part.
 func agentListens(ctx context.Context, n identity.Node) bool {
 	dialer := net.Dialer{Timeout: dialTimeout}
-	conn, err := dialer.DialContext(ctx, "tcp", netip.AddrPortFrom(n.Address, cmp.Or(n.PeeringPort, peering.DefaultPort)).String())
+	conn, err := dialer.DialContext(ctx, "tcp",
+		netip.AddrPortFrom(n.Address, cmp.Or(n.PeeringPort, peering.DefaultPort)).String())
 	if err == nil {
 		conn.Close()
 	}

@@ -39,7 +39,8 @@ func Renumber(ctx context.Context, store kvstore.Store, name string, id identity
 		}
 	}
 	if len(peers) > 0 {
-		return fmt.Errorf("cannot change the cluster ID to %d while the cluster is connected with %s", id, strings.Join(peers, ", "))
+		return fmt.Errorf("cannot change the cluster ID to %d while the cluster is connected with %s",
+			id, strings.Join(peers, ", "))
 	}
 	services, err := store.List(ctx, kvstore.Prefix+"services/"+name+"/")
 	if err != nil {
@@ -53,7 +54,7 @@ func Renumber(ctx context.Context, store kvstore.Store, name string, id identity
 	for _, e := range services {
 		service, err := lb.DecodeService(e.Key, e.Value)
 		if err != nil {
-			continue // nobody takes it into account
+			continue // agents ignore it too
 		}
 		service.ClusterID = uint8(id)
 		ops = append(ops, kvstore.Op{Kind: kvstore.OpPut, Key: e.Key, Value: lb.EncodeService(service)})
@@ -63,10 +64,11 @@ func Renumber(ctx context.Context, store kvstore.Store, name string, id identity
 			ops = append(ops, kvstore.Op{Kind: kvstore.OpDelete, Key: e.Key})
 		}
 	}
-	// An agent that calls this ends as soon as it sees the ID, maybe before it has heard that it was written.
+	// An agent that calls this restarts as soon as it sees the ID, possibly before the
+	// write has returned.
 	ctx, cancel := context.WithTimeout(context.WithoutCancel(ctx), renumberTimeout)
 	defer cancel()
-	// The ID comes last: what the agents find when they begin anew is of it.
+	// The ID is written last, so that restarting agents find entries that match it.
 	ops = append(ops, kvstore.Op{Kind: kvstore.OpPut, Key: ClusterIDKey, Value: []byte(strconv.Itoa(int(id)))})
 	for len(ops) > 0 {
 		n := min(len(ops), maxRenumberOps)

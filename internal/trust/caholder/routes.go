@@ -32,7 +32,7 @@ type Routes struct {
 	// Problems returns the reasons why the cluster cannot connect to another now.
 	Problems func() []string
 	Now      func() time.Time
-	// Elsewhere, if set, rejects every request, and says where to send it.
+	// Elsewhere, if set, rejects every request. It names the process to ask instead.
 	Elsewhere string
 
 	outlivesAgents bool
@@ -48,8 +48,12 @@ func (s Routes) Handle(mux *http.ServeMux) {
 		"DELETE " + api.PathPeers + "/{name}": s.disconnect,
 		"POST " + api.PathBackup:              s.backup,
 		"POST " + api.PathRestore:             s.restore,
-		"POST " + api.PathXDSCert:             func(w http.ResponseWriter, r *http.Request) { s.clientCertificate(w, r, pki.UserXDS) },
-		"POST " + api.PathHubbleCert:          func(w http.ResponseWriter, r *http.Request) { s.clientCertificate(w, r, pki.UserHubble) },
+		"POST " + api.PathXDSCert: func(w http.ResponseWriter, r *http.Request) {
+			s.clientCertificate(w, r, pki.UserXDS)
+		},
+		"POST " + api.PathHubbleCert: func(w http.ResponseWriter, r *http.Request) {
+			s.clientCertificate(w, r, pki.UserHubble)
+		},
 	} {
 		if s.Elsewhere != "" {
 			handle = s.reject
@@ -65,7 +69,8 @@ func (s Routes) reject(w http.ResponseWriter, _ *http.Request) {
 // APICheck converts a check for the local API.
 func APICheck(c peering.Check) *api.Check {
 	return &api.Check{
-		Name: c.Name, From: c.From, To: c.To, Target: c.Target, Outcome: string(c.Outcome), Detail: c.Detail, Cause: c.Cause, Took: api.Milliseconds(c.Took),
+		Name: c.Name, From: c.From, To: c.To, Target: c.Target, Outcome: string(c.Outcome), Detail: c.Detail,
+		Cause: c.Cause, Took: api.Milliseconds(c.Took),
 	}
 }
 
@@ -75,7 +80,9 @@ func (s Routes) createToken(w http.ResponseWriter, r *http.Request) {
 		api.Answer(w, nil, err)
 		return
 	}
-	token, err := s.Peering.CreateToken(r.Context(), peering.TokenOptions{TTL: time.Duration(req.TTL) * time.Second, Isolated: req.Isolated})
+	token, err := s.Peering.CreateToken(r.Context(), peering.TokenOptions{
+		TTL: time.Duration(req.TTL) * time.Second, Isolated: req.Isolated,
+	})
 	if err != nil {
 		api.Answer(w, nil, err)
 		return
@@ -90,7 +97,10 @@ func (s Routes) tokens(w http.ResponseWriter, r *http.Request) {
 	records, err := s.Peering.Tokens(r.Context())
 	out := make([]api.TokenInfo, 0, len(records))
 	for _, t := range records {
-		info := api.TokenInfo{ID: t.ID, Created: t.Created, Expires: t.Expires, Node: t.Node, State: "open", Isolated: t.Isolated, For: t.For, UsedBy: t.UsedBy, UsedAt: t.UsedAt}
+		info := api.TokenInfo{
+			ID: t.ID, Created: t.Created, Expires: t.Expires, Node: t.Node, State: "open", Isolated: t.Isolated,
+			For: t.For, UsedBy: t.UsedBy, UsedAt: t.UsedAt,
+		}
 		switch {
 		case t.UsedBy != "":
 			info.State = "used"
@@ -122,11 +132,12 @@ func (s Routes) connect(w http.ResponseWriter, r *http.Request) {
 		return
 	}
 	if problems := s.Problems(); len(problems) > 0 {
-		api.Answer(w, nil, api.Conflict("this cluster must be healthy before it can connect to another: %s", strings.Join(problems, "; ")))
+		api.Answer(w, nil, api.Conflict("this cluster must be healthy before it can connect to another: %s",
+			strings.Join(problems, "; ")))
 		return
 	}
-	out, begun := api.NewEvents(w), time.Now()
-	// Several clusters may be joined: the last event alone has the stage done.
+	out, began := api.NewEvents(w), time.Now()
+	// Several clusters may be joined, but only the last event has the stage done.
 	var held *api.ConnectEvent
 	var joined []string
 	err := s.Peering.Connect(r.Context(), strings.TrimSpace(req.Token), options, func(ev peering.Event) {
@@ -138,7 +149,10 @@ func (s Routes) connect(w http.ResponseWriter, r *http.Request) {
 		if ev.Stage == peering.StageRenumber && s.outlivesAgents {
 			ev.Stage, ev.Notice = peering.StagePlan, true // or the client would wait for a restart
 		}
-		event := api.ConnectEvent{Stage: string(ev.Stage), Peer: ev.Peer, Text: ev.Text, Notice: ev.Notice, Path: string(ev.Path), At: api.Milliseconds(ev.At)}
+		event := api.ConnectEvent{
+			Stage: string(ev.Stage), Peer: ev.Peer, Text: ev.Text, Notice: ev.Notice, Path: string(ev.Path),
+			At: api.Milliseconds(ev.At),
+		}
 		if ev.Check != nil {
 			event.Check = APICheck(*ev.Check)
 		}
@@ -148,17 +162,19 @@ func (s Routes) connect(w http.ResponseWriter, r *http.Request) {
 		}
 		out.Send(event)
 	})
-	took := time.Since(begun)
+	took := time.Since(began)
 	switch {
 	case errors.Is(err, peering.ErrRenumbered):
-		// The agent ends its requests, and begins anew.
+		// The agent cancels its requests and restarts.
 	case err != nil:
 		if held != nil {
 			held.Stage = string(peering.StageVerify)
 			out.Send(held)
 		}
 		noPath := len(joined) == 0 && errors.As(err, new(*peering.NoPathError))
-		out.Send(api.ConnectEvent{Stage: string(peering.StageUndo), Error: err.Error(), NoPath: noPath, At: api.Milliseconds(took)})
+		out.Send(api.ConnectEvent{
+			Stage: string(peering.StageUndo), Error: err.Error(), NoPath: noPath, At: api.Milliseconds(took),
+		})
 	case held != nil && len(joined) == 1:
 		out.Send(held)
 	default:
@@ -166,14 +182,20 @@ func (s Routes) connect(w http.ResponseWriter, r *http.Request) {
 			held.Stage = string(peering.StageVerify)
 			out.Send(held)
 		}
-		out.Send(api.ConnectEvent{Stage: string(peering.StageDone), Text: fmt.Sprintf("connected with %s in %.1fs", strings.Join(joined, ", "), took.Seconds()), At: api.Milliseconds(took)})
+		out.Send(api.ConnectEvent{
+			Stage: string(peering.StageDone),
+			Text:  fmt.Sprintf("connected with %s in %.1fs", strings.Join(joined, ", "), took.Seconds()),
+			At:    api.Milliseconds(took),
+		})
 	}
 }
 
 func (s Routes) disconnect(w http.ResponseWriter, r *http.Request) {
-	begun := time.Now()
+	began := time.Now()
 	d, err := s.Peering.Disconnect(r.Context(), r.PathValue("name"), r.URL.Query().Get("force") == "true")
-	api.Answer(w, api.DisconnectResult{Cluster: d.Cluster, Known: d.Known, Told: d.Told, Reason: d.Reason, Took: api.Milliseconds(time.Since(begun))}, err)
+	api.Answer(w, api.DisconnectResult{
+		Cluster: d.Cluster, Known: d.Known, Told: d.Told, Reason: d.Reason, Took: api.Milliseconds(time.Since(began)),
+	}, err)
 }
 
 // clientCertificate signs a CSR for a user that has access to one API only.
@@ -196,7 +218,8 @@ func (s Routes) clientCertificate(w http.ResponseWriter, r *http.Request, user s
 	api.Answer(w, api.XDSCertificate{Cert: string(cert), CA: string(authority.CertPEM())}, nil)
 }
 
-// maxBackup bounds what is read of a backup, in bytes: a store of 65,000 identities and as many services has less.
+// maxBackup limits the size of a backup, in bytes. One with 65,000 identities and
+// as many Services is smaller.
 const maxBackup = 256 << 20
 
 func (s Routes) backup(w http.ResponseWriter, r *http.Request) {

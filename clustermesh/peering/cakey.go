@@ -155,7 +155,10 @@ func checkSigned(cert []byte, authority *x509.Certificate, cluster string, now t
 	}
 	roots := x509.NewCertPool()
 	roots.AddCert(authority)
-	if _, err := leaf.Verify(x509.VerifyOptions{Roots: roots, CurrentTime: now, KeyUsages: []x509.ExtKeyUsage{x509.ExtKeyUsageClientAuth}}); err != nil {
+	options := x509.VerifyOptions{
+		Roots: roots, CurrentTime: now, KeyUsages: []x509.ExtKeyUsage{x509.ExtKeyUsageClientAuth},
+	}
+	if _, err := leaf.Verify(options); err != nil {
 		return nil, fmt.Errorf("it is not signed by the accompanying CA: %w", err)
 	}
 	if of, ok := pki.ClusterOf(leaf.Subject.CommonName); !ok || of != cluster {

@@ -25,8 +25,11 @@ func TestDefaultPoolAvoidsVPCSubnets(t *testing.T) {
 }
 
 func TestIndirectPeerHidesNoLocalNetwork(t *testing.T) {
-	east, west := withRanges("east", 1, "10.1.0.0/16; 172.20.0.0/16"), withRanges("west", 2, "192.168.0.0/16; 172.21.0.0/16")
-	plan := addressPlan{self: east, pool: DefaultAliases, local: []Network{{Range: netip.MustParsePrefix("192.168.7.0/24")}}}
+	east, west := withRanges("east", 1, "10.1.0.0/16; 172.20.0.0/16"), withRanges("west", 2,
+		"192.168.0.0/16; 172.21.0.0/16")
+	plan := addressPlan{
+		self: east, pool: DefaultAliases, local: []Network{{Range: netip.MustParsePrefix("192.168.7.0/24")}},
+	}
 	for name, tc := range map[string]struct {
 		before Peer
 		want   int

@@ -90,20 +90,20 @@ func (p *addressPlan) choose(before Peer, now identity.ClusterInfo) (aliases ide
 		limit += identity.MaxPodRanges
 	}
 	for _, a := range before.Aliases {
-		needsName := !a.Local.IsValid() && overlapsAny(a.Real, now.PodCIDRs)
+		needsAlias := !a.Local.IsValid() && overlapsAny(a.Real, now.PodCIDRs)
 		// A discovered CIDR is missing only after an etcd restore, and will
 		// return.
-		if (now.ByAddress() || overlapsAny(a.Real, now.Ranges())) && !overlapsAny(a.Local, taken) && !needsName {
+		if (now.ByAddress() || overlapsAny(a.Real, now.Ranges())) && !overlapsAny(a.Local, taken) && !needsAlias {
 			aliases, taken = append(aliases, a), append(taken, a.Local)
 		}
 	}
-	named := aliases.RealRanges()
+	aliased := aliases.RealRanges()
 	for i, whole := range now.Ranges() {
-		for _, part := range identity.SplitRange(whole, slices.Concat(named, before.Cluster.Ranges())) {
-			if overlapsAny(part, named) || !always && !overlapsAny(part, taken) && !p.hides(before, part) {
+		for _, part := range identity.SplitRange(whole, slices.Concat(aliased, before.Cluster.Ranges())) {
+			if overlapsAny(part, aliased) || !always && !overlapsAny(part, taken) && !p.hides(before, part) {
 				continue
 			}
-			local, err := p.name(now, part, i < len(now.PodCIDRs), slices.Concat(taken, now.Ranges()))
+			local, err := p.allocate(now, part, i < len(now.PodCIDRs), slices.Concat(taken, now.Ranges()))
 			if err != nil {
 				return nil, err
 			}
@@ -124,12 +124,13 @@ func (p *addressPlan) choose(before Peer, now identity.ClusterInfo) (aliases ide
 // service at its local cluster IP anyway.
 const wideServices = 16
 
-// name allocates an alias for one of a cluster's CIDRs.
-func (p *addressPlan) name(
+// allocate allocates an alias for one of a cluster's CIDRs.
+func (p *addressPlan) allocate(
 	of identity.ClusterInfo, real netip.Prefix, pods bool, taken []netip.Prefix,
 ) (netip.Prefix, error) {
 	if pods && !slices.Contains(of.Capabilities, identity.CapabilityAliases) {
-		return netip.Prefix{}, fmt.Errorf("pod CIDR %s of cluster %s overlaps another cluster's, and its agents are too old to support aliases: upgrade Causeway in %[2]s",
+		return netip.Prefix{}, fmt.Errorf("pod CIDR %s of cluster %s overlaps another cluster's, "+
+			"and its agents are too old to support aliases: upgrade Causeway in %[2]s",
 			real, of.Name)
 	}
 	local := p.free(real, taken)
@@ -139,7 +140,7 @@ func (p *addressPlan) name(
 		}
 	}
 	if !local.IsValid() {
-		return local, p.noRoom(of.Name, real)
+		return local, p.poolExhausted(of.Name, real)
 	}
 	return local, nil
 }
@@ -164,9 +165,9 @@ func (p *addressPlan) free(like netip.Prefix, taken []netip.Prefix) netip.Prefix
 	return netip.Prefix{}
 }
 
-// noRoom returns the error for a full pool, naming networks outside the mesh
+// poolExhausted returns the error for a full pool, naming networks outside the mesh
 // that occupy it.
-func (p *addressPlan) noRoom(cluster string, real netip.Prefix) error {
+func (p *addressPlan) poolExhausted(cluster string, real netip.Prefix) error {
 	pool := slices.DeleteFunc(p.usablePool(), func(q netip.Prefix) bool { return q.Addr().Is4() != real.Addr().Is4() })
 	networks := slices.DeleteFunc(slices.Clone(p.networks), func(n Network) bool { return !overlapsAny(n.Range, pool) })
 	slices.SortStableFunc(networks, func(a, b Network) int { return cmp.Compare(a.Range.Bits(), b.Range.Bits()) })
@@ -174,7 +175,8 @@ func (p *addressPlan) noRoom(cluster string, real netip.Prefix) error {
 	for _, n := range networks[:min(len(networks), 2)] {
 		fmt.Fprintf(&uses, ", and %s is in use (%s)", n.Range, n.Use)
 	}
-	return fmt.Errorf("%s has no free /%d for the alias of %s's %s: add an unused CIDR to peering.aliases of %[1]s (clustermesh upgrade --aliases); the pool is %[5]v%[6]s",
+	return fmt.Errorf("%s has no free /%d for the alias of %s's %s: "+
+		"add an unused CIDR to peering.aliases of %[1]s (clustermesh upgrade --aliases); the pool is %[5]v%[6]s",
 		p.self.Name, real.Bits(), cluster, real, pool, uses.String())
 }
 
