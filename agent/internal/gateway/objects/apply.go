@@ -24,7 +24,9 @@ var errKubernetes = api.Conflict("this cluster's gateways are Kubernetes objects
 
 // Handle registers the local API's routes that change objects.
 func (o *Objects) Handle(mux *http.ServeMux) {
-	for method, call := range map[string]func(*http.Request) ([]api.GatewayObject, error){http.MethodPost: o.post, http.MethodDelete: o.del} {
+	for method, call := range map[string]func(*http.Request) ([]api.GatewayObject, error){
+		http.MethodPost: o.post, http.MethodDelete: o.del,
+	} {
 		mux.HandleFunc(method+" "+api.PathGatewayObjects, func(w http.ResponseWriter, r *http.Request) {
 			if o.cfg.Kubernetes {
 				api.Answer(w, nil, errKubernetes)
@@ -51,7 +53,7 @@ func readFile(r *http.Request) ([]gateway.Object, error) {
 	return objects, nil
 }
 
-// list returns what etcd has now, which the watch may not have delivered yet.
+// list reads the objects from etcd, because the watch may lag.
 func (o *Objects) list(ctx context.Context) (map[routing.ID][]byte, error) {
 	entries, err := o.cfg.Store.List(ctx, Prefix)
 	if err != nil {
@@ -65,7 +67,8 @@ func (o *Objects) list(ctx context.Context) (map[routing.ID][]byte, error) {
 		marked = marked || e.Key == markKey
 	}
 	if known, _ := o.current(); !marked && len(known) > 0 {
-		return nil, api.Unavailable("etcd has lost the gateway objects, and the agents are restoring them: try again in a moment")
+		return nil, api.Unavailable("etcd has lost the gateway objects, and the agents are restoring them: " +
+			"try again in a moment")
 	}
 	return stored, nil
 }

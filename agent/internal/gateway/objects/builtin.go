@@ -18,17 +18,23 @@ import (
 
 const kindNamespace = "Namespace"
 
-var builtinClasses = []routing.ID{{Kind: "GatewayClass", Name: gateway.ClassName}, {Kind: routing.KindIngressClass, Name: gateway.ClassName}}
+var builtinClasses = []routing.ID{
+	{Kind: "GatewayClass", Name: gateway.ClassName}, {Kind: routing.KindIngressClass, Name: gateway.ClassName},
+}
 
 // builtin returns the object that exists unless one is applied in its place, or nil.
 func builtin(id routing.ID) gateway.Object {
 	meta := metav1.ObjectMeta{Name: id.Name}
 	switch {
 	case id == builtinClasses[0]:
-		return &gatewayv1.GatewayClass{ObjectMeta: meta, Spec: gatewayv1.GatewayClassSpec{ControllerName: gateway.ControllerName}}
+		return &gatewayv1.GatewayClass{
+			ObjectMeta: meta, Spec: gatewayv1.GatewayClassSpec{ControllerName: gateway.ControllerName},
+		}
 	case id == builtinClasses[1]:
 		meta.Annotations = map[string]string{networkingv1.AnnotationIsDefaultIngressClass: "true"}
-		return &networkingv1.IngressClass{ObjectMeta: meta, Spec: networkingv1.IngressClassSpec{Controller: gateway.IngressControllerName}}
+		return &networkingv1.IngressClass{
+			ObjectMeta: meta, Spec: networkingv1.IngressClassSpec{Controller: gateway.IngressControllerName},
+		}
 	case id.Kind == kindNamespace:
 		return namespace(id.Name, nil)
 	}
@@ -61,11 +67,15 @@ func service(name lb.Name, self string, declared []lb.Service) *corev1.Service {
 	}
 	for _, s := range used {
 		for _, p := range s.Ports {
-			port := corev1.ServicePort{Name: p.Name, Protocol: corev1.Protocol(p.Protocol), Port: int32(p.Port), AppProtocol: &p.AppProtocol}
+			port := corev1.ServicePort{
+				Name: p.Name, Protocol: corev1.Protocol(p.Protocol), Port: int32(p.Port), AppProtocol: &p.AppProtocol,
+			}
 			if p.AppProtocol == "" {
 				port.AppProtocol = nil
 			}
-			if !slices.ContainsFunc(out.Spec.Ports, func(has corev1.ServicePort) bool { return has.Port == port.Port && has.Protocol == port.Protocol }) {
+			if !slices.ContainsFunc(out.Spec.Ports, func(has corev1.ServicePort) bool {
+				return has.Port == port.Port && has.Protocol == port.Protocol
+			}) {
 				out.Spec.Ports = append(out.Spec.Ports, port)
 			}
 		}
@@ -78,7 +88,9 @@ func node(n identity.Node) *corev1.Node {
 	out.Status.Conditions = []corev1.NodeCondition{{Type: corev1.NodeReady, Status: corev1.ConditionTrue}}
 	for _, a := range []netip.Addr{n.Address, n.OtherAddress} {
 		if a.IsValid() {
-			out.Status.Addresses = append(out.Status.Addresses, corev1.NodeAddress{Type: corev1.NodeInternalIP, Address: a.String()})
+			out.Status.Addresses = append(out.Status.Addresses, corev1.NodeAddress{
+				Type: corev1.NodeInternalIP, Address: a.String(),
+			})
 		}
 	}
 	return out

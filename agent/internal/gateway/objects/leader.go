@@ -18,7 +18,7 @@ import (
 	"causeway/lb"
 )
 
-// leader is the state of one term.
+// leader is the state of one leadership term.
 type leader struct {
 	*Objects
 	term       *publish.Term
@@ -28,7 +28,7 @@ type leader struct {
 	// translator knows.
 	routes     map[routing.ID]bool
 	namespaces map[string]bool
-	// written is the statuses in etcd.
+	// written holds the statuses in etcd.
 	written map[string][]byte
 }
 
@@ -58,7 +58,9 @@ func (o *Objects) lead(ctx context.Context, term *publish.Term) (err error) {
 			if merged := service(s.Name, o.cfg.Cluster, tables.ServicesNamed(read, s.Name)); merged != nil {
 				l.translator.Put(merged)
 			} else {
-				l.translator.Delete(routing.ID{Kind: routing.KindService, Namespace: s.Name.Namespace, Name: s.Name.Name})
+				l.translator.Delete(routing.ID{
+					Kind: routing.KindService, Namespace: s.Name.Namespace, Name: s.Name.Name,
+				})
 			}
 			return nil
 		}),
@@ -70,7 +72,10 @@ func (o *Objects) lead(ctx context.Context, term *publish.Term) (err error) {
 			}
 			return nil
 		}),
-		table.When(func() <-chan struct{} { _, changed := o.current(); return changed }, func(statedb.ReadTxn) error { return nil }),
+		table.When(func() <-chan struct{} {
+			_, changed := o.current()
+			return changed
+		}, func(statedb.ReadTxn) error { return nil }),
 	).Run(ctx, func(statedb.ReadTxn) (time.Time, error) { return time.Time{}, l.step(ctx) })
 }
 
@@ -152,7 +157,8 @@ func (l *leader) writeStatuses(ctx context.Context) error {
 	for id, a := range l.applied {
 		problems := slices.Concat(a.problems, warnings[id])
 		if id.Kind == routing.KindIngress && len(problems) == 0 && !l.routes[id] {
-			problems = []string{fmt.Sprintf("it has no paths, or its class is not Causeway's: set ingressClassName to %s", gateway.ClassName)}
+			problems = []string{fmt.Sprintf("it has no paths, or its class is not Causeway's: "+
+				"set ingressClassName to %s", gateway.ClassName)}
 		}
 		key, value := keyOf(statusPrefix, id), encodeStatus(a.digest, problems)
 		if wanted[key] = value; !bytes.Equal(value, l.written[key]) {

@@ -34,7 +34,9 @@ var (
 	networkingV1   = []string{networkingv1.GroupName + "/v1"}
 	gatewayV1      = []string{gatewayv1.GroupName + "/v1"}
 	gatewayV1Beta  = []string{gatewayv1.GroupName + "/v1", gatewayv1.GroupName + "/v1beta1"}
-	gatewayV1Alpha = []string{gatewayv1.GroupName + "/v1", gatewayv1.GroupName + "/v1alpha2", gatewayv1.GroupName + "/v1alpha3"}
+	gatewayV1Alpha = []string{
+		gatewayv1.GroupName + "/v1", gatewayv1.GroupName + "/v1alpha2", gatewayv1.GroupName + "/v1alpha3",
+	}
 )
 
 var kinds = map[string]kind{
@@ -97,7 +99,8 @@ func parseObject(text []byte, namespace string) (gateway.Object, error) {
 	case !known:
 		return nil, fmt.Errorf("kind %.80q is not supported; the supported kinds are %s", head.Kind, kindNames())
 	case !slices.Contains(k.versions, head.APIVersion):
-		return nil, fmt.Errorf("apiVersion %.80q is not supported for %s: use %s", head.APIVersion, head.Kind, k.versions[0])
+		return nil, fmt.Errorf("apiVersion %.80q is not supported for %s: use %s",
+			head.APIVersion, head.Kind, k.versions[0])
 	}
 	id, err := checkID(routing.ID{Kind: head.Kind, Namespace: head.Namespace, Name: head.Name}, namespace)
 	if err != nil {
@@ -115,7 +118,9 @@ func parseObject(text []byte, namespace string) (gateway.Object, error) {
 	delete(fields, "status")
 	delete(head.Annotations, corev1.LastAppliedConfigAnnotation)
 	fields["apiVersion"] = k.versions[0]
-	fields["metadata"] = metav1.ObjectMeta{Namespace: id.Namespace, Name: id.Name, Labels: head.Labels, Annotations: head.Annotations}
+	fields["metadata"] = metav1.ObjectMeta{
+		Namespace: id.Namespace, Name: id.Name, Labels: head.Labels, Annotations: head.Annotations,
+	}
 	if text, err = json.Marshal(fields); err != nil {
 		return nil, err
 	}
@@ -125,13 +130,15 @@ func parseObject(text []byte, namespace string) (gateway.Object, error) {
 // checkID validates an object's name, and gives it its namespace.
 func checkID(id routing.ID, namespace string) (routing.ID, error) {
 	if len(validation.IsDNS1123Subdomain(id.Name)) > 0 {
-		return id, fmt.Errorf(`the name %.80q of a %s must consist of lower-case letters, digits, "-" and "."`, id.Name, id.Kind)
+		return id, fmt.Errorf(`the name %.80q of a %s must consist of lower-case letters, digits, "-" and "."`,
+			id.Name, id.Kind)
 	}
 	if kinds[id.Kind].clusterScoped {
 		id.Namespace = ""
 		return id, nil
 	}
-	if id.Namespace = cmp.Or(id.Namespace, namespace, metav1.NamespaceDefault); len(validation.IsDNS1123Label(id.Namespace)) > 0 {
+	id.Namespace = cmp.Or(id.Namespace, namespace, metav1.NamespaceDefault)
+	if len(validation.IsDNS1123Label(id.Namespace)) > 0 {
 		return id, fmt.Errorf(`the namespace %.80q must consist of lower-case letters, digits and "-"`, id.Namespace)
 	}
 	if namespace != "" && id.Namespace != namespace {
@@ -151,7 +158,8 @@ func parseName(name, namespace string) (routing.ID, error) {
 			return checkID(routing.ID{Kind: kind, Namespace: parts[1], Name: parts[2]}, namespace)
 		}
 	}
-	return routing.ID{}, fmt.Errorf("%.200q is not of the form KIND/[NAMESPACE/]NAME; the kinds are %s", name, kindNames())
+	return routing.ID{}, fmt.Errorf("%.200q is not of the form KIND/[NAMESPACE/]NAME; the kinds are %s",
+		name, kindNames())
 }
 
 // decode parses a stored object. It is lenient, so that agents of consecutive

@@ -28,7 +28,7 @@ import (
 const (
 	// Prefix is the etcd prefix of the applied objects, which backups include.
 	Prefix = kv.PrivatePrefix + "gateway/objects/"
-	// markKey tells an empty set of objects from a loss of etcd's data, which
+	// markKey distinguishes an empty set of objects from a loss of etcd's data, which
 	// must not take the gateways down. It sorts after the objects, so that a
 	// restore writes it last.
 	markKey      = Prefix + "mark"
@@ -54,12 +54,12 @@ type Config struct {
 	Log   *slog.Logger
 }
 
-// Objects is the applied objects of a cluster.
+// Objects manages the applied objects of a cluster.
 type Objects struct {
 	cfg Config
 
 	mu sync.Mutex
-	// known is etcd's objects, or the last that it had before it lost them.
+	// known holds etcd's objects, or its last ones if it has lost its data.
 	known map[routing.ID][]byte
 	// changed is closed and replaced whenever known may have changed.
 	changed chan struct{}

@@ -55,7 +55,9 @@ func startAgent(t *testing.T, store *kvstore.Memory, ready func() bool, services
 	a := &testAgent{T: t, tables: tabletest.New(t)}
 	tabletest.Put(t, a.tables, a.tables.Services, services...)
 	client := store.Client()
-	a.Objects = New(Config{Tables: a.tables, Store: client, Cluster: "east", Ready: ready, Log: slog.New(slog.DiscardHandler)})
+	a.Objects = New(Config{
+		Tables: a.tables, Store: client, Cluster: "east", Ready: ready, Log: slog.New(slog.DiscardHandler),
+	})
 	ctx, cancel := context.WithCancel(t.Context())
 	done := make(chan struct{})
 	go func() {
@@ -108,7 +110,9 @@ func (a *testAgent) expect(method, query, body, want string) {
 func expectBackend(t *testing.T, store kvstore.Store, want string) {
 	t.Helper()
 	<-time.After(time.Minute)
-	key := routing.Key{Table: routing.Routes, ID: routing.ID{Kind: routing.KindHTTPRoute, Namespace: "default", Name: "shop"}}.String()
+	key := routing.Key{
+		Table: routing.Routes, ID: routing.ID{Kind: routing.KindHTTPRoute, Namespace: "default", Name: "shop"},
+	}.String()
 	got := "absent"
 	if e, err := store.Get(t.Context(), key); err == nil {
 		c, _ := routing.Decode(key, e.Value)
@@ -128,14 +132,16 @@ func TestApplyAndDelete(t *testing.T) {
 		a.expect("POST", "", routeYAML, "HTTPRoute/default/shop created [parent web does not exist")
 		a.expect("POST", "", bothYAML, "Gateway/infra/web created [] HTTPRoute/default/shop unchanged")
 		expectBackend(t, store, "invalid")
-		if problems, _ := a.Problems(t.Context()); len(problems) != 1 || !strings.Contains(fmt.Sprint(problems[0].Problems), "BackendNotFound") {
+		if problems, _ := a.Problems(t.Context()); len(problems) != 1 ||
+			!strings.Contains(fmt.Sprint(problems[0].Problems), "BackendNotFound") {
 			t.Errorf("without the Service, the problems are %+v", problems)
 		}
 
 		tabletest.Put(t, a.tables, a.tables.Services, tabletest.Shop("west", 2, "10.96.0.1"))
 		expectBackend(t, store, "valid")
 		a.expect("POST", "", bothYAML, "200 Gateway/infra/web unchanged [] HTTPRoute/default/shop unchanged []")
-		a.expect("POST", "", strings.Replace(gatewayYAML, "causeway", "istio", 1), `configured [class "istio" is not Causeway's`)
+		a.expect("POST", "", strings.Replace(gatewayYAML, "causeway", "istio", 1),
+			`configured [class "istio" is not Causeway's`)
 		expectBackend(t, store, "absent")
 		a.expect("POST", "", gatewayYAML, "configured []")
 
@@ -155,7 +161,8 @@ func TestIngressWarningsComeAndGo(t *testing.T) {
   spec: {defaultBackend: {service: {name: shop, port: {number: 80}}}}}`
 	withStore(t, func(t *testing.T, store *kvstore.Memory) {
 		a := startAgent(t, store, always, tabletest.Shop("east", 1, "10.96.0.1"))
-		a.expect("POST", "", fmt.Sprintf(ingress, "nginx.ingress.kubernetes.io/auth-type: basic"), "created [annotation nginx.ingress.kubernetes.io/auth-type is not supported")
+		a.expect("POST", "", fmt.Sprintf(ingress, "nginx.ingress.kubernetes.io/auth-type: basic"),
+			"created [annotation nginx.ingress.kubernetes.io/auth-type is not supported")
 		a.expect("POST", "", fmt.Sprintf(ingress, ""), "configured []")
 		a.expect("POST", "", fmt.Sprintf(ingress, "kubernetes.io/ingress.class: nginx"), "class is not Causeway's")
 	})
@@ -205,14 +212,16 @@ func TestRejectedFilesChangeNothing(t *testing.T) {
 		"- a":       "not a Kubernetes object",
 		"a: [":      "document 2",
 	} {
-		if got := call(o, "POST", "", gatewayYAML+"---\n"+bad); !strings.HasPrefix(got, "400") || !strings.Contains(got, want) {
+		if got := call(o, "POST", "", gatewayYAML+"---\n"+bad); !strings.HasPrefix(got, "400") ||
+			!strings.Contains(got, want) {
 			t.Errorf("%.80q: got %.300s, want %s", bad, got, want)
 		}
 	}
 	if got := call(o, "POST", "?namespace=shop", gatewayYAML); !strings.Contains(got, "omit --namespace") {
 		t.Errorf("in another namespace: %s", got)
 	}
-	if got := call(New(Config{Store: store, Kubernetes: true}), "POST", "", gatewayYAML); !strings.Contains(got, "kubectl") {
+	got := call(New(Config{Store: store, Kubernetes: true}), "POST", "", gatewayYAML)
+	if !strings.Contains(got, "kubectl") {
 		t.Errorf("on Kubernetes: %s", got)
 	}
 	if entries, _ := store.List(t.Context(), ""); len(entries) > 0 {
@@ -244,7 +253,8 @@ items:
 	}
 	text, _ := json.Marshal(objects)
 	if got := fmt.Sprint(ids); got != "[Secret shop/tls ReferenceGrant shop/grant Namespace shop]" ||
-		!strings.Contains(string(text), `"tls.key":"k"`) || strings.Contains(string(text), "resourceVersion") || strings.Contains(string(text), "Terminating") {
+		!strings.Contains(string(text), `"tls.key":"k"`) ||
+		strings.Contains(string(text), "resourceVersion") || strings.Contains(string(text), "Terminating") {
 		t.Errorf("got %s from %s", got, text)
 	}
 }

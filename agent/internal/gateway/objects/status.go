@@ -17,7 +17,7 @@ import (
 	"causeway/gateway"
 )
 
-// Limits that keep a status far below etcd's.
+// These limits keep a status far below etcd's maximum value size.
 const maxProblems, maxProblem = 32, 1024
 
 const notTranslated = "it is stored, but no agent has translated this version yet"
@@ -80,7 +80,7 @@ func (o *Objects) statuses(ctx context.Context) (map[string][]byte, error) {
 	return all, err
 }
 
-// anyObject has the fields of every kind that tell how it was received.
+// anyObject has the fields of every kind that show whether it was accepted.
 type anyObject struct {
 	Kind string
 	Spec struct {
@@ -99,7 +99,7 @@ type anyObject struct {
 	}
 }
 
-// conditionProblems describes what is wrong according to an object's status.
+// conditionProblems describes the failing conditions in an object's status.
 func conditionProblems(object gateway.Object) (problems []string) {
 	var o anyObject
 	if text, err := json.Marshal(object); err != nil || json.Unmarshal(text, &o) != nil {
@@ -108,7 +108,9 @@ func conditionProblems(object gateway.Object) (problems []string) {
 	add := func(where string, conditions []metav1.Condition) {
 		for _, c := range conditions {
 			text := where + c.Reason + ": " + c.Message
-			if failing(c) && !slices.ContainsFunc(problems, func(p string) bool { return strings.HasPrefix(p, where) && strings.HasSuffix(p, c.Message) }) {
+			if failing(c) && !slices.ContainsFunc(problems, func(p string) bool {
+				return strings.HasPrefix(p, where) && strings.HasSuffix(p, c.Message)
+			}) {
 				problems = append(problems, text)
 			}
 		}
@@ -123,10 +125,12 @@ func conditionProblems(object gateway.Object) (problems []string) {
 	for _, a := range o.Status.Ancestors {
 		add("", a.Conditions)
 	}
-	// The translator is silent about what may belong to another controller, but
-	// there is no other one here.
+	// The translator skips objects that may belong to another controller, but
+	// this cluster has no other.
 	for _, ref := range o.Spec.ParentRefs {
-		if !slices.ContainsFunc(o.Status.Parents, func(p gatewayv1.RouteParentStatus) bool { return p.ParentRef.Name == ref.Name }) {
+		if !slices.ContainsFunc(o.Status.Parents, func(p gatewayv1.RouteParentStatus) bool {
+			return p.ParentRef.Name == ref.Name
+		}) {
 			problems = append(problems, fmt.Sprintf("parent %s does not exist, or is not served", ref.Name))
 		}
 	}
@@ -134,7 +138,8 @@ func conditionProblems(object gateway.Object) (problems []string) {
 	case strings.HasSuffix(o.Kind, "Route") && len(o.Spec.ParentRefs) == 0:
 		problems = append(problems, "it has no parentRefs")
 	case silent && o.Kind == "Gateway":
-		problems = append(problems, fmt.Sprintf("class %q is not Causeway's: set gatewayClassName to %s", o.Spec.GatewayClassName, gateway.ClassName))
+		problems = append(problems, fmt.Sprintf("class %q is not Causeway's: set gatewayClassName to %s",
+			o.Spec.GatewayClassName, gateway.ClassName))
 	case silent && o.Spec.ParentRef != nil:
 		problems = append(problems, fmt.Sprintf("parent %s does not exist, or is not served", o.Spec.ParentRef.Name))
 	}

@@ -21,15 +21,17 @@ import (
 
 const (
 	// settleTime is how long a starting agent keeps the addresses that its node
-	// has, because it takes dead nodes for alive until gossip says otherwise. It
+	// has, because dead nodes appear alive until gossip detects them. It
 	// also limits the wait for the gateway proxy before an address is taken.
 	settleTime = 5 * time.Second
 	settlePoll = 100 * time.Millisecond
 )
 
-// advertGaps are the pauses before each gratuitous ARP or unsolicited NA. The
-// later ones override a previous announcer that is slow to give way.
-var advertGaps = []time.Duration{0, 250 * time.Millisecond, 500 * time.Millisecond, time.Second, 2 * time.Second, 4 * time.Second}
+// advertGaps are the delays before each gratuitous ARP or unsolicited NA. The
+// later ones override a previous announcer that is slow to withdraw.
+var advertGaps = []time.Duration{
+	0, 250 * time.Millisecond, 500 * time.Millisecond, time.Second, 2 * time.Second, 4 * time.Second,
+}
 
 // announcer elects a node for each address, and announces this node's.
 type announcer struct {
@@ -41,13 +43,13 @@ type announcer struct {
 	started time.Time
 	// elected is nil until there has been an election with all rows.
 	elected map[netip.Addr]outcome
-	// held is what the kernel announces, or nil if that has not been read.
+	// held has the kernel's announcements, or is nil until they are read.
 	held map[datapath.Announcement]*advert
-	// yielded is what has recently gone to another node.
+	// yielded has the announcements that recently moved to another node.
 	yielded map[datapath.Announcement]*advert
 
-	problems []string
-	shown    []api.Announcement
+	problems      []string
+	announcements []api.Announcement
 }
 
 type outcome struct {
@@ -63,7 +65,9 @@ type advert struct {
 }
 
 // step returns when it must run again, or the zero time.
-func (a *announcer) step(read statedb.ReadTxn, p plan, n node, complete bool, now time.Time) (again time.Time, err error) {
+func (a *announcer) step(
+	read statedb.ReadTxn, p plan, n node, complete bool, now time.Time,
+) (again time.Time, err error) {
 	// Rows that were complete once stay in the table while etcd is restored.
 	if !complete && a.held == nil {
 		a.stale = false
@@ -100,7 +104,7 @@ func (a *announcer) adopt(now time.Time) error {
 }
 
 func (a *announcer) elect(read statedb.ReadTxn, n node) {
-	a.local, a.problems, a.shown = map[lb.Name]bool{}, nil, nil
+	a.local, a.problems, a.announcements = map[lb.Name]bool{}, nil, nil
 	claims, owners := a.claims(read, n)
 	elected := map[netip.Addr]outcome{}
 	var members []member
@@ -115,7 +119,9 @@ func (a *announcer) elect(read statedb.ReadTxn, n node) {
 		var o outcome
 		o.node, o.rivals = elect(c, members)
 		elected[address] = o
-		a.shown = append(a.shown, api.Announcement{Address: address, For: owners[address].String(), Node: o.node})
+		a.announcements = append(a.announcements, api.Announcement{
+			Address: address, For: owners[address].String(), Node: o.node,
+		})
 	}
 	a.elected = elected
 }
@@ -129,7 +135,8 @@ func (a *announcer) claims(read statedb.ReadTxn, n node) (map[netip.Addr]claim, 
 				continue // Its node responds anyway.
 			}
 			if why := n.reject(address); why != "" {
-				a.problems = append(a.problems, fmt.Sprintf("%s of %s is not announced: %s; give it another address", address, row.Object.ID, why))
+				a.problems = append(a.problems, fmt.Sprintf("%s of %s is not announced: %s; give it another address",
+					address, row.Object.ID, why))
 				continue
 			}
 			c := claim{address: address, only: claims[address].only}
@@ -144,7 +151,9 @@ func (a *announcer) claims(read statedb.ReadTxn, n node) (map[netip.Addr]claim, 
 
 // withBackends returns the nodes that have a ready backend of a Service and,
 // unless among is nil, are in among.
-func (a *announcer) withBackends(read statedb.ReadTxn, id routing.ID, address netip.Addr, among map[string]bool) map[string]bool {
+func (a *announcer) withBackends(
+	read statedb.ReadTxn, id routing.ID, address netip.Addr, among map[string]bool,
+) map[string]bool {
 	name, nodes := lb.Name{Namespace: id.Namespace, Name: id.Name}, map[string]bool{}
 	a.local[name] = true
 	for _, b := range a.cfg.Tables.BackendsFrom(read, a.cfg.Node.Cluster, name) {
@@ -160,9 +169,9 @@ func (a *announcer) members(read statedb.ReadTxn) (all []member) {
 	for row := range t.Nodes.Prefix(read, t.Nodes.ByKey(a.cfg.Node.Cluster+"/")) {
 		if n := &row.Object; n.Gateways {
 			m := member{name: n.NodeName(), subnets: n.Subnets, state: identity.NodeAlive}
-			if life, _, ok := t.Liveness.Get(read, t.Liveness.ByKey(m.name.String())); ok {
-				if m.draining = life.Object.Draining; !n.Local {
-					m.state = life.Object.State
+			if liveness, _, ok := t.Liveness.Get(read, t.Liveness.ByKey(m.name.String())); ok {
+				if m.draining = liveness.Object.Draining; !n.Local {
+					m.state = liveness.Object.State
 				}
 			}
 			all = append(all, m)
@@ -180,8 +189,8 @@ func (a *announcer) holds(address netip.Addr) bool {
 	return false
 }
 
-// wanted returns what this node should announce. final is false if settling
-// made that differ from the election.
+// wanted returns this node's announcements. final is false if they differ from
+// the election's result because the agent is settling.
 func (a *announcer) wanted(p plan, settling bool) (want []datapath.Announcement, final bool) {
 	final = true
 	for address, o := range a.elected {
@@ -219,8 +228,8 @@ func (a *announcer) hold(want []datapath.Announcement, now time.Time) error {
 			delete(a.yielded, one)
 			a.cfg.Log.Info("announcing a load balancer address", "address", one.Address, "interface", one.Link)
 		case o.node == a.cfg.Node.Name && o.rivals > ad.rivals && ad.sent >= 2:
-			// A node is back, and may have announced it too. The pause lets
-			// this one notice whether it is the one that has to give way.
+			// A node is back, and may have announced it too. The delay lets
+			// this node find out whether it must withdraw.
 			ad.sent, ad.due = 2, now.Add(advertGaps[2])
 		}
 		if held[one] = ad; o.node == a.cfg.Node.Name {

@@ -22,7 +22,7 @@ type claim struct {
 	// only, if not nil, holds the nodes that have a ready backend.
 	only map[string]bool
 	// previous is the last announcer, and known is false if this agent has
-	// just started and cannot tell.
+	// just started and has no history.
 	previous string
 	known    bool
 }
@@ -34,22 +34,23 @@ func elect(c claim, members []member) (announcer string, rivals int) {
 	onSubnet := func(m member) bool { return contains(m.subnets, c.address) }
 	// An address outside every subnet is routed to the nodes' link.
 	anywhere := !slices.ContainsFunc(members, onSubnet)
-	var able, undrained []identity.NodeName
+	var eligible, undrained []identity.NodeName
 	for _, m := range members {
 		// Without its agent a node keeps responding, but cannot take over.
-		live := m.state == identity.NodeAlive || m.state == identity.NodeAgentDown && (!c.known || c.previous == m.name.Node)
+		live := m.state == identity.NodeAlive ||
+			m.state == identity.NodeAgentDown && (!c.known || c.previous == m.name.Node)
 		if !live || !anywhere && !onSubnet(m) || c.only != nil && !c.only[m.name.Node] {
 			continue
 		}
-		if able = append(able, m.name); !m.draining {
+		if eligible = append(eligible, m.name); !m.draining {
 			undrained = append(undrained, m.name)
 		}
 	}
 	switch {
 	case len(undrained) > 0:
-		return gossip.AnnouncerOf(c.address, undrained).Node, len(able)
-	case len(able) > 0: // A drained node is better than none.
-		return gossip.AnnouncerOf(c.address, able).Node, len(able)
+		return gossip.AnnouncerOf(c.address, undrained).Node, len(eligible)
+	case len(eligible) > 0: // A drained node is better than none.
+		return gossip.AnnouncerOf(c.address, eligible).Node, len(eligible)
 	}
 	return "", 0
 }

@@ -12,7 +12,9 @@ var subnet = []netip.Prefix{netip.MustParsePrefix("192.0.2.0/24")}
 
 func cluster(size int) (all []member) {
 	for i := range size {
-		all = append(all, member{name: identity.NodeName{Cluster: "east", Node: fmt.Sprint(i)}, subnets: subnet, state: identity.NodeAlive})
+		all = append(all, member{
+			name: identity.NodeName{Cluster: "east", Node: fmt.Sprint(i)}, subnets: subnet, state: identity.NodeAlive,
+		})
 	}
 	return all
 }

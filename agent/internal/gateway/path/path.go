@@ -27,9 +27,9 @@ import (
 	"causeway/tunnel"
 )
 
-// recheck is the interval for retrying failures and for polling the node's
+// recheckInterval is the interval for retrying failures and for polling the node's
 // listeners, which no event reports.
-const recheck = 2 * time.Second
+const recheckInterval = 2 * time.Second
 
 // Config holds a Path's dependencies.
 type Config struct {
@@ -91,10 +91,10 @@ func markStale[T any](a *announcer) func(statedb.ReadTxn, T, bool) error {
 	}
 }
 
-// Again makes Run reevaluate what is not in the tables. It never blocks.
+// Again makes Run reevaluate the inputs that are not tables. It never blocks.
 func (p *Path) Again() { p.follow.Again() }
 
-// Problems describes what is not served or not announced.
+// Problems describes the addresses that are not served or not announced.
 func (p *Path) Problems() []string {
 	p.mu.Lock()
 	defer p.mu.Unlock()
@@ -117,7 +117,8 @@ func (p *Path) Run(ctx context.Context) error {
 			p.attachment, p.announcer.stale = now, true
 			p.cfg.SetSubnets(ctx, now.Subnets())
 		}
-		// Asked before the tables are read, so that they have what this promises.
+		// Check these before reading the tables, so that the snapshot is at least
+		// as new.
 		synced, complete := p.cfg.Synced(), p.cfg.Complete()
 		if !synced {
 			return time.Time{}, nil
@@ -138,15 +139,16 @@ func (p *Path) step(read statedb.ReadTxn, complete bool) (again time.Time) {
 	want, n := p.plan(read)
 	servingErr := p.apply(want, complete)
 	again, announcingErr := p.announcer.step(read, want, n, complete, now)
-	answer(read, p.cfg.Tables.Gateways, servingErr)
-	answer(read, p.cfg.Tables.Announcements, announcingErr)
+	setStatus(read, p.cfg.Tables.Gateways, servingErr)
+	setStatus(read, p.cfg.Tables.Announcements, announcingErr)
 
 	problems := slices.Concat(want.problems, p.announcer.problems)
 	if err := errors.Join(servingErr, announcingErr); err != nil {
-		problems = append(problems, "some Gateway or load balancer addresses may be unreachable on this node: "+err.Error())
+		problems = append(problems,
+			"some Gateway or load balancer addresses may be unreachable on this node: "+err.Error())
 	}
 	if want.contested || servingErr != nil || announcingErr != nil {
-		again = earliest(again, now.Add(recheck))
+		again = earliest(again, now.Add(recheckInterval))
 	}
 	p.mu.Lock()
 	defer p.mu.Unlock()
@@ -155,7 +157,7 @@ func (p *Path) step(read statedb.ReadTxn, complete bool) (again time.Time) {
 			p.cfg.Log.Warn(problem)
 		}
 	}
-	p.problems, p.announcements = problems, p.announcer.shown
+	p.problems, p.announcements = problems, p.announcer.announcements
 	return again
 }
 
@@ -172,7 +174,10 @@ func (p *Path) plan(read statedb.ReadTxn) (plan, node) {
 		}
 		return all
 	})
-	n := node{addresses: p.attachment.Addresses, reserved: p.cfg.Reserved, isNode: func(a netip.Addr) bool { return nodeIPs()[a] }, reject: p.reject}
+	n := node{
+		addresses: p.attachment.Addresses, reserved: p.cfg.Reserved,
+		isNode: func(a netip.Addr) bool { return nodeIPs()[a] }, reject: p.reject,
+	}
 	want := newPlan(gateways, n)
 	if want.contested {
 		var err error
@@ -181,7 +186,7 @@ func (p *Path) plan(read statedb.ReadTxn) (plan, node) {
 			want.problems = append(want.problems, "Gateways may take over ports of this node's processes: "+err.Error())
 		}
 	}
-	// Those of numbered nodes come through the tunnel, with their identity.
+	// Connections from numbered nodes come through the tunnel, with their identity.
 	if p.cfg.Node.Chained && !p.cfg.Node.Numbered() && len(gateways) > 0 {
 		want.Sources = p.sources(read)
 	}
@@ -242,8 +247,8 @@ func (p *Path) prune(want plan) error {
 	return p.cfg.Rules.Clear()
 }
 
-// answer sets the status of a table's rows, which are applied together.
-func answer[T any](read statedb.ReadTxn, rows table.Table[T], err error) {
+// setStatus sets the status of a table's rows, which are applied together.
+func setStatus[T any](read statedb.ReadTxn, rows table.Table[T], err error) {
 	status := &table.Status{Kind: table.Done, At: time.Now()}
 	if err != nil {
 		status.Kind, status.Error = table.Failed, err.Error()

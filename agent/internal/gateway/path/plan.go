@@ -10,7 +10,7 @@ import (
 	"causeway/lb"
 )
 
-// node is what a plan needs to know besides the Gateways.
+// node holds a plan's inputs other than the Gateways.
 type node struct {
 	addresses []netip.Addr
 	// listening holds the TCP ports of the node's own processes.
@@ -34,7 +34,10 @@ type plan struct {
 }
 
 func newPlan(gateways []*routing.Gateway, n node) plan {
-	p := plan{gateways: len(gateways), GatewayPaths: datapath.GatewayPaths{Virtual: map[netip.Addr]bool{}, Ports: map[netip.AddrPort]bool{}}}
+	p := plan{
+		gateways:     len(gateways),
+		GatewayPaths: datapath.GatewayPaths{Virtual: map[netip.Addr]bool{}, Ports: map[netip.AddrPort]bool{}},
+	}
 	for _, g := range gateways {
 		p.add(g, n)
 	}
@@ -61,11 +64,13 @@ func (p *plan) add(g *routing.Gateway, n node) {
 		if len(own) > 0 && p.isReserved(g, n, port.Number) {
 			continue
 		}
-		// Otherwise anybody who may create a Gateway could take over SSH or the kubelet's port.
+		// Otherwise anybody who may create a Gateway could take over SSH or the
+		// kubelet's port.
 		for _, a := range own {
 			if p.contested = true; n.listening[port.Number] {
 				p.problems = append(p.problems, fmt.Sprintf(
-					"%s does not serve port %d on this node's addresses, because another process listens there; stop it or use another port", g.ID, port.Number))
+					"%s does not serve port %d on this node's addresses, because another process listens there; "+
+						"stop it or use another port", g.ID, port.Number))
 			} else {
 				p.Ports[netip.AddrPortFrom(a, port.Number)] = true
 			}
@@ -77,7 +82,8 @@ func (p *plan) add(g *routing.Gateway, n node) {
 func (p *plan) isReserved(g *routing.Gateway, n node, port uint16) bool {
 	reserved := slices.ContainsFunc(n.reserved, func(a netip.AddrPort) bool { return a.Port() == port })
 	if reserved {
-		p.problems = append(p.problems, fmt.Sprintf("%s does not serve port %d on this node's addresses, because the agent reserves it; use another port", g.ID, port))
+		p.problems = append(p.problems, fmt.Sprintf("%s does not serve port %d on this node's addresses, "+
+			"because the agent reserves it; use another port", g.ID, port))
 	}
 	return reserved
 }
@@ -93,7 +99,8 @@ func (p *plan) classify(g *routing.Gateway, n node) (virtual, own []netip.Addr) 
 			continue // A local route would cut this node off from that one.
 		}
 		if why := n.reject(a); why != "" {
-			p.problems = append(p.problems, fmt.Sprintf("%s is not served at %s: %s; give it another address", g.ID, a, why))
+			p.problems = append(p.problems, fmt.Sprintf("%s is not served at %s: %s; give it another address",
+				g.ID, a, why))
 			continue
 		}
 		virtual, p.Virtual[a] = append(virtual, a), true

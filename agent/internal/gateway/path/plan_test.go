@@ -22,7 +22,9 @@ func addrs(text string) (all []netip.Addr) {
 func TestPlan(t *testing.T) {
 	own, other, etcd := addrs("192.0.2.1"), netip.MustParseAddr("192.0.2.2"), netip.MustParseAddr("192.0.2.3")
 	n := node{
-		addresses: own, listening: map[uint16]bool{22: true}, reserved: []netip.AddrPort{netip.AddrPortFrom(own[0], 7967)},
+		addresses: own, listening: map[uint16]bool{22: true}, reserved: []netip.AddrPort{
+			netip.AddrPortFrom(own[0], 7967),
+		},
 		isNode: func(a netip.Addr) bool { return a == other },
 		reject: func(a netip.Addr) string { return map[netip.Addr]string{etcd: "it is etcd's"}[a] },
 	}
@@ -32,11 +34,19 @@ func TestPlan(t *testing.T) {
 		virtual, ports, problem string
 	}{
 		"virtual IPs": {
-			gateway: routing.Gateway{Addresses: addrs("192.0.2.9 2001:db8::9"), Ports: []routing.Port{ssh, {Protocol: lb.UDP, Number: 53, NodePort: 30053}}},
+			gateway: routing.Gateway{
+				Addresses: addrs("192.0.2.9 2001:db8::9"), Ports: []routing.Port{
+					ssh, {Protocol: lb.UDP, Number: 53, NodePort: 30053},
+				},
+			},
 			virtual: "192.0.2.9 2001:db8::9", ports: "192.0.2.9:22 [2001:db8::9]:22",
 		},
 		"reserved port": {
-			gateway: routing.Gateway{OnNodes: true, Addresses: addrs("192.0.2.9"), Ports: []routing.Port{{Protocol: lb.TCP, Number: 7967, NodePort: 7967}}},
+			gateway: routing.Gateway{
+				OnNodes: true, Addresses: addrs("192.0.2.9"), Ports: []routing.Port{
+					{Protocol: lb.TCP, Number: 7967, NodePort: 7967},
+				},
+			},
 			virtual: "192.0.2.9", ports: "192.0.2.9:7967", problem: "the agent reserves it",
 		},
 		"node port":         {gateway: routing.Gateway{Ports: []routing.Port{{Protocol: lb.TCP, Number: 80, NodePort: 30080}}}, ports: "*:30080"},
@@ -60,7 +70,8 @@ func TestPlan(t *testing.T) {
 		if !slices.Equal(virtual, addrs(c.virtual)) || strings.Join(ports, " ") != c.ports {
 			t.Errorf("%s: virtual IPs %v and ports %v, want [%s] and [%s]", name, virtual, ports, c.virtual, c.ports)
 		}
-		if problems := strings.Join(p.problems, "; "); !strings.Contains(problems, c.problem) || c.problem == "" && problems != "" {
+		if problems := strings.Join(p.problems, "; "); !strings.Contains(problems, c.problem) ||
+			c.problem == "" && problems != "" {
 			t.Errorf("%s: problems are %q, want %q", name, problems, c.problem)
 		}
 	}

@@ -57,7 +57,7 @@ func (c *Certificates) Watch() *Watch {
 	return w
 }
 
-// Changed delivers a value when Next may have something new.
+// Changed is signaled when Next may return changes.
 func (w *Watch) Changed() <-chan struct{} { return w.wake }
 
 // Next returns the changes since its last call, in any order.

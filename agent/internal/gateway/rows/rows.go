@@ -20,8 +20,8 @@ import (
 	"causeway/internal/routing"
 )
 
-// shownProblems is the number of rejected rows that status names.
-const shownProblems = 5
+// maxReported is the number of rejected rows that status names.
+const maxReported = 5
 
 // Config configures [Rows].
 type Config struct {
@@ -39,10 +39,10 @@ type Rows struct {
 	cfg          Config
 	certificates Certificates
 
-	mu     sync.Mutex
-	listed bool
-	synced bool // etcd has routing.SyncedKey
-	whole  bool // listed and synced have both been true
+	mu           sync.Mutex
+	listed       bool
+	synced       bool // etcd has routing.SyncedKey
+	everComplete bool // listed and synced have both been true
 	// missing holds the rows that are in use although etcd no longer has them.
 	// They are deleted when routing.SyncedKey exists.
 	missing  map[routing.Key]struct{}
@@ -57,16 +57,16 @@ func New(cfg Config) *Rows {
 // Certificates returns the key pairs that the rows refer to.
 func (r *Rows) Certificates() *Certificates { return &r.certificates }
 
-// Listed reports whether etcd has been read once. The tables then hold all that
-// etcd has, which is not everything if it has lost its data.
+// Listed reports whether etcd has been read once. The tables then hold all of
+// etcd's rows, which are incomplete if it has lost its data.
 func (r *Rows) Listed() bool {
 	r.mu.Lock()
 	defer r.mu.Unlock()
 	return r.listed
 }
 
-// Complete reports whether the tables hold every row, so that what has no row
-// may be deleted from the kernel and from a running proxy. It is never true in
+// Complete reports whether the tables hold every row, so that entries without a
+// row may be deleted from the kernel and from a running proxy. It is never true in
 // a cluster that has had no gateway controller.
 func (r *Rows) Complete() bool {
 	r.mu.Lock()
@@ -79,7 +79,7 @@ func (r *Rows) Complete() bool {
 func (r *Rows) Whole() bool {
 	r.mu.Lock()
 	defer r.mu.Unlock()
-	return r.whole
+	return r.everComplete
 }
 
 // Run keeps the tables in sync with etcd until ctx is done.
@@ -129,7 +129,7 @@ func (r *Rows) apply(batch kv.Batch) (changed bool, err error) {
 		}
 	}
 	changed = listed != r.listed || synced != r.synced
-	r.listed, r.synced, r.whole = listed, synced, r.whole || listed && synced
+	r.listed, r.synced, r.everComplete = listed, synced, r.everComplete || listed && synced
 	return changed, nil
 }
 
@@ -189,14 +189,18 @@ func (r *Rows) Problems() (problems []string) {
 	r.mu.Lock()
 	defer r.mu.Unlock()
 	keys := slices.Sorted(maps.Keys(r.rejected))
-	for _, key := range keys[:min(len(keys), shownProblems)] {
-		problems = append(problems, fmt.Sprintf("a gateway row is ignored, and its previous version, if any, stays in use: %.600s; check that the controller and the agents run the same release", r.rejected[key]))
+	for _, key := range keys[:min(len(keys), maxReported)] {
+		problems = append(problems, fmt.Sprintf("a gateway row is ignored, and its previous version, if any, "+
+			"stays in use: %.600s; check that the controller and the agents run the same release", r.rejected[key]))
 	}
-	if more := len(keys) - shownProblems; more > 0 {
+	if more := len(keys) - maxReported; more > 0 {
 		problems = append(problems, fmt.Sprintf("%d more gateway rows are ignored", more))
 	}
 	if r.listed && len(r.missing) > 0 {
-		problems = append(problems, fmt.Sprintf("etcd has lost %d gateway rows, which stay in use until the gateway's configuration is written again; check that the controller runs or, outside Kubernetes, repeat \"clustermesh gateway apply\"", len(r.missing)))
+		problems = append(problems, fmt.Sprintf("etcd has lost %d gateway rows, "+
+			"which stay in use until the gateway's configuration is written again; "+
+			"check that the controller runs or, outside Kubernetes, repeat \"clustermesh gateway apply\"",
+			len(r.missing)))
 	}
 	return problems
 }

@@ -19,13 +19,23 @@ import (
 
 const privateKey = "PRIVATE KEY"
 
-var certificate = routing.Change{Certificate: &routing.Certificate{ID: routing.ID{Kind: routing.KindSecret, Namespace: "web", Name: "tls"}, Key: privateKey}}
-
-func route(name string, parent routing.Parent) routing.Change {
-	return routing.Change{Route: &routing.Route{ID: routing.ID{Kind: routing.KindHTTPRoute, Namespace: "web", Name: name}, Parents: []routing.Parent{parent}}}
+var certificate = routing.Change{
+	Certificate: &routing.Certificate{
+		ID: routing.ID{Kind: routing.KindSecret, Namespace: "web", Name: "tls"}, Key: privateKey,
+	},
 }
 
-// node is an agent's source and what it writes.
+func route(name string, parent routing.Parent) routing.Change {
+	return routing.Change{
+		Route: &routing.Route{
+			ID: routing.ID{
+				Kind: routing.KindHTTPRoute, Namespace: "web", Name: name,
+			}, Parents: []routing.Parent{parent},
+		},
+	}
+}
+
+// node is one agent's Rows and the tables that it writes.
 type node struct {
 	*Rows
 	t      *testing.T
@@ -69,8 +79,10 @@ func (n *node) expect(when string, complete bool, routes, problem string) {
 		names = append(names, row.Object.ID.Name)
 	}
 	got, problems := strings.Join(names, " "), strings.Join(n.Problems(), "\n")
-	if got != routes || n.Complete() != complete || !strings.Contains(problems, problem) || problem == "" && problems != "" {
-		n.t.Fatalf("%s: routes %q, complete %v, problems %q; want %q, %v, %q", when, got, n.Complete(), problems, routes, complete, problem)
+	if got != routes || n.Complete() != complete || !strings.Contains(problems, problem) ||
+		problem == "" && problems != "" {
+		n.t.Fatalf("%s: routes %q, complete %v, problems %q; want %q, %v, %q",
+			when, got, n.Complete(), problems, routes, complete, problem)
 	}
 }
 
@@ -125,7 +137,9 @@ func TestMeshRoutesSurviveARestartWithoutEtcd(t *testing.T) {
 	file := filepath.Join(t.TempDir(), "rows.json")
 	bubble.Test(t, func(t *testing.T) {
 		n := start(t, kvstore.NewMemory(), file)
-		n.write(route("mesh", routing.Parent{Service: routing.ServicePort{Service: lb.Name{Namespace: "web", Name: "shop"}, Port: "80"}}), route("edge", routing.Parent{}), certificate)
+		n.write(route("mesh", routing.Parent{
+			Service: routing.ServicePort{Service: lb.Name{Namespace: "web", Name: "shop"}, Port: "80"},
+		}), route("edge", routing.Parent{}), certificate)
 		synctest.Wait()
 		stopped, cancel := context.WithCancel(t.Context())
 		cancel()

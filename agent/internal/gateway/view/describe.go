@@ -46,14 +46,16 @@ func describeFilters(filters []routing.Filter) (p phrases) {
 		case f.Rewrite != nil:
 			p.add(true, "rewrite to %s", describeTarget(f.Rewrite.Hostname, f.Rewrite.Path))
 		case f.Mirror != nil:
-			p.add(true, "mirror %d of %d requests to %s", f.Mirror.Numerator, f.Mirror.Denominator, f.Mirror.Backend.ServicePort)
+			p.add(true, "mirror %d of %d requests to %s",
+				f.Mirror.Numerator, f.Mirror.Denominator, f.Mirror.Backend.ServicePort)
 		case f.CORS != nil:
 			p.add(true, "CORS for %s", strings.Join(f.CORS.Origins, " "))
 		case f.Sources != nil:
 			p.add(len(f.Sources.Deny) > 0, "deny clients in %s", cidrs(f.Sources.Deny))
 			p.add(len(f.Sources.Allow) > 0, "allow only clients in %s", cidrs(f.Sources.Allow))
 		case f.RateLimit != nil:
-			p.add(true, "limit each client to %d requests per %s, with a burst of %d", f.RateLimit.Requests, f.RateLimit.Per, f.RateLimit.Burst)
+			p.add(true, "limit each client to %d requests per %s, with a burst of %d",
+				f.RateLimit.Requests, f.RateLimit.Per, f.RateLimit.Burst)
 		case f.Auth != nil:
 			p.add(true, "authorize with %s", withoutQuery(f.Auth.URL))
 		}

@@ -42,7 +42,7 @@ func parseQuestion(q api.GatewayQuestion) (*url.URL, http.Header, error) {
 	return u, header, nil
 }
 
-// index builds what a proxy would build from the same rows.
+// index builds the same route index as a proxy.
 func (v View) index(read statedb.ReadTxn) *match.Index {
 	x := match.NewIndex()
 	for row := range v.Tables.Gateways.All(read) {
@@ -81,12 +81,14 @@ func (v View) explain(q api.GatewayQuestion) (answers []api.GatewayAnswer, err e
 			continue
 		}
 		a := v.answer(read, e)
-		if l := e.Listener; l != nil && u.Scheme != "http" && (l.Protocol == routing.HTTPS || l.Protocol == routing.TLS) && !l.Passthrough {
+		if l := e.Listener; l != nil && u.Scheme != "http" &&
+			(l.Protocol == routing.HTTPS || l.Protocol == routing.TLS) && !l.Passthrough {
 			for _, id := range x.Certificates(l, name) {
 				a.Certificates = append(a.Certificates, api.ObjectRef(id))
 			}
 			if a.Certificates == nil {
-				a.Served, a.Status, a.Outcome = false, 0, fmt.Sprintf("the TLS handshake fails, because there is no certificate for %s", name)
+				a.Served, a.Status, a.Outcome = false, 0, fmt.Sprintf("the TLS handshake fails, "+
+					"because there is no certificate for %s", name)
 			}
 		}
 		answers = append(answers, a)
@@ -95,9 +97,11 @@ func (v View) explain(q api.GatewayQuestion) (answers []api.GatewayAnswer, err e
 	case len(answers) > 0:
 		return answers, nil
 	case q.Gateway != "":
-		return nil, api.Missing(`no gateway named %.200q listens on that URL's port; "clustermesh gateway list" shows the listeners`, q.Gateway)
+		return nil, api.Missing(`no gateway named %.200q listens on that URL's port; `+
+			`"clustermesh gateway list" shows the listeners`, q.Gateway)
 	}
-	return nil, api.Missing(`no gateway listens on that URL's port; "clustermesh gateway list" shows the listeners`)
+	return nil, api.Missing(`no gateway listens on that URL's port; ` +
+		`"clustermesh gateway list" shows the listeners`)
 }
 
 // isNamed reports whether name is empty or [KIND/][NAMESPACE/]NAME of ref.
@@ -146,7 +150,9 @@ func (v View) answer(read statedb.ReadTxn, e match.Explanation) api.GatewayAnswe
 }
 
 func ruleOf(e *match.Entry) api.GatewayRule {
-	return api.GatewayRule{Route: routeRef(e.Rule.Route.ID), Name: cmp.Or(e.Rule.Name, strconv.Itoa(e.Rule.Index)), Match: e.String()}
+	return api.GatewayRule{
+		Route: routeRef(e.Rule.Route.ID), Name: cmp.Or(e.Rule.Name, strconv.Itoa(e.Rule.Index)), Match: e.String(),
+	}
 }
 
 // whyItWins compares the winner with the runner-up.
@@ -209,17 +215,22 @@ func outcome(
 	}
 	switch {
 	case valid == 0:
-		return false, http.StatusInternalServerError, responds(http.StatusInternalServerError) + ": the rule has no valid backend with a weight"
+		return false, http.StatusInternalServerError,
+			responds(http.StatusInternalServerError) + ": the rule has no valid backend with a weight"
 	case reachable == 0:
-		return false, http.StatusServiceUnavailable, responds(http.StatusServiceUnavailable) + ": no backend has an endpoint"
+		return false, http.StatusServiceUnavailable,
+			responds(http.StatusServiceUnavailable) + ": no backend has an endpoint"
 	case reachable < total:
-		return true, 0, fmt.Sprintf("forwarded to a backend, but %.3g%% fail because theirs is invalid or has no endpoint", 100*float64(total-reachable)/float64(total))
+		return true, 0, fmt.Sprintf("forwarded to a backend, "+
+			"but %.3g%% fail because theirs is invalid or has no endpoint", 100*float64(total-reachable)/float64(total))
 	}
 	return true, 0, "forwarded to a backend"
 }
 
 func (v View) backend(read statedb.ReadTxn, b routing.Backend) api.GatewayBackend {
-	out := api.GatewayBackend{Service: b.ServicePort.String(), Weight: b.Weight, Invalid: b.Invalid, Filters: describeBackend(b)}
+	out := api.GatewayBackend{
+		Service: b.ServicePort.String(), Weight: b.Weight, Invalid: b.Invalid, Filters: describeBackend(b),
+	}
 	if b.Invalid != "" {
 		return out
 	}

@@ -59,16 +59,25 @@ func (v View) list(ctx context.Context) api.GatewayList {
 			if ref := routeRef(row.Object.ID); p.Service == (routing.ServicePort{}) {
 				attached[p.Listener] = append(attached[p.Listener], ref)
 			} else {
-				out.ServiceRoutes = append(out.ServiceRoutes, api.ServiceRoute{Service: p.Service.String(), Route: ref, Clients: p.Clients})
+				out.ServiceRoutes = append(out.ServiceRoutes, api.ServiceRoute{
+					Service: p.Service.String(), Route: ref, Clients: p.Clients,
+				})
 			}
 		}
 	}
 	listeners, announced := v.listeners(read), v.Announcements()
 	for row := range v.Tables.Gateways.All(read) {
 		g := row.Object
-		shown := api.Gateway{ObjectRef: api.ObjectRef(g.ID), ClusterIPs: g.ClusterIPs, OnNodes: g.OnNodes, Listeners: []api.GatewayListener{}}
-		shown.Addresses = slices.DeleteFunc(slices.Clone(g.Addresses), func(a netip.Addr) bool { return slices.Contains(g.ClusterIPs, a) })
-		shown.Announcements = slices.DeleteFunc(slices.Clone(announced), func(a api.Announcement) bool { return !slices.Contains(shown.Addresses, a.Address) })
+		shown := api.Gateway{
+			ObjectRef: api.ObjectRef(g.ID), ClusterIPs: g.ClusterIPs, OnNodes: g.OnNodes,
+			Listeners: []api.GatewayListener{},
+		}
+		shown.Addresses = slices.DeleteFunc(slices.Clone(g.Addresses), func(a netip.Addr) bool {
+			return slices.Contains(g.ClusterIPs, a)
+		})
+		shown.Announcements = slices.DeleteFunc(slices.Clone(announced), func(a api.Announcement) bool {
+			return !slices.Contains(shown.Addresses, a.Address)
+		})
 		for _, list := range listeners[g.ID] {
 			for _, l := range list.Listeners {
 				one := listenerOf(g, list.ID, l)
@@ -76,7 +85,9 @@ func (v View) list(ctx context.Context) api.GatewayList {
 				shown.Listeners = append(shown.Listeners, one)
 			}
 		}
-		slices.SortStableFunc(shown.Listeners, func(a, b api.GatewayListener) int { return cmp.Compare(a.Port, b.Port) })
+		slices.SortStableFunc(shown.Listeners, func(a, b api.GatewayListener) int {
+			return cmp.Compare(a.Port, b.Port)
+		})
 		out.Gateways = append(out.Gateways, shown)
 	}
 	var err error

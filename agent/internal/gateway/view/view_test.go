@@ -22,16 +22,23 @@ func testView(t *testing.T) View {
 		ID: id, Addresses: []netip.Addr{public, internal}, ClusterIPs: []netip.Addr{internal},
 		Ports: []routing.Port{{Protocol: lb.TCP, Number: 80, NodePort: 30080}, {Protocol: lb.TCP, Number: 443}},
 	})
-	tabletest.Put(t, tables, tables.GatewayListeners, &routing.Listeners{ID: id, Gateway: id, Listeners: []routing.Listener{
-		{Name: "https", Protocol: routing.HTTPS, Port: 443}, {Name: "http", Protocol: routing.HTTP, Port: 80},
-	}})
+	tabletest.Put(t, tables, tables.GatewayListeners,
+		&routing.Listeners{ID: id, Gateway: id, Listeners: []routing.Listener{
+			{Name: "https", Protocol: routing.HTTPS, Port: 443}, {Name: "http", Protocol: routing.HTTP, Port: 80},
+		}})
 	backend := func(name string, weight int32) routing.Backend {
-		return routing.Backend{ServicePort: routing.ServicePort{Service: lb.Name{Namespace: "shop", Name: name}, Port: "http"}, Weight: weight}
+		return routing.Backend{
+			ServicePort: routing.ServicePort{
+				Service: lb.Name{Namespace: "shop", Name: name}, Port: "http",
+			}, Weight: weight,
+		}
 	}
 	route := func(name string, created int64, rules ...routing.Rule) *routing.Route {
 		return &routing.Route{
 			ID: routing.ID{Kind: routing.KindHTTPRoute, Namespace: "shop", Name: name}, Created: created, Rules: rules,
-			Parents: []routing.Parent{{Listener: routing.ListenerKey{Of: id, Name: "http"}, Hostnames: []string{"shop"}}},
+			Parents: []routing.Parent{
+				{Listener: routing.ListenerKey{Of: id, Name: "http"}, Hostnames: []string{"shop"}},
+			},
 		}
 	}
 	at := func(path string) []routing.Match { return []routing.Match{{Path: path, PathType: routing.Prefix}} }
@@ -51,14 +58,20 @@ func testView(t *testing.T) View {
 		routing.Rule{Matches: []routing.Match{{Path: "/v", Method: "POST", Headers: []routing.FieldMatch{{Name: "v", Value: "2"}}}}, Filters: []routing.Filter{{Redirect: &routing.Redirect{Status: 302}}}},
 	))
 	target := func(cluster, address string, quarantined bool) lb.Target {
-		return lb.Target{TargetKey: lb.TargetKey{Port: backend("a", 0).Key(lb.TCP, lb.IPv4), Address: netip.MustParseAddr(address), Number: 8080}, Cluster: cluster, Quarantined: quarantined}
+		return lb.Target{
+			TargetKey: lb.TargetKey{
+				Port: backend("a", 0).Key(lb.TCP, lb.IPv4), Address: netip.MustParseAddr(address), Number: 8080,
+			}, Cluster: cluster, Quarantined: quarantined,
+		}
 	}
 	tabletest.Put(t, tables, tables.Targets, target("east", "10.1.0.1", true), target("west", "10.2.0.1", false))
 	return View{
 		Tables: tables, Announcements: func() []api.Announcement {
 			return []api.Announcement{{Address: public, Node: "node1"}, {Address: internal}}
 		},
-		Listed: func() bool { return true }, Problems: func(context.Context) ([]api.GatewayObject, error) { return nil, errors.New("etcd is down") },
+		Listed: func() bool { return true }, Problems: func(context.Context) ([]api.GatewayObject, error) {
+			return nil, errors.New("etcd is down")
+		},
 	}
 }
 
@@ -77,7 +90,8 @@ func expectJSON(t *testing.T, v any, parts ...string) {
 }
 
 func TestList(t *testing.T) {
-	expectJSON(t, testView(t).list(t.Context()), `'addresses':['192.0.2.1'],'clusterIPs':['10.96.0.1']`, "etcd is down", `'node':'node1'}],`,
+	expectJSON(t, testView(t).list(t.Context()), `'addresses':['192.0.2.1'],'clusterIPs':['10.96.0.1']`,
+		"etcd is down", `'node':'node1'}],`,
 		`'listeners':[{'name':'http','protocol':'HTTP','port':80,'nodePort':30080,'routes':[{'kind':'HTTPRoute','namespace':'shop','name':'old'},`)
 }
 

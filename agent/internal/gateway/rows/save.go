@@ -16,13 +16,13 @@ import (
 	"causeway/lb"
 )
 
-// keepPause is the least time between two writes of the file.
-const keepPause = time.Second
+// saveInterval is the minimum interval between two writes of the file.
+const saveInterval = time.Second
 
-// isKept reports whether a row shapes the load balancer's frontends: routes in
+// mustSave reports whether a row shapes the load balancer's frontends: routes in
 // the mesh, and everything about UDP. Without these, an agent that restarts
 // while etcd is down would undo them. The gateway proxy retains the other rows.
-func isKept(c routing.Change) bool {
+func mustSave(c routing.Change) bool {
 	return c.Gateway != nil && c.Gateway.Serves(lb.UDP) || c.Listeners != nil && c.Listeners.Serves(routing.UDP) ||
 		c.Route != nil && (c.Route.InMesh() || c.Route.Protocol() == lb.UDP)
 }
@@ -37,7 +37,8 @@ func (r *Rows) Restore() error {
 	}
 	if err != nil {
 		if !errors.Is(err, fs.ErrNotExist) {
-			r.cfg.Log.Warn("the saved gateway rows are ignored; etcd will replace them", "file", r.cfg.File, "error", err)
+			r.cfg.Log.Warn("the saved gateway rows are ignored; etcd will replace them",
+				"file", r.cfg.File, "error", err)
 		}
 		return nil
 	}
@@ -47,7 +48,7 @@ func (r *Rows) Restore() error {
 	txn := t.DB.WriteTxn(t.Gateways, t.GatewayListeners, t.GatewayRoutes, t.Announcements)
 	defer txn.Abort()
 	for _, row := range rows {
-		if !isKept(row) {
+		if !mustSave(row) {
 			continue
 		}
 		if err := r.put(txn, row); err != nil {
@@ -62,14 +63,14 @@ func (r *Rows) Restore() error {
 // Keep saves the rows that Restore needs, until ctx is done. It does not delay
 // their use.
 func (r *Rows) Keep(ctx context.Context) error {
-	t, kept := r.cfg.Tables, map[routing.Key]routing.Change{}
+	t, saved := r.cfg.Tables, map[routing.Key]routing.Change{}
 	_, err := os.Stat(r.cfg.File)
 	dirty := err == nil
 	note := func(row routing.Change, gone bool) error {
-		if _, was := kept[row.Key()]; !gone && isKept(row) {
-			kept[row.Key()], dirty = row, true
+		if _, was := saved[row.Key()]; !gone && mustSave(row) {
+			saved[row.Key()], dirty = row, true
 		} else if was {
-			delete(kept, row.Key())
+			delete(saved, row.Key())
 			dirty = true
 		}
 		return nil
@@ -78,8 +79,9 @@ func (r *Rows) Keep(ctx context.Context) error {
 		if !dirty {
 			return
 		}
-		if err := r.save(kept); err != nil {
-			r.cfg.Log.Warn("the gateway rows are not saved, so a restart without etcd may revert UDP and mesh routes", "file", r.cfg.File, "error", err)
+		if err := r.save(saved); err != nil {
+			r.cfg.Log.Warn("the gateway rows are not saved, so a restart without etcd may revert UDP and mesh routes",
+				"file", r.cfg.File, "error", err)
 		}
 		dirty = false
 	}
@@ -100,16 +102,16 @@ func (r *Rows) Keep(ctx context.Context) error {
 			return next, nil
 		}
 		if dirty {
-			next = time.Now().Add(keepPause)
+			next = time.Now().Add(saveInterval)
 		}
 		save()
 		return time.Time{}, nil
 	})
 }
 
-func (r *Rows) save(kept map[routing.Key]routing.Change) error {
-	rows := make([]routing.Change, 0, len(kept))
-	for _, row := range kept {
+func (r *Rows) save(saved map[routing.Key]routing.Change) error {
+	rows := make([]routing.Change, 0, len(saved))
+	for _, row := range saved {
 		rows = append(rows, row)
 	}
 	data, err := json.Marshal(rows)
