@@ -21,12 +21,16 @@ import (
 
 func TestMain(m *testing.M) { goleak.VerifyTestMain(m) }
 
-// TestInstalledConfigIsTaken: an agent reads what an installation writes for it.
+// The agent accepts the configuration that the installer generates.
 func TestInstalledConfigIsTaken(t *testing.T) {
-	o := install.Options{ClusterName: "east", PodCIDRs: []netip.Prefix{netip.MustParsePrefix("10.1.0.0/16")}, ServiceCIDRs: []netip.Prefix{netip.MustParsePrefix("100.64.64.0/18")}}
+	o := install.Options{
+		ClusterName: "east", PodCIDRs: []netip.Prefix{netip.MustParsePrefix("10.1.0.0/16")},
+		ServiceCIDRs: []netip.Prefix{netip.MustParsePrefix("100.64.64.0/18")},
+	}
 	o.SetDefaults()
-	// Here is no pod that could ask for its Node.
-	text := strings.Replace(o.AgentConfig(), "kubernetes:\n  inCluster: true\n", "node: {name: node1, address: 172.29.1.11, podCIDRs: [10.1.1.0/24]}\n", 1)
+	// The test does not run in a pod, so it cannot read a Node.
+	text := strings.Replace(o.AgentConfig(), "kubernetes:\n  inCluster: true\n",
+		"node: {name: node1, address: 172.29.1.11, podCIDRs: [10.1.1.0/24]}\n", 1)
 	path := filepath.Join(t.TempDir(), "agent.yaml")
 	if err := os.WriteFile(path, []byte(text), 0o600); err != nil {
 		t.Fatal(err)
@@ -44,7 +48,7 @@ kvstore: {endpoints: ["https://172.29.1.2:2379"], caFile: ca, certFile: cert, ke
 `
 	for _, test := range []struct{ old, new, want string }{
 		{"", "", ""},
-		{"id: 1,", "", ""}, // it takes one that is free
+		{"id: 1,", "", ""}, // a free ID is assigned
 		{"name: node1", "name: Node_1", "node.name"},
 		{"10.1.1.0/24", "10.2.1.0/24", "want a CIDR within"},
 		{"10.1.1.0/24", "10.1.1.0/30", "too small"},
@@ -107,7 +111,8 @@ kvstore: {endpoints: ["https://172.29.1.2:2379"], caFile: ca, certFile: cert, ke
 			t.Fatal(err)
 		}
 		_, err := LoadConfig(path)
-		if test.want == "" && err != nil || test.want != "" && (err == nil || !strings.Contains(err.Error(), test.want)) {
+		if test.want == "" && err != nil ||
+			test.want != "" && (err == nil || !strings.Contains(err.Error(), test.want)) {
 			t.Errorf("%q instead of %q: error %v, want %q", test.new, test.old, err, test.want)
 		}
 	}
@@ -125,7 +130,10 @@ func TestOlderClustersCanBeJoinedWithThoseThatAreLikeThem(t *testing.T) {
 		{func(c *Config) { c.Cluster.PodCIDRs = append(c.Cluster.PodCIDRs, six) }, "ipv4 ipv6 vxlan wireguard"},
 		{func(c *Config) { c.Node.Address = netip.MustParseAddr("2001:db8::11") }, "ipv4 ipv6 vxlan wireguard"},
 	} {
-		c := Config{Cluster: ClusterConfig{PodCIDRs: []netip.Prefix{four}}, Node: NodeConfig{Address: netip.MustParseAddr("172.29.1.11")}}
+		c := Config{
+			Cluster: ClusterConfig{PodCIDRs: []netip.Prefix{four}},
+			Node:    NodeConfig{Address: netip.MustParseAddr("172.29.1.11")},
+		}
 		c.setDefaults()
 		test.change(&c)
 		got := c.requires()
@@ -151,11 +159,14 @@ func TestChainedConfig(t *testing.T) {
 		{func(c *Config) { c.Kubernetes = KubernetesConfig{} }, "requires Kubernetes"},
 	} {
 		cfg := Config{
-			Cluster: ClusterConfig{Chained: true}, Node: NodeConfig{PodCIDRs: []netip.Prefix{netip.MustParsePrefix("10.1.1.0/24")}}, Kubernetes: KubernetesConfig{InCluster: true},
+			Cluster:    ClusterConfig{Chained: true},
+			Node:       NodeConfig{PodCIDRs: []netip.Prefix{netip.MustParsePrefix("10.1.1.0/24")}},
+			Kubernetes: KubernetesConfig{InCluster: true},
 		}
 		test.change(&cfg)
 		cfg.setDefaults()
-		if err := cfg.checkChained(); (err == nil) != (test.want == "") || err != nil && !strings.Contains(err.Error(), test.want) {
+		err := cfg.checkChained()
+		if (err == nil) != (test.want == "") || err != nil && !strings.Contains(err.Error(), test.want) {
 			t.Errorf("%v, want %q", err, test.want)
 		}
 	}
@@ -184,9 +195,10 @@ func TestAnEmptyInstanceFileIsNoInstance(t *testing.T) {
 	}
 }
 
-// startDeriving derives what the node east/node1 translates, until the test ends.
+// startDeriving derives the frontends of node east/node1 until the test ends.
 func startDeriving(t *testing.T, tables *table.Tables) *services.Deriver {
-	b := services.New(tables, identity.Node{Cluster: "east", ClusterID: 1, Name: "node1", Address: netip.MustParseAddr("172.29.1.11")}, nil, table.NewRefusals())
+	node := identity.Node{Cluster: "east", ClusterID: 1, Name: "node1", Address: netip.MustParseAddr("172.29.1.11")}
+	b := services.New(tables, node, nil, table.NewRefusals())
 	tabletest.Run(t, b.Run)
 	return b
 }

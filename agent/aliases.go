@@ -9,18 +9,18 @@ import (
 
 // networks returns the networks that an alias must not hide: the nodes of all
 // clusters, this node's routes, and masquerade.exclude.
-func (a *agent) networks() (all []peering.Network, err error) {
+func (p *peeringPart) networks() (all []peering.Network, err error) {
 	routes, err := tunnel.ForeignRoutes()
 	if err != nil {
 		return nil, err
 	}
 	for _, to := range routes {
-		all = append(all, peering.Network{Range: to, Use: "node " + a.node.Name + " has a route to it"})
+		all = append(all, peering.Network{Range: to, Use: "node " + p.cfg.Node.Name + " has a route to it"})
 	}
-	for _, to := range a.cfg.Masquerade.Exclude {
+	for _, to := range p.cfg.Masquerade.Exclude {
 		all = append(all, peering.Network{Range: to, Use: "masquerade.exclude names it"})
 	}
-	for row := range a.tables.Nodes.All(a.tables.DB.ReadTxn()) {
+	for row := range p.tables.Nodes.All(p.tables.DB.ReadTxn()) {
 		n := row.Object
 		if n.Path.Indirect() {
 			continue // its address is a stand-in

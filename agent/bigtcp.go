@@ -3,44 +3,60 @@ package agent
 import (
 	"cmp"
 	"context"
+	"log/slog"
 	"slices"
 
 	"causeway/agent/api"
+	"causeway/clustermesh/table"
 	"causeway/identity"
 	"causeway/internal/bigtcp"
 	"causeway/tunnel"
 )
 
-// setupBigTCP must follow the upkeep of the pods' interfaces, which waits for
-// pods that are being added.
-func (a *agent) setupBigTCP() {
-	cfg := bigtcp.Config{Chained: a.cfg.Cluster.Chained, Tunnel: a.device.Index}
-	switch a.cfg.BigTCP {
+// bigTCPPart keeps the GSO and GRO limits of the node's and the pods' interfaces.
+// Its check must follow that of the pods' interfaces, which waits for pods that
+// are being added.
+type bigTCPPart struct {
+	noClose
+	cfg      *Config
+	log      *slog.Logger
+	tables   *table.Tables
+	datapath *datapathPart
+	upkeep   *upkeepPart
+
+	keeper *bigtcp.Keeper
+}
+
+func (p *bigTCPPart) Start(_ context.Context, r *runner) error {
+	cfg := bigtcp.Config{Chained: p.cfg.Cluster.Chained, Tunnel: p.datapath.device.Index}
+	switch p.cfg.BigTCP {
 	case api.BigTCPAuto:
 		cfg.Mode = bigtcp.Auto
 	case api.BigTCPOn:
 		cfg.Mode = bigtcp.On
 	}
-	for _, p := range a.cfg.Node.PodCIDRs {
+	for _, p := range p.cfg.Node.PodCIDRs {
 		cfg.IPv4, cfg.IPv6 = cfg.IPv4 || p.Addr().Is4(), cfg.IPv6 || p.Addr().Is6()
 	}
-	a.bigTCP = bigtcp.New(cfg)
-	a.upkeep.Add(a.keepBigTCP)
-	a.reconcilers.AskAs(api.ProblemDatapath, a.bigTCP.Problems)
+	p.keeper = bigtcp.New(cfg)
+	p.upkeep.checks.Add(p.check)
+	r.Report(api.ProblemDatapath, p.keeper.Problems)
+	r.api.BigTCP = p.status
+	return nil
 }
 
-func (a *agent) keepBigTCP(r *tunnel.Repairs) error {
-	if a.bigTCP.Idle() {
+func (p *bigTCPPart) check(r *tunnel.Repairs) error {
+	if p.keeper.Idle() {
 		return nil
 	}
 	var pods []bigtcp.Pod
-	for row := range a.tables.Endpoints.All(a.tables.DB.ReadTxn()) {
+	for row := range p.tables.Endpoints.All(p.tables.DB.ReadTxn()) {
 		pods = append(pods, bigtcp.Pod{Index: row.Object.IfIndex, NetNS: row.Object.NetNS})
 	}
-	before := a.bigTCP.State()
-	err := a.bigTCP.Keep(pods, a.encryptedTunnels(), r.Do)
-	if now := a.bigTCP.State(); now != before && !a.bigTCP.Idle() {
-		a.log.Info("BIG TCP changed", "enabled", now.Size != 0, "maxSize", now.Size, "reason", now.Reason)
+	before := p.keeper.State()
+	err := p.keeper.Keep(pods, p.encryptedTunnels(), r.Do)
+	if now := p.keeper.State(); now != before && !p.keeper.Idle() {
+		p.log.Info("BIG TCP changed", "enabled", now.Size != 0, "maxSize", now.Size, "reason", now.Reason)
 	}
 	return err
 }
@@ -48,19 +64,19 @@ func (a *agent) keepBigTCP(r *tunnel.Repairs) error {
 // encryptedTunnels describes in a clause which tunnels this node encrypts, or
 // returns "" if none. It reads the configuration and the peers first, because a
 // starting agent has no tunnels yet.
-func (a *agent) encryptedTunnels() string {
-	mode := a.cfg.Encryption.Mode
+func (p *bigTCPPart) encryptedTunnels() string {
+	mode := p.cfg.Encryption.Mode
 	if mode == identity.EncryptAll {
 		return "encryption is on for all tunnels"
 	}
-	read := a.tables.DB.ReadTxn()
+	read := p.tables.DB.ReadTxn()
 	var clusters []string
 	if mode == identity.EncryptInterCluster {
-		for row := range a.tables.Peers.All(read) {
+		for row := range p.tables.Peers.All(read) {
 			clusters = append(clusters, row.Object.Name)
 		}
 	}
-	for row := range a.tables.Tunnels.All(read) {
+	for row := range p.tables.Tunnels.All(read) {
 		if t := &row.Object; !t.Self && t.Mode != identity.TunnelPlain {
 			clusters = append(clusters, t.Cluster)
 			break
@@ -72,18 +88,17 @@ func (a *agent) encryptedTunnels() string {
 	return "tunnels to cluster " + slices.Min(clusters) + " are encrypted"
 }
 
-// admitPod prepares a connected pod for its first process.
-func (a *agent) admitPod(ctx context.Context, ep identity.Endpoint) error {
-	if err := a.bigTCP.Add(bigtcp.Pod{Index: ep.IfIndex, NetNS: ep.NetNS}); err != nil {
-		a.log.Warn("failed to enable BIG TCP for a pod; will retry", "endpoint", ep.ID(), "error", err)
+// addPod raises the limits of a new pod's interface.
+func (p *bigTCPPart) addPod(ep identity.Endpoint) {
+	if err := p.keeper.Add(bigtcp.Pod{Index: ep.IfIndex, NetNS: ep.NetNS}); err != nil {
+		p.log.Warn("failed to enable BIG TCP for a pod; will retry", "endpoint", ep.ID(), "error", err)
 	}
-	return a.policies.Admit(ctx, ep)
 }
 
-func (a *agent) bigTCPStatus() api.BigTCP {
-	s := a.bigTCP.State()
+func (p *bigTCPPart) status() api.BigTCP {
+	s := p.keeper.State()
 	return api.BigTCP{
-		Mode: cmp.Or(a.cfg.BigTCP, api.BigTCPOff), Enabled: s.Size != 0, IPv4: s.IPv4, IPv6: s.IPv6, MaxSize: s.Size,
+		Mode: cmp.Or(p.cfg.BigTCP, api.BigTCPOff), Enabled: s.Size != 0, IPv4: s.IPv4, IPv6: s.IPv6, MaxSize: s.Size,
 		Reason: s.Reason,
 	}
 }

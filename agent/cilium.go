@@ -1,12 +1,16 @@
 package agent
 
 import (
+	"context"
 	"errors"
 	"fmt"
+	"log/slog"
 	"net"
 	"slices"
 	"strings"
 
+	"causeway/agent/api"
+	"causeway/clustermesh/table"
 	"causeway/internal/cilium"
 	"causeway/lb"
 	"causeway/tunnel"
@@ -18,8 +22,37 @@ import (
 // interface's. It skips names that begin with "cni".
 const ciliumDeviceName = "cni-causeway"
 
-func (a *agent) vxlanName() string {
-	if a.cilium.primary {
+// ciliumPart changes the defaults that conflict with Cilium, and rejects
+// unsupported configurations.
+type ciliumPart struct {
+	noClose
+	cfg    *Config
+	log    *slog.Logger
+	tables *table.Tables
+
+	ciliumSigns
+}
+
+func (p *ciliumPart) Start(_ context.Context, r *runner) (err error) {
+	r.Report(api.ProblemPodNetwork, p.problems)
+	var netkit bool
+	if p.ciliumSigns, netkit, err = p.cfg.findCilium(); err != nil {
+		return err
+	}
+	if p.primary {
+		if err := p.cfg.fitCilium(netkit); err != nil {
+			return fmt.Errorf("this node runs Cilium: %w", err)
+		}
+		p.log.Info("running alongside Cilium", "wireguardPorts", p.cfg.Encryption.Ports)
+	}
+	if !p.cfg.Cluster.Chained || p.cfg.CNIConfDir == "" {
+		return nil
+	}
+	return tunnel.RemoveRenamed(p.vxlanName(), p.cfg.Encryption.DeviceName)
+}
+
+func (p *ciliumPart) vxlanName() string {
+	if p.primary {
 		return ciliumDeviceName
 	}
 	return tunnel.DefaultName
@@ -63,26 +96,6 @@ func (c *Config) findCilium() (signs ciliumSigns, netkit bool, err error) {
 	return signs, netkit, nil
 }
 
-// adaptToCilium changes the defaults that conflict with Cilium, and rejects
-// unsupported configurations. It runs before the agent changes anything on the
-// node.
-func (a *agent) adaptToCilium() error {
-	signs, netkit, err := a.cfg.findCilium()
-	if a.cilium = signs; err != nil {
-		return err
-	}
-	if signs.primary {
-		if err := a.cfg.fitCilium(netkit); err != nil {
-			return fmt.Errorf("this node runs Cilium: %w", err)
-		}
-		a.log.Info("running alongside Cilium", "wireguardPorts", a.cfg.Encryption.Ports)
-	}
-	if !a.cfg.Cluster.Chained || a.cfg.CNIConfDir == "" {
-		return nil
-	}
-	return tunnel.RemoveRenamed(a.vxlanName(), a.cfg.Encryption.DeviceName)
-}
-
 func (c *Config) fitCilium(netkit bool) error {
 	e := &c.Encryption
 	if e.DeviceName == tunnel.DefaultWireGuardName {
@@ -95,7 +108,8 @@ func (c *Config) fitCilium(netkit bool) error {
 	case netkit:
 		return errors.New("its pods have netkit interfaces, but " + cilium.NetkitAdvice)
 	case !c.Cluster.RouteByAddress:
-		return errors.New("it can give pods any address, including those that Causeway reserves in a node's pod CIDR: " +
+		return errors.New("it can give pods any address, " +
+			"including those that Causeway reserves in a node's pod CIDR: " +
 			"set cluster.routeByAddress, or the Helm value routeByAddress, to true")
 	case slices.Contains(e.Ports, cilium.WireGuardPort):
 		return fmt.Errorf("it needs UDP port %d for WireGuard: remove that port from encryption.ports",
@@ -104,26 +118,26 @@ func (c *Config) fitCilium(netkit bool) error {
 	return nil
 }
 
-// watchCilium restarts the agent when Cilium arrives, leaves or switches to netkit.
-func (a *agent) watchCilium(*tunnel.Repairs) error {
-	signs, netkit, err := a.cfg.findCilium()
-	if err == nil && (signs != a.cilium || signs.primary && netkit) {
+// watch restarts the agent when Cilium arrives, leaves or switches to netkit.
+func (p *ciliumPart) watch(*tunnel.Repairs) error {
+	signs, netkit, err := p.cfg.findCilium()
+	if err == nil && (signs != p.ciliumSigns || signs.primary && netkit) {
 		return fmt.Errorf("%w: Cilium was added, removed or reconfigured", tunnel.ErrMoved)
 	}
 	return err
 }
 
-// ciliumProblems reports Cilium's ClusterMesh. Stopping the agent would not help,
+// problems reports Cilium's ClusterMesh. Stopping the agent would not help,
 // because the datapath outlives it.
-func (a *agent) ciliumProblems() []string {
-	if !a.cilium.primary {
+func (p *ciliumPart) problems() []string {
+	if !p.primary {
 		return nil
 	}
-	txn := a.tables.DB.ReadTxn()
+	txn := p.tables.DB.ReadTxn()
 	for _, namespace := range []string{"kube-system", "cilium"} {
 		name := lb.Name{Namespace: namespace, Name: cilium.MeshService}
-		if slices.ContainsFunc(a.tables.ServicesNamed(txn, name), func(s lb.Service) bool {
-			return s.Cluster == a.cfg.Cluster.Name
+		if slices.ContainsFunc(p.tables.ServicesNamed(txn, name), func(s lb.Service) bool {
+			return s.Cluster == p.cfg.Cluster.Name
 		}) {
 			return []string{fmt.Sprintf("Cilium's ClusterMesh is enabled (Service %s), and %s",
 				name, cilium.MeshAdvice)}

@@ -18,7 +18,10 @@ func TestConfigAlongsideCilium(t *testing.T) {
 		"node CIDRs":    {byCIDR: true, wantErr: "routeByAddress"},
 		"netkit":        {netkit: true, wantErr: "bpf.datapathMode=veth"},
 	} {
-		cfg := Config{Cluster: ClusterConfig{Chained: true, RouteByAddress: !c.byCIDR}, Encryption: EncryptionConfig{Ports: c.ports}}
+		cfg := Config{
+			Cluster:    ClusterConfig{Chained: true, RouteByAddress: !c.byCIDR},
+			Encryption: EncryptionConfig{Ports: c.ports},
+		}
 		cfg.setDefaults()
 		err := cfg.fitCilium(c.netkit)
 		switch e := cfg.Encryption; {

@@ -9,7 +9,9 @@ import (
 )
 
 func TestClock(t *testing.T) {
-	for text, want := range map[string]time.Duration{"": 0, "0": 0, "5m": 5 * time.Minute, "+5m": 5 * time.Minute, "-1h": -time.Hour, "-1h0m0s": -time.Hour} {
+	for text, want := range map[string]time.Duration{
+		"": 0, "0": 0, "5m": 5 * time.Minute, "+5m": 5 * time.Minute, "-1h": -time.Hour, "-1h0m0s": -time.Hour,
+	} {
 		t.Setenv(ClockOffsetEnv, text)
 		bubble.Test(t, func(t *testing.T) {
 			c, err := newClock()

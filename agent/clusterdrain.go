@@ -2,50 +2,60 @@ package agent
 
 import (
 	"context"
+	"log/slog"
 	"path/filepath"
 	"slices"
 	"time"
 
-	"golang.org/x/sync/errgroup"
-
 	"causeway/agent/api"
 	"causeway/agent/internal/clusterdrain"
+	"causeway/clustermesh/table"
 	"causeway/identity"
+	"causeway/internal/wait"
 )
 
-// setupClusterDrain restores the cluster's drain state before any target is derived.
-func (a *agent) setupClusterDrain() error {
-	a.drainer = &clusterdrain.Drainer{
-		Cluster: a.cfg.Cluster.Name, Tables: a.tables, Store: a.own().Store,
-		File:  filepath.Join(a.cfg.StateDir, "cluster-drain.json"),
-		Peers: func() []api.Peer { return a.peers.List() }, Older: a.ignoresDrains, Log: a.log,
-	}
-	a.releaseDrained = a.balancer.HoldDrained()
-	return a.drainer.Restore()
+// clusterDrainPart keeps the drain state of the whole cluster.
+type clusterDrainPart struct {
+	noClose
+	cfg      *Config
+	log      *slog.Logger
+	tables   *table.Tables
+	store    *storePart
+	services *servicesPart
+	peers    *peersPart `start:"later"`
 }
 
-// runClusterDrain keeps the drain state until ctx is done. It lets drained clusters
-// serve as a last resort only once the other clusters' backends are known.
-func (a *agent) runClusterDrain(ctx context.Context, tasks *errgroup.Group) {
-	tasks.Go(func() error { return a.drainer.Run(ctx) })
-	tasks.Go(func() error {
-		defer a.releaseDrained()
-		tick := time.NewTicker(100 * time.Millisecond)
-		defer tick.Stop()
-		for started := time.Now(); !a.storesRead(true, started) && time.Since(started) < peersGrace; {
-			select {
-			case <-tick.C:
-			case <-ctx.Done():
-				return nil
-			}
-		}
+// Start restores the state before any target is derived.
+func (p *clusterDrainPart) Start(ctx context.Context, r *runner) error {
+	drainer := &clusterdrain.Drainer{
+		Cluster: p.cfg.Cluster.Name, Tables: p.tables, Store: p.store.etcd,
+		File:  filepath.Join(p.cfg.StateDir, "cluster-drain.json"),
+		Peers: func() []api.Peer { return p.peers.watches.List() }, Older: p.ignoresDrains, Log: p.log,
+	}
+	r.api.ClusterDrain = drainer
+	// Drained clusters serve as a last resort only once the other clusters'
+	// backends are known.
+	release := p.services.balancer.HoldDrained()
+	r.Go(drainer.Run, func(ctx context.Context) error {
+		defer release()
+		p.awaitBackends(ctx)
 		return nil
 	})
+	return drainer.Restore()
+}
+
+// awaitBackends waits up to peersGrace for the backends of all clusters.
+func (p *clusterDrainPart) awaitBackends(ctx context.Context) {
+	for started := time.Now(); !p.store.synced(true, started) && time.Since(started) < peersGrace; {
+		if !wait.Sleep(ctx, 100*time.Millisecond) {
+			return
+		}
+	}
 }
 
 // ignoresDrains reports whether a peer runs a release without cluster drains.
-func (a *agent) ignoresDrains(peer string) bool {
-	for _, c := range a.channels.OfPeers() {
+func (p *clusterDrainPart) ignoresDrains(peer string) bool {
+	for _, c := range p.store.channels.OfPeers() {
 		if c.Cluster != peer {
 			continue
 		}

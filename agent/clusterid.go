@@ -5,6 +5,7 @@ import (
 	"errors"
 	"fmt"
 	"io/fs"
+	"log/slog"
 	"math/rand/v2"
 	"os"
 	"path/filepath"
@@ -23,47 +24,64 @@ import (
 var ErrRenumbered = errors.New("the cluster ID has changed")
 
 const (
-	// idPause is the interval between attempts to read the cluster ID from
-	// etcd, and idPatience the timeout of each. After one timeout, a saved ID
-	// is used.
-	idPause    = time.Second
-	idPatience = 2 * time.Second
+	// clusterIDRetry is the interval between attempts to read the cluster ID.
+	clusterIDRetry = time.Second
+	// startupReadTimeout limits each read of the cluster ID or the node numbers
+	// from etcd. After one timeout, a saved ID is used.
+	startupReadTimeout = 2 * time.Second
 )
 
-// findClusterID determines the cluster ID if none is configured. It uses the ID
-// in etcd, or the saved one if etcd is unavailable. The first node chooses it
-// at random, so that clusters connected later rarely have the same ID.
-func (a *agent) findClusterID(ctx context.Context) error {
-	if a.cfg.Cluster.ID != 0 {
+// clusterIDPart determines the cluster ID if none is configured, and restarts the
+// agent when the ID changes.
+type clusterIDPart struct {
+	noClose
+	cfg   *Config
+	log   *slog.Logger
+	store *storePart
+
+	// assigned is true if the ID is not configured.
+	assigned bool
+}
+
+func (p *clusterIDPart) Start(ctx context.Context, r *runner) error {
+	if p.cfg.Cluster.ID != 0 {
 		return nil
 	}
-	a.assigned = true
-	remembered, err := os.ReadFile(a.clusterIDFile())
+	p.assigned = true
+	r.Go(p.watch)
+	return p.find(ctx)
+}
+
+// find uses the ID in etcd, or the saved one if etcd is unavailable. The first
+// node chooses it at random, so that clusters connected later rarely have the
+// same ID.
+func (p *clusterIDPart) find(ctx context.Context) error {
+	saved, err := os.ReadFile(p.file())
 	if err != nil && !errors.Is(err, fs.ErrNotExist) {
 		return err
 	}
 	known := err == nil
-	for told := false; ; told = true {
-		asking, cancel := context.WithTimeout(ctx, idPatience)
-		stored, err := a.storedClusterID(asking)
+	for warned := false; ; warned = true {
+		attempt, cancel := context.WithTimeout(ctx, startupReadTimeout)
+		stored, err := p.stored(attempt)
 		cancel()
 		switch {
 		case err == nil:
-			return a.setClusterID(stored)
+			return p.use(stored)
 		case known:
-			return a.setClusterID(string(remembered))
-		case !told:
-			a.log.Warn("cluster.id is not configured, and etcd, which stores it, is not responding yet", "error", err)
+			return p.use(string(saved))
+		case !warned:
+			p.log.Warn("cluster.id is not configured, and etcd, which stores it, is not responding yet", "error", err)
 		}
 		select {
-		case <-time.After(idPause):
+		case <-time.After(clusterIDRetry):
 		case <-ctx.Done():
 			return ctx.Err()
 		}
 	}
 }
 
-func (a *agent) clusterIDFile() string { return filepath.Join(a.cfg.StateDir, "cluster-id") }
+func (p *clusterIDPart) file() string { return filepath.Join(p.cfg.StateDir, "cluster-id") }
 
 func parseClusterID(text string) (identity.ClusterID, error) {
 	n, err := strconv.ParseUint(strings.TrimSpace(text), 10, 8)
@@ -73,27 +91,27 @@ func parseClusterID(text string) (identity.ClusterID, error) {
 	return identity.ClusterID(n), nil
 }
 
-// setClusterID sets and saves the cluster ID.
-func (a *agent) setClusterID(text string) error {
+// use sets and saves the cluster ID.
+func (p *clusterIDPart) use(text string) error {
 	id, err := parseClusterID(text)
 	if err != nil {
 		return err
 	}
-	a.cfg.Cluster.ID, a.own().ID = id, id
-	return statefile.Write(a.clusterIDFile(), []byte(strconv.Itoa(int(id))+"\n"))
+	p.cfg.Cluster.ID, p.store.own().ID = id, id
+	return statefile.Write(p.file(), []byte(strconv.Itoa(int(id))+"\n"))
 }
 
-// storedClusterID returns the ID assigned in etcd. If there is none, it stores
-// the ID from an existing cluster entry, or else a random one.
-func (a *agent) storedClusterID(ctx context.Context) (string, error) {
-	store := a.own().Store
+// stored returns the ID assigned in etcd. If there is none, it stores the ID from
+// an existing cluster entry, or else a random one.
+func (p *clusterIDPart) stored(ctx context.Context) (string, error) {
+	store := p.store.etcd
 	entry, err := store.Get(ctx, caholder.ClusterIDKey)
 	if err == nil || !errors.Is(err, kvstore.ErrNotFound) {
 		return string(entry.Value), err
 	}
 	chosen := strconv.Itoa(1 + rand.IntN(255))
-	if said, err := store.Get(ctx, identity.ClusterKey); err == nil {
-		info, err := identity.DecodeCluster(identity.ClusterKey, said.Value)
+	if existing, err := store.Get(ctx, identity.ClusterKey); err == nil {
+		info, err := identity.DecodeCluster(identity.ClusterKey, existing.Value)
 		if err != nil {
 			return "", err
 		}
@@ -110,24 +128,21 @@ func (a *agent) storedClusterID(ctx context.Context) (string, error) {
 	return string(entry.Value), err
 }
 
-// watchClusterID stops the agent when the cluster is assigned a new ID.
-func (a *agent) watchClusterID(ctx context.Context) error {
-	if !a.assigned {
-		return nil
-	}
-	for batch := range a.own().Store.Watch(ctx, caholder.ClusterIDKey) {
+// watch stops the agent when the cluster is assigned a new ID.
+func (p *clusterIDPart) watch(ctx context.Context) error {
+	for batch := range p.store.etcd.Watch(ctx, caholder.ClusterIDKey) {
 		for _, ev := range batch.Events {
 			if ev.Kind == kvstore.EventDelete {
 				continue
 			}
 			id, err := parseClusterID(string(ev.Value))
 			if err != nil {
-				a.log.Error("keeping the current cluster ID", "error", err)
+				p.log.Error("keeping the current cluster ID", "error", err)
 				continue
 			}
-			if id != a.cfg.Cluster.ID {
-				a.log.Warn("the cluster ID has changed; restarting", "before", a.cfg.Cluster.ID, "now", id)
-				return errors.Join(statefile.Write(a.clusterIDFile(), ev.Value), ErrRenumbered)
+			if id != p.cfg.Cluster.ID {
+				p.log.Warn("the cluster ID has changed; restarting", "before", p.cfg.Cluster.ID, "now", id)
+				return errors.Join(statefile.Write(p.file(), ev.Value), ErrRenumbered)
 			}
 		}
 	}
@@ -135,6 +150,6 @@ func (a *agent) watchClusterID(ctx context.Context) error {
 }
 
 // renumber assigns the cluster another ID, which restarts all of its agents.
-func (a *agent) renumber(ctx context.Context, id identity.ClusterID) error {
-	return caholder.Renumber(ctx, a.own().Store, a.cfg.Cluster.Name, id)
+func (p *clusterIDPart) renumber(ctx context.Context, id identity.ClusterID) error {
+	return caholder.Renumber(ctx, p.store.etcd, p.cfg.Cluster.Name, id)
 }

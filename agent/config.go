@@ -1,5 +1,3 @@
-// Package agent implements the node agent. agent.go creates its components and
-// connects them, in startup order.
 package agent
 
 import (
@@ -12,11 +10,12 @@ import (
 
 //go:generate go run causeway/deploy/reference ..
 
-// Config of an agent, read from YAML by "clustermesh agent --config FILE".
+// Config is an agent's configuration, which "clustermesh agent --config FILE"
+// reads from YAML.
 //
 // The comments of its fields are the reference in docs/use/configuration.md,
-// which go generate writes. Each says what the field does, its unit and
-// default, and what more or less of it costs.
+// which go generate writes. Each gives the field's purpose, unit, default and
+// trade-offs.
 type Config struct {
 	// Settings that must match on all nodes of the cluster.
 	Cluster ClusterConfig `json:"cluster"`
@@ -32,9 +31,9 @@ type Config struct {
 	Masquerade MasqueradeConfig `json:"masquerade,omitzero"`
 	// Sizes of the BPF maps that grow with the mesh.
 	Maps MapsConfig `json:"maps,omitzero"`
-	// [BIG TCP](big-tcp.md) for pods: off, on, or auto, which enables it only
-	// while no path gets slower. It raises the GSO and GRO limits of the node's
-	// interfaces. Default off.
+	// [BIG TCP](big-tcp.md) for pods: off, on or auto. It raises the GSO and GRO
+	// limits of the node's interfaces. With auto, it is enabled only while it slows
+	// down no path. Default off.
 	BigTCP api.BigTCPMode `json:"bigTCP,omitempty"`
 	// The Prometheus endpoint.
 	Metrics MetricsConfig `json:"metrics,omitzero"`
@@ -133,7 +132,8 @@ type NodeConfig struct {
 	VXLANPort uint16 `json:"vxlanPort,omitempty"`
 
 	object string // see Config.nodeObject
-	// fromObject is true if that object was read at startup, and had externalIPs.
+	// fromObject is true if the Node was read at startup. externalIPs are its
+	// ExternalIPs at that time.
 	fromObject  bool
 	externalIPs []netip.Addr
 }
@@ -168,12 +168,13 @@ type EncryptionConfig struct {
 
 // TransitConfig configures the relaying of traffic through transit nodes.
 type TransitConfig struct {
-	// Accept links from peers. Default true if port or peering.transitEndpoints
-	// is set. Otherwise the cluster only dials out.
+	// Accept inbound transit links from peers. Default true if port or
+	// peering.transitEndpoints is set. Otherwise the cluster only makes outbound
+	// connections.
 	Expose bool `json:"expose,omitempty"`
 	// UDP and TCP port that transit nodes expose to peers. Default 7970.
 	Port uint16 `json:"port,omitempty"`
-	// If true, this node is a transit node, and if false it never is. Default:
+	// Select this node as a transit node (true), or exclude it (false). Default:
 	// the Node's label causeway.io/transit. If no node is selected, three are
 	// chosen automatically.
 	Node *bool `json:"node,omitempty"`
@@ -202,14 +203,14 @@ type MasqueradeConfig struct {
 // MapsConfig sets the [sizes of BPF maps](sizing.md#limits), from 64 to 16777216
 // entries. An agent resizes its maps when it starts, and keeps their entries.
 type MapsConfig struct {
-	// IPs and CIDRs of all pods and nodes in the mesh. Unused capacity takes no
-	// memory. Default 524288.
+	// Maximum number of pod and node IPs and CIDRs in the mesh. Unused capacity
+	// takes no memory. Default 524288.
 	Addresses int `json:"addresses,omitempty"`
-	// Backends of all Services, counted once for each port. Unused capacity takes
-	// 48 bytes of kernel memory per entry. Default 262144.
+	// Maximum number of backends of all Services, counted once per port. Unused
+	// capacity takes 48 bytes of kernel memory per entry. Default 262144.
 	Backends int `json:"backends,omitempty"`
-	// Pairs of address and port of all Services. Unused capacity takes 64 bytes of
-	// kernel memory per entry. Default 65536.
+	// Maximum number of frontends (IP and port) of all Services. Unused capacity
+	// takes 64 bytes of kernel memory per entry. Default 65536.
 	Frontends int `json:"frontends,omitempty"`
 }
 
@@ -229,12 +230,12 @@ type FlowsConfig struct {
 	// Number of recent records that the node keeps, 128 to 1048576. Each takes
 	// about 1 KiB of memory. Default 8192.
 	Buffer int `json:"buffer,omitempty"`
-	// Let a peer see the hosts, paths, routes and trace IDs of requests, and the
-	// DNS queries, that pass between its cluster and this node. Default false:
-	// it sees only a request's method, status and latency.
+	// Share L7 details with a peer for traffic between its cluster and this node:
+	// the hosts, paths, routes and trace IDs of requests, and DNS queries. Default
+	// false: the peer sees only a request's method, status and latency.
 	ShareRequests bool `json:"shareRequests,omitempty"`
-	// Maximum number of series of each metric that is derived from flows, 64 to
-	// 65536. Beyond it, label values become "other". Default 1024.
+	// Maximum number of series per flow metric, 64 to 65536. Further label values
+	// are reported as "other". Default 1024.
 	MetricSeries int `json:"metricSeries,omitempty"`
 	// Export of this node's records. Default: none.
 	Export FlowExportConfig `json:"export,omitzero"`
@@ -259,7 +260,7 @@ type FlowFileConfig struct {
 	// timestamp in their name. Default: disabled.
 	Path string `json:"path,omitempty"`
 	// Line format: hubble, which the hubble CLI can replay, or causeway, which
-	// is smaller and includes bytes. Default hubble.
+	// is smaller and includes byte counts. Default hubble.
 	Format string `json:"format,omitempty"`
 	// Size in MiB at which the file is rotated. Default 10.
 	MaxSize int `json:"maxSize,omitempty"`
@@ -275,7 +276,8 @@ type FlowOTLPConfig struct {
 	Endpoint string `json:"endpoint,omitempty"`
 	// Connect without TLS. Default false.
 	Insecure bool `json:"insecure,omitempty"`
-	// CA certificates (PEM) that verify the collector. Default: the system's.
+	// CA certificates (PEM) that verify the collector. Default: the system's
+	// root CAs.
 	CAFile string `json:"caFile,omitempty"`
 	// Client certificate (PEM) for mTLS. Default: none.
 	CertFile string `json:"certFile,omitempty"`
@@ -321,8 +323,9 @@ func (k KubernetesConfig) Enabled() bool { return k.InCluster || k.Kubeconfig !=
 
 // HubbleConfig configures the listeners of Hubble's API.
 type HubbleConfig struct {
-	// Unix socket that only root can use, or none. Default: hubble.sock next to
-	// the local API's agent.sock, or NAME-hubble.sock next to NAME.sock.
+	// Path of the Unix socket, which only root can use, or none to disable it.
+	// Default: hubble.sock next to the local API's agent.sock, or
+	// NAME-hubble.sock next to NAME.sock.
 	Socket string `json:"socket,omitempty"`
 	// Listen address for mTLS, such as 0.0.0.0:7959. Clients need a certificate
 	// from "clustermesh certs issue --for hubble". Default: disabled.
@@ -350,14 +353,14 @@ type NodeAPIConfig struct {
 	// The controller's namespace, which has the ConfigMap causeway-node-api.
 	// Default: the agent does not call the controller.
 	Namespace string `json:"namespace,omitempty"`
-	// A ServiceAccount token that is bound to the agent's pod and has the
+	// Path of a ServiceAccount token that is bound to the agent's pod and has the
 	// audience causeway-controller. It is read for each call.
 	TokenFile string `json:"tokenFile,omitempty"`
 }
 
 // ControlPortsConfig names the control plane's TCP ports, if they were changed.
 type ControlPortsConfig struct {
-	// The port between etcd members. Default: 2380 and 7962.
+	// The peer port of etcd members. Default: 2380 and 7962.
 	EtcdPeer uint16 `json:"etcdPeer,omitempty"`
 	// The node API's port. Default 7966.
 	NodeAPI uint16 `json:"nodeAPI,omitempty"`
@@ -399,17 +402,18 @@ type KVStoreConfig struct {
 	// The agent's client certificate (PEM), which it renews in place. Default
 	// /etc/causeway/pki/agent.crt.
 	CertFile string `json:"certFile,omitempty"`
-	// The agent's private key, with mode 0600. Default
+	// The agent's private key (PEM), with mode 0600. Default
 	// /etc/causeway/pki/agent.key.
 	KeyFile string `json:"keyFile,omitempty"`
 }
 
-// NodeCredentialsConfig configures [per-node credentials](security.md#per-node-credentials).
+// NodeCredentialsConfig configures
+// [per-node credentials](security.md#per-node-credentials).
 type NodeCredentialsConfig struct {
 	// Get a certificate for this node from the controller, or from "clustermesh
 	// kvstore --node-credentials", and keep it in stateDir. The files in the
-	// kvstore section are then ignored. Default false, but a machine without
-	// Kubernetes switches by itself when its cluster migrates.
+	// kvstore section are then ignored. Default false. Without Kubernetes, a node
+	// enables it automatically when its cluster migrates.
 	Enabled bool `json:"enabled,omitempty"`
 	// Without Kubernetes, the file with a token from "clustermesh node token". It
 	// is read only while the node has no valid certificate. Default
@@ -435,7 +439,7 @@ type PeeringConfig struct {
 	PublicStoreEndpoints []string `json:"publicStoreEndpoints,omitempty"`
 	// Up to 8 addresses (host:port) at which peers reach the transit port, such as
 	// a load balancer's. Default on Kubernetes: those of the Service
-	// causeway-transit. Without any, the cluster only dials out.
+	// causeway-transit. Without any, the cluster only makes outbound connections.
 	TransitEndpoints []string `json:"transitEndpoints,omitempty"`
 	// Pool of alias CIDRs for peers whose CIDRs overlap with this cluster's or
 	// another peer's. It must not contain addresses that pods need to reach.

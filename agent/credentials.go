@@ -2,35 +2,94 @@ package agent
 
 import (
 	"context"
-	"crypto/x509"
 	"errors"
 	"fmt"
+	"log/slog"
 	"net"
 	"net/netip"
-	"os"
 	"path/filepath"
 	"strconv"
-	"sync/atomic"
-	"time"
-
-	"golang.org/x/sync/errgroup"
 
 	"causeway/agent/api"
-	"causeway/clustermesh/table"
-	"causeway/identity/pki"
 	"causeway/internal/trust/nodeapi"
 	"causeway/internal/trust/nodecreds"
-	"causeway/internal/trust/svid"
-	"causeway/internal/wait"
 )
 
-// credentialParts keep this node's etcd credential.
-type credentialParts struct {
+// credentialsPart obtains this node's etcd credential, and connects to the node
+// API, which issues it.
+type credentialsPart struct {
+	cfg   *Config
+	log   *slog.Logger
+	clock clock
+
 	// keeper is nil on Kubernetes with shared credentials. Without Kubernetes, it
 	// then gets the node's first certificate when the cluster migrates.
 	keeper *nodecreds.Keeper
-	// mode is the cluster's, once it has been read.
-	mode atomic.Pointer[string]
+	// nodeAPI calls the controller or, without Kubernetes, the CA holder. It is
+	// nil unless it is configured.
+	nodeAPI *nodeapi.Client
+}
+
+func (p *credentialsPart) Start(ctx context.Context, r *runner) (err error) {
+	if p.nodeAPI, err = p.cfg.controllerClient(); err != nil {
+		return err
+	}
+	if err := p.obtain(ctx, r); err != nil {
+		return errors.Join(err, p.Close())
+	}
+	return nil
+}
+
+func (p *credentialsPart) Close() error {
+	if p.nodeAPI != nil && p.nodeAPI.ClientConn != nil {
+		p.nodeAPI.Close()
+	}
+	return nil
+}
+
+// obtain waits for this node's first credential, if it needs one.
+func (p *credentialsPart) obtain(ctx context.Context, r *runner) (err error) {
+	c := p.cfg
+	k := &nodecreds.Keeper{
+		Files: c.credentialFiles(), Cluster: c.Cluster.Name, Node: c.Node.Name, Claims: c.claims(), Now: p.clock.Now,
+		Log: p.log,
+	}
+	switch {
+	case c.nodeCredentials() && c.Kubernetes.Enabled():
+		k.Issuer = nodecreds.Client{API: p.nodeAPI}
+	case c.nodeCredentials():
+		k.Issuer = c.machine()
+	case !c.Kubernetes.Enabled():
+		k.Issuer = nodecreds.Migration{
+			Machine: c.machine(), CAFile: c.KVStore.CAFile, CertFile: c.KVStore.CertFile, KeyFile: c.KVStore.KeyFile,
+		}
+	default:
+		return nil
+	}
+	p.keeper = k
+	r.Report(api.ProblemCertificate, k.Problems)
+	if !c.nodeCredentials() {
+		return nil
+	}
+	if err := k.Obtain(ctx); err != nil || c.Kubernetes.Enabled() {
+		return err
+	}
+	p.nodeAPI, err = c.machine().Connect()
+	return err
+}
+
+// renewOwn is the peers.Config.RenewOwn of a node with its own credential, whose
+// keeper renews on schedule.
+func (p *credentialsPart) renewOwn() func(ctx context.Context, now bool) error {
+	if !p.cfg.nodeCredentials() {
+		return nil
+	}
+	return func(ctx context.Context, now bool) error {
+		if !now {
+			return nil
+		}
+		return p.keeper.Renew(ctx)
+	}
 }
 
 // nodeCredentials reports whether this node has its own etcd user, and no access to
@@ -62,7 +121,8 @@ func (c *Config) checkNodeCredentials() error {
 	n := c.NodeCredentials
 	switch kubernetes := c.Kubernetes.Enabled(); {
 	case kubernetes && (n.JoinTokenFile != "" || len(n.Endpoints) > 0):
-		return errors.New("nodeCredentials: joinTokenFile and endpoints are not used on Kubernetes, where the controller issues certificates")
+		return errors.New("nodeCredentials: joinTokenFile and endpoints are not used on Kubernetes, " +
+			"where the controller issues certificates")
 	case kubernetes && n.Enabled && c.NodeAPI == NodeAPIConfig{}:
 		return errors.New(
 			"nodeCredentials requires the nodeAPI section on Kubernetes, where the controller issues certificates")
@@ -103,116 +163,4 @@ func (c *Config) claims() nodecreds.Claims {
 		claims.PodCIDRs = c.Node.PodCIDRs
 	}
 	return claims
-}
-
-// setupCredentials waits for this node's first credential, if it needs one.
-func (a *agent) setupCredentials(ctx context.Context) (err error) {
-	c := &a.cfg
-	k := &nodecreds.Keeper{
-		Files: c.credentialFiles(), Cluster: c.Cluster.Name, Node: c.Node.Name, Claims: c.claims(), Now: a.clock.Now,
-		Log: a.log,
-	}
-	switch {
-	case c.nodeCredentials() && c.Kubernetes.Enabled():
-		k.Issuer = nodecreds.Client{API: a.nodeAPI}
-	case c.nodeCredentials():
-		k.Issuer = c.machine()
-	case !c.Kubernetes.Enabled():
-		k.Issuer = nodecreds.Migration{
-			Machine: c.machine(), CAFile: c.KVStore.CAFile, CertFile: c.KVStore.CertFile, KeyFile: c.KVStore.KeyFile,
-		}
-	default:
-		return nil
-	}
-	a.credentials.keeper = k
-	a.reconcilers.AskAs(api.ProblemCertificate, k.Problems)
-	if !c.nodeCredentials() {
-		return nil
-	}
-	if err := k.Obtain(ctx); err != nil || c.Kubernetes.Enabled() {
-		return err
-	}
-	a.nodeAPI, err = c.machine().Connect()
-	return err
-}
-
-// keepCredentials returns a context that is canceled when the node has new
-// credentials. It must run before anything waits for etcd, which may reject the
-// current ones. The returned function stops it, and returns
-// [nodecreds.ErrChanged] in that case.
-func (a *agent) keepCredentials(ctx context.Context) (context.Context, func() error) {
-	ctx, cancel := context.WithCancel(ctx)
-	tasks, ctx := errgroup.WithContext(ctx)
-	store := a.own().Store
-	if a.cfg.nodeCredentials() {
-		tasks.Go(func() error { return a.credentials.keeper.Run(ctx, store) })
-	}
-	tasks.Go(func() error {
-		return nodecreds.WatchMode(ctx, store, func(mode string) error {
-			if a.credentials.mode.Store(&mode); mode != api.CredentialsMigrating {
-				return nil
-			}
-			return a.migrate(ctx)
-		})
-	})
-	return ctx, func() error { cancel(); return tasks.Wait() }
-}
-
-// migrate takes this node's next step away from shared credentials.
-func (a *agent) migrate(ctx context.Context) error {
-	for k := a.credentials.keeper; k != nil && ctx.Err() == nil; wait.Sleep(ctx, time.Second) {
-		if a.cfg.nodeCredentials() {
-			if nodecreds.MarkMigrated(ctx, a.own().Store, a.cfg.Node.Name) == nil {
-				return nil
-			}
-		} else if k.Renew(ctx) == nil {
-			return nodecreds.ErrChanged
-		}
-	}
-	return nil
-}
-
-func (a *agent) credentialsStatus() (out api.OwnCredentials) {
-	if mode := a.credentials.mode.Load(); mode != nil {
-		out.Mode = *mode
-	}
-	text, _ := os.ReadFile(a.cfg.KVStore.CertFile) // etcd's status reports a missing file
-	if cert, err := pki.ParseCert(text); err == nil {
-		out.User, out.Expires = cert.Subject.CommonName, cert.NotAfter
-	}
-	return out
-}
-
-// renewOwn is the peers.Config.RenewOwn of a node with its own credential, whose
-// keeper renews on schedule.
-func (a *agent) renewOwn() func(ctx context.Context, now bool) error {
-	if !a.cfg.nodeCredentials() {
-		return nil
-	}
-	return func(ctx context.Context, now bool) error {
-		if !now {
-			return nil
-		}
-		return a.credentials.keeper.Renew(ctx)
-	}
-}
-
-// signByAddress asks for SVIDs without Kubernetes, where the CA holder finds a pod
-// by its address.
-type signByAddress struct {
-	svid.Authority
-	tables *table.Tables
-}
-
-func (s signByAddress) Sign(ctx context.Context, pod svid.Pod, csr []byte) ([]*x509.Certificate, error) {
-	row, _, ok := s.tables.Endpoints.Get(s.tables.DB.ReadTxn(), s.tables.Endpoints.ByKey(pod.Namespace+"/"+pod.Name))
-	if !ok {
-		return nil, errors.New("the pod was removed")
-	}
-	for _, address := range row.Object.Addresses() {
-		if address.IsValid() {
-			pod.UID = address.String()
-		}
-	}
-	return s.Authority.Sign(ctx, pod, csr)
 }

@@ -3,24 +3,44 @@ package agent
 import (
 	"context"
 	"fmt"
+	"log/slog"
 	"time"
 
 	"causeway/agent/api"
+	"causeway/clustermesh"
+	"causeway/clustermesh/table"
 	"causeway/identity"
 	"causeway/internal/trust/nodecreds"
 )
 
-// departedEvery is how often unresponsive nodes are checked.
-const departedEvery = 2 * time.Second
+// departedInterval is how often unresponsive nodes are checked.
+const departedInterval = 2 * time.Second
 
-// departedAskers is the number of agents that query the API server about them.
-const departedAskers = 2
+// departedCheckers is the number of agents that query the API server about them.
+const departedCheckers = 2
 
-// forgetDeparted removes unresponsive nodes whose Node object was deleted from
+// departedPart removes nodes that have left the cluster.
+type departedPart struct {
+	noClose
+	cfg         *Config
+	log         *slog.Logger
+	tables      *table.Tables
+	roster      *clustermesh.Roster
+	credentials *credentialsPart
+	store       *storePart
+	kubernetes  *kubernetesPart
+}
+
+func (p *departedPart) Start(_ context.Context, r *runner) error {
+	r.api.Forget = p.forgetNode
+	return nil
+}
+
+// removeDeleted removes unresponsive nodes whose Node object was deleted from
 // all clusters. Otherwise their entries would remain until their leases expire,
 // and be reported as failures.
-func (a *agent) forgetDeparted(ctx context.Context) error {
-	tick := time.NewTicker(departedEvery)
+func (p *departedPart) removeDeleted(ctx context.Context) error {
+	tick := time.NewTicker(departedInterval)
 	defer tick.Stop()
 	for {
 		select {
@@ -28,55 +48,55 @@ func (a *agent) forgetDeparted(ctx context.Context) error {
 			return nil
 		case <-tick.C:
 		}
-		if a.roster.Rank() >= departedAskers {
+		if p.roster.Rank() >= departedCheckers {
 			continue
 		}
-		for _, n := range a.silentNodes() {
-			if has, err := a.kubernetes.HasNode(ctx, n.Name); err != nil || has {
+		for _, n := range p.unresponsiveNodes() {
+			if has, err := p.kubernetes.source.HasNode(ctx, n.Name); err != nil || has {
 				continue
 			}
-			if err := a.forgetNode(ctx, n.Name); err == nil {
-				a.log.Info("removed a node whose Node object was deleted", "node", n.Name)
+			if err := p.forgetNode(ctx, n.Name); err == nil {
+				p.log.Info("removed a node whose Node object was deleted", "node", n.Name)
 			}
 		}
 	}
 }
 
-// silentNodes returns the local cluster's nodes that gossip has lost.
-func (a *agent) silentNodes() (nodes []identity.Node) {
-	txn := a.tables.DB.ReadTxn()
-	for row := range a.tables.Nodes.All(txn) {
+// unresponsiveNodes returns the local cluster's nodes that gossip has lost.
+func (p *departedPart) unresponsiveNodes() (nodes []identity.Node) {
+	txn := p.tables.DB.ReadTxn()
+	for row := range p.tables.Nodes.All(txn) {
 		n := row.Object
-		if n.Cluster == a.cfg.Cluster.Name && n.Name != a.cfg.Node.Name && !a.answers(n.NodeName()) {
+		if n.Cluster == p.cfg.Cluster.Name && n.Name != p.cfg.Node.Name && !p.responsive(n.NodeName()) {
 			nodes = append(nodes, n)
 		}
 	}
 	return nodes
 }
 
-// answers reports whether gossip considers a node alive or suspect, or has no
+// responsive reports whether gossip considers a node alive or suspect, or has no
 // verdict yet.
-func (a *agent) answers(n identity.NodeName) bool {
-	life, _, known := a.tables.Liveness.Get(a.tables.DB.ReadTxn(), a.tables.Liveness.ByKey(n.String()))
-	return !known || life.Object.State == identity.NodeAlive || life.Object.State == identity.NodeSuspect
+func (p *departedPart) responsive(n identity.NodeName) bool {
+	liveness, _, known := p.tables.Liveness.Get(p.tables.DB.ReadTxn(), p.tables.Liveness.ByKey(n.String()))
+	return !known || liveness.Object.State == identity.NodeAlive || liveness.Object.State == identity.NodeSuspect
 }
 
 // forgetNode deletes the entries of a node in this cluster. If its agent is
 // running after all, it publishes them again.
-func (a *agent) forgetNode(ctx context.Context, name string) error {
-	of := identity.NodeName{Cluster: a.cfg.Cluster.Name, Node: name}
-	if _, _, known := a.tables.Nodes.Get(a.tables.DB.ReadTxn(), a.tables.Nodes.ByKey(of.String())); !known {
+func (p *departedPart) forgetNode(ctx context.Context, name string) error {
+	of := identity.NodeName{Cluster: p.cfg.Cluster.Name, Node: name}
+	if _, _, known := p.tables.Nodes.Get(p.tables.DB.ReadTxn(), p.tables.Nodes.ByKey(of.String())); !known {
 		return api.Missing("cluster %s has no node %q: see clustermesh node list", of.Cluster, name)
 	}
-	if name == a.cfg.Node.Name || a.answers(of) {
+	if name == p.cfg.Node.Name || p.responsive(of) {
 		return api.Conflict("node %s is running and would re-register immediately: stop its agent first", name)
 	}
 	var err error
 	switch {
-	case !a.cfg.nodeCredentials():
-		err = a.own().Store.Evict(ctx, identity.NodeKey(of.Cluster, name))
-	case a.kubernetes != nil:
-		err = nodecreds.Client{API: a.nodeAPI}.Forget(ctx, name)
+	case !p.cfg.nodeCredentials():
+		err = p.store.etcd.Evict(ctx, identity.NodeKey(of.Cluster, name))
+	case p.kubernetes.source != nil:
+		err = nodecreds.Client{API: p.credentials.nodeAPI}.Forget(ctx, name)
 	default:
 		return api.Forbidden(
 			"a node cannot remove another node: run this command on a machine that runs clustermesh kvstore")

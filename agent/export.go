@@ -2,63 +2,81 @@ package agent
 
 import (
 	"context"
+	"log/slog"
 
 	"golang.org/x/sync/errgroup"
 
 	"causeway/agent/api"
 	"causeway/agent/services"
 	"causeway/clustermesh"
+	"causeway/clustermesh/table"
 	"causeway/k8s"
 )
 
-// setupExporter creates this agent's exporter of global Kubernetes services.
-func (a *agent) setupExporter() {
-	if a.kubernetes == nil {
-		return
+// exportPart publishes global Kubernetes Services to peers, and does the other
+// cluster-wide work, if this agent is elected.
+type exportPart struct {
+	noClose
+	cfg        *Config
+	log        *slog.Logger
+	tables     *table.Tables
+	store      *storePart
+	services   *servicesPart
+	kubernetes *kubernetesPart
+	policies   *policiesPart
+	departed   *departedPart
+	gossip     *gossipPart `start:"later"`
+
+	// exporter is nil without Kubernetes.
+	exporter *clustermesh.Exporter
+	// settledChanged are signaled when the result of Channels.Settled may have
+	// changed.
+	settledChanged [2]chan struct{}
+}
+
+func (p *exportPart) Start(_ context.Context, r *runner) error {
+	r.api.Exporter = func() *api.Exporter { return exporterStatus(p.exporter) }
+	if p.kubernetes.source == nil {
+		return nil
 	}
-	a.settledChanged = [2]chan struct{}{make(chan struct{}, 1), make(chan struct{}, 1)}
-	a.reconcilers.OnPrune(func() {
-		for _, c := range a.settledChanged {
+	p.settledChanged = [2]chan struct{}{make(chan struct{}, 1), make(chan struct{}, 1)}
+	r.reconcilers.OnPrune(func() {
+		for _, c := range p.settledChanged {
 			wakeUp(c)
 		}
 	})
-	a.exporter = clustermesh.NewExporter(clustermesh.ExporterConfig{
-		Cluster: a.cfg.info(), Node: a.cfg.Node.Name, Store: a.own().Store, Tables: a.tables,
-		Synced: a.kubernetes.Synced(), Log: a.log,
-		Tell:      func(n clustermesh.News) { a.life.tell(n) },
-		Meanwhile: a.leading,
+	p.exporter = clustermesh.NewExporter(clustermesh.ExporterConfig{
+		Cluster: p.cfg.info(), Node: p.cfg.Node.Name, Store: p.store.etcd, Tables: p.tables,
+		Synced: p.kubernetes.source.Synced(), Log: p.log,
+		Tell:      p.gossip.publishSlice,
+		Meanwhile: p.lead,
 	})
-	a.reconcilers.AskAs(api.ProblemExport, func() []string { return exporterProblems(a.exporter.State()) })
+	r.Report(api.ProblemExport, func() []string { return exporterProblems(p.exporter.State()) })
+	r.Go(p.exporter.Run)
+	return nil
 }
 
-// leading runs the leader's tasks other than exporting, until ctx is done.
-func (a *agent) leading(ctx context.Context) {
+// lead runs the leader's tasks other than exporting, until ctx is done.
+func (p *exportPart) lead(ctx context.Context) {
 	tasks, ctx := errgroup.WithContext(ctx)
 	f := &services.Findings{
-		Tables: a.tables, View: a.balancer.View, Tell: a.kubernetes.Event, Grace: services.FindingGrace,
+		Tables: p.tables, View: p.services.balancer.View, Tell: p.kubernetes.source.Event, Grace: services.FindingGrace,
 	}
 	tasks.Go(func() error { return f.Run(ctx) })
-	tasks.Go(func() error { return a.policies.Lead(ctx) })
-	tasks.Go(func() error { return a.forgetDeparted(ctx) })
+	tasks.Go(func() error { return p.policies.enforcer.Lead(ctx) })
+	tasks.Go(func() error { return p.departed.removeDeleted(ctx) })
 	tasks.Go(func() error {
-		return a.kubernetes.Mirror(ctx, k8s.MirrorConfig{
-			View: a.balancer.View, Settled: a.channels.Settled, Changed: a.settledChanged[0],
+		return p.kubernetes.source.Mirror(ctx, k8s.MirrorConfig{
+			View: p.services.balancer.View, Settled: p.store.channels.Settled, Changed: p.settledChanged[0],
 		})
 	})
 	tasks.Go(func() error {
-		return a.kubernetes.Multicluster(ctx, k8s.MirrorConfig{
-			View: a.balancer.View, Settled: a.channels.Settled, Changed: a.settledChanged[1],
+		return p.kubernetes.source.Multicluster(ctx, k8s.MirrorConfig{
+			View: p.services.balancer.View, Settled: p.store.channels.Settled, Changed: p.settledChanged[1],
 		})
 	})
 	if err := tasks.Wait(); err != nil {
-		a.log.Error("failed to publish other clusters' state to Kubernetes", "error", err)
-	}
-}
-
-// export starts the exporter, if there is one.
-func (a *agent) export(ctx context.Context, tasks *errgroup.Group) {
-	if a.exporter != nil {
-		tasks.Go(func() error { return a.exporter.Run(ctx) })
+		p.log.Error("failed to publish other clusters' state to Kubernetes", "error", err)
 	}
 }
 

@@ -3,21 +3,18 @@ package agent
 import (
 	"cmp"
 	"context"
-	"net"
 	"net/netip"
 	"slices"
 	"strings"
 
 	"causeway/clustermesh/peering"
-	"causeway/identity"
-	"causeway/tunnel/transit"
 )
 
 // exposure describes how peers can reach this cluster through NAT.
-func (a *agent) exposure(ctx context.Context) (e peering.Exposure) {
+func (p *peeringPart) exposure(ctx context.Context) (e peering.Exposure) {
 	public := map[netip.Addr]netip.Addr{}
-	nodes := a.tables.Nodes
-	for row := range nodes.Prefix(a.tables.DB.ReadTxn(), nodes.ByKey(a.cfg.Cluster.Name+"/")) {
+	nodes := p.tables.Nodes
+	for row := range nodes.Prefix(p.tables.DB.ReadTxn(), nodes.ByKey(p.cfg.Cluster.Name+"/")) {
 		n := row.Object
 		if e.Nodes = append(e.Nodes, n.Address); n.PublicAddress.IsValid() {
 			public[n.Address] = n.PublicAddress
@@ -25,15 +22,15 @@ func (a *agent) exposure(ctx context.Context) (e peering.Exposure) {
 	}
 	e.PublicNodes, e.PrivateNodes = len(public), len(e.Nodes)-len(public)
 	// If etcd's pods cannot be found, the direct endpoints report it.
-	e.LocalStore, _ = a.resolveEndpoints(ctx, a.cfg.KVStore.Endpoints)
-	if e.PublicStore = a.cfg.Peering.PublicStoreEndpoints; len(public) == 0 {
+	e.LocalStore, _ = p.store.resolveEndpoints(ctx, p.cfg.KVStore.Endpoints)
+	if e.PublicStore = p.cfg.Peering.PublicStoreEndpoints; len(public) == 0 {
 		return e
 	}
 	if len(e.PublicStore) == 0 {
-		advertised, _ := a.resolveEndpoints(ctx, a.cfg.Peering.StoreEndpoints)
+		advertised, _ := p.store.resolveEndpoints(ctx, p.cfg.Peering.StoreEndpoints)
 		e.PublicStore = atPublicAddresses(advertised, public)
 	}
-	e.PublicEndpoints = atPublicAddresses(a.peeringEndpoints(), public)
+	e.PublicEndpoints = atPublicAddresses(p.endpoints(), public)
 	return e
 }
 
@@ -49,19 +46,4 @@ func atPublicAddresses(endpoints []string, public map[netip.Addr]netip.Addr) []s
 		}
 	}
 	return out
-}
-
-// peeringEndpointsOf lists where a peer's API may be served besides the endpoints
-// in its record. Most clusters use the same port.
-func (a *agent) peeringEndpointsOf(cluster string) (out []string) {
-	for _, n := range a.nodesOf(cluster) {
-		if n.Path != identity.PathTransit {
-			out = append(out, a.peeringAt(n.Location()))
-		}
-	}
-	return out
-}
-
-func (a *agent) dialTransit(ctx context.Context, cluster, service, address string) (net.Conn, error) {
-	return a.transit.Dial(ctx, transit.Target{Cluster: cluster, Service: transit.Service(service), Address: address})
 }

@@ -2,11 +2,15 @@ package agent
 
 import (
 	"cmp"
+	"context"
 	"fmt"
+	"net/netip"
 
 	"causeway/agent/internal/fanout"
-	"causeway/agent/internal/flows"
+	"causeway/clustermesh/peering"
+	"causeway/clustermesh/table"
 	"causeway/flow"
+	"causeway/identity"
 )
 
 // Limits of flows.buffer, in records.
@@ -27,37 +31,78 @@ func (f FlowsConfig) check() error {
 	return nil
 }
 
-// flowParts connects the producers and consumers of flow records.
-type flowParts struct {
-	// node holds this node's records. It is nil if flows are off.
-	node *flow.Store
+// flowsPart buffers this node's flow records, and queries those of other nodes.
+type flowsPart struct {
+	noClose
+	cfg     *Config
+	tables  *table.Tables
+	store   *storePart
+	node    *nodePart
+	peering *peeringPart `start:"later"`
+
+	// buffer is nil if flows are off.
+	buffer *flow.Store
 	// mesh responds to other agents, also if flows are off.
 	mesh *fanout.Mesh
-	// all reads every scope. If flows are off, it reports that as an error.
-	all   flow.Observer
-	sinks []func(*flow.Record)
-	// collector writes to node and the sinks. It is nil if flows are off.
-	collector *flows.Collector
-	// named is closed when the tables are complete enough to name the ends of
-	// flows.
-	named chan struct{}
+	// observer reads every scope. If flows are off, it reports that as an error.
+	observer flow.Observer
 }
 
-// addSink registers a function that gets every record of this node. Calls are
-// serialized and delay the collector, so sink must not block. Sinks must be
-// added before the agent's tasks start.
-func (f *flowParts) addSink(sink func(*flow.Record)) { f.sinks = append(f.sinks, sink) }
-
-// setupFlows creates the node's buffer.
-func (a *agent) setupFlows() {
-	name := a.cfg.Cluster.Name + "/" + a.cfg.Node.Name
-	if !a.cfg.Flows.On() {
-		a.flows.all, a.flows.mesh = flow.Off(name), a.newFanout(nil)
-		return
+func (p *flowsPart) Start(_ context.Context, r *runner) error {
+	name := p.cfg.Cluster.Name + "/" + p.cfg.Node.Name
+	if p.cfg.Flows.On() {
+		p.buffer = flow.NewStore(flow.StoreConfig{
+			Node: name, Version: Version, Capacity: cmp.Or(p.cfg.Flows.Buffer, defaultFlowBuffer),
+		})
+		p.mesh = p.newFanout(p.buffer)
+		p.observer = p.mesh
+	} else {
+		p.observer, p.mesh = flow.Off(name), p.newFanout(nil)
 	}
-	a.flows.node = flow.NewStore(flow.StoreConfig{
-		Node: name, Version: Version, Capacity: cmp.Or(a.cfg.Flows.Buffer, defaultFlowBuffer),
+	r.api.Observer = p.observer
+	return nil
+}
+
+// newFanout returns the observer of all scopes. store is nil if flows are off.
+func (p *flowsPart) newFanout(store *flow.Store) *fanout.Mesh {
+	return fanout.New(fanout.Config{
+		Self: p.node.info.NodeName(), Store: store, ShareRequests: p.cfg.Flows.ShareRequests,
+		Cluster: p.node.claims.Self,
+		Nodes:   p.nodes,
+		Peers: func() (all []peering.Peer) {
+			for _, c := range p.store.channels.OfPeers() {
+				all = append(all, c.Peer())
+			}
+			return all
+		},
+		Transport: func() fanout.Transport { return p.peering.service },
 	})
-	a.flows.mesh = a.newFanout(a.flows.node)
-	a.flows.all = a.flows.mesh
+}
+
+// nodes lists a cluster's nodes. A node whose agent is down is still tried:
+// it refuses the connection at once, and may be back before gossip reports it.
+func (p *flowsPart) nodes(cluster string) (nodes []fanout.Node) {
+	txn := p.tables.DB.ReadTxn()
+	for row := range p.tables.Nodes.All(txn) {
+		n := row.Object
+		if n.Cluster != cluster {
+			continue
+		}
+		node := fanout.Node{
+			Name: n.Name, Endpoint: netip.AddrPortFrom(n.OwnAddress(), p.cfg.Peering.Port),
+			OtherAddress: n.OtherAddress,
+		}
+		if n.Path.Indirect() {
+			node.StandIn = n.AddressAliases()
+		}
+		if n.Numbered() {
+			node.PodSides = n.PodSides()
+		}
+		if liveness, _, ok := p.tables.Liveness.Get(txn, p.tables.Liveness.ByKey(n.NodeName().String())); ok &&
+			liveness.Object.State == identity.NodeDead {
+			node.Down = "the node is dead; see clustermesh members"
+		}
+		nodes = append(nodes, node)
+	}
+	return nodes
 }

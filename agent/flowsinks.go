@@ -4,15 +4,61 @@ import (
 	"cmp"
 	"context"
 	"fmt"
+	"log/slog"
 	"sync"
-
-	"github.com/prometheus/client_golang/prometheus"
-	dto "github.com/prometheus/client_model/go"
 
 	"causeway/agent/api"
 	"causeway/agent/internal/flowexport"
 	"causeway/agent/internal/flowmetrics"
+	"causeway/flow"
 )
+
+// flowSinksPart turns flow records into metrics, and exports them. The sinks outlive
+// the tasks, so that Close flushes the collector's last records.
+type flowSinksPart struct {
+	cfg   *Config
+	log   *slog.Logger
+	flows *flowsPart
+
+	metrics  *flowmetrics.Metrics
+	exporter *flowexport.Exporter
+	stop     context.CancelFunc // nil if flows are off
+	running  sync.WaitGroup
+}
+
+func (p *flowSinksPart) Start(ctx context.Context, r *runner) (err error) {
+	if !p.cfg.Flows.On() {
+		return nil
+	}
+	cfg := p.cfg.Flows.export()
+	cfg.Cluster, cfg.Node, cfg.Version, cfg.Log = p.cfg.Cluster.Name, p.cfg.Node.Name, Version, p.log
+	if p.exporter, err = flowexport.New(cfg); err != nil {
+		return err
+	}
+	p.metrics = flowmetrics.New(cmp.Or(p.cfg.Flows.MetricSeries, flowmetrics.DefaultSeries), p.flows.buffer.Losses)
+	r.metrics.MustRegister(p.metrics, p.exporter)
+	r.Report(api.ProblemFlowExport, p.exporter.Problems)
+
+	ctx, p.stop = context.WithCancel(context.WithoutCancel(ctx))
+	p.running.Go(func() { p.metrics.Run(ctx) })
+	p.running.Go(func() { p.exporter.Run(ctx) })
+	return nil
+}
+
+func (p *flowSinksPart) Close() error {
+	if p.stop != nil {
+		p.stop()
+		p.running.Wait()
+	}
+	return nil
+}
+
+// add gets every record of this node. Calls are serialized and delay the
+// collector, so it must not block.
+func (p *flowSinksPart) add(record *flow.Record) {
+	p.metrics.Add(record)
+	p.exporter.Add(record)
+}
 
 func (f FlowsConfig) export() flowexport.Config {
 	e := f.Export
@@ -27,42 +73,4 @@ func (f FlowsConfig) checkSinks() error {
 	}
 	export := f.export()
 	return export.Check()
-}
-
-// startFlowSinks starts the metrics and the export of flow records. Calling stop
-// after the collector has ended flushes its last records.
-func (a *agent) startFlowSinks() (stop func(), err error) {
-	a.flowMetrics = prometheus.NewRegistry()
-	if !a.cfg.Flows.On() {
-		return func() {}, nil
-	}
-	cfg := a.cfg.Flows.export()
-	cfg.Cluster, cfg.Node, cfg.Version, cfg.Log = a.cfg.Cluster.Name, a.cfg.Node.Name, Version, a.log
-	exporter, err := flowexport.New(cfg)
-	if err != nil {
-		return nil, err
-	}
-	metrics := flowmetrics.New(cmp.Or(a.cfg.Flows.MetricSeries, flowmetrics.DefaultSeries), a.flows.node.Losses)
-	a.flowMetrics.MustRegister(metrics, exporter)
-	a.flows.addSink(metrics.Add)
-	a.flows.addSink(exporter.Add)
-	a.reconcilers.AskAs(api.ProblemFlowExport, exporter.Problems)
-
-	ctx, cancel := context.WithCancel(context.Background())
-	var running sync.WaitGroup
-	running.Go(func() { metrics.Run(ctx) })
-	running.Go(func() { exporter.Run(ctx) })
-	return func() {
-		cancel()
-		running.Wait()
-	}, nil
-}
-
-// gatherFlowMetrics omits an invalid series, which would fail the whole scrape.
-func (a *agent) gatherFlowMetrics() []*dto.MetricFamily {
-	families, err := a.flowMetrics.Gather()
-	if err != nil {
-		a.log.Debug("some flow metrics are invalid", "error", err)
-	}
-	return families
 }

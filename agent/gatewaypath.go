@@ -1,43 +1,67 @@
 package agent
 
 import (
-	"io"
+	"context"
+	"log/slog"
 
 	"causeway/agent/api"
 	gatewaypath "causeway/agent/internal/gateway/path"
 	"causeway/agent/pods"
 	"causeway/agent/services"
+	"causeway/clustermesh/table"
 	"causeway/tunnel"
 )
 
-// setupGatewayPath creates the component that directs Gateways' addresses to
-// the gateway proxy and announces load balancer addresses. The caller must
-// close the result.
-func (a *agent) setupGatewayPath() (io.Closer, error) {
-	routes, err := tunnel.NewVirtualIPs(a.locals)
+// gatewayPathPart directs Gateways' addresses to the gateway proxy, and announces
+// load balancer addresses.
+type gatewayPathPart struct {
+	cfg         *Config
+	log         *slog.Logger
+	tables      *table.Tables
+	store       *storePart
+	datapath    *datapathPart
+	routes      *routesPart
+	upkeep      *upkeepPart
+	node        *nodePart
+	gatewayRows *gatewayRowsPart
+
+	path  *gatewaypath.Path
+	rules *tunnel.GatewayRules
+}
+
+func (p *gatewayPathPart) Start(_ context.Context, r *runner) error {
+	routes, err := tunnel.NewVirtualIPs(p.routes.locals)
 	if err != nil {
-		return nil, err
+		return err
 	}
-	rules, err := tunnel.NewGatewayRules(tunnel.GatewayRulesConfig{
-		Chained: a.cfg.Cluster.Chained, Tunnel: a.device.Name, PodLinks: pods.LinkPrefix,
-		NoMasquerade: !a.cfg.Masquerade.enabled(),
+	p.rules, err = tunnel.NewGatewayRules(tunnel.GatewayRulesConfig{
+		Chained: p.cfg.Cluster.Chained, Tunnel: p.datapath.device.Name, PodLinks: pods.LinkPrefix,
+		NoMasquerade: !p.cfg.Masquerade.enabled(),
 	})
 	if err != nil {
-		return nil, err
+		return err
 	}
 	solicited := new(tunnel.Solicited)
-	a.gatewayPath = gatewaypath.New(gatewaypath.Config{
-		Tables: a.tables, Node: a.node, Gateway: a.datapath.Gateway(), Routes: routes, Rules: rules,
-		Solicited: solicited,
-		Synced:    func() bool { return a.channels.IsSynced(a.cfg.Cluster.ID) }, Complete: a.gatewayRows.Complete,
-		Guard:      services.Guard(a.cfg.Cluster.Name, a.tables, a.claims, a.channels.StoreAt),
-		SetSubnets: a.local.SetSubnets, Log: a.log,
-		Reserved: a.cfg.workloadAPIAddresses(),
+	p.path = gatewaypath.New(gatewaypath.Config{
+		Tables: p.tables, Node: p.node.info, Gateway: p.datapath.bpf.Gateway(), Log: p.log,
+		Routes: routes, Rules: p.rules, Solicited: solicited,
+		Synced:     func() bool { return p.store.channels.IsSynced(p.cfg.Cluster.ID) },
+		Complete:   p.gatewayRows.rows.Complete,
+		Guard:      services.Guard(p.cfg.Cluster.Name, p.tables, p.node.claims, p.store.channels.StoreAt),
+		SetSubnets: p.node.own.SetSubnets,
+		Reserved:   p.cfg.workloadAPIAddresses(),
 	})
-	a.upkeep.Add(routes.Keep)
-	a.upkeep.Add(rules.Keep)
-	a.upkeep.Add(solicited.Keep)
-	a.reconcilers.OnPrune(a.gatewayPath.Again)
-	a.reconcilers.AskAs(api.ProblemGateway, a.gatewayPath.Problems)
-	return rules, nil
+	p.upkeep.checks.Add(routes.Keep)
+	p.upkeep.checks.Add(p.rules.Keep)
+	p.upkeep.checks.Add(solicited.Keep)
+	r.api.Announcements = p.path.Announcements
+	r.reconcilers.OnPrune(p.path.Again)
+	r.Report(api.ProblemGateway, p.path.Problems)
+	r.Go(p.path.Run)
+	return nil
+}
+
+func (p *gatewayPathPart) Close() error {
+	_ = p.rules.Close()
+	return nil
 }

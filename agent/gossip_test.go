@@ -11,7 +11,7 @@ import (
 	"causeway/identity"
 )
 
-// TestSigningKeyIsKept: the node signs with the same key after a restart, and keeps it to itself.
+// The signing key survives a restart, and only its owner can read it.
 func TestSigningKeyIsKept(t *testing.T) {
 	file := filepath.Join(t.TempDir(), "state", "key")
 	first, err := loadSigningKey(file)
@@ -33,9 +33,12 @@ func TestSigningKeyIsKept(t *testing.T) {
 	}
 }
 
-// TestOnlyEntriesOfNodesTravelByGossip: what the cluster owns has no node that could sign it.
+// Cluster-owned entries are not gossiped, because no node could sign them.
 func TestOnlyEntriesOfNodesTravelByGossip(t *testing.T) {
-	pod := identity.Address{Cluster: "east", Identity: identity.Compose(1, 300), Node: "node1", Prefix: netip.MustParsePrefix("10.1.1.2/32"), Version: identity.Version{Incarnation: 7, Sequence: 3}}
+	pod := identity.Address{
+		Cluster: "east", Identity: identity.Compose(1, 300), Node: "node1",
+		Prefix: netip.MustParsePrefix("10.1.1.2/32"), Version: identity.Version{Incarnation: 7, Sequence: 3},
+	}
 	for key, value := range map[string][]byte{
 		identity.AddressKey("east", pod.Prefix.Addr()): identity.EncodeAddress(pod),
 		identity.NodeKey("east", "node1"):              []byte(`{"incarnation":7}`),
@@ -43,7 +46,8 @@ func TestOnlyEntriesOfNodesTravelByGossip(t *testing.T) {
 		identity.SyncedKey("east", "node1"):            []byte(`{}`),
 	} {
 		e, ok := entryOf(table.Publication{Key: key, Value: string(value)})
-		if want := strings.Contains(key, "/addresses/"); ok != want || ok && (e.Incarnation != 7 || e.Sequence != 3 || e.Key != "addresses/east/10.1.1.2") {
+		want := strings.Contains(key, "/addresses/")
+		if ok != want || ok && (e.Incarnation != 7 || e.Sequence != 3 || e.Key != "addresses/east/10.1.1.2") {
 			t.Errorf("%s: told %v, %+v", key, ok, e)
 		}
 	}

@@ -10,8 +10,6 @@ import (
 	"sync/atomic"
 	"time"
 
-	"golang.org/x/sync/errgroup"
-
 	"causeway/agent/api"
 	"causeway/agent/proxy"
 	"causeway/agent/server"
@@ -27,56 +25,35 @@ const (
 	hubbleRetry = 5 * time.Second
 )
 
-func (c *Config) checkHubble() error {
-	h := c.Hubble
-	if h.Socket != "" && h.Socket != noHubbleSocket &&
-		(!filepath.IsAbs(h.Socket) || filepath.Clean(h.Socket) == filepath.Clean(c.Socket)) {
-		return fmt.Errorf("hubble.socket %q: want an absolute path other than that of the local API, or %s",
-			h.Socket, noHubbleSocket)
-	}
-	if _, err := netip.ParseAddrPort(h.Listen); h.Listen != "" && err != nil {
-		return fmt.Errorf("hubble.listen %q: want an address and port such as 0.0.0.0:7959", h.Listen)
-	}
-	if err := hubble.CheckLoopback(h.Loopback); h.Loopback != "" && err != nil {
-		return fmt.Errorf("hubble.loopback %w; use hubble.listen for other addresses", err)
-	}
-	return nil
+// hubblePart serves Hubble's API on the configured listeners.
+type hubblePart struct {
+	noClose
+	cfg     *Config
+	clock   clock
+	flows   *flowsPart
+	peering *peeringPart
 }
 
-// hubbleSocket returns the socket's path, or "" if it is disabled.
-func (c *Config) hubbleSocket() string {
-	switch dir, name := filepath.Split(c.Socket); {
-	case c.Hubble.Socket == noHubbleSocket:
-		return ""
-	case c.Hubble.Socket != "":
-		return c.Hubble.Socket
-	case name == filepath.Base(api.DefaultSocket):
-		return dir + "hubble.sock"
-	}
-	// Several agents may share the directory.
-	return strings.TrimSuffix(c.Socket, ".sock") + "-hubble.sock"
-}
-
-// startHubble serves Hubble's API on the configured listeners.
-func (a *agent) startHubble(ctx context.Context, tasks *errgroup.Group) {
-	s := hubble.Server{Flows: a.flows.all, Name: a.cfg.Cluster.Name + "/" + a.cfg.Node.Name, Version: Version}
+func (p *hubblePart) Start(_ context.Context, r *runner) error {
+	s := hubble.Server{Flows: p.flows.observer, Name: p.cfg.Cluster.Name + "/" + p.cfg.Node.Name, Version: Version}
 	mtls := &pki.ServerTLS{
-		Authority: a.peering.Authority, Sign: a.serverSigner(), User: "hubble",
-		Clients: []string{pki.UserHubble}, Now: a.clock.Now,
-		Hosts: append(proxy.XDSHosts(a.cfg.Node.Address, a.cfg.Hubble.Listen), peering.HubbleServerName),
+		Authority: p.peering.service.Authority, Sign: p.peering.serverSigner(), User: "hubble",
+		Clients: []string{pki.UserHubble}, Now: p.clock.Now,
+		Hosts: append(proxy.XDSHosts(p.cfg.Node.Address, p.cfg.Hubble.Listen), peering.HubbleServerName),
 	}
 	serveTLS := func(ctx context.Context, l net.Listener) error { return s.ServeTLS(ctx, l, mtls.Config) }
 	listenTCP := func(address string) (net.Listener, error) { return net.Listen("tcp", address) }
 	for _, l := range []*hubbleListener{
-		{setting: "hubble.socket", address: a.cfg.hubbleSocket(), listen: server.Listen, serve: s.Serve},
-		{setting: "hubble.loopback", address: a.cfg.Hubble.Loopback, listen: listenTCP, serve: s.Serve},
-		{setting: "hubble.listen", address: a.cfg.Hubble.Listen, listen: listenTCP, serve: serveTLS},
+		{setting: "hubble.socket", address: p.cfg.hubbleSocket(), listen: server.Listen, serve: s.Serve},
+		{setting: "hubble.loopback", address: p.cfg.Hubble.Loopback, listen: listenTCP, serve: s.Serve},
+		{setting: "hubble.listen", address: p.cfg.Hubble.Listen, listen: listenTCP, serve: serveTLS},
 	} {
 		if l.address != "" {
-			a.reconcilers.AskAs(api.ProblemListen, l.problems)
-			tasks.Go(func() error { l.run(ctx, hubbleRetry); return nil })
+			r.Report(api.ProblemListen, l.problems)
+			r.Go(infallible(func(ctx context.Context) { l.run(ctx, hubbleRetry) }))
 		}
 	}
+	return nil
 }
 
 // hubbleListener reports a failure as a problem and retries, because a port
@@ -112,4 +89,34 @@ func (h *hubbleListener) problems() []string {
 			h.setting, *err)}
 	}
 	return nil
+}
+
+func (c *Config) checkHubble() error {
+	h := c.Hubble
+	if h.Socket != "" && h.Socket != noHubbleSocket &&
+		(!filepath.IsAbs(h.Socket) || filepath.Clean(h.Socket) == filepath.Clean(c.Socket)) {
+		return fmt.Errorf("hubble.socket %q: want an absolute path other than that of the local API, or %s",
+			h.Socket, noHubbleSocket)
+	}
+	if _, err := netip.ParseAddrPort(h.Listen); h.Listen != "" && err != nil {
+		return fmt.Errorf("hubble.listen %q: want an address and port such as 0.0.0.0:7959", h.Listen)
+	}
+	if err := hubble.CheckLoopback(h.Loopback); h.Loopback != "" && err != nil {
+		return fmt.Errorf("hubble.loopback %w; use hubble.listen for other addresses", err)
+	}
+	return nil
+}
+
+// hubbleSocket returns the socket's path, or "" if it is disabled.
+func (c *Config) hubbleSocket() string {
+	switch dir, name := filepath.Split(c.Socket); {
+	case c.Hubble.Socket == noHubbleSocket:
+		return ""
+	case c.Hubble.Socket != "":
+		return c.Hubble.Socket
+	case name == filepath.Base(api.DefaultSocket):
+		return dir + "hubble.sock"
+	}
+	// Several agents may share the directory.
+	return strings.TrimSuffix(c.Socket, ".sock") + "-hubble.sock"
 }

@@ -2,99 +2,69 @@ package agent
 
 import (
 	"context"
+	"log/slog"
 	"net/netip"
 
-	"golang.org/x/sync/errgroup"
-
 	"causeway/agent/api"
-	"causeway/agent/health"
+	"causeway/clustermesh/table"
 	"causeway/k8s"
-	"causeway/k8s/relay"
 )
 
-// setupKubernetes creates the source of this cluster's services, if they come
-// from Kubernetes. The API server need not be reachable yet.
-func (a *agent) setupKubernetes(ctx context.Context) (err error) {
-	k := a.cfg.Kubernetes
+// kubernetesPart is the source of this cluster's Services, if they come from
+// Kubernetes. The API server need not be reachable yet.
+type kubernetesPart struct {
+	noClose
+	cfg      *Config
+	log      *slog.Logger
+	tables   *table.Tables
+	refusals *table.Refusals
+	cilium   *ciliumPart
+	transit  *transitPart
+	node     *nodePart
+	services *servicesPart
+
+	// source is nil if Services are declared through the local API.
+	source *k8s.Source
+}
+
+func (p *kubernetesPart) Start(ctx context.Context, r *runner) (err error) {
+	r.api.Kubernetes = func() *api.Kubernetes { return kubernetesStatus(p.source) }
+	k := p.cfg.Kubernetes
 	if !k.Enabled() {
 		return nil
 	}
-	a.kubernetes, err = k8s.Connect(k8s.Config{
+	p.source, err = k8s.Connect(k8s.Config{
 		Kubeconfig: k.Kubeconfig, Context: k.Context, InCluster: k.InCluster,
-		Node: a.cfg.nodeObject(), Cluster: a.cfg.Cluster.Name, ClusterID: uint8(a.cfg.Cluster.ID),
-		Chained: a.cfg.Cluster.Chained,
-		Tables:  a.tables, Refusals: a.refusals, Version: Version, Log: a.log, Cilium: a.cilium.primary,
+		Node: p.cfg.nodeObject(), Cluster: p.cfg.Cluster.Name, ClusterID: uint8(p.cfg.Cluster.ID),
+		Chained: p.cfg.Cluster.Chained,
+		Tables:  p.tables, Refusals: p.refusals, Version: Version, Log: p.log, Cilium: p.cilium.primary,
 	})
 	if err != nil {
 		return err
 	}
-	a.kubernetes.OnNode(func(n k8s.OwnNode) {
-		a.balancer.SetZone(n.Zone)
-		a.transit.Kick()
-		if n.There && a.cfg.Node.fromObject { // a cloud may assign or replace the ExternalIP at any time
-			a.local.SetPublicAddress(ctx, a.cfg.publicAddress([]netip.Addr{n.ExternalIPv4, n.ExternalIPv6}))
+	p.source.OnNode(func(n k8s.OwnNode) {
+		p.services.balancer.SetZone(n.Zone)
+		p.transit.client.Kick()
+		if n.There && p.cfg.Node.fromObject { // a cloud may assign or replace the ExternalIP at any time
+			p.node.own.SetPublicAddress(ctx, p.cfg.publicAddress([]netip.Addr{n.ExternalIPv4, n.ExternalIPv6}))
 		}
 	})
+	r.Report(api.ProblemKubernetes, p.source.Problems)
+	r.Go(p.source.Run)
 	return nil
 }
 
-// followKubernetes starts watching the API server.
-func (a *agent) followKubernetes(ctx context.Context, tasks *errgroup.Group) {
-	if a.kubernetes == nil {
-		return
+// synced reports whether the API server's Services, if any, are known.
+func (p *kubernetesPart) synced() bool {
+	if p.source == nil {
+		return true
 	}
-	tasks.Go(func() error { return a.kubernetes.Run(ctx) })
-	tasks.Go(func() error { return a.serveRemoteUsers(ctx) })
-	if a.cfg.Cluster.Chained {
-		return // kube-proxy serves load balancers' health checks
+	select {
+	case <-p.source.Synced():
+		return true
+	default:
+		return false
 	}
-	last := health.ReadAnswers(a.cfg.Socket, a.log)
-	checks, health := health.New(a.tables, a.node.NodeName(), a.kubernetes.Synced(), last,
-		a.log), health.NewNode(a.cfg.Kubernetes.Healthz, a.tables, a.kubernetes, last, a.log)
-	a.reconcilers.AskAs(api.ProblemListen, checks.Problems, health.Problems)
-	tasks.Go(func() error { return checks.Run(ctx) })
-	tasks.Go(func() error { return health.Run(ctx) })
-}
-
-// serveRemoteUsers serves users who reach the agent through the API server.
-func (a *agent) serveRemoteUsers(ctx context.Context) error {
-	alive := func() (names []string) {
-		for _, n := range a.nodesOf(a.cfg.Cluster.Name) {
-			names = append(names, n.Name)
-		}
-		return names
-	}
-	calls, err := relay.NewServer(a.kubernetes.REST(), a.cfg.Node.Name, alive, a.log)
-	if err != nil {
-		return err
-	}
-	tasks, ctx := errgroup.WithContext(ctx)
-	local := a.api()
-	tasks.Go(func() error { return calls.Run(ctx) })
-	tasks.Go(func() error { return local.ServeFromAfar(ctx, calls.Listener(relay.Queries), false) })
-	tasks.Go(func() error { return local.ServeFromAfar(ctx, calls.Listener(relay.Commands), true) })
-	return tasks.Wait()
-}
-
-// ownStoreSynced handles the completion of the local etcd's initial listing. If
-// services come from Kubernetes, their kernel state from the previous run is
-// not known to be stale until Kubernetes has synced too.
-func (a *agent) ownStoreSynced(ctx context.Context) {
-	a.local.After(ctx, func() { wakeUp(a.life.complete) })
-	if a.kubernetes == nil {
-		a.markSynced(ctx, a.cfg.Cluster.ID)
-		return
-	}
-	go func() { // do not block the follower
-		for _, complete := range []<-chan struct{}{a.kubernetes.Synced(), a.pods.HostPorts()} {
-			select {
-			case <-complete:
-			case <-ctx.Done():
-				return
-			}
-		}
-		a.markSynced(ctx, a.cfg.Cluster.ID)
-	}()
 }
 
 // kubernetesStatus is nil without Kubernetes.

@@ -1,7 +1,6 @@
 package agent
 
 import (
-	"errors"
 	"fmt"
 	"log/slog"
 	"net/http"
@@ -25,8 +24,9 @@ import (
 	"causeway/tunnel/transit"
 )
 
-// lists answers lists of a Kubernetes API server, once it may: one Service, one pod with a host port, and nothing else. Watches are silent.
-func lists(t *testing.T, may <-chan struct{}) *httptest.Server {
+// fakeAPIServer lists one Service and one pod with a host port, once ready is
+// closed. Its watches deliver no events.
+func fakeAPIServer(t *testing.T, ready <-chan struct{}) *httptest.Server {
 	server := httptest.NewServer(http.HandlerFunc(func(w http.ResponseWriter, r *http.Request) {
 		w.Header().Set("Content-Type", "application/json")
 		kind, version, items := "", "v1", ""
@@ -42,7 +42,7 @@ func lists(t *testing.T, may <-chan struct{}) *httptest.Server {
 			kind = "Node"
 		}
 		select {
-		case <-may:
+		case <-ready:
 		case <-r.Context().Done():
 			return
 		}
@@ -63,54 +63,79 @@ func lists(t *testing.T, may <-chan struct{}) *httptest.Server {
 	return server
 }
 
-// TestNothingIsStaleUntilKubernetesIsRead has an agent that starts while the API server does not answer: its store has been read, but what the kernel has
-// of the cluster's services stays until Kubernetes has said which there are.
+// An agent that starts while the API server is unresponsive must keep the
+// cluster's Services in the kernel until it has listed them, even though etcd has
+// synced.
 func TestNothingIsStaleUntilKubernetesIsRead(t *testing.T) {
-	answers := make(chan struct{})
-	server := lists(t, answers)
+	ready := make(chan struct{})
+	server := fakeAPIServer(t, ready)
 	file := filepath.Join(t.TempDir(), "kubeconfig")
-	if err := os.WriteFile(file, []byte("clusters: [{name: c, cluster: {server: \""+server.URL+"\"}}]\ncontexts: [{name: c, context: {cluster: c}}]\ncurrent-context: c\n"), 0o600); err != nil {
+	kubeconfig := "clusters: [{name: c, cluster: {server: \"" + server.URL + "\"}}]\n" +
+		"contexts: [{name: c, context: {cluster: c}}]\ncurrent-context: c\n"
+	if err := os.WriteFile(file, []byte(kubeconfig), 0o600); err != nil {
 		t.Fatal(err)
 	}
 	tables := tabletest.New(t)
-	cfg := Config{StateDir: t.TempDir(), Cluster: ClusterConfig{Name: "east", ID: 1}, Node: NodeConfig{Name: "node1"}, Kubernetes: KubernetesConfig{Kubeconfig: file}}
-	a := &agent{
-		cfg: cfg, log: slog.New(slog.DiscardHandler), tables: tables, refusals: table.NewRefusals(), transit: new(transit.Client),
-		life: &gossiper{complete: make(chan struct{}, 1)}, tunnels: tunnels.New(tables, tunnels.NewEncryption(tunnels.Config{Tables: tables, Mode: identity.EncryptOff})),
-		channels: peers.NewChannels(&peers.Channel{Cluster: "east", ID: 1, Store: kvstore.NewMemory()}),
-		node:     identity.Node{Cluster: "east", ClusterID: 1, Name: "node1", Address: netip.MustParseAddr("172.29.1.11"), Version: identity.Version{Incarnation: 1, Sequence: 1}},
+	cfg := Config{
+		StateDir: t.TempDir(), Cluster: ClusterConfig{Name: "east", ID: 1}, Node: NodeConfig{Name: "node1"},
+		Kubernetes: KubernetesConfig{Kubeconfig: file},
 	}
+	log, r := slog.New(slog.DiscardHandler), new(runner)
+	etcd := kvstore.NewMemory()
+	store := &storePart{etcd: etcd, channels: peers.NewChannels(&peers.Channel{Cluster: "east", ID: 1, Store: etcd})}
+	node := &nodePart{info: identity.Node{
+		Cluster: "east", ClusterID: 1, Name: "node1", Address: netip.MustParseAddr("172.29.1.11"),
+		Version: identity.Version{Incarnation: 1, Sequence: 1},
+	}}
 	var err error
-	a.local, err = clustermesh.NewOwn(clustermesh.OwnConfig{
-		Tables: tables, Log: a.log, Cluster: identity.ClusterInfo{Name: "east", ID: 1}, Node: a.node,
+	node.own, err = clustermesh.NewOwn(clustermesh.OwnConfig{
+		Tables: tables, Log: log, Cluster: identity.ClusterInfo{Name: "east", ID: 1}, Node: node.info,
 	})
 	if err != nil {
 		t.Fatal(err)
 	}
-	a.balancer = startDeriving(t, tables)
-	if err := errors.Join(a.setupKubernetes(t.Context()), a.setupPods()); err != nil {
-		t.Fatal(err)
+	enc := tunnels.NewEncryption(tunnels.Config{Tables: tables, Mode: identity.EncryptOff})
+	encryption := &encryptionPart{tunnels: tunnels.New(tables, enc)}
+	cilium, transit := new(ciliumPart), &transitPart{client: new(transit.Client)}
+	services := &servicesPart{balancer: startDeriving(t, tables)}
+	gossip := &gossipPart{complete: make(chan struct{}, 1)}
+	kubernetes := &kubernetesPart{
+		cfg: &cfg, log: log, tables: tables, refusals: table.NewRefusals(), cilium: cilium, transit: transit,
+		node: node, services: services,
+	}
+	pods := &podsPart{
+		cfg: &cfg, log: log, tables: tables, cilium: cilium, store: store, node: node,
+		identities: new(identitiesPart), kubernetes: kubernetes,
+	}
+	prune := &prunePart{
+		cfg: &cfg, store: store, transit: transit, encryption: encryption, node: node, services: services,
+		kubernetes: kubernetes, pods: pods, gossip: gossip,
+	}
+	for _, p := range []part{kubernetes, pods, prune} {
+		if err := p.Start(t.Context(), r); err != nil {
+			t.Fatal(err)
+		}
 	}
 	pruned := make(chan string, 1)
-	a.reconcilers.OnPrune(func() { pruned <- tabletest.Keys(tables.DB.ReadTxn(), tables.Frontends) })
-	tabletest.Run(t, a.local.Run)
-	tabletest.Run(t, a.tunnels.Run)
-	tabletest.Run(t, a.kubernetes.Run)
-	tabletest.Run(t, a.pods.Run)
+	r.reconcilers.OnPrune(func() { pruned <- tabletest.Keys(tables.DB.ReadTxn(), tables.Frontends) })
+	tabletest.Run(t, node.own.Run)
+	tabletest.Run(t, encryption.tunnels.Run)
+	tabletest.Run(t, kubernetes.source.Run)
+	tabletest.Run(t, pods.manager.Run)
 
-	a.ownStoreSynced(t.Context())
-	<-a.life.complete // gossip need not wait
-	if a.channels.IsSynced(1) {
+	prune.ownStoreSynced(t.Context())
+	<-gossip.complete // gossip need not wait
+	if store.channels.IsSynced(1) {
 		t.Error("the own cluster's entries in the kernel may be called stale before Kubernetes has been read")
 	}
-	if s := kubernetesStatus(a.kubernetes); s.Synced || s.Server != server.URL {
+	if s := kubernetesStatus(kubernetes.source); s.Synced || s.Server != server.URL {
 		t.Errorf("status %+v", s)
 	}
-	close(answers)
+	close(ready)
 	if got := <-pruned; got != "10.96.0.2:80/TCP 172.29.1.11:81/TCP 172.29.1.11:81/TCP/outside" {
 		t.Errorf("when what is stale is removed, the frontends are %q", got)
 	}
-	if !a.channels.IsSynced(1) {
+	if !store.channels.IsSynced(1) {
 		t.Error("it is not known that all has been read")
 	}
 	tabletest.Until(t, tables, tables.Services, "the Service is there", func(txn statedb.ReadTxn) bool {

@@ -28,10 +28,10 @@ func (c MapsConfig) check() error {
 func (c MapsConfig) sizes() datapath.MapSizes { return datapath.MapSizes(c) }
 
 // mapUsage returns the use of the configurable maps, and of others that are full.
-func (a *agent) mapUsage() (usage []api.MapUsage) {
-	waiting := a.reconcilers.Overflow()
-	addresses := a.tables.Addresses.NumObjects(a.tables.DB.ReadTxn()) - waiting["addresses"]
-	for _, m := range a.datapath.MapUsage(max(addresses, 0)) {
+// waiting has the number of rows that did not fit, by map. It is modified.
+func (p *datapathPart) mapUsage(waiting map[string]int) (usage []api.MapUsage) {
+	addresses := p.tables.Addresses.NumObjects(p.tables.DB.ReadTxn()) - waiting["addresses"]
+	for _, m := range p.bpf.MapUsage(max(addresses, 0)) {
 		usage = append(usage, api.MapUsage{
 			Name: m.Name, Entries: m.Entries, Capacity: m.Capacity, Waiting: waiting[m.Name],
 		})

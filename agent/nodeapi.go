@@ -20,27 +20,20 @@ func (c *Config) checkNodeAPI() error {
 	return lb.CheckName("nodeAPI.namespace", c.NodeAPI.Namespace)
 }
 
-// setupNodeAPI creates the controller's client, if one is configured. The
-// controller need not be running.
-func (a *agent) setupNodeAPI() error {
-	if a.cfg.NodeAPI == (NodeAPIConfig{}) {
-		return nil
+// controllerClient returns a client of the controller's node API, or nil if none
+// is configured. The controller need not be running.
+func (c *Config) controllerClient() (*nodeapi.Client, error) {
+	if c.NodeAPI == (NodeAPIConfig{}) {
+		return nil, nil
 	}
-	k := a.cfg.Kubernetes
+	k := c.Kubernetes
 	rest, err := k8s.RESTConfig(k.Kubeconfig, k.Context, k.InCluster)
 	if err != nil {
-		return err
+		return nil, err
 	}
-	directory, err := k8s.NewNodeAPI(rest, a.cfg.NodeAPI.Namespace)
+	directory, err := k8s.NewNodeAPI(rest, c.NodeAPI.Namespace)
 	if err != nil {
-		return err
+		return nil, err
 	}
-	a.nodeAPI, err = nodeapi.NewClient(directory, a.cfg.NodeAPI.TokenFile)
-	return err
-}
-
-func (a *agent) closeNodeAPI() {
-	if a.nodeAPI != nil && a.nodeAPI.ClientConn != nil {
-		a.nodeAPI.Close()
-	}
+	return nodeapi.NewClient(directory, c.NodeAPI.TokenFile)
 }

@@ -27,7 +27,7 @@ func kubeconfigOf(t *testing.T, server string) string {
 	return file
 }
 
-// TestConfigFromNode has what a configuration lacks come from the Node, and what it says win.
+// Missing settings come from the Node, and configured ones take precedence.
 func TestConfigFromNode(t *testing.T) {
 	server := httptest.NewServer(http.HandlerFunc(func(w http.ResponseWriter, r *http.Request) {
 		w.Header().Set("Content-Type", "application/json")
@@ -50,7 +50,8 @@ func TestConfigFromNode(t *testing.T) {
 	}
 	t.Setenv(nodeNameEnv, "node1")
 	c, err := LoadConfig(config(""))
-	if err != nil || c.Node.Name != "node1" || c.Node.Address.String() != "172.29.1.11" || len(c.Node.PodCIDRs) != 1 || c.Node.PodCIDRs[0].String() != "10.1.1.0/24" {
+	if err != nil || c.Node.Name != "node1" || c.Node.Address.String() != "172.29.1.11" ||
+		len(c.Node.PodCIDRs) != 1 || c.Node.PodCIDRs[0].String() != "10.1.1.0/24" {
 		t.Errorf("got %+v, %v", c.Node, err)
 	}
 	c, err = LoadConfig(config("address: 172.29.1.12"))
@@ -66,16 +67,19 @@ func TestConfigFromNode(t *testing.T) {
 	}
 }
 
-// TestStoreEndpointsForOthers puts addresses in place of names that hold in this cluster only.
+// Names that resolve only in this cluster are replaced with IPs for peers.
 func TestStoreEndpointsForOthers(t *testing.T) {
-	a := &agent{resolver: &net.Resolver{PreferGo: true, Dial: func(context.Context, string, string) (net.Conn, error) { return nil, errors.New("no DNS") }}}
-	if got, err := a.resolveEndpoints(t.Context(), []string{"https://172.29.1.2:2379"}); err != nil || !slices.Equal(got, []string{"https://172.29.1.2:2379"}) {
+	dial := func(context.Context, string, string) (net.Conn, error) { return nil, errors.New("no DNS") }
+	store := &storePart{resolver: &net.Resolver{PreferGo: true, Dial: dial}}
+	resolve := func(endpoints ...string) ([]string, error) { return store.resolveEndpoints(t.Context(), endpoints) }
+	const ip, name = "https://172.29.1.2:2379", "https://etcd-0.etcd.sys.svc:7961"
+	if got, err := resolve(ip); err != nil || !slices.Equal(got, []string{ip}) {
 		t.Errorf("addresses: %v, %v", got, err)
 	}
-	if _, err := a.resolveEndpoints(t.Context(), []string{"https://etcd-0.etcd.sys.svc:7961"}); err == nil || !strings.Contains(err.Error(), "no DNS") {
+	if _, err := resolve(name); err == nil || !strings.Contains(err.Error(), "no DNS") {
 		t.Errorf("names that nobody knows: %v", err)
 	}
-	if got, err := a.resolveEndpoints(t.Context(), []string{"https://etcd-0.etcd.sys.svc:7961", "https://172.29.1.2:2379"}); err != nil || len(got) != 1 {
+	if got, err := resolve(name, ip); err != nil || len(got) != 1 {
 		t.Errorf("one of two: %v, %v", got, err)
 	}
 }

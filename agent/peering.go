@@ -4,15 +4,14 @@ import (
 	"context"
 	"errors"
 	"fmt"
+	"log/slog"
 	"net"
 	"net/netip"
 	"strconv"
-	"time"
-
-	"golang.org/x/sync/errgroup"
 
 	"causeway/agent/api"
 	"causeway/clustermesh/peering"
+	"causeway/clustermesh/table"
 	"causeway/identity"
 	"causeway/identity/pki"
 	"causeway/kvstore"
@@ -22,165 +21,119 @@ import (
 // usable if one is down.
 const maxTokenEndpoints = 4
 
-// setupPeering creates this node's peering service.
-func (a *agent) setupPeering() error {
-	c := a.cfg
-	address := netip.AddrPortFrom(c.Node.Address, c.Peering.Port)
-	listener, err := net.Listen("tcp", address.String())
-	if err != nil {
+// peeringPart serves the inter-cluster API, and connects and disconnects peers.
+type peeringPart struct {
+	cfg       *Config
+	log       *slog.Logger
+	clock     clock
+	tables    *table.Tables
+	refusals  *table.Refusals
+	store     *storePart
+	clusterID *clusterIDPart
+	transit   *transitPart
+	datapath  *datapathPart
+	node      *nodePart
+	flows     *flowsPart
+	policies  *policiesPart
+	gossip    *gossipPart
+	keyring   *keyringPart
+	peers     *peersPart `start:"later"`
+
+	service  *peering.Service
+	listener net.Listener
+}
+
+func (p *peeringPart) Start(_ context.Context, r *runner) (err error) {
+	address := netip.AddrPortFrom(p.cfg.Node.Address, p.cfg.Peering.Port)
+	if p.listener, err = net.Listen("tcp", address.String()); err != nil {
 		return fmt.Errorf("peering API: %w; choose another peering.port, or stop the process that uses it", err)
 	}
-	a.peeringListener = listener
-	node, err := a.peeringNode()
+	node, err := p.nodeConfig()
 	if err != nil {
-		return errors.Join(err, listener.Close())
+		return errors.Join(err, p.Close())
 	}
-	a.peering = peering.New(peering.Config{
-		Self: a.node.NodeName(), Mesh: c.Gossip.Mesh, Cluster: a.clusterInfo, Store: a.own().Store,
-		StoreEndpoints: c.Peering.StoreEndpoints, Resolve: a.resolveEndpoints, Address: address,
-		Endpoints: a.peeringEndpoints, Known: a.peeringEndpointsOf,
-		Exposure: a.exposure, TransitEndpoints: c.Peering.TransitEndpoints, DialTransit: a.dialTransit,
-		TransitChanged: a.transit.Kick,
-		Administer:     a.administer, Requires: c.requires(), Aliases: c.Peering.Aliases, Networks: a.networks,
-		Ring:  a.life.gossip.Ring,
-		Adopt: func(ctx context.Context, keys [][]byte) error { return a.life.gossip.AdoptRing(ctx, keys) },
-		Verify: func(ctx context.Context, peer peering.Peer, wait bool, report func(peering.Check)) error {
-			return a.peers.Verify(ctx, peer, wait, report)
-		},
-		Report:    func(peer string) peering.Report { return a.peers.Word(peer) },
-		Forgotten: a.forgotten, AnswerPolicy: a.policies.Answer, AnswerFlows: a.flows.mesh.Answer,
-		ServeEtcdProxy: a.channels.ServeEtcdProxy,
-		Follows: func(cluster, user string) bool {
-			c := a.channels.Get(cluster)
-			return c != nil && !c.Local && c.Peer().User == user
-		},
-		Node: node, Now: a.clock.Now, Log: a.log.With("from", "peering"),
-	})
-	if a.assigned {
-		a.peering.Renumber = a.renumber
+	p.service = peering.New(p.config(address, node))
+	if p.clusterID.assigned {
+		p.service.Renumber = p.clusterID.renumber
 	}
+	r.api.Peering, r.api.Store, r.api.CAHolder = p.service, p.backups(), p.caHolderHint()
+	r.Report(api.ProblemCertificate, p.service.Problems)
+	r.Go(func(ctx context.Context) error { return p.service.Run(ctx, p.listener) })
 	return nil
 }
 
-// startPeering serves the peering API, syncs the gossip keys and renews
-// certificates.
-func (a *agent) startPeering(ctx context.Context, tasks *errgroup.Group) {
-	a.reconcilers.AskAs(api.ProblemAliasConflict, a.peers.Problems)
-	a.reconcilers.AskAs(api.ProblemCertificate, a.peers.Certs.Problems, a.peering.Problems)
-	a.reconcilers.AskAs(api.ProblemGossip, a.ringProblems)
-	tasks.Go(func() error { return a.peering.Run(ctx, a.peeringListener) })
-	tasks.Go(func() error { return a.syncRing(ctx) })
-	tasks.Go(func() error { return a.peers.Certs.Run(ctx) })
+func (p *peeringPart) Close() error {
+	_ = p.listener.Close() // the service has closed it, unless a part failed to start
+	return nil
 }
 
-// peeringEndpoints returns this cluster's peering API endpoints: the configured
-// ones, or else those of live nodes, this node first.
-func (a *agent) peeringEndpoints() []string {
-	if len(a.cfg.Peering.Endpoints) > 0 {
-		return a.cfg.Peering.Endpoints
+func (p *peeringPart) config(address netip.AddrPort, node *peering.NodeConfig) peering.Config {
+	c, channels, member := p.cfg, p.store.channels, p.gossip.member
+	return peering.Config{
+		Self: p.node.info.NodeName(), Mesh: c.Gossip.Mesh, Cluster: p.node.clusterInfo, Requires: c.requires(),
+		Store: p.store.etcd, StoreEndpoints: c.Peering.StoreEndpoints, Resolve: p.store.resolveEndpoints,
+		Address: address, Endpoints: p.endpoints, Known: p.endpointsOf, Exposure: p.exposure,
+		TransitEndpoints: c.Peering.TransitEndpoints, DialTransit: p.transit.dial,
+		TransitChanged: p.transit.client.Kick,
+		Administer:     p.administer, Aliases: c.Peering.Aliases, Networks: p.networks,
+		Ring:  member.Ring,
+		Adopt: member.AdoptRing,
+		Verify: func(ctx context.Context, peer peering.Peer, wait bool, report func(peering.Check)) error {
+			return p.peers.watches.Verify(ctx, peer, wait, report)
+		},
+		Report:       func(peer string) peering.Report { return p.peers.watches.Word(peer) },
+		Forgotten:    leftovers{tables: p.tables, channels: channels, bpf: p.datapath.bpf}.await,
+		AnswerPolicy: p.policies.enforcer.Answer, AnswerFlows: p.flows.mesh.Answer,
+		ServeEtcdProxy: channels.ServeEtcdProxy,
+		Follows: func(cluster, user string) bool {
+			c := channels.Get(cluster)
+			return c != nil && !c.Local && c.Peer().User == user
+		},
+		Node: node, Now: p.clock.Now, Log: p.log.With("from", "peering"),
 	}
-	out := []string{a.peeringAt(a.cfg.Node.Address)}
-	for _, n := range a.nodesOf(a.cfg.Cluster.Name) {
-		if len(out) < maxTokenEndpoints && n.Address != a.cfg.Node.Address {
-			out = append(out, a.peeringAt(n.Address))
+}
+
+// endpoints returns this cluster's peering API endpoints: the configured
+// ones, or else those of live nodes, this node first.
+func (p *peeringPart) endpoints() []string {
+	if len(p.cfg.Peering.Endpoints) > 0 {
+		return p.cfg.Peering.Endpoints
+	}
+	out := []string{p.cfg.peeringAt(p.cfg.Node.Address)}
+	for _, n := range liveNodes(p.tables, p.cfg.Cluster.Name) {
+		if len(out) < maxTokenEndpoints && n.Address != p.cfg.Node.Address {
+			out = append(out, p.cfg.peeringAt(n.Address))
 		}
 	}
 	return out
 }
 
-func (a *agent) peeringAt(address netip.Addr) string {
-	return net.JoinHostPort(address.String(), strconv.Itoa(int(a.cfg.Peering.Port)))
+// endpointsOf lists where a peer's API may be served besides the endpoints
+// in its record. Most clusters use the same port.
+func (p *peeringPart) endpointsOf(cluster string) (out []string) {
+	for _, n := range liveNodes(p.tables, cluster) {
+		if n.Path != identity.PathTransit {
+			out = append(out, p.cfg.peeringAt(n.Location()))
+		}
+	}
+	return out
 }
 
-// nodesOf lists the nodes of a cluster whose agents are not known to be down.
-func (a *agent) nodesOf(cluster string) (nodes []identity.Node) {
-	txn := a.tables.DB.ReadTxn()
-	for row := range a.tables.Nodes.All(txn) {
-		n := row.Object
-		if n.Cluster != cluster {
-			continue
-		}
-		if life, _, ok := a.tables.Liveness.Get(txn, a.tables.Liveness.ByKey(n.NodeName().String())); ok &&
-			life.Object.State != identity.NodeAlive {
-			continue
-		}
-		nodes = append(nodes, n)
-	}
-	return nodes
+// peeringAt returns the peering API's endpoint on the node with the given IP.
+func (c *Config) peeringAt(address netip.Addr) string {
+	return net.JoinHostPort(address.String(), strconv.Itoa(int(c.Peering.Port)))
 }
 
 // administer connects to the local etcd as root.
-func (a *agent) administer(ctx context.Context, authority *pki.Authority) (peering.Administrator, error) {
-	root, err := peering.RootConfig(a.cfg.KVStore.Endpoints, authority, a.clock.Now())
+func (p *peeringPart) administer(ctx context.Context, authority *pki.Authority) (peering.Administrator, error) {
+	root, err := peering.RootConfig(p.cfg.KVStore.Endpoints, authority, p.clock.Now())
 	if err != nil {
 		return nil, err
 	}
-	root.Log, root.Dial = a.log, a.storeDialer()
+	root.Log, root.Dial = p.log, p.store.dialer()
 	access, err := kvstore.OpenAccess(ctx, root)
 	if err != nil {
 		return nil, fmt.Errorf("users of the local etcd: %w", err)
 	}
 	return access, nil
-}
-
-// forgottenPause is the interval at which forgotten polls for a cluster's
-// remaining state.
-const forgottenPause = 10 * time.Millisecond
-
-// forgotten waits until all of a cluster's state has been removed from this
-// node.
-func (a *agent) forgotten(ctx context.Context, cluster string) error {
-	for {
-		left, err := a.leftOf(cluster)
-		if err != nil || left == "" {
-			return err
-		}
-		select {
-		case <-time.After(forgottenPause):
-		case <-ctx.Done():
-			return fmt.Errorf("this node has not removed %s yet: %w", left, ctx.Err())
-		}
-	}
-}
-
-// leftOf names a part of a cluster's state that remains, or returns "".
-func (a *agent) leftOf(cluster string) (string, error) {
-	if a.channels.Get(cluster) != nil {
-		return "its etcd connection", nil
-	}
-	txn := a.tables.DB.ReadTxn()
-	for row := range a.tables.Nodes.All(txn) {
-		if row.Object.Cluster == cluster {
-			return "its nodes", nil
-		}
-	}
-	for target := range a.tables.Targets.Objects(txn) {
-		if target.Cluster == cluster {
-			return "its backends", nil
-		}
-	}
-	return a.leftInKernel()
-}
-
-// leftInKernel names kernel state that remains of clusters that are no longer
-// watched, or returns "".
-func (a *agent) leftInKernel() (string, error) {
-	addresses, err1 := a.datapath.ListAddresses()
-	frontends, err2 := a.datapath.ListFrontends()
-	if err := errors.Join(err1, err2); err != nil {
-		return "", err
-	}
-	for _, e := range addresses {
-		if !e.Blackhole && a.channels.Gone(e.Owner) {
-			return "its addresses", nil
-		}
-	}
-	for _, f := range frontends {
-		for _, b := range append(f.Backends, f.Quarantined...) {
-			if a.channels.Gone(b.Owner) {
-				return "its backends", nil
-			}
-		}
-	}
-	return "", nil
 }

@@ -4,6 +4,7 @@ import (
 	"cmp"
 	"context"
 	"fmt"
+	"log/slog"
 	"net/netip"
 	"path/filepath"
 	"slices"
@@ -13,59 +14,83 @@ import (
 	"causeway/agent/api"
 	"causeway/agent/policies"
 	"causeway/clustermesh/peering"
+	"causeway/clustermesh/table"
 	"causeway/internal/trust/nodeapi"
 )
 
-// setupPolicies creates the network policy enforcer.
-func (a *agent) setupPolicies() (err error) {
-	a.setupInspection()
+// policiesPart enforces network policies.
+type policiesPart struct {
+	noClose
+	cfg         *Config
+	log         *slog.Logger
+	tables      *table.Tables
+	cilium      *ciliumPart
+	store       *storePart
+	datapath    *datapathPart
+	node        *nodePart
+	services    *servicesPart
+	gatewayPath *gatewayPathPart
+	kubernetes  *kubernetesPart
+	inspection  *inspectionPart
+	peering     *peeringPart `start:"later"`
+	l7Proxy     *l7ProxyPart `start:"later"`
+
+	enforcer *policies.Policies
+}
+
+func (p *policiesPart) Start(_ context.Context, r *runner) (err error) {
+	c := p.cfg
+	meshPorts := []uint16{c.Gossip.Port, c.Gossip.MeshPort, c.Peering.Port, c.Transit.ClusterPort}
 	cfg := policies.Config{
-		Tables: a.tables, Node: a.node, Kernel: a.datapath.Policies(), Sightings: a.datapath.Sightings,
-		Store: a.own().Store, Listed: a.ownListed,
-		File: filepath.Join(a.cfg.StateDir, "policies.json"), Mesh: a.channels, Log: a.log, Cilium: a.cilium.primary,
-		Keys: a.inspection.keys, Secrets: a.inspection.store,
-		MeshPorts:      append([]uint16{a.cfg.Gossip.Port, a.cfg.Gossip.MeshPort, a.cfg.Peering.Port, a.cfg.Transit.ClusterPort}, a.cfg.Encryption.Ports...),
-		StorePorts:     append(storePorts(a.cfg.KVStore.Endpoints), a.cfg.ControlPorts.ports()...),
-		WireGuardPorts: a.cfg.Encryption.Ports, TransitPort: a.cfg.Transit.Port,
-		SetPolicyFrontends: a.balancer.SetPolicyFrontends,
-		Masquerades: func(to netip.Addr) bool {
-			m := a.cfg.Masquerade
-			return m.enabled() && !slices.ContainsFunc(m.Exclude, func(p netip.Prefix) bool { return p.Contains(to) })
-		},
-		Announcer: func(ip netip.Addr) string {
-			all := a.gatewayPath.Announcements()
-			if i := slices.IndexFunc(all, func(one api.Announcement) bool { return one.Address == ip }); i >= 0 {
-				return all[i].Node
-			}
-			return ""
-		},
-		AwaitProxy: func() { a.proxies.Await() },
-		Ask: func(ctx context.Context, cluster string, question []byte) ([]byte, error) {
-			c := a.channels.Get(cluster)
-			if c == nil || c.Local {
-				return nil, fmt.Errorf("cluster %s is not connected", cluster)
-			}
-			return a.peering.AskPolicy(ctx, c.Peer(), question)
-		},
+		Tables: p.tables, Node: p.node.info, Kernel: p.datapath.bpf.Policies(), Sightings: p.datapath.bpf.Sightings,
+		Store: p.store.etcd, Listed: p.store.listed, Mesh: p.store.channels,
+		File: filepath.Join(c.StateDir, "policies.json"), Log: p.log, Cilium: p.cilium.primary,
+		Keys: p.inspection.keys, Secrets: p.inspection.secrets,
+		MeshPorts:      append(meshPorts, c.Encryption.Ports...),
+		StorePorts:     append(storePorts(c.KVStore.Endpoints), c.ControlPorts.ports()...),
+		WireGuardPorts: c.Encryption.Ports, TransitPort: c.Transit.Port,
+		SetPolicyFrontends: p.services.balancer.SetPolicyFrontends,
+		Masquerades:        c.Masquerade.applies, Announcer: p.announcer, Ask: p.askPeer,
+		AwaitProxy: func() { p.l7Proxy.proxies.Await() },
 	}
-	if a.kubernetes != nil {
-		cfg.OptionalMarker, cfg.NoTransit = api.OptionalMarker(a.cfg.Socket), a.noTransit()
-		if cfg.Kubernetes, err = a.kubernetes.Policies(); err != nil {
+	if source := p.kubernetes.source; source != nil {
+		cfg.OptionalMarker, cfg.NoTransit = api.OptionalMarker(c.Socket), p.datapath.noTransit()
+		if cfg.Kubernetes, err = source.Policies(); err != nil {
 			return err
 		}
 	}
-	if a.policies, err = policies.New(cfg); err != nil {
+	if p.enforcer, err = policies.New(cfg); err != nil {
 		return err
 	}
-	a.reconcilers.AskAs(api.ProblemPolicy, a.policies.Problems)
-	a.reconcilers.OnPrune(a.policies.Settle)
+	r.api.Policies = p.enforcer
+	r.Report(api.ProblemPolicy, p.enforcer.Problems)
+	r.reconcilers.OnPrune(p.enforcer.Settle)
+	r.Go(p.enforcer.Run)
 	return nil
 }
 
-// noTransit reports whether the datapath keeps unattached pods out of the tunnel.
-func (a *agent) noTransit() bool {
-	self := a.self()
-	return a.cilium.primary || self.Numbered()
+// announcer returns the node that announces a load balancer IP, or "".
+func (p *policiesPart) announcer(ip netip.Addr) string {
+	for _, announcement := range p.gatewayPath.path.Announcements() {
+		if announcement.Address == ip {
+			return announcement.Node
+		}
+	}
+	return ""
+}
+
+// askPeer sends a policy query to another cluster.
+func (p *policiesPart) askPeer(ctx context.Context, cluster string, query []byte) ([]byte, error) {
+	c := p.store.channels.Get(cluster)
+	if c == nil || c.Local {
+		return nil, fmt.Errorf("cluster %s is not connected", cluster)
+	}
+	return p.peering.service.AskPolicy(ctx, c.Peer(), query)
+}
+
+// applies reports whether pod traffic to an IP outside the mesh is masqueraded.
+func (m MasqueradeConfig) applies(to netip.Addr) bool {
+	return m.enabled() && !slices.ContainsFunc(m.Exclude, func(cidr netip.Prefix) bool { return cidr.Contains(to) })
 }
 
 // ports returns the ports for certificate renewal, the CA holder and etcd's

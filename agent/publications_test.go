@@ -25,15 +25,22 @@ func TestABacklogOfPublicationsIsWrittenSoonAfterAnOutage(t *testing.T) {
 func testBacklog(t *testing.T) {
 	const backlog = 500
 	tables, store := tabletest.New(t), kvstore.NewMemory()
-	node := identity.Node{Cluster: "east", ClusterID: 1, Name: "node1", Address: netip.MustParseAddr("172.29.1.11"), Instance: "instance-0123456789",
-		PodCIDRs: []netip.Prefix{netip.MustParsePrefix("10.1.1.0/24")}, Version: identity.Version{Incarnation: 1}}
+	node := identity.Node{
+		Cluster: "east", ClusterID: 1, Name: "node1", Address: netip.MustParseAddr("172.29.1.11"),
+		Instance: "instance-0123456789", PodCIDRs: []netip.Prefix{netip.MustParsePrefix("10.1.1.0/24")},
+		Version: identity.Version{Incarnation: 1},
+	}
 	store.Disconnect()
-	r := reconcile.New("publications", tables, tables.Publications, &clustermesh.Publisher{Store: kvstore.Waiting{Memory: store}, Node: node}, func(identity.ClusterID) bool { return true }, slog.New(slog.DiscardHandler))
+	publisher := &clustermesh.Publisher{Store: kvstore.Waiting{Memory: store}, Node: node}
+	r := reconcile.New("publications", tables, tables.Publications, publisher,
+		func(identity.ClusterID) bool { return true }, slog.New(slog.DiscardHandler))
 	publications := []table.Publication{
-		{Key: identity.ClusterKey, Value: "cluster"}, {Key: identity.NodeKey("east", "node1"), Value: string(identity.EncodeNode(node)), Leased: true},
+		{Key: identity.ClusterKey, Value: "cluster"},
+		{Key: identity.NodeKey("east", "node1"), Value: string(identity.EncodeNode(node)), Leased: true},
 	}
 	for i := range backlog {
-		publications = append(publications, table.Publication{Key: fmt.Sprintf("%saddresses/east/10.1.%d.%d", kvstore.Prefix, i/250, i%250), Value: "x", Leased: true})
+		key := fmt.Sprintf("%saddresses/east/10.1.%d.%d", kvstore.Prefix, i/250, i%250)
+		publications = append(publications, table.Publication{Key: key, Value: "x", Leased: true})
 	}
 	tabletest.Put(t, tables, tables.Publications, publications...)
 	tabletest.Run(t, r.Run)
@@ -48,7 +55,7 @@ func testBacklog(t *testing.T) {
 		}
 	}
 	tabletest.Until(t, tables, tables.Publications, "status shows that nothing is in the store", all(table.Failed))
-	time.Sleep(4 * time.Second) // an outage, until the pauses are at their longest
+	time.Sleep(4 * time.Second) // an outage, until the backoff is at its maximum
 	store.Reconnect()
 	start := time.Now()
 	tabletest.Until(t, tables, tables.Publications, "all are in the store", all(table.Done))

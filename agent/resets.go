@@ -3,23 +3,40 @@ package agent
 import (
 	"context"
 	"errors"
+	"log/slog"
 	"path/filepath"
 
 	"causeway/agent/api"
 	"causeway/agent/internal/resets"
+	"causeway/clustermesh/table"
 	"causeway/lb/l7/state"
 )
 
-// setupResets prepares resetting the connections to dead nodes' backends. It needs
-// the proxies.
-func (a *agent) setupResets() {
-	a.resets = resets.New(resets.Config{
-		Tables: a.tables, Self: a.node.NodeName(), View: a.balancer.View,
-		File: filepath.Join(a.cfg.StateDir, "outages.json"), Log: a.log,
-		Sockets: a.datapath.ResetSockets, External: a.datapath.ResetExternal,
+// resetsPart resets the connections to dead nodes' backends.
+type resetsPart struct {
+	noClose
+	cfg          *Config
+	log          *slog.Logger
+	tables       *table.Tables
+	datapath     *datapathPart
+	node         *nodePart
+	services     *servicesPart
+	gatewayProxy *gatewayProxyPart
+	l7Proxy      *l7ProxyPart
+}
+
+func (p *resetsPart) Start(ctx context.Context, r *runner) error {
+	bpf, l7, gateway := p.datapath.bpf, p.l7Proxy.proxies, p.gatewayProxy.proxies
+	resetter := resets.New(resets.Config{
+		Tables: p.tables, Self: p.node.info.NodeName(), View: p.services.balancer.View,
+		File: filepath.Join(p.cfg.StateDir, "outages.json"), Log: p.log,
+		Sockets: bpf.ResetSockets, External: bpf.ResetExternal,
 		Proxies: func(ctx context.Context, outages []state.Outage, counts []int) error {
-			return errors.Join(a.proxies.Reset(ctx, outages, counts), a.gatewayProxies.Reset(ctx, outages, counts))
+			return errors.Join(l7.Reset(ctx, outages, counts), gateway.Reset(ctx, outages, counts))
 		},
 	})
-	a.reconcilers.AskAs(api.ProblemDatapath, a.resets.Problems)
+	r.api.Resets = resetter.Counts
+	r.Report(api.ProblemDatapath, resetter.Problems)
+	r.Go(resetter.Run)
+	return nil
 }

@@ -4,34 +4,51 @@ import (
 	"context"
 	"errors"
 	"io/fs"
+	"log/slog"
 	"os"
 	"path/filepath"
 	"time"
 
 	"causeway/agent/statefile"
+	"causeway/clustermesh"
 )
 
 const (
-	// Before it watches its peers, an agent waits for its cluster's nodes, because
-	// they may have the peers' entries. It gives up after rosterAway if the local
-	// etcd is unreachable, and after rosterSlow otherwise.
-	rosterAway = time.Second
-	rosterSlow = 10 * time.Second
+	// Before it watches its peers, an agent waits for its cluster's nodes,
+	// because they may have the peers' entries. It gives up after
+	// rosterOfflineTimeout if the local etcd is unreachable, and after
+	// rosterTimeout otherwise.
+	rosterOfflineTimeout = time.Second
+	rosterTimeout        = 10 * time.Second
 )
 
-// followRoster keeps the roster current, and with it the nodes that forward peers'
-// etcds, until ctx is done.
-func (a *agent) followRoster(ctx context.Context) error {
+// rosterPart keeps the roster current, and with it the nodes that forward peers'
+// etcds.
+type rosterPart struct {
+	noClose
+	cfg    *Config
+	log    *slog.Logger
+	roster *clustermesh.Roster
+	store  *storePart
+	peers  *peersPart
+}
+
+func (p *rosterPart) Start(_ context.Context, r *runner) error {
+	r.Go(p.run)
+	return nil
+}
+
+func (p *rosterPart) run(ctx context.Context) error {
 	// The file spares small clusters the wait.
-	file := filepath.Join(a.cfg.StateDir, "small-cluster")
+	file := filepath.Join(p.cfg.StateDir, "small-cluster")
 	_, err := os.Stat(file)
 	small := err == nil
 	if !small {
-		a.awaitOwnListing(ctx)
+		p.awaitOwnListing(ctx)
 	}
-	a.roster.Run(ctx, func() {
-		a.peers.Share(a.roster)
-		if small == a.roster.Small() || !a.own().Follower.State().Synced {
+	p.roster.Run(ctx, func() {
+		p.peers.watches.Share(p.roster)
+		if small == p.roster.Small() || !p.store.own().Follower.State().Synced {
 			return
 		}
 		var err error
@@ -41,21 +58,21 @@ func (a *agent) followRoster(ctx context.Context) error {
 			err = os.Remove(file)
 		}
 		if err != nil && !errors.Is(err, fs.ErrNotExist) {
-			a.log.Debug("failed to save whether the cluster is small", "error", err)
+			p.log.Debug("failed to save whether the cluster is small", "error", err)
 		}
 	})
 	return nil
 }
 
-func (a *agent) awaitOwnListing(ctx context.Context) {
-	for begun := time.Now(); ; {
+func (p *rosterPart) awaitOwnListing(ctx context.Context) {
+	for started := time.Now(); ; {
 		select {
-		case <-a.ownListed:
+		case <-p.store.listed:
 			return
 		case <-ctx.Done():
 			return
-		case <-time.After(rosterAway):
-			if !a.own().Store.Status().Connected || time.Since(begun) > rosterSlow {
+		case <-time.After(rosterOfflineTimeout):
+			if !p.store.etcd.Status().Connected || time.Since(started) > rosterTimeout {
 				return
 			}
 		}

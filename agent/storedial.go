@@ -23,32 +23,32 @@ func podName(host string) (service, namespace string, ok bool) {
 
 // setupResolver resolves the names of etcd's pods through the API server,
 // because cluster DNS may be unreachable until this agent runs.
-func (a *agent) setupResolver() error {
-	if !a.cfg.Kubernetes.Enabled() {
+func (p *storePart) setupResolver() error {
+	if !p.cfg.Kubernetes.Enabled() {
 		return nil
 	}
-	for _, endpoint := range a.cfg.KVStore.Endpoints {
+	for _, endpoint := range p.cfg.KVStore.Endpoints {
 		service, namespace, ok := podName(endpointHost(endpoint))
 		if !ok {
 			continue
 		}
-		k := a.cfg.Kubernetes
+		k := p.cfg.Kubernetes
 		rest, err := k8s.RESTConfig(k.Kubeconfig, k.Context, k.InCluster)
 		if err != nil {
 			return err
 		}
-		a.resolver, err = k8s.PodResolver(rest, service, namespace)
+		p.resolver, err = k8s.PodResolver(rest, service, namespace)
 		return err
 	}
 	return nil
 }
 
-// storeDialer returns the dialer for the local etcd, or nil for the default.
-func (a *agent) storeDialer() func(ctx context.Context, address string) (net.Conn, error) {
-	if a.resolver == nil {
+// dialer returns the dialer for the local etcd, or nil for the default.
+func (p *storePart) dialer() func(ctx context.Context, address string) (net.Conn, error) {
+	if p.resolver == nil {
 		return nil
 	}
-	d := &net.Dialer{Resolver: a.resolver}
+	d := &net.Dialer{Resolver: p.resolver}
 	return func(ctx context.Context, address string) (net.Conn, error) { return d.DialContext(ctx, "tcp", address) }
 }
 
@@ -66,17 +66,17 @@ func endpointHost(endpoint string) string {
 // resolveEndpoints replaces the names of etcd's pods, which other clusters
 // cannot resolve, with their addresses. It omits pods without an address, and
 // fails if no endpoint remains.
-func (a *agent) resolveEndpoints(ctx context.Context, endpoints []string) (out []string, err error) {
-	var lost error
+func (p *storePart) resolveEndpoints(ctx context.Context, endpoints []string) (out []string, err error) {
+	var lookupErr error
 	for _, endpoint := range endpoints {
 		host := endpointHost(endpoint)
-		if _, _, pod := podName(host); !pod || a.resolver == nil {
+		if _, _, pod := podName(host); !pod || p.resolver == nil {
 			out = append(out, endpoint)
 			continue
 		}
-		addresses, err := a.resolver.LookupHost(ctx, host)
+		addresses, err := p.resolver.LookupHost(ctx, host)
 		if err != nil {
-			lost = errors.Join(lost, err)
+			lookupErr = errors.Join(lookupErr, err)
 			continue
 		}
 		_, port, err := net.SplitHostPort(strings.TrimPrefix(endpoint, "https://"))
@@ -86,7 +86,7 @@ func (a *agent) resolveEndpoints(ctx context.Context, endpoints []string) (out [
 		out = append(out, "https://"+net.JoinHostPort(addresses[0], port))
 	}
 	if len(out) == 0 {
-		return nil, fmt.Errorf("cannot determine where other clusters reach this cluster's etcd: %w", lost)
+		return nil, fmt.Errorf("cannot determine where other clusters reach this cluster's etcd: %w", lookupErr)
 	}
 	return out, nil
 }

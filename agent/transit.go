@@ -1,13 +1,69 @@
 package agent
 
 import (
+	"context"
 	"fmt"
+	"log/slog"
+	"net"
 	"path/filepath"
 	"slices"
 
 	"causeway/identity"
 	"causeway/tunnel/transit"
 )
+
+// transitPart loads the node's transit key and its WireGuard endpoints for transit
+// peers, and keeps the transit process running while there is a configuration.
+type transitPart struct {
+	noClose
+	cfg *Config
+	log *slog.Logger
+
+	client  *transit.Client
+	process *transitProcess
+}
+
+// Start runs the process immediately with the saved configuration, so that after
+// a reboot the links come up while the datapath loads.
+func (p *transitPart) Start(_ context.Context, r *runner) (err error) {
+	t := p.cfg.Transit
+	p.client, err = transit.NewClient(p.cfg.transitDir(), transit.Self{
+		Cluster: p.cfg.Cluster.Name, Node: p.cfg.Node.Name, Address: p.cfg.Node.Address,
+		Port: t.Port, ClusterPort: t.ClusterPort, ForwardPort: t.ForwardPort,
+		WireGuardPorts: [2]uint16(p.cfg.Encryption.Ports),
+	})
+	if err != nil {
+		return err
+	}
+	if p.process, err = newTransitProcess(p.cfg, p.client, p.log); err != nil {
+		return err
+	}
+	r.api.Transit = p.client.Status
+	r.GoNow(infallible(p.process.run))
+	return nil
+}
+
+// entry returns the transit settings that the node publishes at startup.
+func (p *transitPart) entry() identity.NodeTransit {
+	entry := identity.NodeTransit{Key: p.client.PublicKey(), Port: p.cfg.Transit.ClusterPort}
+	switch selected, before := p.cfg.Transit.Node, p.client.Config(); {
+	case selected != nil && *selected:
+		entry.Preferred = true
+	case selected != nil:
+		entry.Port = 0
+	case before != nil && p.cfg.Kubernetes.Enabled():
+		// Keep the previous role until the Node's label is read, so that a
+		// restart moves no links.
+		entry.Preferred = slices.ContainsFunc(before.Relays, func(m transit.Member) bool {
+			return m.Name == p.cfg.Node.Name && m.Preferred
+		})
+	}
+	return entry
+}
+
+func (p *transitPart) dial(ctx context.Context, cluster, service, address string) (net.Conn, error) {
+	return p.client.Dial(ctx, transit.Target{Cluster: cluster, Service: transit.Service(service), Address: address})
+}
 
 func (c *Config) transitDir() string { return filepath.Join(c.StateDir, "transit") }
 
@@ -40,34 +96,4 @@ func (c *Config) checkTransit() error {
 		used[port] = "transit." + names[i]
 	}
 	return nil
-}
-
-// setupTransit loads the node's transit key and its WireGuard endpoints for
-// transit peers. It starts no process.
-func (a *agent) setupTransit() (err error) {
-	t := a.cfg.Transit
-	a.transit, err = transit.NewClient(a.cfg.transitDir(), transit.Self{
-		Cluster: a.cfg.Cluster.Name, Node: a.cfg.Node.Name, Address: a.cfg.Node.Address,
-		Port: t.Port, ClusterPort: t.ClusterPort, ForwardPort: t.ForwardPort,
-		WireGuardPorts: [2]uint16(a.cfg.Encryption.Ports),
-	})
-	return err
-}
-
-// transitEntry returns the transit settings that the node publishes at startup.
-func (a *agent) transitEntry() identity.NodeTransit {
-	entry := identity.NodeTransit{Key: a.transit.PublicKey(), Port: a.cfg.Transit.ClusterPort}
-	switch selected, before := a.cfg.Transit.Node, a.transit.Config(); {
-	case selected != nil && *selected:
-		entry.Preferred = true
-	case selected != nil:
-		entry.Port = 0
-	case before != nil && a.cfg.Kubernetes.Enabled():
-		// Keep the previous role until the Node's label is read, so that a
-		// restart moves no links.
-		entry.Preferred = slices.ContainsFunc(before.Relays, func(m transit.Member) bool {
-			return m.Name == a.cfg.Node.Name && m.Preferred
-		})
-	}
-	return entry
 }

@@ -2,70 +2,85 @@ package agent
 
 import (
 	"context"
+	"log/slog"
 	"net/netip"
 	"slices"
 	"strings"
 	"time"
 
+	"causeway/clustermesh/table"
 	"causeway/identity"
 	"causeway/tunnel/transit"
 )
 
 const (
 	// transitRefresh is how often a transit node looks up etcd's addresses, and
-	// transitLookup how long that may take.
-	transitRefresh = 15 * time.Second
-	transitLookup  = 2 * time.Second
-	// transitPause is the minimum interval between two configurations.
-	transitPause = 20 * time.Millisecond
-	// transitAPIs is how many agents a transit node tries for the peering API.
-	transitAPIs = 8
+	// transitLookupTimeout how long that may take.
+	transitRefresh       = 15 * time.Second
+	transitLookupTimeout = 2 * time.Second
+	// transitMinInterval is the minimum interval between two configurations.
+	transitMinInterval = 20 * time.Millisecond
+	// maxTransitAPIs is how many agents a transit node tries for the peering API.
+	maxTransitAPIs = 8
 )
 
-// transitConfigurer derives the transit configuration from the peer records and
+// transitConfigPart derives the transit configuration from the peer records and
 // the cluster's nodes.
-type transitConfigurer struct {
-	*agent
-	// configured is called after each configuration.
-	configured func()
+type transitConfigPart struct {
+	noClose
+	cfg        *Config
+	log        *slog.Logger
+	tables     *table.Tables
+	store      *storePart
+	transit    *transitPart
+	node       *nodePart
+	kubernetes *kubernetesPart
+	peering    *peeringPart
 
 	// restored is true if the agent started with the transit nodes of its last run.
 	restored  bool
 	preferred bool
-	store     []string
-	resolved  time.Time
+	// etcdAddresses is the result of the lookup at the time resolved.
+	etcdAddresses []string
+	resolved      time.Time
 }
 
-func (c *transitConfigurer) run(ctx context.Context) error {
-	c.preferred = c.node.Transit.Preferred
-	if before := c.transit.Config(); before != nil {
-		c.store, c.restored = before.Services[transit.Store], len(before.Relays) > 0
+func (p *transitConfigPart) Start(_ context.Context, r *runner) error {
+	r.Go(p.run)
+	return nil
+}
+
+func (p *transitConfigPart) run(ctx context.Context) error {
+	p.preferred = p.node.info.Transit.Preferred
+	if before := p.transit.client.Config(); before != nil {
+		p.etcdAddresses, p.restored = before.Services[transit.Store], len(before.Relays) > 0
 	}
 	for {
-		start, txn, t := time.Now(), c.tables.DB.ReadTxn(), c.tables
-		c.followLabel(ctx)
+		start, txn, t := time.Now(), p.tables.DB.ReadTxn(), p.tables
+		p.followLabel(ctx)
 		var nodesChanged, livenessChanged <-chan struct{}
 		var cfg *transit.Config
-		if peers := c.peersByTransit(); len(peers) > 0 || c.cfg.Transit.Port != 0 {
-			own := c.cfg.Cluster.Name + "/"
+		if peers := p.peersByTransit(); len(peers) > 0 || p.cfg.Transit.Port != 0 {
+			own := p.cfg.Cluster.Name + "/"
 			_, nodesChanged = t.Nodes.PrefixWatch(txn, t.Nodes.ByKey(own))
 			_, livenessChanged = t.Liveness.PrefixWatch(txn, t.Liveness.ByKey(own))
-			cfg = c.derive(ctx, peers)
+			cfg = p.derive(ctx, peers)
 		}
-		c.transit.Release(func(n transit.Node) bool {
+		p.transit.client.Release(func(n transit.Node) bool {
 			_, _, known := t.Nodes.Get(txn, t.Nodes.ByKey(identity.NodeName(n).String()))
-			return !known && c.channels.Settled(n.Cluster)
+			return !known && p.store.channels.Settled(n.Cluster)
 		})
 		refresh := transitRefresh
-		if err := c.transit.Configure(cfg); err != nil {
-			c.log.Error("failed to configure transit; will retry", "error", err)
+		if err := p.transit.client.Configure(cfg); err != nil {
+			p.log.Error("failed to configure transit; will retry", "error", err)
 			refresh = time.Second
 		}
-		c.configured()
-		// In a large cluster that keeps changing, this takes a tenth of a CPU at most.
-		pause := time.After(min(max(transitPause, 10*time.Since(start)), 500*time.Millisecond))
+		p.transit.process.configChanged()
+		// In a large cluster that keeps changing, this takes a tenth of a CPU at
+		// most.
+		pause := time.After(min(max(transitMinInterval, 10*time.Since(start)), 500*time.Millisecond))
 		select {
-		case <-c.transit.Kicked():
+		case <-p.transit.client.Kicked():
 		case <-nodesChanged:
 		case <-livenessChanged:
 		case <-time.After(refresh):
@@ -77,18 +92,18 @@ func (c *transitConfigurer) run(ctx context.Context) error {
 }
 
 // followLabel publishes the Node's label, unless the configuration decides.
-func (c *transitConfigurer) followLabel(ctx context.Context) {
-	if c.kubernetes == nil || c.cfg.Transit.Node != nil {
+func (p *transitConfigPart) followLabel(ctx context.Context) {
+	if p.kubernetes.source == nil || p.cfg.Transit.Node != nil {
 		return
 	}
-	if node, known := c.kubernetes.OwnNode(); known && node.Transit != c.preferred {
-		c.preferred = node.Transit
-		c.local.SetTransitPreferred(ctx, node.Transit)
+	if node, known := p.kubernetes.source.OwnNode(); known && node.Transit != p.preferred {
+		p.preferred = node.Transit
+		p.node.own.SetTransitPreferred(ctx, node.Transit)
 	}
 }
 
-func (c *transitConfigurer) peersByTransit() (peers []transit.Peer) {
-	for _, channel := range c.channels.OfPeers() {
+func (p *transitConfigPart) peersByTransit() (peers []transit.Peer) {
+	for _, channel := range p.store.channels.OfPeers() {
 		record := channel.Peer()
 		if !record.ByTransit() || record.Transit == nil {
 			continue
@@ -106,17 +121,17 @@ func (c *transitConfigurer) peersByTransit() (peers []transit.Peer) {
 }
 
 // derive returns the configuration, or nil if this node needs no process.
-func (c *transitConfigurer) derive(ctx context.Context, peers []transit.Peer) *transit.Config {
+func (p *transitConfigPart) derive(ctx context.Context, peers []transit.Peer) *transit.Config {
 	cfg := &transit.Config{Peers: peers}
 	// An etcd that was empty counts as synced only after a grace period, which
 	// matters only if there is an earlier configuration to protect.
-	if c.channels.IsSynced(c.cfg.Cluster.ID) || !c.restored && c.own().Follower.State().Synced {
-		c.addCluster(ctx, cfg)
-	} else if before := c.transit.Config(); before != nil {
+	if p.store.channels.IsSynced(p.cfg.Cluster.ID) || !p.restored && p.store.own().Follower.State().Synced {
+		p.addCluster(ctx, cfg)
+	} else if before := p.transit.client.Config(); before != nil {
 		// The tables are incomplete, perhaps for as long as etcd is down.
 		cfg.Relays, cfg.Nodes, cfg.Guests, cfg.Services = before.Relays, before.Nodes, before.Guests, before.Services
 	}
-	cfg.Node = c.cfg.Node.Name
+	cfg.Node = p.cfg.Node.Name
 	if cfg.IsRelay() {
 		return cfg
 	}
@@ -131,18 +146,18 @@ func (c *transitConfigurer) derive(ctx context.Context, peers []transit.Peer) *t
 
 // addCluster adds the transit nodes and, if this node is one, the nodes,
 // services and guests that it serves.
-func (c *transitConfigurer) addCluster(ctx context.Context, cfg *transit.Config) {
-	txn, t := c.tables.DB.ReadTxn(), c.tables
+func (p *transitConfigPart) addCluster(ctx context.Context, cfg *transit.Config) {
+	txn, t := p.tables.DB.ReadTxn(), p.tables
 	var candidates []transit.Candidate
 	var members []transit.Member
 	nodes := map[string]identity.Node{}
-	apis := []string{c.peeringAt(c.cfg.Node.Address)}
-	for row := range t.Nodes.Prefix(txn, t.Nodes.ByKey(c.cfg.Cluster.Name+"/")) {
+	apis := []string{p.cfg.peeringAt(p.cfg.Node.Address)}
+	for row := range t.Nodes.Prefix(txn, t.Nodes.ByKey(p.cfg.Cluster.Name+"/")) {
 		n, state := row.Object, identity.NodeAlive
-		if life, _, ok := t.Liveness.Get(txn, t.Liveness.ByKey(n.NodeName().String())); ok {
-			state = life.Object.State
+		if liveness, _, ok := t.Liveness.Get(txn, t.Liveness.ByKey(n.NodeName().String())); ok {
+			state = liveness.Object.State
 		}
-		if state == identity.NodeAlive && !n.Local && n.PeeringPort != 0 && len(apis) < transitAPIs {
+		if state == identity.NodeAlive && !n.Local && n.PeeringPort != 0 && len(apis) < maxTransitAPIs {
 			apis = append(apis, netip.AddrPortFrom(n.Address, n.PeeringPort).String())
 		}
 		if len(n.Transit.Key) == 0 {
@@ -161,33 +176,33 @@ func (c *transitConfigurer) addCluster(ctx context.Context, cfg *transit.Config)
 			Preferred: n.Transit.Preferred,
 		})
 	}
-	if !slices.ContainsFunc(cfg.Relays, func(m transit.Member) bool { return m.Name == c.cfg.Node.Name }) {
+	if !slices.ContainsFunc(cfg.Relays, func(m transit.Member) bool { return m.Name == p.cfg.Node.Name }) {
 		return
 	}
 	cfg.Nodes = members
-	cfg.Services = map[transit.Service][]string{transit.Store: c.storeAddresses(ctx), transit.PeeringAPI: apis}
-	for _, guest := range c.peering.TransitGuests() {
+	cfg.Services = map[transit.Service][]string{transit.Store: p.storeAddresses(ctx), transit.PeeringAPI: apis}
+	for _, guest := range p.peering.service.TransitGuests() {
 		cfg.Guests = append(cfg.Guests, transit.Guest{Key: guest.Key, Expires: guest.Expires})
 	}
 }
 
 // storeAddresses returns where this node reaches etcd, as host:port. If a
 // lookup fails, the last result stands.
-func (c *transitConfigurer) storeAddresses(ctx context.Context) []string {
-	if time.Since(c.resolved) < transitRefresh && len(c.store) > 0 {
-		return c.store
+func (p *transitConfigPart) storeAddresses(ctx context.Context) []string {
+	if time.Since(p.resolved) < transitRefresh && len(p.etcdAddresses) > 0 {
+		return p.etcdAddresses
 	}
-	ctx, cancel := context.WithTimeout(ctx, transitLookup)
+	ctx, cancel := context.WithTimeout(ctx, transitLookupTimeout)
 	defer cancel()
-	c.resolved = time.Now()
-	endpoints, err := c.resolveEndpoints(ctx, c.cfg.KVStore.Endpoints)
+	p.resolved = time.Now()
+	endpoints, err := p.store.resolveEndpoints(ctx, p.cfg.KVStore.Endpoints)
 	if err != nil {
-		c.log.Debug("failed to look up etcd for transit peers; will retry", "error", err)
-		return c.store
+		p.log.Debug("failed to look up etcd for transit peers; will retry", "error", err)
+		return p.etcdAddresses
 	}
-	c.store = nil
+	p.etcdAddresses = nil
 	for _, endpoint := range endpoints {
-		c.store = append(c.store, strings.TrimSuffix(strings.TrimPrefix(endpoint, "https://"), "/"))
+		p.etcdAddresses = append(p.etcdAddresses, strings.TrimSuffix(strings.TrimPrefix(endpoint, "https://"), "/"))
 	}
-	return c.store
+	return p.etcdAddresses
 }

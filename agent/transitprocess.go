@@ -9,7 +9,6 @@ import (
 	"os/exec"
 	"path/filepath"
 	"slices"
-	"sync"
 	"time"
 
 	"golang.org/x/sys/unix"
@@ -20,51 +19,12 @@ import (
 )
 
 const (
-	// transitStart is how long the process may take to start or to exit.
-	transitStart = 10 * time.Second
-	// transitSteady is how long it must run for an exit not to count as a failed start.
-	transitSteady = 3 * time.Second
+	// transitStartTimeout is how long the process may take to start or to exit.
+	transitStartTimeout = 10 * time.Second
+	// transitStableAfter is how long it must run for an exit not to count as a
+	// failed start.
+	transitStableAfter = 3 * time.Second
 )
-
-// superviseTransit keeps the transit process running while there is a
-// configuration, until stop is called. After a reboot it starts with the saved
-// one, so that the links come up while the datapath loads.
-func (a *agent) superviseTransit(ctx context.Context) (p *transitProcess, stop func(), err error) {
-	program, err := os.Executable()
-	if err != nil {
-		return nil, nil, fmt.Errorf("locate this binary to run the transit process: %w", err)
-	}
-	build, err := l7.BuildID()
-	if err != nil {
-		return nil, nil, err
-	}
-	dir, err := filepath.Abs(a.cfg.transitDir())
-	if err != nil {
-		return nil, nil, err
-	}
-	p = &transitProcess{
-		client: a.transit, command: []string{program, "transit", dir, build}, socket: transit.Socket(dir),
-		cgroup: a.cfg.Transit.Cgroup,
-		output: companion.Log{Path: filepath.Join(dir, "transit.log"), Largest: 1 << 20}, log: a.log,
-		configured: make(chan struct{}, 1),
-	}
-	ctx, cancel := context.WithCancel(ctx)
-	var running sync.WaitGroup
-	running.Go(func() { p.run(ctx) })
-	return p, func() {
-		cancel()
-		running.Wait()
-	}, nil
-}
-
-// configureTransit keeps the configuration of the transit process current.
-func (a *agent) configureTransit(ctx context.Context, p *transitProcess) error {
-	c := &transitConfigurer{agent: a, configured: func() {
-		p.output.Trim()
-		wakeUp(p.configured)
-	}}
-	return c.run(ctx)
-}
 
 // transitProcess supervises the node's transit process, which outlives the
 // agent and exits by itself when its configuration is removed.
@@ -75,6 +35,33 @@ type transitProcess struct {
 	output         companion.Log
 	log            *slog.Logger
 	configured     chan struct{}
+}
+
+func newTransitProcess(cfg *Config, client *transit.Client, log *slog.Logger) (*transitProcess, error) {
+	program, err := os.Executable()
+	if err != nil {
+		return nil, fmt.Errorf("locate this binary to run the transit process: %w", err)
+	}
+	build, err := l7.BuildID()
+	if err != nil {
+		return nil, err
+	}
+	dir, err := filepath.Abs(cfg.transitDir())
+	if err != nil {
+		return nil, err
+	}
+	return &transitProcess{
+		client: client, command: []string{program, "transit", dir, build}, socket: transit.Socket(dir),
+		cgroup: cfg.Transit.Cgroup,
+		output: companion.Log{Path: filepath.Join(dir, "transit.log"), Largest: 1 << 20}, log: log,
+		configured: make(chan struct{}, 1),
+	}, nil
+}
+
+// configChanged must be called after the client has been configured.
+func (p *transitProcess) configChanged() {
+	p.output.Trim()
+	wakeUp(p.configured)
 }
 
 func (p *transitProcess) run(ctx context.Context) {
@@ -95,7 +82,7 @@ func (p *transitProcess) run(ctx context.Context) {
 		}
 		p.log.Warn("restarting the transit process", "error", err)
 		p.client.SetStatus(transit.Status{Error: err.Error()})
-		if failures++; time.Since(start) > transitSteady {
+		if failures++; time.Since(start) > transitStableAfter {
 			failures = 0
 		}
 		select {
@@ -138,7 +125,7 @@ func (p *transitProcess) stop(ctx context.Context, pid int, signal unix.Signal) 
 	if !running() || unix.Kill(pid, signal) != nil {
 		return
 	}
-	for deadline := time.Now().Add(transitStart); running() && ctx.Err() == nil && time.Now().Before(deadline); {
+	for deadline := time.Now().Add(transitStartTimeout); running() && ctx.Err() == nil && time.Now().Before(deadline); {
 		time.Sleep(5 * time.Millisecond)
 	}
 }
@@ -151,7 +138,7 @@ func (p *transitProcess) start(ctx context.Context) (pid int, err error) {
 	}
 	exited := make(chan error, 1)
 	go func() { exited <- cmd.Wait() }()
-	for timeout := time.After(transitStart); ; {
+	for timeout := time.After(transitStartTimeout); ; {
 		if pid, _ := companion.Serving(p.socket); pid != 0 {
 			return pid, nil
 		}
@@ -160,7 +147,7 @@ func (p *transitProcess) start(ctx context.Context) (pid int, err error) {
 			return 0, fmt.Errorf("the transit process exited immediately: %s", p.output.LastWords(from))
 		case <-timeout:
 			return 0, errors.Join(fmt.Errorf("the transit process did not start within %s; see %s",
-				transitStart, p.output.Path), cmd.Process.Kill())
+				transitStartTimeout, p.output.Path), cmd.Process.Kill())
 		case <-ctx.Done():
 			return 0, ctx.Err()
 		case <-time.After(5 * time.Millisecond):

@@ -2,6 +2,7 @@ package agent
 
 import (
 	"context"
+	"log/slog"
 	"slices"
 	"time"
 
@@ -13,41 +14,54 @@ import (
 )
 
 const (
-	// udpPause is the minimum interval between scans of the UDP sockets
+	// udpScanInterval is the minimum interval between scans of the UDP sockets
 	// connected to services, so that one scan covers many backend changes.
-	udpPause = 100 * time.Millisecond
-	// udpPatience is the interval for rechecking sockets whose backend is about
-	// to be removed.
-	udpPatience = time.Second
+	udpScanInterval = 100 * time.Millisecond
+	// udpRecheckInterval is the interval for rechecking sockets whose backend is
+	// about to be removed.
+	udpRecheckInterval = time.Second
 )
 
-// followUDPSockets moves connected UDP sockets to another backend when theirs
-// is removed, until ctx is done. Changes made while no agent was running are
-// handled by the first scan, and by those triggered when the tables are written
-// to the kernel.
-func (a *agent) followUDPSockets(ctx context.Context) error {
-	sockets := a.datapath.UDPSockets()
+// udpSocketsPart moves connected UDP sockets to another backend when theirs is
+// removed.
+type udpSocketsPart struct {
+	noClose
+	log      *slog.Logger
+	tables   *table.Tables
+	datapath *datapathPart
+}
+
+func (p *udpSocketsPart) Start(_ context.Context, r *runner) error {
+	r.Go(p.run)
+	return nil
+}
+
+// run scans the sockets after each change. Changes made while no agent was
+// running are handled by the first scan, and by those triggered when the tables
+// are written to the kernel.
+func (p *udpSocketsPart) run(ctx context.Context) error {
+	sockets := p.datapath.bpf.UDPSockets()
 	for {
 		lost, err := sockets.Lost()
 		if err != nil {
-			a.log.Error("connected UDP sockets may keep using removed backends", "error", err)
+			p.log.Error("connected UDP sockets may keep using removed backends", "error", err)
 		}
 		var again <-chan time.Time
-		left := slices.DeleteFunc(slices.Clone(lost), a.stillServed)
+		left := slices.DeleteFunc(slices.Clone(lost), p.stillServed)
 		if err != nil || len(left) < len(lost) {
-			again = time.After(udpPatience)
+			again = time.After(udpRecheckInterval)
 		}
 		if len(left) > 0 {
 			if err := sockets.Reconnect(left); err != nil {
-				a.log.Warn("failed to move UDP sockets off removed backends; applications may have to reconnect",
+				p.log.Warn("failed to move UDP sockets off removed backends; applications may have to reconnect",
 					"sockets", len(left), "error", err)
 			} else {
-				a.log.Info("moved connected UDP sockets to another backend",
+				p.log.Info("moved connected UDP sockets to another backend",
 					"sockets", len(left), "service", left[0].Service, "before", left[0].Backend)
 			}
 		}
 		select {
-		case <-time.After(udpPause):
+		case <-time.After(udpScanInterval):
 		case <-ctx.Done():
 			return nil
 		}
@@ -64,11 +78,11 @@ func (a *agent) followUDPSockets(ctx context.Context) error {
 // gets no new connections: it is terminating on a live node, or its topology
 // hints now assign it to other nodes. Clients stay with such a backend until it
 // is gone, as TCP clients do.
-func (a *agent) stillServed(l datapath.LostSocket) bool {
+func (p *udpSocketsPart) stillServed(l datapath.LostSocket) bool {
 	if l.Displaced {
 		return false
 	}
-	t, txn := a.tables, a.tables.DB.ReadTxn()
+	t, txn := p.tables, p.tables.DB.ReadTxn()
 	frontend, _, ok := t.Frontends.Get(txn, t.Frontends.ByKey(table.FrontendKey(lb.Frontend{
 		FrontendKey: lb.FrontendKey{Address: l.Service.Addr(), Port: l.Service.Port(), Protocol: lb.UDP},
 	})))

@@ -6,65 +6,69 @@ import (
 	"log/slog"
 
 	"causeway/agent/api"
-	"causeway/internal/trust/nodecreds"
 	"causeway/internal/wait"
 	"causeway/tunnel"
 )
 
-// Run runs the agent until ctx is done. The datapath stays in the kernel and
-// keeps forwarding after Run returns.
-func Run(ctx context.Context, cfg Config, log *slog.Logger) error {
-	for {
-		err := runOnce(ctx, cfg, log)
-		if !errors.Is(err, tunnel.ErrMoved) && !errors.Is(err, nodecreds.ErrChanged) {
-			return err
-		}
-		log.Warn("restarting the agent; pod traffic is not affected", "reason", err)
-		if err := tunnel.AwaitAddress(ctx, cfg.Node.Address); err != nil {
-			return err
-		}
-	}
+// upkeepPart repairs the kernel state that other programs may remove. WireGuard
+// and its routes repair themselves. Later parts may add checks in their Start.
+type upkeepPart struct {
+	cfg        *Config
+	log        *slog.Logger
+	cilium     *ciliumPart
+	vxlanPort  *vxlanPortPart
+	nodeNumber *nodeNumberPart
+	underlay   *underlayPart
+	datapath   *datapathPart
+	routes     *routesPart
+	firewall   *firewallPart
+	pods       *podsPart `start:"later"`
+
+	checks *tunnel.Upkeep
 }
 
-// setupUpkeep registers the kernel state that other programs may remove and
-// that this agent repairs. WireGuard and its routes repair themselves.
-func (a *agent) setupUpkeep(device tunnel.Config, underlay, index int) (err error) {
-	if a.upkeep, err = tunnel.NewUpkeep(a.log); err != nil {
+// Start adds the checks in the order in which they run: an interface comes before
+// the routes that need it.
+func (p *upkeepPart) Start(_ context.Context, r *runner) (err error) {
+	if p.checks, err = tunnel.NewUpkeep(p.log); err != nil {
 		return err
 	}
-	a.upkeep.Add(func(r *tunnel.Repairs) error { return a.pods.KeepLinks(r.Do) })
-	a.upkeep.Add(tunnel.KeepUnderlay(a.cfg.Node.Address, index, underlay))
-	if a.cfg.Cluster.Chained {
-		a.upkeep.Add(a.watchVXLANPort)
-		a.upkeep.Add(a.watchCilium)
-		a.reconcilers.AskAs(api.ProblemPodNetwork, a.ciliumProblems)
+	p.checks.Add(func(repairs *tunnel.Repairs) error { return p.pods.manager.KeepLinks(repairs.Do) })
+	p.checks.Add(tunnel.KeepUnderlay(p.cfg.Node.Address, p.underlay.index, p.underlay.mtu.Underlay))
+	if p.cfg.Cluster.Chained {
+		p.checks.Add(p.vxlanPort.watch)
+		p.checks.Add(p.cilium.watch)
 	}
-	a.upkeep.Add(tunnel.NewVXLANKeeper(device, a.device, a.datapath.AttachTunnel).Keep)
-	if self := a.self(); self.Numbered() {
+	device := p.datapath.device
+	p.checks.Add(tunnel.NewVXLANKeeper(p.datapath.vxlan, device, p.datapath.bpf.AttachTunnel).Keep)
+	if self := p.nodeNumber.self(); self.Numbered() {
 		// Apply it now, or the first pass would count it as a repair.
-		if err := tunnel.PrepareForProxies(a.device, self.HasIPv6()); err != nil {
-			return err
+		if err := tunnel.PrepareForProxies(device, self.HasIPv6()); err != nil {
+			return errors.Join(err, p.Close())
 		}
-		a.upkeep.Add(tunnel.KeepForProxies(a.device, self.HasIPv6()))
+		p.checks.Add(tunnel.KeepForProxies(device, self.HasIPv6()))
 	}
-	a.upkeep.Add(a.kernelRoutes.Keep)
-	a.upkeep.Add(a.locals.Keep)
-	a.upkeep.Add(a.firewall.Keep)
-	a.setupBigTCP()
-	a.reconcilers.AskAs(api.ProblemDatapath, a.upkeep.Problems)
+	p.checks.Add(p.routes.kernel.Keep)
+	p.checks.Add(p.routes.locals.Keep)
+	p.checks.Add(p.firewall.rules.Keep)
+	r.api.Repairs = p.checks.Repairs
+	r.Report(api.ProblemDatapath, p.checks.Problems)
+	r.Go(p.run)
 	return nil
 }
 
-// keepUp repairs kernel state until ctx is done. It returns an error only if
+func (p *upkeepPart) Close() error { return p.checks.Close() }
+
+// run repairs kernel state until ctx is done. It returns an error only if
 // the agent must restart.
-func (a *agent) keepUp(ctx context.Context) error {
+func (p *upkeepPart) run(ctx context.Context) error {
 	for {
-		err := a.upkeep.Run(ctx)
+		err := p.checks.Run(ctx)
 		if err == nil || errors.Is(err, tunnel.ErrMoved) {
 			return err
 		}
-		a.log.Warn("repair of externally removed state was interrupted; will retry", "error", err)
-		wait.Sleep(ctx, carrierPause)
+		p.log.Warn("repair of externally removed state was interrupted; will retry", "error", err)
+		wait.Sleep(ctx, netlinkRetry)
 		if ctx.Err() != nil {
 			return nil
 		}

@@ -1,6 +1,7 @@
 package agent
 
 import (
+	"context"
 	"encoding/json"
 	"errors"
 	"fmt"
@@ -13,26 +14,24 @@ import (
 	"causeway/tunnel"
 )
 
-// vxlanConflict is a device of the primary CNI plugin that needs the agent's
-// VXLAN port. The first device to come up gets a port, so the conflict is
-// persisted: after a reboot the agent may start before that device exists.
-type vxlanConflict struct {
-	Device string `json:"device"`
-	Port   uint16 `json:"port"`
+// vxlanPortPart leaves the VXLAN port to the primary CNI plugin, if that needs it.
+type vxlanPortPart struct {
+	noClose
+	cfg *Config
 }
 
-// yieldVXLANPort fails if the primary CNI plugin needs the VXLAN port, after
-// releasing the port if an earlier run took it.
-func (a *agent) yieldVXLANPort() error {
-	if !a.cfg.Cluster.Chained {
+// Start fails if the primary CNI plugin needs the port, after releasing the port
+// if an earlier run took it.
+func (p *vxlanPortPart) Start(context.Context, *runner) error {
+	if !p.cfg.Cluster.Chained {
 		return nil
 	}
 	devices, err := tunnel.ForeignVXLANPorts()
 	if err != nil {
 		return err
 	}
-	file := filepath.Join(a.cfg.StateDir, "vxlan-conflict.json")
-	owner, err := vxlanPortOwner(file, devices, a.cfg.Node.VXLANPort)
+	file := filepath.Join(p.cfg.StateDir, "vxlan-conflict.json")
+	owner, err := vxlanPortOwner(file, devices, p.cfg.Node.VXLANPort)
 	if owner == "" {
 		return err
 	}
@@ -40,23 +39,32 @@ func (a *agent) yieldVXLANPort() error {
 	// It may go only once our device cannot send any.
 	released := tunnel.RemoveVXLAN()
 	if released == nil {
-		released = datapath.DetachGuard(a.cfg.BPFFS)
+		released = datapath.DetachGuard(p.cfg.BPFFS)
 	}
-	conflict := fmt.Errorf("the cluster's network uses UDP port %d for its VXLAN device %s: %s; if that device is no longer used, delete it and %s",
-		a.cfg.Node.VXLANPort, owner, tunnel.ChangePortAdvice, file)
+	conflict := fmt.Errorf("the cluster's network uses UDP port %d for its VXLAN device %s: %s; "+
+		"if that device is no longer used, delete it and %s",
+		p.cfg.Node.VXLANPort, owner, tunnel.ChangePortAdvice, file)
 	return errors.Join(conflict, err, released)
 }
 
-// watchVXLANPort restarts the agent when another device appears on its port, so
-// that yieldVXLANPort releases it.
-func (a *agent) watchVXLANPort(*tunnel.Repairs) error {
+// watch restarts the agent when another device appears on its port, so
+// that Start releases it.
+func (p *vxlanPortPart) watch(*tunnel.Repairs) error {
 	devices, err := tunnel.ForeignVXLANPorts()
 	for name, port := range devices {
-		if port == a.cfg.Node.VXLANPort {
+		if port == p.cfg.Node.VXLANPort {
 			return fmt.Errorf("%w: device %s needs UDP port %d", tunnel.ErrMoved, name, port)
 		}
 	}
 	return err
+}
+
+// vxlanConflict is a device of the primary CNI plugin that needs the agent's
+// VXLAN port. The first device to come up gets a port, so the conflict is
+// persisted: after a reboot the agent may start before that device exists.
+type vxlanConflict struct {
+	Device string `json:"device"`
+	Port   uint16 `json:"port"`
 }
 
 // vxlanPortOwner returns the device that has the port, or that had it when last

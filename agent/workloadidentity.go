@@ -3,16 +3,17 @@ package agent
 import (
 	"cmp"
 	"context"
+	"crypto/x509"
 	"errors"
 	"fmt"
+	"log/slog"
 	"net/netip"
 	"os"
 	"path/filepath"
 
-	"golang.org/x/sync/errgroup"
-
 	"causeway/agent/api"
 	"causeway/agent/internal/workloads"
+	"causeway/clustermesh/table"
 	"causeway/internal/trust/svid"
 	"causeway/kvstore"
 )
@@ -20,6 +21,112 @@ import (
 // svidDirSuffix names the directory of saved SVIDs after the agent's socket. That
 // is normally on a tmpfs, which keeps their keys off the disk.
 const svidDirSuffix = ".svids"
+
+// workloadIdentityPart serves the SPIFFE Workload API. With shared credentials and
+// no Kubernetes, it also runs this agent's issuer.
+type workloadIdentityPart struct {
+	noClose
+	cfg         *Config
+	log         *slog.Logger
+	tables      *table.Tables
+	credentials *credentialsPart
+	store       *storePart
+	services    *servicesPart
+	kubernetes  *kubernetesPart
+
+	// server is nil unless workload identity is enabled.
+	server *workloads.Server
+}
+
+func (p *workloadIdentityPart) Start(_ context.Context, r *runner) error {
+	cfg := workloads.Config{
+		Cluster: p.cfg.Cluster.Name, Mesh: p.cfg.Gossip.Mesh, Tables: p.tables, Peers: p.peerStores, Log: p.log,
+		KeyDir: p.cfg.Socket + svidDirSuffix, BundleFile: filepath.Join(p.cfg.StateDir, "trust-bundles.json"),
+	}
+	// The handlers of a nil server respond that the feature is disabled.
+	r.api.Workloads, r.api.WorkloadIdentity = p.server, p.status
+	if !p.cfg.WorkloadIdentity.Enabled {
+		return errors.Join(os.RemoveAll(cfg.KeyDir), os.RemoveAll(cfg.BundleFile))
+	}
+	cfg.Listen = p.cfg.workloadAPIAddresses()
+	p.services.balancer.Reserve(cfg.Listen)
+	switch {
+	case p.kubernetes.source != nil:
+		cfg.Authority = svid.Remote(p.credentials.nodeAPI)
+	case p.cfg.nodeCredentials():
+		cfg.Authority = signByAddress{svid.Remote(p.credentials.nodeAPI), p.tables}
+		cfg.Rotate = (&svid.EtcdStore{Etcd: p.store.etcd}).RequestRotation
+	default:
+		if err := p.setupIssuer(&cfg, r); err != nil {
+			return err
+		}
+	}
+	p.server = workloads.New(cfg)
+	r.Report(api.ProblemWorkloadIdentity, p.server.Problems)
+	r.api.Workloads = p.server
+	r.Go(p.server.Run)
+	return nil
+}
+
+func (p *workloadIdentityPart) setupIssuer(cfg *workloads.Config, r *runner) error {
+	ttl, err := svid.ParseTTL(p.cfg.WorkloadIdentity.TTL)
+	if err != nil {
+		return err
+	}
+	store := &svid.EtcdStore{Etcd: p.store.etcd, Cluster: cfg.Cluster}
+	issuer, err := svid.NewIssuer(svid.Config{
+		TrustDomain: svid.TrustDomain(cfg.Cluster, cfg.Mesh), TTL: ttl, Store: store, Etcd: store.Etcd, Log: p.log,
+	})
+	if err != nil {
+		return err
+	}
+	cfg.Authority = issuer
+	cfg.Rotate = func(ctx context.Context) error {
+		if err := store.RequestRotation(ctx); err != nil {
+			return api.Unavailable("cannot request a rotation: %w", err)
+		}
+		_ = issuer.Sync(ctx) // only freshens the response; every agent retries
+		return nil
+	}
+	r.Go(issuer.Run)
+	return nil
+}
+
+func (p *workloadIdentityPart) peerStores() map[string]kvstore.Store {
+	stores := map[string]kvstore.Store{}
+	for _, c := range p.store.channels.OfPeers() {
+		stores[c.Cluster] = c.Store
+	}
+	return stores
+}
+
+// status is nil while workload identity is disabled.
+func (p *workloadIdentityPart) status() *api.WorkloadIdentity {
+	if p.server == nil {
+		return nil
+	}
+	return new(p.server.Status())
+}
+
+// signByAddress asks for SVIDs without Kubernetes, where the CA holder finds a pod
+// by its address.
+type signByAddress struct {
+	svid.Authority
+	tables *table.Tables
+}
+
+func (s signByAddress) Sign(ctx context.Context, pod svid.Pod, csr []byte) ([]*x509.Certificate, error) {
+	row, _, ok := s.tables.Endpoints.Get(s.tables.DB.ReadTxn(), s.tables.Endpoints.ByKey(pod.Namespace+"/"+pod.Name))
+	if !ok {
+		return nil, errors.New("the pod was removed")
+	}
+	for _, address := range row.Object.Addresses() {
+		if address.IsValid() {
+			pod.UID = address.String()
+		}
+	}
+	return s.Authority.Sign(ctx, pod, csr)
+}
 
 func (c *Config) checkWorkloadIdentity() error {
 	w := c.WorkloadIdentity
@@ -29,7 +136,8 @@ func (c *Config) checkWorkloadIdentity() error {
 	case !w.Enabled:
 		return nil
 	case c.Cluster.Chained:
-		return errors.New("workloadIdentity is not supported in chained mode, where Causeway cannot verify a caller's source IP: remove the section")
+		return errors.New("workloadIdentity is not supported in chained mode, " +
+			"where Causeway cannot verify a caller's source IP: remove the section")
 	case c.Kubernetes.Enabled() && c.NodeAPI == NodeAPIConfig{}:
 		return errors.New(
 			"workloadIdentity requires the nodeAPI section on Kubernetes, where the controller signs SVIDs")
@@ -52,78 +160,4 @@ func (c *Config) workloadAPIAddresses() (all []netip.AddrPort) {
 		}
 	}
 	return all
-}
-
-// setupWorkloadIdentity creates the Workload API's server. With shared credentials
-// and no Kubernetes, it also creates this agent's issuer.
-func (a *agent) setupWorkloadIdentity() (err error) {
-	cfg := workloads.Config{
-		Cluster: a.cfg.Cluster.Name, Mesh: a.cfg.Gossip.Mesh, Tables: a.tables, Peers: a.peerStores, Log: a.log,
-		KeyDir: a.cfg.Socket + svidDirSuffix, BundleFile: filepath.Join(a.cfg.StateDir, "trust-bundles.json"),
-	}
-	if !a.cfg.WorkloadIdentity.Enabled {
-		return errors.Join(os.RemoveAll(cfg.KeyDir), os.RemoveAll(cfg.BundleFile))
-	}
-	cfg.Listen = a.cfg.workloadAPIAddresses()
-	a.balancer.Reserve(cfg.Listen)
-	switch {
-	case a.kubernetes != nil:
-		cfg.Authority = svid.Remote(a.nodeAPI)
-	case a.cfg.nodeCredentials():
-		cfg.Authority = signByAddress{svid.Remote(a.nodeAPI), a.tables}
-		cfg.Rotate = (&svid.EtcdStore{Etcd: a.own().Store}).RequestRotation
-	default:
-		if err := a.setupIssuer(&cfg); err != nil {
-			return err
-		}
-	}
-	a.workloads = workloads.New(cfg)
-	a.reconcilers.AskAs(api.ProblemWorkloadIdentity, a.workloads.Problems)
-	return nil
-}
-
-func (a *agent) setupIssuer(cfg *workloads.Config) error {
-	ttl, err := svid.ParseTTL(a.cfg.WorkloadIdentity.TTL)
-	if err != nil {
-		return err
-	}
-	store := &svid.EtcdStore{Etcd: a.own().Store, Cluster: cfg.Cluster}
-	a.issuer, err = svid.NewIssuer(svid.Config{
-		TrustDomain: svid.TrustDomain(cfg.Cluster, cfg.Mesh), TTL: ttl, Store: store, Etcd: store.Etcd, Log: a.log,
-	})
-	cfg.Authority = a.issuer
-	cfg.Rotate = func(ctx context.Context) error {
-		if err := store.RequestRotation(ctx); err != nil {
-			return api.Unavailable("cannot request a rotation: %w", err)
-		}
-		_ = a.issuer.Sync(ctx) // only freshens the response; every agent retries
-		return nil
-	}
-	return err
-}
-
-// startWorkloadIdentity needs the pods and peers to have been restored.
-func (a *agent) startWorkloadIdentity(ctx context.Context, tasks *errgroup.Group) {
-	if a.issuer != nil {
-		tasks.Go(func() error { return a.issuer.Run(ctx) })
-	}
-	if a.workloads != nil {
-		tasks.Go(func() error { return a.workloads.Run(ctx) })
-	}
-}
-
-func (a *agent) peerStores() map[string]kvstore.Store {
-	stores := map[string]kvstore.Store{}
-	for _, c := range a.channels.OfPeers() {
-		stores[c.Cluster] = c.Store
-	}
-	return stores
-}
-
-// workloadIdentityStatus is nil while workload identity is disabled.
-func (a *agent) workloadIdentityStatus() *api.WorkloadIdentity {
-	if a.workloads == nil {
-		return nil
-	}
-	return new(a.workloads.Status())
 }

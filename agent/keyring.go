@@ -5,9 +5,11 @@ import (
 	"encoding/json"
 	"errors"
 	"fmt"
+	"log/slog"
 	"slices"
 	"time"
 
+	"causeway/agent/api"
 	"causeway/clustermesh/gossip"
 	"causeway/clustermesh/peering"
 	"causeway/kvstore"
@@ -17,10 +19,24 @@ import (
 // ringInterval is how often this node checks that etcd has the newest keyring.
 const ringInterval = 30 * time.Second
 
-// syncRing keeps this node's keyring in sync with the one in etcd, until ctx is
-// done. The newer one wins.
-func (a *agent) syncRing(ctx context.Context) error {
-	store := a.own().Store
+// keyringPart keeps this node's gossip keyring in sync with the one in etcd. The
+// newer one wins.
+type keyringPart struct {
+	noClose
+	cfg    *Config
+	log    *slog.Logger
+	store  *storePart
+	gossip *gossipPart
+}
+
+func (p *keyringPart) Start(_ context.Context, r *runner) error {
+	r.Report(api.ProblemGossip, p.problems)
+	r.Go(p.run)
+	return nil
+}
+
+func (p *keyringPart) run(ctx context.Context) error {
+	store := p.store.etcd
 	watch := store.Watch(ctx, peering.RingKey)
 	// A change made in another cluster arrives by gossip, so no node has
 	// written it to this etcd.
@@ -30,8 +46,8 @@ func (a *agent) syncRing(ctx context.Context) error {
 	for {
 		select {
 		case <-tick.C:
-			if ring := a.life.gossip.Ring(); ring.At > stored || stored == 0 {
-				a.storeRing(ctx, ring)
+			if ring := p.gossip.member.Ring(); ring.At > stored || stored == 0 {
+				p.write(ctx, ring)
 			}
 		case batch, ok := <-watch:
 			if !ok {
@@ -43,56 +59,56 @@ func (a *agent) syncRing(ctx context.Context) error {
 					stored = ring.At
 				}
 			}
-			a.followRing(ctx, batch)
-		case <-a.ringChanged:
-			a.storeRing(ctx, a.life.gossip.Ring())
+			p.apply(ctx, batch)
+		case <-p.gossip.ringChanged:
+			p.write(ctx, p.gossip.member.Ring())
 		}
 	}
 }
 
-func (a *agent) followRing(ctx context.Context, batch kvstore.Batch) {
+func (p *keyringPart) apply(ctx context.Context, batch kvstore.Batch) {
 	if batch.Listed && len(batch.Events) == 0 {
-		a.offerRing(ctx) // etcd has none: this may be the cluster's first node
+		p.offer(ctx) // etcd has none: this may be the cluster's first node
 	}
 	for _, ev := range batch.Events {
 		if ev.Kind == kvstore.EventDelete {
-			a.offerRing(ctx)
+			p.offer(ctx)
 			continue
 		}
-		if err := a.learnRing(ev.Value); err != nil {
-			a.log.Error("failed to sync the mesh's gossip keys from etcd", "error", err)
+		if err := p.learn(ev.Value); err != nil {
+			p.log.Error("failed to sync the mesh's gossip keys from etcd", "error", err)
 		}
 	}
 }
 
-// ringProblems reports that the node does not have its cluster's keyring yet.
-func (a *agent) ringProblems() []string {
-	if a.life.gossip.Ring().At > 0 {
+// problems reports that the node does not have its cluster's keyring yet.
+func (p *keyringPart) problems() []string {
+	if p.gossip.member.Ring().At > 0 {
 		return nil
 	}
 	return []string{"gossip: this node has not read the mesh's keys from etcd yet"}
 }
 
-func (a *agent) learnRing(value []byte) error {
+func (p *keyringPart) learn(value []byte) error {
 	var stored peering.StoredRing
 	if err := lb.Unmarshal(value, &stored); err != nil {
 		return fmt.Errorf("%s: %w", peering.RingKey, err)
 	}
-	return a.life.gossip.LearnRing(gossip.Ring{At: stored.At, Keys: stored.Keys})
+	return p.gossip.member.LearnRing(gossip.Ring{At: stored.At, Keys: stored.Keys})
 }
 
-// offerRing writes this node's keyring to etcd if there is none.
-func (a *agent) offerRing(ctx context.Context) {
-	ring := a.life.gossip.Ring()
+// offer writes this node's keyring to etcd if there is none.
+func (p *keyringPart) offer(ctx context.Context) {
+	ring := p.gossip.member.Ring()
 	if ring.At == 0 {
 		ring.At = uint64(time.Now().UnixMilli())
 	}
 	value, err := json.Marshal(peering.StoredRing{At: ring.At, Keys: ring.Keys})
 	if err == nil {
-		err = a.own().Store.Create(ctx, peering.RingKey, value)
+		err = p.store.etcd.Create(ctx, peering.RingKey, value)
 	}
 	if err != nil && !errors.Is(err, kvstore.ErrConflict) && ctx.Err() == nil {
-		a.log.Warn("failed to write the mesh's gossip keys to etcd", "error", err)
+		p.log.Warn("failed to write the mesh's gossip keys to etcd", "error", err)
 	}
 	// The stored keyring arrives through the watch.
 }
@@ -101,25 +117,25 @@ func (a *agent) offerRing(ctx context.Context) {
 // changes.
 const ringAttempts = 5
 
-// storeRing writes this node's keyring to etcd, unless etcd has a newer one.
-func (a *agent) storeRing(ctx context.Context, ring gossip.Ring) {
+// write writes this node's keyring to etcd, unless etcd has a newer one.
+func (p *keyringPart) write(ctx context.Context, ring gossip.Ring) {
 	ctx, cancel := context.WithTimeout(ctx, 10*time.Second)
 	defer cancel()
 	var err error
 	for range ringAttempts {
-		if err = a.tryStoreRing(ctx, ring); !errors.Is(err, kvstore.ErrConflict) {
+		if err = p.tryWrite(ctx, ring); !errors.Is(err, kvstore.ErrConflict) {
 			break
 		}
 	}
 	if err != nil && ctx.Err() == nil {
-		a.log.Warn(
+		p.log.Warn(
 			"failed to write the changed gossip keys to etcd; nodes that are down now will not get them from there",
 			"error", err)
 	}
 }
 
-func (a *agent) tryStoreRing(ctx context.Context, ring gossip.Ring) error {
-	store := a.own().Store
+func (p *keyringPart) tryWrite(ctx context.Context, ring gossip.Ring) error {
+	store := p.store.etcd
 	value, err := json.Marshal(peering.StoredRing{At: ring.At, Keys: ring.Keys})
 	if err != nil {
 		return err
@@ -138,19 +154,19 @@ func (a *agent) tryStoreRing(ctx context.Context, ring gossip.Ring) error {
 	return store.CompareAndSwap(ctx, peering.RingKey, entry.Revision, value)
 }
 
-// ringApplied waits until all live nodes of the cluster have the keys, and
+// awaitApplied waits until all live nodes of the cluster have the keys, and
 // encrypt with the first.
-func (a *agent) ringApplied(ctx context.Context, keys [][]byte) error {
+func (p *keyringPart) awaitApplied(ctx context.Context, keys [][]byte) error {
 	applied := func(v gossip.KeyView, key []byte) bool {
 		return v.Fingerprint == gossip.Fingerprint(key) && v.Held == v.Live && (!v.Primary || v.Used == v.Live)
 	}
-	for !slices.EqualFunc(a.life.gossip.Overview().Keys, keys, applied) {
+	for !slices.EqualFunc(p.gossip.member.Overview().Keys, keys, applied) {
 		select {
 		case <-time.After(50 * time.Millisecond):
 		case <-ctx.Done():
 			return fmt.Errorf(
 				"not all nodes of cluster %s have the new gossip keys: see clustermesh keyring list there",
-				a.cfg.Cluster.Name)
+				p.cfg.Cluster.Name)
 		}
 	}
 	return nil

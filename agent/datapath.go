@@ -1,0 +1,83 @@
+package agent
+
+import (
+	"context"
+	"log/slog"
+	"net/netip"
+
+	"causeway/agent/api"
+	"causeway/clustermesh/table"
+	"causeway/datapath"
+	"causeway/identity"
+	"causeway/tunnel"
+)
+
+// datapathPart creates the VXLAN device and loads the BPF programs, or adopts
+// existing ones.
+type datapathPart struct {
+	cfg        *Config
+	log        *slog.Logger
+	tables     *table.Tables
+	cilium     *ciliumPart
+	nodeNumber *nodeNumberPart
+	underlay   *underlayPart
+
+	vxlan  tunnel.Config
+	device tunnel.Device
+	bpf    *datapath.Datapath
+}
+
+func (p *datapathPart) Start(_ context.Context, r *runner) (err error) {
+	if err := datapath.Check(); err != nil {
+		return err
+	}
+	if p.cfg.Cgroup == "" {
+		if p.cfg.Cgroup, err = datapath.CgroupRoot(); err != nil {
+			return err
+		}
+	}
+	self := p.nodeNumber.self()
+	p.vxlan = tunnel.Config{
+		Name: p.cilium.vxlanName(), Port: p.cfg.Node.VXLANPort, MTU: p.underlay.mtu.Of(p.cfg.Encryption.Mode),
+		Address: p.cfg.Node.Address, Cluster: self.Cluster, IPv6: self.HasIPv6(),
+	}
+	if p.device, err = tunnel.EnsureVXLAN(p.vxlan); err != nil {
+		return err
+	}
+	if p.bpf, err = datapath.Load(p.config(self)); err != nil {
+		return err
+	}
+	r.api.Device, r.api.Datapath = p.device.Name, p.bpf
+	r.api.MapUsage = func() []api.MapUsage { return p.mapUsage(r.reconcilers.Overflow()) }
+	r.Report(api.ProblemDatapath, p.bpf.Problems)
+	r.Go(p.bpf.KeepFilters)
+	return nil
+}
+
+func (p *datapathPart) Close() error { return p.bpf.Close() }
+
+func (p *datapathPart) config(self identity.Node) datapath.Config {
+	var podSideOther netip.Addr
+	for _, address := range self.PodSides() {
+		if address != self.PodSide() {
+			podSideOther = address
+		}
+	}
+	c := p.cfg
+	return datapath.Config{
+		PinDir: c.BPFFS, CgroupPath: c.Cgroup, ClusterID: c.Cluster.ID, Chained: c.Cluster.Chained, Log: p.log,
+		NodeAddress: c.Node.Address, NodeOther: c.Node.OtherAddress, UnderlayIndex: p.underlay.index,
+		VXLANIndex: p.device.Index, VXLANPort: c.Node.VXLANPort, PodMTU: p.device.MTU,
+		PodSide: self.PodSide(), PodSideOther: podSideOther,
+		Tunnel:       [identity.TunnelSlots]netip.Addr{self.TunnelAddress(0), self.TunnelAddress(1)},
+		MeshTunnel:   [identity.TunnelSlots]netip.Addr{self.MeshTunnelAddress(0), self.MeshTunnelAddress(1)},
+		DisableFlows: !c.Flows.On(), Numbered: self.Numbered(), MapSizes: c.Maps.sizes(), NoTransit: p.noTransit(),
+		ChildCgroups: p.cilium.present(), BesideCilium: p.cilium.primary, CiliumHostIndex: p.cilium.hostIndex,
+	}
+}
+
+// noTransit reports whether the datapath keeps unattached pods out of the tunnel.
+func (p *datapathPart) noTransit() bool {
+	self := p.nodeNumber.self()
+	return p.cilium.primary || self.Numbered()
+}

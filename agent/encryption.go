@@ -1,0 +1,124 @@
+package agent
+
+import (
+	"context"
+	"fmt"
+	"log/slog"
+	"net/netip"
+	"slices"
+	"time"
+
+	"causeway/agent/tunnels"
+	"causeway/clustermesh/table"
+	"causeway/identity"
+	"causeway/tunnel"
+	"causeway/tunnel/transit"
+)
+
+// encryptionPart manages WireGuard, and derives the tunnel to each node.
+type encryptionPart struct {
+	cfg        *Config
+	log        *slog.Logger
+	tables     *table.Tables
+	store      *storePart
+	nodeNumber *nodeNumberPart
+	transit    *transitPart
+	underlay   *underlayPart
+	wireGuard  *wireGuardPart
+	datapath   *datapathPart
+	node       *nodePart `start:"later"`
+
+	enc     *tunnels.Encryption
+	tunnels *tunnels.Deriver
+	// ports tracks the UDP ports that tunnels to other nodes use.
+	ports *tunnels.Ports
+}
+
+// Start opens WireGuard before any etcd is read, so that sessions exist before
+// their nodes are known. If this node does not require encryption, it still
+// adopts the devices of a previous run, because other nodes may require it.
+func (p *encryptionPart) Start(ctx context.Context, r *runner) error {
+	p.wireGuard.wait()
+	cfg, err := p.wireGuard.config()
+	if err != nil {
+		return err
+	}
+	cfg.OnDevice = p.datapath.bpf.AttachWireGuard
+	cfg.TransitEndpoint = func(node identity.NodeName, slot uint8) netip.AddrPort {
+		return p.transit.client.Endpoint(transit.Node(node), slot)
+	}
+	before, err := p.previousModes()
+	if err != nil {
+		return err
+	}
+	every, _ := time.ParseDuration(p.cfg.Encryption.RotateEvery) // validated with the configuration
+	p.enc = tunnels.NewEncryption(tunnels.Config{
+		Tables: p.tables, Node: p.nodeNumber.self(), Mode: p.cfg.Encryption.Mode, MTU: p.underlay.mtu, Before: before,
+		Every: every, Log: p.log,
+		Open: func(ctx context.Context) (tunnels.WireGuard, error) {
+			wg, err := tunnel.OpenWireGuard(ctx, cfg)
+			if err != nil {
+				return nil, err // avoid a nil *WireGuard in an interface
+			}
+			return wg, nil
+		},
+		Publish:   func(ctx context.Context, keys []identity.TunnelKey) { p.node.own.SetTunnelKeys(ctx, keys) },
+		Published: p.keysArePublished, Opened: r.reconcilers.Prune,
+		Remove: func(ctx context.Context) error { return tunnel.RemoveWireGuard(ctx, cfg) },
+	})
+	p.ports = &tunnels.Ports{
+		Tables: p.tables, Cluster: p.cfg.Cluster.Name, Mode: p.cfg.Encryption.Mode, VXLAN: p.cfg.Node.VXLANPort,
+		Renew: p.enc.Renew,
+	}
+	p.ports.Status = p.enc.WireGuardStatus
+	if p.cfg.Encryption.Mode != identity.EncryptOff || tunnel.HasWireGuard(cfg) {
+		p.enc.Open(ctx)
+	}
+	p.tunnels = tunnels.New(p.tables, p.enc)
+	r.api.Encryption = p.enc
+	r.Go(p.tunnels.Run)
+	return nil
+}
+
+func (p *encryptionPart) Close() error { return p.enc.Close() }
+
+// previousModes returns the tunnel mode for each node, as left in the kernel by
+// the previous agent.
+func (p *encryptionPart) previousModes() (map[netip.Addr]identity.TunnelMode, error) {
+	entries, err := p.datapath.bpf.ListNodes()
+	if err != nil {
+		return nil, fmt.Errorf("read the routes to nodes: %w", err)
+	}
+	before := map[netip.Addr]identity.TunnelMode{}
+	for _, e := range entries {
+		if e.At == e.Node && e.Mode != identity.TunnelClosed {
+			before[e.Node] = e.Mode
+		}
+	}
+	return before, nil
+}
+
+// keysArePublished reports whether the local etcd has synced and holds this
+// node's current keys.
+func (p *encryptionPart) keysArePublished() bool {
+	if !p.store.channels.IsSynced(p.cfg.Cluster.ID) {
+		return false
+	}
+	txn, t, self := p.tables.DB.ReadTxn(), p.tables, &p.node.info
+	node, _, known := t.Nodes.Get(txn, t.Nodes.ByKey(self.NodeName().String()))
+	entry, _, published := t.Publications.Get(txn, t.Publications.ByKey(identity.NodeKey(self.Cluster, self.Name)))
+	return known && published && entry.Status().Kind == table.Done && slices.Equal(node.Object.TunnelKeys, p.enc.Keys())
+}
+
+// handshakesPart starts WireGuard's handshakes and key rotation ahead of the other
+// tasks. Other nodes have sessions with the previous run, and learn of this one
+// only when it contacts them.
+type handshakesPart struct {
+	noClose
+	encryption *encryptionPart
+}
+
+func (p *handshakesPart) Start(_ context.Context, r *runner) error {
+	r.GoNow(p.encryption.enc.Run)
+	return nil
+}

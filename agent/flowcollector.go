@@ -1,0 +1,87 @@
+package agent
+
+import (
+	"context"
+	"log/slog"
+	"sync"
+	"time"
+
+	"causeway/agent/internal/flows"
+	"causeway/clustermesh/table"
+)
+
+// flowCollectorPart turns datapath events and proxy records into flow records.
+type flowCollectorPart struct {
+	noClose
+	log       *slog.Logger
+	tables    *table.Tables
+	store     *storePart
+	datapath  *datapathPart
+	node      *nodePart
+	services  *servicesPart
+	flows     *flowsPart
+	flowSinks *flowSinksPart
+	policies  *policiesPart
+
+	// collector is nil if flows are off.
+	collector *flows.Collector
+	// named is closed when the tables are complete enough to name the ends of
+	// flows.
+	named chan struct{}
+}
+
+func (p *flowCollectorPart) Start(_ context.Context, r *runner) (err error) {
+	if p.flows.buffer == nil {
+		return nil
+	}
+	p.named = make(chan struct{})
+	p.flows.buffer.SetBehind(true)
+	p.collector, err = flows.New(flows.Config{
+		Tables: p.tables, Node: p.node.info, Policies: p.policies.enforcer, Store: p.flows.buffer,
+		Sink: p.flowSinks.add,
+	})
+	if err != nil {
+		return err
+	}
+	r.Go(infallible(p.collector.Run), infallible(p.readEvents))
+	return nil
+}
+
+// readEvents runs until ctx is done. A failure does not stop the agent, because
+// forwarding does not depend on flow records.
+func (p *flowCollectorPart) readEvents(ctx context.Context) {
+	p.awaitNames(ctx)
+	close(p.named)
+	p.flows.buffer.SetBehind(false)
+	if err := p.datapath.bpf.ReadFlows(ctx, p.collector.AddEvents); err != nil {
+		p.flows.buffer.SetBehind(true)
+		p.log.Error("failed to read the datapath's flow events; "+
+			"connections and drops are not recorded until the agent restarts", "error", err)
+	}
+}
+
+// namesTimeout bounds how long an unreachable etcd delays flow records.
+const namesTimeout = 5 * time.Second
+
+// awaitNames waits until a new agent knows the mesh's pods, Services and
+// policies. Events wait in the kernel and the proxies meanwhile; otherwise their
+// records would call pods "world".
+func (p *flowCollectorPart) awaitNames(ctx context.Context) {
+	ctx, cancel := context.WithTimeout(ctx, namesTimeout)
+	defer cancel()
+	poll := time.NewTicker(20 * time.Millisecond)
+	defer poll.Stop()
+	for started := time.Now(); !p.store.synced(false, started) || !p.policies.enforcer.Whole(); {
+		select {
+		case <-poll.C:
+		case <-ctx.Done():
+			return
+		}
+	}
+	derived := make(chan struct{})
+	p.services.balancer.After(ctx, sync.OnceFunc(func() { close(derived) }))
+	select {
+	case <-derived:
+	case <-ctx.Done():
+	}
+}

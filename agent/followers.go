@@ -1,0 +1,118 @@
+package agent
+
+import (
+	"context"
+	"log/slog"
+	"slices"
+	"sync"
+	"time"
+
+	"causeway/agent/peers"
+	"causeway/clustermesh"
+	"causeway/clustermesh/table"
+	"causeway/identity"
+	"causeway/kvstore"
+)
+
+// followersPart creates the followers that apply etcds to the tables, and runs the
+// one for the local etcd.
+type followersPart struct {
+	noClose
+	cfg        *Config
+	log        *slog.Logger
+	clock      clock
+	tables     *table.Tables
+	refusals   *table.Refusals
+	roster     *clustermesh.Roster
+	store      *storePart
+	transit    *transitPart
+	datapath   *datapathPart
+	node       *nodePart
+	services   *servicesPart
+	identities *identitiesPart
+	export     *exportPart
+	prune      *prunePart
+
+	// ranges serializes rangesChanged, which every follower may call.
+	ranges sync.Mutex
+}
+
+func (p *followersPart) Start(ctx context.Context, r *runner) error {
+	own := p.store.own()
+	own.Follower = p.newFollower(ctx, own)
+	r.Go(own.Follower.Run, p.heartbeat)
+	return nil
+}
+
+// newFollower returns the Follower that applies a channel to the tables.
+func (p *followersPart) newFollower(ctx context.Context, c *peers.Channel) *clustermesh.Follower {
+	cfg := clustermesh.FollowerConfig{
+		Cluster: c.Cluster, ID: c.ID, Path: c.Peer().Path,
+		Self:  identity.NodeName{Cluster: p.cfg.Cluster.Name, Node: p.cfg.Node.Name},
+		Store: c.Store, Tables: p.tables, Refusals: p.refusals, Claims: p.node.claims, Log: p.log,
+		Synced:   func() { p.prune.storeSynced(ctx, c) },
+		Own:      func(keys []string, complete bool) { p.node.own.Own(ctx, keys, complete) },
+		Disputed: func(keys []string) { p.node.own.Disputed(ctx, keys) },
+		Changed:  p.rangesChanged,
+	}
+	if c.Local {
+		listed := sync.OnceFunc(func() { close(p.store.listed) })
+		cfg.Applied = func(batch kvstore.Batch) {
+			p.identities.allocator.Observe(batch)
+			listed()
+		}
+		cfg.Changed = func() {
+			p.transit.client.Kick()
+			p.ownRangesChanged(ctx)
+			p.rangesChanged()
+		}
+	}
+	if c.Local && p.export.exporter != nil {
+		cfg.Exported = p.export.exporter.Observe
+	}
+	return clustermesh.NewFollower(cfg)
+}
+
+// heartbeat writes the cluster's heartbeat to etcd when it is this node's turn.
+func (p *followersPart) heartbeat(ctx context.Context) error {
+	own := p.store.own()
+	return clustermesh.BeatInTurn(ctx, own.Store, p.cfg.Node.Name, p.clock.Now, func() time.Duration {
+		state := own.Follower.State()
+		if state.Info == nil {
+			return 0 // not yet known to be this cluster's etcd
+		}
+		return time.Since(state.Heartbeat)
+	}, p.roster.Rank)
+}
+
+// ownRangesChanged passes the pod ranges in the cluster's etcd to the source of
+// this node's entries.
+func (p *followersPart) ownRangesChanged(ctx context.Context) {
+	if info := p.store.own().Follower.State().Info; info != nil && info.ByAddress() && p.cfg.Cluster.RouteByAddress {
+		p.node.own.SetRanges(ctx, info.PodCIDRs)
+	}
+}
+
+// rangesChanged blackholes the mesh's CIDRs, so that only known addresses in
+// them are reachable, and rechecks which addresses services may have. The
+// previous run's CIDRs are kept until every cluster has announced its own.
+func (p *followersPart) rangesChanged() {
+	p.services.balancer.RecheckAddresses()
+	p.ranges.Lock()
+	defer p.ranges.Unlock()
+	ranges := p.node.claims.Ranges()
+	unannounced := func(c *peers.Channel) bool { return c.Follower.State().Info == nil }
+	if slices.ContainsFunc(p.store.channels.All(), unannounced) {
+		earlier, err := p.datapath.bpf.Blackholes()
+		if err != nil {
+			p.log.Error("failed to update routes; packets to unassigned mesh addresses may follow the default route",
+				"error", err)
+			return
+		}
+		ranges = slices.Concat(ranges, earlier)
+	}
+	if err := p.datapath.bpf.SetBlackholes(ranges); err != nil {
+		p.log.Error("failed to update routes; packets to unassigned mesh addresses may follow the default route",
+			"error", err)
+	}
+}

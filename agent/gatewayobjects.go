@@ -1,0 +1,53 @@
+package agent
+
+import (
+	"context"
+	"log/slog"
+	"slices"
+	"time"
+
+	gatewayobjects "causeway/agent/internal/gateway/objects"
+	gatewayview "causeway/agent/internal/gateway/view"
+	"causeway/agent/peers"
+	"causeway/clustermesh/table"
+)
+
+// peerSyncWait is how long a new agent waits for its peers' Services before it
+// may translate gateway objects. A peer that is down must not block changes.
+const peerSyncWait = 10 * time.Second
+
+// gatewayObjectsPart stores and translates the objects of "clustermesh gateway
+// apply", and serves the other gateway commands.
+type gatewayObjectsPart struct {
+	noClose
+	cfg         *Config
+	log         *slog.Logger
+	tables      *table.Tables
+	store       *storePart
+	gatewayRows *gatewayRowsPart
+	gatewayPath *gatewayPathPart
+}
+
+func (p *gatewayObjectsPart) Start(_ context.Context, r *runner) error {
+	started := time.Now()
+	objects := gatewayobjects.New(gatewayobjects.Config{
+		Tables: p.tables, Store: p.store.etcd, Cluster: p.cfg.Cluster.Name, Node: p.cfg.Node.Name,
+		Chained: p.cfg.Cluster.Chained, Kubernetes: p.cfg.Kubernetes.Enabled(), Log: p.log,
+		Ready: func() bool { return p.ready(started) },
+	})
+	r.api.Gateways = append(r.api.Gateways, objects, gatewayview.View{
+		Tables: p.tables, Listed: p.gatewayRows.rows.Listed, Announcements: p.gatewayPath.path.Announcements,
+		Problems: objects.Problems,
+	})
+	r.Go(objects.Run)
+	return nil
+}
+
+// ready reports whether enough Services are known to translate the objects.
+func (p *gatewayObjectsPart) ready(started time.Time) bool {
+	channels := p.store.channels
+	unsynced := func(c *peers.Channel) bool { return !channels.IsSynced(c.ID) }
+	peersKnown := channels.Settled("")
+	return !unsynced(channels.Own()) &&
+		(peersKnown && !slices.ContainsFunc(channels.OfPeers(), unsynced) || time.Since(started) > peerSyncWait)
+}

@@ -1,0 +1,91 @@
+package agent
+
+import (
+	"context"
+	"log/slog"
+	"path/filepath"
+	"time"
+
+	"causeway/agent/api"
+	"causeway/agent/proxy"
+	"causeway/clustermesh/table"
+	"causeway/lb"
+)
+
+// gatewayProxyPart supervises and configures the gateway proxy.
+type gatewayProxyPart struct {
+	noClose
+	cfg           *Config
+	log           *slog.Logger
+	tables        *table.Tables
+	store         *storePart
+	datapath      *datapathPart
+	node          *nodePart
+	services      *servicesPart
+	gatewayRows   *gatewayRowsPart
+	kubernetes    *kubernetesPart
+	flowCollector *flowCollectorPart
+	probes        *probesPart
+
+	proxies *proxy.Proxies
+}
+
+func (p *gatewayProxyPart) Start(_ context.Context, r *runner) error {
+	cfg, err := proxyConfig(p.cfg, p.datapath.bpf, p.flowCollector)
+	if err != nil {
+		return err
+	}
+	cfg.Gateway, cfg.Dir, cfg.Agent = true, p.cfg.gatewayDir(), proxy.GatewayFeedSocket(p.cfg.gatewayDir())
+	if p.proxies, err = proxy.New(cfg, p.datapath.bpf.Gateway(), p.wanted, p.log); err != nil {
+		return err
+	}
+	r.api.ProxyLogs = map[string]string{"gateway-log.txt": p.proxies.LogFile()}
+	r.Go(p.proxies.Run, func(ctx context.Context) error { return p.serveFeed(ctx, r) })
+	return nil
+}
+
+// gatewayDir holds the gateway proxy's sockets and log.
+func (c *Config) gatewayDir() string { return filepath.Join(c.StateDir, "gateway") }
+
+// wanted reports whether a gateway proxy must be started. One that is
+// running is left alone in any case.
+func (p *gatewayProxyPart) wanted() (bool, <-chan struct{}) {
+	gateways, changed := p.tables.Gateways.AllWatch(p.tables.DB.ReadTxn())
+	for row := range gateways {
+		if row.Object.Serves(lb.TCP) {
+			return p.gatewayRows.rows.Whole(), changed
+		}
+	}
+	return false, changed
+}
+
+// serveFeed configures gateway proxies until ctx is done. A node that
+// cannot do so still serves everything else.
+func (p *gatewayProxyPart) serveFeed(ctx context.Context, r *runner) error {
+	listener, err := proxy.ListenGatewayFeed(proxy.GatewayFeedSocket(p.cfg.gatewayDir()))
+	if err != nil {
+		r.Report(api.ProblemGateway, func() []string {
+			if wanted, _ := p.wanted(); !wanted {
+				return nil
+			}
+			return []string{
+				"this node cannot serve Gateways and Ingresses: " + err.Error() + "; fix that and restart the agent",
+			}
+		})
+		return nil
+	}
+	started := time.Now()
+	self := proxy.GatewaySelf(p.node.info)
+	self.Flows = p.cfg.Flows.On()
+	feed := &proxy.Feed{
+		Gateway: true, Tables: p.tables, Certificates: p.gatewayRows.rows.Certificates(),
+		Self: self, RTTs: p.probes.roundTrips, Derived: p.services.balancer.After,
+		Ready: func(derived bool) bool {
+			// Without the Services, a new proxy is better than none, but it must not
+			// replace one that has them.
+			services := p.kubernetes.synced() || !p.proxies.Serving() && time.Since(started) > peersGrace
+			return services && p.gatewayRows.rows.Whole() && p.store.synced(derived, started)
+		},
+	}
+	return feed.Serve(ctx, listener)
+}

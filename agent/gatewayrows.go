@@ -1,0 +1,33 @@
+package agent
+
+import (
+	"context"
+	"log/slog"
+	"path/filepath"
+
+	"causeway/agent/api"
+	gatewayrows "causeway/agent/internal/gateway/rows"
+	"causeway/clustermesh/table"
+)
+
+// gatewayRowsPart is the source of the gateway tables. Whenever rows.Complete
+// changes, it asks the reconcilers to prune.
+type gatewayRowsPart struct {
+	noClose
+	cfg    *Config
+	log    *slog.Logger
+	tables *table.Tables
+	store  *storePart
+
+	rows *gatewayrows.Rows
+}
+
+func (p *gatewayRowsPart) Start(_ context.Context, r *runner) error {
+	p.rows = gatewayrows.New(gatewayrows.Config{
+		Tables: p.tables, Store: p.store.etcd, File: filepath.Join(p.cfg.StateDir, "gateway-rows.json"),
+		Changed: r.reconcilers.Prune, Log: p.log,
+	})
+	r.Report(api.ProblemGateway, p.rows.Problems)
+	r.Go(p.rows.Run, p.rows.Keep)
+	return p.rows.Restore()
+}

@@ -1,0 +1,33 @@
+package agent
+
+import (
+	"context"
+	"log/slog"
+
+	"causeway/agent/api"
+	"causeway/agent/health"
+	"causeway/clustermesh/table"
+)
+
+// healthChecksPart responds to load balancers' health checks, as kube-proxy does.
+type healthChecksPart struct {
+	noClose
+	cfg        *Config
+	log        *slog.Logger
+	tables     *table.Tables
+	node       *nodePart
+	kubernetes *kubernetesPart
+}
+
+func (p *healthChecksPart) Start(_ context.Context, r *runner) error {
+	source := p.kubernetes.source
+	if source == nil || p.cfg.Cluster.Chained { // in chained mode, kube-proxy serves them
+		return nil
+	}
+	last := health.ReadAnswers(p.cfg.Socket, p.log)
+	services := health.New(p.tables, p.node.info.NodeName(), source.Synced(), last, p.log)
+	node := health.NewNode(p.cfg.Kubernetes.Healthz, p.tables, source, last, p.log)
+	r.Report(api.ProblemListen, services.Problems, node.Problems)
+	r.Go(services.Run, node.Run)
+	return nil
+}

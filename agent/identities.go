@@ -1,0 +1,70 @@
+package agent
+
+import (
+	"context"
+	"log/slog"
+	"time"
+
+	"causeway/clustermesh"
+	"causeway/identity"
+)
+
+// identityInterval is how often this node reconciles its identities with etcd.
+// sweepInterval is how often one node in the cluster collects unused
+// identities. Collection takes two sweeps, so an identity survives an outage of
+// that length.
+const (
+	identityInterval = 30 * time.Second
+	sweepInterval    = 5 * time.Minute
+)
+
+// identitiesPart allocates the security identities of this node's pods.
+type identitiesPart struct {
+	noClose
+	cfg    *Config
+	log    *slog.Logger
+	roster *clustermesh.Roster
+	store  *storePart
+	pods   *podsPart `start:"later"`
+
+	allocator *identity.Allocator
+}
+
+func (p *identitiesPart) Start(_ context.Context, r *runner) error {
+	p.allocator = identity.NewAllocator(p.store.etcd, p.cfg.Cluster.Name, p.cfg.Cluster.ID, p.cfg.Node.Name, p.log)
+	r.Go(p.run)
+	return nil
+}
+
+// run periodically reconciles this node's identities with etcd,
+// and collects unused ones.
+func (p *identitiesPart) run(ctx context.Context) error {
+	confirm := time.NewTicker(identityInterval)
+	defer confirm.Stop()
+	sweep := time.NewTicker(sweepInterval)
+	defer sweep.Stop()
+	for {
+		changes, err := p.allocator.Reconcile(ctx)
+		if err != nil && ctx.Err() == nil {
+			p.log.Debug("failed to confirm identities; will retry", "error", err)
+		}
+		for _, change := range changes {
+			if err := p.pods.manager.Renumber(change); err != nil {
+				p.log.Error("failed to save the endpoints' new identity; it will be lost on restart",
+					"labels", change.Labels, "error", err)
+			}
+		}
+		select {
+		case <-confirm.C:
+		case <-sweep.C:
+			if p.roster.Rank() > 0 {
+				continue
+			}
+			if _, err := p.allocator.Sweep(ctx); err != nil && ctx.Err() == nil {
+				p.log.Debug("failed to collect unused identities; will retry", "error", err)
+			}
+		case <-ctx.Done():
+			return nil
+		}
+	}
+}

@@ -1,0 +1,156 @@
+package agent
+
+import (
+	"context"
+	"errors"
+	"fmt"
+	"log/slog"
+	"net"
+	"os"
+	"slices"
+	"time"
+
+	dto "github.com/prometheus/client_model/go"
+
+	"causeway/agent/api"
+	"causeway/agent/proxy"
+	"causeway/clustermesh/table"
+	"causeway/datapath"
+	"causeway/lb"
+	"causeway/lb/l7"
+)
+
+// l7ProxyPart supervises and configures the pods' L7 proxy.
+type l7ProxyPart struct {
+	cfg           *Config
+	log           *slog.Logger
+	tables        *table.Tables
+	store         *storePart
+	datapath      *datapathPart
+	node          *nodePart
+	services      *servicesPart
+	gatewayRows   *gatewayRowsPart
+	inspection    *inspectionPart
+	policies      *policiesPart
+	flowCollector *flowCollectorPart
+	probes        *probesPart
+	gatewayProxy  *gatewayProxyPart
+
+	proxies *proxy.Proxies
+	// listener is the proxy's own socket. It is nil if that could not be opened.
+	listener net.Listener
+}
+
+func (p *l7ProxyPart) Start(_ context.Context, r *runner) error {
+	cfg, err := proxyConfig(p.cfg, p.datapath.bpf, p.flowCollector)
+	if err != nil {
+		return err
+	}
+	cfg.Dir, cfg.Agent = p.cfg.proxyDir(), p.listen(r)
+	if p.proxies, err = proxy.New(cfg, p.datapath.bpf.Proxy(), p.wanted, p.log); err != nil {
+		return errors.Join(err, p.Close())
+	}
+	r.api.L7 = p.view()
+	r.api.ProxyMetrics = p.metrics
+	r.Go(p.proxies.Run)
+	return nil
+}
+
+func (p *l7ProxyPart) Close() error {
+	if p.listener != nil {
+		_ = p.listener.Close() // the feed has closed it, unless a part failed to start
+	}
+	return nil
+}
+
+// proxyConfig returns the settings that the L7 proxy and the gateway proxy share.
+func proxyConfig(c *Config, bpf *datapath.Datapath, flows *flowCollectorPart) (proxy.Config, error) {
+	program, err := os.Executable()
+	if err != nil {
+		return proxy.Config{}, fmt.Errorf("locate this binary to run the L7 proxy: %w", err)
+	}
+	version, err := l7.BuildID()
+	if err != nil {
+		return proxy.Config{}, err
+	}
+	cfg := proxy.Config{
+		Command: []string{program, "proxy"}, Version: version, Cgroup: c.Proxy.Cgroup,
+		AccessLog: c.Proxy.AccessLog, OTLP: c.Proxy.OTLPEndpoint, TraceSampleRate: c.Proxy.TraceSampleRate,
+	}
+	for _, m := range bpf.MapUsage(0) {
+		if m.Name == "addresses" {
+			cfg.AddressMapSize = m.Capacity
+		}
+	}
+	if flows.collector != nil {
+		cfg.Records, cfg.RecordsAfter = flows.collector.ProxySink, flows.named
+	}
+	return cfg, nil
+}
+
+// listen returns the socket from which the proxy reads its state. A node that
+// cannot open the proxy's own serves all but the keys on the local API.
+func (p *l7ProxyPart) listen(r *runner) (socket string) {
+	socket, listener, err := proxy.ListenPodsFeed(p.cfg.proxyDir())
+	if err != nil {
+		r.Report(api.ProblemPolicy, func() []string {
+			if len(p.inspection.keys.Rules()) == 0 {
+				return nil
+			}
+			return []string{"this node cannot inspect TLS: " + err.Error() + "; fix that and restart the agent"}
+		})
+		return p.cfg.Socket
+	}
+	p.listener = listener
+	r.Go(func(ctx context.Context) error {
+		feed := p.feed(time.Now())
+		feed.Keys = p.inspection.keys
+		return feed.Serve(ctx, listener)
+	})
+	return socket
+}
+
+// wanted reports whether a route or a policy needs the proxy.
+func (p *l7ProxyPart) wanted() (bool, <-chan struct{}) {
+	routes, changed := p.tables.Routes.AllWatch(p.tables.DB.ReadTxn())
+	for range routes {
+		return true, changed
+	}
+	for row := range p.tables.Sets.All(p.tables.DB.ReadTxn()) { // not watched; checked on each tick
+		if row.Object.NeedsProxy() {
+			return true, changed
+		}
+	}
+	return false, changed
+}
+
+func (p *l7ProxyPart) view() *proxy.View {
+	return &proxy.View{
+		Proxies: p.proxies, Fallbacks: p.datapath.bpf.Proxy().Fallbacks, Feed: p.feed(time.Now()),
+		Gateway: p.gatewayProxy.proxies,
+		Routed:  func(name lb.Name) bool { return len(p.tables.RoutedPortsOf(p.tables.DB.ReadTxn(), name)) > 0 },
+		Routes: func() (routes []lb.Route) {
+			for row := range p.tables.Routes.All(p.tables.DB.ReadTxn()) {
+				routes = append(routes, row.Object)
+			}
+			return routes
+		},
+	}
+}
+
+// feed returns the feed that sends state to proxies.
+func (p *l7ProxyPart) feed(started time.Time) *proxy.Feed {
+	self := proxy.SelfOf(p.node.info)
+	self.Maps, self.Flows = p.cfg.BPFFS, p.cfg.Flows.On()
+	return &proxy.Feed{
+		Tables: p.tables, Self: self, RTTs: p.probes.roundTrips, Derived: p.services.balancer.After,
+		Ready: func(derived bool) bool {
+			return p.store.synced(derived, started) && p.policies.enforcer.Whole() && p.gatewayRows.rows.Listed()
+		},
+	}
+}
+
+// metrics returns the metrics of both proxies.
+func (p *l7ProxyPart) metrics() []*dto.MetricFamily {
+	return slices.Concat(p.proxies.Metrics(), p.gatewayProxy.proxies.Metrics())
+}

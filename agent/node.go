@@ -1,0 +1,155 @@
+package agent
+
+import (
+	"context"
+	"crypto/ed25519"
+	"crypto/rand"
+	"errors"
+	"fmt"
+	"io/fs"
+	"log/slog"
+	"math"
+	"os"
+	"path/filepath"
+	"slices"
+	"strconv"
+	"strings"
+	"time"
+
+	"causeway/agent/peers"
+	"causeway/agent/statefile"
+	"causeway/clustermesh"
+	"causeway/clustermesh/peering"
+	"causeway/clustermesh/table"
+	"causeway/identity"
+)
+
+// nodePart describes this node, and is the source of the entries that it owns.
+type nodePart struct {
+	noClose
+	cfg        *Config
+	log        *slog.Logger
+	tables     *table.Tables
+	nodeNumber *nodeNumberPart
+	transit    *transitPart
+	datapath   *datapathPart
+	encryption *encryptionPart
+
+	// info is the node's entry as of startup.
+	info identity.Node
+	// signingKey signs gossip.
+	signingKey ed25519.PrivateKey
+	// claims tracks the CIDRs of all clusters.
+	claims *clustermesh.Claims
+	own    *clustermesh.Own
+}
+
+func (p *nodePart) Start(_ context.Context, r *runner) error {
+	instance, err := loadInstance(filepath.Join(p.cfg.StateDir, "instance"))
+	if err != nil {
+		return err
+	}
+	incarnation, err := nextIncarnation(filepath.Join(p.cfg.StateDir, "incarnation"), time.Now())
+	if err != nil {
+		return err
+	}
+	if p.signingKey, err = loadSigningKey(filepath.Join(p.cfg.StateDir, "gossip-signing.key")); err != nil {
+		return err
+	}
+	p.info = p.describe(instance, incarnation)
+	if p.info.Aliased, err = peers.AliasedBefore(p.cfg.peersDir()); err != nil {
+		return err
+	}
+	p.claims = clustermesh.NewClaims(p.cfg.info())
+	p.own, err = clustermesh.NewOwn(clustermesh.OwnConfig{
+		Tables: p.tables, Node: p.info, Cluster: p.cfg.info(), Kubernetes: p.cfg.Kubernetes.Enabled(), Log: p.log,
+	})
+	if err != nil {
+		return err
+	}
+	r.api.Node = p.info
+	r.Go(p.own.Run)
+	return nil
+}
+
+func (p *nodePart) describe(instance string, incarnation uint64) identity.Node {
+	c := p.cfg
+	return identity.Node{
+		Cluster: c.Cluster.Name, ClusterID: c.Cluster.ID, Name: c.Node.Name, Instance: instance,
+		Address: c.Node.Address, OtherAddress: c.Node.OtherAddress, PublicAddress: c.publicAddress(c.Node.externalIPs),
+		PodCIDRs: c.Node.PodCIDRs, Chained: c.Cluster.Chained, MTU: p.datapath.device.MTU,
+		GossipKey: publicKey(p.signingKey), TunnelKeys: p.encryption.enc.Keys(), Encryption: c.Encryption.Mode,
+		VXLANPort: c.Node.VXLANPort, PeeringPort: c.Peering.Port, Transit: p.transit.entry(),
+		Gateways: true, Subnets: p.datapath.bpf.Gateway().Attachment().Subnets(),
+		Number: p.nodeNumber.number, Families: p.nodeNumber.self().Families, AcceptsNumbered: true, EtcdProxy: true,
+		Version: identity.Version{Incarnation: incarnation, Sequence: 1},
+	}
+}
+
+// clusterInfo describes the cluster as it is now, for peers. Unlike Config.info
+// it has the pod ranges discovered so far, and offers routing by address and
+// indirect paths only if every node supports them.
+func (p *nodePart) clusterInfo() identity.ClusterInfo {
+	info := p.claims.Self()
+	nodes := p.tables.Nodes
+	var unnumbered, direct bool // whether some node lacks numbered or indirect path support
+	for row := range nodes.Prefix(p.tables.DB.ReadTxn(), nodes.ByKey(info.Name+"/")) {
+		unnumbered, direct = unnumbered || !row.Object.AcceptsNumbered, direct || len(row.Object.Transit.Key) == 0
+	}
+	info.Capabilities = slices.DeleteFunc(slices.Clone(info.Capabilities), func(c string) bool {
+		return unnumbered && c == identity.CapabilityRouteByAddress || direct && c == peering.CapabilityPaths
+	})
+	return info
+}
+
+// loadInstance returns the ID that distinguishes this machine from another with
+// the same name. It creates the ID on first use.
+func loadInstance(file string) (string, error) {
+	data, err := os.ReadFile(file)
+	if instance := strings.TrimSpace(string(data)); err == nil && instance != "" {
+		return instance, nil
+	}
+	if err != nil && !errors.Is(err, fs.ErrNotExist) {
+		return "", err
+	}
+	instance := strings.ToLower(rand.Text())
+	return instance, statefile.Write(file, []byte(instance+"\n"))
+}
+
+// nextIncarnation returns the current time, or the last incarnation plus one if
+// the clock has gone back, so that this node's new entries supersede all its
+// earlier ones.
+func nextIncarnation(file string, now time.Time) (uint64, error) {
+	next := uint64(now.UnixNano())
+	data, err := os.ReadFile(file)
+	if err != nil && !errors.Is(err, fs.ErrNotExist) {
+		return 0, err
+	}
+	if last, err := strconv.ParseUint(strings.TrimSpace(string(data)), 10, 64); err == nil && last < math.MaxInt64 {
+		next = max(next, last+1)
+	}
+	return next, statefile.Write(file, []byte(strconv.FormatUint(next, 10)+"\n"))
+}
+
+// loadSigningKey returns the private key with which this node signs gossip. It
+// creates the key on first use.
+func loadSigningKey(file string) (ed25519.PrivateKey, error) {
+	seed, err := os.ReadFile(file)
+	if errors.Is(err, fs.ErrNotExist) {
+		seed = make([]byte, ed25519.SeedSize)
+		_, _ = rand.Read(seed) // never fails
+		err = statefile.Write(file, seed)
+	}
+	if err != nil {
+		return nil, fmt.Errorf("gossip signing key: %w", err)
+	}
+	if len(seed) != ed25519.SeedSize {
+		return nil, fmt.Errorf("%s is damaged: it has %d bytes, not %d; remove it to generate a new key",
+			file, len(seed), ed25519.SeedSize)
+	}
+	return ed25519.NewKeyFromSeed(seed), nil
+}
+
+func publicKey(key ed25519.PrivateKey) []byte {
+	return key.Public().(ed25519.PublicKey)
+}

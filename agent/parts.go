@@ -1,0 +1,102 @@
+package agent
+
+import (
+	"context"
+	"errors"
+
+	"github.com/prometheus/client_golang/prometheus"
+	"golang.org/x/sync/errgroup"
+
+	"causeway/agent/reconcile"
+	"causeway/agent/server"
+)
+
+// A part is one feature of the agent. It owns its state, and its dependencies
+// are fields that wire sets.
+//
+// A part may use its dependencies in Start, because they have started before
+// it. The exception is a field tagged start:"later", which closes a cycle. Use
+// that only in tasks and callbacks, and do not read its fields in Start: the
+// method value later.field.Method would be bound to nil.
+type part interface {
+	// Start creates or restores the part's state, and registers its tasks,
+	// problems, metrics and API handlers with r. If it fails, it must release
+	// the resources that it has acquired, because Close is not called.
+	Start(ctx context.Context, r *runner) error
+	// Close releases the part's resources after all tasks have returned. Kernel
+	// state and companion processes stay, so that traffic keeps flowing.
+	Close() error
+}
+
+// noClose is embedded by parts that have nothing to release.
+type noClose struct{}
+
+func (noClose) Close() error { return nil }
+
+// A task runs until ctx is done, or until it has no more work. An error stops
+// all tasks.
+type task = func(ctx context.Context) error
+
+// runner runs parts, and collects their registrations.
+type runner struct {
+	// reconcilers has the problem reporters and the prune callbacks.
+	reconcilers reconcile.Group
+	// api has the handlers and status sources of the local API. Each part sets
+	// its own in Start.
+	api server.Rooms
+	// metrics has the collectors of parts. It is served on /metrics.
+	metrics *prometheus.Registry
+
+	ctx     context.Context
+	tasks   *errgroup.Group
+	pending []task
+}
+
+// runParts starts the parts in order, and then runs their tasks until ctx is
+// done or one fails. When all tasks have returned, it closes the parts that have
+// started, in reverse order. It returns the first error of a Start or a task,
+// joined with the errors of Close.
+func runParts(ctx context.Context, parts []part) (err error) {
+	r := &runner{metrics: prometheus.NewRegistry()}
+	r.tasks, r.ctx = errgroup.WithContext(ctx)
+	for _, p := range parts {
+		if err := p.Start(r.ctx, r); err != nil {
+			// This cancels the running tasks. If one of them failed and so
+			// interrupted Start, its error comes first.
+			r.tasks.Go(func() error { return err })
+			return r.tasks.Wait()
+		}
+		defer func() { err = errors.Join(err, p.Close()) }()
+	}
+	for _, t := range r.pending {
+		r.GoNow(t)
+	}
+	return r.tasks.Wait()
+}
+
+// Go runs tasks once all parts have started. Call it only from Start.
+func (r *runner) Go(tasks ...task) { r.pending = append(r.pending, tasks...) }
+
+// GoNow runs a task immediately, so the task must not use a later part. If it
+// fails, the context of the remaining Start calls is canceled.
+func (r *runner) GoNow(t task) { r.tasks.Go(func() error { return t(r.ctx) }) }
+
+// Report registers functions whose results appear in the status as problems
+// with the given ID, one of the api.Problem constants.
+func (r *runner) Report(id string, problems ...func() []string) { r.reconcilers.AskAs(id, problems...) }
+
+// infallible turns a function that cannot fail into a task.
+func infallible(run func(ctx context.Context)) task {
+	return func(ctx context.Context) error {
+		run(ctx)
+		return nil
+	}
+}
+
+// wakeUp signals the channel without blocking.
+func wakeUp(c chan struct{}) {
+	select {
+	case c <- struct{}{}:
+	default:
+	}
+}

@@ -1,0 +1,69 @@
+package agent
+
+import (
+	"context"
+	"log/slog"
+
+	"causeway/agent/api"
+	"causeway/agent/peers"
+	"causeway/clustermesh/table"
+	"causeway/tunnel/transit"
+)
+
+// peersPart watches the peers' etcds: those saved by the previous run at once, and
+// then those in the peer records. It also renews the certificates for them.
+//
+// Its followers run from Start on, so every part that they call comes before it.
+type peersPart struct {
+	noClose
+	cfg         *Config
+	log         *slog.Logger
+	clock       clock
+	tables      *table.Tables
+	refusals    *table.Refusals
+	credentials *credentialsPart
+	store       *storePart
+	transit     *transitPart
+	encryption  *encryptionPart
+	node        *nodePart
+	probes      *probesPart
+	gossip      *gossipPart
+	peering     *peeringPart
+	prune       *prunePart
+	followers   *followersPart
+
+	watches *peers.Peers
+}
+
+func (p *peersPart) Start(ctx context.Context, r *runner) error {
+	k, service := p.cfg.KVStore, p.peering.service
+	p.watches = peers.New(ctx, peers.Config{
+		Self: p.node.info.NodeName(), Channels: p.store.channels, Tables: p.tables, Refusals: p.refusals,
+		Claims: p.node.claims,
+		Dir:    p.cfg.peersDir(), Quota: p.cfg.Peering.Quota, MeshPort: p.cfg.Gossip.MeshPort,
+		Endpoints: k.Endpoints, CAFile: k.CAFile, CertFile: k.CertFile, KeyFile: k.KeyFile,
+		RenewOwn: p.credentials.renewOwn(),
+		Follow:   p.followers.newFollower, Changed: p.changed, Networks: p.peering.networks,
+		Peering: service, DialProxy: service.DialEtcdProxy, StoreDialer: service.StoreDialer,
+		OwnTransit:    service.OwnTransit,
+		Aliased:       func(ids []int) { p.node.own.SetAliased(ctx, ids) },
+		TransitStatus: func(cluster string) transit.PeerStatus { return p.transit.client.Status().Peer(cluster) },
+		Gossip:        p.gossip.member, Links: p.probes.links, Ports: p.encryption.ports, Now: p.clock.Now, Log: p.log,
+	})
+	if err := p.watches.Restore(); err != nil {
+		return err
+	}
+	r.api.Peers, r.api.Certs = p.watches, p.watches.Certs
+	r.Report(api.ProblemAliasConflict, p.watches.Problems)
+	r.Report(api.ProblemCertificate, p.watches.Certs.Problems)
+	r.GoNow(p.watches.Run)
+	r.Go(p.watches.Certs.Run)
+	return nil
+}
+
+// changed updates the state that depends on the set of peers.
+func (p *peersPart) changed() {
+	p.transit.client.Kick()
+	p.followers.rangesChanged()
+	p.prune.pruneAll()
+}

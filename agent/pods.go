@@ -1,0 +1,62 @@
+package agent
+
+import (
+	"context"
+	"log/slog"
+	"path/filepath"
+
+	"causeway/agent/api"
+	"causeway/agent/pods"
+	"causeway/clustermesh"
+	"causeway/clustermesh/table"
+	"causeway/identity"
+)
+
+// podsPart is the source of this node's pods.
+type podsPart struct {
+	noClose
+	cfg        *Config
+	log        *slog.Logger
+	tables     *table.Tables
+	cilium     *ciliumPart
+	store      *storePart
+	bigTCP     *bigTCPPart
+	node       *nodePart
+	identities *identitiesPart
+	kubernetes *kubernetesPart
+	policies   *policiesPart
+
+	manager *pods.Pods
+}
+
+// Start restores the pods saved before the restart.
+func (p *podsPart) Start(_ context.Context, r *runner) error {
+	cfg := pods.Config{
+		Tables: p.tables, Identities: p.identities.allocator, Node: p.node.info, Log: p.log,
+		File:         filepath.Join(p.cfg.StateDir, "endpoints.json"),
+		Admit:        p.admit,
+		Away:         func() bool { return !p.store.etcd.Status().Connected },
+		Encrypted:    p.cfg.Encryption.Mode != identity.EncryptOff,
+		OutsideChain: p.cilium.primary,
+	}
+	source := p.kubernetes.source
+	if source != nil {
+		cfg.Kubernetes = source
+	}
+	p.manager = pods.New(cfg)
+	if source != nil {
+		source.OnPodLabels(p.manager.Relabel)
+	}
+	r.api.Pods = p.manager
+	r.Report(api.ProblemPodNetwork, p.manager.Problems, func() []string {
+		return clustermesh.LostClaims(p.tables, p.node.info.NodeName())
+	})
+	r.Go(p.manager.Run)
+	return p.manager.Restore()
+}
+
+// admit prepares a connected pod for its first process.
+func (p *podsPart) admit(ctx context.Context, ep identity.Endpoint) error {
+	p.bigTCP.addPod(ep)
+	return p.policies.enforcer.Admit(ctx, ep)
+}

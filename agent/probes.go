@@ -1,0 +1,99 @@
+package agent
+
+import (
+	"context"
+	"errors"
+	"sync"
+	"time"
+
+	"causeway/agent/api"
+	"causeway/agent/links"
+	"causeway/agent/peers"
+	"causeway/clustermesh/table"
+	"causeway/datapath"
+	"causeway/identity"
+)
+
+// probesPart probes the datapath to other nodes, to find blocked ports and path MTUs
+// and to measure RTTs.
+type probesPart struct {
+	cfg        *Config
+	tables     *table.Tables
+	transit    *transitPart
+	datapath   *datapathPart
+	encryption *encryptionPart
+	node       *nodePart
+	gossip     *gossipPart `start:"later"`
+
+	echo      *datapath.Echo
+	closeEcho func()
+	links     *links.Links
+}
+
+func (p *probesPart) Start(_ context.Context, r *runner) (err error) {
+	if p.echo, err = p.datapath.bpf.OpenEcho(); err != nil {
+		return err
+	}
+	p.closeEcho = sync.OnceFunc(func() { _ = p.echo.Close() })
+	enc, ports := p.encryption.enc, p.encryption.ports
+	p.links = links.New(links.Config{
+		Tables: p.tables, Self: p.node.info.NodeName(), Echo: p.echo, MTU: enc.MTU(), MTUTo: enc.MTUTo,
+		LinkDown: p.linkDown, Narrowed: p.encryption.tunnels.SetMTU, Renew: enc.Renew, Closed: ports.Closed,
+	})
+	own := &links.Own{
+		Cluster: p.cfg.Cluster.Name, Links: p.links, Ports: ports, Gossip: p.cfg.Gossip.Port,
+		Alive: func() []identity.Node { return liveNodes(p.tables, p.cfg.Cluster.Name) }, Dropped: peers.Dropped,
+	}
+	r.Report(api.ProblemBlocked, own.Problems)
+	r.Go(p.dispatchReplies)
+	if !p.cfg.Cluster.Chained { // otherwise another CNI plugin carries traffic within the cluster
+		r.Go(own.Run)
+	}
+	return nil
+}
+
+func (p *probesPart) Close() error {
+	p.closeEcho()
+	return nil
+}
+
+// dispatchReplies dispatches echo replies to links and gossip.
+func (p *probesPart) dispatchReplies(ctx context.Context) error {
+	stop := context.AfterFunc(ctx, p.closeEcho)
+	defer stop()
+	for answer := range p.echo.Answers() {
+		if p.links.Answered(answer) {
+			continue
+		}
+		p.gossip.member.Answered(answer.Node, answer.Nonce, answer.At)
+	}
+	if ctx.Err() == nil {
+		return errors.New("can no longer read datapath probe replies")
+	}
+	return nil
+}
+
+// linkDown reports whether a peer is on the transit path, and this node has no
+// working link to it. It takes no lock of gossip or links, which call it.
+func (p *probesPart) linkDown(cluster string) bool {
+	nodes := p.tables.Nodes
+	for row := range nodes.Prefix(p.tables.DB.ReadTxn(), nodes.ByKey(cluster+"/")) {
+		return row.Object.Path == identity.PathTransit && !p.transit.client.Up(cluster)
+	}
+	return false
+}
+
+// roundTrips returns the RTT to each peer: that of the pod path if it was
+// measured, or else that of gossip.
+func (p *probesPart) roundTrips() map[string]time.Duration {
+	rtts := map[string]time.Duration{}
+	for row := range p.tables.Reaches.All(p.tables.DB.ReadTxn()) {
+		if row.Object.RTT > 0 {
+			rtts[row.Object.Cluster] = time.Duration(row.Object.RTT * float64(time.Millisecond))
+		}
+	}
+	for cluster, rtt := range p.links.RoundTrips() {
+		rtts[cluster] = rtt
+	}
+	return rtts
+}

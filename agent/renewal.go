@@ -1,0 +1,71 @@
+package agent
+
+import (
+	"context"
+	"os"
+	"sync/atomic"
+	"time"
+
+	"causeway/agent/api"
+	"causeway/identity/pki"
+	"causeway/internal/trust/nodecreds"
+	"causeway/internal/wait"
+)
+
+// renewalPart renews this node's etcd credential, and migrates the node away from
+// shared credentials. When the node has new ones, it restarts the agent with
+// [nodecreds.ErrChanged].
+type renewalPart struct {
+	noClose
+	cfg         *Config
+	credentials *credentialsPart
+	store       *storePart
+
+	// mode is the cluster's credential mode, once it has been read.
+	mode atomic.Pointer[string]
+}
+
+// Start runs the tasks immediately, because later parts wait for etcd, which may
+// reject the current credential.
+func (p *renewalPart) Start(_ context.Context, r *runner) error {
+	r.api.Credentials = p.status
+	if p.cfg.nodeCredentials() {
+		r.GoNow(func(ctx context.Context) error { return p.credentials.keeper.Run(ctx, p.store.etcd) })
+	}
+	r.GoNow(p.watchMode)
+	return nil
+}
+
+func (p *renewalPart) watchMode(ctx context.Context) error {
+	return nodecreds.WatchMode(ctx, p.store.etcd, func(mode string) error {
+		if p.mode.Store(&mode); mode != api.CredentialsMigrating {
+			return nil
+		}
+		return p.migrate(ctx)
+	})
+}
+
+// migrate takes this node's next step away from shared credentials.
+func (p *renewalPart) migrate(ctx context.Context) error {
+	for k := p.credentials.keeper; k != nil && ctx.Err() == nil; wait.Sleep(ctx, time.Second) {
+		if p.cfg.nodeCredentials() {
+			if nodecreds.MarkMigrated(ctx, p.store.etcd, p.cfg.Node.Name) == nil {
+				return nil
+			}
+		} else if k.Renew(ctx) == nil {
+			return nodecreds.ErrChanged
+		}
+	}
+	return nil
+}
+
+func (p *renewalPart) status() (out api.OwnCredentials) {
+	if mode := p.mode.Load(); mode != nil {
+		out.Mode = *mode
+	}
+	text, _ := os.ReadFile(p.cfg.KVStore.CertFile) // etcd's status reports a missing file
+	if cert, err := pki.ParseCert(text); err == nil {
+		out.User, out.Expires = cert.Subject.CommonName, cert.NotAfter
+	}
+	return out
+}

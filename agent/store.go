@@ -1,0 +1,74 @@
+package agent
+
+import (
+	"context"
+	"fmt"
+	"log/slog"
+	"net"
+	"time"
+
+	"causeway/agent/peers"
+	"causeway/clustermesh"
+	"causeway/kvstore"
+)
+
+// storePart is the client of the local etcd, which need not be reachable yet. It
+// also holds the set of watched etcds, to which peersPart adds the peers'.
+type storePart struct {
+	cfg    *Config
+	log    *slog.Logger
+	roster *clustermesh.Roster
+
+	etcd     kvstore.Store
+	channels *peers.Channels
+	// listed is closed when the tables have the local etcd's first listing.
+	listed chan struct{}
+	// resolver resolves the names of etcd's pods. It is nil if etcd does not
+	// run in Kubernetes.
+	resolver *net.Resolver
+}
+
+func (p *storePart) Start(ctx context.Context, r *runner) (err error) {
+	k, name := p.cfg.KVStore, p.cfg.Cluster.Name
+	if err := p.setupResolver(); err != nil {
+		return err
+	}
+	p.etcd, err = kvstore.Dial(ctx, kvstore.Config{
+		Endpoints: k.Endpoints, CAFile: k.CAFile, CertFile: k.CertFile, KeyFile: k.KeyFile,
+		Log: p.log.With("store", name), Dial: p.dialer(),
+		Inspect: true, Nodes: p.roster.Nodes,
+	})
+	if err != nil {
+		return fmt.Errorf("etcd of cluster %s: %w", name, err)
+	}
+	p.channels = peers.NewChannels(&peers.Channel{Cluster: name, ID: p.cfg.Cluster.ID, Local: true, Store: p.etcd})
+	p.listed = make(chan struct{})
+	r.api.Channels = p.channels
+	return nil
+}
+
+func (p *storePart) Close() error { return p.etcd.Close() }
+
+// own returns the local cluster's channel.
+func (p *storePart) own() *peers.Channel { return p.channels.Own() }
+
+// peersGrace is how long after the agent's start new proxies wait for peers'
+// etcds to be read. An unreachable peer must not hold up this cluster's
+// requests.
+const peersGrace = 15 * time.Second
+
+// synced reports whether the clusters' etcds have been read. If derived is true,
+// the rows derived from their entries must be in the tables too. Peers are
+// ignored from peersGrace after started. See proxy.Feed.Ready.
+func (p *storePart) synced(derived bool, started time.Time) bool {
+	for _, c := range p.channels.All() {
+		synced := c.Follower.State().Synced
+		if derived {
+			synced = p.channels.IsSynced(c.ID)
+		}
+		if !synced && (c.Local || time.Since(started) < peersGrace) {
+			return false
+		}
+	}
+	return true
+}

@@ -1,0 +1,65 @@
+package agent
+
+import (
+	"cmp"
+	"context"
+	"log/slog"
+	"net/netip"
+	"time"
+
+	"causeway/agent/tunnels"
+	"causeway/datapath"
+	"causeway/tunnel"
+	"causeway/tunnel/transit"
+)
+
+// underlayPart finds the interface between nodes, and derives the pod MTUs from it.
+type underlayPart struct {
+	noClose
+	cfg        *Config
+	log        *slog.Logger
+	nodeNumber *nodeNumberPart
+
+	index int
+	mtu   tunnels.MTUs
+}
+
+func (p *underlayPart) Start(_ context.Context, r *runner) (err error) {
+	node, self := p.cfg.Node.Address, p.nodeNumber.self()
+	if p.index, p.mtu.Underlay, err = tunnel.FindUnderlay(node); err != nil {
+		return cmp.Or(datapath.Check(), err) // report an unsupported machine first
+	}
+	if other := p.cfg.Node.OtherAddress; other.IsValid() {
+		if _, _, err := tunnel.FindUnderlay(other); err != nil {
+			p.log.Warn("ignoring the node's address in the other IP family", "address", other, "error", err)
+			p.cfg.Node.OtherAddress = netip.Addr{}
+		}
+	}
+	p.mtu.Plain = tunnel.PodMTU(p.mtu.Underlay, node)
+	p.mtu.Encrypted = tunnel.EncryptedPodMTU(p.mtu.Underlay, node, self.TunnelAddress(0))
+	p.mtu.Transit = tunnel.EncryptedPodMTU(p.mtu.Underlay-transit.Overhead, node, self.TunnelAddress(0))
+	r.Go(p.watchCarrier)
+	return nil
+}
+
+// netlinkRetry is the delay before a failed link watch is retried. A burst of
+// changes can overflow the kernel's event queue.
+const netlinkRetry = time.Second
+
+// watchCarrier makes the node reachable as soon as its link recovers. It is
+// only an optimization: packets flow without it.
+func (p *underlayPart) watchCarrier(ctx context.Context) error {
+	for {
+		err := tunnel.WatchCarrier(ctx, p.cfg.Node.Address)
+		if err == nil {
+			return nil
+		}
+		p.log.Warn("failed to configure the underlay; recovery from a link failure may take a second longer",
+			"error", err)
+		select {
+		case <-time.After(netlinkRetry):
+		case <-ctx.Done():
+			return nil
+		}
+	}
+}

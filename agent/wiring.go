@@ -1,0 +1,229 @@
+package agent
+
+import (
+	"log/slog"
+
+	"causeway/clustermesh"
+	"causeway/clustermesh/table"
+	"causeway/identity"
+)
+
+// wire returns the agent's parts in start order, each with its dependencies.
+// TestStartOrder has the reasons for the orders that no dependency implies.
+//
+// The parts cilium, clusterID, underlay and datapath fill in the settings of cfg
+// that depend on the node. The others only read it.
+func wire(cfg *Config, log *slog.Logger, clock clock, tables *table.Tables) []part {
+	refusals := table.NewRefusals()
+	roster := clustermesh.NewRoster(tables, identity.NodeName{Cluster: cfg.Cluster.Name, Node: cfg.Node.Name})
+	var (
+		localAPI      localAPIPart
+		cilium        ciliumPart
+		vxlanPort     vxlanPortPart
+		credentials   credentialsPart
+		store         storePart
+		clusterID     clusterIDPart
+		nodeNumber    nodeNumberPart
+		transit       transitPart
+		underlay      underlayPart
+		wireGuard     wireGuardPart
+		datapath      datapathPart
+		routes        routesPart
+		firewall      firewallPart
+		encryption    encryptionPart
+		upkeep        upkeepPart
+		bigTCP        bigTCPPart
+		node          nodePart
+		services      servicesPart
+		identities    identitiesPart
+		flows         flowsPart
+		flowSinks     flowSinksPart
+		gatewayRows   gatewayRowsPart
+		gatewayPath   gatewayPathPart
+		kubernetes    kubernetesPart
+		inspection    inspectionPart
+		policies      policiesPart
+		flowCollector flowCollectorPart
+		pods          podsPart
+		departed      departedPart
+		export        exportPart
+		probes        probesPart
+		gossip        gossipPart
+		keyring       keyringPart
+		peering       peeringPart
+		gatewayProxy  gatewayProxyPart
+		l7Proxy       l7ProxyPart
+		prune         prunePart
+		followers     followersPart
+		peers         peersPart
+	)
+	return []part{
+		// Open the listeners, and reject a node that cannot run the agent. The
+		// local API comes before any change to the node, so that a second agent
+		// fails before it touches a running one's state.
+		&tablesPart{tables: tables},
+		set(&localAPI, localAPIPart{cfg: cfg, log: log, clock: clock, tables: tables, refusals: refusals}),
+		set(&cilium, ciliumPart{cfg: cfg, log: log, tables: tables}),
+		set(&vxlanPort, vxlanPortPart{cfg: cfg}),
+		&metricsPart{cfg: cfg, localAPI: &localAPI},
+		&xdsPart{cfg: cfg, clock: clock, tables: tables, peering: &peering},
+
+		// Connect to etcd, and determine the cluster ID and the node number,
+		// which the datapath needs when it loads.
+		set(&credentials, credentialsPart{cfg: cfg, log: log, clock: clock}),
+		set(&store, storePart{cfg: cfg, log: log, roster: roster}),
+		&renewalPart{cfg: cfg, credentials: &credentials, store: &store},
+		set(&clusterID, clusterIDPart{cfg: cfg, log: log, store: &store}),
+		set(&nodeNumber, nodeNumberPart{cfg: cfg, log: log, store: &store}),
+
+		// Set up the kernel. The BPF programs come before encryption, because
+		// their guard keeps traffic that requires it from leaving in plaintext.
+		set(&transit, transitPart{cfg: cfg, log: log}),
+		set(&underlay, underlayPart{cfg: cfg, log: log, nodeNumber: &nodeNumber}),
+		set(&wireGuard, wireGuardPart{cfg: cfg, log: log, nodeNumber: &nodeNumber, underlay: &underlay}),
+		set(&datapath, datapathPart{
+			cfg: cfg, log: log, tables: tables, cilium: &cilium, nodeNumber: &nodeNumber, underlay: &underlay,
+		}),
+		set(&routes, routesPart{cfg: cfg, nodeNumber: &nodeNumber, datapath: &datapath}),
+		set(&firewall, firewallPart{cfg: cfg, log: log, nodeNumber: &nodeNumber, datapath: &datapath}),
+		set(&encryption, encryptionPart{
+			cfg: cfg, log: log, tables: tables, store: &store, nodeNumber: &nodeNumber, transit: &transit,
+			underlay: &underlay, wireGuard: &wireGuard, datapath: &datapath, node: &node,
+		}),
+		set(&upkeep, upkeepPart{
+			cfg: cfg, log: log, cilium: &cilium, vxlanPort: &vxlanPort, nodeNumber: &nodeNumber,
+			underlay: &underlay, datapath: &datapath, routes: &routes, firewall: &firewall, pods: &pods,
+		}),
+		set(&bigTCP, bigTCPPart{cfg: cfg, log: log, tables: tables, datapath: &datapath, upkeep: &upkeep}),
+
+		// Create the sources of the tables, and restore their saved state.
+		set(&node, nodePart{
+			cfg: cfg, log: log, tables: tables, nodeNumber: &nodeNumber, transit: &transit, datapath: &datapath,
+			encryption: &encryption,
+		}),
+		set(&services, servicesPart{
+			cfg: cfg, log: log, tables: tables, refusals: refusals, cilium: &cilium, store: &store, routes: &routes,
+			node: &node,
+		}),
+		&interfacesPart{log: log, datapath: &datapath, services: &services, gatewayPath: &gatewayPath},
+		set(&identities, identitiesPart{cfg: cfg, log: log, roster: roster, store: &store, pods: &pods}),
+		&clusterDrainPart{cfg: cfg, log: log, tables: tables, store: &store, services: &services, peers: &peers},
+		set(&flows, flowsPart{cfg: cfg, tables: tables, store: &store, node: &node, peering: &peering}),
+		set(&flowSinks, flowSinksPart{cfg: cfg, log: log, flows: &flows}),
+		set(&gatewayRows, gatewayRowsPart{cfg: cfg, log: log, tables: tables, store: &store}),
+		set(&gatewayPath, gatewayPathPart{
+			cfg: cfg, log: log, tables: tables, store: &store, datapath: &datapath, routes: &routes,
+			upkeep: &upkeep, node: &node, gatewayRows: &gatewayRows,
+		}),
+		set(&kubernetes, kubernetesPart{
+			cfg: cfg, log: log, tables: tables, refusals: refusals, cilium: &cilium, transit: &transit, node: &node,
+			services: &services,
+		}),
+		set(&inspection, inspectionPart{
+			cfg: cfg, log: log, credentials: &credentials, store: &store, kubernetes: &kubernetes,
+		}),
+		set(&policies, policiesPart{
+			cfg: cfg, log: log, tables: tables, cilium: &cilium, store: &store, datapath: &datapath, node: &node,
+			services: &services, gatewayPath: &gatewayPath, kubernetes: &kubernetes, inspection: &inspection,
+			peering: &peering, l7Proxy: &l7Proxy,
+		}),
+		set(&flowCollector, flowCollectorPart{
+			log: log, tables: tables, store: &store, datapath: &datapath, node: &node, services: &services,
+			flows: &flows, flowSinks: &flowSinks, policies: &policies,
+		}),
+		set(&pods, podsPart{
+			cfg: cfg, log: log, tables: tables, cilium: &cilium, store: &store, bigTCP: &bigTCP, node: &node,
+			identities: &identities, kubernetes: &kubernetes, policies: &policies,
+		}),
+		&workloadIdentityPart{
+			cfg: cfg, log: log, tables: tables, credentials: &credentials, store: &store, services: &services,
+			kubernetes: &kubernetes,
+		},
+		set(&departed, departedPart{
+			cfg: cfg, log: log, tables: tables, roster: roster, credentials: &credentials, store: &store,
+			kubernetes: &kubernetes,
+		}),
+		set(&export, exportPart{
+			cfg: cfg, log: log, tables: tables, store: &store, services: &services, kubernetes: &kubernetes,
+			policies: &policies, departed: &departed, gossip: &gossip,
+		}),
+		&gatewayObjectsPart{
+			cfg: cfg, log: log, tables: tables, store: &store, gatewayRows: &gatewayRows, gatewayPath: &gatewayPath,
+		},
+
+		// Create the protocols between nodes and between clusters.
+		set(&probes, probesPart{
+			cfg: cfg, tables: tables, transit: &transit, datapath: &datapath, encryption: &encryption, node: &node,
+			gossip: &gossip,
+		}),
+		set(&gossip, gossipPart{
+			cfg: cfg, log: log, tables: tables, refusals: refusals, store: &store, node: &node, export: &export,
+			probes: &probes,
+		}),
+		set(&keyring, keyringPart{cfg: cfg, log: log, store: &store, gossip: &gossip}),
+		&revokedPart{cfg: cfg, store: &store, gossip: &gossip},
+		&transitLinksPart{log: log, transit: &transit, encryption: &encryption, gossip: &gossip},
+		set(&peering, peeringPart{
+			cfg: cfg, log: log, clock: clock, tables: tables, refusals: refusals, store: &store,
+			clusterID: &clusterID, transit: &transit, datapath: &datapath, node: &node, flows: &flows,
+			policies: &policies, gossip: &gossip, keyring: &keyring, peers: &peers,
+		}),
+
+		// Supervise the proxies.
+		set(&gatewayProxy, gatewayProxyPart{
+			cfg: cfg, log: log, tables: tables, store: &store, datapath: &datapath, node: &node,
+			services: &services, gatewayRows: &gatewayRows, kubernetes: &kubernetes, flowCollector: &flowCollector,
+			probes: &probes,
+		}),
+		set(&l7Proxy, l7ProxyPart{
+			cfg: cfg, log: log, tables: tables, store: &store, datapath: &datapath, node: &node,
+			services: &services, gatewayRows: &gatewayRows, inspection: &inspection, policies: &policies,
+			flowCollector: &flowCollector, probes: &probes, gatewayProxy: &gatewayProxy,
+		}),
+		&resetsPart{
+			cfg: cfg, log: log, tables: tables, datapath: &datapath, node: &node, services: &services,
+			gatewayProxy: &gatewayProxy, l7Proxy: &l7Proxy,
+		},
+
+		// Contact other nodes, and watch the etcds. Handshakes and peers start
+		// their tasks immediately, so the parts that those call are above.
+		set(&prune, prunePart{
+			cfg: cfg, store: &store, transit: &transit, encryption: &encryption, node: &node, services: &services,
+			kubernetes: &kubernetes, pods: &pods, gossip: &gossip,
+		}),
+		set(&followers, followersPart{
+			cfg: cfg, log: log, clock: clock, tables: tables, refusals: refusals, roster: roster, store: &store,
+			transit: &transit, datapath: &datapath, node: &node, services: &services, identities: &identities,
+			export: &export, prune: &prune,
+		}),
+		&handshakesPart{encryption: &encryption},
+		set(&peers, peersPart{
+			cfg: cfg, log: log, clock: clock, tables: tables, refusals: refusals, credentials: &credentials,
+			store: &store, transit: &transit, encryption: &encryption, node: &node, probes: &probes,
+			gossip: &gossip, peering: &peering, prune: &prune, followers: &followers,
+		}),
+		&rosterPart{cfg: cfg, log: log, roster: roster, store: &store, peers: &peers},
+		&transitConfigPart{
+			cfg: cfg, log: log, tables: tables, store: &store, transit: &transit, node: &node,
+			kubernetes: &kubernetes, peering: &peering,
+		},
+
+		// Apply the tables, and serve the remaining APIs.
+		&reconcilersPart{
+			log: log, tables: tables, store: &store, clusterID: &clusterID, nodeNumber: &nodeNumber,
+			datapath: &datapath, routes: &routes, encryption: &encryption, node: &node,
+		},
+		&movesPart{log: log, tables: tables, store: &store, datapath: &datapath, node: &node},
+		&udpSocketsPart{log: log, tables: tables, datapath: &datapath},
+		&healthChecksPart{cfg: cfg, log: log, tables: tables, node: &node, kubernetes: &kubernetes},
+		&remoteAPIPart{cfg: cfg, log: log, tables: tables, localAPI: &localAPI, kubernetes: &kubernetes},
+		&hubblePart{cfg: cfg, clock: clock, flows: &flows, peering: &peering},
+		&startedPart{cfg: cfg, log: log, datapath: &datapath},
+	}
+}
+
+// set initializes a part in place, so that others can refer to it.
+func set[P any](p *P, value P) *P {
+	*p = value
+	return p
+}

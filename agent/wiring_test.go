@@ -1,0 +1,76 @@
+package agent
+
+import (
+	"log/slog"
+	"reflect"
+	"slices"
+	"testing"
+	"time"
+
+	"causeway/clustermesh"
+	"causeway/clustermesh/table"
+	"causeway/clustermesh/table/tabletest"
+)
+
+func wiredParts(t *testing.T) []part {
+	return wire(new(Config), slog.New(slog.DiscardHandler), clock{offset: time.Minute}, tabletest.New(t))
+}
+
+// A dependency that wire omits would otherwise show only as a nil dereference in
+// the code path that uses it.
+func TestPartsHaveTheirDependencies(t *testing.T) {
+	shared := []reflect.Type{
+		reflect.TypeFor[*Config](), reflect.TypeFor[*slog.Logger](), reflect.TypeFor[clock](),
+		reflect.TypeFor[*table.Tables](), reflect.TypeFor[*table.Refusals](), reflect.TypeFor[*clustermesh.Roster](),
+	}
+	parts := wiredParts(t)
+	for i, p := range parts {
+		for field, value := range reflect.ValueOf(p).Elem().Fields() {
+			isPart := field.Type.Implements(reflect.TypeFor[part]())
+			if !isPart && !slices.Contains(shared, field.Type) {
+				continue
+			}
+			if value.IsZero() {
+				t.Errorf("%T.%s is not set", p, field.Name)
+				continue
+			}
+			if !isPart {
+				continue
+			}
+			at := slices.IndexFunc(parts, func(other part) bool { return reflect.ValueOf(other).Equal(value) })
+			if at < 0 {
+				t.Errorf("%T.%s is not in the list of parts", p, field.Name)
+			} else if later, tagged := at > i, field.Tag.Get("start") == "later"; later != tagged {
+				t.Errorf(`%T.%s starts later: %t, but is tagged start:"later": %t`, p, field.Name, later, tagged)
+			}
+		}
+	}
+}
+
+// TestStartOrder lists the orders that the parts' dependencies do not imply.
+func TestStartOrder(t *testing.T) {
+	var names []string
+	for _, p := range wiredParts(t) {
+		names = append(names, reflect.TypeOf(p).Elem().Name())
+	}
+	for _, order := range []struct{ first, then, why string }{
+		{"tables", "localAPI", "the database stops last"},
+		{"localAPI", "cilium", "a second agent must fail before it removes devices"},
+		{"cilium", "transit", "it changes the WireGuard ports"},
+		{"vxlanPort", "datapath", "the primary CNI plugin keeps its port"},
+		{"credentials", "store", "it writes the certificate that the etcd client reads"},
+		{"renewal", "clusterID", "etcd may reject the current credential"},
+		{"clusterID", "underlay", "tunnel addresses and the datapath contain the ID"},
+		{"transit", "datapath", "transit links come up while the programs load"},
+		{"wireGuard", "datapath", "userspace WireGuard starts while the programs load"},
+		{"bigTCP", "gatewayPath", "the upkeep runs its checks in the order in which they were added"},
+		{"node", "handshakes", "it publishes new WireGuard keys"},
+		{"handshakes", "peers", "other nodes learn of this run as early as possible"},
+		{"peers", "reconcilers", "the first prune removes the state of clusters that are no longer peers"},
+	} {
+		first, then := slices.Index(names, order.first+"Part"), slices.Index(names, order.then+"Part")
+		if first < 0 || then < first {
+			t.Errorf("%s must start before %s: %s", order.first, order.then, order.why)
+		}
+	}
+}
