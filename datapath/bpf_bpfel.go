@@ -694,13 +694,13 @@ const (
 	bpfMapTcpPeers            = "tcp_peers"
 	bpfMapTranslations        = "translations"
 	bpfMapUdpPeers            = "udp_peers"
+	bpfVarChainedCluster      = "chained_cluster"
 	bpfVarFlowsEnabled        = "flows_enabled"
 	bpfVarGatewayUid          = "gateway_uid"
 	bpfVarNodeAddress         = "node_address"
 	bpfVarNodeOther           = "node_other"
 	bpfVarNumberedCluster     = "numbered_cluster"
 	bpfVarOwnCluster          = "own_cluster"
-	bpfVarTunnelIfindex       = "tunnel_ifindex"
 	bpfVarUnusedAddressKind   = "unused_address_kind"
 	bpfVarUnusedAffinity      = "unused_affinity"
 	bpfVarUnusedAlgorithm     = "unused_algorithm"
@@ -826,13 +826,13 @@ type bpfMapSpecs struct {
 //
 // It can be passed ebpf.CollectionSpec.Assign.
 type bpfVariableSpecs struct {
+	ChainedCluster      *ebpf.VariableSpec `ebpf:"chained_cluster"`
 	FlowsEnabled        *ebpf.VariableSpec `ebpf:"flows_enabled"`
 	GatewayUid          *ebpf.VariableSpec `ebpf:"gateway_uid"`
 	NodeAddress         *ebpf.VariableSpec `ebpf:"node_address"`
 	NodeOther           *ebpf.VariableSpec `ebpf:"node_other"`
 	NumberedCluster     *ebpf.VariableSpec `ebpf:"numbered_cluster"`
 	OwnCluster          *ebpf.VariableSpec `ebpf:"own_cluster"`
-	TunnelIfindex       *ebpf.VariableSpec `ebpf:"tunnel_ifindex"`
 	UnusedAddressKind   *ebpf.VariableSpec `ebpf:"unused_address_kind"`
 	UnusedAffinity      *ebpf.VariableSpec `ebpf:"unused_affinity"`
 	UnusedAlgorithm     *ebpf.VariableSpec `ebpf:"unused_algorithm"`
@@ -980,13 +980,13 @@ func (m *bpfMaps) Close() error {
 //
 // It can be passed to loadBpfObjects or ebpf.CollectionSpec.LoadAndAssign.
 type bpfVariables struct {
+	ChainedCluster      *ebpf.Variable `ebpf:"chained_cluster"`
 	FlowsEnabled        *ebpf.Variable `ebpf:"flows_enabled"`
 	GatewayUid          *ebpf.Variable `ebpf:"gateway_uid"`
 	NodeAddress         *ebpf.Variable `ebpf:"node_address"`
 	NodeOther           *ebpf.Variable `ebpf:"node_other"`
 	NumberedCluster     *ebpf.Variable `ebpf:"numbered_cluster"`
 	OwnCluster          *ebpf.Variable `ebpf:"own_cluster"`
-	TunnelIfindex       *ebpf.Variable `ebpf:"tunnel_ifindex"`
 	UnusedAddressKind   *ebpf.Variable `ebpf:"unused_address_kind"`
 	UnusedAffinity      *ebpf.Variable `ebpf:"unused_affinity"`
 	UnusedAlgorithm     *ebpf.Variable `ebpf:"unused_algorithm"`

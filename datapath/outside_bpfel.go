@@ -64,7 +64,6 @@ const (
 	outsideMapTranslations     = "translations"
 	outsideProgFromOutside     = "from_outside"
 	outsideProgToOutside       = "to_outside"
-	outsideVarBesideCilium     = "beside_cilium"
 	outsideVarChainedCluster   = "chained_cluster"
 	outsideVarFlowsEnabled     = "flows_enabled"
 	outsideVarGatewayUid       = "gateway_uid"
@@ -183,7 +182,6 @@ type outsideMapSpecs struct {
 //
 // It can be passed ebpf.CollectionSpec.Assign.
 type outsideVariableSpecs struct {
-	BesideCilium    *ebpf.VariableSpec `ebpf:"beside_cilium"`
 	ChainedCluster  *ebpf.VariableSpec `ebpf:"chained_cluster"`
 	FlowsEnabled    *ebpf.VariableSpec `ebpf:"flows_enabled"`
 	GatewayUid      *ebpf.VariableSpec `ebpf:"gateway_uid"`
@@ -323,7 +321,6 @@ func (m *outsideMaps) Close() error {
 //
 // It can be passed to loadOutsideObjects or ebpf.CollectionSpec.LoadAndAssign.
 type outsideVariables struct {
-	BesideCilium    *ebpf.Variable `ebpf:"beside_cilium"`
 	ChainedCluster  *ebpf.Variable `ebpf:"chained_cluster"`
 	FlowsEnabled    *ebpf.Variable `ebpf:"flows_enabled"`
 	GatewayUid      *ebpf.Variable `ebpf:"gateway_uid"`

@@ -65,7 +65,6 @@ const (
 	overlayMapTranslations     = "translations"
 	overlayProgFromOverlay     = "from_overlay"
 	overlayProgToOverlay       = "to_overlay"
-	overlayVarBesideCilium     = "beside_cilium"
 	overlayVarChainedCluster   = "chained_cluster"
 	overlayVarFlowsEnabled     = "flows_enabled"
 	overlayVarGatewayUid       = "gateway_uid"
@@ -186,7 +185,6 @@ type overlayMapSpecs struct {
 //
 // It can be passed ebpf.CollectionSpec.Assign.
 type overlayVariableSpecs struct {
-	BesideCilium    *ebpf.VariableSpec `ebpf:"beside_cilium"`
 	ChainedCluster  *ebpf.VariableSpec `ebpf:"chained_cluster"`
 	FlowsEnabled    *ebpf.VariableSpec `ebpf:"flows_enabled"`
 	GatewayUid      *ebpf.VariableSpec `ebpf:"gateway_uid"`
@@ -329,7 +327,6 @@ func (m *overlayMaps) Close() error {
 //
 // It can be passed to loadOverlayObjects or ebpf.CollectionSpec.LoadAndAssign.
 type overlayVariables struct {
-	BesideCilium    *ebpf.Variable `ebpf:"beside_cilium"`
 	ChainedCluster  *ebpf.Variable `ebpf:"chained_cluster"`
 	FlowsEnabled    *ebpf.Variable `ebpf:"flows_enabled"`
 	GatewayUid      *ebpf.Variable `ebpf:"gateway_uid"`

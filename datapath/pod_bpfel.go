@@ -54,7 +54,6 @@ const (
 	podMapSlots            = "slots"
 	podMapTranslations     = "translations"
 	podProgFromPod         = "from_pod"
-	podVarBesideCilium     = "beside_cilium"
 	podVarChainedCluster   = "chained_cluster"
 	podVarFlowsEnabled     = "flows_enabled"
 	podVarGatewayUid       = "gateway_uid"
@@ -161,7 +160,6 @@ type podMapSpecs struct {
 //
 // It can be passed ebpf.CollectionSpec.Assign.
 type podVariableSpecs struct {
-	BesideCilium    *ebpf.VariableSpec `ebpf:"beside_cilium"`
 	ChainedCluster  *ebpf.VariableSpec `ebpf:"chained_cluster"`
 	FlowsEnabled    *ebpf.VariableSpec `ebpf:"flows_enabled"`
 	GatewayUid      *ebpf.VariableSpec `ebpf:"gateway_uid"`
@@ -281,7 +279,6 @@ func (m *podMaps) Close() error {
 //
 // It can be passed to loadPodObjects or ebpf.CollectionSpec.LoadAndAssign.
 type podVariables struct {
-	BesideCilium    *ebpf.Variable `ebpf:"beside_cilium"`
 	ChainedCluster  *ebpf.Variable `ebpf:"chained_cluster"`
 	FlowsEnabled    *ebpf.Variable `ebpf:"flows_enabled"`
 	GatewayUid      *ebpf.Variable `ebpf:"gateway_uid"`

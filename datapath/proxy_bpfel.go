@@ -32,7 +32,6 @@ const (
 	proxyMapServices         = "services"
 	proxyMapSlots            = "slots"
 	proxyProgToProxy         = "to_proxy"
-	proxyVarFlowsEnabled     = "flows_enabled"
 	proxyVarGatewayUid       = "gateway_uid"
 	proxyVarNodeAddress      = "node_address"
 	proxyVarNodeOther        = "node_other"
@@ -110,7 +109,6 @@ type proxyMapSpecs struct {
 //
 // It can be passed ebpf.CollectionSpec.Assign.
 type proxyVariableSpecs struct {
-	FlowsEnabled   *ebpf.VariableSpec `ebpf:"flows_enabled"`
 	GatewayUid     *ebpf.VariableSpec `ebpf:"gateway_uid"`
 	NodeAddress    *ebpf.VariableSpec `ebpf:"node_address"`
 	NodeOther      *ebpf.VariableSpec `ebpf:"node_other"`
@@ -179,7 +177,6 @@ func (m *proxyMaps) Close() error {
 //
 // It can be passed to loadProxyObjects or ebpf.CollectionSpec.LoadAndAssign.
 type proxyVariables struct {
-	FlowsEnabled   *ebpf.Variable `ebpf:"flows_enabled"`
 	GatewayUid     *ebpf.Variable `ebpf:"gateway_uid"`
 	NodeAddress    *ebpf.Variable `ebpf:"node_address"`
 	NodeOther      *ebpf.Variable `ebpf:"node_other"`

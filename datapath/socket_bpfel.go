@@ -28,7 +28,6 @@ const (
 	socketMapFlowEvents       = "flow_events"
 	socketMapFlowLimits       = "flow_limits"
 	socketMapFlowTable        = "flow_table"
-	socketMapFlows            = "flows"
 	socketMapFrontends        = "frontends"
 	socketMapGatewayIps       = "gateway_ips"
 	socketMapGatewayListeners = "gateway_listeners"
@@ -38,13 +37,10 @@ const (
 	socketMapL7Fallbacks      = "l7_fallbacks"
 	socketMapL7Listeners      = "l7_listeners"
 	socketMapLearned          = "learned"
-	socketMapNat              = "nat"
 	socketMapNodes            = "nodes"
-	socketMapPolicyPrograms   = "policy_programs"
 	socketMapPolicySockets    = "policy_sockets"
 	socketMapServices         = "services"
 	socketMapSessions         = "sessions"
-	socketMapSightings        = "sightings"
 	socketMapSlots            = "slots"
 	socketMapSplits           = "splits"
 	socketMapTcpPeers         = "tcp_peers"
@@ -60,11 +56,10 @@ const (
 	socketProgSendmsg6        = "sendmsg6"
 	socketProgSockRelease     = "sock_release"
 	socketVarBesideCilium     = "beside_cilium"
+	socketVarChainedCluster   = "chained_cluster"
 	socketVarFlowsEnabled     = "flows_enabled"
 	socketVarGatewayUid       = "gateway_uid"
-	socketVarNodeAddress      = "node_address"
 	socketVarNodeNamespace    = "node_namespace"
-	socketVarNodeOther        = "node_other"
 	socketVarNumberedCluster  = "numbered_cluster"
 	socketVarOwnCluster       = "own_cluster"
 	socketVarPodSideAddress   = "pod_side_address"
@@ -141,7 +136,6 @@ type socketMapSpecs struct {
 	FlowEvents       *ebpf.MapSpec `ebpf:"flow_events"`
 	FlowLimits       *ebpf.MapSpec `ebpf:"flow_limits"`
 	FlowTable        *ebpf.MapSpec `ebpf:"flow_table"`
-	Flows            *ebpf.MapSpec `ebpf:"flows"`
 	Frontends        *ebpf.MapSpec `ebpf:"frontends"`
 	GatewayIps       *ebpf.MapSpec `ebpf:"gateway_ips"`
 	GatewayListeners *ebpf.MapSpec `ebpf:"gateway_listeners"`
@@ -151,13 +145,10 @@ type socketMapSpecs struct {
 	L7Fallbacks      *ebpf.MapSpec `ebpf:"l7_fallbacks"`
 	L7Listeners      *ebpf.MapSpec `ebpf:"l7_listeners"`
 	Learned          *ebpf.MapSpec `ebpf:"learned"`
-	Nat              *ebpf.MapSpec `ebpf:"nat"`
 	Nodes            *ebpf.MapSpec `ebpf:"nodes"`
-	PolicyPrograms   *ebpf.MapSpec `ebpf:"policy_programs"`
 	PolicySockets    *ebpf.MapSpec `ebpf:"policy_sockets"`
 	Services         *ebpf.MapSpec `ebpf:"services"`
 	Sessions         *ebpf.MapSpec `ebpf:"sessions"`
-	Sightings        *ebpf.MapSpec `ebpf:"sightings"`
 	Slots            *ebpf.MapSpec `ebpf:"slots"`
 	Splits           *ebpf.MapSpec `ebpf:"splits"`
 	TcpPeers         *ebpf.MapSpec `ebpf:"tcp_peers"`
@@ -170,11 +161,10 @@ type socketMapSpecs struct {
 // It can be passed ebpf.CollectionSpec.Assign.
 type socketVariableSpecs struct {
 	BesideCilium    *ebpf.VariableSpec `ebpf:"beside_cilium"`
+	ChainedCluster  *ebpf.VariableSpec `ebpf:"chained_cluster"`
 	FlowsEnabled    *ebpf.VariableSpec `ebpf:"flows_enabled"`
 	GatewayUid      *ebpf.VariableSpec `ebpf:"gateway_uid"`
-	NodeAddress     *ebpf.VariableSpec `ebpf:"node_address"`
 	NodeNamespace   *ebpf.VariableSpec `ebpf:"node_namespace"`
-	NodeOther       *ebpf.VariableSpec `ebpf:"node_other"`
 	NumberedCluster *ebpf.VariableSpec `ebpf:"numbered_cluster"`
 	OwnCluster      *ebpf.VariableSpec `ebpf:"own_cluster"`
 	PodSideAddress  *ebpf.VariableSpec `ebpf:"pod_side_address"`
@@ -214,7 +204,6 @@ type socketMaps struct {
 	FlowEvents       *ebpf.Map `ebpf:"flow_events"`
 	FlowLimits       *ebpf.Map `ebpf:"flow_limits"`
 	FlowTable        *ebpf.Map `ebpf:"flow_table"`
-	Flows            *ebpf.Map `ebpf:"flows"`
 	Frontends        *ebpf.Map `ebpf:"frontends"`
 	GatewayIps       *ebpf.Map `ebpf:"gateway_ips"`
 	GatewayListeners *ebpf.Map `ebpf:"gateway_listeners"`
@@ -224,13 +213,10 @@ type socketMaps struct {
 	L7Fallbacks      *ebpf.Map `ebpf:"l7_fallbacks"`
 	L7Listeners      *ebpf.Map `ebpf:"l7_listeners"`
 	Learned          *ebpf.Map `ebpf:"learned"`
-	Nat              *ebpf.Map `ebpf:"nat"`
 	Nodes            *ebpf.Map `ebpf:"nodes"`
-	PolicyPrograms   *ebpf.Map `ebpf:"policy_programs"`
 	PolicySockets    *ebpf.Map `ebpf:"policy_sockets"`
 	Services         *ebpf.Map `ebpf:"services"`
 	Sessions         *ebpf.Map `ebpf:"sessions"`
-	Sightings        *ebpf.Map `ebpf:"sightings"`
 	Slots            *ebpf.Map `ebpf:"slots"`
 	Splits           *ebpf.Map `ebpf:"splits"`
 	TcpPeers         *ebpf.Map `ebpf:"tcp_peers"`
@@ -252,7 +238,6 @@ func (m *socketMaps) Close() error {
 		m.FlowEvents,
 		m.FlowLimits,
 		m.FlowTable,
-		m.Flows,
 		m.Frontends,
 		m.GatewayIps,
 		m.GatewayListeners,
@@ -262,13 +247,10 @@ func (m *socketMaps) Close() error {
 		m.L7Fallbacks,
 		m.L7Listeners,
 		m.Learned,
-		m.Nat,
 		m.Nodes,
-		m.PolicyPrograms,
 		m.PolicySockets,
 		m.Services,
 		m.Sessions,
-		m.Sightings,
 		m.Slots,
 		m.Splits,
 		m.TcpPeers,
@@ -282,11 +264,10 @@ func (m *socketMaps) Close() error {
 // It can be passed to loadSocketObjects or ebpf.CollectionSpec.LoadAndAssign.
 type socketVariables struct {
 	BesideCilium    *ebpf.Variable `ebpf:"beside_cilium"`
+	ChainedCluster  *ebpf.Variable `ebpf:"chained_cluster"`
 	FlowsEnabled    *ebpf.Variable `ebpf:"flows_enabled"`
 	GatewayUid      *ebpf.Variable `ebpf:"gateway_uid"`
-	NodeAddress     *ebpf.Variable `ebpf:"node_address"`
 	NodeNamespace   *ebpf.Variable `ebpf:"node_namespace"`
-	NodeOther       *ebpf.Variable `ebpf:"node_other"`
 	NumberedCluster *ebpf.Variable `ebpf:"numbered_cluster"`
 	OwnCluster      *ebpf.Variable `ebpf:"own_cluster"`
 	PodSideAddress  *ebpf.Variable `ebpf:"pod_side_address"`

@@ -25,8 +25,6 @@ type trackerFlowSweep struct {
 // Used for safe lookups in a Collection or CollectionSpec.
 const (
 	trackerMapAddresses        = "addresses"
-	trackerMapAliasRanges      = "alias_ranges"
-	trackerMapAliases          = "aliases"
 	trackerMapBackends         = "backends"
 	trackerMapDrops            = "drops"
 	trackerMapEchoAnswers      = "echo_answers"
@@ -38,7 +36,6 @@ const (
 	trackerMapFlowLimits       = "flow_limits"
 	trackerMapFlowTable        = "flow_table"
 	trackerMapFlowWork         = "flow_work"
-	trackerMapFlows            = "flows"
 	trackerMapFrontends        = "frontends"
 	trackerMapGatewayIps       = "gateway_ips"
 	trackerMapGatewayListeners = "gateway_listeners"
@@ -53,24 +50,19 @@ const (
 	trackerMapOutsideFrontends = "outside_frontends"
 	trackerMapOutsideUsed      = "outside_used"
 	trackerMapOwnAddresses     = "own_addresses"
-	trackerMapPolicyPrograms   = "policy_programs"
 	trackerMapServices         = "services"
-	trackerMapSightings        = "sightings"
 	trackerMapSlots            = "slots"
 	trackerMapTranslations     = "translations"
 	trackerProgCountToPod      = "count_to_pod"
 	trackerProgSweepFlows      = "sweep_flows"
-	trackerVarBesideCilium     = "beside_cilium"
 	trackerVarChainedCluster   = "chained_cluster"
 	trackerVarFlowsEnabled     = "flows_enabled"
 	trackerVarGatewayUid       = "gateway_uid"
 	trackerVarNodeAddress      = "node_address"
 	trackerVarNodeOther        = "node_other"
-	trackerVarNumberedCluster  = "numbered_cluster"
 	trackerVarOwnCluster       = "own_cluster"
 	trackerVarPodSideAddress   = "pod_side_address"
 	trackerVarPodSideOther     = "pod_side_other"
-	trackerVarTunnelIfindex    = "tunnel_ifindex"
 	trackerVarVxlanPort        = "vxlan_port"
 )
 
@@ -125,8 +117,6 @@ type trackerProgramSpecs struct {
 // It can be passed ebpf.CollectionSpec.Assign.
 type trackerMapSpecs struct {
 	Addresses        *ebpf.MapSpec `ebpf:"addresses"`
-	AliasRanges      *ebpf.MapSpec `ebpf:"alias_ranges"`
-	Aliases          *ebpf.MapSpec `ebpf:"aliases"`
 	Backends         *ebpf.MapSpec `ebpf:"backends"`
 	Drops            *ebpf.MapSpec `ebpf:"drops"`
 	EchoAnswers      *ebpf.MapSpec `ebpf:"echo_answers"`
@@ -138,7 +128,6 @@ type trackerMapSpecs struct {
 	FlowLimits       *ebpf.MapSpec `ebpf:"flow_limits"`
 	FlowTable        *ebpf.MapSpec `ebpf:"flow_table"`
 	FlowWork         *ebpf.MapSpec `ebpf:"flow_work"`
-	Flows            *ebpf.MapSpec `ebpf:"flows"`
 	Frontends        *ebpf.MapSpec `ebpf:"frontends"`
 	GatewayIps       *ebpf.MapSpec `ebpf:"gateway_ips"`
 	GatewayListeners *ebpf.MapSpec `ebpf:"gateway_listeners"`
@@ -153,9 +142,7 @@ type trackerMapSpecs struct {
 	OutsideFrontends *ebpf.MapSpec `ebpf:"outside_frontends"`
 	OutsideUsed      *ebpf.MapSpec `ebpf:"outside_used"`
 	OwnAddresses     *ebpf.MapSpec `ebpf:"own_addresses"`
-	PolicyPrograms   *ebpf.MapSpec `ebpf:"policy_programs"`
 	Services         *ebpf.MapSpec `ebpf:"services"`
-	Sightings        *ebpf.MapSpec `ebpf:"sightings"`
 	Slots            *ebpf.MapSpec `ebpf:"slots"`
 	Translations     *ebpf.MapSpec `ebpf:"translations"`
 }
@@ -164,18 +151,15 @@ type trackerMapSpecs struct {
 //
 // It can be passed ebpf.CollectionSpec.Assign.
 type trackerVariableSpecs struct {
-	BesideCilium    *ebpf.VariableSpec `ebpf:"beside_cilium"`
-	ChainedCluster  *ebpf.VariableSpec `ebpf:"chained_cluster"`
-	FlowsEnabled    *ebpf.VariableSpec `ebpf:"flows_enabled"`
-	GatewayUid      *ebpf.VariableSpec `ebpf:"gateway_uid"`
-	NodeAddress     *ebpf.VariableSpec `ebpf:"node_address"`
-	NodeOther       *ebpf.VariableSpec `ebpf:"node_other"`
-	NumberedCluster *ebpf.VariableSpec `ebpf:"numbered_cluster"`
-	OwnCluster      *ebpf.VariableSpec `ebpf:"own_cluster"`
-	PodSideAddress  *ebpf.VariableSpec `ebpf:"pod_side_address"`
-	PodSideOther    *ebpf.VariableSpec `ebpf:"pod_side_other"`
-	TunnelIfindex   *ebpf.VariableSpec `ebpf:"tunnel_ifindex"`
-	VxlanPort       *ebpf.VariableSpec `ebpf:"vxlan_port"`
+	ChainedCluster *ebpf.VariableSpec `ebpf:"chained_cluster"`
+	FlowsEnabled   *ebpf.VariableSpec `ebpf:"flows_enabled"`
+	GatewayUid     *ebpf.VariableSpec `ebpf:"gateway_uid"`
+	NodeAddress    *ebpf.VariableSpec `ebpf:"node_address"`
+	NodeOther      *ebpf.VariableSpec `ebpf:"node_other"`
+	OwnCluster     *ebpf.VariableSpec `ebpf:"own_cluster"`
+	PodSideAddress *ebpf.VariableSpec `ebpf:"pod_side_address"`
+	PodSideOther   *ebpf.VariableSpec `ebpf:"pod_side_other"`
+	VxlanPort      *ebpf.VariableSpec `ebpf:"vxlan_port"`
 }
 
 // trackerObjects contains all objects after they have been loaded into the kernel.
@@ -199,8 +183,6 @@ func (o *trackerObjects) Close() error {
 // It can be passed to loadTrackerObjects or ebpf.CollectionSpec.LoadAndAssign.
 type trackerMaps struct {
 	Addresses        *ebpf.Map `ebpf:"addresses"`
-	AliasRanges      *ebpf.Map `ebpf:"alias_ranges"`
-	Aliases          *ebpf.Map `ebpf:"aliases"`
 	Backends         *ebpf.Map `ebpf:"backends"`
 	Drops            *ebpf.Map `ebpf:"drops"`
 	EchoAnswers      *ebpf.Map `ebpf:"echo_answers"`
@@ -212,7 +194,6 @@ type trackerMaps struct {
 	FlowLimits       *ebpf.Map `ebpf:"flow_limits"`
 	FlowTable        *ebpf.Map `ebpf:"flow_table"`
 	FlowWork         *ebpf.Map `ebpf:"flow_work"`
-	Flows            *ebpf.Map `ebpf:"flows"`
 	Frontends        *ebpf.Map `ebpf:"frontends"`
 	GatewayIps       *ebpf.Map `ebpf:"gateway_ips"`
 	GatewayListeners *ebpf.Map `ebpf:"gateway_listeners"`
@@ -227,9 +208,7 @@ type trackerMaps struct {
 	OutsideFrontends *ebpf.Map `ebpf:"outside_frontends"`
 	OutsideUsed      *ebpf.Map `ebpf:"outside_used"`
 	OwnAddresses     *ebpf.Map `ebpf:"own_addresses"`
-	PolicyPrograms   *ebpf.Map `ebpf:"policy_programs"`
 	Services         *ebpf.Map `ebpf:"services"`
-	Sightings        *ebpf.Map `ebpf:"sightings"`
 	Slots            *ebpf.Map `ebpf:"slots"`
 	Translations     *ebpf.Map `ebpf:"translations"`
 }
@@ -237,8 +216,6 @@ type trackerMaps struct {
 func (m *trackerMaps) Close() error {
 	return _TrackerClose(
 		m.Addresses,
-		m.AliasRanges,
-		m.Aliases,
 		m.Backends,
 		m.Drops,
 		m.EchoAnswers,
@@ -250,7 +227,6 @@ func (m *trackerMaps) Close() error {
 		m.FlowLimits,
 		m.FlowTable,
 		m.FlowWork,
-		m.Flows,
 		m.Frontends,
 		m.GatewayIps,
 		m.GatewayListeners,
@@ -265,9 +241,7 @@ func (m *trackerMaps) Close() error {
 		m.OutsideFrontends,
 		m.OutsideUsed,
 		m.OwnAddresses,
-		m.PolicyPrograms,
 		m.Services,
-		m.Sightings,
 		m.Slots,
 		m.Translations,
 	)
@@ -277,18 +251,15 @@ func (m *trackerMaps) Close() error {
 //
 // It can be passed to loadTrackerObjects or ebpf.CollectionSpec.LoadAndAssign.
 type trackerVariables struct {
-	BesideCilium    *ebpf.Variable `ebpf:"beside_cilium"`
-	ChainedCluster  *ebpf.Variable `ebpf:"chained_cluster"`
-	FlowsEnabled    *ebpf.Variable `ebpf:"flows_enabled"`
-	GatewayUid      *ebpf.Variable `ebpf:"gateway_uid"`
-	NodeAddress     *ebpf.Variable `ebpf:"node_address"`
-	NodeOther       *ebpf.Variable `ebpf:"node_other"`
-	NumberedCluster *ebpf.Variable `ebpf:"numbered_cluster"`
-	OwnCluster      *ebpf.Variable `ebpf:"own_cluster"`
-	PodSideAddress  *ebpf.Variable `ebpf:"pod_side_address"`
-	PodSideOther    *ebpf.Variable `ebpf:"pod_side_other"`
-	TunnelIfindex   *ebpf.Variable `ebpf:"tunnel_ifindex"`
-	VxlanPort       *ebpf.Variable `ebpf:"vxlan_port"`
+	ChainedCluster *ebpf.Variable `ebpf:"chained_cluster"`
+	FlowsEnabled   *ebpf.Variable `ebpf:"flows_enabled"`
+	GatewayUid     *ebpf.Variable `ebpf:"gateway_uid"`
+	NodeAddress    *ebpf.Variable `ebpf:"node_address"`
+	NodeOther      *ebpf.Variable `ebpf:"node_other"`
+	OwnCluster     *ebpf.Variable `ebpf:"own_cluster"`
+	PodSideAddress *ebpf.Variable `ebpf:"pod_side_address"`
+	PodSideOther   *ebpf.Variable `ebpf:"pod_side_other"`
+	VxlanPort      *ebpf.Variable `ebpf:"vxlan_port"`
 }
 
 // trackerPrograms contains all programs after they have been loaded into the kernel.

@@ -17,8 +17,6 @@ import (
 // Used for safe lookups in a Collection or CollectionSpec.
 const (
 	underlayMapAddresses        = "addresses"
-	underlayMapAliasRanges      = "alias_ranges"
-	underlayMapAliases          = "aliases"
 	underlayMapBackends         = "backends"
 	underlayMapDrops            = "drops"
 	underlayMapEchoAnswers      = "echo_answers"
@@ -29,7 +27,6 @@ const (
 	underlayMapFlowLimits       = "flow_limits"
 	underlayMapFlowTable        = "flow_table"
 	underlayMapFlowWork         = "flow_work"
-	underlayMapFlows            = "flows"
 	underlayMapFrontends        = "frontends"
 	underlayMapGatewayIps       = "gateway_ips"
 	underlayMapGatewayListeners = "gateway_listeners"
@@ -44,26 +41,21 @@ const (
 	underlayMapOutsideFrontends = "outside_frontends"
 	underlayMapOutsideUsed      = "outside_used"
 	underlayMapOwnAddresses     = "own_addresses"
-	underlayMapPolicyPrograms   = "policy_programs"
 	underlayMapRefused          = "refused"
 	underlayMapServices         = "services"
-	underlayMapSightings        = "sightings"
 	underlayMapSlots            = "slots"
 	underlayMapTranslations     = "translations"
 	underlayProgFromUnderlay    = "from_underlay"
 	underlayProgToUnderlay      = "to_underlay"
-	underlayVarBesideCilium     = "beside_cilium"
 	underlayVarChainedCluster   = "chained_cluster"
 	underlayVarFlowsEnabled     = "flows_enabled"
 	underlayVarGatewayUid       = "gateway_uid"
 	underlayVarLinkHeaderLen    = "link_header_len"
 	underlayVarNodeAddress      = "node_address"
 	underlayVarNodeOther        = "node_other"
-	underlayVarNumberedCluster  = "numbered_cluster"
 	underlayVarOwnCluster       = "own_cluster"
 	underlayVarPodSideAddress   = "pod_side_address"
 	underlayVarPodSideOther     = "pod_side_other"
-	underlayVarTunnelIfindex    = "tunnel_ifindex"
 	underlayVarVxlanPort        = "vxlan_port"
 )
 
@@ -118,8 +110,6 @@ type underlayProgramSpecs struct {
 // It can be passed ebpf.CollectionSpec.Assign.
 type underlayMapSpecs struct {
 	Addresses        *ebpf.MapSpec `ebpf:"addresses"`
-	AliasRanges      *ebpf.MapSpec `ebpf:"alias_ranges"`
-	Aliases          *ebpf.MapSpec `ebpf:"aliases"`
 	Backends         *ebpf.MapSpec `ebpf:"backends"`
 	Drops            *ebpf.MapSpec `ebpf:"drops"`
 	EchoAnswers      *ebpf.MapSpec `ebpf:"echo_answers"`
@@ -130,7 +120,6 @@ type underlayMapSpecs struct {
 	FlowLimits       *ebpf.MapSpec `ebpf:"flow_limits"`
 	FlowTable        *ebpf.MapSpec `ebpf:"flow_table"`
 	FlowWork         *ebpf.MapSpec `ebpf:"flow_work"`
-	Flows            *ebpf.MapSpec `ebpf:"flows"`
 	Frontends        *ebpf.MapSpec `ebpf:"frontends"`
 	GatewayIps       *ebpf.MapSpec `ebpf:"gateway_ips"`
 	GatewayListeners *ebpf.MapSpec `ebpf:"gateway_listeners"`
@@ -145,10 +134,8 @@ type underlayMapSpecs struct {
 	OutsideFrontends *ebpf.MapSpec `ebpf:"outside_frontends"`
 	OutsideUsed      *ebpf.MapSpec `ebpf:"outside_used"`
 	OwnAddresses     *ebpf.MapSpec `ebpf:"own_addresses"`
-	PolicyPrograms   *ebpf.MapSpec `ebpf:"policy_programs"`
 	Refused          *ebpf.MapSpec `ebpf:"refused"`
 	Services         *ebpf.MapSpec `ebpf:"services"`
-	Sightings        *ebpf.MapSpec `ebpf:"sightings"`
 	Slots            *ebpf.MapSpec `ebpf:"slots"`
 	Translations     *ebpf.MapSpec `ebpf:"translations"`
 }
@@ -157,19 +144,16 @@ type underlayMapSpecs struct {
 //
 // It can be passed ebpf.CollectionSpec.Assign.
 type underlayVariableSpecs struct {
-	BesideCilium    *ebpf.VariableSpec `ebpf:"beside_cilium"`
-	ChainedCluster  *ebpf.VariableSpec `ebpf:"chained_cluster"`
-	FlowsEnabled    *ebpf.VariableSpec `ebpf:"flows_enabled"`
-	GatewayUid      *ebpf.VariableSpec `ebpf:"gateway_uid"`
-	LinkHeaderLen   *ebpf.VariableSpec `ebpf:"link_header_len"`
-	NodeAddress     *ebpf.VariableSpec `ebpf:"node_address"`
-	NodeOther       *ebpf.VariableSpec `ebpf:"node_other"`
-	NumberedCluster *ebpf.VariableSpec `ebpf:"numbered_cluster"`
-	OwnCluster      *ebpf.VariableSpec `ebpf:"own_cluster"`
-	PodSideAddress  *ebpf.VariableSpec `ebpf:"pod_side_address"`
-	PodSideOther    *ebpf.VariableSpec `ebpf:"pod_side_other"`
-	TunnelIfindex   *ebpf.VariableSpec `ebpf:"tunnel_ifindex"`
-	VxlanPort       *ebpf.VariableSpec `ebpf:"vxlan_port"`
+	ChainedCluster *ebpf.VariableSpec `ebpf:"chained_cluster"`
+	FlowsEnabled   *ebpf.VariableSpec `ebpf:"flows_enabled"`
+	GatewayUid     *ebpf.VariableSpec `ebpf:"gateway_uid"`
+	LinkHeaderLen  *ebpf.VariableSpec `ebpf:"link_header_len"`
+	NodeAddress    *ebpf.VariableSpec `ebpf:"node_address"`
+	NodeOther      *ebpf.VariableSpec `ebpf:"node_other"`
+	OwnCluster     *ebpf.VariableSpec `ebpf:"own_cluster"`
+	PodSideAddress *ebpf.VariableSpec `ebpf:"pod_side_address"`
+	PodSideOther   *ebpf.VariableSpec `ebpf:"pod_side_other"`
+	VxlanPort      *ebpf.VariableSpec `ebpf:"vxlan_port"`
 }
 
 // underlayObjects contains all objects after they have been loaded into the kernel.
@@ -193,8 +177,6 @@ func (o *underlayObjects) Close() error {
 // It can be passed to loadUnderlayObjects or ebpf.CollectionSpec.LoadAndAssign.
 type underlayMaps struct {
 	Addresses        *ebpf.Map `ebpf:"addresses"`
-	AliasRanges      *ebpf.Map `ebpf:"alias_ranges"`
-	Aliases          *ebpf.Map `ebpf:"aliases"`
 	Backends         *ebpf.Map `ebpf:"backends"`
 	Drops            *ebpf.Map `ebpf:"drops"`
 	EchoAnswers      *ebpf.Map `ebpf:"echo_answers"`
@@ -205,7 +187,6 @@ type underlayMaps struct {
 	FlowLimits       *ebpf.Map `ebpf:"flow_limits"`
 	FlowTable        *ebpf.Map `ebpf:"flow_table"`
 	FlowWork         *ebpf.Map `ebpf:"flow_work"`
-	Flows            *ebpf.Map `ebpf:"flows"`
 	Frontends        *ebpf.Map `ebpf:"frontends"`
 	GatewayIps       *ebpf.Map `ebpf:"gateway_ips"`
 	GatewayListeners *ebpf.Map `ebpf:"gateway_listeners"`
@@ -220,10 +201,8 @@ type underlayMaps struct {
 	OutsideFrontends *ebpf.Map `ebpf:"outside_frontends"`
 	OutsideUsed      *ebpf.Map `ebpf:"outside_used"`
 	OwnAddresses     *ebpf.Map `ebpf:"own_addresses"`
-	PolicyPrograms   *ebpf.Map `ebpf:"policy_programs"`
 	Refused          *ebpf.Map `ebpf:"refused"`
 	Services         *ebpf.Map `ebpf:"services"`
-	Sightings        *ebpf.Map `ebpf:"sightings"`
 	Slots            *ebpf.Map `ebpf:"slots"`
 	Translations     *ebpf.Map `ebpf:"translations"`
 }
@@ -231,8 +210,6 @@ type underlayMaps struct {
 func (m *underlayMaps) Close() error {
 	return _UnderlayClose(
 		m.Addresses,
-		m.AliasRanges,
-		m.Aliases,
 		m.Backends,
 		m.Drops,
 		m.EchoAnswers,
@@ -243,7 +220,6 @@ func (m *underlayMaps) Close() error {
 		m.FlowLimits,
 		m.FlowTable,
 		m.FlowWork,
-		m.Flows,
 		m.Frontends,
 		m.GatewayIps,
 		m.GatewayListeners,
@@ -258,10 +234,8 @@ func (m *underlayMaps) Close() error {
 		m.OutsideFrontends,
 		m.OutsideUsed,
 		m.OwnAddresses,
-		m.PolicyPrograms,
 		m.Refused,
 		m.Services,
-		m.Sightings,
 		m.Slots,
 		m.Translations,
 	)
@@ -271,19 +245,16 @@ func (m *underlayMaps) Close() error {
 //
 // It can be passed to loadUnderlayObjects or ebpf.CollectionSpec.LoadAndAssign.
 type underlayVariables struct {
-	BesideCilium    *ebpf.Variable `ebpf:"beside_cilium"`
-	ChainedCluster  *ebpf.Variable `ebpf:"chained_cluster"`
-	FlowsEnabled    *ebpf.Variable `ebpf:"flows_enabled"`
-	GatewayUid      *ebpf.Variable `ebpf:"gateway_uid"`
-	LinkHeaderLen   *ebpf.Variable `ebpf:"link_header_len"`
-	NodeAddress     *ebpf.Variable `ebpf:"node_address"`
-	NodeOther       *ebpf.Variable `ebpf:"node_other"`
-	NumberedCluster *ebpf.Variable `ebpf:"numbered_cluster"`
-	OwnCluster      *ebpf.Variable `ebpf:"own_cluster"`
-	PodSideAddress  *ebpf.Variable `ebpf:"pod_side_address"`
-	PodSideOther    *ebpf.Variable `ebpf:"pod_side_other"`
-	TunnelIfindex   *ebpf.Variable `ebpf:"tunnel_ifindex"`
-	VxlanPort       *ebpf.Variable `ebpf:"vxlan_port"`
+	ChainedCluster *ebpf.Variable `ebpf:"chained_cluster"`
+	FlowsEnabled   *ebpf.Variable `ebpf:"flows_enabled"`
+	GatewayUid     *ebpf.Variable `ebpf:"gateway_uid"`
+	LinkHeaderLen  *ebpf.Variable `ebpf:"link_header_len"`
+	NodeAddress    *ebpf.Variable `ebpf:"node_address"`
+	NodeOther      *ebpf.Variable `ebpf:"node_other"`
+	OwnCluster     *ebpf.Variable `ebpf:"own_cluster"`
+	PodSideAddress *ebpf.Variable `ebpf:"pod_side_address"`
+	PodSideOther   *ebpf.Variable `ebpf:"pod_side_other"`
+	VxlanPort      *ebpf.Variable `ebpf:"vxlan_port"`
 }
 
 // underlayPrograms contains all programs after they have been loaded into the kernel.

@@ -17,8 +17,6 @@ import (
 // Used for safe lookups in a Collection or CollectionSpec.
 const (
 	wireguardMapAddresses         = "addresses"
-	wireguardMapAliasRanges       = "alias_ranges"
-	wireguardMapAliases           = "aliases"
 	wireguardMapBackends          = "backends"
 	wireguardMapDrops             = "drops"
 	wireguardMapEchoAnswers       = "echo_answers"
@@ -29,7 +27,6 @@ const (
 	wireguardMapFlowLimits        = "flow_limits"
 	wireguardMapFlowTable         = "flow_table"
 	wireguardMapFlowWork          = "flow_work"
-	wireguardMapFlows             = "flows"
 	wireguardMapFrontends         = "frontends"
 	wireguardMapGatewayIps        = "gateway_ips"
 	wireguardMapGatewayListeners  = "gateway_listeners"
@@ -44,26 +41,21 @@ const (
 	wireguardMapOutsideFrontends  = "outside_frontends"
 	wireguardMapOutsideUsed       = "outside_used"
 	wireguardMapOwnAddresses      = "own_addresses"
-	wireguardMapPolicyPrograms    = "policy_programs"
 	wireguardMapServices          = "services"
-	wireguardMapSightings         = "sightings"
 	wireguardMapSlots             = "slots"
 	wireguardMapTranslations      = "translations"
 	wireguardProgFromWireguard    = "from_wireguard"
 	wireguardProgToWireguard      = "to_wireguard"
-	wireguardVarBesideCilium      = "beside_cilium"
 	wireguardVarChainedCluster    = "chained_cluster"
 	wireguardVarFlowsEnabled      = "flows_enabled"
 	wireguardVarGatewayUid        = "gateway_uid"
 	wireguardVarMeshTunnelAddress = "mesh_tunnel_address"
 	wireguardVarNodeAddress       = "node_address"
 	wireguardVarNodeOther         = "node_other"
-	wireguardVarNumberedCluster   = "numbered_cluster"
 	wireguardVarOwnCluster        = "own_cluster"
 	wireguardVarPodSideAddress    = "pod_side_address"
 	wireguardVarPodSideOther      = "pod_side_other"
 	wireguardVarTunnelAddress     = "tunnel_address"
-	wireguardVarTunnelIfindex     = "tunnel_ifindex"
 	wireguardVarVxlanPort         = "vxlan_port"
 	wireguardVarWireguardTag      = "wireguard_tag"
 )
@@ -119,8 +111,6 @@ type wireguardProgramSpecs struct {
 // It can be passed ebpf.CollectionSpec.Assign.
 type wireguardMapSpecs struct {
 	Addresses        *ebpf.MapSpec `ebpf:"addresses"`
-	AliasRanges      *ebpf.MapSpec `ebpf:"alias_ranges"`
-	Aliases          *ebpf.MapSpec `ebpf:"aliases"`
 	Backends         *ebpf.MapSpec `ebpf:"backends"`
 	Drops            *ebpf.MapSpec `ebpf:"drops"`
 	EchoAnswers      *ebpf.MapSpec `ebpf:"echo_answers"`
@@ -131,7 +121,6 @@ type wireguardMapSpecs struct {
 	FlowLimits       *ebpf.MapSpec `ebpf:"flow_limits"`
 	FlowTable        *ebpf.MapSpec `ebpf:"flow_table"`
 	FlowWork         *ebpf.MapSpec `ebpf:"flow_work"`
-	Flows            *ebpf.MapSpec `ebpf:"flows"`
 	Frontends        *ebpf.MapSpec `ebpf:"frontends"`
 	GatewayIps       *ebpf.MapSpec `ebpf:"gateway_ips"`
 	GatewayListeners *ebpf.MapSpec `ebpf:"gateway_listeners"`
@@ -146,9 +135,7 @@ type wireguardMapSpecs struct {
 	OutsideFrontends *ebpf.MapSpec `ebpf:"outside_frontends"`
 	OutsideUsed      *ebpf.MapSpec `ebpf:"outside_used"`
 	OwnAddresses     *ebpf.MapSpec `ebpf:"own_addresses"`
-	PolicyPrograms   *ebpf.MapSpec `ebpf:"policy_programs"`
 	Services         *ebpf.MapSpec `ebpf:"services"`
-	Sightings        *ebpf.MapSpec `ebpf:"sightings"`
 	Slots            *ebpf.MapSpec `ebpf:"slots"`
 	Translations     *ebpf.MapSpec `ebpf:"translations"`
 }
@@ -157,19 +144,16 @@ type wireguardMapSpecs struct {
 //
 // It can be passed ebpf.CollectionSpec.Assign.
 type wireguardVariableSpecs struct {
-	BesideCilium      *ebpf.VariableSpec `ebpf:"beside_cilium"`
 	ChainedCluster    *ebpf.VariableSpec `ebpf:"chained_cluster"`
 	FlowsEnabled      *ebpf.VariableSpec `ebpf:"flows_enabled"`
 	GatewayUid        *ebpf.VariableSpec `ebpf:"gateway_uid"`
 	MeshTunnelAddress *ebpf.VariableSpec `ebpf:"mesh_tunnel_address"`
 	NodeAddress       *ebpf.VariableSpec `ebpf:"node_address"`
 	NodeOther         *ebpf.VariableSpec `ebpf:"node_other"`
-	NumberedCluster   *ebpf.VariableSpec `ebpf:"numbered_cluster"`
 	OwnCluster        *ebpf.VariableSpec `ebpf:"own_cluster"`
 	PodSideAddress    *ebpf.VariableSpec `ebpf:"pod_side_address"`
 	PodSideOther      *ebpf.VariableSpec `ebpf:"pod_side_other"`
 	TunnelAddress     *ebpf.VariableSpec `ebpf:"tunnel_address"`
-	TunnelIfindex     *ebpf.VariableSpec `ebpf:"tunnel_ifindex"`
 	VxlanPort         *ebpf.VariableSpec `ebpf:"vxlan_port"`
 	WireguardTag      *ebpf.VariableSpec `ebpf:"wireguard_tag"`
 }
@@ -195,8 +179,6 @@ func (o *wireguardObjects) Close() error {
 // It can be passed to loadWireguardObjects or ebpf.CollectionSpec.LoadAndAssign.
 type wireguardMaps struct {
 	Addresses        *ebpf.Map `ebpf:"addresses"`
-	AliasRanges      *ebpf.Map `ebpf:"alias_ranges"`
-	Aliases          *ebpf.Map `ebpf:"aliases"`
 	Backends         *ebpf.Map `ebpf:"backends"`
 	Drops            *ebpf.Map `ebpf:"drops"`
 	EchoAnswers      *ebpf.Map `ebpf:"echo_answers"`
@@ -207,7 +189,6 @@ type wireguardMaps struct {
 	FlowLimits       *ebpf.Map `ebpf:"flow_limits"`
 	FlowTable        *ebpf.Map `ebpf:"flow_table"`
 	FlowWork         *ebpf.Map `ebpf:"flow_work"`
-	Flows            *ebpf.Map `ebpf:"flows"`
 	Frontends        *ebpf.Map `ebpf:"frontends"`
 	GatewayIps       *ebpf.Map `ebpf:"gateway_ips"`
 	GatewayListeners *ebpf.Map `ebpf:"gateway_listeners"`
@@ -222,9 +203,7 @@ type wireguardMaps struct {
 	OutsideFrontends *ebpf.Map `ebpf:"outside_frontends"`
 	OutsideUsed      *ebpf.Map `ebpf:"outside_used"`
 	OwnAddresses     *ebpf.Map `ebpf:"own_addresses"`
-	PolicyPrograms   *ebpf.Map `ebpf:"policy_programs"`
 	Services         *ebpf.Map `ebpf:"services"`
-	Sightings        *ebpf.Map `ebpf:"sightings"`
 	Slots            *ebpf.Map `ebpf:"slots"`
 	Translations     *ebpf.Map `ebpf:"translations"`
 }
@@ -232,8 +211,6 @@ type wireguardMaps struct {
 func (m *wireguardMaps) Close() error {
 	return _WireguardClose(
 		m.Addresses,
-		m.AliasRanges,
-		m.Aliases,
 		m.Backends,
 		m.Drops,
 		m.EchoAnswers,
@@ -244,7 +221,6 @@ func (m *wireguardMaps) Close() error {
 		m.FlowLimits,
 		m.FlowTable,
 		m.FlowWork,
-		m.Flows,
 		m.Frontends,
 		m.GatewayIps,
 		m.GatewayListeners,
@@ -259,9 +235,7 @@ func (m *wireguardMaps) Close() error {
 		m.OutsideFrontends,
 		m.OutsideUsed,
 		m.OwnAddresses,
-		m.PolicyPrograms,
 		m.Services,
-		m.Sightings,
 		m.Slots,
 		m.Translations,
 	)
@@ -271,19 +245,16 @@ func (m *wireguardMaps) Close() error {
 //
 // It can be passed to loadWireguardObjects or ebpf.CollectionSpec.LoadAndAssign.
 type wireguardVariables struct {
-	BesideCilium      *ebpf.Variable `ebpf:"beside_cilium"`
 	ChainedCluster    *ebpf.Variable `ebpf:"chained_cluster"`
 	FlowsEnabled      *ebpf.Variable `ebpf:"flows_enabled"`
 	GatewayUid        *ebpf.Variable `ebpf:"gateway_uid"`
 	MeshTunnelAddress *ebpf.Variable `ebpf:"mesh_tunnel_address"`
 	NodeAddress       *ebpf.Variable `ebpf:"node_address"`
 	NodeOther         *ebpf.Variable `ebpf:"node_other"`
-	NumberedCluster   *ebpf.Variable `ebpf:"numbered_cluster"`
 	OwnCluster        *ebpf.Variable `ebpf:"own_cluster"`
 	PodSideAddress    *ebpf.Variable `ebpf:"pod_side_address"`
 	PodSideOther      *ebpf.Variable `ebpf:"pod_side_other"`
 	TunnelAddress     *ebpf.Variable `ebpf:"tunnel_address"`
-	TunnelIfindex     *ebpf.Variable `ebpf:"tunnel_ifindex"`
 	VxlanPort         *ebpf.Variable `ebpf:"vxlan_port"`
 	WireguardTag      *ebpf.Variable `ebpf:"wireguard_tag"`
 }

@@ -1,19 +1,27 @@
-/* What a pod sends that another CNI plugin has connected: tc ingress on the node's end of its veth, ahead of the bridge or routes that the plugin has there. What
- * goes to another cluster is taken, with the pod's own address, before anybody translates it. All else passes, if policies allow it. */
+/* Pod egress in chained mode: tc ingress on the host side of a veth that another CNI
+ * plugin created, ahead of that plugin's bridge or routes. Packets to other clusters
+ * are tunneled from here, before anything can source-NAT them. All others pass, subject
+ * to policy. */
 #include "lib/addresses.h"
+#include "lib/alias_ranges.h"
 #include "lib/cilium.h"
 #include "lib/drops.h"
 #include "lib/endpoints.h"
-#include "lib/flowtrack.h"
+#include "lib/flow_stats.h"
+#include "lib/flow_track.h"
 #include "lib/gateway.h"
+#include "lib/identity.h"
 #include "lib/net.h"
+#include "lib/policy_call.h"
+#include "lib/policy_programs.h"
 #include "lib/send.h"
+#include "lib/verdict.h"
 
-/* Hands a packet that no endpoint accounts for to the policy programs, which
- * identify the pod by its interface. Returns if they are not loaded. */
-static __always_inline void judge_by_link(struct __sk_buff *skb, __u32 mark)
+/* Tail-calls the egress policy for a packet that matches no endpoint. The policy
+ * program identifies the pod by its interface. Returns if it is not loaded. */
+static __always_inline void policy_call_by_link(struct __sk_buff *skb, __u32 mark)
 {
-	if (mark != MARK_JUDGED)
+	if (mark != MARK_ALLOWED)
 		bpf_tail_call(skb, &policy_programs, PROGRAM_EGRESS);
 }
 
@@ -23,16 +31,16 @@ static __always_inline int to_plugin(struct __sk_buff *skb, const struct packet 
 	const struct endpoint *src = endpoint_lookup(&p->src);
 
 	if (!src || src->ifindex != skb->ifindex) {
-		judge_by_link(skb, mark);
-		return node_judge(skb, INGRESS, IDENTITY_WORLD);
+		policy_call_by_link(skb, mark);
+		return host_policy_call(skb, INGRESS, IDENTITY_WORLD);
 	}
-	if ((src->flags & ENDPOINT_POLICY) && mark != MARK_JUDGED)
-		return subject_judge(skb, EGRESS, src->identity);
-	flow_note(skb, p, EGRESS, src->identity, peer);
+	if ((src->flags & ENDPOINT_POLICY) && mark != MARK_ALLOWED)
+		return policy_call(skb, EGRESS, src->identity);
+	flow_stats_add(skb, p, EGRESS, src->identity, peer);
 	flow_sent(skb, src->identity, peer);
 	if (skips_cilium_to_proxy(skb, p))
 		return TC_ACT_OK;
-	return node_judge(skb, INGRESS, src->identity);
+	return host_policy_call(skb, INGRESS, src->identity);
 }
 
 /* The primary plugin of a cluster that is routed by address has no route to the nodes'
@@ -45,24 +53,24 @@ static __always_inline bool is_remote_proxy(const struct address *address)
 SEC("tc")
 int from_chained_pod(struct __sk_buff *skb)
 {
-	const __u32 mark = subject_take_mark(skb);
+	const __u32 mark = policy_take_mark(skb);
 	const struct address *address;
 	const struct endpoint *src;
 	struct packet p;
 
 	if (mark == MARK_FOR_PROXY) {
-		const int verdict = subject_to_proxy(skb);
+		const int verdict = pass_to_proxy(skb);
 
 		return beside_cilium ? TC_ACT_OK : verdict;
 	}
 	if (!packet_is_ip(skb) || !packet_parse(skb, &p)) {
-		judge_by_link(skb, mark);
+		policy_call_by_link(skb, mark);
 		return PASS;
 	}
 	address = address_lookup(&p.dst);
 	if ((!address || address->kind == ADDRESS_BLACKHOLE) && gateway_is_virtual(&p.dst))
 		return to_plugin(skb, &p, IDENTITY_INGRESS, mark);
-	if (!address || (address->owner == own_cluster && !is_remote_proxy(address)) || packet_is_vlans(skb))
+	if (!address || (address->owner == own_cluster && !is_remote_proxy(address)) || packet_has_vlan(skb))
 		return to_plugin(skb, &p, address ? address->identity : IDENTITY_WORLD, mark);
 
 	src = endpoint_lookup(&p.src);
@@ -72,8 +80,8 @@ int from_chained_pod(struct __sk_buff *skb)
 		return drop(skb, DROP_SPOOFED_MAC, EGRESS);
 	if (address->kind != ADDRESS_REMOTE)
 		return drop(skb, DROP_UNUSED_ADDRESS, EGRESS);
-	if ((src->flags & ENDPOINT_POLICY) && mark != MARK_JUDGED)
-		return subject_judge(skb, EGRESS, src->identity);
+	if ((src->flags & ENDPOINT_POLICY) && mark != MARK_ALLOWED)
+		return policy_call(skb, EGRESS, src->identity);
 	return send_from_pod(skb, &p, src, address, mark);
 }
 

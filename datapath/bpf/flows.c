@@ -1,9 +1,15 @@
-/* The programs that only flows need: tc egress on the node's end of each pod's veth,
+/* Programs that exist only for flows: tc egress on the host side of each pod's veth,
  * and the sweep of the connection table, which the agent runs. */
-#include "lib/flowtrack.h"
+#include "lib/endpoints.h"
+#include "lib/flow_table.h"
+#include "lib/flow_track.h"
+#include "lib/gateway.h"
+#include "lib/identity.h"
+#include "lib/net.h"
+#include "lib/pod_side.h"
 
-/* Returns the sender of a packet from this node's own sockets, or 0. */
-static __always_inline __u32 own_sender(struct __sk_buff *skb, const struct packet *p)
+/* Returns the sender's identity for a packet from a host socket, or 0. */
+static __always_inline __u32 local_sender(struct __sk_buff *skb, const struct packet *p)
 {
 	const __u32 priority = skb->priority;
 
@@ -11,12 +17,13 @@ static __always_inline __u32 own_sender(struct __sk_buff *skb, const struct pack
 		return 0;
 	if (is_from_gateway(skb))
 		return IDENTITY_INGRESS;
-	return is_pod_side(&p->src) && (priority & PROXY_TAG_MASK) == PROXY_TAG ? priority & ~PROXY_TAG_MASK : IDENTITY_HOST;
+	return is_pod_side(&p->src) && (priority & PROXY_TAG_MASK) == PROXY_TAG ? priority & ~PROXY_TAG_MASK
+										: IDENTITY_HOST;
 }
 
-/* Counts what the node's stack or the primary plugin sends to a pod. Packets that our
- * programs hand over skip this hook. With a policy, to_pod in policy.c counts them
- * after its verdict. */
+/* Counts packets that the host stack or the primary plugin sends to a pod. Packets that
+ * our programs redirect bypass this hook. If the pod has a policy, to_pod in policy.c
+ * counts them after its verdict. */
 SEC("tc")
 int count_to_pod(struct __sk_buff *skb)
 {
@@ -27,7 +34,7 @@ int count_to_pod(struct __sk_buff *skb)
 		return PASS;
 	ep = endpoint_lookup(&p.dst);
 	if (ep && ep->ifindex == skb->ifindex && !(ep->flags & ENDPOINT_POLICY))
-		flow_received(skb, ep->identity, own_sender(skb, &p));
+		flow_received(skb, ep->identity, local_sender(skb, &p));
 	return PASS;
 }
 
@@ -41,7 +48,7 @@ int count_to_pod(struct __sk_buff *skb)
 struct flow_sweep {
 	__u32 now; /* in: seconds since boot */
 	__u32 open; /* out: the connections that stay open */
-	__u32 unfinished; /* out: the ring must be read before the sweep is run again */
+	__u32 unfinished; /* out: drain the ring buffer, then run the sweep again */
 };
 
 static __always_inline __s32 idle_limit(const struct flow_tuple *key, __u64 state)
@@ -55,7 +62,7 @@ static __always_inline __s32 idle_limit(const struct flow_tuple *key, __u64 stat
 
 static long sweep_entry(void *table, const struct flow_tuple *stored, struct flow_entry *e, struct flow_sweep *sweep)
 {
-	const __u32 packets = e->total.packets[HOW_SENT] + e->total.packets[HOW_RECEIVED];
+	const __u32 packets = e->total.packets[FLOW_SENT] + e->total.packets[FLOW_RECEIVED];
 	struct flow_tuple key;
 	bool idle;
 
@@ -66,9 +73,9 @@ static long sweep_entry(void *table, const struct flow_tuple *stored, struct flo
 	idle = (__s32)(sweep->now - e->active_at) >= idle_limit(stored, e->state);
 	if (!idle && flow_is_open(e))
 		sweep->open++;
-	if (!idle && !(flow_has_news(e) && (__s32)(sweep->now - e->reported_at) >= UPDATE_INTERVAL))
+	if (!idle && !(flow_has_unreported(e) && (__s32)(sweep->now - e->reported_at) >= UPDATE_INTERVAL))
 		return 0;
-	/* The other half is for packets. */
+	/* Leave half of the ring buffer for packet events. */
 	if (bpf_ringbuf_query(&flow_events, BPF_RB_AVAIL_DATA) > FLOW_RING_BYTES / 2) {
 		sweep->unfinished = 1;
 		return 1;

@@ -1,32 +1,37 @@
-/* All maps of a node, and no program: the Go types of their keys and values are made from this object, once. */
-#include "lib/addressee.h"
+/* All of a node's shared maps, and no programs. The Go types of their keys and values
+ * are generated once, from this object. */
+#include "lib/address_learning.h"
 #include "lib/addresses.h"
 #include "lib/affinity.h"
+#include "lib/alias_ranges.h"
 #include "lib/aliases.h"
 #include "lib/announce.h"
+#include "lib/cluster_split.h"
 #include "lib/drops.h"
 #include "lib/echo.h"
 #include "lib/endpoints.h"
-#include "lib/flows.h"
-#include "lib/flowtable.h"
+#include "lib/expected_identity.h"
+#include "lib/external_frontends.h"
+#include "lib/flow_stats.h"
+#include "lib/flow_table.h"
 #include "lib/gateway.h"
+#include "lib/host_addresses.h"
 #include "lib/l7.h"
+#include "lib/learned_addresses.h"
 #include "lib/maglev.h"
-#include "lib/moves.h"
 #include "lib/nat.h"
+#include "lib/net.h"
 #include "lib/nodes.h"
-#include "lib/outside.h"
-#include "lib/own.h"
-#include "lib/policysockets.h"
+#include "lib/policy_programs.h"
+#include "lib/policy_sockets.h"
 #include "lib/services.h"
-#include "lib/sources.h"
-#include "lib/split.h"
-#include "lib/tcppeers.h"
-#include "lib/translations.h"
-#include "lib/udppeers.h"
+#include "lib/socket_translations.h"
+#include "lib/source_ranges.h"
+#include "lib/tcp_peers.h"
+#include "lib/udp_peers.h"
 
-/* Counts up when a map's layout changes in a way that its sizes don't show. Loading
- * refuses maps of another layout. */
+/* The layout version. It is incremented when a map changes in a way that its key and
+ * value sizes do not reveal. The loader rejects maps of another version. */
 struct {
 	__uint(type, BPF_MAP_TYPE_ARRAY);
 	__uint(max_entries, 1);
@@ -35,7 +40,7 @@ struct {
 	__uint(pinning, LIBBPF_PIN_BY_NAME);
 } layout SEC(".maps");
 
-/* Mentioned so that Go gets them too. */
+/* Referenced so that bpf2go generates these types too. */
 const enum drop_reason unused_drop_reason __attribute__((unused));
 const enum direction unused_direction __attribute__((unused));
 const enum address_kind unused_address_kind __attribute__((unused));

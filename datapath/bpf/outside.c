@@ -1,12 +1,16 @@
-/* What comes from outside of the cluster to a node port or an external IP: tc ingress and egress on each link that such
- * packets come by, on the underlay's beside the guard. Other packets pass, if the node's policies let them. */
+/* External traffic to node ports and external IPs: tc ingress and egress on each
+ * external interface, next to underlay.c on the underlay interface. Other packets pass,
+ * subject to host policy. */
 #include "lib/announce.h"
-#include "lib/balance.h"
-#include "lib/flowtrack.h"
+#include "lib/drops.h"
+#include "lib/external_frontends.h"
+#include "lib/gateway.h"
 #include "lib/identity.h"
-#include "lib/natanswer.h"
+#include "lib/nat_forward.h"
+#include "lib/nat_reply.h"
 #include "lib/net.h"
-#include "lib/outside.h"
+#include "lib/policy_call.h"
+#include "lib/verdict.h"
 
 SEC("tc")
 int from_outside(struct __sk_buff *skb)
@@ -19,32 +23,34 @@ int from_outside(struct __sk_buff *skb)
 		if (verdict != PASS)
 			return verdict;
 	}
-	/* What is another machine's comes along where a switch does not know whose it is. */
-	if (!outside_is_used() || skb->pkt_type != PACKET_HOST || packet_is_vlans(skb) || !packet_is_ip(skb) || !packet_parse(skb, &p))
-		return node_judge(skb, INGRESS, IDENTITY_WORLD);
-	return balance(skb, &p, false, IDENTITY_WORLD, &verdict) ? verdict : node_judge(skb, INGRESS, IDENTITY_WORLD);
+	/* A switch floods frames for unknown MACs, so those for other machines can arrive here. */
+	if (!outside_is_used() || skb->pkt_type != PACKET_HOST || packet_has_vlan(skb) || !packet_is_ip(skb) ||
+	    !packet_parse(skb, &p))
+		return host_policy_call(skb, INGRESS, IDENTITY_WORLD);
+	return balance(skb, &p, false, IDENTITY_WORLD, &verdict) ? verdict
+								 : host_policy_call(skb, INGRESS, IDENTITY_WORLD);
 }
 
-/* Answers of backends that are this node itself; those of pods are translated already. */
+/* Reverse-translates the replies of host-network backends. Pods' replies are already translated. */
 SEC("tc")
 int to_outside(struct __sk_buff *skb)
 {
-	bool answer = false;
+	bool reply = false;
 	struct packet p;
 	__u32 link;
 
-	if (skb->priority == ANSWER_TAG) {
+	if (skb->priority == REPLY_TAG) {
 		skb->priority = 0;
 		return PASS;
 	}
-	if (skb->protocol == bpf_htons(ETH_P_ARP) && !packet_is_vlans(skb))
+	if (skb->protocol == bpf_htons(ETH_P_ARP) && !packet_has_vlan(skb))
 		arp_hide_virtual(skb);
-	if (!outside_is_used() || packet_is_vlans(skb) || !packet_is_ip(skb) || !packet_parse(skb, &p))
-		return node_judge(skb, EGRESS, 0);
-	if (!nat_own_answer(skb, &p, &link, &answer))
+	if (!outside_is_used() || packet_has_vlan(skb) || !packet_is_ip(skb) || !packet_parse(skb, &p))
+		return host_policy_call(skb, EGRESS, 0);
+	if (!nat_host_reply(skb, &p, &link, &reply))
 		return drop(skb, DROP_MALFORMED, EGRESS);
-	if (!answer)
-		return node_judge(skb, EGRESS, 0);
+	if (!reply)
+		return host_policy_call(skb, EGRESS, 0);
 	return link && link != skb->ifindex ? bpf_redirect_neigh(link, NULL, 0, 0) : PASS;
 }
 

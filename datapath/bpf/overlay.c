@@ -1,35 +1,44 @@
-/* What comes out of the tunnel, and what this node's own processes send into it: tc ingress and egress on
- * the VXLAN device. */
-#include "lib/addressee.h"
+/* tc ingress and egress on the VXLAN device: packets from the tunnel, and packets that
+ * host processes send into it. */
+#include "lib/address_learning.h"
 #include "lib/addresses.h"
+#include "lib/alias_ranges.h"
 #include "lib/aliases.h"
-#include "lib/balance.h"
+#include "lib/client_relay.h"
+#include "lib/client_tag.h"
+#include "lib/deliver.h"
 #include "lib/drops.h"
 #include "lib/echo.h"
 #include "lib/endpoints.h"
-#include "lib/flowtrack.h"
+#include "lib/expected_identity.h"
+#include "lib/external_frontends.h"
+#include "lib/flow_stats.h"
+#include "lib/flow_track.h"
 #include "lib/gateway.h"
+#include "lib/host_addresses.h"
 #include "lib/identity.h"
-#include "lib/moves.h"
 #include "lib/mss.h"
-#include "lib/natanswer.h"
+#include "lib/nat_forward.h"
+#include "lib/nat_reply.h"
 #include "lib/net.h"
 #include "lib/nodes.h"
-#include "lib/outside.h"
-#include "lib/podside.h"
-#include "lib/relay.h"
-#include "lib/toobig.h"
+#include "lib/pmtu.h"
+#include "lib/pod_side.h"
+#include "lib/policy_call.h"
 #include "lib/tunnel.h"
+#include "lib/verdict.h"
 #include "lib/wireguard.h"
 
-/* Not 0: only the node's own sockets and attached pods may send into the tunnel. */
+/* If set, only host sockets and attached pods may send into the tunnel. */
 volatile const __u8 no_transit = 0;
 
-/* Tells whether a packet came the way that its node is to be reached: from its address on the underlay, or out of WireGuard from
- * one of its tunnel addresses, each of which WireGuard binds to a key of the node. */
-static __always_inline bool came_by_its_way(const struct __sk_buff *skb, const struct node *node, const struct ip_addr *sender)
+/* Reports whether a packet arrived the way its node's tunnel mode requires: from the
+ * node's underlay address, or through WireGuard from one of its tunnel addresses, each
+ * of which WireGuard binds to one of the node's keys. */
+static __always_inline bool matches_tunnel_mode(const struct __sk_buff *skb, const struct node *node,
+						const struct ip_addr *sender)
 {
-	const bool in_wireguard = is_out_of_wireguard(skb);
+	const bool in_wireguard = is_from_wireguard(skb);
 	const bool on_underlay = ip_addr_equal(sender, &node->address);
 
 	if (node->flags & NODE_EITHER)
@@ -44,38 +53,42 @@ static __always_inline bool came_by_its_way(const struct __sk_buff *skb, const s
 	}
 }
 
-/* Returns the entry of an address in a node's pod ranges, or NULL if it is in none: that of a pod or, for a pod that is new and for the node itself, of the
- * range, which is written with the node. */
+/* Returns the entry for an address in a node's pod CIDRs, or NULL. That is the pod's
+ * own entry or, for a new pod and for the node itself, the CIDR's entry, which is
+ * written together with the node. */
 static __always_inline const struct address *in_pod_range(const struct node *node, const struct ip_addr *a)
 {
 	const struct address *address = address_lookup(a);
 
-	if (!address || address->kind != ADDRESS_REMOTE || address->identity == IDENTITY_REMOTE_NODE || !ip_addr_equal(&address->tunnel, &node->address))
+	if (!address || address->kind != ADDRESS_REMOTE || address->identity == IDENTITY_REMOTE_NODE ||
+	    !ip_addr_equal(&address->tunnel, &node->address))
 		return NULL;
 	return address;
 }
 
-/* Tells whether an address is one of a node's own on the pods' side: in its pod ranges, but no pod's. */
-static __always_inline bool is_own_pod_side(const struct node *node, const struct ip_addr *a)
+/* Reports whether an address may be a node's pod-side address: it is in the node's pod
+ * CIDRs, but belongs to no pod. */
+static __always_inline bool is_node_pod_side(const struct node *node, const struct ip_addr *a)
 {
 	const struct address *address = in_pod_range(node, a);
 
 	return address && !address->identity;
 }
 
-/* Tells whether an address is one at which a node itself is reached. */
-static __always_inline bool is_of_node(const struct node *node, const struct ip_addr *a)
+/* Reports whether an address belongs to the node itself. */
+static __always_inline bool is_node_address(const struct node *node, const struct ip_addr *a)
 {
 	const struct address *address;
 
 	if (ip_addr_equal(a, &node->address))
 		return true;
 	address = address_lookup(a);
-	return address && address->kind == ADDRESS_REMOTE && address->identity == IDENTITY_REMOTE_NODE && ip_addr_equal(&address->tunnel, &node->address);
+	return address && address->kind == ADDRESS_REMOTE && address->identity == IDENTITY_REMOTE_NODE &&
+	       ip_addr_equal(&address->tunnel, &node->address);
 }
 
-/* Tells whether a node may send from an address in the name of one of its cluster's pods. */
-static __always_inline bool is_nodes_pod(const struct node *node, __u32 identity, const struct ip_addr *a)
+/* Reports whether a node may send from an address with a pod identity of its cluster. */
+static __always_inline bool node_owns_pod(const struct node *node, __u32 identity, const struct ip_addr *a)
 {
 	const struct address *address = in_pod_range(node, a);
 
@@ -84,43 +97,50 @@ static __always_inline bool is_nodes_pod(const struct node *node, __u32 identity
 	return address_learn(&node->address, a, identity, false) || address;
 }
 
-/* Tells whether a node may send a packet as identity: as its own cluster's from its pod ranges, or as itself. For its own processes its
- * proxy does that by TCP from the pods' side, and what clients from outside send comes from there too. */
+/* Reports whether a node may use an identity for a packet. Pod identities must be of
+ * the node's cluster and come from its pod CIDRs. The node's own identity comes from
+ * its addresses or, for TCP that its proxy sends for host processes, from its pod-side
+ * address. External clients' packets come from there too. */
 static __always_inline bool may_send_as(const struct node *node, __u32 identity, const struct packet *p)
 {
 	if (identity == IDENTITY_HOST || identity == IDENTITY_REMOTE_NODE)
-		return is_of_node(node, &p->src) ||
-		       (identity == IDENTITY_REMOTE_NODE && p->protocol == IPPROTO_TCP && is_own_pod_side(node, &p->src));
+		return is_node_address(node, &p->src) ||
+		       (identity == IDENTITY_REMOTE_NODE && p->protocol == IPPROTO_TCP &&
+			is_node_pod_side(node, &p->src));
 	if (identity == IDENTITY_INGRESS)
-		return is_of_node(node, &p->src) || is_own_pod_side(node, &p->src);
+		return is_node_address(node, &p->src) || is_node_pod_side(node, &p->src);
 	if (identity == IDENTITY_WORLD)
-		return is_own_pod_side(node, &p->src);
-	return identity_cluster(identity) == node->cluster && !identity_is_reserved(identity & 0xffff) && is_nodes_pod(node, identity, &p->src);
+		return is_node_pod_side(node, &p->src);
+	return identity_cluster(identity) == node->cluster && !identity_is_reserved(identity & 0xffff) &&
+	       node_owns_pod(node, identity, &p->src);
 }
 
-/* Leaves a packet to this node's sockets, if its policies admit it. */
+/* Passes a packet to the host stack, subject to host policy. */
 static __always_inline int to_host(struct __sk_buff *skb, __u32 sender)
 {
 	flow_received(skb, IDENTITY_HOST, sender);
-	return forwarded(skb, INGRESS, node_judge(skb, INGRESS, sender));
+	return forwarded(skb, INGRESS, host_policy_call(skb, INGRESS, sender));
 }
 
-static __always_inline int echo_send_back(struct __sk_buff *skb, const struct packet *p, struct echo *echo, const struct node *asker)
+static __always_inline int echo_send_reply(struct __sk_buff *skb, const struct packet *p, struct echo *echo,
+					   const struct node *requester)
 {
 	int reason;
 
-	if (!echo_turn_round(skb, p, echo))
+	if (!echo_make_reply(skb, p, echo))
 		return drop(skb, DROP_NO_TUNNEL, EGRESS);
-	reason = tunnel_prepare(skb, asker, IDENTITY_REMOTE_NODE, false);
+	reason = tunnel_prepare(skb, requester, IDENTITY_REMOTE_NODE, false);
 	if (reason)
 		return drop(skb, reason, EGRESS);
 	return bpf_redirect(tunnel_ifindex, 0);
 }
 
-/* An echo that a node has sent as itself to this one: it ends here. What is none is left to the stack if it is to the address
- * on the underlay. To the one on the pods' side there is nothing else, and the sender must be where the address map has the source, which is
- * where the answer goes. */
-static __always_inline int to_this_node(struct __sk_buff *skb, const struct packet *p, const struct node *sender, bool pod_side)
+/* Handles an echo or a move message, which another node sends to this one with its own
+ * identity. Any other packet goes to the host stack if it is for the underlay address,
+ * and is dropped if it is for the pod-side address. In the latter case the address map
+ * must place the source on the sending node, because replies are routed by that map. */
+static __always_inline int handle_node_message(struct __sk_buff *skb, const struct packet *p, const struct node *sender,
+					       bool pod_side)
 {
 	const struct address *src = NULL;
 	struct echo echo;
@@ -132,14 +152,15 @@ static __always_inline int to_this_node(struct __sk_buff *skb, const struct pack
 	}
 	switch (echo_parse(skb, p, !pod_side, &echo)) {
 	case ECHO_REQUEST:
-		return echo_send_back(skb, p, &echo, sender);
+		return echo_send_reply(skb, p, &echo, sender);
 	case ECHO_REPLY:
-		echo_answered(sender, &echo);
-		return TC_ACT_SHOT; /* It has arrived, so it counts as no drop. */
+		echo_report_reply(sender, &echo);
+		return TC_ACT_SHOT; /* Consumed, so not counted as a drop. */
 	default:
 		if (!pod_side)
 			return to_host(skb, IDENTITY_REMOTE_NODE);
-		if (p->protocol == IPPROTO_UDP && !src->identity && move_receive(skb, &sender->address, sender->cluster))
+		if (p->protocol == IPPROTO_UDP && !src->identity &&
+		    move_receive(skb, &sender->address, sender->cluster))
 			return TC_ACT_SHOT;
 		return drop(skb, DROP_NO_ENDPOINT, INGRESS);
 	}
@@ -160,22 +181,23 @@ int from_overlay(struct __sk_buff *skb)
 	node = node_lookup(&sender);
 	if (!node)
 		return drop(skb, DROP_UNKNOWN_NODE, INGRESS);
-	if (!came_by_its_way(skb, node, &sender))
+	if (!matches_tunnel_mode(skb, node, &sender))
 		return drop(skb, DROP_CLEARTEXT, INGRESS);
-	if (is_out_of_wireguard(skb)) {
-		/* They have served. */
+	if (is_from_wireguard(skb)) {
+		/* Clear the WireGuard tag, which is no longer needed. */
 		skb->priority = 0;
 		skb->mark = 0;
 	}
 	if (!packet_is_ip(skb))
 		return drop(skb, DROP_NOT_IP, INGRESS);
-	/* The inner Ethernet addresses are meaningless, so the kernel took the packet for another host's. */
+	/* The inner MACs are arbitrary, so the kernel has classified the packet as
+	 * another host's. */
 	if (skb->pkt_type != PACKET_HOST)
 		bpf_skb_change_type(skb, PACKET_HOST);
 	if (!alias_to_local(skb, node) || !packet_parse(skb, &p))
 		return drop(skb, DROP_MALFORMED, INGRESS);
-	if (identity == IDENTITY_REMOTE_NODE && ip_addr_is(&p.dst, &pod_side_address) && !is_of_node(node, &p.src))
-		return to_this_node(skb, &p, node, true);
+	if (identity == IDENTITY_REMOTE_NODE && ip_addr_is(&p.dst, &pod_side_address) && !is_node_address(node, &p.src))
+		return handle_node_message(skb, &p, node, true);
 	if (!may_send_as(node, identity, &p))
 		return drop(skb, DROP_FOREIGN_IDENTITY, INGRESS);
 	if (p.mac[0] == CLIENT_TAG && node->cluster != own_cluster)
@@ -183,23 +205,23 @@ int from_overlay(struct __sk_buff *skb)
 
 	mss_clamp(skb, &p, node->mtu);
 	dst = endpoint_lookup(&p.dst);
-	if (dst && numbered_cluster && !addressee_is(skb, dst->ifindex, dst->identity))
+	if (dst && numbered_cluster && !expected_identity_matches(skb, dst->ifindex, dst->identity))
 		return drop(skb, DROP_MOVED, INGRESS);
 	if (dst)
 		return endpoint_deliver(skb, &p, dst, identity, INGRESS);
 	if (is_pod_side(&p.dst)) {
-		if (nat_answer(skb, &p, INGRESS, &verdict))
+		if (nat_reply(skb, &p, INGRESS, &verdict))
 			return verdict;
-		if (!is_answer(skb, &p))
+		if (!is_tcp_reply(skb, &p))
 			return drop(skb, DROP_NO_ENDPOINT, INGRESS);
 		flow_received(skb, IDENTITY_HOST, identity);
 		return forwarded(skb, INGRESS, PASS);
 	}
 	if (!ip_addr_is(&p.dst, &node_address) && !ip_addr_is(&p.dst, &node_other))
 		return drop(skb, DROP_NO_ENDPOINT, INGRESS);
-	/* Only a node as itself: what a pod sends is never taken for an echo. */
+	/* Only the node's own identity counts, so a pod's packet is never taken for an echo. */
 	if (identity == IDENTITY_REMOTE_NODE)
-		return to_this_node(skb, &p, node, false);
+		return handle_node_message(skb, &p, node, false);
 	return outside_is_used() && balance(skb, &p, true, identity, &verdict) ? verdict : to_host(skb, identity);
 }
 
@@ -210,10 +232,11 @@ static __always_inline __u32 gateway_identity(struct __sk_buff *skb, const struc
 {
 	if (to && (to->flags & NODE_GATEWAYS))
 		return IDENTITY_INGRESS;
-	return !is_pod_side(&p->src) && is_answer(skb, p) ? IDENTITY_REMOTE_NODE : IDENTITY_WORLD;
+	return !is_pod_side(&p->src) && is_tcp_reply(skb, p) ? IDENTITY_REMOTE_NODE : IDENTITY_WORLD;
 }
 
-/* Returns who has sent a packet that does not come from a pod's program: this node, or in whose name its proxy has. */
+/* Returns the identity for a packet that no pod program has redirected: this node's, or
+ * that of the proxy's client. */
 static __always_inline __u32 sender_identity(struct __sk_buff *skb, const struct packet *p)
 {
 	const __u32 identity = is_pod_side(&p->src) ? identity_take_tag(skb) : 0;
@@ -221,17 +244,19 @@ static __always_inline __u32 sender_identity(struct __sk_buff *skb, const struct
 	return identity_is_reserved(identity) && identity != IDENTITY_WORLD ? IDENTITY_REMOTE_NODE : identity;
 }
 
-/* Counts what this node's sockets send, for themselves or in the name of a proxy's client. */
-static __always_inline void note_own(struct __sk_buff *skb, const struct packet *p, const struct address *dst, __u32 identity)
+/* Counts a packet from a host socket, which may be the proxy's on behalf of a client. */
+static __always_inline void count_host_packet(struct __sk_buff *skb, const struct packet *p, const struct address *dst,
+					      __u32 identity)
 {
 	if (identity == IDENTITY_REMOTE_NODE)
 		identity = IDENTITY_HOST;
 	if (dst->owner != own_cluster && !identity_is_reserved(dst->identity))
-		flow_note_leaving(skb, p, identity, dst->identity);
+		flow_stats_add_leaving(skb, p, identity, dst->identity);
 	flow_sent(skb, identity, dst->identity);
 }
 
-/* Sends an echo to the real address of a node that the address map has by an alias. No route leads there. */
+/* Sends an echo to the real address of a node that the address map holds under an
+ * alias. No route leads to that address. */
 static __always_inline int to_aliased_node(struct __sk_buff *skb, const struct packet *p)
 {
 	const struct node *node = node_lookup(&p->dst);
@@ -239,11 +264,11 @@ static __always_inline int to_aliased_node(struct __sk_buff *skb, const struct p
 
 	if (node && (node->flags & NODE_RANGES) && !skb->ingress_ifindex)
 		reason = tunnel_prepare(skb, node, IDENTITY_REMOTE_NODE, false);
-	return reason ? drop(skb, reason, EGRESS) : forwarded(skb, EGRESS, node_judge(skb, EGRESS, 0));
+	return reason ? drop(skb, reason, EGRESS) : forwarded(skb, EGRESS, host_policy_call(skb, EGRESS, 0));
 }
 
-/* Packets that a pod's program has sent here know where to go already; others are from this node's own
- * processes, which reach remote pods through a route to the device. */
+/* Packets that a pod program redirected already have a tunnel key. The others come from
+ * host processes, which reach remote pods through a route to this device. */
 SEC("tc")
 int to_overlay(struct __sk_buff *skb)
 {
@@ -252,38 +277,38 @@ int to_overlay(struct __sk_buff *skb)
 	struct ip_addr remote;
 	struct packet p;
 	__u32 identity, link;
-	bool answer = false;
+	bool reply = false;
 	int reason;
 
 	if (tunnel_get_key(skb, &remote, &identity))
-		return PASS; /* It was passed on there. */
+		return PASS; /* The program that set the key has called forwarded(). */
 	if (!packet_is_ip(skb))
 		return drop(skb, DROP_NOT_IP, EGRESS);
 	if (!packet_parse(skb, &p))
 		return drop(skb, DROP_MALFORMED, EGRESS);
-	if (packet_is_small_talk(&p))
+	if (packet_is_link_local(&p))
 		return drop(skb, DROP_IPV6_LINK_LOCAL, EGRESS);
 	if (no_transit && skb->ingress_ifindex)
 		return drop(skb, DROP_SPOOFED_ADDRESS, EGRESS);
 	dst = address_lookup(&p.dst);
 	if (!dst || dst->kind != ADDRESS_REMOTE)
 		return to_aliased_node(skb, &p);
-	if (skb->priority == ANSWER_TAG) { /* The agent resets a node port's client. */
+	if (skb->priority == REPLY_TAG) { /* A reset that the agent sends to a node port's client. */
 		skb->priority = 0;
-		answer = true;
+		reply = true;
 	}
-	if (outside_is_used() && !nat_own_answer(skb, &p, &link, &answer))
+	if (outside_is_used() && !nat_host_reply(skb, &p, &link, &reply))
 		return drop(skb, DROP_MALFORMED, EGRESS);
 	node = node_lookup(&dst->tunnel);
 	identity = is_from_gateway(skb) ? gateway_identity(skb, &p, node) : sender_identity(skb, &p);
-	if (!answer && node && node->mode != NODE_CLOSED)
-		note_own(skb, &p, dst, identity);
+	if (!reply && node && node->mode != NODE_CLOSED)
+		count_host_packet(skb, &p, dst, identity);
 	reason = tunnel_prepare(skb, node, identity, node && packet_fit(skb, &p, node) == FIT_IN_FRAGMENTS);
 	if (reason)
 		return drop(skb, reason, EGRESS);
-	addressee_set(skb, node, dst->identity);
+	expected_identity_set(skb, node, dst->identity);
 	mss_clamp(skb, &p, node->mtu);
-	return forwarded(skb, EGRESS, answer ? PASS : node_judge(skb, EGRESS, 0));
+	return forwarded(skb, EGRESS, reply ? PASS : host_policy_call(skb, EGRESS, 0));
 }
 
 char _license[] SEC("license") = "Dual MIT/GPL";

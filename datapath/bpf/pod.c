@@ -1,21 +1,29 @@
-/* What a pod sends: tc ingress on the node's end of its veth. One program serves all pods. */
+/* Pod egress: tc ingress on the host side of the veth. One program serves all pods. */
 #include "lib/addresses.h"
+#include "lib/deliver.h"
 #include "lib/drops.h"
 #include "lib/endpoints.h"
-#include "lib/flowtrack.h"
+#include "lib/external_frontends.h"
+#include "lib/flow_stats.h"
+#include "lib/flow_track.h"
 #include "lib/gateway.h"
+#include "lib/host_addresses.h"
+#include "lib/identity.h"
 #include "lib/l7.h"
-#include "lib/natanswer.h"
+#include "lib/nat_reply.h"
 #include "lib/net.h"
-#include "lib/outside.h"
-#include "lib/podside.h"
+#include "lib/pod_side.h"
+#include "lib/policy_call.h"
+#include "lib/policy_programs.h"
 #include "lib/send.h"
+#include "lib/verdict.h"
 
-static __always_inline int to_stack(struct __sk_buff *skb, const struct packet *p, const struct endpoint *src, __u32 peer)
+static __always_inline int to_stack(struct __sk_buff *skb, const struct packet *p, const struct endpoint *src,
+				    __u32 peer)
 {
-	flow_note(skb, p, EGRESS, src->identity, peer);
+	flow_stats_add(skb, p, EGRESS, src->identity, peer);
 	flow_sent(skb, src->identity, peer);
-	return forwarded(skb, EGRESS, node_judge(skb, INGRESS, src->identity));
+	return forwarded(skb, EGRESS, host_policy_call(skb, INGRESS, src->identity));
 }
 
 static __always_inline int to_proxy(struct __sk_buff *skb, const struct endpoint *src)
@@ -27,21 +35,21 @@ static __always_inline int to_proxy(struct __sk_buff *skb, const struct endpoint
 SEC("tc")
 int from_pod(struct __sk_buff *skb)
 {
-	const __u32 mark = subject_take_mark(skb);
+	const __u32 mark = policy_take_mark(skb);
 	const struct endpoint *src, *dst;
 	const struct address *address;
 	struct packet p;
 	int verdict;
 
 	if (mark == MARK_FOR_PROXY)
-		return subject_to_proxy(skb);
+		return pass_to_proxy(skb);
 	if (skb->protocol == bpf_htons(ETH_P_ARP))
 		return PASS;
 	if (!packet_is_ip(skb))
 		return drop(skb, DROP_NOT_IP, EGRESS);
 	if (!packet_parse(skb, &p))
 		return drop(skb, DROP_MALFORMED, EGRESS);
-	if (packet_is_small_talk(&p))
+	if (packet_is_link_local(&p))
 		return drop(skb, DROP_IPV6_LINK_LOCAL, EGRESS);
 
 	src = endpoint_lookup(&p.src);
@@ -49,13 +57,14 @@ int from_pod(struct __sk_buff *skb)
 		return drop(skb, DROP_SPOOFED_ADDRESS, EGRESS);
 	if (__builtin_memcmp(p.mac, src->mac, ETH_ALEN))
 		return drop(skb, DROP_SPOOFED_MAC, EGRESS);
-	/* The pod knows the node's end by the address that it had at first. If somebody has changed it since, the kernel takes the packet for another host's. */
+	/* The pod uses the host side's original MAC. If that has changed since, the
+	 * kernel classifies the packet as another host's. */
 	if (skb->pkt_type == PACKET_OTHERHOST)
 		bpf_skb_change_type(skb, PACKET_HOST);
-	if ((src->flags & ENDPOINT_POLICY) && mark != MARK_JUDGED)
-		return subject_judge(skb, EGRESS, src->identity);
+	if ((src->flags & ENDPOINT_POLICY) && mark != MARK_ALLOWED)
+		return policy_call(skb, EGRESS, src->identity);
 
-	if (outside_is_used() && nat_answer(skb, &p, EGRESS, &verdict))
+	if (outside_is_used() && nat_reply(skb, &p, EGRESS, &verdict))
 		return verdict;
 	if (ip_addr_is(&p.dst, &node_address) || ip_addr_is(&p.dst, &node_other))
 		return to_stack(skb, &p, src, IDENTITY_HOST);
@@ -65,13 +74,14 @@ int from_pod(struct __sk_buff *skb)
 		return endpoint_deliver(skb, &p, dst, src->identity, EGRESS);
 	}
 	if (is_pod_side(&p.dst))
-		return is_answer(skb, &p) ? to_proxy(skb, src) : drop(skb, DROP_NO_ENDPOINT, EGRESS);
+		return is_tcp_reply(skb, &p) ? to_proxy(skb, src) : drop(skb, DROP_NO_ENDPOINT, EGRESS);
 
 	address = address_lookup(&p.dst);
 	if ((!address || address->kind == ADDRESS_BLACKHOLE) && gateway_is_virtual(&p.dst))
 		return to_stack(skb, &p, src, IDENTITY_INGRESS);
 	if (!address)
-		return to_stack(skb, &p, src, IDENTITY_WORLD); /* The world outside of the mesh is the stack's. */
+		/* The host stack routes traffic that leaves the mesh. */
+		return to_stack(skb, &p, src, IDENTITY_WORLD);
 	switch (address->kind) {
 	case ADDRESS_REMOTE:
 		return send_from_pod(skb, &p, src, address, mark);
@@ -79,7 +89,7 @@ int from_pod(struct __sk_buff *skb)
 		return drop(skb, DROP_NO_ENDPOINT, EGRESS);
 	default:
 		if (l7_has_address(&p.dst))
-			return to_proxy(skb, src); /* The proxy's, or refused: see proxy.c. */
+			return to_proxy(skb, src); /* proxy.c assigns it to the proxy, or rejects it. */
 		return drop(skb, DROP_UNUSED_ADDRESS, EGRESS);
 	}
 }

@@ -1,15 +1,36 @@
-/* What pods and nodes with a policy send and get. The programs are called by the others, see
- * lib/subject.h, but for to_pod, which has what the node's stack sends: tc egress on a pod's link.
+/* Policy enforcement for pods and the host. The other programs tail-call these (see
+ * lib/policy_call.h), except for to_pod, which is attached to tc egress on a pod's veth
+ * and sees packets from the host stack.
  *
- * Their deepest calls take all 8 frames and 512 bytes of stack that Linux 6.1 allows. */
+ * Their deepest calls take all 8 frames and 512 bytes of stack that Linux 6.1
+ * allows. */
+#include "lib/addresses.h"
 #include "lib/cilium.h"
-#include "lib/detours.h"
-#include "lib/firewall.h"
-#include "lib/flowpolicy.h"
-#include "lib/subject.h"
+#include "lib/deliver.h"
+#include "lib/drops.h"
+#include "lib/endpoints.h"
+#include "lib/flow_policy.h"
+#include "lib/flow_stats.h"
+#include "lib/flow_table.h"
+#include "lib/flow_track.h"
+#include "lib/gateway.h"
+#include "lib/host_firewall.h"
+#include "lib/identity.h"
+#include "lib/nat.h"
+#include "lib/net.h"
+#include "lib/pod_side.h"
+#include "lib/policy_call.h"
+#include "lib/policy_conntrack.h"
+#include "lib/policy_parse.h"
+#include "lib/policy_programs.h"
+#include "lib/policy_rules.h"
+#include "lib/policy_scope.h"
+#include "lib/proxy_redirect.h"
+#include "lib/tunnel.h"
+#include "lib/verdict.h"
 
-struct work {
-	struct trial trial;
+struct policy_work {
+	struct evaluation eval;
 	struct detour detour;
 	struct link_tuple key;
 	struct packet packet;
@@ -19,14 +40,14 @@ struct {
 	__uint(type, BPF_MAP_TYPE_PERCPU_ARRAY);
 	__uint(max_entries, 1);
 	__type(key, __u32);
-	__type(value, struct work);
+	__type(value, struct policy_work);
 } policy_work SEC(".maps");
 
-static __always_inline struct work *work_of_cpu(void)
+static __always_inline struct policy_work *policy_scratch(void)
 {
-	const __u32 only = 0;
+	const __u32 zero = 0;
 
-	return bpf_map_lookup_elem(&policy_work, &only);
+	return bpf_map_lookup_elem(&policy_work, &zero);
 }
 
 /* Chained mode: reports whether a pod's rules apply to all its traffic in a direction. */
@@ -39,7 +60,7 @@ static __noinline bool is_confined(__u32 link, __u32 direction)
 
 /* Handles a frame without a readable IP header. Stacked VLAN tags could carry IP
  * across the primary plugin's bridge, so a confined pod is limited to ARP. */
-static __always_inline int judge_frame(struct __sk_buff *skb, enum direction direction)
+static __always_inline int check_non_ip(struct __sk_buff *skb, enum direction direction)
 {
 	if (skb->protocol == bpf_htons(ETH_P_ARP) || !is_confined(skb->ifindex, direction))
 		return PASS;
@@ -47,99 +68,104 @@ static __always_inline int judge_frame(struct __sk_buff *skb, enum direction dir
 }
 
 /* Chained pods find their gateway and each other by neighbor discovery. */
-static __noinline bool is_neighbor_discovery(const struct work *w)
+static __noinline bool is_neighbor_discovery(const struct policy_work *w)
 {
-	return is_of_link(&w->trial.packet) && (packet_is_small_talk(&w->packet) || address_lookup(&w->packet.dst)) &&
-	       !in_scope(0, &w->packet.src) && !in_scope(0, &w->packet.dst);
+	return is_link_control(&w->eval.packet) &&
+	       (packet_is_link_local(&w->packet) || address_lookup(&w->packet.dst)) && !in_scope(0, &w->packet.src) &&
+	       !in_scope(0, &w->packet.dst);
 }
 
-/* Returns the way of the packet in the work: an enum way. */
-__noinline int judge(struct __sk_buff *skb, __u32 link, __u32 direction, __u32 sender)
+/* Evaluates the packet in the scratch space, and returns an enum next_step. */
+__noinline int evaluate_packet(struct __sk_buff *skb, __u32 link, __u32 direction, __u32 sender)
 {
 	const struct subject *subject = bpf_map_lookup_elem(&policy_subjects, &link);
-	struct work *w = work_of_cpu();
-	struct trial *t;
-	enum way way;
+	struct policy_work *w = policy_scratch();
+	struct evaluation *eval;
+	enum next_step next;
 
 	if (!w)
-		return WAY_DROP;
-	t = &w->trial;
-	t->denial = t->first = t->authenticated = t->allowed = 0;
-	t->direction = direction;
-	t->sender = sender;
+		return NEXT_DROP;
+	eval = &w->eval;
+	eval->denial = eval->first = eval->authenticated = eval->allowed = 0;
+	eval->direction = direction;
+	eval->sender = sender;
 	if (!subject)
-		return WAY_ON; /* It has lost its last policy just now. */
-	if (!transport_parse(skb, &w->packet, &t->packet))
-		return WAY_DROP;
-	t->subject = *subject;
-	t->now = bpf_ktime_get_coarse_ns();
-	t->pod = direction == EGRESS ? w->packet.src : w->packet.dst;
-	t->link = w->key.link = link;
-	if (link == NODE_LINK && node_exempts(skb, t, &w->key))
-		return WAY_ON;
+		return NEXT_CONTINUE; /* The pod's last policy was just removed. */
+	if (!transport_parse(skb, &w->packet, &eval->packet))
+		return NEXT_DROP;
+	eval->subject = *subject;
+	eval->now = bpf_ktime_get_coarse_ns();
+	eval->pod = direction == EGRESS ? w->packet.src : w->packet.dst;
+	eval->link = w->key.link = link;
+	if (link == NODE_LINK && host_policy_exempts(skb, eval, &w->key))
+		return NEXT_CONTINUE;
 	if (chained_cluster && is_neighbor_discovery(w))
-		return WAY_ON;
-	way = t->subject.detours ? detour_follow(skb, t, &w->key, &w->detour) : WAY_ON;
-	if (way != WAY_ON || !in_scope(t->subject.scope & SCOPE_ANY, direction == EGRESS ? &w->packet.dst : &w->packet.src))
-		return way;
-	switch (connection_follow(skb, t, &w->key)) {
+		return NEXT_CONTINUE;
+	next = eval->subject.detours ? redirect_translate(skb, eval, &w->key, &w->detour) : NEXT_CONTINUE;
+	if (next != NEXT_CONTINUE ||
+	    !in_scope(eval->subject.scope & SCOPE_ANY, direction == EGRESS ? &w->packet.dst : &w->packet.src))
+		return next;
+	switch (connection_track(skb, eval, &w->key)) {
 	case VERDICT_ALLOW:
-		if (t->subject.detours && t->packet.begins) {
-			/* A far leg that is over must not get its answers. */
-			w->key.tuple = nat_turn_round(&t->packet.n.tuple);
+		if (eval->subject.detours && eval->packet.opens) {
+			/* Keep a finished upstream leg from capturing the replies. */
+			w->key.tuple = nat_tuple_reverse(&eval->packet.n.tuple);
 			bpf_map_delete_elem(&policy_detours, &w->key);
 		}
-		return WAY_ON;
+		return NEXT_CONTINUE;
 	case VERDICT_PROXY:
-		/* A connection of TCP that is older than the rule is reset, and its client begins anew. */
-		if (t->fresh.question.direction != t->direction || t->packet.n.quoted)
-			return t->packet.protocol == IPPROTO_TCP ? WAY_DROP : WAY_ON;
-		if (t->direction == INGRESS)
-			flow_note(skb, &w->packet, INGRESS, t->subject.identity, t->sender);
-		return detour_near(skb, t, &w->detour);
+		/* A TCP connection that predates the rule is reset, and its client reconnects. */
+		if (eval->fresh.question.direction != eval->direction || eval->packet.n.quoted)
+			return eval->packet.protocol == IPPROTO_TCP ? NEXT_DROP : NEXT_CONTINUE;
+		if (eval->direction == INGRESS)
+			flow_stats_add(skb, &w->packet, INGRESS, eval->subject.identity, eval->sender);
+		return redirect_to_proxy(skb, eval, &w->detour);
 	default:
-		return WAY_DROP;
+		return NEXT_DROP;
 	}
 }
 
-/* As judge, and reports the outcome as a flow. It is inline to add no frame to the deepest calls. */
-static __always_inline enum way decide(struct __sk_buff *skb, struct work *w, __u32 link, __u32 direction, __u32 sender)
+/* Calls evaluate_packet, and reports the result as a flow. It is inline to add no frame
+ * to the deepest calls. */
+static __always_inline enum next_step evaluate_and_report(struct __sk_buff *skb, struct policy_work *w, __u32 link,
+							  __u32 direction, __u32 sender)
 {
-	const enum way way = judge(skb, link, direction, sender);
+	const enum next_step next = evaluate_packet(skb, link, direction, sender);
 
 	if (flows_enabled)
-		flow_judged(skb, &w->trial, way);
-	return way;
+		flow_report_policy(skb, &w->eval, next);
+	return next;
 }
 
-/* Drops a packet that decide has already reported. */
+/* Drops a packet that evaluate_and_report has already reported. */
 static __always_inline int deny(struct __sk_buff *skb, enum direction direction)
 {
 	count_drop(DROP_POLICY, direction, skb->len);
 	return TC_ACT_SHOT;
 }
 
-/* Has a packet come in by a pod's link, with a mark. */
-static __always_inline int as_from_pod(struct __sk_buff *skb, const struct endpoint *ep, __u32 mark)
+/* Marks a packet and reinjects it on a pod's veth, as if the pod had sent it. */
+static __always_inline int reinject_from_pod(struct __sk_buff *skb, const struct endpoint *ep, __u32 mark)
 {
-	if (bpf_skb_store_bytes(skb, 0, ep->host_mac, ETH_ALEN, 0) || bpf_skb_store_bytes(skb, ETH_ALEN, ep->mac, ETH_ALEN, 0))
+	if (bpf_skb_store_bytes(skb, 0, ep->host_mac, ETH_ALEN, 0) ||
+	    bpf_skb_store_bytes(skb, ETH_ALEN, ep->mac, ETH_ALEN, 0))
 		return drop(skb, DROP_MALFORMED, INGRESS);
 	skb->mark = mark;
-	skb->cb[CB_ALLOWED] = 0;
+	skb->cb[CB_ALLOWED_PEER] = 0;
 	return bpf_redirect(ep->ifindex, BPF_F_INGRESS);
 }
 
 /* Chained mode: reports whether a pod sends from an address that would give it
  * another identity. Addresses outside the mesh are fine: the pod may be a router. */
-static __noinline bool impersonates(__u32 link, const struct ip_addr *src)
+static __noinline bool is_spoofed(__u32 link, const struct ip_addr *src)
 {
 	const struct endpoint *ep = endpoint_lookup(src);
 
 	return ep ? ep->ifindex != link : identity_at(src) != IDENTITY_WORLD;
 }
 
-/* Addresses a frame for a pod on the same bridge to the node instead. */
-static __noinline int leave_bridge(struct __sk_buff *skb, const struct packet *p)
+/* Readdresses a frame for a pod on the same bridge to the host. */
+static __noinline int bypass_bridge(struct __sk_buff *skb, const struct packet *p)
 {
 	const struct endpoint *src = endpoint_lookup(&p->src);
 
@@ -151,22 +177,22 @@ static __noinline int leave_bridge(struct __sk_buff *skb, const struct packet *p
 SEC("tc")
 int judge_egress(struct __sk_buff *skb)
 {
-	struct work *w = work_of_cpu();
+	struct policy_work *w = policy_scratch();
 
 	if (!w || !packet_is_ip(skb) || !packet_parse(skb, &w->packet))
-		return chained_cluster ? judge_frame(skb, EGRESS) : drop(skb, DROP_MALFORMED, EGRESS);
-	if (chained_cluster && impersonates(skb->ifindex, &w->packet.src))
+		return chained_cluster ? check_non_ip(skb, EGRESS) : drop(skb, DROP_MALFORMED, EGRESS);
+	if (chained_cluster && is_spoofed(skb->ifindex, &w->packet.src))
 		return drop(skb, DROP_SPOOFED_ADDRESS, EGRESS);
-	switch (decide(skb, w, skb->ifindex, EGRESS, 0)) {
-	case WAY_DROP:
+	switch (evaluate_and_report(skb, w, skb->ifindex, EGRESS, 0)) {
+	case NEXT_DROP:
 		return deny(skb, EGRESS);
-	case WAY_PROXY:
-		if (chained_cluster && leave_bridge(skb, &w->packet))
+	case NEXT_PROXY:
+		if (chained_cluster && bypass_bridge(skb, &w->packet))
 			break;
-		return subject_to_proxy(skb);
-	case WAY_ON:
-		skb->mark = MARK_JUDGED;
-		skb->cb[CB_ALLOWED] = w->trial.allowed;
+		return pass_to_proxy(skb);
+	case NEXT_CONTINUE:
+		skb->mark = MARK_ALLOWED;
+		skb->cb[CB_ALLOWED_PEER] = w->eval.allowed;
 		bpf_tail_call(skb, &policy_programs, PROGRAM_POD);
 	default:
 		break;
@@ -177,7 +203,7 @@ int judge_egress(struct __sk_buff *skb)
 SEC("tc")
 int judge_ingress(struct __sk_buff *skb)
 {
-	struct work *w = work_of_cpu();
+	struct policy_work *w = policy_scratch();
 	const struct endpoint *ep;
 	__u32 sender = skb->cb[0];
 
@@ -186,14 +212,14 @@ int judge_ingress(struct __sk_buff *skb)
 	ep = endpoint_lookup(&w->packet.dst);
 	if (!ep)
 		return drop(skb, DROP_NO_ENDPOINT, INGRESS);
-	/* Whichever node calls itself so, this one's packets do not come here. */
+	/* This node's own packets never get here, so the sender is another node. */
 	if (sender == IDENTITY_HOST)
 		sender = IDENTITY_REMOTE_NODE;
-	switch (decide(skb, w, ep->ifindex, INGRESS, sender)) {
-	case WAY_PROXY:
-		return as_from_pod(skb, ep, MARK_FOR_PROXY);
-	case WAY_ON:
-		return endpoint_hand_over(skb, &w->packet, ep, sender, INGRESS);
+	switch (evaluate_and_report(skb, w, ep->ifindex, INGRESS, sender)) {
+	case NEXT_PROXY:
+		return reinject_from_pod(skb, ep, MARK_FOR_PROXY);
+	case NEXT_CONTINUE:
+		return endpoint_redirect(skb, &w->packet, ep, sender, INGRESS);
 	default:
 		return deny(skb, INGRESS);
 	}
@@ -216,69 +242,71 @@ static __noinline bool is_remote_node(const struct ip_addr *a)
 	return identity_at(a) == IDENTITY_REMOTE_NODE || is_aliased_node(a);
 }
 
-static __always_inline int judge_node(struct __sk_buff *skb, enum direction direction, __u32 sender)
+static __always_inline int enforce_host_policy(struct __sk_buff *skb, enum direction direction, __u32 sender)
 {
-	struct work *w = work_of_cpu();
+	struct policy_work *w = policy_scratch();
 
-	if (!w || packet_is_vlans(skb) || !packet_is_ip(skb))
+	if (!w || packet_has_vlan(skb) || !packet_is_ip(skb))
 		return PASS;
 	if (!packet_parse(skb, &w->packet))
 		return drop(skb, DROP_MALFORMED, direction);
-	if (!is_nodes(skb, &w->packet, direction))
+	if (!is_host_packet(skb, &w->packet, direction))
 		return PASS;
 	if (chained_cluster && sender == IDENTITY_WORLD)
 		sender = chained_sender(&w->packet.src);
-	/* Otherwise an address outside of the tunnel can be a node's, and is never believed to be a pod's. */
+	/* Otherwise, outside the tunnel, a source address may identify a node, but is
+	 * never trusted to identify a pod. */
 	if (sender == IDENTITY_HOST || (sender == IDENTITY_WORLD && is_remote_node(&w->packet.src)))
 		sender = IDENTITY_REMOTE_NODE;
-	return decide(skb, w, NODE_LINK, direction, sender) == WAY_ON ? PASS : deny(skb, direction);
+	return evaluate_and_report(skb, w, NODE_LINK, direction, sender) == NEXT_CONTINUE ? PASS : deny(skb, direction);
 }
 
 SEC("tc")
 int to_node(struct __sk_buff *skb)
 {
-	return judge_node(skb, INGRESS, skb->cb[0]);
+	return enforce_host_policy(skb, INGRESS, skb->cb[0]);
 }
 
 SEC("tc")
 int from_node(struct __sk_buff *skb)
 {
-	return judge_node(skb, EGRESS, 0);
+	return enforce_host_policy(skb, EGRESS, 0);
 }
 
-/* Returns who has sent what the stack has routed. An address counts only if the packet
- * has come by a link at which it was checked. */
+/* Returns the sender of a packet that the host stack has routed. The source address is
+ * trusted only if the packet arrived on an interface that validates it. */
 static __noinline __u32 routed_sender(struct __sk_buff *skb, const struct packet *p)
 {
-	const __u32 came_by = skb->ingress_ifindex;
+	const __u32 ingress_link = skb->ingress_ifindex;
 	const struct endpoint *src;
 	__u32 identity;
 
 	if (is_from_gateway(skb))
 		return IDENTITY_INGRESS;
-	if (!came_by) {
+	if (!ingress_link) {
 		identity = is_pod_side(&p->src) ? identity_take_tag(skb) : 0;
 		return identity ? identity : IDENTITY_HOST;
 	}
 	src = endpoint_lookup(&p->src);
 	identity = identity_at(&p->src);
-	if (src ? src->ifindex == came_by : came_by == tunnel_ifindex && identity != IDENTITY_HOST)
+	if (src ? src->ifindex == ingress_link : ingress_link == tunnel_ifindex && identity != IDENTITY_HOST)
 		return identity;
 	return chained_cluster ? chained_sender(&p->src) : IDENTITY_WORLD;
 }
 
-/* This and admit are functions so that their variables are not on the stack of the deepest calls. */
-static __noinline bool is_sent_by_node(struct __sk_buff *skb, const struct work *w)
+/* This and admit are not inlined, to keep their variables out of the deepest calls. */
+static __noinline bool is_from_host(struct __sk_buff *skb, const struct policy_work *w)
 {
-	return is_nodes(skb, &w->packet, EGRESS);
+	return is_host_packet(skb, &w->packet, EGRESS);
 }
 
-/* Counts a packet that to_pod lets pass, and returns its verdict. */
-static __noinline int admit(struct __sk_buff *skb, const struct work *w, const struct endpoint *ep, enum way way)
+/* Counts a packet that to_pod allows, and returns its verdict. */
+static __noinline int admit(struct __sk_buff *skb, const struct policy_work *w, const struct endpoint *ep,
+			    enum next_step next)
 {
 	/* The proxy's packets have their real source by now. flows.c counts for other pods. */
 	if (ep && (ep->flags & ENDPOINT_POLICY))
-		flow_received(skb, ep->identity, way == WAY_POD ? 0 : w->trial.sender);
+		flow_received(skb, ep->identity, next == NEXT_POD ? 0 : w->eval.sender);
 	/* With endpoint routes, Cilium's policy program follows ours on the veth. */
 	return forwarded(skb, INGRESS, skips_cilium_from_proxy(skb, &w->packet) ? TC_ACT_OK : PASS);
 }
@@ -286,27 +314,29 @@ static __noinline int admit(struct __sk_buff *skb, const struct work *w, const s
 SEC("tc")
 int to_pod(struct __sk_buff *skb)
 {
-	struct work *w = work_of_cpu();
+	struct policy_work *w = policy_scratch();
 	const struct endpoint *ep;
-	enum way way = WAY_ON;
+	enum next_step next = NEXT_CONTINUE;
 
 	if (!w || !packet_is_ip(skb) || !packet_parse(skb, &w->packet))
-		return judge_frame(skb, INGRESS);
+		return check_non_ip(skb, INGRESS);
 	ep = endpoint_lookup(&w->packet.dst);
 	if (ep && ep->ifindex != skb->ifindex)
 		return PASS; /* A bridge floods another pod's packet. */
-	/* An agent that knows no policies takes the flag away, and leaves this program.
-	 * On a bridge a pod also receives multicast and link-local packets. */
+	/* An agent without policy support clears the flag, but leaves this program
+	 * attached. On a bridge, a pod also receives multicast and link-local
+	 * packets. */
 	if (ep ? ep->flags & ENDPOINT_POLICY : chained_cluster)
-		way = decide(skb, w, skb->ifindex, INGRESS, routed_sender(skb, &w->packet));
-	if (ep && (way == WAY_PROXY || way == WAY_OUT))
-		return as_from_pod(skb, ep, way == WAY_PROXY ? MARK_FOR_PROXY : MARK_JUDGED);
-	if (way != WAY_ON && way != WAY_POD)
+		next = evaluate_and_report(skb, w, skb->ifindex, INGRESS, routed_sender(skb, &w->packet));
+	if (ep && (next == NEXT_PROXY || next == NEXT_REINJECT))
+		return reinject_from_pod(skb, ep, next == NEXT_PROXY ? MARK_FOR_PROXY : MARK_ALLOWED);
+	if (next != NEXT_CONTINUE && next != NEXT_POD)
 		return deny(skb, INGRESS);
-	/* Last, because the proxy's packets are not subject to the node's rules. */
-	if (way == WAY_ON && is_sent_by_node(skb, w) && decide(skb, w, NODE_LINK, EGRESS, 0) != WAY_ON)
+	/* Last, because host policy does not apply to the proxy's packets. */
+	if (next == NEXT_CONTINUE && is_from_host(skb, w) &&
+	    evaluate_and_report(skb, w, NODE_LINK, EGRESS, 0) != NEXT_CONTINUE)
 		return deny(skb, EGRESS);
-	return admit(skb, w, ep, way);
+	return admit(skb, w, ep, next);
 }
 
 char _license[] SEC("license") = "Dual MIT/GPL";

@@ -1,22 +1,14 @@
-/* New connections to Gateways and to services that are balanced at L7, on their way into this node's stack: sk_lookup, on the node's network namespace.
- * It sees what comes to local addresses, from pods and from the node's own processes, once a connection. */
+/* Steers new connections to the gateway proxy and the L7 proxy: sk_lookup in the host
+ * network namespace. It runs once per connection to a local address, from pods and host
+ * processes alike. */
 #include "lib/gateway.h"
+#include "lib/host_addresses.h"
 #include "lib/l7.h"
 #include "lib/net.h"
-#include "lib/own.h"
-#include "lib/podside.h"
+#include "lib/pod_side.h"
+#include "lib/policy_programs.h"
+#include "lib/protocols.h"
 #include "lib/services.h"
-#include "lib/subject.h"
-
-/* This node's address on the underlay, which no service has. */
-volatile const struct ip_addr node_address = {};
-/* Its address in the other family; unset: it has none. */
-volatile const struct ip_addr node_other = {};
-
-#define AF_INET 2
-
-/* Keeps the compiler from reading a field of either family through one pointer, which the verifier refuses. */
-#define READ_NOW(variable) asm volatile("" : "+r"(variable))
 
 static __always_inline struct ip_addr local_address(const struct bpf_sk_lookup *ctx)
 {
@@ -24,7 +16,7 @@ static __always_inline struct ip_addr local_address(const struct bpf_sk_lookup *
 	__be32 *words = (__be32 *)a.bytes;
 	__be32 v4 = ctx->local_ip4;
 
-	READ_NOW(v4);
+	OPAQUE(v4);
 	if (ctx->family == AF_INET)
 		return ip_addr_v4(v4);
 	words[0] = ctx->local_ip6[0];
@@ -51,11 +43,13 @@ static __always_inline bool is_gateway_port(const struct ip_addr *a, __u32 port)
 
 	if (gateway_port_kind(a, port))
 		return true;
-	return gateway_port_kind(&any, port) && (ip_addr_is(a, &node_address) || ip_addr_is(a, &node_other) || own_has(a));
+	return gateway_port_kind(&any, port) &&
+	       (ip_addr_is(a, &node_address) || ip_addr_is(a, &node_other) || host_has_address(a));
 }
 
-/* Gives the proxy what a policy leads there, and connections to L7 frontends. Whatever else is sent to the frontend's address is refused: the address is local, but
- * the node's own listeners are not the service's. */
+/* Assigns policy redirects and connections to L7 frontends or Gateways to their proxy.
+ * Other traffic to such a frontend's address is rejected: the address is local, but the
+ * host's listeners are not part of the Service. */
 SEC("sk_lookup")
 int to_proxy(struct bpf_sk_lookup *ctx)
 {
@@ -63,7 +57,7 @@ int to_proxy(struct bpf_sk_lookup *ctx)
 	const __u32 protocol = ctx->protocol, port = ctx->local_port;
 	const struct frontend *frontend;
 
-	if (port == DETOUR_PORT && protocol == IPPROTO_TCP && is_pod_side(&address))
+	if (port == REDIRECT_PORT && protocol == IPPROTO_TCP && is_pod_side(&address))
 		return assign(ctx, l7_listener(&address));
 	if (protocol == IPPROTO_TCP && gateway_is_used() && is_gateway_port(&address, port))
 		return assign(ctx, gateway_listener(&address));

@@ -1,30 +1,33 @@
-/* Services, translated where sockets name their peer: the cgroup's connect, sendmsg, recvmsg and
- * getpeername hooks. Packets never carry a service's address, but
- * for those to the node's own proxy.
+/* Socket-level load balancing: the cgroup's connect, sendmsg, recvmsg and getpeername
+ * hooks. Packets never carry a Service's address, except those to the node's proxy.
  *
- * IPv6 sockets may name IPv4 peers, as ::ffff:a.b.c.d. The verifier lets a hook touch the
- * address fields of one family only, so each reads and writes its own; what happens in between is the same. */
+ * IPv6 sockets may use IPv4 peers, as ::ffff:a.b.c.d. The verifier lets a hook access
+ * the address fields of only one family, so each hook reads and writes its own, around
+ * shared logic. */
 #include "lib/affinity.h"
+#include "lib/alias_ranges.h"
 #include "lib/cilium.h"
 #include "lib/drops.h"
-#include "lib/flowtable.h"
+#include "lib/flow_table.h"
 #include "lib/gateway.h"
 #include "lib/l7.h"
+#include "lib/learned_addresses.h"
 #include "lib/net.h"
-#include "lib/policysockets.h"
-#include "lib/proxyroute.h"
+#include "lib/pod_side.h"
+#include "lib/policy_sockets.h"
+#include "lib/proxy_route.h"
 #include "lib/services.h"
-#include "lib/tcppeers.h"
-#include "lib/translations.h"
-#include "lib/udppeers.h"
+#include "lib/socket_translations.h"
+#include "lib/tcp_peers.h"
+#include "lib/udp_peers.h"
 
 #define ALLOW 1
-#define REFUSE 0
+#define REJECT 0
 
 #define ENOTCONN 107
 #define ECONNREFUSED 111
 
-/* Whom a socket talks to. */
+/* A socket's remote address. */
 struct peer {
 	struct ip_addr address;
 	__be16 port;
@@ -69,7 +72,7 @@ static __always_inline void peer_write6(struct bpf_sock_addr *ctx, const struct 
 	ctx->user_port = peer->port;
 }
 
-/* Returns the protocol that a frontend of the socket has, or 0. */
+/* Returns the protocol under which the socket's frontends are stored, or 0. */
 static __always_inline __u8 frontend_protocol(const struct bpf_sock_addr *ctx)
 {
 	switch (ctx->protocol) {
@@ -84,7 +87,7 @@ static __always_inline __u8 frontend_protocol(const struct bpf_sock_addr *ctx)
 }
 
 static __always_inline struct translation_key translation_key(struct bpf_sock_addr *ctx, const struct peer *backend,
-							     __u8 protocol)
+							      __u8 protocol)
 {
 	struct translation_key key = {
 		.cookie = bpf_get_socket_cookie(ctx),
@@ -100,8 +103,9 @@ static __always_inline struct translation_key translation_key(struct bpf_sock_ad
 /* The cookie of the node's network namespace. */
 volatile const __u64 node_namespace = 0;
 
-/* Tells whether an address is a pod's own, and not the node's: each network namespace has its loopback addresses. */
-static __always_inline bool is_pods_loopback(struct bpf_sock_addr *ctx, const struct ip_addr *a)
+/* Reports whether an address is a pod's loopback rather than the host's. Each network
+ * namespace has its own. */
+static __always_inline bool is_pod_loopback(struct bpf_sock_addr *ctx, const struct ip_addr *a)
 {
 	const __be32 *words = (const __be32 *)a->bytes;
 
@@ -110,7 +114,7 @@ static __always_inline bool is_pods_loopback(struct bpf_sock_addr *ctx, const st
 	return bpf_get_netns_cookie(ctx) != node_namespace;
 }
 
-/* Tells whether this node's proxy takes connections to an address. */
+/* Reports whether the node's proxy is listening for an address's family. */
 static __always_inline bool proxy_listens(const struct ip_addr *a)
 {
 	void *listener = l7_listener(a);
@@ -125,7 +129,8 @@ static __always_inline bool proxy_listens(const struct ip_addr *a)
  * proxy, which would forward them with the node's identity. */
 static __always_inline bool is_gateway(struct bpf_sock_addr *ctx)
 {
-	return gateway_uid && (__u32)bpf_get_current_uid_gid() == gateway_uid && bpf_get_netns_cookie(ctx) == node_namespace;
+	return gateway_uid && (__u32)bpf_get_current_uid_gid() == gateway_uid &&
+	       bpf_get_netns_cookie(ctx) == node_namespace;
 }
 
 /* Quarantined backends count: they are used when there are no others. */
@@ -172,7 +177,8 @@ static __always_inline bool to_shadow(struct bpf_sock_addr *ctx, struct peer *pe
 	return true;
 }
 
-/* Replaces a service's address with that of one of its backends, unless its connections are the proxy's. Returns the hook's verdict. */
+/* Replaces a Service's address with a backend's, unless the proxy handles its
+ * connections. Returns the hook's verdict. */
 static __always_inline int to_backend(struct bpf_sock_addr *ctx, struct peer *peer)
 {
 	const __u8 protocol = frontend_protocol(ctx);
@@ -186,27 +192,28 @@ static __always_inline int to_backend(struct bpf_sock_addr *ctx, struct peer *pe
 	if (!protocol)
 		return ALLOW;
 	frontend = frontend_lookup(&peer->address, peer->port, protocol);
-	if (!frontend || is_pods_loopback(ctx, &peer->address))
+	if (!frontend || is_pod_loopback(ctx, &peer->address))
 		return ALLOW;
 	if ((frontend->flags & FRONTEND_POLICY_ONLY) && !policy_needs_backend(bpf_get_netns_cookie(ctx)))
 		return ALLOW;
 	if (beside_cilium && protocol == IPPROTO_TCP && to_shadow(ctx, peer, frontend))
 		return ALLOW;
 	/* Without backends the port must look closed, as it does at L4. */
-	if (frontend_is_l7(frontend, protocol) && ((frontend->flags & FRONTEND_ROUTED) || has_backends(frontend)) && !is_gateway(ctx)) {
+	if (frontend_is_l7(frontend, protocol) && ((frontend->flags & FRONTEND_ROUTED) || has_backends(frontend)) &&
+	    !is_gateway(ctx)) {
 		if (proxy_listens(&peer->address))
 			return ALLOW;
 		count_l7_fallback();
 	}
 	client = session_of_namespace(bpf_get_netns_cookie(ctx));
 	backend = session_choose(frontend, &client, &number);
-	/* Of the other family it could not be written where it has to be. */
+	/* The hook cannot write an address of the other family. */
 	if (!backend || ip_addr_is_v4(&backend->address) != ip_addr_is_v4(&peer->address)) {
 		count_drop(DROP_NO_BACKEND, EGRESS, 0);
 		if (flows_enabled)
 			flow_no_backend(peer, protocol, bpf_get_netns_cookie(ctx));
 		bpf_set_retval(-ECONNREFUSED);
-		return REFUSE;
+		return REJECT;
 	}
 
 	service.address = peer->address;
@@ -218,7 +225,7 @@ static __always_inline int to_backend(struct bpf_sock_addr *ctx, struct peer *pe
 	return ALLOW;
 }
 
-/* Replaces a backend's address with that of the service that the socket named. */
+/* Replaces a backend's address with the Service address that the socket used. */
 static __always_inline void to_service(struct bpf_sock_addr *ctx, struct peer *peer)
 {
 	const __u8 protocol = frontend_protocol(ctx);
@@ -235,87 +242,91 @@ static __always_inline void to_service(struct bpf_sock_addr *ctx, struct peer *p
 	}
 }
 
-/* Notes which backend a UDP socket got for the service that it has named, or that it named none. */
-static __always_inline void note_udp_peer(struct bpf_sock_addr *ctx, const struct peer *named, const struct peer *given)
+/* Records a UDP socket's backend, or deletes the record if its peer is not a Service. */
+static __always_inline void record_udp_peer(struct bpf_sock_addr *ctx, const struct peer *requested,
+					    const struct peer *selected)
 {
 	const __u64 cookie = bpf_get_socket_cookie(ctx);
-	const struct udp_peer note = {
-		.service = named->address,
-		.service_port = named->port,
-		.backend = given->address,
-		.backend_port = given->port,
+	const struct udp_peer record = {
+		.service = requested->address,
+		.service_port = requested->port,
+		.backend = selected->address,
+		.backend_port = selected->port,
 		.process = bpf_get_current_pid_tgid() >> 32,
 	};
 
-	if (named->port == given->port && ip_addr_equal(&named->address, &given->address))
+	if (requested->port == selected->port && ip_addr_equal(&requested->address, &selected->address))
 		bpf_map_delete_elem(&udp_peers, &cookie);
 	else
-		bpf_map_update_elem(&udp_peers, &cookie, &note, BPF_ANY);
+		bpf_map_update_elem(&udp_peers, &cookie, &record, BPF_ANY);
 }
 
-/* Notes which backend a TCP socket got, if it has named a service. */
-static __always_inline void note_tcp_peer(struct bpf_sock_addr *ctx, const struct peer *named, const struct peer *given)
+/* Records a TCP socket's backend, if its peer is a Service. */
+static __always_inline void record_tcp_peer(struct bpf_sock_addr *ctx, const struct peer *requested,
+					    const struct peer *selected)
 {
-	struct tcp_peer *note;
+	struct tcp_peer *record;
 
-	if (named->port == given->port && ip_addr_equal(&named->address, &given->address))
+	if (requested->port == selected->port && ip_addr_equal(&requested->address, &selected->address))
 		return;
-	note = bpf_sk_storage_get(&tcp_peers, ctx->sk, NULL, BPF_SK_STORAGE_GET_F_CREATE);
-	if (!note)
+	record = bpf_sk_storage_get(&tcp_peers, ctx->sk, NULL, BPF_SK_STORAGE_GET_F_CREATE);
+	if (!record)
 		return;
-	note->service = named->address;
-	note->service_port = named->port;
-	note->backend = given->address;
-	note->backend_port = given->port;
+	record->service = requested->address;
+	record->service_port = requested->port;
+	record->backend = selected->address;
+	record->backend_port = selected->port;
 }
 
-/* Replaces what the agent connects a socket to, for it to get another backend, by the service that the socket is connected to. Returns false if it is
- * connected to none any more. */
-static __always_inline bool resolve_again(struct bpf_sock_addr *ctx, struct peer *peer)
+/* Replaces UDP_RECONNECT_ADDRESS, with which the agent requests a new backend, with the
+ * Service that the socket is connected to. Returns false if it is no longer connected
+ * to one. */
+static __always_inline bool resolve_reconnect(struct bpf_sock_addr *ctx, struct peer *peer)
 {
-	const struct ip_addr again = ip_addr_v4(bpf_htonl(UDP_AGAIN_ADDRESS));
-	const struct udp_peer *note;
+	const struct ip_addr reconnect = ip_addr_v4(bpf_htonl(UDP_RECONNECT_ADDRESS));
+	const struct udp_peer *record;
 	__u64 cookie;
 
-	if (peer->port || !ip_addr_equal(&peer->address, &again))
+	if (peer->port || !ip_addr_equal(&peer->address, &reconnect))
 		return true;
 	cookie = bpf_get_socket_cookie(ctx);
-	note = bpf_map_lookup_elem(&udp_peers, &cookie);
-	if (!note || !ctx->sk || ctx->sk->state != BPF_TCP_ESTABLISHED)
+	record = bpf_map_lookup_elem(&udp_peers, &cookie);
+	if (!record || !ctx->sk || ctx->sk->state != BPF_TCP_ESTABLISHED)
 		return false;
-	peer->address = note->service;
-	peer->port = note->service_port;
+	peer->address = record->service;
+	peer->port = record->service_port;
 	return true;
 }
 
 /* Prepares a connection that a proxy makes from a pod-side address. Returns the hook's verdict. */
-static __always_inline int from_proxy(struct bpf_sock_addr *ctx, const struct ip_addr *source, const struct peer *peer, bool v4)
+static __always_inline int from_proxy(struct bpf_sock_addr *ctx, const struct ip_addr *source, const struct peer *peer,
+				      bool v4)
 {
 	if (!is_pod_side(source) || bpf_get_netns_cookie(ctx) != node_namespace)
 		return ALLOW;
 	if (!is_replaced(&peer->address) && (!numbered_cluster || proxy_route(ctx, &peer->address, v4)))
 		return ALLOW;
 	bpf_set_retval(-ECONNREFUSED);
-	return REFUSE;
+	return REJECT;
 }
 
-/* Connects a socket: to a backend, if it names a service. Returns the hook's verdict. */
+/* Handles connect(), choosing a backend if the peer is a Service. Returns the hook's verdict. */
 static __always_inline int connect_to(struct bpf_sock_addr *ctx, struct peer *peer)
 {
 	const bool udp = ctx->protocol == IPPROTO_UDP;
-	struct peer named;
+	struct peer requested;
 	int verdict;
 
-	if (udp && !resolve_again(ctx, peer)) {
+	if (udp && !resolve_reconnect(ctx, peer)) {
 		bpf_set_retval(-ENOTCONN);
-		return REFUSE;
+		return REJECT;
 	}
-	named = *peer;
+	requested = *peer;
 	verdict = to_backend(ctx, peer);
 	if (verdict == ALLOW && udp)
-		note_udp_peer(ctx, &named, peer);
+		record_udp_peer(ctx, &requested, peer);
 	else if (verdict == ALLOW)
-		note_tcp_peer(ctx, &named, peer);
+		record_tcp_peer(ctx, &requested, peer);
 	return verdict;
 }
 
@@ -327,7 +338,7 @@ int connect4(struct bpf_sock_addr *ctx)
 	const struct ip_addr source = ip_addr_v4(ctx->sk->src_ip4);
 
 	peer_write4(ctx, &peer);
-	return verdict == ALLOW ? from_proxy(ctx, &source, &peer, true) : REFUSE;
+	return verdict == ALLOW ? from_proxy(ctx, &source, &peer, true) : REJECT;
 }
 
 SEC("cgroup/connect6")
@@ -338,7 +349,7 @@ int connect6(struct bpf_sock_addr *ctx)
 	const struct ip_addr source = socket_source6(ctx->sk);
 
 	peer_write6(ctx, &peer);
-	return verdict == ALLOW ? from_proxy(ctx, &source, &peer, false) : REFUSE;
+	return verdict == ALLOW ? from_proxy(ctx, &source, &peer, false) : REJECT;
 }
 
 SEC("cgroup/sendmsg4")
@@ -351,7 +362,7 @@ int sendmsg4(struct bpf_sock_addr *ctx)
 	return verdict;
 }
 
-/* Only for IPv6 peers: the kernel hands an IPv6 socket's datagrams to IPv4 peers to sendmsg4. */
+/* Only for IPv6 peers: the kernel runs sendmsg4 for an IPv6 socket's datagrams to IPv4 peers. */
 SEC("cgroup/sendmsg6")
 int sendmsg6(struct bpf_sock_addr *ctx)
 {
@@ -402,7 +413,7 @@ int getpeername6(struct bpf_sock_addr *ctx)
 	return ALLOW;
 }
 
-/* Forgets a UDP socket that is closed. */
+/* Deletes the record of a closed UDP socket. */
 SEC("cgroup/sock_release")
 int sock_release(struct bpf_sock *sk)
 {

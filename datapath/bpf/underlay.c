@@ -1,22 +1,24 @@
-/* The guard on the link to the underlay: tc egress and ingress. Packets of the tunnel that aren't encrypted pass only between nodes
- * that are configured so. The other programs send and take no others; this one makes sure of it whatever they,
- * the routes or the tables do. Nothing else that the link carries is looked at beyond its protocol and port. */
+/* The encryption guard: tc egress and ingress on the underlay interface. Unencrypted
+ * VXLAN passes only between nodes that are configured for it. The other programs follow
+ * the same rule, but this one enforces it regardless of them, the routes and the other
+ * tables. Of other traffic it reads only the protocol and port. */
 #include <linux/if_ether.h>
 
-/* Length of the link's own header, in bytes: Ethernet's, or 0 if packets begin with IP's. */
+/* The length of the link-layer header in bytes: ETH_HLEN, or 0 on an L3 device. */
 volatile const __u32 link_header_len = ETH_HLEN;
 #define FLOW_NETWORK_OFFSET link_header_len
 
-#include "lib/datagram.h"
 #include "lib/drops.h"
-#include "lib/flowdrop.h"
 #include "lib/identity.h"
 #include "lib/net.h"
 #include "lib/nodes.h"
-#include "lib/vxlanport.h"
+#include "lib/outer_headers.h"
+#include "lib/verdict.h"
+#include "lib/vxlan_port.h"
 
-/* Fragmented packets whose first fragment was refused: later ones show no port. Fragments of a packet leave the kernel one
- * after the other, so an entry is needed for a moment only. */
+/* Packets whose first fragment was rejected, since later fragments have no port. The
+ * kernel sends a packet's fragments back to back, so entries are needed only
+ * briefly. */
 #define REFUSED_MAX 4096
 
 struct refused_key {
@@ -32,33 +34,37 @@ struct {
 	__type(value, __u8);
 } refused SEC(".maps");
 
-/* Returns the other node if VXLAN may go unencrypted between an address of this node and its own, or else NULL. */
-static __always_inline const struct node *between_plain(const struct ip_addr *own, const struct ip_addr *other)
+/* Returns the other node if unencrypted VXLAN is allowed between the two addresses, or NULL. */
+static __always_inline const struct node *plaintext_peer(const struct ip_addr *own, const struct ip_addr *other)
 {
 	const struct node *node = node_lookup(other);
 
-	return node && node->mode == NODE_PLAIN && ip_addr_equal(&node->remote, other) && ip_addr_equal(&node->local, own) ? node : NULL;
+	return node && node->mode == NODE_PLAIN && ip_addr_equal(&node->remote, other) &&
+			       ip_addr_equal(&node->local, own)
+		       ? node
+		       : NULL;
 }
 
-/* Tells whether a node's packets may still come without encryption, whose mode has just changed. */
-static __always_inline bool is_changing(const struct ip_addr *other)
+/* Reports whether a node's mode has just changed, so that unencrypted packets may still arrive. */
+static __always_inline bool is_changing_mode(const struct ip_addr *other)
 {
 	const struct node *node = node_lookup(other);
 
 	return node && node->flags & NODE_EITHER && ip_addr_equal(&node->address, other);
 }
 
-/* Drops a packet, and makes sure that the rest of it is dropped too. */
-static __always_inline int refuse(struct __sk_buff *skb, const struct datagram *d, const struct refused_key *key)
+/* Drops a packet, and arranges for its later fragments to be dropped too. */
+static __always_inline int reject(struct __sk_buff *skb, const struct datagram *d, const struct refused_key *key)
 {
-	const __u8 yes = 1;
+	const __u8 present = 1;
 
 	if (d->fragment)
-		bpf_map_update_elem(&refused, key, &yes, BPF_ANY);
+		bpf_map_update_elem(&refused, key, &present, BPF_ANY);
 	return drop(skb, DROP_UNENCRYPTED, EGRESS);
 }
 
-static __always_inline int later_fragment(struct __sk_buff *skb, const struct datagram *d, const struct refused_key *key)
+static __always_inline int later_fragment(struct __sk_buff *skb, const struct datagram *d,
+					  const struct refused_key *key)
 {
 	if (!bpf_map_lookup_elem(&refused, key))
 		return PASS;
@@ -75,9 +81,10 @@ int to_underlay(struct __sk_buff *skb)
 	struct refused_key key;
 	enum datagram_kind kind;
 
-	/* What the L7 proxy sends to a process of another node goes without the tunnel. The link's queues would take the tag for a class of theirs. */
+	/* The L7 proxy reaches other nodes' host processes without the tunnel. Clear
+	 * its tag, which a qdisc would take for a class ID. */
 	identity_take_tag(skb);
-	if (packet_is_vlans(skb))
+	if (packet_has_vlan(skb))
 		return PASS;
 	kind = datagram_parse(skb, link_header_len, &d);
 	if (kind == DATAGRAM_OTHER && !d.fragment)
@@ -87,28 +94,28 @@ int to_underlay(struct __sk_buff *skb)
 	key.id = d.id;
 	switch (kind) {
 	case DATAGRAM_VXLAN:
-		node = between_plain(&d.src, &d.dst);
+		node = plaintext_peer(&d.src, &d.dst);
 		if (!node)
-			return refuse(skb, &d, &key);
-		use_port_of(skb, &d, node);
+			return reject(skb, &d, &key);
+		set_vxlan_port(skb, &d, node);
 		return PASS;
 	case DATAGRAM_FRAGMENT:
 		return later_fragment(skb, &d, &key);
 	default:
-		/* A new packet with the number of one that was refused. */
+		/* A new packet that reuses the ID of a rejected one. */
 		bpf_map_delete_elem(&refused, &key);
 		return PASS;
 	}
 }
 
-/* Later fragments may come: without the first one the kernel makes no packet of them. */
+/* Later fragments pass: the kernel cannot reassemble them without the first. */
 SEC("tc")
 int from_underlay(struct __sk_buff *skb)
 {
 	struct datagram d = {};
 
-	if (packet_is_vlans(skb) || datagram_parse(skb, link_header_len, &d) != DATAGRAM_VXLAN || between_plain(&d.dst, &d.src) ||
-	    is_changing(&d.src))
+	if (packet_has_vlan(skb) || datagram_parse(skb, link_header_len, &d) != DATAGRAM_VXLAN ||
+	    plaintext_peer(&d.dst, &d.src) || is_changing_mode(&d.src))
 		return PASS;
 	return drop(skb, DROP_CLEARTEXT, INGRESS);
 }

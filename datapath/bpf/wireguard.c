@@ -1,20 +1,21 @@
-/* What comes out of WireGuard, and what goes in: tc ingress and egress on the device of a slot, which has no Ethernet header. The
- * tunnel is all that it carries, between the tunnel addresses of nodes. WireGuard itself makes sure that a source
- * address is that of the key; the tag says that it did. */
+/* tc ingress and egress on a slot's WireGuard device, which has no Ethernet header. The
+ * device carries only VXLAN between the nodes' tunnel addresses. WireGuard verifies
+ * that the source address belongs to the sender's key, and the tag records that for
+ * overlay.c. */
 #define FLOW_NETWORK_OFFSET 0
 
-#include "lib/datagram.h"
 #include "lib/drops.h"
-#include "lib/flowdrop.h"
 #include "lib/net.h"
 #include "lib/nodes.h"
-#include "lib/vxlanport.h"
+#include "lib/outer_headers.h"
+#include "lib/verdict.h"
+#include "lib/vxlan_port.h"
 #include "lib/wireguard.h"
 
-/* This node's tunnel addresses of the slot: see package identity. */
+/* This node's tunnel addresses for the slot; see package identity. */
 volatile const struct ip_addr tunnel_address = {};
 volatile const struct ip_addr mesh_tunnel_address = {};
-/* What the packets get. */
+/* The tag for decrypted packets. */
 volatile const __u32 wireguard_tag = WIREGUARD_TAG;
 
 static __always_inline bool is_tunnel_address(const struct ip_addr *a)
@@ -22,8 +23,9 @@ static __always_inline bool is_tunnel_address(const struct ip_addr *a)
 	return ip_addr_is(a, &tunnel_address) || ip_addr_is(a, &mesh_tunnel_address);
 }
 
-/* Drops a packet that is no VXLAN. The kernel sends some over every device with IPv6, which are no sign of trouble. */
-static __always_inline int refuse(struct __sk_buff *skb, enum direction direction)
+/* Drops a packet that is not VXLAN. The kernel sends link-local packets on every IPv6
+ * device, so those get a harmless reason. */
+static __always_inline int reject(struct __sk_buff *skb, enum direction direction)
 {
 	__u8 dst[2] = {};
 
@@ -34,17 +36,18 @@ static __always_inline int refuse(struct __sk_buff *skb, enum direction directio
 	return drop(skb, DROP_NOT_VXLAN, direction);
 }
 
-/* Fragments may come: large packets of IPv6 pods are fragmented here if they have to be. The kernel puts them together before it looks at
- * the port, so a packet of another kind is refused with its first one. */
+/* Fragments pass, because large packets of IPv6 pods may be fragmented inside
+ * WireGuard. The kernel reassembles before it reads the port, so rejecting the first
+ * fragment rejects the packet. */
 SEC("tc")
 int from_wireguard(struct __sk_buff *skb)
 {
 	struct datagram d = {};
 
 	if (datagram_parse(skb, 0, &d) == DATAGRAM_OTHER || !is_tunnel_address(&d.dst) || !node_lookup(&d.src))
-		return refuse(skb, INGRESS);
+		return reject(skb, INGRESS);
 	skb->priority = wireguard_tag;
-	/* For the overlay program of the release before, should it be put back. */
+	/* For the previous release's overlay program, in case of a rollback. */
 	skb->mark = wireguard_tag;
 	return PASS;
 }
@@ -56,11 +59,11 @@ int to_wireguard(struct __sk_buff *skb)
 	const struct node *node;
 
 	if (datagram_parse(skb, 0, &d) == DATAGRAM_OTHER || !is_tunnel_address(&d.src))
-		return refuse(skb, EGRESS);
+		return reject(skb, EGRESS);
 	node = node_lookup(&d.dst);
 	if (!node)
-		return refuse(skb, EGRESS);
-	use_port_of(skb, &d, node);
+		return reject(skb, EGRESS);
+	set_vxlan_port(skb, &d, node);
 	return PASS;
 }
 

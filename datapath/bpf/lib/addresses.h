@@ -1,13 +1,13 @@
-/* Who is behind an address, and where it is. */
+/* The address map: the identity and location of every IP in the mesh. */
 #pragma once
 
 #include "net.h"
 
-/* Without preallocation: an entry costs memory only while it exists. */
+/* Not preallocated, so only existing entries use memory. */
 #define ADDRESSES_MAX (512 * 1024)
 
-/* The cluster precedes the address, so that one prefix holds both: prefix lengths count from the
- * cluster's first bit and are 32 longer than the address's own. */
+/* The cluster precedes the address, so that one prefix covers both. Prefix lengths are
+ * therefore 32 bits longer than the address's own. */
 struct address_key {
 	__u32 prefix_len;
 	__u8 cluster;
@@ -18,17 +18,17 @@ struct address_key {
 #define ADDRESS_FULL_PREFIX (32 + 128)
 
 enum address_kind {
-	ADDRESS_REMOTE = 1, /* on another node: through the tunnel */
+	ADDRESS_REMOTE = 1, /* on another node, reached through the tunnel */
 	ADDRESS_LOCAL, /* on this node */
-	ADDRESS_BLACKHOLE, /* in a range of the mesh that has nothing more specific: nowhere */
+	ADDRESS_BLACKHOLE, /* in a mesh CIDR with no more specific entry */
 };
 
 struct address {
 	__u32 identity;
-	__u8 owner; /* ID of the cluster that the entry is of */
+	__u8 owner; /* ID of the cluster that owns the entry */
 	__u8 kind; /* enum address_kind */
-	__u8 prefix_len; /* as in the key: a lookup doesn't tell which of the prefixes matched */
-	__u8 learned; /* not 0: a program has written the entry; see moves.h */
+	__u8 prefix_len; /* copied from the key, since a lookup does not return the matched prefix */
+	__u8 learned; /* set if a program wrote the entry; see address_learning.h */
 	struct ip_addr tunnel; /* underlay address of the node, if kind is ADDRESS_REMOTE */
 };
 

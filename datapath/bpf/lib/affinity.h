@@ -1,20 +1,22 @@
-/* Session affinity: which backend a client had last, so that its next connection to the same service gets it too. */
+/* Session affinity: remembers a client's last backend for its next connection to the
+ * same Service. */
 #pragma once
 
+#include "cluster_split.h"
 #include "net.h"
 #include "services.h"
-#include "split.h"
 
-/* Preallocated, as every LRU map is: about 8 MiB. A client whose entry is pushed out is as one that has been away for too long. */
+/* Preallocated like every LRU map: about 8 MiB. Eviction has the same effect as a
+ * session timeout. */
 #define SESSIONS_MAX (64 * 1024)
 
 enum session_client_kind {
-	SESSION_NAMESPACE = 0, /* a pod, or the node itself, by the cookie of its network namespace */
-	SESSION_ADDRESS, /* who sends from an address outside of the cluster */
+	SESSION_NAMESPACE = 0, /* a pod or the host, by network namespace cookie */
+	SESSION_ADDRESS, /* an external client, by source address */
 };
 
 struct session_key {
-	struct ip_addr client; /* the address; or the cookie, and zeros */
+	struct ip_addr client; /* the address, or the zero-padded cookie */
 	__u32 service;
 	__u8 kind; /* enum session_client_kind */
 	__u8 cluster; /* address space of client */
@@ -22,7 +24,7 @@ struct session_key {
 };
 
 struct session {
-	__u64 used; /* when the client last connected, in nanoseconds since boot */
+	__u64 used; /* time of the client's last connection, in ns since boot */
 	__u32 backend;
 	__u8 pad[4];
 };
@@ -35,7 +37,6 @@ struct {
 	__uint(pinning, LIBBPF_PIN_BY_NAME);
 } sessions SEC(".maps");
 
-/* The client that a process is which has a socket in the network namespace. */
 static __always_inline struct session_key session_of_namespace(__u64 cookie)
 {
 	struct session_key key = {
@@ -49,7 +50,6 @@ static __always_inline struct session_key session_of_namespace(__u64 cookie)
 	return key;
 }
 
-/* The client that sends from an address. */
 static __always_inline struct session_key session_of_address(const struct ip_addr *address)
 {
 	struct session_key key = {
@@ -61,21 +61,26 @@ static __always_inline struct session_key session_of_address(const struct ip_add
 	return key;
 }
 
-/* Returns the backend that the client had last, or NULL if that is too long ago or it can't have that one any more. */
-static __always_inline const struct backend *session_backend(const struct frontend *f, const struct session *last, __u64 now)
+/* Returns a session's backend, or NULL if the session has expired or the backend is no
+ * longer eligible. */
+static __always_inline const struct backend *session_backend(const struct frontend *f, const struct session *last,
+							     __u64 now)
 {
 	const struct backend *backend;
 
-	if (now > last->used + (__u64)f->session_seconds * 1000000000) /* Another CPU may have set it later than now. */
+	/* Not a subtraction: another CPU may have stored a time later than now. */
+	if (now > last->used + (__u64)f->session_seconds * 1000000000)
 		return NULL;
 	backend = backend_of(f->service, &last->backend);
-	if (!backend || backend_is_withheld(f, backend) || !split_admits(f, backend))
+	if (!backend || backend_is_excluded(f, backend) || !split_admits(f, backend))
 		return NULL;
 	return backend;
 }
 
-/* Returns the backend that the client had last and still can have, and its number, or NULL. */
-static __always_inline const struct backend *session_resume(const struct frontend *f, const struct session_key *client, __u64 now, __u32 *number)
+/* Refreshes a client's session, and returns its backend and the backend's number.
+ * Returns NULL if there is no valid session. */
+static __always_inline const struct backend *session_resume(const struct frontend *f, const struct session_key *client,
+							    __u64 now, __u32 *number)
 {
 	struct session *last = bpf_map_lookup_elem(&sessions, client);
 	const struct backend *backend;
@@ -104,11 +109,11 @@ static __always_inline const struct backend *first_choice(const struct frontend 
 	return backend ?: service_choose(f, number);
 }
 
-/* As first_choice, but with session affinity a client gets the backend that it had last.
- * It sets the client's service. */
-static __always_inline const struct backend *session_choose(const struct frontend *f, struct session_key *client, __u32 *number)
+/* Like first_choice, but honors session affinity. It sets client->service. */
+static __always_inline const struct backend *session_choose(const struct frontend *f, struct session_key *client,
+							    __u32 *number)
 {
-	const struct backend *backend, *others;
+	const struct backend *backend, *winner;
 	struct session chosen = { .backend = *number };
 
 	if (!f->session_seconds)
@@ -122,10 +127,11 @@ static __always_inline const struct backend *session_choose(const struct fronten
 	*number = chosen.backend;
 	if (!backend || !bpf_map_update_elem(&sessions, client, &chosen, BPF_NOEXIST))
 		return backend;
-	/* A connection that the client makes at the same time was faster; or the map takes no more, and then each goes where it may. */
-	others = session_resume(f, client, chosen.used, number);
-	if (others)
-		return others;
+	/* Either a concurrent connection of this client won the race, or the map
+	 * rejected the entry and the choice stands without a session. */
+	winner = session_resume(f, client, chosen.used, number);
+	if (winner)
+		return winner;
 	*number = chosen.backend;
 	return backend;
 }

@@ -1,22 +1,23 @@
-/* Local names of pods whose cluster has the same range as another one. In the
- * tunnel a packet has the real addresses of both ends. Its destination becomes
- * the real one when it enters, and its source the local name when it leaves, so
- * all other maps know local names alone. Nothing is remembered of connections. */
+/* Alias IPs: stateless translation for pods whose cluster's CIDR overlaps another's. In
+ * the tunnel, a packet has the real addresses of both ends. Its destination is
+ * translated to the real address on entry, and its source to the local alias on exit,
+ * so all other maps hold only aliases. */
 #pragma once
 
 #include <linux/tcp.h>
 #include <linux/udp.h>
 
+#include "alias_ranges.h"
 #include "net.h"
 #include "nodes.h"
-#include "ranges.h"
+#include "protocols.h"
 
 struct node_aliases {
 	struct alias v4;
 	struct alias v6;
 };
 
-/* Of nodes with NODE_ALIASED, by their address on the underlay. */
+/* For nodes with NODE_ALIASED, by underlay address. */
 struct {
 	__uint(type, BPF_MAP_TYPE_HASH);
 	__uint(max_entries, NODES_MAX / 3);
@@ -26,14 +27,12 @@ struct {
 	__uint(pinning, LIBBPF_PIN_BY_NAME);
 } aliases SEC(".maps");
 
-/* More extension headers than an honest packet has: RFC 8200, section 4.1. */
+/* More extension headers than a legitimate packet has (RFC 8200, section 4.1). */
 #define ALIAS_EXTENSIONS 8
-#define ALIAS_ICMP_CHECK 2
-#define ALIAS_ICMP_LEN 8
 
-/* Returns where the transport's header is, shifted by 8 bits, and its protocol; or
- * 0 if the packet shows none, as later fragments do. It is a global function so
- * that the verifier looks at the walk once. */
+/* Returns the L4 header's offset << 8 | its protocol, or 0 if there is none, as in
+ * later fragments. It is a global function so that the verifier checks the loop only
+ * once. */
 __noinline int alias_transport(struct __sk_buff *skb)
 {
 	__u32 at = ETH_HLEN + sizeof(struct ipv6hdr);
@@ -45,7 +44,8 @@ __noinline int alias_transport(struct __sk_buff *skb)
 		return (head[6] & 0x1f) || head[7] ? 0 : (ETH_HLEN + (head[0] & 0x0f) * 4) << 8 | head[9];
 	next = head[__builtin_offsetof(struct ipv6hdr, nexthdr)];
 	for (int i = 0; i < ALIAS_EXTENSIONS; i++) {
-		if (next != IPPROTO_HOPOPTS && next != IPPROTO_ROUTING && next != IPPROTO_DSTOPTS && next != IPPROTO_FRAGMENT)
+		if (next != IPPROTO_HOPOPTS && next != IPPROTO_ROUTING && next != IPPROTO_DSTOPTS &&
+		    next != IPPROTO_FRAGMENT)
 			return at << 8 | next;
 		if (bpf_skb_load_bytes(skb, at, head, 4) || (next == IPPROTO_FRAGMENT && (head[2] || (head[3] & 0xf8))))
 			return 0;
@@ -55,15 +55,17 @@ __noinline int alias_transport(struct __sk_buff *skb)
 	return 0;
 }
 
-/* Gives the source or the destination in the IP header at an offset its other
- * name, if it has one, and mends IPv4's checksum. Returns what that adds to a sum
- * over the address, or less than 0 if the packet is too short. Without an alias, it
- * looks for one in the cluster's ranges. */
-static __always_inline __s64 alias_rename(struct __sk_buff *skb, const struct alias *alias, __u8 cluster, bool v4, bool to_local, __u32 ip,
-					  bool source, __u64 flags)
+/* Translates the source or destination in the IP header at offset ip, if it has an
+ * alias, and updates the IPv4 header checksum. Returns the checksum difference, or a
+ * negative number if the packet is too short. If alias is NULL, it is looked up in the
+ * cluster's ranges. */
+static __always_inline __s64 alias_rewrite(struct __sk_buff *skb, const struct alias *alias, __u8 cluster, bool v4,
+					   bool to_local, __u32 ip, bool source, __u64 flags)
 {
 	const __u32 len = v4 ? 4 : 16, first = v4 ? 3 : 0;
-	const __u32 at = ip + (v4 ? __builtin_offsetof(struct iphdr, saddr) : __builtin_offsetof(struct ipv6hdr, saddr)) + (source ? 0 : len);
+	const __u32 at = ip +
+			 (v4 ? __builtin_offsetof(struct iphdr, saddr) : __builtin_offsetof(struct ipv6hdr, saddr)) +
+			 (source ? 0 : len);
 	struct ip_addr address = ip_addr_v4(0);
 	__be32 *words = (__be32 *)address.bytes;
 	const __be32 *from, *to, *mask;
@@ -93,9 +95,11 @@ static __always_inline __s64 alias_rename(struct __sk_buff *skb, const struct al
 	return sum;
 }
 
-/* An ICMP error quotes a packet that went the other way. The quoted checksum of
- * TCP or UDP stays as it is: nobody reads it, and it may not be there. */
-static __always_inline bool alias_quoted(struct __sk_buff *skb, const struct alias *alias, __u8 cluster, bool v4, bool to_local, __u32 icmp)
+/* Translates the packet quoted in an ICMP error, which traveled in the opposite
+ * direction. Its TCP or UDP checksum is left alone: receivers ignore it, and it may be
+ * truncated. */
+static __always_inline bool alias_quoted(struct __sk_buff *skb, const struct alias *alias, __u8 cluster, bool v4,
+					 bool to_local, __u32 icmp)
 {
 	__s64 sum;
 	__u8 type;
@@ -104,30 +108,34 @@ static __always_inline bool alias_quoted(struct __sk_buff *skb, const struct ali
 		return false;
 	if (!icmp_is_error(v4, type))
 		return true;
-	sum = alias_rename(skb, alias, cluster, v4, to_local, icmp + ALIAS_ICMP_LEN, !to_local, 0);
-	/* IPv4's quoted checksum has made good for the address. */
-	return sum >= 0 && (v4 || !bpf_l4_csum_replace(skb, icmp + ALIAS_ICMP_CHECK, 0, sum, 0));
+	sum = alias_rewrite(skb, alias, cluster, v4, to_local, icmp + ICMP_LEN, !to_local, 0);
+	/* In IPv4, the quoted header checksum cancels out the address change. */
+	return sum >= 0 && (v4 || !bpf_l4_csum_replace(skb, icmp + ICMP_CHECK, 0, sum, 0));
 }
 
-static __always_inline bool alias_packet(struct __sk_buff *skb, const struct alias *alias, __u8 cluster, bool v4, bool to_local, __u32 transport)
+static __always_inline bool alias_packet(struct __sk_buff *skb, const struct alias *alias, __u8 cluster, bool v4,
+					 bool to_local, __u32 transport)
 {
-	/* Why the kernel's own sum is told of the address: see nat_replace_addresses. */
-	const __s64 sum = alias_rename(skb, alias, cluster, v4, to_local, ETH_HLEN, to_local, BPF_F_RECOMPUTE_CSUM);
+	/* See nat_replace_addresses for why BPF_F_RECOMPUTE_CSUM is needed. */
+	const __s64 sum = alias_rewrite(skb, alias, cluster, v4, to_local, ETH_HLEN, to_local, BPF_F_RECOMPUTE_CSUM);
 	const __u32 at = transport >> 8;
 
 	if (sum < 0)
 		return false;
-	/* The protocols whose checksum is over the addresses too. */
+	/* The protocols whose checksum covers the addresses. */
 	switch (transport & 0xff) {
 	case IPPROTO_TCP:
-		return !bpf_l4_csum_replace(skb, at + __builtin_offsetof(struct tcphdr, check), 0, sum, BPF_F_PSEUDO_HDR);
+		return !bpf_l4_csum_replace(skb, at + __builtin_offsetof(struct tcphdr, check), 0, sum,
+					    BPF_F_PSEUDO_HDR);
 	case IPPROTO_UDP:
 	case IPPROTO_UDPLITE:
-		return !bpf_l4_csum_replace(skb, at + __builtin_offsetof(struct udphdr, check), 0, sum, BPF_F_PSEUDO_HDR | BPF_F_MARK_MANGLED_0);
+		return !bpf_l4_csum_replace(skb, at + __builtin_offsetof(struct udphdr, check), 0, sum,
+					    BPF_F_PSEUDO_HDR | BPF_F_MARK_MANGLED_0);
 	case IPPROTO_DCCP:
-		return !bpf_l4_csum_replace(skb, at + __builtin_offsetof(struct udphdr, check), 0, sum, BPF_F_PSEUDO_HDR);
+		return !bpf_l4_csum_replace(skb, at + __builtin_offsetof(struct udphdr, check), 0, sum,
+					    BPF_F_PSEUDO_HDR);
 	case IPPROTO_ICMPV6:
-		return v4 || (!bpf_l4_csum_replace(skb, at + ALIAS_ICMP_CHECK, 0, sum, BPF_F_PSEUDO_HDR) &&
+		return v4 || (!bpf_l4_csum_replace(skb, at + ICMP_CHECK, 0, sum, BPF_F_PSEUDO_HDR) &&
 			      alias_quoted(skb, alias, cluster, v4, to_local, at));
 	case IPPROTO_ICMP:
 		return !v4 || alias_quoted(skb, alias, cluster, v4, to_local, at);
@@ -142,24 +150,24 @@ static __always_inline const struct node_aliases *aliases_of(const struct ip_add
 
 	if (!node)
 		return NULL;
-	key.address = *node; /* Linux 6.1 takes no argument's memory for a key. */
+	key.address = *node; /* Linux 6.1 rejects a global function's argument as a map key. */
 	return bpf_map_lookup_elem(&aliases, &key);
 }
 
-/* Returns 0, or another number if the packet cannot be translated. It is a global
- * function as alias_transport is. */
+/* Translates a packet by its node's aliases. Returns 0 on success. It is a global
+ * function so that it is verified only once. */
 __noinline int alias_translate(struct __sk_buff *skb, const struct ip_addr *node, __u32 to_local, __u32 transport)
 {
-	const struct node_aliases *of = aliases_of(node);
+	const struct node_aliases *entry = aliases_of(node);
 
-	if (!of)
+	if (!entry)
 		return 1;
 	if (skb->protocol == bpf_htons(ETH_P_IP))
-		return !alias_packet(skb, &of->v4, 0, true, to_local, transport);
-	return !alias_packet(skb, &of->v6, 0, false, to_local, transport);
+		return !alias_packet(skb, &entry->v4, 0, true, to_local, transport);
+	return !alias_packet(skb, &entry->v6, 0, false, to_local, transport);
 }
 
-/* The same by a cluster's ranges. */
+/* Like alias_translate, but by a cluster's ranges. */
 __noinline int range_translate(struct __sk_buff *skb, __u32 cluster, __u32 to_local, __u32 transport)
 {
 	if (skb->protocol == bpf_htons(ETH_P_IP))
@@ -167,11 +175,9 @@ __noinline int range_translate(struct __sk_buff *skb, __u32 cluster, __u32 to_lo
 	return !alias_packet(skb, NULL, cluster, false, to_local, transport);
 }
 
-#define ALIAS_OFFSET 0x1fff /* of a fragment */
-
-/* The same for what carries most bytes, TCP in IPv4 without options, by two calls of
- * the kernel instead of eight. Returns less than 0 for other packets, and leaves them.
- * With a cluster, it uses that cluster's ranges. */
+/* The fast path for most traffic, IPv4 TCP without IP options: two helper calls instead
+ * of eight. Returns a negative number for other packets, and leaves them unchanged. If
+ * cluster is not 0, that cluster's ranges are used. */
 __noinline int alias_translate_tcp4(struct __sk_buff *skb, const struct ip_addr *node, __u32 cluster, __u32 to_local)
 {
 	struct iphdr *ip = (void *)(long)skb->data + ETH_HLEN;
@@ -181,7 +187,8 @@ __noinline int alias_translate_tcp4(struct __sk_buff *skb, const struct ip_addr 
 
 	if (skb->protocol != bpf_htons(ETH_P_IP) || (void *)(ip + 1) > (void *)(long)skb->data_end)
 		return -1;
-	if (ip->ihl != sizeof(*ip) / 4 || ip->protocol != IPPROTO_TCP || (ip->frag_off & bpf_htons(ALIAS_OFFSET)))
+	if (ip->ihl != sizeof(*ip) / 4 || ip->protocol != IPPROTO_TCP ||
+	    (ip->frag_off & bpf_htons(IPV4_FRAGMENT_OFFSET)))
 		return -1;
 	old = to_local ? ip->saddr : ip->daddr;
 	if (cluster) {
@@ -192,11 +199,11 @@ __noinline int alias_translate_tcp4(struct __sk_buff *skb, const struct ip_addr 
 			return 0;
 		alias = &range->alias;
 	} else {
-		const struct node_aliases *of = aliases_of(node);
+		const struct node_aliases *entry = aliases_of(node);
 
-		if (!of)
+		if (!entry)
 			return 1;
-		alias = &of->v4;
+		alias = &entry->v4;
 	}
 	from = ip_addr_to_v4(to_local ? &alias->real : &alias->local);
 	to = ip_addr_to_v4(to_local ? &alias->local : &alias->real);
@@ -207,14 +214,15 @@ __noinline int alias_translate_tcp4(struct __sk_buff *skb, const struct ip_addr 
 		ip->saddr = new;
 	else
 		ip->daddr = new;
-	/* RFC 1624, equation 3. The header's sum stays, and so does the kernel's of the packet. */
+	/* RFC 1624, equation 3. The sum over the header is unchanged, so skb->csum stays valid. */
 	sum = (__u16)~ip->check + (~old >> 16) + (__u16)~old + (new >> 16) + (__u16)new;
 	sum = (__u16)sum + (sum >> 16);
 	ip->check = ~(sum + (sum >> 16));
-	return bpf_l4_csum_replace(skb, ETH_HLEN + sizeof(*ip) + __builtin_offsetof(struct tcphdr, check), old, new, BPF_F_PSEUDO_HDR | sizeof(new)) != 0;
+	return bpf_l4_csum_replace(skb, ETH_HLEN + sizeof(*ip) + __builtin_offsetof(struct tcphdr, check), old, new,
+				   BPF_F_PSEUDO_HDR | sizeof(new)) != 0;
 }
 
-static __always_inline bool alias_of_node(struct __sk_buff *skb, const struct node *node, bool to_local)
+static __always_inline bool alias_apply(struct __sk_buff *skb, const struct node *node, bool to_local)
 {
 	int failed;
 
@@ -228,15 +236,15 @@ static __always_inline bool alias_of_node(struct __sk_buff *skb, const struct no
 	return !alias_translate(skb, &node->address, to_local, alias_transport(skb));
 }
 
-/* Gives a packet that goes to a node its real destination. Returns false if it
- * must be dropped. Pointers into the packet are invalid afterwards. */
+/* Translates the destination of a packet to a node to the real address. Returns false
+ * if the packet must be dropped. Invalidates packet pointers. */
 static __always_inline bool alias_to_real(struct __sk_buff *skb, const struct node *node)
 {
-	return alias_of_node(skb, node, false);
+	return alias_apply(skb, node, false);
 }
 
-/* Gives a packet that comes from a node the local name of its source, likewise. */
+/* Like alias_to_real, but translates the source of a packet from a node to its alias. */
 static __always_inline bool alias_to_local(struct __sk_buff *skb, const struct node *node)
 {
-	return alias_of_node(skb, node, true);
+	return alias_apply(skb, node, true);
 }

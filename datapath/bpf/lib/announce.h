@@ -3,8 +3,8 @@
 #pragma once
 
 #include "gateway.h"
+#include "host_addresses.h"
 #include "net.h"
-#include "tunnel.h"
 
 struct announced_key {
 	struct ip_addr address;
@@ -48,8 +48,9 @@ struct arp_frame {
 
 static __always_inline bool arp_read_request(struct __sk_buff *skb, struct arp_frame *arp)
 {
-	return !bpf_skb_load_bytes(skb, 0, arp, sizeof(*arp)) && arp->protocol == bpf_htons(ETH_P_IP) && arp->hardware_len == ETH_ALEN &&
-	       arp->protocol_len == sizeof(arp->sender) && arp->operation == bpf_htons(ARP_REQUEST);
+	return !bpf_skb_load_bytes(skb, 0, arp, sizeof(*arp)) && arp->protocol == bpf_htons(ETH_P_IP) &&
+	       arp->hardware_len == ETH_ALEN && arp->protocol_len == sizeof(arp->sender) &&
+	       arp->operation == bpf_htons(ARP_REQUEST);
 }
 
 /* Handles a received ARP frame, and returns the verdict. */
@@ -59,7 +60,7 @@ static __always_inline int arp_respond(struct __sk_buff *skb)
 	struct arp_frame arp;
 	struct ip_addr target;
 
-	/* A gratuitous request asks for nothing. */
+	/* A gratuitous request needs no reply. */
 	if (!arp_read_request(skb, &arp) || arp.sender == arp.target)
 		return PASS;
 	target = ip_addr_v4(arp.target);
@@ -80,12 +81,13 @@ static __always_inline int arp_respond(struct __sk_buff *skb)
 		__builtin_memcpy(arp.target_mac, arp.sender_mac, ETH_ALEN);
 		arp.target = arp.sender;
 	}
-	return bpf_skb_store_bytes(skb, 0, &arp, sizeof(arp), BPF_F_RECOMPUTE_CSUM) ? TC_ACT_SHOT : bpf_redirect(skb->ifindex, 0);
+	return bpf_skb_store_bytes(skb, 0, &arp, sizeof(arp), BPF_F_RECOMPUTE_CSUM) ? TC_ACT_SHOT
+										    : bpf_redirect(skb->ifindex, 0);
 }
 
-/* To deliver a response from a virtual IP, the kernel names that IP as the sender
- * of its ARP request. The receiver would learn this node's MAC for it, so the
- * node's own address takes its place. */
+/* When sending from a virtual IP, the kernel uses that IP as the sender of its ARP
+ * requests. The receiver would learn this node's MAC for it, so the node's own address
+ * is substituted. */
 static __always_inline void arp_hide_virtual(struct __sk_buff *skb)
 {
 	struct arp_frame arp;
@@ -97,9 +99,9 @@ static __always_inline void arp_hide_virtual(struct __sk_buff *skb)
 	sender = ip_addr_v4(arp.sender);
 	if (!gateway_is_virtual(&sender) || announced_on(skb, &sender))
 		return;
-	sender = ip_addr_set(&node_address);
+	sender = ip_addr_load(&node_address);
 	if (!ip_addr_is_v4(&sender))
-		sender = ip_addr_set(&node_other);
+		sender = ip_addr_load(&node_other);
 	own = ip_addr_to_v4(&sender); /* 0.0.0.0 makes it a probe (RFC 5227). */
 	bpf_skb_store_bytes(skb, __builtin_offsetof(struct arp_frame, sender), &own, sizeof(own), 0);
 }
@@ -130,14 +132,15 @@ struct nd_packet {
 static __always_inline __u16 nd_checksum(struct nd_packet *nd)
 {
 	/* The addresses directly precede the message; the seed is the rest of the pseudo-header. */
-	__u32 sum = bpf_csum_diff(NULL, 0, (__be32 *)&nd->src, 2 * sizeof(nd->src) + ND_LEN, bpf_htonl(ND_LEN + IPPROTO_ICMPV6));
+	__u32 sum = bpf_csum_diff(NULL, 0, (__be32 *)&nd->src, 2 * sizeof(nd->src) + ND_LEN,
+				  bpf_htonl(ND_LEN + IPPROTO_ICMPV6));
 
 	sum = (sum & 0xffff) + (sum >> 16);
 	return ~(sum + (sum >> 16));
 }
 
-/* Handles a received IPv6 frame, and returns the verdict. The kernel responds for
- * no virtual IP by itself. */
+/* Handles a received IPv6 frame, and returns the verdict. The kernel itself never
+ * responds for a virtual IP. */
 static __always_inline int nd_respond(struct __sk_buff *skb)
 {
 	const struct ip_addr unspecified = {}, all_nodes = { .bytes = { 0xff, 0x02, [15] = 1 } };
@@ -145,8 +148,8 @@ static __always_inline int nd_respond(struct __sk_buff *skb)
 	const struct announced *own;
 	struct nd_packet nd;
 
-	if (bpf_skb_load_bytes(skb, ETH_HLEN, &nd, __builtin_offsetof(struct nd_packet, option)) || nd.next_header != IPPROTO_ICMPV6 ||
-	    nd.type != ND_SOLICITATION || nd.code || nd.hop_limit != ND_HOP_LIMIT)
+	if (bpf_skb_load_bytes(skb, ETH_HLEN, &nd, __builtin_offsetof(struct nd_packet, option)) ||
+	    nd.next_header != IPPROTO_ICMPV6 || nd.type != ND_SOLICITATION || nd.code || nd.hop_limit != ND_HOP_LIMIT)
 		return PASS;
 	own = announced_on(skb, &nd.target);
 	if (!own)
@@ -174,11 +177,12 @@ static __always_inline int nd_respond(struct __sk_buff *skb)
 	return bpf_redirect(skb->ifindex, 0);
 }
 
-/* Returns the verdict on a received frame: PASS unless it asks for a load
- * balancer address. It is global so that its stack is not the caller's. */
+/* Returns the verdict on a received frame: PASS unless it asks for a load balancer
+ * address. It is a global function to keep its buffers out of the caller's stack
+ * frame. */
 __noinline int announce_respond(struct __sk_buff *skb)
 {
-	if (skb->pkt_type == PACKET_OTHERHOST || packet_is_vlans(skb))
+	if (skb->pkt_type == PACKET_OTHERHOST || packet_has_vlan(skb))
 		return PASS;
 	if (skb->protocol == bpf_htons(ETH_P_ARP))
 		return arp_respond(skb);

@@ -1,14 +1,14 @@
-/* The proxies alongside Cilium.
+/* Coexistence of the proxies with Cilium.
  *
  * Cilium translates every cluster IP that our socket programs leave in place, so L7
  * Services are reached at a shadow address. To Cilium, that and the pod-side address
  * belong to "world", which its policies would deny. Packets between a pod and the
- * node's proxies therefore skip its programs, after our policies have judged them. */
+ * node's proxies therefore skip its programs, once our policies have allowed them. */
 #pragma once
 
 #include "l7.h"
 #include "net.h"
-#include "podside.h"
+#include "pod_side.h"
 
 volatile const __u8 beside_cilium = 0;
 
@@ -30,7 +30,7 @@ static __always_inline bool skips_cilium_to_proxy(struct __sk_buff *skb, const s
 {
 	if (!beside_cilium || p->protocol != IPPROTO_TCP)
 		return false;
-	return is_pod_side(&p->dst) ? is_answer(skb, p) : l7_has_address(&p->dst);
+	return is_pod_side(&p->dst) ? is_tcp_reply(skb, p) : l7_has_address(&p->dst);
 }
 
 /* Reports whether a packet to a pod is from a proxy, and was not forwarded. */

@@ -1,8 +1,6 @@
-/* What becomes of packets: each that is dropped leaves by drop(), which counts it by reason and direction, and
- * each that is passed on by forwarded(). */
+/* Drop reasons and their counters. Programs drop packets with drop() in verdict.h. */
 #pragma once
 
-#include "flowhooks.h"
 #include "net.h"
 
 /* Why a packet was dropped. Numbers are never reused: the counters outlive a version.
@@ -35,7 +33,7 @@ enum drop_reason {
 	DROP_REASON_MAX,
 };
 
-/* Which way the packet went, as seen from the node's workloads. */
+/* The packet's direction, as seen from the node's workloads. */
 enum direction {
 	EGRESS = 0,
 	INGRESS = 1,
@@ -66,25 +64,4 @@ static __always_inline void count_drop(enum drop_reason reason, enum direction d
 		count->packets++;
 		count->bytes += bytes;
 	}
-}
-
-/* Counts a dropped packet, and reports it as a flow unless it is link-local noise. */
-static __always_inline void note_drop(struct __sk_buff *skb, enum drop_reason reason, enum direction direction)
-{
-	count_drop(reason, direction, skb->len);
-	if (flows_enabled && reason != DROP_IPV6_LINK_LOCAL)
-		flow_drop(skb, reason, direction);
-}
-
-static __always_inline int drop(struct __sk_buff *skb, enum drop_reason reason, enum direction direction)
-{
-	note_drop(skb, reason, direction);
-	return TC_ACT_SHOT;
-}
-
-/* Passes a packet on: to a pod, into the tunnel, to a client outside or to this node's stack, as the verdict
- * says. What the programs have no say in, as ARP, and what they answer themselves does not leave here. */
-static __always_inline int forwarded(struct __sk_buff *skb, enum direction direction, int verdict)
-{
-	return verdict;
 }

@@ -1,14 +1,18 @@
-/* Echoes: a probe from node to node, through the tunnel, that the overlay program answers without any process. So
- * a node whose agent is dead, but whose data path lives, can be told from a dead node.
+/* Echoes: node-to-node probes through the tunnel, to which the overlay program replies
+ * without userspace. They distinguish a dead agent with a working datapath from a dead
+ * node.
  *
- * A probe is an IP packet without options, extension headers or fragments, with the identity of a remote node, which only nodes can
- * send as. In it is UDP, over IPv4 without a checksum, and in that an echo_message. The answer is the same packet turned round, never
- * larger. Whatever changes places does so at even distances, so no checksum has to be computed: a sum doesn't depend on order.
+ * A probe is an unfragmented IP packet without options or extension headers. It has the
+ * remote-node identity, which only nodes can use. It holds an echo_message in UDP,
+ * without a checksum over IPv4. The reply is the same packet reversed, and never
+ * larger. All swapped fields are an even number of bytes apart, so the checksums stay
+ * valid.
  *
- * There are two kinds. One is between the nodes' addresses on the underlay, as small as possible, and needs no entry in the
- * address map: it says that a node's data path lives. The other is between the nodes' addresses on the pods' side, and finds
- * its way by the address map, there and back, as pods' packets do: it says that pods reach each other. It may be
- * as large as theirs, for what a path carries depends on the size. */
+ * There are two kinds. One goes between underlay addresses, is as small as possible,
+ * and needs no entry in the address map. It proves that a node's datapath is running.
+ * The other goes between pod-side addresses, and is routed by the address map in both
+ * directions, like pod traffic. It proves that pods can reach each other, and may be as
+ * large as their packets, since a path can fail for large packets only. */
 #pragma once
 
 #include <linux/udp.h>
@@ -16,7 +20,7 @@
 #include "net.h"
 #include "nodes.h"
 
-/* UDP port that a request goes to, and a reply comes from. No process listens there. */
+/* The UDP destination port of requests and source port of replies. No process listens on it. */
 enum echo_port {
 	ECHO_PORT = 8473,
 };
@@ -32,24 +36,24 @@ struct echo_message {
 	__u8 magic[8]; /* ECHO_MAGIC */
 	__u8 type; /* enum echo_type */
 	__u8 pad;
-	__u8 other_type; /* the type that this isn't */
+	__u8 other_type; /* the opposite type, so that swapping both preserves the checksum */
 	__u8 pad2[5];
-	__u64 nonce; /* of the asker's choice; comes back unchanged */
+	__u64 nonce; /* chosen by the requester, and returned unchanged */
 };
 
-/* What follows the IP header. */
+/* The IP payload of an echo. */
 struct echo {
 	struct udphdr udp;
 	struct echo_message message;
 };
 
-/* A reply, as user space gets it. */
+/* A reply, as passed to userspace. */
 struct echo_answer {
 	struct ip_addr node; /* underlay address of the node that sent it */
 	__u64 nonce;
 };
 
-/* In bytes: about 2000 answers. If no agent reads it is full after those, and further answers are lost. */
+/* In bytes: about 2,000 replies. If no agent reads them, further replies are lost. */
 #define ECHO_ANSWERS_SIZE (64 * 1024)
 
 struct {
@@ -58,8 +62,9 @@ struct {
 	__uint(pinning, LIBBPF_PIN_BY_NAME);
 } echo_answers SEC(".maps");
 
-/* Returns whether the packet is an echo, and which, or 0; exact ones have nothing behind the message, which is
- * not looked at otherwise. Of a packet without a whole message nothing can be loaded. */
+/* Returns a packet's enum echo_type, or 0 if it is not an echo. If exact is set,
+ * nothing may follow the message; otherwise the padding is ignored. A truncated message
+ * fails to load. */
 static __always_inline int echo_parse(struct __sk_buff *skb, const struct packet *p, bool exact, struct echo *echo)
 {
 	const __u32 header = p->version == 4 ? sizeof(struct iphdr) : sizeof(struct ipv6hdr);
@@ -72,24 +77,27 @@ static __always_inline int echo_parse(struct __sk_buff *skb, const struct packet
 	if (bpf_ntohs(echo->udp.len) != p->len - header || (p->version == 4 && echo->udp.check) ||
 	    __builtin_memcmp(echo->message.magic, ECHO_MAGIC, sizeof(echo->message.magic)))
 		return 0;
-	if (echo->message.type == ECHO_REQUEST && echo->message.other_type == ECHO_REPLY && echo->udp.dest == bpf_htons(ECHO_PORT))
+	if (echo->message.type == ECHO_REQUEST && echo->message.other_type == ECHO_REPLY &&
+	    echo->udp.dest == bpf_htons(ECHO_PORT))
 		return ECHO_REQUEST;
-	if (echo->message.type == ECHO_REPLY && echo->message.other_type == ECHO_REQUEST && echo->udp.source == bpf_htons(ECHO_PORT))
+	if (echo->message.type == ECHO_REPLY && echo->message.other_type == ECHO_REQUEST &&
+	    echo->udp.source == bpf_htons(ECHO_PORT))
 		return ECHO_REPLY;
 	return 0;
 }
 
-/* Makes a request the reply to it. Returns false if the kernel refuses. */
-static __always_inline bool echo_turn_round(struct __sk_buff *skb, const struct packet *p, struct echo *echo)
+/* Turns a request into its reply. Returns false if a helper fails. */
+static __always_inline bool echo_make_reply(struct __sk_buff *skb, const struct packet *p, struct echo *echo)
 {
 	const bool v4 = p->version == 4;
-	const __u32 addresses = ETH_HLEN + (v4 ? __builtin_offsetof(struct iphdr, saddr) : __builtin_offsetof(struct ipv6hdr, saddr));
+	const __u32 addresses = ETH_HLEN + (v4 ? __builtin_offsetof(struct iphdr, saddr)
+					       : __builtin_offsetof(struct ipv6hdr, saddr));
 	const __be16 port = echo->udp.source;
 	struct ip_addr swapped[2];
 	__u8 macs[2 * ETH_ALEN];
 
-	/* Ethernet addresses mean nothing in the tunnel, but a VXLAN device drops as looped what comes from its own, which the
-	 * asker's may be. */
+	/* MACs are meaningless in the tunnel, but a VXLAN device drops frames from its
+	 * own MAC as looped, and the request may have the requester's. */
 	__builtin_memcpy(macs, p->mac, ETH_ALEN);
 	__builtin_memcpy(macs + ETH_ALEN, p->mac, ETH_ALEN);
 	macs[2 * ETH_ALEN - 1] ^= 1;
@@ -110,13 +118,13 @@ static __always_inline bool echo_turn_round(struct __sk_buff *skb, const struct 
 	return !bpf_skb_store_bytes(skb, addresses, swapped, sizeof(swapped), 0);
 }
 
-/* Hands a reply of a node to the agent, if one reads and has not fallen behind. */
-static __always_inline void echo_answered(const struct node *node, const struct echo *echo)
+/* Passes a node's reply to the agent. It is lost if the ring buffer is full. */
+static __always_inline void echo_report_reply(const struct node *node, const struct echo *echo)
 {
-	struct echo_answer answer = {
+	struct echo_answer reply = {
 		.node = node->address,
 		.nonce = echo->message.nonce,
 	};
 
-	bpf_ringbuf_output(&echo_answers, &answer, sizeof(answer), 0);
+	bpf_ringbuf_output(&echo_answers, &reply, sizeof(reply), 0);
 }

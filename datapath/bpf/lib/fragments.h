@@ -1,18 +1,18 @@
-/* Packets that have been cut into fragments: the first one alone shows the ports. What it shows is kept for the others. */
+/* Fragment tracking. Only the first fragment has ports, so they are saved for the others. */
 #pragma once
 
 #include "net.h"
+#include "protocols.h"
 
-/* Packets of which fragments are on their way. Preallocated, as every LRU map is: about 1 MiB for each object that has it. */
+/* Packets with fragments in flight. Preallocated like every LRU map: about 1 MiB per
+ * object that includes it. */
 #define FRAGMENTED_MAX 8192
 
-/* How long fragments of a packet may be apart, in ns: what is older is of another packet with the same number. */
-#define FRAGMENTED_FOR 5000000000ULL
+/* The maximum time between a packet's fragments, in ns. An older entry belongs to
+ * another packet with the same ID. */
+#define FRAGMENT_TIMEOUT 5000000000ULL
 
-#define IPV4_FRAGMENT_OFFSET 0x1fff /* in 8 bytes */
-#define IPV6_FRAGMENT_OFFSET 0xfff8 /* in bytes */
-
-/* IPv6's extension header of a fragment: RFC 8200, section 4.5. */
+/* The IPv6 fragment header (RFC 8200, section 4.5). */
 struct fragment_header {
 	__u8 next;
 	__u8 reserved;
@@ -20,7 +20,7 @@ struct fragment_header {
 	__be32 id;
 };
 
-/* What all fragments of a packet have in common. */
+/* Identifies the packet that a fragment belongs to. */
 struct fragment_key {
 	struct ip_addr src;
 	struct ip_addr dst;
@@ -29,11 +29,11 @@ struct fragment_key {
 	__u8 pad[3];
 };
 
-/* What the first fragment of a packet has shown. */
+/* The information from a packet's first fragment. */
 struct fragmented {
 	__be16 ports[2]; /* 0 if its protocol has none */
-	__u32 early; /* not 0: others have come before it, and it shows nothing yet */
-	__u64 seen; /* when, in ns since boot */
+	__u32 early; /* set if only later fragments have arrived, so the ports are unknown */
+	__u64 seen; /* in ns since boot */
 };
 
 struct {
@@ -43,17 +43,17 @@ struct {
 	__type(value, struct fragmented);
 } fragmented SEC(".maps");
 
-/* Where a fragment belongs. */
+/* A parsed fragment. */
 struct fragment {
 	struct fragment_key key;
-	__u8 header_len; /* of IPv6's own header, which follows IP's; 0 for IPv4 */
+	__u8 header_len; /* length of the IPv6 fragment header; 0 for IPv4 */
 	__u16 offset; /* in bytes */
-	__u32 early; /* not 0: others came before the first one, which this is */
+	__u32 early; /* set in a first fragment if others arrived before it */
 };
 
 static __always_inline bool fragmented_is_fresh(const struct fragmented *known)
 {
-	return known && bpf_ktime_get_coarse_ns() - known->seen < FRAGMENTED_FOR;
+	return known && bpf_ktime_get_coarse_ns() - known->seen < FRAGMENT_TIMEOUT;
 }
 
 static __always_inline bool fragment_parse(struct __sk_buff *skb, const struct packet *p, struct fragment *f)

@@ -1,11 +1,12 @@
-/* Gateways: the addresses and ports that lead to the gateway proxy, and the
- * identity of what it sends.
+/* Gateways: the addresses and ports that lead to the gateway proxy, and the identity of
+ * its packets.
  *
- * A virtual IP is local on every node, by a route of package tunnel. proxy.c
+ * A virtual IP is local on every node, by a route that package tunnel adds. proxy.c
  * assigns its connections to the listener, so no packet is modified. */
 #pragma once
 
 #include "l7.h"
+#include "net.h"
 
 #define GATEWAY_ADDRESSES_MAX (64 * 1024)
 #define GATEWAY_PORTS_MAX (256 * 1024)
@@ -13,7 +14,7 @@
 /* The gateway proxy's user: routing.ProxyUID. */
 volatile const __u32 gateway_uid = 0;
 
-/* As l7_listeners, for the gateway proxy. */
+/* Like l7_listeners, for the gateway proxy. */
 struct {
 	__uint(type, BPF_MAP_TYPE_SOCKMAP);
 	__uint(max_entries, L7_FAMILIES);
@@ -22,8 +23,8 @@ struct {
 	__uint(pinning, LIBBPF_PIN_BY_NAME);
 } gateway_listeners SEC(".maps");
 
-/* Not 0 while the maps below or gateway_announced have entries. Other nodes
- * skip their lookups. */
+/* Nonzero while the maps below or gateway_announced have entries. Otherwise their
+ * lookups are skipped. */
 struct {
 	__uint(type, BPF_MAP_TYPE_ARRAY);
 	__uint(max_entries, 1);
@@ -65,8 +66,8 @@ struct {
 
 static __always_inline bool gateway_is_used(void)
 {
-	const __u32 only = 0;
-	const __u32 *used = bpf_map_lookup_elem(&gateway_used, &only);
+	const __u32 zero = 0;
+	const __u32 *used = bpf_map_lookup_elem(&gateway_used, &zero);
 
 	return used && *used;
 }
@@ -93,7 +94,7 @@ static __always_inline __u8 gateway_port_kind(const struct ip_addr *a, __u32 por
 	return kind ? *kind : 0;
 }
 
-/* As l7_listener. */
+/* Like l7_listener. */
 static __always_inline void *gateway_listener(const struct ip_addr *a)
 {
 	const __u32 family = ip_addr_is_v4(a) ? L7_IPV4 : L7_IPV6;
@@ -101,9 +102,9 @@ static __always_inline void *gateway_listener(const struct ip_addr *a)
 	return bpf_map_lookup_elem(&gateway_listeners, &family);
 }
 
-/* Reports whether the gateway proxy sent a packet. Unlike a priority or a source
- * address, a socket's owner is nothing that the proxy can change. A bridged
- * packet still refers to its pod's socket, which may have any owner. */
+/* Reports whether the gateway proxy sent a packet. The proxy can change a socket's
+ * priority or source address, but not its owner. A bridged packet still refers to its
+ * pod's socket, which may have any owner. */
 static __always_inline bool is_from_gateway(struct __sk_buff *skb)
 {
 	return gateway_uid && !skb->ingress_ifindex && bpf_get_socket_uid(skb) == gateway_uid;

@@ -1,7 +1,8 @@
-/* Services that are balanced at L7: the sockets that this node's proxy listens on, and the addresses that belong to such services.
+/* L7 Services: their addresses, and the listening sockets of this node's proxy.
  *
- * Connections to them are left as they are where a socket names its peer; the node's stack, to which their addresses are local by a route
- * of package tunnel, gives them to the proxy. Nothing is done to a packet. */
+ * The socket hooks leave connections to them untranslated. A route that package tunnel
+ * adds makes their addresses local, and the host stack delivers them to the proxy. No
+ * packet is modified. */
 #pragma once
 
 #include "net.h"
@@ -13,8 +14,9 @@ enum l7_family {
 	L7_FAMILIES,
 };
 
-/* The proxy's listening sockets, by enum l7_family. One that is closed by all who have it vanishes by itself. Without types, which the
- * kernel refuses for such a map; the value is a socket's file for who writes. */
+/* The proxy's listening sockets, by enum l7_family. The kernel removes a socket when
+ * its last descriptor is closed. It rejects BTF types for this kind of map. Userspace
+ * writes a file descriptor as the value. */
 struct {
 	__uint(type, BPF_MAP_TYPE_SOCKMAP);
 	__uint(max_entries, L7_FAMILIES);
@@ -29,7 +31,7 @@ struct l7_address_key {
 	__u8 pad[3];
 };
 
-/* The addresses that at least one L7 frontend has. */
+/* The addresses with at least one L7 frontend. */
 struct {
 	__uint(type, BPF_MAP_TYPE_HASH);
 	__uint(max_entries, FRONTENDS_MAX);
@@ -39,7 +41,7 @@ struct {
 	__uint(pinning, LIBBPF_PIN_BY_NAME);
 } l7_addresses SEC(".maps");
 
-/* Connections to L7 frontends that were balanced at L4, as there was no proxy. */
+/* Counts connections to L7 frontends that fell back to L4 because no proxy was listening. */
 struct {
 	__uint(type, BPF_MAP_TYPE_PERCPU_ARRAY);
 	__uint(max_entries, 1);
@@ -58,7 +60,8 @@ static __always_inline bool l7_has_address(const struct ip_addr *a)
 	return bpf_map_lookup_elem(&l7_addresses, &key);
 }
 
-/* Returns the proxy's listening socket for connections to an address, or NULL; it is to be released. */
+/* Returns the proxy's listening socket for an address's family, or NULL. The caller
+ * must release it. */
 static __always_inline void *l7_listener(const struct ip_addr *a)
 {
 	const __u32 family = ip_addr_is_v4(a) ? L7_IPV4 : L7_IPV6;
@@ -73,8 +76,8 @@ static __always_inline bool frontend_is_l7(const struct frontend *f, __u8 protoc
 
 static __always_inline void count_l7_fallback(void)
 {
-	const __u32 only = 0;
-	__u64 *count = bpf_map_lookup_elem(&l7_fallbacks, &only);
+	const __u32 zero = 0;
+	__u64 *count = bpf_map_lookup_elem(&l7_fallbacks, &zero);
 
 	if (count)
 		(*count)++;

@@ -1,6 +1,6 @@
-/* Maglev: consistent hashing for connections from outside the cluster. Every node
- * has the same table of a service's backends (see ../../lbmaglev.go) and hashes a
- * flow alike, so the backend does not depend on the node that a flow arrives at. */
+/* Maglev: consistent hashing for connections from outside the cluster. Every node has
+ * the same table of a Service's backends (see ../../lbmaglev.go) and the same hash
+ * function, so the backend does not depend on the node that a flow arrives at. */
 #pragma once
 
 #include "nat.h"
@@ -73,7 +73,7 @@ __noinline __u32 maglev_choose(const struct frontend *f, __u32 hash)
 		if (!page || entry >= MAGLEV_PAGE)
 			return 0;
 		backend = backend_of(at.service, &page->backends[entry]);
-		if (backend && !backend_is_withheld(f, backend))
+		if (backend && !backend_is_excluded(f, backend))
 			return page->backends[entry];
 	}
 	return 0;

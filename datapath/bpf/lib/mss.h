@@ -1,22 +1,22 @@
-/* Lowers the segment size that TCP's ends tell each other (RFC 9293, section 3.7.1) to what gets to the other node, so that no segment is
- * too large to begin with. */
+/* TCP MSS clamping (RFC 9293, section 3.7.1) to the path MTU of the other node, so that
+ * no segment is too large in the first place. */
 #pragma once
 
 #include <linux/tcp.h>
 
 #include "net.h"
+#include "protocols.h"
 
 #define MSS_KIND_END 0
 #define MSS_KIND_NOP 1
 #define MSS_KIND_MSS 2
 #define MSS_LEN 4
 
-/* In bytes, which bounds their number too. */
+/* In bytes, which also bounds the number of options. */
 #define TCP_OPTIONS_MAX 40
 
-/* Bytes 12 and 13 of TCP's header: its length in words, and flags. */
+/* Bytes 12 and 13 of the TCP header: the data offset and the flags. */
 #define TCP_FLAGS_OFFSET 12
-#define TCP_FLAG_SYN_BIT 0x02
 #define TCP_CHECK_OFFSET 16
 
 struct tcp_option {
@@ -25,14 +25,14 @@ struct tcp_option {
 	__be16 value;
 };
 
-/* Puts the segment size at the offset into the packet; tcp is where TCP's header begins. */
+/* Writes the MSS at offset, and updates the checksum. tcp is the offset of the TCP header. */
 static __always_inline void mss_store(struct __sk_buff *skb, __u32 tcp, __u32 offset, __be16 old, __be16 new)
 {
 	const bool odd = (offset - tcp) & 1;
 
 	if (bpf_skb_store_bytes(skb, offset, &new, sizeof(new), 0))
 		return;
-	/* The sum is over words of 16 bits from the header's first byte on (RFC 1071, section 2 (B)). */
+	/* The checksum sums 16-bit words from the start of the header (RFC 1071, section 2 (B)). */
 	if (odd) {
 		old = __builtin_bswap16(old);
 		new = __builtin_bswap16(new);
@@ -40,20 +40,21 @@ static __always_inline void mss_store(struct __sk_buff *skb, __u32 tcp, __u32 of
 	bpf_l4_csum_replace(skb, tcp + TCP_CHECK_OFFSET, old, new, sizeof(new));
 }
 
-/* Lowers the segment size that a TCP option says to at most max bytes, in the TCP header at an offset. Returns 0. It is a global function so
- * that the verifier looks at the walk over the options once, and not for each way that leads here. */
+/* Lowers the MSS option of the TCP header at offset tcp to at most max. Returns 0. It
+ * is a global function so that the verifier checks the loop once, and not on every path
+ * that leads here. */
 __noinline int mss_lower(struct __sk_buff *skb, __u32 tcp, __u32 max)
 {
 	struct tcp_option option;
 	__u8 flags[2];
 	__u32 at, end;
 
-	if (bpf_skb_load_bytes(skb, tcp + TCP_FLAGS_OFFSET, flags, sizeof(flags)) || !(flags[1] & TCP_FLAG_SYN_BIT))
+	if (bpf_skb_load_bytes(skb, tcp + TCP_FLAGS_OFFSET, flags, sizeof(flags)) || !(flags[1] & TCP_SYN))
 		return 0;
 	at = tcp + sizeof(struct tcphdr);
 	end = tcp + (flags[0] >> 4) * 4;
 	for (int i = 0; i < TCP_OPTIONS_MAX; i++) {
-		/* The last options of a packet may be shorter, but the one that is looked for is not. */
+		/* The last options may be shorter than this, but an MSS option is not. */
 		if (at + MSS_LEN > end || bpf_skb_load_bytes(skb, at, &option, sizeof(option)))
 			return 0;
 		if (option.kind == MSS_KIND_END)
@@ -74,8 +75,8 @@ __noinline int mss_lower(struct __sk_buff *skb, __u32 tcp, __u32 max)
 	return 0;
 }
 
-/* Lowers the segment size in a SYN or its answer to what fits into IP packets of an MTU, in bytes. It is never raised, and none is put where
- * there is none. Pointers into the packet are invalid afterwards. */
+/* Clamps the MSS in a SYN or SYN-ACK to an MTU. It never raises the MSS or adds the
+ * option. Invalidates packet pointers. */
 static __always_inline void mss_clamp(struct __sk_buff *skb, const struct packet *p, __u16 mtu)
 {
 	const __u16 headers = (p->version == 4 ? sizeof(struct iphdr) : sizeof(struct ipv6hdr)) + sizeof(struct tcphdr);

@@ -1,4 +1,4 @@
-/* Addresses, and packets of both address families. */
+/* IP addresses and packet parsing, for both address families. */
 #pragma once
 
 #include <stdbool.h>
@@ -12,9 +12,15 @@
 #include <bpf/bpf_endian.h>
 #include <bpf/bpf_helpers.h>
 
-/* Let the next program of the hook, and then the stack, have the packet: TCX_NEXT of tcx, and
- * what clsact calls unspecified. */
+/* Continues with the hook's next program, and then the stack. It equals TCX_NEXT, so it
+ * works with both tcx and clsact. */
 #define PASS TC_ACT_UNSPEC
+
+/* Hides a value from the optimizer, which would otherwise remove a bounds check that
+ * the verifier needs, or merge loads that it requires to be separate. */
+#define OPAQUE(x) asm volatile("" : "+r"(x))
+
+#define SECOND 1000000000ULL /* in ns */
 
 /* The address space that all clusters share. Map keys carry a cluster, so that clusters with
  * overlapping addresses can have spaces of their own. */
@@ -35,7 +41,7 @@ static __always_inline struct ip_addr ip_addr_v4(__be32 v4)
 	return a;
 }
 
-/* Returns the IPv4 address that a maps. */
+/* Returns the IPv4 address in an IPv4-mapped address. */
 static __always_inline __be32 ip_addr_to_v4(const struct ip_addr *a)
 {
 	return ((const __be32 *)a->bytes)[3];
@@ -55,7 +61,7 @@ static __always_inline bool ip_addr_equal(const struct ip_addr *a, const struct 
 	return x[0] == y[0] && x[1] == y[1] && x[2] == y[2] && x[3] == y[3];
 }
 
-/* Tells whether a is the address that user space has set at loading; where it has set none, no address is. */
+/* Reports whether a equals a load-time constant. An unset constant matches nothing. */
 static __always_inline bool ip_addr_is(const struct ip_addr *a, const volatile struct ip_addr *set)
 {
 	const volatile __be32 *x = (const volatile __be32 *)set->bytes;
@@ -64,8 +70,8 @@ static __always_inline bool ip_addr_is(const struct ip_addr *a, const volatile s
 	return (x[0] || x[1] || x[2] || x[3]) && x[0] == y[0] && x[1] == y[1] && x[2] == y[2] && x[3] == y[3];
 }
 
-/* Returns the address that user space has set at loading. */
-static __always_inline struct ip_addr ip_addr_set(const volatile struct ip_addr *set)
+/* Returns a copy of a load-time constant. */
+static __always_inline struct ip_addr ip_addr_load(const volatile struct ip_addr *set)
 {
 	const volatile __be32 *words = (const volatile __be32 *)set->bytes;
 	struct ip_addr a = {};
@@ -101,21 +107,23 @@ static __always_inline bool is_jumbo(const struct ipv6hdr *ip)
 	return !ip->payload_len && ip->nexthdr == IPPROTO_HOPOPTS;
 }
 
-/* What an Ethernet frame's IP packet says of itself. It holds no pointers, so whoever changes the packet need not mind it. */
+/* The parsed headers of an IP packet in an Ethernet frame. It holds no pointers, so it
+ * stays valid when the packet is modified. */
 struct packet {
 	struct ip_addr src;
 	struct ip_addr dst;
-	__u8 mac[ETH_ALEN]; /* that it is from */
+	__u8 mac[ETH_ALEN]; /* source MAC */
 	__u16 len; /* of the IP packet, in bytes; IP_LEN_MAX for any larger one */
 	__u8 version; /* 4 or 6 */
-	/* Length of the IP header, in bytes: IPv4's options are part of it, IPv6's extension headers are not, except for struct jumbo. */
+	/* The length of the IP header in bytes. It includes IPv4 options and struct
+	 * jumbo, but no other IPv6 extension header. */
 	__u8 header_len;
-	__u8 protocol; /* what follows the header: of IPv6 it may be an extension header, which passes untouched */
+	__u8 protocol; /* the next header; an IPv6 extension header is passed through unparsed */
 	__u8 hops; /* TTL or hop limit */
-	bool fragment; /* a piece of a larger packet, whose first one alone has ports */
+	bool fragment; /* only the first fragment has ports */
 };
 
-/* Makes the first len bytes of the packet readable; returns where they are, or NULL. */
+/* Makes the first len bytes of the packet linear, and returns their address or NULL. */
 static __always_inline void *packet_pull(struct __sk_buff *skb, __u32 len)
 {
 	void *data = (void *)(long)skb->data;
@@ -163,8 +171,8 @@ __noinline int jumbo_precedes_tcp(struct __sk_buff *skb)
 {
 	struct jumbo jumbo;
 
-	return !bpf_skb_load_bytes(skb, ETH_HLEN + sizeof(struct ipv6hdr), &jumbo, sizeof(jumbo)) && jumbo.next == IPPROTO_TCP && !jumbo.len &&
-	       jumbo.option == IPV6_OPTION_JUMBO;
+	return !bpf_skb_load_bytes(skb, ETH_HLEN + sizeof(struct ipv6hdr), &jumbo, sizeof(jumbo)) &&
+	       jumbo.next == IPPROTO_TCP && !jumbo.len && jumbo.option == IPV6_OPTION_JUMBO;
 }
 
 static __always_inline bool packet_parse_v6(struct __sk_buff *skb, struct packet *p)
@@ -191,8 +199,9 @@ static __always_inline bool packet_parse_v6(struct __sk_buff *skb, struct packet
 	return true;
 }
 
-/* A VLAN's packets are another network's; tag 0 means none, and the kernel takes such a packet as the link's own. */
-static __always_inline bool packet_is_vlans(const struct __sk_buff *skb)
+/* Reports whether a packet belongs to a VLAN, and so to another network. The kernel
+ * treats VLAN ID 0 as untagged. */
+static __always_inline bool packet_has_vlan(const struct __sk_buff *skb)
 {
 	return skb->vlan_present && (skb->vlan_tci & 0x0fff);
 }
@@ -202,8 +211,8 @@ static __always_inline bool packet_is_ip(const struct __sk_buff *skb)
 	return skb->protocol == bpf_htons(ETH_P_IP) || skb->protocol == bpf_htons(ETH_P_IPV6);
 }
 
-/* Reads the headers, pulling them into the linear part of the packet if need be. Returns false
- * for a packet that is too short, or not of the IP version that its frame names. */
+/* Reads the headers, pulling them into the linear area if necessary. Returns false if
+ * the packet is too short, or its IP version does not match the EtherType. */
 static __always_inline bool packet_parse(struct __sk_buff *skb, struct packet *p)
 {
 	if (skb->protocol == bpf_htons(ETH_P_IP))
@@ -211,11 +220,14 @@ static __always_inline bool packet_parse(struct __sk_buff *skb, struct packet *p
 	return packet_parse_v6(skb, p);
 }
 
-/* Counts a hop. Returns false if it was the packet's last; the packet is unchanged then. Pointers into the packet are invalid afterwards.
+/* Decrements the TTL or hop limit. Returns false, and leaves the packet unchanged, if
+ * it would reach 0. Invalidates packet pointers.
  *
- * IPv4's checksum is updated as in RFC 1141, so the sum over the packet stays as it was. IPv6 has none, so the kernel must be told: where
- * it has computed that sum itself, of VXLAN over IPv6, it would find the transport's checksum wrong. */
-static __always_inline bool packet_hop(struct __sk_buff *skb, const struct packet *p)
+ * The IPv4 checksum is updated as in RFC 1141, so the sum over the packet is unchanged.
+ * IPv6 has no header checksum, so skb->csum must be updated. Otherwise, where the
+ * kernel has computed that sum itself, as for VXLAN over IPv6, it would find the L4
+ * checksum wrong. */
+static __always_inline bool packet_decrement_ttl(struct __sk_buff *skb, const struct packet *p)
 {
 	struct iphdr *v4 = (void *)(long)skb->data + ETH_HLEN;
 	const __u8 hops = p->hops - 1;
@@ -224,8 +236,8 @@ static __always_inline bool packet_hop(struct __sk_buff *skb, const struct packe
 	if (p->hops <= 1)
 		return false;
 	if (p->version == 6)
-		return !bpf_skb_store_bytes(skb, ETH_HLEN + __builtin_offsetof(struct ipv6hdr, hop_limit), &hops, sizeof(hops),
-					    BPF_F_RECOMPUTE_CSUM);
+		return !bpf_skb_store_bytes(skb, ETH_HLEN + __builtin_offsetof(struct ipv6hdr, hop_limit), &hops,
+					    sizeof(hops), BPF_F_RECOMPUTE_CSUM);
 	if ((void *)(v4 + 1) > (void *)(long)skb->data_end)
 		return false;
 	check = v4->check + bpf_htons(0x0100);
@@ -234,17 +246,18 @@ static __always_inline bool packet_hop(struct __sk_buff *skb, const struct packe
 	return true;
 }
 
-/* Neighbour and router discovery and multicast reports, which every kernel sends when a link comes up. They stay on the
- * link, and are no sign of trouble. */
-static __always_inline bool packet_is_small_talk(const struct packet *p)
+/* Matches neighbor discovery, router discovery and multicast reports, which every
+ * kernel sends when a link comes up. They stay on the link, and indicate no problem. */
+static __always_inline bool packet_is_link_local(const struct packet *p)
 {
 	const __u8 *dst = p->dst.bytes;
 
-	return p->version == 6 && ((dst[0] == 0xff && (dst[1] & 0x0f) <= 2) || (dst[0] == 0xfe && (dst[1] & 0xc0) == 0x80));
+	return p->version == 6 &&
+	       ((dst[0] == 0xff && (dst[1] & 0x0f) <= 2) || (dst[0] == 0xfe && (dst[1] & 0xc0) == 0x80));
 }
 
-/* Tells whether a type of ICMP is that of an error which quotes a packet:
- * unreachable, time exceeded, parameter problem, and of IPv6 too big. */
+/* Reports whether an ICMP type is an error that quotes a packet: destination
+ * unreachable, time exceeded, parameter problem or, for IPv6, packet too big. */
 static __always_inline bool icmp_is_error(bool v4, __u8 type)
 {
 	return v4 ? type == 3 || type == 11 || type == 12 : type >= 1 && type <= 4;

@@ -1,30 +1,31 @@
-/* The nodes of the mesh but this one: how packets get there, and what may come from there.
+/* The node map: how to reach each other node of the mesh, and which packets to accept
+ * from it.
  *
- * A node has an entry at its address on the underlay, by which the address map names it, and in mode wireguard one at each of its
- * tunnel addresses too. All of them say the same. */
+ * A node has an entry for its underlay address, by which the address map refers to it.
+ * In WireGuard mode, it has an identical entry for each of its tunnel addresses. */
 #pragma once
 
 #include "net.h"
 
 #define NODES_MAX (48 * 1024)
 
-/* How packets get to a node. */
+/* The tunnel mode to a node. */
 enum node_mode {
-	NODE_PLAIN = 1, /* in VXLAN on the underlay */
-	NODE_WIREGUARD, /* in VXLAN between tunnel addresses, which exist inside of WireGuard only */
-	NODE_CLOSED, /* not at all: they must be encrypted and cannot be */
+	NODE_PLAIN = 1, /* VXLAN on the underlay */
+	NODE_WIREGUARD, /* VXLAN between tunnel addresses, which exist only inside WireGuard */
+	NODE_CLOSED, /* unreachable: encryption is required, but unavailable */
 };
 
 enum node_flag {
-	/* The mode has just changed: what still comes the other way, encrypted or plain, is taken too. */
+	/* The mode has just changed, so both encrypted and plain packets are accepted. */
 	NODE_EITHER = 1,
-	/* Its pods have local names: see aliases.h. */
+	/* Its pods have alias IPs; see aliases.h. */
 	NODE_ALIASED = 2,
-	/* It accepts the identity ingress, which earlier releases drop. */
+	/* It accepts the ingress identity, which earlier releases drop. */
 	NODE_GATEWAYS = 4,
-	/* Its addresses have local names in its cluster's ranges: see ranges.h. */
+	/* Its addresses have aliases in its cluster's ranges; see alias_ranges.h. */
 	NODE_RANGES = 8,
-	/* It has a number instead of pod CIDRs: see moves.h. */
+	/* It has a number instead of pod CIDRs; see address_learning.h. */
 	NODE_NUMBERED = 16,
 };
 
@@ -33,14 +34,14 @@ struct node_key {
 };
 
 struct node {
-	__u8 cluster; /* ID of the cluster that the node is of, which owns the entry too */
+	__u8 cluster; /* ID of the node's cluster, which also owns the entry */
 	__u8 mode; /* enum node_mode */
 	__u8 flags; /* enum node_flag */
 	__u8 pad;
-	__u16 mtu; /* the largest IP packet of pods that gets there, in bytes */
+	__u16 mtu; /* path MTU for pods' IP packets */
 	__u16 vxlan_port; /* on which it listens; 0: the same as this node */
 	struct ip_addr address; /* on the underlay */
-	/* Outer addresses of what is sent there, both of one family; unset in mode closed. */
+	/* The outer addresses of packets to it, both of one family. Unset for NODE_CLOSED. */
 	struct ip_addr local;
 	struct ip_addr remote;
 };
@@ -54,7 +55,7 @@ struct {
 	__uint(pinning, LIBBPF_PIN_BY_NAME);
 } nodes SEC(".maps");
 
-/* Returns the node that has an address of the underlay or of a tunnel, or NULL. */
+/* Returns the node with an underlay or tunnel address, or NULL. */
 static __always_inline const struct node *node_lookup(const struct ip_addr *a)
 {
 	struct node_key key = { .address = *a };

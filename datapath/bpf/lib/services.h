@@ -1,12 +1,12 @@
-/* Services: what clients connect to, and the backends that stand behind it.
+/* Services: their frontends and backends, and random backend selection.
  *
- * A frontend (address, port, protocol) says how to choose, a service says how many there are to choose
- * from, a slot says which backend has a number, a backend says where it is. One more or one backend less
- * is a handful of writes, whatever the size of the service: slots are numbered without holes, a
- * removed one is filled by the last. */
+ * A frontend (address, port, protocol) holds the selection settings, and a service the
+ * number of slots. A slot maps an index to a backend's number, and a backend holds its
+ * address. Adding or removing a backend takes a few writes, whatever the Service's
+ * size: slots are numbered without gaps, and the last one fills a removed one. */
 #pragma once
 
-#include "learned.h"
+#include "learned_addresses.h"
 #include "net.h"
 
 #define FRONTENDS_MAX (64 * 1024)
@@ -26,11 +26,11 @@ enum algorithm {
 };
 
 enum frontend_flag {
-	FRONTEND_L7 = 1, /* connections are this node's proxy's, as long as it listens: see l7.h */
-	FRONTEND_SOURCES = 2, /* for some clients alone: see sources.h */
-	FRONTEND_POLICY_ONLY = 4, /* left to kube-proxy for most pods: see policysockets.h */
+	FRONTEND_L7 = 1, /* this node's proxy takes its connections while it listens; see l7.h */
+	FRONTEND_SOURCES = 2, /* restricted to some clients; see source_ranges.h */
+	FRONTEND_POLICY_ONLY = 4, /* left to kube-proxy for most pods; see policy_sockets.h */
 	FRONTEND_ROUTED = 8, /* has mesh routes, so the proxy serves it even without backends */
-	FRONTEND_SPLIT = 16, /* chooses a cluster first: see split.h */
+	FRONTEND_SPLIT = 16, /* chooses a cluster first; see cluster_split.h */
 };
 
 enum backend_group {
@@ -41,7 +41,7 @@ enum backend_group {
 
 enum backend_state {
 	BACKEND_ACTIVE = 0,
-	BACKEND_QUARANTINED, /* gets no new connections, unless all are so; as its slots say */
+	BACKEND_QUARANTINED, /* gets no new connections unless all are quarantined; matches its slots */
 };
 
 struct frontend_key {
@@ -53,20 +53,21 @@ struct frontend_key {
 
 struct frontend {
 	__u32 service;
-	__u8 owner; /* ID of the cluster that the address is of */
+	__u8 owner; /* ID of the cluster that owns the address */
 	__u8 affinity; /* enum affinity */
 	__u8 algorithm; /* enum algorithm */
 	__u8 flags; /* enum frontend_flag */
-	__u32 session_seconds; /* how long a client stays with its backend; 0: not at all */
-	__be16 l7_port; /* where this node's L7 proxy listens for it; 0: none */
+	__u32 session_seconds; /* session affinity timeout; 0 disables it */
+	__be16 l7_port; /* the port of this node's L7 proxy, or 0 */
 	__u8 pad[2];
 };
 
 struct service {
-	/* Names the service's port across restarts of the agent: see portID in lbstate.go. */
+	/* Identifies the Service port across agent restarts; see portID in package datapath. */
 	__u64 port_id;
-	/* By group: how many slots may be chosen from, which are numbered from 0, and how many
-	 * follow them whose backends get no new connections. One map value, so that programs see both change at once. */
+	/* By group: the number of active slots, which start at index 0, and of the
+	 * quarantined slots that follow them. They share a map value, so that programs
+	 * see both change at once. */
 	__u32 count[GROUPS];
 	__u32 quarantined[GROUPS];
 	__u32 flags;
@@ -85,10 +86,10 @@ struct backend {
 	__be16 port;
 	__u8 protocol;
 	__u8 cluster; /* address space of address */
-	__u8 owner; /* ID of the cluster that the backend is of */
+	__u8 owner; /* ID of the backend's cluster */
 	__u8 state; /* enum backend_state */
-	__u16 copy; /* tells apart the entries of a weighted backend */
-	__u32 service; /* whose backend it is */
+	__u16 copy; /* distinguishes the entries of a weighted backend */
+	__u32 service; /* the Service that it belongs to */
 };
 
 struct {
@@ -127,8 +128,7 @@ struct {
 	__uint(pinning, LIBBPF_PIN_BY_NAME);
 } backends SEC(".maps");
 
-static __always_inline const struct frontend *frontend_lookup(const struct ip_addr *address, __be16 port,
-							       __u8 protocol)
+static __always_inline const struct frontend *frontend_lookup(const struct ip_addr *address, __be16 port, __u8 protocol)
 {
 	struct frontend_key key = {
 		.address = *address,
@@ -142,13 +142,13 @@ static __always_inline const struct frontend *frontend_lookup(const struct ip_ad
 
 static __always_inline const struct service *service_of(const struct frontend *f)
 {
-	/* Linux 6.1 takes no key that is an argument of a global function. */
+	/* Linux 6.1 rejects a global function's argument as a map key. */
 	const __u32 number = f->service;
 
 	return bpf_map_lookup_elem(&services, &number);
 }
 
-/* Tells whether the frontend's service has a backend that is not quarantined. */
+/* Reports whether the frontend's Service has a backend that is not quarantined. */
 static __always_inline bool service_has_active(const struct frontend *f)
 {
 	const struct service *service = service_of(f);
@@ -156,8 +156,8 @@ static __always_inline bool service_has_active(const struct frontend *f)
 	return service && service->count[GROUP_LOCAL] + service->count[GROUP_REMOTE];
 }
 
-/* Returns the service's backend with a number that was noted earlier, or NULL if it is
- * gone. Its number may have been given to another service's backend since. */
+/* Returns the Service's backend with a previously saved number, or NULL if it is gone.
+ * The number may have been reassigned to another Service's backend since. */
 static __always_inline const struct backend *backend_of(__u32 service, const __u32 *number)
 {
 	const struct backend *backend = bpf_map_lookup_elem(&backends, number);
@@ -166,15 +166,15 @@ static __always_inline const struct backend *backend_of(__u32 service, const __u
 }
 
 /* Reports whether a backend must get no new connections. */
-static __always_inline bool backend_is_withheld(const struct frontend *f, const struct backend *backend)
+static __always_inline bool backend_is_excluded(const struct frontend *f, const struct backend *backend)
 {
 	return backend->state == BACKEND_QUARANTINED && service_has_active(f);
 }
 
-/* Picks a slot at random, in the group that the affinity prefers, among those that may be chosen. If there are none in
- * either group, all backends are quarantined, and then quarantine counts for nothing: failure detection may be
- * wrong, and a connection that may fail is better than one that can't succeed. Returns false if there is no slot
- * at all. */
+/* Picks a random active slot, in the group that the affinity prefers. If all backends
+ * of both groups are quarantined, quarantine is ignored: failure detection may be
+ * wrong, and a connection that may fail is better than one that cannot succeed. Returns
+ * false if there is no slot at all. */
 static __always_inline bool service_pick_slot(const struct frontend *f, struct slot_key *slot)
 {
 	const struct service *service = service_of(f);
@@ -185,7 +185,7 @@ static __always_inline bool service_pick_slot(const struct frontend *f, struct s
 	local = service->count[GROUP_LOCAL];
 	remote = service->count[GROUP_REMOTE];
 	if (local + remote == 0) {
-		/* They are numbered from 0 then, as nothing precedes them. */
+		/* With no active slots, the quarantined ones start at index 0. */
 		local = service->quarantined[GROUP_LOCAL];
 		remote = service->quarantined[GROUP_REMOTE];
 	}
@@ -210,7 +210,7 @@ static __always_inline bool service_pick_slot(const struct frontend *f, struct s
  * count. A backend may also be gone while no agent runs. */
 #define CHOOSE_ATTEMPTS 8
 
-/* Returns a backend for a new connection, and its number, or NULL if the service has none. */
+/* Returns a backend for a new connection, and its number, or NULL if the Service has none. */
 static __always_inline const struct backend *service_choose(const struct frontend *f, __u32 *number)
 {
 	struct slot_key slot = {};

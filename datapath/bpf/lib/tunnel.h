@@ -1,4 +1,5 @@
-/* The way to other nodes: one VXLAN device in external mode, whose VNI is the source's identity. */
+/* The tunnel to other nodes: one VXLAN device in external mode, with the source
+ * identity as the VNI. */
 #pragma once
 
 #include "aliases.h"
@@ -6,24 +7,22 @@
 #include "net.h"
 #include "nodes.h"
 
-/* This node's address on the underlay. */
-volatile const struct ip_addr node_address = {};
-/* This node's address of the other family; unset: it has none. */
-volatile const struct ip_addr node_other = {};
 /* The VXLAN device. */
 volatile const __u32 tunnel_ifindex = 0;
 
-/* Type of service of a tunnel's packet that may be cut into fragments: the routes inside of WireGuard that are for it have the path's
- * MTU. See package tunnel. */
+/* The TOS of tunnel packets that may be fragmented. It selects routes inside WireGuard
+ * that have the path's MTU; see package tunnel. */
 #define TUNNEL_TOS 0x10
 
-/* Says where the VXLAN device shall send the packet, and from whom it is. Returns false if the kernel refuses.
+/* Sets a packet's outer addresses and VNI. Returns false if the helper fails.
  *
- * The source address is given so that a node with several of them sends from the one that the others know, and because in mode wireguard
- * it is what routes the packet into WireGuard. Fragments are never made, unless the packet is to be cut: then the routes to tunnel addresses
- * that have TUNNEL_TOS say how. The outer UDP checksum is left out over IPv4, as RFC 7348 recommends: the inner packet has its own.
- * Receivers refuse that over IPv6. */
-static __always_inline bool tunnel_set_key(struct __sk_buff *skb, const struct node *node, __u32 identity, bool cut)
+ * The source is explicit so that a node with several addresses uses the one that the
+ * others know, and because in WireGuard mode it routes the packet into WireGuard. DF is
+ * set unless may_fragment is, in which case the TUNNEL_TOS routes determine the
+ * fragment size. The outer UDP checksum is omitted over IPv4, as RFC 7348 recommends,
+ * since the inner packet has its own. IPv6 receivers would reject that. */
+static __always_inline bool tunnel_set_key(struct __sk_buff *skb, const struct node *node, __u32 identity,
+					   bool may_fragment)
 {
 	struct bpf_tunnel_key key = {
 		.tunnel_id = identity,
@@ -31,7 +30,7 @@ static __always_inline bool tunnel_set_key(struct __sk_buff *skb, const struct n
 	};
 	__u64 flags = BPF_F_DONT_FRAGMENT;
 
-	if (cut) {
+	if (may_fragment) {
 		key.tunnel_tos = TUNNEL_TOS;
 		flags = 0;
 	}
@@ -47,19 +46,22 @@ static __always_inline bool tunnel_set_key(struct __sk_buff *skb, const struct n
 	return !bpf_skb_set_tunnel_key(skb, &key, sizeof(key), flags);
 }
 
-/* Makes the packet ready for the VXLAN device. Returns 0, or the reason to drop it: what must be encrypted and cannot be is never sent. */
-static __always_inline int tunnel_prepare(struct __sk_buff *skb, const struct node *node, __u32 identity, bool cut)
+/* Prepares a packet for the VXLAN device. Returns 0 or an enum drop_reason. It fails
+ * closed if required encryption is unavailable. */
+static __always_inline int tunnel_prepare(struct __sk_buff *skb, const struct node *node, __u32 identity,
+					  bool may_fragment)
 {
 	if (!node)
 		return DROP_NO_NODE;
 	if (node->mode != NODE_PLAIN && node->mode != NODE_WIREGUARD)
 		return DROP_UNENCRYPTED;
-	if (!tunnel_set_key(skb, node, identity, cut))
+	if (!tunnel_set_key(skb, node, identity, may_fragment))
 		return DROP_NO_TUNNEL;
 	return alias_to_real(skb, node) ? 0 : DROP_MALFORMED;
 }
 
-/* Reads what the VXLAN device took off the packet: the outer source and the VNI. Returns false if the packet did not come out of a tunnel. */
+/* Reads the outer source and the VNI of a decapsulated packet. Returns false if it has
+ * no tunnel key. */
 static __always_inline bool tunnel_get_key(struct __sk_buff *skb, struct ip_addr *from, __u32 *identity)
 {
 	struct bpf_tunnel_key key = {};

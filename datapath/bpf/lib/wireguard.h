@@ -1,7 +1,9 @@
-/* How programs tell what came out of WireGuard.
+/* The tag of packets that WireGuard has decrypted.
  *
- * The program on WireGuard's device says so in skb->priority. Nothing writes that between the device and VXLAN's: neither IP, UDP nor the
- * removal of VXLAN's headers, nor the rules of other people's firewalls, which are free to change skb->mark. Calico's first rule clears half of it. */
+ * The program on the WireGuard device sets it in skb->priority, which nothing changes
+ * on the way to the VXLAN device: not IP, UDP, decapsulation or other software's
+ * firewall rules. Those are free to change skb->mark, and Calico's first rule clears
+ * half of it. */
 #pragma once
 
 #include "net.h"
@@ -10,8 +12,9 @@
 #define WIREGUARD_TAG 0xca5e0000
 #define WIREGUARD_TAG_MASK 0xffff0000
 
-static __always_inline bool is_out_of_wireguard(const struct __sk_buff *skb)
+static __always_inline bool is_from_wireguard(const struct __sk_buff *skb)
 {
-	/* A device may still have the program of the release before, which has the mark alone. */
-	return (skb->priority & WIREGUARD_TAG_MASK) == WIREGUARD_TAG || (skb->mark & WIREGUARD_TAG_MASK) == WIREGUARD_TAG;
+	/* A device may still have the previous release's program, which sets only the mark. */
+	return (skb->priority & WIREGUARD_TAG_MASK) == WIREGUARD_TAG ||
+	       (skb->mark & WIREGUARD_TAG_MASK) == WIREGUARD_TAG;
 }

@@ -1,0 +1,39 @@
+/* Delivers packets to local pods. */
+#pragma once
+
+#include "drops.h"
+#include "endpoints.h"
+#include "flow_stats.h"
+#include "flow_track.h"
+#include "net.h"
+#include "policy_call.h"
+#include "verdict.h"
+
+/* Delivers a packet to a local pod, as if its veth had received it. sender is the
+ * source's identity. */
+static __always_inline int endpoint_redirect(struct __sk_buff *skb, const struct packet *p, const struct endpoint *ep,
+					     __u32 sender, enum direction direction)
+{
+	struct ethhdr *eth;
+
+	flow_stats_add(skb, p, INGRESS, ep->identity, sender);
+	if (!packet_decrement_ttl(skb, p))
+		return drop(skb, DROP_TTL_EXPIRED, direction);
+	flow_received(skb, ep->identity, sender);
+	eth = (void *)(long)skb->data;
+	if ((void *)(eth + 1) > (void *)(long)skb->data_end)
+		return drop(skb, DROP_MALFORMED, direction);
+	__builtin_memcpy(eth->h_dest, ep->mac, ETH_ALEN);
+	__builtin_memcpy(eth->h_source, ep->host_mac, ETH_ALEN);
+	return forwarded(skb, direction, bpf_redirect_peer(ep->ifindex, 0));
+}
+
+/* Like endpoint_redirect, but subject to the pod's policy. Every packet to a pod passes
+ * here, except those from the host stack. */
+static __always_inline int endpoint_deliver(struct __sk_buff *skb, const struct packet *p, const struct endpoint *ep,
+					    __u32 sender, enum direction direction)
+{
+	if (ep->flags & ENDPOINT_POLICY)
+		return policy_call(skb, INGRESS, sender);
+	return endpoint_redirect(skb, p, ep, sender, direction);
+}

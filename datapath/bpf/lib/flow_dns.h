@@ -1,0 +1,65 @@
+/* Copies the DNS messages that pods send and receive over UDP into the event ring.
+ * The agent parses them. */
+#pragma once
+
+#include <linux/udp.h>
+
+#include "flow_parse.h"
+#include "flow_table.h"
+#include "identity.h"
+#include "net.h"
+
+#define DNS_PORT 53
+#define DNS_BYTES_MAX 512
+#define DNS_MESSAGES_PER_SECOND 4000
+#define LIMIT_DNS 0 /* slot in flow_limits; no drop reason is 0 */
+
+struct flow_dns {
+	struct flow_event event;
+	__u8 message[DNS_BYTES_MAX];
+};
+
+struct {
+	__uint(type, BPF_MAP_TYPE_PERCPU_ARRAY);
+	__uint(max_entries, 1);
+	__type(key, __u32);
+	__type(value, struct flow_dns);
+} flow_dns_work SEC(".maps");
+
+static __always_inline bool flow_is_dns(const struct flow_tuple *key)
+{
+	return key->protocol == IPPROTO_UDP && key->remote_port == bpf_htons(DNS_PORT);
+}
+
+/* Reports the packet in the scratch space if a pod is its client. The DNS proxy reports
+ * its own. Returns 0. */
+__noinline int flow_report_dns(struct __sk_buff *skb, const struct flow_entry *e, __u32 sent)
+{
+	const __u32 zero = 0;
+	struct flow_dns *out = bpf_map_lookup_elem(&flow_dns_work, &zero);
+	const struct flow_work *w = flow_scratch();
+	__u64 at, len;
+
+	if (!e || !out || !w || w->later_fragment || (e->state & (STATE_INBOUND | STATE_REDIRECTED | STATE_UPSTREAM)))
+		return 0;
+	at = w->transport + sizeof(struct udphdr);
+	if (identity_is_reserved(e->info.local_identity) || w->len <= at ||
+	    !flow_within_limit(LIMIT_DNS, DNS_MESSAGES_PER_SECOND))
+		return 0;
+	len = w->len - at - 1;
+	if (len >= DNS_BYTES_MAX)
+		len = DNS_BYTES_MAX - 1;
+	/* Linux 6.1 learns nothing from a comparison with 0, so the bounds come from arithmetic. */
+	asm volatile("%0 &= %1; %0 += 1" : "+r"(len) : "i"(DNS_BYTES_MAX - 1));
+	if (bpf_skb_load_bytes(skb, ETH_HLEN + at, out->message, len))
+		return 0;
+	out->event.time = bpf_ktime_get_ns();
+	out->event.tuple = w->key;
+	out->event.info = e->info;
+	out->event.state = e->state;
+	out->event.kind = EVENT_DNS;
+	out->event.detail = sent;
+	if (bpf_ringbuf_output(&flow_events, out, sizeof(out->event) + len, BPF_RB_NO_WAKEUP))
+		flow_counter_add(COUNTER_LOST);
+	return 0;
+}

@@ -1,0 +1,73 @@
+/* Host policy. The host is evaluated like a pod, under its loopback interface's index.
+ * This file separates its own packets from those that it forwards. */
+#pragma once
+
+#include "alias_ranges.h"
+#include "drops.h"
+#include "echo.h"
+#include "gateway.h"
+#include "identity.h"
+#include "net.h"
+#include "outer_headers.h"
+#include "pod_side.h"
+#include "policy_conntrack.h"
+#include "policy_parse.h"
+#include "tunnel.h"
+
+/* MLD and neighbor discovery, which an IPv6 link needs as IPv4 needs ARP. */
+static __always_inline bool is_link_control(const struct transport *t)
+{
+	return t->protocol == IPPROTO_ICMPV6 && ((t->type >= 130 && t->type <= 137) || t->type == 143);
+}
+
+/* The tunnel has its own guard, and uses a different source port for each inner connection. */
+static __always_inline bool is_tunnel_packet(struct __sk_buff *skb, const struct transport *t, __u32 direction)
+{
+	const __u16 port = bpf_ntohs(t->n.tuple.dport);
+
+	return t->protocol == IPPROTO_UDP &&
+	       (port == vxlan_port || (port == ECHO_PORT && direction == EGRESS && skb->ifindex == tunnel_ifindex));
+}
+
+/* Reports whether a packet's addresses make it the host's own. Pod-side addresses
+ * belong to the proxy, which acts for pods. In chained mode they are the pods' gateway,
+ * on which every host service is reachable. On a numbered node they belong to the
+ * proxy, but a pod could open a connection to them. */
+static __always_inline bool is_host_packet(struct __sk_buff *skb, const struct packet *p, __u32 direction)
+{
+	const struct ip_addr *own = direction == EGRESS ? &p->src : &p->dst;
+
+	/* Broadcast and multicast reach the host too. */
+	if (direction == INGRESS &&
+	    (skb->pkt_type == PACKET_BROADCAST || (p->version == 4 ? own->bytes[12] >= 224 : own->bytes[0] == 0xff)))
+		return true;
+	if (numbered_cluster && is_pod_side(own))
+		return direction == INGRESS && !is_tcp_reply(skb, p);
+	return packet_is_link_local(p) || gateway_is_virtual(own) ||
+	       ((chained_cluster || !is_pod_side(own)) && identity_at(own) == IDENTITY_HOST);
+}
+
+/* Reports whether a packet is exempt from host policy. A masqueraded packet has the
+ * host's address, but was evaluated as a pod's. The gateway proxy's connections to
+ * backends are not the host's either. Both are tracked, so that their replies pass. */
+static __always_inline bool host_policy_exempts(struct __sk_buff *skb, struct evaluation *eval, struct link_tuple *key)
+{
+	struct connection *c;
+
+	if (is_link_control(&eval->packet) || is_tunnel_packet(skb, &eval->packet, eval->direction))
+		return true;
+	if (eval->direction == INGRESS || !(skb->ingress_ifindex || (is_pod_side(&eval->pod) && is_from_gateway(skb))))
+		return false;
+	key->tuple = eval->packet.n.tuple;
+	c = eval->packet.opens ? NULL : bpf_map_lookup_elem(&policy_conns, key);
+	if (c) {
+		c->allowed = eval->now;
+	} else if (!eval->packet.untracked) {
+		eval->fresh.allowed = eval->now;
+		eval->fresh.judged = 0;
+		eval->fresh.masqueraded = true;
+		bpf_map_update_elem(&policy_conns, key, &eval->fresh, BPF_ANY);
+		eval->fresh.masqueraded = false;
+	}
+	return true;
+}

@@ -1,0 +1,33 @@
+/* The index of address map entries that the programs have changed; see address_learning.h. */
+#pragma once
+
+#include "net.h"
+
+#define LEARNED_MAX (16 * 1024)
+
+struct learned {
+	__u64 at; /* in ns since boot */
+	__u32 original; /* the identity that the agent last wrote, or 0 */
+	__u8 cluster;
+	__u8 replaced; /* set if the pod that the agent knew at this address is gone */
+	__u8 pad[2];
+};
+
+/* The agent removes an entry once its own tables are authoritative for the address again. */
+struct {
+	__uint(type, BPF_MAP_TYPE_HASH);
+	__uint(max_entries, LEARNED_MAX);
+	__uint(map_flags, BPF_F_NO_PREALLOC);
+	__type(key, struct ip_addr);
+	__type(value, struct learned);
+	__uint(pinning, LIBBPF_PIN_BY_NAME);
+} learned SEC(".maps");
+
+/* Reports whether a backend's address no longer belongs to the pod that it was
+ * programmed for. On Linux 6.1, a must point to the stack or a map value. */
+static __always_inline bool is_replaced(const struct ip_addr *a)
+{
+	const struct learned *record = bpf_map_lookup_elem(&learned, a);
+
+	return record && record->replaced;
+}

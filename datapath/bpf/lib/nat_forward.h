@@ -1,0 +1,163 @@
+/* Forwards packets for node ports and external IPs to their backends. They come from
+ * external clients, or from other nodes' pods that connect to this node's address.
+ * nat_conntrack.h chooses the backend. */
+#pragma once
+
+#include "addresses.h"
+#include "client_relay.h"
+#include "client_tag.h"
+#include "deliver.h"
+#include "drops.h"
+#include "endpoints.h"
+#include "expected_identity.h"
+#include "external_frontends.h"
+#include "flow_stats.h"
+#include "flow_track.h"
+#include "host_addresses.h"
+#include "identity.h"
+#include "nat.h"
+#include "nat_conntrack.h"
+#include "nat_packet.h"
+#include "net.h"
+#include "nodes.h"
+#include "pmtu.h"
+#include "pod_side.h"
+#include "policy_call.h"
+#include "refragment.h"
+#include "send.h"
+#include "services.h"
+#include "verdict.h"
+
+/* Handles a packet that gets no backend. For a host address, the host stack refuses the
+ * connection. For any other it would not respond, so the packet is dropped. */
+static __always_inline int to_host_or_drop(struct __sk_buff *skb, const struct packet *p, __u32 sender,
+					   enum drop_reason reason)
+{
+	return is_host_address(&p->dst) ? host_policy_call(skb, INGRESS, sender) : drop(skb, reason, INGRESS);
+}
+
+/* Tunnels a packet to a backend on another node. Clients that are pods need no ICMP
+ * "too big" error: their packets already fit the path to this node, and the MSS is
+ * clamped for the path from here. */
+static __always_inline int to_remote_backend(struct __sk_buff *skb, const struct packet *p, const struct nat_packet *n,
+					     bool tunneled, __u32 sender, const struct nat_tuple *to)
+{
+	const struct address *address = address_lookup(&to->dst);
+	const struct node *node;
+	bool known = true;
+	enum fit fit;
+	__u32 room;
+
+	if (!address || address->kind != ADDRESS_REMOTE)
+		return drop(skb, DROP_NO_ENDPOINT, INGRESS);
+	node = node_lookup(&address->tunnel);
+	if (!node)
+		return drop(skb, DROP_NO_NODE, INGRESS);
+	fit = packet_fit(skb, p, node);
+	/* A first fragment may begin a connection, so it needs room for the client's address. */
+	room = node->mtu - (p->version == 6 && n->ports ? sizeof(struct client_trailer) : 0);
+	if ((fit == FIT_TOO_BIG || (fit == FIT_WHOLE && skb->len - ETH_HLEN > room)) && !tunneled &&
+	    can_fragment(skb, p)) {
+		if (!refragment(skb, p, room))
+			return TC_ACT_SHOT; /* Replaced by its fragments, so not counted as a drop. */
+		return drop(skb, DROP_TOO_BIG, INGRESS);
+	}
+	if (fit == FIT_TOO_BIG) {
+		record_drop(skb, DROP_TOO_BIG, INGRESS);
+		return !tunneled && too_big_reply(skb, p, node) ? bpf_redirect(skb->ifindex, 0) : TC_ACT_SHOT;
+	}
+	/* As for a proxy, there are two flows: from the client to this node, and from
+	 * here to the backend. */
+	flow_received(skb, IDENTITY_HOST, sender);
+	/* A node may only use pod identities of its own cluster. The address of any
+	 * other client from the tunnel is withheld, since it would pass for an external
+	 * one. */
+	if (identity_cluster(sender) != own_cluster || !is_pod_side(&to->src)) {
+		sender = IDENTITY_WORLD;
+		known = !tunneled;
+	}
+	/* The new source MAC makes nat_replace_source_mac unnecessary. */
+	if (nat_translate(skb, n, to) || client_write(skb, &n->tuple.src, known, node->mtu))
+		return drop(skb, DROP_MALFORMED, INGRESS);
+	if (address->owner != own_cluster)
+		flow_stats_add_leaving(skb, p, sender, address->identity);
+	if (can_send(p, node))
+		flow_sent(skb, sender, address->identity);
+	expected_identity_set(skb, node, address->identity);
+	return send_to_node(skb, p, node, sender, fit, INGRESS);
+}
+
+static __always_inline int to_backend(struct __sk_buff *skb, const struct packet *p, const struct nat_packet *n,
+				      bool tunneled, __u32 sender, const struct nat_tuple *to)
+{
+	const struct endpoint *ep = endpoint_lookup(&to->dst);
+
+	if (!ep && !is_host_address(&to->dst))
+		return to_remote_backend(skb, p, n, tunneled, sender, to);
+	if (nat_translate(skb, n, to))
+		return drop(skb, DROP_MALFORMED, INGRESS);
+	return ep ? endpoint_deliver(skb, p, ep, sender, INGRESS) : forwarded(skb, INGRESS, PASS);
+}
+
+/* Forwards a packet for a frontend to a backend, with its sender's identity, and sets
+ * *verdict. If tunneled is set, replies return through the tunnel. Returns false for
+ * any other packet. */
+static __always_inline bool balance(struct __sk_buff *skb, const struct packet *p, bool tunneled, __u32 sender,
+				    int *verdict)
+{
+	struct nat_work *work = nat_scratch();
+	const struct frontend *frontend;
+	struct nat_packet *n;
+	struct nat *client;
+	enum nat_kind kind;
+	int reason;
+
+	*verdict = PASS;
+	if (!work)
+		return false;
+	n = &work->packet;
+	work->link = tunneled ? 0 : skb->ifindex;
+	kind = nat_parse(skb, p, work);
+	if (kind == NAT_ORPHAN_FRAGMENT && tunneled) {
+		*verdict = drop(skb, DROP_FRAGMENT, INGRESS);
+		return true;
+	}
+	if (kind == NAT_ORPHAN_FRAGMENT && early_store(skb, p, &work->fragment)) {
+		*verdict = bpf_redirect(skb->ifindex, BPF_F_INGRESS);
+		return true;
+	}
+	if (kind != NAT_PACKET)
+		return false;
+	frontend = outside_lookup(&n->tuple.dst, n->tuple.dport, n->tuple.protocol);
+	if (!frontend)
+		return false;
+	if (p->fragment && !tunneled && n->ports && work->fragment.early) {
+		early_replay(skb, &work->fragment.key);
+		*verdict = TC_ACT_SHOT; /* It has been reinjected. */
+		return true;
+	}
+	client = bpf_map_lookup_elem(&nat, &n->tuple);
+	if (is_reply_to_host(client))
+		return false;
+	if (nat_continue(skb, frontend, n, client, &work->to, work->link)) {
+		*verdict = to_backend(skb, p, n, tunneled, sender, &work->to);
+		return true;
+	}
+	if (n->quoted)
+		return false;
+	if (!n->ports) {
+		*verdict = drop(skb, DROP_FRAGMENT, INGRESS);
+		return true;
+	}
+	if (n->tuple.protocol == IPPROTO_TCP && !is_syn(n))
+		reason = DROP_NO_CONNECTION;
+	else
+		reason = nat_create(frontend, tunneled);
+	if (reason == DROP_NO_CONNECTION || reason == DROP_NO_BACKEND)
+		*verdict = to_host_or_drop(skb, p, sender, reason);
+	else if (reason)
+		*verdict = drop(skb, reason, INGRESS);
+	else
+		*verdict = to_backend(skb, p, n, tunneled, sender, &work->to);
+	return true;
+}

@@ -1,0 +1,200 @@
+/* Path MTU handling: detects packets that exceed the MTU to a node, and turns them into
+ * ICMP errors (RFC 1191, RFC 8201). The kernel would send none, because the packet
+ * never reaches a device with too small an MTU. */
+#pragma once
+
+#include "drops.h"
+#include "host_addresses.h"
+#include "net.h"
+#include "nodes.h"
+#include "protocols.h"
+#include "verdict.h"
+
+/* The minimum IPv6 MTU (RFC 8200, section 5). A smaller one cannot be advertised. */
+#define IPV6_MIN_MTU 1280
+
+/* How many bytes of the packet an error quotes. This keeps the error below ICMP's limit
+ * of 576 bytes (RFC 1812, section 4.3.2.3), which every path carries, and lets one
+ * helper call compute its checksum. */
+#define TOO_BIG_QUOTE 504
+
+#define ICMP_DEST_UNREACH 3
+#define ICMP_FRAG_NEEDED 4
+#define ICMPV6_PKT_TOOBIG 2
+#define ICMPV6_ERROR_MAX 127
+
+#define ICMP_TTL 64
+#define ICMP_TOS 0xc0 /* internetwork control, RFC 1812, section 4.3.2.5 */
+
+/* For both families. In IPv4, the upper half of mtu is unused. */
+struct icmp_too_big {
+	__u8 type;
+	__u8 code;
+	__be16 check;
+	__be32 mtu;
+};
+
+enum fit {
+	FIT_WHOLE = 0,
+	/* An IPv6 packet above the path MTU, but within IPV6_MIN_MTU. The tunnel packet
+	 * is fragmented inside WireGuard. */
+	FIT_IN_FRAGMENTS,
+	FIT_TOO_BIG,
+};
+
+/* Returns the length of the IP packet or, for GSO, of its largest segment. */
+static __always_inline __u32 segment_len(struct __sk_buff *skb, const struct packet *p)
+{
+	__u8 doff = 0;
+
+	if (!skb->gso_size)
+		return skb->len - ETH_HLEN;
+	if (p->protocol != IPPROTO_TCP)
+		return p->header_len + 8 + skb->gso_size; /* 8 is the UDP header. */
+	/* The upper 4 bits of byte 12 are the header's length in words. */
+	bpf_skb_load_bytes(skb, ETH_HLEN + p->header_len + 12, &doff, sizeof(doff));
+	/* Segments have no jumbo header. */
+	return (p->version == 6 ? sizeof(struct ipv6hdr) : p->header_len) + (doff >> 4) * 4 + skb->gso_size;
+}
+
+/* Compares a packet with the path MTU to a node. */
+static __always_inline enum fit packet_fit(struct __sk_buff *skb, const struct packet *p, const struct node *node)
+{
+	const __u32 len = segment_len(skb, p);
+
+	if (len <= node->mtu)
+		return FIT_WHOLE;
+	/* Linux does not fragment the packets of an IPv6 tunnel, and we allow no
+	 * fragments on the underlay. */
+	if (p->version == 6 && len <= IPV6_MIN_MTU && node->mode == NODE_WIREGUARD && ip_addr_is_v4(&node->remote))
+		return FIT_IN_FRAGMENTS;
+	return FIT_TOO_BIG;
+}
+
+/* No ICMP error is sent about another error or a later fragment (RFC 1812, section 4.3.2.7). */
+static __always_inline bool icmp_error_allowed(struct __sk_buff *skb, const struct packet *p)
+{
+	__be16 offset = 0;
+	__u8 type = 0;
+
+	if (p->protocol == IPPROTO_ICMPV6 && p->version == 6)
+		return !bpf_skb_load_bytes(skb, ETH_HLEN + p->header_len, &type, sizeof(type)) &&
+		       type > ICMPV6_ERROR_MAX;
+	if (p->version == 6)
+		return true;
+	if (bpf_skb_load_bytes(skb, ETH_HLEN + __builtin_offsetof(struct iphdr, frag_off), &offset, sizeof(offset)) ||
+	    (offset & bpf_htons(IPV4_FRAGMENT_OFFSET)))
+		return false;
+	if (p->protocol != IPPROTO_ICMP)
+		return true;
+	/* Unreachable, quench, redirect, time exceeded, parameter problem. */
+	return !bpf_skb_load_bytes(skb, ETH_HLEN + p->header_len, &type, sizeof(type)) &&
+	       type != 3 && type != 4 && type != 5 && type != 11 && type != 12;
+}
+
+/* Truncates the packet to the quote, makes room for an IP header of ip_len bytes and
+ * the ICMP header, and reverses the MACs. Returns the new IP header, or NULL. */
+static __always_inline void *too_big_prepare(struct __sk_buff *skb, const struct packet *p, __u32 ip_len)
+{
+	const __u32 added = ip_len + sizeof(struct icmp_too_big);
+	struct ethhdr *eth;
+
+	if (skb->len < ETH_HLEN + TOO_BIG_QUOTE || bpf_skb_change_tail(skb, ETH_HLEN + TOO_BIG_QUOTE, 0) ||
+	    bpf_skb_adjust_room(skb, added, BPF_ADJ_ROOM_MAC, 0))
+		return NULL;
+	eth = packet_pull(skb, ETH_HLEN + added + TOO_BIG_QUOTE);
+	if (!eth)
+		return NULL;
+	__builtin_memcpy(eth->h_source, eth->h_dest, ETH_ALEN);
+	__builtin_memcpy(eth->h_dest, p->mac, ETH_ALEN);
+	return eth + 1;
+}
+
+static __always_inline bool too_big_write4(struct __sk_buff *skb, const struct packet *p, const struct ip_addr *from,
+					   __u32 mtu)
+{
+	struct iphdr *ip = too_big_prepare(skb, p, sizeof(*ip));
+	struct icmp_too_big *icmp;
+
+	if (!ip)
+		return false;
+	icmp = (void *)(ip + 1);
+	*ip = (struct iphdr){
+		.version = 4,
+		.ihl = sizeof(*ip) / 4,
+		.tos = ICMP_TOS,
+		.tot_len = bpf_htons(sizeof(*ip) + sizeof(*icmp) + TOO_BIG_QUOTE),
+		.ttl = ICMP_TTL,
+		.protocol = IPPROTO_ICMP,
+		.saddr = ip_addr_to_v4(from),
+		.daddr = ip_addr_to_v4(&p->src),
+	};
+	ip->check = checksum_fold(bpf_csum_diff(NULL, 0, (__be32 *)ip, sizeof(*ip), 0));
+	*icmp = (struct icmp_too_big){ .type = ICMP_DEST_UNREACH, .code = ICMP_FRAG_NEEDED, .mtu = bpf_htonl(mtu) };
+	icmp->check = checksum_fold(bpf_csum_diff(NULL, 0, (__be32 *)icmp, sizeof(*icmp) + TOO_BIG_QUOTE, 0));
+	return true;
+}
+
+static __always_inline bool too_big_write6(struct __sk_buff *skb, const struct packet *p, const struct ip_addr *from,
+					   __u32 mtu)
+{
+	/* RFC 8200, section 8.1: addresses, length, next header. */
+	const __u32 len = sizeof(struct icmp_too_big) + TOO_BIG_QUOTE;
+	struct ipv6hdr *ip = too_big_prepare(skb, p, sizeof(*ip));
+	struct icmp_too_big *icmp;
+	__u32 sum;
+
+	if (!ip)
+		return false;
+	icmp = (void *)(ip + 1);
+	__builtin_memset(ip, 0, sizeof(*ip));
+	ip->version = 6;
+	ip->payload_len = bpf_htons(len);
+	ip->nexthdr = IPPROTO_ICMPV6;
+	ip->hop_limit = ICMP_TTL;
+	__builtin_memcpy(&ip->saddr, from, sizeof(ip->saddr));
+	__builtin_memcpy(&ip->daddr, &p->src, sizeof(ip->daddr));
+	*icmp = (struct icmp_too_big){ .type = ICMPV6_PKT_TOOBIG, .mtu = bpf_htonl(mtu) };
+	sum = bpf_csum_diff(NULL, 0, (__be32 *)&ip->saddr, 2 * sizeof(ip->saddr), bpf_htonl(len + IPPROTO_ICMPV6));
+	icmp->check = checksum_fold(bpf_csum_diff(NULL, 0, (__be32 *)icmp, len, sum));
+	return true;
+}
+
+/* Replaces an address with the host's address of the same family, if there is one. */
+static __always_inline void prefer_host_address(struct ip_addr *addr)
+{
+	const struct ip_addr own = ip_addr_load(&node_address), other = ip_addr_load(&node_other);
+
+	if (ip_addr_is_v4(&own) == ip_addr_is_v4(addr))
+		*addr = own;
+	else if (ip_addr_is(&other, &node_other))
+		*addr = other;
+}
+
+/* Turns an oversized packet into an ICMP error to its sender. The source is this node
+ * or, if it has no address of that family, the packet's destination. Returns false if
+ * no error is to be sent. */
+static __always_inline bool too_big_reply(struct __sk_buff *skb, const struct packet *p, const struct node *node)
+{
+	struct ip_addr from = p->dst;
+	__u32 mtu = node->mtu;
+
+	if (!icmp_error_allowed(skb, p))
+		return false;
+	if (p->version == 6 && mtu < IPV6_MIN_MTU)
+		mtu = IPV6_MIN_MTU;
+	prefer_host_address(&from);
+	return p->version == 4 ? too_big_write4(skb, p, &from, mtu) : too_big_write6(skb, p, &from, mtu);
+}
+
+/* Counts a pod's oversized packet as dropped, and returns an ICMP error through the
+ * pod's veth. Returns the tc verdict. If the pod has a policy, the error goes through
+ * to_pod, which knows whether the proxy sent the packet on the pod's behalf. */
+static __always_inline int too_big(struct __sk_buff *skb, const struct packet *p, const struct node *node,
+				   bool has_policy)
+{
+	record_drop(skb, DROP_TOO_BIG, EGRESS);
+	if (!too_big_reply(skb, p, node))
+		return TC_ACT_SHOT;
+	return has_policy ? bpf_redirect(skb->ifindex, 0) : bpf_redirect_peer(skb->ifindex, 0);
+}

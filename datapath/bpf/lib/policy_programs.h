@@ -1,0 +1,37 @@
+/* The policy programs, and the conventions that other programs share with them. They
+ * are a separate object, policy.c, which a node loads when one of its pods first has a
+ * policy. */
+#pragma once
+
+#include "drops.h"
+#include "net.h"
+
+enum policy_program {
+	PROGRAM_EGRESS = EGRESS,
+	PROGRAM_INGRESS = INGRESS,
+	PROGRAM_POD, /* the pod program, to which allowed egress packets return */
+	PROGRAM_FROM_NODE, /* This and the next are set while the host has a policy. */
+	PROGRAM_TO_NODE,
+	PROGRAMS,
+};
+
+struct {
+	__uint(type, BPF_MAP_TYPE_PROG_ARRAY);
+	__uint(max_entries, PROGRAMS);
+	__uint(key_size, sizeof(__u32));
+	__uint(value_size, sizeof(__u32));
+	__uint(pinning, LIBBPF_PIN_BY_NAME);
+} policy_programs SEC(".maps");
+
+/* Marks of packets that return to the pod program. Pods cannot forge them, because the
+ * kernel clears the mark when a packet leaves a network namespace. */
+#define MARK_ALLOWED 0xca000002
+#define MARK_FOR_PROXY 0xca000003
+
+/* With MARK_ALLOWED, this word of skb->cb has the peer's identity that the verdict was
+ * for, or 0. */
+#define CB_ALLOWED_PEER 1
+
+/* The port on the pod-side addresses at which the proxy accepts policy redirects:
+ * policy.DetourPort. */
+#define REDIRECT_PORT 7965

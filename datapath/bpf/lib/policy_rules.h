@@ -1,0 +1,339 @@
+/* Policy rule lookup. Package policy compiles the rules, and has the same evaluation in
+ * set.go.
+ *
+ * Each pod has a rule set. The other end of a connection matches several peers: by its
+ * identity, its address and the DNS names that the pod has resolved. Each peer is
+ * looked up in the set, and the effects are combined. */
+#pragma once
+
+#include "addresses.h"
+#include "drops.h"
+#include "endpoints.h"
+#include "identity.h"
+#include "net.h"
+#include "nodes.h"
+
+#define RULES_MAX (1024 * 1024)
+#define PEERS_MAX (256 * 1024)
+#define RANGES_MAX (256 * 1024)
+#define CLASS_MAX (1024 * 1024)
+#define NAMED_MAX (32 * 1024)
+#define NAMES_PER_ADDRESS 16
+
+#define NO_SET 0
+#define NO_NETNS (-1)
+#define PEER_ANY 0
+#define PEER_WORLD_ONLY 1 /* flag of peers that match only the world identity */
+/* A client whose address is hidden, by family: policy.HiddenPeer. */
+#define PEER_HIDDEN_V4 2
+#define PEER_HIDDEN_V6 4
+
+struct subject {
+	__u64 set;
+	__u64 audited; /* the set that includes audit-mode policies, if there are any */
+	__u32 identity;
+	__s32 netns; /* the host's ID for the pod's network namespace, NO_NETNS, or less for the current one */
+	__u32 detours; /* set if the pod's connections are, or were, redirected to the proxy */
+	__u32 scope; /* see policy_scope.h */
+};
+
+/* By the pod's interface index, so that one write updates all of its addresses. */
+struct {
+	__uint(type, BPF_MAP_TYPE_HASH);
+	__uint(max_entries, ENDPOINTS_MAX);
+	__uint(map_flags, BPF_F_NO_PREALLOC);
+	__type(key, __u32);
+	__type(value, struct subject);
+	__uint(pinning, LIBBPF_PIN_BY_NAME);
+} policy_subjects SEC(".maps");
+
+struct rule_key {
+	__u32 prefix_len;
+	__u32 direction;
+	__u64 set;
+	__u64 peer;
+	__u8 protocol;
+	__u8 port[2]; /* big-endian */
+	__u8 pad[5];
+};
+
+#define RULE_FULL_PREFIX (32 + 64 + 64 + 8 + 16)
+
+enum action {
+	ACTION_ALLOW,
+	ACTION_DENY,
+	ACTION_PASS,
+};
+
+enum effect_flag {
+	EFFECT_ISOLATED = 1,
+	EFFECT_ALLOW = 2,
+	EFFECT_DENY = 4,
+	EFFECT_NARROW = 8,
+	EFFECT_DNS = 16,
+	EFFECT_AUTHENTICATED = 32,
+	/* With EFFECT_ALLOW: how the rule matches. Sets of earlier releases have neither. */
+	EFFECT_BY_NAME = 64,
+	EFFECT_BY_ADDRESS = 128,
+};
+
+struct effect {
+	__u32 admin;
+	__u32 baseline;
+	__u32 flags;
+};
+
+struct {
+	__uint(type, BPF_MAP_TYPE_LPM_TRIE);
+	__uint(max_entries, RULES_MAX);
+	__uint(map_flags, BPF_F_NO_PREALLOC);
+	__type(key, struct rule_key);
+	__type(value, struct effect);
+	__uint(pinning, LIBBPF_PIN_BY_NAME);
+} policy_rules SEC(".maps");
+
+/* A class is a list of peers that many identities or CIDRs share. */
+struct class_key {
+	__u64 id;
+	__u64 index;
+};
+
+struct {
+	__uint(type, BPF_MAP_TYPE_HASH);
+	__uint(max_entries, CLASS_MAX);
+	__uint(map_flags, BPF_F_NO_PREALLOC);
+	__type(key, struct class_key);
+	__type(value, __u64);
+	__uint(pinning, LIBBPF_PIN_BY_NAME);
+} policy_classes SEC(".maps");
+
+/* Each identity's class. Identity 0 stands for unknown identities. */
+struct {
+	__uint(type, BPF_MAP_TYPE_HASH);
+	__uint(max_entries, PEERS_MAX);
+	__uint(map_flags, BPF_F_NO_PREALLOC);
+	__type(key, __u32);
+	__type(value, __u64);
+	__uint(pinning, LIBBPF_PIN_BY_NAME);
+} policy_peers SEC(".maps");
+
+/* Each CIDR's class. */
+struct {
+	__uint(type, BPF_MAP_TYPE_LPM_TRIE);
+	__uint(max_entries, RANGES_MAX);
+	__uint(map_flags, BPF_F_NO_PREALLOC);
+	__type(key, struct address_key);
+	__type(value, __u64);
+	__uint(pinning, LIBBPF_PIN_BY_NAME);
+} policy_ranges SEC(".maps");
+
+/* For each node's pod CIDR, the class of the peers that contain all of it. It
+ * applies to pods whose address is hidden by their node's proxy. */
+struct {
+	__uint(type, BPF_MAP_TYPE_LPM_TRIE);
+	__uint(max_entries, RANGES_MAX);
+	__uint(map_flags, BPF_F_NO_PREALLOC);
+	__type(key, struct address_key);
+	__type(value, __u64);
+	__uint(pinning, LIBBPF_PIN_BY_NAME);
+} policy_pod_cidrs SEC(".maps");
+
+struct named_key {
+	__u32 link;
+	struct ip_addr address;
+};
+
+/* The FQDN peers that an address matches for one pod, from the DNS responses that the
+ * pod received. */
+struct named {
+	__u64 peers[NAMES_PER_ADDRESS];
+	__u32 until[NAMES_PER_ADDRESS]; /* expiry, in seconds since boot */
+};
+
+/* The proxy writes an entry before it forwards the DNS response. */
+struct {
+	__uint(type, BPF_MAP_TYPE_LRU_HASH);
+	__uint(max_entries, NAMED_MAX);
+	__type(key, struct named_key);
+	__type(value, struct named);
+	__uint(pinning, LIBBPF_PIN_BY_NAME);
+} policy_named SEC(".maps");
+
+/* The input of an evaluation: a connection's peer, port and protocol. */
+struct question {
+	struct named_key peer;
+	__u32 identity;
+	__u32 began; /* in seconds since boot; DNS names that were valid then apply. See also SOURCE_FLAGS. */
+	__u16 port; /* or the ICMP type */
+	__u8 protocol;
+	__u8 direction;
+};
+
+/* Flags in the began field of an ingress question, to which no DNS names apply. The
+ * pinned maps have no spare field. */
+#define SOURCE_HIDDEN (1U << 31) /* the address is that of a NAT or a proxy */
+#define SOURCE_RELAYED (1U << 30) /* another node has source-NATed the connection; see client_tag.h */
+#define SOURCE_UNVERIFIED (1U << 29) /* that node is not reached through WireGuard */
+#define SOURCE_FLAGS (SOURCE_HIDDEN | SOURCE_RELAYED | SOURCE_UNVERIFIED)
+
+enum verdict {
+	VERDICT_DENY = 0,
+	VERDICT_ALLOW,
+	VERDICT_PROXY,
+};
+
+/* Added to a verdict of ruleset_evaluate that allows by a rule that requires authentication. */
+#define VERDICT_AUTHENTICATED EFFECT_AUTHENTICATED
+/* Added if a rule without L7 restrictions allows one of the address's names. */
+#define VERDICT_BY_NAME EFFECT_BY_NAME
+#define VERDICT_FLAGS (VERDICT_AUTHENTICATED | VERDICT_BY_NAME)
+
+struct sum {
+	struct rule_key key;
+	struct effect effect;
+	__u32 identity;
+	__u64 class;
+};
+
+/* Adds a peer's effect, and returns 1 if it has one. It is a global function so that it
+ * is verified only once. */
+__noinline int sum_add(struct sum *sum, __u64 peer)
+{
+	const struct effect *more;
+	struct rule_key key;
+
+	if (!sum || ((peer & PEER_WORLD_ONLY) && sum->identity != IDENTITY_WORLD))
+		return 0;
+	key = sum->key;
+	key.peer = peer;
+	more = bpf_map_lookup_elem(&policy_rules, &key);
+	if (!more)
+		return 0;
+	if (more->admin > sum->effect.admin)
+		sum->effect.admin = more->admin;
+	if (more->baseline > sum->effect.baseline)
+		sum->effect.baseline = more->baseline;
+	sum->effect.flags |= more->flags;
+	return 1;
+}
+
+static long sum_add_member(__u32 index, struct sum *sum)
+{
+	const struct class_key key = { .id = sum->class, .index = index };
+	const __u64 *peer = bpf_map_lookup_elem(&policy_classes, &key);
+
+	if (!peer)
+		return 1;
+	sum_add(sum, *peer);
+	return 0;
+}
+
+static __always_inline void sum_add_class(struct sum *sum, const __u64 *class)
+{
+	if (!class || !*class)
+		return;
+	sum->class = *class;
+	bpf_loop(CLASS_MAX, sum_add_member, sum, 0);
+}
+
+/* Reports whether an address cannot be spoofed; see matches_tunnel_mode in overlay.c. */
+static __always_inline bool is_verified(const struct ip_addr *a)
+{
+	const struct address *address = address_lookup(a);
+	const struct node *node;
+
+	if (!address)
+		return false;
+	if (address->kind == ADDRESS_LOCAL)
+		return true;
+	node = node_lookup(&address->tunnel);
+	return node && node->mode == NODE_WIREGUARD && !(node->flags & NODE_EITHER);
+}
+
+static __always_inline bool is_authenticated(const struct question *q)
+{
+	return !identity_is_reserved(q->identity) && !(q->began & SOURCE_UNVERIFIED) && is_verified(&q->peer.address);
+}
+
+/* Adds the effects for a client whose address is hidden, and reports whether it
+ * is one. A set lacks that peer if its ingress rules have no CIDR, or if an
+ * earlier release has compiled it. */
+static __always_inline bool sum_add_hidden(struct sum *sum, const struct question *q)
+{
+	const __u64 peer = ip_addr_is_v4(&q->peer.address) ? PEER_HIDDEN_V4 : PEER_HIDDEN_V6;
+
+	if (q->direction != INGRESS || !((q->began & SOURCE_HIDDEN) || q->identity == IDENTITY_INGRESS) ||
+	    !sum_add(sum, peer))
+		return false;
+	sum_add(sum, peer | PEER_WORLD_ONLY);
+	return true;
+}
+
+static __always_inline bool tier_decides(__u32 first)
+{
+	return first && (first & 3) != ACTION_PASS;
+}
+
+static __always_inline enum verdict effect_verdict(const struct effect *e, const struct question *q)
+{
+	const enum verdict allow = e->flags & EFFECT_DNS ? VERDICT_PROXY : VERDICT_ALLOW;
+
+	if (tier_decides(e->admin))
+		return (e->admin & 3) == ACTION_ALLOW ? allow : VERDICT_DENY;
+	if ((e->flags & EFFECT_DENY) || ((e->flags & EFFECT_AUTHENTICATED) && !is_authenticated(q)))
+		return VERDICT_DENY;
+	/* A name does not lift the L7 rules of another name at its address. */
+	if ((e->flags & EFFECT_ALLOW) && (e->flags & (EFFECT_BY_NAME | EFFECT_BY_ADDRESS)) != EFFECT_BY_NAME)
+		return allow;
+	if (e->flags & EFFECT_NARROW)
+		return e->flags & EFFECT_ISOLATED ? VERDICT_PROXY : allow;
+	if (e->flags & EFFECT_ALLOW)
+		return allow;
+	if (e->flags & EFFECT_ISOLATED)
+		return VERDICT_DENY;
+	return (e->baseline & 3) == ACTION_DENY ? VERDICT_DENY : allow;
+}
+
+/* Returns an enum verdict, possibly with VERDICT_FLAGS. A set that is missing from the
+ * map allows nothing. */
+__noinline int ruleset_evaluate(__u64 set, const struct question *q)
+{
+	/* A union, because the stack has no room for both. */
+	union {
+		struct address_key range;
+		struct named_key peer;
+	} key = { .range = { .prefix_len = ADDRESS_FULL_PREFIX } };
+	struct sum sum = { .key = { .prefix_len = RULE_FULL_PREFIX, .set = set } };
+	const struct named *named;
+	const __u32 unknown_identity = 0;
+	const __u64 *class;
+	int verdict;
+
+	if (!q)
+		return VERDICT_DENY;
+	if (set == NO_SET || (q->direction == INGRESS && q->identity == IDENTITY_HOST))
+		return VERDICT_ALLOW;
+	sum.identity = q->identity;
+	sum.key.direction = q->direction;
+	sum.key.protocol = q->protocol;
+	sum.key.port[0] = q->port >> 8;
+	sum.key.port[1] = q->port;
+	if (!sum_add(&sum, PEER_ANY))
+		return VERDICT_DENY;
+	class = bpf_map_lookup_elem(&policy_peers, &sum.identity);
+	sum_add_class(&sum, class ? class : bpf_map_lookup_elem(&policy_peers, &unknown_identity));
+	key.range.address = q->peer.address;
+	if (!sum_add_hidden(&sum, q))
+		sum_add_class(&sum, bpf_map_lookup_elem(&policy_ranges, &key.range));
+	else if (!identity_is_reserved(q->identity) && !(q->began & SOURCE_RELAYED))
+		sum_add_class(&sum, bpf_map_lookup_elem(&policy_pod_cidrs, &key.range));
+	key.peer = q->peer;
+	named = bpf_map_lookup_elem(&policy_named, &key.peer);
+	for (int i = 0; named && i < NAMES_PER_ADDRESS; i++)
+		if (named->until[i] > q->began)
+			sum_add(&sum, named->peers[i]);
+	verdict = effect_verdict(&sum.effect, q);
+	if (verdict == VERDICT_DENY || tier_decides(sum.effect.admin))
+		return verdict;
+	return verdict | (sum.effect.flags & VERDICT_FLAGS);
+}

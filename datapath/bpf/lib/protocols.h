@@ -1,0 +1,46 @@
+/* Header fields and constants of IP, ICMP and TCP. */
+#pragma once
+
+#include "net.h"
+
+#define AF_INET 2
+#define AF_INET6 10
+
+#define IPV4_DONT_FRAGMENT 0x4000
+#define IPV4_MORE_FRAGMENTS 0x2000
+#define IPV4_FRAGMENT_OFFSET 0x1fff /* in units of 8 bytes */
+#define IPV6_MORE_FRAGMENTS 0x0001
+#define IPV6_FRAGMENT_OFFSET 0xfff8 /* in bytes */
+
+#define ICMP_CHECK 2 /* offset of the checksum */
+#define ICMP_LEN 8
+
+#define TCP_FLAGS 13 /* offset of the flags */
+#define TCP_FIN 0x01
+#define TCP_SYN 0x02
+#define TCP_RST 0x04
+#define TCP_ACK 0x10
+
+/* Each extension header occurs once, except destination options (RFC 8200, section
+ * 4.1). Later fragments and ESP end the walk, so no legitimate packet has more. */
+#define EXTENSIONS_MAX 8
+
+/* The start of an IPv6 extension header. */
+struct extension {
+	__u8 next;
+	__u8 len; /* in units of 8 bytes, excluding the first */
+	__be16 offset; /* fragment offset and flags */
+	__be32 id;
+};
+
+struct ports {
+	__be16 source;
+	__be16 dest;
+};
+
+static __always_inline __be16 checksum_fold(__u32 sum)
+{
+	sum = (sum & 0xffff) + (sum >> 16);
+	sum = (sum & 0xffff) + (sum >> 16);
+	return ~sum;
+}
