@@ -85,7 +85,7 @@ int from_chained_pod(struct __sk_buff *skb)
 	return send_from_pod(skb, &p, src, address, mark);
 }
 
-/* tc egress on cilium_host, by which the node's stack reaches Cilium's pods. */
+/* tc egress on cilium_host, through which the host stack reaches Cilium's pods. */
 SEC("tc")
 int to_cilium_host(struct __sk_buff *skb)
 {

@@ -2,8 +2,7 @@
  * lib/policy_call.h), except for to_pod, which is attached to tc egress on a pod's veth
  * and sees packets from the host stack.
  *
- * Their deepest calls take all 8 frames and 512 bytes of stack that Linux 6.1
- * allows. */
+ * These programs have the deepest call chains; see "Stack" in lib/README.md. */
 #include "lib/addresses.h"
 #include "lib/cilium.h"
 #include "lib/deliver.h"
@@ -109,7 +108,7 @@ __noinline int evaluate_packet(struct __sk_buff *skb, __u32 link, __u32 directio
 	case VERDICT_ALLOW:
 		if (eval->subject.detours && eval->packet.opens) {
 			/* Keep a finished upstream leg from capturing the replies. */
-			w->key.tuple = nat_tuple_reverse(&eval->packet.n.tuple);
+			nat_tuple_reverse(&w->key.tuple, &eval->packet.n.tuple);
 			bpf_map_delete_elem(&policy_detours, &w->key);
 		}
 		return NEXT_CONTINUE;

@@ -146,14 +146,23 @@ static __always_inline bool has_backends(const struct frontend *f)
  * agent finds the pod by its network namespace. Returns 0. */
 __noinline int flow_no_backend(const struct peer *service, __u32 protocol, __u64 namespace)
 {
-	struct flow_tuple key = { .protocol = protocol };
-	struct flow_entry e = {};
+	struct flow_event *event;
 
 	if (!service || !flow_may_report(DROP_NO_BACKEND))
 		return 0;
-	key.remote = e.info.service = service->address;
-	key.remote_port = e.info.service_port = service->port;
-	return flow_report(&key, &e, EVENT_DROPPED, DROP_NO_BACKEND, namespace);
+	/* Built in the ring buffer: a flow_entry for flow_report is too large for the
+	 * stack, and socket programs can be preempted, which rules out per-CPU space. */
+	event = flow_event_reserve(EVENT_DROPPED, DROP_NO_BACKEND, namespace);
+	if (!event)
+		return 0;
+	event->total = event->added = (struct flow_counts){};
+	event->tuple = (struct flow_tuple){ .remote = service->address,
+					    .remote_port = service->port,
+					    .protocol = protocol };
+	event->info = (struct flow_info){ .service = service->address, .service_port = service->port };
+	event->state = 0;
+	bpf_ringbuf_submit(event, BPF_RB_NO_WAKEUP);
+	return 0;
 }
 
 /* Sends a connection to the proxy at the frontend's shadow address, if it has one. */

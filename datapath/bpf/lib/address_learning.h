@@ -127,23 +127,32 @@ struct move_message {
 	__be32 identity; /* 0: the pod is gone */
 };
 
+/* Translates a cluster's real address to its alias. Returns false if it is in none of
+ * the cluster's ranges. Not inlined, so that its map key and address_learn do not add up
+ * on the stack. */
+static __noinline bool move_to_alias(__u32 cluster, struct ip_addr *a)
+{
+	const struct range *range = range_lookup(cluster, true, a);
+	__be32 *words = (__be32 *)a->bytes;
+
+	if (!range)
+		return false;
+	for (int i = 0; i < 4; i++)
+		words[i] ^= ((const __be32 *)&range->alias.real)[i] ^ ((const __be32 *)&range->alias.local)[i];
+	return true;
+}
+
 /* Applies the packet if it is a node's move_message, and reports whether it was one. */
 __noinline int move_receive(struct __sk_buff *skb, const struct ip_addr *node_addr, __u32 cluster)
 {
 	const bool v4 = skb->protocol == bpf_htons(ETH_P_IP);
 	const __u32 udp = ETH_HLEN + (v4 ? sizeof(struct iphdr) : sizeof(struct ipv6hdr));
 	struct move_message m;
-	const struct range *range;
-	__be32 *words = (__be32 *)m.address.bytes;
 
 	if (bpf_skb_load_bytes(skb, udp + sizeof(struct udphdr), &m, sizeof(m)) ||
 	    __builtin_memcmp(m.magic, MOVE_MAGIC, sizeof(m.magic)))
 		return false;
-	range = range_lookup(cluster, true, &m.address);
-	if (!range)
-		return true;
-	for (int i = 0; i < 4; i++)
-		words[i] ^= ((const __be32 *)&range->alias.real)[i] ^ ((const __be32 *)&range->alias.local)[i];
-	address_learn(node_addr, &m.address, bpf_ntohl(m.identity), true);
+	if (move_to_alias(cluster, &m.address))
+		address_learn(node_addr, &m.address, bpf_ntohl(m.identity), true);
 	return true;
 }

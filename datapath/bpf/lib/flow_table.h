@@ -225,6 +225,23 @@ static __always_inline __u64 flow_claim(const __u64 *counter, __u64 *reported, _
 	return now > before && __sync_val_compare_and_swap(reported, before, now) == before ? now - before : 0;
 }
 
+/* Reserves an event in the ring buffer, or counts it as lost and returns NULL. The caller
+ * must set the remaining fields and submit it. */
+static __always_inline struct flow_event *flow_event_reserve(enum flow_kind kind, __u32 detail, __u64 origin)
+{
+	struct flow_event *event = bpf_ringbuf_reserve(&flow_events, sizeof(*event), 0);
+
+	if (!event) {
+		flow_counter_add(COUNTER_LOST);
+		return NULL;
+	}
+	event->time = bpf_ktime_get_ns();
+	event->origin = origin;
+	event->kind = kind;
+	event->detail = detail;
+	return event;
+}
+
 /* Sends an event, without waking the reader. Returns 0. */
 __noinline int flow_report(const struct flow_tuple *key, struct flow_entry *e, __u32 kind, __u32 detail, __u64 origin)
 {
@@ -232,18 +249,12 @@ __noinline int flow_report(const struct flow_tuple *key, struct flow_entry *e, _
 
 	if (!key || !e)
 		return 0;
-	event = bpf_ringbuf_reserve(&flow_events, sizeof(*event), 0);
-	if (!event) {
-		flow_counter_add(COUNTER_LOST);
+	event = flow_event_reserve(kind, detail, origin);
+	if (!event)
 		return 0;
-	}
-	event->time = bpf_ktime_get_ns();
-	event->origin = origin;
 	event->tuple = *key;
 	event->info = e->info;
 	event->state = e->state;
-	event->kind = kind;
-	event->detail = detail;
 	for (int i = 0; i < 2; i++) {
 		event->added.packets[i] = flow_claim(&e->total.packets[i], &e->reported.packets[i],
 						     &event->total.packets[i]);

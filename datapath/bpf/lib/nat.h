@@ -68,24 +68,29 @@ struct {
 #define NAT_IDLE_UDP (120 * SECOND)
 #define NAT_IDLE_TCP (6 * 3600 * SECOND)
 
-static __always_inline struct nat_tuple nat_tuple_reverse(const struct nat_tuple *t)
+/* Sets *r to the tuple of t's replies. They must not overlap. Returning the tuple would
+ * cost each caller a temporary on the stack. */
+static __always_inline void nat_tuple_reverse(struct nat_tuple *r, const struct nat_tuple *t)
 {
-	struct nat_tuple r = {
-		.src = t->dst,
-		.dst = t->src,
-		.sport = t->dport,
-		.dport = t->sport,
-		.protocol = t->protocol,
-		.cluster = t->cluster,
-	};
-
-	return r;
+	r->src = t->dst;
+	r->dst = t->src;
+	r->sport = t->dport;
+	r->dport = t->sport;
+	r->protocol = t->protocol;
+	r->cluster = t->cluster;
+	r->pad[0] = r->pad[1] = 0;
 }
 
 static __always_inline bool nat_tuple_equal(const struct nat_tuple *a, const struct nat_tuple *b)
 {
 	return ip_addr_equal(&a->src, &b->src) && ip_addr_equal(&a->dst, &b->dst) && a->sport == b->sport &&
 	       a->dport == b->dport && a->protocol == b->protocol;
+}
+
+static __always_inline bool nat_tuple_is_reverse(const struct nat_tuple *a, const struct nat_tuple *b)
+{
+	return ip_addr_equal(&a->src, &b->dst) && ip_addr_equal(&a->dst, &b->src) && a->sport == b->dport &&
+	       a->dport == b->sport && a->protocol == b->protocol;
 }
 
 static __always_inline bool nat_is_closed(const struct nat *reverse)

@@ -82,7 +82,7 @@ static __always_inline bool nat_continue(struct __sk_buff *skb, const struct fro
 		return false;
 	*to = client->to;
 	if (nat_restarts(f, n, client, reverse)) {
-		key = nat_tuple_reverse(to);
+		nat_tuple_reverse(&key, to);
 		bpf_map_delete_elem(&nat, &key);
 		return false;
 	}
@@ -98,9 +98,10 @@ static __always_inline bool nat_continue(struct __sk_buff *skb, const struct fro
 /* Adds a connection's reverse entry, unless another connection is using its tuple. */
 static __always_inline bool nat_claim(const struct nat_tuple *to, const struct nat *reverse)
 {
-	const struct nat_tuple key = nat_tuple_reverse(to);
 	const struct nat *other;
+	struct nat_tuple key;
 
+	nat_tuple_reverse(&key, to);
 	if (!bpf_map_update_elem(&nat, &key, reverse, BPF_NOEXIST))
 		return true;
 	other = bpf_map_lookup_elem(&nat, &key);
@@ -125,6 +126,21 @@ static __always_inline bool nat_claim_port(struct nat_tuple *to, const struct na
 	return false;
 }
 
+/* Adds a connection's reverse entry, with source NAT for a remote backend. This and the
+ * next function are not inlined, so that their map keys and the backend selection do
+ * not add up on the stack. */
+static __noinline bool nat_allocate(struct nat_tuple *to, const struct nat *reverse)
+{
+	if (endpoint_lookup(&to->dst) || is_host_address(&to->dst))
+		return nat_claim(to, reverse);
+	return nat_claim_port(to, reverse);
+}
+
+static __noinline bool nat_source_is_admitted(const struct nat_tuple *t)
+{
+	return source_is_admitted(&t->src, &t->dst, t->dport, t->protocol);
+}
+
 /* Chooses a backend for a new connection, and adds its NAT entries. Returns 0 or an
  * enum drop_reason. Clients from the tunnel are in the mesh, so source ranges do not
  * apply to them.
@@ -147,10 +163,9 @@ __noinline int nat_create(const struct frontend *frontend, __u32 tunneled)
 	n = &work->packet;
 	to = &work->to;
 	entry = &work->entry;
-	if ((frontend->flags & FRONTEND_SOURCES) && !tunneled &&
-	    !source_is_admitted(&n->tuple.src, &n->tuple.dst, n->tuple.dport, n->tuple.protocol))
+	if ((frontend->flags & FRONTEND_SOURCES) && !tunneled && !nat_source_is_admitted(&n->tuple))
 		return DROP_SOURCE;
-	entry->to = nat_tuple_reverse(&n->tuple);
+	nat_tuple_reverse(&entry->to, &n->tuple);
 	entry->backend = work->link;
 	entry->state = tunneled ? NAT_TUNNELED : 0;
 	entry->seen = bpf_ktime_get_coarse_ns();
@@ -162,12 +177,8 @@ __noinline int nat_create(const struct frontend *frontend, __u32 tunneled)
 	*to = n->tuple;
 	to->dst = backend->address;
 	to->dport = backend->port;
-	if (endpoint_lookup(&to->dst) || is_host_address(&to->dst)) {
-		if (!nat_claim(to, entry))
-			return DROP_NO_NAT_PORT;
-	} else if (!nat_claim_port(to, entry)) {
+	if (!nat_allocate(to, entry))
 		return DROP_NO_NAT_PORT;
-	}
 	entry->to = *to;
 	entry->backend = id;
 	bpf_map_update_elem(&nat, &n->tuple, entry, BPF_ANY);

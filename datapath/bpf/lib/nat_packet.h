@@ -288,8 +288,10 @@ static __always_inline void nat_touch(struct nat *reverse, const struct nat_pack
 /* Returns the reverse entry for a forward entry, or NULL if it was evicted or reused. */
 static __always_inline struct nat *nat_reverse_entry(const struct nat_packet *n, const struct nat *client)
 {
-	const struct nat_tuple key = nat_tuple_reverse(&client->to), to = nat_tuple_reverse(&n->tuple);
-	struct nat *reverse = bpf_map_lookup_elem(&nat, &key);
+	struct nat_tuple key;
+	struct nat *reverse;
 
-	return reverse && nat_tuple_equal(&reverse->to, &to) ? reverse : NULL;
+	nat_tuple_reverse(&key, &client->to);
+	reverse = bpf_map_lookup_elem(&nat, &key);
+	return reverse && nat_tuple_is_reverse(&reverse->to, &n->tuple) ? reverse : NULL;
 }

@@ -160,7 +160,7 @@ static __always_inline void nat_track_host_udp(struct nat_work *work)
 	if (sent->protocol != IPPROTO_UDP || work->packet.quoted ||
 	    !outside_lookup(&sent->src, sent->sport, IPPROTO_UDP))
 		return;
-	*reply = nat_tuple_reverse(sent);
+	nat_tuple_reverse(reply, sent);
 	entry->to = *reply;
 	entry->backend = 0;
 	entry->state = NAT_OWN;

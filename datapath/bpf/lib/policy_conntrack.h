@@ -546,7 +546,10 @@ static __always_inline enum verdict connection_track(struct __sk_buff *skb, stru
 	struct connection *c;
 	enum verdict verdict;
 
-	key->tuple = eval->direction == EGRESS ? n->tuple : nat_tuple_reverse(&n->tuple);
+	if (eval->direction == EGRESS)
+		key->tuple = n->tuple;
+	else
+		nat_tuple_reverse(&key->tuple, &n->tuple);
 	c = eval->packet.opens ? NULL : bpf_map_lookup_elem(&policy_conns, key);
 	if (c && (key->tuple.protocol == IPPROTO_TCP || eval->now < c->allowed + CONNECTION_IDLE)) {
 		if (is_from_tunnel(skb, eval))

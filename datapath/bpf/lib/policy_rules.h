@@ -195,18 +195,14 @@ struct sum {
 	__u64 class;
 };
 
-/* Adds a peer's effect, and returns 1 if it has one. It is a global function so that it
- * is verified only once. */
-__noinline int sum_add(struct sum *sum, __u64 peer)
+/* Adds the effect of the peer in key, and returns 1 if it has one. */
+static __always_inline int sum_add_key(struct sum *sum, const struct rule_key *key)
 {
 	const struct effect *more;
-	struct rule_key key;
 
-	if (!sum || ((peer & PEER_WORLD_ONLY) && sum->identity != IDENTITY_WORLD))
+	if ((key->peer & PEER_WORLD_ONLY) && sum->identity != IDENTITY_WORLD)
 		return 0;
-	key = sum->key;
-	key.peer = peer;
-	more = bpf_map_lookup_elem(&policy_rules, &key);
+	more = bpf_map_lookup_elem(&policy_rules, key);
 	if (!more)
 		return 0;
 	if (more->admin > sum->effect.admin)
@@ -217,6 +213,21 @@ __noinline int sum_add(struct sum *sum, __u64 peer)
 	return 1;
 }
 
+/* Adds a peer's effect, and returns 1 if it has one. It is a global function so that it
+ * is verified only once. */
+__noinline int sum_add(struct sum *sum, __u64 peer)
+{
+	struct rule_key key;
+
+	if (!sum)
+		return 0;
+	key = sum->key; /* Linux 6.1 rejects a global function's argument as a map key. */
+	key.peer = peer;
+	return sum_add_key(sum, &key);
+}
+
+/* The bpf_loop callback for a class. It ends the deepest call chain of the policy
+ * programs, so it avoids the frame that sum_add would add. */
 static long sum_add_member(__u32 index, struct sum *sum)
 {
 	const struct class_key key = { .id = sum->class, .index = index };
@@ -224,7 +235,8 @@ static long sum_add_member(__u32 index, struct sum *sum)
 
 	if (!peer)
 		return 1;
-	sum_add(sum, *peer);
+	sum->key.peer = *peer;
+	sum_add_key(sum, &sum->key);
 	return 0;
 }
 
@@ -250,7 +262,8 @@ static __always_inline bool is_verified(const struct ip_addr *a)
 	return node && node->mode == NODE_WIREGUARD && !(node->flags & NODE_EITHER);
 }
 
-static __always_inline bool is_authenticated(const struct question *q)
+/* Not inlined, to keep its map keys out of the deepest calls. */
+static __noinline bool is_authenticated(const struct question *q)
 {
 	return !identity_is_reserved(q->identity) && !(q->began & SOURCE_UNVERIFIED) && is_verified(&q->peer.address);
 }
@@ -298,7 +311,7 @@ static __always_inline enum verdict effect_verdict(const struct effect *e, const
  * map allows nothing. */
 __noinline int ruleset_evaluate(__u64 set, const struct question *q)
 {
-	/* A union, because the stack has no room for both. */
+	/* A union, to save stack. */
 	union {
 		struct address_key range;
 		struct named_key peer;

@@ -74,7 +74,7 @@ static __always_inline struct detour *redirect_reply_entry(struct detour *d, con
 	const struct nat_tuple *own = &eval->packet.n.tuple;
 	struct detour *reverse;
 
-	key->tuple = nat_tuple_reverse(&d->to);
+	nat_tuple_reverse(&key->tuple, &d->to);
 	reverse = bpf_map_lookup_elem(&policy_detours, key);
 	key->tuple = *own;
 	if (!reverse || reverse->to.sport != own->dport || reverse->to.dport != own->sport ||
@@ -97,11 +97,11 @@ __noinline int redirect_add_entries(const struct evaluation *eval, struct detour
 	d->answers = d->done = false;
 	d->seen = eval->now;
 	reply = *d;
-	reply.to = nat_tuple_reverse(&eval->packet.n.tuple);
+	nat_tuple_reverse(&reply.to, &eval->packet.n.tuple);
 	reply.way = reply_next;
 	reply.answers = true;
 	key.link = eval->link;
-	key.tuple = nat_tuple_reverse(&d->to);
+	nat_tuple_reverse(&key.tuple, &d->to);
 	for (int i = 0; i < REDIRECT_TRIES; i++) {
 		const __u32 candidate = d->to.protocol == IPPROTO_TCP && !i ? next_port++ : bpf_get_prandom_u32();
 
@@ -119,7 +119,7 @@ __noinline int redirect_add_entries(const struct evaluation *eval, struct detour
 	return NEXT_DROP;
 }
 
-/* Creates a leg and translates the packet. The stack is too small to nest these two calls. */
+/* Creates a leg and translates the packet. The calls are not nested, to save stack. */
 static __always_inline enum next_step redirect_create(struct __sk_buff *skb, const struct evaluation *eval,
 						      struct detour *d, __u32 reply_next)
 {
@@ -155,7 +155,7 @@ static __always_inline enum next_step redirect_to_server(struct __sk_buff *skb, 
 	downstream = bpf_map_lookup_elem(&policy_detours, key);
 	if (!downstream)
 		return NEXT_DROP;
-	d->to = nat_tuple_reverse(&downstream->to);
+	nat_tuple_reverse(&d->to, &downstream->to);
 	d->way = downstream->way == NEXT_POD ? NEXT_REINJECT : NEXT_POD;
 	d->far = true;
 	d->connection = downstream->connection;
