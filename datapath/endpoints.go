@@ -59,7 +59,7 @@ func (m *EndpointMap) Update(_ context.Context, ep identity.Endpoint) error {
 }
 
 // saveFormerIdentity keeps a pod reachable by its previous identity, for
-// senders that have not seen the change yet; see bpf/lib/addressee.h.
+// senders that have not seen the change yet; see bpf/lib/expected_identity.h.
 func (m *EndpointMap) saveFormerIdentity(old bpfEndpoint) error {
 	former, _, err := m.former.get(old.Ifindex)
 	if err != nil || former.Identities[0] == old.Identity {

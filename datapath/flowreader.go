@@ -25,7 +25,7 @@ const (
 	flowBusyPoll  = 20 * time.Millisecond
 	sweepInterval = time.Second
 	flowBatch     = 256
-	// dnsBytes is DNS_BYTES_MAX of bpf/lib/flowdns.h.
+	// dnsBytes is DNS_BYTES_MAX of bpf/lib/flow_dns.h.
 	dnsBytes = 512
 )
 
@@ -231,7 +231,7 @@ func (raw *bpfFlowEvent) decode(boot time.Time) FlowEvent {
 	if info.ServicePort != 0 {
 		e.Service = netip.AddrPortFrom(bpfIpAddr(info.Service).addr(), toBE16(info.ServicePort))
 	}
-	out, back := 1, 0 // HOW_SENT and HOW_RECEIVED
+	out, back := 1, 0 // FLOW_SENT and FLOW_RECEIVED
 	if e.Ingress {
 		out, back = back, out
 		e.Source, e.Destination = e.Destination, e.Source

@@ -19,7 +19,7 @@ import (
 )
 
 // tracker manages connection tracking for flows in the kernel; see
-// bpf/lib/flowtable.h.
+// bpf/lib/flow_table.h.
 type tracker struct {
 	enabled  bool
 	log      *slog.Logger

@@ -9,7 +9,7 @@ import (
 )
 
 // sourceKeyBits is the number of bits before the client address in a source
-// key; see bpf/lib/sources.h.
+// key; see bpf/lib/source_ranges.h.
 const sourceKeyBits = 160
 
 func toSourceKey(frontend bpfFrontendKey, p netip.Prefix) bpfSourceKey {

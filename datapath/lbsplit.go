@@ -7,7 +7,7 @@ import (
 	"causeway/lb"
 )
 
-// split is a service's list of clusters, as bpf/lib/split.h describes it. A change
+// split is a service's list of clusters, as bpf/lib/cluster_split.h describes it. A change
 // to one backend costs at most three writes.
 type split struct {
 	clusters []*splitCluster

@@ -34,11 +34,11 @@ type Maps struct {
 	tcpPeers     *ebpf.Map
 	translations table[bpfTranslationKey, bpfTranslation]
 	nat          table[bpfNatTuple, bpfNat]
-	// See bpf/lib/split.h and bpf/lib/maglev.h.
+	// See bpf/lib/cluster_split.h and bpf/lib/maglev.h.
 	splits       table[bpfSlotKey, bpfSplit]
 	clusterSlots table[bpfSlotKey, uint32]
 	maglev       table[bpfSlotKey, bpfMaglevPage]
-	// For external clients; see bpf/lib/outside.h.
+	// For external clients; see bpf/lib/external_frontends.h.
 	outsideFrontends table[bpfFrontendKey, bpfFrontend]
 	outsideUsed      table[uint32, uint32]
 	sources          table[bpfSourceKey, uint32]
@@ -53,7 +53,7 @@ type Maps struct {
 	gatewayIPs       table[bpfIpAddr, uint8]
 	gatewayPorts     table[bpfGatewayPort, uint8]
 	announced        table[bpfAnnouncedKey, bpfAnnounced]
-	// For clusters that are routed by address; see bpf/lib/moves.h.
+	// For clusters that are routed by address; see bpf/lib/address_learning.h.
 	ranges        table[bpfRangeKey, bpfRange]
 	learned       table[bpfIpAddr, bpfLearned]
 	learnedCounts table[uint32, uint32]

@@ -14,7 +14,7 @@ import (
 )
 
 // Moves is the agent's side of tracking pod addresses that move between nodes;
-// see bpf/lib/moves.h. It is not safe for concurrent use.
+// see bpf/lib/address_learning.h. It is not safe for concurrent use.
 type Moves struct {
 	d *Datapath
 	// sockets send from the node's pod-side addresses.

@@ -15,7 +15,7 @@ import (
 // all traffic in chained mode. Elsewhere they apply only between clusters.
 type PolicyScope struct{ Enforced, Audited [2]bool }
 
-// bits returns subject.scope; see bpf/lib/scope.h.
+// bits returns subject.scope; see bpf/lib/policy_scope.h.
 func (s PolicyScope) bits() (bits uint32) {
 	for d := range s.Enforced {
 		if s.Enforced[d] {
@@ -43,7 +43,7 @@ func (s Subject) needsBackends() bool {
 // lb.Frontend.PolicyOnly. It may be called without Open.
 func (p *Policies) NeedsFrontends() bool { return len(p.cookies) > 0 }
 
-// translateSockets updates a subject's entry in bpf/lib/policysockets.h.
+// translateSockets updates a subject's entry in bpf/lib/policy_sockets.h.
 func (p *Policies) translateSockets(s Subject) (err error) {
 	link := uint32(s.IfIndex)
 	if !s.needsBackends() {
@@ -55,7 +55,7 @@ func (p *Policies) translateSockets(s Subject) (err error) {
 	}
 	if link != NodeLink { // The node's entry is 0, for all namespaces.
 		if cookie, err = podCookie(s.Endpoint); err != nil {
-			// The policy still holds: see cluster_ip_judge in bpf/lib/connections.h.
+			// The policy still holds: see cluster_ip_evaluate in bpf/lib/policy_conntrack.h.
 			p.d.log.Warn("pod can only reach Services whose backends its policies all allow",
 				"endpoint", s.ID(), "error", err)
 			cookie = ^uint64(link) // matches no namespace, but keeps the frontends

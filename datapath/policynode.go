@@ -16,7 +16,7 @@ import (
 // NodeLink is the IfIndex of the node's own Subject: the loopback interface.
 const NodeLink = 1
 
-// Network namespace IDs that belong to no pod; see bpf/lib/rules.h.
+// Network namespace IDs that belong to no pod; see bpf/lib/policy_rules.h.
 const noNetns, ownNetns = -1, -2
 
 func (p *Policies) hasNodePolicy() bool {

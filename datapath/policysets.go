@@ -12,13 +12,13 @@ type ruleSet struct {
 	// complete means that this process has written or counted every entry. A
 	// previous one may have died halfway.
 	complete bool
-	// scopeBits has SCOPE_HAS_RULES of bpf/lib/scope.h set for each direction
+	// scopeBits has SCOPE_HAS_RULES of bpf/lib/policy_scope.h set for each direction
 	// with rules.
 	scopeBits uint32
 }
 
 // rulePrefixBits is the number of bits before the protocol in a rule key; see
-// bpf/lib/rules.h.
+// bpf/lib/policy_rules.h.
 const rulePrefixBits = 32 + 64 + 64
 
 func (p *Policies) set(id policy.ID) *ruleSet {

@@ -120,8 +120,8 @@ func (v *PolicyView) isDetoured(from, to netip.AddrPort) bool {
 	return ok
 }
 
-// Standing looks up a connection's rule sets and matching peers, as set_judge
-// in bpf/lib/rules.h does. It fills in the identities that s lacks. If its
+// Standing looks up a connection's rule sets and matching peers, as ruleset_evaluate
+// in bpf/lib/policy_rules.h does. It fills in the identities that s lacks. If its
 // PodIdentity is identity.Host, the subject is the node's host firewall.
 func (v *PolicyView) Standing(s *policy.Sighting) (st policy.Standing, err error) {
 	ep, ok, err := v.endpoint(s.Pod)
@@ -200,7 +200,7 @@ func (v *PolicyView) peersOf(s *policy.Sighting, link uint32, set uint64) (peers
 	return peers, nil
 }
 
-// Flags of policy.Sighting.Source, as in bpf/lib/rules.h.
+// Flags of policy.Sighting.Source, as in bpf/lib/policy_rules.h.
 const (
 	sourceHidden     = 1 << 31
 	sourceRelayed    = 1 << 30

@@ -10,7 +10,7 @@ import (
 )
 
 // nodeRanges is a node's contribution to its cluster's ranges; see
-// bpf/lib/ranges.h.
+// bpf/lib/alias_ranges.h.
 type nodeRanges struct {
 	cluster identity.ClusterID
 	// shared are the pod ranges of a cluster that is routed by address, and own

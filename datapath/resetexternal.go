@@ -14,7 +14,7 @@ import (
 	"causeway/lb"
 )
 
-// NAT_FLAG_BITS and NAT_HEARD_UNIT_BITS of bpf/lib/nat.h.
+// NAT_FLAG_BITS and NAT_REPLY_TIME_SHIFT of bpf/lib/nat.h.
 const natFlagBits, natHeardUnitBits = 8, 30
 
 // resetWaits holds how long a client has to confirm each attempt.
@@ -184,7 +184,7 @@ func (s tcpSegment) packet() []byte {
 	return slices.Concat([]byte{0x60, 0, 0, 0, 0, tcpLen, unix.IPPROTO_TCP, hops}, addresses, tcp)
 }
 
-// answerTag is ANSWER_TAG of bpf/lib/natanswer.h. It exempts a packet from the
+// answerTag is REPLY_TAG of bpf/lib/nat_reply.h. It exempts a packet from the
 // node's egress policy, like the backend's own responses.
 const answerTag = 0xca000001
 

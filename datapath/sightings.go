@@ -48,7 +48,7 @@ func (m *Maps) Sightings(pods []identity.Endpoint) ([]policy.Seen, error) {
 }
 
 // identityAt returns the identity of an address, as identity_at in
-// bpf/lib/connections.h does.
+// bpf/lib/policy_conntrack.h does.
 func (m *Maps) identityAt(a netip.Addr) (identity.Number, error) {
 	if _, own, err := m.ownAddresses.get(bpfOwnAddress{Address: toIP(a)}); own || err != nil {
 		return identity.Host, err
@@ -60,7 +60,7 @@ func (m *Maps) identityAt(a netip.Addr) (identity.Number, error) {
 	return identity.Number(address.Identity), nil
 }
 
-// firstEphemeralPort is Linux's default, as in bpf/lib/connections.h.
+// firstEphemeralPort is Linux's default, as in bpf/lib/policy_conntrack.h.
 const firstEphemeralPort = 32768
 
 // countOpen adds a pod's TCP connections to open, without peer identities.

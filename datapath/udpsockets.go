@@ -188,7 +188,7 @@ func (s *UDPSockets) search(left map[uint64]LostSocket, errs []error) error {
 }
 
 // reconnectSocket makes the cgroup's BPF program choose a new backend; see
-// UDP_AGAIN_ADDRESS in bpf/lib/udppeers.h.
+// UDP_RECONNECT_ADDRESS in bpf/lib/udp_peers.h.
 func reconnectSocket(fd int) error {
 	family, err := unix.GetsockoptInt(fd, unix.SOL_SOCKET, unix.SO_DOMAIN)
 	if err != nil {

@@ -10,7 +10,7 @@ import (
 // address that the client may have. See End.Within.
 
 // The IDs of hidden clients, by family. With the bit Outside they stand for
-// external ones. See datapath/bpf/lib/rules.h.
+// external ones. See datapath/bpf/lib/policy_rules.h.
 const (
 	hiddenV4    ID = 2
 	hiddenV6    ID = 4

@@ -42,7 +42,7 @@ type Match struct {
 
 // Effect is the combined result of matching rules. Effects combine in any
 // order, so the datapath can look up each peer separately. See
-// datapath/bpf/lib/rules.h.
+// datapath/bpf/lib/policy_rules.h.
 type Effect struct {
 	// Admin and Baseline encode the first matching rule of their tier, or 0 for
 	// none. The two low bits are its action, and the rest is a rank that is

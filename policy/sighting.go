@@ -17,7 +17,7 @@ type Sighting struct {
 	// Began is the start time in seconds since boot; 0 means now.
 	Began uint32
 	// Source has the datapath's flags about a client's address, for looking up the
-	// connection's Standing. See SOURCE_FLAGS in datapath/bpf/lib/rules.h.
+	// connection's Standing. See SOURCE_FLAGS in datapath/bpf/lib/policy_rules.h.
 	Source uint32
 }
 
@@ -56,7 +56,7 @@ type Standing struct {
 }
 
 // The proxy's port for connections redirected by policy, and the SO_PRIORITY of
-// its upstream connections. See datapath/bpf/lib/detours.h.
+// its upstream connections. See datapath/bpf/lib/proxy_redirect.h.
 const (
 	DetourPort = 7965
 	OnwardTag  = 0xca000004

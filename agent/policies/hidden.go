@@ -34,7 +34,7 @@ func (k *kernelSync) updatePodCIDRs(v view) {
 }
 
 // sourceRange returns policy.End.Within for a client that the kernel has seen,
-// as source_is_hidden in datapath/bpf/lib/connections.h decides.
+// as source_is_hidden in datapath/bpf/lib/policy_conntrack.h decides.
 func (v view) sourceRange(client *policy.End) netip.Prefix {
 	a, clusters := client.Address, []string{v.cluster}
 	for peer := range withPrefix(v, v.Peers, "") {
