@@ -46,7 +46,7 @@ func (c *client) settingsAcked() {
 
 // memory returns the bytes that the stream holds of its request and response.
 func (s *stream) memory() int {
-	size := s.req.headerSize + cap(s.body.buf) + len(s.down.blocks)*maxFrame
+	size := s.req.headerSize + s.body.memory() + len(s.down.blocks)*maxFrame
 	if s.relay != nil {
 		size += relayMemory
 	}

@@ -7,6 +7,9 @@ type requestBody struct {
 	sent       int       // bytes of buf sent in this attempt
 	replayable bool      // buf holds the body from its start
 	inline     [128]byte // spares small bodies an allocation
+	// backlog holds the data that follows buf and does not fit in it, or is nil.
+	// While there is a backlog, buf has unsent data.
+	backlog *blockBuffer
 }
 
 func (b *requestBody) init() { b.buf, b.replayable = b.inline[:0], true }
@@ -17,15 +20,31 @@ func (b *requestBody) add(data []byte, limit int) {
 		b.replayable = false
 		b.discardSent()
 	}
-	b.buf = append(b.buf, data...)
+	if len(data) == 0 || b.backlog == nil && len(b.buf)+len(data) <= limit {
+		b.buf = append(b.buf, data...)
+		return
+	}
+	if b.backlog == nil {
+		b.backlog = new(blockBuffer)
+	}
+	b.backlog.add(data)
 }
 
+// unsent returns the next bytes to send. More follow if there is a backlog.
 func (b *requestBody) unsent() []byte { return b.buf[b.sent:] }
 
 // advance marks n more bytes as sent.
 func (b *requestBody) advance(n int) {
-	if b.sent += n; !b.replayable {
+	b.sent += n
+	if b.replayable = b.replayable && b.backlog == nil; !b.replayable {
 		b.discardSent()
+	}
+	for b.backlog != nil && len(b.buf)+maxFrame <= defaultWindow {
+		part := b.backlog.first()
+		b.buf = append(b.buf, part...)
+		if b.backlog.drop(len(part)); b.backlog.size == 0 {
+			b.backlog = nil
+		}
 	}
 }
 
@@ -39,4 +58,19 @@ func (b *requestBody) trim() {
 	if len(b.buf) == 0 && cap(b.buf) > len(b.inline) {
 		b.buf = b.inline[:0]
 	}
+}
+
+// memory returns the bytes that the body holds.
+func (b *requestBody) memory() int {
+	if b.backlog == nil {
+		return cap(b.buf)
+	}
+	return cap(b.buf) + len(b.backlog.blocks)*maxFrame
+}
+
+func (b *requestBody) release() {
+	if b.backlog != nil {
+		b.backlog.clear()
+	}
+	b.buf, b.backlog = nil, nil
 }

@@ -2,9 +2,9 @@ package http2
 
 import "sync"
 
-// responseBuffer buffers response data that waits for the client. Its blocks are
-// pooled, because megabytes from a distant backend stay for only milliseconds.
-type responseBuffer struct {
+// blockBuffer holds body data that waits for its receiver. Its blocks are
+// pooled, because megabytes from a distant sender stay for only milliseconds.
+type blockBuffer struct {
 	blocks []*block
 	begin  int // offset of the unsent data in the first block
 	size   int
@@ -15,7 +15,7 @@ type block [maxFrame]byte
 
 var blocks = sync.Pool{New: func() any { return new(block) }}
 
-func (h *responseBuffer) add(data []byte) {
+func (h *blockBuffer) add(data []byte) {
 	for len(data) > 0 {
 		end := (h.begin + h.size) % maxFrame
 		if end == 0 {
@@ -28,12 +28,12 @@ func (h *responseBuffer) add(data []byte) {
 }
 
 // first returns the next contiguous data.
-func (h *responseBuffer) first() []byte {
+func (h *blockBuffer) first() []byte {
 	return h.blocks[0][h.begin:min(maxFrame, h.begin+h.size)]
 }
 
 // drop discards the first n bytes, at most len(h.first()).
-func (h *responseBuffer) drop(n int) {
+func (h *blockBuffer) drop(n int) {
 	h.begin, h.size = h.begin+n, h.size-n
 	if h.begin < maxFrame && h.size > 0 {
 		return
@@ -47,7 +47,7 @@ func (h *responseBuffer) drop(n int) {
 }
 
 // truncate discards the last n bytes.
-func (h *responseBuffer) truncate(n int) {
+func (h *blockBuffer) truncate(n int) {
 	if h.size -= n; h.size == 0 {
 		h.clear()
 		return
@@ -58,9 +58,9 @@ func (h *responseBuffer) truncate(n int) {
 	}
 }
 
-func (h *responseBuffer) clear() {
+func (h *blockBuffer) clear() {
 	for _, b := range h.blocks {
 		blocks.Put(b)
 	}
-	*h = responseBuffer{}
+	*h = blockBuffer{}
 }

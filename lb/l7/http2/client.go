@@ -48,6 +48,7 @@ type client struct {
 	completed       int       // completed streams, consumed by countReset
 	extraWindow     int       // extra window granted to its streams' backends, in bytes
 	peakExtraWindow int       // largest extra window of any one stream
+	uploadWindow    int       // extra window granted to its requests, in bytes
 }
 
 func readPreface(env *exchange.Env, x *exchange.Client) error {
@@ -254,6 +255,7 @@ func (c *client) trailers(b *batch, id uint32, last bool, fields []hpack.HeaderF
 		s.req.trailers = append([]hpack.HeaderField(nil), fields...)
 		s.req.screenTrailers(s.plan())
 		s.mirror(nil)
+		s.creditClient(b, 0, false)
 		s.pumpUp(b)
 		s.mu.Unlock()
 		return nil
@@ -287,7 +289,7 @@ func (c *client) data(b *batch, id uint32, last bool, data []byte, padding int) 
 	case s.done:
 		s.mu.Unlock()
 		return nil
-	case s.upOutstanding+len(data)+padding > streamWindow(c.limits):
+	case s.upOutstanding+len(data)+padding > streamWindow(c.limits)+s.upExtra.size:
 		bad = codeFlow
 	case s.req.length >= 0 && (s.bodyReceived > s.req.length || last && s.bodyReceived != s.req.length):
 		bad = codeProtocol
@@ -306,7 +308,7 @@ func (c *client) data(b *batch, id uint32, last bool, data []byte, padding int) 
 	}
 	s.mirror(data)
 	s.body.add(data, streamWindow(c.limits))
-	s.creditClient(b, padding)
+	s.creditClient(b, padding, false)
 	s.pumpUp(b)
 	s.mu.Unlock()
 	return nil
@@ -361,7 +363,7 @@ func (c *client) cleanUp(err error) {
 	if errors.As(err, &f) {
 		// Drain the client's input briefly. Closing with unread data would send
 		// a TCP reset, and the client could lose the GOAWAY.
-		c.socket.SetReadDeadline(time.Now().Add(time.Second))
+		c.socket.SetReadDeadline(time.Now().Add(c.withRTT(lingerTime)))
 		io.CopyN(io.Discard, c.socket, 1<<20) //nolint:errcheck // It is closed anyway.
 	}
 }

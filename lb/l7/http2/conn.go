@@ -22,10 +22,14 @@ const (
 	// disconnected. Headers have no flow control, so a burst of requests or
 	// errors with large metadata has to fit.
 	maxOutput = 32 << 20
-	// Connection-level receive windows. A client's is replenished as soon as
-	// the data is in the streams' buffers. A backend connection is shared by
-	// all clients, so only its streams' windows limit it.
-	connWindow, backendWindow = 4 << 20, 1 << 30
+	// Connection-level receive windows. They are replenished, connUpdate bytes at
+	// a time, as soon as the data is in the streams' buffers, so only the streams'
+	// windows limit memory. A client's has room for all the growth of those.
+	connWindow, backendWindow = 4<<20 + maxExtraPerClient, 1 << 30
+	connUpdate                = 1 << 20
+	// lingerTime is how long a peer has to close its side after ours. If it sent
+	// a frame after a full close, the TCP reset would discard unsent responses.
+	lingerTime = time.Second
 )
 
 // connHandler is the behavior that differs between client and backend connections.
@@ -148,6 +152,13 @@ func (c *conn) init(conn net.Conn, e connHandler, limits *exchange.Limits) {
 	c.dec = hpack.NewDecoder(maxTableSize, c.emit)
 	c.settingsSent = time.Now()
 	c.overheadSince, c.idleSince = c.settingsSent, c.settingsSent
+}
+
+// withRTT extends the timeout for a peer's reaction by the time that the socket's
+// send buffer takes to drain over a lossy path. The RTT is capped, because the
+// peer can inflate it.
+func (c *conn) withRTT(timeout time.Duration) time.Duration {
+	return timeout + 16*min(time.Duration(c.rtt.Load()), time.Second)
 }
 
 func (c *conn) emit(f hpack.HeaderField) {
@@ -369,7 +380,7 @@ func (c *conn) finishFlush() {
 	if c.closing {
 		if tcp, ok := c.socket.(interface{ CloseWrite() error }); ok {
 			tcp.CloseWrite() //nolint:errcheck // It is closed anyway.
-			c.socket.SetReadDeadline(time.Now().Add(time.Second))
+			c.socket.SetReadDeadline(time.Now().Add(c.withRTT(lingerTime)))
 		} else {
 			c.socket.Close()
 		}

@@ -165,7 +165,7 @@ func (c *conn) onData(b *batch, flags byte, id uint32, p []byte) *connError {
 	if c.recvWindow -= len(p); c.recvWindow < 0 {
 		return &connError{codeFlow, "more DATA than the connection's window"}
 	}
-	if c.recvUnacked += len(p); c.recvUnacked >= connWindow/4 {
+	if c.recvUnacked += len(p); c.recvUnacked >= connUpdate {
 		n := c.recvUnacked
 		c.queueControlFrame(b, func(o []byte) []byte { return appendWindow(o, 0, n) })
 		c.recvWindow, c.recvUnacked = c.recvWindow+n, 0

@@ -82,8 +82,8 @@ func appendCookies(out []byte, fields []hpack.HeaderField) []byte {
 	return append(out, "\r\n"...)
 }
 
-// appendBody appends the body bytes not yet sent in this attempt. The stream's
-// lock is held.
+// appendBody appends the next body bytes of this attempt. The stream's lock is
+// held.
 func (r *relay) appendBody(b *batch, out []byte) []byte {
 	s := r.s
 	if part := s.body.unsent(); len(part) > 0 {
@@ -95,9 +95,9 @@ func (r *relay) appendBody(b *batch, out []byte) []byte {
 		}
 		s.timers.lastProgress = time.Now()
 		s.body.advance(len(part))
-		s.creditClient(b, len(part))
+		s.creditClient(b, len(part), true)
 	}
-	if s.upEnd = s.clientEnd; s.upEnd && r.chunked {
+	if s.upEnd = s.clientEnd && len(s.body.unsent()) == 0; s.upEnd && r.chunked {
 		out = append(out, "0\r\n"...)
 		for i := range s.req.trailers {
 			if f := &s.req.trailers[i]; http1.AllowedTrailer(bytesOf(f.Name)) {

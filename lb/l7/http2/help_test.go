@@ -7,6 +7,7 @@ import (
 	"net"
 	"net/netip"
 	"sync"
+	"sync/atomic"
 	"testing"
 	"time"
 
@@ -48,6 +49,14 @@ type proxy struct {
 	seen    *recorder
 	address string
 	drain   chan struct{}
+	// relayed gives new clients a router that sends their requests over HTTP/1.
+	relayed atomic.Bool
+}
+
+type toHTTP1 struct{ port *balance.Port }
+
+func (r toHTTP1) Route(_ exchange.Message, plan *exchange.Plan) {
+	plan.Port, plan.App = r.port, lb.AppHTTP1
 }
 
 func newProxy(t testing.TB, change func(*lb.L7Options, *exchange.Limits), backends ...string) *proxy {
@@ -87,9 +96,13 @@ func newProxy(t testing.TB, change func(*lb.L7Options, *exchange.Limits), backen
 				return
 			}
 			work.Go(func() {
-				serve(ctx, p.env, &exchange.Client{
+				x := &exchange.Client{
 					Conn: conn, Port: p.table.Ports()[0], Address: conn.RemoteAddr().(*net.TCPAddr).AddrPort(),
-				})
+				}
+				if p.relayed.Load() {
+					x.Router = toHTTP1{x.Port}
+				}
+				serve(ctx, p.env, x)
 			})
 		}
 	})

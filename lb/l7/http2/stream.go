@@ -49,6 +49,7 @@ type streamState struct {
 	body            requestBody
 	upOutstanding   int // received bytes not yet returned to the client's window
 	upOwed          int
+	upExtra         uploadWindow
 	up              *upstream
 	upID            uint32
 	upOffset        int64 // offset of the request in its connection's output
@@ -63,7 +64,7 @@ type streamState struct {
 	truncated        bool // the client has a truncated gRPC message; also under c.mu
 	done             bool
 	downWindow       int64
-	down             responseBuffer
+	down             blockBuffer
 	downHead         []hpack.HeaderField // waiting to be sent
 	downTrailers     []hpack.HeaderField
 	largeHeaders     bool // downHead or downTrailers is large
@@ -213,15 +214,24 @@ func (s *stream) pumpUp(b *batch) {
 		s.relay.progress.Broadcast()
 		return
 	}
-	u := s.up
-	if u == nil || s.upID == 0 || s.upEnd {
+	if s.up == nil || s.upID == 0 || s.upEnd {
 		return
 	}
-	rest := s.body.unsent()
+	for s.sendUp(b) {
+	}
+	if s.upEnd && s.downEnd {
+		s.releaseUpstream(b)
+	}
+}
+
+// sendUp sends the next part of the request, and reports whether another one
+// can follow at once.
+func (s *stream) sendUp(b *batch) (more bool) {
+	u, rest, backlog := s.up, s.body.unsent(), s.body.backlog != nil
+	ends := s.clientEnd && !backlog
 	u.mu.Lock()
-	last := s.clientEnd && s.req.trailers == nil
-	n := u.sendData(s, s.upID, rest, &s.upWindow, last)
-	if s.clientEnd && n == len(rest) {
+	n := u.sendData(s, s.upID, rest, &s.upWindow, ends && s.req.trailers == nil)
+	if ends && n == len(rest) {
 		s.upEnd = true
 		if s.req.trailers != nil {
 			u.sendHeaders(s.upID, s.req.trailers, true)
@@ -234,24 +244,43 @@ func (s *stream) pumpUp(b *batch) {
 	if n > 0 {
 		s.timers.lastProgress = time.Now()
 		s.body.advance(n)
-		s.creditClient(b, n)
+		s.creditClient(b, n, true)
 	}
-	if s.upEnd && s.downEnd {
-		s.releaseUpstream(b)
-	}
+	return backlog && n == len(rest)
 }
 
-// creditClient returns n forwarded bytes to the client's window, once enough have
-// accumulated for a WINDOW_UPDATE.
-func (s *stream) creditClient(b *batch, n int) {
+// creditClient returns n bytes to the client's window, once enough have accumulated
+// for a WINDOW_UPDATE. Only forwarded bytes can grow the window; padding cannot.
+func (s *stream) creditClient(b *batch, n int, forwarded bool) {
+	if s.clientEnd {
+		if s.body.backlog == nil {
+			s.upExtra.release(s.c) // The response may take much longer.
+		}
+		return
+	}
+	base, now := streamWindow(s.c.limits), time.Duration(0)
+	if forwarded {
+		if now = s.timers.lastProgress.Sub(s.record.Began); s.upExtra.updated == 0 {
+			s.upExtra.updated = now
+		}
+	}
 	// Bytes sent in an earlier attempt were already returned.
-	s.upOwed += min(n, s.upOutstanding-s.upOwed)
-	if s.clientEnd || s.upOwed < streamWindow(s.c.limits)/2 {
+	if s.upOwed += min(n, s.upOutstanding-s.upOwed); !s.upExtra.updateDue(base, s.upOwed) {
 		return
 	}
 	owed := s.upOwed
 	s.upOutstanding, s.upOwed = s.upOutstanding-owed, 0
-	s.c.queueControlFrame(b, func(o []byte) []byte { return appendWindow(o, s.id, owed) })
+	if forwarded {
+		rtt := time.Duration(s.c.rtt.Load())
+		want := s.upExtra.target(base, rtt, now)
+		if s.req.length >= 0 {
+			want = int(min(int64(want), max(s.req.length-s.bodyReceived, int64(s.upExtra.size))))
+		}
+		owed += s.upExtra.resize(s.c, rtt, want, owed)
+	}
+	if owed > 0 {
+		s.c.queueControlFrame(b, func(o []byte) []byte { return appendWindow(o, s.id, owed) })
+	}
 }
 
 // pumpDown sends the client the buffered response and then data, as far as flow
@@ -323,7 +352,7 @@ func (s *stream) creditBackend(b *batch, n int) {
 	if s.downEnd || s.up == nil || s.upID == 0 {
 		return
 	}
-	if s.downOwed += n; s.downOwed < min((streamWindow(s.c.limits)+s.extra.size)/2, windowUpdateThreshold) {
+	if s.downOwed += n; !s.extra.updateDue(streamWindow(s.c.limits), s.downOwed) {
 		return
 	}
 	owed, id := s.downOwed, s.upID
@@ -371,7 +400,9 @@ func (s *stream) finish(b *batch) {
 	r.Method, r.Path, r.Host, r.TraceParent = s.req.Method(), s.req.Path(), s.req.Host(), bytesOf(s.req.trace)
 	c.env.Observer.End(r)
 	s.down.clear()
-	s.body.buf, s.req.fields = nil, nil
+	s.body.release()
+	s.upExtra.release(c)
+	s.req.fields = nil
 	if s.route != nil {
 		s.route.release()
 		s.route, s.query.Request = nil, nil

@@ -143,7 +143,7 @@ func (c *client) sweep(b *batch, now time.Time) {
 		c.goAwayStage, c.lastTransition = 1, now
 		c.out.buf = appendPing(appendGoAway(c.out.buf, lastStreamID, codeNone, ""), false, drainPing[:])
 		b.add(&c.conn)
-	case c.goAwayStage == 1 && len(list) == 0 && now.Sub(c.lastTransition) > drainAckTimeout:
+	case c.goAwayStage == 1 && len(list) == 0 && now.Sub(c.lastTransition) > c.withRTT(drainAckTimeout):
 		// It does not ack the PING, so it is gone or not worth waiting for.
 		dead = true
 	}

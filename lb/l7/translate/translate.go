@@ -7,6 +7,7 @@
 package translate
 
 import (
+	"bytes"
 	"cmp"
 	"context"
 	"log/slog"
@@ -19,7 +20,7 @@ import (
 )
 
 // connectionBuffer limits the unread bytes of all streams of an HTTP/2 client.
-// Each stream has Limits.Buffer.
+// Each stream has its requestWindow.
 const connectionBuffer = 16 << 20
 
 // maxStreams caps Limits.Streams. Here each stream costs several goroutines, its
@@ -34,6 +35,10 @@ func Serve(ctx context.Context, env *exchange.Env, client *exchange.Client) (idl
 	defer cancel()
 	conn := &conn{Conn: client.Conn, read: client.Read, headTimeout: env.Limits.HeaderTimeout}
 	conn.idle.Store(len(client.Read) == 0)
+	window := env.Limits.Buffer
+	if bytes.HasPrefix(client.Read, []byte("PRI ")) {
+		window = requestWindow(window, minRTT(client.Conn))
+	}
 	client.Read = nil
 	conn.halfClose.ctx, conn.halfClose.cancel = context.WithCancel(ctx)
 	conn.pin.Store(client.Pin())
@@ -61,7 +66,7 @@ func Serve(ctx context.Context, env *exchange.Env, client *exchange.Client) (idl
 		IdleTimeout:       env.Limits.IdleTimeout,
 		HTTP2: &http.HTTP2Config{
 			MaxConcurrentStreams:          min(cmp.Or(env.Limits.Streams, maxStreams), maxStreams),
-			MaxReceiveBufferPerStream:     env.Limits.Buffer,
+			MaxReceiveBufferPerStream:     window,
 			MaxReceiveBufferPerConnection: connectionBuffer,
 		},
 		ConnState: func(_ net.Conn, s http.ConnState) {
