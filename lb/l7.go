@@ -33,6 +33,9 @@ type HealthCheck struct {
 	Service  string        `json:"service,omitempty"`
 	Interval time.Duration `json:"interval,omitempty"` // nanoseconds
 	Timeout  time.Duration `json:"timeout,omitempty"`  // nanoseconds
+	// FixedTimeout marks a Timeout that equals the default but was configured.
+	// See [HealthCheck.TimeoutAt].
+	FixedTimeout bool `json:"fixedTimeout,omitempty"`
 }
 
 // ClusterWeight is a cluster's relative share of a service's requests.

@@ -142,8 +142,9 @@ func withHealthDefaults(annotations map[string]string, o L7Options) (L7Options, 
 	if o.Health.Interval == 0 {
 		o.Health.Interval = max(defaultHealthInterval, o.Health.Timeout)
 	}
+	o.Health.FixedTimeout = o.Health.Timeout == o.Health.defaultTimeout()
 	if o.Health.Timeout == 0 {
-		o.Health.Timeout = min(defaultHealthTimeout, o.Health.Interval)
+		o.Health.Timeout = o.Health.defaultTimeout()
 	}
 	if o.Health.Timeout > o.Health.Interval {
 		return L7Options{}, fmt.Errorf(

@@ -68,8 +68,11 @@ func (x *XDS) Run(ctx context.Context, listener net.Listener) error {
 // syncResources keeps the server's resources in sync with the tables until ctx
 // is done.
 func (x *XDS) syncResources(ctx context.Context, server *xds.Server) error {
+	distances := xds.Distances{}
 	for {
 		rows, changed := x.rows()
+		distances.Update(rows.RTT)
+		rows.Distances = distances
 		if err := server.Set(xds.Resources(rows)); err != nil {
 			return fmt.Errorf("xDS: %w", err)
 		}

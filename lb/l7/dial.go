@@ -11,6 +11,7 @@ import (
 	"golang.org/x/sys/unix"
 
 	"causeway/internal/unroot"
+	"causeway/lb"
 	"causeway/lb/l7/balance"
 	"causeway/lb/l7/state"
 	"causeway/policy"
@@ -37,7 +38,7 @@ func (d *dialer) dial(ctx context.Context, e *balance.Endpoint, pod state.Client
 		return d.dialOnward(ctx, "tcp", e.Address())
 	}
 	conn, err := e.ConnectAs(pod.Identity, func() (net.Conn, error) {
-		return dialFrom(ctx, "tcp", e.Address(), d.table.Self(), pod.Identity, d.timeout)
+		return dialFrom(ctx, "tcp", e.Address(), d.table.Self(), pod.Identity, lb.ConnectTimeout(d.timeout, e.RTT()))
 	})
 	if tcp, ok := conn.(*net.TCPConn); ok {
 		d.upstreams.add(tcp, e)

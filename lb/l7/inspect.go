@@ -100,7 +100,7 @@ func (p *proxy) dialOrigin(client *exchange.Client, cfg *tls.Config) (conn net.C
 	if cfg == nil {
 		return conn, "", nil
 	}
-	ctx, cancel := context.WithTimeout(p.ctx, backendHandshake)
+	ctx, cancel := context.WithTimeout(p.ctx, exchange.HandshakeTimeout(client.Server))
 	defer cancel()
 	secure := transport.Client(conn.(*net.TCPConn), cfg)
 	if err = secure.HandshakeContext(ctx); err == nil {

@@ -13,9 +13,6 @@ import (
 	"causeway/lb/l7/internal/transport"
 )
 
-// backendHandshake limits a TLS handshake with the backend of a TCP or TLS route.
-const backendHandshake = 10 * time.Second
-
 // server is an open connection to a backend, for one client.
 type server struct {
 	conn     net.Conn
@@ -63,7 +60,7 @@ func (p *proxy) connect(client *exchange.Client) (*server, error) {
 
 // encrypt starts TLS on a new backend connection, or abandons it.
 func (p *proxy) encrypt(s *server, cfg *tls.Config) error {
-	ctx, cancel := context.WithTimeout(p.ctx, backendHandshake)
+	ctx, cancel := context.WithTimeout(p.ctx, exchange.HandshakeTimeout(s.endpoint))
 	defer cancel()
 	conn := transport.Client(s.conn.(*net.TCPConn), cfg)
 	s.conn = conn

@@ -23,6 +23,9 @@ type Table struct {
 	clients   map[netip.Addr]versioned[*Pod]
 	// rtts holds the clusters' RTTs.
 	rtts map[string]versioned[time.Duration]
+	// lastRTTs maps cluster names to their last known RTTs. Unlike rtts, it
+	// outlasts an agent's restart, after which the RTTs are unknown for a while.
+	lastRTTs sync.Map
 	// generation counts the full syncs that have started. When one completes,
 	// entries of older generations are deleted.
 	generation int
@@ -106,6 +109,9 @@ func (t *Table) applyUpdate(u *state.Update, touched map[*Port]struct{}) {
 		delete(t.clients, *u.ClientGone)
 	case u.Cluster != nil:
 		t.rtts[u.Cluster.Name] = versioned[time.Duration]{u.Cluster.RTT, t.generation}
+		if u.Cluster.RTT > 0 {
+			t.lastRTTs.Store(u.Cluster.Name, u.Cluster.RTT)
+		}
 		t.touchNearest(touched)
 	}
 }

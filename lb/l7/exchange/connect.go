@@ -18,11 +18,12 @@ import (
 // is the reason of the resulting response.
 var ErrHandshake = errors.New("backend TLS failed")
 
-const (
-	handshakeTimeout = 10 * time.Second
-	// handshakeLogInterval keeps a misconfigured route from flooding the log.
-	handshakeLogInterval = 10 * time.Second
-)
+// HandshakeTimeout limits a TLS handshake with e. The handshake takes up to three
+// round trips, and a retransmission as many.
+func HandshakeTimeout(e *balance.Endpoint) time.Duration { return 10*time.Second + 6*e.RTT() }
+
+// handshakeLogInterval keeps a misconfigured route from flooding the log.
+const handshakeLogInterval = 10 * time.Second
 
 // handshakeLogged is when a failure was last logged, in Unix nanoseconds.
 var handshakeLogged atomic.Int64
@@ -37,7 +38,7 @@ func (env *Env) Connect(ctx context.Context, e *balance.Endpoint, pod state.Clie
 	if err != nil || cfg == nil {
 		return conn, err
 	}
-	secure, err := handshake(ctx, conn, cfg)
+	secure, err := handshake(ctx, conn, cfg, HandshakeTimeout(e))
 	if err == nil {
 		return secure, nil
 	}
@@ -50,12 +51,12 @@ func (env *Env) Connect(ctx context.Context, e *balance.Endpoint, pod state.Clie
 	return nil, handshakeError(err)
 }
 
-func handshake(ctx context.Context, conn net.Conn, cfg *tls.Config) (net.Conn, error) {
+func handshake(ctx context.Context, conn net.Conn, cfg *tls.Config, timeout time.Duration) (net.Conn, error) {
 	tcp, ok := conn.(*net.TCPConn)
 	if !ok {
 		return nil, fmt.Errorf("%T is not a TCP connection", conn)
 	}
-	ctx, cancel := context.WithTimeout(ctx, handshakeTimeout)
+	ctx, cancel := context.WithTimeout(ctx, timeout)
 	defer cancel()
 	secure := transport.Client(tcp, cfg)
 	return secure, secure.HandshakeContext(ctx)

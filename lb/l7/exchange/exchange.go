@@ -117,7 +117,8 @@ type Limits struct {
 	// StallTimeout limits how long a request waits for its client to send more of
 	// the body or to accept more of the response. Without it, bodies may stall
 	// indefinitely: their buffers are bounded, and TCP keepalive detects dead peers.
-	StallTimeout   time.Duration
+	StallTimeout time.Duration
+	// ConnectTimeout is for a nearby backend. It grows with the RTT.
 	ConnectTimeout time.Duration
 	// UpstreamGreeting is the timeout for an HTTP/2 backend's initial SETTINGS.
 	// The default matches gRPC clients.

@@ -33,8 +33,10 @@ const (
 	// rediscover is how many intervals pass between full checks of a port that
 	// follows another, in case it has started to serve the check.
 	rediscover = 30
-	// maxConcurrent limits concurrent checks.
+	// maxConcurrent limits concurrent checks. Backends beyond distantRTT have
+	// slots of their own, so that their slow checks do not delay the others.
 	maxConcurrent = 256
+	distantRTT    = 20 * time.Millisecond
 )
 
 // Dial connects to a backend.
@@ -45,7 +47,7 @@ type Dial func(ctx context.Context, e *balance.Endpoint) (net.Conn, error)
 func Run(ctx context.Context, table *balance.Table, dial Dial, log *slog.Logger) {
 	r := &runner{
 		dial: dial, log: log, slots: make(chan struct{}, maxConcurrent), checked: map[*balance.Endpoint]struct{}{},
-		pods: map[podKey]*pod{},
+		pods: map[podKey]*pod{}, distantSlots: make(chan struct{}, maxConcurrent),
 	}
 	defer r.tasks.Wait()
 	for {
@@ -62,10 +64,10 @@ func Run(ctx context.Context, table *balance.Table, dial Dial, log *slog.Logger)
 }
 
 type runner struct {
-	dial  Dial
-	log   *slog.Logger
-	slots chan struct{}
-	tasks sync.WaitGroup
+	dial                Dial
+	log                 *slog.Logger
+	slots, distantSlots chan struct{}
+	tasks               sync.WaitGroup
 
 	mu      sync.Mutex
 	checked map[*balance.Endpoint]struct{}
@@ -147,13 +149,17 @@ func (r *runner) recheck(ctx context.Context, d *pod, p *probe, check lb.HealthC
 
 // check runs one health check.
 func (r *runner) check(ctx context.Context, e *balance.Endpoint, check lb.HealthCheck) error {
+	slots := r.slots
+	if e.RTT() > distantRTT {
+		slots = r.distantSlots
+	}
 	select {
-	case r.slots <- struct{}{}:
+	case slots <- struct{}{}:
 	case <-ctx.Done():
 		return ctx.Err()
 	}
-	defer func() { <-r.slots }()
-	ctx, cancel := context.WithTimeout(ctx, check.Timeout)
+	defer func() { <-slots }()
+	ctx, cancel := context.WithTimeout(ctx, check.TimeoutAt(e.RTT()))
 	defer cancel()
 	conn, err := r.dial(ctx, e)
 	if err != nil {

@@ -10,6 +10,7 @@ import (
 	"sync"
 	"time"
 
+	"causeway/lb"
 	"causeway/lb/l7/balance"
 	"causeway/lb/l7/exchange"
 )
@@ -163,7 +164,7 @@ func (d *dialer) wait(p *pool, ready chan *upstream, until time.Time) (*upstream
 
 func (d *dialer) dial(p *pool, e *balance.Endpoint, until time.Time) (*upstream, error) {
 	if d.tls == nil { // A handshake has a timeout of its own.
-		until = sooner(until, after(time.Now(), d.env.Limits.ConnectTimeout))
+		until = sooner(until, after(time.Now(), lb.ConnectTimeout(d.env.Limits.ConnectTimeout, e.RTT())))
 	}
 	ctx, cancel := d.within(until)
 	defer cancel()

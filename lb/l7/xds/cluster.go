@@ -19,7 +19,7 @@ import (
 	"causeway/lb"
 )
 
-// connectTimeout bounds Envoy's wait for a connection.
+// connectTimeout bounds Envoy's wait for a connection to a nearby backend.
 const connectTimeout = 2 * time.Second
 
 func clusterOf(r *lb.Route) *cluster.Cluster {

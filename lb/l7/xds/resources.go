@@ -56,7 +56,9 @@ func Resources(rows Rows) Set {
 			continue
 		}
 		name := r.Port.String()
-		set[resource.ClusterType][name] = clusterOf(r)
+		c := clusterOf(r)
+		rows.Distances.extendTimeouts(c, r.Options.Health, byPort[r.Port])
+		set[resource.ClusterType][name] = c
 		set[resource.EndpointType][name] = endpointsOf(&rows, r, byPort[r.Port],
 			healthPorts(r, byService[r.Port.Service], byPort))
 		set[resource.RouteType][name] = routeOf(r)

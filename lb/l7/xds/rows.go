@@ -16,6 +16,8 @@ type Rows struct {
 	Targets []lb.Target
 	// RTT holds the known RTTs to other clusters, for the "nearest" affinity.
 	RTT map[string]time.Duration
+	// Distances holds the RTTs from which timeouts are derived.
+	Distances Distances
 }
 
 // locality holds one cluster's backends for a port. Priorities are contiguous

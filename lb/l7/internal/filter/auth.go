@@ -20,7 +20,7 @@ import (
 	"causeway/lb/l7/exchange"
 )
 
-// authTimeout limits a request to an authorization server.
+// authTimeout limits a request to a nearby or external authorization server.
 const authTimeout = 10 * time.Second
 
 // externalServers reaches authorization servers that are not Services.
@@ -48,7 +48,7 @@ func rejectNodeLocal(_, address string, _ syscall.RawConn) error {
 }
 
 func (r *request) authorize(a *routing.Auth, b *backend) {
-	ctx, cancel := context.WithTimeout(r.ctx, authTimeout)
+	ctx, cancel := context.WithTimeout(r.ctx, r.authTimeout(b))
 	defer cancel()
 	response, err := r.sendAuthRequest(ctx, a, b)
 	if err != nil {
@@ -82,6 +82,16 @@ func (r *request) authorize(a *routing.Auth, b *backend) {
 			"route", r.entry.Rule.Route.ID, "status", status)
 		r.respond(http.StatusInternalServerError, "authorization failed")
 	}
+}
+
+// authTimeout returns the timeout for b, which is nil for an external server.
+func (r *request) authTimeout(b *backend) time.Duration {
+	if b != nil {
+		if port := b.port(r.conn.f.cfg.Table, r.conn.family()); port != nil {
+			return authTimeout + sideRoundTrips*port.MaxRTT()
+		}
+	}
+	return authTimeout
 }
 
 // copyAuthHeaders replaces request headers with the authorization server's. The

@@ -113,7 +113,7 @@ func (m *mirrored) send() {
 		defer m.mu.Unlock()
 		m.release()
 	}()
-	ctx, cancel := context.WithTimeout(m.f.ctx, mirrorTimeout)
+	ctx, cancel := context.WithTimeout(m.f.ctx, mirrorTimeout+sideRoundTrips*m.to.port.MaxRTT())
 	defer cancel()
 	request := m.request.WithContext(ctx)
 	// With a body, even an empty one, the request is sent only once.

@@ -24,6 +24,11 @@ const (
 	// maxSideHeaders limits their responses' headers, in bytes.
 	maxSideHeaders = 64 << 10
 	sideIdle       = time.Minute
+	// sideRoundTrips is how many RTTs are added to their timeouts, for a new TLS
+	// connection, retransmissions and a second endpoint.
+	sideRoundTrips = 16
+	// sideHandshake ends a TLS handshake that has outlived its request.
+	sideHandshake = 30 * time.Second
 )
 
 // sideClient sends the proxy's own requests, to mirrors and authorization
@@ -89,7 +94,7 @@ func (s *sideClient) pool(key poolKey) *http.Transport {
 			to := ctx.Value(dialKey{}).(dialTo)
 			return s.dial(ctx, to.endpoint, to.client)
 		},
-		TLSClientConfig: key.tls.Clone(), TLSHandshakeTimeout: authTimeout, Protocols: new(http.Protocols),
+		TLSClientConfig: key.tls.Clone(), TLSHandshakeTimeout: sideHandshake, Protocols: new(http.Protocols),
 		DisableCompression:  true,
 		MaxIdleConnsPerHost: 64, IdleConnTimeout: sideIdle, MaxResponseHeaderBytes: maxSideHeaders,
 	}
