@@ -20,6 +20,8 @@ type plan struct {
 	conds   []kv.Condition
 	ops     []kv.Op
 	results []api.ServiceResult
+	// unchanged holds the conditions on services that need no write.
+	unchanged []kv.Condition
 	// used holds the addresses in use. It is nil until an address is needed.
 	used map[netip.Addr]reservation
 }
@@ -45,7 +47,6 @@ func (p *plan) add(ctx context.Context, wanted k8s.Declaration) error {
 	}
 	old, oldErr := lb.DecodeService(key, entry.Value)
 	exists := err == nil && oldErr == nil // an unreadable entry is overwritten
-	p.conds = append(p.conds, kv.Condition{Key: key, Revision: entry.Revision})
 	if service.ClusterIPs, err = p.addresses(ctx, wanted, old.ClusterIPs); err != nil {
 		return err
 	}
@@ -62,7 +63,10 @@ func (p *plan) add(ctx context.Context, wanted k8s.Declaration) error {
 		result.Action = "configured"
 	}
 	p.results = append(p.results, result)
-	if result.Action != "unchanged" {
+	if cond := (kv.Condition{Key: key, Revision: entry.Revision}); result.Action == "unchanged" {
+		p.unchanged = append(p.unchanged, cond)
+	} else {
+		p.conds = append(p.conds, cond)
 		p.ops = append(p.ops, kv.Op{Kind: kv.OpPut, Key: key, Value: value})
 	}
 	return nil

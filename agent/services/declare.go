@@ -95,12 +95,16 @@ func (s *Declarer) tryApply(ctx context.Context, wanted []k8s.Declaration) ([]ap
 	switch {
 	case len(p.ops) > maxApplyOps:
 		return nil, api.Invalid(
-			"%d services need %d writes, but a transaction is limited to %d; split them into several files",
-			len(wanted), len(p.ops), maxApplyOps)
+			"%d Services need %d writes, but a file is applied in one etcd transaction of at most %d: "+
+				"split it into files of at most %d new Services, or %d if they are dual-stack",
+			len(wanted), len(p.ops), maxApplyOps, maxApplyOps/2, maxApplyOps/3)
 	case len(p.ops) == 0:
 		return p.results, nil
 	}
-	return p.results, s.Store.Txn(ctx, p.conds, p.ops)
+	// Conditions have the same limit. An unchanged service can do without one: a
+	// concurrent change to it then counts as the later one.
+	conds := append(p.conds, p.unchanged...)
+	return p.results, s.Store.Txn(ctx, conds[:min(len(conds), maxApplyOps)], p.ops)
 }
 
 // Delete removes this cluster's declaration of a service. Other clusters'
