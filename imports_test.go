@@ -161,6 +161,7 @@ var layers = []layer{
 	{folder: "testbed", may: []string{"...", "datapath/fault"}, why: "it runs agents as a user would; agents don't know of it"},
 	{folder: "testbed/e2e", may: []string{"...", "testbed"}, why: "it tests the whole product, as a user runs it"},
 	{folder: "testbed/internal/host", why: "it wraps the kernel and knows nothing of test-beds"},
+	{folder: "testbed/internal/delay", why: "it delays frames and knows nothing of test-beds"},
 	{folder: "testbed/internal/plan", may: []string{"identity"}, why: "it only computes addresses and names"},
 	{folder: "testbed/internal/traffic", why: "it needs no test-bed"},
 	{folder: "testbed/internal/kubeapi", why: "it is an HTTP client"},
@@ -280,7 +281,7 @@ var outside = []struct {
 }{
 	{"github.com/cilium/ebpf", []string{"datapath", "datapath/fault"}, "the kernel's maps have one writer, and their layout one home"},
 	{"github.com/google/nftables", []string{"tunnel"}, "the node's firewall has one writer"},
-	{"github.com/vishvananda", []string{"internal/bigtcp", "tunnel", "tunnel/tun", "datapath", "testbed", "testbed/e2e", "testbed/internal/host", "testbed/neighbours", "testbed/settle"}, "links and namespaces are I/O at the edge"},
+	{"github.com/vishvananda", []string{"internal/bigtcp", "tunnel", "tunnel/tun", "datapath", "testbed", "testbed/e2e", "testbed/internal/delay", "testbed/internal/host", "testbed/neighbours", "testbed/settle"}, "links and namespaces are I/O at the edge"},
 	{"github.com/google/renameio", []string{"internal/atomicfile"}, "it does not sync the directory"},
 	{"go.etcd.io", []string{"kvstore"}, "the rest sees the Store interface, which has a fake"},
 	{"k8s.io", []string{"k8s", "k8s/peerings", "k8s/install", "k8s/imports", "k8s/probes", "k8s/relay", "k8s/remote", "k8s/internal/crdwatch", "k8s/internal/watch", "k8s/objects", "gateway", "gateway/internal/ingress", "agent/internal/gateway/objects", "controller"}, "Kubernetes is one source among several, and a large dependency"},

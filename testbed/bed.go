@@ -53,6 +53,9 @@ type Options struct {
 	SameNodeAddresses bool
 	// BlockUDP makes the routers drop all UDP; see [Bed.BlockUDP].
 	BlockUDP bool
+	// Distance is put between every two clusters before they are connected.
+	// Healing restores it; [Bed.Delay] changes it.
+	Distance Distance
 	// Unconnected skips connecting the clusters to each other.
 	Unconnected bool
 	// NodeCredentials has each node join with a token and get its own etcd user. It

@@ -184,7 +184,7 @@ func (t teardown) killAll(ctx context.Context, s *State) error {
 
 // processes returns every process that the state has recorded.
 func (s *State) processes() []*Process {
-	ps := slices.Clone(s.World)
+	ps := append(slices.Clone(s.World), s.DelayLine)
 	for _, c := range s.Clusters {
 		ps = append(ps, c.KVStore.Process)
 		if c.BalancerHost() != "" {

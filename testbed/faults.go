@@ -1,6 +1,7 @@
 package testbed
 
 import (
+	"context"
 	"errors"
 	"fmt"
 
@@ -8,21 +9,24 @@ import (
 	"causeway/testbed/internal/host"
 )
 
-// faultInjector applies partitions, packet loss, path MTUs and link flaps to
-// the underlay.
+// faultInjector applies partitions, packet loss, path MTUs, delays and link
+// flaps to the underlay.
 type faultInjector struct {
 	layout
 	store *stateStore
 }
 
-// applyFaults makes the underlay lose what losses and mtus say and nothing else.
-func (fi *faultInjector) applyFaults(losses map[fault.Flow]float64, mtus map[path]int) (err error) {
+// applyFaults makes the underlay lose what losses and mtus say and nothing
+// else, and applies the delays of s.
+func (fi *faultInjector) applyFaults(
+	ctx context.Context, s *State, losses map[fault.Flow]float64, mtus map[path]int,
+) (err error) {
 	f, err := fi.openFaults()
 	if err != nil {
 		return err
 	}
 	defer func() { err = errors.Join(err, f.Close()) }()
-	return errors.Join(applyLosses(f, losses), applyMTUs(f, mtus))
+	return errors.Join(applyLosses(f, losses), applyMTUs(f, mtus), delayLine{fi.layout}.apply(ctx, s, f))
 }
 
 // applyLosses makes flows lose what want says, and the others nothing.

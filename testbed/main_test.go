@@ -40,6 +40,8 @@ func TestMain(m *testing.M) {
 			ctx, stop := signal.NotifyContext(context.Background(), syscall.SIGTERM)
 			defer stop()
 			os.Exit(report(Serve(ctx, os.Args[2], os.Args[3], nil)))
+		case "testbed": // delay-line SOCKET
+			os.Exit(report(ServeDelayLine(context.Background(), os.Args[3])))
 		case "here":
 			socket, _ := SocketHere()
 			fmt.Print(socket)

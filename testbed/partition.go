@@ -71,13 +71,14 @@ func (b *Bed) Partition(ctx context.Context, p Partition) error {
 }
 
 // Heal removes all partitions and MTU limits between x and y, in either order.
+// It resets their delay to [Options.Distance].
 func (b *Bed) Heal(ctx context.Context, x, y string) error {
 	return b.faults.changeFaults(ctx, func(s *State) error {
 		between := func(a, b string) bool { return a == x && b == y || a == y && b == x }
 		before := len(s.Partitions) + len(s.PathMTUs)
 		s.Partitions = slices.DeleteFunc(s.Partitions, func(q Partition) bool { return between(q.A, q.B) })
 		s.PathMTUs = slices.DeleteFunc(s.PathMTUs, func(q PathMTU) bool { return between(q.A, q.B) })
-		if len(s.Partitions)+len(s.PathMTUs) < before {
+		if s.healDelay(x, y) || len(s.Partitions)+len(s.PathMTUs) < before {
 			return nil
 		}
 		var there []string
@@ -87,18 +88,26 @@ func (b *Bed) Heal(ctx context.Context, x, y string) error {
 		for _, q := range s.PathMTUs {
 			there = append(there, q.String())
 		}
+		for _, q := range s.Delays {
+			if q.Distance != distanceOf(s.InitialDelays, q.pair()) {
+				there = append(there, q.String())
+			}
+		}
 		if there == nil {
 			there = []string{"none"}
 		}
-		return fmt.Errorf("there is no partition or MTU limit between %s and %s; current faults: %s", x, y, strings.Join(there, ", "))
+		return fmt.Errorf("there is no partition or MTU limit between %s and %s, and no added delay; current faults: %s",
+			x, y, strings.Join(there, ", "))
 	})
 }
 
 // HealAll removes all partitions, MTU limits, global packet loss and clock
-// skew. Agents with skewed clocks are restarted.
+// skew, and resets all delays to [Options.Distance]. Agents with skewed clocks
+// are restarted.
 func (b *Bed) HealAll(ctx context.Context) error {
 	err := b.faults.changeFaults(ctx, func(s *State) error {
 		s.Partitions, s.PathMTUs, s.Loss = nil, nil, 0
+		s.Delays = slices.Clone(s.InitialDelays)
 		return nil
 	})
 	return errors.Join(err, b.healClocks(ctx))
@@ -119,7 +128,7 @@ func (b *Bed) LoseEverywhere(ctx context.Context, percent float64) error {
 	})
 }
 
-// changeFaults changes the recorded partitions, MTUs and loss, then makes the underlay lose what they say.
+// changeFaults changes the recorded partitions, MTUs, loss and delays, then applies them.
 func (fi *faultInjector) changeFaults(ctx context.Context, change func(*State) error) error {
 	return fi.store.within(ctx, func(*State) error {
 		return fi.store.update(ctx, func(s *State) error {
@@ -143,7 +152,8 @@ func (fi *faultInjector) changeFaults(ctx context.Context, change func(*State) e
 			if err := fi.writeState(s); err != nil {
 				return err
 			}
-			if err := fi.applyFaults(want, mtus); err != nil {
+			if err := fi.applyFaults(ctx, s, want, mtus); err != nil {
+				before.DelayLine = s.DelayLine
 				return errors.Join(err, fi.writeState(&before))
 			}
 			return nil

@@ -147,6 +147,9 @@ func (pr *podRunner) makePod(ctx context.Context, s *State, spec *PodSpec) error
 	if err := createNS(ns); err != nil {
 		return err
 	}
+	if err := pr.copyCongestionControl(ns); err != nil {
+		return err
+	}
 	if err := host.MakeCgroup(s.cgroup(plan.CgroupPod(spec.Cluster, spec.Node, spec.Name))); err != nil {
 		return err
 	}

@@ -23,7 +23,9 @@ type Scenario struct {
 }
 
 // bound is how long something may take that the scenario allows a time.
-func (s *Scenario) bound(d time.Duration) time.Duration { return d * time.Duration(max(1, s.patience)) }
+func (s *Scenario) bound(d time.Duration) time.Duration {
+	return d*time.Duration(max(1, s.patience)) + s.Setup.extraTime()
+}
 
 // Setup describes the test-bed that a scenario needs. Scenarios with equal
 // setups can share one.
@@ -39,6 +41,8 @@ type Setup struct {
 	// Transit gives all clusters the same node addresses, behind NAT routers. The
 	// second one only dials out, and the others have load balancers.
 	Transit bool
+	// Distance is as in [Options]. It extends every deadline by four RTTs.
+	Distance Distance
 }
 
 // Steps returns how many steps there are.

@@ -32,6 +32,7 @@ var actions = []phrase[action]{
 	{"lose PERCENT of packets everywhere", makeLoss},
 	{"block PORT between PLACE and PLACE", makeBlock},
 	{"mtu PLACE PLACE SIZE", makeMTU},
+	{"delay PLACE PLACE RTT [jitter DURATION] [loss PERCENT] [rate BANDWIDTH]", makeDelay},
 	{"clock PLACE OFFSET", makeClock},
 	{"flap NODE down DURATION up DURATION for DURATION", makeFlap},
 	{"heal", plainAction(false, func(r *scenarioRun, ctx context.Context) error { return r.world.heal(ctx) })},

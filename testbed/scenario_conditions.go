@@ -380,7 +380,7 @@ func makeFailuresOnly(a arguments, _ *Setup) (condition, error) {
 // excused tells whether a fault explains that a request which was sent at a time failed.
 func (s *sight) excused(sent time.Time, after time.Duration) bool {
 	return slices.ContainsFunc(s.faults, func(f interval) bool {
-		return sent.After(f.from.Add(-beforeFault)) && sent.Before(f.to.Add(s.bound(after)))
+		return sent.After(f.from.Add(-beforeFault-s.extraRequestTime)) && sent.Before(f.to.Add(s.bound(after)))
 	})
 }
 

@@ -17,6 +17,9 @@ const ScenarioDir = "/run/causeway/scenario"
 type ScenarioOptions struct {
 	// SameRanges as in Options.
 	SameRanges bool
+	// Transit and Distance are as in [Setup].
+	Transit  bool
+	Distance Distance
 	// File is the path of the scenario; see docs/develop/scenarios.md.
 	File string
 	// Dir is the test-bed's directory. The default is [ScenarioDir].
@@ -45,16 +48,21 @@ func RunScenario(ctx context.Context, o ScenarioOptions) error {
 	if err != nil {
 		return err
 	}
-	s.Setup.SameRanges = o.SameRanges
+	s.Setup.SameRanges, s.Setup.Transit, s.Setup.Distance = o.SameRanges, o.Transit, o.Distance
+	options, err := s.Setup.Options()
+	if err != nil {
+		return err
+	}
 	if o.Dir == "" {
 		o.Dir = ScenarioDir
 	}
 	if o.Report == nil {
 		o.Report = func(ScenarioEvent) {}
 	}
+	options.Dir, options.Ephemeral = o.Dir, !o.Keep
 	var bed *Bed
 	err = reported(o.Report, fmt.Sprintf("bring up %s of %d nodes", s.Setup.Clusters, s.Setup.Nodes), func() (err error) {
-		bed, err = Up(ctx, Options{Dir: o.Dir, Clusters: s.Setup.clusters(), Nodes: s.Setup.Nodes, SameRanges: o.SameRanges, Ephemeral: !o.Keep})
+		bed, err = Up(ctx, options)
 		return err
 	})
 	if err != nil {

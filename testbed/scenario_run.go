@@ -20,6 +20,7 @@ type world interface {
 	partition(context.Context, Partition) error
 	lose(ctx context.Context, percent float64) error
 	mtu(context.Context, PathMTU) error
+	delay(context.Context, Delay) error
 	clock(ctx context.Context, place string, offset time.Duration) error
 	heal(context.Context) error
 	flap(context.Context, identity.NodeName, FlapOptions) error
@@ -203,6 +204,7 @@ func (r *scenarioRun) unexpected(st step, actual string) *StepError {
 func (r *scenarioRun) look(ctx context.Context, what looks, since time.Time) *sight {
 	s := r.world.look(ctx, what)
 	s.since, s.traffic, s.faults, s.bound = since, r.traffic, r.faults, r.scenario.bound
+	s.extraRequestTime = r.scenario.Setup.extraRequestTime()
 	return s
 }
 

@@ -82,6 +82,7 @@ func (w *fakeWorld) lose(_ context.Context, percent float64) error {
 	return nil
 }
 func (w *fakeWorld) mtu(_ context.Context, p PathMTU) error { w.did("%v", p); return nil }
+func (w *fakeWorld) delay(_ context.Context, d Delay) error { w.did("%v", d); return nil }
 func (w *fakeWorld) clock(_ context.Context, place string, offset time.Duration) error {
 	w.did("clock %s %v", place, offset)
 	return nil

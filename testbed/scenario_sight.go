@@ -43,6 +43,8 @@ type sight struct {
 	faults  []interval
 	// bound is how long the effects of a fault may last that are allowed a time.
 	bound func(time.Duration) time.Duration
+	// extraRequestTime is how much longer a request may be in flight at a distance.
+	extraRequestTime time.Duration
 }
 
 // server is a backend of the scenario's service.

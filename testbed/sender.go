@@ -24,7 +24,7 @@ const (
 // function that it returns is called. That returns nil if the client was killed.
 func (w *bedWorld) send(from Target, rate float64) (stop func() (*LoadResult, error), err error) {
 	url := "http://" + w.addresses[from.Cluster].String() + "/"
-	timeout := sendTimeout * time.Duration(max(1, w.patience))
+	timeout := sendTimeout*time.Duration(max(1, w.patience)) + w.setup.extraRequestTime()
 	var out, stderr bytes.Buffer
 	// It ends by a signal of ours alone, so that what it has counted is not lost with a context.
 	cmd, err := w.bed.executor.startExec(context.Background(), from, []string{

@@ -54,6 +54,11 @@ type State struct {
 	Pods       []PodState  `json:"pods,omitempty"`
 	Partitions []Partition `json:"partitions,omitempty"`
 	PathMTUs   []PathMTU   `json:"pathMTUs,omitempty"`
+	// Delays are in effect. InitialDelays are those of [Options.Distance].
+	Delays        []Delay `json:"delays,omitempty"`
+	InitialDelays []Delay `json:"initialDelays,omitempty"`
+	// DelayLine is the process that applies Delays, or nil if there never were any.
+	DelayLine *Process `json:"delayLine,omitempty"`
 	// Leases are the pod addresses that the test-bed has assigned or reserved.
 	Leases []Lease `json:"leases,omitempty"`
 	// Loss in percent of the packets on every link of the underlay.
@@ -191,6 +196,7 @@ func newState(l layout, o *Options) (*State, error) {
 		}
 		s.Clusters = append(s.Clusters, c)
 	}
+	s.planDelays(o.Distance)
 	return s, nil
 }
 

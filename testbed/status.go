@@ -28,6 +28,7 @@ type Status struct {
 	Pods       []PodStatus     `json:"pods"`
 	Partitions []Partition     `json:"partitions"`
 	PathMTUs   []PathMTU       `json:"pathMTUs"`
+	Delays     []DelayStatus   `json:"delays"`
 	// Loss is the underlay-wide packet loss, excluding partitions.
 	Loss Loss `json:"loss,omitzero"`
 	// Underlay is the network namespace of the switch between the nodes.
@@ -95,6 +96,10 @@ func (b *Bed) Status(ctx context.Context) (*Status, error) {
 		Dir: b.dir, ID: b.id, Phase: s.Phase, Bare: s.Bare, Created: s.Created, OK: true, Underlay: b.underlayNS(), UnderlayFamily: s.Underlay,
 		Pods: b.pods.podStatuses(s), Partitions: partitions, PathMTUs: mtus, Loss: loss,
 		Clusters: make([]ClusterStatus, len(s.Clusters)),
+	}
+	st.Delays = delayLine{b.layout}.status(ctx, s)
+	for _, d := range st.Delays {
+		st.OK = st.OK && d.Problem == ""
 	}
 	var g errgroup.Group
 	g.SetLimit(parallel)

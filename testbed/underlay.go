@@ -136,7 +136,8 @@ func (u underlayNetwork) ports() ([]int, error) {
 	err := host.WithHandle(u.ns, func(h *netlink.Handle) error {
 		links, err := datapath.Dump(h.LinkList)
 		for _, link := range links {
-			if link.Attrs().MasterIndex != 0 {
+			// Frames from the delay line's TAP interface have passed a port already.
+			if link.Attrs().MasterIndex != 0 && link.Type() != "tuntap" {
 				indexes = append(indexes, link.Attrs().Index)
 			}
 		}

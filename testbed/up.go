@@ -168,6 +168,12 @@ func (b builder) up(ctx context.Context, o *Options) error {
 		nodes += len(c.Nodes)
 	}
 	tell("%s and %s on one underlay", count(len(s.Clusters), "cluster"), count(nodes, "node"))
+	if len(s.Delays) > 0 {
+		if err := b.startDelays(ctx); err != nil {
+			return err
+		}
+		tell("the links between clusters have %v", o.Distance)
+	}
 	if err := b.startClusters(ctx, s, tell); err != nil {
 		return err
 	}

@@ -26,6 +26,7 @@ func newTestbedCommand(e *env) *cobra.Command {
 		newTestbedUpCommand(), newTestbedDownCommand(), newTestbedStatusCommand(),
 		newTestbedPodCommand(), newTestbedExecCommand(),
 		newTestbedKillCommand(), newTestbedStartCommand(), newTestbedPartitionCommand(), newTestbedLossCommand(), newTestbedMTUCommand(),
+		newTestbedDelayCommand(), newTestbedDelayLineCommand(),
 		newTestbedFlapCommand(), newTestbedClockCommand(), newTestbedExpireCommand(), newTestbedRouterCommand(), newTestbedHealCommand(),
 		newTestbedScenarioCommand(e), newTestbedFailoverCommand(e), newTestbedScaleCommand(), newTestbedKubernetesCommand(), newTestbedForwardCommand(), newTestbedWorldCommand(), newTestbedEgressCommand(), newTestbedCNICommand(),
 		newTestbedServeCommand(), newTestbedLoadCommand())
@@ -100,6 +101,9 @@ Ingress and an address pool that the external host ("testbed exec world") can re
   clustermesh testbed up --unconnected
   clustermesh testbed up --underlay ipv6
 
+  # Distant clusters; see "clustermesh testbed delay"
+  clustermesh testbed up --rtt 250ms --loss 2
+
   # Disable encryption everywhere, or only within west
   clustermesh testbed up --encryption off
   clustermesh testbed up --encryption west=off
@@ -149,6 +153,7 @@ Ingress and an address pool that the external host ("testbed exec world") can re
 	cmd.Flags().Var(networksFlag{&o}, "network", "pod network as `[CLUSTER=]MODE`: cni, chained (bridge and host-local), aws, azure, azure-overlay, calico, cilium or cilium-kpr (repeatable)")
 	cmd.Flags().BoolVar(&o.SameRanges, "same-ranges", false, "use the same pod and Service CIDRs in all clusters; aws and azure clusters share one subnet")
 	natFlags(cmd, &o)
+	distanceFlags(cmd, &o.Distance)
 	cmd.Flags().BoolVar(&o.Bare, "bare", false, "with --kubernetes, do not install Causeway")
 	cmd.Flags().StringVar(&o.KubernetesProgram, "kubernetes-program", "", "use this prebuilt testbed/kubernetes binary `FILE`")
 	cmd.Flags().DurationVar(&o.Timeout, "timeout", 0, "startup timeout, excluding the build (default: 30s, plus 0.5s per node, plus 90s with Kubernetes)")

@@ -137,9 +137,11 @@ func newTestbedHealCommand() *cobra.Command {
 	cmd := &cobra.Command{
 		Use:   "heal A B",
 		Short: "Remove injected faults",
-		Long: `Remove all partitions and MTU limits between A and B. Use the original names, in either
-order. With --all, packet loss and clock skew are removed too, which restarts agents
-with a skewed clock.`,
+		Long: `Remove all partitions, MTU limits and delays between A and B. Use the original names, in
+either order. With --all, packet loss and clock skew are removed too, which restarts
+agents with a skewed clock.
+
+In a test-bed that was started with --rtt, delays are reset to that instead.`,
 		Example: "  clustermesh testbed heal east west\n  clustermesh testbed heal --all",
 		Args: func(cmd *cobra.Command, args []string) error {
 			if all && len(args) == 0 {
@@ -158,7 +160,7 @@ with a skewed clock.`,
 			return bed.Heal(cmd.Context(), args[0], args[1])
 		},
 	}
-	cmd.Flags().BoolVar(&all, "all", false, "remove all partitions, MTU limits, packet loss and clock skew")
+	cmd.Flags().BoolVar(&all, "all", false, "remove all partitions, MTU limits, delays, packet loss and clock skew")
 	return cmd
 }
 

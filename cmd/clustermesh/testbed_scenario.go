@@ -23,7 +23,8 @@ func newTestbedScenarioCommand(e *env) *cobra.Command {
 		Long: `Start the clusters that FILE describes, run its steps until one fails, and clean up. See
 docs/develop/scenarios.md for the language and testbed/testdata/scenarios for examples.
 
-The scenario uses its own test-bed unless you pass --dir.
+The scenario uses its own test-bed unless you pass --dir. With --rtt, each of its
+deadlines is extended by four RTTs.
 
 Exit codes:
   0    all steps passed
@@ -32,6 +33,7 @@ Exit codes:
   130  interrupted`,
 		Example: `  clustermesh testbed scenario testbed/testdata/scenarios/node-kill.txt
   clustermesh testbed scenario mine.txt --keep  # inspect with --dir ` + testbed.ScenarioDir + `
+  clustermesh testbed scenario mine.txt --rtt 250ms --loss 2 --transit
   clustermesh testbed scenario mine.txt --check`,
 		Args: func(cmd *cobra.Command, args []string) error {
 			if len(args) != 1 {
@@ -40,6 +42,9 @@ Exit codes:
 			return nil
 		},
 		RunE: func(cmd *cobra.Command, args []string) error {
+			if err := o.Distance.Validate(); err != nil {
+				return usageError("%w", err)
+			}
 			o.File = args[0]
 			if cmd.Flags().Changed("dir") {
 				o.Dir = testbedDir(cmd)
@@ -52,6 +57,8 @@ Exit codes:
 	}
 	cmd.Flags().BoolVar(&o.Soak, "soak", false, "use the steps' longer soak durations")
 	cmd.Flags().BoolVar(&o.SameRanges, "same-ranges", false, "use the same pod and Service CIDRs in all clusters")
+	cmd.Flags().BoolVar(&o.Transit, "transit", false, "put the clusters behind NAT routers, so that they connect over transit")
+	distanceFlags(cmd, &o.Distance)
 	cmd.Flags().BoolVar(&o.Keep, "keep", false, "leave the test-bed running")
 	cmd.Flags().BoolVar(&check, "check", false, "validate the scenario without running it")
 	return cmd

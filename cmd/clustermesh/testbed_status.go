@@ -71,6 +71,9 @@ func printFaults(p *printer, s *testbed.Status) {
 	for _, mtu := range s.PathMTUs {
 		faults = append(faults, fmt.Sprintf("MTU: %v (%d so far)", mtu, mtu.Lost))
 	}
+	for _, d := range s.Delays {
+		faults = append(faults, delayText(d))
+	}
 	if s.Loss.Percent > 0 {
 		faults = append(faults, fmt.Sprintf("every link loses %g %% (%d so far)", s.Loss.Percent, s.Loss.Lost))
 	}

@@ -1,6 +1,6 @@
 // Package fault injects packet loss into the test-bed's underlay. It drops all
-// packets between two addresses, a percentage, or those above an MTU. Nodes do
-// not use it.
+// packets between two addresses, a percentage, or those above an MTU, and can
+// redirect the rest to a delay line. Nodes do not use it.
 package fault
 
 import (
@@ -172,14 +172,14 @@ func (k faultFaultKey) flow() Flow {
 	return f
 }
 
-// Clear removes all faults, including MTU limits.
+// Clear removes all faults, including MTU limits and redirects.
 func (f *Faults) Clear() error {
 	var err error
 	var keys []faultFaultKey
 	for key := range all[faultFaultKey, faultFault](f.objects.Faults, &err) {
 		keys = append(keys, key)
 	}
-	errs := []error{err}
+	errs := []error{err, f.SetRedirects(nil)}
 	for _, key := range keys {
 		errs = append(errs, remove(f.objects.Faults, key))
 	}

@@ -51,9 +51,10 @@ type faultPathKey struct {
 //
 // Used for safe lookups in a Collection or CollectionSpec.
 const (
-	faultMapFaults = "faults"
-	faultMapPaths  = "paths"
-	faultProgLose  = "lose"
+	faultMapFaults    = "faults"
+	faultMapPaths     = "paths"
+	faultMapRedirects = "redirects"
+	faultProgLose     = "lose"
 )
 
 // loadFault returns the embedded CollectionSpec for fault.
@@ -105,8 +106,9 @@ type faultProgramSpecs struct {
 //
 // It can be passed ebpf.CollectionSpec.Assign.
 type faultMapSpecs struct {
-	Faults *ebpf.MapSpec `ebpf:"faults"`
-	Paths  *ebpf.MapSpec `ebpf:"paths"`
+	Faults    *ebpf.MapSpec `ebpf:"faults"`
+	Paths     *ebpf.MapSpec `ebpf:"paths"`
+	Redirects *ebpf.MapSpec `ebpf:"redirects"`
 }
 
 // faultVariableSpecs contains global variables before they are loaded into the kernel.
@@ -135,14 +137,16 @@ func (o *faultObjects) Close() error {
 //
 // It can be passed to loadFaultObjects or ebpf.CollectionSpec.LoadAndAssign.
 type faultMaps struct {
-	Faults *ebpf.Map `ebpf:"faults"`
-	Paths  *ebpf.Map `ebpf:"paths"`
+	Faults    *ebpf.Map `ebpf:"faults"`
+	Paths     *ebpf.Map `ebpf:"paths"`
+	Redirects *ebpf.Map `ebpf:"redirects"`
 }
 
 func (m *faultMaps) Close() error {
 	return _FaultClose(
 		m.Faults,
 		m.Paths,
+		m.Redirects,
 	)
 }
 

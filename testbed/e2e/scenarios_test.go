@@ -116,11 +116,12 @@ func (s *sharedBeds) world(t *testing.T, setup testbed.Setup) stage {
 	if w := s.worlds[setup]; w != nil {
 		return w
 	}
-	// Its directory is removed when all scenarios have run.
-	o := testbed.Options{Dir: dirs.New(s.T), Clusters: strings.Fields(setup.Clusters), Nodes: setup.Nodes, SameRanges: setup.SameRanges, Network: setup.Network, Binary: s.program}
-	if setup.Transit {
-		o.NAT, o.NATOf, o.SameNodeAddresses = testbed.NATLoadBalancer, map[string]testbed.NAT{o.Clusters[1]: testbed.NATDialOut}, true
+	o, err := setup.Options()
+	if err != nil {
+		t.Fatal(err)
 	}
+	// Its directory is removed when all scenarios have run.
+	o.Dir, o.Binary = dirs.New(s.T), s.program
 	bed := mustUp(s.T, o)
 	slack := 5
 	if s.exact {

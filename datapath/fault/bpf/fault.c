@@ -53,6 +53,16 @@ struct {
 	__uint(pinning, LIBBPF_PIN_BY_NAME);
 } paths SEC(".maps");
 
+/* The interface index of the delay line, for each path that has one. */
+struct {
+	__uint(type, BPF_MAP_TYPE_HASH);
+	__uint(max_entries, FAULTS_MAX);
+	__uint(map_flags, BPF_F_NO_PREALLOC);
+	__type(key, struct path_key);
+	__type(value, __u32);
+	__uint(pinning, LIBBPF_PIN_BY_NAME);
+} redirects SEC(".maps");
+
 /* Sender's and target's IPv4 address in an ARP packet. What asks for an IPv6 address goes to a multicast address, which is
  * nobody's path; the answer goes to one host. */
 #define ARP_HLEN 8
@@ -198,6 +208,32 @@ static __always_inline struct fault *worse(struct fault *fault, const struct fau
 	return !fault || (other && other->loss > fault->loss) ? other : fault;
 }
 
+#define NEXT_HEADER_ICMPV6 58
+#define ICMPV6_SOLICITATION 135 /* RFC 4861 */
+#define ICMPV6_ADVERTISEMENT 136
+
+static __always_inline bool is_neighbor_discovery(struct __sk_buff *skb)
+{
+	struct ip_info ip;
+	__u8 type;
+
+	if (!read_ip(skb, ETH_HLEN, &ip) || ip.protocol != NEXT_HEADER_ICMPV6 ||
+	    bpf_skb_load_bytes(skb, ETH_HLEN + ip.len, &type, sizeof(type)))
+		return false;
+	return type == ICMPV6_SOLICITATION || type == ICMPV6_ADVERTISEMENT;
+}
+
+/* Passes a packet to the bridge, or to its path's delay line. ARP and neighbor discovery are not delayed, because on a
+ * real network the local router responds to them. */
+static __always_inline int forward(struct __sk_buff *skb, const struct path_key *path)
+{
+	const __u32 *ifindex = bpf_map_lookup_elem(&redirects, path);
+
+	if (!ifindex || !is_ip(skb) || is_neighbor_discovery(skb))
+		return PASS;
+	return bpf_redirect(*ifindex, 0);
+}
+
 SEC("tc")
 int lose(struct __sk_buff *skb)
 {
@@ -221,7 +257,7 @@ int lose(struct __sk_buff *skb)
 		fault = worse(fault, &key);
 	}
 	if (!fault || bpf_get_prandom_u32() > fault->loss)
-		return PASS;
+		return forward(skb, &path);
 	__sync_fetch_and_add(&fault->lost, 1);
 	return TC_ACT_SHOT;
 }

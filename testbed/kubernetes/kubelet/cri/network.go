@@ -185,8 +185,18 @@ func addNetNS(path string) (err error) {
 		}
 	}()
 	return onThread(func() error {
+		// A pod gets its node's congestion control, as on a real machine. Here the
+		// kernel would give it the host's.
+		const congestion = "/proc/sys/net/ipv4/tcp_congestion_control"
+		algorithm, err := os.ReadFile(congestion)
+		if err != nil {
+			return err
+		}
 		if err := unix.Unshare(unix.CLONE_NEWNET); err != nil {
 			return err
+		}
+		if err := os.WriteFile(congestion, algorithm, 0); err != nil {
+			return fmt.Errorf("setting its TCP congestion control: %w", err)
 		}
 		if err := loopbackUp(); err != nil {
 			return fmt.Errorf("taking its loopback up: %w", err)
