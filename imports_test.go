@@ -155,6 +155,8 @@ var layers = []layer{
 	{folder: "agent/policies", may: []string{"internal/routing/match", "internal/trust/inspection", "agent/internal/inspectkeys", "agent/api", "agent/statefile", "clustermesh/table", "datapath", "identity", "k8s", "internal/kv", "lb", "policy", "policy/manifest"},
 		why: "it puts policies in force; what they mean is for package policy, and how a peer is reached for others"},
 	{folder: "agent/overview", may: []string{"agent/api", "identity", "lb"}, why: "it only puts together what agents say; who asks them is for others"},
+	{folder: "agent/internal/pathcheck", may: []string{"agent/statefile", "clustermesh/table", "identity"},
+		why: "it only reads rows and sends probes, so it needs no etcd", tests: []string{"clustermesh/table/tabletest", "lb"}},
 	{folder: "agent/links", may: []string{"agent/api", "agent/tunnels", "clustermesh/table", "datapath", "identity"}, why: "it only reads rows, and measures: who follows a peer is for others",
 		tests: []string{"clustermesh/table/tabletest"}},
 	{folder: "agent", may: []string{"..."}, why: "it wires everything together, so nothing else has to"},

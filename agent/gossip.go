@@ -47,7 +47,8 @@ type gossipPart struct {
 }
 
 func (p *gossipPart) Start(_ context.Context, r *runner) (err error) {
-	p.self, p.liveness.tables = p.node.info.NodeName(), p.tables
+	p.self = p.node.info.NodeName()
+	p.liveness.self, p.liveness.tables = p.self, p.tables
 	p.complete, p.ringChanged = make(chan struct{}, 1), make(chan struct{}, 1)
 	_, err = os.Stat(p.drainedFile())
 	if err != nil && !errors.Is(err, fs.ErrNotExist) {

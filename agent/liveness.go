@@ -7,26 +7,48 @@ import (
 
 	"github.com/cilium/statedb"
 
+	"causeway/agent/internal/pathcheck"
 	"causeway/clustermesh/table"
 	"causeway/identity"
 )
 
-// livenessWriter merges the reports of gossip and the revoked nodes into the
-// liveness and reachability tables.
+// livenessWriter merges the reports of gossip, this node's own verdicts and the
+// revoked nodes into the liveness and reachability tables.
 type livenessWriter struct {
 	tables *table.Tables
+	self   identity.NodeName
 
 	// updating guards the last reports, and serializes writes.
 	updating       sync.Mutex
 	nodes, revoked []identity.Liveness
 	clusters       []identity.Reach
+	accused        pathcheck.Accusations
+	verdicts       map[identity.NodeName]pathcheck.Verdict
+	// onAccused, if non-nil, receives gossip's accusations after each report.
+	onAccused func(pathcheck.Accusations)
 
 	mu      sync.Mutex
 	problem string // last error from writing the tables
 }
 
 func (l *livenessWriter) setGossip(nodes []identity.Liveness, clusters []identity.Reach) {
-	l.update(func() { l.nodes, l.clusters = nodes, clusters })
+	l.update(func() {
+		l.nodes, l.clusters, l.accused = nodes, clusters, pathcheck.Accused(l.self, nodes, clusters)
+		if l.onAccused != nil {
+			l.onAccused(l.accused)
+		}
+	})
+}
+
+func (l *livenessWriter) setVerdicts(verdicts map[identity.NodeName]pathcheck.Verdict) {
+	l.update(func() { l.verdicts = verdicts })
+}
+
+// notify sets the receiver of gossip's accusations. Call it before gossip runs.
+func (l *livenessWriter) notify(f func(pathcheck.Accusations)) {
+	l.updating.Lock()
+	defer l.updating.Unlock()
+	l.onAccused = f
 }
 
 func (l *livenessWriter) setRevoked(nodes []identity.Liveness) {
@@ -38,7 +60,7 @@ func (l *livenessWriter) update(change func()) {
 	l.updating.Lock()
 	defer l.updating.Unlock()
 	change()
-	err := l.write(withRevoked(l.nodes, l.revoked), l.clusters)
+	err := l.write(withRevoked(pathcheck.Merge(l.nodes, l.accused, l.verdicts), l.revoked), l.clusters)
 	l.mu.Lock()
 	defer l.mu.Unlock()
 	l.problem = ""

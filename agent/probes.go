@@ -23,7 +23,8 @@ type probesPart struct {
 	datapath   *datapathPart
 	encryption *encryptionPart
 	node       *nodePart
-	gossip     *gossipPart `start:"later"`
+	gossip     *gossipPart    `start:"later"`
+	pathCheck  *pathCheckPart `start:"later"`
 
 	echo      *datapath.Echo
 	closeEcho func()
@@ -57,12 +58,12 @@ func (p *probesPart) Close() error {
 	return nil
 }
 
-// dispatchReplies dispatches echo replies to links and gossip.
+// dispatchReplies dispatches echo replies to their senders.
 func (p *probesPart) dispatchReplies(ctx context.Context) error {
 	stop := context.AfterFunc(ctx, p.closeEcho)
 	defer stop()
 	for answer := range p.echo.Answers() {
-		if p.links.Answered(answer) {
+		if p.links.Answered(answer) || p.pathCheck.checker.Answered(answer.Node, answer.Nonce, answer.At) {
 			continue
 		}
 		p.gossip.member.Answered(answer.Node, answer.Nonce, answer.At)

@@ -49,6 +49,7 @@ func wire(cfg *Config, log *slog.Logger, clock clock, tables *table.Tables) []pa
 		export        exportPart
 		probes        probesPart
 		gossip        gossipPart
+		pathCheck     pathCheckPart
 		keyring       keyringPart
 		peering       peeringPart
 		gatewayProxy  gatewayProxyPart
@@ -154,11 +155,14 @@ func wire(cfg *Config, log *slog.Logger, clock clock, tables *table.Tables) []pa
 		// Create the protocols between nodes and between clusters.
 		set(&probes, probesPart{
 			cfg: cfg, tables: tables, transit: &transit, datapath: &datapath, encryption: &encryption, node: &node,
-			gossip: &gossip,
+			gossip: &gossip, pathCheck: &pathCheck,
 		}),
 		set(&gossip, gossipPart{
 			cfg: cfg, log: log, tables: tables, refusals: refusals, store: &store, node: &node, export: &export,
 			probes: &probes,
+		}),
+		set(&pathCheck, pathCheckPart{
+			cfg: cfg, log: log, tables: tables, datapath: &datapath, node: &node, probes: &probes, gossip: &gossip,
 		}),
 		set(&keyring, keyringPart{cfg: cfg, log: log, store: &store, gossip: &gossip}),
 		&revokedPart{cfg: cfg, store: &store, gossip: &gossip},

@@ -476,6 +476,13 @@ type bpfNode struct {
 	Remote    bpfIpAddr
 }
 
+type bpfNodeActivity struct {
+	_         structs.HostLayout
+	SentTcp   uint64
+	SentOther uint64
+	Replied   uint64
+}
+
 type bpfNodeAliases struct {
 	_  structs.HostLayout
 	V4 struct {
@@ -679,6 +686,7 @@ const (
 	bpfMapLearnedCounts       = "learned_counts"
 	bpfMapMaglev              = "maglev"
 	bpfMapNat                 = "nat"
+	bpfMapNodeActivity        = "node_activity"
 	bpfMapNodes               = "nodes"
 	bpfMapOutsideFrontends    = "outside_frontends"
 	bpfMapOutsideUsed         = "outside_used"
@@ -805,6 +813,7 @@ type bpfMapSpecs struct {
 	LearnedCounts    *ebpf.MapSpec `ebpf:"learned_counts"`
 	Maglev           *ebpf.MapSpec `ebpf:"maglev"`
 	Nat              *ebpf.MapSpec `ebpf:"nat"`
+	NodeActivity     *ebpf.MapSpec `ebpf:"node_activity"`
 	Nodes            *ebpf.MapSpec `ebpf:"nodes"`
 	OutsideFrontends *ebpf.MapSpec `ebpf:"outside_frontends"`
 	OutsideUsed      *ebpf.MapSpec `ebpf:"outside_used"`
@@ -909,6 +918,7 @@ type bpfMaps struct {
 	LearnedCounts    *ebpf.Map `ebpf:"learned_counts"`
 	Maglev           *ebpf.Map `ebpf:"maglev"`
 	Nat              *ebpf.Map `ebpf:"nat"`
+	NodeActivity     *ebpf.Map `ebpf:"node_activity"`
 	Nodes            *ebpf.Map `ebpf:"nodes"`
 	OutsideFrontends *ebpf.Map `ebpf:"outside_frontends"`
 	OutsideUsed      *ebpf.Map `ebpf:"outside_used"`
@@ -958,6 +968,7 @@ func (m *bpfMaps) Close() error {
 		m.LearnedCounts,
 		m.Maglev,
 		m.Nat,
+		m.NodeActivity,
 		m.Nodes,
 		m.OutsideFrontends,
 		m.OutsideUsed,

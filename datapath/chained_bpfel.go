@@ -42,6 +42,7 @@ const (
 	chainedMapL7Listeners      = "l7_listeners"
 	chainedMapLearned          = "learned"
 	chainedMapNat              = "nat"
+	chainedMapNodeActivity     = "node_activity"
 	chainedMapNodes            = "nodes"
 	chainedMapOutsideFrontends = "outside_frontends"
 	chainedMapOutsideUsed      = "outside_used"
@@ -143,6 +144,7 @@ type chainedMapSpecs struct {
 	L7Listeners      *ebpf.MapSpec `ebpf:"l7_listeners"`
 	Learned          *ebpf.MapSpec `ebpf:"learned"`
 	Nat              *ebpf.MapSpec `ebpf:"nat"`
+	NodeActivity     *ebpf.MapSpec `ebpf:"node_activity"`
 	Nodes            *ebpf.MapSpec `ebpf:"nodes"`
 	OutsideFrontends *ebpf.MapSpec `ebpf:"outside_frontends"`
 	OutsideUsed      *ebpf.MapSpec `ebpf:"outside_used"`
@@ -218,6 +220,7 @@ type chainedMaps struct {
 	L7Listeners      *ebpf.Map `ebpf:"l7_listeners"`
 	Learned          *ebpf.Map `ebpf:"learned"`
 	Nat              *ebpf.Map `ebpf:"nat"`
+	NodeActivity     *ebpf.Map `ebpf:"node_activity"`
 	Nodes            *ebpf.Map `ebpf:"nodes"`
 	OutsideFrontends *ebpf.Map `ebpf:"outside_frontends"`
 	OutsideUsed      *ebpf.Map `ebpf:"outside_used"`
@@ -257,6 +260,7 @@ func (m *chainedMaps) Close() error {
 		m.L7Listeners,
 		m.Learned,
 		m.Nat,
+		m.NodeActivity,
 		m.Nodes,
 		m.OutsideFrontends,
 		m.OutsideUsed,

@@ -21,6 +21,7 @@ type Maps struct {
 	addresses table[bpfAddressKey, bpfAddress]
 	endpoints table[bpfEndpointKey, bpfEndpoint]
 	nodes     table[bpfNodeKey, bpfNode]
+	activity  table[bpfIpAddr, bpfNodeActivity]
 	aliases   table[bpfNodeKey, bpfNodeAliases]
 	frontends table[bpfFrontendKey, bpfFrontend]
 	services  table[uint32, bpfService]
@@ -96,6 +97,7 @@ func newMaps(all *bpfMaps) *Maps {
 	m.gatewayIPs.m = all.GatewayIps
 	m.gatewayPorts.m = all.GatewayPorts
 	m.announced.m = all.GatewayAnnounced
+	m.activity.m = all.NodeActivity
 	m.udpPeers = all.UdpPeers
 	m.tcpPeers, m.translations.m, m.nat.m = all.TcpPeers, all.Translations, all.Nat
 	m.ranges.m = all.AliasRanges
@@ -114,7 +116,7 @@ func newMaps(all *bpfMaps) *Maps {
 	m.close = []*ebpf.Map{all.Addresses, all.Endpoints, all.Nodes, all.Frontends, all.Services, all.Slots,
 		all.Backends, all.Drops, all.Flows, all.Layout, all.Translations, all.UdpPeers, all.Sessions, all.EchoAnswers,
 		all.L7Addresses, all.L7Listeners, all.L7Fallbacks, all.OutsideFrontends, all.OutsideUsed, all.Sources, all.Nat,
-		all.OwnAddresses, all.Aliases,
+		all.OwnAddresses, all.Aliases, all.NodeActivity,
 		all.TcpPeers, all.Sightings, all.PolicyPrograms, all.GatewayListeners, all.GatewayUsed, all.GatewayIps,
 		all.GatewayPorts, all.GatewayAnnounced,
 		all.FlowTable, all.FlowEvents, all.FlowCounters, all.FlowLimits, all.FlowDatagrams,

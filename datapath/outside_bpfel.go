@@ -50,6 +50,7 @@ const (
 	outsideMapMaglev           = "maglev"
 	outsideMapNat              = "nat"
 	outsideMapNatWork          = "nat_work"
+	outsideMapNodeActivity     = "node_activity"
 	outsideMapNodes            = "nodes"
 	outsideMapOutsideFrontends = "outside_frontends"
 	outsideMapOutsideUsed      = "outside_used"
@@ -164,6 +165,7 @@ type outsideMapSpecs struct {
 	Maglev           *ebpf.MapSpec `ebpf:"maglev"`
 	Nat              *ebpf.MapSpec `ebpf:"nat"`
 	NatWork          *ebpf.MapSpec `ebpf:"nat_work"`
+	NodeActivity     *ebpf.MapSpec `ebpf:"node_activity"`
 	Nodes            *ebpf.MapSpec `ebpf:"nodes"`
 	OutsideFrontends *ebpf.MapSpec `ebpf:"outside_frontends"`
 	OutsideUsed      *ebpf.MapSpec `ebpf:"outside_used"`
@@ -252,6 +254,7 @@ type outsideMaps struct {
 	Maglev           *ebpf.Map `ebpf:"maglev"`
 	Nat              *ebpf.Map `ebpf:"nat"`
 	NatWork          *ebpf.Map `ebpf:"nat_work"`
+	NodeActivity     *ebpf.Map `ebpf:"node_activity"`
 	Nodes            *ebpf.Map `ebpf:"nodes"`
 	OutsideFrontends *ebpf.Map `ebpf:"outside_frontends"`
 	OutsideUsed      *ebpf.Map `ebpf:"outside_used"`
@@ -302,6 +305,7 @@ func (m *outsideMaps) Close() error {
 		m.Maglev,
 		m.Nat,
 		m.NatWork,
+		m.NodeActivity,
 		m.Nodes,
 		m.OutsideFrontends,
 		m.OutsideUsed,

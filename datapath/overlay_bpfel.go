@@ -51,6 +51,7 @@ const (
 	overlayMapMaglev           = "maglev"
 	overlayMapNat              = "nat"
 	overlayMapNatWork          = "nat_work"
+	overlayMapNodeActivity     = "node_activity"
 	overlayMapNodes            = "nodes"
 	overlayMapOutsideFrontends = "outside_frontends"
 	overlayMapOutsideUsed      = "outside_used"
@@ -167,6 +168,7 @@ type overlayMapSpecs struct {
 	Maglev           *ebpf.MapSpec `ebpf:"maglev"`
 	Nat              *ebpf.MapSpec `ebpf:"nat"`
 	NatWork          *ebpf.MapSpec `ebpf:"nat_work"`
+	NodeActivity     *ebpf.MapSpec `ebpf:"node_activity"`
 	Nodes            *ebpf.MapSpec `ebpf:"nodes"`
 	OutsideFrontends *ebpf.MapSpec `ebpf:"outside_frontends"`
 	OutsideUsed      *ebpf.MapSpec `ebpf:"outside_used"`
@@ -257,6 +259,7 @@ type overlayMaps struct {
 	Maglev           *ebpf.Map `ebpf:"maglev"`
 	Nat              *ebpf.Map `ebpf:"nat"`
 	NatWork          *ebpf.Map `ebpf:"nat_work"`
+	NodeActivity     *ebpf.Map `ebpf:"node_activity"`
 	Nodes            *ebpf.Map `ebpf:"nodes"`
 	OutsideFrontends *ebpf.Map `ebpf:"outside_frontends"`
 	OutsideUsed      *ebpf.Map `ebpf:"outside_used"`
@@ -308,6 +311,7 @@ func (m *overlayMaps) Close() error {
 		m.Maglev,
 		m.Nat,
 		m.NatWork,
+		m.NodeActivity,
 		m.Nodes,
 		m.OutsideFrontends,
 		m.OutsideUsed,

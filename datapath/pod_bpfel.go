@@ -44,6 +44,7 @@ const (
 	podMapLearned          = "learned"
 	podMapNat              = "nat"
 	podMapNatWork          = "nat_work"
+	podMapNodeActivity     = "node_activity"
 	podMapNodes            = "nodes"
 	podMapOutsideFrontends = "outside_frontends"
 	podMapOutsideUsed      = "outside_used"
@@ -145,6 +146,7 @@ type podMapSpecs struct {
 	Learned          *ebpf.MapSpec `ebpf:"learned"`
 	Nat              *ebpf.MapSpec `ebpf:"nat"`
 	NatWork          *ebpf.MapSpec `ebpf:"nat_work"`
+	NodeActivity     *ebpf.MapSpec `ebpf:"node_activity"`
 	Nodes            *ebpf.MapSpec `ebpf:"nodes"`
 	OutsideFrontends *ebpf.MapSpec `ebpf:"outside_frontends"`
 	OutsideUsed      *ebpf.MapSpec `ebpf:"outside_used"`
@@ -222,6 +224,7 @@ type podMaps struct {
 	Learned          *ebpf.Map `ebpf:"learned"`
 	Nat              *ebpf.Map `ebpf:"nat"`
 	NatWork          *ebpf.Map `ebpf:"nat_work"`
+	NodeActivity     *ebpf.Map `ebpf:"node_activity"`
 	Nodes            *ebpf.Map `ebpf:"nodes"`
 	OutsideFrontends *ebpf.Map `ebpf:"outside_frontends"`
 	OutsideUsed      *ebpf.Map `ebpf:"outside_used"`
@@ -263,6 +266,7 @@ func (m *podMaps) Close() error {
 		m.Learned,
 		m.Nat,
 		m.NatWork,
+		m.NodeActivity,
 		m.Nodes,
 		m.OutsideFrontends,
 		m.OutsideUsed,

@@ -43,6 +43,7 @@ func newLoader(pinDir string, maps *bpfMaps, flows bool) (*loader, error) {
 		bpfMapUdpPeers:         maps.UdpPeers,
 		bpfMapTcpPeers:         maps.TcpPeers,
 		bpfMapSessions:         maps.Sessions,
+		bpfMapNodeActivity:     maps.NodeActivity,
 		bpfMapEchoAnswers:      maps.EchoAnswers,
 		bpfMapOutsideFrontends: maps.OutsideFrontends,
 		bpfMapOutsideUsed:      maps.OutsideUsed,

@@ -34,6 +34,43 @@ type Liveness struct {
 	// Quarantined is true if the local node sends no new connections to the
 	// node's backends.
 	Quarantined bool `json:"quarantined,omitempty"`
+	// Accused is true if gossip reports that the node or its cluster has failed.
+	Accused bool `json:"accused,omitempty"`
+	// Probe is the finding of the local node's own probes, which overrides
+	// gossip. It is empty if neither has found a failure.
+	Probe ProbeState `json:"probe,omitempty"`
+	// ProbeFailed is when those probes found the node unreachable, if they did.
+	ProbeFailed time.Time `json:"probeFailed,omitzero"`
+}
+
+// ProbeState is a node's reachability through the tunnel from the local node.
+type ProbeState string
+
+// Probe states. Only ProbeUnreachable allows resetting connections.
+const (
+	ProbeReachable   ProbeState = "reachable"   // accused, but it replies; no quarantine
+	ProbePending     ProbeState = "pending"     // accused or recovering, and not verified yet
+	ProbeUnreachable ProbeState = "unreachable" // all recent probes were lost
+)
+
+// ReportedDown reports whether gossip takes packets to the node to be lost, given
+// its cluster's state. It does not if the node is only drained, or if only its
+// agent is down. It applies to rows without a Probe.
+func (l Liveness) ReportedDown(cluster ReachState) bool {
+	switch {
+	case l.State == NodeSuspect, l.State == NodeDead, cluster == Unreachable:
+		return true
+	case cluster == ReachControlPlaneDown:
+		// Its cluster has no agent left to report it, but it fails our speakers' probes.
+		return l.Quarantined && !l.Draining
+	}
+	return false
+}
+
+// QuarantinedByGossip is Quarantined without the local node's own probes, for
+// decisions that apply to the whole cluster.
+func (l Liveness) QuarantinedByGossip() bool {
+	return l.Accused || l.Draining || l.Probe == "" && l.Quarantined
 }
 
 // NodeName returns the name of the node that the row describes.

@@ -65,6 +65,7 @@ type MirrorConfig struct {
 func (s *Source) Mirror(ctx context.Context, cfg MirrorConfig) error {
 	t := s.cfg.Tables
 	m := &mirror{Source: s, cfg: cfg, dirty: map[lb.Name]struct{}{}, ownNames: map[lb.Name]map[string]bool{}}
+	quarantined := map[identity.NodeName]bool{}
 	follow := table.NewFollow(t,
 		table.When(func() <-chan struct{} { return cfg.Changed }, func(read statedb.ReadTxn) error {
 			m.markAll(read)
@@ -83,6 +84,20 @@ func (s *Source) Mirror(ctx context.Context, cfg MirrorConfig) error {
 		}),
 		table.Each(t.Targets, func(_ statedb.ReadTxn, target lb.Target, _ bool) error { // targets reflect node liveness
 			m.dirty[target.Port.Service] = struct{}{}
+			return nil
+		}),
+		table.Each(t.Liveness, func(read statedb.ReadTxn, l identity.Liveness, gone bool) error {
+			// The targets do not follow gossip where this node's own probes override it.
+			name, down := l.NodeName(), !gone && l.QuarantinedByGossip()
+			if down == quarantined[name] {
+				return nil
+			}
+			if quarantined[name] = down; !down {
+				delete(quarantined, name)
+			}
+			for _, target := range t.TargetsAt(read, name) {
+				m.dirty[target.Object.Port.Service] = struct{}{}
+			}
 			return nil
 		}),
 	)
@@ -242,7 +257,7 @@ func (m *mirror) desired(read statedb.ReadTxn, name lb.Name, owner types.UID) ma
 			if b.Cluster == view.Self {
 				own = append(own, b)
 			} else if slices.Contains(clusters, b.Cluster) && m.cfg.Settled(b.Cluster) {
-				down := t.Quarantined(read, identity.NodeName{Cluster: b.Cluster, Node: b.Node})
+				down := t.QuarantinedByGossip(read, identity.NodeName{Cluster: b.Cluster, Node: b.Node})
 				endpoints = append(endpoints, mirrorEndpoint{Backend: b, down: down})
 			}
 		}

@@ -333,13 +333,31 @@ func (t *Tables) TargetsAt(txn statedb.ReadTxn, node identity.NodeName) []*Row[l
 	return rows(t.Targets.List(txn, t.targetsByNode(node.String())))
 }
 
-// Quarantined reports whether a node's backends must get no new connections.
-func (t *Tables) Quarantined(txn statedb.ReadTxn, node identity.NodeName) bool {
-	if peer, _, ok := t.Peers.Get(txn, t.Peers.ByKey(node.Cluster)); ok && peer.Object.Joining {
+// HasTargetsAt reports whether a node has any target.
+func (t *Tables) HasTargetsAt(txn statedb.ReadTxn, node identity.NodeName) bool {
+	for range t.Targets.List(txn, t.targetsByNode(node.String())) {
 		return true
 	}
+	return false
+}
+
+// Quarantined reports whether a node's backends must get no new connections from
+// this node.
+func (t *Tables) Quarantined(txn statedb.ReadTxn, node identity.NodeName) bool {
 	row, _, ok := t.Liveness.Get(txn, t.Liveness.ByKey(node.String()))
-	return ok && row.Object.Quarantined
+	return ok && row.Object.Quarantined || t.joining(txn, node.Cluster)
+}
+
+// QuarantinedByGossip is Quarantined for the cluster as a whole. It ignores this
+// node's own paths.
+func (t *Tables) QuarantinedByGossip(txn statedb.ReadTxn, node identity.NodeName) bool {
+	row, _, ok := t.Liveness.Get(txn, t.Liveness.ByKey(node.String()))
+	return ok && row.Object.QuarantinedByGossip() || t.joining(txn, node.Cluster)
+}
+
+func (t *Tables) joining(txn statedb.ReadTxn, cluster string) bool {
+	peer, _, ok := t.Peers.Get(txn, t.Peers.ByKey(cluster))
+	return ok && peer.Object.Joining
 }
 
 // Drained reports whether a whole cluster is drained.

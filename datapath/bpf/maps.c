@@ -21,6 +21,7 @@
 #include "lib/maglev.h"
 #include "lib/nat.h"
 #include "lib/net.h"
+#include "lib/node_activity.h"
 #include "lib/nodes.h"
 #include "lib/policy_programs.h"
 #include "lib/policy_sockets.h"

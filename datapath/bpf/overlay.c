@@ -21,6 +21,7 @@
 #include "lib/nat_forward.h"
 #include "lib/nat_reply.h"
 #include "lib/net.h"
+#include "lib/node_activity.h"
 #include "lib/nodes.h"
 #include "lib/pmtu.h"
 #include "lib/pod_side.h"
@@ -203,6 +204,7 @@ int from_overlay(struct __sk_buff *skb)
 	if (p.mac[0] == CLIENT_TAG && node->cluster != own_cluster)
 		client_verify(skb, node->cluster, identity);
 
+	activity_received(skb, &p, node);
 	mss_clamp(skb, &p, node->mtu);
 	dst = endpoint_lookup(&p.dst);
 	if (dst && numbered_cluster && !expected_identity_matches(skb, dst->ifindex, dst->identity))
@@ -306,6 +308,7 @@ int to_overlay(struct __sk_buff *skb)
 	reason = tunnel_prepare(skb, node, identity, node && packet_fit(skb, &p, node) == FIT_IN_FRAGMENTS);
 	if (reason)
 		return drop(skb, reason, EGRESS);
+	activity_sent(skb, &p, node);
 	expected_identity_set(skb, node, dst->identity);
 	mss_clamp(skb, &p, node->mtu);
 	return forwarded(skb, EGRESS, reply ? PASS : host_policy_call(skb, EGRESS, 0));

@@ -34,6 +34,9 @@ type outage struct {
 	// restored is set until gossip has confirmed an outage from the file, and removed
 	// while gossip does not know the node.
 	restored, removed bool
+	// unverified is set while this node's own probes do not confirm the outage. The
+	// timeout runs, but nothing is reset.
+	unverified bool
 }
 
 // collect adds the node's addresses and timeouts from the tables. Its cost is

@@ -2,9 +2,10 @@
 // are reset, so that their clients reconnect to a live one.
 //
 // It reads the liveness tables and keeps one outage per dead node. Once an outage
-// has lasted for a service's [lb.AnnotationDeadTimeout], it sweeps the node's
-// sockets, NAT entries and proxies. It tracks no connections, and does no work
-// while all nodes are alive. It must not write rows.
+// has lasted for a service's [lb.AnnotationDeadTimeout], and while this node's own
+// probes confirm it, it sweeps the node's sockets, NAT entries and proxies. It
+// tracks no connections, and does no work while all nodes are alive. It must not
+// write rows.
 package resets
 
 import (
@@ -174,9 +175,10 @@ func (r *Resets) update(read statedb.ReadTxn, now time.Time) {
 		delete(r.changed, node)
 		row, _, known := t.Liveness.Get(read, t.Liveness.ByKey(node.String()))
 		dead := known && node != r.cfg.Self && isDead(row.Object, r.reaches[node.Cluster])
+		unverified := dead && row.Object.Probe == identity.ProbePending
 		switch {
 		case o == nil && dead:
-			o = &outage{Node: node, Since: now, noticed: now}
+			o = &outage{Node: node, Since: now, noticed: now, unverified: unverified}
 			o.collect(read, t, views)
 			r.outages[node], r.file.dirty = o, true
 		case o == nil:
@@ -184,7 +186,7 @@ func (r *Resets) update(read statedb.ReadTxn, now time.Time) {
 			r.endOutage(o)
 		default:
 			// Removing a dead node from its cluster does not help its clients.
-			o.removed, o.restored = !known, false
+			o.removed, o.restored, o.unverified = !known, false, unverified
 		}
 	}
 }
@@ -194,24 +196,22 @@ func (r *Resets) endOutage(o *outage) {
 	r.file.dirty = true
 }
 
-// isDead reports whether packets to a node are lost. They are not if the node is only
-// drained, or if only its agent is down.
+// isDead reports whether packets to a node may be lost. This node's own probes
+// decide, if they have a finding.
 func isDead(node identity.Liveness, cluster identity.ReachState) bool {
-	switch {
-	case node.State == identity.NodeSuspect, node.State == identity.NodeDead, cluster == identity.Unreachable:
-		return true
-	case cluster == identity.ReachControlPlaneDown:
-		// Its cluster has no agent left to report it, but it fails our probes.
-		return node.Quarantined && !node.Draining
+	if node.Probe != "" {
+		return node.Probe != identity.ProbeReachable
 	}
-	return false
+	return node.ReportedDown(cluster)
 }
 
 // nextSweep returns when the next sweep is due, or the zero time.
 func (r *Resets) nextSweep() time.Time {
-	next := r.repeatAt
+	var next time.Time
 	for _, o := range r.outages {
-		next = earliest(next, o.nextTimeout())
+		if !o.unverified {
+			next = earliest(earliest(next, r.repeatAt), o.nextTimeout())
+		}
 	}
 	if next.IsZero() {
 		return next

@@ -344,3 +344,33 @@ func TestFailedSweepIsReportedAndRetried(t *testing.T) {
 		}
 	})
 }
+
+func TestOwnProbesDecide(t *testing.T) {
+	probe := func(s identity.ProbeState) func(*identity.Liveness) {
+		return func(l *identity.Liveness) { l.Probe = s }
+	}
+	t.Run("only this node has lost it", func(t *testing.T) {
+		withFixture(t, func(b *fixture) {
+			b.set(identity.NodeAlive, probe(identity.ProbeUnreachable))
+			b.want(map[string]int{"default": 10})
+		})
+	})
+	for _, s := range []identity.ProbeState{identity.ProbeReachable, identity.ProbePending} {
+		t.Run("accused, but "+string(s), func(t *testing.T) {
+			withFixture(t, func(b *fixture) {
+				b.reach(identity.Unreachable)
+				b.set(identity.NodeDead, probe(s))
+				b.want(nil)
+			})
+		})
+	}
+	t.Run("the timeout runs during verification", func(t *testing.T) {
+		withFixture(t, func(b *fixture) {
+			b.service("quick", "1s", backend)
+			b.set(identity.NodeDead, probe(identity.ProbePending))
+			time.Sleep(2 * time.Second)
+			b.set(identity.NodeDead, probe(identity.ProbeUnreachable))
+			b.want(map[string]int{"quick": 2, "default": 10})
+		})
+	})
+}

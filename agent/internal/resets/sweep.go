@@ -18,6 +18,9 @@ func (r *Resets) sweep(ctx context.Context, read statedb.ReadTxn, now time.Time)
 	var reports []state.Outage
 	index, youngest, views := newPrefixIndex(), never, r.newViewCache(read)
 	for _, o := range r.outages {
+		if o.unverified {
+			continue
+		}
 		if next := o.nextTimeout(); !next.IsZero() && !now.Before(next) {
 			o.collect(read, r.cfg.Tables, views) // Annotations and backends may have changed.
 		}

@@ -10,6 +10,7 @@
 #include "identity.h"
 #include "mss.h"
 #include "net.h"
+#include "node_activity.h"
 #include "nodes.h"
 #include "pmtu.h"
 #include "policy_programs.h"
@@ -36,6 +37,7 @@ static __always_inline int send_to_node(struct __sk_buff *skb, const struct pack
 		return drop(skb, reason, direction);
 	if (!packet_decrement_ttl(skb, p))
 		return drop(skb, DROP_TTL_EXPIRED, direction);
+	activity_sent(skb, p, node);
 	mss_clamp(skb, p, node->mtu);
 	return forwarded(skb, direction, bpf_redirect(tunnel_ifindex, 0));
 }

@@ -1,0 +1,63 @@
+package pathcheck
+
+import (
+	"encoding/json"
+	"errors"
+	"io/fs"
+	"os"
+	"time"
+
+	"causeway/agent/statefile"
+	"causeway/identity"
+)
+
+// savedNode is an unreachable node in the state file. A restarted agent would
+// otherwise put its backends back in service until it has probed again.
+type savedNode struct {
+	Node  identity.NodeName `json:"node"`
+	Since time.Time         `json:"since"`
+}
+
+// failedNodes returns when each unreachable node failed.
+func failedNodes(verdicts map[identity.NodeName]Verdict) map[identity.NodeName]time.Time {
+	failed := map[identity.NodeName]time.Time{}
+	for name, v := range verdicts {
+		if !v.Since.IsZero() {
+			failed[name] = v.Since
+		}
+	}
+	return failed
+}
+
+// save writes the file, which exists only while a node is unreachable.
+func save(path string, failed map[identity.NodeName]time.Time) error {
+	if len(failed) == 0 {
+		if err := os.Remove(path); !errors.Is(err, fs.ErrNotExist) {
+			return err
+		}
+		return nil
+	}
+	var nodes []savedNode
+	for name, since := range failed {
+		nodes = append(nodes, savedNode{name, since})
+	}
+	data, err := json.Marshal(nodes)
+	if err != nil {
+		return err
+	}
+	return statefile.Write(path, data)
+}
+
+func load(path string) (nodes []savedNode, err error) {
+	data, err := os.ReadFile(path)
+	if errors.Is(err, fs.ErrNotExist) {
+		return nil, nil
+	}
+	if err != nil {
+		return nil, err
+	}
+	if err := json.Unmarshal(data, &nodes); err != nil {
+		return nil, err
+	}
+	return nodes, nil
+}

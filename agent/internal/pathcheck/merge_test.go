@@ -1,0 +1,50 @@
+package pathcheck
+
+import (
+	"testing"
+	"time"
+
+	"causeway/identity"
+)
+
+func TestMerge(t *testing.T) {
+	alive := identity.Liveness{Cluster: victim.Cluster, Node: victim.Node, State: identity.NodeAlive}
+	voted, dead, drained := alive, alive, alive
+	voted.Quarantined = true
+	dead.State, dead.Quarantined = identity.NodeDead, true
+	drained.Draining, drained.Quarantined = true, true
+	reachable := Verdict{State: identity.ProbeReachable}
+	unreachable := Verdict{State: identity.ProbeUnreachable, Since: time.Unix(1, 0)}
+	for _, c := range []struct {
+		name    string
+		row     identity.Liveness
+		cluster identity.ReachState
+		verdict Verdict
+
+		probe               identity.ProbeState
+		here, inThisCluster bool // quarantined
+	}{
+		{"healthy", alive, identity.Reachable, Verdict{}, "", false, false},
+		{"only this node lost it", alive, identity.Reachable, unreachable, identity.ProbeUnreachable, true, false},
+		{"dead, not yet verified", dead, identity.Reachable, Verdict{}, identity.ProbePending, true, true},
+		{"dead to its own cluster only", dead, identity.Reachable, reachable, identity.ProbeReachable, false, true},
+		{"the speakers lost their route", voted, identity.Unreachable, reachable, identity.ProbeReachable, false, true},
+		{"drained and reachable", drained, identity.Unreachable, reachable, identity.ProbeReachable, true, true},
+		{"outdated refutation", alive, identity.Reachable, reachable, "", false, false},
+	} {
+		rows, verdicts := []identity.Liveness{c.row}, map[identity.NodeName]Verdict{}
+		if c.verdict.State != "" {
+			verdicts[victim] = c.verdict
+		}
+		accused := Accused(self, rows, []identity.Reach{{Cluster: victim.Cluster, State: c.cluster}})
+		got := Merge(rows, accused, verdicts)
+		if len(got) != 1 || got[0].Probe != c.probe || got[0].Quarantined != c.here ||
+			got[0].QuarantinedByGossip() != c.inThisCluster {
+			t.Errorf("%s: got %+v", c.name, got)
+		}
+	}
+	got := Merge(nil, nil, map[identity.NodeName]Verdict{victim: unreachable})
+	if len(got) != 1 || !got[0].Quarantined {
+		t.Errorf("before gossip has started: got %+v, want a quarantined row", got)
+	}
+}

@@ -1,0 +1,207 @@
+package pathcheck
+
+import (
+	"net/netip"
+	"os"
+	"testing"
+	"time"
+
+	"causeway/clustermesh/table/tabletest"
+	"causeway/identity"
+)
+
+const ms = time.Millisecond
+
+func TestPartitionAndHealing(t *testing.T) {
+	for _, c := range []struct{ rtt, idle, busy, heal time.Duration }{
+		{ms, 2400 * ms, 1700 * ms, 1000 * ms},
+		{250 * ms, 3000 * ms, 2400 * ms, 1300 * ms},
+		{800 * ms, 4400 * ms, 3700 * ms, 2400 * ms},
+	} {
+		t.Run(c.rtt.String(), func(t *testing.T) {
+			withNetwork(t, 4, c.rtt, func(n *network) {
+				for round := range 20 {
+					n.setCut(victim, true)
+					limit := c.idle
+					if round%2 == 0 {
+						limit = c.busy
+						n.send(true, true, victim)
+					}
+					n.want(victim, identity.ProbeUnreachable, limit)
+					if s := n.state(west(1)); s != "" {
+						n.Fatalf("a reachable node is %q", s)
+					}
+					time.Sleep(time.Duration(round) * 1030 * ms)
+					n.setCut(victim, false)
+					n.want(victim, "", c.heal)
+					time.Sleep(20*time.Second + time.Duration(round)*70*ms)
+				}
+			})
+		})
+	}
+}
+
+func TestNoVerdictUnderLoss(t *testing.T) {
+	for _, rtt := range []time.Duration{ms, 250 * ms, 800 * ms} {
+		withNetwork(t, 20, rtt, func(n *network) {
+			n.do(func() { n.loss = 0.05 })
+			n.rate(1800, func() { n.send(true, true, victim) })
+			n.do(func() {
+				if n.changes > 0 {
+					n.Errorf("%d changes of verdict at %v", n.changes, rtt)
+				}
+			})
+		})
+	}
+}
+
+func TestNoVerdictForAJumpInLatencyOrAShortOutage(t *testing.T) {
+	withNetwork(t, 4, ms, func(n *network) {
+		for i := range 10 {
+			n.setCut(victim, true)
+			n.send(true, true, victim)
+			time.Sleep(800 * ms)
+			n.setCut(victim, false)
+			time.Sleep(20*time.Second + time.Duration(i)*110*ms)
+		}
+		n.do(func() { n.rtt = 800 * ms })
+		time.Sleep(time.Minute)
+		n.do(func() {
+			if n.changes > 0 {
+				n.Errorf("%d changes of verdict", n.changes)
+			}
+		})
+	})
+}
+
+// The node's own packets still arrive, and look like replies.
+func TestPartitionInOneDirection(t *testing.T) {
+	withNetwork(t, 4, ms, func(n *network) {
+		n.setCut(victim, true)
+		for range 24 {
+			n.do(func() {
+				now := uint64(time.Now().UnixNano())
+				n.activity[n.addresses[victim]] = Activity{SentTCP: now, Replied: now}
+			})
+			time.Sleep(100 * ms)
+		}
+		n.want(victim, identity.ProbeUnreachable, 0)
+	})
+}
+
+func TestAccusations(t *testing.T) {
+	withNetwork(t, 4, 80*ms, func(n *network) {
+		n.setCut(victim, true)
+		n.checker.Accuse(Accusations{victim: false, west(1): false})
+		n.want(west(1), identity.ProbeReachable, 350*ms)
+		n.want(victim, identity.ProbeUnreachable, 1300*ms)
+
+		n.setCut(west(1), true)
+		n.want(west(1), identity.ProbeUnreachable, 3*time.Second)
+		n.setCut(west(1), false)
+		n.want(west(1), identity.ProbeReachable, time.Second)
+		n.checker.Accuse(nil)
+		n.want(west(1), "", 200*ms)
+		n.want(victim, identity.ProbeUnreachable, 0)
+	})
+}
+
+func TestVerdictsSurviveARestart(t *testing.T) {
+	withNetwork(t, 4, ms, func(n *network) {
+		n.setCut(victim, true)
+		n.setCut(west(1), true)
+		time.Sleep(5 * time.Second)
+		n.stop()
+		n.setCut(west(1), false)
+		n.start()
+		// Quarantined at once, but nothing is reset on old evidence.
+		n.want(victim, identity.ProbePending, 0)
+		n.want(west(1), identity.ProbePending, 0)
+		n.want(west(1), "", time.Second)
+		n.want(victim, identity.ProbeUnreachable, 2*time.Second)
+
+		tabletest.Remove(n.T, n.tables, n.tables.Nodes, victim.String())
+		n.want(victim, "", time.Second)
+		time.Sleep(tick)
+		if _, err := os.Stat(n.file); err == nil {
+			n.Error("the file remains although all nodes are reachable")
+		}
+	})
+}
+
+func TestChainedModeOnlyVerifiesAccusationsInItsCluster(t *testing.T) {
+	withNetwork(t, 1, ms, func(n *network) {
+		n.stop()
+		neighbor := identity.NodeName{Cluster: self.Cluster, Node: "node1"}
+		n.add(neighbor)
+		n.chained = true
+		n.start()
+		n.setCut(neighbor, true)
+		n.rate(10, func() { n.send(true, false, neighbor) })
+		n.want(neighbor, "", 0)
+		n.checker.Accuse(Accusations{neighbor: true})
+		n.want(neighbor, identity.ProbeUnreachable, 2500*ms)
+		n.checker.Accuse(nil)
+		n.want(neighbor, "", 200*ms)
+		n.setCut(neighbor, false)
+		n.checker.Accuse(Accusations{neighbor: true})
+		n.want(neighbor, identity.ProbeReachable, 300*ms)
+	})
+}
+
+func TestRepliesFromAnotherNodeDoNotCount(t *testing.T) {
+	withNetwork(t, 2, ms, func(n *network) {
+		n.setCut(victim, true)
+		n.want(victim, identity.ProbeUnreachable, 3*time.Second)
+		n.checker.mu.Lock()
+		nonce := n.checker.schedule.byName[victim].nonce() - 1
+		n.checker.mu.Unlock()
+		if n.checker.Answered(netip.MustParseAddr("192.168.0.1"), nonce, time.Now()) {
+			n.Error("the reply was accepted")
+		}
+	})
+}
+
+func TestCostInALargeMesh(t *testing.T) {
+	withNetwork(t, 3000, 30*ms, func(n *network) {
+		var used []identity.NodeName
+		for i := range 1000 {
+			used = append(used, west(i))
+		}
+		time.Sleep(10 * time.Second)
+		for _, c := range []struct {
+			name string
+			each func()
+			most float64
+		}{
+			{"idle", func() {}, 25},
+			{"1,000 nodes that reply", func() { n.send(true, true, used...) }, 25},
+			{"one-way UDP to 1,000 nodes", func() { n.send(false, false, used...) }, 80},
+		} {
+			n.rate(65, c.each)
+			if rate := n.rate(60, c.each); rate > c.most {
+				n.Errorf("%s: %.0f probes per second, want at most %.0f", c.name, rate, c.most)
+			}
+		}
+		time.Sleep(time.Minute)
+		// Routine probes are a minute apart here, so traffic must reveal the failure.
+		for _, name := range used[:20] {
+			n.setCut(name, true)
+			n.send(true, true, name)
+			n.want(name, identity.ProbeUnreachable, 2*time.Second)
+		}
+
+		// A lost uplink, and its return.
+		for _, cut := range []bool{true, false} {
+			for _, name := range used {
+				n.setCut(name, cut)
+			}
+			n.rate(6, func() { n.send(true, true, used...) })
+			for _, name := range used {
+				if got := n.state(name); (got != "") != cut {
+					n.Fatalf("cut=%v: %s is %q", cut, name, got)
+				}
+			}
+		}
+	})
+}

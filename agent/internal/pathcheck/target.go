@@ -1,0 +1,185 @@
+package pathcheck
+
+import (
+	"time"
+
+	"causeway/identity"
+)
+
+const (
+	// tick is the scheduler's resolution, and the interval between probes while
+	// a node is in doubt.
+	tick = 100 * time.Millisecond
+	// lostProbes is the number of consecutive lost probes that make a node
+	// unreachable. With 5% loss in each direction, one run in 10^10 is that long.
+	// They are counted, not timed, so that a stalled agent accuses nobody.
+	lostProbes = 10
+	// lostFirstProbes replaces it for a node that has never replied, which may
+	// need a WireGuard handshake first, or not know this node yet.
+	lostFirstProbes = 25
+	// window is the number of probes for which a late reply still counts.
+	window = 32
+	// recoveryReplies is the number of consecutive replies that restore a node.
+	// It is doubled if the node failed within flapTime of its last recovery.
+	recoveryReplies = 3
+	flapTime        = time.Minute
+	// unknownRTT is assumed until a node of the cluster has replied.
+	unknownRTT = 800 * time.Millisecond
+	// slack allows for queues and scheduling, on top of the RTT.
+	slack = 150 * time.Millisecond
+)
+
+// target is the state of the path to one node. It does no I/O.
+type target struct {
+	name identity.NodeName
+	// node is nil while a restored node is not in the tables.
+	node *identity.Node
+	// key is the upper half of the probes' nonces. The lower half is their
+	// sequence number.
+	key uint32
+
+	// sent is the sequence number of the last probe, and acked the highest that
+	// was answered. sentAt is a ring, indexed by sequence number.
+	sent, acked uint32
+	sentAt      [window]time.Time
+	// rtt is the smoothed RTT, or 0 before the first reply.
+	rtt time.Duration
+	// streak counts consecutive replies.
+	streak int
+
+	// failed is when the node became unreachable, or zero if it is reachable.
+	// confirmed means that the last lostProbes probes were all lost.
+	failed    time.Time
+	confirmed bool
+	recovered time.Time
+
+	// accused is set while gossip reports a failure. A reply to a probe after
+	// accusedAt, a sequence number, refutes it.
+	accused   bool
+	accusedAt uint32
+	// checkAfter keeps the node in doubt until a later probe is answered.
+	checkAfter uint32
+	checking   bool
+
+	// sampled is set if the node is probed even without traffic.
+	sampled bool
+	// next is when a routine probe is due.
+	next    time.Time
+	traffic traffic
+}
+
+// timeout returns how long a reply may take. fallback is the RTT to assume if
+// none was measured.
+func (t *target) timeout(fallback time.Duration) time.Duration {
+	rtt := t.rtt
+	if rtt == 0 {
+		rtt = fallback
+	}
+	return rtt + rtt/4 + slack
+}
+
+// overdue reports whether at least n probes since the last reply have timed out.
+func (t *target) overdue(n uint32, timeout time.Duration, now time.Time) bool {
+	if t.sent-t.acked < n {
+		return false
+	}
+	nth := t.acked + n
+	return t.sent-nth >= window || now.Sub(t.sentAt[nth%window]) > timeout
+}
+
+// check puts the node in doubt until it replies to a new probe.
+func (t *target) check() {
+	if !t.checking {
+		t.checking, t.checkAfter = true, t.sent
+	}
+}
+
+// setAccused records whether gossip reports a failure.
+func (t *target) setAccused(accused bool) {
+	if accused == t.accused {
+		return
+	}
+	t.accused, t.accusedAt, t.next = accused, t.sent, time.Time{}
+	if accused {
+		t.checking, t.checkAfter = true, t.sent
+	}
+}
+
+// acquit discards the evidence against the node.
+func (t *target) acquit() {
+	t.acked, t.failed, t.confirmed, t.checking = t.sent, time.Time{}, false, false
+}
+
+// inDoubt reports whether the node needs a probe on every tick.
+func (t *target) inDoubt(timeout time.Duration, now time.Time) bool {
+	return !t.confirmed && (t.checking || !t.failed.IsZero() || t.overdue(1, timeout, now))
+}
+
+// expire declares the node unreachable if enough probes have timed out.
+func (t *target) expire(timeout time.Duration, now time.Time) {
+	limit := uint32(lostProbes)
+	if t.rtt == 0 && !t.accused && t.failed.IsZero() {
+		limit = lostFirstProbes
+	}
+	if t.confirmed || !t.overdue(limit, timeout, now) {
+		return
+	}
+	t.confirmed, t.streak = true, 0
+	if t.failed.IsZero() {
+		t.failed = now
+	}
+}
+
+// nonce returns the nonce of the next probe.
+func (t *target) nonce() uint64 { return uint64(t.key)<<32 | uint64(t.sent+1) }
+
+// markSent records that the next probe was sent.
+func (t *target) markSent(now time.Time) {
+	t.sent++
+	t.sentAt[t.sent%window] = now
+}
+
+// reply records the reply to a probe, unless it is a duplicate or too old. It
+// reports whether the node has recovered.
+func (t *target) reply(seq uint32, now time.Time) (recovered bool) {
+	// The differences stay correct when the sequence numbers wrap.
+	if t.sent-seq >= min(t.sent-t.acked, window) {
+		return false
+	}
+	rtt := max(now.Sub(t.sentAt[seq%window]), time.Microsecond)
+	if t.rtt == 0 {
+		t.rtt = rtt
+	}
+	t.rtt += (rtt - t.rtt) / 4
+	if seq != t.acked+1 {
+		t.streak = 0
+	}
+	t.acked, t.confirmed = seq, false
+	t.streak++
+	t.checking = t.checking && !after(seq, t.checkAfter)
+
+	needed := recoveryReplies
+	if t.failed.Sub(t.recovered) < flapTime {
+		needed *= 2
+	}
+	if t.failed.IsZero() || t.streak < needed {
+		return false
+	}
+	t.failed, t.recovered = time.Time{}, now
+	return true
+}
+
+func after(a, b uint32) bool { return int32(a-b) > 0 }
+
+// verdict returns the finding on the node. It is zero if all is well.
+func (t *target) verdict() Verdict {
+	switch {
+	case t.confirmed:
+		return Verdict{State: identity.ProbeUnreachable, Since: t.failed}
+	case !t.failed.IsZero():
+		return Verdict{State: identity.ProbePending, Since: t.failed}
+	case t.accused && after(t.acked, t.accusedAt):
+		return Verdict{State: identity.ProbeReachable}
+	}
+	return Verdict{}
+}

@@ -1,0 +1,58 @@
+package agent
+
+import (
+	"context"
+	"log/slog"
+	"net/netip"
+	"path/filepath"
+
+	"causeway/agent/api"
+	"causeway/agent/internal/pathcheck"
+	"causeway/clustermesh/table"
+	"causeway/datapath"
+	"causeway/identity"
+)
+
+// pathCheckPart probes the nodes that this node uses, and lets the results
+// override gossip in the liveness table.
+type pathCheckPart struct {
+	noClose
+	cfg      *Config
+	log      *slog.Logger
+	tables   *table.Tables
+	datapath *datapathPart
+	node     *nodePart
+	probes   *probesPart
+	gossip   *gossipPart
+
+	checker *pathcheck.Checker
+}
+
+func (p *pathCheckPart) Start(_ context.Context, r *runner) error {
+	self, echo, activity := p.node.info, p.probes.echo, p.datapath.bpf.Activity()
+	// The pods' path is preferred, because it also depends on the address map.
+	viaPods := func(n *identity.Node) bool {
+		return sameFamily(self.PodSide(), n.PodSide()) && !(self.Chained && n.Cluster == self.Cluster)
+	}
+	p.checker = pathcheck.New(pathcheck.Config{
+		Tables: p.tables, Self: self.NodeName(), Chained: p.cfg.Cluster.Chained, Log: p.log,
+		File:     filepath.Join(p.cfg.StateDir, "unreachable.json"),
+		CanProbe: func(n *identity.Node) bool { return viaPods(n) || sameFamily(self.Address, n.Address) },
+		Probe: func(n *identity.Node, nonce uint64) error {
+			if viaPods(n) {
+				return echo.SendPods(n.PodSide(), nonce, 0)
+			}
+			return echo.Send(n.Address, nonce)
+		},
+		Activity: func(f func(netip.Addr, pathcheck.Activity)) error {
+			return activity.Read(func(node netip.Addr, a datapath.NodeActivity) { f(node, pathcheck.Activity(a)) })
+		},
+		Changed: p.gossip.liveness.setVerdicts,
+	})
+	p.gossip.liveness.notify(p.checker.Accuse)
+	r.Report(api.ProblemDatapath, p.checker.Problems)
+	r.Go(p.checker.Run)
+	return nil
+}
+
+func sameFamily(a, b netip.Addr) bool { return a.IsValid() && b.IsValid() && a.Is4() == b.Is4() }
