@@ -31,7 +31,8 @@ func (dl delayLine) useLossBasedTCP() error {
 	}
 	for _, ns := range names {
 		// A pod's namespace may be in the middle of being created or deleted.
-		if err := dl.copyCongestionControl(ns); err != nil && !errors.Is(err, fs.ErrNotExist) && !errors.Is(err, unix.EINVAL) {
+		err := dl.copyCongestionControl(ns)
+		if err != nil && !errors.Is(err, fs.ErrNotExist) && !errors.Is(err, unix.EINVAL) {
 			return err
 		}
 	}

@@ -65,7 +65,8 @@ func TestDelayLinks(t *testing.T) {
 		{Options{}, "west", "east/node1", "br0 [172.29.1.11] [172.29.2.2 172.29.2.11];"},
 		{Options{NAT: NATDialOut}, "east", "west", "internet [203.0.113.33] [203.0.113.65];"},
 		{Options{NAT: NATDialOut}, "east/node1", "east/kvstore", "private1 [172.29.1.2] [172.29.1.11];"},
-		{mixed, "east", "west", "br0 [172.29.1.2 172.29.1.11] [172.29.2.2 172.29.2.11];internet [203.0.113.33] [203.0.113.65];"},
+		{mixed, "east", "west",
+			"br0 [172.29.1.2 172.29.1.11] [172.29.2.2 172.29.2.11];internet [203.0.113.33] [203.0.113.65];"},
 		{mixed, "east/node1", "north", "share a public address"},
 		{Options{NATOf: map[string]NAT{"east": NATDialOut}}, "east", "west", "has no router"},
 		{Options{}, "east", "east", "are the same"},
@@ -97,7 +98,9 @@ delay east west/node1 0
 kill node west/node2
 within 2s: no backend of west/node2 in any kernel
 `
-		for rtt, enough := range map[time.Duration]bool{0: false, 100 * time.Millisecond: false, 250 * time.Millisecond: true} {
+		for rtt, enough := range map[time.Duration]bool{
+			0: false, 100 * time.Millisecond: false, 250 * time.Millisecond: true,
+		} {
 			s, w := mustParse(t, steps, false), newFakeWorld()
 			s.Setup.Distance.RTT, w.notice = rtt, 2800*time.Millisecond
 			if err := s.run(t.Context(), w, nil); (err == nil) != enough {

@@ -59,7 +59,8 @@ From the first delay on, new TCP connections in the test-bed use CUBIC or Reno.`
 		},
 	}
 	linkFlags(cmd, &d)
-	cmd.Flags().DurationVar(&d.Queue, "queue", 0, "with --rate, how long a full queue takes to drain (default: the RTT, at least 50ms)")
+	cmd.Flags().DurationVar(&d.Queue, "queue", 0,
+		"with --rate, how long a full queue takes to drain (default: the RTT, at least 50ms)")
 	cmd.Flags().StringVar(&protocol, "protocol", "", "apply --loss and --rate only to this `PROTOCOL`: udp or tcp")
 	return cmd
 }

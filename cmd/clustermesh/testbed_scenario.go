@@ -57,7 +57,8 @@ Exit codes:
 	}
 	cmd.Flags().BoolVar(&o.Soak, "soak", false, "use the steps' longer soak durations")
 	cmd.Flags().BoolVar(&o.SameRanges, "same-ranges", false, "use the same pod and Service CIDRs in all clusters")
-	cmd.Flags().BoolVar(&o.Transit, "transit", false, "put the clusters behind NAT routers, so that they connect over transit")
+	cmd.Flags().BoolVar(&o.Transit, "transit", false,
+		"put the clusters behind NAT routers, so that they connect over transit")
 	distanceFlags(cmd, &o.Distance)
 	cmd.Flags().BoolVar(&o.Keep, "keep", false, "leave the test-bed running")
 	cmd.Flags().BoolVar(&check, "check", false, "validate the scenario without running it")
