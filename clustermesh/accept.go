@@ -25,6 +25,9 @@ func (f *Follower) put(txn statedb.WriteTxn, key string, value []byte) {
 	f.waiting.remove(key)
 	if f.scope.isOwn(key, value) {
 		f.own.keys[key] = struct{}{}
+		if f.hasRows(key) {
+			f.Journal.Delete(key) // it was another node's
+		}
 		return
 	}
 	delete(f.own.keys, key)
@@ -114,6 +117,7 @@ func (f *Follower) acceptCluster(txn statedb.WriteTxn, key string, value []byte)
 		return pending // still waiting, with nothing new for other entries
 	}
 	f.scope.set(&usable, aliases)
+	f.save(key, value)
 	f.changed = true
 	if !usable.ByAddress() {
 		return nil
@@ -163,12 +167,13 @@ func (f *Follower) acceptNode(txn statedb.WriteTxn, key string, value []byte) er
 		return err
 	}
 	f.changed = true
+	f.save(key, value)
 	return table.PutNodeAddresses(txn, f.Tables, node)
 }
 
 func (f *Follower) acceptIdentity(txn statedb.WriteTxn, key string, value []byte) error {
 	if path, ok := strings.CutPrefix(key, policy.ExportPrefix(f.Cluster)); ok {
-		return f.acceptDocument(txn, path, value)
+		return f.acceptDocument(txn, key, path, value)
 	}
 	if key == identity.DrainKey(f.Cluster) {
 		return f.acceptDrain(txn, key, value)
@@ -183,6 +188,7 @@ func (f *Follower) acceptIdentity(txn statedb.WriteTxn, key string, value []byte
 	if err := f.scope.channel(txn).CheckIdentity(id); err != nil {
 		return err
 	}
+	f.save(key, value)
 	_, err = table.Put(txn, f.Tables.Identities, id, table.Equal)
 	return err
 }
@@ -203,6 +209,7 @@ func (f *Follower) acceptAddress(txn statedb.WriteTxn, key string, value []byte)
 	if had && old.Object.Newer(address.Version) && old.Object.Node == address.Node {
 		return nil
 	}
+	f.save(key, value)
 	_, err = table.Put(txn, f.Tables.Addresses, address, table.Equal)
 	return err
 }
@@ -224,6 +231,7 @@ func (f *Follower) acceptClaim(txn statedb.WriteTxn, key string, value []byte) e
 	if !f.versions.advance(key, claim.Version) {
 		return nil
 	}
+	f.save(key, value)
 	return table.PutClaim(txn, f.Tables, claim)
 }
 
@@ -240,11 +248,13 @@ func (f *Follower) acceptService(txn statedb.WriteTxn, key string, value []byte)
 	}
 	if !f.scope.local && !service.Global {
 		// The service is local to the peer.
+		f.Journal.Delete(key)
 		return table.Remove(txn, f.Tables.Services, f.Tables.Services.Key(service))
 	}
 	if err := f.scope.translateService(&service); err != nil {
 		return err
 	}
+	f.save(key, value)
 	_, err = table.Put(txn, f.Tables.Services, service, table.Equal)
 	return err
 }
@@ -277,6 +287,7 @@ func (f *Follower) acceptSlice(txn statedb.WriteTxn, key string, value []byte) e
 	if err := table.PutSlice(txn, f.Tables, slice); err != nil {
 		return err
 	}
+	f.save(key, value)
 	if early != nil {
 		f.accepted.add(key) // partially
 	}

@@ -9,7 +9,7 @@ import (
 
 // acceptDocument stores a peer's namespace labels, or a policy that the peer
 // shares with this cluster. The policy enforcer decides whether it applies.
-func (f *Follower) acceptDocument(txn statedb.WriteTxn, path string, value []byte) error {
+func (f *Follower) acceptDocument(txn statedb.WriteTxn, key, path string, value []byte) error {
 	if f.scope.local {
 		return nil // local documents come from where they were declared
 	}
@@ -18,8 +18,10 @@ func (f *Follower) acceptDocument(txn statedb.WriteTxn, path string, value []byt
 		return err
 	}
 	if d.Kind != policy.KindNamespace && (!d.IsPolicy() || !d.SharedWith(f.Self.Cluster)) {
+		f.Journal.Delete(key)
 		return f.deleteDocument(txn, path)
 	}
+	f.save(key, value)
 	// Insert even an unchanged document: the new row confirms that a copy
 	// restored from disk is still current.
 	_, _, err = f.Tables.Documents.Insert(txn, table.NewRow(d))

@@ -13,6 +13,9 @@ func (f *Follower) acceptDrain(txn statedb.WriteTxn, key string, value []byte) e
 	if err != nil {
 		return err
 	}
+	if !f.scope.local { // the local one has its own file, from which it is republished
+		f.save(key, value)
+	}
 	_, err = table.Put(txn, f.Tables.Drains, drain, table.Equal)
 	return err
 }

@@ -18,6 +18,7 @@ import (
 
 	"causeway/clustermesh/table"
 	"causeway/identity"
+	"causeway/internal/journal"
 	"causeway/internal/kv"
 )
 
@@ -44,6 +45,15 @@ type FollowerConfig struct {
 	// after the first full listing is applied or, if etcd was empty, after a
 	// delay that lets the nodes publish their entries.
 	Synced func()
+	// Fresh omits that delay. Set it if the node has no state from an earlier run
+	// that an incomplete listing could remove.
+	Fresh bool
+	// Journal, if set, keeps the cluster's last known entries for the next run.
+	// Run closes it.
+	Journal *journal.Journal
+	// Restored is called if the journal's entries were applied because etcd was
+	// unavailable. They may be outdated, so this does not imply Synced.
+	Restored func()
 	// Own is called after each listing of the local etcd with the keys that
 	// belong to this node. Until the cluster entry exists, complete is false:
 	// the cluster's declarations are unknown, so stale keys cannot be
@@ -100,6 +110,13 @@ type Follower struct {
 	// because their owners deleted them.
 	orphans map[string]struct{}
 
+	// restoring is true while the journal is being applied. restoredKeys holds
+	// its keys until the first listing, and confirmBy is when its gossip updates
+	// expire.
+	restoring    bool
+	restoredKeys keyList
+	confirmBy    time.Time
+
 	// offeredCh wakes Run when gossip has offered an update.
 	offeredCh chan struct{}
 
@@ -108,6 +125,7 @@ type Follower struct {
 	offered   []News
 	listed    bool
 	synced    bool
+	restored  bool
 	count     int
 	held      int
 	heartbeat time.Time
@@ -140,7 +158,10 @@ func NewFollower(cfg FollowerConfig) *Follower {
 
 // State is a Follower's state, for status output.
 type State struct {
-	Synced    bool
+	Synced bool
+	// Restored is true while the entries, including Info, are the previous
+	// run's, because etcd has not synced yet.
+	Restored  bool
 	Accepted  int
 	Heartbeat time.Time
 	// Ahead is how far the heartbeat writer's clock is ahead of the local
@@ -165,16 +186,22 @@ func (f *Follower) State() State {
 	return State{
 		Synced: f.synced, Accepted: f.count, Heartbeat: f.heartbeat, Ahead: f.ahead, Lost: f.lost,
 		Held: f.held, Info: f.cluster,
-		Announced: f.announced, Overlaps: f.overlaps,
+		Announced: f.announced, Overlaps: f.overlaps, Restored: f.restored && !f.synced && f.cluster != nil,
 	}
 }
 
 // Run watches etcd until ctx is done. The tables keep their contents during an
 // etcd outage.
 func (f *Follower) Run(ctx context.Context) error {
+	defer f.Journal.Close()
 	watch := f.Store.Watch(ctx, kv.Prefix)
 	tick := time.NewTicker(waitGrace / 2)
 	defer tick.Stop()
+	started := time.Now()
+	var checkRestore <-chan time.Time
+	if f.Journal.Size() > 0 {
+		checkRestore = time.After(restorePoll)
+	}
 	for {
 		select {
 		case batch, ok := <-watch:
@@ -184,23 +211,35 @@ func (f *Follower) Run(ctx context.Context) error {
 				}
 				return nil
 			}
+			checkRestore = nil
 			if f.apply(batch); f.Applied != nil {
 				f.Applied(batch)
+			}
+		case now := <-checkRestore:
+			if f.restoreDue(now.Sub(started)) {
+				f.restore(now)
+			} else {
+				checkRestore = time.After(restorePoll)
 			}
 		case <-f.offeredCh:
 			f.applyGossip(time.Now())
 		case now := <-tick.C:
 			f.versions.expire(now, f.Store.Status().Connected && f.synced)
 			f.dropOrphans(now)
+			f.dropUnconfirmed(now)
 			f.retryConflicts()
 			f.waiting.reportOverdue(now)
 			f.reportDelayedSync(now)
+			f.Journal.Commit(f.revision)
 		}
 	}
 }
 
 // apply applies a batch to the tables in one transaction.
 func (f *Follower) apply(batch kv.Batch) {
+	if batch.Listed && !f.listed {
+		batch = f.firstListing(batch, time.Now())
+	}
 	lost := f.detectDataLoss(batch)
 	f.listing = batch.Listed
 	f.reportExported(batch)
@@ -229,7 +268,7 @@ func (f *Follower) apply(batch kv.Batch) {
 		}
 	}
 	f.retryWaiting(txn)
-	txn.Commit()
+	f.commit(txn)
 	f.report(batch)
 }
 
@@ -286,7 +325,7 @@ func (f *Follower) dropOrphans(now time.Time) {
 			f.delete(txn, key)
 		}
 	}
-	txn.Commit()
+	f.commit(txn)
 	f.report(kv.Batch{})
 }
 
@@ -297,6 +336,12 @@ func (f *Follower) reportDelayedSync(now time.Time) {
 		return
 	}
 	f.syncAt = time.Time{}
+	f.reportSynced()
+}
+
+func (f *Follower) reportSynced() {
+	f.Journal.Put(completeKey, nil)
+	f.Journal.Commit(f.revision)
 	if f.Synced != nil {
 		f.Synced()
 	}
@@ -322,10 +367,10 @@ func (f *Follower) report(batch kv.Batch) {
 	}
 	f.own.report(batch.Listed)
 	switch {
-	case first && f.empty:
+	case first && f.empty && !f.Fresh:
 		f.syncAt = time.Now().Add(orphanGrace)
-	case first && f.Synced != nil:
-		f.Synced()
+	case first:
+		f.reportSynced()
 	}
 }
 

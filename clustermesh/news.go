@@ -71,7 +71,7 @@ func (f *Follower) applyGossip(now time.Time) {
 		}
 	}
 	f.retryWaiting(txn)
-	txn.Commit()
+	f.commit(txn)
 	f.report(kv.Batch{})
 }
 

@@ -1,6 +1,7 @@
 package clustermesh
 
 import (
+	"encoding/json"
 	"maps"
 	"slices"
 	"strings"
@@ -28,6 +29,16 @@ type pendingUpdate struct {
 	identity.Version
 	withdrawn bool
 	at        time.Time
+	// restored is true if only the previous run received the update, and absent if
+	// etcd is then known not to have the key.
+	restored, absent bool
+}
+
+// savedUpdate is a pendingUpdate in the journal.
+type savedUpdate struct {
+	Node string `json:"node,omitempty"`
+	identity.Version
+	Withdrawn bool `json:"withdrawn,omitempty"`
 }
 
 // tombstone is the version of an entry that was deleted.
@@ -59,6 +70,9 @@ func (t *versionTracker) known(key string, v identity.Version, withdrawn bool) (
 	defer t.mu.Unlock()
 	if g, ok := t.tombstones[key]; ok && !v.Newer(g.Version) {
 		return true, true
+	}
+	if p := t.pending[key]; p.restored && !p.withdrawn && p.Version == v {
+		return false, false // gossip must hold it again, to withdraw it if its owner restarts without it
 	}
 	held, ok := t.version(t.cfg.Tables.DB.ReadTxn(), key)
 	if withdrawn {
@@ -125,7 +139,10 @@ func (t *versionTracker) observePut(key string, value []byte) bool {
 		return false
 	}
 	if pending && !p.Newer(stored) {
-		delete(t.pending, key)
+		t.deletePending(key)
+	} else if p.absent {
+		p.absent = false
+		t.pending[key] = p
 	}
 	if gone && stored.Newer(g.Version) {
 		delete(t.tombstones, key)
@@ -139,7 +156,10 @@ func (t *versionTracker) observeDelete(key string, now time.Time) bool {
 	t.mu.Lock()
 	p, pending := t.pending[key]
 	if pending && p.withdrawn {
-		delete(t.pending, key)
+		t.deletePending(key)
+	} else if p.restored {
+		p.absent = true
+		t.pending[key] = p
 	}
 	v, held := t.version(t.cfg.Tables.DB.ReadTxn(), key)
 	t.mu.Unlock()
@@ -176,20 +196,65 @@ func (t *versionTracker) expire(now time.Time, upToDate bool) {
 	t.mu.Lock()
 	defer t.mu.Unlock()
 	maps.DeleteFunc(t.tombstones, func(_ string, g tombstone) bool { return now.Sub(g.at) > tombstoneTTL })
-	maps.DeleteFunc(t.pending, func(_ string, p pendingUpdate) bool {
-		return p.withdrawn && upToDate && now.Sub(p.at) > orphanGrace
-	})
+	for key, p := range t.pending {
+		if p.withdrawn && upToDate && now.Sub(p.at) > orphanGrace {
+			t.deletePending(key)
+		}
+	}
 }
 
 // addPending records an applied gossip update, until etcd delivers it too.
 func (t *versionTracker) addPending(n News, now time.Time) {
 	t.mu.Lock()
 	defer t.mu.Unlock()
-	p := pendingUpdate{n.Node, n.Version, n.Withdrawn, now}
+	p := pendingUpdate{node: n.Node, Version: n.Version, withdrawn: n.Withdrawn, at: now}
 	if lb.OfClusterKey(n.Key) {
 		p.node = "" // the slice outlives the node that sent it
 	}
 	t.pending[n.Key] = p
+	if !t.scope.isExported(n.Key) {
+		value, _ := json.Marshal(savedUpdate{p.node, p.Version, p.withdrawn}) // cannot fail
+		t.cfg.Journal.Put(pendingPrefix+n.Key, value)
+	}
+}
+
+// deletePending forgets a gossip update. The caller must hold mu.
+func (t *versionTracker) deletePending(key string) {
+	delete(t.pending, key)
+	t.cfg.Journal.Delete(pendingPrefix + key)
+}
+
+// restorePending records a gossip update from the journal, so that an older
+// listing does not undo it.
+func (t *versionTracker) restorePending(key string, value []byte, now time.Time) {
+	var saved savedUpdate
+	if json.Unmarshal(value, &saved) != nil {
+		return
+	}
+	if saved.Withdrawn {
+		t.addTombstone(key, saved.Version, now)
+	}
+	t.mu.Lock()
+	defer t.mu.Unlock()
+	t.pending[key] = pendingUpdate{
+		node: saved.Node, Version: saved.Version, withdrawn: saved.Withdrawn, at: now, restored: true,
+	}
+}
+
+// endRestored forgets the restored gossip updates, and returns the keys among them
+// that etcd does not have.
+func (t *versionTracker) endRestored() (absent []string) {
+	t.mu.Lock()
+	defer t.mu.Unlock()
+	for key, p := range t.pending {
+		if p.restored {
+			t.deletePending(key)
+		}
+		if p.absent {
+			absent = append(absent, key)
+		}
+	}
+	return absent
 }
 
 func (t *versionTracker) isPending(key string) bool {
@@ -202,7 +267,7 @@ func (t *versionTracker) isPending(key string) bool {
 func (t *versionTracker) removePending(key string) {
 	t.mu.Lock()
 	defer t.mu.Unlock()
-	delete(t.pending, key)
+	t.deletePending(key)
 }
 
 // pendingOf lists a node's entries that only gossip has delivered.

@@ -107,7 +107,7 @@ func (f *Follower) retryConflicts() {
 	txn := f.writeTxn()
 	defer txn.Abort()
 	f.retryWaiting(txn)
-	txn.Commit()
+	f.commit(txn)
 	f.report(kv.Batch{})
 }
 

@@ -15,6 +15,7 @@ import (
 
 // delete removes the rows of a key that its owner withdrew.
 func (f *Follower) delete(txn statedb.WriteTxn, key string) {
+	f.Journal.Delete(key)
 	f.waiting.remove(key)
 	f.Refusals.Clear(f.Cluster, key)
 	delete(f.own.keys, key)
