@@ -90,6 +90,7 @@ type Config struct {
 type Datapath struct {
 	*Maps
 	log      *slog.Logger
+	origin   Origin
 	attacher attacher
 	pod      podPrograms
 	chained  chainedPrograms // replaces pod if Config.Chained is set
@@ -184,7 +185,7 @@ func (d *Datapath) load(cfg Config) error {
 	if err != nil {
 		return err
 	}
-	d.Maps = newMaps(maps)
+	d.Maps, d.origin = newMaps(maps), readOrigin(maps)
 	d.node, d.podSide = cfg.NodeAddress.Unmap(), cfg.PodSide.Unmap()
 	d.isChained, d.podSideOther = cfg.Chained, cfg.PodSideOther.Unmap()
 	d.tunnel, d.podMTU, d.cgroup, d.echoAnswers = cfg.VXLANIndex, cfg.PodMTU, cfg.CgroupPath, maps.EchoAnswers
