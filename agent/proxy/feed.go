@@ -47,6 +47,9 @@ type Feed struct {
 	// agent restart or etcd data loss. For a client without state, partial data
 	// is better than none.
 	Ready func(hasState bool) bool
+	// Partial, if set, reports whether the tables can update a client that has
+	// state although they are not Ready. It keeps the state that they lack.
+	Partial func() bool
 	// RTTs returns the known RTTs to other clusters.
 	RTTs func() map[string]time.Duration
 	// Derived calls done once the derived tables reflect the current gateway
@@ -119,7 +122,11 @@ func encodeLine(updates []state.Update) (line []byte, n int, err error) {
 // run sends the full state and then its changes, until ctx is done or send fails.
 func (f *Feed) run(ctx context.Context, hasState bool, send func([]state.Update) error) error {
 	first := []state.Update{{Reset: true}, {Self: &f.Self}}
-	for !f.Ready(hasState) || !hasState && f.Keys != nil && !f.Keys.Ready() {
+	ready := func() bool { return f.Ready(hasState) && (hasState || f.Keys == nil || f.Keys.Ready()) }
+	for !ready() {
+		if hasState && f.Partial != nil && f.Partial() {
+			return f.stream(ctx, first, ready, send)
+		}
 		if len(first) > 0 { // Let the reader know right away that an agent is there.
 			if err := send(first); err != nil {
 				return err
@@ -132,11 +139,14 @@ func (f *Feed) run(ctx context.Context, hasState bool, send func([]state.Update)
 			return ctx.Err()
 		}
 	}
-	return f.stream(ctx, first, send)
+	return f.stream(ctx, first, nil, send)
 }
 
 // stream sends the given updates, the tables' contents and then their changes.
-func (f *Feed) stream(ctx context.Context, updates []state.Update, send func([]state.Update) error) error {
+// If ready is not nil, Synced waits until it returns true.
+func (f *Feed) stream(
+	ctx context.Context, updates []state.Update, ready func() bool, send func([]state.Update) error,
+) error {
 	c, rows, keys := f.newL7Changes(), f.newRoutingChanges(), &keyChanges{feed: f}
 	defer rows.close()
 	var nextRTTCheck time.Time
@@ -149,8 +159,12 @@ func (f *Feed) stream(ctx context.Context, updates []state.Update, send func([]s
 			nextRTTCheck = now.Add(rttInterval)
 		}
 		updates = append(append(updates, keys.take()...), rows.take()...)
-		if round++; !synced && (round > 1 || !rows.hasPending()) {
-			updates, synced = append(updates, state.Update{Synced: true}), true
+		if ready == nil {
+			if round++; !synced && (round > 1 || !rows.hasPending()) {
+				updates, synced = append(updates, state.Update{Synced: true}), true
+			}
+		} else if ready() {
+			ready = nil // from the next round on, which reads the complete tables
 		}
 		if len(updates) > 0 {
 			if err := send(updates); err != nil {

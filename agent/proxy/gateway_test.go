@@ -295,7 +295,7 @@ func BenchmarkRouteChange(b *testing.B) {
 			}
 			sent := make(chan struct{})
 			go deriver.Run(b.Context())
-			go f.stream(b.Context(), nil, func(updates []state.Update) error {
+			go f.stream(b.Context(), nil, nil, func(updates []state.Update) error {
 				if slices.ContainsFunc(updates, func(u state.Update) bool { return u.Routing != nil }) {
 					sent <- struct{}{}
 				}

@@ -163,6 +163,7 @@ func (f *feed) trackFrontends(u *state.Update) {
 	switch {
 	case u.Reset:
 		f.pending = map[netip.AddrPort]lb.PortKey{}
+		f.problem = "" // the agent is running, although Synced may wait for etcd
 	case u.Synced:
 		if f.pending != nil {
 			f.frontends, f.pending = f.pending, nil
