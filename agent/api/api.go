@@ -167,7 +167,8 @@ type Store struct {
 	Local       bool               `json:"local"`
 	Endpoints   []string           `json:"endpoints"`
 	Connected   bool               `json:"connected"`
-	Synced      bool               `json:"synced"` // a complete listing has been applied
+	Synced      bool               `json:"synced"`             // a complete listing has been applied
+	Restored    bool               `json:"restored,omitempty"` // not synced; the previous agent's entries are in use
 	LastContact time.Time          `json:"lastContact,omitzero"`
 	LastError   string             `json:"lastError,omitempty"`
 	Revision    int64              `json:"revision"`

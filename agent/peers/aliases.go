@@ -90,7 +90,7 @@ func (p *Peers) updateAliases(ctx context.Context, c *Channel) {
 	record, state := c.Peer(), c.Follower.State()
 	key := peering.PeerKey(c.Cluster) + "/aliases"
 	switch now := state.Announced; {
-	case now == nil:
+	case now == nil || state.Restored: // the record may be newer
 	case record.Settled(*now, p.cfg.Claims.Self()) && !state.Overlaps && !c.aliasesDropped.Load():
 		c.lastAliasUpdate = time.Time{}
 		p.cfg.Refusals.Clear(c.Cluster, key)

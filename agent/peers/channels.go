@@ -74,12 +74,15 @@ type Channels struct {
 	stores map[netip.Addr]string
 	// synced holds the clusters whose entries are all in the tables.
 	synced map[identity.ClusterID]bool
+	// restored holds those whose last known entries are.
+	restored map[identity.ClusterID]bool
 }
 
 // NewChannels returns a set that contains only the local cluster's channel.
 func NewChannels(own *Channel) *Channels {
 	c := &Channels{
 		own: own, peers: map[string]*Channel{}, left: map[string]peering.Peer{}, synced: map[identity.ClusterID]bool{},
+		restored: map[identity.ClusterID]bool{},
 	}
 	c.indexStores()
 	return c
@@ -157,6 +160,22 @@ func (c *Channels) SetSynced(id identity.ClusterID) {
 	c.synced[id] = true
 }
 
+// SetRestored records that the tables hold a cluster's last known entries and the
+// rows derived from them.
+func (c *Channels) SetRestored(id identity.ClusterID) {
+	c.mu.Lock()
+	defer c.mu.Unlock()
+	c.restored[id] = true
+}
+
+// IsUsable reports whether a cluster is synced or restored. The tables then have at
+// least the state of the kernel, but only IsSynced permits pruning it.
+func (c *Channels) IsUsable(id identity.ClusterID) bool {
+	c.mu.Lock()
+	defer c.mu.Unlock()
+	return c.restored[id] || c.synced[id] || c.goneLocked(id)
+}
+
 // Settled reports whether another cluster is fully synced or is known not to be
 // a peer.
 func (c *Channels) Settled(cluster string) bool {
@@ -188,6 +207,7 @@ func (c *Channels) clearSynced(id identity.ClusterID) {
 	c.mu.Lock()
 	defer c.mu.Unlock()
 	delete(c.synced, id)
+	delete(c.restored, id)
 }
 
 // indexStores rebuilds c.stores.

@@ -215,7 +215,7 @@ func (l *linkProbe) store(ctx context.Context) checkResult {
 		return t
 	}
 	state, store := c.Follower.State(), c.Store.Status()
-	if !state.Synced || state.Info == nil {
+	if !state.Synced || state.Info == nil && !state.Lost {
 		t.err = errors.New("it responds but has not finished syncing")
 		t.cause = "a large number of entries, or a slow network"
 		t.progressing = store.Connected && !store.Denied

@@ -11,6 +11,7 @@ import (
 	"time"
 
 	"causeway/agent/api"
+	"causeway/clustermesh"
 	"causeway/clustermesh/gossip"
 	"causeway/clustermesh/peering"
 	"causeway/clustermesh/table"
@@ -100,6 +101,9 @@ func (p *Peers) describe(c *Channel, overview gossip.Overview, includeRemote boo
 	out.Gossip = p.gossipPlane(c.Cluster, overview)
 	out.Out = p.cfg.Links.Path(c.Cluster, out.Gossip.OK)
 	problem(out.Out.Problem)
+	if !out.Gossip.OK && follower.Accepted == 0 {
+		out.Gossip.Detail = fmt.Sprintf("gossip: no node of %s is known yet", c.Cluster)
+	}
 	if !out.Gossip.OK {
 		problem(out.Gossip.Detail)
 	}
@@ -297,6 +301,7 @@ func (c *Channel) State(refusals *table.Refusals, started time.Time) (api.Store,
 		Revision:   store.Revision,
 		Reconnects: store.Reconnects, Entries: follower.Accepted, Refused: refusals.Total(c.Cluster), HeartbeatAge: -1,
 		Members: store.Members, MembersAway: store.Silent, Degraded: store.Degraded, Via: store.Via, Space: store.Space,
+		Restored: follower.Restored,
 	}
 	if !follower.Heartbeat.IsZero() {
 		s.HeartbeatAge = time.Since(follower.Heartbeat).Milliseconds()
@@ -304,15 +309,18 @@ func (c *Channel) State(refusals *table.Refusals, started time.Time) (api.Store,
 	for _, finding := range store.Findings {
 		s.Findings = append(s.Findings, fmt.Sprintf("etcd of cluster %s: %s", c.Cluster, finding))
 	}
+	if lost := lostEntries(c.Cluster, follower); lost != "" {
+		s.Findings = append(s.Findings, lost) // traffic and the watch are unaffected
+	}
 	problems := slices.Clone(s.Findings)
 	switch {
 	case !store.Connected:
-		problems = append(problems, fmt.Sprintf("etcd of cluster %s: %s; using the last known state",
-			c.Cluster, cmp.Or(store.LastError, "not reached yet")+reportedBy(store.Via)))
-	case follower.Lost:
-		problems = append(problems, fmt.Sprintf(
-			"etcd of cluster %s lost its data: %d entries are kept in memory until their owners republish them",
-			c.Cluster, follower.Held))
+		problems = append(problems, fmt.Sprintf("etcd of cluster %s: %s; %s",
+			c.Cluster, cmp.Or(store.LastError, "not reached yet")+reportedBy(store.Via), stateInUse(follower)))
+	case follower.Lost: // a finding
+	case follower.Restored:
+		problems = append(problems, fmt.Sprintf("etcd of cluster %s: connected, but not synced yet; %s",
+			c.Cluster, stateInUse(follower)))
 	case !s.Synced:
 		problems = append(problems, fmt.Sprintf("etcd of cluster %s: connected, but not synced yet", c.Cluster))
 	case s.HeartbeatAge > staleHeartbeat.Milliseconds():
@@ -323,11 +331,32 @@ func (c *Channel) State(refusals *table.Refusals, started time.Time) (api.Store,
 		problems = append(problems, fmt.Sprintf(
 			"etcd of cluster %s: connected, but no heartbeat has arrived; it may not be accepting writes", c.Cluster))
 	}
-	if follower.Held > 0 && !follower.Lost {
-		problems = append(problems, fmt.Sprintf("etcd of cluster %s lost %d entries that were never deleted, so "+
+	return s, problems
+}
+
+// stateInUse describes what the node uses in place of a cluster's etcd.
+func stateInUse(follower clustermesh.State) string {
+	switch {
+	case follower.Restored:
+		return "using the last known state, saved before the agent restarted"
+	case follower.Synced:
+		return "using the last known state"
+	}
+	return "this agent has no state of that cluster, so it cannot detect failures or changes there"
+}
+
+// lostEntries describes the entries that a cluster's etcd has lost, or returns "".
+func lostEntries(cluster string, follower clustermesh.State) string {
+	switch {
+	case follower.Lost:
+		return fmt.Sprintf(
+			"etcd of cluster %s lost its data: %d entries are kept in memory until their owners republish them",
+			cluster, follower.Held)
+	case follower.Held > 0:
+		return fmt.Sprintf("etcd of cluster %s lost %d entries that were never deleted, so "+
 			"they are kept in memory: agents republish node entries and Kubernetes Services automatically; "+
 			"apply any others again",
-			c.Cluster, follower.Held))
+			cluster, follower.Held)
 	}
-	return s, problems
+	return ""
 }
