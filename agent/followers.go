@@ -18,20 +18,22 @@ import (
 // one for the local etcd.
 type followersPart struct {
 	noClose
-	cfg        *Config
-	log        *slog.Logger
-	clock      clock
-	tables     *table.Tables
-	refusals   *table.Refusals
-	roster     *clustermesh.Roster
-	store      *storePart
-	transit    *transitPart
-	datapath   *datapathPart
-	node       *nodePart
-	services   *servicesPart
-	identities *identitiesPart
-	export     *exportPart
-	prune      *prunePart
+	cfg         *Config
+	log         *slog.Logger
+	clock       clock
+	tables      *table.Tables
+	refusals    *table.Refusals
+	roster      *clustermesh.Roster
+	store       *storePart
+	transit     *transitPart
+	datapath    *datapathPart
+	node        *nodePart
+	services    *servicesPart
+	identities  *identitiesPart
+	export      *exportPart
+	prune       *prunePart
+	lastKnown   *lastKnownPart
+	gatewayRows *gatewayRowsPart
 
 	// ranges serializes rangesChanged, which every follower may call.
 	ranges sync.Mutex
@@ -54,9 +56,22 @@ func (p *followersPart) newFollower(ctx context.Context, c *peers.Channel) *clus
 		Own:      func(keys []string, complete bool) { p.node.own.Own(ctx, keys, complete) },
 		Disputed: func(keys []string) { p.node.own.Disputed(ctx, keys) },
 		Changed:  p.rangesChanged,
+		Journal:  p.lastKnown.ofChannel(c),
+		Restored: func() { p.prune.storeRestored(ctx, c) },
 	}
 	if c.Local {
 		listed := sync.OnceFunc(func() { close(p.store.listed) })
+		// Only for the local cluster: an exporter also prunes a peer's state from
+		// Kubernetes, which the maps do not show.
+		cfg.Fresh = p.datapath.bpf.Origin().Empty
+		cfg.Restored = func() {
+			if err := p.gatewayRows.rows.RestoreLastKnown(); err != nil {
+				p.log.Error("failed to restore the gateway rows; the proxies get no updates until etcd returns",
+					"error", err)
+			}
+			listed()
+			p.prune.storeRestored(ctx, c)
+		}
 		cfg.Applied = func(batch kvstore.Batch) {
 			p.identities.allocator.Observe(batch)
 			listed()
@@ -78,7 +93,7 @@ func (p *followersPart) heartbeat(ctx context.Context) error {
 	own := p.store.own()
 	return clustermesh.BeatInTurn(ctx, own.Store, p.cfg.Node.Name, p.clock.Now, func() time.Duration {
 		state := own.Follower.State()
-		if state.Info == nil {
+		if state.Info == nil || state.Restored {
 			return 0 // not yet known to be this cluster's etcd
 		}
 		return time.Since(state.Heartbeat)
@@ -101,7 +116,10 @@ func (p *followersPart) rangesChanged() {
 	p.ranges.Lock()
 	defer p.ranges.Unlock()
 	ranges := p.node.claims.Ranges()
-	unannounced := func(c *peers.Channel) bool { return c.Follower.State().Info == nil }
+	unannounced := func(c *peers.Channel) bool {
+		state := c.Follower.State()
+		return state.Info == nil || state.Restored
+	}
 	if slices.ContainsFunc(p.store.channels.All(), unannounced) {
 		earlier, err := p.datapath.bpf.Blackholes()
 		if err != nil {

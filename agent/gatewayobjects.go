@@ -36,7 +36,7 @@ func (p *gatewayObjectsPart) Start(_ context.Context, r *runner) error {
 		Ready: func() bool { return p.ready(started) },
 	})
 	r.api.Gateways = append(r.api.Gateways, objects, gatewayview.View{
-		Tables: p.tables, Listed: p.gatewayRows.rows.Listed, Announcements: p.gatewayPath.path.Announcements,
+		Tables: p.tables, Listed: p.gatewayRows.rows.Usable, Announcements: p.gatewayPath.path.Announcements,
 		Problems: objects.Problems,
 	})
 	r.Go(objects.Run)

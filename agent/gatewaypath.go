@@ -47,6 +47,7 @@ func (p *gatewayPathPart) Start(_ context.Context, r *runner) error {
 		Routes: routes, Rules: p.rules, Solicited: solicited,
 		Synced:     func() bool { return p.store.channels.IsSynced(p.cfg.Cluster.ID) },
 		Complete:   p.gatewayRows.rows.Complete,
+		Restored:   func() bool { return p.gatewayRows.rows.Restored() && p.store.channels.IsUsable(p.cfg.Cluster.ID) },
 		Guard:      services.Guard(p.cfg.Cluster.Name, p.tables, p.node.claims, p.store.channels.StoreAt),
 		SetSubnets: p.node.own.SetSubnets,
 		Reserved:   p.cfg.workloadAPIAddresses(),

@@ -86,6 +86,10 @@ func (p *gatewayProxyPart) serveFeed(ctx context.Context, r *runner) error {
 			services := p.kubernetes.synced() || !p.proxies.Serving() && time.Since(started) > peersGrace
 			return services && p.gatewayRows.rows.Whole() && p.store.synced(derived, started)
 		},
+		// The restored rows have no certificates, so the proxy must keep its own.
+		Partial: func() bool {
+			return p.gatewayRows.rows.Restored() && p.kubernetes.synced() && p.store.synced(true, started)
+		},
 	}
 	return feed.Serve(ctx, listener)
 }

@@ -14,10 +14,11 @@ import (
 // changes, it asks the reconcilers to prune.
 type gatewayRowsPart struct {
 	noClose
-	cfg    *Config
-	log    *slog.Logger
-	tables *table.Tables
-	store  *storePart
+	cfg       *Config
+	log       *slog.Logger
+	tables    *table.Tables
+	store     *storePart
+	lastKnown *lastKnownPart
 
 	rows *gatewayrows.Rows
 }
@@ -25,7 +26,7 @@ type gatewayRowsPart struct {
 func (p *gatewayRowsPart) Start(_ context.Context, r *runner) error {
 	p.rows = gatewayrows.New(gatewayrows.Config{
 		Tables: p.tables, Store: p.store.etcd, File: filepath.Join(p.cfg.StateDir, "gateway-rows.json"),
-		Changed: r.reconcilers.Prune, Log: p.log,
+		Journal: p.lastKnown.open("gateway"), Changed: r.reconcilers.Prune, Log: p.log,
 	})
 	r.Report(api.ProblemGateway, p.rows.Problems)
 	r.Go(p.rows.Run, p.rows.Keep)

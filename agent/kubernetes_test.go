@@ -123,7 +123,7 @@ func TestNothingIsStaleUntilKubernetesIsRead(t *testing.T) {
 	tabletest.Run(t, kubernetes.source.Run)
 	tabletest.Run(t, pods.manager.Run)
 
-	prune.ownStoreSynced(t.Context())
+	prune.storeSynced(t.Context(), &peers.Channel{ID: 1, Local: true})
 	<-gossip.complete // gossip need not wait
 	if store.channels.IsSynced(1) {
 		t.Error("the own cluster's entries in the kernel may be called stale before Kubernetes has been read")

@@ -20,9 +20,9 @@ const defaultBPFFS = "/sys/fs/bpf/causeway"
 const defaultStateDir = "/var/lib/causeway"
 
 // LeaveNode removes the BPF programs, maps, devices and routes that outlive an
-// agent, and stops the transit process. It assumes the default paths, and fails
-// if an agent is running. In chained mode, pod interfaces are left intact. In
-// CNI mode, pods lose connectivity.
+// agent, and its copy of the mesh's state, and stops the transit process. It
+// assumes the default paths, and fails if an agent is running. In chained mode,
+// pod interfaces are left intact. In CNI mode, pods lose connectivity.
 func LeaveNode() error {
 	if conn, err := net.Dial("unix", api.DefaultSocket); err == nil {
 		_ = conn.Close()
@@ -35,6 +35,9 @@ func LeaveNode() error {
 	// The transit process exits without its configuration.
 	if err := os.RemoveAll(transit.ConfigFile((&Config{StateDir: defaultStateDir}).transitDir())); err != nil {
 		return fmt.Errorf("stop the transit process: %w", err)
+	}
+	if err := os.RemoveAll((&Config{StateDir: defaultStateDir}).lastKnownDir()); err != nil {
+		return fmt.Errorf("remove the mesh's last known state: %w", err)
 	}
 	return os.RemoveAll(api.DefaultSocket + svidDirSuffix)
 }

@@ -42,6 +42,8 @@ type nodePart struct {
 	// claims tracks the CIDRs of all clusters.
 	claims *clustermesh.Claims
 	own    *clustermesh.Own
+	// previousIncarnation is that of the node's previous agent, or 0.
+	previousIncarnation uint64
 }
 
 func (p *nodePart) Start(_ context.Context, r *runner) error {
@@ -49,7 +51,11 @@ func (p *nodePart) Start(_ context.Context, r *runner) error {
 	if err != nil {
 		return err
 	}
-	incarnation, err := nextIncarnation(filepath.Join(p.cfg.StateDir, "incarnation"), time.Now())
+	file := filepath.Join(p.cfg.StateDir, "incarnation")
+	if p.previousIncarnation, err = lastIncarnation(file); err != nil {
+		return err
+	}
+	incarnation, err := nextIncarnation(file, time.Now())
 	if err != nil {
 		return err
 	}
@@ -120,15 +126,24 @@ func loadInstance(file string) (string, error) {
 // the clock has gone back, so that this node's new entries supersede all its
 // earlier ones.
 func nextIncarnation(file string, now time.Time) (uint64, error) {
-	next := uint64(now.UnixNano())
+	last, err := lastIncarnation(file)
+	if err != nil {
+		return 0, err
+	}
+	next := max(uint64(now.UnixNano()), last+1)
+	return next, statefile.Write(file, []byte(strconv.FormatUint(next, 10)+"\n"))
+}
+
+// lastIncarnation returns the saved incarnation, or 0 if there is no valid one.
+func lastIncarnation(file string) (uint64, error) {
 	data, err := os.ReadFile(file)
 	if err != nil && !errors.Is(err, fs.ErrNotExist) {
 		return 0, err
 	}
 	if last, err := strconv.ParseUint(strings.TrimSpace(string(data)), 10, 64); err == nil && last < math.MaxInt64 {
-		next = max(next, last+1)
+		return last, nil
 	}
-	return next, statefile.Write(file, []byte(strconv.FormatUint(next, 10)+"\n"))
+	return 0, nil
 }
 
 // loadSigningKey returns the private key with which this node signs gossip. It

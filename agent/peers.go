@@ -31,6 +31,7 @@ type peersPart struct {
 	peering     *peeringPart
 	prune       *prunePart
 	followers   *followersPart
+	lastKnown   *lastKnownPart
 
 	watches *peers.Peers
 }
@@ -63,6 +64,7 @@ func (p *peersPart) Start(ctx context.Context, r *runner) error {
 
 // changed updates the state that depends on the set of peers.
 func (p *peersPart) changed() {
+	p.lastKnown.removeFormerPeers()
 	p.transit.client.Kick()
 	p.followers.rangesChanged()
 	p.prune.pruneAll()

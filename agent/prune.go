@@ -4,22 +4,22 @@ import (
 	"context"
 
 	"causeway/agent/peers"
-	"causeway/identity"
 )
 
 // prunePart determines when a cluster's state from the previous run is stale, and
 // has the reconcilers remove it.
 type prunePart struct {
 	noClose
-	cfg        *Config
-	store      *storePart
-	transit    *transitPart
-	encryption *encryptionPart
-	node       *nodePart
-	services   *servicesPart
-	kubernetes *kubernetesPart
-	pods       *podsPart
-	gossip     *gossipPart
+	cfg         *Config
+	store       *storePart
+	transit     *transitPart
+	encryption  *encryptionPart
+	node        *nodePart
+	services    *servicesPart
+	kubernetes  *kubernetesPart
+	pods        *podsPart
+	gossip      *gossipPart
+	gatewayPath *gatewayPathPart
 
 	// pruneAll asks all reconcilers to prune.
 	pruneAll func()
@@ -30,22 +30,41 @@ func (p *prunePart) Start(_ context.Context, r *runner) error {
 	return nil
 }
 
-// storeSynced handles the completion of a channel's initial listing.
+// storeSynced handles the completion of a channel's initial listing. Any of the
+// cluster's kernel state that is not derived from it is stale.
 func (p *prunePart) storeSynced(ctx context.Context, c *peers.Channel) {
-	if c.Local {
-		p.ownStoreSynced(ctx)
-		return
-	}
-	p.markSynced(ctx, c.ID)
+	p.afterDerived(ctx, c, func() {
+		p.store.channels.SetSynced(c.ID)
+		p.transit.client.Kick()
+		p.pruneAll()
+	})
 }
 
-// ownStoreSynced handles the completion of the local etcd's initial listing. If
-// services come from Kubernetes, their kernel state from the previous run is
-// not known to be stale until Kubernetes has synced too.
-func (p *prunePart) ownStoreSynced(ctx context.Context) {
-	p.node.own.After(ctx, func() { wakeUp(p.gossip.complete) })
-	if p.kubernetes.source == nil {
-		p.markSynced(ctx, p.cfg.Cluster.ID)
+// storeRestored handles a channel's last known entries, which make nothing stale.
+func (p *prunePart) storeRestored(ctx context.Context, c *peers.Channel) {
+	p.afterDerived(ctx, c, func() {
+		p.store.channels.SetRestored(c.ID)
+		if c.Local {
+			p.transit.client.Kick()
+			p.gatewayPath.path.Again()
+		}
+	})
+}
+
+// afterDerived calls done once all rows derived from a channel's entries are in the
+// tables. If the local cluster's services come from Kubernetes, that must have
+// synced too.
+func (p *prunePart) afterDerived(ctx context.Context, c *peers.Channel, done func()) {
+	derive := func() {
+		p.node.own.After(ctx, func() {
+			p.services.balancer.After(ctx, func() { p.encryption.tunnels.After(ctx, done) })
+		})
+	}
+	if c.Local {
+		p.node.own.After(ctx, func() { wakeUp(p.gossip.complete) })
+	}
+	if !c.Local || p.kubernetes.source == nil {
+		derive()
 		return
 	}
 	go func() { // do not block the follower
@@ -56,24 +75,6 @@ func (p *prunePart) ownStoreSynced(ctx context.Context) {
 				return
 			}
 		}
-		p.markSynced(ctx, p.cfg.Cluster.ID)
+		derive()
 	}()
-}
-
-// markSynced marks a cluster as synced once all rows derived from its entries
-// are in the tables. Any of its kernel state that is not in the tables is then
-// stale.
-func (p *prunePart) markSynced(ctx context.Context, id identity.ClusterID) {
-	p.node.own.After(ctx, func() {
-		p.services.balancer.After(ctx, func() {
-			p.encryption.tunnels.After(ctx, func() { p.pruneCluster(id) })
-		})
-	})
-}
-
-// pruneCluster triggers the removal of a cluster's stale state.
-func (p *prunePart) pruneCluster(id identity.ClusterID) {
-	p.store.channels.SetSynced(id)
-	p.transit.client.Kick()
-	p.pruneAll()
 }

@@ -21,7 +21,8 @@ type storePart struct {
 
 	etcd     kvstore.Store
 	channels *peers.Channels
-	// listed is closed when the tables have the local etcd's first listing.
+	// listed is closed when the tables have the local etcd's first listing, or its
+	// last known entries.
 	listed chan struct{}
 	// resolver resolves the names of etcd's pods. It is nil if etcd does not
 	// run in Kubernetes.
@@ -57,14 +58,16 @@ func (p *storePart) own() *peers.Channel { return p.channels.Own() }
 // requests.
 const peersGrace = 15 * time.Second
 
-// synced reports whether the clusters' etcds have been read. If derived is true,
-// the rows derived from their entries must be in the tables too. Peers are
-// ignored from peersGrace after started. See proxy.Feed.Ready.
+// synced reports whether the clusters' etcds have been read, or their last known
+// entries restored. If derived is true, the rows derived from those must be in the
+// tables too. Peers are ignored from peersGrace after started. See
+// proxy.Feed.Ready.
 func (p *storePart) synced(derived bool, started time.Time) bool {
 	for _, c := range p.channels.All() {
-		synced := c.Follower.State().Synced
+		state := c.Follower.State()
+		synced := state.Synced || state.Restored
 		if derived {
-			synced = p.channels.IsSynced(c.ID)
+			synced = p.channels.IsUsable(c.ID)
 		}
 		if !synced && (c.Local || time.Since(started) < peersGrace) {
 			return false

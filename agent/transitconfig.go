@@ -125,7 +125,7 @@ func (p *transitConfigPart) derive(ctx context.Context, peers []transit.Peer) *t
 	cfg := &transit.Config{Peers: peers}
 	// An etcd that was empty counts as synced only after a grace period, which
 	// matters only if there is an earlier configuration to protect.
-	if p.store.channels.IsSynced(p.cfg.Cluster.ID) || !p.restored && p.store.own().Follower.State().Synced {
+	if p.store.channels.IsUsable(p.cfg.Cluster.ID) || !p.restored && p.store.own().Follower.State().Synced {
 		p.addCluster(ctx, cfg)
 	} else if before := p.transit.client.Config(); before != nil {
 		// The tables are incomplete, perhaps for as long as etcd is down.

@@ -34,6 +34,7 @@ func wire(cfg *Config, log *slog.Logger, clock clock, tables *table.Tables) []pa
 		upkeep        upkeepPart
 		bigTCP        bigTCPPart
 		node          nodePart
+		lastKnown     lastKnownPart
 		services      servicesPart
 		identities    identitiesPart
 		flows         flowsPart
@@ -102,6 +103,7 @@ func wire(cfg *Config, log *slog.Logger, clock clock, tables *table.Tables) []pa
 			cfg: cfg, log: log, tables: tables, nodeNumber: &nodeNumber, transit: &transit, datapath: &datapath,
 			encryption: &encryption,
 		}),
+		set(&lastKnown, lastKnownPart{cfg: cfg, log: log, store: &store, datapath: &datapath, node: &node}),
 		set(&services, servicesPart{
 			cfg: cfg, log: log, tables: tables, refusals: refusals, cilium: &cilium, store: &store, routes: &routes,
 			node: &node,
@@ -111,7 +113,7 @@ func wire(cfg *Config, log *slog.Logger, clock clock, tables *table.Tables) []pa
 		&clusterDrainPart{cfg: cfg, log: log, tables: tables, store: &store, services: &services, peers: &peers},
 		set(&flows, flowsPart{cfg: cfg, tables: tables, store: &store, node: &node, peering: &peering}),
 		set(&flowSinks, flowSinksPart{cfg: cfg, log: log, flows: &flows}),
-		set(&gatewayRows, gatewayRowsPart{cfg: cfg, log: log, tables: tables, store: &store}),
+		set(&gatewayRows, gatewayRowsPart{cfg: cfg, log: log, tables: tables, store: &store, lastKnown: &lastKnown}),
 		set(&gatewayPath, gatewayPathPart{
 			cfg: cfg, log: log, tables: tables, store: &store, datapath: &datapath, routes: &routes,
 			upkeep: &upkeep, node: &node, gatewayRows: &gatewayRows,
@@ -193,18 +195,18 @@ func wire(cfg *Config, log *slog.Logger, clock clock, tables *table.Tables) []pa
 		// their tasks immediately, so the parts that those call are above.
 		set(&prune, prunePart{
 			cfg: cfg, store: &store, transit: &transit, encryption: &encryption, node: &node, services: &services,
-			kubernetes: &kubernetes, pods: &pods, gossip: &gossip,
+			kubernetes: &kubernetes, pods: &pods, gossip: &gossip, gatewayPath: &gatewayPath,
 		}),
 		set(&followers, followersPart{
 			cfg: cfg, log: log, clock: clock, tables: tables, refusals: refusals, roster: roster, store: &store,
 			transit: &transit, datapath: &datapath, node: &node, services: &services, identities: &identities,
-			export: &export, prune: &prune,
+			export: &export, prune: &prune, lastKnown: &lastKnown, gatewayRows: &gatewayRows,
 		}),
 		&handshakesPart{encryption: &encryption},
 		set(&peers, peersPart{
 			cfg: cfg, log: log, clock: clock, tables: tables, refusals: refusals, credentials: &credentials,
 			store: &store, transit: &transit, encryption: &encryption, node: &node, probes: &probes,
-			gossip: &gossip, peering: &peering, prune: &prune, followers: &followers,
+			gossip: &gossip, peering: &peering, prune: &prune, followers: &followers, lastKnown: &lastKnown,
 		}),
 		&rosterPart{cfg: cfg, log: log, roster: roster, store: &store, peers: &peers},
 		&transitConfigPart{

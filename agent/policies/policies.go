@@ -51,7 +51,8 @@ type Config struct {
 	// File caches state from etcd, so that the agent can start while etcd is down.
 	File string
 	Mesh Mesh
-	// Listed, if set, is closed when the tables have the local etcd's first listing.
+	// Listed, if set, is closed when the tables have the local etcd's first listing,
+	// or its last known entries.
 	Listed <-chan struct{}
 	// MeshPorts and StorePorts are exempt from host firewalls.
 	MeshPorts, StorePorts []uint16

@@ -42,6 +42,9 @@ type Config struct {
 	// Synced reports whether the tables have the cluster's nodes, and Complete
 	// whether they have all gateway rows. Call Path.Again when either changes.
 	Synced, Complete func() bool
+	// Restored, if set, reports whether the tables have the last known nodes and
+	// rows instead. That is enough to elect announcers, but not to prune.
+	Restored func() bool
 	// Guard rejects addresses that are in use, such as pods' and etcd's.
 	Guard lb.Guard
 	// Reserved holds the agent's own TCP listeners that no Gateway may take over.
@@ -119,26 +122,27 @@ func (p *Path) Run(ctx context.Context) error {
 		}
 		// Check these before reading the tables, so that the snapshot is at least
 		// as new.
-		synced, complete := p.cfg.Synced(), p.cfg.Complete()
-		if !synced {
+		synced, restored := p.cfg.Synced(), p.cfg.Restored != nil && p.cfg.Restored()
+		if !synced && !restored {
 			return time.Time{}, nil
 		}
+		complete := synced && p.cfg.Complete()
 		if complete != wasComplete {
 			p.announcer.stale, wasComplete = true, complete
 		}
 		if p.announcer.stale || !due.IsZero() && !time.Now().Before(due) {
-			due = p.step(p.cfg.Tables.DB.ReadTxn(), complete)
+			due = p.step(p.cfg.Tables.DB.ReadTxn(), complete, restored)
 		}
 		return due, nil
 	})
 }
 
 // step returns when it must run again even if nothing changes.
-func (p *Path) step(read statedb.ReadTxn, complete bool) (again time.Time) {
+func (p *Path) step(read statedb.ReadTxn, complete, restored bool) (again time.Time) {
 	now := time.Now()
 	want, n := p.plan(read)
 	servingErr := p.apply(want, complete)
-	again, announcingErr := p.announcer.step(read, want, n, complete, now)
+	again, announcingErr := p.announcer.step(read, want, n, complete || restored, now)
 	setStatus(read, p.cfg.Tables.Gateways, servingErr)
 	setStatus(read, p.cfg.Tables.Announcements, announcingErr)
 

@@ -16,6 +16,7 @@ import (
 	"github.com/cilium/statedb"
 
 	"causeway/clustermesh/table"
+	"causeway/internal/journal"
 	"causeway/internal/kv"
 	"causeway/internal/routing"
 )
@@ -29,6 +30,9 @@ type Config struct {
 	Store  kv.Store
 	// File is where Keep saves rows for Restore.
 	File string
+	// Journal, if set, keeps all rows but certificates for RestoreLastKnown. Run
+	// closes it.
+	Journal *journal.Journal
 	// Changed is called after Listed or Complete has changed. It may be nil.
 	Changed func()
 	Log     *slog.Logger
@@ -43,6 +47,9 @@ type Rows struct {
 	listed       bool
 	synced       bool // etcd has routing.SyncedKey
 	everComplete bool // listed and synced have both been true
+	// restored is true if the journal's rows were restored, and restoredComplete
+	// if they had been complete.
+	restored, restoredComplete bool
 	// missing holds the rows that are in use although etcd no longer has them.
 	// They are deleted when routing.SyncedKey exists.
 	missing  map[routing.Key]struct{}
@@ -84,6 +91,11 @@ func (r *Rows) Whole() bool {
 
 // Run keeps the tables in sync with etcd until ctx is done.
 func (r *Rows) Run(ctx context.Context) error {
+	defer func() {
+		r.mu.Lock()
+		defer r.mu.Unlock()
+		r.cfg.Journal.Close()
+	}()
 	for batch := range r.cfg.Store.Watch(ctx, routing.RowsPrefix) {
 		changed, err := r.apply(batch)
 		if err != nil {
@@ -105,6 +117,9 @@ func (r *Rows) apply(batch kv.Batch) (changed bool, err error) {
 	txn := t.DB.WriteTxn(t.Gateways, t.GatewayListeners, t.GatewayRoutes, t.Announcements)
 	defer txn.Abort()
 	listed, synced := r.listed || batch.Listed, r.synced
+	if listed && !r.listed && !r.restored {
+		r.cfg.Journal.Reset()
+	}
 	for _, e := range batch.Events {
 		if e.Key == routing.SyncedKey {
 			synced = e.Kind == kv.EventPut
@@ -120,7 +135,12 @@ func (r *Rows) apply(batch kv.Batch) (changed bool, err error) {
 		if err := r.remove(txn, key); err != nil {
 			return false, err
 		}
+		r.cfg.Journal.Delete(key.String())
 	}
+	if listed && synced && !r.everComplete {
+		r.cfg.Journal.Put(routing.SyncedKey, nil)
+	}
+	r.cfg.Journal.Commit(batch.Revision) // before the kernel and the proxies change
 	txn.Commit()
 	// A certificate outlives the rows that refer to it.
 	for _, key := range gone {
@@ -148,6 +168,9 @@ func (r *Rows) event(txn statedb.WriteTxn, e kv.Event) error {
 		r.cfg.Log.Warn("gateway row rejected", "reason", err)
 		r.rejected[e.Key] = err
 		return nil
+	}
+	if change.Certificate == nil {
+		r.cfg.Journal.Put(e.Key, e.Value)
 	}
 	return r.put(txn, change)
 }

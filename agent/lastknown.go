@@ -1,0 +1,58 @@
+package agent
+
+import (
+	"context"
+	"fmt"
+	"log/slog"
+	"path/filepath"
+
+	"causeway/agent/peers"
+	"causeway/internal/journal"
+)
+
+// clusterJournalPrefix and a cluster's name are the name of its journal.
+const clusterJournalPrefix = "cluster-"
+
+// lastKnownPart owns the journals from which an agent continues if it restarts
+// while an etcd is unavailable.
+type lastKnownPart struct {
+	noClose
+	cfg      *Config
+	log      *slog.Logger
+	store    *storePart
+	datapath *datapathPart
+	node     *nodePart
+
+	// dir is nil if nothing can be saved.
+	dir *journal.Dir
+}
+
+func (c *Config) lastKnownDir() string { return filepath.Join(c.StateDir, "last-known") }
+
+func (p *lastKnownPart) Start(context.Context, *runner) (err error) {
+	const consequence = "the last known state is not saved; the agent's next start will need etcd"
+	run := journal.Run{Kernel: p.datapath.bpf.Origin().ID, Incarnation: p.node.info.Incarnation}
+	if run.Kernel == "" {
+		p.log.Warn(consequence, "error", "cannot read the boot ID or the IDs of BPF maps")
+	} else if p.dir, err = journal.OpenDir(p.cfg.lastKnownDir(), run, p.node.previousIncarnation, p.log); err != nil {
+		p.log.Warn(consequence, "error", err)
+	}
+	return nil
+}
+
+// open returns a journal that is valid only for this node and the given source.
+func (p *lastKnownPart) open(name string, source ...any) *journal.Journal {
+	self := p.node.info
+	return p.dir.Open(name, fmt.Sprintln(self.NodeName(), self.Instance, p.cfg.Kubernetes.Enabled(), source))
+}
+
+// ofChannel returns the journal of a channel's follower.
+func (p *lastKnownPart) ofChannel(c *peers.Channel) *journal.Journal {
+	record := c.Peer()
+	return p.open(clusterJournalPrefix+c.Cluster, c.ID, record.Authority, record.Connection(), record.Path)
+}
+
+// removeFormerPeers removes the journals of the clusters that are not watched.
+func (p *lastKnownPart) removeFormerPeers() {
+	p.dir.Retain(clusterJournalPrefix, func(cluster string) bool { return p.store.channels.Get(cluster) != nil })
+}
