@@ -43,7 +43,8 @@ func (p *lastKnownPart) Start(context.Context, *runner) (err error) {
 // open returns a journal that is valid only for this node and the given source.
 func (p *lastKnownPart) open(name string, source ...any) *journal.Journal {
 	self := p.node.info
-	return p.dir.Open(name, fmt.Sprintln(self.NodeName(), self.Instance, p.cfg.Kubernetes.Enabled(), source))
+	owner := append([]any{self.NodeName(), self.Instance, p.cfg.Kubernetes.Enabled()}, source...)
+	return p.dir.Open(name, fmt.Sprintln(owner...))
 }
 
 // ofChannel returns the journal of a channel's follower.

@@ -194,7 +194,8 @@ func TestEveryKindOfRowIsRestored(t *testing.T) {
 		r.restart(false)
 		tb, txn := r.tables, r.tables.DB.ReadTxn()
 		got := []int{
-			tb.Nodes.NumObjects(txn), tb.Services.NumObjects(txn), tb.Identities.NumObjects(txn), tb.Drains.NumObjects(txn),
+			tb.Nodes.NumObjects(txn), tb.Services.NumObjects(txn), tb.Identities.NumObjects(txn),
+			tb.Drains.NumObjects(txn),
 		}
 		if !slices.Equal(got, []int{2, 1, 1, 1}) {
 			t.Errorf("nodes, services, identities and drains: %v", got)

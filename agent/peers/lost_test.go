@@ -42,8 +42,10 @@ func TestStatusOfAPeerWhoseEtcdIsAwayOrHasLostEntries(t *testing.T) {
 			t.Helper()
 			synctest.Wait()
 			_, problems := c.State(p.cfg.Refusals, time.Now())
-			if why := p.storeProblem(c); len(problems) != 1 || !strings.Contains(problems[0], problem) || (why == "") != connected {
-				t.Errorf("problems %q, not connected because of %q; want %q, connected %v", problems, why, problem, connected)
+			why := p.storeProblem(c)
+			if len(problems) != 1 || !strings.Contains(problems[0], problem) || (why == "") != connected {
+				t.Errorf("problems %q, not connected because of %q; want %q, connected %v",
+					problems, why, problem, connected)
 			}
 		}
 		expect("has no state of that cluster", false)

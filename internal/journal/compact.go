@@ -87,7 +87,8 @@ func (j *Journal) finishCompaction() error {
 		return c.err
 	}
 	tail := h.length - c.upTo
-	if _, err := io.CopyN(io.NewOffsetWriter(c.to, c.length), io.NewSectionReader(c.from, c.upTo, tail), tail); err != nil {
+	records := io.NewSectionReader(c.from, c.upTo, tail)
+	if _, err := io.CopyN(io.NewOffsetWriter(c.to, c.length), records, tail); err != nil {
 		return err
 	}
 	h.length = c.length + tail

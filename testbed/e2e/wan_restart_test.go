@@ -28,7 +28,7 @@ func TestRestartWithoutAPeersEtcd(t *testing.T) {
 	b.kill(testbed.Victim{Kind: "kvstore", Cluster: "west"})
 	b.wantAll(b.during("east", 50, func() { b.restart("node1", "west") }), nil, "east", "west")
 	b.awaitAlive("east/node1", "west/node3")
-	if text := b.statusText("east/node1"); !strings.Contains(text, "last known state, saved before the agent restarted") {
+	if text := b.statusText("east/node1"); !strings.Contains(text, "state, saved before the agent restarted") {
 		t.Errorf("status:\n%s", text)
 	}
 

@@ -44,7 +44,8 @@ func TestLastKnownRowsAreRestoredWithoutCertificates(t *testing.T) {
 		remove(c)
 		n.expect("after a deletion", true, "a b", "")
 		n.store.Disconnect()
-		if saved, err := os.ReadFile(filepath.Join(path, "gateway")); err != nil || bytes.Contains(saved, []byte(privateKey)) {
+		saved, err := os.ReadFile(filepath.Join(path, "gateway"))
+		if err != nil || bytes.Contains(saved, []byte(privateKey)) {
 			t.Errorf("the journal is missing (%v) or has a private key", err)
 		}
 
