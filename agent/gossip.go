@@ -60,6 +60,7 @@ func (p *gossipPart) Start(_ context.Context, r *runner) (err error) {
 		SigningKey: p.node.signingKey, Incarnation: p.node.info.Incarnation, Draining: drained,
 		Echo: p.probes.echo.Send, LinkDown: p.probes.linkDown,
 		Deliver: p.deliver, Settled: p.settled, Known: p.known, Changed: p.liveness.setGossip,
+		OwnView:     p.liveness.row,
 		RingChanged: func(gossip.Ring) { wakeUp(p.ringChanged) }, Dialer: kvstore.NewDialer(),
 		Refused: p.refusals.AddMessage, Log: p.log.With("from", "gossip"),
 	})

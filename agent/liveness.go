@@ -83,6 +83,15 @@ func (l *livenessWriter) write(nodes []identity.Liveness, clusters []identity.Re
 	return nil
 }
 
+// row returns a node's merged row, or the zero value. It takes no lock.
+func (l *livenessWriter) row(node identity.NodeName) identity.Liveness {
+	t := l.tables
+	if row, _, ok := t.Liveness.Get(t.DB.ReadTxn(), t.Liveness.ByKey(node.String())); ok {
+		return row.Object
+	}
+	return identity.Liveness{}
+}
+
 func (l *livenessWriter) problems() []string {
 	l.mu.Lock()
 	defer l.mu.Unlock()

@@ -50,6 +50,7 @@ func (p *pathCheckPart) Start(_ context.Context, r *runner) error {
 		Changed: p.gossip.liveness.setVerdicts,
 	})
 	p.gossip.liveness.notify(p.checker.Accuse)
+	r.api.PathCheck = func() api.PathCheck { return api.PathCheck(p.checker.Stats()) }
 	r.Report(api.ProblemDatapath, p.checker.Problems)
 	r.Go(p.checker.Run)
 	return nil

@@ -25,6 +25,7 @@ type probesPart struct {
 	node       *nodePart
 	gossip     *gossipPart    `start:"later"`
 	pathCheck  *pathCheckPart `start:"later"`
+	outages    *outagesPart   `start:"later"`
 
 	echo      *datapath.Echo
 	closeEcho func()
@@ -39,7 +40,9 @@ func (p *probesPart) Start(_ context.Context, r *runner) (err error) {
 	enc, ports := p.encryption.enc, p.encryption.ports
 	p.links = links.New(links.Config{
 		Tables: p.tables, Self: p.node.info.NodeName(), Echo: p.echo, MTU: enc.MTU(), MTUTo: enc.MTUTo,
-		LinkDown: p.linkDown, Narrowed: p.encryption.tunnels.SetMTU, Renew: enc.Renew, Closed: ports.Closed,
+		LinkDown: p.linkDown, Narrowed: p.encryption.tunnels.SetMTU, Renew: enc.Renew,
+		Closed: func(n identity.Node, _ time.Time) string { return p.outages.monitor.Blocked(n.Cluster) },
+		Doubt:  func(n identity.NodeName) { p.pathCheck.checker.Doubt(n) },
 	})
 	own := &links.Own{
 		Cluster: p.cfg.Cluster.Name, Links: p.links, Ports: ports, Gossip: p.cfg.Gossip.Port,

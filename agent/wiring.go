@@ -51,6 +51,7 @@ func wire(cfg *Config, log *slog.Logger, clock clock, tables *table.Tables) []pa
 		probes        probesPart
 		gossip        gossipPart
 		pathCheck     pathCheckPart
+		outages       outagesPart
 		keyring       keyringPart
 		peering       peeringPart
 		gatewayProxy  gatewayProxyPart
@@ -157,7 +158,7 @@ func wire(cfg *Config, log *slog.Logger, clock clock, tables *table.Tables) []pa
 		// Create the protocols between nodes and between clusters.
 		set(&probes, probesPart{
 			cfg: cfg, tables: tables, transit: &transit, datapath: &datapath, encryption: &encryption, node: &node,
-			gossip: &gossip, pathCheck: &pathCheck,
+			gossip: &gossip, pathCheck: &pathCheck, outages: &outages,
 		}),
 		set(&gossip, gossipPart{
 			cfg: cfg, log: log, tables: tables, refusals: refusals, store: &store, node: &node, export: &export,
@@ -166,6 +167,7 @@ func wire(cfg *Config, log *slog.Logger, clock clock, tables *table.Tables) []pa
 		set(&pathCheck, pathCheckPart{
 			cfg: cfg, log: log, tables: tables, datapath: &datapath, node: &node, probes: &probes, gossip: &gossip,
 		}),
+		set(&outages, outagesPart{cfg: cfg, tables: tables, encryption: &encryption, probes: &probes, gossip: &gossip}),
 		set(&keyring, keyringPart{cfg: cfg, log: log, store: &store, gossip: &gossip}),
 		&revokedPart{cfg: cfg, store: &store, gossip: &gossip},
 		&transitLinksPart{log: log, transit: &transit, encryption: &encryption, gossip: &gossip},

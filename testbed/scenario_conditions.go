@@ -266,6 +266,9 @@ func clusterState(m *api.Members, cluster string, states []string) string {
 func makeNothingQuarantined(a arguments, s *Setup) (condition, error) {
 	return aboutViews(a[0], s, func(_ *sight, m *api.Members) string {
 		for _, n := range m.Nodes {
+			if n.Quarantined && !n.Accused && !n.ProbeFailed.IsZero() {
+				return fmt.Sprintf("has %v quarantined, because its own probes do not reach it", n.NodeName())
+			}
 			if n.Quarantined {
 				return fmt.Sprintf("has %v quarantined as %s%s", n.NodeName(), n.State, because(n.Reason))
 			}

@@ -26,6 +26,7 @@ var remedies = map[string]remedy{
 	api.ProblemL7Proxy:          {"A proxy is not running", "Read the log that the message names.", "l7 stats"},
 	api.ProblemListen:           {"A port is in use", "Stop the process that holds it.", "status --verbose"},
 	api.ProblemBlocked:          {"Traffic between nodes is blocked", "Open the port between all nodes, in both directions.", "members"},
+	api.ProblemUnreachable:      {"Some nodes cannot reach each other", "Check the routes and firewall rules between them.", "troubleshoot"},
 	api.ProblemMapFull:          {"A BPF map is full", "Raise its size, or remove pods or Services. Existing entries keep working.", "status"},
 	api.ProblemNotApplied:       {"A change is not applied", "Check for a full BPF map or an unavailable etcd.", "status --verbose"},
 	api.ProblemPeer:             {"A peer is disconnected", "Find the first layer that fails.", "troubleshoot"},

@@ -247,6 +247,11 @@ type Status struct {
 	Announcements []Announcement `json:"announcements,omitempty"`
 	// Drained lists the drained clusters, which may include the local one.
 	Drained []identity.Drain `json:"drained,omitempty"`
+	// Unreachable lists the node pairs whose path is broken: this node's, and then
+	// those that other nodes of its cluster report.
+	Unreachable []Unreachable `json:"unreachable,omitempty"`
+	// PathCheck is absent in earlier releases.
+	PathCheck PathCheck `json:"pathCheck,omitzero"`
 	// Maps holds the use of the BPF maps that grow with the mesh.
 	Maps []MapUsage `json:"maps,omitempty"`
 	// Credentials describes how this node authenticates to its cluster's etcd.

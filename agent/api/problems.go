@@ -34,6 +34,8 @@ const (
 	ProblemFailOpen      = "service-fail-open"
 	ProblemIPFamily      = "service-ip-family"
 	ProblemTransit       = "transit-failing"
+	// ProblemUnreachable names pairs of live nodes that cannot reach each other.
+	ProblemUnreachable = "node-unreachable"
 	// ProblemWorkloadIdentity concerns SVIDs and trust bundles.
 	ProblemWorkloadIdentity = "workload-identity"
 	// ProblemOther is the ID of a problem whose source declares none.

@@ -36,6 +36,7 @@ const (
 type link struct {
 	*Links
 	cluster   string
+	inOutage  map[identity.NodeName]bool // see trackOutage
 	cancel    context.CancelFunc
 	done      chan struct{}
 	mtuSearch mtuSearchState
@@ -117,6 +118,7 @@ func (l *link) run(ctx context.Context) {
 		if len(nodes) > 0 {
 			l.retainNodes(nodes)
 			l.probe(ctx, nodes[n%len(nodes)], interval)
+			l.trackOutage(nodes)
 			l.tryRaiseMTU(ctx, nodes)
 			silent = l.renewIfSilent(nodes, silent)
 		}

@@ -50,8 +50,10 @@ type Config struct {
 	// handshake since the given time.
 	Renew func(node identity.NodeName, since time.Time)
 	// Closed describes a node's blocked UDP ports, given the time of its last
-	// reply.
+	// reply. It returns "" if there is no evidence against any.
 	Closed func(n identity.Node, heard time.Time) string
+	// Doubt, if non-nil, is called with a node that did not reply to an echo.
+	Doubt func(identity.NodeName)
 }
 
 // Links monitors the data paths to peers. It is safe for concurrent use.

@@ -56,13 +56,15 @@ type ownPath struct {
 func (o *Own) Run(ctx context.Context) error {
 	for round := 0; ctx.Err() == nil; round++ {
 		var all sync.WaitGroup
-		for _, p := range o.syncPaths(o.Links.NodesToAsk(o.Cluster)) {
+		began := time.Now()
+		for _, p := range o.syncPaths(o.reachableNodes()) {
 			all.Go(func() { o.probe(ctx, p) })
 			if round%gossipProbeRounds == 0 || o.gossipProbeFailed(p) {
 				all.Go(func() { o.probeGossip(ctx, p) })
 			}
 		}
 		all.Wait()
+		o.doubtSilent(began)
 		select {
 		case <-time.After(ownInterval):
 		case <-ctx.Done():
@@ -129,7 +131,8 @@ func (o *Own) Problems() (list []string) {
 	o.mu.Lock()
 	paths := make([]ownPath, 0, len(o.paths))
 	for name, p := range o.paths {
-		if slices.ContainsFunc(alive, func(n identity.Node) bool { return n.NodeName() == name }) {
+		if slices.ContainsFunc(alive, func(n identity.Node) bool { return n.NodeName() == name }) &&
+			!o.Links.unreachable(name) {
 			paths = append(paths, *p)
 		}
 	}

@@ -39,9 +39,13 @@ func (ls *Links) Path(cluster string, gossips bool) api.Path {
 			"although the transit link is up; run clustermesh status on that node",
 			s.node.NodeName(), lastReplyText(s.lastReply, now))
 	case s.silent(now):
-		path.Problem = fmt.Sprintf("data path: no reply through the tunnel from %s (%s); "+
-			"%s must be open between the nodes of both clusters, in both directions",
-			s.node.NodeName(), lastReplyText(s.lastReply, now), ls.cfg.Closed(s.node, s.lastReply))
+		path.Problem = fmt.Sprintf("data path: no reply through the tunnel from %s (%s)",
+			s.node.NodeName(), lastReplyText(s.lastReply, now))
+		ports := ls.cfg.Closed(s.node, s.lastReply)
+		if ports == "" {
+			break
+		}
+		path.Problem += "; " + ports + " must be open between the nodes of both clusters, in both directions"
 		if gossips {
 			path.Problem += "; other traffic gets through, so it is being filtered"
 		}

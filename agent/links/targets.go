@@ -20,7 +20,7 @@ type targetCache struct {
 }
 
 // NodesToAsk returns the nodes to probe in a cluster, excluding this node. It
-// prefers live nodes, and the selection differs for each probing node.
+// prefers reachable nodes, and the selection differs for each probing node.
 func (ls *Links) NodesToAsk(cluster string) []identity.Node {
 	c, t := &ls.targets, ls.cfg.Tables
 	c.mu.Lock()
@@ -55,7 +55,7 @@ func (ls *Links) selectNodes(txn statedb.ReadTxn, cluster string) []identity.Nod
 		if liveness, _, ok := ls.cfg.Tables.Liveness.Get(txn,
 			ls.cfg.Tables.Liveness.ByKey(row.Object.NodeName().String())); ok {
 			c.dead = liveness.Object.State == identity.NodeDead || liveness.Object.State == identity.NodeSuspect ||
-				liveness.Object.State == identity.NodeLeft
+				liveness.Object.State == identity.NodeLeft || !liveness.Object.ProbeFailed.IsZero()
 		}
 		all = append(all, c)
 	}

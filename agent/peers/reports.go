@@ -74,12 +74,12 @@ func (p *Peers) startQuery(c *Channel) (running chan struct{}, needed bool) {
 		// A peer that has just died must not delay every status until the timeout.
 		return r.running, (r.stale() || r.err == nil) && time.Since(r.queryStart) < reportWait
 	}
-	if time.Since(r.queryEnd) < reportCacheTTL || p.stopped {
+	if time.Since(r.queryEnd) < r.cacheTTL() || p.stopped {
 		return nil, false
 	}
 	r.running, r.queryStart = make(chan struct{}), time.Now()
 	p.queries.Go(func() { p.fetchReport(peer, r) })
-	return r.running, r.stale() || r.err == nil
+	return r.running, r.stale() || r.err == nil || len(r.portFailures) > 0
 }
 
 // fetchReport queries a peer and probes its TCP ports.

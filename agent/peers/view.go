@@ -104,6 +104,9 @@ func (p *Peers) describe(c *Channel, overview gossip.Overview, includeRemote boo
 	if !out.Gossip.OK && follower.Accepted == 0 {
 		out.Gossip.Detail = fmt.Sprintf("gossip: no node of %s is known yet", c.Cluster)
 	}
+	if silent(out.Out) {
+		out.Gossip.Detail, last.portFailures = withoutPortAdvice(out.Gossip.Detail), nil
+	}
 	if !out.Gossip.OK {
 		problem(out.Gossip.Detail)
 	}
@@ -114,8 +117,9 @@ func (p *Peers) describe(c *Channel, overview gossip.Overview, includeRemote boo
 		}
 	}
 	if includeRemote {
-		out.In = p.inboundPath(c, last)
-		problem(out.In.Problem)
+		if out.In = p.inbound(c, last, out.Out); !silent(out.In) || !silent(out.Out) {
+			problem(out.In.Problem)
+		}
 	}
 	out.Nodes = len(overviewNodes(overview, c.Cluster))
 	switch {
@@ -212,6 +216,8 @@ func (p *Peers) gossipPlane(cluster string, o gossip.Overview) api.Plane {
 		}
 	}
 	switch {
+	case reach.State == identity.Unreachable && refuted(reach, o):
+		return api.Plane{OK: true, Detail: reach.Reason + ", but this node reaches it"}
 	case reach.State == identity.Unreachable || reach.State == identity.ReachControlPlaneDown:
 		return api.Plane{Detail: fmt.Sprintf("gossip: %s is %s: %s", cluster, reach.State,
 			cmp.Or(reach.Reason, "none of its nodes responds"))}

@@ -13,15 +13,14 @@ func (s *Server) members() (api.Members, []<-chan struct{}, error) {
 	read := s.read()
 	_, c1 := s.Tables.Liveness.AllWatch(read)
 	_, c2 := s.Tables.Reaches.AllWatch(read)
-	return s.overview(), []<-chan struct{}{c1, c2}, nil
+	return s.membersOf(s.Gossip.Overview()), []<-chan struct{}{c1, c2}, nil
 }
 
-func (s *Server) overview() api.Members {
+func (s *Server) membersOf(o gossip.Overview) api.Members {
 	m := api.Members{
 		Pools: []api.Pool{}, Speakers: map[string][]string{}, Nodes: []api.NodeLiveness{},
 		Clusters: []identity.Reach{}, Transitions: []api.Transition{},
 	}
-	o := s.Gossip.Overview()
 	self := s.Node.NodeName()
 	m.Enabled, m.Speakers = true, o.Speakers
 	m.Clusters = append(m.Clusters, o.Clusters...)

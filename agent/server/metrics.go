@@ -65,7 +65,7 @@ var (
 		metricWireGuardRepairs, metricNetworkRepairs, metricFallbacks, metricResets, metricAnnounced,
 		metricRoundTrip, metricLost, metricLag, metricStores, metricMembers, metricCerts, metricBackends,
 		metricPath, metricTransitUp, metricTransitNodes, metricTransitLinks, metricTransitBytes, metricTransitDenied,
-		metricMapEntries, metricMapCapacity, metricMapWaiting,
+		metricMapEntries, metricMapCapacity, metricMapWaiting, metricUnreachable, metricWatched, metricProbes,
 		metricSVIDRequests, metricSVIDs, metricSVIDExpiry, metricWorkloadCA, metricTrustRoots, metricSVIDRejected,
 	}
 )
@@ -107,6 +107,7 @@ func (c collector) Collect(out chan<- prometheus.Metric) {
 	e := emitter(out)
 	e.agent(s)
 	e.mesh(s)
+	e.pathCheck(&s.status)
 	e.transit(&s.status)
 	e.maps(s.status.Maps)
 	e.encryption(s)

@@ -89,6 +89,10 @@ type Rooms struct {
 	Exporter   func() *api.Exporter
 	// Transit may be nil.
 	Transit func() transit.Status
+	// Unreachable returns Status.Unreachable, given the other nodes' reports. It and
+	// PathCheck may be nil.
+	Unreachable func(map[identity.NodeName][]gossip.UnreachableNodes) []api.Unreachable
+	PathCheck   func() api.PathCheck
 	// BigTCP may be nil.
 	BigTCP func() api.BigTCP
 	// Announcements may be nil.

@@ -28,7 +28,7 @@ const maxPendingTime = 20 * time.Second
 func (s *Server) read() statedb.ReadTxn { return s.Tables.DB.ReadTxn() }
 
 func (s *Server) status() (api.Status, []<-chan struct{}, error) {
-	txn := s.read()
+	txn, overview := s.read(), s.Gossip.Overview()
 	out := api.Status{
 		Problems: []string{}, Version: s.Version,
 		Cluster: s.Node.Cluster, ClusterID: s.Node.ClusterID, Node: s.Node.Name,
@@ -36,9 +36,10 @@ func (s *Server) status() (api.Status, []<-chan struct{}, error) {
 		Datapath: api.Datapath{
 			Attach: s.Datapath.Attach(), Device: cmp.Or(s.Device, tunnel.DefaultName), PodMTU: s.Node.MTU,
 		},
-		Gossip: s.overview(),
+		Gossip: s.membersOf(overview),
 		Tables: map[string]api.Table{},
 	}
+	s.addUnreachable(&out, overview)
 	if self, ok := s.Tables.KnownNodes(txn).ByName(s.Node.NodeName()); ok && self.Numbered() {
 		out.NodeNumber, out.PodRanges = self.Number, self.Ranges.RealRanges()
 	}
@@ -77,6 +78,7 @@ func (s *Server) status() (api.Status, []<-chan struct{}, error) {
 			continue // listed, but not a problem: the operator should disconnect it here too
 		}
 		for _, why := range p.Why {
+			why = briefly(&out, p.Name, why)
 			out.AddProblems(api.ProblemPeer, fmt.Sprintf("peer %s is %s: %s", p.Name, p.State, why))
 		}
 	}

@@ -153,8 +153,10 @@ func namedNodes(nodes []api.EncryptionNode) string {
 }
 
 // alive reports whether a node is known to be up. Nodes are marked dead by their
-// own cluster, so their state is out of date once all of its agents are silent.
+// own cluster, so their state is out of date once all of its agents are silent. A
+// node that probes do not reach is reported with the evidence elsewhere.
 func (e *Encryption) alive(txn statedb.ReadTxn, n api.EncryptionNode) bool {
 	liveness, _, ok := e.cfg.Tables.Liveness.Get(txn, e.cfg.Tables.Liveness.ByKey(n.Cluster+"/"+n.Node))
-	return ok && liveness.Object.State == identity.NodeAlive && e.isReachable(liveness.Object.NodeName())
+	return ok && liveness.Object.State == identity.NodeAlive && liveness.Object.ProbeFailed.IsZero() &&
+		e.isReachable(liveness.Object.NodeName())
 }

@@ -57,6 +57,9 @@ type Config struct {
 	Known func(Entry) (known, gone bool)
 	// Changed receives all rows whenever one changes. Calls are serialized.
 	Changed func([]identity.Liveness, []identity.Reach)
+	// OwnView, if not nil, returns a node's row with the findings of this node's
+	// own probes, for Overview. It must not block.
+	OwnView func(identity.NodeName) identity.Liveness
 	// Refused is called with the reason when a cluster's message is rejected.
 	Refused func(cluster, key string, reason error)
 	// RingChanged, if not nil, is called when a command on this node changes
@@ -139,6 +142,8 @@ type Gossip struct {
 
 	// early holds deltas whose signer is not in the directory yet.
 	early map[string]Delta
+	// report is this node's list of unreachable nodes.
+	report pendingReport
 	// dirty is true if the rows must be recomputed.
 	dirty bool
 	// lastMaintenance is when maintenance last ran. It runs more often until

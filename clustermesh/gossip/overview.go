@@ -26,6 +26,8 @@ type Overview struct {
 	// Keys lists the gossip keys by fingerprint, primary key first, with the
 	// number of live nodes that hold and use each.
 	Keys []KeyView
+	// Unreachable has the reports of this cluster's other live nodes.
+	Unreachable map[identity.NodeName][]UnreachableNodes
 	// Problems describes current problems, one sentence each.
 	Problems []string
 }
@@ -84,7 +86,8 @@ func (g *Gossip) Overview() Overview {
 		}
 	}
 	rows, reaches := g.reporter.snapshot()
-	o.Clusters = reaches
+	refuted := g.applyOwnView(rows, reaches)
+	o.Clusters, o.Unreachable = reaches, g.reports()
 	members := g.pools.allMembers()
 	for _, row := range rows {
 		node := g.overviewOf(row, members, now)
@@ -104,7 +107,7 @@ func (g *Gossip) Overview() Overview {
 		}
 	}
 	o.Keys = g.keys.views()
-	o.Problems = append(o.Problems, livenessProblems(rows, reaches)...)
+	o.Problems = append(o.Problems, livenessProblems(rows, reaches, refuted)...)
 	return o
 }
 
@@ -179,12 +182,11 @@ func (g *Gossip) blockedBy() map[string][]string {
 }
 
 // livenessProblems describes the unhealthy nodes and clusters.
-func livenessProblems(rows []identity.Liveness, reaches []identity.Reach) (problems []string) {
+func livenessProblems(rows []identity.Liveness, reaches []identity.Reach, refuted map[string]int) (problems []string) {
 	for _, r := range reaches {
 		switch r.State {
 		case identity.Unreachable:
-			problems = append(problems,
-				fmt.Sprintf("cluster %s is unreachable: %s; its backends get no new connections", r.Cluster, r.Reason))
+			problems = append(problems, clusterProblem(r, refuted[r.Cluster]))
 		case identity.ReachControlPlaneDown:
 			problems = append(problems, fmt.Sprintf("cluster %s: %s, so its backends stay in service",
 				r.Cluster, r.Reason))
@@ -193,8 +195,7 @@ func livenessProblems(rows []identity.Liveness, reaches []identity.Reach) (probl
 	for _, row := range rows {
 		switch row.State {
 		case identity.NodeSuspect, identity.NodeDead:
-			problems = append(problems, fmt.Sprintf("node %s is %s: %s; its backends get no new connections",
-				row.NodeName(), row.State, row.Reason))
+			problems = append(problems, nodeProblem(row))
 		case identity.NodeAgentDown:
 			problems = append(problems, fmt.Sprintf("node %s: agent-down, %s, so its backends stay in service",
 				row.NodeName(), row.Reason))

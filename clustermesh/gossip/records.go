@@ -31,6 +31,8 @@ type facts struct {
 	// a speaker over UDP, although TCP and indirect probes show that they are
 	// alive.
 	Blocked []string `cbor:"12,keyasint,omitempty"`
+	// Unreachable lists the nodes that this node's own probes do not reach.
+	Unreachable []UnreachableNodes `cbor:"30,keyasint,omitempty"`
 	// Coordinate is a speaker's Vivaldi network coordinate (Dabek et al.,
 	// 2004), as computed by serf/coordinate.
 	Coordinate *coordinateWire `cbor:"8,keyasint,omitempty"`

@@ -3,6 +3,7 @@ package main
 import (
 	"cmp"
 	"fmt"
+	"maps"
 	"slices"
 	"strings"
 
@@ -29,7 +30,10 @@ Node states:
 Cluster states:
   reachable           healthy
   control-plane-down  only the datapath responds; backends stay in service
-  unreachable         no response to most local speakers; backends get no new connections`,
+  unreachable         no response to most local speakers; backends get no new connections
+
+This node's own probes override these states for its connections. IN SERVICE shows the
+result, and STATE says where they disagree.`,
 		example: `  clustermesh members
   clustermesh members --node east/node1 --watch
   clustermesh members -o json | jq '.nodes[] | select(.state != "alive")'`,
@@ -84,7 +88,9 @@ func lifeTable(p *printer, m *api.Members) *table {
 			role = "here"
 		}
 		since := ""
-		if !n.Since.IsZero() {
+		if !n.ProbeFailed.IsZero() && !n.Accused {
+			since = p.age(n.ProbeFailed) + " ago"
+		} else if !n.Since.IsZero() {
 			since = p.age(n.Since) + " ago"
 		}
 		t.add(n.Cluster+"/"+n.Node, n.Address, role, rtt(n.RTT), since, yes(!n.Quarantined), lifeState(n, m.Clusters))
@@ -97,8 +103,15 @@ func lifeState(n api.NodeLiveness, clusters []identity.Reach) string {
 	state := string(n.State)
 	// Only a node's own cluster can report its failure.
 	unreachable := func(c identity.Reach) bool { return c.Cluster == n.Cluster && c.State == identity.Unreachable }
-	if n.State == identity.NodeAlive && slices.ContainsFunc(clusters, unreachable) {
+	switch {
+	case n.Probe == identity.ProbeReachable && n.State == identity.NodeAlive:
+		n.Reason = "most speakers have lost it, but this node reaches it"
+	case n.Probe == identity.ProbeReachable:
+		state += ", but this node reaches it"
+	case n.State == identity.NodeAlive && slices.ContainsFunc(clusters, unreachable):
 		state = "unknown"
+	case !n.ProbeFailed.IsZero() && !n.Accused && n.State != identity.NodeLeft:
+		state += ", unreachable from this node"
 	}
 	if n.Draining && n.State != identity.NodeLeft {
 		state += ", draining"
@@ -123,9 +136,18 @@ func clusterTable(p *printer, m *api.Members) *table {
 		if c.Reason != "" {
 			state += ": " + c.Reason
 		}
+		if lost := lostBy(c.Votes); lost != "" {
+			state += " (lost by " + lost + ")"
+		}
 		t.add(c.Cluster, strings.Join(m.Speakers[c.Cluster], ","), rtt(c.RTT), votes(c.Votes), p.age(c.Since)+" ago", state)
 	}
 	return t
+}
+
+// lostBy names the speakers that cannot reach a cluster.
+func lostBy(votes map[string]bool) string {
+	names := slices.DeleteFunc(slices.Sorted(maps.Keys(votes)), func(name string) bool { return votes[name] })
+	return strings.Join(names, ", ")
 }
 
 // votes says how many of the own speakers can reach a cluster.

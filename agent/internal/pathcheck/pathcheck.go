@@ -144,6 +144,21 @@ func (c *Checker) applyAccusations() {
 	}
 }
 
+// Doubt has a node checked at once, and then watched like one that is in use.
+func (c *Checker) Doubt(name identity.NodeName) {
+	c.mu.Lock()
+	defer c.mu.Unlock()
+	n := c.byName[name]
+	if n == nil || c.passive(n) {
+		return
+	}
+	t := c.schedule.track(name, n)
+	_, accused := c.accused[name]
+	t.setAccused(accused)
+	t.traffic.used = time.Now()
+	t.check()
+}
+
 // Answered handles a probe's reply, and reports whether the probe was its own.
 func (c *Checker) Answered(from netip.Addr, nonce uint64, at time.Time) bool {
 	c.mu.Lock()

@@ -1,0 +1,75 @@
+package outages
+
+import (
+	"context"
+	"errors"
+	"net"
+	"net/netip"
+	"syscall"
+	"time"
+
+	"causeway/identity"
+)
+
+// dialTimeout covers one lost SYN at the longest supported RTT.
+const dialTimeout = 2 * time.Second
+
+// Network is the access to the network that an examination needs.
+type Network struct {
+	Ports     Ports
+	VXLANPort uint16
+	// Renew restarts the WireGuard sessions with a node that have had no handshake
+	// since the given time.
+	Renew func(node identity.NodeName, since time.Time)
+	// LinkDown reports whether this node has lost its transit link to a cluster.
+	LinkDown func(cluster string) bool
+	// AgentPorts returns the TCP ports on which a node's agent may listen.
+	AgentPorts func(identity.Node) []uint16
+	Dial       func(ctx context.Context, network, address string) (net.Conn, error)
+}
+
+// Ports describes the tunnel to a node. It is implemented by tunnels.Ports.
+type Ports interface {
+	Encrypts(identity.Node) bool
+	Of(identity.Node) string
+	Session(identity.Node) (handshake time.Time, obstacle string)
+}
+
+// response is the outcome of a TCP connection, from worst to best.
+type response int
+
+const (
+	silent response = iota
+	refused
+	accepted
+)
+
+// outside connects to a node's agent outside the tunnel, and returns the best
+// response on any of its ports.
+func (nw Network) outside(ctx context.Context, n identity.Node) (best response) {
+	ctx, cancel := context.WithTimeout(ctx, dialTimeout)
+	defer cancel()
+	ports := nw.AgentPorts(n)
+	responses := make(chan response, len(ports))
+	for _, port := range ports {
+		go func() { responses <- nw.connect(ctx, netip.AddrPortFrom(n.Location(), port)) }()
+	}
+	for range ports {
+		if best = max(best, <-responses); best == accepted {
+			cancel()
+		}
+	}
+	return best
+}
+
+func (nw Network) connect(ctx context.Context, to netip.AddrPort) response {
+	conn, err := nw.Dial(ctx, "tcp", to.String())
+	switch {
+	case err == nil:
+		_ = conn.Close()
+		return accepted
+	case errors.Is(err, syscall.ECONNREFUSED):
+		return refused
+	}
+	return silent
+}

@@ -1,0 +1,47 @@
+package agent
+
+import (
+	"context"
+	"net"
+
+	"causeway/agent/internal/outages"
+	"causeway/clustermesh/table"
+	"causeway/identity"
+)
+
+// outagesPart explains the nodes that this node cannot reach, and shares them with
+// the rest of its cluster.
+type outagesPart struct {
+	noClose
+	cfg        *Config
+	tables     *table.Tables
+	encryption *encryptionPart
+	probes     *probesPart
+	gossip     *gossipPart
+
+	monitor *outages.Monitor
+}
+
+func (p *outagesPart) Start(_ context.Context, r *runner) error {
+	ports := p.encryption.ports
+	p.monitor = outages.New(outages.Config{
+		Tables: p.tables, Self: p.gossip.self, Share: p.gossip.member.SetUnreachable,
+		Network: outages.Network{
+			Ports: ports, VXLANPort: ports.VXLAN, Renew: ports.Renew, LinkDown: p.probes.linkDown,
+			AgentPorts: p.agentPorts, Dial: new(net.Dialer).DialContext,
+		},
+	})
+	r.api.Unreachable = p.monitor.List
+	r.Go(p.monitor.Run)
+	return nil
+}
+
+func (p *outagesPart) agentPorts(n identity.Node) []uint16 {
+	switch {
+	case n.Cluster == p.cfg.Cluster.Name:
+		return []uint16{p.cfg.Peering.Port, p.cfg.Gossip.Port}
+	case n.Path.Indirect(): // gossip runs inside the tunnel
+		return []uint16{p.cfg.Peering.Port}
+	}
+	return []uint16{p.cfg.Peering.Port, p.cfg.Gossip.MeshPort}
+}

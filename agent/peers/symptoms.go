@@ -1,0 +1,63 @@
+package peers
+
+import (
+	"strings"
+	"time"
+
+	"causeway/agent/api"
+	"causeway/clustermesh/gossip"
+	"causeway/identity"
+)
+
+// An outage has many symptoms. These functions keep a peer's status from repeating
+// them, and from blaming each port that does not respond.
+
+// DataPathPrefix begins the problem of a path whose probes get no reply.
+const DataPathPrefix = "data path: no reply through the tunnel"
+
+// silent reports whether no probed node responds on a path.
+func silent(path api.Path) bool { return strings.Contains(path.Problem, DataPathPrefix) }
+
+// withoutPortAdvice drops the advice on gossip's port, for which a peer that is
+// silent altogether gives no evidence.
+func withoutPortAdvice(detail string) string {
+	symptom, _, _ := strings.Cut(detail, "; check that port")
+	return symptom
+}
+
+// inbound is inboundPath, unless the report is from a node that is cut off from this
+// one. Its view says nothing about the rest of its cluster.
+func (p *Peers) inbound(c *Channel, last report, out api.Path) api.Path {
+	in, t := p.inboundPath(c, last), p.cfg.Tables
+	row, _, ok := t.Liveness.Get(t.DB.ReadTxn(), t.Liveness.ByKey(in.From))
+	if out.OK && ok && !row.Object.ProbeFailed.IsZero() && (in.OK || silent(in)) {
+		return api.Path{Last: -1}
+	}
+	return in
+}
+
+// refuted reports whether this node and at least one speaker still reach a cluster
+// that most speakers have lost.
+func refuted(reach identity.Reach, o gossip.Overview) bool {
+	bySpeaker := false
+	for _, reaches := range reach.Votes {
+		bySpeaker = bySpeaker || reaches
+	}
+	for _, n := range o.Nodes {
+		if n.Cluster == reach.Cluster && n.Probe == identity.ProbeReachable {
+			return bySpeaker
+		}
+	}
+	return false
+}
+
+// troubledCacheTTL replaces reportCacheTTL for a report of an outage, which may be
+// over.
+const troubledCacheTTL = 500 * time.Millisecond
+
+func (r *report) cacheTTL() time.Duration {
+	if r.err == nil && (len(r.remote.Problems) > 0 || r.remote.Loss > 0) || len(r.portFailures) > 0 {
+		return troubledCacheTTL
+	}
+	return reportCacheTTL
+}

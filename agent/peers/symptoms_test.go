@@ -1,0 +1,50 @@
+package peers
+
+import (
+	"strings"
+	"testing"
+	"time"
+
+	"causeway/agent/api"
+	"causeway/clustermesh/gossip"
+	"causeway/clustermesh/peering"
+	"causeway/clustermesh/table/tabletest"
+	"causeway/identity"
+)
+
+func TestReportOfACutOffNodeIsNotItsClusters(t *testing.T) {
+	tables := tabletest.New(t)
+	p, c := &Peers{cfg: Config{Tables: tables}}, &Channel{Cluster: "west"}
+	last := report{lastResponse: time.Now(), remote: peering.Report{
+		Node: identity.NodeName{Cluster: "west", Node: "node2"}, Loss: 100,
+		Problems: []string{DataPathPrefix + " from east/node1"},
+	}}
+	if in := p.inbound(c, last, api.Path{OK: true}); in.Problem == "" {
+		t.Errorf("from a reachable node: %+v", in)
+	}
+	tabletest.Put(t, tables, tables.Liveness, identity.Liveness{Cluster: "west", Node: "node2", ProbeFailed: time.Now()})
+	if in := p.inbound(c, last, api.Path{OK: true}); in.Problem != "" || in.Loss != 0 {
+		t.Errorf("from an unreachable node: %+v", in)
+	}
+}
+
+func TestPeerThatMostSpeakersHaveLost(t *testing.T) {
+	p := &Peers{cfg: Config{MeshPort: 7957}}
+	o := gossip.Overview{
+		Clusters: []identity.Reach{{
+			Cluster: "west", State: identity.Unreachable, Votes: map[string]bool{"a": false, "b": false, "c": true},
+		}},
+		Nodes: []gossip.NodeOverview{{Liveness: identity.Liveness{Cluster: "west", Probe: identity.ProbeUnreachable}}},
+	}
+	if plane := p.gossipPlane("west", o); plane.OK {
+		t.Errorf("lost here too: %+v", plane)
+	}
+	o.Nodes[0].Probe = identity.ProbeReachable
+	if plane := p.gossipPlane("west", o); !plane.OK {
+		t.Errorf("reachable from here: %+v", plane)
+	}
+	empty := p.gossipPlane("west", gossip.Overview{Pools: []gossip.PoolView{{Name: "mesh"}}})
+	if got := withoutPortAdvice(empty.Detail); strings.Contains(got, "7957") || !strings.Contains(got, "no node") {
+		t.Errorf("without the advice: %q", got)
+	}
+}

@@ -1,0 +1,65 @@
+package server
+
+import (
+	"slices"
+	"strings"
+
+	"causeway/agent/api"
+	"causeway/agent/internal/outages"
+	"causeway/agent/peers"
+	"causeway/clustermesh/gossip"
+)
+
+// Metrics of this node's own probes.
+var (
+	metricUnreachable = describe("unreachable_nodes",
+		"Nodes that this node cannot reach although gossip does not report them as failed, by cluster.", "cluster")
+	metricWatched = describe("path_watched_nodes", "Nodes that this node probes routinely or finds unreachable.")
+	metricProbes  = describe("path_probes_total", "Probes sent to check the paths to other nodes.")
+)
+
+// unreachable returns the broken node pairs that this node knows of.
+func (s *Server) unreachable(o gossip.Overview) []api.Unreachable {
+	if s.Unreachable == nil {
+		return nil
+	}
+	return s.Unreachable(o.Unreachable)
+}
+
+// addUnreachable reports the broken node pairs. They come first, because they are
+// the cause of other problems.
+func (s *Server) addUnreachable(out *api.Status, o gossip.Overview) {
+	out.Unreachable = s.unreachable(o)
+	out.AddProblems(api.ProblemUnreachable, outages.Describe(out.Unreachable)...)
+	if s.PathCheck != nil {
+		out.PathCheck = s.PathCheck()
+	}
+}
+
+// ownUnreachable returns the number of a cluster's nodes that the reporting node
+// cannot reach.
+func ownUnreachable(s *api.Status, cluster string) int {
+	i := slices.IndexFunc(s.Unreachable, func(u api.Unreachable) bool {
+		return u.Cluster == cluster && u.From == s.Cluster+"/"+s.Node
+	})
+	if i < 0 {
+		return 0
+	}
+	return s.Unreachable[i].Count
+}
+
+// briefly shortens a peer's problem if the broken pairs already give its cause.
+func briefly(s *api.Status, peer, why string) string {
+	if strings.HasPrefix(why, peers.DataPathPrefix) && ownUnreachable(s, peer) > 0 {
+		return "its nodes do not respond through the tunnel"
+	}
+	return why
+}
+
+func (e emitter) pathCheck(s *api.Status) {
+	for _, c := range s.Gossip.Clusters {
+		e.gauge(metricUnreachable, float64(ownUnreachable(s, c.Cluster)), c.Cluster)
+	}
+	e.gauge(metricWatched, float64(s.PathCheck.Watched))
+	e.counter(metricProbes, s.PathCheck.Probes)
+}
