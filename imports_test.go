@@ -80,6 +80,7 @@ var layers = []layer{
 	{folder: "ui", may: []string{"agent/api", "agent/overview", "flow", "identity", "internal/diagnose/flowjoin", "lb", "policy", "ui/internal/servicemap"},
 		why: "it is a client of the agents' API", tests: []string{"internal/dev/testenv/browser"}},
 	{folder: "ui/internal/servicemap", may: []string{"flow"}, why: "it is pure: edges in, positions out"},
+	{folder: "internal/dev/testenv/slowlink", why: "it only delays bytes"},
 	{folder: "internal/dev/testenv/browser", may: []string{"internal/dev/testenv"}, why: "it drives a browser, whatever the page"},
 	{folder: "companion", why: "it keeps processes, whatever they do"},
 	{folder: "tunnel", may: []string{"companion", "identity", "lb", "tunnel/internal/threads", "tunnel/internal/udpbind", "tunnel/tun"}, why: "it only reads rows: it must not care which channel brought them",
@@ -196,6 +197,7 @@ var layers = []layer{
 	{folder: "internal/journal", may: []string{"internal/kv"}, why: "it only stores keys and values"},
 	{folder: "internal/packed", why: "it only stores records"},
 	{folder: "datapath/internal/maglev", why: "it only builds a lookup table"},
+	{folder: "internal/wait/rtt", why: "every layer derives its timeouts between clusters from it"},
 	{folder: "internal/wait/hedge", why: "it only schedules attempts"},
 	{folder: "internal/dev/cmd/fanin", may: []string{"clustermesh", "clustermesh/table", "identity", "identity/pki", "kvstore"}, why: "it runs agents' control planes without a datapath"},
 	{folder: "internal/dev/cmd/bench", why: "it runs benchmarks as processes"},
@@ -217,7 +219,7 @@ var layers = []layer{
 }
 
 // everywhere lists the packages that any folder may import.
-var everywhere = []string{"internal/atomicfile", "internal/routing", "internal/wait"}
+var everywhere = []string{"internal/atomicfile", "internal/routing", "internal/wait", "internal/wait/rtt"}
 
 // internalLayers lists the layers of internal/, lowest first. A package there is
 // in the layer of the first folder that contains it, or else a leaf. Besides its
@@ -371,7 +373,8 @@ func refuseOurs(f goFile, imported string) string {
 		}
 		above := imported == "testbed" || imported == "datapath/fault" || under(imported, "cmd")
 		everything := slices.Contains(l.may, "...") && !above
-		forTest := f.test() && (slices.Contains(l.tests, imported) || imported == "testbed/bubble" || imported == "internal/dev/testenv")
+		forTest := f.test() && (slices.Contains(l.tests, imported) || imported == "testbed/bubble" || imported == "internal/dev/testenv" ||
+			imported == "internal/dev/testenv/slowlink")
 		// Tests use kvstore's implementations of the interface.
 		forTest = forTest || f.test() && imported == "kvstore" && slices.Contains(l.may, "internal/kv")
 		if imported == l.folder || slices.Contains(everywhere, imported) || everything || forTest || slices.Contains(l.may, imported) {

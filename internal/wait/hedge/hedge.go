@@ -9,7 +9,8 @@ import (
 	"time"
 )
 
-// Delay is the head start of each candidate over the next.
+// Delay is the head start of each candidate over the next. It does not grow with
+// the RTT: a distant cluster then sees several attempts, which hides packet loss.
 const Delay = 100 * time.Millisecond
 
 // First calls try for each candidate until one succeeds. The next attempt
