@@ -43,6 +43,9 @@ type Config struct {
 	// RequestTimeout limits each request, including the wait for a connection.
 	// The default is 5 s. The caller's context may set an earlier deadline.
 	RequestTimeout time.Duration
+	// Remote marks another cluster's etcd. The timeouts of reads then grow with the
+	// measured RTT, and do not expire while data is arriving. DialShared sets it.
+	Remote bool
 	// Dial, if set, replaces the default dialer for "host:port" addresses, for
 	// example to connect from another network namespace.
 	Dial func(ctx context.Context, address string) (net.Conn, error)
@@ -62,6 +65,7 @@ type Config struct {
 	Nodes func() int
 
 	shared bool // see DialShared
+	wan    *wan
 	// lost reports whether etcd was reachable, and no longer is.
 	lost func() bool
 }

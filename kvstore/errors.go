@@ -49,6 +49,10 @@ func unavailable(err error) bool {
 	return false
 }
 
+func timedOut(err error) bool {
+	return errors.Is(err, context.DeadlineExceeded) || errorCode(err) == codes.DeadlineExceeded
+}
+
 // errorCode returns the gRPC code of err, which may be a gRPC status or one of
 // etcd's own errors.
 func errorCode(err error) codes.Code {

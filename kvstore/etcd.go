@@ -42,6 +42,13 @@ const (
 	// estimates the window with a ping per message, which costs the receiver about
 	// as much as reading the message.
 	flowWindow = 2 << 20
+	// wanWindow is the connection's window for another cluster. It allows 20 MB/s at
+	// 800 ms, and takes no memory: the streams' windows bound that. gRPC extends a
+	// stream's window to the size of the page that it is reading.
+	wanWindow = 16 << 20
+	// wanTimeout replaces gRPC's connect and keepalive timeouts for another cluster.
+	// It is only a backstop for those of [wan.dialer].
+	wanTimeout = time.Minute
 	// directIdle is when a Shared that watches through proxies closes its own
 	// connection.
 	directIdle = 5 * time.Second
@@ -53,6 +60,7 @@ type etcd struct {
 	selector *endpointSelector
 	probeKV  pb.KVClient
 	timeout  time.Duration
+	wan      *wan
 	quota    Quota
 	tracker  *connTracker
 	session  *session
@@ -98,6 +106,9 @@ func Dial(ctx context.Context, cfg Config) (Store, error) {
 func newEtcd(ctx context.Context, cfg Config) (*etcd, error) {
 	var known atomic.Pointer[connTracker]
 	cfg.lost = func() bool { c := known.Load(); return c != nil && c.isLost() }
+	if cfg.Remote {
+		cfg.wan = new(wan)
+	}
 	client, err := newClient(cfg)
 	if err != nil {
 		return nil, err
@@ -106,6 +117,7 @@ func newEtcd(ctx context.Context, cfg Config) (*etcd, error) {
 		client:     client,
 		probeKV:    pb.NewKVClient(client.ActiveConnection()),
 		timeout:    cfg.RequestTimeout,
+		wan:        cfg.wan,
 		quota:      cfg.Quota,
 		nodeCount:  cfg.Nodes,
 		checkNow:   make(chan struct{}, 1),
@@ -128,16 +140,19 @@ func newClient(cfg Config) (*clientv3.Client, error) {
 			return NewDialer().DialContext(ctx, "tcp", address)
 		}
 	}
-	connectTimeout := dialTimeout
+	connectTimeout, pingTimeout, connWindow := dialTimeout, keepaliveTimeout, int32(flowWindow)
+	if cfg.wan != nil {
+		dial, connectTimeout, pingTimeout, connWindow = cfg.wan.dialer(dial), wanTimeout, wanTimeout, wanWindow
+	}
 	if cfg.Nodes != nil && cfg.lost != nil {
-		dial, connectTimeout = nodeCount(cfg.Nodes).paced(dial, cfg.lost), dialTimeout+maxDialSpread
+		dial, connectTimeout = nodeCount(cfg.Nodes).paced(dial, cfg.lost), connectTimeout+maxDialSpread
 	}
 	options := []grpc.DialOption{grpc.WithContextDialer(dial), grpc.WithConnectParams(grpc.ConnectParams{
 		Backoff: backoff.Config{
 			BaseDelay: 100 * time.Millisecond, Multiplier: 1.6, Jitter: 0.2, MaxDelay: maxDialBackoff,
 		},
 		MinConnectTimeout: connectTimeout,
-	}), grpc.WithStaticStreamWindowSize(flowWindow), grpc.WithStaticConnWindowSize(flowWindow)}
+	}), grpc.WithStaticStreamWindowSize(flowWindow), grpc.WithStaticConnWindowSize(connWindow)}
 	if cfg.shared {
 		options = append(options, grpc.WithIdleTimeout(directIdle))
 	}
@@ -145,7 +160,7 @@ func newClient(cfg Config) (*clientv3.Client, error) {
 		Endpoints:            cfg.Endpoints,
 		TLS:                  cfg.TLS,
 		DialKeepAliveTime:    keepaliveTime,
-		DialKeepAliveTimeout: keepaliveTimeout,
+		DialKeepAliveTimeout: pingTimeout,
 		PermitWithoutStream:  true,
 		MaxCallRecvMsgSize:   maxResponse,
 		Logger:               zap.NewNop(),
@@ -226,18 +241,30 @@ func (e *etcd) request(ctx context.Context) (context.Context, context.CancelFunc
 	return ctx, func() { stop(); cancel() }
 }
 
+// get makes a linearizable read, which also ends at the request timeout and on Close.
+func (e *etcd) get(ctx context.Context, key string, opts ...clientv3.OpOption) (*clientv3.GetResponse, error) {
+	ctx, cancel := context.WithCancel(ctx)
+	defer cancel()
+	defer context.AfterFunc(e.ctx, cancel)()
+	before := e.tracker.lastPosition()
+	resp, err := withTimeout(ctx, e.wan, e.timeout, func(ctx context.Context) (*clientv3.GetResponse, error) {
+		return idempotent(ctx, e.selector, func(ctx context.Context) (*clientv3.GetResponse, error) {
+			return e.client.Get(ctx, key, opts...)
+		})
+	})
+	if err != nil {
+		return nil, err
+	}
+	e.tracker.recordLinearizable(before, resp.Header)
+	return resp, nil
+}
+
 // Get implements Store.
 func (e *etcd) Get(ctx context.Context, key string) (Entry, error) {
-	rctx, cancel := e.request(ctx)
-	defer cancel()
-	before := e.tracker.lastPosition()
-	resp, err := idempotent(rctx, e.selector, func(ctx context.Context) (*clientv3.GetResponse, error) {
-		return e.client.Get(ctx, key)
-	})
+	resp, err := e.get(ctx, key)
 	if err != nil {
 		return Entry{}, e.requestError("get", key, err)
 	}
-	e.tracker.recordLinearizable(before, resp.Header)
 	if len(resp.Kvs) == 0 {
 		return Entry{}, e.requestError("get", key, ErrNotFound)
 	}

@@ -15,7 +15,8 @@ import (
 )
 
 const (
-	// An unresponsive server is detected within their sum, 4 s.
+	// An unresponsive server is detected within their sum, 4 s. A remote one
+	// has longer: see [wan].
 	probeInterval = 2 * time.Second
 	probeTimeout  = 2 * time.Second
 	// deniedInterval is the longest delay between probes, and between watch
@@ -95,15 +96,16 @@ func (e *etcd) probe(ctx context.Context) error {
 // clientv3, whose requests wait for a connection and then report a timeout instead
 // of the cause.
 func (e *etcd) probeMember(ctx context.Context, member pb.KVClient) error {
-	ctx, cancel := context.WithTimeout(ctx, probeTimeout)
-	defer cancel()
-	before := e.tracker.lastPosition()
+	before, began := e.tracker.lastPosition(), time.Now()
 	var header metadata.MD
-	resp, err := retryOnAuthChange(ctx, func() (*pb.RangeResponse, error) {
-		req := &pb.RangeRequest{Key: []byte(Prefix + "heartbeat"), CountOnly: true}
-		return member.Range(ctx, req, grpc.Header(&header))
+	resp, err := withTimeout(ctx, e.wan, probeTimeout, func(ctx context.Context) (*pb.RangeResponse, error) {
+		return retryOnAuthChange(ctx, func() (*pb.RangeResponse, error) {
+			req := &pb.RangeRequest{Key: []byte(Prefix + "heartbeat"), CountOnly: true}
+			return member.Range(ctx, req, grpc.Header(&header))
+		})
 	})
 	if err == nil && e.ctx.Err() == nil {
+		e.wan.recordProbe(time.Since(began))
 		e.tracker.recordLinearizable(before, resp.Header)
 		e.tracker.recordDisk(diskFinding(header))
 	}

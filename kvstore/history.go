@@ -30,6 +30,9 @@ const (
 	historyMargin = 256
 	// batchBytes is the size at which a batch takes no further revision.
 	batchBytes = 256 << 10
+	// historyPages bounds the pages of one etcd that a proxy assembles at a time, so
+	// that a peer behind a slow link does not hold up the listings of the others.
+	historyPages = 4
 	// minProgressInterval is the minimum time between two progress notifications.
 	minProgressInterval = 30 * time.Second
 )
@@ -45,6 +48,7 @@ type history struct {
 	generation <-chan struct{}
 	// progress asks the etcd to confirm that the history is up to date.
 	progress chan struct{}
+	pages    chan struct{} // semaphore
 	// users is guarded by Shared.state.
 	users int
 
@@ -83,6 +87,7 @@ func (s *Shared) useHistory(revision int64) (h *history, release func(), err err
 		h = &history{
 			s: s, generation: generation, first: first, last: first - 1,
 			progress: make(chan struct{}, 1), changed: make(chan struct{}), clients: map[*client]struct{}{},
+			pages: make(chan struct{}, historyPages),
 		}
 		h.ctx, h.cancel = context.WithCancel(s.ctx)
 		if !s.spawn(h.run) {

@@ -4,97 +4,90 @@ import (
 	"context"
 	"fmt"
 	"strings"
+	"time"
 
 	clientv3 "go.etcd.io/etcd/client/v3"
 	"google.golang.org/grpc/codes"
 )
 
-const (
-	// listPage is the usual number of keys per page of a listing. Pages shrink if a
-	// response would exceed maxResponse.
-	listPage = 1000
-	// smallPage is how many of etcd's largest values fit into maxResponse.
-	smallPage = maxResponse / (2 << 20)
-)
-
-// pageLimit returns the page size for a listing with the given number of keys left.
-// etcd counts all of those for each page, so large listings need larger pages.
-func pageLimit(left int64) int64 { return min(max(left/25, listPage), 8*listPage) }
-
 // List implements Store.
 func (e *etcd) List(ctx context.Context, prefix string) (entries []Entry, err error) {
-	_, _, err = e.list(ctx, prefix, func(page []Entry) (enough bool) {
-		entries = append(entries, page...)
-		return false
-	})
-	if err != nil {
-		return nil, err
+	for c := newCursor(prefix, e.newPageSizer()); ; {
+		from, limit := c.from, c.size.limit
+		_, err := e.listPages(ctx, e.page, c, func(page []Entry) (enough bool) {
+			entries = append(entries, page...)
+			return false
+		})
+		if err == nil {
+			return entries, nil
+		}
+		// After a timeout, continue with a smaller page unless etcd seems to be down.
+		connected, _ := e.tracker.lastResponse()
+		if ctx.Err() != nil || !timedOut(err) || !connected || c.from == from && c.size.limit == limit {
+			return nil, err
+		}
 	}
-	return entries, nil
 }
 
-// list passes all entries under prefix to take, page by page in key order, and
-// returns the revision at which it read them. Each page has its own request timeout.
-// If take stops the listing, rest is the number of remaining entries.
-func (e *etcd) list(
-	ctx context.Context, prefix string, take func(page []Entry) (enough bool),
-) (revision int64, rest int, err error) {
-	return e.listPages(ctx, e.page, prefix, take)
+// cursor is the position of a listing, from which it can resume after a failure.
+type cursor struct {
+	prefix, from, end string
+	// revision is that of all pages, or 0 before the first.
+	revision int64
+	size     pageSizer
 }
+
+func newCursor(prefix string, size pageSizer) *cursor {
+	if prefix == "" {
+		return &cursor{from: "\x00", end: "\x00", size: size}
+	}
+	return &cursor{prefix: prefix, from: prefix, end: clientv3.GetPrefixRangeEnd(prefix), size: size}
+}
+
+// resumable reports whether a listing can continue at its cursor after err. Other
+// errors, such as a compacted revision, require a new listing.
+func resumable(err error) bool { return unavailable(err) || errorCode(err) == codeEtcdDown }
 
 // pager reads one page. Revision 0 is the current one.
 type pager func(ctx context.Context, from, end string, revision, limit int64) (*clientv3.GetResponse, error)
 
-// listPages is list with another source of pages.
+// listPages passes the entries from c on to take, page by page in key order, and
+// advances c. Each page has its own request timeout. If take stops the listing, rest
+// is the number of remaining entries.
 func (e *etcd) listPages(
-	ctx context.Context, read pager, prefix string, take func(page []Entry) (enough bool),
-) (revision int64, rest int, err error) {
-	from, end := prefix, clientv3.GetPrefixRangeEnd(prefix)
-	if prefix == "" {
-		from, end = "\x00", "\x00"
-	}
-	for limit := int64(listPage); ; {
-		resp, err := read(ctx, from, end, revision, limit)
-		if limit > 1 && tooLarge(err) {
-			limit = min(limit/2, smallPage)
-			continue
-		}
+	ctx context.Context, read pager, c *cursor, take func(page []Entry) (enough bool),
+) (rest int, err error) {
+	for {
+		began := time.Now()
+		resp, err := read(ctx, c.from, c.end, c.revision, c.size.limit)
+		took := time.Since(began)
 		if err != nil {
-			return 0, 0, e.requestError("list", prefix, err)
+			if c.size.failed(err) && tooLarge(err) {
+				continue
+			}
+			return 0, e.requestError("list", c.prefix, err)
 		}
-		if revision == 0 {
-			revision = resp.Header.Revision
+		if c.revision == 0 {
+			c.revision = resp.Header.Revision
 		}
-		page, size, err := entriesOf(resp, from, prefix)
+		page, size, err := entriesOf(resp, c.from, c.prefix)
 		if err != nil {
-			return 0, 0, e.requestError("list", prefix, err)
+			return 0, e.requestError("list", c.prefix, err)
 		}
 		enough := take(page)
 		if !resp.More || len(page) == 0 {
-			return revision, 0, nil
+			return 0, nil
 		}
 		if enough {
-			return revision, max(0, int(resp.Count)-len(page)), nil
+			return max(0, int(resp.Count)-len(page)), nil
 		}
-		from = page[len(page)-1].Key + "\x00"
-		if size < maxResponse/4 {
-			limit = min(2*limit, pageLimit(resp.Count))
-		}
+		c.from = page[len(page)-1].Key + "\x00"
+		c.size.succeeded(size, took, resp.Count)
 	}
 }
 
 func (e *etcd) page(ctx context.Context, from, end string, revision, limit int64) (*clientv3.GetResponse, error) {
-	ctx, cancel := e.request(ctx)
-	defer cancel()
-	before := e.tracker.lastPosition()
-	resp, err := idempotent(ctx, e.selector, func(ctx context.Context) (*clientv3.GetResponse, error) {
-		return e.client.Get(ctx, from, clientv3.WithRange(end), clientv3.WithLimit(limit), clientv3.WithRev(revision))
-	})
-	if err != nil {
-		return nil, err
-	}
-	e.tracker.recordLinearizable(before, resp.Header)
-	return resp, nil
+	return e.get(ctx, from, clientv3.WithRange(end), clientv3.WithLimit(limit), clientv3.WithRev(revision))
 }
 
 // entriesOf returns the entries of a page, and their size in bytes. It rejects keys

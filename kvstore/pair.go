@@ -2,12 +2,14 @@ package kvstore
 
 import (
 	"bytes"
+	"cmp"
 	"context"
 	"errors"
 	"fmt"
 	"net"
 	"slices"
 	"sync"
+	"sync/atomic"
 	"time"
 
 	pb "go.etcd.io/etcd/api/v3/etcdserverpb"
@@ -21,16 +23,22 @@ import (
 	"google.golang.org/grpc/credentials/insecure"
 	"google.golang.org/grpc/keepalive"
 	"google.golang.org/grpc/metadata"
+	"google.golang.org/grpc/status"
+
+	"causeway/internal/wait/rtt"
 )
 
 const (
 	// nameHeader carries SharedConfig.Name.
 	nameHeader = "causeway-etcd"
+	// rttHeader carries a proxy's RTT to the etcd, in the response to a health check.
+	// "0s" means that it has measured none.
+	rttHeader = "causeway-rtt"
 	// codeEtcdDown is a proxy's response when it cannot reach the etcd. It differs
 	// from codes.Unavailable, which means that the proxy cannot be reached.
 	codeEtcdDown = codes.FailedPrecondition
 
-	// maxLag is how long a proxy may be behind the other one.
+	// maxLag is how long a proxy may be behind the other one, with a nearby etcd.
 	maxLag = 2 * time.Second
 	// lagGrace is how long a client then still waits for it in all, because the
 	// client may have been the slow one.
@@ -52,6 +60,24 @@ type proxyConn struct {
 	Proxy
 	name string
 	conn *grpc.ClientConn
+	// rtt is its RTT to the etcd as a time.Duration, or 0 if it has not reported one.
+	rtt atomic.Int64
+}
+
+// errProbePending is a proxy's response while it waits for its own health check.
+var errProbePending = status.Error(codeEtcdDown, "no response yet")
+
+// wanTimeoutOf returns the timeout of proxies' round trips to the etcd. It uses the
+// lowest RTT that they report, so that no single proxy can extend it.
+func wanTimeoutOf(proxies []*proxyConn, base time.Duration, trips int) time.Duration {
+	var reported []int64
+	for _, c := range proxies {
+		reported = append(reported, c.rtt.Load())
+	}
+	if len(reported) == 0 || slices.Min(reported) <= 0 {
+		return base
+	}
+	return rtt.Timeout(base, time.Duration(slices.Min(reported)), trips)
 }
 
 func newProxyConn(p Proxy, share SharedConfig) (*proxyConn, error) {
@@ -85,22 +111,26 @@ func (c *proxyConn) named(ctx context.Context) context.Context {
 
 // check returns the etcd's position. The proxy asks the etcd if fresh is set, or
 // if it has not seen the known position yet.
-func (c *proxyConn) check(ctx context.Context, known position, fresh bool) (*pb.ResponseHeader, error) {
-	timeout := proxyTimeout
-	if fresh {
-		timeout = defaultRequestTimeout
-	}
+func (c *proxyConn) check(
+	ctx context.Context, known position, fresh bool, timeout time.Duration,
+) (*pb.ResponseHeader, error) {
+	var header metadata.MD
 	ctx, cancel := context.WithTimeout(c.named(ctx), timeout)
 	defer cancel()
 	resp, err := pb.NewKVClient(c.conn).Range(ctx, &pb.RangeRequest{
 		Key: []byte(Prefix), CountOnly: true, Serializable: !fresh, MinModRevision: known.revision,
 		MinCreateRevision: int64(known.term),
-	})
+	}, grpc.Header(&header))
+	if values := header.Get(rttHeader); len(values) == 1 {
+		if reported, err := time.ParseDuration(values[0]); err == nil {
+			c.rtt.Store(int64(cmp.Or(reported, rtt.Max)))
+		}
+	}
 	return resp.GetHeader(), err
 }
 
-// routedPage reads a page of a listing by the current route.
-func (s *Shared) routedPage(
+// pageFor reads a page of a listing by the current route.
+func (s *Shared) pageFor(
 	ctx context.Context, from, end string, revision, limit int64,
 ) (*clientv3.GetResponse, error) {
 	for {
@@ -145,7 +175,9 @@ func (s *Shared) pairPage(ctx context.Context, r *route, req *pb.RangeRequest) (
 	}
 	asked.Wait()
 	for i, err := range errs {
-		if err != nil && ctx.Err() == nil {
+		// If both time out, the link to the etcd is slow, and other proxies would
+		// only add to its load.
+		if err != nil && ctx.Err() == nil && (!timedOut(errs[0]) || !timedOut(errs[1]) || req.Limit <= smallPage) {
 			s.recordReadFailure(r.via[i].Node, err)
 		}
 	}
@@ -204,6 +236,9 @@ type feed struct {
 	// waited for this feed beyond maxLag.
 	received time.Time
 	overdue  time.Duration
+	// extraLag is added to maxLag for a distant etcd, where loss stalls each proxy's
+	// connection at different times.
+	extraLag time.Duration
 }
 
 type message struct {
@@ -288,6 +323,8 @@ func (s *Shared) streamPair(ctx context.Context, r *route, w *watch, generation 
 	}
 	a, b := feeds[0], feeds[1]
 	for {
+		a.extraLag = wanTimeoutOf(r.via, 0, 1)
+		b.extraLag = a.extraLag
 		if err := s.advance(ctx, a, b); err != nil {
 			return err
 		}
@@ -321,7 +358,7 @@ func (s *Shared) advance(ctx context.Context, a, b *feed) error {
 	} else if len(b.events) > 0 {
 		// The waits add up, so that a proxy cannot fall behind in small steps.
 		due := time.Now()
-		if left := maxLag - due.Sub(b.received); left > 0 {
+		if left := maxLag + a.extraLag - due.Sub(b.received); left > 0 {
 			due, a.overdue = due.Add(left), 0
 		}
 		timer := time.NewTimer(time.Until(due) + max(lagGrace-a.overdue, time.Millisecond))
@@ -338,7 +375,7 @@ func (s *Shared) advance(ctx context.Context, a, b *feed) error {
 			f = b
 		case <-stalled:
 			err := fmt.Errorf("it has not forwarded revision %d within %s of node %s",
-				b.events[0].Kv.ModRevision, maxLag, b.node)
+				b.events[0].Kv.ModRevision, maxLag+a.extraLag, b.node)
 			s.avoid(a.node, penalty{until: time.Now().Add(stallPenalty)}, err)
 			return err
 		}

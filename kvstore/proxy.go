@@ -22,7 +22,7 @@ const (
 	probeFresh = probeInterval + probeTimeout
 	probeWait  = time.Second
 	// proxyPages bounds the pages that a proxy assembles at a time.
-	proxyPages = 4
+	proxyPages = 4 * historyPages
 	// proxyStreams bounds the requests and watches of a connection.
 	proxyStreams = 16
 )
@@ -101,6 +101,7 @@ func (p *proxyService) Range(ctx context.Context, req *pb.RangeRequest) (*pb.Ran
 	if req.CountOnly {
 		known := position{revision: req.MinModRevision, term: uint64(req.MinCreateRevision)}
 		header, err := s.position(ctx, known, !req.Serializable)
+		_ = grpc.SetHeader(ctx, metadata.Pairs(rttHeader, s.wan.rtt.Get().String())) // fails if the client is gone
 		return &pb.RangeResponse{Header: header}, err
 	}
 	from, end := string(req.Key), string(req.RangeEnd)
@@ -111,7 +112,7 @@ func (p *proxyService) Range(ctx context.Context, req *pb.RangeRequest) (*pb.Ran
 	if end != prefixEnd { // a single key or a few, not worth a snapshot
 		resp, err := s.page(ctx, from, end, req.Revision, min(limit, smallPage))
 		if err != nil {
-			return nil, status.Error(codes.Aborted, err.Error())
+			return nil, forwardedError(err)
 		}
 		return &pb.RangeResponse{Kvs: resp.Kvs, More: resp.More, Count: resp.Count}, nil
 	}
@@ -120,16 +121,19 @@ func (p *proxyService) Range(ctx context.Context, req *pb.RangeRequest) (*pb.Ran
 		return nil, err
 	}
 	defer release()
-	reached, cancel := context.WithTimeout(ctx, defaultRequestTimeout)
-	defer cancel()
-	if err := h.await(reached, req.Revision); err != nil {
+	_, err = withTimeout(ctx, s.wan, defaultRequestTimeout, func(ctx context.Context) (struct{}, error) {
+		return struct{}{}, h.await(ctx, req.Revision)
+	})
+	if err != nil {
 		return nil, errListAgain
 	}
-	select {
-	case p.pages <- struct{}{}:
-		defer func() { <-p.pages }()
-	case <-ctx.Done():
-		return nil, ctx.Err()
+	for _, slots := range []chan struct{}{h.pages, p.pages} {
+		select {
+		case slots <- struct{}{}:
+			defer func() { <-slots }()
+		case <-ctx.Done():
+			return nil, ctx.Err()
+		}
 	}
 	return h.page(ctx, from, req.Revision, limit)
 }
@@ -139,19 +143,26 @@ func (p *proxyService) Range(ctx context.Context, req *pb.RangeRequest) (*pb.Ran
 func (s *Shared) position(ctx context.Context, known position, fresh bool) (*pb.ResponseHeader, error) {
 	now := time.Now()
 	s.state.Lock()
-	result := s.probed
+	result, running := s.probed, s.probing
 	s.state.Unlock()
 	age := now.Sub(result.ended)
 	recent := age < probeFresh || denied(result.err) && age < deniedInterval+probeFresh
-	if !recent || result.err == nil && (fresh || s.tracker.lastPosition().behind(known)) {
+	if running != nil && running.begun.Sub(result.ended) < probeFresh {
+		recent = true // a probe that waits behind a large response has not failed
+	}
+	since, needsNew := now, fresh || s.tracker.lastPosition().behind(known)
+	if running != nil && !needsNew {
+		since = running.begun
+	}
+	if !recent || result.err == nil && needsNew {
 		if !fresh {
 			var cancel context.CancelFunc
 			ctx, cancel = context.WithTimeout(ctx, probeWait)
 			defer cancel()
 		}
 		var ok bool
-		if result, ok = s.probeSince(ctx, now); !ok {
-			return nil, status.Error(codeEtcdDown, "no response yet")
+		if result, ok = s.probeSince(ctx, since); !ok {
+			return nil, errProbePending
 		}
 	}
 	switch {

@@ -14,6 +14,7 @@ import (
 	"google.golang.org/grpc/status"
 
 	"causeway/internal/wait"
+	"causeway/internal/wait/rtt"
 )
 
 const (
@@ -25,6 +26,8 @@ const (
 	retryInterval = 600 * time.Millisecond
 	// proxyTimeout bounds a proxy's response to a health check.
 	proxyTimeout = 1500 * time.Millisecond
+	// pendingChecks is how often a proxy is asked while its probe is pending.
+	pendingChecks = 4
 	// proxyGracePeriod is how long proxies may fail before a node watches directly.
 	// It covers their restart, and the time until they know a new node.
 	proxyGracePeriod = 3 * time.Second
@@ -288,16 +291,30 @@ type report struct {
 	err    error
 }
 
+// checkProxies checks proxies concurrently. If fresh is set, they ask the etcd.
 func checkProxies(ctx context.Context, conns []*proxyConn, known position, fresh bool) []report {
 	reports := make([]report, len(conns))
-	var asked sync.WaitGroup
-	for i, c := range conns {
-		asked.Go(func() {
-			header, err := c.check(ctx, known, fresh)
-			reports[i] = report{c, header, err}
-		})
+	ask := func(fresh bool, timeout time.Duration) {
+		var asked sync.WaitGroup
+		for i, c := range conns {
+			if reports[i].conn == nil || errors.Is(reports[i].err, errProbePending) {
+				asked.Go(func() {
+					header, err := c.check(ctx, known, fresh, timeout)
+					reports[i] = report{c, header, err}
+				})
+			}
+		}
+		asked.Wait()
 	}
-	asked.Wait()
+	if !fresh {
+		// A pending probe on a slow link is no outage, and other proxies would only add
+		// to its load. The probe's result is usually enough, without a fresh one.
+		for range pendingChecks {
+			ask(false, proxyTimeout)
+		}
+	}
+	// The proxy may have to finish one probe, and connect for the next.
+	ask(true, wanTimeoutOf(conns, defaultRequestTimeout, 1+rtt.Request))
 	return reports
 }
 

@@ -80,7 +80,7 @@ func DialShared(ctx context.Context, cfg Config, share SharedConfig) (*Shared, e
 	if err := cfg.complete(); err != nil {
 		return nil, err
 	}
-	cfg.shared = true
+	cfg.shared, cfg.Remote = true, true
 	e, err := newEtcd(ctx, cfg)
 	if err != nil {
 		return nil, err
@@ -126,11 +126,12 @@ func (s *Shared) Status() Status {
 	return status
 }
 
-// listFor lists a watch's prefix by the current route.
-func (s *Shared) listFor(
-	ctx context.Context, prefix string, take func([]Entry) bool,
-) (revision int64, rest int, err error) {
-	return s.listPages(ctx, s.routedPage, prefix, take)
+// pageSizerFor returns the sizer for the current route.
+func (s *Shared) pageSizerFor(ctx context.Context) pageSizer {
+	if r, err := s.awaitRoute(ctx); err == nil && r.kind == routePair {
+		return pageSizer{limit: listPage, timeout: func() time.Duration { return proxyPageTimeout }}
+	}
+	return s.newPageSizer()
 }
 
 // streamFor follows a watch's changes until the route changes or fails.

@@ -29,6 +29,15 @@ const (
 // errListAgain makes a client restart its listing at the current revision.
 var errListAgain = status.Error(codes.Aborted, "the proxy cannot list that revision")
 
+// forwardedError returns a proxy's response to a failed read of the etcd. Its code
+// tells the client whether its listing can resume.
+func forwardedError(err error) error {
+	if resumable(err) {
+		return status.Error(codes.Unavailable, err.Error())
+	}
+	return status.Error(codes.Aborted, err.Error())
+}
+
 // snapshot is a proxy's compressed copy of Prefix at one revision, read from the
 // etcd as far as listings have needed it. With the history's events, it serves
 // listings at any later revision, so restarted agents do not list across the WAN.
@@ -40,6 +49,7 @@ type snapshot struct {
 	// next is the first key that has not been fetched, or "" after the last.
 	next  string
 	bytes int64
+	size  pageSizer
 	used  time.Time // guarded by history.mu
 }
 
@@ -64,9 +74,9 @@ func (h *history) page(ctx context.Context, from string, revision, limit int64) 
 	changed := slices.Sorted(maps.Keys(changes))
 	resp, size := &pb.RangeResponse{Header: &pb.ResponseHeader{Revision: revision}}, 0
 	for at := from; at != prefixEnd; {
-		c, err := snap.chunkAt(ctx, h.s, at)
+		c, err := snap.chunkAt(ctx, h, at)
 		if err != nil {
-			if ctx.Err() == nil {
+			if ctx.Err() == nil && !resumable(err) {
 				h.dropSnapshot(snap)
 			}
 			return nil, err
@@ -97,7 +107,7 @@ func (h *history) snapshotFor(revision int64) (*snapshot, []*mvccpb.Event, error
 	h.mu.Lock()
 	defer h.mu.Unlock()
 	if h.snapshot == nil && revision+1 >= h.first {
-		h.snapshot = &snapshot{revision: revision, sem: make(chan struct{}, 1), next: Prefix}
+		h.snapshot = &snapshot{revision: revision, sem: make(chan struct{}, 1), next: Prefix, size: h.s.newPageSizer()}
 	}
 	if h.snapshot == nil || revision < h.snapshot.revision {
 		return nil, nil, errListAgain
@@ -160,42 +170,63 @@ func merge(kvs []*mvccpb.KeyValue, changed []string, changes map[string]*mvccpb.
 }
 
 // chunkAt returns the chunk that covers a key, and fetches the chunks up to it.
-func (p *snapshot) chunkAt(ctx context.Context, s *Shared, key string) (chunk, error) {
-	select {
-	case p.sem <- struct{}{}:
-		defer func() { <-p.sem }()
-	case <-ctx.Done():
-		return chunk{}, ctx.Err()
-	}
-	limit := int64(listPage)
-	if n := len(p.chunks); n > 0 {
-		limit = pageLimit(p.chunks[n-1].count)
-	}
-	for p.next != "" && p.next <= key {
-		// Clients stop at the quota, unless they have to find keys beyond it.
-		if s.quota.Bytes > 0 && p.bytes > s.quota.Bytes+maxResponse {
-			return chunk{}, status.Error(codes.ResourceExhausted, "the listing exceeds the proxy's quota")
+func (p *snapshot) chunkAt(ctx context.Context, h *history, key string) (chunk, error) {
+	for {
+		select {
+		case p.sem <- struct{}{}:
+		case <-ctx.Done():
+			return chunk{}, ctx.Err()
 		}
-		resp, err := s.page(ctx, p.next, prefixEnd, p.revision, limit)
-		if limit > 1 && tooLarge(err) {
-			limit = min(limit/2, smallPage)
-			continue
+		if p.next == "" || p.next > key {
+			defer func() { <-p.sem }()
+			return p.chunks[sort.Search(len(p.chunks), func(i int) bool { return p.chunks[i].end > key })], nil
 		}
-		if err == nil {
-			err = p.add(resp)
+		// The fetch outlives a client that times out, so that its retry finds the page.
+		fetched := make(chan error, 1)
+		if !h.s.spawn(func() { fetched <- p.fetch(h.ctx, h.s); <-p.sem }) {
+			<-p.sem
+			return chunk{}, ErrClosed
 		}
-		if err != nil {
-			return chunk{}, status.Error(codes.Aborted, err.Error())
+		select {
+		case err := <-fetched:
+			if err != nil {
+				return chunk{}, err
+			}
+		case <-ctx.Done():
+			return chunk{}, ctx.Err()
 		}
 	}
-	return p.chunks[sort.Search(len(p.chunks), func(i int) bool { return p.chunks[i].end > key })], nil
 }
 
-// add appends the etcd's next page.
-func (p *snapshot) add(resp *clientv3.GetResponse) error {
-	if _, _, err := entriesOf(resp, p.next, Prefix); err != nil {
-		return err
+// fetch reads the next page from the etcd, or only shrinks one that is too large.
+// Needs sem.
+func (p *snapshot) fetch(ctx context.Context, s *Shared) error {
+	// Clients stop at the quota, unless they have to find keys beyond it.
+	if s.quota.Bytes > 0 && p.bytes > s.quota.Bytes+maxResponse {
+		return status.Error(codes.ResourceExhausted, "the listing exceeds the proxy's quota")
 	}
+	began := time.Now()
+	resp, err := s.page(ctx, p.next, prefixEnd, p.revision, p.size.limit)
+	took := time.Since(began)
+	if err != nil {
+		if p.size.failed(err) && tooLarge(err) {
+			return nil
+		}
+		return forwardedError(err)
+	}
+	_, size, err := entriesOf(resp, p.next, Prefix)
+	if err == nil {
+		err = p.add(resp)
+	}
+	if err != nil {
+		return forwardedError(err)
+	}
+	p.size.succeeded(size, took, resp.Count)
+	return nil
+}
+
+// add appends the etcd's next page, which must be valid.
+func (p *snapshot) add(resp *clientv3.GetResponse) error {
 	more := resp.More && len(resp.Kvs) > 0
 	for kvs, count := resp.Kvs, resp.Count; ; {
 		n, size := 0, 0

@@ -22,14 +22,16 @@ func (e *etcd) Watch(ctx context.Context, prefix string) <-chan Batch {
 
 // source is where a watch gets its listings and changes.
 type source interface {
-	listFor(ctx context.Context, prefix string, take func([]Entry) (enough bool)) (revision int64, rest int, err error)
+	// pageSizerFor returns the sizer for a new listing.
+	pageSizerFor(ctx context.Context) pageSizer
+	pageFor(ctx context.Context, from, end string, revision, limit int64) (*clientv3.GetResponse, error)
 	streamFor(ctx context.Context, w *watch, generation <-chan struct{}) error
 }
 
-func (e *etcd) listFor(
-	ctx context.Context, prefix string, take func([]Entry) bool,
-) (revision int64, rest int, err error) {
-	return e.list(ctx, prefix, take)
+func (e *etcd) pageSizerFor(context.Context) pageSizer { return e.newPageSizer() }
+
+func (e *etcd) pageFor(ctx context.Context, from, end string, revision, limit int64) (*clientv3.GetResponse, error) {
+	return e.page(ctx, from, end, revision, limit)
 }
 
 func (e *etcd) streamFor(ctx context.Context, w *watch, generation <-chan struct{}) error {
@@ -97,12 +99,14 @@ func (w *watch) run(ctx context.Context) {
 	}
 }
 
-// listWithRetry lists until it succeeds. ok is false if ctx ended.
+// listWithRetry lists until it succeeds. After a timeout or a lost connection, it
+// resumes at the next key and the same revision. ok is false if ctx ended.
 func (w *watch) listWithRetry(ctx context.Context, sameStore bool) (l *listing, revision int64, rest int, ok bool) {
-	pause := minBackoff
-	for {
-		l = w.keys.list(sameStore)
-		revision, rest, err := w.source.listFor(ctx, w.prefix, func(page []Entry) (enough bool) {
+	l = w.keys.list(sameStore)
+	c, generation := newCursor(w.prefix, w.source.pageSizerFor(ctx)), w.tracker.currentGeneration()
+	for pause := minBackoff; ; {
+		from := c.from
+		rest, err := w.listPages(ctx, w.source.pageFor, c, func(page []Entry) (enough bool) {
 			for _, entry := range page {
 				l.add(entry)
 			}
@@ -110,10 +114,16 @@ func (w *watch) listWithRetry(ctx context.Context, sameStore bool) (l *listing, 
 		})
 		w.tracker.recordWatchError(w, err)
 		if err == nil {
-			return l, revision, rest, true
+			return l, c.revision, rest, true
+		}
+		if resumable(err) && c.from != from {
+			pause = minBackoff
 		}
 		if pause, ok = w.backOff(ctx, pause, err); !ok {
 			return nil, 0, 0, false
+		}
+		if now := w.tracker.currentGeneration(); !resumable(err) || now != generation {
+			l, c, generation = w.keys.list(sameStore), newCursor(w.prefix, c.size), now
 		}
 	}
 }
