@@ -130,6 +130,7 @@ type Follower struct {
 	held      int
 	heartbeat time.Time
 	ahead     time.Duration
+	lastAhead time.Duration // of the last heartbeat, even if it was late
 	cluster   *identity.ClusterInfo
 	lost      bool
 	announced *identity.ClusterInfo
@@ -383,7 +384,13 @@ func (f *Follower) acceptHeartbeat(key string, value []byte) error {
 	f.mu.Lock()
 	f.heartbeat = time.Now()
 	if !f.listing { // a listed heartbeat may be old
-		f.ahead = beat.At.Sub(f.heartbeat)
+		// A heartbeat from a backlog looks like one from a clock that is behind, but
+		// only the clock's offset is the same the next time.
+		ahead := beat.At.Sub(f.heartbeat)
+		if ahead >= min(f.ahead, 0) || (ahead-f.lastAhead).Abs() < time.Second {
+			f.ahead = ahead
+		}
+		f.lastAhead = ahead
 	}
 	f.mu.Unlock()
 	return nil
