@@ -5,6 +5,7 @@ import (
 	"context"
 	"fmt"
 	"net/netip"
+	"time"
 
 	"causeway/agent/internal/fanout"
 	"causeway/clustermesh/peering"
@@ -75,6 +76,7 @@ func (p *flowsPart) newFanout(store *flow.Store) *fanout.Mesh {
 			}
 			return all
 		},
+		RTT:       func(peer string) time.Duration { return p.peering.service.RTT(peer) },
 		Transport: func() fanout.Transport { return p.peering.service },
 	})
 }

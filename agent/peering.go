@@ -8,6 +8,7 @@ import (
 	"net"
 	"net/netip"
 	"strconv"
+	"time"
 
 	"causeway/agent/api"
 	"causeway/clustermesh/peering"
@@ -82,6 +83,7 @@ func (p *peeringPart) config(address netip.AddrPort, node *peering.NodeConfig) p
 			return p.peers.watches.Verify(ctx, peer, wait, report)
 		},
 		Report:       func(peer string) peering.Report { return p.peers.watches.Word(peer) },
+		ProbedRTT:    func(peer string) time.Duration { return p.peers.watches.ProbedRTT(peer) },
 		Forgotten:    leftovers{tables: p.tables, channels: channels, bpf: p.datapath.bpf}.await,
 		AnswerPolicy: p.policies.enforcer.Answer, AnswerFlows: p.flows.mesh.Answer,
 		ServeEtcdProxy: channels.ServeEtcdProxy,

@@ -2,20 +2,25 @@ package peers
 
 import (
 	"context"
+	"errors"
 	"fmt"
 	"slices"
 	"time"
 
 	"causeway/clustermesh/peering"
 	"causeway/identity"
+	"causeway/internal/wait"
+	"causeway/internal/wait/rtt"
 )
 
 // checkTimeout limits one attempt at a check, checkRetryDelay is the delay between
-// attempts, and checkRetryTimeout is how long a check is retried.
+// attempts, and checkRetryTimeout is how long a check is retried. The timeouts are
+// for a nearby peer, and grow with the RTT.
 const (
 	checkTimeout      = 1500 * time.Millisecond
 	checkRetryDelay   = 50 * time.Millisecond
 	checkRetryTimeout = 4 * time.Second
+	checkRetryTrips   = 2 * rtt.Request
 )
 
 // linkCheck is one connectivity check between this cluster and a peer. try
@@ -59,7 +64,7 @@ func (p *Peers) Verify(ctx context.Context, peer peering.Peer, wait bool, report
 			continue
 		}
 		start := time.Now()
-		t := runCheck(ctx, c, wait)
+		t := runCheck(ctx, c, wait, func() time.Duration { return p.cfg.rttTo(peer.Name()) })
 		check.Took, check.Target, check.Detail = time.Since(start), t.target, t.detail
 		switch {
 		case t.err != nil:
@@ -87,28 +92,34 @@ func parenthesize(target string) string {
 	return " (" + target + ")"
 }
 
-// runCheck runs a check. With wait, it retries until the check passes or its
-// retry timeout passes.
-func runCheck(ctx context.Context, c linkCheck, wait bool) checkResult {
-	deadline := time.NewTimer(max(checkRetryTimeout, c.retryTimeout))
-	defer deadline.Stop()
-	for {
+// runCheck runs a check. With retry, it repeats until the check passes or its
+// retry timeout passes. measured returns the current RTT to the peer.
+func runCheck(ctx context.Context, c linkCheck, retry bool, measured func() time.Duration) checkResult {
+	var last checkResult
+	for began := time.Now(); ; {
 		t := c.try(ctx)
-		if t.err == nil || !wait {
+		if t.err != nil && expired(ctx) {
+			// An interrupted attempt is no evidence about the cause.
+			if last.err == nil {
+				last = checkResult{target: t.target, err: errOutOfTime}
+			}
+			return last
+		}
+		timeout := rtt.Timeout(max(checkRetryTimeout, c.retryTimeout), measured(), checkRetryTrips)
+		if t.err == nil || !retry || !t.progressing && time.Since(began) >= timeout ||
+			!wait.Sleep(ctx, checkRetryDelay) {
 			return t
 		}
-		timeout := deadline.C
-		if t.progressing {
-			timeout = nil
-		}
-		select {
-		case <-time.After(checkRetryDelay):
-		case <-timeout:
-			return t
-		case <-ctx.Done():
-			return t
-		}
+		last = t
 	}
+}
+
+var errOutOfTime = errors.New("timed out before the check finished")
+
+// expired is also true just before ctx ends, when its sockets already time out.
+func expired(ctx context.Context) bool {
+	deadline, ok := ctx.Deadline()
+	return ctx.Err() != nil || ok && !time.Now().Before(deadline)
 }
 
 // linkChecks lists the checks in dependency order.

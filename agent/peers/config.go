@@ -55,6 +55,8 @@ type Config struct {
 	// this cluster's transit addresses. Both are called only for transit peers.
 	TransitStatus func(cluster string) transit.PeerStatus
 	OwnTransit    func() []string
+	// RTT returns the RTT to a peer, or 0 if it is unknown. It may be nil.
+	RTT func(cluster string) time.Duration
 
 	Gossip  Gossip
 	Peering Peering
@@ -62,6 +64,13 @@ type Config struct {
 	Ports   *tunnels.Ports
 	Now     func() time.Time
 	Log     *slog.Logger
+}
+
+func (cfg *Config) rttTo(cluster string) time.Duration {
+	if cfg.RTT == nil {
+		return 0
+	}
+	return cfg.RTT(cluster)
 }
 
 // Gossip provides liveness information.

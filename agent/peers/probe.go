@@ -10,6 +10,7 @@ import (
 	"net"
 	"net/netip"
 	"net/url"
+	"os"
 	"slices"
 	"strings"
 	"syscall"
@@ -19,13 +20,23 @@ import (
 	"causeway/identity"
 	"causeway/identity/pki"
 	"causeway/internal/wait/hedge"
+	"causeway/internal/wait/rtt"
 )
 
 // linkProbe runs the checks for one peer.
 type linkProbe struct {
-	cfg         Config
-	peer        peering.Peer
-	clockOffset time.Duration // the peer's clock offset, measured by api
+	cfg  Config
+	peer peering.Peer
+	// The api check measures the peer's clock offset, which may be larger by up to
+	// clockError.
+	clockOffset, clockError time.Duration
+}
+
+func (l *linkProbe) rtt() time.Duration { return l.cfg.rttTo(l.peer.Name()) }
+
+// packetTimeout is the timeout of a TCP handshake or of a datagram's reply.
+func (l *linkProbe) packetTimeout(base time.Duration) time.Duration {
+	return rtt.DialTimeout(base, l.rtt())
 }
 
 // stores returns the peer's etcd endpoints as host:port.
@@ -75,7 +86,7 @@ func (l *linkProbe) tcp(ctx context.Context) checkResult {
 	if l.peer.ByTransit() {
 		return tryAny(ctx, l.stores(), l.storeStream)
 	}
-	return tryAny(ctx, l.stores(), dialTCP)
+	return tryAny(ctx, l.stores(), l.dialTCP)
 }
 
 // tryAny returns the first success among redundant targets, or the failure of
@@ -91,9 +102,13 @@ func tryAny[T any](ctx context.Context, targets []T, try func(context.Context, T
 	return results[len(results)-1]
 }
 
-func dialTCP(ctx context.Context, address string) checkResult {
+func (l *linkProbe) dialTCP(ctx context.Context, address string) checkResult {
+	return dialTCP(ctx, address, l.packetTimeout(checkTimeout))
+}
+
+func dialTCP(ctx context.Context, address string, timeout time.Duration) checkResult {
 	t := checkResult{target: address + "/tcp"}
-	ctx, cancel := context.WithTimeout(ctx, checkTimeout)
+	ctx, cancel := context.WithTimeout(ctx, timeout)
 	defer cancel()
 	conn, err := dialDirect(ctx, address)
 	if err == nil {
@@ -106,9 +121,9 @@ func dialTCP(ctx context.Context, address string) checkResult {
 		t.cause = "the port is reachable but nothing is listening: the server is stopped or listens on another address"
 	case errors.Is(err, syscall.EHOSTUNREACH), errors.Is(err, syscall.ENETUNREACH):
 		t.cause = "there is no route to that address, or the machine is down"
-	default:
-		t.err, t.cause = fmt.Errorf("%w within %s", errDropped,
-			checkTimeout), "a firewall drops the traffic, or the machine is down: open this port between the clusters"
+	case errors.Is(err, context.DeadlineExceeded), errors.Is(err, os.ErrDeadlineExceeded):
+		t.err = fmt.Errorf("%w within %s", errDropped, timeout)
+		t.cause = "a firewall drops the traffic, or the machine is down: open this port between the clusters"
 	}
 	return t
 }
@@ -142,7 +157,8 @@ func (l *linkProbe) handshake(ctx context.Context, endpoint string) checkResult 
 	}
 	roots := x509.NewCertPool()
 	roots.AppendCertsFromPEM([]byte(l.peer.Authority))
-	ctx, cancel := context.WithTimeout(ctx, l.streamTimeout())
+	timeout := l.streamTimeout(2) // TCP and TLS
+	ctx, cancel := context.WithTimeout(ctx, timeout)
 	defer cancel()
 	host, _, _ := net.SplitHostPort(endpoint) // the record is valid
 	config := &tls.Config{
@@ -156,13 +172,16 @@ func (l *linkProbe) handshake(ctx context.Context, endpoint string) checkResult 
 		}
 	}
 	raw, err := l.cfg.dialStore(l.peer)(ctx, endpoint)
-	conn := tls.Client(raw, config)
-	if err == nil {
-		defer raw.Close()
-		err = conn.HandshakeContext(ctx)
-	}
 	if err != nil {
-		t.err, t.cause = err, tlsCause(err)
+		t.err = err
+		return t
+	}
+	defer raw.Close()
+	conn := tls.Client(raw, config)
+	if err := conn.HandshakeContext(ctx); err != nil {
+		if t.err, t.cause = err, tlsCause(err); expired(ctx) {
+			t.err = fmt.Errorf("no response within %s", timeout)
+		}
 		return t
 	}
 	state := conn.ConnectionState()
@@ -186,7 +205,7 @@ func tlsCause(err error) string {
 		return "the server certificate does not cover this name: issue one for the address that peers use"
 	case errors.Is(err, context.DeadlineExceeded):
 		return "TCP connects but the server does not respond: " +
-			"the process hangs, or full-size packets are dropped (path MTU)"
+			"the process hangs, or full-size packets are dropped (path MTU), or many packets are lost"
 	}
 	return ""
 }
@@ -200,16 +219,23 @@ func (l *linkProbe) store(ctx context.Context) checkResult {
 		t.cause = "the peer's record has not reached this node: check the agent's log"
 		return t
 	}
-	ctx, cancel := context.WithTimeout(ctx, checkTimeout)
+	timeout := rtt.Timeout(checkTimeout, l.rtt(), rtt.Request) // a node with proxies has to connect
+	ctx, cancel := context.WithTimeout(ctx, timeout)
 	defer cancel()
 	start := time.Now()
 	if _, err := c.Store.Get(ctx, identity.HeartbeatKey); err != nil {
-		t.err = errors.New(cmp.Or(c.Store.Status().LastError, err.Error()))
-		if c.Store.Status().Denied {
+		status := c.Store.Status()
+		t.err = errors.New(cmp.Or(status.LastError, err.Error()))
+		switch {
+		case status.Denied:
 			t.cause = fmt.Sprintf(
 				"cluster %s has disconnected this cluster or revoked its etcd user: reconnect with a new token",
 				l.peer.Name())
-		} else {
+		case status.Connected && expired(ctx):
+			t.err = fmt.Errorf("no response within %s", timeout)
+			t.cause = "the peer's etcd is overloaded or has just stopped, or a sync is using up a slow link"
+			t.progressing = !c.Follower.State().Synced
+		default:
 			t.cause = "the peer's etcd is stopped, overloaded or has no leader: check it in that cluster"
 		}
 		return t
@@ -234,29 +260,49 @@ func (l *linkProbe) api(ctx context.Context) checkResult {
 	if l.peer.ByTransit() {
 		t.target = "through transit"
 	}
-	ctx, cancel := context.WithTimeout(ctx, l.streamTimeout())
+	asking, cancel := context.WithTimeout(ctx, l.streamTimeout(rtt.Request))
 	defer cancel()
 	start := l.cfg.Now()
-	remote, err := l.cfg.Peering.Ask(ctx, l.peer)
+	remote, err := l.cfg.Peering.Ask(asking, l.peer)
 	took := l.cfg.Now().Sub(start)
 	switch {
 	case errors.Is(err, peering.ErrLeft):
 		t.err, t.cause = err, fmt.Sprintf(
 			"cluster %s has disconnected this cluster; remove it with: clustermesh disconnect %s",
 			l.peer.Name(), l.peer.Name())
-	case err != nil && l.peer.ByTransit():
-		t.err = err
-		t.cause = "the peer's transit nodes reach none of its agents on the peering port, or a certificate is invalid"
 	case err != nil:
-		t.err, t.cause = err, "none of the peer's agents is reachable on these TCP ports, or a certificate is invalid"
-		if Dropped(context.WithoutCancel(ctx), l.peer.Endpoints) {
-			t.cause = "a firewall drops the traffic, or the machines are down: open this TCP port between the clusters"
+		t.err, t.cause = err, l.apiCause(ctx, err)
+		if errors.Is(err, context.DeadlineExceeded) {
+			t.err = fmt.Errorf("no response within %s", took.Round(100*time.Millisecond))
 		}
 	default:
-		l.clockOffset = remote.At.Sub(start.Add(took / 2))
+		l.clockOffset, l.clockError = rtt.Skew(remote.At, start, start.Add(took)), took
 		t.detail = "responded in " + took.Round(10*time.Microsecond).String()
 	}
 	return t
+}
+
+// apiCause returns the cause of a failed request to the peering API, or "" if there
+// is no evidence beyond the error itself.
+func (l *linkProbe) apiCause(ctx context.Context, err error) string {
+	_, invalid := errors.AsType[x509.CertificateInvalidError](err)
+	_, unknown := errors.AsType[x509.UnknownAuthorityError](err)
+	timedOut := errors.Is(err, context.DeadlineExceeded)
+	switch {
+	case invalid || unknown || strings.Contains(err.Error(), "remote error: tls:"): // gRPC flattens alerts to text
+		return "a certificate was rejected: check clustermesh certs and the clocks in both clusters"
+	case l.peer.ByTransit() && timedOut:
+		return "the peer's agents are overloaded or unreachable from its transit nodes, or many packets are lost"
+	case l.peer.ByTransit():
+		return ""
+	case l.dropped(ctx, l.peer.Endpoints):
+		return "a firewall drops the traffic, or the machines are down: open this TCP port between the clusters"
+	case timedOut:
+		return "the peer's agents are overloaded or stopped, or many packets are lost"
+	case errors.Is(err, syscall.ECONNREFUSED):
+		return "nothing is listening on this port: the peer's agents are stopped, or use another peering.port"
+	}
+	return ""
 }
 
 // clock checks the clock offset that api has measured.
@@ -269,7 +315,12 @@ func (l *linkProbe) clock(context.Context) checkResult {
 				"synchronize them, for example with NTP, because certificates and tokens depend on the time",
 		}
 	}
-	return checkResult{detail: "differs by " + skew.Round(time.Millisecond).String()}
+	if skew < time.Millisecond {
+		return checkResult{
+			detail: "in sync, to within " + max(l.clockError.Round(time.Millisecond), time.Millisecond).String(),
+		}
+	}
+	return checkResult{detail: "differs by at least " + skew.Round(time.Millisecond).String()}
 }
 
 // speakers returns the peer's probed nodes that are known to be in the mesh
@@ -300,7 +351,7 @@ func (l *linkProbe) gossipTCP(ctx context.Context) checkResult {
 		return checkResult{err: errNoNode, cause: causeNoNode}
 	}
 	return tryAny(ctx, nodes, func(ctx context.Context, n identity.Node) checkResult {
-		return dialTCP(ctx, netip.AddrPortFrom(n.Address, l.cfg.MeshPort).String())
+		return l.dialTCP(ctx, netip.AddrPortFrom(n.Address, l.cfg.MeshPort).String())
 	})
 }
 
@@ -310,7 +361,7 @@ func (l *linkProbe) gossipUDP(ctx context.Context) checkResult {
 		return checkResult{err: errNoNode, cause: causeNoNode}
 	}
 	return tryAny(ctx, nodes, func(ctx context.Context, n identity.Node) checkResult {
-		ctx, cancel := context.WithTimeout(ctx, checkTimeout)
+		ctx, cancel := context.WithTimeout(ctx, l.packetTimeout(checkTimeout))
 		defer cancel()
 		to := netip.AddrPortFrom(n.Address, l.cfg.MeshPort)
 		t := checkResult{target: to.String() + "/udp"}
@@ -334,24 +385,33 @@ func (l *linkProbe) blockedTCPPorts(ctx context.Context) (ports []string) {
 	for _, n := range l.speakers() {
 		gossip = append(gossip, netip.AddrPortFrom(n.Address, l.cfg.MeshPort).String())
 	}
-	if !l.peer.Path.Indirect() && Dropped(ctx, gossip) {
+	if !l.peer.Path.Indirect() && l.dropped(ctx, gossip) {
 		ports = append(ports, fmt.Sprintf("TCP port %d (gossip)", l.cfg.MeshPort))
 	}
-	if Dropped(ctx, l.peer.Endpoints) {
+	if l.dropped(ctx, l.peer.Endpoints) {
 		_, port, _ := net.SplitHostPort(l.peer.Endpoints[0])
 		ports = append(ports, fmt.Sprintf("TCP port %s (peering API)", port))
 	}
 	return ports
 }
 
-// Dropped reports whether TCP connections to all of the addresses time out. It
-// returns as soon as one is accepted or refused.
+// Dropped reports whether TCP connections to all of the addresses, which must be
+// nearby, time out. It returns as soon as one is accepted or refused.
 func Dropped(ctx context.Context, addresses []string) bool {
+	return dropped(ctx, addresses, checkTimeout)
+}
+
+// dropped is Dropped for the peer's addresses.
+func (l *linkProbe) dropped(ctx context.Context, addresses []string) bool {
+	return dropped(ctx, addresses, l.packetTimeout(checkTimeout))
+}
+
+func dropped(ctx context.Context, addresses []string, timeout time.Duration) bool {
 	ctx, cancel := context.WithCancel(ctx)
 	defer cancel()
 	silent := make(chan bool, len(addresses))
 	for _, address := range addresses {
-		go func() { silent <- errors.Is(dialTCP(ctx, address).err, errDropped) }()
+		go func() { silent <- errors.Is(dialTCP(ctx, address, timeout).err, errDropped) }()
 	}
 	all := len(addresses) > 0
 	for range addresses {

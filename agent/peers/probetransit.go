@@ -10,6 +10,7 @@ import (
 	"time"
 
 	"causeway/clustermesh/peering"
+	"causeway/internal/wait/rtt"
 	"causeway/tunnel/transit"
 )
 
@@ -25,8 +26,8 @@ const (
 func (l *linkProbe) awaitTransit(wait bool) func(context.Context) checkResult {
 	return func(ctx context.Context) checkResult {
 		status := l.cfg.TransitStatus(l.peer.Name())
-		for start := time.Now(); wait && lacksUDP(l.peer, status) && time.Since(start) < transitUDPTimeout &&
-			ctx.Err() == nil; {
+		for start := time.Now(); wait && lacksUDP(l.peer, status) && ctx.Err() == nil &&
+			time.Since(start) < transitUDPTimeout+rtt.Trips(l.rtt(), rtt.Request); {
 			time.Sleep(checkRetryDelay)
 			status = l.cfg.TransitStatus(l.peer.Name())
 		}
@@ -88,18 +89,18 @@ func (cfg *Config) dialStore(peer peering.Peer) peering.DialFunc {
 	return cfg.StoreDialer(peer)
 }
 
-// streamTimeout bounds a check that opens a connection. Through transit, that takes
-// more handshakes and round trips.
-func (l *linkProbe) streamTimeout() time.Duration {
+// streamTimeout bounds a check that opens a connection and takes some round trips.
+// Through transit, there are more handshakes within each cluster.
+func (l *linkProbe) streamTimeout(trips int) time.Duration {
 	if l.peer.ByTransit() {
-		return 2 * checkTimeout
+		return rtt.Timeout(2*checkTimeout, l.rtt(), trips)
 	}
-	return checkTimeout
+	return rtt.Timeout(checkTimeout, l.rtt(), trips)
 }
 
 // storeStream is the TCP check through transit.
 func (l *linkProbe) storeStream(ctx context.Context, address string) checkResult {
-	ctx, cancel := context.WithTimeout(ctx, l.streamTimeout())
+	ctx, cancel := context.WithTimeout(ctx, l.streamTimeout(1))
 	defer cancel()
 	t := checkResult{target: address + "/tcp through transit"}
 	var conn net.Conn

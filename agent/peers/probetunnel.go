@@ -62,7 +62,7 @@ func (l *linkProbe) echoes(
 	for try := range tunnelAttempts {
 		n := nodes[try%len(nodes)]
 		t = checkResult{target: l.cfg.Ports.Target(n)}
-		rtt, err := ask(ctx, n, checkTimeout/tunnelAttempts)
+		rtt, err := ask(ctx, n, l.packetTimeout(checkTimeout/tunnelAttempts))
 		if err == nil {
 			t.detail = fmt.Sprintf("%s replied in %s", n.NodeName(), rtt.Round(10*time.Microsecond))
 			return t
@@ -80,7 +80,7 @@ func (l *linkProbe) mtu(ctx context.Context) checkResult {
 		return checkResult{err: errNoNode, cause: causeNoNode}
 	}
 	t := checkResult{target: nodes[0].Address.String()}
-	through, lost, err := l.cfg.Links.Measure(ctx, nodes, checkTimeout/tunnelAttempts)
+	through, lost, err := l.cfg.Links.Measure(ctx, nodes, l.packetTimeout(checkTimeout/tunnelAttempts))
 	switch {
 	case err != nil:
 		t.err, t.cause = err, "packets of all sizes are being lost"

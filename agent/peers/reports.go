@@ -5,6 +5,7 @@ import (
 	"time"
 
 	"causeway/clustermesh/peering"
+	"causeway/internal/wait/rtt"
 )
 
 // A peer's report on the connection is fetched on demand.
@@ -14,9 +15,12 @@ const (
 	reportCacheTTL = 2 * time.Second
 	reportMaxAge   = 10 * time.Second
 	// reportWait limits how long status waits for a report to replace a missing
-	// or stale one. reportTimeout limits the request.
+	// or stale one. reportTimeout limits the request to a nearby peer.
 	reportWait    = 800 * time.Millisecond
 	reportTimeout = 3 * time.Second
+	// maxReportWait caps reportWait for a distant peer. It is below the timeout of
+	// "clustermesh top".
+	maxReportWait = 2500 * time.Millisecond
 )
 
 // report is a peer's latest report on the connection.
@@ -40,21 +44,28 @@ func (r *report) stale() bool { return time.Since(r.lastResponse) > reportMaxAge
 // refreshReports queries the peers whose last report is old, and waits briefly for the
 // responses. All queries start before the wait, which a dead peer uses up.
 func (p *Peers) refreshReports(all []*Channel) {
-	var pending []chan struct{}
+	began, pending := time.Now(), map[chan struct{}]time.Duration{}
 	for _, c := range all {
 		if running, needed := p.startQuery(c); needed {
-			pending = append(pending, running)
+			pending[running] = p.reportWaitFor(c)
 		}
 	}
-	deadline := time.NewTimer(reportWait)
-	defer deadline.Stop()
-	for _, running := range pending {
+	for running, limit := range pending {
 		select {
 		case <-running:
-		case <-deadline.C:
-			return
+		case <-time.After(limit - time.Since(began)):
 		}
 	}
+}
+
+// reportWaitFor returns how long status waits for a peer's report. It waits longer
+// for a distant peer that has not failed, if there is no recent report to show.
+func (p *Peers) reportWaitFor(c *Channel) time.Duration {
+	measured, last := p.cfg.rttTo(c.Cluster), p.lastReport(c.Peer())
+	if measured == 0 || !last.stale() || last.err != nil {
+		return reportWait
+	}
+	return min(reportWait+rtt.Trips(measured, rtt.Request), maxReportWait)
 }
 
 // startQuery queries a peer unless it was queried just now. It returns a channel
@@ -84,7 +95,7 @@ func (p *Peers) startQuery(c *Channel) (running chan struct{}, needed bool) {
 
 // fetchReport queries a peer and probes its TCP ports.
 func (p *Peers) fetchReport(peer peering.Peer, r *report) {
-	ctx, cancel := context.WithTimeout(p.ctx, reportTimeout)
+	ctx, cancel := context.WithTimeout(p.ctx, rtt.Timeout(reportTimeout, p.cfg.rttTo(peer.Name()), rtt.Request))
 	defer cancel()
 	start := p.cfg.Now()
 	blocked := make(chan []string, 1)
@@ -96,7 +107,7 @@ func (p *Peers) fetchReport(peer peering.Peer, r *report) {
 	p.mu.Lock()
 	r.err = err
 	if err == nil {
-		r.remote, r.lastResponse, r.clockOffset = remote, time.Now(), remote.At.Sub(start.Add(took/2))
+		r.remote, r.lastResponse, r.clockOffset = remote, time.Now(), rtt.Skew(remote.At, start, start.Add(took))
 	}
 	p.mu.Unlock()
 
@@ -119,6 +130,12 @@ func (p *Peers) lastReport(peer peering.Peer) report {
 		return *r
 	}
 	return report{}
+}
+
+// ProbedRTT returns the RTT of this node's probes of a peer, or 0 if none has had a
+// reply.
+func (p *Peers) ProbedRTT(cluster string) time.Duration {
+	return time.Duration(p.cfg.Links.Path(cluster, false).RTT * float64(time.Millisecond))
 }
 
 // Word returns this node's report on the connection to a peer, for that peer to

@@ -8,16 +8,21 @@ import (
 	"time"
 
 	"causeway/clustermesh/peering"
+	"causeway/internal/wait/rtt"
 )
 
-// troubleshootTimeout limits all checks for one peer.
-const troubleshootTimeout = 9500 * time.Millisecond
+// troubleshootTimeout limits all checks for a nearby peer, and troubleshootTrips
+// is their round trips, with the request for the peer's own checks.
+const (
+	troubleshootTimeout = 9500 * time.Millisecond
+	troubleshootTrips   = 20
+)
 
 // Troubleshoot checks the connection to a peer in both directions and sends each
 // result as it completes. It returns a sentence describing the first failure, or
 // "" if all checks pass.
 func (p *Peers) Troubleshoot(ctx context.Context, c *Channel, send func(peering.Check)) (verdict string) {
-	ctx, cancel := context.WithTimeout(ctx, troubleshootTimeout)
+	ctx, cancel := context.WithTimeout(ctx, rtt.Timeout(troubleshootTimeout, p.cfg.rttTo(c.Cluster), troubleshootTrips))
 	defer cancel()
 	record := c.Peer()
 	var mu sync.Mutex

@@ -17,6 +17,7 @@ import (
 	"causeway/clustermesh/table"
 	"causeway/identity"
 	"causeway/identity/pki"
+	"causeway/internal/wait/rtt"
 )
 
 // maxSkew is the maximum clock skew between two clusters. The validity of
@@ -72,7 +73,7 @@ func (p *Peers) describe(c *Channel, overview gossip.Overview, includeRemote boo
 		out.SyncLag = max(0, time.Since(follower.Heartbeat).Milliseconds())
 	}
 	last := p.lastReport(record)
-	skew := follower.Ahead
+	skew := heartbeatSkew(follower.Ahead, p.cfg.rttTo(c.Cluster))
 	if !last.stale() {
 		skew = last.clockOffset
 	}
@@ -134,6 +135,13 @@ func (p *Peers) describe(c *Channel, overview gossip.Overview, includeRemote boo
 		out.State = string(peering.Connected)
 	}
 	return out
+}
+
+// heartbeatSkew removes a heartbeat's time in transit, which makes the clock of its
+// writer seem behind.
+func heartbeatSkew(ahead, measured time.Duration) time.Duration {
+	const writeLatency = 100 * time.Millisecond
+	return max(ahead, 0) + min(ahead+rtt.Timeout(writeLatency, measured, 0), 0)
 }
 
 func (p *Peers) clockProblem(cluster string, skew time.Duration) string {
@@ -331,7 +339,8 @@ func (c *Channel) State(refusals *table.Refusals, started time.Time) (api.Store,
 		problems = append(problems, fmt.Sprintf("etcd of cluster %s: connected, but not synced yet", c.Cluster))
 	case s.HeartbeatAge > staleHeartbeat.Milliseconds():
 		problems = append(problems, fmt.Sprintf(
-			"etcd of cluster %s: connected, but the last heartbeat was %s ago; it may not be accepting writes",
+			"etcd of cluster %s: connected, but the last heartbeat was %s ago; "+
+				"it may not be accepting writes, or its changes exceed the link's bandwidth",
 			c.Cluster, time.Since(follower.Heartbeat).Round(time.Second)))
 	case s.HeartbeatAge < 0 && time.Since(started) > staleHeartbeat:
 		problems = append(problems, fmt.Sprintf(

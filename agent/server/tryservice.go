@@ -17,7 +17,8 @@ import (
 )
 
 const (
-	// tryTimeout is how long a backend may take to accept a connection.
+	// tryTimeout is how long a backend may take to accept a connection. It covers one
+	// lost SYN at the longest supported RTT.
 	tryTimeout = 2 * time.Second
 	// maxTries bounds the connections of one request.
 	maxTries = 32

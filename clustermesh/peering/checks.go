@@ -15,18 +15,35 @@ import (
 	"causeway/clustermesh/internal/nodelink"
 	"causeway/identity/pki"
 	"causeway/internal/wait/hedge"
+	"causeway/internal/wait/rtt"
 	"causeway/tunnel/transit"
 )
 
-// probeTimeout limits each step of a probe. A slower path is unusable for etcd
-// too.
+// probeTimeout limits each step of a probe.
 const probeTimeout = 3 * time.Second
+
+// prober probes the endpoints of one cluster.
+type prober struct {
+	network *network
+	to      string
+	// rtt is 0 if it is unknown. record gets the RTT of each TLS handshake.
+	rtt    time.Duration
+	record func(time.Duration)
+}
+
+func (n *network) proberOf(cluster string) prober {
+	return prober{n, cluster, n.rttTo(cluster), n.estimateOf(cluster).Add}
+}
+
+func (p prober) probe(endpoint string, config *tls.Config, report func(Check)) probe {
+	return probe{p, p.network.Self.Cluster, endpoint, config, report}
+}
 
 // probe checks one endpoint in steps: name resolution, TCP and TLS. It reports
 // each step when it ends, and the steps after a failure as skipped.
 type probe struct {
-	network  *network
-	from, to string
+	prober
+	from     string
 	endpoint string
 	config   *tls.Config
 	report   func(Check)
@@ -55,8 +72,9 @@ func (p probe) open(ctx context.Context) (*tls.Conn, error) {
 // openAsGuest is open for a transit port.
 func (p probe) openAsGuest(ctx context.Context, key []byte) (*tls.Conn, error) {
 	var conn net.Conn
-	err := p.step(ctx, CheckTransitPort, func(context.Context) (detail string, err error) {
-		conn, err = p.network.enterAsGuest(ctx, p.endpoint, key)
+	timeout := rtt.Timeout(probeTimeout, p.rtt, 3) // TCP, TLS and the request for a stream
+	err := p.step(ctx, CheckTransitPort, timeout, func(context.Context) (detail string, err error) {
+		conn, err = p.network.enterAsGuest(ctx, p.endpoint, key, timeout)
 		return "it accepts the token", err
 	})
 	if err != nil {
@@ -65,9 +83,11 @@ func (p probe) openAsGuest(ctx context.Context, key []byte) (*tls.Conn, error) {
 	return p.secure(ctx, conn)
 }
 
-// step runs one step with probeTimeout and reports its result.
-func (p probe) step(ctx context.Context, name string, do func(context.Context) (detail string, err error)) error {
-	ctx, cancel := context.WithTimeout(ctx, probeTimeout)
+// step runs one step and reports its result.
+func (p probe) step(
+	ctx context.Context, name string, timeout time.Duration, do func(context.Context) (detail string, err error),
+) error {
+	ctx, cancel := context.WithTimeout(ctx, timeout)
 	defer cancel()
 	began := time.Now()
 	detail, err := do(ctx)
@@ -77,6 +97,9 @@ func (p probe) step(ctx context.Context, name string, do func(context.Context) (
 	}
 	if err != nil {
 		c.Outcome, c.Detail, c.Cause = Failed, sanitize(err.Error()), causeOf(name, err)
+		if timedOut(err) {
+			c.Detail = fmt.Sprintf("no response within %s", c.Took.Round(100*time.Millisecond))
+		}
 		p.report(c)
 		return &checkError{c, err}
 	}
@@ -98,7 +121,7 @@ func (p probe) resolve(ctx context.Context, host string) (addresses []string, er
 		})
 		return []string{host}, nil
 	}
-	err = p.step(ctx, CheckName, func(ctx context.Context) (string, error) {
+	err = p.step(ctx, CheckName, probeTimeout, func(ctx context.Context) (string, error) {
 		addresses, err = net.DefaultResolver.LookupHost(ctx, host)
 		return strings.Join(addresses, ", "), err
 	})
@@ -106,7 +129,7 @@ func (p probe) resolve(ctx context.Context, host string) (addresses []string, er
 }
 
 func (p probe) connect(ctx context.Context, addresses []string, port string) (conn net.Conn, err error) {
-	err = p.step(ctx, CheckTCP, func(ctx context.Context) (string, error) {
+	err = p.step(ctx, CheckTCP, rtt.DialTimeout(probeTimeout, p.rtt), func(ctx context.Context) (string, error) {
 		type attempt struct {
 			conn net.Conn
 			err  error
@@ -126,7 +149,8 @@ func (p probe) connect(ctx context.Context, addresses []string, port string) (co
 }
 
 func (p probe) secure(ctx context.Context, conn net.Conn) (secured *tls.Conn, err error) {
-	err = p.step(ctx, CheckTLS, func(ctx context.Context) (string, error) {
+	conn = rtt.Measure(conn, p.record)
+	err = p.step(ctx, CheckTLS, rtt.Timeout(probeTimeout, p.rtt, 1), func(ctx context.Context) (string, error) {
 		var server tls.ConnectionState
 		if secured, server, err = tlsHandshake(ctx, conn, p.config); err != nil {
 			return "", err
@@ -175,7 +199,7 @@ func tlsHandshake(
 
 // probeStore probes the endpoints of a cluster's etcd until one works. It reads
 // nothing, because it has no client certificate yet.
-func (n *network) probeStore(ctx context.Context, from string, of side, report func(Check)) error {
+func (p prober) probeStore(ctx context.Context, of side, report func(Check)) error {
 	authority, err := pki.ParseCert(of.pem)
 	if err != nil {
 		return err
@@ -185,15 +209,15 @@ func (n *network) probeStore(ctx context.Context, from string, of side, report f
 	open := func(ctx context.Context, endpoint string, report func(Check)) (net.Conn, error) {
 		config := &tls.Config{
 			MinVersion: tls.VersionTLS12, RootCAs: roots, ServerName: hostOf(endpoint), NextProtos: []string{"h2"},
-			Time: n.Now,
+			Time: p.network.Now,
 		}
 		if len(of.storeNames) > 0 {
 			config.InsecureSkipVerify = true
 			config.VerifyConnection = func(state tls.ConnectionState) error {
-				return verifyStore(of.pem, of.storeNames, state.PeerCertificates, n.Now())
+				return verifyStore(of.pem, of.storeNames, state.PeerCertificates, p.network.Now())
 			}
 		}
-		return probe{n, from, of.info.Name, endpoint, config, report}.open(ctx)
+		return p.probe(endpoint, config, report).open(ctx)
 	}
 	if err := probeAny(ctx, storeHostPorts(of.store), report, open); err != nil {
 		return fmt.Errorf("%s's etcd cannot be reached: %w", of.info.Name, err)
@@ -203,9 +227,9 @@ func (n *network) probeStore(ctx context.Context, from string, of side, report f
 
 // probeTransit connects to a cluster's transit port. Without a key, it can
 // check only TCP.
-func (n *network) probeTransit(ctx context.Context, cluster string, endpoints []string, report func(Check)) error {
+func (p prober) probeTransit(ctx context.Context, endpoints []string, report func(Check)) error {
 	open := func(ctx context.Context, endpoint string, report func(Check)) (net.Conn, error) {
-		p := probe{n, n.Self.Cluster, cluster, endpoint, nil, report}
+		p := p.probe(endpoint, nil, report)
 		host, port, _ := net.SplitHostPort(endpoint) // validated by parseSide
 		addresses, err := p.resolve(ctx, host)
 		if err != nil {
@@ -263,6 +287,10 @@ func (e *checkError) Error() string {
 
 func (e *checkError) Unwrap() error { return e.err }
 
+func timedOut(err error) bool {
+	return errors.Is(err, os.ErrDeadlineExceeded) || errors.Is(err, context.DeadlineExceeded)
+}
+
 // causeOf returns the likely cause of a failure and its fix.
 func causeOf(check string, err error) string {
 	var invalid x509.CertificateInvalidError
@@ -270,6 +298,8 @@ func causeOf(check string, err error) string {
 	var hosts x509.HostnameError
 	var notTLS tls.RecordHeaderError
 	switch {
+	case errors.Is(err, context.Canceled):
+		return ""
 	case check == CheckName:
 		return "the name does not resolve: use an IP address, or a name that this node's DNS resolves"
 	case errors.Is(err, transit.ErrRejected):
@@ -284,7 +314,9 @@ func causeOf(check string, err error) string {
 		return "nothing is listening: check that the server is running on this port"
 	case errors.Is(err, syscall.EHOSTUNREACH), errors.Is(err, syscall.ENETUNREACH):
 		return "this node has no route to it"
-	case errors.Is(err, os.ErrDeadlineExceeded), errors.Is(err, context.DeadlineExceeded):
+	case timedOut(err) && check == CheckTLS:
+		return "the port is open, but the server hangs, or the path drops large packets or many packets"
+	case timedOut(err):
 		return "a firewall or security group drops the packets, or no host has this address: " +
 			"allow this port between the clusters' nodes"
 	case errors.As(err, &invalid) && invalid.Reason == x509.Expired:

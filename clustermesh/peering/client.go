@@ -14,13 +14,17 @@ import (
 
 	"causeway/clustermesh/internal/nodelink"
 	"causeway/identity"
+	"causeway/internal/wait/rtt"
 )
 
 const (
 	// requestTimeout limits a request to a peer.
 	requestTimeout = 3 * time.Second
-	// maxVerifyTimeout limits a round of checks requested by a peer.
-	maxVerifyTimeout = time.Minute
+	// maintenanceTrips covers a request to a peer, and the probes or further
+	// requests that follow from it.
+	maintenanceTrips = 3 * rtt.Request
+	// maxVerifyTimeout limits a round of checks requested by a peer, at any distance.
+	maxVerifyTimeout = 100 * time.Second
 )
 
 // peerClient calls the peering API of connected clusters.
@@ -126,7 +130,7 @@ func (c *peerClient) reachNodeOf(ctx context.Context, p Peer, options ...grpc.Di
 
 // requestReport implements [Service.Ask].
 func (c *peerClient) requestReport(ctx context.Context, peer Peer) (report Report, err error) {
-	ctx, cancel := context.WithTimeout(ctx, requestTimeout)
+	ctx, cancel := c.network.withTimeout(ctx, peer.Name(), requestTimeout, rtt.Request)
 	defer cancel()
 	err = c.requestNode(ctx, peer, func(l *link) error {
 		r, err := l.Report(ctx, &ReportRequest{})
@@ -153,7 +157,8 @@ func (c *peerClient) requestReport(ctx context.Context, peer Peer) (report Repor
 func (c *peerClient) remoteVerify(ctx context.Context, l *link, wait bool, report func(Check)) error {
 	req := &VerifyRequest{Wait: wait}
 	if deadline, ok := ctx.Deadline(); ok {
-		req.Timeout = max(1, (time.Until(deadline) - time.Second/2).Milliseconds()) // leave time to report the results
+		margin := c.network.timeout(l.Cluster, time.Second/2, 0) // for the request and the results
+		req.Timeout = max(1, (time.Until(deadline) - margin).Milliseconds())
 	}
 	stream, err := l.Verify(ctx, req)
 	if err != nil {

@@ -13,6 +13,7 @@ import (
 	"google.golang.org/grpc/codes"
 
 	"causeway/identity"
+	"causeway/internal/wait/rtt"
 )
 
 const (
@@ -22,6 +23,9 @@ const (
 	// verifyTimeout limits the wait for a round trip after certificates are
 	// exchanged.
 	verifyTimeout = 45 * time.Second
+	// verifyTrips covers the link, the first sync and all checks. At rtt.Max, a
+	// connect still ends within joiningTTL.
+	verifyTrips = 24
 	// joinTimeout limits a single request of the exchange.
 	joinTimeout = 10 * time.Second
 )
@@ -148,6 +152,12 @@ func (c *connect) run(ctx context.Context) (err error) {
 	return nil
 }
 
+func (c *connect) withTimeout(
+	ctx context.Context, base time.Duration, trips int,
+) (context.Context, context.CancelFunc) {
+	return c.network.withTimeout(ctx, c.token.Cluster, base, trips)
+}
+
 func (c *connect) info(stage Stage, format string, args ...any) {
 	c.report(Event{Stage: stage, Peer: c.token.Cluster, Text: fmt.Sprintf(format, args...)})
 }
@@ -212,7 +222,8 @@ func (c *connect) describeIssuer(ctx context.Context) (*LookResponse, error) {
 	if err != nil {
 		return nil, err
 	}
-	rtt := time.Since(began)
+	took := time.Since(began)
+	received := c.local.Now()
 	if c.issuer, err = c.readIssuer(resp); err != nil {
 		return nil, err
 	}
@@ -220,7 +231,7 @@ func (c *connect) describeIssuer(ctx context.Context) (*LookResponse, error) {
 		c.issuer.exposure.Transit = merged([]string{c.endpoint}, c.issuer.exposure.Transit)
 	}
 	c.request, c.isolated = resp.GetRequest(), c.isolated || resp.GetIsolated()
-	return resp, c.checkClock(time.UnixMilli(resp.GetClock()), rtt)
+	return resp, c.checkClock(time.UnixMilli(resp.GetClock()), received, took)
 }
 
 // ErrRenumbered means that the local cluster is switching to a new ID because
@@ -286,15 +297,19 @@ func (c *connect) readIssuer(resp *LookResponse) (side, error) {
 	return issuer, nil
 }
 
-func (c *connect) checkClock(theirs time.Time, rtt time.Duration) error {
-	skew := theirs.Sub(c.local.Now().Add(-rtt / 2))
+// checkClock checks the time that the issuer read during a request.
+func (c *connect) checkClock(theirs, received time.Time, took time.Duration) error {
+	skew := rtt.Skew(theirs, received.Add(-took), received)
 	ahead := "ahead of"
 	if skew < 0 {
 		ahead, skew = "behind", -skew
 	}
 	check := Check{
-		Name: CheckClock, From: c.local.Self.Cluster, To: c.token.Cluster, Target: c.endpoint, Outcome: OK, Took: rtt,
+		Name: CheckClock, From: c.local.Self.Cluster, To: c.token.Cluster, Target: c.endpoint, Outcome: OK, Took: took,
 		Detail: fmt.Sprintf("%s's clock is %s %s this node's", c.token.Cluster, skew.Round(time.Millisecond), ahead),
+	}
+	if skew < time.Millisecond {
+		check.Detail = "in sync, to within " + max(took.Round(time.Millisecond), time.Millisecond).String()
 	}
 	if skew > maxSkew {
 		check.Outcome, check.Cause = Failed, fmt.Sprintf(
@@ -375,7 +390,7 @@ func (c *connect) planAliases() {
 
 // verify checks that packets make the round trip in both directions.
 func (c *connect) verify(ctx context.Context) error {
-	ctx, cancel := context.WithTimeout(ctx, verifyTimeout)
+	ctx, cancel := c.withTimeout(ctx, verifyTimeout, verifyTrips)
 	defer cancel()
 	var fallingBack sync.Mutex
 	report := func(check Check) {
@@ -413,7 +428,7 @@ func (c *connect) verify(ctx context.Context) error {
 
 // confirm marks both records as Connected.
 func (c *connect) confirm(ctx context.Context) error {
-	ctx, cancel := context.WithTimeout(ctx, joinTimeout)
+	ctx, cancel := c.withTimeout(ctx, joinTimeout, rtt.Request)
 	defer cancel()
 	err := c.callPeer(ctx, func(l *link) error {
 		_, err := l.Confirm(ctx, &ConfirmRequest{})

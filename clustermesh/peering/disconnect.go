@@ -6,10 +6,12 @@ import (
 	"fmt"
 	"sync"
 	"time"
+
+	"causeway/internal/wait/rtt"
 )
 
 const (
-	// notifyTimeout is how long a peer has to acknowledge a disconnect.
+	// notifyTimeout is how long a nearby peer has to acknowledge a disconnect.
 	notifyTimeout = 400 * time.Millisecond
 	// cleanupTimeout limits the wait for this node to remove a peer's state. Removal
 	// continues in the background after a timeout. It must be long enough for a
@@ -105,9 +107,22 @@ func (d *disconnector) notify(ctx context.Context, p Peer, force bool) error {
 	if p.ByTransit() { // the call passes through each cluster's transit nodes
 		timeout *= 2
 	}
-	ctx, cancel := context.WithTimeout(ctx, timeout)
+	ctx, cancel := context.WithTimeout(ctx, rtt.Timeout(timeout, d.rttTo(ctx, p.Name()), rtt.Request))
 	defer cancel()
 	return d.client.sendLeave(ctx, p, false)
+}
+
+// rttTo returns the current RTT to a peer. A CA holder has no probes, and may not
+// have contacted the peer for an hour, so it also asks an agent.
+func (d *disconnector) rttTo(ctx context.Context, peer string) time.Duration {
+	measured := d.client.network.rttTo(peer)
+	if d.ProbedRTT != nil {
+		return measured
+	}
+	ctx, cancel := context.WithTimeout(ctx, notifyTimeout/2)
+	defer cancel()
+	r, _ := d.client.node.report(ctx, peer) // empty on failure
+	return max(measured, r.RTT)
 }
 
 // sendLeave notifies a peer that this cluster has disconnected it. It also

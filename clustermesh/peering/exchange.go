@@ -8,6 +8,7 @@ import (
 	"slices"
 
 	"causeway/identity/pki"
+	"causeway/internal/wait/rtt"
 	"causeway/kvstore"
 )
 
@@ -28,7 +29,7 @@ func (c *connect) rollBack(ctx context.Context, why error) {
 	for i := len(c.undo) - 1; i >= 0; i-- {
 		// Each step has its own timeout, so that an unresponsive peer does not
 		// prevent cleaning up the local etcd.
-		ctx, cancel := context.WithTimeout(context.WithoutCancel(ctx), rollbackTimeout)
+		ctx, cancel := c.withTimeout(context.WithoutCancel(ctx), rollbackTimeout, 3*rtt.Request)
 		if err := c.undo[i](ctx); err != nil {
 			c.local.Log.Warn("failed to fully roll back a failed connect", "cluster", c.token.Cluster, "error", err)
 			c.info(StageUndo, "%s", sanitize(err.Error()))
@@ -88,7 +89,7 @@ func (c *connect) undoAtIssuer(ctx context.Context) error {
 		}
 		return c.network.dialTCP(ctx, at)
 	}
-	first, cancel := context.WithTimeout(ctx, rollbackTimeout/2)
+	first, cancel := c.withTimeout(ctx, rollbackTimeout/2, rtt.Request+2) // a guest has a second TLS handshake
 	defer cancel()
 	err := c.connector.client.callAt(first, c.peer, dial, []string{c.endpoint}, func(l *link) error {
 		_, err := l.Leave(first, &LeaveRequest{Undo: true})
@@ -105,7 +106,7 @@ func (c *connect) undoAtIssuer(ctx context.Context) error {
 func (c *connect) exchange(
 	ctx context.Context, authority *pki.Authority, user string,
 ) (resp *JoinResponse, key []byte, err error) {
-	ctx, cancel := context.WithTimeout(ctx, joinTimeout)
+	ctx, cancel := c.withTimeout(ctx, joinTimeout, 3) // Join, and Look and Join again
 	defer cancel()
 	request, key, err := pki.NewRequest()
 	if err != nil {

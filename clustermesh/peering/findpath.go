@@ -10,6 +10,7 @@ import (
 
 	"causeway/clustermesh/internal/nodelink"
 	"causeway/internal/wait"
+	"causeway/internal/wait/rtt"
 )
 
 // The joiner's search for a path. Preflight tries the control plane of all
@@ -189,7 +190,7 @@ func (t *trial) tryPath(ctx context.Context) (checks []Check, err error) {
 // probeIssuer tries the issuer's etcd, or its transit port.
 func (t *trial) probeIssuer(ctx context.Context, report func(Check)) error {
 	if !t.own.path.byTransit() {
-		return t.network.probeStore(ctx, t.network.Self.Cluster, t.issuer.on(t.own.path.path()), report)
+		return t.network.proberOf(t.token.Cluster).probeStore(ctx, t.issuer.on(t.own.path.path()), report)
 	}
 	open := func(ctx context.Context, at string, report func(Check)) (net.Conn, error) {
 		return t.apiProbe(t.own, at, report).openAsGuest(ctx, guestKey(t.token.Secret))
@@ -242,8 +243,8 @@ func (t *trial) reportProbes(resp *LookResponse, report func(Check)) error {
 	case reached:
 		return nil
 	case failed == nil:
-		return fmt.Errorf("cluster %s did not report within %s whether it can reach this cluster's %s at %s",
-			t.token.Cluster, joinerProbeTimeout, service, strings.Join(targets, ", "))
+		return fmt.Errorf("cluster %s did not report whether it can reach this cluster's %s at %s",
+			t.token.Cluster, service, strings.Join(targets, ", "))
 	}
 	return fmt.Errorf("cluster %s cannot reach this cluster's %s: %w", t.token.Cluster, service, failed)
 }
@@ -309,7 +310,7 @@ func (c *connect) verifyAnyPath(ctx context.Context) error {
 
 // reroute changes the path in both records.
 func (c *connect) reroute(ctx context.Context, path PathChoice) error {
-	ctx, cancel := context.WithTimeout(ctx, joinTimeout)
+	ctx, cancel := c.withTimeout(ctx, joinTimeout, rtt.Request)
 	defer cancel()
 	c.own.path = path
 	err := c.connector.client.call(ctx, c.peer, func(l *link) error {
@@ -342,18 +343,22 @@ func (c *connect) linkKeyMessage() *TransitKey {
 }
 
 // linkTimeout bounds the start of the transit processes and their first link.
-const linkTimeout = 15 * time.Second
+const (
+	linkTimeout = 15 * time.Second
+	linkTrips   = 6
+)
 
 // callPeer calls the cluster being joined. It retries while a transit link
 // comes up, because nodes start using the link at different times.
 func (c *connect) callPeer(ctx context.Context, send func(*link) error) error {
+	timeout := c.network.timeout(c.peer.Name(), linkTimeout, linkTrips)
 	for began := time.Now(); ; {
 		reached := !c.peer.ByTransit()
 		err := c.connector.client.call(ctx, c.peer, func(l *link) error {
 			reached = true
 			return send(l)
 		})
-		if reached || time.Since(began) > linkTimeout || !wait.Sleep(ctx, 100*time.Millisecond) {
+		if reached || time.Since(began) > timeout || !wait.Sleep(ctx, 100*time.Millisecond) {
 			return err
 		}
 	}

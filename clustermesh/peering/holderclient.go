@@ -10,6 +10,7 @@ import (
 	"slices"
 	"strings"
 	"sync"
+	"time"
 
 	"causeway/clustermesh/internal/nodelink"
 	"causeway/identity"
@@ -96,12 +97,13 @@ func (h *holderDirectory) problems() (all []string) {
 // without the CA key.
 type holderClient struct {
 	*Config
+	network *network
 	holders *holderDirectory
 	dialer  nodelink.HolderDialer
 }
 
-func newHolderClient(cfg *Config, auth *nodelink.Authenticator, holders *holderDirectory) *holderClient {
-	c := &holderClient{Config: cfg, holders: holders}
+func newHolderClient(cfg *Config, n *network, auth *nodelink.Authenticator, holders *holderDirectory) *holderClient {
+	c := &holderClient{Config: cfg, network: n, holders: holders}
 	c.dialer = nodelink.HolderDialer{Auth: auth, Addresses: holders.addresses, Dial: c.dialFromNode}
 	return c
 }
@@ -118,26 +120,40 @@ func (c *holderClient) dialFromNode(ctx context.Context, address string) (net.Co
 
 // call calls a method of any CA holder.
 func (c *holderClient) call(ctx context.Context, method string, request any, receive func([]byte) error) error {
+	return c.callWithin(ctx, holderCallTimeout, method, request, receive)
+}
+
+// holderCallTimeout limits a call to a CA holder.
+const holderCallTimeout = 2 * joinTimeout
+
+// callAbout calls a method for which the holder contacts a peer.
+func (c *holderClient) callAbout(ctx context.Context, method, peer string) error {
+	return c.callWithin(ctx, c.network.timeout(peer, holderCallTimeout, maintenanceTrips), method, peer, nil)
+}
+
+func (c *holderClient) callWithin(
+	ctx context.Context, timeout time.Duration, method string, request any, receive func([]byte) error,
+) error {
 	conn, err := c.dialer.Connect(ctx)
 	if err != nil {
 		return err
 	}
 	defer conn.Close()
-	ctx, cancel := context.WithTimeout(ctx, 2*joinTimeout)
+	ctx, cancel := context.WithTimeout(ctx, timeout)
 	defer cancel()
 	return callLocal(ctx, conn, method, request, receive)
 }
 
 func (c *holderClient) renew(ctx context.Context, name string) error {
-	return c.call(ctx, methodRenew, name, nil)
+	return c.callAbout(ctx, methodRenew, name)
 }
 
 func (c *holderClient) relocate(ctx context.Context, name string) error {
-	return c.call(ctx, methodRelocate, name, nil)
+	return c.callAbout(ctx, methodRelocate, name)
 }
 
 func (c *holderClient) settle(ctx context.Context, known Peer, _ identity.ClusterInfo) error {
-	return c.call(ctx, methodSettle, known.Name(), nil)
+	return c.callAbout(ctx, methodSettle, known.Name())
 }
 
 func (c *holderClient) restore(ctx context.Context, peers []Peer) error {
@@ -155,7 +171,7 @@ func (c *holderClient) handleRejection(ctx context.Context, p Peer, err error) {
 	if !errors.Is(err, ErrLeft) && reasonIn(err) != Refusal_REPLACED {
 		return
 	}
-	if err := c.call(ctx, methodCheck, p.Name(), nil); err != nil {
+	if err := c.callAbout(ctx, methodCheck, p.Name()); err != nil {
 		c.Log.Debug("failed to report a peer's rejection to the CA holder", "cluster", p.Name(), "error", err)
 	}
 }

@@ -34,7 +34,10 @@ func (h *Holder) holderMethods() localServer {
 			if err != nil || !found {
 				return err
 			}
-			return h.coalescer.do(ctx, name+" "+cluster, func(ctx context.Context) error { return do(ctx, p.Peer) })
+			timeout := h.network.timeout(cluster, joinTimeout, maintenanceTrips)
+			return h.coalescer.do(ctx, name+" "+cluster, timeout, func(ctx context.Context) error {
+				return do(ctx, p.Peer)
+			})
 		})
 	}
 	admit := func(c nodelink.Caller) error {
@@ -70,7 +73,7 @@ type coalescedRun struct {
 }
 
 // do returns the result of a run of do that began after the call.
-func (h *coalescer) do(ctx context.Context, key string, do func(context.Context) error) error {
+func (h *coalescer) do(ctx context.Context, key string, timeout time.Duration, do func(context.Context) error) error {
 	requested := time.Now()
 	stored, _ := h.byKey.LoadOrStore(key, &coalescedRun{turn: make(chan struct{}, 1)})
 	last := stored.(*coalescedRun)
@@ -87,7 +90,7 @@ func (h *coalescer) do(ctx context.Context, key string, do func(context.Context)
 		return ctx.Err()
 	}
 	// A caller that hangs up must not fail the others.
-	ctx, cancel := context.WithTimeout(context.WithoutCancel(ctx), joinTimeout)
+	ctx, cancel := context.WithTimeout(context.WithoutCancel(ctx), timeout)
 	defer cancel()
 	last.began = time.Now()
 	last.err = do(ctx)
@@ -116,7 +119,7 @@ func (c *peerClient) readCluster(ctx context.Context, p Peer) (info identity.Clu
 		config.VerifyConnection = func(state tls.ConnectionState) error { return p.VerifyStore(state, c.Now()) }
 	}
 	store, err := kvstore.Dial(ctx, kvstore.Config{
-		Endpoints: p.StoreEndpoints, TLS: config, Dial: c.dialerOf(p, ServiceStore),
+		Endpoints: p.StoreEndpoints, TLS: config, Dial: c.dialerOf(p, ServiceStore), Remote: true,
 	})
 	if err != nil {
 		return info, err

@@ -10,6 +10,7 @@ import (
 	"google.golang.org/grpc/codes"
 
 	"causeway/identity/pki"
+	"causeway/internal/wait/rtt"
 )
 
 // A cluster that joins another also joins its peers. The cluster connected to
@@ -38,7 +39,9 @@ func (by *introduction) connectPeers(ctx context.Context, peers []knownPeer, loc
 		}
 		err := lock.refresh(ctx)
 		if err == nil {
-			err = by.connectIntroduced(ctx, k)
+			one, cancel := context.WithTimeout(ctx, meetTimeout) // which ends before the lock does
+			err = by.connectIntroduced(one, k)
+			cancel()
 		}
 		if err != nil {
 			by.report(Event{Stage: StageUndo, Peer: name, Text: sanitize(err.Error())})
@@ -57,7 +60,9 @@ func (by *introduction) connectIntroduced(ctx context.Context, k knownPeer) erro
 	name := k.info.Name
 	var text string
 	err := by.client.call(ctx, by.peer, func(l *link) error {
-		ctx, cancel := context.WithTimeout(ctx, joinTimeout)
+		// The introducer makes a request of its own, over an unknown distance.
+		base := rtt.Timeout(joinTimeout, rtt.Max, rtt.Request)
+		ctx, cancel := by.network.withTimeout(ctx, by.peer.Name(), base, 2)
 		defer cancel()
 		resp, err := l.Introduce(ctx, &IntroduceRequest{To: name})
 		text = resp.GetToken()
@@ -142,7 +147,7 @@ func (v *server) Introduce(ctx context.Context, req *IntroduceRequest) (*Introdu
 // requestToken asks a peer for a token for another cluster, and rejects a token
 // that is not the peer's own.
 func (c *peerClient) requestToken(ctx context.Context, to Peer, cluster string) (text string, err error) {
-	ctx, cancel := context.WithTimeout(ctx, requestTimeout)
+	ctx, cancel := c.network.withTimeout(ctx, to.Name(), requestTimeout, rtt.Request)
 	defer cancel()
 	err = c.request(ctx, to, func(l *link) error {
 		resp, err := l.Invite(ctx, &InviteRequest{Cluster: cluster})

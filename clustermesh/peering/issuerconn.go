@@ -90,7 +90,7 @@ func (c *issuerConn) foreignEndpoints(own side) (endpoints, clashes []string) {
 
 func (c *issuerConn) apiProbe(own side, endpoint string, report func(Check)) probe {
 	pin := nodelink.Pin{Cluster: c.token.Cluster, CA: c.token.Authority, Source: "token", OwnCA: own.authority}
-	return probe{c.network, c.network.Self.Cluster, c.token.Cluster, endpoint, pin.TLS(endpoint, c.network.Now), report}
+	return c.network.proberOf(c.token.Cluster).probe(endpoint, pin.TLS(endpoint, c.network.Now), report)
 }
 
 func (c *issuerConn) credential() *Credential {
@@ -98,7 +98,7 @@ func (c *issuerConn) credential() *Credential {
 }
 
 func (c *issuerConn) look(ctx context.Context, own side, probe bool) (*LookResponse, error) {
-	ctx, cancel := context.WithTimeout(ctx, joinTimeout)
+	ctx, cancel := c.network.withTimeout(ctx, c.token.Cluster, joinTimeout, 2+joinerProbeTrips)
 	defer cancel()
 	resp, err := c.link.Look(ctx, &LookRequest{Token: c.credential(), Joiner: own.message(), Probe: probe})
 	return resp, fromPeer(c.token.Cluster, err)

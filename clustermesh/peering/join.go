@@ -13,6 +13,7 @@ import (
 
 	"causeway/clustermesh/internal/nodelink"
 	"causeway/identity/pki"
+	"causeway/internal/wait/rtt"
 	"causeway/kvstore"
 )
 
@@ -21,6 +22,7 @@ import (
 const (
 	// joinerProbeTimeout limits the issuer's probes during a Look.
 	joinerProbeTimeout = 2 * time.Second
+	joinerProbeTrips   = 2 // TCP and TLS
 	// rollbackTimeout limits a rollback, which runs after the operation's context has
 	// ended.
 	rollbackTimeout = 3 * time.Second
@@ -137,13 +139,15 @@ func (v *server) Look(ctx context.Context, req *LookRequest) (*LookResponse, err
 
 // probeJoiner tries to reach the joiner's etcd or transit port from here.
 func (v *server) probeJoiner(ctx context.Context, joiner side) (results []*CheckResult) {
-	ctx, cancel := context.WithTimeout(ctx, joinerProbeTimeout)
+	// The joiner chooses its name, so its RTT is not stored under that.
+	p := prober{v.network, joiner.info.Name, nodelink.CallerRTT(ctx), func(time.Duration) {}}
+	ctx, cancel := context.WithTimeout(ctx, rtt.Timeout(joinerProbeTimeout, p.rtt, joinerProbeTrips))
 	defer cancel()
 	report := func(c Check) { results = append(results, checkMessage(c)) }
 	if joiner.path.byTransit() {
-		_ = v.network.probeTransit(ctx, joiner.info.Name, joiner.exposure.Transit, report)
+		_ = p.probeTransit(ctx, joiner.exposure.Transit, report)
 	} else {
-		_ = v.network.probeStore(ctx, v.Self.Cluster, joiner.on(joiner.path.path()), report)
+		_ = p.probeStore(ctx, joiner.on(joiner.path.path()), report)
 	}
 	return results
 }

@@ -13,6 +13,7 @@ import (
 
 	"causeway/clustermesh/gossip"
 	"causeway/clustermesh/internal/nodelink"
+	"causeway/internal/wait/rtt"
 	"causeway/kvstore"
 	"causeway/lb"
 )
@@ -23,7 +24,8 @@ import (
 const (
 	// rotationKey exists while the gossip keys must be replaced.
 	rotationKey = HoldersPrefix + "rotation"
-	// keyringTimeout bounds one step of a rotation in the whole mesh.
+	// keyringTimeout bounds one step of a rotation in a cluster and in the peers that
+	// it passes the step to.
 	keyringTimeout = 15 * time.Second
 	// maxRingKeys is gossip's limit on the keyring.
 	maxRingKeys = 8
@@ -83,10 +85,7 @@ func (h *Holder) rotate(ctx context.Context) error {
 	}
 	for _, keys := range [][][]byte{nil, append(slices.Clip(old), key), append([][]byte{key}, old...), {key}} {
 		ring.At = max(ring.At+1, uint64(time.Now().UnixMilli()))
-		step, cancel := context.WithTimeout(ctx, keyringTimeout)
-		err := h.rings.distribute(step, &KeyringRequest{At: ring.At, Keys: keys})
-		cancel()
-		if err != nil {
+		if err := h.rings.distribute(ctx, &KeyringRequest{At: ring.At, Keys: keys}); err != nil {
 			return err
 		}
 	}
@@ -112,8 +111,6 @@ func (c controlServer) Keyring(ctx context.Context, req *KeyringRequest) (*Keyri
 	if err != nil {
 		return nil, reject(codes.InvalidArgument, Refusal_UNKNOWN, "%s", err)
 	}
-	ctx, cancel := context.WithTimeout(ctx, keyringTimeout)
-	defer cancel()
 	if err := v.rings.distribute(ctx, req); err != nil {
 		return nil, reject(codes.Aborted, Refusal_UNKNOWN, "%s", sanitize(err.Error()))
 	}
@@ -151,6 +148,8 @@ func (u *ringUpdater) distribute(ctx context.Context, req *KeyringRequest) error
 		calls.Go(func() { errs[i+1] = u.sendRing(ctx, p, next) })
 	}
 	if len(req.GetKeys()) > 0 {
+		ctx, cancel := context.WithTimeout(ctx, keyringTimeout)
+		defer cancel()
 		errs[0] = u.applyRing(ctx, StoredRing{At: req.GetAt(), Keys: req.GetKeys()})
 	}
 	calls.Wait()
@@ -161,15 +160,21 @@ func (u *ringUpdater) distribute(ctx context.Context, req *KeyringRequest) error
 }
 
 func (u *ringUpdater) sendRing(ctx context.Context, p Peer, req *KeyringRequest) error {
+	base := keyringTimeout
 	if len(req.GetKeys()) == 0 {
-		var cancel context.CancelFunc
-		ctx, cancel = context.WithTimeout(ctx, requestTimeout)
-		defer cancel()
+		base = requestTimeout
 	}
-	err := u.client.request(ctx, p, func(l *link) error {
-		_, err := NewControlClient(l.GRPC).Keyring(ctx, req)
+	// A peer that accepts the connection may pass the step on, over an unknown
+	// distance.
+	step, cancel := u.client.network.withTimeout(ctx, p.Name(), rtt.Timeout(base, rtt.Max, rtt.Request), 2)
+	defer cancel()
+	dial, cancel := u.client.network.withTimeout(step, p.Name(), base, 2)
+	defer cancel()
+	err := u.client.call(dial, p, func(l *link) error {
+		_, err := NewControlClient(l.GRPC).Keyring(step, req)
 		return err
 	})
+	u.client.handleRejection(step, p, err)
 	switch {
 	case errors.Is(err, ErrLeft):
 		return nil

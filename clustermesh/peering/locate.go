@@ -11,6 +11,7 @@ import (
 	"google.golang.org/grpc/codes"
 
 	"causeway/internal/wait/hedge"
+	"causeway/internal/wait/rtt"
 	"causeway/kvstore"
 )
 
@@ -38,7 +39,8 @@ func (v *server) Locate(ctx context.Context, req *LocateRequest) (*LocateRespons
 	// Any node of the peer can make this call, so its addresses are only a hint.
 	if p.Transit != nil && len(except(req.GetTransit(), p.Transit.Addresses)) > 0 {
 		relocate := func(ctx context.Context) error { return v.locator.relocate(ctx, p.Name(), nil) }
-		if err := v.coalescer.do(ctx, "moved "+p.Name(), relocate); err != nil {
+		timeout := v.network.timeout(p.Name(), joinTimeout, maintenanceTrips)
+		if err := v.coalescer.do(ctx, "moved "+p.Name(), timeout, relocate); err != nil {
 			return nil, reject(codes.Unavailable, Refusal_UNKNOWN, "it could not query the new transit addresses: %s",
 				sanitize(err.Error()))
 		}
@@ -115,7 +117,11 @@ func (r *locator) relocate(ctx context.Context, name string, ownTransit []string
 const locateTimeout = 6 * time.Second
 
 func (r *locator) locate(ctx context.Context, p Peer, req *LocateRequest) (advertised *LocateResponse, err error) {
-	ctx, cancel := context.WithTimeout(ctx, locateTimeout)
+	trips := rtt.Request
+	if len(req.GetTransit()) > 0 {
+		trips *= 2 // the peer calls back to confirm new addresses
+	}
+	ctx, cancel := r.network.withTimeout(ctx, p.Name(), locateTimeout, trips)
 	defer cancel()
 	err = r.client.call(ctx, p, func(l *link) (err error) {
 		advertised, err = l.Locate(ctx, req)
@@ -132,16 +138,17 @@ func (r *locator) updateEndpoints(ctx context.Context, p *Peer, advertised *Loca
 	}
 	// Probe in parallel: four rounds, each with a dead node, would outlast ctx.
 	var store []string
+	prober := r.network.proberOf(p.Name())
 	var probes sync.WaitGroup
 	probes.Go(func() {
 		store = updatedEndpoints(p.StoreEndpoints, advertised.GetStoreEndpoints(), func(at string) bool {
-			return r.network.probeStore(ctx, r.Self.Cluster, side{
+			return prober.probeStore(ctx, side{
 				info: p.Cluster, pem: []byte(p.Authority), store: []string{at}, storeNames: p.StoreNames,
 			}, discardCheck) == nil
 		})
 	})
 	api := updatedEndpoints(p.Endpoints, advertised.GetEndpoints(), func(at string) bool {
-		conn, err := probe{r.network, r.Self.Cluster, p.Name(), at, pin.TLS(at, r.Now), discardCheck}.open(ctx)
+		conn, err := prober.probe(at, pin.TLS(at, r.Now), discardCheck).open(ctx)
 		if err == nil {
 			_ = conn.Close() // nothing was sent
 		}
@@ -164,7 +171,7 @@ func (r *locator) updateTransit(ctx context.Context, p *Peer, advertised *Locate
 	// A new load balancer may not work yet, so keep old addresses while they
 	// respond.
 	stillUp := responsive(except(p.Transit.Addresses, advertised.GetTransit()), func(at string) bool {
-		return r.network.probeTransit(ctx, p.Name(), []string{at}, discardCheck) == nil
+		return r.network.proberOf(p.Name()).probeTransit(ctx, []string{at}, discardCheck) == nil
 	})
 	now := merged(advertised.GetTransit(), stillUp)
 	if len(except(now, p.Transit.Addresses))+len(except(p.Transit.Addresses, now)) > 0 {

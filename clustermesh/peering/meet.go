@@ -24,8 +24,10 @@ const meetTimeout = 100 * time.Second
 type meetStream = grpc.ServerStreamingServer[MeetEvent]
 
 // meet runs connects on a peer's behalf, and sends their notices and results.
-func (h pathsServer) meet(stream meetStream, run func(context.Context, *introduction, *connectLock) error) error {
-	ctx, cancel := context.WithTimeout(stream.Context(), meetTimeout)
+func (h pathsServer) meet(
+	stream meetStream, connects int, run func(context.Context, *introduction, *connectLock) error,
+) error {
+	ctx, cancel := context.WithTimeout(stream.Context(), time.Duration(connects)*meetTimeout)
 	defer cancel()
 	caller, err := h.v.privilegedCaller(ctx)
 	if err != nil {
@@ -66,7 +68,7 @@ func (h pathsServer) meet(stream meetStream, run func(context.Context, *introduc
 
 // Meet connects to the cluster of a token.
 func (h pathsServer) Meet(req *MeetRequest, stream meetStream) error {
-	return h.meet(stream, func(ctx context.Context, by *introduction, _ *connectLock) error {
+	return h.meet(stream, 1, func(ctx context.Context, by *introduction, _ *connectLock) error {
 		t, err := ParseToken(req.GetToken())
 		if err != nil {
 			return err
@@ -78,7 +80,8 @@ func (h pathsServer) Meet(req *MeetRequest, stream meetStream) error {
 
 // MeetPeers connects to the peers of a caller that has led its connect.
 func (h pathsServer) MeetPeers(req *MeetPeersRequest, stream meetStream) error {
-	return h.meet(stream, func(ctx context.Context, by *introduction, lock *connectLock) error {
+	connects := min(max(len(req.GetPeers()), 1), maxPeers) // each renews the lock
+	return h.meet(stream, connects, func(ctx context.Context, by *introduction, lock *connectLock) error {
 		var peers []knownPeer
 		for _, m := range req.GetPeers()[:min(len(req.GetPeers()), maxPeers)] {
 			k, err := m.known()

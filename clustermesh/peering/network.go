@@ -4,6 +4,7 @@ import (
 	"context"
 	"errors"
 	"net"
+	"sync"
 	"syscall"
 	"time"
 
@@ -22,6 +23,8 @@ type network struct {
 	dial func(ctx context.Context, network, address string) (net.Conn, error)
 	// dialGuest opens a stream to the peering API behind a transit port.
 	dialGuest func(ctx context.Context, endpoint string, key []byte) (net.Conn, error)
+	// estimates holds an *rtt.Estimate for each cluster.
+	estimates sync.Map
 }
 
 func (n *network) dialTCP(ctx context.Context, address string) (net.Conn, error) {
@@ -49,18 +52,22 @@ func newLink(conn *nodelink.Conn, err error) (*link, error) {
 func (n *network) reach(
 	ctx context.Context, dial DialFunc, pin nodelink.Pin, endpoints []string, options ...grpc.DialOption,
 ) (*link, error) {
-	return newLink(n.dialer(dial).Connect(ctx, pin, endpoints, options...))
+	d := n.dialer(n.measured(pin.Cluster, dial))
+	d.RTT = n.rttTo(pin.Cluster)
+	return newLink(d.Connect(ctx, pin, endpoints, options...))
 }
 
-// enterAsGuest retries for up to twice probeTimeout while something responds. A
-// new guest key takes a moment to reach the transit nodes, and a load balancer
-// to find them.
-func (n *network) enterAsGuest(ctx context.Context, endpoint string, key []byte) (net.Conn, error) {
-	ctx, cancel := context.WithTimeout(ctx, 2*probeTimeout)
+// enterAsGuest retries for up to twice the timeout of an attempt while something
+// responds. A new guest key takes a moment to reach the transit nodes, and a load
+// balancer to find them.
+func (n *network) enterAsGuest(
+	ctx context.Context, endpoint string, key []byte, timeout time.Duration,
+) (net.Conn, error) {
+	ctx, cancel := context.WithTimeout(ctx, 2*timeout)
 	defer cancel()
 	var last error
 	for delay := 100 * time.Millisecond; ; delay = min(2*delay, 500*time.Millisecond) {
-		attempt, stop := context.WithTimeout(ctx, probeTimeout)
+		attempt, stop := context.WithTimeout(ctx, timeout)
 		conn, err := n.dialGuest(attempt, endpoint, key)
 		silent := attempt.Err() != nil
 		if stop(); err == nil {

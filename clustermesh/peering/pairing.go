@@ -16,6 +16,7 @@ import (
 
 	"causeway/clustermesh/internal/nodelink"
 	"causeway/identity/pki"
+	"causeway/internal/wait/rtt"
 )
 
 // Pairing exchanges a proof of a shared secret for a token. It lets two
@@ -190,7 +191,9 @@ var errWrongProof = errors.New("the server did not prove that it has the secret"
 func (h *Holder) pair(ctx context.Context, d Declaration, join bool, use func(*PairResponse) error) error {
 	ctx, cancel := context.WithCancelCause(ctx)
 	defer cancel(nil)
-	timeout := time.AfterFunc(pairTimeout, func() { cancel(context.DeadlineExceeded) })
+	timeout := time.AfterFunc(h.network.timeout(d.Peer, pairTimeout, rtt.Request), func() {
+		cancel(context.DeadlineExceeded)
+	})
 	defer timeout.Stop()
 	l, err := h.reachDeclared(ctx, d)
 	if err != nil {

@@ -10,7 +10,9 @@ import (
 	"google.golang.org/grpc"
 	"google.golang.org/grpc/codes"
 
+	"causeway/clustermesh/internal/nodelink"
 	"causeway/internal/wait"
+	"causeway/internal/wait/rtt"
 	"causeway/kvstore"
 )
 
@@ -72,7 +74,8 @@ func (h pathsServer) Depart(req *LeaveRequest, stream grpc.ServerStreamingServer
 		return err
 	}
 	if stream.Send(&LeaveResponse{}) == nil {
-		wait.Sleep(stream.Context(), time.Second) // the caller hangs up once it has the response
+		// The caller hangs up once it has the response.
+		wait.Sleep(stream.Context(), rtt.Timeout(time.Second, nodelink.CallerRTT(stream.Context()), 0))
 	}
 	return h.v.leave(stream.Context(), p, req.GetUndo())
 }
@@ -116,7 +119,8 @@ var errIssuerRenumbered = errors.New("the other cluster has changed its ID")
 
 // renumberIssuer asks the issuer to change its ID, and waits for its agents.
 func (c *connect) renumberIssuer(ctx context.Context, conflicts []string) error {
-	ctx, cancel := context.WithTimeout(ctx, renumberTimeout)
+	timeout := c.network.timeout(c.token.Cluster, renumberTimeout, 2*rtt.Request)
+	ctx, cancel := context.WithTimeout(ctx, timeout)
 	defer cancel()
 	old := c.issuer.info
 	_, err := NewPathsClient(c.link.GRPC).Renumber(ctx, &RenumberRequest{
@@ -144,7 +148,7 @@ func (c *connect) renumberIssuer(ctx context.Context, conflicts []string) error 
 	}
 	return fmt.Errorf("the agents of cluster %s were restarting with a new cluster ID and were not ready within %s: "+
 		"check their logs, then connect again",
-		old.Name, renumberTimeout)
+		old.Name, timeout)
 }
 
 // adoptJoinerKeys adopts the gossip keys of a joiner that leads. If that fails, it removes

@@ -272,6 +272,9 @@ type Config struct {
 	// Report returns this node's view of a peer connection, without running new
 	// checks.
 	Report func(peer string) Report
+	// ProbedRTT, if not nil, returns the RTT of the node's probes of a peer, or 0.
+	// Timeouts grow with it.
+	ProbedRTT func(peer string) time.Duration
 	// AnswerPolicy handles a peer's network policy query.
 	AnswerPolicy func(ctx context.Context, peer string, question []byte) ([]byte, error)
 	// ServeEtcdProxy, if set, serves the connections on which other nodes of this

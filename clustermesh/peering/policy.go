@@ -7,6 +7,8 @@ import (
 
 	"google.golang.org/grpc/codes"
 	"google.golang.org/grpc/status"
+
+	"causeway/internal/wait/rtt"
 )
 
 // Policy forwards a peer's network policy query to Config.AnswerPolicy.
@@ -21,7 +23,7 @@ func (v *server) Policy(ctx context.Context, req *PolicyMessage) (*PolicyMessage
 
 // requestPolicy implements [Service.AskPolicy].
 func (c *peerClient) requestPolicy(ctx context.Context, peer Peer, question []byte) (answer []byte, err error) {
-	ctx, cancel := context.WithTimeout(ctx, requestTimeout)
+	ctx, cancel := c.network.withTimeout(ctx, peer.Name(), requestTimeout, rtt.Request)
 	defer cancel()
 	older := false
 	err = c.requestNode(ctx, peer, func(l *link) error {

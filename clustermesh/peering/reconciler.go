@@ -94,9 +94,8 @@ func compareRanks(rankA uint32, a string, rankB uint32, b string) int {
 }
 
 // mark records which peers are declared, and disconnects those that no longer are.
+// Each request has its own timeout, because a distant peer may take long to notify.
 func (r *Reconciler) mark(ctx context.Context, all []Declaration) error {
-	ctx, cancel := context.WithTimeout(ctx, joinTimeout)
-	defer cancel()
 	entries, err := r.h.Store.List(ctx, declaredPrefix)
 	if err != nil {
 		return err
@@ -114,7 +113,10 @@ func (r *Reconciler) mark(ctx context.Context, all []Declaration) error {
 		delete(unseen, d.Peer)
 	}
 	for peer := range unseen {
-		if !r.h.Declarations.Deleted(ctx, peer) {
+		lookup, cancel := context.WithTimeout(ctx, joinTimeout)
+		deleted := r.h.Declarations.Deleted(lookup, peer)
+		cancel()
+		if !deleted {
 			continue
 		}
 		_, err := r.h.disconnector.disconnect(ctx, peer, false)

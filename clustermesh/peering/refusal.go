@@ -1,6 +1,7 @@
 package peering
 
 import (
+	"context"
 	"errors"
 	"fmt"
 
@@ -59,7 +60,10 @@ func (e *remoteError) Error() string {
 	return fmt.Sprintf("cluster %s: %s", e.cluster, e.message)
 }
 
-func (e *remoteError) Is(target error) bool { return target == ErrLeft && e.reason == Refusal_LEFT }
+func (e *remoteError) Is(target error) bool {
+	return target == ErrLeft && e.reason == Refusal_LEFT ||
+		target == context.DeadlineExceeded && e.code == codes.DeadlineExceeded
+}
 
 // fromPeer wraps an error from a peer's agent. The message is shown to users,
 // so it is sanitized for terminals.

@@ -12,6 +12,7 @@ import (
 	"google.golang.org/grpc/codes"
 
 	"causeway/internal/wait"
+	"causeway/internal/wait/rtt"
 )
 
 // Replacing a link key takes three steps, each in both clusters, so that every
@@ -120,7 +121,7 @@ func (h *Holder) rekey(ctx context.Context, p Peer) error {
 
 // requestRekey retries, because a step may close the link that carries its response.
 func (c *peerClient) requestRekey(ctx context.Context, p Peer, step RekeyRequest_Step, key LinkKey) error {
-	ctx, cancel := context.WithTimeout(ctx, restrictTimeout)
+	ctx, cancel := c.network.withTimeout(ctx, p.Name(), restrictTimeout, linkTrips+rtt.Request)
 	defer cancel()
 	for {
 		err := c.call(ctx, p, func(l *link) error {

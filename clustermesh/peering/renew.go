@@ -11,6 +11,7 @@ import (
 	"time"
 
 	"causeway/identity/pki"
+	"causeway/internal/wait/rtt"
 	"causeway/kvstore"
 )
 
@@ -26,6 +27,7 @@ const (
 // renewer schedules renewals and records their failures.
 type renewer struct {
 	*Config
+	network *network
 	// request is the role's [maintainer.renew].
 	request func(ctx context.Context, name string) error
 
@@ -35,7 +37,7 @@ type renewer struct {
 
 // renew implements [Service.Renew].
 func (r *renewer) renew(ctx context.Context, name string) error {
-	ctx, cancel := context.WithTimeout(ctx, joinTimeout)
+	ctx, cancel := r.network.withTimeout(ctx, name, joinTimeout, rtt.Request)
 	defer cancel()
 	err := checkClusterName(name)
 	if err == nil {

@@ -9,6 +9,7 @@ import (
 	"google.golang.org/grpc/codes"
 
 	"causeway/identity/pki"
+	"causeway/internal/wait/rtt"
 	"causeway/kvstore"
 )
 
@@ -111,7 +112,7 @@ func (r *recordStore) replaceUser(ctx context.Context, p storedPeer, request []b
 	return cert, err
 }
 
-// restrictTimeout is the delay that a dead peer adds to a revocation.
+// restrictTimeout is the delay that a dead nearby peer adds to a revocation.
 const restrictTimeout = 6 * time.Second
 
 // errOlderPeer means that a peer's release lacks the service Control.
@@ -146,7 +147,7 @@ func (p *Peer) clearExposed(since time.Time) {
 }
 
 func (h *Holder) restrictUser(ctx context.Context, p Peer, last bool) error {
-	ctx, cancel := context.WithTimeout(ctx, restrictTimeout)
+	ctx, cancel := h.network.withTimeout(ctx, p.Name(), restrictTimeout, rtt.Request)
 	defer cancel()
 	var request, key []byte
 	var err error

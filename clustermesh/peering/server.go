@@ -232,7 +232,7 @@ func (v *server) leave(ctx context.Context, p storedPeer, undo bool) error {
 	if undo {
 		p.State = Joining // so that markLeft deletes the record
 	}
-	// The caller waits for less than a second, and does not call again.
+	// The caller waits only briefly, and does not call again.
 	ctx, cancel := context.WithTimeout(context.WithoutCancel(ctx), rollbackTimeout)
 	defer cancel()
 	if err := v.records.markLeft(ctx, p); err != nil {

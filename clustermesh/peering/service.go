@@ -68,14 +68,14 @@ func newService(cfg Config, r role) *Service {
 		Now:     func() time.Time { return c.Now() },
 	}
 	s.holders = &holderDirectory{Config: c}
-	s.holderClient = newHolderClient(c, s.auth, s.holders)
+	s.holderClient = newHolderClient(c, s.network, s.auth, s.holders)
 	s.records = &recordStore{Config: c, keys: r}
 	s.tokens = &tokenStore{Config: c, keys: r}
 	s.client = &peerClient{
 		Config: c, network: s.network, auth: s.auth, keys: r, node: r, handleRejection: r.handleRejection,
 	}
 	s.flows = &nodelink.FlowClient{Auth: s.auth, Dialer: s.network.dialer(s.network.dialTCP), Open: openFlows}
-	s.renewer = &renewer{Config: c, request: r.renew}
+	s.renewer = &renewer{Config: c, network: s.network, request: r.renew}
 	s.locator = &locator{Config: c, records: s.records, client: s.client, network: s.network}
 	s.rings = &ringUpdater{Config: c, records: s.records, client: s.client, node: r}
 	s.connector = &connector{
@@ -169,8 +169,9 @@ func (s *Service) Connect(ctx context.Context, token string, o ConnectOptions, r
 }
 
 // Disconnect removes a peer and its state, and revokes its etcd user and
-// certificate. It takes under a second, even if the peer is unreachable. With
-// force, it does not try to notify the peer, and ignores its [Declaration].
+// certificate. With a nearby peer it takes under a second, even if the peer is
+// unreachable. With force, it does not try to notify the peer, and ignores its
+// [Declaration].
 func (s *Service) Disconnect(ctx context.Context, name string, force bool) (Disconnected, error) {
 	if err := s.role.checkUndeclared(ctx, name); err != nil && !force {
 		return Disconnected{Cluster: name}, err
@@ -195,7 +196,7 @@ func (s *Service) Problems() (all []string) {
 // changed. A transit peer also learns this cluster's transit addresses. Any agent
 // may call it; the first write wins.
 func (s *Service) Relocate(ctx context.Context, name string) error {
-	ctx, cancel := context.WithTimeout(ctx, joinTimeout)
+	ctx, cancel := s.network.withTimeout(ctx, name, joinTimeout, maintenanceTrips)
 	defer cancel()
 	return s.role.relocate(ctx, name)
 }
@@ -260,7 +261,7 @@ func (s *Service) AskPeerFlows(ctx context.Context, p Peer, request []byte, rece
 	dial := func(ctx context.Context, options ...grpc.DialOption) (*nodelink.Conn, error) {
 		return s.client.dialFlows(ctx, p, options...)
 	}
-	return s.flows.ReadPeer(ctx, p.User+" "+p.Name(), request, receive, dial)
+	return s.flows.ReadPeer(ctx, p.User+" "+p.Name(), s.RTT(p.Name()), request, receive, dial)
 }
 
 // DialEtcdProxy connects to the etcd proxy of a node of this cluster, at host:port.
@@ -271,7 +272,12 @@ func (s *Service) DialEtcdProxy(ctx context.Context, node, endpoint string) (net
 
 // StoreDialer returns the dialer for a peer's etcd. It remains valid while the
 // record's path does not change.
-func (s *Service) StoreDialer(p Peer) DialFunc { return s.client.dialerOf(p, ServiceStore) }
+func (s *Service) StoreDialer(p Peer) DialFunc {
+	return s.network.measured(p.Name(), s.client.dialerOf(p, ServiceStore))
+}
+
+// RTT returns the round-trip time to a peer, or 0 if none has been measured.
+func (s *Service) RTT(peer string) time.Duration { return s.network.rttTo(peer) }
 
 // TransitGuests returns the guests that the transit port must admit, ordered by ID.
 func (s *Service) TransitGuests() []Guest {

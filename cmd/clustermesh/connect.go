@@ -109,7 +109,7 @@ Exit codes:
 	cmd.Flags().BoolVar(&req.Isolated, "isolated", false, "connect only to that cluster, not to its peers")
 	cmd.Flags().StringVar(&req.Path, "path", string(peering.ChooseAuto), "force a `PATH`: direct, public, transit, transit-udp or transit-tcp")
 	_ = cmd.RegisterFlagCompletionFunc("path", cobra.FixedCompletions(pathChoices(), cobra.ShellCompDirectiveNoFileComp)) // The flag exists.
-	cmd.Flags().DurationVar(&timeout, "timeout", time.Minute, "time to wait before rolling back")
+	cmd.Flags().DurationVar(&timeout, "timeout", 5*time.Minute, "time to wait before rolling back")
 	return cmd
 }
 

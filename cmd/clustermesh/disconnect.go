@@ -15,8 +15,9 @@ func newDisconnectCommand(e *env) *cobra.Command {
 		Use:   "disconnect NAME",
 		Short: "Disconnect a peer cluster",
 		Long: `Revoke a peer's access to this cluster's etcd and remove its addresses, Services and
-routes. This takes less than a second and needs only the local etcd, so it works even if
-the peer is unreachable. Once notified, the peer shows this cluster as "left".
+routes. This needs only the local etcd, so it works even if the peer is unreachable, and
+takes less than a second if the peer is nearby. Once notified, the peer shows this cluster
+as "left".
 
 Disconnecting a cluster that is not a peer succeeds.
 

@@ -13,10 +13,12 @@ import (
 	"hash/maphash"
 	"net/netip"
 	"slices"
+	"time"
 
 	"causeway/clustermesh/peering"
 	"causeway/flow"
 	"causeway/identity"
+	"causeway/internal/wait/rtt"
 )
 
 // Config holds a Mesh's dependencies. Its functions are called concurrently.
@@ -31,6 +33,8 @@ type Config struct {
 	Nodes     func(cluster string) []Node
 	Peers     func() []peering.Peer
 	Transport func() Transport
+	// RTT, if not nil, returns the RTT to a peer, or 0 if it is unknown.
+	RTT func(peer string) time.Duration
 }
 
 // Node is a node whose agent may be queried.
@@ -99,9 +103,10 @@ func (m *Mesh) nodeQuery(n Node) func(context.Context, request, func(message) er
 			return errors.New("not responding: " + n.Down)
 		}
 		req.Node = n.Name
-		return exchange(ctx, req, yield, func(ctx context.Context, encoded []byte, receive func([]byte) error) error {
+		ask := func(ctx context.Context, encoded []byte, receive func([]byte) error) error {
 			return m.cfg.Transport().AskNodeFlows(ctx, n.Endpoint.String(), encoded, receive)
-		})
+		}
+		return exchange(ctx, req, 0, yield, ask)
 	}
 }
 
@@ -120,9 +125,14 @@ func (m *Mesh) peerQuery(p peering.Peer) func(context.Context, request, func(mes
 			return err
 		}
 		req.Aliases = p.Aliases
-		err = exchange(ctx, req, v.accept, func(ctx context.Context, encoded []byte, receive func([]byte) error) error {
+		var delay time.Duration
+		if m.cfg.RTT != nil {
+			delay = rtt.Timeout(0, m.cfg.RTT(p.Name()), rtt.Request)
+		}
+		ask := func(ctx context.Context, encoded []byte, receive func([]byte) error) error {
 			return m.cfg.Transport().AskPeerFlows(ctx, p, encoded, receive)
-		})
+		}
+		err = exchange(ctx, req, delay, v.accept, ask)
 		if err != nil {
 			return err
 		}

@@ -76,7 +76,7 @@ func (m *Mesh) summarize(ctx context.Context, scope flow.Scope, req request) (*s
 		}
 		s = &summary{ready: make(chan struct{})}
 		all.recent[key] = s
-		// It outlives a caller that gives up, by maxStall at most.
+		// It outlives a caller that gives up, by the limits of exchange at most.
 		go m.complete(context.WithoutCancel(ctx), s, key, req)
 	}
 	all.mu.Unlock()

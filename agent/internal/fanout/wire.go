@@ -63,9 +63,10 @@ const (
 
 var errStalled = errors.New("did not finish its response in time; narrow the query")
 
-// exchange encodes a request and decodes its response.
+// exchange encodes a request and decodes its response. delay extends the limits
+// for a distant responder.
 func exchange(
-	ctx context.Context, req request, yield func(message) error,
+	ctx context.Context, req request, delay time.Duration, yield func(message) error,
 	call func(context.Context, []byte, func([]byte) error) error,
 ) error {
 	encoded, err := json.Marshal(req)
@@ -74,12 +75,12 @@ func exchange(
 	}
 	ctx, cancel := context.WithCancelCause(ctx)
 	defer cancel(nil)
-	stalled := time.AfterFunc(maxStall, func() { cancel(errStalled) })
+	stalled := time.AfterFunc(maxStall+delay, func() { cancel(errStalled) })
 	defer stalled.Stop()
 	if req.Query.Follow {
 		stalled.Stop()
 	}
-	resumed, stall, total := time.Now(), maxStall, maxWaiting
+	resumed, stall, total := time.Now(), maxStall+delay, maxWaiting+delay
 	err = call(ctx, encoded, func(item []byte) error {
 		m, err := decode(item)
 		if err != nil {
@@ -91,7 +92,7 @@ func exchange(
 		stalled.Stop()
 		waited := time.Since(resumed)
 		if stall, total = stall-waited, total-waited; m.Record != nil {
-			stall = maxStall
+			stall = maxStall + delay
 		}
 		if min(stall, total) <= 0 {
 			return errStalled

@@ -12,9 +12,12 @@ import (
 
 	"google.golang.org/grpc"
 	"google.golang.org/grpc/credentials/insecure"
+
+	"causeway/internal/wait/rtt"
 )
 
-// stagger is the delay before the next endpoint is tried in parallel.
+// stagger is the delay before the next endpoint is tried in parallel. A known
+// RTT is added to it.
 const stagger = 100 * time.Millisecond
 
 // DialFunc connects to a host:port.
@@ -24,6 +27,8 @@ type DialFunc = func(ctx context.Context, address string) (net.Conn, error)
 type Dialer struct {
 	Dial DialFunc
 	Now  func() time.Time
+	// RTT is the measured RTT to the endpoints, or 0.
+	RTT time.Duration
 }
 
 // DialTLS connects to an endpoint, and authenticates it as pin.
@@ -41,7 +46,7 @@ func (d Dialer) DialTLS(ctx context.Context, pin Pin, endpoint string) (*tls.Con
 }
 
 // Connect connects to the first endpoint that authenticates as pin. An endpoint
-// that hangs adds at most stagger.
+// that hangs adds at most stagger and the RTT.
 func (d Dialer) Connect(ctx context.Context, pin Pin, endpoints []string, options ...grpc.DialOption) (*Conn, error) {
 	if len(endpoints) == 0 {
 		return nil, fmt.Errorf("no endpoint of cluster %s is known", pin.Cluster)
@@ -67,7 +72,7 @@ func (d Dialer) Connect(ctx context.Context, pin Pin, endpoints []string, option
 	}
 	try()
 	var failed []error
-	timer := time.NewTicker(stagger)
+	timer := time.NewTicker(stagger + min(d.RTT, rtt.Max))
 	defer timer.Stop()
 	for {
 		select {

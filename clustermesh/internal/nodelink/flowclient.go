@@ -10,6 +10,8 @@ import (
 	"google.golang.org/grpc"
 	"google.golang.org/grpc/codes"
 	"google.golang.org/grpc/status"
+
+	"causeway/internal/wait/rtt"
 )
 
 const (
@@ -48,10 +50,23 @@ type FlowClient struct {
 // Close closes the pooled connections, each after its last request.
 func (c *FlowClient) Close() { c.pool.closeAll() }
 
+// flowTimeouts are the timeouts of a node or peer.
+type flowTimeouts struct{ connect, reuse, silence time.Duration }
+
+var nodeFlowTimeouts = flowTimeouts{flowConnectTimeout, flowReuseTimeout, flowSilence}
+
+func peerFlowTimeouts(measured time.Duration) flowTimeouts {
+	return flowTimeouts{
+		connect: rtt.Timeout(flowConnectTimeout, measured, 2),
+		reuse:   flowReuseTimeout + rtt.Trips(measured, 3), // a new connection is as quick as TCP's backoff
+		silence: rtt.Timeout(flowSilence, measured, 1),
+	}
+}
+
 // ReadNode sends a request to an agent of this cluster, at host:port, and passes
 // each item of the response to receive.
 func (c *FlowClient) ReadNode(ctx context.Context, endpoint string, request []byte, receive func([]byte) error) error {
-	return c.read(ctx, "node "+endpoint, request, receive, func(ctx context.Context) (*Conn, error) {
+	return c.read(ctx, "node "+endpoint, nodeFlowTimeouts, request, receive, func(ctx context.Context) (*Conn, error) {
 		own, err := c.Auth.PinOwnNodes()
 		if err != nil {
 			return nil, fmt.Errorf("cannot be queried from node %s: %w", c.Auth.Self.Node, err)
@@ -64,13 +79,15 @@ func (c *FlowClient) ReadNode(ctx context.Context, endpoint string, request []by
 	})
 }
 
-// ReadPeer is ReadNode for a peer. Requests with the same key share a connection,
-// which dial opens. If no agent responds, its error must wrap [ErrNoReply].
+// ReadPeer is ReadNode for a peer with the measured RTT. Requests with the same key
+// share a connection, which dial opens. If no agent responds, its error must wrap
+// [ErrNoReply].
 func (c *FlowClient) ReadPeer(
-	ctx context.Context, key string, request []byte, receive func([]byte) error,
+	ctx context.Context, key string, measured time.Duration, request []byte, receive func([]byte) error,
 	dial func(context.Context, ...grpc.DialOption) (*Conn, error),
 ) error {
-	return c.read(ctx, "peer "+key, request, receive, func(ctx context.Context) (*Conn, error) {
+	timeouts := peerFlowTimeouts(measured)
+	return c.read(ctx, "peer "+key, timeouts, request, receive, func(ctx context.Context) (*Conn, error) {
 		return dial(ctx, flowOptions(peerFlowWindow)...)
 	})
 }
@@ -83,17 +100,17 @@ func flowOptions(window int32) []grpc.DialOption {
 }
 
 func (c *FlowClient) read(
-	ctx context.Context, key string, request []byte, receive func([]byte) error,
+	ctx context.Context, key string, timeouts flowTimeouts, request []byte, receive func([]byte) error,
 	dial func(context.Context) (*Conn, error),
 ) error {
 	for first := true; ; first = false {
-		target, reused, err := c.pool.get(ctx, key, dial)
+		target, reused, err := c.pool.get(ctx, key, timeouts.connect, dial)
 		if err != nil {
 			return err
 		}
-		call := flowCall{request: request, receive: receive, timeout: flowConnectTimeout}
+		call := flowCall{request: request, receive: receive, timeout: timeouts.connect, silence: timeouts.silence}
 		if reused && first {
-			call.timeout = flowReuseTimeout
+			call.timeout = timeouts.reuse
 		}
 		err = call.run(ctx, c, target.conn)
 		c.pool.put(target, call.broken)
@@ -108,6 +125,7 @@ type flowCall struct {
 	request []byte
 	receive func([]byte) error
 	timeout time.Duration // for the first response
+	silence time.Duration // between responses
 	// responded is set after the first response, and broken if the connection
 	// should not be used again.
 	responded, broken bool
@@ -141,7 +159,7 @@ func (c *flowCall) run(caller context.Context, client *FlowClient, conn *Conn) e
 				return err
 			}
 		}
-		silent.Reset(flowSilence)
+		silent.Reset(c.silence)
 	}
 	switch {
 	case caller.Err() != nil:
@@ -156,7 +174,7 @@ func (c *flowCall) run(caller context.Context, client *FlowClient, conn *Conn) e
 func (c *flowCall) explain(err error, timedOut bool) error {
 	switch code := status.Code(err); {
 	case timedOut && c.responded:
-		return fmt.Errorf("%w: no heartbeat for %s", ErrNoReply, flowSilence)
+		return fmt.Errorf("%w: no heartbeat for %s", ErrNoReply, c.silence)
 	case timedOut:
 		return fmt.Errorf("%w: no response within %s", ErrNoReply, c.timeout)
 	case code == codes.Unimplemented:

@@ -43,7 +43,7 @@ type flowTarget struct {
 
 // get returns a connection, which must be passed to put.
 func (p *flowPool) get(
-	ctx context.Context, key string, dial func(context.Context) (*Conn, error),
+	ctx context.Context, key string, timeout time.Duration, dial func(context.Context) (*Conn, error),
 ) (t *flowTarget, reused bool, err error) {
 	p.mu.Lock()
 	if p.targets == nil {
@@ -57,7 +57,7 @@ func (p *flowPool) get(
 		// The dial is a user too, because it outlives a caller that gives up.
 		t = &flowTarget{key: key, ready: make(chan struct{}), since: time.Now(), users: 1}
 		p.targets[key] = t
-		go p.connect(t, dial)
+		go p.connect(t, timeout, dial)
 	} else {
 		reused = t.conn != nil
 	}
@@ -75,18 +75,18 @@ func (p *flowPool) get(
 	return t, reused, err
 }
 
-func (p *flowPool) connect(t *flowTarget, dial func(context.Context) (*Conn, error)) {
+func (p *flowPool) connect(t *flowTarget, timeout time.Duration, dial func(context.Context) (*Conn, error)) {
 	p.dials <- struct{}{}
 	release := sync.OnceFunc(func() { <-p.dials })
 	defer time.AfterFunc(flowDialSlot, release).Stop()
 	defer release()
-	ctx, cancel := context.WithTimeout(context.Background(), flowConnectTimeout)
+	ctx, cancel := context.WithTimeout(context.Background(), timeout)
 	defer cancel()
 	l, err := dial(ctx)
 	deadline, _ := ctx.Deadline()
 	timedOut := errors.Is(err, ErrNoReply) && !time.Now().Before(deadline)
 	if timedOut {
-		err = fmt.Errorf("%w: no connection to its peering port within %s", ErrNoReply, flowConnectTimeout)
+		err = fmt.Errorf("%w: no connection to its peering port within %s", ErrNoReply, timeout)
 	}
 	p.mu.Lock()
 	t.conn, t.err = l, err

@@ -10,6 +10,8 @@ import (
 	"google.golang.org/grpc"
 	"google.golang.org/grpc/keepalive"
 	"google.golang.org/grpc/peer"
+
+	"causeway/internal/wait/rtt"
 )
 
 // Limits on the resources that any client of the port can consume. Excess
@@ -25,15 +27,20 @@ const (
 	// MaxMessage is the size limit of a gRPC message, in bytes.
 	MaxMessage = 256 << 10
 	// firstRequestTimeout bounds the TLS handshake and the first request together.
+	// It grows with the RTT once the client has responded.
 	firstRequestTimeout = 5 * time.Second
+	firstRequestTrips   = 2
 	idleTimeout         = 2 * time.Minute
 	// maxAge closes connections that a never-ending request keeps busy.
 	maxAge = 10 * time.Minute
 )
 
+// handshakeTimeout is gRPC's backstop for [firstRequests].
+var handshakeTimeout = rtt.Timeout(firstRequestTimeout, rtt.Max, firstRequestTrips)
+
 func serverLimits(first *firstRequests) []grpc.ServerOption {
 	return []grpc.ServerOption{
-		grpc.ConnectionTimeout(firstRequestTimeout),
+		grpc.ConnectionTimeout(handshakeTimeout),
 		grpc.MaxRecvMsgSize(MaxMessage), grpc.MaxSendMsgSize(MaxMessage),
 		grpc.MaxConcurrentStreams(maxStreams),
 		grpc.MaxHeaderListSize(8 << 10),
@@ -46,12 +53,12 @@ func serverLimits(first *firstRequests) []grpc.ServerOption {
 			ctx context.Context, req any, _ *grpc.UnaryServerInfo, handle grpc.UnaryHandler,
 		) (any, error) {
 			first.received(ctx)
-			return handle(ctx, req)
+			return handle(first.withRTT(ctx), req)
 		}),
 		grpc.StreamInterceptor(func(
 			srv any, stream grpc.ServerStream, _ *grpc.StreamServerInfo, handle grpc.StreamHandler,
 		) error {
-			return handle(srv, &firstMessage{stream, first})
+			return handle(srv, &firstMessage{stream, first, first.withRTT(stream.Context())})
 		}),
 	}
 }
@@ -59,32 +66,86 @@ func serverLimits(first *firstRequests) []grpc.ServerOption {
 // firstRequests closes connections that do not deliver a complete request in
 // time.
 type firstRequests struct {
-	mu      sync.Mutex
-	waiting map[string]*time.Timer // by remote address
+	mu   sync.Mutex
+	open map[string]*openConn // by remote address
 }
 
-func newFirstRequests() *firstRequests { return &firstRequests{waiting: map[string]*time.Timer{}} }
+// openConn is the state of a connection. firstRequests.mu guards it.
+type openConn struct {
+	// expiry is nil after the first request.
+	expiry *time.Timer
+	// rtt is that of the TLS handshake, or 0 until the client has responded.
+	rtt time.Duration
+}
 
-func (f *firstRequests) expect(conn net.Conn) {
+func newFirstRequests() *firstRequests { return &firstRequests{open: map[string]*openConn{}} }
+
+// expect starts the timeout of a new connection.
+func (f *firstRequests) expect(conn *limitedConn) {
 	f.mu.Lock()
 	defer f.mu.Unlock()
-	f.waiting[conn.RemoteAddr().String()] = time.AfterFunc(firstRequestTimeout, func() { conn.Close() })
+	accepted, c := time.Now(), new(openConn)
+	conn.Conn = rtt.Measure(conn.Conn, func(measured time.Duration) {
+		f.mu.Lock()
+		defer f.mu.Unlock()
+		if c.rtt = measured; c.expiry != nil {
+			c.expiry.Reset(rtt.Timeout(firstRequestTimeout, measured, firstRequestTrips) - time.Since(accepted))
+		}
+	})
+	c.expiry = time.AfterFunc(firstRequestTimeout, func() { conn.Close() })
+	f.open[conn.RemoteAddr().String()] = c
+}
+
+func (c *openConn) stopTimeout() {
+	if c.expiry != nil {
+		c.expiry.Stop()
+		c.expiry = nil
+	}
 }
 
 func (f *firstRequests) forget(remote string) {
 	f.mu.Lock()
 	defer f.mu.Unlock()
-	if timer := f.waiting[remote]; timer != nil {
-		timer.Stop()
-		delete(f.waiting, remote)
+	if c := f.open[remote]; c != nil {
+		c.stopTimeout()
+		delete(f.open, remote)
 	}
 }
 
 // received records that a complete request has arrived on the connection of ctx.
 func (f *firstRequests) received(ctx context.Context) {
-	if from, ok := peer.FromContext(ctx); ok {
-		f.forget(from.Addr.String())
+	f.mu.Lock()
+	defer f.mu.Unlock()
+	if c := f.connOf(ctx); c != nil {
+		c.stopTimeout()
 	}
+}
+
+// withRTT adds the value of [CallerRTT] to a request's context.
+func (f *firstRequests) withRTT(ctx context.Context) context.Context {
+	f.mu.Lock()
+	defer f.mu.Unlock()
+	if c := f.connOf(ctx); c != nil {
+		return context.WithValue(ctx, rttKey{}, c.rtt)
+	}
+	return ctx
+}
+
+// connOf requires mu.
+func (f *firstRequests) connOf(ctx context.Context) *openConn {
+	if from, ok := peer.FromContext(ctx); ok {
+		return f.open[from.Addr.String()]
+	}
+	return nil
+}
+
+type rttKey struct{}
+
+// CallerRTT returns the RTT to the client of a request on the front server, or 0
+// if it is unknown.
+func CallerRTT(ctx context.Context) time.Duration {
+	measured, _ := ctx.Value(rttKey{}).(time.Duration)
+	return measured
 }
 
 // firstMessage is a stream whose request counts once it has been read, not when
@@ -92,12 +153,15 @@ func (f *firstRequests) received(ctx context.Context) {
 type firstMessage struct {
 	grpc.ServerStream
 	first *firstRequests
+	ctx   context.Context
 }
+
+func (m *firstMessage) Context() context.Context { return m.ctx }
 
 func (m *firstMessage) RecvMsg(message any) error {
 	err := m.ServerStream.RecvMsg(message)
 	if err == nil {
-		m.first.received(m.Context())
+		m.first.received(m.ctx)
 	}
 	return err
 }

@@ -78,7 +78,7 @@ type nodeServer struct {
 func (s *Server) startNodeServer(address net.Addr) *nodeServer {
 	n := &nodeServer{Server: s, admitted: NewQueue(address), open: map[string]int{}}
 	n.grpc = grpc.NewServer(
-		grpc.Creds(admittedCredentials{insecure.NewCredentials()}), grpc.ConnectionTimeout(firstRequestTimeout),
+		grpc.Creds(admittedCredentials{insecure.NewCredentials()}), grpc.ConnectionTimeout(handshakeTimeout),
 		grpc.WaitForHandlers(true),
 		grpc.MaxRecvMsgSize(MaxMessage), grpc.MaxSendMsgSize(MaxMessage), grpc.MaxConcurrentStreams(maxFlowStreams),
 		grpc.MaxHeaderListSize(8<<10),

@@ -15,6 +15,8 @@ import (
 	"slices"
 	"strings"
 	"time"
+
+	"causeway/internal/wait/rtt"
 )
 
 // maxRequests makes it unlikely, below 1e-12, that random balancing misses one
@@ -60,16 +62,21 @@ func dial(ctx context.Context, network string, to netip.AddrPort) (net.Conn, err
 }
 
 func exchangeTCP(ctx context.Context, to netip.AddrPort, size int) (response, error) {
+	began := time.Now()
 	conn, err := dial(ctx, "tcp", to)
 	if err != nil {
 		return response{}, err
 	}
 	defer conn.Close()
-	return exchangeHTTP(conn, size)
+	return exchangeHTTP(conn, size, time.Since(began))
 }
 
+// lossyWindow is about what TCP sends per round trip at 5 % loss, in bytes.
+const lossyWindow = 8 << 10
+
 // exchangeHTTP uses a socket directly, because an http.Client may open another.
-func exchangeHTTP(conn net.Conn, size int) (r response, err error) {
+// measured is the RTT to the server, or 0 if it is unknown.
+func exchangeHTTP(conn net.Conn, size int, measured time.Duration) (r response, err error) {
 	req, err := http.NewRequest(http.MethodPost, "http://probe/", bytes.NewReader(make([]byte, size)))
 	if err != nil {
 		return r, err
@@ -78,7 +85,7 @@ func exchangeHTTP(conn net.Conn, size int) (r response, err error) {
 	if size > 0 {
 		timeout *= 2 // slow start takes several round trips
 	}
-	_ = conn.SetDeadline(time.Now().Add(timeout))
+	_ = conn.SetDeadline(time.Now().Add(rtt.Timeout(timeout, measured, 1+size/lossyWindow)))
 	if err := req.Write(conn); err != nil {
 		return r, err
 	}
@@ -170,7 +177,7 @@ func (p Probe) throughProxy(ctx context.Context) error {
 	}
 	defer conn.Close()
 	return p.reachAll(func() (response, error) {
-		r, err := exchangeHTTP(conn, 0)
+		r, err := exchangeHTTP(conn, 0, 0) // the connection ends at the proxy
 		if err == nil && !r.Proxied {
 			err = errors.New("the request bypassed the L7 proxy")
 		}

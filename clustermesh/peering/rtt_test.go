@@ -1,0 +1,40 @@
+package peering
+
+import (
+	"context"
+	"net"
+	"strings"
+	"testing"
+	"time"
+
+	"causeway/internal/dev/testenv/slowlink"
+)
+
+// At this RTT, a request takes longer than a nearby peer has to acknowledge a
+// disconnect.
+func TestConnectAndDisconnectADistantPeer(t *testing.T) {
+	t.Parallel()
+	west, east := newCluster(t, "west", 2), newCluster(t, "east", 1)
+	link, dial := &slowlink.Link{RTT: 150 * time.Millisecond}, east.network.dial
+	east.network.dial = func(ctx context.Context, network, address string) (net.Conn, error) {
+		return link.Dial(ctx, func() (net.Conn, error) { return dial(ctx, network, address) })
+	}
+	events, err := east.connect(west.token(TokenOptions{}), ConnectOptions{})
+	if err != nil || !strings.Contains(events.String(), "in sync") {
+		t.Fatalf("%v\n%s", err, events)
+	}
+	if got := east.RTT("west"); got < link.RTT {
+		t.Errorf("measured an RTT of %s", got)
+	}
+	east.disconnector.notifyTimeout = notifyTimeout
+	if done, err := east.Disconnect(t.Context(), "west", false); err != nil || !done.Told {
+		t.Errorf("%+v, %v", done, err)
+	}
+}
+
+func TestHandshakeTimeoutBlamesNoFirewallOrCertificate(t *testing.T) {
+	cause := causeOf(CheckTLS, context.DeadlineExceeded)
+	if cause == "" || strings.Contains(cause, "firewall") || strings.Contains(cause, "certificate") {
+		t.Errorf("cause: %q", cause)
+	}
+}
