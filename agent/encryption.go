@@ -44,6 +44,7 @@ func (p *encryptionPart) Start(ctx context.Context, r *runner) error {
 		return err
 	}
 	cfg.OnDevice = p.datapath.bpf.AttachWireGuard
+	cfg.RTT = func(cluster string) time.Duration { return tunnels.GossipRTT(p.tables, cluster) }
 	cfg.TransitEndpoint = func(node identity.NodeName, slot uint8) netip.AddrPort {
 		return p.transit.client.Endpoint(transit.Node(node), slot)
 	}

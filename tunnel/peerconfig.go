@@ -48,13 +48,17 @@ func (p *peer) initiation(keepalive time.Duration) []wgtypes.PeerConfig {
 	return []wgtypes.PeerConfig{change(&on), change(&keepalive)}
 }
 
-// reinitiation returns the changes that remove the peer, re-add it and trigger a
-// handshake. Attempts alternate between the learned and the configured endpoint.
-func (p *peer) reinitiation(attempts int, keepalive time.Duration) []wgtypes.PeerConfig {
-	endpoint := p.currentEndpoint()
+// retryEndpoint alternates between the learned and the configured endpoint.
+func (p *peer) retryEndpoint(attempts int) netip.AddrPort {
 	if attempts%2 == 0 && p.endpoint.IsValid() {
-		endpoint = p.endpoint
+		return p.endpoint
 	}
+	return p.currentEndpoint()
+}
+
+// reinitiation returns the changes that remove the peer, re-add it and trigger a
+// handshake.
+func (p *peer) reinitiation(endpoint netip.AddrPort, keepalive time.Duration) []wgtypes.PeerConfig {
 	list := []wgtypes.PeerConfig{{PublicKey: wgtypes.Key(p.key), Remove: true}, p.config(endpoint, keepalive)}
 	return append(list, p.initiation(keepalive)...)
 }

@@ -159,7 +159,7 @@ func (w *WireGuard) stepSlot(ctx context.Context, s *slot, now time.Time) (next 
 // handshake retry is due.
 func (s *slot) pendingHandshakes(now time.Time) (pending, retryDue bool) {
 	for _, x := range s.sessions {
-		if x.established {
+		if !x.waiting() {
 			continue
 		}
 		pending = true
@@ -175,7 +175,7 @@ func (s *slot) next(now time.Time) time.Time {
 	pending := false
 	next := s.checkDue()
 	for _, x := range s.sessions {
-		if x.established {
+		if !x.waiting() {
 			continue
 		}
 		pending = true

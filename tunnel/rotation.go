@@ -49,7 +49,7 @@ func (w *WireGuard) begin(ctx context.Context, number uint8) (identity.TunnelKey
 	// so restart the delay that lets them initiate first.
 	for peerKey, x := range s.sessions {
 		if p := w.peers.byKey[peerKey]; p != nil && x.attempts == 0 && !x.established {
-			x.due = s.firstAttempt(p, time.Now())
+			x.due = w.sessions.firstAttempt(s, p, time.Now())
 		}
 	}
 	w.wake()

@@ -51,6 +51,7 @@ type slot struct {
 
 	sessions map[identity.WireGuardKey]*session
 	polls    pollSchedule
+	retries  retryLoad
 }
 
 func (w *WireGuard) newSlot(number uint8, private wgtypes.Key, made time.Time) *slot {

@@ -69,6 +69,9 @@ type WireGuardConfig struct {
 	// TransitEndpoint returns the local endpoint that leads to a slot of a node on
 	// the transit path. It must not change over restarts.
 	TransitEndpoint func(node identity.NodeName, slot uint8) netip.AddrPort
+	// RTT, if set, returns the RTT to a cluster's nodes, or 0 if it is unknown.
+	// Handshake retries wait for it. It must not block.
+	RTT func(cluster string) time.Duration
 	// OnDevice, if set, is called for each adopted or created device before use,
 	// so that the datapath can attach its BPF programs.
 	OnDevice func(slot uint8, ifindex int) error
@@ -214,7 +217,7 @@ func newWireGuard(cfg WireGuardConfig) (_ *WireGuard, err error) {
 	}
 	w.peers.transitEndpoint = cfg.TransitEndpoint
 	w.saved = &peersFile{path: filepath.Join(cfg.StateDir, peersName)}
-	w.sessions = sessionTracker{keepalive: cfg.Keepalive, peers: w.peers, saved: w.saved, view: &w.view}
+	w.sessions = sessionTracker{keepalive: cfg.Keepalive, rtt: cfg.RTT, peers: w.peers, saved: w.saved, view: &w.view}
 	if w.netns, err = currentNamespace(); err != nil {
 		return nil, err
 	}

@@ -29,10 +29,11 @@ type Ports struct {
 	Renew func(node identity.NodeName, since time.Time)
 }
 
-// handshakeTimeout is how long a check waits for a handshake, and
-// handshakePollInterval is its polling interval.
+// A check waits handshakeTimeout plus handshakeRTTs round trips for a handshake,
+// and polls every handshakePollInterval.
 const (
 	handshakeTimeout      = 3 * time.Second
+	handshakeRTTs         = 3
 	handshakePollInterval = 100 * time.Millisecond
 )
 
@@ -98,14 +99,24 @@ func (p *Ports) handshakeSince(n identity.Node, since time.Time) bool {
 	return p.Encrypts(n) && p.sessionWith(n.NodeName()).lastHandshake.After(since)
 }
 
+// GossipRTT returns the RTT to a peer according to this cluster's speakers, or 0
+// if it is unknown. It does not depend on this node's tunnels.
+func GossipRTT(t *table.Tables, cluster string) time.Duration {
+	row, _, ok := t.Reaches.Get(t.DB.ReadTxn(), t.Reaches.ByKey(cluster))
+	if !ok {
+		return 0
+	}
+	return time.Duration(row.Object.RTT * float64(time.Millisecond))
+}
+
 // TryWireGuard attempts a handshake with a node that does not respond to probes,
 // and reports whether it succeeded.
 func (p *Ports) TryWireGuard(ctx context.Context, n identity.Node) bool {
 	if !p.Encrypts(n) {
 		return false
 	}
-	start := time.Now()
-	for time.Since(start) < handshakeTimeout && ctx.Err() == nil {
+	start, timeout := time.Now(), handshakeTimeout+handshakeRTTs*GossipRTT(p.Tables, n.Cluster)
+	for time.Since(start) < timeout && ctx.Err() == nil {
 		p.Renew(n.NodeName(), start)
 		select {
 		case <-time.After(handshakePollInterval):
