@@ -1,11 +1,13 @@
 package links
 
 import (
+	"cmp"
 	"context"
 	"slices"
 	"sync"
 	"time"
 
+	"causeway/agent/tunnels"
 	"causeway/identity"
 )
 
@@ -21,15 +23,16 @@ const (
 	echoNodes = 2
 	// echoWindow is the number of recent echoes over which loss is computed.
 	echoWindow = 60
-	// silenceTimeout is how long the data path may go without a reply before it
-	// counts as broken, or silenceIntervals intervals if that is longer.
+	// The data path counts as broken after silenceTimeout without a reply, or
+	// silenceIntervals intervals if that is longer, plus silenceRTTs round trips.
 	silenceTimeout   = 3 * time.Second
 	silenceIntervals = 3
-	// echoTimeout is the timeout for a reply. Until the first reply, which
-	// callers wait for, firstTimeout and firstInterval make probing faster.
-	echoTimeout   = time.Second
-	firstTimeout  = 200 * time.Millisecond
-	firstInterval = 50 * time.Millisecond
+	silenceRTTs      = 5
+	// Callers wait for the first reply, so until then an echo is sent every
+	// firstInterval, or as soon as one can be sent, which is tried every
+	// sendRetryInterval.
+	firstInterval     = 100 * time.Millisecond
+	sendRetryInterval = 50 * time.Millisecond
 )
 
 // link is the data path to one peer.
@@ -40,6 +43,8 @@ type link struct {
 	cancel    context.CancelFunc
 	done      chan struct{}
 	mtuSearch mtuSearchState
+	// silentSince is when the link was found to be silent. Only its goroutine uses it.
+	silentSince time.Time
 
 	mu    sync.Mutex
 	state linkState
@@ -47,13 +52,17 @@ type link struct {
 
 // linkState is the measured state of the data path to a peer.
 type linkState struct {
-	// opened is when monitoring began.
-	opened time.Time
+	// opened is when monitoring began, and firstProbe when it first had a target.
+	opened, firstProbe time.Time
 	// lastReply is the time of the last reply, and rtt its RTT. lastProbe and
 	// node are the time and target of the last echo.
 	lastReply, lastProbe time.Time
 	rtt                  time.Duration
 	node                 identity.Node
+	// estimate is derived from the echoes. gossipRTT or rtt stands in for it at
+	// first.
+	estimate  rttEstimate
+	gossipRTT time.Duration
 	// window holds the results of the recent small echoes, newest last.
 	window []echoResult
 	// replied lists the probed nodes that have replied at least once.
@@ -78,6 +87,7 @@ type linkState struct {
 // echoResult is the result of one echo to a node.
 type echoResult struct {
 	node identity.NodeName
+	sent time.Time
 	ok   bool
 }
 
@@ -100,36 +110,93 @@ func (s linkState) loss() float64 {
 	return 100 * float64(lost) / float64(len(s.window))
 }
 
-// silent reports whether the data path has gone too long without a reply.
-func (s linkState) silent(now time.Time) bool {
-	since := s.lastReply
-	if since.Before(s.opened) {
-		since = s.opened
+// expected returns the best available estimate of the RTT.
+func (s linkState) expected() rttEstimate {
+	e := s.estimate
+	if e.mean == 0 {
+		e.add(cmp.Or(s.gossipRTT, s.rtt))
 	}
-	return now.Sub(since) > max(silenceTimeout, silenceIntervals*s.interval)
+	return e
 }
 
-// run probes until ctx is done, at a faster rate until the first reply.
+// silent reports whether the data path has gone too long without a reply.
+func (s linkState) silent(now time.Time) bool {
+	since := slices.MaxFunc([]time.Time{s.opened, s.firstProbe, s.lastReply}, time.Time.Compare)
+	return now.Sub(since) > max(silenceTimeout, silenceIntervals*s.interval)+silenceRTTs*s.expected().mean
+}
+
+// run probes until ctx is done.
 func (l *link) run(ctx context.Context) {
-	var silent time.Time // when the link was found to be silent
-	for n := 0; ; n++ {
+	l.awaitFirstReply(ctx)
+	for n := 0; ctx.Err() == nil; n++ {
 		interval := l.interval()
-		nodes := l.NodesToAsk(l.cluster)
-		if len(nodes) > 0 {
+		if nodes := l.NodesToAsk(l.cluster); len(nodes) > 0 {
 			l.retainNodes(nodes)
 			l.probe(ctx, nodes[n%len(nodes)], interval)
 			l.trackOutage(nodes)
 			l.tryRaiseMTU(ctx, nodes)
-			silent = l.renewIfSilent(nodes, silent)
-		}
-		if l.snapshot().lastReply.IsZero() {
-			interval = firstInterval
+			l.renewIfSilent(nodes)
 		}
 		select {
 		case <-time.After(interval):
 		case <-ctx.Done():
+		}
+	}
+}
+
+// awaitFirstReply sends small echoes until any of them is answered, however late.
+// Its RTT may include the wait for a WireGuard session, so it sets no timeouts.
+func (l *link) awaitFirstReply(ctx context.Context) {
+	replies := make(chan time.Duration, 1)
+	replied := func(rtt time.Duration) {
+		select {
+		case replies <- rtt:
+		default:
+		}
+	}
+	var nonces []uint64
+	defer func() { l.forget(nonces...) }()
+	for n := 0; ; n++ {
+		pause := sendRetryInterval
+		if nodes := l.NodesToAsk(l.cluster); len(nodes) > 0 {
+			node := nodes[n%len(nodes)]
+			nonce, err := l.send(replied, func(nonce uint64) error { return l.cfg.Echo.SendPods(node.PodSide(), nonce, 0) })
+			if err == nil {
+				pause = firstInterval
+			}
+			if nonces = append(nonces, nonce); len(nonces) > int(maxTimeout/firstInterval) {
+				l.forget(nonces[0])
+				nonces = nonces[1:]
+			}
+			l.recordAttempt(node)
+			l.renewIfSilent(nodes)
+		}
+		select {
+		case rtt := <-replies:
+			l.mu.Lock()
+			l.state.lastReply, l.state.rtt, l.state.window = time.Now(), rtt, nil
+			l.mu.Unlock()
+			return
+		case <-time.After(pause):
+		case <-ctx.Done():
 			return
 		}
+	}
+}
+
+// recordAttempt records an echo that precedes the first reply. Those count as lost
+// once the link is silent.
+func (l *link) recordAttempt(node identity.Node) {
+	now, interval, rtt := time.Now(), l.interval(), tunnels.GossipRTT(l.cfg.Tables, l.cluster)
+	l.mu.Lock()
+	defer l.mu.Unlock()
+	s := &l.state
+	if s.firstProbe.IsZero() {
+		s.firstProbe = now
+	}
+	s.lastProbe, s.node, s.interval, s.gossipRTT = now, node, interval, rtt
+	if s.silent(now) {
+		s.window = appendWindow(s.window, echoResult{node: node.NodeName(), sent: now})
 	}
 }
 
@@ -138,45 +205,55 @@ func (l *link) run(ctx context.Context) {
 const renewAfter = 5 * time.Second
 
 // renewIfSilent starts new handshakes with unresponsive nodes, which may fix
-// the link and shows which port is blocked. It returns when the link was found
-// to be silent.
-func (l *link) renewIfSilent(nodes []identity.Node, since time.Time) time.Time {
-	now := time.Now()
-	if l.cfg.Renew == nil || !l.snapshot().silent(now) {
-		return time.Time{}
+// the link and shows which port is blocked.
+func (l *link) renewIfSilent(nodes []identity.Node) {
+	now, s := time.Now(), l.snapshot()
+	if l.cfg.Renew == nil || !s.silent(now) {
+		l.silentSince = time.Time{}
+		return
 	}
-	if since.IsZero() {
-		since = now
+	if l.silentSince.IsZero() {
+		l.silentSince = now
 	}
-	if now.Sub(since) < renewAfter {
-		return since
+	if now.Sub(l.silentSince) < renewAfter {
+		return
 	}
 	for _, n := range nodes {
-		l.cfg.Renew(n.NodeName(), since)
+		if !l.justReturned(n.NodeName(), s.expected(), now) {
+			l.cfg.Renew(n.NodeName(), l.silentSince)
+		}
 	}
-	return since
+}
+
+// justReturned reports whether gossip has changed its view of a node or its cluster
+// since about the last probe. When a partition heals, gossip notices first, and a
+// renewal would discard the sessions just as they work again.
+func (ls *Links) justReturned(node identity.NodeName, rtt rttEstimate, now time.Time) bool {
+	t, txn := ls.cfg.Tables, ls.cfg.Tables.DB.ReadTxn()
+	recent := now.Add(-2 * rtt.probeTiming().timeout)
+	if row, _, ok := t.Reaches.Get(txn, t.Reaches.ByKey(node.Cluster)); ok && row.Object.Since.After(recent) {
+		return true
+	}
+	// A verdict's time is from another node's clock, which may be ahead.
+	row, _, ok := t.Liveness.Get(txn, t.Liveness.ByKey(node.String()))
+	return ok && row.Object.Since.After(recent) && row.Object.Since.Before(now.Add(renewAfter))
 }
 
 // probe probes one node with a small echo and one of the largest allowed size.
 func (l *link) probe(ctx context.Context, node identity.Node, interval time.Duration) {
-	start, size, timeout := time.Now(), l.currentMTU(node), echoTimeout
-	if l.snapshot().lastReply.IsZero() {
-		timeout = firstTimeout
-	}
-	v := l.sendBurst(ctx, node, []int{size}, timeout)
+	start, size := time.Now(), l.currentMTU(node)
+	v := l.sendBurst(ctx, node, []int{size}, l.snapshot().estimate.probeTiming(), func(rtt time.Duration) {
+		l.recordLate(start, rtt)
+	})
 	if ctx.Err() != nil {
 		return
 	}
 	l.record(node, start, interval, v)
-	if v.err == nil && !v.delivered[0] {
-		// Retry once, because any packet may be lost.
-		v = l.sendBurst(ctx, node, []int{size}, timeout)
-		if v.err == nil && !v.delivered[0] {
-			l.lowerMTU(ctx, node, size)
-		}
-	}
-	if v.delivered[0] {
+	switch {
+	case v.delivered[0]:
 		l.recordDelivered(size)
+	case v.err == nil:
+		l.lowerMTU(ctx, node, size)
 	}
 }
 
@@ -190,17 +267,37 @@ func (l *link) record(node identity.Node, start time.Time, interval time.Duratio
 	if v.anyReply() && !slices.Contains(s.replied, name) {
 		// Echoes sent before a node knew of this one were not lost in transit.
 		// Each node learns of it separately.
-		s.window = slices.DeleteFunc(s.window, func(e echoResult) bool {
-			return e.node == name || s.lastReply.IsZero()
-		})
+		s.window = slices.DeleteFunc(s.window, func(e echoResult) bool { return e.node == name })
 		s.replied = append(s.replied, name)
 	}
-	s.window = appendWindow(s.window, echoResult{name, v.err == nil && !v.repeated})
+	s.window = appendWindow(s.window, echoResult{name, start, v.err == nil && !v.repeated})
 	if v.err == nil {
 		s.rtt = v.rtt
+		s.estimate.add(v.rtt)
 	}
 	if v.anyReply() {
-		s.lastReply = start.Add(v.rtt)
+		s.lastReply = time.Now()
+	}
+}
+
+// recordLate records a reply to the burst that began at start and has timed out.
+func (l *link) recordLate(start time.Time, rtt time.Duration) {
+	l.mu.Lock()
+	defer l.mu.Unlock()
+	s := &l.state
+	if i := slices.IndexFunc(s.window, func(e echoResult) bool { return e.sent.Equal(start) }); i >= 0 {
+		s.window[i].ok = true
+	}
+	s.lastReply, s.rtt = time.Now(), rtt
+	s.estimate.add(rtt)
+}
+
+// recordAlive records a reply that is no sample of the RTT or loss.
+func (l *link) recordAlive() {
+	l.mu.Lock()
+	defer l.mu.Unlock()
+	if !l.state.lastReply.IsZero() {
+		l.state.lastReply = time.Now()
 	}
 }
 

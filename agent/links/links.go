@@ -1,30 +1,23 @@
 // Package links monitors reachability, latency and path MTU on the data path to
 // each peer.
 //
-// It owns one monitor per peer, keyed by cluster name, and reads the node and
-// liveness tables. It must not write to tables or access etcd.
+// It owns one monitor per peer, keyed by cluster name, and reads the node,
+// liveness and reach tables. It must not write to tables or access etcd.
 package links
 
 import (
 	"context"
-	"errors"
 	"fmt"
 	"math/rand/v2"
 	"net/netip"
 	"os"
-	"slices"
 	"sync"
-	"syscall"
 	"time"
 
 	"causeway/clustermesh/table"
 	"causeway/datapath"
 	"causeway/identity"
 )
-
-// echoGrace is how long replies to larger echoes may arrive after the reply to
-// the smallest of a burst, which is sent last.
-const echoGrace = 30 * time.Millisecond
 
 // echoSender sends echoes. It is implemented by datapath.Echo.
 type echoSender interface {
@@ -62,19 +55,19 @@ type Links struct {
 
 	mu      sync.Mutex
 	links   map[string]*link // by cluster
-	pending map[uint64]*pendingEcho
+	pending map[uint64]pendingEcho
 
 	targets targetCache
 }
 
 // pendingEcho is an echo that may still be answered.
 type pendingEcho struct {
-	at      time.Time
-	index   int              // within its burst
-	replies chan<- echoReply // buffered, so that sends never block
+	at time.Time
+	// replied gets the RTT. It is called at most once, and must not block.
+	replied func(time.Duration)
 }
 
-// echoReply is the reply to an echo.
+// echoReply is the reply to an echo of a burst.
 type echoReply struct {
 	index int
 	rtt   time.Duration
@@ -82,7 +75,7 @@ type echoReply struct {
 
 // New returns a Links that monitors no peers yet.
 func New(cfg Config) *Links {
-	return &Links{cfg: cfg, links: map[string]*link{}, pending: map[uint64]*pendingEcho{}}
+	return &Links{cfg: cfg, links: map[string]*link{}, pending: map[uint64]pendingEcho{}}
 }
 
 // Open monitors the data path to a peer until Close is called.
@@ -129,14 +122,22 @@ func (ls *Links) notifyMTU(cluster string, mtu int) {
 // Other replies belong to gossip.
 func (ls *Links) Answered(a datapath.EchoAnswer) bool {
 	ls.mu.Lock()
-	defer ls.mu.Unlock()
-	s, ok := ls.pending[a.Nonce]
-	if !ok {
-		return false
-	}
+	e, ok := ls.pending[a.Nonce]
 	delete(ls.pending, a.Nonce)
-	s.replies <- echoReply{s.index, a.At.Sub(s.at)}
-	return true
+	ls.mu.Unlock()
+	if ok {
+		e.replied(a.At.Sub(e.at))
+	}
+	return ok
+}
+
+// estimate returns the RTT to a peer, which is zero for any other cluster.
+func (ls *Links) estimate(cluster string) rttEstimate {
+	l := ls.get(cluster)
+	if l == nil {
+		return rttEstimate{}
+	}
+	return l.snapshot().expected()
 }
 
 // interval returns the time between two bursts to a peer.
@@ -157,11 +158,11 @@ func (noReplyError) Error() string { return "no response" }
 // from a send error.
 func (noReplyError) Is(target error) bool { return target == os.ErrDeadlineExceeded }
 
-// send sends an echo. Its reply is delivered on s.replies until forget is called.
-func (ls *Links) send(s *pendingEcho, send func(nonce uint64) error) (nonce uint64, err error) {
-	nonce, s.at = rand.Uint64(), time.Now()
+// send sends an echo, and passes its RTT to replied unless forget is called first.
+func (ls *Links) send(replied func(time.Duration), send func(nonce uint64) error) (nonce uint64, err error) {
+	nonce = rand.Uint64()
 	ls.mu.Lock()
-	ls.pending[nonce] = s
+	ls.pending[nonce] = pendingEcho{time.Now(), replied}
 	ls.mu.Unlock()
 	return nonce, send(nonce)
 }
@@ -175,22 +176,24 @@ func (ls *Links) forget(nonces ...uint64) {
 }
 
 // Ask sends a node-to-node probe through the tunnel and returns the RTT. The
-// error matches os.ErrDeadlineExceeded if there is no reply.
+// timeout is extended if the RTT to its cluster requires it. The error matches
+// os.ErrDeadlineExceeded if there is no reply.
 func (ls *Links) Ask(ctx context.Context, n identity.Node, timeout time.Duration) (time.Duration, error) {
-	return ls.ping(ctx, timeout, func(nonce uint64) error { return ls.cfg.Echo.Send(n.Address, nonce) })
+	return ls.ping(ctx, n, timeout, func(nonce uint64) error { return ls.cfg.Echo.Send(n.Address, nonce) })
 }
 
 // AskPods is like Ask, but probes between pod network addresses.
 func (ls *Links) AskPods(ctx context.Context, n identity.Node, timeout time.Duration) (time.Duration, error) {
-	return ls.ping(ctx, timeout, func(nonce uint64) error { return ls.cfg.Echo.SendPods(n.PodSide(), nonce, 0) })
+	return ls.ping(ctx, n, timeout, func(nonce uint64) error { return ls.cfg.Echo.SendPods(n.PodSide(), nonce, 0) })
 }
 
 // ping sends an echo and waits for the reply.
 func (ls *Links) ping(
-	ctx context.Context, timeout time.Duration, send func(nonce uint64) error,
+	ctx context.Context, n identity.Node, timeout time.Duration, send func(nonce uint64) error,
 ) (time.Duration, error) {
-	replies := make(chan echoReply, 1)
-	nonce, err := ls.send(&pendingEcho{replies: replies}, send)
+	timeout = max(timeout, ls.estimate(n.Cluster).bound().Round(time.Millisecond))
+	replies := make(chan time.Duration, 1)
+	nonce, err := ls.send(func(rtt time.Duration) { replies <- rtt }, send)
 	defer ls.forget(nonce)
 	if err != nil {
 		return 0, err
@@ -198,84 +201,11 @@ func (ls *Links) ping(
 	timer := time.NewTimer(timeout)
 	defer timer.Stop()
 	select {
-	case a := <-replies:
-		return a.rtt, nil
+	case rtt := <-replies:
+		return rtt, nil
 	case <-timer.C:
 		return 0, fmt.Errorf("%w within %s", errNoReply, timeout)
 	case <-ctx.Done():
 		return 0, ctx.Err()
 	}
-}
-
-// burstResult is the result of echoes that were sent to a node together.
-type burstResult struct {
-	// delivered records for each size whether its echo was answered.
-	delivered []bool
-	// rtt is the RTT of the minimum-size echo that every burst includes. err is
-	// set if it got no reply, in which case the other losses are no evidence
-	// about sizes.
-	rtt time.Duration
-	err error
-	// repeated is true if that echo was lost, and rtt is that of its repetition.
-	repeated bool
-}
-
-// anyReply reports whether any echo was answered.
-func (v burstResult) anyReply() bool { return v.err == nil || slices.Contains(v.delivered, true) }
-
-// sendBurst sends echoes of the given sizes (in bytes, in descending order)
-// between two nodes' pod-side addresses, followed by a minimum-size echo, and
-// waits for the replies. Packets are rarely reordered, so echoes still missing
-// shortly after the smallest were lost, however high the latency.
-//
-// With UDP segmentation offload, a packet may travel in one buffer with a
-// larger one before it, and be dropped with it. So the sizes are sent in
-// ascending order, and the smallest echo is repeated alone if it is overdue.
-func (ls *Links) sendBurst(ctx context.Context, node identity.Node, sizes []int, timeout time.Duration) burstResult {
-	v := burstResult{delivered: make([]bool, len(sizes)), err: fmt.Errorf("%w within %s", errNoReply, timeout)}
-	smallest, repeat := len(sizes), len(sizes)+1 // indexes
-	replies := make(chan echoReply, repeat+1)
-	var nonces []uint64
-	defer func() { ls.forget(nonces...) }()
-	send := func(index, size int) error {
-		nonce, err := ls.send(&pendingEcho{index: index, replies: replies}, func(nonce uint64) error {
-			return ls.cfg.Echo.SendPods(node.PodSide(), nonce, size)
-		})
-		nonces = append(nonces, nonce)
-		return err
-	}
-	for i, size := range slices.Backward(sizes) {
-		// EMSGSIZE means that the probe is too large for the local device.
-		if err := send(i, size); err != nil && !errors.Is(err, syscall.EMSGSIZE) {
-			v.err = err
-			return v
-		}
-	}
-	if err := send(smallest, 0); err != nil {
-		v.err = err
-		return v
-	}
-	timer, overdue := time.NewTimer(timeout), time.NewTimer(timeout/4)
-	defer timer.Stop()
-	defer overdue.Stop()
-	for v.err != nil || slices.Contains(v.delivered, false) {
-		select {
-		case a := <-replies:
-			if a.index < smallest {
-				v.delivered[a.index] = true
-			} else if v.err != nil {
-				v.rtt, v.err, v.repeated = a.rtt, nil, a.index == repeat
-				overdue.Stop()
-				timer.Reset(max(echoGrace, a.rtt/2))
-			}
-		case <-overdue.C:
-			_ = send(repeat, 0) // on failure, the burst times out
-		case <-timer.C:
-			return v
-		case <-ctx.Done():
-			v.err = ctx.Err()
-			return v
-		}
-	}
-	return v
 }

@@ -1,6 +1,7 @@
 package links
 
 import (
+	"math/rand/v2"
 	"net/netip"
 	"slices"
 	"sync"
@@ -22,6 +23,8 @@ type fakePath struct {
 	links *Links
 	mtu   int // in bytes; 0 drops everything
 	rtt   time.Duration
+	// jitter is the most that is added to a packet's RTT.
+	jitter time.Duration
 	// drop, if non-nil, decides whether to drop a packet that fits the MTU.
 	drop func(to netip.Addr, size int) bool
 	sent map[netip.Addr]int
@@ -34,7 +37,9 @@ func (f *fakePath) SendPods(to netip.Addr, nonce uint64, size int) error {
 	defer f.mu.Unlock()
 	f.sent[to]++
 	if f.mtu > 0 && size <= f.mtu && (f.drop == nil || !f.drop(to, size)) {
-		time.AfterFunc(f.rtt, func() { f.links.Answered(datapath.EchoAnswer{Nonce: nonce, At: time.Now()}) })
+		time.AfterFunc(f.rtt+rand.N(f.jitter+1), func() {
+			f.links.Answered(datapath.EchoAnswer{Nonce: nonce, At: time.Now()})
+		})
 	}
 	return nil
 }
@@ -77,7 +82,7 @@ func openLink(tables *table.Tables, path *fakePath) (*Links, *link, *mtuRecorder
 	x := &mtuRecorder{}
 	path.links = New(Config{
 		Tables: tables, Self: identity.NodeName{Cluster: "east", Node: "node1"}, Echo: path, MTU: 1390,
-		Narrowed: x.narrowed,
+		Narrowed: x.narrowed, Closed: func(identity.Node, time.Time) string { return "UDP port 4789" },
 	})
 	path.links.Open("west")
 	return path.links, path.links.get("west"), x

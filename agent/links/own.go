@@ -16,9 +16,8 @@ import (
 // and gossip keeps working if a firewall drops only tunnel traffic.
 const (
 	ownInterval = 2 * time.Second
-	// ownTimeout is the timeout for a reply.
-	ownTimeout = time.Second
-	// ownSilenceTimeout is how long a live node may go without replying to an echo.
+	// ownSilenceTimeout is how long a live node may go without replying to an echo,
+	// plus silenceRTTs round trips.
 	ownSilenceTimeout = 6 * time.Second
 	// gossipProbeRounds is the number of rounds between probes of gossip's TCP
 	// port while it is open. gossipFailureThreshold is the number of
@@ -48,8 +47,13 @@ type ownPath struct {
 	// lastReply is the time of the last reply, or when monitoring began.
 	// silentSince is when the path was found to be unresponsive.
 	lastReply, silentSince time.Time
+	rtt                    rttEstimate
 	// gossipFailures counts the consecutive failed probes of gossip's TCP port.
 	gossipFailures int
+}
+
+func (p *ownPath) silent(now time.Time) bool {
+	return now.Sub(p.lastReply) > ownSilenceTimeout+silenceRTTs*p.rtt.mean
 }
 
 // Run watches until ctx is done.
@@ -92,18 +96,26 @@ func (o *Own) syncPaths(nodes []identity.Node) (paths []*ownPath) {
 }
 
 func (o *Own) probe(ctx context.Context, p *ownPath) {
-	_, err := o.Links.AskPods(ctx, p.node, ownTimeout)
+	replied := func(rtt time.Duration) {
+		o.mu.Lock()
+		defer o.mu.Unlock()
+		p.lastReply, p.silentSince = time.Now(), time.Time{}
+		p.rtt.add(rtt)
+	}
+	o.mu.Lock()
+	rtt := p.rtt
+	o.mu.Unlock()
+	if v := o.Links.sendBurst(ctx, p.node, nil, rtt.probeTiming(), replied); v.err == nil {
+		replied(v.rtt)
+	}
 	o.mu.Lock()
 	now := time.Now()
-	switch {
-	case err == nil:
-		p.lastReply, p.silentSince = now, time.Time{}
-	case p.silentSince.IsZero() && now.Sub(p.lastReply) > ownSilenceTimeout:
+	if p.silentSince.IsZero() && p.silent(now) {
 		p.silentSince = now
 	}
 	silent := p.silentSince
 	o.mu.Unlock()
-	if !silent.IsZero() && o.Ports.Encrypts(p.node) {
+	if !silent.IsZero() && o.Ports.Encrypts(p.node) && !o.Links.justReturned(p.node.NodeName(), rtt, now) {
 		o.Ports.Renew(p.node.NodeName(), silent)
 	}
 }
@@ -139,7 +151,7 @@ func (o *Own) Problems() (list []string) {
 	o.mu.Unlock()
 	now := time.Now()
 	for _, p := range paths {
-		if now.Sub(p.lastReply) > ownSilenceTimeout {
+		if p.silent(now) {
 			list = append(list, fmt.Sprintf("data path: no reply through the tunnel from %s (last reply %s ago); "+
 				"%s must be open between all nodes, in both directions",
 				p.node.NodeName(), now.Sub(p.lastReply).Round(100*time.Millisecond),

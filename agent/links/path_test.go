@@ -88,7 +88,7 @@ func TestNarrowedPathIsNews(t *testing.T) {
 func TestWhoHasDiedLosesNothing(t *testing.T) {
 	nodes := []identity.Node{{Cluster: "west", Name: "node1"}, {Cluster: "west", Name: "node2"}}
 	l := &link{state: linkState{window: slices.Repeat([]echoResult{
-		{nodes[0].NodeName(), true}, {nodes[1].NodeName(), false},
+		{node: nodes[0].NodeName(), ok: true}, {node: nodes[1].NodeName(), ok: false},
 	}, 2)}}
 	if l.retainNodes(nodes); l.snapshot().loss() != 50 {
 		t.Errorf("with both: %v %%", l.snapshot().loss())

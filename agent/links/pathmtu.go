@@ -10,25 +10,15 @@ import (
 
 // The path MTU to a peer is measured, because underlay routers may drop large
 // packets silently, and their ICMP errors are unauthenticated. Each round sends
-// an echo of the largest pod packet size. If two in a row are lost while small
-// ones are not, the path MTU is searched for at once, and packets to that
-// cluster are limited to it.
+// an echo of the largest pod packet size. If it and its repetitions are lost while
+// small ones are not, the path MTU is searched for at once (mtusearch.go), and
+// packets to that cluster are limited to it.
 const (
-	// minMTU is the size that every IPv4 host must accept (RFC 791). The
-	// search goes no lower.
-	minMTU = 576
-	// sweepSteps is the approximate number of sizes probed at once. Three
-	// sweeps find the exact size.
-	sweepSteps = 10
-	// sweepAttempts is the number of attempts at a sweep that gets no reply.
-	sweepAttempts = 3
-	// minSweepTimeout is the minimum timeout for a sweep. On a slow path it is
-	// sweepRTTs round trips.
-	minSweepTimeout = 250 * time.Millisecond
-	sweepRTTs       = 3
-	// searchInterval is the minimum time between searches, so that random loss
-	// does not trigger them constantly.
-	searchInterval = time.Second
+	// searchInterval is the minimum time between searches. It doubles up to
+	// maxSearchInterval while they set no limit, because a congested path has no
+	// room for them.
+	searchInterval    = time.Second
+	maxSearchInterval = 16 * time.Second
 	// raiseInterval is the time between checks of whether full-size packets are
 	// delivered again. Every raiseSearchEvery-th check also searches the sizes in
 	// between.
@@ -39,6 +29,7 @@ const (
 // mtuSearchState is a link's path MTU search state. Only the link's goroutine uses it.
 type mtuSearchState struct {
 	lastSearch, lastRaise time.Time
+	backoff               time.Duration // added to searchInterval
 	raiseAttempts         int
 	bottleneck            identity.NodeName // the node for which the limit was measured
 }
@@ -75,25 +66,34 @@ func (l *link) recordDelivered(size int) {
 	l.state.mtu, l.state.belowMinMTU = max(l.state.mtu, size), false
 }
 
-// lowerMTU searches for the path MTU to a node, and limits packets to its cluster
-// accordingly.
+// lowerMTU handles the loss of an echo of the current size. If the path MTU to the
+// node is lower, it limits packets to its cluster accordingly.
 func (l *link) lowerMTU(ctx context.Context, node identity.Node, lost int) {
+	p, s := l.proberFor(node, minSweepTimeout), &l.mtuSearch
+	delivered, err := p.delivers(ctx, lost)
+	if delivered {
+		l.recordDelivered(lost)
+	}
 	now := time.Now()
-	if now.Sub(l.mtuSearch.lastSearch) < searchInterval {
+	if delivered || err != nil || now.Sub(s.lastSearch) < searchInterval+s.backoff {
 		return
 	}
-	l.mtuSearch.lastSearch = now
-	mtu, err := l.searchMTU(ctx, node, minMTU-1, lost, l.sweepTimeout())
+	if now.Sub(s.lastSearch) > 2*maxSearchInterval {
+		s.backoff = 0
+	}
+	s.lastSearch = now
+	mtu, err := p.search(ctx, lost)
 	switch {
-	case err != nil || mtu == lost: // the path is down, or the loss was random
-	case mtu == 0:
+	case err == nil && mtu == 0:
 		l.mu.Lock()
 		l.state.belowMinMTU = true
 		l.mu.Unlock()
-	default:
-		l.mtuSearch.bottleneck, l.mtuSearch.lastRaise, l.mtuSearch.raiseAttempts = node.NodeName(), now, 0
+	case err == nil && mtu < lost:
+		s.bottleneck, s.lastRaise, s.raiseAttempts, s.backoff = node.NodeName(), now, 0, 0
 		l.setLimit(mtu)
+		return
 	}
+	s.backoff = min(2*s.backoff+searchInterval, maxSearchInterval-searchInterval)
 }
 
 // setLimit restricts packets to the peer to mtu bytes. 0 removes the limit.
@@ -135,98 +135,21 @@ func (l *link) tryRaiseMTU(ctx context.Context, nodes []identity.Node) {
 	if l.mtuSearch.raiseAttempts%raiseSearchEvery != 0 {
 		return
 	}
-	if mtu, err := l.searchMTU(ctx, node, limit, full, l.sweepTimeout()); err == nil && mtu > limit && mtu < full &&
-		l.confirmSize(ctx, node, mtu) {
+	if limit >= full {
+		return
+	}
+	mtu, err := l.proberFor(node, minSweepTimeout).largest(ctx, limit, full)
+	if err == nil && mtu > limit && mtu < full && l.confirmSize(ctx, node, mtu) {
 		l.setLimit(mtu)
 	}
 }
 
-// confirmSize reports whether a size is delivered twice in a row.
+// confirmSize reports whether a size is delivered in two bursts in a row.
 func (l *link) confirmSize(ctx context.Context, node identity.Node, size int) bool {
 	for range 2 {
-		if v := l.sendBurst(ctx, node, []int{size}, echoTimeout); v.err != nil || !v.delivered[0] {
+		if delivered, _ := l.proberFor(node, echoTimeout).delivers(ctx, size); !delivered {
 			return false
 		}
 	}
 	return true
-}
-
-func (l *link) sweepTimeout() time.Duration {
-	return min(max(minSweepTimeout, sweepRTTs*l.snapshot().rtt), echoTimeout)
-}
-
-// measureAttempts is the number of attempts at full size before searching for a
-// smaller one.
-const measureAttempts = 3
-
-// Measure probes the path MTU for pod traffic to the given nodes of a cluster.
-// through is the largest packet size delivered, in bytes. lost is a larger size
-// that should have been delivered but was not, or 0. An error means that no
-// probe got a reply.
-func (ls *Links) Measure(
-	ctx context.Context, nodes []identity.Node, timeout time.Duration,
-) (through, lost int, err error) {
-	full := ls.mtuTo(nodes[0])
-	for try := range measureAttempts {
-		if v := ls.sendBurst(ctx, nodes[try%len(nodes)], []int{full}, timeout); v.err == nil && v.delivered[0] {
-			return full, 0, nil
-		}
-	}
-	through, err = ls.searchMTU(ctx, nodes[0], minMTU-1, full, timeout)
-	switch {
-	case through == 0:
-		lost = minMTU
-	case through < full:
-		lost = full
-	}
-	return through, lost, err
-}
-
-// searchMTU returns the largest pod packet size in (lower, upper] that reaches a
-// node, in bytes. It probes sweeps of sizes, each between two steps of the
-// previous one. If no size is delivered, it returns lower, or 0 if that is
-// below minMTU. An error means that no probe got a reply.
-func (ls *Links) searchMTU(
-	ctx context.Context, node identity.Node, lower, upper int, timeout time.Duration,
-) (int, error) {
-	for {
-		sizes := sweepSizes(lower, upper)
-		v, err := ls.sweep(ctx, node, sizes, timeout)
-		if err != nil {
-			return 0, err
-		}
-		switch i := slices.Index(v.delivered, true); {
-		case i < 0 && lower < minMTU:
-			return 0, nil
-		case i < 0:
-			return lower, nil
-		case i == 0 || sizes[i-1]-sizes[i] == 1:
-			return sizes[i], nil
-		default:
-			lower, upper = sizes[i], sizes[i-1]
-		}
-	}
-}
-
-// sweep repeats a burst until its smallest echo is answered, so that the
-// result is evidence about sizes.
-func (ls *Links) sweep(
-	ctx context.Context, node identity.Node, sizes []int, timeout time.Duration,
-) (v burstResult, err error) {
-	for range sweepAttempts {
-		if v = ls.sendBurst(ctx, node, sizes, timeout); v.err == nil || ctx.Err() != nil {
-			break
-		}
-	}
-	return v, v.err
-}
-
-// sweepSizes returns about sweepSteps sizes from upper down to lower+1, including
-// both.
-func sweepSizes(lower, upper int) (sizes []int) {
-	step := (upper - lower + sweepSteps - 1) / sweepSteps
-	for size := upper; size > lower+1; size -= step {
-		sizes = append(sizes, size)
-	}
-	return append(sizes, lower+1)
 }
