@@ -31,6 +31,9 @@ func (c *Config) check() error {
 	if err := lb.CheckName("node.name", c.Node.Name); err != nil {
 		return err
 	}
+	if len(c.Node.Zone) > maxZoneLength {
+		return fmt.Errorf("node.zone has %d bytes; want at most %d", len(c.Node.Zone), maxZoneLength)
+	}
 	if err := c.checkAddress(); err != nil {
 		return err
 	}

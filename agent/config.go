@@ -106,6 +106,9 @@ type ClusterConfig struct {
 	RouteByAddress bool `json:"routeByAddress,omitempty"`
 }
 
+// maxZoneLength is the limit of a Kubernetes label value, in bytes.
+const maxZoneLength = 63
+
 // NodeConfig holds the settings specific to one node.
 type NodeConfig struct {
 	// Node name, a DNS label unique in the cluster. On Kubernetes it must match
@@ -128,6 +131,10 @@ type NodeConfig struct {
 	// family. The first four addresses are reserved. Default on Kubernetes: the
 	// Node's spec.podCIDRs.
 	PodCIDRs []netip.Prefix `json:"podCIDRs"`
+	// The node's failure domain, such as an availability zone or a rack. A
+	// cluster's gossip speakers are spread over its zones. Default on Kubernetes:
+	// the Node's topology.kubernetes.io/zone label.
+	Zone string `json:"zone,omitempty"`
 	// UDP port on which this node receives VXLAN. Default 4789 (RFC 7348).
 	VXLANPort uint16 `json:"vxlanPort,omitempty"`
 

@@ -67,6 +67,7 @@ func (p *gossipPart) Start(_ context.Context, r *runner) (err error) {
 	if err != nil {
 		return err
 	}
+	p.member.SetZone(p.cfg.Node.Zone)
 	r.api.Gossip, r.api.Drain = p.member, p.drain
 	r.Report(api.ProblemGossip, func() []string { return p.member.Overview().Problems }, p.liveness.problems)
 	r.Go(p.member.Run, p.follow)

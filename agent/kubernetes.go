@@ -22,6 +22,7 @@ type kubernetesPart struct {
 	transit  *transitPart
 	node     *nodePart
 	services *servicesPart
+	gossip   *gossipPart `start:"later"`
 
 	// source is nil if Services are declared through the local API.
 	source *k8s.Source
@@ -44,6 +45,9 @@ func (p *kubernetesPart) Start(ctx context.Context, r *runner) (err error) {
 	}
 	p.source.OnNode(func(n k8s.OwnNode) {
 		p.services.balancer.SetZone(n.Zone)
+		if p.cfg.Node.Zone == "" {
+			p.gossip.member.SetZone(n.Zone)
+		}
 		p.transit.client.Kick()
 		if n.There && p.cfg.Node.fromObject { // a cloud may assign or replace the ExternalIP at any time
 			p.node.own.SetPublicAddress(ctx, p.cfg.publicAddress([]netip.Addr{n.ExternalIPv4, n.ExternalIPv6}))

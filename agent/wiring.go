@@ -121,7 +121,7 @@ func wire(cfg *Config, log *slog.Logger, clock clock, tables *table.Tables) []pa
 		}),
 		set(&kubernetes, kubernetesPart{
 			cfg: cfg, log: log, tables: tables, refusals: refusals, cilium: &cilium, transit: &transit, node: &node,
-			services: &services,
+			services: &services, gossip: &gossip,
 		}),
 		set(&inspection, inspectionPart{
 			cfg: cfg, log: log, credentials: &credentials, store: &store, kubernetes: &kubernetes,

@@ -229,6 +229,8 @@ func (p *Peers) gossipPlane(cluster string, o gossip.Overview) api.Plane {
 	case reach.State == identity.Unreachable || reach.State == identity.ReachControlPlaneDown:
 		return api.Plane{Detail: fmt.Sprintf("gossip: %s is %s: %s", cluster, reach.State,
 			cmp.Or(reach.Reason, "none of its nodes responds"))}
+	case speaker && len(members) == 0 && slices.Contains(o.Joining, cluster):
+		return api.Plane{Detail: "gossip: joining the mesh pool with " + cluster}
 	case speaker && len(members) == 0:
 		return api.Plane{Detail: fmt.Sprintf("gossip: no node of %s is in the mesh pool; "+
 			"check that port %d is open between the clusters for UDP and TCP",

@@ -21,7 +21,8 @@ type Timing struct {
 	// reported state changes.
 	Dead time.Duration
 	// ClusterSilence is the equivalent of Silence for a whole cluster.
-	// ClusterStart applies instead if the cluster has never responded.
+	// ClusterStart applies instead if the cluster has never responded. Both are
+	// extended according to the RTT.
 	ClusterSilence, ClusterStart time.Duration
 	// ClusterStale is how long this node's gossip probes may get no response
 	// from any member of a peer before it sends a datapath probe.
@@ -154,21 +155,28 @@ type reachability struct {
 	Echoes  uint32
 	Heard   bool
 	Now     identity.ReachState
+	// RTT is 0 if it is unknown.
+	RTT time.Duration
 }
+
+// joinRTTs is the number of round trips allowed for joining the mesh pool or
+// setting up a tunnel, including some that are lost.
+const joinRTTs = 10
 
 // decideCluster returns a speaker's vote on a cluster. The state of the
 // cluster's etcd and API is irrelevant.
 func decideCluster(r reachability, t Timing) identity.ReachState {
-	timeout := t.ClusterSilence
+	// The echoes of the last RTT cannot have been answered yet.
+	timeout := t.ClusterSilence + r.RTT
 	if !r.Heard {
-		timeout = t.ClusterStart
+		timeout = t.ClusterStart + joinRTTs*r.RTT
 	}
 	switch {
 	case r.Silence >= timeout && r.Echoes >= t.Echoes:
 		return identity.Unreachable
 	case !r.Heard || r.Silence >= t.ClusterSilence:
 		return r.Now
-	case r.Members > 0 || r.Missing < 2*t.Patience:
+	case r.Members > 0 || r.Missing < 2*t.Patience+joinRTTs*r.RTT:
 		return identity.Reachable
 	}
 	return identity.ReachControlPlaneDown

@@ -41,8 +41,10 @@ type target struct {
 	echoes      uint32
 	lastReply   time.Time
 	lastSent    time.Time
-	nonces      [32]sentEcho
-	rtt         time.Duration
+	// nonces holds the latest of the sent echoes, enough for 2.5 s of them.
+	nonces [32]sentEcho
+	sent   uint32
+	rtt    time.Duration
 	// probeUntil is when monitoring on behalf of other nodes ends. requesters
 	// holds their reply addresses.
 	probeUntil   time.Time
@@ -80,7 +82,7 @@ type remoteCluster struct {
 	// death.
 	probeUntil time.Time
 	vote       identity.ReachState
-	rtt        time.Duration
+	rtt        rttFilter
 	// unresponsive lists the nodes that ignore echoes while others in the cluster
 	// reply, if the cluster has no agent left to report that.
 	unresponsive []string
@@ -220,16 +222,7 @@ func (d *detector) cluster(cluster string, now time.Time) *remoteCluster {
 
 func (r *remoteCluster) markAlive(rtt time.Duration, now time.Time) {
 	r.lastReply, r.silentSince, r.echoes, r.heard = now, time.Time{}, 0, true
-	r.rtt = smooth(r.rtt, rtt)
-}
-
-// smooth updates TCP's moving average (RFC 6298), which starts at the first
-// measurement.
-func smooth(old, measured time.Duration) time.Duration {
-	if old == 0 || measured == 0 {
-		return max(old, measured)
-	}
-	return old + (measured-old)/8
+	r.rtt.add(rtt, now)
 }
 
 // echoReplied records an echo reply. It ignores replies that match no sent echo.
@@ -345,6 +338,11 @@ func (r *remoteCluster) needsEchoes(now time.Time) bool {
 		r.vote == identity.ReachControlPlaneDown
 }
 
+// joining reports whether it is too early to expect members in the mesh pool.
+func (r *remoteCluster) joining(now time.Time) bool {
+	return r.members == 0 && now.Sub(r.missingSince) < maintenanceInterval+joinRTTs*r.rtt.allowance()
+}
+
 // stale reports whether no member of the cluster has recently answered this
 // node directly. memberlist may find them alive through indirect probes, which
 // prove nothing about this node's own path. With many clusters, each is probed
@@ -417,7 +415,8 @@ func (d *detector) sendEchoIfDue(
 		return actions
 	}
 	d.nonce++
-	t.nonces[d.nonce%uint64(len(t.nonces))] = sentEcho{d.nonce, now}
+	t.nonces[t.sent%uint32(len(t.nonces))] = sentEcho{d.nonce, now}
+	t.sent++
 	t.lastSent = now
 	t.countEcho(now)
 	if name.Cluster != d.self.Cluster {
@@ -447,7 +446,7 @@ func (d *detector) requestObservations(
 	if len(candidates) == 0 {
 		candidates = w.helpers
 	}
-	asked := watchersOf(name, candidates)
+	asked := d.observersOf(name, candidates)
 	verdict := w.nodes[name].verdict
 	open := verdict != identity.NodeDead && verdict != identity.NodeLeft
 	if open && t.echoes > 1 && now.Sub(t.lastRequested) >= d.echoInterval(verdict, t) {
@@ -461,10 +460,47 @@ func (d *detector) requestObservations(
 		case now.Sub(r.at) > d.timing.Fresh:
 			delete(t.observations, from)
 		case slices.Contains(candidates, from):
-			fresh = append(fresh, remoteEvidence{Answers: r.Answered, Echoes: r.Probes})
+			fresh = append(fresh, remoteEvidence{Answers: r.Answered, Echoes: d.lostEchoes(r.observation)})
 		}
 	}
 	return fresh, len(asked)
+}
+
+// rttTo returns the RTT that timeouts allow for a cluster. It is 0 for the local
+// one, and assumedRTT if unknown.
+func (d *detector) rttTo(cluster string) time.Duration {
+	if cluster == d.self.Cluster {
+		return 0
+	}
+	if r := d.clusters[cluster]; r != nil && r.rtt.value > 0 {
+		return r.rtt.allowance()
+	}
+	return assumedRTT
+}
+
+// assumedRTT is the RTT to a cluster until it has been measured.
+const assumedRTT = time.Second
+
+// observersOf chooses the nodes to ask about a subject. One confirmation suffices,
+// so it includes a near one.
+func (d *detector) observersOf(subject identity.NodeName, candidates []identity.NodeName) []identity.NodeName {
+	asked := watchersOf(subject, candidates)
+	if len(asked) == 0 || asked[0].Cluster == d.self.Cluster {
+		return asked
+	}
+	nearest := slices.MinFunc(candidates, func(a, b identity.NodeName) int {
+		return cmp.Or(cmp.Compare(d.rttTo(a.Cluster), d.rttTo(b.Cluster)), compareNames(a, b))
+	})
+	if !slices.ContainsFunc(asked, func(n identity.NodeName) bool { return n.Cluster == nearest.Cluster }) {
+		asked[len(asked)-1] = nearest
+	}
+	return asked
+}
+
+// lostEchoes returns an observer's unanswered echoes without those whose replies
+// cannot have returned yet. Correcting it here also covers earlier releases.
+func (d *detector) lostEchoes(o observation) uint32 {
+	return o.Probes - min(o.Probes, uint32(d.rttTo(o.From.Cluster)/d.timing.Urgent))
 }
 
 // sendObservations sends this node's observation to the nodes that asked for it.
@@ -518,7 +554,7 @@ func (d *detector) evaluateCluster(name string, w detectorInput, now time.Time, 
 	state := decideCluster(reachability{
 		Members: r.members, Missing: now.Sub(r.missingSince),
 		Silence: silenceSince(r.silentSince, now), Echoes: r.echoes,
-		Heard: r.heard, Now: r.vote,
+		Heard: r.heard, Now: r.vote, RTT: r.rtt.allowance(),
 	}, d.timing)
 	if !needed && !stale && r.members > 0 && r.heard {
 		state = identity.Reachable
@@ -540,8 +576,8 @@ func (d *detector) unresponsiveNodes(
 		return nil
 	}
 	for name := range samples {
-		if t := d.targets[name]; t != nil && silenceSince(t.silentSince, now) >= d.timing.ClusterSilence &&
-			t.echoes >= d.timing.Echoes {
+		if t := d.targets[name]; t != nil && t.echoes >= d.timing.Echoes &&
+			silenceSince(t.silentSince, now) >= d.timing.ClusterSilence+d.rttTo(name.Cluster) {
 			lost = append(lost, name.Node)
 		}
 	}

@@ -139,7 +139,8 @@ func podRange(n identity.NodeName) netip.Prefix {
 // echo gets a reply if the network is intact, even if the target's agent is down.
 func (n *node) echo(to netip.Addr, nonce uint64) error {
 	if n.mesh.net.passes(n.row.Address, to) && n.mesh.net.passes(to, n.row.Address) {
-		time.AfterFunc(2*delay, func() { n.Answered(to, nonce, time.Now()) })
+		far := n.mesh.net.distance(n.row.Address, to) + n.mesh.net.distance(to, n.row.Address)
+		time.AfterFunc(2*delay+far, func() { n.Answered(to, nonce, time.Now()) })
 	}
 	return nil
 }

@@ -49,7 +49,8 @@ func (j *joiner) joinMissing() {
 }
 
 // speakersFirst sorts a cluster's nodes: first the announced speakers, then
-// those that would be speakers if all nodes were alive.
+// those that would be speakers if all nodes were alive and had no zone. The first
+// of those is one with any zones.
 func (j *joiner) speakersFirst(cluster string, names []identity.NodeName) []identity.NodeName {
 	var all []identity.NodeName
 	for name := range j.dir.nodes {
@@ -94,7 +95,7 @@ func (j *joiner) rejoin(address netip.Addr) {
 	for name, n := range j.dir.nodes {
 		if n.Address == address && name.Cluster == j.cfg.Self.Cluster && p != nil && !p.has(name) {
 			if v := j.verdicts.stateOf(name); v == identity.NodeSuspect || v == identity.NodeDead {
-				j.deferred.add(func() { p.join(address, j.cfg.Port) })
+				j.deferred.add(func() { p.join(name, address, j.cfg.Port) })
 			}
 			return
 		}

@@ -21,6 +21,8 @@ type network struct {
 	ports map[string]*port
 	cut   map[[2]netip.Addr]float64 // loss probability, by direction
 	down  map[netip.Addr]bool       // machines without power
+	// far holds the RTT between distant addresses, to which packets add up to 10%.
+	far map[[2]netip.Addr]time.Duration
 }
 
 // port is a socket of one node.
@@ -37,7 +39,46 @@ type port struct {
 const delay = 500 * time.Microsecond // one way
 
 func newNetwork() *network {
-	return &network{ports: map[string]*port{}, cut: map[[2]netip.Addr]float64{}, down: map[netip.Addr]bool{}}
+	return &network{
+		ports: map[string]*port{}, cut: map[[2]netip.Addr]float64{}, down: map[netip.Addr]bool{},
+		far: map[[2]netip.Addr]time.Duration{},
+	}
+}
+
+func (n *network) setRTT(a, b netip.Addr, rtt time.Duration) {
+	n.mu.Lock()
+	defer n.mu.Unlock()
+	n.far[[2]netip.Addr{a, b}], n.far[[2]netip.Addr{b, a}] = rtt, rtt
+}
+
+// distance returns what distance adds to one packet's latency.
+func (n *network) distance(from, to netip.Addr) time.Duration {
+	n.mu.Lock()
+	defer n.mu.Unlock()
+	rtt := n.far[[2]netip.Addr{from, to}]
+	return rtt/2 + rand.N(rtt/20+1)
+}
+
+// exchangeTime returns how long TCP takes for a round trip between distant
+// addresses, with up to three retransmissions.
+func (n *network) exchangeTime(a, b netip.Addr) time.Duration {
+	took := n.distance(a, b) + n.distance(b, a)
+	for i := 0; took > 0 && i < 3 && !(n.passes(a, b) && n.passes(b, a)); i++ {
+		took += time.Second << i
+	}
+	return took
+}
+
+// distantConn delays the first data that it receives.
+type distantConn struct {
+	net.Conn
+	wait time.Duration
+}
+
+func (c *distantConn) Read(b []byte) (int, error) {
+	time.Sleep(c.wait)
+	c.wait = 0
+	return c.Conn.Read(b)
 }
 
 func (n *network) open(a netip.AddrPort, answer respondFunc) *port {
@@ -94,7 +135,7 @@ func (p *port) WriteToAddress(b []byte, a memberlist.Address) (time.Time, error)
 		return time.Now(), nil
 	}
 	packet := append([]byte(nil), b...)
-	time.AfterFunc(delay, func() { to.receive(packet, p.address) })
+	time.AfterFunc(delay+p.net.distance(p.address.Addr(), to.address.Addr()), func() { to.receive(packet, p.address) })
 	return time.Now(), nil
 }
 
@@ -127,14 +168,17 @@ func (p *port) DialAddressTimeout(a memberlist.Address, timeout time.Duration) (
 	if err != nil {
 		return nil, err
 	}
-	to := p.net.find(a.Addr)
-	if !p.net.connects(p.address.Addr(), at.Addr()) {
+	handshake := p.net.exchangeTime(p.address.Addr(), at.Addr())
+	response := p.net.exchangeTime(p.address.Addr(), at.Addr())
+	if !p.net.connects(p.address.Addr(), at.Addr()) || handshake > max(timeout, 0) {
 		select {
 		case <-time.After(timeout):
 		case <-p.done:
 		}
 		return nil, fmt.Errorf("%s: %w", a.Addr, os.ErrDeadlineExceeded)
 	}
+	time.Sleep(handshake)
+	to := p.net.find(a.Addr)
 	// Exclude a concurrent Shutdown. A pipe is unbuffered and memberlist writes
 	// without a deadline, so an unread connection would block forever.
 	p.net.mu.Lock()
@@ -145,7 +189,7 @@ func (p *port) DialAddressTimeout(a memberlist.Address, timeout time.Duration) (
 	here, there := net.Pipe()
 	select {
 	case to.streams <- there:
-		return here, nil
+		return &distantConn{here, response}, nil
 	default:
 		return nil, fmt.Errorf("%s: too many connections", a.Addr)
 	}

@@ -21,7 +21,10 @@ type Overview struct {
 	// Blocked lists, by peer, the local speakers that get no UDP response from
 	// any of that peer's mesh pool members. Speakers that have a vote in
 	// Clusters and are not listed here do reach the peer over UDP.
-	Blocked     map[string][]string
+	Blocked map[string][]string
+	// Joining lists the peers that have no member in this node's mesh pool yet,
+	// and cannot be expected to at their RTT.
+	Joining     []string
 	Transitions []Transition
 	// Keys lists the gossip keys by fingerprint, primary key first, with the
 	// number of live nodes that hold and use each.
@@ -94,6 +97,11 @@ func (g *Gossip) Overview() Overview {
 		o.Nodes = append(o.Nodes, node)
 		if node.Speaker {
 			o.Speakers[row.Cluster] = append(o.Speakers[row.Cluster], row.Node)
+		}
+	}
+	for _, cluster := range g.Peers {
+		if r := g.monitor.detector.clusters[cluster]; r != nil && r.joining(now) {
+			o.Joining = append(o.Joining, cluster)
 		}
 	}
 	o.Blocked = g.blockedBy()

@@ -57,9 +57,9 @@ type pool struct {
 
 	mu           sync.Mutex
 	members      map[identity.NodeName]member
-	seenClusters map[string]bool      // clusters that have had members in memberlist
-	stale        bool                 // memberlist has members that were removed from members
-	joining      map[string]time.Time // addresses with a Join in progress
+	seenClusters map[string]bool              // clusters that have had members in memberlist
+	stale        bool                         // memberlist has members that were removed from members
+	joining      map[string]identity.NodeName // by address, the nodes with a Join in progress
 	wg           sync.WaitGroup
 }
 
@@ -69,13 +69,16 @@ type member struct {
 	joined  time.Time
 	lastAck time.Time // last UDP response to a probe from this node
 	rtt     time.Duration
+	// onlyTCP counts the responses over TCP since lastAck, the last at lastTCP.
+	onlyTCP int
+	lastTCP time.Time
 }
 
 // event is an input to the gossip loop.
 type event struct {
 	pool string
 	at   time.Time
-	// For evJoined, evLeft and evAcked, node is the member.
+	// For evJoined, evLeft, evAcked and evDialed, node is the member.
 	kind    eventKind
 	node    identity.NodeName
 	rtt     time.Duration
@@ -91,6 +94,7 @@ const (
 	evJoined eventKind = iota
 	evLeft
 	evAcked
+	evDialed
 	evMessage
 	evState
 	evEcho
@@ -120,8 +124,8 @@ func (b *inbox) push(e event) {
 		b.events = append(b.events, e)
 	}
 	b.mu.Unlock()
-	if e.kind == evAcked {
-		return // acks are frequent and need no immediate action
+	if e.kind == evAcked || e.kind == evDialed {
+		return // these are frequent and need no immediate action
 	}
 	select {
 	case b.wake <- struct{}{}:
@@ -140,7 +144,7 @@ func (b *inbox) take() []event {
 func openPool(cfg poolConfig) (*pool, error) {
 	p := &pool{
 		poolConfig: cfg, members: map[identity.NodeName]member{}, seenClusters: map[string]bool{},
-		joining: map[string]time.Time{},
+		joining: map[string]identity.NodeName{},
 	}
 	p.queue = &memberlist.TransmitLimitedQueue{NumNodes: p.size, RetransmitMult: cfg.profile.RetransmitMult}
 	c := memberlist.DefaultLANConfig()
@@ -158,7 +162,7 @@ func openPool(cfg poolConfig) (*pool, error) {
 	if err != nil {
 		return nil, fmt.Errorf("gossip pool %s at %s: %w", cfg.name, at, err)
 	}
-	c.Transport = nameTransport{t, cfg.locate}
+	c.Transport = streamObserver{nameTransport{t, cfg.locate}, p}
 	if p.list, err = memberlist.Create(c); err != nil {
 		return nil, errors.Join(fmt.Errorf("gossip pool %s at %s: %w", cfg.name, at, err), t.Shutdown())
 	}
@@ -234,14 +238,14 @@ func (p *pool) has(name identity.NodeName) bool {
 
 // join contacts a non-member in the background, because TCP may be slow. At
 // most one attempt per address is in progress.
-func (p *pool) join(address netip.Addr, port uint16) {
+func (p *pool) join(name identity.NodeName, address netip.Addr, port uint16) {
 	at := netip.AddrPortFrom(address, port).String()
 	p.mu.Lock()
 	defer p.mu.Unlock()
 	if _, busy := p.joining[at]; busy {
 		return
 	}
-	p.joining[at] = time.Now()
+	p.joining[at] = name
 	p.wg.Go(func() {
 		defer func() {
 			p.mu.Lock()
@@ -325,25 +329,6 @@ func (p *pool) sendReliable(address string, msg []byte) bool {
 		return false
 	}
 	return true
-}
-
-// udpBlocked lists the members that have not answered this node's UDP probes
-// for a long time, although memberlist finds them alive through TCP or indirect
-// probes.
-func (p *pool) udpBlocked(now time.Time) (blocked []identity.NodeName) {
-	members := p.snapshot()
-	timeout := max(4*time.Second, 5*time.Duration(len(members))*p.profile.ProbeInterval)
-	for name, m := range members {
-		heard := m.lastAck
-		if m.joined.After(heard) {
-			heard = m.joined
-		}
-		if name != p.self && now.Sub(heard) > timeout {
-			blocked = append(blocked, name)
-		}
-	}
-	slices.SortFunc(blocked, compareNames)
-	return blocked
 }
 
 // broadcast implements memberlist.NamedBroadcast. Broadcasts with the same name
@@ -460,7 +445,7 @@ func (p *pool) NotifyPingComplete(n *memberlist.Node, rtt time.Duration, payload
 	now := time.Now()
 	p.mu.Lock()
 	if m, ok := p.members[name]; ok {
-		m.lastAck, m.rtt = now, smooth(m.rtt, rtt)
+		m.lastAck, m.rtt, m.onlyTCP = now, smooth(m.rtt, rtt), 0
 		p.members[name] = m
 	}
 	p.mu.Unlock()

@@ -73,7 +73,7 @@ func (ps *poolSet) leave(p *pool, announce bool) {
 func (ps *poolSet) join(p *pool, port uint16, names []identity.NodeName, atMost int) {
 	for _, name := range names[:min(atMost, len(names))] {
 		address := ps.dir.nodes[name].Address
-		ps.deferred.add(func() { p.join(address, port) })
+		ps.deferred.add(func() { p.join(name, address, port) })
 	}
 }
 

@@ -19,6 +19,10 @@ func (g *Gossip) handle(e event) {
 		g.membersChanged(e.pool)
 	case evAcked:
 		g.handleAck(e)
+	case evDialed:
+		if e.pool == meshPool && g.dir.isPeer(e.node.Cluster) {
+			g.monitor.detector.cluster(e.node.Cluster, e.at).rtt.add(e.rtt, e.at)
+		}
 	case evEcho:
 		g.monitor.detector.echoReplied(e.address, e.nonce, e.at)
 		g.joiner.rejoin(e.address)

@@ -39,6 +39,9 @@ type facts struct {
 	// Shared is true if these facts are gossiped to the whole mesh, because the
 	// node is or was a speaker or has been drained.
 	Shared bool `cbor:"9,keyasint,omitempty"`
+	// Zone is the node's topology zone. It is empty if the node has none, or runs
+	// an earlier release.
+	Zone string `cbor:"20,keyasint,omitempty"`
 	// Complete is true once all entries of this incarnation have been
 	// published. Older entries are left over from a previous run.
 	Complete bool `cbor:"10,keyasint,omitempty"`

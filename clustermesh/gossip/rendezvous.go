@@ -37,9 +37,38 @@ func rendezvous(purpose string, candidates []identity.NodeName, k int) []identit
 	return out
 }
 
-// speakersOf chooses a cluster's speakers among its live nodes.
+// speakersOf chooses a cluster's speakers among its live nodes, without zones.
 func speakersOf(live []identity.NodeName) []identity.NodeName {
 	return rendezvous("speaker", live, Speakers)
+}
+
+// spreadSpeakers chooses a cluster's speakers among its live nodes, in as many
+// zones as possible.
+//
+// Agents of earlier releases announce no zone and use speakersOf. So a node
+// without a zone is chosen exactly if speakersOf chooses it, and the other seats
+// go to nodes with zones. The highest-ranking node is always chosen, which leaves
+// a speaker even while the nodes disagree on the zones.
+func spreadSpeakers(live []identity.NodeName, zoneOf func(identity.NodeName) string) (chosen []identity.NodeName) {
+	var zoned []identity.NodeName
+	for rank, name := range rendezvous("speaker", live, len(live)) {
+		switch {
+		case zoneOf(name) != "":
+			zoned = append(zoned, name)
+		case rank < Speakers:
+			chosen = append(chosen, name)
+		}
+	}
+	seats := map[string]int{}
+	for len(chosen) < Speakers && len(zoned) > 0 {
+		next := slices.MinFunc(zoned, func(a, b identity.NodeName) int {
+			return cmp.Compare(seats[zoneOf(a)], seats[zoneOf(b)])
+		})
+		seats[zoneOf(next)]++
+		chosen = append(chosen, next)
+		zoned = slices.DeleteFunc(zoned, func(n identity.NodeName) bool { return n == next })
+	}
+	return chosen
 }
 
 // watchersOf chooses the live nodes that monitor an unresponsive node in their

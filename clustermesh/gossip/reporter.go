@@ -23,8 +23,8 @@ type reporter struct {
 	rows    map[identity.NodeName]identity.Liveness
 	reaches map[string]identity.Reach
 	removed bool // rows were removed since the last refresh
-	// unvoted records since when no speaker has had a vote on a previously
-	// reachable cluster.
+	// unvoted records until when a previously reachable cluster keeps that state
+	// although no speaker has a vote on it.
 	unvoted map[string]time.Time
 	history []Transition
 }
@@ -154,23 +154,26 @@ func (rep *reporter) row(name identity.NodeName, quarantined, cluster string) id
 	return row
 }
 
-// holdTime is how long a reachable cluster keeps that state without any vote.
-// Speakers that restart together lose their old votes before they have probed
-// again.
-const holdTime = 3 * time.Second
+// A reachable cluster keeps that state for holdTime plus holdRTTs round trips
+// without any vote. Speakers that restart together lose their old votes before
+// they have probed again.
+const (
+	holdTime = 3 * time.Second
+	holdRTTs = 3
+)
 
 // hold returns the state of a previously reachable cluster on which no speaker
 // has a vote.
-func (rep *reporter) hold(cluster string, now time.Time) identity.ReachState {
-	since, held := rep.unvoted[cluster]
+func (rep *reporter) hold(old identity.Reach, now time.Time) identity.ReachState {
+	until, held := rep.unvoted[old.Cluster]
 	if !held {
-		since = now
-		rep.unvoted[cluster] = now
+		until = now.Add(holdTime + time.Duration(holdRTTs*old.RTT*float64(time.Millisecond)))
+		rep.unvoted[old.Cluster] = until
 	}
-	if now.Sub(since) < holdTime {
+	if now.Before(until) {
 		return identity.Reachable
 	}
-	delete(rep.unvoted, cluster)
+	delete(rep.unvoted, old.Cluster)
 	return identity.ReachUnknown
 }
 
@@ -186,7 +189,7 @@ func (rep *reporter) reach(
 		r.Reason = "none of its agents is in the mesh pool, but its datapath responds"
 	}
 	if old := rep.reaches[cluster]; r.State == identity.ReachUnknown && old.State == identity.Reachable {
-		r.State = rep.hold(cluster, now)
+		r.State = rep.hold(old, now)
 	} else {
 		delete(rep.unvoted, cluster)
 	}

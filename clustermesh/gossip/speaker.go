@@ -29,12 +29,12 @@ type speakerRole struct {
 
 // update joins or leaves the mesh pool, depending on whether this node is a
 // speaker. Each node decides for itself, and nodes that know the same members
-// agree.
+// and zones agree.
 func (s *speakerRole) update(now time.Time) {
 	if now.Sub(s.pools.started) < startupGrace && !s.alwaysChosen() {
 		return
 	}
-	speaker := len(s.cfg.Peers) > 0 && slices.Contains(speakersOf(s.candidates(now)), s.cfg.Self)
+	speaker := len(s.cfg.Peers) > 0 && slices.Contains(spreadSpeakers(s.candidates(now), s.zoneOf), s.cfg.Self)
 	if !speaker {
 		s.err = nil
 	}
@@ -62,7 +62,16 @@ func (s *speakerRole) alwaysChosen() bool {
 			all = append(all, name)
 		}
 	}
-	return len(all) > 1 && slices.Contains(speakersOf(all), s.cfg.Self)
+	rank := slices.Index(speakersOf(all), s.cfg.Self)
+	// The other nodes' zones are not known yet.
+	return len(all) > 1 && (rank == 0 || rank > 0 && (s.facts.own.Zone == "" || len(all) <= Speakers))
+}
+
+func (s *speakerRole) zoneOf(name identity.NodeName) string {
+	if name == s.cfg.Self {
+		return s.facts.own.Zone
+	}
+	return s.facts.byNode[name].Zone
 }
 
 // candidates returns the live nodes and those that memberlist has just declared
@@ -82,13 +91,13 @@ func (s *speakerRole) candidates(now time.Time) []identity.NodeName {
 }
 
 func (s *speakerRole) openMesh(now time.Time) {
-	p, err := s.pools.open(meshPool, s.cfg.MeshPort, MeshProfile(s.maxRTT()))
+	p, err := s.pools.open(meshPool, s.cfg.MeshPort, MeshProfile(s.maxRTT(now)))
 	if err != nil {
 		// Status shows the error, and the next update retries.
 		s.err = err
 		return
 	}
-	s.err = nil
+	s.err, s.profileMatched = nil, now
 	s.pools.active[meshPool] = p
 	s.facts.own.Speaker, s.facts.own.Shared = true, true
 	s.facts.publish(now)
@@ -122,41 +131,78 @@ func (s *speakerRole) closeMesh(now time.Time) {
 	}
 }
 
-// adaptMesh reopens the mesh pool if its timeouts no longer suit the RTT.
+// profileDelay is how long the mesh pool keeps timeouts that work, but do not suit
+// the RTT.
+const profileDelay = 10 * time.Second
+
+// adaptMesh reopens the mesh pool if its timeouts no longer suit the RTT. As in
+// reopenMesh, the other members do not notice.
 func (s *speakerRole) adaptMesh(p *pool, now time.Time) {
-	wanted := MeshProfile(s.maxRTT())
-	if wanted == p.profile {
+	rtt := s.maxRTT(now)
+	wanted := MeshProfile(rtt)
+	// The margin keeps an RTT near the limit of two profiles from alternating them.
+	if wanted == p.profile || MeshProfile(rtt*5/4) == p.profile {
 		s.profileMatched = now
 		return
 	}
-	// Ignore transient changes in latency.
-	if now.Sub(s.profileMatched) < 10*time.Second {
+	if !tooFar(rtt, p.profile) && now.Sub(s.profileMatched) < profileDelay {
 		return
 	}
 	s.cfg.Log.Info("adjusted the probe timeout to the mesh's RTT",
 		"probeTimeout", wanted.ProbeTimeout, "before", p.profile.ProbeTimeout)
-	s.profileMatched = now
-	s.pools.leave(p, true) // the next update reopens it
+	s.pools.leave(p, false) // the next update reopens it
 }
 
-// maxRTT returns the RTT to the farthest cluster, or 0 if none is known.
-func (s *speakerRole) maxRTT() (rtt time.Duration) {
+// tooFar reports whether a profile's probes are about to time out at an RTT, and
+// another profile's would not.
+func tooFar(rtt time.Duration, p Profile) bool {
+	return rtt > p.ProbeTimeout*3/4 && MeshProfile(rtt) != p
+}
+
+// needsUpdate reports whether update should run now, before the mesh pool accuses
+// distant members.
+func (s *speakerRole) needsUpdate(now time.Time) bool {
+	p := s.pools.active[meshPool]
+	return p != nil && tooFar(s.measuredRTT(now), p.profile)
+}
+
+// measuredRTT returns this node's highest RTT to a peer, or 0 if none is known.
+func (s *speakerRole) measuredRTT(now time.Time) (rtt time.Duration) {
 	for _, r := range s.detector.clusters {
-		rtt = max(rtt, r.rtt)
+		rtt = max(rtt, r.rtt.confirmed(now))
 	}
 	return rtt
 }
 
-// measureInterval is how often a speaker publishes its RTTs and coordinate,
-// which change constantly.
-const measureInterval = 30 * time.Second
+// maxRTT is like measuredRTT, but uses the other local speakers' measurements for
+// the peers that this node has not measured yet.
+func (s *speakerRole) maxRTT(now time.Time) time.Duration {
+	rtt := s.measuredRTT(now)
+	for _, name := range s.dir.local {
+		for cluster, us := range s.facts.byNode[name].RTTs {
+			r := s.detector.clusters[cluster]
+			if name != s.cfg.Self && s.dir.isPeer(cluster) && (r == nil || r.rtt.confirmed(now) == 0) {
+				rtt = max(rtt, time.Duration(us)*time.Microsecond)
+			}
+		}
+	}
+	return rtt
+}
 
-// updateRTTs copies new RTTs to this node's facts, and periodically all RTTs and
-// the coordinate.
+// A speaker publishes its RTTs and coordinate, which change constantly, every
+// measureInterval. An RTT that has changed by 1/rttChange is published at once.
+const (
+	measureInterval = 30 * time.Second
+	rttChange       = 6
+)
+
+// updateRTTs copies the RTTs and the coordinate to this node's facts.
 func (s *speakerRole) updateRTTs(now time.Time) {
 	due := now.Sub(s.rttsPublished) >= measureInterval
 	for cluster, r := range s.detector.clusters {
-		if us := uint32(r.rtt.Microseconds()); us > 0 && (due || s.facts.own.RTTs[cluster] == 0) {
+		old := time.Duration(s.facts.own.RTTs[cluster]) * time.Microsecond
+		changed := old == 0 || (r.rtt.value-old).Abs() > old/rttChange+rttNoise
+		if us := uint32(r.rtt.value.Microseconds()); us > 0 && (due || changed) {
 			s.facts.own.RTTs[cluster] = us
 		}
 	}
@@ -164,5 +210,17 @@ func (s *speakerRole) updateRTTs(now time.Time) {
 	if due {
 		s.rttsPublished = now
 		s.facts.own.Coordinate = s.coords.own()
+	}
+}
+
+// SetZone sets this node's topology zone, or "" for none. A cluster's speakers are
+// spread over its zones.
+func (g *Gossip) SetZone(zone string) {
+	g.mu.Lock()
+	defer g.mu.Unlock()
+	if g.facts.own.Zone != zone {
+		g.facts.own.Zone = zone
+		g.lastMaintenance = time.Time{} // publishes it
+		g.wake()
 	}
 }
