@@ -76,9 +76,10 @@ func TestDocsNameWhatExists(t *testing.T) {
 			if m[1] != "" {
 				to = filepath.Join(filepath.Dir(page), m[1])
 			}
+			target, _ := os.ReadFile(to) // It may be a directory, or a page outside docs/.
 			if _, err := os.Stat(to); err != nil {
 				t.Errorf("%s links to %s, which does not exist", page, m[1])
-			} else if m[2] != "" && !slices.Contains(anchors(texts[to]), m[2]) {
+			} else if m[2] != "" && !slices.Contains(anchors(string(target)), m[2]) {
 				t.Errorf("%s links to %s#%s, and that page has no such heading", page, m[1], m[2])
 			}
 		}
