@@ -1,7 +1,7 @@
 package datapath
 
-// The objects are committed, so that using Causeway needs no clang. CI makes them anew with the
-// compiler named here, from Debian 12, and fails on a difference.
+// The BPF objects are committed, so that building Causeway does not need clang. CI
+// regenerates them with this compiler, from Debian 12, and fails if they differ.
 //
 //go:generate go tool bpf2go -cc clang-16 -strip llvm-strip-16 -go-package datapath -target bpfel -type ip_addr bpf bpf/maps.c -- -O2 -Wall -Werror -Ibpf
 //go:generate go tool bpf2go -cc clang-16 -strip llvm-strip-16 -go-package datapath -target bpfel -no-global-types pod bpf/pod.c -- -O2 -Wall -Werror -Ibpf

@@ -1,4 +1,5 @@
-/* Lost packets for the test-bed, IPv4 and IPv6 alike: tc ingress on the ports of its underlay's bridge. No part of a node. */
+/* Packet loss, path MTUs and delay for the test-bed, over IPv4 and IPv6. The program
+ * runs at tc ingress on the ports of the underlay bridge, never on a node. */
 #include <linux/ipv6.h>
 #include <linux/tcp.h>
 #include <linux/udp.h>
@@ -7,8 +8,8 @@
 
 #define FAULTS_MAX (64 * 1024)
 
-/* What a fault is about. Without addresses: every packet. With a port: only packets of the protocol that go to it or
- * come from it. */
+/* Selects packets. A key without addresses matches all of them. A key with a port matches
+ * only the protocol's packets with that source or destination port. */
 struct fault_key {
 	struct ip_addr from;
 	struct ip_addr to;
@@ -32,16 +33,16 @@ struct {
 	__uint(pinning, LIBBPF_PIN_BY_NAME);
 } faults SEC(".maps");
 
-/* The way from one address to another. */
+/* One direction between two addresses. */
 struct path_key {
 	struct ip_addr from;
 	struct ip_addr to;
 };
 
 struct path {
-	__u32 mtu; /* the largest IP packet that it carries, in bytes */
+	__u32 mtu; /* in bytes, including the IP header */
 	__u8 pad[4];
-	__u64 lost; /* packets that were larger */
+	__u64 lost; /* packets that exceeded the MTU */
 };
 
 struct {
@@ -63,8 +64,8 @@ struct {
 	__uint(pinning, LIBBPF_PIN_BY_NAME);
 } redirects SEC(".maps");
 
-/* Sender's and target's IPv4 address in an ARP packet. What asks for an IPv6 address goes to a multicast address, which is
- * nobody's path; the answer goes to one host. */
+/* Offsets of the sender and target IPs in an ARP packet. IPv6 needs no equivalent: a
+ * neighbor solicitation is multicast and matches no path, but its response is unicast. */
 #define ARP_HLEN 8
 #define ARP_SENDER_OFFSET (ETH_HLEN + ARP_HLEN + ETH_ALEN)
 #define ARP_TARGET_OFFSET (ARP_SENDER_OFFSET + 4 + ETH_ALEN)
@@ -84,18 +85,21 @@ static __always_inline bool read_addresses(struct __sk_buff *skb, struct path_ke
 {
 	switch (skb->protocol) {
 	case bpf_htons(ETH_P_IP):
-		return read_pair4(skb, ETH_HLEN + __builtin_offsetof(struct iphdr, saddr), ETH_HLEN + __builtin_offsetof(struct iphdr, daddr), path);
+		return read_pair4(skb, ETH_HLEN + __builtin_offsetof(struct iphdr, saddr),
+				  ETH_HLEN + __builtin_offsetof(struct iphdr, daddr), path);
 	case bpf_htons(ETH_P_ARP):
 		return read_pair4(skb, ARP_SENDER_OFFSET, ARP_TARGET_OFFSET, path);
 	case bpf_htons(ETH_P_IPV6):
-		return !bpf_skb_load_bytes(skb, ETH_HLEN + __builtin_offsetof(struct ipv6hdr, saddr), &path->from, sizeof(path->from)) &&
-		       !bpf_skb_load_bytes(skb, ETH_HLEN + __builtin_offsetof(struct ipv6hdr, daddr), &path->to, sizeof(path->to));
+		return !bpf_skb_load_bytes(skb, ETH_HLEN + __builtin_offsetof(struct ipv6hdr, saddr), &path->from,
+					   sizeof(path->from)) &&
+		       !bpf_skb_load_bytes(skb, ETH_HLEN + __builtin_offsetof(struct ipv6hdr, daddr), &path->to,
+					   sizeof(path->to));
 	default:
 		return false;
 	}
 }
 
-/* Ports of TCP and UDP, which are at the same place in both; the first fragment alone has them. */
+/* The start of a TCP or UDP header. Only the first fragment has it. */
 struct ports {
 	__be16 source;
 	__be16 dest;
@@ -103,15 +107,15 @@ struct ports {
 
 #define FRAGMENT_OFFSET 0x1fff
 
-/* What an IP header says: how long it is, and what follows it. */
+/* The length of an IP header, and the protocol of its payload. */
 struct ip_info {
 	__u32 len;
 	__u8 protocol;
 	bool later_fragment;
 };
 
-/* Reads the IP header at an offset. Of IPv6 the fixed header alone: nothing on the underlay has extensions but fragments, whose
- * protocol is that of the extension. */
+/* Reads the IP header at an offset. IPv6 extension headers are not parsed: the underlay
+ * has only the fragment header, which is reported as the protocol. */
 static __always_inline bool read_ip(struct __sk_buff *skb, __u32 offset, struct ip_info *info)
 {
 	struct iphdr ip;
@@ -149,8 +153,8 @@ static __always_inline bool read_ports(struct __sk_buff *skb, __u8 *protocol, st
 #define VXLAN_PORT 4789 /* RFC 7348 */
 #define VXLAN_HLEN 8
 
-/* Returns how long the IP header at an offset and TCP's or UDP's behind it are together, and sets within to the offset of the
- * IP header in the VXLAN packet that it is, or to 0. */
+/* Returns the total length of the IP header at an offset and its TCP or UDP header. Sets
+ * within to the offset of the inner IP header if the packet is VXLAN, and otherwise to 0. */
 static __always_inline __u32 header_len(struct __sk_buff *skb, __u32 offset, __u32 *within)
 {
 	struct tcphdr tcp;
@@ -172,8 +176,8 @@ static __always_inline __u32 header_len(struct __sk_buff *skb, __u32 offset, __u
 	return len;
 }
 
-/* Returns how long an IP packet is, or, if it is still to be cut into segments, the largest of them: the kernel hands it
- * from device to device whole. */
+/* Returns the length of an IP packet. For a GSO packet, which crosses virtual devices
+ * unsegmented, it returns the length of the largest segment. */
 static __always_inline __u32 packet_len(struct __sk_buff *skb)
 {
 	const __u32 segment = skb->gso_size;
@@ -189,7 +193,7 @@ static __always_inline __u32 packet_len(struct __sk_buff *skb)
 	return len + segment;
 }
 
-/* Tells whether the packet is larger than the path carries, and counts it. */
+/* Reports whether a packet exceeds the path MTU, and if so counts it as lost. */
 static __always_inline bool exceeds_path(struct __sk_buff *skb, const struct path_key *key)
 {
 	struct path *path = bpf_map_lookup_elem(&paths, key);
@@ -200,7 +204,7 @@ static __always_inline bool exceeds_path(struct __sk_buff *skb, const struct pat
 	return true;
 }
 
-/* Returns the worse of a fault found so far and the one of a key. */
+/* Returns fault or the key's fault, whichever has the higher loss. Both may be NULL. */
 static __always_inline struct fault *worse(struct fault *fault, const struct fault_key *key)
 {
 	struct fault *other = bpf_map_lookup_elem(&faults, key);
