@@ -32,11 +32,15 @@ type outage struct {
 	// swept is how long the outage had lasted at the last sweep.
 	swept time.Duration
 	// restored is set until gossip has confirmed an outage from the file, and removed
-	// while gossip does not know the node.
+	// once the node has left the mesh.
 	restored, removed bool
 	// unverified is set while this node's own probes do not confirm the outage. The
 	// timeout runs, but nothing is reset.
 	unverified bool
+	// interrupted is set if the node has replied to a probe without recovering. The
+	// outage then starts over when it is confirmed again, because connections that
+	// got a packet in between would never count as silent.
+	interrupted bool
 }
 
 // collect adds the node's addresses and timeouts from the tables. Its cost is

@@ -176,17 +176,24 @@ func (r *Resets) update(read statedb.ReadTxn, now time.Time) {
 		row, _, known := t.Liveness.Get(read, t.Liveness.ByKey(node.String()))
 		dead := known && node != r.cfg.Self && isDead(row.Object, r.reaches[node.Cluster])
 		unverified := dead && row.Object.Probe == identity.ProbePending
+		// The row does not show whether the node was removed: gossip and the probes
+		// add and drop their findings independently.
+		_, _, inMesh := t.Nodes.Get(read, t.Nodes.ByKey(node.String()))
 		switch {
 		case o == nil && dead:
 			o = &outage{Node: node, Since: now, noticed: now, unverified: unverified}
 			o.collect(read, t, views)
 			r.outages[node], r.file.dirty = o, true
 		case o == nil:
-		case known && !dead:
+		case inMesh && !dead:
 			r.endOutage(o)
 		default:
+			o.interrupted = o.interrupted || unverified && !o.unverified && !o.restored
+			if o.interrupted && dead && row.Object.Probe == identity.ProbeUnreachable {
+				o.Since, o.noticed, o.swept, o.interrupted, r.file.dirty = now, now, 0, false, true
+			}
 			// Removing a dead node from its cluster does not help its clients.
-			o.removed, o.restored, o.unverified = !known, false, unverified
+			o.removed, o.restored, o.unverified = !dead, false, unverified
 		}
 	}
 }

@@ -346,12 +346,9 @@ func TestFailedSweepIsReportedAndRetried(t *testing.T) {
 }
 
 func TestOwnProbesDecide(t *testing.T) {
-	probe := func(s identity.ProbeState) func(*identity.Liveness) {
-		return func(l *identity.Liveness) { l.Probe = s }
-	}
 	t.Run("only this node has lost it", func(t *testing.T) {
 		withFixture(t, func(b *fixture) {
-			b.set(identity.NodeAlive, probe(identity.ProbeUnreachable))
+			b.set(identity.NodeAlive, probed(identity.ProbeUnreachable))
 			b.want(map[string]int{"default": 10})
 		})
 	})
@@ -359,7 +356,7 @@ func TestOwnProbesDecide(t *testing.T) {
 		t.Run("accused, but "+string(s), func(t *testing.T) {
 			withFixture(t, func(b *fixture) {
 				b.reach(identity.Unreachable)
-				b.set(identity.NodeDead, probe(s))
+				b.set(identity.NodeDead, probed(s))
 				b.want(nil)
 			})
 		})
@@ -367,10 +364,64 @@ func TestOwnProbesDecide(t *testing.T) {
 	t.Run("the timeout runs during verification", func(t *testing.T) {
 		withFixture(t, func(b *fixture) {
 			b.service("quick", "1s", backend)
-			b.set(identity.NodeDead, probe(identity.ProbePending))
+			b.set(identity.NodeDead, probed(identity.ProbePending))
 			time.Sleep(2 * time.Second)
-			b.set(identity.NodeDead, probe(identity.ProbeUnreachable))
+			b.set(identity.NodeDead, probed(identity.ProbeUnreachable))
 			b.want(map[string]int{"quick": 2, "default": 10})
 		})
+	})
+}
+
+func probed(s identity.ProbeState) func(*identity.Liveness) {
+	return func(l *identity.Liveness) { l.Probe = s }
+}
+
+// Such a row exists only for the verdict, and disappears with it.
+func TestNodeRecoversBeforeGossipListsIt(t *testing.T) {
+	withFixture(t, func(b *fixture) {
+		b.set(identity.NodeAlive, probed(identity.ProbePending))
+		time.Sleep(time.Second)
+		tabletest.Remove(b.T, b.tables, b.tables.Liveness, victim.String())
+		b.want(nil)
+	})
+}
+
+// The verdict on a removed node may disappear before gossip's row does.
+func TestUnreachableNodeRemovedBeforeTheTimeout(t *testing.T) {
+	withFixture(t, func(b *fixture) {
+		b.set(identity.NodeAlive, probed(identity.ProbeUnreachable))
+		time.Sleep(time.Second)
+		tabletest.Remove(b.T, b.tables, b.tables.Nodes, victim.String())
+		b.set(identity.NodeAlive)
+		b.forget()
+		b.want(map[string]int{"default": 10})
+	})
+}
+
+// Connections that got a packet while the path was briefly back would otherwise
+// count as responding for the rest of the outage.
+func TestBriefRecoveryRestartsTheOutage(t *testing.T) {
+	withFixture(t, func(b *fixture) {
+		b.set(identity.NodeAlive, probed(identity.ProbeUnreachable))
+		time.Sleep(7 * time.Second)
+		b.set(identity.NodeAlive, probed(identity.ProbePending))
+		time.Sleep(time.Second)
+		b.set(identity.NodeAlive, probed(identity.ProbeUnreachable))
+		time.Sleep(11 * time.Second)
+		b.locked(func() {
+			if len(b.reported) != 1 || b.reported[0].Silence != 10*time.Second {
+				b.Errorf("the proxies were told %v, want a silence of 10s", b.reported)
+			}
+		})
+		b.want(map[string]int{"default": 18})
+	})
+}
+
+// A revoked node has a dead row without probes, and is not in the nodes table.
+func TestRevokedNode(t *testing.T) {
+	withFixture(t, func(b *fixture) {
+		tabletest.Remove(b.T, b.tables, b.tables.Nodes, victim.String())
+		b.set(identity.NodeDead)
+		b.want(map[string]int{"default": 10})
 	})
 }
