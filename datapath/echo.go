@@ -7,15 +7,17 @@ import (
 	"log/slog"
 	"net/netip"
 	"os"
+	"sync/atomic"
 	"time"
 
 	"github.com/cilium/ebpf"
 	"github.com/cilium/ebpf/ringbuf"
 	"github.com/vishvananda/netlink"
+	"golang.org/x/sys/unix"
 )
 
-// answerBufferSize is the number of responses buffered for a slow reader. Only
-// a few nodes are probed at a time.
+// answerBufferSize is the number of responses buffered for a slow reader. It
+// holds the responses to one burst of path checks.
 const answerBufferSize = 256
 
 // EchoAnswer is a probe response, which shows that a node's datapath is alive.
@@ -34,10 +36,14 @@ type Echo struct {
 	// network address. pods is nil if there is none.
 	nodes, pods *echoSocket
 	// podMTU is the largest packet that pods send, in bytes.
-	podMTU  int
-	ring    *ebpf.Map
+	podMTU int
+	ring   *ebpf.Map
+	// reader never blocks. Instead, read waits for ready in Go's network poller,
+	// which is cheaper than waking a thread from a system call.
 	reader  *ringbuf.Reader
+	ready   *os.File
 	answers chan EchoAnswer
+	closed  atomic.Bool
 	done    chan struct{}
 	log     *slog.Logger
 }
@@ -80,12 +86,27 @@ func (e *Echo) open(d *Datapath) (err error) {
 	if e.reader, err = ringbuf.NewReader(e.ring); err != nil {
 		return err
 	}
+	e.reader.SetDeadline(time.Now())
+	if e.ready, err = pollable(e.ring); err != nil {
+		return fmt.Errorf("polling the probe reply buffer: %w", err)
+	}
 	return e.discardStale()
+}
+
+// pollable returns a file that is readable while a ring buffer has records.
+func pollable(ring *ebpf.Map) (*os.File, error) {
+	fd, err := unix.FcntlInt(uintptr(ring.FD()), unix.F_DUPFD_CLOEXEC, 0)
+	if err != nil {
+		return nil, err
+	}
+	if err := unix.SetNonblock(fd, true); err != nil {
+		return nil, errors.Join(err, unix.Close(fd))
+	}
+	return os.NewFile(uintptr(fd), "echo answers"), nil
 }
 
 // discardStale drains the responses to a previous agent's probes from the ring.
 func (e *Echo) discardStale() error {
-	e.reader.SetDeadline(time.Now())
 	// Stop after one ring's worth, in case records arrive faster than they are
 	// read.
 	for range e.reader.BufferSize() / binary.Size(bpfEchoAnswer{}) {
@@ -97,7 +118,6 @@ func (e *Echo) discardStale() error {
 			return fmt.Errorf("drain the probe reply buffer: %w", err)
 		}
 	}
-	e.reader.SetDeadline(time.Time{})
 	return nil
 }
 
@@ -154,9 +174,10 @@ func (e *Echo) Answers() <-chan EchoAnswer { return e.answers }
 
 // Close stops probing. The datapath still responds to other nodes' probes.
 func (e *Echo) Close() error {
-	err := e.reader.Close()
+	e.closed.Store(true)
+	_ = e.ready.Close() // It fails only if it is closed already.
 	<-e.done
-	return errors.Join(err, e.release())
+	return e.release()
 }
 
 func (e *Echo) release() error {
@@ -164,29 +185,44 @@ func (e *Echo) release() error {
 	if e.reader != nil {
 		errs = append(errs, e.reader.Close())
 	}
+	if e.ready != nil {
+		_ = e.ready.Close()
+	}
 	return errors.Join(append(errs, e.ring.Close())...)
 }
 
-// read forwards responses until the reader is closed.
+// read forwards responses until Close is called.
 func (e *Echo) read() {
 	defer close(e.done)
 	defer close(e.answers)
+	raw, err := e.ready.SyscallConn()
+	hasRecord := func(uintptr) bool { return e.reader.AvailableBytes() > 0 }
 	var record ringbuf.Record
-	for {
-		if err := e.reader.ReadInto(&record); err != nil {
-			if !errors.Is(err, ringbuf.ErrClosed) {
-				e.log.Error("can no longer read datapath probe replies", "error", err)
-			}
-			return
-		}
-		var answer bpfEchoAnswer
-		if _, err := binary.Decode(record.RawSample, binary.NativeEndian, &answer); err != nil {
-			continue // A short record comes from an older program that is about to be replaced.
-		}
-		received := EchoAnswer{Node: netip.AddrFrom16(answer.Node.Bytes).Unmap(), Nonce: answer.Nonce, At: time.Now()}
-		select {
-		case e.answers <- received:
-		default:
+	for err == nil {
+		if err = raw.Read(hasRecord); err == nil {
+			err = e.forward(&record)
 		}
 	}
+	if !e.closed.Load() {
+		e.log.Error("can no longer read datapath probe replies", "error", err)
+	}
+}
+
+// forward passes on the next response, if there is one. record is a buffer.
+func (e *Echo) forward(record *ringbuf.Record) error {
+	if err := e.reader.ReadInto(record); errors.Is(err, os.ErrDeadlineExceeded) {
+		return nil
+	} else if err != nil {
+		return err
+	}
+	var answer bpfEchoAnswer
+	if _, err := binary.Decode(record.RawSample, binary.NativeEndian, &answer); err != nil {
+		return nil // A short record comes from an older program that is about to be replaced.
+	}
+	received := EchoAnswer{Node: netip.AddrFrom16(answer.Node.Bytes).Unmap(), Nonce: answer.Nonce, At: time.Now()}
+	select {
+	case e.answers <- received:
+	default:
+	}
+	return nil
 }
