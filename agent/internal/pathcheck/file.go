@@ -48,7 +48,7 @@ func save(path string, failed map[identity.NodeName]time.Time) error {
 	return statefile.Write(path, data)
 }
 
-func load(path string) (nodes []savedNode, err error) {
+func load(path string) (failed map[identity.NodeName]time.Time, err error) {
 	data, err := os.ReadFile(path)
 	if errors.Is(err, fs.ErrNotExist) {
 		return nil, nil
@@ -56,8 +56,13 @@ func load(path string) (nodes []savedNode, err error) {
 	if err != nil {
 		return nil, err
 	}
+	var nodes []savedNode
 	if err := json.Unmarshal(data, &nodes); err != nil {
 		return nil, err
 	}
-	return nodes, nil
+	failed = map[identity.NodeName]time.Time{}
+	for _, n := range nodes {
+		failed[n.Node] = n.Since
+	}
+	return failed, nil
 }

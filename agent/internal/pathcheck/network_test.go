@@ -46,6 +46,11 @@ type network struct {
 	probes    map[identity.NodeName]int
 	verdicts  map[identity.NodeName]Verdict
 	changes   int
+	// failed has every node that was ever found unreachable.
+	failed map[identity.NodeName]bool
+	// stall suspends the agent at its next read of the activity, until resumeAt.
+	stall    time.Duration
+	resumeAt time.Time
 }
 
 // withNetwork starts a test with nodes in west, each of which has a backend.
@@ -55,6 +60,7 @@ func withNetwork(t *testing.T, nodes int, rtt time.Duration, test func(*network)
 			T: t, tables: tabletest.New(t), file: filepath.Join(t.TempDir(), "unreachable.json"), rtt: rtt,
 			random: rand.New(rand.NewPCG(1, 2)), addresses: map[identity.NodeName]netip.Addr{},
 			cut: map[identity.NodeName]bool{}, activity: map[netip.Addr]Activity{}, probes: map[identity.NodeName]int{},
+			failed: map[identity.NodeName]bool{},
 		}
 		for i := range nodes {
 			n.add(west(i))
@@ -80,7 +86,16 @@ func (n *network) add(name identity.NodeName) {
 	})
 }
 
-func (n *network) start() {
+// change updates a node's row.
+func (n *network) change(name identity.NodeName, f func(*identity.Node)) {
+	row, _, _ := n.tables.Nodes.Get(n.tables.DB.ReadTxn(), n.tables.Nodes.ByKey(name.String()))
+	node := row.Object
+	f(&node)
+	n.do(func() { n.addresses[name] = node.Address })
+	tabletest.Put(n.T, n.tables, n.tables.Nodes, node)
+}
+
+func (n *network) start(options ...func(*Checker)) {
 	n.do(func() { n.verdicts = nil })
 	c := New(Config{
 		Tables: n.tables, Self: self, Chained: n.chained, File: n.file, Log: slog.New(slog.DiscardHandler),
@@ -90,11 +105,16 @@ func (n *network) start() {
 				for address, a := range n.activity {
 					f(address, a)
 				}
+				n.resumeAt, n.stall = time.Now().Add(n.stall), 0
 			})
+			n.awaitResume(0)
 			return nil
 		},
-		Changed: func(v map[identity.NodeName]Verdict) { n.do(func() { n.verdicts, n.changes = v, n.changes+1 }) },
+		Changed: n.changed,
 	})
+	for _, option := range options {
+		option(c)
+	}
 	n.do(func() { n.checker = c })
 	ctx, cancel := context.WithCancel(n.Context())
 	done := make(chan error)
@@ -104,6 +124,31 @@ func (n *network) start() {
 		if err := <-done; err != nil {
 			n.Error(err)
 		}
+	}
+}
+
+func (n *network) changed(verdicts map[identity.NodeName]Verdict) {
+	n.mu.Lock()
+	defer n.mu.Unlock()
+	n.verdicts, n.changes = verdicts, n.changes+1
+	for name, v := range verdicts {
+		n.failed[name] = n.failed[name] || v.State == identity.ProbeUnreachable
+	}
+}
+
+// awaitResume waits for the end of a stall, if there is one, and then for extra.
+func (n *network) awaitResume(extra time.Duration) {
+	var left time.Duration
+	if n.do(func() { left = time.Until(n.resumeAt) }); left > 0 {
+		time.Sleep(left + extra)
+	}
+}
+
+func (n *network) wantNeverFailed(name identity.NodeName) {
+	n.Helper()
+	var failed bool
+	if n.do(func() { failed = n.failed[name] }); failed {
+		n.Errorf("%s was found unreachable", name)
 	}
 }
 
@@ -118,7 +163,12 @@ func (n *network) probe(node *identity.Node, nonce uint64) error {
 	defer n.mu.Unlock()
 	n.probes[node.NodeName()]++
 	if c := n.checker; !n.cut[node.NodeName()] && n.random.Float64() >= n.loss && n.random.Float64() >= n.loss {
-		time.AfterFunc(n.rtt, func() { c.Answered(node.Address, nonce, time.Now()) })
+		// Probes go to the pod network address, so they find a node that has moved.
+		from := n.addresses[node.NodeName()]
+		time.AfterFunc(n.rtt, func() {
+			n.awaitResume(time.Millisecond)
+			c.Answered(from, nonce, time.Now())
+		})
 	}
 	return nil
 }

@@ -21,19 +21,14 @@ import (
 	"sync"
 	"time"
 
-	"github.com/cilium/statedb"
-
 	"causeway/clustermesh/table"
 	"causeway/identity"
 )
 
 const (
-	// activityTicks is the number of ticks between reads of the activity records.
-	activityTicks = 2
-	// The tables are scanned at most every refreshInterval, and for no more than
-	// 1/refreshCost of the time.
-	refreshInterval = 500 * time.Millisecond
-	refreshCost     = 1000
+	// A record without unanswered traffic only shows that its node is in use, which
+	// is not urgent. Such records are applied on every usageReads-th read.
+	usageReads = 10
 	// loggedNodes limits the names in one log line.
 	loggedNodes = 10
 )
@@ -62,14 +57,22 @@ type Config struct {
 type Checker struct {
 	cfg Config
 
-	// These belong to Run.
-	revisions   [2]statedb.Revision
-	nextRefresh time.Time
-	reported    map[identity.NodeName]Verdict
+	// save writes the state file.
+	save func(failed map[identity.NodeName]time.Time) error
 
+	// These belong to Run.
+	sampler sampler
+	// failed has the unreachable nodes of the last report. unsaved passes them to
+	// the goroutine that writes the file.
+	failed  map[identity.NodeName]time.Time
+	unsaved chan map[identity.NodeName]time.Time
+
+	// mu is not held during calls to cfg.Changed, whose locks may therefore be held
+	// during calls to Accuse.
 	mu       sync.Mutex
 	schedule *schedule
-	// byName and byAddress index the nodes that can be probed.
+	// byName and byAddress index the nodes that can be probed. Only Run writes
+	// them, so it reads them without mu.
 	byName    map[identity.NodeName]*identity.Node
 	byAddress map[netip.Addr]*identity.Node
 	accused   Accusations
@@ -82,37 +85,60 @@ type Checker struct {
 func New(cfg Config) *Checker {
 	var seed [32]byte
 	_, _ = crand.Read(seed[:]) // never fails
-	c, now := &Checker{cfg: cfg}, time.Now()
-	c.schedule = newSchedule(c.passive, rand.New(rand.NewChaCha8(seed)), now)
+	now := time.Now()
+	c := &Checker{
+		cfg: cfg, schedule: newSchedule(rand.New(rand.NewChaCha8(seed)), now), sampler: sampler{self: cfg.Self},
+		save:    func(failed map[identity.NodeName]time.Time) error { return save(cfg.File, failed) },
+		unsaved: make(chan map[identity.NodeName]time.Time, 1),
+		byName:  map[identity.NodeName]*identity.Node{}, byAddress: map[netip.Addr]*identity.Node{},
+	}
 	saved, err := load(cfg.File)
 	if err != nil {
 		cfg.Log.Warn("ignoring the saved list of unreachable nodes", "file", cfg.File, "error", err)
 	}
-	for _, n := range saved {
-		c.schedule.track(n.Node, nil).failed = now.Add(-max(now.Sub(n.Since), 0))
+	for name, since := range saved {
+		t := c.schedule.add(name)
+		t.failed = now.Add(-max(now.Sub(since), 0))
+		c.schedule.publish(t, t.verdict())
 	}
-	if c.reported = c.schedule.verdicts(); len(c.reported) > 0 {
-		cfg.Changed(c.reported)
+	if verdicts, changed := c.takeVerdicts(); changed {
+		c.failed = failedNodes(verdicts)
+		cfg.Changed(verdicts)
 	}
 	return c
 }
 
-// passive reports whether the tunnel to a node says nothing about its backends:
-// another plugin carries their traffic, or it has no agent of its own.
-func (c *Checker) passive(n *identity.Node) bool {
-	return n.GossipKey == nil || c.cfg.Chained && n.Cluster == c.cfg.Self.Cluster
-}
-
-// Run probes until ctx is done.
+// Run probes until ctx is done. Call it only once.
 func (c *Checker) Run(ctx context.Context) error {
+	tables := c.cfg.Tables
+	txn := tables.DB.WriteTxn(tables.Nodes)
+	nodes, err := tables.Nodes.Changes(txn)
+	txn.Commit()
+	if err != nil {
+		return fmt.Errorf("watching the nodes table: %w", err)
+	}
+	defer nodes.Close()
+
+	var saver sync.WaitGroup
+	saver.Go(c.saveVerdicts)
+	defer saver.Wait()
+	defer close(c.unsaved)
+
 	ticker := time.NewTicker(tick)
 	defer ticker.Stop()
-	for n := 0; ; n++ {
-		c.refresh()
-		if n%activityTicks == 0 {
-			c.readActivity()
+	for n, nextRead, reads := 0, 0, 0; ; n++ {
+		read := tables.DB.ReadTxn()
+		changes, _ := nodes.Next(read)
+		for change := range changes {
+			c.updateNode(&change.Object.Object, change.Deleted)
 		}
-		c.step()
+		c.updateSample(read)
+		reading := n == nextRead
+		if reading {
+			nextRead += activityTicks(c.readActivity(reads%usageReads == 0))
+			reads++
+		}
+		c.step(reading)
 		select {
 		case <-ticker.C:
 		case <-ctx.Done():
@@ -125,22 +151,26 @@ func (c *Checker) Run(ctx context.Context) error {
 func (c *Checker) Accuse(accused Accusations) {
 	c.mu.Lock()
 	defer c.mu.Unlock()
-	c.accused = accused
-	c.applyAccusations()
-}
-
-// applyAccusations verifies each accusation of a single node. Of an accused
-// cluster it verifies only the tracked nodes, since the others have no
-// connections to reset, and there may be thousands.
-func (c *Checker) applyAccusations() {
-	for name, single := range c.accused {
-		if n := c.byName[name]; single && n != nil {
-			c.schedule.track(name, n)
+	for name := range c.accused {
+		if _, still := accused[name]; !still && c.schedule.byName[name] != nil {
+			c.schedule.setAccused(c.schedule.byName[name], false)
 		}
 	}
-	for _, t := range c.schedule.targets {
-		_, accused := c.accused[t.name]
-		t.setAccused(accused)
+	c.accused = accused
+	for name := range accused {
+		c.applyAccusation(name)
+	}
+}
+
+// applyAccusation verifies each accusation of a single node. Of an accused
+// cluster it verifies only the tracked nodes, since the others have no
+// connections to reset, and there may be thousands.
+func (c *Checker) applyAccusation(name identity.NodeName) {
+	single, accused := c.accused[name]
+	if t := c.schedule.byName[name]; t != nil {
+		c.schedule.setAccused(t, accused)
+	} else if n := c.byName[name]; single && n != nil {
+		c.track(n)
 	}
 }
 
@@ -152,9 +182,7 @@ func (c *Checker) Doubt(name identity.NodeName) {
 	if n == nil || c.passive(n) {
 		return
 	}
-	t := c.schedule.track(name, n)
-	_, accused := c.accused[name]
-	t.setAccused(accused)
+	t := c.track(n)
 	t.traffic.used = time.Now()
 	t.check()
 }
@@ -178,7 +206,7 @@ type Stats struct {
 func (c *Checker) Stats() Stats {
 	c.mu.Lock()
 	defer c.mu.Unlock()
-	return Stats{Watched: c.schedule.routine + c.schedule.unreachable, Probes: c.probes}
+	return Stats{Watched: c.schedule.count[paceRoutine] + c.schedule.count[paceRetry], Probes: c.probes}
 }
 
 // Problems describes why failures may be detected late.
@@ -191,72 +219,38 @@ func (c *Checker) Problems() []string {
 	return []string{c.problem}
 }
 
-// refresh rereads the nodes and the sample if the tables have changed.
-func (c *Checker) refresh() {
-	t, began := c.cfg.Tables, time.Now()
-	if began.Before(c.nextRefresh) {
-		return
-	}
-	read := t.DB.ReadTxn()
-	revisions := [2]statedb.Revision{t.Nodes.Revision(read), t.Targets.Revision(read)}
-	if revisions == c.revisions {
-		return
-	}
-	c.revisions = revisions
-	byName, byAddress := map[identity.NodeName]*identity.Node{}, map[netip.Addr]*identity.Node{}
-	var active []*identity.Node
-	for row := range t.Nodes.All(read) {
-		if n := &row.Object; n.NodeName() != c.cfg.Self && c.cfg.CanProbe(n) {
-			byName[n.NodeName()], byAddress[n.Address] = n, n
-			if !c.passive(n) {
-				active = append(active, n)
-			}
-		}
-	}
-	sampled := sample(c.cfg.Self, active, func(n identity.NodeName) bool { return t.HasTargetsAt(read, n) })
-	c.nextRefresh = began.Add(max(refreshInterval, min(refreshCost*time.Since(began), 10*time.Second)))
+// activityTicks returns the ticks between reads of the activity records. Each read
+// copies all of them from the kernel, so it is less frequent if there are many.
+func activityTicks(records int) int { return min(2+(records+500)/1000, 5) }
 
-	c.mu.Lock()
-	defer c.mu.Unlock()
-	c.byName, c.byAddress = byName, byAddress
-	c.schedule.forget(func(t *target) bool { return t.node != nil && byName[t.name] == nil })
-	for _, t := range c.schedule.targets {
-		t.node, t.sampled = byName[t.name], false
-	}
-	for _, n := range sampled {
-		c.schedule.track(n.NodeName(), n).sampled = true
-	}
-	c.applyAccusations()
-}
-
-// readActivity passes the datapath's records to the schedule.
-func (c *Checker) readActivity() {
+// readActivity passes the datapath's records to the schedule: all of them, or only
+// those with unanswered traffic. It returns the number of all records.
+func (c *Checker) readActivity(all bool) (records int) {
 	now := time.Now()
 	err := c.cfg.Activity(func(address netip.Addr, a Activity) {
-		c.mu.Lock()
-		defer c.mu.Unlock()
-		n := c.byAddress[address]
-		if n == nil {
+		if records++; !all && a.answered() {
 			return
 		}
-		t := c.schedule.track(n.NodeName(), n)
-		_, accused := c.accused[t.name]
-		t.setAccused(accused)
-		c.schedule.observe(t, a, now)
+		c.mu.Lock()
+		defer c.mu.Unlock()
+		if t := c.schedule.byAddress[address]; t != nil {
+			c.schedule.observe(t, a, now)
+		} else if n := c.byAddress[address]; n != nil {
+			c.schedule.observe(c.track(n), a, now)
+		}
 	})
 	c.mu.Lock()
 	defer c.mu.Unlock()
 	if c.problem = ""; err != nil {
 		c.problem = fmt.Sprintf("unreachable nodes may be detected late, because reading node activity failed: %v", err)
 	}
+	return records
 }
 
 // step sends the probes that are due, and reports changed verdicts.
-func (c *Checker) step() {
+func (c *Checker) step(batch bool) {
 	c.mu.Lock()
-	now := time.Now()
-	c.schedule.forget(func(t *target) bool { return c.schedule.idle(t, now) })
-	due, verdicts := c.schedule.tick(now), c.schedule.verdicts()
+	due := c.schedule.tick(batch, time.Now())
 	c.probes += uint64(len(due))
 	c.mu.Unlock()
 
@@ -266,14 +260,25 @@ func (c *Checker) step() {
 			c.cfg.Log.Debug("failed to send a probe", "to", p.node.NodeName(), "error", err)
 		}
 	}
-	if !maps.Equal(verdicts, c.reported) {
+	if verdicts, changed := c.takeVerdicts(); changed {
 		c.report(verdicts)
 	}
 }
 
+// takeVerdicts returns a copy of the verdicts if any has changed since the last call.
+func (c *Checker) takeVerdicts() (verdicts map[identity.NodeName]Verdict, changed bool) {
+	c.mu.Lock()
+	defer c.mu.Unlock()
+	if !c.schedule.changed {
+		return nil, false
+	}
+	c.schedule.changed = false
+	return maps.Clone(c.schedule.verdicts), true
+}
+
 func (c *Checker) report(verdicts map[identity.NodeName]Verdict) {
-	before, failed := failedNodes(c.reported), failedNodes(verdicts)
-	c.reported = verdicts
+	before, failed := c.failed, failedNodes(verdicts)
+	c.failed = failed
 	c.cfg.Changed(verdicts)
 	if maps.Equal(before, failed) {
 		return
@@ -286,8 +291,20 @@ func (c *Checker) report(verdicts map[identity.NodeName]Verdict) {
 		c.cfg.Log.Info("unreachable nodes respond again, or were removed",
 			"count", len(names), "nodes", names[:min(len(names), loggedNodes)])
 	}
-	if err := save(c.cfg.File, failed); err != nil {
-		c.cfg.Log.Warn("failed to save the list of unreachable nodes; a restart would briefly use them", "error", err)
+	select {
+	case <-c.unsaved: // It is outdated.
+	default:
+	}
+	c.unsaved <- failed
+}
+
+// saveVerdicts writes the state file, so that a slow disk delays no probes.
+func (c *Checker) saveVerdicts() {
+	for failed := range c.unsaved {
+		if err := c.save(failed); err != nil {
+			c.cfg.Log.Warn("failed to save the list of unreachable nodes; a restart would briefly use them",
+				"error", err)
+		}
 	}
 }
 

@@ -176,7 +176,7 @@ func TestCostInALargeMesh(t *testing.T) {
 		}{
 			{"idle", func() {}, 25},
 			{"1,000 nodes that reply", func() { n.send(true, true, used...) }, 25},
-			{"one-way UDP to 1,000 nodes", func() { n.send(false, false, used...) }, 80},
+			{"one-way UDP to 1,000 nodes", func() { n.send(false, false, used...) }, 45},
 		} {
 			n.rate(65, c.each)
 			if rate := n.rate(60, c.each); rate > c.most {
@@ -201,6 +201,150 @@ func TestCostInALargeMesh(t *testing.T) {
 				if got := n.state(name); (got != "") != cut {
 					n.Fatalf("cut=%v: %s is %q", cut, name, got)
 				}
+			}
+		}
+	})
+}
+
+// Replies that arrive during a stall are read late. They were not lost, and their
+// delay is not the path's.
+func TestStalledAgent(t *testing.T) {
+	withNetwork(t, 4, 800*ms, func(n *network) {
+		n.setCut(victim, true)
+		n.checker.Accuse(Accusations{victim: true})
+		time.Sleep(500 * ms)
+		n.setCut(victim, false)
+		time.Sleep(550 * ms)
+		n.do(func() { n.stall = time.Minute })
+		time.Sleep(time.Minute + time.Second)
+		n.wantNeverFailed(victim)
+
+		n.checker.Accuse(nil)
+		n.setCut(victim, true)
+		n.want(victim, identity.ProbeUnreachable, 4400*ms)
+	})
+}
+
+func TestAgentThatStallsRepeatedlyStillDetectsFailures(t *testing.T) {
+	withNetwork(t, 4, ms, func(n *network) {
+		n.setCut(victim, true)
+		for range 200 {
+			n.do(func() { n.stall = time.Second })
+			time.Sleep(100 * ms)
+		}
+		n.want(victim, identity.ProbeUnreachable, 0)
+		n.do(func() { n.stall = 0 })
+		time.Sleep(2 * time.Second)
+	})
+}
+
+func TestNewPathToANode(t *testing.T) {
+	for name, change := range map[string]func(*identity.Node){
+		"address": func(n *identity.Node) { n.Address = netip.MustParseAddr("192.0.2.1") },
+		"machine": func(n *identity.Node) { n.Instance = "replacement" },
+	} {
+		t.Run("a new "+name+" gets time for a handshake", func(t *testing.T) {
+			withNetwork(t, 4, ms, func(n *network) {
+				n.setCut(victim, true)
+				n.send(true, true, victim)
+				n.change(victim, change)
+				time.Sleep(2200 * ms)
+				n.setCut(victim, false)
+				time.Sleep(5 * time.Second)
+				n.wantNeverFailed(victim)
+			})
+		})
+		t.Run("a new "+name+" is verified again", func(t *testing.T) {
+			withNetwork(t, 4, ms, func(n *network) {
+				n.setCut(victim, true)
+				n.checker.Accuse(Accusations{victim: true, west(1): true})
+				n.want(victim, identity.ProbeUnreachable, 2*time.Second)
+				n.want(west(1), identity.ProbeReachable, 0)
+				n.setCut(west(1), true)
+				n.change(victim, change)
+				n.want(victim, identity.ProbePending, 2*tick)
+				n.change(west(1), func(n *identity.Node) { n.Instance = "replacement" })
+				n.want(west(1), "", 2*tick)
+				n.want(victim, identity.ProbeUnreachable, 3*time.Second)
+			})
+		})
+	}
+}
+
+// Choosing the sample is throttled, but that must not delay changes to nodes.
+func TestNodeChangesApplyAtOnce(t *testing.T) {
+	withNetwork(t, 1000, ms, func(n *network) {
+		n.setCut(victim, true)
+		n.checker.Accuse(Accusations{victim: true, west(1000): true})
+		n.want(victim, identity.ProbeUnreachable, 3*time.Second)
+		n.add(west(1000))
+		n.want(west(1000), identity.ProbeReachable, 3*tick)
+		tabletest.Remove(n.T, n.tables, n.tables.Nodes, victim.String())
+		n.want(victim, "", 3*tick/2)
+	})
+}
+
+func TestSequenceNumbersWrap(t *testing.T) {
+	withNetwork(t, 1, 250*ms, func(n *network) {
+		for before := range uint32(40) {
+			n.checker.mu.Lock()
+			target := n.checker.schedule.byName[victim]
+			target.sent, target.acked = -before, -before
+			n.checker.mu.Unlock()
+			n.setCut(victim, true)
+			n.want(victim, identity.ProbeUnreachable, 3*time.Second)
+			n.setCut(victim, false)
+			n.want(victim, "", 1300*ms)
+			time.Sleep(5 * time.Second)
+		}
+	})
+}
+
+func TestSlowDiskDelaysNoVerdict(t *testing.T) {
+	withNetwork(t, 4, ms, func(n *network) {
+		n.stop()
+		n.start(func(c *Checker) {
+			write := c.save
+			c.save = func(failed map[identity.NodeName]time.Time) error {
+				time.Sleep(time.Minute)
+				return write(failed)
+			}
+		})
+		time.Sleep(5 * time.Second)
+		for i := range 3 {
+			n.setCut(west(i), true)
+			n.want(west(i), identity.ProbeUnreachable, 2400*ms)
+		}
+		n.stop()
+		n.start()
+		n.want(west(2), identity.ProbePending, 0)
+	})
+}
+
+func TestDoubtChecksANodeBetweenRoutineProbes(t *testing.T) {
+	withNetwork(t, 1000, ms, func(n *network) {
+		for i := range 10 {
+			n.setCut(west(i), true)
+			n.checker.Doubt(west(i))
+			n.want(west(i), identity.ProbeUnreachable, 3*time.Second)
+		}
+	})
+}
+
+// Each node's probes are far apart, but the first recovery reveals the others.
+func TestManyNodesReturnAtOnce(t *testing.T) {
+	withNetwork(t, 500, 30*ms, func(n *network) {
+		for _, outage := range []time.Duration{5 * time.Second, 8 * time.Second, 14 * time.Second} {
+			time.Sleep(flapTime)
+			for i := range 500 {
+				n.setCut(west(i), true)
+				n.send(true, true, west(i))
+			}
+			time.Sleep(outage)
+			n.do(func() { clear(n.cut) })
+			time.Sleep(2 * time.Second)
+			for i := range 500 {
+				n.want(west(i), "", 0)
 			}
 		}
 	})

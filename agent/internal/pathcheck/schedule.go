@@ -18,12 +18,28 @@ const (
 	routineRate     = 20
 	// The same for unreachable nodes, whose probes detect recovery.
 	retryInterval = 200 * time.Millisecond
-	retryRate     = 100
+	retryRate     = 50
 	// probesPerTick bounds the load when many nodes fail at once.
 	probesPerTick = 250
 	// restoredTime is how long a verdict of the previous run is kept for a node
 	// that does not appear in the tables.
 	restoredTime = 2 * time.Minute
+	// surveyInterval is how often all targets are visited.
+	surveyInterval = 2 * time.Second
+	// A longer gap between ticks than stallTime means that the agent was not
+	// running, and may not have read all replies.
+	stallTime = 5 * tick
+)
+
+// pace says how often a target is probed.
+type pace uint8
+
+const (
+	paceNone    pace = iota
+	paceDoubt        // on every tick
+	paceRoutine      // see routineInterval
+	paceRetry        // see retryInterval
+	paces
 )
 
 // Verdict is this node's finding on the path to another.
@@ -33,62 +49,102 @@ type Verdict struct {
 	Since time.Time
 }
 
-// schedule decides which nodes are probed when. It does no I/O and reads no
-// clock, and its cost per tick is proportional to its targets.
+// schedule decides which nodes are probed when. It does no I/O and reads no clock.
 type schedule struct {
-	// passive reports whether a node is probed only to verify an accusation.
-	passive func(*identity.Node) bool
-	random  *rand.Rand
+	random *rand.Rand
 
-	targets []*target
-	byName  map[identity.NodeName]*target
-	byKey   map[uint32]*target
+	byName    map[identity.NodeName]*target
+	byKey     map[uint32]*target
+	byAddress map[netip.Addr]*target
+	// agenda has the targets that may need a probe or a new verdict before the next
+	// survey. A tick visits only those, because visiting a thousand targets ten
+	// times a second costs more than probing them. Call wake after changing one.
+	agenda     []*target
+	nextSurvey time.Time
+	// count is the number of targets by pace.
+	count [paces]int
+
+	// verdicts has the findings on the nodes that have one. The caller may clear
+	// changed.
+	verdicts map[identity.NodeName]Verdict
+	changed  bool
+
 	// rtts has the last RTT to each cluster, for nodes that have not replied.
 	rtts map[string]time.Duration
 	// recovering has the clusters in which a node has recovered since the last
 	// tick. Their other nodes probably have too.
 	recovering map[string]bool
-	// first is where the next tick starts, so that probesPerTick starves none.
-	first int
-	// routine and unreachable count the targets of each kind at the last tick.
-	routine, unreachable int
-	started              time.Time
+	// resumed is the first tick after the last stall.
+	started, lastTick, resumed time.Time
 }
 
-func newSchedule(passive func(*identity.Node) bool, random *rand.Rand, now time.Time) *schedule {
+func newSchedule(random *rand.Rand, now time.Time) *schedule {
 	return &schedule{
-		passive: passive, random: random, started: now,
-		byName: map[identity.NodeName]*target{}, byKey: map[uint32]*target{},
-		rtts: map[string]time.Duration{}, recovering: map[string]bool{},
+		random: random, started: now, lastTick: now,
+		byName: map[identity.NodeName]*target{}, byKey: map[uint32]*target{}, byAddress: map[netip.Addr]*target{},
+		verdicts: map[identity.NodeName]Verdict{}, rtts: map[string]time.Duration{}, recovering: map[string]bool{},
 	}
 }
 
-// track returns a node's target, and creates it if needed. node may be nil.
-func (s *schedule) track(name identity.NodeName, node *identity.Node) *target {
-	t := s.byName[name]
-	if t == nil {
-		t = &target{name: name}
-		for t.key == 0 || s.byKey[t.key] != nil {
-			t.key = s.random.Uint32()
-		}
-		s.targets, s.byName[name], s.byKey[t.key] = append(s.targets, t), t, t
+// add creates a target without a node.
+func (s *schedule) add(name identity.NodeName) *target {
+	t := &target{name: name}
+	for t.key == 0 || s.byKey[t.key] != nil {
+		t.key = s.random.Uint32()
 	}
-	if node != nil {
-		t.node = node
-	}
+	s.byName[name], s.byKey[t.key] = t, t
+	s.count[t.pace]++
 	return t
 }
 
-// forget removes the targets for which drop returns true.
-func (s *schedule) forget(drop func(*target) bool) {
-	s.targets = slices.DeleteFunc(s.targets, func(t *target) bool {
-		if !drop(t) {
-			return false
+// setNode gives a target its node's current row, or nil.
+func (s *schedule) setNode(t *target, n *identity.Node) {
+	if old := t.node; old != nil {
+		if s.byAddress[old.Address] == t {
+			delete(s.byAddress, old.Address)
 		}
-		delete(s.byName, t.name)
-		delete(s.byKey, t.key)
-		return true
-	})
+		if n != nil && (n.Address != old.Address || n.PodSide() != old.PodSide() || n.Instance != old.Instance) {
+			t.restart()
+		}
+	}
+	if t.node = n; n != nil {
+		s.byAddress[n.Address] = t
+		s.wake(t)
+	}
+}
+
+// forget removes a target and its verdict.
+func (s *schedule) forget(t *target) {
+	s.setNode(t, nil)
+	s.publish(t, Verdict{})
+	s.count[t.pace]--
+	delete(s.byName, t.name)
+	delete(s.byKey, t.key)
+}
+
+// wake makes the next tick visit a target.
+func (s *schedule) wake(t *target) {
+	if !t.onAgenda {
+		t.onAgenda, s.agenda = true, append(s.agenda, t)
+	}
+}
+
+func (s *schedule) publish(t *target, v Verdict) {
+	if v == t.published {
+		return
+	}
+	t.published, s.changed = v, true
+	if s.verdicts[t.name] = v; v.State == "" {
+		delete(s.verdicts, t.name)
+	}
+}
+
+// setAccused records whether gossip reports a target as failed.
+func (s *schedule) setAccused(t *target, accused bool) {
+	if accused != t.accused {
+		t.setAccused(accused)
+		s.wake(t)
+	}
 }
 
 // idle reports whether there is no reason to keep a target. One that was ever
@@ -114,6 +170,7 @@ func (s *schedule) timeout(t *target) time.Duration {
 func (s *schedule) observe(t *target, a Activity, now time.Time) {
 	if t.traffic.observe(a, s.timeout(t), now) {
 		t.check()
+		s.wake(t)
 	}
 }
 
@@ -123,9 +180,14 @@ func (s *schedule) reply(from netip.Addr, nonce uint64, now time.Time) bool {
 	if t == nil || t.node == nil || t.node.Address != from {
 		return false
 	}
-	if t.reply(uint32(nonce), now) {
+	resumed := s.resumed
+	if now.Sub(s.lastTick) > stallTime {
+		resumed = now
+	}
+	if t.reply(uint32(nonce), resumed, now) {
 		s.recovering[t.name.Cluster] = true
 	}
+	s.wake(t)
 	if t.rtt != 0 {
 		s.rtts[t.name.Cluster] = t.rtt
 	}
@@ -138,65 +200,107 @@ type probe struct {
 	nonce uint64
 }
 
-// tick updates the verdicts, and returns the probes that are due.
-func (s *schedule) tick(now time.Time) (due []probe) {
-	routineEvery := max(routineInterval, time.Duration(s.routine)*time.Second/routineRate)
-	retryEvery := max(retryInterval, time.Duration(s.unreachable)*time.Second/retryRate)
-	s.routine, s.unreachable = 0, 0
-	for i, first := 0, s.first; i < len(s.targets); i++ {
-		at := (first + i) % len(s.targets)
-		t := s.targets[at]
-		if t.node == nil {
-			continue
+// tick updates the verdicts, and returns the probes that are due. Those with
+// long intervals wait for a tick with batch set, since a burst costs less CPU.
+func (s *schedule) tick(batch bool, now time.Time) (due []probe) {
+	judge, recovering := s.caughtUp(now), len(s.recovering) > 0
+	if recovering || !now.Before(s.nextSurvey) {
+		s.survey(now)
+	}
+	// Most doubts end with the first reply, and their probe replaces a routine one.
+	routine := s.count[paceRoutine] + s.count[paceDoubt]
+	routineEvery := max(routineInterval, time.Duration(routine)*time.Second/routineRate)
+	retryEvery := max(retryInterval, time.Duration(s.count[paceRetry])*time.Second/retryRate)
+	var served []*target
+	s.agenda = slices.DeleteFunc(s.agenda, func(t *target) bool {
+		if t.node != nil {
+			s.assess(t, judge, now)
 		}
-		if !t.accused && s.passive(t.node) {
-			t.acquit()
-			continue
+		if t.node == nil || t.pace == paceNone {
+			t.onAgenda = t.node != nil && t.sent != t.acked
+			return !t.onAgenda
 		}
-		timeout := s.timeout(t)
-		t.expire(timeout, now)
-		var every time.Duration
-		switch {
-		case t.confirmed:
-			s.unreachable++
-			if every = retryEvery; s.recovering[t.name.Cluster] && now.Sub(t.sentAt[t.sent%window]) > timeout {
-				t.next = now
-			}
-		case t.inDoubt(timeout, now):
-			t.next = now
-		case t.accused || t.sampled || t.traffic.inUse(now):
-			s.routine++
-			every = routineEvery
-		default:
-			continue
+		every := routineEvery
+		if t.pace == paceRetry {
+			every = retryEvery
 		}
 		// An interval that has shrunk applies at once.
-		if now.Before(t.next) && t.next.Sub(now) <= every || len(due) == probesPerTick {
-			continue
+		if t.next.Sub(now) > every {
+			t.next = now
 		}
-		due, s.first = append(due, probe{t.node, t.nonce()}), at+1
-		t.markSent(now)
-		t.next = now.Add(s.jitter(every))
-	}
+		urgent := t.pace == paceDoubt || every <= routineInterval || recovering
+		if !now.Before(t.next) && (urgent || batch) && len(due) < probesPerTick {
+			due, served = append(due, probe{t.node, t.nonce()}), append(served, t)
+			t.markSent(now)
+			t.next, t.every = now.Add(s.jitter(every, t.every)), every
+			return true
+		}
+		t.onAgenda = t.next.Before(s.nextSurvey) || t.sent != t.acked && !t.confirmed
+		return !t.onAgenda
+	})
+	// They go last, so that probesPerTick starves no target.
+	s.agenda = append(s.agenda, served...)
 	clear(s.recovering)
 	return due
 }
 
-// jitter spreads probes out. It only shortens, so that an interval is a bound.
-func (s *schedule) jitter(d time.Duration) time.Duration {
-	return d - time.Duration(s.random.Int64N(int64(d/5)+1))
+// caughtUp reports whether missing replies count as lost. After a stall, the
+// reader gets one tick to deliver them, even if another stall follows.
+func (s *schedule) caughtUp(now time.Time) bool {
+	if now.Sub(s.lastTick) > stallTime && s.lastTick.Sub(s.resumed) >= tick {
+		s.resumed = now
+	}
+	s.lastTick = now
+	return now.Sub(s.resumed) >= tick
 }
 
-// verdicts returns the findings on the nodes that have one.
-func (s *schedule) verdicts() map[identity.NodeName]Verdict {
-	var all map[identity.NodeName]Verdict
-	for _, t := range s.targets {
-		if v := t.verdict(); v.State != "" {
-			if all == nil {
-				all = map[identity.NodeName]Verdict{}
-			}
-			all[t.name] = v
+// survey forgets the idle targets, and wakes the others.
+func (s *schedule) survey(now time.Time) {
+	s.nextSurvey = now.Add(surveyInterval)
+	for _, t := range s.byKey {
+		if s.idle(t, now) {
+			s.forget(t)
+		} else {
+			s.wake(t)
 		}
 	}
-	return all
+}
+
+// assess updates a target's verdict and pace.
+func (s *schedule) assess(t *target, judge bool, now time.Time) {
+	timeout := s.timeout(t)
+	if t.passive && !t.accused {
+		t.acquit()
+	} else if judge {
+		t.expire(timeout, now)
+	}
+	s.publish(t, t.verdict())
+
+	s.count[t.pace]--
+	switch {
+	case t.confirmed:
+		t.pace = paceRetry
+		if s.recovering[t.name.Cluster] && now.Sub(t.sentAt[t.sent%window]) > timeout {
+			t.next = now
+		}
+	case t.inDoubt(timeout, now):
+		t.pace, t.next = paceDoubt, now
+	case t.accused || !t.passive && (t.sampled || t.traffic.inUse(now)):
+		t.pace = paceRoutine
+	default:
+		t.pace = paceNone
+	}
+	s.count[t.pace]++
+}
+
+// jitter spreads probes out. It only shortens, so that an interval is a bound.
+// When the interval has grown, it picks any time within it. Nodes that fail
+// together would otherwise be probed together, with long gaps in which their
+// recovery goes unnoticed.
+func (s *schedule) jitter(every, before time.Duration) time.Duration {
+	spread := every / 5
+	if every > before+spread {
+		spread = every
+	}
+	return every - time.Duration(s.random.Int64N(int64(spread)+1))
 }

@@ -1,6 +1,7 @@
 package pathcheck
 
 import (
+	"cmp"
 	"time"
 
 	"causeway/identity"
@@ -12,7 +13,6 @@ const (
 	tick = 100 * time.Millisecond
 	// lostProbes is the number of consecutive lost probes that make a node
 	// unreachable. With 5% loss in each direction, one run in 10^10 is that long.
-	// They are counted, not timed, so that a stalled agent accuses nobody.
 	lostProbes = 10
 	// lostFirstProbes replaces it for a node that has never replied, which may
 	// need a WireGuard handshake first, or not know this node yet.
@@ -25,6 +25,9 @@ const (
 	flapTime        = time.Minute
 	// unknownRTT is assumed until a node of the cluster has replied.
 	unknownRTT = 800 * time.Millisecond
+	// maxRTT limits a measurement, because a probe may have waited in a queue for
+	// a whole outage.
+	maxRTT = window * tick
 	// slack allows for queues and scheduling, on top of the RTT.
 	slack = 150 * time.Millisecond
 )
@@ -34,18 +37,27 @@ type target struct {
 	name identity.NodeName
 	// node is nil while a restored node is not in the tables.
 	node *identity.Node
+	// passive is set if the node is probed only to verify an accusation, and
+	// sampled if it is probed even without traffic.
+	passive, sampled bool
+	// onAgenda is set while the target is in schedule.agenda.
+	onAgenda bool
+	pace     pace
+	// next is when the next probe is due, and every the interval that it is based on.
+	next  time.Time
+	every time.Duration
+
 	// key is the upper half of the probes' nonces. The lower half is their
 	// sequence number.
 	key uint32
-
 	// sent is the sequence number of the last probe, and acked the highest that
-	// was answered. sentAt is a ring, indexed by sequence number.
+	// was answered.
 	sent, acked uint32
-	sentAt      [window]time.Time
-	// rtt is the smoothed RTT, or 0 before the first reply.
-	rtt time.Duration
 	// streak counts consecutive replies.
 	streak int
+	// rtt is the smoothed RTT, or 0 before the first reply.
+	rtt     time.Duration
+	traffic traffic
 
 	// failed is when the node became unreachable, or zero if it is reachable.
 	// confirmed means that the last lostProbes probes were all lost.
@@ -61,11 +73,11 @@ type target struct {
 	checkAfter uint32
 	checking   bool
 
-	// sampled is set if the node is probed even without traffic.
-	sampled bool
-	// next is when a routine probe is due.
-	next    time.Time
-	traffic traffic
+	// published is the target's entry in schedule.verdicts.
+	published Verdict
+	// sentAt is a ring, indexed by sequence number. It is last, so that the other
+	// fields share few cache lines.
+	sentAt [window]time.Time
 }
 
 // timeout returns how long a reply may take. fallback is the RTT to assume if
@@ -94,11 +106,8 @@ func (t *target) check() {
 	}
 }
 
-// setAccused records whether gossip reports a failure.
+// setAccused records that gossip has made or withdrawn an accusation.
 func (t *target) setAccused(accused bool) {
-	if accused == t.accused {
-		return
-	}
 	t.accused, t.accusedAt, t.next = accused, t.sent, time.Time{}
 	if accused {
 		t.checking, t.checkAfter = true, t.sent
@@ -108,6 +117,13 @@ func (t *target) setAccused(accused bool) {
 // acquit discards the evidence against the node.
 func (t *target) acquit() {
 	t.acked, t.failed, t.confirmed, t.checking = t.sent, time.Time{}, false, false
+}
+
+// restart discards the measurements, because the path has changed. An unreachable
+// node stays quarantined until the new path is verified.
+func (t *target) restart() {
+	t.acked, t.accusedAt, t.checkAfter = t.sent, t.sent, t.sent
+	t.rtt, t.streak, t.confirmed, t.checking = 0, 0, false, true
 }
 
 // inDoubt reports whether the node needs a probe on every tick.
@@ -140,17 +156,18 @@ func (t *target) markSent(now time.Time) {
 }
 
 // reply records the reply to a probe, unless it is a duplicate or too old. It
-// reports whether the node has recovered.
-func (t *target) reply(seq uint32, now time.Time) (recovered bool) {
+// reports whether the node has recovered. Only a probe sent at or after resumed
+// measures the RTT.
+func (t *target) reply(seq uint32, resumed, now time.Time) (recovered bool) {
 	// The differences stay correct when the sequence numbers wrap.
 	if t.sent-seq >= min(t.sent-t.acked, window) {
 		return false
 	}
-	rtt := max(now.Sub(t.sentAt[seq%window]), time.Microsecond)
-	if t.rtt == 0 {
-		t.rtt = rtt
+	if sent := t.sentAt[seq%window]; !sent.Before(resumed) {
+		rtt := min(max(now.Sub(sent), time.Microsecond), maxRTT)
+		t.rtt = cmp.Or(t.rtt, rtt)
+		t.rtt += (rtt - t.rtt) / 4
 	}
-	t.rtt += (rtt - t.rtt) / 4
 	if seq != t.acked+1 {
 		t.streak = 0
 	}

@@ -12,6 +12,9 @@ type Activity struct {
 	Replied uint64
 }
 
+// answered reports whether a reply has followed the last packet.
+func (a Activity) answered() bool { return a.Replied >= max(a.SentTCP, a.SentOther) }
+
 const (
 	// inUseTime is how long after its last packet a node gets routine probes.
 	inUseTime = 10 * time.Minute
