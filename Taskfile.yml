@@ -325,9 +325,9 @@ tasks:
   promises:
     desc: "Check the documented latency and throughput targets (root, an idle machine)"
     summary: |
-      Measures failover, endpoint propagation, connect time, throughput and repair time, and prints
-      each figure next to its target. End-to-end tests measure repair time in every run, but enforce
-      the limits only here, because a busy machine misses them.
+      Measures failover, the cost of probes, endpoint propagation, connect time, throughput and repair
+      time, and prints each figure next to its target. End-to-end tests measure repair time in every
+      run, but enforce the limits only here, because a busy machine misses them.
 
       Fails if a target is missed; the release area "promises" only reports it. Takes about 15
       minutes.
@@ -458,6 +458,17 @@ tasks:
       CLUSTERS: '{{.CLUSTERS | default 0}}'
       RATE: '{{.RATE | default 300}}'
     cmd: go run ./cmd/clustermesh testbed failover --kills {{.KILLS}} --cluster-kills {{.CLUSTERS}} --rate {{.RATE}} {{.CLI_ARGS}}
+
+  bench:probes:
+    desc: "Probes and CPU time of a node's path checks, with 1,000 remote nodes in use (root)"
+    summary: |
+      Runs a node's datapath and path checks in a network namespace, against a process that responds
+      for all remote nodes. Prints the probes per second and the CPU time: without traffic, with TCP,
+      with one-way UDP, with 100 nodes cut off, and in meshes of 2 and 9,000 nodes. Fails above 1 %
+      of a core, or if a node gets a wrong verdict. Takes under three minutes.
+
+      One scenario, for longer:  go tool task bench:probes -- -run UDP -time 5m
+    cmd: go run ./agent/internal/pathcheck/probebench {{.CLI_ARGS}}
 
   bench:scale:
     desc: "Agent memory with 10,000 Services and 100,000 endpoints, and the cost of one change (root)"

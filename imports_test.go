@@ -158,6 +158,8 @@ var layers = []layer{
 	{folder: "agent/overview", may: []string{"agent/api", "identity", "lb"}, why: "it only puts together what agents say; who asks them is for others"},
 	{folder: "agent/internal/pathcheck", may: []string{"agent/statefile", "clustermesh/table", "identity"},
 		why: "it only reads rows and sends probes, so it needs no etcd", tests: []string{"clustermesh/table/tabletest", "lb"}},
+	{folder: "agent/internal/pathcheck/probebench", why: "it measures a Checker on a real datapath, without an agent",
+		may: []string{"agent/internal/pathcheck", "clustermesh/table", "datapath", "identity", "lb", "tunnel"}},
 	{folder: "agent/internal/outages", may: []string{"agent/api", "clustermesh/gossip", "clustermesh/table", "identity"},
 		why: "it only explains the findings of probes, and decides nothing", tests: []string{"clustermesh/table/tabletest"}},
 	{folder: "agent/links", may: []string{"agent/api", "agent/tunnels", "clustermesh/table", "datapath", "identity"}, why: "it only reads rows, and measures: who follows a peer is for others",
@@ -288,7 +290,7 @@ var outside = []struct {
 }{
 	{"github.com/cilium/ebpf", []string{"datapath", "datapath/fault"}, "the kernel's maps have one writer, and their layout one home"},
 	{"github.com/google/nftables", []string{"tunnel"}, "the node's firewall has one writer"},
-	{"github.com/vishvananda", []string{"internal/bigtcp", "tunnel", "tunnel/tun", "datapath", "testbed", "testbed/e2e", "testbed/internal/delay", "testbed/internal/host", "testbed/neighbours", "testbed/settle"}, "links and namespaces are I/O at the edge"},
+	{"github.com/vishvananda", []string{"agent/internal/pathcheck/probebench", "internal/bigtcp", "tunnel", "tunnel/tun", "datapath", "testbed", "testbed/e2e", "testbed/internal/delay", "testbed/internal/host", "testbed/neighbours", "testbed/settle"}, "links and namespaces are I/O at the edge"},
 	{"github.com/google/renameio", []string{"internal/atomicfile"}, "it does not sync the directory"},
 	{"go.etcd.io", []string{"kvstore"}, "the rest sees the Store interface, which has a fake"},
 	{"k8s.io", []string{"k8s", "k8s/peerings", "k8s/install", "k8s/imports", "k8s/probes", "k8s/relay", "k8s/remote", "k8s/internal/crdwatch", "k8s/internal/watch", "k8s/objects", "gateway", "gateway/internal/ingress", "agent/internal/gateway/objects", "controller"}, "Kubernetes is one source among several, and a large dependency"},

@@ -4,6 +4,7 @@ package e2e
 
 import (
 	"encoding/json"
+	"fmt"
 	"os/exec"
 	"regexp"
 	"strings"
@@ -51,6 +52,16 @@ func TestPromises(t *testing.T) {
 		promiseWithin(t, "no new connection to a dead cluster, p99", ms(r.Cluster.Out.P99), 5*time.Second)
 		promiseWithin(t, "a cluster that is back is in service, p99", ms(r.Cluster.Back.P99), 2*time.Second)
 		promiseNone(t, "kernels that never noticed", r.Node.Late+r.Cluster.Late)
+	})
+	t.Run("bench:probes", func(t *testing.T) {
+		out := run(t, nil, "go", "tool", "task", "bench:probes")
+		var cpu, most float64
+		_, last, _ := strings.Cut(out, "highest CPU: ")
+		if _, err := fmt.Sscanf(last, "%f %% of a core (target: at most %f)", &cpu, &most); err != nil {
+			t.Fatalf("unexpected output: %v\n%s", err, out)
+		}
+		promise(t, "CPU of path checks with 1,000 nodes in use, share of a core",
+			fmt.Sprintf("at most %g %%", most), fmt.Sprintf("%g %%", cpu), cpu <= most)
 	})
 	for task, what := range map[string]string{"bench": "throughput, of a plain VXLAN device's", "bench:wireguard": "throughput encrypted, of a bare WireGuard tunnel's"} {
 		t.Run(task, func(t *testing.T) {
