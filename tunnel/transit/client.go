@@ -115,7 +115,7 @@ func (c *Client) Configure(cfg *Config) error {
 	if cfg != nil {
 		cfg = &Config{
 			Self: c.self, Relays: cfg.Relays, Peers: slices.Clone(cfg.Peers), Nodes: cfg.Nodes, Guests: cfg.Guests,
-			Services: cfg.Services,
+			Services: cfg.Services, Proxy: cfg.Proxy,
 		}
 		c.endpoints.fill(cfg.Peers)
 	}
@@ -215,9 +215,10 @@ func (c *Client) Changed() <-chan struct{} {
 }
 
 // Dial opens a stream to a peer's service through a transit node. It waits up
-// to 5 s for a link. The caller must run TLS on the stream.
+// to 5 s for a link, plus ten round trips. The caller must run TLS on the stream.
 func (c *Client) Dial(ctx context.Context, target Target) (net.Conn, error) {
-	ctx, cancel := context.WithTimeout(ctx, dialTimeout)
+	rtt := c.Status().Peer(target.Cluster).RTT
+	ctx, cancel := context.WithTimeout(ctx, wire.Extend(dialTimeout, rtt))
 	defer cancel()
 	request := wire.Request{
 		Purpose: wire.ForStream, Cluster: target.Cluster, Service: string(target.Service), Address: target.Address,
@@ -228,7 +229,7 @@ func (c *Client) Dial(ctx context.Context, target Target) (net.Conn, error) {
 			c.awaitLink(ctx, target.Cluster)
 		}
 		relays := c.relaysFor(target.Cluster)
-		conn, err := DialFirst(ctx, relays, func(ctx context.Context, relay Member) (net.Conn, error) {
+		conn, err := wire.DialFirst(ctx, rtt, relays, func(ctx context.Context, relay Member) (net.Conn, error) {
 			key, err := wire.NodeKey(c.self.PrivateKey[:], relay.Key, c.self.Node)
 			if err != nil {
 				return nil, err

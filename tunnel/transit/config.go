@@ -30,6 +30,8 @@ type Config struct {
 	Guests []Guest  `json:"guests,omitempty"`
 	// Services has the addresses (host:port) to which streams may connect.
 	Services map[Service][]string `json:"services,omitempty"`
+	// Proxy is used to dial peers over TCP, unless it is nil.
+	Proxy *Proxy `json:"proxy,omitempty"`
 }
 
 // Self holds the settings that change only with the agent's configuration.

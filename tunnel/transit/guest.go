@@ -10,7 +10,6 @@ import (
 	"sync"
 	"time"
 
-	"causeway/internal/wait/hedge"
 	"causeway/tunnel/transit/internal/wire"
 )
 
@@ -22,16 +21,37 @@ const (
 	// guestAttempts is how often each address is tried, because a load balancer
 	// may still send connections to a dead transit node.
 	guestAttempts = 3
-	// checkTimeout limits Check, and helloInterval is its time between datagrams.
-	checkTimeout  = 3 * time.Second
-	helloInterval = 250 * time.Millisecond
+	// The limits of Check over UDP and over TCP, which needs three round trips,
+	// and its time between datagrams.
+	checkTimeout    = 3 * time.Second
+	checkTCPTimeout = 8 * time.Second
+	helloInterval   = 250 * time.Millisecond
 )
 
 // DialGuest opens a stream to the peering API of the cluster that exposes
 // endpoint (host:port). key is that of one of its Guests.
 func DialGuest(ctx context.Context, endpoint string, key []byte) (net.Conn, error) {
-	return openGuest(ctx, endpoint, key, wire.Request{Purpose: wire.ForStream, Service: string(PeeringAPI)})
+	return openGuest(ctx, endpoint, key, guestRequest)
 }
+
+// DialGuest is the function of the same name, through the proxy if that covers
+// the endpoint.
+func (p *Proxy) DialGuest(ctx context.Context, endpoint string, key []byte) (net.Conn, error) {
+	if !p.Covers(endpoint) {
+		return DialGuest(ctx, endpoint, key)
+	}
+	conn, err := p.Dial(ctx, endpoint)
+	if err != nil {
+		return nil, err
+	}
+	secure, _, err := wire.Open(ctx, conn, wire.GuestKey(key), guestRequest)
+	if err != nil {
+		return nil, fmt.Errorf("transit endpoint %s, through the proxy %s: %w", endpoint, p.URL, err)
+	}
+	return secure, nil
+}
+
+var guestRequest = wire.Request{Purpose: wire.ForStream, Service: string(PeeringAPI)}
 
 func openGuest(ctx context.Context, endpoint string, key []byte, request wire.Request) (net.Conn, error) {
 	addresses, err := Resolve(ctx, endpoint)
@@ -68,26 +88,7 @@ func open(ctx context.Context, address netip.AddrPort, key wire.Key, request wir
 func DialFirst[C any](
 	ctx context.Context, candidates []C, dial func(context.Context, C) (net.Conn, error),
 ) (net.Conn, error) {
-	type result struct {
-		conn net.Conn
-		err  error
-	}
-	results, ok := hedge.First(ctx, candidates, func(ctx context.Context, c C) (result, bool) {
-		conn, err := dial(ctx, c)
-		return result{conn, err}, err == nil
-	}, func(r result) { r.conn.Close() })
-	switch {
-	case ok:
-		return results[len(results)-1].conn, nil
-	case len(results) == 0:
-		return nil, errors.New("no address is known")
-	}
-	for _, r := range results {
-		if _, network := errors.AsType[net.Error](r.err); !network {
-			return nil, r.err
-		}
-	}
-	return nil, results[0].err
+	return wire.DialFirst(ctx, 0, candidates, dial)
 }
 
 // Resolve returns all addresses of an endpoint (host:port).
@@ -112,9 +113,9 @@ func Resolve(ctx context.Context, endpoint string) ([]netip.AddrPort, error) {
 }
 
 // Check tests whether an endpoint accepts a guest's key over TCP and over UDP.
-// It takes at most 3 s. Over UDP, a rejected key looks like a blocked port.
+// It takes at most 8 s. Over UDP, a rejected key looks like a blocked port.
 func Check(ctx context.Context, endpoint string, key []byte) (tcpErr, udpErr error) {
-	ctx, cancel := context.WithTimeout(ctx, checkTimeout)
+	ctx, cancel := context.WithTimeout(ctx, checkTCPTimeout)
 	defer cancel()
 	var udp sync.WaitGroup
 	udp.Go(func() { udpErr = checkUDP(ctx, endpoint, wire.GuestKey(key)) })
@@ -127,6 +128,8 @@ func Check(ctx context.Context, endpoint string, key []byte) (tcpErr, udpErr err
 }
 
 func checkUDP(ctx context.Context, endpoint string, key wire.Key) error {
+	ctx, cancel := context.WithTimeout(ctx, checkTimeout)
+	defer cancel()
 	addresses, err := Resolve(ctx, endpoint)
 	if err != nil {
 		return err

@@ -34,6 +34,11 @@ type PeerStatus struct {
 	Up bool `json:"up"`
 	// Transport carries pod traffic: UDP or TCP. It is empty if not Up.
 	Transport string `json:"transport,omitempty"`
+	// Reason says why that transport is used: one of the Reason constants.
+	Reason string `json:"reason,omitempty"`
+	// UDPLoss is the fraction of packets that UDP loses in its worse direction:
+	// of the last 10 s or, while UDP is avoided, of the last test.
+	UDPLoss float64 `json:"udpLoss,omitempty"`
 	// RTT is the round-trip time to the peer's nearest transit node.
 	RTT time.Duration `json:"rtt,omitempty"`
 	// Via lists the local transit nodes that have a working link.
@@ -48,6 +53,21 @@ type PeerStatus struct {
 	ReceivedBytes uint64       `json:"receivedBytes,omitempty"`
 }
 
+// The values of PeerStatus.Reason.
+const (
+	ReasonPreferred  = "preferred"   // UDP works.
+	ReasonForced     = "forced"      // The peering allows one transport.
+	ReasonUDPDown    = "udp-down"    // No UDP link works.
+	ReasonUDPLoss    = "udp-loss"    // UDP loses far more than TCP.
+	ReasonUDPPoliced = "udp-policed" // UDP's loss rises with its rate.
+	ReasonTCPDown    = "tcp-down"    // UDP is worse, but no TCP link works.
+)
+
+// AvoidsUDP reports whether traffic uses TCP because that was measured to be better.
+func (p PeerStatus) AvoidsUDP() bool {
+	return p.Reason == ReasonUDPLoss || p.Reason == ReasonUDPPoliced
+}
+
 // LinkStatus is the state of one link to a peer's transit node.
 type LinkStatus struct {
 	Transport string `json:"transport"`
@@ -57,6 +77,10 @@ type LinkStatus struct {
 	// end as seen from here: often a load balancer or NAT router.
 	Remote  string `json:"remote"`
 	Address string `json:"address"`
+	// Proxied is true if Address is that of an HTTP proxy.
+	Proxied bool `json:"proxied,omitempty"`
+	// Connections is the number of working connections of a TCP link for pod traffic.
+	Connections int `json:"connections,omitempty"`
 	// Dialed is true if this node opened the link.
 	Dialed        bool          `json:"dialed,omitempty"`
 	Up            bool          `json:"up"`

@@ -20,6 +20,13 @@ const Delay = 100 * time.Millisecond
 // first success if ok. Attempts still running at that point are canceled and
 // awaited. If they succeed anyway, discard gets their results, unless it is nil.
 func First[C, R any](ctx context.Context, candidates []C, try func(context.Context, C) (R, bool), discard func(R)) (results []R, ok bool) {
+	return FirstAfter(ctx, Delay, candidates, try, discard)
+}
+
+// FirstAfter is First with another head start.
+func FirstAfter[C, R any](
+	ctx context.Context, delay time.Duration, candidates []C, try func(context.Context, C) (R, bool), discard func(R),
+) (results []R, ok bool) {
 	type outcome struct {
 		index  int
 		result R
@@ -37,7 +44,7 @@ func First[C, R any](ctx context.Context, candidates []C, try func(context.Conte
 				result, ok := try(ctx, candidates[index])
 				outcomes <- outcome{index, result, ok}
 			}()
-			next, running, headStart = next+1, running+1, time.After(Delay)
+			next, running, headStart = next+1, running+1, time.After(delay)
 		}
 		select {
 		case <-headStart:

@@ -62,7 +62,7 @@ func (g *acceptor) serve(listener net.Listener) {
 			defer conn.Close()
 			defer context.AfterFunc(g.hub.ctx, func() { conn.Close() })()
 			if secure := a.authenticate(); secure != nil {
-				g.handle(secure, a.grant, a.from)
+				g.handle(secure, a)
 			}
 		})
 		// In a flood, this loop could otherwise evict a connection before its
@@ -83,6 +83,9 @@ type handshakeConn struct {
 	queue *admissionQueue // nil once the key is proved
 	entry *pendingConn
 	grant *grant
+	// admitted is when the ServerHello was allowed, one round trip before the
+	// handshake ends.
+	admitted time.Time
 }
 
 // enter moves the connection to a queue, and reports whether there was room.
@@ -146,6 +149,7 @@ func (a *handshakeConn) admit(hello *tls.ClientHelloInfo) (*tls.Config, error) {
 		a.conn.Close() // The dialer would report an alert as a rejected key.
 		return nil, err
 	}
+	a.admitted = time.Now()
 	return a.grant.listener()
 }
 
@@ -194,9 +198,9 @@ func (m *metered) Read(b []byte) (int, error) {
 	return n, err
 }
 
-func (g *acceptor) handle(conn *tls.Conn, by *grant, from netip.AddrPort) {
-	h := g.hub
-	request, err := readRequest(conn)
+func (g *acceptor) handle(conn *tls.Conn, a *handshakeConn) {
+	h, by, rtt := g.hub, a.grant, time.Since(a.admitted)
+	request, err := readRequest(conn, rtt)
 	if err != nil {
 		return
 	}
@@ -204,7 +208,9 @@ func (g *acceptor) handle(conn *tls.Conn, by *grant, from netip.AddrPort) {
 	case *peer:
 		k, ok := map[string]kind{wire.ForData: overTCP, wire.ForControl: forStreams}[request.Purpose]
 		if ok && h.respond(conn, nil) {
-			owner.serveTLS(newPath(k, by, request.Greeting, from, false, h.drops), conn)
+			link := newPath(k, by, request.Greeting, a.from, false, h.drops)
+			link.handshakeRTT = rtt
+			owner.serveTLS(link, conn, a.conn)
 		}
 	case *member:
 		h.splice(by.ctx, conn, func(ctx context.Context) (net.Conn, error) { return h.dialPeer(ctx, request) })

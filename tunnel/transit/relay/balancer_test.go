@@ -8,6 +8,7 @@ import (
 	"net/netip"
 	"sync"
 	"testing"
+	"time"
 )
 
 // balancer is a load balancer with SNAT that picks a random backend for each
@@ -22,6 +23,12 @@ type balancer struct {
 	conns    []net.Conn
 	closed   bool
 	blockUDP bool
+	// refuseTCP closes new connections.
+	refuseTCP bool
+	// udpLoss is the fraction of datagrams to drop, and delay is added in each
+	// direction to the flows and connections that start later.
+	udpLoss float64
+	delay   time.Duration
 	// silent has the backends whose traffic is dropped, as if they had lost power.
 	silent map[netip.AddrPort]bool
 	// captured has the first datagrams to the backends.
@@ -75,7 +82,8 @@ func (b *balancer) expire() {
 
 func (b *balancer) passes(backend net.Addr) (ok bool) {
 	b.change(func() {
-		ok = !b.silent[netip.MustParseAddrPort(backend.String())] && !(b.blockUDP && backend.Network() == "udp")
+		lost := backend.Network() == "udp" && (b.blockUDP || rand.Float64() < b.udpLoss)
+		ok = !b.silent[netip.MustParseAddrPort(backend.String())] && !lost
 	})
 	return ok
 }
@@ -89,6 +97,26 @@ func (b *balancer) dial(network string) (conn net.Conn, err error) {
 		})
 	}
 	return conn, err
+}
+
+// delayed returns a write function that takes effect after the balancer's delay.
+func (b *balancer) delayed(write func([]byte) (int, error)) func([]byte) (int, error) {
+	var delay time.Duration
+	if b.change(func() { delay = b.delay }); delay == 0 {
+		return write
+	}
+	previous := make(chan struct{})
+	close(previous)
+	return func(p []byte) (int, error) {
+		p, before, done := bytes.Clone(p), previous, make(chan struct{})
+		previous = done
+		time.AfterFunc(delay, func() {
+			defer close(done)
+			<-before
+			_, _ = write(p)
+		})
+		return len(p), nil
+	}
 }
 
 func (b *balancer) serveUDP() {
@@ -113,7 +141,7 @@ func (b *balancer) serveUDP() {
 					b.captured = append(b.captured, captured{flow, bytes.Clone(buf[:n])})
 				}
 			})
-			_, _ = flow.Write(buf[:n])
+			_, _ = b.delayed(flow.Write)(buf[:n])
 		}
 	}
 }
@@ -123,6 +151,11 @@ func (b *balancer) serveTCP(listener net.Listener) {
 		front, err := listener.Accept()
 		if err != nil {
 			return
+		}
+		var refuse bool
+		if b.change(func() { refuse = b.refuseTCP }); refuse {
+			front.Close()
+			continue
 		}
 		back, err := b.dial("tcp")
 		if err != nil {
@@ -140,6 +173,7 @@ func (b *balancer) serveTCP(listener net.Listener) {
 }
 
 func (b *balancer) copy(from net.Conn, backend net.Addr, write func([]byte) (int, error)) {
+	write = b.delayed(write)
 	for buf := make([]byte, 1<<16); ; {
 		n, err := from.Read(buf)
 		if err != nil {

@@ -2,8 +2,11 @@ package relay
 
 import (
 	"context"
+	"crypto/tls"
+	"errors"
 	"fmt"
 	"math/rand/v2"
+	"net"
 	"net/netip"
 	"slices"
 	"sync"
@@ -17,9 +20,13 @@ import (
 const (
 	// maxAttempts limits a dialer's concurrent lookups and connection attempts.
 	maxAttempts = 64
-	// Timeouts of a DNS lookup or TLS link, and of a hello.
+	// Timeouts of a DNS lookup, a TCP handshake or a nearby TLS handshake, and of
+	// a hello.
 	connectTimeout = 5 * time.Second
 	helloTimeout   = 2 * time.Second
+	// deniedDelay is the time between rounds while a proxy denies access. It logs
+	// each attempt, and may lock the account.
+	deniedDelay = 10 * time.Second
 )
 
 // dialer keeps a link of one kind to each of a peer's transit nodes. Behind a
@@ -59,23 +66,27 @@ func outageRedialDelay(k kind, outage time.Duration) time.Duration {
 	return 500 * time.Millisecond
 }
 
-// count returns how many transit nodes lack a link with the preferred key, and
+// count returns how many paths with the preferred key are missing, and
 // whether there is a link with any key.
 func (d *dialer) count() (lacking int, linked bool) {
 	s := d.peer.settings.Load()
 	if len(s.addresses) == 0 || len(s.keys) == 0 || !s.allows(d.kind) {
 		return 0, false
 	}
-	met := make([]wire.NodeID, 0, transit.MaxRelays)
+	type place struct {
+		hub  wire.NodeID
+		lane int
+	}
+	met := make([]place, 0, transit.MaxRelays*tcpConnections)
 	for _, link := range *d.peer.links.Load() {
 		if link.dialed && link.kind == d.kind && link.viable() {
 			linked = true
-			if link.grant == s.keys[0] && !slices.Contains(met, link.id) {
-				met = append(met, link.id)
+			if at := (place{link.id, link.lane}); link.grant == s.keys[0] && !slices.Contains(met, at) {
+				met = append(met, at)
 			}
 		}
 	}
-	return min(max(int(d.peer.relays.Load()), 1), transit.MaxRelays) - len(met), linked
+	return min(max(int(d.peer.relays.Load()), 1), transit.MaxRelays)*d.kind.lanes() - len(met), linked
 }
 
 func (d *dialer) tick() {
@@ -108,11 +119,17 @@ func (d *dialer) run() {
 				g = s.keys[round%len(s.keys)]
 			}
 			for _, endpoint := range s.addresses {
-				d.attempt(&attempts, func() error { return d.dialAll(&attempts, endpoint, g) })
+				d.attempt(&attempts, func() error { return d.dialAll(&attempts, endpoint, s.proxy, g) })
 			}
 			pause := redialDelay(round, linked)
 			if !lost.IsZero() {
 				pause = min(pause, outageRedialDelay(d.kind, time.Since(lost)))
+			}
+			if linked { // Earlier attempts may still be on their way.
+				pause = max(pause, d.peer.roundTrip()/2)
+			}
+			if d.denied() {
+				pause = deniedDelay
 			}
 			// Hubs that redial in step would always meet the same node behind a
 			// round-robin load balancer.
@@ -126,6 +143,13 @@ func (d *dialer) run() {
 			return
 		}
 	}
+}
+
+// denied reports whether the last attempt failed at a proxy's access control.
+func (d *dialer) denied() bool {
+	failure := d.failure.Load()
+	return failure != nil && errors.Is(*failure, transit.ErrProxyDenied) &&
+		len(d.peer.settings.Load().addresses) == 1 // Another address may be allowed.
 }
 
 // attempt runs f in the background, so that an address that hangs delays
@@ -144,23 +168,31 @@ func (d *dialer) attempt(attempts *sync.WaitGroup, f func() error) {
 	})
 }
 
-// dialAll resolves an endpoint anew and dials each of its addresses.
-func (d *dialer) dialAll(attempts *sync.WaitGroup, endpoint string, g *grant) error {
-	ctx, cancel := context.WithTimeout(g.ctx, connectTimeout)
-	defer cancel()
-	addresses, err := transit.Resolve(ctx, endpoint)
-	dial := d.dialTLS
-	if d.kind == overUDP {
-		dial = d.dialUDP
-	}
-	for _, address := range addresses {
+// dialAll resolves an endpoint anew and dials each of its addresses. A proxy
+// resolves the name itself: its clients often have no DNS for the internet.
+func (d *dialer) dialAll(attempts *sync.WaitGroup, endpoint string, proxy *transit.Proxy, g *grant) error {
+	start := func(dial func() error) {
 		d.attempt(attempts, func() error {
-			if err := dial(address, g); err != nil {
+			if err := dial(); err != nil {
 				return fmt.Errorf("%s: %w", endpoint, err)
 			}
 			d.failure.Store(nil)
 			return nil
 		})
+	}
+	if d.kind != overUDP && proxy.Covers(endpoint) {
+		start(func() error { return d.dialTLS(endpoint, proxy, g) })
+		return nil
+	}
+	ctx, cancel := context.WithTimeout(g.ctx, connectTimeout)
+	defer cancel()
+	addresses, err := transit.Resolve(ctx, endpoint)
+	for _, address := range addresses {
+		if d.kind == overUDP {
+			start(func() error { return d.dialUDP(address, g) })
+		} else {
+			start(func() error { return d.dialTLS(address.String(), nil, g) })
+		}
 	}
 	return err
 }
@@ -193,22 +225,34 @@ func (d *dialer) dialUDP(address netip.AddrPort, g *grant) error {
 	return nil
 }
 
-func (d *dialer) dialTLS(address netip.AddrPort, g *grant) error {
-	h := d.peer.hub
+// dialTLS opens a link to an address, through a proxy unless that is nil.
+func (d *dialer) dialTLS(address string, proxy *transit.Proxy, g *grant) error {
+	h, began := d.peer.hub, time.Now()
 	ctx, cancel := context.WithTimeout(g.ctx, connectTimeout)
 	defer cancel()
-	raw, err := wire.NewDialer().DialContext(ctx, "tcp", address.String())
+	raw, err := proxy.Dial(ctx, address)
 	if err != nil {
 		return err
+	}
+	stream := raw
+	if secure, ok := raw.(*tls.Conn); ok { // to an HTTPS proxy
+		raw = secure.NetConn()
+	} else {
+		stream = unscheduled(raw)
 	}
 	request := wire.Request{Greeting: h.greeting(), Purpose: wire.ForData}
 	if d.kind == forStreams {
 		request.Purpose = wire.ForControl
 	}
-	conn, remote, err := wire.Open(ctx, &corkable{Conn: unscheduled(raw)}, g.key, request)
+	connected := time.Now()
+	ctx, cancel = context.WithTimeout(g.ctx, wire.Extend(connectTimeout, max(connected.Sub(began), d.peer.roundTrip())))
+	defer cancel()
+	conn, remote, err := wire.Open(ctx, &corkable{Conn: stream}, g.key, request)
 	if err != nil {
 		return err
 	}
-	h.tasks.Go(func() { d.peer.serveTLS(newPath(d.kind, g, remote, address, true, h.drops), conn) })
+	link := newPath(d.kind, g, remote, unmapped(raw.RemoteAddr().(*net.TCPAddr).AddrPort()), true, h.drops)
+	link.handshakeRTT, link.proxied = time.Since(connected)/2, proxy != nil
+	h.tasks.Go(func() { d.peer.serveTLS(link, conn, raw) })
 	return nil
 }

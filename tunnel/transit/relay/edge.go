@@ -157,7 +157,7 @@ func (e *edge) tick(now time.Time) {
 		if p == nil {
 			continue
 		}
-		if _, silent := p.state(); silent > closeAfter {
+		if p.expired() {
 			p.close()
 		}
 		if !p.closed() && p.tick(now, interval) {

@@ -23,7 +23,7 @@ const (
 	// upAfter is how many responses without a gap bring a path back, so that a
 	// lossy one does not keep attracting traffic.
 	upAfter = 4
-	// closeAfter is how many ticks a path may be silent before it is closed.
+	// closeAfter is how many ticks a nearby path may be silent before it is closed.
 	closeAfter = 100
 )
 
@@ -35,17 +35,22 @@ type health struct {
 	lastResponse atomic.Int64
 	// used is set if the path has carried traffic since the last probe.
 	used atomic.Bool
+	// retransmits is true for a path over TCP, on which a lost packet delays the
+	// responses behind it by a round trip or more.
+	retransmits bool
 
 	mu sync.Mutex
 	// probes holds the recent probes. Their random tokens make a response prove
 	// that the other end receives at the path's address.
-	probes      [64]probe
+	probes      [256]probe
 	sent        uint64
 	last        time.Time
 	waiting     bool
 	missedTicks int // ticks since the first unanswered probe
 	needed      int // responses until the path is up again
-	rtt         time.Duration
+	// rtt follows the fastest recent responses, and jitter is the mean delay of
+	// the others.
+	rtt, jitter time.Duration
 }
 
 type probe struct {
@@ -66,7 +71,11 @@ func (h *health) tick(now time.Time, interval time.Duration) bool {
 	if h.waiting {
 		h.missedTicks++
 	}
-	late := h.missedTicks - int(2*h.rtt/tick)
+	allowed := 2*h.rtt + min(4*h.jitter, 2*h.rtt)
+	if h.retransmits {
+		allowed += 2 * h.rtt
+	}
+	late := h.missedTicks - int(allowed/tick)
 	if h.rtt > 0 && (late >= downAfter || h.needed > 0 && late >= 2) {
 		h.up.Store(false)
 		h.needed = upAfter
@@ -79,8 +88,9 @@ func (h *health) tick(now time.Time, interval time.Duration) bool {
 
 // degraded reports whether a path that is still up has missed responses.
 func (h *health) degraded() bool {
-	rtt, silent := h.state()
-	return h.up.Load() && silent > 1+int(rtt/tick)
+	h.mu.Lock()
+	defer h.mu.Unlock()
+	return h.up.Load() && h.missedTicks > 1+int((h.rtt+min(2*h.jitter, h.rtt))/tick)
 }
 
 // probe records a probe and returns its token.
@@ -103,18 +113,31 @@ func (h *health) recordResponse(now time.Time, token uint64) {
 	if p.token != token || p.at.IsZero() {
 		return
 	}
-	sample := max(now.Sub(p.at), time.Microsecond)
-	if h.rtt == 0 || sample < h.rtt {
-		h.rtt = sample // A stall must not slow down detection for long.
-	} else {
-		h.rtt += (sample - h.rtt) / 8
-	}
+	h.smooth(now.Sub(p.at))
 	*p = probe{}
 	h.waiting, h.missedTicks, h.needed = false, 0, max(h.needed-1, 0)
 	h.lastResponse.Store(clock(now))
 	if h.needed == 0 {
 		h.up.Store(true)
 	}
+}
+
+// recordRTT records a round trip that was measured without a probe.
+func (h *health) recordRTT(sample time.Duration) {
+	h.mu.Lock()
+	defer h.mu.Unlock()
+	h.smooth(sample)
+}
+
+// smooth needs mu.
+func (h *health) smooth(sample time.Duration) {
+	sample = max(sample, time.Microsecond)
+	if h.rtt == 0 || sample < h.rtt {
+		h.rtt = sample // A stall must not slow down detection for long.
+	} else {
+		h.rtt += (sample - h.rtt) / 8
+	}
+	h.jitter += (sample - h.rtt - h.jitter) / 8
 }
 
 // state returns the smoothed RTT and the number of silent ticks.

@@ -1,6 +1,7 @@
 package relay
 
 import (
+	"math/rand/v2"
 	"testing"
 	"time"
 )
@@ -52,6 +53,39 @@ func TestGuessedResponsesDoNotCount(t *testing.T) {
 	for _, guess := range []uint64{0, token + 1, token ^ 1<<40} {
 		if h.recordResponse(now, guess); h.up.Load() {
 			t.Errorf("the token %x counts for %x", guess, token)
+		}
+	}
+}
+
+// A distant path with jitter and 5% loss in each direction stays up while idle.
+func TestDistantLossyPathStaysUp(t *testing.T) {
+	for _, overTCP := range []bool{false, true} {
+		h, now, random := &health{retransmits: overTCP}, time.Now(), rand.New(rand.NewPCG(1, 1))
+		due, last, wasUp := map[int][]uint64{}, 0, false
+		for i := range int(time.Hour / tick) {
+			now = now.Add(tick)
+			if h.tick(now, idleProbe) {
+				token, at := h.probe(now), i+12+random.IntN(9) // 600 to 1,000 ms
+				switch lost := random.Float64() < 0.1; {
+				case lost && !overTCP:
+					at = 0
+				case lost && random.Float64() < 0.1:
+					at += 36
+				case lost:
+					at += 18
+				}
+				if overTCP {
+					at = max(at, last)
+				}
+				due[at], last = append(due[at], token), at
+			}
+			for _, token := range due[i] {
+				h.recordResponse(now, token)
+			}
+			if wasUp && !h.up.Load() {
+				t.Fatalf("with TCP %t, the path is down after %s", overTCP, time.Duration(i)*tick)
+			}
+			wasUp = h.up.Load()
 		}
 	}
 }

@@ -139,7 +139,7 @@ func (h *hub) configure(cfg *transit.Config) error {
 	}
 	h.tables.Store(now)
 	for i, p := range now.peers {
-		p.configure(cfg.Peers[i])
+		p.configure(cfg.Peers[i], cfg.Proxy)
 	}
 	for _, p := range before.peers {
 		if now.byID[p.id] != p {
@@ -186,7 +186,7 @@ func (h *hub) tick(now time.Time) {
 	t, changed := h.tables.Load(), false
 	reaches := make([]byte, 0, len(t.peers)*reachSize)
 	for _, p := range t.peers {
-		before := p.class
+		before := p.reach.class
 		r := p.tick(now)
 		reaches, changed = appendReach(reaches, p.id, r), changed || r.class != before
 	}

@@ -43,6 +43,7 @@ type cluster struct {
 	peers    map[*cluster]*transit.Peer
 	guests   []transit.Guest
 	services map[transit.Service][]string
+	proxy    *transit.Proxy
 }
 
 func must(t testing.TB, err error) {
@@ -144,7 +145,7 @@ func (n *node) exposed() netip.AddrPort { return netip.AddrPortFrom(n.self.Addre
 
 func (n *node) config() *transit.Config {
 	c := n.cluster
-	cfg := &transit.Config{Guests: c.guests, Services: c.services}
+	cfg := &transit.Config{Guests: c.guests, Services: c.services, Proxy: c.proxy}
 	for i, m := range c.nodes {
 		member := transit.Member{
 			Name: m.self.Node, Key: m.client.PublicKey(),

@@ -1,9 +1,11 @@
 package relay
 
 import (
+	"cmp"
 	"context"
 	"encoding/binary"
 	"errors"
+	"math/rand/v2"
 	"net/netip"
 	"sync/atomic"
 	"syscall"
@@ -52,12 +54,21 @@ type path struct {
 	drops   *drops
 	carrier carrier    // nil on a link for streams
 	streams *multiplex // nil on other paths
+	// handshakeRTT stands in for the RTT until a probe has measured it.
+	handshakeRTT time.Duration
+	// proxied is true if address is that of an HTTP proxy.
+	proxied bool
+	// A TCP link has several connections, each of which is a path. lane numbers
+	// those that this hub has dialed, and seed spreads node pairs over them.
+	lane int
+	seed uint64
 
 	// ctx ends when the path is closed or its key is removed.
 	ctx    context.Context
 	cancel context.CancelFunc
 
 	health
+	meter meter
 	// lastProbe is the time of the last probe received, as from clock.
 	lastProbe      atomic.Int64
 	sent, received atomic.Uint64
@@ -71,10 +82,27 @@ func newPath(k kind, g *grant, remote wire.Greeting, address netip.AddrPort, dia
 	}
 	p.ctx, p.cancel = context.WithCancel(g.ctx)
 	p.lastProbe.Store(clock(p.since))
+	if k == overTCP {
+		p.retransmits, p.seed = true, rand.Uint64()
+	}
 	return p
 }
 
 func (p *path) closed() bool { return p.ctx.Err() != nil }
+
+func (p *path) working() bool { return p.up.Load() && !p.closed() }
+
+// roundTrip returns the RTT, or an estimate.
+func (p *path) roundTrip() time.Duration {
+	rtt, _ := p.state()
+	return cmp.Or(rtt, p.handshakeRTT)
+}
+
+// expired reports whether the path has been silent for long enough to close it.
+func (p *path) expired() bool {
+	_, silent := p.state()
+	return time.Duration(silent)*tick > wire.Extend(closeAfter*tick, p.roundTrip())
+}
 
 // close notifies the other end, so that it moves its traffic at once.
 func (p *path) close() {
@@ -84,10 +112,18 @@ func (p *path) close() {
 	p.cancel()
 }
 
+func (p *path) send(h wire.Header, run wire.Run) error {
+	err := p.carrier.send(h, run)
+	if err == nil {
+		p.meter.out.add(h.Kind, run)
+	}
+	return err
+}
+
 // forward sends WireGuard datagrams, and reports whether it could.
 func (p *path) forward(h wire.Header, run wire.Run) bool {
 	mark(&p.used)
-	err := p.carrier.send(h, run)
+	err := p.send(h, run)
 	switch {
 	case err == nil:
 		p.sent.Add(uint64(len(run.Bytes)))
@@ -108,7 +144,7 @@ func mark(flag *atomic.Bool) {
 
 // signal sends a frame of the protocol itself. Probes detect its loss.
 func (p *path) signal(k wire.Kind, payload []byte) {
-	_ = p.carrier.send(wire.Header{Kind: k}, wire.Single(payload))
+	_ = p.send(wire.Header{Kind: k}, wire.Single(payload))
 }
 
 func (p *path) ping(now time.Time, body []byte) {
@@ -128,6 +164,7 @@ func (p *path) pong(ping wire.Run, body []byte) []byte {
 
 // deliver passes authenticated frames to the owner.
 func (p *path) deliver(h wire.Header, run wire.Run) {
+	defer p.meter.in.add(h.Kind, run) // A ping's counts do not include itself.
 	switch payload := payloadOf(run); {
 	case h.HasDatagram():
 		p.received.Add(uint64(len(run.Bytes)))
@@ -151,11 +188,13 @@ type rank struct {
 	// class is 0 for a path that is down. If all are, the one that responded last
 	// is still better than none.
 	class class
-	order uint64
+	// order ranks the hubs, and connection those of a TCP link to one hub.
+	order, connection uint64
 }
 
 func (r rank) above(other rank) bool {
-	return r.class > other.class || r.class == other.class && r.order > other.order
+	return cmp.Or(cmp.Compare(r.class, other.class), cmp.Compare(r.order, other.order),
+		cmp.Compare(r.connection, other.connection)) > 0
 }
 
 // class is the quality of a path to a peer.
@@ -163,6 +202,7 @@ type class uint8
 
 const (
 	classDown class = iota
+	classAvoidedUDP
 	classTCP
 	classUDP
 )
@@ -171,15 +211,20 @@ const (
 // path that ends at the node near saves a hop. The others get node pairs by
 // rendezvous hashing, so a failure moves only the pairs of the failed path.
 func (p *path) rank(h wire.Header, c class, near wire.NodeID) rank {
-	switch {
-	case !p.up.Load():
-		return rank{classDown, uint64(p.lastResponse.Load())}
-	case p.id == near:
-		return rank{c, 1<<64 - 1}
+	if !p.up.Load() {
+		return rank{class: classDown, order: uint64(p.lastResponse.Load())}
 	}
-	x := uint64(h.Src+h.Dst) ^ uint64(p.id)
+	pair := uint64(h.Src + h.Dst)
+	r := rank{c, mix(pair ^ uint64(p.id)), mix(pair ^ p.seed)}
+	if p.id == near {
+		r.order = 1<<64 - 1
+	}
+	return r
+}
+
+func mix(x uint64) uint64 {
 	x = (x ^ x>>32) * 0x9e3779b97f4a7c15
-	return rank{c, (x ^ x>>29) * 0xbf58476d1ce4e5b9}
+	return (x ^ x>>29) * 0xbf58476d1ce4e5b9
 }
 
 // viable reports whether a path works, or may still turn out to. Otherwise its
@@ -192,7 +237,7 @@ func (p *path) viable() bool {
 	case p.kind == forStreams || p.up.Load():
 		return true
 	case rtt == 0 || p.kind == overTCP:
-		return silent < 3*downAfter
+		return silent < 3*downAfter+int(8*p.roundTrip()/tick)
 	}
 	return false
 }

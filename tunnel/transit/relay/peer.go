@@ -3,6 +3,7 @@ package relay
 import (
 	"cmp"
 	"context"
+	"reflect"
 	"slices"
 	"sync"
 	"sync/atomic"
@@ -12,9 +13,23 @@ import (
 	"causeway/tunnel/transit/internal/wire"
 )
 
-// maxLinks bounds a peer's links: each kind, in both directions, to the maximum
-// number of transit nodes, with room for replacements.
-const maxLinks = 128
+// tcpConnections is the number of connections of a TCP link. A lost segment then
+// stalls only some of the node pairs, and each has its own congestion window. A
+// pair stays on one: WireGuard hides its flows, so they cannot be spread without
+// reordering them.
+const tcpConnections = 4
+
+// maxLinks bounds a peer's paths: those of each kind, in both directions, to the
+// maximum number of transit nodes, and a replacement for each.
+const maxLinks = 2 * 2 * transit.MaxRelays * (tcpConnections + 2)
+
+// lanes returns the number of paths that make up a link.
+func (k kind) lanes() int {
+	if k == overTCP {
+		return tcpConnections
+	}
+	return 1
+}
 
 // peer is a hub's links to one cluster.
 type peer struct {
@@ -29,6 +44,9 @@ type peer struct {
 	dialers  [kinds]*dialer
 	// relays is the number of transit nodes that the peer reports.
 	relays atomic.Int32
+	// rtt is that of the best link, or of the last one.
+	rtt      atomic.Int64
+	selector selector
 
 	// mu serializes changes of links, which is replaced, not modified.
 	mu    sync.Mutex
@@ -39,13 +57,14 @@ type peer struct {
 	sent, received atomic.Uint64
 	streams        atomic.Int64
 	// These are as of the last tick, and only for the hub's ticker.
-	class  class
+	reach  reach
 	busyAt time.Time
 }
 
 type settings struct {
 	addresses []string
 	transport string
+	proxy     *transit.Proxy
 	// keys are for dialing, preferred first.
 	keys []*grant
 }
@@ -60,6 +79,7 @@ func newPeer(h *hub, cfg transit.Peer) *peer {
 	p.ctx, p.cancel = context.WithCancel(h.ctx)
 	p.settings.Store(&settings{})
 	p.links.Store(new([]*path))
+	p.selector.announced.Store(&wire.PingBody{})
 	for k := range kinds {
 		p.dialers[k] = &dialer{
 			peer: p, kind: k, changed: make(chan struct{}, 1), slots: make(chan struct{}, maxAttempts),
@@ -69,15 +89,15 @@ func newPeer(h *hub, cfg transit.Peer) *peer {
 	return p
 }
 
-func (p *peer) configure(cfg transit.Peer) {
-	now := &settings{addresses: cfg.Addresses, transport: cfg.Transport}
+func (p *peer) configure(cfg transit.Peer, proxy *transit.Proxy) {
+	now := &settings{addresses: cfg.Addresses, transport: cfg.Transport, proxy: proxy}
 	for _, secret := range cfg.Keys {
 		now.keys = append(now.keys, p.dialKeys.findOrCreate(p.ctx, wire.LinkKey(secret, p.hub.self.Cluster), p))
 	}
 	before := p.settings.Swap(now)
 	p.dialKeys.replace(now.keys)
 	if before.transport != now.transport || !slices.Equal(before.addresses, now.addresses) ||
-		!slices.Equal(before.keys, now.keys) {
+		!slices.Equal(before.keys, now.keys) || !reflect.DeepEqual(before.proxy, now.proxy) {
 		for _, d := range p.dialers {
 			wake(d.changed)
 		}
@@ -102,9 +122,12 @@ func (p *peer) attach(link *path) bool {
 		p.hub.drops.add(dropOverLimit, 1)
 		return false
 	}
-	if !s.allows(link.kind) || slices.ContainsFunc(links, func(l *path) bool {
+	for slices.ContainsFunc(links, func(l *path) bool {
 		return duplicates(l, link) && l.viable() && (l.grant == link.grant || slices.Index(s.keys, l.grant) == 0)
 	}) {
+		link.lane++
+	}
+	if !s.allows(link.kind) || link.lane >= link.kind.lanes() {
 		return false
 	}
 	links = append(slices.Clip(links), link)
@@ -115,18 +138,48 @@ func (p *peer) attach(link *path) bool {
 	return true
 }
 
-// duplicates reports whether this hub dialed two links of one kind to one node.
-func duplicates(a, b *path) bool { return a.dialed && b.dialed && a.kind == b.kind && a.id == b.id }
+// duplicates reports whether this hub dialed two paths for the same place in a link.
+func duplicates(a, b *path) bool { return a.dialed && sameLink(a, b) && a.lane == b.lane }
 
-func (p *peer) ping(link *path, now time.Time) { link.ping(now, []byte{p.hub.greeting().Relays}) }
+func sameLink(a, b *path) bool { return a.dialed == b.dialed && a.kind == b.kind && a.id == b.id }
+
+func (p *peer) roundTrip() time.Duration { return time.Duration(p.rtt.Load()) }
+
+func (p *peer) ping(link *path, now time.Time) {
+	if tcp, ok := link.carrier.(*tcpCarrier); ok {
+		tcp.socket.refresh(now, link.roundTrip())
+	}
+	body := *p.selector.announced.Load()
+	body.Relays, body.Sent = p.hub.greeting().Relays, link.meter.out.load()
+	link.ping(now, wire.Encode(body))
+}
+
+// pong responds to a ping, with counts if the ping has them.
+func (p *peer) pong(link *path, run wire.Run) {
+	var response []byte
+	payload := payloadOf(run)
+	if ping, ok := wire.Decode[wire.PingBody](payload[min(tokenSize, len(payload)):]); ok {
+		link.meter.heard.Store(&ping)
+		pong := wire.PongBody{Sent: ping.Sent, Received: link.meter.in.load(), Bytes: uint32(link.received.Load())}
+		if tcp, ok := link.carrier.(*tcpCarrier); ok {
+			pong.Gaps = tcp.socket.refresh(time.Now(), link.roundTrip())
+		}
+		response = wire.Encode(pong)
+	}
+	if body := link.pong(run, response); len(body) > 0 {
+		p.relays.Store(int32(body[0]))
+	}
+}
 
 // receive stamps frames with the cluster that the link's key belongs to, so a
 // peer cannot pose as another.
 func (p *peer) receive(link *path, h wire.Header, run wire.Run) {
 	switch h.Kind {
 	case wire.Ping:
-		if body := link.pong(run, nil); len(body) > 0 {
-			p.relays.Store(int32(body[0]))
+		p.pong(link, run)
+	case wire.Pong:
+		if pong, ok := wire.Decode[wire.PongBody](payloadOf(run)[tokenSize:]); ok {
+			link.meter.record(pong, link.up.Load())
 		}
 	case wire.Data:
 		h.Peer = p.id
@@ -135,11 +188,14 @@ func (p *peer) receive(link *path, h wire.Header, run wire.Run) {
 	}
 }
 
-func classOf(link *path) class {
-	if link.kind == overUDP {
-		return classUDP
+func (p *peer) classOf(link *path) class {
+	switch {
+	case link.kind != overUDP:
+		return classTCP
+	case p.selector.avoidUDP.Load():
+		return classAvoidedUDP
 	}
-	return classTCP
+	return classUDP
 }
 
 func (p *peer) send(h wire.Header, run wire.Run) {
@@ -150,7 +206,7 @@ func (p *peer) send(h wire.Header, run wire.Run) {
 		if link.kind == forStreams || link.closed() {
 			continue
 		}
-		if r := link.rank(h, classOf(link), h.Dst); r.above(top) {
+		if r := link.rank(h, p.classOf(link), h.Dst); r.above(top) {
 			best, top = link, r
 		}
 	}
@@ -169,44 +225,51 @@ func (p *peer) tick(now time.Time) (best reach) {
 	if p.busy.Swap(false) {
 		p.busyAt = now
 	}
-	doubt := slices.ContainsFunc(links, (*path).degraded)
+	doubt, news := slices.ContainsFunc(links, (*path).degraded), p.selectTransport(now, links)
 	for i, link := range links {
 		if link.kind == forStreams || link.closed() {
 			continue
 		}
-		interval := idleProbe
-		switch {
-		case doubt: // The others may have failed as well.
-			interval = tick
-		case classOf(link) >= p.class && now.Sub(p.busyAt) < busyFor:
-			interval = standbyProbe
-		}
-		due := link.tick(now, interval)
-		rtt, silent := link.state()
-		replaced := slices.ContainsFunc(links[i+1:], func(l *path) bool {
-			return duplicates(l, link) && l.up.Load() && !l.closed()
-		})
-		if silent > closeAfter || replaced || !s.allows(link.kind) {
+		due := link.tick(now, p.probeInterval(link, now, doubt))
+		replaced := slices.ContainsFunc(links[i+1:], func(l *path) bool { return duplicates(l, link) && l.working() })
+		if link.expired() || replaced || !s.allows(link.kind) {
 			link.close()
 			continue
 		}
-		if due {
+		if due || news {
 			p.ping(link, now)
 		}
-		if c := classOf(link); link.up.Load() && (c > best.class || c == best.class && rtt < best.rtt) {
-			best = reach{c, rtt}
+		if r := (reach{class: p.classOf(link), rtt: link.roundTrip()}); link.up.Load() && r.better(best) {
+			best = r
 		}
 	}
 	p.dropClosed()
 	for _, d := range p.dialers {
 		d.tick()
 	}
-	if best.class != p.class {
-		p.hub.log.Info("the path to a peer changed",
-			"peer", p.cluster, "transport", cmp.Or(best.class.transport(), "none"))
+	if transport := best.class.transport(); transport != p.reach.class.transport() {
+		p.hub.log.Info("the path to a peer changed", "peer", p.cluster, "transport", cmp.Or(transport, "none"))
 	}
-	p.class = best.class
+	if best.class != classDown {
+		p.rtt.Store(int64(best.rtt))
+	}
+	best.udp = p.selector.quality
+	p.reach = best
 	return best
+}
+
+// probeInterval returns the time between probes of a link without traffic. doubt
+// is true if another has missed a response.
+func (p *peer) probeInterval(link *path, now time.Time, doubt bool) time.Duration {
+	switch {
+	case slices.Contains(p.selector.testLinks[:], link):
+		return tick
+	case doubt: // This one may have failed as well.
+		return max(tick, p.roundTrip()/4)
+	case p.classOf(link) >= p.reach.class && now.Sub(p.busyAt) < busyFor:
+		return standbyProbe
+	}
+	return idleProbe
 }
 
 func (p *peer) dropClosed() {

@@ -66,6 +66,7 @@ type dialing struct {
 	hello  *wire.Handshake
 	grant  *grant
 	to     netip.AddrPort
+	began  time.Time
 	opened chan *path
 }
 
@@ -279,7 +280,8 @@ func (p *port) add(g *grant, hello, welcome *wire.Handshake, t tuple, dialed boo
 func (p *port) dial(ctx context.Context, g *grant, to netip.AddrPort) (*path, error) {
 	p.mu.Lock()
 	d := &dialing{
-		hello: wire.NewHello(g.key, p.freeIndex(), p.greeting()), grant: g, to: to, opened: make(chan *path, 1),
+		hello: wire.NewHello(g.key, p.freeIndex(), p.greeting()), grant: g, to: to,
+		began: time.Now(), opened: make(chan *path, 1),
 	}
 	p.dials[d.hello.Index()] = d
 	p.mu.Unlock()
@@ -310,5 +312,7 @@ func (p *port) handleWelcome(welcome *wire.Handshake, from tuple) {
 		return
 	}
 	delete(p.dials, welcome.Answers())
-	d.opened <- p.add(d.grant, d.hello, welcome, tuple{remote: d.to}, true).path
+	opened := p.add(d.grant, d.hello, welcome, tuple{remote: d.to}, true).path
+	opened.handshakeRTT = time.Since(d.began)
+	d.opened <- opened
 }

@@ -3,7 +3,10 @@ package relay
 import (
 	"encoding/binary"
 	"math"
+	"slices"
 	"time"
+
+	"causeway/tunnel/transit/internal/wire"
 )
 
 // reach is how well a transit node reaches one peer. It reports that to the
@@ -11,16 +14,32 @@ import (
 type reach struct {
 	class class
 	rtt   time.Duration
+	udp   quality
+}
+
+func (r reach) better(other reach) bool {
+	return r.class > other.class || r.class == other.class && r.rtt < other.rtt
 }
 
 const (
-	// reachSize is the encoded size: cluster ID, class and RTT.
+	// reachSize is the size of an entry: cluster ID, class and RTT.
 	reachSize = 4
 	rttUnit   = 100 * time.Microsecond
+	// qualityFlag marks an entry with a verdict and a loss instead. It precedes
+	// the peer's main entry, which replaces it in release f73770f6.
+	qualityFlag = 0x80
 )
 
+// encodedClasses has the classes in the order of their numbers. Release f73770f6
+// takes the last for classUDP.
+var encodedClasses = []class{classDown, classTCP, classUDP, classAvoidedUDP}
+
 func appendReach(b []byte, peer uint8, r reach) []byte {
-	return binary.BigEndian.AppendUint16(append(b, peer, byte(r.class)), uint16(min(r.rtt/rttUnit, math.MaxUint16)))
+	if r.udp != (quality{}) {
+		b = binary.BigEndian.AppendUint16(append(b, peer, qualityFlag|byte(r.udp.verdict)), uint16(r.udp.loss))
+	}
+	b = append(b, peer, byte(slices.Index(encodedClasses, r.class)))
+	return binary.BigEndian.AppendUint16(b, uint16(min(r.rtt/rttUnit, math.MaxUint16)))
 }
 
 // reaches is indexed by cluster ID.
@@ -29,7 +48,12 @@ type reaches [256]reach
 func parseReaches(b []byte) *reaches {
 	var all reaches
 	for ; len(b) >= reachSize; b = b[reachSize:] {
-		all[b[0]] = reach{min(class(b[1]), classUDP), time.Duration(binary.BigEndian.Uint16(b[2:])) * rttUnit}
+		r, value := &all[b[0]], binary.BigEndian.Uint16(b[2:])
+		if b[1]&qualityFlag != 0 {
+			r.udp = quality{min(verdict(b[1]&^qualityFlag), udpPoliced), wire.Fraction(value)}
+		} else {
+			r.class, r.rtt = encodedClasses[min(int(b[1]), len(encodedClasses)-1)], time.Duration(value)*rttUnit
+		}
 	}
 	return &all
 }

@@ -7,7 +7,36 @@ import (
 	"causeway/tunnel/transit"
 )
 
-func (c class) transport() string { return [...]string{"", transit.TCP, transit.UDP}[c] }
+func (c class) transport() string {
+	return [...]string{classAvoidedUDP: transit.UDP, classTCP: transit.TCP, classUDP: transit.UDP}[c]
+}
+
+// describe explains a verdict.
+func (q quality) describe() string {
+	if q.verdict == udpPoliced {
+		return fmt.Sprintf("UDP is rate-limited: it lost %.0f%% of packets at a rate that TCP carried", 100*q.loss.Float())
+	}
+	return fmt.Sprintf("UDP lost %.0f%% of packets at a rate that TCP carried", 100*q.loss.Float())
+}
+
+// explain says why a working path has its transport.
+func explain(status *transit.PeerStatus, best class, udp quality, forced bool) {
+	status.UDPLoss = udp.loss.Float()
+	switch {
+	case forced:
+		status.Reason = transit.ReasonForced
+	case best == classUDP:
+		status.Reason = transit.ReasonPreferred
+	case best == classAvoidedUDP:
+		status.Reason = transit.ReasonTCPDown
+	case udp.verdict == udpLossy:
+		status.Reason, status.Error = transit.ReasonUDPLoss, udp.describe()
+	case udp.verdict == udpPoliced:
+		status.Reason, status.Error = transit.ReasonUDPPoliced, udp.describe()
+	default:
+		status.Reason = transit.ReasonUDPDown
+	}
+}
 
 // status describes the transit nodes, and each peer as reached through them.
 func (e *edge) status(peers []transit.Peer) (relays []transit.RelayStatus, paths []transit.PeerStatus) {
@@ -21,7 +50,7 @@ func (e *edge) status(peers []transit.Peer) (relays []transit.RelayStatus, paths
 		relays = append(relays, status)
 	}
 	for _, peer := range peers {
-		status, best := transit.PeerStatus{Cluster: peer.Cluster}, reach{}
+		status, best, udp := transit.PeerStatus{Cluster: peer.Cluster}, reach{}, quality{}
 		for i, u := range uplinks {
 			r := u.reaches.Load()[peer.ID]
 			if !relays[i].Up || r.class == classDown {
@@ -29,13 +58,14 @@ func (e *edge) status(peers []transit.Peer) (relays []transit.RelayStatus, paths
 			}
 			r.rtt += relays[i].RTT
 			status.Via = append(status.Via, u.relay.Name)
-			if r.class > best.class || r.class == best.class && r.rtt < best.rtt {
+			if udp = udp.worse(r.udp); r.better(best) {
 				best = r
 			}
 		}
 		status.Up, status.Transport, status.RTT = best.class != classDown, best.class.transport(), best.rtt
 		switch {
 		case status.Up:
+			explain(&status, best.class, udp, peer.Transport != "")
 		case len(relays) == 0:
 			status.Error = "this cluster has no transit node"
 		case !slices.ContainsFunc(relays, func(r transit.RelayStatus) bool { return r.Up }):
@@ -54,24 +84,44 @@ func (p *peer) describe(status *transit.PeerStatus) {
 	status.SentBytes, status.ReceivedBytes = p.sent.Load(), p.received.Load()
 	status.Streams = p.multiplexed()
 	var up [kinds]bool
+	var firsts []*path // the first path of each link
 	for _, link := range *p.links.Load() {
 		if link.closed() {
 			continue
 		}
-		rtt, _ := link.state()
-		s := transit.LinkStatus{
-			Transport: classOf(link).transport(), Control: link.kind == forStreams, Remote: link.remote.Node,
-			Address: link.address.String(),
-			Dialed:  link.dialed, Up: link.kind == forStreams || link.up.Load(), RTT: rtt, Since: link.since,
-			SentBytes: link.sent.Load(), ReceivedBytes: link.received.Load(),
+		// Only a TCP link has several paths.
+		i := slices.IndexFunc(firsts, func(l *path) bool { return link.kind == overTCP && sameLink(l, link) })
+		if i < 0 {
+			i, firsts = len(firsts), append(firsts, link)
+			status.Links = append(status.Links, transit.LinkStatus{
+				Transport: p.classOf(link).transport(), Control: link.kind == forStreams, Remote: link.remote.Node,
+				Address: link.address.String(), Proxied: link.proxied, Dialed: link.dialed, Since: link.since,
+			})
 		}
-		status.Links, up[link.kind] = append(status.Links, s), up[link.kind] || s.Up
+		link.addTo(&status.Links[i])
+		up[link.kind] = up[link.kind] || status.Links[i].Up
 	}
 	switch {
 	case !up[forStreams]:
 		status.Error = p.noLinkReason(forStreams)
+	case status.Error != "" && status.Up: // It is avoided, and may fail under a test.
 	case !up[overUDP] && p.settings.Load().allows(overUDP):
 		status.Error = p.noLinkReason(overUDP)
+	}
+}
+
+// addTo adds a path to the status of its link.
+func (p *path) addTo(s *transit.LinkStatus) {
+	s.SentBytes += p.sent.Load()
+	s.ReceivedBytes += p.received.Load()
+	if p.kind != forStreams && !p.up.Load() {
+		return
+	}
+	if rtt := p.roundTrip(); !s.Up || rtt < s.RTT {
+		s.Up, s.RTT = true, rtt
+	}
+	if p.kind == overTCP {
+		s.Connections++
 	}
 }
 

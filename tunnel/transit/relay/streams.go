@@ -21,43 +21,38 @@ import (
 // maxStreams limits the streams that a peer has open through one transit node.
 const maxStreams = 4096
 
-// multiplex carries the streams of a link.
-type multiplex = yamux.Session
-
-func multiplexConfig() *yamux.Config {
-	config := yamux.DefaultConfig()
-	config.KeepAliveInterval, config.ConnectionWriteTimeout = idleProbe, closeAfter*tick
-	config.StreamCloseTimeout, config.LogOutput = 10*time.Second, io.Discard
-	return config
-}
-
 func unmapped(a netip.AddrPort) netip.AddrPort { return netip.AddrPortFrom(a.Addr().Unmap(), a.Port()) }
 
-// serveTLS runs a link on an authenticated connection until either closes.
-func (p *peer) serveTLS(link *path, conn *tls.Conn) {
+// serveTLS runs a link on an authenticated connection until either closes. raw
+// is the TCP connection below conn.
+func (p *peer) serveTLS(link *path, conn *tls.Conn, raw net.Conn) {
 	defer link.cancel()
+	// Closing a TLS connection instead could block on its last message.
+	context.AfterFunc(link.ctx, func() { raw.Close() })
+	socket := newTCPSocket(raw, p.hub.agent)
 	if link.kind == overTCP {
-		if carrier := carryOverTLS(link, conn); p.attach(link) {
+		if carrier := carryOverTLS(link, conn, socket); p.attach(link) {
 			carrier.run()
 		}
 		return
 	}
-	context.AfterFunc(link.ctx, func() { conn.NetConn().Close() })
 	start := yamux.Server
 	if link.dialed {
 		start = yamux.Client
 	}
 	var err error
-	if link.streams, err = start(conn, multiplexConfig()); err != nil || !p.attach(link) {
+	watched := &watchedConn{Conn: conn}
+	if link.streams, err = start(watched, multiplexConfig(link.handshakeRTT)); err != nil || !p.attach(link) {
 		return
 	}
+	p.hub.tasks.Go(func() { link.keepAlive(watched, socket.refresh) })
 	for {
 		stream, err := link.streams.Accept()
 		// Rejected streams take memory until the peer closes them.
 		if err != nil || p.multiplexed() > 3*maxStreams {
 			return
 		}
-		p.hub.tasks.Go(func() { p.serveStream(link.ctx, stream) })
+		p.hub.tasks.Go(func() { p.serveStream(link, stream) })
 	}
 }
 
@@ -71,7 +66,7 @@ func (p *peer) multiplexed() (n int) {
 	return n
 }
 
-func (p *peer) serveStream(ctx context.Context, stream net.Conn) {
+func (p *peer) serveStream(link *path, stream net.Conn) {
 	defer stream.Close()
 	defer p.streams.Add(-1)
 	if p.streams.Add(1) > maxStreams {
@@ -79,15 +74,15 @@ func (p *peer) serveStream(ctx context.Context, stream net.Conn) {
 		p.hub.respond(stream, fmt.Errorf("the limit of %d streams is reached", maxStreams))
 		return
 	}
-	if request, err := readRequest(stream); err == nil {
-		p.hub.splice(ctx, stream, func(ctx context.Context) (net.Conn, error) {
+	if request, err := readRequest(stream, link.roundTrip()); err == nil {
+		p.hub.splice(link.ctx, stream, func(ctx context.Context) (net.Conn, error) {
 			return p.hub.dialService(ctx, request)
 		})
 	}
 }
 
-func readRequest(conn net.Conn) (request wire.Request, err error) {
-	if err := conn.SetReadDeadline(time.Now().Add(connectTimeout)); err != nil {
+func readRequest(conn net.Conn, rtt time.Duration) (request wire.Request, err error) {
+	if err := conn.SetReadDeadline(time.Now().Add(wire.Extend(connectTimeout, rtt))); err != nil {
 		return request, err
 	}
 	if err := wire.ReadMessage(conn, &request); err != nil {
@@ -109,16 +104,14 @@ func (h *hub) respond(conn net.Conn, failure error) bool {
 // splice responds to a stream request, and then copies between conn and the
 // dialed connection until either closes or ctx is done.
 func (h *hub) splice(ctx context.Context, conn net.Conn, dial func(context.Context) (net.Conn, error)) {
-	dialing, cancel := context.WithTimeout(ctx, connectTimeout)
-	other, err := dial(dialing)
-	cancel()
+	other, err := dial(ctx)
 	if err == nil {
 		defer other.Close()
 	}
 	if !h.respond(conn, err) {
 		return
 	}
-	ctx, cancel = context.WithCancel(ctx)
+	ctx, cancel := context.WithCancel(ctx)
 	defer cancel()
 	var copies sync.WaitGroup
 	for _, ends := range [][2]net.Conn{{conn, other}, {other, conn}} {
@@ -145,6 +138,8 @@ func (h *hub) dialService(ctx context.Context, request wire.Request) (net.Conn, 
 	if i := slices.Index(addresses, request.Address); i > 0 {
 		addresses[0], addresses[i] = addresses[i], addresses[0]
 	}
+	ctx, cancel := context.WithTimeout(ctx, connectTimeout)
+	defer cancel()
 	conn, err := transit.DialFirst(ctx, addresses, func(ctx context.Context, address string) (net.Conn, error) {
 		return (&net.Dialer{KeepAliveConfig: wire.KeepAlive}).DialContext(ctx, "tcp", address)
 	})
@@ -165,7 +160,10 @@ func (h *hub) dialPeer(ctx context.Context, request wire.Request) (net.Conn, err
 		return nil, fmt.Errorf("transit node %s has no link: %s", h.self.Node, p.noLinkReason(forStreams))
 	}
 	onward := wire.Request{Purpose: wire.ForStream, Service: request.Service, Address: request.Address}
-	return transit.DialFirst(ctx, links, func(ctx context.Context, link *path) (net.Conn, error) {
+	rtt := links[0].roundTrip()
+	ctx, cancel := context.WithTimeout(ctx, wire.Extend(connectTimeout, rtt))
+	defer cancel()
+	return wire.DialFirst(ctx, rtt, links, func(ctx context.Context, link *path) (net.Conn, error) {
 		stream, err := link.streams.Open()
 		if err != nil {
 			return nil, err

@@ -1,7 +1,6 @@
 package relay
 
 import (
-	"context"
 	"crypto/tls"
 	"errors"
 	"net"
@@ -13,20 +12,19 @@ import (
 )
 
 // Limits of a TCP link's queue. Dropping early tells the pods' own TCP to slow
-// down, and a long queue would only add latency.
+// down, and a long queue would only add latency. Data may wait for maxQueueDelay
+// plus the round trip that it takes to recover a lost segment.
 const (
 	maxQueuedBytes   = 4 << 20
 	maxQueuedRecords = 1024
 	maxQueueDelay    = 100 * time.Millisecond
-	// writeSize is the number of bytes batched into one system call.
-	writeSize = 128 << 10
 )
 
 var errQueueFull = errors.New("the link's queue is full")
 
 type record struct {
 	bytes  []byte
-	frames int
+	frames int // 0 for padding, which is never dropped
 	queued time.Time
 }
 
@@ -36,22 +34,23 @@ var records = sync.Pool{New: func() any { return new(record) }}
 type tcpCarrier struct {
 	path          *path
 	conn          *tls.Conn
+	socket        *tcpSocket
 	data, signals chan *record
 	queued        atomic.Int64 // bytes in data
 }
 
 // carryOverTLS makes conn, which must be on a corkable, the carrier of a path.
-func carryOverTLS(p *path, conn *tls.Conn) *tcpCarrier {
-	c := &tcpCarrier{path: p, conn: conn, data: make(chan *record, maxQueuedRecords), signals: make(chan *record, 16)}
+func carryOverTLS(p *path, conn *tls.Conn, socket *tcpSocket) *tcpCarrier {
+	c := &tcpCarrier{
+		path: p, conn: conn, socket: socket, data: make(chan *record, maxQueuedRecords), signals: make(chan *record, 64),
+	}
 	p.carrier = c
-	// Closing the TLS connection instead could block on its last message.
-	context.AfterFunc(p.ctx, func() { conn.NetConn().Close() })
 	return c
 }
 
 func (c *tcpCarrier) send(h wire.Header, run wire.Run) error {
 	queue, size := c.signals, int64(0)
-	if h.HasDatagram() {
+	if h.HasDatagram() || h.Kind == wire.Padding {
 		queue, size = c.data, int64(len(run.Bytes))
 		if c.queued.Load() > maxQueuedBytes {
 			return errQueueFull
@@ -59,6 +58,9 @@ func (c *tcpCarrier) send(h wire.Header, run wire.Run) error {
 	}
 	r := records.Get().(*record)
 	r.bytes, r.frames, r.queued = wire.AppendRecord(r.bytes[:0], h, run), run.Len(), time.Now()
+	if h.Kind == wire.Padding {
+		r.frames = 0
+	}
 	if size > 0 {
 		size = int64(len(r.bytes))
 	}
@@ -93,8 +95,8 @@ func (c *tcpCarrier) run() {
 
 // write waits for a record, and sends it with those that are queued behind it.
 func (c *tcpCarrier) write() error {
-	cork := c.conn.NetConn().(*corkable)
-	for written := 0; written == 0 || written < writeSize && len(c.signals)+len(c.data) > 0; {
+	cork, batch := c.conn.NetConn().(*corkable), int(c.socket.unsent.Load())
+	for written := 0; written == 0 || written < batch && len(c.signals)+len(c.data) > 0; {
 		r := c.next()
 		if r == nil {
 			return net.ErrClosed
@@ -121,7 +123,8 @@ func (c *tcpCarrier) next() *record {
 			return r
 		case r := <-c.data:
 			c.queued.Add(-int64(len(r.bytes)))
-			if len(c.data) == 0 || time.Since(r.queued) <= maxQueueDelay {
+			waited := time.Since(r.queued) - maxQueueDelay
+			if len(c.data) == 0 || r.frames == 0 || waited <= 0 || waited <= c.path.roundTrip() {
 				return r
 			}
 			c.path.drops.add(dropCongested, r.frames)

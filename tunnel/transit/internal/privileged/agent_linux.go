@@ -25,15 +25,17 @@ type Agent struct {
 	binds  chan request
 	queued chan struct{}
 
-	mu    sync.Mutex
-	small []syscall.RawConn // the sockets that wait for large buffers
+	mu      sync.Mutex
+	pending []request // those without a result, which wait for an agent
 }
 
 type request struct {
-	socket syscall.RawConn
-	port   uint16
-	result chan error
+	socket  syscall.RawConn
+	message string
+	result  chan error
 }
+
+const buffersRequest, bbrRequest = "\x00\x00", "b"
 
 // NewAgent returns an Agent, whose requests wait for Run.
 func NewAgent() *Agent { return &Agent{binds: make(chan request), queued: make(chan struct{}, 1)} }
@@ -42,7 +44,7 @@ func NewAgent() *Agent { return &Agent{binds: make(chan request), queued: make(c
 func (a *Agent) Bind(socket syscall.RawConn, port uint16) error {
 	ctx, cancel := context.WithTimeout(context.Background(), bindTimeout)
 	defer cancel()
-	r := request{socket, port, make(chan error, 1)}
+	r := request{socket, string(binary.BigEndian.AppendUint16(nil, port)), make(chan error, 1)}
 	for binds := a.binds; ; binds = nil {
 		select {
 		case binds <- r:
@@ -57,21 +59,30 @@ func (a *Agent) Bind(socket syscall.RawConn, port uint16) error {
 // EnlargeBuffers has a UDP socket's buffers enlarged as soon as an agent is
 // connected. It does not block.
 func (a *Agent) EnlargeBuffers(socket syscall.RawConn) {
+	a.enqueue(request{socket: socket, message: buffersRequest})
+}
+
+// UseBBR does the same for a TCP socket's congestion control.
+func (a *Agent) UseBBR(socket syscall.RawConn) {
+	a.enqueue(request{socket: socket, message: bbrRequest})
+}
+
+func (a *Agent) enqueue(r request) {
 	a.mu.Lock()
 	defer a.mu.Unlock()
-	closed := func(s syscall.RawConn) bool { return s.Control(func(uintptr) {}) != nil }
-	a.small = append(slices.DeleteFunc(a.small, closed), socket)
+	closed := func(r request) bool { return r.socket.Control(func(uintptr) {}) != nil }
+	a.pending = append(slices.DeleteFunc(a.pending, closed), r)
 	select {
 	case a.queued <- struct{}{}:
 	default:
 	}
 }
 
-func (a *Agent) takeSmall() (sockets []syscall.RawConn) {
+func (a *Agent) takePending() (requests []request) {
 	a.mu.Lock()
 	defer a.mu.Unlock()
-	sockets, a.small = a.small, nil
-	return sockets
+	requests, a.pending = a.pending, nil
+	return requests
 }
 
 // Run sends requests on an agent's connection until that ends or ctx is done,
@@ -88,12 +99,12 @@ func (a *Agent) Run(ctx context.Context, conn *net.UnixConn) {
 	for ctx.Err() == nil {
 		select {
 		case r := <-a.binds:
-			r.result <- s.call(r.socket, r.port)
+			r.result <- s.call(r)
 		case <-a.queued:
-			for _, socket := range a.takeSmall() {
-				if errors.Is(s.call(socket, 0), errDisconnected) {
+			for _, r := range a.takePending() {
+				if errors.Is(s.call(r), errDisconnected) {
 					cancel()
-					a.EnlargeBuffers(socket) // for the next agent
+					a.enqueue(r) // for the next agent
 				}
 			}
 		case <-ctx.Done():
@@ -123,10 +134,10 @@ func (s session) readResponses() {
 	}
 }
 
-func (s session) call(socket syscall.RawConn, port uint16) error {
+func (s session) call(r request) error {
 	var failed error
-	if err := socket.Control(func(fd uintptr) {
-		_, _, failed = s.conn.WriteMsgUnix(binary.BigEndian.AppendUint16(nil, port), unix.UnixRights(int(fd)), nil)
+	if err := r.socket.Control(func(fd uintptr) {
+		_, _, failed = s.conn.WriteMsgUnix([]byte(r.message), unix.UnixRights(int(fd)), nil)
 	}); err != nil {
 		return err
 	}

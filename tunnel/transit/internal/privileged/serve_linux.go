@@ -28,7 +28,11 @@ func Serve(ctx context.Context, dir string, allowed []netip.AddrPort) error {
 	for request, control := make([]byte, 2), make([]byte, unix.CmsgSpace(4)); ; {
 		n, controlSize, _, _, err := conn.(*net.UnixConn).ReadMsgUnix(request, control)
 		fds, failure := receivedFDs(control[:max(controlSize, 0)]), error(unix.EINVAL)
-		if n == len(request) && len(fds) == 1 {
+		switch {
+		case len(fds) != 1:
+		case n == len(bbrRequest):
+			failure = UseBBR(fds[0])
+		case n == len(request):
 			failure = handleRequest(fds[0], binary.BigEndian.Uint16(request), allowed)
 		}
 		for _, fd := range fds {
@@ -94,4 +98,10 @@ func EnlargeBuffers(fd int) (err error) {
 		}
 	}
 	return err
+}
+
+// UseBBR sets a TCP socket's congestion control. It takes CAP_NET_ADMIN to load
+// the module, or if net.ipv4.tcp_allowed_congestion_control lacks BBR.
+func UseBBR(fd int) error {
+	return unix.SetsockoptString(fd, unix.IPPROTO_TCP, unix.TCP_CONGESTION, "bbr")
 }

@@ -27,6 +27,7 @@ const (
 	Pong
 	Reach // A transit node's links have changed.
 	Close
+	Padding // Test traffic, only for a hub that has sent a PongBody.
 )
 
 // HeaderSize is the size of a frame without its payload.
@@ -63,7 +64,7 @@ func Parse(frame []byte) (h Header, session uint32, ok bool) {
 		Kind: Kind(frame[0]), Peer: frame[atPeer], SrcSlot: frame[atSrcSlot], DstSlot: frame[atDstSlot],
 		Src: NodeID(binary.BigEndian.Uint64(frame[atSrc:])), Dst: NodeID(binary.BigEndian.Uint64(frame[atDst:])),
 	}
-	if h.Kind < Data || h.Kind > Close || h.SrcSlot > 1 || h.DstSlot > 1 {
+	if h.Kind < Data || h.Kind > Padding || h.SrcSlot > 1 || h.DstSlot > 1 {
 		return Header{}, 0, false
 	}
 	return h, binary.BigEndian.Uint32(frame[atSession:]), true
