@@ -191,6 +191,17 @@ type TransitConfig struct {
 	// UDP port on the loopback interface to which WireGuard sends packets for
 	// transit peers. Default 7972.
 	ForwardPort uint16 `json:"forwardPort,omitempty"`
+	// HTTP proxy for TCP connections to peers' transit ports, as http://HOST:PORT
+	// or https://HOST:PORT. It must allow CONNECT to them. Default: none.
+	Proxy string `json:"proxy,omitempty"`
+	// Comma-separated domains, IP addresses and CIDRs to dial without the proxy,
+	// as in NO_PROXY. Default: none.
+	NoProxy string `json:"noProxy,omitempty"`
+	// File with USER:PASSWORD for the proxy's basic authentication. Changes take
+	// effect within 15 s. Default: none.
+	ProxyCredentialsFile string `json:"proxyCredentialsFile,omitempty"`
+	// PEM file with the CA of an HTTPS proxy. Default: the system's CAs.
+	ProxyCAFile string `json:"proxyCAFile,omitempty"`
 	// The cgroup v2 directory for the transit process. Default: "transit" next to
 	// encryption.cgroup if that is set, otherwise the agent's cgroup.
 	Cgroup string `json:"cgroup,omitempty"`

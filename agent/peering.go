@@ -75,8 +75,8 @@ func (p *peeringPart) config(address netip.AddrPort, node *peering.NodeConfig) p
 		Store: p.store.etcd, StoreEndpoints: c.Peering.StoreEndpoints, Resolve: p.store.resolveEndpoints,
 		Address: address, Endpoints: p.endpoints, Known: p.endpointsOf, Exposure: p.exposure,
 		TransitEndpoints: c.Peering.TransitEndpoints, DialTransit: p.transit.dial,
-		TransitChanged: p.transit.client.Kick,
-		Administer:     p.administer, Aliases: c.Peering.Aliases, Networks: p.networks,
+		TransitChanged: p.transit.client.Kick, TransitProxy: c.Transit.loadProxy,
+		Administer: p.administer, Aliases: c.Peering.Aliases, Networks: p.networks,
 		Ring:  member.Ring,
 		Adopt: member.AdoptRing,
 		Verify: func(ctx context.Context, peer peering.Peer, wait bool, report func(peering.Check)) error {

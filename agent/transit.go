@@ -79,7 +79,7 @@ func (c *Config) setTransitDefaults() {
 	}
 }
 
-// checkTransit rejects ports that the agent would bind twice.
+// checkTransit rejects ports that the agent would bind twice, and an invalid proxy.
 func (c *Config) checkTransit() error {
 	used := map[uint16]string{
 		c.Node.VXLANPort: "node.vxlanPort", c.Gossip.Port: "gossip.port", c.Gossip.MeshPort: "gossip.meshPort",
@@ -95,5 +95,5 @@ func (c *Config) checkTransit() error {
 		}
 		used[port] = "transit." + names[i]
 	}
-	return nil
+	return c.Transit.checkProxy()
 }

@@ -58,7 +58,9 @@ func transitResult(peer peering.Peer, own []string, status transit.PeerStatus) c
 	case status.Up:
 		t.detail = fmt.Sprintf("%s via %s, RTT %s", transportName(status.Transport), strings.Join(status.Via, ", "),
 			status.RTT.Round(10*time.Microsecond))
-		if lacksUDP(peer, status) && direction != "" {
+		if status.AvoidsUDP() {
+			t.detail += "; " + status.Error
+		} else if lacksUDP(peer, status) && direction != "" {
 			t.detail += "; for more throughput, allow UDP " + direction
 		}
 		return t

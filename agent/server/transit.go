@@ -17,6 +17,12 @@ var (
 	metricTransitUp = describe("transit_up",
 		"1 if pod traffic to a transit peer uses this transport. Both are 0 while no link works.",
 		"cluster", "transport")
+	metricTransitReason = describe("transit_transport_reason",
+		"1 for why a transit peer has its transport: preferred, forced, udp-down, udp-loss, udp-policed or tcp-down.",
+		"cluster", "reason")
+	metricTransitLoss = describe("transit_udp_loss_ratio",
+		"Fraction of packets lost over UDP to or from a transit peer. While UDP is avoided, that of its last test.",
+		"cluster")
 	metricTransitNodes = describe("transit_nodes", "The cluster's transit nodes, by whether this node reaches them.",
 		"state")
 	metricTransitLinks = describe("transit_links",
@@ -82,7 +88,15 @@ func addTransitProblems(s *api.Status) {
 			len(silent), len(s.Transit.Relays), strings.Join(silent, ", ")))
 	}
 	for _, p := range s.Transit.Peers {
-		if p.Up && p.Transport == transit.TCP && p.Error != "" {
+		switch {
+		case p.AvoidsUDP():
+			s.AddDegraded(api.ProblemTransitDegraded,
+				fmt.Sprintf("traffic to cluster %s uses TCP: %s", p.Cluster, p.Error))
+		case p.Reason == transit.ReasonTCPDown:
+			s.AddDegraded(api.ProblemTransitDegraded, fmt.Sprintf(
+				"traffic to cluster %s uses UDP, which lost %.0f%% of packets, because no TCP link works",
+				p.Cluster, 100*p.UDPLoss))
+		case p.Up && p.Transport == transit.TCP && p.Error != "":
 			s.AddDegraded(api.ProblemTransitDegraded,
 				fmt.Sprintf("traffic to cluster %s uses TCP, which is slower than UDP: %s", p.Cluster, p.Error))
 		}
@@ -100,6 +114,10 @@ func (e emitter) transit(s *api.Status) {
 		}
 		for _, transport := range transports {
 			e.flag(metricTransitUp, p.Transit.Up && p.Transit.Transport == transport, p.Name, transport)
+		}
+		if p.Transit.Reason != "" {
+			e.gauge(metricTransitReason, 1, p.Name, p.Transit.Reason)
+			e.gauge(metricTransitLoss, p.Transit.UDPLoss, p.Name)
 		}
 	}
 	if s.Transit == nil {

@@ -16,6 +16,7 @@ import (
 	"causeway/clustermesh/internal/nodelink"
 	"causeway/identity"
 	"causeway/kvstore"
+	"causeway/tunnel/transit"
 )
 
 const (
@@ -242,6 +243,7 @@ func (c *agentClient) describedBy(ctx context.Context, d Description) *localClus
 	s.Cluster = func() identity.ClusterInfo { return d.Cluster }
 	s.Endpoints = func() []string { return d.Endpoints }
 	s.Exposure, s.TransitEndpoints = func(context.Context) Exposure { return d.Exposure }, d.Exposure.Transit
+	s.TransitProxy = func() *transit.Proxy { return d.TransitProxy }
 	s.Ring = func() gossip.Ring { return d.Ring }
 	s.Adopt = func(ctx context.Context, keys [][]byte) error {
 		return c.call(ctx, methodAdopt, keys, into(&d.Ring))

@@ -230,6 +230,11 @@ func (p prober) probeStore(ctx context.Context, of side, report func(Check)) err
 func (p prober) probeTransit(ctx context.Context, endpoints []string, report func(Check)) error {
 	open := func(ctx context.Context, endpoint string, report func(Check)) (net.Conn, error) {
 		p := p.probe(endpoint, nil, report)
+		if proxy, err := p.network.proxyFor(ctx, endpoint); err != nil {
+			return nil, err
+		} else if proxy != nil {
+			return p.connectThrough(ctx, proxy)
+		}
 		host, port, _ := net.SplitHostPort(endpoint) // validated by parseSide
 		addresses, err := p.resolve(ctx, host)
 		if err != nil {
@@ -300,6 +305,10 @@ func causeOf(check string, err error) string {
 	switch {
 	case errors.Is(err, context.Canceled):
 		return ""
+	case errors.Is(err, transit.ErrProxyDenied): // The error has the fix.
+		return ""
+	case errors.Is(err, transit.ErrProxy):
+		return "check transit.proxy, and that the proxy can reach this address"
 	case check == CheckName:
 		return "the name does not resolve: use an IP address, or a name that this node's DNS resolves"
 	case errors.Is(err, transit.ErrRejected):

@@ -18,6 +18,7 @@ import (
 	"causeway/clustermesh/gossip"
 	"causeway/clustermesh/internal/nodelink"
 	"causeway/identity"
+	"causeway/tunnel/transit"
 )
 
 // The methods of the service Local. A request is one JSON value, and a response
@@ -56,6 +57,7 @@ type Description struct {
 	Endpoints      []string             `json:"endpoints"`
 	Ring           gossip.Ring          `json:"ring"`
 	Exposure       Exposure             `json:"exposure"`
+	TransitProxy   *transit.Proxy       `json:"transitProxy,omitempty"`
 
 	// NodeConfig.Describe sets only the following.
 
@@ -189,7 +191,7 @@ func agentMethods(local *localCluster, auth *nodelink.Authenticator, client *pee
 			d := local.Node.Describe(ctx)
 			d.Mesh, d.Cluster, d.Aliases, d.Requires = local.Mesh, local.Cluster(), local.Aliases, local.Requires
 			d.Endpoints, d.Ring = local.ownEndpoints(), local.Ring()
-			d.Exposure = local.ownExposure(ctx)
+			d.Exposure, d.TransitProxy = local.ownExposure(ctx), local.transitProxy()
 			if d.StoreEndpoints, err = local.ownStoreEndpoints(ctx); err == nil {
 				send(d)
 			}

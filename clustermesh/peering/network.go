@@ -25,6 +25,8 @@ type network struct {
 	dialGuest func(ctx context.Context, endpoint string, key []byte) (net.Conn, error)
 	// estimates holds an *rtt.Estimate for each cluster.
 	estimates sync.Map
+	// describe is that of the role.
+	describe func(ctx context.Context) (*localCluster, error)
 }
 
 func (n *network) dialTCP(ctx context.Context, address string) (net.Conn, error) {
@@ -77,7 +79,8 @@ func (n *network) enterAsGuest(
 			last = err
 		}
 		_, unresolved := errors.AsType[*net.DNSError](err)
-		if silent || unresolved || errors.Is(err, syscall.ENETUNREACH) || !wait.Sleep(ctx, delay) {
+		hopeless := unresolved || errors.Is(err, syscall.ENETUNREACH) || errors.Is(err, transit.ErrProxyDenied)
+		if silent || hopeless || !wait.Sleep(ctx, delay) {
 			return nil, last
 		}
 	}

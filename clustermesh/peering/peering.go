@@ -21,6 +21,7 @@ import (
 	"causeway/identity"
 	"causeway/identity/pki"
 	"causeway/kvstore"
+	"causeway/tunnel/transit"
 )
 
 // Protocol is the peering API version. Clusters with different versions reject
@@ -255,6 +256,8 @@ type Config struct {
 	// DialTransit opens a stream to ServiceStore or ServiceAPI of a transit peer,
 	// preferably to the server at address.
 	DialTransit func(ctx context.Context, cluster, service, address string) (net.Conn, error)
+	// TransitProxy, if not nil, returns the HTTP proxy for peers' transit ports, or nil.
+	TransitProxy func() *transit.Proxy
 	// Known returns additional candidate addresses (host:port) for a peer's
 	// API, taken from its node entries in etcd.
 	Known func(cluster string) []string

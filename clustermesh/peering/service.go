@@ -14,7 +14,6 @@ import (
 	"causeway/identity"
 	"causeway/identity/pki"
 	"causeway/kvstore"
-	"causeway/tunnel/transit"
 )
 
 // Service serves the peering API on a node and runs locally requested peering
@@ -61,7 +60,8 @@ func newService(cfg Config, r role) *Service {
 	}
 	s := &Service{Config: cfg, role: r}
 	c := &s.Config // callers may still set fields before Run
-	s.network = &network{Config: c, dial: kvstore.NewDialer().DialContext, dialGuest: transit.DialGuest}
+	s.network = &network{Config: c, dial: kvstore.NewDialer().DialContext, describe: r.describe}
+	s.network.dialGuest = s.network.openGuest
 	s.auth = &nodelink.Authenticator{
 		Self: c.Self, Credentials: r.credentials, LookupNode: r.lookupNode,
 		Follows: func(cluster, user string) bool { return c.Follows != nil && c.Follows(cluster, user) },

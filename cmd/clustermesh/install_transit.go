@@ -20,7 +20,7 @@ func (i *podInstallFlags) addTransit(flags *pflag.FlagSet) {
 		case "nodeport":
 			o.Transit.Service = install.TransitNodePort
 		case "off":
-			o.Transit = install.Transit{}
+			o.Transit = install.Transit{TransitProxy: o.Transit.TransitProxy}
 		default:
 			return errors.New("want loadbalancer, nodeport or off")
 		}
@@ -39,4 +39,25 @@ func (i *podInstallFlags) addTransit(flags *pflag.FlagSet) {
 	i.setters["transit-service-port"] = func(o *install.Options) error { o.Transit.ServicePort = *port; return nil }
 	tcpOnly := flags.Bool("transit-tcp-only", false, "leave UDP out of the transit Service, for load balancers that cannot serve both protocols")
 	i.setters["transit-tcp-only"] = func(o *install.Options) error { o.Transit.TCPOnly = *tcpOnly; return nil }
+	i.addTransitProxy(flags)
+}
+
+// addTransitProxy adds the flags for dialing peers through an HTTP proxy.
+func (i *podInstallFlags) addTransitProxy(flags *pflag.FlagSet) {
+	proxy := flags.String("transit-proxy", "",
+		"dial peers' transit ports through the HTTP proxy at `URL`; empty stops that")
+	exclude := flags.String("transit-no-proxy", "",
+		"comma-separated `LIST` of domains, IPs and CIDRs to dial without that proxy")
+	secret := flags.String("transit-proxy-secret", "",
+		"`SECRET` with that proxy's USER:PASSWORD under the key credentials")
+	ca := flags.String("transit-proxy-ca-secret", "", "`SECRET` with an HTTPS proxy's CA as ca.crt")
+	i.setters["transit-proxy"] = func(o *install.Options) error {
+		if o.Transit.Proxy = *proxy; *proxy == "" {
+			o.Transit.TransitProxy = install.TransitProxy{}
+		}
+		return nil
+	}
+	i.setters["transit-no-proxy"] = func(o *install.Options) error { o.Transit.NoProxy = *exclude; return nil }
+	i.setters["transit-proxy-secret"] = func(o *install.Options) error { o.Transit.ProxySecret = *secret; return nil }
+	i.setters["transit-proxy-ca-secret"] = func(o *install.Options) error { o.Transit.ProxyCASecret = *ca; return nil }
 }

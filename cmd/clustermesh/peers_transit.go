@@ -15,6 +15,17 @@ func peerPathText(x *api.Peer) string {
 		return printable(x.PathText())
 	}
 	text := fmt.Sprintf("%s through %s, RTT %.2f ms", x.PathText(), strings.Join(t.Via, ", "), api.Milliseconds(t.RTT))
+	if t.UDPLoss > 0 && !t.AvoidsUDP() {
+		text += fmt.Sprintf(", UDP loss %.1f%%", 100*t.UDPLoss)
+	}
+	switch t.Reason {
+	case transit.ReasonForced:
+		text += "; the transport is forced"
+	case transit.ReasonUDPDown:
+		text += "; no UDP link works"
+	case transit.ReasonTCPDown:
+		text += "; no TCP link works"
+	}
 	if t.Error != "" {
 		text += "; " + t.Error
 	}
@@ -30,6 +41,12 @@ func printLinks(p *printer, x *api.Peer) {
 		use, direction, state := "pod traffic", "from", p.paint(red, "down")
 		if l.Control {
 			use = "control"
+		}
+		if l.Connections > 1 {
+			use += fmt.Sprintf(", %d connections", l.Connections)
+		}
+		if l.Proxied {
+			use += ", through a proxy"
 		}
 		if l.Dialed {
 			direction = "to"

@@ -96,6 +96,9 @@ func TestChartIsTheInstallation(t *testing.T) {
 				Annotations: map[string]string{"example.com/type": `a: "b",c`},
 			}
 		},
+		"transit through a proxy": func(o *Options) {
+			o.Transit.TransitProxy = TransitProxy{"https://proxy.test:3128", ".corp.test,10.0.0.0/8", "login", "ca"}
+		},
 		"transit on another port": func(o *Options) { o.Transit.Service, o.Ports.Transit = "LoadBalancer", 8443 },
 		"node credentials":        func(o *Options) { o.NodeCredentials = true },
 		"ports":                   withPorts,

@@ -67,6 +67,7 @@ func flowHelpers() string {
 		fmt.Fprintf(&mounts, "%s\n- {name: %s, mountPath: %s, readOnly: true}\n{{- end }}\n", with,
 			s.volume, secretsDir+s.volume)
 	}
+	addProxyTemplates(&volumes, &mounts)
 	return hubbleHelper + `{{- define "causeway.flows" -}}
 {{- $flows := get .Values "flows" | default dict | deepCopy -}}
 {{- if get $flows "enabled" }}{{ $_ := unset $flows "enabled" }}{{ end -}}

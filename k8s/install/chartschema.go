@@ -210,6 +210,9 @@ func objectSchema(value string, t reflect.Type) jsonSchema {
 	properties := jsonSchema{}
 	for _, field := range reflect.VisibleFields(t) {
 		name := jsonName(field)
+		if field.Anonymous { // Its fields follow.
+			continue
+		}
 		if schema := valueSchemas()[value+"."+name]; schema != nil {
 			properties[name] = schema
 		} else {
@@ -227,13 +230,14 @@ func jsonName(field reflect.StructField) string {
 // fieldAt returns a nested field by its dotted JSON name, or the zero Value.
 func fieldAt(v reflect.Value, value string) reflect.Value {
 	for name := range strings.SplitSeq(value, ".") {
-		i := slices.IndexFunc(reflect.VisibleFields(v.Type()), func(f reflect.StructField) bool {
+		fields := reflect.VisibleFields(v.Type())
+		i := slices.IndexFunc(fields, func(f reflect.StructField) bool {
 			return jsonName(f) == name
 		})
 		if i < 0 {
 			return reflect.Value{}
 		}
-		v = v.Field(i)
+		v = v.FieldByIndex(fields[i].Index)
 	}
 	return v
 }

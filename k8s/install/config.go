@@ -35,6 +35,8 @@ type agentSetting struct {
 	prefix string
 	// flag renders any value as true.
 	flag bool
+	// file, if set, is rendered in place of the name of the Secret that has it.
+	file string
 }
 
 var agentSettings = []agentSetting{
@@ -53,6 +55,10 @@ var agentSettings = []agentSetting{
 	{section: "transit", key: "port", value: "ports.transit"},
 	{section: "transit", key: "clusterPort", value: "ports.transitCluster"},
 	{section: "transit", key: "forwardPort", value: "ports.transitForward"},
+	{section: "transit", key: "proxy", value: "transit.proxy"},
+	{section: "transit", key: "noProxy", value: "transit.noProxy"},
+	{section: "transit", key: "proxyCredentialsFile", value: "transit.proxySecret", file: proxyCredentialsFile},
+	{section: "transit", key: "proxyCAFile", value: "transit.proxyCASecret", file: proxyCAFile},
 	{section: "peering", key: "quota", value: "limits.peerEntries"},
 	{section: "maps", key: "addresses", value: "limits.addresses"},
 	{section: "maps", key: "backends", value: "limits.backends"},
@@ -118,6 +124,8 @@ func (o *Options) settingsText(section string, header bool) (text string) {
 		case s.section != section || value.IsZero() || value.Kind() == reflect.Slice && value.Len() == 0:
 		case s.flag:
 			text += s.start() + "true"
+		case s.file != "":
+			text += s.start() + jsonText(s.file)
 		case s.prefix != "":
 			text += s.start() + jsonText(fmt.Sprint(s.prefix, value))
 		default:
@@ -143,6 +151,8 @@ func placeholderSettings(replacements *[]replacement) func(string, bool) string 
 				value = fmt.Sprintf("(print %q .)", s.prefix)
 			} else if s.flag {
 				value = "true"
+			} else if s.file != "" {
+				value = strconv.Quote(s.file)
 			}
 			text += "{{ with " + valueAt(s.value) + " }}" + s.start() + "{{ toJson " + value + " }}{{ end }}"
 			anySet += " " + valueAt(s.value)

@@ -101,6 +101,18 @@ var constraints = []constraint{
 		value: "flows.export.otlp.headersSecret", flag: "--flow-otlp-headers-secret",
 		pattern: secretPattern, want: secretName,
 	},
+	{
+		value: "transit.proxy", flag: "--transit-proxy",
+		pattern: "https?://" + hostPattern + "(:" + portPattern + ")?/?",
+		want:    "http://HOST:PORT or https://HOST:PORT; it must not have credentials, which go in --transit-proxy-secret",
+	},
+	{
+		value: "transit.noProxy", flag: "--transit-no-proxy",
+		pattern: exclusionPattern + "(, *" + exclusionPattern + ")*",
+		want:    "comma-separated domains, IPs and CIDRs",
+	},
+	{value: "transit.proxySecret", flag: "--transit-proxy-secret", pattern: secretPattern, want: secretName},
+	{value: "transit.proxyCASecret", flag: "--transit-proxy-ca-secret", pattern: secretPattern, want: secretName},
 	{value: "limits.addresses", flag: "--max-addresses", min: 64, max: 1 << 24},
 	{value: "limits.backends", flag: "--max-backends", min: 64, max: 1 << 24},
 	{value: "limits.frontends", flag: "--max-frontends", min: 64, max: 1 << 24},

@@ -143,6 +143,7 @@ func (o *Options) values() values {
 	v.cniBinKind, v.cniConfKind = o.cniKind(v.cniBinDir, DefaultCNIBinDir), o.cniKind(v.cniConfDir, DefaultCNIConfDir)
 	v.flows, v.tracing = o.Flows.flowsText()+o.Hubble.configText(), o.Tracing.proxyText()
 	v.flowVolumes, v.flowMounts = o.Flows.volumes()
+	v.addProxyVolumes(o)
 	v.nodeAPI, v.features, v.workloadCASecret = o.hasNodeAPI(), o.featureText(), o.WorkloadIdentity.CASecret
 	v.credentials = credentials{shared: !o.NodeCredentials, perNode: o.NodeCredentials}
 	v.config = v.agentYAML()

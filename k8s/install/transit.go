@@ -29,7 +29,7 @@ const (
 )
 
 // Transit exposes the transit port, which peers dial if they cannot reach the
-// nodes. A cluster that only dials out needs none of it.
+// nodes. A cluster that only dials out needs at most a proxy.
 type Transit struct {
 	// Service is the type of the Service that leads to the transit nodes:
 	// LoadBalancer, NodePort, or empty for none.
@@ -42,6 +42,7 @@ type Transit struct {
 	Annotations map[string]string `json:"annotations,omitempty"`
 	// Addresses are what peers dial, each HOST:PORT. The default is the Service's.
 	Addresses []string `json:"addresses,omitempty"`
+	TransitProxy
 }
 
 const hostPortPattern = `([A-Za-z0-9.-]+|\[[0-9A-Fa-f:.]+\]):` + portPattern
@@ -66,7 +67,7 @@ func (t Transit) check() error {
 			return fmt.Errorf("--transit-address %q: want HOST:PORT, such as mesh.example.com:7970", address)
 		}
 	}
-	return nil
+	return t.TransitProxy.check()
 }
 
 func (o *Options) transitObjects() []runtime.Object {
@@ -113,7 +114,7 @@ func (v values) transitObjects(t Transit) []runtime.Object {
 
 const transitValues = `
 # One port for peers that cannot reach this cluster's nodes; see docs/use/nat.md. A cluster that
-# only dials out needs none of it.
+# only dials out needs at most a proxy.
 transit:
   # Type of the Service ` + k8s.TransitService + `: LoadBalancer or NodePort. Empty: no Service.
   service: ""
@@ -125,6 +126,13 @@ transit:
   annotations: {}
   # What peers dial, each HOST:PORT. Default: the Service's addresses.
   addresses: []
+  # HTTP proxy through which this cluster dials its peers, such as http://proxy.example.com:3128.
+  proxy: ""
+  # Comma-separated domains, IPs and CIDRs to dial without it.
+  noProxy: ""
+  # Secrets with the proxy's USER:PASSWORD under the key credentials, and with its CA as ca.crt.
+  proxySecret: ""
+  proxyCASecret: ""
 `
 
 const transitPortPlaceholder = 54399

@@ -6,7 +6,8 @@ import (
 )
 
 func TestProxyExclusions(t *testing.T) {
-	proxy := &Proxy{URL: "http://proxy.test", Exclude: []string{".corp.test", "10.0.0.0/8", "lab.test:443", "2001:db8::1"}}
+	proxy := &Proxy{URL: "http://proxy.test"}
+	proxy.Exclude = SplitExclusions(".corp.test, 10.0.0.0/8,lab.test:443,2001:db8::1")
 	if err := proxy.Validate(); err != nil {
 		t.Fatal(err)
 	}
@@ -24,7 +25,8 @@ func TestInvalidProxies(t *testing.T) {
 	for _, proxy := range []Proxy{
 		{}, {URL: "proxy.test:3128"}, {URL: "socks5://proxy.test:1080"}, {URL: "http://proxy.test:0"},
 		{URL: "http://proxy.test/s3cret"}, {URL: "http://user:s3cret@proxy.test"}, {URL: "user:s3cret@proxy.test"},
-		{URL: "http://proxy.test", Exclude: []string{"10.0.0.0/33"}}, {URL: "http://proxy.test", Exclude: []string{"a,b"}},
+		{URL: "http://proxy.test", Exclude: []string{"10.0.0.0/33"}},
+		{URL: "http://proxy.test", Exclude: []string{"a,b"}},
 	} {
 		if err := proxy.Validate(); err == nil || strings.Contains(err.Error(), "s3cret") {
 			t.Errorf("%s without %v: %v", proxy.URL, proxy.Exclude, err)

@@ -190,7 +190,7 @@ clustersetDNS:
   clusterIP: ""
 
 # One port for peers that cannot reach this cluster's nodes; see docs/use/nat.md. A cluster that
-# only dials out needs none of it.
+# only dials out needs at most a proxy.
 transit:
   # Type of the Service causeway-transit: LoadBalancer or NodePort. Empty: no Service.
   service: ""
@@ -202,3 +202,10 @@ transit:
   annotations: {}
   # What peers dial, each HOST:PORT. Default: the Service's addresses.
   addresses: []
+  # HTTP proxy through which this cluster dials its peers, such as http://proxy.example.com:3128.
+  proxy: ""
+  # Comma-separated domains, IPs and CIDRs to dial without it.
+  noProxy: ""
+  # Secrets with the proxy's USER:PASSWORD under the key credentials, and with its CA as ca.crt.
+  proxySecret: ""
+  proxyCASecret: ""

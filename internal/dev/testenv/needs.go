@@ -28,6 +28,7 @@ var debianPackages = map[string]string{
 	"nc":              "netcat-openbsd",
 	"nft":             "nftables",
 	"nsenter":         "util-linux",
+	"tinyproxy":       "tinyproxy-bin",
 	"ps":              "procps",
 	"psql":            "postgresql",
 	"pg_ctlcluster":   "postgresql",

@@ -156,7 +156,8 @@ func TestBadUDPIsAvoidedUntilItRecovers(t *testing.T) {
 		simulate(t, c.name, func(t *testing.T, s *simulation) {
 			s.run(clean.with(func(n *network) { n.capacity, n.demand = c.capacity, 0 }), 5*time.Second)
 			within := 12*time.Second + 40*s.rtt
-			if changes := s.run(c.network, 5*time.Minute); len(changes) != 1 || changes[0] > within || s.verdict != c.want {
+			changes := s.run(c.network, 5*time.Minute)
+			if len(changes) != 1 || changes[0] > within || s.verdict != c.want {
 				t.Fatalf("verdict %d after changes at %v, want %d within %s", s.verdict, changes, c.want, within)
 			}
 			if changes := s.run(c.with(func(n *network) { n.demand = 0 }), 10*time.Minute); len(changes) > 0 {

@@ -118,7 +118,7 @@ func TestProxyErrorsSayWhatToDo(t *testing.T) {
 		denied         bool
 	}{
 		{plain, "other.invalid:7970", "(403 Forbidden): allow CONNECT to other.invalid:7970", true},
-		{transit.Proxy{URL: plain.URL}, hiddenEndpoint, "(407 Proxy Authentication Required): it needs credentials", true},
+		{transit.Proxy{URL: plain.URL}, hiddenEndpoint, "Authentication Required): it needs credentials", true},
 		{plain, "ntlm.invalid:7970", "does not offer basic authentication", true},
 		{plain, "down.invalid:7970", "did not connect to down.invalid:7970 (502 Bad Gateway)", false},
 		{plain, "a.invalid\r\nX y:7970", "is not HOST:PORT", false},

@@ -14,7 +14,8 @@ func (c class) transport() string {
 // describe explains a verdict.
 func (q quality) describe() string {
 	if q.verdict == udpPoliced {
-		return fmt.Sprintf("UDP is rate-limited: it lost %.0f%% of packets at a rate that TCP carried", 100*q.loss.Float())
+		return fmt.Sprintf("UDP is rate-limited: it lost %.0f%% of packets at a rate that TCP carried",
+			100*q.loss.Float())
 	}
 	return fmt.Sprintf("UDP lost %.0f%% of packets at a rate that TCP carried", 100*q.loss.Float())
 }

@@ -40,12 +40,16 @@ peering:{{ end }}{{ with (dig "aliases" "" $.Values.AsMap) }}
   aliases: {{ toJson . }}{{ end }}{{ with (dig "ports" "peering" "" $.Values.AsMap) }}
   port: {{ toJson . }}{{ end }}{{ with (dig "transit" "addresses" "" $.Values.AsMap) }}
   transitEndpoints: {{ toJson . }}{{ end }}{{ with (dig "limits" "peerEntries" "" $.Values.AsMap) }}
-  quota: {{ toJson . }}{{ end }}{{ if or false (dig "transit" "service" "" $.Values.AsMap) (dig "ports" "transit" "" $.Values.AsMap) (dig "ports" "transitCluster" "" $.Values.AsMap) (dig "ports" "transitForward" "" $.Values.AsMap) }}
+  quota: {{ toJson . }}{{ end }}{{ if or false (dig "transit" "service" "" $.Values.AsMap) (dig "ports" "transit" "" $.Values.AsMap) (dig "ports" "transitCluster" "" $.Values.AsMap) (dig "ports" "transitForward" "" $.Values.AsMap) (dig "transit" "proxy" "" $.Values.AsMap) (dig "transit" "noProxy" "" $.Values.AsMap) (dig "transit" "proxySecret" "" $.Values.AsMap) (dig "transit" "proxyCASecret" "" $.Values.AsMap) }}
 transit:{{ end }}{{ with (dig "transit" "service" "" $.Values.AsMap) }}
   expose: {{ toJson true }}{{ end }}{{ with (dig "ports" "transit" "" $.Values.AsMap) }}
   port: {{ toJson . }}{{ end }}{{ with (dig "ports" "transitCluster" "" $.Values.AsMap) }}
   clusterPort: {{ toJson . }}{{ end }}{{ with (dig "ports" "transitForward" "" $.Values.AsMap) }}
-  forwardPort: {{ toJson . }}{{ end }}{{ if or false (dig "limits" "addresses" "" $.Values.AsMap) (dig "limits" "backends" "" $.Values.AsMap) (dig "limits" "frontends" "" $.Values.AsMap) }}
+  forwardPort: {{ toJson . }}{{ end }}{{ with (dig "transit" "proxy" "" $.Values.AsMap) }}
+  proxy: {{ toJson . }}{{ end }}{{ with (dig "transit" "noProxy" "" $.Values.AsMap) }}
+  noProxy: {{ toJson . }}{{ end }}{{ with (dig "transit" "proxySecret" "" $.Values.AsMap) }}
+  proxyCredentialsFile: {{ toJson "/etc/causeway-secrets/transit-proxy/credentials" }}{{ end }}{{ with (dig "transit" "proxyCASecret" "" $.Values.AsMap) }}
+  proxyCAFile: {{ toJson "/etc/causeway-secrets/transit-proxy-ca/ca.crt" }}{{ end }}{{ if or false (dig "limits" "addresses" "" $.Values.AsMap) (dig "limits" "backends" "" $.Values.AsMap) (dig "limits" "frontends" "" $.Values.AsMap) }}
 maps:{{ end }}{{ with (dig "limits" "addresses" "" $.Values.AsMap) }}
   addresses: {{ toJson . }}{{ end }}{{ with (dig "limits" "backends" "" $.Values.AsMap) }}
   backends: {{ toJson . }}{{ end }}{{ with (dig "limits" "frontends" "" $.Values.AsMap) }}
@@ -150,6 +154,15 @@ flows: {{ toJson . }}{{ end -}}
 {{- with and (dig "flows" "export" "otlp" "endpoint" "" $values) (dig "flows" "export" "otlp" "headersSecret" "" $values) }}
 - {name: otlp-headers, secret: {secretName: {{ quote . }}, optional: true, defaultMode: 256}}
 {{- end }}
+{{- with (dig "transit" "proxySecret" "" $.Values.AsMap) }}
+{{- if not (dig "transit" "proxy" "" $.Values.AsMap) }}{{ fail "transit.proxySecret requires transit.proxy" }}{{ end }}
+- {name: transit-proxy, secret: {secretName: {{ quote . }}, optional: true, defaultMode: 256}}
+{{- end }}
+{{- with (dig "transit" "proxyCASecret" "" $.Values.AsMap) }}
+{{- if not (dig "transit" "proxy" "" $.Values.AsMap) }}{{ fail "transit.proxyCASecret requires transit.proxy" }}{{ end }}
+- {name: transit-proxy-ca, secret: {secretName: {{ quote . }}, optional: true, defaultMode: 256}}
+{{- end }}
+{{- if and (dig "transit" "noProxy" "" $.Values.AsMap) (not (dig "transit" "proxy" "" $.Values.AsMap)) }}{{ fail "transit.noProxy requires transit.proxy" }}{{ end }}
 {{- end -}}
 {{- define "causeway.flowMounts" -}}
 {{- $values := .Values.AsMap -}}
@@ -164,5 +177,11 @@ flows: {{ toJson . }}{{ end -}}
 {{- end }}
 {{- with and (dig "flows" "export" "otlp" "endpoint" "" $values) (dig "flows" "export" "otlp" "headersSecret" "" $values) }}
 - {name: otlp-headers, mountPath: /etc/causeway-secrets/otlp-headers, readOnly: true}
+{{- end }}
+{{- with (dig "transit" "proxySecret" "" $.Values.AsMap) }}
+- {name: transit-proxy, mountPath: /etc/causeway-secrets/transit-proxy, readOnly: true}
+{{- end }}
+{{- with (dig "transit" "proxyCASecret" "" $.Values.AsMap) }}
+- {name: transit-proxy-ca, mountPath: /etc/causeway-secrets/transit-proxy-ca, readOnly: true}
 {{- end }}
 {{- end -}}

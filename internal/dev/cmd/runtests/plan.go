@@ -157,6 +157,8 @@ var measuring = []string{
 	"TestLostTransitLink",
 	"TestTransitNodeKill",
 	"TestTransitHeals",
+	"TestTransitAvoidsLossyUDP",
+	"TestTransitAvoidsPolicedUDP",
 }
 
 // customStep runs the default tier of the given packages, or the tests that

@@ -14,7 +14,8 @@ import (
 
 func TestAgentSelectsBBRForAWaitingSocket(t *testing.T) {
 	testenv.Root(t)
-	if all, _ := os.ReadFile("/proc/sys/net/ipv4/tcp_available_congestion_control"); !strings.Contains(string(all), "bbr") {
+	all, _ := os.ReadFile("/proc/sys/net/ipv4/tcp_available_congestion_control")
+	if !strings.Contains(string(all), "bbr") {
 		testenv.KernelLacks(t, "BBR")
 	}
 	must := func(err error) {
