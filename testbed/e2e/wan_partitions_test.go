@@ -22,6 +22,9 @@ func TestNodeFailsOverOnItsOwn(t *testing.T) {
 	b.wantFailover(client, "west/node2", tunnelBlocked(client, "west/node2"), func(fault time.Time) {
 		b.wantReset(fault, outageReset, []*held{idle["west/node2"]})
 	})
+	if b.ownVerdicts() == 0 {
+		t.Error("no agent has logged the unreachable node")
+	}
 	b.wantOpen("the connection to a reachable node", 0, []*held{idle["west/node1"]})
 }
 
@@ -96,15 +99,9 @@ func TestPartialPartitions(t *testing.T) {
 // speakers returns a cluster's speakers, and a node that is none.
 func (b *outageBed) speakers(cluster string) (speakers []string, other string) {
 	b.Helper()
-	client := b.bed.Client(cluster, "node1")
-	defer client.Close()
 	testenv.Eventually(b, "three speakers", func() bool {
-		members, err := client.Members(b.Context())
-		if err != nil {
-			b.Fatal(err)
-		}
 		speakers = nil
-		for _, n := range members.Nodes {
+		for _, n := range b.membersOf(cluster + "/node1").Nodes {
 			if n.Cluster == cluster && n.Speaker {
 				speakers = append(speakers, n.NodeName().String())
 			} else if n.Cluster == cluster {

@@ -158,8 +158,6 @@ func (r *outageRun) check(what string, change time.Time) {
 			!slices.ContainsFunc(r.nodesAt("west"), func(n string) bool { return r.reaches(client, n) })
 	})
 	r.eventually(what+": status", r.statusProblem)
-	r.Logf("%s: failures stopped after %.1f s, status was right after %.1f s",
-		what, took.Seconds(), time.Since(change).Seconds())
 	promiseWithin(r.T, what, took, failoverTime)
 
 	for _, client := range r.nodes {
