@@ -3,6 +3,7 @@ package agent
 import (
 	"context"
 	"net"
+	"time"
 
 	"causeway/agent/internal/outages"
 	"causeway/clustermesh/table"
@@ -16,7 +17,9 @@ type outagesPart struct {
 	cfg        *Config
 	tables     *table.Tables
 	encryption *encryptionPart
+	node       *nodePart
 	probes     *probesPart
+	pathCheck  *pathCheckPart
 	gossip     *gossipPart
 
 	monitor *outages.Monitor
@@ -29,11 +32,27 @@ func (p *outagesPart) Start(_ context.Context, r *runner) error {
 		Network: outages.Network{
 			Ports: ports, VXLANPort: ports.VXLAN, Renew: ports.Renew, LinkDown: p.probes.linkDown,
 			AgentPorts: p.agentPorts, Dial: new(net.Dialer).DialContext,
+			CanProbe: p.canProbe, Probe: p.probe, Doubt: p.pathCheck.checker.Doubt,
 		},
 	})
-	r.api.Unreachable = p.monitor.List
+	r.api.Unreachable, r.api.ExplainTimeout = p.monitor.List, p.monitor.ExplainTimeout
 	r.Go(p.monitor.Run)
 	return nil
+}
+
+func (p *outagesPart) canProbe(n identity.Node) bool {
+	self := &p.node.info
+	if n.GossipKey == nil || self.Chained && n.Cluster == self.Cluster {
+		return false
+	}
+	return probedViaPods(self, &n) || sameFamily(self.Address, n.Address)
+}
+
+func (p *outagesPart) probe(ctx context.Context, n identity.Node, timeout time.Duration) (time.Duration, error) {
+	if probedViaPods(&p.node.info, &n) {
+		return p.probes.links.AskPods(ctx, n, timeout)
+	}
+	return p.probes.links.Ask(ctx, n, timeout)
 }
 
 func (p *outagesPart) agentPorts(n identity.Node) []uint16 {

@@ -30,10 +30,7 @@ type pathCheckPart struct {
 
 func (p *pathCheckPart) Start(_ context.Context, r *runner) error {
 	self, echo, activity := p.node.info, p.probes.echo, p.datapath.bpf.Activity()
-	// The pods' path is preferred, because it also depends on the address map.
-	viaPods := func(n *identity.Node) bool {
-		return sameFamily(self.PodSide(), n.PodSide()) && !(self.Chained && n.Cluster == self.Cluster)
-	}
+	viaPods := func(n *identity.Node) bool { return probedViaPods(&self, n) }
 	p.checker = pathcheck.New(pathcheck.Config{
 		Tables: p.tables, Self: self.NodeName(), Chained: p.cfg.Cluster.Chained, Log: p.log,
 		File:     filepath.Join(p.cfg.StateDir, "unreachable.json"),
@@ -54,6 +51,12 @@ func (p *pathCheckPart) Start(_ context.Context, r *runner) error {
 	r.Report(api.ProblemDatapath, p.checker.Problems)
 	r.Go(p.checker.Run)
 	return nil
+}
+
+// probedViaPods reports whether probes can take the pods' path, which is preferred
+// because it also depends on the address map.
+func probedViaPods(self, n *identity.Node) bool {
+	return sameFamily(self.PodSide(), n.PodSide()) && !(self.Chained && n.Cluster == self.Cluster)
 }
 
 func sameFamily(a, b netip.Addr) bool { return a.IsValid() && b.IsValid() && a.Is4() == b.Is4() }

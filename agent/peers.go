@@ -28,6 +28,7 @@ type peersPart struct {
 	node        *nodePart
 	probes      *probesPart
 	gossip      *gossipPart
+	outages     *outagesPart
 	peering     *peeringPart
 	prune       *prunePart
 	followers   *followersPart
@@ -50,6 +51,7 @@ func (p *peersPart) Start(ctx context.Context, r *runner) error {
 		Aliased:       func(ids []int) { p.node.own.SetAliased(ctx, ids) },
 		TransitStatus: func(cluster string) transit.PeerStatus { return p.transit.client.Status().Peer(cluster) },
 		Gossip:        p.gossip.member, Links: p.probes.links, Ports: p.encryption.ports, Now: p.clock.Now, Log: p.log,
+		CheckNodes: p.outages.monitor.CheckCluster,
 	})
 	if err := p.watches.Restore(); err != nil {
 		return err

@@ -167,7 +167,10 @@ func wire(cfg *Config, log *slog.Logger, clock clock, tables *table.Tables) []pa
 		set(&pathCheck, pathCheckPart{
 			cfg: cfg, log: log, tables: tables, datapath: &datapath, node: &node, probes: &probes, gossip: &gossip,
 		}),
-		set(&outages, outagesPart{cfg: cfg, tables: tables, encryption: &encryption, probes: &probes, gossip: &gossip}),
+		set(&outages, outagesPart{
+			cfg: cfg, tables: tables, encryption: &encryption, node: &node, probes: &probes, pathCheck: &pathCheck,
+			gossip: &gossip,
+		}),
 		set(&keyring, keyringPart{cfg: cfg, log: log, store: &store, gossip: &gossip}),
 		&revokedPart{cfg: cfg, store: &store, gossip: &gossip},
 		&transitLinksPart{log: log, transit: &transit, encryption: &encryption, gossip: &gossip},
@@ -208,7 +211,7 @@ func wire(cfg *Config, log *slog.Logger, clock clock, tables *table.Tables) []pa
 		set(&peers, peersPart{
 			cfg: cfg, log: log, clock: clock, tables: tables, refusals: refusals, credentials: &credentials,
 			store: &store, transit: &transit, encryption: &encryption, node: &node, probes: &probes,
-			gossip: &gossip, peering: &peering, prune: &prune, followers: &followers, lastKnown: &lastKnown,
+			gossip: &gossip, outages: &outages, peering: &peering, prune: &prune, followers: &followers, lastKnown: &lastKnown,
 		}),
 		&rosterPart{cfg: cfg, log: log, roster: roster, store: &store, peers: &peers},
 		&transitConfigPart{

@@ -8,6 +8,7 @@ import (
 	"strconv"
 	"time"
 
+	"causeway/agent/api"
 	"causeway/agent/overview"
 	"causeway/flow"
 	"causeway/identity"
@@ -57,6 +58,8 @@ func (m *mesh) stateOf(c overview.Cluster) (string, tone) {
 		switch {
 		case linkDown:
 			return "link down", bad
+		case slices.Contains(reach, identity.Unreachable) && m.reaches(c.Name):
+			return "partly unreachable", bad
 		case slices.Contains(reach, identity.Unreachable):
 			return "unreachable", bad
 		case slices.Contains(reach, identity.ReachControlPlaneDown):
@@ -69,10 +72,20 @@ func (m *mesh) stateOf(c overview.Cluster) (string, tone) {
 			return "not connected", bad
 		}
 	}
-	if c.Alive < c.Nodes {
+	if c.Alive < c.Nodes || c.BrokenPairs > 0 {
 		return "degraded", warn
 	}
 	return "up", good
+}
+
+// reaches reports whether a queried node still reaches a cluster that its speakers
+// have lost.
+func (m *mesh) reaches(cluster string) bool {
+	return slices.ContainsFunc(m.views, func(v view) bool {
+		return slices.ContainsFunc(v.status.Gossip.Nodes, func(n api.NodeLiveness) bool {
+			return n.Cluster == cluster && n.Probe == identity.ProbeReachable
+		})
+	})
 }
 
 // linkRow is both directions between two clusters.
@@ -139,6 +152,14 @@ func linkOf(directions []overview.Link) linkRow {
 	}
 	if worst.Loss >= lossThreshold {
 		row.State, row.Tone = "lossy", warn
+	}
+	// Both directions usually report the same pairs.
+	pairs := 0
+	for _, l := range directions {
+		pairs = max(pairs, l.BrokenPairs)
+	}
+	if pairs > 0 {
+		row.State, row.Tone = plural(pairs, "node pair")+" down", bad
 	}
 	return row
 }

@@ -317,6 +317,33 @@ func TestDeadNodeOfAPeerIsNotHealthy(t *testing.T) {
 	}
 }
 
+func TestPartialOutages(t *testing.T) {
+	status := newMesh(t).status("east")
+	status.Unreachable = []api.Unreachable{
+		{From: "east/node1", Cluster: "west", Count: 1}, {From: "east/node2", Cluster: "west", Count: 2},
+		{From: "east/node2", Cluster: "east", Count: 1},
+	}
+	status.Gossip.Clusters = []identity.Reach{{Cluster: "north", State: identity.Unreachable}}
+	for i := range status.Gossip.Nodes {
+		if n := &status.Gossip.Nodes[i]; n.Cluster == "north" {
+			n.Probe = identity.ProbeReachable
+		}
+	}
+	s, _ := newServer([]Source{{{}}})
+	defer s.close()
+	s.status.entry(view{source: s.sources[0]}.key("status")).seed(report{&Agent{}, status}, time.Now().Add(time.Hour))
+	m := s.mesh(t.Context(), 0)
+	if worst := m.linkRows(flow.Graph{})[0]; worst.State != "3 node pairs down" || worst.B.Name != "west" {
+		t.Errorf("the worst link is %+v", worst)
+	}
+	want := map[string]string{"east": "degraded", "north": "partly unreachable", "west": "up"}
+	for _, c := range m.clusterCards() {
+		if c.State != want[c.Name] || c.Alive != c.Nodes {
+			t.Errorf("got %+v, want %q", c, want[c.Name])
+		}
+	}
+}
+
 // seed stores a value as if it had been fetched at a time.
 func (e *entry) seed(value any, at time.Time) { e.value, e.at, e.began = value, at, at }
 

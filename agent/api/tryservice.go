@@ -15,6 +15,10 @@ type Try struct {
 	Address string  `json:"address"`           // IP and port
 	Took    float64 `json:"tookMs"`
 	Error   string  `json:"error,omitempty"`
+	// Node is the backend's node. Cause says whether that node responds, if the
+	// backend did not. Earlier releases omit both.
+	Node  string `json:"node,omitempty"`
+	Cause string `json:"cause,omitempty"`
 }
 
 // TryServiceFrom tests connections from a pod on the node ("NAMESPACE/NAME") to

@@ -40,6 +40,9 @@ type Cluster struct {
 	Name  string `json:"name"`
 	Nodes int    `json:"nodes"`
 	Alive int    `json:"alive"`
+	// BrokenPairs counts the known pairs of its own nodes that cannot reach each
+	// other, once for each direction.
+	BrokenPairs int `json:"brokenPairs,omitempty"`
 	// Members counts the etcd members, and Answering those that respond.
 	// They are 0 unless one of the cluster's own agents was queried.
 	Members   int    `json:"members,omitempty"`
@@ -62,6 +65,8 @@ type Link struct {
 	MTU  int     `json:"mtu,omitempty"`
 	// Path is empty for a direct link, and otherwise as in [api.Peer.PathText].
 	Path string `json:"path,omitempty"`
+	// BrokenPairs counts the known pairs of nodes that cannot reach each other.
+	BrokenPairs int `json:"brokenPairs,omitempty"`
 }
 
 // Of merges views into a Mesh.
@@ -110,6 +115,7 @@ func (b *builder) addOwnReport(s *api.Status) {
 	b.own[s.Cluster] = true
 	c := b.cluster(s.Cluster)
 	c.Version, c.Encrypted = s.Version, s.Encryption.Mode
+	c.BrokenPairs = brokenPairs(s, s.Cluster)
 	for _, p := range s.Peers {
 		if len(p.Aliases) == 0 {
 			continue
@@ -145,7 +151,7 @@ func (b *builder) addPeerReports(s *api.Status) {
 			continue
 		}
 		c.Nodes++
-		if n.State == identity.NodeAlive && !unreachable[n.Cluster] {
+		if n.State == identity.NodeAlive && (!unreachable[n.Cluster] || n.Probe == identity.ProbeReachable) {
 			c.Alive++
 		}
 	}
@@ -153,11 +159,24 @@ func (b *builder) addPeerReports(s *api.Status) {
 		p := &s.Peers[i]
 		peer := b.cluster(p.Name)
 		peer.Version = cmp.Or(peer.Version, p.Version)
-		b.cluster(s.Cluster).Links[p.Name] = linkOf(p, &p.Out)
+		link := linkOf(p, &p.Out)
+		link.BrokenPairs = brokenPairs(s, p.Name)
+		b.cluster(s.Cluster).Links[p.Name] = link
 		if !b.own[p.Name] && p.In.Known {
 			peer.Links[s.Cluster] = linkOf(p, &p.In)
 		}
 	}
+}
+
+// brokenPairs counts the broken paths from the reporting cluster's nodes to those of
+// a cluster.
+func brokenPairs(s *api.Status, cluster string) (n int) {
+	for _, u := range s.Unreachable {
+		if u.Cluster == cluster {
+			n += u.Count
+		}
+	}
+	return n
 }
 
 func linkOf(p *api.Peer, path *api.Path) Link {

@@ -144,3 +144,19 @@ func TestUnreachableClusterHasNoLiveNodes(t *testing.T) {
 		t.Errorf("got %+v", got)
 	}
 }
+
+func TestTargetPortIsSuggestedOnlyAfterARefusal(t *testing.T) {
+	for _, test := range []struct {
+		try  api.Try
+		want string
+	}{
+		{api.Try{Error: "connect: connection refused"}, "targetPort"},
+		{api.Try{Error: "i/o timeout", Cause: "cannot reach west/node2"}, "i/o timeout; cannot reach west/node2"},
+		{api.Try{Error: "i/o timeout"}, "i/o timeout"}, // from an earlier release
+	} {
+		steps := Walk(&api.Service{}, []api.Try{test.try})
+		if got := steps[len(steps)-1].Detail; !strings.HasSuffix(got, test.want) {
+			t.Errorf("got %q, want %q", got, test.want)
+		}
+	}
+}

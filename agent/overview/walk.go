@@ -66,10 +66,21 @@ func Walk(s *api.Service, tries []api.Try) []Step {
 	for _, t := range tries {
 		step := Step{"connection", t.Error == "", fmt.Sprintf("to %s in %s in %.1f ms", t.Address, t.Cluster, t.Took)}
 		if !step.OK {
-			step.Detail = fmt.Sprintf("%s in %s: %s: check that the pod listens on the service's targetPort",
-				t.Address, t.Cluster, t.Error)
+			step.Detail = fmt.Sprintf("%s in %s: %s%s", t.Address, t.Cluster, t.Error, advice(t))
 		}
 		steps = append(steps, step)
 	}
 	return steps
+}
+
+// advice explains a failed connection. Only a refusal shows that the packets reach
+// the pod and that nothing listens.
+func advice(t api.Try) string {
+	switch {
+	case strings.Contains(t.Error, "connection refused"):
+		return ": check that the pod listens on the service's targetPort"
+	case t.Cause != "":
+		return "; " + t.Cause
+	}
+	return ""
 }

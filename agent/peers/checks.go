@@ -55,7 +55,7 @@ type checkResult struct {
 func (p *Peers) Verify(ctx context.Context, peer peering.Peer, wait bool, report func(peering.Check)) error {
 	failed := map[string]bool{}
 	var first error
-	for _, c := range linkChecks(p.cfg, peer, wait) {
+	for _, c := range withNodesCheck(linkChecks(p.cfg, peer, wait), p.cfg, peer.Name(), wait) {
 		check := peering.Check{Name: c.name, From: p.cfg.Self.Cluster, To: peer.Name(), Outcome: peering.Skipped}
 		if i := slices.IndexFunc(c.needs, func(n string) bool { return failed[n] }); i >= 0 {
 			check.Detail = "skipped because an earlier check failed: " + c.needs[i]

@@ -49,6 +49,9 @@ type Config struct {
 	Aliased func(ids []int)
 	// Networks returns the non-mesh networks that this node sees in use.
 	Networks func() ([]peering.Network, error)
+	// CheckNodes probes each node of a cluster, and returns a cause if some do not
+	// respond. It may be nil.
+	CheckNodes func(ctx context.Context, cluster string) (detail, cause string)
 	// StoreDialer returns the dialer for a peer's etcd. Nil dials directly.
 	StoreDialer func(peering.Peer) peering.DialFunc
 	// TransitStatus describes the link to a transit peer, and OwnTransit returns

@@ -1,6 +1,7 @@
 package peers
 
 import (
+	"context"
 	"strings"
 	"testing"
 	"time"
@@ -46,5 +47,32 @@ func TestPeerThatMostSpeakersHaveLost(t *testing.T) {
 	empty := p.gossipPlane("west", gossip.Overview{Pools: []gossip.PoolView{{Name: "mesh"}}})
 	if got := withoutPortAdvice(empty.Detail); strings.Contains(got, "7957") || !strings.Contains(got, "no node") {
 		t.Errorf("without the advice: %q", got)
+	}
+}
+
+func TestSilenceOnAllPortsBlamesNone(t *testing.T) {
+	check := func(name string, outcome peering.Outcome, detail string) peering.Check {
+		return peering.Check{Name: name, From: "east", To: "west", Outcome: outcome, Detail: detail}
+	}
+	checks := []peering.Check{
+		{Name: peering.CheckStore, From: "east", To: "east", Outcome: peering.OK},
+		check(peering.CheckTCP, peering.Failed, errDropped.Error()+" within 1.5s"),
+		check(peering.CheckAPI, peering.Failed, "no response"),
+	}
+	if got := blackout("east/node4", checks); !strings.HasPrefix(got, "no packets get through between east/node4") {
+		t.Errorf("nothing responds: %q", got)
+	}
+	if got := blackout("east/node4", append(checks, check(peering.CheckGossipTCP, peering.OK, ""))); got != "" {
+		t.Errorf("gossip responds: %q", got)
+	}
+}
+
+func TestOnlyTroubleshootChecksAllNodes(t *testing.T) {
+	cfg := Config{CheckNodes: func(context.Context, string) (string, string) { return "west/node2", "no route" }}
+	if checks := withNodesCheck(nil, cfg, "west", true); len(checks) > 0 {
+		t.Error("one broken node would fail connect")
+	}
+	if got := withNodesCheck(nil, cfg, "west", false)[0].try(t.Context()); got.err == nil || got.cause != "no route" {
+		t.Errorf("got %+v", got)
 	}
 }

@@ -40,6 +40,9 @@ func (p *Peers) Troubleshoot(ctx context.Context, c *Channel, send func(peering.
 	wg.Go(func() { reverseErr = p.cfg.Peering.AskChecks(ctx, record, report) })
 	p.refreshReports([]*Channel{c})
 	wg.Wait()
+	if verdict = blackout(p.cfg.Self.String(), checks[p.cfg.Self.Cluster]); verdict != "" {
+		return verdict
+	}
 	verdict = firstFailure(append(checks[p.cfg.Self.Cluster], checks[c.Cluster]...))
 	if verdict == "" && reverseErr != nil {
 		verdict = "the return path is unknown because no agent of " + c.Cluster +
@@ -76,6 +79,7 @@ var checkOrder = []string{
 	peering.CheckTransit, peering.CheckName, peering.CheckTCP, peering.CheckMTU, peering.CheckClock, peering.CheckTLS,
 	peering.CheckStore, peering.CheckAPI,
 	peering.CheckGossipTCP, peering.CheckGossipUDP, peering.CheckTunnel, peering.CheckWireGuard, peering.CheckPods,
+	checkNodes,
 }
 
 // firstFailure describes the first failure and its cause in one sentence, or

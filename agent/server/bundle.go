@@ -133,9 +133,9 @@ const bundleReadme = `The state of one node's agent, for a bug report. It contai
 or tokens.
 
 config.json      the agent's effective configuration
-status.json      the agent's status
+status.json      the agent's status, with the node pairs that cannot reach each other
 peers.json       the state of each peer
-members.json     node liveness
+members.json     node liveness, by gossip and by this node's own probes
 encryption.json  tunnels (public keys only)
 certs.json       certificates
 tables/          the desired state, with each row's status

@@ -93,6 +93,8 @@ type Rooms struct {
 	// PathCheck may be nil.
 	Unreachable func(map[identity.NodeName][]gossip.UnreachableNodes) []api.Unreachable
 	PathCheck   func() api.PathCheck
+	// ExplainTimeout returns why a backend on a node did not respond. It may be nil.
+	ExplainTimeout func(context.Context, identity.NodeName) string
 	// BigTCP may be nil.
 	BigTCP func() api.BigTCP
 	// Announcements may be nil.

@@ -40,6 +40,9 @@ func (s *Server) troubleshoot(w http.ResponseWriter, r *http.Request) {
 			verdict := s.Peers.Troubleshoot(r.Context(), c, func(check peering.Check) {
 				out.Send(api.TroubleshootEvent{Peer: c.Cluster, Check: caholder.APICheck(check)})
 			})
+			if verdict == "" {
+				verdict = s.lostByOthers(c.Cluster)
+			}
 			out.Send(api.TroubleshootEvent{Peer: c.Cluster, Verdict: verdict, OK: verdict == ""})
 		})
 	}

@@ -3,12 +3,16 @@ package server
 import (
 	"cmp"
 	"context"
+	"errors"
 	"net"
 	"net/http"
 	"net/netip"
 	"slices"
 	"sync"
+	"syscall"
 	"time"
+
+	"github.com/cilium/statedb"
 
 	"causeway/agent/api"
 	"causeway/datapath"
@@ -22,6 +26,10 @@ const (
 	tryTimeout = 2 * time.Second
 	// maxTries bounds the connections of one request.
 	maxTries = 32
+	// maxLostTries bounds those to unreachable nodes.
+	maxLostTries = 5
+	// explainTimeout bounds the search for the cause of a timeout.
+	explainTimeout = 5 * time.Second
 )
 
 // tryService connects to backends of a service, one of each cluster and port.
@@ -32,29 +40,57 @@ func (s *Server) tryService(w http.ResponseWriter, r *http.Request) {
 		api.Answer(w, tries, err)
 		return
 	}
-	type kind struct{ cluster, port string }
-	chosen := map[kind]bool{}
-	tries := []api.Try{}
-	for t := range s.Tables.EachTargetOf(s.read(), name) {
-		k := kind{t.Cluster, t.Port.Port}
-		if t.Port.Protocol == lb.TCP && !t.Quarantined && !chosen[k] && len(tries) < maxTries {
-			chosen[k] = true
-			tries = append(tries, api.Try{
-				Cluster: t.Cluster, Address: netip.AddrPortFrom(t.Address, t.Number).String(),
-			})
-		}
-	}
+	tries := s.chooseBackends(name)
 	ctx, cancel := context.WithTimeout(r.Context(), tryTimeout)
 	defer cancel()
 	var all sync.WaitGroup
 	for i := range tries {
-		all.Go(func() { try(ctx, &tries[i]) })
+		all.Go(func() {
+			t := &tries[i]
+			if err := try(ctx, t); err == nil || errors.Is(err, syscall.ECONNREFUSED) || s.ExplainTimeout == nil {
+				return
+			}
+			ctx, cancel := context.WithTimeout(r.Context(), explainTimeout)
+			defer cancel()
+			t.Cause = s.ExplainTimeout(ctx, identity.NodeName{Cluster: t.Cluster, Node: t.Node})
+		})
 	}
 	all.Wait()
 	slices.SortFunc(tries, func(a, b api.Try) int {
 		return cmp.Or(cmp.Compare(a.Cluster, b.Cluster), cmp.Compare(a.Address, b.Address))
 	})
 	api.Answer(w, tries, nil)
+}
+
+// chooseBackends returns a backend in service for each cluster and port. It adds one
+// on each of a few nodes that only this node cannot reach, which failover would hide.
+func (s *Server) chooseBackends(name lb.Name) []api.Try {
+	type kind struct{ cluster, port string }
+	chosen, lost := map[kind]bool{}, map[identity.NodeName]bool{}
+	txn, tries := s.read(), []api.Try{}
+	for t := range s.Tables.EachTargetOf(txn, name) {
+		k, node := kind{t.Cluster, t.Port.Port}, identity.NodeName{Cluster: t.Cluster, Node: t.Node}
+		switch {
+		case t.Port.Protocol != lb.TCP || len(tries) == maxTries:
+			continue
+		case !t.Quarantined && !chosen[k]:
+			chosen[k] = true
+		case t.NodeDown && !t.Terminating && !lost[node] && len(lost) < maxLostTries && s.lostHere(txn, node):
+			lost[node] = true
+		default:
+			continue
+		}
+		tries = append(tries, api.Try{
+			Cluster: t.Cluster, Node: t.Node, Address: netip.AddrPortFrom(t.Address, t.Number).String(),
+		})
+	}
+	return tries
+}
+
+// lostHere reports whether only this node's own probes keep a node out of service.
+func (s *Server) lostHere(txn statedb.ReadTxn, node identity.NodeName) bool {
+	row, _, ok := s.Tables.Liveness.Get(txn, s.Tables.Liveness.ByKey(node.String()))
+	return ok && row.Object.Probe == identity.ProbeUnreachable && !row.Object.QuarantinedByGossip()
 }
 
 // tryFrom connects to a service as a pod of this node does.
@@ -81,7 +117,7 @@ func (s *Server) tryFrom(ctx context.Context, name lb.Name, pod string) ([]api.T
 	var all sync.WaitGroup
 	for i := range tries {
 		all.Go(func() {
-			err := datapath.InPod(at.NetNS, func() error { try(ctx, &tries[i]); return nil })
+			err := datapath.InPod(at.NetNS, func() error { _ = try(ctx, &tries[i]); return nil })
 			if err != nil {
 				tries[i].Error = err.Error()
 			}
@@ -92,14 +128,15 @@ func (s *Server) tryFrom(ctx context.Context, name lb.Name, pod string) ([]api.T
 	return tries, nil
 }
 
-func try(ctx context.Context, t *api.Try) {
+func try(ctx context.Context, t *api.Try) error {
 	began := time.Now()
 	var d net.Dialer
 	conn, err := d.DialContext(ctx, "tcp", t.Address)
 	t.Took = api.Milliseconds(time.Since(began))
 	if err != nil {
 		t.Error = err.Error()
-		return
+		return err
 	}
 	_ = conn.Close()
+	return nil
 }

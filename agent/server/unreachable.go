@@ -36,6 +36,15 @@ func (s *Server) addUnreachable(out *api.Status, o gossip.Overview) {
 	}
 }
 
+// lostByOthers describes the nodes of a peer that other nodes of this cluster cannot
+// reach. This node's own checks do not cover those paths.
+func (s *Server) lostByOthers(peer string) string {
+	pairs := slices.DeleteFunc(s.unreachable(s.Gossip.Overview()), func(u api.Unreachable) bool {
+		return u.Cluster != peer || u.From == s.Node.NodeName().String()
+	})
+	return strings.Join(outages.Describe(pairs), "; ")
+}
+
 // ownUnreachable returns the number of a cluster's nodes that the reporting node
 // cannot reach.
 func ownUnreachable(s *api.Status, cluster string) int {

@@ -92,10 +92,14 @@ func declarers(s api.Service) string {
 }
 
 // backendCounts counts the backends of one port by cluster, and those that get
-// new connections if not all do: "east 0 of 2 (drained), west 2".
+// new connections if not all do: "east 0 of 2 (drained), west 1 of 2 (not on node2)".
 func backendCounts(backends []api.Backend, port lb.PortKey) string {
 	count, serving, drained := map[string]int{}, map[string]int{}, map[string]bool{}
+	avoided := map[string][]string{}
 	for _, b := range backends {
+		if b.Port == port && b.Quarantined && b.NodeDown && b.Node != "" {
+			avoided[b.Cluster] = append(avoided[b.Cluster], b.Node)
+		}
 		if b.Port == port {
 			count[b.Cluster]++
 			drained[b.Cluster] = b.Drained
@@ -110,6 +114,8 @@ func backendCounts(backends []api.Backend, port lb.PortKey) string {
 		}
 		if drained[cluster] {
 			text += " (drained)"
+		} else if serving[cluster] > 0 {
+			text += avoidedNodes(avoided[cluster])
 		}
 		parts = append(parts, text)
 	}
@@ -117,6 +123,19 @@ func backendCounts(backends []api.Backend, port lb.PortKey) string {
 		return "none"
 	}
 	return strings.Join(parts, ", ")
+}
+
+// avoidedNodes names the first few nodes whose backends are out of service.
+func avoidedNodes(nodes []string) string {
+	const shown = 2
+	nodes = slices.Compact(slices.Sorted(slices.Values(nodes)))
+	switch {
+	case len(nodes) == 0:
+		return ""
+	case len(nodes) > shown:
+		return fmt.Sprintf(" (not on %s and %d more)", strings.Join(nodes[:shown], ", "), len(nodes)-shown)
+	}
+	return " (not on " + strings.Join(nodes, ", ") + ")"
 }
 
 // worst returns the frontend's status, or that of the first of its backends that is not done.

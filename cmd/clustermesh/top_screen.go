@@ -231,6 +231,8 @@ func wayText(c *overview.Cluster, to string) string {
 		return "?"
 	case !link.OK:
 		return path + "broken !"
+	case link.BrokenPairs > 0:
+		return path + counted(link.BrokenPairs, "pair") + " down !"
 	case link.Loss >= lossy:
 		return path + fmt.Sprintf("%.3g ms %.0f %% !", link.RTT, link.Loss)
 	}

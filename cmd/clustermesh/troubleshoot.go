@@ -26,13 +26,14 @@ func newTroubleshootCommand(e *env) *cobra.Command {
 		Use:   "troubleshoot [PEER | service/NAMESPACE/NAME]",
 		Short: "Diagnose connectivity to a peer or Service",
 		Long: `Test the connection to one or all peers in both directions: DNS, TCP, TLS, clock skew,
-etcd, gossip, tunnel, path MTU and the pod network. Reports the first failure with its
-likely cause and fix. The checks are live and change nothing. Peers that have left are
-skipped.
+etcd, gossip, tunnel, path MTU, the pod network and each of the peer's nodes. Reports
+the first failure with its likely cause and fix, or else the peer's nodes that other
+nodes of this cluster cannot reach. The checks are live and change no settings. Peers
+that have left are skipped.
 
 For a Service, check where it is defined and global, whether its ports match, and how
-many backends each cluster has, then connect to one backend per cluster. With --from,
-also connect from that pod.
+many backends each cluster has, then connect to one backend per cluster, and to those on
+nodes that this node cannot reach. With --from, also connect from that pod.
 
 Both also list the last 5 minutes' connections that were dropped, never arrived, were
 refused or got no reply. These need the permissions of "clustermesh observe", and do not

@@ -161,6 +161,9 @@ func TestAlerts(t *testing.T) {
 			[]string{"CausewayPeerNotConnected", "CausewayStoreAway", "CausewayProblems"}},
 		{"an agent that is gone", func() error { m.kill(testbed.Victim{Kind: "agent", Cluster: "west", Node: "node2"}); return nil }, func() error { m.start(testbed.Victim{Kind: "agent", Cluster: "west", Node: "node2"}); return nil },
 			[]string{"CausewayNodeNotAlive"}},
+		{"a node that is cut off from a peer", func() error {
+			return m.bed.Partition(t.Context(), testbed.Partition{A: "east", B: "west/node2", Loss: 100})
+		}, func() error { return m.bed.HealAll(t.Context()) }, []string{"CausewayNodesUnreachable"}},
 		{"packets that are lost", func() error { return m.bed.Partition(t.Context(), testbed.Partition{A: "east", B: "west", Loss: 20}) }, func() error { return m.bed.HealAll(t.Context()) },
 			[]string{"CausewayPacketsLost"}},
 		{"a full map", func() error { m.overfill(); return nil }, func() error { m.deleteWide("first"); m.deleteWide("second"); return nil },

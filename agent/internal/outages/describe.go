@@ -56,9 +56,9 @@ func (g *group) message(capped bool) string {
 	since := g.Since.UTC().Format(time.DateTime) + " UTC"
 	from := func(nodes []string) string {
 		if capped {
-			return "at least " + Names(nodes, len(nodes))
+			return "at least " + listNames(nodes, len(nodes))
 		}
-		return Names(nodes, len(nodes))
+		return listNames(nodes, len(nodes))
 	}
 	if g.Cause == "" {
 		uses := "it avoids"
@@ -83,7 +83,7 @@ func (g *group) targets() string {
 	for _, node := range g.Nodes {
 		names = append(names, g.Cluster+"/"+node)
 	}
-	listed := Names(names, g.Count)
+	listed := listNames(names, g.Count)
 	switch {
 	case len(names) == 0:
 		return fmt.Sprintf("%d of the %d nodes of %s", g.Count, g.Total, g.Cluster)
@@ -95,8 +95,8 @@ func (g *group) targets() string {
 	return listed
 }
 
-// Names lists the first few of count names, as in "a, b and 7 more".
-func Names(names []string, count int) string {
+// listNames lists the first few of count names, as in "a, b and 7 more".
+func listNames(names []string, count int) string {
 	names = names[:min(len(names), namedNodes)]
 	switch last := len(names) - 1; {
 	case count > len(names):

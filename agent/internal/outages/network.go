@@ -26,6 +26,12 @@ type Network struct {
 	// AgentPorts returns the TCP ports on which a node's agent may listen.
 	AgentPorts func(identity.Node) []uint16
 	Dial       func(ctx context.Context, network, address string) (net.Conn, error)
+	// CanProbe reports whether the tunnel carries a node's pod traffic, and Probe
+	// sends one probe through it.
+	CanProbe func(identity.Node) bool
+	Probe    func(ctx context.Context, n identity.Node, timeout time.Duration) (time.Duration, error)
+	// Doubt has a node checked by the probes that decide on failover.
+	Doubt func(identity.NodeName)
 }
 
 // Ports describes the tunnel to a node. It is implemented by tunnels.Ports.

@@ -3,7 +3,7 @@
 // Package pathcheck decides which nodes are unreachable. This package reads its
 // findings from the liveness table, gathers evidence on the cause, and exchanges
 // summaries with the cluster's other nodes through gossip. It must not write rows,
-// and affects no failover decision.
+// and decides no failover.
 package outages
 
 import (
@@ -94,7 +94,7 @@ func (m *Monitor) failed(txn statedb.ReadTxn) map[string]failures {
 	t, all := m.cfg.Tables, map[string]failures{}
 	for row := range t.Liveness.All(txn) {
 		l := row.Object
-		if l.Probe == "" || Down(l) {
+		if l.Probe == "" || isDown(l) {
 			continue
 		}
 		f := all[l.Cluster]
@@ -108,9 +108,9 @@ func (m *Monitor) failed(txn statedb.ReadTxn) map[string]failures {
 	return all
 }
 
-// Down reports whether a node's own cluster says that it has failed or left. Such a
+// isDown reports whether a node's own cluster says that it has failed or left. Such a
 // node is no broken pair.
-func Down(l identity.Liveness) bool {
+func isDown(l identity.Liveness) bool {
 	return l.State == identity.NodeSuspect || l.State == identity.NodeDead || l.State == identity.NodeLeft
 }
 
@@ -120,6 +120,14 @@ func (m *Monitor) node(txn statedb.ReadTxn, name identity.NodeName) (identity.No
 		return identity.Node{}, false
 	}
 	return row.Object, true
+}
+
+// liveness returns a node's row, or the zero value.
+func (m *Monitor) liveness(txn statedb.ReadTxn, name identity.NodeName) identity.Liveness {
+	if row, _, ok := m.cfg.Tables.Liveness.Get(txn, m.cfg.Tables.Liveness.ByKey(name.String())); ok {
+		return row.Object
+	}
+	return identity.Liveness{}
 }
 
 // summary summarizes the rows, with or without those that gossip accuses.
@@ -240,9 +248,8 @@ func (m *Monitor) reported(
 		Since: time.Unix(entry.Since, 0),
 	}
 	for _, node := range entry.Nodes {
-		name := identity.NodeName{Cluster: entry.Cluster, Node: node}
-		row, _, ok := m.cfg.Tables.Liveness.Get(txn, m.cfg.Tables.Liveness.ByKey(name.String()))
-		if !ok || row.Object.Accused || Down(row.Object) {
+		l := m.liveness(txn, identity.NodeName{Cluster: entry.Cluster, Node: node})
+		if l.State == "" || l.Accused || isDown(l) {
 			u.Count--
 			continue
 		}

@@ -12,7 +12,7 @@ const (
 	notLearned = "{from} does not receive the state of {to}, or that node's agent has not attached the pod: " +
 		"run clustermesh status --context {to-context} and clustermesh troubleshoot {to} --context {from-context}"
 	otherPolicy = "a cluster-wide policy may deny the probe pods: run clustermesh policy drops --context {from-context} --context {to-context}"
-	blocked     = "a firewall or security group may block the tunnel's UDP port between the nodes (docs/use/ports.md): " +
+	blocked     = "a missing route, a firewall or a security group may drop packets between the nodes: " +
 		"run clustermesh troubleshoot {to} --context {from-context}; or " + otherPolicy
 )
 
@@ -39,7 +39,7 @@ func likelyCause(t *trial, failed []step) string {
 		case !slices.ContainsFunc(failed, func(s step) bool { return s.Kind != failed[0].Kind }) && len(failed) == len(t.steps)/2:
 			return "only " + string(failed[0].Kind) + " fails, so " + otherPolicy
 		case len(failed) < len(t.steps):
-			return "only some nodes are affected; " + blocked
+			return "only some nodes are affected (" + failedPairs(t, failed) + "); " + blocked
 		}
 		return blocked
 	case PolicyIngress, PolicyEgress:
@@ -54,4 +54,18 @@ func likelyCause(t *trial, failed []step) string {
 			"run clustermesh policy drops --context " + enforcer
 	}
 	return causes[t.Check]
+}
+
+// failedPairs names the pairs of nodes with a failed step.
+func failedPairs(t *trial, failed []step) string {
+	var pairs []string
+	for _, s := range failed {
+		for i, to := range t.to.Pods {
+			if t.target(i) == s.Address.Addr() {
+				pairs = append(pairs, "{from}/"+t.from.pod(s.pod).Node+" to {to}/"+to.Node)
+			}
+		}
+	}
+	slices.Sort(pairs)
+	return strings.Join(slices.Compact(pairs), ", ")
 }

@@ -202,3 +202,21 @@ func TestOneClusterTwice(t *testing.T) {
 		t.Errorf("got %v", err)
 	}
 }
+
+func TestPartialFailureNamesTheNodes(t *testing.T) {
+	bubble.Test(t, func(t *testing.T) {
+		var cut string // the first server that is probed
+		east := &fake{name: "east", fails: func(_ *fake, p probe.Probe) bool {
+			if p.Kind == probe.TCP && cut == "" {
+				cut = p.Servers[0]
+			}
+			return len(p.Servers) == 1 && p.Servers[0] == cut
+		}}
+		report, _ := runMesh(t.Context(), nil, east, &fake{name: "west"})
+		for _, r := range report.Results {
+			if r.Check == PodToPod && r.From == "east" && (r.Status != Failed || !strings.Contains(r.Fix, " to west/")) {
+				t.Errorf("%+v", r)
+			}
+		}
+	})
+}
