@@ -168,7 +168,9 @@ func (l *link) awaitFirstReply(ctx context.Context) {
 				l.forget(nonces[0])
 				nonces = nonces[1:]
 			}
-			l.recordAttempt(node)
+			if l.recordAttempt(node); l.snapshot().silent(time.Now()) {
+				l.doubt(node.NodeName())
+			}
 			l.renewIfSilent(nodes)
 		}
 		select {
