@@ -211,7 +211,8 @@ func wire(cfg *Config, log *slog.Logger, clock clock, tables *table.Tables) []pa
 		set(&peers, peersPart{
 			cfg: cfg, log: log, clock: clock, tables: tables, refusals: refusals, credentials: &credentials,
 			store: &store, transit: &transit, encryption: &encryption, node: &node, probes: &probes,
-			gossip: &gossip, outages: &outages, peering: &peering, prune: &prune, followers: &followers, lastKnown: &lastKnown,
+			gossip: &gossip, outages: &outages, peering: &peering, prune: &prune,
+			followers: &followers, lastKnown: &lastKnown,
 		}),
 		&rosterPart{cfg: cfg, log: log, roster: roster, store: &store, peers: &peers},
 		&transitConfigPart{

@@ -34,7 +34,8 @@ func withNodesCheck(checks []linkCheck, cfg Config, peer string, connecting bool
 // failed check would blame its own port.
 func blackout(from string, checks []peering.Check) string {
 	timedOut := slices.IndexFunc(checks, func(c peering.Check) bool {
-		return c.Name == peering.CheckTCP && c.Outcome == peering.Failed && strings.HasPrefix(c.Detail, errDropped.Error())
+		return c.Name == peering.CheckTCP && c.Outcome == peering.Failed &&
+			strings.HasPrefix(c.Detail, errDropped.Error())
 	})
 	responded := slices.ContainsFunc(checks, func(c peering.Check) bool {
 		return c.From != c.To && c.Name != peering.CheckName &&

@@ -23,7 +23,9 @@ func TestReportOfACutOffNodeIsNotItsClusters(t *testing.T) {
 	if in := p.inbound(c, last, api.Path{OK: true}); in.Problem == "" {
 		t.Errorf("from a reachable node: %+v", in)
 	}
-	tabletest.Put(t, tables, tables.Liveness, identity.Liveness{Cluster: "west", Node: "node2", ProbeFailed: time.Now()})
+	tabletest.Put(t, tables, tables.Liveness, identity.Liveness{
+		Cluster: "west", Node: "node2", ProbeFailed: time.Now(),
+	})
 	if in := p.inbound(c, last, api.Path{OK: true}); in.Problem != "" || in.Loss != 0 {
 		t.Errorf("from an unreachable node: %+v", in)
 	}

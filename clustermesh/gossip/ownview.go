@@ -22,7 +22,8 @@ func (g *Gossip) applyOwnView(rows []identity.Liveness, reaches []identity.Reach
 		if own.Probe == "" {
 			continue
 		}
-		row.Accused, row.Probe, row.ProbeFailed, row.Quarantined = own.Accused, own.Probe, own.ProbeFailed, own.Quarantined
+		row.Accused, row.Quarantined = own.Accused, own.Quarantined
+		row.Probe, row.ProbeFailed = own.Probe, own.ProbeFailed
 		if own.Probe == identity.ProbeReachable {
 			refuted[row.Cluster]++
 		}

@@ -86,7 +86,9 @@ func (g *Gossip) reports() map[identity.NodeName][]UnreachableNodes {
 		if len(entries) == 0 || name == g.Self || g.verdicts.stateOf(name) != identity.NodeAlive {
 			continue
 		}
-		entries = slices.DeleteFunc(limitReport(entries), func(u UnreachableNodes) bool { return !g.dir.inMesh(u.Cluster) })
+		entries = slices.DeleteFunc(limitReport(entries), func(u UnreachableNodes) bool {
+			return !g.dir.inMesh(u.Cluster)
+		})
 		if len(entries) > 0 {
 			all[name] = entries
 		}

@@ -124,7 +124,8 @@ func TestOwnViewOverridesTheEffectOnBackends(t *testing.T) {
 	own["east/n3"] = identity.Liveness{Accused: true, Probe: identity.ProbeReachable}
 	own["west/n1"] = own["east/n3"]
 	got, reach := problems()
-	if strings.Contains(got, "no new connections") || !strings.Contains(got, "(east/n1, east/n4)") || reach.Quarantined {
+	if strings.Contains(got, "no new connections") || !strings.Contains(got, "(east/n1, east/n4)") ||
+		reach.Quarantined {
 		t.Errorf("refuted: %s\n%+v", got, reach)
 	}
 }

@@ -148,7 +148,8 @@ func (x *examination) testHandshake(n identity.Node, handshake, now time.Time) f
 	x.testing = false
 	switch {
 	case !x.passed.IsZero() && now.Sub(x.passed) >= replyTime:
-		x.concluded = blame(name, "and completes WireGuard handshakes, but probes inside WireGuard are lost", vxlan, true)
+		x.concluded = blame(name, "and completes WireGuard handshakes, but probes inside WireGuard are lost",
+			vxlan, true)
 	case !x.passed.IsZero():
 		x.testing = true // the outage may have just ended
 	case now.Sub(x.tested) >= handshakeTimeout:

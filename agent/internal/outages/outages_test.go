@@ -228,7 +228,8 @@ func TestWhichPairsAreReported(t *testing.T) {
 func TestOtherNodesPairs(t *testing.T) {
 	x := newFixture(t, &fakeNetwork{}, "", 3)
 	others := reports{}
-	for node, target := range map[string]string{"node2": "node1", "node3": "node1", "node4": "node2", "node5": "node3"} {
+	targets := map[string]string{"node2": "node1", "node3": "node1", "node4": "node2", "node5": "node3"}
+	for node, target := range targets {
 		others[identity.NodeName{Cluster: "east", Node: node}] = []gossip.UnreachableNodes{
 			{Cluster: "west", Count: 1, Nodes: []string{target}, Since: failedAt.Unix()},
 		}

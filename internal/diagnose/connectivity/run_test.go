@@ -214,7 +214,8 @@ func TestPartialFailureNamesTheNodes(t *testing.T) {
 		}}
 		report, _ := runMesh(t.Context(), nil, east, &fake{name: "west"})
 		for _, r := range report.Results {
-			if r.Check == PodToPod && r.From == "east" && (r.Status != Failed || !strings.Contains(r.Fix, " to west/")) {
+			if r.Check == PodToPod && r.From == "east" &&
+				(r.Status != Failed || !strings.Contains(r.Fix, " to west/")) {
 				t.Errorf("%+v", r)
 			}
 		}
