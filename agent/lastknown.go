@@ -50,7 +50,7 @@ func (p *lastKnownPart) open(name string, source ...any) *journal.Journal {
 // ofChannel returns the journal of a channel's follower.
 func (p *lastKnownPart) ofChannel(c *peers.Channel) *journal.Journal {
 	record := c.Peer()
-	return p.open(clusterJournalPrefix+c.Cluster, c.ID, record.Authority, record.Connection(), record.Path)
+	return p.open(clusterJournalPrefix+c.Cluster, c.ID, record.Authority, record.Connection())
 }
 
 // removeFormerPeers removes the journals of the clusters that are not watched.

@@ -88,23 +88,29 @@ func (p *nodePart) describe(instance string, incarnation uint64) identity.Node {
 		VXLANPort: c.Node.VXLANPort, PeeringPort: c.Peering.Port, Transit: p.transit.entry(),
 		Gateways: true, Subnets: p.datapath.bpf.Gateway().Attachment().Subnets(),
 		Number: p.nodeNumber.number, Families: p.nodeNumber.self().Families, AcceptsNumbered: true, EtcdProxy: true,
-		Version: identity.Version{Incarnation: incarnation, Sequence: 1},
+		ChangesPaths: true, Version: identity.Version{Incarnation: incarnation, Sequence: 1},
 	}
 }
 
 // clusterInfo describes the cluster as it is now, for peers. Unlike Config.info
-// it has the pod ranges discovered so far, and offers routing by address and
-// indirect paths only if every node supports them.
+// it has the pod ranges discovered so far, and offers routing by address,
+// indirect paths and path changes only if every node supports them.
 func (p *nodePart) clusterInfo() identity.ClusterInfo {
 	info := p.claims.Self()
 	nodes := p.tables.Nodes
-	var unnumbered, direct bool // whether some node lacks numbered or indirect path support
+	lacking := map[string]bool{}
 	for row := range nodes.Prefix(p.tables.DB.ReadTxn(), nodes.ByKey(info.Name+"/")) {
-		unnumbered, direct = unnumbered || !row.Object.AcceptsNumbered, direct || len(row.Object.Transit.Key) == 0
+		if !row.Object.AcceptsNumbered {
+			lacking[identity.CapabilityRouteByAddress] = true
+		}
+		if len(row.Object.Transit.Key) == 0 {
+			lacking[peering.CapabilityPaths] = true
+		}
+		if !row.Object.ChangesPaths {
+			lacking[peering.CapabilityPathChange] = true
+		}
 	}
-	info.Capabilities = slices.DeleteFunc(slices.Clone(info.Capabilities), func(c string) bool {
-		return unnumbered && c == identity.CapabilityRouteByAddress || direct && c == peering.CapabilityPaths
-	})
+	info.Capabilities = slices.DeleteFunc(slices.Clone(info.Capabilities), func(c string) bool { return lacking[c] })
 	return info
 }
 

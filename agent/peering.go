@@ -58,6 +58,7 @@ func (p *peeringPart) Start(_ context.Context, r *runner) (err error) {
 		p.service.Renumber = p.clusterID.renumber
 	}
 	r.api.Peering, r.api.Store, r.api.CAHolder = p.service, p.backups(), p.caHolderHint()
+	r.api.SetPath = p.service.SetPath
 	r.Report(api.ProblemCertificate, p.service.Problems)
 	r.Go(func(ctx context.Context) error { return p.service.Run(ctx, p.listener) })
 	return nil

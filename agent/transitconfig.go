@@ -105,14 +105,14 @@ func (p *transitConfigPart) followLabel(ctx context.Context) {
 func (p *transitConfigPart) peersByTransit() (peers []transit.Peer) {
 	for _, channel := range p.store.channels.OfPeers() {
 		record := channel.Peer()
-		if !record.ByTransit() || record.Transit == nil {
+		link := record.Link(time.Now())
+		if link == nil {
 			continue
 		}
 		peer := transit.Peer{
-			Cluster: channel.Cluster, ID: uint8(channel.ID), Addresses: record.Transit.Addresses,
-			Transport: record.Transit.Transport,
+			Cluster: channel.Cluster, ID: uint8(channel.ID), Addresses: link.Addresses, Transport: link.Transport,
 		}
-		for _, key := range record.Transit.Keys {
+		for _, key := range link.Keys {
 			peer.Keys = append(peer.Keys, key.Key)
 		}
 		peers = append(peers, peer)

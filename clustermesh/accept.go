@@ -163,6 +163,9 @@ func (f *Follower) acceptNode(txn statedb.WriteTxn, key string, value []byte) er
 	if had && old.Object.Newer(node.Version) {
 		return nil
 	}
+	if had && old.Object.FormerAddress == node.RealAddress {
+		node.FormerAddress = node.RealAddress
+	}
 	if _, err := table.Put(txn, f.Tables.Nodes, node, table.Equal); err != nil {
 		return err
 	}

@@ -32,7 +32,7 @@ type FollowerConfig struct {
 	// Cluster and ID identify the only cluster whose entries are accepted.
 	Cluster string
 	ID      identity.ClusterID
-	// Path is how a peer's nodes are reached.
+	// Path is how a peer's nodes are reached. Change it with SetPath.
 	Path identity.Path
 	// Self is the local node. It is the source of truth for its own entries, so
 	// their copies in the local etcd are not applied, only collected for Own.
@@ -119,8 +119,14 @@ type Follower struct {
 
 	// offeredCh wakes Run when gossip has offered an update.
 	offeredCh chan struct{}
+	// pathCh wakes Run after SetPath. formerUntil is when the nodes lose their
+	// FormerAddress.
+	pathCh      chan struct{}
+	formerUntil time.Time
 
 	mu sync.Mutex
+	// wantedPath is the last argument of SetPath.
+	wantedPath identity.Path
 	// offered holds unprocessed gossip updates. The fields after it are for State.
 	offered   []News
 	listed    bool
@@ -145,6 +151,7 @@ func NewFollower(cfg FollowerConfig) *Follower {
 		markers:        map[string]time.Time{},
 		orphans:        map[string]struct{}{},
 		offeredCh:      make(chan struct{}, 1),
+		pathCh:         make(chan struct{}, 1),
 	}
 	shared := &f.FollowerConfig
 	f.scope = &clusterScope{cfg: shared, local: cfg.Cluster == cfg.Self.Cluster}
@@ -224,7 +231,10 @@ func (f *Follower) Run(ctx context.Context) error {
 			}
 		case <-f.offeredCh:
 			f.applyGossip(time.Now())
+		case <-f.pathCh:
+			f.applyPath(time.Now())
 		case now := <-tick.C:
+			f.expireFormerAddresses(now)
 			f.versions.expire(now, f.Store.Status().Connected && f.synced)
 			f.dropOrphans(now)
 			f.dropUnconfirmed(now)

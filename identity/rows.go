@@ -50,6 +50,10 @@ type Node struct {
 	// a peer on an indirect path; see WithPath.
 	Path        Path       `json:"path,omitempty"`
 	RealAddress netip.Addr `json:"realAddress,omitzero"`
+	// FormerAddress is RealAddress for a while after the peer has left the direct
+	// path. Pods' packets to it stay in the tunnel, because they may belong to
+	// connections that were encrypted until then.
+	FormerAddress netip.Addr `json:"formerAddress,omitzero"`
 	// PublicAddress is the IP that 1:1 NAT maps to the node, if any. Only
 	// WireGuard sends to it, and it is never routed.
 	PublicAddress netip.Addr `json:"publicAddress,omitzero"`
@@ -108,6 +112,9 @@ type Node struct {
 	// EtcdProxy is true if the node can forward peers' etcds to the other nodes of
 	// its cluster, on PeeringPort.
 	EtcdProxy bool `json:"etcdProxy,omitempty"`
+	// ChangesPaths is true if the node's agent can move a connected peer to another
+	// path.
+	ChangesPaths bool `json:"changesPaths,omitempty"`
 	// Gateways is true if the node accepts the identity Ingress and announces
 	// load balancer addresses. Earlier releases do neither.
 	Gateways bool `json:"gateways,omitempty"`

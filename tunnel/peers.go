@@ -25,6 +25,8 @@ type peer struct {
 	address netip.Addr
 	// endpoint comes from the node's row. It is invalid if the row has no address.
 	endpoint netip.AddrPort
+	// path is the path of the node's cluster.
+	path identity.Path
 	// relayed is true if endpoint leads to the transit nodes. The peer never roams.
 	relayed bool
 	// fragmentSize is the size in bytes to which the kernel must fragment outer
@@ -45,7 +47,7 @@ func (p *peer) currentEndpoint() netip.AddrPort {
 // same reports whether p and q have the same kernel configuration.
 func (p *peer) same(q *peer) bool {
 	return p.remote == q.remote && p.key == q.key && p.address == q.address && p.endpoint == q.endpoint &&
-		p.fragmentSize == q.fragmentSize
+		p.fragmentSize == q.fragmentSize && p.path == q.path
 }
 
 // peers is the desired set of peers. Each key and tunnel address belongs to the
@@ -113,7 +115,7 @@ func (p *peers) set(t identity.Tunnel, own localClaims) (peerDiff, error) {
 		case want[i].same(o):
 			want[i] = o
 		default:
-			if want[i].endpoint == o.endpoint {
+			if want[i].endpoint == o.endpoint && want[i].path == o.path {
 				want[i].learned = o.learned
 			}
 			d.changed = append(d.changed, changedPeer{o, want[i]})
@@ -144,6 +146,7 @@ func (p *peers) wanted(t identity.Tunnel, own localClaims) (list []*peer, err er
 	var errs []error
 	for _, k := range t.Keys {
 		q := &peer{node: t.NodeName(), remote: k.Slot, key: k.Key, address: t.TunnelAddress(k.Slot).Unmap()}
+		q.path = t.Path
 		if at := t.Location(); at.IsValid() && k.Port != 0 {
 			q.endpoint = netip.AddrPortFrom(at.Unmap(), k.Port)
 		}

@@ -5,6 +5,7 @@ import (
 	"errors"
 	"fmt"
 	"iter"
+	"slices"
 	"time"
 
 	"golang.zx2c4.com/wireguard/wgctrl/wgtypes"
@@ -91,10 +92,19 @@ func (w *WireGuard) applyTo(s *slot, d peerDiff, now time.Time) error {
 		list = append(list, wgtypes.PeerConfig{PublicKey: wgtypes.Key(p.key), Remove: true})
 		w.sessions.drop(s, p)
 	}
+	added := slices.Clip(d.added)
 	for _, c := range d.changed {
-		list = append(list, w.changePeer(s, c)...)
+		if c.old.path == c.new.path {
+			list = append(list, w.changePeer(s, c)...)
+			continue
+		}
+		// With the same session, packets still in flight on the old path would make
+		// the endpoint roam back to it.
+		list = append(list, wgtypes.PeerConfig{PublicKey: wgtypes.Key(c.old.key), Remove: true})
+		w.sessions.drop(s, c.old)
+		added = append(added, c.new)
 	}
-	for _, p := range d.added {
+	for _, p := range added {
 		list = append(list, p.config(p.currentEndpoint(), w.cfg.Keepalive))
 		first := s.initiatesFirst(p) && p.currentEndpoint().IsValid()
 		if first {

@@ -147,7 +147,8 @@ type Peer struct {
 	Since time.Time `json:"since"` // when the peer joined or left
 	// Drained means that the peer has moved its global services to other clusters.
 	Drained bool `json:"drained,omitempty"`
-	// Warnings lists security limits of the connection, which still works.
+	// Warnings lists security limits of the connection, which still works, and an
+	// interrupted path change.
 	Warnings []string `json:"warnings,omitempty"`
 	// Path is how the clusters' nodes reach each other. Earlier releases omit it.
 	Path identity.Path `json:"path,omitempty"`

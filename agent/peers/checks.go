@@ -55,7 +55,11 @@ type checkResult struct {
 func (p *Peers) Verify(ctx context.Context, peer peering.Peer, wait bool, report func(peering.Check)) error {
 	failed := map[string]bool{}
 	var first error
-	for _, c := range withNodesCheck(linkChecks(p.cfg, peer, wait), p.cfg, peer.Name(), wait) {
+	checks := withNodesCheck(linkChecks(p.cfg, peer, wait), p.cfg, peer.Name(), wait)
+	if wait && peer.Change != nil {
+		checks = changeChecks(p.cfg, peer)
+	}
+	for _, c := range checks {
 		check := peering.Check{Name: c.name, From: p.cfg.Self.Cluster, To: peer.Name(), Outcome: peering.Skipped}
 		if i := slices.IndexFunc(c.needs, func(n string) bool { return failed[n] }); i >= 0 {
 			check.Detail = "skipped because an earlier check failed: " + c.needs[i]

@@ -33,14 +33,14 @@ func (c *connTracker) dial(ctx context.Context, address string) (net.Conn, error
 }
 
 // storeVerifier returns kvstore.Config.Verify for a channel. It follows the names
-// in the record as etcd's members move.
+// in the record as etcd's members move, and as the path changes.
 func storeVerifier(c *Channel) func(tls.ConnectionState) error {
-	if !c.Peer().Path.Indirect() {
-		return nil
-	}
 	return func(state tls.ConnectionState) error {
 		record := c.Peer()
-		return record.VerifyStore(state, time.Now())
+		if err := record.VerifyStore(state, time.Now()); err != nil {
+			return &tls.CertificateVerificationError{UnverifiedCertificates: state.PeerCertificates, Err: err}
+		}
+		return nil
 	}
 }
 

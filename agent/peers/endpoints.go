@@ -43,6 +43,9 @@ func (p *Peers) trackEndpoints(ctx context.Context, c *Channel) {
 				due = min(due, announceBackoff)
 			}
 		}
+		if c.Peer().Change.Expired(time.Now()) { // Relocate settles it
+			due = relocateMinBackoff
+		}
 		if time.Since(lastQuery) < due || c.proxied() {
 			continue
 		}

@@ -41,6 +41,11 @@ type Peers struct {
 	// aliasConflicts describes this node's networks that overlap aliases.
 	aliasConflicts atomic.Pointer[[]string]
 
+	// records are the last that were applied. expiry fires when a path change in
+	// them expires. Both belong to Restore, and then to watchRecords.
+	records peering.Peers
+	expiry  <-chan time.Time
+
 	// rosterMu guards roster, which is nil until Share is called.
 	rosterMu sync.Mutex
 	roster   *clustermesh.Roster
@@ -136,6 +141,8 @@ func (p *Peers) watchRecords(ctx context.Context) {
 			p.reportDamaged(damaged, records.Damaged)
 			damaged = records.Damaged
 			p.apply(records)
+		case <-p.expiry:
+			p.apply(p.records)
 		case <-retry.C:
 			if err := p.cfg.Peering.Restore(ctx, lost); err != nil {
 				p.cfg.Log.Warn("the local etcd lost its data, and the peers have not been restored yet", "error", err)
@@ -162,6 +169,7 @@ func (p *Peers) reportDamaged(before, now map[string]error) {
 
 // apply updates the channels to match the records.
 func (p *Peers) apply(records peering.Peers) {
+	p.records, p.expiry = records, nextExpiry(records.List, time.Now())
 	wanted, left := map[string]peering.Peer{}, map[string]peering.Peer{}
 	for _, record := range records.List {
 		if key := peering.PeerKey(record.Name()); records.Damaged[key] == nil {
@@ -192,9 +200,11 @@ func (p *Peers) apply(records peering.Peers) {
 	p.cfg.Changed()
 }
 
-// storeChanged reports whether a peer was reconnected or has changed its path.
+// storeChanged reports whether a peer was reconnected, or has changed its path while
+// it was joining.
 func storeChanged(old, now peering.Peer) bool {
-	return old.Authority != now.Authority || old.Connection() != now.Connection() || old.Path != now.Path
+	return old.Authority != now.Authority || old.Connection() != now.Connection() ||
+		old.Path != now.Path && old.State == peering.Joining
 }
 
 // ensureChannel starts watching a peer, or applies the changes in its record.
@@ -203,23 +213,29 @@ func (p *Peers) ensureChannel(record peering.Peer) error {
 	if err != nil {
 		return err
 	}
+	record = record.At(time.Now())
 	if c := p.cfg.Channels.Get(record.Name()); c != nil {
-		if !slices.Equal(c.Peer().StoreEndpoints, record.StoreEndpoints) {
+		old := c.Peer()
+		c.setPeer(record) // first, because it determines how etcd is dialed and verified
+		p.movePath(c, old, record)
+		if !slices.Equal(old.StoreEndpoints, record.StoreEndpoints) {
 			if err := c.Store.Move(record.StoreEndpoints); err != nil {
 				return err
 			}
 		}
-		if old := c.Peer(); old.OwnUser() != record.OwnUser() {
+		if old.OwnUser() != record.OwnUser() {
 			c.conns.closeAll() // etcd identifies a client by the certificate that it connected with
 		}
-		c.setPeer(record)
 		p.cfg.Channels.put(c) // refreshes the etcd addresses
 		return p.putRow(record)
 	}
-	conns := &connTracker{dialer: p.cfg.dialStore(record)}
+	conns := &connTracker{}
 	c := &Channel{
 		Cluster: record.Name(), ID: record.Cluster.ID, conns: conns, sharedAs: sharedName(record), record: record,
 		done: make(chan struct{}),
+	}
+	conns.dialer = func(ctx context.Context, address string) (net.Conn, error) {
+		return p.cfg.dialStore(c.Peer())(ctx, address)
 	}
 	store, err := kvstore.DialShared(p.ctx, kvstore.Config{
 		Endpoints: record.StoreEndpoints, CAFile: files(peerCAFile), CertFile: files(peerCertFile),

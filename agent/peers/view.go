@@ -66,6 +66,9 @@ func (p *Peers) describe(c *Channel, overview gossip.Overview, includeRemote boo
 	if record.Access == peering.AccessFull {
 		out.Warnings = append(out.Warnings, peering.FullAccessWarning(c.Cluster))
 	}
+	if warning := changeWarning(record, time.Now()); warning != "" {
+		out.Warnings = append(out.Warnings, warning)
+	}
 	if follower.Info != nil {
 		out.Version = follower.Info.Version
 	}

@@ -230,6 +230,11 @@ func (t *Deriver) markChangedPaths(read statedb.ReadTxn) {
 // Moved reports whether a tunnel now maps to a different kernel entry, so that
 // the old entry must be deleted.
 func Moved(old, now identity.Tunnel) bool {
+	if old.Path != now.Path {
+		// Each target replaces the node's addresses in place. Without its routes, even
+		// briefly, the host's packets to the node's pods would take the default route.
+		old.Address, old.RealAddress, old.AddressAliased = now.Address, now.RealAddress, now.AddressAliased
+	}
 	return old.Address != now.Address || old.Chained != now.Chained || old.ClusterID != now.ClusterID ||
 		!slices.Equal(old.Routed(), now.Routed()) || !slices.Equal(old.AddressAliases(), now.AddressAliases())
 }

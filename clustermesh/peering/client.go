@@ -51,7 +51,8 @@ func (c *peerClient) endpointsOf(p Peer) []string {
 		// one that hangs.
 		return []string{anyAgent, endpoints[rand.N(len(endpoints))]}
 	}
-	if c.Known != nil {
+	// During a change, the known nodes may be at their addresses on the other path.
+	if c.Known != nil && p.Change == nil {
 		for _, e := range c.Known(p.Name()) {
 			if !slices.Contains(endpoints, e) && checkEndpoint(e) == nil {
 				endpoints = append(endpoints, e)

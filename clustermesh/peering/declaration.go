@@ -25,8 +25,10 @@ type Declaration struct {
 	// TransitEndpoints lists the peer's transit port likewise. Without either list,
 	// the peer must dial this cluster.
 	TransitEndpoints []string
-	// Path forces a path. It applies when the clusters connect.
+	// Path forces a path. A connected peer changes to it.
 	Path PathChoice
+	// AllowNodeAddressChange is as in [PathOptions].
+	AllowNodeAddressChange bool
 	// Unreachable is true if the last attempt to contact the peer failed.
 	Unreachable bool
 	// Secret is the same in both clusters. SecretErr explains why it is
@@ -71,6 +73,7 @@ const (
 	ReasonPeerCAChanged     = "PeerCAChanged"
 	ReasonConflict          = "Conflict"
 	ReasonConnectFailed     = "ConnectFailed"
+	ReasonPathChangeFailed  = "PathChangeFailed"
 )
 
 // Standing is the state of a declared connection.

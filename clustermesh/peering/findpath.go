@@ -118,6 +118,11 @@ func (c *connect) resolveConflicts(ctx context.Context, all []string) error {
 		return c.renumber(ctx, id)
 	}
 	err := &ConflictError{Cluster: c.token.Cluster, Conflicts: all}
+	if k, ok := c.own.peer(c.token.Cluster); ok && k.state == Connected && !k.replaceable && !c.choice.auto() &&
+		k.authority == c.issuer.authority {
+		return fmt.Errorf("%w; to change only the path, run this in %s instead: clustermesh peers set-path %s %s",
+			err, c.own.info.Name, c.token.Cluster, c.choice)
+	}
 	if c.own.path == ChooseDirect && len(nodeConflicts(c.own, c.issuer)) > 0 {
 		return &NoPathError{err, pathAdvice(c.own, c.issuer, c.choice)}
 	}

@@ -150,6 +150,9 @@ func sealOf(ca *pki.Authority, p Peer) string {
 	if p.Transit != nil {
 		mac.Write(encode(p.Transit.Keys))
 	}
+	if p.Change != nil {
+		mac.Write(encode(p.Change))
+	}
 	return hex.EncodeToString(mac.Sum(nil))
 }
 

@@ -14,19 +14,24 @@ type recordMaintainer struct {
 	records *recordStore
 	client  *peerClient
 	locator *locator
+	paths   *pathChanger
 }
 
 func newRecordMaintainer(s *Service) *recordMaintainer {
-	return &recordMaintainer{&s.Config, s.role, s.records, s.client, s.locator}
+	return &recordMaintainer{&s.Config, s.role, s.records, s.client, s.locator, s.paths}
 }
 
 func (m *recordMaintainer) relocate(ctx context.Context, name string) error {
+	idle, unsettled := m.paths.settleExpired(ctx, name)
+	if !idle {
+		return unsettled // the peer would describe its endpoints for either path
+	}
 	var ownTransit []string
 	// Without an agent, a CA holder can still query the peer's endpoints.
 	if local, err := m.node.describe(ctx); err == nil {
 		ownTransit = local.ownTransit()
 	}
-	return m.locator.relocate(ctx, name, ownTransit)
+	return errors.Join(unsettled, m.locator.relocate(ctx, name, ownTransit))
 }
 
 func (m *recordMaintainer) restore(ctx context.Context, peers []Peer) error {

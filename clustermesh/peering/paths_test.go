@@ -1,6 +1,7 @@
 package peering
 
 import (
+	"cmp"
 	"context"
 	"crypto/tls"
 	"errors"
@@ -17,6 +18,7 @@ import (
 	"causeway/identity"
 	"causeway/identity/pki"
 	"causeway/internal/dev/testenv"
+	"causeway/kvstore"
 	"causeway/tunnel/transit"
 )
 
@@ -40,6 +42,11 @@ type site struct {
 	transit []string
 	nodes   []netip.Addr
 	id      identity.ClusterID
+	// encryption and lacks, a capability, change its description.
+	encryption identity.Encryption
+	lacks      string
+	// memory is the store without injected faults.
+	memory kvstore.Store
 }
 
 func newInternet(t *testing.T) *internet { return &internet{t: t, sites: map[string]*site{}} }
@@ -58,7 +65,7 @@ func publicOf(endpoint string) string {
 func (n *internet) add(name string, id identity.ClusterID, options ...func(*site)) *site {
 	s := &site{id: id}
 	newCluster(n.t, name, id, func(c *cluster) {
-		s.cluster, s.node, s.store = c, c.Service, storeHostPorts(c.StoreEndpoints)[0]
+		s.cluster, s.node, s.store, s.memory = c, c.Service, storeHostPorts(c.StoreEndpoints)[0], c.Store
 		for _, option := range options {
 			option(s)
 		}
@@ -66,14 +73,16 @@ func (n *internet) add(name string, id identity.ClusterID, options ...func(*site
 			n.mu.Lock()
 			defer n.mu.Unlock()
 			info := sampleInfo(name, id)
-			info.ID, info.Capabilities = s.id, append(slices.Clip(info.Capabilities), CapabilityPaths)
+			info.ID, info.Capabilities = s.id, append(slices.Clip(info.Capabilities), CapabilityPaths, CapabilityPathChange)
+			info.Capabilities = slices.DeleteFunc(info.Capabilities, func(c string) bool { return c == s.lacks })
+			info.Encryption = cmp.Or(s.encryption, info.Encryption)
 			return info
 		}
 		c.TransitEndpoints = s.transit
 		c.Exposure = func(context.Context) Exposure {
 			e := Exposure{LocalStore: c.StoreEndpoints, Nodes: s.nodes, PrivateNodes: 1}
 			if s.public {
-				e.PublicStore = []string{publicOf(c.StoreEndpoints[0])}
+				e.PublicStore = []string{publicOf("https://" + s.store)}
 				e.PublicEndpoints = []string{publicOf(c.endpoint)}
 				e.PublicNodes, e.PrivateNodes = 1, 0
 			}
@@ -164,9 +173,9 @@ func (n *internet) stream(ctx context.Context, from *site, name, service string)
 }
 
 func (s *site) transitWith(peer string) *Transit {
-	entry, _ := s.node.Store.Get(context.Background(), PeerKey(peer))
+	entry, _ := s.memory.Get(context.Background(), PeerKey(peer))
 	p, _ := DecodePeer(entry.Key, entry.Value)
-	return p.Transit
+	return p.Link(time.Now())
 }
 
 // guard gives a site node credentials.

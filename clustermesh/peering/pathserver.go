@@ -42,7 +42,7 @@ func (h pathsServer) Reroute(ctx context.Context, req *RerouteRequest) (*Reroute
 	}
 	if p.State != Joining {
 		return nil, reject(codes.FailedPrecondition, Refusal_UNKNOWN,
-			"the path of an established connection cannot change: disconnect and connect again")
+			"the connection is established: change its path with clustermesh peers set-path")
 	}
 	local, err := h.v.node.describe(ctx)
 	if err != nil {

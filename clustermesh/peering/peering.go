@@ -70,6 +70,8 @@ type Peer struct {
 	StoreNames []string `json:"storeNames,omitempty"`
 	// Transit is set if the path is transit, until the peer has left.
 	Transit *Transit `json:"transit,omitempty"`
+	// Change is set while the path is being changed. Agents apply [Peer.At].
+	Change *PathChange `json:"change,omitempty"`
 	// Authority is the peer's CA certificate. Cert is the client certificate
 	// that it issued to this cluster, and Key is the matching private key. All
 	// are PEM-encoded.
@@ -145,6 +147,9 @@ const (
 	// the links between connected clusters.
 	CheckTransitPort = "transit port"
 	CheckTransit     = "transit link"
+	// CheckPath and CheckTransitUDP run only during a path change.
+	CheckPath       = "new path"
+	CheckTransitUDP = "transit UDP"
 
 	CheckName      = "name resolution"
 	CheckTCP       = "TCP"
@@ -270,7 +275,8 @@ type Config struct {
 	Adopt func(ctx context.Context, keys [][]byte) error
 	// Verify runs all connectivity checks from this node to a peer and reports
 	// each as it completes. With wait, it retries until all pass or ctx is
-	// done. The error names the first failed check.
+	// done. The error names the first failed check. With wait and a record that
+	// has a Change, it runs the checks of the change's phase on the new path.
 	Verify func(ctx context.Context, peer Peer, wait bool, report func(Check)) error
 	// Report returns this node's view of a peer connection, without running new
 	// checks.

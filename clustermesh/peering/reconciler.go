@@ -43,6 +43,11 @@ type declarationState struct {
 	rank *uint32
 	// applied is the Version whose transit addresses are in the record.
 	applied string
+	// pathErr is why the declared path is not in use, and pathRetry the time of the
+	// next attempt.
+	pathErr   error
+	pathRetry time.Time
+	pathPause time.Duration
 }
 
 // NewReconciler returns a Reconciler. h.Declarations must be set.
@@ -168,6 +173,7 @@ func (r *Reconciler) check(ctx context.Context, t *declarationState, p Peer) {
 			t.applied = t.Version
 		}
 	}
+	p = r.applyPath(ctx, t, p)
 	theirs, err := r.h.Ask(ctx, p)
 	switch {
 	case errors.Is(err, ErrLeft):
@@ -178,14 +184,16 @@ func (r *Reconciler) check(ctx context.Context, t *declarationState, p Peer) {
 			"if it was reinstalled, delete this Peering and create it again", t.Peer)
 	case err != nil:
 		t.last = *standing(ReasonPeerUnreachable, "run clustermesh troubleshoot %s: %s", t.Peer, err)
+	case t.pathErr != nil:
+		t.last = *standing(ReasonPathChangeFailed, "%s", t.pathErr)
+	case p.Change != nil:
+		t.last = *standing(ReasonConnecting, "the path to cluster %s is being changed", t.Peer)
 	case len(theirs.Problems) > 0:
 		t.last = *standing(ReasonDegraded, "run clustermesh troubleshoot %s: that cluster reports: %s",
 			t.Peer, theirs.Problems[0])
 	default:
 		t.last = *standing(ReasonConnected, "connected with cluster %s since %s", t.Peer, formatTime(p.Since))
-		if t.last.Message += ", path: " + describePath(ctx, r.h.agents, p); !t.Path.allows(p.Choice()) {
-			t.last.Message += "; to apply spec.path, delete this Peering and create it again"
-		}
+		t.last.Message += ", path: " + describePath(ctx, r.h.agents, p)
 		t.next, t.pause = r.h.Now().Add(checkInterval), 0
 	}
 	t.last.PeerID, t.last.Path = p.Cluster.ID, p.Choice()

@@ -82,7 +82,7 @@ func checkPeer(p Peer) error {
 	if p.Since.IsZero() || p.UserExpires.IsZero() {
 		return errors.New("since or userExpires is missing")
 	}
-	return checkPath(p)
+	return errors.Join(checkPath(p), checkChange(p))
 }
 
 // checkStoreEndpoints rejects etcd endpoints that are not HOST:PORT, with an

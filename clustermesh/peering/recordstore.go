@@ -117,7 +117,7 @@ func (r *recordStore) markLeft(ctx context.Context, p storedPeer) error {
 			{Kind: kvstore.OpDelete, Key: key}, {Kind: kvstore.OpDelete, Key: newStoreKey},
 		})
 	}
-	p.State, p.Since, p.Transit = Left, r.Now(), nil
+	p.State, p.Since, p.Transit, p.Change = Left, r.Now(), nil, nil
 	return r.swap(ctx, p)
 }
 

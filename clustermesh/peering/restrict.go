@@ -1,6 +1,7 @@
 package peering
 
 import (
+	"cmp"
 	"context"
 	"errors"
 	"fmt"
@@ -121,6 +122,10 @@ var errOlderPeer = errors.New("it runs an older release")
 // restrict asks a peer to limit this cluster's certificate to reading, and to
 // replace it if a revoked node knows it. The caller holds upkeepKey.
 func (h *Holder) restrict(ctx context.Context, p Peer) error {
+	if p.Change != nil && !p.Exposed.IsZero() {
+		// The node may know the link key of the other path, which cannot be replaced yet.
+		return cmp.Or(h.restrictUser(ctx, p, false), errors.New("a path change must finish first"))
+	}
 	if p.Transit == nil || p.Exposed.IsZero() {
 		return h.restrictUser(ctx, p, true)
 	}

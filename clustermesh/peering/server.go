@@ -31,6 +31,7 @@ type server struct {
 	locator   *locator
 	rings     *ringUpdater
 	connector *connector
+	paths     *pathChanger
 
 	pending   pendingCSRs
 	coalescer coalescer
@@ -160,7 +161,7 @@ func (v *server) Verify(req *VerifyRequest, stream grpc.ServerStreamingServer[Ve
 		return reject(codes.ResourceExhausted, Refusal_UNKNOWN, "it is busy running checks for other peers; try again")
 	}
 	var sending sync.Mutex // Send is not safe for concurrent use
-	failed := v.Config.Verify(ctx, p.Peer, req.GetWait(), func(c Check) {
+	failed := v.Config.Verify(ctx, p.At(v.Now()), req.GetWait(), func(c Check) {
 		sending.Lock()
 		defer sending.Unlock()
 		_ = stream.Send(&VerifyEvent{Check: checkMessage(c)}) // if the client is gone, ctx is canceled

@@ -35,6 +35,7 @@ type Service struct {
 	rings        *ringUpdater
 	connector    *connector
 	disconnector *disconnector
+	paths        *pathChanger
 	api          *server
 }
 
@@ -82,9 +83,11 @@ func newService(cfg Config, r role) *Service {
 		keys: r, node: r, network: s.network, records: s.records, tokens: s.tokens, client: s.client,
 	}
 	s.disconnector = &disconnector{Config: c, records: s.records, client: s.client, notifyTimeout: notifyTimeout}
+	s.paths = &pathChanger{Config: c, node: r, records: s.records, client: s.client}
 	s.api = &server{
 		Config: c, keys: r, node: r, network: s.network, records: s.records, tokens: s.tokens, client: s.client,
 		locator: s.locator, rings: s.rings, connector: s.connector, verifying: make(chan struct{}, maxVerifying),
+		paths: s.paths,
 	}
 	return s
 }
@@ -194,7 +197,7 @@ func (s *Service) Problems() (all []string) {
 
 // Relocate queries a peer's endpoints and updates its record if they have
 // changed. A transit peer also learns this cluster's transit addresses. Any agent
-// may call it; the first write wins.
+// may call it; the first write wins. It also settles an expired [PathChange].
 func (s *Service) Relocate(ctx context.Context, name string) error {
 	ctx, cancel := s.network.withTimeout(ctx, name, joinTimeout, maintenanceTrips)
 	defer cancel()

@@ -46,10 +46,16 @@ func (c *peerClient) dialerOf(p Peer, service string) DialFunc {
 	}
 }
 
-// VerifyStore checks the certificate of a peer's etcd on an indirect path, in place
-// of the usual check against the dialed address.
+// VerifyStore checks the certificate of a peer's etcd on any path, in place of the
+// usual check against the dialed address.
 func (p *Peer) VerifyStore(state tls.ConnectionState, now time.Time) error {
-	return verifyStore([]byte(p.Authority), p.StoreNames, state.PeerCertificates, now)
+	names := p.StoreNames
+	if !p.Path.Indirect() && len(names) == 0 {
+		for _, endpoint := range p.StoreEndpoints {
+			names = append(names, hostOf(endpoint))
+		}
+	}
+	return verifyStore([]byte(p.Authority), names, state.PeerCertificates, now)
 }
 
 func verifyStore(authority []byte, names []string, chain []*x509.Certificate, now time.Time) error {

@@ -28,6 +28,9 @@ func PutNodeAddresses(txn statedb.WriteTxn, t *Tables, node identity.Node) error
 			own = append(own, alias.Local)
 		}
 	}
+	if a := node.FormerAddress; a.IsValid() {
+		own = append(own, netip.PrefixFrom(a, a.BitLen()))
+	}
 	want := map[string]struct{}{}
 	for _, row.Prefix = range own {
 		want[t.Addresses.Key(row)] = struct{}{}

@@ -42,7 +42,7 @@ addresses (1:1 NAT), or through transit nodes over UDP or else TLS. If only one 
 exposes a transit port, TOKEN must come from that cluster.
 
 A connection with an expired certificate is replaced. Any other existing connection must
-be disconnected first.
+be disconnected first. To change only its path, use "clustermesh peers set-path".
 
 With --context and --to, the token is created and used through the two API servers and
 never shown. --dry-run instead prints Peering resources that connect the two clusters
@@ -203,7 +203,10 @@ type connectView struct {
 }
 
 func (v *connectView) text(s string) string {
-	return printable(hideTokens(strings.ReplaceAll(s, v.token, "(a token)")))
+	if v.token != "" {
+		s = strings.ReplaceAll(s, v.token, "(a token)")
+	}
+	return printable(hideTokens(s))
 }
 
 // hidden is err without the token.

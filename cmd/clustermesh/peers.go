@@ -68,6 +68,7 @@ Exit codes:
 	}
 	e.outputFlag(cmd, &f)
 	watchFlag(cmd, &watching)
+	cmd.AddCommand(newSetPathCommand(e))
 	return cmd
 }
 

@@ -120,6 +120,7 @@ func (c *Client) Declaration(ctx context.Context, p *Peering) peering.Declaratio
 		Peer: p.Name, Endpoints: p.Spec.Endpoints, Secret: s.value, SecretErr: s.err,
 		Version: fmt.Sprint(p.UID, "/", p.Generation), Problem: p.problem(),
 		TransitEndpoints: p.Spec.TransitEndpoints, Path: p.Spec.Path, Unreachable: p.unreachable(),
+		AllowNodeAddressChange: p.Spec.AllowNodeAddressChange,
 	}
 }
 

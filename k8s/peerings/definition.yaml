@@ -48,9 +48,16 @@ spec:
                 maxItems: 8
                 items: {type: string, maxLength: 260, pattern: '^[][A-Za-z0-9_.:-]+$'}
               path:
-                description: Forces a path when the clusters connect. By default, the first of direct, public and transit that works is used.
+                description: >-
+                  Forces a path. By default, the first of direct, public and transit that works is used.
+                  Editing it moves both clusters to the new path without disconnecting them.
                 type: string
                 enum: [auto, direct, public, transit, transit-udp, transit-tcp]
+              allowNodeAddressChange:
+                description: >-
+                  Lets an edit of path move connected clusters to or from the direct path. That ends open
+                  connections between a node's own address and the other cluster's pods.
+                type: boolean
               secretRef:
                 description: A Secret in Causeway's namespace. Its key sharedSecret holds at least 32 random characters.
                 type: object

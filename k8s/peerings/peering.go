@@ -52,6 +52,8 @@ type Spec struct {
 	SecretRef        struct {
 		Name string `json:"name"`
 	} `json:"secretRef"`
+
+	AllowNodeAddressChange bool `json:"allowNodeAddressChange,omitempty"`
 }
 
 // Status is described in definition.yaml.

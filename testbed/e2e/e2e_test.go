@@ -388,9 +388,17 @@ func TestAgentRestartsUnderTraffic(t *testing.T) {
 // were. It is no http.Client: that one takes another connection, without a word, if the answer comes and its own goroutine that has sent the request gets no processor for 50 ms.
 func (m *mesh) keepConnection(cluster, pod string, server netip.Addr) (end func() (requests int, err error)) {
 	m.Helper()
+	return m.keepConnectionThrough(mayBeLost, cluster, pod, server)
+}
+
+// keepConnectionThrough is keepConnection for a connection that may stall for a time.
+func (m *mesh) keepConnectionThrough(
+	stall time.Duration, cluster, pod string, server netip.Addr,
+) (end func() (requests int, err error)) {
+	m.Helper()
 	var conn net.Conn
 	if err := host.InNS(m.bed.Internals().PodNS(cluster, pod), func() (err error) {
-		conn, err = m.bed.Internals().Dialer(testbed.LoadOptions{AckTimeout: mayBeLost}).DialContext(m.Context(), "tcp", netip.AddrPortFrom(server, 8080).String())
+		conn, err = m.bed.Internals().Dialer(testbed.LoadOptions{AckTimeout: stall}).DialContext(m.Context(), "tcp", netip.AddrPortFrom(server, 8080).String())
 		return err
 	}); err != nil {
 		m.Fatal(err)

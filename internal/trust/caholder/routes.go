@@ -29,6 +29,7 @@ type Routes struct {
 		Backup(ctx context.Context) (api.Backup, error)
 		Restore(ctx context.Context, from api.Backup, overwrite bool) (api.Restored, error)
 	}
+	SetPath SetPathFunc
 	// Problems returns the reasons why the cluster cannot connect to another now.
 	Problems func() []string
 	Now      func() time.Time
@@ -41,13 +42,14 @@ type Routes struct {
 // Handle registers the routes.
 func (s Routes) Handle(mux *http.ServeMux) {
 	for pattern, handle := range map[string]http.HandlerFunc{
-		"GET " + api.PathTokens:               s.tokens,
-		"POST " + api.PathTokens:              s.createToken,
-		"DELETE " + api.PathTokens + "/{id}":  s.deleteToken,
-		"POST " + api.PathConnect:             s.connect,
-		"DELETE " + api.PathPeers + "/{name}": s.disconnect,
-		"POST " + api.PathBackup:              s.backup,
-		"POST " + api.PathRestore:             s.restore,
+		"GET " + api.PathTokens:                               s.tokens,
+		"POST " + api.PathTokens:                              s.createToken,
+		"DELETE " + api.PathTokens + "/{id}":                  s.deleteToken,
+		"POST " + api.PathConnect:                             s.connect,
+		"DELETE " + api.PathPeers + "/{name}":                 s.disconnect,
+		"POST " + api.PathBackup:                              s.backup,
+		"POST " + api.PathRestore:                             s.restore,
+		"POST " + api.PathPeers + "/{name}" + api.PathSetPath: s.setPath,
 		"POST " + api.PathXDSCert: func(w http.ResponseWriter, r *http.Request) {
 			s.clientCertificate(w, r, pki.UserXDS)
 		},
@@ -149,13 +151,7 @@ func (s Routes) connect(w http.ResponseWriter, r *http.Request) {
 		if ev.Stage == peering.StageRenumber && s.outlivesAgents {
 			ev.Stage, ev.Notice = peering.StagePlan, true // or the client would wait for a restart
 		}
-		event := api.ConnectEvent{
-			Stage: string(ev.Stage), Peer: ev.Peer, Text: ev.Text, Notice: ev.Notice, Path: string(ev.Path),
-			At: api.Milliseconds(ev.At),
-		}
-		if ev.Check != nil {
-			event.Check = APICheck(*ev.Check)
-		}
+		event := apiEvent(ev)
 		if ev.Stage == peering.StageDone {
 			held, joined = &event, append(joined, ev.Peer)
 			return

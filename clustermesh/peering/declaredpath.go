@@ -1,0 +1,89 @@
+package peering
+
+import (
+	"cmp"
+	"context"
+	"encoding/json"
+	"errors"
+	"math/rand/v2"
+	"time"
+)
+
+// Applying the path of a Declaration to a connected peer.
+
+const (
+	// The pause after a rejected change doubles up to lastPathRetry.
+	lastPathRetry = 5 * time.Minute
+	// trialRetry is the pause after a failed trial, which has stalled traffic.
+	trialRetry = time.Hour
+)
+
+// declaredMark is the value of a key under declaredPrefix.
+type declaredMark struct {
+	// Path is the declared path that the connection last satisfied. It reveals an
+	// edit that only widens the choice, such as from transit-tcp to transit.
+	Path PathChoice `json:"path,omitempty"`
+}
+
+// needsChange reports whether a connection on the current path must follow its
+// declaration. A new declaration adopts any path that it allows.
+func needsChange(current, declared, satisfied PathChoice) bool {
+	if current == declared || current == ChooseDirect && declared.auto() {
+		return false
+	}
+	return !declared.allows(current) || satisfied != "" && satisfied != declared
+}
+
+// applyPath changes the path to a peer if its declaration asks for that, and returns
+// the peer's record. It keeps the reason for a failure in t.pathErr.
+func (r *Reconciler) applyPath(ctx context.Context, t *declarationState, p Peer) Peer {
+	key, declared := declaredPrefix+t.Peer, cmp.Or(t.Path, ChooseAuto)
+	entry, err := r.h.Store.Get(ctx, key)
+	if err != nil || p.Change != nil {
+		return p
+	}
+	var mark declaredMark
+	_ = json.Unmarshal(entry.Value, &mark) // a damaged mark counts as new
+	if needsChange(p.Choice(), declared, mark.Path) {
+		if r.h.Now().Before(t.pathRetry) || !r.setPath(ctx, t) {
+			return p
+		}
+		if now, found, _ := r.h.records.get(ctx, t.Peer); found {
+			p = now.Peer
+		}
+	}
+	t.pathErr, t.pathPause, t.pathRetry = nil, 0, time.Time{}
+	if mark.Path != declared {
+		// On failure, the next check repeats this.
+		_ = r.h.Store.CompareAndSwap(ctx, key, entry.Revision, encode(declaredMark{declared}))
+	}
+	return p
+}
+
+func (r *Reconciler) setPath(ctx context.Context, t *declarationState) (ok bool) {
+	o := PathOptions{Path: t.Path, AllowNodeAddressChange: t.AllowNodeAddressChange, declaration: &t.Declaration}
+	t.pathErr = r.h.SetPath(ctx, t.Peer, o, func(e Event) {
+		if e.Notice {
+			r.h.Log.Info(e.Text, "cluster", t.Peer)
+		}
+	})
+	if t.pathErr == nil {
+		return true
+	}
+	t.pathPause = min(max(2*t.pathPause, firstConnectRetry), lastPathRetry)
+	if errors.As(t.pathErr, new(*trialError)) {
+		t.pathPause = trialRetry
+	}
+	// If both Peerings were edited at once, their changes have rejected each other.
+	t.pathRetry = r.h.Now().Add(t.pathPause + rand.N(4*firstConnectRetry))
+	return false
+}
+
+// declaredPath implements pathChanger.declared.
+func (h *Holder) declaredPath(ctx context.Context, peer string) PathChoice {
+	if h.Declarations == nil {
+		return ""
+	}
+	d, _ := h.Declarations.Lookup(ctx, peer)
+	return d.Path
+}
