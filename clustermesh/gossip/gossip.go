@@ -39,7 +39,12 @@ type Config struct {
 	Incarnation uint64
 	// Draining is true if the node is already drained at startup.
 	Draining bool
-	Timing   Timing
+	// Readiness, if not nil, is the node's readiness at startup. ReadinessChanged,
+	// if not nil, is called when Readinesses may have another result. It must not
+	// block.
+	Readiness        *Readiness
+	ReadinessChanged func()
+	Timing           Timing
 	// Echo sends a datapath probe. Responses must be passed to Answered.
 	Echo func(to netip.Addr, nonce uint64) error
 	// LinkDown, if not nil, reports whether this node has lost its transit link
@@ -205,7 +210,7 @@ func (g *Gossip) wire(keys Ring, ring *memberlist.Keyring) {
 		byNode: map[identity.NodeName]facts{}, complete: map[identity.NodeName]completed{},
 		own: facts{
 			Draining: cfg.Draining, Shared: cfg.Draining, Votes: map[string]identity.ReachState{},
-			RTTs: map[string]uint32{}, Silent: map[string][]string{},
+			RTTs: map[string]uint32{}, Silent: map[string][]string{}, Readiness: cfg.Readiness,
 		},
 	}
 	g.verdicts = &verdictStore{

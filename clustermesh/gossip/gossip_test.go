@@ -54,7 +54,8 @@ type node struct {
 	stop   context.CancelFunc
 	done   chan error
 	// drained is true if the node is drained before its agent starts.
-	drained bool
+	drained   bool
+	readiness *Readiness // at startup
 
 	mu         sync.Mutex
 	entries    map[string]Entry
@@ -114,8 +115,9 @@ func (n *node) make(key ed25519.PrivateKey) {
 		Self: n.row.NodeName(), Address: n.row.Address, Port: 7956, MeshPort: 7957, Mesh: "test",
 		Peers: peers, KeyFile: keys,
 		SigningKey: key, Incarnation: uint64(time.Now().UnixNano()), Draining: n.drained,
-		Log:  slog.New(slog.DiscardHandler),
-		Echo: n.echo, Deliver: n.deliver, Settled: func(Entry) bool { return false }, Known: n.known,
+		Readiness: n.readiness,
+		Log:       slog.New(slog.DiscardHandler),
+		Echo:      n.echo, Deliver: n.deliver, Settled: func(Entry) bool { return false }, Known: n.known,
 		Changed: n.changed, RingChanged: n.ringChanged,
 		transport: func(a netip.AddrPort, answer respondFunc) memberlist.Transport { return m.net.open(a, answer) },
 		Refused: func(cluster, key string, reason error) {

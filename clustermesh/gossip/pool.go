@@ -35,6 +35,7 @@ type poolConfig struct {
 	port    uint16
 	profile Profile
 	ring    *memberlist.Keyring
+	meta    []byte // see agentRun
 	// admit returns an error if a node may not be a member.
 	admit func(name identity.NodeName, address netip.Addr) error
 	// locate returns where a member that advertises ADDRESS:PORT is reached.
@@ -66,6 +67,7 @@ type pool struct {
 // member is the state of one pool member.
 type member struct {
 	address string
+	run     agentRun
 	joined  time.Time
 	lastAck time.Time // last UDP response to a probe from this node
 	rtt     time.Duration
@@ -98,6 +100,7 @@ const (
 	evMessage
 	evState
 	evEcho
+	evUpdated
 )
 
 // maxInbox limits the queued events. Further messages are dropped, as on a
@@ -351,9 +354,9 @@ func (b *broadcast) Invalidates(memberlist.Broadcast) bool { return false }
 // maxQueue limits the queued broadcasts.
 const maxQueue = 4096
 
-// NodeMeta returns nil. Member metadata is sent in signed facts records
-// instead.
-func (p *pool) NodeMeta(int) []byte { return nil }
+// NodeMeta returns this member's agentRun. All other state is sent in signed facts
+// records.
+func (p *pool) NodeMeta(int) []byte { return p.meta }
 
 // NotifyMsg queues a message received from a member.
 func (p *pool) NotifyMsg(msg []byte) {
@@ -393,7 +396,7 @@ func (p *pool) NotifyJoin(n *memberlist.Node) {
 		return
 	}
 	p.mu.Lock()
-	p.members[name] = member{address: address, joined: now}
+	p.members[name] = member{address: address, run: parseMeta(n.Meta), joined: now}
 	p.mu.Unlock()
 	p.inbox.push(event{pool: p.name, at: now, kind: evJoined, node: name})
 }
@@ -411,8 +414,20 @@ func (p *pool) NotifyLeave(n *memberlist.Node) {
 	p.inbox.push(event{pool: p.name, at: time.Now(), kind: evLeft, node: name})
 }
 
-// NotifyUpdate is a no-op, because members have no metadata.
-func (p *pool) NotifyUpdate(*memberlist.Node) {}
+// NotifyUpdate records that a member has restarted without leaving.
+func (p *pool) NotifyUpdate(n *memberlist.Node) {
+	name, err := parseName(n.Name)
+	if err != nil {
+		return
+	}
+	p.mu.Lock()
+	if m, ok := p.members[name]; ok {
+		m.run = parseMeta(n.Meta)
+		p.members[name] = m
+	}
+	p.mu.Unlock()
+	p.inbox.push(event{pool: p.name, at: time.Now(), kind: evUpdated, node: name})
+}
 
 // NotifyAlive rejects members that are not allowed in the pool.
 func (p *pool) NotifyAlive(n *memberlist.Node) error {

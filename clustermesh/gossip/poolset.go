@@ -40,7 +40,7 @@ func (ps *poolSet) open(name string, port uint16, profile Profile) (*pool, error
 	if name == clusterPool {
 		c.label += "/" + ps.cfg.Self.Cluster
 	}
-	c.self, c.address, c.log = ps.cfg.Self, ps.cfg.Address, ps.cfg.Log
+	c.self, c.address, c.log, c.meta = ps.cfg.Self, ps.cfg.Address, ps.cfg.Log, metaOf(ps.cfg, name)
 	c.admit, c.locate, c.transport = ps.dir.admit(name), ps.dir.locate, ps.listen
 	return openPool(c)
 }

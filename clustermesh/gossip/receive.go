@@ -17,6 +17,8 @@ func (g *Gossip) handle(e event) {
 	case evLeft:
 		g.monitor.memberLeft(e)
 		g.membersChanged(e.pool)
+	case evUpdated:
+		g.membersChanged(e.pool)
 	case evAcked:
 		g.handleAck(e)
 	case evDialed:
@@ -37,6 +39,7 @@ func (g *Gossip) membersChanged(pool string) {
 	g.dirty = true
 	if pool == clusterPool {
 		g.keys.notify() // a rotation waits only for live nodes
+		g.readinessChanged()
 	}
 }
 
@@ -169,6 +172,11 @@ func (g *Gossip) acceptFacts(d Delta, f facts, now time.Time) error {
 		return errAlreadyKnown // from a previous incarnation
 	}
 	old := g.facts.byNode[d.Signer()]
+	last := g.deltas.ledger.get(d.Key)
+	restarted := last == nil || last.Incarnation != d.Incarnation
+	if d.Cluster == g.Self.Cluster && (restarted || !old.Readiness.Equal(f.Readiness)) {
+		g.readinessChanged()
+	}
 	if old.Speaker != f.Speaker {
 		g.monitor.resetSamples()
 	}

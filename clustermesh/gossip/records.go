@@ -42,6 +42,8 @@ type facts struct {
 	// Zone is the node's topology zone. It is empty if the node has none, or runs
 	// an earlier release.
 	Zone string `cbor:"20,keyasint,omitempty"`
+	// Readiness is nil if the node runs an earlier release.
+	Readiness *Readiness `cbor:"30,keyasint,omitempty"`
 	// Complete is true once all entries of this incarnation have been
 	// published. Older entries are left over from a previous run.
 	Complete bool `cbor:"10,keyasint,omitempty"`
@@ -82,7 +84,8 @@ func decodeFacts(d *Delta) (f facts, err error) {
 		return f, fmt.Errorf("%s: %w", d.Key, err)
 	}
 	if len(f.Votes) > 255 || len(f.Silent) > 255 || len(f.RTTs) > 255 || len(f.Blocked) > 255 ||
-		len(f.Keys) > maxKeys || len(f.ClusterKeys) > maxKeys {
+		len(f.Keys) > maxKeys || len(f.ClusterKeys) > maxKeys ||
+		f.Readiness != nil && len(f.Readiness.Down) > identity.MaxSubnets {
 		return f, fmt.Errorf("%s: exceeds the limits of a mesh", d.Key)
 	}
 	return f, nil
