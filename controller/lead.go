@@ -5,8 +5,10 @@ import (
 	"sync"
 	"time"
 
+	"causeway/internal/kv"
 	"causeway/internal/routing"
 	"causeway/internal/routing/publish"
+	"causeway/internal/routing/served"
 	"causeway/k8s/objects"
 )
 
@@ -42,8 +44,18 @@ func (c *controller) lead(ctx context.Context, term *publish.Term) error {
 	writing.Go(func() { advertiser.run(ctx, c.store, c.Log) })
 	tasks := []task{addresses, newTransitEndpoints(c.Holder.Namespace), advertiser}
 	bundle := c.api.BundleVersion()
+	serving := &servedAddresses{addresses: addresses, records: served.Records{}}
+	var records <-chan kv.Batch
 	if c.Gateway != nil {
-		tasks = append(tasks, newGateways(*c.Gateway, c.Pool, bundle))
+		gateways := newGateways(*c.Gateway, c.Pool, bundle)
+		serving.translator, tasks = gateways.translator, append(tasks, serving, gateways)
+		// The first statuses need all records.
+		records = c.store.Watch(ctx, served.Prefix)
+		for batch := range records {
+			if serving.apply(batch); batch.Listed {
+				break
+			}
+		}
 	} else {
 		tasks = append(tasks, leftovers{})
 	}
@@ -64,6 +76,11 @@ func (c *controller) lead(ctx context.Context, term *publish.Term) error {
 		}
 		select {
 		case <-feed.Ready():
+		case batch, open := <-records:
+			if !open {
+				return nil
+			}
+			serving.apply(batch)
 		case <-reminder.C:
 			addresses.warn(writer, addresses.allocator.Waiting())
 		case <-ctx.Done():

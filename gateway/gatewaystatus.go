@@ -34,7 +34,7 @@ func (r *run) gatewayStatus(o *gatewayv1.Gateway, g *resolvedGateway) (status ga
 	group, _ := servedGroups.one(r, id, "")
 	b, _ := balancers.one(r, id, "")
 	sets := attachedSets.count(r, id, "")
-	acceptance, unserved := group.acceptance(sets > 0), b.problem
+	acceptance, unserved := group.acceptance(sets > 0), r.pending(&b)
 	if acceptance.Status == metav1.ConditionFalse {
 		unserved = problemf(gatewayv1.GatewayReasonInvalid, "%s", acceptance.Message)
 	}
@@ -143,7 +143,7 @@ func (r *run) listenerSetStatus(o *gatewayv1.ListenerSet, group listenerGroup) (
 	acceptance := group.acceptance(false)
 	if acceptance.Status == metav1.ConditionFalse {
 		unserved = &problem{acceptance.Reason, acceptance.Message}
-	} else if b, _ := balancers.one(r, group.gateway, ""); b.problem != nil {
+	} else if b, _ := balancers.one(r, group.gateway, ""); r.pending(&b) != nil {
 		unserved = problemf(gatewayv1.ListenerSetReasonPending, "%s is not programmed", group.gateway)
 	}
 	status.Conditions = r.conditions(o, o.Status.Conditions, acceptance, outcome(programmed, unserved))

@@ -10,6 +10,7 @@ import (
 
 	"causeway/agent/api"
 	"causeway/identity/pki"
+	"causeway/internal/routing/served"
 	"causeway/kvstore"
 )
 
@@ -32,7 +33,8 @@ func role(kubernetes bool) kvstore.Role {
 		},
 	}
 	if kubernetes {
-		r.Read, r.Write = append(r.Read, private+"gateway/", RevokedPrefix), append(r.Write, private+"exporter/")
+		r.Read = append(r.Read, private+"gateway/", RevokedPrefix)
+		r.Write = append(r.Write, private+"exporter/", served.Prefix)
 	} else {
 		r.Write = append(r.Write, private+"gateway/", private+"policy/keys/", private+"workload-ca-rotation")
 	}

@@ -14,6 +14,7 @@ import (
 
 	"causeway/identity"
 	"causeway/identity/pki"
+	"causeway/internal/routing/served"
 	"causeway/kvstore"
 	"causeway/lb"
 	"causeway/policy"
@@ -95,6 +96,8 @@ func (j *judge) check(w kvstore.Write) error {
 		return err
 	case w.Key == private+"gossip" && !w.Delete:
 		return gossipRing(w)
+	case served.ValidKey(w.Key) && (w.Delete || string(w.Value) == served.Value):
+		return nil
 	case j.configuration(w.Key):
 		return nil
 	}

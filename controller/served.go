@@ -1,0 +1,56 @@
+package controller
+
+import (
+	"net/netip"
+
+	"causeway/gateway"
+	"causeway/internal/kv"
+	"causeway/internal/routing"
+	"causeway/internal/routing/served"
+	"causeway/k8s/objects"
+)
+
+// servedAddresses is the task that tells the translator which of the pool's
+// addresses no node serves. It runs between the two.
+type servedAddresses struct {
+	addresses  *addresses
+	translator *gateway.Translator
+	records    served.Records
+	stale      bool
+	unserved   map[netip.Addr]bool
+}
+
+func (s *servedAddresses) apply(batch kv.Batch) {
+	s.records.Apply(batch)
+	s.stale = true
+}
+
+func (s *servedAddresses) update(changed map[routing.ID]objects.Object) ([]routing.Change, func(*objects.Writer)) {
+	for id := range changed {
+		s.stale = s.stale || id.Kind == routing.KindService || id.Kind == "Node"
+	}
+	if s.stale {
+		s.refresh()
+	}
+	return nil, func(*objects.Writer) {}
+}
+
+func (s *servedAddresses) refresh() {
+	unserved := map[netip.Addr]bool{}
+	for _, row := range s.addresses.announced {
+		for _, a := range row.Addresses {
+			if !s.records.Lacks(a) {
+				continue
+			}
+			if unserved[a] = true; !s.unserved[a] {
+				s.translator.SetServed(a, false)
+			}
+		}
+	}
+	for a := range s.unserved {
+		if !unserved[a] {
+			s.translator.SetServed(a, true)
+		}
+	}
+	s.unserved, s.stale = unserved, false
+}
