@@ -3,12 +3,10 @@ package agent
 import (
 	"context"
 	"log/slog"
-	"slices"
 	"time"
 
 	gatewayobjects "causeway/agent/internal/gateway/objects"
 	gatewayview "causeway/agent/internal/gateway/view"
-	"causeway/agent/peers"
 	"causeway/clustermesh/table"
 )
 
@@ -45,9 +43,6 @@ func (p *gatewayObjectsPart) Start(_ context.Context, r *runner) error {
 
 // ready reports whether enough Services are known to translate the objects.
 func (p *gatewayObjectsPart) ready(started time.Time) bool {
-	channels := p.store.channels
-	unsynced := func(c *peers.Channel) bool { return !channels.IsSynced(c.ID) }
-	peersKnown := channels.Settled("")
-	return !unsynced(channels.Own()) &&
-		(peersKnown && !slices.ContainsFunc(channels.OfPeers(), unsynced) || time.Since(started) > peerSyncWait)
+	return p.store.channels.IsSynced(p.store.own().ID) &&
+		(p.store.allPeers(p.store.channels.IsSynced) || time.Since(started) > peerSyncWait)
 }

@@ -3,27 +3,32 @@ package agent
 import (
 	"context"
 	"log/slog"
+	"path/filepath"
 
 	"causeway/agent/api"
 	gatewaypath "causeway/agent/internal/gateway/path"
 	"causeway/agent/pods"
 	"causeway/agent/services"
+	"causeway/clustermesh/gossip"
 	"causeway/clustermesh/table"
+	"causeway/internal/routing/served"
 	"causeway/tunnel"
 )
 
 // gatewayPathPart directs Gateways' addresses to the gateway proxy, and announces
 // load balancer addresses.
 type gatewayPathPart struct {
-	cfg         *Config
-	log         *slog.Logger
-	tables      *table.Tables
-	store       *storePart
-	datapath    *datapathPart
-	routes      *routesPart
-	upkeep      *upkeepPart
-	node        *nodePart
-	gatewayRows *gatewayRowsPart
+	cfg          *Config
+	log          *slog.Logger
+	tables       *table.Tables
+	store        *storePart
+	datapath     *datapathPart
+	routes       *routesPart
+	upkeep       *upkeepPart
+	node         *nodePart
+	gatewayRows  *gatewayRowsPart
+	gossip       *gossipPart       `start:"later"`
+	gatewayProxy *gatewayProxyPart `start:"later"`
 
 	path  *gatewaypath.Path
 	rules *tunnel.GatewayRules
@@ -41,6 +46,12 @@ func (p *gatewayPathPart) Start(_ context.Context, r *runner) error {
 	if err != nil {
 		return err
 	}
+	var report func(served.Report)
+	if p.cfg.Kubernetes.Enabled() { // Only the controller reads the records.
+		reporter := served.NewReporter(p.store.etcd, p.log)
+		report = reporter.Set
+		r.Go(reporter.Run)
+	}
 	solicited := new(tunnel.Solicited)
 	p.path = gatewaypath.New(gatewaypath.Config{
 		Tables: p.tables, Node: p.node.info, Gateway: p.datapath.bpf.Gateway(), Log: p.log,
@@ -51,6 +62,13 @@ func (p *gatewayPathPart) Start(_ context.Context, r *runner) error {
 		Guard:      services.Guard(p.cfg.Cluster.Name, p.tables, p.node.claims, p.store.channels.StoreAt),
 		SetSubnets: p.node.own.SetSubnets,
 		Reserved:   p.cfg.workloadAPIAddresses(),
+
+		PeersSynced:  func() bool { return p.store.allPeers(p.store.channels.IsUsable) },
+		Serving:      func() bool { return p.gatewayProxy.proxies.Serving() },
+		SetReadiness: func(r gossip.Readiness) { p.gossip.member.SetReadiness(r) },
+		Readinesses:  func() map[string]*gossip.Readiness { return p.gossip.member.Readinesses() },
+		WaitFile:     filepath.Join(p.cfg.StateDir, "peers-pending"),
+		Report:       report,
 	})
 	p.upkeep.checks.Add(routes.Keep)
 	p.upkeep.checks.Add(p.rules.Keep)

@@ -23,6 +23,7 @@ type gatewayProxyPart struct {
 	node          *nodePart
 	services      *servicesPart
 	gatewayRows   *gatewayRowsPart
+	gatewayPath   *gatewayPathPart
 	kubernetes    *kubernetesPart
 	flowCollector *flowCollectorPart
 	probes        *probesPart
@@ -36,6 +37,7 @@ func (p *gatewayProxyPart) Start(_ context.Context, r *runner) error {
 		return err
 	}
 	cfg.Gateway, cfg.Dir, cfg.Agent = true, p.cfg.gatewayDir(), proxy.GatewayFeedSocket(p.cfg.gatewayDir())
+	cfg.Changed = p.gatewayPath.path.Again
 	if p.proxies, err = proxy.New(cfg, p.datapath.bpf.Gateway(), p.wanted, p.log); err != nil {
 		return err
 	}
@@ -84,7 +86,7 @@ func (p *gatewayProxyPart) serveFeed(ctx context.Context, r *runner) error {
 			// Without the Services, a new proxy is better than none, but it must not
 			// replace one that has them.
 			services := p.kubernetes.synced() || !p.proxies.Serving() && time.Since(started) > peersGrace
-			return services && p.gatewayRows.rows.Whole() && p.store.synced(derived, started)
+			return services && p.gatewayRows.rows.Whole() && p.store.syncedFor(p.proxies, derived, started)
 		},
 		// The restored rows have no certificates, so the proxy must keep its own.
 		Partial: func() bool {

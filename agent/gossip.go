@@ -27,14 +27,15 @@ import (
 // etcd, and the source of node liveness.
 type gossipPart struct {
 	noClose
-	cfg      *Config
-	log      *slog.Logger
-	tables   *table.Tables
-	refusals *table.Refusals
-	store    *storePart
-	node     *nodePart
-	export   *exportPart
-	probes   *probesPart
+	cfg         *Config
+	log         *slog.Logger
+	tables      *table.Tables
+	refusals    *table.Refusals
+	store       *storePart
+	node        *nodePart
+	gatewayPath *gatewayPathPart
+	export      *exportPart
+	probes      *probesPart
 
 	self     identity.NodeName
 	member   *gossip.Gossip
@@ -58,6 +59,7 @@ func (p *gossipPart) Start(_ context.Context, r *runner) (err error) {
 	p.member, err = gossip.New(gossip.Config{
 		Self: p.self, Address: p.cfg.Node.Address, Port: c.Port, MeshPort: c.MeshPort, Mesh: c.Mesh, KeyFile: c.KeyFile,
 		SigningKey: p.node.signingKey, Incarnation: p.node.info.Incarnation, Draining: drained,
+		Readiness: new(p.gatewayPath.path.InitialReadiness()), ReadinessChanged: p.gatewayPath.path.Reelect,
 		Echo: p.probes.echo.Send, LinkDown: p.probes.linkDown,
 		Deliver: p.deliver, Settled: p.settled, Known: p.known, Changed: p.liveness.setGossip,
 		OwnView:     p.liveness.row,

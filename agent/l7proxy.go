@@ -145,7 +145,8 @@ func (p *l7ProxyPart) feed(started time.Time) *proxy.Feed {
 	return &proxy.Feed{
 		Tables: p.tables, Self: self, RTTs: p.probes.roundTrips, Derived: p.services.balancer.After,
 		Ready: func(derived bool) bool {
-			return p.store.synced(derived, started) && p.policies.enforcer.Whole() && p.gatewayRows.rows.Usable()
+			return p.store.syncedFor(p.proxies, derived, started) &&
+				p.policies.enforcer.Whole() && p.gatewayRows.rows.Usable()
 		},
 	}
 }

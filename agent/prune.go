@@ -46,8 +46,8 @@ func (p *prunePart) storeRestored(ctx context.Context, c *peers.Channel) {
 		p.store.channels.SetRestored(c.ID)
 		if c.Local {
 			p.transit.client.Kick()
-			p.gatewayPath.path.Again()
 		}
+		p.gatewayPath.path.Again()
 	})
 }
 

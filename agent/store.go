@@ -5,10 +5,14 @@ import (
 	"fmt"
 	"log/slog"
 	"net"
+	"slices"
+	"sync/atomic"
 	"time"
 
 	"causeway/agent/peers"
+	"causeway/agent/proxy"
 	"causeway/clustermesh"
+	"causeway/identity"
 	"causeway/kvstore"
 )
 
@@ -24,6 +28,8 @@ type storePart struct {
 	// listed is closed when the tables have the local etcd's first listing, or its
 	// last known entries.
 	listed chan struct{}
+	// ownSynced is when a proxy first waited for the peers alone.
+	ownSynced atomic.Pointer[time.Time]
 	// resolver resolves the names of etcd's pods. It is nil if etcd does not
 	// run in Kubernetes.
 	resolver *net.Resolver
@@ -54,9 +60,30 @@ func (p *storePart) Close() error { return p.etcd.Close() }
 func (p *storePart) own() *peers.Channel { return p.channels.Own() }
 
 // peersGrace is how long after the agent's start new proxies wait for peers'
-// etcds to be read. An unreachable peer must not hold up this cluster's
-// requests.
+// etcds to be read. An unreachable peer must not hold up their replacement.
 const peersGrace = 15 * time.Second
+
+// firstProxyGrace applies instead if no proxy serves, because requests for local
+// backends wait too. It starts when the local etcd has been read.
+const firstProxyGrace = time.Second
+
+// syncedFor is synced for the feed of one kind of proxy.
+func (p *storePart) syncedFor(proxies *proxy.Proxies, derived bool, started time.Time) bool {
+	if p.synced(derived, started) {
+		return true
+	}
+	if derived || proxies.Serving() || !p.synced(false, time.Time{}) {
+		return false
+	}
+	p.ownSynced.CompareAndSwap(nil, new(time.Now()))
+	return time.Since(*p.ownSynced.Load()) >= firstProxyGrace
+}
+
+// allPeers reports whether the peers are known, and is returns true for each.
+func (p *storePart) allPeers(is func(identity.ClusterID) bool) bool {
+	isNot := func(c *peers.Channel) bool { return !is(c.ID) }
+	return p.channels.Settled("") && !slices.ContainsFunc(p.channels.OfPeers(), isNot)
+}
 
 // synced reports whether the clusters' etcds have been read, or their last known
 // entries restored. If derived is true, the rows derived from those must be in the

@@ -117,7 +117,7 @@ func wire(cfg *Config, log *slog.Logger, clock clock, tables *table.Tables) []pa
 		set(&gatewayRows, gatewayRowsPart{cfg: cfg, log: log, tables: tables, store: &store, lastKnown: &lastKnown}),
 		set(&gatewayPath, gatewayPathPart{
 			cfg: cfg, log: log, tables: tables, store: &store, datapath: &datapath, routes: &routes,
-			upkeep: &upkeep, node: &node, gatewayRows: &gatewayRows,
+			upkeep: &upkeep, node: &node, gatewayRows: &gatewayRows, gossip: &gossip, gatewayProxy: &gatewayProxy,
 		}),
 		set(&kubernetes, kubernetesPart{
 			cfg: cfg, log: log, tables: tables, refusals: refusals, cilium: &cilium, transit: &transit, node: &node,
@@ -162,7 +162,7 @@ func wire(cfg *Config, log *slog.Logger, clock clock, tables *table.Tables) []pa
 		}),
 		set(&gossip, gossipPart{
 			cfg: cfg, log: log, tables: tables, refusals: refusals, store: &store, node: &node, export: &export,
-			probes: &probes,
+			gatewayPath: &gatewayPath, probes: &probes,
 		}),
 		set(&pathCheck, pathCheckPart{
 			cfg: cfg, log: log, tables: tables, datapath: &datapath, node: &node, probes: &probes, gossip: &gossip,
@@ -184,7 +184,7 @@ func wire(cfg *Config, log *slog.Logger, clock clock, tables *table.Tables) []pa
 		set(&gatewayProxy, gatewayProxyPart{
 			cfg: cfg, log: log, tables: tables, store: &store, datapath: &datapath, node: &node,
 			services: &services, gatewayRows: &gatewayRows, kubernetes: &kubernetes, flowCollector: &flowCollector,
-			probes: &probes,
+			gatewayPath: &gatewayPath, probes: &probes,
 		}),
 		set(&l7Proxy, l7ProxyPart{
 			cfg: cfg, log: log, tables: tables, store: &store, datapath: &datapath, node: &node,

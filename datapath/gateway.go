@@ -83,6 +83,18 @@ func (g *Gateway) Retain(p GatewayPaths) error {
 	return errors.Join(retain(&m.gatewayPorts, ports), retain(&m.gatewayIPs, ips), g.updateUsedFlag())
 }
 
+// ProxiedIPs returns the virtual IPs that have a port in the kernel, including an
+// earlier agent's.
+func (g *Gateway) ProxiedIPs() (all map[netip.Addr]bool, err error) {
+	all = map[netip.Addr]bool{}
+	for port, kind := range g.d.Maps.gatewayPorts.all(&err) {
+		if kind == uint8(bpfGatewayKindGATEWAY_VIRTUAL) {
+			all[port.Address.addr()] = true
+		}
+	}
+	return all, err
+}
+
 // updateUsedFlag sets the flag that lets the programs skip the gateway maps
 // while they are empty.
 func (g *Gateway) updateUsedFlag() (err error) {

@@ -72,6 +72,9 @@ type Config struct {
 	// are off. No record is read before RecordsAfter is closed.
 	Records      func(gateway bool) proxyrecord.Sink
 	RecordsAfter <-chan struct{}
+	// Changed, if not nil, is called when Serving changes, or when connections start
+	// or stop being redirected. It must not block.
+	Changed func()
 	// slack is added to the backlog timeout by tests, because a busy machine
 	// starts processes late.
 	slack time.Duration
@@ -123,10 +126,11 @@ type Proxies struct {
 
 // proxiesView is the snapshot of the supervisor's state that other goroutines read.
 type proxiesView struct {
-	current  *process
-	next     *process
-	retiring []*process
-	problems []string
+	current     *process
+	next        *process
+	retiring    []*process
+	problems    []string
+	redirecting bool
 }
 
 // New returns a supervisor that runs a proxy while wanted returns true. wanted
@@ -466,7 +470,7 @@ func (p *Proxies) drain(ctx context.Context, proc *process) {
 
 // publish updates the view that other goroutines read.
 func (p *Proxies) publish(wanted bool) {
-	v := proxiesView{current: p.current, next: p.next, retiring: slices.Clone(p.retiring)}
+	v := proxiesView{current: p.current, next: p.next, retiring: slices.Clone(p.retiring), redirecting: p.redirecting}
 	problem := func(format string, args ...any) { v.problems = append(v.problems, fmt.Sprintf(format, args...)) }
 	switch {
 	case p.current == nil && wanted && p.lastFailure != "":
@@ -488,8 +492,12 @@ func (p *Proxies) publish(wanted bool) {
 		}
 	}
 	p.mu.Lock()
-	defer p.mu.Unlock()
+	changed := v.current != p.view.current || v.redirecting != p.view.redirecting
 	p.view = v
+	p.mu.Unlock()
+	if changed && p.cfg.Changed != nil {
+		p.cfg.Changed()
+	}
 }
 
 func (p *Proxies) snapshot() proxiesView {

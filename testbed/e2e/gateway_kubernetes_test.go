@@ -154,6 +154,7 @@ func (s site) sample(families int) {
 		s.waitServers(ip, "web.example", "web")
 	}
 	s.waitField("httproute/web", ".status.parents[0].conditions[*].status", "True True")
+	s.waitField("gateway/edge", `.status.conditions[?(@.type=="Programmed")].status`, "True")
 	s.in("east", "delete", "gateway", "edge")
 	s.waitField("service/causeway-gateway-edge", ".metadata.name", "")
 }

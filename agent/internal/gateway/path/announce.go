@@ -12,19 +12,25 @@ import (
 	"github.com/cilium/statedb"
 
 	"causeway/agent/api"
+	"causeway/clustermesh/gossip"
 	"causeway/datapath"
 	"causeway/identity"
 	"causeway/internal/routing"
+	"causeway/internal/routing/served"
 	"causeway/lb"
 	"causeway/tunnel"
 )
 
 const (
 	// settleTime is how long a starting agent keeps the addresses that its node
-	// has, because dead nodes appear alive until gossip detects them. It
-	// also limits the wait for the gateway proxy before an address is taken.
+	// has, because dead nodes appear alive until gossip detects them.
 	settleTime = 5 * time.Second
-	settlePoll = 100 * time.Millisecond
+	// favoriteWait is how long an address without an announcer waits for its first
+	// choice. All nodes start their proxies for a cluster's first Gateway, and a
+	// move soon afterwards would reset connections.
+	favoriteWait = 2 * time.Second
+	// vacancyTime is how long an address must have no announcer to be reported.
+	vacancyTime = 5 * time.Second
 )
 
 // advertGaps are the delays before each gratuitous ARP or unsolicited NA. The
@@ -38,6 +44,10 @@ type announcer struct {
 	cfg Config
 	// stale is set when an input of the election may have changed.
 	stale bool
+	// due is when the election must be repeated anyway, or zero.
+	due time.Time
+	// own is this node's readiness.
+	own gossip.Readiness
 	// local holds the Services whose backends are such an input.
 	local   map[lb.Name]bool
 	started time.Time
@@ -50,18 +60,25 @@ type announcer struct {
 
 	problems      []string
 	announcements []api.Announcement
+	report        served.Report
 }
 
 type outcome struct {
 	node   string
 	rivals int
+	// since is when the address last gained or lost an announcer. It is zero if it
+	// has had one since the first election.
+	since time.Time
+	// standIn is true if the first choice is another node, which is not ready.
+	standIn bool
 }
 
 // advert schedules the packets for an address that this node has taken or given up.
 type advert struct {
-	rivals int
-	sent   int
-	due    time.Time
+	adopted bool // an earlier agent took the address
+	rivals  int
+	sent    int
+	due     time.Time
 }
 
 // step returns when it must run again, or the zero time.
@@ -78,16 +95,28 @@ func (a *announcer) step(
 			return again, err
 		}
 	}
-	if a.stale {
-		a.elect(read, n)
-		settling := now.Before(a.started.Add(settleTime))
-		want, final := a.wanted(p, settling)
-		err = a.hold(want, now)
-		if a.stale = err != nil || !final; !final {
-			again = now.Add(settlePoll)
+	if a.stale || !a.due.IsZero() && !now.Before(a.due) {
+		a.due = time.Time{}
+		settling := a.waitUntil(a.started.Add(settleTime), now)
+		a.elect(read, p, n, settling, now)
+		err = a.hold(a.wanted(p, settling, now), now)
+		a.stale = err != nil
+		for address := range a.heldAddresses() {
+			if err == nil && p.Virtual[address] {
+				a.report.Served = append(a.report.Served, address)
+			}
 		}
 	}
-	return earliest(again, a.advertise(now)), err
+	return earliest(a.due, a.advertise(now)), err
+}
+
+// waitUntil reports whether t is still to come, and if so schedules an election.
+func (a *announcer) waitUntil(t, now time.Time) bool {
+	if !now.Before(t) {
+		return false
+	}
+	a.due = earliest(a.due, t)
+	return true
 }
 
 // adopt takes over an earlier agent's announcements.
@@ -98,32 +127,61 @@ func (a *announcer) adopt(now time.Time) error {
 	}
 	a.held, a.yielded, a.started = map[datapath.Announcement]*advert{}, map[datapath.Announcement]*advert{}, now
 	for _, one := range all {
-		a.held[one] = &advert{sent: len(advertGaps)}
+		a.held[one] = &advert{adopted: true, sent: len(advertGaps)}
 	}
 	return nil
 }
 
-func (a *announcer) elect(read statedb.ReadTxn, n node) {
-	a.local, a.problems, a.announcements = map[lb.Name]bool{}, nil, nil
+func (a *announcer) elect(read statedb.ReadTxn, p plan, n node, settling bool, now time.Time) {
+	a.local, a.problems, a.announcements, a.report = map[lb.Name]bool{}, nil, nil, served.Report{}
 	claims, owners := a.claims(read, n)
-	elected := map[netip.Addr]outcome{}
+	elected, held := map[netip.Addr]outcome{}, a.heldAddresses()
 	var members []member
 	if len(claims) > 0 {
-		members = a.members(read)
+		members = a.members(read, settling)
 	}
 	for _, address := range slices.SortedFunc(maps.Keys(claims), netip.Addr.Compare) {
 		c := claims[address]
-		if c.previous, c.known = a.elected[address].node, a.elected != nil; !c.known && a.holds(address) {
+		c.previous, c.known = a.elected[address].node, a.elected != nil
+		if held[address] != nil {
 			c.previous, c.known = a.cfg.Node.Name, true
 		}
-		var o outcome
-		o.node, o.rivals = elect(c, members)
+		c.proxied = p.proxied[address]
+		o := a.decide(c, members, now)
 		elected[address] = o
+		vacant := o.node == "" && !a.waitUntil(o.since.Add(vacancyTime), now)
+		if vacant && o.standIn {
+			a.problems = append(a.problems, fmt.Sprintf("%s of %s is not announced, because no node is ready to "+
+				"serve it; check the status and the links of the cluster's nodes", address, owners[address]))
+		}
+		switch {
+		case !p.Virtual[address]:
+		case vacant:
+			a.report.Unserved = append(a.report.Unserved, address)
+		case slices.ContainsFunc(members, func(m member) bool { return m.name.Node == o.node && m.readiness == nil }):
+			a.report.Served = append(a.report.Served, address) // An earlier release does not report it.
+		default:
+			a.report.Others = append(a.report.Others, address)
+		}
 		a.announcements = append(a.announcements, api.Announcement{
 			Address: address, For: owners[address].String(), Node: o.node,
 		})
 	}
 	a.elected = elected
+}
+
+// decide elects an announcer, and compares the result with the last one.
+func (a *announcer) decide(c claim, members []member, now time.Time) (o outcome) {
+	last, had := a.elected[c.address]
+	o.node, o.rivals = elect(c, members)
+	// Only these two cases need the second election.
+	if o.node == "" || o.node == a.cfg.Node.Name {
+		o.standIn = favorite(c, members) != o.node
+	}
+	if o.since = last.since; had && (last.node == "") != (o.node == "") || !had && o.node == "" {
+		o.since = now
+	}
+	return o
 }
 
 // claims merges the rows by address, which several Services may share.
@@ -164,8 +222,14 @@ func (a *announcer) withBackends(
 	return nodes
 }
 
-func (a *announcer) members(read statedb.ReadTxn) (all []member) {
-	t := a.cfg.Tables
+func (a *announcer) members(read statedb.ReadTxn, settling bool) (all []member) {
+	t, reported := a.cfg.Tables, a.cfg.Readinesses()
+	// A node that gossip does not know yet takes nothing, unless this agent is the
+	// one that is new.
+	unknown := &gossip.Readiness{Services: gossip.ReadyToKeep, Gateways: gossip.ReadyToKeep}
+	if settling {
+		unknown.Services, unknown.Gateways = gossip.ReadyToServe, gossip.ReadyToServe
+	}
 	for row := range t.Nodes.Prefix(read, t.Nodes.ByKey(a.cfg.Node.Cluster+"/")) {
 		if n := &row.Object; n.Gateways {
 			m := member{name: n.NodeName(), subnets: n.Subnets, state: identity.NodeAlive}
@@ -174,35 +238,43 @@ func (a *announcer) members(read statedb.ReadTxn) (all []member) {
 					m.state = liveness.Object.State
 				}
 			}
+			switch r, known := reported[n.Name]; {
+			case n.Local:
+				m.readiness = &a.own
+			case known:
+				m.readiness = r
+			default:
+				m.readiness = unknown
+			}
 			all = append(all, m)
 		}
 	}
 	return all
 }
 
-func (a *announcer) holds(address netip.Addr) bool {
-	for one := range a.held {
-		if one.Address == address {
-			return true
-		}
+// heldAddresses returns one of the announcements of each address that this node has.
+func (a *announcer) heldAddresses() map[netip.Addr]*advert {
+	all := map[netip.Addr]*advert{}
+	for one, ad := range a.held {
+		all[one.Address] = ad
 	}
-	return false
+	return all
 }
 
-// wanted returns this node's announcements. final is false if they differ from
-// the election's result because the agent is settling.
-func (a *announcer) wanted(p plan, settling bool) (want []datapath.Announcement, final bool) {
-	final = true
+// wanted returns this node's announcements.
+func (a *announcer) wanted(p plan, settling bool, now time.Time) (want []datapath.Announcement) {
+	all := a.heldAddresses()
 	for address, o := range a.elected {
-		take := o.node == a.cfg.Node.Name
-		if settling && take != a.holds(address) && (!take || p.Virtual[address] && !a.cfg.Gateway.Listening()) {
-			take, final = !take, false
+		held, take := all[address], o.node == a.cfg.Node.Name
+		if take && held == nil && o.standIn {
+			take = !a.waitUntil(o.since.Add(favoriteWait), now)
 		}
-		if take {
+		ready := !p.proxied[address] || a.own.Gateways != gossip.NotReady
+		if take || settling && held != nil && held.adopted && ready {
 			want = append(want, onLinks(address, a.cfg.Gateway.Attachment().Links)...)
 		}
 	}
-	return want, final
+	return want
 }
 
 // onLinks announces an address on the links of its subnet, or else on all.

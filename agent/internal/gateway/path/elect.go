@@ -14,11 +14,15 @@ type member struct {
 	subnets  []netip.Prefix
 	state    identity.LivenessState
 	draining bool
+	// readiness is nil if the node runs an earlier release.
+	readiness *gossip.Readiness
 }
 
 // claim is an address that needs an announcer.
 type claim struct {
 	address netip.Addr
+	// proxied is true if the address needs the gateway proxy.
+	proxied bool
 	// only, if not nil, holds the nodes that have a ready backend.
 	only map[string]bool
 	// previous is the last announcer, and known is false if this agent has
@@ -31,28 +35,91 @@ type claim struct {
 // counts the live nodes that would announce it if they saw no others. Agents with
 // the same members choose the same node.
 func elect(c claim, members []member) (announcer string, rivals int) {
+	all, anywhere := candidates(c, members)
+	first := choose(c, all, assumeReady)
+	level := func(m member) gossip.ReadinessLevel { return m.level(c, anywhere) }
+	for _, m := range all {
+		if m.readiness == nil || level(m) != gossip.NotReady {
+			rivals++
+		}
+	}
+	// Earlier releases ignore readiness. Such a node announces the address if it is
+	// the first choice, and never in place of a node that is not ready.
+	if slices.ContainsFunc(all, func(m member) bool { return m.name.Node == first && m.readiness == nil }) {
+		return first, rivals
+	}
+	return choose(c, all, level), rivals
+}
+
+// favorite returns the node that would announce an address if all were ready.
+func favorite(c claim, members []member) string {
+	all, _ := candidates(c, members)
+	return choose(c, all, assumeReady)
+}
+
+func assumeReady(member) gossip.ReadinessLevel { return gossip.ReadyToServe }
+
+// candidates returns the live members that may announce an address. anywhere is
+// true if the address is outside every subnet, and so routed to the nodes' link.
+func candidates(c claim, members []member) (all []member, anywhere bool) {
 	onSubnet := func(m member) bool { return contains(m.subnets, c.address) }
-	// An address outside every subnet is routed to the nodes' link.
-	anywhere := !slices.ContainsFunc(members, onSubnet)
-	var eligible, undrained []identity.NodeName
+	anywhere = !slices.ContainsFunc(members, onSubnet)
 	for _, m := range members {
 		// Without its agent a node keeps responding, but cannot take over.
-		live := m.state == identity.NodeAlive ||
-			m.state == identity.NodeAgentDown && (!c.known || c.previous == m.name.Node)
-		if !live || !anywhere && !onSubnet(m) || c.only != nil && !c.only[m.name.Node] {
-			continue
+		live := m.state == identity.NodeAlive || m.state == identity.NodeAgentDown && c.mayBeHeldBy(m)
+		if live && (anywhere || onSubnet(m)) && (c.only == nil || c.only[m.name.Node]) {
+			all = append(all, m)
 		}
-		if eligible = append(eligible, m.name); !m.draining {
-			undrained = append(undrained, m.name)
-		}
+	}
+	return all, anywhere
+}
+
+func (c claim) mayBeHeldBy(m member) bool { return !c.known || c.previous == m.name.Node }
+
+// level returns how well a member that reports its readiness can serve an address.
+// It is never ReadyToKeep.
+func (m member) level(c claim, anywhere bool) gossip.ReadinessLevel {
+	r := m.readiness
+	if r == nil || r.Offline || !anywhere && contains(r.Down, c.address) {
+		return gossip.NotReady
+	}
+	level := r.Services
+	if c.proxied {
+		level = r.Gateways
 	}
 	switch {
-	case len(undrained) > 0:
-		return gossip.AnnouncerOf(c.address, undrained).Node, len(eligible)
-	case len(eligible) > 0: // A drained node is better than none.
-		return gossip.AnnouncerOf(c.address, eligible).Node, len(eligible)
+	case level != gossip.ReadyToKeep:
+		return min(level, gossip.ReadyToServe)
+	case c.mayBeHeldBy(m):
+		return gossip.ReadyToServe
 	}
-	return "", 0
+	return gossip.NotReady
+}
+
+// choose hashes an address to one of the members with the highest level. A drained
+// member is chosen only if no other is ready.
+func choose(c claim, members []member, levelOf func(member) gossip.ReadinessLevel) string {
+	var best []identity.NodeName
+	var bestRank gossip.ReadinessLevel
+	for _, m := range members {
+		rank := levelOf(m)
+		if rank == gossip.NotReady {
+			continue
+		}
+		if !m.draining {
+			rank += gossip.ReadyToServe
+		}
+		if rank > bestRank {
+			best, bestRank = best[:0], rank
+		}
+		if rank == bestRank {
+			best = append(best, m.name)
+		}
+	}
+	if len(best) == 0 {
+		return ""
+	}
+	return gossip.AnnouncerOf(c.address, best).Node
 }
 
 func contains(subnets []netip.Prefix, a netip.Addr) bool {

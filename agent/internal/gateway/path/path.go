@@ -2,8 +2,8 @@
 // the gateway proxy, and elects the node that responds to ARP and NDP for each
 // load balancer address.
 //
-// It reads only tables. It must not depend on the proxy or on where rows come
-// from.
+// A node is elected only while it can serve the address: see readiness.go. The
+// package must not depend on the proxy or on where rows come from.
 package path
 
 import (
@@ -14,15 +14,18 @@ import (
 	"reflect"
 	"slices"
 	"sync"
+	"sync/atomic"
 	"time"
 
 	"github.com/cilium/statedb"
 
 	"causeway/agent/api"
+	"causeway/clustermesh/gossip"
 	"causeway/clustermesh/table"
 	"causeway/datapath"
 	"causeway/identity"
 	"causeway/internal/routing"
+	"causeway/internal/routing/served"
 	"causeway/lb"
 	"causeway/tunnel"
 )
@@ -31,11 +34,24 @@ import (
 // listeners, which no event reports.
 const recheckInterval = 2 * time.Second
 
+// Kernel is the part of datapath.Gateway that a Path uses.
+type Kernel interface {
+	Add(datapath.GatewayPaths) error
+	Retain(datapath.GatewayPaths) error
+	Attachment() *datapath.Attachment
+	Listening() bool
+	ProxiedIPs() (map[netip.Addr]bool, error)
+	Announced() ([]datapath.Announcement, error)
+	Announce([]datapath.Announcement) error
+	Advertise([]datapath.Announcement) error
+	Probe([]datapath.Announcement) error
+}
+
 // Config holds a Path's dependencies.
 type Config struct {
 	Tables    *table.Tables
 	Node      identity.Node
-	Gateway   *datapath.Gateway
+	Gateway   Kernel
 	Routes    *tunnel.VirtualIPs
 	Rules     *tunnel.GatewayRules
 	Solicited *tunnel.Solicited
@@ -45,6 +61,19 @@ type Config struct {
 	// Restored, if set, reports whether the tables have the last known nodes and
 	// rows instead. That is enough to elect announcers, but not to prune.
 	Restored func() bool
+	// PeersSynced reports whether the tables have all peers' backends, and Serving
+	// whether a gateway proxy takes connections. Call Path.Again when either
+	// changes.
+	PeersSynced, Serving func() bool
+	// SetReadiness publishes this node's readiness. Readinesses returns the other
+	// nodes', as gossip does. Call Path.Reelect when that changes.
+	SetReadiness func(gossip.Readiness)
+	Readinesses  func() map[string]*gossip.Readiness
+	// WaitFile exists while the node has not read all peers since its boot.
+	WaitFile string
+	// Report, if not nil, receives the state of the Gateways' addresses. It must
+	// not block.
+	Report func(served.Report)
 	// Guard rejects addresses that are in use, such as pods' and etcd's.
 	Guard lb.Guard
 	// Reserved holds the agent's own TCP listeners that no Gateway may take over.
@@ -64,6 +93,14 @@ type Path struct {
 	pruned     bool
 	attachment *datapath.Attachment
 	announcer  announcer
+	// failed is true if the last plan could not be applied.
+	failed    bool
+	readiness readiness
+	// hadProxy is true if a gateway proxy ran when the agent started.
+	hadProxy bool
+	// published is the readiness that the other nodes have.
+	published gossip.Readiness
+	reelect   atomic.Bool
 
 	mu            sync.Mutex
 	problems      []string
@@ -73,6 +110,13 @@ type Path struct {
 // New returns a Path that changes nothing until Run is called.
 func New(cfg Config) *Path {
 	p := &Path{cfg: cfg, announcer: announcer{cfg: cfg}}
+	held, _ := cfg.Gateway.Announced() // The announcer reports a failure.
+	r := &p.readiness
+	r.resumed, p.hadProxy = len(held) > 0, cfg.Gateway.Listening()
+	r.proxyUp, r.peersSynced = p.hadProxy, r.resumed && !waitMarker(cfg.WaitFile).exists()
+	p.published, _ = r.update(condition{
+		serving: p.hadProxy, listening: p.hadProxy, links: cfg.Gateway.Attachment().Links,
+	}, time.Now())
 	t, a := cfg.Tables, &p.announcer
 	p.follow = table.NewFollow(t,
 		table.Each(t.Gateways, markStale[*routing.Gateway](a)),
@@ -97,6 +141,16 @@ func markStale[T any](a *announcer) func(statedb.ReadTxn, T, bool) error {
 // Again makes Run reevaluate the inputs that are not tables. It never blocks.
 func (p *Path) Again() { p.follow.Again() }
 
+// Reelect makes Run repeat the election. It never blocks.
+func (p *Path) Reelect() {
+	p.reelect.Store(true)
+	p.Again()
+}
+
+// InitialReadiness returns the node's readiness until Run has assessed it. Call it
+// before Run.
+func (p *Path) InitialReadiness() gossip.Readiness { return p.published }
+
 // Problems describes the addresses that are not served or not announced.
 func (p *Path) Problems() []string {
 	p.mu.Lock()
@@ -115,6 +169,8 @@ func (p *Path) Announcements() []api.Announcement {
 func (p *Path) Run(ctx context.Context) error {
 	var due time.Time
 	wasComplete := false
+	p.markWaiting()
+	p.report(time.Now())
 	return p.follow.Run(ctx, func(statedb.ReadTxn) (time.Time, error) {
 		if now := p.cfg.Gateway.Attachment(); !reflect.DeepEqual(now, p.attachment) {
 			p.attachment, p.announcer.stale = now, true
@@ -123,18 +179,77 @@ func (p *Path) Run(ctx context.Context) error {
 		// Check these before reading the tables, so that the snapshot is at least
 		// as new.
 		synced, restored := p.cfg.Synced(), p.cfg.Restored != nil && p.cfg.Restored()
-		if !synced && !restored {
-			return time.Time{}, nil
-		}
 		complete := synced && p.cfg.Complete()
+		again := p.assess(complete || restored || p.announcer.held != nil)
+		defer p.publish()
+		if !synced && !restored {
+			return again, nil
+		}
 		if complete != wasComplete {
 			p.announcer.stale, wasComplete = true, complete
 		}
 		if p.announcer.stale || !due.IsZero() && !time.Now().Before(due) {
 			due = p.step(p.cfg.Tables.DB.ReadTxn(), complete, restored)
 		}
-		return due, nil
+		return earliest(due, again), nil
 	})
+}
+
+// assess updates this node's readiness, and returns when it must run again.
+func (p *Path) assess(electing bool) time.Time {
+	a, before := &p.announcer, p.readiness
+	own, again := p.readiness.update(condition{
+		electing: electing, peersSynced: p.cfg.PeersSynced(), failed: p.failed,
+		serving: p.cfg.Serving(), listening: p.cfg.Gateway.Listening(), links: p.attachment.Links,
+	}, time.Now())
+	if p.reelect.Swap(false) || !own.Equal(&a.own) {
+		a.own, a.stale = own, true
+	}
+	if before.peersSynced != p.readiness.peersSynced {
+		p.markWaiting()
+	}
+	if !electing && p.readiness.resumed && !p.readiness.proxyUp {
+		if err := p.withdrawProxied(); err != nil {
+			p.cfg.Log.Error("failed to withdraw the addresses of this node's lost gateway proxy", "error", err)
+		}
+	}
+	return again
+}
+
+// withdrawProxied removes the earlier agent's announcements that need the proxy.
+func (p *Path) withdrawProxied() error {
+	proxied, proxiedErr := p.cfg.Gateway.ProxiedIPs()
+	all, err := p.cfg.Gateway.Announced()
+	needsProxy := func(a datapath.Announcement) bool { return proxied[a.Address] }
+	if err = errors.Join(proxiedErr, err); err != nil || !slices.ContainsFunc(all, needsProxy) {
+		return err
+	}
+	return p.cfg.Gateway.Announce(slices.DeleteFunc(all, needsProxy))
+}
+
+// publish sends the readiness to the other nodes, once the kernel matches it.
+func (p *Path) publish() {
+	if own := p.announcer.own; !own.Equal(&p.published) {
+		p.published = own
+		p.cfg.SetReadiness(own)
+	}
+}
+
+func (p *Path) markWaiting() {
+	if err := waitMarker(p.cfg.WaitFile).set(!p.readiness.peersSynced); err != nil {
+		p.cfg.Log.Warn("the agent's next restart may move load balancer addresses", "error", err)
+	}
+}
+
+// report passes on the state of the Gateways' addresses. The first report in a
+// cluster makes the controller expect one for each. Where Gateways already run, it
+// therefore waits until gossip shows which have announcers of an earlier release.
+func (p *Path) report(now time.Time) {
+	a := &p.announcer
+	settled := a.held != nil && !now.Before(a.started.Add(settleTime))
+	if p.cfg.Report != nil && (settled || !p.hadProxy) {
+		p.cfg.Report(a.report)
+	}
 }
 
 // step returns when it must run again even if nothing changes.
@@ -143,6 +258,11 @@ func (p *Path) step(read statedb.ReadTxn, complete, restored bool) (again time.T
 	want, n := p.plan(read)
 	servingErr := p.apply(want, complete)
 	again, announcingErr := p.announcer.step(read, want, n, complete || restored, now)
+	if failed := servingErr != nil; failed != p.failed {
+		p.failed = failed
+		p.Again()
+	}
+	p.report(now)
 	setStatus(read, p.cfg.Tables.Gateways, servingErr)
 	setStatus(read, p.cfg.Tables.Announcements, announcingErr)
 

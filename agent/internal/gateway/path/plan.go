@@ -27,7 +27,9 @@ type node struct {
 type plan struct {
 	datapath.GatewayPaths
 	clusterIPs []netip.Addr // sorted
-	gateways   int
+	// proxied holds the virtual IPs that have a TCP port.
+	proxied  map[netip.Addr]bool
+	gateways int
 	// contested is true if the node's listeners could change the plan.
 	contested bool
 	problems  []string
@@ -35,7 +37,7 @@ type plan struct {
 
 func newPlan(gateways []*routing.Gateway, n node) plan {
 	p := plan{
-		gateways:     len(gateways),
+		gateways: len(gateways), proxied: map[netip.Addr]bool{},
 		GatewayPaths: datapath.GatewayPaths{Virtual: map[netip.Addr]bool{}, Ports: map[netip.AddrPort]bool{}},
 	}
 	for _, g := range gateways {
@@ -56,7 +58,7 @@ func (p *plan) add(g *routing.Gateway, n node) {
 			continue
 		}
 		for _, a := range virtual {
-			p.Ports[netip.AddrPortFrom(a, port.Number)] = true
+			p.Ports[netip.AddrPortFrom(a, port.Number)], p.proxied[a] = true, true
 		}
 		if port.NodePort != 0 && !p.isReserved(g, n, port.NodePort) {
 			p.Ports[netip.AddrPortFrom(netip.Addr{}, port.NodePort)] = true
