@@ -43,7 +43,7 @@ type facts struct {
 	// an earlier release.
 	Zone string `cbor:"20,keyasint,omitempty"`
 	// Readiness is nil if the node runs an earlier release.
-	Readiness *Readiness `cbor:"30,keyasint,omitempty"`
+	Readiness *Readiness `cbor:"13,keyasint,omitempty"`
 	// Complete is true once all entries of this incarnation have been
 	// published. Older entries are left over from a previous run.
 	Complete bool `cbor:"10,keyasint,omitempty"`
