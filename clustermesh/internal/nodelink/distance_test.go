@@ -12,14 +12,14 @@ func TestFirstRequestTimeoutGrowsWithTheRTT(t *testing.T) {
 	for _, test := range []struct{ rtt, want time.Duration }{
 		{time.Millisecond, firstRequestTimeout},
 		{800 * time.Millisecond, 13 * time.Second},
-		{4 * time.Second, 15 * time.Second}, // a client cannot hold its slot at will
-		{time.Minute, firstRequestTimeout},
+		{8 * time.Second, 15 * time.Second}, // retransmissions
+		{time.Minute, 13 * time.Second},
 	} {
 		bubble.Test(t, func(t *testing.T) {
 			client, server := net.Pipe()
 			accepted := time.Now()
 			conn := &limitedConn{Conn: server, release: func() {}}
-			newFirstRequests().expect(conn)
+			newFirstRequests().expect(conn, false)
 			go func() {
 				conn.Write([]byte("ServerHello"))
 				conn.Read(make([]byte, 16))

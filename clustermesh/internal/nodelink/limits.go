@@ -27,7 +27,7 @@ const (
 	// MaxMessage is the size limit of a gRPC message, in bytes.
 	MaxMessage = 256 << 10
 	// firstRequestTimeout bounds the TLS handshake and the first request together.
-	// It grows with the RTT once the client has responded.
+	// It grows with the RTT once the server has responded.
 	firstRequestTimeout = 5 * time.Second
 	firstRequestTrips   = 2
 	idleTimeout         = 2 * time.Minute
@@ -36,7 +36,7 @@ const (
 )
 
 // handshakeTimeout is gRPC's backstop for [firstRequests].
-var handshakeTimeout = rtt.Timeout(firstRequestTimeout, rtt.Max, firstRequestTrips)
+const handshakeTimeout = 20 * time.Second
 
 func serverLimits(first *firstRequests) []grpc.ServerOption {
 	return []grpc.ServerOption{
@@ -80,20 +80,38 @@ type openConn struct {
 
 func newFirstRequests() *firstRequests { return &firstRequests{open: map[string]*openConn{}} }
 
-// expect starts the timeout of a new connection.
-func (f *firstRequests) expect(conn *limitedConn) {
+// expect starts the timeout of a new connection. It allows for the longest RTT from
+// the server's first response until the RTT is known, and from the start if the
+// connection is relayed, because the transit process has authenticated its client.
+func (f *firstRequests) expect(conn *limitedConn, relayed bool) {
 	f.mu.Lock()
 	defer f.mu.Unlock()
 	accepted, c := time.Now(), new(openConn)
-	conn.Conn = rtt.Measure(conn.Conn, func(measured time.Duration) {
+	extend := func(measured time.Duration) {
 		f.mu.Lock()
 		defer f.mu.Unlock()
 		if c.rtt = measured; c.expiry != nil {
 			c.expiry.Reset(rtt.Timeout(firstRequestTimeout, measured, firstRequestTrips) - time.Since(accepted))
 		}
-	})
-	c.expiry = time.AfterFunc(firstRequestTimeout, func() { conn.Close() })
+	}
+	conn.Conn = &firstWriteConn{rtt.Measure(conn.Conn, extend), sync.OnceFunc(func() { extend(0) })}
+	timeout := firstRequestTimeout
+	if relayed {
+		timeout = rtt.Timeout(firstRequestTimeout, 0, firstRequestTrips)
+	}
+	c.expiry = time.AfterFunc(timeout, func() { conn.Close() })
 	f.open[conn.RemoteAddr().String()] = c
+}
+
+// firstWriteConn calls a [sync.OnceFunc] before it writes.
+type firstWriteConn struct {
+	net.Conn
+	before func()
+}
+
+func (c *firstWriteConn) Write(b []byte) (int, error) {
+	c.before()
+	return c.Conn.Write(b)
 }
 
 func (c *openConn) stopTimeout() {
@@ -188,7 +206,8 @@ func (l *limitedListener) Accept() (net.Conn, error) {
 		}
 		source := SourceOf(conn.RemoteAddr())
 		limit := maxConnectionsPerAddress
-		if source == SourceOf(conn.LocalAddr()) && !source.Addr().IsLoopback() {
+		relayed := source == SourceOf(conn.LocalAddr()) && !source.Addr().IsLoopback()
+		if relayed {
 			limit = maxConnectionsFromSelf
 		}
 		if !l.acquire(source, limit) {
@@ -199,7 +218,7 @@ func (l *limitedListener) Accept() (net.Conn, error) {
 			l.first.forget(conn.RemoteAddr().String())
 			l.release(source)
 		})}
-		l.first.expect(limited)
+		l.first.expect(limited, relayed)
 		return limited, nil
 	}
 }
