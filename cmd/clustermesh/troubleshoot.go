@@ -76,7 +76,11 @@ func (ts troubleshooter) troubleshoot(cmd *cobra.Command, c *api.Client, peer st
 	ctx := cmd.Context()
 	v := &walkView{p: ts.printer(), out: ts.out, f: f, live: ts.terminal &&
 		f == formatTable, verdicts: map[string]bool{}}
-	v.flows = func(peer string) *recentFlows { return ts.peerFlows(cmd, peer) }
+	v.flows = func(peer string) *recentFlows {
+		recent := ts.peerFlows(cmd, peer)
+		v.p.now = ts.now() // ages count from the end of the checks, which may take long
+		return recent
+	}
 	err := follow(ctx, func(ctx context.Context) iter.Seq2[api.TroubleshootEvent, error] {
 		return c.Troubleshoot(ctx, api.TroubleshootRequest{Peer: peer})
 	}, v.event, v.waiting)
