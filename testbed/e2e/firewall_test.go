@@ -109,6 +109,9 @@ func TestBesideFirewall(t *testing.T) {
 	}
 
 	for _, closed := range open {
+		if closed.number == "7968" {
+			continue // Only per-node credentials use it, and this test-bed has none.
+		}
 		t.Run(closed.String(), func(t *testing.T) {
 			m := &mesh{T: t, bed: m.bed, shop: m.shop}
 			m.firewall(open, closed)
