@@ -349,3 +349,25 @@ func TestManyNodesReturnAtOnce(t *testing.T) {
 		}
 	})
 }
+
+func TestNoVerdictWhileTransitReroutes(t *testing.T) {
+	withNetwork(t, 1, 600*ms, func(n *network) {
+		row, _, _ := n.tables.Nodes.Get(n.tables.DB.ReadTxn(), n.tables.Nodes.ByKey(victim.String()))
+		node := row.Object
+		node.Path = identity.PathTransit
+		tabletest.Put(n.T, n.tables, n.tables.Nodes, node)
+		time.Sleep(time.Second)
+		n.setCut(victim, true)
+		n.send(true, true, victim)
+		time.Sleep(3500 * ms)
+		n.setCut(victim, false)
+		time.Sleep(10 * time.Second)
+		n.do(func() {
+			if n.changes > 0 {
+				n.Errorf("%d changes of verdict", n.changes)
+			}
+		})
+		n.setCut(victim, true)
+		n.want(victim, identity.ProbeUnreachable, 6*time.Second)
+	})
+}

@@ -17,6 +17,10 @@ const (
 	// lostFirstProbes replaces it for a node that has never replied, which may
 	// need a WireGuard handshake first, or not know this node yet.
 	lostFirstProbes = 25
+	// On the transit path, packets are lost while they are rerouted around a failed
+	// transit node. That takes about rerouteTime plus rerouteRTTs round trips.
+	rerouteTime = 300 * time.Millisecond
+	rerouteRTTs = 2
 	// window is the number of probes for which a late reply still counts.
 	window = 32
 	// recoveryReplies is the number of consecutive replies that restore a node.
@@ -134,8 +138,13 @@ func (t *target) inDoubt(timeout time.Duration, now time.Time) bool {
 // expire declares the node unreachable if enough probes have timed out.
 func (t *target) expire(timeout time.Duration, now time.Time) {
 	limit := uint32(lostProbes)
-	if t.rtt == 0 && !t.accused && t.failed.IsZero() {
-		limit = lostFirstProbes
+	if !t.accused && t.failed.IsZero() {
+		if t.rtt == 0 {
+			limit = lostFirstProbes
+		}
+		if t.node.Path == identity.PathTransit {
+			limit += uint32((rerouteTime + rerouteRTTs*timeout) / tick)
+		}
 	}
 	if t.confirmed || !t.overdue(limit, timeout, now) {
 		return
