@@ -16,7 +16,7 @@ import (
 // Status and troubleshoot name the node pairs of a partial outage, blame a port only
 // if it is blocked, and recover with the network.
 func TestBrokenPairsAreNamed(t *testing.T) {
-	testenv.Release(t, testenv.Mesh)
+	testenv.Release(t, testenv.Distance)
 	t.Parallel()
 	b := diagnosisBed{newMeshOf(t, testbed.Options{Nodes: 4})}
 	b.awaitHealthy()

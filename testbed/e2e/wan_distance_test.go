@@ -35,7 +35,7 @@ func distantOptions(d testbed.Distance, transit bool) testbed.Options {
 
 // The clusters are connected at a distance, and every pod reaches every other.
 func TestConnectivityAtADistance(t *testing.T) {
-	testenv.Release(t, testenv.Mesh)
+	testenv.Release(t, testenv.Distance)
 	eachDistance(t, func(t *testing.T, d testbed.Distance, transit bool) {
 		t.Parallel()
 		b := newOutageBed(&mesh{T: t, bed: mustUp(t, distantOptions(d, transit))})
@@ -56,7 +56,7 @@ func TestConnectivityAtADistance(t *testing.T) {
 }
 
 func TestScenariosAtADistance(t *testing.T) {
-	testenv.Release(t, testenv.Mesh)
+	testenv.Release(t, testenv.Distance)
 	eachDistance(t, func(t *testing.T, d testbed.Distance, transit bool) {
 		files := slices.DeleteFunc(scenarioFiles(t), func(s *testbed.Scenario) bool {
 			return s.Name != "node-kill.txt" && s.Name != "cluster-kill.txt"
@@ -69,7 +69,7 @@ func TestScenariosAtADistance(t *testing.T) {
 }
 
 func TestNoFalseVerdictUnderLoss(t *testing.T) {
-	testenv.Release(t, testenv.Mesh)
+	testenv.Release(t, testenv.Distance)
 	testenv.Tools(t, "nft", "haproxy")
 	for name, transit := range map[string]bool{"direct": false, "transit": true} {
 		t.Run(name, func(t *testing.T) {

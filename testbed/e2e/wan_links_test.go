@@ -14,7 +14,7 @@ import (
 // Clusters that are 250 ms apart from the start are connected, and a download
 // passes a path with a low MTU.
 func TestDistantPeerWithANarrowPath(t *testing.T) {
-	testenv.Release(t, testenv.Mesh)
+	testenv.Release(t, testenv.Distance)
 	t.Parallel()
 	m := newMeshOf(t, testbed.Options{Nodes: 1, Distance: testbed.Distance{RTT: 250 * time.Millisecond}})
 	far := m.pod(testbed.PodSpec{Cluster: "west", Node: "node1", Name: "far", Command: []string{"sleep", "infinity"}})

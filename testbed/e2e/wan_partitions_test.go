@@ -53,7 +53,7 @@ func (b *outageBed) wantFailover(client, lost string, all []testbed.Partition, d
 }
 
 func TestPartialPartitions(t *testing.T) {
-	testenv.Release(t, testenv.Mesh)
+	testenv.Release(t, testenv.Distance)
 	b := newOutageBed(&mesh{T: t, bed: mustUp(t, testbed.Options{Nodes: 4})}, "east/node1", "east/node2",
 		"east/node3", "east/node4")
 	speakers, other := b.speakers("east")

@@ -17,7 +17,7 @@ import (
 // TestRandomOutages applies random faults under traffic, and compares what clients
 // and status see with an oracle. CAUSEWAY_SEED and CAUSEWAY_ROUNDS change a run.
 func TestRandomOutages(t *testing.T) {
-	testenv.Release(t, testenv.Mesh)
+	testenv.Release(t, testenv.Distance)
 	seed := rand.Uint64N(1e9)
 	if os.Getenv(seedVariable) != "random" {
 		seed = numberFrom(t, seedVariable, 1)

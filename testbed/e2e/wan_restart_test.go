@@ -18,7 +18,7 @@ import (
 // An agent that restarts while a peer's etcd is down fails over from that peer's
 // nodes, and from the whole peer.
 func TestRestartWithoutAPeersEtcd(t *testing.T) {
-	testenv.Release(t, testenv.Mesh)
+	testenv.Release(t, testenv.Distance)
 	t.Parallel()
 	b := restartBed{newMeshOf(t, testbed.Options{Nodes: 3})}
 	b.dbServer("west", "node3")
@@ -73,7 +73,7 @@ spec:
 // Agents that restart while their own etcd is down, and then the peer's too, keep
 // their backends published, update their proxies, fail over and take over addresses.
 func TestRestartWithoutTheOwnEtcd(t *testing.T) {
-	testenv.Release(t, testenv.Mesh)
+	testenv.Release(t, testenv.Distance)
 	testenv.Tools(t, "curl")
 	t.Parallel()
 	b := restartBed{newMeshOf(t, testbed.Options{Nodes: 3})}

@@ -71,7 +71,7 @@ func (m *mesh) keepBoth(stall time.Duration, east, west *testbed.PodStatus) (end
 
 // The CA holders change the transport. The clusters have the same node IPs.
 func TestSetTransitTransport(t *testing.T) {
-	testenv.Release(t, testenv.Mesh)
+	testenv.Release(t, testenv.Distance)
 	m := behindNAT(t, westDialsEast(testbed.Options{NodeCredentials: true}))
 	east, west := m.server("east", "node1", "shop"), m.server("west", "node1", "shop")
 	m.mustJoin("east", "west")
@@ -98,7 +98,7 @@ func TestSetTransitTransport(t *testing.T) {
 // Two clusters that could use any path move between them, and return to the old one
 // when the new one drops packets or the initiator dies.
 func TestSetPath(t *testing.T) {
-	testenv.Release(t, testenv.Mesh)
+	testenv.Release(t, testenv.Distance)
 	testenv.Tools(t, "nft", "haproxy")
 	m := sameRanges(t, testbed.Options{
 		SharedNetwork: []string{"east", "west"},

@@ -24,7 +24,7 @@ func distantPair(t *testing.T, transit bool, d testbed.Distance) *mesh {
 
 // At the distance of a geostationary link, connect and the commands that follow it work.
 func TestConnectAt600ms(t *testing.T) {
-	testenv.Release(t, testenv.Mesh)
+	testenv.Release(t, testenv.Distance)
 	for _, path := range []string{"direct", "transit"} {
 		t.Run(path, func(t *testing.T) {
 			m := distantPair(t, path == "transit", testbed.Distance{RTT: 600 * time.Millisecond})
@@ -46,7 +46,7 @@ func TestConnectAt600ms(t *testing.T) {
 
 // An agent that restarts behind a slow or lossy link syncs a peer with many Services.
 func TestFirstSyncOverASlowLink(t *testing.T) {
-	testenv.Release(t, testenv.Mesh)
+	testenv.Release(t, testenv.Distance)
 	const services = 1200
 	for path, distance := range map[string]testbed.Distance{
 		"transit": {RTT: 250 * time.Millisecond, Loss: 2},

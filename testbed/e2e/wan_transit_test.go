@@ -99,7 +99,7 @@ func (r *relayed) wantTransport(transport string, length time.Duration) {
 }
 
 func TestTransitAvoidsLossyUDP(t *testing.T) {
-	testenv.Release(t, testenv.Mesh)
+	testenv.Release(t, testenv.Distance)
 	r := newRelayed(t, testbed.Options{Distance: testbed.Distance{RTT: transitRTT}})
 	r.waitRedundant(transit.UDP)
 	r.echo(r.west, r.east, newMarker())
@@ -117,7 +117,7 @@ func TestTransitAvoidsLossyUDP(t *testing.T) {
 }
 
 func TestTransitAvoidsPolicedUDP(t *testing.T) {
-	testenv.Release(t, testenv.Mesh)
+	testenv.Release(t, testenv.Distance)
 	r := newRelayed(t, testbed.Options{Distance: testbed.Distance{RTT: transitRTT, Rate: 50 * testbed.Mbit}})
 	r.waitRedundant(transit.UDP)
 	load := r.startDownloads(r.west, r.east, 4)
@@ -165,7 +165,7 @@ func (m *mesh) clusterState(name string) testbed.ClusterState {
 // TestTransitSpeedWithLoss measures eight streams between two pods. From east,
 // the load balancer terminates TCP and so does the congestion control.
 func TestTransitSpeedWithLoss(t *testing.T) {
-	testenv.Release(t, testenv.Mesh)
+	testenv.Release(t, testenv.Distance)
 	r := newRelayed(t, testbed.Options{Distance: testbed.Distance{RTT: transitRTT, Rate: 50 * testbed.Mbit}})
 	r.setDistance(testbed.Distance{Loss: 1, Rate: 50 * testbed.Mbit})
 	measure := func(transport string, from, to *testbed.PodStatus) float64 {
@@ -189,7 +189,7 @@ func TestTransitSpeedWithLoss(t *testing.T) {
 
 // West's only way out is tinyproxy on its node3.
 func TestTransitThroughAProxy(t *testing.T) {
-	testenv.Release(t, testenv.Mesh)
+	testenv.Release(t, testenv.Distance)
 	testenv.Tools(t, "tinyproxy", "unshare")
 	for name, perNode := range map[string]bool{"the agent connects": false, "the CA holder connects": true} {
 		t.Run(name, func(t *testing.T) {

@@ -53,6 +53,7 @@ const (
 	L7           Area = "l7"
 	Policy       Area = "policy"
 	Scenarios    Area = "scenarios"
+	Distance     Area = "distance" // latency, loss and partial partitions
 	Compat       Area = "compat"
 	Testbed      Area = "testbed"
 	Large        Area = "large" // big inputs, without the race detector
@@ -66,7 +67,7 @@ const (
 
 // Areas lists the areas in the order in which a release run takes them.
 var Areas = []Area{
-	Store, Mesh, Datapath, L7, Policy, Scenarios, Compat, Testbed, Large,
+	Store, Mesh, Datapath, L7, Policy, Scenarios, Distance, Compat, Testbed, Large,
 	Kubernetes, ControlPlane, Install, Conformance, Gateway, Flows,
 }
 

@@ -25,7 +25,11 @@ var watched = map[string][]string{
 		"policy", "agent/policies", "datapath/bpf", "lb/l7/gate", "lb/l7/dns", "lb/l7/internal/inspect", "internal/unroot",
 		"internal/trust/inspection", "agent/internal/inspectkeys",
 	},
-	"scenarios":    {"clustermesh/gossip", "testbed/testdata"},
+	"scenarios": {"clustermesh/gossip", "testbed/testdata"},
+	"distance": {
+		"agent/internal/pathcheck", "agent/internal/outages", "agent/links", "clustermesh", "kvstore", "tunnel/transit",
+		"internal/journal", "testbed/internal/delay",
+	},
 	"compat":       {"identity", "agent/api", "datapath/bpf", "internal/dev/apicheck"},
 	"testbed":      {"testbed", "internal/dev/testenv", "internal/dev/cmd/runtests"},
 	"large":        {"kvstore", "k8s", "clustermesh/gossip", "clustermesh/table", "internal/packed", "tunnel/tun"},
