@@ -59,6 +59,11 @@ spec:
             type: object
           spec:
             properties:
+              allowNodeAddressChange:
+                description: Lets an edit of path move connected clusters to or from
+                  the direct path. That ends open connections between a node's own
+                  address and the other cluster's pods.
+                type: boolean
               endpoints:
                 description: IPs or host names of the other cluster's nodes, each
                   HOST or HOST:PORT. The default port is 7958.
@@ -69,8 +74,9 @@ spec:
                 maxItems: 8
                 type: array
               path:
-                description: Forces a path when the clusters connect. By default,
-                  the first of direct, public and transit that works is used.
+                description: Forces a path. By default, the first of direct, public
+                  and transit that works is used. Editing it moves both clusters to
+                  the new path without disconnecting them.
                 enum:
                 - auto
                 - direct

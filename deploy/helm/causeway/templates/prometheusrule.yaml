@@ -26,6 +26,13 @@ spec:
       annotations:
         summary: "No connectivity between {{ "{{" }} $labels.instance {{ "}}" }} and cluster {{ "{{" }} $labels.cluster {{ "}}" }}"
         action: "Run clustermesh troubleshoot {{ "{{" }} $labels.cluster {{ "}}" }}"
+    - alert: CausewayNodesUnreachable
+      expr: causeway_unreachable_nodes > 0
+      for: 2m
+      labels: {severity: warning}
+      annotations:
+        summary: "{{ "{{" }} $labels.instance {{ "}}" }} cannot reach {{ "{{" }} $value {{ "}}" }} live nodes of cluster {{ "{{" }} $labels.cluster {{ "}}" }}"
+        action: "Run clustermesh status on that node, which names them and the cause"
     - alert: CausewayPacketsLost
       expr: causeway_peer_lost_ratio > 0.02
       for: 5m
