@@ -36,6 +36,7 @@ func Serve(ctx context.Context, socket string) error {
 		return err
 	}
 	context.AfterFunc(ctx, func() { listener.Close() })
+	prioritizeSession()
 	s := server{taps: map[string]*tap{}, fail: fail}
 	for {
 		conn, err := listener.Accept()

@@ -4,7 +4,9 @@ import (
 	"errors"
 	"fmt"
 	"math/rand/v2"
+	"os"
 	"runtime"
+	"strconv"
 	"sync"
 	"time"
 
@@ -81,6 +83,17 @@ func attach(name, bridge string) (index int, err error) {
 		netlink.LinkSetFlood(link, false),
 		netlink.LinkSetUp(link),
 	)
+}
+
+// prioritizeSession gives priority to this process's session, if it has its own.
+// With kernel.sched_autogroup_enabled, sessions share the CPUs equally, and a
+// thread's nice value counts only within its session (see sched(7)). The line
+// would get no more CPU than each of the agents whose packets it all carries.
+func prioritizeSession() {
+	if session, err := unix.Getsid(0); err == nil && session == os.Getpid() {
+		// The file is missing if the kernel has no autogroups.
+		_ = os.WriteFile("/proc/self/autogroup", []byte(strconv.Itoa(priority)), 0)
+	}
 }
 
 // forward reads, holds and writes frames until I/O fails. It sleeps in the
