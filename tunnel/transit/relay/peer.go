@@ -47,6 +47,8 @@ type peer struct {
 	// rtt is that of the best link, or of the last one.
 	rtt      atomic.Int64
 	selector selector
+	// presumed is set from presume until the next response to a probe.
+	presumed atomic.Bool
 
 	// mu serializes changes of links, which is replaced, not modified.
 	mu    sync.Mutex
@@ -130,12 +132,28 @@ func (p *peer) attach(link *path) bool {
 	if !s.allows(link.kind) || link.lane >= link.kind.lanes() {
 		return false
 	}
+	p.presume(link, links)
 	links = append(slices.Clip(links), link)
 	p.links.Store(&links)
 	if link.kind != forStreams {
 		p.ping(link, time.Now())
 	}
 	return true
+}
+
+// presume lets a new UDP link carry traffic before its first probe is answered,
+// if no other can. Its handshake has crossed in both directions, and waiting
+// would prolong an outage by one RTT. That happens once per outage, because a
+// firewall may pass handshakes only.
+func (p *peer) presume(link *path, others []*path) {
+	if link.kind != overUDP || slices.ContainsFunc(others, func(l *path) bool {
+		return l.kind != forStreams && l.working()
+	}) || p.presumed.Swap(true) {
+		return
+	}
+	// A listener has had the session since it sent the welcome.
+	link.recordRTT(cmp.Or(link.handshakeRTT, time.Since(link.since)))
+	link.up.Store(true)
 }
 
 // duplicates reports whether this hub dialed two paths for the same place in a link.
@@ -178,6 +196,7 @@ func (p *peer) receive(link *path, h wire.Header, run wire.Run) {
 	case wire.Ping:
 		p.pong(link, run)
 	case wire.Pong:
+		p.presumed.Store(false)
 		if pong, ok := wire.Decode[wire.PongBody](payloadOf(run)[tokenSize:]); ok {
 			link.meter.record(pong, link.up.Load())
 		}
