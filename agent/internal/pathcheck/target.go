@@ -25,6 +25,7 @@ const (
 	window = 32
 	// recoveryReplies is the number of consecutive replies that restore a node.
 	// It is doubled if the node failed within flapTime of its last recovery.
+	// Otherwise one is enough if gossip has seen the node return too.
 	recoveryReplies = 3
 	flapTime        = time.Minute
 	// unknownRTT is assumed until a node of the cluster has replied.
@@ -68,11 +69,16 @@ type target struct {
 	failed    time.Time
 	confirmed bool
 	recovered time.Time
+	// failedFirst means that the node failed before its first reply. A slow first
+	// handshake is no sign of flapping.
+	failedFirst bool
 
 	// accused is set while gossip reports a failure. A reply to a probe after
 	// accusedAt, a sequence number, refutes it.
 	accused   bool
 	accusedAt uint32
+	// cleared means that gossip has withdrawn an accusation since the node failed.
+	cleared bool
 	// checkAfter keeps the node in doubt until a later probe is answered.
 	checkAfter uint32
 	checking   bool
@@ -113,6 +119,7 @@ func (t *target) check() {
 // setAccused records that gossip has made or withdrawn an accusation.
 func (t *target) setAccused(accused bool) {
 	t.accused, t.accusedAt, t.next = accused, t.sent, time.Time{}
+	t.cleared = !accused
 	if accused {
 		t.checking, t.checkAfter = true, t.sent
 	}
@@ -151,7 +158,7 @@ func (t *target) expire(timeout time.Duration, now time.Time) {
 	}
 	t.confirmed, t.streak = true, 0
 	if t.failed.IsZero() {
-		t.failed = now
+		t.failed, t.failedFirst, t.cleared = now, t.rtt == 0, false
 	}
 }
 
@@ -187,11 +194,16 @@ func (t *target) reply(seq uint32, resumed, now time.Time) (recovered bool) {
 	needed := recoveryReplies
 	if t.failed.Sub(t.recovered) < flapTime {
 		needed *= 2
+	} else if t.cleared {
+		needed = 1
 	}
 	if t.failed.IsZero() || t.streak < needed {
 		return false
 	}
-	t.failed, t.recovered = time.Time{}, now
+	t.failed = time.Time{}
+	if !t.failedFirst {
+		t.recovered = now
+	}
 	return true
 }
 
