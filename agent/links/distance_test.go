@@ -16,7 +16,10 @@ import (
 // randomLoss drops the given share of packets in each direction.
 func randomLoss(share float64, seed uint64) func(netip.Addr, int) bool {
 	chance := rand.New(rand.NewPCG(seed, 2))
-	return func(netip.Addr, int) bool { return chance.Float64() < share || chance.Float64() < share }
+	return func(netip.Addr, int) bool {
+		request, reply := chance.Float64(), chance.Float64()
+		return request < share || reply < share
+	}
 }
 
 // watch fails the test if the path has a problem at any time during d.

@@ -271,7 +271,7 @@ func (p *Peers) inboundPath(c *Channel, last report) api.Path {
 		return path
 	case last.stale() && last.err != nil:
 		path.Problem = fmt.Sprintf(
-			"control plane: no agent of %s responds on its peering API (%v), so its view of the connection is unknown",
+			"control plane: the status query to the peering API of %s failed (%v), so its view is unknown",
 			c.Cluster, last.err)
 		return path
 	}
