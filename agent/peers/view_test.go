@@ -28,7 +28,7 @@ func TestInIsThePeersWord(t *testing.T) {
 		{"it has no echo yet", report{lastResponse: now, remote: peering.Report{Node: node, Last: -1, Loss: 100}}, false, ""},
 		{"well", report{lastResponse: now, remote: peering.Report{Node: node, RTT: time.Millisecond}}, true, ""},
 		{"it sees nothing", report{lastResponse: now, remote: peering.Report{Node: node, Last: -1, Problems: []string{"data path: no packet"}}}, false, "reported by west/node2: data path: no packet"},
-		{"silent", report{lastResponse: now.Add(-time.Minute), err: errors.New("no route")}, false, "no agent of west responds"},
+		{"silent", report{lastResponse: now.Add(-time.Minute), err: errors.New("no route")}, false, "the peering API of west failed (no route)"},
 		{"left", report{lastResponse: now.Add(-time.Minute), err: peering.ErrLeft}, false, "peer left"},
 	} {
 		path := p.inboundPath(c, test.last)
