@@ -45,16 +45,19 @@ static __always_inline bool activity_is_echo(struct __sk_buff *skb, __u32 protoc
 }
 
 /* These two are global functions, so that the verifier checks each once. offset is that
- * of the transport header. */
+ * of the transport header. They copy node, because Linux 6.1 rejects a global function's
+ * argument as a map key. */
 __noinline int activity_record_sent(struct __sk_buff *skb, const struct ip_addr *node, __u32 protocol, __u32 offset)
 {
 	const __u64 now = bpf_jiffies64();
 	struct node_activity *a;
 	struct activity_header tcp;
+	struct ip_addr key;
 
 	if (!node)
 		return 0;
-	a = bpf_map_lookup_elem(&node_activity, node);
+	key = *node;
+	a = bpf_map_lookup_elem(&node_activity, &key);
 	if (a && (protocol == IPPROTO_TCP ? a->sent_tcp : a->sent_other) == now)
 		return 0;
 	if (activity_is_echo(skb, protocol, offset))
@@ -70,7 +73,7 @@ __noinline int activity_record_sent(struct __sk_buff *skb, const struct ip_addr 
 			.sent_other = protocol == IPPROTO_TCP ? 0 : now,
 		};
 
-		bpf_map_update_elem(&node_activity, node, &first, BPF_NOEXIST);
+		bpf_map_update_elem(&node_activity, &key, &first, BPF_NOEXIST);
 	} else if (protocol == IPPROTO_TCP) {
 		a->sent_tcp = now;
 	} else {
@@ -84,10 +87,12 @@ __noinline int activity_record_received(struct __sk_buff *skb, const struct ip_a
 	const __u64 now = bpf_jiffies64();
 	struct node_activity *a;
 	struct activity_header tcp;
+	struct ip_addr key;
 
 	if (!node)
 		return 0;
-	a = bpf_map_lookup_elem(&node_activity, node);
+	key = *node;
+	a = bpf_map_lookup_elem(&node_activity, &key);
 	if (!a || a->replied == now || activity_is_echo(skb, protocol, offset))
 		return 0;
 	/* A new connection does not show that our packets arrive. */
