@@ -51,8 +51,12 @@ func (p *Peers) Troubleshoot(ctx context.Context, c *Channel, send func(peering.
 	if verdict == "" {
 		// Include problems that the checks do not cover, such as rejected
 		// entries.
-		if status := p.describe(c, p.cfg.Gossip.Overview(), true); len(status.Why) > 0 {
-			verdict = status.Why[0]
+		status := p.describe(c, p.cfg.Gossip.Overview(), true)
+		// Just after an outage, the peer's periodic probes may not have had a reply
+		// yet. Its checks have, and are newer.
+		why := slices.DeleteFunc(status.Why, func(s string) bool { return s == status.In.Problem && silent(status.In) })
+		if len(why) > 0 {
+			verdict = why[0]
 		}
 	}
 	return verdict
