@@ -120,6 +120,8 @@ func (p program) offers(command ...string) (all []string) {
 		all = append(all, name+" --"+flag[1])
 	}
 	if list, _, _ := strings.Cut(help, "\nFlags:\n"); strings.Contains(list, "[command]") {
+		// The description may have a list too.
+		_, list, _ = strings.Cut(list, "Usage:")
 		subs = listedCommand.FindAllStringSubmatch(list, -1)
 	}
 	for _, sub := range subs {
