@@ -198,9 +198,10 @@ func TestSlowLinkListsThroughProxies(t *testing.T) {
 					t.Errorf("node %d watches via %q", i, via)
 				}
 			}
-			// Each proxy lists once for itself, and once for the others.
-			if got := d.sent.Load(); got > 4*keys {
-				t.Errorf("%d keys crossed the link, want %d", got, 4*keys)
+			// Each proxy lists once for itself, and once for the others. The four
+			// listings share the link, so each may repeat a page that timed out.
+			if got, most := d.sent.Load(), int64(4*(keys+1000)); got > most {
+				t.Errorf("%d keys crossed the link, want at most %d", got, most)
 			}
 		})
 	}

@@ -51,6 +51,7 @@ func (u *uploader) read() {
 // A client 50 ms away uploads until it may send 8 MiB without waiting. It then uses
 // that window while the backend does not read, and the body must arrive intact.
 func TestDistantClientsMaySendMore(t *testing.T) {
+	testenv.WithoutRace(t, "windows grow only while the backend keeps up")
 	const enough, giveUp = 8 << 20, 6 << 20
 	for _, protocol := range []string{"HTTP2", "HTTP1"} {
 		t.Run(protocol, func(t *testing.T) {
@@ -88,9 +89,11 @@ func TestDistantClientsMaySendMore(t *testing.T) {
 					}
 				}
 			}
-			for ; min(u.conn, u.stream) < enough; u.read() {
+			for grown := false; min(u.conn, u.stream) < enough; u.read() {
+				// The window shrinks again if the backend is slow for a moment.
+				grown = grown || uploadTotal.Load() > 0
 				// Without growth, this is 100 round trips.
-				if sent > giveUp && uploadTotal.Load() == 0 || sent > 20*giveUp {
+				if sent > giveUp && !grown || sent > 20*giveUp {
 					t.Fatalf("after %d MiB, the windows are %d and %d", sent>>20, u.stream, u.conn)
 				}
 				fill()
