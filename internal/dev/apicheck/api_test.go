@@ -73,10 +73,10 @@ var (
 func onlyMoved(message string, moved, aliases *types.Package) bool {
 	found := false
 	unqualify := func(qualified string) string {
-		// Other modules cannot name an internal package, so its path may change.
+		// Other modules cannot import an internal package, so it may move.
 		if strings.Contains(qualified, "/internal/") && !strings.HasPrefix(qualified, declarer+".") {
 			found = true
-			return path.Base(qualified)
+			return "internal" + path.Ext(qualified)
 		}
 		name := strings.TrimPrefix(strings.TrimPrefix(qualified, exporter+"."), declarer+".")
 		declared, alias := moved.Scope().Lookup(name), aliases.Scope().Lookup(name)
