@@ -347,6 +347,10 @@ func upgradeUnderLoad(t *testing.T, release string) {
 		var gone []string
 		for deadline := time.Now().Add(30 * time.Second); time.Now().Before(deadline); {
 			gone = without(old.fields(append(command, "--node", "west/node1")...), now.fields(append(command, "--node", "east/node1")...))
+			// Only some transitions have these, and the two nodes have seen different ones.
+			gone = slices.DeleteFunc(gone, func(field string) bool {
+				return strings.HasSuffix(field, ".transitions[].by") || strings.HasSuffix(field, ".transitions[].reason")
+			})
 			if len(gone) == 0 {
 				break
 			}
