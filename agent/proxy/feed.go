@@ -159,12 +159,13 @@ func (f *Feed) stream(
 			nextRTTCheck = now.Add(rttInterval)
 		}
 		updates = append(append(updates, keys.take()...), rows.take()...)
+		next := nextRTTCheck
 		if ready == nil {
 			if round++; !synced && (round > 1 || !rows.hasPending()) {
 				updates, synced = append(updates, state.Update{Synced: true}), true
 			}
 		} else if ready() {
-			ready = nil // from the next round on, which reads the complete tables
+			ready, next = nil, now // Synced follows in a round that reads the complete tables.
 		}
 		if len(updates) > 0 {
 			if err := send(updates); err != nil {
@@ -173,7 +174,7 @@ func (f *Feed) stream(
 			updates = nil
 		}
 		if !rows.hasPending() {
-			return nextRTTCheck, nil
+			return next, nil
 		}
 		rows.waitDerived(ctx)
 		return now, nil

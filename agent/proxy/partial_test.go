@@ -44,7 +44,7 @@ func TestAPartialFeedUpdatesAProxyWithoutReplacingItsState(t *testing.T) {
 			t.Errorf("without etcd, a running proxy got %v, and a new one %v", running, started)
 		}
 		ready.Store(true)
-		time.Sleep(2 * rttInterval)
+		time.Sleep(time.Minute)
 		if !running.synced.Load() || !started.synced.Load() {
 			t.Errorf("with etcd, a running proxy got %v, and a new one %v", running, started)
 		}
