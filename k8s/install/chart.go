@@ -29,7 +29,7 @@ const clusterName = `required "clusterName is required: set it to the cluster's 
 // are quoted, so that user input cannot inject YAML.
 func placeholderValues() (values, []replacement) {
 	v := values{
-		clusterName: "x-clusterName-x", clusterID: "x-clusterID-x", namespace: "x-namespace-x",
+		clusterName: "x-clusterName-x", clusterID: "x-clusterID-x", scope: scope{"x-namespace-x"},
 		image: "x-image-x", mode: "x-mode-x", podCIDRs: "x-podCIDRs-x",
 		serviceCIDRs: "x-serviceCIDRs-x", apiHost: "x-apiHost-x", apiPort: "x-apiPort-x",
 		encryption: "x-encryption-x", logLevel: "x-logLevel-x", masquerade: "x-masquerade-x",

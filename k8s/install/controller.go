@@ -23,7 +23,7 @@ const (
 
 // controllerAccess returns the objects that the controller needs even if it only
 // runs the pool. The RoleBinding comes last: if it exists, so does the rest.
-func (v values) controllerAccess() []runtime.Object {
+func (v scope) controllerAccess() []runtime.Object {
 	role := v.storeRole()
 	role.ObjectMeta = v.meta(ControllerName, controllerComponent)
 	// Those that Peerings name. The namespace's most sensitive one is mounted anyway.
@@ -37,7 +37,7 @@ func (v values) controllerAccess() []runtime.Object {
 
 // gatewayObjects omits the GatewayClass, which a chart cannot create before its
 // CRD exists.
-func (v values) gatewayObjects() []runtime.Object {
+func (v scope) gatewayObjects() []runtime.Object {
 	return []runtime.Object{
 		v.controllerClusterRole(gatewayRoleName, gatewayRules()), v.controllerClusterRoleBinding(gatewayRoleName),
 		ingressClass().Unstructured,

@@ -68,11 +68,11 @@ func named(r rbacv1.PolicyRule, names ...string) rbacv1.PolicyRule {
 	return r
 }
 
-func (v values) controllerClusterRole(name string, rules []rbacv1.PolicyRule) *rbacv1.ClusterRole {
+func (v scope) controllerClusterRole(name string, rules []rbacv1.PolicyRule) *rbacv1.ClusterRole {
 	return &rbacv1.ClusterRole{ObjectMeta: v.clusterMeta(name, controllerComponent), Rules: rules}
 }
 
-func (v values) controllerClusterRoleBinding(name string) *rbacv1.ClusterRoleBinding {
+func (v scope) controllerClusterRoleBinding(name string) *rbacv1.ClusterRoleBinding {
 	return &rbacv1.ClusterRoleBinding{
 		ObjectMeta: v.clusterMeta(name, controllerComponent),
 		RoleRef:    rbacv1.RoleRef{APIGroup: rbacv1.GroupName, Kind: "ClusterRole", Name: name},
@@ -81,7 +81,7 @@ func (v values) controllerClusterRoleBinding(name string) *rbacv1.ClusterRoleBin
 }
 
 // controllerRoleBinding lets the controller resolve etcd's members.
-func (v values) controllerRoleBinding() *rbacv1.RoleBinding {
+func (v scope) controllerRoleBinding() *rbacv1.RoleBinding {
 	return &rbacv1.RoleBinding{
 		ObjectMeta: v.meta(ControllerName, controllerComponent),
 		RoleRef:    rbacv1.RoleRef{APIGroup: rbacv1.GroupName, Kind: "Role", Name: ControllerName},

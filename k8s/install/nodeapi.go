@@ -32,12 +32,12 @@ const nodeAPIEnabled = "(or " + nodeCredentialsEnabled + " " + workloadIdentityE
 
 // NodeAPIObjects returns the ConfigMap and RBAC objects of the node API.
 func NodeAPIObjects(namespace string) []runtime.Object {
-	return withKinds(values{namespace: namespace}.nodeAPIObjects())
+	return withKinds(scope{namespace}.nodeAPIObjects())
 }
 
 // nodeAPIObjects let only the controller write the ConfigMap by which agents
 // verify it, and its copy of the revocations. The controller owns their data.
-func (v values) nodeAPIObjects() []runtime.Object {
+func (v scope) nodeAPIObjects() []runtime.Object {
 	directory := func(verbs ...string) rbacv1.PolicyRule {
 		return named(rule("", []string{"configmaps"}, verbs...), nodeAPIName)
 	}
@@ -57,7 +57,7 @@ func (v values) nodeAPIObjects() []runtime.Object {
 }
 
 // grant returns a Role and its binding to a ServiceAccount.
-func (v values) grant(name, serviceAccount string, rules ...rbacv1.PolicyRule) []runtime.Object {
+func (v scope) grant(name, serviceAccount string, rules ...rbacv1.PolicyRule) []runtime.Object {
 	return []runtime.Object{
 		&rbacv1.Role{ObjectMeta: v.meta(name, controllerComponent), Rules: rules},
 		&rbacv1.RoleBinding{

@@ -74,43 +74,48 @@ const (
 	storeComponent = "store"
 )
 
+// scope builds the objects that depend only on the installation's namespace:
+// metadata, RBAC, quotas and disruption budgets.
+type scope struct{ namespace string }
+
 // values holds Options as they appear in objects. Most are strings, so that a
 // chart can substitute stand-ins.
 type values struct {
-	clusterName, clusterID, namespace, image, mode string
-	podCIDRs, serviceCIDRs                         string // JSON
-	apiHost, apiPort, encryption, logLevel         string
-	masquerade                                     string // JSON
-	chained                                        string // whether mode is ModeChained
-	metricsListen                                  string
-	metricsPort                                    int32 // 0: none
-	members                                        int32
-	initialCluster                                 string
-	storeEndpoints                                 string // JSON
-	storeURLs                                      string // separated by commas
-	nodeAPI                                        bool
-	credentials                                    credentials
-	features                                       string // see featureText
-	workloadCASecret                               string
-	controllerArgs                                 []string
-	storageClass, storageSize, storeToken          string
-	onNodes                                        bool // etcd's data is on the nodes' disks
-	cniBinDir, cniConfDir                          string
-	cniBinKind, cniConfKind                        string // corev1.HostPathType
-	config                                         string // the agents', see config.go
-	configHash                                     string
-	flows, tracing                                 string // lines of the agents' configuration
-	flowVolumes                                    []corev1.Volume
-	flowMounts                                     []corev1.VolumeMount
-	ports                                          Ports // with defaults
-	pullSecrets                                    []string
-	workloads                                      map[string]*Workload
-	settings                                       func(section string, header bool) string // see settingsText
+	scope
+	clusterName, clusterID, image, mode    string
+	podCIDRs, serviceCIDRs                 string // JSON
+	apiHost, apiPort, encryption, logLevel string
+	masquerade                             string // JSON
+	chained                                string // whether mode is ModeChained
+	metricsListen                          string
+	metricsPort                            int32 // 0: none
+	members                                int32
+	initialCluster                         string
+	storeEndpoints                         string // JSON
+	storeURLs                              string // separated by commas
+	nodeAPI                                bool
+	credentials                            credentials
+	features                               string // see featureText
+	workloadCASecret                       string
+	controllerArgs                         []string
+	storageClass, storageSize, storeToken  string
+	onNodes                                bool // etcd's data is on the nodes' disks
+	cniBinDir, cniConfDir                  string
+	cniBinKind, cniConfKind                string // corev1.HostPathType
+	config                                 string // the agents', see config.go
+	configHash                             string
+	flows, tracing                         string // lines of the agents' configuration
+	flowVolumes                            []corev1.Volume
+	flowMounts                             []corev1.VolumeMount
+	ports                                  Ports // with defaults
+	pullSecrets                            []string
+	workloads                              map[string]*Workload
+	settings                               func(section string, header bool) string // see settingsText
 }
 
 func (o *Options) values() values {
 	v := values{
-		clusterName: o.ClusterName, clusterID: strconv.Itoa(int(o.ClusterID)), namespace: o.Namespace,
+		clusterName: o.ClusterName, clusterID: strconv.Itoa(int(o.ClusterID)), scope: scope{o.Namespace},
 		image: o.Image, mode: o.Mode,
 		podCIDRs: list(toStrings(o.PodCIDRs)), serviceCIDRs: list(toStrings(o.ServiceCIDRs)),
 		encryption: string(o.Encryption), logLevel: cmp.Or(o.LogLevel, "info"), masquerade: o.Masquerade.text(),
@@ -218,12 +223,12 @@ func (v values) objects() []runtime.Object {
 	}
 }
 
-func (v values) meta(name, component string) metav1.ObjectMeta {
+func (v scope) meta(name, component string) metav1.ObjectMeta {
 	return metav1.ObjectMeta{Name: name, Namespace: v.namespace, Labels: labels(component)}
 }
 
 // clusterMeta returns the metadata of a cluster-scoped object.
-func (v values) clusterMeta(name, component string) metav1.ObjectMeta {
+func (v scope) clusterMeta(name, component string) metav1.ObjectMeta {
 	return metav1.ObjectMeta{Name: name, Labels: labels(component)}
 }
 
@@ -243,7 +248,7 @@ func selector(component string) map[string]string {
 // AgentLabels returns the labels that select agent pods.
 func AgentLabels() map[string]string { return selector(agentComponent) }
 
-func (v values) namespaceObject() *corev1.Namespace {
+func (v scope) namespaceObject() *corev1.Namespace {
 	meta := v.clusterMeta(v.namespace, "")
 	// Agents are privileged and use the host network; see node.go.
 	meta.Labels["pod-security.kubernetes.io/enforce"] = "privileged"
@@ -253,7 +258,7 @@ func (v values) namespaceObject() *corev1.Namespace {
 // priorityQuota lets the namespace's pods use the priority classes of the agents
 // and etcd. Some API servers, such as GKE's, require a quota that names them
 // (https://kubernetes.io/docs/concepts/policy/resource-quotas/#limit-priority-class-consumption-by-default).
-func (v values) priorityQuota() *corev1.ResourceQuota {
+func (v scope) priorityQuota() *corev1.ResourceQuota {
 	return &corev1.ResourceQuota{
 		ObjectMeta: v.meta("causeway-priorities", ""),
 		Spec: corev1.ResourceQuotaSpec{
@@ -266,7 +271,7 @@ func (v values) priorityQuota() *corev1.ResourceQuota {
 	}
 }
 
-func (v values) serviceAccount(name, component string) *corev1.ServiceAccount {
+func (v scope) serviceAccount(name, component string) *corev1.ServiceAccount {
 	return &corev1.ServiceAccount{ObjectMeta: v.meta(name, component)}
 }
 

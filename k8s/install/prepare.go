@@ -91,7 +91,7 @@ func (c *Cluster) PrepareGateway(ctx context.Context, report func(Step)) error {
 // StopGateway deletes the controller's Deployment and the GatewayClass. It rejects
 // a Deployment from kubectl apply, which runs a pre-delete hook at once.
 func (c *Cluster) StopGateway(ctx context.Context, namespace string, report func(Step)) error {
-	controller, err := asEntry(values{namespace: namespace}.controller())
+	controller, err := asEntry(values{scope: scope{namespace}}.controller())
 	if err != nil {
 		return err
 	}

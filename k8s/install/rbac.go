@@ -16,7 +16,7 @@ const (
 	OperatorName = "causeway-operator"
 )
 
-func (v values) userClusterRole(name string, kinds ...relay.Kind) *rbacv1.ClusterRole {
+func (v scope) userClusterRole(name string, kinds ...relay.Kind) *rbacv1.ClusterRole {
 	rule := rbacv1.PolicyRule{
 		APIGroups: []string{relay.Group}, Verbs: []string{"create", "get", "list", "watch", "patch"},
 	}
@@ -129,11 +129,11 @@ func AgentRules() []rbacv1.PolicyRule {
 	}
 }
 
-func (v values) agentClusterRole() *rbacv1.ClusterRole {
+func (v scope) agentClusterRole() *rbacv1.ClusterRole {
 	return &rbacv1.ClusterRole{ObjectMeta: v.clusterMeta(AgentName, agentComponent), Rules: AgentRules()}
 }
 
-func (v values) agentClusterRoleBinding() *rbacv1.ClusterRoleBinding {
+func (v scope) agentClusterRoleBinding() *rbacv1.ClusterRoleBinding {
 	return &rbacv1.ClusterRoleBinding{
 		ObjectMeta: v.clusterMeta(AgentName, agentComponent),
 		RoleRef:    rbacv1.RoleRef{APIGroup: rbacv1.GroupName, Kind: "ClusterRole", Name: AgentName},
@@ -143,7 +143,7 @@ func (v values) agentClusterRoleBinding() *rbacv1.ClusterRoleBinding {
 
 // storeRole lets etcd members resolve each other (resolver.go). It grants
 // access only to their pods, of which there are at most five.
-func (v values) storeRole() *rbacv1.Role {
+func (v scope) storeRole() *rbacv1.Role {
 	var members []string
 	for i := range 5 {
 		members = append(members, StoreName+"-"+strconv.Itoa(i))
@@ -156,7 +156,7 @@ func (v values) storeRole() *rbacv1.Role {
 	}
 }
 
-func (v values) storeRoleBinding() *rbacv1.RoleBinding {
+func (v scope) storeRoleBinding() *rbacv1.RoleBinding {
 	return &rbacv1.RoleBinding{
 		ObjectMeta: v.meta(StoreName, storeComponent),
 		RoleRef:    rbacv1.RoleRef{APIGroup: rbacv1.GroupName, Kind: "Role", Name: StoreName},

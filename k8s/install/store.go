@@ -33,10 +33,10 @@ func (v values) storeService() *corev1.Service {
 }
 
 // storeBudget lets one node at a time be drained.
-func (v values) storeBudget() runtime.Object { return v.budget(StoreName, storeComponent) }
+func (v scope) storeBudget() runtime.Object { return v.budget(StoreName, storeComponent) }
 
 // budget lets a drain evict one of a component's pods at a time.
-func (v values) budget(name, component string) runtime.Object {
+func (v scope) budget(name, component string) runtime.Object {
 	budget := ofKind("policy/v1", "PodDisruptionBudget")
 	budget.SetNamespace(v.namespace)
 	budget.SetName(name)

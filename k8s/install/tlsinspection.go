@@ -14,12 +14,12 @@ const inspectionRoleName = "causeway-tls-inspection"
 // TLSInspectionObjects returns the root CA's empty Secret and the controller's
 // permissions for TLS inspection.
 func TLSInspectionObjects(namespace string) []runtime.Object {
-	return withKinds(values{namespace: namespace}.tlsInspectionObjects())
+	return withKinds(scope{namespace}.tlsInspectionObjects())
 }
 
 // tlsInspectionObjects include the Secret, because RBAC cannot restrict a plain
 // "create" to one name. The controller owns its data.
-func (v values) tlsInspectionObjects() []runtime.Object {
+func (v scope) tlsInspectionObjects() []runtime.Object {
 	policies := []string{"ciliumnetworkpolicies", "ciliumclusterwidenetworkpolicies"}
 	return append([]runtime.Object{
 		&corev1.Secret{ObjectMeta: v.meta(inspection.RootName, controllerComponent)},

@@ -67,7 +67,7 @@ func (w WorkloadIdentity) controllerArgs(cluster string) (args []string) {
 // WorkloadIdentityObjects returns the workload CA's empty Secret and the
 // controller's access to it.
 func WorkloadIdentityObjects(namespace string) []runtime.Object {
-	return withKinds(values{namespace: namespace}.workloadIdentityObjects())
+	return withKinds(values{scope: scope{namespace}}.workloadIdentityObjects())
 }
 
 // workloadIdentityObjects include the Secret, because RBAC cannot restrict
