@@ -24,8 +24,8 @@ const (
 	// window is the number of probes for which a late reply still counts.
 	window = 32
 	// recoveryReplies is the number of consecutive replies that restore a node.
-	// It is doubled if the node failed within flapTime of its last recovery.
-	// Otherwise one is enough if gossip has seen the node return too.
+	// One is enough if gossip has seen the node return too. Otherwise it is
+	// doubled if the node failed within flapTime of its last recovery.
 	recoveryReplies = 3
 	flapTime        = time.Minute
 	// unknownRTT is assumed until a node of the cluster has replied.
@@ -192,10 +192,10 @@ func (t *target) reply(seq uint32, resumed, now time.Time) (recovered bool) {
 	t.checking = t.checking && !after(seq, t.checkAfter)
 
 	needed := recoveryReplies
-	if t.failed.Sub(t.recovered) < flapTime {
-		needed *= 2
-	} else if t.cleared {
+	if t.cleared {
 		needed = 1
+	} else if t.failed.Sub(t.recovered) < flapTime {
+		needed *= 2
 	}
 	if t.failed.IsZero() || t.streak < needed {
 		return false

@@ -36,7 +36,8 @@ func TestRepliesThatRestoreANode(t *testing.T) {
 	}{
 		{"a slow first handshake", 0, false, 3},
 		{"a failure that gossip saw", 0, true, 1},
-		{"another one within a minute", 0, true, 6},
+		{"another one within a minute", 0, true, 1},
+		{"another one that gossip did not see", 0, false, 6},
 		{"a later one that gossip did not see", flapTime, false, 3},
 	} {
 		now = now.Add(step.after)
