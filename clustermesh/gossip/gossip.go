@@ -144,11 +144,10 @@ type Gossip struct {
 	joiner   *joiner
 	speaker  *speakerRole
 	reporter *reporter
+	outages  *outageReports
 
 	// early holds deltas whose signer is not in the directory yet.
 	early map[string]Delta
-	// report is this node's list of unreachable nodes.
-	report pendingReport
 	// dirty is true if the rows must be recomputed.
 	dirty bool
 	// lastMaintenance is when maintenance last ran. It runs more often until
@@ -239,6 +238,7 @@ func (g *Gossip) wire(keys Ring, ring *memberlist.Keyring) {
 		rows: map[identity.NodeName]identity.Liveness{}, reaches: map[string]identity.Reach{},
 		unvoted: map[string]time.Time{},
 	}
+	g.outages = &outageReports{cfg: cfg, dir: g.dir, pools: g.pools, facts: g.facts, verdicts: g.verdicts}
 }
 
 // Run gossips until ctx is done and then leaves gracefully, so that a planned

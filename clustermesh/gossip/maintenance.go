@@ -14,7 +14,7 @@ func (g *Gossip) maintain(now time.Time) {
 	g.deltas.ledger.expire(now.Add(-entryRetention), func(d *Delta) bool { return g.canExpire(d, now) })
 	g.verdicts.prune(g.dir.nodes)
 	g.facts.prune(g.dir.nodes)
-	g.refreshReport(now)
+	g.outages.refresh(now)
 	g.refreshFacts(now)
 }
 

@@ -90,7 +90,7 @@ func (g *Gossip) Overview() Overview {
 	}
 	rows, reaches := g.reporter.snapshot()
 	refuted := g.applyOwnView(rows, reaches)
-	o.Clusters, o.Unreachable = reaches, g.reports()
+	o.Clusters, o.Unreachable = reaches, g.outages.others()
 	members := g.pools.allMembers()
 	for _, row := range rows {
 		node := g.overviewOf(row, members, now)
@@ -104,7 +104,7 @@ func (g *Gossip) Overview() Overview {
 			o.Joining = append(o.Joining, cluster)
 		}
 	}
-	o.Blocked = g.blockedBy()
+	o.Blocked = g.speaker.blockedBy()
 	for _, cluster := range slices.Sorted(maps.Keys(o.Blocked)) {
 		// This node's own blocked members were reported above.
 		others := slices.DeleteFunc(slices.Clone(o.Blocked[cluster]), func(n string) bool { return n == g.Self.Node })
@@ -167,26 +167,6 @@ func (g *Gossip) rtt(name identity.NodeName, members map[identity.NodeName]membe
 		return g.coords.client.DistanceTo(c.coordinate())
 	}
 	return 0
-}
-
-// blockedBy returns, by peer, the local speakers that cannot reach it over UDP.
-func (g *Gossip) blockedBy() map[string][]string {
-	by := map[string][]string{}
-	for _, name := range g.pools.live() {
-		f := g.facts.byNode[name]
-		if !f.Speaker {
-			continue
-		}
-		for _, cluster := range f.Blocked {
-			if g.dir.isPeer(cluster) {
-				by[cluster] = append(by[cluster], name.Node)
-			}
-		}
-	}
-	for _, speakers := range by {
-		slices.Sort(speakers)
-	}
-	return by
 }
 
 // livenessProblems describes the unhealthy nodes and clusters.

@@ -224,3 +224,23 @@ func (g *Gossip) SetZone(zone string) {
 		g.wake()
 	}
 }
+
+// blockedBy returns, by peer, the local speakers that cannot reach it over UDP.
+func (s *speakerRole) blockedBy() map[string][]string {
+	by := map[string][]string{}
+	for _, name := range s.pools.live() {
+		f := s.facts.byNode[name]
+		if !f.Speaker {
+			continue
+		}
+		for _, cluster := range f.Blocked {
+			if s.dir.isPeer(cluster) {
+				by[cluster] = append(by[cluster], name.Node)
+			}
+		}
+	}
+	for _, speakers := range by {
+		slices.Sort(speakers)
+	}
+	return by
+}

@@ -38,8 +38,15 @@ const (
 	reportSpread = 10 * time.Millisecond
 )
 
-// pendingReport is this node's report before it is published.
-type pendingReport struct {
+// outageReports publishes this node's report, and reads those of the others.
+type outageReports struct {
+	cfg      *Config
+	dir      *directory
+	pools    *poolSet
+	facts    *factStore
+	verdicts *verdictStore
+
+	// entries is this node's report, which is not published before due.
 	entries []UnreachableNodes
 	due     time.Time
 }
@@ -51,10 +58,10 @@ func (g *Gossip) SetUnreachable(entries []UnreachableNodes) {
 	g.mu.Lock()
 	defer g.mu.Unlock()
 	now := time.Now()
-	if len(g.report.entries) == 0 {
-		g.delayReport(now)
+	if len(g.outages.entries) == 0 {
+		g.outages.delay(now)
 	}
-	g.report.entries = limitReport(entries)
+	g.outages.entries = limitReport(entries)
 	if len(entries) == 0 && len(g.facts.own.Unreachable) > 0 {
 		g.facts.own.Unreachable = nil
 		g.facts.publish(now)
@@ -62,32 +69,32 @@ func (g *Gossip) SetUnreachable(entries []UnreachableNodes) {
 	}
 }
 
-func (g *Gossip) delayReport(now time.Time) {
-	g.report.due = now.Add(reportDelay + rand.N(reportSpread*time.Duration(len(g.dir.local)+1)))
+func (r *outageReports) delay(now time.Time) {
+	r.due = now.Add(reportDelay + rand.N(reportSpread*time.Duration(len(r.dir.local)+1)))
 }
 
-// refreshReport copies the pending report to the facts if it is due.
-func (g *Gossip) refreshReport(now time.Time) {
-	own := &g.facts.own
+// refresh copies the pending report to the facts if it is due.
+func (r *outageReports) refresh(now time.Time) {
+	own := &r.facts.own
 	switch {
-	case now.Before(g.report.due), reflect.DeepEqual(own.Unreachable, g.report.entries):
-	case len(own.Unreachable) == 0 && len(g.reports()) >= MaxReporters:
-		g.delayReport(now)
+	case now.Before(r.due), reflect.DeepEqual(own.Unreachable, r.entries):
+	case len(own.Unreachable) == 0 && len(r.others()) >= MaxReporters:
+		r.delay(now)
 	default:
-		own.Unreachable = g.report.entries
+		own.Unreachable = r.entries
 	}
 }
 
-// reports returns the reports of the cluster's other live nodes.
-func (g *Gossip) reports() map[identity.NodeName][]UnreachableNodes {
+// others returns the reports of the cluster's other live nodes.
+func (r *outageReports) others() map[identity.NodeName][]UnreachableNodes {
 	all := map[identity.NodeName][]UnreachableNodes{}
-	for _, name := range g.pools.live() {
-		entries := g.facts.byNode[name].Unreachable
-		if len(entries) == 0 || name == g.Self || g.verdicts.stateOf(name) != identity.NodeAlive {
+	for _, name := range r.pools.live() {
+		entries := r.facts.byNode[name].Unreachable
+		if len(entries) == 0 || name == r.cfg.Self || r.verdicts.stateOf(name) != identity.NodeAlive {
 			continue
 		}
 		entries = slices.DeleteFunc(limitReport(entries), func(u UnreachableNodes) bool {
-			return !g.dir.inMesh(u.Cluster)
+			return !r.dir.inMesh(u.Cluster)
 		})
 		if len(entries) > 0 {
 			all[name] = entries
