@@ -16,6 +16,8 @@ import (
 type action struct {
 	// fault: requests may fail by it.
 	fault bool
+	// starts is set if something boots, which takes longer over transit.
+	starts bool
 	// do calls begun, if it takes effect before it returns, with the moment of that; steps go on from then.
 	do func(ctx context.Context, r *scenarioRun, begun func(time.Time)) error
 }
@@ -95,7 +97,7 @@ func makeStart(a arguments, s *Setup) (action, error) {
 	if err == nil && v.Kind == kindWireGuard {
 		err = fmt.Errorf("%v is started by the node's agent", v)
 	}
-	return action{do: func(ctx context.Context, r *scenarioRun, begun func(time.Time)) error {
+	return action{starts: true, do: func(ctx context.Context, r *scenarioRun, begun func(time.Time)) error {
 		return r.world.start(ctx, v, begun)
 	}}, err
 }

@@ -12,6 +12,9 @@ const (
 	// distance: two for a connection with one request, and two for news of a
 	// failure to be confirmed and passed on.
 	extraRoundTrips = 4
+	// Over transit, a restarted node first needs a link: the transit process
+	// starts, the other side redials, and they exchange a hello and a probe.
+	linkSetup, linkRoundTrips = 500 * time.Millisecond, 2
 	// retransmissions is how much longer a request may take on a lossy link. TCP
 	// waits 1 s for a lost SYN, and up to 2 s for a second one.
 	retransmissions = 3 * time.Second
@@ -32,6 +35,14 @@ func (s Setup) Options() (Options, error) {
 // extraTime is what the distance adds to each deadline.
 func (s *Setup) extraTime() time.Duration {
 	return extraRoundTrips * (s.Distance.RTT + s.Distance.Jitter)
+}
+
+// extraStartTime is what the path adds to the deadlines after a start.
+func (s *Setup) extraStartTime() time.Duration {
+	if !s.Transit {
+		return 0
+	}
+	return linkSetup + linkRoundTrips*(s.Distance.RTT+s.Distance.Jitter)
 }
 
 // extraRequestTime is how much longer a request may take at the distance.

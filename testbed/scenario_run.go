@@ -63,6 +63,8 @@ type scenarioRun struct {
 	since   time.Time
 	faults  []interval
 	pending *pendingAction
+	// started is set if the last action was a start.
+	started bool
 	// watches of "from here on", not ended yet.
 	watches []*watch
 	sending map[string]func() (*LoadResult, error)
@@ -154,7 +156,7 @@ func (r *scenarioRun) act(ctx context.Context, st step) error {
 	go func() {
 		done <- st.action.do(ctx, r, func(at time.Time) { begun <- at })
 	}()
-	r.pending = &pendingAction{st, done}
+	r.pending, r.started = &pendingAction{st, done}, st.action.starts
 	select {
 	case r.since = <-begun:
 	case err := <-done:
@@ -363,6 +365,9 @@ func (r *scenarioRun) settle(ctx context.Context, a *awaited, what looks, s *sig
 	}
 	a.looked[what] = time.Now()
 	took, most := s.at.Sub(r.since), r.scenario.bound(a.step.duration)
+	if r.started {
+		most += r.scenario.Setup.extraStartTime()
+	}
 	if took < 0 {
 		return nil // it was seen before the last action
 	}

@@ -7,6 +7,7 @@ import (
 	"testing"
 	"time"
 
+	"causeway/identity"
 	"causeway/internal/dev/testenv"
 	"causeway/testbed"
 )
@@ -26,6 +27,29 @@ func TestNodeFailsOverOnItsOwn(t *testing.T) {
 		t.Error("no agent has logged the unreachable node")
 	}
 	b.wantOpen("the connection to a reachable node", 0, []*held{idle["west/node1"]})
+}
+
+func TestPartialPartitionInEachMode(t *testing.T) {
+	testenv.Release(t, testenv.Distance)
+	testenv.Tools(t, "nft")
+	const client, between = "east/node1", identity.EncryptInterCluster
+	for name, o := range map[string]testbed.Options{
+		"chained":           {Network: testbed.NetworkAzureOverlay, Encryption: between},
+		"without-pod-cidrs": {Network: testbed.NetworkAzure, Encryption: between, SameRanges: true},
+		"overlapping":       {SameRanges: true},
+		"ipv6":              {Underlay: testbed.UnderlayIPv6},
+		"800ms":             {Distance: testbed.Distance{RTT: 800 * time.Millisecond}},
+	} {
+		t.Run(name, func(t *testing.T) {
+			b := newOutageBed(&mesh{T: t, bed: mustUp(t, o)}, client)
+			idle := b.holdIdle(client, "west/node1", "west/node2")
+			b.sendTraffic(100 * time.Millisecond)
+			b.wantFailover(client, "west/node2", tunnelBlocked(client, "west/node2"), func(fault time.Time) {
+				b.wantReset(fault, outageReset, []*held{idle["west/node2"]})
+			})
+			b.wantOpen("the connection to a reachable node", 0, []*held{idle["west/node1"]})
+		})
+	}
 }
 
 // wantFailover applies partitions that cut a client off from a place, and heals them.
