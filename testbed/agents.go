@@ -60,7 +60,7 @@ func (ar *agentRunner) writeAgentConfig(s *State, c ClusterState, n NodeState, o
 		cfg.Kubernetes.Kubeconfig = ar.kube().agentKubeconfig(c.Name, n.Name)
 	}
 	ar.configureFeatures(&cfg, o)
-	c.configureNAT(&cfg)
+	c.configureNAT(&cfg, n)
 	if o.configure != nil {
 		o.configure(&cfg)
 	}

@@ -33,6 +33,9 @@ func (kr *kubeletRunner) hostPaths(s *State, cluster, n string) (flags []string)
 		{"/etc/cni/net.d", kr.kube().cni(cluster, n, "conf")},
 		{"/opt/cni/bin", kr.kube().cni(cluster, n, "bin")},
 		{"/run/causeway", kr.kube().host(cluster, n, "run")},
+		// The default test-bed directory is under /run/causeway, and its programs
+		// are the same on all nodes.
+		{kr.binDir(), kr.binDir()},
 		{"/run/wireguard", kr.kube().host(cluster, n, "wireguard")},
 		{"/var/lib/causeway", kr.kube().host(cluster, n, "lib")},
 		{ciliumRunDir, kr.kube().host(cluster, n, "cilium")},

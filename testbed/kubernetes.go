@@ -530,7 +530,7 @@ func (cr *controlPlaneRunner) bringUpKubernetes(ctx context.Context, s *State, c
 	if s.Bare {
 		_, manifest, _ = strings.Cut(manifest, afterAgents)
 	}
-	nodes, err := nodesManifest(c)
+	nodes, err := nodesManifest(c, c.Nodes...)
 	if err != nil {
 		return err
 	}

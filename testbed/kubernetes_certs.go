@@ -1,6 +1,7 @@
 package testbed
 
 import (
+	"cmp"
 	"fmt"
 	"net/netip"
 	"os"
@@ -153,6 +154,18 @@ func (ki kubeIssuer) certifyControlPlane(c *ClusterState, authority *pki.Authori
 		}
 	}
 	return nil
+}
+
+// certifyNewNode is certifyNode for a cluster that is running.
+func (ki kubeIssuer) certifyNewNode(c *ClusterState, n *NodeState) error {
+	ca := ki.kubernetesPKI(c.Name, kubernetesCA)
+	cert, certErr := os.ReadFile(ca + ".crt")
+	key, keyErr := os.ReadFile(ca + ".key")
+	authority, err := pki.ParseAuthority(cert, key)
+	if err := cmp.Or(certErr, keyErr, err); err != nil {
+		return fmt.Errorf("reading the Kubernetes CA of cluster %s: %w", c.Name, err)
+	}
+	return ki.certifyNode(c, n, authority, time.Now())
 }
 
 // certifyNode makes what a node's agent and its kubelet have.

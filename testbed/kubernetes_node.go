@@ -1,6 +1,7 @@
 package testbed
 
 import (
+	"cmp"
 	"context"
 	"encoding/json"
 	"errors"
@@ -166,13 +167,22 @@ func (pn *podNetworking) writeNetwork(c ClusterState, n NodeState, list conflist
 	return writeFile(pn.kube().cni(c.Name, n.Name, "conf", list.file), append(conf, '\n'), 0o600)
 }
 
-// nodesManifest returns a cluster's Nodes with the fields that a cloud
-// controller would set. A cluster has three zones.
-func nodesManifest(c *ClusterState) (string, error) {
+const zoneLabel = "topology.kubernetes.io/zone"
+
+// zoneOf returns a node's zone. A cluster has three.
+func (c *ClusterState) zoneOf(n *NodeState) string {
+	return cmp.Or(n.Labels[zoneLabel], c.Name+"-"+string("abc"[(nodeNumber(n.Name)-1)%3]))
+}
+
+// nodesManifest returns Nodes with the fields that a cloud controller would set.
+func nodesManifest(c *ClusterState, nodes ...NodeState) (string, error) {
 	var all strings.Builder
-	for i, n := range c.Nodes {
-		labels := map[string]string{"topology.kubernetes.io/zone": c.Name + "-" + string("abc"[i%3])}
+	for _, n := range nodes {
+		labels := map[string]string{zoneLabel: c.zoneOf(&n)}
 		spec := map[string]any{}
+		if len(n.Taints) > 0 {
+			spec["taints"] = n.Taints
+		}
 		if len(n.PodCIDRs) > 0 {
 			spec["podCIDR"], spec["podCIDRs"] = n.PodCIDRs[0], n.PodCIDRs
 		}
@@ -181,6 +191,7 @@ func nodesManifest(c *ClusterState) (string, error) {
 			maps.Copy(labels, more)
 			spec["providerID"] = providerID
 		}
+		maps.Copy(labels, n.Labels)
 		doc, err := json.Marshal(map[string]any{
 			"apiVersion": "v1", "kind": "Node", "metadata": map[string]any{"name": n.objectName(), "labels": labels}, "spec": spec,
 		})
@@ -204,6 +215,11 @@ func (kr *kubeletRunner) startKubelet(ctx context.Context, s *State, c *ClusterS
 		return err
 	}
 	cert := kr.kube().kubeletCert(c.Name, n.Name)
+	socket := kr.socket(c.Name, n.Name)
+	if s.Bare {
+		// Not the link to it: the CNI plugin also reads files beside the socket.
+		socket = filepath.Join(kr.kube().host(c.Name, n.Name, "run"), filepath.Base(socket))
+	}
 	p, err := spawn(spec{
 		argv: append([]string{filepath.Join(kr.binDir(), "kubelet"),
 			"--kubeconfig=" + kr.kube().kubeletKubeconfig(c.Name, n.Name), "--node-name=" + n.objectName(),
@@ -216,7 +232,7 @@ func (kr *kubeletRunner) startKubelet(ctx context.Context, s *State, c *ClusterS
 			"--server-cert=" + cert + ".crt", "--server-key=" + cert + ".key", "--netns-prefix=" + kr.id + "-" + c.Name,
 			"--client-ca=" + kr.kube().kubernetesPKI(c.Name, kubernetesCA) + ".crt"},
 			kr.hostPaths(s, c.Name, n.Name)...),
-		env: host.Sharing(kr.environ(kr.socket(c.Name, n.Name))), netns: kr.nodeNS(c.Name, n.Name), cgroup: cgroup,
+		env: host.Sharing(kr.environ(socket)), netns: kr.nodeNS(c.Name, n.Name), cgroup: cgroup,
 		log: kr.kube().kubeletLog(c.Name, n.Name), binDir: kr.binDir(),
 	})
 	if err != nil {

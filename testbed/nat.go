@@ -106,13 +106,12 @@ func (o *Options) planNAT(underlay Underlay, c *ClusterState) {
 	}
 }
 
-// configureNAT tells an agent how peers reach its cluster. The first two nodes
-// are the transit nodes.
-func (c *ClusterState) configureNAT(cfg *agent.Config) {
+// configureNAT tells an agent how peers reach its cluster.
+func (c *ClusterState) configureNAT(cfg *agent.Config, n NodeState) {
 	if c.Router == nil {
 		return
 	}
-	if nodeNumber(cfg.Node.Name) <= 2 {
+	if n.Transit {
 		cfg.Transit.Node = new(true)
 	}
 	switch c.Router.NAT {

@@ -4,15 +4,21 @@ import (
 	"cmp"
 	"context"
 	_ "embed"
+	"errors"
 	"fmt"
 	"maps"
+	"net"
 	"net/netip"
 	"os/exec"
 	"slices"
 	"strings"
 
 	"causeway/identity"
+	"causeway/testbed/internal/host"
 	"causeway/testbed/internal/plan"
+
+	"github.com/vishvananda/netlink"
+	"golang.org/x/sys/unix"
 )
 
 // Network selects the pod network of a cluster. With any but [NetworkCNI],
@@ -69,13 +75,21 @@ type podNetwork struct {
 	// prepareNode installs a node's CNI plugins, and returns their configuration.
 	// No network namespace exists yet.
 	prepareNode func(*podNetworking, *ClusterState, *NodeState) (conflist, error)
-	// connect configures the cluster's network namespaces.
-	connect func(context.Context, *podNetworking, *State, *ClusterState) error
+	// connectNode configures a node's network namespace, once per boot.
+	connectNode func(context.Context, *podNetworking, *State, *ClusterState, *NodeState) error
+	// route gives each node its routes to the others' pods. It runs again whenever
+	// nodes change, so it must be idempotent.
+	route func(context.Context, *podNetworking, *State, *ClusterState) error
+	// routedCIDRs returns the CIDRs that route directs to a node.
+	routedCIDRs func(*ClusterState, *NodeState) []netip.Prefix
 	// describeNode returns a Node's additional labels and its provider ID.
 	describeNode func(*ClusterState, *NodeState) (labels map[string]string, providerID string)
 	// manifests are applied in order once the API server is up. Each may use the
 	// CRDs of those before it.
 	manifests func(*podNetworking, *State, *ClusterState) ([]string, error)
+	// nodeObjects returns the plugin's objects for one node. They may use the CRDs
+	// of manifests.
+	nodeObjects func(*ClusterState, *NodeState) string
 	// startNode runs before each start of a node's kubelet, so it must tolerate
 	// finding its processes running.
 	startNode func(context.Context, *podNetworking, *State, *ClusterState, *NodeState) error
@@ -210,15 +224,67 @@ func (pn *podNetworking) connectNetworks(ctx context.Context, s *State) error {
 		return err
 	}
 	return eachCluster(ctx, s, func(ctx context.Context, s *State, c *ClusterState) error {
-		connect := c.network().connect
-		if connect == nil {
-			return nil
+		for _, n := range c.Nodes {
+			if err := pn.connectNode(ctx, s, c, &n); err != nil {
+				return err
+			}
 		}
-		if err := connect(ctx, pn, s, c); err != nil {
-			return fmt.Errorf("setting up network %s of cluster %s: %w", c.Network, c.Name, err)
-		}
-		return nil
+		return pn.routePods(ctx, s, c)
 	})
+}
+
+func (pn *podNetworking) connectNode(ctx context.Context, s *State, c *ClusterState, n *NodeState) error {
+	if connect := c.network().connectNode; connect != nil {
+		if err := connect(ctx, pn, s, c, n); err != nil {
+			return fmt.Errorf("setting up network %s on %s/%s: %w", c.Network, c.Name, n.Name, err)
+		}
+	}
+	return nil
+}
+
+func (pn *podNetworking) routePods(ctx context.Context, s *State, c *ClusterState) error {
+	if route := c.network().route; route != nil {
+		if err := route(ctx, pn, s, c); err != nil {
+			return fmt.Errorf("routing network %s of cluster %s: %w", c.Network, c.Name, err)
+		}
+	}
+	return nil
+}
+
+// unroutePods deletes the other nodes' routes to the pods of a removed node.
+func (pn *podNetworking) unroutePods(c *ClusterState, gone *NodeState) error {
+	routed := c.network().routedCIDRs
+	if routed == nil {
+		return nil
+	}
+	for _, n := range c.Nodes {
+		err := host.WithHandle(pn.nodeNS(c.Name, n.Name), func(h *netlink.Handle) error {
+			for _, cidr := range routed(c, gone) {
+				if err := h.RouteDel(&netlink.Route{Dst: ipNet(cidr)}); err != nil && !errors.Is(err, unix.ESRCH) {
+					return err
+				}
+			}
+			return nil
+		})
+		if err != nil {
+			return fmt.Errorf("deleting the routes of %s/%s to %s: %w", c.Name, n.Name, gone.Name, err)
+		}
+	}
+	return nil
+}
+
+func ipNet(p netip.Prefix) *net.IPNet {
+	return &net.IPNet{IP: p.Addr().AsSlice(), Mask: net.CIDRMask(p.Bits(), p.Addr().BitLen())}
+}
+
+// networkObjects returns the pod network's Kubernetes objects for some nodes.
+func (c *ClusterState) networkObjects(nodes ...NodeState) (manifest string) {
+	if objects := c.network().nodeObjects; objects != nil {
+		for _, n := range nodes {
+			manifest += objects(c, &n)
+		}
+	}
+	return manifest
 }
 
 // applyNetwork creates the Kubernetes objects of a cluster's pod network.
@@ -230,6 +296,7 @@ func (cr *controlPlaneRunner) applyNetwork(ctx context.Context, s *State, c *Clu
 	if err != nil {
 		return err
 	}
+	manifests[len(manifests)-1] += c.networkObjects(c.Nodes...)
 	for i, manifest := range manifests {
 		if i > 0 {
 			if err := cr.executor.runTool(ctx, c.Name, "", "kubectl", "wait", "--for=condition=Established",

@@ -59,14 +59,7 @@ func awsNetwork() podNetwork {
 			return buildTools(ctx, awsModule, tell, "./"+awsHelper, "tool")
 		},
 		prepareNode: prepareAWSNode,
-		connect: func(ctx context.Context, pn *podNetworking, s *State, c *ClusterState) error {
-			for _, n := range c.Nodes {
-				if err := pn.connectAWSNode(ctx, s, c, &n); err != nil {
-					return fmt.Errorf("%s: %w", n.Name, err)
-				}
-			}
-			return nil
-		},
+		connectNode: connectAWSNode,
 		describeNode: func(c *ClusterState, n *NodeState) (map[string]string, string) {
 			return map[string]string{"eks.amazonaws.com/nodegroup": "default", "eks.amazonaws.com/capacityType": "ON_DEMAND"},
 				fmt.Sprintf("aws:///us-east-1a/i-%08x%09x", c.ID, nodeNumber(n.Name))
@@ -106,7 +99,7 @@ func prepareAWSNode(pn *podNetworking, c *ClusterState, n *NodeState) (conflist,
 		pn.linkPlugins(c, n, "portmap"))
 }
 
-func (pn *podNetworking) connectAWSNode(ctx context.Context, s *State, c *ClusterState, n *NodeState) error {
+func connectAWSNode(ctx context.Context, pn *podNetworking, s *State, c *ClusterState, n *NodeState) error {
 	ns, eni := pn.nodeNS(c.Name, n.Name), c.nics(n)[1]
 	// Amazon Linux 2 filters strictly, and aws-node relaxes the primary interface.
 	if err := setSysctls(ns, "ipv4/conf/default/rp_filter=1", "ipv4/conf/"+plan.UplinkName+"/rp_filter=2", "ipv4/conf/lo/rp_filter=0"); err != nil {
@@ -118,8 +111,8 @@ func (pn *podNetworking) connectAWSNode(ctx context.Context, s *State, c *Cluste
 			return err
 		}
 	}
-	err := runIP(ctx, pn.underlayNS(), fmt.Sprintf("link add %s master %s up type veth peer name %s netns %s",
-		eni.port, plan.BridgeName, secondaryENI, ns))
+	err := runIP(ctx, pn.underlayNS(), fmt.Sprintf("link add %s master %s up type veth peer name %s address %s netns %s",
+		eni.port, plan.BridgeName, secondaryENI, macOf(ns, secondaryENI), ns))
 	if err != nil {
 		return err
 	}

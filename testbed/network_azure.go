@@ -46,7 +46,7 @@ func azureNetwork() podNetwork {
 			plugin := map[string]any{"type": "azure-vnet", "mode": "transparent", "ipam": map[string]string{"type": "azure-cns"}}
 			return conflist{file: "10-azure.conflist", Version: azureCNIVersion, Name: "azure", Plugins: []any{plugin}}, pn.installPlugin(c, n, "azure-vnet")
 		},
-		connect:      connectAzure,
+		connectNode:  connectAzure,
 		describeNode: describeAzureNode,
 		manifests: func(*podNetworking, *State, *ClusterState) ([]string, error) {
 			return []string{standInDaemonSet("kube-system", "azure-ip-masq-agent", standInContainer("azure-ip-masq-agent"))}, nil
@@ -64,13 +64,14 @@ func azureOverlayNetwork() podNetwork {
 		add:   addAzurePod,
 		del:   func(_ context.Context, pn *podNetworking, a attachment) error { return azureVeth.del(pn, a) },
 	}
-	network.connect = connectAzureOverlay
+	network.connectNode, network.route = connectAzureOverlay, routeAzureOverlay
+	network.routedCIDRs = func(c *ClusterState, n *NodeState) []netip.Prefix { return []netip.Prefix{overlayCIDR(c, n)} }
 	network.describeNode = func(c *ClusterState, n *NodeState) (map[string]string, string) {
 		labels, providerID := describeAzureNode(c, n)
 		labels["kubernetes.azure.com/podnetwork-type"] = "overlay"
 		return labels, providerID
 	}
-	network.manifests = azureOverlayManifests
+	network.manifests, network.nodeObjects = azureOverlayManifests, nodeNetworkConfig
 	return network
 }
 
@@ -88,33 +89,29 @@ func addAzurePod(ctx context.Context, pn *podNetworking, a attachment) ([]byte, 
 	return cniResult(azureCNIVersion, podInterface, a), azureVeth.add(ctx, pn, a)
 }
 
-func connectAzure(ctx context.Context, pn *podNetworking, s *State, c *ClusterState) error {
-	for _, n := range c.Nodes {
-		if err := pn.joinVPC(ctx, s, c, &n); err != nil {
-			return err
-		}
-		if err := runNFT(ctx, pn.nodeNS(c.Name, n.Name), fmt.Sprintf(azureMasquerade, c.PodCIDRs()[0])); err != nil {
-			return err
-		}
-	}
-	return nil
-}
-
-// connectAzureOverlay routes between the nodes' /24s. Azure does this in its
-// fabric; routes on the nodes let two clusters use the same overlay CIDR.
-func connectAzureOverlay(ctx context.Context, pn *podNetworking, s *State, c *ClusterState) error {
-	if err := connectAzure(ctx, pn, s, c); err != nil {
+func connectAzure(ctx context.Context, pn *podNetworking, s *State, c *ClusterState, n *NodeState) error {
+	if err := pn.joinVPC(ctx, s, c, n); err != nil {
 		return err
 	}
+	return runNFT(ctx, pn.nodeNS(c.Name, n.Name), fmt.Sprintf(azureMasquerade, c.PodCIDRs()[0]))
+}
+
+func connectAzureOverlay(ctx context.Context, pn *podNetworking, s *State, c *ClusterState, n *NodeState) error {
+	if err := connectAzure(ctx, pn, s, c, n); err != nil {
+		return err
+	}
+	return runNFT(ctx, pn.underlayNS(),
+		fmt.Sprintf("add element netdev vpc %s { %s }", c.nics(n)[0].set, overlayCIDR(c, n)))
+}
+
+// routeAzureOverlay routes between the nodes' /24s. Azure does this in its
+// fabric; routes on the nodes let two clusters use the same overlay CIDR.
+func routeAzureOverlay(ctx context.Context, pn *podNetworking, _ *State, c *ClusterState) error {
 	for _, n := range c.Nodes {
-		if err := runNFT(ctx, pn.underlayNS(), fmt.Sprintf("add element netdev vpc %s { %s }",
-			c.nics(&n)[0].set, overlayCIDR(c, &n))); err != nil {
-			return err
-		}
 		routes := ""
 		for _, other := range c.Nodes {
 			if other.Name != n.Name {
-				routes += fmt.Sprintf("route add %s via %s\n", overlayCIDR(c, &other), other.Address)
+				routes += fmt.Sprintf("route replace %s via %s\n", overlayCIDR(c, &other), other.Address)
 			}
 		}
 		if err := runIP(ctx, pn.nodeNS(c.Name, n.Name), routes); err != nil {
@@ -129,17 +126,20 @@ func describeAzureNode(c *ClusterState, n *NodeState) (map[string]string, string
 		fmt.Sprintf("azure:///subscriptions/0/resourceGroups/mc_%s/providers/Microsoft.Compute/virtualMachineScaleSets/nodepool1/virtualMachines/%d", c.Name, nodeNumber(n.Name))
 }
 
-func azureOverlayManifests(_ *podNetworking, _ *State, c *ClusterState) ([]string, error) {
-	objects := standInDaemonSet("kube-system", "azure-cns", standInContainer("cns-container"))
-	for _, n := range c.Nodes {
-		objects += manifestOf(map[string]any{
-			"apiVersion": "acn.azure.com/v1alpha", "kind": "NodeNetworkConfig",
-			"metadata": map[string]any{"namespace": "kube-system", "name": n.Name},
-			"status": map[string]any{"networkContainers": []any{map[string]any{
-				"type": "overlay", "assignmentMode": "static", "nodeIP": n.Address,
-				"primaryIP": overlayCIDR(c, &n), "subnetAddressSpace": c.PodCIDRs()[0],
-			}}},
-		})
-	}
-	return []string{standInCRD("acn.azure.com", "v1alpha", "NodeNetworkConfig", "nodenetworkconfigs", "Namespaced"), objects}, nil
+func azureOverlayManifests(*podNetworking, *State, *ClusterState) ([]string, error) {
+	return []string{
+		standInCRD("acn.azure.com", "v1alpha", "NodeNetworkConfig", "nodenetworkconfigs", "Namespaced"),
+		standInDaemonSet("kube-system", "azure-cns", standInContainer("cns-container")),
+	}, nil
+}
+
+func nodeNetworkConfig(c *ClusterState, n *NodeState) string {
+	return manifestOf(map[string]any{
+		"apiVersion": "acn.azure.com/v1alpha", "kind": "NodeNetworkConfig",
+		"metadata": map[string]any{"namespace": "kube-system", "name": n.Name},
+		"status": map[string]any{"networkContainers": []any{map[string]any{
+			"type": "overlay", "assignmentMode": "static", "nodeIP": n.Address,
+			"primaryIP": overlayCIDR(c, n), "subnetAddressSpace": c.PodCIDRs()[0],
+		}}},
+	})
 }

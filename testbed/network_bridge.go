@@ -3,7 +3,7 @@ package testbed
 import (
 	"context"
 	"fmt"
-	"net"
+	"net/netip"
 
 	"causeway/testbed/internal/host"
 
@@ -22,7 +22,8 @@ func bridgeNetwork() podNetwork {
 			}
 			return list, pn.linkPlugins(c, n, referencePlugins...)
 		},
-		connect: func(_ context.Context, pn *podNetworking, _ *State, c *ClusterState) error {
+		routedCIDRs: func(_ *ClusterState, n *NodeState) []netip.Prefix { return n.PodCIDRs },
+		route: func(_ context.Context, pn *podNetworking, _ *State, c *ClusterState) error {
 			return pn.routeBetweenNodes(c)
 		},
 	}
@@ -58,8 +59,7 @@ func (pn *podNetworking) routeBetweenNodes(c *ClusterState) error {
 					if to.Name == from.Name || pods.Addr().Is4() != to.Address.Is4() {
 						continue
 					}
-					dst := &net.IPNet{IP: pods.Addr().AsSlice(), Mask: net.CIDRMask(pods.Bits(), pods.Addr().BitLen())}
-					if err := h.RouteReplace(&netlink.Route{Dst: dst, Gw: to.Address.AsSlice()}); err != nil {
+					if err := h.RouteReplace(&netlink.Route{Dst: ipNet(pods), Gw: to.Address.AsSlice()}); err != nil {
 						return fmt.Errorf("routing to %s at %s: %w", pods, to.Name, err)
 					}
 				}

@@ -24,7 +24,9 @@ var calicoVeth = routedVeth{prefix: "cali", mac: "ee:ee:ee:ee:ee:ee", mtu: calic
 
 // calicoRules are Felix's rules in a cluster without policies. The arguments
 // are the nodes' addresses and the pool.
-const calicoRules = `table ip calico {
+const calicoRules = `table ip calico
+delete table ip calico
+table ip calico {
 	chain raw-PREROUTING {
 		type filter hook prerouting priority raw
 		meta mark set meta mark and 0xfff0ffff
@@ -79,8 +81,11 @@ func calicoNetwork() podNetwork {
 			plugin := map[string]any{"type": "calico", "datastore_type": "kubernetes", "mtu": calicoMTU, "ipam": map[string]string{"type": "calico-ipam"}}
 			return conflist{file: "10-calico.conflist", Version: calicoCNIVersion, Name: "k8s-pod-network", Plugins: []any{plugin}}, pn.installPlugin(c, n, "calico")
 		},
-		connect:   connectCalico,
-		manifests: calicoManifests,
+		connectNode: connectCalico,
+		route:       routeCalico,
+		routedCIDRs: func(c *ClusterState, n *NodeState) []netip.Prefix { return []netip.Prefix{calicoBlock(c, n)} },
+		manifests:   calicoManifests,
+		nodeObjects: calicoIPAMBlock,
 	}
 }
 
@@ -97,7 +102,7 @@ func calicoPools(c *ClusterState, n *NodeState, leased int) []netip.Prefix {
 	for _, other := range c.Nodes {
 		blocks = append(blocks, calicoBlock(c, &other))
 	}
-	first := (nodeNumber(n.Name) - 1 + leased%2) % len(blocks)
+	first := (slices.Index(blocks, calicoBlock(c, n)) + leased%2) % len(blocks)
 	return slices.Concat(blocks[first:], blocks[:first])
 }
 
@@ -123,25 +128,40 @@ func (pn *podNetworking) routeBorrowed(ctx context.Context, a attachment, after 
 	return nil
 }
 
-func connectCalico(ctx context.Context, pn *podNetworking, s *State, c *ClusterState) error {
-	mac := func(n *NodeState) string { return fmt.Sprintf("66:00:00:00:%02x:%02x", c.ID, nodeNumber(n.Name)) }
+func calicoMAC(c *ClusterState, n *NodeState) string {
+	return fmt.Sprintf("66:00:00:00:%02x:%02x", c.ID, nodeNumber(n.Name))
+}
+
+func connectCalico(ctx context.Context, pn *podNetworking, s *State, c *ClusterState, n *NodeState) error {
+	if err := pn.joinVPC(ctx, s, c, n); err != nil {
+		return err
+	}
+	block := calicoBlock(c, n)
+	return runIP(ctx, pn.nodeNS(c.Name, n.Name), fmt.Sprintf(
+		"link add %s address %s mtu %d up type vxlan id 4096 dstport 4789 local %s dev %s nolearning\n"+
+			"address add %s dev %[1]s\nroute add blackhole %[7]s",
+		calicoDevice, calicoMAC(c, n), calicoMTU, n.Address, plan.UplinkName, block.Addr(), block))
+}
+
+func routeCalico(ctx context.Context, pn *podNetworking, s *State, c *ClusterState) error {
 	var nodes []netip.Addr
 	for _, n := range c.Nodes {
 		nodes = append(nodes, n.Address)
 	}
 	for _, n := range c.Nodes {
-		if err := pn.joinVPC(ctx, s, c, &n); err != nil {
-			return err
-		}
-		ns, block := pn.nodeNS(c.Name, n.Name), calicoBlock(c, &n)
-		links := fmt.Sprintf("link add %s address %s mtu %d up type vxlan id 4096 dstport 4789 local %s dev %s nolearning\n"+
-			"address add %s dev %[1]s\nroute add blackhole %[7]s\n", calicoDevice, mac(&n), calicoMTU, n.Address, plan.UplinkName, block.Addr(), block)
-		fdb := ""
+		ns, links, fdb := pn.nodeNS(c.Name, n.Name), "", ""
 		for _, other := range c.Nodes {
-			if other.Name != n.Name {
-				links += fmt.Sprintf("neighbor add %s lladdr %s dev %s\n", calicoBlock(c, &other).Addr(), mac(&other), calicoDevice)
-				links += calicoRoute(c, calicoBlock(c, &other), &other)
-				fdb += fmt.Sprintf("fdb add %s dev %s dst %s self permanent\n", mac(&other), calicoDevice, other.Address)
+			if other.Name == n.Name {
+				continue
+			}
+			block, mac := calicoBlock(c, &other), calicoMAC(c, &other)
+			links += fmt.Sprintf("neighbor replace %s lladdr %s dev %s\n", block.Addr(), mac, calicoDevice)
+			links += calicoRoute(c, block, &other)
+			fdb += fmt.Sprintf("fdb replace %s dev %s dst %s self permanent\n", mac, calicoDevice, other.Address)
+			for _, l := range s.Leases {
+				if l.Cluster == c.Name && l.Node == other.Name && !block.Contains(l.Address) {
+					links += calicoRoute(c, l.Address, &other)
+				}
 			}
 		}
 		if err := runIP(ctx, ns, links); err != nil {
@@ -157,24 +177,32 @@ func connectCalico(ctx context.Context, pn *podNetworking, s *State, c *ClusterS
 	return nil
 }
 
+const calicoGroup = "crd.projectcalico.org"
+
+func calicoObject(kind, name string, spec map[string]any) string {
+	return manifestOf(map[string]any{
+		"apiVersion": calicoGroup + "/v1", "kind": kind, "metadata": map[string]any{"name": name}, "spec": spec,
+	})
+}
+
 func calicoManifests(_ *podNetworking, _ *State, c *ClusterState) ([]string, error) {
-	const group = "crd.projectcalico.org"
-	crds := standInCRD(group, "v1", "NetworkPolicy", "networkpolicies", "Namespaced") +
-		standInCRD(group, "v1", "GlobalNetworkPolicy", "globalnetworkpolicies", "Cluster")
+	crds := standInCRD(calicoGroup, "v1", "NetworkPolicy", "networkpolicies", "Namespaced") +
+		standInCRD(calicoGroup, "v1", "GlobalNetworkPolicy", "globalnetworkpolicies", "Cluster")
 	for _, kind := range []string{"IPPool", "IPAMBlock", "FelixConfiguration"} {
-		crds += standInCRD(group, "v1", kind, strings.ToLower(kind)+"s", "Cluster")
+		crds += standInCRD(calicoGroup, "v1", kind, strings.ToLower(kind)+"s", "Cluster")
 	}
-	object := func(kind, name string, spec map[string]any) string {
-		return manifestOf(map[string]any{"apiVersion": group + "/v1", "kind": kind, "metadata": map[string]any{"name": name}, "spec": spec})
-	}
-	objects := standInDaemonSet("kube-system", "calico-node", standInContainer("calico-node", "DATASTORE_TYPE=kubernetes", "CALICO_NETWORKING_BACKEND=vxlan")) +
-		object("FelixConfiguration", "default", map[string]any{"logSeverityScreen": "Info"}) +
-		object("IPPool", "default-ipv4-ippool", map[string]any{
-			"cidr": c.PodCIDRs()[0], "blockSize": 26, "vxlanMode": "Always", "ipipMode": "Never", "natOutgoing": true, "allowedUses": []string{"Workload", "Tunnel"},
+	container := standInContainer("calico-node", "DATASTORE_TYPE=kubernetes", "CALICO_NETWORKING_BACKEND=vxlan")
+	objects := standInDaemonSet("kube-system", "calico-node", container) +
+		calicoObject("FelixConfiguration", "default", map[string]any{"logSeverityScreen": "Info"}) +
+		calicoObject("IPPool", "default-ipv4-ippool", map[string]any{
+			"cidr": c.PodCIDRs()[0], "blockSize": 26, "vxlanMode": "Always", "ipipMode": "Never", "natOutgoing": true,
+			"allowedUses": []string{"Workload", "Tunnel"},
 		})
-	for _, n := range c.Nodes {
-		block := calicoBlock(c, &n)
-		objects += object("IPAMBlock", strings.NewReplacer(".", "-", "/", "-").Replace(block.String()), map[string]any{"cidr": block, "affinity": "host:" + n.Name})
-	}
 	return []string{crds, objects}, nil
+}
+
+func calicoIPAMBlock(c *ClusterState, n *NodeState) string {
+	block := calicoBlock(c, n)
+	name := strings.NewReplacer(".", "-", "/", "-").Replace(block.String())
+	return calicoObject("IPAMBlock", name, map[string]any{"cidr": block, "affinity": "host:" + n.Name})
 }

@@ -76,9 +76,6 @@ func (cr *controlPlaneRunner) bringUpNodeAPI(ctx context.Context, c *ClusterStat
 		return err
 	}
 	manifest := "---\n" + string(list) + fmt.Sprintf(agentAccountManifest, install.AgentName, install.DefaultNamespace)
-	for _, n := range c.Nodes {
-		manifest += fmt.Sprintf(placeholderManifest, install.AgentName, install.DefaultNamespace, n.Name)
-	}
 	if err := cr.executor.applyManifest(ctx, c.Name, asUsers(manifest)); err != nil {
 		return fmt.Errorf("set up the node API in cluster %s: %w", c.Name, err)
 	}
@@ -101,7 +98,12 @@ func asUsers(manifest string) string {
 	return manifest
 }
 
+// issueNodeToken creates a node's placeholder pod, and a token bound to it.
 func (cr *controlPlaneRunner) issueNodeToken(ctx context.Context, cluster, node string) error {
+	placeholder := fmt.Sprintf(placeholderManifest, install.AgentName, install.DefaultNamespace, node)
+	if err := cr.executor.applyManifest(ctx, cluster, placeholder); err != nil {
+		return fmt.Errorf("create the placeholder pod of %s/%s: %w", cluster, node, err)
+	}
 	var token, failure bytes.Buffer
 	code, err := cr.executor.run(ctx, Target{Cluster: cluster}, []string{
 		"kubectl", "--namespace", install.DefaultNamespace, "create", "token", install.AgentName, "--audience", nodeapi.Audience,

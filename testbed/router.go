@@ -87,6 +87,21 @@ func (fb *fabric) makeRouter(ctx context.Context, s *State, c *ClusterState) err
 	return fb.startBalancer(ctx, s, c)
 }
 
+// routeToInternet connects a new or rebooted node to its cluster's NAT router.
+func (fb *fabric) routeToInternet(ctx context.Context, c *ClusterState, n *NodeState) error {
+	if c.Router == nil {
+		return nil
+	}
+	router, internet := fb.nodeNS(c.Name, routerName), plan.Internet(c.Router.Outside.Is6())
+	if public := c.PublicAddress(n.Name); public.IsValid() {
+		command := fmt.Sprintf("address replace %s/%d dev %s", public, internet.Bits(), publicName)
+		if err := runIP(ctx, router, command); err != nil {
+			return err
+		}
+	}
+	return runIP(ctx, fb.nodeNS(c.Name, n.Name), fmt.Sprintf("route add %s via %s", internet, c.Router.Inside))
+}
+
 const routerTable = `table inet router
 delete table inet router
 table inet router {
@@ -136,7 +151,7 @@ func (c *ClusterState) routerRules() string {
 			translate(n.Name, n.Address)
 		}
 	}
-	if lb := r.Balancer; lb != nil {
+	if lb := r.Balancer; lb != nil && len(c.balancerTargets()) > 0 {
 		// HAProxy forwards no UDP. These rules do, without health checks: new
 		// flows keep going to a dead node.
 		var turns []string

@@ -15,6 +15,7 @@ import (
 	"sync"
 	"time"
 
+	"causeway/agent/api"
 	"causeway/identity"
 	"causeway/testbed/internal/plan"
 
@@ -49,6 +50,8 @@ type State struct {
 	// Bare as in Options.
 	Bare     bool           `json:"bare,omitempty"`
 	Clusters []ClusterState `json:"clusters"`
+	// Agents saves the options that configure the agents of nodes added later.
+	Agents AgentOptions `json:"agents,omitzero"`
 	// World lists the servers outside the clusters: the external host's and the VMs'.
 	World      []*Process  `json:"world,omitempty"`
 	Pods       []PodState  `json:"pods,omitempty"`
@@ -65,12 +68,24 @@ type State struct {
 	Loss float64 `json:"loss,omitempty"`
 }
 
+// AgentOptions saves the [Options] of these names.
+type AgentOptions struct {
+	LogLevel         string         `json:"logLevel,omitempty"`
+	BigTCP           api.BigTCPMode `json:"bigTCP,omitempty"`
+	AssignIDs        bool           `json:"assignIDs,omitempty"`
+	WorkloadIdentity bool           `json:"workloadIdentity,omitempty"`
+	SVIDTTL          string         `json:"svidTTL,omitempty"`
+	NodeDomain       string         `json:"nodeDomain,omitempty"`
+}
+
 // ClusterState is a cluster of the bed.
 type ClusterState struct {
 	Name    string             `json:"name"`
 	ID      identity.ClusterID `json:"id"`
 	KVStore KVStoreState       `json:"kvstore"`
 	Nodes   []NodeState        `json:"nodes"`
+	// LastNode is the highest node number so far. Numbers are not reused.
+	LastNode int `json:"lastNode,omitempty"`
 	// RangesOf is the cluster whose pod and service CIDRs this one reuses, or 0.
 	RangesOf identity.ClusterID `json:"rangesOf,omitempty"`
 	// AddressesOf is the cluster whose node addresses this one reuses, or 0.
@@ -111,6 +126,11 @@ type NodeState struct {
 	Address netip.Addr `json:"address"`
 	// Domain saves [Options.NodeDomain].
 	Domain string `json:"domain,omitempty"`
+	// Labels and Taints are those of [NodeOptions].
+	Labels map[string]string `json:"labels,omitempty"`
+	Taints []Taint           `json:"taints,omitempty"`
+	// Transit marks the two transit nodes of a cluster behind NAT.
+	Transit bool `json:"transit,omitempty"`
 	// OtherAddress is a Kubernetes node's address in the other family.
 	OtherAddress netip.Addr `json:"otherAddress,omitzero"`
 	// PodCIDRs of the node: IPv4, IPv6.
@@ -160,6 +180,10 @@ func newState(l layout, o *Options) (*State, error) {
 		return nil, err
 	}
 	s := &State{Version: stateVersion, ID: l.id, Phase: PhaseStarting, Created: time.Now().UTC(), Boot: boot, Underlay: cmp.Or(o.Underlay, UnderlayIPv4), Bare: o.Bare}
+	s.Agents = AgentOptions{
+		LogLevel: o.LogLevel, BigTCP: o.BigTCP, AssignIDs: o.AssignIDs,
+		WorkloadIdentity: o.WorkloadIdentity, SVIDTTL: o.SVIDTTL, NodeDomain: o.NodeDomain,
+	}
 	if o.Ephemeral {
 		self, err := processOf(os.Getpid())
 		if err != nil {
@@ -184,20 +208,38 @@ func newState(l layout, o *Options) (*State, error) {
 		}
 		o.planNAT(s.Underlay, &c)
 		c.KVStore.Address = s.Underlay.kvstoreAddress(c.addressesID())
-		for n := 1; n <= o.Nodes; n++ {
-			node := NodeState{Name: nodeName(n), Domain: o.NodeDomain, Address: s.Underlay.nodeAddress(c.addressesID(), n), PodCIDRs: []netip.Prefix{}}
-			if !network.noNodeCIDR {
-				node.PodCIDRs = c.inFamilies(plan.NodePodCIDRs(c.rangesID(), n))
-			}
-			if o.Kubernetes && !network.ipv4Only {
-				node.OtherAddress = s.Underlay.other().nodeAddress(c.addressesID(), n)
-			}
-			c.Nodes = append(c.Nodes, node)
+		for range o.Nodes {
+			c.Nodes = append(c.Nodes, s.planNode(&c))
 		}
 		s.Clusters = append(s.Clusters, c)
 	}
 	s.planDelays(o.Distance)
 	return s, nil
+}
+
+// planNode takes a cluster's next node number, and returns the node with the
+// addresses that follow from it.
+func (s *State) planNode(c *ClusterState) NodeState {
+	transit := 0
+	for _, n := range c.Nodes {
+		c.LastNode = max(c.LastNode, nodeNumber(n.Name))
+		if n.Transit {
+			transit++
+		}
+	}
+	c.LastNode++
+	number, network := c.LastNode, c.network()
+	n := NodeState{
+		Name: nodeName(number), Domain: s.Agents.NodeDomain, Address: s.Underlay.nodeAddress(c.addressesID(), number),
+		PodCIDRs: []netip.Prefix{}, Transit: c.Router != nil && transit < 2,
+	}
+	if !network.noNodeCIDR {
+		n.PodCIDRs = c.inFamilies(plan.NodePodCIDRs(c.rangesID(), number))
+	}
+	if c.Kubernetes != nil && !network.ipv4Only {
+		n.OtherAddress = s.Underlay.other().nodeAddress(c.addressesID(), number)
+	}
+	return n
 }
 
 func bootID() (string, error) {
@@ -308,7 +350,19 @@ func (s *State) node(cluster, node string) (*NodeState, error) {
 			return &c.Nodes[i], nil
 		}
 	}
-	return nil, fmt.Errorf("no node %q in cluster %s; it has node1 to node%d", node, cluster, len(c.Nodes))
+	return nil, fmt.Errorf("no node %q in cluster %s; it has %s", node, cluster, c.nodeNames())
+}
+
+// nodeNames lists a cluster's nodes for a message.
+func (c *ClusterState) nodeNames() string {
+	var names []string
+	for _, n := range c.Nodes {
+		names = append(names, n.Name)
+	}
+	if last := nodeName(len(names)); len(names) > 0 && names[len(names)-1] == last {
+		return "node1 to " + last
+	}
+	return cmp.Or(strings.Join(names, ", "), "no nodes")
 }
 
 func (s *State) pod(cluster, name string) (*PodState, error) {

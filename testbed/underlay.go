@@ -1,6 +1,7 @@
 package testbed
 
 import (
+	"crypto/sha256"
 	"errors"
 	"fmt"
 	"net"
@@ -94,7 +95,9 @@ func (u underlayNetwork) cable(ns, device, bridge, port string, addresses ...net
 		attrs.Name, attrs.MTU, attrs.MasterIndex, attrs.Flags = port, underlayMTU, br.Attrs().Index, net.FlagUp
 		// A real network sees only segments, so it does not limit BIG TCP.
 		attrs.GSOMaxSize, attrs.GSOIPv4MaxSize = bigtcp.MaxSize, bigtcp.MaxSize
-		veth := &netlink.Veth{LinkAttrs: attrs, PeerName: device, PeerNamespace: netlink.NsFd(int(fd))}
+		veth := &netlink.Veth{
+			LinkAttrs: attrs, PeerName: device, PeerNamespace: netlink.NsFd(int(fd)), PeerHardwareAddr: macOf(ns, device),
+		}
 		return missingKind(h.LinkAdd(veth), "veth", "CONFIG_VETH")
 	})
 	if err != nil {
@@ -104,6 +107,30 @@ func (u underlayNetwork) cable(ns, device, bridge, port string, addresses ...net
 		return fmt.Errorf("configuring %s of %s: %w", device, ns, err)
 	}
 	return nil
+}
+
+// macOf returns the MAC address of a machine's interface, which must survive a
+// reboot because neighbors have it cached.
+func macOf(ns, device string) net.HardwareAddr {
+	sum := sha256.Sum256([]byte(ns + "/" + device))
+	sum[0] = 0x02 // unicast, locally administered
+	return sum[:6]
+}
+
+// deleteLinks removes those of the named interfaces that a namespace has.
+func deleteLinks(ns string, names []string) error {
+	return host.WithHandle(ns, func(h *netlink.Handle) error {
+		for _, name := range names {
+			link, err := h.LinkByName(name)
+			if err == nil {
+				err = h.LinkDel(link)
+			}
+			if err != nil && !errors.As(err, &netlink.LinkNotFoundError{}) {
+				return fmt.Errorf("removing interface %s of %s: %w", name, ns, err)
+			}
+		}
+		return nil
+	})
 }
 
 // setPorts plugs ports of the underlay in or out, one right after the other.

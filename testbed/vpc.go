@@ -120,13 +120,30 @@ func (pn *podNetworking) joinVPC(ctx context.Context, s *State, c *ClusterState,
 	// reach the node's address, as it would through an internet gateway.
 	ns, route := pn.nodeNS(c.Name, n.Name), fmt.Sprintf("route add default via %s", c.gateway())
 	if s.hasKubernetes() {
-		ns, route = pn.worldNS(), fmt.Sprintf("route add %s via %s", n.Address,
+		ns, route = pn.worldNS(), fmt.Sprintf("route replace %s via %s", n.Address,
 			plan.PublicAddresses(c.ID, nodeNumber(n.Name))[0].Addr())
 	}
 	if err := runIP(ctx, ns, route); err != nil {
 		return err
 	}
 	return setSysctls(pn.nodeNS(c.Name, n.Name), "ipv4/ip_forward=1")
+}
+
+// leaveVPC removes the source checks that a node's ports have.
+func (pn *podNetworking) leaveVPC(ctx context.Context, c *ClusterState, n *NodeState) error {
+	if c.network().ipam == nil {
+		return nil
+	}
+	for _, nic := range c.nics(n) {
+		if runNFT(ctx, pn.underlayNS(), "list chain netdev vpc "+nic.set) != nil {
+			continue // The node never joined.
+		}
+		script := fmt.Sprintf("delete chain netdev vpc %s\ndelete set netdev vpc %[1]s", nic.set)
+		if err := runNFT(ctx, pn.underlayNS(), script); err != nil {
+			return err
+		}
+	}
+	return nil
 }
 
 // assignInVPC makes an interface the owner of an address.

@@ -43,6 +43,8 @@ func (fb *fabric) makeWorld(s *State) error {
 	err := host.WithHandle(fb.worldNS(), func(h *netlink.Handle) error {
 		attrs := netlink.NewLinkAttrs()
 		attrs.Name, attrs.MTU = plan.BridgeName, underlayMTU
+		// A bridge without its own MAC address changes it when nodes come and go.
+		attrs.HardwareAddr = macOf(fb.worldNS(), plan.BridgeName)
 		snooping := false
 		if err := h.LinkAdd(&netlink.Bridge{LinkAttrs: attrs, MulticastSnooping: &snooping}); err != nil {
 			return err
@@ -70,12 +72,19 @@ func (fb *fabric) makeWorld(s *State) error {
 		}
 	}
 	for _, c := range s.Clusters {
-		for i, n := range c.Nodes {
-			if err := fb.plugPublic(fb.nodeNS(c.Name, n.Name), portName(c.Name, n.Name),
-				plan.PublicAddresses(c.ID, i+1)); err != nil {
-				return fmt.Errorf("connecting %s/%s to the external network: %w", c.Name, n.Name, err)
+		for _, n := range c.Nodes {
+			if err := fb.plugIntoWorld(&c, &n); err != nil {
+				return err
 			}
 		}
+	}
+	return nil
+}
+
+func (fb *fabric) plugIntoWorld(c *ClusterState, n *NodeState) error {
+	addresses := plan.PublicAddresses(c.ID, nodeNumber(n.Name))
+	if err := fb.plugPublic(fb.nodeNS(c.Name, n.Name), portName(c.Name, n.Name), addresses); err != nil {
+		return fmt.Errorf("connecting %s/%s to the external network: %w", c.Name, n.Name, err)
 	}
 	return nil
 }
@@ -94,7 +103,10 @@ func (fb *fabric) plugPublic(ns, port string, addresses []netip.Prefix) error {
 		}
 		attrs := netlink.NewLinkAttrs()
 		attrs.Name, attrs.MTU, attrs.MasterIndex, attrs.Flags = port, underlayMTU, br.Attrs().Index, net.FlagUp
-		return h.LinkAdd(&netlink.Veth{LinkAttrs: attrs, PeerName: publicName, PeerNamespace: netlink.NsFd(int(fd))})
+		return h.LinkAdd(&netlink.Veth{
+			LinkAttrs: attrs, PeerName: publicName, PeerNamespace: netlink.NsFd(int(fd)),
+			PeerHardwareAddr: macOf(ns, publicName),
+		})
 	})
 	if err != nil {
 		return err

@@ -26,6 +26,7 @@ func newTestbedCommand(e *env) *cobra.Command {
 		newTestbedUpCommand(), newTestbedDownCommand(), newTestbedStatusCommand(),
 		newTestbedPodCommand(), newTestbedExecCommand(),
 		newTestbedKillCommand(), newTestbedStartCommand(), newTestbedPartitionCommand(), newTestbedLossCommand(), newTestbedMTUCommand(),
+		newTestbedAddCommand(), newTestbedRemoveCommand(), newTestbedReplaceCommand(), newTestbedRebootCommand(),
 		newTestbedDelayCommand(), newTestbedDelayLineCommand(),
 		newTestbedFlapCommand(), newTestbedClockCommand(), newTestbedExpireCommand(), newTestbedRouterCommand(), newTestbedHealCommand(),
 		newTestbedScenarioCommand(e), newTestbedFailoverCommand(e), newTestbedScaleCommand(), newTestbedKubernetesCommand(), newTestbedForwardCommand(), newTestbedWorldCommand(), newTestbedEgressCommand(), newTestbedCNICommand(),
@@ -95,7 +96,10 @@ removes leftovers from a killed run, and cleans up if it fails or is interrupted
 With --kubernetes, each cluster also runs a real API server, controller manager and
 scheduler. Each node runs a kubelet whose containers are plain processes. These are
 built from source on first use, which takes a few minutes. --gateway adds Gateway API,
-Ingress and an address pool that the external host ("testbed exec world") can reach.`,
+Ingress and an address pool that the external host ("testbed exec world") can reach.
+
+--network aws, azure, azure-overlay and calico also work without Kubernetes. chained
+needs --kubernetes, and cilium and cilium-kpr need --kubernetes and --bare.`,
 		Example: `  clustermesh testbed up
   clustermesh testbed up --clusters north,south,far --nodes 3
   clustermesh testbed up --unconnected
@@ -156,7 +160,7 @@ Ingress and an address pool that the external host ("testbed exec world") can re
 	distanceFlags(cmd, &o.Distance)
 	cmd.Flags().BoolVar(&o.Bare, "bare", false, "with --kubernetes, do not install Causeway")
 	cmd.Flags().StringVar(&o.KubernetesProgram, "kubernetes-program", "", "use this prebuilt testbed/kubernetes binary `FILE`")
-	cmd.Flags().DurationVar(&o.Timeout, "timeout", 0, "startup timeout, excluding the build (default: 30s, plus 0.5s per node, plus 90s with Kubernetes)")
+	cmd.Flags().DurationVar(&o.Timeout, "timeout", 0, "startup timeout, excluding the build (default: 2m, plus 1s per node, plus 90s with Kubernetes)")
 	cmd.Flags().StringVar(&o.LogLevel, "log-level", "", "agent log `LEVEL`: debug, info, warn or error")
 	return cmd
 }

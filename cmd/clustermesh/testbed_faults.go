@@ -28,7 +28,10 @@ func newTestbedKillCommand() *cobra.Command {
   transit    a node's transit process; the agent restarts it
 
 With Kubernetes, it can also be kubelet, apiserver, controller-manager or scheduler.
-Containers survive their kubelet. With --gateway, it can also be controller.`,
+Containers survive their kubelet. With --gateway, it can also be controller.
+
+A killed node keeps its kernel state: interfaces, BPF pins and /run. To lose those, use
+"testbed reboot node". To lose its disk too, use "testbed replace node".`,
 		Example: `  clustermesh testbed kill agent east/node1
   clustermesh testbed kill kvstore west
   clustermesh testbed kill node west/node2
@@ -102,7 +105,15 @@ func newTestbedPartitionCommand() *cobra.Command {
 CLUSTER/NODE.
 
 With --port, only packets to or from that underlay port are dropped. Pod traffic uses
-udp/51871 and udp/51872 (WireGuard), or udp/4789 (VXLAN) without encryption.`,
+udp/51871 and udp/51872 (WireGuard), or udp/4789 (VXLAN) without encryption.
+
+With --nat, a partition between private networks matches their public addresses:
+  - Name whole clusters. Only with one-to-one NAT does a node have its own address.
+  - --port matches the translated ports. A load balancer's is 443, and source ports are
+    random except with one-to-one NAT.
+  - Both clusters need a NAT router.
+With --same-node-addresses, a partition within one cluster is rejected, because it
+would also hit the others.`,
 		Example: `  clustermesh testbed partition east west
   clustermesh testbed partition east/node1 west --one-way
   clustermesh testbed partition east west --loss 30

@@ -13,6 +13,7 @@ const (
 	SkipTier    = "belongs to tier "
 	SkipRoot    = "needs root"
 	SkipPackage = "needs apt-get install "
+	SkipConda   = "needs from conda-forge: "
 	SkipKernel  = "kernel lacks "
 	SkipRace    = "exempt from the race detector: "
 )
