@@ -26,6 +26,9 @@ func LoadConfig(path string) (Config, error) {
 	if err := yaml.UnmarshalStrict(data, &cfg); err != nil {
 		return cfg, fmt.Errorf("%s: %w", path, err)
 	}
+	if err := cfg.fillDetected(os.Getenv(detectedEnv)); err != nil {
+		return cfg, err
+	}
 	cfg.setDefaults()
 	if err := cfg.fillFromNode(); err != nil {
 		return cfg, fmt.Errorf("%s: %w", path, err)

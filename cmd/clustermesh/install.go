@@ -307,6 +307,8 @@ func (i *installFlags) options(
 	o, err := c.Installed(cmd.Context(), i.kube.namespace)
 	isNew := false
 	switch {
+	case errors.Is(err, install.ErrHelmRelease) && !i.dry && !i.force:
+		return nil, err
 	case errors.Is(err, install.ErrNotInstalled) && !upgrade:
 		isNew = true
 		o = &install.Options{ClusterName: i.kube.clusterName(), Namespace: i.kube.namespace, Image: defaultImage(), StoreToken: install.NewStoreToken(), NodeCredentials: true}
@@ -400,32 +402,13 @@ func (i *installFlags) options(
 	if err := i.pods.apply(cmd.Flags(), o); err != nil {
 		return nil, err
 	}
-	if !isNew { // before anything that follows from the change is refused
-		if err := has.CheckChange(o); err != nil {
-			return nil, err
-		}
-	}
 	if o.ClusterName == "" {
 		return nil, usageError("the cluster has no name yet: set --cluster-name, which identifies it to other clusters")
 	}
 	if isNew {
-		if err := ins.adapt(cmd, i, c, o); err != nil {
-			return nil, err
-		}
-	} else if i.check {
-		warnings, err := c.CheckAgentChange(cmd.Context(), has, *o, i.skipVirtual)
-		if err != nil {
-			return nil, err
-		}
-		for _, warning := range warnings {
-			fmt.Fprintln(ins.err, "warning:", printable(warning))
-		}
+		return o, ins.plan(cmd, i, c, nil, o)
 	}
-	o.SetDefaults()
-	if err := c.Detect(cmd.Context(), o); err != nil || !isNew {
-		return o, err
-	}
-	return o, c.PlaceStore(cmd.Context(), o)
+	return o, ins.plan(cmd, i, c, &has, o)
 }
 
 // conditional is what a dry run says of an object.

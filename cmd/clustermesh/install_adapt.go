@@ -23,27 +23,21 @@ func (k *kubeFlags) clusterName() string {
 	return name
 }
 
-// adapt rejects an unsupported platform, and fits the options of a new
-// installation to the cluster. It reports on stderr, since stdout may be YAML.
-func (ins installer) adapt(cmd *cobra.Command, i *installFlags, c *install.Cluster, o *install.Options) (err error) {
-	var warnings []string
-	if i.check {
-		if warnings, err = c.CheckPlatform(cmd.Context(), *o, i.skipVirtual); err != nil {
-			return err
-		}
-	}
-	found, err := c.Adapt(cmd.Context(), o, cmd.Flags().Changed("route-by-address"))
-	if err != nil {
-		return err
-	}
-	if o.ClusterName != i.kube.context && !cmd.Flags().Changed("cluster-name") {
+// plan checks the platform, and completes the options. has is nil for a new
+// installation. It reports on stderr, since stdout may be YAML.
+func (ins installer) plan(cmd *cobra.Command, i *installFlags, c *install.Cluster, has, o *install.Options) error {
+	given := cmd.Flags().Changed
+	found, err := c.Plan(cmd.Context(), has, o, install.Planning{
+		SkipChecks: !i.check, SkipVirtual: i.skipVirtual, KeepRouting: given("route-by-address"),
+	})
+	if has == nil && err == nil && o.ClusterName != i.kube.context && !given("cluster-name") {
 		found.Detected = slices.Insert(found.Detected, 0, "cluster name: "+o.ClusterName)
 	}
 	for _, line := range found.Detected {
 		fmt.Fprintln(ins.err, printable(line))
 	}
-	for _, warning := range slices.Concat(warnings, found.Warnings) {
+	for _, warning := range found.Warnings {
 		fmt.Fprintln(ins.err, "warning:", printable(warning))
 	}
-	return nil
+	return err
 }

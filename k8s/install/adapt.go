@@ -53,6 +53,9 @@ func (c *Cluster) Adapt(ctx context.Context, o *Options, keepRouting bool) (f Fi
 		return f, err
 	}
 	f.Warnings = append(f.Warnings, c.detector.bypassWarnings(ctx, s)...)
+	if o.Release != "" { // The chart has rendered etcd's objects from the values.
+		return f, nil
+	}
 	return f, c.adaptStore(ctx, s, o, &f)
 }
 

@@ -66,10 +66,10 @@ func placeholderValues() (values, []replacement) {
 			"$1{{- with int .Values.metrics.port }}\n${1}ports:\n${2}- containerPort: {{ . }}\n${3}hostPort: " +
 				"{{ . }}\n${3}name: " + MetricsPortName + "\n${3}protocol: TCP\n$1{{- end }}\n"},
 		replacePart("x-metricsListen-x", `with int .Values.metrics.port }}:{{ . }}{{ end`),
-		replaceWhole("x-cniBinDir-x", ".Values.cni.binDir"), replaceWhole("x-cniConfDir-x", ".Values.cni.confDir"),
-		replacePart("x-cniBinDir-x", ".Values.cni.binDir"), replacePart("x-cniConfDir-x", ".Values.cni.confDir"),
-		replacePart("x-cniBinKind-x", cniKindAction(".Values.cni.binDir", DefaultCNIBinDir)),
-		replacePart("x-cniConfKind-x", cniKindAction(".Values.cni.confDir", DefaultCNIConfDir)),
+		replaceWhole("x-cniBinDir-x", cniBinDirAction), replaceWhole("x-cniConfDir-x", cniConfDirAction),
+		replacePart("x-cniBinDir-x", cniBinDirAction), replacePart("x-cniConfDir-x", cniConfDirAction),
+		replacePart("x-cniBinKind-x", cniKindAction(cniBinDirAction, DefaultCNIBinDir)),
+		replacePart("x-cniConfKind-x", cniKindAction(cniConfDirAction, DefaultCNIConfDir)),
 		{regexp.MustCompile(`- x-storeNode-x`), "- {{ $$node | quote }}"}, replacePart("x-storeIndex-x", "$$i"),
 		{regexp.MustCompile(`(?m)^( *)- name: KUBERNETES_SERVICE_HOST\n( *)value: x-apiHost-x\n` +
 			` *- name: KUBERNETES_SERVICE_PORT\n *value: x-apiPort-x\n`),
@@ -86,16 +86,15 @@ func placeholderValues() (values, []replacement) {
 		replacePart("x-clusterName-x", clusterName),
 		replacePart("x-clusterID-x", "int .Values.clusterID"), replacePart("x-namespace-x", ".Release.Namespace"),
 		replacePart("x-mode-x", ".Values.mode"), replacePart("x-chained-x", `eq .Values.mode "`+ModeChained+`"`),
-		// "required" accepts an empty list.
 		replacePart("x-podCIDRs-x", `default list .Values.podCIDRs | toJson`),
-		replacePart("x-serviceCIDRs-x", `required "serviceCIDRs is required: set it to the cluster's Service CIDRs" `+
-			`(default nil .Values.serviceCIDRs) | toJson`),
+		replacePart("x-serviceCIDRs-x", `default list .Values.serviceCIDRs | toJson`),
 		replacePart("77777Gi", ".Values.etcd.storageSize"), replacePart("77777", "int .Values.etcd.members"),
 		replacePart("x-initialCluster-x", `include "causeway.initialCluster" .`),
 		replacePart("x-storeEndpoints-x", `include "causeway.storeEndpoints" .`),
 		dnsReplacement(),
 		replacePart("x-storeToken-x", "default .Release.Name .Values.etcd.token"),
-	}, controllerReplacements(), flowReplacements(), nodeAPIReplacements(), credentialsReplacements(), settings)
+	}, controllerReplacements(), flowReplacements(), nodeAPIReplacements(), credentialsReplacements(), settings,
+		setupReplacements())
 }
 
 type replacement struct {
@@ -134,7 +133,7 @@ func Chart() (map[string][]byte, error) {
 		"Chart.yaml": []byte(chartHead), "values.yaml": defaults, "values.schema.json": schema,
 		"templates/NOTES.txt": []byte(chartNotes),
 		"templates/_helpers.tpl": []byte(chartHelpers(config) + checkHelper() + workloadHelpers() +
-			setupHelpers + gatewayHelpers + flowHelpers()),
+			setupHelpers + valuesHelper + gatewayHelpers + flowHelpers()),
 	}
 	addDashboards(files)
 	for name, text := range monitoring() {
@@ -187,6 +186,12 @@ func template(e entry, condition string, replacements []replacement) (name strin
 	return name, text, nil
 }
 
+// The CNI directories in effect.
+const (
+	cniBinDirAction  = `(include "causeway.cniBinDir" . | default "` + DefaultCNIBinDir + `")`
+	cniConfDirAction = `(.Values.cni.confDir | default "` + DefaultCNIConfDir + `")`
+)
+
 // cniKindAction is [Options.cniKind] as an action.
 func cniKindAction(value, usual string) string {
 	return fmt.Sprintf(`ternary %q %q (or (eq .Values.mode %q) (ne %s %q))`,
@@ -221,25 +226,29 @@ kubeVersion: ">=` + minimumVersion + `-0"
 const chartValues = `# Generated from k8s/install by go generate. Change it there.
 # See docs/use/install-kubernetes.md for details.
 
-# Cluster name in the mesh (required), and ID from 1 to 255; 0 picks a free ID.
+# Values marked "fixed" cannot be changed after the first installation. Those marked "detected" are
+# found in the cluster at that time, unless you set them.
+
+# Cluster name in the mesh. Required, and fixed.
 clusterName: ""
+# Cluster ID, from 1 to 255; 0 picks a free one.
 clusterID: 0
 
 # Image for agents, etcd and the controller.
 image: ` + DefaultImage + `
 
-# cni: Causeway is the CNI plugin. chained: it runs after the cluster's existing plugin.
+# cni: Causeway is the CNI plugin. chained: it runs after the cluster's existing plugin. Fixed.
 mode: ` + ModeCNI + `
 
-# Set it in chained mode if the plugin ignores the Nodes' spec.podCIDRs: AWS VPC CNI, Azure CNI,
-# Calico IPAM and Cilium. podCIDRs is then optional. It cannot be changed later.
-routeByAddress: false
+# true in chained mode if the plugin ignores the Nodes' spec.podCIDRs: AWS VPC CNI, Azure CNI,
+# Calico IPAM and Cilium. Detected, and fixed.
+routeByAddress: ""
 
-# Required: kube-controller-manager's --cluster-cidr and kube-apiserver's --service-cluster-ip-range.
+# kube-controller-manager's --cluster-cidr and kube-apiserver's --service-cluster-ip-range. Detected.
 podCIDRs: []
 serviceCIDRs: []
 
-# Direct address of the API server. Required without kube-proxy.
+# Direct address of the API server. Required without kube-proxy, also by the setup Job.
 apiServer:
   host: ""
   port: "6443"
@@ -258,8 +267,8 @@ masquerade: {}
 # Default: most of 100.64.0.0/10, and fdca:5e00::/24.
 aliases: []
 
-# UDP port for VXLAN; 0 means 4789. Clusters may use different ports. Change it if the cluster's
-# CNI plugin uses that port, as Calico's VXLAN mode does.
+# UDP port for VXLAN. Detected: 4789, or 4799 if the cluster's CNI plugin uses that. Clusters may
+# use different ports.
 vxlanPort: 0
 
 # Agent log level: debug, info, warn or error.
@@ -274,10 +283,11 @@ metrics:
   # Labels by which a Prometheus selects those objects, such as {release: kube-prometheus-stack}.
   labels: {}
 
-# The container runtime's directories for CNI plugins and network configurations.
+# The container runtime's directories for CNI plugins and network configurations. The defaults are
+# ` + DefaultCNIBinDir + ` (on GKE ` + gkeBinDir + `) and ` + DefaultCNIConfDir + `.
 cni:
-  binDir: ` + DefaultCNIBinDir + `
-  confDir: ` + DefaultCNIConfDir + `
+  binDir: ""
+  confDir: ""
 
 etcd:
   # 1, 3 or 5, each on another node.

@@ -6,7 +6,6 @@ import (
 	"slices"
 
 	rbacv1 "k8s.io/api/rbac/v1"
-	"k8s.io/apimachinery/pkg/apis/meta/v1/unstructured"
 	"k8s.io/apimachinery/pkg/runtime"
 	utilruntime "k8s.io/apimachinery/pkg/util/runtime"
 
@@ -24,6 +23,13 @@ const (
 )
 
 const setupValues = `
+# A Job checks the values before each install, upgrade and rollback, as the CLI checks its flags.
+setup:
+  # false skips the preflight checks, as --check=false does. Fixed values stay fixed.
+  check: true
+  # Accepts Fargate and virtual kubelet nodes, whose pods stay outside the mesh.
+  skipVirtualNodes: false
+
 # A Job generates the CA in the Secret ` + AuthorityName + `, unless that exists. Set false if another
 # tool, such as External Secrets, creates the Secret later; pods then wait for it.
 authority:
@@ -58,17 +64,23 @@ func (v values) hookParts() []chartPart {
 		binding.Subjects[0].Name = setupName
 		return hook(setupEvents, 0, v.controllerClusterRole(name, rules), binding)
 	}
+	repairs, clusterRepairs := repairRules()
 	namespace := v.namespaceObject()
 	namespace.Annotations = retainAnnotations()
 	return []chartPart{
 		{`dig "createNamespace" false .Values.AsMap`, []runtime.Object{namespace}},
 		{"", slices.Concat(
-			hook(setupEvents, 0, v.serviceAccount(setupName, setupComponent)),
-			grant(setupName, definitions(names, "get", "create", "patch"), class("get", "list", "watch", "delete"),
-				// Whether Cilium runs, and so owns its CRDs.
-				rule("apps", []string{"daemonsets"}, "list")),
-			hook(setupEvents, 1, v.setupJob()),
+			hook(setupEvents, 0, v.serviceAccount(setupName, setupComponent), v.setupValuesObject()),
+			grant(setupName, slices.Concat([]rbacv1.PolicyRule{
+				definitions(names, "get", "create", "patch"), class("get", "list", "watch", "delete"),
+			}, inspectionRules(), surveyRules(), clusterRepairs)...),
+			hook(setupEvents, 0, v.grant(setupName+"-release", setupName, append(releaseRules(), repairs...)...)...),
+			showLog(hook(setupEvents, 1, v.setupJob())),
 		)},
+		{`eq .Values.mode "` + ModeChained + `"`, grant(setupName+"-plugins", pluginRules()...)},
+		// Before Kubernetes 1.33, a dry run reveals the Service CIDRs.
+		{`and (not .Values.serviceCIDRs) (semverCompare "<1.33.0-0" .Capabilities.KubeVersion.Version)`,
+			hook(setupEvents, 0, v.grant(setupName+"-probe", setupName, rule("", []string{"services"}, "create"))...)},
 		// RBAC cannot restrict "create" to one name. Without update, patch and delete,
 		// the Job cannot replace a CA.
 		{generatesAuthority, hook(setupEvents, 0, v.grant(setupName, setupName,
@@ -90,20 +102,6 @@ func (v values) hookParts() []chartPart {
 		// apply would run at once.
 		{`and (` + routesEnabled + `) (.Capabilities.APIVersions.Has "batch/v1/Job")`, v.cleanupHook()},
 	}
-}
-
-func (v values) setupJob() runtime.Object {
-	pod := v.unprivilegedPod("setup", []string{
-		"prepare-cluster", "--namespace=" + v.namespace, "--cluster-name=" + v.clusterName, "x-setupArgs-x",
-	})
-	pod.ServiceAccountName = setupName
-	job := v.job(setupName, setupComponent, pod)
-	// After kubectl apply, a Job that expired would be drift, and nothing would repeat
-	// one that timed out while it waited for nodes or the image.
-	unstructured.RemoveNestedField(job.Object, "spec", "ttlSecondsAfterFinished")
-	unstructured.RemoveNestedField(job.Object, "spec", "activeDeadlineSeconds")
-	job.Object["spec"].(map[string]any)["backoffLimit"] = int64(4)
-	return job.Unstructured
 }
 
 // nameAfterSpec appends a hash of the rendered spec to the setup Job's name. A

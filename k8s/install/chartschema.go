@@ -26,7 +26,8 @@ func valuesSchema(valuesYAML []byte) ([]byte, error) {
 	if err := yaml.UnmarshalStrict(valuesYAML, &defaults); err != nil {
 		return nil, fmt.Errorf("chart: values.yaml: %w", err)
 	}
-	defaults["global"] = nil // Helm passes it to a subchart.
+	// A subchart gets the parent's global values, and the value of its condition.
+	defaults["global"], defaults["enabled"] = nil, nil
 	schema, err := schemaOfDefault("", defaults)
 	if err != nil {
 		return nil, err
@@ -103,8 +104,10 @@ func valueSchemas() map[string]jsonSchema {
 		"logLevel":       oneOf("debug", "info", "warn", "error"),
 		"metrics.port":   port,
 		"metrics.labels": texts,
-		"cni.binDir":     {"type": "string", "pattern": dirPath().String()},
-		"cni.confDir":    {"type": "string", "pattern": dirPath().String()},
+		"cni.binDir":     optional(strings.Trim(dirPath().String(), "^$")),
+		"cni.confDir":    optional(strings.Trim(dirPath().String(), "^$")),
+		"routeByAddress": oneOf("", true, false),
+		"enabled":        {"type": "boolean"},
 		"etcd.members":   oneOf(1, 3, 5),
 		"etcd.nodes": {
 			"type": []string{"array", "null"}, "uniqueItems": true,

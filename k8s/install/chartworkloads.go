@@ -122,8 +122,6 @@ func checkHelper() string {
 {{- with and $port (get $users (toString $port)) }}{{ fail (printf "%s and %s are both port %d: change one of them" . $name $port) }}{{ end -}}
 {{- $_ := set $users (toString $port) $name -}}
 {{- end -}}
-{{- if not (or .Values.podCIDRs ` + valueAt("routeByAddress") +
-		`) }}{{ fail "podCIDRs is required: set it to the cluster's pod CIDRs, or set routeByAddress" }}{{ end -}}
 {{- if and ` + valueAt("routeByAddress") + ` (ne .Values.mode "` + ModeChained +
 		`") }}{{ fail "routeByAddress requires mode chained" }}{{ end -}}
 {{- if and .Values.etcd.nodes (ne (len (default list .Values.etcd.nodes)) (int .Values.etcd.members)) }}{{ fail "etcd.nodes must list one node for each of etcd.members" }}{{ end -}}

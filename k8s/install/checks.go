@@ -24,26 +24,45 @@ const defaultClass = "storageclass.kubernetes.io/is-default-class"
 type preflight struct {
 	api      *apiClient
 	detector detector
+	// installed returns the installed options, or ErrNotInstalled.
+	installed func(ctx context.Context, namespace string) (*Options, error)
+}
+
+// of returns the checks for known installed options, which are nil if there are none.
+func (pf preflight) of(has *Options) preflight {
+	pf.installed = func(context.Context, string) (*Options, error) {
+		if has == nil {
+			return nil, ErrNotInstalled
+		}
+		return has, nil
+	}
+	return pf
 }
 
 // CheckCluster runs preflight checks for the options and returns all failures
 // together.
 func (c *Cluster) CheckCluster(ctx context.Context, o Options) error {
-	server, err := c.api.version(ctx)
+	return c.preflight.checkCluster(ctx, o)
+}
+
+func (pf preflight) checkCluster(ctx context.Context, o Options) error {
+	server, err := pf.api.version(ctx)
 	if err != nil {
-		return fmt.Errorf("the API server %s: %w", c.api.host, err)
+		return fmt.Errorf("the API server %s: %w", pf.api.host, err)
 	}
 	if v, err := version.ParseGeneric(server); err != nil || v.LessThan(version.MustParseGeneric(minimumVersion)) {
 		return fmt.Errorf("the API server %s has version %s: at least %s is required",
-			c.api.host, server, minimumVersion)
+			pf.api.host, server, minimumVersion)
 	}
-	pf := c.preflight
 	return errors.Join(pf.checkPermissions(ctx, o), pf.checkNetwork(ctx, o), pf.checkAddresses(ctx, o),
 		pf.checkCilium(ctx, o), pf.checkPorts(ctx, o), pf.checkStore(ctx, o))
 }
 
 // checkPermissions checks that the user may create each kind of object.
 func (pf preflight) checkPermissions(ctx context.Context, o Options) error {
+	if o.Release != "" { // Helm creates the objects, as another user.
+		return nil
+	}
 	objects, err := Objects(o)
 	if err != nil {
 		return err
@@ -105,7 +124,7 @@ func (pf preflight) checkAddresses(ctx context.Context, o Options) error {
 // checkStore checks that a new etcd cluster can be scheduled. An existing one
 // is exempt, because it keeps running when nodes or StorageClasses are removed.
 func (pf preflight) checkStore(ctx context.Context, o Options) error {
-	has, err := pf.api.installed(ctx, o.Namespace)
+	has, err := pf.installed(ctx, o.Namespace)
 	if err == nil {
 		return pf.checkStoreChange(ctx, *has, o)
 	}

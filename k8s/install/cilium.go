@@ -23,6 +23,7 @@ func (f NodeFiles) alongsideCilium() bool {
 
 const (
 	ciliumConfigName = "cilium-config"
+	ciliumPeersName  = "cilium-clustermesh"
 	// gkeCiliumName is the DaemonSet of GKE Dataplane V2.
 	gkeCiliumName = "anetd"
 )
@@ -136,7 +137,7 @@ func (det detector) ciliumMesh(ctx context.Context, a *ciliumAgents) (string, er
 			det.api.host, a.Namespace, cilium.MeshService, err)
 	}
 	// It has an entry for each remote cluster, also with an external etcd.
-	const peers = "cilium-clustermesh"
+	const peers = ciliumPeersName
 	if secret, err := getObject[corev1.Secret](ctx, det.api, a.Namespace, peers); err == nil && len(secret.Data) > 0 {
 		return "Secret " + peers, nil
 	} else if err != nil && !unreadable(err) {

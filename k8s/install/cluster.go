@@ -34,7 +34,7 @@ func Open(cfg *rest.Config) (*Cluster, error) {
 	api := &apiClient{host: cfg.Host, core: core, dynamic: d}
 	det := detector{api}
 	return &Cluster{
-		api: api, detector: det, preflight: preflight{api, det}, crds: crdManager{api, det},
+		api: api, detector: det, preflight: preflight{api, det, api.installed}, crds: crdManager{api, det},
 		rollouts: rolloutWaiter{api},
 	}, nil
 }

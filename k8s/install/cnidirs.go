@@ -11,6 +11,8 @@ import (
 	"k8s.io/apimachinery/pkg/util/version"
 )
 
+const gkeBinDir = "/home/kubernetes/bin"
+
 // cniDirs holds a container runtime's CNI directories. Empty means the default.
 type cniDirs struct{ bin, conf string }
 
@@ -45,7 +47,7 @@ func cniDirsOf(n *corev1.Node) cniDirs {
 	kubelet := n.Status.NodeInfo.KubeletVersion
 	switch {
 	case n.Labels["cloud.google.com/gke-nodepool"] != "":
-		return cniDirs{bin: "/home/kubernetes/bin"}
+		return cniDirs{bin: gkeBinDir}
 	case strings.Contains(kubelet, "+k3s") && n.Annotations["flannel.alpha.coreos.com/backend-type"] != "":
 		// With its embedded Flannel, k3s points containerd at these directories.
 		return cniDirs{bin: k3sBinDir(kubelet), conf: "/var/lib/rancher/k3s/agent/etc/cni/net.d"}

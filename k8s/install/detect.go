@@ -25,13 +25,8 @@ type detector struct{ api *apiClient }
 // Detect fills in unset CIDRs and the API server address from the cluster.
 // Options that cannot be detected stay empty, and Check names the flags to pass.
 func (c *Cluster) Detect(ctx context.Context, o *Options) error {
-	if err := c.detector.detectServiceCIDRs(ctx, o); err != nil {
+	if err := c.detector.detectCIDRs(ctx, o); err != nil {
 		return err
-	}
-	if len(o.PodCIDRs) == 0 && !o.RouteByAddress {
-		if err := c.detector.readKubeadmConfig(ctx, o); err != nil {
-			return err
-		}
 	}
 	if o.APIServer == "" && o.Mode == ModeCNI {
 		server, err := apiServer(c.api.host)
@@ -44,6 +39,13 @@ func (c *Cluster) Detect(ctx context.Context, o *Options) error {
 		o.APIServer = server
 	}
 	return c.detector.detectCNIDirs(ctx, o)
+}
+
+func (det detector) detectCIDRs(ctx context.Context, o *Options) error {
+	if err := det.detectServiceCIDRs(ctx, o); err != nil || len(o.PodCIDRs) > 0 || o.RouteByAddress {
+		return err
+	}
+	return det.readKubeadmConfig(ctx, o)
 }
 
 // errLoopback means that the kubeconfig has a loopback address, which nodes

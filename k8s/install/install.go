@@ -17,6 +17,9 @@ import (
 // ErrNotInstalled means that the namespace has no installation.
 var ErrNotInstalled = errors.New("causeway is not installed")
 
+// ErrHelmRelease accompanies ErrNotInstalled if Helm manages the installation.
+var ErrHelmRelease = errors.New("by Helm")
+
 // Settings controls how Install applies objects.
 type Settings struct {
 	// ForceConflicts takes ownership of fields set by other field managers.
@@ -41,9 +44,7 @@ func (c *apiClient) installed(ctx context.Context, namespace string) (*Options, 
 	switch {
 	case apierrors.IsNotFound(err):
 		if release := c.helmRelease(ctx, namespace); release != "" {
-			return nil, fmt.Errorf("%w by this command in the namespace %s of %s, but by Helm: "+
-				"use helm upgrade or helm uninstall for its release %s",
-				ErrNotInstalled, namespace, c.host, release)
+			return nil, c.managedByHelm(namespace, release)
 		}
 		return nil, fmt.Errorf("%w in the namespace %s of %s", ErrNotInstalled, namespace, c.host)
 	case err != nil:
@@ -54,7 +55,23 @@ func (c *apiClient) installed(ctx context.Context, namespace string) (*Options, 
 		return nil, fmt.Errorf("ConfigMap %s/%s has no options that this version can read: %w",
 			namespace, OptionsName, err)
 	}
+	if o.Release == "" {
+		return o, nil
+	}
+	// After helm uninstall, the CLI can reinstall or purge what remains.
+	if agents, err := findObject[appsv1.DaemonSet](ctx, c, namespace, AgentName); err != nil {
+		return nil, err
+	} else if agents != nil {
+		return nil, c.managedByHelm(namespace, o.Release)
+	}
+	o.Release = ""
 	return o, nil
+}
+
+func (c *apiClient) managedByHelm(namespace, release string) error {
+	return fmt.Errorf("%w by this command in the namespace %s of %s, but %w: "+
+		"use helm upgrade or helm uninstall for its release %s",
+		ErrNotInstalled, namespace, c.host, ErrHelmRelease, release)
 }
 
 // helmRelease returns the Helm release that owns a namespace's agents, or "" if
@@ -70,23 +87,16 @@ func (c *apiClient) helmRelease(ctx context.Context, namespace string) string {
 // Install creates or updates objects to match the options. It is idempotent. It
 // does not wait for pods; see Wait.
 func (c *Cluster) Install(ctx context.Context, o Options, s Settings) error {
-	if err := o.Check(); err != nil {
-		return err
-	}
-	if err := c.preflight.checkMonitoring(ctx, o); err != nil {
-		return err
-	}
-	moved := -1
 	has, err := c.Installed(ctx, o.Namespace)
-	switch {
-	case errors.Is(err, ErrNotInstalled):
-	case err != nil:
+	if err != nil && !errors.Is(err, ErrNotInstalled) {
 		return err
-	default:
-		if err := has.CheckChange(&o); err != nil {
-			return err
-		}
-		moved, _ = has.movedMember(&o) // checked above
+	}
+	if err := c.admit(ctx, has, o); err != nil {
+		return err
+	}
+	moved, err := movedVolume(has, o)
+	if err != nil {
+		return err
 	}
 	objects, err := Objects(o)
 	if err != nil {
@@ -112,11 +122,13 @@ func (c *Cluster) Install(ctx context.Context, o Options, s Settings) error {
 	// the objects that use it.
 	first, rest := slices.Concat(all[:2], types), all[2:]
 	// A moving member's volume is recreated, so do not try to update it.
-	moves := func(e entry) bool { return e.GetKind() == "PersistentVolume" && e.GetName() == memberName(moved) }
-	all, volume := slices.DeleteFunc(slices.Concat(first, rest), moves), slices.IndexFunc(rest, moves)
+	all = slices.DeleteFunc(slices.Concat(first, rest), func(e entry) bool {
+		return moved != nil && e.String() == moved.String()
+	})
 	if s.DryRun {
-		if volume >= 0 {
-			s.Report(Step{Object: rest[volume].String(), Did: Configured, Text: "recreated on " + o.StoreNodes[moved]})
+		if moved != nil {
+			i, _ := has.movedMember(&o) // admit has checked it.
+			s.Report(Step{Object: moved.String(), Did: Configured, Text: "recreated on " + o.StoreNodes[i]})
 		}
 		if err := c.api.apply(ctx, all, s.ForceConflicts, true, s.Report); err != nil {
 			return err
@@ -132,10 +144,8 @@ func (c *Cluster) Install(ctx context.Context, o Options, s Settings) error {
 	if err := c.removeDisabled(ctx, has, o, s); err != nil {
 		return err
 	}
-	if volume >= 0 {
-		if err := c.evictMember(ctx, o.Namespace, rest[volume], s.Report); err != nil {
-			return err
-		}
+	if err := c.repair(ctx, has, o, s.Report); err != nil {
+		return err
 	}
 	if err := c.api.apply(ctx, first, s.ForceConflicts, false, s.Report); err != nil {
 		return err

@@ -10,6 +10,7 @@ import (
 	corev1 "k8s.io/api/core/v1"
 	apierrors "k8s.io/apimachinery/pkg/api/errors"
 	metav1 "k8s.io/apimachinery/pkg/apis/meta/v1"
+	"k8s.io/apimachinery/pkg/apis/meta/v1/unstructured"
 )
 
 // networks maps DaemonSet names to the CNI plugins that they reveal, even
@@ -33,7 +34,8 @@ func (pf preflight) checkNetwork(ctx context.Context, o Options) error {
 	ours := false
 	for _, d := range all {
 		if d.Namespace == o.Namespace {
-			ours = ours || d.Name == AgentName // Helm may have installed it
+			// Helm may have installed it. But kubectl creates a new release's with its Job.
+			ours = ours || d.Name == AgentName && o.Release == ""
 			continue
 		}
 		if name, ok := networks[d.Name]; ok {
@@ -41,7 +43,7 @@ func (pf preflight) checkNetwork(ctx context.Context, o Options) error {
 				name, d.Namespace, d.Name))
 		}
 	}
-	if _, err := pf.api.installed(ctx, o.Namespace); ours || err == nil {
+	if _, err := pf.installed(ctx, o.Namespace); ours || err == nil {
 		return nil
 	} else if !errors.Is(err, ErrNotInstalled) {
 		return err
@@ -62,6 +64,16 @@ func (pf preflight) checkUnused(ctx context.Context) error {
 	if err != nil {
 		return err
 	}
+	// The Peering CRD outlives a deleted namespace and a Helm release. Pods and
+	// nodes that got their network after its creation got it from Causeway.
+	crd := peeringCRD()
+	var since time.Time
+	if has, err := pf.api.resource(crd).Get(ctx, crd.GetName(), metav1.GetOptions{}); err == nil {
+		since = has.GetCreationTimestamp().Time
+	} else if !unreadable(err) {
+		return pf.api.explain(crd, err)
+	}
+	ours := func(at *metav1.Time) bool { return !since.IsZero() && at != nil && at.After(since) }
 	const some = 500 // enough to find one
 	pods, err := listObjects[corev1.Pod](ctx, pf.api, metav1.NamespaceAll, metav1.ListOptions{
 		FieldSelector: "status.phase=Running", Limit: some,
@@ -70,7 +82,8 @@ func (pf preflight) checkUnused(ctx context.Context) error {
 		return fmt.Errorf("the API server %s: list Pods to detect another CNI plugin: %w", pf.api.host, err)
 	}
 	for _, p := range pods {
-		if !p.Spec.HostNetwork && p.Status.PodIP != "" && former.Before(p.CreationTimestamp.Time) {
+		if !p.Spec.HostNetwork && p.Status.PodIP != "" && former.Before(p.CreationTimestamp.Time) &&
+			!ours(networkedAt(&p)) {
 			return anotherNetwork(fmt.Sprintf("this cluster already has a pod network (%s/%s has the address %s)",
 				p.Namespace, p.Name, p.Status.PodIP))
 		}
@@ -84,12 +97,25 @@ func (pf preflight) checkUnused(ctx context.Context) error {
 	}
 	for _, n := range nodes {
 		for _, condition := range n.Status.Conditions {
-			if condition.Type == corev1.NodeReady && condition.Status == corev1.ConditionTrue {
+			if condition.Type == corev1.NodeReady && condition.Status == corev1.ConditionTrue &&
+				!ours(&condition.LastTransitionTime) {
 				return anotherNetwork(fmt.Sprintf("node %s is ready, so it already has a CNI configuration", n.Name))
 			}
 		}
 	}
 	return nil
+}
+
+func peeringCRD() entry { return entry{peeringDefinition().(*unstructured.Unstructured)} }
+
+// networkedAt returns when a pod got its network, or nil if that is not known.
+func networkedAt(p *corev1.Pod) *metav1.Time {
+	for _, condition := range p.Status.Conditions {
+		if condition.Type == corev1.PodReadyToStartContainers { // since Kubernetes 1.29
+			return &condition.LastTransitionTime
+		}
+	}
+	return p.Status.StartTime
 }
 
 // annotationPurged on the kube-system Namespace records when a ModeCNI

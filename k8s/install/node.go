@@ -80,6 +80,8 @@ func (v values) agent() *appsv1.DaemonSet {
 		},
 	}
 	mounts := []corev1.VolumeMount{{Name: "config", MountPath: configDir, ReadOnly: true}}
+	volumes = append(volumes, configMapVolume(optionsVolume, OptionsName))
+	mounts = append(mounts, corev1.VolumeMount{Name: optionsVolume, MountPath: optionsDir, ReadOnly: true})
 	initMounts := []corev1.VolumeMount{{Name: "state", MountPath: stateDir}}
 	if v.credentials.shared {
 		secret := corev1.SecretVolumeSource{SecretName: AuthorityName, DefaultMode: &authorityMode}
@@ -155,7 +157,8 @@ func (v values) agent() *appsv1.DaemonSet {
 						Args: []string{
 							"agent", "--config=" + configDir + "/agent.yaml", "--cni-conf-dir=" + v.cniConfDir,
 						},
-						Env: append(v.apiEnv(), fieldEnv("NODE_NAME", "spec.nodeName")), Ports: v.metricsPorts(),
+						Env:   append(v.apiEnv(), fieldEnv("NODE_NAME", "spec.nodeName"), detectedEnv),
+						Ports: v.metricsPorts(),
 						// An agent that waits for etcd, as in a new cluster, counts as
 						// alive.
 						StartupProbe: &corev1.Probe{

@@ -17,7 +17,6 @@ import (
 	metav1 "k8s.io/apimachinery/pkg/apis/meta/v1"
 	"k8s.io/apimachinery/pkg/runtime"
 	"k8s.io/apimachinery/pkg/util/intstr"
-	"sigs.k8s.io/yaml"
 
 	"causeway/k8s/relay"
 )
@@ -185,14 +184,11 @@ func list(texts []string) string {
 // Objects returns an installation's objects in creation order, except for the CA
 // Secret. The options must have passed Check.
 func Objects(o Options) ([]runtime.Object, error) {
-	stored, err := yaml.Marshal(o)
+	options, err := o.optionsObject()
 	if err != nil {
-		return nil, fmt.Errorf("install: options: %w", err)
+		return nil, err
 	}
 	v := o.values()
-	options := &corev1.ConfigMap{
-		ObjectMeta: v.meta(OptionsName, ""), Data: map[string]string{optionsKey: string(stored)},
-	}
 	all := append([]runtime.Object{v.namespaceObject(), options}, v.objects()...)
 	for i, node := range o.StoreNodes {
 		all = append(all, v.storeVolume(strconv.Itoa(i), node))

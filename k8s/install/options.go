@@ -139,6 +139,8 @@ type Options struct {
 	// StoreToken is the etcd cluster token, unique to this installation. The
 	// first install generates it.
 	StoreToken string `json:"storeToken"`
+	// Release names the Helm release that manages the installation, if one does.
+	Release string `json:"helmRelease,omitempty"`
 }
 
 // SetDefaults applies defaults to unset options.
@@ -285,7 +287,7 @@ func (o *Options) Check() error {
 			return fmt.Errorf("%s %q: want the path of a directory on nodes, such as %s", d[0], d[1], DefaultCNIBinDir)
 		}
 	}
-	if !tokenText().MatchString(o.StoreToken) {
+	if !tokenText().MatchString(o.StoreToken) && o.Release == "" { // A release's default token is its name.
 		return fmt.Errorf("the etcd token %q is not 8 to 64 letters, digits and hyphens", o.StoreToken)
 	}
 	return nil

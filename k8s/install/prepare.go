@@ -10,6 +10,8 @@ import (
 	apierrors "k8s.io/apimachinery/pkg/api/errors"
 	metav1 "k8s.io/apimachinery/pkg/apis/meta/v1"
 	"k8s.io/apimachinery/pkg/apis/meta/v1/unstructured"
+
+	"causeway/internal/helmvalues"
 )
 
 // Preparation configures [Cluster.Prepare].
@@ -18,11 +20,49 @@ type Preparation struct {
 	// Authority generates the CA if its Secret does not exist.
 	Authority bool
 	Gateway   bool
+	// Release and Values are a Helm release's name and its values, in YAML or JSON.
+	// Without them, nothing is checked, repaired or detected.
+	Release, Values string
 }
 
-// Prepare creates what a chart cannot render: the CA, which is random, and the
-// CRDs that other software may own. It is idempotent, and may run concurrently.
+// Prepare does for a Helm release what Install does besides applying objects.
+// It checks the values, repairs the installation, and creates what a chart cannot
+// render: the detected settings, the CA, which is random, and the CRDs that other
+// software may own. It is idempotent, and may run concurrently.
 func (c *Cluster) Prepare(ctx context.Context, p Preparation, report func(Step)) error {
+	if p.Values == "" {
+		return c.createUnrendered(ctx, p, report)
+	}
+	err := c.prepareRelease(ctx, p, func(s Step) {
+		s.Object, s.Text = helmvalues.Reword(s.Object), helmvalues.Reword(s.Text)
+		report(s)
+	})
+	if err != nil {
+		return helmError{err}
+	}
+	return nil
+}
+
+func (c *Cluster) prepareRelease(ctx context.Context, p Preparation, report func(Step)) error {
+	s, err := c.checkRelease(ctx, p, report)
+	if err != nil && !isTransient(err) {
+		return fmt.Errorf("%w: %w", ErrRejected, err)
+	} else if err != nil {
+		return err
+	}
+	if err := c.createUnrendered(ctx, p, report); err != nil {
+		return err
+	}
+	if err := c.repair(ctx, s.has, s.wanted, report); err != nil {
+		return err
+	}
+	if err := c.record(ctx, s.wanted, s.detected, report); err != nil {
+		return err
+	}
+	return c.deleteFinishedJobs(ctx, p.Namespace, report)
+}
+
+func (c *Cluster) createUnrendered(ctx context.Context, p Preparation, report func(Step)) error {
 	if p.Authority {
 		if err := c.generateAuthority(ctx, p, report); err != nil {
 			return err

@@ -37,7 +37,11 @@ func (det detector) detectServiceCIDRs(ctx context.Context, o *Options) error {
 		return err
 	}
 	if o.ServiceCIDRs = kubeadm.ServiceCIDRs; len(o.ServiceCIDRs) == 0 {
-		o.ServiceCIDRs = det.probeServiceCIDRs(ctx)
+		namespace := metav1.NamespaceDefault // The CLI has not created its own yet.
+		if o.Release != "" {
+			namespace = o.Namespace
+		}
+		o.ServiceCIDRs = det.probeServiceCIDRs(ctx, namespace)
 	}
 	return nil
 }
@@ -49,10 +53,10 @@ var validRange = sync.OnceValue(func() *regexp.Regexp {
 // probeServiceCIDRs finds the Service CIDRs of a managed cluster before Kubernetes
 // 1.33, which no object holds. The API server names them when it rejects a
 // cluster IP outside them, even in a dry run.
-func (det detector) probeServiceCIDRs(ctx context.Context) (cidrs []netip.Prefix) {
+func (det detector) probeServiceCIDRs(ctx context.Context, namespace string) (cidrs []netip.Prefix) {
 	for _, outside := range []string{"192.0.2.1", "2001:db8::1"} {
 		e, err := asEntry(&corev1.Service{
-			ObjectMeta: metav1.ObjectMeta{Namespace: metav1.NamespaceDefault, GenerateName: "causeway-"},
+			ObjectMeta: metav1.ObjectMeta{Namespace: namespace, GenerateName: "causeway-"},
 			Spec:       corev1.ServiceSpec{ClusterIP: outside, Ports: []corev1.ServicePort{{Port: 443}}},
 		})
 		if err == nil {

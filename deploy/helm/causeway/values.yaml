@@ -1,25 +1,29 @@
 # Generated from k8s/install by go generate. Change it there.
 # See docs/use/install-kubernetes.md for details.
 
-# Cluster name in the mesh (required), and ID from 1 to 255; 0 picks a free ID.
+# Values marked "fixed" cannot be changed after the first installation. Those marked "detected" are
+# found in the cluster at that time, unless you set them.
+
+# Cluster name in the mesh. Required, and fixed.
 clusterName: ""
+# Cluster ID, from 1 to 255; 0 picks a free one.
 clusterID: 0
 
 # Image for agents, etcd and the controller.
 image: causeway/clustermesh
 
-# cni: Causeway is the CNI plugin. chained: it runs after the cluster's existing plugin.
+# cni: Causeway is the CNI plugin. chained: it runs after the cluster's existing plugin. Fixed.
 mode: cni
 
-# Set it in chained mode if the plugin ignores the Nodes' spec.podCIDRs: AWS VPC CNI, Azure CNI,
-# Calico IPAM and Cilium. podCIDRs is then optional. It cannot be changed later.
-routeByAddress: false
+# true in chained mode if the plugin ignores the Nodes' spec.podCIDRs: AWS VPC CNI, Azure CNI,
+# Calico IPAM and Cilium. Detected, and fixed.
+routeByAddress: ""
 
-# Required: kube-controller-manager's --cluster-cidr and kube-apiserver's --service-cluster-ip-range.
+# kube-controller-manager's --cluster-cidr and kube-apiserver's --service-cluster-ip-range. Detected.
 podCIDRs: []
 serviceCIDRs: []
 
-# Direct address of the API server. Required without kube-proxy.
+# Direct address of the API server. Required without kube-proxy, also by the setup Job.
 apiServer:
   host: ""
   port: "6443"
@@ -38,8 +42,8 @@ masquerade: {}
 # Default: most of 100.64.0.0/10, and fdca:5e00::/24.
 aliases: []
 
-# UDP port for VXLAN; 0 means 4789. Clusters may use different ports. Change it if the cluster's
-# CNI plugin uses that port, as Calico's VXLAN mode does.
+# UDP port for VXLAN. Detected: 4789, or 4799 if the cluster's CNI plugin uses that. Clusters may
+# use different ports.
 vxlanPort: 0
 
 # Agent log level: debug, info, warn or error.
@@ -54,10 +58,11 @@ metrics:
   # Labels by which a Prometheus selects those objects, such as {release: kube-prometheus-stack}.
   labels: {}
 
-# The container runtime's directories for CNI plugins and network configurations.
+# The container runtime's directories for CNI plugins and network configurations. The defaults are
+# /opt/cni/bin (on GKE /home/kubernetes/bin) and /etc/cni/net.d.
 cni:
-  binDir: /opt/cni/bin
-  confDir: /etc/cni/net.d
+  binDir: ""
+  confDir: ""
 
 etcd:
   # 1, 3 or 5, each on another node.
@@ -74,6 +79,13 @@ etcd:
   resources: {}
   tolerations: []
   nodeSelector: {}
+
+# A Job checks the values before each install, upgrade and rollback, as the CLI checks its flags.
+setup:
+  # false skips the preflight checks, as --check=false does. Fixed values stay fixed.
+  check: true
+  # Accepts Fargate and virtual kubelet nodes, whose pods stay outside the mesh.
+  skipVirtualNodes: false
 
 # A Job generates the CA in the Secret causeway-authority, unless that exists. Set false if another
 # tool, such as External Secrets, creates the Secret later; pods then wait for it.

@@ -15,7 +15,7 @@ cluster:
   name: {{ required "clusterName is required: set it to the cluster's name in the mesh" .Values.clusterName | quote }}
   id: {{ int .Values.clusterID }}
   podCIDRs: {{ default list .Values.podCIDRs | toJson }}
-  serviceCIDRs: {{ required "serviceCIDRs is required: set it to the cluster's Service CIDRs" (default nil .Values.serviceCIDRs) | toJson }}
+  serviceCIDRs: {{ default list .Values.serviceCIDRs | toJson }}
   chained: {{ eq .Values.mode "chained" }}{{ with (dig "routeByAddress" "" $.Values.AsMap) }}
   routeByAddress: {{ toJson . }}{{ end }}{{ if or false (dig "vxlanPort" "" $.Values.AsMap) }}
 node:{{ end }}{{ with (dig "vxlanPort" "" $.Values.AsMap) }}
@@ -82,7 +82,6 @@ workloadIdentity:{{ end }}{{ with (dig "workloadIdentity" "enabled" "" $.Values.
 {{- with and $port (get $users (toString $port)) }}{{ fail (printf "%s and %s are both port %d: change one of them" . $name $port) }}{{ end -}}
 {{- $_ := set $users (toString $port) $name -}}
 {{- end -}}
-{{- if not (or .Values.podCIDRs (dig "routeByAddress" "" $.Values.AsMap)) }}{{ fail "podCIDRs is required: set it to the cluster's pod CIDRs, or set routeByAddress" }}{{ end -}}
 {{- if and (dig "routeByAddress" "" $.Values.AsMap) (ne .Values.mode "chained") }}{{ fail "routeByAddress requires mode chained" }}{{ end -}}
 {{- if and .Values.etcd.nodes (ne (len (default list .Values.etcd.nodes)) (int .Values.etcd.members)) }}{{ fail "etcd.nodes must list one node for each of etcd.members" }}{{ end -}}
 {{- if and .Values.etcd.nodes .Values.etcd.storageClass }}{{ fail "etcd.nodes and etcd.storageClass are mutually exclusive" }}{{ end -}}
@@ -94,6 +93,14 @@ workloadIdentity:{{ end }}{{ with (dig "workloadIdentity" "enabled" "" $.Values.
 {{- end -}}
 {{- define "causeway.setupArgs" -}}
 {{- if ne (dig "authority" "generate" true .Values.AsMap) false }} --authority{{ end }}{{ if (.Values.gateway).enabled }} --gateway{{ end -}}
+{{- end -}}
+{{- define "causeway.cniBinDir" -}}
+{{- .Values.cni.binDir | default (ternary "/home/kubernetes/bin" "" (contains "-gke." .Capabilities.KubeVersion.Version)) -}}
+{{- end -}}
+{{- define "causeway.values" -}}
+{{- $values := omit .Values.AsMap "global" | deepCopy -}}
+{{- $_ := set $values.cni "binDir" (include "causeway.cniBinDir" .) -}}
+{{- toJson $values -}}
 {{- end -}}
 {{- define "causeway.controllerArgs" -}}
 {{- if (.Values.gateway).enabled -}}

@@ -41,8 +41,109 @@ rules:
   - watch
   - delete
 - apiGroups:
+  - ""
+  resources:
+  - nodes
+  - pods
+  verbs:
+  - list
+- apiGroups:
   - apps
   resources:
   - daemonsets
   verbs:
   - list
+- apiGroups:
+  - storage.k8s.io
+  resources:
+  - storageclasses
+  verbs:
+  - list
+- apiGroups:
+  - ""
+  resourceNames:
+  - kube-system
+  resources:
+  - namespaces
+  verbs:
+  - get
+- apiGroups:
+  - ""
+  resourceNames:
+  - causeway-etcd-0
+  - causeway-etcd-1
+  - causeway-etcd-2
+  - causeway-etcd-3
+  - causeway-etcd-4
+  resources:
+  - persistentvolumes
+  verbs:
+  - get
+- apiGroups:
+  - networking.k8s.io
+  resourceNames:
+  - kubernetes
+  resources:
+  - servicecidrs
+  verbs:
+  - get
+- apiGroups:
+  - apiextensions.k8s.io
+  resourceNames:
+  - peerings.causeway.io
+  resources:
+  - customresourcedefinitions
+  verbs:
+  - get
+- apiGroups:
+  - monitoring.coreos.com
+  resources:
+  - podmonitors
+  - prometheusrules
+  verbs:
+  - list
+- apiGroups:
+  - ""
+  resourceNames:
+  - kubeadm-config
+  resources:
+  - configmaps
+  verbs:
+  - get
+- apiGroups:
+  - ""
+  resourceNames:
+  - cilium-config
+  resources:
+  - configmaps
+  verbs:
+  - get
+- apiGroups:
+  - crd.projectcalico.org
+  resources:
+  - ippools
+  - felixconfigurations
+  - ipamblocks
+  verbs:
+  - list
+- apiGroups:
+  - projectcalico.org
+  resources:
+  - ippools
+  - felixconfigurations
+  verbs:
+  - list
+- apiGroups:
+  - ""
+  resourceNames:
+  - causeway-etcd-0
+  - causeway-etcd-1
+  - causeway-etcd-2
+  - causeway-etcd-3
+  - causeway-etcd-4
+  resources:
+  - persistentvolumes
+  verbs:
+  - list
+  - watch
+  - delete

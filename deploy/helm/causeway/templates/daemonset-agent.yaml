@@ -41,7 +41,7 @@ spec:
       - args:
         - agent
         - --config=/etc/causeway/agent.yaml
-        - --cni-conf-dir={{ .Values.cni.confDir }}
+        - --cni-conf-dir={{ (.Values.cni.confDir | default "/etc/cni/net.d") }}
         command:
         - /clustermesh
         env:
@@ -56,6 +56,8 @@ spec:
             fieldRef:
               apiVersion: v1
               fieldPath: spec.nodeName
+        - name: CAUSEWAY_DETECTED
+          value: /etc/causeway-install/detected.yaml
         image: {{ .Values.image | quote }}
         livenessProbe:
           exec:
@@ -107,6 +109,9 @@ spec:
         - mountPath: /etc/causeway
           name: config
           readOnly: true
+        - mountPath: /etc/causeway-install
+          name: install
+          readOnly: true
         - mountPath: /sys/fs/bpf
           mountPropagation: Bidirectional
           name: bpf
@@ -122,7 +127,7 @@ spec:
           name: wireguard
         - mountPath: /var/lib/causeway
           name: state
-        - mountPath: {{ .Values.cni.confDir | quote }}
+        - mountPath: {{ (.Values.cni.confDir | default "/etc/cni/net.d") | quote }}
           name: cni-conf
         {{- range include "causeway.flowMounts" . | fromYamlArray }}
         - {{ toJson . }}
@@ -144,8 +149,8 @@ spec:
         - prepare-node
         - --mode={{ .Values.mode }}
         - --pki=/var/lib/causeway/pki
-        - --cni-bin-dir={{ .Values.cni.binDir }}
-        - --cni-conf-dir={{ .Values.cni.confDir }}
+        - --cni-bin-dir={{ (include "causeway.cniBinDir" . | default "/opt/cni/bin") }}
+        - --cni-conf-dir={{ (.Values.cni.confDir | default "/etc/cni/net.d") }}
         {{- if .Values.nodeCredentials }}
         - --node-credentials
         {{- end }}
@@ -172,9 +177,9 @@ spec:
           name: shared-authority
           readOnly: true
         {{- end }}
-        - mountPath: {{ .Values.cni.binDir | quote }}
+        - mountPath: {{ (include "causeway.cniBinDir" . | default "/opt/cni/bin") | quote }}
           name: cni-bin
-        - mountPath: {{ .Values.cni.confDir | quote }}
+        - mountPath: {{ (.Values.cni.confDir | default "/etc/cni/net.d") | quote }}
           name: cni-conf
       {{- with (dig "agent" "nodeSelector" "" $.Values.AsMap) }}
       nodeSelector: {{ merge (fromJson `{"kubernetes.io/os":"linux"}`) . | toJson }}
@@ -193,6 +198,9 @@ spec:
       - configMap:
           name: causeway-agent
         name: config
+      - configMap:
+          name: causeway-install
+        name: install
       {{- if not .Values.nodeCredentials }}
       - name: shared-authority
         secret:
@@ -224,12 +232,12 @@ spec:
           type: DirectoryOrCreate
         name: state
       - hostPath:
-          path: {{ .Values.cni.binDir | quote }}
-          type: {{ ternary "Directory" "DirectoryOrCreate" (or (eq .Values.mode "chained") (ne .Values.cni.binDir "/opt/cni/bin")) }}
+          path: {{ (include "causeway.cniBinDir" . | default "/opt/cni/bin") | quote }}
+          type: {{ ternary "Directory" "DirectoryOrCreate" (or (eq .Values.mode "chained") (ne (include "causeway.cniBinDir" . | default "/opt/cni/bin") "/opt/cni/bin")) }}
         name: cni-bin
       - hostPath:
-          path: {{ .Values.cni.confDir | quote }}
-          type: {{ ternary "Directory" "DirectoryOrCreate" (or (eq .Values.mode "chained") (ne .Values.cni.confDir "/etc/cni/net.d")) }}
+          path: {{ (.Values.cni.confDir | default "/etc/cni/net.d") | quote }}
+          type: {{ ternary "Directory" "DirectoryOrCreate" (or (eq .Values.mode "chained") (ne (.Values.cni.confDir | default "/etc/cni/net.d") "/etc/cni/net.d")) }}
         name: cni-conf
       {{- range include "causeway.flowVolumes" . | fromYamlArray }}
       - {{ toJson . }}

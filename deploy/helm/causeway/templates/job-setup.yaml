@@ -5,6 +5,7 @@ metadata:
   annotations:
     helm.sh/hook: pre-install,pre-upgrade,pre-rollback
     helm.sh/hook-delete-policy: before-hook-creation,hook-succeeded
+    helm.sh/hook-output-log-policy: hook-failed
     helm.sh/hook-weight: "1"
   labels:
     app.kubernetes.io/component: setup
@@ -16,6 +17,13 @@ metadata:
 {{- define "causeway.setupSpec" }}
 spec:
   backoffLimit: 4
+  podFailurePolicy:
+    rules:
+    - action: FailJob
+      onExitCodes:
+        operator: In
+        values:
+        - 2
   template:
     metadata:
       labels:
@@ -28,6 +36,8 @@ spec:
         - prepare-cluster
         - --namespace={{ .Release.Namespace }}
         - --cluster-name={{ required "clusterName is required: set it to the cluster's name in the mesh" .Values.clusterName }}
+        - --release={{ .Release.Name }}
+        - --values=/etc/causeway-values/values.json
         {{- range include "causeway.setupArgs" . | splitList " " | compact }}
         - {{ quote . }}
         {{- end }}
@@ -40,6 +50,8 @@ spec:
         - name: KUBERNETES_SERVICE_PORT
           value: {{ $.Values.apiServer.port | quote }}
         {{- end }}
+        - name: VALUES_HASH
+          value: {{ omit (include "causeway.values" . | fromJson) "logLevel" | toJson | sha256sum | quote }}
         image: {{ .Values.image | quote }}
         name: setup
         {{- with (dig "controller" "resources" "" $.Values.AsMap) }}
@@ -54,6 +66,10 @@ spec:
             - ALL
           readOnlyRootFilesystem: true
         terminationMessagePolicy: FallbackToLogsOnError
+        volumeMounts:
+        - mountPath: /etc/causeway-values
+          name: values
+          readOnly: true
       dnsPolicy: Default
       enableServiceLinks: false
       hostNetwork: true
@@ -79,4 +95,8 @@ spec:
       {{- else }}
       tolerations: [{"effect":"NoSchedule","key":"node.kubernetes.io/not-ready","operator":"Exists"},{"effect":"NoSchedule","key":"node.kubernetes.io/network-unavailable","operator":"Exists"},{"effect":"NoSchedule","key":"node.cloudprovider.kubernetes.io/uninitialized","operator":"Exists"},{"effect":"NoSchedule","key":"node-role.kubernetes.io/control-plane","operator":"Exists"}]
       {{- end }}
+      volumes:
+      - configMap:
+          name: causeway-setup
+        name: values
 {{- end }}

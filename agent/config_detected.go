@@ -1,0 +1,42 @@
+package agent
+
+import (
+	"errors"
+	"fmt"
+	"io/fs"
+	"os"
+
+	"sigs.k8s.io/yaml"
+)
+
+// detectedEnv names the file with the settings that the Helm chart's setup Job
+// has detected. The file exists only if Helm manages the installation. It is not
+// a flag, so that the same pod can run an earlier release.
+const detectedEnv = "CAUSEWAY_DETECTED"
+
+// fillDetected takes the unset settings from a file of detected ones, if it exists.
+func (c *Config) fillDetected(file string) error {
+	data, err := os.ReadFile(file)
+	if errors.Is(err, fs.ErrNotExist) {
+		return nil
+	} else if err != nil {
+		return err
+	}
+	var detected Config
+	// Not strict: a later release may have written it before a rollback.
+	if err := yaml.Unmarshal(data, &detected); err != nil {
+		return fmt.Errorf("%s: %w", file, err)
+	}
+	if len(c.Cluster.PodCIDRs) == 0 {
+		c.Cluster.PodCIDRs = detected.Cluster.PodCIDRs
+	}
+	if len(c.Cluster.ServiceCIDRs) == 0 {
+		c.Cluster.ServiceCIDRs = detected.Cluster.ServiceCIDRs
+	}
+	if len(c.Encryption.Ports) == 0 {
+		c.Encryption.Ports = detected.Encryption.Ports
+	}
+	setDefault(&c.Cluster.RouteByAddress, detected.Cluster.RouteByAddress)
+	setDefault(&c.Node.VXLANPort, detected.Node.VXLANPort)
+	return nil
+}

@@ -1,0 +1,115 @@
+package install
+
+import (
+	"context"
+	"fmt"
+)
+
+// The CLI and the chart's setup Job change an installation in the same steps:
+//
+//	Plan          completes the options from the cluster
+//	CheckCluster  runs the preflight checks, which the user may skip
+//	admit         runs the checks that cannot be skipped
+//	repair        does what applying the objects cannot
+//
+// Only the last one modifies the cluster. [Cluster.Install] or Helm then applies
+// the objects. In each step, has is nil for a new installation.
+
+// Planning controls [Cluster.Plan].
+type Planning struct {
+	// SkipChecks accepts unsupported platforms, and changes that remove agents.
+	SkipChecks bool
+	// SkipVirtual accepts nodes that cannot run an agent, such as Fargate's.
+	SkipVirtual bool
+	// KeepRouting means that the user has chosen RouteByAddress, even if it is false.
+	KeepRouting bool
+}
+
+// Plan completes o with defaults and with settings detected in the cluster. It
+// rejects an unsupported platform, and changes to fixed options. has holds the
+// installed options, or is nil. The findings are valid even with an error.
+func (c *Cluster) Plan(ctx context.Context, has, o *Options, p Planning) (f Findings, err error) {
+	var warnings []string
+	if has != nil {
+		// First, because later checks would reject only a consequence of the change.
+		if err := has.CheckChange(o); err != nil {
+			return f, err
+		}
+		if !p.SkipChecks {
+			f.Warnings, err = c.CheckAgentChange(ctx, *has, *o, p.SkipVirtual)
+		}
+	} else {
+		if !p.SkipChecks {
+			if warnings, err = c.CheckPlatform(ctx, *o, p.SkipVirtual); err != nil {
+				return f, err
+			}
+		}
+		f, err = c.Adapt(ctx, o, p.KeepRouting)
+		f.Warnings = append(warnings, f.Warnings...)
+	}
+	if err != nil {
+		return f, err
+	}
+	o.SetDefaults()
+	if o.Release != "" {
+		return f, c.detectForChart(ctx, o, has == nil && !p.SkipChecks)
+	}
+	if err := c.Detect(ctx, o); err != nil || has != nil {
+		return f, err
+	}
+	return f, c.PlaceStore(ctx, o)
+}
+
+// detectForChart is Detect for a release. The pods' specs are rendered already,
+// so it can only check the settings that they contain.
+func (c *Cluster) detectForChart(ctx context.Context, o *Options, check bool) error {
+	if err := c.detector.detectCIDRs(ctx, o); err != nil || !check {
+		return err
+	}
+	found := *o
+	if err := c.detector.detectCNIDirs(ctx, &found); err != nil {
+		return err
+	}
+	if found.CNIBinDir == o.CNIBinDir && found.CNIConfDir == o.CNIConfDir {
+		return nil
+	}
+	advice := "cni.binDir=" + found.CNIBinDir
+	if found.CNIConfDir != "" {
+		advice += " and cni.confDir=" + found.CNIConfDir
+	}
+	return fmt.Errorf("the nodes' container runtime does not use the default CNI directories: set %s", advice)
+}
+
+// admit rejects options that are invalid, or that the installation cannot take.
+func (c *Cluster) admit(ctx context.Context, has *Options, o Options) error {
+	if err := o.Check(); err != nil {
+		return err
+	}
+	if err := c.preflight.checkMonitoring(ctx, o); err != nil || has == nil {
+		return err
+	}
+	return has.CheckChange(&o)
+}
+
+// repair prepares an installation for the objects of o, which admit has accepted.
+// It is idempotent.
+func (c *Cluster) repair(ctx context.Context, has *Options, o Options, report func(Step)) error {
+	volume, err := movedVolume(has, o)
+	if volume == nil {
+		return err
+	}
+	return c.evictMember(ctx, o.Namespace, *volume, report)
+}
+
+// movedVolume returns the new volume of the etcd member that moves, or nil.
+func movedVolume(has *Options, o Options) (*entry, error) {
+	if has == nil {
+		return nil, nil
+	}
+	moved, err := has.movedMember(&o)
+	if moved < 0 {
+		return nil, err
+	}
+	volume, err := asEntry(o.values().storeVolume(fmt.Sprint(moved), o.StoreNodes[moved]))
+	return &volume, err
+}

@@ -1,0 +1,211 @@
+package install
+
+import (
+	"bytes"
+	"encoding/json"
+	"fmt"
+	"net"
+	"strconv"
+	"strings"
+
+	"k8s.io/apimachinery/pkg/apis/meta/v1/unstructured"
+	"sigs.k8s.io/yaml"
+)
+
+// This file converts between Options and the chart's values. A value has the
+// JSON name of its option, unless it is converted here.
+
+// renamedValues maps values to the options that have another name.
+var renamedValues = map[string]string{
+	"cni.binDir": "cniBinDir", "cni.confDir": "cniConfDir", "metrics.port": "metricsPort",
+	"etcd.members": "members", "etcd.nodes": "storeNodes", "etcd.token": "storeToken",
+	"etcd.storageClass": "storageClass", "etcd.storageSize": "storageSize",
+	"tlsInspection.enabled": "tlsInspection",
+}
+
+// textValues hold strings, which "helm --set" turns into numbers and booleans if
+// they look like them.
+var textValues = []string{
+	"etcd.nodes", "etcd.token", "metrics.labels", "apiServer.port",
+	"agent.podLabels", "etcd.podLabels", "controller.podLabels",
+	"agent.podAnnotations", "etcd.podAnnotations", "controller.podAnnotations",
+}
+
+// A valueTree is a JSON object whose fields are addressed by dotted names.
+type valueTree map[string]any
+
+func parseTree(text []byte) (t valueTree, err error) {
+	if text, err = yaml.YAMLToJSON(text); err != nil {
+		return nil, err
+	}
+	decoder := json.NewDecoder(bytes.NewReader(text))
+	decoder.UseNumber()
+	if err = decoder.Decode(&t); t == nil {
+		t = valueTree{}
+	}
+	return t, err
+}
+
+func (t valueTree) get(name string) any {
+	value, _, _ := unstructured.NestedFieldNoCopy(t, strings.Split(name, ".")...)
+	return value
+}
+
+// take removes a field and returns it.
+func (t valueTree) take(name string) any {
+	value := t.get(name)
+	unstructured.RemoveNestedField(t, strings.Split(name, ".")...)
+	return value
+}
+
+// set ignores nil.
+func (t valueTree) set(name string, value any) {
+	if value == nil {
+		return
+	}
+	first, rest, nested := strings.Cut(name, ".")
+	if !nested {
+		t[name] = value
+		return
+	}
+	inner, ok := t[first].(map[string]any)
+	if !ok {
+		inner = map[string]any{}
+		t[first] = inner
+	}
+	valueTree(inner).set(rest, value)
+}
+
+// asText converts the scalars in a value to strings.
+func asText(value any) any {
+	switch v := value.(type) {
+	case nil:
+	case []any:
+		for i := range v {
+			v[i] = asText(v[i])
+		}
+	case map[string]any:
+		for key := range v {
+			v[key] = asText(v[key])
+		}
+	default:
+		return fmt.Sprint(v)
+	}
+	return value
+}
+
+// A release is a Helm release's values, converted for the setup Job.
+type release struct {
+	Options
+	Planning
+}
+
+// parseRelease converts values, which the chart's schema has validated. Options
+// that the values leave to detection are zero.
+func parseRelease(name, namespace, values string) (r release, err error) {
+	t, err := parseTree([]byte(values))
+	if err != nil {
+		return r, fmt.Errorf("the release's values: %w", err)
+	}
+	r.SkipChecks, r.SkipVirtual = t.get("setup.check") == false, t.get("setup.skipVirtualNodes") == true
+	if _, r.KeepRouting = t.get("routeByAddress").(bool); !r.KeepRouting {
+		t.take("routeByAddress")
+	}
+	for _, name := range textValues {
+		t.set(name, asText(t.take(name)))
+	}
+	for _, name := range []string{"encryption", "bigTCP"} { // YAML reads on and off as booleans.
+		if on, ok := t.get(name).(bool); ok {
+			t.set(name, map[bool]string{true: "on", false: "off"}[on])
+		}
+	}
+	if rate, ok := t.get("tracing.sampleRate").(string); ok {
+		number, _ := strconv.ParseFloat(rate, 64) // The schema has a pattern.
+		t.set("tracing.sampleRate", number)
+	}
+	for value, option := range renamedValues {
+		found := t.take(value)
+		delete(t, option)
+		t.set(option, found)
+	}
+	host, _ := t.get("apiServer.host").(string)
+	port, _ := t.get("apiServer.port").(string)
+	if delete(t, "apiServer"); host != "" {
+		if port == "" {
+			port = "443"
+		}
+		t.set("apiServer", net.JoinHostPort(host, port))
+	}
+	secrets, _ := t.take("imagePullSecrets").([]any)
+	if err := json.Unmarshal([]byte(jsonText(t)), &r.Options); err != nil {
+		return r, fmt.Errorf("the release's values: %w", err)
+	}
+	for _, secret := range secrets {
+		fields, _ := secret.(map[string]any)
+		if name, ok := fields["name"].(string); ok {
+			r.ImagePullSecrets = append(r.ImagePullSecrets, name)
+		}
+	}
+	r.Release, r.Namespace = name, namespace
+	setDefault(&r.StoreToken, name)
+	r.dropUnusedSettings()
+	return r, nil
+}
+
+// dropUnusedSettings clears the settings of disabled features. The chart ignores
+// them, while Check rejects the corresponding flags.
+func (o *Options) dropUnusedSettings() {
+	if !o.Gateway.Enabled {
+		o.Gateway = Gateway{}
+	}
+	if !o.WorkloadIdentity.Enabled {
+		o.WorkloadIdentity = WorkloadIdentity{}
+	}
+	if !o.ClustersetDNS.Enabled {
+		o.ClustersetDNS = ClustersetDNS{}
+	}
+	if t := &o.Transit; t.Service == "" {
+		t.ServicePort, t.TCPOnly, t.Annotations = 0, false, nil
+	}
+	if o.Flows.Export.File.Path == "" {
+		o.Flows.Export.File = FlowFile{}
+	}
+	if o.Flows.Export.OTLP.Endpoint == "" {
+		o.Flows.Export.OTLP = FlowOTLP{}
+	}
+	if m := &o.Masquerade; o.Mode == ModeChained {
+		*m = Masquerade{}
+	} else if m.Enabled != nil && !*m.Enabled {
+		m.Exclude = nil
+	}
+}
+
+// Values returns the values with which the Helm chart renders the same objects
+// as [Objects], in YAML. The namespace is not a value.
+func (o *Options) Values() ([]byte, error) {
+	t, err := parseTree([]byte(jsonText(o)))
+	if err != nil {
+		return nil, err
+	}
+	for _, option := range []string{"namespace", "helmRelease", "apiServer", "imagePullSecrets"} {
+		delete(t, option)
+	}
+	for value, option := range renamedValues {
+		t.set(value, t.take(option))
+	}
+	if len(o.PodCIDRs) == 0 {
+		delete(t, "podCIDRs")
+	}
+	// The chart has other defaults for these.
+	t.set("nodeCredentials", o.NodeCredentials)
+	t.set("routeByAddress", o.RouteByAddress)
+	if host, port, err := net.SplitHostPort(o.APIServer); err == nil {
+		t.set("apiServer", map[string]any{"host": host, "port": port})
+	}
+	var secrets []any
+	for _, name := range o.ImagePullSecrets {
+		secrets = append(secrets, map[string]any{"name": name})
+		t.set("imagePullSecrets", secrets)
+	}
+	return yaml.Marshal(t)
+}

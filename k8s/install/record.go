@@ -1,0 +1,107 @@
+package install
+
+import (
+	"context"
+	"fmt"
+	"net/netip"
+
+	corev1 "k8s.io/api/core/v1"
+	"k8s.io/apimachinery/pkg/runtime"
+	"sigs.k8s.io/yaml"
+)
+
+// The setup Job stores a release's options in the ConfigMap OptionsName, as the
+// CLI does, and next to them the settings that it has detected. No tool tracks
+// that ConfigMap. Agents' pods mount it, so they start only after the Job has
+// accepted the first installation, even if kubectl creates both at once.
+const (
+	detectedKey   = "detected.yaml"
+	optionsVolume = "install"
+	optionsDir    = "/etc/causeway-install"
+)
+
+// detectedEnv tells agents where to look for the detected settings.
+var detectedEnv = corev1.EnvVar{Name: "CAUSEWAY_DETECTED", Value: optionsDir + "/" + detectedKey}
+
+// detected holds the settings that a release's values may leave out, in the
+// format of the agents' configuration. Agents use one if theirs is unset.
+type detected struct {
+	Cluster struct {
+		PodCIDRs       []netip.Prefix `json:"podCIDRs,omitempty"`
+		ServiceCIDRs   []netip.Prefix `json:"serviceCIDRs,omitempty"`
+		RouteByAddress bool           `json:"routeByAddress,omitempty"`
+	} `json:"cluster,omitzero"`
+	Node struct {
+		VXLANPort uint16 `json:"vxlanPort,omitempty"`
+	} `json:"node,omitzero"`
+	Encryption struct {
+		Ports []uint16 `json:"ports,omitempty"`
+	} `json:"encryption,omitzero"`
+}
+
+func setDefaultList[T any](field *[]T, value []T) {
+	if len(*field) == 0 {
+		*field = value
+	}
+}
+
+// fill sets the options that the values leave out.
+func (d detected) fill(r *release) {
+	setDefaultList(&r.PodCIDRs, d.Cluster.PodCIDRs)
+	setDefaultList(&r.ServiceCIDRs, d.Cluster.ServiceCIDRs)
+	setDefault(&r.VXLANPort, d.Node.VXLANPort)
+	setDefaultList(&r.Ports.WireGuard, d.Encryption.Ports)
+	if !r.KeepRouting {
+		r.RouteByAddress = d.Cluster.RouteByAddress
+	}
+}
+
+// adopt takes from o the settings that the values leave out, and that are not
+// known yet. It takes ports only if asked to: they have defaults, to which
+// removing a value must return.
+func (d *detected) adopt(given release, o Options, ports bool) {
+	if len(given.PodCIDRs) == 0 {
+		setDefaultList(&d.Cluster.PodCIDRs, o.PodCIDRs)
+	}
+	if len(given.ServiceCIDRs) == 0 {
+		setDefaultList(&d.Cluster.ServiceCIDRs, o.ServiceCIDRs)
+	}
+	if !given.KeepRouting {
+		d.Cluster.RouteByAddress = o.RouteByAddress
+	}
+	if ports && given.VXLANPort == 0 {
+		setDefault(&d.Node.VXLANPort, o.VXLANPort)
+	}
+	if ports && len(given.Ports.WireGuard) == 0 {
+		setDefaultList(&d.Encryption.Ports, o.Ports.WireGuard)
+	}
+}
+
+// optionsObject returns the ConfigMap OptionsName.
+func (o *Options) optionsObject() (*corev1.ConfigMap, error) {
+	stored, err := yaml.Marshal(o)
+	if err != nil {
+		return nil, fmt.Errorf("install: options: %w", err)
+	}
+	return &corev1.ConfigMap{
+		ObjectMeta: scope{o.Namespace}.meta(OptionsName, ""), Data: map[string]string{optionsKey: string(stored)},
+	}, nil
+}
+
+// record stores a release's options and detected settings.
+func (c *Cluster) record(ctx context.Context, o Options, d detected, report func(Step)) error {
+	object, err := o.optionsObject()
+	if err != nil {
+		return err
+	}
+	text, err := yaml.Marshal(d)
+	if err != nil {
+		return err
+	}
+	object.Data[detectedKey] = string(text)
+	all, err := entries(withKinds([]runtime.Object{object}))
+	if err != nil {
+		return err
+	}
+	return c.api.apply(ctx, all, true, false, report)
+}

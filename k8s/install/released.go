@@ -1,0 +1,261 @@
+package install
+
+import (
+	"context"
+	"fmt"
+	"maps"
+	"slices"
+	"strings"
+
+	appsv1 "k8s.io/api/apps/v1"
+	corev1 "k8s.io/api/core/v1"
+	"k8s.io/apimachinery/pkg/api/equality"
+	apierrors "k8s.io/apimachinery/pkg/api/errors"
+	"k8s.io/apimachinery/pkg/api/resource"
+	metav1 "k8s.io/apimachinery/pkg/apis/meta/v1"
+	"sigs.k8s.io/yaml"
+
+	"causeway/identity"
+	"causeway/identity/pki"
+)
+
+// This file finds out how a Helm release is installed. Its stored options are
+// not enough: earlier charts stored none, and Helm may fail or skip its hooks.
+
+// findObject is getObject, but returns nil if the object does not exist.
+func findObject[T any, P typed[T]](ctx context.Context, c *apiClient, namespace, name string) (*T, error) {
+	found, err := getObject[T, P](ctx, c, namespace, name)
+	if apierrors.IsNotFound(err) {
+		return nil, nil
+	} else if err != nil {
+		return nil, fmt.Errorf("the API server %s: %w", c.host, err)
+	}
+	return found, nil
+}
+
+// released returns the installed options, or nil for a new installation, and the
+// settings that were detected earlier. Options that no object reveals are those
+// of wanted.
+func (c *apiClient) released(ctx context.Context, wanted Options) (has *Options, d detected, err error) {
+	stored, err := findObject[corev1.ConfigMap](ctx, c, wanted.Namespace, OptionsName)
+	if err != nil {
+		return nil, d, err
+	}
+	agents, err := findObject[appsv1.DaemonSet](ctx, c, wanted.Namespace, AgentName)
+	if err != nil {
+		return nil, d, err
+	}
+	store, err := findObject[appsv1.StatefulSet](ctx, c, wanted.Namespace, StoreName)
+	if err != nil {
+		return nil, d, err
+	}
+	if stored != nil {
+		has, d, err = c.storedOptions(ctx, stored, store != nil || agents != nil)
+	} else if agents != nil {
+		has, err = c.unstoredOptions(ctx, wanted, agents)
+	}
+	if has == nil || err != nil {
+		return nil, d, err
+	}
+	if agents != nil {
+		has.Agent.NodeSelector, has.Agent.Tolerations = schedulingOf(&agents.Spec.Template.Spec)
+	}
+	if store != nil {
+		if err := c.readStore(ctx, has, store, stored == nil); err != nil {
+			return nil, d, err
+		}
+	}
+	// An earlier chart may have applied a rename. Undoing it is the repair.
+	if has.ClusterName != wanted.ClusterName && c.authorityIsOf(ctx, wanted) {
+		has.ClusterName = wanted.ClusterName
+	}
+	return has, d, nil
+}
+
+// storedOptions returns nil if the options outlived the installation and its
+// data, or if Helm created nothing after the Job had stored them.
+func (c *apiClient) storedOptions(
+	ctx context.Context, stored *corev1.ConfigMap, running bool,
+) (has *Options, d detected, err error) {
+	if !running {
+		claim, err := findObject[corev1.PersistentVolumeClaim](ctx, c, stored.Namespace, "data-"+memberName(0))
+		if claim == nil {
+			return nil, d, err
+		}
+	}
+	has = &Options{}
+	// Unknown fields are ignored, so that a rollback can read a later release's.
+	for key, to := range map[string]any{optionsKey: has, detectedKey: &d} {
+		if err := yaml.Unmarshal([]byte(stored.Data[key]), to); err != nil {
+			return nil, d, fmt.Errorf("ConfigMap %s/%s: %s: %w", stored.Namespace, stored.Name, key, err)
+		}
+	}
+	return has, d, nil
+}
+
+// unstoredOptions reads the agents' configuration if an earlier chart installed
+// them. Otherwise they are waiting for the setup Job, and it returns nil.
+func (c *apiClient) unstoredOptions(ctx context.Context, has Options, agents *appsv1.DaemonSet) (*Options, error) {
+	// kubectl may have replaced the template already.
+	templates, err := c.revisions(ctx, has.Namespace, agentComponent)
+	if err != nil {
+		return nil, err
+	}
+	if !slices.ContainsFunc(append(slices.Collect(maps.Values(templates)), agents.Spec.Template), predatesOptions) {
+		return nil, nil
+	}
+	configMap, err := findObject[corev1.ConfigMap](ctx, c, has.Namespace, AgentName)
+	if configMap == nil {
+		return &has, err
+	}
+	var config struct {
+		Cluster struct {
+			Name    string
+			ID      identity.ClusterID
+			Chained bool
+		}
+	}
+	var d detected
+	for _, to := range []any{&config, &d} {
+		if err := yaml.Unmarshal([]byte(configMap.Data["agent.yaml"]), to); err != nil {
+			return nil, fmt.Errorf("ConfigMap %s/%s: %w", has.Namespace, AgentName, err)
+		}
+	}
+	has.ClusterName, has.ClusterID, has.Mode = config.Cluster.Name, config.Cluster.ID, ModeCNI
+	if config.Cluster.Chained {
+		has.Mode = ModeChained
+	}
+	has.PodCIDRs, has.ServiceCIDRs = d.Cluster.PodCIDRs, d.Cluster.ServiceCIDRs
+	has.RouteByAddress = d.Cluster.RouteByAddress
+	return &has, nil
+}
+
+func predatesOptions(agents corev1.PodTemplateSpec) bool {
+	return !slices.ContainsFunc(agents.Spec.Volumes, func(v corev1.Volume) bool { return v.Name == optionsVolume })
+}
+
+// revisions returns a component's current and earlier pod templates, by the
+// names of their ControllerRevisions.
+func (c *apiClient) revisions(
+	ctx context.Context, namespace, component string,
+) (map[string]corev1.PodTemplateSpec, error) {
+	all, err := listObjects[appsv1.ControllerRevision](ctx, c, namespace, metav1.ListOptions{
+		LabelSelector: labelComponent + "=" + component,
+	})
+	if err != nil {
+		return nil, fmt.Errorf("the API server %s: list ControllerRevisions: %w", c.host, err)
+	}
+	templates := map[string]corev1.PodTemplateSpec{}
+	for _, revision := range all {
+		var patch struct {
+			Spec struct{ Template corev1.PodTemplateSpec }
+		}
+		if err := yaml.Unmarshal(revision.Data.Raw, &patch); err != nil {
+			return nil, fmt.Errorf("ControllerRevision %s/%s: %w", namespace, revision.Name, err)
+		}
+		templates[revision.Name] = patch.Spec.Template
+	}
+	return templates, nil
+}
+
+// readStore sets the options that etcd's StatefulSet and volumes reveal. With
+// all, it includes those that only affect the pods.
+func (c *apiClient) readStore(ctx context.Context, has *Options, store *appsv1.StatefulSet, all bool) error {
+	if all {
+		has.readStorePods(&store.Spec.Template)
+		has.Members = len(strings.Split(podSetting(&store.Spec.Template.Spec, "--initial-cluster"), ","))
+	}
+	onNodes := false
+	has.StoreToken = podSetting(&store.Spec.Template.Spec, "--initial-cluster-token")
+	for _, claim := range store.Spec.VolumeClaimTemplates {
+		if has.StorageClass = ""; claim.Spec.StorageClassName != nil {
+			has.StorageClass = *claim.Spec.StorageClassName
+			onNodes = has.StorageClass == ""
+		}
+		has.StorageSize = claim.Spec.Resources.Requests.Storage().String()
+	}
+	known := has.StoreNodes
+	has.StoreNodes = make([]string, has.Members)
+	for i := range has.Members {
+		volume, err := findObject[corev1.PersistentVolume](ctx, c, "", memberName(i))
+		if err != nil {
+			return err
+		}
+		// A member has no volume while it moves.
+		if has.StoreNodes[i] = volumeNode(volume); volume == nil && onNodes && i < len(known) {
+			has.StoreNodes[i] = known[i]
+		}
+	}
+	if !onNodes {
+		has.StoreNodes = nil
+	}
+	return nil
+}
+
+func sameSize(a, b string) bool {
+	x, errA := resource.ParseQuantity(a)
+	y, errB := resource.ParseQuantity(b)
+	return errA == nil && errB == nil && x.Equal(y)
+}
+
+// volumeNode returns the node of a volume from storeVolume, or "".
+func volumeNode(volume *corev1.PersistentVolume) string {
+	if volume == nil || volume.Spec.HostPath == nil || volume.Spec.NodeAffinity == nil ||
+		volume.Spec.NodeAffinity.Required == nil {
+		return ""
+	}
+	for _, term := range volume.Spec.NodeAffinity.Required.NodeSelectorTerms {
+		for _, match := range term.MatchExpressions {
+			if match.Key == corev1.LabelHostname && len(match.Values) == 1 {
+				return match.Values[0]
+			}
+		}
+	}
+	return ""
+}
+
+// readStorePods sets the options that etcd's pod template reveals.
+func (o *Options) readStorePods(template *corev1.PodTemplateSpec) {
+	pod := &template.Spec
+	etcd := pod.Containers[0]
+	o.Image, o.NodeCredentials = etcd.Image, slices.Contains(etcd.Args, NodeCredentialsFlag)
+	for flag, port := range map[string]*uint16{
+		"--listen-client": &o.Ports.EtcdClient, "--listen-peer": &o.Ports.EtcdPeer,
+		"--listen-health": &o.Ports.EtcdHealth,
+	} {
+		_, number, _ := strings.Cut(podSetting(pod, flag), ":")
+		_, _ = fmt.Sscan(number, port) // It stays as it is.
+	}
+	// Equal quantities may have different texts, which would look like a change.
+	if !equality.Semantic.DeepEqual(o.Etcd.Resources, etcd.Resources) {
+		o.Etcd.Resources = etcd.Resources
+	}
+	o.Etcd.NodeSelector, o.Etcd.Tolerations = schedulingOf(pod)
+	o.ImagePullSecrets = nil
+	for _, secret := range pod.ImagePullSecrets {
+		o.ImagePullSecrets = append(o.ImagePullSecrets, secret.Name)
+	}
+}
+
+// schedulingOf returns the constraints that [values.customize] has added to a pod.
+func schedulingOf(pod *corev1.PodSpec) (selector map[string]string, tolerations []corev1.Toleration) {
+	selector = maps.Clone(pod.NodeSelector)
+	delete(selector, corev1.LabelOSStable)
+	for _, t := range pod.Tolerations {
+		isDefault := len(pod.Tolerations) == 1 && t == corev1.Toleration{Operator: corev1.TolerationOpExists}
+		if !isDefault && !slices.Contains(storeTolerations, t) {
+			tolerations = append(tolerations, t)
+		}
+	}
+	return selector, tolerations
+}
+
+// authorityIsOf reports whether the CA was generated for the cluster's name.
+func (c *apiClient) authorityIsOf(ctx context.Context, o Options) bool {
+	secret, err := getObject[corev1.Secret](ctx, c, o.Namespace, AuthorityName)
+	if err != nil {
+		return false
+	}
+	cert, err := pki.ParseAuthorityCert(secret.Data[authorityCert])
+	return err == nil && cert.Subject.CommonName == "authority of cluster "+o.ClusterName
+}

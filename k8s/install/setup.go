@@ -1,0 +1,116 @@
+package install
+
+import (
+	"context"
+	"errors"
+	"fmt"
+	"net/url"
+
+	apierrors "k8s.io/apimachinery/pkg/api/errors"
+	metav1 "k8s.io/apimachinery/pkg/apis/meta/v1"
+
+	"causeway/internal/helmvalues"
+)
+
+// ErrRejected means that [Cluster.Prepare] has changed nothing, because the
+// release's values cannot work. Retrying does not help.
+var ErrRejected = errors.New("the release was rejected")
+
+// Outcomes of the steps that describe the cluster instead of an object.
+const (
+	Detected = "detected"
+	Warning  = "warning"
+)
+
+// A setup is a change to a release that the checks have accepted.
+type setup struct {
+	has      *Options
+	wanted   Options
+	detected detected
+}
+
+// checkRelease converts a release's values, and checks them as the CLI checks its
+// flags. It changes nothing.
+func (c *Cluster) checkRelease(ctx context.Context, p Preparation, report func(Step)) (*setup, error) {
+	given, err := parseRelease(p.Release, p.Namespace, p.Values)
+	if err != nil {
+		return nil, err
+	}
+	has, d, err := c.api.released(ctx, given.Options)
+	if err != nil {
+		return nil, err
+	}
+	r := given
+	if has != nil {
+		d.adopt(given, *has, has.Release == "") // The CLI may have chosen its ports.
+		d.fill(&r)
+		if sameSize(has.StorageSize, r.StorageSize) { // The API server rewrites 1024Mi as 1Gi.
+			has.StorageSize = r.StorageSize
+		}
+	}
+	o := &r.Options
+	found, err := c.Plan(ctx, has, o, r.Planning)
+	for _, text := range found.Detected {
+		report(Step{Object: text, Did: Detected})
+	}
+	for _, text := range found.Warnings {
+		report(Step{Object: text, Did: Warning})
+	}
+	if err != nil {
+		return nil, err
+	}
+	if err := c.admit(ctx, has, *o); err != nil {
+		return nil, err
+	}
+	if !r.SkipChecks {
+		if err := c.preflight.of(has).checkCluster(ctx, *o); err != nil {
+			return nil, err
+		}
+	}
+	d.adopt(given, *o, true)
+	return &setup{has, *o, d}, nil
+}
+
+// isTransient reports whether an error came from the API server or the way there.
+func isTransient(err error) bool {
+	var status apierrors.APIStatus
+	var request *url.Error
+	return errors.As(err, &status) || errors.As(err, &request) || errors.Is(err, context.Canceled) ||
+		errors.Is(err, context.DeadlineExceeded)
+}
+
+// helmError words an error for a Helm user, with values in place of flags.
+type helmError struct{ error }
+
+func (e helmError) Unwrap() error { return e.error }
+
+func (e helmError) Error() string {
+	text := helmvalues.Reword(e.error.Error())
+	if request := new(url.Error); errors.As(e.error, &request) {
+		text += "; without kube-proxy, set apiServer.host to the API server's address"
+	}
+	return text
+}
+
+// deleteFinishedJobs deletes the setup Jobs of earlier values. Helm leaves those
+// that failed, and kubectl all of them.
+func (c *Cluster) deleteFinishedJobs(ctx context.Context, namespace string, report func(Step)) error {
+	kind := ofKind("batch/v1", "Job")
+	kind.SetNamespace(namespace)
+	jobs, err := c.api.resource(kind).List(ctx, metav1.ListOptions{LabelSelector: labelComponent + "=" + setupComponent})
+	if err != nil {
+		return fmt.Errorf("the API server %s: list Jobs: %w", c.api.host, err)
+	}
+	for _, job := range jobs.Items {
+		if _, done, failed := jobProgress(&job); !done && failed == nil {
+			continue
+		}
+		err := c.api.resource(kind).Delete(ctx, job.GetName(),
+			metav1.DeleteOptions{PropagationPolicy: new(metav1.DeletePropagationBackground)})
+		if err != nil && !apierrors.IsNotFound(err) {
+			return c.api.explain(entry{&job}, err)
+		}
+		report(Step{Object: entry{&job}.String(), Did: Deleted})
+	}
+	return nil
+}
