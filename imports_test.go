@@ -153,7 +153,7 @@ var layers = []layer{
 		why: "it follows other clusters' stores, and says how the way there is: what follows from their rows is for others", tests: []string{"clustermesh/table/tabletest"}},
 	{folder: "internal/trust/caholder", may: []string{"internal/trust/nodeapi", "internal/trust/svid", "internal/trust/nodecreds", "agent/api", "clustermesh/peering", "identity", "identity/pki", "kvstore", "lb", "policy"},
 		why: "it runs what needs the CA key, in the controller, beside etcd and in agents alike"},
-	{folder: "agent/server", may: []string{"tunnel/transit", "internal/trust/caholder", "agent/api", "agent/internal/outages", "agent/overview", "agent/peers", "agent/services", "clustermesh/gossip", "clustermesh/peering", "clustermesh/table", "datapath", "flow", "identity", "identity/pki", "lb", "tunnel"},
+	{folder: "agent/server", may: []string{"internal/helmvalues", "tunnel/transit", "internal/trust/caholder", "agent/api", "agent/internal/outages", "agent/overview", "agent/peers", "agent/services", "clustermesh/gossip", "clustermesh/peering", "clustermesh/table", "datapath", "flow", "identity", "identity/pki", "lb", "tunnel"},
 		why: "it shows what others do, and hands requests to them: what follows from those is for others", tests: []string{"clustermesh", "clustermesh/table/tabletest", "kvstore"}},
 	{folder: "agent/policies", may: []string{"internal/routing/match", "internal/trust/inspection", "agent/internal/inspectkeys", "agent/api", "agent/statefile", "clustermesh/table", "datapath", "identity", "k8s", "internal/kv", "lb", "policy", "policy/manifest"},
 		why: "it puts policies in force; what they mean is for package policy, and how a peer is reached for others"},

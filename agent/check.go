@@ -34,6 +34,9 @@ func (c *Config) check() error {
 	if len(c.Node.Zone) > maxZoneLength {
 		return fmt.Errorf("node.zone has %d bytes; want at most %d", len(c.Node.Zone), maxZoneLength)
 	}
+	if err := c.checkMTU(); err != nil {
+		return err
+	}
 	if err := c.checkAddress(); err != nil {
 		return err
 	}

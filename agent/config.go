@@ -137,6 +137,10 @@ type NodeConfig struct {
 	Zone string `json:"zone,omitempty"`
 	// UDP port on which this node receives VXLAN. Default 4789 (RFC 7348).
 	VXLANPort uint16 `json:"vxlanPort,omitempty"`
+	// Upper limit for the MTU of the network between nodes, in bytes, for a path
+	// that is narrower than the node's interface. Pods get this less the tunnels'
+	// overhead. At least 1280, or 1440 with IPv6 pods. Default: the interface's MTU.
+	MTU int `json:"mtu,omitempty"`
 
 	object string // see Config.nodeObject
 	// fromObject is true if the Node was read at startup. externalIPs are its

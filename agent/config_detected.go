@@ -9,12 +9,8 @@ import (
 	"sigs.k8s.io/yaml"
 )
 
-// detectedEnv names the file with the settings that the Helm chart's setup Job
-// has detected. The file exists only if Helm manages the installation. It is not
-// a flag, so that the same pod can run an earlier release.
-const detectedEnv = "CAUSEWAY_DETECTED"
-
-// fillDetected takes the unset settings from a file of detected ones, if it exists.
+// fillDetected takes the unset settings from the file that the Helm chart's setup
+// Job writes, if it exists.
 func (c *Config) fillDetected(file string) error {
 	data, err := os.ReadFile(file)
 	if errors.Is(err, fs.ErrNotExist) {

@@ -12,6 +12,7 @@ import (
 	"causeway/agent/health"
 	"causeway/clustermesh/peering"
 	"causeway/identity"
+	"causeway/internal/helmvalues"
 	"causeway/tunnel"
 )
 
@@ -26,7 +27,7 @@ func LoadConfig(path string) (Config, error) {
 	if err := yaml.UnmarshalStrict(data, &cfg); err != nil {
 		return cfg, fmt.Errorf("%s: %w", path, err)
 	}
-	if err := cfg.fillDetected(os.Getenv(detectedEnv)); err != nil {
+	if err := cfg.fillDetected(os.Getenv(helmvalues.DetectedEnv)); err != nil {
 		return cfg, err
 	}
 	cfg.setDefaults()

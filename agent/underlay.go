@@ -3,8 +3,10 @@ package agent
 import (
 	"cmp"
 	"context"
+	"fmt"
 	"log/slog"
 	"net/netip"
+	"slices"
 	"time"
 
 	"causeway/agent/tunnels"
@@ -21,12 +23,14 @@ type underlayPart struct {
 	nodeNumber *nodeNumberPart
 
 	index int
-	mtu   tunnels.MTUs
+	// linkMTU is the interface's MTU, which may exceed mtu.Underlay.
+	linkMTU int
+	mtu     tunnels.MTUs
 }
 
 func (p *underlayPart) Start(_ context.Context, r *runner) (err error) {
 	node, self := p.cfg.Node.Address, p.nodeNumber.self()
-	if p.index, p.mtu.Underlay, err = tunnel.FindUnderlay(node); err != nil {
+	if p.index, p.linkMTU, err = tunnel.FindUnderlay(node); err != nil {
 		return cmp.Or(datapath.Check(), err) // report an unsupported machine first
 	}
 	if other := p.cfg.Node.OtherAddress; other.IsValid() {
@@ -35,10 +39,25 @@ func (p *underlayPart) Start(_ context.Context, r *runner) (err error) {
 			p.cfg.Node.OtherAddress = netip.Addr{}
 		}
 	}
+	p.mtu.Underlay = min(p.linkMTU, cmp.Or(p.cfg.Node.MTU, p.linkMTU))
 	p.mtu.Plain = tunnel.PodMTU(p.mtu.Underlay, node)
 	p.mtu.Encrypted = tunnel.EncryptedPodMTU(p.mtu.Underlay, node, self.TunnelAddress(0))
 	p.mtu.Transit = tunnel.EncryptedPodMTU(p.mtu.Underlay-transit.Overhead, node, self.TunnelAddress(0))
 	r.Go(p.watchCarrier)
+	return nil
+}
+
+// checkMTU rejects a limit that leaves IPv6 pods less than the 1280 bytes that
+// IPv6 requires.
+func (c *Config) checkMTU() error {
+	least := 1280
+	if slices.ContainsFunc(c.Cluster.ServiceCIDRs, func(p netip.Prefix) bool { return p.Addr().Is6() }) ||
+		slices.ContainsFunc(c.Cluster.PodCIDRs, func(p netip.Prefix) bool { return p.Addr().Is6() }) {
+		least = 1440
+	}
+	if c.Node.MTU != 0 && c.Node.MTU < least {
+		return fmt.Errorf("node.mtu %d is too small: want at least %d", c.Node.MTU, least)
+	}
 	return nil
 }
 

@@ -34,7 +34,7 @@ func (p *upkeepPart) Start(_ context.Context, r *runner) (err error) {
 		return err
 	}
 	p.checks.Add(func(repairs *tunnel.Repairs) error { return p.pods.manager.KeepLinks(repairs.Do) })
-	p.checks.Add(tunnel.KeepUnderlay(p.cfg.Node.Address, p.underlay.index, p.underlay.mtu.Underlay))
+	p.checks.Add(tunnel.KeepUnderlay(p.cfg.Node.Address, p.underlay.index, p.underlay.linkMTU))
 	if p.cfg.Cluster.Chained {
 		p.checks.Add(p.vxlanPort.watch)
 		p.checks.Add(p.cilium.watch)

@@ -22,6 +22,7 @@ import (
 
 	"causeway/agent/api"
 	"causeway/agent/overview"
+	"causeway/internal/helmvalues"
 	"causeway/lb"
 )
 
@@ -44,7 +45,7 @@ func New(rooms Rooms) *Server { return &Server{Rooms: rooms, started: time.Now()
 
 // Serve serves the API on listener until ctx is done.
 func (s *Server) Serve(ctx context.Context, listener net.Listener) error {
-	return serve(ctx, listener, s.handler())
+	return serve(ctx, listener, helmvalues.Handler(s.handler()))
 }
 
 func (s *Server) handler() http.Handler {

@@ -205,7 +205,7 @@ func pathObstacle(joiner, issuer side, choice PathChoice) string {
 }
 
 const howToExpose = "expose one with clustermesh upgrade --transit loadbalancer, " +
-	"or with the setting peering.transitEndpoints"
+	"with transit.service in Helm, or with the setting peering.transitEndpoints"
 
 func tooOldForPaths(c identity.ClusterInfo) string {
 	return fmt.Sprintf("cluster %s (version %s) supports neither public addresses nor transit nodes: "+

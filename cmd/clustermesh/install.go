@@ -114,7 +114,7 @@ forwarding traffic while its agent restarts.
 
 --node-credentials migrates a cluster whose nodes share one certificate, and also selects this
 release's image. It keeps the CA, whose key all nodes could read until then. Use --new-authority if
-that key is compromised.`,
+that key is compromised. By itself, that flag also works on a Helm release.`,
 		Example: `  clustermesh upgrade --context east
   clustermesh upgrade --context east --image registry.example.com/causeway/clustermesh:v2
   clustermesh upgrade --context east --gateway
@@ -209,7 +209,9 @@ func (ins installer) install(cmd *cobra.Command, i *installFlags, upgrade bool) 
 		return err
 	}
 	o, err := i.options(ins, cmd, c, upgrade)
-	if err != nil {
+	if errors.Is(err, install.ErrHelmRelease) && i.newAuthority {
+		return ins.replaceReleaseAuthority(cmd, i, c)
+	} else if err != nil {
 		return err
 	}
 	ins.reportImage(i, o.Image, cmd.Flags().Changed("image"))

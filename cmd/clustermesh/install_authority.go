@@ -4,8 +4,12 @@ import (
 	"context"
 	"errors"
 	"fmt"
+	"slices"
 	"strings"
 	"time"
+
+	"github.com/spf13/cobra"
+	"github.com/spf13/pflag"
 
 	"causeway/agent/api"
 	"causeway/clustermesh/peering"
@@ -41,6 +45,33 @@ func (i *installFlags) checkAlone(ctx context.Context) error {
 		return errors.New("other clusters are connected with certificates from the old CA. Disconnect them first, and reconnect them afterwards:\n" + strings.Join(steps, "\n  "))
 	}
 	return nil
+}
+
+// replaceReleaseAuthority is --new-authority for a Helm release. Helm does not
+// track the CA, so this causes no drift.
+func (ins installer) replaceReleaseAuthority(cmd *cobra.Command, i *installFlags, c *install.Cluster) (err error) {
+	cmd.Flags().Visit(func(f *pflag.Flag) {
+		if f.Name != "new-authority" && !slices.Contains(runFlags, f.Name) {
+			err = usageError("Helm manages this installation, so --new-authority cannot be combined with --%s", f.Name)
+		}
+	})
+	if err != nil {
+		return err
+	}
+	o, err := c.Stored(cmd.Context(), i.kube.namespace)
+	if err != nil {
+		return err
+	}
+	if err := i.checkAlone(cmd.Context()); err != nil {
+		return err
+	}
+	report := ins.reportSteps(i.f, false)
+	if err := i.replaceAuthority(cmd.Context(), c, *o, report); err != nil || !i.wait {
+		return err
+	}
+	ctx, cancel := context.WithTimeout(cmd.Context(), i.timeout)
+	defer cancel()
+	return c.Wait(ctx, *o, report)
 }
 
 // replaceAuthority makes a new one. The store gets it first, by an agent, as its members look there whether their files are the right ones.

@@ -1,6 +1,7 @@
 package main
 
 import (
+	"errors"
 	"maps"
 	"slices"
 	"strconv"
@@ -58,7 +59,38 @@ func (i *podInstallFlags) add(flags *pflag.FlagSet) {
 			o.Workloads()[name].NodeSelector, err = install.ParsePairs(items)
 			return err
 		})
+		list(name+"-pod-labels", "`LABELS` to add to "+name+" pods, each KEY=VALUE", func(o *install.Options, items []string) (err error) {
+			o.Workloads()[name].PodLabels, err = install.ParsePairs(items)
+			return err
+		})
+		// Not a list, since annotations may contain commas.
+		annotations := flags.StringArray(name+"-pod-annotations", nil, "annotation to add to "+name+" pods, as `KEY=VALUE` (repeatable)")
+		i.setters[name+"-pod-annotations"] = func(o *install.Options) (err error) {
+			items := slices.DeleteFunc(slices.Clone(*annotations), func(item string) bool { return item == "" })
+			o.Workloads()[name].PodAnnotations, err = install.ParsePairs(items)
+			return err
+		}
+		class := flags.String(name+"-priority-class", "", "PriorityClass `NAME` of "+name+" pods (default: one of the system's)")
+		i.setters[name+"-priority-class"] = func(o *install.Options) error {
+			o.Workloads()[name].PriorityClassName = *class
+			return nil
+		}
 	}
+	replicas := flags.Uint16("controller-replicas", install.DefaultControllerReplicas, "`NUMBER` of controller pods")
+	i.setters["controller-replicas"] = func(o *install.Options) error {
+		if *replicas == 0 {
+			return errors.New("want at least 1")
+		}
+		o.ControllerReplicas = int32(unlessDefault(*replicas, *replicas == install.DefaultControllerReplicas))
+		return nil
+	}
+	strategy := flags.String("agent-update-strategy", "10%", "number or percentage of `AGENTS` to replace at a time, or OnDelete")
+	i.setters["agent-update-strategy"] = func(o *install.Options) error {
+		o.AgentUpdateStrategy = install.ParseUpdateStrategy(*strategy)
+		return nil
+	}
+	mtu := flags.Uint16("mtu", 0, "upper limit in `BYTES` for the MTU between nodes (default: that of each node's interface)")
+	i.setters["mtu"] = func(o *install.Options) error { o.MTU = *mtu; return nil }
 	i.addTransit(flags)
 	podMonitor := flags.Bool("pod-monitor", false, "create a PodMonitor for the Prometheus Operator")
 	i.setters["pod-monitor"] = func(o *install.Options) error { o.Metrics.PodMonitor = *podMonitor; return nil }

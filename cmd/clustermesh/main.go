@@ -18,6 +18,7 @@ import (
 
 	"causeway/agent/api"
 	_ "causeway/cmd/clustermesh/heap" // no collection while the program starts
+	"causeway/internal/helmvalues"
 
 	"github.com/spf13/cobra"
 	"golang.org/x/term"
@@ -120,7 +121,11 @@ func run(ctx context.Context, e *env, args []string) int {
 	code := exitCode(ctx, err, *started)
 	var silent *exitError
 	if err != nil && !(errors.As(err, &silent) && silent.err == nil) {
-		fmt.Fprintln(e.err, "error:", clean(hideTokens(err.Error())))
+		text := clean(hideTokens(err.Error()))
+		if helmvalues.Managed() { // An agent's fatal error appears in its pod's status.
+			text = helmvalues.Advice(text)
+		}
+		fmt.Fprintln(e.err, "error:", text)
 	}
 	return code
 }
@@ -181,7 +186,8 @@ a Service can have backends in any of them.`,
 	addSocketFlags(root, e)
 	addContextFlags(root, e)
 	root.SetUsageFunc(printUsage)
-	addGroup(root, "install", "Install on Kubernetes:", newInstallCommand(e), newUpgradeCommand(e), newUninstallCommand(e), newCRDsCommand(e), newDashboardsCommand(e))
+	addGroup(root, "install", "Install on Kubernetes:", newInstallCommand(e), newUpgradeCommand(e), newUninstallCommand(e),
+		newValuesCommand(e), newHandoverCommand(e), newCRDsCommand(e), newDashboardsCommand(e))
 	addGroup(root, "join", "Connect clusters:",
 		newTokenCommand(e), newConnectCommand(e), newPeersCommand(e), newDisconnectCommand(e), newCertsCommand(e), newConnectivityCommand(e), newTroubleshootCommand(e), newBundleCommand(e))
 	addGroup(root, "ask", "Inspect and manage:",

@@ -67,7 +67,6 @@ var values = map[string]string{
 	"mode":                     "mode",
 	"monitoring-labels":        "metrics.labels",
 	"mtu":                      "mtu",
-	"new-authority":            "authority.generation",
 	"node-api-port":            "ports.nodeAPI",
 	"node-credentials":         "nodeCredentials=true",
 	"peering-port":             "ports.peering",

@@ -20,7 +20,7 @@ const (
 var (
 	flagInProse = sync.OnceValue(func() *regexp.Regexp { return regexp.MustCompile(`(pass )?` + flagPattern) })
 	command     = sync.OnceValue(func() *regexp.Regexp {
-		return regexp.MustCompile(`([Rr]un )?` + upgrade + `(?: --context \S+)?(?: ` + flagPattern + `)?`)
+		return regexp.MustCompile(`([Rr]un )?` + upgrade + `(?: --context [\w.-]+)?(?: ` + flagPattern + `)?`)
 	})
 )
 

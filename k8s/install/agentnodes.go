@@ -36,6 +36,9 @@ func (c *Cluster) CheckAgentChange(
 	if err != nil {
 		return nil, fmt.Errorf("the API server %s: list Nodes: %w", c.api.host, err)
 	}
+	if nodes, err = c.api.withoutFailedAgents(ctx, has.Namespace, nodes); err != nil {
+		return nil, err
+	}
 	if err := checkAgentsStay(nodes, has.Agent, wanted.Agent); err != nil {
 		return nil, err
 	}

@@ -17,7 +17,8 @@ import (
 
 // Planning controls [Cluster.Plan].
 type Planning struct {
-	// SkipChecks accepts unsupported platforms, and changes that remove agents.
+	// SkipChecks accepts unsupported platforms, another cluster ID, and changes that
+	// remove agents.
 	SkipChecks bool
 	// SkipVirtual accepts nodes that cannot run an agent, such as Fargate's.
 	SkipVirtual bool
@@ -34,6 +35,11 @@ func (c *Cluster) Plan(ctx context.Context, has, o *Options, p Planning) (f Find
 		// First, because later checks would reject only a consequence of the change.
 		if err := has.CheckChange(o); err != nil {
 			return f, err
+		}
+		if !p.SkipChecks && o.ClusterID != 0 && o.ClusterID != has.ClusterID {
+			return f, fmt.Errorf("--cluster-id: cannot change the installed value %d to %d: peers and running pods' "+
+				"identities use the ID; 0 lets the cluster pick a free one when it connects, "+
+				"and --check=false proceeds anyway", has.ClusterID, o.ClusterID)
 		}
 		if !p.SkipChecks {
 			f.Warnings, err = c.CheckAgentChange(ctx, *has, *o, p.SkipVirtual)

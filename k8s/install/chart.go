@@ -82,7 +82,7 @@ func placeholderValues() (values, []replacement) {
 		{regexp.MustCompile(`"x-clusterName-x"`), "{{ " + clusterName + " | quote }}"},
 		{regexp.MustCompile(`"x-logLevel-x"`), "{{ .Values.logLevel | quote }}"},
 		{regexp.MustCompile(`"x-encryption-x"`), `{{ include "causeway.encryption" . | quote }}`},
-		replaceWhole("x-image-x", ".Values.image"), replaceWhole("x-namespace-x", ".Release.Namespace"),
+		replaceWhole("x-image-x", `include "causeway.image" .`), replaceWhole("x-namespace-x", ".Release.Namespace"),
 		replacePart("x-clusterName-x", clusterName),
 		replacePart("x-clusterID-x", "int .Values.clusterID"), replacePart("x-namespace-x", ".Release.Namespace"),
 		replacePart("x-mode-x", ".Values.mode"), replacePart("x-chained-x", `eq .Values.mode "`+ModeChained+`"`),
@@ -219,7 +219,9 @@ apiVersion: v2
 name: causeway
 description: Multi-cluster networking for Kubernetes, built on eBPF and WireGuard
 type: application
-version: 0.2.0
+version: 0.3.0
+# The tag of the default image. A release sets it with helm package --app-version.
+appVersion: dev
 kubeVersion: ">=` + minimumVersion + `-0"
 `
 
@@ -231,11 +233,12 @@ const chartValues = `# Generated from k8s/install by go generate. Change it ther
 
 # Cluster name in the mesh. Required, and fixed.
 clusterName: ""
-# Cluster ID, from 1 to 255; 0 picks a free one.
+# Cluster ID, from 1 to 255; 0 picks a free one. Fixed, except that it can become 0.
 clusterID: 0
 
-# Image for agents, etcd and the controller.
-image: ` + DefaultImage + `
+# Image for agents, etcd and the controller. Default: ` + DefaultImage + ` with the chart's
+# appVersion as its tag.
+image: ""
 
 # cni: Causeway is the CNI plugin. chained: it runs after the cluster's existing plugin. Fixed.
 mode: ` + ModeCNI + `
@@ -271,6 +274,10 @@ aliases: []
 # use different ports.
 vxlanPort: 0
 
+# Upper limit for the MTU of the network between nodes; 0 means that of each node's interface. Pods
+# get this less the tunnels' overhead.
+mtu: 0
+
 # Agent log level: debug, info, warn or error.
 logLevel: info
 
@@ -295,7 +302,7 @@ etcd:
   # Nodes that store etcd data on disk, one per member, by kubernetes.io/hostname. If empty, members
   # use volumes, which in cni mode needs a provisioner that works without the pod network.
   nodes: []
-  # Empty: the cluster's default.
+  # Empty: the cluster's default. Fixed.
   storageClass: ""
   storageSize: ` + DefaultStorage + `
   # Identifies a set of volumes; change it after deleting them. Default: the release name.
@@ -304,6 +311,9 @@ etcd:
   resources: {}
   tolerations: []
   nodeSelector: {}
+  podLabels: {}
+  podAnnotations: {}
+  priorityClassName: ""
 `
 
 const chartNotes = `Causeway is starting in namespace {{ .Release.Namespace }}. Check it with:

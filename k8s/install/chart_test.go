@@ -2,11 +2,9 @@ package install
 
 import (
 	"bytes"
-	"cmp"
 	"encoding/json"
 	"fmt"
 	"maps"
-	"net"
 	"os"
 	"path"
 	"path/filepath"
@@ -47,8 +45,15 @@ func TestChartIsCurrent(t *testing.T) {
 }
 
 // TestChartIsTheInstallation checks that the chart and the CLI create the same
-// objects from the same options.
+// objects from the same options, which Options.Values converts, and that the
+// setup Job converts them back.
 func TestChartIsTheInstallation(t *testing.T) {
+	var covered []reflect.Value
+	defer func() {
+		if unset := unsetOptions("", covered); len(unset) > 0 {
+			t.Errorf("no case sets %v", unset)
+		}
+	}()
 	for name, change := range map[string]func(*Options){
 		"as it is":     func(*Options) {},
 		"VXLAN port":   func(o *Options) { o.VXLANPort = 4799 },
@@ -102,8 +107,17 @@ func TestChartIsTheInstallation(t *testing.T) {
 		"transit on another port": func(o *Options) { o.Transit.Service, o.Ports.Transit = "LoadBalancer", 8443 },
 		"node credentials":        func(o *Options) { o.NodeCredentials = true },
 		"ports":                   withPorts,
-		"workloads":               withWorkloads,
-		"API server by v6":        func(o *Options) { o.APIServer = "[2001:db8::1]:6443" },
+		"pod settings":            withPodSettings,
+		"agents on delete": func(o *Options) {
+			o.AgentUpdateStrategy, o.MetricsPort, o.Masquerade.Enabled = ParseUpdateStrategy("OnDelete"), new(uint16), new(false)
+		},
+		"limits": func(o *Options) {
+			o.Limits, o.Hubble.Port = Limits{1250000, 1000000, 70000, 2000000}, 7959
+			o.Aliases, _ = prefixes([]string{"10.192.0.0/12"})
+			o.Flows.Export.OTLP = FlowOTLP{Endpoint: "192.0.2.7:4317", Insecure: true}
+		},
+		"workloads":        withWorkloads,
+		"API server by v6": func(o *Options) { o.APIServer = "[2001:db8::1]:6443" },
 	} {
 		o := testOptions()
 		change(&o)
@@ -123,6 +137,8 @@ func TestChartIsTheInstallation(t *testing.T) {
 			want[e.String()] = plain(t, e.Object)
 		}
 		got := render(t, o)
+		checkJobOptions(t, name, o, got)
+		covered = append(covered, reflect.ValueOf(o))
 		delete(want, gatewayClass().String()) // A hook creates it.
 		maps.DeleteFunc(got, func(what string, _ any) bool {
 			return strings.Contains(what, setupName) || want[what] == nil && strings.Contains(what, ControllerName)
@@ -177,28 +193,19 @@ func renderWith(t *testing.T, o Options, more string) (map[string]any, error) {
 	if err != nil {
 		t.Fatal(err)
 	}
-	host, port, _ := net.SplitHostPort(o.APIServer)
-	given := map[string]any{
-		"flows": plain(t, o.Flows), "hubble": plain(t, o.Hubble), "tracing": plain(t, o.Tracing),
-		"nodeCredentials": o.NodeCredentials, "clusterName": o.ClusterName, "clusterID": float64(o.ClusterID), "image": o.Image, "mode": o.Mode, "vxlanPort": float64(o.VXLANPort),
-		"podCIDRs": toStrings(o.PodCIDRs), "serviceCIDRs": toStrings(o.ServiceCIDRs), "encryption": string(o.Encryption), "bigTCP": string(o.BigTCP),
-		"apiServer": map[string]any{"host": host, "port": port}, "masquerade": plain(t, o.Masquerade),
-		"gateway": plain(t, o.Gateway), "addressPool": o.AddressPool, "logLevel": cmp.Or(o.LogLevel, "info"),
-		"workloadIdentity": plain(t, o.WorkloadIdentity), "tlsInspection": map[string]any{"enabled": o.TLSInspection},
-		"cni":  map[string]any{"binDir": cmp.Or(o.CNIBinDir, DefaultCNIBinDir), "confDir": cmp.Or(o.CNIConfDir, DefaultCNIConfDir)},
-		"etcd": map[string]any{"nodes": o.StoreNodes, "members": float64(o.Members), "storageClass": o.StorageClass, "storageSize": o.StorageSize, "token": o.StoreToken},
+	text, err := o.Values()
+	if err != nil {
+		t.Fatal(err)
 	}
-	given["clustersetDNS"] = plain(t, o.ClustersetDNS)
-	addOptionValues(t, given, o)
+	given, err := chartutil.ReadValues(text)
+	if err != nil {
+		t.Fatal(err)
+	}
 	extra, err := chartutil.ReadValues([]byte(more))
 	if err != nil {
 		t.Fatal(err)
 	}
 	maps.Copy(given, extra)
-	// Helm's schema validation accepts only JSON's types, and null would delete a default.
-	if given, err = chartutil.ReadValues([]byte(strings.ReplaceAll(jsonText(given), ":null", ":[]"))); err != nil {
-		t.Fatal(err)
-	}
 	values, err := chartutil.ToRenderValues(chart, given,
 		chartutil.ReleaseOptions{Name: "causeway", Namespace: o.Namespace}, chartutil.DefaultCapabilities)
 	if err != nil {

@@ -83,11 +83,11 @@ func valueSchemas() map[string]jsonSchema {
 	texts := jsonSchema{
 		"type": "object", "additionalProperties": jsonSchema{"type": []string{"string", "number", "boolean"}},
 	}
-	return map[string]jsonSchema{
+	schemas := map[string]jsonSchema{
 		"global":           {"type": "object"},
 		"clusterName":      optional(labelPattern),
 		"clusterID":        {"type": "integer", "minimum": 0, "maximum": 255},
-		"image":            {"type": "string", "pattern": imageRef().String()},
+		"image":            optional(strings.Trim(imageRef().String(), "^$")),
 		"imagePullSecrets": arrayOf(onlyKeys(jsonSchema{"name": matching(secretPattern)})),
 		"mode":             oneOf(ModeCNI, ModeChained),
 		"apiServer.host":   optional(`[A-Za-z0-9.:-]+`),
@@ -127,7 +127,20 @@ func valueSchemas() map[string]jsonSchema {
 		"dashboards.annotations":    {"type": "object", "additionalProperties": jsonSchema{"type": "string"}},
 		"workloadIdentity.ttl":      matching(`([0-9]+(\.[0-9]+)?(ms|s|m|h))*`),
 		"workloadIdentity.caSecret": optional(secretPattern),
+		"mtu":                       port,
+		"controller.replicas":       {"type": "integer", "minimum": 1, "maximum": 65535},
+		"agent.updateStrategy": onlyKeys(jsonSchema{
+			"type": oneOf("RollingUpdate", "OnDelete"),
+			"rollingUpdate": onlyKeys(jsonSchema{"maxUnavailable": jsonSchema{
+				"type": []string{"integer", "string"}, "minimum": 1, "pattern": "^" + percentPattern + "$",
+			}}),
+		}),
 	}
+	for name := range new(Options).Workloads() {
+		schemas[name+".podLabels"], schemas[name+".podAnnotations"] = texts, texts
+		schemas[name+".priorityClassName"] = optional(secretPattern)
+	}
+	return schemas
 }
 
 func matching(pattern string) jsonSchema {

@@ -34,9 +34,13 @@ func setupReplacements() []replacement {
 const valuesHelper = `{{- define "causeway.cniBinDir" -}}
 {{- .Values.cni.binDir | default (ternary "` + gkeBinDir + `" "" (contains "-gke." .Capabilities.KubeVersion.Version)) -}}
 {{- end -}}
+{{- define "causeway.image" -}}
+{{- .Values.image | default (print "` + DefaultImage + `:" .Chart.AppVersion) -}}
+{{- end -}}
 {{- define "causeway.values" -}}
 {{- $values := omit .Values.AsMap "global" | deepCopy -}}
 {{- $_ := set $values.cni "binDir" (include "causeway.cniBinDir" .) -}}
+{{- $_ := set $values "image" (include "causeway.image" .) -}}
 {{- toJson $values -}}
 {{- end -}}
 `

@@ -13,17 +13,29 @@ const workloadValues = `
 # Secrets in the release's namespace for pulling the image, such as [{name: registry}].
 imagePullSecrets: []
 
-# Agents, the controller and etcd take the same three settings. Resources replace the default
-# requests. Tolerations are added to those for nodes without a pod network; without any, agents
-# tolerate every taint. The controller's settings also apply to the chart's Jobs.
+# Agents, the controller and etcd take the same first six settings. The controller's also apply to
+# the chart's Jobs.
 agent:
+  # Replaces the default requests.
   resources: {}
+  # Added to those for nodes without a pod network. Without any, agents tolerate every taint.
   tolerations: []
   nodeSelector: {}
+  # Added to Causeway's own, which they cannot replace.
+  podLabels: {}
+  podAnnotations: {}
+  # Default: system-node-critical for agents, and system-cluster-critical for the others.
+  priorityClassName: ""
+  # {type: OnDelete}, or {rollingUpdate: {maxUnavailable: 1}}. Default: 10% of the nodes at a time.
+  updateStrategy: {}
 controller:
   resources: {}
   tolerations: []
   nodeSelector: {}
+  podLabels: {}
+  podAnnotations: {}
+  priorityClassName: ""
+  replicas: 2
 `
 
 // valueAt is the template expression for a dotted value. It yields "" if the
@@ -46,6 +58,7 @@ func workloadActions(e entry) (replacements []replacement) {
 		return nil
 	}
 	workload := workloadOf[e.GetLabels()[labelComponent]]
+	replacements = append(podMetaActions(e, workload), rolloutActions(e)...)
 	// The field keeps its value unless the chart's value is set.
 	replace := func(in map[string]any, field, value, expression string) {
 		placeholder := fmt.Sprintf("x-field%s-x", strings.Repeat("x", len(replacements)))
@@ -61,6 +74,7 @@ func workloadActions(e entry) (replacements []replacement) {
 	}
 	replace(pod, "imagePullSecrets", "imagePullSecrets", ".")
 	replace(pod, "tolerations", workload+".tolerations", `concat (include "causeway.tolerations" . | fromJsonArray) .`)
+	replace(pod, "priorityClassName", workload+".priorityClassName", ".")
 	selector := "dict"
 	if pod["nodeSelector"] != nil {
 		selector = "(fromJson `" + jsonText(pod["nodeSelector"]) + "`)"
@@ -76,7 +90,8 @@ func workloadActions(e entry) (replacements []replacement) {
 }
 
 func workloadHelpers() string {
-	return "{{- define \"causeway.tolerations\" -}}\n" + jsonText(storeTolerations) + "\n{{- end -}}\n"
+	return "{{- define \"causeway.tolerations\" -}}\n" + jsonText(storeTolerations) + "\n{{- end -}}\n" +
+		updateStrategyHelper()
 }
 
 func portValues() string {

@@ -126,7 +126,7 @@ func (pf preflight) checkAddresses(ctx context.Context, o Options) error {
 func (pf preflight) checkStore(ctx context.Context, o Options) error {
 	has, err := pf.installed(ctx, o.Namespace)
 	if err == nil {
-		return pf.checkStoreChange(ctx, *has, o)
+		return pf.checkStoreRollout(ctx, *has, o)
 	}
 	if !errors.Is(err, ErrNotInstalled) {
 		return err

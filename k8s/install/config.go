@@ -43,6 +43,7 @@ var agentSettings = []agentSetting{
 	{key: "bigTCP", value: "bigTCP"},
 	{section: "cluster", key: "routeByAddress", value: "routeByAddress"},
 	{section: "node", key: "vxlanPort", value: "vxlanPort"},
+	{section: "node", key: "mtu", value: "mtu"},
 	{section: "kubernetes", key: "healthz", value: "ports.healthz", prefix: ":"},
 	{section: "nodeCredentials", key: "enabled", value: "nodeCredentials"},
 	{section: "encryption", key: "ports", value: "ports.wireguard"},

@@ -1,6 +1,8 @@
 package install
 
 import (
+	"cmp"
+
 	appsv1 "k8s.io/api/apps/v1"
 	corev1 "k8s.io/api/core/v1"
 	"k8s.io/apimachinery/pkg/api/resource"
@@ -89,9 +91,10 @@ func (v values) controller() *appsv1.Deployment {
 			},
 		}},
 	}
-	pod.Volumes = append(pod.Volumes, corev1.Volume{
-		Name: "health", VolumeSource: corev1.VolumeSource{EmptyDir: &corev1.EmptyDirVolumeSource{}},
-	})
+	// cluster-autoscaler does not remove a node that has an emptyDir on disk.
+	pod.Volumes = append(pod.Volumes, corev1.Volume{Name: "health", VolumeSource: corev1.VolumeSource{
+		EmptyDir: &corev1.EmptyDirVolumeSource{Medium: corev1.StorageMediumMemory},
+	}})
 	c := &pod.Containers[0]
 	c.VolumeMounts = append(c.VolumeMounts, corev1.VolumeMount{Name: "health", MountPath: healthDir})
 	if v.nodeAPI {
@@ -107,11 +110,11 @@ func (v values) controller() *appsv1.Deployment {
 	return &appsv1.Deployment{
 		ObjectMeta: v.meta(ControllerName, controllerComponent),
 		Spec: appsv1.DeploymentSpec{
-			Replicas: new(int32(2)),
+			Replicas: new(cmp.Or(v.controllerReplicas, DefaultControllerReplicas)),
 			Selector: &metav1.LabelSelector{MatchLabels: selector(controllerComponent)},
 			Strategy: appsv1.DeploymentStrategy{Type: appsv1.RollingUpdateDeploymentStrategyType},
 			Template: corev1.PodTemplateSpec{
-				ObjectMeta: metav1.ObjectMeta{Labels: labels(controllerComponent)}, Spec: pod,
+				ObjectMeta: v.podMeta(controllerComponent, nil), Spec: pod,
 			},
 		},
 	}

@@ -41,7 +41,7 @@ func (v values) job(name, component string, pod corev1.PodSpec) entry {
 	pod.RestartPolicy = corev1.RestartPolicyNever
 	v.customize(component, &pod)
 	template, err := runtime.DefaultUnstructuredConverter.ToUnstructured(&corev1.PodTemplateSpec{
-		ObjectMeta: metav1.ObjectMeta{Labels: labels(component)}, Spec: pod,
+		ObjectMeta: v.podMeta(component, nil), Spec: pod,
 	})
 	utilruntime.Must(err) // It converts Kubernetes' own type.
 	job := ofKind("batch/v1", "Job")

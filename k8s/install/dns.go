@@ -106,7 +106,7 @@ func (v values) dnsServer() *appsv1.Deployment {
 		Spec: appsv1.DeploymentSpec{
 			Replicas: new(int32(2)), Selector: pods,
 			Strategy: appsv1.DeploymentStrategy{Type: appsv1.RollingUpdateDeploymentStrategyType},
-			Template: corev1.PodTemplateSpec{ObjectMeta: metav1.ObjectMeta{Labels: labels(dnsComponent)}, Spec: pod},
+			Template: corev1.PodTemplateSpec{ObjectMeta: v.podMeta(dnsComponent, nil), Spec: pod},
 		},
 	}
 }

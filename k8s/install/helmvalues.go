@@ -20,7 +20,8 @@ var renamedValues = map[string]string{
 	"cni.binDir": "cniBinDir", "cni.confDir": "cniConfDir", "metrics.port": "metricsPort",
 	"etcd.members": "members", "etcd.nodes": "storeNodes", "etcd.token": "storeToken",
 	"etcd.storageClass": "storageClass", "etcd.storageSize": "storageSize",
-	"tlsInspection.enabled": "tlsInspection",
+	"tlsInspection.enabled": "tlsInspection", "controller.replicas": "controllerReplicas",
+	"agent.updateStrategy": "agentUpdateStrategy",
 }
 
 // textValues hold strings, which "helm --set" turns into numbers and booleans if

@@ -81,7 +81,7 @@ func (c *apiClient) helmRelease(ctx context.Context, namespace string) string {
 	if err != nil {
 		return ""
 	}
-	return agents.Annotations["meta.helm.sh/release-name"]
+	return agents.Annotations[annotationHelmRelease]
 }
 
 // Install creates or updates objects to match the options. It is idempotent. It

@@ -4,6 +4,7 @@ import (
 	"cmp"
 	"errors"
 	"fmt"
+	"net/netip"
 	"slices"
 
 	"causeway/clustermesh/peering"
@@ -119,6 +120,18 @@ func (o *Options) checkListeners() error {
 			return fmt.Errorf("%s %d is already in use for %s: choose another port", l.flag, l.port, other)
 		}
 		users[l.port] = l.flag
+	}
+	return nil
+}
+
+// checkMTU has the agent's limits, which leave IPv6 pods 1280 bytes.
+func (o *Options) checkMTU() error {
+	least := uint16(1280)
+	if slices.ContainsFunc(slices.Concat(o.PodCIDRs, o.ServiceCIDRs), func(p netip.Prefix) bool { return p.Addr().Is6() }) {
+		least = 1440
+	}
+	if o.MTU != 0 && o.MTU < least {
+		return fmt.Errorf("--mtu %d is too small: want at least %d", o.MTU, least)
 	}
 	return nil
 }

@@ -7,7 +7,6 @@ import (
 	corev1 "k8s.io/api/core/v1"
 	"k8s.io/apimachinery/pkg/api/resource"
 	metav1 "k8s.io/apimachinery/pkg/apis/meta/v1"
-	"k8s.io/apimachinery/pkg/util/intstr"
 )
 
 // hostPath is a node directory that is mounted into the agent's pod.
@@ -69,7 +68,6 @@ const (
 func (v values) agent() *appsv1.DaemonSet {
 	yes, no := true, false
 	authorityMode := int32(0o400)
-	unavailable := intstr.FromString("10%")
 	grace := int64(10)
 	volumes := []corev1.Volume{
 		{
@@ -116,22 +114,16 @@ func (v values) agent() *appsv1.DaemonSet {
 	set := &appsv1.DaemonSet{
 		ObjectMeta: v.meta(AgentName, agentComponent),
 		Spec: appsv1.DaemonSetSpec{
-			Selector: &metav1.LabelSelector{MatchLabels: selector(agentComponent)},
-			UpdateStrategy: appsv1.DaemonSetUpdateStrategy{
-				Type:          appsv1.RollingUpdateDaemonSetStrategyType,
-				RollingUpdate: &appsv1.RollingUpdateDaemonSet{MaxUnavailable: &unavailable},
-			},
+			Selector:       &metav1.LabelSelector{MatchLabels: selector(agentComponent)},
+			UpdateStrategy: v.agentStrategy.forDaemonSet(),
 			// Let the other agents learn of a new agent's changes before the
 			// next one is replaced.
 			MinReadySeconds: 3,
 			Template: corev1.PodTemplateSpec{
-				ObjectMeta: metav1.ObjectMeta{
-					Labels: labels(agentComponent),
+				ObjectMeta: v.podMeta(agentComponent, map[string]string{
 					// The default container for "kubectl logs" and "kubectl exec".
-					Annotations: map[string]string{
-						"kubectl.kubernetes.io/default-container": AgentContainer, annotationConfig: v.configHash,
-					},
-				},
+					"kubectl.kubernetes.io/default-container": AgentContainer, annotationConfig: v.configHash,
+				}),
 				Spec: corev1.PodSpec{
 					ServiceAccountName: AgentName, HostNetwork: true, HostPID: true,
 					DNSPolicy: corev1.DNSDefault, PriorityClassName: nodeCritical,

@@ -108,6 +108,8 @@ type values struct {
 	flowMounts                             []corev1.VolumeMount
 	ports                                  Ports // with defaults
 	pullSecrets                            []string
+	controllerReplicas                     int32
+	agentStrategy                          UpdateStrategy
 	workloads                              map[string]*Workload
 	settings                               func(section string, header bool) string // see settingsText
 }
@@ -119,9 +121,9 @@ func (o *Options) values() values {
 		podCIDRs: list(toStrings(o.PodCIDRs)), serviceCIDRs: list(toStrings(o.ServiceCIDRs)),
 		encryption: string(o.Encryption), logLevel: cmp.Or(o.LogLevel, "info"), masquerade: o.Masquerade.text(),
 		ports: o.Ports.WithDefaults(), pullSecrets: o.ImagePullSecrets, workloads: o.Workloads(),
-		settings: o.settingsText,
-		chained:  strconv.FormatBool(o.Mode == ModeChained),
-		members:  int32(o.Members), storageClass: o.StorageClass, storageSize: o.StorageSize, storeToken: o.StoreToken,
+		settings: o.settingsText, controllerReplicas: o.ControllerReplicas, agentStrategy: o.AgentUpdateStrategy,
+		chained: strconv.FormatBool(o.Mode == ModeChained),
+		members: int32(o.Members), storageClass: o.StorageClass, storageSize: o.StorageSize, storeToken: o.StoreToken,
 	}
 	v.metricsPort = DefaultMetricsPort
 	if o.MetricsPort != nil {

@@ -87,6 +87,8 @@ type Options struct {
 	MetricsPort *uint16 `json:"metricsPort,omitempty"`
 	// VXLANPort is the agents' UDP port for VXLAN; 0 means DefaultVXLANPort.
 	VXLANPort uint16 `json:"vxlanPort,omitempty"`
+	// MTU sets node.mtu in the agent configuration; 0 means that of the interface.
+	MTU uint16 `json:"mtu,omitempty"`
 	// Ports holds the other ports on nodes.
 	Ports Ports `json:"ports,omitzero"`
 	// Metrics selects objects for the Prometheus Operator.
@@ -97,6 +99,11 @@ type Options struct {
 	Agent      Workload `json:"agent,omitzero"`
 	Etcd       Workload `json:"etcd,omitzero"`
 	Controller Workload `json:"controller,omitzero"`
+	// ControllerReplicas is the number of the controller's pods; 0 means
+	// DefaultControllerReplicas.
+	ControllerReplicas int32 `json:"controllerReplicas,omitempty"`
+	// AgentUpdateStrategy controls how an upgrade replaces agents.
+	AgentUpdateStrategy UpdateStrategy `json:"agentUpdateStrategy,omitzero"`
 	// Gateway configures Gateway API and Ingress.
 	Gateway Gateway `json:"gateway,omitzero"`
 	// AddressPool holds the addresses for LoadBalancer Services, each entry a
@@ -249,6 +256,9 @@ func (o *Options) Check() error {
 			identity.EncryptAll, ModeChained, identity.EncryptInterCluster, identity.EncryptOff)
 	}
 	if err := o.checkListeners(); err != nil {
+		return err
+	}
+	if err := o.checkMTU(); err != nil {
 		return err
 	}
 	if err := o.checkWorkloads(); err != nil {

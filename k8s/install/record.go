@@ -1,6 +1,7 @@
 package install
 
 import (
+	"cmp"
 	"context"
 	"fmt"
 	"net/netip"
@@ -8,6 +9,9 @@ import (
 	corev1 "k8s.io/api/core/v1"
 	"k8s.io/apimachinery/pkg/runtime"
 	"sigs.k8s.io/yaml"
+
+	"causeway/identity"
+	"causeway/internal/helmvalues"
 )
 
 // The setup Job stores a release's options in the ConfigMap OptionsName, as the
@@ -21,7 +25,7 @@ const (
 )
 
 // detectedEnv tells agents where to look for the detected settings.
-var detectedEnv = corev1.EnvVar{Name: "CAUSEWAY_DETECTED", Value: optionsDir + "/" + detectedKey}
+var detectedEnv = corev1.EnvVar{Name: helmvalues.DetectedEnv, Value: optionsDir + "/" + detectedKey}
 
 // detected holds the settings that a release's values may leave out, in the
 // format of the agents' configuration. Agents use one if theirs is unset.
@@ -37,6 +41,9 @@ type detected struct {
 	Encryption struct {
 		Ports []uint16 `json:"ports,omitempty"`
 	} `json:"encryption,omitzero"`
+	// LastID is the last explicit cluster ID, which agents ignore. The cluster keeps
+	// it when the value becomes 0, so a rollback may set it again.
+	LastID identity.ClusterID `json:"lastClusterID,omitempty"`
 }
 
 func setDefaultList[T any](field *[]T, value []T) {
@@ -60,6 +67,7 @@ func (d detected) fill(r *release) {
 // known yet. It takes ports only if asked to: they have defaults, to which
 // removing a value must return.
 func (d *detected) adopt(given release, o Options, ports bool) {
+	d.LastID = cmp.Or(o.ClusterID, d.LastID)
 	if len(given.PodCIDRs) == 0 {
 		setDefaultList(&d.Cluster.PodCIDRs, o.PodCIDRs)
 	}

@@ -4,6 +4,7 @@ import (
 	"context"
 	"fmt"
 	"maps"
+	"net"
 	"slices"
 	"strings"
 
@@ -218,6 +219,7 @@ func volumeNode(volume *corev1.PersistentVolume) string {
 func (o *Options) readStorePods(template *corev1.PodTemplateSpec) {
 	pod := &template.Spec
 	etcd := pod.Containers[0]
+	o.StoreToken = podSetting(pod, "--initial-cluster-token")
 	o.Image, o.NodeCredentials = etcd.Image, slices.Contains(etcd.Args, NodeCredentialsFlag)
 	for flag, port := range map[string]*uint16{
 		"--listen-client": &o.Ports.EtcdClient, "--listen-peer": &o.Ports.EtcdPeer,
@@ -231,7 +233,13 @@ func (o *Options) readStorePods(template *corev1.PodTemplateSpec) {
 		o.Etcd.Resources = etcd.Resources
 	}
 	o.Etcd.NodeSelector, o.Etcd.Tolerations = schedulingOf(pod)
-	o.ImagePullSecrets = nil
+	o.Etcd.PriorityClassName, o.Etcd.PodLabels = pod.PriorityClassName, template.Labels
+	o.Etcd.PodAnnotations = maps.Clone(template.Annotations)
+	delete(o.Etcd.PodAnnotations, restartedAt)
+	o.APIServer, o.ImagePullSecrets = "", nil
+	if host := podSetting(pod, "KUBERNETES_SERVICE_HOST"); host != "" {
+		o.APIServer = net.JoinHostPort(host, podSetting(pod, "KUBERNETES_SERVICE_PORT"))
+	}
 	for _, secret := range pod.ImagePullSecrets {
 		o.ImagePullSecrets = append(o.ImagePullSecrets, secret.Name)
 	}

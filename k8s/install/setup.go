@@ -6,6 +6,8 @@ import (
 	"fmt"
 	"net/url"
 
+	appsv1 "k8s.io/api/apps/v1"
+	corev1 "k8s.io/api/core/v1"
 	apierrors "k8s.io/apimachinery/pkg/api/errors"
 	metav1 "k8s.io/apimachinery/pkg/apis/meta/v1"
 
@@ -30,7 +32,7 @@ type setup struct {
 }
 
 // checkRelease converts a release's values, and checks them as the CLI checks its
-// flags. It changes nothing.
+// flags. It changes no existing object.
 func (c *Cluster) checkRelease(ctx context.Context, p Preparation, report func(Step)) (*setup, error) {
 	given, err := parseRelease(p.Release, p.Namespace, p.Values)
 	if err != nil {
@@ -44,6 +46,10 @@ func (c *Cluster) checkRelease(ctx context.Context, p Preparation, report func(S
 	if has != nil {
 		d.adopt(given, *has, has.Release == "") // The CLI may have chosen its ports.
 		d.fill(&r)
+		setDefault(&has.ClusterID, d.LastID)
+		if err := c.unblockAgents(ctx, *has, d, report); err != nil {
+			return nil, err
+		}
 		if sameSize(has.StorageSize, r.StorageSize) { // The API server rewrites 1024Mi as 1Gi.
 			has.StorageSize = r.StorageSize
 		}
@@ -71,12 +77,22 @@ func (c *Cluster) checkRelease(ctx context.Context, p Preparation, report func(S
 	return &setup{has, *o, d}, nil
 }
 
+// unblockAgents stores the options of an earlier chart's installation if kubectl has
+// already upgraded its agents. Their new pods must start even if a check fails.
+func (c *Cluster) unblockAgents(ctx context.Context, has Options, d detected, report func(Step)) error {
+	if stored, err := findObject[corev1.ConfigMap](ctx, c.api, has.Namespace, OptionsName); stored != nil || err != nil {
+		return err
+	}
+	agents, err := findObject[appsv1.DaemonSet](ctx, c.api, has.Namespace, AgentName)
+	if agents == nil || predatesOptions(agents.Spec.Template) {
+		return err
+	}
+	return c.record(ctx, has, d, report)
+}
+
 // isTransient reports whether an error came from the API server or the way there.
 func isTransient(err error) bool {
-	var status apierrors.APIStatus
-	var request *url.Error
-	return errors.As(err, &status) || errors.As(err, &request) || errors.Is(err, context.Canceled) ||
-		errors.Is(err, context.DeadlineExceeded)
+	return transient(err) || errors.As(err, new(apierrors.APIStatus)) || errors.Is(err, context.Canceled)
 }
 
 // helmError words an error for a Helm user, with values in place of flags.

@@ -117,7 +117,7 @@ func (v values) store() *appsv1.StatefulSet {
 				},
 			}},
 			Template: corev1.PodTemplateSpec{
-				ObjectMeta: metav1.ObjectMeta{Labels: labels(storeComponent)},
+				ObjectMeta: v.podMeta(storeComponent, nil),
 				Spec: corev1.PodSpec{
 					ServiceAccountName: StoreName, HostNetwork: true, DNSPolicy: corev1.DNSDefault,
 					PriorityClassName:  clusterCritical,

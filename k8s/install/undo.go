@@ -100,7 +100,7 @@ func (v values) undo(purge bool) *appsv1.DaemonSet {
 		Spec: appsv1.DaemonSetSpec{
 			Selector: &metav1.LabelSelector{MatchLabels: selector(undoComponent)},
 			Template: corev1.PodTemplateSpec{
-				ObjectMeta: metav1.ObjectMeta{Labels: labels(undoComponent)},
+				ObjectMeta: v.podMeta(undoComponent, nil),
 				Spec: corev1.PodSpec{
 					HostNetwork: true, AutomountServiceAccountToken: &no, EnableServiceLinks: &no,
 					PriorityClassName: nodeCritical,

@@ -168,6 +168,10 @@ func progress(object *unstructured.Unstructured) (text string, done bool, err er
 		s := d.Status
 		want, updated, ready = s.DesiredNumberScheduled, s.UpdatedNumberScheduled, s.NumberReady
 		seen = s.ObservedGeneration >= d.Generation
+		if seen && updated < want && d.Spec.UpdateStrategy.Type == appsv1.OnDeleteDaemonSetStrategyType {
+			return fmt.Sprintf("%d of %d pods updated, %d ready: delete the others to update them",
+				updated, want, ready), ready >= want, nil
+		}
 	case "Job":
 		return jobProgress(object)
 	case "Deployment":

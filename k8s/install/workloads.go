@@ -1,6 +1,7 @@
 package install
 
 import (
+	"cmp"
 	"errors"
 	"fmt"
 	"maps"
@@ -13,7 +14,7 @@ import (
 	"k8s.io/apimachinery/pkg/util/validation"
 )
 
-// Workload holds the resources and scheduling constraints of a component's pods.
+// Workload holds the resources, scheduling constraints and metadata of a component's pods.
 type Workload struct {
 	// Resources, unless empty, replace the default requests.
 	Resources corev1.ResourceRequirements `json:"resources,omitzero"`
@@ -21,6 +22,11 @@ type Workload struct {
 	// Without any, agents tolerate every taint.
 	Tolerations  []corev1.Toleration `json:"tolerations,omitempty"`
 	NodeSelector map[string]string   `json:"nodeSelector,omitempty"`
+	// PodLabels and PodAnnotations are added to Causeway's own.
+	PodLabels      map[string]string `json:"podLabels,omitempty"`
+	PodAnnotations map[string]string `json:"podAnnotations,omitempty"`
+	// PriorityClassName replaces the default, which is one of the system's.
+	PriorityClassName string `json:"priorityClassName,omitempty"`
 }
 
 // Workloads returns the components' settings, by their names in flags and chart
@@ -46,6 +52,7 @@ func (v values) customize(component string, pod *corev1.PodSpec) {
 	if w == nil {
 		return
 	}
+	pod.PriorityClassName = cmp.Or(w.PriorityClassName, pod.PriorityClassName)
 	if len(w.Tolerations) > 0 {
 		pod.Tolerations = slices.Concat(storeTolerations, w.Tolerations)
 	}
@@ -92,6 +99,12 @@ func (o *Options) checkWorkloads() error {
 			return fmt.Errorf("--%s-%w", name, err)
 		}
 	}
+	if err := o.AgentUpdateStrategy.check(); err != nil {
+		return err
+	}
+	if o.ControllerReplicas < 0 {
+		return fmt.Errorf("--controller-replicas %d: want at least 1", o.ControllerReplicas)
+	}
 	return checkLabels("--monitoring-labels", o.Metrics.Labels)
 }
 
@@ -121,6 +134,9 @@ func (w *Workload) check() error {
 		if len(problems) > 0 {
 			return fmt.Errorf("tolerations %q: %s", t.Key, strings.Join(problems, "; "))
 		}
+	}
+	if err := w.checkPodMeta(); err != nil {
+		return err
 	}
 	return checkLabels("node-selector", w.NodeSelector)
 }

@@ -27,24 +27,6 @@ func withWorkloads(o *Options) {
 	}
 }
 
-// addOptionValues adds the chart's values for options that have the same names.
-func addOptionValues(t *testing.T, given map[string]any, o Options) {
-	stored := plain(t, o)
-	for _, name := range []string{"routeByAddress", "transit", "ports", "metrics", "aliases", "agent", "controller"} {
-		if stored[name] != nil {
-			given[name] = stored[name]
-		}
-	}
-	for name, value := range plain(t, o.Etcd) {
-		given["etcd"].(map[string]any)[name] = value
-	}
-	var secrets []any
-	for _, name := range o.ImagePullSecrets {
-		secrets = append(secrets, map[string]any{"name": name})
-	}
-	given["imagePullSecrets"] = secrets
-}
-
 func TestNoDefaultPortRemains(t *testing.T) {
 	o := testOptions()
 	withPorts(&o)
@@ -94,25 +76,27 @@ func TestEveryPodHasItsComponentsSettings(t *testing.T) {
 
 func TestChartRejectsBadValues(t *testing.T) {
 	for values, want := range map[string]string{
-		"clustername: east":                              "clustername",
-		"etcd: {memebers: 3}":                            "memebers",
-		"etcd: {members: 2}":                             "members",
-		"etcd: {members: 3, nodes: [a]}":                 "one node for each",
-		"mode: overlay":                                  "mode",
-		"{mode: chained, encryption: all}":               "chained mode",
-		"clusterID: 256":                                 "clusterID",
-		"podCIDRs: [10.0.0.0/33]":                        "podCIDRs",
-		"podCIDRs: 10.0.0.0/16":                          "podCIDRs",
-		"ports: {peering: 65536}":                        "peering",
-		"ports: {peering: 7964}":                         "metrics.port and ports.peering",
-		"ports: {wireguard: [51881]}":                    "wireguard",
-		"agent: {resources: {limit: {memory: 1Gi}}}":     "limit",
-		"agent: {resources: {limits: {memory: 1GB}}}":    "memory",
-		"controller: {tolerations: [{effect: Never}]}":   "effect",
-		"controller: {nodeSelector: {dedicated: true}}":  "dedicated",
-		"imagePullSecrets: [registry]":                   "imagePullSecrets",
-		"metrics: {podmonitor: true}":                    "podmonitor",
-		"workloadIdentity: {enabled: true, ttl: 1 hour}": "ttl",
+		"clustername: east":                                       "clustername",
+		"etcd: {memebers: 3}":                                     "memebers",
+		"etcd: {members: 2}":                                      "members",
+		"etcd: {members: 3, nodes: [a]}":                          "one node for each",
+		"mode: overlay":                                           "mode",
+		"{mode: chained, encryption: all}":                        "chained mode",
+		"clusterID: 256":                                          "clusterID",
+		"podCIDRs: [10.0.0.0/33]":                                 "podCIDRs",
+		"podCIDRs: 10.0.0.0/16":                                   "podCIDRs",
+		"ports: {peering: 65536}":                                 "peering",
+		"ports: {peering: 7964}":                                  "metrics.port and ports.peering",
+		"ports: {wireguard: [51881]}":                             "wireguard",
+		"agent: {resources: {limit: {memory: 1Gi}}}":              "limit",
+		"agent: {resources: {limits: {memory: 1GB}}}":             "memory",
+		"controller: {tolerations: [{effect: Never}]}":            "effect",
+		"controller: {nodeSelector: {dedicated: true}}":           "dedicated",
+		"imagePullSecrets: [registry]":                            "imagePullSecrets",
+		"agent: {updateStrategy: {rollingUpdate: {maxSurge: 1}}}": "maxSurge",
+		"controller: {replicas: 0}":                               "replicas",
+		"metrics: {podmonitor: true}":                             "podmonitor",
+		"workloadIdentity: {enabled: true, ttl: 1 hour}":          "ttl",
 	} {
 		if _, err := renderWith(t, testOptions(), values); err == nil || !strings.Contains(err.Error(), want) {
 			t.Errorf("%s: got %v, want an error about %s", values, err, want)
@@ -134,6 +118,11 @@ func TestCheckRejectsBadPodOptions(t *testing.T) {
 		"--etcd-resources":         func(o *Options) { _ = o.Etcd.SetResources([]string{"limits.ram=1Gi"}) },
 		"--etcd-tolerations":       func(o *Options) { o.Etcd.SetTolerations([]string{"a=b:Never"}) },
 		"--agent-node-selector":    func(o *Options) { o.Agent.NodeSelector = map[string]string{"a b": "c"} },
+		"--etcd-pod-labels":        func(o *Options) { o.Etcd.PodLabels = map[string]string{"a": "b c"} },
+		"--agent-pod-annotations":  func(o *Options) { o.Agent.PodAnnotations = map[string]string{"a b": ""} },
+		"--agent-priority-class":   func(o *Options) { o.Agent.PriorityClassName = "High" },
+		"--agent-update-strategy":  func(o *Options) { o.AgentUpdateStrategy = ParseUpdateStrategy("0") },
+		"--mtu":                    func(o *Options) { o.MTU = 1000 },
 		"--image-pull-secrets":     func(o *Options) { o.ImagePullSecrets = []string{"A"} },
 		"--monitoring-labels":      func(o *Options) { o.Metrics.Labels = map[string]string{"a": "b c"} },
 	} {

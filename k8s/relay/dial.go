@@ -38,7 +38,7 @@ func Dial(ctx context.Context, cfg *rest.Config, kind Kind, node string) (net.Co
 	object, err := create(ctx, client, kind, own)
 	if apierrors.IsNotFound(err) {
 		return nil, fmt.Errorf("the cluster lacks the CRD %s.%s from a later Causeway release: "+
-			"run clustermesh upgrade, or clustermesh crds after a helm upgrade: %w",
+			"run clustermesh upgrade or helm upgrade: %w",
 			kind, Group, err)
 	} else if err != nil {
 		return nil, err

@@ -57,7 +57,8 @@ func dialError(a Agent, err error, stderr string) error {
 	switch {
 	case strings.Contains(stderr, "unknown command"):
 		return fmt.Errorf(
-			"%s is too old for remote queries from this CLI: run clustermesh upgrade, or run the command in its pod", a)
+			"%s is too old for remote queries from this CLI: "+
+				"run clustermesh upgrade or helm upgrade, or run the command in its pod", a)
 	case errors.As(err, &exit) && stderr != "":
 		return fmt.Errorf("%s: %s", a, stderr)
 	case err == nil:

@@ -6,11 +6,12 @@
 
 # Cluster name in the mesh. Required, and fixed.
 clusterName: ""
-# Cluster ID, from 1 to 255; 0 picks a free one.
+# Cluster ID, from 1 to 255; 0 picks a free one. Fixed, except that it can become 0.
 clusterID: 0
 
-# Image for agents, etcd and the controller.
-image: causeway/clustermesh
+# Image for agents, etcd and the controller. Default: causeway/clustermesh with the chart's
+# appVersion as its tag.
+image: ""
 
 # cni: Causeway is the CNI plugin. chained: it runs after the cluster's existing plugin. Fixed.
 mode: cni
@@ -46,6 +47,10 @@ aliases: []
 # use different ports.
 vxlanPort: 0
 
+# Upper limit for the MTU of the network between nodes; 0 means that of each node's interface. Pods
+# get this less the tunnels' overhead.
+mtu: 0
+
 # Agent log level: debug, info, warn or error.
 logLevel: info
 
@@ -70,7 +75,7 @@ etcd:
   # Nodes that store etcd data on disk, one per member, by kubernetes.io/hostname. If empty, members
   # use volumes, which in cni mode needs a provisioner that works without the pod network.
   nodes: []
-  # Empty: the cluster's default.
+  # Empty: the cluster's default. Fixed.
   storageClass: ""
   storageSize: 2Gi
   # Identifies a set of volumes; change it after deleting them. Default: the release name.
@@ -79,6 +84,9 @@ etcd:
   resources: {}
   tolerations: []
   nodeSelector: {}
+  podLabels: {}
+  podAnnotations: {}
+  priorityClassName: ""
 
 # A Job checks the values before each install, upgrade and rollback, as the CLI checks its flags.
 setup:
@@ -99,17 +107,29 @@ createNamespace: false
 # Secrets in the release's namespace for pulling the image, such as [{name: registry}].
 imagePullSecrets: []
 
-# Agents, the controller and etcd take the same three settings. Resources replace the default
-# requests. Tolerations are added to those for nodes without a pod network; without any, agents
-# tolerate every taint. The controller's settings also apply to the chart's Jobs.
+# Agents, the controller and etcd take the same first six settings. The controller's also apply to
+# the chart's Jobs.
 agent:
+  # Replaces the default requests.
   resources: {}
+  # Added to those for nodes without a pod network. Without any, agents tolerate every taint.
   tolerations: []
   nodeSelector: {}
+  # Added to Causeway's own, which they cannot replace.
+  podLabels: {}
+  podAnnotations: {}
+  # Default: system-node-critical for agents, and system-cluster-critical for the others.
+  priorityClassName: ""
+  # {type: OnDelete}, or {rollingUpdate: {maxUnavailable: 1}}. Default: 10% of the nodes at a time.
+  updateStrategy: {}
 controller:
   resources: {}
   tolerations: []
   nodeSelector: {}
+  podLabels: {}
+  podAnnotations: {}
+  priorityClassName: ""
+  replicas: 2
 
 # Ports on the nodes; see docs/use/ports.md. vxlanPort, metrics.port and hubble set the others.
 # The defaults are:

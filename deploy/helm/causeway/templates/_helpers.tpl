@@ -17,9 +17,10 @@ cluster:
   podCIDRs: {{ default list .Values.podCIDRs | toJson }}
   serviceCIDRs: {{ default list .Values.serviceCIDRs | toJson }}
   chained: {{ eq .Values.mode "chained" }}{{ with (dig "routeByAddress" "" $.Values.AsMap) }}
-  routeByAddress: {{ toJson . }}{{ end }}{{ if or false (dig "vxlanPort" "" $.Values.AsMap) }}
+  routeByAddress: {{ toJson . }}{{ end }}{{ if or false (dig "vxlanPort" "" $.Values.AsMap) (dig "mtu" "" $.Values.AsMap) }}
 node:{{ end }}{{ with (dig "vxlanPort" "" $.Values.AsMap) }}
-  vxlanPort: {{ toJson . }}{{ end }}
+  vxlanPort: {{ toJson . }}{{ end }}{{ with (dig "mtu" "" $.Values.AsMap) }}
+  mtu: {{ toJson . }}{{ end }}
 kubernetes:
   inCluster: true{{ with (dig "ports" "healthz" "" $.Values.AsMap) }}
   healthz: {{ toJson (print ":" .) }}{{ end }}
@@ -91,15 +92,24 @@ workloadIdentity:{{ end }}{{ with (dig "workloadIdentity" "enabled" "" $.Values.
 {{- define "causeway.tolerations" -}}
 [{"key":"node.kubernetes.io/not-ready","operator":"Exists","effect":"NoSchedule"},{"key":"node.kubernetes.io/network-unavailable","operator":"Exists","effect":"NoSchedule"},{"key":"node.cloudprovider.kubernetes.io/uninitialized","operator":"Exists","effect":"NoSchedule"},{"key":"node-role.kubernetes.io/control-plane","operator":"Exists","effect":"NoSchedule"}]
 {{- end -}}
+{{- define "causeway.updateStrategy" -}}
+{{- if eq (dig "agent" "updateStrategy" "type" "" $.Values.AsMap) "OnDelete" }}{type: OnDelete}{{ else -}}
+{type: RollingUpdate, rollingUpdate: {maxUnavailable: {{ (dig "agent" "updateStrategy" "rollingUpdate" "maxUnavailable" "" $.Values.AsMap) | default "10%" | toJson }} }}
+{{- end -}}
+{{- end -}}
 {{- define "causeway.setupArgs" -}}
 {{- if ne (dig "authority" "generate" true .Values.AsMap) false }} --authority{{ end }}{{ if (.Values.gateway).enabled }} --gateway{{ end -}}
 {{- end -}}
 {{- define "causeway.cniBinDir" -}}
 {{- .Values.cni.binDir | default (ternary "/home/kubernetes/bin" "" (contains "-gke." .Capabilities.KubeVersion.Version)) -}}
 {{- end -}}
+{{- define "causeway.image" -}}
+{{- .Values.image | default (print "causeway/clustermesh:" .Chart.AppVersion) -}}
+{{- end -}}
 {{- define "causeway.values" -}}
 {{- $values := omit .Values.AsMap "global" | deepCopy -}}
 {{- $_ := set $values.cni "binDir" (include "causeway.cniBinDir" .) -}}
+{{- $_ := set $values "image" (include "causeway.image" .) -}}
 {{- toJson $values -}}
 {{- end -}}
 {{- define "causeway.controllerArgs" -}}

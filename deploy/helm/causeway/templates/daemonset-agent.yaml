@@ -19,10 +19,20 @@ spec:
       annotations:
         causeway.io/config: {{ include "causeway.agentConfig" . | sha256sum | quote }}
         kubectl.kubernetes.io/default-container: agent
+        {{- with (dig "agent" "podAnnotations" "" $.Values.AsMap) }}
+        {{- range $key, $value := omit . "causeway.io/config" "kubectl.kubernetes.io/default-container" }}
+        {{ quote $key }}: {{ toString $value | quote }}
+        {{- end }}
+        {{- end }}
       labels:
         app.kubernetes.io/component: agent
         app.kubernetes.io/name: causeway
         app.kubernetes.io/part-of: causeway
+        {{- with (dig "agent" "podLabels" "" $.Values.AsMap) }}
+        {{- range $key, $value := omit . "app.kubernetes.io/component" "app.kubernetes.io/name" "app.kubernetes.io/part-of" }}
+        {{ quote $key }}: {{ toString $value | quote }}
+        {{- end }}
+        {{- end }}
     spec:
       affinity:
         nodeAffinity:
@@ -58,7 +68,7 @@ spec:
               fieldPath: spec.nodeName
         - name: CAUSEWAY_DETECTED
           value: /etc/causeway-install/detected.yaml
-        image: {{ .Values.image | quote }}
+        image: {{ include "causeway.image" . | quote }}
         livenessProbe:
           exec:
             command:
@@ -159,7 +169,7 @@ spec:
         {{- end }}
         command:
         - /clustermesh
-        image: {{ .Values.image | quote }}
+        image: {{ include "causeway.image" . | quote }}
         name: prepare
         {{- with (dig "agent" "resources" "" $.Values.AsMap) }}
         resources: {{ . | toJson }}
@@ -186,7 +196,11 @@ spec:
       {{- else }}
       nodeSelector: {"kubernetes.io/os":"linux"}
       {{- end }}
-      priorityClassName: system-node-critical
+      {{- with (dig "agent" "priorityClassName" "" $.Values.AsMap) }}
+      priorityClassName: {{ . | toJson }}
+      {{- else }}
+      priorityClassName: "system-node-critical"
+      {{- end }}
       serviceAccountName: causeway-agent
       terminationGracePeriodSeconds: 10
       {{- with (dig "agent" "tolerations" "" $.Values.AsMap) }}
@@ -251,7 +265,4 @@ spec:
               expirationSeconds: 3600
               path: token
       {{- end }}
-  updateStrategy:
-    rollingUpdate:
-      maxUnavailable: 10%
-    type: RollingUpdate
+  updateStrategy: {{ include "causeway.updateStrategy" . }}

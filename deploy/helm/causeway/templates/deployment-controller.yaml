@@ -9,7 +9,7 @@ metadata:
   name: causeway-controller
   namespace: {{ .Release.Namespace | quote }}
 spec:
-  replicas: 2
+  replicas: {{ ((dig "controller" "replicas" "" $.Values.AsMap) | int | default 2) }}
   selector:
     matchLabels:
       app.kubernetes.io/component: controller
@@ -18,10 +18,21 @@ spec:
     type: RollingUpdate
   template:
     metadata:
+      {{- with (dig "controller" "podAnnotations" "" $.Values.AsMap) }}
+      annotations:
+      {{- range $key, $value := omit . }}
+        {{ quote $key }}: {{ toString $value | quote }}
+      {{- end }}
+      {{- end }}
       labels:
         app.kubernetes.io/component: controller
         app.kubernetes.io/name: causeway
         app.kubernetes.io/part-of: causeway
+        {{- with (dig "controller" "podLabels" "" $.Values.AsMap) }}
+        {{- range $key, $value := omit . "app.kubernetes.io/component" "app.kubernetes.io/name" "app.kubernetes.io/part-of" }}
+        {{ quote $key }}: {{ toString $value | quote }}
+        {{- end }}
+        {{- end }}
     spec:
       affinity:
         podAffinity:
@@ -72,7 +83,7 @@ spec:
               apiVersion: v1
               fieldPath: status.podIP
         {{- end }}
-        image: {{ .Values.image | quote }}
+        image: {{ include "causeway.image" . | quote }}
         name: controller
         readinessProbe:
           exec:
@@ -112,7 +123,11 @@ spec:
       {{- else }}
       nodeSelector: {"kubernetes.io/os":"linux"}
       {{- end }}
-      priorityClassName: system-cluster-critical
+      {{- with (dig "controller" "priorityClassName" "" $.Values.AsMap) }}
+      priorityClassName: {{ . | toJson }}
+      {{- else }}
+      priorityClassName: "system-cluster-critical"
+      {{- end }}
       securityContext:
         fsGroup: 65532
         runAsGroup: 65532
@@ -131,5 +146,6 @@ spec:
         secret:
           defaultMode: 288
           secretName: causeway-authority
-      - emptyDir: {}
+      - emptyDir:
+          medium: Memory
         name: health

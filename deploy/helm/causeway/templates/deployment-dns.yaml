@@ -19,10 +19,21 @@ spec:
     type: RollingUpdate
   template:
     metadata:
+      {{- with (dig "controller" "podAnnotations" "" $.Values.AsMap) }}
+      annotations:
+      {{- range $key, $value := omit . }}
+        {{ quote $key }}: {{ toString $value | quote }}
+      {{- end }}
+      {{- end }}
       labels:
         app.kubernetes.io/component: dns
         app.kubernetes.io/name: causeway
         app.kubernetes.io/part-of: causeway
+        {{- with (dig "controller" "podLabels" "" $.Values.AsMap) }}
+        {{- range $key, $value := omit . "app.kubernetes.io/component" "app.kubernetes.io/name" "app.kubernetes.io/part-of" }}
+        {{ quote $key }}: {{ toString $value | quote }}
+        {{- end }}
+        {{- end }}
     spec:
       containers:
       - args:
@@ -30,7 +41,7 @@ spec:
         - --listen=:1053
         command:
         - /clustermesh
-        image: {{ .Values.image | quote }}
+        image: {{ include "causeway.image" . | quote }}
         name: dns
         ports:
         - containerPort: 1053
@@ -66,7 +77,11 @@ spec:
       {{- else }}
       nodeSelector: {"kubernetes.io/os":"linux"}
       {{- end }}
-      priorityClassName: system-cluster-critical
+      {{- with (dig "controller" "priorityClassName" "" $.Values.AsMap) }}
+      priorityClassName: {{ . | toJson }}
+      {{- else }}
+      priorityClassName: "system-cluster-critical"
+      {{- end }}
       securityContext:
         fsGroup: 65532
         runAsGroup: 65532

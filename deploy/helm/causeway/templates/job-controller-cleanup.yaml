@@ -18,10 +18,21 @@ spec:
   backoffLimit: 2
   template:
     metadata:
+      {{- with (dig "controller" "podAnnotations" "" $.Values.AsMap) }}
+      annotations:
+      {{- range $key, $value := omit . }}
+        {{ quote $key }}: {{ toString $value | quote }}
+      {{- end }}
+      {{- end }}
       labels:
         app.kubernetes.io/component: cleanup
         app.kubernetes.io/name: causeway
         app.kubernetes.io/part-of: causeway
+        {{- with (dig "controller" "podLabels" "" $.Values.AsMap) }}
+        {{- range $key, $value := omit . "app.kubernetes.io/component" "app.kubernetes.io/name" "app.kubernetes.io/part-of" }}
+        {{ quote $key }}: {{ toString $value | quote }}
+        {{- end }}
+        {{- end }}
     spec:
       containers:
       - args:
@@ -41,7 +52,7 @@ spec:
         - name: KUBERNETES_SERVICE_PORT
           value: {{ $.Values.apiServer.port | quote }}
         {{- end }}
-        image: {{ .Values.image | quote }}
+        image: {{ include "causeway.image" . | quote }}
         name: controller
         {{- with (dig "controller" "resources" "" $.Values.AsMap) }}
         resources: {{ . | toJson }}
@@ -79,7 +90,7 @@ spec:
         - name: KUBERNETES_SERVICE_PORT
           value: {{ $.Values.apiServer.port | quote }}
         {{- end }}
-        image: {{ .Values.image | quote }}
+        image: {{ include "causeway.image" . | quote }}
         name: stop
         {{- with (dig "controller" "resources" "" $.Values.AsMap) }}
         resources: {{ . | toJson }}
@@ -97,6 +108,9 @@ spec:
       nodeSelector: {{ merge (fromJson `{"kubernetes.io/os":"linux"}`) . | toJson }}
       {{- else }}
       nodeSelector: {"kubernetes.io/os":"linux"}
+      {{- end }}
+      {{- with (dig "controller" "priorityClassName" "" $.Values.AsMap) }}
+      priorityClassName: {{ . | toJson }}
       {{- end }}
       restartPolicy: Never
       securityContext:

@@ -26,10 +26,21 @@ spec:
         - 2
   template:
     metadata:
+      {{- with (dig "controller" "podAnnotations" "" $.Values.AsMap) }}
+      annotations:
+      {{- range $key, $value := omit . }}
+        {{ quote $key }}: {{ toString $value | quote }}
+      {{- end }}
+      {{- end }}
       labels:
         app.kubernetes.io/component: setup
         app.kubernetes.io/name: causeway
         app.kubernetes.io/part-of: causeway
+        {{- with (dig "controller" "podLabels" "" $.Values.AsMap) }}
+        {{- range $key, $value := omit . "app.kubernetes.io/component" "app.kubernetes.io/name" "app.kubernetes.io/part-of" }}
+        {{ quote $key }}: {{ toString $value | quote }}
+        {{- end }}
+        {{- end }}
     spec:
       containers:
       - args:
@@ -52,7 +63,7 @@ spec:
         {{- end }}
         - name: VALUES_HASH
           value: {{ omit (include "causeway.values" . | fromJson) "logLevel" | toJson | sha256sum | quote }}
-        image: {{ .Values.image | quote }}
+        image: {{ include "causeway.image" . | quote }}
         name: setup
         {{- with (dig "controller" "resources" "" $.Values.AsMap) }}
         resources: {{ . | toJson }}
@@ -80,6 +91,9 @@ spec:
       nodeSelector: {{ merge (fromJson `{"kubernetes.io/os":"linux"}`) . | toJson }}
       {{- else }}
       nodeSelector: {"kubernetes.io/os":"linux"}
+      {{- end }}
+      {{- with (dig "controller" "priorityClassName" "" $.Values.AsMap) }}
+      priorityClassName: {{ . | toJson }}
       {{- end }}
       restartPolicy: Never
       securityContext:

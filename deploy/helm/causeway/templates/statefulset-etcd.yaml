@@ -18,10 +18,21 @@ spec:
   serviceName: causeway-etcd
   template:
     metadata:
+      {{- with (dig "etcd" "podAnnotations" "" $.Values.AsMap) }}
+      annotations:
+      {{- range $key, $value := omit . }}
+        {{ quote $key }}: {{ toString $value | quote }}
+      {{- end }}
+      {{- end }}
       labels:
         app.kubernetes.io/component: store
         app.kubernetes.io/name: causeway
         app.kubernetes.io/part-of: causeway
+        {{- with (dig "etcd" "podLabels" "" $.Values.AsMap) }}
+        {{- range $key, $value := omit . "app.kubernetes.io/component" "app.kubernetes.io/name" "app.kubernetes.io/part-of" }}
+        {{ quote $key }}: {{ toString $value | quote }}
+        {{- end }}
+        {{- end }}
     spec:
       affinity:
         podAntiAffinity:
@@ -68,7 +79,7 @@ spec:
             fieldRef:
               apiVersion: v1
               fieldPath: status.podIP
-        image: {{ .Values.image | quote }}
+        image: {{ include "causeway.image" . | quote }}
         livenessProbe:
           failureThreshold: 6
           httpGet:
@@ -144,7 +155,11 @@ spec:
       {{- else }}
       nodeSelector: {"kubernetes.io/os":"linux"}
       {{- end }}
-      priorityClassName: system-cluster-critical
+      {{- with (dig "etcd" "priorityClassName" "" $.Values.AsMap) }}
+      priorityClassName: {{ . | toJson }}
+      {{- else }}
+      priorityClassName: "system-cluster-critical"
+      {{- end }}
       serviceAccountName: causeway-etcd
       {{- with (dig "etcd" "tolerations" "" $.Values.AsMap) }}
       tolerations: {{ concat (include "causeway.tolerations" . | fromJsonArray) . | toJson }}

@@ -1,0 +1,113 @@
+package install
+
+import (
+	"context"
+	"encoding/json"
+	"errors"
+	"fmt"
+	"slices"
+
+	corev1 "k8s.io/api/core/v1"
+	apierrors "k8s.io/apimachinery/pkg/api/errors"
+	metav1 "k8s.io/apimachinery/pkg/apis/meta/v1"
+	"k8s.io/apimachinery/pkg/types"
+	"sigs.k8s.io/yaml"
+)
+
+// Helm adopts an existing object only if it has this label and these annotations.
+const (
+	labelManagedBy          = "app.kubernetes.io/managed-by"
+	annotationHelmRelease   = "meta.helm.sh/release-name"
+	annotationHelmNamespace = "meta.helm.sh/release-namespace"
+)
+
+// Stored is Installed, but also returns the options of a Helm release, including
+// those that its setup Job has detected.
+func (c *Cluster) Stored(ctx context.Context, namespace string) (*Options, error) {
+	o, err := c.Installed(ctx, namespace)
+	if !errors.Is(err, ErrHelmRelease) {
+		return o, err
+	}
+	stored, err := findObject[corev1.ConfigMap](ctx, c.api, namespace, OptionsName)
+	if err != nil {
+		return nil, err
+	} else if stored == nil {
+		return nil, fmt.Errorf("the Helm release in the namespace %s has an earlier chart, which stores no options: "+
+			"run helm upgrade first", namespace)
+	}
+	o = &Options{}
+	return o, yaml.UnmarshalStrict([]byte(stored.Data[optionsKey]), o) // Installed has parsed it.
+}
+
+// Handover configures [Cluster.HandOver].
+type Handover struct {
+	// Release is the name of the future Helm release.
+	Release string
+	// FieldManager is that of the tool that will apply the chart.
+	FieldManager string
+}
+
+// HandOver prepares the CLI's installation in a namespace for "helm install". It
+// changes only metadata, so no pod restarts. It is idempotent.
+func (c *Cluster) HandOver(ctx context.Context, namespace string, h Handover, report func(Step)) error {
+	o, err := c.Installed(ctx, namespace)
+	if err != nil {
+		return err
+	}
+	objects, err := Objects(*o)
+	if err != nil {
+		return err
+	}
+	all, err := entries(objects)
+	if err != nil {
+		return err
+	}
+	// The chart renders neither the namespace and the options, nor the GatewayClass.
+	for _, e := range all[2:] {
+		if e.String() == gatewayClass().String() {
+			continue
+		}
+		err := c.api.handOver(ctx, e, namespace, h)
+		for apierrors.IsConflict(err) { // Its controller has updated its status.
+			err = c.api.handOver(ctx, e, namespace, h)
+		}
+		switch {
+		case apierrors.IsNotFound(err): // Helm creates it.
+		case err != nil:
+			return c.api.explain(e, err)
+		default:
+			report(Step{Object: e.String(), Did: Configured})
+		}
+	}
+	return nil
+}
+
+// handOver also gives the CLI's fields to the new field manager. Server-side apply,
+// which Helm 4 uses, could otherwise neither change nor remove them.
+func (c *apiClient) handOver(ctx context.Context, e entry, namespace string, h Handover) error {
+	has, err := c.resource(e).Get(ctx, e.GetName(), metav1.GetOptions{})
+	if err != nil {
+		return err
+	}
+	appliedBy := func(manager string) func(metav1.ManagedFieldsEntry) bool {
+		return func(f metav1.ManagedFieldsEntry) bool {
+			return f.Manager == manager && f.Operation == metav1.ManagedFieldsOperationApply && f.Subresource == ""
+		}
+	}
+	managers := has.GetManagedFields()
+	if slices.ContainsFunc(managers, appliedBy(FieldManager)) && h.FieldManager != FieldManager {
+		managers = slices.DeleteFunc(managers, appliedBy(h.FieldManager)) // from an abandoned handover
+		managers[slices.IndexFunc(managers, appliedBy(FieldManager))].Manager = h.FieldManager
+	}
+	patch, err := json.Marshal(map[string]any{"metadata": map[string]any{
+		"resourceVersion": has.GetResourceVersion(), "managedFields": managers,
+		"labels":      map[string]string{labelManagedBy: "Helm"},
+		"annotations": map[string]string{annotationHelmRelease: h.Release, annotationHelmNamespace: namespace},
+	}})
+	if err != nil {
+		return err
+	}
+	_, err = c.resource(e).Patch(ctx, e.GetName(), types.MergePatchType, patch,
+		metav1.PatchOptions{FieldManager: h.FieldManager})
+	return err
+}

@@ -1,0 +1,115 @@
+package install
+
+import (
+	"reflect"
+	"strings"
+	"testing"
+
+	"helm.sh/helm/v3/pkg/chartutil"
+	"sigs.k8s.io/yaml"
+)
+
+func withPodSettings(o *Options) {
+	o.ClustersetDNS.Enabled, o.NodeCredentials = true, true
+	o.ControllerReplicas, o.MTU, o.AgentUpdateStrategy = 3, 1400, ParseUpdateStrategy("2")
+	for name, w := range o.Workloads() {
+		w.PodLabels = map[string]string{"team": name, "tier": "1", labelComponent: "other"}
+		w.PodAnnotations = map[string]string{"example.com/note": `a: "b", {{c}}`, annotationConfig: "other"}
+		w.PriorityClassName = name + "-class"
+	}
+}
+
+// jobValues returns the values that the setup Job among the objects reads.
+func jobValues(objects map[string]any, namespace string) string {
+	configMap := objects["ConfigMap "+namespace+"/"+setupName].(map[string]any)
+	return configMap["data"].(map[string]any)[valuesKey].(string)
+}
+
+// checkJobOptions checks that the setup Job's options describe the same objects as o.
+func checkJobOptions(t *testing.T, name string, o Options, objects map[string]any) {
+	t.Helper()
+	r, err := parseRelease("causeway", o.Namespace, jobValues(objects, o.Namespace))
+	if err != nil {
+		t.Fatalf("%s: %v", name, err)
+	}
+	r.SetDefaults()
+	if err := r.Check(); err != nil {
+		t.Fatalf("%s: the setup Job rejects the values: %v", name, err)
+	}
+	want, _ := Objects(o)
+	got, _ := Objects(r.Options)
+	if jsonText(got[2:]) != jsonText(want[2:]) {
+		t.Errorf("%s: the setup Job has the options\n%s, want\n%s", name, jsonText(r.Options), jsonText(o))
+	}
+}
+
+// unsetOptions returns the dotted names of the fields that are zero in all values.
+func unsetOptions(prefix string, all []reflect.Value) (names []string) {
+	for i := range all[0].NumField() {
+		field := all[0].Type().Field(i)
+		var values []reflect.Value
+		set := false
+		for _, v := range all {
+			values, set = append(values, v.Field(i)), set || !v.Field(i).IsZero()
+		}
+		if field.Type.Kind() == reflect.Struct && field.Type.PkgPath() == all[0].Type().PkgPath() {
+			names = append(names, unsetOptions(prefix+field.Name+".", values)...)
+		} else if !set && field.Name != "Release" {
+			names = append(names, prefix+field.Name)
+		}
+	}
+	return names
+}
+
+// The chart has always accepted these, so the setup Job must too.
+func TestSetupJobAcceptsWhatHelmPasses(t *testing.T) {
+	for values, want := range map[string]string{
+		"encryption: off": `"encryption":"off"`,
+		"bigTCP: on":      `"bigTCP":"on"`,
+		"apiServer: {host: '2001:db8::1', port: 443}":     `"apiServer":"[2001:db8::1]:443"`,
+		"etcd: {members: 1, nodes: [1000000], token: 12}": `"storeNodes":["1000000"],"storeToken":"12"`,
+		"etcd: {}":                              `"storeToken":"cw"`,
+		"metrics: {port: 0, labels: {tier: 1}}": `"metricsPort":0,"metrics":{"labels":{"tier":"1"}}`,
+		`tracing: {sampleRate: "0.25"}`:         `"sampleRate":0.25`,
+		"agent: {resources: {limits: {cpu: 2}}, podLabels: {spot: true}}":                  `"spot":"true"`,
+		"{workloadIdentity: {ttl: 30m}, transit: {tcpOnly: true}}":                         "",
+		"{flows: {export: {file: {compress: true}}}, clustersetDNS: {clusterIP: 1.2.3.4}}": "",
+		"{mode: chained, encryption: '', masquerade: {enabled: false}}":                    "",
+		"{image: '', enabled: true, global: {password: hunter2}}":                          `"image":"causeway/clustermesh:dev"`,
+	} {
+		objects, err := renderWith(t, testOptions(), values)
+		if err != nil {
+			t.Errorf("%s: %v", values, err)
+			continue
+		}
+		r, err := parseRelease("cw", DefaultNamespace, jobValues(objects, DefaultNamespace))
+		if r.SetDefaults(); err == nil {
+			err = r.Check()
+		}
+		if got := jsonText(r.Options); err != nil || !strings.Contains(got, want) {
+			t.Errorf("%s: error %v, or no %s in %s", values, err, want, got)
+		}
+		if strings.Contains(jsonText(objects), "hunter2") {
+			t.Error("a parent chart's global values are in an object")
+		}
+	}
+}
+
+func TestChartFindsThePluginDirectoryOfGKE(t *testing.T) {
+	defer func(v chartutil.KubeVersion) {
+		chartutil.DefaultCapabilities.KubeVersion = v
+	}(chartutil.DefaultCapabilities.KubeVersion)
+	chartutil.DefaultCapabilities.KubeVersion.Version = "v1.31.5-gke.1169000"
+	for values, want := range map[string]string{"": gkeBinDir, "cni: {binDir: /opt/cni/bin}": DefaultCNIBinDir} {
+		objects, err := renderWith(t, testOptions(), values)
+		if err != nil {
+			t.Fatal(err)
+		}
+		var job struct{ CNI struct{ BinDir string } }
+		err = yaml.Unmarshal([]byte(jobValues(objects, DefaultNamespace)), &job)
+		if agents := jsonText(objects["DaemonSet "+DefaultNamespace+"/"+AgentName]); err != nil ||
+			job.CNI.BinDir != want || !strings.Contains(agents, `"path":"`+want) {
+			t.Errorf("%q: the Job has %q (%v), and agents %s", values, job.CNI.BinDir, err, agents)
+		}
+	}
+}

@@ -1,0 +1,74 @@
+package install
+
+import (
+	"context"
+	"fmt"
+	"slices"
+
+	appsv1 "k8s.io/api/apps/v1"
+	corev1 "k8s.io/api/core/v1"
+	"k8s.io/apimachinery/pkg/api/equality"
+	metav1 "k8s.io/apimachinery/pkg/apis/meta/v1"
+)
+
+// checkStoreRollout is checkStoreChange for a StatefulSet whose pods may not run
+// the installed options, because a rollout is under way or has failed.
+func (pf preflight) checkStoreRollout(ctx context.Context, has, o Options) error {
+	store, err := findObject[appsv1.StatefulSet](ctx, pf.api, o.Namespace, StoreName)
+	if err != nil {
+		return err
+	} else if store == nil {
+		return pf.checkStoreChange(ctx, has, o)
+	}
+	// kubectl applies the chart while the setup Job runs. Nothing is left to prevent.
+	if o.runsStore(&store.Spec.Template) && has.Members == o.Members && has.StorageSize == o.StorageSize &&
+		slices.Equal(has.StoreNodes, o.StoreNodes) {
+		return nil
+	}
+	pods, err := listObjects[corev1.Pod](ctx, pf.api, o.Namespace, metav1.ListOptions{
+		LabelSelector: labelComponent + "=" + storeComponent,
+	})
+	if err != nil {
+		return fmt.Errorf("the API server %s: list the etcd Pods: %w", pf.api.host, err)
+	}
+	// If no member got ready with the new template, a rollback restarts none that works.
+	if current := store.Status.CurrentRevision; current != store.Status.UpdateRevision &&
+		!slices.ContainsFunc(pods, func(p corev1.Pod) bool {
+			return isReady(&p) && p.Labels[appsv1.StatefulSetRevisionLabel] != current
+		}) {
+		templates, err := pf.api.revisions(ctx, o.Namespace, storeComponent)
+		if err != nil {
+			return err
+		}
+		if template, found := templates[current]; found {
+			has.Etcd = o.Etcd // Equal resources then keep their notation.
+			has.readStorePods(&template)
+		}
+	}
+	return pf.checkStoreChange(ctx, has, o)
+}
+
+// runsStore reports whether etcd's pod template has these options.
+func (o Options) runsStore(template *corev1.PodTemplateSpec) bool {
+	running := o
+	running.readStorePods(template)
+	return equality.Semantic.DeepEqual(running.values().store().Spec.Template, o.values().store().Spec.Template)
+}
+
+// withoutFailedAgents removes the nodes whose agent is not ready. Taking it off
+// such a node loses nothing, and undoes a change that put it there.
+func (c *apiClient) withoutFailedAgents(
+	ctx context.Context, namespace string, nodes []corev1.Node,
+) ([]corev1.Node, error) {
+	agents, err := listObjects[corev1.Pod](ctx, c, namespace, metav1.ListOptions{
+		LabelSelector: labelComponent + "=" + agentComponent,
+	})
+	if err != nil && !unreadable(err) {
+		return nil, fmt.Errorf("the API server %s: list the agents' Pods: %w", c.host, err)
+	}
+	failed := map[string]bool{}
+	for _, p := range agents {
+		failed[p.Spec.NodeName] = !isReady(&p) && p.DeletionTimestamp == nil
+	}
+	return slices.DeleteFunc(nodes, func(n corev1.Node) bool { return failed[n.Name] }), nil
+}

@@ -1,0 +1,244 @@
+package install
+
+import (
+	"errors"
+	"maps"
+	"regexp"
+	"slices"
+	"strings"
+	"testing"
+	"time"
+
+	appsv1 "k8s.io/api/apps/v1"
+	corev1 "k8s.io/api/core/v1"
+	metav1 "k8s.io/apimachinery/pkg/apis/meta/v1"
+	"k8s.io/apimachinery/pkg/apis/meta/v1/unstructured"
+	"k8s.io/client-go/rest"
+
+	"causeway/internal/dev/testenv"
+)
+
+// releaseTest plays Helm and the setup Job against a control plane without nodes.
+type releaseTest struct {
+	*testing.T
+	admin *testClient
+	// job has only the permissions that the chart grants.
+	job *Cluster
+}
+
+func newReleaseTest(t *testing.T) *releaseTest {
+	testenv.Release(t, testenv.Install)
+	cp := startControlPlane(t)
+	r := &releaseTest{T: t}
+	var err error
+	r.admin, err = openTest(cp.admin)
+	r.must(nil, err)
+	cfg := rest.CopyConfig(cp.admin)
+	cfg.Impersonate.UserName = "system:serviceaccount:" + DefaultNamespace + ":" + setupName
+	r.job, err = Open(cfg)
+	r.must(nil, err)
+	prepareCluster(t, r.admin)
+	r.must(createObject(t.Context(), r.admin.api, scope{DefaultNamespace}.namespaceObject()))
+	return r
+}
+
+func (r *releaseTest) must(_ any, err error) {
+	r.Helper()
+	if err != nil {
+		r.Fatal(err)
+	}
+}
+
+// apply applies either the hooks or the other objects, and returns the Job's values.
+func (r *releaseTest) apply(o Options, values string, hooks bool, change ...func(entry)) string {
+	r.Helper()
+	objects, err := renderWith(r.T, o, values)
+	r.must(nil, err)
+	for _, name := range slices.Sorted(maps.Keys(objects)) {
+		e := entry{&unstructured.Unstructured{Object: objects[name].(map[string]any)}}
+		if (e.GetAnnotations()["helm.sh/hook"] != "") != hooks {
+			continue
+		}
+		for _, change := range change {
+			change(e)
+		}
+		r.must(r.admin.api.resource(e).Apply(r.Context(), e.GetName(), e.Unstructured, metav1.ApplyOptions{
+			FieldManager: "helm", Force: true,
+		}))
+	}
+	return jobValues(objects, o.Namespace)
+}
+
+// setup runs the setup Job, which retries until its permissions are in effect.
+func (r *releaseTest) setup(o Options, values string) (steps stepLog, err error) {
+	r.Helper()
+	p := Preparation{
+		Namespace: o.Namespace, ClusterName: o.ClusterName, Authority: true, Release: "causeway",
+		Values: r.apply(o, values, true),
+	}
+	testenv.Within(r.T, time.Minute, "the setup Job ends", func() bool {
+		steps = nil
+		if err = r.job.Prepare(r.Context(), p, func(s Step) { steps = append(steps, s) }); err != nil {
+			r.Log(err)
+		}
+		return err == nil || errors.Is(err, ErrRejected)
+	})
+	return steps, err
+}
+
+func (r *releaseTest) upgrade(o Options, values string) {
+	r.Helper()
+	r.must(r.setup(o, values))
+	r.apply(o, values, false)
+}
+
+var anyFlag = regexp.MustCompile(` --[a-z-]+`)
+
+func (r *releaseTest) rejects(o Options, values, want string) {
+	r.Helper()
+	steps, err := r.setup(o, values)
+	if err == nil || !strings.Contains(err.Error(), want) {
+		r.Fatalf("%s: got %v, want %q", values, err, want)
+	}
+	if flag := anyFlag.FindString(strings.ReplaceAll(err.Error(), "uninstall --purge", "")); flag != "" {
+		r.Errorf("%s: the error names the flag%s: %v", values, flag, err)
+	}
+	if slices.ContainsFunc(steps, func(s Step) bool { return s.Did != Detected && s.Did != Warning }) {
+		r.Errorf("%s: rejected after %v", values, steps)
+	}
+}
+
+func (r *releaseTest) detected() string {
+	r.Helper()
+	stored, err := getObject[corev1.ConfigMap](r.Context(), r.admin.api, DefaultNamespace, OptionsName)
+	r.must(nil, err)
+	return strings.Join(strings.Fields(stored.Data[detectedKey]), " ")
+}
+
+// startMembers plays the kubelets of etcd's pods, once they have the StatefulSet's
+// template. The others keep their state.
+func (r *releaseTest) startMembers(ready bool, members ...int) {
+	r.Helper()
+	pods := r.admin.CoreV1().Pods(DefaultNamespace)
+	for _, i := range members {
+		testenv.Within(r.T, time.Minute, memberName(i)+" is up to date", func() bool {
+			set, err := r.admin.AppsV1().StatefulSets(DefaultNamespace).Get(r.Context(), StoreName, metav1.GetOptions{})
+			r.must(nil, err)
+			pod, err := pods.Get(r.Context(), memberName(i), metav1.GetOptions{})
+			if err != nil || set.Status.ObservedGeneration != set.Generation ||
+				pod.Labels[appsv1.StatefulSetRevisionLabel] != set.Status.UpdateRevision {
+				return false
+			}
+			pod.Status.Phase, pod.Status.Conditions = corev1.PodRunning, nil
+			if ready {
+				pod.Status.Conditions = []corev1.PodCondition{{Type: corev1.PodReady, Status: corev1.ConditionTrue}}
+			}
+			_, err = pods.UpdateStatus(r.Context(), pod, metav1.UpdateOptions{})
+			return err == nil
+		})
+	}
+}
+
+// addCalico makes the cluster look like one with Calico's VXLAN, without pod CIDRs.
+func (r *releaseTest) addCalico() {
+	node, err := r.admin.CoreV1().Nodes().Get(r.Context(), "node1", metav1.GetOptions{})
+	r.must(nil, err)
+	node.Annotations = map[string]string{"projectcalico.org/IPv4VXLANTunnelAddr": "10.2.0.1"}
+	r.must(r.admin.CoreV1().Nodes().Update(r.Context(), node, metav1.UpdateOptions{}))
+	runningPod(r.T, r.admin, "web", "node1", false)
+}
+
+func TestSetupDetectsAndRejects(t *testing.T) {
+	r := newReleaseTest(t)
+	r.addCalico()
+	o := testOptions()
+	o.Mode, o.Encryption, o.PodCIDRs, o.ServiceCIDRs = ModeChained, "", nil, nil
+	const detect = "routeByAddress: ''\n"
+	r.rejects(o, detect+"mode: cni\npodCIDRs: [10.1.0.0/16]", "set mode=chained")
+	r.rejects(o, detect+"vxlanPort: 4789", "such as vxlanPort=4799")
+	r.rejects(o, "podCIDRs: [10.1.0.0/16]", "routeByAddress=true")
+
+	// As kubectl does, create the other objects first.
+	r.apply(o, detect, false)
+	r.must(r.setup(o, detect))
+	const want = "cluster: podCIDRs: - 10.1.0.0/16 routeByAddress: true serviceCIDRs: - 10.96.0.0/16 node: vxlanPort: 4799"
+	if got := r.detected(); got != want {
+		t.Errorf("detected %q, want %q", got, want)
+	}
+	if _, err := r.admin.Installed(t.Context(), o.Namespace); !errors.Is(err, ErrHelmRelease) {
+		t.Errorf("to the CLI: %v", err)
+	}
+	r.startMembers(true, 0, 1, 2)
+	for values, want := range map[string]string{
+		detect + "clusterName: west":                        "clusterName: cannot change",
+		detect + "clusterID: 7":                             "clusterID: cannot change",
+		detect + "mode: cni":                                "mode: cannot change",
+		"routeByAddress: false":                             "routeByAddress: cannot change",
+		detect + "ports: {etcdPeer: 9000}":                  "ports.etcdPeer: cannot change",
+		detect + "metrics: {rules: true}":                   "metrics.rules",
+		detect + "setup: {check: false}\nclusterName: west": "clusterName: cannot change",
+	} {
+		r.rejects(o, values, want)
+	}
+
+	// An explicit value does not replace the detected one, to which a rollback returns.
+	r.upgrade(o, detect+"vxlanPort: 4800\npodCIDRs: [10.0.0.0/12]")
+	r.upgrade(o, detect)
+	if got := r.detected(); got != want {
+		t.Errorf("detected %q after a rollback, want %q", got, want)
+	}
+
+	// An upgrade breaks the first member that it replaces.
+	const tooBig = detect + "etcd: {token: 0123456789abcdef, resources: {requests: {cpu: 999}}}"
+	r.upgrade(o, tooBig)
+	r.startMembers(false, 2)
+	r.rejects(o, detect+"image: example.com/causeway:v2", "quorum")
+	r.must(r.setup(o, tooBig)) // kubectl has applied it already.
+	r.upgrade(o, detect)
+	r.startMembers(false, 2)
+	r.must(r.setup(o, detect+"image: example.com/causeway:v2\nsetup: {check: false}"))
+}
+
+func TestSetupTakesOverAnEarlierChart(t *testing.T) {
+	r := newReleaseTest(t)
+	o := testOptions()
+	o.StoreNodes, o.NodeCredentials = []string{"host1", "host2", "host3"}, true
+	earlier := func(e entry) {
+		if volumes, _, _ := unstructured.NestedSlice(e.Object, "spec", "template", "spec", "volumes"); volumes != nil {
+			text := strings.ReplaceAll(jsonText(e.Object), `"name":"`+optionsVolume+`"`, `"name":"other"`)
+			r.must(nil, e.UnmarshalJSON([]byte(text)))
+		}
+	}
+	r.must(nil, r.admin.Prepare(t.Context(),
+		Preparation{Namespace: o.Namespace, ClusterName: o.ClusterName, Authority: true}, func(Step) {}))
+	r.apply(o, "", false, earlier)
+	r.startMembers(true, 0, 1)
+	r.rejects(o, "clusterName: west", "clusterName: cannot change")
+	r.rejects(o, "{mode: chained, encryption: ''}", "mode: cannot change")
+	r.rejects(o, "image: example.com/causeway:v2", "quorum")
+
+	// The earlier chart applies a rename, which the next upgrade may undo.
+	r.apply(o, "clusterName: east-prod", false, earlier)
+	r.startMembers(true, 2, 1, 0)
+	r.upgrade(o, "{routeByAddress: '', podCIDRs: []}")
+	if got, want := r.detected(), "cluster: podCIDRs: - 10.1.0.0/16"; got != want {
+		t.Errorf("detected %q, want %q", got, want)
+	}
+
+	// After the loss of its namespace, Causeway's pods are not another plugin's.
+	crd, err := r.admin.api.resource(peeringCRD()).Get(t.Context(), peeringCRD().GetName(), metav1.GetOptions{})
+	r.must(nil, err)
+	runningPod(t, r.admin, "web", "node1", false)
+	for offset, ours := range map[time.Duration]bool{time.Minute: true, -time.Minute: false} {
+		pod, err := r.admin.CoreV1().Pods("default").Get(t.Context(), "web", metav1.GetOptions{})
+		r.must(nil, err)
+		pod.Status.Conditions = []corev1.PodCondition{{
+			Type: corev1.PodReadyToStartContainers, Status: corev1.ConditionTrue,
+			LastTransitionTime: metav1.NewTime(crd.GetCreationTimestamp().Add(offset)),
+		}}
+		r.must(r.admin.CoreV1().Pods("default").UpdateStatus(t.Context(), pod, metav1.UpdateOptions{}))
+		if err := r.admin.preflight.checkUnused(t.Context()); (err == nil) != ours {
+			t.Errorf("with a pod that started %v after the installation: %v", offset, err)
+		}
+	}
+}
