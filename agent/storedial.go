@@ -2,13 +2,21 @@ package agent
 
 import (
 	"context"
+	"crypto/tls"
+	"crypto/x509"
 	"errors"
 	"fmt"
 	"net"
 	"net/url"
+	"os"
+	"slices"
 	"strings"
+	"time"
 
+	"causeway/identity"
+	"causeway/identity/pki"
 	"causeway/k8s"
+	"causeway/kvstore"
 )
 
 // podName parses the DNS name of a headless Service's pod,
@@ -89,4 +97,35 @@ func (p *storePart) resolveEndpoints(ctx context.Context, endpoints []string) (o
 		return nil, fmt.Errorf("cannot determine where other clusters reach this cluster's etcd: %w", lookupErr)
 	}
 	return out, nil
+}
+
+// tryCertTimeout limits the test of a new client certificate.
+const tryCertTimeout = 3 * time.Second
+
+// tryCert implements peers.Config.TryCert.
+func (p *storePart) tryCert(ctx context.Context, pair pki.Pair) error {
+	ctx, cancel := context.WithTimeout(ctx, tryCertTimeout)
+	defer cancel()
+	cert, err := pair.TLS()
+	if err != nil {
+		return err
+	}
+	ca, err := os.ReadFile(p.cfg.KVStore.CAFile)
+	if err != nil {
+		return err
+	}
+	roots := x509.NewCertPool()
+	roots.AppendCertsFromPEM(ca)
+	store, err := kvstore.Dial(ctx, kvstore.Config{
+		Endpoints: slices.Clone(p.cfg.KVStore.Endpoints), Dial: p.dialer(),
+		TLS: &tls.Config{RootCAs: roots, Certificates: []tls.Certificate{cert}, MinVersion: tls.VersionTLS12},
+	})
+	if err != nil {
+		return err
+	}
+	defer store.Close()
+	if _, err = store.Get(ctx, identity.ClusterKey); errors.Is(err, kvstore.ErrNotFound) {
+		return nil
+	}
+	return err
 }

@@ -14,11 +14,17 @@ import (
 	"causeway/agent/api"
 	"causeway/clustermesh/peering"
 	"causeway/identity/pki"
+	"causeway/internal/wait"
 )
 
-// certInterval is how often this node checks whether its certificate is due.
-// Package peering renews the certificates for peers.
-const certInterval = time.Hour
+const (
+	// certInterval is how often this node checks its certificates. It is short
+	// because a corrected clock can invalidate them at any time. Package peering
+	// renews the certificates for peers on schedule.
+	certInterval = 2 * time.Second
+	// The pause after a failure doubles up to maxCertRetry.
+	maxCertRetry = 30 * time.Second
+)
 
 // Certificate names, as in api.Cert. A certificate for a peer is named "peer
 // NAME".
@@ -33,24 +39,46 @@ const (
 type Certs struct {
 	cfg Config
 
+	renewing sync.Mutex // serializes writes to the files
+
 	mu      sync.Mutex
 	problem string // last error from renewing this node's certificate
 }
 
 // Run renews this node's certificate before it expires, until ctx is done.
 func (c *Certs) Run(ctx context.Context) error {
-	tick := time.NewTicker(certInterval)
-	defer tick.Stop()
-	for {
-		if err := c.renewOwn(ctx, false); err != nil && ctx.Err() == nil {
-			c.cfg.Log.Warn("failed to renew this node's etcd client certificate", "error", err)
+	for pause := certInterval; ; {
+		own := c.renewOwn(ctx, false)
+		switch err := errors.Join(own, c.renewPostdated(ctx)); {
+		case err == nil:
+			pause = certInterval
+		case pause == certInterval && ctx.Err() == nil:
+			c.cfg.Log.Warn("failed to renew a certificate; will retry", "error", err)
+			fallthrough
+		default:
+			pause = min(2*pause, maxCertRetry)
 		}
-		select {
-		case <-tick.C:
-		case <-ctx.Done():
+		if !wait.Sleep(ctx, pause) {
 			return nil
 		}
 	}
+}
+
+// renewPostdated replaces the certificates for peers that were issued while the
+// clocks were ahead.
+func (c *Certs) renewPostdated(ctx context.Context) (errs error) {
+	now := c.cfg.Now()
+	for _, ch := range c.cfg.Channels.OfPeers() {
+		record := ch.Peer()
+		if record.Previous == nil {
+			continue // nothing valid could authenticate the request
+		}
+		previous := pki.Pair{Cert: []byte(record.Previous.Cert), Key: []byte(record.Previous.Key)}
+		if pki.PrefersPrevious([]byte(record.Cert), previous, now) {
+			errs = errors.Join(errs, c.cfg.Peering.Renew(ctx, ch.Cluster))
+		}
+	}
+	return errs
 }
 
 // renewOwn issues a new certificate for this node if the current one is due, or
@@ -68,9 +96,14 @@ func (c *Certs) renewOwn(ctx context.Context, now bool) (err error) {
 	if c.cfg.RenewOwn != nil {
 		return c.cfg.RenewOwn(ctx, now)
 	}
-	leaf, err := readCert(c.cfg.CertFile)
+	c.renewing.Lock()
+	defer c.renewing.Unlock()
+	leaf, err := c.usableCert()
 	if err != nil {
 		return err
+	}
+	if !now && leaf.NotAfter.Equal(c.caExpiry()) && pki.ValidAt(leaf, c.cfg.Now()) {
+		return nil // a new one would not last longer
 	}
 	if !now && !pki.Due(leaf, c.cfg.Now()) {
 		return nil
@@ -87,11 +120,75 @@ func (c *Certs) renewOwn(ctx context.Context, now bool) (err error) {
 	if err != nil {
 		return err
 	}
+	if err := c.try(ctx, leaf, pair); err != nil {
+		return err
+	}
+	if err := pki.KeepPrevious(c.cfg.CertFile, c.cfg.KeyFile, c.cfg.Now()); err != nil {
+		return err
+	}
 	if err := pki.WriteFiles(c.cfg.CertFile, c.cfg.KeyFile, pair); err != nil {
 		return err
 	}
 	c.cfg.Log.Info("renewed this node's etcd client certificate", "file", c.cfg.CertFile)
 	return nil
+}
+
+// usableCert returns this node's certificate. If a renewal under a wrong clock has
+// left an invalid one, it first restores the previous one.
+func (c *Certs) usableCert() (*x509.Certificate, error) {
+	leaf, err := readCert(c.cfg.CertFile)
+	if err != nil || pki.ValidAt(leaf, c.cfg.Now()) {
+		return leaf, err
+	}
+	restored, err := pki.RestorePrevious(c.cfg.CertFile, c.cfg.KeyFile, c.cfg.Now())
+	if err != nil || !restored {
+		return leaf, err
+	}
+	c.cfg.Log.Warn("this node's etcd client certificate is not valid at the current time; using the previous one")
+	return readCert(c.cfg.CertFile)
+}
+
+// caExpiry returns zero if the CA certificate is unreadable.
+func (c *Certs) caExpiry() (t time.Time) {
+	if ca, err := readCert(c.cfg.CAFile); err == nil {
+		t = ca.NotAfter
+	}
+	return t
+}
+
+// try checks that etcd accepts a new certificate. It is dated by this node's clock,
+// and would lock the node out if that is wrong.
+func (c *Certs) try(ctx context.Context, old *x509.Certificate, pair pki.Pair) error {
+	if c.cfg.TryCert == nil {
+		return nil
+	}
+	err, now := c.cfg.TryCert(ctx, pair), c.cfg.Now()
+	switch {
+	case err == nil:
+		return nil
+	case c.cfg.Channels.Own().Store.Status().Connected:
+		return fmt.Errorf("etcd rejects a certificate issued at %s by this node's clock, so the current one stays "+
+			"in use: check the clocks of this node and of etcd: %w", now.UTC().Format(time.RFC3339), err)
+	case !pki.ValidAt(old, now):
+		return nil // etcd may be down, and there is nothing to lose
+	}
+	return fmt.Errorf("etcd must accept the new certificate first: %w", err)
+}
+
+// clockProblems reports this node's certificates that are not valid yet. etcd's own
+// error does not tell that from expiry.
+func (c *Certs) clockProblems() (all []string) {
+	now := c.cfg.Now()
+	for _, one := range []struct{ name, file, fix string }{
+		{"the cluster's CA", c.cfg.CAFile, "replace the CA"},
+		{"this node's etcd client certificate", c.cfg.CertFile, "give the node a new certificate"},
+	} {
+		if cert, err := readCert(one.file); err == nil && now.Before(cert.NotBefore) {
+			all = append(all, fmt.Sprintf("%s %s: correct this clock or, if the issuer's was ahead, %s",
+				one.name, validityProblem(cert, now), one.fix))
+		}
+	}
+	return all
 }
 
 func readCert(file string) (*x509.Certificate, error) {
@@ -111,7 +208,7 @@ func (c *Certs) Problems() (all []string) {
 	c.mu.Lock()
 	problem := c.problem
 	c.mu.Unlock()
-	if problem != "" {
+	if all = c.clockProblems(); problem != "" {
 		all = append(all, problem)
 	}
 	for _, ch := range c.cfg.Channels.OfPeers() {
@@ -188,7 +285,9 @@ func (c *Certs) describe(name, file string, cert *x509.Certificate, renews bool)
 	case now.After(cert.NotAfter):
 		out.State = "expired"
 	case now.Before(cert.NotBefore):
-		out.State = "not valid yet"
+		if out.State = "not valid yet"; renews {
+			out.Renews = now
+		}
 	case pki.Due(cert, now):
 		out.State = "expires soon"
 	}

@@ -39,6 +39,8 @@ type Config struct {
 	// RenewOwn, if not nil, renews those credentials when they are due, or now.
 	// Otherwise the agent signs them with the CA key.
 	RenewOwn func(ctx context.Context, now bool) error
+	// TryCert, if not nil, reads from the local etcd with a new client certificate.
+	TryCert func(ctx context.Context, pair pki.Pair) error
 	// DialProxy connects to a node that forwards peers' etcds, at host:port.
 	DialProxy func(ctx context.Context, node, address string) (net.Conn, error)
 	// Follow returns a Follower that syncs a channel into the tables.

@@ -78,6 +78,9 @@ type Peer struct {
 	Authority string `json:"authority"`
 	Cert      string `json:"cert"`
 	Key       string `json:"key"`
+	// Previous is the certificate that the last renewal replaced. It is used again if
+	// the clocks turn out to have been ahead.
+	Previous *PreviousCert `json:"previous,omitempty"`
 	// User is the peer's user in the local etcd.
 	User string `json:"user"`
 	// UserExpires is the expiry time of the latest certificate issued to the
@@ -86,6 +89,9 @@ type Peer struct {
 	// Isolated is true if either cluster opted out of connecting to the other's
 	// peers. Neither then introduces its peers.
 	Isolated bool `json:"isolated,omitempty"`
+	// Declared is true if a Peering resource manages the connection. It only selects
+	// the advice in messages.
+	Declared bool `json:"declared,omitempty"`
 	// Aliases covers the peer's CIDRs that overlap another cluster's.
 	// AliasesSum is a checksum showing that an agent allocated them.
 	Aliases    identity.Aliases `json:"aliases,omitempty"`
@@ -106,6 +112,12 @@ type Peer struct {
 	Exposed time.Time `json:"exposed,omitzero"`
 	// Seal authenticates the record when an agent returns its copy.
 	Seal string `json:"seal,omitempty"`
+}
+
+// PreviousCert is a former Cert and Key of a [Peer].
+type PreviousCert struct {
+	Cert string `json:"cert"`
+	Key  string `json:"key"`
 }
 
 // Connection identifies the connection to the peer. It changes only when the

@@ -1,6 +1,7 @@
 package peering
 
 import (
+	"cmp"
 	"context"
 	"errors"
 	"fmt"
@@ -11,6 +12,7 @@ import (
 	"time"
 
 	"causeway/identity/pki"
+	"causeway/internal/wait"
 	"causeway/internal/wait/rtt"
 	"causeway/kvstore"
 )
@@ -22,37 +24,82 @@ const (
 	renewInterval = time.Hour
 	// firstRenewDelay is the average delay before the first check.
 	firstRenewDelay = time.Minute
+	// While a renewal has failed, the record is read every recheckInterval, and the
+	// pause between attempts doubles within these bounds.
+	recheckInterval                 = time.Second
+	firstRenewRetry, lastRenewRetry = 5 * time.Second, 30 * time.Second
 )
 
 // renewer schedules renewals and records their failures.
 type renewer struct {
 	*Config
 	network *network
+	records *recordStore
 	// request is the role's [maintainer.renew].
 	request func(ctx context.Context, name string) error
 
 	mu     sync.Mutex
-	failed map[string]string // by peer
+	failed map[string]*renewalFailure // by peer
+}
+
+// renewalFailure is immutable.
+type renewalFailure struct {
+	err error
+	// cert is the certificate that was not renewed, or "" if etcd did not respond.
+	cert string
+	// The next attempt is at retryAt, which is pause after this one.
+	retryAt time.Time
+	pause   time.Duration
 }
 
 // renew implements [Service.Renew].
 func (r *renewer) renew(ctx context.Context, name string) error {
+	if err := checkClusterName(name); err != nil {
+		return err
+	}
+	return r.attempt(ctx, name, nil)
+}
+
+// attempt renews a certificate and records the result. A retry passes the failure
+// that it is for.
+func (r *renewer) attempt(ctx context.Context, name string, after *renewalFailure) error {
 	ctx, cancel := r.network.withTimeout(ctx, name, joinTimeout, rtt.Request)
 	defer cancel()
-	err := checkClusterName(name)
-	if err == nil {
-		err = r.request(ctx, name)
+	cert, gone := r.certFor(ctx, name)
+	err := r.request(ctx, name)
+	if err == nil || gone {
+		r.record(name, after, nil)
+		return err
 	}
+	pause := firstRenewRetry
+	if after != nil {
+		pause, cert = min(2*after.pause, lastRenewRetry), cmp.Or(cert, after.cert)
+	}
+	r.record(name, after, &renewalFailure{err, cert, time.Now().Add(pause), pause})
+	return err
+}
+
+// certFor returns this cluster's certificate for a peer. gone is true if the peer
+// certainly needs none.
+func (r *renewer) certFor(ctx context.Context, name string) (cert string, gone bool) {
+	p, found, err := r.records.get(ctx, name)
+	return p.Cert, err == nil && (!found || p.State == Left)
+}
+
+// record sets or clears a peer's failure. If old is not nil, it must still be the
+// current one.
+func (r *renewer) record(name string, old, now *renewalFailure) {
 	r.mu.Lock()
 	defer r.mu.Unlock()
-	if r.failed == nil {
-		r.failed = map[string]string{}
+	switch {
+	case old != nil && r.failed[name] != old:
+	case now == nil:
+		delete(r.failed, name)
+	case r.failed == nil:
+		r.failed = map[string]*renewalFailure{name: now}
+	default:
+		r.failed[name] = now
 	}
-	delete(r.failed, name)
-	if err != nil {
-		r.failed[name] = err.Error()
-	}
-	return err
 }
 
 // problems returns one sentence for each peer whose last renewal failed.
@@ -60,9 +107,38 @@ func (r *renewer) problems() (all []string) {
 	r.mu.Lock()
 	defer r.mu.Unlock()
 	for _, peer := range slices.Sorted(maps.Keys(r.failed)) {
-		all = append(all, fmt.Sprintf("peer %s: %s", peer, r.failed[peer]))
+		all = append(all, fmt.Sprintf("peer %s: %s", peer, r.failed[peer].err))
 	}
 	return all
+}
+
+// runRechecks makes each failure end with its cause, until ctx is done.
+func (r *renewer) runRechecks(ctx context.Context) error {
+	for wait.Sleep(ctx, recheckInterval) {
+		r.recheck(ctx, time.Now())
+	}
+	return nil
+}
+
+// recheck forgets the failures of certificates that were replaced or are no longer
+// needed, and retries the others.
+func (r *renewer) recheck(ctx context.Context, now time.Time) {
+	r.mu.Lock()
+	failed := maps.Clone(r.failed)
+	r.mu.Unlock()
+	var checks sync.WaitGroup
+	for name, f := range failed {
+		checks.Go(func() {
+			lookup, cancel := context.WithTimeout(ctx, requestTimeout)
+			defer cancel()
+			if cert, gone := r.certFor(lookup, name); gone || cert != "" && f.cert != "" && cert != f.cert {
+				r.record(name, f, nil)
+			} else if now.After(f.retryAt) {
+				_ = r.attempt(ctx, name, f) // problems reports the error
+			}
+		})
+	}
+	checks.Wait()
 }
 
 // run renews due certificates until ctx is done. Every agent runs it, and
@@ -109,6 +185,14 @@ func (m *recordMaintainer) renew(ctx context.Context, name string) error {
 	if !found {
 		return fmt.Errorf("unknown peer %s: see clustermesh peers", name)
 	}
+	if p.restorePrevious(m.Now()) {
+		if err := m.records.swap(ctx, p); err != nil {
+			return err
+		}
+		m.Log.Warn("this cluster's certificate for a peer is not valid at the current time; using the previous one",
+			"peer", name)
+		return m.renew(ctx, name)
+	}
 	request, key, err := pki.NewRequest()
 	if err != nil {
 		return err
@@ -125,6 +209,7 @@ func (m *recordMaintainer) renew(ctx context.Context, name string) error {
 	if err != nil {
 		return fmt.Errorf("the new certificate from cluster %s is invalid: %w", name, err)
 	}
+	p.keepPrevious(m.Now())
 	p.Cert, p.Key = string(pair.Cert), string(pair.Key)
 	if err := m.records.swap(ctx, p); errors.Is(err, kvstore.ErrConflict) {
 		return m.renewedByOther(ctx, p)
@@ -133,6 +218,23 @@ func (m *recordMaintainer) renew(ctx context.Context, name string) error {
 	}
 	m.Log.Info("renewed this cluster's certificate for a peer", "peer", name)
 	return nil
+}
+
+// keepPrevious saves the current certificate before a renewal.
+func (p *Peer) keepPrevious(now time.Time) {
+	if p.Previous == nil || pki.ReplacesPrevious([]byte(p.Cert), []byte(p.Previous.Cert), now) {
+		p.Previous = &PreviousCert{p.Cert, p.Key}
+	}
+}
+
+// restorePrevious swaps the certificates if only the previous one is valid.
+func (p *Peer) restorePrevious(now time.Time) bool {
+	old := p.Previous
+	if old == nil || !pki.PrefersPrevious([]byte(p.Cert), pki.Pair{Cert: []byte(old.Cert), Key: []byte(old.Key)}, now) {
+		return false
+	}
+	p.Cert, p.Key, p.Previous = old.Cert, old.Key, &PreviousCert{p.Cert, p.Key}
+	return true
 }
 
 // issued checks a certificate that the peer has signed for key.
@@ -185,6 +287,6 @@ func (m *recordMaintainer) renewedByOther(ctx context.Context, tried storedPeer)
 	if !pki.Due(last, m.Now()) {
 		return nil
 	}
-	now.Cert, now.Key = tried.Cert, tried.Key
+	now.Cert, now.Key, now.Previous = tried.Cert, tried.Key, tried.Previous
 	return m.records.swap(ctx, now)
 }

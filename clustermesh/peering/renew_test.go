@@ -49,7 +49,7 @@ func TestRenew(t *testing.T) {
 	wantError(t, east.Renew(t.Context(), "north"), "unknown peer north")
 	west.restart()
 	must(t, east.Renew(t.Context(), "west"))
-	if problems := east.Problems(); len(problems) != 1 { // north's
+	if problems := east.Problems(); len(problems) != 0 { // north is no peer, so it has no certificate to renew
 		t.Errorf("problems %q", problems)
 	}
 }
@@ -117,5 +117,47 @@ func TestRenewedIsChecked(t *testing.T) {
 	} {
 		_, err := p.renewed(cert, good.Key, "east", time.Now())
 		wantError(t, err, want)
+	}
+}
+
+func TestRenewalProblemEndsWithItsCause(t *testing.T) {
+	west, east := newCluster(t, "west", 2), newCluster(t, "east", 1)
+	east.mustConnect(west)
+	for _, c := range []struct {
+		name  string
+		fix   func()
+		after time.Duration
+	}{
+		{"the peer is back", func() {}, lastRenewRetry + time.Second},
+		{"a reconnect", func() {
+			mustGet[Disconnected](t)(east.Disconnect(t.Context(), "west", true))
+			east.mustConnect(west)
+		}, 0},
+		{"a disconnect", func() { mustGet[Disconnected](t)(east.Disconnect(t.Context(), "west", true)) }, 0},
+	} {
+		west.stop()
+		wantError(t, east.Renew(t.Context(), "west"), "cannot be reached")
+		if east.renewer.recheck(t.Context(), time.Now()); len(east.Problems()) != 1 {
+			t.Errorf("before %s: problems %q", c.name, east.Problems())
+		}
+		west.restart()
+		c.fix()
+		testenv.Eventually(t, "no problem after "+c.name, func() bool {
+			east.renewer.recheck(t.Context(), time.Now().Add(c.after))
+			return len(east.Problems()) == 0
+		})
+	}
+}
+
+func TestRenewalWhileClocksAreAhead(t *testing.T) {
+	west, east := newCluster(t, "west", 2), newCluster(t, "east", 1)
+	east.mustConnect(west)
+	for _, ahead := range []time.Duration{70 * 24 * time.Hour, 0} {
+		east.clock.set(ahead)
+		west.clock.set(ahead)
+		east.renewer.renewDue(t.Context())
+		if _, err := east.Ask(t.Context(), east.peer("west")); err != nil || len(east.Problems()) > 0 {
+			t.Errorf("%s ahead: %v, problems %q", ahead, err, east.Problems())
+		}
 	}
 }

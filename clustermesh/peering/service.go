@@ -8,6 +8,7 @@ import (
 	"net"
 	"time"
 
+	"golang.org/x/sync/errgroup"
 	"google.golang.org/grpc"
 
 	"causeway/clustermesh/internal/nodelink"
@@ -76,7 +77,7 @@ func newService(cfg Config, r role) *Service {
 		Config: c, network: s.network, auth: s.auth, keys: r, node: r, handleRejection: r.handleRejection,
 	}
 	s.flows = &nodelink.FlowClient{Auth: s.auth, Dialer: s.network.dialer(s.network.dialTCP), Open: openFlows}
-	s.renewer = &renewer{Config: c, network: s.network, request: r.renew}
+	s.renewer = &renewer{Config: c, network: s.network, records: s.records, request: r.renew}
 	s.locator = &locator{Config: c, records: s.records, client: s.client, network: s.network}
 	s.rings = &ringUpdater{Config: c, records: s.records, client: s.client, node: r}
 	s.connector = &connector{
@@ -97,7 +98,10 @@ func newService(cfg Config, r role) *Service {
 // because it has no serving certificate before then.
 func (s *Service) Run(ctx context.Context, listener net.Listener) error {
 	defer s.flows.Close()
-	return s.role.run(ctx, s, listener)
+	tasks, ctx := errgroup.WithContext(ctx)
+	tasks.Go(func() error { return s.renewer.runRechecks(ctx) })
+	tasks.Go(func() error { return s.role.run(ctx, s, listener) })
+	return tasks.Wait()
 }
 
 // Authority returns this cluster's CA, loading it from the local etcd if

@@ -18,8 +18,9 @@ import (
 	"golang.org/x/sync/errgroup"
 )
 
-// certsInterval is how often it is looked whether a certificate is due.
-const certsInterval = time.Hour
+// certsInterval is how often the certificates are checked. It is short because a
+// corrected clock can invalidate them at any time, which locks out all clients.
+const certsInterval = 5 * time.Second
 
 // storeCerts is a directory of a cluster's certificates that its store keeps.
 type storeCerts struct {
@@ -128,12 +129,15 @@ func local(addr net.Addr) (string, error) {
 func (c *storeCerts) renew(ctx context.Context, hosts []string) {
 	ticker := time.NewTicker(certsInterval)
 	defer ticker.Stop()
-	for {
+	for logged := ""; ; {
 		select {
 		case <-ctx.Done():
 			return
 		case <-ticker.C:
-			if _, err := c.ensure(hosts); err != nil {
+			if _, err := c.ensure(hosts); err == nil {
+				logged = ""
+			} else if err.Error() != logged {
+				logged = err.Error()
 				fmt.Fprintln(c.log, "kvstore: renewing certificates:", err)
 			}
 		}

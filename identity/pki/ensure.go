@@ -48,7 +48,7 @@ func EnsureServer(dir, cluster string, hosts []string, now time.Time) (*Authorit
 // RemoveAgent deletes the shared agent certificate and key from dir, if they exist.
 func RemoveAgent(dir string) error {
 	f := filesOf(dir, FileAgent)
-	for _, file := range []string{f.key, f.cert} {
+	for _, file := range []string{f.key + previousSuffix, f.key, f.cert} {
 		if err := os.Remove(file); err != nil && !errors.Is(err, fs.ErrNotExist) {
 			return fmt.Errorf("pki: %w", err)
 		}
@@ -218,8 +218,7 @@ func (a *Authority) satisfies(p Pair, r Request, now time.Time) bool {
 }
 
 // due is like Due, but exempts a certificate that expires with its CA, because
-// a new one would not last longer. A certificate that is not yet valid is also
-// due.
+// a new one would not last longer.
 func (a *Authority) due(cert *x509.Certificate, now time.Time) bool {
 	return now.Before(cert.NotBefore) || Due(cert, now) && cert.NotAfter.Before(a.Cert.NotAfter)
 }

@@ -1,6 +1,6 @@
 // Package pki issues and validates a cluster's certificates. It manages the CA
 // (authority.go), CSRs (request.go) and certificate files (files.go,
-// ensure.go).
+// ensure.go, previous.go).
 //
 // Each cluster has its own CA. A client certificate's common name is its user
 // in the cluster's etcd. All generated keys are ECDSA P-256, and errors never
@@ -90,10 +90,10 @@ func ParseCert(cert []byte) (*x509.Certificate, error) {
 	return parsed, nil
 }
 
-// Due reports whether a certificate has less than a third of its lifetime left
-// and should be renewed.
+// Due reports whether a certificate should be renewed: it has less than a third of
+// its lifetime left, or is not valid yet because its issuer's clock was ahead.
 func Due(cert *x509.Certificate, now time.Time) bool {
-	return cert.NotAfter.Sub(now) < cert.NotAfter.Sub(cert.NotBefore)/3
+	return now.Before(cert.NotBefore) || cert.NotAfter.Sub(now) < cert.NotAfter.Sub(cert.NotBefore)/3
 }
 
 // block returns the DER of the first PEM block that has one of the types. Its

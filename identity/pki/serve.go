@@ -86,7 +86,7 @@ func (s *ServerTLS) request(ctx context.Context) (*tls.Certificate, *x509.Certif
 	s.mu.Lock()
 	defer s.mu.Unlock()
 	if s.cert == nil || Due(s.cert.Leaf, s.Now()) {
-		if err := s.renewSigned(ctx); err != nil && (s.cert == nil || s.Now().After(s.cert.Leaf.NotAfter)) {
+		if err := s.renewSigned(ctx); err != nil && (s.cert == nil || !ValidAt(s.cert.Leaf, s.Now())) {
 			return nil, nil, err
 		}
 	}

@@ -65,6 +65,9 @@ func (k *Keeper) check(rules []*policy.Inspection, now time.Time) (problem, miss
 			return ca + ": " + held.CAProblem, missing
 		case lacking:
 			missing = ca
+		case now.Before(k.ca.NotBefore):
+			return ca + " is not valid before " + k.ca.NotBefore.Format(time.RFC3339) +
+				": synchronize the clocks of this node and the controller", missing
 		case now.After(k.ca.NotAfter):
 			return ca + " expired at " + k.ca.NotAfter.Format(time.RFC3339), missing
 		}

@@ -21,6 +21,9 @@ const (
 	// minInterval limits a pod's issuance when its SVIDs are very short, as they
 	// are just before the CA expires.
 	minInterval = time.Second
+	// clockCheckInterval is how soon a step of the clock is noticed, which timers
+	// ignore.
+	clockCheckInterval = 10 * time.Second
 )
 
 // credential is an SVID with its key. It is immutable.
@@ -35,6 +38,11 @@ type credential struct {
 
 func (c *credential) expires() time.Time { return c.certs[0].NotAfter }
 
+// due is also true for an SVID that was issued while the clocks were ahead.
+func (c *credential) due(now time.Time) bool {
+	return !now.Before(c.RenewAt) || now.Before(c.certs[0].NotBefore)
+}
+
 // startRenewing keeps a pod's SVID fresh from its first request on, so that
 // half a lifetime remains when the controller fails. The caller must hold mu.
 func (s *Server) startRenewing(p *pod) {
@@ -47,10 +55,10 @@ func (s *Server) startRenewing(p *pod) {
 func (s *Server) renew(p *pod) {
 	for retry := minBackoff; p.ctx.Err() == nil; {
 		s.mu.Lock()
-		current, changed := p.credential, s.changed
+		current, failed, changed := p.credential, p.failure != nil, s.changed
 		s.mu.Unlock()
-		if current != nil && time.Now().Before(current.RenewAt) {
-			wait.SleepOrWake(p.ctx, time.Until(current.RenewAt), changed)
+		if current != nil && !failed && !current.due(time.Now()) {
+			wait.SleepOrWake(p.ctx, min(time.Until(current.RenewAt), clockCheckInterval), changed)
 			continue
 		}
 		next, err := s.issue(p)

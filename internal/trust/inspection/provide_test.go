@@ -203,6 +203,10 @@ func TestNodeCA(t *testing.T) {
 	if !bytes.Equal(issue(root, first, now.Add(time.Hour), "api.example", "*.cdn.test"), first) {
 		t.Error("a current certificate is replaced")
 	}
+	postdated := issue(root, nil, now.Add(48*time.Hour), "api.example")
+	if bytes.Equal(issue(root, postdated, now, "api.example"), postdated) {
+		t.Error("a certificate that is not valid yet is kept")
+	}
 	for why, next := range map[string][]byte{
 		"age": issue(root, first, now.Add(renewAfter), "api.example", "*.cdn.test"), "fewer names": issue(root, first, now, "api.example"),
 		"a new root": issue(newRoot(), first, now, "api.example", "*.cdn.test"),

@@ -65,7 +65,12 @@ func (r *Root) certify(node string, domains []string, request Request, now time.
 	if now.After(root.NotAfter) {
 		return nil, reject("the root in Secret %s expired at %s; remove its data to get a new one", RootName, root.NotAfter.Format(time.RFC3339))
 	}
-	if c, err := x509.ParseCertificate(request.Current); err == nil &&
+	if now.Before(root.NotBefore) {
+		return nil, reject("the root in Secret %s is not valid before %s, and the clock reads %s; correct the clock or, "+
+			"if it was ahead before, remove the Secret's data to get a new root",
+			RootName, root.NotBefore.Format(time.RFC3339), now.UTC().Format(time.RFC3339))
+	}
+	if c, err := x509.ParseCertificate(request.Current); err == nil && !now.Before(c.NotBefore) &&
 		slices.Equal(c.PermittedDNSDomains, domains) && now.Before(c.NotBefore.Add(renewAfter)) && c.CheckSignatureFrom(root) == nil {
 		return request.Current, nil
 	}

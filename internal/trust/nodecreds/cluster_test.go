@@ -472,3 +472,39 @@ func TestNodeObjectsLimitClaims(t *testing.T) {
 	wantError(t, "a revoked name with a new Node", two.Renew(ctx), "was revoked")
 	wantError(t, "its other calls", c.Admit("node2"), "was revoked")
 }
+
+func TestClockThatWasAheadDoesNotLockOut(t *testing.T) {
+	const skew = 25 * 24 * time.Hour
+	ctx, c := t.Context(), newCluster(t, nil).startHolder()
+	n := c.node(1)
+	n.join()
+	usable := func(when string) {
+		t.Helper()
+		if !pki.ValidAt(n.leaf(), time.Now()) {
+			t.Errorf("%s, the certificate is valid from %s", when, n.leaf().NotBefore)
+		}
+	}
+
+	n.Now = time.Now
+	n.Issuer = issuerFunc(func(ctx context.Context, r Request) (Response, error) {
+		cert, err := c.Authority.Sign([]byte(r.CSR), pki.Request{User: n.leaf().Subject.CommonName, Validity: validity},
+			time.Now().Add(skew))
+		return Response{Cert: string(cert), CA: string(c.Authority.CertPEM())}, err
+	})
+	wantError(t, "the CA holder is ahead", n.Renew(ctx), "synchronize the clocks")
+	if usable("while the CA holder is ahead"); len(n.Problems()) != 1 {
+		t.Errorf("problems %q", n.Problems())
+	}
+
+	n.Now = func() time.Time { return time.Now().Add(skew) }
+	must(t, n.Renew(ctx))
+	if n.Now, n.Issuer = time.Now, n.machine; !n.due() {
+		t.Error("a certificate that is not valid yet is not due")
+	}
+	must(t, n.Renew(ctx))
+	usable("after all clocks were ahead")
+}
+
+type issuerFunc func(context.Context, Request) (Response, error)
+
+func (f issuerFunc) Issue(ctx context.Context, r Request) (Response, error) { return f(ctx, r) }

@@ -106,14 +106,20 @@ func (k *Keeper) Renew(ctx context.Context) error {
 	changed, err := k.renew(ctx)
 	k.mu.Lock()
 	defer k.mu.Unlock()
-	if err != nil && ctx.Err() == nil && (k.failure == nil || k.failure.Error() != err.Error()) {
+	if err != nil && ctx.Err() == nil && !sameFailure(k.failure, err) {
 		k.Log.Warn("failed to get this node's etcd certificate; will retry", "error", err)
 	}
 	k.failure, k.changed = err, k.changed || changed
 	return err
 }
 
+// sameFailure ignores the times in a report of clock skew.
+func sameFailure(old, now error) bool {
+	return old != nil && (old.Error() == now.Error() || errors.Is(old, errClockSkew) && errors.Is(now, errClockSkew))
+}
+
 func (k *Keeper) renew(ctx context.Context) (changed bool, err error) {
+	k.restorePrevious()
 	if k.csr == nil {
 		if k.csr, k.key, err = pki.NewRequest(); err != nil {
 			return false, err
@@ -135,12 +141,32 @@ func (k *Keeper) renew(ctx context.Context) (changed bool, err error) {
 		return false, err
 	}
 	oldCA, _ := os.ReadFile(k.Files.CA()) // It is missing at first.
+	changed = oldErr == nil &&
+		(old.Leaf.Subject.CommonName != cert.Leaf.Subject.CommonName || !bytes.Equal(oldCA, []byte(response.CA)))
+	if now := k.Now(); oldErr == nil && !changed && pki.ValidAt(old.Leaf, now) && !pki.ValidAt(cert.Leaf, now) {
+		return false, fmt.Errorf("%w: the new certificate is valid from %s to %s, but this node's clock reads %s: "+
+			"synchronize the clocks, for example with NTP", errClockSkew, cert.Leaf.NotBefore.Format(time.RFC3339),
+			cert.Leaf.NotAfter.Format(time.RFC3339), now.UTC().Format(time.RFC3339))
+	}
 	if err := k.store(response); err != nil {
 		return false, fmt.Errorf("store the node's credential: %w", err)
 	}
 	k.csr, k.key = nil, nil
 	k.Log.Info("got this node's etcd certificate", "user", cert.Leaf.Subject.CommonName, "expires", cert.Leaf.NotAfter)
-	return oldErr == nil && (old.Leaf.Subject.CommonName != cert.Leaf.Subject.CommonName || !bytes.Equal(oldCA, []byte(response.CA))), nil
+	return changed, nil
+}
+
+var errClockSkew = errors.New("the clocks of this node and the CA holder differ")
+
+// restorePrevious recovers from a renewal under a wrong clock. Without Kubernetes,
+// only a valid certificate gets a new one.
+func (k *Keeper) restorePrevious() {
+	switch restored, err := pki.RestorePrevious(k.Files.Pair(), k.Files.Pair(), k.Now()); {
+	case err != nil:
+		k.Log.Warn("failed to restore this node's previous etcd certificate", "error", err)
+	case restored:
+		k.Log.Warn("this node's etcd certificate is not valid at the current time; using the previous one")
+	}
 }
 
 func (k *Keeper) store(r Response) error {
@@ -148,6 +174,9 @@ func (k *Keeper) store(r Response) error {
 		return err
 	}
 	if err := atomicfile.Write(k.Files.CA(), []byte(r.CA), 0o644); err != nil {
+		return err
+	}
+	if err := pki.KeepPrevious(k.Files.Pair(), k.Files.Pair(), k.Now()); err != nil {
 		return err
 	}
 	return atomicfile.Write(k.Files.Pair(), slices.Concat([]byte(r.Cert), k.key), 0o600)
@@ -158,16 +187,18 @@ func (k *Keeper) store(r Response) error {
 // unusable, since that may have lost the user or have a new CA.
 func (k *Keeper) Run(ctx context.Context, store kvstore.Store) error {
 	var retryAt, lostSince time.Time
-	for pause, pending := firstPause, true; ; {
+	for pause, started := firstPause, false; ; {
 		status := store.Status()
 		if status.Connected || lostSince.IsZero() {
 			lostSince = time.Now()
 		}
-		switch needed := pending || status.Denied || time.Since(lostSince) > longestPause/2 || k.due(); {
+		lost := time.Since(lostSince) > longestPause/2
+		switch needed := !started || k.lastFailure() != nil || status.Denied || lost || k.due(); {
 		case !needed:
 			pause = firstPause
 		case time.Now().After(retryAt):
-			pending = k.Renew(ctx) != nil
+			started = true
+			_ = k.Renew(ctx) // lastFailure has the error
 			pause = min(2*pause, longestPause)
 			retryAt = time.Now().Add(pause/2 + rand.N(pause/2))
 		}
@@ -195,13 +226,17 @@ func (k *Keeper) leaf() *x509.Certificate {
 	return cert
 }
 
-// Problems reports a rejection, or a failure to renew a certificate that is due. An
-// unreachable CA holder is otherwise harmless.
-func (k *Keeper) Problems() []string {
+func (k *Keeper) lastFailure() error {
 	k.mu.Lock()
-	failure := k.failure
-	k.mu.Unlock()
-	if failure == nil || !errors.Is(failure, nodeapi.ErrDenied) && !k.due() {
+	defer k.mu.Unlock()
+	return k.failure
+}
+
+// Problems reports a rejection, a wrong clock, or a failure to renew a certificate
+// that is due. An unreachable CA holder is otherwise harmless.
+func (k *Keeper) Problems() []string {
+	failure := k.lastFailure()
+	if failure == nil || !errors.Is(failure, nodeapi.ErrDenied) && !errors.Is(failure, errClockSkew) && !k.due() {
 		return nil
 	}
 	return []string{"cannot get or renew this node's etcd client certificate: " + failure.Error()}

@@ -342,3 +342,17 @@ func TestInvalidBundlesAreRejected(t *testing.T) {
 		}
 	}
 }
+
+func TestClockThatWasAheadLeavesAUsableCA(t *testing.T) {
+	for _, ahead := range []time.Duration{caValidity * 7 / 10, 2 * caValidity} {
+		c := newCluster(t, nil)
+		c.now = c.now.Add(ahead)
+		c.sync()
+		c.now = c.now.Add(-ahead)
+		c.sync()
+		_, err := c.published().Verify(must(c.sign()), x509svid.WithTime(c.now))
+		if trust := must(c.issuers[0].Trust(t.Context())); err != nil || trust.Rotating {
+			t.Errorf("%s ahead: %v; rotating: %t", ahead, err, trust.Rotating)
+		}
+	}
+}

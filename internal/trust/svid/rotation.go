@@ -15,6 +15,10 @@ import (
 // signs. It lets a peer that was down for days catch up.
 const scheduledDelay = 7 * 24 * time.Hour
 
+// maxSkew is how far in the future a stored time may be. A later one was written
+// while a clock was ahead.
+const maxSkew = time.Hour
+
 // state is the stored state of a workload CA. A CA is first Next, then Active,
 // and last Retired. The bundle has the roots of all three, so that a root is
 // trusted before its first SVID is issued and until its last one expires.
@@ -102,6 +106,11 @@ type wanted struct {
 // advance takes the steps that are due.
 func (s *state) advance(w wanted) error {
 	s.Retired = slices.DeleteFunc(s.Retired, func(r retired) bool { return w.now.After(r.Until) })
+	if s.Next.postdated(w.now) {
+		s.Next = nil
+	} else if s.Next != nil && s.Next.Published.Sub(w.now) > maxSkew {
+		s.Next.Published = w.now
+	}
 	if err := s.prepare(w); err != nil {
 		return fmt.Errorf("generate a CA: %w", err)
 	}
@@ -134,7 +143,7 @@ func (s *state) prepare(w wanted) error {
 	if s.Next != nil && s.Next.External {
 		s.Next = nil
 	}
-	urgent := requested || s.Active == nil || s.Active.External
+	urgent := requested || s.Active == nil || s.Active.External || s.Active.postdated(w.now)
 	if s.Next == nil && (urgent || s.Active.ca.expires.Sub(w.now) < caValidity/3) {
 		pair, err := generateCA(w.domain, w.now)
 		if err != nil {
@@ -155,7 +164,7 @@ func (s *state) maySwitch(w wanted) bool {
 	switch {
 	case s.Active == nil:
 		return true
-	case s.Active.ca.expires.Sub(w.now) < PollInterval(w.ttl)*2:
+	case s.Active.ca.expires.Sub(w.now) < PollInterval(w.ttl)*2, s.Active.postdated(w.now):
 		return true // Waiting longer would be an outage too.
 	case w.now.Before(s.Next.ca.starts.Add(backdate)):
 		return false // Unless it is backdated, nodes with a slow clock would reject it.
@@ -163,6 +172,11 @@ func (s *state) maySwitch(w wanted) bool {
 		return true
 	}
 	return !s.Next.Published.IsZero() && !w.now.Before(s.Next.Published.Add(s.Next.Delay))
+}
+
+// postdated reports whether a generated CA is far from being valid. s may be nil.
+func (s *slot) postdated(now time.Time) bool {
+	return s != nil && !s.External && s.ca.starts.Sub(now) > maxSkew
 }
 
 // includes reports whether s has all of other's roots.
