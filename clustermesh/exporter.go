@@ -190,7 +190,7 @@ var errDeposed = errors.New("this agent is no longer the service exporter accord
 // the cause may be a node entry. All items are compared every compareInterval,
 // which takes more than a second of CPU with 100,000 endpoints.
 const (
-	problemInterval = 5 * time.Minute
+	problemInterval = 15 * time.Second
 	compareInterval = time.Hour
 )
 

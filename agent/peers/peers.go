@@ -45,6 +45,10 @@ type Peers struct {
 	// them expires. Both belong to Restore, and then to watchRecords.
 	records peering.Peers
 	expiry  <-chan time.Time
+	// unwatched has the peers whose records could not be applied, and again fires
+	// when they are to be retried.
+	unwatched []string
+	again     <-chan time.Time
 
 	// rosterMu guards roster, which is nil until Share is called.
 	rosterMu sync.Mutex
@@ -143,6 +147,8 @@ func (p *Peers) watchRecords(ctx context.Context) {
 			p.apply(records)
 		case <-p.expiry:
 			p.apply(p.records)
+		case <-p.again:
+			p.apply(p.records)
 		case <-retry.C:
 			if err := p.cfg.Peering.Restore(ctx, lost); err != nil {
 				p.cfg.Log.Warn("the local etcd lost its data, and the peers have not been restored yet", "error", err)
@@ -169,6 +175,14 @@ func (p *Peers) reportDamaged(before, now map[string]error) {
 
 // apply updates the channels to match the records.
 func (p *Peers) apply(records peering.Peers) {
+	for _, old := range p.records.List {
+		key := peering.PeerKey(old.Name())
+		if records.Damaged[key] == nil && !slices.ContainsFunc(records.List, func(now peering.Peer) bool {
+			return now.Name() == old.Name()
+		}) {
+			p.cfg.Refusals.Clear(p.cfg.Self.Cluster, key)
+		}
+	}
 	p.records, p.expiry = records, nextExpiry(records.List, time.Now())
 	wanted, left := map[string]peering.Peer{}, map[string]peering.Peer{}
 	for _, record := range records.List {
@@ -189,15 +203,34 @@ func (p *Peers) apply(records peering.Peers) {
 			p.removePeer(c)
 		}
 	}
-	for name, record := range wanted {
-		if err := p.ensureChannel(record); err != nil {
-			p.cfg.Refusals.Add(name, peering.PeerKey(name), fmt.Errorf("cannot watch the peer: %w", err))
-		}
-	}
+	p.ensureChannels(wanted)
 	p.removeFiles(wanted)
 	p.cfg.Channels.setLeft(left)
 	p.cfg.Gossip.SetPeers(p.cfg.Channels.Names())
 	p.cfg.Changed()
+}
+
+// applyRetryDelay is the delay before a record that could not be applied, for
+// example on a full disk, is tried again.
+const applyRetryDelay = 5 * time.Second
+
+// ensureChannels reports each peer that cannot be watched, until it can or is gone.
+func (p *Peers) ensureChannels(wanted map[string]peering.Peer) {
+	var failed []string
+	for name, record := range wanted {
+		if err := p.ensureChannel(record); err != nil {
+			p.cfg.Refusals.Add(name, peering.PeerKey(name), fmt.Errorf("cannot watch the peer: %w", err))
+			failed = append(failed, name)
+		}
+	}
+	for _, name := range p.unwatched {
+		if !slices.Contains(failed, name) {
+			p.cfg.Refusals.Clear(name, peering.PeerKey(name))
+		}
+	}
+	if p.unwatched, p.again = failed, nil; len(failed) > 0 {
+		p.again = time.After(applyRetryDelay)
+	}
 }
 
 // storeChanged reports whether a peer was reconnected, or has changed its path while
@@ -268,7 +301,6 @@ func (p *Peers) ensureChannel(record peering.Peer) error {
 			p.cfg.Log.Error("stopped watching a peer's etcd", "peer", c.Cluster, "error", err)
 		}
 	}()
-	p.cfg.Refusals.Clear(record.Name(), peering.PeerKey(record.Name()))
 	return nil
 }
 

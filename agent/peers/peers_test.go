@@ -168,3 +168,23 @@ func TestPeersAreFollowedAsTheRecordsHaveThem(t *testing.T) {
 		t.Fatal(err)
 	}
 }
+
+func TestProblemOfAPeerThatCannotBeWatchedEnds(t *testing.T) {
+	own, agent, refusals := kvstore.NewMemory(), &fakeAgent{}, table.NewRefusals()
+	defer own.Close()
+	blocked := filepath.Join(t.TempDir(), "file")
+	if err := os.WriteFile(blocked, nil, 0o600); err != nil {
+		t.Fatal(err)
+	}
+	p := New(t.Context(), Config{
+		Channels: NewChannels(&Channel{Cluster: "east", ID: 1, Local: true, Store: own}), Refusals: refusals,
+		Dir: blocked, Changed: func() {}, Aliased: func([]int) {}, Gossip: agent, Log: slog.New(slog.DiscardHandler),
+	})
+	p.apply(peering.Peers{List: []peering.Peer{peerRecord(t, "127.0.0.1:1")}})
+	if len(refusals.List()) != 1 || p.again == nil {
+		t.Errorf("problems %v; retried: %t", refusals.List(), p.again != nil)
+	}
+	if p.apply(peering.Peers{}); len(refusals.List()) != 0 || p.again != nil {
+		t.Errorf("after the disconnect: problems %v; retried: %t", refusals.List(), p.again != nil)
+	}
+}

@@ -39,7 +39,9 @@ type queue struct {
 
 	exported, overflowed, rejected atomic.Uint64
 	lastOverflow                   atomic.Int64 // Unix nanoseconds
-	failure                        atomic.Pointer[error]
+	// gaveUp is when the last write left nothing to retry, or 0 if it did.
+	gaveUp  atomic.Int64
+	failure atomic.Pointer[error]
 }
 
 func newQueue(name, destination string, w writer, log *slog.Logger) *queue {
@@ -106,6 +108,11 @@ func (q *queue) write(ctx context.Context, batch []*flow.Record) []*flow.Record 
 		batch = append(batch, <-q.records)
 	}
 	written, rejected, err := q.writer.write(ctx, batch)
+	if written+rejected == len(batch) {
+		q.gaveUp.Store(time.Now().UnixNano())
+	} else {
+		q.gaveUp.Store(0)
+	}
 	if err == nil && q.failure.Swap(nil) != nil {
 		q.log.Info("flow export has recovered")
 	} else if err != nil && q.failure.Swap(&err) == nil {
@@ -118,7 +125,9 @@ func (q *queue) write(ctx context.Context, batch []*flow.Record) []*flow.Record 
 
 func (q *queue) problem() string {
 	lost := q.overflowed.Load() + q.rejected.Load()
-	if err := q.failure.Load(); err != nil {
+	// Without further records, no write would ever clear a rejection.
+	gaveUp := q.gaveUp.Load()
+	if err := q.failure.Load(); err != nil && (gaveUp == 0 || time.Since(time.Unix(0, gaveUp)).Abs() < lossReportWindow) {
 		return fmt.Sprintf("flow export to %s is failing (%d records lost since the agent started): %v",
 			q.destination, lost, *err)
 	}
