@@ -133,7 +133,12 @@ func printStatus(p *printer, s *api.Status) {
 	p.printf("\n")
 	for i := range s.Peers {
 		p.printf("peer ")
-		printPeer(p, &s.Peers[i])
+		peer := s.Peers[i]
+		// The verdict already lists most reasons, with their IDs.
+		peer.Why = slices.DeleteFunc(slices.Clone(peer.Why), func(why string) bool {
+			return slices.Contains(s.Problems, fmt.Sprintf("peer %s is %s: %s", peer.Name, peer.State, why))
+		})
+		printPeer(p, &peer)
 		p.printf("\n")
 	}
 	if s.Gossip.Enabled {

@@ -115,3 +115,13 @@ func TestInterruptedWhileStatusWaits(t *testing.T) {
 		t.Errorf("got code %d, stdout %q, stderr %q", code, out.String(), errs.String())
 	}
 }
+
+func TestStatusListsAPeersProblemOnce(t *testing.T) {
+	const problem = `"peer far is not connected: nothing answers at UDP 4789 of far/node1"`
+	a := newFakeAgent(t, map[string]string{"GET /v1/status": `{"problems":[` + problem + `],` +
+		`"problemDetails":[{"id":"peer-disconnected","message":` + problem + `}],"peers":` + peersAnswer + "}"})
+	got := cli(t, nil, "status", "--socket", a.socket)
+	if strings.Count(got.out, "nothing answers") != 1 || !strings.Contains(got.out, "far/node1 [peer-disconnected]") {
+		t.Errorf("got\n%s", got.out)
+	}
+}

@@ -239,7 +239,10 @@ func (r *run) findClusterset(ctx context.Context) error {
 	}
 	err := r.execute(ctx, r.Patience/10, trials)
 	for _, t := range trials {
-		t.from.clusterset = t.steps[0].result.Error
+		// A DNS server that fails says nothing about its zones, so the check runs.
+		if result := t.steps[0].result; !result.Inconclusive {
+			t.from.clusterset = result.Error
+		}
 	}
 	return err
 }

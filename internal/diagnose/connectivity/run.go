@@ -28,8 +28,7 @@ type site struct {
 	// remote holds this cluster's addresses for other clusters' probe pods, by
 	// pod name. They are alias IPs where CIDRs are aliased.
 	remote map[string][]netip.Addr
-	// clusterset says why clusterset.local does not resolve. It is empty if it
-	// does.
+	// clusterset is set if DNS has denied that clusterset.local exists.
 	clusterset string
 }
 

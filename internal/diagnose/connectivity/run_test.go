@@ -22,6 +22,7 @@ type fake struct {
 	name     string
 	mesh     []*fake
 	ipv4Only bool
+	dnsDown  bool
 	refusals []api.Refusal
 	// unpeered and unknown name a cluster that is no peer, or whose pods are
 	// missing from the address table.
@@ -93,7 +94,7 @@ func (f *fake) Probe(_ context.Context, _ string, b probe.Batch) (results []prob
 		}
 		var r probe.Result
 		if f.fails != nil && f.fails(f, p) {
-			r.Error = "injected"
+			r.Error, r.Inconclusive = "injected", f.dnsDown
 		}
 		results = append(results, r)
 	}
@@ -136,7 +137,10 @@ func TestFailuresNameTheirCheck(t *testing.T) {
 		}},
 		"no DNS":        {east: fake{fails: failing(probe.Lookup)}, failed: "dns dns-headless dns-clusterset"},
 		"no clusterset": {east: fake{fails: failing(probe.Zone)}, skipped: "dns-clusterset"},
-		"not enforced":  {east: fake{fails: failing(probe.Denied)}, failed: "policy-ingress policy-egress"},
+		"DNS refuses connections": {failed: "dns dns-headless dns-clusterset", east: fake{
+			dnsDown: true, fails: func(_ *fake, p probe.Probe) bool { return p.Kind == probe.Zone || p.Kind == probe.Lookup },
+		}},
+		"not enforced": {east: fake{fails: failing(probe.Denied)}, failed: "policy-ingress policy-egress"},
 		"denies all": {failed: "policy-ingress", east: fake{fails: func(f *fake, p probe.Probe) bool {
 			return f.restricted && p.Kind == probe.TCP && p.Address.Port() == probe.IngressPort
 		}}},

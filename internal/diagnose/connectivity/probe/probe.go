@@ -56,6 +56,8 @@ type Batch struct {
 // Result is the outcome of a probe's last attempt.
 type Result struct {
 	Error string `json:"error,omitempty"`
+	// Inconclusive means that Zone got no response that denies the record.
+	Inconclusive bool `json:"inconclusive,omitempty"`
 	// MTU is the size of LargeUDP's packet.
 	MTU int `json:"mtu,omitempty"`
 }
@@ -84,6 +86,7 @@ func (b Batch) Run(ctx context.Context) []Result {
 				}
 				if time.Now().After(until) || ctx.Err() != nil || errors.As(err, new(final)) {
 					results[i].Error = err.Error()
+					results[i].Inconclusive = p.Kind == Zone && !errors.As(err, new(final))
 					return
 				}
 				time.Sleep(retryPause)
