@@ -21,6 +21,13 @@ const (
 	peeringsLeaderKey = kvstore.PrivatePrefix + "peerings-leader"
 	peeringsLeaderTTL = 10 * time.Second
 	peeringsInterval  = 2 * time.Second
+	// uncheckedAfter is when any replica marks a status as unchecked. It exceeds the
+	// interval of a leader's heartbeat plus its longest round.
+	uncheckedAfter = 4 * time.Minute
+	// farewellDelay lets replicas that stop together withdraw their announcements.
+	farewellDelay = 500 * time.Millisecond
+	// farewellTimeout limits each request of a replica that is stopping.
+	farewellTimeout = 2 * time.Second
 )
 
 // startPeerings reconciles Peering resources. Call it before the holder runs.
@@ -38,9 +45,42 @@ func (c *controller) startPeerings(ctx context.Context, tasks *errgroup.Group) e
 				c.leadPeerings(ctx, client, held)
 			}
 		}
+		c.leavePeerings(ctx, client)
+		return nil
+	})
+	tasks.Go(func() error {
+		for wait.Sleep(ctx, uncheckedAfter/8) {
+			c.markUnchecked(ctx, client, uncheckedAfter,
+				"no controller has checked the connection for minutes: see clustermesh status and the controller's log")
+		}
 		return nil
 	})
 	return nil
+}
+
+// leavePeerings keeps Peerings from staying Ready after the last replica has stopped.
+func (c *controller) leavePeerings(ctx context.Context, client *peerings.Client) {
+	if len(client.Names()) == 0 {
+		return
+	}
+	ctx = context.WithoutCancel(ctx)
+	wait.Sleep(ctx, farewellDelay)
+	lookup, cancel := context.WithTimeout(ctx, farewellTimeout)
+	defer cancel()
+	// Without etcd, no other replica can lead either.
+	if others, _ := c.holder.Peering.HasReplicas(lookup); others {
+		return
+	}
+	ctx, cancel = context.WithTimeout(ctx, farewellTimeout)
+	defer cancel()
+	c.markUnchecked(ctx, client, 0, "Causeway's controller has stopped or was uninstalled, "+
+		"so the connection is not checked: see clustermesh status")
+}
+
+func (c *controller) markUnchecked(ctx context.Context, client *peerings.Client, minAge time.Duration, why string) {
+	if err := client.MarkUnchecked(ctx, minAge, why); err != nil {
+		c.Log.Warn("failed to mark the status of a Peering as unchecked", "error", err)
+	}
 }
 
 func (c *controller) leadPeerings(ctx context.Context, client *peerings.Client, held *kvstore.Held) {
@@ -63,8 +103,8 @@ func (c *controller) leadPeerings(ctx context.Context, client *peerings.Client, 
 	_ = held.Release(release) // Otherwise the lease expires.
 }
 
-// reconcilePeerings runs one round. A connect can take a minute, so deleting a
-// Peering ends the round early.
+// reconcilePeerings runs one round. A connect can take a minute, so deleting or
+// recreating a Peering ends the round early.
 func (c *controller) reconcilePeerings(ctx context.Context, client *peerings.Client, reconciler *peering.Reconciler) {
 	var watching sync.WaitGroup
 	defer watching.Wait()
@@ -79,8 +119,11 @@ func (c *controller) reconcilePeerings(ctx context.Context, client *peerings.Cli
 		}
 	}
 	watching.Go(func() {
-		for ctx.Err() == nil &&
-			!slices.ContainsFunc(all, func(d peering.Declaration) bool { return client.Get(d.Peer) == nil }) {
+		gone := func(d peering.Declaration) bool {
+			p := client.Get(d.Peer)
+			return p == nil || string(p.UID) != d.UID
+		}
+		for ctx.Err() == nil && !slices.ContainsFunc(all, gone) {
 			wait.Sleep(ctx, time.Second)
 		}
 		cancel()

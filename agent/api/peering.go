@@ -145,6 +145,8 @@ type Peer struct {
 	// cause first.
 	Why   []string  `json:"why"`
 	Since time.Time `json:"since"` // when the peer joined or left
+	// Declared means that a Peering resource manages the connection.
+	Declared bool `json:"declared,omitempty"`
 	// Drained means that the peer has moved its global services to other clusters.
 	Drained bool `json:"drained,omitempty"`
 	// Warnings lists security limits of the connection, which still works, and an

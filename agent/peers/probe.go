@@ -151,9 +151,12 @@ func (l *linkProbe) handshake(ctx context.Context, endpoint string) checkResult 
 		return checkResult{target: endpoint, err: err}
 	}
 	if problem := validityProblem(leaf, l.cfg.Now()); problem != "" {
+		cause := "it was not renewed in time, or a clock is wrong: reconnect with a new token from " + l.peer.Name()
+		if l.cfg.Now().Before(leaf.NotBefore) {
+			cause = "a clock is or was wrong: " + postdatedFix(l.peer)
+		}
 		return checkResult{target: endpoint,
-			err:   fmt.Errorf("this cluster's certificate for %s %s", l.peer.Name(), problem),
-			cause: "it was not renewed in time, or a clock is wrong: reconnect with a new token from " + l.peer.Name()}
+			err: fmt.Errorf("this cluster's certificate for %s %s", l.peer.Name(), problem), cause: cause}
 	}
 	roots := x509.NewCertPool()
 	roots.AppendCertsFromPEM([]byte(l.peer.Authority))
@@ -268,8 +271,8 @@ func (l *linkProbe) api(ctx context.Context) checkResult {
 	switch {
 	case errors.Is(err, peering.ErrLeft):
 		t.err, t.cause = err, fmt.Sprintf(
-			"cluster %s has disconnected this cluster; remove it with: clustermesh disconnect %s",
-			l.peer.Name(), l.peer.Name())
+			"cluster %s has disconnected this cluster; remove it with: %s",
+			l.peer.Name(), peering.DisconnectCommand(l.peer.Name(), l.peer.Declared))
 	case err != nil:
 		t.err, t.cause = err, l.apiCause(ctx, err)
 		if errors.Is(err, context.DeadlineExceeded) {

@@ -42,10 +42,10 @@ func (p *Peers) List() []api.Peer {
 func leftPeer(p peering.Peer) api.Peer {
 	return api.Peer{
 		Name: p.Name(), ID: p.Cluster.ID, State: string(peering.Left), Since: p.Since, StoreEndpoints: p.StoreEndpoints,
-		Endpoints: p.Endpoints,
+		Endpoints: p.Endpoints, Declared: p.Declared,
 		Why: []string{fmt.Sprintf(
-			"peer left: cluster %s has disconnected this cluster; remove it with: clustermesh disconnect %s",
-			p.Name(), p.Name())},
+			"peer left: cluster %s has disconnected this cluster; remove it with: %s",
+			p.Name(), peering.DisconnectCommand(p.Name(), p.Declared))},
 		SyncLag: -1, Out: api.Path{Last: -1}, In: api.Path{Last: -1}, Version: p.Cluster.Version,
 	}
 }
@@ -60,7 +60,7 @@ func (p *Peers) describe(c *Channel, overview gossip.Overview, includeRemote boo
 		PeerCertExpires: record.UserExpires, Entries: follower.Accepted, Quota: p.cfg.Quota, Excess: store.Excess,
 		Refused: p.cfg.Refusals.Total(c.Cluster),
 		Version: record.Cluster.Version, SyncLag: -1, Aliases: record.Aliases,
-		Path: cmp.Or(record.Path, identity.PathDirect),
+		Path: cmp.Or(record.Path, identity.PathDirect), Declared: record.Declared,
 	}
 	out.Drained = p.cfg.Tables.Drained(p.cfg.Tables.DB.ReadTxn(), c.Cluster)
 	if record.Access == peering.AccessFull {
@@ -169,9 +169,11 @@ func (p *Peers) certProblem(record peering.Peer, out *api.Peer) string {
 	out.CertExpires = cert.NotAfter
 	now := p.cfg.Now()
 	if problem := validityProblem(cert, now); problem != "" {
-		return fmt.Sprintf(
-			"certificate: this cluster's certificate for cluster %s %s; reconnect with a new token from that cluster",
-			record.Name(), problem)
+		fix := "reconnect with a new token from that cluster"
+		if now.Before(cert.NotBefore) {
+			fix = postdatedFix(record)
+		}
+		return fmt.Sprintf("certificate: this cluster's certificate for cluster %s %s; %s", record.Name(), problem, fix)
 	}
 	if !record.UserExpires.IsZero() && now.After(record.UserExpires) {
 		return fmt.Sprintf("certificate: cluster %s's certificate for this cluster expired %s ago "+
@@ -179,6 +181,12 @@ func (p *Peers) certProblem(record peering.Peer, out *api.Peer) string {
 			record.Name(), now.Sub(record.UserExpires).Round(time.Second))
 	}
 	return ""
+}
+
+// postdatedFix is the advice for a certificate that is not valid yet. Unlike an
+// expired one, a new connection does not replace it.
+func postdatedFix(record peering.Peer) string {
+	return "synchronize the clocks, and if this persists, " + record.HowToReconnect()
 }
 
 // validityProblem explains why a certificate is not valid now, or returns "".

@@ -42,6 +42,7 @@ type knownPeer struct {
 	introduced  bool // it may be introduced
 	authority   pki.Fingerprint
 	byTransit   bool
+	declared    bool
 	endpoints   []string // known only on the side that has the record, and only on the direct path
 }
 
@@ -124,11 +125,18 @@ func nameConflicts(joiner, issuer side) (all []string) {
 	here, connectedHere := joiner.peer(theirs)
 	there, connectedThere := issuer.peer(ours)
 	switch {
+	case connectedHere && !here.replaceable && here.authority != issuer.authority && here.declared:
+		all = append(all, fmt.Sprintf("this cluster has another peer called %s: if that one was rebuilt, %s",
+			theirs, howToReplace(theirs, here.authority)))
 	case connectedHere && !here.replaceable && here.authority != issuer.authority:
 		all = append(all, fmt.Sprintf("this cluster has another peer called %s: if that one was built anew, "+
 			"disconnect first, with clustermesh disconnect %[1]s", theirs))
 	case connectedHere && !here.replaceable:
-		all = append(all, alreadyConnected(here, theirs, theirs))
+		all = append(all, alreadyConnected(here))
+	case connectedThere && !there.replaceable && there.authority != joiner.authority && there.declared:
+		all = append(all, fmt.Sprintf("cluster %s is connected with another cluster called %s: "+
+			"give this one another cluster.name or, if it was rebuilt, %s in %[1]s",
+			theirs, ours, howToReplace(ours, there.authority)))
 	case connectedThere && !there.replaceable && there.authority != joiner.authority:
 		all = append(all, fmt.Sprintf("cluster %s is connected with another cluster called %s: "+
 			"give this one another cluster.name, or run in %s: clustermesh disconnect %s",
@@ -140,13 +148,14 @@ func nameConflicts(joiner, issuer side) (all []string) {
 	return all
 }
 
-func alreadyConnected(k knownPeer, with, name string) string {
+func alreadyConnected(k knownPeer) string {
+	with := k.info.Name
 	if k.state == Joining {
 		return fmt.Sprintf("this cluster is being connected with %s since %s: wait for that, or try again %s later",
 			with, formatTime(k.since), joiningTTL)
 	}
-	return fmt.Sprintf("already connected with %s since %s: disconnect first, with clustermesh disconnect %s",
-		with, formatTime(k.since), name)
+	return fmt.Sprintf("already connected with %s since %s: disconnect first, with %s",
+		with, formatTime(k.since), k.disconnectCommand())
 }
 
 func idConflicts(joiner, issuer side) (all []string) {
@@ -232,8 +241,8 @@ func predecessors(newcomer, of side) (all []string) {
 		i := slices.IndexFunc(k.endpoints, func(at string) bool { return slices.Contains(newcomer.endpoints, at) })
 		if i >= 0 && k.state != Left && k.info.Name != newcomer.info.Name {
 			all = append(all, fmt.Sprintf("%s has a node at %s, where %s knows its peer %s: if %[4]s is gone, "+
-				"run in %[3]s: clustermesh disconnect %[4]s; otherwise %[5]s",
-				newcomer.info.Name, k.endpoints[i], of.info.Name, k.info.Name, nodesAreUnique))
+				"run in %[3]s: %[5]s; otherwise %[6]s",
+				newcomer.info.Name, k.endpoints[i], of.info.Name, k.info.Name, k.disconnectCommand(), nodesAreUnique))
 		}
 	}
 	return all
@@ -326,9 +335,9 @@ func meshConflicts(joiner, issuer side) (all []string) {
 		}
 		ours, theirs := joiner.info.Name, issuer.info.Name
 		if len(issuer.others(joiner)) > 1 {
-			return []string{fmt.Sprintf("cluster %s is in a mesh with %s, and %s in another: meshes don't merge, "+
+			return []string{fmt.Sprintf("cluster %s is in a mesh with %s, and %s in another: %s, "+
 				"so disconnect %s from its peers first, and then connect it",
-				ours, p.info.Name, theirs, ours)}
+				ours, p.info.Name, theirs, meshesDontMerge, ours)}
 		}
 		return []string{fmt.Sprintf(
 			"cluster %s is in a mesh with %s already: create the token there, in %s, and run connect in %s instead",

@@ -12,7 +12,6 @@ import (
 	"google.golang.org/grpc/codes"
 
 	"causeway/identity"
-	"causeway/kvstore"
 	"causeway/tunnel/transit"
 )
 
@@ -35,6 +34,10 @@ type Declaration struct {
 	// missing.
 	Secret    []byte
 	SecretErr error
+	// ReplaceCA is the fingerprint of a pinned CA that a rebuilt peer may replace.
+	ReplaceCA string
+	// UID changes if the declaration is deleted and created again. See [Origins].
+	UID string
 	// Version changes whenever the declaration is edited or created again.
 	Version string
 	// Problem is the last reported failure to join the peer. It is sent to the
@@ -71,6 +74,7 @@ const (
 	ReasonPeerDisconnected  = "PeerDisconnected"
 	ReasonPeerTooOld        = "PeerTooOld"
 	ReasonPeerCAChanged     = "PeerCAChanged"
+	ReasonCARejected        = "CARejected"
 	ReasonConflict          = "Conflict"
 	ReasonConnectFailed     = "ConnectFailed"
 	ReasonPathChangeFailed  = "PathChangeFailed"
@@ -83,8 +87,9 @@ type Standing struct {
 	Reason, Message string
 	// PeerID is 0 unless the clusters are connected, even if degraded.
 	PeerID identity.ClusterID
-	// Path is set with PeerID.
-	Path PathChoice
+	// Path and PeerCA, the fingerprint of the pinned CA, are set with PeerID.
+	Path   PathChoice
+	PeerCA string
 }
 
 func standing(reason, format string, args ...any) *Standing {
@@ -158,18 +163,4 @@ func contactFailed(self, peer string, left bool, err error) *Standing {
 	}
 	return standing(ReasonPeerUnreachable, "check that Causeway runs in cluster %s and that spec.endpoints are "+
 		"reachable, or behind NAT set spec.transitEndpoints in one cluster: %s", peer, err)
-}
-
-// declaredPrefix has a key for each peer that has had a declaration. The key
-// outlives the declaration, which therefore needs no finalizer.
-const declaredPrefix = kvstore.PrivatePrefix + "declared/"
-
-func (m *recordMaintainer) checkUndeclared(ctx context.Context, peer string) error {
-	ctx, cancel := context.WithTimeout(ctx, requestTimeout)
-	defer cancel()
-	if _, err := m.Store.Get(ctx, declaredPrefix+peer); err == nil {
-		return fmt.Errorf("peer %s is managed by a Peering resource, which would connect it again: "+
-			"run kubectl delete peering %[1]s instead", peer)
-	}
-	return nil
 }

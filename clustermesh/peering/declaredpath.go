@@ -3,7 +3,6 @@ package peering
 import (
 	"cmp"
 	"context"
-	"encoding/json"
 	"errors"
 	"math/rand/v2"
 	"time"
@@ -18,13 +17,6 @@ const (
 	trialRetry = time.Hour
 )
 
-// declaredMark is the value of a key under declaredPrefix.
-type declaredMark struct {
-	// Path is the declared path that the connection last satisfied. It reveals an
-	// edit that only widens the choice, such as from transit-tcp to transit.
-	Path PathChoice `json:"path,omitempty"`
-}
-
 // needsChange reports whether a connection on the current path must follow its
 // declaration. A new declaration adopts any path that it allows.
 func needsChange(current, declared, satisfied PathChoice) bool {
@@ -37,13 +29,11 @@ func needsChange(current, declared, satisfied PathChoice) bool {
 // applyPath changes the path to a peer if its declaration asks for that, and returns
 // the peer's record. It keeps the reason for a failure in t.pathErr.
 func (r *Reconciler) applyPath(ctx context.Context, t *declarationState, p Peer) Peer {
-	key, declared := declaredPrefix+t.Peer, cmp.Or(t.Path, ChooseAuto)
-	entry, err := r.h.Store.Get(ctx, key)
+	declared := cmp.Or(t.Path, ChooseAuto)
+	mark, err := r.h.readMark(ctx, t.Peer)
 	if err != nil || p.Change != nil {
 		return p
 	}
-	var mark declaredMark
-	_ = json.Unmarshal(entry.Value, &mark) // a damaged mark counts as new
 	if needsChange(p.Choice(), declared, mark.Path) {
 		if r.h.Now().Before(t.pathRetry) || !r.setPath(ctx, t) {
 			return p
@@ -53,9 +43,9 @@ func (r *Reconciler) applyPath(ctx context.Context, t *declarationState, p Peer)
 		}
 	}
 	t.pathErr, t.pathPause, t.pathRetry = nil, 0, time.Time{}
-	if mark.Path != declared {
+	if mark.Path != declared || mark.Rebuilt {
 		// On failure, the next check repeats this.
-		_ = r.h.Store.CompareAndSwap(ctx, key, entry.Revision, encode(declaredMark{declared}))
+		_ = r.h.updateMark(ctx, t.Peer, func(m *declaredMark) { m.Path, m.Rebuilt = declared, false })
 	}
 	return p
 }

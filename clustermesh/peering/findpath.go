@@ -117,9 +117,12 @@ func (c *connect) resolveConflicts(ctx context.Context, all []string) error {
 	if id := c.replacementID(all); id != 0 {
 		return c.renumber(ctx, id)
 	}
-	err := &ConflictError{Cluster: c.token.Cluster, Conflicts: all}
+	err := &ConflictError{Cluster: c.token.Cluster, Conflicts: explainMeshes(all, c.own, c.isolated)}
 	if k, ok := c.own.peer(c.token.Cluster); ok && k.state == Connected && !k.replaceable && !c.choice.auto() &&
 		k.authority == c.issuer.authority {
+		if k.declared {
+			return fmt.Errorf("%w; to change only the path, set spec.path in the Peering %s instead", err, k.info.Name)
+		}
 		return fmt.Errorf("%w; to change only the path, run this in %s instead: clustermesh peers set-path %s %s",
 			err, c.own.info.Name, c.token.Cluster, c.choice)
 	}

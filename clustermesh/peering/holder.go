@@ -244,3 +244,9 @@ func (h *Holder) awaitNewID(ctx context.Context, old identity.ClusterID) (Descri
 		}
 	}
 }
+
+// HasReplicas reports whether any CA holder of the cluster announces itself.
+func (h *Holder) HasReplicas(ctx context.Context) (bool, error) {
+	entries, err := h.Store.List(ctx, replicasPrefix)
+	return len(entries) > 0, err
+}

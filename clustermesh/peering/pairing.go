@@ -67,7 +67,12 @@ func (h *Holder) rank(ctx context.Context, toward string) (rank uint32, err erro
 	if err != nil {
 		return 0, fmt.Errorf("list the peers: %w", err)
 	}
-	if !d.Assigned {
+	mark, err := h.readMark(ctx, toward)
+	if err != nil {
+		return 0, err
+	}
+	// A rebuilt peer should take this cluster's keys, which its other peers also have.
+	if !d.Assigned || mark.Rebuilt {
 		rank = rankFixedID
 	}
 	for _, e := range entries {
@@ -108,7 +113,10 @@ func (p pairingServer) Pair(req *PairRequest, stream grpc.ServerStreamingServer[
 	if err != nil {
 		return err
 	}
-	if resp.Rank, err = h.rank(ctx, req.GetCluster()); err != nil {
+	if resp.Rank, err = h.rank(ctx, req.GetCluster()); err == nil {
+		err = h.describeRecord(ctx, req, resp)
+	}
+	if err != nil {
 		return reject(codes.Unavailable, Refusal_UNKNOWN, "its agents or its etcd are not ready")
 	}
 	if !req.GetJoin() {
@@ -189,6 +197,13 @@ var errWrongProof = errors.New("the server did not prove that it has the secret"
 // pair calls a declared peer, and passes an authenticated response to use. With
 // join, the peer waits for use to return, and the response has a valid token.
 func (h *Holder) pair(ctx context.Context, d Declaration, join bool, use func(*PairResponse) error) error {
+	return h.pairWith(ctx, d, join, func(_ pki.Fingerprint, resp *PairResponse) error { return use(resp) })
+}
+
+// pairWith is pair, and also passes the server's CA.
+func (h *Holder) pairWith(
+	ctx context.Context, d Declaration, join bool, use func(pki.Fingerprint, *PairResponse) error,
+) error {
 	ctx, cancel := context.WithCancelCause(ctx)
 	defer cancel(nil)
 	timeout := time.AfterFunc(h.network.timeout(d.Peer, pairTimeout, rtt.Request), func() {
@@ -234,5 +249,5 @@ func (h *Holder) pair(ctx context.Context, d Declaration, join bool, use func(*P
 		}
 		resp.Token = t.String()
 	}
-	return use(resp)
+	return use(server.authority, resp)
 }

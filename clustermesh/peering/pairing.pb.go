@@ -104,7 +104,14 @@ type PairResponse struct {
 	// The server cannot reach the caller, which must therefore join it.
 	CannotDial bool `protobuf:"varint,5,opt,name=cannot_dial,json=cannotDial,proto3" json:"cannot_dial,omitempty"`
 	// The path that the server's declaration forces, if any.
-	Path          string `protobuf:"bytes,6,opt,name=path,proto3" json:"path,omitempty"`
+	Path string `protobuf:"bytes,6,opt,name=path,proto3" json:"path,omitempty"`
+	// The server has no connection with a cluster of the caller's name.
+	Unpaired bool `protobuf:"varint,7,opt,name=unpaired,proto3" json:"unpaired,omitempty"`
+	// The SHA-256 of the CA that the server has pinned for that name, if it is not
+	// the caller's.
+	PinnedAuthority []byte `protobuf:"bytes,8,opt,name=pinned_authority,json=pinnedAuthority,proto3" json:"pinned_authority,omitempty"`
+	// The server's declaration allows that CA to be replaced.
+	MayReplace    bool `protobuf:"varint,9,opt,name=may_replace,json=mayReplace,proto3" json:"may_replace,omitempty"`
 	unknownFields protoimpl.UnknownFields
 	sizeCache     protoimpl.SizeCache
 }
@@ -181,6 +188,27 @@ func (x *PairResponse) GetPath() string {
 	return ""
 }
 
+func (x *PairResponse) GetUnpaired() bool {
+	if x != nil {
+		return x.Unpaired
+	}
+	return false
+}
+
+func (x *PairResponse) GetPinnedAuthority() []byte {
+	if x != nil {
+		return x.PinnedAuthority
+	}
+	return nil
+}
+
+func (x *PairResponse) GetMayReplace() bool {
+	if x != nil {
+		return x.MayReplace
+	}
+	return false
+}
+
 var File_pairing_proto protoreflect.FileDescriptor
 
 const file_pairing_proto_rawDesc = "" +
@@ -190,7 +218,7 @@ const file_pairing_proto_rawDesc = "" +
 	"\acluster\x18\x01 \x01(\tR\acluster\x12\x1c\n" +
 	"\tauthority\x18\x02 \x01(\fR\tauthority\x12\x14\n" +
 	"\x05proof\x18\x03 \x01(\fR\x05proof\x12\x12\n" +
-	"\x04join\x18\x04 \x01(\bR\x04join\"\x9d\x01\n" +
+	"\x04join\x18\x04 \x01(\bR\x04join\"\x85\x02\n" +
 	"\fPairResponse\x12\x14\n" +
 	"\x05proof\x18\x01 \x01(\fR\x05proof\x12\x12\n" +
 	"\x04rank\x18\x02 \x01(\rR\x04rank\x12\x14\n" +
@@ -198,7 +226,11 @@ const file_pairing_proto_rawDesc = "" +
 	"\aproblem\x18\x04 \x01(\tR\aproblem\x12\x1f\n" +
 	"\vcannot_dial\x18\x05 \x01(\bR\n" +
 	"cannotDial\x12\x12\n" +
-	"\x04path\x18\x06 \x01(\tR\x04path2X\n" +
+	"\x04path\x18\x06 \x01(\tR\x04path\x12\x1a\n" +
+	"\bunpaired\x18\a \x01(\bR\bunpaired\x12)\n" +
+	"\x10pinned_authority\x18\b \x01(\fR\x0fpinnedAuthority\x12\x1f\n" +
+	"\vmay_replace\x18\t \x01(\bR\n" +
+	"mayReplace2X\n" +
 	"\aPairing\x12M\n" +
 	"\x04Pair\x12 .causeway.peering.v1.PairRequest\x1a!.causeway.peering.v1.PairResponse0\x01B\x1eZ\x1ccauseway/clustermesh/peeringb\x06proto3"
 

@@ -202,7 +202,9 @@ type Known struct {
 	// It can be introduced to the caller.
 	Introduced bool `protobuf:"varint,6,opt,name=introduced,proto3" json:"introduced,omitempty"`
 	// It is reached through transit nodes.
-	ByTransit     bool `protobuf:"varint,7,opt,name=by_transit,json=byTransit,proto3" json:"by_transit,omitempty"`
+	ByTransit bool `protobuf:"varint,7,opt,name=by_transit,json=byTransit,proto3" json:"by_transit,omitempty"`
+	// A Peering resource manages the connection.
+	Declared      bool `protobuf:"varint,8,opt,name=declared,proto3" json:"declared,omitempty"`
 	unknownFields protoimpl.UnknownFields
 	sizeCache     protoimpl.SizeCache
 }
@@ -282,6 +284,13 @@ func (x *Known) GetIntroduced() bool {
 func (x *Known) GetByTransit() bool {
 	if x != nil {
 		return x.ByTransit
+	}
+	return false
+}
+
+func (x *Known) GetDeclared() bool {
+	if x != nil {
+		return x.Declared
 	}
 	return false
 }
@@ -2023,7 +2032,7 @@ const file_peering_proto_rawDesc = "" +
 	"encryption\x18\b \x01(\tR\n" +
 	"encryption\x12\x1d\n" +
 	"\n" +
-	"vxlan_port\x18\t \x01(\rR\tvxlanPortJ\x04\b\x04\x10\x05\"\xea\x01\n" +
+	"vxlan_port\x18\t \x01(\rR\tvxlanPortJ\x04\b\x04\x10\x05\"\x86\x02\n" +
 	"\x05Known\x126\n" +
 	"\acluster\x18\x01 \x01(\v2\x1c.causeway.peering.v1.ClusterR\acluster\x12\x14\n" +
 	"\x05state\x18\x02 \x01(\tR\x05state\x12\x14\n" +
@@ -2034,7 +2043,8 @@ const file_peering_proto_rawDesc = "" +
 	"introduced\x18\x06 \x01(\bR\n" +
 	"introduced\x12\x1d\n" +
 	"\n" +
-	"by_transit\x18\a \x01(\bR\tbyTransit\"\xe4\x03\n" +
+	"by_transit\x18\a \x01(\bR\tbyTransit\x12\x1a\n" +
+	"\bdeclared\x18\b \x01(\bR\bdeclared\"\xe4\x03\n" +
 	"\x04Side\x12\x1a\n" +
 	"\bprotocol\x18\x01 \x01(\rR\bprotocol\x12\x12\n" +
 	"\x04mesh\x18\x02 \x01(\tR\x04mesh\x126\n" +

@@ -12,7 +12,7 @@ import (
 	"sync"
 	"time"
 
-	"causeway/clustermesh/internal/nodelink"
+	"causeway/identity/pki"
 )
 
 const (
@@ -29,6 +29,8 @@ const (
 type Reconciler struct {
 	h       *Holder
 	tracked map[string]*declarationState
+	// peers has the names of the peers in the last round.
+	peers []string
 }
 
 // declarationState is a Reconciler's state for one declaration.
@@ -48,6 +50,11 @@ type declarationState struct {
 	pathErr   error
 	pathRetry time.Time
 	pathPause time.Duration
+	// While the connection fails, the peer is probed by pairing. unpairedSince is when
+	// it began to report that it has no record of this cluster.
+	unpairedSince time.Time
+	probeErr      error
+	nextProbe     time.Time
 }
 
 // NewReconciler returns a Reconciler. h.Declarations must be set.
@@ -59,7 +66,10 @@ func NewReconciler(h *Holder) *Reconciler {
 // once, but never concurrently. Call it every few seconds: it keeps its own
 // backoff for each peer.
 func (r *Reconciler) Reconcile(ctx context.Context, all []Declaration, report func(peer string, s Standing)) {
-	err := r.mark(ctx, all)
+	pending, err := r.mark(ctx, all)
+	if err == nil {
+		err = r.notePeers(ctx, all)
+	}
 	previous := r.tracked
 	r.tracked = map[string]*declarationState{}
 	var contacts sync.WaitGroup
@@ -71,6 +81,10 @@ func (r *Reconciler) Reconcile(ctx context.Context, all []Declaration, report fu
 		t.Declaration, t.rank, r.tracked[d.Peer] = d, nil, t
 		if err != nil {
 			t.last, t.next = *standing(ReasonPending, "this cluster's etcd is not ready: %s", err), time.Time{}
+			continue
+		}
+		if err := pending[d.Peer]; err != nil {
+			t.last, t.next = *standing(ReasonPending, "%s", err), time.Time{}
 			continue
 		}
 		contacts.Go(func() { r.observe(ctx, t) })
@@ -93,46 +107,27 @@ func (r *Reconciler) Reconcile(ctx context.Context, all []Declaration, report fu
 	}
 }
 
+// notePeers ends the backoff of failed connects when the set of peers changes. That
+// may have resolved a conflict, and join must choose among all candidates.
+func (r *Reconciler) notePeers(ctx context.Context, all []Declaration) error {
+	peers, err := r.syncRecords(ctx, func(peer string) bool {
+		return slices.ContainsFunc(all, func(d Declaration) bool { return d.Peer == peer })
+	})
+	if err != nil || slices.Equal(peers, r.peers) {
+		return err
+	}
+	r.peers = peers
+	for _, t := range r.tracked {
+		if t.last.Reason == ReasonConflict {
+			t.next, t.pause = time.Time{}, 0
+		}
+	}
+	return nil
+}
+
 // compareRanks is positive if cluster b should join cluster a.
 func compareRanks(rankA uint32, a string, rankB uint32, b string) int {
 	return cmp.Or(cmp.Compare(rankA, rankB), strings.Compare(b, a))
-}
-
-// mark records which peers are declared, and disconnects those that no longer are.
-// Each request has its own timeout, because a distant peer may take long to notify.
-func (r *Reconciler) mark(ctx context.Context, all []Declaration) error {
-	entries, err := r.h.Store.List(ctx, declaredPrefix)
-	if err != nil {
-		return err
-	}
-	unseen := map[string]bool{}
-	for _, e := range entries {
-		unseen[strings.TrimPrefix(e.Key, declaredPrefix)] = true
-	}
-	for _, d := range all {
-		if !unseen[d.Peer] {
-			if err := r.h.Store.Put(ctx, declaredPrefix+d.Peer, []byte("{}")); err != nil {
-				return err
-			}
-		}
-		delete(unseen, d.Peer)
-	}
-	for peer := range unseen {
-		lookup, cancel := context.WithTimeout(ctx, joinTimeout)
-		deleted := r.h.Declarations.Deleted(lookup, peer)
-		cancel()
-		if !deleted {
-			continue
-		}
-		_, err := r.h.disconnector.disconnect(ctx, peer, false)
-		if err == nil {
-			err = r.h.Store.Delete(ctx, declaredPrefix+peer)
-		}
-		if err != nil {
-			r.h.Log.Warn("failed to disconnect the peer of a deleted Peering; retrying", "cluster", peer, "error", err)
-		}
-	}
-	return r.h.tokens.admitDeclared(ctx, all)
 }
 
 // observe updates t, unless it is backing off and its record has not changed.
@@ -144,6 +139,9 @@ func (r *Reconciler) observe(ctx context.Context, t *declarationState) {
 	}
 	if p.State == t.record && r.h.Now().Before(t.next) {
 		return
+	}
+	if p.State != t.record {
+		t.unpairedSince, t.probeErr = time.Time{}, nil
 	}
 	t.record, t.next = p.State, time.Time{}
 	invalid := t.Check(r.h.Self.Cluster)
@@ -175,15 +173,17 @@ func (r *Reconciler) check(ctx context.Context, t *declarationState, p Peer) {
 	}
 	p = r.applyPath(ctx, t, p)
 	theirs, err := r.h.Ask(ctx, p)
+	if err == nil {
+		t.unpairedSince = time.Time{}
+	}
 	switch {
 	case errors.Is(err, ErrLeft):
 		t.last = *standing(ReasonPeerDisconnected, "cluster %s has disconnected this cluster", t.Peer)
 		return
-	case errors.Is(err, nodelink.ErrOtherCA):
-		t.last = *standing(ReasonPeerCAChanged, "cluster %s has a new CA, or the connection is intercepted: "+
-			"if it was reinstalled, delete this Peering and create it again", t.Peer)
 	case err != nil:
-		t.last = *standing(ReasonPeerUnreachable, "run clustermesh troubleshoot %s: %s", t.Peer, err)
+		if t.last = *r.diagnose(ctx, t, p, err); t.last.Reason == ReasonConnecting {
+			return // the connection has ended
+		}
 	case t.pathErr != nil:
 		t.last = *standing(ReasonPathChangeFailed, "%s", t.pathErr)
 	case p.Change != nil:
@@ -196,7 +196,7 @@ func (r *Reconciler) check(ctx context.Context, t *declarationState, p Peer) {
 		t.last.Message += ", path: " + describePath(ctx, r.h.agents, p)
 		t.next, t.pause = r.h.Now().Add(checkInterval), 0
 	}
-	t.last.PeerID, t.last.Path = p.Cluster.ID, p.Choice()
+	t.last.PeerID, t.last.Path, t.last.PeerCA = p.Cluster.ID, p.Choice(), p.pinnedCA().String()
 }
 
 // await describes a declaration without addresses.
@@ -230,6 +230,8 @@ func (r *Reconciler) negotiate(ctx context.Context, t *declarationState) {
 	}
 	err = r.h.pair(ctx, t.Declaration, false, func(resp *PairResponse) error {
 		switch {
+		case len(resp.GetPinnedAuthority()) == len(pki.Fingerprint{}):
+			t.last = *rejectedCA(self, t.Peer, resp)
 		case compareRanks(resp.GetRank(), t.Peer, own, self) > 0 ||
 			resp.GetCannotDial() && len(t.TransitEndpoints) > 0:
 			t.rank = new(resp.GetRank())
@@ -284,6 +286,7 @@ func (r *Reconciler) join(ctx context.Context, t *declarationState) {
 		r.contactFailed(t, err)
 	case failure != nil:
 		t.last = *connectFailed(failure)
+		t.last.Message = forOlderPeering(t.last.Message, r.h.Self.Cluster)
 		t.pause = min(max(2*t.pause, firstConnectRetry), lastConnectRetry)
 		t.next = r.h.Now().Add(t.pause)
 	default:

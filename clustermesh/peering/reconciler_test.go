@@ -30,6 +30,9 @@ const testSecret = "7Qm2xV9kLp4sWd8fHj3nRb6tYc1gZa5e"
 type declarations struct {
 	mu  sync.Mutex
 	all map[string]Declaration
+	// epoch and epochStart are as in Origin.
+	epoch      string
+	epochStart time.Time
 }
 
 func (s *declarations) Lookup(_ context.Context, peer string) (Declaration, bool) {

@@ -66,7 +66,7 @@ func (k knownPeer) message() *Known {
 	return &Known{
 		Cluster: clusterMessage(k.info), State: string(k.state), Since: k.since.UnixMilli(), Replaceable: k.replaceable,
 		Introduced: k.introduced, Authority: k.authority[:],
-		ByTransit: k.byTransit,
+		ByTransit: k.byTransit, Declared: k.declared,
 	}
 }
 
@@ -84,7 +84,7 @@ func (m *Known) known() (k knownPeer, err error) {
 		return k, errors.New("the state of a peer is unknown")
 	}
 	k.since, k.replaceable, k.introduced = time.UnixMilli(m.GetSince()).UTC(), m.GetReplaceable(), m.GetIntroduced()
-	k.byTransit = m.GetByTransit()
+	k.byTransit, k.declared = m.GetByTransit(), m.GetDeclared()
 	return k, nil
 }
 

@@ -39,7 +39,8 @@ func (i *installFlags) checkAlone(ctx context.Context) error {
 	}
 	var steps []string
 	for _, p := range peers {
-		steps = append(steps, fmt.Sprintf("clustermesh disconnect %s --context %s", printable(p.Name), typed(i.kube.context)))
+		command := peering.DisconnectCommand(printable(p.Name), p.Declared)
+		steps = append(steps, fmt.Sprintf("%s --context %s", command, typed(i.kube.context)))
 	}
 	if len(steps) > 0 {
 		return errors.New("other clusters are connected with certificates from the old CA. Disconnect them first, and reconnect them afterwards:\n" + strings.Join(steps, "\n  "))

@@ -36,7 +36,7 @@ func peeringRules() []rbacv1.PolicyRule {
 	return []rbacv1.PolicyRule{
 		rule(peerings.Group, []string{peerings.Resource}, "list", "watch"),
 		rule(peerings.Group, []string{peerings.Resource + "/status"}, "patch"),
-		named(rule("apiextensions.k8s.io", []string{"customresourcedefinitions"}, "watch"), peerings.CRDName),
+		named(rule("apiextensions.k8s.io", []string{"customresourcedefinitions"}, "get", "watch"), peerings.CRDName),
 	}
 }
 

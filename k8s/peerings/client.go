@@ -4,6 +4,7 @@ import (
 	"bytes"
 	"context"
 	"encoding/json"
+	"errors"
 	"fmt"
 	"log/slog"
 	"sync"
@@ -12,6 +13,7 @@ import (
 	corev1 "k8s.io/api/core/v1"
 	"k8s.io/apimachinery/pkg/api/equality"
 	apierrors "k8s.io/apimachinery/pkg/api/errors"
+	"k8s.io/apimachinery/pkg/api/meta"
 	metav1 "k8s.io/apimachinery/pkg/apis/meta/v1"
 	"k8s.io/apimachinery/pkg/apis/meta/v1/unstructured"
 	"k8s.io/apimachinery/pkg/fields"
@@ -32,9 +34,12 @@ const (
 	// list all Secrets of the namespace.
 	secretTTL      = 5 * time.Second
 	requestTimeout = 10 * time.Second
+	// heartbeat is how often a status is written although it has not changed.
+	heartbeat = time.Minute
 )
 
-// Client caches the Peerings. It implements [peering.Declarations].
+// Client caches the Peerings. It implements [peering.Declarations] and
+// [peering.Origins].
 type Client struct {
 	namespace string
 	log       *slog.Logger
@@ -120,7 +125,7 @@ func (c *Client) Declaration(ctx context.Context, p *Peering) peering.Declaratio
 		Peer: p.Name, Endpoints: p.Spec.Endpoints, Secret: s.value, SecretErr: s.err,
 		Version: fmt.Sprint(p.UID, "/", p.Generation), Problem: p.problem(),
 		TransitEndpoints: p.Spec.TransitEndpoints, Path: p.Spec.Path, Unreachable: p.unreachable(),
-		AllowNodeAddressChange: p.Spec.AllowNodeAddressChange,
+		AllowNodeAddressChange: p.Spec.AllowNodeAddressChange, ReplaceCA: p.Spec.ReplaceCA, UID: string(p.UID),
 	}
 }
 
@@ -154,19 +159,77 @@ func (c *Client) secret(ctx context.Context, name string) secret {
 	return s
 }
 
-// Deleted reports whether the API server confirms that there is no such Peering.
-func (c *Client) Deleted(ctx context.Context, peer string) bool {
+// read returns a Peering without the cache, or nil if there is none.
+func (c *Client) read(ctx context.Context, name string) (*unstructured.Unstructured, error) {
 	list, err := c.api.List(ctx, metav1.ListOptions{
-		FieldSelector: fields.OneTermEqualSelector("metadata.name", peer).String(),
+		FieldSelector: fields.OneTermEqualSelector("metadata.name", name).String(),
 	})
-	return err == nil && len(list.Items) == 0 || apierrors.IsNotFound(err)
+	switch {
+	case apierrors.IsNotFound(err) || err == nil && len(list.Items) == 0:
+		return nil, nil
+	case err != nil:
+		return nil, err
+	}
+	return &list.Items[0], nil
 }
 
-// SetStatus writes a status unless p already has it, and updates p.
+// Deleted reports whether the API server confirms that there is no such Peering.
+func (c *Client) Deleted(ctx context.Context, peer string) bool {
+	object, err := c.read(ctx, peer)
+	return err == nil && object == nil
+}
+
+// Origin identifies a Peering and its CRD. Restoring a cluster's objects from a backup
+// creates both anew, whereas a user or a GitOps tool recreates only the Peering.
+func (c *Client) Origin(ctx context.Context, peer string) (o peering.Origin, err error) {
+	object, err := c.read(ctx, peer)
+	if err != nil {
+		return o, fmt.Errorf("read the Peering %s: %w", peer, err)
+	}
+	if object != nil {
+		o.UID, o.Created = string(object.GetUID()), object.GetCreationTimestamp().Time
+	}
+	var crd metav1.PartialObjectMetadata
+	data, err := c.core.Get().AbsPath("/apis/apiextensions.k8s.io/v1/customresourcedefinitions", CRDName).
+		SetHeader("Accept", runtime.ContentTypeJSON).DoRaw(ctx)
+	if err == nil {
+		err = json.Unmarshal(data, &crd)
+	}
+	// The role of an earlier release does not allow the request.
+	if err != nil && !apierrors.IsNotFound(err) && !apierrors.IsForbidden(err) {
+		return o, fmt.Errorf("read the CRD %s: %w", CRDName, err)
+	}
+	o.Epoch, o.EpochStart = string(crd.UID), crd.CreationTimestamp.Time
+	return o, nil
+}
+
+// SetStatus writes a status unless p has had it for less than a minute, and updates p.
 func (c *Client) SetStatus(ctx context.Context, p *Peering, status Status) error {
-	if equality.Semantic.DeepEqual(p.Status, status) {
+	status.LastCheckTime = p.Status.LastCheckTime
+	if equality.Semantic.DeepEqual(p.Status, status) && time.Since(status.LastCheckTime.Time).Abs() < heartbeat {
 		return nil
 	}
+	status.LastCheckTime = metav1.Now().Rfc3339Copy()
+	return c.patchStatus(ctx, p, status)
+}
+
+// MarkUnchecked sets Ready to Unknown in the Peerings that a controller has last
+// checked at least minAge ago.
+func (c *Client) MarkUnchecked(ctx context.Context, minAge time.Duration, message string) (errs error) {
+	for _, name := range c.Names() {
+		p := c.Get(name)
+		if p == nil || meta.IsStatusConditionPresentAndEqual(p.Status.Conditions, Ready, metav1.ConditionUnknown) {
+			continue
+		}
+		// A leader of an earlier release sets no time.
+		if last := p.Status.LastCheckTime; minAge == 0 || !last.IsZero() && time.Since(last.Time) >= minAge {
+			errs = errors.Join(errs, c.patchStatus(ctx, p, p.unchecked(message)))
+		}
+	}
+	return errs
+}
+
+func (c *Client) patchStatus(ctx context.Context, p *Peering, status Status) error {
 	// The UID makes the patch fail on a Peering that was created again.
 	patch, err := json.Marshal(map[string]any{"metadata": map[string]any{"uid": p.UID}, "status": status})
 	if err != nil {

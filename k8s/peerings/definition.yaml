@@ -17,6 +17,7 @@ spec:
     - {name: ID, type: integer, jsonPath: .status.clusterID}
     - {name: Path, type: string, jsonPath: .status.path}
     - {name: Age, type: date, jsonPath: .metadata.creationTimestamp}
+    - {name: Checked, type: date, jsonPath: .status.lastCheckTime}
     - {name: Endpoints, type: string, priority: 1, jsonPath: .spec.endpoints}
     - {name: Message, type: string, priority: 1, jsonPath: '.status.conditions[?(@.type=="Ready")].message'}
     schema:
@@ -58,6 +59,12 @@ spec:
                   Lets an edit of path move connected clusters to or from the direct path. That ends open
                   connections between a node's own address and the other cluster's pods.
                 type: boolean
+              replaceCA:
+                description: >-
+                  Lets a rebuilt cluster with a new CA replace the one that has this CA, once that no longer
+                  responds. Copy it from status.peerCA. It has no effect after the replacement.
+                type: string
+                pattern: '^[0-9a-f]{64}$'
               secretRef:
                 description: A Secret in Causeway's namespace. Its key sharedSecret holds at least 32 random characters.
                 type: object
@@ -78,6 +85,11 @@ spec:
               observedGeneration: {type: integer, format: int64}
               clusterID: {type: integer, description: "The other cluster's ID, while it is connected."}
               path: {type: string, description: "How the clusters reach each other, while they are connected."}
+              peerCA: {type: string, description: "The SHA-256 of the other cluster's pinned CA, while it is connected."}
+              lastCheckTime:
+                description: When a controller last confirmed this status. It does so about once a minute.
+                type: string
+                format: date-time
               conditions:
                 description: >-
                   Accepted is true if the spec and the Secret are valid, Connected if the clusters trust

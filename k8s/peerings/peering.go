@@ -53,16 +53,20 @@ type Spec struct {
 		Name string `json:"name"`
 	} `json:"secretRef"`
 
-	AllowNodeAddressChange bool `json:"allowNodeAddressChange,omitempty"`
+	AllowNodeAddressChange bool   `json:"allowNodeAddressChange,omitempty"`
+	ReplaceCA              string `json:"replaceCA,omitempty"`
 }
 
 // Status is described in definition.yaml.
 type Status struct {
 	ObservedGeneration int64 `json:"observedGeneration"`
-	// ClusterID and Path are null rather than omitted, which removes them in a merge patch.
+	// ClusterID, Path and PeerCA are null rather than omitted, which removes them in a merge patch.
 	ClusterID  *int64              `json:"clusterID"`
 	Path       *peering.PathChoice `json:"path"`
+	PeerCA     *string             `json:"peerCA"`
 	Conditions []metav1.Condition  `json:"conditions"`
+	// LastCheckTime is set by [Client.SetStatus].
+	LastCheckTime metav1.Time `json:"lastCheckTime,omitzero"`
 }
 
 // StatusFor returns the status for a standing. invalid is the result of
@@ -87,9 +91,28 @@ func (p *Peering) StatusFor(s peering.Standing, invalid *peering.Standing) Statu
 		if s.Path != "" {
 			status.Path = new(s.Path)
 		}
+		if s.PeerCA != "" {
+			status.PeerCA = new(s.PeerCA)
+		}
 		s = peering.Standing{Reason: peering.ReasonConnected, Message: "the clusters have exchanged certificates"}
 	}
 	set(Connected, status.ClusterID != nil, s)
+	return status
+}
+
+// ReasonNotChecked is the reason of the Ready condition while no controller checks
+// the connection.
+const ReasonNotChecked = "NotChecked"
+
+// unchecked returns the status with Ready unknown. The rest stays, because the
+// clusters still trust each other.
+func (p *Peering) unchecked(message string) Status {
+	status := p.Status
+	status.Conditions = slices.Clone(status.Conditions)
+	meta.SetStatusCondition(&status.Conditions, metav1.Condition{
+		Type: Ready, Status: metav1.ConditionUnknown, Reason: ReasonNotChecked, Message: message,
+		ObservedGeneration: p.Generation,
+	})
 	return status
 }
 

@@ -38,3 +38,13 @@ func TestStatusFor(t *testing.T) {
 		}
 	}
 }
+
+func TestUncheckedStatusKeepsTheConnection(t *testing.T) {
+	p := &Peering{}
+	p.Status = p.StatusFor(peering.Standing{Reason: peering.ReasonConnected, PeerID: 2, PeerCA: "ab"}, nil)
+	s := p.unchecked("no controller")
+	if ready := s.Conditions[0]; ready.Type != Ready || ready.Status != "Unknown" || *s.PeerCA != "ab" ||
+		!reflect.DeepEqual(s.Conditions[1:], p.Status.Conditions[1:]) || p.Status.Conditions[0].Status != "True" {
+		t.Errorf("%+v becomes %+v", p.Status, s)
+	}
+}

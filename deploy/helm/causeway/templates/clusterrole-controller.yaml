@@ -71,4 +71,5 @@ rules:
   resources:
   - customresourcedefinitions
   verbs:
+  - get
   - watch

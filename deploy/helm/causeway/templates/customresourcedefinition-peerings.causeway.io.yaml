@@ -35,6 +35,9 @@ spec:
     - jsonPath: .metadata.creationTimestamp
       name: Age
       type: date
+    - jsonPath: .status.lastCheckTime
+      name: Checked
+      type: date
     - jsonPath: .spec.endpoints
       name: Endpoints
       priority: 1
@@ -84,6 +87,12 @@ spec:
                 - transit
                 - transit-udp
                 - transit-tcp
+                type: string
+              replaceCA:
+                description: Lets a rebuilt cluster with a new CA replace the one
+                  that has this CA, once that no longer responds. Copy it from status.peerCA.
+                  It has no effect after the replacement.
+                pattern: ^[0-9a-f]{64}$
                 type: string
               secretRef:
                 description: A Secret in Causeway's namespace. Its key sharedSecret
@@ -158,11 +167,20 @@ spec:
                 x-kubernetes-list-map-keys:
                 - type
                 x-kubernetes-list-type: map
+              lastCheckTime:
+                description: When a controller last confirmed this status. It does
+                  so about once a minute.
+                format: date-time
+                type: string
               observedGeneration:
                 format: int64
                 type: integer
               path:
                 description: How the clusters reach each other, while they are connected.
+                type: string
+              peerCA:
+                description: The SHA-256 of the other cluster's pinned CA, while it
+                  is connected.
                 type: string
             type: object
         required:
