@@ -60,14 +60,19 @@ static __always_inline int arp_respond(struct __sk_buff *skb)
 	struct arp_frame arp;
 	struct ip_addr target;
 
-	/* A gratuitous request needs no reply. */
-	if (!arp_read_request(skb, &arp) || arp.sender == arp.target)
+	if (!arp_read_request(skb, &arp))
 		return PASS;
 	target = ip_addr_v4(arp.target);
-	own = announced_on(skb, &target);
-	/* Because of its local route, every node's kernel would respond for a virtual IP. */
-	if (!own)
-		return gateway_is_virtual(&target) ? TC_ACT_SHOT : PASS;
+	/* A gratuitous request needs no reply. */
+	own = arp.sender == arp.target ? NULL : announced_on(skb, &target);
+	if (!own) {
+		/* Because of its local route, every node's kernel would respond for a
+		 * virtual IP. It ignores frames for other hosts, but still delivers them
+		 * to packet sockets, from which MetalLB responds. */
+		if (gateway_is_virtual(&target) && bpf_skb_change_type(skb, PACKET_OTHERHOST))
+			return TC_ACT_SHOT;
+		return PASS;
+	}
 	__builtin_memcpy(arp.eth.h_dest, arp.sender_mac, ETH_ALEN);
 	__builtin_memcpy(arp.target_mac, arp.sender_mac, ETH_ALEN);
 	__builtin_memcpy(arp.eth.h_source, own->mac, ETH_ALEN);
@@ -87,14 +92,14 @@ static __always_inline int arp_respond(struct __sk_buff *skb)
 
 /* When sending from a virtual IP, the kernel uses that IP as the sender of its ARP
  * requests. The receiver would learn this node's MAC for it, so the node's own address
- * is substituted. */
+ * is substituted. A gratuitous request is another announcer's, and stays as it is. */
 static __always_inline void arp_hide_virtual(struct __sk_buff *skb)
 {
 	struct arp_frame arp;
 	struct ip_addr sender;
 	__be32 own;
 
-	if (!arp_read_request(skb, &arp))
+	if (!arp_read_request(skb, &arp) || arp.sender == arp.target)
 		return;
 	sender = ip_addr_v4(arp.sender);
 	if (!gateway_is_virtual(&sender) || announced_on(skb, &sender))
