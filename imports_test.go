@@ -31,6 +31,7 @@ type layer struct {
 var layers = []layer{
 	{folder: ".", why: "the module's rules stand above all layers"},
 	{folder: "internal/wait", why: "every layer sleeps through it"},
+	{folder: "internal/publicca", why: "every layer's TLS clients trust the same CAs"},
 	{folder: "internal/kv", why: "it is only an interface, so that importing it costs nothing"},
 	{folder: "kvstore", may: []string{"internal/kv", "internal/packed"}, why: "it is about keys and values, whatever they mean, so that another store can take its place",
 		tests: []string{"testbed/port"}},
@@ -224,7 +225,7 @@ var layers = []layer{
 }
 
 // everywhere lists the packages that any folder may import.
-var everywhere = []string{"internal/atomicfile", "internal/routing", "internal/wait", "internal/wait/rtt"}
+var everywhere = []string{"internal/atomicfile", "internal/publicca", "internal/routing", "internal/wait", "internal/wait/rtt"}
 
 // internalLayers lists the layers of internal/, lowest first. A package there is
 // in the layer of the first folder that contains it, or else a leaf. Besides its
@@ -304,7 +305,7 @@ var outside = []struct {
 	{"sigs.k8s.io/controller-runtime", nil, "client-go's informers are enough"},
 	{"github.com/hashicorp/memberlist", []string{"clustermesh/gossip", "clustermesh/gossip/sim"}, "gossip is one channel among several"},
 	{"golang.zx2c4.com/wireguard", []string{"tunnel", "tunnel/internal/udpbind", "tunnel/transit/internal/wire", "tunnel/transit/relay", "tunnel/tun"}, "encryption is part of the tunnel"},
-	{"google.golang.org/grpc", []string{"agent/internal/flowexport", "internal/trust/inspection/keyservice", "internal/trust/svid", "agent/internal/workloads", "internal/trust/nodeapi", "internal/trust/nodecreds", "kvstore", "clustermesh/peering", "clustermesh/internal/nodelink", "lb/l7/xds", "flow/hubble", "testbed", "testbed/e2e", "testbed/clients"}, "the API between clusters has one home, and Envoy's; pods of the test-bed speak it, and clients of the proxy"},
+	{"google.golang.org/grpc", []string{"lb/l7/observe", "agent/internal/flowexport", "internal/trust/inspection/keyservice", "internal/trust/svid", "agent/internal/workloads", "internal/trust/nodeapi", "internal/trust/nodecreds", "kvstore", "clustermesh/peering", "clustermesh/internal/nodelink", "lb/l7/xds", "flow/hubble", "testbed", "testbed/e2e", "testbed/clients"}, "the API between clusters has one home, and Envoy's; pods of the test-bed speak it, and clients of the proxy"},
 	{"github.com/cilium/cilium/api/v1", []string{"flow/hubble", "testbed/e2e"}, "Hubble's API is a translation at the edge"},
 	{"github.com/cilium/cilium/pkg", nil, "most of its packages import a thousand others"},
 	{"github.com/envoyproxy", []string{"lb/l7/xds"}, "Envoy's protocol has one home"},

@@ -204,7 +204,7 @@ type TransitConfig struct {
 	// File with USER:PASSWORD for the proxy's basic authentication. Changes take
 	// effect within 15 s. Default: none.
 	ProxyCredentialsFile string `json:"proxyCredentialsFile,omitempty"`
-	// PEM file with the CA of an HTTPS proxy. Default: the system's CAs.
+	// PEM file with the CA of an HTTPS proxy. Default: public CAs.
 	ProxyCAFile string `json:"proxyCAFile,omitempty"`
 	// The cgroup v2 directory for the transit process. Default: "transit" next to
 	// encryption.cgroup if that is set, otherwise the agent's cgroup.
@@ -298,8 +298,7 @@ type FlowOTLPConfig struct {
 	Endpoint string `json:"endpoint,omitempty"`
 	// Connect without TLS. Default false.
 	Insecure bool `json:"insecure,omitempty"`
-	// CA certificates (PEM) that verify the collector. Default: the system's
-	// root CAs.
+	// CA certificates (PEM) that verify the collector. Default: public CAs.
 	CAFile string `json:"caFile,omitempty"`
 	// Client certificate (PEM) for mTLS. Default: none.
 	CertFile string `json:"certFile,omitempty"`
@@ -321,6 +320,9 @@ type ProxyConfig struct {
 	// OTLP/gRPC collector for trace spans: http://HOST:PORT or
 	// https://HOST:PORT. Default: tracing is disabled.
 	OTLPEndpoint string `json:"otlpEndpoint,omitempty"`
+	// CA certificates (PEM) that verify an https collector. Changes apply when
+	// the agent restarts. Default: public CAs.
+	OTLPCAFile string `json:"otlpCAFile,omitempty"`
 	// Fraction of requests without a traceparent header that start a trace, 0
 	// to 1. Other requests follow that header's sampled flag. Default 0.01.
 	TraceSampleRate *float64 `json:"traceSampleRate,omitempty"`

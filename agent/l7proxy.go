@@ -76,6 +76,7 @@ func proxyConfig(c *Config, bpf *datapath.Datapath, flows *flowCollectorPart) (p
 	cfg := proxy.Config{
 		Command: []string{program, "proxy"}, Version: version, Cgroup: c.Proxy.Cgroup,
 		AccessLog: c.Proxy.AccessLog, OTLP: c.Proxy.OTLPEndpoint, TraceSampleRate: c.Proxy.TraceSampleRate,
+		OTLPCAFile: c.Proxy.OTLPCAFile,
 	}
 	for _, m := range bpf.MapUsage(0) {
 		if m.Name == "addresses" {

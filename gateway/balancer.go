@@ -132,6 +132,7 @@ func provideBalancer(r *run, id routing.ID) {
 	if !r.cfg.Standalone {
 		assigned = r.assignment(&b)
 	}
+	row.HealthCheck = assigned.healthCheck
 	out := r.provideAddresses(&b, assigned, row)
 	places := r.places(&b)
 	out.unavailable = map[string]string{}

@@ -35,7 +35,7 @@ func TestGeneratedService(t *testing.T) {
 		{team: a, service.kubernetes.io/service-proxy-name: causeway-gateway, gateway.networking.k8s.io/gateway-name: gw, gateway.networking.k8s.io/gateway-class-name: causeway},
 		internal, [{apiVersion: gateway.networking.k8s.io/v1, kind: Gateway, name: gw, uid: Gateway app/gw, controller: true}],
 		{type: LoadBalancer, ipFamilyPolicy: PreferDualStack, externalTrafficPolicy: Cluster, clusterIPs: [10.96.0.9], loadBalancerSourceRanges: [10.0.0.0/8], ports: [
-			{name: udp-53, protocol: UDP, port: 53, targetPort: 53, nodePort: 30053}, {name: tcp-80, protocol: TCP, port: 80, targetPort: 80, nodePort: 30080}]}]`)
+			{name: udp-53, protocol: UDP, port: 53, targetPort: 30053, nodePort: 30053}, {name: tcp-80, protocol: TCP, port: 80, targetPort: 30080, nodePort: 30080}]}]`)
 
 	c.assign("gw", "[{ip: 192.0.2.1}, {ip: 192.0.2.2, ipMode: Proxy}, {hostname: lb.example.com}]")
 	c.expect("Gateway gw", "Programmed=True/Programmed")
@@ -164,5 +164,14 @@ func TestStandaloneAddresses(t *testing.T) {
 	c.expect("Gateway another", "http:Accepted=False/PortUnavailable ssh:Programmed=True/Programmed")
 	if c.expect("Gateway plain", "Programmed=True/Programmed"); !c.row(routing.Gateways, "Gateway plain").Gateway.OnNodes || c.service("gw") != nil {
 		t.Error("a Gateway without addresses should be on the nodes, and none should have a Service")
+	}
+}
+
+func TestPortWithBothProtocolsOnAWS(t *testing.T) {
+	for udpPort, want := range map[string]string{"80": "true", "53": ""} {
+		c := newCluster(t, Config{}, gatewayWith(httpListener+", {name: udp, protocol: UDP, port: "+udpPort+"}"))
+		if got := c.service("gw").Annotations[annotationAWSBothProtocols]; got != want {
+			t.Errorf("with UDP on port %s, the annotation is %q", udpPort, got)
+		}
 	}
 }

@@ -28,6 +28,9 @@ const (
 	// annotationDigest covers what was applied. It reveals a field that is no
 	// longer wanted, which looks like one that somebody else added.
 	annotationDigest = "causeway.io/generated-digest"
+	// Without annotationAWSBothProtocols, the AWS Load Balancer Controller silently
+	// serves only one protocol of a port.
+	annotationAWSBothProtocols = "service.beta.kubernetes.io/aws-load-balancer-enable-tcp-udp-listener"
 )
 
 // wantedServices has a value for each Service that should exist.
@@ -76,6 +79,7 @@ type assignment struct {
 	addresses, delivered []netip.Addr
 	hostnames            []string
 	nodePorts            map[string]uint16
+	healthCheck          routing.HealthCheck
 }
 
 var assignments = newView(func(s *corev1.Service) assignment {
@@ -90,6 +94,9 @@ var assignments = newView(func(s *corev1.Service) assignment {
 	}
 	if s.Spec.Type != corev1.ServiceTypeLoadBalancer {
 		return a
+	}
+	if port := s.Spec.HealthCheckNodePort; port != 0 {
+		a.healthCheck = routing.HealthCheck{Service: lb.Name{Namespace: s.Namespace, Name: s.Name}, Port: uint16(port)}
 	}
 	for _, in := range s.Status.LoadBalancer.Ingress {
 		if ip, err := parseAddress(in.IP); err == nil && !slices.Contains(a.addresses, ip) {
@@ -120,7 +127,7 @@ func (r *run) generateService(b *balancerRequest) *problem {
 		r.keepService(b)
 		return problemf(gatewayv1.GatewayReasonInvalid, "there is no valid listener")
 	}
-	id, want := b.serviceID(), b.service()
+	id, want := b.serviceID(), b.service(r.assignment(b).nodePorts)
 	has := get[*corev1.Service](r, id.Namespace, id.Name)
 	if has != nil && has.Annotations[annotationOwner] != want.Annotations[annotationOwner] {
 		return problemf(gatewayv1.GatewayReasonNoResources, "%s exists and was not generated for %s: delete it, or rename one of them", id, b.age.id)
@@ -157,7 +164,8 @@ func collectService(r *run, id routing.ID) {
 	}
 }
 
-func (b *balancerRequest) service() *corev1.Service {
+// service takes the node ports that the Service has, by [portName].
+func (b *balancerRequest) service(nodePorts map[string]uint16) *corev1.Service {
 	id := b.serviceID()
 	s := &corev1.Service{
 		TypeMeta:   metav1.TypeMeta{APIVersion: "v1", Kind: routing.KindService},
@@ -183,6 +191,11 @@ func (b *balancerRequest) service() *corev1.Service {
 		}
 		if s.Spec.Type != corev1.ServiceTypeClusterIP {
 			port.NodePort = int32(p.NodePort)
+			// Its endpoints are the nodes, at the node port. For IP targets, AWS
+			// opens the target port in their security groups.
+			if target := cmp.Or(p.NodePort, nodePorts[portName(p.Protocol, p.Number)]); target != 0 {
+				port.TargetPort = intstr.FromInt32(int32(target))
+			}
 		}
 		s.Spec.Ports = append(s.Spec.Ports, port)
 	}
@@ -201,6 +214,9 @@ func (b *balancerRequest) describeLoadBalancer(s *corev1.Service) {
 	if class := b.settings.class; class != "" {
 		s.Spec.LoadBalancerClass, s.Annotations[AnnotationLoadBalancerClass] = &class, class
 	}
+	if _, set := s.Annotations[annotationAWSBothProtocols]; !set && b.sharesPort() {
+		s.Annotations[annotationAWSBothProtocols] = "true"
+	}
 	var requested []string
 	for _, a := range b.addresses {
 		requested = append(requested, a.String())
@@ -217,6 +233,18 @@ func (b *balancerRequest) describeLoadBalancer(s *corev1.Service) {
 			s.Spec.LoadBalancerSourceRanges = append(s.Spec.LoadBalancerSourceRanges, p.String())
 		}
 	}
+}
+
+// sharesPort reports whether a port number is used for both TCP and UDP.
+func (b *balancerRequest) sharesPort() bool {
+	protocols := map[uint16]lb.Protocol{}
+	for _, p := range b.ports {
+		if other, seen := protocols[p.Number]; seen && other != p.Protocol {
+			return true
+		}
+		protocols[p.Number] = p.Protocol
+	}
+	return false
 }
 
 // sameService ignores what the API server and other controllers add.

@@ -235,3 +235,7 @@ func (r ingressResolver) Certificate(secret routing.ID) error {
 	_, _, err := r.refs().keyPair(secret.Namespace, secret.Name)
 	return err
 }
+
+func (r ingressResolver) CAs(secret routing.ID) (string, error) {
+	return r.refs().caCertificates(secret)
+}

@@ -41,6 +41,7 @@ var (
 func (r *run) newIngressRequest(layers ...map[string]string) (b balancerRequest, err error) {
 	b.annotations = map[string]string{}
 	for _, layer := range layers {
+		ingress.DropAddressRequests(b.annotations)
 		maps.Copy(b.annotations, ingress.ForService(layer))
 	}
 	if b.settings, err = parseSettings(r.cfg.Addresses, layers...); err != nil {

@@ -8,6 +8,8 @@ import (
 
 	"k8s.io/client-go/rest"
 	"k8s.io/client-go/tools/clientcmd"
+
+	"causeway/internal/publicca"
 )
 
 // ClientConfig lets packages that do not import client-go hold a configuration.
@@ -29,6 +31,9 @@ func RESTConfig(kubeconfig, context string, inCluster bool) (*rest.Config, error
 	cfg, err := clientcmd.NewNonInteractiveDeferredLoadingClientConfig(rules,
 		&clientcmd.ConfigOverrides{CurrentContext: context}).ClientConfig()
 	if err == nil {
+		if cfg.CAFile == "" && len(cfg.CAData) == 0 && !cfg.Insecure {
+			publicca.Install()
+		}
 		return cfg, nil
 	}
 	if names, _ := Contexts(kubeconfig); context != "" && len(names) > 0 && !slices.Contains(names, context) {

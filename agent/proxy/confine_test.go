@@ -32,6 +32,7 @@ const (
 	accountToken = "/run/secrets/kubernetes.io/serviceaccount/token"
 	nodeAPIToken = "/run/secrets/causeway.io/token"
 	collectorKey = "/run/secrets/collector/tls.key"
+	collectorCA  = "/run/secrets/collector/ca.crt"
 	privateCA    = "/run/ca.crt"
 )
 
@@ -47,7 +48,9 @@ func enterPod() error {
 	if err := errors.Join(os.MkdirAll("/run", 0o755), unix.Mount("run", "/run", "tmpfs", 0, "mode=755")); err != nil {
 		return err
 	}
-	modes := map[string]os.FileMode{accountToken: 0o644, nodeAPIToken: 0o644, collectorKey: 0o600, privateCA: 0o600}
+	modes := map[string]os.FileMode{
+		accountToken: 0o644, nodeAPIToken: 0o644, collectorKey: 0o600, collectorCA: 0o600, privateCA: 0o600,
+	}
 	for path, mode := range modes {
 		if err := errors.Join(os.MkdirAll(filepath.Dir(path), 0o755),
 			os.WriteFile(path, []byte(path), mode)); err != nil {
@@ -67,6 +70,8 @@ func runConfinedProxy() error {
 	flags.StringVar(&cfg.Agent, "agent", "", "")
 	flags.StringVar(&cfg.Admin, "admin", "", "")
 	flags.StringVar(&cfg.OTLP, "otlp", "", "")
+	flags.StringVar(&cfg.OTLPCAFile, "otlp-ca", "", "")
+	flags.String("otlp-ca-digest", "", "")
 	listeners := flags.Int("listeners", 0, "")
 	flags.Parse(os.Args[2:])
 	if !unroot.Restarted() {
@@ -87,6 +92,7 @@ func runConfinedProxy() error {
 		}
 		for _, path := range []string{
 			accountToken, nodeAPIToken, os.Getenv("OTEL_EXPORTER_OTLP_CLIENT_KEY"), os.Getenv("SSL_CERT_FILE"),
+			os.Getenv("CAUSEWAY_PROXY_OTLP_CA"),
 		} {
 			if content, err := os.ReadFile(path); err == nil {
 				fmt.Printf("read %s\n", content)
@@ -136,7 +142,9 @@ func wantConfined(t *testing.T, s *supervised, pid int) {
 	}
 	tracing := s.cfg.OTLP != ""
 	log := readLines(t, s.LogFile(), "\n")
-	readable := map[string]bool{accountToken: false, nodeAPIToken: false, collectorKey: tracing, privateCA: true}
+	readable := map[string]bool{
+		accountToken: false, nodeAPIToken: false, collectorKey: tracing, collectorCA: tracing, privateCA: true,
+	}
 	for path, want := range readable {
 		expect("the log", log, "read "+path, want)
 	}
@@ -185,6 +193,7 @@ func TestProxiesAreConfined(t *testing.T) {
 			feed := serveEmptyFeed(t, dir)
 			configure := func(c *Config) {
 				c.Command, c.Agent, c.Gateway, c.OTLP = []string{os.Args[0], inPod}, feed, test.gateway, test.otlp
+				c.OTLPCAFile = collectorCA
 				c.env = append(c.env, "TOKEN=secret", "RES_OPTIONS=ndots:1", "NO_PROXY=*", "SSL_CERT_FILE="+privateCA,
 					"OTEL_EXPORTER_OTLP_HEADERS=a=b", "OTEL_EXPORTER_OTLP_LOGS_HEADERS=a=b",
 					"OTEL_EXPORTER_OTLP_CLIENT_KEY="+collectorKey)

@@ -2,6 +2,7 @@ package proxy
 
 import (
 	"context"
+	"crypto/sha256"
 	"errors"
 	"fmt"
 	"net"
@@ -57,6 +58,10 @@ func (p *Proxies) arguments(n int, listeners int) []string {
 	}
 	if p.cfg.OTLP != "" {
 		args = append(args, "--otlp", p.cfg.OTLP)
+		if file := p.cfg.OTLPCAFile; file != "" {
+			pem, _ := os.ReadFile(file) // The proxy reports a failure.
+			args = append(args, "--otlp-ca", file, "--otlp-ca-digest", fmt.Sprintf("%.8x", sha256.Sum256(pem)))
+		}
 		if rate := p.cfg.TraceSampleRate; rate != nil {
 			args = append(args, "--trace-percent", strconv.FormatFloat(*rate*100, 'g', 12, 64))
 		}

@@ -61,6 +61,9 @@ type Config struct {
 	Cgroup    string
 	AccessLog float64
 	OTLP      string
+	// OTLPCAFile has the collector's CAs. A proxy that has read other contents is
+	// replaced when the agent starts.
+	OTLPCAFile string
 	// TraceSampleRate is a fraction. Nil selects the proxy's default.
 	TraceSampleRate *float64
 	// AddressMapSize is the capacity of the BPF address map. A resize replaces the

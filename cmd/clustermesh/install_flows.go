@@ -22,6 +22,7 @@ type flowInstallFlags struct {
 	enabled          bool
 	include, exclude []string
 	traceEndpoint    string
+	traceCASecret    string
 	sampleRate       float64
 }
 
@@ -46,6 +47,7 @@ func (i *flowInstallFlags) add(flags *pflag.FlagSet) {
 	flags.IntVar(&i.hubble.Port, "hubble-port", 0, "serve Hubble's API with mTLS on this `PORT` of each node; 0 disables it")
 	flags.IntVar(&i.hubble.LoopbackPort, "hubble-loopback-port", 0, "serve Hubble's API without authentication on this loopback `PORT` of each node; 0 disables it")
 	flags.StringVar(&i.traceEndpoint, "trace-otlp", "", "send the proxies' spans to the OTLP/gRPC collector at `URL`")
+	flags.StringVar(&i.traceCASecret, "trace-otlp-ca-secret", "", "`SECRET` with the trace collector's CA as ca.crt")
 	flags.Float64Var(&i.sampleRate, "trace-sample-rate", defaultSampleRate, "`FRACTION` of requests without a traceparent to trace, 0 to 1")
 }
 
@@ -58,6 +60,9 @@ func (i *flowInstallFlags) apply(flags *pflag.FlagSet, o *install.Options) (err 
 	}
 	if flags.Changed("flow-otlp") && from.OTLP.Endpoint == "" {
 		to.OTLP = install.FlowOTLP{}
+	}
+	if flags.Changed("trace-otlp") && i.traceEndpoint == "" {
+		o.Tracing.CASecret = ""
 	}
 	// A flag's default is stored as no setting, which older releases can read.
 	for name, set := range map[string]func(){
@@ -80,6 +85,7 @@ func (i *flowInstallFlags) apply(flags *pflag.FlagSet, o *install.Options) (err 
 		"hubble-port":              func() { o.Hubble.Port = i.hubble.Port },
 		"hubble-loopback-port":     func() { o.Hubble.LoopbackPort = i.hubble.LoopbackPort },
 		"trace-otlp":               func() { o.Tracing.Endpoint = i.traceEndpoint },
+		"trace-otlp-ca-secret":     func() { o.Tracing.CASecret = i.traceCASecret },
 		"trace-sample-rate":        func() { o.Tracing.SampleRate = unlessDefault(&i.sampleRate, i.sampleRate == defaultSampleRate) },
 	} {
 		if flags.Changed(name) {

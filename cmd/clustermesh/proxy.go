@@ -98,10 +98,13 @@ it accepts keys for TLS inspection.`,
 	f.DurationVar(&cfg.StopTime, "stop-time", l7.DefaultStopTime, "grace period for connections after SIGTERM")
 	f.Float64Var(&cfg.AccessLog, "access-log", 0, "`PERCENT` of requests to log")
 	f.StringVar(&cfg.OTLP, "otlp", "", "OpenTelemetry collector `URL` for spans, such as http://127.0.0.1:4317")
+	f.StringVar(&cfg.OTLPCAFile, "otlp-ca", "", "`FILE` with the CA of an https collector (default: public CAs)")
 	f.Float64Var(&cfg.TracePercent, "trace-percent", 1, "`PERCENT` of requests without a traceparent to trace")
-	// Only the next agent reads it, from the command line; see proxy.Config.
+	// Only the next agent reads these, from the command line; see proxy.Config.
 	f.Int("address-map-size", 0, "`NUMBER` of entries that fit in the BPF address map")
 	f.Lookup("address-map-size").Hidden = true
+	f.String("otlp-ca-digest", "", "`DIGEST` of the CA file when the proxy started")
+	f.Lookup("otlp-ca-digest").Hidden = true
 	f.StringVar(&level, "log-level", "info", "log `LEVEL`: debug, info, warn or error")
 	return c
 }

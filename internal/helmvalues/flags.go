@@ -79,6 +79,7 @@ var values = map[string]string{
 	"svid-ttl":                 "workloadIdentity.ttl",
 	"tls-inspection":           "tlsInspection.enabled=true",
 	"trace-otlp":               "tracing.endpoint",
+	"trace-otlp-ca-secret":     "tracing.caSecret",
 	"trace-sample-rate":        "tracing.sampleRate",
 	"transit":                  "transit.service",
 	"transit-address":          "transit.addresses",

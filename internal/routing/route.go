@@ -103,6 +103,9 @@ type Rule struct {
 	// AnyHeaderNames makes an Ingress's rule forward the request headers whose
 	// names are not a [PlainName]. Other kinds of routes always do.
 	AnyHeaderNames bool `json:"anyHeaderNames,omitempty"`
+	// HSTS is the Strict-Transport-Security header of an Ingress's responses over
+	// HTTPS, or empty for the backend's own.
+	HSTS string `json:"hsts,omitempty"`
 }
 
 // Closed is the status that a rule responds with, and the reason for it.
@@ -318,7 +321,10 @@ type Auth struct {
 	URL string `json:"url"`
 	// Backend is the Service that URL names, if it names one.
 	Backend *Backend `json:"backend,omitempty"`
-	Method  string   `json:"method,omitempty"` // GET if empty
+	// TLS has the CAs of a server that is not a Service, or Unverified. If it is
+	// nil, public CAs verify the server.
+	TLS    *BackendTLS `json:"tls,omitempty"`
+	Method string      `json:"method,omitempty"` // GET if empty
 	// SignIn is where a client is redirected instead of getting 401.
 	SignIn string `json:"signIn,omitempty"`
 	// ResponseHeaders are copied from the server's response to the request.

@@ -72,6 +72,14 @@ type Gateway struct {
 	SourceRanges []netip.Prefix `json:"sourceRanges,omitempty"`
 	// ClientCertificate is presented to backends that use TLS.
 	ClientCertificate ID `json:"clientCertificate,omitzero"`
+	// HealthCheck is set if its Service has externalTrafficPolicy Local.
+	HealthCheck HealthCheck `json:"healthCheck,omitzero"`
+}
+
+// HealthCheck is the healthCheckNodePort of a Gateway's Service.
+type HealthCheck struct {
+	Service lb.Name `json:"service"`
+	Port    uint16  `json:"port"`
 }
 
 // Port is a port that a Gateway has listeners on.

@@ -24,6 +24,7 @@ const flowValues = `
 flows: {}
 ` + hubbleValues + `
 # Spans of the L7 and gateway proxies, such as {endpoint: "http://192.0.2.7:4317", sampleRate: 0.01}.
+# caSecret names a Secret with the CA of an https collector, as ca.crt.
 tracing: {}
 
 # Grafana dashboards, as ConfigMaps for Grafana's sidecar.
@@ -53,6 +54,13 @@ func flowReplacements() []replacement {
 // [Tracing.proxyText]. They tolerate values that were saved by an earlier chart.
 func flowHelpers() string {
 	var settings, volumes, mounts strings.Builder
+	addSecret := func(with, volume string) {
+		fmt.Fprintf(&volumes,
+			"%s\n- {name: %s, secret: {secretName: {{ quote . }}, optional: true, defaultMode: 256}}\n{{- end }}\n",
+			with, volume)
+		fmt.Fprintf(&mounts, "%s\n- {name: %s, mountPath: %s, readOnly: true}\n{{- end }}\n", with,
+			volume, secretsDir+volume)
+	}
 	for _, s := range otlpSecrets {
 		fmt.Fprintf(&settings, "{{- if get $otlp %q }}", s.value)
 		for _, setting := range slices.Sorted(maps.Keys(s.files)) {
@@ -61,12 +69,9 @@ func flowHelpers() string {
 		fmt.Fprintf(&settings, "{{ end }}{{ $_ := unset $otlp %q }}\n", s.value)
 		with := fmt.Sprintf(`{{- with and (dig "flows" "export" "otlp" "endpoint" "" $values) `+
 			`(dig "flows" "export" "otlp" %q "" $values) }}`, s.value)
-		fmt.Fprintf(&volumes,
-			"%s\n- {name: %s, secret: {secretName: {{ quote . }}, optional: true, defaultMode: 256}}\n{{- end }}\n",
-			with, s.volume)
-		fmt.Fprintf(&mounts, "%s\n- {name: %s, mountPath: %s, readOnly: true}\n{{- end }}\n", with,
-			s.volume, secretsDir+s.volume)
+		addSecret(with, s.volume)
 	}
+	addSecret(`{{- with dig "tracing" "caSecret" "" $values }}`, traceVolume)
 	addProxyTemplates(&volumes, &mounts)
 	return hubbleHelper + `{{- define "causeway.flows" -}}
 {{- $flows := get .Values "flows" | default dict | deepCopy -}}
@@ -87,6 +92,9 @@ flows: {{ toJson . }}{{ end -}}
 {{- $tracing := get .Values "tracing" | default dict -}}
 {{- with get $tracing "endpoint" }}
   otlpEndpoint: {{ toJson . }}{{ end -}}
+{{- if get $tracing "caSecret" }}
+{{- if not (hasPrefix "https://" (get $tracing "endpoint")) }}{{ fail "tracing.caSecret requires an https URL in tracing.endpoint" }}{{ end }}
+  otlpCAFile: ` + traceCAFile + `{{ end -}}
 {{- if hasKey $tracing "sampleRate" }}
   traceSampleRate: {{ toJson (float64 $tracing.sampleRate) }}{{ end -}}
 {{- end -}}

@@ -7,6 +7,7 @@ import (
 	"path"
 	"reflect"
 	"regexp"
+	"strings"
 
 	corev1 "k8s.io/api/core/v1"
 
@@ -59,6 +60,8 @@ type Tracing struct {
 	// Endpoint and SampleRate set proxy.otlpEndpoint and proxy.traceSampleRate.
 	Endpoint   string   `json:"endpoint,omitempty"`
 	SampleRate *float64 `json:"sampleRate,omitempty"`
+	// CASecret names a Secret with the CA of an https collector, as ca.crt.
+	CASecret string `json:"caSecret,omitempty"`
 }
 
 // A constraint restricts a setting unless it is zero. It applies to the flag
@@ -123,6 +126,7 @@ var constraints = []constraint{
 		value: "tracing.endpoint", flag: "--trace-otlp", pattern: "https?://" + hostPattern + ":" + portPattern,
 		want: "http://HOST:PORT or https://HOST:PORT",
 	},
+	{value: "tracing.caSecret", flag: "--trace-otlp-ca-secret", pattern: secretPattern, want: secretName},
 	{value: "tracing.sampleRate", flag: "--trace-sample-rate", min: 0, max: 1},
 }
 
@@ -157,6 +161,8 @@ func (o *Options) checkFlows() error {
 	case e.OTLP.Insecure && e.OTLP.CASecret+e.OTLP.CertSecret != "":
 		return errors.New("--flow-otlp-insecure disables TLS, " +
 			"so it cannot be combined with --flow-otlp-ca-secret or --flow-otlp-cert-secret")
+	case o.Tracing.CASecret != "" && !strings.HasPrefix(o.Tracing.Endpoint, "https://"):
+		return errors.New("--trace-otlp-ca-secret requires an https URL in --trace-otlp")
 	}
 	if _, err := (flow.Query{Include: o.Flows.Export.Include, Exclude: o.Flows.Export.Exclude}).Compile(); err != nil {
 		return fmt.Errorf("--flow-include or --flow-exclude: %w", err)
@@ -170,6 +176,8 @@ const (
 	hostRoot     = "/host"
 	exportVolume = "flow-export"
 	secretsDir   = "/etc/causeway-secrets/"
+	traceVolume  = "trace-ca"
+	traceCAFile  = secretsDir + traceVolume + "/ca.crt"
 )
 
 // otlpSecrets maps the Secrets of FlowOTLP to volumes, and their keys to the
@@ -218,6 +226,9 @@ func (t Tracing) proxyText() (text string) {
 	if t.Endpoint != "" {
 		text = "\n  otlpEndpoint: " + jsonText(t.Endpoint)
 	}
+	if t.CASecret != "" {
+		text += "\n  otlpCAFile: " + traceCAFile
+	}
 	if t.SampleRate != nil {
 		text += "\n  traceSampleRate: " + jsonText(*t.SampleRate)
 	}
@@ -234,7 +245,7 @@ func jsonText(value any) string {
 
 // volumes returns the agent's additional volumes and their mounts. The Secrets
 // are optional: a missing one must stop the export, and not the node's network.
-func (f Flows) volumes() (volumes []corev1.Volume, mounts []corev1.VolumeMount) {
+func (f Flows) volumes(t Tracing) (volumes []corev1.Volume, mounts []corev1.VolumeMount) {
 	if file := f.Export.File.Path; file != "" {
 		source := corev1.HostPathVolumeSource{Path: path.Dir(file), Type: new(corev1.HostPathDirectoryOrCreate)}
 		volumes = append(volumes, corev1.Volume{
@@ -242,14 +253,17 @@ func (f Flows) volumes() (volumes []corev1.Volume, mounts []corev1.VolumeMount) 
 		})
 		mounts = append(mounts, corev1.VolumeMount{Name: exportVolume, MountPath: hostRoot + source.Path})
 	}
-	for _, s := range otlpSecrets {
-		if name := fieldAt(reflect.ValueOf(f.Export.OTLP), s.value).String(); name != "" {
-			source := corev1.SecretVolumeSource{SecretName: name, Optional: new(true), DefaultMode: new(int32(0o400))}
-			volumes = append(volumes, corev1.Volume{Name: s.volume, VolumeSource: corev1.VolumeSource{Secret: &source}})
-			mounts = append(mounts, corev1.VolumeMount{
-				Name: s.volume, MountPath: secretsDir + s.volume, ReadOnly: true,
-			})
+	addSecret := func(volume, name string) {
+		if name == "" {
+			return
 		}
+		source := corev1.SecretVolumeSource{SecretName: name, Optional: new(true), DefaultMode: new(int32(0o400))}
+		volumes = append(volumes, corev1.Volume{Name: volume, VolumeSource: corev1.VolumeSource{Secret: &source}})
+		mounts = append(mounts, corev1.VolumeMount{Name: volume, MountPath: secretsDir + volume, ReadOnly: true})
 	}
+	for _, s := range otlpSecrets {
+		addSecret(s.volume, fieldAt(reflect.ValueOf(f.Export.OTLP), s.value).String())
+	}
+	addSecret(traceVolume, t.CASecret)
 	return volumes, mounts
 }

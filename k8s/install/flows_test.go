@@ -12,7 +12,7 @@ import (
 
 func withExport(o *Options) {
 	o.Hubble = Hubble{Port: 7959, LoopbackPort: 4245}
-	o.Tracing = Tracing{Endpoint: "https://[2001:db8::1]:4317", SampleRate: new(0.25)}
+	o.Tracing = Tracing{Endpoint: "https://[2001:db8::1]:4317", SampleRate: new(0.25), CASecret: "tempo"}
 	o.Flows = Flows{Buffer: 1 << 20, MetricSeries: 4096, ShareRequests: true, Export: FlowExport{
 		File:    FlowFile{Path: "/var/log/causeway/flows.json", Format: "causeway", MaxSize: 50, MaxBackups: 2, Compress: true},
 		OTLP:    FlowOTLP{Endpoint: "otel.example.com:4317", CASecret: "ca", CertSecret: "123", HeadersSecret: "token"},
@@ -32,6 +32,7 @@ func TestFlagsAndChartRejectTheSameSettings(t *testing.T) {
 		"--flow-otlp-cert-secret": func(f *Flows, _ *Tracing) { f.Export.OTLP.CertSecret = "a\nb" },
 		"--flow-include":          func(f *Flows, _ *Tracing) { f.Export.Include[0].Verdicts[0] = "denied" },
 		"--trace-otlp":            func(_ *Flows, t *Tracing) { t.Endpoint = "https://user:hunter2@otel:4317" },
+		"--trace-otlp-ca-secret":  func(_ *Flows, t *Tracing) { t.Endpoint = "http://otel:4317" },
 		"--trace-sample-rate":     func(_ *Flows, t *Tracing) { t.SampleRate = new(5.0) },
 	} {
 		o := testOptions()

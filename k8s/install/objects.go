@@ -148,7 +148,7 @@ func (o *Options) values() values {
 		DefaultCNIBinDir), cmp.Or(o.CNIConfDir, DefaultCNIConfDir)
 	v.cniBinKind, v.cniConfKind = o.cniKind(v.cniBinDir, DefaultCNIBinDir), o.cniKind(v.cniConfDir, DefaultCNIConfDir)
 	v.flows, v.tracing = o.Flows.flowsText()+o.Hubble.configText(), o.Tracing.proxyText()
-	v.flowVolumes, v.flowMounts = o.Flows.volumes()
+	v.flowVolumes, v.flowMounts = o.Flows.volumes(o.Tracing)
 	v.addProxyVolumes(o)
 	v.nodeAPI, v.features, v.workloadCASecret = o.hasNodeAPI(), o.featureText(), o.WorkloadIdentity.CASecret
 	v.credentials = credentials{shared: !o.NodeCredentials, perNode: o.NodeCredentials}

@@ -21,6 +21,9 @@ import (
 // binary.
 const versionEnv = "CAUSEWAY_PROXY_VERSION"
 
+// collectorCAEnv passes on a readable copy of Config.OTLPCAFile.
+const collectorCAEnv = "CAUSEWAY_PROXY_OTLP_CA"
+
 // RunConfined is [Run] without access to the agent's environment and Kubernetes
 // credentials. The gateway proxy also drops root. The pods' proxy keeps it until
 // it needs keys; see Config.KeysUser. Without root, it is the same as Run.
@@ -43,6 +46,7 @@ func RunConfined(ctx context.Context, cfg Config) error {
 		return err
 	}
 	cfg.Version, cfg.Listeners = os.Getenv(versionEnv), nil
+	cfg.OTLPCAFile = os.Getenv(collectorCAEnv)
 	for _, f := range files {
 		if info, err := f.Stat(); err == nil && info.Mode().Type() != fs.ModeSocket {
 			defer f.Close() // The environment refers to it.
@@ -72,7 +76,7 @@ func restart(cfg Config) error {
 		defer admin.listeners.Close()
 		listeners = append([]net.Listener{admin.calls, admin.listeners}, listeners...)
 	}
-	env, files, err := confinedEnv(cfg.OTLP != "")
+	env, files, err := confinedEnv(cfg)
 	if err != nil {
 		return err
 	}
@@ -102,12 +106,16 @@ func restart(cfg Config) error {
 
 // confinedEnv returns the variables that a proxy needs. The files that they name
 // may be hidden or private to root, so it points them to copies.
-func confinedEnv(tracing bool) (env []string, copies []*os.File, err error) {
-	for _, pair := range os.Environ() {
+func confinedEnv(cfg Config) (env []string, copies []*os.File, err error) {
+	needed := slices.DeleteFunc(os.Environ(), func(pair string) bool {
+		name, _, _ := strings.Cut(pair, "=")
+		return name != "SSL_CERT_FILE" && name != "SSL_CERT_DIR" && (cfg.OTLP == "" || !configuresTracing(name))
+	})
+	if cfg.OTLPCAFile != "" {
+		needed = append(needed, collectorCAEnv+"="+cfg.OTLPCAFile)
+	}
+	for _, pair := range needed {
 		name, value, _ := strings.Cut(pair, "=")
-		if name != "SSL_CERT_FILE" && name != "SSL_CERT_DIR" && (!tracing || !configuresTracing(name)) {
-			continue
-		}
 		if namesFile(name) {
 			// Whatever uses a missing file reports it.
 			if content, err := os.ReadFile(value); err == nil {
@@ -134,7 +142,7 @@ func configuresTracing(name string) bool {
 }
 
 func namesFile(name string) bool {
-	return name == "SSL_CERT_FILE" || strings.HasPrefix(name, "OTEL_EXPORTER_OTLP_") &&
+	return name == "SSL_CERT_FILE" || name == collectorCAEnv || strings.HasPrefix(name, "OTEL_EXPORTER_OTLP_") &&
 		(strings.HasSuffix(name, "_CERTIFICATE") || strings.HasSuffix(name, "_CLIENT_KEY"))
 }
 

@@ -47,6 +47,8 @@ type Config struct {
 	// OTLP is the gRPC address of the trace collector: "http://HOST:PORT",
 	// "https://…", or HOST:PORT without TLS. Empty disables tracing.
 	OTLP string
+	// OTLPCAFile has the CAs of an https collector. Empty selects the public ones.
+	OTLPCAFile string
 	// TracePercent is the sampling percentage for requests without a traceparent
 	// header. Other requests follow that header's sampled flag.
 	TracePercent float64

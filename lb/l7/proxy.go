@@ -68,7 +68,7 @@ func newProxy(cfg Config) (*proxy, error) {
 	records := proxyrecord.NewBuffer()
 	observer, err := observe.New(observe.Config{
 		Records: records, Log: cfg.Log, AccessLog: cfg.AccessLog, OTLP: cfg.OTLP, TracePercent: cfg.TracePercent,
-		Version: cfg.Version, Gateway: cfg.Gateway,
+		OTLPCAFile: cfg.OTLPCAFile, Version: cfg.Version, Gateway: cfg.Gateway,
 	})
 	if err != nil {
 		return nil, err

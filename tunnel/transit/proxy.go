@@ -22,6 +22,7 @@ import (
 
 	"golang.org/x/net/http/httpproxy"
 
+	"causeway/internal/publicca"
 	"causeway/tunnel/transit/internal/wire"
 )
 
@@ -143,6 +144,8 @@ func (p *Proxy) tunnel(ctx context.Context, endpoint string) (net.Conn, error) {
 		if p.CA != "" {
 			config.RootCAs = x509.NewCertPool()
 			config.RootCAs.AppendCertsFromPEM([]byte(p.CA))
+		} else {
+			config.RootCAs = publicca.Pool()
 		}
 		conn = tls.Client(raw, config)
 	}

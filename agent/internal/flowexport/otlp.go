@@ -18,6 +18,7 @@ import (
 	commonpb "go.opentelemetry.io/proto/otlp/common/v1"
 	logspb "go.opentelemetry.io/proto/otlp/logs/v1"
 	resourcepb "go.opentelemetry.io/proto/otlp/resource/v1"
+	"google.golang.org/genproto/googleapis/rpc/errdetails"
 	"google.golang.org/grpc"
 	"google.golang.org/grpc/codes"
 	"google.golang.org/grpc/credentials"
@@ -26,6 +27,7 @@ import (
 	"google.golang.org/grpc/status"
 
 	"causeway/flow"
+	"causeway/internal/publicca"
 )
 
 // OTLP is agent.FlowOTLPConfig.
@@ -107,7 +109,11 @@ func (w *otlpWriter) write(ctx context.Context, batch []*flow.Record) (written, 
 		if rejected == 0 || s.Code() == codes.Unauthenticated || s.Code() == codes.PermissionDenied {
 			w.close() // The next connection reads the certificates again.
 		}
-		return 0, rejected, fmt.Errorf("%s: %s", s.Code(), redact(s.Message(), headers))
+		err = fmt.Errorf("%s: %s", s.Code(), redact(s.Message(), headers))
+		if info := retryInfo(s); info != nil {
+			err = throttledError{err, info.GetRetryDelay().AsDuration()}
+		}
+		return 0, rejected, err
 	}
 	if partial := response.GetPartialSuccess(); partial.GetRejectedLogRecords() > 0 {
 		rejected = int(min(partial.GetRejectedLogRecords(), int64(len(batch))))
@@ -122,13 +128,18 @@ func retryable(s *status.Status) bool {
 	case codes.Canceled, codes.DeadlineExceeded, codes.Aborted, codes.OutOfRange, codes.Unavailable, codes.DataLoss:
 		return true
 	case codes.ResourceExhausted:
-		for _, detail := range s.Proto().GetDetails() {
-			if strings.HasSuffix(detail.GetTypeUrl(), "/google.rpc.RetryInfo") {
-				return true
-			}
-		}
+		return retryInfo(s) != nil
 	}
 	return false
+}
+
+func retryInfo(s *status.Status) *errdetails.RetryInfo {
+	for _, detail := range s.Details() {
+		if info, ok := detail.(*errdetails.RetryInfo); ok {
+			return info
+		}
+	}
+	return nil
 }
 
 func (w *otlpWriter) connect() (err error) {
@@ -157,6 +168,8 @@ func (o OTLP) tls() (*tls.Config, error) {
 		if config.RootCAs = x509.NewCertPool(); !config.RootCAs.AppendCertsFromPEM(pem) {
 			return nil, fmt.Errorf("%s has no PEM certificate", o.CAFile)
 		}
+	} else {
+		config.RootCAs = publicca.Pool()
 	}
 	if o.CertFile != "" {
 		certificate, err := tls.LoadX509KeyPair(o.CertFile, o.KeyFile)

@@ -14,11 +14,13 @@ import (
 
 	collectorpb "go.opentelemetry.io/proto/otlp/collector/logs/v1"
 	logspb "go.opentelemetry.io/proto/otlp/logs/v1"
+	"google.golang.org/genproto/googleapis/rpc/errdetails"
 	"google.golang.org/grpc"
 	"google.golang.org/grpc/codes"
 	"google.golang.org/grpc/credentials"
 	"google.golang.org/grpc/metadata"
 	"google.golang.org/grpc/status"
+	"google.golang.org/protobuf/types/known/durationpb"
 
 	"causeway/identity/pki"
 	"causeway/testbed/port"
@@ -175,4 +177,23 @@ func TestStalledCollectorLosesRecordsAndBlocksNothing(t *testing.T) {
 	e.waitProblem(t, "(100 records lost")
 	e.flushTime = time.Millisecond
 	e.stop()
+}
+
+func TestOTLPWaitsAsLongAsTheCollectorAsks(t *testing.T) {
+	t.Parallel()
+	const delay = 5 * minBackoff
+	address, requests := port.Reserve(t), make(chan time.Time, 2)
+	receive(t, address, func(context.Context) error {
+		if requests <- time.Now(); len(requests) > 1 {
+			return nil
+		}
+		info := &errdetails.RetryInfo{RetryDelay: durationpb.New(delay)}
+		return must(status.New(codes.ResourceExhausted, "slow down").WithDetails(info)).Err()
+	})
+	e := start(t, Config{OTLP: OTLP{Endpoint: address, Insecure: true}})
+	e.send(1)
+	e.waitExported(t, 1)
+	if first, second := <-requests, <-requests; second.Sub(first) < delay {
+		t.Errorf("the retry came after %s, want at least %s", second.Sub(first), delay)
+	}
 }

@@ -2,6 +2,7 @@ package flowexport
 
 import (
 	"context"
+	"errors"
 	"fmt"
 	"log/slog"
 	"slices"
@@ -19,6 +20,8 @@ const (
 	linger = 100 * time.Millisecond
 	// Failed writes are retried after a delay that doubles.
 	minBackoff, maxBackoff = 100 * time.Millisecond, 5 * time.Second
+	// maxThrottle limits the delay that a destination can ask for.
+	maxThrottle = 5 * time.Minute
 	// lossReportWindow is how long a loss stays a problem.
 	lossReportWindow = time.Minute
 )
@@ -29,6 +32,12 @@ type writer interface {
 	// good. Together they are the start of the batch; the rest is retried.
 	write(ctx context.Context, batch []*flow.Record) (written, rejected int, err error)
 	close()
+}
+
+// throttledError is a failure after which the destination has asked for a delay.
+type throttledError struct {
+	error
+	delay time.Duration
 }
 
 type queue struct {
@@ -68,7 +77,7 @@ func (q *queue) run(ctx context.Context, stop <-chan struct{}) {
 	for q.await(&batch, stop) {
 		if batch = q.write(ctx, batch); len(batch) == 0 {
 			delay = minBackoff
-		} else if wait.SleepUnless(stop, delay) {
+		} else if wait.SleepUnless(stop, max(delay, q.throttle())) {
 			delay = min(2*delay, maxBackoff)
 		}
 	}
@@ -78,6 +87,15 @@ func (q *queue) run(ctx context.Context, stop <-chan struct{}) {
 			return
 		}
 	}
+}
+
+// throttle returns the delay that the destination asked for in the last failure.
+func (q *queue) throttle() time.Duration {
+	var throttled throttledError
+	if err := q.failure.Load(); err != nil && errors.As(*err, &throttled) {
+		return min(throttled.delay, maxThrottle)
+	}
+	return 0
 }
 
 // await waits until there is something to write. It returns false after stop.

@@ -103,7 +103,7 @@ func (t *translation) auth() *routing.Auth {
 	if slices.ContainsFunc(a.ResponseHeaders, func(name string) bool { return !httpguts.ValidHeaderFieldName(name) }) {
 		t.close(headers.key, headers.mustBe("a comma-separated list of header names"))
 	}
-	if signIn.value == "" {
+	if a.TLS = t.authTLS(); signIn.value == "" {
 		return a
 	}
 	if !visible(signIn.value) || !onlyKnownVariables(signIn.value) || !hasAnyPrefix(signIn.value, "http://", "https://", "$scheme://", "/") {
@@ -111,6 +111,22 @@ func (t *translation) auth() *routing.Auth {
 	}
 	a.SignIn = withReturnURL(signIn.value, url.QueryEscape(cmp.Or(parameter.value, "rd")))
 	return a
+}
+
+// authTLS returns how to verify the server of an https auth-url, or nil for the
+// default.
+func (t *translation) authTLS() *routing.BackendTLS {
+	if secret := t.get(authCASecret); secret.set() {
+		cas, err := t.Resolver.CAs(routing.ID{Kind: routing.KindSecret, Namespace: t.Namespace, Name: secret.value})
+		if err != nil {
+			t.close(secret.key, "cannot be used: "+err.Error())
+		}
+		return &routing.BackendTLS{CAs: cas}
+	}
+	if verify := t.getOrClass(authVerify); verify.set() {
+		return &routing.BackendTLS{Unverified: !t.flag(verify, true, true)}
+	}
+	return nil
 }
 
 // withReturnURL adds the parameter that tells the sign-in page where the client
@@ -156,8 +172,11 @@ func (t *translation) authFor(a *routing.Auth, host string) (*routing.Auth, *rou
 		}
 		if b.Weight = 1; u.Scheme == "https" && b.TLS == nil {
 			b.TLS = &routing.BackendTLS{Hostname: u.Hostname(), Unverified: true}
+			if a.TLS != nil {
+				b.TLS.CAs, b.TLS.Unverified = a.TLS.CAs, a.TLS.Unverified
+			}
 		}
-		filter.Backend = &b
+		filter.Backend, filter.TLS = &b, nil
 	}
 	return &filter, nil
 }

@@ -20,6 +20,20 @@ const (
 // for an Ingress or its class.
 const underscores = "causeway.io/underscores-in-headers"
 
+// Causeway's settings for an Ingress or its class. Those for HSTS have the names
+// and defaults of ingress-nginx's ConfigMap, except that hsts is off.
+const (
+	hsts           = "causeway.io/hsts"
+	hstsMaxAge     = "causeway.io/hsts-max-age"
+	hstsSubdomains = "causeway.io/hsts-include-subdomains"
+	hstsPreload    = "causeway.io/hsts-preload"
+	catchAll       = "causeway.io/default-backend-for-all-hosts"
+	authVerify     = "causeway.io/auth-url-verify"
+)
+
+// authCASecret names a Secret in the Ingress's namespace, so a class cannot set it.
+const authCASecret = "causeway.io/auth-url-ca-secret"
+
 // annotation is a value with the key that it was found under. The key is empty
 // if the Ingress does not have it.
 type annotation struct{ key, value string }
@@ -37,6 +51,15 @@ func (t *translation) get(keys ...string) (found annotation) {
 		}
 	}
 	return found
+}
+
+// getOrClass returns the Ingress's annotation, or else that of its class.
+func (t *translation) getOrClass(key string) annotation {
+	a := t.get(key)
+	if value, ok := t.ClassAnnotations[key]; ok && !a.set() {
+		a = annotation{key + " of the IngressClass", strings.TrimSpace(value)}
+	}
+	return a
 }
 
 func (t *translation) getCilium(name string) annotation { return t.get(cilium+name, ciliumOld+name) }

@@ -40,9 +40,13 @@ func (t *translation) noteGuard(key string, s *settings) {
 	}
 }
 
+func (t *translation) hasHostlessRule() bool {
+	return slices.ContainsFunc(t.Spec.Rules, func(r networkingv1.IngressRule) bool { return r.Host == "" })
+}
+
 // describeHosts fills in what other Ingresses depend on. It follows the rules.
 func (t *translation) describeHosts(s *settings) {
-	hostless := slices.ContainsFunc(t.Spec.Rules, func(r networkingv1.IngressRule) bool { return r.Host == "" })
+	hostless := t.hasHostlessRule()
 	t.copied, t.Guards = map[string]bool{}, map[string]Guard{}
 	for _, site := range t.sites() {
 		if site.copied {

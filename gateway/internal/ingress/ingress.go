@@ -40,6 +40,8 @@ type Resolver interface {
 	HasService(lb.Name) bool
 	// Certificate returns why a Secret cannot be used for TLS, or nil.
 	Certificate(secret routing.ID) error
+	// CAs returns the PEM certificates in a Secret's ca.crt.
+	CAs(secret routing.ID) (string, error)
 }
 
 // Options is what an Ingress's translation depends on.

@@ -25,6 +25,15 @@ type LoadBalancer struct {
 // copiedPrefixes select what Cilium copies from an Ingress to its Service.
 var copiedPrefixes = []string{"lbipam.cilium.io/", "nodeipam.cilium.io/", "service.beta.kubernetes.io/", "service.kubernetes.io/", "cloud.google.com/"}
 
+// alsoCopied are copied too, but do not imply a dedicated load balancer. That would
+// change the address of an Ingress that a release without them has served.
+var alsoCopied = []string{"metallb.io/", "metallb.universe.tf/", "networking.gke.io/load-balancer-"}
+
+// addressRequests are the copied annotations that ask for specific addresses.
+var addressRequests = []string{
+	"metallb.io/loadBalancerIPs", "metallb.universe.tf/loadBalancerIPs", "networking.gke.io/load-balancer-ip-addresses",
+}
+
 // ownSettings are Causeway's annotations of a load balancer.
 var ownSettings = []string{
 	"causeway.io/addresses", "causeway.io/load-balancer-class", "causeway.io/load-balancer-ips", "causeway.io/proxy-protocol",
@@ -35,8 +44,17 @@ var ownSettings = []string{
 // of a load balancer.
 func ForService(from map[string]string) map[string]string {
 	to := maps.Clone(from)
-	maps.DeleteFunc(to, func(key, _ string) bool { return !hasAnyPrefix(key, copiedPrefixes...) })
+	maps.DeleteFunc(to, func(key, _ string) bool {
+		return !hasAnyPrefix(key, copiedPrefixes...) && !hasAnyPrefix(key, alsoCopied...)
+	})
 	return to
+}
+
+// DropAddressRequests deletes the annotations that only one Service can have.
+func DropAddressRequests(annotations map[string]string) {
+	for _, key := range addressRequests {
+		delete(annotations, key)
+	}
 }
 
 func (t *translation) loadBalancer() (l LoadBalancer) {
@@ -66,6 +84,11 @@ func (t *translation) loadBalancer() (l LoadBalancer) {
 	mode := t.oneOf(t.getCilium("loadbalancer-mode"), "shared", "dedicated")
 	if l.Dedicated = mode == "dedicated" || mode == "" && (t.Dedicated || len(keys) > 0); l.Dedicated {
 		return l
+	}
+	for _, key := range slices.Sorted(maps.Keys(t.Annotations)) {
+		if hasAnyPrefix(key, alsoCopied...) {
+			keys = append(keys, key)
+		}
 	}
 	for _, key := range keys {
 		if strings.HasSuffix(key, "source-ranges") {

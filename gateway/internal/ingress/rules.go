@@ -84,10 +84,13 @@ const (
 )
 
 // limit closes an Ingress that is far too large, and returns the sites to build.
-func (t *translation) limit(sites []site) []site {
+func (t *translation) limit(sites []site, set *settings) []site {
 	var rules, bytes, perRule int
 	for key := range t.read {
 		perRule += len(t.Annotations[key])
+	}
+	if set.auth != nil && set.auth.TLS != nil {
+		perRule += len(set.auth.TLS.CAs)
 	}
 	for _, s := range sites {
 		rules += len(s.paths)
@@ -109,11 +112,12 @@ func (t *translation) limit(sites []site) []site {
 }
 
 func (t *translation) rules(s *settings) {
-	for _, site := range t.limit(t.sites()) {
-		if s.appRoot != "" && s.canary == nil && (len(site.paths) > 0 || t.Spec.DefaultBackend != nil) {
+	for _, site := range t.limit(t.sites(), s) {
+		hasDefault := t.Spec.DefaultBackend != nil && (site.host != "" || s.catchAll)
+		if s.appRoot != "" && s.canary == nil && (len(site.paths) > 0 || hasDefault) {
 			root := routing.Rule{Name: "app-root", Host: site.host, Matches: []routing.Match{{Path: "/", PathType: routing.Exact}}, Closed: t.closed}
 			root.Filters = append(t.httpsFilter(s, site.host), routing.Filter{Redirect: &routing.Redirect{Status: http.StatusFound, Path: &routing.PathEdit{Value: s.appRoot}}})
-			root.RedirectTLSHosts = t.followsHost(s, site.host)
+			root.RedirectTLSHosts, root.HSTS = t.followsHost(s, site.host), s.hsts
 			t.Rules = append(t.Rules, root)
 		}
 		rewrites := s.rewrites(site.paths)
@@ -132,7 +136,7 @@ func (t *translation) rules(s *settings) {
 				t.Rules = append(t.Rules, rule)
 			}
 		}
-		if t.Spec.DefaultBackend != nil {
+		if hasDefault {
 			t.add(routing.Rule{Name: "default", Host: site.host, Default: true}, *t.Spec.DefaultBackend, s)
 		}
 	}
@@ -230,7 +234,7 @@ func (t *translation) add(rule routing.Rule, backend networkingv1.IngressBackend
 		}
 		rule.Timeout, rule.IdleTimeout, rule.MaxBody, rule.Session = s.timeout, s.idle, s.maxBody, sessionAt(s.session, m)
 		rule.RedirectTLSHosts = t.followsHost(s, rule.Host) && !challenge.MatchString(m.Path)
-		rule.AnyHeaderNames = s.anyHeaderNames
+		rule.AnyHeaderNames, rule.HSTS = s.anyHeaderNames, s.hsts
 	}
 	t.Rules = append(t.Rules, rule)
 }

@@ -24,6 +24,9 @@ type settings struct {
 	protocol string
 	// anyHeaderNames forwards the request headers that nginx takes for invalid.
 	anyHeaderNames bool
+	hsts           string
+	// catchAll makes the default backend serve hosts that are not the Ingress's.
+	catchAll bool
 
 	sources *routing.Sources
 	limits  []*routing.RateLimit
@@ -64,7 +67,9 @@ func (t *translation) settings() *settings {
 	if a := t.get(nginx + "satisfy"); a.set() && a.value != "all" {
 		t.close(a.key, a.mustBe("all"))
 	}
-	s.anyHeaderNames = t.anyHeaderNames()
+	s.anyHeaderNames, s.hsts = t.anyHeaderNames(), t.hsts()
+	// In ingress-nginx, that takes an Ingress without rules, or a rule without a host.
+	s.catchAll = t.flag(t.getOrClass(catchAll), true, false) || len(t.Spec.Rules) == 0 || t.hasHostlessRule()
 	t.timeouts(s)
 	t.redirects(s)
 	t.rewrites(s)
@@ -76,11 +81,24 @@ func (t *translation) settings() *settings {
 // anyHeaderNames defaults to what the Ingress was written for: Cilium's Envoy
 // forwards names with underscores, and ingress-nginx does not.
 func (t *translation) anyHeaderNames() bool {
-	a := t.get(underscores)
-	if value, ok := t.ClassAnnotations[underscores]; ok && !a.set() {
-		a = annotation{underscores + " of the IngressClass", strings.TrimSpace(value)}
+	return t.flag(t.getOrClass(underscores), t.cilium, false)
+}
+
+// hsts returns the Strict-Transport-Security header, or "". It is opt-in because
+// browsers remember it, so it cannot be taken back.
+func (t *translation) hsts() string {
+	const year = 365 * 24 * 60 * 60
+	if !t.flag(t.getOrClass(hsts), false, false) {
+		return ""
 	}
-	return t.flag(a, t.cilium, false)
+	value := "max-age=" + strconv.Itoa(t.number(t.getOrClass(hstsMaxAge), 0, math.MaxInt32, year))
+	if t.flag(t.getOrClass(hstsSubdomains), true, false) {
+		value += "; includeSubDomains"
+	}
+	if t.flag(t.getOrClass(hstsPreload), false, false) {
+		value += "; preload"
+	}
+	return value
 }
 
 func (t *translation) protocol() string {
@@ -150,11 +168,15 @@ func (t *translation) session() *routing.Session {
 
 func validCookiePath(path string) bool { return validPath(path) && !strings.Contains(path, ";") }
 
+// minCanaryTotal is also the default. ingress-nginx ignores a lower total.
+const minCanaryTotal = 100
+
 func (t *translation) canary() *routing.Canary {
 	header, pattern := t.get(nginx+"canary-by-header"), t.get(nginx+"canary-by-header-pattern")
 	c := &routing.Canary{
 		Header: strings.ToLower(header.value), HeaderValue: t.get(nginx + "canary-by-header-value").value,
-		Cookie: t.get(nginx + "canary-by-cookie").value, Total: t.number(t.get(nginx+"canary-weight-total"), 1, math.MaxInt32, 100),
+		Cookie: t.get(nginx + "canary-by-cookie").value,
+		Total:  t.number(t.get(nginx+"canary-weight-total"), minCanaryTotal, math.MaxInt32, minCanaryTotal),
 	}
 	c.Weight = min(t.number(t.get(nginx+"canary-weight"), 0, math.MaxInt32, 0), c.Total)
 	if !t.flag(t.get(nginx+"canary"), false, true) {

@@ -27,7 +27,9 @@ type Config struct {
 	// parent span.
 	OTLP         string
 	TracePercent float64
-	Version      string
+	// OTLPCAFile has the CAs of an https collector. Empty selects the public ones.
+	OTLPCAFile string
+	Version    string
 	// Gateway counts by route only. Counters by port would take more memory than
 	// everything else that a gateway keeps for a route.
 	Gateway bool

@@ -2,8 +2,11 @@ package observe
 
 import (
 	"context"
+	"crypto/x509"
 	"encoding/hex"
+	"errors"
 	"fmt"
+	"os"
 	"strings"
 	"time"
 
@@ -13,7 +16,9 @@ import (
 	"go.opentelemetry.io/otel/sdk/resource"
 	sdk "go.opentelemetry.io/otel/sdk/trace"
 	"go.opentelemetry.io/otel/trace"
+	"google.golang.org/grpc/credentials"
 
+	"causeway/internal/publicca"
 	"causeway/lb/l7/exchange"
 )
 
@@ -32,11 +37,32 @@ func newTracing(cfg Config) (*tracing, error) {
 	if strings.Contains(cfg.OTLP, "://") {
 		to = []otlptracegrpc.Option{otlptracegrpc.WithEndpointURL(cfg.OTLP)}
 	}
+	switch secure := strings.HasPrefix(cfg.OTLP, "https://"); {
+	case secure && cfg.OTLPCAFile != "":
+		to = append(to, otlptracegrpc.WithTLSCredentials(credentials.NewClientTLSFromCert(collectorCAs(cfg), "")))
+	case secure:
+		publicca.Install() // OpenTelemetry's environment variables may name others.
+	}
 	exporter, err := otlptracegrpc.New(context.Background(), to...) // It connects lazily.
 	if err != nil {
 		return nil, fmt.Errorf("spans can't be sent to %s: %w", cfg.OTLP, err)
 	}
 	return tracingTo(sdk.WithBatcher(exporter), cfg), nil
+}
+
+// collectorCAs returns an empty pool if the file is unusable. That stops the
+// export, but not the proxy.
+func collectorCAs(cfg Config) *x509.CertPool {
+	pool := x509.NewCertPool()
+	pem, err := os.ReadFile(cfg.OTLPCAFile)
+	if err == nil && !pool.AppendCertsFromPEM(pem) {
+		err = errors.New("the file has no PEM certificate")
+	}
+	if err != nil {
+		cfg.Log.Error("spans are not exported, because the collector's CA is unusable; "+
+			"fix proxy.otlpCAFile or its Secret, and restart the agent", "error", err)
+	}
+	return pool
 }
 
 func tracingTo(processor sdk.TracerProviderOption, cfg Config) *tracing {

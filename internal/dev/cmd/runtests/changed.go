@@ -42,10 +42,12 @@ var watched = map[string][]string{
 	"conformance": {"k8s", "agent/services", "internal/clustersetdns"},
 	"gateway": {
 		"gateway", "controller", "internal/routing", "lb/l7", "agent/internal/gateway", "testbed/gatewaysuite",
+		"testbed/metallb",
 	},
 	"flows": {
 		"flow", "ui", "agent/internal/flows", "agent/internal/flowexport", "agent/internal/flowmetrics", "agent/internal/fanout",
 		"datapath/bpf", "lb/l7/observe", "internal/diagnose/flowjoin", "internal/routing/proxyrecord", "internal/dashboards", "testbed/hubblecli",
+		"internal/publicca",
 	},
 	"portable": {"cmd"},
 	"modules":  {"testbed/kubernetes", "deploy/package"},

@@ -16,6 +16,7 @@ import (
 	"syscall"
 	"time"
 
+	"causeway/internal/publicca"
 	"causeway/internal/routing"
 	"causeway/lb/l7/exchange"
 )
@@ -23,16 +24,22 @@ import (
 // authTimeout limits a request to a nearby or external authorization server.
 const authTimeout = 10 * time.Second
 
-// externalServers reaches authorization servers that are not Services.
-var externalServers = sync.OnceValue(func() *http.Transport {
+// externalServers reaches authorization servers that are not Services, and that
+// public CAs verify.
+var externalServers = sync.OnceValue(func() *http.Transport { return newExternalTransport(&routing.BackendTLS{}) })
+
+func newExternalTransport(t *routing.BackendTLS) *http.Transport {
+	config := &tls.Config{RootCAs: poolOf(t.CAs), InsecureSkipVerify: t.Unverified}
+	if t.CAs == "" && !t.Unverified {
+		config.RootCAs = publicca.Pool()
+	}
 	dialer := net.Dialer{Timeout: authTimeout, Control: rejectNodeLocal}
 	return &http.Transport{
-		DialContext: dialer.DialContext, TLSClientConfig: &tls.Config{RootCAs: systemCAs()},
-		TLSHandshakeTimeout: authTimeout,
-		DisableCompression:  true, MaxIdleConnsPerHost: 64, IdleConnTimeout: sideIdle,
+		DialContext: dialer.DialContext, TLSClientConfig: config, TLSHandshakeTimeout: authTimeout,
+		DisableCompression: true, MaxIdleConnsPerHost: 64, IdleConnTimeout: sideIdle,
 		MaxResponseHeaderBytes: maxSideHeaders,
 	}
-})
+}
 
 // awsMetadata6 is the one metadata address in common use that is not link-local.
 var awsMetadata6 = netip.MustParseAddr("fd00:ec2::254")
@@ -47,10 +54,11 @@ func rejectNodeLocal(_, address string, _ syscall.RawConn) error {
 	return nil
 }
 
-func (r *request) authorize(a *routing.Auth, b *backend) {
-	ctx, cancel := context.WithTimeout(r.ctx, r.authTimeout(b))
+func (r *request) authorize(s *step) {
+	a := s.Auth
+	ctx, cancel := context.WithTimeout(r.ctx, r.authTimeout(s.backend))
 	defer cancel()
-	response, err := r.sendAuthRequest(ctx, a, b)
+	response, err := r.sendAuthRequest(ctx, s)
 	if err != nil {
 		// The URL may contain the request's query, which must not be logged.
 		if u := (*url.Error)(nil); errors.As(err, &u) {
@@ -125,7 +133,8 @@ func isReservedHeader(name string) bool {
 	return false
 }
 
-func (r *request) sendAuthRequest(ctx context.Context, a *routing.Auth, b *backend) (*http.Response, error) {
+func (r *request) sendAuthRequest(ctx context.Context, s *step) (*http.Response, error) {
+	a, b := s.Auth, s.backend
 	request, err := http.NewRequestWithContext(ctx, cmp.Or(a.Method, http.MethodGet), r.substitute(a.URL), nil)
 	if err != nil {
 		return nil, err
@@ -146,6 +155,9 @@ func (r *request) sendAuthRequest(ctx context.Context, a *routing.Auth, b *backe
 		edited.Request = append(edited.Request, exchange.Edit{Op: exchange.Set, Name: h[0], Value: h[1]})
 	}
 	request.Header = editedHeaders(r.message, &edited)
+	if s.server != nil {
+		return s.server.RoundTrip(request)
+	}
 	if b == nil {
 		return externalServers().RoundTrip(request)
 	}

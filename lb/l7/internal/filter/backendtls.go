@@ -12,8 +12,7 @@ import (
 	"sync"
 	"weak"
 
-	"golang.org/x/crypto/x509roots/fallback/bundle"
-
+	"causeway/internal/publicca"
 	"causeway/internal/routing"
 	"causeway/lb"
 )
@@ -84,7 +83,7 @@ func (f *Filters) newBackendConfig(t *routing.BackendTLS, certificate routing.ID
 	}
 	roots := poolOf(t.CAs)
 	if t.CAs == "" {
-		roots = systemCAs()
+		roots = publicca.Pool()
 	}
 	if cfg.RootCAs = roots; len(t.DNSNames)+len(t.URIs) > 0 {
 		// crypto/tls would check the server name, which here is only for SNI.
@@ -105,21 +104,3 @@ func verifyNames(chain []*x509.Certificate, roots *x509.CertPool, t *routing.Bac
 	}
 	return errors.New("the backend's certificate has none of the BackendTLSPolicy's subjectAltNames")
 }
-
-// SystemCAs returns the default CAs for verifying servers.
-func SystemCAs() *x509.CertPool { return systemCAs() }
-
-// systemCAs returns the host's CAs, or Mozilla's if it has none, as in the
-// container image.
-var systemCAs = sync.OnceValue(func() *x509.CertPool {
-	pool := x509.NewCertPool()
-	if system, err := x509.SystemCertPool(); err == nil && !system.Equal(pool) {
-		return system
-	}
-	for root := range bundle.Roots() {
-		if c, err := x509.ParseCertificate(root.Certificate); err == nil {
-			pool.AddCertWithConstraint(c, root.Constraint)
-		}
-	}
-	return pool
-})

@@ -2,12 +2,19 @@ package filter
 
 import (
 	"bytes"
+	"encoding/binary"
+	"encoding/hex"
+	"math/rand/v2"
 	"strconv"
 
 	"causeway/internal/routing/match"
+	"causeway/lb/l7/exchange"
 )
 
-const forwardedHost = "x-forwarded-host"
+const (
+	forwardedHost = "x-forwarded-host"
+	requestID     = "x-request-id"
+)
 
 // forwardAtEdge finds the original client and describes it to the backend. It
 // precedes matching, so that rules never see a header that the backend does not.
@@ -36,6 +43,12 @@ func (r *request) forwardAsIngress(rule *rule) {
 	r.setHeader("x-real-ip", address)
 	r.setHeader("x-forwarded-scheme", r.from.Scheme())
 	r.setHeader("x-scheme", r.from.Scheme())
+	if len(r.message.Field(requestID)) == 0 {
+		r.setHeader(requestID, newRequestID())
+	}
+	if rule.HSTS != "" && r.from.Scheme() == "https" {
+		r.editResponse(exchange.Set, "strict-transport-security", rule.HSTS)
+	}
 	if r.from.Screen&match.Untrusted != 0 {
 		r.setHeader(forwardedHost, string(r.Authority))
 		r.setHeader("x-forwarded-port", strconv.Itoa(int(r.conn.port.Number)))
@@ -46,6 +59,14 @@ func (r *request) forwardAsIngress(rule *rule) {
 	}
 	r.copyHeader(match.ForwardedFor, "x-original-forwarded-for")
 	r.copyHeader(forwardedHost, "x-original-forwarded-host")
+}
+
+// newRequestID returns 16 random bytes in hexadecimal, like nginx's $request_id.
+func newRequestID() string {
+	var id [16]byte
+	binary.LittleEndian.PutUint64(id[:8], rand.Uint64())
+	binary.LittleEndian.PutUint64(id[8:], rand.Uint64())
+	return hex.EncodeToString(id[:])
 }
 
 // copyHeader sets the header to to the value that the client sent in from.

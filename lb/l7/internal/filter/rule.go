@@ -3,6 +3,7 @@ package filter
 import (
 	"math/bits"
 	"math/rand/v2"
+	"net/http"
 	"regexp"
 	"strings"
 	"sync/atomic"
@@ -38,6 +39,8 @@ type step struct {
 	cors  *cors
 	// backend receives a mirror's or an authorization request.
 	backend *backend
+	// server reaches an external authorization server with its own TLS settings.
+	server *http.Transport
 }
 
 type backend struct {
@@ -86,6 +89,8 @@ func (r *rule) prepareSteps(filters []routing.Filter) []step {
 		case s.Auth != nil:
 			if r.blocks = true; s.Auth.Backend != nil {
 				s.backend = &backend{Backend: s.Auth.Backend}
+			} else if s.Auth.TLS != nil {
+				s.server = newExternalTransport(s.Auth.TLS)
 			}
 		}
 		rest = append(rest, s)

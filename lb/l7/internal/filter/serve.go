@@ -80,7 +80,7 @@ func (r *request) run(steps []step) bool {
 		case s.RateLimit != nil:
 			r.limit(s.RateLimit)
 		case s.Auth != nil:
-			r.authorize(s.Auth, s.backend)
+			r.authorize(s)
 		case s.Mirror != nil:
 			// It copies the request as it is finally sent.
 		default:

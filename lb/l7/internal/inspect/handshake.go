@@ -6,7 +6,7 @@ import (
 	"fmt"
 	"slices"
 
-	"causeway/lb/l7/internal/filter"
+	"causeway/internal/publicca"
 	"causeway/policy"
 )
 
@@ -59,7 +59,7 @@ func originConfig(from *secret, name string, protocols []string) *tls.Config {
 	if from != nil && from.pool != nil {
 		cfg.RootCAs = from.pool
 	} else {
-		cfg.RootCAs = filter.SystemCAs()
+		cfg.RootCAs = publicca.Pool()
 	}
 	return cfg
 }
