@@ -4,6 +4,7 @@ import (
 	"context"
 	"log/slog"
 	"path/filepath"
+	"sync/atomic"
 
 	"causeway/agent/api"
 	gatewaypath "causeway/agent/internal/gateway/path"
@@ -32,6 +33,8 @@ type gatewayPathPart struct {
 
 	path  *gatewaypath.Path
 	rules *tunnel.GatewayRules
+	// excluded is true if the Node is excluded from external load balancers.
+	excluded atomic.Bool
 }
 
 func (p *gatewayPathPart) Start(_ context.Context, r *runner) error {
@@ -52,6 +55,7 @@ func (p *gatewayPathPart) Start(_ context.Context, r *runner) error {
 		report = reporter.Set
 		r.Go(reporter.Run)
 	}
+	p.excluded.Store(p.cfg.wasExcluded())
 	solicited := new(tunnel.Solicited)
 	p.path = gatewaypath.New(gatewaypath.Config{
 		Tables: p.tables, Node: p.node.info, Gateway: p.datapath.bpf.Gateway(), Log: p.log,
@@ -65,6 +69,7 @@ func (p *gatewayPathPart) Start(_ context.Context, r *runner) error {
 
 		PeersSynced:  func() bool { return p.store.allPeers(p.store.channels.IsUsable) },
 		Serving:      func() bool { return p.gatewayProxy.proxies.Serving() },
+		Excluded:     p.excluded.Load,
 		SetReadiness: func(r gossip.Readiness) { p.gossip.member.SetReadiness(r) },
 		Readinesses:  func() map[string]*gossip.Readiness { return p.gossip.member.Readinesses() },
 		WaitFile:     filepath.Join(p.cfg.StateDir, "peers-pending"),
@@ -78,6 +83,16 @@ func (p *gatewayPathPart) Start(_ context.Context, r *runner) error {
 	r.Report(api.ProblemGateway, p.path.Problems)
 	r.Go(p.path.Run)
 	return nil
+}
+
+func (p *gatewayPathPart) setExcluded(excluded bool) {
+	if p.excluded.Swap(excluded) == excluded {
+		return
+	}
+	p.path.Again()
+	if err := p.cfg.saveExcluded(excluded); err != nil {
+		p.log.Warn("the agent's next restart may move load balancer addresses and transit links", "error", err)
+	}
 }
 
 func (p *gatewayPathPart) Close() error {

@@ -12,16 +12,23 @@ import (
 // healthChecksPart responds to load balancers' health checks, as kube-proxy does.
 type healthChecksPart struct {
 	noClose
-	cfg        *Config
-	log        *slog.Logger
-	tables     *table.Tables
-	node       *nodePart
-	kubernetes *kubernetesPart
+	cfg          *Config
+	log          *slog.Logger
+	tables       *table.Tables
+	node         *nodePart
+	kubernetes   *kubernetesPart
+	gatewayProxy *gatewayProxyPart
 }
 
 func (p *healthChecksPart) Start(_ context.Context, r *runner) error {
 	source := p.kubernetes.source
-	if source == nil || p.cfg.Cluster.Chained { // in chained mode, kube-proxy serves them
+	if source == nil {
+		return nil
+	}
+	gateways := health.NewGateways(p.tables, p.gatewayProxy.proxies.Serving, p.log)
+	r.Report(api.ProblemListen, gateways.Problems)
+	r.Go(gateways.Run)
+	if p.cfg.Cluster.Chained { // kube-proxy serves the others.
 		return nil
 	}
 	last := health.ReadAnswers(p.cfg.Socket, p.log)

@@ -14,15 +14,16 @@ import (
 // Kubernetes. The API server need not be reachable yet.
 type kubernetesPart struct {
 	noClose
-	cfg      *Config
-	log      *slog.Logger
-	tables   *table.Tables
-	refusals *table.Refusals
-	cilium   *ciliumPart
-	transit  *transitPart
-	node     *nodePart
-	services *servicesPart
-	gossip   *gossipPart `start:"later"`
+	cfg         *Config
+	log         *slog.Logger
+	tables      *table.Tables
+	refusals    *table.Refusals
+	cilium      *ciliumPart
+	transit     *transitPart
+	node        *nodePart
+	services    *servicesPart
+	gatewayPath *gatewayPathPart
+	gossip      *gossipPart `start:"later"`
 
 	// source is nil if Services are declared through the local API.
 	source *k8s.Source
@@ -47,6 +48,9 @@ func (p *kubernetesPart) Start(ctx context.Context, r *runner) (err error) {
 		p.services.balancer.SetZone(n.Zone)
 		if p.cfg.Node.Zone == "" {
 			p.gossip.member.SetZone(n.Zone)
+		}
+		if n.There {
+			p.gatewayPath.setExcluded(n.Excluded)
 		}
 		p.transit.client.Kick()
 		if n.There && p.cfg.Node.fromObject { // a cloud may assign or replace the ExternalIP at any time

@@ -58,6 +58,12 @@ func (p *transitPart) entry() identity.NodeTransit {
 			return m.Name == p.cfg.Node.Name && m.Preferred
 		})
 	}
+	if p.cfg.Transit.Node == nil && p.cfg.Transit.Port != 0 && p.cfg.wasExcluded() {
+		entry.Excluded = true
+		if before := p.client.Config(); before == nil || !before.IsRelay() {
+			entry.Port = 0
+		}
+	}
 	return entry
 }
 

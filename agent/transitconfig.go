@@ -38,8 +38,9 @@ type transitConfigPart struct {
 	peering    *peeringPart
 
 	// restored is true if the agent started with the transit nodes of its last run.
-	restored  bool
-	preferred bool
+	restored bool
+	// role is what this node has published.
+	role identity.NodeTransit
 	// etcdAddresses is the result of the lookup at the time resolved.
 	etcdAddresses []string
 	resolved      time.Time
@@ -51,13 +52,13 @@ func (p *transitConfigPart) Start(_ context.Context, r *runner) error {
 }
 
 func (p *transitConfigPart) run(ctx context.Context) error {
-	p.preferred = p.node.info.Transit.Preferred
+	p.role = p.node.info.Transit
 	if before := p.transit.client.Config(); before != nil {
 		p.etcdAddresses, p.restored = before.Services[transit.Store], len(before.Relays) > 0
 	}
 	for {
 		start, txn, t := time.Now(), p.tables.DB.ReadTxn(), p.tables
-		p.followLabel(ctx)
+		p.followLabels(ctx)
 		var nodesChanged, livenessChanged <-chan struct{}
 		var cfg *transit.Config
 		if peers := p.peersByTransit(); len(peers) > 0 || p.cfg.Transit.Port != 0 {
@@ -91,15 +92,54 @@ func (p *transitConfigPart) run(ctx context.Context) error {
 	}
 }
 
-// followLabel publishes the Node's label, unless the configuration decides.
-func (p *transitConfigPart) followLabel(ctx context.Context) {
+// followLabels publishes the Node's labels, unless the configuration decides.
+func (p *transitConfigPart) followLabels(ctx context.Context) {
 	if p.kubernetes.source == nil || p.cfg.Transit.Node != nil {
 		return
 	}
-	if node, known := p.kubernetes.source.OwnNode(); known && node.Transit != p.preferred {
-		p.preferred = node.Transit
+	node, known := p.kubernetes.source.OwnNode()
+	if known && node.Transit != p.role.Preferred {
+		p.role.Preferred = node.Transit
 		p.node.own.SetTransitPreferred(ctx, node.Transit)
 	}
+	// A cluster that only dials out has no load balancer.
+	excluded, port := p.role.Excluded, p.cfg.Transit.ClusterPort
+	if node.There {
+		excluded = node.Excluded && p.cfg.Transit.Port != 0
+	}
+	// The node withdraws its port, which agents of earlier releases understand too.
+	switch {
+	case !excluded || p.role.Preferred:
+	case !p.knowsNodes():
+		port = p.role.Port
+	case p.hasIncludedCandidate():
+		port = 0
+	}
+	if excluded != p.role.Excluded || port != p.role.Port {
+		p.role.Excluded, p.role.Port = excluded, port
+		p.node.own.SetTransitExcluded(ctx, excluded, port)
+	}
+}
+
+// hasIncludedCandidate reports whether another live node, which load balancers
+// use, can be a transit node.
+func (p *transitConfigPart) hasIncludedCandidate() bool {
+	txn, t := p.tables.DB.ReadTxn(), p.tables
+	for row := range t.Nodes.Prefix(txn, t.Nodes.ByKey(p.cfg.Cluster.Name+"/")) {
+		n := &row.Object
+		if n.Local || n.Transit.Port == 0 || n.Transit.Excluded {
+			continue
+		}
+		liveness, _, ok := t.Liveness.Get(txn, t.Liveness.ByKey(n.NodeName().String()))
+		if !ok || canRelay(liveness.Object.State) {
+			return true
+		}
+	}
+	return false
+}
+
+func canRelay(state identity.LivenessState) bool {
+	return state == identity.NodeAlive || state == identity.NodeAgentDown
 }
 
 func (p *transitConfigPart) peersByTransit() (peers []transit.Peer) {
@@ -120,12 +160,17 @@ func (p *transitConfigPart) peersByTransit() (peers []transit.Peer) {
 	return peers
 }
 
+// knowsNodes reports whether the tables have the cluster's nodes. An etcd that was
+// empty counts as synced only after a grace period, which matters only if there
+// is an earlier configuration to protect.
+func (p *transitConfigPart) knowsNodes() bool {
+	return p.store.channels.IsUsable(p.cfg.Cluster.ID) || !p.restored && p.store.own().Follower.State().Synced
+}
+
 // derive returns the configuration, or nil if this node needs no process.
 func (p *transitConfigPart) derive(ctx context.Context, peers []transit.Peer) *transit.Config {
 	cfg := &transit.Config{Peers: peers}
-	// An etcd that was empty counts as synced only after a grace period, which
-	// matters only if there is an earlier configuration to protect.
-	if p.store.channels.IsUsable(p.cfg.Cluster.ID) || !p.restored && p.store.own().Follower.State().Synced {
+	if p.knowsNodes() {
 		p.addCluster(ctx, cfg)
 	} else if before := p.transit.client.Config(); before != nil {
 		// The tables are incomplete, perhaps for as long as etcd is down.
@@ -166,7 +211,7 @@ func (p *transitConfigPart) addCluster(ctx context.Context, cfg *transit.Config)
 		}
 		nodes[n.Name], members = n, append(members, transit.Member{Name: n.Name, Key: n.Transit.Key})
 		if n.Transit.Port != 0 {
-			down := state != identity.NodeAlive && state != identity.NodeAgentDown
+			down := !canRelay(state)
 			candidates = append(candidates, transit.Candidate{Name: n.Name, Preferred: n.Transit.Preferred, Down: down})
 		}
 	}

@@ -121,7 +121,7 @@ func wire(cfg *Config, log *slog.Logger, clock clock, tables *table.Tables) []pa
 		}),
 		set(&kubernetes, kubernetesPart{
 			cfg: cfg, log: log, tables: tables, refusals: refusals, cilium: &cilium, transit: &transit, node: &node,
-			services: &services, gossip: &gossip,
+			services: &services, gossip: &gossip, gatewayPath: &gatewayPath,
 		}),
 		set(&inspection, inspectionPart{
 			cfg: cfg, log: log, credentials: &credentials, store: &store, kubernetes: &kubernetes,
@@ -227,7 +227,9 @@ func wire(cfg *Config, log *slog.Logger, clock clock, tables *table.Tables) []pa
 		},
 		&movesPart{log: log, tables: tables, store: &store, datapath: &datapath, node: &node},
 		&udpSocketsPart{log: log, tables: tables, datapath: &datapath},
-		&healthChecksPart{cfg: cfg, log: log, tables: tables, node: &node, kubernetes: &kubernetes},
+		&healthChecksPart{
+			cfg: cfg, log: log, tables: tables, node: &node, kubernetes: &kubernetes, gatewayProxy: &gatewayProxy,
+		},
 		&remoteAPIPart{cfg: cfg, log: log, tables: tables, localAPI: &localAPI, kubernetes: &kubernetes},
 		&hubblePart{cfg: cfg, clock: clock, flows: &flows, peering: &peering},
 		&startedPart{cfg: cfg, log: log, datapath: &datapath},

@@ -38,6 +38,21 @@ func (l *Own) SetTransitPreferred(ctx context.Context, preferred bool) {
 	})
 }
 
+// SetTransitExcluded asynchronously publishes whether load balancers exclude this
+// node, and the port that it has as a result.
+func (l *Own) SetTransitExcluded(ctx context.Context, excluded bool, port uint16) {
+	l.After(ctx, func() {
+		t := &l.Node.Transit
+		if t.Excluded == excluded && t.Port == port {
+			return
+		}
+		t.Excluded, t.Port, l.Node.Version = excluded, port, l.nextVersion()
+		if err := l.putNode(); err != nil {
+			l.Log.Error("failed to publish this node's transit role", "error", err)
+		}
+	})
+}
+
 // SetAliased asynchronously publishes the IDs of the clusters whose pods this
 // node addresses by alias IP.
 func (l *Own) SetAliased(ctx context.Context, ids []int) {

@@ -57,7 +57,7 @@ func (a *addresses) assign(
 ) (rows []routing.Change, changes addressChanges) {
 	for id, o := range changed {
 		switch id.Kind {
-		case "Node":
+		case kindNode:
 			a.allocator.SetNode(id.Name, nodeAddresses(o))
 		case routing.KindService:
 			name := id.Namespace + "/" + id.Name

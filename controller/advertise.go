@@ -46,7 +46,7 @@ func (a *advertiser) update(changed map[routing.ID]objects.Object) ([]routing.Ch
 		switch node, _ := o.(*corev1.Node); {
 		case id == a.id:
 			a.service, _ = o.(*corev1.Service)
-		case id.Kind != "Node":
+		case id.Kind != kindNode:
 			continue
 		case node == nil:
 			delete(a.nodes, id)

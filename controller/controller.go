@@ -104,7 +104,7 @@ func connect(ctx context.Context, cfg Config) (*controller, error) {
 	host, _ := os.Hostname() // It only labels the leader key and Events.
 	c := &controller{Config: cfg, rest: rest, instance: fmt.Sprintf("%s-%d", host, os.Getpid())}
 	c.api, err = objects.New(objects.Config{
-		REST: rest, Gateway: cfg.Gateway != nil, Instance: c.instance, Log: cfg.Log,
+		REST: rest, Gateway: cfg.Gateway != nil, Namespace: cfg.Holder.Namespace, Instance: c.instance, Log: cfg.Log,
 	})
 	if err != nil {
 		return nil, err

@@ -49,6 +49,7 @@ func (c *controller) lead(ctx context.Context, term *publish.Term) error {
 	if c.Gateway != nil {
 		gateways := newGateways(*c.Gateway, c.Pool, bundle)
 		serving.translator, tasks = gateways.translator, append(tasks, serving, gateways)
+		tasks = append(tasks, newGatewayEndpoints(!c.Pool.Empty()))
 		// The first statuses need all records.
 		records = c.store.Watch(ctx, served.Prefix)
 		for batch := range records {

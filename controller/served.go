@@ -27,7 +27,7 @@ func (s *servedAddresses) apply(batch kv.Batch) {
 
 func (s *servedAddresses) update(changed map[routing.ID]objects.Object) ([]routing.Change, func(*objects.Writer)) {
 	for id := range changed {
-		s.stale = s.stale || id.Kind == routing.KindService || id.Kind == "Node"
+		s.stale = s.stale || id.Kind == routing.KindService || id.Kind == kindNode
 	}
 	if s.stale {
 		s.refresh()

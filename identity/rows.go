@@ -136,6 +136,9 @@ type NodeTransit struct {
 	Port uint16 `json:"port,omitempty"`
 	// Preferred is true if a label or setting makes it a transit node.
 	Preferred bool `json:"preferred,omitempty"`
+	// Excluded is true if the cluster's load balancer would not use the node. It
+	// then has a Port only if it is preferred, or no other node can serve.
+	Excluded bool `json:"excluded,omitempty"`
 }
 
 const transitKeySize = 32

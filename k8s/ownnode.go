@@ -15,6 +15,10 @@ const taintToBeDeleted = "ToBeDeletedByClusterAutoscaler"
 // TransitService names the Service that exposes the transit port.
 const TransitService = "causeway-transit"
 
+// ManagedByGateway is the manager of the EndpointSlices of Gateways and Ingresses.
+// They are only for other load balancers, so agents do not watch them.
+const ManagedByGateway = "gateway.causeway.io"
+
 // LabelTransit, with the value "true", makes a Node a transit node.
 const LabelTransit = "causeway.io/transit"
 
@@ -26,6 +30,8 @@ type OwnNode struct {
 	Leaving bool
 	// Transit is true if the Node has LabelTransit.
 	Transit bool
+	// Excluded is true if external load balancers must not use the Node.
+	Excluded bool
 	// ExternalIPv4 and ExternalIPv6 are its first ExternalIPs, if any.
 	ExternalIPv4, ExternalIPv6 netip.Addr
 }
@@ -51,7 +57,7 @@ func (s *Source) updateOwnNode(node *corev1.Node) {
 		now = OwnNode{
 			There: true, Zone: node.Labels[corev1.LabelTopologyZone], Leaving: tainted || node.DeletionTimestamp != nil,
 		}
-		now.Transit = node.Labels[LabelTransit] == "true"
+		now.Transit, now.Excluded = node.Labels[LabelTransit] == "true", ExcludedFromLoadBalancers(node)
 		for _, ip := range slices.Backward(nodeExternalIPs(node)) {
 			if ip.Is4() {
 				now.ExternalIPv4 = ip

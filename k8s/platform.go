@@ -24,3 +24,10 @@ func UnsupportedNode(n *corev1.Node) string {
 	}
 	return ""
 }
+
+// ExcludedFromLoadBalancers reports whether a node has Kubernetes' exclusion
+// label. Its value does not matter.
+func ExcludedFromLoadBalancers(n *corev1.Node) bool {
+	_, excluded := n.Labels[corev1.LabelNodeExcludeBalancers]
+	return excluded
+}

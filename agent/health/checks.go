@@ -1,8 +1,8 @@
 // Package health serves load balancer health checks, which report whether this
 // node is healthy and whether it has backends for a service.
 //
-// It owns the HTTP servers and the file of saved responses. It reads the service
-// and backend tables and must not write to any table.
+// It owns the HTTP servers and the file of saved responses. It reads the service,
+// backend and gateway tables and must not write to any table.
 package health
 
 import (
@@ -49,6 +49,8 @@ type Checks struct {
 	synced <-chan struct{}
 	saved  *Answers
 	log    *slog.Logger
+	// backends returns the number that a service's port reports.
+	backends func(name lb.Name, port uint16) int
 
 	// wanted holds each service's port, and open the running servers.
 	wanted  map[lb.Name]uint16
@@ -71,8 +73,14 @@ type healthCheck struct {
 func New(
 	tables *table.Tables, self identity.NodeName, synced <-chan struct{}, saved *Answers, log *slog.Logger,
 ) *Checks {
+	h := newChecks(tables, log)
+	h.cluster, h.node, h.synced, h.saved, h.backends = self.Cluster, self.Node, synced, saved, h.countPods
+	return h
+}
+
+func newChecks(tables *table.Tables, log *slog.Logger) *Checks {
 	return &Checks{
-		tables: tables, cluster: self.Cluster, node: self.Node, synced: synced, saved: saved, log: log,
+		tables: tables, log: log,
 		listen: func(port uint16) (net.Listener, error) { return net.Listen("tcp", ":"+strconv.Itoa(int(port))) },
 		wanted: map[lb.Name]uint16{}, open: map[lb.Name]*healthCheck{}, failed: map[uint16]string{},
 	}
@@ -92,12 +100,14 @@ func (h *Checks) Run(ctx context.Context) error {
 			}
 			return nil
 		}))
-	return follow.Run(ctx, func(statedb.ReadTxn) (retryAt time.Time, err error) {
-		if !h.step() {
-			retryAt = time.Now().Add(healthCheckRetry)
-		}
-		return retryAt, nil
-	})
+	return follow.Run(ctx, h.reconcile)
+}
+
+func (h *Checks) reconcile(statedb.ReadTxn) (retryAt time.Time, err error) {
+	if !h.step() {
+		retryAt = time.Now().Add(healthCheckRetry)
+	}
+	return retryAt, nil
 }
 
 // resume serves the previous agent's ports until the tables are synced. It
@@ -207,12 +217,7 @@ type healthCheckResponse struct {
 // respond responds to any request with 200 if the node has a backend that
 // accepts new connections, and otherwise with 503.
 func (h *Checks) respond(w http.ResponseWriter, name lb.Name, port uint16) {
-	saved, _ := h.saved.get(name.String())
-	n := saved.Endpoints
-	if isClosed(h.synced) {
-		n = localBackends(h.tables.BackendsOf(h.tables.DB.ReadTxn(), name), h.cluster, h.node)
-		h.saved.set(name.String(), savedResponse{Port: port, Endpoints: n})
-	}
+	n := h.backends(name, port)
 	w.Header().Set("Content-Type", "application/json")
 	w.Header().Set("X-Content-Type-Options", "nosniff")
 	w.Header().Set("X-Load-Balancing-Endpoint-Weight", strconv.Itoa(n))
@@ -221,6 +226,17 @@ func (h *Checks) respond(w http.ResponseWriter, name lb.Name, port uint16) {
 	}
 	// Encode fails only if the client is gone.
 	_ = json.NewEncoder(w).Encode(healthCheckResponse{Service: name, LocalEndpoints: n, ServiceProxyHealthy: true})
+}
+
+// countPods returns the saved number until the tables are synced.
+func (h *Checks) countPods(name lb.Name, port uint16) int {
+	if !isClosed(h.synced) {
+		saved, _ := h.saved.get(name.String())
+		return saved.Endpoints
+	}
+	n := localBackends(h.tables.BackendsOf(h.tables.DB.ReadTxn(), name), h.cluster, h.node)
+	h.saved.set(name.String(), savedResponse{Port: port, Endpoints: n})
+	return n
 }
 
 func isClosed(c <-chan struct{}) bool {

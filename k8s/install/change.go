@@ -57,6 +57,7 @@ func (c *Cluster) Plan(ctx context.Context, has, o *Options, p Planning) (f Find
 		return f, err
 	}
 	o.SetDefaults()
+	f.Warnings = append(f.Warnings, c.detector.awsWarnings(ctx, *o)...)
 	if o.Release != "" {
 		return f, c.detectForChart(ctx, o, has == nil && !p.SkipChecks)
 	}

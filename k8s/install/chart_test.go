@@ -101,6 +101,9 @@ func TestChartIsTheInstallation(t *testing.T) {
 				Annotations: map[string]string{"example.com/type": `a: "b",c`},
 			}
 		},
+		"transit with the user's choice for AWS": func(o *Options) {
+			o.Transit = Transit{Service: "LoadBalancer", Annotations: map[string]string{awsBothProtocols: "false"}}
+		},
 		"transit through a proxy": func(o *Options) {
 			o.Transit.TransitProxy = TransitProxy{"https://proxy.test:3128", ".corp.test,10.0.0.0/8", "login", "ca"}
 		},

@@ -30,6 +30,8 @@ func (v scope) controllerAccess() []runtime.Object {
 	role.ObjectMeta = v.meta(ControllerName, controllerComponent)
 	// Those that Peerings name. The namespace's most sensitive one is mounted anyway.
 	role.Rules = append(role.Rules, rule("", []string{"secrets"}, "get"))
+	// The agents' pods, which the endpoints of transit and Gateways refer to.
+	role.Rules = append(role.Rules, rule("", []string{"pods"}, "list", "watch"))
 	return []runtime.Object{
 		v.serviceAccount(ControllerName, controllerComponent),
 		v.controllerClusterRole(ControllerName, ControllerRules(false)), v.controllerClusterRoleBinding(ControllerName),

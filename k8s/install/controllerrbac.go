@@ -45,7 +45,7 @@ func gatewayRules() []rbacv1.PolicyRule {
 		rule("", []string{"secrets", "configmaps", "namespaces"}, "list", "watch"),
 		// Each Gateway has a generated Service.
 		rule("", []string{"services"}, "create", "patch", "delete"),
-		// Its placeholder EndpointSlice, which is deleted with it.
+		// Its EndpointSlices, which are deleted with it.
 		rule("discovery.k8s.io", []string{"endpointslices"}, "create", "patch"),
 		rule("networking.k8s.io", []string{"ingresses", "ingressclasses"}, "list", "watch"),
 		rule("networking.k8s.io", []string{"ingresses/status"}, "patch"),

@@ -4,6 +4,7 @@ import (
 	"cmp"
 	"errors"
 	"fmt"
+	"maps"
 	"net"
 	"regexp"
 	"slices"
@@ -74,7 +75,12 @@ func (o *Options) transitObjects() []runtime.Object {
 	if o.Transit.Service == "" {
 		return nil
 	}
-	return o.values().transitObjects(o.Transit)
+	t := o.Transit
+	if t.Service == TransitLoadBalancer && !t.TCPOnly {
+		t.Annotations = map[string]string{awsBothProtocols: "true"}
+		maps.Copy(t.Annotations, o.Transit.Annotations)
+	}
+	return o.values().transitObjects(t)
 }
 
 // transitObjects has a Service without a selector. The controller writes its
@@ -148,7 +154,10 @@ func (v values) transitPart() chartPart {
 func transitReplacements() []replacement {
 	return []replacement{
 		{regexp.MustCompile(`(?m)^( *)annotations:\n *x-transitAnnotations-x: ""$`),
-			"${1}{{- with .Values.transit.annotations }}\n${1}annotations: {{ toJson . }}\n${1}{{- end }}"},
+			`${1}{{- $$both := and (eq .Values.transit.service "LoadBalancer") (not .Values.transit.tcpOnly) }}` + "\n" +
+				`${1}{{- $$defaults := ternary (dict "` + awsBothProtocols + `" "true") dict $$both }}` + "\n" +
+				"${1}{{- with mergeOverwrite $$defaults (.Values.transit.annotations | default dict) }}\n" +
+				"${1}annotations: {{ toJson . }}\n${1}{{- end }}"},
 		{regexp.MustCompile(`(?m)^( *)externalTrafficPolicy: Local$`),
 			"${1}{{- if eq .Values.transit.service \"LoadBalancer\" }}\n${0}\n${1}{{- end }}"},
 		{regexp.MustCompile(fmt.Sprintf(`(?m)^( *)- name: udp\n *port: %d\n.*\n.*$`, transitPortPlaceholder)),

@@ -20,6 +20,7 @@ import (
 	"k8s.io/apimachinery/pkg/runtime/serializer"
 	apiwatch "k8s.io/apimachinery/pkg/watch"
 	"k8s.io/client-go/rest"
+	"k8s.io/client-go/tools/cache"
 	"k8s.io/klog/v2"
 	gatewayv1 "sigs.k8s.io/gateway-api/apis/v1"
 
@@ -34,6 +35,9 @@ type Config struct {
 	// Gateway adds the kinds of Gateway API and Ingress, and those that they
 	// refer to. Services and Nodes are always watched.
 	Gateway bool
+	// Namespace, if set, adds the agents' pods in it. The cache is complete without
+	// them if RBAC does not allow that.
+	Namespace string
 	// Instance names this process in Events.
 	Instance string
 	Log      *slog.Logger
@@ -67,6 +71,9 @@ type resource struct {
 func New(cfg Config) (*Client, error) {
 	c := &Client{cfg: cfg, resources: map[string]*resource{}}
 	all := kinds(cfg.Gateway)
+	if cfg.Namespace != "" {
+		all = append(all, agentPods)
+	}
 	rc := rest.CopyConfig(cfg.REST)
 	rc.QPS, rc.WarningHandler = -1, rest.NoWarnings{} // The Writer's queues limit the rate.
 	rc.UserAgent, rc.NegotiatedSerializer = FieldManager, serializer.NewCodecFactory(newScheme(all)).WithoutConversion()
@@ -139,6 +146,7 @@ func (c *Client) Problem() error {
 	var waiting error
 	for _, name := range slices.Sorted(maps.Keys(c.resources)) {
 		switch r := c.resources[name]; {
+		case r.isPods() && apierrors.IsForbidden(r.failure):
 		case r.failure != nil:
 			return fmt.Errorf("cannot watch %s: %w", r.resource, r.failure)
 		case !r.listed:
@@ -160,14 +168,25 @@ func (c *Client) Get(id routing.ID) Object {
 
 func (r *resource) client() rest.Interface { return r.clients[r.served.Load()] }
 
+func (r *resource) isPods() bool { return r.resource == agentPods.resource }
+
+func (r *resource) from(client rest.Interface) cache.ListerWatcherWithContext {
+	if !r.isPods() {
+		return watch.From(client, r.resource, "", r.fields)
+	}
+	return cache.NewFilteredListWatchFromClient(client, r.resource, r.c.cfg.Namespace, func(o *metav1.ListOptions) {
+		o.LabelSelector = agentLabels
+	})
+}
+
 func (r *resource) ListWithContext(ctx context.Context, o metav1.ListOptions) (runtime.Object, error) {
 	return watch.FirstServed(&r.served, len(r.clients), func(i int) (runtime.Object, error) {
-		return watch.From(r.clients[i], r.resource, "", r.fields).ListWithContext(ctx, o)
+		return r.from(r.clients[i]).ListWithContext(ctx, o)
 	})
 }
 
 func (r *resource) WatchWithContext(ctx context.Context, o metav1.ListOptions) (apiwatch.Interface, error) {
-	return watch.From(r.client(), r.resource, "", r.fields).WatchWithContext(ctx, o)
+	return r.from(r.client()).WatchWithContext(ctx, o)
 }
 
 func (r *resource) note(err error) {
@@ -191,6 +210,11 @@ func (r *resource) noteList(err error) {
 		r.absent = true
 		log.Warn("a CRD is not installed or serves no supported version; waiting for it",
 			"crd", r.resource+"."+r.group, "versions", r.versions)
+	case r.isPods():
+		if apierrors.IsForbidden(err) && !r.absent {
+			log.Warn("cannot list the agents' pods, so load balancers with IP targets have none", "error", err)
+		}
+		r.absent = apierrors.IsForbidden(err)
 	case err == nil && r.absent:
 		r.absent = false
 		log.Info("a CRD is now served", "crd", r.resource+"."+r.group, "version", r.versions[r.served.Load()])

@@ -94,6 +94,11 @@ func kinds(gateway bool) []kind {
 	}...)
 }
 
+// agentPods is watched only in Config.Namespace.
+var agentPods = kind{&corev1.Pod{}, &corev1.PodList{}, "pods", "", []string{"v1"}, ""}
+
+const agentLabels = "app.kubernetes.io/name=causeway,app.kubernetes.io/component=agent"
+
 func newScheme(all []kind) *runtime.Scheme {
 	s := runtime.NewScheme()
 	for _, k := range all {
@@ -123,6 +128,12 @@ func strip(o Object) {
 	case *corev1.Namespace:
 		meta.Labels = o.Labels
 		*o = corev1.Namespace{ObjectMeta: meta}
+	case *corev1.Pod:
+		// The proxies outlive the agent's container, so its readiness is irrelevant.
+		*o = corev1.Pod{
+			ObjectMeta: meta, Spec: corev1.PodSpec{NodeName: o.Spec.NodeName},
+			Status: corev1.PodStatus{Phase: o.Status.Phase},
+		}
 	case *corev1.Node:
 		meta.Labels, meta.DeletionTimestamp = o.Labels, o.DeletionTimestamp
 		status := corev1.NodeStatus{Addresses: o.Status.Addresses}

@@ -190,6 +190,7 @@ flows: {}
 hubble: {}
 
 # Spans of the L7 and gateway proxies, such as {endpoint: "http://192.0.2.7:4317", sampleRate: 0.01}.
+# caSecret names a Secret with the CA of an https collector, as ca.crt.
 tracing: {}
 
 # Grafana dashboards, as ConfigMaps for Grafana's sidecar.

@@ -65,6 +65,9 @@ type Config struct {
 	// whether a gateway proxy takes connections. Call Path.Again when either
 	// changes.
 	PeersSynced, Serving func() bool
+	// Excluded, if set, reports whether the node is excluded from external load
+	// balancers. Call Path.Again when that changes.
+	Excluded func() bool
 	// SetReadiness publishes this node's readiness. Readinesses returns the other
 	// nodes', as gossip does. Call Path.Reelect when that changes.
 	SetReadiness func(gossip.Readiness)
@@ -201,6 +204,7 @@ func (p *Path) assess(electing bool) time.Time {
 	own, again := p.readiness.update(condition{
 		electing: electing, peersSynced: p.cfg.PeersSynced(), failed: p.failed,
 		serving: p.cfg.Serving(), listening: p.cfg.Gateway.Listening(), links: p.attachment.Links,
+		excluded: p.cfg.Excluded != nil && p.cfg.Excluded(),
 	}, time.Now())
 	if p.reelect.Swap(false) || !own.Equal(&a.own) {
 		a.own, a.stale = own, true

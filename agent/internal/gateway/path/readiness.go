@@ -25,6 +25,8 @@ type condition struct {
 	electing, peersSynced bool
 	// failed is true if the Gateways' routes or rules could not all be written.
 	failed bool
+	// excluded is true if the node should announce only what no other can.
+	excluded bool
 	// serving is true if a gateway proxy has its configuration, and listening if
 	// the kernel accepts connections for one.
 	serving, listening bool
@@ -50,7 +52,7 @@ func (r *readiness) update(c condition, now time.Time) (out gossip.Readiness, ag
 	r.updateProxy(c, now)
 	r.peersSynced = r.peersSynced || c.electing && c.peersSynced
 	switch {
-	case c.electing && r.peersSynced:
+	case c.electing && r.peersSynced && !c.excluded:
 		out.Services = gossip.ReadyToServe
 	case c.electing:
 		out.Services = gossip.ReadyInPart

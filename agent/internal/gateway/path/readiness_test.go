@@ -101,6 +101,10 @@ func TestOwnReadiness(t *testing.T) {
 			{"proxy back", func(c *condition) { c.serving = true }, 0, full, full},
 			{"proxy given up", func(c *condition) { c.serving, c.listening = false, false }, 0, full, none},
 		}},
+		"exclusion label": {readiness{proxyUp: true, peersSynced: true}, []step{
+			{"set", func(c *condition) { c.electing, c.listening, c.excluded = true, true, true }, 0, part, part},
+			{"removed", func(c *condition) { c.excluded = false }, 0, full, full},
+		}},
 		"restart": {readiness{resumed: true, proxyUp: true, peersSynced: true}, []step{
 			{"proxy not adopted yet", func(c *condition) { c.listening = true }, 0, keep, keep},
 			{"with etcd", func(c *condition) { c.electing = true }, time.Second, full, full},

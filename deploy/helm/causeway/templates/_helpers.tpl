@@ -154,6 +154,9 @@ flows: {{ toJson . }}{{ end -}}
 {{- $tracing := get .Values "tracing" | default dict -}}
 {{- with get $tracing "endpoint" }}
   otlpEndpoint: {{ toJson . }}{{ end -}}
+{{- if get $tracing "caSecret" }}
+{{- if not (hasPrefix "https://" (get $tracing "endpoint")) }}{{ fail "tracing.caSecret requires an https URL in tracing.endpoint" }}{{ end }}
+  otlpCAFile: /etc/causeway-secrets/trace-ca/ca.crt{{ end -}}
 {{- if hasKey $tracing "sampleRate" }}
   traceSampleRate: {{ toJson (float64 $tracing.sampleRate) }}{{ end -}}
 {{- end -}}
@@ -170,6 +173,9 @@ flows: {{ toJson . }}{{ end -}}
 {{- end }}
 {{- with and (dig "flows" "export" "otlp" "endpoint" "" $values) (dig "flows" "export" "otlp" "headersSecret" "" $values) }}
 - {name: otlp-headers, secret: {secretName: {{ quote . }}, optional: true, defaultMode: 256}}
+{{- end }}
+{{- with dig "tracing" "caSecret" "" $values }}
+- {name: trace-ca, secret: {secretName: {{ quote . }}, optional: true, defaultMode: 256}}
 {{- end }}
 {{- with (dig "transit" "proxySecret" "" $.Values.AsMap) }}
 {{- if not (dig "transit" "proxy" "" $.Values.AsMap) }}{{ fail "transit.proxySecret requires transit.proxy" }}{{ end }}
@@ -194,6 +200,9 @@ flows: {{ toJson . }}{{ end -}}
 {{- end }}
 {{- with and (dig "flows" "export" "otlp" "endpoint" "" $values) (dig "flows" "export" "otlp" "headersSecret" "" $values) }}
 - {name: otlp-headers, mountPath: /etc/causeway-secrets/otlp-headers, readOnly: true}
+{{- end }}
+{{- with dig "tracing" "caSecret" "" $values }}
+- {name: trace-ca, mountPath: /etc/causeway-secrets/trace-ca, readOnly: true}
 {{- end }}
 {{- with (dig "transit" "proxySecret" "" $.Values.AsMap) }}
 - {name: transit-proxy, mountPath: /etc/causeway-secrets/transit-proxy, readOnly: true}

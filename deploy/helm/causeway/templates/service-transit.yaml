@@ -3,7 +3,9 @@
 apiVersion: v1
 kind: Service
 metadata:
-  {{- with .Values.transit.annotations }}
+  {{- $both := and (eq .Values.transit.service "LoadBalancer") (not .Values.transit.tcpOnly) }}
+  {{- $defaults := ternary (dict "service.beta.kubernetes.io/aws-load-balancer-enable-tcp-udp-listener" "true") dict $both }}
+  {{- with mergeOverwrite $defaults (.Values.transit.annotations | default dict) }}
   annotations: {{ toJson . }}
   {{- end }}
   labels:

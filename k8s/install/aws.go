@@ -1,0 +1,81 @@
+package install
+
+import (
+	"context"
+	"slices"
+	"strings"
+
+	appsv1 "k8s.io/api/apps/v1"
+	corev1 "k8s.io/api/core/v1"
+	apierrors "k8s.io/apimachinery/pkg/api/errors"
+	metav1 "k8s.io/apimachinery/pkg/apis/meta/v1"
+
+	"causeway/identity"
+)
+
+// Annotations of the AWS Load Balancer Controller. Other load balancers ignore them.
+const (
+	// Without awsBothProtocols, it silently omits the UDP port.
+	awsBothProtocols = "service.beta.kubernetes.io/aws-load-balancer-enable-tcp-udp-listener"
+	awsScheme        = "service.beta.kubernetes.io/aws-load-balancer-scheme"
+	awsInternal      = "service.beta.kubernetes.io/aws-load-balancer-internal"
+)
+
+// awsWarnings describes what AWS's pod firewalls and load balancers will break.
+// They can be enabled at any time, so it runs for upgrades too. It only warns, and
+// therefore ignores errors.
+func (det detector) awsWarnings(ctx context.Context, o Options) (warnings []string) {
+	if o.Mode == ModeChained {
+		daemons, _ := listObjects[appsv1.DaemonSet](ctx, det.api, metav1.NamespaceAll,
+			metav1.ListOptions{FieldSelector: "metadata.name=aws-node"})
+		warnings = podFirewallWarnings(survey{daemons: daemons}.daemon("aws-node"))
+	}
+	if o.Transit.Service == TransitLoadBalancer && det.onAWS(ctx) {
+		warnings = append(warnings, awsTransitWarnings(o.Transit, det.mayHaveAWSController(ctx))...)
+	}
+	return warnings
+}
+
+// podFirewallWarnings takes the DaemonSet of the AWS VPC CNI, or nil.
+func podFirewallWarnings(aws *appsv1.DaemonSet) (warnings []string) {
+	// In strict mode, such a pod's veth has its own routing table, which comes before
+	// the local one, and the node has no route to the pod.
+	if setting(aws, "ENABLE_POD_ENI") == "true" && setting(aws, "POD_SECURITY_GROUP_ENFORCING_MODE") != "standard" {
+		warnings = append(warnings, "security groups for pods are in strict mode, so pods that have one can neither "+
+			"use nor serve lb-l7 Services and Gateways, nor have DNS or HTTP policy rules: "+
+			"set POD_SECURITY_GROUP_ENFORCING_MODE=standard on aws-node, and recreate those pods")
+	}
+	// Of the node's addresses, the policy agent exempts only the primary one.
+	if setting(aws, "--enable-network-policy") == "true" {
+		ranges := identity.MeshTunnelRanges
+		warnings = append(warnings, "the AWS network policy agent drops connections from the proxies of lb-l7 "+
+			"Services and Gateways to isolated pods on the same node: allow the ipBlocks "+ranges[0].String()+" and "+
+			ranges[1].String()+" in those pods' NetworkPolicies; Causeway still checks the real client")
+	}
+	return warnings
+}
+
+func awsTransitWarnings(t Transit, hasController bool) []string {
+	switch {
+	case !hasController && !t.TCPOnly:
+		return []string{"the transit Service will get no address, because AWS's cloud provider rejects a load " +
+			"balancer with both TCP and UDP: pass --transit-tcp-only, or install the AWS Load Balancer Controller"}
+	case hasController && t.Annotations[awsScheme] == "" && t.Annotations[awsInternal] == "":
+		return []string{"the transit load balancer will be internal by default, so only peers with a route into " +
+			"the VPC can reach it: set " + awsScheme + " to internet-facing or internal with --transit-annotation"}
+	}
+	return nil
+}
+
+func (det detector) onAWS(ctx context.Context) bool {
+	nodes, _ := listObjects[corev1.Node](ctx, det.api, "", metav1.ListOptions{Limit: 10})
+	return slices.ContainsFunc(nodes, func(n corev1.Node) bool { return strings.HasPrefix(n.Spec.ProviderID, "aws://") })
+}
+
+// mayHaveAWSController is false if the API server is known to lack the CRDs of both
+// the AWS Load Balancer Controller and EKS Auto Mode.
+func (det detector) mayHaveAWSController(ctx context.Context) bool {
+	return slices.ContainsFunc([]string{"elbv2.k8s.aws", "eks.amazonaws.com"}, func(group string) bool {
+		return !apierrors.IsNotFound(det.api.core.Get().AbsPath("/apis", group).Do(ctx).Error())
+	})
+}

@@ -1,0 +1,51 @@
+package install
+
+import (
+	"slices"
+	"strings"
+	"testing"
+)
+
+func TestAWSWarnings(t *testing.T) {
+	type objects = map[string]string
+	const podENI = "{name: ENABLE_POD_ENI, value: 'true'}"
+	onAWS := "[" + yamlNode("n0", "", "providerID: 'aws:///a/i-1'", "6.1.0") + "]"
+	balancer := Transit{Service: TransitLoadBalancer}
+	for name, tc := range map[string]struct {
+		objects objects
+		transit Transit
+		want    string
+	}{
+		"plain EKS": {objects: objects{"daemonsets": yamlDaemon("aws-node", ""), "nodes": onAWS}},
+		"strict security groups": {
+			objects: objects{"daemonsets": yamlDaemon("aws-node", "env: ["+podENI+"]")}, want: "MODE=standard",
+		},
+		"standard security groups": {objects: objects{"daemonsets": yamlDaemon("aws-node",
+			"env: ["+podENI+", {name: POD_SECURITY_GROUP_ENFORCING_MODE, value: standard}]")}},
+		"policy agent": {
+			objects: objects{"daemonsets": yamlDaemon("aws-node", "args: [--enable-network-policy=true]")},
+			want:    "254.0.0.0/7",
+		},
+		"transit elsewhere": {objects: objects{"nodes": threeNodes("", true)}, transit: balancer},
+		"transit through the cloud provider": {
+			objects: objects{"nodes": onAWS}, transit: balancer, want: "--transit-tcp-only",
+		},
+		"the same without UDP": {
+			objects: objects{"nodes": onAWS}, transit: Transit{Service: TransitLoadBalancer, TCPOnly: true},
+		},
+		"transit through the controller": {
+			objects: objects{"nodes": onAWS, "elbv2.k8s.aws": "{apiVersion: v1, kind: APIGroup}"}, transit: balancer,
+			want: "internal by default",
+		},
+		"the same with a scheme": {
+			objects: objects{"nodes": onAWS, "elbv2.k8s.aws": "{apiVersion: v1, kind: APIGroup}"},
+			transit: Transit{Service: TransitLoadBalancer, Annotations: map[string]string{awsScheme: "internal"}},
+		},
+	} {
+		got := clusterOf(t, tc.objects).detector.awsWarnings(t.Context(), Options{Mode: ModeChained, Transit: tc.transit})
+		wanted := func(warning string) bool { return tc.want != "" && strings.Contains(warning, tc.want) }
+		if len(got) != min(1, len(tc.want)) || len(got) > 0 && !slices.ContainsFunc(got, wanted) {
+			t.Errorf("%s: got %q, want %q", name, got, tc.want)
+		}
+	}
+}
