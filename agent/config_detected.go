@@ -23,6 +23,13 @@ func (c *Config) fillDetected(file string) error {
 	if err := yaml.Unmarshal(data, &detected); err != nil {
 		return fmt.Errorf("%s: %w", file, err)
 	}
+	// kubectl applies a chart even if its Job rejects the values. Such an agent would
+	// be ready and publish nothing, so it must stop the rollout.
+	if was, is := detected.Cluster, c.Cluster; was.Name != "" &&
+		(was.Name != is.Name || was.Chained != is.Chained || is.RouteByAddress && !was.RouteByAddress) {
+		return fmt.Errorf("the cluster was installed with clusterName %s, chained mode %t and routeByAddress %t, "+
+			"which cannot be changed: restore these Helm values", was.Name, was.Chained, was.RouteByAddress)
+	}
 	if len(c.Cluster.PodCIDRs) == 0 {
 		c.Cluster.PodCIDRs = detected.Cluster.PodCIDRs
 	}

@@ -30,6 +30,22 @@ later: 1`), 0o600); err != nil {
 	}
 }
 
+func TestAgentRejectsAChangeOfFixedValues(t *testing.T) {
+	file := filepath.Join(t.TempDir(), "detected.yaml")
+	if err := os.WriteFile(file, []byte("cluster: {name: east, chained: true}"), 0o600); err != nil {
+		t.Fatal(err)
+	}
+	for i, cluster := range []ClusterConfig{
+		{Name: "east", Chained: true}, {Name: "east-prod", Chained: true}, {Name: "east"},
+		{Name: "east", Chained: true, RouteByAddress: true},
+	} {
+		c := Config{Cluster: cluster}
+		if err := c.fillDetected(file); (err == nil) != (i == 0) {
+			t.Errorf("%+v: %v", cluster, err)
+		}
+	}
+}
+
 func TestMTULeavesRoomForIPv6(t *testing.T) {
 	for _, tc := range []struct {
 		pods string

@@ -78,8 +78,9 @@ func (v values) hookParts() []chartPart {
 			showLog(hook(setupEvents, 1, v.setupJob())),
 		)},
 		{`eq .Values.mode "` + ModeChained + `"`, grant(setupName+"-plugins", pluginRules()...)},
-		// Before Kubernetes 1.33, a dry run reveals the Service CIDRs.
-		{`and (not .Values.serviceCIDRs) (semverCompare "<1.33.0-0" .Capabilities.KubeVersion.Version)`,
+		// Before Kubernetes 1.33, a dry run reveals the Service CIDRs. helm template
+		// does not know the version.
+		{"not .Values.serviceCIDRs",
 			hook(setupEvents, 0, v.grant(setupName+"-probe", setupName, rule("", []string{"services"}, "create"))...)},
 		// RBAC cannot restrict "create" to one name. Without update, patch and delete,
 		// the Job cannot replace a CA.

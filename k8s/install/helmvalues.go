@@ -4,6 +4,7 @@ import (
 	"bytes"
 	"encoding/json"
 	"fmt"
+	"maps"
 	"net"
 	"strconv"
 	"strings"
@@ -194,9 +195,7 @@ func (o *Options) Values() ([]byte, error) {
 	for value, option := range renamedValues {
 		t.set(value, t.take(option))
 	}
-	if len(o.PodCIDRs) == 0 {
-		delete(t, "podCIDRs")
-	}
+	maps.DeleteFunc(t, func(_ string, value any) bool { return value == nil }) // Helm would delete the default.
 	// The chart has other defaults for these.
 	t.set("nodeCredentials", o.NodeCredentials)
 	t.set("routeByAddress", o.RouteByAddress)

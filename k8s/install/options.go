@@ -3,8 +3,8 @@
 // options.go defines the options. objects.go, rbac.go, node.go, store.go and
 // controller.go are the only source of the Kubernetes objects, from which
 // chart.go also generates the Helm chart. apply.go, wait.go and remove.go manage
-// the objects in a cluster. detect.go and checks.go inspect the cluster
-// beforehand.
+// the objects in a cluster. change.go lists the checks and repairs that come
+// first, for both the CLI and the chart's setup Job.
 package install
 
 import (

@@ -31,6 +31,9 @@ var detectedEnv = corev1.EnvVar{Name: helmvalues.DetectedEnv, Value: optionsDir 
 // format of the agents' configuration. Agents use one if theirs is unset.
 type detected struct {
 	Cluster struct {
+		// Agents exit if their Name or Chained differs.
+		Name           string         `json:"name,omitempty"`
+		Chained        bool           `json:"chained,omitempty"`
 		PodCIDRs       []netip.Prefix `json:"podCIDRs,omitempty"`
 		ServiceCIDRs   []netip.Prefix `json:"serviceCIDRs,omitempty"`
 		RouteByAddress bool           `json:"routeByAddress,omitempty"`
@@ -74,9 +77,7 @@ func (d *detected) adopt(given release, o Options, ports bool) {
 	if len(given.ServiceCIDRs) == 0 {
 		setDefaultList(&d.Cluster.ServiceCIDRs, o.ServiceCIDRs)
 	}
-	if !given.KeepRouting {
-		d.Cluster.RouteByAddress = o.RouteByAddress
-	}
+	d.Cluster.Name, d.Cluster.Chained, d.Cluster.RouteByAddress = o.ClusterName, o.Mode == ModeChained, o.RouteByAddress
 	if ports && given.VXLANPort == 0 {
 		setDefault(&d.Node.VXLANPort, o.VXLANPort)
 	}

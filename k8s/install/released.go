@@ -110,11 +110,7 @@ func (c *apiClient) unstoredOptions(ctx context.Context, has Options, agents *ap
 		return &has, err
 	}
 	var config struct {
-		Cluster struct {
-			Name    string
-			ID      identity.ClusterID
-			Chained bool
-		}
+		Cluster struct{ ID identity.ClusterID }
 	}
 	var d detected
 	for _, to := range []any{&config, &d} {
@@ -122,8 +118,8 @@ func (c *apiClient) unstoredOptions(ctx context.Context, has Options, agents *ap
 			return nil, fmt.Errorf("ConfigMap %s/%s: %w", has.Namespace, AgentName, err)
 		}
 	}
-	has.ClusterName, has.ClusterID, has.Mode = config.Cluster.Name, config.Cluster.ID, ModeCNI
-	if config.Cluster.Chained {
+	has.ClusterName, has.ClusterID, has.Mode = d.Cluster.Name, config.Cluster.ID, ModeCNI
+	if d.Cluster.Chained {
 		has.Mode = ModeChained
 	}
 	has.PodCIDRs, has.ServiceCIDRs = d.Cluster.PodCIDRs, d.Cluster.ServiceCIDRs

@@ -141,10 +141,10 @@ func (r *releaseTest) startMembers(ready bool, members ...int) {
 
 // addCalico makes the cluster look like one with Calico's VXLAN, without pod CIDRs.
 func (r *releaseTest) addCalico() {
-	node, err := r.admin.CoreV1().Nodes().Get(r.Context(), "node1", metav1.GetOptions{})
-	r.must(nil, err)
-	node.Annotations = map[string]string{"projectcalico.org/IPv4VXLANTunnelAddr": "10.2.0.1"}
-	r.must(r.admin.CoreV1().Nodes().Update(r.Context(), node, metav1.UpdateOptions{}))
+	r.must(nil, patchObject(r.Context(), r.admin.api, &corev1.Node{ObjectMeta: metav1.ObjectMeta{Name: "node1"}},
+		map[string]any{"metadata": map[string]any{
+			"annotations": map[string]string{"projectcalico.org/IPv4VXLANTunnelAddr": "10.2.0.1"},
+		}}))
 	runningPod(r.T, r.admin, "web", "node1", false)
 }
 
@@ -161,7 +161,8 @@ func TestSetupDetectsAndRejects(t *testing.T) {
 	// As kubectl does, create the other objects first.
 	r.apply(o, detect, false)
 	r.must(r.setup(o, detect))
-	const want = "cluster: podCIDRs: - 10.1.0.0/16 routeByAddress: true serviceCIDRs: - 10.96.0.0/16 node: vxlanPort: 4799"
+	const want = "cluster: chained: true name: east podCIDRs: - 10.1.0.0/16 routeByAddress: true " +
+		"serviceCIDRs: - 10.96.0.0/16 node: vxlanPort: 4799"
 	if got := r.detected(); got != want {
 		t.Errorf("detected %q, want %q", got, want)
 	}
@@ -221,7 +222,7 @@ func TestSetupTakesOverAnEarlierChart(t *testing.T) {
 	r.apply(o, "clusterName: east-prod", false, earlier)
 	r.startMembers(true, 2, 1, 0)
 	r.upgrade(o, "{routeByAddress: '', podCIDRs: []}")
-	if got, want := r.detected(), "cluster: podCIDRs: - 10.1.0.0/16"; got != want {
+	if got, want := r.detected(), "cluster: name: east podCIDRs: - 10.1.0.0/16"; got != want {
 		t.Errorf("detected %q, want %q", got, want)
 	}
 

@@ -1,5 +1,5 @@
 {{- /* Generated from k8s/install by go generate. Change it there. */ -}}
-{{- if and (not .Values.serviceCIDRs) (semverCompare "<1.33.0-0" .Capabilities.KubeVersion.Version) }}
+{{- if not .Values.serviceCIDRs }}
 apiVersion: rbac.authorization.k8s.io/v1
 kind: Role
 metadata:
