@@ -129,7 +129,11 @@ func (c *Config) peeringAt(address netip.Addr) string {
 
 // administer connects to the local etcd as root.
 func (p *peeringPart) administer(ctx context.Context, authority *pki.Authority) (peering.Administrator, error) {
-	root, err := peering.RootConfig(p.cfg.KVStore.Endpoints, authority, p.clock.Now())
+	endpoints := p.cfg.KVStore.Endpoints
+	if p.store.slots != nil {
+		endpoints = p.store.slots
+	}
+	root, err := peering.RootConfig(endpoints, authority, p.clock.Now())
 	if err != nil {
 		return nil, err
 	}

@@ -33,6 +33,8 @@ type storePart struct {
 	// resolver resolves the names of etcd's pods. It is nil if etcd does not
 	// run in Kubernetes.
 	resolver *net.Resolver
+	// slots holds the URLs of all pods that an installation's etcd may have.
+	slots []string
 }
 
 func (p *storePart) Start(ctx context.Context, r *runner) (err error) {
@@ -41,7 +43,7 @@ func (p *storePart) Start(ctx context.Context, r *runner) (err error) {
 		return err
 	}
 	p.etcd, err = kvstore.Dial(ctx, kvstore.Config{
-		Endpoints: k.Endpoints, CAFile: k.CAFile, CertFile: k.CertFile, KeyFile: k.KeyFile,
+		Endpoints: k.Endpoints, Spare: p.slots, CAFile: k.CAFile, CertFile: k.CertFile, KeyFile: k.KeyFile,
 		Log: p.log.With("store", name), Dial: p.dialer(),
 		Inspect: true, Nodes: p.roster.Nodes,
 	})
@@ -51,7 +53,7 @@ func (p *storePart) Start(ctx context.Context, r *runner) (err error) {
 	p.channels = peers.NewChannels(&peers.Channel{Cluster: name, ID: p.cfg.Cluster.ID, Local: true, Store: p.etcd})
 	p.listed = make(chan struct{})
 	r.api.Channels = p.channels
-	return nil
+	return p.reportMembers(ctx, r)
 }
 
 func (p *storePart) Close() error { return p.etcd.Close() }

@@ -15,6 +15,7 @@ import (
 
 	"causeway/identity"
 	"causeway/identity/pki"
+	"causeway/internal/etcdkeeper"
 	"causeway/k8s"
 	"causeway/kvstore"
 )
@@ -45,6 +46,7 @@ func (p *storePart) setupResolver() error {
 		if err != nil {
 			return err
 		}
+		_, p.slots = etcdkeeper.Slots(p.cfg.KVStore.Endpoints)
 		p.resolver, err = k8s.PodResolver(rest, service, namespace)
 		return err
 	}
@@ -76,6 +78,9 @@ func endpointHost(endpoint string) string {
 // fails if no endpoint remains.
 func (p *storePart) resolveEndpoints(ctx context.Context, endpoints []string) (out []string, err error) {
 	var lookupErr error
+	if _, slots := etcdkeeper.Slots(endpoints); slots != nil && p.resolver != nil {
+		endpoints = slots // Members are added and moved without a new configuration.
+	}
 	for _, endpoint := range endpoints {
 		host := endpointHost(endpoint)
 		if _, _, pod := podName(host); !pod || p.resolver == nil {
@@ -117,7 +122,7 @@ func (p *storePart) tryCert(ctx context.Context, pair pki.Pair) error {
 	roots := x509.NewCertPool()
 	roots.AppendCertsFromPEM(ca)
 	store, err := kvstore.Dial(ctx, kvstore.Config{
-		Endpoints: slices.Clone(p.cfg.KVStore.Endpoints), Dial: p.dialer(),
+		Endpoints: slices.Clone(p.cfg.KVStore.Endpoints), Spare: p.slots, Dial: p.dialer(),
 		TLS: &tls.Config{RootCAs: roots, Certificates: []tls.Certificate{cert}, MinVersion: tls.VersionTLS12},
 	})
 	if err != nil {

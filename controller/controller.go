@@ -81,6 +81,9 @@ func Run(ctx context.Context, cfg Config) error {
 	if err := c.newHolder(); err != nil {
 		return err
 	}
+	if err := c.startKeeper(ctx, tasks); err != nil {
+		return err
+	}
 	if err = c.startNodeAPI(ctx, tasks); err == nil { // It may add routes to the holder.
 		err = c.startHolder(ctx, tasks)
 	}

@@ -9,6 +9,7 @@ import (
 	"time"
 
 	"causeway/identity/pki"
+	"causeway/internal/etcdkeeper"
 	"causeway/kvstore"
 )
 
@@ -19,10 +20,14 @@ type Etcd struct {
 	// With CAKeyFile, the controller issues its own client certificate in memory.
 	// Otherwise it uses CertFile and KeyFile.
 	CAKeyFile, CertFile, KeyFile string
+	// Managed makes the controller replace, move and add the members of an
+	// installation's etcd, and restore the CA's Secret. It requires CAKeyFile.
+	Managed bool
 }
 
 func (e Etcd) config(log *slog.Logger) (kvstore.Config, error) {
 	cfg := kvstore.Config{Endpoints: e.Endpoints, Log: log}
+	_, cfg.Spare = etcdkeeper.Slots(e.Endpoints)
 	if e.CAKeyFile == "" {
 		cfg.CAFile, cfg.CertFile, cfg.KeyFile = e.CAFile, e.CertFile, e.KeyFile
 		return cfg, nil
@@ -31,14 +36,19 @@ func (e Etcd) config(log *slog.Logger) (kvstore.Config, error) {
 	if err != nil {
 		return cfg, err
 	}
+	// The user "agent" does not exist with per-node credentials.
+	cfg.TLS = clientTLS(ca, pki.UserRoot)
+	return cfg, nil
+}
+
+// clientTLS issues a certificate for each connection, which never needs renewal.
+func clientTLS(ca *pki.Authority, user string) *tls.Config {
 	roots := x509.NewCertPool()
 	roots.AddCert(ca.Cert)
-	cfg.TLS = &tls.Config{
+	return &tls.Config{
 		RootCAs: roots, MinVersion: tls.VersionTLS12,
-		// A certificate for each connection never needs renewal. It is root's,
-		// because the user "agent" does not exist with per-node credentials.
 		GetClientCertificate: func(*tls.CertificateRequestInfo) (*tls.Certificate, error) {
-			pair, err := ca.Issue(pki.Request{User: pki.UserRoot, Validity: 10 * time.Minute}, time.Now())
+			pair, err := ca.Issue(pki.Request{User: user, Validity: 10 * time.Minute}, time.Now())
 			if err != nil {
 				return nil, err
 			}
@@ -46,7 +56,14 @@ func (e Etcd) config(log *slog.Logger) (kvstore.Config, error) {
 			return &cert, err
 		},
 	}
-	return cfg, nil
+}
+
+// everywhere returns the endpoints, and all others to which members may move.
+func (e Etcd) everywhere() []string {
+	if _, all := etcdkeeper.Slots(e.Endpoints); all != nil {
+		return all
+	}
+	return e.Endpoints
 }
 
 // authority accepts any file mode, because a non-root pod reads a Secret volume

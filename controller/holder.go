@@ -43,7 +43,7 @@ func (c *controller) newHolder() error {
 	}
 	c.holder = caholder.New(caholder.Config{
 		Cluster: c.Holder.Cluster, Name: "controller-" + c.instance, Authority: ca, Store: c.store,
-		Endpoints: c.Etcd.Endpoints, Dial: dial,
+		Endpoints: c.Etcd.everywhere(), Dial: dial,
 		NodeCredentials: c.Holder.NodeCredentials, Socket: c.Holder.Socket, Log: c.Log,
 		// Replicas on one node share the port.
 		Listen: func(ctx context.Context) (net.Listener, error) {

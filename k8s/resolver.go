@@ -97,11 +97,16 @@ func (p *podNames) respond(ctx context.Context, query []byte) ([]byte, error) {
 		return nil, nil
 	}
 	q := m.Questions[0]
-	pod, ok := strings.CutSuffix(strings.ToLower(q.Name.String()), p.suffix)
+	pod, searchDomain, ok := strings.Cut(strings.ToLower(q.Name.String()), p.suffix)
 	if !ok || strings.Contains(pod, ".") {
 		return nil, nil
 	}
+	// Clients also look for members that do not exist. The resolver then tries its
+	// search domains, which must not wait for a DNS server that may be down.
 	found := p.find(ctx, pod)
+	if searchDomain != "" && found.code != dnsmessage.RCodeNameError {
+		return nil, nil
+	}
 	reply := dnsmessage.Message{
 		Header: dnsmessage.Header{
 			ID: m.ID, Response: true, RecursionDesired: m.RecursionDesired, RecursionAvailable: true, RCode: found.code,

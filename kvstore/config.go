@@ -24,6 +24,10 @@ type Config struct {
 	// or the equivalent "host:port". Use "http://host:port" for etcd without
 	// TLS. All endpoints must use the same scheme.
 	Endpoints []string
+	// Spare lists further URLs at which members may appear, because a controller
+	// adds and moves them. The client tries them when its member fails, and
+	// inspections take etcd's member list for the members that should respond.
+	Spare []string
 	// CAFile, CertFile and KeyFile are PEM files holding the server's CA, the
 	// client certificate and the client key. All three are required for https.
 	// CertFile and KeyFile are reloaded for every connection, so renewals take

@@ -5,6 +5,7 @@ import (
 	"errors"
 	"fmt"
 	"net"
+	"slices"
 	"strings"
 	"sync"
 	"sync/atomic"
@@ -79,6 +80,7 @@ type etcd struct {
 	wg     sync.WaitGroup
 
 	endpoints atomic.Pointer[[]string]
+	elastic   bool // see Config.Spare
 }
 
 // Dial returns a Store backed by the etcd in cfg. It does not wait for the
@@ -126,6 +128,10 @@ func newEtcd(ctx context.Context, cfg Config) (*etcd, error) {
 	e.endpoints.Store(&cfg.Endpoints)
 	e.ctx, e.cancel = context.WithCancel(ctx)
 	e.selector = newEndpointSelector(client, e.checkHealth)
+	if e.elastic = len(cfg.Spare) > 0; e.elastic {
+		e.selector.setEndpoints(slices.Concat(cfg.Endpoints, cfg.Spare))
+		client.SetEndpoints(e.selector.endpoint)
+	}
 	e.session = newSession(client, e.selector, cfg)
 	e.tracker = newConnTracker(e.endpointList, cfg.user, cfg.Log, e.session.wake)
 	known.Store(e.tracker)

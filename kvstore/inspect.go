@@ -126,6 +126,9 @@ func checkVersions(all []member) error {
 func (e *etcd) inspect(ctx context.Context) {
 	var silent []string
 	for pause := time.Duration(0); e.awaitInspection(ctx, pause); {
+		if e.elastic {
+			e.followMembers(ctx)
+		}
 		endpoints := *e.endpoints.Load()
 		all, err := members(ctx, e.client, endpoints)
 		if err != nil {
@@ -139,9 +142,28 @@ func (e *etcd) inspect(ctx context.Context) {
 		pause = inspectInterval + rand.N(inspectInterval/5) // not all agents at once
 		// Members clear alarms themselves, and status should follow soon.
 		lowOnSpace := slices.ContainsFunc(all, func(m member) bool { return m.spaceFinding() != "" })
-		if len(silent) > 0 || corruption(all) != "" || lowOnSpace {
+		if len(silent) > 0 || corruption(all) != "" || lowOnSpace || e.elastic && !e.nodeCount.large() {
 			pause = inspectDegraded + rand.N(inspectDegraded/5)
 		}
+	}
+}
+
+// followMembers makes the voters' URLs the endpoints that Status reports.
+func (e *etcd) followMembers(ctx context.Context) {
+	ctx, cancel := context.WithTimeout(ctx, inspectTimeout)
+	defer cancel()
+	list, _ := e.client.MemberList(ctx, clientv3.WithSerializable())
+	if list == nil {
+		return // the last ones stand
+	}
+	var voters []string
+	for _, m := range list.Members {
+		if !m.IsLearner && len(m.ClientURLs) > 0 {
+			voters = append(voters, m.ClientURLs[0])
+		}
+	}
+	if slices.Sort(voters); len(voters) > 0 {
+		e.endpoints.Store(&voters)
 	}
 }
 

@@ -105,11 +105,7 @@ func (m MembersConfig) embed(ec *embed.Config, certFile, keyFile, caFile string)
 	}
 	ec.ListenPeerUrls = []url.URL{{Scheme: "https", Host: m.ListenPeer}}
 	ec.AdvertisePeerUrls = []url.URL{{Scheme: "https", Host: m.Initial[ec.Name]}}
-	initial := []string{}
-	for _, member := range slices.Sorted(maps.Keys(m.Initial)) {
-		initial = append(initial, member+"=https://"+m.Initial[member])
-	}
-	ec.InitialCluster, ec.InitialClusterToken = strings.Join(initial, ","), m.Token
+	ec.InitialCluster, ec.InitialClusterToken = m.initialCluster(), m.Token
 	ec.TickMs, ec.ElectionMs = membersTickMs, membersElectionMs
 	// Compare database hashes between members at startup and after compactions.
 	gates, ok := ec.ServerFeatureGate.(interface{ Set(string) error })
@@ -117,6 +113,15 @@ func (m MembersConfig) embed(ec *embed.Config, certFile, keyFile, caFile string)
 		return errors.New("kvstore: etcd's corruption checks cannot be enabled")
 	}
 	return gates.Set("InitialCorruptCheck=true,CompactHashCheck=true")
+}
+
+// initialCluster formats Initial as etcd's --initial-cluster.
+func (m MembersConfig) initialCluster() string {
+	var initial []string
+	for _, member := range slices.Sorted(maps.Keys(m.Initial)) {
+		initial = append(initial, member+"=https://"+m.Initial[member])
+	}
+	return strings.Join(initial, ",")
 }
 
 // commonName returns the common name of the first certificate in a PEM file.

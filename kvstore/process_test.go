@@ -50,6 +50,12 @@ func serverMain(config string) int {
 			return Config{Endpoints: members, CAFile: p.CAFile, CertFile: p.Root.CertFile, KeyFile: p.Root.KeyFile}, nil
 		}
 	}
+	if p.RosterFile != "" {
+		cfg.Roster = func(context.Context) (r Roster, err error) {
+			text, err := os.ReadFile(p.RosterFile)
+			return r, errors.Join(err, json.Unmarshal(text, &r))
+		}
+	}
 	ctx, stop := signal.NotifyContext(context.Background(), syscall.SIGTERM)
 	defer stop()
 	cfg.Ready = func(net.Addr) { fmt.Println("ready") }
@@ -63,6 +69,7 @@ func serverMain(config string) int {
 // processConfig is the part of a ServerConfig that tests set.
 type processConfig struct {
 	DataDir, ListenClient, CAFile, CertFile, KeyFile string
+	RosterFile                                       string
 	Name, ListenHealth                               string
 	QuotaBytes                                       int64
 	LogLevel                                         string

@@ -57,7 +57,7 @@ func (c *ServerConfig) rejoin(ctx context.Context, ec *embed.Config, s *survey, 
 	var reason, logged string
 	var loggedAt time.Time
 	for pause := time.Duration(0); wait.Sleep(ctx, pause); pause = rejoinInterval {
-		d, err := a.decide(ctx, s.others(ctx))
+		d, err := a.next(ctx, ec)
 		if err != nil {
 			return err
 		}
@@ -102,6 +102,18 @@ type decision struct {
 	start  bool
 	join   []*membership.Member // nil to bootstrap
 	reason string               // for waiting
+}
+
+// next surveys the members on the current roster.
+func (a *admission) next(ctx context.Context, ec *embed.Config) (decision, error) {
+	changed, err := a.cfg.followRoster(ctx, ec, a.survey)
+	if changed || err != nil {
+		a.allUnused = false
+	}
+	if err != nil {
+		return decision{reason: err.Error()}, nil
+	}
+	return a.decide(ctx, a.survey.others(ctx))
 }
 
 func (a *admission) decide(ctx context.Context, views []surveyResult) (decision, error) {
@@ -177,7 +189,7 @@ func (a *admission) addedManually(running []surveyResult) (id types.ID, err erro
 func (a *admission) replace(ctx context.Context, running []surveyResult) (types.ID, error) {
 	var endpoints []string
 	for _, v := range running {
-		if m := v.at(v.url); m != nil {
+		if m := v.at(v.url); m != nil && !m.IsLearner {
 			endpoints = append(endpoints, m.ClientURLs...)
 		}
 	}
@@ -196,12 +208,12 @@ func (a *admission) replace(ctx context.Context, running []surveyResult) (types.
 		return 0, err
 	}
 	defer client.Close()
-	return replaceOnce(ctx, client, a.survey.self)
+	return replaceOnce(ctx, client, a.survey.self, a.cfg.Roster != nil)
 }
 
 // replaceOnce removes the member at a peer URL and adds a new one. Each request
 // needs a quorum, which this member is not part of.
-func replaceOnce(ctx context.Context, client *clientv3.Client, address string) (types.ID, error) {
+func replaceOnce(ctx context.Context, client *clientv3.Client, address string, learner bool) (types.ID, error) {
 	ctx, cancel := context.WithTimeout(ctx, rejoinTimeout)
 	defer cancel()
 	list, err := client.MemberList(ctx)
@@ -216,7 +228,11 @@ func replaceOnce(ctx context.Context, client *clientv3.Client, address string) (
 			return 0, err
 		}
 	}
-	added, err := client.MemberAdd(ctx, []string{address})
+	add := client.MemberAdd
+	if learner {
+		add = client.MemberAddAsLearner
+	}
+	added, err := add(ctx, []string{address})
 	if err != nil {
 		return 0, err
 	}
@@ -231,6 +247,9 @@ func (c *ServerConfig) replaced(ctx context.Context, s *survey, id types.ID) err
 	}
 	for _, v := range s.others(ctx) {
 		if m := v.at(s.self); v.members != nil && (m == nil || m.ID != id) {
+			if c.Roster != nil {
+				return fmt.Errorf("kvstore: the member %s was removed: the controller replaces or deletes it", c.Name)
+			}
 			return fmt.Errorf("kvstore: the member %s was replaced while its data in %s was unavailable: "+
 				"empty the directory and start it again to copy the data from the other members", c.Name, c.DataDir)
 		}

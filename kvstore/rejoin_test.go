@@ -53,7 +53,7 @@ func TestMemberWaitsForTheMajority(t *testing.T) {
 	m[1].kill()
 	m[2].kill()
 	m[2].wipe(t)
-	if all, err := replaceOnce(ctx, root, "https://"+m[2].config.Members.ListenPeer); err == nil {
+	if all, err := replaceOnce(ctx, root, "https://"+m[2].config.Members.ListenPeer, false); err == nil {
 		t.Errorf("one member of three has agreed to %v", all)
 	}
 	m[2].begin(t)

@@ -15,6 +15,7 @@ import (
 	"path/filepath"
 	"slices"
 	"strings"
+	"sync"
 	"syscall"
 	"time"
 
@@ -49,6 +50,10 @@ type ServerConfig struct {
 	// data rejoins automatically. Otherwise an operator must remove and re-add
 	// it.
 	Root func(endpoints []string) (Config, error)
+	// Roster, if set, returns the current members, which a controller changes with
+	// [Membership]. A member without data then joins as a learner, and is ready
+	// once it is promoted. It requires Members and Root.
+	Roster func(context.Context) (Roster, error)
 	// ListenHealth is the "host:port" that serves GET /livez, /readyz and
 	// /metrics. It uses unauthenticated HTTP, so it should be a loopback
 	// address. Empty disables it.
@@ -97,6 +102,16 @@ const (
 // and returns nil. If the server cannot start or fails later, the error
 // describes the cause.
 func Serve(ctx context.Context, cfg ServerConfig) error {
+	ctx, stop := context.WithCancelCause(ctx)
+	defer stop(nil)
+	err := serve(ctx, cfg, stop)
+	if errors.Is(context.Cause(ctx), errSurvivor) {
+		return errSurvivor
+	}
+	return err
+}
+
+func serve(ctx context.Context, cfg ServerConfig, stop func(error)) error {
 	if err := cfg.complete(); err != nil {
 		return err
 	}
@@ -120,7 +135,7 @@ func Serve(ctx context.Context, cfg ServerConfig) error {
 		if err != nil {
 			return err
 		}
-		if others, err = newSurvey(ec); err != nil {
+		if others, err = newSurvey(ec, cfg.Roster != nil); err != nil {
 			return err
 		}
 		defer others.close()
@@ -148,6 +163,11 @@ func Serve(ctx context.Context, cfg ServerConfig) error {
 		}()
 		defer func() { stop(); <-watched }()
 	}
+	if cfg.Roster != nil {
+		var watching sync.WaitGroup
+		watching.Go(func() { cfg.watchRoster(ctx, server.Server, stop) })
+		defer func() { stop(nil); watching.Wait() }()
+	}
 	started := time.NewTimer(timeout)
 	defer started.Stop()
 	select {
@@ -165,7 +185,7 @@ func Serve(ctx context.Context, cfg ServerConfig) error {
 		return nil
 	}
 	server.Server.GoAttach(func() { maintain(ctx, server.Server, others) })
-	if cfg.Ready != nil {
+	if awaitPromotion(ctx, server.Server, logger) && cfg.Ready != nil {
 		cfg.Ready(server.Clients[0].Addr())
 	}
 	select {
@@ -208,6 +228,9 @@ func (c *ServerConfig) complete() error {
 	}
 	if err := c.Members.check(c.Name); err != nil {
 		return err
+	}
+	if c.Roster != nil && (!c.Members.clustered() || c.Root == nil) {
+		return errors.New("kvstore: a member that a controller manages needs --initial-cluster and the CA key")
 	}
 	if c.ListenHealth != "" {
 		if _, _, err := net.SplitHostPort(c.ListenHealth); err != nil {
@@ -252,6 +275,8 @@ func startServer(
 			if err := cfg.rejoin(ctx, ec, others, logger); err != nil {
 				return nil, err
 			}
+		} else if ec.ForceNewCluster = cfg.isSurvivor(ctx); ec.ForceNewCluster {
+			logger.Warn("most members are lost: continuing alone with this member's data")
 		}
 		server, err := startEtcd(cfg, ec, streams)
 		// A join fails if the membership or the network changes at that moment.

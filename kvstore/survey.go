@@ -13,6 +13,7 @@ import (
 	"net/http"
 	"slices"
 	"sync"
+	"sync/atomic"
 	"time"
 
 	"go.etcd.io/etcd/client/pkg/v3/types"
@@ -35,8 +36,11 @@ const (
 // A survey queries the state of etcd members on their peer ports, over mTLS.
 type survey struct {
 	client  *http.Client
-	self    string                  // this member's peer URL
-	initial *membership.RaftCluster // with the IDs that a first start assigns
+	self    string                                 // this member's peer URL
+	initial atomic.Pointer[membership.RaftCluster] // with the IDs that a first start assigns
+	// elastic is true if the members may have changed since the first start, so that
+	// initial no longer yields the running cluster's ID.
+	elastic bool
 }
 
 // A surveyResult is one member's response to a survey.
@@ -48,28 +52,34 @@ type surveyResult struct {
 	unused bool
 }
 
-func newSurvey(ec *embed.Config) (*survey, error) {
-	urls, err := types.NewURLsMap(ec.InitialCluster)
-	if err != nil {
-		return nil, fmt.Errorf("kvstore: --initial-cluster: %w", err)
-	}
-	initial, err := membership.NewClusterFromURLsMap(zap.NewNop(), ec.InitialClusterToken, urls)
-	if err != nil {
-		return nil, fmt.Errorf("kvstore: --initial-cluster: %w", err)
-	}
+func newSurvey(ec *embed.Config, elastic bool) (*survey, error) {
 	transport, err := rafthttp.NewRoundTripper(ec.PeerTLSInfo, dialTimeout)
 	if err != nil {
 		return nil, fmt.Errorf("kvstore: connect to the other members: %w", err)
 	}
 	client := &http.Client{Transport: transport, Timeout: surveyTimeout}
-	return &survey{client: client, self: ec.AdvertisePeerUrls[0].String(), initial: initial}, nil
+	s := &survey{client: client, self: ec.AdvertisePeerUrls[0].String(), elastic: elastic}
+	return s, s.setInitial(ec)
+}
+
+func (s *survey) setInitial(ec *embed.Config) error {
+	urls, err := types.NewURLsMap(ec.InitialCluster)
+	if err != nil {
+		return fmt.Errorf("kvstore: --initial-cluster: %w", err)
+	}
+	initial, err := membership.NewClusterFromURLsMap(zap.NewNop(), ec.InitialClusterToken, urls)
+	if err != nil {
+		return fmt.Errorf("kvstore: --initial-cluster: %w", err)
+	}
+	s.initial.Store(initial)
+	return nil
 }
 
 func (s *survey) close() { s.client.CloseIdleConnections() }
 
 // others queries all other members concurrently.
 func (s *survey) others(ctx context.Context) []surveyResult {
-	urls := slices.DeleteFunc(s.initial.PeerURLs(), func(url string) bool { return url == s.self })
+	urls := slices.DeleteFunc(s.initial.Load().PeerURLs(), func(url string) bool { return url == s.self })
 	views := make([]surveyResult, len(urls))
 	var queries sync.WaitGroup
 	for i, url := range urls {
@@ -97,10 +107,11 @@ func (s *survey) members(ctx context.Context, url string) ([]*membership.Member,
 		return nil, err
 	}
 	defer resp.Body.Close()
-	if resp.Header.Get(clusterIDHeader) != s.initial.ID().String() {
+	empty := resp.Header.Get(emptyHeader) == url
+	if resp.Header.Get(clusterIDHeader) != s.initial.Load().ID().String() && (empty || !s.elastic) {
 		return nil, errors.New("it was started with a different --initial-cluster or --initial-cluster-token")
 	}
-	if resp.Header.Get(emptyHeader) == url {
+	if empty {
 		return nil, nil
 	}
 	var list []*membership.Member
@@ -113,7 +124,7 @@ func (s *survey) members(ctx context.Context, url string) ([]*membership.Member,
 // neverWritten reports whether a member's database is at its first revision.
 // The member list alone is no proof, because it lags during WAL replay.
 func (s *survey) neverWritten(ctx context.Context, url string) bool {
-	resp, err := etcdserver.HashByRev(ctx, s.initial.ID(), s.client, url, 0)
+	resp, err := etcdserver.HashByRev(ctx, s.initial.Load().ID(), s.client, url, 0)
 	return err == nil && resp.GetHeader().GetRevision() <= 1
 }
 
@@ -131,7 +142,7 @@ func (s *survey) announceEmpty(ec *embed.Config) (stop func(), err error) {
 		ReadHeaderTimeout: surveyTimeout,
 		ErrorLog:          log.New(io.Discard, "", 0),
 		Handler: http.HandlerFunc(func(w http.ResponseWriter, _ *http.Request) {
-			w.Header().Set(clusterIDHeader, s.initial.ID().String())
+			w.Header().Set(clusterIDHeader, s.initial.Load().ID().String())
 			w.Header().Set(emptyHeader, s.self)
 			w.WriteHeader(http.StatusServiceUnavailable)
 		}),

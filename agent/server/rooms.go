@@ -99,6 +99,9 @@ type Rooms struct {
 	ExplainTimeout func(context.Context, identity.NodeName) string
 	// BigTCP may be nil.
 	BigTCP func() api.BigTCP
+	// EtcdMembers returns the controller's report on the local etcd: problems, and the
+	// members that are pending, moving or joining. It may be nil.
+	EtcdMembers func() (problems, changes []string)
 	// Announcements may be nil.
 	Announcements func() []api.Announcement
 	// Repairs counts objects restored after external removal.

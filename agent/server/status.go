@@ -99,6 +99,7 @@ func (s *Server) status() (api.Status, []<-chan struct{}, error) {
 	out.L7, l7Problems = s.L7.Summary()
 	out.AddProblems(api.ProblemL7Proxy, l7Problems...)
 	s.componentProblems(&out)
+	s.addEtcdMembers(&out)
 	out.AddProblems(api.ProblemFailOpen, failOpenProblems(txn, s.Tables)...)
 	out.AddProblems(api.ProblemIPFamily, ipFamilyProblems(txn, s.Tables, s.Node.Cluster)...)
 	entries := 0
@@ -122,6 +123,24 @@ func (s *Server) status() (api.Status, []<-chan struct{}, error) {
 	out.OK = len(out.Problems) == 0
 	addDegraded(&out)
 	return out, nil, nil
+}
+
+// addEtcdMembers adds the controller's view of the local etcd. It is newer than this
+// agent's, and knows why a member is missing.
+func (s *Server) addEtcdMembers(out *api.Status) {
+	if s.EtcdMembers == nil {
+		return
+	}
+	problems, changes := s.EtcdMembers()
+	out.AddProblems(api.ProblemEtcd, problems...)
+	for _, change := range changes {
+		out.AddDegraded(api.ProblemEtcdMember, fmt.Sprintf("etcd of cluster %s: %s", out.Cluster, change))
+	}
+	for i := range out.Stores {
+		if out.Stores[i].Local && len(changes) > 0 {
+			out.Stores[i].Degraded = ""
+		}
+	}
 }
 
 // componentProblems adds the problems that components have registered.

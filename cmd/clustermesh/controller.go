@@ -5,12 +5,14 @@ package main
 import (
 	"fmt"
 	"net/netip"
+	"os"
 	"path/filepath"
 
 	"causeway/clustermesh/peering"
 	"causeway/controller"
 	"causeway/controller/pool"
 	"causeway/gateway"
+	"causeway/internal/etcdkeeper"
 	"causeway/internal/trust/nodeapi"
 	"causeway/internal/trust/svid"
 	"causeway/k8s/install"
@@ -127,6 +129,7 @@ func (f *controllerFlags) config() (cfg controller.Config, err error) {
 	if cfg.Holder.Socket == "" && cfg.HealthSocket != "" {
 		cfg.Holder.Socket = filepath.Join(filepath.Dir(cfg.HealthSocket), filepath.Base(install.ControllerSocket))
 	}
+	cfg.Etcd.Managed = os.Getenv(etcdkeeper.Env) != ""
 	cfg.Log, err = newLogger(f.logging)
 	return cfg, err
 }

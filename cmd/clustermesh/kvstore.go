@@ -3,9 +3,12 @@
 package main
 
 import (
+	"cmp"
+	"context"
 	"fmt"
 	"net"
 	"net/netip"
+	"os"
 	"os/signal"
 	"strings"
 	"syscall"
@@ -13,6 +16,8 @@ import (
 
 	"causeway/clustermesh/peering"
 	"causeway/identity/pki"
+	"causeway/internal/etcdkeeper"
+	"causeway/internal/etcdkeeper/plan"
 	"causeway/internal/trust/nodecreds"
 	"causeway/k8s"
 	"causeway/kvstore"
@@ -83,7 +88,8 @@ etcd is down, agents use their last known state.`,
 				*address = withBrackets(*address)
 			}
 			if podsOf != "" {
-				if err := resolvePodsOf(podsOf); err != nil {
+				var err error
+				if cfg.Roster, err = resolvePodsOf(podsOf); err != nil {
 					return err
 				}
 			}
@@ -150,22 +156,36 @@ func withBrackets(address string) string {
 	return address
 }
 
-// resolvePodsOf has the whole process find the pods of a headless Service: etcd takes no resolver of its own.
-func resolvePodsOf(of string) error {
+// resolvePodsOf makes the whole process resolve the pods of a headless Service, because
+// etcd takes no resolver. It returns the roster if a controller manages the members.
+func resolvePodsOf(of string) (roster func(context.Context) (kvstore.Roster, error), err error) {
 	service, namespace, ok := strings.Cut(of, ".")
 	if !ok {
-		return usageError("--resolve-pods-of %q: want SERVICE.NAMESPACE", of)
+		return nil, usageError("--resolve-pods-of %q: want SERVICE.NAMESPACE", of)
 	}
 	rest, err := k8s.RESTConfig("", "", true)
 	if err != nil {
-		return err
+		return nil, err
 	}
 	resolver, err := k8s.PodResolver(rest, service, namespace)
 	if err != nil {
-		return err
+		return nil, err
 	}
-	net.DefaultResolver = resolver
-	return nil
+	if net.DefaultResolver = resolver; os.Getenv(etcdkeeper.Env) == "" {
+		return nil, nil
+	}
+	client, err := etcdkeeper.NewClient(rest, namespace)
+	return func(ctx context.Context) (r kvstore.Roster, err error) {
+		stored, err := client.Record(ctx)
+		if stored == nil {
+			return r, cmp.Or(err, fmt.Errorf("the ConfigMap %s does not exist", etcdkeeper.StateName))
+		}
+		if r.Token = stored.State.ClusterToken(); stored.State.Survivor {
+			r.Survivor = plan.PodName(stored.State.Slots[0].Index)
+		}
+		r.Members, err = kvstore.ParseMembers(stored.Members)
+		return r, err
+	}, err
 }
 
 // newKVStoreInitCommand returns "clustermesh kvstore init", which makes an etcd ready that somebody else runs.

@@ -208,9 +208,7 @@ func (c *Cluster) adaptPorts(ctx context.Context, o *Options, f *Findings) error
 func (c *Cluster) adaptStore(ctx context.Context, s survey, o *Options, f *Findings) error {
 	eligible := o.storeCandidates(s.nodes)
 	if n := len(chooseNodes(eligible, DefaultMembers)); o.Members == 0 && 0 < n && n < DefaultMembers {
-		o.Members = 1
-		f.Warnings = append(f.Warnings, fmt.Sprintf("etcd gets one member, because fewer than %d nodes can run one. "+
-			"Traffic continues while it is down. The number cannot be changed without reinstalling", DefaultMembers))
+		o.Members, f.Warnings = 1, append(f.Warnings, oneMemberWarning)
 	}
 	if o.StorageClass != "" || len(o.StoreNodes) > 0 {
 		return nil
@@ -223,7 +221,8 @@ func (c *Cluster) adaptStore(ctx context.Context, s survey, o *Options, f *Findi
 		o.StoreNodes = chosen
 		f.Warnings = append(f.Warnings,
 			fmt.Sprintf("there is no default StorageClass, so etcd stores its data on the disks of %s. "+
-				"If nodes are replaced regularly, install with --etcd-storage-class instead", summarizeNodes(chosen)))
+				"Members move when nodes are drained. To outlive the loss of all nodes, "+
+				"the data needs --etcd-storage-class", summarizeNodes(chosen)))
 	}
 	return nil
 }

@@ -23,18 +23,20 @@ const (
 func readerPolicy() runtime.Object {
 	spec := map[string]any{}
 	utilruntime.Must(yaml.Unmarshal(relay.AdmissionPolicy, &spec)) // It is embedded.
-	return admissionObject("ValidatingAdmissionPolicy", spec)
+	return admissionObject("ValidatingAdmissionPolicy", ReaderName, spec)
 }
 
-func readerPolicyBinding() runtime.Object {
-	return admissionObject("ValidatingAdmissionPolicyBinding", map[string]any{
-		"policyName": ReaderName, "validationActions": []any{"Deny"},
+func readerPolicyBinding() runtime.Object { return policyBinding(ReaderName) }
+
+func policyBinding(name string) runtime.Object {
+	return admissionObject("ValidatingAdmissionPolicyBinding", name, map[string]any{
+		"policyName": name, "validationActions": []any{"Deny"},
 	})
 }
 
-func admissionObject(kind string, spec map[string]any) runtime.Object {
+func admissionObject(kind, name string, spec map[string]any) runtime.Object {
 	e := ofKind(admissionAPI, kind)
-	e.SetName(ReaderName)
+	e.SetName(name)
 	e.SetLabels(labels(""))
 	e.Object["spec"] = spec
 	return e.Unstructured

@@ -4,6 +4,8 @@ import (
 	"context"
 	"encoding/json"
 	"fmt"
+	"slices"
+	"strings"
 	"time"
 
 	appsv1 "k8s.io/api/apps/v1"
@@ -33,7 +35,7 @@ func (c *Cluster) ensureAuthority(ctx context.Context, o Options, dry bool, repo
 	default:
 		if _, err := pki.ParseAuthority(has.Data[authorityCert], has.Data[authorityKey]); err != nil {
 			return fmt.Errorf("%s: its %s and %s are not a valid CA: %w: "+
-				"restore them, or delete the Secret to create a new CA, after which all peers must be reconnected",
+				"restore them from a backup, or delete the Secret while the controller runs, which restores it",
 				name, authorityCert, authorityKey, err)
 		}
 		report(Step{Object: name, Did: Unchanged})
@@ -56,6 +58,36 @@ func (c *Cluster) ensureAuthority(ctx context.Context, o Options, dry bool, repo
 	}
 	report(Step{Object: name, Did: Created})
 	return nil
+}
+
+// checkAuthority rejects a new CA beside existing data, whose agents and peers trust
+// only the old one.
+func (c *apiClient) checkAuthority(ctx context.Context, namespace string) error {
+	if secret, err := findObject[corev1.Secret](ctx, c, namespace, AuthorityName); secret != nil || err != nil {
+		return err
+	}
+	store, err := c.keeper(namespace).Survey(ctx)
+	if err != nil {
+		return err
+	}
+	const restore = "restore the Secret, because a new CA would cut off all agents and peers: " +
+		"run clustermesh kvstore restore BACKUP --extract-ca DIR, and kubectl -n %[1]s create secret generic %[2]s " +
+		"--from-file DIR"
+	if store.Set != nil && store.Set.Status.ReadyReplicas > 0 {
+		return fmt.Errorf("the Secret %s/%s is missing, but etcd is running with its CA: "+restore,
+			namespace, AuthorityName)
+	}
+	if !store.Used() {
+		return nil
+	}
+	var volumes []string
+	for _, v := range slices.Concat(store.Volumes[:]...) {
+		volumes = append(volumes, v.Name)
+	}
+	return fmt.Errorf("the Secret %s/%s is missing, but etcd's data is retained: "+restore+
+		"; or, to start as a new cluster that peers do not know, "+
+		"delete the PersistentVolumes %[3]s and any claims for them",
+		namespace, AuthorityName, strings.Join(volumes, " "))
 }
 
 // restartedAt is the pod template annotation that "kubectl rollout restart" sets.

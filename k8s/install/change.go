@@ -3,6 +3,7 @@ package install
 import (
 	"context"
 	"fmt"
+	"slices"
 )
 
 // The CLI and the chart's setup Job change an installation in the same steps:
@@ -31,6 +32,11 @@ type Planning struct {
 // installed options, or is nil. The findings are valid even with an error.
 func (c *Cluster) Plan(ctx context.Context, has, o *Options, p Planning) (f Findings, err error) {
 	var warnings []string
+	listed := o.StoreNodes
+	small, err := c.fitStore(ctx, has, o)
+	if err != nil {
+		return f, err
+	}
 	if has != nil {
 		// First, because later checks would reject only a consequence of the change.
 		if err := has.CheckChange(o); err != nil {
@@ -51,7 +57,7 @@ func (c *Cluster) Plan(ctx context.Context, has, o *Options, p Planning) (f Find
 			}
 		}
 		f, err = c.Adapt(ctx, o, p.KeepRouting)
-		f.Warnings = append(warnings, f.Warnings...)
+		f.Warnings = slices.Concat(warnings, small, f.Warnings)
 	}
 	if err != nil {
 		return f, err
@@ -59,6 +65,7 @@ func (c *Cluster) Plan(ctx context.Context, has, o *Options, p Planning) (f Find
 	o.SetDefaults()
 	f.Warnings = append(f.Warnings, c.detector.awsWarnings(ctx, *o)...)
 	if o.Release != "" {
+		o.StoreNodes = listed // The chart is rendered already. The controller remembers a choice.
 		return f, c.detectForChart(ctx, o, has == nil && !p.SkipChecks)
 	}
 	if err := c.Detect(ctx, o); err != nil || has != nil {
@@ -92,31 +99,19 @@ func (c *Cluster) admit(ctx context.Context, has *Options, o Options) error {
 	if err := o.Check(); err != nil {
 		return err
 	}
-	if err := c.preflight.checkMonitoring(ctx, o); err != nil || has == nil {
+	if err := c.preflight.checkMonitoring(ctx, o); err != nil {
 		return err
 	}
-	return has.CheckChange(&o)
+	if has != nil {
+		if err := has.CheckChange(&o); err != nil {
+			return err
+		}
+	}
+	return c.api.checkStoreData(ctx, o)
 }
 
 // repair prepares an installation for the objects of o, which admit has accepted.
-// It is idempotent.
-func (c *Cluster) repair(ctx context.Context, has *Options, o Options, report func(Step)) error {
-	volume, err := movedVolume(has, o)
-	if volume == nil {
-		return err
-	}
-	return c.evictMember(ctx, o.Namespace, *volume, report)
-}
-
-// movedVolume returns the new volume of the etcd member that moves, or nil.
-func movedVolume(has *Options, o Options) (*entry, error) {
-	if has == nil {
-		return nil, nil
-	}
-	moved, err := has.movedMember(&o)
-	if moved < 0 {
-		return nil, err
-	}
-	volume, err := asEntry(o.values().storeVolume(fmt.Sprint(moved), o.StoreNodes[moved]))
-	return &volume, err
+// The namespace and the CA exist. It is idempotent.
+func (c *Cluster) repair(ctx context.Context, _ *Options, o Options, report func(Step)) error {
+	return c.api.prepareStore(ctx, o, report)
 }

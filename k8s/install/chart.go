@@ -34,7 +34,7 @@ func placeholderValues() (values, []replacement) {
 		serviceCIDRs: "x-serviceCIDRs-x", apiHost: "x-apiHost-x", apiPort: "x-apiPort-x",
 		encryption: "x-encryption-x", logLevel: "x-logLevel-x", masquerade: "x-masquerade-x",
 		chained: "x-chained-x", members: membersPlaceholder,
-		initialCluster: "x-initialCluster-x", storeEndpoints: "x-storeEndpoints-x",
+		storeSpec: "x-storeSpec-x", storeEndpoints: "x-storeEndpoints-x",
 		storageClass: "x-storageClass-x", storageSize: sizePlaceholder, storeToken: "x-storeToken-x",
 		metricsListen: "x-metricsListen-x", metricsPort: portPlaceholder,
 		cniBinDir: "x-cniBinDir-x", cniConfDir: "x-cniConfDir-x", cniBinKind: "x-cniBinKind-x",
@@ -59,7 +59,7 @@ func placeholderValues() (values, []replacement) {
 		},
 		{
 			regexp.MustCompile(`(?m)^( *)seLinuxOptions:\n *type: spc_t\n`),
-			"$1{{- if .Values.etcd.nodes }}\n${1}seLinuxOptions:\n$1  type: spc_t\n$1{{- end }}\n",
+			"$1{{- if not .Values.etcd.storageClass }}\n${1}seLinuxOptions:\n$1  type: spc_t\n$1{{- end }}\n",
 		},
 		{regexp.MustCompile(
 			`(?m)^( *)ports:\n( *)- containerPort: 55555\n( *)hostPort: 55555\n *name: metrics\n *protocol: TCP\n`),
@@ -70,7 +70,6 @@ func placeholderValues() (values, []replacement) {
 		replacePart("x-cniBinDir-x", cniBinDirAction), replacePart("x-cniConfDir-x", cniConfDirAction),
 		replacePart("x-cniBinKind-x", cniKindAction(cniBinDirAction, DefaultCNIBinDir)),
 		replacePart("x-cniConfKind-x", cniKindAction(cniConfDirAction, DefaultCNIConfDir)),
-		{regexp.MustCompile(`- x-storeNode-x`), "- {{ $$node | quote }}"}, replacePart("x-storeIndex-x", "$$i"),
 		{regexp.MustCompile(`(?m)^( *)- name: KUBERNETES_SERVICE_HOST\n( *)value: x-apiHost-x\n` +
 			` *- name: KUBERNETES_SERVICE_PORT\n *value: x-apiPort-x\n`),
 			"$1{{- with .Values.apiServer.host }}\n$1- name: KUBERNETES_SERVICE_HOST\n${2}value: " +
@@ -88,8 +87,10 @@ func placeholderValues() (values, []replacement) {
 		replacePart("x-mode-x", ".Values.mode"), replacePart("x-chained-x", `eq .Values.mode "`+ModeChained+`"`),
 		replacePart("x-podCIDRs-x", `default list .Values.podCIDRs | toJson`),
 		replacePart("x-serviceCIDRs-x", `default list .Values.serviceCIDRs | toJson`),
-		replacePart("77777Gi", ".Values.etcd.storageSize"), replacePart("77777", "int .Values.etcd.members"),
-		replacePart("x-initialCluster-x", `include "causeway.initialCluster" .`),
+		replacePart("77777Gi", ".Values.etcd.storageSize"),
+		// The controller owns the number of etcd's pods.
+		{regexp.MustCompile(`(?m)^ *replicas: 77777\n`), ""},
+		replaceWhole("x-storeSpec-x", `include "causeway.storeSpec" .`),
 		replacePart("x-storeEndpoints-x", `include "causeway.storeEndpoints" .`),
 		dnsReplacement(),
 		replacePart("x-storeToken-x", "default .Release.Name .Values.etcd.token"),
@@ -139,7 +140,7 @@ func Chart() (map[string][]byte, error) {
 	for name, text := range monitoring() {
 		files["templates/"+name] = append([]byte(generated), text...)
 	}
-	always := chartPart{objects: append(v.objects(), v.storeVolume("x-storeIndex-x", "x-storeNode-x"))}
+	always := chartPart{objects: v.objects()}
 	for _, p := range slices.Concat(v.controllerParts(), v.hookParts(), []chartPart{always}) {
 		all, err := entries(withKinds(p.objects))
 		if err != nil {
@@ -177,11 +178,6 @@ func template(e entry, condition string, replacements []replacement) (name strin
 	}
 	if condition != "" {
 		text = fmt.Appendf(nil, "{{- if %s }}\n%s{{- end }}\n", condition, text)
-	}
-	if e.GetKind() == "PersistentVolume" { // one for each node
-		name = "persistentvolumes-etcd.yaml"
-		text = slices.Concat([]byte("{{- range $i, $node := .Values.etcd.nodes }}{{ with $ }}\n---\n"),
-			text, []byte("{{- end }}{{ end }}\n"))
 	}
 	return name, text, nil
 }
@@ -297,15 +293,18 @@ cni:
   confDir: ""
 
 etcd:
-  # 1, 3 or 5, each on another node.
-  members: 3
-  # Nodes that store etcd data on disk, one per member, by kubernetes.io/hostname. If empty, members
-  # use volumes, which in cni mode needs a provisioner that works without the pod network.
+  # 1, 3 or 5, each on another node; etcd grows or shrinks when you change it. Detected: the length of
+  # nodes, or else 3, or 1 in a cluster of one or two nodes.
+  members: 0
+  # Preferred nodes, one per member, by kubernetes.io/hostname. They store the data on their disks. A
+  # member uses another node while its own is cordoned or gone.
   nodes: []
-  # Empty: the cluster's default. Fixed.
+  # Fixed. Without a class and nodes, the data is on the disks of chosen nodes in cni mode, or if the
+  # cluster has no default class. In cni mode, a class must work without the pod network.
   storageClass: ""
+  # It can grow, if the class allows volume expansion.
   storageSize: ` + DefaultStorage + `
-  # Identifies a set of volumes; change it after deleting them. Default: the release name.
+  # Names the directory on nodes at the first installation. Default: the release name.
   token: ""
   # As for agents, below.
   resources: {}
@@ -326,11 +325,14 @@ To connect clusters with Peering resources, see docs/use/gitops.md.
 
 func chartHelpers(config []byte) string {
 	return fmt.Sprintf(`{{- /* Generated from k8s/install by go generate. Change it there. */ -}}
-{{- define "causeway.initialCluster" -}}
-{{- range $i := until (int .Values.etcd.members) }}{{ if $i }},{{ end }}%[1]s-{{ $i }}=%[1]s-{{ $i }}.%[1]s.{{ $.Release.Namespace }}.svc:{{ %[2]s }}{{ end -}}
+{{- define "causeway.storeMembers" -}}
+{{- .Values.etcd.members | int | default (len (default list .Values.etcd.nodes)) -}}
+{{- end -}}
+{{- define "causeway.storeSpec" -}}
+{"members":{{ include "causeway.storeMembers" . }},"nodes":{{ default list .Values.etcd.nodes | toStrings | toJson }},"onNodes":{{ not (empty (or .Values.etcd.nodes (and (eq .Values.mode "cni") (not .Values.etcd.storageClass)))) }},"token":{{ default .Release.Name .Values.etcd.token | toString | toJson }},"clientPort":{{ %[3]s }},"peerPort":{{ %[2]s }}}
 {{- end -}}
 {{- define "causeway.storeEndpoints" -}}
-[{{- range $i := until (int .Values.etcd.members) }}{{ if $i }},{{ end }}"https://%[1]s-{{ $i }}.%[1]s.{{ $.Release.Namespace }}.svc:{{ %[3]s }}"{{ end -}}]
+[{{- range $i := until (include "causeway.storeMembers" . | int | default 3) }}{{ if $i }},{{ end }}"https://%[1]s-{{ $i }}.%[1]s.{{ $.Release.Namespace }}.svc:{{ %[3]s }}"{{ end -}}]
 {{- end -}}
 {{- /* A file of values that has off without quotes has false. */ -}}
 {{- define "causeway.encryption" -}}

@@ -139,6 +139,8 @@ func TestChartIsTheInstallation(t *testing.T) {
 		for _, e := range all[2:] { // without the namespace and the options
 			want[e.String()] = plain(t, e.Object)
 		}
+		// A tool that applies the chart again must not undo the controller's scaling.
+		delete(want["StatefulSet "+o.Namespace+"/"+StoreName].(map[string]any)["spec"].(map[string]any), "replicas")
 		got := render(t, o)
 		checkJobOptions(t, name, o, got)
 		covered = append(covered, reflect.ValueOf(o))

@@ -22,6 +22,7 @@ func (v values) controllerParts() []chartPart {
 	return []chartPart{
 		// It always runs, to clean up after a feature that an upgrade has disabled.
 		{"", append(v.controllerAccess(), v.controller())},
+		{"", v.keeperObjects()},
 		{nodeAPIEnabled, v.nodeAPIObjects()},
 		{workloadIdentityEnabled, v.workloadIdentityObjects()},
 		{tlsInspectionEnabled, v.tlsInspectionObjects()},

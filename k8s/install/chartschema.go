@@ -108,7 +108,7 @@ func valueSchemas() map[string]jsonSchema {
 		"cni.confDir":    optional(strings.Trim(dirPath().String(), "^$")),
 		"routeByAddress": oneOf("", true, false),
 		"enabled":        {"type": "boolean"},
-		"etcd.members":   oneOf(1, 3, 5),
+		"etcd.members":   oneOf(0, 1, 3, 5),
 		"etcd.nodes": {
 			"type": []string{"array", "null"}, "uniqueItems": true,
 			"items": jsonSchema{"type": []string{"string", "integer"}},

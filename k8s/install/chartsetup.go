@@ -9,6 +9,7 @@ import (
 	"k8s.io/apimachinery/pkg/runtime"
 
 	"causeway/internal/cilium"
+	"causeway/internal/etcdkeeper"
 )
 
 // The setup Job reads the release's values from a ConfigMap. They name Secrets,
@@ -97,7 +98,6 @@ func inspectionRules() []rbacv1.PolicyRule {
 		rule("apps", []string{"daemonsets"}, "list"),
 		rule("storage.k8s.io", []string{"storageclasses"}, "list"),
 		named(rule("", []string{"namespaces"}, "get"), "kube-system"),
-		named(rule("", []string{"persistentvolumes"}, "get"), memberNames()...),
 		named(rule("networking.k8s.io", []string{"servicecidrs"}, "get"), "kubernetes"),
 		named(rule("apiextensions.k8s.io", []string{"customresourcedefinitions"}, "get"), peeringCRD().GetName()),
 		rule("monitoring.coreos.com", []string{"podmonitors", "prometheusrules"}, "list"),
@@ -135,7 +135,6 @@ func releaseRules() []rbacv1.PolicyRule {
 		named(rule("", []string{"configmaps"}, "get"), AgentName),
 		named(rule("apps", []string{"daemonsets"}, "get"), AgentName),
 		named(rule("apps", []string{"statefulsets"}, "get"), StoreName),
-		named(rule("", []string{"persistentvolumeclaims"}, "get"), "data-"+memberName(0)),
 		rule("apps", []string{"controllerrevisions"}, "list"),
 		rule("batch", []string{"jobs"}, "list", "delete"),
 	}
@@ -143,15 +142,15 @@ func releaseRules() []rbacv1.PolicyRule {
 
 // repairRules are those of [Cluster.repair], in the namespace and cluster-wide.
 func repairRules() (namespaced, clusterWide []rbacv1.PolicyRule) {
-	var claims []string
-	for _, name := range memberNames() {
-		claims = append(claims, "data-"+name)
-	}
 	return []rbacv1.PolicyRule{
-			named(rule("", []string{"pods"}, "delete"), memberNames()...),
-			named(rule("", []string{"persistentvolumeclaims"}, "delete"), claims...),
+			named(rule("", []string{"configmaps"}, "get", "create", "patch"), etcdkeeper.StateName),
+			named(rule("", []string{"pods"}, "patch"), memberNames()...),
+			rule("", []string{"persistentvolumeclaims"}, "list"),
+			named(rule("", []string{"persistentvolumeclaims"}, "patch"), claimNames()...),
+			// It is recreated when its claim template changes.
+			named(rule("apps", []string{"statefulsets"}, "list", "watch", "create", "patch", "delete"), StoreName),
 		}, []rbacv1.PolicyRule{
-			named(rule("", []string{"persistentvolumes"}, "list", "watch", "delete"), memberNames()...),
+			rule("", []string{"persistentvolumes"}, "get", "list", "create", "patch"),
 		}
 }
 

@@ -131,7 +131,13 @@ func (pf preflight) checkStore(ctx context.Context, o Options) error {
 	if !errors.Is(err, ErrNotInstalled) {
 		return err
 	}
-	return errors.Join(pf.checkStorage(ctx, o), pf.checkNodes(ctx, o))
+	if store, err := pf.api.keeper(o.Namespace).Survey(ctx); err != nil || store.Used() {
+		return err
+	}
+	if err = pf.checkStorage(ctx, o); errors.Is(err, errNoDefaultClass) && o.Release != "" {
+		err = nil // The data goes on the nodes' disks.
+	}
+	return errors.Join(err, pf.checkNodes(ctx, o))
 }
 
 var errNoDefaultClass = errors.New("there is no default StorageClass for the etcd volumes")

@@ -50,11 +50,8 @@ func (v scope) gatewayObjects() []runtime.Object {
 
 // controllerObjects returns the objects of the controller and its features.
 func (o *Options) controllerObjects() []runtime.Object {
-	if !o.hasController() {
-		return nil
-	}
 	v := o.values()
-	all := v.controllerAccess()
+	all := append(v.keeperObjects(), v.controllerAccess()...)
 	if o.Gateway.Enabled {
 		all = append(append(all, v.gatewayObjects()...), gatewayClass().Unstructured)
 	}
@@ -99,6 +96,7 @@ func (v values) controller() *appsv1.Deployment {
 	}})
 	c := &pod.Containers[0]
 	c.VolumeMounts = append(c.VolumeMounts, corev1.VolumeMount{Name: "health", MountPath: healthDir})
+	c.Env = append(c.Env, keeperEnv)
 	if v.nodeAPI {
 		c.Env = append(c.Env, fieldEnv(nodeAPIEnv, "status.podIP"))
 	}

@@ -27,11 +27,6 @@ type Gateway struct {
 	IngressMode string `json:"ingressMode,omitempty"`
 }
 
-// hasController reports whether the installation needs the controller.
-func (o *Options) hasController() bool {
-	return o.hasRoutes() || o.hasNodeAPI() || o.Transit.Service != ""
-}
-
 // hasRoutes reports whether the controller writes routes or addresses, which
 // outlive it until they are cleaned up.
 func (o *Options) hasRoutes() bool { return o.Gateway.Enabled || len(o.AddressPool) > 0 }

@@ -94,8 +94,7 @@ func (c *Cluster) Install(ctx context.Context, o Options, s Settings) error {
 	if err := c.admit(ctx, has, o); err != nil {
 		return err
 	}
-	moved, err := movedVolume(has, o)
-	if err != nil {
+	if err := c.api.checkAuthority(ctx, o.Namespace); err != nil {
 		return err
 	}
 	objects, err := Objects(o)
@@ -121,15 +120,11 @@ func (c *Cluster) Install(ctx context.Context, o Options, s Settings) error {
 	// Create the namespace, then the stored options, then the CA, and finally
 	// the objects that use it.
 	first, rest := slices.Concat(all[:2], types), all[2:]
-	// A moving member's volume is recreated, so do not try to update it.
-	all = slices.DeleteFunc(slices.Concat(first, rest), func(e entry) bool {
-		return moved != nil && e.String() == moved.String()
-	})
+	all, err = c.api.withLiveStore(ctx, slices.Concat(first, rest))
+	if err != nil {
+		return err
+	}
 	if s.DryRun {
-		if moved != nil {
-			i, _ := has.movedMember(&o) // admit has checked it.
-			s.Report(Step{Object: moved.String(), Did: Configured, Text: "recreated on " + o.StoreNodes[i]})
-		}
 		if err := c.api.apply(ctx, all, s.ForceConflicts, true, s.Report); err != nil {
 			return err
 		}
@@ -144,13 +139,16 @@ func (c *Cluster) Install(ctx context.Context, o Options, s Settings) error {
 	if err := c.removeDisabled(ctx, has, o, s); err != nil {
 		return err
 	}
-	if err := c.repair(ctx, has, o, s.Report); err != nil {
-		return err
-	}
 	if err := c.api.apply(ctx, first, s.ForceConflicts, false, s.Report); err != nil {
 		return err
 	}
 	if err := c.ensureAuthority(ctx, o, false, s.Report); err != nil {
+		return err
+	}
+	if err := c.repair(ctx, has, o, s.Report); err != nil {
+		return err
+	}
+	if rest, err = c.api.withoutReplicas(ctx, rest); err != nil {
 		return err
 	}
 	if o.Gateway.Enabled {

@@ -18,6 +18,7 @@ import (
 	"k8s.io/apimachinery/pkg/runtime"
 	"k8s.io/apimachinery/pkg/util/intstr"
 
+	"causeway/internal/etcdkeeper"
 	"causeway/k8s/relay"
 )
 
@@ -89,7 +90,7 @@ type values struct {
 	metricsListen                          string
 	metricsPort                            int32 // 0: none
 	members                                int32
-	initialCluster                         string
+	storeSpec                              string // JSON
 	storeEndpoints                         string // JSON
 	storeURLs                              string // separated by commas
 	nodeAPI                                bool
@@ -135,14 +136,12 @@ func (o *Options) values() values {
 	if o.APIServer != "" {
 		v.apiHost, v.apiPort, _ = net.SplitHostPort(o.APIServer) // validated by Check
 	}
-	var initial, endpoints []string
+	var endpoints []string
 	for i := range o.Members {
-		name := StoreName + "-" + strconv.Itoa(i)
-		host := name + "." + StoreName + "." + o.Namespace + ".svc"
-		initial = append(initial, fmt.Sprintf("%s=%s:%d", name, host, v.ports.EtcdPeer))
+		host := etcdkeeper.Host(o.Namespace, i)
 		endpoints = append(endpoints, fmt.Sprintf("https://%s:%d", host, v.ports.EtcdClient))
 	}
-	v.initialCluster, v.storeEndpoints = strings.Join(initial, ","), list(endpoints)
+	v.storeSpec, v.storeEndpoints = jsonText(o.storeSpec()), list(endpoints)
 	v.storeURLs, v.controllerArgs = strings.Join(endpoints, ","), o.controllerArgs()
 	v.onNodes, v.cniBinDir, v.cniConfDir = len(o.StoreNodes) > 0, cmp.Or(o.CNIBinDir,
 		DefaultCNIBinDir), cmp.Or(o.CNIConfDir, DefaultCNIConfDir)
@@ -192,9 +191,6 @@ func Objects(o Options) ([]runtime.Object, error) {
 	}
 	v := o.values()
 	all := append([]runtime.Object{v.namespaceObject(), options}, v.objects()...)
-	for i, node := range o.StoreNodes {
-		all = append(all, v.storeVolume(strconv.Itoa(i), node))
-	}
 	// Agents come last, because they need the controller and their access to it.
 	agents := slices.IndexFunc(all, func(o runtime.Object) bool { _, is := o.(*appsv1.DaemonSet); return is })
 	return withKinds(slices.Concat(all[:agents], all[agents+1:], o.optionalObjects(), all[agents:agents+1])), nil
@@ -216,7 +212,7 @@ func (v values) objects() []runtime.Object {
 		v.userClusterRole(ReaderName, relay.Queries),
 		v.userClusterRole(OperatorName, relay.Queries, relay.Commands),
 		v.agentConfig(),
-		v.storeService(), v.storeBudget(), v.store(),
+		v.storeService(), v.storeBudget(), v.storeHold(), v.store(), v.storeSpecObject(),
 		v.agent(), v.peeringService(),
 	}
 }

@@ -135,9 +135,8 @@ type Options struct {
 	// cluster's default.
 	StorageClass string `json:"storageClass,omitempty"`
 	StorageSize  string `json:"storageSize"`
-	// StoreNodes lists the nodes that store etcd data on local disk, one per
-	// member, by their kubernetes.io/hostname label. If it is empty, each member
-	// gets a volume of StorageClass.
+	// StoreNodes lists the nodes that members prefer, one each, by their
+	// kubernetes.io/hostname label. The data is then on the nodes' disks.
 	StoreNodes []string `json:"storeNodes,omitempty"`
 	// CNIBinDir and CNIConfDir are the container runtime's CNI plugin and
 	// configuration directories. Empty selects the usual paths.
@@ -315,18 +314,10 @@ func (o *Options) CheckChange(wanted *Options) error {
 			"nodes and peers route by it",
 		},
 		{
-			"--etcd-members", fmt.Sprint(o.Members), fmt.Sprint(wanted.Members),
-			"etcd members cannot be added or removed through the manifest",
-		},
-		{
 			"--etcd-peer-port", fmt.Sprint(o.Ports.WithDefaults().EtcdPeer),
 			fmt.Sprint(wanted.Ports.WithDefaults().EtcdPeer), "etcd has stored its members' URLs",
 		},
 		{"--etcd-storage-class", o.StorageClass, wanted.StorageClass, "the volumes already exist"},
-		{
-			"--etcd-storage-size", o.StorageSize, wanted.StorageSize,
-			"the volumes already exist: resize their claims instead",
-		},
 	} {
 		if f.has != f.wants {
 			return fmt.Errorf("%s: cannot change the installed value %q to %q: %s; "+
@@ -334,6 +325,9 @@ func (o *Options) CheckChange(wanted *Options) error {
 				f.flag, f.has, f.wants, f.why)
 		}
 	}
-	_, err := o.movedMember(wanted)
-	return err
+	if size, err := resource.ParseQuantity(wanted.StorageSize); err == nil && isLarger(o.StorageSize, size) {
+		return fmt.Errorf("--etcd-storage-size: cannot change the installed value %q to %q: volumes cannot shrink",
+			o.StorageSize, wanted.StorageSize)
+	}
+	return nil
 }

@@ -5,8 +5,6 @@ import (
 	"fmt"
 	"slices"
 
-	appsv1 "k8s.io/api/apps/v1"
-	corev1 "k8s.io/api/core/v1"
 	apierrors "k8s.io/apimachinery/pkg/api/errors"
 	metav1 "k8s.io/apimachinery/pkg/apis/meta/v1"
 	"k8s.io/apimachinery/pkg/apis/meta/v1/unstructured"
@@ -30,6 +28,13 @@ type Preparation struct {
 // render: the detected settings, the CA, which is random, and the CRDs that other
 // software may own. It is idempotent, and may run concurrently.
 func (c *Cluster) Prepare(ctx context.Context, p Preparation, report func(Step)) error {
+	if p.Authority {
+		if err := c.api.checkAuthority(ctx, p.Namespace); isTransient(err) {
+			return err
+		} else if err != nil {
+			return fmt.Errorf("%w: %w", ErrRejected, err)
+		}
+	}
 	if p.Values == "" {
 		return c.createUnrendered(ctx, p, report)
 	}
@@ -94,19 +99,9 @@ func (c *Cluster) createUnrendered(ctx context.Context, p Preparation, report fu
 
 // generateAuthority only ever creates the Secret, so the first writer wins.
 func (c *Cluster) generateAuthority(ctx context.Context, p Preparation, report func(Step)) error {
-	store, err := getObject[appsv1.StatefulSet](ctx, c.api, p.Namespace, StoreName)
-	if err != nil && !apierrors.IsNotFound(err) {
-		return fmt.Errorf("StatefulSet %s/%s: %w", p.Namespace, StoreName, err)
-	}
-	if err == nil && store.Status.ReadyReplicas > 0 {
-		if _, err := getObject[corev1.Secret](ctx, c.api, p.Namespace, AuthorityName); apierrors.IsNotFound(err) {
-			return fmt.Errorf("the Secret %s/%s is missing, but etcd is running with its CA: "+
-				"restore the Secret, because a new CA would cut off all agents and peers",
-				p.Namespace, AuthorityName)
-		}
-	}
 	o := Options{ClusterName: p.ClusterName, Namespace: p.Namespace}
-	if err = c.ensureAuthority(ctx, o, false, report); apierrors.IsAlreadyExists(err) {
+	err := c.ensureAuthority(ctx, o, false, report)
+	if apierrors.IsAlreadyExists(err) {
 		err = c.ensureAuthority(ctx, o, false, report)
 	}
 	return err

@@ -6,6 +6,7 @@ import (
 	rbacv1 "k8s.io/api/rbac/v1"
 	"sigs.k8s.io/mcs-api/pkg/apis/v1beta1"
 
+	"causeway/internal/etcdkeeper"
 	"causeway/k8s/relay"
 )
 
@@ -141,8 +142,8 @@ func (v scope) agentClusterRoleBinding() *rbacv1.ClusterRoleBinding {
 	}
 }
 
-// storeRole lets etcd members resolve each other (resolver.go). It grants
-// access only to their pods, of which there are at most five.
+// storeRole lets etcd members resolve each other (resolver.go), and read the list
+// of members. Of all pods, it grants access only to theirs.
 func (v scope) storeRole() *rbacv1.Role {
 	var members []string
 	for i := range 5 {
@@ -152,6 +153,7 @@ func (v scope) storeRole() *rbacv1.Role {
 		ObjectMeta: v.meta(StoreName, storeComponent),
 		Rules: []rbacv1.PolicyRule{
 			{APIGroups: []string{""}, Resources: []string{"pods"}, ResourceNames: members, Verbs: []string{"get"}},
+			named(rule("", []string{"configmaps"}, "get"), etcdkeeper.StateName),
 		},
 	}
 }

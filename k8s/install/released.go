@@ -79,8 +79,7 @@ func (c *apiClient) storedOptions(
 	ctx context.Context, stored *corev1.ConfigMap, running bool,
 ) (has *Options, d detected, err error) {
 	if !running {
-		claim, err := findObject[corev1.PersistentVolumeClaim](ctx, c, stored.Namespace, "data-"+memberName(0))
-		if claim == nil {
+		if store, err := c.keeper(stored.Namespace).Survey(ctx); err != nil || !store.Used() {
 			return nil, d, err
 		}
 	}
@@ -160,31 +159,20 @@ func (c *apiClient) revisions(
 func (c *apiClient) readStore(ctx context.Context, has *Options, store *appsv1.StatefulSet, all bool) error {
 	if all {
 		has.readStorePods(&store.Spec.Template)
-		has.Members = len(strings.Split(podSetting(&store.Spec.Template.Spec, "--initial-cluster"), ","))
 	}
-	onNodes := false
 	has.StoreToken = podSetting(&store.Spec.Template.Spec, "--initial-cluster-token")
 	for _, claim := range store.Spec.VolumeClaimTemplates {
 		if has.StorageClass = ""; claim.Spec.StorageClassName != nil {
 			has.StorageClass = *claim.Spec.StorageClassName
-			onNodes = has.StorageClass == ""
 		}
 		has.StorageSize = claim.Spec.Resources.Requests.Storage().String()
 	}
-	known := has.StoreNodes
-	has.StoreNodes = make([]string, has.Members)
-	for i := range has.Members {
-		volume, err := findObject[corev1.PersistentVolume](ctx, c, "", memberName(i))
-		if err != nil {
-			return err
-		}
-		// A member has no volume while it moves.
-		if has.StoreNodes[i] = volumeNode(volume); volume == nil && onNodes && i < len(known) {
-			has.StoreNodes[i] = known[i]
-		}
+	objects, err := c.keeper(store.Namespace).Survey(ctx)
+	if err != nil {
+		return err
 	}
-	if !onNodes {
-		has.StoreNodes = nil
+	if existing := objects.Existing(); existing != nil {
+		has.Members = existing.Members
 	}
 	return nil
 }
@@ -193,22 +181,6 @@ func sameSize(a, b string) bool {
 	x, errA := resource.ParseQuantity(a)
 	y, errB := resource.ParseQuantity(b)
 	return errA == nil && errB == nil && x.Equal(y)
-}
-
-// volumeNode returns the node of a volume from storeVolume, or "".
-func volumeNode(volume *corev1.PersistentVolume) string {
-	if volume == nil || volume.Spec.HostPath == nil || volume.Spec.NodeAffinity == nil ||
-		volume.Spec.NodeAffinity.Required == nil {
-		return ""
-	}
-	for _, term := range volume.Spec.NodeAffinity.Required.NodeSelectorTerms {
-		for _, match := range term.MatchExpressions {
-			if match.Key == corev1.LabelHostname && len(match.Values) == 1 {
-				return match.Values[0]
-			}
-		}
-	}
-	return ""
 }
 
 // readStorePods sets the options that etcd's pod template reveals.

@@ -3,13 +3,14 @@ package install
 import (
 	"context"
 	"slices"
-	"strconv"
 
 	corev1 "k8s.io/api/core/v1"
 	apierrors "k8s.io/apimachinery/pkg/api/errors"
 	metav1 "k8s.io/apimachinery/pkg/apis/meta/v1"
 	"k8s.io/apimachinery/pkg/apis/meta/v1/unstructured"
 	"k8s.io/apimachinery/pkg/runtime"
+
+	"causeway/internal/etcdkeeper"
 )
 
 // Uninstall deletes an installation in reverse order, waits for each object and
@@ -28,7 +29,7 @@ func (c *Cluster) Uninstall(ctx context.Context, namespace string, purge bool, r
 	if err != nil {
 		return err
 	}
-	keep, remove := all[:2], slices.DeleteFunc(all[2:], func(e entry) bool { return e.GetKind() == "PersistentVolume" })
+	keep, remove := all[:2], all[2:]
 	slices.Reverse(remove)
 	if !purge {
 		remove = c.keepPeerings(ctx, remove, report)
@@ -86,18 +87,23 @@ func (c *Cluster) Uninstall(ctx context.Context, namespace string, purge bool, r
 // the options and the namespace.
 func (c *Cluster) retainedObjects(ctx context.Context, o *Options) (out []entry, err error) {
 	v := o.values()
-	claims, err := listObjects[corev1.PersistentVolumeClaim](ctx, c.api, v.namespace, metav1.ListOptions{
-		LabelSelector: labelComponent + "=" + storeComponent,
-	})
+	store, err := c.api.keeper(v.namespace).Survey(ctx)
 	if err != nil {
 		return nil, err
 	}
 	var objects []runtime.Object
-	for i := range claims {
-		objects = append(objects, &claims[i])
+	for _, claim := range store.Claims {
+		if claim != nil {
+			objects = append(objects, claim)
+		}
 	}
-	for i, node := range o.StoreNodes { // after their claims, which block their deletion
-		objects = append(objects, v.storeVolume(strconv.Itoa(i), node))
+	for _, volume := range slices.Concat(store.Volumes[:]...) { // after their claims, which block their deletion
+		if etcdkeeper.OnNode(volume) {
+			objects = append(objects, volume)
+		}
+	}
+	if store.Record != nil {
+		objects = append(objects, &corev1.ConfigMap{ObjectMeta: v.meta(etcdkeeper.StateName, storeComponent)})
 	}
 	objects = append(objects, &corev1.Secret{ObjectMeta: v.meta(AuthorityName, "")})
 	for _, object := range objects {

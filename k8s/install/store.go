@@ -7,8 +7,11 @@ import (
 	corev1 "k8s.io/api/core/v1"
 	"k8s.io/apimachinery/pkg/api/resource"
 	metav1 "k8s.io/apimachinery/pkg/apis/meta/v1"
+	"k8s.io/apimachinery/pkg/apis/meta/v1/unstructured"
 	"k8s.io/apimachinery/pkg/runtime"
 	"k8s.io/apimachinery/pkg/util/intstr"
+
+	"causeway/internal/etcdkeeper"
 )
 
 // storeService gives the etcd members DNS names. It is headless: clients and
@@ -32,8 +35,26 @@ func (v values) storeService() *corev1.Service {
 	}
 }
 
-// storeBudget lets one node at a time be drained.
-func (v scope) storeBudget() runtime.Object { return v.budget(StoreName, storeComponent) }
+// storeBudget lets one node at a time be drained. It leaves out the pods of
+// storeHold, because a pod with two budgets makes a drain fail instead of wait.
+func (v scope) storeBudget() runtime.Object {
+	return v.memberBudget(StoreName, 1, metav1.LabelSelectorOpDoesNotExist)
+}
+
+// storeHold makes a drain wait for the members that the controller has marked.
+func (v scope) storeHold() runtime.Object {
+	return v.memberBudget(StoreName+"-hold", 0, metav1.LabelSelectorOpExists)
+}
+
+func (v scope) memberBudget(name string, unavailable int64, held metav1.LabelSelectorOperator) runtime.Object {
+	budget := v.budget(name, storeComponent).(*unstructured.Unstructured)
+	spec := budget.Object["spec"].(map[string]any)
+	spec["maxUnavailable"] = unavailable
+	spec["selector"].(map[string]any)["matchExpressions"] = []any{
+		map[string]any{"key": etcdkeeper.HoldLabel, "operator": string(held)},
+	}
+	return budget
+}
 
 // budget lets a drain evict one of a component's pods at a time.
 func (v scope) budget(name, component string) runtime.Object {
@@ -84,7 +105,7 @@ func (v values) store() *appsv1.StatefulSet {
 		// Another user may own the volume's root directory.
 		Capabilities: &corev1.Capabilities{Drop: []corev1.Capability{"ALL"}, Add: []corev1.Capability{"DAC_OVERRIDE"}},
 	}
-	if v.onNodes {
+	if v.onNodes || v.storageClass == "" { // Without a class, the setup Job may choose nodes' disks.
 		// This allows writing to the node, and grants no other privilege.
 		mayWrite.SELinuxOptions = &corev1.SELinuxOptions{Type: "spc_t"}
 	}
@@ -130,6 +151,12 @@ func (v values) store() *appsv1.StatefulSet {
 							LabelSelector: &metav1.LabelSelector{MatchLabels: selector(storeComponent)},
 							TopologyKey:   corev1.LabelHostname,
 						}},
+						PreferredDuringSchedulingIgnoredDuringExecution: []corev1.WeightedPodAffinityTerm{{
+							Weight: 100, PodAffinityTerm: corev1.PodAffinityTerm{
+								LabelSelector: &metav1.LabelSelector{MatchLabels: selector(storeComponent)},
+								TopologyKey:   corev1.LabelTopologyZone,
+							},
+						}},
 					}},
 					Containers: []corev1.Container{{
 						Name: "etcd", Image: v.image, Command: []string{Program},
@@ -142,11 +169,14 @@ func (v values) store() *appsv1.StatefulSet {
 							"--advertise-client=" + host + ":" + strconv.Itoa(int(v.ports.EtcdClient)),
 							"--listen-peer=$(POD_IP):" + strconv.Itoa(int(v.ports.EtcdPeer)),
 							"--listen-health=127.0.0.1:" + strconv.Itoa(int(v.ports.EtcdHealth)),
-							"--initial-cluster=" + v.initialCluster, "--initial-cluster-token=" + v.storeToken,
+							// A list in the template would restart all members when it changes.
+							"--initial-cluster=$(MEMBERS)", "--initial-cluster-token=" + v.storeToken,
 							"--resolve-pods-of=" + StoreName + "." + v.namespace,
 						}, v.credentials.storeArgs()...),
 						Env: append(v.apiEnv(), fieldEnv("POD_NAME", "metadata.name"),
-							fieldEnv("POD_IP", "status.podIP")),
+							fieldEnv("POD_IP", "status.podIP"), keeperEnv, membersEnv,
+							// Members derive their quota from the volume at startup.
+							corev1.EnvVar{Name: "STORAGE", Value: "size=" + v.storageSize}),
 						Ports: []corev1.ContainerPort{
 							{
 								Name: "client", ContainerPort: int32(v.ports.EtcdClient),

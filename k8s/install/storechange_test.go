@@ -2,58 +2,62 @@ package install
 
 import (
 	"fmt"
+	"reflect"
 	"slices"
 	"strings"
 	"testing"
-	"time"
 
 	corev1 "k8s.io/api/core/v1"
 	metav1 "k8s.io/apimachinery/pkg/apis/meta/v1"
 
-	"causeway/internal/dev/testenv"
+	"causeway/internal/etcdkeeper"
 )
 
 func TestStoreKeepsItsMajority(t *testing.T) {
 	for name, tc := range map[string]struct {
-		members      string // each member's image, or "-" if it is not ready
-		image, nodes string
-		want         string
+		members string // each voter's image, or "-" if it is not ready
+		image   string
+		wanted  int
+		want    string
 	}{
-		"an upgrade":                  {"v1 v1 v1", "v2", "a b c", "<nil>"},
-		"one with a member away":      {"- v1 v1", "v2", "a b c", "is running without causeway-etcd-0"},
-		"of agents alone":             {"- v1 v1", "v1", "a b c", "<nil>"},
-		"a failed one is taken back":  {"v0 v0 -", "v0", "a b c", "<nil>"},
-		"of a store that never ran":   {"- - -", "v2", "a b c", "<nil>"},
-		"the one that is away moves":  {"- v1 v1", "v1", "d b c", "<nil>"},
-		"another one moves":           {"- v1 v1", "v1", "a d c", "without causeway-etcd-0 and causeway-etcd-1"},
-		"one moves during an upgrade": {"v1 v1 v1", "v2", "a d c", "change nothing else"},
-		"two move":                    {"v1 v1 v1", "v1", "a d e", "only one member can move at a time"},
+		"an upgrade":                   {"v1 v1 v1", "v2", 3, "<nil>"},
+		"one with a member away":       {"- v1 v1", "v2", 3, "is running without causeway-etcd-0"},
+		"of agents alone":              {"- v1 v1", "v1", 3, "<nil>"},
+		"a failed one is taken back":   {"v0 v0 -", "v0", 3, "<nil>"},
+		"of a store that never ran":    {"- - -", "v2", 3, "<nil>"},
+		"growth with a member away":    {"- v1 v1", "v1", 5, "<nil>"},
+		"an upgrade while one moves":   {"v1 v1", "v2", 3, "only 2 of 3 have joined"},
+		"five tolerate one more":       {"- v1 v1 v1 v1", "v2", 5, "<nil>"},
+		"but not with two of them out": {"- v1 - v1 v1", "v2", 5, "without causeway-etcd-0 and causeway-etcd-2"},
 	} {
 		has, o := testOptions(), testOptions()
-		has.Image, has.StoreNodes = "v1", []string{"a", "b", "c"}
-		o.Image, o.StoreNodes = tc.image, strings.Fields(tc.nodes)
-		var pods []corev1.Pod
+		has.Image, o.Image, o.Members = "v1", tc.image, tc.wanted
+		voters := map[string]*corev1.Pod{}
 		for i, image := range strings.Fields(tc.members) {
-			pod := corev1.Pod{
-				ObjectMeta: metav1.ObjectMeta{Name: memberName(i)},
-				Spec:       corev1.PodSpec{Containers: []corev1.Container{{Image: image}}},
-			}
-			if image != "-" {
+			pod := &corev1.Pod{Spec: corev1.PodSpec{Containers: []corev1.Container{{Image: image}}}}
+			if voters[memberName(i)] = pod; image != "-" {
 				pod.Status.Conditions = []corev1.PodCondition{{Type: corev1.PodReady, Status: corev1.ConditionTrue}}
 			}
-			pods = append(pods, pod)
 		}
-		moved, err := has.movedMember(&o)
-		if err == nil {
-			err = checkQuorum(has, o, moved, pods)
-		}
-		if !strings.Contains(fmt.Sprint(err), tc.want) {
+		if err := checkQuorum(has, o, voters); !strings.Contains(fmt.Sprint(err), tc.want) {
 			t.Errorf("%s: %v, want %s", name, err, tc.want)
 		}
 	}
 }
 
-// testMove moves the last member to another node and back.
+func TestMembersDoNotRestartWhenEtcdGrows(t *testing.T) {
+	one, three := testOptions(), testOptions()
+	one.Members, one.StoreNodes, three.StoreNodes = 1, []string{"a"}, []string{"b", "c", "d"}
+	if err := one.CheckChange(&three); err != nil {
+		t.Error(err)
+	}
+	if a, b := one.values().store().Spec.Template, three.values().store().Spec.Template; !reflect.DeepEqual(a, b) {
+		t.Errorf("the pod template changes:\n%v\n%v", a, b)
+	}
+}
+
+// testMove asks the controller, which does not run here, to move the last member to
+// another node and back.
 func testMove(t *testing.T, c *testClient, o Options) {
 	o.StoreNodes = append(slices.Clone(o.StoreNodes[:2]), "host4")
 	if err := c.CheckCluster(t.Context(), o); err == nil || !strings.Contains(err.Error(), "no node has the label") {
@@ -67,10 +71,14 @@ func testMove(t *testing.T, c *testClient, o Options) {
 		if err := c.Install(t.Context(), o, Settings{DryRun: step.dry, Report: func(Step) {}}); err != nil {
 			t.Fatal(err)
 		}
-		testenv.Within(t, 2*time.Minute, "the member's claim has a volume on "+step.node, func() bool {
-			v, err := c.CoreV1().PersistentVolumes().Get(t.Context(), memberName(2), metav1.GetOptions{})
-			return err == nil && v.Status.Phase == corev1.VolumeBound &&
-				v.Spec.NodeAffinity.Required.NodeSelectorTerms[0].MatchExpressions[0].Values[0] == step.node
-		})
+		spec, err := c.CoreV1().ConfigMaps(o.Namespace).Get(t.Context(), StoreName, metav1.GetOptions{})
+		if err != nil || !strings.Contains(spec.Data[etcdkeeper.SpecKey], `"host2","`+step.node+`"]`) {
+			t.Errorf("%+v: the controller is asked for %v, %v", step, spec.Data, err)
+		}
+		// Only the controller may give up a volume, after it has removed the member.
+		v, err := c.CoreV1().PersistentVolumes().Get(t.Context(), memberName(2), metav1.GetOptions{})
+		if err != nil || v.Status.Phase != corev1.VolumeBound {
+			t.Errorf("%+v: the member's volume is %v, %v", step, v.Status, err)
+		}
 	}
 }

@@ -10,53 +10,19 @@ import (
 
 	corev1 "k8s.io/api/core/v1"
 	apierrors "k8s.io/apimachinery/pkg/api/errors"
-	"k8s.io/apimachinery/pkg/api/resource"
 	metav1 "k8s.io/apimachinery/pkg/apis/meta/v1"
 
+	"causeway/internal/etcdkeeper"
+	"causeway/internal/etcdkeeper/plan"
 	"causeway/k8s"
 )
 
 // In a new ModeCNI cluster, most volume provisioners are pods that wait for the
 // network, which waits for etcd, which waits for its volumes. To break that
-// cycle, members keep their data on the disks of nodes chosen at installation,
-// in pre-created volumes.
+// cycle, members keep their data on the disks of nodes, in volumes that package
+// etcdkeeper creates.
 
-// storeVolume returns member i's volume, a directory on a node. The path
-// includes the token, so that a later installation never finds this one's data.
-func (v values) storeVolume(i, node string) *corev1.PersistentVolume {
-	kind := corev1.HostPathDirectoryOrCreate
-	meta := v.clusterMeta(StoreName+"-"+i, storeComponent)
-	meta.Annotations = retainAnnotations() // because the claims are kept
-	return &corev1.PersistentVolume{
-		ObjectMeta: meta,
-		Spec: corev1.PersistentVolumeSpec{
-			Capacity: corev1.ResourceList{
-				corev1.ResourceStorage: resource.MustParse(v.storageSize),
-			},
-			AccessModes:                   []corev1.PersistentVolumeAccessMode{corev1.ReadWriteOnce},
-			PersistentVolumeReclaimPolicy: corev1.PersistentVolumeReclaimRetain,
-			PersistentVolumeSource: corev1.PersistentVolumeSource{
-				HostPath: &corev1.HostPathVolumeSource{Path: v.storeDir(), Type: &kind},
-			},
-			// Bind the volume and its claim exclusively to each other.
-			ClaimRef: &corev1.ObjectReference{
-				APIVersion: "v1", Kind: "PersistentVolumeClaim", Namespace: v.namespace,
-				Name: "data-" + StoreName + "-" + i,
-			},
-			NodeAffinity: &corev1.VolumeNodeAffinity{Required: &corev1.NodeSelector{
-				NodeSelectorTerms: []corev1.NodeSelectorTerm{{
-					MatchExpressions: []corev1.NodeSelectorRequirement{
-						{Key: corev1.LabelHostname, Operator: corev1.NodeSelectorOpIn, Values: []string{node}},
-					},
-				}},
-			}},
-		},
-	}
-}
-
-// storeDir returns the data directory on nodes.
-func (v values) storeDir() string { return storeDir(v.storeToken) }
-
+// storeDir returns an installation's directory on nodes.
 func storeDir(token string) string { return stateDir + "/etcd/" + token }
 
 // RemoveStoreData deletes this node's etcd data for the installation with the
@@ -69,10 +35,14 @@ func RemoveStoreData(token string) error {
 }
 
 // PlaceStore selects the nodes that hold a new installation's etcd data, if it
-// uses local disks. It spreads them over as many zones as possible.
+// uses local disks. It prefers nodes that no autoscaler owns, and spreads them over
+// as many zones as possible.
 func (c *Cluster) PlaceStore(ctx context.Context, o *Options) error {
 	if o.Mode != ModeCNI || o.StorageClass != "" || len(o.StoreNodes) > 0 {
 		return nil
+	}
+	if store, err := c.api.keeper(o.Namespace).Survey(ctx); err != nil || store.Used() {
+		return err
 	}
 	nodes, err := listObjects[corev1.Node](ctx, c.api, "", metav1.ListOptions{})
 	if apierrors.IsNotFound(err) {
@@ -83,11 +53,74 @@ func (c *Cluster) PlaceStore(ctx context.Context, o *Options) error {
 	}
 	o.StoreNodes = chooseNodes(o.storeCandidates(nodes), o.Members)
 	if n := len(o.StoreNodes); n < o.Members {
-		return fmt.Errorf("%d of the cluster's %d nodes can run etcd members, but %d members need one each: "+
-			"pass --etcd-members 1, or see --etcd-tolerations and --etcd-node-selector",
-			n, len(nodes), o.Members)
+		return tooFewNodes(n, len(nodes), o.Members)
 	}
 	return nil
+}
+
+const oneMemberWarning = "etcd gets one member, because fewer than 3 nodes can run one. " +
+	"Traffic continues while it is down. Raise --etcd-members when the cluster has grown"
+
+// fitStore completes the number of members and their nodes, from the installed
+// options, from retained data or from the cluster's size.
+func (c *Cluster) fitStore(ctx context.Context, has, o *Options) (warnings []string, err error) {
+	setDefault(&o.Members, len(o.StoreNodes))
+	if has != nil {
+		setDefault(&o.Members, has.Members)
+		if o.Release != "" || len(o.StoreNodes) == 0 || o.Members == has.Members ||
+			!slices.Equal(o.StoreNodes, has.StoreNodes) {
+			return nil, nil
+		}
+	}
+	store, err := c.api.keeper(cmp.Or(o.Namespace, DefaultNamespace)).Survey(ctx)
+	if err != nil {
+		return nil, err
+	}
+	nodes, err := listObjects[corev1.Node](ctx, c.api, "", metav1.ListOptions{})
+	if err != nil && !unreadable(err) {
+		return nil, fmt.Errorf("the API server %s: list Nodes: %w", c.api.host, err)
+	}
+	eligible := o.storeCandidates(nodes)
+	if !store.Used() && has == nil {
+		if n := len(chooseNodes(eligible, DefaultMembers)); o.Members == 0 && 0 < n && n < DefaultMembers {
+			o.Members, warnings = 1, []string{oneMemberWarning}
+		}
+		return warnings, nil
+	}
+	s := store.Existing()
+	if s == nil {
+		s = &plan.State{OnNodes: true}
+	}
+	setDefault(&o.Members, s.Members)
+	if o.Release != "" || !s.OnNodes || has == nil && o.StorageClass != "" {
+		return nil, nil
+	}
+	if tokenText().MatchString(s.Token) {
+		o.StoreToken = s.Token // so that a purge finds the directories
+	}
+	if has == nil && len(o.StoreNodes) > 0 {
+		return nil, nil
+	}
+	// The CLI lists the nodes. Those that have data come first.
+	var hosts []string
+	for _, slot := range s.Slots {
+		hosts = append(hosts, slot.Node)
+	}
+	o.StoreNodes = nil
+	for _, host := range append(hosts, chooseNodes(eligible, plan.MaxSlots)...) {
+		if host != "" && len(o.StoreNodes) < o.Members && !slices.Contains(o.StoreNodes, host) {
+			o.StoreNodes = append(o.StoreNodes, host)
+		}
+	}
+	if len(o.StoreNodes) < o.Members {
+		return nil, tooFewNodes(len(o.StoreNodes), len(nodes), o.Members)
+	}
+	return nil, nil
+}
+
+func tooFewNodes(fit, all, members int) error {
+	return fmt.Errorf("%d of the cluster's %d nodes can run etcd members, but %d members need one each: "+
+		"pass --etcd-members 1, or see --etcd-tolerations and --etcd-node-selector", fit, all, members)
 }
 
 // storeCandidates returns the nodes that etcd's node selector admits, without the
@@ -109,7 +142,8 @@ func chooseNodes(nodes []corev1.Node, n int) (chosen []string) {
 	zone := func(n corev1.Node) string { return n.Labels[corev1.LabelTopologyZone] }
 	for ; len(chosen) < n && len(eligible) > 0; eligible = eligible[1:] {
 		slices.SortFunc(eligible, func(a, b corev1.Node) int {
-			return cmp.Or(cmp.Compare(perZone[zone(a)], perZone[zone(b)]), strings.Compare(a.Name, b.Name))
+			return cmp.Or(cmp.Compare(etcdkeeper.Risk(&a), etcdkeeper.Risk(&b)),
+				cmp.Compare(perZone[zone(a)], perZone[zone(b)]), strings.Compare(a.Name, b.Name))
 		})
 		chosen = append(chosen, eligible[0].Labels[corev1.LabelHostname])
 		perZone[zone(eligible[0])]++

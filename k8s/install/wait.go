@@ -25,10 +25,7 @@ import (
 func (c *Cluster) Wait(ctx context.Context, o Options, report func(Step)) error {
 	v := o.values()
 	// Wait for etcd first: no agent becomes ready without it.
-	objects := []runtime.Object{v.store(), v.agent()}
-	if o.hasController() {
-		objects = append(objects, v.controller())
-	}
+	objects := []runtime.Object{v.store(), v.agent(), v.controller()}
 	if o.ClustersetDNS.Enabled {
 		objects = append(objects, v.dnsServer())
 	}
@@ -42,7 +39,7 @@ func (c *Cluster) Wait(ctx context.Context, o Options, report func(Step)) error 
 			return err
 		}
 	}
-	return nil
+	return c.api.awaitMembers(ctx, o, report)
 }
 
 // rolloutWaiter waits for the pods of workloads and Jobs, and explains delays.

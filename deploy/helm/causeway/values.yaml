@@ -70,15 +70,18 @@ cni:
   confDir: ""
 
 etcd:
-  # 1, 3 or 5, each on another node.
-  members: 3
-  # Nodes that store etcd data on disk, one per member, by kubernetes.io/hostname. If empty, members
-  # use volumes, which in cni mode needs a provisioner that works without the pod network.
+  # 1, 3 or 5, each on another node; etcd grows or shrinks when you change it. Detected: the length of
+  # nodes, or else 3, or 1 in a cluster of one or two nodes.
+  members: 0
+  # Preferred nodes, one per member, by kubernetes.io/hostname. They store the data on their disks. A
+  # member uses another node while its own is cordoned or gone.
   nodes: []
-  # Empty: the cluster's default. Fixed.
+  # Fixed. Without a class and nodes, the data is on the disks of chosen nodes in cni mode, or if the
+  # cluster has no default class. In cni mode, a class must work without the pod network.
   storageClass: ""
+  # It can grow, if the class allows volume expansion.
   storageSize: 2Gi
-  # Identifies a set of volumes; change it after deleting them. Default: the release name.
+  # Names the directory on nodes at the first installation. Default: the release name.
   token: ""
   # As for agents, below.
   resources: {}

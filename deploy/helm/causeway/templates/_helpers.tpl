@@ -1,9 +1,12 @@
 {{- /* Generated from k8s/install by go generate. Change it there. */ -}}
-{{- define "causeway.initialCluster" -}}
-{{- range $i := until (int .Values.etcd.members) }}{{ if $i }},{{ end }}causeway-etcd-{{ $i }}=causeway-etcd-{{ $i }}.causeway-etcd.{{ $.Release.Namespace }}.svc:{{ ((dig "ports" "etcdPeer" "" $.Values.AsMap) | int | default 7962) }}{{ end -}}
+{{- define "causeway.storeMembers" -}}
+{{- .Values.etcd.members | int | default (len (default list .Values.etcd.nodes)) -}}
+{{- end -}}
+{{- define "causeway.storeSpec" -}}
+{"members":{{ include "causeway.storeMembers" . }},"nodes":{{ default list .Values.etcd.nodes | toStrings | toJson }},"onNodes":{{ not (empty (or .Values.etcd.nodes (and (eq .Values.mode "cni") (not .Values.etcd.storageClass)))) }},"token":{{ default .Release.Name .Values.etcd.token | toString | toJson }},"clientPort":{{ ((dig "ports" "etcdClient" "" $.Values.AsMap) | int | default 7961) }},"peerPort":{{ ((dig "ports" "etcdPeer" "" $.Values.AsMap) | int | default 7962) }}}
 {{- end -}}
 {{- define "causeway.storeEndpoints" -}}
-[{{- range $i := until (int .Values.etcd.members) }}{{ if $i }},{{ end }}"https://causeway-etcd-{{ $i }}.causeway-etcd.{{ $.Release.Namespace }}.svc:{{ ((dig "ports" "etcdClient" "" $.Values.AsMap) | int | default 7961) }}"{{ end -}}]
+[{{- range $i := until (include "causeway.storeMembers" . | int | default 3) }}{{ if $i }},{{ end }}"https://causeway-etcd-{{ $i }}.causeway-etcd.{{ $.Release.Namespace }}.svc:{{ ((dig "ports" "etcdClient" "" $.Values.AsMap) | int | default 7961) }}"{{ end -}}]
 {{- end -}}
 {{- /* A file of values that has off without quotes has false. */ -}}
 {{- define "causeway.encryption" -}}
@@ -84,7 +87,7 @@ workloadIdentity:{{ end }}{{ with (dig "workloadIdentity" "enabled" "" $.Values.
 {{- $_ := set $users (toString $port) $name -}}
 {{- end -}}
 {{- if and (dig "routeByAddress" "" $.Values.AsMap) (ne .Values.mode "chained") }}{{ fail "routeByAddress requires mode chained" }}{{ end -}}
-{{- if and .Values.etcd.nodes (ne (len (default list .Values.etcd.nodes)) (int .Values.etcd.members)) }}{{ fail "etcd.nodes must list one node for each of etcd.members" }}{{ end -}}
+{{- if and .Values.etcd.nodes .Values.etcd.members (ne (len (default list .Values.etcd.nodes)) (int .Values.etcd.members)) }}{{ fail "etcd.nodes must list one node for each of etcd.members" }}{{ end -}}
 {{- if and .Values.etcd.nodes .Values.etcd.storageClass }}{{ fail "etcd.nodes and etcd.storageClass are mutually exclusive" }}{{ end -}}
 {{- if and (eq .Values.mode "chained") (has (toString .Values.bigTCP) (list "on" "true")) }}{{ fail "bigTCP must be auto or off in chained mode" }}{{ end -}}
 {{- if and (eq .Values.mode "chained") (eq (toString .Values.encryption) "all") }}{{ fail "encryption must be inter-cluster or off in chained mode" }}{{ end -}}

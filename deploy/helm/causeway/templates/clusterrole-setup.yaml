@@ -68,18 +68,6 @@ rules:
   verbs:
   - get
 - apiGroups:
-  - ""
-  resourceNames:
-  - causeway-etcd-0
-  - causeway-etcd-1
-  - causeway-etcd-2
-  - causeway-etcd-3
-  - causeway-etcd-4
-  resources:
-  - persistentvolumes
-  verbs:
-  - get
-- apiGroups:
   - networking.k8s.io
   resourceNames:
   - kubernetes
@@ -135,15 +123,10 @@ rules:
   - list
 - apiGroups:
   - ""
-  resourceNames:
-  - causeway-etcd-0
-  - causeway-etcd-1
-  - causeway-etcd-2
-  - causeway-etcd-3
-  - causeway-etcd-4
   resources:
   - persistentvolumes
   verbs:
+  - get
   - list
-  - watch
-  - delete
+  - create
+  - patch

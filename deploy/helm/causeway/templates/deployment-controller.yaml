@@ -76,6 +76,8 @@ spec:
         - name: KUBERNETES_SERVICE_PORT
           value: {{ $.Values.apiServer.port | quote }}
         {{- end }}
+        - name: CAUSEWAY_ETCD_STATE
+          value: causeway-etcd-state
         {{- if (or .Values.nodeCredentials (.Values.workloadIdentity).enabled (.Values.tlsInspection).enabled) }}
         - name: NODE_API_IP
           valueFrom:

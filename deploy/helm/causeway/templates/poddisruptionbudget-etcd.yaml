@@ -11,6 +11,9 @@ metadata:
 spec:
   maxUnavailable: 1
   selector:
+    matchExpressions:
+    - key: causeway.io/etcd-hold
+      operator: DoesNotExist
     matchLabels:
       app.kubernetes.io/component: store
       app.kubernetes.io/name: causeway

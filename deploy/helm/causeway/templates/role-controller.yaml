@@ -23,6 +23,14 @@ rules:
   - get
 - apiGroups:
   - ""
+  resourceNames:
+  - causeway-etcd-state
+  resources:
+  - configmaps
+  verbs:
+  - get
+- apiGroups:
+  - ""
   resources:
   - secrets
   verbs:

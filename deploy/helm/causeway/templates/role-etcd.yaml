@@ -21,3 +21,11 @@ rules:
   - pods
   verbs:
   - get
+- apiGroups:
+  - ""
+  resourceNames:
+  - causeway-etcd-state
+  resources:
+  - configmaps
+  verbs:
+  - get

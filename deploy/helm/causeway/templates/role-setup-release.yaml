@@ -48,14 +48,6 @@ rules:
   verbs:
   - get
 - apiGroups:
-  - ""
-  resourceNames:
-  - data-causeway-etcd-0
-  resources:
-  - persistentvolumeclaims
-  verbs:
-  - get
-- apiGroups:
   - apps
   resources:
   - controllerrevisions
@@ -71,6 +63,16 @@ rules:
 - apiGroups:
   - ""
   resourceNames:
+  - causeway-etcd-state
+  resources:
+  - configmaps
+  verbs:
+  - get
+  - create
+  - patch
+- apiGroups:
+  - ""
+  resourceNames:
   - causeway-etcd-0
   - causeway-etcd-1
   - causeway-etcd-2
@@ -79,7 +81,13 @@ rules:
   resources:
   - pods
   verbs:
-  - delete
+  - patch
+- apiGroups:
+  - ""
+  resources:
+  - persistentvolumeclaims
+  verbs:
+  - list
 - apiGroups:
   - ""
   resourceNames:
@@ -91,4 +99,16 @@ rules:
   resources:
   - persistentvolumeclaims
   verbs:
+  - patch
+- apiGroups:
+  - apps
+  resourceNames:
+  - causeway-etcd
+  resources:
+  - statefulsets
+  verbs:
+  - list
+  - watch
+  - create
+  - patch
   - delete

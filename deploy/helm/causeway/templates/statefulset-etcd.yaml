@@ -10,7 +10,6 @@ metadata:
   namespace: {{ .Release.Namespace | quote }}
 spec:
   podManagementPolicy: Parallel
-  replicas: {{ int .Values.etcd.members }}
   selector:
     matchLabels:
       app.kubernetes.io/component: store
@@ -36,6 +35,14 @@ spec:
     spec:
       affinity:
         podAntiAffinity:
+          preferredDuringSchedulingIgnoredDuringExecution:
+          - podAffinityTerm:
+              labelSelector:
+                matchLabels:
+                  app.kubernetes.io/component: store
+                  app.kubernetes.io/name: causeway
+              topologyKey: topology.kubernetes.io/zone
+            weight: 100
           requiredDuringSchedulingIgnoredDuringExecution:
           - labelSelector:
               matchLabels:
@@ -53,7 +60,7 @@ spec:
         - --advertise-client=$(POD_NAME).causeway-etcd.{{ .Release.Namespace }}.svc:{{ ((dig "ports" "etcdClient" "" $.Values.AsMap) | int | default 7961) }}
         - --listen-peer=$(POD_IP):{{ ((dig "ports" "etcdPeer" "" $.Values.AsMap) | int | default 7962) }}
         - --listen-health=127.0.0.1:{{ ((dig "ports" "etcdHealth" "" $.Values.AsMap) | int | default 7963) }}
-        - --initial-cluster={{ include "causeway.initialCluster" . }}
+        - --initial-cluster=$(MEMBERS)
         - --initial-cluster-token={{ default .Release.Name .Values.etcd.token }}
         - --resolve-pods-of=causeway-etcd.{{ .Release.Namespace }}
         {{- if .Values.nodeCredentials }}
@@ -79,6 +86,15 @@ spec:
             fieldRef:
               apiVersion: v1
               fieldPath: status.podIP
+        - name: CAUSEWAY_ETCD_STATE
+          value: causeway-etcd-state
+        - name: MEMBERS
+          valueFrom:
+            configMapKeyRef:
+              key: members
+              name: causeway-etcd-state
+        - name: STORAGE
+          value: size={{ .Values.etcd.storageSize }}
         image: {{ include "causeway.image" . | quote }}
         livenessProbe:
           failureThreshold: 6
@@ -119,7 +135,7 @@ spec:
             drop:
             - ALL
           runAsUser: 0
-          {{- if .Values.etcd.nodes }}
+          {{- if not .Values.etcd.storageClass }}
           seLinuxOptions:
             type: spc_t
           {{- end }}

@@ -37,6 +37,7 @@ var watched = map[string][]string{
 	"controlplane": {"k8s"},
 	"install": {
 		"k8s/install", "internal/helmvalues", "k8s/relay", "k8s/remote", "deploy", "controller", "internal/trust/nodeapi", "internal/trust/svid",
+		"internal/etcdkeeper",
 		"internal/trust/nodecreds", "internal/trust/caholder", "internal/cilium", "internal/diagnose/connectivity", "internal/clustersetdns",
 	},
 	"conformance": {"k8s", "agent/services", "internal/clustersetdns"},

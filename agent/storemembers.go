@@ -1,0 +1,58 @@
+package agent
+
+import (
+	"context"
+	"sync"
+	"time"
+
+	"causeway/internal/etcdkeeper"
+	"causeway/internal/etcdkeeper/plan"
+	"causeway/k8s"
+)
+
+const (
+	// reportTTL is how long the controller's report on etcd is cached, and
+	// reportRetry the pause after a failure to read it.
+	reportTTL     = time.Second
+	reportRetry   = 30 * time.Second
+	reportTimeout = time.Second
+)
+
+// reportMembers adds the controller's report on etcd's members to the status. It is
+// in a ConfigMap, because it matters most when etcd is down. The agent reads it only
+// on demand, so that idle agents put no load on the API server.
+func (p *storePart) reportMembers(ctx context.Context, r *runner) error {
+	namespace, _ := etcdkeeper.Slots(p.slots)
+	if namespace == "" {
+		return nil
+	}
+	k := p.cfg.Kubernetes
+	rest, err := k8s.RESTConfig(k.Kubeconfig, k.Context, k.InCluster)
+	if err != nil {
+		return err
+	}
+	client, err := etcdkeeper.NewClient(rest, namespace)
+	if err != nil {
+		return err
+	}
+	var mu sync.Mutex
+	var report plan.Report
+	var expires time.Time
+	r.api.EtcdMembers = func() (problems, changes []string) {
+		mu.Lock()
+		defer mu.Unlock()
+		if time.Now().After(expires) {
+			ctx, cancel := context.WithTimeout(ctx, reportTimeout)
+			defer cancel()
+			stored, _ := client.Record(ctx) // Status reports an unavailable API server.
+			if report, expires = (plan.Report{}), time.Now().Add(reportRetry); stored != nil {
+				report, expires = stored.Report, time.Now().Add(reportTTL)
+			}
+		}
+		if report.NoQuorum == "" || p.etcd.Status().Connected { // Then the report is outdated.
+			return report.Problems, report.Changes
+		}
+		return append([]string{report.NoQuorum}, report.Problems...), report.Changes
+	}
+	return nil
+}

@@ -1,0 +1,209 @@
+package install
+
+import (
+	"context"
+	"errors"
+	"fmt"
+	"slices"
+
+	corev1 "k8s.io/api/core/v1"
+	"k8s.io/apimachinery/pkg/api/equality"
+	apierrors "k8s.io/apimachinery/pkg/api/errors"
+	"k8s.io/apimachinery/pkg/api/resource"
+	metav1 "k8s.io/apimachinery/pkg/apis/meta/v1"
+	"k8s.io/apimachinery/pkg/apis/meta/v1/unstructured"
+	"k8s.io/apimachinery/pkg/runtime"
+	"k8s.io/apimachinery/pkg/types"
+
+	"causeway/internal/etcdkeeper"
+)
+
+// This file prepares etcd's volumes and StatefulSet for the objects that Install or
+// Helm applies next.
+
+func isLarger(size string, than resource.Quantity) bool {
+	q, err := resource.ParseQuantity(size)
+	return err == nil && q.Cmp(than) > 0
+}
+
+// checkStoreData rejects options that do not fit the data that exists.
+func (c *apiClient) checkStoreData(ctx context.Context, o Options) error {
+	store, err := c.keeper(o.Namespace).Survey(ctx)
+	if err != nil || !store.Used() {
+		return err
+	}
+	switch s := store.Existing(); {
+	case s.OnNodes && o.StorageClass != "":
+		return errors.New("--etcd-storage-class: etcd's data is on the nodes' disks, and cannot move to volumes: " +
+			"leave the class out")
+	case !s.OnNodes && len(o.StoreNodes) > 0:
+		return errors.New("--etcd-nodes: etcd's data is in volumes, and cannot move to the nodes' disks: " +
+			"leave the nodes out, and see --etcd-node-selector")
+	}
+	small := smallClaims(store, o.StorageSize)
+	if len(small) == 0 {
+		return nil
+	}
+	classes, err := c.resource(ofKind("storage.k8s.io/v1", "StorageClass")).List(ctx, metav1.ListOptions{})
+	if err != nil {
+		return fmt.Errorf("the API server %s: list StorageClasses: %w", c.host, err)
+	}
+	for _, claim := range small {
+		name := ""
+		if claim.Spec.StorageClassName != nil {
+			name = *claim.Spec.StorageClassName
+		}
+		if !slices.ContainsFunc(classes.Items, func(class unstructured.Unstructured) bool {
+			return class.GetName() == name && class.Object["allowVolumeExpansion"] == true
+		}) {
+			return fmt.Errorf("--etcd-storage-size %s: the claim %s cannot grow from %s, "+
+				"because its StorageClass %q does not have allowVolumeExpansion: set that if its driver supports it",
+				o.StorageSize, claim.Name, claim.Spec.Resources.Requests.Storage(), name)
+		}
+	}
+	return nil
+}
+
+// smallClaims returns the claims of provisioned volumes that request less than size.
+// A directory on a node has no size of its own.
+func smallClaims(store *etcdkeeper.Objects, size string) (small []*corev1.PersistentVolumeClaim) {
+	if s := store.Existing(); s == nil || s.OnNodes {
+		return nil
+	}
+	for _, claim := range store.Claims {
+		if claim != nil && claim.Status.Phase == corev1.ClaimBound &&
+			isLarger(size, *claim.Spec.Resources.Requests.Storage()) {
+			small = append(small, claim)
+		}
+	}
+	return small
+}
+
+// prepareStore finds or places etcd's data, and grows its volumes.
+func (c *apiClient) prepareStore(ctx context.Context, o Options, report func(Step)) error {
+	keeper, set := c.keeper(o.Namespace), o.values().store()
+	before, err := keeper.Survey(ctx)
+	if err != nil {
+		return err
+	}
+	setup := etcdkeeper.Setup{
+		Spec: o.storeSpec(), Pod: &set.Spec.Template.Spec, Size: resource.MustParse(o.StorageSize),
+	}
+	if !setup.Spec.OnNodes && o.Release != "" {
+		err := preflight{api: c}.checkStorage(ctx, o)
+		if setup.Spec.OnNodes = errors.Is(err, errNoDefaultClass); isTransient(err) {
+			return err
+		}
+	}
+	state, err := keeper.Establish(ctx, setup)
+	if err != nil {
+		return fmt.Errorf("prepare etcd's volumes: %w", err)
+	}
+	if before.Record == nil {
+		step := Step{Object: "ConfigMap " + o.Namespace + "/" + etcdkeeper.StateName, Did: Created}
+		var nodes []string
+		for _, slot := range state.Slots {
+			if slot.Node != "" {
+				nodes = append(nodes, slot.Node)
+			}
+		}
+		if step.Text = "etcd's data goes"; before.Used() {
+			step.Text = "etcd's data was found"
+		}
+		if state.OnNodes {
+			step.Text += " on the disks of " + summarizeNodes(nodes)
+		} else {
+			step.Text += " in volumes"
+		}
+		report(step)
+	}
+	for _, claim := range smallClaims(before, o.StorageSize) {
+		if err := patchObject(ctx, c, claim, map[string]any{"spec": map[string]any{"resources": map[string]any{
+			"requests": map[string]string{"storage": o.StorageSize},
+		}}}); err != nil {
+			return err
+		}
+		report(Step{Object: "PersistentVolumeClaim " + o.Namespace + "/" + claim.Name, Did: Configured, Text: o.StorageSize})
+	}
+	if before.Set == nil || sameClaim(before.Set.Spec.VolumeClaimTemplates[0], set.Spec.VolumeClaimTemplates[0]) {
+		return nil
+	}
+	wanted, err := entries(withKinds([]runtime.Object{set}))
+	if err != nil {
+		return err
+	}
+	return c.replaceClaimTemplates(ctx, wanted[0], report)
+}
+
+func sameClaim(a, b corev1.PersistentVolumeClaim) bool {
+	return equality.Semantic.DeepEqual(a.Spec.Resources, b.Spec.Resources) &&
+		equality.Semantic.DeepEqual(a.Spec.StorageClassName, b.Spec.StorageClassName)
+}
+
+func specOf(e *unstructured.Unstructured) map[string]any { return e.Object["spec"].(map[string]any) }
+
+// replaceClaimTemplates recreates the StatefulSet with the claim templates of wanted,
+// which are immutable. The pods keep running, and the new StatefulSet adopts them.
+func (c *apiClient) replaceClaimTemplates(ctx context.Context, wanted entry, report func(Step)) error {
+	client := c.resource(wanted)
+	live, err := client.Get(ctx, StoreName, metav1.GetOptions{})
+	if err != nil {
+		return c.explain(wanted, err)
+	}
+	next := ofKind(live.GetAPIVersion(), live.GetKind())
+	next.SetName(StoreName)
+	next.SetLabels(live.GetLabels())
+	next.SetAnnotations(live.GetAnnotations())
+	next.Object["spec"] = specOf(live)
+	specOf(live)["volumeClaimTemplates"] = specOf(wanted.Unstructured)["volumeClaimTemplates"]
+	if err := client.Delete(ctx, StoreName, metav1.DeleteOptions{
+		PropagationPolicy: new(metav1.DeletePropagationOrphan), Preconditions: &metav1.Preconditions{UID: new(live.GetUID())},
+	}); err != nil {
+		return c.explain(wanted, err)
+	}
+	if err := c.watch(ctx, wanted, func(now *unstructured.Unstructured) (bool, error) {
+		return now == nil || now.GetUID() != live.GetUID(), nil
+	}); err != nil {
+		return err
+	}
+	// Unlike a POST, RBAC can restrict an apply to one name.
+	created, err := client.Apply(ctx, StoreName, next.Unstructured, applyOptions(false, false))
+	if err != nil {
+		return c.explain(wanted, err)
+	}
+	// Give the fields back to their owners, or Helm's next apply would conflict.
+	patch := jsonText(map[string]any{"metadata": map[string]any{"managedFields": live.GetManagedFields()}})
+	if _, err := client.Patch(ctx, created.GetName(), types.MergePatchType, []byte(patch), metav1.PatchOptions{}); err != nil {
+		return c.explain(wanted, err)
+	}
+	report(Step{Object: wanted.String(), Did: Configured, Text: "recreated with a new claim template"})
+	return nil
+}
+
+// changeStore returns all with a changed copy of etcd's StatefulSet, if that exists in
+// the cluster.
+func (c *apiClient) changeStore(ctx context.Context, all []entry, change func(spec, live map[string]any)) ([]entry, error) {
+	i := slices.IndexFunc(all, func(e entry) bool { return e.GetKind() == "StatefulSet" })
+	live, err := c.resource(all[i]).Get(ctx, StoreName, metav1.GetOptions{})
+	if apierrors.IsNotFound(err) {
+		return all, nil
+	} else if err != nil {
+		return nil, c.explain(all[i], err)
+	}
+	all = slices.Clone(all)
+	all[i] = entry{all[i].DeepCopy()}
+	change(specOf(all[i].Unstructured), specOf(live))
+	return all, nil
+}
+
+// withLiveStore is for a dry run, which comes before prepareStore.
+func (c *apiClient) withLiveStore(ctx context.Context, all []entry) ([]entry, error) {
+	return c.changeStore(ctx, all, func(spec, live map[string]any) {
+		spec["replicas"], spec["volumeClaimTemplates"] = live["replicas"], live["volumeClaimTemplates"]
+	})
+}
+
+// withoutReplicas leaves the number of a running etcd's pods to the controller.
+func (c *apiClient) withoutReplicas(ctx context.Context, all []entry) ([]entry, error) {
+	return c.changeStore(ctx, all, func(spec, _ map[string]any) { delete(spec, "replicas") })
+}
