@@ -42,6 +42,8 @@ type env struct {
 	// inCluster. If it is empty, commands use an agent's socket.
 	context   string
 	inCluster func(cmd *cobra.Command, context, node string) (*api.Client, error)
+	// lacksAuthority reports whether a context's CA Secret is known to be missing.
+	lacksAuthority func(ctx context.Context, cmd *cobra.Command, context string) bool
 	// adminInCluster is inCluster for adminClient.
 	adminInCluster func(cmd *cobra.Command, context string) (*api.Client, error)
 	// execInCluster is inCluster without the relay. See streamingClient.
@@ -109,6 +111,7 @@ func main() {
 		testbed:        localTestbed{},
 		inCluster:      clusterClient,
 		adminInCluster: clusterAdminClient,
+		lacksAuthority: lacksAuthority,
 		execInCluster:  execClient,
 	}, os.Args[1:]))
 }

@@ -15,7 +15,8 @@ import (
 
 func newStatusCommand(e *env) *cobra.Command {
 	var wait time.Duration
-	cmd := query[*api.Status]{
+	var cmd *cobra.Command
+	cmd = query[*api.Status]{
 		use:   "status",
 		short: "Show the health of a node and its peers",
 		long: `Show a node's health: ok, degraded (working but impaired, for example by packet loss)
@@ -38,11 +39,16 @@ Exit codes:
   clustermesh status --wait 30s
   clustermesh status --node east/node1 --watch
   clustermesh status -o json | jq .stores`,
-		get: func(c *api.Client, ctx context.Context) (*api.Status, error) {
+		get: func(c *api.Client, ctx context.Context) (s *api.Status, err error) {
 			if wait > 0 {
-				return e.waitWell(ctx, c, wait)
+				s, err = e.waitWell(ctx, c, wait)
+			} else {
+				s, err = c.Status(ctx)
 			}
-			return c.Status(ctx)
+			if err == nil {
+				e.checkAuthority(ctx, cmd, s)
+			}
+			return s, err
 		},
 		watch: (*api.Client).WatchStatus,
 		print: func(p *printer, s *api.Status) {

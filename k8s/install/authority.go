@@ -90,6 +90,21 @@ func (c *apiClient) checkAuthority(ctx context.Context, namespace string) error 
 		namespace, AuthorityName, strings.Join(volumes, " "))
 }
 
+// LacksAuthority reports whether the CA's Secret is known to be missing. It is false
+// for a user who may not read it.
+func (c *Cluster) LacksAuthority(ctx context.Context) bool {
+	sets, _ := listObjects[appsv1.StatefulSet](ctx, c.api, metav1.NamespaceAll, metav1.ListOptions{
+		FieldSelector: "metadata.name=" + StoreName,
+	})
+	if len(sets) != 1 {
+		return false
+	}
+	// The metadata suffices, and keeps the key in the cluster.
+	err := c.api.core.Get().Namespace(sets[0].Namespace).Resource("secrets").Name(AuthorityName).
+		SetHeader("Accept", "application/json;as=PartialObjectMetadata;g=meta.k8s.io;v=v1").Do(ctx).Error()
+	return apierrors.IsNotFound(err)
+}
+
 // restartedAt is the pod template annotation that "kubectl rollout restart" sets.
 const restartedAt = "kubectl.kubernetes.io/restartedAt"
 

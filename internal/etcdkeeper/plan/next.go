@@ -37,7 +37,7 @@ type Step struct {
 
 // Next returns the next step. Steps may fail or be repeated at any point.
 func Next(w World) Step {
-	rules := []func() Step{w.record, w.recover}
+	rules := []func() Step{w.record, w.restartFirstStart, w.recover}
 	if all, _ := w.voters(); w.Quorum && (!w.State.Survivor || all == 1) {
 		rules = []func() Step{
 			w.record, w.removeStray, w.shrink, w.refill, w.finishJoin, w.replace, w.grow, w.move,
@@ -270,6 +270,27 @@ func (w World) rename() Step {
 	slot.Rename, slot.StaleClaim = false, w.Members[slot.Index].Claim
 	slot.Volume = fmt.Sprintf("%s-%d", PodName(slot.Index), s.Generation)
 	return Step{Action: Save, State: s, Reason: "restarting " + PodName(slot.Index) + " with the volume " + slot.Volume}
+}
+
+// restartFirstStart begins with one member if a first start waits in vain for all. A
+// majority without data proves that there never was a quorum.
+func (w World) restartFirstStart() Step {
+	slots, empty, stuck := w.State.Slots, 0, false
+	for _, s := range slots {
+		m := w.Members[s.Index]
+		if s.Role != "" || w.Quorum {
+			return Step{}
+		}
+		empty += count(m.Empty || w.State.OnNodes && s.Node == "")
+		stuck = stuck || m.Unschedulable && (m.DownFor >= ReplaceAfter || w.want() < len(slots))
+	}
+	first := slices.IndexFunc(slots, func(s Slot) bool { return w.Members[s.Index].Empty })
+	if !stuck || first < 0 || empty < quorum(len(slots)) {
+		return Step{}
+	}
+	s := w.State.clone()
+	s.Slots = s.Slots[first : first+1]
+	return Step{Action: Save, State: s, Reason: "not all members can be scheduled: starting with " + PodName(s.Slots[0].Index)}
 }
 
 // recover acts without a quorum, once so many voters are lost that it cannot return.

@@ -144,3 +144,15 @@ func TestEvictions(t *testing.T) {
 		t.Error("Karpenter must be able to replace a drifted node, and only that")
 	}
 }
+
+func TestFirstStartWithoutEnoughNodes(t *testing.T) {
+	w := world(3, "a:empty :new :new", "a")
+	w.State.Slots[0].Role, w.Members[0].LostFor = "", 0
+	if got := describeStep(Next(w)); got != "wait" {
+		t.Errorf("while an autoscaler may add nodes: %s", got)
+	}
+	w.Members[1].DownFor = ReplaceAfter
+	if got := describeStep(Next(w)); got != "slots 0@a" {
+		t.Errorf("later: %s", got)
+	}
+}
