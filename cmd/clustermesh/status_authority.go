@@ -15,14 +15,15 @@ import (
 // checkAuthority adds a missing CA Secret to a cluster's status. Agents may not read
 // Secrets, and a controller that restarts without it cannot report it.
 func (e *env) checkAuthority(ctx context.Context, cmd *cobra.Command, s *api.Status) {
-	reported := slices.ContainsFunc(s.Problems, func(p string) bool { return strings.Contains(p, install.AuthorityName) })
+	const name = install.AuthorityName
+	reported := slices.ContainsFunc(s.Problems, func(p string) bool { return strings.Contains(p, name) })
 	if e.context == "" || e.lacksAuthority == nil || reported || !e.lacksAuthority(ctx, cmd, e.context) {
 		return
 	}
 	s.OK = false
-	s.AddProblems(api.ProblemEtcd, "the Secret "+install.AuthorityName+" is missing, so no pod of etcd or the controller "+
-		"can start: a running controller restores it within seconds; otherwise run clustermesh kvstore restore BACKUP "+
-		"--extract-ca DIR, and kubectl create secret generic "+install.AuthorityName+" --from-file DIR in Causeway's namespace")
+	s.AddProblems(api.ProblemEtcd, "the Secret "+name+" is missing, so no pod of etcd or the controller can start: "+
+		"a running controller restores it within seconds; otherwise run clustermesh kvstore restore BACKUP "+
+		"--extract-ca DIR, and kubectl create secret generic "+name+" --from-file DIR in Causeway's namespace")
 }
 
 func lacksAuthority(ctx context.Context, cmd *cobra.Command, name string) bool {

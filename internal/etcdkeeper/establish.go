@@ -168,9 +168,10 @@ func (c *Client) keepReplicas(o *Objects) []change {
 // legacyClientSide reports whether an earlier release's StatefulSet was applied without
 // server-side apply, as Helm 3 does.
 func (o *Objects) legacyClientSide() bool {
-	return o.Set != nil && !managed(o.Set) && !slices.ContainsFunc(o.Set.ManagedFields, func(f metav1.ManagedFieldsEntry) bool {
+	applied := func(f metav1.ManagedFieldsEntry) bool {
 		return f.Operation == metav1.ManagedFieldsOperationApply && f.Manager != fieldManager
-	})
+	}
+	return o.Set != nil && !managed(o.Set) && !slices.ContainsFunc(o.Set.ManagedFields, applied)
 }
 
 func (c *Client) storeFirstState(ctx context.Context, o *Objects, setup Setup) error {

@@ -141,7 +141,8 @@ func (c *Client) discard(o *Objects, w plan.World, hostnames map[string]string) 
 			}
 		}
 		for _, v := range o.Volumes[i] {
-			if slot := w.State.Slot(i); OnNode(v) && v.DeletionTimestamp == nil && (slot == nil || slot.Volume != v.Name) {
+			slot := w.State.Slot(i)
+			if OnNode(v) && v.DeletionTimestamp == nil && (slot == nil || slot.Volume != v.Name) {
 				changes = append(changes, c.deleting(volumes, v, metav1.DeleteOptions{}))
 			}
 		}

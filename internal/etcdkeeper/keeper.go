@@ -143,6 +143,17 @@ func joining(w plan.World) bool {
 	})
 }
 
+// autoscaled reports whether an autoscaler wants one of the nodes. Keepers learn that
+// at different times, so one keeps the turn, or the others would undo its moves.
+func autoscaled(w plan.World) bool {
+	for _, n := range w.Nodes {
+		if n.Fitness == plan.Unneeded || n.Fitness == plan.Outdated {
+			return true
+		}
+	}
+	return false
+}
+
 // act takes the turn by writing the record, which fails if another keeper has written
 // it since the observation began.
 func (k *Keeper) act(
@@ -151,14 +162,15 @@ func (k *Keeper) act(
 	if r.version != k.version {
 		k.version, k.changed = r.version, time.Now()
 	}
-	work := step.Action != plan.None || len(changes) > 0
+	work, keep := step.Action != plan.None || len(changes) > 0, autoscaled(w)
+	age, held := time.Since(k.changed), r.holder != ""
 	switch {
-	case r.holder != "" && !isHolder(r.holder, k.Instance) && time.Since(k.changed) < turnTimeout:
+	case held && !isHolder(r.holder, k.Instance) && age < turnTimeout:
 		return nil
-	case !work && r.holder == "" && jsonText(report) == jsonText(r.Report):
+	case !work && held == keep && (!keep || age < turnTimeout/4) && jsonText(report) == jsonText(r.Report):
 		return nil
 	}
-	if r.Report, r.holder = report, ""; work {
+	if r.Report, r.holder = report, ""; work || keep {
 		r.holder = k.Instance + " " + time.Now().UTC().Format(time.RFC3339Nano)
 	}
 	if step.Action != plan.None {

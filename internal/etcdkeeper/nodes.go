@@ -78,12 +78,13 @@ func describeNode(n *corev1.Node, pod *corev1.PodSpec, a autoscaling, now time.T
 			silent = node.Unreachable && now.Sub(c.LastTransitionTime.Time) >= plan.ReplaceAfter
 		}
 	}
+	candidate := slices.ContainsFunc(n.Spec.Taints, func(t corev1.Taint) bool { return t.Key == taintCandidate })
 	switch {
 	case silent || !takesMember(n, pod):
 		node.Fitness = plan.Leaving
 	case a.drifted[n.Name]:
 		node.Fitness = plan.Outdated
-	case a.idle[n.Name] || slices.ContainsFunc(n.Spec.Taints, func(t corev1.Taint) bool { return t.Key == taintCandidate }):
+	case a.idle[n.Name] || candidate:
 		node.Fitness = plan.Unneeded
 	}
 	return node
@@ -104,8 +105,9 @@ func takesMember(n *corev1.Node, pod *corev1.PodSpec) bool {
 		if slices.Contains(removalTaints, taint.Key) {
 			return true
 		}
-		return taint.Effect != corev1.TaintEffectPreferNoSchedule && taint.Key != corev1.TaintNodeNotReady &&
-			taint.Key != corev1.TaintNodeUnreachable && !slices.ContainsFunc(pod.Tolerations, func(t corev1.Toleration) bool {
+		ignored := taint.Effect == corev1.TaintEffectPreferNoSchedule || taint.Key == corev1.TaintNodeNotReady ||
+			taint.Key == corev1.TaintNodeUnreachable
+		return !ignored && !slices.ContainsFunc(pod.Tolerations, func(t corev1.Toleration) bool {
 			return (t.Key == "" || t.Key == taint.Key) && (t.Effect == "" || t.Effect == taint.Effect) &&
 				(t.Operator == corev1.TolerationOpExists || t.Value == taint.Value)
 		})
@@ -147,8 +149,8 @@ func (c *Client) idle(ctx context.Context, matters func(hostname string) bool) (
 		return nil, err
 	}
 	dropBusy := func(selector string) error {
-		selector += "status.phase!=Succeeded,status.phase!=Failed"
-		return each(ctx, ClientOf(c.dynamic, ""), pods, metav1.ListOptions{FieldSelector: selector}, func(p *corev1.Pod) {
+		running := metav1.ListOptions{FieldSelector: selector + "status.phase!=Succeeded,status.phase!=Failed"}
+		return each(ctx, ClientOf(c.dynamic, ""), pods, running, func(p *corev1.Pod) {
 			owner := metav1.GetControllerOf(p)
 			if p.Namespace != c.namespace && (owner == nil || owner.Kind != "DaemonSet" && owner.Kind != nodes.name) {
 				delete(idle, p.Spec.NodeName)

@@ -82,7 +82,8 @@ func (c *Client) read(ctx context.Context, allVolumes bool) (o *Objects, err err
 }
 
 func (o *Objects) volume(index int, name string) *corev1.PersistentVolume {
-	if i := slices.IndexFunc(o.Volumes[index], func(v *corev1.PersistentVolume) bool { return v.Name == name }); i >= 0 {
+	i := slices.IndexFunc(o.Volumes[index], func(v *corev1.PersistentVolume) bool { return v.Name == name })
+	if i >= 0 {
 		return o.Volumes[index][i]
 	}
 	return nil

@@ -42,7 +42,9 @@ func (pf preflight) checkStoreChange(ctx context.Context, has, o Options) error 
 func (pf preflight) checkNewMembers(ctx context.Context, has, o Options) error {
 	var added []string
 	if o.Release == "" { // A rollback of a release may name nodes that are gone.
-		added = slices.DeleteFunc(slices.Clone(o.StoreNodes), func(n string) bool { return slices.Contains(has.StoreNodes, n) })
+		added = slices.DeleteFunc(slices.Clone(o.StoreNodes), func(n string) bool {
+			return slices.Contains(has.StoreNodes, n)
+		})
 	}
 	if len(added) == 0 && o.Members <= has.Members {
 		return nil
@@ -118,7 +120,8 @@ func (c *apiClient) awaitMembers(ctx context.Context, o Options, report func(Ste
 			}
 		}
 		if !wait.Sleep(ctx, pollInterval) {
-			return fmt.Errorf("%s: not ready in time (%s): the controller goes on; see clustermesh status", object, last)
+			return fmt.Errorf("%s: not ready in time (%s): the controller goes on; see clustermesh status",
+				object, last)
 		}
 	}
 }

@@ -78,7 +78,8 @@ func (v scope) keeperObjects() []runtime.Object {
 		named(core("pods", "patch", "delete"), memberNames()...),
 		core("persistentvolumeclaims", "list"), named(core("persistentvolumeclaims", "delete"), claimNames()...),
 	)...)
-	return append(all, v.grant(etcdkeeper.StateName, AgentName, named(core("configmaps", "get"), etcdkeeper.StateName))...)
+	readState := named(core("configmaps", "get"), etcdkeeper.StateName)
+	return append(all, v.grant(etcdkeeper.StateName, AgentName, readState)...)
 }
 
 // keeperPolicy limits the controller where RBAC cannot. Otherwise it could run any

@@ -123,7 +123,8 @@ func (c *apiClient) prepareStore(ctx context.Context, o Options, report func(Ste
 		}}}); err != nil {
 			return err
 		}
-		report(Step{Object: "PersistentVolumeClaim " + o.Namespace + "/" + claim.Name, Did: Configured, Text: o.StorageSize})
+		object := "PersistentVolumeClaim " + o.Namespace + "/" + claim.Name
+		report(Step{Object: object, Did: Configured, Text: o.StorageSize})
 	}
 	if before.Set == nil || sameClaim(before.Set.Spec.VolumeClaimTemplates[0], set.Spec.VolumeClaimTemplates[0]) {
 		return nil
@@ -157,7 +158,8 @@ func (c *apiClient) replaceClaimTemplates(ctx context.Context, wanted entry, rep
 	next.Object["spec"] = specOf(live)
 	specOf(live)["volumeClaimTemplates"] = specOf(wanted.Unstructured)["volumeClaimTemplates"]
 	if err := client.Delete(ctx, StoreName, metav1.DeleteOptions{
-		PropagationPolicy: new(metav1.DeletePropagationOrphan), Preconditions: &metav1.Preconditions{UID: new(live.GetUID())},
+		PropagationPolicy: new(metav1.DeletePropagationOrphan),
+		Preconditions:     &metav1.Preconditions{UID: new(live.GetUID())},
 	}); err != nil {
 		return c.explain(wanted, err)
 	}
@@ -173,7 +175,8 @@ func (c *apiClient) replaceClaimTemplates(ctx context.Context, wanted entry, rep
 	}
 	// Give the fields back to their owners, or Helm's next apply would conflict.
 	patch := jsonText(map[string]any{"metadata": map[string]any{"managedFields": live.GetManagedFields()}})
-	if _, err := client.Patch(ctx, created.GetName(), types.MergePatchType, []byte(patch), metav1.PatchOptions{}); err != nil {
+	_, err = client.Patch(ctx, created.GetName(), types.MergePatchType, []byte(patch), metav1.PatchOptions{})
+	if err != nil {
 		return c.explain(wanted, err)
 	}
 	report(Step{Object: wanted.String(), Did: Configured, Text: "recreated with a new claim template"})
@@ -182,7 +185,9 @@ func (c *apiClient) replaceClaimTemplates(ctx context.Context, wanted entry, rep
 
 // changeStore returns all with a changed copy of etcd's StatefulSet, if that exists in
 // the cluster.
-func (c *apiClient) changeStore(ctx context.Context, all []entry, change func(spec, live map[string]any)) ([]entry, error) {
+func (c *apiClient) changeStore(
+	ctx context.Context, all []entry, change func(spec, live map[string]any),
+) ([]entry, error) {
 	i := slices.IndexFunc(all, func(e entry) bool { return e.GetKind() == "StatefulSet" })
 	live, err := c.resource(all[i]).Get(ctx, StoreName, metav1.GetOptions{})
 	if apierrors.IsNotFound(err) {

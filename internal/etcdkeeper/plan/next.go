@@ -191,7 +191,8 @@ func (w World) finishJoin() Step {
 		case m.Healthy && !m.Terminating && m.PodNode != "":
 			s := w.State.clone()
 			s.Slot(i).Role = Arriving
-			return Step{Action: Promote, State: s, Index: i, Reason: PodName(i) + " has copied the data and becomes a voter"}
+			reason := PodName(i) + " has copied the data and becomes a voter"
+			return Step{Action: Promote, State: s, Index: i, Reason: reason}
 		case m.DownFor >= learnerTimeout:
 			return w.remove(i, "it has not copied the data within "+learnerTimeout.String())
 		}
@@ -290,7 +291,8 @@ func (w World) restartFirstStart() Step {
 	}
 	s := w.State.clone()
 	s.Slots = s.Slots[first : first+1]
-	return Step{Action: Save, State: s, Reason: "not all members can be scheduled: starting with " + PodName(s.Slots[0].Index)}
+	reason := "not all members can be scheduled: starting with " + PodName(s.Slots[0].Index)
+	return Step{Action: Save, State: s, Reason: reason}
 }
 
 // recover acts without a quorum, once so many voters are lost that it cannot return.
