@@ -191,7 +191,7 @@ func TestKubernetesEtcdOutlivesItsNamespace(t *testing.T) {
 	// The release's name is the default token, which once named the data's directory.
 	b.helm.uninstall()
 	b.helm.release = "other"
-	b.helm.install(b.base)
+	b.helm.install(b.base, "--take-ownership") // of the Peering CRD, which Helm has kept
 	b.awaitMembers("node1")
 	b.wantMark()
 
