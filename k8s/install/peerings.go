@@ -53,6 +53,16 @@ func (c *Cluster) keepPeerings(ctx context.Context, remove []entry, report func(
 	return slices.DeleteFunc(remove, func(e entry) bool { return e.GetName() == peerings.CRDName })
 }
 
+// markPeeringsUninstalled keeps the Peerings that outlive an installation from
+// staying Ready. A controller does that as it stops, but may have crashed or, with
+// Helm, lost its permissions first. A failure does not stop the uninstall.
+func (c *Cluster) markPeeringsUninstalled(ctx context.Context, report func(Step)) {
+	api := c.api.resource(ofKind(peerings.APIVersion, peerings.Kind))
+	if err := peerings.MarkUninstalled(ctx, api); err != nil {
+		report(Step{Object: "Peerings", Did: Left, Text: "their status is outdated: " + err.Error()})
+	}
+}
+
 // A PeeringEnd is a cluster as another's Peering names it.
 type PeeringEnd struct {
 	Name      string

@@ -58,6 +58,7 @@ func (c *Cluster) Uninstall(ctx context.Context, namespace string, purge bool, r
 			return err
 		}
 	}
+	c.markPeeringsUninstalled(ctx, report)
 	retained, err := c.retainedObjects(ctx, o)
 	if err != nil {
 		return err

@@ -210,7 +210,7 @@ func (c *Client) SetStatus(ctx context.Context, p *Peering, status Status) error
 		return nil
 	}
 	status.LastCheckTime = metav1.Now().Rfc3339Copy()
-	return c.patchStatus(ctx, p, status)
+	return patchStatus(ctx, c.api, p, status)
 }
 
 // MarkUnchecked sets Ready to Unknown in the Peerings that a controller has last
@@ -223,13 +223,34 @@ func (c *Client) MarkUnchecked(ctx context.Context, minAge time.Duration, messag
 		}
 		// A leader of an earlier release sets no time.
 		if last := p.Status.LastCheckTime; minAge == 0 || !last.IsZero() && time.Since(last.Time) >= minAge {
-			errs = errors.Join(errs, c.patchStatus(ctx, p, p.unchecked(message)))
+			errs = errors.Join(errs, patchStatus(ctx, c.api, p, p.unchecked(message)))
 		}
 	}
 	return errs
 }
 
-func (c *Client) patchStatus(ctx context.Context, p *Peering, status Status) error {
+// MarkUninstalled sets Ready to Unknown in all Peerings. Their CRD need not exist.
+func MarkUninstalled(ctx context.Context, api dynamic.ResourceInterface) (errs error) {
+	list, err := api.List(ctx, metav1.ListOptions{})
+	if apierrors.IsNotFound(err) {
+		return nil
+	}
+	if err != nil {
+		return fmt.Errorf("list the Peerings: %w", err)
+	}
+	for _, object := range list.Items {
+		p := &Peering{}
+		err := runtime.DefaultUnstructuredConverter.FromUnstructured(object.Object, p)
+		if err == nil {
+			err = patchStatus(ctx, api, p, p.unchecked("Causeway was uninstalled: "+
+				"install it again, or delete this Peering and the one in the other cluster"))
+		}
+		errs = errors.Join(errs, err)
+	}
+	return errs
+}
+
+func patchStatus(ctx context.Context, api dynamic.ResourceInterface, p *Peering, status Status) error {
 	// The UID makes the patch fail on a Peering that was created again.
 	patch, err := json.Marshal(map[string]any{"metadata": map[string]any{"uid": p.UID}, "status": status})
 	if err != nil {
@@ -237,7 +258,7 @@ func (c *Client) patchStatus(ctx context.Context, p *Peering, status Status) err
 	}
 	ctx, cancel := context.WithTimeout(ctx, requestTimeout)
 	defer cancel()
-	if _, err := c.api.Patch(ctx, p.Name, types.MergePatchType, patch, metav1.PatchOptions{}, "status"); err != nil &&
+	if _, err := api.Patch(ctx, p.Name, types.MergePatchType, patch, metav1.PatchOptions{}, "status"); err != nil &&
 		!apierrors.IsNotFound(err) {
 		return fmt.Errorf("write the status of Peering %s: %w", p.Name, err)
 	}

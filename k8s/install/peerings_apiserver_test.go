@@ -1,0 +1,65 @@
+package install
+
+import (
+	"log/slog"
+	"testing"
+
+	metav1 "k8s.io/apimachinery/pkg/apis/meta/v1"
+	"k8s.io/apimachinery/pkg/apis/meta/v1/unstructured"
+
+	"causeway/clustermesh/peering"
+	"causeway/internal/dev/testenv"
+	"causeway/k8s/peerings"
+)
+
+// The controller can tell a recreated Peering from a restored one, and an uninstall
+// leaves none Ready.
+func TestPeeringOriginAndUninstall(t *testing.T) {
+	testenv.Release(t, testenv.Install)
+	admin, ctx := startControlPlane(t).admin, t.Context()
+	must := func(err error) {
+		t.Helper()
+		if err != nil {
+			t.Fatal(err)
+		}
+	}
+	c, err := Open(admin)
+	must(err)
+	client, err := peerings.NewClient(admin, DefaultNamespace, slog.New(slog.DiscardHandler))
+	must(err)
+	quiet := func(Step) {}
+	unexpected := func(s Step) { t.Errorf("%+v", s) }
+	c.markPeeringsUninstalled(ctx, unexpected) // There is no CRD yet.
+
+	crd, west := entry{peeringDefinition().(*unstructured.Unstructured)}, ofKind(peerings.APIVersion, peerings.Kind)
+	west.SetName("west")
+	west.Object["spec"] = map[string]any{"secretRef": map[string]any{"name": "west"}}
+	create := func() peering.Origin {
+		t.Helper()
+		must(c.api.apply(ctx, []entry{crd}, false, false, quiet))
+		testenv.Eventually(t, "the Peering is created", func() bool {
+			_, err := c.api.resource(west).Create(ctx, west.Unstructured, metav1.CreateOptions{})
+			return err == nil
+		})
+		o, err := client.Origin(ctx, "west")
+		must(err)
+		return o
+	}
+	first := create()
+	must(c.api.delete(ctx, west, quiet))
+	recreated := create()
+	must(c.api.delete(ctx, crd, quiet))
+	restored := create()
+	if first.Epoch == "" || first.EpochStart.IsZero() || recreated.Epoch != first.Epoch ||
+		recreated.UID == first.UID || restored.Epoch == first.Epoch {
+		t.Errorf("first %+v, recreated %+v, restored %+v", first, recreated, restored)
+	}
+
+	c.markPeeringsUninstalled(ctx, unexpected)
+	got, err := c.api.resource(west).Get(ctx, "west", metav1.GetOptions{})
+	must(err)
+	conditions, _, _ := unstructured.NestedSlice(got.Object, "status", "conditions")
+	if len(conditions) != 1 || conditions[0].(map[string]any)["reason"] != peerings.ReasonNotChecked {
+		t.Errorf("after the uninstall, the conditions are %v", conditions)
+	}
+}
