@@ -118,7 +118,10 @@ func withoutExcluded(all []target) []target {
 func (n target) excluded() bool { return k8s.ExcludedFromLoadBalancers(n.Node) }
 
 func (n target) ready() bool {
-	return (n.agent == nil || n.agent.started) && slices.ContainsFunc(n.Status.Conditions, func(c corev1.NodeCondition) bool {
+	if n.agent != nil && !n.agent.started {
+		return false
+	}
+	return slices.ContainsFunc(n.Status.Conditions, func(c corev1.NodeCondition) bool {
 		return c.Type == corev1.NodeReady && c.Status == corev1.ConditionTrue
 	})
 }

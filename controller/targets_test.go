@@ -69,7 +69,8 @@ func readyTargets(all ...*discoveryv1.EndpointSlice) string {
 func generatedService(families ...corev1.IPFamily) *corev1.Service {
 	return &corev1.Service{
 		ObjectMeta: metav1.ObjectMeta{
-			Namespace: "shop", Name: "edge", Labels: map[string]string{gateway.LabelServiceProxy: gateway.ServiceProxyName},
+			Namespace: "shop", Name: "edge",
+			Labels: map[string]string{gateway.LabelServiceProxy: gateway.ServiceProxyName},
 		},
 		Spec: corev1.ServiceSpec{
 			Type: corev1.ServiceTypeLoadBalancer, IPFamilies: families,

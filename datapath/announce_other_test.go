@@ -47,7 +47,8 @@ func TestAnotherAnnouncerRespondsForAGateway(t *testing.T) {
 	}
 
 	next := speakers[1]
-	gratuitous, err := arp.NewPacket(arp.OperationRequest, next.HardwareAddr(), vip.Addr(), ethernet.Broadcast, vip.Addr())
+	gratuitous, err := arp.NewPacket(arp.OperationRequest, next.HardwareAddr(), vip.Addr(),
+		ethernet.Broadcast, vip.Addr())
 	must(t, err)
 	_ = speakers[0].Close()
 	must(t, next.WriteTo(gratuitous, ethernet.Broadcast))

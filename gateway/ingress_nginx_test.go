@@ -13,7 +13,8 @@ func TestIngressHSTS(t *testing.T) {
 		"ssl-redirect: true":     "",
 		"causeway.io/hsts: true": "max-age=31536000; includeSubDomains",
 		"causeway.io/hsts: true; causeway.io/hsts-max-age: 0; causeway.io/hsts-include-subdomains: false": "max-age=0",
-		"causeway.io/hsts: true; causeway.io/hsts-preload: true":                                          "max-age=31536000; includeSubDomains; preload",
+
+		"causeway.io/hsts: true; causeway.io/hsts-preload: true": "max-age=31536000; includeSubDomains; preload",
 	} {
 		if rule, _ := ingressWith(t, annotations).find("https://h/x"); rule.HSTS != want {
 			t.Errorf("%s: got %q, want %q", annotations, rule.HSTS, want)
