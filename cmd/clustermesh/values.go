@@ -52,7 +52,8 @@ marks them as a release's, and makes Helm the manager of their fields. No pod re
 release has the output of clustermesh values, and the chart is of the installed version.
 
 Do not install that release with --atomic or --rollback-on-failure, which would uninstall Causeway
-after a failure. To abandon a handover before helm install, run clustermesh upgrade --force-conflicts.`,
+after a failure. To abandon a handover before helm install, run
+clustermesh upgrade --force-conflicts.`,
 		Example: `  clustermesh values --context east >east.yaml
   clustermesh handover --context east --release causeway
   clustermesh handover --context east --field-manager helm-controller`,

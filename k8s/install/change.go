@@ -66,7 +66,9 @@ func (c *Cluster) Plan(ctx context.Context, has, o *Options, p Planning) (f Find
 	f.Warnings = append(f.Warnings, c.detector.awsWarnings(ctx, *o)...)
 	if o.Release != "" {
 		o.StoreNodes = listed // The chart is rendered already. The controller remembers a choice.
-		return f, c.detectForChart(ctx, o, has == nil && !p.SkipChecks)
+		// Default directories that have worked so far are not questioned.
+		unproven := has == nil || has.CNIBinDir+has.CNIConfDir != ""
+		return f, c.detectForChart(ctx, o, unproven && !p.SkipChecks)
 	}
 	if err := c.Detect(ctx, o); err != nil || has != nil {
 		return f, err

@@ -100,7 +100,6 @@ func inspectionRules() []rbacv1.PolicyRule {
 		named(rule("", []string{"namespaces"}, "get"), "kube-system"),
 		named(rule("networking.k8s.io", []string{"servicecidrs"}, "get"), "kubernetes"),
 		named(rule("apiextensions.k8s.io", []string{"customresourcedefinitions"}, "get"), peeringCRD().GetName()),
-		rule("monitoring.coreos.com", []string{"podmonitors", "prometheusrules"}, "list"),
 		named(rule("", []string{"configmaps"}, "get"), "kubeadm-config"),
 	}
 }

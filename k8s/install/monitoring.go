@@ -65,6 +65,9 @@ func (o *Options) monitoringObjects() (all []runtime.Object) {
 
 // checkMonitoring rejects objects whose CRD the cluster does not have.
 func (pf preflight) checkMonitoring(ctx context.Context, o Options) error {
+	if o.Release != "" { // Helm rejects them itself, and a parent chart may add the CRDs after the hook.
+		return nil
+	}
 	for _, m := range o.Metrics.monitors() {
 		if !m.enabled {
 			continue

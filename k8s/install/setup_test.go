@@ -176,7 +176,6 @@ func TestSetupDetectsAndRejects(t *testing.T) {
 		detect + "mode: cni":                                "mode: cannot change",
 		"routeByAddress: false":                             "routeByAddress: cannot change",
 		detect + "ports: {etcdPeer: 9000}":                  "ports.etcdPeer: cannot change",
-		detect + "metrics: {rules: true}":                   "metrics.rules",
 		detect + "setup: {check: false}\nclusterName: west": "clusterName: cannot change",
 	} {
 		r.rejects(o, values, want)

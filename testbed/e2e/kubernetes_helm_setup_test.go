@@ -30,7 +30,7 @@ func TestKubernetesHelmOnCalico(t *testing.T) {
 	testenv.Helm(t, 4)
 	clusters := []string{"east", "west"}
 	k := ownKubernetes(t, testbed.Options{
-		Dir: bareKubernetesDir, Clusters: clusters, Nodes: 3, Bare: true, Network: testbed.NetworkCalico,
+		Dir: bareKubernetesDir, Clusters: clusters, Nodes: 2, Bare: true, Network: testbed.NetworkCalico,
 	})
 	releases := []*helm{k.helm(3, "east"), k.helm(4, "west")}
 	values := func(h *helm) string {

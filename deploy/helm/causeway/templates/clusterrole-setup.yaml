@@ -84,13 +84,6 @@ rules:
   verbs:
   - get
 - apiGroups:
-  - monitoring.coreos.com
-  resources:
-  - podmonitors
-  - prometheusrules
-  verbs:
-  - list
-- apiGroups:
   - ""
   resourceNames:
   - kubeadm-config
