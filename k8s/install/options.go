@@ -178,8 +178,9 @@ var (
 	imageRef = sync.OnceValue(func() *regexp.Regexp {
 		return regexp.MustCompile(`^[A-Za-z0-9][A-Za-z0-9._/:@-]{0,254}$`)
 	})
-	dirPath   = sync.OnceValue(func() *regexp.Regexp { return regexp.MustCompile(`^(/[A-Za-z0-9][A-Za-z0-9._-]*)+$`) })
-	tokenText = sync.OnceValue(func() *regexp.Regexp { return regexp.MustCompile(`^[A-Za-z0-9-]{8,64}$`) })
+	dirPath = sync.OnceValue(func() *regexp.Regexp { return regexp.MustCompile(`^(/[A-Za-z0-9][A-Za-z0-9._-]*)+$`) })
+	// tokenText also matches release names, the chart's default for the token.
+	tokenText = sync.OnceValue(func() *regexp.Regexp { return regexp.MustCompile(`^[A-Za-z0-9][A-Za-z0-9._-]{0,63}$`) })
 )
 
 // Check validates the options. Each error names the relevant "clustermesh
@@ -296,8 +297,8 @@ func (o *Options) Check() error {
 			return fmt.Errorf("%s %q: want the path of a directory on nodes, such as %s", d[0], d[1], DefaultCNIBinDir)
 		}
 	}
-	if !tokenText().MatchString(o.StoreToken) && o.Release == "" { // A release's default token is its name.
-		return fmt.Errorf("the etcd token %q is not 8 to 64 letters, digits and hyphens", o.StoreToken)
+	if !tokenText().MatchString(o.StoreToken) && o.Release == "" { // The chart's schema has its own rule.
+		return fmt.Errorf("the etcd token %q is not up to 64 letters, digits and hyphens", o.StoreToken)
 	}
 	return nil
 }

@@ -29,7 +29,7 @@ func storeDir(token string) string { return stateDir + "/etcd/" + token }
 // given token. No member may be running.
 func RemoveStoreData(token string) error {
 	if !tokenText().MatchString(token) {
-		return fmt.Errorf("--store-data %q is not an installation token of 8 to 64 letters, digits and hyphens", token)
+		return fmt.Errorf("--store-data %q is not an installation token of up to 64 letters, digits and hyphens", token)
 	}
 	return os.RemoveAll(storeDir(token))
 }
