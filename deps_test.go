@@ -26,7 +26,7 @@ var heavy = []struct {
 	{
 		prefix: "k8s.io/client-go",
 		folders: []string{
-			"agent", "agent/health", "agent/internal/gateway/objects", "agent/internal/inspectkeys",
+			"agent", "agent/health", "agent/internal/gate", "agent/internal/gateway/objects", "agent/internal/inspectkeys",
 			"agent/pods", "agent/policies", "agent/proxy", "agent/server", "agent/services", "cmd/clustermesh",
 			"controller", "deploy/chart", "k8s", "k8s/imports", "k8s/install", "k8s/internal/crdwatch",
 			"k8s/internal/watch", "k8s/objects", "k8s/peerings", "k8s/probes", "k8s/relay", "k8s/remote",

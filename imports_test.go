@@ -129,6 +129,7 @@ var layers = []layer{
 		tests: []string{"clustermesh/table/tabletest"}},
 	{folder: "agent/internal/resets", may: []string{"agent/statefile", "clustermesh/table", "identity", "lb", "lb/l7/state"}, why: "it only reads rows, and reaches the kernel and the proxies through functions",
 		tests: []string{"clustermesh/table/tabletest"}},
+	{folder: "agent/internal/gate", may: []string{"agent/api", "k8s"}, why: "it must work without etcd, the tables and the datapath"},
 	{folder: "agent/internal/moves", may: []string{"clustermesh/table", "identity"}, why: "it only reads rows, and reaches the kernel through an interface"},
 	{folder: "agent/internal/gateway/path", may: []string{"agent/api", "agent/statefile", "internal/routing/served", "clustermesh/gossip", "clustermesh/table", "datapath", "identity", "lb", "tunnel"}, why: "it only applies rows to the kernel",
 		tests: []string{"clustermesh/table/tabletest"}},

@@ -24,6 +24,8 @@ import (
 var ErrRenumbered = errors.New("the cluster ID has changed")
 
 const (
+	// clusterIDFile, in the state directory, holds an assigned ID.
+	clusterIDFile = "cluster-id"
 	// clusterIDRetry is the interval between attempts to read the cluster ID.
 	clusterIDRetry = time.Second
 	// startupReadTimeout limits each read of the cluster ID or the node numbers
@@ -81,7 +83,7 @@ func (p *clusterIDPart) find(ctx context.Context) error {
 	}
 }
 
-func (p *clusterIDPart) file() string { return filepath.Join(p.cfg.StateDir, "cluster-id") }
+func (p *clusterIDPart) file() string { return filepath.Join(p.cfg.StateDir, clusterIDFile) }
 
 func parseClusterID(text string) (identity.ClusterID, error) {
 	n, err := strconv.ParseUint(strings.TrimSpace(text), 10, 8)

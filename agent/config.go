@@ -79,6 +79,9 @@ type Config struct {
 
 	// CNIConfDir is the value of --cni-conf-dir, where the agent detects Cilium.
 	CNIConfDir string `json:"-"`
+	// JoinChain, if set, puts the CNI plugin in the node's chain unless it is
+	// there. The agent calls it once it can serve the plugin.
+	JoinChain func() error `json:"-"`
 }
 
 // ClusterConfig holds the settings shared by all nodes of a cluster.

@@ -24,6 +24,7 @@ type exportPart struct {
 	services   *servicesPart
 	kubernetes *kubernetesPart
 	policies   *policiesPart
+	boot       *bootPart
 	departed   *departedPart
 	gossip     *gossipPart `start:"later"`
 
@@ -64,6 +65,7 @@ func (p *exportPart) lead(ctx context.Context) {
 	}
 	tasks.Go(func() error { return f.Run(ctx) })
 	tasks.Go(func() error { return p.policies.enforcer.Lead(ctx) })
+	tasks.Go(func() error { p.boot.recordShared(ctx, p.policies.enforcer.Shared); return nil })
 	tasks.Go(func() error { return p.departed.removeDeleted(ctx) })
 	tasks.Go(func() error {
 		return p.kubernetes.source.Mirror(ctx, k8s.MirrorConfig{

@@ -3,8 +3,12 @@ package agent
 import (
 	"errors"
 	"fmt"
+	"io/fs"
 	"net"
 	"os"
+	"path/filepath"
+	"syscall"
+	"time"
 
 	"causeway/agent/api"
 	"causeway/datapath"
@@ -19,13 +23,15 @@ const defaultBPFFS = "/sys/fs/bpf/causeway"
 
 const defaultStateDir = "/var/lib/causeway"
 
+// companionCgroup has the cgroups that "clustermesh install" configures for companions.
+const companionCgroup = "/sys/fs/cgroup/causeway"
+
 // LeaveNode removes the BPF programs, maps, devices and routes that outlive an
-// agent, and its copy of the mesh's state, and stops the transit process. It
+// agent, and its copy of the mesh's state, and stops its companion processes. It
 // assumes the default paths, and fails if an agent is running. In chained mode,
 // pod interfaces are left intact. In CNI mode, pods lose connectivity.
 func LeaveNode() error {
-	if conn, err := net.Dial("unix", api.DefaultSocket); err == nil {
-		_ = conn.Close()
+	if IsRunning() {
 		return errors.New(
 			"an agent is running on this node: stop it first, because it depends on the state to be removed")
 	}
@@ -39,5 +45,52 @@ func LeaveNode() error {
 	if err := os.RemoveAll((&Config{StateDir: defaultStateDir}).lastKnownDir()); err != nil {
 		return fmt.Errorf("remove the mesh's last known state: %w", err)
 	}
-	return os.RemoveAll(api.DefaultSocket + svidDirSuffix)
+	if err := stopCompanions(companionCgroup); err != nil {
+		return fmt.Errorf("stop the proxies and tunnel processes: %w", err)
+	}
+	// The socket, its marker, and the directory of SVIDs.
+	names, err := filepath.Glob(api.DefaultSocket + "*")
+	for _, name := range names {
+		err = errors.Join(err, os.RemoveAll(name))
+	}
+	return err
+}
+
+// IsRunning reports whether an agent listens on the default socket.
+func IsRunning() bool {
+	conn, err := net.Dial("unix", api.DefaultSocket)
+	if err == nil {
+		_ = conn.Close()
+	}
+	return err == nil
+}
+
+// HasRun reports whether an agent with the default paths has ever started on this node.
+func HasRun() bool {
+	_, err := os.Stat(filepath.Join(defaultStateDir, "incarnation"))
+	return !errors.Is(err, fs.ErrNotExist)
+}
+
+// stopCompanions kills the processes in the companions' cgroups, and removes those.
+func stopCompanions(parent string) error {
+	const attempts, interval = 100, 50 * time.Millisecond
+	for _, name := range []string{"proxy", "wireguard", "transit"} {
+		dir := filepath.Join(parent, name)
+		if _, err := os.Stat(dir); errors.Is(err, fs.ErrNotExist) {
+			continue
+		}
+		if err := os.WriteFile(filepath.Join(dir, "cgroup.kill"), []byte("1"), 0); err != nil {
+			return err
+		}
+		err := os.Remove(dir)
+		for i := 0; errors.Is(err, syscall.EBUSY) && i < attempts; i++ {
+			time.Sleep(interval)
+			err = os.Remove(dir)
+		}
+		if err != nil {
+			return err
+		}
+	}
+	_ = os.Remove(parent) // It may be missing, or have other children.
+	return nil
 }

@@ -25,6 +25,7 @@ type podsPart struct {
 	identities *identitiesPart
 	kubernetes *kubernetesPart
 	policies   *policiesPart
+	boot       *bootPart
 
 	manager *pods.Pods
 }
@@ -38,6 +39,9 @@ func (p *podsPart) Start(_ context.Context, r *runner) error {
 		Away:         func() bool { return !p.store.etcd.Status().Connected },
 		Encrypted:    p.cfg.Encryption.Mode != identity.EncryptOff,
 		OutsideChain: p.cilium.primary,
+	}
+	if p.boot.gate != nil {
+		cfg.AdmitUnattached = p.admitUnattached
 	}
 	source := p.kubernetes.source
 	if source != nil {
@@ -59,4 +63,10 @@ func (p *podsPart) Start(_ context.Context, r *runner) error {
 func (p *podsPart) admit(ctx context.Context, ep identity.Endpoint) error {
 	p.bigTCP.addPod(ep)
 	return p.policies.enforcer.Admit(ctx, ep)
+}
+
+// admitUnattached returns why a pod may not start before it has an identity, or nil.
+func (p *podsPart) admitUnattached(ctx context.Context, ep identity.Endpoint) error {
+	shared, _ := p.policies.enforcer.Shared()
+	return p.boot.gate.Admit(ctx, ep.Namespace, ep.Name, ep.UID, shared)
 }

@@ -20,6 +20,7 @@ func wire(cfg *Config, log *slog.Logger, clock clock, tables *table.Tables) []pa
 		localAPI      localAPIPart
 		cilium        ciliumPart
 		vxlanPort     vxlanPortPart
+		boot          bootPart
 		credentials   credentialsPart
 		store         storePart
 		clusterID     clusterIDPart
@@ -70,6 +71,7 @@ func wire(cfg *Config, log *slog.Logger, clock clock, tables *table.Tables) []pa
 		set(&vxlanPort, vxlanPortPart{cfg: cfg}),
 		&metricsPart{cfg: cfg, localAPI: &localAPI},
 		&xdsPart{cfg: cfg, clock: clock, tables: tables, peering: &peering},
+		set(&boot, bootPart{cfg: cfg, log: log, localAPI: &localAPI, cilium: &cilium}),
 
 		// Connect to etcd, and determine the cluster ID and the node number,
 		// which the datapath needs when it loads.
@@ -137,7 +139,7 @@ func wire(cfg *Config, log *slog.Logger, clock clock, tables *table.Tables) []pa
 		}),
 		set(&pods, podsPart{
 			cfg: cfg, log: log, tables: tables, cilium: &cilium, store: &store, bigTCP: &bigTCP, node: &node,
-			identities: &identities, kubernetes: &kubernetes, policies: &policies,
+			identities: &identities, kubernetes: &kubernetes, policies: &policies, boot: &boot,
 		}),
 		&workloadIdentityPart{
 			cfg: cfg, log: log, tables: tables, credentials: &credentials, store: &store, services: &services,
@@ -149,7 +151,7 @@ func wire(cfg *Config, log *slog.Logger, clock clock, tables *table.Tables) []pa
 		}),
 		set(&export, exportPart{
 			cfg: cfg, log: log, tables: tables, store: &store, services: &services, kubernetes: &kubernetes,
-			policies: &policies, departed: &departed, gossip: &gossip,
+			policies: &policies, departed: &departed, gossip: &gossip, boot: &boot,
 		}),
 		&gatewayObjectsPart{
 			cfg: cfg, log: log, tables: tables, store: &store, gatewayRows: &gatewayRows, gatewayPath: &gatewayPath,
@@ -232,7 +234,7 @@ func wire(cfg *Config, log *slog.Logger, clock clock, tables *table.Tables) []pa
 		},
 		&remoteAPIPart{cfg: cfg, log: log, tables: tables, localAPI: &localAPI, kubernetes: &kubernetes},
 		&hubblePart{cfg: cfg, clock: clock, flows: &flows, peering: &peering},
-		&startedPart{cfg: cfg, log: log, datapath: &datapath},
+		&startedPart{cfg: cfg, log: log, datapath: &datapath, boot: &boot},
 	}
 }
 

@@ -58,6 +58,8 @@ func TestStartOrder(t *testing.T) {
 		{"localAPI", "cilium", "a second agent must fail before it removes devices"},
 		{"cilium", "transit", "it changes the WireGuard ports"},
 		{"vxlanPort", "datapath", "the primary CNI plugin keeps its port"},
+		{"vxlanPort", "boot", "a node that cannot run the agent keeps its CNI chain"},
+		{"boot", "credentials", "etcd's volume may need a pod"},
 		{"credentials", "store", "it writes the certificate that the etcd client reads"},
 		{"renewal", "clusterID", "etcd may reject the current credential"},
 		{"clusterID", "underlay", "tunnel addresses and the datapath contain the ID"},

@@ -3,6 +3,7 @@ package testbed
 import (
 	"fmt"
 	"os"
+	"path/filepath"
 	"runtime"
 
 	"golang.org/x/sys/unix"
@@ -63,4 +64,53 @@ func withMounts(mount, fn func() error) error {
 		}()
 	}()
 	return <-done
+}
+
+// attachedPath is the directory of a node in which its storage driver attaches
+// volumes. It is on the node's own disk.
+const attachedPath = "/var/lib/causeway/testbed-disks"
+
+// DriverClass is the StorageClass of [StorageDriver].
+const DriverClass = "network-disks"
+
+// StorageDriver returns the manifest of a storage driver for a bare test-bed, with
+// one volume. As with EBS, the volume outlives nodes, and a node can mount it only
+// after the driver's pod there has attached it. That pod needs the pod network and
+// cluster DNS, and tolerates no taint.
+func StorageDriver(b *Bed, cluster, namespace string) (manifest string, err error) {
+	disk := filepath.Join(b.kube().volumes(cluster), "disk")
+	if err := os.MkdirAll(disk, 0o700); err != nil {
+		return "", err
+	}
+	return fmt.Sprintf(`
+apiVersion: storage.k8s.io/v1
+kind: StorageClass
+metadata: {name: %[1]s}
+provisioner: kubernetes.io/no-provisioner
+---
+apiVersion: v1
+kind: PersistentVolume
+metadata: {name: disk}
+spec:
+  storageClassName: %[1]s
+  capacity: {storage: 10Gi}
+  accessModes: [ReadWriteOnce]
+  hostPath: {path: %[2]s/disk, type: Directory}
+---
+apiVersion: apps/v1
+kind: DaemonSet
+metadata: {name: disk-driver, namespace: %[3]s}
+spec:
+  selector: {matchLabels: {app: disk-driver}}
+  template:
+    metadata: {labels: {app: disk-driver}}
+    spec:
+      terminationGracePeriodSeconds: 1
+      containers:
+      - name: driver
+        image: agnhost
+        command: [sh, -c, "until getent hosts kubernetes.default; do sleep 1; done; ln -sfn %[4]s /disks/disk; exec sleep 1d"]
+        volumeMounts: [{name: disks, mountPath: /disks}]
+      volumes: [{name: disks, hostPath: {path: %[2]s, type: DirectoryOrCreate}}]
+`, DriverClass, attachedPath, namespace, disk), nil
 }

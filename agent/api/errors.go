@@ -48,6 +48,12 @@ func Unavailable(format string, args ...any) error {
 	return &statusError{http.StatusServiceUnavailable, fmt.Errorf(format, args...)}
 }
 
+// Unattached returns a 424 error: the agent cannot attach pods now, and a chained
+// CNI plugin should continue without it.
+func Unattached(format string, args ...any) error {
+	return &statusError{http.StatusFailedDependency, fmt.Errorf(format, args...)}
+}
+
 // Unsupported returns a 501 error: the agent is not configured for the request.
 func Unsupported(format string, args ...any) error {
 	return &statusError{http.StatusNotImplemented, fmt.Errorf(format, args...)}

@@ -26,6 +26,7 @@ const (
 	ProblemListen        = "listen-failed"
 	ProblemMapFull       = "map-full"
 	ProblemBlocked       = "node-to-node-blocked"
+	ProblemNodeClosed    = "node-not-open"
 	ProblemNotApplied    = "not-applied"
 	ProblemPeer          = "peer-disconnected"
 	ProblemPodNetwork    = "pod-network"

@@ -30,7 +30,15 @@ func (s *sandboxes) addChained(ctx context.Context, ep identity.Endpoint) (ident
 	if err := s.registry.removeStaleOwners(ctx, ep); err != nil {
 		return ep, err
 	}
-	return s.connectPod(ctx, ep, s.registry.attachLink)
+	attached, err := s.connectPod(ctx, ep, s.registry.attachLink)
+	admit := s.registry.cfg.AdmitUnattached
+	if admit == nil || !errors.Is(err, errNoIdentity) || errors.Is(err, identity.ErrExhausted) || ctx.Err() != nil {
+		return attached, err
+	}
+	if reason := admit(ctx, ep); reason != nil {
+		return ep, api.Unavailable("pod %s waits, because %w: %w", ep.ID(), reason, err)
+	}
+	return ep, api.Unattached("pod %s starts unattached: %w", ep.ID(), err)
 }
 
 // chainedLinks finds pods' interfaces, but never modifies them.

@@ -17,9 +17,9 @@ import (
 	"causeway/k8s"
 )
 
-// In chained mode, some pods predate Causeway's installation, so no container
-// runtime will ever add them. They are discovered while running and connected
-// to other clusters, without a restart.
+// In chained mode, some pods predate Causeway's installation, or started while the
+// agent or etcd was down, so no container runtime will add them. They are
+// discovered while running and connected to other clusters, without a restart.
 
 // discoveryDelay is the delay before looking for an unconnected pod's interface,
 // because its container runtime may be about to add it. After a failure the
@@ -55,6 +55,11 @@ func (d *discovery) problems() (problems []string) {
 	d.mu.Lock()
 	defer d.mu.Unlock()
 	for _, id := range slices.Sorted(maps.Keys(d.failed)) {
+		if errors.Is(d.failed[id], errNoIdentity) {
+			problems = append(problems, fmt.Sprintf("pod %s runs unattached, without other clusters and without the "+
+				"policies that only Causeway enforces: %v", id, d.failed[id]))
+			continue
+		}
 		problems = append(problems, fmt.Sprintf(
 			"pod %s is not connected to other clusters: the container runtime did not report it, and %v",
 			id, d.failed[id]))
@@ -72,9 +77,12 @@ func (d *discovery) run(ctx context.Context) error {
 			d.log.Warn("failed to remove deleted pods; will retry", "error", err)
 		}
 		missing := d.registry.notConnected(running)
-		failed := d.connectAll(ctx, slices.DeleteFunc(slices.Clone(missing), func(pod k8s.RunningPod) bool {
+		due := slices.DeleteFunc(slices.Clone(missing), func(pod k8s.RunningPod) bool {
 			return !before[pod.UID] && !d.outsideChain
-		}))
+		})
+		due, failed := d.withoutBlocked(ctx, due)
+		blocked := len(failed)
+		maps.Copy(failed, d.connectAll(ctx, due))
 		d.setFailed(failed)
 		before = map[string]bool{}
 		for _, pod := range missing {
@@ -86,7 +94,9 @@ func (d *discovery) run(ctx context.Context) error {
 		} else if d.outsideChain { // nothing reports a deleted or recreated interface
 			again = time.After(recheckInterval)
 		}
-		if len(failed) > 0 {
+		if blocked > 0 { // They are due as soon as etcd returns.
+			delay = min(2*delay, recheckInterval)
+		} else if len(failed) > 0 {
 			delay = min(2*delay, maxDiscoveryDelay)
 		}
 		select {
@@ -112,6 +122,25 @@ func (r *registry) notConnected(running []k8s.RunningPod) (missing []k8s.Running
 		}
 	}
 	return missing
+}
+
+// withoutBlocked separates the pods that cannot get an identity until etcd returns.
+// Their requests would each time out, and delay the other pods.
+func (d *discovery) withoutBlocked(
+	ctx context.Context, pods []k8s.RunningPod,
+) (rest []k8s.RunningPod, blocked map[string]error) {
+	identities, blocked := d.registry.identities, map[string]error{}
+	return slices.DeleteFunc(pods, func(pod k8s.RunningPod) bool {
+		if !identities.isAway() {
+			return false
+		}
+		ep := identity.Endpoint{Namespace: pod.Namespace, Name: pod.Name, UID: pod.UID}
+		if labels, err := d.sandboxes.podLabels(ctx, ep); err != nil || !identities.wouldTimeOut(labels) {
+			return false
+		}
+		blocked[ep.ID()] = fmt.Errorf("%w: etcd is unavailable", errNoIdentity)
+		return true
+	}), blocked
 }
 
 // connectAll connects pods, and returns the errors by endpoint ID.

@@ -2,6 +2,7 @@ package pods
 
 import (
 	"context"
+	"errors"
 	"fmt"
 	"log/slog"
 	"time"
@@ -26,6 +27,8 @@ const releaseTimeout = 5 * time.Second
 // the cluster ID has changed.
 const reallocateTimeout = 2 * time.Second
 
+var errNoIdentity = errors.New("cannot allocate an identity")
+
 // identitySource acquires and releases the pods' identities, and keeps working
 // for known label sets while etcd is unavailable.
 type identitySource struct {
@@ -42,7 +45,7 @@ type identitySource struct {
 func (s *identitySource) allocate(ctx context.Context, labels identity.Labels) (identity.Number, error) {
 	timeout, t := identityTimeout, s.tables
 	known, isKnown := t.IdentityOf(t.DB.ReadTxn(), s.node.Cluster, labels)
-	if isKnown && s.unavailable != nil && s.unavailable() {
+	if isKnown && s.isAway() {
 		return s.allocator.Adopt(ctx, labels, known) // a request would only time out
 	}
 	if isKnown {
@@ -57,8 +60,17 @@ func (s *identitySource) allocate(ctx context.Context, labels identity.Labels) (
 	if isKnown {
 		return s.allocator.Adopt(ctx, labels, known)
 	}
-	return 0, fmt.Errorf(
-		"cannot allocate an identity for labels %q: %w (only label sets already in use work without etcd)", labels, err)
+	return 0, fmt.Errorf("%w for labels %q: %w (only label sets already in use work without etcd)",
+		errNoIdentity, labels, err)
+}
+
+// isAway reports whether etcd is known to be unavailable.
+func (s *identitySource) isAway() bool { return s.unavailable != nil && s.unavailable() }
+
+// wouldTimeOut reports whether labels need etcd, and that is unavailable.
+func (s *identitySource) wouldTimeOut(labels identity.Labels) bool {
+	_, isKnown := s.tables.IdentityOf(s.tables.DB.ReadTxn(), s.node.Cluster, labels)
+	return !isKnown && s.isAway()
 }
 
 // release releases one reference to an identity, even if ctx is done.

@@ -35,6 +35,9 @@ type Config struct {
 	OutsideChain bool
 	// Admit, if non-nil, blocks until a new pod's policies are enforced.
 	Admit func(context.Context, identity.Endpoint) error
+	// AdmitUnattached, if non-nil, returns why a chained pod may not start while
+	// etcd cannot give it an identity, or nil if it may. It is attached later.
+	AdmitUnattached func(context.Context, identity.Endpoint) error
 	// Away, if non-nil, reports whether the etcd that stores identities is known
 	// to be unavailable.
 	Away func() bool

@@ -33,3 +33,11 @@ func setMarker(path string, present bool) error {
 	}
 	return nil
 }
+
+// Shared reports whether this node enforces a policy of another cluster. known is
+// false while it may have missed one.
+func (p *Policies) Shared() (enforced, known bool) {
+	now := p.applied.Load()
+	enforced = slices.ContainsFunc(now.policies, func(p *policy.Policy) bool { return p.Guest && !p.Audit })
+	return enforced, enforced || now.entries != nil && p.enforcer.allSynced()
+}

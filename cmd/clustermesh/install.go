@@ -444,6 +444,7 @@ func (ins installer) reportSteps(f format, dry bool) func(install.Step) {
 func newUninstallCommand(e *env) *cobra.Command {
 	k := kubeFlags{}
 	var yes, purge bool
+	var nodes install.Options // the flags for cleaning nodes
 	f := formatTable
 	cmd := &cobra.Command{
 		Use:   "uninstall",
@@ -455,7 +456,8 @@ permanently, disconnect it from its peers first.
 
 On nodes that have another CNI plugin, Causeway's BPF programs, interfaces and routes are removed.
 Restart the pods there that used Causeway's network. On other nodes, running pods keep their network
-until the node reboots, and new pods wait for a CNI plugin.`,
+until the node reboots, and new pods wait for a CNI plugin. Nodes that are down are skipped and listed.
+Run the command again to clean them, or to clean up after a Helm release that is gone.`,
 		Example: `  clustermesh uninstall --context east
   clustermesh uninstall --context east --yes --purge`,
 		Args: cobra.NoArgs,
@@ -464,10 +466,20 @@ until the node reboots, and new pods wait for a CNI plugin.`,
 			if err != nil {
 				return err
 			}
+			report := installer{&e.console}.reportSteps(f, false)
 			o, err := c.Installed(cmd.Context(), k.namespace)
+			if errors.Is(err, install.ErrNotInstalled) && c.HasLeftovers(cmd.Context(), k.namespace) {
+				nodes.Namespace, nodes.Image = k.namespace, cmp.Or(nodes.Image, defaultImage())
+				return e.cleanLeftovers(cmd.Context(), c, nodes, yes, report)
+			}
 			if err != nil {
 				return err
 			}
+			o.Image = cmp.Or(nodes.Image, o.Image)
+			if len(nodes.ImagePullSecrets) > 0 {
+				o.ImagePullSecrets = nodes.ImagePullSecrets
+			}
+			o.CNIBinDir, o.CNIConfDir = cmp.Or(nodes.CNIBinDir, o.CNIBinDir), cmp.Or(nodes.CNIConfDir, o.CNIConfDir)
 			if !yes {
 				what := "Its pods keep the primary CNI plugin's network but lose access to other clusters."
 				if o.Mode == install.ModeCNI {
@@ -480,13 +492,17 @@ until the node reboots, and new pods wait for a CNI plugin.`,
 					return err
 				}
 			}
-			return c.Uninstall(cmd.Context(), k.namespace, purge, installer{&e.console}.reportSteps(f, false))
+			return c.Remove(cmd.Context(), o, purge, report)
 		},
 	}
 	k.add(cmd)
 	e.outputFlag(cmd, &f)
 	cmd.Flags().BoolVar(&yes, "yes", false, "skip the confirmation prompt")
 	cmd.Flags().BoolVar(&purge, "purge", false, "also delete the etcd volumes, CA, options, CRDs and namespace")
+	cmd.Flags().StringVar(&nodes.Image, "image", "", "container `IMAGE` that cleans the nodes if no agent has run (default: the installation's)")
+	cmd.Flags().StringSliceVar(&nodes.ImagePullSecrets, "image-pull-secrets", nil, "`SECRETS` for pulling that image (default: the installation's)")
+	cmd.Flags().StringVar(&nodes.CNIBinDir, "cni-bin-dir", "", "the nodes' CNI plugin `DIR` (default: the installation's)")
+	cmd.Flags().StringVar(&nodes.CNIConfDir, "cni-conf-dir", "", "the nodes' CNI configuration `DIR` (default: the installation's)")
 	return cmd
 }
 

@@ -3,11 +3,16 @@
 package main
 
 import (
+	"context"
 	"errors"
 	"fmt"
 	"os"
+	"path/filepath"
+	"time"
 
 	"causeway/agent"
+	"causeway/internal/wait"
+	"causeway/k8s/cni"
 	"causeway/k8s/install"
 
 	"github.com/spf13/cobra"
@@ -22,11 +27,12 @@ func newPrepareNodeCommand(e *env) *cobra.Command {
 		Use:   "prepare-node",
 		Short: "Prepare or clean up a Kubernetes node",
 		Long: `Install the agent's certificate, the CNI plugin and its network configuration on a node.
-Agent pods run this before each start.
+Agent pods run this before each start. There, in chained mode, it waits for the primary
+plugin's configuration, and the agent adds the plugin to the chain once it works.
 
 After an uninstall, --undo removes the configuration and plugin. In chained mode the
 plugin stays, because running pods need it. Adding --data-path also removes the
-datapath, which disconnects pods networked by Causeway.`,
+datapath and stops the proxies, which disconnects pods networked by Causeway.`,
 		Example: `  clustermesh prepare-node --authority /authority
   clustermesh prepare-node --undo
   clustermesh prepare-node --undo --data-path`,
@@ -39,7 +45,7 @@ datapath, which disconnects pods networked by Causeway.`,
 				<-cmd.Context().Done()
 			}
 			if undo {
-				err := undoNode(f, ifOther, dataPath)
+				err := undoNode(cmd.Context(), f, ifOther, dataPath)
 				if storeData != "" {
 					err = errors.Join(err, install.RemoveStoreData(storeData))
 				}
@@ -55,7 +61,17 @@ datapath, which disconnects pods networked by Causeway.`,
 			if f.Program, err = os.Executable(); err != nil {
 				return fmt.Errorf("locate this binary: %w", err)
 			}
-			return install.PrepareNode(f, e.now())
+			f.Stage = os.Getenv(install.EnvStage) != ""
+			for first := true; ; first = false {
+				// Exiting would put the pod in the kubelet's back-off, while other pods start.
+				err := install.PrepareNode(f, e.now())
+				if !f.Stage || !errors.Is(err, install.ErrNoNetwork) || !wait.Sleep(cmd.Context(), nodePollInterval) {
+					return err
+				}
+				if first {
+					fmt.Fprintln(e.err, "waiting:", err)
+				}
+			}
 		},
 	}
 	flags := cmd.Flags()
@@ -73,18 +89,52 @@ datapath, which disconnects pods networked by Causeway.`,
 	return cmd
 }
 
-// undoNode takes back what prepare-node has done, and with dataPath what agents
-// have. With ifOther a node without another network keeps both.
-func undoNode(f install.NodeFiles, ifOther, dataPath bool) error {
-	if ifOther {
-		if given, err := install.GiveBackNode(f); !given || err != nil {
-			return err
+// nodePollInterval is the interval at which prepare-node checks what it waits for.
+const nodePollInterval = 200 * time.Millisecond
+
+// undoNode reverts prepare-node, and with dataPath the agents' changes too. With
+// ifOther, a node whose only network is Causeway's keeps both. In the pods of an
+// uninstall, it waits for the agent to stop and reports what remains.
+func undoNode(ctx context.Context, f install.NodeFiles, ifOther, dataPath bool) error {
+	report := os.Getenv(install.EnvReport)
+	for report != "" && agent.IsRunning() {
+		if !wait.Sleep(ctx, nodePollInterval) {
+			return ctx.Err()
 		}
-	} else if err := install.UndoNode(f); err != nil {
+	}
+	remains, err := cleanNode(f, ifOther, dataPath)
+	if err != nil || report == "" {
 		return err
 	}
-	if !dataPath {
-		return nil
+	return os.WriteFile(report, []byte(remains), 0o644)
+}
+
+func cleanNode(f install.NodeFiles, ifOther, dataPath bool) (remains string, err error) {
+	if ifOther && install.IsChained(f.ConfDir) {
+		f.Mode, ifOther = install.ModeChained, false
 	}
-	return agent.LeaveNode()
+	given := false
+	if ifOther {
+		if given, err = install.GiveBackNode(f); err != nil {
+			return "", err
+		}
+		if !given && agent.HasRun() {
+			return "there is no other CNI plugin, so Causeway's plugin and datapath stay for the running pods: " +
+				"install another one, and run clustermesh uninstall again", nil
+		}
+	}
+	if !given {
+		err = install.UndoNode(f)
+	}
+	if err != nil || !dataPath {
+		return "", err
+	}
+	if err := agent.LeaveNode(); err != nil {
+		return "", err
+	}
+	if kept, err := install.RemovePlugin(f, os.Getenv(install.EnvRuntime)); !kept || err != nil {
+		return "", err
+	}
+	return "cleaned, except for " + filepath.Join(f.BinDir, cni.Name) +
+		", which the container runtime may call when it deletes older pods", nil
 }

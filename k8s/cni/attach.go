@@ -2,6 +2,7 @@ package cni
 
 import (
 	"context"
+	"errors"
 	"fmt"
 	"net"
 	"net/netip"
@@ -47,6 +48,7 @@ func (c *call) attach(ctx context.Context, pod *pod, assigned []netip.Addr) (res
 		if err == nil {
 			result = resultOf(ep, c.conf.DNS)
 		}
+		c.held = c.held || errors.As(err, new(*api.Error))
 		if time.Since(began) >= optionalWait {
 			return c.unlessSkipped(err)
 		}

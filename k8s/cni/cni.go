@@ -89,6 +89,8 @@ type call struct {
 	conf   *Config
 	client *api.Client
 	log    *slog.Logger
+	// held is set once the agent has told the pod to wait, which overrides the marker.
+	held bool
 }
 
 // handle decodes the configuration, runs do with the Patience timeout, and logs

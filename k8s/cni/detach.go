@@ -25,6 +25,9 @@ func (p *Plugin) del(ctx context.Context, c *call) error {
 		return attachmentOf(ep) == c.attachment() || pod != nil && ep.Found() && ep.UID == string(pod.K8S_POD_UID)
 	}
 	err = removeEndpoints(ctx, c, ours)
+	if c.conf.Chained && isUnattached(err) {
+		return nil // An agent that has not started has no pods yet.
+	}
 	if !errors.Is(err, api.ErrNoAgent) {
 		return err
 	}

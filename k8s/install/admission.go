@@ -42,7 +42,8 @@ func admissionObject(kind, name string, spec map[string]any) runtime.Object {
 	return e.Unstructured
 }
 
-func isAdmission(e entry) bool { return e.GetAPIVersion() == admissionAPI }
+// isAdmission reports whether an object is an admission policy, or unsafe without one.
+func isAdmission(e entry) bool { return e.GetAPIVersion() == admissionAPI || e.GetName() == taintName }
 
 // supported removes the admission policy if the cluster is known to be too old
 // for it, and reports that.
@@ -52,7 +53,8 @@ func (c *apiClient) supported(ctx context.Context, all []entry, report func(Step
 	}
 	report(Step{Object: "ValidatingAdmissionPolicy " + ReaderName, Did: Left, Text: fmt.Sprintf(
 		"warning: not installed, as it requires Kubernetes %s; "+
-			"without it, users with the ClusterRole %s can disrupt each other and fill the cluster's etcd",
+			"without it, users with the ClusterRole %s can disrupt each other and fill the cluster's etcd, "+
+			"and agents cannot remove a startup taint",
 		admissionSince, ReaderName)})
 	return slices.DeleteFunc(all, isAdmission)
 }

@@ -141,7 +141,7 @@ func Chart() (map[string][]byte, error) {
 		files["templates/"+name] = append([]byte(generated), text...)
 	}
 	always := chartPart{objects: v.objects()}
-	for _, p := range slices.Concat(v.controllerParts(), v.hookParts(), []chartPart{always}) {
+	for _, p := range slices.Concat(v.controllerParts(), v.hookParts(), []chartPart{uninstallPart(v), always}) {
 		all, err := entries(withKinds(p.objects))
 		if err != nil {
 			return nil, err

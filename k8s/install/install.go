@@ -61,7 +61,7 @@ func (c *apiClient) installed(ctx context.Context, namespace string) (*Options, 
 	// After helm uninstall, the CLI can reinstall or purge what remains.
 	if agents, err := findObject[appsv1.DaemonSet](ctx, c, namespace, AgentName); err != nil {
 		return nil, err
-	} else if agents != nil {
+	} else if agents != nil && agents.DeletionTimestamp == nil {
 		return nil, c.managedByHelm(namespace, o.Release)
 	}
 	o.Release = ""

@@ -73,9 +73,9 @@ func (f NodeFiles) config() ([]byte, error) {
 		return nil, err
 	}
 	if len(others) == 0 {
-		return nil, fmt.Errorf("prepare node: there is no CNI configuration in %s to chain to: "+
+		return nil, fmt.Errorf("prepare node: %w in %s to chain to: "+
 			"wait for the primary CNI plugin, specify its directory with --cni-conf-dir, or install with --mode %s",
-			f.ConfDir, ModeCNI)
+			ErrNoNetwork, f.ConfDir, ModeCNI)
 	}
 	own, err := readNetConfig(filepath.Join(f.ConfDir, configName))
 	if err != nil {

@@ -53,6 +53,9 @@ func (v values) hostPaths() []hostPath {
 	)
 }
 
+// prepareContainer is the name of the agents' init container.
+const prepareContainer = "prepare"
+
 // Volumes for the runtime's CNI directories.
 const (
 	binVolume  = "cni-bin"
@@ -134,11 +137,12 @@ func (v values) agent() *appsv1.DaemonSet {
 						corev1.LabelOSStable: "linux",
 					},
 					InitContainers: []corev1.Container{{
-						Name: "prepare", Image: v.image, Command: []string{Program},
+						Name: prepareContainer, Image: v.image, Command: []string{Program},
 						Args: append([]string{
 							"prepare-node", "--mode=" + v.mode, "--pki=" + pkiDir, "--cni-bin-dir=" + v.cniBinDir,
 							"--cni-conf-dir=" + v.cniConfDir,
 						}, v.credentials.prepareArgs()...),
+						Env:                      []corev1.EnvVar{{Name: EnvStage, Value: "true"}},
 						VolumeMounts:             initMounts,
 						TerminationMessagePolicy: corev1.TerminationMessageFallbackToLogsOnError,
 						// SELinux blocks unprivileged writes to the node.

@@ -45,6 +45,9 @@ type NodeFiles struct {
 	// Program is the binary to install as the plugin. It must act as one when
 	// invoked under the plugin's name.
 	Program string
+	// Stage leaves a plugin that is not in the chain yet to [JoinChain], so that an
+	// agent that does not work stops no pods. It applies to ModeChained.
+	Stage bool
 }
 
 // PrepareNode installs the agent's certificate, the CNI plugin and finally the
@@ -55,11 +58,14 @@ func PrepareNode(f NodeFiles, now time.Time) error {
 		return err
 	}
 	if f.alongsideCilium() {
-		return remove(filepath.Join(f.ConfDir, configName), filepath.Join(f.ConfDir, lastConfigName))
+		return remove(f.configFiles()...)
 	}
 	config, err := f.config()
 	if err != nil {
 		return err
+	}
+	if f.Stage && f.Mode == ModeChained && !InChain(f.ConfDir) {
+		return f.stage()
 	}
 	if err := installProgram(f.Program, filepath.Join(f.BinDir, pluginName)); err != nil {
 		return fmt.Errorf("prepare node: the CNI plugin: %w", err)
@@ -71,7 +77,16 @@ func PrepareNode(f NodeFiles, now time.Time) error {
 			return fmt.Errorf("prepare node: the CNI configuration: %w", err)
 		}
 	}
-	return remove(filepath.Join(f.ConfDir, lastConfigName))
+	return remove(filepath.Join(f.ConfDir, lastConfigName), filepath.Join(f.ConfDir, stagedName))
+}
+
+// configFiles returns Causeway's files in the configuration directory. The staged
+// mark is first, so that a running agent cannot join after they are removed.
+func (f NodeFiles) configFiles() []string {
+	return []string{
+		filepath.Join(f.ConfDir, stagedName), filepath.Join(f.ConfDir, configName),
+		filepath.Join(f.ConfDir, lastConfigName),
+	}
 }
 
 func (f NodeFiles) prepareCertificate(now time.Time) error {
@@ -87,11 +102,10 @@ func (f NodeFiles) prepareCertificate(now time.Time) error {
 
 // UndoNode removes the CNI configuration and then the plugin, but keeps the
 // agent's state. In chained mode, the primary plugin's configuration takes
-// effect again and the plugin binary is kept, because runtimes need it to delete
-// the pods that it set up.
+// effect again, and a binary that was in the chain is kept: see [RemovePlugin].
 func UndoNode(f NodeFiles) error {
-	names := []string{filepath.Join(f.ConfDir, configName), filepath.Join(f.ConfDir, lastConfigName)}
-	if f.Mode != ModeChained {
+	names := f.configFiles()
+	if f.Mode != ModeChained || f.neverJoined() {
 		names = append(names, filepath.Join(f.BinDir, pluginName))
 	}
 	if err := remove(names...); err != nil || f.Mode != ModeChained {
@@ -112,7 +126,7 @@ func GiveBackNode(f NodeFiles) (given bool, err error) {
 		return false, err
 	}
 	if len(others) > 0 {
-		return true, remove(first, last)
+		return true, errors.Join(remove(f.configFiles()...), f.removeFromOtherConfigs())
 	}
 	if err := atomicfile.Rename(first, last); err != nil && !errors.Is(err, fs.ErrNotExist) {
 		return false, fmt.Errorf("undo node: %w", err)

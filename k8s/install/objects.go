@@ -204,8 +204,7 @@ func (o *Options) optionalObjects() []runtime.Object {
 // objects returns the objects shared with the chart, which leaves the namespace
 // and the options to Helm.
 func (v values) objects() []runtime.Object {
-	return []runtime.Object{
-		peeringDefinition(), v.priorityQuota(),
+	return slices.Concat([]runtime.Object{peeringDefinition(), v.priorityQuota()}, v.taintObjects(), []runtime.Object{
 		v.serviceAccount(AgentName, agentComponent), v.agentClusterRole(), v.agentClusterRoleBinding(),
 		v.serviceAccount(StoreName, storeComponent), v.storeRole(), v.storeRoleBinding(),
 		readerPolicy(), readerPolicyBinding(),
@@ -214,7 +213,7 @@ func (v values) objects() []runtime.Object {
 		v.agentConfig(),
 		v.storeService(), v.storeBudget(), v.storeHold(), v.store(), v.storeSpecObject(),
 		v.agent(), v.peeringService(),
-	}
+	})
 }
 
 func (v scope) meta(name, component string) metav1.ObjectMeta {

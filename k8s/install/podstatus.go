@@ -19,6 +19,8 @@ const (
 	// maxReasonLength is in bytes. A longer message keeps its end, which is the
 	// most specific part.
 	maxReasonLength = 300
+	// slowPrepare is how long the agents' init container may run without comment.
+	slowPrepare = 15 * time.Second
 )
 
 // warnings holds the messages of warning Events, by the kind and name of the
@@ -40,8 +42,10 @@ func (rw rolloutWaiter) warningsOf(ctx context.Context, namespace string) (warni
 		if slices.Contains([]string{"FailedCreate", "FailedMount", "FailedCreatePodSandBox"}, e.Reason) {
 			w[e.InvolvedObject.Kind+"/"+e.InvolvedObject.Name] = tail(e.Message) + flagFor(e.Message)
 		}
-		// The controller's readiness probe prints what it is waiting for.
-		if e.Reason == "Unhealthy" && strings.HasPrefix(e.InvolvedObject.Name, ControllerName) {
+		// The probes of the controller and the agents print what they are waiting for.
+		name := e.InvolvedObject.Name
+		if e.Reason == "Unhealthy" && (strings.HasPrefix(name, ControllerName) ||
+			strings.HasPrefix(name, AgentName) && strings.Contains(e.Message, "the agent has failed")) {
 			w["Probe/"+e.InvolvedObject.Name] = tail(strings.TrimSpace(e.Message))
 		}
 	}
@@ -104,6 +108,10 @@ func reason(p *corev1.Pod, warning string) string {
 					"set the kubelet's --node-ip, or run the cloud controller in the host network)"
 			}
 			return s.Name + ": " + why
+		}
+		if r := s.State.Running; r != nil && s.Name == prepareContainer && time.Since(r.StartedAt.Time) > slowPrepare {
+			return s.Name + ": still running; in chained mode it waits for the primary CNI plugin's configuration: " +
+				"check that plugin and --cni-conf-dir"
 		}
 		if s.State.Running != nil || s.State.Terminated != nil {
 			warning = "" // the warning is outdated

@@ -2,6 +2,7 @@ package install
 
 import (
 	"context"
+	"fmt"
 	"slices"
 
 	corev1 "k8s.io/api/core/v1"
@@ -21,6 +22,12 @@ func (c *Cluster) Uninstall(ctx context.Context, namespace string, purge bool, r
 	if err != nil {
 		return err
 	}
+	return c.Remove(ctx, o, purge, report)
+}
+
+// Remove is Uninstall with the installation's options, in which the caller may
+// have replaced an image that does not run.
+func (c *Cluster) Remove(ctx context.Context, o *Options, purge bool, report func(Step)) error {
 	objects, err := Objects(*o)
 	if err != nil {
 		return err
@@ -39,6 +46,16 @@ func (c *Cluster) Uninstall(ctx context.Context, namespace string, purge bool, r
 	if err != nil {
 		return err
 	}
+	others, err := c.agentNamespaces(ctx)
+	if err != nil {
+		return err
+	}
+	if others = slices.DeleteFunc(others, func(n string) bool { return n == o.Namespace }); len(others) > 0 {
+		return fmt.Errorf("the agents in the namespace %s use the same nodes and ClusterRoles: "+
+			"uninstall there, or delete the namespace %s yourself", others[0], o.Namespace)
+	}
+	cleaner := &nodeCleaner{api: c.api, rollouts: c.rollouts, v: v, report: report}
+	defer cleaner.releasePods(ctx)()
 	if o.hasRoutes() { // while etcd and the agents still run
 		if err := c.uninstallController(ctx, v, report); err != nil {
 			return err
@@ -47,11 +64,12 @@ func (c *Cluster) Uninstall(ctx context.Context, namespace string, purge bool, r
 	if back {
 		// Do this first. Without agents, no pod can start while nodes still
 		// call the plugin.
-		undo, err := c.restoreNodes(ctx, v, purge && v.onNodes, report)
-		if err != nil {
-			return err
+		if err = cleaner.start(ctx, purge && v.onNodes); err == nil {
+			_, _, err = cleaner.await(ctx, 1)
 		}
-		remove = append(remove, undo) // last, because an agent that restarts prepares its node again
+		if err != nil {
+			return fmt.Errorf("%w; repeat the uninstall before you install again", err)
+		}
 	}
 	for _, e := range remove {
 		if err := c.api.delete(ctx, e, report); err != nil {
@@ -59,6 +77,14 @@ func (c *Cluster) Uninstall(ctx context.Context, namespace string, purge bool, r
 		}
 	}
 	c.markPeeringsUninstalled(ctx, report)
+	if back {
+		if err := cleaner.finish(ctx); err != nil {
+			return err
+		}
+	}
+	if err := cleaner.removeTaints(ctx); err != nil {
+		return err
+	}
 	retained, err := c.retainedObjects(ctx, o)
 	if err != nil {
 		return err

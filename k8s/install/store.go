@@ -73,7 +73,7 @@ func (v scope) budget(name, component string) runtime.Object {
 }
 
 // storeTolerations lists the taints that etcd members tolerate.
-var storeTolerations = []corev1.Toleration{
+var storeTolerations = append([]corev1.Toleration{
 	{Key: corev1.TaintNodeNotReady, Operator: corev1.TolerationOpExists, Effect: corev1.TaintEffectNoSchedule},
 	{
 		Key: corev1.TaintNodeNetworkUnavailable, Operator: corev1.TolerationOpExists,
@@ -88,7 +88,7 @@ var storeTolerations = []corev1.Toleration{
 		Key: "node-role.kubernetes.io/control-plane", Operator: corev1.TolerationOpExists,
 		Effect: corev1.TaintEffectNoSchedule,
 	},
-}
+}, startupTolerations...)
 
 // store returns the StatefulSet of Causeway's etcd. It uses the host network,
 // because the pod network depends on the agents, which depend on etcd. Members

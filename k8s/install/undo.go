@@ -8,7 +8,6 @@ import (
 	appsv1 "k8s.io/api/apps/v1"
 	corev1 "k8s.io/api/core/v1"
 	metav1 "k8s.io/apimachinery/pkg/apis/meta/v1"
-	"k8s.io/apimachinery/pkg/runtime"
 )
 
 // undoName names the DaemonSet that hands nodes back to the other CNI plugin
@@ -16,30 +15,16 @@ import (
 const (
 	undoName      = "causeway-undo"
 	undoComponent = "undo"
+	// undoSteps is the number of its init containers.
+	undoSteps = 2
 )
-
-// restoreNodes waits until every node can connect pods without Causeway. It
-// returns the DaemonSet that keeps it so until it is deleted. With purge,
-// deleting it also removes etcd's data from the nodes.
-func (c *Cluster) restoreNodes(ctx context.Context, v values, purge bool, report func(Step)) (entry, error) {
-	undo := runtime.Object(v.undo(purge))
-	setKind(undo)
-	all, err := entries([]runtime.Object{undo})
-	if err != nil {
-		return entry{}, err
-	}
-	if err := c.api.apply(ctx, all, true, false, report); err != nil {
-		return entry{}, err
-	}
-	return all[0], c.rollouts.waitFor(ctx, all[0], report)
-}
 
 // needsNodeRestore reports whether agents have written CNI configurations to
 // nodes. It also sets v's image to one that is known to run, because the
 // configured one may not exist.
 func (c *Cluster) needsNodeRestore(ctx context.Context, v *values, report func(Step)) (bool, error) {
 	pods, err := listObjects[corev1.Pod](ctx, c.api, v.namespace, metav1.ListOptions{
-		LabelSelector: metav1.FormatLabelSelector(&metav1.LabelSelector{MatchLabels: AgentLabels()}),
+		LabelSelector: selectorText(agentComponent),
 	})
 	if err != nil {
 		return false, fmt.Errorf("the agents' pods at %s: %w", c.api.host, err)
@@ -65,35 +50,51 @@ func (c *Cluster) needsNodeRestore(ctx context.Context, v *values, report func(S
 				"run clustermesh prepare-node --undo on each before installing another CNI plugin",
 		})
 	}
-	return v.mode == ModeChained, nil
+	// Without pods, an earlier uninstall may have missed a node.
+	return v.mode == ModeChained || len(pods) == 0, nil
 }
 
-// undo returns a DaemonSet that restores each node's CNI configuration before
-// its container starts, and again when it stops. By then the agents are gone,
-// so it also removes their kernel state, which would otherwise send connections
-// to stale backends of global Services until the node reboots.
+// undo returns the DaemonSet that cleans nodes. Its first step restores the CNI
+// configuration, so that pods start without agents. The second waits for the agent
+// to stop, and removes its kernel state, which would otherwise send connections to
+// stale backends of global Services until the node reboots. It repeats both when
+// it stops, in case the agent was only restarting.
 func (v values) undo(purge bool) *appsv1.DaemonSet {
 	yes, no := true, false
-	command := []string{Program, "prepare-node", "--undo", "--mode=" + v.mode, "--cni-conf-dir=" + v.cniConfDir}
+	command := []string{
+		Program, "prepare-node", "--undo", "--mode=" + v.mode, "--cni-conf-dir=" + v.cniConfDir,
+		"--cni-bin-dir=" + v.cniBinDir,
+	}
 	if v.mode == ModeCNI {
 		command = append(command, "--if-other")
 	}
-	atEnd := append(command[:len(command):len(command)], "--stay", "--data-path")
+	clean := append(slices.Clone(command), "--data-path")
+	atEnd := append(slices.Clone(clean), "--stay")
 	if purge {
 		atEnd = append(atEnd, "--store-data="+v.storeToken)
 	}
 	var volumes []corev1.Volume
 	var mounts []corev1.VolumeMount
 	for _, h := range v.hostPaths() {
-		if !slices.Contains([]string{confVolume, "bpf", "run", "state"}, h.name) {
+		if !slices.Contains([]string{confVolume, binVolume, "bpf", "cgroup", "run", "state"}, h.name) {
 			continue
 		}
 		kind := h.kind
+		if h.name == binVolume {
+			kind = corev1.HostPathUnset // A wrong directory must not block the rest.
+		}
 		volumes = append(volumes, corev1.Volume{
 			Name:         h.name,
 			VolumeSource: corev1.VolumeSource{HostPath: &corev1.HostPathVolumeSource{Path: h.path, Type: &kind}},
 		})
 		mounts = append(mounts, corev1.VolumeMount{Name: h.name, MountPath: h.path})
+	}
+	container := func(name string, command []string, env ...corev1.EnvVar) corev1.Container {
+		return corev1.Container{
+			Name: name, Image: v.image, Command: command, Env: env, VolumeMounts: mounts,
+			SecurityContext:          &corev1.SecurityContext{Privileged: &yes},
+			TerminationMessagePolicy: corev1.TerminationMessageFallbackToLogsOnError,
+		}
 	}
 	set := &appsv1.DaemonSet{
 		ObjectMeta: v.meta(undoName, undoComponent),
@@ -107,15 +108,13 @@ func (v values) undo(purge bool) *appsv1.DaemonSet {
 					Tolerations:       []corev1.Toleration{{Operator: corev1.TolerationOpExists}},
 					Affinity:          supportedNodeAffinity(),
 					NodeSelector:      map[string]string{corev1.LabelOSStable: "linux"},
-					InitContainers: []corev1.Container{{
-						Name: "undo", Image: v.image, Command: command, VolumeMounts: mounts,
-						SecurityContext: &corev1.SecurityContext{Privileged: &yes},
-					}},
-					Containers: []corev1.Container{{
-						Name: "stay", Image: v.image, Command: atEnd, VolumeMounts: mounts,
-						SecurityContext: &corev1.SecurityContext{Privileged: &yes},
-					}},
-					Volumes: volumes,
+					InitContainers: []corev1.Container{
+						container("undo", command),
+						container("clean", clean,
+							corev1.EnvVar{Name: EnvReport, Value: corev1.TerminationMessagePathDefault}),
+					},
+					Containers: []corev1.Container{container("stay", atEnd)},
+					Volumes:    volumes,
 				},
 			},
 		},

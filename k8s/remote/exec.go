@@ -89,8 +89,8 @@ func FindAgent(ctx context.Context, cfg *rest.Config, at Place) (Agent, error) {
 		return nil, fmt.Errorf("%w on node %q of %s; agents run on %s",
 			ErrNotInstalled, at.Node, at.Cluster, strings.Join(nodes, ", "))
 	}
-	return nil, fmt.Errorf("none of the %d agents of %s is ready: check kubectl -n %s get pods",
-		len(pods), at.Cluster, pods[0].Namespace)
+	return nil, fmt.Errorf("none of the %d agents of %s is ready: check kubectl -n %s get pods%s",
+		len(pods), at.Cluster, pods[0].Namespace, a.whyNotReady(ctx, pods))
 }
 
 // agentPods returns the agent's pods on at.Node or, if there are none, all agents'

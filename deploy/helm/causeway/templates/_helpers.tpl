@@ -93,7 +93,7 @@ workloadIdentity:{{ end }}{{ with (dig "workloadIdentity" "enabled" "" $.Values.
 {{- if and (eq .Values.mode "chained") (eq (toString .Values.encryption) "all") }}{{ fail "encryption must be inter-cluster or off in chained mode" }}{{ end -}}
 {{- end -}}
 {{- define "causeway.tolerations" -}}
-[{"key":"node.kubernetes.io/not-ready","operator":"Exists","effect":"NoSchedule"},{"key":"node.kubernetes.io/network-unavailable","operator":"Exists","effect":"NoSchedule"},{"key":"node.cloudprovider.kubernetes.io/uninitialized","operator":"Exists","effect":"NoSchedule"},{"key":"node-role.kubernetes.io/control-plane","operator":"Exists","effect":"NoSchedule"}]
+[{"key":"node.kubernetes.io/not-ready","operator":"Exists","effect":"NoSchedule"},{"key":"node.kubernetes.io/network-unavailable","operator":"Exists","effect":"NoSchedule"},{"key":"node.cloudprovider.kubernetes.io/uninitialized","operator":"Exists","effect":"NoSchedule"},{"key":"node-role.kubernetes.io/control-plane","operator":"Exists","effect":"NoSchedule"},{"key":"causeway.io/agent-not-ready","operator":"Exists"},{"key":"startup-taint.cluster-autoscaler.kubernetes.io/causeway","operator":"Exists"},{"key":"node.cilium.io/agent-not-ready","operator":"Exists"}]
 {{- end -}}
 {{- define "causeway.updateStrategy" -}}
 {{- if eq (dig "agent" "updateStrategy" "type" "" $.Values.AsMap) "OnDelete" }}{type: OnDelete}{{ else -}}

@@ -169,6 +169,9 @@ spec:
         {{- end }}
         command:
         - /clustermesh
+        env:
+        - name: CAUSEWAY_STAGE
+          value: "true"
         image: {{ include "causeway.image" . | quote }}
         name: prepare
         {{- with (dig "agent" "resources" "" $.Values.AsMap) }}

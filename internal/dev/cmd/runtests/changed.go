@@ -39,6 +39,7 @@ var watched = map[string][]string{
 		"k8s/install", "internal/helmvalues", "k8s/relay", "k8s/remote", "deploy", "controller", "internal/trust/nodeapi", "internal/trust/svid",
 		"internal/etcdkeeper",
 		"internal/trust/nodecreds", "internal/trust/caholder", "internal/cilium", "internal/diagnose/connectivity", "internal/clustersetdns",
+		"agent/internal/gate",
 	},
 	"conformance": {"k8s", "agent/services", "internal/clustersetdns"},
 	"gateway": {

@@ -1,0 +1,231 @@
+package agent
+
+import (
+	"context"
+	"errors"
+	"fmt"
+	"log/slog"
+	"net"
+	"os"
+	"path/filepath"
+	"sync"
+	"sync/atomic"
+	"time"
+
+	"causeway/agent/api"
+	"causeway/agent/internal/gate"
+	"causeway/agent/server"
+	"causeway/internal/wait"
+	"causeway/k8s"
+)
+
+const (
+	// bootGrace is how long pods wait for a starting agent before the gate decides.
+	bootGrace = 3 * time.Second
+	// bootInterval is the interval between checks during the start.
+	bootInterval = time.Second
+	// chainReload is the time that a container runtime gets to load a new CNI
+	// configuration.
+	chainReload = time.Second
+)
+
+// bootPart opens a Kubernetes node to pods without waiting for etcd, whose volume
+// may need a pod. In chained mode it puts the plugin in the chain, and serves it
+// until the agent has started. In both modes it then removes the startup taint.
+type bootPart struct {
+	noClose
+	cfg      *Config
+	log      *slog.Logger
+	localAPI *localAPIPart
+	cilium   *ciliumPart
+
+	// cluster is nil without Kubernetes, and gate outside chained mode too.
+	cluster *k8s.Boot
+	gate    *gate.Gate
+	// finish stops the gate's server, and returns when it has.
+	finish  func()
+	problem atomic.Pointer[error]
+}
+
+func (p *bootPart) Start(ctx context.Context, r *runner) (err error) {
+	c := p.cfg
+	if p.finish = func() {}; !c.Kubernetes.Enabled() {
+		return nil
+	}
+	if p.cluster, err = c.bootClient(); err != nil {
+		return err
+	}
+	r.Report(api.ProblemNodeClosed, p.problems)
+	if c.Cluster.Chained {
+		p.gate = c.newGate(p.cluster, p.log)
+	}
+	switch {
+	case !c.Kubernetes.InCluster:
+		return nil
+	case !c.Cluster.Chained || p.cilium.primary: // Pods wait for the agent, or for Cilium.
+		r.GoNow(infallible(p.untaint))
+		return nil
+	case c.JoinChain == nil:
+		r.Go(infallible(p.untaint))
+		return nil
+	}
+	// A second descriptor can be closed without closing the socket.
+	listener, err := duplicate(p.localAPI.listener)
+	if err != nil {
+		return fmt.Errorf("local API: %w", err)
+	}
+	starting, cancel := context.WithCancel(ctx)
+	stopped, serves := make(chan struct{}), make(chan struct{})
+	open, waitsFor := sync.OnceFunc(func() { close(serves) }), c.waitsFor()
+	p.finish = func() { cancel(); <-stopped; open() }
+	r.GoNow(infallible(func(context.Context) {
+		defer close(stopped)
+		defer listener.Close()
+		for pause := bootGrace; wait.Sleep(starting, pause); pause = bootInterval {
+			if waitsFor() != "" {
+				open()
+				p.gate.Serve(starting, listener, func() string { return "the agent is starting" + waitsFor() })
+			}
+		}
+	}))
+	r.GoNow(infallible(func(ctx context.Context) {
+		select {
+		case <-serves:
+			p.join(ctx)
+		case <-ctx.Done():
+		}
+	}))
+	return nil
+}
+
+// join puts the plugin in the chain, and then keeps the node untainted.
+func (p *bootPart) join(ctx context.Context) {
+	for ok := true; ok; ok = wait.Sleep(ctx, bootInterval) {
+		// An agent that cannot read policies would hold every pod.
+		attempt, cancel := context.WithTimeout(ctx, nodeInfoTimeout)
+		_, err := p.cluster.HasPolicies(attempt)
+		if cancel(); err == nil {
+			err = p.cfg.JoinChain()
+		}
+		if err != nil && ctx.Err() == nil {
+			p.report(fmt.Errorf("failed to add the CNI plugin to this node's chain: %w", err))
+			continue
+		}
+		p.report(nil)
+		if wait.Sleep(ctx, chainReload) {
+			p.untaint(ctx)
+		}
+	}
+}
+
+func (p *bootPart) untaint(ctx context.Context) {
+	p.cluster.KeepUntainted(ctx, func(removed []string, err error) {
+		if len(removed) > 0 {
+			p.log.Info("removed the startup taint", "taints", removed)
+		}
+		if ctx.Err() == nil {
+			p.report(err)
+		}
+	})
+}
+
+func (p *bootPart) report(err error) {
+	if old := p.problem.Swap(&err); err != nil && (old == nil || *old == nil || (*old).Error() != err.Error()) {
+		p.log.Warn("failed to open this node to pods; will retry", "error", err)
+	}
+}
+
+func (p *bootPart) problems() []string {
+	if err := p.problem.Load(); err != nil && *err != nil {
+		return []string{(*err).Error()}
+	}
+	return nil
+}
+
+// recordShared keeps Kubernetes' record of whether the cluster enforces shared
+// policies, for nodes that start without etcd. The leader runs it.
+func (p *bootPart) recordShared(ctx context.Context, shared func() (enforced, known bool)) {
+	const refresh = 10 * time.Minute // in case the Service was recreated
+	var last bool
+	var due time.Time
+	for p.gate != nil && wait.Sleep(ctx, bootInterval) {
+		now, known := shared()
+		if !known || now == last && time.Now().Before(due) {
+			continue
+		}
+		last, due = now, time.Now().Add(refresh)
+		if err := p.cluster.SetShared(ctx, now); err != nil && ctx.Err() == nil {
+			p.log.Warn("failed to record whether shared policies exist; will retry", "error", err)
+			due = time.Now().Add(10 * bootInterval)
+		}
+	}
+}
+
+func duplicate(listener net.Listener) (net.Listener, error) {
+	unix, ok := listener.(*net.UnixListener)
+	if !ok {
+		return nil, errors.New("not a Unix socket")
+	}
+	file, err := unix.File()
+	if err != nil {
+		return nil, err
+	}
+	defer file.Close()
+	return net.FileListener(file)
+}
+
+// waitsFor returns a function that names the dependency on etcd that keeps the
+// agent from starting, as the end of a sentence, or returns "".
+func (c *Config) waitsFor() func() string {
+	ownCredential, files, assigned := c.nodeCredentials(), c.credentialFiles(), c.Cluster.ID == 0
+	idFile := filepath.Join(c.StateDir, clusterIDFile)
+	return func() string {
+		if ownCredential && !files.Exist() {
+			return ", and waits for its certificate, which needs the controller and etcd"
+		}
+		if _, err := os.Stat(idFile); assigned && err != nil {
+			return ", and waits for the cluster ID from etcd"
+		}
+		return ""
+	}
+}
+
+func (c *Config) bootClient() (*k8s.Boot, error) {
+	k := c.Kubernetes
+	return k8s.NewBoot(k8s.Config{
+		Kubeconfig: k.Kubeconfig, Context: k.Context, InCluster: k.InCluster, Node: c.nodeObject(),
+		Cluster: c.Cluster.Name, Version: Version,
+	})
+}
+
+func (c *Config) newGate(cluster *k8s.Boot, log *slog.Logger) *gate.Gate {
+	byAddress, pins := c.Cluster.RouteByAddress, c.BPFFS
+	return gate.New(gate.Config{
+		Cluster: cluster, Marker: api.OptionalMarker(c.Socket), Log: log,
+		// The configuration of an agent that fails says nothing about the loaded
+		// datapath, but routeByAddress cannot be changed.
+		Exposed: func() bool {
+			_, err := os.Stat(pins)
+			return !byAddress && !errors.Is(err, os.ErrNotExist)
+		},
+	})
+}
+
+// StandIn serves the chained CNI plugin for an agent that has failed, until ctx
+// is done, so that only the pods that need the agent wait. cfg may be invalid.
+func StandIn(ctx context.Context, cfg Config, failure error, log *slog.Logger) error {
+	if !cfg.Cluster.Chained || !cfg.Kubernetes.Enabled() || cfg.Cluster.Name == "" {
+		return errors.New("the configuration is not that of a chained Kubernetes cluster")
+	}
+	cfg.setDefaults()
+	cluster, err := cfg.bootClient()
+	if err != nil {
+		return err
+	}
+	listener, err := server.Listen(cfg.Socket)
+	if err != nil {
+		return err
+	}
+	cfg.newGate(cluster, log).Serve(ctx, listener, func() string { return "the agent has failed: " + failure.Error() })
+	return nil
+}

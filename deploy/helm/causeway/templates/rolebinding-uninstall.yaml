@@ -1,0 +1,24 @@
+{{- /* Generated from k8s/install by go generate. Change it there. */ -}}
+{{- if .Capabilities.APIVersions.Has "batch/v1/Job" }}
+apiVersion: rbac.authorization.k8s.io/v1
+kind: RoleBinding
+metadata:
+  annotations:
+    helm.sh/hook: post-delete
+    helm.sh/hook-delete-policy: before-hook-creation,hook-succeeded
+    helm.sh/hook-weight: "0"
+  labels:
+    app.kubernetes.io/component: controller
+    app.kubernetes.io/name: causeway
+    app.kubernetes.io/part-of: causeway
+  name: causeway-uninstall
+  namespace: {{ .Release.Namespace | quote }}
+roleRef:
+  apiGroup: rbac.authorization.k8s.io
+  kind: Role
+  name: causeway-uninstall
+subjects:
+- kind: ServiceAccount
+  name: causeway-uninstall
+  namespace: {{ .Release.Namespace | quote }}
+{{- end }}

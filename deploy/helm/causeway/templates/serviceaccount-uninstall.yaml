@@ -1,0 +1,16 @@
+{{- /* Generated from k8s/install by go generate. Change it there. */ -}}
+{{- if .Capabilities.APIVersions.Has "batch/v1/Job" }}
+apiVersion: v1
+kind: ServiceAccount
+metadata:
+  annotations:
+    helm.sh/hook: post-delete
+    helm.sh/hook-delete-policy: before-hook-creation,hook-succeeded
+    helm.sh/hook-weight: "0"
+  labels:
+    app.kubernetes.io/component: uninstall
+    app.kubernetes.io/name: causeway
+    app.kubernetes.io/part-of: causeway
+  name: causeway-uninstall
+  namespace: {{ .Release.Namespace | quote }}
+{{- end }}

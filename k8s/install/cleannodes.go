@@ -1,0 +1,390 @@
+package install
+
+import (
+	"context"
+	"errors"
+	"fmt"
+	"maps"
+	"slices"
+	"strings"
+	"sync"
+	"time"
+
+	appsv1 "k8s.io/api/apps/v1"
+	corev1 "k8s.io/api/core/v1"
+	apierrors "k8s.io/apimachinery/pkg/api/errors"
+	metav1 "k8s.io/apimachinery/pkg/apis/meta/v1"
+	"k8s.io/apimachinery/pkg/runtime"
+
+	"causeway/internal/wait"
+	"causeway/k8s"
+)
+
+// cleanPatience is how long a cleanup waits for another node to finish. It allows
+// for an image pull, and for Kubernetes to notice that a node is down.
+const cleanPatience = 90 * time.Second
+
+// CleanNodes cleans the nodes of an installation whose objects are gone, as after
+// helm uninstall. o needs only the namespace and the image; without a mode, that
+// and the CNI directories are detected. It changes nothing while agents are installed, in any
+// namespace. It reports the nodes that it cannot clean, and does not fail for them.
+func (c *Cluster) CleanNodes(ctx context.Context, o Options, report func(Step)) error {
+	return c.unlessInstalled(ctx, report, func() error {
+		if o.Mode == "" {
+			o.Mode = ModeCNI // --if-other recognizes a chained node.
+			if err := c.detector.detectCNIDirs(ctx, &o); err != nil {
+				return err
+			}
+		}
+		cleaner := &nodeCleaner{api: c.api, rollouts: c.rollouts, v: o.values(), report: report}
+		defer cleaner.releasePods(ctx)()
+		if err := cleaner.start(ctx, false); err != nil {
+			return errors.Join(err, cleaner.stop(ctx))
+		}
+		return errors.Join(cleaner.finish(ctx), cleaner.removeTaints(ctx))
+	})
+}
+
+// CleanRelease is CleanNodes for the chart's post-delete hook, which runs image.
+func (c *Cluster) CleanRelease(ctx context.Context, namespace, image string, report func(Step)) error {
+	return c.unlessInstalled(ctx, report, func() error {
+		o, err := c.Installed(ctx, namespace)
+		if errors.Is(err, ErrNotInstalled) { // The setup Job has rejected the release, so no agent has run.
+			return (&nodeCleaner{api: c.api, report: report}).removeTaints(ctx)
+		}
+		if err != nil {
+			return err
+		}
+		o.Image = image
+		return c.CleanNodes(ctx, *o, report)
+	})
+}
+
+// unlessInstalled protects a running installation from the cleanup of a release
+// that was rejected because of it.
+func (c *Cluster) unlessInstalled(ctx context.Context, report func(Step), clean func() error) error {
+	namespaces, err := c.agentNamespaces(ctx)
+	if err != nil {
+		return err
+	}
+	if len(namespaces) > 0 {
+		report(Step{Object: "nodes", Did: Left, Text: "agents are installed in the namespace " + namespaces[0]})
+		return nil
+	}
+	return clean()
+}
+
+// agentNamespaces returns the namespaces in which agents are installed.
+func (c *Cluster) agentNamespaces(ctx context.Context) (namespaces []string, err error) {
+	all, err := listObjects[appsv1.DaemonSet](ctx, c.api, metav1.NamespaceAll, metav1.ListOptions{
+		LabelSelector: selectorText(agentComponent), FieldSelector: "metadata.name=" + AgentName,
+	})
+	if err != nil {
+		return nil, fmt.Errorf("the API server %s: list DaemonSets: %w", c.api.host, err)
+	}
+	for _, d := range all {
+		// A tenant's imitation must not block an uninstall.
+		if d.DeletionTimestamp == nil && d.Spec.Template.Spec.HostPID && d.Status.CurrentNumberScheduled > 0 {
+			namespaces = append(namespaces, d.Namespace)
+		}
+	}
+	return namespaces, nil
+}
+
+// HasLeftovers reports whether a namespace has the CA of an installation, but not
+// its agents. That is all that a Helm release without stored options leaves.
+func (c *Cluster) HasLeftovers(ctx context.Context, namespace string) bool {
+	_, agents := getObject[appsv1.DaemonSet](ctx, c.api, namespace, AgentName)
+	_, ca := getObject[corev1.Secret](ctx, c.api, namespace, AuthorityName)
+	return apierrors.IsNotFound(agents) && ca == nil
+}
+
+func selectorText(component string) string {
+	return metav1.FormatLabelSelector(&metav1.LabelSelector{MatchLabels: selector(component)})
+}
+
+// nodeCleaner runs the DaemonSet of [values.undo].
+type nodeCleaner struct {
+	api      *apiClient
+	rollouts rolloutWaiter
+	v        values
+	report   func(Step)
+
+	set entry
+}
+
+// start applies the DaemonSet. With purge, stopping it removes etcd's data.
+func (nc *nodeCleaner) start(ctx context.Context, purge bool) error {
+	nodes, err := nc.nodes(ctx)
+	if err != nil {
+		return err
+	}
+	set := nc.v.undo(purge)
+	pod := &set.Spec.Template.Spec
+	for i := range pod.InitContainers {
+		c := &pod.InitContainers[i]
+		c.Env = append(c.Env, corev1.EnvVar{Name: EnvRuntime, Value: commonRuntime(nodes)})
+	}
+	// Without the installation's quota, GKE rejects the priority class.
+	if _, err := getObject[corev1.ResourceQuota](ctx, nc.api, nc.v.namespace, nc.v.priorityQuota().Name); err != nil {
+		pod.PriorityClassName = ""
+	}
+	all, err := entries(withKinds([]runtime.Object{set}))
+	if err != nil {
+		return err
+	}
+	nc.set = all[0]
+	return nc.api.apply(ctx, all, true, false, nc.report)
+}
+
+// commonRuntime returns the name of the container runtime of all nodes, or "".
+func commonRuntime(nodes []corev1.Node) (name string) {
+	for i, n := range nodes {
+		own, _, _ := strings.Cut(n.Status.NodeInfo.ContainerRuntimeVersion, ":")
+		if i > 0 && own != name {
+			return ""
+		}
+		name = own
+	}
+	return name
+}
+
+// nodes returns the nodes that can have had an agent.
+func (nc *nodeCleaner) nodes(ctx context.Context) ([]corev1.Node, error) {
+	nodes, err := listObjects[corev1.Node](ctx, nc.api, "", metav1.ListOptions{})
+	if err != nil {
+		return nil, fmt.Errorf("the API server %s: list Nodes: %w", nc.api.host, err)
+	}
+	return slices.DeleteFunc(nodes, func(n corev1.Node) bool { return k8s.UnsupportedNode(&n) != "" }), nil
+}
+
+// isDown reports whether a node's kubelet is silent. One that reports NotReady, as
+// without a CNI plugin, still runs pods in the host network.
+func isDown(n *corev1.Node) bool {
+	return !slices.ContainsFunc(n.Status.Conditions, func(c corev1.NodeCondition) bool {
+		return c.Type == corev1.NodeReady && c.Status != corev1.ConditionUnknown
+	})
+}
+
+// cleanProgress is the state of the DaemonSet's pods at one time.
+type cleanProgress struct {
+	// done and pending are the pods on live nodes.
+	done, pending []corev1.Pod
+	// down names the other nodes.
+	down []string
+	// missing counts the pods that have not been created.
+	missing int
+}
+
+func progressOf(nodes []corev1.Node, pods []corev1.Pod, desired, steps int) (p cleanProgress) {
+	live := map[string]bool{}
+	for i := range nodes {
+		if live[nodes[i].Name] = !isDown(&nodes[i]); !live[nodes[i].Name] {
+			p.down = append(p.down, nodes[i].Name)
+		}
+	}
+	p.missing = max(0, desired-len(pods))
+	for _, pod := range pods {
+		statuses := pod.Status.InitContainerStatuses
+		switch {
+		case !live[nodeOf(&pod)]:
+		case pod.DeletionTimestamp == nil && len(statuses) >= steps && succeeded(statuses[steps-1]):
+			p.done = append(p.done, pod)
+		default:
+			p.pending = append(p.pending, pod)
+		}
+	}
+	return p
+}
+
+func succeeded(s corev1.ContainerStatus) bool {
+	return s.State.Terminated != nil && s.State.Terminated.ExitCode == 0
+}
+
+// nodeOf returns the node of a DaemonSet's pod, even before it is scheduled.
+func nodeOf(p *corev1.Pod) string {
+	if a := p.Spec.Affinity; p.Spec.NodeName == "" && a != nil && a.NodeAffinity != nil {
+		if required := a.NodeAffinity.RequiredDuringSchedulingIgnoredDuringExecution; required != nil {
+			for _, term := range required.NodeSelectorTerms {
+				if len(term.MatchFields) > 0 && len(term.MatchFields[0].Values) > 0 {
+					return term.MatchFields[0].Values[0]
+				}
+			}
+		}
+	}
+	return p.Spec.NodeName
+}
+
+func (nc *nodeCleaner) poll(ctx context.Context, steps int) (p cleanProgress, err error) {
+	set, err := getObject[appsv1.DaemonSet](ctx, nc.api, nc.v.namespace, undoName)
+	if err != nil {
+		return p, nc.api.explain(nc.set, err)
+	}
+	nodes, err := nc.nodes(ctx)
+	if err != nil {
+		return p, err
+	}
+	pods, err := listObjects[corev1.Pod](ctx, nc.api, nc.v.namespace, metav1.ListOptions{
+		LabelSelector: selectorText(undoComponent),
+	})
+	if err != nil {
+		return p, fmt.Errorf("the pods of %s at %s: %w", nc.set, nc.api.host, err)
+	}
+	desired := int(set.Status.DesiredNumberScheduled)
+	if set.Status.ObservedGeneration < set.Generation {
+		desired = len(pods) + 1
+	}
+	return progressOf(nodes, pods, desired, steps), nil
+}
+
+// await waits until every live node has finished the first steps init containers,
+// or none has for cleanPatience. In that case it also returns the cause.
+func (nc *nodeCleaner) await(ctx context.Context, steps int) (p cleanProgress, cause string, err error) {
+	for done, since := -1, time.Now(); ; {
+		now, err := nc.poll(ctx, steps)
+		if err == nil {
+			p = now
+		} else if !transient(err) || ctx.Err() != nil || time.Since(since) > cleanPatience {
+			return p, "", err
+		}
+		switch {
+		case err != nil:
+		case len(p.pending)+p.missing == 0:
+			return p, "", nil
+		case len(p.done) > done:
+			done, since = len(p.done), time.Now()
+			nc.report(Step{Object: nc.set.String(), Did: Waiting, Text: fmt.Sprintf("step %d of %d: %d of %d nodes",
+				steps, undoSteps, done, done+len(p.pending)+p.missing)})
+		case time.Since(since) > cleanPatience:
+			why, err := nc.rollouts.diagnose(ctx, nc.set, undoComponent)
+			return p, why.why, err
+		}
+		wait.Sleep(ctx, pollInterval+time.Duration(len(p.done)+len(p.pending))*time.Second/(10*podsPerSecond))
+	}
+}
+
+// finish waits until the nodes are clean, reports what remains, and deletes the
+// DaemonSet. The agents must have been deleted.
+func (nc *nodeCleaner) finish(ctx context.Context) error {
+	p, cause, err := nc.await(ctx, undoSteps)
+	if err != nil {
+		return errors.Join(err, nc.stop(ctx))
+	}
+	remains := map[string][]string{}
+	for _, pod := range p.done {
+		text := strings.TrimSpace(pod.Status.InitContainerStatuses[undoSteps-1].State.Terminated.Message)
+		remains[text] = append(remains[text], pod.Spec.NodeName)
+	}
+	for _, text := range slices.Sorted(maps.Keys(remains)) {
+		step := Step{Object: summarizeNodes(remains[text]), Did: Left, Text: text}
+		if text == "" {
+			step.Did, step.Text = Ready, "cleaned"
+		}
+		nc.report(step)
+	}
+	for _, node := range p.down {
+		nc.warn(ctx, node, "it is down")
+	}
+	if cause == "" {
+		cause = "timed out"
+	}
+	for i := range p.pending {
+		nc.warn(ctx, nodeOf(&p.pending[i]), cause)
+	}
+	if p.missing > 0 {
+		nc.report(Step{Object: "nodes", Did: Left, Text: "warning: not all are cleaned: " + cause})
+	}
+	return nc.stop(ctx)
+}
+
+// warn reports a node that was not cleaned, also in an Event, which outlasts the
+// log of a hook.
+func (nc *nodeCleaner) warn(ctx context.Context, node, cause string) {
+	text := fmt.Sprintf("not cleaned (%s): Causeway's CNI configuration and datapath remain, and new pods may not "+
+		"start there: replace the node, or run clustermesh uninstall when it works again", cause)
+	nc.report(Step{Object: "node " + node, Did: Left, Text: "warning: " + text})
+	now := metav1.Now()
+	_, _ = createObject(ctx, nc.api, &corev1.Event{ // The report has it too.
+		ObjectMeta:     metav1.ObjectMeta{GenerateName: "causeway-uninstall.", Namespace: metav1.NamespaceDefault},
+		InvolvedObject: corev1.ObjectReference{APIVersion: "v1", Kind: "Node", Name: node},
+		Type:           corev1.EventTypeWarning, Reason: "CausewayNotRemoved", Message: text,
+		Source: corev1.EventSource{Component: "causeway"}, FirstTimestamp: now, LastTimestamp: now, Count: 1,
+	})
+}
+
+// stop deletes the DaemonSet, even if ctx is done: it would undo the next
+// installation.
+func (nc *nodeCleaner) stop(ctx context.Context) error {
+	if nc.set.Unstructured == nil {
+		return nil
+	}
+	patience := cleanPatience
+	if ctx.Err() != nil {
+		patience = 5 * time.Second
+	}
+	ctx, cancel := context.WithTimeout(context.WithoutCancel(ctx), patience)
+	defer cancel()
+	err := nc.api.delete(ctx, nc.set, nc.report)
+	if err != nil && ctx.Err() != nil {
+		nc.report(Step{Object: nc.set.String(), Did: Left, Text: "warning: its pods are still terminating"})
+		return nil
+	}
+	return err
+}
+
+// releasePods force-deletes Causeway's terminating pods on nodes that are down,
+// until stop is called. They would block the deletion of their owners and volumes.
+func (nc *nodeCleaner) releasePods(ctx context.Context) (stop func()) {
+	ctx, cancel := context.WithCancel(ctx)
+	var running sync.WaitGroup
+	running.Go(func() {
+		for wait.Sleep(ctx, 2*pollInterval) {
+			// The caller's own requests report errors.
+			pods, _ := listObjects[corev1.Pod](ctx, nc.api, nc.v.namespace, metav1.ListOptions{
+				LabelSelector: labelName + "=causeway",
+			})
+			pods = slices.DeleteFunc(pods, func(p corev1.Pod) bool { return p.DeletionTimestamp == nil })
+			if len(pods) == 0 {
+				continue
+			}
+			nodes, _ := nc.nodes(ctx)
+			down := progressOf(nodes, nil, 0, 0).down
+			for i := range pods {
+				if e, err := asEntry(&pods[i]); err == nil && slices.Contains(down, pods[i].Spec.NodeName) {
+					_ = nc.api.resource(e).Delete(ctx, e.GetName(), *metav1.NewDeleteOptions(0))
+				}
+			}
+		}
+	})
+	return func() { cancel(); running.Wait() }
+}
+
+// removeTaints removes Causeway's startup taints, since no agent will.
+func (nc *nodeCleaner) removeTaints(ctx context.Context) error {
+	var untainted []string
+	for again := true; again; {
+		again = false
+		nodes, err := listObjects[corev1.Node](ctx, nc.api, "", metav1.ListOptions{})
+		if err != nil {
+			return fmt.Errorf("the API server %s: list Nodes: %w", nc.api.host, err)
+		}
+		for i := range nodes {
+			removed, err := k8s.RemoveTaints(ctx, nc.api.core, &nodes[i], k8s.TaintNotReady, k8s.TaintNotReadyAutoscaler)
+			switch {
+			case apierrors.IsConflict(err):
+				again = true
+			case err != nil:
+				nc.report(Step{Object: "node " + nodes[i].Name, Did: Left, Text: "warning: " + err.Error()})
+			case len(removed) > 0:
+				untainted = append(untainted, nodes[i].Name)
+			}
+		}
+	}
+	if len(untainted) > 0 {
+		nc.report(Step{
+			Object: "startup taint of " + summarizeNodes(untainted), Did: Deleted,
+			Text: "remove it from the node pools too, or new nodes will run no pods",
+		})
+	}
+	return nil
+}

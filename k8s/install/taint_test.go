@@ -1,0 +1,89 @@
+package install
+
+import (
+	"strings"
+	"testing"
+	"time"
+
+	corev1 "k8s.io/api/core/v1"
+	metav1 "k8s.io/apimachinery/pkg/apis/meta/v1"
+	"k8s.io/apimachinery/pkg/types"
+
+	"causeway/internal/dev/testenv"
+	"causeway/k8s"
+)
+
+func TestOwnPodsTolerateStartupTaints(t *testing.T) {
+	v := new(testOptions()).values()
+	for name, tolerations := range map[string][]corev1.Toleration{
+		"etcd": v.store().Spec.Template.Spec.Tolerations, "controller": v.controller().Spec.Template.Spec.Tolerations,
+		"Jobs": v.unprivilegedPod("job", nil).Tolerations,
+	} {
+		for _, key := range []string{k8s.TaintNotReady, k8s.TaintNotReadyAutoscaler, k8s.TaintCiliumNotReady} {
+			node := &corev1.Node{Spec: corev1.NodeSpec{Taints: []corev1.Taint{{Key: key, Effect: corev1.TaintEffectNoExecute}}}}
+			if _, left := (Workload{Tolerations: tolerations}).admits(node); len(left) > 0 {
+				t.Errorf("%s: %v is not tolerated", name, left)
+			}
+		}
+	}
+}
+
+// kubectl apply would run the hook at once.
+func TestPlainTemplateHasNoUninstallHook(t *testing.T) {
+	for name := range render(t, testOptions()) {
+		if strings.Contains(name, uninstallName) {
+			t.Errorf("it has %s", name)
+		}
+	}
+}
+
+func TestAgentRemovesOnlyItsOwnStartupTaint(t *testing.T) {
+	testenv.Release(t, testenv.Install)
+	cp, c := installed(t)
+	ctx := t.Context()
+	taint := func(key string) corev1.Taint { return corev1.Taint{Key: key, Effect: corev1.TaintEffectNoSchedule} }
+	for _, name := range []string{"own", "other"} {
+		node := &corev1.Node{ObjectMeta: metav1.ObjectMeta{Name: name, Labels: map[string]string{"a": "b"}}}
+		node.Spec.Taints = []corev1.Taint{taint("dedicated"), taint(k8s.TaintNotReady), taint(k8s.TaintCiliumNotReady)}
+		if _, err := c.CoreV1().Nodes().Create(ctx, node, metav1.CreateOptions{}); err != nil {
+			t.Fatal(err)
+		}
+	}
+	cfg := cp.as(agentUser)
+	cfg.Impersonate.Extra = map[string][]string{"authentication.kubernetes.io/node-name": {"own"}}
+	agent, err := openTest(cfg)
+	if err != nil {
+		t.Fatal(err)
+	}
+	patch := func(as *testClient, node, operations string) error {
+		_, err := as.CoreV1().Nodes().Patch(ctx, node, types.JSONPatchType, []byte("["+operations+"]"),
+			metav1.PatchOptions{DryRun: []string{metav1.DryRunAll}})
+		return err
+	}
+	const untaint = `{"op":"remove","path":"/spec/taints/1"}`
+	testenv.Within(t, 2*time.Minute, "the policy is enforced", func() bool {
+		err := patch(agent, "other", untaint)
+		return err != nil && strings.Contains(err.Error(), "only its own Node")
+	})
+	if err := patch(agent, "own", untaint); err != nil {
+		t.Error(err)
+	}
+	for _, operations := range []string{
+		`{"op":"remove","path":"/spec/taints/0"}`,
+		`{"op":"remove","path":"/spec/taints"}`,
+		`{"op":"add","path":"/spec/taints/0","value":{"key":"x","effect":"NoExecute"}}`,
+		`{"op":"add","path":"/spec/unschedulable","value":true}`,
+		`{"op":"add","path":"/metadata/labels/a","value":"c"}`,
+		`{"op":"remove","path":"/metadata/labels"}`,
+		`{"op":"add","path":"/metadata/annotations","value":{"a":"b"}}`,
+		`{"op":"add","path":"/metadata/finalizers","value":["a.test/b"]}`,
+	} {
+		if err := patch(agent, "own", operations); err == nil || !strings.Contains(err.Error(), "a Causeway agent may") {
+			t.Errorf("%s: %v", operations, err)
+		}
+	}
+	unbound, err := openTest(cp.as(agentUser))
+	if err != nil || patch(unbound, "own", untaint) == nil {
+		t.Errorf("a token without a node changed one (%v)", err)
+	}
+}
