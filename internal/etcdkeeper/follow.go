@@ -3,6 +3,7 @@ package etcdkeeper
 import (
 	"context"
 	"slices"
+	"time"
 
 	corev1 "k8s.io/api/core/v1"
 	"k8s.io/apimachinery/pkg/api/resource"
@@ -121,6 +122,21 @@ func (c *Client) scale(o *Objects, s plan.State) []change {
 		spec["ordinals"] = fields{"start": start}
 	}
 	return []change{c.patching(statefulSets, plan.Name, fields{"spec": spec})}
+}
+
+// nudge makes the StatefulSet's controller retry a missing pod. It watches neither
+// claims nor sheltered pods, and its backoff after failing on those grows to minutes.
+func (c *Client) nudge(o *Objects, w plan.World) []change {
+	const patience = 2 * time.Second
+	if !slices.ContainsFunc(w.State.Slots, func(s plan.Slot) bool {
+		down := w.Members[s.Index].DownFor
+		return o.Pods[s.Index] == nil && patience < down && down < plan.ReplaceAfter
+	}) {
+		return nil
+	}
+	return []change{c.patching(statefulSets, plan.Name, fields{"metadata": fields{
+		"annotations": fields{"causeway.io/retried": time.Now().UTC().Format(time.RFC3339)},
+	}})}
 }
 
 // discard deletes what the state has given up. The StatefulSet then recreates the
