@@ -221,14 +221,14 @@ func sheltered(pod *corev1.Pod) bool {
 }
 
 // unshelter lets the StatefulSet adopt those pods again. It then updates them, so the
-// others must be back from their own restarts, unless they stay down.
+// others must be back from their own restarts, unless the quorum is gone anyway.
 func (c *Client) unshelter(o *Objects, w plan.World) (changes []change) {
 	_, replicas := ordinals(o.Set)
-	restarting, stuck := false, false
+	restarting, stuck := w.Updating, false
 	for _, slot := range w.State.Slots {
 		m := w.Members[slot.Index]
 		restarting = restarting || slot.Rename && !w.Unsettled() || !m.Healthy || m.Terminating
-		stuck = stuck || m.DownFor >= plan.ReplaceAfter
+		stuck = stuck || !w.Quorum && m.DownFor >= plan.ReplaceAfter
 	}
 	if replicas != len(w.State.Slots) || o.Set.Status.ObservedGeneration < o.Set.Generation || restarting && !stuck {
 		return nil

@@ -135,6 +135,14 @@ func ordinals(set *appsv1.StatefulSet) (start, replicas int) {
 	return start, int(*set.Spec.Replicas)
 }
 
+// unready is false for a missing pod. Disruption budgets go by readiness, which lags
+// behind a member's health.
+func unready(p *corev1.Pod) bool {
+	return p != nil && !slices.ContainsFunc(p.Status.Conditions, func(c corev1.PodCondition) bool {
+		return c.Type == corev1.PodReady && c.Status == corev1.ConditionTrue
+	})
+}
+
 func unschedulable(p *corev1.Pod) bool {
 	return slices.ContainsFunc(p.Status.Conditions, func(c corev1.PodCondition) bool {
 		return c.Type == corev1.PodScheduled && c.Reason == corev1.PodReasonUnschedulable

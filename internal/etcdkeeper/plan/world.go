@@ -83,7 +83,7 @@ type World struct {
 	Nodes   map[string]Node
 	Members [MaxSlots]Member
 	Quorum  bool
-	// Updating is true during a rolling update of the pods.
+	// Updating is true during a rolling update, and while a pod is not ready.
 	Updating bool
 }
 
