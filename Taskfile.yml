@@ -120,9 +120,10 @@ tasks:
     desc: "Causeway on a full Debian 12 node in a virtual machine (amd64, root)"
     summary: |
       Boots Debian 12 with its own kernel, systemd, udev, containerd, the kubelet and kube-proxy in
-      an emulated machine, as a node of a test-bed cluster. Installs Causeway, sends traffic,
-      uninstalls it and checks for leftovers. Run it before a release; it takes six minutes on two
-      CPUs.
+      an emulated machine, as a node of a test-bed cluster. The machine runs the agent, etcd, the
+      controller, the gateway and workload identity, with their real users and mounts. The test sends
+      traffic, checks the processes' privileges, uninstalls Causeway and checks for leftovers. It then
+      installs the chart, if Helm 4 is available, and the Debian package. Run it before a release.
 
       debootstrap builds the system from about 600 MB of packages, which takes a few more minutes.
       BASE=DIRECTORY keeps it for the next run.

@@ -93,12 +93,18 @@ func machineDisk(t *testing.T, b *testbed.Bed, c *testbed.ClusterState, n testbe
 	if err := os.MkdirAll(images, 0o755); err != nil {
 		t.Fatal(err)
 	}
-	command(t, "env", "CGO_ENABLED=0", "go", "-C", "../..", "build", "-o", filepath.Join(bin, "clustermesh"), "./cmd/clustermesh")
 	command(t, "go", "-C", "../..", "run", "./deploy/image", "-output", filepath.Join(images, "causeway.tar"), "-tag", productImage)
 	packages := filepath.Join(dir, "package")
 	command(t, "go", "-C", "../../deploy/package", "build", "-o", packages, ".")
 	command(t, "env", "-C", "../..", packages, "-output", filepath.Join(root, "root"), "-os", "linux", "-arch", "amd64")
-	writeTools(t, filepath.Join(images, "tools.tar"), filepath.Join(b.BinDir(), "agnhost"), filepath.Join(root, "bin/busybox"))
+	command(t, "sh", "-c", `dpkg -x "$0"/root/causeway_*_amd64.deb "$1" && mv "$1"/usr/bin/clustermesh "$2"`,
+		root, filepath.Join(dir, "unpacked"), bin)
+	spiffeApp := filepath.Join(dir, "spiffeapp")
+	command(t, "env", "CGO_ENABLED=0", "go", "build", "-trimpath", "-o", spiffeApp, "causeway/testbed/spiffeapp")
+	writeTools(t, filepath.Join(images, "tools.tar"), map[string]string{
+		"agnhost": filepath.Join(b.BinDir(), "agnhost"), "bin/busybox": filepath.Join(root, "bin/busybox"),
+		"bin/spiffeapp": spiffeApp,
+	})
 	cert := b.Internals().KubeletCert(c.Name, n.Name)
 	for from, to := range map[string]string{
 		b.Internals().KubernetesPKI(c.Name, "ca") + ".crt": "etc/kubernetes/ca.crt",
@@ -122,8 +128,9 @@ func machineDisk(t *testing.T, b *testbed.Bed, c *testbed.ClusterState, n testbe
 	return disk, root
 }
 
-// writeTools writes an image with what tests run in pods: agnhost and a shell's commands.
-func writeTools(t *testing.T, file, agnhost, busybox string) {
+// writeTools writes an image with the programs that tests run in pods, by their
+// paths in it, and a shell's commands.
+func writeTools(t *testing.T, file string, programs map[string]string) {
 	t.Helper()
 	var layer bytes.Buffer
 	w := tar.NewWriter(&layer)
@@ -138,7 +145,7 @@ func writeTools(t *testing.T, file, agnhost, busybox string) {
 	}
 	add(tar.Header{Name: "bin/", Typeflag: tar.TypeDir, Mode: 0o755}, nil)
 	add(tar.Header{Name: "tmp/", Typeflag: tar.TypeDir, Mode: 0o777}, nil)
-	for name, from := range map[string]string{"agnhost": agnhost, "bin/busybox": busybox} {
+	for name, from := range programs {
 		content, err := os.ReadFile(from)
 		if err != nil {
 			t.Fatal(err)

@@ -79,7 +79,8 @@ spec:
 `
 
 // TestMachine has Causeway on a node that is a whole machine, with Debian's kernel, systemd, udev
-// and containerd, and the real kubelet and kube-proxy, as people have them.
+// and containerd, and the real kubelet and kube-proxy, as people have them. The
+// machine runs its cluster's agent, etcd, controllers, Jobs and gateway proxy.
 func TestMachine(t *testing.T) {
 	k := bareBed(t, 1, testbed.NetworkCNI)
 	state := mustState(t, k.bed)
@@ -106,13 +107,17 @@ func TestMachine(t *testing.T) {
 	m.step("its first pod runs")
 	before := m.traces()
 
-	for _, cluster := range []string{"east", "west"} {
-		k.must("install", "--context", cluster, "--image", productImage, "--etcd-members", "1", "--etcd-nodes", "node1", "--timeout", "20m")
-	}
+	defer func() {
+		if t.Failed() {
+			m.logPods()
+		}
+	}()
+	common := []string{"install", "--image", productImage, "--etcd-members", "1", "--workload-identity", "--timeout", "20m"}
+	k.must(slices.Concat(common, []string{"--context", "east"}, machineFlags)...)
+	k.must(slices.Concat(common, []string{"--context", "west"})...)
 	m.step("Causeway is installed")
 	k.must("connect", "--context", "east", "--to", "west")
-	k.apply("east", strings.NewReplacer("NODE", "machine", "IMAGE", toolsImage).Replace(machineShop))
-	k.apply("west", strings.NewReplacer("NODE", "node1", "IMAGE", "agnhost").Replace(machineShop))
+	m.applyOnBoth(machineShop, "agnhost")
 	k.kubectl("--context", "east", "rollout", "status", "deployment/shop", "--timeout=10m")
 	k.kubectl("--context", "west", "rollout", "status", "deployment/shop", "--timeout=2m")
 	m.step("pods with probes are ready")
@@ -182,11 +187,17 @@ func TestMachine(t *testing.T) {
 		}
 	})
 	t.Run("the kernel's WireGuard", func(t *testing.T) {
-		m := &machine{kube: &kube{T: t, bed: k.bed}}
+		m := m.in(t)
 		if kinds := m.inMachine("cat /sys/class/net/*/uevent"); !strings.Contains(kinds, "DEVTYPE=wireguard") {
 			t.Errorf("the machine has no link of that kind:\n%s", kinds)
 		}
 	})
+	t.Run("workload identity", func(t *testing.T) { m.in(t).checkSVID() })
+	t.Run("a Gateway", func(t *testing.T) { m.in(t).checkGateway(config.Public[0].Addr()) })
+	t.Run("status", func(t *testing.T) { m.in(t).must("status", "--context", "east", "--node", "machine", "--wait", "5m") })
+	if t.Failed() {
+		m.logPods() // before they are deleted
+	}
 	m.step("all works")
 
 	for _, cluster := range []string{"east", "west"} {
@@ -195,23 +206,23 @@ func TestMachine(t *testing.T) {
 	k.eventually("pods are gone", func() string {
 		return k.kubectl("--context", "east", "get", "pods", "-l", "app=shop", "-o", "name")
 	})
-	k.must("uninstall", "--context", "east", "--yes")
-	m.inMachine("clustermesh prepare-node --undo --data-path")
+	if out := k.must("uninstall", "--context", "east", "--yes", "--purge"); strings.Contains(out, "warning") {
+		t.Error("uninstall warned")
+	}
+	m.wantClean(before)
+	if left := m.inMachine("find /var/lib/causeway -path '*/etcd/*' -type f"); left != "" {
+		t.Errorf("etcd's data after --purge:\n%s", left)
+	}
 	m.step("Causeway is uninstalled")
-	after := m.traces()
-	if left := slices.DeleteFunc(slices.Clone(after), func(s string) bool { return slices.Contains(before, s) || isDocumented(s) }); len(left) > 0 {
-		t.Errorf("left on the machine:\n%s", strings.Join(left, "\n"))
-	}
-	if gone := slices.DeleteFunc(before, func(s string) bool { return slices.Contains(after, s) || isDocumented(s) }); len(gone) > 0 {
-		t.Errorf("gone from the machine:\n%s", strings.Join(gone, "\n"))
-	}
+	t.Run("by Helm", func(t *testing.T) { m.in(t).byHelm(before) })
+	m.step("Helm has installed and uninstalled it")
 	t.Run("by its package", func(t *testing.T) { m.byPackage(t, node) })
 	m.step("the package is installed")
 }
 
 // byPackage has the machine join a cluster without Kubernetes, as docs/use/install-nodes.md says.
 func (m *machine) byPackage(t *testing.T, node testbed.NodeState) {
-	m = &machine{kube: &kube{T: t, bed: m.bed}}
+	m = m.in(t)
 	west := mustState(t, m.bed).Clusters[1]
 	store, pki := net.JoinHostPort(west.KVStore.Address.String(), "2390"), filepath.Join(t.TempDir(), "pki")
 	ctx, stop := context.WithCancel(t.Context())
@@ -236,6 +247,8 @@ func (m *machine) byPackage(t *testing.T, node testbed.NodeState) {
 		}
 		fmt.Fprintf(&files, "umask 077; cat >/etc/causeway/pki/%s <<'END'\n%sEND\n", name, text)
 	}
+	// The machine joins another mesh, so it must forget the old one.
+	m.inMachine("rm -rf /var/lib/causeway")
 	m.inMachine("dpkg -i /root/causeway_*_amd64.deb && rm -f /usr/local/bin/clustermesh && mkdir -p /etc/causeway/pki\n" + files.String() + `
 cat >/etc/causeway/agent.yaml <<'END'
 cluster: {name: plain, podCIDRs: [10.9.0.0/16], serviceCIDRs: [100.64.192.0/20]}
