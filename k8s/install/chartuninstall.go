@@ -30,10 +30,10 @@ func uninstallPart(v values) chartPart {
 	access := slices.Concat(
 		[]runtime.Object{
 			v.serviceAccount(uninstallName, uninstallComponent),
-			v.controllerClusterRole(uninstallName, []rbacv1.PolicyRule{
+			v.controllerClusterRole(uninstallName, append([]rbacv1.PolicyRule{
 				rule("", []string{"nodes"}, "list", "patch"), rule("", []string{"events"}, "create"),
 				named(rule("apps", []string{"daemonsets"}, "list"), AgentName),
-			}),
+			}, uninstalledPeeringRules()...)),
 			binding,
 		},
 		v.grant(uninstallName, uninstallName,

@@ -48,6 +48,7 @@ func (c *Cluster) CleanNodes(ctx context.Context, o Options, report func(Step)) 
 // CleanRelease is CleanNodes for the chart's post-delete hook, which runs image.
 func (c *Cluster) CleanRelease(ctx context.Context, namespace, image string, report func(Step)) error {
 	return c.unlessInstalled(ctx, report, func() error {
+		c.markPeeringsUninstalled(ctx, report)
 		o, err := c.Installed(ctx, namespace)
 		if errors.Is(err, ErrNotInstalled) { // The setup Job has rejected the release, so no agent has run.
 			return (&nodeCleaner{api: c.api, report: report}).removeTaints(ctx)

@@ -53,6 +53,14 @@ func (c *Cluster) keepPeerings(ctx context.Context, remove []entry, report func(
 	return slices.DeleteFunc(remove, func(e entry) bool { return e.GetName() == peerings.CRDName })
 }
 
+// uninstalledPeeringRules are the permissions of [Cluster.markPeeringsUninstalled].
+func uninstalledPeeringRules() []rbacv1.PolicyRule {
+	return []rbacv1.PolicyRule{
+		rule(peerings.Group, []string{peerings.Resource}, "list"),
+		rule(peerings.Group, []string{peerings.Resource + "/status"}, "patch"),
+	}
+}
+
 // markPeeringsUninstalled keeps the Peerings that outlive an installation from
 // staying Ready. A controller does that as it stops, but may have crashed or, with
 // Helm, lost its permissions first. A failure does not stop the uninstall.

@@ -34,4 +34,16 @@ rules:
   - daemonsets
   verbs:
   - list
+- apiGroups:
+  - causeway.io
+  resources:
+  - peerings
+  verbs:
+  - list
+- apiGroups:
+  - causeway.io
+  resources:
+  - peerings/status
+  verbs:
+  - patch
 {{- end }}
