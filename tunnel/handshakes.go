@@ -122,7 +122,9 @@ func (t *sessionTracker) heard(s *slot, p *peer, x *session, from netip.AddrPort
 	wait := t.handshakeTime(p, quickAttempts)
 	switch {
 	case !s.initiatesFirst(p):
-		x.due = later(x.due, now.Add(2*wait))
+		// Until just after the peer's next retry, which may never come: WireGuard
+		// also initiates by itself, while the peer's agent sees a session.
+		x.due = later(x.due, now.Add(wait+wait/4))
 	case x.attempts > 0 && x.observed.Before(x.initiated.Add(cmp.Or(t.rttTo(p), assumedRTT))):
 		// They may have crossed. If not, a new handshake takes about as long as
 		// the confirmation.

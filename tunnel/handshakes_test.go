@@ -241,6 +241,27 @@ func TestSessionsReturnAfterAnOutage(t *testing.T) {
 	}
 }
 
+// In a one-way outage, the first end may keep its session, while WireGuard itself
+// sends an occasional initiation. The second end must not wait long for another.
+func TestSecondEndYieldsBriefly(t *testing.T) {
+	bubble.Test(t, func(t *testing.T) {
+		n := &handshakeNetwork{t: t, rtt: time.Millisecond}
+		a, b := n.add(1, true, 2), n.add(2, true, 1)
+		n.run(10*time.Second, nil)
+		n.blocked = true
+		b.renew()
+		n.run(10*time.Second, nil)
+		before := b.initiations
+		n.run(time.Minute, func() bool { return b.initiations > before })
+		b.receive(modelPacket{from: a.key, to: b.key, kind: "initiation", id: -1}) // its response is lost
+		n.blocked = false
+		took := n.run(time.Minute, func() bool { return a.connected(b) })
+		if want := 3*minHandshakeBackoff/2 + maxPollInterval; took > want {
+			t.Errorf("connected after %s, want %s", took, want)
+		}
+	})
+}
+
 // Handshakes complete under loss, also if the RTT exceeds the shortest backoff.
 func TestHandshakesUnderLoss(t *testing.T) {
 	for _, rtt := range []time.Duration{800 * time.Millisecond, 1600 * time.Millisecond} {
