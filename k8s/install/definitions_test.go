@@ -173,6 +173,9 @@ func testAbsentCRDs(t *testing.T, cp *controlPlane, c *testClient) {
 		start := time.Now()
 		for _, e := range all {
 			resource, _, _ := strings.Cut(e.GetName(), ".")
+			if resource == "controllercommands" { // Only the controller watches them.
+				continue
+			}
 			testenv.Within(t, 2*time.Minute, "a watch of "+resource,
 				func() bool { _, ok := watched.Load("watch " + resource); return ok })
 		}

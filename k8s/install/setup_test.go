@@ -242,3 +242,16 @@ func TestSetupTakesOverAnEarlierChart(t *testing.T) {
 		}
 	}
 }
+
+func TestSetupDetectsAPortThatValuesNoLongerSet(t *testing.T) {
+	r := newReleaseTest(t)
+	r.addCalico()
+	o := testOptions()
+	o.Mode, o.Encryption, o.PodCIDRs, o.ServiceCIDRs = ModeChained, "", nil, nil
+	const detect = "routeByAddress: ''\n"
+	r.upgrade(o, detect+"vxlanPort: 4789\nsetup: {check: false}")
+	r.upgrade(o, detect)
+	if got := r.detected(); !strings.Contains(got, "vxlanPort: 4799") {
+		t.Errorf("detected %q, want a free port", got)
+	}
+}

@@ -88,7 +88,7 @@ func TestKubernetesHelmUninstallCleansNodes(t *testing.T) {
 	isClean("node2")
 
 	t.Log("a release that works is uninstalled while a node is down")
-	helm4.install(values + "vxlanPort: 4799")
+	helm4.install(values)
 	podStarts("node1")
 	if left := k.leftOn("node1"); len(left) < 6 {
 		t.Fatalf("the test sees only this of an installation: %q", left)
