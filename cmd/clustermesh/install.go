@@ -456,8 +456,8 @@ permanently, disconnect it from its peers first.
 
 On nodes that have another CNI plugin, Causeway's BPF programs, interfaces and routes are removed.
 Restart the pods there that used Causeway's network. On other nodes, running pods keep their network
-until the node reboots, and new pods wait for a CNI plugin. Nodes that are down are skipped and listed.
-Run the command again to clean them, or to clean up after a Helm release that is gone.`,
+until the node reboots, and new pods wait for a CNI plugin. Nodes that are down are skipped and
+listed. Run the command again to clean them, or to clean up after a Helm release that is gone.`,
 		Example: `  clustermesh uninstall --context east
   clustermesh uninstall --context east --yes --purge`,
 		Args: cobra.NoArgs,

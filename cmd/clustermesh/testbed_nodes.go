@@ -130,7 +130,7 @@ func newTestbedRebootCommand() *cobra.Command {
 		Short: "Reboot a node, which loses its kernel state",
 		Long: `Cut a node's power, unless it was killed, and start it again. It loses its network
 namespaces, cgroups, BPF programs and maps, and /run. It keeps its name, addresses and
-other files. Its pods are created anew, and may get other addresses.
+other files. Its pods are recreated, and may get other addresses.
 
 All nodes share the host's kernel, so the boot ID and uptime do not change.`,
 		Example: "  clustermesh testbed reboot node east/node1",

@@ -226,12 +226,12 @@ func (y *yearBed) roll(node string) (replacement string) {
 }
 
 // destroyWest stops west's application, and then discards its node and all of
-// Causeway's objects. East is not told.
+// Causeway's objects. West gets an empty node, and east is not told.
 func (y *yearBed) destroyWest() {
 	y.Helper()
 	y.in("west", "delete", "deployment/shop", "pod/client", "--cascade=foreground", inTime)
 	y.waitAnswers("east", y.pods("east")...)
-	if _, err := y.bed.Nodes().Replace(y.Context(), "west", "node1", testbed.NodeOptions{}); err != nil {
+	if err := y.bed.Nodes().Remove(y.Context(), "west", "node1"); err != nil {
 		y.Fatal(err)
 	}
 	in := func(args ...string) { y.kubectl(append([]string{"--context", "west"}, args...)...) }
@@ -240,4 +240,7 @@ func (y *yearBed) destroyWest() {
 	in("delete", "namespace", install.DefaultNamespace, inTime)
 	in("delete", "persistentvolumes", "--all", inTime)
 	in("delete", "customresourcedefinition", "peerings.causeway.io", inTime)
+	if _, err := y.bed.Nodes().Add(y.Context(), "west", testbed.NodeOptions{}); err != nil {
+		y.Fatal(err)
+	}
 }
