@@ -200,7 +200,7 @@ func TestKubernetesEtcdOutlivesItsNamespace(t *testing.T) {
 	b.kubectl("create", "namespace", install.DefaultNamespace)
 	restoreAuthority()
 	if out := b.must("install", "--context", "east", "--pod-cidr", "10.1.0.0/16,fd00:10:1::/48",
-		"--force-conflicts"); !strings.Contains(out, "etcd's data was found on the disks of node1") {
+		"--force-conflicts"); !strings.Contains(out, "etcd's data was found on the disks of node node1") {
 		t.Error("the CLI does not report the retained data")
 	}
 	b.awaitMembers("node1")

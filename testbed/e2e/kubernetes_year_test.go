@@ -197,7 +197,9 @@ func (y *yearBed) awaitAllBackends() {
 func (y *yearBed) startTraffic(cluster string) {
 	y.Helper()
 	const rate = 10
-	stop, began := y.send(cluster, "http://shop/hostname", rate), time.Now()
+	// Not by name: a drain evicts the test-bed's only DNS server.
+	address := y.in(cluster, "get", "service", "shop", "-o", "jsonpath={.spec.clusterIP}")
+	stop, began := y.send(cluster, "http://"+address+"/hostname", rate), time.Now()
 	y.traffic[cluster] = func(during string) {
 		y.Helper()
 		lasted := time.Since(began)
