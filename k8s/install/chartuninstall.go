@@ -38,6 +38,7 @@ func uninstallPart(v values) chartPart {
 		},
 		v.grant(uninstallName, uninstallName,
 			named(rule("", []string{"configmaps"}, "get"), OptionsName),
+			named(rule("", []string{"resourcequotas"}, "get"), v.priorityQuota().Name),
 			named(rule("apps", []string{"daemonsets"}, "get"), AgentName),
 			named(rule("apps", []string{"daemonsets"}, "get", "list", "watch", "create", "patch", "delete"), undoName),
 			rule("", []string{"pods"}, "list", "delete"), rule("", []string{"events"}, "list")),

@@ -119,13 +119,17 @@ func TestKubernetesYearWithHelm(t *testing.T) {
 		k.kubectl("--context", name, "delete", "peerings", "--all")
 	}
 	for name, h := range y.releases {
+		k.auditedRights(name) // Nothing was denied, until Helm deletes the roles.
 		h.uninstall()
-		k.auditedRights(name) // Nothing was denied.
+		k.eventually("the end of "+name+"'s pods", func() string {
+			return k.kubectl("--context", name, "-n", h.namespace, "get", "all", "-o", "name")
+		})
 	}
+	// Cluster DNS has no other network, so it keeps this one until another is installed.
 	for _, node := range nodes {
-		// Pods that remain, such as those of cluster DNS, need the plugin to stop.
-		if left := slices.DeleteFunc(k.leftOn(node), func(s string) bool { return s == "bin/causeway-cni" }); len(left) > 0 {
-			t.Errorf("left on %s: %q", node, left)
+		left := k.leftOn(node)
+		if !slices.Contains(left, "conf/zz-causeway.conflist") || slices.Contains(left, "conf/05-causeway.conflist") {
+			t.Errorf("another CNI plugin would not take over %s: %q", node, left)
 		}
 	}
 }

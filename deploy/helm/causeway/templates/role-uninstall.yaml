@@ -23,6 +23,14 @@ rules:
   verbs:
   - get
 - apiGroups:
+  - ""
+  resourceNames:
+  - causeway-priorities
+  resources:
+  - resourcequotas
+  verbs:
+  - get
+- apiGroups:
   - apps
   resourceNames:
   - causeway-agent
