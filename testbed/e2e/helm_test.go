@@ -8,7 +8,6 @@ import (
 	"path/filepath"
 	"slices"
 	"strings"
-	"testing"
 	"time"
 
 	"causeway/internal/dev/testenv"
@@ -29,17 +28,6 @@ type helm struct {
 	home string
 	// A test may change these.
 	release, namespace, chart string
-}
-
-// eachHelm runs a subtest for Helm 3 and for Helm 4, or skips it.
-func eachHelm(t *testing.T, test func(t *testing.T, major int)) {
-	t.Helper()
-	for _, major := range []int{3, 4} {
-		t.Run(fmt.Sprint("helm", major), func(t *testing.T) {
-			testenv.Helm(t, major)
-			test(t, major)
-		})
-	}
 }
 
 // helm returns Helm 3 or 4 for the chart of this checkout. Call testenv.Helm
