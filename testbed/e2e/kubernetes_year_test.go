@@ -115,11 +115,11 @@ func TestKubernetesYearWithHelm(t *testing.T) {
 
 	t.Log("uninstall")
 	for name := range y.releases {
+		k.auditedRights(name) // Nothing was denied. From here on, namespaces and roles go away.
 		k.kubectl("--context", name, "delete", "namespace", y.namespace, inTime)
 		k.kubectl("--context", name, "delete", "peerings", "--all")
 	}
 	for name, h := range y.releases {
-		k.auditedRights(name) // Nothing was denied, until Helm deletes the roles.
 		h.uninstall()
 		k.eventually("the end of "+name+"'s pods", func() string {
 			return k.kubectl("--context", name, "-n", h.namespace, "get", "all", "-o", "name")
