@@ -27,7 +27,6 @@ type releaseTest struct {
 }
 
 func newReleaseTest(t *testing.T) *releaseTest {
-	testenv.Release(t, testenv.Install)
 	cp := startControlPlane(t)
 	r := &releaseTest{T: t}
 	var err error
@@ -149,6 +148,7 @@ func (r *releaseTest) addCalico() {
 }
 
 func TestSetupDetectsAndRejects(t *testing.T) {
+	testenv.Release(t, testenv.Install)
 	r := newReleaseTest(t)
 	r.addCalico()
 	o := testOptions()
@@ -200,6 +200,7 @@ func TestSetupDetectsAndRejects(t *testing.T) {
 }
 
 func TestSetupTakesOverAnEarlierChart(t *testing.T) {
+	testenv.Release(t, testenv.Install)
 	r := newReleaseTest(t)
 	o := testOptions()
 	o.StoreNodes, o.NodeCredentials = []string{"host1", "host2", "host3"}, true
@@ -244,6 +245,7 @@ func TestSetupTakesOverAnEarlierChart(t *testing.T) {
 }
 
 func TestSetupDetectsAPortThatValuesNoLongerSet(t *testing.T) {
+	testenv.Release(t, testenv.Install)
 	r := newReleaseTest(t)
 	r.addCalico()
 	o := testOptions()

@@ -29,7 +29,6 @@ type etcdBed struct {
 
 func newEtcdBed(t *testing.T, major, nodes int) *etcdBed {
 	t.Helper()
-	testenv.Release(t, testenv.Install)
 	testenv.Helm(t, major)
 	k := ownKubernetes(t, testbed.Options{Dir: dirs.New(t), Clusters: []string{"east"}, Nodes: nodes, Bare: true})
 	api := k.kubectl("get", "endpointslices", "kubernetes", "-o", "jsonpath={.endpoints[0].addresses[0]}")
@@ -135,6 +134,7 @@ func (b *etcdBed) awaitStatus(node, text string) {
 }
 
 func TestKubernetesEtcdFollowsItsNodes(t *testing.T) {
+	testenv.Release(t, testenv.Install)
 	b := newEtcdBed(t, 4, 2)
 	b.helm.install(b.base + "etcd: {nodes: [node1]}")
 	b.awaitMembers("node1")
@@ -169,6 +169,7 @@ func TestKubernetesEtcdFollowsItsNodes(t *testing.T) {
 }
 
 func TestKubernetesEtcdOutlivesItsNamespace(t *testing.T) {
+	testenv.Release(t, testenv.Install)
 	b := newEtcdBed(t, 3, 1)
 	b.helm.install(b.base)
 	b.awaitMembers("node1")
@@ -208,6 +209,7 @@ func TestKubernetesEtcdOutlivesItsNamespace(t *testing.T) {
 }
 
 func TestKubernetesAuthorityIsRestored(t *testing.T) {
+	testenv.Release(t, testenv.Install)
 	b := newEtcdBed(t, 4, 1)
 	b.helm.install(b.base)
 	authority := func() string {
@@ -247,6 +249,7 @@ func TestKubernetesAuthorityIsRestored(t *testing.T) {
 // The released chart rendered the replicas and the volumes. Helm 3 resets a field
 // that a chart stops rendering.
 func TestKubernetesEtcdOfReleasedChart(t *testing.T) {
+	testenv.Release(t, testenv.Install)
 	b := newEtcdBed(t, 3, 3)
 	b.offerImage("released", releasedProgram(t, latestRelease))
 	source := t.TempDir()
