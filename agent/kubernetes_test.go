@@ -106,7 +106,7 @@ func TestNothingIsStaleUntilKubernetesIsRead(t *testing.T) {
 	}
 	pods := &podsPart{
 		cfg: &cfg, log: log, tables: tables, cilium: cilium, store: store, node: node,
-		identities: new(identitiesPart), kubernetes: kubernetes,
+		identities: new(identitiesPart), kubernetes: kubernetes, boot: new(bootPart),
 	}
 	prune := &prunePart{
 		cfg: &cfg, store: store, transit: transit, encryption: encryption, node: node, services: services,
