@@ -13,7 +13,7 @@ import (
 type Cluster struct {
 	api       *apiClient
 	detector  detector
-	preflight preflight
+	preflight *preflight // a pointer keeps Cluster comparable
 	crds      crdManager
 	rollouts  rolloutWaiter
 }
@@ -34,7 +34,7 @@ func Open(cfg *rest.Config) (*Cluster, error) {
 	api := &apiClient{host: cfg.Host, core: core, dynamic: d}
 	det := detector{api}
 	return &Cluster{
-		api: api, detector: det, preflight: preflight{api, det, api.installed}, crds: crdManager{api, det},
+		api: api, detector: det, preflight: &preflight{api, det, api.installed}, crds: crdManager{api, det},
 		rollouts: rolloutWaiter{api},
 	}, nil
 }
