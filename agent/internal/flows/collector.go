@@ -40,7 +40,7 @@ type Collector struct {
 
 // New returns a Collector. The caller must run it.
 func New(cfg Config) (*Collector, error) {
-	d, err := newDirectory(cfg.Tables, cfg.Node.Cluster)
+	d, err := newDirectory(cfg.Tables, cfg.Node)
 	if err != nil {
 		return nil, err
 	}

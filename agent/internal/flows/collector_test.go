@@ -50,15 +50,19 @@ func (p *fakePolicies) Deciding(s policy.Sighting, denial policy.Denial, names [
 }
 
 func newNode(t testing.TB) *node {
+	return newNodeOf(t, identity.Node{PodCIDRs: prefixes("10.1.1.0/24", "fd00:1::/64")},
+		identity.Node{PodCIDRs: prefixes("240.2.1.0/24")})
+}
+
+// newNodeOf takes the pod CIDRs or node numbers of east/n1 and west/n2.
+func newNodeOf(t testing.TB, self, remote identity.Node) *node {
 	tables, err := table.NewTables()
 	if err != nil {
 		t.Fatal(err)
 	}
 	n := &node{TB: t}
-	self := identity.Node{
-		Cluster: "east", Name: "n1", Address: netip.MustParseAddr("172.29.1.11"),
-		PodCIDRs: prefixes("10.1.1.0/24", "fd00:1::/64"), Local: true,
-	}
+	self.Cluster, self.Name, self.Address, self.Local = "east", "n1", netip.MustParseAddr("172.29.1.11"), true
+	remote.Cluster, remote.Name, remote.Address = "west", "n2", netip.MustParseAddr("172.29.2.11")
 	n.Collector, err = New(Config{
 		Tables: tables, Node: self, Policies: &n.policies, Store: flow.NewStore(flow.StoreConfig{Capacity: 8192}),
 		Sink: func(r *flow.Record) { n.records = append(n.records, r) },
@@ -68,9 +72,7 @@ func newNode(t testing.TB) *node {
 	}
 	txn := tables.DB.WriteTxn(tables.Addresses)
 	table.PutNodeAddresses(txn, tables, self)
-	table.PutNodeAddresses(txn, tables, identity.Node{
-		Cluster: "west", Name: "n2", Address: netip.MustParseAddr("172.29.2.11"), PodCIDRs: prefixes("240.2.1.0/24"),
-	})
+	table.PutNodeAddresses(txn, tables, remote)
 	txn.Commit()
 	put(n, tables.Peers, table.Peer{
 		Name: "west", Aliases: identity.Aliases{{Real: prefixes("10.1.0.0/16")[0], Local: prefixes("240.2.0.0/16")[0]}},

@@ -3,7 +3,6 @@ package flows
 import (
 	"fmt"
 	"net/netip"
-	"slices"
 	"time"
 
 	"github.com/cilium/statedb"
@@ -20,17 +19,21 @@ const deletedPodTTL = 10 * time.Minute
 type directory struct {
 	tables  *table.Tables
 	cluster string
-	read    statedb.ReadTxn
-	changes statedb.ChangeIterator[*table.Row[identity.Address]]
+	// byAddress means that this cluster's nodes have no pod CIDRs.
+	byAddress bool
+	read      statedb.ReadTxn
+	changes   statedb.ChangeIterator[*table.Row[identity.Address]]
 	// now is the time of the snapshot, and revision changes with the tables that
 	// pods' and nodes' names come from.
 	now                        time.Time
 	revision, frontendRevision statedb.Revision
-	// nodes holds the nodes' own IPs and pod CIDRs, and lengths their prefix
-	// lengths, longest first.
-	nodes   map[netip.Prefix]*identity.Address
-	lengths []int
-	deleted cache[netip.Addr, deletedPod]
+	// nodes holds the nodes' own IPs and pod CIDRs.
+	nodes prefixMap[*identity.Address]
+	// aliases maps alias CIDRs to their peers, as of peerRevision. They contain all
+	// pods of a peer that is routed by address.
+	aliases      prefixMap[string]
+	peerRevision statedb.Revision
+	deleted      cache[netip.Addr, deletedPod]
 }
 
 type deletedPod struct {
@@ -38,7 +41,7 @@ type deletedPod struct {
 	at time.Time
 }
 
-func newDirectory(tables *table.Tables, cluster string) (*directory, error) {
+func newDirectory(tables *table.Tables, self identity.Node) (*directory, error) {
 	txn := tables.DB.WriteTxn(tables.Addresses)
 	defer txn.Abort()
 	changes, err := tables.Addresses.Changes(txn)
@@ -47,8 +50,8 @@ func newDirectory(tables *table.Tables, cluster string) (*directory, error) {
 	}
 	txn.Commit()
 	return &directory{
-		tables: tables, cluster: cluster, read: tables.DB.ReadTxn(), changes: changes,
-		nodes: map[netip.Prefix]*identity.Address{},
+		tables: tables, cluster: self.Cluster, byAddress: len(self.PodCIDRs) == 0,
+		read: tables.DB.ReadTxn(), changes: changes,
 	}, nil
 }
 
@@ -59,6 +62,7 @@ func (d *directory) refresh(now time.Time) <-chan struct{} {
 	d.now, d.read = now, t.DB.ReadTxn()
 	d.revision = t.Addresses.Revision(d.read) + t.Identities.Revision(d.read) + t.Peers.Revision(d.read)
 	d.frontendRevision = t.Frontends.Revision(d.read)
+	d.refreshAliases()
 	if d.changes == nil {
 		return nil
 	}
@@ -66,24 +70,43 @@ func (d *directory) refresh(now time.Time) <-chan struct{} {
 	for change := range changes {
 		switch row := &change.Object.Object; {
 		case row.Endpoint != "" && change.Deleted:
+			d.forgetNode(row)
 			d.deleted.put(row.Prefix.Addr(), deletedPod{row, now})
 		case row.Endpoint != "":
+			d.forgetNode(row) // Nodes and pods may get their IPs from one subnet.
 			// A deletion is not reported if the IP is reused before it is read.
 			if old, _, ok := t.Addresses.Get(before, t.Addresses.ByKey(t.Addresses.Key(*row))); ok &&
 				old.Object.Endpoint != row.Endpoint && old.Object.Endpoint != "" {
 				d.deleted.put(row.Prefix.Addr(), deletedPod{&old.Object, now})
 			}
 		case !change.Deleted:
-			d.nodes[row.Prefix] = row
-			if !slices.Contains(d.lengths, row.Prefix.Bits()) {
-				d.lengths = append(d.lengths, row.Prefix.Bits())
-				slices.SortFunc(d.lengths, func(a, b int) int { return b - a })
-			}
-		case d.nodes[row.Prefix] != nil && d.nodes[row.Prefix].Cluster == row.Cluster:
-			delete(d.nodes, row.Prefix)
+			d.nodes.put(row.Prefix, row)
+		default:
+			d.forgetNode(row)
 		}
 	}
 	return changed
+}
+
+// forgetNode removes a node's row at the prefix of another, unless it belongs to
+// a different cluster.
+func (d *directory) forgetNode(row *identity.Address) {
+	if node := d.nodes.values[row.Prefix]; node != nil && node.Cluster == row.Cluster {
+		delete(d.nodes.values, row.Prefix)
+	}
+}
+
+func (d *directory) refreshAliases() {
+	revision := d.tables.Peers.Revision(d.read)
+	if revision == d.peerRevision {
+		return
+	}
+	d.aliases, d.peerRevision = prefixMap[string]{}, revision
+	for row := range d.tables.Peers.All(d.read) {
+		for _, alias := range row.Object.Aliases {
+			d.aliases.put(alias.Local, row.Object.Name)
+		}
+	}
 }
 
 // close stops the table from keeping deleted rows for the directory.
@@ -93,23 +116,23 @@ func (d *directory) close() {
 }
 
 // node returns the row of a node's own IP or pod CIDR that contains ip, or nil.
-func (d *directory) node(ip netip.Addr) *identity.Address {
-	for _, bits := range d.lengths {
-		if prefix, err := ip.Prefix(bits); err == nil && d.nodes[prefix] != nil {
-			return d.nodes[prefix]
-		}
-	}
-	return nil
-}
+func (d *directory) node(ip netip.Addr) *identity.Address { return d.nodes.match(ip) }
 
-// pod returns the pod that has an IP of a node now, or nil.
+// pod returns the pod that has an IP now, or nil. node is the result of d.node,
+// which is nil for the pods of a cluster that is routed by address.
 func (d *directory) pod(node *identity.Address, ip netip.Addr) *identity.Address {
-	if node == nil || node.Prefix.IsSingleIP() {
+	var cluster string
+	if node == nil {
+		if cluster = d.aliases.match(ip); cluster == "" && d.byAddress {
+			cluster = d.cluster
+		}
+	} else if !node.Prefix.IsSingleIP() {
+		cluster = node.Cluster
+	}
+	if cluster == "" {
 		return nil
 	}
-	return get(d, d.tables.Addresses, identity.Address{
-		Cluster: node.Cluster, Prefix: netip.PrefixFrom(ip, ip.BitLen()),
-	})
+	return get(d, d.tables.Addresses, identity.Address{Cluster: cluster, Prefix: netip.PrefixFrom(ip, ip.BitLen())})
 }
 
 // formerPod returns the pod that recently had an IP. Its Address may be nil.

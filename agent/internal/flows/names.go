@@ -51,12 +51,12 @@ func (ns *names) end(a netip.AddrPort, n identity.Number, began time.Time) flow.
 	r, cached := ns.ends.get(key)
 	if !cached || r.revision != ns.revision {
 		node := ns.node(key.ip)
+		pod := ns.pod(node, key.ip)
 		// External clients are many, and would evict the pods from the cache.
-		if node == nil && key.ip.IsValid() &&
-			(n == identity.World || n == identity.Unknown && ns.formerPod(key.ip).Address == nil) {
+		if node == nil && pod == nil && ns.external(key) {
 			return flow.End{IP: key.ip, Port: a.Port(), Identity: identity.World, Who: world}
 		}
-		r = ns.update(key, node, r)
+		r = ns.update(key, node, pod, r)
 	}
 	if r.former != nil && began.Before(r.replaced) {
 		r = r.former
@@ -64,9 +64,18 @@ func (ns *names) end(a netip.AddrPort, n identity.Number, began time.Time) flow.
 	return flow.End{IP: key.ip, Port: a.Port(), Identity: r.identity, Who: r.who}
 }
 
-// update resolves a key again. old is its outdated entry, or nil.
-func (ns *names) update(key endKey, node *identity.Address, old *resolved) *resolved {
-	current, former := ns.pod(node, key.ip), ns.formerPod(key.ip)
+// external reports whether an IP that no node or pod has is outside the mesh.
+func (ns *names) external(key endKey) bool {
+	if key.identity == identity.Unknown {
+		return key.ip.IsValid() && ns.formerPod(key.ip).Address == nil && ns.aliases.match(key.ip) == ""
+	}
+	return key.ip.IsValid() && key.identity == identity.World
+}
+
+// update resolves a key again. current is the pod that has the IP now, and old
+// the key's outdated entry. Either may be nil.
+func (ns *names) update(key endKey, node, current *identity.Address, old *resolved) *resolved {
+	former := ns.formerPod(key.ip)
 	if old != nil && old.pod != nil && old.who.Labels != nil && old.pod == cmp.Or(current, former.Address) {
 		old.revision = ns.revision // It also keeps a deleted identity's labels.
 		return old
@@ -115,7 +124,7 @@ func (ns *names) resolveOther(node *identity.Address, key endKey) *resolved {
 	case n == identity.Host || n == identity.Ingress:
 		r.who = &flow.Who{Cluster: ns.cluster, Node: ns.self, Workload: n.String()}
 	default:
-		r.who = &flow.Who{Workload: n.String()}
+		r.who = &flow.Who{Cluster: ns.aliases.match(key.ip), Workload: n.String()}
 	}
 	r.who.Real = ns.tables.RealAddress(ns.read, r.who.Cluster, key.ip)
 	return r
