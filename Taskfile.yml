@@ -188,6 +188,19 @@ tasks:
       set -- {{.CLI_ARGS}}
       CAUSEWAY_SPECS="$*" go test -count 1 -timeout 2h -v -run '^TestKubernetesGatewayConformance$'
 
+  test:matrix:
+    desc: "The same user-level checks in every mode; prints the support matrix (root)"
+    summary: |
+      Starts one test-bed per mode, in sequence. docs/use/support.md lists the modes and checks.
+      The modes chained and cilium run Kubernetes, and cilium needs clang-19.
+
+      Some cells:  go tool task test:matrix MODES=cni,azure CHECKS=l7,flows
+    dir: testbed/e2e
+    env:
+      CAUSEWAY_MATRIX_MODES: '{{.MODES | default ""}}'
+      CAUSEWAY_MATRIX_CHECKS: '{{.CHECKS | default ""}}'
+    cmd: go test -count 1 -vet=off -timeout 2h -v -run '^TestKubernetesMatrix$'
+
   test:clients:
     desc: "Compare real clients' behavior with and without the L7 proxy"
     summary: |

@@ -176,6 +176,7 @@ var layers = []layer{
 	{folder: "testbed/internal/plan", may: []string{"identity"}, why: "it only computes addresses and names"},
 	{folder: "testbed/internal/traffic", why: "it needs no test-bed"},
 	{folder: "testbed/internal/kubeapi", why: "it is an HTTP client"},
+	{folder: "testbed/internal/matrix", why: "it is the data of a test and of a page in the manual"},
 	{folder: "testbed/internal/bedtest", why: "the tests of package testbed import it"},
 	{folder: "internal/atomicfile", why: "every layer writes its files through it"},
 	{folder: "gateway", may: []string{"lb", "gateway/internal/ingress"}, why: "it is pure: objects in, rows and statuses out",

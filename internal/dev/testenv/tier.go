@@ -63,12 +63,13 @@ const (
 	Conformance  Area = "conformance"
 	Gateway      Area = "gateway"
 	Flows        Area = "flows"
+	Matrix       Area = "matrix" // every feature in every mode
 )
 
 // Areas lists the areas in the order in which a release run takes them.
 var Areas = []Area{
 	Store, Mesh, Datapath, L7, Policy, Scenarios, Distance, Compat, Testbed, Large,
-	Kubernetes, ControlPlane, Install, Conformance, Gateway, Flows,
+	Kubernetes, ControlPlane, Install, Conformance, Gateway, Flows, Matrix,
 }
 
 // Default puts a test in the default tier. [Root] and [Tools] imply it.

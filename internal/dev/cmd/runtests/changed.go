@@ -51,6 +51,10 @@ var watched = map[string][]string{
 		"datapath/bpf", "lb/l7/observe", "internal/diagnose/flowjoin", "internal/routing/proxyrecord", "internal/dashboards", "testbed/hubblecli",
 		"internal/publicca",
 	},
+	"matrix": {
+		"testbed/internal/matrix", "datapath", "tunnel", "agent/pods", "agent/services", "agent/policies",
+		"agent/internal/flows",
+	},
 	"portable": {"cmd"},
 	"modules":  {"testbed/kubernetes", "deploy/package"},
 	"clients":  {"testbed/clients"},

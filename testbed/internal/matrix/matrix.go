@@ -1,0 +1,95 @@
+// Package matrix lists the features that are checked in every mode, and the
+// cells that are unsupported. TestKubernetesMatrix in testbed/e2e runs each cell,
+// and docs/use/support.md is generated from the same data, so the manual cannot
+// claim a cell that is not tested. The package holds only data and renders it.
+package matrix
+
+import "slices"
+
+//go:generate go test -run ^TestSupportPage$ . -update
+
+// Check is a row: a feature as a user tries it.
+type Check struct {
+	Name string
+	// Feature and Proof are Markdown for the manual. Proof says what must happen.
+	Feature, Proof string
+}
+
+// Mode is a column: a way to run two clusters.
+type Mode struct {
+	Name string
+	// Description is Markdown for the manual.
+	Description string
+}
+
+// Gap is an unsupported check in some modes.
+type Gap struct {
+	Check string
+	Modes []string
+	// Reason is Markdown for the manual.
+	Reason string
+	// Message is part of the output that a user who tries it must get.
+	Message string
+}
+
+// Checks run in this order. The last one kills a cluster.
+var Checks = []Check{
+	{"pods", "Pod to pod", "Each backend responds at its pod IP, and the one in the other cluster reaches the client"},
+	{"l4", "[Global Service](annotations.md)", "Connections to the cluster IP reach all backends"},
+	{"l7", "[L7 load balancing](l7.md)", "The requests of one connection reach all backends"},
+	{"mesh-route", "[Mesh route](gateway.md#routes-inside-the-mesh)",
+		"An HTTPRoute on a global Service selects each backend by path, on one connection"},
+	{"gateway", "[Gateway](gateway.md)", "An external host reaches each backend by path, through each node"},
+	{"allow", "[Policy that allows](policy.md)", "Egress and ingress rules admit the selected pods, and no others"},
+	{"deny", "[Policy that denies](policy.md)", "Egress and ingress deny rules block the selected pods, and no others"},
+	{"fqdn", "[FQDN rules](policy.md#dns-fqdn-and-http-rules)",
+		"An external host is reachable only after its name was resolved, with each backend as the DNS server"},
+	{"tls-inspection", "[TLS inspection](tls-inspection.md)",
+		"HTTP rules apply inside HTTPS to each backend and to an external host"},
+	{"svid", "[Workload identity](workload-identity.md)", "Pods get SVIDs, and verify each other's with mTLS"},
+	{"flows", "[Flows](flows.md)", "`observe` names both pods and their nodes, in each cluster that has an end"},
+	{"failover", "[Failover](failover.md)", "When the preferred cluster dies, the remaining backends take over"},
+}
+
+// Modes apply to both clusters.
+var Modes = []Mode{
+	{"cni", "Causeway is the [CNI plugin](cni.md)"},
+	{"chained", "[Chained](cni.md#chained-mode) after `bridge` and `host-local`, on Kubernetes with kube-proxy. " +
+		"This plugin masquerades between nodes, which hides the client from " +
+		"[ingress rules](policy.md#chained-mode) and the backend's flow records. Those are not checked on that path"},
+	{"aws", "Chained after the AWS VPC CNI, and [routed by address](routed-by-address.md)"},
+	{"azure", "Chained after a model of Azure CNI with a node subnet, and routed by address"},
+	{"calico", "Chained after a model of Calico with its own IPAM and VXLAN, and routed by address"},
+	{"cilium", "[Alongside Cilium](cilium.md#running-alongside-cilium) with its defaults, on Kubernetes"},
+	{"overlap", "CNI mode with [the same pod and Service CIDRs](same-ranges.md) in both clusters"},
+	{"ipv6", "CNI mode with IPv6 nodes. The checks use IPv6 pod IPs and Services"},
+	{"transit", "CNI mode [behind NAT](nat.md): one cluster has a load balancer, and the other only dials out"},
+	{"250ms", "CNI mode with a round-trip time of 250 ms between the clusters"},
+}
+
+// Gaps lists the unsupported cells. All others must pass.
+var Gaps = []Gap{
+	{
+		Check: "fqdn", Modes: []string{"cilium"}, Message: leftToCilium,
+		Reason: "Cilium enforces its own policy kinds on traffic to external hosts, so FQDN rules are up to Cilium. " +
+			"`clustermesh policy status` shows a warning.",
+	},
+	{
+		Check: "tls-inspection", Modes: []string{"cilium"}, Message: leftToCilium,
+		Reason: "Cilium enforces its own policy kinds within the cluster and to external hosts, " +
+			"so Causeway does not inspect that traffic. `clustermesh policy status` shows a warning.",
+	},
+	{
+		Check: "svid", Modes: []string{"chained", "aws", "azure", "calico", "cilium"},
+		Message: "Causeway cannot verify a caller's source IP",
+		Reason: "The Workload API identifies a pod by its source IP, which Causeway cannot verify in chained mode. " +
+			"The agent and the installer reject the setting.",
+	},
+}
+
+const leftToCilium = "restricted only if the primary CNI plugin enforces CiliumNetworkPolicy"
+
+// GapAt returns the index in Gaps of an unsupported cell, or -1.
+func GapAt(check, mode string) int {
+	return slices.IndexFunc(Gaps, func(g Gap) bool { return g.Check == check && slices.Contains(g.Modes, mode) })
+}
