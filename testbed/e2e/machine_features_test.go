@@ -20,8 +20,10 @@ import (
 
 const machineGatewayIP = "198.19.1.10"
 
-// machineFlags put etcd, the controller and the Jobs on the machine.
+// machineFlags put etcd, the controller and the Jobs on the machine. Its emulated
+// CPU is too slow for the exec probes of a second controller.
 var machineFlags = []string{
+	"--controller-replicas", "1",
 	"--etcd-nodes", "machine", "--etcd-tolerations", "machine", "--controller-tolerations", "machine",
 	"--controller-node-selector", "kubernetes.io/hostname=machine", "--gateway", "--address-pool", "198.19.1.8/29",
 }
@@ -34,7 +36,10 @@ podCIDRs: [10.1.0.0/16, "fd00:10:1::/48"]
 serviceCIDRs: [100.64.64.0/18, "fd00:100:1::/112"]
 apiServer: {host: 172.29.1.2}
 etcd: {members: 1, nodes: [machine], tolerations: [{key: machine, operator: Exists}]}
-controller: {nodeSelector: {kubernetes.io/hostname: machine}, tolerations: [{key: machine, operator: Exists}]}
+controller:
+  replicas: 1
+  nodeSelector: {kubernetes.io/hostname: machine}
+  tolerations: [{key: machine, operator: Exists}]
 gateway: {enabled: true}
 workloadIdentity: {enabled: true}
 `

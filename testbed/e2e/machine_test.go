@@ -82,7 +82,11 @@ spec:
 // and containerd, and the real kubelet and kube-proxy, as people have them. The
 // machine runs its cluster's agent, etcd, controllers, Jobs and gateway proxy.
 func TestMachine(t *testing.T) {
-	k := bareBed(t, 1, testbed.NetworkCNI)
+	k := ownKubernetes(t, testbed.Options{
+		Dir: bareKubernetesDir + "-machine", Clusters: []string{"east", "west"}, Nodes: 1, Bare: true, SameRanges: true,
+		Network:   testbed.NetworkCNI,
+		NodeGrace: time.Hour, // A busy emulated machine renews its lease late.
+	})
 	state := mustState(t, k.bed)
 	c := &state.Clusters[0]
 	node, dns := k.bed.Internals().ExtraNode(c, "machine", machineNumber)
