@@ -54,6 +54,7 @@ var layers = []layer{
 		why: "it only decides about requests, for every engine alike"},
 	{folder: "lb/l7/internal/inspect", may: []string{"internal/trust/inspection", "lb", "lb/l7/balance", "lb/l7/exchange", "lb/l7/gate", "lb/l7/internal/filter", "policy"},
 		why: "it only holds keys and decides about handshakes and requests"},
+	{folder: "internal/kubeprobe", why: "it runs before the other packages are initialized"},
 	{folder: "internal/unroot", why: "it only changes the process's credentials"},
 	{folder: "lb/l7/gate", may: []string{"identity", "lb/l7/state", "policy"}, why: "it only judges: what is done about it is for the engines"},
 	{folder: "lb/l7/dns", may: []string{"internal/routing/proxyrecord", "lb/l7/gate", "policy"}, why: "it moves queries; what may be asked is for the gate",
@@ -225,7 +226,7 @@ var layers = []layer{
 	{folder: "deploy/reference", why: "it reads the source as a text, so that it can tell what comments say"},
 	{folder: "deploy/image", why: "it packs a program, whatever that does"},
 	{folder: "cmd/clustermesh/heap", why: "it has to be set up before the packages whose garbage it is about"},
-	{folder: "cmd/clustermesh", may: []string{"...", "testbed", "cmd/clustermesh/heap"}, why: "it turns flags into one call of the others"},
+	{folder: "cmd/clustermesh", may: []string{"...", "testbed", "cmd/clustermesh/heap", "internal/kubeprobe"}, why: "it turns flags into one call of the others"},
 }
 
 // everywhere lists the packages that any folder may import.

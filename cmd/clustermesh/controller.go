@@ -140,7 +140,7 @@ func newControllerReadyCommand() *cobra.Command {
 		Use:   "ready",
 		Short: "Check whether a controller is ready",
 		Long: `Exit with 0 if the controller has listed all objects and can reach etcd, whether it is
-the leader or on standby. Otherwise print the reason. This is the readiness probe.`,
+the leader or on standby. Otherwise print the reason.`,
 		Example: "  clustermesh controller ready --health-socket /run/controller/health.sock",
 		Args:    cobra.NoArgs,
 		RunE: func(cmd *cobra.Command, _ []string) error {

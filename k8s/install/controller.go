@@ -20,7 +20,8 @@ const (
 	// controllerUID differs from the gateway proxy's, which faces the internet.
 	controllerUID = 65532
 	healthDir     = "/run/controller"
-	healthFlag    = "--health-socket=" + healthDir + "/health.sock"
+	healthSocket  = healthDir + "/health.sock"
+	healthFlag    = "--health-socket=" + healthSocket
 )
 
 // controllerAccess returns the objects that the controller needs even if it only
@@ -102,7 +103,7 @@ func (v values) controller() *appsv1.Deployment {
 	}
 	c.ReadinessProbe = &corev1.Probe{
 		ProbeHandler: corev1.ProbeHandler{
-			Exec: &corev1.ExecAction{Command: []string{Program, "controller", "ready", healthFlag}},
+			Exec: &corev1.ExecAction{Command: []string{Program, "probe", "controller", healthSocket}},
 		},
 		PeriodSeconds: 10, TimeoutSeconds: 10,
 	}

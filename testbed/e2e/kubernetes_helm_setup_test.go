@@ -118,7 +118,8 @@ func TestKubernetesHandoverToHelm(t *testing.T) {
 			t.Errorf("upgrade by the CLI: %v", err)
 		}
 		// Helm can change and remove what the CLI has set.
-		h.upgrade(values, "--set", "limits.peerEntries=100000", "--set", "agent.podLabels.team=null")
+		h.upgrade(strings.Replace(values, "agent:\n  podLabels:\n    team: network\n", "", 1),
+			"--set", "limits.peerEntries=100000")
 		k.kubectl("--context", h.cluster, "-n", h.namespace, "rollout", "status", "daemonset/causeway-agent", inTime)
 		if left := pods("team=network"); left != "" {
 			t.Errorf("pods of %s still have the CLI's label: %s", h.cluster, left)

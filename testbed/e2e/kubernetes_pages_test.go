@@ -71,8 +71,10 @@ func (k *kube) tryKubectlOfPages() {
 	home := k.TempDir()
 	k.must("certs", "authority", "--cluster", "east", "--out", filepath.Join(home, "east-pki"))
 	k.must("connect", "--context", "east", "--to", "west", "--dry-run", "--output-dir", filepath.Join(home, "clusters"))
-	if err := os.WriteFile(filepath.Join(home, "closed.yaml"), []byte(examples), 0o600); err != nil {
-		k.Fatal(err)
+	for name, text := range map[string]string{"closed.yaml": examples, "credentials": "user:password"} {
+		if err := os.WriteFile(filepath.Join(home, name), []byte(text), 0o600); err != nil {
+			k.Fatal(err)
+		}
 	}
 	for _, cluster := range []string{"east", "west"} {
 		k.kubectl("--context", cluster, "apply", "-f", filepath.Join(home, "closed.yaml"))
@@ -101,10 +103,14 @@ func (k *kube) tryKubectlOfPages() {
 				"PATH="+k.bed.BinDir()+":"+os.Getenv("PATH"), "KUBE_EDITOR=true")
 			out, err := cmd.CombinedOutput()
 			// Who uses Helm makes by hand what the installation has made here.
-			if err != nil && !strings.Contains(string(out), "already exists") {
+			// A Peering here would change the mesh; TestKubernetesGitOps has some.
+			if err != nil && !strings.Contains(string(out), "already exists") &&
+				!strings.Contains(string(out), `peerings.causeway.io "west" not found`) {
 				k.Errorf("%s: %s: %v\n%s", page, command, err, out)
 			}
-			if strings.Contains(command, " -l ") && strings.Contains(string(out), "No resources found") {
+			// Only Helm has a setup Job.
+			if strings.Contains(command, " -l ") && !strings.Contains(command, "component=setup") &&
+				strings.Contains(string(out), "No resources found") {
 				k.Errorf("%s: %s selects nothing", page, command)
 			}
 		}

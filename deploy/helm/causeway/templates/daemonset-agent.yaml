@@ -73,9 +73,8 @@ spec:
           exec:
             command:
             - /clustermesh
-            - node
-            - list
-            - --output=json
+            - probe
+            - agent
           failureThreshold: 4
           periodSeconds: 30
           timeoutSeconds: 10
@@ -91,9 +90,8 @@ spec:
           exec:
             command:
             - /clustermesh
-            - node
-            - list
-            - --output=json
+            - probe
+            - agent
           failureThreshold: 2
           periodSeconds: 15
           timeoutSeconds: 10
@@ -108,9 +106,8 @@ spec:
           exec:
             command:
             - /clustermesh
-            - node
-            - list
-            - --output=json
+            - probe
+            - agent
           failureThreshold: 240
           periodSeconds: 5
           timeoutSeconds: 5

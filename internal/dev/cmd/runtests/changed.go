@@ -36,7 +36,7 @@ var watched = map[string][]string{
 	"kubernetes":   {"k8s", "agent/pods", "agent/services", "internal/cilium", "internal/diagnose/connectivity"},
 	"controlplane": {"k8s"},
 	"install": {
-		"k8s/install", "internal/helmvalues", "k8s/relay", "k8s/remote", "deploy", "controller", "internal/trust/nodeapi", "internal/trust/svid",
+		"k8s/install", "internal/helmvalues", "internal/kubeprobe", "k8s/relay", "k8s/remote", "deploy", "controller", "internal/trust/nodeapi", "internal/trust/svid",
 		"internal/etcdkeeper",
 		"internal/trust/nodecreds", "internal/trust/caholder", "internal/cilium", "internal/diagnose/connectivity", "internal/clustersetdns",
 		"agent/internal/gate",

@@ -1,0 +1,5 @@
+//go:build linux && !client
+
+package main
+
+import _ "causeway/internal/kubeprobe" // handles "clustermesh probe" before main runs

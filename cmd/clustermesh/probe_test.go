@@ -1,0 +1,82 @@
+//go:build linux && !client
+
+package main
+
+import (
+	"encoding/json"
+	"io"
+	"net"
+	"net/http"
+	"os"
+	"os/exec"
+	"path/filepath"
+	"strings"
+	"sync/atomic"
+	"testing"
+
+	"causeway/agent/api"
+)
+
+// runProbe runs this test binary as the kubelet runs the real one.
+func runProbe(t *testing.T, socket string, args ...string) (output string, ok bool) {
+	t.Helper()
+	cmd := exec.CommandContext(t.Context(), os.Args[0], append([]string{"probe"}, args...)...)
+	cmd.Env = append(os.Environ(), "CAUSEWAY_SOCKET="+socket, "GODEBUG=inittrace=1")
+	out, err := cmd.CombinedOutput()
+	for _, heavy := range []string{"init k8s.io/api", "init github.com/envoyproxy", "init go.etcd.io"} {
+		if strings.Contains(string(out), heavy) {
+			t.Errorf("the probe runs after %s…", heavy)
+		}
+	}
+	_, output, _ = strings.Cut(string(out), "error: ")
+	return strings.TrimSpace(output), err == nil
+}
+
+func listenUnix(t *testing.T, socket string) net.Listener {
+	t.Helper()
+	l, err := net.Listen("unix", socket)
+	if err != nil {
+		t.Fatal(err)
+	}
+	t.Cleanup(func() { l.Close() })
+	return l
+}
+
+func TestAgentProbe(t *testing.T) {
+	socket := filepath.Join(t.TempDir(), "s")
+	if said, ok := runProbe(t, socket, "agent"); ok || !strings.Contains(said, "does not respond at "+socket) {
+		t.Errorf("without an agent: %q", said)
+	}
+	var works atomic.Bool
+	server := http.Server{Handler: http.HandlerFunc(func(w http.ResponseWriter, r *http.Request) {
+		if !works.Load() || r.URL.Path != api.PathNodes {
+			w.WriteHeader(http.StatusServiceUnavailable)
+			_ = json.NewEncoder(w).Encode(api.Error{Message: "the agent has failed: no BTF"})
+		}
+	})}
+	go server.Serve(listenUnix(t, socket))
+	defer server.Close()
+	if said, ok := runProbe(t, socket, "agent"); ok || said != "the agent has failed: no BTF" {
+		t.Errorf("with a failed agent: %q", said)
+	}
+	works.Store(true)
+	if said, ok := runProbe(t, socket, "agent"); !ok {
+		t.Errorf("with a working agent: %q", said)
+	}
+}
+
+func TestControllerProbe(t *testing.T) {
+	for response, want := range map[string]string{"ready": "", "no etcd": "the controller is not ready: no etcd"} {
+		socket := filepath.Join(t.TempDir(), "s")
+		l := listenUnix(t, socket)
+		go func() {
+			if conn, err := l.Accept(); err == nil {
+				io.WriteString(conn, response)
+				conn.Close()
+			}
+		}()
+		if said, ok := runProbe(t, "", "controller", socket); ok != (want == "") || said != want {
+			t.Errorf("after %q: %q, success %t", response, said, ok)
+		}
+	}
+}
