@@ -10,6 +10,7 @@ import (
 	"slices"
 	"strings"
 	"sync"
+	"sync/atomic"
 	"time"
 
 	"causeway/internal/wait/hedge"
@@ -37,6 +38,9 @@ type storeHosts struct {
 // storeProbeTimeout bounds the wait for an etcd member that is down.
 const storeProbeTimeout = time.Second
 
+// busyStoreTimeout is the timeout of a second attempt, if no member has responded.
+const busyStoreTimeout = 8 * time.Second
+
 // servedByEtcd keeps the endpoints whose host is in a certificate of etcd. An agent
 // supplies the endpoints, and could otherwise send peers to a server of its own.
 func (h *storeHosts) servedByEtcd(ctx context.Context, endpoints []string) ([]string, error) {
@@ -45,8 +49,9 @@ func (h *storeHosts) servedByEtcd(ctx context.Context, endpoints []string) ([]st
 		_, ok := h.known.Load(hostOf(endpoint))
 		return !ok
 	}
-	if slices.ContainsFunc(endpoints, unknown) {
-		ctx, cancel := context.WithTimeout(ctx, storeProbeTimeout)
+	var responded atomic.Bool
+	probe := func(timeout time.Duration) {
+		ctx, cancel := context.WithTimeout(ctx, timeout)
 		defer cancel()
 		// An advertised address may be unreachable from inside the cluster.
 		hedge.First(ctx, slices.Concat(endpoints, h.cfg.Etcd), func(ctx context.Context, at string) (struct{}, bool) {
@@ -56,11 +61,23 @@ func (h *storeHosts) servedByEtcd(ctx context.Context, endpoints []string) ([]st
 						h.known.Store(hostOf(endpoint), true)
 					}
 				}
+				responded.Store(true)
 			}
 			return struct{}{}, !slices.ContainsFunc(endpoints, unknown)
 		}, nil)
 	}
+	if slices.ContainsFunc(endpoints, unknown) {
+		probe(storeProbeTimeout)
+	}
 	covered := slices.DeleteFunc(slices.Clone(endpoints), unknown)
+	if len(covered) == 0 && !responded.Load() {
+		probe(busyStoreTimeout)
+		covered = slices.DeleteFunc(slices.Clone(endpoints), unknown)
+	}
+	if len(covered) == 0 && !responded.Load() {
+		return nil, fmt.Errorf("no etcd member completed a TLS handshake, so the endpoints %s cannot be verified: "+
+			"check that etcd runs, and try again", sanitize(strings.Join(endpoints, ", ")))
+	}
 	if len(covered) == 0 {
 		return nil, fmt.Errorf("etcd's certificate covers none of the endpoints %s: add their hosts to it, "+
 			"or change peering.storeEndpoints",
