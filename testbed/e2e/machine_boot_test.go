@@ -43,8 +43,10 @@ func bootMachine(t *testing.T, b *testbed.Bed, c *testbed.ClusterState, disk, ro
 		t.Fatal(err)
 	}
 	err = b.Internals().Spawn(cgroup, b.Internals().Path("machine-qemu.log"), []*os.File{underlay, public},
-		"qemu-system-x86_64", "-accel", "tcg", "-cpu", "max", "-smp", "1", "-m", "3072", "-nodefaults", "-display", "none", "-no-reboot",
-		"-kernel", kernels[0], "-initrd", initrds[0], "-append", "root=/dev/vda rw console=ttyS0 panic=-1 systemd.show_status=no",
+		"qemu-system-x86_64", "-m", "3072", "-nodefaults", "-display", "none", "-no-reboot",
+		// Emulation is slow enough without five-level paging and CPU mitigations.
+		"-accel", "tcg,thread=multi", "-cpu", "max,la57=off", "-smp", "2",
+		"-kernel", kernels[0], "-initrd", initrds[0], "-append", "root=/dev/vda rw console=ttyS0 panic=-1 mitigations=off init_on_alloc=0 systemd.show_status=no",
 		"-drive", "file="+disk+",format=raw,if=virtio,cache=unsafe",
 		"-netdev", "tap,id=underlay,fd=3", "-device", "virtio-net-pci,netdev=underlay,mac="+config.UnderlayMAC,
 		"-netdev", "tap,id=public,fd=4", "-device", "virtio-net-pci,netdev=public,mac="+config.PublicMAC,

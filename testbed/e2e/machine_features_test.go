@@ -20,8 +20,8 @@ import (
 
 const machineGatewayIP = "198.19.1.10"
 
-// machineFlags put etcd, the controller and the Jobs on the machine. Its emulated
-// CPU is too slow for the exec probes of a second controller.
+// machineFlags put etcd, the controller and the Jobs on the machine. Emulation is
+// too slow for a second controller.
 var machineFlags = []string{
 	"--controller-replicas", "1",
 	"--etcd-nodes", "machine", "--etcd-tolerations", "machine", "--controller-tolerations", "machine",

@@ -120,7 +120,14 @@ func TestMachine(t *testing.T) {
 	k.must(slices.Concat(common, []string{"--context", "east"}, machineFlags)...)
 	k.must(slices.Concat(common, []string{"--context", "west"})...)
 	m.step("Causeway is installed")
-	k.must("connect", "--context", "east", "--to", "west")
+	// The machine is still busy starting, which can exceed connect's deadlines.
+	k.within(10*time.Minute, "the clusters connect", func() string {
+		if _, err := k.clustermesh("connect", "--context", "east", "--to", "west"); err != nil {
+			t.Log(err)
+			return err.Error()
+		}
+		return ""
+	})
 	m.applyOnBoth(machineShop, "agnhost")
 	k.kubectl("--context", "east", "rollout", "status", "deployment/shop", "--timeout=10m")
 	k.kubectl("--context", "west", "rollout", "status", "deployment/shop", "--timeout=2m")
