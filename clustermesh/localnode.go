@@ -24,6 +24,20 @@ func (l *Own) SetTunnelKeys(ctx context.Context, keys []identity.TunnelKey) {
 	})
 }
 
+// SetEncryption asynchronously publishes which traffic this node requires to be
+// encrypted.
+func (l *Own) SetEncryption(ctx context.Context, mode identity.Encryption) {
+	l.After(ctx, func() {
+		if l.Node.Encryption == mode {
+			return
+		}
+		l.Node.Encryption, l.Node.Version = mode, l.nextVersion()
+		if err := l.putNode(); err != nil {
+			l.Log.Error("failed to publish this node's encryption mode", "error", err)
+		}
+	})
+}
+
 // SetTransitPreferred asynchronously publishes whether this node is selected as
 // a transit node.
 func (l *Own) SetTransitPreferred(ctx context.Context, preferred bool) {

@@ -40,8 +40,9 @@ type storedNode struct {
 	Gateways  bool           `json:"gateways,omitempty"`
 	Subnets   []netip.Prefix `json:"subnets,omitempty"`
 	EtcdProxy bool           `json:"etcdProxy,omitempty"`
-	// ChangesPaths was added after release f73770f6.
-	ChangesPaths bool `json:"changesPaths,omitempty"`
+	// These were added after release f73770f6.
+	ChangesPaths  bool `json:"changesPaths,omitempty"`
+	ClusterTunnel bool `json:"clusterTunnel,omitempty"`
 	// Number and Families replace PodCIDRs in a cluster that is routed by address.
 	Number          uint16   `json:"number,omitempty"`
 	Families        []Family `json:"families,omitempty"`
@@ -78,8 +79,8 @@ func EncodeNode(n Node) []byte {
 		PodCIDRs: n.PodCIDRs, Instance: n.Instance, GossipKey: n.GossipKey, TunnelKeys: n.TunnelKeys, MTU: n.MTU,
 		Encryption: n.Encryption, Chained: n.Chained,
 		Aliased: n.Aliased, Gateways: n.Gateways, Subnets: n.Subnets, EtcdProxy: n.EtcdProxy, Version: n.Version,
-		ChangesPaths: n.ChangesPaths,
-		Number:       n.Number, Families: n.Families, AcceptsNumbered: n.AcceptsNumbered, PeeringPort: n.PeeringPort,
+		ChangesPaths: n.ChangesPaths, ClusterTunnel: n.ClusterTunnel,
+		Number: n.Number, Families: n.Families, AcceptsNumbered: n.AcceptsNumbered, PeeringPort: n.PeeringPort,
 		VXLANPort:     n.VXLANPort,
 		PublicAddress: n.PublicAddress, Transit: n.Transit,
 	})
@@ -111,8 +112,8 @@ func decodeNode(key string, value []byte) (Node, error) {
 		PodCIDRs: s.PodCIDRs, Instance: s.Instance, GossipKey: s.GossipKey, TunnelKeys: s.TunnelKeys, MTU: s.MTU,
 		Encryption: s.Encryption, Chained: s.Chained,
 		Aliased: s.Aliased, Gateways: s.Gateways, Subnets: s.Subnets, EtcdProxy: s.EtcdProxy, Version: s.Version,
-		ChangesPaths: s.ChangesPaths,
-		Number:       s.Number, Families: s.Families, AcceptsNumbered: s.AcceptsNumbered, PeeringPort: s.PeeringPort,
+		ChangesPaths: s.ChangesPaths, ClusterTunnel: s.ClusterTunnel,
+		Number: s.Number, Families: s.Families, AcceptsNumbered: s.AcceptsNumbered, PeeringPort: s.PeeringPort,
 		VXLANPort:     s.VXLANPort,
 		PublicAddress: s.PublicAddress, Transit: s.Transit,
 	}

@@ -115,6 +115,9 @@ type Node struct {
 	// ChangesPaths is true if the node's agent can move a connected peer to another
 	// path.
 	ChangesPaths bool `json:"changesPaths,omitempty"`
+	// ClusterTunnel is true if the node, in chained mode, carries the traffic within
+	// its cluster that needs its sender's identity.
+	ClusterTunnel bool `json:"clusterTunnel,omitempty"`
 	// Gateways is true if the node accepts the identity Ingress and announces
 	// load balancer addresses. Earlier releases do neither.
 	Gateways bool `json:"gateways,omitempty"`
@@ -216,6 +219,9 @@ type Endpoint struct {
 	// Chained is true if another CNI plugin created the interface and assigned
 	// its IPs, and is responsible for removing them.
 	Chained bool `json:"chained,omitempty"`
+	// Sidecar is true if a proxy inside the pod must see cluster IPs. Its packets are
+	// then translated, instead of its sockets.
+	Sidecar bool `json:"sidecar,omitempty"`
 	// Claimed is the timestamp of the node's claim to the pod's IPs, as in
 	// [Address]. It never changes.
 	Claimed uint64 `json:"claimed,omitempty"`

@@ -31,6 +31,7 @@ var annotationValues = map[string][]string{
 	AnnotationSyncSlices:  {"true", "false"},
 	AnnotationAlgorithm:   {string(Random), algorithmMaglev},
 	AnnotationL7:          {"enabled", "disabled"},
+	AnnotationL7External:  {"true", "false"},
 	AnnotationL7Algorithm: {string(RoundRobin), string(LeastRequest), string(Random)},
 }
 

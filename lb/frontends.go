@@ -32,13 +32,13 @@ func (v ServiceView) claims(l7 bool, l4 l4Options, guard Guard) []claim {
 	declared := v.byPrecedence()
 	c := claims{view: v, l7: l7, l4: l4}
 	for _, owner := range declared {
-		if v.GlobalOnly && !owner.Global && !v.PolicyFrontends {
+		if !v.serves(owner) && !v.PolicyFrontends {
 			continue // Only routes use it.
 		}
 		for _, ip := range owner.ClusterIPs {
 			c.clusterIP(owner, ip, declared, v.guardReason(guard, owner, ip))
 		}
-		if owner.Cluster == v.Self && !owner.Headless && !v.GlobalOnly {
+		if owner.Cluster == v.Self && v.publishes(owner) {
 			c.publish(owner)
 		}
 	}
@@ -89,9 +89,7 @@ func (c *claims) clusterIP(owner *Service, ip netip.Addr, declared []*Service, g
 				key.NodeLocal, key.Near = true, Anywhere
 			}
 			f := c.frontend(owner, FrontendKey{Address: ip, Port: p.Port, Protocol: p.Protocol}, key)
-			f.Routed = c.view.isParent(p)
-			f.L7 = c.l7 && p.Protocol == TCP || f.Routed
-			f.PolicyOnly = c.view.GlobalOnly && !owner.Global
+			f.L7, f.Routed, f.PolicyOnly = c.isL7(p), c.view.isParent(p), !c.view.serves(owner)
 			c.list = append(c.list, claim{Frontend: f, guardReason: guardReason})
 		}
 	}
@@ -101,11 +99,14 @@ func (c *claims) clusterIP(owner *Service, ip netip.Addr, declared []*Service, g
 	}
 }
 
+// isL7 reports whether the proxy takes a port's connections.
+func (c *claims) isL7(p ServicePort) bool { return c.l7 && p.Protocol == TCP || c.view.isParent(p) }
+
 // publish adds the local declaration's external frontends: node ports at this
 // node's addresses, and service ports at external IPs, in the families of its
 // cluster IPs. Each gets one frontend for external clients and one for sockets
 // on the node. As in Kubernetes, those sockets count as in-cluster clients and
-// ignore externalTrafficPolicy. L7 applies only to cluster IPs.
+// ignore externalTrafficPolicy. L7 applies only with AnnotationL7External.
 func (c *claims) publish(own *Service) {
 	families := own.families()
 	add := func(ip netip.Addr, port uint16, p ServicePort, sources Sources, reason string) {
@@ -117,8 +118,10 @@ func (c *claims) publish(own *Service) {
 		}
 		outside := c.frontend(own, inside.FrontendKey, target)
 		outside.Outside, outside.Sources, outside.Maglev = true, sources, c.l4.maglev
+		inside.L7Target = c.l7Target(own, p, ip)
+		outside.L7Target, outside.Delegates = inside.L7Target, c.view.GlobalOnly
 		c.list = append(c.list, claim{Frontend: inside, reason: reason})
-		if !ip.IsLoopback() {
+		if !ip.IsLoopback() && !(outside.Delegates && own.ExternalLocal) {
 			c.list = append(c.list, claim{Frontend: outside, reason: reason})
 		}
 	}

@@ -29,9 +29,14 @@ type ServiceView struct {
 	// Drained holds the clusters that are drained.
 	Drained map[string]bool
 	// GlobalOnly leaves non-global services and external traffic to another load
-	// balancer. L7 is then unavailable, unless GlobalL7 enables it for global
-	// services.
+	// balancer. L7 is then unavailable, unless GlobalL7 enables it, which also takes
+	// over the non-global services that use it.
 	GlobalOnly, GlobalL7 bool
+	// LeaveLocalL7 leaves AnnotationL7 of non-global services to that load balancer.
+	LeaveLocalL7 bool
+	// GlobalExternal, with GlobalOnly, gives global services external frontends, for
+	// the sake of their remote backends.
+	GlobalExternal bool
 	// PolicyFrontends, with GlobalOnly, gives the cluster IPs of the other services
 	// frontends too, marked PolicyOnly.
 	PolicyFrontends bool
@@ -69,7 +74,7 @@ func (v ServiceView) Of(cluster string) *Service {
 // non-global declaration is private to its cluster: a local one excludes all
 // others, and a remote one is ignored.
 func (v ServiceView) merged(s *Service) bool {
-	if v.GlobalOnly && !s.Global && !v.PolicyFrontends && len(v.Uses) == 0 {
+	if !v.serves(s) && !v.PolicyFrontends && len(v.Uses) == 0 {
 		return false
 	}
 	if s.Cluster == v.Self {
@@ -273,6 +278,9 @@ func (k FrontendKey) String() string {
 	s := netip.AddrPortFrom(k.Address, k.Port).String() + "/" + string(k.Protocol)
 	if k.Outside {
 		s += "/outside"
+	}
+	if k.Redirect {
+		s += "/redirect"
 	}
 	return s
 }

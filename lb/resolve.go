@@ -34,6 +34,12 @@ func Resolve(view ServiceView, guard Guard) Resolution {
 	if l4Problem != nil && problem == nil && len(view.Uses) == 0 {
 		r.Problems = append(r.Problems, *l4Problem)
 	}
+	if unused := view.l7ExternalProblem(); unused != nil {
+		r.Problems = append(r.Problems, *unused)
+	}
+	if view.hasMeshRoutes() && !view.proxies() {
+		r.Problems = append(r.Problems, Problem{view.Self, "mesh routes", "they do not apply, because " + olderNodes})
+	}
 	r.ByCluster, r.Nearest = l4.byCluster, l4.split != nil && l4.split.Nearest
 	r.Frontends, r.Refused = resolveClaims(claims, true)
 	if len(view.Uses) > 0 {

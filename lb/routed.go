@@ -33,7 +33,7 @@ type RoutedPort struct {
 
 // isParent reports whether routes govern pods' requests to a port.
 func (v ServiceView) isParent(p ServicePort) bool {
-	return v.Uses[p.key()]&MeshParent != 0 && p.Protocol == TCP && !v.GlobalOnly
+	return v.Uses[p.key()]&MeshParent != 0 && p.Protocol == TCP && v.proxies()
 }
 
 // routedPorts returns the TCP ports that are backends of routes, in each family

@@ -57,18 +57,11 @@ func (v ServiceView) l7() (options L7Options, on bool, problem *Problem) {
 	if s == nil {
 		return L7Options{}, false, nil
 	}
-	if value, asked := s.Annotations[AnnotationL7]; !asked || value == "disabled" {
+	if !v.serves(s) || !v.asksForL7(s) {
 		return L7Options{}, false, nil
 	}
-	if v.GlobalOnly && !s.Global {
-		return L7Options{}, false, nil
-	}
-	if v.GlobalOnly && !v.GlobalL7 {
-		return L7Options{}, false, &Problem{
-			s.Cluster, "L7",
-			"it is balanced at L4 because in chained mode (cluster.chained) kube-proxy would take connections " +
-				"before the L7 proxy",
-		}
+	if !v.proxies() {
+		return L7Options{}, false, &Problem{s.Cluster, "L7", "it is balanced at L4, because " + olderNodes}
 	}
 	parsed, err := ParseAnnotations(s.Annotations)
 	if err != nil {

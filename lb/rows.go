@@ -190,6 +190,9 @@ type FrontendKey struct {
 	// Outside selects packets from outside the cluster. If it is false, the
 	// frontend applies to sockets on the node.
 	Outside bool `json:"outside,omitempty"`
+	// Redirect marks a local redirect. While it has backends, it takes precedence over
+	// the frontend without this mark. It excludes Outside.
+	Redirect bool `json:"redirect,omitempty"`
 }
 
 // Frontend is a desired row of the frontends table: an address and port that
@@ -208,6 +211,14 @@ type Frontend struct {
 	Maglev bool `json:"maglev,omitempty"`
 	// L7 redirects connections to the L7 proxy while one is running.
 	L7 bool `json:"l7,omitempty"`
+	// L7Target is an L7 frontend of the same port, which takes this frontend's
+	// connections while the proxy is running. It excludes L7.
+	L7Target netip.AddrPort `json:"l7Target,omitzero"`
+	// Delegates leaves a connection to the cluster's own load balancer if the
+	// chosen backend is in this cluster. It requires Outside.
+	Delegates bool `json:"delegates,omitempty"`
+	// ExemptsBackends keeps a local redirect from applying to its own backends.
+	ExemptsBackends bool `json:"exemptsBackends,omitempty"`
 	// Routed marks an L7 frontend whose port is the parent of a route. The proxy
 	// gets its connections even if the port has no backends.
 	Routed bool `json:"routed,omitempty"`

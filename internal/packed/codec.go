@@ -78,13 +78,15 @@ func (c *Codec[T]) Decode(object *T, record [][]byte, changed uint64) {
 }
 
 var (
-	addrType, prefixType = reflect.TypeFor[netip.Addr](), reflect.TypeFor[netip.Prefix]()
-	stringMapType        = reflect.TypeFor[map[string]string]()
+	ipTypes = []reflect.Type{
+		reflect.TypeFor[netip.Addr](), reflect.TypeFor[netip.Prefix](), reflect.TypeFor[netip.AddrPort](),
+	}
+	stringMapType = reflect.TypeFor[map[string]string]()
 )
 
 // fieldsOf flattens a value at the given index path.
 func fieldsOf(t reflect.Type, index []int) (fields []field, err error) {
-	if t.Kind() != reflect.Struct || t == addrType || t == prefixType {
+	if t.Kind() != reflect.Struct || slices.Contains(ipTypes, t) {
 		c, err := coderOf(t)
 		return []field{{index, c}}, err
 	}
@@ -104,7 +106,7 @@ func fieldsOf(t reflect.Type, index []int) (fields []field, err error) {
 
 func coderOf(t reflect.Type) (coder, error) {
 	switch zero := reflect.Zero(t); {
-	case t == addrType || t == prefixType:
+	case slices.Contains(ipTypes, t):
 		return coder{encodeIP, decodeIP}, nil
 	case t.Kind() == reflect.String:
 		return coder{
@@ -150,6 +152,10 @@ func encodeIP(data []byte, v reflect.Value) []byte {
 		data, _ = ip.AppendBinary(data)
 	case *netip.Prefix:
 		data, _ = ip.AppendBinary(data)
+	case *netip.AddrPort:
+		if ip.IsValid() { // Most are not, and the port would take two bytes.
+			data, _ = ip.AppendBinary(data)
+		}
 	}
 	return data
 }
@@ -160,6 +166,10 @@ func decodeIP(data []byte, v reflect.Value) {
 		_ = ip.UnmarshalBinary(data)
 	case *netip.Prefix:
 		_ = ip.UnmarshalBinary(data)
+	case *netip.AddrPort:
+		if *ip = (netip.AddrPort{}); len(data) > 0 {
+			_ = ip.UnmarshalBinary(data)
+		}
 	}
 }
 

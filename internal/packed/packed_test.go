@@ -171,7 +171,7 @@ func TestCodecRejectsWhatItWouldLose(t *testing.T) {
 	if _, err := NewCodec[struct{ Labels []map[string]int }](); err == nil || !strings.Contains(err.Error(), "field Labels") {
 		t.Errorf("a map: %v", err)
 	}
-	if _, err := NewCodec[struct{ Peer netip.AddrPort }](); err == nil || !strings.Contains(err.Error(), "not exported") {
+	if _, err := NewCodec[struct{ Text strings.Builder }](); err == nil || !strings.Contains(err.Error(), "not exported") {
 		t.Errorf("unexported fields: %v", err)
 	}
 }

@@ -1,0 +1,41 @@
+package lb
+
+// This file decides what a [ServiceView] with GlobalOnly takes over from the
+// cluster's own load balancer.
+
+// serves reports whether all clients reach a declaration through this node's
+// frontends.
+func (v ServiceView) serves(s *Service) bool {
+	if !v.GlobalOnly || s.Global {
+		return true
+	}
+	return v.GlobalL7 && s.Cluster == v.Self && (v.asksForL7(s) || v.hasMeshRoutes())
+}
+
+// asksForL7 reports whether a declaration has AnnotationL7, and no other proxy
+// implements it.
+func (v ServiceView) asksForL7(s *Service) bool {
+	value, asked := s.Annotations[AnnotationL7]
+	return asked && value != "disabled" && (s.Global || !v.LeaveLocalL7)
+}
+
+func (v ServiceView) hasMeshRoutes() bool {
+	for _, use := range v.Uses {
+		if use&MeshParent != 0 {
+			return true
+		}
+	}
+	return false
+}
+
+// proxies reports whether the node's proxy may take connections.
+func (v ServiceView) proxies() bool { return !v.GlobalOnly || v.GlobalL7 }
+
+// olderNodes is the reason why it may not.
+const olderNodes = "in chained mode the proxy needs all of this cluster's nodes to run this release: finish the upgrade"
+
+// publishes reports whether this node serves the local declaration's node ports
+// and external IPs.
+func (v ServiceView) publishes(own *Service) bool {
+	return !own.Headless && (!v.GlobalOnly || v.GlobalExternal && (own.Global || v.serves(own) && own.l7External()))
+}

@@ -1,0 +1,81 @@
+package lb
+
+import (
+	"fmt"
+	"net/netip"
+	"slices"
+	"testing"
+)
+
+// describeFrontends lists frontends with the settings that chained mode decides.
+func describeFrontends(r Resolution) (all []string) {
+	for _, f := range r.Frontends {
+		text := f.FrontendKey.String()
+		for word, set := range map[string]bool{" L7": f.L7, " policy": f.PolicyOnly, " delegates": f.Delegates} {
+			if set {
+				text += word
+			}
+		}
+		if f.L7Target.IsValid() {
+			text += fmt.Sprint(" to ", f.L7Target)
+		}
+		all = append(all, text)
+	}
+	for _, p := range r.Problems {
+		all = append(all, "problem: "+p.What)
+	}
+	return all
+}
+
+func TestWhatAChainedNodeServes(t *testing.T) {
+	const clusterIP, inside, outside = "100.64.1.1:80/TCP", "192.0.2.1:30080/TCP", "192.0.2.1:30080/TCP/outside"
+	l7 := map[string]string{AnnotationL7: "enabled"}
+	external := map[string]string{AnnotationL7: "enabled", AnnotationL7External: "true"}
+	route := map[string]Use{"http": MeshParent}
+	const proxied = " to 100.64.1.1:80"
+	for name, c := range map[string]struct {
+		change func(*ServiceView, *Service)
+		want   []string
+	}{
+		"not global": {func(*ServiceView, *Service) {}, nil},
+		"global": {
+			func(_ *ServiceView, s *Service) { s.Global = true }, []string{clusterIP, inside, outside + " delegates"},
+		},
+		"external traffic stays local": {
+			func(_ *ServiceView, s *Service) { s.Global, s.ExternalLocal = true, true }, []string{clusterIP, inside},
+		},
+		"lb-l7":             {func(_ *ServiceView, s *Service) { s.Annotations = l7 }, []string{clusterIP + " L7"}},
+		"lb-l7 with Cilium": {func(v *ServiceView, s *Service) { s.Annotations, v.LeaveLocalL7 = l7, true }, nil},
+		"a mesh route":      {func(v *ServiceView, _ *Service) { v.Uses = route }, []string{clusterIP + " L7"}},
+		"a mesh route during an upgrade": {
+			func(v *ServiceView, _ *Service) { v.Uses, v.GlobalL7 = route, false }, []string{"problem: mesh routes"},
+		},
+		"L7 for external clients": {
+			func(_ *ServiceView, s *Service) { s.Annotations = external },
+			[]string{clusterIP + " L7", inside + proxied, outside + " delegates" + proxied},
+		},
+		"the same in CNI mode": {
+			func(v *ServiceView, s *Service) { s.Annotations, v.GlobalOnly = external, false },
+			[]string{clusterIP + " L7", inside + proxied, outside + proxied},
+		},
+		"L7 without the opt-in": {
+			func(v *ServiceView, s *Service) { s.Annotations, v.GlobalOnly = l7, false },
+			[]string{clusterIP + " L7", inside, outside},
+		},
+		"L7 with a Local traffic policy": {
+			func(v *ServiceView, s *Service) { s.Annotations, s.ExternalLocal, v.GlobalOnly = external, true, false },
+			[]string{clusterIP + " L7", inside, outside, "problem: L7 for external clients"},
+		},
+	} {
+		s := routedService("east", 1, nil)
+		s.Ports = []ServicePort{{Name: "http", Protocol: TCP, Port: 80, NodePort: 30080}}
+		view := ServiceView{
+			Self: "east", SelfID: 1, Declared: []Service{s}, GlobalOnly: true, GlobalL7: true, GlobalExternal: true,
+			NodeAddresses: []netip.Addr{netip.MustParseAddr("192.0.2.1")},
+		}
+		c.change(&view, &view.Declared[0])
+		if got := describeFrontends(Resolve(view, nil)); !slices.Equal(got, c.want) {
+			t.Errorf("%s: got %q, want %q", name, got, c.want)
+		}
+	}
+}
