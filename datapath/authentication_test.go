@@ -52,7 +52,9 @@ func (p *pod) requireAuthentication(t *testing.T, d policy.Direction, peer *pod,
 			peers := policy.NewIndex(set.Peers).Of(&policy.End{Kind: policy.Pod, Labels: map[string]string{"app": app}})
 			must(t, kernel.PutIdentity(identity.Compose(peer.node.row.ClusterID, local), peers, nil))
 		}
-		must(t, kernel.Move(datapath.Subject{Endpoint: p.row, Set: set.ID, Proxied: l7 != nil}))
+		s := datapath.Subject{Endpoint: p.row, Set: set.ID, Proxied: l7 != nil}
+		s.Scope.Enforced[d] = p.row.Chained
+		must(t, kernel.Move(s))
 		must(t, kernel.Attach(p.row.IfIndex))
 	})
 }

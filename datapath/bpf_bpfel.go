@@ -65,6 +65,12 @@ type bpfAnnouncedKey struct {
 	Ifindex uint32
 }
 
+type bpfAuthRoles struct {
+	_        structs.HostLayout
+	Subjects uint64
+	Peers    uint64
+}
+
 type bpfBackend struct {
 	_        structs.HostLayout
 	Address  bpfIpAddr
@@ -181,7 +187,9 @@ type bpfEndpoint struct {
 type bpfEndpointFlag uint32
 
 const (
-	bpfEndpointFlagENDPOINT_POLICY bpfEndpointFlag = 1
+	bpfEndpointFlagENDPOINT_POLICY     bpfEndpointFlag = 1
+	bpfEndpointFlagENDPOINT_NAT        bpfEndpointFlag = 2
+	bpfEndpointFlagENDPOINT_SERVES_NAT bpfEndpointFlag = 4
 )
 
 type bpfEndpointKey struct {
@@ -352,11 +360,14 @@ type bpfFrontend struct {
 type bpfFrontendFlag uint32
 
 const (
-	bpfFrontendFlagFRONTEND_L7          bpfFrontendFlag = 1
-	bpfFrontendFlagFRONTEND_SOURCES     bpfFrontendFlag = 2
-	bpfFrontendFlagFRONTEND_POLICY_ONLY bpfFrontendFlag = 4
-	bpfFrontendFlagFRONTEND_ROUTED      bpfFrontendFlag = 8
-	bpfFrontendFlagFRONTEND_SPLIT       bpfFrontendFlag = 16
+	bpfFrontendFlagFRONTEND_L7               bpfFrontendFlag = 1
+	bpfFrontendFlagFRONTEND_SOURCES          bpfFrontendFlag = 2
+	bpfFrontendFlagFRONTEND_POLICY_ONLY      bpfFrontendFlag = 4
+	bpfFrontendFlagFRONTEND_ROUTED           bpfFrontendFlag = 8
+	bpfFrontendFlagFRONTEND_SPLIT            bpfFrontendFlag = 16
+	bpfFrontendFlagFRONTEND_L7TARGET         bpfFrontendFlag = 32
+	bpfFrontendFlagFRONTEND_DELEGATES        bpfFrontendFlag = 64
+	bpfFrontendFlagFRONTEND_EXEMPTS_BACKENDS bpfFrontendFlag = 128
 )
 
 type bpfFrontendKey struct {
@@ -401,6 +412,13 @@ const (
 	bpfL7FamilyL7FAMILIES bpfL7Family = 2
 )
 
+type bpfL7Target struct {
+	_       structs.HostLayout
+	Address bpfIpAddr
+	Port    uint16
+	Pad     [2]uint8
+}
+
 type bpfLearned struct {
 	_        structs.HostLayout
 	At       uint64
@@ -441,6 +459,15 @@ type bpfNat struct {
 	Seen    uint64
 }
 
+type bpfNatSpace uint32
+
+const (
+	bpfNatSpaceNAT_EXTERNAL        bpfNatSpace = 0
+	bpfNatSpaceNAT_TUNNEL_ARRIVALS bpfNatSpace = 253
+	bpfNatSpaceNAT_POD_REPLIES     bpfNatSpace = 254
+	bpfNatSpaceNAT_POD_REQUESTS    bpfNatSpace = 255
+)
+
 type bpfNatState uint32
 
 const (
@@ -450,6 +477,7 @@ const (
 	bpfNatStateNAT_RESET          bpfNatState = 8
 	bpfNatStateNAT_TUNNELED       bpfNatState = 16
 	bpfNatStateNAT_OWN            bpfNatState = 32
+	bpfNatStateNAT_DELEGATED      bpfNatState = 64
 )
 
 type bpfNatTuple struct {
@@ -660,7 +688,9 @@ const (
 	bpfMapAddresses           = "addresses"
 	bpfMapAliasRanges         = "alias_ranges"
 	bpfMapAliases             = "aliases"
+	bpfMapAuthRoles           = "auth_roles"
 	bpfMapBackends            = "backends"
+	bpfMapBalancerProgram     = "balancer_program"
 	bpfMapClusterSlots        = "cluster_slots"
 	bpfMapDrops               = "drops"
 	bpfMapEchoAnswers         = "echo_answers"
@@ -681,6 +711,7 @@ const (
 	bpfMapL7Addresses         = "l7_addresses"
 	bpfMapL7Fallbacks         = "l7_fallbacks"
 	bpfMapL7Listeners         = "l7_listeners"
+	bpfMapL7Targets           = "l7_targets"
 	bpfMapLayout              = "layout"
 	bpfMapLearned             = "learned"
 	bpfMapLearnedCounts       = "learned_counts"
@@ -693,8 +724,10 @@ const (
 	bpfMapOwnAddresses        = "own_addresses"
 	bpfMapPolicyPrograms      = "policy_programs"
 	bpfMapPolicySockets       = "policy_sockets"
+	bpfMapRedirectsUsed       = "redirects_used"
 	bpfMapServices            = "services"
 	bpfMapSessions            = "sessions"
+	bpfMapSidecars            = "sidecars"
 	bpfMapSightings           = "sightings"
 	bpfMapSlots               = "slots"
 	bpfMapSources             = "sources"
@@ -729,6 +762,7 @@ const (
 	bpfVarUnusedL7Family      = "unused_l7_family"
 	bpfVarUnusedMaglevSize    = "unused_maglev_size"
 	bpfVarUnusedMoveMessage   = "unused_move_message"
+	bpfVarUnusedNatSpace      = "unused_nat_space"
 	bpfVarUnusedNatState      = "unused_nat_state"
 	bpfVarUnusedNodeFlag      = "unused_node_flag"
 	bpfVarUnusedNodeMode      = "unused_node_mode"
@@ -787,7 +821,9 @@ type bpfMapSpecs struct {
 	Addresses        *ebpf.MapSpec `ebpf:"addresses"`
 	AliasRanges      *ebpf.MapSpec `ebpf:"alias_ranges"`
 	Aliases          *ebpf.MapSpec `ebpf:"aliases"`
+	AuthRoles        *ebpf.MapSpec `ebpf:"auth_roles"`
 	Backends         *ebpf.MapSpec `ebpf:"backends"`
+	BalancerProgram  *ebpf.MapSpec `ebpf:"balancer_program"`
 	ClusterSlots     *ebpf.MapSpec `ebpf:"cluster_slots"`
 	Drops            *ebpf.MapSpec `ebpf:"drops"`
 	EchoAnswers      *ebpf.MapSpec `ebpf:"echo_answers"`
@@ -808,6 +844,7 @@ type bpfMapSpecs struct {
 	L7Addresses      *ebpf.MapSpec `ebpf:"l7_addresses"`
 	L7Fallbacks      *ebpf.MapSpec `ebpf:"l7_fallbacks"`
 	L7Listeners      *ebpf.MapSpec `ebpf:"l7_listeners"`
+	L7Targets        *ebpf.MapSpec `ebpf:"l7_targets"`
 	Layout           *ebpf.MapSpec `ebpf:"layout"`
 	Learned          *ebpf.MapSpec `ebpf:"learned"`
 	LearnedCounts    *ebpf.MapSpec `ebpf:"learned_counts"`
@@ -820,8 +857,10 @@ type bpfMapSpecs struct {
 	OwnAddresses     *ebpf.MapSpec `ebpf:"own_addresses"`
 	PolicyPrograms   *ebpf.MapSpec `ebpf:"policy_programs"`
 	PolicySockets    *ebpf.MapSpec `ebpf:"policy_sockets"`
+	RedirectsUsed    *ebpf.MapSpec `ebpf:"redirects_used"`
 	Services         *ebpf.MapSpec `ebpf:"services"`
 	Sessions         *ebpf.MapSpec `ebpf:"sessions"`
+	Sidecars         *ebpf.MapSpec `ebpf:"sidecars"`
 	Sightings        *ebpf.MapSpec `ebpf:"sightings"`
 	Slots            *ebpf.MapSpec `ebpf:"slots"`
 	Sources          *ebpf.MapSpec `ebpf:"sources"`
@@ -862,6 +901,7 @@ type bpfVariableSpecs struct {
 	UnusedL7Family      *ebpf.VariableSpec `ebpf:"unused_l7_family"`
 	UnusedMaglevSize    *ebpf.VariableSpec `ebpf:"unused_maglev_size"`
 	UnusedMoveMessage   *ebpf.VariableSpec `ebpf:"unused_move_message"`
+	UnusedNatSpace      *ebpf.VariableSpec `ebpf:"unused_nat_space"`
 	UnusedNatState      *ebpf.VariableSpec `ebpf:"unused_nat_state"`
 	UnusedNodeFlag      *ebpf.VariableSpec `ebpf:"unused_node_flag"`
 	UnusedNodeMode      *ebpf.VariableSpec `ebpf:"unused_node_mode"`
@@ -892,7 +932,9 @@ type bpfMaps struct {
 	Addresses        *ebpf.Map `ebpf:"addresses"`
 	AliasRanges      *ebpf.Map `ebpf:"alias_ranges"`
 	Aliases          *ebpf.Map `ebpf:"aliases"`
+	AuthRoles        *ebpf.Map `ebpf:"auth_roles"`
 	Backends         *ebpf.Map `ebpf:"backends"`
+	BalancerProgram  *ebpf.Map `ebpf:"balancer_program"`
 	ClusterSlots     *ebpf.Map `ebpf:"cluster_slots"`
 	Drops            *ebpf.Map `ebpf:"drops"`
 	EchoAnswers      *ebpf.Map `ebpf:"echo_answers"`
@@ -913,6 +955,7 @@ type bpfMaps struct {
 	L7Addresses      *ebpf.Map `ebpf:"l7_addresses"`
 	L7Fallbacks      *ebpf.Map `ebpf:"l7_fallbacks"`
 	L7Listeners      *ebpf.Map `ebpf:"l7_listeners"`
+	L7Targets        *ebpf.Map `ebpf:"l7_targets"`
 	Layout           *ebpf.Map `ebpf:"layout"`
 	Learned          *ebpf.Map `ebpf:"learned"`
 	LearnedCounts    *ebpf.Map `ebpf:"learned_counts"`
@@ -925,8 +968,10 @@ type bpfMaps struct {
 	OwnAddresses     *ebpf.Map `ebpf:"own_addresses"`
 	PolicyPrograms   *ebpf.Map `ebpf:"policy_programs"`
 	PolicySockets    *ebpf.Map `ebpf:"policy_sockets"`
+	RedirectsUsed    *ebpf.Map `ebpf:"redirects_used"`
 	Services         *ebpf.Map `ebpf:"services"`
 	Sessions         *ebpf.Map `ebpf:"sessions"`
+	Sidecars         *ebpf.Map `ebpf:"sidecars"`
 	Sightings        *ebpf.Map `ebpf:"sightings"`
 	Slots            *ebpf.Map `ebpf:"slots"`
 	Sources          *ebpf.Map `ebpf:"sources"`
@@ -942,7 +987,9 @@ func (m *bpfMaps) Close() error {
 		m.Addresses,
 		m.AliasRanges,
 		m.Aliases,
+		m.AuthRoles,
 		m.Backends,
+		m.BalancerProgram,
 		m.ClusterSlots,
 		m.Drops,
 		m.EchoAnswers,
@@ -963,6 +1010,7 @@ func (m *bpfMaps) Close() error {
 		m.L7Addresses,
 		m.L7Fallbacks,
 		m.L7Listeners,
+		m.L7Targets,
 		m.Layout,
 		m.Learned,
 		m.LearnedCounts,
@@ -975,8 +1023,10 @@ func (m *bpfMaps) Close() error {
 		m.OwnAddresses,
 		m.PolicyPrograms,
 		m.PolicySockets,
+		m.RedirectsUsed,
 		m.Services,
 		m.Sessions,
+		m.Sidecars,
 		m.Sightings,
 		m.Slots,
 		m.Sources,
@@ -1018,6 +1068,7 @@ type bpfVariables struct {
 	UnusedL7Family      *ebpf.Variable `ebpf:"unused_l7_family"`
 	UnusedMaglevSize    *ebpf.Variable `ebpf:"unused_maglev_size"`
 	UnusedMoveMessage   *ebpf.Variable `ebpf:"unused_move_message"`
+	UnusedNatSpace      *ebpf.Variable `ebpf:"unused_nat_space"`
 	UnusedNatState      *ebpf.Variable `ebpf:"unused_nat_state"`
 	UnusedNodeFlag      *ebpf.Variable `ebpf:"unused_node_flag"`
 	UnusedNodeMode      *ebpf.Variable `ebpf:"unused_node_mode"`

@@ -19,7 +19,10 @@ const (
 	chainedMapAddresses        = "addresses"
 	chainedMapAliasRanges      = "alias_ranges"
 	chainedMapAliases          = "aliases"
+	chainedMapAuthRoles        = "auth_roles"
 	chainedMapBackends         = "backends"
+	chainedMapBalancerProgram  = "balancer_program"
+	chainedMapClusterSlots     = "cluster_slots"
 	chainedMapDrops            = "drops"
 	chainedMapEchoAnswers      = "echo_answers"
 	chainedMapEndpoints        = "endpoints"
@@ -32,6 +35,7 @@ const (
 	chainedMapFlowWork         = "flow_work"
 	chainedMapFlows            = "flows"
 	chainedMapFormerIdentities = "former_identities"
+	chainedMapFragmented       = "fragmented"
 	chainedMapFrontends        = "frontends"
 	chainedMapGatewayIps       = "gateway_ips"
 	chainedMapGatewayListeners = "gateway_listeners"
@@ -40,17 +44,25 @@ const (
 	chainedMapL7Addresses      = "l7_addresses"
 	chainedMapL7Fallbacks      = "l7_fallbacks"
 	chainedMapL7Listeners      = "l7_listeners"
+	chainedMapL7Targets        = "l7_targets"
 	chainedMapLearned          = "learned"
+	chainedMapMaglev           = "maglev"
 	chainedMapNat              = "nat"
+	chainedMapNatWork          = "nat_work"
 	chainedMapNodeActivity     = "node_activity"
 	chainedMapNodes            = "nodes"
 	chainedMapOutsideFrontends = "outside_frontends"
 	chainedMapOutsideUsed      = "outside_used"
 	chainedMapOwnAddresses     = "own_addresses"
 	chainedMapPolicyPrograms   = "policy_programs"
+	chainedMapPolicySockets    = "policy_sockets"
+	chainedMapRedirectsUsed    = "redirects_used"
 	chainedMapServices         = "services"
+	chainedMapSessions         = "sessions"
 	chainedMapSightings        = "sightings"
 	chainedMapSlots            = "slots"
+	chainedMapSources          = "sources"
+	chainedMapSplits           = "splits"
 	chainedMapTranslations     = "translations"
 	chainedProgFromChainedPod  = "from_chained_pod"
 	chainedProgToCiliumHost    = "to_cilium_host"
@@ -58,6 +70,8 @@ const (
 	chainedVarChainedCluster   = "chained_cluster"
 	chainedVarFlowsEnabled     = "flows_enabled"
 	chainedVarGatewayUid       = "gateway_uid"
+	chainedVarNatFirstPort     = "nat_first_port"
+	chainedVarNatPorts         = "nat_ports"
 	chainedVarNodeAddress      = "node_address"
 	chainedVarNodeOther        = "node_other"
 	chainedVarNumberedCluster  = "numbered_cluster"
@@ -65,6 +79,7 @@ const (
 	chainedVarPodSideAddress   = "pod_side_address"
 	chainedVarPodSideOther     = "pod_side_other"
 	chainedVarTunnelIfindex    = "tunnel_ifindex"
+	chainedVarUnderlayIfindex  = "underlay_ifindex"
 	chainedVarVxlanPort        = "vxlan_port"
 )
 
@@ -121,7 +136,10 @@ type chainedMapSpecs struct {
 	Addresses        *ebpf.MapSpec `ebpf:"addresses"`
 	AliasRanges      *ebpf.MapSpec `ebpf:"alias_ranges"`
 	Aliases          *ebpf.MapSpec `ebpf:"aliases"`
+	AuthRoles        *ebpf.MapSpec `ebpf:"auth_roles"`
 	Backends         *ebpf.MapSpec `ebpf:"backends"`
+	BalancerProgram  *ebpf.MapSpec `ebpf:"balancer_program"`
+	ClusterSlots     *ebpf.MapSpec `ebpf:"cluster_slots"`
 	Drops            *ebpf.MapSpec `ebpf:"drops"`
 	EchoAnswers      *ebpf.MapSpec `ebpf:"echo_answers"`
 	Endpoints        *ebpf.MapSpec `ebpf:"endpoints"`
@@ -134,6 +152,7 @@ type chainedMapSpecs struct {
 	FlowWork         *ebpf.MapSpec `ebpf:"flow_work"`
 	Flows            *ebpf.MapSpec `ebpf:"flows"`
 	FormerIdentities *ebpf.MapSpec `ebpf:"former_identities"`
+	Fragmented       *ebpf.MapSpec `ebpf:"fragmented"`
 	Frontends        *ebpf.MapSpec `ebpf:"frontends"`
 	GatewayIps       *ebpf.MapSpec `ebpf:"gateway_ips"`
 	GatewayListeners *ebpf.MapSpec `ebpf:"gateway_listeners"`
@@ -142,17 +161,25 @@ type chainedMapSpecs struct {
 	L7Addresses      *ebpf.MapSpec `ebpf:"l7_addresses"`
 	L7Fallbacks      *ebpf.MapSpec `ebpf:"l7_fallbacks"`
 	L7Listeners      *ebpf.MapSpec `ebpf:"l7_listeners"`
+	L7Targets        *ebpf.MapSpec `ebpf:"l7_targets"`
 	Learned          *ebpf.MapSpec `ebpf:"learned"`
+	Maglev           *ebpf.MapSpec `ebpf:"maglev"`
 	Nat              *ebpf.MapSpec `ebpf:"nat"`
+	NatWork          *ebpf.MapSpec `ebpf:"nat_work"`
 	NodeActivity     *ebpf.MapSpec `ebpf:"node_activity"`
 	Nodes            *ebpf.MapSpec `ebpf:"nodes"`
 	OutsideFrontends *ebpf.MapSpec `ebpf:"outside_frontends"`
 	OutsideUsed      *ebpf.MapSpec `ebpf:"outside_used"`
 	OwnAddresses     *ebpf.MapSpec `ebpf:"own_addresses"`
 	PolicyPrograms   *ebpf.MapSpec `ebpf:"policy_programs"`
+	PolicySockets    *ebpf.MapSpec `ebpf:"policy_sockets"`
+	RedirectsUsed    *ebpf.MapSpec `ebpf:"redirects_used"`
 	Services         *ebpf.MapSpec `ebpf:"services"`
+	Sessions         *ebpf.MapSpec `ebpf:"sessions"`
 	Sightings        *ebpf.MapSpec `ebpf:"sightings"`
 	Slots            *ebpf.MapSpec `ebpf:"slots"`
+	Sources          *ebpf.MapSpec `ebpf:"sources"`
+	Splits           *ebpf.MapSpec `ebpf:"splits"`
 	Translations     *ebpf.MapSpec `ebpf:"translations"`
 }
 
@@ -164,6 +191,8 @@ type chainedVariableSpecs struct {
 	ChainedCluster  *ebpf.VariableSpec `ebpf:"chained_cluster"`
 	FlowsEnabled    *ebpf.VariableSpec `ebpf:"flows_enabled"`
 	GatewayUid      *ebpf.VariableSpec `ebpf:"gateway_uid"`
+	NatFirstPort    *ebpf.VariableSpec `ebpf:"nat_first_port"`
+	NatPorts        *ebpf.VariableSpec `ebpf:"nat_ports"`
 	NodeAddress     *ebpf.VariableSpec `ebpf:"node_address"`
 	NodeOther       *ebpf.VariableSpec `ebpf:"node_other"`
 	NumberedCluster *ebpf.VariableSpec `ebpf:"numbered_cluster"`
@@ -171,6 +200,7 @@ type chainedVariableSpecs struct {
 	PodSideAddress  *ebpf.VariableSpec `ebpf:"pod_side_address"`
 	PodSideOther    *ebpf.VariableSpec `ebpf:"pod_side_other"`
 	TunnelIfindex   *ebpf.VariableSpec `ebpf:"tunnel_ifindex"`
+	UnderlayIfindex *ebpf.VariableSpec `ebpf:"underlay_ifindex"`
 	VxlanPort       *ebpf.VariableSpec `ebpf:"vxlan_port"`
 }
 
@@ -197,7 +227,10 @@ type chainedMaps struct {
 	Addresses        *ebpf.Map `ebpf:"addresses"`
 	AliasRanges      *ebpf.Map `ebpf:"alias_ranges"`
 	Aliases          *ebpf.Map `ebpf:"aliases"`
+	AuthRoles        *ebpf.Map `ebpf:"auth_roles"`
 	Backends         *ebpf.Map `ebpf:"backends"`
+	BalancerProgram  *ebpf.Map `ebpf:"balancer_program"`
+	ClusterSlots     *ebpf.Map `ebpf:"cluster_slots"`
 	Drops            *ebpf.Map `ebpf:"drops"`
 	EchoAnswers      *ebpf.Map `ebpf:"echo_answers"`
 	Endpoints        *ebpf.Map `ebpf:"endpoints"`
@@ -210,6 +243,7 @@ type chainedMaps struct {
 	FlowWork         *ebpf.Map `ebpf:"flow_work"`
 	Flows            *ebpf.Map `ebpf:"flows"`
 	FormerIdentities *ebpf.Map `ebpf:"former_identities"`
+	Fragmented       *ebpf.Map `ebpf:"fragmented"`
 	Frontends        *ebpf.Map `ebpf:"frontends"`
 	GatewayIps       *ebpf.Map `ebpf:"gateway_ips"`
 	GatewayListeners *ebpf.Map `ebpf:"gateway_listeners"`
@@ -218,17 +252,25 @@ type chainedMaps struct {
 	L7Addresses      *ebpf.Map `ebpf:"l7_addresses"`
 	L7Fallbacks      *ebpf.Map `ebpf:"l7_fallbacks"`
 	L7Listeners      *ebpf.Map `ebpf:"l7_listeners"`
+	L7Targets        *ebpf.Map `ebpf:"l7_targets"`
 	Learned          *ebpf.Map `ebpf:"learned"`
+	Maglev           *ebpf.Map `ebpf:"maglev"`
 	Nat              *ebpf.Map `ebpf:"nat"`
+	NatWork          *ebpf.Map `ebpf:"nat_work"`
 	NodeActivity     *ebpf.Map `ebpf:"node_activity"`
 	Nodes            *ebpf.Map `ebpf:"nodes"`
 	OutsideFrontends *ebpf.Map `ebpf:"outside_frontends"`
 	OutsideUsed      *ebpf.Map `ebpf:"outside_used"`
 	OwnAddresses     *ebpf.Map `ebpf:"own_addresses"`
 	PolicyPrograms   *ebpf.Map `ebpf:"policy_programs"`
+	PolicySockets    *ebpf.Map `ebpf:"policy_sockets"`
+	RedirectsUsed    *ebpf.Map `ebpf:"redirects_used"`
 	Services         *ebpf.Map `ebpf:"services"`
+	Sessions         *ebpf.Map `ebpf:"sessions"`
 	Sightings        *ebpf.Map `ebpf:"sightings"`
 	Slots            *ebpf.Map `ebpf:"slots"`
+	Sources          *ebpf.Map `ebpf:"sources"`
+	Splits           *ebpf.Map `ebpf:"splits"`
 	Translations     *ebpf.Map `ebpf:"translations"`
 }
 
@@ -237,7 +279,10 @@ func (m *chainedMaps) Close() error {
 		m.Addresses,
 		m.AliasRanges,
 		m.Aliases,
+		m.AuthRoles,
 		m.Backends,
+		m.BalancerProgram,
+		m.ClusterSlots,
 		m.Drops,
 		m.EchoAnswers,
 		m.Endpoints,
@@ -250,6 +295,7 @@ func (m *chainedMaps) Close() error {
 		m.FlowWork,
 		m.Flows,
 		m.FormerIdentities,
+		m.Fragmented,
 		m.Frontends,
 		m.GatewayIps,
 		m.GatewayListeners,
@@ -258,17 +304,25 @@ func (m *chainedMaps) Close() error {
 		m.L7Addresses,
 		m.L7Fallbacks,
 		m.L7Listeners,
+		m.L7Targets,
 		m.Learned,
+		m.Maglev,
 		m.Nat,
+		m.NatWork,
 		m.NodeActivity,
 		m.Nodes,
 		m.OutsideFrontends,
 		m.OutsideUsed,
 		m.OwnAddresses,
 		m.PolicyPrograms,
+		m.PolicySockets,
+		m.RedirectsUsed,
 		m.Services,
+		m.Sessions,
 		m.Sightings,
 		m.Slots,
+		m.Sources,
+		m.Splits,
 		m.Translations,
 	)
 }
@@ -281,6 +335,8 @@ type chainedVariables struct {
 	ChainedCluster  *ebpf.Variable `ebpf:"chained_cluster"`
 	FlowsEnabled    *ebpf.Variable `ebpf:"flows_enabled"`
 	GatewayUid      *ebpf.Variable `ebpf:"gateway_uid"`
+	NatFirstPort    *ebpf.Variable `ebpf:"nat_first_port"`
+	NatPorts        *ebpf.Variable `ebpf:"nat_ports"`
 	NodeAddress     *ebpf.Variable `ebpf:"node_address"`
 	NodeOther       *ebpf.Variable `ebpf:"node_other"`
 	NumberedCluster *ebpf.Variable `ebpf:"numbered_cluster"`
@@ -288,6 +344,7 @@ type chainedVariables struct {
 	PodSideAddress  *ebpf.Variable `ebpf:"pod_side_address"`
 	PodSideOther    *ebpf.Variable `ebpf:"pod_side_other"`
 	TunnelIfindex   *ebpf.Variable `ebpf:"tunnel_ifindex"`
+	UnderlayIfindex *ebpf.Variable `ebpf:"underlay_ifindex"`
 	VxlanPort       *ebpf.Variable `ebpf:"vxlan_port"`
 }
 

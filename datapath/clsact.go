@@ -44,7 +44,7 @@ func filterPositions(name string) (first, second, late filterPosition) {
 		return filterPosition{filterPriority, 0xcb05}, filterPosition{filterPriority, 0xcb06},
 			filterPosition{fallbackPriorityOutside, 0xca05}
 	}
-	if strings.HasPrefix(name, flowLinkPrefix) { // shares its hook with the policy program
+	if strings.HasPrefix(name, deliveryLinkPrefix) { // shares its hook with the policy program
 		return filterPosition{filterPriority, 0xcc05}, filterPosition{filterPriority, 0xcc06},
 			filterPosition{fallbackPriorityOutside, 0xca05}
 	}

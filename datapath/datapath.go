@@ -94,6 +94,7 @@ type Datapath struct {
 	attacher attacher
 	pod      podPrograms
 	chained  chainedPrograms // replaces pod if Config.Chained is set
+	delivery deliveryPrograms
 	overlay  overlayPrograms
 	socket   socketPrograms
 	guard    underlayPrograms
@@ -196,7 +197,10 @@ func (d *Datapath) load(cfg Config) error {
 	d.addresses = &AddressMap{t: &d.Maps.addresses, node: d.node, owner: cfg.ClusterID}
 	d.endpoints = &EndpointMap{
 		t: &d.Maps.endpoints, former: &d.Maps.former, owner: cfg.ClusterID, attach: d.attachPod, detach: d.detachPod,
-		hasPolicy: d.policies.hasSubject, connected: d.tracker.rememberPod,
+		hasPolicy: d.policies.hasSubject, connected: d.tracker.rememberPod, sidecars: sidecarSet{t: &d.Maps.sidecars},
+	}
+	if err := d.endpoints.sidecars.restore(); err != nil {
+		return err
 	}
 	if err := d.loadPrograms(cfg, maps); err != nil {
 		return err
@@ -301,6 +305,7 @@ func (d *Datapath) loadPrograms(cfg Config, maps *bpfMaps) error {
 		func() error { return d.loadWireGuard(cfg, l) },
 		func() error { return d.loadOutside(cfg, variables, l) },
 		pod,
+		func() error { return l.load(&d.delivery, _DeliveryBytes, variables) },
 		func() error { return l.load(&d.overlay, _OverlayBytes, variables) },
 		func() error { return l.load(&d.socket, _SocketBytes, variables) },
 		func() error { return l.load(&d.proxy, _ProxyBytes, variables) },
@@ -362,7 +367,7 @@ func (d *Datapath) Close() error {
 	errs := []error{d.policies.close()}
 	for _, c := range []interface{ Close() error }{
 		&d.pod, &d.chained, &d.overlay, &d.socket, &d.guard, &d.proxy, &d.outside, &d.tracker.programs,
-		&d.wireguard[0], &d.wireguard[1],
+		&d.delivery, &d.wireguard[0], &d.wireguard[1],
 	} {
 		errs = append(errs, c.Close())
 	}

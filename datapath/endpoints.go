@@ -24,6 +24,7 @@ type EndpointMap struct {
 	hasPolicy func(ifindex uint32) (bool, error)
 	// connected is called once an endpoint is in the map.
 	connected func(identity.Endpoint)
+	sidecars  sidecarSet
 }
 
 // Update connects the endpoint at each of its addresses. It attaches the BPF
@@ -44,6 +45,9 @@ func (m *EndpointMap) Update(_ context.Context, ep identity.Endpoint) error {
 		if err == nil && old.Ifindex == value.Ifindex && old.Identity != value.Identity {
 			err = m.saveFormerIdentity(old)
 		}
+		if value.Flags = 0; old.Ifindex == value.Ifindex {
+			value.Flags = old.Flags
+		}
 		if err == nil {
 			err = m.put(key, value)
 		}
@@ -55,7 +59,7 @@ func (m *EndpointMap) Update(_ context.Context, ep identity.Endpoint) error {
 		}
 	}
 	m.connected(ep)
-	return m.detachAll(replaced)
+	return errors.Join(m.sidecars.update(ep), m.detachAll(replaced))
 }
 
 // saveFormerIdentity keeps a pod reachable by its previous identity, for
@@ -70,14 +74,15 @@ func (m *EndpointMap) saveFormerIdentity(old bpfEndpoint) error {
 	return m.former.write(old.Ifindex, former)
 }
 
-// put writes an entry, and flags it if the pod has a policy. The caller holds mu.
+// put writes an entry, and flags it if the pod has a policy. It keeps the flags
+// that the programs set. The caller holds mu.
 func (m *EndpointMap) put(key bpfEndpointKey, value bpfEndpoint) error {
 	enforced, err := m.hasPolicy(value.Ifindex)
 	if err != nil {
 		return err
 	}
-	if value.Flags = 0; enforced {
-		value.Flags = uint8(bpfEndpointFlagENDPOINT_POLICY)
+	if value.Flags &^= uint8(bpfEndpointFlagENDPOINT_POLICY); enforced {
+		value.Flags |= uint8(bpfEndpointFlagENDPOINT_POLICY)
 	}
 	return m.t.put(key, value)
 }
@@ -163,7 +168,7 @@ func (m *EndpointMap) remove(keys []bpfEndpointKey, ifindexes map[uint32]bool) e
 func (m *EndpointMap) detachAll(ifindexes map[uint32]bool) error {
 	var errs []error
 	for ifindex := range ifindexes {
-		errs = append(errs, m.detach(int(ifindex)), m.former.del(ifindex))
+		errs = append(errs, m.detach(int(ifindex)), m.former.del(ifindex), m.sidecars.remove(ifindex))
 	}
 	return errors.Join(errs...)
 }

@@ -8,12 +8,10 @@ import (
 	"net/netip"
 	"os"
 	"path/filepath"
-	"strconv"
 	"sync"
 	"sync/atomic"
 
 	"github.com/cilium/ebpf"
-	"github.com/vishvananda/netlink"
 
 	"causeway/identity"
 )
@@ -127,36 +125,6 @@ func (t *tracker) count(counter bpfFlowCounter) (sum uint64, err error) {
 	return sum, nil
 }
 
-// flowLinkPrefix extends toPodPrefix, so that [Policies.reattach] removes the pins of
-// deleted pods, also in the previous release.
-const flowLinkPrefix = toPodPrefix + "flows-"
-
-func flowLinkName(ifindex int) string { return flowLinkPrefix + strconv.Itoa(ifindex) }
-
-// attachFlows attaches the program that counts packets from the node's stack to
-// a pod, or detaches it if flows are disabled. A failure is only logged,
-// because the pod works without it.
-func (d *Datapath) attachFlows(ifindex int) {
-	var err error
-	if d.tracker.enabled {
-		err = d.attacher.device(flowLinkName(ifindex), ifindex, egress, d.tracker.programs.CountToPod)
-	} else {
-		err = d.detachFlows(ifindex)
-	}
-	if err == nil {
-		return
-	}
-	if _, gone := netlink.LinkByIndex(ifindex); !isLinkNotFound(gone) {
-		d.log.Warn("flows will miss packets from the node and the world to a pod", "ifindex", ifindex, "error", err)
-	}
-}
-
-func (d *Datapath) detachFlows(ifindex int) error {
-	d.tracker.forgetPod(ifindex)
-	return errors.Join(d.attacher.remove(flowLinkName(ifindex)),
-		d.attacher.removeFilter(flowLinkName(ifindex), ifindex, egress))
-}
-
 // rememberPod records a connected pod. Calls are serialized by [EndpointMap].
 func (t *tracker) rememberPod(ep identity.Endpoint) {
 	if !t.enabled {
@@ -203,7 +171,7 @@ func (t *tracker) attribute(e *FlowEvent, raw *bpfFlowEvent) {
 	defer t.mu.Unlock()
 	switch bpfDropReason(raw.Detail) {
 	case bpfDropReasonDROP_NO_BACKEND:
-		if e.Ingress {
+		if e.Ingress || e.Source.Port() != 0 { // A packet, and not a socket.
 			return
 		}
 		pod := t.byNamespace[raw.Origin]

@@ -16,9 +16,8 @@ import (
 type FrontendMap struct{ b *balancer }
 
 // Update directs connections to the frontend to its port's targets, honoring
-// f.Split, cluster affinity and session affinity. For an L7 frontend, they go to the
-// node's proxy while it is listening. External clients bypass the proxy, and
-// must match f.Sources.
+// f.Split, cluster affinity and session affinity. With L7 or an L7Target, they go to
+// the node's proxy while it is listening. External clients must match f.Sources.
 func (m *FrontendMap) Update(_ context.Context, f lb.Frontend) error {
 	key, err := frontendKey(f.FrontendKey)
 	if err != nil {
@@ -28,19 +27,7 @@ func (m *FrontendMap) Update(_ context.Context, f lb.Frontend) error {
 	if err != nil {
 		return fmt.Errorf("frontend of %s: %w", f.ServicePort, err)
 	}
-	policy := bpfFrontend{Owner: f.ClusterID, Affinity: affinity, SessionSeconds: f.SessionAffinity}
-	if f.L7 && f.Protocol == lb.TCP && !f.Outside {
-		policy.Flags |= uint8(bpfFrontendFlagFRONTEND_L7)
-	}
-	if f.Routed {
-		policy.Flags |= uint8(bpfFrontendFlagFRONTEND_ROUTED)
-	}
-	if f.PolicyOnly {
-		policy.Flags |= uint8(bpfFrontendFlagFRONTEND_POLICY_ONLY)
-	}
-	if f.Split != nil {
-		policy.Flags |= uint8(bpfFrontendFlagFRONTEND_SPLIT)
-	}
+	policy := bpfFrontend{Owner: f.ClusterID, Affinity: affinity, SessionSeconds: f.SessionAffinity, Flags: flagsOf(f)}
 	if f.Maglev && f.Outside {
 		policy.Algorithm = uint8(bpfAlgorithmALGORITHM_MAGLEV)
 	}
@@ -53,9 +40,6 @@ func (m *FrontendMap) Update(_ context.Context, f lb.Frontend) error {
 	if !f.Outside {
 		return m.b.applyFrontend(key, policy, f)
 	}
-	if f.Sources != "" {
-		policy.Flags |= uint8(bpfFrontendFlagFRONTEND_SOURCES)
-	}
 	// Adding ranges first and removing them last never admits or rejects a
 	// client that both the old and the new configuration treat otherwise. If a
 	// range cannot be written, its clients are rejected.
@@ -67,6 +51,27 @@ func (m *FrontendMap) Update(_ context.Context, f lb.Frontend) error {
 	return errors.Join(err, m.b.sources.retain(key.bpfFrontendKey, sources))
 }
 
+func flagsOf(f lb.Frontend) (flags uint8) {
+	for _, one := range []struct {
+		flag bpfFrontendFlag
+		set  bool
+	}{
+		{bpfFrontendFlagFRONTEND_L7, f.L7 && f.Protocol == lb.TCP && !f.Outside},
+		{bpfFrontendFlagFRONTEND_L7TARGET, f.L7Target.IsValid() && f.Protocol == lb.TCP},
+		{bpfFrontendFlagFRONTEND_ROUTED, f.Routed},
+		{bpfFrontendFlagFRONTEND_POLICY_ONLY, f.PolicyOnly},
+		{bpfFrontendFlagFRONTEND_SPLIT, f.Split != nil},
+		{bpfFrontendFlagFRONTEND_SOURCES, f.Outside && f.Sources != ""},
+		{bpfFrontendFlagFRONTEND_DELEGATES, f.Delegates},
+		{bpfFrontendFlagFRONTEND_EXEMPTS_BACKENDS, f.ExemptsBackends},
+	} {
+		if one.set {
+			flags |= uint8(one.flag)
+		}
+	}
+	return flags
+}
+
 // applyFrontend writes a frontend after the split and the Maglev table that it
 // uses. If those do not fit into their maps, the frontend still works without them.
 func (b *balancer) applyFrontend(key frontendID, policy bpfFrontend, f lb.Frontend) error {
@@ -76,7 +81,7 @@ func (b *balancer) applyFrontend(key frontendID, policy bpfFrontend, f lb.Fronte
 		return err
 	}
 	old := b.frontends[key].Service
-	errs := []error{b.setSplit(svc, f.Split)}
+	errs := []error{b.setSplit(svc, f.Split), b.setL7Target(key, f.L7Target)}
 	if policy.maglev() {
 		errs = append(errs, b.maglevs.addFrontend(key, svc, policy.Affinity))
 	}
@@ -151,6 +156,9 @@ func (m *FrontendMap) Prune(
 	return errors.Join(errs...)
 }
 
+// redirectSpace is SPACE_REDIRECTS of bpf/lib/local_redirects.h.
+const redirectSpace = 0xff
+
 func frontendKey(k lb.FrontendKey) (frontendID, error) {
 	protocol, err := toProtocol(k.Protocol)
 	if err != nil {
@@ -160,5 +168,8 @@ func frontendKey(k lb.FrontendKey) (frontendID, error) {
 		return frontendID{}, fmt.Errorf("no valid address and port: %s, %d", k.Address, k.Port)
 	}
 	key := bpfFrontendKey{Address: toIP(k.Address), Port: toBE16(k.Port), Protocol: protocol, Cluster: addressSpace}
+	if k.Redirect {
+		key.Cluster = redirectSpace
+	}
 	return frontendID{key, k.Outside}, nil
 }

@@ -120,7 +120,9 @@ const (
 	judgeMapAddresses        = "addresses"
 	judgeMapAliasRanges      = "alias_ranges"
 	judgeMapAliases          = "aliases"
+	judgeMapAuthRoles        = "auth_roles"
 	judgeMapBackends         = "backends"
+	judgeMapBalancerProgram  = "balancer_program"
 	judgeMapDrops            = "drops"
 	judgeMapEchoAnswers      = "echo_answers"
 	judgeMapEndpoints        = "endpoints"
@@ -240,7 +242,9 @@ type judgeMapSpecs struct {
 	Addresses        *ebpf.MapSpec `ebpf:"addresses"`
 	AliasRanges      *ebpf.MapSpec `ebpf:"alias_ranges"`
 	Aliases          *ebpf.MapSpec `ebpf:"aliases"`
+	AuthRoles        *ebpf.MapSpec `ebpf:"auth_roles"`
 	Backends         *ebpf.MapSpec `ebpf:"backends"`
+	BalancerProgram  *ebpf.MapSpec `ebpf:"balancer_program"`
 	Drops            *ebpf.MapSpec `ebpf:"drops"`
 	EchoAnswers      *ebpf.MapSpec `ebpf:"echo_answers"`
 	Endpoints        *ebpf.MapSpec `ebpf:"endpoints"`
@@ -328,7 +332,9 @@ type judgeMaps struct {
 	Addresses        *ebpf.Map `ebpf:"addresses"`
 	AliasRanges      *ebpf.Map `ebpf:"alias_ranges"`
 	Aliases          *ebpf.Map `ebpf:"aliases"`
+	AuthRoles        *ebpf.Map `ebpf:"auth_roles"`
 	Backends         *ebpf.Map `ebpf:"backends"`
+	BalancerProgram  *ebpf.Map `ebpf:"balancer_program"`
 	Drops            *ebpf.Map `ebpf:"drops"`
 	EchoAnswers      *ebpf.Map `ebpf:"echo_answers"`
 	Endpoints        *ebpf.Map `ebpf:"endpoints"`
@@ -380,7 +386,9 @@ func (m *judgeMaps) Close() error {
 		m.Addresses,
 		m.AliasRanges,
 		m.Aliases,
+		m.AuthRoles,
 		m.Backends,
+		m.BalancerProgram,
 		m.Drops,
 		m.EchoAnswers,
 		m.Endpoints,

@@ -1,6 +1,9 @@
 package datapath
 
-import "errors"
+import (
+	"errors"
+	"net/netip"
+)
 
 // l7 reports whether the frontend's connections go to the proxy.
 func (f bpfFrontend) l7() bool { return f.Flags&uint8(bpfFrontendFlagFRONTEND_L7) != 0 }
@@ -67,4 +70,20 @@ func (l *l7Addresses) restore(frontends map[frontendID]bpfFrontend) error {
 		errs = append(errs, l.t.put(address, 1))
 	}
 	return errors.Join(errs...)
+}
+
+// setL7Target writes or, if target is zero, deletes a frontend's entry in
+// bpf/lib/l7_targets.h. Call it before the frontend changes.
+func (b *balancer) setL7Target(id frontendID, target netip.AddrPort) error {
+	key := id.bpfFrontendKey
+	if id.outside {
+		key.Cluster = 1
+	}
+	switch {
+	case target.IsValid():
+		return b.maps.l7Targets.put(key, bpfL7Target{Address: toIP(target.Addr()), Port: toBE16(target.Port())})
+	case b.frontends[id].Flags&uint8(bpfFrontendFlagFRONTEND_L7TARGET) != 0:
+		return b.maps.l7Targets.del(key)
+	}
+	return nil
 }

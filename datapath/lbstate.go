@@ -5,6 +5,7 @@ import (
 	"encoding/binary"
 	"errors"
 	"fmt"
+	"net/netip"
 	"sync"
 
 	"golang.org/x/sys/unix"
@@ -135,12 +136,17 @@ func (b *balancer) setFrontend(key frontendID, policy bpfFrontend, port portID) 
 }
 
 // putFrontend writes a frontend. The first external frontend enables the
-// programs' lookups for external packets.
+// programs' lookups for external packets, and the first local redirect theirs.
 func (b *balancer) putFrontend(key frontendID, policy bpfFrontend) error {
-	if err := b.maps.frontendsOf(key.outside).put(key.bpfFrontendKey, policy); err != nil || !key.outside {
+	switch err := b.maps.frontendsOf(key.outside).put(key.bpfFrontendKey, policy); {
+	case err != nil:
 		return err
+	case key.outside:
+		return b.maps.outsideUsed.put(0, 1)
+	case key.Cluster == redirectSpace:
+		return b.maps.redirectsUsed.put(0, 1)
 	}
-	return b.maps.outsideUsed.put(0, 1)
+	return nil
 }
 
 func (b *balancer) deleteFrontend(key frontendID) error {
@@ -151,9 +157,11 @@ func (b *balancer) deleteFrontend(key frontendID) error {
 	if err := b.maps.frontendsOf(key.outside).del(key.bpfFrontendKey); err != nil {
 		return err
 	}
+	err := b.setL7Target(key, netip.AddrPort{})
 	delete(b.frontends, key)
+	b.notifyUDP(key.Protocol) // The sockets of a local redirect return to the Service.
 	errs := []error{
-		b.maglevs.removeFrontend(key, old.Service), b.l7.count(key, old.l7(), false), b.release(old.Service),
+		err, b.maglevs.removeFrontend(key, old.Service), b.l7.count(key, old.l7(), false), b.release(old.Service),
 	}
 	if key.outside {
 		errs = append(errs, b.sources.retain(key.bpfFrontendKey, nil))

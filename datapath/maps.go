@@ -46,8 +46,12 @@ type Maps struct {
 	ownAddresses     table[bpfOwnAddress, uint8]
 	// For L7 services; see bpf/lib/l7.h.
 	l7Addresses table[bpfL7AddressKey, uint8]
+	l7Targets   table[bpfFrontendKey, bpfL7Target]
 	l7Listeners *ebpf.Map
 	l7Fallbacks *ebpf.Map
+	// See bpf/lib/local_redirects.h and bpf/lib/sidecars.h.
+	redirectsUsed table[uint32, uint32]
+	sidecars      table[uint64, uint32]
 	// See bpf/lib/gateway.h.
 	gatewayListeners *ebpf.Map
 	gatewayUsed      table[uint32, uint32]
@@ -91,7 +95,8 @@ func OpenMaps(pinDir string) (*Maps, error) {
 
 func newMaps(all *bpfMaps) *Maps {
 	m := &Maps{drops: all.Drops, l7Listeners: all.L7Listeners, l7Fallbacks: all.L7Fallbacks}
-	m.l7Addresses.m = all.L7Addresses
+	m.l7Addresses.m, m.l7Targets.m = all.L7Addresses, all.L7Targets
+	m.redirectsUsed.m, m.sidecars.m = all.RedirectsUsed, all.Sidecars
 	m.gatewayListeners = all.GatewayListeners
 	m.gatewayUsed.m = all.GatewayUsed
 	m.gatewayIPs.m = all.GatewayIps
@@ -121,7 +126,8 @@ func newMaps(all *bpfMaps) *Maps {
 		all.GatewayPorts, all.GatewayAnnounced,
 		all.FlowTable, all.FlowEvents, all.FlowCounters, all.FlowLimits, all.FlowDatagrams,
 		all.AliasRanges, all.Learned, all.LearnedCounts, all.AddressLeases, all.FormerIdentities,
-		all.Splits, all.ClusterSlots, all.Maglev}
+		all.Splits, all.ClusterSlots, all.Maglev, all.L7Targets, all.RedirectsUsed, all.Sidecars, all.AuthRoles,
+		all.BalancerProgram}
 	return m
 }
 
@@ -226,6 +232,7 @@ func (m *Maps) ListFrontends() (entries []FrontendEntry, err error) {
 		for k, v := range m.frontendsOf(outside).all(&err) {
 			key := lb.FrontendKey{
 				Address: k.Address.addr(), Port: toBE16(k.Port), Protocol: fromProtocol(k.Protocol), Outside: outside,
+				Redirect: k.Cluster == redirectSpace,
 			}
 			entries = append(entries, frontendEntry(key, v))
 		}
@@ -264,7 +271,7 @@ func (m *Maps) FindFrontends(keys ...lb.FrontendKey) (entries []FrontendEntry, e
 func frontendEntry(key lb.FrontendKey, v bpfFrontend) FrontendEntry {
 	e := FrontendEntry{
 		FrontendKey: key, Service: v.Service, Owner: identity.ClusterID(v.Owner), Affinity: fromAffinity(v.Affinity),
-		L7: v.l7(), SessionAffinity: v.SessionSeconds,
+		L7: v.l7() || v.Flags&uint8(bpfFrontendFlagFRONTEND_L7TARGET) != 0, SessionAffinity: v.SessionSeconds,
 	}
 	if v.Flags&uint8(bpfFrontendFlagFRONTEND_SOURCES) != 0 {
 		e.Sources = lb.NewSources(nil) // addSources fills it in.

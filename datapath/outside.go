@@ -36,7 +36,13 @@ func (d *Datapath) loadOutside(cfg Config, variables map[string]any, l *loader) 
 		d.log.Warn("external clients are not served on this interface because it is not Ethernet",
 			"link", link.Attrs().Name, "kind", link.Attrs().EncapType)
 	}
-	return l.load(&d.outside, _OutsideBytes, variables)
+	if err := l.load(&d.outside, _OutsideBytes, variables); err != nil {
+		return err
+	}
+	if err := l.maps[bpfMapBalancerProgram].Put(uint32(0), d.outside.BalanceAllowed); err != nil {
+		return fmt.Errorf("put the load balancer behind the host firewall: %w", err)
+	}
+	return nil
 }
 
 // attachOutside attaches the programs to the underlay interface, detaches them

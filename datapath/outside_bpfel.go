@@ -20,6 +20,7 @@ const (
 	outsideMapAliasRanges      = "alias_ranges"
 	outsideMapAliases          = "aliases"
 	outsideMapBackends         = "backends"
+	outsideMapBalancerProgram  = "balancer_program"
 	outsideMapClusterSlots     = "cluster_slots"
 	outsideMapCutWork          = "cut_work"
 	outsideMapDrops            = "drops"
@@ -46,6 +47,7 @@ const (
 	outsideMapL7Addresses      = "l7_addresses"
 	outsideMapL7Fallbacks      = "l7_fallbacks"
 	outsideMapL7Listeners      = "l7_listeners"
+	outsideMapL7Targets        = "l7_targets"
 	outsideMapLearned          = "learned"
 	outsideMapMaglev           = "maglev"
 	outsideMapNat              = "nat"
@@ -63,8 +65,10 @@ const (
 	outsideMapSources          = "sources"
 	outsideMapSplits           = "splits"
 	outsideMapTranslations     = "translations"
+	outsideProgBalanceAllowed  = "balance_allowed"
 	outsideProgFromOutside     = "from_outside"
 	outsideProgToOutside       = "to_outside"
+	outsideVarBesideCilium     = "beside_cilium"
 	outsideVarChainedCluster   = "chained_cluster"
 	outsideVarFlowsEnabled     = "flows_enabled"
 	outsideVarGatewayUid       = "gateway_uid"
@@ -123,8 +127,9 @@ type outsideSpecs struct {
 //
 // It can be passed ebpf.CollectionSpec.Assign.
 type outsideProgramSpecs struct {
-	FromOutside *ebpf.ProgramSpec `ebpf:"from_outside"`
-	ToOutside   *ebpf.ProgramSpec `ebpf:"to_outside"`
+	BalanceAllowed *ebpf.ProgramSpec `ebpf:"balance_allowed"`
+	FromOutside    *ebpf.ProgramSpec `ebpf:"from_outside"`
+	ToOutside      *ebpf.ProgramSpec `ebpf:"to_outside"`
 }
 
 // outsideMapSpecs contains maps before they are loaded into the kernel.
@@ -135,6 +140,7 @@ type outsideMapSpecs struct {
 	AliasRanges      *ebpf.MapSpec `ebpf:"alias_ranges"`
 	Aliases          *ebpf.MapSpec `ebpf:"aliases"`
 	Backends         *ebpf.MapSpec `ebpf:"backends"`
+	BalancerProgram  *ebpf.MapSpec `ebpf:"balancer_program"`
 	ClusterSlots     *ebpf.MapSpec `ebpf:"cluster_slots"`
 	CutWork          *ebpf.MapSpec `ebpf:"cut_work"`
 	Drops            *ebpf.MapSpec `ebpf:"drops"`
@@ -161,6 +167,7 @@ type outsideMapSpecs struct {
 	L7Addresses      *ebpf.MapSpec `ebpf:"l7_addresses"`
 	L7Fallbacks      *ebpf.MapSpec `ebpf:"l7_fallbacks"`
 	L7Listeners      *ebpf.MapSpec `ebpf:"l7_listeners"`
+	L7Targets        *ebpf.MapSpec `ebpf:"l7_targets"`
 	Learned          *ebpf.MapSpec `ebpf:"learned"`
 	Maglev           *ebpf.MapSpec `ebpf:"maglev"`
 	Nat              *ebpf.MapSpec `ebpf:"nat"`
@@ -184,6 +191,7 @@ type outsideMapSpecs struct {
 //
 // It can be passed ebpf.CollectionSpec.Assign.
 type outsideVariableSpecs struct {
+	BesideCilium    *ebpf.VariableSpec `ebpf:"beside_cilium"`
 	ChainedCluster  *ebpf.VariableSpec `ebpf:"chained_cluster"`
 	FlowsEnabled    *ebpf.VariableSpec `ebpf:"flows_enabled"`
 	GatewayUid      *ebpf.VariableSpec `ebpf:"gateway_uid"`
@@ -224,6 +232,7 @@ type outsideMaps struct {
 	AliasRanges      *ebpf.Map `ebpf:"alias_ranges"`
 	Aliases          *ebpf.Map `ebpf:"aliases"`
 	Backends         *ebpf.Map `ebpf:"backends"`
+	BalancerProgram  *ebpf.Map `ebpf:"balancer_program"`
 	ClusterSlots     *ebpf.Map `ebpf:"cluster_slots"`
 	CutWork          *ebpf.Map `ebpf:"cut_work"`
 	Drops            *ebpf.Map `ebpf:"drops"`
@@ -250,6 +259,7 @@ type outsideMaps struct {
 	L7Addresses      *ebpf.Map `ebpf:"l7_addresses"`
 	L7Fallbacks      *ebpf.Map `ebpf:"l7_fallbacks"`
 	L7Listeners      *ebpf.Map `ebpf:"l7_listeners"`
+	L7Targets        *ebpf.Map `ebpf:"l7_targets"`
 	Learned          *ebpf.Map `ebpf:"learned"`
 	Maglev           *ebpf.Map `ebpf:"maglev"`
 	Nat              *ebpf.Map `ebpf:"nat"`
@@ -275,6 +285,7 @@ func (m *outsideMaps) Close() error {
 		m.AliasRanges,
 		m.Aliases,
 		m.Backends,
+		m.BalancerProgram,
 		m.ClusterSlots,
 		m.CutWork,
 		m.Drops,
@@ -301,6 +312,7 @@ func (m *outsideMaps) Close() error {
 		m.L7Addresses,
 		m.L7Fallbacks,
 		m.L7Listeners,
+		m.L7Targets,
 		m.Learned,
 		m.Maglev,
 		m.Nat,
@@ -325,6 +337,7 @@ func (m *outsideMaps) Close() error {
 //
 // It can be passed to loadOutsideObjects or ebpf.CollectionSpec.LoadAndAssign.
 type outsideVariables struct {
+	BesideCilium    *ebpf.Variable `ebpf:"beside_cilium"`
 	ChainedCluster  *ebpf.Variable `ebpf:"chained_cluster"`
 	FlowsEnabled    *ebpf.Variable `ebpf:"flows_enabled"`
 	GatewayUid      *ebpf.Variable `ebpf:"gateway_uid"`
@@ -345,12 +358,14 @@ type outsideVariables struct {
 //
 // It can be passed to loadOutsideObjects or ebpf.CollectionSpec.LoadAndAssign.
 type outsidePrograms struct {
-	FromOutside *ebpf.Program `ebpf:"from_outside"`
-	ToOutside   *ebpf.Program `ebpf:"to_outside"`
+	BalanceAllowed *ebpf.Program `ebpf:"balance_allowed"`
+	FromOutside    *ebpf.Program `ebpf:"from_outside"`
+	ToOutside      *ebpf.Program `ebpf:"to_outside"`
 }
 
 func (p *outsidePrograms) Close() error {
 	return _OutsideClose(
+		p.BalanceAllowed,
 		p.FromOutside,
 		p.ToOutside,
 	)

@@ -21,6 +21,7 @@ const (
 	overlayMapAliasRanges      = "alias_ranges"
 	overlayMapAliases          = "aliases"
 	overlayMapBackends         = "backends"
+	overlayMapBalancerProgram  = "balancer_program"
 	overlayMapClusterSlots     = "cluster_slots"
 	overlayMapCutWork          = "cut_work"
 	overlayMapDrops            = "drops"
@@ -46,6 +47,7 @@ const (
 	overlayMapL7Addresses      = "l7_addresses"
 	overlayMapL7Fallbacks      = "l7_fallbacks"
 	overlayMapL7Listeners      = "l7_listeners"
+	overlayMapL7Targets        = "l7_targets"
 	overlayMapLearned          = "learned"
 	overlayMapLearnedCounts    = "learned_counts"
 	overlayMapMaglev           = "maglev"
@@ -66,6 +68,7 @@ const (
 	overlayMapTranslations     = "translations"
 	overlayProgFromOverlay     = "from_overlay"
 	overlayProgToOverlay       = "to_overlay"
+	overlayVarBesideCilium     = "beside_cilium"
 	overlayVarChainedCluster   = "chained_cluster"
 	overlayVarFlowsEnabled     = "flows_enabled"
 	overlayVarGatewayUid       = "gateway_uid"
@@ -138,6 +141,7 @@ type overlayMapSpecs struct {
 	AliasRanges      *ebpf.MapSpec `ebpf:"alias_ranges"`
 	Aliases          *ebpf.MapSpec `ebpf:"aliases"`
 	Backends         *ebpf.MapSpec `ebpf:"backends"`
+	BalancerProgram  *ebpf.MapSpec `ebpf:"balancer_program"`
 	ClusterSlots     *ebpf.MapSpec `ebpf:"cluster_slots"`
 	CutWork          *ebpf.MapSpec `ebpf:"cut_work"`
 	Drops            *ebpf.MapSpec `ebpf:"drops"`
@@ -163,6 +167,7 @@ type overlayMapSpecs struct {
 	L7Addresses      *ebpf.MapSpec `ebpf:"l7_addresses"`
 	L7Fallbacks      *ebpf.MapSpec `ebpf:"l7_fallbacks"`
 	L7Listeners      *ebpf.MapSpec `ebpf:"l7_listeners"`
+	L7Targets        *ebpf.MapSpec `ebpf:"l7_targets"`
 	Learned          *ebpf.MapSpec `ebpf:"learned"`
 	LearnedCounts    *ebpf.MapSpec `ebpf:"learned_counts"`
 	Maglev           *ebpf.MapSpec `ebpf:"maglev"`
@@ -187,6 +192,7 @@ type overlayMapSpecs struct {
 //
 // It can be passed ebpf.CollectionSpec.Assign.
 type overlayVariableSpecs struct {
+	BesideCilium    *ebpf.VariableSpec `ebpf:"beside_cilium"`
 	ChainedCluster  *ebpf.VariableSpec `ebpf:"chained_cluster"`
 	FlowsEnabled    *ebpf.VariableSpec `ebpf:"flows_enabled"`
 	GatewayUid      *ebpf.VariableSpec `ebpf:"gateway_uid"`
@@ -229,6 +235,7 @@ type overlayMaps struct {
 	AliasRanges      *ebpf.Map `ebpf:"alias_ranges"`
 	Aliases          *ebpf.Map `ebpf:"aliases"`
 	Backends         *ebpf.Map `ebpf:"backends"`
+	BalancerProgram  *ebpf.Map `ebpf:"balancer_program"`
 	ClusterSlots     *ebpf.Map `ebpf:"cluster_slots"`
 	CutWork          *ebpf.Map `ebpf:"cut_work"`
 	Drops            *ebpf.Map `ebpf:"drops"`
@@ -254,6 +261,7 @@ type overlayMaps struct {
 	L7Addresses      *ebpf.Map `ebpf:"l7_addresses"`
 	L7Fallbacks      *ebpf.Map `ebpf:"l7_fallbacks"`
 	L7Listeners      *ebpf.Map `ebpf:"l7_listeners"`
+	L7Targets        *ebpf.Map `ebpf:"l7_targets"`
 	Learned          *ebpf.Map `ebpf:"learned"`
 	LearnedCounts    *ebpf.Map `ebpf:"learned_counts"`
 	Maglev           *ebpf.Map `ebpf:"maglev"`
@@ -281,6 +289,7 @@ func (m *overlayMaps) Close() error {
 		m.AliasRanges,
 		m.Aliases,
 		m.Backends,
+		m.BalancerProgram,
 		m.ClusterSlots,
 		m.CutWork,
 		m.Drops,
@@ -306,6 +315,7 @@ func (m *overlayMaps) Close() error {
 		m.L7Addresses,
 		m.L7Fallbacks,
 		m.L7Listeners,
+		m.L7Targets,
 		m.Learned,
 		m.LearnedCounts,
 		m.Maglev,
@@ -331,6 +341,7 @@ func (m *overlayMaps) Close() error {
 //
 // It can be passed to loadOverlayObjects or ebpf.CollectionSpec.LoadAndAssign.
 type overlayVariables struct {
+	BesideCilium    *ebpf.Variable `ebpf:"beside_cilium"`
 	ChainedCluster  *ebpf.Variable `ebpf:"chained_cluster"`
 	FlowsEnabled    *ebpf.Variable `ebpf:"flows_enabled"`
 	GatewayUid      *ebpf.Variable `ebpf:"gateway_uid"`

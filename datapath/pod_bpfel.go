@@ -20,6 +20,8 @@ const (
 	podMapAliasRanges      = "alias_ranges"
 	podMapAliases          = "aliases"
 	podMapBackends         = "backends"
+	podMapBalancerProgram  = "balancer_program"
+	podMapClusterSlots     = "cluster_slots"
 	podMapDrops            = "drops"
 	podMapEchoAnswers      = "echo_answers"
 	podMapEndpoints        = "endpoints"
@@ -41,7 +43,9 @@ const (
 	podMapL7Addresses      = "l7_addresses"
 	podMapL7Fallbacks      = "l7_fallbacks"
 	podMapL7Listeners      = "l7_listeners"
+	podMapL7Targets        = "l7_targets"
 	podMapLearned          = "learned"
+	podMapMaglev           = "maglev"
 	podMapNat              = "nat"
 	podMapNatWork          = "nat_work"
 	podMapNodeActivity     = "node_activity"
@@ -50,14 +54,22 @@ const (
 	podMapOutsideUsed      = "outside_used"
 	podMapOwnAddresses     = "own_addresses"
 	podMapPolicyPrograms   = "policy_programs"
+	podMapPolicySockets    = "policy_sockets"
+	podMapRedirectsUsed    = "redirects_used"
 	podMapServices         = "services"
+	podMapSessions         = "sessions"
 	podMapSightings        = "sightings"
 	podMapSlots            = "slots"
+	podMapSources          = "sources"
+	podMapSplits           = "splits"
 	podMapTranslations     = "translations"
 	podProgFromPod         = "from_pod"
+	podVarBesideCilium     = "beside_cilium"
 	podVarChainedCluster   = "chained_cluster"
 	podVarFlowsEnabled     = "flows_enabled"
 	podVarGatewayUid       = "gateway_uid"
+	podVarNatFirstPort     = "nat_first_port"
+	podVarNatPorts         = "nat_ports"
 	podVarNodeAddress      = "node_address"
 	podVarNodeOther        = "node_other"
 	podVarNumberedCluster  = "numbered_cluster"
@@ -122,6 +134,8 @@ type podMapSpecs struct {
 	AliasRanges      *ebpf.MapSpec `ebpf:"alias_ranges"`
 	Aliases          *ebpf.MapSpec `ebpf:"aliases"`
 	Backends         *ebpf.MapSpec `ebpf:"backends"`
+	BalancerProgram  *ebpf.MapSpec `ebpf:"balancer_program"`
+	ClusterSlots     *ebpf.MapSpec `ebpf:"cluster_slots"`
 	Drops            *ebpf.MapSpec `ebpf:"drops"`
 	EchoAnswers      *ebpf.MapSpec `ebpf:"echo_answers"`
 	Endpoints        *ebpf.MapSpec `ebpf:"endpoints"`
@@ -143,7 +157,9 @@ type podMapSpecs struct {
 	L7Addresses      *ebpf.MapSpec `ebpf:"l7_addresses"`
 	L7Fallbacks      *ebpf.MapSpec `ebpf:"l7_fallbacks"`
 	L7Listeners      *ebpf.MapSpec `ebpf:"l7_listeners"`
+	L7Targets        *ebpf.MapSpec `ebpf:"l7_targets"`
 	Learned          *ebpf.MapSpec `ebpf:"learned"`
+	Maglev           *ebpf.MapSpec `ebpf:"maglev"`
 	Nat              *ebpf.MapSpec `ebpf:"nat"`
 	NatWork          *ebpf.MapSpec `ebpf:"nat_work"`
 	NodeActivity     *ebpf.MapSpec `ebpf:"node_activity"`
@@ -152,9 +168,14 @@ type podMapSpecs struct {
 	OutsideUsed      *ebpf.MapSpec `ebpf:"outside_used"`
 	OwnAddresses     *ebpf.MapSpec `ebpf:"own_addresses"`
 	PolicyPrograms   *ebpf.MapSpec `ebpf:"policy_programs"`
+	PolicySockets    *ebpf.MapSpec `ebpf:"policy_sockets"`
+	RedirectsUsed    *ebpf.MapSpec `ebpf:"redirects_used"`
 	Services         *ebpf.MapSpec `ebpf:"services"`
+	Sessions         *ebpf.MapSpec `ebpf:"sessions"`
 	Sightings        *ebpf.MapSpec `ebpf:"sightings"`
 	Slots            *ebpf.MapSpec `ebpf:"slots"`
+	Sources          *ebpf.MapSpec `ebpf:"sources"`
+	Splits           *ebpf.MapSpec `ebpf:"splits"`
 	Translations     *ebpf.MapSpec `ebpf:"translations"`
 }
 
@@ -162,9 +183,12 @@ type podMapSpecs struct {
 //
 // It can be passed ebpf.CollectionSpec.Assign.
 type podVariableSpecs struct {
+	BesideCilium    *ebpf.VariableSpec `ebpf:"beside_cilium"`
 	ChainedCluster  *ebpf.VariableSpec `ebpf:"chained_cluster"`
 	FlowsEnabled    *ebpf.VariableSpec `ebpf:"flows_enabled"`
 	GatewayUid      *ebpf.VariableSpec `ebpf:"gateway_uid"`
+	NatFirstPort    *ebpf.VariableSpec `ebpf:"nat_first_port"`
+	NatPorts        *ebpf.VariableSpec `ebpf:"nat_ports"`
 	NodeAddress     *ebpf.VariableSpec `ebpf:"node_address"`
 	NodeOther       *ebpf.VariableSpec `ebpf:"node_other"`
 	NumberedCluster *ebpf.VariableSpec `ebpf:"numbered_cluster"`
@@ -200,6 +224,8 @@ type podMaps struct {
 	AliasRanges      *ebpf.Map `ebpf:"alias_ranges"`
 	Aliases          *ebpf.Map `ebpf:"aliases"`
 	Backends         *ebpf.Map `ebpf:"backends"`
+	BalancerProgram  *ebpf.Map `ebpf:"balancer_program"`
+	ClusterSlots     *ebpf.Map `ebpf:"cluster_slots"`
 	Drops            *ebpf.Map `ebpf:"drops"`
 	EchoAnswers      *ebpf.Map `ebpf:"echo_answers"`
 	Endpoints        *ebpf.Map `ebpf:"endpoints"`
@@ -221,7 +247,9 @@ type podMaps struct {
 	L7Addresses      *ebpf.Map `ebpf:"l7_addresses"`
 	L7Fallbacks      *ebpf.Map `ebpf:"l7_fallbacks"`
 	L7Listeners      *ebpf.Map `ebpf:"l7_listeners"`
+	L7Targets        *ebpf.Map `ebpf:"l7_targets"`
 	Learned          *ebpf.Map `ebpf:"learned"`
+	Maglev           *ebpf.Map `ebpf:"maglev"`
 	Nat              *ebpf.Map `ebpf:"nat"`
 	NatWork          *ebpf.Map `ebpf:"nat_work"`
 	NodeActivity     *ebpf.Map `ebpf:"node_activity"`
@@ -230,9 +258,14 @@ type podMaps struct {
 	OutsideUsed      *ebpf.Map `ebpf:"outside_used"`
 	OwnAddresses     *ebpf.Map `ebpf:"own_addresses"`
 	PolicyPrograms   *ebpf.Map `ebpf:"policy_programs"`
+	PolicySockets    *ebpf.Map `ebpf:"policy_sockets"`
+	RedirectsUsed    *ebpf.Map `ebpf:"redirects_used"`
 	Services         *ebpf.Map `ebpf:"services"`
+	Sessions         *ebpf.Map `ebpf:"sessions"`
 	Sightings        *ebpf.Map `ebpf:"sightings"`
 	Slots            *ebpf.Map `ebpf:"slots"`
+	Sources          *ebpf.Map `ebpf:"sources"`
+	Splits           *ebpf.Map `ebpf:"splits"`
 	Translations     *ebpf.Map `ebpf:"translations"`
 }
 
@@ -242,6 +275,8 @@ func (m *podMaps) Close() error {
 		m.AliasRanges,
 		m.Aliases,
 		m.Backends,
+		m.BalancerProgram,
+		m.ClusterSlots,
 		m.Drops,
 		m.EchoAnswers,
 		m.Endpoints,
@@ -263,7 +298,9 @@ func (m *podMaps) Close() error {
 		m.L7Addresses,
 		m.L7Fallbacks,
 		m.L7Listeners,
+		m.L7Targets,
 		m.Learned,
+		m.Maglev,
 		m.Nat,
 		m.NatWork,
 		m.NodeActivity,
@@ -272,9 +309,14 @@ func (m *podMaps) Close() error {
 		m.OutsideUsed,
 		m.OwnAddresses,
 		m.PolicyPrograms,
+		m.PolicySockets,
+		m.RedirectsUsed,
 		m.Services,
+		m.Sessions,
 		m.Sightings,
 		m.Slots,
+		m.Sources,
+		m.Splits,
 		m.Translations,
 	)
 }
@@ -283,9 +325,12 @@ func (m *podMaps) Close() error {
 //
 // It can be passed to loadPodObjects or ebpf.CollectionSpec.LoadAndAssign.
 type podVariables struct {
+	BesideCilium    *ebpf.Variable `ebpf:"beside_cilium"`
 	ChainedCluster  *ebpf.Variable `ebpf:"chained_cluster"`
 	FlowsEnabled    *ebpf.Variable `ebpf:"flows_enabled"`
 	GatewayUid      *ebpf.Variable `ebpf:"gateway_uid"`
+	NatFirstPort    *ebpf.Variable `ebpf:"nat_first_port"`
+	NatPorts        *ebpf.Variable `ebpf:"nat_ports"`
 	NodeAddress     *ebpf.Variable `ebpf:"node_address"`
 	NodeOther       *ebpf.Variable `ebpf:"node_other"`
 	NumberedCluster *ebpf.Variable `ebpf:"numbered_cluster"`

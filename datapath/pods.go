@@ -19,11 +19,11 @@ func podLinkName(ifindex int) string { return podLinkPrefix + strconv.Itoa(ifind
 func (d *Datapath) podProgram() *ebpf.Program { return cmp.Or(d.chained.FromChainedPod, d.pod.FromPod) }
 
 func (d *Datapath) attachPod(ifindex int) error {
-	if err := d.attacher.device(podLinkName(ifindex), ifindex, ingress, d.podProgram()); err != nil {
+	// The return path of a translated connection comes first.
+	if err := d.attachDelivery(ifindex); err != nil {
 		return err
 	}
-	d.attachFlows(ifindex)
-	return nil
+	return d.attacher.device(podLinkName(ifindex), ifindex, ingress, d.podProgram())
 }
 
 // detachPod detaches the programs from a pod's veth. It first sets the veth
@@ -35,10 +35,11 @@ func (d *Datapath) detachPod(ifindex int) error {
 			return fmt.Errorf("setting %s down: %w", l.Attrs().Name, err)
 		}
 	}
+	d.tracker.forgetPod(ifindex)
 	return errors.Join(
 		d.attacher.remove(podLinkName(ifindex)), d.attacher.removeFilter(podLinkName(ifindex), ifindex, ingress),
 		d.attacher.remove(toPodName(ifindex)), d.attacher.removeFilter(toPodName(ifindex), ifindex, egress),
-		d.detachFlows(ifindex),
+		d.detachDelivery(ifindex),
 	)
 }
 

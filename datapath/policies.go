@@ -94,7 +94,9 @@ func (p *Policies) read(v *PolicyView) (err error) {
 	p.subjects, p.sets = maps.Collect(v.subjects.all(&err)), map[policy.ID]*ruleSet{}
 	p.sockets.m, p.cookies = p.loader.maps[bpfMapPolicySockets], map[uint32]uint64{}
 	for cookie, link := range p.sockets.all(&err) {
-		p.cookies[link] = cookie
+		if _, known := p.cookies[link]; !known || cookie != linkAsNamespace(link) {
+			p.cookies[link] = cookie
+		}
 	}
 	for key := range v.rules.all(&err) {
 		set := p.set(policy.ID(key.Set))
@@ -161,7 +163,7 @@ func (p *Policies) Move(s Subject) error {
 		now.Detours = 1 // Never cleared: proxied connections outlive the rule.
 	}
 	if s.Set == policy.NoSet && s.Audited == policy.NoSet && now.Detours == 0 {
-		return errors.Join(p.removeSubject(link), p.updateEnforcement(s))
+		return errors.Join(p.removeSubject(link), p.translateSockets(s), p.updateEnforcement(s))
 	}
 	if !had {
 		if now.Netns = noNetns; link == NodeLink {
@@ -252,6 +254,11 @@ func (p *Policies) Prune(isPod func(ifindex int) bool) (err error) {
 			used[policy.ID(s.Set)], used[policy.ID(s.Audited)] = true, true
 		} else {
 			err = errors.Join(err, p.removeSubject(link))
+		}
+	}
+	for link := range p.cookies { // A tunneled pod may have no policy.
+		if !connected[link] && !isPod(int(link)) {
+			err = errors.Join(err, p.releaseSockets(link))
 		}
 	}
 	for id := range p.sets {

@@ -13,7 +13,11 @@ import (
 
 // PolicyScope lists, by policy.Direction, where a subject's rule sets apply to
 // all traffic in chained mode. Elsewhere they apply only between clusters.
-type PolicyScope struct{ Enforced, Audited [2]bool }
+type PolicyScope struct {
+	Enforced, Audited [2]bool
+	// Tunneled means that the pod has an [AuthRole].
+	Tunneled bool
+}
 
 // bits returns subject.scope; see bpf/lib/policy_scope.h.
 func (s PolicyScope) bits() (bits uint32) {
@@ -30,13 +34,13 @@ func (s PolicyScope) bits() (bits uint32) {
 
 // needsBackends reports whether the subject's rules must see backend addresses
 // instead of cluster IPs. A node's ingress rules do, because its own pods could
-// otherwise reach it through a Service.
+// otherwise reach it through a Service. So must the choice of the tunnel.
 func (s Subject) needsBackends() bool {
 	d := policy.Egress
 	if s.IfIndex == NodeLink {
 		d = policy.Ingress
 	}
-	return s.Scope.Enforced[d] || s.Scope.Audited[d]
+	return s.Scope.Enforced[d] || s.Scope.Audited[d] || s.Scope.Tunneled
 }
 
 // NeedsFrontends reports whether any subject relies on frontends that are
@@ -49,16 +53,19 @@ func (p *Policies) translateSockets(s Subject) (err error) {
 	if !s.needsBackends() {
 		return p.releaseSockets(link)
 	}
+	if link != NodeLink {
+		if err := p.sockets.put(linkAsNamespace(link), link); err != nil {
+			return err
+		}
+	}
 	cookie, done := p.cookies[link]
 	if done {
 		return nil
 	}
 	if link != NodeLink { // The node's entry is 0, for all namespaces.
 		if cookie, err = podCookie(s.Endpoint); err != nil {
-			// The policy still holds: see cluster_ip_evaluate in bpf/lib/policy_conntrack.h.
-			p.d.log.Warn("pod can only reach Services whose backends its policies all allow",
-				"endpoint", s.ID(), "error", err)
-			cookie = ^uint64(link) // matches no namespace, but keeps the frontends
+			p.d.log.Debug("pod's packets are translated instead of its sockets", "endpoint", s.ID(), "error", err)
+			cookie = linkAsNamespace(link)
 		}
 	}
 	if err := p.sockets.put(cookie, link); err != nil {
@@ -74,8 +81,11 @@ func (p *Policies) releaseSockets(link uint32) error {
 		return nil
 	}
 	delete(p.cookies, link)
-	return p.sockets.del(cookie)
+	return errors.Join(p.sockets.del(cookie), p.sockets.del(linkAsNamespace(link)))
 }
+
+// linkAsNamespace is LINK_AS_NAMESPACE of bpf/lib/policy_sockets.h.
+func linkAsNamespace(link uint32) uint64 { return ^uint64(link) }
 
 // podCookie returns the cookie of a pod's network namespace.
 func podCookie(ep identity.Endpoint) (cookie uint64, err error) {

@@ -205,7 +205,8 @@ const (
 	sourceHidden     = 1 << 31
 	sourceRelayed    = 1 << 30
 	sourceUnverified = 1 << 29
-	sourceFlags      = sourceHidden | sourceRelayed | sourceUnverified
+	sourceCarried    = 1 << 28
+	sourceFlags      = sourceHidden | sourceRelayed | sourceUnverified | sourceCarried
 )
 
 // addressPeers returns the peers and the class that match the other end by address.

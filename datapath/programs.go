@@ -75,6 +75,11 @@ func newLoader(pinDir string, maps *bpfMaps, flows bool) (*loader, error) {
 		bpfMapSplits:           maps.Splits,
 		bpfMapClusterSlots:     maps.ClusterSlots,
 		bpfMapMaglev:           maps.Maglev,
+		bpfMapL7Targets:        maps.L7Targets,
+		bpfMapRedirectsUsed:    maps.RedirectsUsed,
+		bpfMapBalancerProgram:  maps.BalancerProgram,
+		bpfMapSidecars:         maps.Sidecars,
+		bpfMapAuthRoles:        maps.AuthRoles,
 	}
 	return l.with(nil)
 }

@@ -17,6 +17,7 @@ import (
 // Used for safe lookups in a Collection or CollectionSpec.
 const (
 	proxyMapBackends         = "backends"
+	proxyMapBalancerProgram  = "balancer_program"
 	proxyMapDrops            = "drops"
 	proxyMapFrontends        = "frontends"
 	proxyMapGatewayIps       = "gateway_ips"
@@ -89,6 +90,7 @@ type proxyProgramSpecs struct {
 // It can be passed ebpf.CollectionSpec.Assign.
 type proxyMapSpecs struct {
 	Backends         *ebpf.MapSpec `ebpf:"backends"`
+	BalancerProgram  *ebpf.MapSpec `ebpf:"balancer_program"`
 	Drops            *ebpf.MapSpec `ebpf:"drops"`
 	Frontends        *ebpf.MapSpec `ebpf:"frontends"`
 	GatewayIps       *ebpf.MapSpec `ebpf:"gateway_ips"`
@@ -137,6 +139,7 @@ func (o *proxyObjects) Close() error {
 // It can be passed to loadProxyObjects or ebpf.CollectionSpec.LoadAndAssign.
 type proxyMaps struct {
 	Backends         *ebpf.Map `ebpf:"backends"`
+	BalancerProgram  *ebpf.Map `ebpf:"balancer_program"`
 	Drops            *ebpf.Map `ebpf:"drops"`
 	Frontends        *ebpf.Map `ebpf:"frontends"`
 	GatewayIps       *ebpf.Map `ebpf:"gateway_ips"`
@@ -156,6 +159,7 @@ type proxyMaps struct {
 func (m *proxyMaps) Close() error {
 	return _ProxyClose(
 		m.Backends,
+		m.BalancerProgram,
 		m.Drops,
 		m.Frontends,
 		m.GatewayIps,

@@ -22,9 +22,10 @@ var resetWaits = []time.Duration{
 	50 * time.Millisecond, 150 * time.Millisecond, 300 * time.Millisecond, 600 * time.Millisecond,
 }
 
-// ResetExternal resets the TCP connections at node ports and external IPs that
-// the rule selects, and returns their backends. It may take a second. It acts on
-// the calling thread's network namespace.
+// ResetExternal resets the TCP connections that are translated in packets and that
+// the rule selects, and returns their backends: those at node ports and external IPs,
+// and those of pods without local sockets. It may take a second. It acts on the
+// calling thread's network namespace.
 //
 // A client accepts only an RST with the sequence number that it expects next
 // (RFC 5961), which the programs record from its ACKs. Each RST is followed by a
@@ -32,9 +33,6 @@ var resetWaits = []time.Duration{
 // closes the NAT entry. Any other replies with an ACK, which corrects the recorded
 // number for the next attempt.
 func (d *Datapath) ResetExternal(ctx context.Context, rule ResetRule) (backends []netip.Addr, err error) {
-	if used, _, err := d.outsideUsed.get(0); err != nil || used == 0 {
-		return nil, err
-	}
 	nat := natTable{&d.nat}
 	open, err := nat.stalled(rule)
 	for _, c := range open {
@@ -83,12 +81,14 @@ func (n natTable) stalled(rule ResetRule) (stalled []natConnection, err error) {
 	var closeErr error
 	seen := map[natConnection]bool{} // Iteration restarts if the current key is evicted.
 	for key, entry := range n.t.all(&err) {
-		if key.Protocol != unix.IPPROTO_TCP || entry.has(bpfNatStateNAT_RESET|bpfNatStateNAT_BACKEND_CLOSED) {
+		outside := key.Cluster == uint8(bpfNatSpaceNAT_EXTERNAL)
+		if key.Protocol != unix.IPPROTO_TCP || !outside && key.Cluster != uint8(bpfNatSpaceNAT_POD_REPLIES) ||
+			entry.has(bpfNatStateNAT_RESET|bpfNatStateNAT_BACKEND_CLOSED|bpfNatStateNAT_DELEGATED) {
 			continue
 		}
 		// A client's entry has no frontend in this place, so the rule rejects it.
 		frontend := lb.FrontendKey{
-			Address: entry.To.Src.addr(), Port: toBE16(entry.To.Sport), Protocol: lb.TCP, Outside: true,
+			Address: entry.To.Src.addr(), Port: toBE16(entry.To.Sport), Protocol: lb.TCP, Outside: outside,
 		}
 		since, due := rule(frontend, netip.AddrPortFrom(key.Src.addr(), toBE16(key.Sport)))
 		c := natConnection{client: entry.To.reversed(), reply: key}

@@ -36,11 +36,15 @@ const (
 	socketMapL7Addresses      = "l7_addresses"
 	socketMapL7Fallbacks      = "l7_fallbacks"
 	socketMapL7Listeners      = "l7_listeners"
+	socketMapL7Targets        = "l7_targets"
 	socketMapLearned          = "learned"
 	socketMapNodes            = "nodes"
+	socketMapOwnAddresses     = "own_addresses"
 	socketMapPolicySockets    = "policy_sockets"
+	socketMapRedirectsUsed    = "redirects_used"
 	socketMapServices         = "services"
 	socketMapSessions         = "sessions"
+	socketMapSidecars         = "sidecars"
 	socketMapSlots            = "slots"
 	socketMapSplits           = "splits"
 	socketMapTcpPeers         = "tcp_peers"
@@ -55,11 +59,12 @@ const (
 	socketProgSendmsg4        = "sendmsg4"
 	socketProgSendmsg6        = "sendmsg6"
 	socketProgSockRelease     = "sock_release"
-	socketVarBesideCilium     = "beside_cilium"
 	socketVarChainedCluster   = "chained_cluster"
 	socketVarFlowsEnabled     = "flows_enabled"
 	socketVarGatewayUid       = "gateway_uid"
+	socketVarNodeAddress      = "node_address"
 	socketVarNodeNamespace    = "node_namespace"
+	socketVarNodeOther        = "node_other"
 	socketVarNumberedCluster  = "numbered_cluster"
 	socketVarOwnCluster       = "own_cluster"
 	socketVarPodSideAddress   = "pod_side_address"
@@ -144,11 +149,15 @@ type socketMapSpecs struct {
 	L7Addresses      *ebpf.MapSpec `ebpf:"l7_addresses"`
 	L7Fallbacks      *ebpf.MapSpec `ebpf:"l7_fallbacks"`
 	L7Listeners      *ebpf.MapSpec `ebpf:"l7_listeners"`
+	L7Targets        *ebpf.MapSpec `ebpf:"l7_targets"`
 	Learned          *ebpf.MapSpec `ebpf:"learned"`
 	Nodes            *ebpf.MapSpec `ebpf:"nodes"`
+	OwnAddresses     *ebpf.MapSpec `ebpf:"own_addresses"`
 	PolicySockets    *ebpf.MapSpec `ebpf:"policy_sockets"`
+	RedirectsUsed    *ebpf.MapSpec `ebpf:"redirects_used"`
 	Services         *ebpf.MapSpec `ebpf:"services"`
 	Sessions         *ebpf.MapSpec `ebpf:"sessions"`
+	Sidecars         *ebpf.MapSpec `ebpf:"sidecars"`
 	Slots            *ebpf.MapSpec `ebpf:"slots"`
 	Splits           *ebpf.MapSpec `ebpf:"splits"`
 	TcpPeers         *ebpf.MapSpec `ebpf:"tcp_peers"`
@@ -160,11 +169,12 @@ type socketMapSpecs struct {
 //
 // It can be passed ebpf.CollectionSpec.Assign.
 type socketVariableSpecs struct {
-	BesideCilium    *ebpf.VariableSpec `ebpf:"beside_cilium"`
 	ChainedCluster  *ebpf.VariableSpec `ebpf:"chained_cluster"`
 	FlowsEnabled    *ebpf.VariableSpec `ebpf:"flows_enabled"`
 	GatewayUid      *ebpf.VariableSpec `ebpf:"gateway_uid"`
+	NodeAddress     *ebpf.VariableSpec `ebpf:"node_address"`
 	NodeNamespace   *ebpf.VariableSpec `ebpf:"node_namespace"`
+	NodeOther       *ebpf.VariableSpec `ebpf:"node_other"`
 	NumberedCluster *ebpf.VariableSpec `ebpf:"numbered_cluster"`
 	OwnCluster      *ebpf.VariableSpec `ebpf:"own_cluster"`
 	PodSideAddress  *ebpf.VariableSpec `ebpf:"pod_side_address"`
@@ -212,11 +222,15 @@ type socketMaps struct {
 	L7Addresses      *ebpf.Map `ebpf:"l7_addresses"`
 	L7Fallbacks      *ebpf.Map `ebpf:"l7_fallbacks"`
 	L7Listeners      *ebpf.Map `ebpf:"l7_listeners"`
+	L7Targets        *ebpf.Map `ebpf:"l7_targets"`
 	Learned          *ebpf.Map `ebpf:"learned"`
 	Nodes            *ebpf.Map `ebpf:"nodes"`
+	OwnAddresses     *ebpf.Map `ebpf:"own_addresses"`
 	PolicySockets    *ebpf.Map `ebpf:"policy_sockets"`
+	RedirectsUsed    *ebpf.Map `ebpf:"redirects_used"`
 	Services         *ebpf.Map `ebpf:"services"`
 	Sessions         *ebpf.Map `ebpf:"sessions"`
+	Sidecars         *ebpf.Map `ebpf:"sidecars"`
 	Slots            *ebpf.Map `ebpf:"slots"`
 	Splits           *ebpf.Map `ebpf:"splits"`
 	TcpPeers         *ebpf.Map `ebpf:"tcp_peers"`
@@ -246,11 +260,15 @@ func (m *socketMaps) Close() error {
 		m.L7Addresses,
 		m.L7Fallbacks,
 		m.L7Listeners,
+		m.L7Targets,
 		m.Learned,
 		m.Nodes,
+		m.OwnAddresses,
 		m.PolicySockets,
+		m.RedirectsUsed,
 		m.Services,
 		m.Sessions,
+		m.Sidecars,
 		m.Slots,
 		m.Splits,
 		m.TcpPeers,
@@ -263,11 +281,12 @@ func (m *socketMaps) Close() error {
 //
 // It can be passed to loadSocketObjects or ebpf.CollectionSpec.LoadAndAssign.
 type socketVariables struct {
-	BesideCilium    *ebpf.Variable `ebpf:"beside_cilium"`
 	ChainedCluster  *ebpf.Variable `ebpf:"chained_cluster"`
 	FlowsEnabled    *ebpf.Variable `ebpf:"flows_enabled"`
 	GatewayUid      *ebpf.Variable `ebpf:"gateway_uid"`
+	NodeAddress     *ebpf.Variable `ebpf:"node_address"`
 	NodeNamespace   *ebpf.Variable `ebpf:"node_namespace"`
+	NodeOther       *ebpf.Variable `ebpf:"node_other"`
 	NumberedCluster *ebpf.Variable `ebpf:"numbered_cluster"`
 	OwnCluster      *ebpf.Variable `ebpf:"own_cluster"`
 	PodSideAddress  *ebpf.Variable `ebpf:"pod_side_address"`

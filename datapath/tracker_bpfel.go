@@ -53,7 +53,6 @@ const (
 	trackerMapServices         = "services"
 	trackerMapSlots            = "slots"
 	trackerMapTranslations     = "translations"
-	trackerProgCountToPod      = "count_to_pod"
 	trackerProgSweepFlows      = "sweep_flows"
 	trackerVarChainedCluster   = "chained_cluster"
 	trackerVarFlowsEnabled     = "flows_enabled"
@@ -108,7 +107,6 @@ type trackerSpecs struct {
 //
 // It can be passed ebpf.CollectionSpec.Assign.
 type trackerProgramSpecs struct {
-	CountToPod *ebpf.ProgramSpec `ebpf:"count_to_pod"`
 	SweepFlows *ebpf.ProgramSpec `ebpf:"sweep_flows"`
 }
 
@@ -266,13 +264,11 @@ type trackerVariables struct {
 //
 // It can be passed to loadTrackerObjects or ebpf.CollectionSpec.LoadAndAssign.
 type trackerPrograms struct {
-	CountToPod *ebpf.Program `ebpf:"count_to_pod"`
 	SweepFlows *ebpf.Program `ebpf:"sweep_flows"`
 }
 
 func (p *trackerPrograms) Close() error {
 	return _TrackerClose(
-		p.CountToPod,
 		p.SweepFlows,
 	)
 }

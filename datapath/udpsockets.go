@@ -84,8 +84,16 @@ func (b *balancer) lostSockets(cookies []uint64, peers []bpfUdpPeer) (lost []Los
 // lostBackend reports whether a socket needs another backend, and why if its
 // current one still exists.
 func (b *balancer) lostBackend(p bpfUdpPeer) (quarantined, displaced, lost bool) {
-	key := bpfFrontendKey{Address: p.Service, Port: p.ServicePort, Protocol: unix.IPPROTO_UDP, Cluster: addressSpace}
-	svc := b.byID[b.frontends[frontendID{bpfFrontendKey: key}].Service]
+	key := bpfFrontendKey{Address: p.Service, Port: p.ServicePort, Protocol: unix.IPPROTO_UDP, Cluster: redirectSpace}
+	redirect := b.frontends[frontendID{bpfFrontendKey: key}]
+	svc := b.byID[redirect.Service]
+	// With exemptions, the socket may be one that the redirect does not apply to.
+	exempts := redirect.Flags&uint8(bpfFrontendFlagFRONTEND_EXEMPTS_BACKENDS) != 0
+	if svc == nil || len(svc.backends) == 0 ||
+		exempts && svc.backends[backendKey{address: p.Backend, port: toBE16(p.BackendPort)}] == nil {
+		key.Cluster = addressSpace
+		svc = b.byID[b.frontends[frontendID{bpfFrontendKey: key}].Service]
+	}
 	if svc == nil {
 		return false, false, false
 	}

@@ -20,12 +20,16 @@ func TestProgramsLoad(t *testing.T) {
 	for name, load := range map[string]func() (*ebpf.CollectionSpec, error){
 		"chained": loadChained, "policy": loadJudge, "outside": loadOutside, "overlay": loadOverlay, "pod": loadPod,
 		"proxy": loadProxy, "socket": loadSocket, "underlay": loadUnderlay, "wireguard": loadWireguard,
-		"flows": loadTracker,
+		"flows": loadTracker, "delivery": loadDelivery,
 		// The verifier skips the branches that a constant rules out.
 		"policy in chained mode": with(loadJudge, "chained_cluster"),
 		"numbered policy":        with(loadJudge, "chained_cluster", "numbered_cluster"),
 		"numbered chained":       with(loadChained, "numbered_cluster"),
-		"socket beside Cilium":   with(loadSocket, "numbered_cluster", "beside_cilium"),
+		"chained socket":         with(loadSocket, "chained_cluster"),
+		"chained with pod CIDRs": with(loadChained, "chained_cluster"),
+		"chained overlay":        with(loadOverlay, "chained_cluster"),
+		"chained outside":        with(loadOutside, "chained_cluster"),
+		"chained delivery":       with(loadDelivery, "chained_cluster"),
 		"chained beside Cilium":  with(loadChained, "chained_cluster", "numbered_cluster", "beside_cilium"),
 		"policy beside Cilium":   with(loadJudge, "chained_cluster", "numbered_cluster", "beside_cilium"),
 		"numbered overlay":       with(loadOverlay, "numbered_cluster", "no_transit"),
@@ -43,6 +47,11 @@ func TestProgramsLoad(t *testing.T) {
 			}
 			if side := spec.Variables["pod_side_address"]; side != nil {
 				if err := side.Set(netip.MustParseAddr("254.1.0.1").As16()); err != nil {
+					t.Fatal(err)
+				}
+			}
+			if ports := spec.Variables["nat_ports"]; ports != nil {
+				if err := ports.Set(uint16(1024)); err != nil {
 					t.Fatal(err)
 				}
 			}

@@ -20,7 +20,7 @@ const boundTable = slotTable + 0x80
 var deviceAddress = netip.MustParseAddr("127.0.202.1")
 
 // PrepareForProxies lets sockets that are bound to the tunnel device reach
-// addresses that are routed elsewhere, and get replies from them. A numbered
+// addresses that are routed elsewhere, and get replies from them. A chained
 // node's proxies connect to the pods of their own cluster that way. It acts on
 // the calling thread's network namespace.
 func PrepareForProxies(device Device, ipv6 bool) error {

@@ -24,6 +24,9 @@ type ChainedRules struct {
 	// clients' identities, and a pod that is not attached yet would gain the
 	// node's.
 	Numbered bool
+	// PodSides are the proxies' source IPs, which are preserved in the tunnel without
+	// Numbered too.
+	PodSides []netip.Addr
 	// Tunnel is the VXLAN device's name; default DefaultName.
 	Tunnel string
 }
@@ -56,6 +59,16 @@ func (c *ChainedRules) chain() chain {
 				},
 				&expr.Cmp{Register: 1, Op: expr.CmpOpEq, Data: zero},
 			}, toOwnSource(family)))
+		}
+	} else {
+		for _, a := range c.PodSides {
+			family, source, size := addressField(a.Is4())
+			rules = append(rules, slices.Concat(linkIs(expr.CmpOpEq, cmp.Or(c.Tunnel, DefaultName)+"\x00"),
+				familyIs(family), []expr.Any{
+					&expr.Payload{DestRegister: 1, Base: expr.PayloadBaseNetworkHeader, Offset: source, Len: size},
+					&expr.Cmp{Register: 1, Op: expr.CmpOpEq, Data: a.AsSlice()},
+					&expr.NAT{Type: expr.NATTypeSourceNAT, Family: uint32(family), RegAddrMin: 1},
+				}))
 		}
 	}
 	return chain{"keep-source", nftables.ChainTypeNAT, nftables.ChainHookPostrouting, priorityBeforeSNAT, rules}

@@ -1,17 +1,21 @@
 /* Pod egress in chained mode: tc ingress on the host side of a veth that another CNI
  * plugin created, ahead of that plugin's bridge or routes. Packets to other clusters
- * are tunneled from here, before anything can source-NAT them. All others pass, subject
- * to policy. */
+ * are tunneled from here, before anything can source-NAT them, as are those of
+ * lib/cluster_tunnel.h. All others pass, subject to policy. */
 #include "lib/addresses.h"
 #include "lib/alias_ranges.h"
+#include "lib/auth_roles.h"
 #include "lib/cilium.h"
+#include "lib/cluster_tunnel.h"
 #include "lib/drops.h"
 #include "lib/endpoints.h"
 #include "lib/flow_stats.h"
 #include "lib/flow_track.h"
 #include "lib/gateway.h"
 #include "lib/identity.h"
+#include "lib/nat_reply.h"
 #include "lib/net.h"
+#include "lib/pod_balance.h"
 #include "lib/policy_call.h"
 #include "lib/policy_programs.h"
 #include "lib/send.h"
@@ -25,17 +29,14 @@ static __always_inline void policy_call_by_link(struct __sk_buff *skb, __u32 mar
 		bpf_tail_call(skb, &policy_programs, PROGRAM_EGRESS);
 }
 
-/* Leaves a packet to the primary plugin. */
-static __always_inline int to_plugin(struct __sk_buff *skb, const struct packet *p, __u32 peer, __u32 mark)
+/* Leaves a packet to the primary plugin. src is NULL if its source is not the pod's. */
+static __always_inline int to_plugin(struct __sk_buff *skb, const struct packet *p, const struct endpoint *src,
+				     __u32 peer, __u32 mark)
 {
-	const struct endpoint *src = endpoint_lookup(&p->src);
-
-	if (!src || src->ifindex != skb->ifindex) {
+	if (!src) {
 		policy_call_by_link(skb, mark);
 		return host_policy_call(skb, INGRESS, IDENTITY_WORLD);
 	}
-	if ((src->flags & ENDPOINT_POLICY) && mark != MARK_ALLOWED)
-		return policy_call(skb, EGRESS, src->identity);
 	flow_stats_add(skb, p, EGRESS, src->identity, peer);
 	flow_sent(skb, src->identity, peer);
 	if (skips_cilium_to_proxy(skb, p))
@@ -43,11 +44,16 @@ static __always_inline int to_plugin(struct __sk_buff *skb, const struct packet 
 	return host_policy_call(skb, INGRESS, src->identity);
 }
 
-/* The primary plugin of a cluster that is routed by address has no route to the nodes'
- * pod-side addresses, so their proxies use the tunnel inside the cluster too. */
-static __always_inline bool is_remote_proxy(const struct address *address)
+/* Reports whether a packet to an address of this cluster takes the tunnel. */
+static __always_inline bool takes_tunnel(struct __sk_buff *skb, const struct endpoint *src,
+					 const struct address *address)
 {
-	return numbered_cluster && address->kind == ADDRESS_REMOTE && !address->identity;
+	if (address->kind != ADDRESS_REMOTE)
+		return false;
+	if (address->identity)
+		return src && pair_is_tunneled(src->identity, address->identity);
+	/* The primary plugin has no route to a numbered node's pod-side address. */
+	return numbered_cluster || tunnel_track(skb, TUNNEL_RETURNS);
 }
 
 SEC("tc")
@@ -57,31 +63,40 @@ int from_chained_pod(struct __sk_buff *skb)
 	const struct address *address;
 	const struct endpoint *src;
 	struct packet p;
+	int verdict;
 
 	if (mark == MARK_FOR_PROXY) {
-		const int verdict = pass_to_proxy(skb);
-
+		verdict = pass_to_proxy(skb);
 		return beside_cilium ? TC_ACT_OK : verdict;
 	}
 	if (!packet_is_ip(skb) || !packet_parse(skb, &p)) {
 		policy_call_by_link(skb, mark);
 		return PASS;
 	}
+	src = endpoint_lookup(&p.src);
+	if (src && src->ifindex != skb->ifindex)
+		src = NULL;
+	OPAQUE(src);
+	if (src && mark != MARK_ALLOWED) {
+		if (!packet_has_vlan(skb) && pod_balance(skb, &p, src, &verdict))
+			return verdict;
+		if (src->flags & ENDPOINT_POLICY)
+			return policy_call(skb, EGRESS, src->identity);
+	}
+	if (src && (src->flags & ENDPOINT_SERVES_NAT) && nat_reply(skb, &p, EGRESS, &verdict))
+		return verdict;
 	address = address_lookup(&p.dst);
 	if ((!address || address->kind == ADDRESS_BLACKHOLE) && gateway_is_virtual(&p.dst))
-		return to_plugin(skb, &p, IDENTITY_INGRESS, mark);
-	if (!address || (address->owner == own_cluster && !is_remote_proxy(address)) || packet_has_vlan(skb))
-		return to_plugin(skb, &p, address ? address->identity : IDENTITY_WORLD, mark);
+		return to_plugin(skb, &p, src, IDENTITY_INGRESS, mark);
+	if (!address || (address->owner == own_cluster && !takes_tunnel(skb, src, address)) || packet_has_vlan(skb))
+		return to_plugin(skb, &p, src, address ? address->identity : IDENTITY_WORLD, mark);
 
-	src = endpoint_lookup(&p.src);
-	if (!src || src->ifindex != skb->ifindex)
+	if (!src)
 		return drop(skb, DROP_SPOOFED_ADDRESS, EGRESS);
 	if (__builtin_memcmp(p.mac, src->mac, ETH_ALEN))
 		return drop(skb, DROP_SPOOFED_MAC, EGRESS);
 	if (address->kind != ADDRESS_REMOTE)
 		return drop(skb, DROP_UNUSED_ADDRESS, EGRESS);
-	if ((src->flags & ENDPOINT_POLICY) && mark != MARK_ALLOWED)
-		return policy_call(skb, EGRESS, src->identity);
 	return send_from_pod(skb, &p, src, address, mark);
 }
 

@@ -1,42 +1,7 @@
-/* Programs that exist only for flows: tc egress on the host side of each pod's veth,
- * and the sweep of the connection table, which the agent runs. */
-#include "lib/endpoints.h"
+/* The sweep of the flow table, which the agent runs. */
 #include "lib/flow_table.h"
 #include "lib/flow_track.h"
-#include "lib/gateway.h"
-#include "lib/identity.h"
 #include "lib/net.h"
-#include "lib/pod_side.h"
-
-/* Returns the sender's identity for a packet from a host socket, or 0. */
-static __always_inline __u32 local_sender(struct __sk_buff *skb, const struct packet *p)
-{
-	const __u32 priority = skb->priority;
-
-	if (skb->ingress_ifindex)
-		return 0;
-	if (is_from_gateway(skb))
-		return IDENTITY_INGRESS;
-	return is_pod_side(&p->src) && (priority & PROXY_TAG_MASK) == PROXY_TAG ? priority & ~PROXY_TAG_MASK
-										: IDENTITY_HOST;
-}
-
-/* Counts packets that the host stack or the primary plugin sends to a pod. Packets that
- * our programs redirect bypass this hook. If the pod has a policy, to_pod in policy.c
- * counts them after its verdict. */
-SEC("tc")
-int count_to_pod(struct __sk_buff *skb)
-{
-	const struct endpoint *ep;
-	struct packet p;
-
-	if (!packet_is_ip(skb) || !packet_parse(skb, &p))
-		return PASS;
-	ep = endpoint_lookup(&p.dst);
-	if (ep && ep->ifindex == skb->ifindex && !(ep->flags & ENDPOINT_POLICY))
-		flow_received(skb, ep->identity, local_sender(skb, &p));
-	return PASS;
-}
 
 /* In seconds. */
 #define UPDATE_INTERVAL 5

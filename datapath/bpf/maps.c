@@ -6,6 +6,7 @@
 #include "lib/alias_ranges.h"
 #include "lib/aliases.h"
 #include "lib/announce.h"
+#include "lib/auth_roles.h"
 #include "lib/cluster_split.h"
 #include "lib/drops.h"
 #include "lib/echo.h"
@@ -17,7 +18,9 @@
 #include "lib/gateway.h"
 #include "lib/host_addresses.h"
 #include "lib/l7.h"
+#include "lib/l7_targets.h"
 #include "lib/learned_addresses.h"
+#include "lib/local_redirects.h"
 #include "lib/maglev.h"
 #include "lib/nat.h"
 #include "lib/net.h"
@@ -26,6 +29,7 @@
 #include "lib/policy_programs.h"
 #include "lib/policy_sockets.h"
 #include "lib/services.h"
+#include "lib/sidecars.h"
 #include "lib/socket_translations.h"
 #include "lib/source_ranges.h"
 #include "lib/tcp_peers.h"
@@ -56,6 +60,7 @@ const enum maglev_size unused_maglev_size __attribute__((unused));
 const enum backend_group unused_backend_group __attribute__((unused));
 const enum backend_state unused_backend_state __attribute__((unused));
 const enum nat_state unused_nat_state __attribute__((unused));
+const enum nat_space unused_nat_space __attribute__((unused));
 const enum node_mode unused_node_mode __attribute__((unused));
 const enum node_flag unused_node_flag __attribute__((unused));
 const enum echo_port unused_echo_port __attribute__((unused));

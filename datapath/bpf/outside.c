@@ -7,9 +7,11 @@
 #include "lib/gateway.h"
 #include "lib/identity.h"
 #include "lib/nat_forward.h"
+#include "lib/nat_packet.h"
 #include "lib/nat_reply.h"
 #include "lib/net.h"
 #include "lib/policy_call.h"
+#include "lib/tunnel.h"
 #include "lib/verdict.h"
 
 SEC("tc")
@@ -27,8 +29,21 @@ int from_outside(struct __sk_buff *skb)
 	if (!outside_is_used() || skb->pkt_type != PACKET_HOST || packet_has_vlan(skb) || !packet_is_ip(skb) ||
 	    !packet_parse(skb, &p))
 		return host_policy_call(skb, INGRESS, IDENTITY_WORLD);
+	host_policy_before_balance(skb, IDENTITY_WORLD);
 	return balance(skb, &p, false, IDENTITY_WORLD, &verdict) ? verdict
 								 : host_policy_call(skb, INGRESS, IDENTITY_WORLD);
+}
+
+/* Continues after host_policy_before_balance, for this program or the overlay's. */
+SEC("tc")
+int balance_allowed(struct __sk_buff *skb)
+{
+	struct nat_work *work = nat_scratch(); /* holds the headers, to save stack */
+	int verdict;
+
+	if (!chained_cluster || !work || !packet_parse(skb, &work->headers))
+		return PASS;
+	return balance(skb, &work->headers, skb->ifindex == tunnel_ifindex, skb->cb[0], &verdict) ? verdict : PASS;
 }
 
 /* Reverse-translates the replies of host-network backends. Pods' replies are already translated. */

@@ -6,6 +6,7 @@
 #include "lib/aliases.h"
 #include "lib/client_relay.h"
 #include "lib/client_tag.h"
+#include "lib/cluster_tunnel.h"
 #include "lib/deliver.h"
 #include "lib/drops.h"
 #include "lib/echo.h"
@@ -209,6 +210,8 @@ int from_overlay(struct __sk_buff *skb)
 	dst = endpoint_lookup(&p.dst);
 	if (dst && numbered_cluster && !expected_identity_matches(skb, dst->ifindex, dst->identity))
 		return drop(skb, DROP_MOVED, INGRESS);
+	if (dst && node->cluster == chained_cluster && is_shared_pod_side(address_lookup(&p.src)))
+		tunnel_track(skb, TUNNEL_ARRIVED);
 	if (dst)
 		return endpoint_deliver(skb, &p, dst, identity, INGRESS);
 	if (is_pod_side(&p.dst)) {
@@ -224,7 +227,10 @@ int from_overlay(struct __sk_buff *skb)
 	/* Only the node's own identity counts, so a pod's packet is never taken for an echo. */
 	if (identity == IDENTITY_REMOTE_NODE)
 		return handle_node_message(skb, &p, node, false);
-	return outside_is_used() && balance(skb, &p, true, identity, &verdict) ? verdict : to_host(skb, identity);
+	if (!outside_is_used())
+		return to_host(skb, identity);
+	host_policy_before_balance(skb, identity);
+	return balance(skb, &p, true, identity, &verdict) ? verdict : to_host(skb, identity);
 }
 
 /* Returns the identity of the gateway proxy's packets to a node. An earlier release

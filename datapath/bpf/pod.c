@@ -12,6 +12,7 @@
 #include "lib/l7.h"
 #include "lib/nat_reply.h"
 #include "lib/net.h"
+#include "lib/pod_balance.h"
 #include "lib/pod_side.h"
 #include "lib/policy_call.h"
 #include "lib/policy_programs.h"
@@ -61,6 +62,8 @@ int from_pod(struct __sk_buff *skb)
 	 * kernel classifies the packet as another host's. */
 	if (skb->pkt_type == PACKET_OTHERHOST)
 		bpf_skb_change_type(skb, PACKET_HOST);
+	if (mark != MARK_ALLOWED && pod_balance(skb, &p, src, &verdict))
+		return verdict;
 	if ((src->flags & ENDPOINT_POLICY) && mark != MARK_ALLOWED)
 		return policy_call(skb, EGRESS, src->identity);
 

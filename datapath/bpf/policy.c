@@ -4,7 +4,9 @@
  *
  * These programs have the deepest call chains; see "Stack" in lib/README.md. */
 #include "lib/addresses.h"
+#include "lib/auth_roles.h"
 #include "lib/cilium.h"
+#include "lib/cluster_tunnel.h"
 #include "lib/deliver.h"
 #include "lib/drops.h"
 #include "lib/endpoints.h"
@@ -16,6 +18,7 @@
 #include "lib/host_firewall.h"
 #include "lib/identity.h"
 #include "lib/nat.h"
+#include "lib/nat_pod_replies.h"
 #include "lib/net.h"
 #include "lib/pod_side.h"
 #include "lib/policy_call.h"
@@ -74,6 +77,24 @@ static __noinline bool is_neighbor_discovery(const struct policy_work *w)
 	       !in_scope(0, &w->packet.dst);
 }
 
+/* Chained mode: completes eval->carried, which the caller has set for an incoming packet,
+ * and derives what follows from it. */
+static __noinline void find_carrier(struct policy_work *w)
+{
+	struct evaluation *eval = &w->eval;
+	const bool egress = eval->direction == EGRESS;
+	const struct address *peer = address_lookup(egress ? &w->packet.dst : &w->packet.src);
+
+	/* Replies to a pod-side address return the way that their connection came. */
+	if (is_behind_plugin(peer) && (!egress || peer->identity)) {
+		if (egress)
+			eval->carried = pair_is_tunneled(eval->subject.identity, peer->identity);
+		eval->unprotected = !eval->carried && !eval->packet.n.quoted;
+	}
+	if (eval->carried)
+		eval->subject.scope |= SCOPE_ANY;
+}
+
 /* Evaluates the packet in the scratch space, and returns an enum next_step. */
 __noinline int evaluate_packet(struct __sk_buff *skb, __u32 link, __u32 direction, __u32 sender)
 {
@@ -85,7 +106,7 @@ __noinline int evaluate_packet(struct __sk_buff *skb, __u32 link, __u32 directio
 	if (!w)
 		return NEXT_DROP;
 	eval = &w->eval;
-	eval->denial = eval->first = eval->authenticated = eval->allowed = 0;
+	eval->denial = eval->first = eval->authenticated = eval->allowed = eval->unprotected = 0;
 	eval->direction = direction;
 	eval->sender = sender;
 	if (!subject)
@@ -100,6 +121,8 @@ __noinline int evaluate_packet(struct __sk_buff *skb, __u32 link, __u32 directio
 		return NEXT_CONTINUE;
 	if (chained_cluster && is_neighbor_discovery(w))
 		return NEXT_CONTINUE;
+	if (chained_cluster && link != NODE_LINK)
+		find_carrier(w);
 	next = eval->subject.detours ? redirect_translate(skb, eval, &w->key, &w->detour) : NEXT_CONTINUE;
 	if (next != NEXT_CONTINUE ||
 	    !in_scope(eval->subject.scope & SCOPE_ANY, direction == EGRESS ? &w->packet.dst : &w->packet.src))
@@ -124,13 +147,15 @@ __noinline int evaluate_packet(struct __sk_buff *skb, __u32 link, __u32 directio
 	}
 }
 
-/* Calls evaluate_packet, and reports the result as a flow. It is inline to add no frame
- * to the deepest calls. */
+/* Calls evaluate_packet, and reports the result as a flow. carried says whether an incoming
+ * packet has bypassed a primary plugin. It is inline to add no frame to the deepest calls. */
 static __always_inline enum next_step evaluate_and_report(struct __sk_buff *skb, struct policy_work *w, __u32 link,
-							  __u32 direction, __u32 sender)
+							  __u32 direction, __u32 sender, bool carried)
 {
-	const enum next_step next = evaluate_packet(skb, link, direction, sender);
+	enum next_step next;
 
+	w->eval.carried = chained_cluster && carried;
+	next = evaluate_packet(skb, link, direction, sender);
 	if (flows_enabled)
 		flow_report_policy(skb, &w->eval, next);
 	return next;
@@ -182,7 +207,7 @@ int judge_egress(struct __sk_buff *skb)
 		return chained_cluster ? check_non_ip(skb, EGRESS) : drop(skb, DROP_MALFORMED, EGRESS);
 	if (chained_cluster && is_spoofed(skb->ifindex, &w->packet.src))
 		return drop(skb, DROP_SPOOFED_ADDRESS, EGRESS);
-	switch (evaluate_and_report(skb, w, skb->ifindex, EGRESS, 0)) {
+	switch (evaluate_and_report(skb, w, skb->ifindex, EGRESS, 0, false)) {
 	case NEXT_DROP:
 		return deny(skb, EGRESS);
 	case NEXT_PROXY:
@@ -214,7 +239,7 @@ int judge_ingress(struct __sk_buff *skb)
 	/* This node's own packets never get here, so the sender is another node. */
 	if (sender == IDENTITY_HOST)
 		sender = IDENTITY_REMOTE_NODE;
-	switch (evaluate_and_report(skb, w, ep->ifindex, INGRESS, sender)) {
+	switch (evaluate_and_report(skb, w, ep->ifindex, INGRESS, sender, true)) {
 	case NEXT_PROXY:
 		return reinject_from_pod(skb, ep, MARK_FOR_PROXY);
 	case NEXT_CONTINUE:
@@ -257,13 +282,19 @@ static __always_inline int enforce_host_policy(struct __sk_buff *skb, enum direc
 	 * never trusted to identify a pod. */
 	if (sender == IDENTITY_HOST || (sender == IDENTITY_WORLD && is_remote_node(&w->packet.src)))
 		sender = IDENTITY_REMOTE_NODE;
-	return evaluate_and_report(skb, w, NODE_LINK, direction, sender) == NEXT_CONTINUE ? PASS : deny(skb, direction);
+	if (evaluate_and_report(skb, w, NODE_LINK, direction, sender, false) != NEXT_CONTINUE)
+		return deny(skb, direction);
+	return PASS;
 }
 
 SEC("tc")
 int to_node(struct __sk_buff *skb)
 {
-	return enforce_host_policy(skb, INGRESS, skb->cb[0]);
+	const int verdict = enforce_host_policy(skb, INGRESS, skb->cb[0]);
+
+	if (chained_cluster && verdict == PASS && skb->cb[CB_BALANCE])
+		bpf_tail_call(skb, &balancer_program, 0);
+	return verdict;
 }
 
 SEC("tc")
@@ -303,11 +334,23 @@ static __noinline bool is_from_host(struct __sk_buff *skb, const struct policy_w
 static __noinline int admit(struct __sk_buff *skb, const struct policy_work *w, const struct endpoint *ep,
 			    enum next_step next)
 {
-	/* The proxy's packets have their real source by now. flows.c counts for other pods. */
-	if (ep && (ep->flags & ENDPOINT_POLICY))
+	int restored = 0;
+
+	/* The proxy's packets have their real source by now. delivery.c handles other pods. */
+	if (ep && (ep->flags & ENDPOINT_POLICY)) {
 		flow_received(skb, ep->identity, next == NEXT_POD ? 0 : w->eval.sender);
-	/* With endpoint routes, Cilium's policy program follows ours on the veth. */
-	return forwarded(skb, INGRESS, skips_cilium_from_proxy(skb, &w->packet) ? TC_ACT_OK : PASS);
+		restored = endpoint_restore_source(skb, ep);
+	}
+	if (restored < 0)
+		return drop(skb, DROP_MALFORMED, INGRESS);
+	/* The primary plugin's policy program may follow ours on the veth. */
+	return forwarded(skb, INGRESS, restored || skips_cilium_from_proxy(skb, &w->packet) ? TC_ACT_OK : PASS);
+}
+
+/* Reports whether this node's proxy sent a packet for a client. */
+static __always_inline bool is_proxied(const struct __sk_buff *skb, __u32 sender)
+{
+	return !skb->ingress_ifindex && sender != IDENTITY_HOST && sender != IDENTITY_INGRESS;
 }
 
 SEC("tc")
@@ -325,15 +368,18 @@ int to_pod(struct __sk_buff *skb)
 	/* An agent without policy support clears the flag, but leaves this program
 	 * attached. On a bridge, a pod also receives multicast and link-local
 	 * packets. */
-	if (ep ? ep->flags & ENDPOINT_POLICY : chained_cluster)
-		next = evaluate_and_report(skb, w, skb->ifindex, INGRESS, routed_sender(skb, &w->packet));
+	if (ep ? ep->flags & ENDPOINT_POLICY : chained_cluster) {
+		const __u32 sender = routed_sender(skb, &w->packet);
+
+		next = evaluate_and_report(skb, w, skb->ifindex, INGRESS, sender, is_proxied(skb, sender));
+	}
 	if (ep && (next == NEXT_PROXY || next == NEXT_REINJECT))
 		return reinject_from_pod(skb, ep, next == NEXT_PROXY ? MARK_FOR_PROXY : MARK_ALLOWED);
 	if (next != NEXT_CONTINUE && next != NEXT_POD)
 		return deny(skb, INGRESS);
 	/* Last, because host policy does not apply to the proxy's packets. */
 	if (next == NEXT_CONTINUE && is_from_host(skb, w) &&
-	    evaluate_and_report(skb, w, NODE_LINK, EGRESS, 0) != NEXT_CONTINUE)
+	    evaluate_and_report(skb, w, NODE_LINK, EGRESS, 0, false) != NEXT_CONTINUE)
 		return deny(skb, EGRESS);
 	return admit(skb, w, ep, next);
 }

@@ -1,22 +1,27 @@
 /* Socket-level load balancing: the cgroup's connect, sendmsg, recvmsg and getpeername
- * hooks. Packets never carry a Service's address, except those to the node's proxy.
+ * hooks. Packets then carry no Service's address, except those to the node's proxy.
+ * lib/nat_pods.h handles the packets that these hooks do not see, or leave alone.
  *
  * IPv6 sockets may use IPv4 peers, as ::ffff:a.b.c.d. The verifier lets a hook access
  * the address fields of only one family, so each hook reads and writes its own, around
  * shared logic. */
 #include "lib/affinity.h"
 #include "lib/alias_ranges.h"
-#include "lib/cilium.h"
 #include "lib/drops.h"
 #include "lib/flow_table.h"
 #include "lib/gateway.h"
+#include "lib/host_addresses.h"
+#include "lib/identity.h"
 #include "lib/l7.h"
+#include "lib/l7_targets.h"
 #include "lib/learned_addresses.h"
+#include "lib/local_redirects.h"
 #include "lib/net.h"
 #include "lib/pod_side.h"
 #include "lib/policy_sockets.h"
 #include "lib/proxy_route.h"
 #include "lib/services.h"
+#include "lib/sidecars.h"
 #include "lib/socket_translations.h"
 #include "lib/tcp_peers.h"
 #include "lib/udp_peers.h"
@@ -114,32 +119,12 @@ static __always_inline bool is_pod_loopback(struct bpf_sock_addr *ctx, const str
 	return bpf_get_netns_cookie(ctx) != node_namespace;
 }
 
-/* Reports whether the node's proxy is listening for an address's family. */
-static __always_inline bool proxy_listens(const struct ip_addr *a)
-{
-	void *listener = l7_listener(a);
-
-	if (!listener)
-		return false;
-	bpf_sk_release(listener);
-	return true;
-}
-
 /* Reports whether the caller is the gateway proxy. Its connections bypass the pods'
  * proxy, which would forward them with the node's identity. */
 static __always_inline bool is_gateway(struct bpf_sock_addr *ctx)
 {
 	return gateway_uid && (__u32)bpf_get_current_uid_gid() == gateway_uid &&
 	       bpf_get_netns_cookie(ctx) == node_namespace;
-}
-
-/* Quarantined backends count: they are used when there are no others. */
-static __always_inline bool has_backends(const struct frontend *f)
-{
-	const struct service *s = service_of(f);
-
-	return s && (s->count[GROUP_LOCAL] || s->count[GROUP_REMOTE] ||
-		     s->quarantined[GROUP_LOCAL] || s->quarantined[GROUP_REMOTE]);
 }
 
 /* Reports a rejected connect() or sendmsg(). The socket has no address yet, so the
@@ -165,25 +150,47 @@ __noinline int flow_no_backend(const struct peer *service, __u32 protocol, __u64
 	return 0;
 }
 
-/* Sends a connection to the proxy at the frontend's shadow address, if it has one. */
-static __always_inline bool to_shadow(struct bpf_sock_addr *ctx, struct peer *peer, const struct frontend *frontend)
+/* Replaces a socket's peer, and remembers the original for to_service. */
+static __always_inline void translate(struct bpf_sock_addr *ctx, struct peer *peer, const struct ip_addr *address,
+				      __be16 port, __u8 protocol)
 {
 	const struct translation service = { .address = peer->address, .port = peer->port };
-	const struct ip_addr address = shadow_address(&peer->address);
-	const struct frontend *shadow = frontend_lookup(&address, peer->port, IPPROTO_TCP);
 	struct translation_key key;
 
-	/* Cluster IPs from different CIDRs could have the same shadow. */
-	if (!shadow || shadow->service != frontend->service || !has_backends(shadow) || is_gateway(ctx))
-		return false;
-	if (!proxy_listens(&address)) {
-		count_l7_fallback();
-		return false;
-	}
-	peer->address = address;
-	key = translation_key(ctx, peer, IPPROTO_TCP);
+	peer->address = *address;
+	peer->port = port;
+	key = translation_key(ctx, peer, protocol);
 	bpf_map_update_elem(&translations, &key, &service, BPF_ANY);
-	return true;
+}
+
+/* Reports whether the host's network is a backend of a local redirect. */
+static __always_inline bool host_is_backend(const struct frontend *f, const struct ip_addr *to)
+{
+	struct ip_addr own = ip_addr_load(&node_address);
+
+	if (ip_addr_is_v4(&own) != ip_addr_is_v4(to))
+		own = ip_addr_load(&node_other);
+	return is_redirect_backend(f->service, &own);
+}
+
+/* Returns the frontend that translates a socket's peer, or NULL. */
+static __noinline const struct frontend *socket_frontend(struct bpf_sock_addr *ctx, const struct peer *peer,
+							 __u8 protocol)
+{
+	const struct frontend *f = local_redirect(&peer->address, peer->port, protocol);
+
+	if (f && (f->flags & FRONTEND_EXEMPTS_BACKENDS)) {
+		/* A socket has no source address yet, so a pod's packets decide. */
+		if (bpf_get_netns_cookie(ctx) != node_namespace)
+			return NULL;
+		if (host_is_backend(f, &peer->address))
+			f = NULL;
+	}
+	if (!f)
+		f = frontend_lookup(&peer->address, peer->port, protocol);
+	if (!f || is_pod_loopback(ctx, &peer->address) || has_sidecar(bpf_get_netns_cookie(ctx)))
+		return NULL;
+	return (f->flags & FRONTEND_POLICY_ONLY) && !policy_needs_backend(bpf_get_netns_cookie(ctx)) ? NULL : f;
 }
 
 /* Replaces a Service's address with a backend's, unless the proxy handles its
@@ -191,28 +198,20 @@ static __always_inline bool to_shadow(struct bpf_sock_addr *ctx, struct peer *pe
 static __always_inline int to_backend(struct bpf_sock_addr *ctx, struct peer *peer)
 {
 	const __u8 protocol = frontend_protocol(ctx);
-	const struct frontend *frontend;
+	const struct frontend *frontend = protocol ? socket_frontend(ctx, peer, protocol) : NULL;
 	const struct backend *backend;
-	struct translation service = {};
-	struct translation_key key;
 	struct session_key client;
 	__u32 number = 0;
 
-	if (!protocol)
+	if (!frontend)
 		return ALLOW;
-	frontend = frontend_lookup(&peer->address, peer->port, protocol);
-	if (!frontend || is_pod_loopback(ctx, &peer->address))
-		return ALLOW;
-	if ((frontend->flags & FRONTEND_POLICY_ONLY) && !policy_needs_backend(bpf_get_netns_cookie(ctx)))
-		return ALLOW;
-	if (beside_cilium && protocol == IPPROTO_TCP && to_shadow(ctx, peer, frontend))
-		return ALLOW;
-	/* Without backends the port must look closed, as it does at L4. */
-	if (frontend_is_l7(frontend, protocol) && ((frontend->flags & FRONTEND_ROUTED) || has_backends(frontend)) &&
-	    !is_gateway(ctx)) {
-		if (proxy_listens(&peer->address))
+	if ((frontend->flags & (FRONTEND_L7 | FRONTEND_L7_TARGET)) && !is_gateway(ctx)) {
+		const struct l7_target *target = l7_target_of(frontend, &peer->address, peer->port, false);
+
+		if (target)
+			translate(ctx, peer, &target->address, target->port, protocol);
+		if (target || l7_accepts(frontend, &peer->address, protocol))
 			return ALLOW;
-		count_l7_fallback();
 	}
 	client = session_of_namespace(bpf_get_netns_cookie(ctx));
 	backend = session_choose(frontend, &client, &number);
@@ -224,13 +223,7 @@ static __always_inline int to_backend(struct bpf_sock_addr *ctx, struct peer *pe
 		bpf_set_retval(-ECONNREFUSED);
 		return REJECT;
 	}
-
-	service.address = peer->address;
-	service.port = peer->port;
-	peer->address = backend->address;
-	peer->port = backend->port;
-	key = translation_key(ctx, peer, protocol);
-	bpf_map_update_elem(&translations, &key, &service, BPF_ANY);
+	translate(ctx, peer, &backend->address, backend->port, protocol);
 	return ALLOW;
 }
 
@@ -311,9 +304,13 @@ static __always_inline bool resolve_reconnect(struct bpf_sock_addr *ctx, struct 
 static __always_inline int from_proxy(struct bpf_sock_addr *ctx, const struct ip_addr *source, const struct peer *peer,
 				      bool v4)
 {
+	bool routed;
+
 	if (!is_pod_side(source) || bpf_get_netns_cookie(ctx) != node_namespace)
 		return ALLOW;
-	if (!is_replaced(&peer->address) && (!numbered_cluster || proxy_route(ctx, &peer->address, v4)))
+	/* With pod CIDRs, the primary plugin carries the gateway proxy's connections. */
+	routed = numbered_cluster || (chained_cluster && !is_gateway(ctx));
+	if (!is_replaced(&peer->address) && (!routed || proxy_route(ctx, &peer->address, v4)))
 		return ALLOW;
 	bpf_set_retval(-ECONNREFUSED);
 	return REJECT;

@@ -1,9 +1,9 @@
 /* Coexistence of the proxies with Cilium.
  *
  * Cilium translates every cluster IP that our socket programs leave in place, so L7
- * Services are reached at a shadow address. To Cilium, that and the pod-side address
- * belong to "world", which its policies would deny. Packets between a pod and the
- * node's proxies therefore skip its programs, once our policies have allowed them. */
+ * Services are reached at a shadow address (l7_targets.h). To Cilium, that and the
+ * pod-side address belong to "world", which its policies would deny. Packets between a pod
+ * and the node's proxies therefore skip its programs, once our policies have allowed them. */
 #pragma once
 
 #include "l7.h"
@@ -11,18 +11,6 @@
 #include "pod_side.h"
 
 volatile const __u8 beside_cilium = 0;
-
-/* Keep in sync with shadowAddress in package agent/services. */
-static __always_inline struct ip_addr shadow_address(const struct ip_addr *service)
-{
-	struct ip_addr a = *service;
-
-	if (ip_addr_is_v4(service))
-		a.bytes[12] = 253;
-	else
-		((__be32 *)a.bytes)[0] = bpf_htonl(0xfdca5ffe);
-	return a;
-}
 
 /* Reports whether a pod's packet is for a proxy. It cannot open a connection to
  * another process: to_proxy gives a shadow address only to the proxy. */

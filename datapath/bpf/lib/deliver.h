@@ -5,6 +5,7 @@
 #include "endpoints.h"
 #include "flow_stats.h"
 #include "flow_track.h"
+#include "nat_pod_replies.h"
 #include "net.h"
 #include "policy_call.h"
 #include "verdict.h"
@@ -20,6 +21,8 @@ static __always_inline int endpoint_redirect(struct __sk_buff *skb, const struct
 	if (!packet_decrement_ttl(skb, p))
 		return drop(skb, DROP_TTL_EXPIRED, direction);
 	flow_received(skb, ep->identity, sender);
+	if (endpoint_restore_source(skb, ep) < 0)
+		return drop(skb, DROP_MALFORMED, direction);
 	eth = (void *)(long)skb->data;
 	if ((void *)(eth + 1) > (void *)(long)skb->data_end)
 		return drop(skb, DROP_MALFORMED, direction);

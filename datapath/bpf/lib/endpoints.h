@@ -13,6 +13,9 @@ struct endpoint_key {
 
 enum endpoint_flag {
 	ENDPOINT_POLICY = 1, /* its packets are subject to policy; see policy_call.h */
+	/* Programs set the others, on first use: */
+	ENDPOINT_NAT = 2, /* it sends packets to Services; see nat_pods.h */
+	ENDPOINT_SERVES_NAT = 4, /* chained mode: it has external clients; see nat_forward.h */
 };
 
 struct endpoint {
@@ -42,4 +45,10 @@ static __always_inline const struct endpoint *endpoint_lookup(const struct ip_ad
 	};
 
 	return bpf_map_lookup_elem(&endpoints, &key);
+}
+
+static __always_inline void endpoint_set_flag(const struct endpoint *ep, enum endpoint_flag flag)
+{
+	if (!(ep->flags & flag))
+		((struct endpoint *)ep)->flags |= flag;
 }

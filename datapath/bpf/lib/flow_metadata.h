@@ -73,8 +73,8 @@ static __always_inline bool flow_service_of_socket(struct __sk_buff *skb, struct
 	return true;
 }
 
-/* Finds the node port or external IP by the NAT entry for the backend's replies. */
-static __always_inline bool flow_service_of_nat(struct flow_work *w, bool inbound)
+/* Finds the Service by the NAT entry for the backend's replies. */
+static __always_inline bool flow_service_of_nat(struct flow_work *w, bool inbound, enum nat_space space)
 {
 	struct flow_info *info = &w->fresh.info;
 	const struct nat_tuple key = {
@@ -83,14 +83,23 @@ static __always_inline bool flow_service_of_nat(struct flow_work *w, bool inboun
 		.dst = *(inbound ? &w->key.remote : &w->key.local),
 		.dport = inbound ? w->key.remote_port : w->key.local_port,
 		.protocol = w->key.protocol,
+		.cluster = space,
 	};
 	const struct nat *replies = bpf_map_lookup_elem(&nat, &key);
 
-	if (!replies || (replies->state & NAT_OWN))
+	if (!replies || (replies->state & (NAT_OWN | NAT_DELEGATED)))
 		return false;
 	info->service = replies->to.src;
 	info->service_port = replies->to.sport;
 	return true;
+}
+
+/* Finds the Service of a local pod that is balanced in packets. */
+static __always_inline bool flow_service_of_pod(struct flow_work *w, bool inbound)
+{
+	const struct endpoint *client = endpoint_lookup(inbound ? &w->key.remote : &w->key.local);
+
+	return client && (client->flags & ENDPOINT_NAT) && flow_service_of_nat(w, inbound, NAT_POD_REPLIES);
 }
 
 /* Sets the Service of w->fresh. Returns 0. */
@@ -113,16 +122,14 @@ __noinline int flow_find_service(struct __sk_buff *skb)
 	inbound = w->fresh.state & STATE_INBOUND;
 	info->service = *(inbound ? &w->key.local : &w->key.remote);
 	info->service_port = inbound ? w->key.local_port : w->key.remote_port;
-	if (flow_service_of_socket(skb, info, w->key.protocol))
-		return 0;
 	/* The destination itself is a frontend for the L7 proxy, for kube-proxy, and before NAT. */
 	frontend = frontend_lookup(&info->service, info->service_port, w->key.protocol);
 	if (frontend && !inbound && frontend_is_l7(frontend, w->key.protocol) && l7_has_address(&info->service))
 		w->fresh.state |= STATE_REDIRECTED;
-	if (frontend)
+	if (flow_service_of_socket(skb, info, w->key.protocol) || flow_service_of_pod(w, inbound) || frontend)
 		return 0;
-	if (!outside_is_used() ||
-	    (!outside_lookup(&info->service, info->service_port, w->key.protocol) && !flow_service_of_nat(w, inbound)))
+	if (!outside_is_used() || (!outside_lookup(&info->service, info->service_port, w->key.protocol) &&
+				   !flow_service_of_nat(w, inbound, NAT_EXTERNAL)))
 		info->service_port = 0;
 	return 0;
 }

@@ -82,3 +82,21 @@ static __always_inline void count_l7_fallback(void)
 	if (count)
 		(*count)++;
 }
+
+/* Reports whether the proxy takes a new connection to a frontend at an address, and counts
+ * a fallback if it should but is not listening. Without backends the port must look closed,
+ * as it does at L4. */
+static __always_inline bool l7_accepts(const struct frontend *f, const struct ip_addr *address, __u8 protocol)
+{
+	void *listener;
+
+	if (!frontend_is_l7(f, protocol) || !((f->flags & FRONTEND_ROUTED) || service_has_backends(f)))
+		return false;
+	listener = l7_listener(address);
+	if (!listener) {
+		count_l7_fallback();
+		return false;
+	}
+	bpf_sk_release(listener);
+	return true;
+}

@@ -1,4 +1,4 @@
-/* The NAT table for connections from outside the cluster.
+/* The NAT table for connections from outside the cluster, and for those of nat_pods.h.
  *
  * A connection has a forward entry, keyed by the client's packets, and a reverse entry,
  * keyed by the backend's replies. Each holds the translated tuple, and either can be
@@ -20,8 +20,16 @@ struct nat_tuple {
 	__be16 sport;
 	__be16 dport;
 	__u8 protocol; /* IPPROTO_TCP or IPPROTO_UDP */
-	__u8 cluster; /* address space */
+	__u8 cluster; /* enum nat_space */
 	__u8 pad[2];
+};
+
+/* Keeps the table's users apart. */
+enum nat_space {
+	NAT_EXTERNAL = CLUSTER_MESH,
+	NAT_TUNNEL_ARRIVALS = 0xfd, /* keys only; see cluster_tunnel.h */
+	NAT_POD_REPLIES, /* reverse entries */
+	NAT_POD_REQUESTS, /* forward entries */
 };
 
 enum nat_state {
@@ -31,6 +39,7 @@ enum nat_state {
 	NAT_RESET = 8, /* either side has sent a RST */
 	NAT_TUNNELED = 16, /* the client has come through the tunnel */
 	NAT_OWN = 32, /* not an external connection: a reply to the host, which sent from a frontend's port */
+	NAT_DELEGATED = 64, /* left to kube-proxy or Cilium; only a forward entry, whose seen is a time */
 };
 
 /* The state's bits above these flags hold the time of the backend's last packet, in
@@ -98,6 +107,15 @@ static __always_inline bool nat_is_closed(const struct nat *reverse)
 	const __u32 both = NAT_CLIENT_CLOSED | NAT_BACKEND_CLOSED;
 
 	return (reverse->state & NAT_RESET) || (reverse->state & both) == both;
+}
+
+/* Reports whether the backend has sent nothing for one to two seconds, or ever. */
+static __always_inline bool nat_is_silent(const struct nat *reverse)
+{
+	const __u32 now = bpf_ktime_get_coarse_ns() >> NAT_REPLY_TIME_SHIFT;
+
+	return !(reverse->state & NAT_ANSWERED) ||
+	       (now - (reverse->state >> NAT_FLAG_BITS)) << NAT_FLAG_BITS >= 2 << NAT_FLAG_BITS;
 }
 
 /* Reports whether a connection's tuple may be reused. */

@@ -1,14 +1,22 @@
-/* Connection tracking for external traffic: finds a known connection's backend, or
- * chooses one and allocates the translated tuple for a new connection. */
+/* Connection tracking for packets to Services: finds a known connection's backend, or
+ * chooses one and allocates the translated tuple for a new connection.
+ *
+ * In chained mode, a connection may be delegated: if the chosen backend is this cluster's,
+ * the packets stay untranslated, and kube-proxy or Cilium picks one of those backends. The
+ * primary plugin's policies then apply as they do without Causeway. */
 #pragma once
 
 #include <linux/tcp.h>
 
 #include "affinity.h"
+#include "cilium.h"
 #include "cluster_split.h"
 #include "drops.h"
 #include "endpoints.h"
 #include "host_addresses.h"
+#include "identity.h"
+#include "l7.h"
+#include "l7_targets.h"
 #include "learned_addresses.h"
 #include "maglev.h"
 #include "nat.h"
@@ -28,11 +36,6 @@ volatile const __u16 nat_ports = 0;
  * use, all tries fail once in 2^16. */
 #define NAT_TRIES 16
 
-static __always_inline bool is_syn(const struct nat_packet *n)
-{
-	return n->tuple.protocol == IPPROTO_TCP && (n->flags & (TCP_SYN | TCP_ACK)) == TCP_SYN;
-}
-
 /* Returns a connection's backend, or NULL if its Service no longer has it. */
 static __always_inline const struct backend *current_backend(const struct nat *client)
 {
@@ -44,20 +47,45 @@ static __always_inline const struct backend *current_backend(const struct nat *c
 	return backend;
 }
 
-/* Reports whether a packet restarts a known connection. A datagram does if its backend
- * is gone or the split no longer admits it. A SYN does if the connection is closed or
- * its backend is gone. */
+/* Reports whether a packet restarts a known connection. A datagram does if its backend is
+ * gone, or is quarantined and silent, or if the frontend no longer leads to it. A SYN does
+ * if the connection is closed or its backend is gone or quarantined. f is NULL if the
+ * frontend is gone. */
 static __always_inline bool nat_restarts(const struct frontend *f, const struct nat_packet *n, const struct nat *client,
 					 const struct nat *reverse)
 {
-	if (n->quoted || !n->ports)
-		return false;
-	if (n->tuple.protocol == IPPROTO_UDP) {
-		const struct backend *backend = current_backend(client);
+	const bool udp = n->tuple.protocol == IPPROTO_UDP;
+	const struct backend *backend;
 
-		return !backend || !split_admits(f, backend);
-	}
-	return is_syn(n) && (nat_is_closed(reverse) || !current_backend(client));
+	if (n->quoted || !n->ports || !(udp || is_syn(n)))
+		return false;
+	backend = current_backend(client);
+	if (!f || !backend || (backend_is_excluded(f, backend) && nat_is_silent(reverse)))
+		return true;
+	if (!udp)
+		return nat_is_closed(reverse);
+	return !split_admits(f, backend) || (n->tuple.cluster != NAT_EXTERNAL && backend->service != f->service);
+}
+
+/* Reports whether a packet belongs to a delegated connection. A SYN starts a new one, unless
+ * it is a retransmission. Datagrams stay while the backend that was drawn is eligible. */
+static __always_inline bool nat_stays_delegated(const struct frontend *f, const struct nat_packet *n,
+						struct nat *client)
+{
+	const struct backend *backend;
+	__u64 now;
+
+	if (!chained_cluster || !f || !client || !(client->state & NAT_DELEGATED))
+		return false;
+	now = bpf_ktime_get_coarse_ns();
+	if (n->tuple.protocol == IPPROTO_TCP)
+		return !is_syn(n) || now - client->seen < NAT_IDLE_CLOSED;
+	backend = current_backend(client);
+	if (!backend || backend_is_excluded(f, backend) || !split_admits(f, backend) ||
+	    now - client->seen >= NAT_IDLE_UDP)
+		return false;
+	client->seen = now;
+	return true;
 }
 
 /* Reports whether an entry marks its packets as replies to the host, or to a pod that
@@ -75,7 +103,7 @@ static __always_inline bool nat_continue(struct __sk_buff *skb, const struct fro
 	struct nat_tuple key;
 	struct nat *reverse;
 
-	if (!client || (client->state & NAT_OWN))
+	if (!client || (client->state & (NAT_OWN | NAT_DELEGATED)))
 		return false;
 	reverse = nat_reverse_entry(n, client);
 	if (!reverse)
@@ -110,15 +138,10 @@ static __always_inline bool nat_claim(const struct nat_tuple *to, const struct n
 	return !bpf_map_update_elem(&nat, &key, reverse, BPF_ANY);
 }
 
-/* Source-NATs a connection to this node's pod-side address and a free port. */
+/* Gives a connection a free source port. */
 static __always_inline bool nat_claim_port(struct nat_tuple *to, const struct nat *reverse)
 {
-	to->src = ip_addr_load(&pod_side_address);
-	if (ip_addr_is_v4(&to->src) != ip_addr_is_v4(&to->dst))
-		to->src = ip_addr_load(&pod_side_other);
-	if (ip_addr_is_v4(&to->src) != ip_addr_is_v4(&to->dst) || !is_pod_side(&to->src) || !nat_ports)
-		return false;
-	for (int i = 0; i < NAT_TRIES; i++) {
+	for (int i = 0; nat_ports && i < NAT_TRIES; i++) {
 		to->sport = bpf_htons(nat_first_port + bpf_get_prandom_u32() % nat_ports);
 		if (nat_claim(to, reverse))
 			return true;
@@ -126,14 +149,54 @@ static __always_inline bool nat_claim_port(struct nat_tuple *to, const struct na
 	return false;
 }
 
-/* Adds a connection's reverse entry, with source NAT for a remote backend. This and the
- * next function are not inlined, so that their map keys and the backend selection do
- * not add up on the stack. */
-static __noinline bool nat_allocate(struct nat_tuple *to, const struct nat *reverse)
+/* Source-NATs a connection to this node's pod-side address. */
+static __always_inline bool nat_from_pod_side(struct nat_tuple *to)
 {
-	if (endpoint_lookup(&to->dst) || is_host_address(&to->dst))
-		return nat_claim(to, reverse);
-	return nat_claim_port(to, reverse);
+	to->src = ip_addr_load(&pod_side_address);
+	if (ip_addr_is_v4(&to->src) != ip_addr_is_v4(&to->dst))
+		to->src = ip_addr_load(&pod_side_other);
+	return ip_addr_is_v4(&to->src) == ip_addr_is_v4(&to->dst) && is_pod_side(&to->src);
+}
+
+/* Prepares work->entry as the reverse entry of the packet's connection. */
+static __always_inline void nat_begin(struct nat_work *work, __u32 state)
+{
+	nat_tuple_reverse(&work->entry.to, &work->packet.tuple);
+	work->entry.backend = work->link;
+	work->entry.state = state;
+	work->entry.seen = bpf_ktime_get_coarse_ns();
+}
+
+/* Adds the forward entry to work->to, for the backend with a number. */
+static __always_inline void nat_add_forward(struct nat_work *work, __u32 number)
+{
+	work->entry.to = work->to;
+	work->entry.backend = number;
+	bpf_map_update_elem(&nat, &work->packet.tuple, &work->entry, BPF_ANY);
+}
+
+/* Adds a connection's entries, after nat_begin. work->to has the new destination, and gets
+ * the source. This and the next functions are not inlined, so that their map keys and the
+ * backend selection do not add up on the stack. */
+static __noinline bool nat_commit(struct nat_work *work, __u32 number)
+{
+	struct nat_tuple *to = &work->to;
+
+	if (to->cluster != NAT_EXTERNAL) {
+		to->cluster = NAT_POD_REPLIES;
+		if (ip_addr_equal(&to->src, &to->dst))
+			to->src = work->packet.tuple.dst;
+		/* The pod may use one port for two Services with the same backend. */
+		if (!nat_claim(to, &work->entry) && !nat_claim_port(to, &work->entry))
+			return false;
+	} else if (endpoint_lookup(&to->dst) || is_host_address(&to->dst) || l7_has_address(&to->dst)) {
+		if (!nat_claim(to, &work->entry))
+			return false;
+	} else if (!nat_from_pod_side(to) || !nat_claim_port(to, &work->entry)) {
+		return false;
+	}
+	nat_add_forward(work, number);
+	return true;
 }
 
 static __noinline bool nat_source_is_admitted(const struct nat_tuple *t)
@@ -141,8 +204,31 @@ static __noinline bool nat_source_is_admitted(const struct nat_tuple *t)
 	return source_is_admitted(&t->src, &t->dst, t->dport, t->protocol);
 }
 
-/* Chooses a backend for a new connection, and adds its NAT entries. Returns 0 or an
- * enum drop_reason. Clients from the tunnel are in the mesh, so source ranges do not
+/* Changes a tuple's destination to the proxy's, if it takes the frontend's connections. */
+static __noinline bool nat_to_proxy(const struct frontend *f, struct nat_tuple *to)
+{
+	const struct l7_target *target = l7_target_of(f, &to->dst, to->dport, to->cluster == NAT_EXTERNAL);
+
+	if (!target)
+		return false;
+	to->dst = target->address;
+	to->dport = target->port;
+	return true;
+}
+
+/* Cilium redirects packets into a pod, past the program that would translate replies. */
+static __always_inline bool nat_delegates(const struct frontend *f, const struct nat_tuple *t,
+					  const struct backend *backend)
+{
+	return backend->owner == chained_cluster &&
+	       ((f->flags & FRONTEND_DELEGATES) || (beside_cilium && t->cluster != NAT_EXTERNAL));
+}
+
+/* The result of nat_create for a delegated connection. */
+#define NAT_LEFT (-1)
+
+/* Chooses a backend for a new connection, and adds its NAT entries. Returns 0, NAT_LEFT or
+ * an enum drop_reason. Clients from the tunnel are in the mesh, so source ranges do not
  * apply to them.
  *
  * It is a global function so that it is verified only once. It looks up the scratch
@@ -154,33 +240,28 @@ __noinline int nat_create(const struct frontend *frontend, __u32 tunneled)
 	const struct backend *backend;
 	struct session_key session;
 	struct nat_packet *n;
-	struct nat_tuple *to;
-	struct nat *entry;
 	__u32 id;
 
 	if (!work || !frontend)
 		return DROP_NO_BACKEND;
 	n = &work->packet;
-	to = &work->to;
-	entry = &work->entry;
 	if ((frontend->flags & FRONTEND_SOURCES) && !tunneled && !nat_source_is_admitted(&n->tuple))
 		return DROP_SOURCE;
-	nat_tuple_reverse(&entry->to, &n->tuple);
-	entry->backend = work->link;
-	entry->state = tunneled ? NAT_TUNNELED : 0;
-	entry->seen = bpf_ktime_get_coarse_ns();
+	nat_begin(work, tunneled ? NAT_TUNNELED : 0);
+	work->to = n->tuple;
+	if ((frontend->flags & FRONTEND_L7_TARGET) && nat_to_proxy(frontend, &work->to))
+		return nat_commit(work, 0) ? 0 : DROP_NO_NAT_PORT;
 	id = frontend->algorithm == ALGORITHM_MAGLEV ? maglev_choose(frontend, maglev_hash(frontend, &n->tuple)) : 0;
 	session = session_of_address(&n->tuple.src);
 	backend = session_choose(frontend, &session, &id);
 	if (!backend || ip_addr_is_v4(&backend->address) != ip_addr_is_v4(&n->tuple.dst))
 		return DROP_NO_BACKEND;
-	*to = n->tuple;
-	to->dst = backend->address;
-	to->dport = backend->port;
-	if (!nat_allocate(to, entry))
-		return DROP_NO_NAT_PORT;
-	entry->to = *to;
-	entry->backend = id;
-	bpf_map_update_elem(&nat, &n->tuple, entry, BPF_ANY);
-	return 0;
+	work->to.dst = backend->address;
+	work->to.dport = backend->port;
+	if (chained_cluster && nat_delegates(frontend, &n->tuple, backend)) {
+		work->entry.state = NAT_DELEGATED;
+		nat_add_forward(work, id);
+		return NAT_LEFT;
+	}
+	return nat_commit(work, id) ? 0 : DROP_NO_NAT_PORT;
 }

@@ -15,6 +15,7 @@
 #include "flow_track.h"
 #include "host_addresses.h"
 #include "identity.h"
+#include "l7.h"
 #include "nat.h"
 #include "nat_conntrack.h"
 #include "nat_packet.h"
@@ -92,10 +93,12 @@ static __always_inline int to_backend(struct __sk_buff *skb, const struct packet
 {
 	const struct endpoint *ep = endpoint_lookup(&to->dst);
 
-	if (!ep && !is_host_address(&to->dst))
+	if (!ep && !is_host_address(&to->dst) && !l7_has_address(&to->dst))
 		return to_remote_backend(skb, p, n, tunneled, sender, to);
 	if (nat_translate(skb, n, to))
 		return drop(skb, DROP_MALFORMED, INGRESS);
+	if (ep && chained_cluster)
+		endpoint_set_flag(ep, ENDPOINT_SERVES_NAT);
 	return ep ? endpoint_deliver(skb, p, ep, sender, INGRESS) : forwarded(skb, INGRESS, PASS);
 }
 
@@ -137,7 +140,7 @@ static __always_inline bool balance(struct __sk_buff *skb, const struct packet *
 		return true;
 	}
 	client = bpf_map_lookup_elem(&nat, &n->tuple);
-	if (is_reply_to_host(client))
+	if (is_reply_to_host(client) || nat_stays_delegated(frontend, n, client))
 		return false;
 	if (nat_continue(skb, frontend, n, client, &work->to, work->link)) {
 		*verdict = to_backend(skb, p, n, tunneled, sender, &work->to);
@@ -145,14 +148,15 @@ static __always_inline bool balance(struct __sk_buff *skb, const struct packet *
 	}
 	if (n->quoted)
 		return false;
-	if (!n->ports) {
-		*verdict = drop(skb, DROP_FRAGMENT, INGRESS);
-		return true;
-	}
-	if (n->tuple.protocol == IPPROTO_TCP && !is_syn(n))
+	if (!n->ports)
+		reason = DROP_FRAGMENT;
+	else if (n->tuple.protocol == IPPROTO_TCP && !is_syn(n))
 		reason = DROP_NO_CONNECTION;
 	else
 		reason = nat_create(frontend, tunneled);
+	/* kube-proxy may know a connection that we do not, and rejects the others. */
+	if (reason == NAT_LEFT || (reason && reason != DROP_SOURCE && (frontend->flags & FRONTEND_DELEGATES)))
+		return false;
 	if (reason == DROP_NO_CONNECTION || reason == DROP_NO_BACKEND)
 		*verdict = to_host_or_drop(skb, p, sender, reason);
 	else if (reason)

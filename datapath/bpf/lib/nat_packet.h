@@ -8,6 +8,7 @@
 #include "nat.h"
 #include "net.h"
 #include "protocols.h"
+#include "services.h"
 
 /* A packet's addresses, in header order. */
 struct nat_addresses {
@@ -37,6 +38,8 @@ enum nat_kind {
 /* Per-CPU scratch space for one packet. It is too large for the stack. */
 struct nat_work {
 	struct nat_packet packet;
+	struct packet headers; /* for nat_read */
+	struct frontend frontend; /* for nat_pods.h */
 	struct fragment fragment;
 	struct bpf_fib_lookup route;
 	__u32 link; /* the client's ingress interface */
@@ -167,6 +170,20 @@ static __always_inline enum nat_kind nat_parse(struct __sk_buff *skb, const stru
 	    bpf_skb_load_bytes(skb, n->ports + TCP_FLAGS, &n->flags, sizeof(n->flags)))
 		return NAT_OTHER;
 	return NAT_PACKET;
+}
+
+/* Parses an IP packet, as it is now, into the scratch space. Returns 0 if it cannot belong
+ * to a connection. It is a global function so that it is verified only once. */
+__noinline int nat_read(struct __sk_buff *skb)
+{
+	struct nat_work *work = nat_scratch();
+
+	return work && packet_parse(skb, &work->headers) && nat_parse(skb, &work->headers, work) == NAT_PACKET;
+}
+
+static __always_inline bool is_syn(const struct nat_packet *n)
+{
+	return n->tuple.protocol == IPPROTO_TCP && (n->flags & (TCP_SYN | TCP_ACK)) == TCP_SYN;
 }
 
 /* Writes the addresses into the IP header at offset ip. */

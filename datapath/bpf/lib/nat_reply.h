@@ -10,6 +10,7 @@
 #include "flow_track.h"
 #include "host_addresses.h"
 #include "identity.h"
+#include "l7.h"
 #include "nat.h"
 #include "nat_packet.h"
 #include "net.h"
@@ -168,8 +169,8 @@ static __always_inline void nat_track_host_udp(struct nat_work *work)
 	bpf_map_update_elem(&nat, reply, entry, BPF_ANY);
 }
 
-/* Translates a packet if it is the reply of a host-network backend, which the host
- * stack has already routed. Returns false if that fails. *link is the interface to use
+/* Translates a packet if it is the reply of a host-network backend or the proxy, which the
+ * host stack has already routed. Returns false if that fails. *link is the interface to use
  * instead of the stack's choice, or 0. */
 static __always_inline bool nat_host_reply(struct __sk_buff *skb, const struct packet *p, __u32 *link, bool *is_reply)
 {
@@ -178,7 +179,7 @@ static __always_inline bool nat_host_reply(struct __sk_buff *skb, const struct p
 	__u32 ingress_link;
 
 	*link = 0;
-	if (!work || !is_host_address(&p->src) || nat_parse(skb, p, work) != NAT_PACKET)
+	if (!work || !(is_host_address(&p->src) || l7_has_address(&p->src)) || nat_parse(skb, p, work) != NAT_PACKET)
 		return true;
 	reverse = bpf_map_lookup_elem(&nat, &work->packet.tuple);
 	if (!reverse) {

@@ -1,7 +1,9 @@
 /* Path MTU handling: detects packets that exceed the MTU to a node, and turns them into
  * ICMP errors (RFC 1191, RFC 8201). The kernel would send none, because the packet
- * never reaches a device with too small an MTU. */
+ * never reaches a device with too small an MTU. The same code refuses connections. */
 #pragma once
+
+#include <linux/tcp.h>
 
 #include "drops.h"
 #include "host_addresses.h"
@@ -19,7 +21,10 @@
 #define TOO_BIG_QUOTE 504
 
 #define ICMP_DEST_UNREACH 3
+#define ICMP_PORT_UNREACH 3
 #define ICMP_FRAG_NEEDED 4
+#define ICMPV6_DEST_UNREACH 1
+#define ICMPV6_PORT_UNREACH 4
 #define ICMPV6_PKT_TOOBIG 2
 #define ICMPV6_ERROR_MAX 127
 
@@ -27,7 +32,7 @@
 #define ICMP_TOS 0xc0 /* internetwork control, RFC 1812, section 4.3.2.5 */
 
 /* For both families. In IPv4, the upper half of mtu is unused. */
-struct icmp_too_big {
+struct icmp_error {
 	__u8 type;
 	__u8 code;
 	__be16 check;
@@ -92,17 +97,16 @@ static __always_inline bool icmp_error_allowed(struct __sk_buff *skb, const stru
 	       type != 3 && type != 4 && type != 5 && type != 11 && type != 12;
 }
 
-/* Truncates the packet to the quote, makes room for an IP header of ip_len bytes and
+/* Truncates or pads the packet to the quote, makes room for an IP header of ip_len bytes and
  * the ICMP header, and reverses the MACs. Returns the new IP header, or NULL. */
-static __always_inline void *too_big_prepare(struct __sk_buff *skb, const struct packet *p, __u32 ip_len)
+static __always_inline void *icmp_prepare(struct __sk_buff *skb, const struct packet *p, __u32 ip_len, __u32 quote)
 {
-	const __u32 added = ip_len + sizeof(struct icmp_too_big);
+	const __u32 added = ip_len + sizeof(struct icmp_error);
 	struct ethhdr *eth;
 
-	if (skb->len < ETH_HLEN + TOO_BIG_QUOTE || bpf_skb_change_tail(skb, ETH_HLEN + TOO_BIG_QUOTE, 0) ||
-	    bpf_skb_adjust_room(skb, added, BPF_ADJ_ROOM_MAC, 0))
+	if (bpf_skb_change_tail(skb, ETH_HLEN + quote, 0) || bpf_skb_adjust_room(skb, added, BPF_ADJ_ROOM_MAC, 0))
 		return NULL;
-	eth = packet_pull(skb, ETH_HLEN + added + TOO_BIG_QUOTE);
+	eth = packet_pull(skb, ETH_HLEN + added + quote);
 	if (!eth)
 		return NULL;
 	__builtin_memcpy(eth->h_source, eth->h_dest, ETH_ALEN);
@@ -110,11 +114,11 @@ static __always_inline void *too_big_prepare(struct __sk_buff *skb, const struct
 	return eth + 1;
 }
 
-static __always_inline bool too_big_write4(struct __sk_buff *skb, const struct packet *p, const struct ip_addr *from,
-					   __u32 mtu)
+static __always_inline bool icmp_write4(struct __sk_buff *skb, const struct packet *p, const struct ip_addr *from,
+					struct icmp_error header, __u32 quote)
 {
-	struct iphdr *ip = too_big_prepare(skb, p, sizeof(*ip));
-	struct icmp_too_big *icmp;
+	struct iphdr *ip = icmp_prepare(skb, p, sizeof(*ip), quote);
+	struct icmp_error *icmp;
 
 	if (!ip)
 		return false;
@@ -123,25 +127,25 @@ static __always_inline bool too_big_write4(struct __sk_buff *skb, const struct p
 		.version = 4,
 		.ihl = sizeof(*ip) / 4,
 		.tos = ICMP_TOS,
-		.tot_len = bpf_htons(sizeof(*ip) + sizeof(*icmp) + TOO_BIG_QUOTE),
+		.tot_len = bpf_htons(sizeof(*ip) + sizeof(*icmp) + quote),
 		.ttl = ICMP_TTL,
 		.protocol = IPPROTO_ICMP,
 		.saddr = ip_addr_to_v4(from),
 		.daddr = ip_addr_to_v4(&p->src),
 	};
 	ip->check = checksum_fold(bpf_csum_diff(NULL, 0, (__be32 *)ip, sizeof(*ip), 0));
-	*icmp = (struct icmp_too_big){ .type = ICMP_DEST_UNREACH, .code = ICMP_FRAG_NEEDED, .mtu = bpf_htonl(mtu) };
-	icmp->check = checksum_fold(bpf_csum_diff(NULL, 0, (__be32 *)icmp, sizeof(*icmp) + TOO_BIG_QUOTE, 0));
+	*icmp = header;
+	icmp->check = checksum_fold(bpf_csum_diff(NULL, 0, (__be32 *)icmp, sizeof(*icmp) + quote, 0));
 	return true;
 }
 
-static __always_inline bool too_big_write6(struct __sk_buff *skb, const struct packet *p, const struct ip_addr *from,
-					   __u32 mtu)
+static __always_inline bool icmp_write6(struct __sk_buff *skb, const struct packet *p, const struct ip_addr *from,
+					struct icmp_error header, __u32 quote)
 {
 	/* RFC 8200, section 8.1: addresses, length, next header. */
-	const __u32 len = sizeof(struct icmp_too_big) + TOO_BIG_QUOTE;
-	struct ipv6hdr *ip = too_big_prepare(skb, p, sizeof(*ip));
-	struct icmp_too_big *icmp;
+	const __u32 len = sizeof(struct icmp_error) + quote;
+	struct ipv6hdr *ip = icmp_prepare(skb, p, sizeof(*ip), quote);
+	struct icmp_error *icmp;
 	__u32 sum;
 
 	if (!ip)
@@ -154,7 +158,7 @@ static __always_inline bool too_big_write6(struct __sk_buff *skb, const struct p
 	ip->hop_limit = ICMP_TTL;
 	__builtin_memcpy(&ip->saddr, from, sizeof(ip->saddr));
 	__builtin_memcpy(&ip->daddr, &p->src, sizeof(ip->daddr));
-	*icmp = (struct icmp_too_big){ .type = ICMPV6_PKT_TOOBIG, .mtu = bpf_htonl(mtu) };
+	*icmp = header;
 	sum = bpf_csum_diff(NULL, 0, (__be32 *)&ip->saddr, 2 * sizeof(ip->saddr), bpf_htonl(len + IPPROTO_ICMPV6));
 	icmp->check = checksum_fold(bpf_csum_diff(NULL, 0, (__be32 *)icmp, len, sum));
 	return true;
@@ -179,22 +183,40 @@ static __always_inline bool too_big_reply(struct __sk_buff *skb, const struct pa
 	struct ip_addr from = p->dst;
 	__u32 mtu = node->mtu;
 
-	if (!icmp_error_allowed(skb, p))
+	if (skb->len < ETH_HLEN + TOO_BIG_QUOTE || !icmp_error_allowed(skb, p))
 		return false;
 	if (p->version == 6 && mtu < IPV6_MIN_MTU)
 		mtu = IPV6_MIN_MTU;
 	prefer_host_address(&from);
-	return p->version == 4 ? too_big_write4(skb, p, &from, mtu) : too_big_write6(skb, p, &from, mtu);
+	if (p->version == 4)
+		return icmp_write4(skb, p, &from,
+				   (struct icmp_error){ ICMP_DEST_UNREACH, ICMP_FRAG_NEEDED, .mtu = bpf_htonl(mtu) },
+				   TOO_BIG_QUOTE);
+	return icmp_write6(skb, p, &from, (struct icmp_error){ ICMPV6_PKT_TOOBIG, .mtu = bpf_htonl(mtu) },
+			   TOO_BIG_QUOTE);
+}
+
+/* Turns a TCP or UDP packet into "port unreachable" from its destination. Returns 0 if that
+ * fails. The quote includes TCP's checksum, which the kernel does not let us cut off. */
+__noinline int port_unreachable(struct __sk_buff *skb, const struct packet *p)
+{
+	if (!p)
+		return false;
+	if (p->version == 4)
+		return icmp_write4(skb, p, &p->dst, (struct icmp_error){ ICMP_DEST_UNREACH, ICMP_PORT_UNREACH },
+				   sizeof(struct iphdr) + sizeof(struct tcphdr));
+	return icmp_write6(skb, p, &p->dst, (struct icmp_error){ ICMPV6_DEST_UNREACH, ICMPV6_PORT_UNREACH },
+			   sizeof(struct ipv6hdr) + sizeof(struct tcphdr));
 }
 
 /* Counts a pod's oversized packet as dropped, and returns an ICMP error through the
- * pod's veth. Returns the tc verdict. If the pod has a policy, the error goes through
- * to_pod, which knows whether the proxy sent the packet on the pod's behalf. */
+ * pod's veth. Returns the tc verdict. If the packet may have been translated, by a policy's
+ * proxy or for a Service, the error goes through the veth's programs, which undo that. */
 static __always_inline int too_big(struct __sk_buff *skb, const struct packet *p, const struct node *node,
-				   bool has_policy)
+				   bool translated)
 {
 	record_drop(skb, DROP_TOO_BIG, EGRESS);
 	if (!too_big_reply(skb, p, node))
 		return TC_ACT_SHOT;
-	return has_policy ? bpf_redirect(skb->ifindex, 0) : bpf_redirect_peer(skb->ifindex, 0);
+	return translated ? bpf_redirect(skb->ifindex, 0) : bpf_redirect_peer(skb->ifindex, 0);
 }

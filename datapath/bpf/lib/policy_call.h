@@ -2,6 +2,7 @@
 #pragma once
 
 #include "drops.h"
+#include "identity.h"
 #include "net.h"
 #include "policy_programs.h"
 #include "verdict.h"
@@ -38,6 +39,19 @@ static __always_inline int policy_call(struct __sk_buff *skb, enum direction dir
 static __always_inline int host_policy_call(struct __sk_buff *skb, enum direction direction, __u32 sender)
 {
 	skb->cb[0] = sender;
+	if (chained_cluster)
+		skb->cb[CB_BALANCE] = false;
 	bpf_tail_call(skb, &policy_programs, direction == EGRESS ? PROGRAM_FROM_NODE : PROGRAM_TO_NODE);
 	return PASS;
+}
+
+/* In chained mode a host firewall covers node ports, so it precedes the load balancer and
+ * calls that itself. Returns if there is no firewall, and in CNI mode. */
+static __always_inline void host_policy_before_balance(struct __sk_buff *skb, __u32 sender)
+{
+	if (!chained_cluster)
+		return;
+	skb->cb[0] = sender;
+	skb->cb[CB_BALANCE] = true;
+	bpf_tail_call(skb, &policy_programs, PROGRAM_TO_NODE);
 }

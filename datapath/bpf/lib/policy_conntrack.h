@@ -95,6 +95,9 @@ struct evaluation {
 	__u32 sender; /* identity, for ingress */
 	__u32 claimed; /* the sender, if the packet is from the connection's other end; else 0 */
 	__u32 allowed; /* the peer's identity that the verdict is for, or 0 */
+	/* Chained mode: */
+	__u32 carried; /* set if the primary plugin does not see the packet, so all policies apply */
+	__u32 unprotected; /* set if that plugin carries it between nodes, so it proves no identity */
 	/* For flows: */
 	__u32 authenticated; /* set if authentication is required, and the sender was verified */
 	struct question reported; /* valid if denial or first is set */
@@ -261,13 +264,13 @@ __noinline int l7_service_evaluate(__u64 set, struct question *q)
 /* Not inlined, to keep its map key out of the deepest calls. */
 static __noinline bool is_for_proxy(const struct question *q)
 {
-	return numbered_cluster && l7_has_address(&q->peer.address);
+	return l7_has_address(&q->peer.address);
 }
 
-/* Like in_scope. A relayed client has come through the tunnel, whatever its address. */
+/* Like in_scope, but also for clients that have bypassed the primary plugin, whatever their address. */
 static __always_inline bool question_in_scope(__u32 scope, const struct question *q)
 {
-	return (q->began & SOURCE_RELAYED) || in_scope(scope, &q->peer.address);
+	return (q->began & (SOURCE_RELAYED | SOURCE_CARRIED)) || in_scope(scope, &q->peer.address);
 }
 
 static __always_inline int scoped_evaluate(__u64 set, __u32 scope, struct question *q)
@@ -311,6 +314,10 @@ __noinline int sender_verify(struct evaluation *eval, const struct connection *c
 
 	if (!eval || !c)
 		return false;
+	if (eval->unprotected) {
+		denial_record(eval, &c->question, DENIAL_DROPPED);
+		return false;
+	}
 	/* If the address map agrees, the labels have changed, and the usual rules apply. */
 	if (!eval->claimed || eval->claimed == c->question.identity ||
 	    eval->claimed == identity_at(&c->question.peer.address))
@@ -403,10 +410,10 @@ static __always_inline enum verdict connection_verdict(struct evaluation *eval, 
 		return VERDICT_DENY;
 	verdict = connection_evaluate(eval, c);
 	eval->allowed = c->question.identity;
-	if (!requires_authentication(c) || verdict == VERDICT_DENY || !eval->claimed)
+	if (!requires_authentication(c) || verdict == VERDICT_DENY || !(eval->claimed || eval->unprotected))
 		return verdict;
 	/* Check again, because the requirement may be new. */
-	eval->authenticated = eval->claimed == c->question.identity;
+	eval->authenticated = !eval->unprotected && eval->claimed == c->question.identity;
 	return eval->authenticated || sender_verify(eval, c) ? verdict : VERDICT_DENY;
 }
 
@@ -571,6 +578,8 @@ static __always_inline enum verdict connection_track(struct __sk_buff *skb, stru
 				       : bpf_ntohs(q->direction == EGRESS ? key->tuple.dport : key->tuple.sport);
 	if (source_is_hidden(q))
 		q->began |= SOURCE_HIDDEN;
+	if (eval->carried && q->direction == INGRESS)
+		q->began |= SOURCE_CARRIED;
 	if (is_from_tunnel(skb, eval))
 		connection_set_client(skb, eval, &eval->fresh);
 	verdict = connection_verdict(eval, &eval->fresh, eval->sender);

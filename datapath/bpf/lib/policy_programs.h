@@ -32,6 +32,19 @@ struct {
  * for, or 0. */
 #define CB_ALLOWED_PEER 1
 
+/* Chained mode: in a call to PROGRAM_TO_NODE, this word of skb->cb is set if the packet
+ * goes to the load balancer once it is allowed. */
+#define CB_BALANCE 1
+
+/* Holds balance_allowed of outside.c. The array above has a fixed size, being pinned. */
+struct {
+	__uint(type, BPF_MAP_TYPE_PROG_ARRAY);
+	__uint(max_entries, 1);
+	__uint(key_size, sizeof(__u32));
+	__uint(value_size, sizeof(__u32));
+	__uint(pinning, LIBBPF_PIN_BY_NAME);
+} balancer_program SEC(".maps");
+
 /* The port on the pod-side addresses at which the proxy accepts policy redirects:
  * policy.DetourPort. */
 #define REDIRECT_PORT 7965

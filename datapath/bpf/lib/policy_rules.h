@@ -175,6 +175,7 @@ struct question {
 #define SOURCE_RELAYED (1U << 30) /* another node has source-NATed the connection; see client_tag.h */
 #define SOURCE_UNVERIFIED (1U << 29) /* that node is not reached through WireGuard */
 #define SOURCE_FLAGS (SOURCE_HIDDEN | SOURCE_RELAYED | SOURCE_UNVERIFIED)
+#define SOURCE_CARRIED (1U << 28) /* chained mode: the primary plugin has not seen the connection */
 
 enum verdict {
 	VERDICT_DENY = 0,

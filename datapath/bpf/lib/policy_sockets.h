@@ -9,6 +9,8 @@
 
 #define POLICY_SOCKETS_MAX 4096
 #define ALL_NAMESPACES 0
+/* A pod's second key, for programs that know only its interface. No cookie is that large. */
+#define LINK_AS_NAMESPACE(ifindex) (~(__u64)(ifindex))
 
 /* Network namespace cookie, or ALL_NAMESPACES, to the subject's interface index. */
 struct {

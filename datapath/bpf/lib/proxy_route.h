@@ -1,8 +1,8 @@
-/* Routes the proxies' connections on a numbered node.
+/* Routes the proxies' connections in chained mode.
  *
- * They come from its pod-side address, which the primary plugin's network does not
- * route and a VPC drops. So they reach the cluster's pods on other nodes through the
- * tunnel, which also preserves their identity, and reach other destinations from the
+ * They come from the node's pod-side address, which the primary plugin's network may
+ * not route and a VPC drops. So they reach the cluster's pods on other nodes through
+ * the tunnel, which also preserves their identity, and reach other destinations from the
  * node's own address. No route could distinguish the two where they share a subnet. */
 #pragma once
 
@@ -50,9 +50,10 @@ static __always_inline bool proxy_route(struct bpf_sock_addr *ctx, const struct 
 	const bool remote = address && address->kind == ADDRESS_REMOTE;
 	int device = tunnel_ifindex;
 
-	if (remote && address->owner != numbered_cluster)
+	if (remote && address->owner != chained_cluster)
 		return true;
-	if (remote && !identity_is_reserved(address->identity))
+	/* In a pod CIDR, an address without an identity is a new pod's. */
+	if (remote && (!identity_is_reserved(address->identity) || (!numbered_cluster && !address->identity)))
 		return !bpf_setsockopt(ctx, SOL_SOCKET, SO_BINDTOIFINDEX, &device, sizeof(device));
 	return endpoint_lookup(to) || unbind(ctx, v4);
 }

@@ -54,7 +54,7 @@ static __always_inline int send_from_pod(struct __sk_buff *skb, const struct pac
 		return drop(skb, DROP_NO_NODE, EGRESS);
 	fit = packet_fit(skb, p, node);
 	if (fit == FIT_TOO_BIG)
-		return too_big(skb, p, node, src->flags & ENDPOINT_POLICY);
+		return too_big(skb, p, node, src->flags & (ENDPOINT_POLICY | ENDPOINT_NAT));
 	expected_identity_set(skb, node,
 			      mark == MARK_ALLOWED && !identity_is_reserved(skb->cb[CB_ALLOWED_PEER])
 				      ? skb->cb[CB_ALLOWED_PEER]

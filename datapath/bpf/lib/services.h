@@ -31,6 +31,9 @@ enum frontend_flag {
 	FRONTEND_POLICY_ONLY = 4, /* left to kube-proxy for most pods; see policy_sockets.h */
 	FRONTEND_ROUTED = 8, /* has mesh routes, so the proxy serves it even without backends */
 	FRONTEND_SPLIT = 16, /* chooses a cluster first; see cluster_split.h */
+	FRONTEND_L7_TARGET = 32, /* the proxy takes its connections at another address; see l7_targets.h */
+	FRONTEND_DELEGATES = 64, /* leaves this cluster's backends to kube-proxy; see nat_conntrack.h */
+	FRONTEND_EXEMPTS_BACKENDS = 128, /* does not apply to its own backends; see local_redirects.h */
 };
 
 enum backend_group {
@@ -154,6 +157,15 @@ static __always_inline bool service_has_active(const struct frontend *f)
 	const struct service *service = service_of(f);
 
 	return service && service->count[GROUP_LOCAL] + service->count[GROUP_REMOTE];
+}
+
+/* Quarantined backends count: they are used when there are no others. */
+static __always_inline bool service_has_backends(const struct frontend *f)
+{
+	const struct service *s = service_of(f);
+
+	return s && (s->count[GROUP_LOCAL] || s->count[GROUP_REMOTE] || s->quarantined[GROUP_LOCAL] ||
+		     s->quarantined[GROUP_REMOTE]);
 }
 
 /* Returns the Service's backend with a previously saved number, or NULL if it is gone.

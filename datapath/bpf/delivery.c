@@ -1,0 +1,54 @@
+/* tc egress on the host side of each pod's veth: packets that the host stack or the primary
+ * plugin sends to a pod. Those that our programs redirect bypass this hook. */
+#include "lib/addresses.h"
+#include "lib/cluster_tunnel.h"
+#include "lib/drops.h"
+#include "lib/endpoints.h"
+#include "lib/flow_track.h"
+#include "lib/gateway.h"
+#include "lib/identity.h"
+#include "lib/nat_pod_replies.h"
+#include "lib/net.h"
+#include "lib/pod_side.h"
+#include "lib/verdict.h"
+
+/* Returns the sender's identity for a packet from a host socket, or 0. */
+static __always_inline __u32 local_sender(struct __sk_buff *skb, const struct packet *p)
+{
+	const __u32 priority = skb->priority;
+
+	if (skb->ingress_ifindex)
+		return 0;
+	if (is_from_gateway(skb))
+		return IDENTITY_INGRESS;
+	return is_pod_side(&p->src) && (priority & PROXY_TAG_MASK) == PROXY_TAG ? priority & ~PROXY_TAG_MASK
+										: IDENTITY_HOST;
+}
+
+/* Counts a packet, and restores its Service's address. If the pod has a policy, to_pod in
+ * policy.c does both after its verdict, so the order of the two programs does not matter. */
+SEC("tc")
+int deliver_to_pod(struct __sk_buff *skb)
+{
+	const struct endpoint *ep;
+	struct packet p;
+	int restored;
+
+	if (!packet_is_ip(skb) || !packet_parse(skb, &p))
+		return PASS;
+	ep = endpoint_lookup(&p.dst);
+	if (!ep || ep->ifindex != skb->ifindex)
+		return PASS;
+	if (chained_cluster && !numbered_cluster && !is_tcp_reply(skb, &p) && is_shared_pod_side(address_lookup(&p.src)))
+		tunnel_track(skb, TUNNEL_BYPASSED);
+	if (ep->flags & ENDPOINT_POLICY)
+		return PASS;
+	flow_received(skb, ep->identity, local_sender(skb, &p));
+	restored = endpoint_restore_source(skb, ep);
+	if (restored < 0)
+		return drop(skb, DROP_MALFORMED, INGRESS);
+	/* The primary plugin's programs know the connection by its backend. */
+	return restored ? TC_ACT_OK : PASS;
+}
+
+char _license[] SEC("license") = "Dual MIT/GPL";

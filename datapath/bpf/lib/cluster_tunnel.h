@@ -1,0 +1,57 @@
+/* Chained mode: the traffic inside the cluster that takes the tunnel instead of the primary
+ * plugin's network, because it needs its sender's identity.
+ *
+ * That is the traffic of auth_roles.h, and connections from a node's pod-side address:
+ * those of its proxy and its NAT. */
+#pragma once
+
+#include "addresses.h"
+#include "alias_ranges.h"
+#include "identity.h"
+#include "nat.h"
+#include "nat_packet.h"
+#include "net.h"
+
+/* Reports whether an address is on another node of this cluster, in chained mode. */
+static __always_inline bool is_behind_plugin(const struct address *address)
+{
+	return address && address->kind == ADDRESS_REMOTE && address->owner == chained_cluster;
+}
+
+/* Reports whether the primary plugin may use a remote pod-side address too. It can be a
+ * bridge's or an overlay's, and the gateway proxy connects from it. So only a connection
+ * that came through the tunnel may return that way. A numbered node's address is ours alone. */
+static __always_inline bool is_shared_pod_side(const struct address *address)
+{
+	return !numbered_cluster && is_behind_plugin(address) && !address->identity;
+}
+
+enum tunnel_mark {
+	TUNNEL_ARRIVED, /* the packet has come through the tunnel */
+	TUNNEL_BYPASSED, /* it has come through the primary plugin */
+	TUNNEL_RETURNS, /* a pod sends it */
+};
+
+/* Records how a packet from such an address has arrived or, for TUNNEL_RETURNS, reports
+ * whether a reply must take the tunnel. */
+__noinline int tunnel_track(struct __sk_buff *skb, __u32 mark)
+{
+	struct nat_work *work = nat_scratch();
+	struct nat_tuple *arrived;
+
+	if (!work || !nat_read(skb))
+		return false;
+	arrived = &work->packet.tuple;
+	arrived->cluster = NAT_TUNNEL_ARRIVALS;
+	if (mark == TUNNEL_RETURNS) {
+		nat_tuple_reverse(&work->to, arrived);
+		return !is_syn(&work->packet) && bpf_map_lookup_elem(&nat, &work->to);
+	}
+	if (mark == TUNNEL_BYPASSED) {
+		bpf_map_delete_elem(&nat, arrived);
+	} else if (!bpf_map_lookup_elem(&nat, arrived)) {
+		__builtin_memset(&work->entry, 0, sizeof(work->entry));
+		bpf_map_update_elem(&nat, arrived, &work->entry, BPF_ANY);
+	}
+	return false;
+}

@@ -1,0 +1,122 @@
+/* Load balancing for packets that leave a pod with a Service's address, which no socket
+ * hook has seen: those of sandboxed pods, virtual machines, routers and sidecars.
+ *
+ * The destination is translated first on the way out, and the reply's source last on
+ * the way in. So policies, flows and the tunnel see what they would on the socket path.
+ * The pod keeps its source IP, unless it is its own backend: then it sees the Service's. */
+#pragma once
+
+#include "drops.h"
+#include "endpoints.h"
+#include "l7.h"
+#include "local_redirects.h"
+#include "nat.h"
+#include "nat_conntrack.h"
+#include "nat_packet.h"
+#include "net.h"
+#include "policy_sockets.h"
+#include "services.h"
+
+/* What to do with a pod's packet. These functions work on the packet that nat_read has
+ * parsed. pod_balance calls them in turn, so that their frames do not add up. */
+enum pod_nat {
+	POD_NAT_UNCHANGED = 0,
+	POD_NAT_TRANSLATE, /* to work->to */
+	POD_NAT_CREATE, /* it opens a connection to work->frontend */
+	POD_NAT_MOVE, /* it opens a direct connection, which needs another port */
+};
+
+/* Copies the frontend that the packet is for to work->frontend. Returns 0 if there is none. */
+__noinline int pod_nat_find_frontend(__u32 link)
+{
+	struct nat_work *work = nat_scratch();
+	const struct frontend *f;
+	struct nat_tuple *t;
+
+	if (!work)
+		return false;
+	t = &work->packet.tuple;
+	t->cluster = NAT_POD_REQUESTS;
+	work->link = 0;
+	f = local_redirect(&t->dst, t->dport, t->protocol);
+	if (!f || ((f->flags & FRONTEND_EXEMPTS_BACKENDS) && is_redirect_backend(f->service, &t->src)))
+		f = frontend_lookup(&t->dst, t->dport, t->protocol);
+	if (!f || ((f->flags & FRONTEND_POLICY_ONLY) && !policy_needs_backend(LINK_AS_NAMESPACE(link))))
+		return false;
+	work->frontend = *f;
+	return true;
+}
+
+/* Checks a new connection to an address that is no Service's. Its replies must not be taken
+ * for those of a translated connection to the same backend, so one of the two gives way. */
+static __always_inline enum pod_nat pod_nat_direct(struct nat_work *work)
+{
+	const struct nat_tuple *t = &work->packet.tuple;
+	const struct nat *other;
+
+	nat_tuple_reverse(&work->to, t);
+	work->to.cluster = NAT_POD_REPLIES;
+	other = bpf_map_lookup_elem(&nat, &work->to);
+	if (!other)
+		return POD_NAT_UNCHANGED;
+	if (t->protocol == IPPROTO_TCP && !nat_is_closed(other) && !nat_is_expired(other))
+		return POD_NAT_MOVE;
+	bpf_map_delete_elem(&nat, &work->to);
+	return POD_NAT_UNCHANGED;
+}
+
+/* Adds the entries for POD_NAT_MOVE. Returns 0 or an enum drop_reason. */
+__noinline int pod_nat_move(void)
+{
+	struct nat_work *work = nat_scratch();
+
+	if (!work)
+		return DROP_NO_NAT_PORT;
+	nat_begin(work, 0);
+	work->to = work->packet.tuple;
+	return nat_commit(work, 0) ? 0 : DROP_NO_NAT_PORT;
+}
+
+/* Finds the translation of a pod's reply to itself. */
+static __always_inline bool pod_nat_hairpin(struct nat_work *work)
+{
+	struct nat *reverse;
+
+	work->to = work->packet.tuple;
+	work->to.cluster = NAT_POD_REPLIES;
+	reverse = bpf_map_lookup_elem(&nat, &work->to);
+	if (!reverse || is_syn(&work->packet))
+		return false;
+	nat_touch(reverse, &work->packet, false);
+	work->to = reverse->to;
+	return true;
+}
+
+/* Returns an enum pod_nat. has_frontend is the result of pod_nat_find_frontend. */
+__noinline int pod_nat_track(struct __sk_buff *skb, __u32 has_frontend)
+{
+	struct nat_work *work = nat_scratch();
+	const struct nat_packet *n;
+	const struct frontend *f;
+	struct nat *client;
+
+	if (!work)
+		return POD_NAT_UNCHANGED;
+	n = &work->packet;
+	f = has_frontend ? &work->frontend : NULL;
+	OPAQUE(f);
+	client = bpf_map_lookup_elem(&nat, &n->tuple);
+	if (nat_stays_delegated(f, n, client))
+		return POD_NAT_UNCHANGED;
+	if (nat_continue(skb, f, n, client, &work->to, 0))
+		return POD_NAT_TRANSLATE;
+	if (client)
+		bpf_map_delete_elem(&nat, &n->tuple);
+	if (!f && pod_nat_hairpin(work))
+		return POD_NAT_TRANSLATE;
+	if (n->quoted || !n->ports || (n->tuple.protocol == IPPROTO_TCP && !is_syn(n)))
+		return POD_NAT_UNCHANGED;
+	if (!f)
+		return pod_nat_direct(work);
+	return l7_accepts(f, &n->tuple.dst, n->tuple.protocol) ? POD_NAT_UNCHANGED : POD_NAT_CREATE;
+}

@@ -1,0 +1,61 @@
+/* The pod programs' entry to nat_pods.h. */
+#pragma once
+
+#include "drops.h"
+#include "endpoints.h"
+#include "nat_conntrack.h"
+#include "nat_packet.h"
+#include "nat_pods.h"
+#include "net.h"
+#include "pmtu.h"
+#include "pod_side.h"
+#include "verdict.h"
+
+/* Returns a packet to the pod that sent it. As on its loopback, no policy applies. */
+static __always_inline int pod_loop_back(struct __sk_buff *skb, const struct endpoint *ep)
+{
+	if (bpf_skb_store_bytes(skb, 0, ep->mac, ETH_ALEN, 0) ||
+	    bpf_skb_store_bytes(skb, ETH_ALEN, ep->host_mac, ETH_ALEN, 0))
+		return drop(skb, DROP_MALFORMED, EGRESS);
+	return bpf_redirect_peer(ep->ifindex, 0);
+}
+
+/* Translates a pod's packet if it is for a Service, and updates p->dst. Returns true,
+ * and sets *verdict, if the packet needs no forwarding. Most packets pay two tests. */
+static __always_inline bool pod_balance(struct __sk_buff *skb, struct packet *p, const struct endpoint *src,
+					int *verdict)
+{
+	struct nat_work *work;
+	int found, next, reason = 0;
+
+	if (!(src->flags & ENDPOINT_NAT) && is_tcp_reply(skb, p))
+		return false;
+	work = nat_scratch();
+	if (!work || !nat_read(skb))
+		return false;
+	found = pod_nat_find_frontend(src->ifindex);
+	next = found || (src->flags & ENDPOINT_NAT) ? pod_nat_track(skb, found) : POD_NAT_UNCHANGED;
+	if (next == POD_NAT_UNCHANGED)
+		return false;
+	if (next == POD_NAT_CREATE)
+		reason = nat_create(&work->frontend, false);
+	else if (next == POD_NAT_MOVE)
+		reason = pod_nat_move();
+	if (reason == NAT_LEFT)
+		return false;
+	if (!reason && nat_translate(skb, &work->packet, &work->to))
+		reason = DROP_MALFORMED;
+	if (reason) {
+		record_drop(skb, reason, EGRESS);
+		/* As on the socket path, a port without backends looks closed. */
+		*verdict = reason == DROP_NO_BACKEND && port_unreachable(skb, p) ? bpf_redirect_peer(src->ifindex, 0)
+										 : TC_ACT_SHOT;
+		return true;
+	}
+	endpoint_set_flag(src, ENDPOINT_NAT);
+	p->dst = work->to.dst;
+	if (!ip_addr_equal(&p->dst, &p->src))
+		return false;
+	*verdict = pod_loop_back(skb, src);
+	return true;
+}
