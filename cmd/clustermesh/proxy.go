@@ -27,6 +27,7 @@ const firstInherited = 3
 func newProxyCommand() *cobra.Command {
 	cfg := l7.Config{Limits: exchange.DefaultLimits()}
 	cfg.OpenMaps = func(dir string) (gate.Kernel, error) { return datapath.OpenPolicyView(dir) }
+	cfg.OpenPods = func(dir string) (l7.LocalPods, error) { return datapath.OpenLocalPods(dir) }
 	var standalone, level string
 	var listeners int
 	c := &cobra.Command{

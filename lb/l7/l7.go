@@ -54,6 +54,8 @@ type Config struct {
 	TracePercent float64
 	// OpenMaps opens the BPF policy maps. It is nil if there are none.
 	OpenMaps func(dir string) (gate.Kernel, error)
+	// OpenPods opens the datapath's list of local pods. It may be nil.
+	OpenPods func(dir string) (LocalPods, error)
 	// Version is the binary's version, reported in ProxyStatus.
 	Version string
 	Log     *slog.Logger

@@ -25,6 +25,7 @@ var redirectPort = lb.PortKey{Service: lb.Name{Namespace: "causeway", Name: "pol
 // because the previous proxy then stops serving DNS.
 func (p *proxy) applyPolicies(updates []state.Update) error {
 	p.gate.Apply(updates)
+	p.newPods.open(p.cfg.OpenPods, p.table.Self())
 	if self := p.table.Self(); self.Maps != "" {
 		if err := p.dns.Listen(p.ctx, self.Sources); err != nil && p.gate.InUse() {
 			return err

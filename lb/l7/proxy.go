@@ -44,6 +44,7 @@ type proxy struct {
 	filters   *filter.Filters
 	keys      *inspect.Keys
 	keyLoader *keyLoader
+	newPods   newPods
 
 	acceptor *acceptor
 	conns    *connSet
@@ -108,6 +109,7 @@ func newProxy(cfg Config) (*proxy, error) {
 
 func (p *proxy) run(ctx context.Context) error {
 	defer p.observer.Close()
+	defer p.newPods.close()
 	defer p.abort()
 	defer p.acceptor.stop()
 	admin, err := serveAdmin(&p.cfg, p.admin, p.acceptor)

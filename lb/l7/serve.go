@@ -105,7 +105,7 @@ func (p *proxy) identify(client *exchange.Client) (isNode bool) {
 	isPod := func() bool { client.Now = p.table.Pod(a); return client.Now != nil }
 	external := !isPod() && self.WorldIdentity != 0 && a != client.Frontend.Addr() &&
 		!slices.Contains(self.Sources, a) && !isLocal(a)
-	if external && slices.ContainsFunc(self.Pods, func(pods netip.Prefix) bool { return pods.Contains(a) }) {
+	if external && p.newPods.mayHave(self, a) {
 		external = !p.await(isPod)
 	}
 	if client.Pod = p.table.Client(a); external {

@@ -1,0 +1,45 @@
+package l7
+
+import (
+	"net/netip"
+	"slices"
+	"sync/atomic"
+
+	"causeway/lb/l7/state"
+)
+
+// LocalPods is the datapath's list of the node's pods, which is ahead of the feed.
+type LocalPods interface {
+	MayHave(netip.Addr) bool
+	Close() error
+}
+
+// newPods tells a pod that the feed has not reported yet from an external client,
+// which must not wait for that.
+type newPods struct {
+	kernel atomic.Pointer[LocalPods]
+}
+
+// open is called with each update, while the proxy is still root. Without the
+// list, the node's pod CIDRs have to do.
+func (n *newPods) open(open func(dir string) (LocalPods, error), self state.Self) {
+	if open == nil || self.Maps == "" || n.kernel.Load() != nil {
+		return
+	}
+	if pods, err := open(self.Maps); err == nil {
+		n.kernel.Store(&pods)
+	}
+}
+
+func (n *newPods) mayHave(self state.Self, a netip.Addr) bool {
+	if pods := n.kernel.Load(); pods != nil && !(*pods).MayHave(a) {
+		return false
+	}
+	return slices.ContainsFunc(self.Pods, func(pods netip.Prefix) bool { return pods.Contains(a) })
+}
+
+func (n *newPods) close() {
+	if pods := n.kernel.Load(); pods != nil {
+		_ = (*pods).Close() // It was only read.
+	}
+}
