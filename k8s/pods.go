@@ -98,7 +98,7 @@ func newPods(s *Source) *pods {
 }
 
 // OnPodLabels registers f to be called when a pod on this node is first seen and
-// when its labels or its owner change. Call it before Run. f must not block.
+// when its labels, owner or sidecar change. Call it before Run. f must not block.
 func (s *Source) OnPodLabels(f func(namespace, name string, labels identity.Labels)) {
 	s.pods.onLabels = f
 }
@@ -166,11 +166,13 @@ func (p *pods) all(_ statedb.WriteTxn, objects []*corev1.Pod) error {
 	if !isClosed(p.listed) {
 		close(p.listed)
 	}
+	p.redirects.podsChanged()
 	return nil
 }
 
 func (p *pods) forget(key types.NamespacedName) {
 	delete(p.known, key)
+	p.redirects.podsChanged()
 	p.notify()
 }
 
@@ -190,16 +192,21 @@ func (p *pods) put(_ statedb.WriteTxn, object *corev1.Pod) error {
 	}
 	old, had := p.known[key]
 	same := had && old.uid == object.UID && old.err == nil && err == nil && maps.Equal(old.labels, labels) &&
-		workloadOf(old.object) == workloadOf(object)
+		workloadOf(old.object) == workloadOf(object) && maps.Equal(old.object.Annotations, object.Annotations)
 	p.known[key] = now
+	p.redirects.podsChanged()
 	if same && slices.Equal(old.addresses, now.addresses) && old.terminating == now.terminating {
 		return nil
 	}
 	p.notify()
+	of := corev1.ObjectReference{
+		APIVersion: "v1", Kind: "Pod", Namespace: object.Namespace, Name: object.Name, UID: object.UID,
+	}
+	if value, set := object.Annotations[AnnotationSidecar]; set && value != "true" && value != "false" {
+		p.events.record(of, EventWarning, ReasonInvalidAnnotation, fmt.Sprintf(
+			"annotation %s has the value %.80q; allowed values are true, false", AnnotationSidecar, value), time.Now())
+	}
 	if !had || old.uid != object.UID {
-		of := corev1.ObjectReference{
-			APIVersion: "v1", Kind: "Pod", Namespace: object.Namespace, Name: object.Name, UID: object.UID,
-		}
 		for _, message := range skipped {
 			if !p.cfg.Chained { // otherwise the primary plugin serves host ports
 				p.events.record(of, EventWarning, ReasonUnsupported, message, time.Now())

@@ -44,7 +44,8 @@ type Source struct {
 	mcs, leaderClient rest.Interface
 	api               connectionMonitor
 	events            *recorder
-	policies          *Policies // nil unless policies are watched
+	policies          *Policies  // nil unless policies are watched
+	redirects         *redirects // nil unless local redirects are watched
 	names             nodeNames
 
 	synced chan struct{}
@@ -128,6 +129,9 @@ func (s *Source) Run(ctx context.Context) error {
 		drop:   func(statedb.WriteTxn, *corev1.Node) error { s.updateOwnNode(nil); return nil },
 		tables: true, // The zone affects how rows are interpreted.
 	})
+	if s.redirects != nil {
+		s.redirects.run(ctx, tasks)
+	}
 	if s.policies != nil {
 		s.policies.run(ctx, tasks)
 	}
@@ -349,7 +353,9 @@ func slimService(s *corev1.Service) {
 
 func slimPod(p *corev1.Pod) {
 	deleted, owner := p.DeletionTimestamp, metav1.GetControllerOf(p)
+	annotations, serving := sidecarAnnotations(p), isServing(p)
 	slimMeta(&p.ObjectMeta)
+	p.Annotations = annotations
 	if p.DeletionTimestamp = deleted; owner != nil {
 		p.OwnerReferences = []metav1.OwnerReference{{Kind: owner.Kind, Name: owner.Name, Controller: owner.Controller}}
 	}
@@ -361,6 +367,9 @@ func slimPod(p *corev1.Pod) {
 		spec.Containers = append(spec.Containers, corev1.Container{Ports: c.Ports})
 	}
 	p.Spec, p.Status = spec, corev1.PodStatus{Phase: p.Status.Phase, PodIPs: p.Status.PodIPs}
+	if serving {
+		p.Status.Conditions = []corev1.PodCondition{{Type: corev1.PodReady, Status: corev1.ConditionTrue}}
+	}
 }
 
 func slimNode(n *corev1.Node) {

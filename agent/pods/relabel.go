@@ -2,6 +2,7 @@ package pods
 
 import (
 	"context"
+	"errors"
 	"fmt"
 	"log/slog"
 	"maps"
@@ -71,7 +72,7 @@ func (r *relabeler) relabelAll(ctx context.Context) bool {
 }
 
 func (r *relabeler) relabel(ctx context.Context, id string, labels identity.Labels) error {
-	if err := r.updateWorkload(id); err != nil {
+	if err := errors.Join(r.updateWorkload(id), r.updateSidecar(id)); err != nil {
 		return err
 	}
 	ep, ok := r.registry.get(id)

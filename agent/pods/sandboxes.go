@@ -131,7 +131,7 @@ func (s *sandboxes) replacePrevious(ctx context.Context, old, ep identity.Endpoi
 
 // connectPod connects a Kubernetes pod, whose labels may change meanwhile.
 func (s *sandboxes) connectPod(ctx context.Context, ep identity.Endpoint, setup linkSetup) (identity.Endpoint, error) {
-	ep.Workload = workloadOf(s.kubernetes, ep)
+	ep.Workload, ep.Sidecar = workloadOf(s.kubernetes, ep), hasSidecar(s.kubernetes, ep)
 	ep, err := s.registry.connect(ctx, ep, setup)
 	if err != nil {
 		return ep, err

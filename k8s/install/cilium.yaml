@@ -55,3 +55,18 @@ spec:
     storage: false
     schema:
       openAPIV3Schema: GROUP_SCHEMA
+---
+apiVersion: apiextensions.k8s.io/v1
+kind: CustomResourceDefinition
+metadata:
+  name: ciliumlocalredirectpolicies.cilium.io
+spec:
+  group: cilium.io
+  scope: Namespaced
+  names: {kind: CiliumLocalRedirectPolicy, singular: ciliumlocalredirectpolicy, plural: ciliumlocalredirectpolicies, shortNames: [clrp]}
+  versions:
+  - name: v2
+    served: true
+    storage: true
+    schema:
+      openAPIV3Schema: REDIRECT_SCHEMA

@@ -41,8 +41,30 @@ func withCiliumSchemas(crds []byte) []byte {
 	cidr := openAPI{"type": "string", "anyOf": []openAPI{{"format": "cidr"}, {"format": "ipv4"}, {"format": "ipv6"}}}
 	group := openObject(properties{"spec": closedByCEL(properties{"externalCIDRs": listOf(cidr)})})
 	group["required"] = []string{"spec"}
-	return []byte(strings.NewReplacer("POLICY_SCHEMA", encode(policy), "GROUP_SCHEMA", encode(group)).
-		Replace(string(crds)))
+	return []byte(strings.NewReplacer(
+		"POLICY_SCHEMA", encode(policy), "GROUP_SCHEMA", encode(group), "REDIRECT_SCHEMA", encode(redirectSchema()),
+	).Replace(string(crds)))
+}
+
+func redirectSchema() openAPI {
+	require := func(s openAPI, fields ...string) openAPI { s["required"] = fields; return s }
+	ports := boundedList(require(closedByCEL(properties{
+		"name": stringSchema, "port": {"type": "string", "pattern": "^[1-9][0-9]{0,4}$"},
+		"protocol": {"type": "string", "enum": []string{"TCP", "UDP"}},
+	}), "port", "protocol"), 100)
+	frontend := closedByCEL(properties{
+		"addressMatcher": require(closedByCEL(properties{"ip": stringSchema, "toPorts": ports}), "ip", "toPorts"),
+		"serviceMatcher": require(closedByCEL(properties{
+			"serviceName": stringSchema, "namespace": stringSchema, "toPorts": ports,
+		}), "serviceName", "namespace"),
+	})
+	frontend["oneOf"] = []openAPI{{"required": []string{"addressMatcher"}}, {"required": []string{"serviceMatcher"}}}
+	backend := closedByCEL(properties{"localEndpointSelector": closedByCEL(selectorFields()), "toPorts": ports})
+	spec := closedByCEL(properties{
+		"redirectFrontend": frontend, "redirectBackend": require(backend, "localEndpointSelector", "toPorts"),
+		"skipRedirectFromBackend": {"type": "boolean"}, "description": stringSchema,
+	})
+	return require(openObject(properties{"spec": require(spec, "redirectFrontend", "redirectBackend")}), "spec")
 }
 
 var (

@@ -45,7 +45,7 @@ func TestCiliumCRDsRejectTyposWithoutPruning(t *testing.T) {
 	resource := func(kind string) dynamic.ResourceInterface {
 		plural := strings.Replace(strings.ToLower(kind)+"s", "policys", "policies", 1)
 		r := client.Resource(schema.GroupVersionResource{Group: "cilium.io", Version: "v2", Resource: plural})
-		if kind == "CiliumNetworkPolicy" {
+		if kind == "CiliumNetworkPolicy" || kind == "CiliumLocalRedirectPolicy" {
 			return r.Namespace("default")
 		}
 		return r
@@ -79,6 +79,9 @@ func TestCiliumCRDsRejectTyposWithoutPruning(t *testing.T) {
 		{cnp, "spec: " + everyCiliumField},
 		{"CiliumClusterwideNetworkPolicy", "specs: [" + everyCiliumField + "]"},
 		{"CiliumCIDRGroup", "spec: {externalCIDRs: [10.0.0.0/8, 192.0.2.1, '2001:db8::/32']}"},
+		{"CiliumLocalRedirectPolicy", `spec: {skipRedirectFromBackend: true, description: "",
+			redirectFrontend: {serviceMatcher: {serviceName: a, namespace: b, toPorts: [{port: "53", protocol: UDP, name: c}]}},
+			redirectBackend: {localEndpointSelector: {matchLabels: {a: b}}, toPorts: [{port: "53", protocol: TCP}]}}`},
 	} {
 		kind, body := c[0], c[1]
 		try := func(body string) error { _, err := create(kind, "tried", body, metav1.DryRunAll); return err }

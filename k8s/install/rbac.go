@@ -95,8 +95,11 @@ func AgentRules() []rbacv1.PolicyRule {
 		},
 		{
 			APIGroups: []string{"cilium.io"},
-			Resources: []string{"ciliumnetworkpolicies", "ciliumclusterwidenetworkpolicies", "ciliumcidrgroups"},
-			Verbs:     []string{"list", "watch"},
+			Resources: []string{
+				"ciliumnetworkpolicies", "ciliumclusterwidenetworkpolicies", "ciliumcidrgroups",
+				"ciliumlocalredirectpolicies",
+			},
+			Verbs: []string{"list", "watch"},
 		},
 		{
 			APIGroups: []string{"cilium.io"},
@@ -120,7 +123,7 @@ func AgentRules() []rbacv1.PolicyRule {
 				"serviceexports." + v1beta1.GroupName, "serviceimports." + v1beta1.GroupName,
 				"clusternetworkpolicies.policy.networking.k8s.io",
 				"ciliumnetworkpolicies.cilium.io", "ciliumclusterwidenetworkpolicies.cilium.io",
-				"ciliumcidrgroups.cilium.io",
+				"ciliumcidrgroups.cilium.io", "ciliumlocalredirectpolicies.cilium.io",
 				string(relay.Queries) + "." + relay.Group, string(relay.Commands) + "." + relay.Group,
 			},
 		},

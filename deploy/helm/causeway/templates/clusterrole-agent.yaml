@@ -105,6 +105,7 @@ rules:
   - ciliumnetworkpolicies
   - ciliumclusterwidenetworkpolicies
   - ciliumcidrgroups
+  - ciliumlocalredirectpolicies
   verbs:
   - list
   - watch
@@ -141,6 +142,7 @@ rules:
   - ciliumnetworkpolicies.cilium.io
   - ciliumclusterwidenetworkpolicies.cilium.io
   - ciliumcidrgroups.cilium.io
+  - ciliumlocalredirectpolicies.cilium.io
   - agentqueries.causeway.io
   - agentcommands.causeway.io
   resources:

@@ -23,6 +23,7 @@ rules:
   - ciliumnetworkpolicies.cilium.io
   - ciliumclusterwidenetworkpolicies.cilium.io
   - ciliumcidrgroups.cilium.io
+  - ciliumlocalredirectpolicies.cilium.io
   resources:
   - customresourcedefinitions
   verbs:

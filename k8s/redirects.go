@@ -1,0 +1,136 @@
+package k8s
+
+import (
+	"context"
+	"fmt"
+	"time"
+
+	"github.com/cilium/statedb"
+	"golang.org/x/sync/errgroup"
+	corev1 "k8s.io/api/core/v1"
+	apierrors "k8s.io/apimachinery/pkg/api/errors"
+	metav1 "k8s.io/apimachinery/pkg/apis/meta/v1"
+	"k8s.io/apimachinery/pkg/apis/meta/v1/unstructured"
+	"k8s.io/apimachinery/pkg/runtime"
+	"k8s.io/apimachinery/pkg/runtime/schema"
+	apiwatch "k8s.io/apimachinery/pkg/watch"
+	"k8s.io/client-go/dynamic"
+	"k8s.io/client-go/tools/cache"
+
+	"causeway/k8s/internal/watch"
+	"causeway/lb"
+)
+
+var redirectResource = schema.GroupVersionResource{
+	Group: "cilium.io", Version: "v2", Resource: "ciliumlocalredirectpolicies",
+}
+
+// redirects joins CiliumLocalRedirectPolicies with this node's pods. Source.mu guards it.
+type redirects struct {
+	*Source
+	client   dynamic.ResourceInterface
+	report   func([]lb.LocalRedirect)
+	policies map[lb.Name]redirectPolicy // nil until they are listed
+	// reported is closed after the first report.
+	reported chan struct{}
+}
+
+// OnLocalRedirects registers f to be called with all local redirects whenever one
+// may have changed. It returns a channel that is closed after the first call. Call
+// it before Run. f must not block.
+func (s *Source) OnLocalRedirects(f func([]lb.LocalRedirect)) (reported <-chan struct{}, err error) {
+	client, err := dynamic.NewForConfig(s.rest)
+	if err != nil {
+		return nil, fmt.Errorf("kubernetes: %w", err)
+	}
+	s.redirects = &redirects{Source: s, client: client.Resource(redirectResource), report: f, reported: make(chan struct{})}
+	return s.redirects.reported, nil
+}
+
+func (r *redirects) run(ctx context.Context, tasks *errgroup.Group) {
+	from := &cache.ListWatch{
+		ListWithContextFunc: func(ctx context.Context, o metav1.ListOptions) (runtime.Object, error) {
+			return r.client.List(ctx, o)
+		},
+		WatchFuncWithContext: func(ctx context.Context, o metav1.ListOptions) (apiwatch.Interface, error) {
+			return r.client.Watch(ctx, o)
+		},
+	}
+	k := kind[*unstructured.Unstructured]{
+		name: redirectResource.Resource, slim: func(*unstructured.Unstructured) {}, all: r.all, put: r.put, drop: r.drop,
+	}
+	tasks.Go(func() error {
+		watch.Run(ctx, watch.Kind{
+			Name: k.name, Example: &unstructured.Unstructured{}, From: from, EmptyIfAbsent: true,
+			CRD: redirectResource.GroupResource().String(), CRDClient: r.core, Listed: r.note, Watched: r.note,
+		}, &store[*unstructured.Unstructured]{s: r.Source, kind: k, ctx: ctx})
+		return nil
+	})
+}
+
+// note records the outcome of a request. An agent whose RBAC rules predate the kind
+// reports that, and must not wait for it.
+func (r *redirects) note(err error) {
+	r.api.noteKind(redirectResource.Resource, err)
+	if !apierrors.IsForbidden(err) {
+		return
+	}
+	r.mu.Lock()
+	defer r.mu.Unlock()
+	if r.policies == nil {
+		_ = r.all(nil, nil) // It cannot fail.
+	}
+}
+
+func (r *redirects) all(_ statedb.WriteTxn, objects []*unstructured.Unstructured) error {
+	r.policies = map[lb.Name]redirectPolicy{}
+	for _, o := range objects {
+		r.read(o)
+	}
+	r.publish()
+	return nil
+}
+
+func (r *redirects) put(_ statedb.WriteTxn, o *unstructured.Unstructured) error {
+	r.read(o)
+	r.publish()
+	return nil
+}
+
+func (r *redirects) drop(_ statedb.WriteTxn, o *unstructured.Unstructured) error {
+	delete(r.policies, lb.Name{Namespace: o.GetNamespace(), Name: o.GetName()})
+	r.publish()
+	return nil
+}
+
+func (r *redirects) read(o *unstructured.Unstructured) {
+	p := parseRedirectPolicy(o)
+	if r.policies[p.Policy] = p; p.Invalid != "" {
+		r.events.record(referenceTo(o), EventWarning, ReasonUnsupported, p.Invalid, time.Now())
+	}
+}
+
+// podsChanged is called after any change to a pod. r may be nil.
+func (r *redirects) podsChanged() {
+	if r != nil && (len(r.policies) > 0 || !isClosed(r.reported)) {
+		r.publish()
+	}
+}
+
+func (r *redirects) publish() {
+	if r.policies == nil || !isClosed(r.pods.listed) {
+		return
+	}
+	var pods []*corev1.Pod
+	for _, pod := range r.pods.known {
+		pods = append(pods, pod.object)
+	}
+	var all []lb.LocalRedirect
+	for _, p := range r.policies {
+		all = append(all, p.withBackends(pods))
+	}
+	r.report(all)
+	if !isClosed(r.reported) {
+		close(r.reported)
+	}
+}
