@@ -36,7 +36,7 @@ func (p *firewallPart) Start(_ context.Context, r *runner) (err error) {
 		cfg.Chained = &tunnel.ChainedRules{
 			Node: self.Address, Ports: append(slices.Clone(p.cfg.Encryption.Ports), p.cfg.Gossip.Port,
 				p.cfg.Gossip.MeshPort), Numbered: self.Numbered(),
-			Tunnel: p.datapath.device.Name,
+			Tunnel: p.datapath.device.Name, PodSides: self.PodSides(),
 		}
 	}
 	if p.rules, err = tunnel.NewFirewall(cfg); err != nil {

@@ -27,6 +27,8 @@ type kubernetesPart struct {
 
 	// source is nil if Services are declared through the local API.
 	source *k8s.Source
+	// redirects is closed once the local redirects are known. It is nil if they are not ours.
+	redirects <-chan struct{}
 }
 
 func (p *kubernetesPart) Start(ctx context.Context, r *runner) (err error) {
@@ -57,6 +59,11 @@ func (p *kubernetesPart) Start(ctx context.Context, r *runner) (err error) {
 			p.node.own.SetPublicAddress(ctx, p.cfg.publicAddress([]netip.Addr{n.ExternalIPv4, n.ExternalIPv6}))
 		}
 	})
+	if !p.cilium.primary {
+		if p.redirects, err = p.source.OnLocalRedirects(p.services.balancer.SetLocalRedirects); err != nil {
+			return err
+		}
+	}
 	r.Report(api.ProblemKubernetes, p.source.Problems)
 	r.Go(p.source.Run)
 	return nil

@@ -15,6 +15,7 @@ import (
 	"causeway/agent/policies"
 	"causeway/clustermesh/peering"
 	"causeway/clustermesh/table"
+	"causeway/identity"
 	"causeway/internal/trust/nodeapi"
 )
 
@@ -38,7 +39,7 @@ type policiesPart struct {
 	enforcer *policies.Policies
 }
 
-func (p *policiesPart) Start(_ context.Context, r *runner) (err error) {
+func (p *policiesPart) Start(ctx context.Context, r *runner) (err error) {
 	c := p.cfg
 	meshPorts := []uint16{c.Gossip.Port, c.Gossip.MeshPort, c.Peering.Port, c.Transit.ClusterPort}
 	cfg := policies.Config{
@@ -52,6 +53,15 @@ func (p *policiesPart) Start(_ context.Context, r *runner) (err error) {
 		SetPolicyFrontends: p.services.balancer.SetPolicyFrontends,
 		Masquerades:        c.Masquerade.applies, Announcer: p.announcer, Ask: p.askPeer,
 		AwaitProxy: func() { p.l7Proxy.proxies.Await() },
+	}
+	if c.Encryption.Mode == identity.EncryptInterCluster {
+		cfg.EncryptInCluster = func(needed bool) {
+			mode := c.Encryption.Mode
+			if needed {
+				mode = identity.EncryptAll
+			}
+			p.node.own.SetEncryption(ctx, mode)
+		}
 	}
 	if source := p.kubernetes.source; source != nil {
 		cfg.OptionalMarker, cfg.NoTransit = api.OptionalMarker(c.Socket), p.datapath.noTransit()

@@ -68,7 +68,11 @@ func (p *prunePart) afterDerived(ctx context.Context, c *peers.Channel, done fun
 		return
 	}
 	go func() { // do not block the follower
-		for _, complete := range []<-chan struct{}{p.kubernetes.source.Synced(), p.pods.manager.HostPorts()} {
+		sources := []<-chan struct{}{p.kubernetes.source.Synced(), p.pods.manager.HostPorts()}
+		if p.kubernetes.redirects != nil {
+			sources = append(sources, p.kubernetes.redirects)
+		}
+		for _, complete := range sources {
 			select {
 			case <-complete:
 			case <-ctx.Done():

@@ -4,9 +4,12 @@ import (
 	"context"
 	"log/slog"
 	"net"
+	"slices"
 
 	"causeway/agent/services"
 	"causeway/clustermesh/table"
+	"causeway/internal/cilium"
+	"causeway/tunnel"
 )
 
 // servicesPart derives the frontends and targets that this node translates.
@@ -37,24 +40,37 @@ func (p *servicesPart) Start(_ context.Context, r *runner) error {
 	return nil
 }
 
-// setupChainedL7 lets a numbered node balance global Services at L7, unless
-// another load balancer takes cluster IPs where netfilter cannot prevent it.
+// setupChainedL7 keeps the cluster's own load balancer away from the connections to
+// L7 Services. Numbered nodes beside kube-proxy's netfilter modes serve them at the
+// cluster IP, as they were released; shadow addresses would cut open connections.
 func (p *servicesPart) setupChainedL7() {
-	if !p.node.info.Chained || !p.node.info.Numbered() {
-		return
-	}
-	if p.cilium.primary {
-		p.balancer.EnableGlobalL7()
+	switch node := p.node.info; {
+	case !node.Chained:
+	case p.cilium.primary:
+		p.balancer.LeaveLocalL7()
 		p.balancer.EnableShadowL7()
-		return
-	}
-	for _, name := range []string{"kube-ipvs0", "cilium_host"} {
-		if _, err := net.InterfaceByName(name); err == nil {
-			return
+	case !node.Numbered() || takesClusterIPs():
+		p.balancer.EnableShadowL7()
+	default:
+		if err := p.routes.locals.Untrack(); err != nil {
+			p.log.Error("failed to update the firewall; kube-proxy may take connections to L7 Services", "error", err)
 		}
 	}
-	p.balancer.EnableGlobalL7()
-	if err := p.routes.locals.Untrack(); err != nil {
-		p.log.Error("failed to update the firewall; kube-proxy may take connections to L7 Services", "error", err)
+}
+
+// watch notices a kube-proxy in IPVS mode that starts after the agent.
+func (p *servicesPart) watch(*tunnel.Repairs) error {
+	if takesClusterIPs() {
+		p.balancer.EnableShadowL7()
 	}
+	return nil
+}
+
+// takesClusterIPs reports whether the node has a load balancer that netfilter
+// rules cannot keep from a cluster IP.
+func takesClusterIPs() bool {
+	return slices.ContainsFunc([]string{"kube-ipvs0", cilium.HostInterface}, func(name string) bool {
+		_, err := net.InterfaceByName(name)
+		return err == nil
+	})
 }

@@ -22,7 +22,8 @@ type upkeepPart struct {
 	datapath   *datapathPart
 	routes     *routesPart
 	firewall   *firewallPart
-	pods       *podsPart `start:"later"`
+	pods       *podsPart     `start:"later"`
+	services   *servicesPart `start:"later"`
 
 	checks *tunnel.Upkeep
 }
@@ -38,10 +39,11 @@ func (p *upkeepPart) Start(_ context.Context, r *runner) (err error) {
 	if p.cfg.Cluster.Chained {
 		p.checks.Add(p.vxlanPort.watch)
 		p.checks.Add(p.cilium.watch)
+		p.checks.Add(func(r *tunnel.Repairs) error { return p.services.watch(r) })
 	}
 	device := p.datapath.device
 	p.checks.Add(tunnel.NewVXLANKeeper(p.datapath.vxlan, device, p.datapath.bpf.AttachTunnel).Keep)
-	if self := p.nodeNumber.self(); self.Numbered() {
+	if self := p.nodeNumber.self(); self.Chained {
 		// Apply it now, or the first pass would count it as a repair.
 		if err := tunnel.PrepareForProxies(device, self.HasIPv6()); err != nil {
 			return errors.Join(err, p.Close())

@@ -98,6 +98,7 @@ func wire(cfg *Config, log *slog.Logger, clock clock, tables *table.Tables) []pa
 		set(&upkeep, upkeepPart{
 			cfg: cfg, log: log, cilium: &cilium, vxlanPort: &vxlanPort, nodeNumber: &nodeNumber,
 			underlay: &underlay, datapath: &datapath, routes: &routes, firewall: &firewall, pods: &pods,
+			services: &services,
 		}),
 		set(&bigTCP, bigTCPPart{cfg: cfg, log: log, tables: tables, datapath: &datapath, upkeep: &upkeep}),
 

@@ -37,19 +37,14 @@ var (
 		HTTPRoutePathRewrite HTTPRoutePortRedirect HTTPRouteQueryParamMatching HTTPRouteRequestMirror
 		HTTPRouteRequestMultipleMirrors HTTPRouteRequestPercentageMirror HTTPRouteRequestTimeout
 		HTTPRouteResponseHeaderModification HTTPRouteRetry HTTPRouteRetryBackendTimeout
-		HTTPRouteRetryConnectionError HTTPRouteSchemeRedirect`)
-	// unchainedFeatures need Causeway's own L4 load balancer.
-	unchainedFeatures = strings.Fields(`
+		HTTPRouteRetryConnectionError HTTPRouteSchemeRedirect
 		UDPRoute Mesh MeshClusterIPMatching MeshConsumerRoute MeshHTTPRouteBackendRequestHeaderModification
 		MeshHTTPRouteNamedRouteRule MeshHTTPRouteQueryParamMatching MeshHTTPRouteRedirectPath
 		MeshHTTPRouteRedirectPort MeshHTTPRouteRewritePath MeshHTTPRouteSchemeRedirect`)
 )
 
-func supportedFeatures(cfg *Config) (features []gatewayv1.SupportedFeature) {
+func supportedFeatures() (features []gatewayv1.SupportedFeature) {
 	names := slices.Clone(gatewayFeatures)
-	if !cfg.Chained {
-		names = append(names, unchainedFeatures...)
-	}
 	slices.Sort(names)
 	for _, name := range names {
 		features = append(features, gatewayv1.SupportedFeature{Name: gatewayv1.FeatureName(name)})
@@ -72,7 +67,7 @@ func translateClass(r *run, id routing.ID) {
 	classes.publish(r, id, "", c)
 	status := gatewayv1.GatewayClassStatus{
 		Conditions:        r.conditions(o, o.Status.Conditions, outcome(accepted, c.problem), versionCondition(r.cfg.BundleVersion)),
-		SupportedFeatures: supportedFeatures(r.cfg),
+		SupportedFeatures: supportedFeatures(),
 	}
 	if !equality.Semantic.DeepEqual(status, o.Status) {
 		o = o.DeepCopy()

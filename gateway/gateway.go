@@ -77,7 +77,7 @@ type Config struct {
 	Addresses AddressMode
 	// DedicatedIngress gives an Ingress its own load balancer by default.
 	DedicatedIngress bool
-	// Chained rejects UDP listeners, and routes whose parent is a Service.
+	// Chained leaves the Ingresses of Cilium's class to Cilium.
 	Chained bool
 	// InPool reports whether the address pool contains an address. It is nil
 	// if there is no pool.

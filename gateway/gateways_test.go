@@ -40,7 +40,7 @@ func TestClassListsEveryFeature(t *testing.T) {
 	if slices.Sort(all); !slices.Equal(listed(Config{}), all) {
 		t.Errorf("features are %v, want %v", listed(Config{}), all)
 	}
-	if chained := listed(Config{Chained: true}); slices.Contains(chained, "Mesh") || slices.Contains(chained, "UDPRoute") || !slices.Contains(chained, "TCPRoute") {
+	if chained := listed(Config{Chained: true}); !slices.Equal(chained, all) {
 		t.Errorf("in chained mode, features are %v", chained)
 	}
 }

@@ -91,8 +91,6 @@ func (r *run) resolveListeners(o Object, specs []gatewayv1.Listener) []listener 
 func (l *listener) check(spec gatewayv1.Listener, cfg *Config) *problem {
 	const invalid = gatewayv1.ListenerReasonUnsupportedValue
 	switch {
-	case l.Protocol == routing.UDP && cfg.Chained:
-		return problemf(gatewayv1.ListenerReasonUnsupportedProtocol, "UDP listeners are not available in chained mode")
 	case spec.Port < 1 || spec.Port > 65535:
 		return problemf(gatewayv1.ListenerReasonPortUnavailable, "port %d is not from 1 to 65535", spec.Port)
 	case l.usesTLS() && spec.TLS == nil:

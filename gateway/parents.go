@@ -149,8 +149,6 @@ func (r *run) attachToService(a *attachment, route, to routing.ID) *problem {
 	a.consumer, a.terminates = to.Namespace != route.Namespace, true
 	s, exists := r.refs().service(to)
 	switch {
-	case r.cfg.Chained:
-		return problemf(gatewayv1.RouteReasonUnsupportedValue, "a %s cannot be a parent in chained mode, where Causeway does not handle its cluster IP", to.Kind)
 	case route.Kind != routing.KindHTTPRoute && route.Kind != routing.KindGRPCRoute:
 		return problemf(gatewayv1.RouteReasonNotAllowedByListeners, "a %s can be the parent of only an HTTPRoute or GRPCRoute", to.Kind)
 	case !exists:

@@ -253,8 +253,8 @@ func TestServiceParents(t *testing.T) {
 		}
 	}
 	c := newCluster(t, Config{Chained: true}, "HTTPRoute r: spec: {parentRefs: ["+web+"}]}", gatewayWith(allListeners))
-	c.expect("HTTPRoute r", "web:Accepted=False/UnsupportedValue")
-	c.expect("Gateway gw", "udp:Accepted=False/UnsupportedProtocol")
+	c.expect("HTTPRoute r", "web:Accepted=True/Accepted")
+	c.expect("Gateway gw", "udp:Accepted=True/Accepted")
 }
 
 func TestStatusKeepsWhatIsNotOurs(t *testing.T) {

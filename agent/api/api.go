@@ -332,6 +332,8 @@ type BPFFrontend struct {
 	// Outside is true if the frontend handles packets from outside the cluster
 	// rather than sockets on the node.
 	Outside bool `json:"outside,omitempty"`
+	// Redirect is true for a local redirect, which takes precedence while it has backends.
+	Redirect bool `json:"redirect,omitempty"`
 	// L7 is true if connections are redirected to the node's L7 proxy. They fall
 	// back to Backends while the proxy is not listening.
 	L7 bool `json:"l7,omitempty"`

@@ -102,8 +102,8 @@ func (c primaryCNI) warnings(p *policy.Policy) (all []string) {
 			"and does not filter inside the primary CNI plugin's IP-in-IP or WireGuard tunnels")
 	}
 	if authenticates(p) {
-		all = append(all, "in chained mode rules that require authentication drop traffic between "+
-			"this cluster's nodes, which Causeway does not encrypt")
+		all = append(all, "in chained mode the pods that its authentication rules select reach each other through "+
+			"Causeway's tunnel, where the primary CNI plugin's own policy kinds do not apply")
 	}
 	return all
 }

@@ -42,6 +42,8 @@ type enforcer struct {
 	state    snapshot
 	changed  changes
 	retryAt  time.Time
+	// authSynced is true once the kernel has the roles of state.auth.
+	authSynced bool
 }
 
 // changes accumulates the table changes since the last step.
@@ -157,7 +159,7 @@ func (e *enforcer) step(read statedb.ReadTxn) (time.Time, error) {
 	for kind := range c.referred {
 		c.catalog = c.catalog || e.catalog.refersTo(kind)
 	}
-	began, primary := time.Now(), e.state.primary
+	began, primary, auth := time.Now(), e.state.primary, len(e.state.auth)
 	if due := e.catalog.nextExpiry; !due.IsZero() && !began.Before(due) {
 		c.catalog = true
 	}
@@ -171,16 +173,19 @@ func (e *enforcer) step(read statedb.ReadTxn) (time.Time, error) {
 			e.state.primary = findPrimary(v, e.cfg.Node.Chained, e.kernel.maps)
 		}
 		e.markOptional()
+		e.syncAuthentication(v) // first, so that no rule waits for its tunnel
 		e.kernel.apply(v, e.desiredSubjects(v))
 		e.needKeys(v)
 		e.state.history = e.state.history.with(e.state.policies, began, time.Now())
 		e.retryAt = time.Now().Add(retryInterval)
+	} else {
+		e.syncAuthentication(v)
 	}
 	if c.referred[policy.KindNode] {
 		e.kernel.updatePodCIDRs(v)
 	}
 	e.kernel.updateIdentities(v, c.identities, c.namespaces)
-	e.publishSnapshot(c.catalog || primary != e.state.primary)
+	e.publishSnapshot(c.catalog || primary != e.state.primary || auth != len(e.state.auth))
 	if c.catalog || c.pods || c.ports {
 		e.saved.save(v, e.catalog.references, e.compiler.ports, e.catalog.remote)
 	}
@@ -231,6 +236,7 @@ func (e *enforcer) desiredSubjects(v view) (all []desiredSubject) {
 		pod := v.pod(v.cluster, ep.Labels)
 		tr := desiredSubject{Endpoint: *ep, scope: e.state.primary.scope(e.state.policies, pod)}
 		tr.enforced, tr.audited = e.compiler.setsOf(e.state.policies, pod)
+		tr.scope.Tunneled = e.state.auth.roleOf(pod) != datapath.AuthRole{}
 		all = append(all, tr)
 	}
 	return all

@@ -75,8 +75,9 @@ func (e *explainer) evaluate(q sideQuestion) (s api.PolicySide, err error) {
 		From: from.End, To: to.End, Protocol: policy.Protocols[q.Protocol], Port: q.Port,
 		Authenticated: authenticated, Said: q.l7Content(),
 	}
-	// A numbered node's proxies bypass the primary plugin within the cluster too.
-	tunneled := e.cfg.Node.Numbered() && (q.Proxied || d == policy.Ingress && from.Kind == policy.Gateway)
+	// These bypass the primary plugin within the cluster too.
+	tunneled := q.Proxied || e.snapshot.auth.tunnels(&from, &to) ||
+		e.cfg.Node.Numbered() && d == policy.Ingress && from.Kind == policy.Gateway
 	decide := func(policies []*policy.Policy) api.PolicySide {
 		if s.Node != "" && !tunneled && e.snapshot.primary.decides(policies, d, subject, peer) {
 			return api.PolicySide{Allowed: true, Why: "in chained mode this is left to the primary CNI plugin"}

@@ -27,6 +27,7 @@ import (
 
 // fakeKernel models the BPF maps. Like them, it outlives an agent.
 type fakeKernel struct {
+	roles          map[identity.Number]datapath.AuthRole
 	loaded, cilium bool
 	sets           map[policy.ID]*policy.Set
 	subjects       map[int]datapath.Subject
@@ -59,6 +60,16 @@ func (k *fakeKernel) locked(do func()) {
 	k.mu.Lock()
 	defer k.mu.Unlock()
 	do()
+}
+
+func (k *fakeKernel) PutAuthRoles(roles map[identity.Number]datapath.AuthRole, replace bool) error {
+	k.locked(func() {
+		if replace {
+			k.roles = map[identity.Number]datapath.AuthRole{}
+		}
+		maps.Copy(k.roles, roles)
+	})
+	return nil
 }
 
 func (k *fakeKernel) Loaded() bool                         { return k.loaded }

@@ -7,6 +7,7 @@ import (
 	"strings"
 
 	"causeway/agent/api"
+	"causeway/clustermesh/table"
 	"causeway/lb"
 	"causeway/policy"
 )
@@ -24,6 +25,7 @@ func (v view) frontend(q api.PolicyQuestion, service lb.Name, byName bool) (foun
 	}
 	for _, row := range v.FrontendsOf(v.read, service) {
 		if f := &row.Object; !f.Outside && f.Port == q.Port && string(f.Protocol) == q.Protocol && !v.isExternalIP(f) {
+			f = cmp.Or(v.redirectAt(f.FrontendKey), f)
 			if found = cmp.Or(found, f); f.Address.Is6() == q.IPv6 {
 				return f
 			}
@@ -34,10 +36,34 @@ func (v view) frontend(q api.PolicyQuestion, service lb.Name, byName bool) (foun
 
 func (v view) frontendWith(a netip.Addr, q api.PolicyQuestion, outside bool) *lb.Frontend {
 	key := lb.FrontendKey{Address: a, Port: q.Port, Protocol: lb.Protocol(q.Protocol), Outside: outside}
+	if r := v.redirectAt(key); r != nil {
+		return r
+	}
 	if f, ok := get(v, v.Frontends, lb.Frontend{FrontendKey: key}); ok {
 		return &f
 	}
 	return nil
+}
+
+// redirectAt returns the local redirect that replaces a frontend, or nil.
+func (v view) redirectAt(key lb.FrontendKey) *lb.Frontend {
+	key.Redirect = true
+	r, ok := get(v, v.Frontends, lb.Frontend{FrontendKey: key})
+	if !ok || !slices.ContainsFunc(v.TargetsOf(v.read, r.ServicePort.Service),
+		func(t *table.Row[lb.Target]) bool { return t.Object.Port == r.ServicePort }) {
+		return nil
+	}
+	return &r
+}
+
+// proxiedAt returns the L7 frontend that takes a frontend's connections, or else
+// the frontend.
+func (v view) proxiedAt(f *lb.Frontend) *lb.Frontend {
+	key := lb.FrontendKey{Address: f.L7Target.Addr(), Port: f.L7Target.Port(), Protocol: f.Protocol}
+	if target, ok := get(v, v.Frontends, lb.Frontend{FrontendKey: key}); ok {
+		return &target
+	}
+	return f
 }
 
 func (v view) isExternalIP(f *lb.Frontend) bool {

@@ -6,6 +6,7 @@ import (
 	"fmt"
 	"maps"
 	"net/netip"
+	"slices"
 	"sync"
 	"sync/atomic"
 	"time"
@@ -81,7 +82,8 @@ func (k *kernelSync) apply(v view, pods []desiredSubject) {
 			}
 		}
 	}
-	if len(sets) == 0 && !k.maps.Loaded() {
+	tunneled := slices.ContainsFunc(pods, func(p desiredSubject) bool { return p.scope.Tunneled })
+	if len(sets) == 0 && !tunneled && !k.maps.Loaded() {
 		return
 	}
 	if err := k.maps.Open(); err != nil {

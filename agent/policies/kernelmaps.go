@@ -21,6 +21,7 @@ type kernelMaps interface {
 	PutPodCIDRs(index *policy.Index, cidrs []netip.Prefix, keep func(policy.ID) bool) error
 	PutIdentity(n identity.Number, peers []policy.ID, keep func(policy.ID) bool) error
 	PutNodeAddresses(map[netip.Addr]identity.Number) error
+	PutAuthRoles(roles map[identity.Number]datapath.AuthRole, replace bool) error
 	CacheAnswers() error
 	Readmit(map[int]map[policy.ID]policy.Pattern) error
 	Move(datapath.Subject) error

@@ -65,6 +65,9 @@ type Config struct {
 	// SetPolicyFrontends, if set, is called with whether policies need a frontend
 	// for every cluster IP in chained mode; see lb.Frontend.PolicyOnly.
 	SetPolicyFrontends func(needed bool)
+	// EncryptInCluster, if set, is called in chained mode with whether policies need
+	// encryption between this cluster's nodes. It must not block.
+	EncryptInCluster func(needed bool)
 	// Masquerades reports whether pods reach an address outside the mesh with their
 	// node's source address; nil means never.
 	Masquerades func(netip.Addr) bool
@@ -100,6 +103,7 @@ type snapshot struct {
 	digest   policy.ID
 	history  history
 	primary  primaryCNI
+	auth     authRules
 	remote   remoteState
 	// problems is keyed by pod. unenforced holds the pods whose policies a
 	// problem has left unenforced.

@@ -136,6 +136,7 @@ func (e *explainer) toAddress(tr trace, to namedEnd) ([]trace, error) {
 
 // toFrontend follows a connection that the client's own node balances.
 func (e *explainer) toFrontend(tr trace, f *lb.Frontend) ([]trace, error) {
+	f = e.proxiedAt(f)
 	tr.leg.Proxied = f.L7
 	targets := e.targets(f.ServicePort, tr.from.node.Node)
 	foreign := tr.from.node.Cluster != "" && tr.from.node.Cluster != e.cluster
@@ -164,6 +165,12 @@ func (e *explainer) fromOutside(tr trace, f *lb.Frontend, to, owner namedEnd) ([
 		tr = tr.withStep("node %s balances it for %s", node, service)
 	}
 	targets := e.targets(f.ServicePort, node)
+	if f.L7Target.IsValid() {
+		// The proxy knows only its own node's pods, and hides the client's address.
+		tr.from = namedEnd{End: policy.End{Kind: policy.World, Address: tr.from.Address}, name: tr.from.Address.String()}
+		tr.leg.Relay = ""
+		return e.toFrontend(tr, f)
+	}
 	if len(targets) == 0 && f.ServicePort.NodeLocal && known {
 		return []trace{tr.rejectedBy("%s has externalTrafficPolicy Local, and no backend on node %s",
 			service, node)}, nil

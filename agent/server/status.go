@@ -254,7 +254,7 @@ func countTargets(txn statedb.ReadTxn, tables *table.Tables, port lb.PortKey, li
 // addresses.
 func ipFamilyProblems(txn statedb.ReadTxn, tables *table.Tables, cluster string) (problems []string) {
 	for f := range tables.Frontends.Objects(txn) {
-		if f.Cluster != cluster || f.Outside || countTargets(txn, tables, f.ServicePort, 1) > 0 {
+		if f.Cluster != cluster || f.Outside || f.Redirect || countTargets(txn, tables, f.ServicePort, 1) > 0 {
 			continue
 		}
 		other := f.ServicePort

@@ -107,7 +107,7 @@ func (s *Server) tryFrom(ctx context.Context, name lb.Name, pod string) ([]api.T
 	}
 	tries := []api.Try{}
 	for row := range s.Tables.Frontends.All(txn) {
-		if f := row.Object; f.ServicePort.Service == name && f.Protocol == lb.TCP && !f.Outside &&
+		if f := row.Object; f.ServicePort.Service == name && f.Protocol == lb.TCP && !f.Outside && !f.Redirect &&
 			len(tries) < maxTries {
 			tries = append(tries, api.Try{Address: netip.AddrPortFrom(f.Address, f.Port).String()})
 		}

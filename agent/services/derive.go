@@ -62,14 +62,20 @@ type Deriver struct {
 	reserved []netip.AddrPort
 
 	policyFrontends atomic.Bool
-	globalL7        bool
-	shadowL7        bool
+	shadowL7        atomic.Bool
+	leaveLocalL7    bool
+	// olderNodes holds this cluster's nodes that lack identity.Node.ClusterTunnel, if
+	// that matters.
+	olderNodes map[string]struct{}
+	// hasOlderNodes mirrors it for View, which other goroutines call.
+	hasOlderNodes atomic.Bool
 
 	// uses and udp track how gateway rows use services.
 	uses *portUses
 	udp  *udpGateways
 
-	clusters *clusterState
+	clusters  *clusterState
+	redirects localRedirects
 
 	follow *table.Follow
 	// recheck is signaled to derive all services again, and recheckAddrs to
@@ -98,9 +104,10 @@ func New(tables *table.Tables, node identity.Node, guard lb.Guard, refusals *tab
 		tiers:    map[lb.PortKey]*tierCounts{}, hints: map[lb.PortKey]*lb.HintCount{}, near: map[lb.PortKey]lb.Near{},
 		hintsChanged: map[lb.Name]struct{}{},
 		recheck:      make(chan struct{}, 1), recheckAddrs: make(chan struct{}, 1),
-		down:  map[identity.NodeName]struct{}{},
+		down: map[identity.NodeName]struct{}{}, olderNodes: map[string]struct{}{},
 		dirty: map[lb.Name]struct{}{}, uses: newPortUses(), udp: newUDPGateways(), clusters: newClusterState(),
 	}
+	b.redirects.changed = make(chan struct{}, 1)
 	b.addresses.Store(&[]netip.Addr{node.Address})
 	b.follow = b.inputs()
 	return b
@@ -118,8 +125,10 @@ func (b *Deriver) SetNodeAddresses(addresses []netip.Addr) {
 // divert connections to the agent. Call it before Run.
 func (b *Deriver) Reserve(addresses []netip.AddrPort) { b.reserved = addresses }
 
-// EnableGlobalL7 sets lb.ServiceView.GlobalL7. Call it before Run.
-func (b *Deriver) EnableGlobalL7() { b.globalL7 = true }
+// EnableGlobalL7 does nothing.
+//
+// Deprecated: L7 is available in chained mode without it.
+func (b *Deriver) EnableGlobalL7() {}
 
 // SetPolicyFrontends sets lb.ServiceView.PolicyFrontends. It never blocks.
 func (b *Deriver) SetPolicyFrontends(needed bool) {
@@ -153,15 +162,16 @@ func (b *Deriver) inputs() *table.Follow {
 	t := b.tables
 	return table.NewFollow(t,
 		table.When(func() <-chan struct{} { return b.recheck }, func(read statedb.ReadTxn) error {
-			for row := range t.Services.All(read) {
-				b.dirty[row.Object.Name] = struct{}{}
-			}
-			b.udp.markAll()
+			b.markAll(read)
 			return nil
 		}),
 		table.When(func() <-chan struct{} { return b.recheckAddrs }, func(statedb.ReadTxn) error {
 			b.addrsDirty = true
 			b.udp.markAll()
+			return nil
+		}),
+		table.When(func() <-chan struct{} { return b.redirects.changed }, func(statedb.ReadTxn) error {
+			b.redirects.dirty = true
 			return nil
 		}),
 		table.Each(t.Gateways, b.udp.onGateway),
@@ -174,10 +184,7 @@ func (b *Deriver) inputs() *table.Follow {
 		table.Each(t.Drains, b.onDrain),
 		table.When(func() <-chan struct{} { return b.clusters.released }, b.releaseDrained),
 		table.Each(t.Reaches, b.onReach),
-		table.Each(t.Nodes, func(read statedb.ReadTxn, n identity.Node, _ bool) error {
-			b.markServicesAt(read, n.Address)
-			return nil
-		}),
+		table.Each(t.Nodes, b.onNode),
 		table.Each(t.Backends, func(_ statedb.ReadTxn, backend lb.Backend, _ bool) error {
 			if _, whole := b.dirty[backend.Service]; !whole {
 				b.dirtyBackends = append(b.dirtyBackends, backend)
@@ -207,7 +214,7 @@ func (b *Deriver) step(read statedb.ReadTxn) (wakeAt time.Time, err error) {
 		wakeAt = next
 	}
 	if len(b.dirty) == 0 && len(b.dirtyBackends) == 0 && len(b.dirtyNodes) == 0 && len(b.udp.dirty) == 0 &&
-		!b.addrsDirty {
+		!b.addrsDirty && !b.redirects.dirty {
 		return wakeAt, nil
 	}
 	t := b.tables
@@ -216,6 +223,11 @@ func (b *Deriver) step(read statedb.ReadTxn) (wakeAt time.Time, err error) {
 	// In key order, which fills the tables' pages in a full sync.
 	for _, name := range slices.SortedFunc(maps.Keys(b.dirty), compareNames) {
 		if err := b.syncService(txn, name); err != nil {
+			return wakeAt, err
+		}
+	}
+	if b.redirects.dirty || b.addrsDirty || len(b.dirty) > 0 {
+		if err := b.syncRedirects(txn); err != nil {
 			return wakeAt, err
 		}
 	}
@@ -294,7 +306,7 @@ func (b *Deriver) syncQuarantine(txn statedb.WriteTxn, node identity.NodeName) e
 		delete(b.down, node)
 	}
 	for _, row := range b.tables.TargetsAt(txn, node) {
-		if row.Object.NodeDown == down || isUDPGateway(row.Object.Port.Service) {
+		if row.Object.NodeDown == down || isDerived(row.Object.Port.Service) {
 			continue
 		}
 		if err := b.putTarget(txn, row.Object, down); err != nil {
@@ -334,6 +346,14 @@ func (b *Deriver) putTargets(
 	return want, nil
 }
 
+// markAll marks all services as dirty.
+func (b *Deriver) markAll(read statedb.ReadTxn) {
+	for row := range b.tables.Services.All(read) {
+		b.dirty[row.Object.Name] = struct{}{}
+	}
+	b.udp.markAll()
+}
+
 // markServicesAt marks the services that claim an address as dirty.
 func (b *Deriver) markServicesAt(read statedb.ReadTxn, ip netip.Addr) {
 	for service := range b.tables.ServicesAt(read, ip) {
@@ -344,9 +364,9 @@ func (b *Deriver) markServicesAt(read statedb.ReadTxn, ip netip.Addr) {
 // View returns this node's view of a service.
 func (b *Deriver) View(txn statedb.ReadTxn, name lb.Name) lb.ServiceView {
 	return lb.ServiceView{
-		Self: b.node.Cluster, SelfID: uint8(b.node.ClusterID), Node: b.node.Name, NodeAddresses: *b.addresses.Load(),
-		GlobalOnly: b.node.Chained,
-		Declared:   b.tables.ServicesNamed(txn, name), PolicyFrontends: b.policyFrontends.Load(), GlobalL7: b.globalL7,
+		Self: b.node.Cluster, SelfID: uint8(b.node.ClusterID), Node: b.node.Name, NodeAddresses: b.nodePortAddresses(),
+		GlobalOnly: b.node.Chained, GlobalL7: b.tunnelsInCluster(), LeaveLocalL7: b.leaveLocalL7, GlobalExternal: true,
+		Declared: b.tables.ServicesNamed(txn, name), PolicyFrontends: b.policyFrontends.Load(),
 	}
 }
 
@@ -369,7 +389,7 @@ func (b *Deriver) syncService(txn statedb.WriteTxn, name lb.Name) error {
 func (b *Deriver) syncFrontendsAndRoutes(txn statedb.WriteTxn, name lb.Name, view lb.ServiceView) error {
 	resolved := lb.Resolve(view, b.guard)
 	b.clusters.trackDependencies(name, resolved)
-	if b.shadowL7 {
+	if b.shadowL7.Load() {
 		resolved.Frontends = withShadows(resolved.Frontends)
 	}
 	if err := b.syncFrontends(txn, name, resolved); err != nil {

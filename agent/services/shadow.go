@@ -6,28 +6,34 @@ import (
 	"causeway/lb"
 )
 
-// EnableShadowL7 moves L7 frontends to shadow addresses, which another socket
-// load balancer does not know. The datapath translates cluster IPs to them. Call
-// it before Run.
-func (b *Deriver) EnableShadowL7() { b.shadowL7 = true }
+// EnableShadowL7 moves L7 frontends to shadow addresses, which the cluster's own
+// load balancer does not know. The datapath translates cluster IPs to them. It
+// never blocks.
+func (b *Deriver) EnableShadowL7() {
+	if !b.shadowL7.Swap(true) {
+		b.Recheck()
+	}
+}
 
-// withShadows replaces each L7 frontend by one at its shadow address, and one at
-// L4 for when the proxy is down.
+// withShadows replaces each L7 frontend by one at its shadow address, and one that
+// leads there, or balances at L4 while the proxy is down.
 func withShadows(frontends []lb.Frontend) (all []lb.Frontend) {
 	for _, f := range frontends {
 		if f.L7 && !f.Outside {
 			shadow := f
 			shadow.Address = shadowAddress(f.Address)
-			f.L7, f.Routed = false, false
+			f.L7, f.Routed, f.L7Target = false, false, netip.AddrPortFrom(f.Address, f.Port)
 			all = append(all, shadow)
+		}
+		if f.L7Target.IsValid() {
+			f.L7Target = netip.AddrPortFrom(shadowAddress(f.L7Target.Addr()), f.L7Target.Port())
 		}
 		all = append(all, f)
 	}
 	return all
 }
 
-// shadowAddress maps a cluster IP into 253.0.0.0/8 or fdca:5ffe::/32, as does
-// shadow_address in datapath/bpf/lib/cilium.h.
+// shadowAddress maps a cluster IP into 253.0.0.0/8 or fdca:5ffe::/32.
 func shadowAddress(a netip.Addr) netip.Addr {
 	b := a.AsSlice()
 	if a.Is4() {

@@ -160,7 +160,7 @@ func (b *Deriver) syncUDPGateway(txn statedb.WriteTxn, id routing.ID) error {
 	if exists && row.Object.Serves(lb.UDP) {
 		used = []lb.Name{}
 	}
-	if used != nil && !b.node.Chained {
+	if used != nil && b.tunnelsInCluster() {
 		resolved.Frontends = b.udpFrontends(row.Object, name)
 	}
 	done := map[lb.PortKey]bool{}
@@ -181,11 +181,11 @@ func (b *Deriver) syncUDPGateway(txn statedb.WriteTxn, id routing.ID) error {
 	if err := b.syncFrontends(txn, name, resolved); err != nil {
 		return err
 	}
-	if used != nil && b.node.Chained {
+	if used != nil && !b.tunnelsInCluster() {
 		b.recordRejection(name, b.node.Cluster, fmt.Sprintf("UDP listeners of %s", id),
-			"they are not available in chained mode; use a Service of type LoadBalancer instead")
+			"in chained mode they need all of this cluster's nodes to run this release: finish the upgrade")
 	}
-	return b.syncUDPTargets(txn, name, targets)
+	return b.replaceTargets(txn, name, targets)
 }
 
 // udpFrontends returns the frontends of a Gateway's UDP ports.
@@ -248,9 +248,9 @@ func (b *Deriver) udpShares(txn statedb.ReadTxn, backends []routing.Backend, fam
 	return shares
 }
 
-// syncUDPTargets replaces a synthetic service's targets. Their quarantine follows
+// replaceTargets replaces a synthetic service's targets. Their quarantine follows
 // from their sources', so they bypass putTarget.
-func (b *Deriver) syncUDPTargets(txn statedb.WriteTxn, name lb.Name, targets []lb.Target) error {
+func (b *Deriver) replaceTargets(txn statedb.WriteTxn, name lb.Name, targets []lb.Target) error {
 	t, want := b.tables, map[lb.TargetKey]bool{}
 	for _, target := range targets {
 		if target.Cluster == "" {

@@ -41,7 +41,9 @@ type Deriver struct {
 	// startupModes holds the tunnel modes at the agent's start, for the nodes that it
 	// has not seen since.
 	startupModes map[netip.Addr]identity.TunnelMode
-	started      time.Time
+	// published is the mode in this node's row, which may cover more than the configured one.
+	published identity.Encryption
+	started   time.Time
 	// aliased is Node.Aliased of this node.
 	aliased []int
 
@@ -88,8 +90,8 @@ func New(tables *table.Tables, enc *Encryption) *Deriver {
 		}),
 		table.Each(tables.Nodes, func(read statedb.ReadTxn, n identity.Node, _ bool) error {
 			t.dirty[n.NodeName()] = struct{}{}
-			if n.Local && !slices.Equal(n.Aliased, t.aliased) {
-				t.aliased = n.Aliased
+			if n.Local && (!slices.Equal(n.Aliased, t.aliased) || n.Encryption != t.published) {
+				t.aliased, t.published = n.Aliased, n.Encryption
 				return t.markAll(read)
 			}
 			return nil
@@ -141,7 +143,7 @@ func (t *Deriver) step(read statedb.ReadTxn) (wakeAt time.Time, err error) {
 	txn := t.tables.DB.WriteTxn(t.tables.Tunnels)
 	defer txn.Abort()
 	rules := t.enc.rules()
-	rules.self.Aliased = t.aliased
+	rules.self.Aliased, rules.self.Encryption = t.aliased, t.published
 	for name := range t.dirty {
 		row, _, exists := t.tables.Nodes.Get(txn, t.tables.Nodes.ByKey(name.String()))
 		if exists {

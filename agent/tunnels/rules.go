@@ -134,7 +134,8 @@ func (r *tunnelRules) keepsOldMode(
 // encrypts reports whether traffic between this node and n is encrypted, which
 // it is if either requires it.
 func (r *tunnelRules) encrypts(n identity.Node) bool {
-	return r.mode.Covers(n.Cluster == r.self.Cluster) || n.Wants(r.self.Cluster, r.mode)
+	same := n.Cluster == r.self.Cluster
+	return r.mode.Covers(same) || r.self.Encryption.Covers(same) || n.Wants(r.self.Cluster, r.mode)
 }
 
 // closedReason explains why nothing may be sent to a node, or returns "".

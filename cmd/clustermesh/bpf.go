@@ -43,6 +43,9 @@ func bpfLBTable(frontends []api.BPFFrontend) *table {
 		if f.Outside {
 			frontend += "/outside" + onlyFrom(f.Sources)
 		}
+		if f.Redirect {
+			frontend += "/redirect"
+		}
 		level := "L4"
 		if f.L7 {
 			level = "L7"

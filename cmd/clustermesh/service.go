@@ -63,7 +63,8 @@ func serviceTable(services []api.Service) *table {
 // balanced at L7.
 func balancing(s api.Service, f api.Frontend) (clusters string, algorithm lb.L7Algorithm) {
 	clusters = string(f.Affinity)
-	if i := slices.IndexFunc(s.Routes, func(r lb.Route) bool { return r.Port == f.ServicePort }); i >= 0 && f.L7 {
+	proxied := f.L7 || f.L7Target.IsValid()
+	if i := slices.IndexFunc(s.Routes, func(r lb.Route) bool { return r.Port == f.ServicePort }); i >= 0 && proxied {
 		clusters, algorithm = string(s.Routes[i].Options.Affinity), s.Routes[i].Options.Algorithm
 	}
 	switch {
