@@ -26,8 +26,9 @@ type matrixMode struct {
 
 var matrixModes = map[string]matrixMode{
 	"cni":     {},
+	"cni-k8s": {Options: testbed.Options{Kubernetes: true}},
 	"chained": {Options: testbed.Options{Network: testbed.NetworkChained, Kubernetes: true}, masquerades: true},
-	"aws":     {Options: testbed.Options{Network: testbed.NetworkAWS}, tools: []string{"iptables"}},
+	"aws":     {Options: testbed.Options{Network: testbed.NetworkAWS, Kubernetes: true}, tools: []string{"iptables"}},
 	"azure":   {Options: testbed.Options{Network: testbed.NetworkAzure}},
 	"calico":  {Options: testbed.Options{Network: testbed.NetworkCalico}},
 	"cilium": {
@@ -54,6 +55,13 @@ var matrixChecks = map[string]matrixCheck{
 	"l7":             {run: (*matrixBed).checkL7},
 	"mesh-route":     {run: (*matrixBed).checkMeshRoute},
 	"gateway":        {run: (*matrixBed).checkGateway},
+	"packets":        {run: (*matrixBed).checkPackets},
+	"node-port":      {run: (*matrixBed).checkNodePort},
+	"l7-external":    {run: (*matrixBed).checkExternalL7},
+	"udp-listener":   {run: (*matrixBed).checkUDPListener},
+	"authentication": {run: (*matrixBed).checkAuthentication, try: (*matrixBed).tryAuthentication},
+	"sidecar":        {run: (*matrixBed).checkSidecar},
+	"local-redirect": {run: (*matrixBed).checkLocalRedirect},
 	"allow":          {run: (*matrixBed).checkAllow},
 	"deny":           {run: (*matrixBed).checkDeny},
 	"fqdn":           {run: (*matrixBed).checkFQDN, try: (*matrixBed).tryFQDN},
@@ -108,6 +116,9 @@ func TestKubernetesMatrix(t *testing.T) {
 		t.Run(mode, func(t *testing.T) {
 			bed := newMatrixBed(t, mode)
 			for _, check := range checks {
+				if !matrix.IsTested(check, mode) {
+					continue
+				}
 				bed.part(check, func(m *matrixBed) {
 					gap := matrix.GapAt(check, mode)
 					// Cleanups run in reverse, so this also sees the failures of the check's.

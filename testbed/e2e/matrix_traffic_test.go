@@ -36,12 +36,18 @@ func (m *matrixBed) checkL4() {
 }
 
 func (m *matrixBed) checkL7() {
-	service := m.service("l7", "app: backend", "service.cilium.io/lb-l7: enabled")
-	m.await("the requests of one connection", func() error {
-		return m.connected(m.client, service, func(conn net.Conn) error {
-			return spreadOver(m.backends, func() (string, error) { return servedOn(conn, "/") })
+	const annotation = "service.cilium.io/lb-l7: enabled"
+	services := map[netip.AddrPort][]*matrixPod{m.service("l7", "app: backend", annotation): m.backends}
+	if m.mode.Network != testbed.NetworkCilium { // Cilium has its own.
+		services[m.localService("local-l7", "app: backend", annotation)] = m.backends[:2]
+	}
+	for service, backends := range services {
+		m.await("the requests of one connection to "+service.String(), func() error {
+			return m.connected(m.client, service, func(conn net.Conn) error {
+				return spreadOver(backends, func() (string, error) { return servedOn(conn, "/") })
+			})
 		})
-	})
+	}
 }
 
 // routeByPath returns an HTTPRoute that sends /NAME to the backend of that name.
@@ -66,9 +72,12 @@ func (m *matrixBed) followsRoute(conn net.Conn) error {
 }
 
 func (m *matrixBed) checkMeshRoute() {
-	service := m.service("routed", "app: stranger", "")
-	m.apply("east", m.routeByPath("mesh", `group: "", kind: Service, name: routed, port: 80`))
-	m.await("the route", func() error { return m.connected(m.client, service, m.followsRoute) })
+	for name, service := range map[string]netip.AddrPort{
+		"routed": m.service("routed", "app: stranger", ""), "local-routed": m.localService("local-routed", "app: stranger", ""),
+	} {
+		m.apply("east", m.routeByPath(name, `group: "", kind: Service, name: `+name+`, port: 80`))
+		m.await("the route on "+name, func() error { return m.connected(m.client, service, m.followsRoute) })
+	}
 }
 
 // The Gateway is at the nodes' addresses, because a VPC drops announced ones.

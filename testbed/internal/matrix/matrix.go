@@ -36,12 +36,25 @@ type Gap struct {
 var Checks = []Check{
 	{"pods", "Pod to pod", "Each backend responds at its pod IP, and the one in the other cluster reaches the client"},
 	{"l4", "[Global Service](annotations.md)", "Connections to the cluster IP reach all backends"},
-	{"l7", "[L7 load balancing](l7.md)", "The requests of one connection reach all backends"},
+	{"l7", "[L7 load balancing](l7.md)",
+		"The requests of one connection reach all backends, also of a Service that is not global, except beside Cilium"},
 	{"mesh-route", "[Mesh route](gateway.md#routes-inside-the-mesh)",
-		"An HTTPRoute on a global Service selects each backend by path, on one connection"},
+		"An HTTPRoute on a Service, global or not, selects each backend by path, on one connection"},
 	{"gateway", "[Gateway](gateway.md)", "An external host reaches each backend by path, through each node"},
+	{"packets", "[Cluster IPs in packets](sandboxes.md)",
+		"A client whose sockets the node cannot see reaches all backends, at L4 and at L7"},
+	{"node-port", "[Node port](services.md)", "An external host reaches all backends through each node"},
+	{"l7-external", "[L7 at a node port](l7.md#external-clients)",
+		"The requests of one external connection reach all backends"},
+	{"udp-listener", "[UDP listener](gateway.md)", "An external host and a pod get each backend's echo"},
+	{"sidecar", "[Sidecar](sandboxes.md#sidecars)",
+		"A proxy behind an nftables redirect reads the cluster IP from `SO_ORIGINAL_DST`, and reaches all backends"},
+	{"local-redirect", "[Local redirect](local-redirects.md)",
+		"A Service and an address lead to a pod on the node, except for that pod itself"},
 	{"allow", "[Policy that allows](policy.md)", "Egress and ingress rules admit the selected pods, and no others"},
 	{"deny", "[Policy that denies](policy.md)", "Egress and ingress deny rules block the selected pods, and no others"},
+	{"authentication", "[Authentication](policy.md#authentication)",
+		"A rule that requires it admits the selected pod, directly and through a Service, and no other"},
 	{"fqdn", "[FQDN rules](policy.md#dns-fqdn-and-http-rules)",
 		"An external host is reachable only after its name was resolved, with each backend as the DNS server"},
 	{"tls-inspection", "[TLS inspection](tls-inspection.md)",
@@ -54,10 +67,12 @@ var Checks = []Check{
 // Modes apply to both clusters.
 var Modes = []Mode{
 	{"cni", "Causeway is the [CNI plugin](cni.md)"},
+	{"cni-k8s", "The same on Kubernetes, without kube-proxy"},
 	{"chained", "[Chained](cni.md#chained-mode) after `bridge` and `host-local`, on Kubernetes with kube-proxy. " +
 		"This plugin masquerades between nodes, which hides the client from " +
 		"[ingress rules](policy.md#chained-mode) and the backend's flow records. Those are not checked on that path"},
-	{"aws", "Chained after the AWS VPC CNI, and [routed by address](routed-by-address.md)"},
+	{"aws", "Chained after the AWS VPC CNI, on Kubernetes with kube-proxy, " +
+		"and [routed by address](routed-by-address.md)"},
 	{"azure", "Chained after a model of Azure CNI with a node subnet, and routed by address"},
 	{"calico", "Chained after a model of Calico with its own IPAM and VXLAN, and routed by address"},
 	{"cilium", "[Alongside Cilium](cilium.md#running-alongside-cilium) with its defaults, on Kubernetes"},
@@ -67,11 +82,31 @@ var Modes = []Mode{
 	{"250ms", "CNI mode with a round-trip time of 250 ms between the clusters"},
 }
 
+// onlyIn lists the modes of the checks that need Kubernetes objects. Cilium has its own
+// local redirects.
+var onlyIn = map[string][]string{
+	"node-port":      {"cni-k8s", "chained", "aws", "cilium"},
+	"l7-external":    {"cni-k8s", "chained", "aws", "cilium"},
+	"sidecar":        {"cni-k8s", "chained", "aws", "cilium"},
+	"local-redirect": {"cni-k8s", "chained", "aws"},
+}
+
+// IsTested reports whether a check runs in a mode.
+func IsTested(check, mode string) bool {
+	modes, limited := onlyIn[check]
+	return !limited || slices.Contains(modes, mode)
+}
+
 // Gaps lists the unsupported cells. All others must pass.
 var Gaps = []Gap{
 	{
 		Check: "fqdn", Modes: []string{"cilium"}, Message: leftToCilium,
 		Reason: "Cilium enforces its own policy kinds on traffic to external hosts, so FQDN rules are up to Cilium. " +
+			"`clustermesh policy status` shows a warning.",
+	},
+	{
+		Check: "authentication", Modes: []string{"cilium"}, Message: leftToCilium,
+		Reason: "Cilium enforces its own policy kinds within the cluster, so authentication there is up to Cilium. " +
 			"`clustermesh policy status` shows a warning.",
 	},
 	{

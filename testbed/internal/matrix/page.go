@@ -11,6 +11,7 @@ const introduction = `# Features by mode
 
 A release test runs each feature in each [mode](#modes), and this table is generated from that
 test's data. In a cell marked "no", the test checks that a user who tries the feature is told why.
+A dash means not tested: the feature needs Kubernetes, or the primary plugin has its own.
 [Platforms](platforms.md) lists the distributions, CNI plugins and kernels.
 `
 
@@ -35,6 +36,8 @@ func Page() string {
 			cell := "yes"
 			if i := GapAt(check.Name, mode.Name); i >= 0 {
 				cell = fmt.Sprintf("**no** (%d)", i+1)
+			} else if !IsTested(check.Name, mode.Name) {
+				cell = "–"
 			}
 			cells = append(cells, cell)
 		}
