@@ -177,6 +177,23 @@ func TestPoliciesAndFlowsSeeTheBackendOfAPacket(t *testing.T) {
 	n.dropsSYN(t, "a denied backend", p.ns, n.openService(81, nil, stranger.addr()), datapath.DropPolicy)
 }
 
+// The pod's socket does not show who has opened the connection.
+func TestTranslatedConnectionOutlivesTheFirstPolicy(t *testing.T) {
+	n := newMesh(t, options{}, 1).nodes[0]
+	p, backend := n.addPod(300), n.addPod(301).serveIdentify()
+	_, conn := p.client().ask(t, "tcp", n.openService(80, nil, backend.addr()))
+	defer conn.Close()
+	spec := policy.Spec{}
+	spec.Isolates[policy.Ingress] = true
+	set := policy.Compile([]*policy.Policy{{Tier: policy.Network, Specs: []policy.Spec{spec}}},
+		&policy.End{Kind: policy.Pod}, nil)
+	n.ns.do(t, func() {
+		kernel := n.dp.Policies()
+		must(t, errors.Join(kernel.Open(), kernel.PutSet(set), kernel.Move(datapath.Subject{Endpoint: p.row, Set: set.ID})))
+	})
+	exchange(t, conn, 1000)
+}
+
 func TestPacketClientsLeaveADeadBackend(t *testing.T) {
 	m := newMesh(t, options{}, 1, 2)
 	n := m.nodes[0]

@@ -26,7 +26,7 @@ func (s *Server) bpfLB() ([]api.BPFFrontend, []<-chan struct{}, error) {
 		f := api.BPFFrontend{
 			Address: e.Address.String(), Port: e.Port, Protocol: string(e.Protocol), ServiceID: e.Service,
 			Affinity: string(e.Affinity), Outside: e.Outside, L7: e.L7, SessionAffinity: e.SessionAffinity,
-			Sources:     string(e.Sources), Redirect: e.Redirect,
+			Sources: string(e.Sources), Redirect: e.Redirect,
 			Backends:    s.bpfBackends(txn, clusters, e.Backends),
 			Quarantined: s.bpfBackends(txn, clusters, e.Quarantined), FailOpen: e.FailOpen,
 		}

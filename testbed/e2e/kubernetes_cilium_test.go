@@ -219,11 +219,11 @@ func (m *ciliumMesh) checkServices() {
 	m.waitAt("west", m.remoteURL("west")+"/hostname", m.east)
 	m.waitAt("east", m.remoteURL("east")+"/hostname", m.west)
 	m.waitAt("west", "http://own/hostname", m.west)
-	// Cilium must not choose mirrored endpoints, for pods or for other clients.
+	// Causeway reaches east's pods. Cilium must not choose them, because those requests would fail.
 	const nodePort = "http://172.29.2.11:30080/hostname"
-	m.waitAt("west", nodePort, m.west)
-	if out, _ := run(m.T, m.bed, "east/node1", "curl", "-sS", "--max-time", "5", "-H", "Connection: close", nodePort+"?[1-20]"); strings.Count(out, m.west[0]) != 20 {
-		m.Errorf("20 requests to the node port from outside got %q", out)
+	m.waitAt("west", nodePort, slices.Concat(m.east, m.west))
+	if out, _ := run(m.T, m.bed, "east/node1", "curl", "-sS", "--max-time", "5", "-H", "Connection: close", nodePort+"?[1-40]"); strings.Count(out, "shop-") != 40 || !strings.Contains(out, m.west[0]) {
+		m.Errorf("40 requests to the node port from outside got %q", out)
 	}
 	global := "http://" + m.in("west", "get", "service", "shop", "-o", "jsonpath={.spec.clusterIP}") + "/hostname?[1-30]"
 	// The first attempt creates a cgroup, which the agent has yet to notice.

@@ -132,14 +132,13 @@ func TestKubernetesConnectivityInstalled(t *testing.T) {
 		}
 	}
 
-	const noL7 = "skipped service-l7 west"
 	killed := k.startConnectivity()
 	started(1)
 	_ = killed.cmd.Process.Kill()
 	_ = killed.cmd.Wait()
 	first, second := k.startConnectivity("--keep"), k.startConnectivity()
-	kept := first.want(0, noL7).Namespace
-	second.want(0, noL7)
+	kept := first.want(0).Namespace
+	second.want(0)
 	wantLeft("after a killed run and two at once", kept, kept)
 	pods := k.kubectl("--context", "east", "-n", kept, "get", "pods", "-o", "jsonpath={.items[*].spec.nodeName} {.items[0].spec.imagePullSecrets[0].name}")
 	if secrets := k.kubectl("--context", "east", "-n", kept, "get", "secrets", "-o", "name"); pods != "node1 node2 registry" || secrets != "secret/registry" {
@@ -151,7 +150,7 @@ func TestKubernetesConnectivityInstalled(t *testing.T) {
 
 	k.apply("west", admitAll)
 	k.kubectl("--context", "east", "-n", "kube-system", "scale", "deployment/coredns", "--replicas=0")
-	k.startConnectivity("--check-timeout", "20s").want(1, noL7, "failed policy-ingress east", "failed dns east", "failed dns-headless east", "failed dns-clusterset east")
+	k.startConnectivity("--check-timeout", "20s").want(1, "failed policy-ingress east", "failed dns east", "failed dns-headless east", "failed dns-clusterset east")
 
 	interrupted := k.startConnectivity()
 	started(1)

@@ -6,7 +6,10 @@ import (
 	"net"
 	"net/netip"
 	"strings"
+	"testing"
 	"time"
+
+	"causeway/internal/dev/testenv"
 )
 
 // dialPackets connects from a pod's network namespace but outside its node's
@@ -131,4 +134,26 @@ func (m *matrixBed) tryAuthentication() string {
 	m.enforce("east", m.authenticationPolicy())
 	out, _ := m.cli("east", "policy", "status")
 	return out
+}
+
+// The development kernel lacks IPVS. Like IPVS, this stand-in has the cluster IPs on its
+// interface, and gets their connections ahead of any socket. It starts after the agents.
+func TestL7BesideIPVS(t *testing.T) {
+	testenv.Release(t, testenv.Matrix)
+	testenv.Bed(t)
+	newMatrixBed(t, "azure").part("l7", func(m *matrixBed) {
+		service := m.service("l7", "app: backend", "service.cilium.io/lb-l7: enabled")
+		for _, script := range []string{"true", fmt.Sprintf(`ip link add kube-ipvs0 type bridge
+ip address add %s dev kube-ipvs0
+nft 'table inet ipvs { chain in { type filter hook input priority 0; ip daddr %[1]s drop; }; }'`, service.Addr())} {
+			if out, code := run(t, m.bed, "east/node1", "sh", "-ec", script); code != 0 {
+				m.Fatal(out)
+			}
+			m.await("the requests of one connection", func() error {
+				return m.connected(m.client, service, func(conn net.Conn) error {
+					return spreadOver(m.backends, func() (string, error) { return servedOn(conn, "/") })
+				})
+			})
+		}
+	})
 }

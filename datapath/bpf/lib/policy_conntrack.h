@@ -459,6 +459,19 @@ __noinline int socket_state(struct __sk_buff *skb, const struct nat_tuple *out, 
 	return state;
 }
 
+/* Reports whether a pod has opened a connection through a Service, in packets. Its socket,
+ * if it has one, is not connected to the backend. */
+__noinline int is_translated(const struct nat_tuple *out)
+{
+	struct nat_tuple key;
+
+	if (!out)
+		return false;
+	nat_tuple_reverse(&key, out);
+	key.cluster = NAT_POD_REPLIES;
+	return bpf_map_lookup_elem(&nat, &key) != NULL;
+}
+
 #define FIRST_EPHEMERAL_PORT 32768
 
 /* Returns the direction of an untracked connection, which predates the pod's first
@@ -473,6 +486,8 @@ static __always_inline enum direction connection_origin(struct __sk_buff *skb, s
 	if (eval->packet.opens || eval->packet.untracked ||
 	    (!tcp && (out->protocol != IPPROTO_UDP || eval->direction == EGRESS)))
 		return eval->direction;
+	if (is_translated(out))
+		return EGRESS;
 	state = socket_state(skb, out, eval->subject.netns, true);
 	if (!state || state == BPF_TCP_LISTEN || state == BPF_TCP_CLOSE) {
 		eval->packet.untracked = tcp;
