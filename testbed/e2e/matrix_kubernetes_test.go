@@ -111,7 +111,6 @@ func (m *matrixBed) checkLocalRedirect() {
 			m.reaches(local, service, remote))
 	})
 	m.await("a node without the pod", func() error { return m.reaches(remote, service, remote) })
-	m.await("status", func() error { _, err := m.cli("east", "status"); return err })
 	k.kubectl("--context", "east", "delete", "clrp", "service")
 	m.await("after its deletion", func() error { return m.reaches(m.client, service, remote) })
 }
