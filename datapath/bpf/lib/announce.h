@@ -4,6 +4,7 @@
 
 #include "gateway.h"
 #include "host_addresses.h"
+#include "l7.h"
 #include "net.h"
 
 struct announced_key {
@@ -90,9 +91,10 @@ static __always_inline int arp_respond(struct __sk_buff *skb)
 										    : bpf_redirect(skb->ifindex, 0);
 }
 
-/* When sending from a virtual IP, the kernel uses that IP as the sender of its ARP
- * requests. The receiver would learn this node's MAC for it, so the node's own address
- * is substituted. A gratuitous request is another announcer's, and stays as it is. */
+/* When sending from a virtual IP or an L7 Service's, the kernel uses that IP as the sender
+ * of its ARP requests. The receiver would learn this node's MAC for it, and a VPC drops
+ * the request. So the node's own address is substituted. A gratuitous request is another
+ * announcer's, and stays as it is. */
 static __always_inline void arp_hide_virtual(struct __sk_buff *skb)
 {
 	struct arp_frame arp;
@@ -102,7 +104,7 @@ static __always_inline void arp_hide_virtual(struct __sk_buff *skb)
 	if (!arp_read_request(skb, &arp) || arp.sender == arp.target)
 		return;
 	sender = ip_addr_v4(arp.sender);
-	if (!gateway_is_virtual(&sender) || announced_on(skb, &sender))
+	if (!(gateway_is_virtual(&sender) || l7_has_address(&sender)) || announced_on(skb, &sender))
 		return;
 	sender = ip_addr_load(&node_address);
 	if (!ip_addr_is_v4(&sender))
