@@ -18,6 +18,11 @@ import (
 // The machine's number among the nodes of its cluster, of which its addresses follow.
 const machineNumber = 40
 
+// Without tsc=reliable the kernel falls back to the HPET. Each reading of the clock is then a
+// system call and an emulated device access, which took over half of the machine's time.
+const machineKernelFlags = "root=/dev/vda rw console=ttyS0 panic=-1 systemd.show_status=no " +
+	"tsc=reliable clocksource=tsc mitigations=off init_on_alloc=0"
+
 // bootMachine starts an emulated machine with a link to the underlay and one to the public
 // network, as nodes have them. It ends with the bed. What it says is in the returned file.
 func bootMachine(t *testing.T, b *testbed.Bed, c *testbed.ClusterState, disk, root string, config machineConfig) (console string) {
@@ -46,7 +51,7 @@ func bootMachine(t *testing.T, b *testbed.Bed, c *testbed.ClusterState, disk, ro
 		"qemu-system-x86_64", "-m", "3072", "-nodefaults", "-display", "none", "-no-reboot",
 		// Emulation is slow enough without five-level paging and CPU mitigations.
 		"-accel", "tcg,thread=multi", "-cpu", "max,la57=off", "-smp", "2",
-		"-kernel", kernels[0], "-initrd", initrds[0], "-append", "root=/dev/vda rw console=ttyS0 panic=-1 mitigations=off init_on_alloc=0 systemd.show_status=no",
+		"-kernel", kernels[0], "-initrd", initrds[0], "-append", machineKernelFlags,
 		"-drive", "file="+disk+",format=raw,if=virtio,cache=unsafe",
 		"-netdev", "tap,id=underlay,fd=3", "-device", "virtio-net-pci,netdev=underlay,mac="+config.UnderlayMAC,
 		"-netdev", "tap,id=public,fd=4", "-device", "virtio-net-pci,netdev=public,mac="+config.PublicMAC,
