@@ -43,7 +43,9 @@ func (s *Source) OnLocalRedirects(f func([]lb.LocalRedirect)) (reported <-chan s
 	if err != nil {
 		return nil, fmt.Errorf("kubernetes: %w", err)
 	}
-	s.redirects = &redirects{Source: s, client: client.Resource(redirectResource), report: f, reported: make(chan struct{})}
+	s.redirects = &redirects{
+		Source: s, client: client.Resource(redirectResource), report: f, reported: make(chan struct{}),
+	}
 	return s.redirects.reported, nil
 }
 

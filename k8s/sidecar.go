@@ -32,11 +32,13 @@ func hasSidecar(pod *corev1.Pod) bool {
 	}
 	// Istio's CNI plugin adds the annotation once ztunnel serves the pod. The label
 	// is there before the pod's first connection.
-	if pod.Annotations["ambient.istio.io/redirection"] == "enabled" || pod.Labels["istio.io/dataplane-mode"] == "ambient" {
+	if pod.Annotations["ambient.istio.io/redirection"] == "enabled" ||
+		pod.Labels["istio.io/dataplane-mode"] == "ambient" {
 		return true
 	}
 	// Native sidecars are init containers.
-	return slices.ContainsFunc(slices.Concat(pod.Spec.Containers, pod.Spec.InitContainers), func(c corev1.Container) bool {
+	containers := slices.Concat(pod.Spec.Containers, pod.Spec.InitContainers)
+	return slices.ContainsFunc(containers, func(c corev1.Container) bool {
 		return c.Name == "linkerd-proxy" || c.Name == "istio-proxy" && !slices.Contains(c.Args, "router")
 	})
 }

@@ -293,3 +293,18 @@ func TestNodeCannotPoseAsEtcd(t *testing.T) {
 		t.Errorf("a node at %s gets a certificate for %v", from, got)
 	}
 }
+
+func TestBusyEtcdIsNotBlamedOnItsCertificate(t *testing.T) {
+	east := newHolderCluster(t, "east", 1)
+	etcd, stores := east.agentConfig.StoreEndpoints[:1], &east.holder.agents.stores
+	stores.known.Clear()
+	stores.cfg.Dial = func(ctx context.Context, address string) (net.Conn, error) {
+		if deadline, _ := ctx.Deadline(); time.Until(deadline) <= storeProbeTimeout {
+			<-ctx.Done() // too slow for the first attempt
+		}
+		return new(net.Dialer).DialContext(ctx, "tcp", address)
+	}
+	if got, err := stores.servedByEtcd(t.Context(), etcd); !slices.Equal(got, etcd) {
+		t.Errorf("peers are sent to %v: %v", got, err)
+	}
+}

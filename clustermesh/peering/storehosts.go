@@ -50,7 +50,7 @@ func (h *storeHosts) servedByEtcd(ctx context.Context, endpoints []string) ([]st
 		return !ok
 	}
 	var responded atomic.Bool
-	probe := func(timeout time.Duration) {
+	probe := func(timeout time.Duration) (silent bool) {
 		ctx, cancel := context.WithTimeout(ctx, timeout)
 		defer cancel()
 		// An advertised address may be unreachable from inside the cluster.
@@ -65,16 +65,13 @@ func (h *storeHosts) servedByEtcd(ctx context.Context, endpoints []string) ([]st
 			}
 			return struct{}{}, !slices.ContainsFunc(endpoints, unknown)
 		}, nil)
+		return ctx.Err() != nil && !responded.Load()
 	}
-	if slices.ContainsFunc(endpoints, unknown) {
-		probe(storeProbeTimeout)
-	}
-	covered := slices.DeleteFunc(slices.Clone(endpoints), unknown)
-	if len(covered) == 0 && !responded.Load() {
+	known := func() []string { return slices.DeleteFunc(slices.Clone(endpoints), unknown) }
+	silent := slices.ContainsFunc(endpoints, unknown) && probe(storeProbeTimeout) && len(known()) == 0 &&
 		probe(busyStoreTimeout)
-		covered = slices.DeleteFunc(slices.Clone(endpoints), unknown)
-	}
-	if len(covered) == 0 && !responded.Load() {
+	covered := known()
+	if len(covered) == 0 && silent {
 		return nil, fmt.Errorf("no etcd member completed a TLS handshake, so the endpoints %s cannot be verified: "+
 			"check that etcd runs, and try again", sanitize(strings.Join(endpoints, ", ")))
 	}
