@@ -64,11 +64,14 @@ func (a *Access) checkRoot(ctx context.Context) error {
 	ctx, cancel := context.WithTimeout(ctx, a.timeout)
 	defer cancel()
 	auth := pb.NewAuthClient(a.client.ActiveConnection())
+	// Endpoints that fail at once, such as the names of members that do not exist
+	// yet, leave their share of the timeout to the others.
+	candidates := len(a.selector.all)
 	listUsers := func() error {
 		ctx := ctx
 		if a.selector.hasOthers() {
 			var cancel context.CancelFunc
-			ctx, cancel = context.WithTimeout(ctx, a.timeout/time.Duration(len(a.selector.all)))
+			ctx, cancel = context.WithTimeout(ctx, a.timeout/time.Duration(max(candidates, 1)))
 			defer cancel()
 		}
 		_, err := auth.UserList(ctx, &pb.AuthUserListRequest{}) // needs a quorum
@@ -83,6 +86,9 @@ func (a *Access) checkRoot(ctx context.Context) error {
 		// An earlier error is more informative than the deadline.
 		if cause == nil || errorCode(err) != codes.DeadlineExceeded {
 			cause = err
+		}
+		if errorCode(err) != codes.DeadlineExceeded {
+			candidates--
 		}
 		if !unavailable(err) || !wait.Sleep(ctx, 50*time.Millisecond) {
 			return a.explain("administer users", rootUser, cause)
