@@ -1,13 +1,16 @@
 package server
 
 import (
+	"fmt"
 	"slices"
 	"strings"
+	"time"
 
 	"causeway/agent/api"
 	"causeway/agent/internal/outages"
 	"causeway/agent/peers"
 	"causeway/clustermesh/gossip"
+	"causeway/identity"
 )
 
 // Metrics of this node's own probes.
@@ -31,9 +34,35 @@ func (s *Server) unreachable(o gossip.Overview) []api.Unreachable {
 func (s *Server) addUnreachable(out *api.Status, o gossip.Overview) {
 	out.Unreachable = s.unreachable(o)
 	out.AddProblems(api.ProblemUnreachable, outages.Describe(out.Unreachable)...)
+	if s.Node.Chained {
+		out.AddProblems(api.ProblemUnreachable, silentNeighbors(s.Node.NodeName(), o.Nodes)...)
+	}
 	if s.PathCheck != nil {
 		out.PathCheck = s.PathCheck()
 	}
+}
+
+// minSilence outlasts a node's start, and gossip's verdict on one that has failed.
+const minSilence = 10 * time.Second
+
+// silentNeighbors describes the live nodes of this cluster that do not respond to
+// this node. Path checks skip them in chained mode.
+func silentNeighbors(self identity.NodeName, nodes []gossip.NodeOverview) []string {
+	var silent []string
+	for _, n := range nodes {
+		if n.State == identity.NodeAlive && n.Silent >= minSilence {
+			silent = append(silent, n.NodeName().String())
+		}
+	}
+	if len(silent) == 0 {
+		return nil
+	}
+	names := strings.Join(silent[:min(len(silent), 3)], ", ")
+	if len(silent) > 3 {
+		names += fmt.Sprintf(" and %d more nodes", len(silent)-3)
+	}
+	return []string{fmt.Sprintf("%s gets no reply from %s, which other nodes reach; the backends there stay in "+
+		"service, since the primary CNI plugin carries that traffic: check the network between the nodes", self, names)}
 }
 
 // lostByOthers describes the nodes of a peer that other nodes of this cluster cannot

@@ -585,15 +585,17 @@ func (d *detector) unresponsiveNodes(
 	return lost
 }
 
-// suspicion describes why a node is under suspicion, for status output.
-func (d *detector) suspicion(name identity.NodeName, now time.Time) string {
+// suspicion describes why a node is under suspicion, for status output, and says
+// for how long it has been missing if it does not reply either.
+func (d *detector) suspicion(name identity.NodeName, now time.Time) (text string, silent time.Duration) {
 	t := d.targets[name]
 	if t == nil || t.member || name.Cluster != d.self.Cluster || t.lastSent.Before(now.Add(-2*d.timing.Slow)) {
-		return ""
+		return "", 0
 	}
+	missing := now.Sub(t.missingSince)
 	if t.responds(d.timing, now) {
-		return fmt.Sprintf("not in the pool for %.1f s; its datapath responds", now.Sub(t.missingSince).Seconds())
+		return fmt.Sprintf("not in the pool for %.1f s; its datapath responds", missing.Seconds()), 0
 	}
 	return fmt.Sprintf("not in the pool for %.1f s; no reply to this node's last %d probes",
-		now.Sub(t.missingSince).Seconds(), t.echoes)
+		missing.Seconds(), t.echoes), missing
 }

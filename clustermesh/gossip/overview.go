@@ -60,7 +60,10 @@ type NodeOverview struct {
 	Speaker   bool
 	RTT       time.Duration
 	Suspicion string
-	Key       string
+	// Silent is how long a node of this cluster has been out of this node's pool,
+	// if it does not reply to this node's probes either.
+	Silent time.Duration
+	Key    string
 }
 
 // KeyView describes a key in the keyring.
@@ -142,8 +145,9 @@ func (g *Gossip) overviewOf(row identity.Liveness, members map[identity.NodeName
 	f, n := g.facts.byNode[name], g.dir.nodes[name]
 	o := NodeOverview{
 		Liveness: row, Address: n.OwnAddress().String(), Speaker: f.Speaker,
-		Suspicion: g.monitor.detector.suspicion(name, now), RTT: g.rtt(name, members),
+		RTT: g.rtt(name, members),
 	}
+	o.Suspicion, o.Silent = g.monitor.detector.suspicion(name, now)
 	if len(f.Keys) > 0 {
 		o.Key = f.Keys[0]
 	}
