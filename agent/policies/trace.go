@@ -175,7 +175,30 @@ func (e *explainer) fromOutside(tr trace, f *lb.Frontend, to, owner namedEnd) ([
 		return []trace{tr.rejectedBy("%s has externalTrafficPolicy Local, and no backend on node %s",
 			service, node)}, nil
 	}
+	if f.Delegates && known {
+		return e.delegated(tr, service, node, targets)
+	}
 	return e.toBackends(tr, service, targets)
+}
+
+// delegated follows a connection that kube-proxy takes over, and masquerades, if
+// the chosen backend is in this cluster.
+func (e *explainer) delegated(tr trace, service lb.Name, node string, targets []netip.AddrPort) ([]trace, error) {
+	all, err := e.toBackends(tr, service, targets)
+	if err != nil {
+		return nil, err
+	}
+	local := tr.withStep("kube-proxy forwards it from the node's address")
+	if local.from, err = e.locate("node/"+tr.leg.Relay, tr.from.Address.Is6()); err != nil {
+		return nil, err
+	}
+	local.leg.Relay = ""
+	for i, b := range e.distinctBackends(targets) {
+		if b.Cluster == e.cluster {
+			all[i] = local.deliveredTo(b.namedEnd, b.port)
+		}
+	}
+	return all, nil
 }
 
 // asReceived returns a client as a node sees it at one of its addresses or at a

@@ -149,6 +149,22 @@ func TestExplainFollowsNodePorts(t *testing.T) {
 	})
 }
 
+func TestExplainFollowsNodePortsToKubeProxy(t *testing.T) {
+	onNode(t, func(n *testNode) {
+		_, friend, _ := n.threePods()
+		n.node("node1", "172.29.1.11")
+		n.node("node2", "172.29.1.12")
+		put(n, n.tables.Frontends, lb.Frontend{
+			FrontendKey: lb.FrontendKey{Address: n.config.Node.Address, Port: 30080, Protocol: lb.TCP, Outside: true},
+			ServicePort: n.service(friend), Delegates: true,
+		})
+		n.apply(cnp("friend", "ingress: [{fromCIDR: [198.51.100.0/24]}]"))
+		n.wantWays("198.51.100.10 node/node2 30080", "-friend")
+		n.apply(cnp("friend", "ingress: [{fromEntities: [remote-node]}]"))
+		n.wantWays("198.51.100.10 node/node2 30080", "+friend")
+	})
+}
+
 func TestExplainUsesResolvedNames(t *testing.T) {
 	onNode(t, func(n *testNode) {
 		n.threePods()
