@@ -37,6 +37,7 @@ type process struct {
 	pidfd     *os.File
 	logOffset int64         // where its output begins in the log
 	exited    chan struct{} // closed when it has exited
+	excused   time.Duration // how long the agent has stalled since it started
 
 	mu           sync.Mutex
 	status       state.ProxyStatus
@@ -174,7 +175,8 @@ func (proc *process) waitExit() bool {
 // pollStatus polls the process's status until it exits.
 func (p *Proxies) pollStatus(ctx context.Context, proc *process) {
 	for {
-		s, err := proc.admin.status(ctx)
+		// A slow response is still a sign of life.
+		s, err := proc.admin.statusWithin(ctx, p.role.responseTimeout)
 		proc.mu.Lock()
 		changed := err == nil && s.Synced != proc.status.Synced
 		if err == nil {
@@ -219,6 +221,14 @@ func (proc *process) sinceResponse() time.Duration {
 	proc.mu.Lock()
 	defer proc.mu.Unlock()
 	return time.Since(proc.lastResponse)
+}
+
+// excuse extends the process's deadlines by a stall of the agent.
+func (proc *process) excuse(stall time.Duration) {
+	proc.excused += stall
+	proc.mu.Lock()
+	defer proc.mu.Unlock()
+	proc.lastResponse = proc.lastResponse.Add(min(stall, time.Since(proc.lastResponse)))
 }
 
 func (proc *process) snapshot() state.ProxyStatus {

@@ -190,6 +190,7 @@ func (p *Proxies) Run(ctx context.Context) error {
 			p.upgraded = false
 			p.finishUpgrades(nil)
 		}
+		due := time.Now().Add(superviseInterval)
 		select {
 		case <-p.wake:
 		case <-changed:
@@ -199,6 +200,19 @@ func (p *Proxies) Run(ctx context.Context) error {
 			p.retryAt = time.Time{}
 		case <-ctx.Done():
 			return nil
+		}
+		if late := time.Since(due); late > 0 {
+			p.excuse(late)
+		}
+	}
+}
+
+// excuse keeps a stall of the agent from counting against the proxies. They have
+// their own cgroup, so they may serve well on a node where the agent gets no CPU.
+func (p *Proxies) excuse(stall time.Duration) {
+	for _, proc := range append([]*process{p.current, p.next}, p.retiring...) {
+		if proc != nil {
+			proc.excuse(stall)
 		}
 	}
 }
@@ -342,7 +356,7 @@ func (p *Proxies) checkProcesses(ctx context.Context, now time.Time) {
 			p.current, p.next, p.lastFailure = n, nil, ""
 			p.upgraded = true
 			p.log.Info("the "+p.role.name+" is serving", "pid", n.pid)
-		} else if now.Sub(n.started) > p.role.syncTimeout {
+		} else if now.Sub(n.started) > p.role.syncTimeout+n.excused {
 			reason := fmt.Sprintf("it was killed because it had not synced after %s", p.role.syncTimeout)
 			p.log.Warn("the "+p.role.name+" did not become ready; starting a new one", "pid", n.pid, "why", reason)
 			if err := p.kill(n); err != nil {

@@ -130,8 +130,8 @@ func (a adminClient) send(ctx context.Context, method, path string, body io.Read
 	return resp.Body, nil
 }
 
-func (a adminClient) call(ctx context.Context, method, path string, into any) error {
-	ctx, cancel := context.WithTimeout(ctx, adminTimeout)
+func (a adminClient) call(ctx context.Context, timeout time.Duration, method, path string, into any) error {
+	ctx, cancel := context.WithTimeout(ctx, timeout)
 	defer cancel()
 	body, err := a.open(ctx, method, path)
 	if err != nil {
@@ -144,8 +144,12 @@ func (a adminClient) call(ctx context.Context, method, path string, into any) er
 	return nil
 }
 
-func (a adminClient) status(ctx context.Context) (s state.ProxyStatus, err error) {
-	err = a.call(ctx, http.MethodGet, "/v1/proxy", &s)
+func (a adminClient) status(ctx context.Context) (state.ProxyStatus, error) {
+	return a.statusWithin(ctx, adminTimeout)
+}
+
+func (a adminClient) statusWithin(ctx context.Context, timeout time.Duration) (s state.ProxyStatus, err error) {
+	err = a.call(ctx, timeout, http.MethodGet, "/v1/proxy", &s)
 	if more := len(s.Problems) - maxProblems; more > 0 {
 		s.Problems = append(s.Problems[:maxProblems:maxProblems], fmt.Sprintf("%d more problems", more))
 	}
@@ -178,7 +182,7 @@ func (a adminClient) ports(ctx context.Context) (ports []state.PortStatus, err e
 
 func (a adminClient) drain(ctx context.Context) error {
 	var s state.ProxyStatus
-	return a.call(ctx, http.MethodPost, "/v1/drain", &s)
+	return a.call(ctx, adminTimeout, http.MethodPost, "/v1/drain", &s)
 }
 
 // listeners receives duplicates of the proxy's listeners.

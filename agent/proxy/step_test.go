@@ -67,6 +67,25 @@ func (s *stepped) killAndWait(proc *process) {
 	tabletest.Eventually(s.t, "the proxy ends", proc.hasExited)
 }
 
+func TestStalledAgentKillsNoProxy(t *testing.T) {
+	s := newStepped(t)
+	s.role.responseTimeout = time.Minute
+	s.at(time.Now(), true)
+	proc := s.next
+	if err := unix.Kill(proc.pid, unix.SIGSTOP); err != nil { // No response renews its deadline.
+		t.Fatal(err)
+	}
+	waitStopped(t, proc.pid)
+	proc.mu.Lock()
+	proc.lastResponse = time.Now().Add(-time.Hour)
+	proc.mu.Unlock()
+	s.excuse(time.Hour)
+	s.checkProcesses(s.ctx, proc.started.Add(time.Hour))
+	if s.next != proc {
+		t.Errorf("the proxy was replaced: %s", s.lastFailure)
+	}
+}
+
 // longAgo is a time at which no process has been running for long.
 func longAgo() time.Time { return time.Now().Add(-24 * time.Hour) }
 
