@@ -21,9 +21,10 @@ import (
 const machineGatewayIP = "198.19.1.10"
 
 // machineFlags put etcd, the controller and the Jobs on the machine. Emulation is
-// too slow for a second controller.
+// too slow for a second controller, and needs many times the default CPU requests.
 var machineFlags = []string{
-	"--controller-replicas", "1",
+	"--controller-replicas", "1", "--controller-resources", "requests.cpu=200m",
+	"--agent-resources", "requests.cpu=800m", "--etcd-resources", "requests.cpu=600m",
 	"--etcd-nodes", "machine", "--etcd-tolerations", "machine", "--controller-tolerations", "machine",
 	"--controller-node-selector", "kubernetes.io/hostname=machine", "--gateway", "--address-pool", "198.19.1.8/29",
 }
@@ -35,9 +36,15 @@ image: ` + productImage + `
 podCIDRs: [10.1.0.0/16, "fd00:10:1::/48"]
 serviceCIDRs: [100.64.64.0/18, "fd00:100:1::/112"]
 apiServer: {host: 172.29.1.2}
-etcd: {members: 1, nodes: [machine], tolerations: [{key: machine, operator: Exists}]}
+agent: {resources: {requests: {cpu: 800m}}}
+etcd:
+  members: 1
+  nodes: [machine]
+  tolerations: [{key: machine, operator: Exists}]
+  resources: {requests: {cpu: 600m}}
 controller:
   replicas: 1
+  resources: {requests: {cpu: 200m}}
   nodeSelector: {kubernetes.io/hostname: machine}
   tolerations: [{key: machine, operator: Exists}]
 gateway: {enabled: true}
@@ -108,7 +115,7 @@ func (m *machine) checkSVID() {
 	const want = "server=spiffe://west.causeway/ns/default/sa/web client=spiffe://east.causeway/ns/default/sa/web "
 	m.eventually("mTLS with SVIDs", func() string {
 		got, err := m.try("", "--context", "east", "exec", "app", "--",
-			"wget", "-qO-", "http://127.0.0.1:8080/call?to=app:8443")
+			"wget", "-qO-", "http://127.0.0.1:8080/call?to=app.default:8443") // "app" is the pod itself.
 		if !strings.HasPrefix(got, want) {
 			return fmt.Sprintf("%q, %v", got, err)
 		}
