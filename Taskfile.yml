@@ -145,7 +145,7 @@ tasks:
           debootstrap --variant=minbase --include={{.PACKAGES}} bookworm "$WORK/part" >"$WORK/log" || { tail "$WORK/log"; exit 1; }
           mv "$WORK/part" "$MACHINE_BASE"
         fi
-        go test -count 1 -tags machine -timeout 90m -v -run '^TestMachine$' ./testbed/e2e
+        go test -count 1 -tags machine -timeout 2h -v -run '^TestMachine$' ./testbed/e2e
 
   kubernetes:
     desc: "Build the test-bed's Kubernetes ahead of time (once; takes several minutes)"

@@ -20,8 +20,10 @@ const machineNumber = 40
 
 // Without tsc=reliable the kernel falls back to the HPET. Each reading of the clock is then a
 // system call and an emulated device access, which took over half of the machine's time.
+// Context switches are the next largest cost, so timers are coarse, and the Go programs that
+// systemd starts use one thread.
 const machineKernelFlags = "root=/dev/vda rw console=ttyS0 panic=-1 systemd.show_status=no " +
-	"tsc=reliable clocksource=tsc mitigations=off init_on_alloc=0"
+	"tsc=reliable clocksource=tsc mitigations=off init_on_alloc=0 highres=off systemd.setenv=GOMAXPROCS=1"
 
 // bootMachine starts an emulated machine with a link to the underlay and one to the public
 // network, as nodes have them. It ends with the bed. What it says is in the returned file.

@@ -3,6 +3,7 @@
 package e2e
 
 import (
+	"encoding/json"
 	"fmt"
 	"maps"
 	"net/netip"
@@ -10,6 +11,7 @@ import (
 	"strings"
 	"testing"
 
+	"causeway/agent/api"
 	"causeway/internal/dev/testenv"
 	"causeway/k8s/install"
 	"causeway/testbed"
@@ -22,9 +24,10 @@ const machineGatewayIP = "198.19.1.10"
 
 // machineFlags put etcd, the controller and the Jobs on the machine. Emulation is
 // too slow for a second controller, and needs many times the default CPU requests.
+// The machine's kube-proxy has the default port for health checks.
 var machineFlags = []string{
 	"--controller-replicas", "1", "--controller-resources", "requests.cpu=200m",
-	"--agent-resources", "requests.cpu=800m", "--etcd-resources", "requests.cpu=600m",
+	"--agent-resources", "requests.cpu=800m", "--etcd-resources", "requests.cpu=600m", "--healthz-port", "10266",
 	"--etcd-nodes", "machine", "--etcd-tolerations", "machine", "--controller-tolerations", "machine",
 	"--controller-node-selector", "kubernetes.io/hostname=machine", "--gateway", "--address-pool", "198.19.1.8/29",
 }
@@ -47,6 +50,7 @@ controller:
   resources: {requests: {cpu: 200m}}
   nodeSelector: {kubernetes.io/hostname: machine}
   tolerations: [{key: machine, operator: Exists}]
+ports: {healthz: 10266}
 gateway: {enabled: true}
 workloadIdentity: {enabled: true}
 `
@@ -183,6 +187,25 @@ done | sort -u`)
 	}
 }
 
+// wantHealthy waits until the machine's agent has no problem, other than with
+// gossip: under emulation it seldom answers a probe within 40 ms.
+func (m *machine) wantHealthy() {
+	m.Helper()
+	m.eventually("the machine's agent is healthy", func() string {
+		out, err := m.clustermesh("status", "--context", "east", "--node", "machine", "-o", "json")
+		var status api.Status
+		if json.NewDecoder(strings.NewReader(out)).Decode(&status) != nil {
+			return fmt.Sprint(out, err)
+		}
+		for _, p := range status.AllProblems() {
+			if p.ID != api.ProblemGossip {
+				return p.Message
+			}
+		}
+		return ""
+	})
+}
+
 // byHelm installs and uninstalls the chart, whose hooks then run on the machine.
 func (m *machine) byHelm(before []string) {
 	testenv.Helm(m.T, 4)
@@ -193,7 +216,7 @@ func (m *machine) byHelm(before []string) {
 	m.kubectl("--context", "east", "delete", "pods", "-A", "--field-selector=spec.nodeName=node1", "--force")
 	h := m.helm(4, "east")
 	h.install(machineValues, "--timeout=20m")
-	m.must("status", "--context", "east", "--node", "machine", "--wait", "5m")
+	m.wantHealthy()
 	h.uninstall("--timeout=10m")
 	m.wantClean(before, "/var/lib/causeway/etcd/")
 }

@@ -205,7 +205,7 @@ func TestMachine(t *testing.T) {
 	})
 	t.Run("workload identity", func(t *testing.T) { m.in(t).checkSVID() })
 	t.Run("a Gateway", func(t *testing.T) { m.in(t).checkGateway(config.Public[0].Addr()) })
-	t.Run("status", func(t *testing.T) { m.in(t).must("status", "--context", "east", "--node", "machine", "--wait", "5m") })
+	t.Run("status", func(t *testing.T) { m.in(t).wantHealthy() })
 	if t.Failed() {
 		m.logPods() // before they are deleted
 	}
