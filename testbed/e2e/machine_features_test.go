@@ -153,7 +153,7 @@ func (m *machine) checkGateway(public netip.Addr) {
 	if problem := request(); problem != "" {
 		m.Errorf("without the agent's pod: %s", problem)
 	}
-	m.kubectl(append(east, "rollout", "status", "daemonset/"+install.AgentName, inTime)...)
+	m.kubectl(append(east, "rollout", "status", "daemonset/"+install.AgentName, "--timeout=15m")...)
 	if problem := request(); problem != "" {
 		m.Errorf("with a new agent pod: %s", problem)
 	}

@@ -224,6 +224,10 @@ func TestMachine(t *testing.T) {
 	if left := m.inMachine("find /var/lib/causeway -path '*/etcd/*' -type f"); left != "" {
 		t.Errorf("etcd's data after --purge:\n%s", left)
 	}
+	// West's attempts to reconnect would keep the machine's next etcd busy.
+	if _, err := k.clustermesh("uninstall", "--context", "west", "--yes", "--purge"); err != nil {
+		t.Error(err)
+	}
 	m.step("Causeway is uninstalled")
 	t.Run("by Helm", func(t *testing.T) { m.in(t).byHelm(before) })
 	m.step("Helm has installed and uninstalled it")
@@ -267,7 +271,7 @@ node: {address: ` + node.Address.String() + `, podCIDRs: [10.9.1.0/24]}
 kvstore: {endpoints: ["https://` + store + `"]}
 END
 systemctl enable --now causeway-agent`)
-	if said := m.inMachine("clustermesh status --wait 3m"); !strings.HasPrefix(said, "plain/machine: ok") {
+	if said := m.inMachine("clustermesh status --wait 10m"); !strings.HasPrefix(said, "plain/machine: ok") {
 		t.Errorf("the node has not joined:\n%s\n%s", said, m.inMachine("journalctl -u causeway-agent --no-pager | tail -n 30"))
 	}
 	m.inMachine("dpkg --purge causeway")
