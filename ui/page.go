@@ -83,7 +83,7 @@ func (s *server) serve(build func(*request) (*page, error)) http.HandlerFunc {
 		case err != nil:
 			status, p = http.StatusBadRequest, &page{template: "error", Title: "Invalid URL", Data: errorView{err.Error(), resetLink(hr.URL.Path)}}
 		case p.redirect != "":
-			http.Redirect(w, hr, p.redirect, http.StatusSeeOther)
+			http.Redirect(w, hr, s.pages.base+p.redirect, http.StatusSeeOther)
 			return
 		}
 		s.render(w, status, p, r.mesh)
@@ -106,7 +106,7 @@ func (s *server) render(w http.ResponseWriter, status int, p *page, m *mesh) {
 		p.Agents = append(p.Agents, v.cluster()+"/"+v.status.Node)
 	}
 	var html bytes.Buffer
-	if err := s.pages[p.template].ExecuteTemplate(&html, "layout", p); err != nil {
+	if err := s.pages.byName[p.template].ExecuteTemplate(&html, "layout", p); err != nil {
 		http.Error(w, "Rendering the page failed: "+err.Error(), http.StatusInternalServerError)
 		return
 	}
@@ -170,16 +170,22 @@ func relink(path string, base url.Values, pairs ...string) string {
 }
 
 // templates holds each page's template, combined with the shared ones.
-type templates map[string]*template.Template
+type templates struct {
+	byName map[string]*template.Template
+	// base is the path under which the browser sees the UI, such as "/causeway",
+	// or empty. Links in Go lack it: templates put {{base}} before each URL.
+	base string
+}
 
-func parseTemplates() (templates, error) {
-	all := templates{}
+func parseTemplates(base string) (templates, error) {
+	all := templates{map[string]*template.Template{}, base}
 	for _, name := range []string{"overview", "map", "flows", "services", "service", "policies", "policy", "error"} {
-		t, err := template.New(name).Funcs(templateFuncs).ParseFS(files, "templates/layout.html", "templates/parts.html", "templates/"+name+".html")
+		t := template.New(name).Funcs(templateFuncs).Funcs(template.FuncMap{"base": func() string { return base }})
+		_, err := t.ParseFS(files, "templates/layout.html", "templates/parts.html", "templates/"+name+".html")
 		if err != nil {
-			return nil, err
+			return templates{}, err
 		}
-		all[name] = t
+		all.byName[name] = t
 	}
 	return all, nil
 }

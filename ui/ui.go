@@ -74,7 +74,7 @@ func newServer(sources []Source) (*server, error) {
 		s.sources = append(s.sources, &source{agents: agents})
 	}
 	var err error
-	if s.pages, err = parseTemplates(); err != nil {
+	if s.pages, err = parseTemplates(""); err != nil {
 		return nil, err
 	}
 	n := len(sources)
