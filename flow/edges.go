@@ -4,6 +4,7 @@ import (
 	"hash/maphash"
 	"maps"
 	"slices"
+	"strings"
 	"time"
 
 	"causeway/lb"
@@ -14,9 +15,11 @@ const MaxWindow = 15 * time.Minute
 
 // A node counts at most maxSeries edges, each direction separately. Beyond
 // maxPortSeries new edges have no port, so that a port scan cannot fill the table.
+// At most maxHostSeries have a DNS name, so that a crawler cannot either.
 const (
 	maxSeries     = 2048
 	maxPortSeries = 1536
+	maxHostSeries = 256
 	maxOmitted    = 4096
 )
 
@@ -32,20 +35,62 @@ type edgeTable struct {
 	// omitted has the time at which each edge, by hash, was last left out.
 	omitted map[uint64]time.Time
 	swept   time.Time
+	// hosts counts the series with a DNS name.
+	hosts int
 }
 
+// seriesKey is an EdgeKey in the form that records have, so that making one does
+// not allocate.
 type seriesKey struct {
-	// EdgeKey has no Service, which would cost an allocation for each record.
-	EdgeKey
-	service lb.Name
-	ingress bool
+	from, to            workload
+	host, parent, route string
+	service             lb.Name
+	protocol            string
+	port                uint16
+	ingress             bool
 }
 
-func (k seriesKey) edge() EdgeKey {
-	if k.service != (lb.Name{}) {
-		k.Service = k.service.Namespace + "/" + k.service.Name
+type workload struct{ cluster, namespace, name string }
+
+func workloadOf(e End) workload {
+	who := e.who()
+	return workload{who.Cluster, who.Namespace, who.Workload}
+}
+
+func (w workload) vertex() Vertex {
+	return Vertex{Cluster: w.cluster, Namespace: w.namespace, Workload: w.name}
+}
+
+func keyOf(r *Record) seriesKey {
+	key := seriesKey{
+		from: workloadOf(r.Source), to: workloadOf(r.Destination), host: r.Destination.Host(),
+		protocol: r.Protocol, port: r.Destination.Port, ingress: r.Direction == Ingress,
 	}
-	return k.EdgeKey
+	if r.Service != nil {
+		key.service = r.Service.Name
+	}
+	if q := r.Request; q != nil {
+		if key.route = q.Route; key.ingress { // At the source, the parent is the Service.
+			key.parent = q.Parent
+		}
+	}
+	return key
+}
+
+// edge returns the key of an edge that a node of the cluster has counted.
+func (k seriesKey) edge(cluster string) EdgeKey {
+	e := EdgeKey{From: k.from.vertex(), To: k.to.vertex(), Protocol: k.protocol, Port: k.port, Route: k.route}
+	e.To.Host = k.host
+	if k.service != (lb.Name{}) {
+		e.Service = k.service.Namespace + "/" + k.service.Name
+	}
+	if kind, name, ok := strings.Cut(k.parent, "/"); ok {
+		e.Gateway = Vertex{Cluster: cluster, Kind: kind, Workload: name}
+		if namespace, name, ok := strings.Cut(name, "/"); ok {
+			e.Gateway.Namespace, e.Gateway.Workload = namespace, name
+		}
+	}
+	return e
 }
 
 type series struct {
@@ -59,14 +104,22 @@ type cell struct {
 	Tally
 }
 
+const statusSwitchingProtocols = 101
+
 var edgeSeed = maphash.MakeSeed()
 
 // tallyOf returns what a record adds to its edge. Bytes come from connections
 // only, because a request's bytes are part of a connection's.
-func tallyOf(r *Record) (t Tally) {
+func tallyOf(r *Record, failure Failure) (t Tally) {
+	if failure != "" {
+		t.Failures.Add(failure, 1)
+	}
 	if r.Kind == KindRequest && r.Request != nil {
 		t.Requests, t.Latency = 1, r.Request.Latency
-		if q := r.Request; q.Status == 0 || q.Status >= 500 || q.GRPC != nil && *q.GRPC != 0 {
+		if r.Request.Status == statusSwitchingProtocols {
+			t.Latency = 0 // It is the lifetime of a WebSocket.
+		}
+		if failure != "" && failure != FailureDenied {
 			t.Errors = 1
 		}
 	}
@@ -85,23 +138,28 @@ func tallyOf(r *Record) (t Tally) {
 	return t
 }
 
-// Vertex returns the end's vertex in a graph.
+// Vertex returns the end's vertex in a graph, without a Host.
 func (e End) Vertex() Vertex {
 	who := e.who()
 	return Vertex{Cluster: who.Cluster, Namespace: who.Namespace, Workload: who.Workload}
 }
 
-func (t *edgeTable) add(r *Record, now time.Time) {
-	tally := tallyOf(r)
+// Host returns the DNS name of an external end, or "". Of several names, it is the
+// one that the other end has used last.
+func (e End) Host() string {
+	if who := e.who(); len(who.Names) > 0 && who.Cluster == "" {
+		return who.Names[0]
+	}
+	return ""
+}
+
+func (t *edgeTable) add(r *Record, failure Failure, now time.Time) {
+	tally := tallyOf(r, failure)
 	if tally == (Tally{}) {
 		return
 	}
-	key := seriesKey{EdgeKey{From: r.Source.Vertex(), To: r.Destination.Vertex(), Protocol: r.Protocol, Port: r.Destination.Port}, lb.Name{}, r.Direction == Ingress}
-	if r.Service != nil {
-		key.service = r.Service.Name
-	}
 	t.sweep(now)
-	s := t.find(key, now)
+	s := t.find(keyOf(r), now)
 	if s == nil {
 		return
 	}
@@ -114,15 +172,19 @@ func (t *edgeTable) add(r *Record, now time.Time) {
 			cells = append(cells, cell{bucket: bucket})
 			s.cells[i] = cells
 		}
-		cells[len(cells)-1].add(tally)
+		cells[len(cells)-1].Add(tally)
 	}
 }
 
 // find returns the series for a key, or nil if the table is full.
 func (t *edgeTable) find(key seriesKey, now time.Time) *series {
 	s := t.series[key]
+	if s == nil && key.host != "" && (t.hosts >= maxHostSeries || len(t.series) >= maxPortSeries) {
+		key.host = ""
+		s = t.series[key]
+	}
 	if s == nil && len(t.series) >= maxPortSeries {
-		key.Port = 0
+		key.port = 0
 		s = t.series[key]
 	}
 	switch {
@@ -134,7 +196,9 @@ func (t *edgeTable) find(key seriesKey, now time.Time) *series {
 			t.series, t.omitted = map[seriesKey]*series{}, map[uint64]time.Time{}
 		}
 		s = &series{}
-		t.series[key] = s
+		if t.series[key] = s; key.host != "" {
+			t.hosts++
+		}
 	}
 	return s
 }
@@ -154,6 +218,7 @@ func (t *edgeTable) sweep(now time.Time) {
 	}
 	t.swept = now
 	maps.DeleteFunc(t.omitted, func(_ uint64, at time.Time) bool { return now.Sub(at) > MaxWindow })
+	t.hosts = 0
 	for key, s := range t.series {
 		switch idle := now.Sub(s.last); {
 		case idle > MaxWindow:
@@ -161,12 +226,14 @@ func (t *edgeTable) sweep(now time.Time) {
 		case idle > time.Minute && len(t.series) >= maxPortSeries:
 			delete(t.series, key)
 			t.omit(key, s.last)
+		case key.host != "":
+			t.hosts++
 		}
 	}
 }
 
 // graph returns an edge for each series, with only Egress or Ingress set.
-func (t *edgeTable) graph(now time.Time, window time.Duration) Graph {
+func (t *edgeTable) graph(cluster string, now time.Time, window time.Duration) Graph {
 	level := 0
 	for resolutions[level].window < window {
 		level++
@@ -178,15 +245,15 @@ func (t *edgeTable) graph(now time.Time, window time.Duration) Graph {
 		var sum Tally
 		for _, c := range s.cells[level] {
 			if c.bucket >= first {
-				sum.add(c.Tally)
+				sum.Add(c.Tally)
 			}
 		}
 		switch {
 		case sum == Tally{}:
 		case key.ingress:
-			g.Edges = append(g.Edges, Edge{EdgeKey: key.edge(), Ingress: sum})
+			g.Edges = append(g.Edges, Edge{EdgeKey: key.edge(cluster), Ingress: sum})
 		default:
-			g.Edges = append(g.Edges, Edge{EdgeKey: key.edge(), Egress: sum})
+			g.Edges = append(g.Edges, Edge{EdgeKey: key.edge(cluster), Egress: sum})
 		}
 	}
 	for _, at := range t.omitted {

@@ -50,6 +50,8 @@ func (c *compiler) filter(f Filter) conditions {
 	field(c, "HTTP path", f.Paths, c.byPath)
 	field(c, "DNS query", f.Queries, c.byQuery)
 	field(c, "trace ID", f.TraceIDs, byTraceID)
+	field(c, "failure", f.Failures, byFailure)
+	field(c, "route", f.Routes, byRoute)
 	return c.current
 }
 
@@ -243,6 +245,22 @@ func byMethod(method string) (condition, error) {
 
 func byTraceID(id string) (condition, error) {
 	return func(r *Record) bool { return r.Request != nil && strings.EqualFold(r.Request.TraceID, id) }, nil
+}
+
+func byFailure(kind Failure) (condition, error) {
+	if kind != AnyFailure && !slices.Contains(failureKinds[:], kind) {
+		return nil, fmt.Errorf("want %s or one of %v", AnyFailure, failureKinds)
+	}
+	return func(r *Record) bool { return r.Failure().Matches(kind) }, nil
+}
+
+func byRoute(id string) (condition, error) {
+	if parts := strings.Split(id, "/"); len(parts) < 2 || len(parts) > 3 || slices.Contains(parts, "") {
+		return nil, errors.New("want KIND/NAMESPACE/NAME, such as HTTPRoute/shop/cart or Gateway/infra/edge")
+	}
+	return func(r *Record) bool {
+		return r.Request != nil && (strings.EqualFold(r.Request.Route, id) || strings.EqualFold(r.Request.Parent, id))
+	}, nil
 }
 
 // endOf selects the source or the destination.

@@ -13,7 +13,8 @@ const MaxEdges = 10_000
 // with the least activity are omitted.
 func MergeGraphs(graphs ...Graph) Graph {
 	merged := Graph{Edges: []Edge{}}
-	// Only the source's end knows the Service, so edges are grouped without it.
+	// Only the source's end knows the Service and the route, so edges are grouped
+	// without them.
 	groups := map[EdgeKey][]Edge{}
 	for _, g := range graphs {
 		merged.Window = max(merged.Window, g.Window)
@@ -22,7 +23,7 @@ func MergeGraphs(graphs ...Graph) Graph {
 		merged.Missing = append(merged.Missing, g.Missing...)
 		for _, e := range g.Edges {
 			key := e.EdgeKey
-			key.Service = ""
+			key.Service, key.Gateway, key.Route = "", Vertex{}, ""
 			groups[key] = addEdge(groups[key], e)
 		}
 	}
@@ -45,37 +46,81 @@ func addEdge(group []Edge, e Edge) []Edge {
 	if e.Egress == (Tally{}) && e.Ingress == (Tally{}) {
 		e.Egress = e.Tally
 	}
+	e.Egress.deriveFailures()
+	e.Ingress.deriveFailures()
 	for i := range group {
-		if group[i].Service == e.Service {
-			group[i].Egress.add(e.Egress)
-			group[i].Ingress.add(e.Ingress)
+		if group[i].EdgeKey == e.EdgeKey {
+			group[i].Egress.Add(e.Egress)
+			group[i].Ingress.Add(e.Ingress)
 			return group
 		}
 	}
 	return append(group, e)
 }
 
-// countOnce computes the tallies of edges that differ only in their Service.
-// Each gets its egress counts. The busiest also gets what the destination has
-// counted beyond their sum, and the destination's drops.
+// deriveFailures completes the tally of an agent that does not count by kind.
+func (t *Tally) deriveFailures() {
+	if t.Failures == (Failures{}) {
+		t.Failures.Denied, t.Failures.HTTP = t.Denials, t.Errors
+	}
+}
+
+// countOnce computes the tallies of edges that differ only in Service, gateway
+// and route. Each gets its egress counts, and the destination's drops. What the
+// destination has counted beyond the sum of the egress counts goes to the edge that
+// it was counted for. If that has no Service, it goes to the source's busiest.
 func countOnce(group []Edge) []Edge {
-	var egress, ingress Tally
-	for _, e := range group {
-		egress.add(e.Egress)
-		ingress.add(e.Ingress)
-	}
 	slices.SortFunc(group, func(a, b Edge) int {
-		return cmp.Or(cmp.Compare(b.Egress.activity(), a.Egress.activity()), cmp.Compare(b.Service, a.Service))
+		return cmp.Or(cmp.Compare(b.Egress.traffic(), a.Egress.traffic()),
+			cmp.Compare(b.Egress.activity(), a.Egress.activity()), compareEdges(b, a))
 	})
+	busiest := &group[0]
+	var egress, ingress Tally
 	for i := range group {
-		group[i].Tally, group[i].Ingress = group[i].Egress, Tally{}
+		e := &group[i]
+		egress.Add(e.Egress)
+		ingress.Add(e.Ingress)
+		if i > 0 && e.Service == "" && e.Gateway == (Vertex{}) && e.Route == "" && busiest.Egress != (Tally{}) {
+			busiest.Ingress.Add(e.Ingress)
+			e.Ingress = Tally{}
+		}
 	}
-	group[0].Ingress = ingress
-	group[0].add(ingress.beyond(egress))
+	// The busiest comes last, because its Ingress includes the others' traffic.
+	rest := ingress.beyond(egress)
+	for i := len(group) - 1; i >= 0; i-- {
+		e := &group[i]
+		own := e.Ingress.beyond(e.Egress)
+		excess := own.beyond(rest)
+		excess.Drops, excess.Denials = 0, 0
+		excess.Failures.Denied, excess.Failures.NoBackend, excess.Failures.Dropped = 0, 0, 0
+		own = own.beyond(excess)
+		rest, e.Tally = rest.beyond(own), e.Egress
+		e.Add(own)
+	}
+	explainUnanswered(group)
 	return slices.DeleteFunc(group, func(e Edge) bool { return e.Tally == Tally{} })
 }
 
-func (t *Tally) add(o Tally) {
+// explainUnanswered counts a connection that its destination has denied only as
+// denied, and on the edge of the Service that its source dialed.
+func explainUnanswered(group []Edge) {
+	var spare uint64 // of the first edge's denials
+	for i := range group {
+		e, first := &group[i], &group[0]
+		explained := min(e.Ingress.Failures.Denied, e.Failures.Unanswered)
+		if e.Failures.Unanswered -= explained; i == 0 {
+			spare = min(e.Ingress.Failures.Denied-explained, e.Ingress.Denials, e.Ingress.Drops)
+			continue
+		}
+		n := min(spare, e.Failures.Unanswered)
+		spare, e.Failures.Unanswered = spare-n, e.Failures.Unanswered-n
+		first.Failures.Denied, first.Denials, first.Drops = first.Failures.Denied-n, first.Denials-n, first.Drops-n
+		e.Failures.Denied, e.Denials, e.Drops = e.Failures.Denied+n, e.Denials+n, e.Drops+n
+	}
+}
+
+// Add adds the counts of o to t.
+func (t *Tally) Add(o Tally) {
 	t.Packets += o.Packets
 	t.Bytes += o.Bytes
 	t.ReplyPackets += o.ReplyPackets
@@ -86,6 +131,12 @@ func (t *Tally) add(o Tally) {
 	t.Latency += o.Latency
 	t.Drops += o.Drops
 	t.Denials += o.Denials
+	if o.Failures != (Failures{}) {
+		sums := t.Failures.counters()
+		for i, n := range o.Failures.counters() {
+			*sums[i] += *n
+		}
+	}
 }
 
 // beyond returns the part of t that the other end has not counted. That
@@ -99,18 +150,26 @@ func (t Tally) beyond(o Tally) Tally {
 	t.Requests -= min(t.Requests, o.Requests)
 	t.Errors -= min(t.Errors, o.Errors)
 	t.Latency -= min(t.Latency, o.Latency)
+	o.Failures.Denied, o.Failures.NoBackend, o.Failures.Dropped = 0, 0, 0
+	counted := o.Failures.counters()
+	for i, n := range t.Failures.counters() {
+		*n -= min(*n, *counted[i])
+	}
 	return t
 }
 
-func (t Tally) activity() uint64 {
-	return t.Packets + t.ReplyPackets + t.Connections + t.Requests + t.Drops
-}
+// traffic counts what the destination's end sees too.
+func (t Tally) traffic() uint64 { return t.Packets + t.ReplyPackets + t.Connections }
+
+func (t Tally) activity() uint64 { return t.traffic() + t.Requests + max(t.Drops, t.Failures.Total()) }
 
 func compareEdges(a, b Edge) int {
 	return cmp.Or(compareVertices(a.From, b.From), compareVertices(a.To, b.To),
-		cmp.Compare(a.Service, b.Service), cmp.Compare(a.Protocol, b.Protocol), cmp.Compare(a.Port, b.Port))
+		cmp.Compare(a.Service, b.Service), cmp.Compare(a.Protocol, b.Protocol), cmp.Compare(a.Port, b.Port),
+		compareVertices(a.Gateway, b.Gateway), cmp.Compare(a.Route, b.Route))
 }
 
 func compareVertices(a, b Vertex) int {
-	return cmp.Or(cmp.Compare(a.Cluster, b.Cluster), cmp.Compare(a.Namespace, b.Namespace), cmp.Compare(a.Workload, b.Workload))
+	return cmp.Or(cmp.Compare(a.Cluster, b.Cluster), cmp.Compare(a.Namespace, b.Namespace),
+		cmp.Compare(a.Workload, b.Workload), cmp.Compare(a.Host, b.Host), cmp.Compare(a.Kind, b.Kind))
 }

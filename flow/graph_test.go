@@ -41,6 +41,7 @@ func TestGraphCountsSharedTrafficOnce(t *testing.T) {
 	want := Tally{
 		Counts:      Counts{Packets: 6, Bytes: 300, ReplyPackets: 3, ReplyBytes: 2700},
 		Connections: 3, Requests: 4, Errors: 2, Latency: 4 * time.Second, Drops: 2, Denials: 1,
+		Failures: Failures{HTTP: 1, GRPC: 1, Dropped: 1, Denied: 1},
 	}
 	merged := MergeGraphs(graphOf(t, west, 0), graphOf(t, east, 0))
 	if len(merged.Edges) != 1 || merged.Edges[0].Tally != want || merged.Edges[0].Service != "web/shop" {

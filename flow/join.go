@@ -127,9 +127,35 @@ type half struct {
 	authenticated       bool
 }
 
+// precedes reports whether r is of a later connection with the same ports.
+func (h *half) precedes(r *Record) bool {
+	switch {
+	case h.ended:
+		// A connection ends once. The buffer of failures has only such records.
+		return r.Kind == KindPolicy || r.Event == Opened || r.Event == Closed || r.Event == Reset
+	case h.drop == nil || h.latest.Kind == KindConnection:
+		return false
+	case r.Verdict == Dropped && r.Reason != h.drop.Reason:
+		return true
+	}
+	// The datapath reports one denial for each connection. Records without a source
+	// port cannot be told apart.
+	return h.drop.Kind == KindPolicy && r.Source.Port != 0 && (r.Kind == KindPolicy || r.Event == Opened)
+}
+
+// absorb adds a later half of the same connection.
+func (h *half) absorb(later *half) {
+	if later.latest.Kind == KindConnection || h.latest.Kind != KindConnection {
+		h.latest = later.latest
+	}
+	h.drop, h.service = cmp.Or(later.drop, h.drop), cmp.Or(h.service, later.service)
+	h.policies, h.authenticated = addPolicies(h.policies, later.policies), h.authenticated || later.authenticated
+	h.opened, h.ended = h.opened || later.opened, later.ended
+}
+
 // extend adds r to the last half, or starts a new one if the ports were reused.
 func extend(halves []*half, r *Record) []*half {
-	if n := len(halves); n == 0 || halves[n-1].ended && (r.Event == Opened || r.Kind == KindPolicy) {
+	if n := len(halves); n == 0 || halves[n-1].precedes(r) {
 		halves = append(halves, &half{first: r})
 	}
 	h := halves[len(halves)-1]
@@ -165,12 +191,25 @@ func pair(egress, ingress []*half) (pairs [][2]*half) {
 		case len(ingress) == 0 || len(egress) > len(ingress) && gap(1, 0) < gap(0, 0):
 			pairs, egress = append(pairs, [2]*half{egress[0], {}}), egress[1:]
 		case len(egress) == 0 || len(ingress) > len(egress) && gap(0, 1) < gap(0, 0):
-			pairs, ingress = append(pairs, [2]*half{{}, ingress[0]}), ingress[1:]
+			if n := len(pairs); n > 0 && continues(pairs[n-1], ingress[0]) {
+				pairs[n-1][1].absorb(ingress[0])
+			} else {
+				pairs = append(pairs, [2]*half{{}, ingress[0]})
+			}
+			ingress = ingress[1:]
 		default:
 			pairs, egress, ingress = append(pairs, [2]*half{egress[0], ingress[0]}), egress[1:], ingress[1:]
 		}
 	}
 	return pairs
+}
+
+// continues reports whether next has the destination's records of a retransmission,
+// after it dropped the start of a connection that the source kept open.
+func continues(p [2]*half, next *half) bool {
+	source, destination := p[0], p[1]
+	return source.opened && destination.drop != nil && !destination.ended &&
+		(!source.ended || source.latest.Time.After(next.first.Time))
 }
 
 func connect(egress, ingress *half) Connection {

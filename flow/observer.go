@@ -70,6 +70,10 @@ type Filter struct {
 	Paths    []string `json:"paths,omitempty"`
 	Queries  []string `json:"queries,omitempty"`
 	TraceIDs []string `json:"traceIDs,omitempty"`
+	// Failures are kinds of [Record.Failure], or [AnyFailure].
+	Failures []Failure `json:"failures,omitempty"`
+	// Routes are a request's Route or Parent, as KIND/NAMESPACE/NAME.
+	Routes []string `json:"routes,omitempty"`
 }
 
 // EndFilter is the part of a [Filter] for one end.
@@ -119,6 +123,9 @@ type NodeState struct {
 	Lost     uint64    `json:"lost,omitempty"`
 	// Complete is the time since which no record was lost or overwritten.
 	Complete time.Time `json:"complete,omitzero"`
+	// FailuresComplete is the same for drops and failures, which have a buffer of
+	// their own. It is zero for agents without one. See [NodeState.Reach].
+	FailuresComplete time.Time `json:"failuresComplete,omitzero"`
 	// Rate is records per second over the last minute.
 	Rate float64 `json:"rate,omitempty"`
 }
@@ -143,6 +150,12 @@ type Vertex struct {
 	Cluster   string `json:"cluster,omitempty"`
 	Namespace string `json:"namespace,omitempty"`
 	Workload  string `json:"workload"`
+	// Host is the DNS name of an external destination, whose Workload is "world".
+	// It is empty if the name is unknown, or if the node counts too many names.
+	Host string `json:"host,omitempty"`
+	// Kind is set only for a gateway: the kind of its routes' parent, such as Gateway
+	// or Ingress. Namespace and Workload are then that object's namespace and name.
+	Kind string `json:"kind,omitempty"`
 }
 
 // EdgeKey identifies an edge.
@@ -152,6 +165,10 @@ type EdgeKey struct {
 	Service  string `json:"service,omitempty"` // NAMESPACE/NAME
 	Protocol string `json:"protocol,omitempty"`
 	Port     uint16 `json:"port,omitempty"`
+	// Gateway and Route (KIND/NAMESPACE/NAME) are set for requests that passed a
+	// gateway, or matched a route. See [Graph.Hops].
+	Gateway Vertex `json:"gateway,omitzero"`
+	Route   string `json:"route,omitempty"`
 }
 
 // Edge is the traffic from one workload to a port of another.
@@ -169,11 +186,13 @@ type Tally struct {
 	Counts
 	Connections uint64 `json:"connections,omitempty"`
 	Requests    uint64 `json:"requests,omitempty"`
-	// Errors counts requests with a 5xx status, a gRPC error or no response.
+	// Errors counts requests that failed, other than by a denial.
 	Errors uint64 `json:"errors,omitempty"`
 	// Latency is the sum over Requests, in nanoseconds.
 	Latency time.Duration `json:"latency,omitempty"`
 	// Drops includes Denials, which policies caused.
 	Drops   uint64 `json:"drops,omitempty"`
 	Denials uint64 `json:"denials,omitempty"`
+	// Failures counts each failed connection, request and DNS query once.
+	Failures Failures `json:"failures,omitzero"`
 }

@@ -74,7 +74,7 @@ func (s *Store) at(sequence uint64) *Record {
 	s.mu.Lock()
 	defer s.mu.Unlock()
 	if sequence < s.oldest() {
-		return nil
+		return s.failures.at(sequence)
 	}
 	return s.ring[sequence%uint64(len(s.ring))]
 }
@@ -88,10 +88,16 @@ type position struct {
 // find returns the buffered records that q selects. It sorts them because the
 // kernel's and the proxies' records are added in separate batches.
 func (r *reader) find(ctx context.Context, q Query, oldest uint64) (found []position) {
-	for sequence := oldest; sequence < r.cursor && ctx.Err() == nil; sequence++ {
+	add := func(sequence uint64) {
 		if record := r.selected(r.store.at(sequence)); record != nil {
 			found = append(found, position{record.Time.UnixNano(), sequence})
 		}
+	}
+	for sequence := oldest; sequence < r.cursor && ctx.Err() == nil; sequence++ {
+		add(sequence)
+	}
+	for _, sequence := range r.store.failuresBefore(oldest) {
+		add(sequence)
 	}
 	slices.SortFunc(found, func(a, b position) int {
 		return cmp.Or(cmp.Compare(a.time, b.time), cmp.Compare(a.sequence, b.sequence))
@@ -136,7 +142,7 @@ func (r *reader) replay(ctx context.Context, q Query, oldest uint64, losses []lo
 // might have matched, so the first match limits that time only for a full Last.
 func (r *reader) pastLosses(q Query, found []position, oldest uint64, losses []loss) error {
 	var from time.Time
-	if first := r.store.at(oldest); oldest > 1 && first != nil && q.Since.IsZero() {
+	if first := r.store.at(oldest); oldest > 1 && first != nil && q.Since.IsZero() && !q.OnlyFailures() {
 		from = first.Time
 	}
 	if len(found) > 0 && uint64(len(found)) == q.Last {

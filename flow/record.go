@@ -93,8 +93,14 @@ type Record struct {
 	// Authenticated means that a policy at the recording end requires
 	// authentication, and that the node has verified the other end's identity.
 	Authenticated bool `json:"authenticated,omitempty"`
+	// Overdue means that an earlier record of this end has reported the connection
+	// as unanswered.
+	Overdue bool `json:"overdue,omitempty"`
 	// Reason is a drop reason, as in "clustermesh bpf drops".
 	Reason string `json:"reason,omitempty"`
+	// Detail explains Reason or Request.Local, for example with a TLS error. It
+	// varies between records, so it is no grouping key or metric label.
+	Detail string `json:"detail,omitempty"`
 	// Policies decided the verdict. For a default deny, they isolate the pod.
 	Policies []Policy `json:"policies,omitempty"`
 	Request  *Request `json:"request,omitempty"`

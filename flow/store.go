@@ -2,6 +2,7 @@ package flow
 
 import (
 	"context"
+	"strings"
 	"sync"
 	"time"
 )
@@ -10,7 +11,8 @@ import (
 type StoreConfig struct {
 	Node    string // CLUSTER/NODE
 	Version string
-	// Capacity is the number of records that are kept.
+	// Capacity is the number of records that are kept. A quarter as many drops and
+	// failures are kept after they were overwritten.
 	Capacity int
 }
 
@@ -27,6 +29,7 @@ type Store struct {
 	next uint64
 	// complete is the time of the latest record that was lost or overwritten.
 	complete time.Time
+	failures failureBuffer
 	behind   bool
 	lost     map[string]uint64 // by Lost.Where
 	losses   []loss
@@ -52,6 +55,7 @@ func NewStore(cfg StoreConfig) *Store {
 	return &Store{
 		cfg: cfg, started: now, complete: now, next: 1,
 		ring: make([]*Record, max(cfg.Capacity, 1)), lost: map[string]uint64{},
+		failures: failureBuffer{capacity: cfg.Capacity / 4, complete: now},
 	}
 }
 
@@ -67,12 +71,13 @@ func (s *Store) Add(records ...*Record) {
 	for _, r := range records {
 		r.Node, r.Sequence = s.cfg.Node, s.next
 		slot := &s.ring[s.next%uint64(len(s.ring))]
-		if old := *slot; old != nil && old.Time.After(s.complete) {
-			s.complete = old.Time
+		if old := *slot; old != nil {
+			s.complete = later(s.complete, old.Time)
+			s.failures.keep(old)
 		}
 		*slot = r
 		s.next++
-		s.edges.add(r, now)
+		s.edges.add(r, r.Failure(), now)
 	}
 	second := &s.rate[now.Unix()%int64(len(s.rate))]
 	if second.second != now.Unix() {
@@ -91,7 +96,7 @@ func (s *Store) Lose(where string, count uint64) {
 	s.mu.Lock()
 	defer s.mu.Unlock()
 	s.lost[where] += count
-	s.complete = now
+	s.complete, s.failures.complete = now, now
 	s.wake()
 	if n := len(s.losses); n > 0 && s.losses[n-1].Where == where && now.Sub(s.losses[n-1].time) < time.Second {
 		s.losses[n-1].Count += count
@@ -137,10 +142,10 @@ func (s *Store) State() NodeState {
 	state := NodeState{
 		Node: s.cfg.Node, Version: s.cfg.Version, Started: s.started, Complete: s.complete,
 		Buffered: s.next - s.oldest(), Capacity: uint64(len(s.ring)), Seen: s.next - 1,
-		Lost: s.lost[InKernel] + s.lost[InProxy],
+		Lost: s.lost[InKernel] + s.lost[InProxy], FailuresComplete: s.failures.complete,
 	}
 	if s.behind {
-		state.Complete = now
+		state.Complete, state.FailuresComplete = now, now
 	}
 	for _, second := range s.rate {
 		if now.Unix()-second.second < int64(len(s.rate)) {
@@ -169,8 +174,9 @@ func (s *Store) Graph(_ context.Context, scope Scope, window time.Duration) (Gra
 		window = time.Minute
 	}
 	now := time.Now()
+	cluster, _, _ := strings.Cut(s.cfg.Node, "/")
 	s.mu.Lock()
-	g := s.edges.graph(now, min(window, MaxWindow))
+	g := s.edges.graph(cluster, now, min(window, MaxWindow))
 	for _, l := range s.losses {
 		if now.Sub(l.time) <= g.Window {
 			g.Lost += l.Count

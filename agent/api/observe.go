@@ -38,6 +38,12 @@ func (o observer) Observe(ctx context.Context, q flow.Query, yield func(flow.Ite
 	if _, err := q.Compile(); err != nil {
 		return err
 	}
+	return flow.ObserveCompatibly(q, yield, func(q flow.Query, yield func(flow.Item) error) error {
+		return o.observe(ctx, q, yield)
+	})
+}
+
+func (o observer) observe(ctx context.Context, q flow.Query, yield func(flow.Item) error) error {
 	body, err := json.Marshal(q)
 	if err != nil {
 		return fmt.Errorf("%w: %w", flow.ErrInvalid, err)

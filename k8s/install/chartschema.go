@@ -164,6 +164,8 @@ func typeSchema(t reflect.Type) jsonSchema {
 		return oneOf(flow.KindConnection, flow.KindDrop, flow.KindPolicy, flow.KindDNS, flow.KindRequest)
 	case reflect.TypeFor[flow.Verdict]():
 		return oneOf(flow.Forwarded, flow.Dropped, flow.Audited, flow.Redirected)
+	case reflect.TypeFor[flow.Failure]():
+		return jsonSchema{"enum": append(flow.FailureKinds(), flow.AnyFailure)}
 	case reflect.TypeFor[flow.Direction]():
 		return oneOf(flow.Egress, flow.Ingress)
 	case reflect.TypeFor[flow.Filter]():

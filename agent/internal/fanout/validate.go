@@ -172,6 +172,9 @@ func stateOf(s flow.NodeState) flow.NodeState {
 	state := flow.NodeState{Node: s.Node, Error: text(s.Error, maxText), Version: text(s.Version, maxName)}
 	if plausible(s.Started) && plausible(s.Complete) {
 		state.Started, state.Complete = s.Started.UTC(), s.Complete.UTC()
+		if plausible(s.FailuresComplete) {
+			state.FailuresComplete = s.FailuresComplete.UTC()
+		}
 	}
 	return state
 }
@@ -275,7 +278,12 @@ func (v *validator) edge(e *flow.Edge) bool {
 		return false
 	}
 	cleanAll(maxName, &e.From.Namespace, &e.From.Workload, &e.To.Namespace, &e.To.Workload, &e.Protocol)
-	e.Service = text(e.Service, 2*maxName)
+	cleanAll(3*maxName, &e.Service, &e.Route)
+	e.From.Host, e.From.Kind, e.To.Host, e.To.Kind = "", "", "", ""
+	if g := &e.Gateway; *g != (flow.Vertex{}) {
+		g.Cluster, g.Host = v.peer.Name, ""
+		cleanAll(maxName, &g.Kind, &g.Namespace, &g.Workload)
+	}
 	e.Tally, e.Egress, e.Ingress = flow.Tally{}, cleanTally(e.Egress), cleanTally(e.Ingress)
 	return true
 }
@@ -289,8 +297,12 @@ func cleanCounts(c flow.Counts) flow.Counts {
 
 func cleanTally(t flow.Tally) flow.Tally {
 	requests, drops := min(t.Requests, maxCount), min(t.Drops, maxCount)
+	var failures flow.Failures
+	for kind, n := range t.Failures.All() {
+		failures.Add(kind, min(n, maxCount))
+	}
 	return flow.Tally{
-		Counts: cleanCounts(t.Counts), Connections: min(t.Connections, maxCount), Requests: requests,
+		Failures: failures, Counts: cleanCounts(t.Counts), Connections: min(t.Connections, maxCount), Requests: requests,
 		Errors:  min(t.Errors, requests),
 		Latency: min(max(t.Latency, 0), maxCount), Drops: drops, Denials: min(t.Denials, drops),
 	}

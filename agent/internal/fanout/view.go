@@ -87,6 +87,9 @@ func (v *view) record(r *flow.Record) *flow.Record {
 		seen.Request = &flow.Request{
 			Protocol: q.Protocol, TLS: q.TLS, Method: q.Method, Status: q.Status, GRPC: q.GRPC, Latency: q.Latency,
 		}
+		if q.Failure() != seen.Request.Failure() {
+			seen.Request.Local = q.Local // one of the constants that name a failure
+		}
 	}
 	// Gaps in the sequence would reveal how much other traffic there is. The
 	// replacement is unique in practice, and exact as a JavaScript number.
@@ -111,7 +114,10 @@ func (v *view) state(s flow.NodeState) flow.NodeState {
 	if v == nil {
 		return s
 	}
-	return flow.NodeState{Node: s.Node, Error: s.Error, Version: s.Version, Started: s.Started, Complete: s.Complete}
+	return flow.NodeState{
+		Node: s.Node, Error: s.Error, Version: s.Version, Started: s.Started, Complete: s.Complete,
+		FailuresComplete: s.FailuresComplete,
+	}
 }
 
 func (v *view) graph(g flow.Graph) flow.Graph {
@@ -126,6 +132,9 @@ func (v *view) graph(g flow.Graph) flow.Graph {
 		}
 		if ours.Cluster == "" {
 			*ours = flow.Vertex{Cluster: v.self.Name, Workload: identity.World.String()}
+		}
+		if !v.shareRequests {
+			e.Gateway, e.Route = flow.Vertex{}, ""
 		}
 		if theirs.Cluster == v.peer.Name && ours.Cluster == v.self.Name {
 			seen.Edges = append(seen.Edges, e)
