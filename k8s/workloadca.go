@@ -43,8 +43,13 @@ func (n *NodeAPI) Secret(ctx context.Context, name string) (*corev1.Secret, erro
 // PatchSecret sets one item of a Secret. It fails with a conflict unless the
 // Secret is still at resourceVersion.
 func (n *NodeAPI) PatchSecret(ctx context.Context, name, resourceVersion, key string, value []byte) error {
+	return n.PatchSecretItems(ctx, name, resourceVersion, map[string][]byte{key: value})
+}
+
+// PatchSecretItems is PatchSecret for several items at once.
+func (n *NodeAPI) PatchSecretItems(ctx context.Context, name, resourceVersion string, items map[string][]byte) error {
 	patch, err := json.Marshal(map[string]any{
-		"metadata": map[string]string{"resourceVersion": resourceVersion}, "data": map[string][]byte{key: value},
+		"metadata": map[string]string{"resourceVersion": resourceVersion}, "data": items,
 	})
 	if err != nil {
 		return err

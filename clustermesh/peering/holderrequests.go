@@ -192,10 +192,12 @@ const (
 	// HubbleServerName is in every node's certificate, for clients that connect
 	// through a load balancer or a port-forward.
 	HubbleServerName = "hubble.causeway.internal"
+	// HubbleRelayNames are the server names that clients of hubble-relay expect.
+	HubbleRelayNames = "*.hubble-relay.cilium.io"
 )
 
 // signServer signs for the address that the node connects from, loopback and
-// HubbleServerName. Any other host could be etcd's.
+// Hubble's names. Any other host could be etcd's.
 func (h *Holder) signServer(ctx context.Context, c signCall, send func(any)) error {
 	hosts := allowedHosts(c.Hosts, nodelink.RemoteAddr(ctx))
 	cert, err := h.cfg.Authority.Sign(c.Request, pki.Request{

@@ -24,7 +24,8 @@ func allowedHosts(hosts []string, from net.Addr) []string {
 	source, _ := netip.ParseAddrPort(from.String())
 	return slices.DeleteFunc(slices.Clone(hosts), func(host string) bool {
 		ip, err := netip.ParseAddr(host)
-		return host != HubbleServerName && (err != nil || !ip.IsLoopback() && ip.Unmap() != source.Addr().Unmap())
+		return host != HubbleServerName && host != HubbleRelayNames &&
+			(err != nil || !ip.IsLoopback() && ip.Unmap() != source.Addr().Unmap())
 	})
 }
 

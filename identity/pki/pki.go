@@ -32,6 +32,8 @@ const (
 	// UserHubble identifies clients of Hubble's API, and likewise has no other
 	// access.
 	UserHubble = "hubble-client"
+	// UserUI identifies the shared web UI, which only reads from agents.
+	UserUI = "ui-client"
 )
 
 // Certificate lifetimes. A certificate is renewed when a third of its lifetime
