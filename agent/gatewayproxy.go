@@ -41,7 +41,7 @@ func (p *gatewayProxyPart) Start(_ context.Context, r *runner) error {
 	if p.proxies, err = proxy.New(cfg, p.datapath.bpf.Gateway(), p.wanted, p.log); err != nil {
 		return err
 	}
-	r.api.ProxyLogs = map[string]string{"gateway-log.txt": p.proxies.LogFile()}
+	r.bundleLog("gateway-log.txt", p.proxies.LogFile())
 	r.Go(p.proxies.Run, func(ctx context.Context) error { return p.serveFeed(ctx, r) })
 	return nil
 }

@@ -50,6 +50,7 @@ func (p *l7ProxyPart) Start(_ context.Context, r *runner) error {
 	if p.proxies, err = proxy.New(cfg, p.datapath.bpf.Proxy(), p.wanted, p.log); err != nil {
 		return errors.Join(err, p.Close())
 	}
+	r.bundleLog("proxy-log.txt", p.proxies.LogFile())
 	r.api.L7 = p.view()
 	r.api.ProxyMetrics = p.metrics
 	r.Go(p.proxies.Run)

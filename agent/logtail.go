@@ -50,3 +50,11 @@ func logTailOf(log *slog.Logger) []byte {
 	defer h.tail.mu.Unlock()
 	return append([]byte(nil), h.tail.buf[max(0, len(h.tail.buf)-maxLogTail):]...)
 }
+
+// bundleLog adds a companion's log file to support bundles, under the given name.
+func (r *runner) bundleLog(name, path string) {
+	if r.api.ProxyLogs == nil {
+		r.api.ProxyLogs = map[string]string{}
+	}
+	r.api.ProxyLogs[name] = path
+}

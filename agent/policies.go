@@ -72,7 +72,7 @@ func (p *policiesPart) Start(ctx context.Context, r *runner) (err error) {
 	if p.enforcer, err = policies.New(cfg); err != nil {
 		return err
 	}
-	r.api.Policies = p.enforcer
+	r.api.Policies, r.api.PolicyRules = p.enforcer, p.enforcer.AllRules
 	r.Report(api.ProblemPolicy, p.enforcer.Problems)
 	r.reconcilers.OnPrune(p.enforcer.Settle)
 	r.Go(p.enforcer.Run)

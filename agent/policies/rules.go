@@ -2,7 +2,9 @@ package policies
 
 import (
 	"cmp"
+	"maps"
 	"net/http"
+	"slices"
 
 	"causeway/agent/api"
 	"causeway/policy"
@@ -23,6 +25,20 @@ func (p *Policies) getRules(r *http.Request) (any, error) {
 		return nil, api.Missing("cluster %s has no policy %.300q; clustermesh policy status lists its policies",
 			p.cfg.Node.Cluster, ref.Key())
 	}
+	return describeEntry(ref, e), nil
+}
+
+// AllRules describes the policies that the node enforces now, without waiting
+// for etcd. Like the API, it omits the values of HTTP headers.
+func (p *Policies) AllRules() []api.PolicyRules {
+	all, entries := []api.PolicyRules{}, p.applied.Load().entries
+	for _, key := range slices.Sorted(maps.Keys(entries)) {
+		all = append(all, describeEntry(entries[key].document.Ref, entries[key]))
+	}
+	return all
+}
+
+func describeEntry(ref policy.Ref, e *entry) api.PolicyRules {
 	rules := api.PolicyRules{
 		Ref: ref, Audit: e.document.Audit == "true", Offered: e.parsed == nil, Specs: []api.PolicySpec{},
 	}
@@ -34,7 +50,7 @@ func (p *Policies) getRules(r *http.Request) (any, error) {
 			rules.Specs = append(rules.Specs, describeSpec(spec))
 		}
 	}
-	return rules, nil
+	return rules
 }
 
 func describeSpec(spec policy.Spec) api.PolicySpec {

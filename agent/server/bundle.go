@@ -2,7 +2,9 @@ package server
 
 import (
 	"archive/tar"
+	"bytes"
 	"compress/gzip"
+	"context"
 	"encoding/json"
 	"errors"
 	"fmt"
@@ -19,6 +21,7 @@ import (
 	"time"
 
 	"causeway/agent/api"
+	"causeway/flow"
 )
 
 // maxBundleLog is the size of the log tail in a bundle, in bytes.
@@ -41,6 +44,7 @@ func (s *Server) bundle(w http.ResponseWriter, r *http.Request) {
 	b := &bundle{tar: tar.NewWriter(packed), dir: name, at: time.Now()}
 	b.addProfiles(r.Context(), cpu)
 	s.fillBundle(b)
+	s.addFailures(r.Context(), b)
 	// An error now can only truncate the archive, which the reader detects.
 	if err := b.tar.Close(); err != nil || b.err != nil {
 		return
@@ -118,6 +122,7 @@ func (s *Server) fillBundle(b *bundle) {
 	addList(b, "maps/addresses", upToLimit(addresses, s.bpfAddresses))
 	addList(b, "maps/drops", s.bpfDrops)
 	b.addJSON("maps/summary", map[string]any{"attach": s.Datapath.Attach()}, nil)
+	s.addPolicies(b)
 	b.addJSON("metrics", s.metrics(), nil)
 	b.add("goroutines.txt", goroutines(), nil)
 	s.addLog(b)
@@ -140,12 +145,43 @@ encryption.json  tunnels (public keys only)
 certs.json       certificates
 tables/          the desired state, with each row's status
 maps/            the BPF maps
+policies/        the network policies' rules, without header values, and the last hour's denials on this node
+failures.jsonl   the node's latest failed connections, requests and DNS queries, with their hosts and paths
 metrics.json     the agent's memory use and goroutines
 heap.pprof       its heap profile, for go tool pprof
 cpu.pprof        its CPU profile, from just before the bundle was collected
 log.txt          the end of the agent's log, if available
+proxy-log.txt    the end of the L7 proxy's log, if one has run
 gateway-log.txt  the end of the gateway proxy's log, if one has run; an access log has client IPs, hosts and paths
 `
+
+func (s *Server) addPolicies(b *bundle) {
+	if s.PolicyRules != nil {
+		b.addJSON("policies/rules", s.PolicyRules(), nil)
+	}
+	if s.Policies != nil {
+		drops, err := s.Policies.Drops()
+		b.addJSON("policies/drops", drops, err)
+	}
+}
+
+// maxBundleFailures bounds the flow records in a bundle.
+const maxBundleFailures = 2000
+
+// addFailures adds the node's latest failed flows, as "observe --raw -o json"
+// prints them. Records have no headers or query strings.
+func (s *Server) addFailures(ctx context.Context, b *bundle) {
+	if s.Observer == nil {
+		return
+	}
+	q := flow.Query{Scope: flow.Node, Last: maxBundleFailures, Include: []flow.Filter{
+		{Failures: []flow.Failure{flow.AnyFailure}}, {Verdicts: []flow.Verdict{flow.Dropped}},
+	}}
+	var lines bytes.Buffer
+	encoder := json.NewEncoder(&lines)
+	err := s.Observer.Observe(ctx, q, func(item flow.Item) error { return encoder.Encode(item) })
+	b.add("failures.jsonl", secrets().ReplaceAll(lines.Bytes(), []byte("[removed]")), err)
+}
 
 // publications returns the status of each key that this node publishes. The
 // values are in etcd.

@@ -68,6 +68,9 @@ type Rooms struct {
 		Drops() ([]api.PolicyFlow, error)
 	}
 
+	// PolicyRules lists the node's policies for a bundle. It may be nil.
+	PolicyRules func() []api.PolicyRules
+
 	// Drain drains or undrains this node's backends across the mesh and returns
 	// the number of nodes notified.
 	Drain func(on bool) (told int, err error)

@@ -38,9 +38,9 @@ func newBundleCommand(e *env) *cobra.Command {
 	cmd := &cobra.Command{
 		Use:   "bundle",
 		Short: "Collect a support bundle for a bug report",
-		Long: `Write the node's state, tables, BPF maps, logs and metrics, and the agent's heap and CPU
-profiles, to a gzipped tar file. The bundle contains names and IP addresses, but no keys
-or tokens.
+		Long: `Write the node's state, tables, BPF maps, policies, recent failed flows, logs and metrics,
+and the agent's heap and CPU profiles, to a gzipped tar file. The bundle contains names,
+IP addresses and the paths of failed requests, but no keys, tokens or header values.
 
 The default file is causeway-CLUSTER-NODE-TIME.tar.gz in the current directory. Only its
 owner can read it. An existing file is not overwritten without --force.

@@ -77,7 +77,7 @@ func (p *proxy) serveGateway(client *exchange.Client) connState {
 }
 
 func (p *proxy) reject(client *exchange.Client, reason string) connState {
-	p.countRejection(client, reason)
+	p.countRejection(client, reason, "")
 	p.cfg.Log.Debug("connection rejected", "client", client.Address, "address", client.Frontend, "reason", reason)
 	reset(client.Conn)
 	return ended
@@ -122,7 +122,7 @@ func (p *proxy) terminate(client *exchange.Client, router *filter.Conn) connStat
 		if late := net.Error(nil); errors.As(err, &late) && late.Timeout() {
 			reason = "TLS handshake timeout"
 		}
-		p.countRejection(client, reason)
+		p.countRejection(client, reason, err.Error())
 		p.cfg.Log.Debug(reason, "client", client.Address, "address", client.Frontend, "error", err)
 		return ended
 	}
@@ -193,11 +193,11 @@ func (p *proxy) serveStream(client *exchange.Client, to filter.Stream) connState
 }
 
 // countRejection accounts for a gateway's connection that ends before any request.
-func (p *proxy) countRejection(client *exchange.Client, reason string) {
+func (p *proxy) countRejection(client *exchange.Client, reason, detail string) {
 	p.observer.Rejected(reason)
 	if p.records.Admit() {
 		p.records.Add(&proxyrecord.Record{
-			End: time.Now(), Client: client.Address, Frontend: client.Frontend, Local: reason,
+			End: time.Now(), Client: client.Address, Frontend: client.Frontend, Local: reason, Detail: detail,
 		})
 	}
 }

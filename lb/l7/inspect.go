@@ -130,6 +130,7 @@ func (p *proxy) failInspection(client *exchange.Client, name string, err error) 
 	p.observer.Begin(client.Port, exchange.TCP)
 	p.observer.End(&exchange.Record{
 		Protocol: exchange.TCP, Client: client, Port: client.Port, GRPC: -1, Began: time.Now(), Local: reason.Error(),
+		Host: []byte(name), Route: inspect.DetailOf(err, reason),
 	})
 	if alert != 0 {
 		client.Conn.Write([]byte{21, 3, 3, 0, 2, 2, alert})

@@ -196,6 +196,7 @@ func (v *validator) record(r *flow.Record) bool {
 	*theirs, *ours = cleanEnd(*theirs, v.peer, v.aliases), cleanEnd(*ours, v.self, nil)
 	r.Time = r.Time.UTC() // An offset such as +24:00 can be decoded, but not encoded.
 	r.Reason, r.Protocol = text(r.Reason, maxName), text(r.Protocol, maxList)
+	r.Detail = text(r.Detail, maxText)
 	r.Total, r.Added = cleanCounts(r.Total), cleanCounts(r.Added)
 	r.Authenticated = r.Authenticated && r.Verdict != flow.Dropped
 	if s := r.Service; s != nil {

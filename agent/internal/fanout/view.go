@@ -83,6 +83,9 @@ func (v *view) record(r *flow.Record) *flow.Record {
 	if s := r.Service; s != nil {
 		seen.Service = &flow.Service{Name: s.Name}
 	}
+	if !v.shareRequests {
+		seen.Detail = "" // It may name hosts, headers and Secrets.
+	}
 	if q := r.Request; q != nil && !v.shareRequests {
 		seen.Request = &flow.Request{
 			Protocol: q.Protocol, TLS: q.TLS, Method: q.Method, Status: q.Status, GRPC: q.GRPC, Latency: q.Latency,

@@ -46,6 +46,7 @@ func (s *proxySink) Record(in *proxyrecord.Record) {
 		c.refresh()
 	}
 	r := c.proxied(in, s.gateway)
+	r.Detail = printable(in.Detail)
 	switch {
 	case isDNS:
 		c.setDNS(r, in)
@@ -59,6 +60,9 @@ func (s *proxySink) Record(in *proxyrecord.Record) {
 		r.Kind, r.Verdict, r.Reason, r.Policies = flow.KindDrop, flow.Dropped, dropReason(in), nil
 	}
 	if in.Redirected && !in.Ingress {
+		if !isDNS {
+			preferName(&r.Destination, in.Host)
+		}
 		c.batch = c.redirects.add(c.batch, r)
 	} else {
 		c.batch = append(c.batch, r)
@@ -72,6 +76,20 @@ func (s *proxySink) Flush(lost uint64) {
 	c.cfg.Store.Lose(flow.InProxy, lost+s.rejected)
 	s.started, s.rejected = false, 0
 	c.publish()
+}
+
+// preferName moves the name that the client asked for to the front of an end's
+// names. Any other name is ignored, because a client can send what it likes.
+func preferName(to *flow.End, host []byte) {
+	if len(to.Names) < 2 {
+		return
+	}
+	name, _, _ := strings.Cut(string(host), ":")
+	if i := slices.IndexFunc(to.Names, func(n string) bool { return strings.EqualFold(n, name) }); i > 0 {
+		who := *to.Who // Other records share it.
+		who.Names = slices.Concat(to.Names[i:i+1], to.Names[:i], to.Names[i+1:])
+		to.Who = &who
+	}
 }
 
 // dropReason uses the datapath's wording where it has the same reason.

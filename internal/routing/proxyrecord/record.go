@@ -69,6 +69,9 @@ type Record struct {
 	TTL    uint32
 	IPs    []netip.Addr
 	CNAMEs []string
+
+	// Detail is the TLS error behind Local, or a policy's note on the request.
+	Detail string
 }
 
 // Limits of a record's fields. Longer ones are truncated.
@@ -76,6 +79,7 @@ const (
 	maxName    = 255
 	maxMethod  = 32
 	maxPath    = 512
+	maxDetail  = 384
 	maxAnswers = 16
 	maxCNAMEs  = 4
 )
@@ -138,6 +142,7 @@ func (r *Record) append(b []byte) []byte {
 	for _, name := range cnames {
 		b = appendText(b, name, maxName)
 	}
+	b = appendText(b, r.Detail, maxDetail)
 	binary.LittleEndian.PutUint16(b[start:], uint16(len(b)-start-2))
 	return b
 }
@@ -205,6 +210,9 @@ func (d *decoder) record(r *Record, data []byte) bool {
 	}
 	for range counts[1] {
 		r.CNAMEs = append(r.CNAMEs, d.name())
+	}
+	if r.Detail = ""; len(d.data) > 0 { // Proxies of earlier releases omit it.
+		r.Detail = string(d.text(maxDetail))
 	}
 	return !d.failed && r.Protocol <= DNSOverTCP
 }

@@ -44,6 +44,7 @@ func full() *Record {
 		Service: lb.Name{Namespace: "web", Name: "shop"}, Parent: routing.ID{Kind: "Gateway", Namespace: "a", Name: "b"}, Route: routing.ID{Kind: "HTTPRoute", Name: "c"},
 		Method: []byte("POST"), Host: []byte("shop"), Path: []byte("/\xff"), TraceID: []byte("4bf92f3577b34da6a3ce929d0e0e4736"),
 		Status: 200, GRPC: -1, Retries: 2, In: 1 << 40, Out: 4, Local: "why", TTL: 30, IPs: []netip.Addr{netip.MustParseAddr("192.0.2.1")}, CNAMEs: []string{"cdn."},
+		Detail: "x509: expired",
 	}
 }
 

@@ -22,6 +22,7 @@ type Endpoint struct {
 	successes           atomic.Uint64
 	consecutiveFailures atomic.Int32 // failures since the last success
 	unhealthy           atomic.Pointer[string]
+	tlsError            atomic.Pointer[tlsError]
 	ejections           atomic.Uint64
 	// ejectedUntil is in Unix nanoseconds, or 0 if not ejected.
 	ejectedUntil atomic.Int64
@@ -39,6 +40,23 @@ type Endpoint struct {
 
 // Address returns the address to connect to.
 func (e *Endpoint) Address() netip.AddrPort { return e.address }
+
+type tlsError struct {
+	at   time.Time
+	text string
+}
+
+// SetTLSError records why a TLS handshake with the endpoint has failed.
+func (e *Endpoint) SetTLSError(err error) { e.tlsError.Store(&tlsError{time.Now(), err.Error()}) }
+
+// TLSError returns why the latest handshake has failed, or "" if none has since
+// the given time.
+func (e *Endpoint) TLSError(since time.Time) string {
+	if last := e.tlsError.Load(); last != nil && !last.at.Before(since) {
+		return last.text
+	}
+	return ""
+}
 
 // realAddress returns the address in the backend's own cluster. Unlike an alias
 // IP, it is the same everywhere, so a hash key maps to the same backend from

@@ -43,6 +43,7 @@ func (env *Env) Connect(ctx context.Context, e *balance.Endpoint, pod state.Clie
 		return secure, nil
 	}
 	conn.Close()
+	e.SetTLSError(err)
 	now, last := time.Now().UnixNano(), handshakeLogged.Load()
 	if ctx.Err() == nil && now-last > int64(handshakeLogInterval) && handshakeLogged.CompareAndSwap(last, now) {
 		env.Log.Warn("the TLS handshake with a backend failed; check its certificate and the BackendTLSPolicy",

@@ -78,6 +78,11 @@ type Plan struct {
 	forwarded forwarded
 }
 
+// Detail is the Route of a request or connection that a policy has redirected to
+// the proxy, which has no other. Its text goes into the flow record, so it must
+// not contain header values or keys.
+type Detail string
+
 // Screen selects request headers that a backend must not get from a client.
 type Screen interface {
 	// Withholds takes a name in any case, and does not retain it.

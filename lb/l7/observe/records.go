@@ -14,6 +14,8 @@ import (
 // deniedByPolicy is the reason with which every engine rejects a denied request.
 var deniedByPolicy = balance.ErrForbidden.Error()
 
+var handshakeFailed = exchange.ErrHandshake.Error()
+
 // outcomes is a guard that remembers its decisions, as gate.Pass does.
 type outcomes interface {
 	Outcome(method, path []byte) (denied netip.AddrPort, audited bool)
@@ -50,10 +52,20 @@ func (o *Observer) addRecord(r *exchange.Record) {
 			out.Client = netip.AddrPortFrom(client, 0)
 		}
 	}
+	out.Detail = detailOf(r)
 	if c.Original != nil {
 		setOriginal(&out, c.Original)
 	}
 	o.cfg.Records.Add(&out)
+}
+
+// detailOf returns the error behind a record's constant reason, if it is known.
+func detailOf(r *exchange.Record) string {
+	if r.Local == handshakeFailed && r.Endpoint != nil {
+		return r.Endpoint.TLSError(r.Began)
+	}
+	detail, _ := r.Route.(exchange.Detail)
+	return string(detail)
 }
 
 // serviceOf returns the Service that the client dialed or, for a gateway, the

@@ -137,12 +137,18 @@ func (s *Session) route(r exchange.Message, plan *exchange.Plan) {
 	case errors.Is(err, ErrUnavailable):
 		s.keys.Warn("rejected a request", "client", s.client.Address.Addr(), "error", err)
 		plan.Status, plan.Reason = http.StatusServiceUnavailable, ErrUnavailable.Error()
+		plan.Route = DetailOf(err, ErrUnavailable)
 	case err != nil:
 		plan.Status, plan.Reason = http.StatusBadRequest, err.Error()
 	default:
 		plan.Port, plan.App = s.client.Port, s.app
 		s.edit(plan, rewrite.Mismatches)
 	}
+}
+
+// DetailOf returns the part of an error's text that follows its reason.
+func DetailOf(err, reason error) exchange.Detail {
+	return exchange.Detail(strings.TrimPrefix(strings.TrimPrefix(err.Error(), reason.Error()), ": "))
 }
 
 // misdirected reports whether a client has reused an HTTP/2 connection for
@@ -162,6 +168,7 @@ func (s *Session) edit(plan *exchange.Plan, mismatches []policy.HeaderCheck) {
 		case policy.MismatchLog:
 			s.keys.Warn("a header does not match its policy", "header", m.Name, "client", s.client.Address.Addr(),
 				"server", s.serverAddress(), "serverName", s.ServerName)
+			plan.Route = exchange.Detail("header " + m.Name + " does not match its policy")
 		case policy.MismatchAdd:
 			plan.Request = append(plan.Request, exchange.Edit{Op: exchange.Add, Name: m.Name, Value: m.Value})
 		case policy.MismatchReplace:
