@@ -36,8 +36,18 @@ func (p *outagesPart) Start(_ context.Context, r *runner) error {
 		},
 	})
 	r.api.Unreachable, r.api.ExplainTimeout = p.monitor.List, p.monitor.ExplainTimeout
+	r.api.MeasureMTU = p.measureMTU
 	r.Go(p.monitor.Run)
 	return nil
+}
+
+// measureMTU returns zeros if the tunnel does not carry the node's pod traffic.
+func (p *outagesPart) measureMTU(ctx context.Context, name identity.NodeName) (mtu, path int) {
+	row, _, known := p.tables.Nodes.Get(p.tables.DB.ReadTxn(), p.tables.Nodes.ByKey(name.String()))
+	if !known || name == p.gossip.self || !p.canProbe(row.Object) {
+		return 0, 0
+	}
+	return p.probes.links.CheckMTU(ctx, row.Object)
 }
 
 func (p *outagesPart) canProbe(n identity.Node) bool {

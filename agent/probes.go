@@ -49,6 +49,7 @@ func (p *probesPart) Start(_ context.Context, r *runner) (err error) {
 		Alive: func() []identity.Node { return liveNodes(p.tables, p.cfg.Cluster.Name) }, Dropped: peers.Dropped,
 	}
 	r.Report(api.ProblemBlocked, own.Problems)
+	r.Report(api.ProblemMTUBlackHole, own.BlackHoles)
 	r.Go(p.dispatchReplies)
 	if !p.cfg.Cluster.Chained { // otherwise another CNI plugin carries traffic within the cluster
 		r.Go(own.Run)

@@ -26,6 +26,7 @@ var remedies = map[string]remedy{
 	api.ProblemKubernetes:       {"The Kubernetes API is unavailable", "Check the API server and the agent's RBAC rules.", "status --verbose"},
 	api.ProblemL7Proxy:          {"A proxy is not running", "Read the log that the message names.", "l7 stats"},
 	api.ProblemListen:           {"A port is in use", "Stop the process that holds it.", "status --verbose"},
+	api.ProblemMTUBlackHole:     {"Large packets between nodes are lost", "Raise the network's MTU, or lower Causeway's.", "status"},
 	api.ProblemBlocked:          {"Traffic between nodes is blocked", "Open the port between all nodes, in both directions.", "members"},
 	api.ProblemUnreachable:      {"Some nodes cannot reach each other", "Check the routes and firewall rules between them.", "troubleshoot"},
 	api.ProblemMapFull:          {"A BPF map is full", "Raise its size, or remove pods or Services. Existing entries keep working.", "status"},

@@ -35,6 +35,8 @@ const (
 	ProblemFailOpen      = "service-fail-open"
 	ProblemIPFamily      = "service-ip-family"
 	ProblemTransit       = "transit-failing"
+	// ProblemMTUBlackHole is a path within the cluster that drops large packets.
+	ProblemMTUBlackHole = "mtu-black-hole"
 	// ProblemUnreachable names pairs of live nodes that cannot reach each other.
 	ProblemUnreachable = "node-unreachable"
 	// ProblemWorkloadIdentity concerns SVIDs and trust bundles.

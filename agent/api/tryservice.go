@@ -3,7 +3,9 @@ package api
 import (
 	"context"
 	"net/http"
+	"net/netip"
 	"net/url"
+	"strings"
 
 	"causeway/lb"
 )
@@ -19,6 +21,34 @@ type Try struct {
 	// backend did not. Earlier releases omit both.
 	Node  string `json:"node,omitempty"`
 	Cause string `json:"cause,omitempty"`
+	// MTU is the size of the largest packets that this node sends to the backend's
+	// node, and PathMTU the largest that arrives, in bytes. MTU is 0 if that was
+	// not measured.
+	MTU     int `json:"mtu,omitempty"`
+	PathMTU int `json:"pathMTU,omitempty"`
+}
+
+// Phrases in a Try's Cause that state whether the backend's node responds.
+const (
+	TryNodeIsLocal     = "the backend is on this node"
+	TryNodeResponds    = "responds through the tunnel"
+	TryNodeUnreachable = "cannot reach its node"
+)
+
+// Refused reports whether the connection was answered with a reset.
+func (t Try) Refused() bool { return strings.Contains(t.Error, "connection refused") }
+
+// TryBackends is like TryService, but tests the service's backends that have one of
+// the IPs. An agent of an earlier release ignores the IPs.
+func (c *Client) TryBackends(ctx context.Context, name lb.Name, ips []netip.Addr) ([]Try, error) {
+	query := url.Values{}
+	for _, ip := range ips {
+		query.Add("backend", ip.String())
+	}
+	var tries []Try
+	err := c.do(ctx, http.MethodPost,
+		objectPath(PathServices, name.Namespace, name.Name)+"/try?"+query.Encode(), "", nil, &tries)
+	return tries, err
 }
 
 // TryServiceFrom tests connections from a pod on the node ("NAMESPACE/NAME") to

@@ -50,6 +50,8 @@ type ownPath struct {
 	rtt                    rttEstimate
 	// gossipFailures counts the consecutive failed probes of gossip's TCP port.
 	gossipFailures int
+	// mtu and pathMTU are the last result of CheckMTU.
+	mtu, pathMTU int
 }
 
 func (p *ownPath) silent(now time.Time) bool {
@@ -58,6 +60,10 @@ func (p *ownPath) silent(now time.Time) bool {
 
 // Run watches until ctx is done.
 func (o *Own) Run(ctx context.Context) error {
+	// A search may take seconds, which must not delay the probes.
+	var measuring sync.WaitGroup
+	defer measuring.Wait()
+	measuring.Go(func() { o.watchMTU(ctx) })
 	for round := 0; ctx.Err() == nil; round++ {
 		var all sync.WaitGroup
 		began := time.Now()

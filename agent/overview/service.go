@@ -130,8 +130,9 @@ func Diagnose(s *api.Service) string {
 			joinNames(down))
 	}
 	var offered []string
+	global := slices.ContainsFunc(s.Declared, func(d lb.Service) bool { return d.Global })
 	for _, d := range s.Declared {
-		if d.Global && d.Shared {
+		if d.Global && d.Shared || !global {
 			offered = append(offered, d.Cluster)
 		}
 	}

@@ -77,7 +77,7 @@ func Walk(s *api.Service, tries []api.Try) []Step {
 // the pod and that nothing listens.
 func advice(t api.Try) string {
 	switch {
-	case strings.Contains(t.Error, "connection refused"):
+	case t.Refused():
 		return ": check that the pod listens on the service's targetPort"
 	case t.Cause != "":
 		return "; " + t.Cause

@@ -100,6 +100,8 @@ type Rooms struct {
 	PathCheck   func() api.PathCheck
 	// ExplainTimeout returns why a backend on a node did not respond. It may be nil.
 	ExplainTimeout func(context.Context, identity.NodeName) string
+	// MeasureMTU returns the MTU and PathMTU of an api.Try. It may be nil.
+	MeasureMTU func(context.Context, identity.NodeName) (mtu, path int)
 	// BigTCP may be nil.
 	BigTCP func() api.BigTCP
 	// EtcdMembers returns the controller's report on the local etcd: problems, and the

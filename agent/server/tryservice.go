@@ -40,7 +40,12 @@ func (s *Server) tryService(w http.ResponseWriter, r *http.Request) {
 		api.Answer(w, tries, err)
 		return
 	}
-	tries := s.chooseBackends(name)
+	var tries []api.Try
+	if ips := r.URL.Query()["backend"]; len(ips) > 0 {
+		tries = s.findBackends(name, ips)
+	} else {
+		tries = s.chooseBackends(name)
+	}
 	ctx, cancel := context.WithTimeout(r.Context(), tryTimeout)
 	defer cancel()
 	var all sync.WaitGroup
@@ -56,10 +61,53 @@ func (s *Server) tryService(w http.ResponseWriter, r *http.Request) {
 		})
 	}
 	all.Wait()
+	s.measurePaths(r.Context(), tries)
 	slices.SortFunc(tries, func(a, b api.Try) int {
 		return cmp.Or(cmp.Compare(a.Cluster, b.Cluster), cmp.Compare(a.Address, b.Address))
 	})
 	api.Answer(w, tries, nil)
+}
+
+// measurePaths measures the path MTU to the nodes of the backends that responded.
+// A handshake has only small packets, so it passes a black hole.
+func (s *Server) measurePaths(ctx context.Context, tries []api.Try) {
+	if s.MeasureMTU == nil {
+		return
+	}
+	ctx, cancel := context.WithTimeout(ctx, explainTimeout)
+	defer cancel()
+	byNode := map[identity.NodeName][]*api.Try{}
+	for i, t := range tries {
+		if node := (identity.NodeName{Cluster: t.Cluster, Node: t.Node}); t.Error == "" || t.Refused() {
+			byNode[node] = append(byNode[node], &tries[i])
+		}
+	}
+	var all sync.WaitGroup
+	for node, same := range byNode {
+		all.Go(func() {
+			mtu, path := s.MeasureMTU(ctx, node)
+			for _, t := range same {
+				t.MTU, t.PathMTU = mtu, path
+			}
+		})
+	}
+	all.Wait()
+}
+
+// findBackends returns the service's TCP backends that have one of the IPs. Other
+// addresses are never dialed.
+func (s *Server) findBackends(name lb.Name, ips []string) []api.Try {
+	tries := []api.Try{}
+	for t := range s.Tables.EachTargetOf(s.read(), name) {
+		if t.Port.Protocol != lb.TCP || t.Terminating || !slices.Contains(ips, t.Address.String()) {
+			continue
+		}
+		try := api.Try{Cluster: t.Cluster, Node: t.Node, Address: netip.AddrPortFrom(t.Address, t.Number).String()}
+		if len(tries) < maxTries && !slices.Contains(tries, try) {
+			tries = append(tries, try)
+		}
+	}
+	return tries
 }
 
 // chooseBackends returns a backend in service for each cluster and port. It adds one

@@ -10,6 +10,7 @@ import (
 
 	"golang.org/x/sync/errgroup"
 
+	"causeway/agent/api"
 	"causeway/identity"
 	"causeway/internal/wait"
 )
@@ -159,11 +160,11 @@ func (m *Monitor) ExplainTimeout(ctx context.Context, name identity.NodeName) st
 	n, known := m.node(txn, name)
 	switch {
 	case name == m.cfg.Self:
-		return "the backend is on this node: " + inPod
+		return api.TryNodeIsLocal + ": " + inPod
 	case !known || !m.cfg.Network.CanProbe(n):
 		return "the backend is on node " + name.String()
 	case m.liveness(txn, name).Probe != identity.ProbeUnreachable && m.responds(ctx, n):
-		return fmt.Sprintf("its node %s responds through the tunnel: %s", name, inPod)
+		return fmt.Sprintf("its node %s %s: %s", name, api.TryNodeResponds, inPod)
 	}
-	return fmt.Sprintf("%s cannot reach its node %s; %s", m.cfg.Self, name, m.Explain(ctx, name))
+	return fmt.Sprintf("%s %s %s; %s", m.cfg.Self, api.TryNodeUnreachable, name, m.Explain(ctx, name))
 }
