@@ -35,7 +35,7 @@ func (p *gatewayObjectsPart) Start(_ context.Context, r *runner) error {
 	})
 	r.api.Gateways = append(r.api.Gateways, objects, gatewayview.View{
 		Tables: p.tables, Listed: p.gatewayRows.rows.Usable, Announcements: p.gatewayPath.path.Announcements,
-		Problems: objects.Problems,
+		Problems: objects.Problems, Leaf: p.gatewayRows.rows.Certificates().Leaf,
 	})
 	r.Go(objects.Run)
 	return nil

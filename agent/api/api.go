@@ -151,6 +151,9 @@ type Frontend struct {
 type Backend struct {
 	lb.Target
 	Status RowStatus `json:"status"`
+	// Pod is set only in a ServiceSummary's Detail, if a pod in the Service's
+	// namespace has the address.
+	Pod string `json:"pod,omitempty"`
 }
 
 // ServiceResult is the outcome for one manifest.

@@ -5,6 +5,7 @@ import (
 	"net/http"
 	"net/netip"
 	"net/url"
+	"time"
 )
 
 // Routes for gateways.
@@ -32,6 +33,8 @@ func (r ObjectRef) String() string {
 // GatewayList is the gateway configuration that a node has.
 type GatewayList struct {
 	Gateways []Gateway `json:"gateways"`
+	// Routes describes each route that a listener or ServiceRoutes names.
+	Routes []GatewayRoute `json:"routes,omitempty"`
 	// ServiceRoutes are the routes whose parent is a Service.
 	ServiceRoutes []ServiceRoute `json:"serviceRoutes,omitempty"`
 	// Problems lists the applied objects whose status is not OK. It is empty on
@@ -64,6 +67,37 @@ type GatewayListener struct {
 	NodePort uint16      `json:"nodePort,omitempty"`
 	Hostname string      `json:"hostname,omitempty"`
 	Routes   []ObjectRef `json:"routes,omitempty"`
+	// Certificates includes those that the attached Ingresses bring. It is set
+	// only in a GatewayList.
+	Certificates []GatewayCertificate `json:"certificates,omitempty"`
+}
+
+// GatewayCertificate is the public part of a Secret's leaf certificate. The times
+// are zero if the agent does not have it.
+type GatewayCertificate struct {
+	ObjectRef
+	DNSNames  []string  `json:"dnsNames,omitempty"`
+	NotBefore time.Time `json:"notBefore,omitzero"`
+	NotAfter  time.Time `json:"notAfter,omitzero"`
+}
+
+// GatewayRoute is an accepted route or Ingress.
+type GatewayRoute struct {
+	ObjectRef
+	// Hostnames is empty if the route serves any host.
+	Hostnames []string       `json:"hostnames,omitempty"`
+	Backends  []RouteBackend `json:"backends,omitempty"`
+	// Problems has the reasons why rules respond with an error.
+	Problems []string `json:"problems,omitempty"`
+}
+
+// RouteBackend is a Service port that some rule of a route sends traffic to.
+type RouteBackend struct {
+	Service string `json:"service"` // NAMESPACE/NAME:PORT
+	// Ready counts its endpoints in all clusters that are not quarantined.
+	Ready int `json:"ready"`
+	// Invalid is why the reference cannot be used.
+	Invalid string `json:"invalid,omitempty"`
 }
 
 // ServiceRoute is a route that applies to pods' requests to a Service port.

@@ -5,6 +5,7 @@ import (
 	"maps"
 	"net/http"
 	"slices"
+	"strings"
 
 	"causeway/agent/api"
 	"causeway/policy"
@@ -75,11 +76,24 @@ func describeSpec(spec policy.Spec) api.PolicySpec {
 			rule.Ports = append(rule.Ports, port.String())
 		}
 		if r.L7 != nil {
-			rule.L7 = r.L7.String()
+			rule.L7 = describeL7(r.L7)
 		}
 		out.Rules = append(out.Rules, rule)
 	}
 	return out
+}
+
+// describeL7 lists a rule's alternatives without Go's brackets.
+func describeL7(l *policy.L7) string {
+	if l.Inspection != nil || len(l.HTTP) == 0 {
+		return l.String()
+	}
+	var requests []string
+	for _, h := range l.HTTP {
+		text := strings.TrimSuffix(strings.TrimPrefix(h.String(), "{"), "}")
+		requests = append(requests, cmp.Or(text, "any"))
+	}
+	return "HTTP requests: " + strings.Join(requests, ", or ")
 }
 
 var actionNames = map[policy.Action]string{policy.Allow: "allow", policy.Deny: "deny", policy.Pass: "pass"}

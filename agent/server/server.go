@@ -164,7 +164,11 @@ var errPollTimeout = errors.New("time to look again")
 
 func (s *Server) serviceSummary(w http.ResponseWriter, r *http.Request) {
 	services, _, err := s.services()
-	api.Answer(w, overview.Summarize(services, r.URL.Query().Get("detail")), err)
+	summary := overview.Summarize(services, r.URL.Query().Get("detail"))
+	if summary.Detail != nil {
+		s.namePods(summary.Detail)
+	}
+	api.Answer(w, summary, err)
 }
 
 func (s *Server) applyServices(w http.ResponseWriter, r *http.Request) {

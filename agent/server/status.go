@@ -329,6 +329,19 @@ func (s *Server) addresses() ([]api.Address, []<-chan struct{}, error) {
 	})
 }
 
+// namePods sets the pods of a Service's backends.
+func (s *Server) namePods(service *api.Service) {
+	txn, rows := s.read(), s.Tables.Addresses
+	for i, b := range service.Backends {
+		key := rows.Key(identity.Address{Cluster: b.Cluster, Prefix: netip.PrefixFrom(b.Address, b.Address.BitLen())})
+		if row, _, ok := rows.Get(txn, rows.ByKey(key)); ok {
+			if pod, ok := strings.CutPrefix(row.Object.Endpoint, service.Name.Namespace+"/"); ok {
+				service.Backends[i].Pod = pod
+			}
+		}
+	}
+}
+
 func (s *Server) services() ([]api.Service, []<-chan struct{}, error) {
 	applied := []<-chan struct{}{s.Tables.Frontends.Answers(), s.Tables.Targets.Answers()}
 	txn := s.read()

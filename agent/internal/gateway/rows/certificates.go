@@ -1,13 +1,15 @@
 package rows
 
 import (
+	"crypto/x509"
+	"encoding/pem"
 	"sync"
 
 	"causeway/internal/routing"
 )
 
 // Certificates holds the gateways' key pairs. Only the gateway proxy's feed may
-// read them.
+// read the keys.
 type Certificates struct {
 	mu      sync.Mutex
 	all     map[routing.ID]*routing.Certificate
@@ -40,6 +42,23 @@ func (c *Certificates) set(id routing.ID, certificate *routing.Certificate) {
 		default:
 		}
 	}
+}
+
+// Leaf returns the first certificate of a chain, or nil if there is no valid one.
+func (c *Certificates) Leaf(id routing.ID) *x509.Certificate {
+	c.mu.Lock()
+	pair := c.all[id]
+	c.mu.Unlock()
+	if pair == nil {
+		return nil
+	}
+	for block, rest := pem.Decode([]byte(pair.Chain)); block != nil; block, rest = pem.Decode(rest) {
+		if block.Type == "CERTIFICATE" {
+			leaf, _ := x509.ParseCertificate(block.Bytes) // nil on an error
+			return leaf
+		}
+	}
+	return nil
 }
 
 // Watch starts a watch, which the caller must close.

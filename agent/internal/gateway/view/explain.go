@@ -81,8 +81,7 @@ func (v View) explain(q api.GatewayQuestion) (answers []api.GatewayAnswer, err e
 			continue
 		}
 		a := v.answer(read, e)
-		if l := e.Listener; l != nil && u.Scheme != "http" &&
-			(l.Protocol == routing.HTTPS || l.Protocol == routing.TLS) && !l.Passthrough {
+		if l := e.Listener; l != nil && u.Scheme != "http" && terminatesTLS(l.Listener) {
 			for _, id := range x.Certificates(l, name) {
 				a.Certificates = append(a.Certificates, api.ObjectRef(id))
 			}

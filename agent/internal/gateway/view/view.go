@@ -8,6 +8,7 @@ package view
 import (
 	"cmp"
 	"context"
+	"crypto/x509"
 	"net/http"
 	"net/netip"
 	"slices"
@@ -30,6 +31,8 @@ type View struct {
 	Announcements func() []api.Announcement
 	// Problems returns the applied objects whose status is not OK.
 	Problems func(context.Context) ([]api.GatewayObject, error)
+	// Leaf returns a Secret's certificate, or nil.
+	Leaf func(routing.ID) *x509.Certificate
 }
 
 // Handle registers the routes.
@@ -52,12 +55,16 @@ const notListed = "the agent has not read the gateway configuration from etcd ye
 
 func (v View) list(ctx context.Context) api.GatewayList {
 	read := v.Tables.DB.ReadTxn()
-	out := api.GatewayList{Gateways: []api.Gateway{}}
+	out := api.GatewayList{Gateways: []api.Gateway{}, Routes: v.routes(read)}
 	attached := map[routing.ListenerKey][]api.ObjectRef{}
+	secrets := map[routing.ListenerKey][]routing.ID{}
 	for row := range v.Tables.GatewayRoutes.All(read) {
 		for _, p := range row.Object.Parents {
 			if ref := routeRef(row.Object.ID); p.Service == (routing.ServicePort{}) {
 				attached[p.Listener] = append(attached[p.Listener], ref)
+				for _, c := range row.Object.Certificates {
+					secrets[p.Listener] = append(secrets[p.Listener], c.Certificate)
+				}
 			} else {
 				out.ServiceRoutes = append(out.ServiceRoutes, api.ServiceRoute{
 					Service: p.Service.String(), Route: ref, Clients: p.Clients,
@@ -80,8 +87,11 @@ func (v View) list(ctx context.Context) api.GatewayList {
 		})
 		for _, list := range listeners[g.ID] {
 			for _, l := range list.Listeners {
-				one := listenerOf(g, list.ID, l)
-				one.Routes = slices.Compact(attached[routing.ListenerKey{Of: list.ID, Name: l.Name}])
+				one, key := listenerOf(g, list.ID, l), routing.ListenerKey{Of: list.ID, Name: l.Name}
+				one.Routes = slices.Compact(attached[key])
+				if terminatesTLS(l) {
+					one.Certificates = v.certificates(slices.Concat(l.Certificates, secrets[key]))
+				}
 				shown.Listeners = append(shown.Listeners, one)
 			}
 		}
@@ -120,6 +130,26 @@ func listenerOf(g *routing.Gateway, from routing.ID, l routing.Listener) api.Gat
 		}
 	}
 	return out
+}
+
+func terminatesTLS(l routing.Listener) bool {
+	return (l.Protocol == routing.HTTPS || l.Protocol == routing.TLS) && !l.Passthrough
+}
+
+// certificates describes each Secret once.
+func (v View) certificates(secrets []routing.ID) (all []api.GatewayCertificate) {
+	seen := map[routing.ID]bool{}
+	for _, id := range secrets {
+		if seen[id] {
+			continue
+		}
+		c := api.GatewayCertificate{ObjectRef: api.ObjectRef(id)}
+		if leaf := v.Leaf(id); leaf != nil {
+			c.DNSNames, c.NotBefore, c.NotAfter = leaf.DNSNames, leaf.NotBefore, leaf.NotAfter
+		}
+		seen[id], all = true, append(all, c)
+	}
+	return all
 }
 
 // routeRef names a row's object. An Ingress's second row has a suffix.

@@ -1,0 +1,73 @@
+package view
+
+import (
+	"fmt"
+	"slices"
+
+	"github.com/cilium/statedb"
+
+	"causeway/agent/api"
+	"causeway/internal/routing"
+	"causeway/lb"
+)
+
+// routes summarizes each object, which may have several rows.
+func (v View) routes(read statedb.ReadTxn) (all []api.GatewayRoute) {
+	index, ready := map[api.ObjectRef]int{}, map[lb.PortKey]int{}
+	counted := map[lb.Name]bool{}
+	for row := range v.Tables.GatewayRoutes.All(read) {
+		route, ref := row.Object, routeRef(row.Object.ID)
+		if _, ok := index[ref]; !ok {
+			index[ref], all = len(all), append(all, api.GatewayRoute{ObjectRef: ref})
+		}
+		out := &all[index[ref]]
+		for _, p := range route.Parents {
+			out.Hostnames = appendNew(out.Hostnames, p.Hostnames...)
+		}
+		for _, rule := range route.Rules {
+			if rule.Host != "" {
+				out.Hostnames = appendNew(out.Hostnames, rule.Host)
+			}
+			if c := rule.Closed; c != nil {
+				out.Problems = appendNew(out.Problems, fmt.Sprintf("a rule responds with %d: %s", c.Status, c.Reason))
+			}
+			for _, b := range rule.Backends {
+				if b.Weight == 0 && rule.Canary == nil {
+					continue
+				}
+				if !counted[b.Service] {
+					counted[b.Service] = true
+					v.countReady(read, b.Service, ready)
+				}
+				out.Backends = appendNew(out.Backends, routeBackend(b, route.Protocol(), ready))
+			}
+		}
+	}
+	return all
+}
+
+func (v View) countReady(read statedb.ReadTxn, service lb.Name, ready map[lb.PortKey]int) {
+	for t := range v.Tables.EachTargetOf(read, service) {
+		if !t.Quarantined {
+			ready[t.Port]++
+		}
+	}
+}
+
+func routeBackend(b routing.Backend, protocol lb.Protocol, ready map[lb.PortKey]int) api.RouteBackend {
+	out := api.RouteBackend{Service: b.ServicePort.String(), Invalid: b.Invalid}
+	if b.Invalid == "" { // A dual-stack pod is a target in both families.
+		out.Ready = max(ready[b.Key(protocol, lb.IPv4)], ready[b.Key(protocol, lb.IPv6)])
+	}
+	return out
+}
+
+// appendNew appends the values that a list lacks.
+func appendNew[T comparable](list []T, values ...T) []T {
+	for _, value := range values {
+		if !slices.Contains(list, value) {
+			list = append(list, value)
+		}
+	}
+	return list
+}
