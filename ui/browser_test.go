@@ -3,6 +3,7 @@ package ui
 import (
 	"net/url"
 	"testing"
+	"time"
 
 	"causeway/agent/api"
 	"causeway/internal/dev/testenv"
@@ -107,6 +108,41 @@ func TestBrowserMapOf2000Workloads(t *testing.T) {
 	p.WaitText(".flow", "app-0300")
 }
 
+func TestBrowserExpandsNamespaces(t *testing.T) {
+	testenv.Release(t, testenv.Flows)
+	m := newMesh(t)
+	m.send(company()...)
+	p := open(t, start(t, m.sources()...)+"/map")
+	p.WaitText("#hidden", "200 workloads grouped by namespace")
+	p.Eval("window.loadedOnce = true")
+	const toggle = `[...document.querySelectorAll(".toggle")].find((e) => e.textContent === "Expand backup").focus()`
+	p.Eval(toggle)
+	p.Type("\r")
+	p.WaitText("#map", "nightly-database-backup-eu")
+	p.Wait(`document.activeElement.textContent === "Collapse backup"`)
+	want(t, p, `[...document.querySelectorAll(".node")].filter((card) =>
+		card.querySelector(".title").getBoundingClientRect().right > card.querySelector("rect").getBoundingClientRect().right
+	).length`, "0")
+	p.Type("\r")
+	p.WaitText("#hidden", "200 workloads grouped by namespace")
+	want(t, p, "window.loadedOnce", "true")
+	p.Eval(`document.querySelector(".node").focus()`)
+	p.Wait(`document.querySelector(".edge.traced") && document.querySelector(".edge:not(.traced)")`)
+}
+
+func TestBrowserFlowKeepsTheFocus(t *testing.T) {
+	testenv.Release(t, testenv.Flows)
+	m := newMesh(t)
+	m.send(few...)
+	p := open(t, start(t, m.sources()...)+"/flows")
+	p.Wait(`document.querySelector(".flow")`)
+	p.Eval(`document.querySelector(".filters summary").focus()`)
+	p.Type("\t")
+	p.WaitText("#pause", "Resume")
+	p.Eval(`document.querySelector("[name=namespace]").focus()`)
+	p.WaitText("#pause", "Pause")
+}
+
 func TestBrowserHostileNames(t *testing.T) {
 	testenv.Release(t, testenv.Flows)
 	const hostile = "\"'></title></text></svg><img src=x onerror=alert(1)><script>alert(1)</script>{{.}}&amp;%2F#?\u202e\x1b"
@@ -116,9 +152,18 @@ func TestBrowserHostileNames(t *testing.T) {
 		call{from: "east/javascript:alert(1)/" + hostile, to: "east/shop/cart", service: "shop/" + hostile, path: hostile},
 		call{from: "east/shop/" + hostile, to: denial.to, fate: "denied"},
 	)
+	ref := api.ObjectRef{Kind: hostile, Namespace: hostile, Name: hostile}
+	m.gateways = api.GatewayList{
+		Gateways: []api.Gateway{{ObjectRef: ref, Listeners: []api.GatewayListener{{
+			Name: hostile, Hostname: hostile, Routes: []api.ObjectRef{ref},
+			Certificates: []api.GatewayCertificate{{ObjectRef: ref, DNSNames: []string{hostile}, NotAfter: time.Unix(1, 0)}},
+		}}}},
+		Routes: []api.GatewayRoute{{ObjectRef: ref, Hostnames: []string{hostile}, Backends: []api.RouteBackend{{Service: hostile}}}},
+	}
+	m.send(call{from: "east/shop/cart", to: "//world", host: hostile})
 	base := start(t, m.sources()...)
 	p, escaped := open(t, base), url.QueryEscape(hostile)
-	for _, path := range []string{"/", "/flows", "/services", "/flows?workload=x&http-method=" + escaped, "/map?q=" + url.QueryEscape("<img"),
+	for _, path := range []string{"/", "/flows", "/services", "/gateways", "/flows?workload=x&http-method=" + escaped, "/map?q=" + url.QueryEscape("<img"),
 		"/policy?cluster=north&kind=NetworkPolicy&namespace=payments&name=ledger", "/map"} {
 		p.Open(base + path)
 		p.Eval(`document.addEventListener("refreshed", () => { window.refreshed = true })`)
@@ -152,11 +197,12 @@ func TestBrowserThemesAndNarrowWindows(t *testing.T) {
 	testenv.Release(t, testenv.Flows)
 	m := newMesh(t)
 	m.send(shop...)
+	m.addGateway(-time.Hour)
 	m.kill("east", true)
 	base := start(t, m.sources()...)
 	p := open(t, base)
 	p.Resize(380, 700)
-	for _, path := range []string{"/map?select=north/shop/catalog", "/flows", "/services", "/service?name=shop/catalog", "/policies",
+	for _, path := range []string{"/map?select=north/shop/catalog", "/flows", "/services", "/service?name=shop/catalog", "/policies", "/gateways",
 		"/policy?cluster=north&kind=NetworkPolicy&namespace=payments&name=ledger", "/"} {
 		p.Open(base + path)
 		p.Wait(`!document.body.innerText.includes("Loading")`)

@@ -34,6 +34,8 @@ type fakeMesh struct {
 	mu       sync.Mutex
 	dead     map[string]bool
 	problems []api.Problem
+	// gateways are east's.
+	gateways api.GatewayList
 	port     uint16
 }
 
@@ -108,7 +110,7 @@ func (m *fakeMesh) services(cluster string) (all []api.Service) {
 			for n := range spec.backends[j] {
 				b := lb.Target{Cluster: c, Node: fmt.Sprint("node", n+1), Local: c == cluster, Quarantined: m.isDead(c)}
 				b.Address = netip.AddrFrom4([4]byte{10, byte(j + 1), byte(n), byte(i + 2)})
-				s.Backends = append(s.Backends, api.Backend{Target: b})
+				s.Backends = append(s.Backends, api.Backend{Target: b, Pod: fmt.Sprintf("%s-7d9f6c5b8d-%c%d", spec.name, c[0], n)})
 			}
 		}
 		all = append(all, s)
@@ -128,6 +130,8 @@ func (m *fakeMesh) handle(cluster string, r *http.Request) (any, error) {
 		return m.status(cluster), nil
 	case path == api.PathServiceSummary:
 		return overview.Summarize(m.services(cluster), r.FormValue("detail")), nil
+	case path == api.PathGateways && cluster == "east":
+		return m.gateways, nil
 	case path == api.PathPolicies && cluster == rules.Cluster:
 		return api.PolicyStatus{Policies: []api.Policy{{Ref: rules.Ref}}}, nil
 	case path == api.PathPolicies:
@@ -190,7 +194,7 @@ func (f fanOut) Observe(ctx context.Context, q flow.Query, yield func(flow.Item)
 		return err
 	}
 	shared := func(r *flow.Record) *flow.Record {
-		if r.Source.Cluster != f.cluster && r.Destination.Cluster != f.cluster {
+		if r.Source.Cluster != f.cluster && r.Destination.Cluster != f.cluster && clusterOf(r.Node) != f.cluster {
 			return nil
 		}
 		return r
@@ -215,7 +219,7 @@ func (f fanOut) Graph(ctx context.Context, scope flow.Scope, window time.Duratio
 			shared.Lost = all.Lost
 		}
 		for _, e := range all.Edges {
-			if e.From.Cluster == f.cluster || e.To.Cluster == f.cluster {
+			if e.From.Cluster == f.cluster || e.To.Cluster == f.cluster || c == f.cluster {
 				shared.Edges = append(shared.Edges, e)
 			}
 		}
@@ -235,8 +239,12 @@ type call struct {
 	// path makes it HTTP requests, of which the first failing get a 503.
 	path    string
 	failing int
-	// fate is "denied", "unnamed" for a denial without a policy, or "lost".
+	// fate is "denied", "unnamed" for a denial without a policy, "lost", or "refused".
 	fate string
+	// gateway makes it requests that east's gateway of that name records, with the route.
+	gateway, route string
+	// host is the destination's DNS name.
+	host string
 }
 
 func endOf(name string, port uint16) flow.End {
@@ -262,6 +270,9 @@ func (m *fakeMesh) send(calls ...call) {
 			if namespace, name, ok := strings.Cut(c.service, "/"); ok {
 				r.Service = &flow.Service{Name: lb.Name{Namespace: namespace, Name: name}}
 			}
+			if c.host != "" {
+				r.Destination.Names = []string{c.host}
+			}
 			m.play(c, r, i)
 		}
 	}
@@ -277,8 +288,27 @@ func (m *fakeMesh) play(c call, r flow.Record, i int) {
 			store.Add(&r)
 		}
 	}
+	request := &flow.Request{
+		Protocol: "http/1.1", Method: "GET", Host: "shop", Path: c.path, Status: 200, Parent: c.gateway, Route: c.route,
+		Latency: time.Duration(3100+i%11*900) * time.Microsecond,
+	}
+	if i < c.failing {
+		request.Status = 503
+	}
+	if c.gateway != "" {
+		r.Kind, r.Event, r.Direction, r.Request = flow.KindRequest, "", flow.Ingress, request
+		m.stores["east"].Add(&r)
+		return
+	}
 	add(flow.Egress, r)
 	switch c.fate {
+	case "refused":
+		const syn, rstAck = 0x02, 0x14
+		add(flow.Ingress, r)
+		r.Time, r.Event, r.Flags, r.ReplyFlags = r.Time.Add(time.Millisecond), flow.Reset, syn, rstAck
+		add(flow.Egress, r)
+		add(flow.Ingress, r)
+		return
 	case "lost":
 		return
 	case "denied", "unnamed":
@@ -295,11 +325,7 @@ func (m *fakeMesh) play(c call, r flow.Record, i int) {
 	add(flow.Egress, r)
 	add(flow.Ingress, r)
 	if c.path != "" {
-		r.Kind, r.Event = flow.KindRequest, ""
-		r.Request = &flow.Request{Protocol: "http/1.1", Method: "GET", Host: "shop", Path: c.path, Status: 200, Latency: time.Duration(3100+i%11*900) * time.Microsecond}
-		if i < c.failing {
-			r.Request.Status = 503
-		}
+		r.Kind, r.Event, r.Request = flow.KindRequest, "", request
 		add(flow.Egress, r)
 	}
 }

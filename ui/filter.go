@@ -11,7 +11,9 @@ import (
 	"strings"
 
 	"causeway/flow"
+	"causeway/identity"
 	"causeway/internal/diagnose/flowjoin"
+	"causeway/ui/internal/servicemap"
 )
 
 // filterField is a parameter of the flow table.
@@ -34,6 +36,7 @@ var filterFields = func() []filterField {
 	all := slices.Concat(endFields[:3], []filterField{
 		{Name: "service", Label: "Service", Hint: "namespace/name"},
 		{Name: "verdict", Label: "Verdict", Options: []string{"forwarded", "dropped", "audited", "redirected"}},
+		{Name: "failure", Label: "Failure", Options: failureNames()},
 		{Name: "kind", Label: "Kind", Options: []string{"connection", "request", "dns", "policy", "drop"}},
 	}, endFields[3:], []filterField{
 		{Name: "port", Label: "Destination port"},
@@ -42,6 +45,8 @@ var filterFields = func() []filterField {
 		{Name: "http-status", Label: "HTTP status", Hint: "404 or 5+"},
 		{Name: "http-method", Label: "HTTP method"},
 		{Name: "http-path", Label: "HTTP path", Hint: "regular expression"},
+		{Name: "route", Label: "Route or gateway", Hint: "kind/namespace/name"},
+		{Name: "to-name", Label: "External DNS name", Hint: "*.example.com"},
 		{Name: "trace-id", Label: "Trace ID"},
 		{Name: "dns-query", Label: "DNS query", Hint: "regular expression"},
 		{Name: "policy", Label: "Policy", Hint: "namespace/name"},
@@ -55,7 +60,15 @@ var filterFields = func() []filterField {
 }()
 
 // primaryFields is the number of filterFields that are always visible.
-const primaryFields = 6
+const primaryFields = 7
+
+func failureNames() []string {
+	names := []string{string(flow.AnyFailure)}
+	for _, kind := range flow.FailureKinds() {
+		names = append(names, string(kind))
+	}
+	return names
+}
 
 func stateNames() (names []string) {
 	for state := range maps.Keys(stateLabels) {
@@ -83,6 +96,7 @@ func parseFilters(q url.Values) (selection, error) {
 		Services: q["service"], Kinds: convert[flow.Kind](q["kind"]), Verdicts: convert[flow.Verdict](q["verdict"]),
 		Protocols: q["protocol"], Nodes: q["node"], Reasons: q["reason"], Policies: q["policy"], Statuses: q["http-status"],
 		Methods: q["http-method"], Paths: q["http-path"], Queries: q["dns-query"], TraceIDs: q["trace-id"],
+		Failures: convert[flow.Failure](q["failure"]), Routes: q["route"],
 	}
 	var ports []uint16
 	for _, text := range q["port"] {
@@ -96,7 +110,7 @@ func parseFilters(q url.Values) (selection, error) {
 	s.query.Scope, s.query.States = flow.Mesh, convert[flow.State](q["state"])
 	for _, either := range []string{"from-", "to-"} {
 		f.Source, f.Destination = endFilter(q, "from-", either), endFilter(q, "to-", either)
-		f.Destination.Ports = ports
+		f.Destination.Ports, f.Destination.Names = ports, q["to-name"]
 		s.query.Include = append(s.query.Include, f)
 	}
 	if len(s.services) == 1 {
@@ -220,8 +234,17 @@ func formOf(q url.Values) (form filterForm) {
 	return form
 }
 
-// vertexFilters returns the parameters that select a workload or namespace.
+// vertexFilters returns the parameters that select a workload or namespace, an
+// external host, or the requests through a gateway.
 func vertexFilters(prefix string, v flow.Vertex) []string {
+	switch {
+	case v.Kind != "":
+		return []string{"route", v.Kind + "/" + vertexName(v), "node", v.Cluster + "/"}
+	case v.Host == servicemap.Unnamed, v == flow.Vertex{}:
+		return []string{"to-workload", identity.World.String()}
+	case v.Host != "":
+		return []string{"to-name", v.Host}
+	}
 	return []string{prefix + "cluster", v.Cluster, prefix + "namespace", v.Namespace, prefix + "workload", v.Workload}
 }
 

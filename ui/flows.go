@@ -23,7 +23,8 @@ type flowTable struct {
 	Rows []flowRow
 	// Unavailable says why there are no rows, unless nothing matches.
 	Unavailable string
-	Footer      string
+	// Footer says what is left out, and Reach how far back the search went.
+	Footer, Reach string
 }
 
 type flowsView struct {
@@ -54,6 +55,9 @@ func (s *server) flowTable(r *request, sel selection, rows int) (flowTable, []no
 		t.Footer = fmt.Sprintf("Showing the latest %s. Older ones are hidden.", plural(rows, "flow"))
 	} else if len(sel.query.States) > 0 {
 		t.Footer = fmt.Sprintf("The state filter searches the latest %d records that match the other filters. Narrow those to look further back.", maxRecords)
+	}
+	if len(t.Rows) < rows {
+		t.Reach = res.value.reach(sel.query.Query)
 	}
 	return t, append(outdated(res, "flows"), res.value.notices()...)
 }

@@ -91,6 +91,24 @@ func ago(t time.Time) string {
 	}
 }
 
+// period rounds a duration to one unit.
+func period(d time.Duration) string {
+	switch {
+	case d < 55*time.Second:
+		return fmt.Sprintf("%.0f s", d.Seconds())
+	case d < 2*time.Hour:
+		return fmt.Sprintf("%.0f min", d.Minutes())
+	case d < 48*time.Hour:
+		return fmt.Sprintf("%.0f h", d.Hours())
+	}
+	return fmt.Sprintf("%d days", d/(24*time.Hour))
+}
+
+// matches reports whether a name contains a search text, in any case.
+func matches(name, search string) bool {
+	return strings.Contains(strings.ToLower(name), strings.ToLower(search))
+}
+
 func plural[N int | uint64](n N, noun string) string {
 	if n != 1 {
 		noun += "s"
@@ -133,8 +151,11 @@ type rates struct {
 	// Main is the most telling of the request, connection, byte and drop rates.
 	Main                                       string
 	Requests, Connections, Bytes, Errors, Mean string
-	Drops                                      string
-	Tone                                       tone
+	// Errors is the percentage of requests that failed or else of connections,
+	// and ErrorKind the word that follows it.
+	ErrorKind, Drops string
+	// Tone is that of the whole, and ErrorTone that of Errors.
+	Tone, ErrorTone tone
 }
 
 func ratesOf(t flow.Tally, window time.Duration) (r rates) {
@@ -151,8 +172,23 @@ func ratesOf(t flow.Tally, window time.Duration) (r rates) {
 		r.Requests, r.Mean = number(perSecond(t.Requests)), latency(t.Latency/time.Duration(t.Requests))
 		r.Main = r.Requests + " req/s"
 	}
-	if t.Errors > 0 {
-		r.Errors, r.Tone = number(100*float64(t.Errors)/float64(max(t.Requests, 1)))+"%", warn
+	percent := func(n, of uint64) string { return number(100*float64(n)/float64(max(of, n))) + "%" }
+	// The other kinds of failure are drops.
+	broken := flow.Failures{Refused: t.Failures.Refused, Unanswered: t.Failures.Unanswered, Reset: t.Failures.Reset}
+	switch failed, kind := broken.Total(), broken.Most(); {
+	case t.Errors > 0:
+		r.Errors, r.ErrorKind = percent(t.Errors, t.Requests), "errors"
+	case failed > 0:
+		r.Errors, r.ErrorKind = percent(failed, t.Connections), failureLabels[kind].text
+		if failed > max(broken.Refused, broken.Unanswered, broken.Reset) {
+			r.ErrorKind = "failed"
+		}
+	}
+	if r.Errors != "" {
+		if r.ErrorTone = warn; severity(t) == manyFailures {
+			r.ErrorTone = bad
+		}
+		r.Tone = r.ErrorTone
 	}
 	if t.Drops > 0 {
 		r.Drops, r.Tone = strconv.FormatUint(t.Drops, 10)+" dropped", bad

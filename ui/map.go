@@ -13,6 +13,7 @@ import (
 	"unicode/utf8"
 
 	"causeway/flow"
+	"causeway/identity"
 	"causeway/ui/internal/servicemap"
 )
 
@@ -20,8 +21,10 @@ var windows = map[string]time.Duration{"1m": time.Minute, "5m": 5 * time.Minute,
 
 const (
 	// denseLinks is the number of links beyond which they are drawn faintly.
-	denseLinks = 80
+	denseLinks = 50
 	panelRows  = 25
+	// maxFailing is the number of failing links that are listed above the map.
+	maxFailing = 4
 )
 
 type mapView struct {
@@ -32,11 +35,16 @@ type mapView struct {
 	// NodeEdges counts the edges that are shown only if Nodes is set.
 	Nodes     bool
 	NodeEdges int
-	// Hidden says what the map does not show.
-	Hidden        string
+	// Hidden says what the map does not show, and Period what its rates cover.
+	Hidden, Period string
+	// Failing lists failing links, which may be outside the visible part.
+	Failing       []mapLink
+	MoreFailing   int
 	Width, Height int
 	Dense         bool
 	Lanes         []mapLane
+	Frames        []mapFrame
+	Toggles       []mapToggle
 	Cards         []mapCard
 	Links         []mapLink
 	Panel         *mapPanel
@@ -49,28 +57,43 @@ type mapLane struct {
 	Tone  tone
 }
 
+type mapFrame struct {
+	servicemap.Box
+	Title, Color string
+}
+
+// mapToggle is a button that expands or collapses a namespace.
+type mapToggle struct {
+	X, Y                  int
+	ID, Link, Label, Icon string
+}
+
 type mapCard struct {
 	servicemap.Box
 	ID, Link, Color, Title, Subtitle, Label, Class string
 	Tone                                           tone
 	Icon                                           string
 	Middle                                         int
+	// Navigates is set if Link changes the filters, and so needs a page load.
+	Navigates bool
 }
 
 type mapLink struct {
 	*servicemap.Link
 	ID, Href, Text, Label, Class, Marker string
-	Stroke                               float64
-	TextX, TextWidth                     int
+	// Name is the link's ends, and FromID and ToID are their cards' IDs.
+	Name, FromID, ToID string
+	Stroke             float64
+	TextX, TextWidth   int
 }
 
 // mapPanel describes the selected card or link.
 type mapPanel struct {
-	Title    endView
-	To       *endView
-	Flows    string
-	Close    string
-	Sections []panelSection
+	Title         endView
+	To            *endView
+	Flows, Routes string
+	Close         string
+	Sections      []panelSection
 }
 
 type panelSection struct {
@@ -81,12 +104,15 @@ type panelSection struct {
 }
 
 func (s *server) mapPage(r *request) (*page, error) {
-	if err := r.only("namespace", "cluster", "q", "window", "nodes", "select", "to"); err != nil {
+	if err := r.only("namespace", "cluster", "q", "window", "nodes", "select", "to", "expand"); err != nil {
 		return nil, err
 	}
 	q := r.query
 	v := &mapView{
-		Filter: servicemap.Filter{Cluster: q.Get("cluster"), Namespace: q.Get("namespace"), Search: q.Get("q")},
+		Filter: servicemap.Filter{
+			Cluster: q.Get("cluster"), Namespace: q.Get("namespace"), Search: q.Get("q"),
+			Expanded: strings.FieldsFunc(q.Get("expand"), func(r rune) bool { return r == ',' }),
+		},
 		Window: cmp.Or(q.Get("window"), "1m"), Windows: []string{"1m", "5m", "15m"},
 	}
 	if windows[v.Window] == 0 {
@@ -108,25 +134,39 @@ func (s *server) mapPage(r *request) (*page, error) {
 	if v.Unavailable = unavailable(res, "traffic"); v.Unavailable != "" {
 		res.value, p.Every = flow.Graph{}, time.Second
 	}
-	p.Notices = append(outdated(res, "traffic"), completeness{nodes: res.value.Missing}.notices()...)
-	if lost := res.value.Lost; lost > 0 {
-		p.Notices = append(p.Notices, notice{warn, "Lost at least " + plural(lost, "event") + ". The rates may be too low.", ""})
+	if p.Notices = graphNotices(res); res.value.Window > 0 {
+		v.Period = period(res.value.Window)
 	}
 	v.addChoices(r.mesh, res.value)
-	b := mapBuilder{s: s, r: r, window: res.value.Window, Map: servicemap.Build(v.visible(res.value.Edges), v.Filter), selected: selected, to: to}
+	edges := nameExternal(res.value.Edges)
+	b := mapBuilder{
+		s: s, r: r, window: res.value.Window, Map: servicemap.Build(v.visible(edges), v.Filter),
+		selected: selected, to: to, expanded: v.Filter.Expanded,
+	}
 	b.draw(v)
 	v.Hidden = hiddenText(b.Map, res.value.Omitted)
 	if selected != nil {
-		v.Panel = b.panel(res.value.Edges)
+		v.Panel = b.panel(edges)
 	}
 	return p, nil
+}
+
+// nameExternal returns a copy in which every external destination has a Host.
+func nameExternal(edges []flow.Edge) []flow.Edge {
+	edges = slices.Clone(edges)
+	for i, e := range edges {
+		if e.To == (flow.Vertex{Workload: identity.World.String()}) {
+			edges[i].To.Host = servicemap.Unnamed
+		}
+	}
+	return edges
 }
 
 // visible leaves out nodes unless they are requested: the kubelet's probes would
 // connect them to every workload.
 func (v *mapView) visible(edges []flow.Edge) []flow.Edge {
 	isNode := func(end flow.Vertex) bool {
-		return end.Namespace == "" && slices.Contains([]string{"host", "remote-node", "unknown"}, end.Workload)
+		return end.Namespace == "" && end.Kind == "" && slices.Contains([]string{"host", "remote-node", "unknown"}, end.Workload)
 	}
 	return slices.DeleteFunc(slices.Clone(edges), func(e flow.Edge) bool {
 		if !isNode(e.From) && !isNode(e.To) {
@@ -137,8 +177,16 @@ func (v *mapView) visible(edges []flow.Edge) []flow.Edge {
 	})
 }
 
+// vertexID returns CLUSTER/NAMESPACE/WORKLOAD, with /KIND/HOST if either is set.
 func vertexID(v flow.Vertex) string {
-	return url.PathEscape(v.Cluster) + "/" + url.PathEscape(v.Namespace) + "/" + url.PathEscape(v.Workload)
+	parts := []string{v.Cluster, v.Namespace, v.Workload}
+	if v.Kind != "" || v.Host != "" {
+		parts = append(parts, v.Kind, v.Host)
+	}
+	for i := range parts {
+		parts[i] = url.PathEscape(parts[i])
+	}
+	return strings.Join(parts, "/")
 }
 
 func parseVertex(id string) (*flow.Vertex, error) {
@@ -151,10 +199,12 @@ func parseVertex(id string) (*flow.Vertex, error) {
 		parts[i], err = url.PathUnescape(parts[i])
 		valid = valid && err == nil
 	}
-	if !valid || len(parts) != 3 {
+	if !valid || len(parts) != 3 && len(parts) != 5 {
 		return nil, fmt.Errorf("selection %q: want CLUSTER/NAMESPACE/WORKLOAD", id)
 	}
-	return &flow.Vertex{Cluster: parts[0], Namespace: parts[1], Workload: parts[2]}, nil
+	return &flow.Vertex{
+		Cluster: parts[0], Namespace: parts[1], Workload: parts[2], Kind: at(parts, 3), Host: at(parts, 4),
+	}, nil
 }
 
 // addChoices includes the current values, which may have no traffic.
@@ -174,7 +224,7 @@ func (v *mapView) addChoices(m *mesh, g flow.Graph) {
 func hiddenText(m *servicemap.Map, omitted int) string {
 	var parts []string
 	if m.Collapsed > 0 {
-		parts = append(parts, plural(m.Collapsed, "workload")+" grouped by namespace: select one to open it.")
+		parts = append(parts, plural(m.Collapsed, "workload")+" grouped by namespace: select one to open it, or + to expand it here.")
 	}
 	if m.HiddenCards+m.HiddenLinks > 0 {
 		hidden := plural(m.HiddenLinks, "edge")
@@ -196,6 +246,7 @@ type mapBuilder struct {
 	window time.Duration
 	// selected is a card or, with to, the source of a link.
 	selected, to *flow.Vertex
+	expanded     []string
 }
 
 func (b *mapBuilder) draw(v *mapView) {
@@ -209,6 +260,16 @@ func (b *mapBuilder) draw(v *mapView) {
 		}
 		v.Lanes = append(v.Lanes, lane)
 	}
+	for _, f := range b.Frames {
+		title := clip(63, f.Namespace)
+		if f.Namespace == servicemap.External {
+			title = "external hosts"
+		}
+		v.Frames = append(v.Frames, mapFrame{f.Box, title, b.r.mesh.tag(f.Cluster).Color})
+		if slices.Contains(b.expanded, f.Namespace) {
+			v.Toggles = append(v.Toggles, b.toggle(f.Cluster, f.Namespace, title, f.X+f.W-26, f.Y+3))
+		}
+	}
 	near := map[flow.Vertex]bool{}
 	for _, l := range b.Links {
 		link := b.link(l)
@@ -216,8 +277,13 @@ func (b *mapBuilder) draw(v *mapView) {
 			link.Class += " selected"
 			near[l.From], near[l.To] = true, true
 		}
-		v.Links = append(v.Links, link)
+		if v.Links = append(v.Links, link); l.Failing {
+			v.Failing = append(v.Failing, link)
+		}
 	}
+	slices.SortStableFunc(v.Failing, func(a, b mapLink) int { return severity(b.Tally) - severity(a.Tally) })
+	v.MoreFailing = max(0, len(v.Failing)-maxFailing)
+	v.Failing = v.Failing[:len(v.Failing)-v.MoreFailing]
 	for _, c := range b.Cards {
 		card := b.card(c)
 		switch {
@@ -228,7 +294,10 @@ func (b *mapBuilder) draw(v *mapView) {
 		case c.Context:
 			card.Class = "context"
 		}
-		v.Cards = append(v.Cards, card)
+		if v.Cards = append(v.Cards, card); c.Workload == "" {
+			namespace := cmp.Or(c.Namespace, servicemap.External)
+			v.Toggles = append(v.Toggles, b.toggle(c.Cluster, namespace, c.Title, c.X+c.W-27, c.Y+c.H/2-10))
+		}
 	}
 	if len(near) > 0 {
 		for i, l := range v.Links {
@@ -242,49 +311,72 @@ func (b *mapBuilder) draw(v *mapView) {
 // touches reports whether traffic belongs to the selection.
 func (b *mapBuilder) touches(from, to flow.Vertex) bool {
 	if b.to != nil {
-		return contains(*b.selected, from) && contains(*b.to, to)
+		return servicemap.Contains(*b.selected, from) && servicemap.Contains(*b.to, to)
 	}
-	return b.selected != nil && (contains(*b.selected, from) || contains(*b.selected, to))
+	return b.selected != nil && (servicemap.Contains(*b.selected, from) || servicemap.Contains(*b.selected, to))
 }
 
-// contains reports whether v is a card's workload, or in its namespace.
-func contains(card, v flow.Vertex) bool {
-	return card == v || card == flow.Vertex{Cluster: v.Cluster, Namespace: v.Namespace}
+// toggle applies to a namespace in all clusters.
+func (b *mapBuilder) toggle(cluster, namespace, title string, x, y int) mapToggle {
+	t := mapToggle{X: x, Y: y, ID: elementID("toggle", cluster, namespace), Label: "Collapse " + title, Icon: "minus"}
+	expanded := slices.DeleteFunc(slices.Clone(b.expanded), func(name string) bool { return name == namespace })
+	if len(expanded) == len(b.expanded) {
+		t.Label, t.Icon, expanded = "Expand "+title, "plus", append(expanded, namespace)
+	}
+	t.Link = relink("/map", b.r.query, "expand", strings.Join(expanded, ","))
+	return t
 }
 
 func (b *mapBuilder) card(c *servicemap.Card) mapCard {
 	traffic := ratesOf(cmp.Or(c.In, c.Out), b.window)
 	card := mapCard{
-		Box: c.Box, ID: elementID(c.Vertex), Color: b.r.mesh.tag(c.Cluster).Color, Tone: traffic.Tone, Title: c.Workload, Subtitle: c.Namespace,
-		Link: relink("/map", b.r.query, "select", vertexID(c.Vertex), "to", ""), Icon: "workload", Middle: c.H / 2,
+		Box: c.Box, ID: elementID(c.Vertex), Color: b.r.mesh.tag(c.Cluster).Color, Tone: traffic.Tone,
+		Title: c.Title, Subtitle: cmp.Or(traffic.Main, traffic.Drops), Icon: "workload", Middle: c.H / 2,
+		Link:  relink("/map", b.r.query, "select", vertexID(c.Vertex), "to", ""),
+		Label: sentence(strings.TrimPrefix(c.Cluster+"/"+linkEnd(c.Vertex, vertexName), "/"), traffic),
 	}
-	if c.Namespace == "" {
+	if c.Failing {
+		card.Tone = bad
+	}
+	switch {
+	case c.Workload == "" && c.Namespace != "":
+		card.Icon, card.Subtitle, card.Navigates = "group", plural(c.Workloads, "workload"), true
+		card.Link = relink("/map", b.r.query, "namespace", c.Namespace, "select", "", "to", "", "expand", "")
+	case c.Workload == "":
+		card.Icon, card.Subtitle = "host", plural(c.Workloads, "name")
+	case c.Kind != "":
+		card.Icon, card.Subtitle = "gateway", strings.TrimSuffix(clip(12, c.Kind)+" · "+traffic.Main, " · ")
+	case c.Namespace == "":
 		card.Icon = "host"
 	}
-	if c.Workload == "" && c.Namespace != "" {
-		card.Icon, card.Title, card.Subtitle = "group", c.Namespace, plural(c.Workloads, "workload")
-		card.Link = relink("/map", b.r.query, "namespace", c.Namespace, "select", "", "to", "")
-	} else if traffic.Main != "" {
-		card.Subtitle = strings.TrimPrefix(clip(12, c.Namespace)+" · "+traffic.Main, " · ")
-	}
-	card.Label = sentence(strings.Trim(c.Cluster+"/"+c.Namespace+"/"+c.Workload, "/"), traffic)
 	return card
+}
+
+// linkEnd names a collapsed namespace, and leaves the others to name.
+func linkEnd(v flow.Vertex, name func(flow.Vertex) string) string {
+	if v.Workload == "" && v.Namespace != "" {
+		return v.Namespace
+	}
+	return name(v)
 }
 
 func (b *mapBuilder) link(l *servicemap.Link) mapLink {
 	traffic := ratesOf(l.Tally, b.window)
 	link := mapLink{
-		Link: l, ID: elementID(l.From, l.To), Text: traffic.Main, Marker: "local",
-		Href:  relink("/map", b.r.query, "select", vertexID(l.From), "to", vertexID(l.To)),
-		Label: sentence(cmp.Or(l.From.Workload, l.From.Namespace)+" → "+cmp.Or(l.To.Workload, l.To.Namespace), traffic),
+		Link: l, ID: elementID(l.From, l.To), FromID: elementID(l.From), ToID: elementID(l.To),
+		Name: linkEnd(l.From, shortName) + " → " + linkEnd(l.To, shortName), Text: traffic.Main, Marker: "local",
+		Href: relink("/map", b.r.query, "select", vertexID(l.From), "to", vertexID(l.To)),
 	}
+	link.Label = sentence(link.Name, traffic)
 	perSecond := float64(max(l.Requests, l.Connections)) / max(b.window, time.Second).Seconds()
 	link.Stroke = math.Round(10*min(1.2+0.8*math.Log10(1+perSecond), 3.5)) / 10
 	switch {
 	case l.Drops > 0:
 		link.Text, link.Marker = traffic.Drops, "bad"
-	case l.Errors > 0:
-		link.Text, link.Marker = traffic.Errors+" errors", "warn"
+	case traffic.Errors != "":
+		if link.Text, link.Marker = traffic.Errors+" "+traffic.ErrorKind, "warn"; l.Failing {
+			link.Marker = "bad"
+		}
 	case l.From.Cluster != l.To.Cluster:
 		link.Marker = "remote"
 	}
@@ -296,7 +388,7 @@ func (b *mapBuilder) link(l *servicemap.Link) mapLink {
 // sentence is a tooltip and accessible name.
 func sentence(subject string, r rates) string {
 	if r.Errors != "" {
-		r.Errors += " errors"
+		r.Errors += " " + r.ErrorKind
 	}
 	return strings.Join(slices.DeleteFunc([]string{subject, r.Main, r.Errors, r.Drops}, func(s string) bool { return s == "" }), ", ")
 }
@@ -308,10 +400,7 @@ func (b *mapBuilder) panel(edges []flow.Edge) *mapPanel {
 	denials := sync.OnceValue(b.denials)
 	section := func(title string, inbound bool, keep func(flow.Edge) bool) {
 		kept := slices.DeleteFunc(slices.Clone(edges), func(e flow.Edge) bool { return !keep(e) })
-		links := servicemap.Links(kept, func(v flow.Vertex) flow.Vertex { return v })
-		slices.SortStableFunc(links, func(a, b *servicemap.Link) int {
-			return cmp.Compare(min(b.Drops+b.Errors, 1), min(a.Drops+a.Errors, 1))
-		})
+		links := failedFirst(kept)
 		s := panelSection{Title: title, Inbound: inbound, Hidden: max(0, len(links)-panelRows)}
 		for _, l := range links[:len(links)-s.Hidden] {
 			row := m.edgeRow(l, b.window)
@@ -322,6 +411,9 @@ func (b *mapBuilder) panel(edges []flow.Edge) *mapPanel {
 		}
 		p.Sections = append(p.Sections, s)
 	}
+	if selected.Kind != "" {
+		p.Routes = link("/gateways", "q", selected.Kind+"/"+vertexName(selected))
+	}
 	if b.to != nil {
 		to := m.vertexView(*b.to)
 		p.To, p.Flows = &to, flowsBetween(selected, *b.to)
@@ -329,8 +421,8 @@ func (b *mapBuilder) panel(edges []flow.Edge) *mapPanel {
 		return p
 	}
 	p.Flows = link("/flows", vertexFilters("", selected)...)
-	section("Inbound", true, func(e flow.Edge) bool { return contains(selected, e.To) })
-	section("Outbound", false, func(e flow.Edge) bool { return contains(selected, e.From) })
+	section("Inbound", true, func(e flow.Edge) bool { return servicemap.Contains(selected, e.To) })
+	section("Outbound", false, func(e flow.Edge) bool { return servicemap.Contains(selected, e.From) })
 	return p
 }
 
@@ -339,7 +431,8 @@ func (b *mapBuilder) panel(edges []flow.Edge) *mapPanel {
 func (b *mapBuilder) denials() []*flow.Record {
 	end := func(v flow.Vertex) flow.EndFilter {
 		q := url.Values{}
-		for pair := range slices.Chunk(vertexFilters("", v), 2) {
+		v.Host = "" // Denials of all external hosts are found, and deniedBy selects.
+		for pair := range slices.Chunk(vertexFilters("", asRecorded(v)), 2) {
 			if pair[1] != "" {
 				q.Set(pair[0], pair[1])
 			}
@@ -358,7 +451,11 @@ func (b *mapBuilder) denials() []*flow.Record {
 
 func deniedBy(l *servicemap.Link, denials []*flow.Record) []policyLink {
 	for _, r := range slices.Backward(denials) {
-		if r.Source.Vertex() == l.From && r.Destination.Vertex() == l.To {
+		to := r.Destination.Vertex()
+		if l.To.Host != "" {
+			to.Host = cmp.Or(r.Destination.Host(), servicemap.Unnamed)
+		}
+		if r.Source.Vertex() == asRecorded(l.From) && to == asRecorded(l.To) {
 			return policyLinks(r)
 		}
 	}

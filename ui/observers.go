@@ -59,8 +59,8 @@ func (all observers) Observe(ctx context.Context, q flow.Query, yield func(flow.
 	return cmp.Or(err, allFailed(errs))
 }
 
-// Graph takes an edge from its source's cluster, which knows the Service, or
-// else from its destination's.
+// Graph takes an edge from the cluster of its gateway or its source, which knows
+// the Service, or else from its destination's.
 func (all observers) Graph(ctx context.Context, scope flow.Scope, window time.Duration) (sum flow.Graph, _ error) {
 	var errs []error
 	results := each(all, func(v view) (r result[flow.Graph]) {
@@ -83,7 +83,7 @@ func (all observers) Graph(ctx context.Context, scope flow.Scope, window time.Du
 		sum.Lost += g.Lost
 		sum.Missing = append(sum.Missing, all.own(v, g.Missing)...)
 		for _, e := range g.Edges {
-			owner := e.From.Cluster
+			owner := cmp.Or(e.Gateway.Cluster, e.From.Cluster)
 			if !responded[owner] {
 				owner = e.To.Cluster
 			}

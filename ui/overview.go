@@ -10,6 +10,7 @@ import (
 	"sync"
 	"time"
 
+	"causeway/agent/api"
 	"causeway/flow"
 )
 
@@ -40,21 +41,23 @@ func (s *server) overviewPage(r *request) (*page, error) {
 		r.wait = 0
 	}
 	var (
-		v       overviewView
-		graph   result[flow.Graph]
-		loading sync.WaitGroup
+		v        overviewView
+		graph    result[flow.Graph]
+		gateways []result[api.GatewayList]
+		loading  sync.WaitGroup
 	)
 	loading.Go(func() { graph = s.graph(r, time.Minute) })
+	loading.Go(func() { gateways = s.gatewayLists(r) })
 	loading.Go(func() { v.Drops = s.drops(r, "", flow.Filter{Verdicts: []flow.Verdict{flow.Dropped}}, overviewDrops) })
-	v.Services = s.serviceTable(r, "", overviewServices)
+	summaries := s.summaries(r)
 	loading.Wait()
+	v.Services = r.mesh.serviceTable(summaries, currentTraffic(graph), "", overviewServices)
 	if graph.err != nil {
 		graph.value = flow.Graph{}
 	}
-	v.Services.addTraffic(graph.value)
 	v.Clusters, v.Links = r.mesh.clusterCards(), r.mesh.linkRows(graph.value)
 	v.Topology = topologyOf(v.Clusters, v.Links)
-	v.Health = r.mesh.health(v.Clusters, v.Services)
+	v.Health = r.mesh.health(v.Clusters, v.Services, r.mesh.gatewayProblems(gateways)...)
 	return &page{template: "overview", Title: "Overview", Section: "overview", Every: overviewEvery, Data: v}, nil
 }
 
@@ -66,6 +69,8 @@ type dropTable struct {
 	Hidden      int
 	// Limited is set if the counts cover only the latest drops.
 	Limited bool
+	// Reach says how far back the table goes.
+	Reach string
 }
 
 // dropRow groups the drops between two workloads that have the same cause.
@@ -86,6 +91,7 @@ type dropList struct {
 	list []*flow.Record
 	// limited is set if older ones were left out.
 	limited bool
+	query   flow.Query
 	completeness
 }
 
@@ -99,7 +105,9 @@ func (s *server) dropRecords(r *request, key string, filters ...flow.Filter) res
 			}
 			return nil
 		})
-		d.limited = len(d.list) == maxDrops
+		if d.query, d.limited = q, len(d.list) == maxDrops; d.limited {
+			d.query.Since = d.list[0].Time
+		}
 		return d, err
 	})
 }
@@ -116,6 +124,7 @@ func (m *mesh) dropTable(res result[dropList], limit int) dropTable {
 		return t
 	}
 	t.Notices = append(outdated(res, "drops"), res.value.notices()...)
+	t.Reach = res.value.reach(res.value.query)
 	groups := map[string]*dropRow{}
 	for _, rec := range res.value.list {
 		row := m.dropRow(rec)
@@ -136,6 +145,7 @@ func (m *mesh) dropTable(res result[dropList], limit int) dropTable {
 
 func (m *mesh) dropRow(r *flow.Record) *dropRow {
 	from, to := r.Source.Vertex(), r.Destination.Vertex()
+	to.Host = r.Destination.Host()
 	row := &dropRow{
 		From: m.vertexView(from), To: m.vertexView(to), Port: portOf(r.Protocol, r.Destination.Port), Reason: r.Reason,
 		Count: 1, Last: r.Time, Flows: flowsBetween(from, to, "verdict", string(r.Verdict)), latest: r,

@@ -93,7 +93,7 @@ func (s *server) serve(build func(*request) (*page, error)) http.HandlerFunc {
 type errorView struct{ Message, Back string }
 
 func resetLink(path string) string {
-	if path == "/map" || path == "/flows" || path == "/services" {
+	if path == "/map" || path == "/flows" || path == "/services" || path == "/gateways" {
 		return path
 	}
 	return "/"
@@ -179,7 +179,7 @@ type templates struct {
 
 func parseTemplates(base string) (templates, error) {
 	all := templates{map[string]*template.Template{}, base}
-	for _, name := range []string{"overview", "map", "flows", "services", "service", "policies", "policy", "error"} {
+	for name := range strings.FieldsSeq("overview map flows services service gateways policies policy error") {
 		t := template.New(name).Funcs(templateFuncs).Funcs(template.FuncMap{"base": func() string { return base }})
 		_, err := t.ParseFS(files, "templates/layout.html", "templates/parts.html", "templates/"+name+".html")
 		if err != nil {

@@ -43,7 +43,8 @@ func TestOverview(t *testing.T) {
 	m := newMesh(t)
 	m.send(few...)
 	base := start(t, m.sources()...)
-	await(t, base, "The mesh is healthy", "12 of 12 nodes up", "east ⇄ west up direct 2.4 ms 0% 1370 WireGuard 56 B/s 1.1 kB/s",
+	await(t, base, "Traffic to shop/catalog is failing", "12 of 12 nodes up",
+		"east ⇄ west up direct 2.4 ms 0% 1370 WireGuard 56 B/s 1.1 kB/s",
 		"shop/cart 2/2 0/0 2/2 east → east local affinity", "0.2 req/s 25% errors", "5432/TCP denied at ingress payments/ledger 2")
 
 	m.kill("west", true)
@@ -51,7 +52,7 @@ func TestOverview(t *testing.T) {
 		"east ⇄ west down", "shop/catalog 3/3 2/2 0/3", "clustermesh troubleshoot service/shop/search --context east",
 		"all backends are on nodes in west that are unreachable", "The agent west/node1 is not responding", "no flows from cluster west")
 	m.kill("west", false)
-	await(t, base, "The mesh is healthy")
+	await(t, base, "Traffic to shop/catalog is failing", "12 of 12 nodes up")
 }
 
 func TestOwnAgentDies(t *testing.T) {

@@ -7,6 +7,7 @@ import (
 	"strings"
 
 	"causeway/agent/api"
+	"causeway/flow"
 )
 
 // remedy is the title of a kind of problem, and the command to start with.
@@ -70,6 +71,10 @@ type problem struct {
 	Tone                                  tone
 	Messages, More                        []problemMessage
 	Omitted                               int
+	// subject is set if only flows show the problem, and denials if they show
+	// nothing but denials.
+	subject string
+	denials bool
 }
 
 type problemMessage struct {
@@ -77,8 +82,8 @@ type problemMessage struct {
 	Text string
 }
 
-func (m *mesh) health(clusters []clusterCard, services serviceTable) health {
-	h := health{Problems: append(m.problems(), m.serviceProblems(services)...)}
+func (m *mesh) health(clusters []clusterCard, services serviceTable, others ...*problem) health {
+	h := health{Problems: slices.Concat(m.problems(), others, m.serviceProblems(services))}
 	slices.SortStableFunc(h.Problems, func(a, b *problem) int { return cmp.Compare(a.Tone, b.Tone) }) // "bad" < "warn"
 	nodes, alive := 0, 0
 	var failed []string
@@ -90,6 +95,13 @@ func (m *mesh) health(clusters []clusterCard, services serviceTable) health {
 		}
 	}
 	h.Subtitle = fmt.Sprintf("%s · %d of %s up · %s", plural(len(clusters), "cluster"), alive, plural(nodes, "node"), plural(services.Total, "global Service"))
+	traffic := services.traffic
+	switch {
+	case traffic.unchecked != "":
+		h.Subtitle += " · traffic is not checked: " + traffic.unchecked
+	case traffic.window > 0:
+		h.Subtitle += " · traffic of the last " + period(traffic.window)
+	}
 	switch {
 	case m.stale && len(m.views) == 0:
 		h.Tone, h.Title, h.Subtitle = idle, "No data yet", "Waiting for an agent."
@@ -97,14 +109,37 @@ func (m *mesh) health(clusters []clusterCard, services serviceTable) health {
 		h.Tone, h.Title, h.Subtitle = idle, "The state of the mesh is unknown", "Last known: "+h.Subtitle
 	case len(failed) > 0:
 		h.Tone, h.Title = bad, some(failed)
+	case len(h.Problems) > 0 && !slices.ContainsFunc(h.Problems, func(p *problem) bool { return p.subject == "" }):
+		h.Tone, h.Title = h.Problems[0].Tone, trafficTitle(h.Problems)
 	case len(h.Problems) > 0 && h.Problems[0].Tone == bad:
 		h.Tone, h.Title = bad, "The mesh has "+plural(len(h.Problems), "problem")
 	case len(h.Problems) > 0 || degraded || slices.ContainsFunc(m.all, func(v view) bool { return v.err != nil }):
 		h.Tone, h.Title = warn, "The mesh is degraded"
+	case traffic.loading:
+		h.Tone, h.Title = idle, "The clusters are up"
+	case traffic.unchecked != "":
+		h.Tone, h.Title = info, "The clusters are up"
 	default:
 		h.Tone, h.Title = good, "The mesh is healthy"
 	}
 	return h
+}
+
+// trafficTitle names the failures, or else the denials.
+func trafficTitle(problems []*problem) string {
+	var subjects []string
+	for _, p := range problems {
+		if p.denials == problems[0].denials {
+			subjects = append(subjects, p.subject)
+		}
+	}
+	if len(subjects) > 2 {
+		subjects = []string{subjects[0], "others"}
+	}
+	if problems[0].denials {
+		return "Traffic to " + strings.Join(subjects, " and ") + " is denied"
+	}
+	return "Traffic to " + strings.Join(subjects, " and ") + " is failing"
 }
 
 // problems keeps the agents' order, in which the first is usually the cause.
@@ -141,16 +176,32 @@ func (p *problem) add(message problemMessage) {
 	}
 }
 
-// serviceProblems relies on the table having the Services with problems first.
+// serviceProblems returns what agents report about Services, and then what flows
+// show. It relies on the table having the Services with problems first.
 func (m *mesh) serviceProblems(t serviceTable) (all []*problem) {
+	reported := map[string]bool{}
 	for _, row := range t.Rows[:min(len(t.Rows), t.Failing, shownServiceProblems)] {
-		all = append(all, &problem{
-			Key: elementID("service", row.Name), Title: "Service " + row.Name, Tone: bad, Link: link("/service", "name", row.Name),
-			Messages: []problemMessage{{Text: row.Problem}}, Command: m.command(row.reporter, "troubleshoot", "service/"+row.Name),
+		reported[row.Name], all = true, append(all, &problem{
+			Key: elementID("service", row.Name), Title: "Service " + row.Name, Tone: bad,
+			Link: link("/service", "name", row.Name), Messages: []problemMessage{{Text: row.Problem}},
+			Command: m.command(row.reporter, "troubleshoot", "service/"+row.Name),
 		})
 	}
 	if more := t.Failing - len(all); more > 0 {
-		all = append(all, &problem{Key: "more-services", Title: plural(more, "more Service") + " with problems", Tone: bad, Link: "/services"})
+		all = append(all, &problem{
+			Key: "more-services", Title: plural(more, "more Service") + " with problems", Tone: bad, Link: "/services",
+		})
+	}
+	failing := slices.DeleteFunc(t.traffic.failing(), func(d *demand) bool { return reported[d.service] })
+	for i, d := range failing {
+		p := m.trafficProblem(d, t.traffic.window)
+		if i == shownServiceProblems && len(failing) > i+1 {
+			return append(all, &problem{
+				Key: "more-traffic", Title: plural(len(failing)-i, "more destination") + " with failures", Tone: p.Tone,
+				Link: link("/flows", "failure", string(flow.AnyFailure)), subject: "others", denials: p.denials,
+			})
+		}
+		all = append(all, p)
 	}
 	return all
 }

@@ -14,6 +14,7 @@ import (
 
 	"causeway/flow"
 	"causeway/internal/diagnose/flowjoin"
+	"causeway/ui/internal/servicemap"
 )
 
 type stateLabel struct {
@@ -62,16 +63,30 @@ func (f *facts) link(name, value, link string) {
 
 // endView is a workload, or one end of a flow.
 type endView struct {
-	Cluster         clusterTag
-	Namespace, Name string
+	Cluster clusterTag
+	// Kind is set for a gateway.
+	Kind, Namespace, Name string
 	// Role replaces Cluster for an end that is a Service rather than a workload.
 	Role  string
 	Facts facts
 }
 
 func (m *mesh) vertexView(v flow.Vertex) endView {
-	return endView{Cluster: m.tag(v.Cluster), Namespace: v.Namespace, Name: cmp.Or(v.Workload, "*")}
+	return endView{Cluster: m.tag(v.Cluster), Kind: v.Kind, Namespace: v.Namespace, Name: shortName(v)}
 }
+
+// shortName is a vertex's name without its namespace.
+func shortName(v flow.Vertex) string {
+	switch {
+	case v.Host == servicemap.Unnamed:
+		return "unnamed hosts"
+	case v == flow.Vertex{}:
+		return "external hosts"
+	}
+	return cmp.Or(v.Host, v.Workload, "*")
+}
+
+func vertexName(v flow.Vertex) string { return strings.TrimPrefix(v.Namespace+"/"+shortName(v), "/") }
 
 func whoOf(e flow.End) *flow.Who { return cmp.Or(e.Who, &flow.Who{}) }
 
@@ -144,6 +159,7 @@ func (m *mesh) rowOf(item flowjoin.Item) flowRow {
 	case flow.Audited:
 		row.State, row.Tone, row.Policies = row.State+", audited", warn, policyLinks(r)
 	}
+	f.add("Detail", clip(600, r.Detail))
 	describeService(&row, &f, r.Service)
 	f.add("Seen at", strings.TrimSuffix(r.Node+", "+string(r.Direction), ", "))
 	row.Facts = f
@@ -175,6 +191,7 @@ func (m *mesh) connectionRow(c *flowjoin.Connection) flowRow {
 	if d := c.Drop; d != nil {
 		row.Summary = d.Reason
 		f.add("Dropped", fmt.Sprintf("at %s on %s: %s", d.Direction, d.Node, cmp.Or(d.Reason, "denied by policy")))
+		f.add("Detail", clip(600, d.Detail))
 		if d.Kind != flow.KindDrop {
 			row.Summary, row.Policies = "", policyLinks(d)
 			if c.State == flow.StateDropped {
@@ -188,10 +205,12 @@ func (m *mesh) connectionRow(c *flowjoin.Connection) flowRow {
 			row.Policies = append(row.Policies, l)
 		}
 	}
-	switch {
+	switch failure := c.Failure(); {
 	case c.Drop != nil:
 	case c.Refused():
-		row.State, row.Tone, f[0].Value = "refused", warn, "The destination reset the connection. Check that it listens on this port."
+		row.State, row.Tone, f[0].Value = "refused", bad, failureLabels[flow.FailureRefused].meaning
+	case failure != "" && row.Tone != bad && c.State != flow.StateNodeMissing:
+		row.State, row.Tone, f[0].Value = failureLabels[failure].text, bad, failureLabels[failure].meaning
 	case c.Audited:
 		row.State, row.Tone = row.State+", audited", warn
 	case c.State == flow.StateAnswered && c.Ended():
@@ -232,15 +251,19 @@ func describeRequest(row *flowRow, f *facts, q *flow.Request) {
 	row.Summary = strings.TrimSpace(q.Method+" "+clip(200, q.Path)) + " · " + latency(q.Latency)
 	switch {
 	case q.Status == 0:
-		row.State, row.Tone = "no response", bad
+		row.State = "no response"
 	case q.GRPC != nil && *q.GRPC != 0:
-		row.State, row.Tone = "gRPC "+strconv.Itoa(*q.GRPC), bad
+		row.State, row.Tone = "gRPC "+strconv.Itoa(*q.GRPC), warn
 	case q.GRPC != nil:
 		row.State = "gRPC OK"
-	case q.Status >= http.StatusInternalServerError:
-		row.Tone = bad
 	case q.Status >= http.StatusBadRequest:
 		row.Tone = warn
+	}
+	if failure := q.Failure(); failure != "" {
+		if row.Tone = bad; failure == flow.FailureTruncated || failure == flow.FailureAbandoned {
+			row.State = failureLabels[failure].text
+		}
+		f.add("Failure", failureLabels[failure].meaning)
 	}
 	f.add("Request", fmt.Sprintf("%s %s%s (%s)", q.Method, q.Host, clip(2000, q.Path), q.Protocol))
 	f.add("Latency", latency(q.Latency))
@@ -249,7 +272,7 @@ func describeRequest(row *flowRow, f *facts, q *flow.Request) {
 	}
 	f.add("Proxy's response", q.Local)
 	f.add("Parent", q.Parent)
-	f.add("Route", q.Route)
+	f.link("Route", q.Route, link("/gateways", "q", q.Route))
 	f.link("Trace ID", q.TraceID, link("/flows", "trace-id", q.TraceID))
 }
 

@@ -16,6 +16,7 @@ import (
 	"causeway/agent/api"
 	"causeway/agent/overview"
 	"causeway/flow"
+	"causeway/identity"
 	"causeway/lb"
 	"causeway/ui/internal/servicemap"
 )
@@ -36,10 +37,15 @@ type serviceView struct {
 	Routes           []route
 	Clusters         []serviceCluster
 	Rates            rates
-	NoTraffic        string
-	Clients          []edgeRow
-	HiddenClients    int
-	Flows            flowTable
+	Latency          percentiles
+	Failures         []failureCount
+	// Failing is set if the failures are a problem on the overview.
+	Failing *problem
+	// NoTraffic says why there are no rates, and Period what they cover.
+	NoTraffic, Period string
+	Clients           []edgeRow
+	HiddenClients     int
+	Flows             flowTable
 }
 
 // serviceCluster is one cluster's declaration and backends.
@@ -52,8 +58,8 @@ type serviceCluster struct {
 }
 
 type backendRow struct {
-	Address, Real, Node, State string
-	Tone                       tone
+	Pod, Address, Real, Node, State string
+	Tone                            tone
 }
 
 // edgeRow is the traffic between two workloads.
@@ -63,8 +69,8 @@ type edgeRow struct {
 	Services []string
 	Rates    rates
 	Flows    string
-	// Denied links to the dropped flows, if there are any.
-	Denied string
+	// Failed links to the failed flows, if there are any.
+	Failed string
 	// Policies are those behind the latest denial.
 	Policies []policyLink
 }
@@ -87,6 +93,7 @@ func (s *server) servicePage(r *request) (*page, error) {
 	var loading sync.WaitGroup
 	loading.Go(func() { graph = s.graph(r, time.Minute) })
 	loading.Go(func() { v.Flows, p.Notices = s.flowTable(r, sel, serviceFlows) })
+	loading.Go(func() { v.Latency = s.percentiles(r, v.Name) })
 	details := each(r.mesh.views, func(at view) result[*api.Service] {
 		return detail(s, r, at, []string{"service", v.Name}, time.Second, func(ctx context.Context, c *api.Client) (*api.Service, error) {
 			summary, err := fetchSummary(ctx, c, v.Name)
@@ -176,7 +183,7 @@ func backendRows(cluster string, backends []api.Backend) (rows []backendRow) {
 		if b.Cluster != cluster || family[b.Address].Tone == good {
 			continue
 		}
-		row := backendRow{Address: b.Address.String(), Node: b.Node, State: "ready", Tone: good}
+		row := backendRow{Pod: b.Pod, Address: b.Address.String(), Node: b.Node, State: "ready", Tone: good}
 		if b.Real.IsValid() {
 			row.Real = b.Real.String()
 		}
@@ -206,12 +213,25 @@ func backendRows(cluster string, backends []api.Backend) (rows []backendRow) {
 
 func (v *serviceView) addTraffic(m *mesh, g flow.Graph) {
 	edges := slices.DeleteFunc(slices.Clone(g.Edges), func(e flow.Edge) bool { return e.Service != v.Name })
-	v.Rates = ratesOf(trafficByService(g)[v.Name], g.Window)
-	links := servicemap.Links(edges, func(v flow.Vertex) flow.Vertex { return v })
+	traffic := trafficOf(flow.Graph{Window: g.Window, Edges: edges})
+	v.Rates, v.Period = traffic.rates(v.Name), period(g.Window)
+	if d := traffic.service(v.Name); d != nil {
+		if v.Failures = failureCounts(d.Failures); d.severity() > fewFailures {
+			v.Failing = m.trafficProblem(d, g.Window)
+		}
+	}
+	links := failedFirst(edges)
 	v.HiddenClients = max(0, len(links)-maxClients)
 	for _, l := range links[:len(links)-v.HiddenClients] {
 		v.Clients = append(v.Clients, m.edgeRow(l, g.Window, "service", v.Name))
 	}
+}
+
+// failedFirst merges the edges between the same workloads.
+func failedFirst(edges []flow.Edge) []*servicemap.Link {
+	links := servicemap.Links(edges, func(v flow.Vertex) flow.Vertex { return v })
+	slices.SortStableFunc(links, func(a, b *servicemap.Link) int { return severity(b.Tally) - severity(a.Tally) })
+	return links
 }
 
 func (m *mesh) edgeRow(l *servicemap.Link, window time.Duration, filters ...string) edgeRow {
@@ -223,8 +243,19 @@ func (m *mesh) edgeRow(l *servicemap.Link, window time.Duration, filters ...stri
 	for _, p := range l.Ports {
 		ports = append(ports, portOf(p.Protocol, p.Number))
 	}
-	if row.Ports = some(ports); l.Drops > 0 {
-		row.Denied = flowsBetween(l.From, l.To, "verdict", "dropped")
+	switch row.Ports = some(ports); {
+	case l.Drops > 0 && l.Drops >= l.Failures.Total():
+		row.Failed = flowsBetween(asRecorded(l.From), asRecorded(l.To), "verdict", string(flow.Dropped))
+	case l.Failures.Total() > 0:
+		row.Failed = flowsBetween(l.From, l.To, append(filters, "failure", string(flow.AnyFailure))...)
 	}
 	return row
+}
+
+// asRecorded returns the vertex that connections' records have for a gateway.
+func asRecorded(v flow.Vertex) flow.Vertex {
+	if v.Kind != "" {
+		return flow.Vertex{Cluster: v.Cluster, Workload: identity.Ingress.String()}
+	}
+	return v
 }

@@ -11,8 +11,6 @@ import (
 
 	"causeway/agent/api"
 	"causeway/agent/overview"
-	"causeway/flow"
-	"causeway/ui/internal/servicemap"
 )
 
 // maxServices is the length of the list on the Services page.
@@ -21,11 +19,15 @@ const maxServices = 200
 // serviceTable is the input of the template "service-table".
 type serviceTable struct {
 	Clusters []clusterTag
-	// Rows has the Services with problems first.
+	// Rows begins with the Failing Services, for which agents report a problem.
+	// Those with failed traffic follow.
 	Rows                   []serviceRow
 	Total, Failing, Hidden int
 	Unavailable            string
 	Notices                []notice
+	// global includes the hidden Services.
+	global  map[string]bool
+	traffic traffic
 }
 
 type serviceRow struct {
@@ -74,10 +76,12 @@ type serviceReport struct {
 	api.GlobalService
 }
 
-func (s *server) serviceTable(r *request, search string, limit int) (t serviceTable) {
-	m, reports := r.mesh, map[string][]serviceReport{}
-	t.Unavailable = "No agent is responding."
-	for i, res := range s.summaries(r) {
+func (m *mesh) serviceTable(
+	summaries []result[api.ServiceSummary], traffic traffic, search string, limit int,
+) serviceTable {
+	t := serviceTable{Unavailable: "No agent is responding.", global: map[string]bool{}, traffic: traffic}
+	reports := map[string][]serviceReport{}
+	for i, res := range summaries {
 		if t.Unavailable != "" {
 			t.Unavailable = unavailable(res, "Services")
 		}
@@ -85,7 +89,7 @@ func (s *server) serviceTable(r *request, search string, limit int) (t serviceTa
 			t.Notices = append(t.Notices, outdated(res, "Services")...)
 		}
 		for _, g := range res.value.Global {
-			if strings.Contains(strings.ToLower(g.Name), strings.ToLower(search)) {
+			if t.global[g.Name] = true; matches(g.Name, search) {
 				reports[g.Name] = append(reports[g.Name], serviceReport{m.views[i].cluster(), g})
 			}
 		}
@@ -98,11 +102,15 @@ func (s *server) serviceTable(r *request, search string, limit int) (t serviceTa
 			healthy = append(healthy, name)
 		}
 	}
+	traffic.sort(failing)
+	traffic.sort(healthy)
 	for _, c := range m.clusters {
 		t.Clusters = append(t.Clusters, m.tag(c.Name))
 	}
 	for _, name := range append(failing, healthy...)[:min(limit, len(reports))] {
-		t.Rows = append(t.Rows, m.serviceRow(reports[name]))
+		row := m.serviceRow(reports[name])
+		row.Rates = traffic.rates(name)
+		t.Rows = append(t.Rows, row)
 	}
 	t.Total, t.Failing, t.Hidden = len(reports), len(failing), len(reports)-len(t.Rows)
 	return t
@@ -166,28 +174,21 @@ func (m *mesh) routes(reports []serviceReport) (routes []route) {
 	return routes
 }
 
-func trafficByService(g flow.Graph) map[string]flow.Tally {
-	all := map[string]flow.Tally{}
-	for _, e := range g.Edges {
-		if e.Service != "" {
-			all[e.Service] = servicemap.Sum(all[e.Service], e.Tally)
-		}
+// sort moves the Services with failures to the front.
+func (t traffic) sort(services []string) {
+	severities := map[string]int{}
+	for _, name := range services {
+		severities[name] = t.service(name).severity()
 	}
-	return all
-}
-
-func (t *serviceTable) addTraffic(g flow.Graph) {
-	traffic := trafficByService(g)
-	for i, row := range t.Rows {
-		t.Rows[i].Rates = ratesOf(traffic[row.Name], g.Window)
-	}
+	slices.SortFunc(services, func(a, b string) int { return cmp.Or(severities[b]-severities[a], cmp.Compare(a, b)) })
 }
 
 type servicesView struct {
-	Search string
-	Global serviceTable
-	// Others are the other Services with recent traffic.
-	Others []serviceRow
+	Search, Period string
+	Global         serviceTable
+	// Failing and Others are the other Services with recent traffic.
+	Failing, Others []serviceRow
+	HiddenOthers    int
 }
 
 func (s *server) servicesPage(r *request) (*page, error) {
@@ -195,17 +196,28 @@ func (s *server) servicesPage(r *request) (*page, error) {
 		return nil, err
 	}
 	v := servicesView{Search: r.query.Get("q")}
-	v.Global = s.serviceTable(r, v.Search, maxServices)
-	res := s.graph(r, time.Minute)
-	g := res.value
-	v.Global.addTraffic(g)
-	traffic := trafficByService(g)
-	for _, name := range slices.Sorted(maps.Keys(traffic)) {
-		global := slices.ContainsFunc(v.Global.Rows, func(row serviceRow) bool { return row.Name == name })
-		if !global && v.Global.Hidden == 0 && len(v.Others) < maxServices && strings.Contains(strings.ToLower(name), strings.ToLower(v.Search)) {
-			v.Others = append(v.Others, serviceRow{Name: name, Rates: ratesOf(traffic[name], g.Window)})
+	summaries, res := s.summaries(r), s.graph(r, time.Minute)
+	traffic := trafficOf(res.value)
+	if v.Global = r.mesh.serviceTable(summaries, traffic, v.Search, maxServices); res.loaded() {
+		v.Period = period(traffic.window)
+	}
+	var others []string
+	for key := range traffic.demands {
+		if key.service != "" && !v.Global.global[key.service] && matches(key.service, v.Search) {
+			others = append(others, key.service)
 		}
 	}
-	notices := append(outdated(res, "traffic"), completeness{nodes: g.Missing}.notices()...)
-	return &page{template: "services", Title: "Services", Section: "services", Every: time.Second, Notices: notices, Data: v}, nil
+	traffic.sort(others)
+	v.HiddenOthers = max(0, len(others)-maxServices)
+	for _, name := range others[:len(others)-v.HiddenOthers] {
+		if row := (serviceRow{Name: name, Rates: traffic.rates(name)}); traffic.service(name).severity() > fewFailures {
+			v.Failing = append(v.Failing, row)
+		} else {
+			v.Others = append(v.Others, row)
+		}
+	}
+	return &page{
+		template: "services", Title: "Services", Section: "services", Every: time.Second,
+		Notices: graphNotices(res), Data: v,
+	}, nil
 }

@@ -24,14 +24,28 @@ func loadFlows[T any](s *server, r *request, key string, fetch func(context.Cont
 	return load(r.ctx, s.flows, key, f, fetch)
 }
 
+// graph returns the result of [flow.Graph.Hops].
 func (s *server) graph(r *request, window time.Duration) result[flow.Graph] {
 	all := observers(r.mesh.views)
-	return loadFlows(s, r, "graph "+window.String(), func(ctx context.Context) (flow.Graph, error) { return all.Graph(ctx, flow.Mesh, window) })
+	return loadFlows(s, r, "graph "+window.String(), func(ctx context.Context) (flow.Graph, error) {
+		g, err := all.Graph(ctx, flow.Mesh, window)
+		return g.Hops(), err
+	})
+}
+
+// graphNotices describes what a page's rates lack.
+func graphNotices(res result[flow.Graph]) []notice {
+	all := append(outdated(res, "traffic"), completeness{nodes: res.value.Missing}.notices()...)
+	if lost := res.value.Lost; lost > 0 {
+		all = append(all, notice{warn, "Lost at least " + plural(lost, "event") + ". The rates may be too low.", ""})
+	}
+	return all
 }
 
 // completeness collects the notices of a query.
 type completeness struct {
-	nodes []flow.NodeState
+	// nodes have failed, and buffers have responded.
+	nodes, buffers []flow.NodeState
 	// lost counts lost events by where they were lost.
 	lost map[string]uint64
 }
@@ -40,6 +54,8 @@ func (c *completeness) add(item flow.Item) {
 	for _, n := range item.Nodes {
 		if n.Error != "" {
 			c.nodes = append(c.nodes, n)
+		} else {
+			c.buffers = append(c.buffers, n)
 		}
 	}
 	if item.Lost != nil {
@@ -48,6 +64,22 @@ func (c *completeness) add(item flow.Item) {
 		}
 		c.lost[item.Lost.Where] += item.Lost.Count
 	}
+}
+
+// reach says how far back the result of a query is complete.
+func (c completeness) reach(q flow.Query) string {
+	reach := q.Reach(c.buffers)
+	if reach.Since.IsZero() {
+		return ""
+	}
+	text := "The records cover the last " + period(time.Since(reach.Since))
+	switch {
+	case len(reach.Short) == 0:
+		return text + "."
+	case reach.Short[0].Started:
+		return text + ", since the agent of " + reach.Short[0].Node + " started."
+	}
+	return text + ". " + reach.Short[0].Node + " has overwritten or lost older ones."
 }
 
 // notices describes the nodes and events that a result lacks.

@@ -96,6 +96,7 @@ func (s *server) handler() http.Handler {
 		"/flows":    s.flowsPage,
 		"/services": s.servicesPage,
 		"/service":  s.servicePage,
+		"/gateways": s.gatewaysPage,
 		"/policies": s.policiesPage,
 		"/policy":   s.policyPage,
 		"/denial":   s.denialPage,

@@ -86,7 +86,7 @@ func TestUI(t *testing.T) {
 	}
 
 	p.Open(west)
-	p.WaitText("h1", "The mesh is healthy")
+	p.WaitText("h1", "Traffic to bank/ledger is denied") // The demo's only problem that west sees.
 	p.Eval("window.loadedOnce = true")
 	kill := func(v testbed.Victim) {
 		if err := bed.Kill(t.Context(), v); err != nil {

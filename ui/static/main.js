@@ -1,8 +1,8 @@
 import { isPaused, keepLive, setPaused } from "./live.js";
 import { startMap } from "./map.js";
 
-/** Set if updates are paused only because a flow's details are open. */
-let pausedByDetails = false;
+/** Set if updates are paused only because the user is at a flow's row. */
+let pausedByRow = false;
 
 /** @param {Element} flow @param {boolean} open */
 function showDetails(flow, open) {
@@ -10,15 +10,21 @@ function showDetails(flow, open) {
   flow.querySelector(".details")?.toggleAttribute("hidden", !open);
 }
 
-/** Pauses while details are open, or their row would scroll away. @param {Element} flow */
-function toggleDetails(flow) {
-  showDetails(flow, flow.querySelector(".details[hidden]") !== null);
-  const anyOpen = document.querySelector(".details:not([hidden])") !== null;
-  if (anyOpen ? !isPaused() : pausedByDetails) {
-    pausedByDetails = anyOpen;
-    setPaused(anyOpen);
+/** Pauses while a row is open or has the keyboard focus, or it would scroll away. */
+function holdRows() {
+  const inUse = document.querySelector(".details:not([hidden]), .flow :focus-visible") !== null;
+  if (inUse ? !isPaused() : pausedByRow) {
+    pausedByRow = inUse;
+    setPaused(inUse);
   }
 }
+
+document.addEventListener("focusin", ({ target }) => {
+  // The button must not change its meaning as it is pressed.
+  if (target instanceof Element && !target.closest("#pause")) {
+    holdRows();
+  }
+});
 
 document.addEventListener("click", ({ target }) => {
   if (!(target instanceof Element)) {
@@ -26,10 +32,11 @@ document.addEventListener("click", ({ target }) => {
   }
   const flow = target.closest(".flow");
   if (target.closest("#pause")) {
-    pausedByDetails = false;
+    pausedByRow = false;
     setPaused(!isPaused());
   } else if (flow && !target.closest("a, .details")) {
-    toggleDetails(flow);
+    showDetails(flow, flow.querySelector(".details[hidden]") !== null);
+    holdRows();
   }
 });
 

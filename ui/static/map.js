@@ -12,6 +12,8 @@ let moved = false;
 /** @type {{ x: number, y: number } | undefined} */
 let drag;
 let dragged = false;
+/** The ID of the card under the pointer or with the focus. */
+let traced = "";
 
 const svg = () => document.getElementById("map");
 
@@ -82,14 +84,32 @@ const commands = {
   fit: showAll,
 };
 
+/** Emphasizes the edges of one card. A refresh removes the class again. */
+function trace() {
+  for (const edge of document.querySelectorAll(".edge")) {
+    edge.classList.toggle("traced", [edge.getAttribute("data-from"), edge.getAttribute("data-to")].includes(traced));
+  }
+}
+
+/** @param {Event} event */
+function onPoint(event) {
+  const card = closest(event.target, ".node")?.id ?? "";
+  if (card !== traced) {
+    traced = card;
+    trace();
+  }
+}
+
 /**
- * Changes the selection without a page load, which would reset the view.
+ * Changes the selection or expands a namespace without a page load, which would
+ * reset the view.
  * @param {Element} link
  */
 async function select(link) {
   history.pushState(null, "", link.getAttribute("href"));
   await refresh(true);
-  (document.getElementById("panel") ?? svg())?.focus();
+  const toggle = link.matches(".toggle") ? document.getElementById(link.id) : null;
+  (toggle ?? document.getElementById("panel") ?? svg())?.focus();
 }
 
 /** @param {MouseEvent} event */
@@ -132,7 +152,7 @@ function onMove(event) {
 
 /** Brings a card into view when it gets the keyboard focus. @param {FocusEvent} event */
 function onFocus(event) {
-  const card = closest(event.target, ".node:focus-visible")?.getBoundingClientRect();
+  const card = closest(event.target, ":is(.node, .toggle):focus-visible")?.getBoundingClientRect();
   const box = svg()?.getBoundingClientRect();
   if (
     card &&
@@ -148,12 +168,15 @@ export function startMap(page) {
   const update = () => (moved ? draw() : fit(readable));
   update();
   document.addEventListener("refreshed", update);
+  document.addEventListener("refreshed", trace);
   window.addEventListener("resize", update);
   window.addEventListener("popstate", () => refresh(true));
   window.addEventListener("pointermove", onMove);
   page.addEventListener("click", onClick);
   page.addEventListener("keydown", onKey);
   page.addEventListener("focusin", onFocus);
+  page.addEventListener("focusin", onPoint);
+  document.addEventListener("pointerover", onPoint);
   page.addEventListener("dragstart", (event) => event.preventDefault());
   document.addEventListener("pointerdown", (event) => {
     dragged = false;

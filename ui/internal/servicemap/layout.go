@@ -10,30 +10,38 @@ import (
 
 // grid holds the dimensions of a layout, in pixels. Each cluster is a horizontal
 // lane, and calls go from left to right. Links run in the gaps between cards.
-type grid struct{ cardW, cardH, gapX, gapY int }
+type grid struct{ cardH, gapX, gapY int }
 
 var (
-	roomy   = grid{cardW: 184, cardH: 54, gapX: 116, gapY: 18}
-	compact = grid{cardW: 168, cardH: 42, gapX: 24, gapY: 10}
+	roomy   = grid{cardH: 48, gapX: 104, gapY: 16}
+	compact = grid{cardH: 40, gapX: 76, gapY: 16}
 )
 
 const (
-	lanePadding = 24
-	laneHeader  = 34
-	laneGap     = 14
+	lanePadding  = 24
+	laneHeader   = 34
+	laneGap      = 12
+	framePadding = 10
+	frameHeader  = 26
 	// A graph that needs more columns or rows in a lane is packed instead of layered.
 	maxColumns    = 8
 	maxRows       = 9
-	packedColumns = 10
+	packedColumns = 7
 	// maxWidened is the width up to which a map is still readable when it is fitted.
 	maxWidened = 1800
 )
 
-// name is a vertex without its cluster. A workload is in the same column in
-// every cluster.
-type name struct{ namespace, workload string }
+// nameOf returns a vertex without its cluster. In a layered map, a workload is in
+// the same column in every cluster.
+func nameOf(v flow.Vertex) name {
+	v.Cluster = ""
+	return name(v)
+}
 
-func nameOf(v flow.Vertex) name { return name{v.Namespace, v.Workload} }
+type name flow.Vertex
+
+// column is the horizontal extent of its cards.
+type column struct{ x, w int }
 
 func (m *Map) layOut(cards map[flow.Vertex]*Card) {
 	depth, order := layers(m.Cards, m.Links)
@@ -58,63 +66,146 @@ func (m *Map) layOut(cards map[flow.Vertex]*Card) {
 			pack(lane)
 		}
 	}
-	g = g.widened(lanes)
-	for _, c := range m.Cards {
-		m.Width = max(m.Width, 2*lanePadding+c.column*(g.cardW+g.gapX)+g.cardW)
-	}
 	// What is outside the mesh has no cluster, and comes last.
 	clusters := slices.Sorted(maps.Keys(lanes))
 	if len(clusters) > 0 && clusters[0] == "" {
 		clusters = append(clusters[1:], "")
 	}
+	var frames [][]*Card
 	for _, cluster := range clusters {
-		m.addLane(g, cluster, lanes[cluster])
+		frames = append(frames, m.addLane(g, cluster, lanes[cluster])...)
 	}
 	m.Height = max(0, m.Height-laneGap)
-	m.route(g, cards, layered)
+	columns := m.placeColumns(g)
+	for i, members := range frames {
+		first, last := span(members)
+		f := &m.Frames[i]
+		f.X = columns[first].x - framePadding
+		f.W = columns[last].x + columns[last].w + framePadding - f.X
+	}
+	m.route(g, columns, cards, layered)
 }
 
-// widened spreads the columns of a tall map towards the shape of a window.
-func (g grid) widened(lanes map[string][]*Card) grid {
-	gaps, height := 0, 0
-	for _, lane := range lanes {
-		heights, rows := map[int]int{}, 0
-		for _, c := range lane {
-			heights[c.column]++
-			gaps, rows = max(gaps, c.column), max(rows, heights[c.column])
+// placeColumns makes each column as wide as its longest title, and spreads those
+// of a tall map towards the shape of a window.
+func (m *Map) placeColumns(g grid) (columns []column) {
+	for _, c := range m.Cards {
+		for len(columns) <= c.column {
+			columns = append(columns, column{})
 		}
-		height += laneHeader + laneGap + rows*(g.cardH+g.gapY)
+		columns[c.column].w = max(columns[c.column].w, c.width())
 	}
-	if gaps > 0 {
-		g.gapX = min(max((min(2*height, maxWidened)-(gaps+1)*g.cardW)/gaps, g.gapX), 3*g.gapX)
+	spare := min(2*m.Height, maxWidened)
+	for _, c := range columns {
+		spare -= c.w
 	}
-	return g
+	gap, x := min(max(spare/max(len(columns)-1, 1), g.gapX), 3*g.gapX), lanePadding
+	for i := range columns {
+		columns[i].x, x = x, x+columns[i].w+gap
+		m.Width = x - gap + lanePadding + maxBulge/2
+	}
+	for _, c := range m.Cards {
+		c.X, c.W = columns[c.column].x, columns[c.column].w
+	}
+	for i := range m.Lanes {
+		m.Lanes[i].W = m.Width
+	}
+	return columns
 }
 
-// pack fills columns in the order of names, which makes a card easy to find.
+// blocks splits a lane into the cards of each frame, and single other cards.
+func blocks(lane []*Card) (all [][]*Card) {
+	index := map[string]int{}
+	for _, c := range lane {
+		if i, ok := index[c.frame()]; ok && c.frame() != "" {
+			all[i] = append(all[i], c)
+		} else {
+			index[c.frame()], all = len(all), append(all, []*Card{c})
+		}
+	}
+	return all
+}
+
+// frame returns the namespace of the frame that a card is in, or "".
+func (c *Card) frame() string {
+	if c.Workload == "" {
+		return ""
+	}
+	return groupOf(c.Vertex)
+}
+
+// span returns the first and last column of some cards.
+func span(cards []*Card) (first, last int) {
+	first = cards[0].column
+	for _, c := range cards {
+		first, last = min(first, c.column), max(last, c.column)
+	}
+	return first, last
+}
+
+// pack fills columns in the order of calls, so that most links still point right.
+// A frame that does not fit into the rest of a column begins a new one.
 func pack(lane []*Card) {
-	slices.SortFunc(lane, func(a, b *Card) int { return compare(a.Vertex, b.Vertex) })
-	rows := (len(lane) + packedColumns - 1) / packedColumns
-	for i, c := range lane {
-		c.column = i / rows
+	rows, next := max(3, (len(lane)+packedColumns-1)/packedColumns), 0
+	for _, block := range blocks(lane) {
+		if next%rows+len(block) > rows {
+			next = (next + rows - 1) / rows * rows
+		}
+		for _, c := range block {
+			c.column = next / rows
+			next++
+		}
+		if len(block) > rows {
+			next = (next + rows - 1) / rows * rows
+		}
 	}
 }
 
-// addLane centers each column by whole rows, so that the gaps line up.
-func (m *Map) addLane(g grid, cluster string, cards []*Card) {
-	heights, rows := map[int]int{}, 0
-	for _, c := range cards {
-		heights[c.column]++
-		rows = max(rows, heights[c.column])
+// addLane stacks frames and then the other cards, each as high as its columns
+// allow. It returns the cards of the frames that it adds.
+func (m *Map) addLane(g grid, cluster string, cards []*Card) (frames [][]*Card) {
+	top, pitch := m.Height+laneHeader, g.cardH+g.gapY
+	// used has the height that is taken in each column.
+	used, framed, height := map[int]int{}, map[int]bool{}, 0
+	for _, block := range blocks(cards) {
+		if block[0].frame() == "" {
+			continue
+		}
+		first, last := span(block)
+		y, counts, rows := 0, map[int]int{}, 0
+		for i := first; i <= last; i++ {
+			y = max(y, used[i])
+		}
+		for _, c := range block {
+			counts[c.column]++
+			rows = max(rows, counts[c.column])
+		}
+		placed := map[int]int{}
+		for _, c := range block {
+			c.Y, c.H = top+y+frameHeader+(rows-counts[c.column])*pitch/2+placed[c.column]*pitch, g.cardH
+			placed[c.column]++
+		}
+		h := frameHeader + rows*pitch - g.gapY + framePadding
+		for i := first; i <= last; i++ {
+			used[i], framed[i] = y+h+g.gapY, true
+		}
+		m.Frames, frames = append(m.Frames, Frame{cluster, block[0].frame(), Box{Y: top + y, H: h}}), append(frames, block)
 	}
-	placed := map[int]int{}
 	for _, c := range cards {
-		row := (rows-heights[c.column])/2 + placed[c.column]
-		placed[c.column]++
-		c.Box = Box{lanePadding + c.column*(g.cardW+g.gapX), m.Height + laneHeader + row*(g.cardH+g.gapY), g.cardW, g.cardH}
+		if c.frame() == "" {
+			c.Y, c.H = top+used[c.column], g.cardH
+			used[c.column] += pitch
+		}
+		height = max(height, used[c.column])
 	}
-	lane := Lane{cluster, Box{0, m.Height, m.Width, laneHeader + rows*(g.cardH+g.gapY) + 2}}
+	for _, c := range cards {
+		if !framed[c.column] {
+			c.Y += (height - used[c.column]) / 2
+		}
+	}
+	lane := Lane{cluster, Box{Y: m.Height, H: laneHeader + height}}
 	m.Lanes, m.Height = append(m.Lanes, lane), m.Height+lane.H+laneGap
+	return frames
 }
 
 // layers returns each name's call depth, and an order that puts callees near

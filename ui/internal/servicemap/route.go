@@ -1,7 +1,9 @@
 package servicemap
 
 import (
+	"cmp"
 	"fmt"
+	"math"
 	"slices"
 
 	"causeway/flow"
@@ -15,60 +17,116 @@ const maxLabeled = 40
 
 type point struct{ x, y int }
 
-// route draws each link from the right side of one card to the left side of
-// another. If labels is set, it also finds free places for them.
-func (m *Map) route(g grid, cards map[flow.Vertex]*Card, labels bool) {
-	starts := m.anchors(cards, func(l *Link) (own, other flow.Vertex) { return l.From, l.To })
-	ends := m.anchors(cards, func(l *Link) (own, other flow.Vertex) { return l.To, l.From })
-	places := map[*Link][]point{}
+const (
+	// trackGap is the distance between links that pass a column side by side.
+	trackGap = 4
+	// sharingCost is the detour that a link accepts to get a track of its own.
+	sharingCost = 120
+	// maxBulge bounds the arc of a link within a column.
+	maxBulge = 48
+)
+
+// route draws each link between the facing sides of its cards, or as an arc on
+// the right of their column. It labels the failed links, or all if there is room.
+func (m *Map) route(g grid, columns []column, cards map[flow.Vertex]*Card, room bool) {
+	starts, ends := m.anchors(cards)
+	passages, places := m.passages(columns), map[*Link][]point{}
 	for _, l := range m.Links {
-		from, to := cards[l.From], cards[l.To]
-		a, b := point{from.X + from.W, starts[l]}, point{to.X, ends[l]}
-		if to.column == from.column+1 {
-			l.Path, places[l] = fmt.Sprintf("M%d %d%s", a.x, a.y, curve(a, b)), along(a, b)
+		from, to := cards[l.From].column, cards[l.To].column
+		a, b := starts[l], ends[l]
+		l.Path = fmt.Sprintf("M%d %d", a.x, a.y)
+		if from == to {
+			x := a.x + min(24+distance(a.y, b.y)/8, maxBulge, g.gapX/2)
+			l.Path += fmt.Sprintf("C%d %d %d %d %d %d", x, a.y, x, b.y, b.x, b.y)
+			places[l] = []point{{a.x + labelW/2, (a.y + b.y) / 2}}
 			continue
 		}
-		// Other links follow the gap above or below the destination's row.
-		y := to.Y - g.gapY/2
-		if a.y > b.y {
-			y = to.Y + to.H + g.gapY/2
+		step := cmp.Compare(to, from)
+		for i := from + step; i != to; i += step {
+			y := passages[i].take(a.y, b.y)
+			in, out := point{columns[i].x, y}, point{columns[i].x + columns[i].w, y}
+			if step < 0 {
+				in, out = out, in
+			}
+			l.Path += fmt.Sprintf("%sH%d", curve(a, in), out.x)
+			places[l], a = append(places[l], along(a, in)...), out
 		}
-		if to.column > from.column {
-			in, out := point{a.x + g.gapX, y}, point{b.x - g.gapX, y}
-			l.Path = fmt.Sprintf("M%d %d%sH%d%s", a.x, a.y, curve(a, in), out.x, curve(out, b))
-			places[l] = append(along(a, in), along(out, b)...)
-			continue
-		}
-		turn := min(g.gapX/2, 28)
-		l.Path = fmt.Sprintf("M%d %dC%d %d %d %d %d %dH%dC%d %d %d %d %d %d",
-			a.x, a.y, a.x+turn, a.y, a.x+turn, y, a.x, y, b.x, b.x-turn, y, b.x-turn, b.y, b.x, b.y)
-		places[l] = []point{{(a.x + b.x) / 2, y}}
+		l.Path += curve(a, b)
+		places[l] = append(along(a, b), places[l]...)
 	}
-	if labels {
-		m.placeLabels(places)
-	}
+	m.placeLabels(places, room && len(m.Links) <= maxLabeled)
 }
 
-// anchors spreads a card's links over its side, in the order of their other ends.
-func (m *Map) anchors(cards map[flow.Vertex]*Card, ends func(*Link) (own, other flow.Vertex)) map[*Link]int {
-	byCard, y := map[*Card][]*Link{}, map[*Link]int{}
-	for _, l := range m.Links {
-		own, _ := ends(l)
-		byCard[cards[own]] = append(byCard[cards[own]], l)
+func distance(a, b int) int { return max(a-b, b-a) }
+
+// passage counts the links on each track across a column. A track that a card or
+// a heading is on has -1.
+type passage []int
+
+func (m *Map) passages(columns []column) []passage {
+	all := make([]passage, len(columns))
+	for i := range all {
+		all[i] = make(passage, m.Height/trackGap+1)
 	}
-	otherY := func(l *Link) int {
-		_, other := ends(l)
-		return cards[other].Y
-	}
-	for c, links := range byCard {
-		slices.SortStableFunc(links, func(a, b *Link) int { return otherY(a) - otherY(b) })
-		gaps := len(links) - 1
-		span := min(11*gaps, c.H-16)
-		for i, l := range links {
-			y[l] = c.Y + (c.H-span)/2 + span*i/max(gaps, 1)
+	block := func(column, top, bottom int) {
+		for track := top/trackGap + 1; track*trackGap < bottom; track++ {
+			all[column][track] = -1
 		}
 	}
-	return y
+	for _, c := range m.Cards {
+		block(c.column, c.Y-trackGap, c.Y+c.H+trackGap)
+	}
+	for _, f := range m.Frames {
+		block(slices.IndexFunc(columns, func(c column) bool { return c.x > f.X }), f.Y-trackGap, f.Y+frameHeader)
+	}
+	return all
+}
+
+// take returns the height at which a link crosses on its way between two heights.
+func (p passage) take(from, to int) int {
+	best, lowest := 0, math.MaxInt
+	for track, links := range p {
+		y := track * trackGap
+		// Of the tracks that are no detour, the one that bends the link least is best.
+		if cost := distance(y, from)*9/8 + distance(y, to) + links*sharingCost; links >= 0 && cost < lowest {
+			best, lowest = track, cost
+		}
+	}
+	p[best]++
+	return best * trackGap
+}
+
+// anchors spreads a card's links over its sides, in the order of their other ends.
+func (m *Map) anchors(cards map[flow.Vertex]*Card) (starts, ends map[*Link]point) {
+	type side struct {
+		*Card
+		right bool
+	}
+	type anchor struct {
+		link   *Link
+		in     map[*Link]point
+		otherY int
+	}
+	starts, ends = map[*Link]point{}, map[*Link]point{}
+	bySide := map[side][]anchor{}
+	for _, l := range m.Links {
+		from, to := cards[l.From], cards[l.To]
+		start, end := side{from, to.column >= from.column}, side{to, to.column <= from.column}
+		bySide[start] = append(bySide[start], anchor{l, starts, to.Y})
+		bySide[end] = append(bySide[end], anchor{l, ends, from.Y})
+	}
+	for s, anchors := range bySide {
+		slices.SortStableFunc(anchors, func(a, b anchor) int { return a.otherY - b.otherY })
+		x, gaps := s.X, len(anchors)-1
+		if s.right {
+			x += s.W
+		}
+		height := min(11*gaps, s.H-12)
+		for i, a := range anchors {
+			a.in[a.link] = point{x, s.Y + (s.H-height)/2 + height*i/max(gaps, 1)}
+		}
+	}
+	return starts, ends
 }
 
 // curve returns a cubic Bézier segment that is horizontal at both ends.
@@ -86,15 +144,16 @@ func along(a, b point) (points []point) {
 	return points
 }
 
-// placeLabels gives links with drops or errors the first choice.
-func (m *Map) placeLabels(places map[*Link][]point) {
+// placeLabels gives links with failures the first choice, or the only one.
+func (m *Map) placeLabels(places map[*Link][]point, all bool) {
 	var taken []point
 	free := func(p point) bool {
-		return !slices.ContainsFunc(taken, func(o point) bool { return max(p.x-o.x, o.x-p.x) < labelW && max(p.y-o.y, o.y-p.y) < labelH })
+		overlaps := func(o point) bool { return distance(p.x, o.x) < labelW && distance(p.y, o.y) < labelH }
+		return !slices.ContainsFunc(taken, overlaps)
 	}
 	for _, failing := range []bool{true, false} {
 		for _, l := range m.Links {
-			if l.Drops+l.Errors > 0 != failing || !failing && len(m.Links) > maxLabeled {
+			if failed(l.Tally) != failing || !failing && !all {
 				continue
 			}
 			if i := slices.IndexFunc(places[l], free); i >= 0 {

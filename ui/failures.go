@@ -1,0 +1,241 @@
+package ui
+
+import (
+	"cmp"
+	"errors"
+	"fmt"
+	"maps"
+	"slices"
+	"strings"
+	"time"
+
+	"causeway/flow"
+	"causeway/ui/internal/servicemap"
+)
+
+// failureLabels say what happened, and do not guess why.
+var failureLabels = map[flow.Failure]struct{ text, meaning string }{
+	flow.FailureRefused:    {"refused", "The destination reset the SYN. Check that it listens on this port."},
+	flow.FailureUnanswered: {"unanswered", "The source got no reply."},
+	flow.FailureDenied:     {"denied", "A policy or a list of source ranges denied it."},
+	flow.FailureNoBackend:  {"no backend", "The Service had no usable backend."},
+	flow.FailureReset:      {"reset", "It was reset before it was complete."},
+	flow.FailureTruncated:  {"truncated", "The response began, and was not completed."},
+	flow.FailureAbandoned:  {"abandoned", "The client left before the response began."},
+	flow.FailureHTTP:       {"5xx", "The response had a 5xx status."},
+	flow.FailureGRPC:       {"gRPC error", "The gRPC status reports a fault of the server."},
+	flow.FailureDropped:    {"dropped", "A node dropped it."},
+}
+
+// failureCount is the number of failures of one kind.
+type failureCount struct {
+	Kind          flow.Failure
+	Text, Meaning string
+}
+
+// failureCounts returns the most frequent kind first.
+func failureCounts(f flow.Failures) (all []failureCount) {
+	counts := maps.Collect(f.All())
+	for kind, n := range f.All() {
+		all = append(all, failureCount{kind, fmt.Sprint(n, " ", failureLabels[kind].text), failureLabels[kind].meaning})
+	}
+	slices.SortStableFunc(all, func(a, b failureCount) int { return cmp.Compare(counts[b.Kind], counts[a.Kind]) })
+	return all
+}
+
+// target is what clients dialed: a Service, or else a gateway's route, or else
+// a workload or external host.
+type target struct {
+	service, route string
+	vertex         flow.Vertex
+}
+
+// targetOf takes an edge of [flow.Graph.Hops]. It returns false for traffic that
+// says nothing about the mesh: anyone can send anything to a public address, and
+// the kubelet probes pods that are still starting.
+func targetOf(e flow.Edge) (target, bool) {
+	switch {
+	case e.Service != "":
+		return target{service: e.Service}, true
+	case e.To.Kind != "" && e.Route != "":
+		return target{route: e.Route, vertex: e.To}, true
+	}
+	return target{vertex: e.To}, e.From.Namespace != "" && e.From.Kind == ""
+}
+
+func (t target) name() string {
+	if t.route != "" {
+		return strings.Replace(t.route, "/", " ", 1)
+	}
+	return cmp.Or(t.service, vertexName(t.vertex))
+}
+
+// demand is the traffic to one target.
+type demand struct {
+	target
+	flow.Tally
+	clients map[flow.Vertex]flow.Tally
+}
+
+// failingClients returns the clients for which the target fails, the worst first.
+// Other clients' successes must not hide that one is cut off.
+func (d *demand) failingClients() (all []flow.Vertex) {
+	for client, t := range d.clients {
+		if t.Failing() || d.Failing() && t.Failures.Total() > 0 {
+			all = append(all, client)
+		}
+	}
+	// The order ignores the counts, so that it does not change with each refresh.
+	slices.SortFunc(all, func(a, b flow.Vertex) int {
+		return cmp.Or(cmp.Compare(severity(d.clients[b]), severity(d.clients[a])), servicemap.Compare(a, b))
+	})
+	return all
+}
+
+// Severities order lists, and choose their colors.
+const (
+	noFailures = iota
+	fewFailures
+	// onlyDenials may be what the policy's author intended.
+	onlyDenials
+	manyFailures
+)
+
+func severity(t flow.Tally) int {
+	faults := t
+	faults.Failures.Denied = 0
+	switch {
+	case faults.Failing():
+		return manyFailures
+	case t.Failing() && t.Failures.Most() == flow.FailureDenied:
+		return onlyDenials
+	case t.Failing():
+		return manyFailures
+	case t.Failures.Total() > 0:
+		return fewFailures
+	}
+	return noFailures
+}
+
+// severity is that of the whole or of the worst client. d may be nil.
+func (d *demand) severity() (worst int) {
+	if d == nil {
+		return noFailures
+	}
+	for _, t := range d.clients {
+		worst = max(worst, severity(t))
+	}
+	return max(worst, severity(d.Tally))
+}
+
+// traffic is a graph by target.
+type traffic struct {
+	window  time.Duration
+	demands map[target]*demand
+	// unchecked says why there is no current graph, and loading that one is expected.
+	unchecked string
+	loading   bool
+}
+
+func trafficOf(g flow.Graph) traffic {
+	t := traffic{window: g.Window, demands: map[target]*demand{}}
+	for _, e := range g.Edges {
+		key, ok := targetOf(e)
+		if !ok {
+			continue
+		}
+		d := t.demands[key]
+		if d == nil {
+			d = &demand{target: key, clients: map[flow.Vertex]flow.Tally{}}
+			t.demands[key] = d
+		}
+		d.Add(e.Tally)
+		d.clients[e.From] = servicemap.Sum(d.clients[e.From], e.Tally)
+	}
+	return t
+}
+
+// currentTraffic does not use an old graph, which proves nothing about now.
+func currentTraffic(res result[flow.Graph]) traffic {
+	switch {
+	case errors.Is(res.err, flow.ErrOff):
+		return traffic{unchecked: "flows are turned off"}
+	case res.err != nil:
+		return traffic{unchecked: clip(200, res.err.Error())}
+	case time.Since(res.at) > fetchTimeout:
+		return traffic{unchecked: "waiting for the flows", loading: true}
+	}
+	return trafficOf(res.value)
+}
+
+// service returns nil for a Service without traffic.
+func (t traffic) service(name string) *demand { return t.demands[target{service: name}] }
+
+func (t traffic) rates(service string) rates {
+	if d := t.service(service); d != nil {
+		return ratesOf(d.Tally, t.window)
+	}
+	return rates{}
+}
+
+// failing returns the targets that an operator should hear of, the worst first.
+func (t traffic) failing() (all []*demand) {
+	severities := map[*demand]int{}
+	for _, d := range t.demands {
+		if severities[d] = d.severity(); severities[d] > fewFailures {
+			all = append(all, d)
+		}
+	}
+	slices.SortFunc(all, func(a, b *demand) int {
+		return cmp.Or(severities[b]-severities[a], cmp.Compare(a.name(), b.name()), servicemap.Compare(a.vertex, b.vertex))
+	})
+	return all
+}
+
+// trafficProblem describes a failing target.
+func (m *mesh) trafficProblem(d *demand, window time.Duration) *problem {
+	clients := d.failingClients()
+	var names, kinds []string
+	var failed flow.Tally
+	for _, c := range clients {
+		failed.Add(d.clients[c])
+		names = append(names, strings.TrimPrefix(c.Cluster+"/"+vertexName(c), "/"))
+	}
+	for _, c := range failureCounts(failed.Failures) {
+		kinds = append(kinds, c.Text)
+	}
+	p := &problem{Key: elementID("traffic", d.target), Title: d.name(), Tone: warn, subject: d.name()}
+	p.add(problemMessage{Text: fmt.Sprintf("Failures in the last %s: %s. From %s.",
+		period(window), strings.Join(kinds, ", "), some(names))})
+	if p.denials = d.severity() == onlyDenials; p.denials {
+		p.Advice = "If the denials are not intended, find their policy under Recent drops."
+	} else {
+		p.Tone = bad
+	}
+	switch anyFailure := string(flow.AnyFailure); {
+	case d.service != "":
+		p.Key, p.Title, p.Link = elementID("service", d.service), "Service "+d.service, link("/service", "name", d.service)
+		if cluster := m.clientCluster(clients); cluster != "" {
+			p.Command = m.command(cluster, "troubleshoot", "service/"+d.service)
+		}
+	case d.route != "":
+		p.Link = link("/gateways", "q", d.route)
+	default:
+		p.Title = "Traffic to " + d.name()
+		p.Link = link("/flows", append(vertexFilters("to-", asRecorded(d.vertex)), "failure", anyFailure)...)
+	}
+	return p
+}
+
+// clientCluster returns the cluster in which to troubleshoot, or "".
+func (m *mesh) clientCluster(clients []flow.Vertex) string {
+	for _, c := range clients {
+		if c.Cluster != "" {
+			return c.Cluster
+		}
+	}
+	if len(m.views) > 0 {
+		return m.views[0].cluster()
+	}
+	return ""
+}

@@ -1,0 +1,142 @@
+package ui
+
+import (
+	"fmt"
+	"strings"
+	"testing"
+	"time"
+
+	"causeway/flow"
+)
+
+// wantOrder checks that a page has texts in an order.
+func wantOrder(t *testing.T, page string, texts ...string) {
+	t.Helper()
+	rest := textOf(page)
+	for _, text := range texts {
+		var found bool
+		if _, rest, found = strings.Cut(rest, text); !found {
+			t.Errorf("want %q in this order:\n%s", texts, textOf(page))
+			return
+		}
+	}
+}
+
+func TestHealthFollowsTraffic(t *testing.T) {
+	m := &mesh{}
+	pod := func(name string) flow.Vertex { return flow.Vertex{Cluster: "east", Namespace: "shop", Workload: name} }
+	world, host := flow.Vertex{Workload: "world"}, flow.Vertex{Cluster: "east", Workload: "host"}
+	gateway := flow.Vertex{Cluster: "east", Kind: "Gateway", Namespace: "infra", Workload: "edge"}
+	edge := func(from, to flow.Vertex, service string, attempts uint64, f flow.Failures) flow.Edge {
+		return flow.Edge{
+			EdgeKey: flow.EdgeKey{From: from, To: to, Service: service}, Tally: flow.Tally{Connections: attempts, Failures: f},
+		}
+	}
+	busy := edge(pod("web"), pod("cart"), "shop/cart", 100_000, flow.Failures{Reset: 40})
+	badRoute := edge(world, flow.Vertex{Cluster: "east", Workload: "ingress"}, "", 9, flow.Failures{HTTP: 9})
+	badRoute.Gateway, badRoute.Route = gateway, "HTTPRoute/shop/web"
+	for name, c := range map[string]struct {
+		edge flow.Edge
+		want string
+	}{
+		"load":         {edge(pod("job"), pod("cart"), "shop/cart", 2, flow.Failures{Refused: 2}), "good The mesh is healthy"},
+		"port scan":    {edge(world, pod("cart"), "", 500, flow.Failures{Refused: 500}), "good The mesh is healthy"},
+		"pod starting": {edge(host, pod("cart"), "", 9, flow.Failures{Refused: 9}), "good The mesh is healthy"},
+		"one client is cut off": {
+			edge(pod("job"), pod("cart"), "shop/cart", 9, flow.Failures{Unanswered: 9}), "bad Traffic to shop/cart is failing",
+		},
+		"external clients": {edge(world, pod("db"), "shop/lb", 9, flow.Failures{Refused: 9}), "bad Traffic to shop/lb is failing"},
+		"no backend":       {edge(pod("web"), pod("db"), "shop/db", 0, flow.Failures{NoBackend: 9}), "bad Traffic to shop/db is failing"},
+		"denial":           {edge(pod("job"), pod("db"), "", 9, flow.Failures{Denied: 9}), "warn Traffic to shop/db is denied"},
+		"external host": {
+			edge(pod("job"), flow.Vertex{Workload: "world", Host: "api.example"}, "", 9, flow.Failures{Dropped: 9}),
+			"bad Traffic to api.example is failing",
+		},
+		"route": {badRoute, "bad Traffic to HTTPRoute shop/web is failing"},
+	} {
+		g := flow.Graph{Window: time.Minute, Edges: []flow.Edge{busy, c.edge}}.Hops()
+		h := m.health(nil, serviceTable{traffic: currentTraffic(result[flow.Graph]{value: g, at: time.Now()})})
+		if got := fmt.Sprint(h.Tone, " ", h.Title); got != c.want {
+			t.Errorf("%s: got %q, want %q", name, got, c.want)
+		}
+	}
+	for name, res := range map[string]result[flow.Graph]{
+		"loading": {}, "old": {at: time.Now().Add(-time.Hour)}, "off": {err: flow.ErrOff}, "error": {at: time.Now(), err: errNoAgent},
+	} {
+		h := m.health(nil, serviceTable{traffic: currentTraffic(res)})
+		if h.Tone == good || !strings.Contains(h.Subtitle, "traffic is not checked") {
+			t.Errorf("%s: got %q, %q", name, h.Title, h.Subtitle)
+		}
+	}
+}
+
+func TestPagesSayHowFarBackTheyReach(t *testing.T) {
+	now := time.Now()
+	started := flow.NodeState{Node: "east/node1", Started: now.Add(-time.Hour), Complete: now.Add(-time.Hour)}
+	busy := started
+	busy.Node, busy.Complete, busy.FailuresComplete = "east/node2", now.Add(-10*time.Minute), now.Add(-time.Hour)
+	drops := []flow.Filter{{Verdicts: []flow.Verdict{flow.Dropped}}}
+	for want, q := range map[string]flow.Query{
+		"The records cover the last 10 min. east/node2 has overwritten or lost older ones.": {},
+		"The records cover the last 15 min.":                                                {Include: drops, Since: now.Add(-15 * time.Minute)},
+		"The records cover the last 60 min, since the agent of east/node1 started.":         {Include: drops, Since: now.Add(-2 * time.Hour)},
+	} {
+		var c completeness
+		if c.add(flow.Item{Nodes: []flow.NodeState{started, busy}}); c.reach(q) != want {
+			t.Errorf("got %q, want %q", c.reach(q), want)
+		}
+	}
+	base := start(t, Source{newMesh(t).agent("east")})
+	for _, path := range []string{"/", "/flows", "/service?name=shop/cart"} {
+		await(t, base+path, "The records cover the last")
+	}
+}
+
+func TestPercentiles(t *testing.T) {
+	var latencies []time.Duration
+	for i := range 200 {
+		latencies = append(latencies, time.Duration(200-i)*time.Millisecond)
+	}
+	if got, want := percentilesOf(latencies), (percentiles{"100 ms", "190 ms", "198 ms", 200}); got != want {
+		t.Errorf("got %v, want %v", got, want)
+	}
+}
+
+// company returns calls between 200 workloads in 20 namespaces.
+func company() (calls []call) {
+	namespaces := strings.Fields(`storefront mobile-api accounts catalog orders search recommendations payments
+		shipping inventory pricing reviews notifications fraud billing analytics warehouse identity platform backup`)
+	apps := strings.Fields("api worker scheduler indexer cache queue exporter postgres")
+	apps = append(apps, "nightly-database-backup-eu", "nightly-database-backup-us")
+	name := func(namespace, app int) string {
+		return shopClusters[namespace%3] + "/" + namespaces[namespace] + "/" + apps[app]
+	}
+	for n := range namespaces {
+		for app := 1; app < len(apps); app++ {
+			calls = append(calls, call{from: name(n, (app-1)/3), to: name(n, app), port: 8080, count: 3})
+		}
+		for _, callee := range []int{n + 2 + n%3, n + 5, 17 + n%2} {
+			if callee > n && callee < len(namespaces) {
+				calls = append(calls, call{
+					from: name(n, 1), to: name(callee, 0), service: namespaces[callee] + "/api", port: 8080, count: 6,
+				})
+			}
+		}
+	}
+	return calls
+}
+
+func TestMapOf200Workloads(t *testing.T) {
+	t.Parallel()
+	m := newMesh(t)
+	m.send(company()...)
+	for i := range 10 {
+		m.send(call{from: "east/storefront/api", to: "//world", host: fmt.Sprintf("cdn%d.example.com", i), port: 443})
+	}
+	base := start(t, m.sources()...)
+	for query, want := range map[string]int{"": 21, "expand=backup": 30, "expand=backup,(external)": 39, "q=cdn3": 2} {
+		if got := strings.Count(await(t, base+"/map?"+query, "storefront"), `class="node `); got != want {
+			t.Errorf("%q: got %d cards, want %d", query, got, want)
+		}
+	}
+}
