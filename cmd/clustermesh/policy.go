@@ -13,7 +13,8 @@ func newPolicyCommand(e *env) *cobra.Command {
 	cmd := family("policy", "Inspect, test and manage network policies",
 		"  clustermesh policy status --wait\n  clustermesh policy explain web/frontend shop/cart:8080",
 		newPolicyStatusCommand(e), newPolicyExplainCommand(e), newPolicyDropsCommand(e), newPolicyTryCommand(e),
-		newPolicyApplyCommand(e), newPolicyDeleteCommand(e), newPolicyAcceptCommand(e), newPolicyCACommand(e))
+		newPolicySuggestCommand(e), newPolicyApplyCommand(e), newPolicyDeleteCommand(e), newPolicyAcceptCommand(e),
+		newPolicyCACommand(e))
 	cmd.Aliases = []string{"policies"}
 	return cmd
 }
