@@ -3,6 +3,7 @@ package agent
 import (
 	"context"
 	"log/slog"
+	"slices"
 	"sync"
 	"time"
 
@@ -13,6 +14,7 @@ import (
 // flowCollectorPart turns datapath events and proxy records into flow records.
 type flowCollectorPart struct {
 	noClose
+	cfg       *Config
 	log       *slog.Logger
 	tables    *table.Tables
 	store     *storePart
@@ -38,7 +40,9 @@ func (p *flowCollectorPart) Start(_ context.Context, r *runner) (err error) {
 	p.flows.buffer.SetBehind(true)
 	p.collector, err = flows.New(flows.Config{
 		Tables: p.tables, Node: p.node.info, Policies: p.policies.enforcer, Store: p.flows.buffer,
-		Sink: p.flowSinks.add,
+		Sink: p.flowSinks.add, AgentPorts: slices.DeleteFunc(
+			[]uint16{p.cfg.Gossip.Port, p.cfg.Gossip.MeshPort, p.cfg.Peering.Port, p.cfg.Transit.ClusterPort},
+			func(port uint16) bool { return port == 0 }),
 	})
 	if err != nil {
 		return err

@@ -135,7 +135,7 @@ func wire(cfg *Config, log *slog.Logger, clock clock, tables *table.Tables) []pa
 			peering: &peering, l7Proxy: &l7Proxy,
 		}),
 		set(&flowCollector, flowCollectorPart{
-			log: log, tables: tables, store: &store, datapath: &datapath, node: &node, services: &services,
+			cfg: cfg, log: log, tables: tables, store: &store, datapath: &datapath, node: &node, services: &services,
 			flows: &flows, flowSinks: &flowSinks, policies: &policies,
 		}),
 		set(&pods, podsPart{

@@ -85,6 +85,9 @@ type FlowEvent struct {
 	// Authenticated means that a rule of this end requires authentication, and that
 	// a packet from the other end has passed the check. It is never set for a denial.
 	Authenticated bool
+	// Overdue means that an earlier event has reported the SYN as unanswered. That
+	// is a FlowUpdated, 2 to 4 s after it.
+	Overdue bool
 	// Redirected means that this node's L7 or policy proxy handles the connection.
 	Redirected bool
 	// Reason is a Drop constant, for FlowDropped and for PolicyDenied.

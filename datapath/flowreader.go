@@ -27,6 +27,8 @@ const (
 	flowBatch     = 256
 	// dnsBytes is DNS_BYTES_MAX of bpf/lib/flow_dns.h.
 	dnsBytes = 512
+	// stateOverdue is STATE_OVERDUE of bpf/flows.c.
+	stateOverdue = 1 << 29
 )
 
 // ReadFlows delivers flow events in batches until ctx ends, and then returns
@@ -219,7 +221,7 @@ func (raw *bpfFlowEvent) decode(boot time.Time) FlowEvent {
 		SourceIdentity: identity.Number(info.LocalIdentity), DestinationIdentity: identity.Number(info.RemoteIdentity),
 		Flags: uint8(state >> 8), ReplyFlags: uint8(state),
 		Encrypted: state&bpfFlowStateSTATE_ENCRYPTED != 0, Redirected: state&bpfFlowStateSTATE_REDIRECTED != 0,
-		Authenticated: state&bpfFlowStateSTATE_AUTHENTICATED != 0,
+		Authenticated: state&bpfFlowStateSTATE_AUTHENTICATED != 0, Overdue: state&stateOverdue != 0,
 	}
 	if e.Began = e.Time; info.Began != 0 {
 		e.Began = boot.Add(time.Duration(info.Began))

@@ -95,6 +95,7 @@ func TestFlowStates(t *testing.T) {
 	}{
 		{"TCP", s.testTCP}, {"long-lived", s.testLongLived}, {"ICMP", s.testICMP}, {"drops", s.testDrops},
 		{"overload", s.testOverload}, {"reader", s.testReader}, {"verdicts", s.testVerdicts},
+		{"unanswered", s.testUnanswered},
 	} {
 		n.flowEvents(forever)
 		t.Run(c.name, c.test)
@@ -134,6 +135,25 @@ func (s script) testTCP(t *testing.T) {
 	})]
 	if reset.Flags != tcpSYN || reset.ReplyFlags != tcpRST|tcpACK {
 		t.Errorf("the rejected connection has the flags %#x and %#x", reset.Flags, reset.ReplyFlags)
+	}
+}
+
+// testUnanswered has a client that gives up before it retransmits its SYN.
+func (s script) testUnanswered(t *testing.T) {
+	const port = 40030
+	s.segment(s.client, port, tcpSYN, 7)
+	for _, step := range []struct {
+		after   time.Duration
+		kinds   string
+		packets uint64
+	}{{10 * time.Second, "opened updated", 1}, {20 * time.Second, "", 0}, {forever, "closed", 0}} {
+		all, _ := s.n.flowEvents(step.after)
+		s.expect(t, all, port, step.kinds, step.packets, 0)
+		for _, e := range all {
+			if e.Source.Port() == port && e.Overdue != (e.Kind == datapath.FlowClosed) {
+				t.Errorf("%s has Overdue %t", e.Kind, e.Overdue)
+			}
+		}
 	}
 }
 

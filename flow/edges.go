@@ -111,7 +111,7 @@ var edgeSeed = maphash.MakeSeed()
 // tallyOf returns what a record adds to its edge. Bytes come from connections
 // only, because a request's bytes are part of a connection's.
 func tallyOf(r *Record, failure Failure) (t Tally) {
-	if failure != "" {
+	if failure != "" && !r.Relayed() {
 		t.Failures.Add(failure, 1)
 	}
 	if r.Kind == KindRequest && r.Request != nil {
@@ -136,6 +136,14 @@ func tallyOf(r *Record, failure Failure) (t Tally) {
 		}
 	}
 	return t
+}
+
+// Relayed reports whether r is of an external client's connection that this node
+// forwards to a backend on another node. The leg to the backend has the same
+// traffic and failures, so sums leave this one out.
+func (r *Record) Relayed() bool {
+	return r.Kind == KindConnection && r.Direction == Ingress && r.Verdict != Redirected &&
+		r.Destination.who().WorkloadKind == ServiceKind
 }
 
 // Vertex returns the end's vertex in a graph, without a Host.

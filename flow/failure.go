@@ -68,7 +68,7 @@ const (
 // [Connection.Failure] and [MergeGraphs] resolve both cases.
 func (r *Record) Failure() Failure {
 	f := r.outcome()
-	if f == FailureUnanswered && r.Overdue {
+	if f == FailureUnanswered && r.Overdue || (f == FailureRefused || f == FailureReset) && r.Event == Updated {
 		return ""
 	}
 	return f
@@ -96,15 +96,13 @@ func (r *Record) tcpFailure() Failure {
 	case r.Flags&tcpSYN == 0 || r.Event == Opened || r.Event == Established:
 		// Without the SYN, it is only a guess which end is the destination.
 	case r.ReplyFlags&(tcpSYN|tcpRST) == tcpRST:
-		if r.Event == Reset {
-			return FailureRefused
-		}
+		return FailureRefused
 	case r.ReplyFlags == 0:
 		// An ACK shows that the replies bypass this node's datapath.
 		if r.Flags&tcpACK == 0 {
 			return FailureUnanswered
 		}
-	case r.Event == Reset && r.ReplyFlags&tcpRST != 0 && r.Flags&tcpRST == 0 && (r.Flags|r.ReplyFlags)&tcpFIN == 0:
+	case r.ReplyFlags&tcpRST != 0 && r.Flags&tcpRST == 0 && (r.Flags|r.ReplyFlags)&tcpFIN == 0:
 		// A proxy that resets its client has a record of the cause.
 		if r.Verdict != Redirected {
 			return FailureReset

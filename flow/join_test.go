@@ -33,6 +33,10 @@ func denied(r *Record) {
 	r.Kind, r.Event, r.Verdict, r.Policies = KindPolicy, "", Dropped, []Policy{{Name: "lock"}}
 }
 
+func dropped(reason string) func(*Record) {
+	return func(r *Record) { r.Kind, r.Verdict, r.Reason = KindDrop, Dropped, reason }
+}
+
 func TestJoinStates(t *testing.T) {
 	east, west := NodeState{Node: "east/n1", Complete: at(0)}, NodeState{Node: "west/n2", Complete: at(0)}
 	echo := func(id uint16) func(*Record) { return func(r *Record) { r.ICMP = &ICMP{Type: 8, ID: id} } }
@@ -57,6 +61,15 @@ func TestJoinStates(t *testing.T) {
 		"request":       {[]*Record{changed(sent(1, ""), func(r *Record) { r.Kind = KindRequest })}, west, "[]"},
 		"reused port":   {[]*Record{sent(1, Opened), sent(2, Closed), sent(5, Opened), received(5, Opened)}, west, "[never-arrived arrived]"},
 		"two pings":     {[]*Record{changed(sent(1, Opened), echo(1)), changed(sent(2, Opened), echo(2)), changed(received(2, Opened), echo(2))}, west, "[never-arrived arrived]"},
+		"denied with a reused port": {[]*Record{
+			sent(1, Opened), changed(received(1, ""), denied), sent(2, Closed),
+			sent(2, Opened), changed(received(2, ""), denied), sent(3, Closed),
+			sent(3, Opened), changed(received(3, ""), denied),
+		}, west, "[dropped dropped dropped]"},
+		"drops for two reasons": {[]*Record{
+			changed(sent(1, ""), dropped("client TLS failed")), changed(sent(2, ""), dropped("client TLS failed")),
+			changed(sent(3, ""), dropped("TLS key unavailable")),
+		}, west, "[dropped dropped]"},
 		"same IP in a third cluster": {
 			[]*Record{sent(1, Opened), changed(received(2, Opened), func(r *Record) { r.Source.Cluster = "north" })}, west, "[never-arrived arrived]",
 		},

@@ -168,6 +168,8 @@ var nobody Who
 type Service struct {
 	lb.Name
 	Address netip.AddrPort `json:"address,omitzero"`
+	// Upstream marks a proxy's connection to a backend, which has no Address.
+	Upstream bool `json:"upstream,omitempty"`
 }
 
 // Counts holds traffic from the source, and replies to it.

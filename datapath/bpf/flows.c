@@ -5,10 +5,14 @@
 
 /* In seconds. */
 #define UPDATE_INTERVAL 5
+#define OVERDUE 3 /* at least 2 s, so that one lost SYN does not count */
 #define IDLE_CLOSED 2 /* for late packets */
 #define IDLE_DATAGRAMS 10
 #define IDLE_TCP_ONE_WAY 70 /* above the 64 s between Linux's last two SYNs */
 #define IDLE_TCP 900
+
+/* The sweep has reported that the SYN got no reply. It follows enum flow_state. */
+#define STATE_OVERDUE (1 << 29)
 
 struct flow_sweep {
 	__u32 now; /* in: seconds since boot */
@@ -25,10 +29,22 @@ static __always_inline __s32 idle_limit(const struct flow_tuple *key, __u64 stat
 	return (state & STATE_BOTH_WAYS) != STATE_BOTH_WAYS || (state & STATE_BOTH_FINS) ? IDLE_TCP_ONE_WAY : IDLE_TCP;
 }
 
+/* Reports whether a SYN has been unanswered for too long, and no event has said so. A
+ * client that gives up sends nothing more, so the next event could be 70 s away. */
+static __always_inline bool is_overdue(const struct flow_tuple *key, const struct flow_entry *e, __u32 now)
+{
+	const __u64 state = e->state;
+
+	return key->protocol == IPPROTO_TCP && flow_is_open(e) && !(state & (STATE_MIDSTREAM | STATE_OVERDUE)) &&
+	       (state & STATE_BOTH_WAYS) != STATE_BOTH_WAYS && ((state | state >> 8) & (TCP_SYN | TCP_ACK)) == TCP_SYN &&
+	       (__s32)(now - e->info.began / SECOND) >= OVERDUE;
+}
+
 static long sweep_entry(void *table, const struct flow_tuple *stored, struct flow_entry *e, struct flow_sweep *sweep)
 {
 	const __u32 packets = e->total.packets[FLOW_SENT] + e->total.packets[FLOW_RECEIVED];
 	struct flow_tuple key;
+	const bool overdue = is_overdue(stored, e, sweep->now);
 	bool idle;
 
 	if (packets != e->swept_packets) {
@@ -38,7 +54,7 @@ static long sweep_entry(void *table, const struct flow_tuple *stored, struct flo
 	idle = (__s32)(sweep->now - e->active_at) >= idle_limit(stored, e->state);
 	if (!idle && flow_is_open(e))
 		sweep->open++;
-	if (!idle && !(flow_has_unreported(e) && (__s32)(sweep->now - e->reported_at) >= UPDATE_INTERVAL))
+	if (!idle && !overdue && !(flow_has_unreported(e) && (__s32)(sweep->now - e->reported_at) >= UPDATE_INTERVAL))
 		return 0;
 	/* Leave half of the ring buffer for packet events. */
 	if (bpf_ringbuf_query(&flow_events, BPF_RB_AVAIL_DATA) > FLOW_RING_BYTES / 2) {
@@ -51,6 +67,8 @@ static long sweep_entry(void *table, const struct flow_tuple *stored, struct flo
 		bpf_map_delete_elem(&flow_table, &key);
 	} else {
 		flow_report(&key, e, EVENT_UPDATED, 0, 0);
+		if (overdue)
+			__sync_fetch_and_or(&e->state, STATE_OVERDUE);
 	}
 	return 0;
 }

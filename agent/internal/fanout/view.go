@@ -81,7 +81,7 @@ func (v *view) record(r *flow.Record) *flow.Record {
 	}
 	*theirs = localized(*theirs, v.peer.Name, nil)
 	if s := r.Service; s != nil {
-		seen.Service = &flow.Service{Name: s.Name}
+		seen.Service = &flow.Service{Name: s.Name, Upstream: s.Upstream}
 	}
 	if !v.shareRequests {
 		seen.Detail = "" // It may name hosts, headers and Secrets.

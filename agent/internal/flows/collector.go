@@ -18,6 +18,9 @@ type Config struct {
 	Tables   *table.Tables
 	Node     identity.Node
 	Policies Policies
+	// AgentPorts are the ports on which agents talk to each other. Their traffic
+	// passes the datapath on indirect paths, and is recorded only if it is dropped.
+	AgentPorts []uint16
 	// Store gets the records, and then Sink does. Calls of Sink are serialized.
 	Store *flow.Store
 	Sink  func(*flow.Record)
@@ -32,6 +35,8 @@ type Collector struct {
 	names     names
 	verdicts  verdicts
 	redirects redirects
+	upstreams upstreams
+	datagrams datagrams
 	queries   queries
 	texts     cache[string, string]
 	// batch holds the records that publish will pass on.

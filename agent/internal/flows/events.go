@@ -1,6 +1,8 @@
 package flows
 
 import (
+	"slices"
+
 	"causeway/datapath"
 	"causeway/flow"
 	"causeway/identity"
@@ -34,7 +36,12 @@ func (c *Collector) addEvent(e *datapath.FlowEvent) {
 		e.SourceIdentity == identity.Host {
 		return // No policy decides: a node always reaches its pods.
 	}
+	if _, connection := connectionEvents[e.Kind]; connection && c.betweenAgents(e) {
+		return
+	}
+	c.datagrams.orient(e)
 	r := c.observed(e)
+	c.upstreams.complete(&c.names, r)
 	switch e.Kind {
 	case datapath.FlowDropped:
 		r.Kind, r.Verdict, r.Reason = flow.KindDrop, flow.Dropped, e.Reason
@@ -54,7 +61,17 @@ func (c *Collector) addEvent(e *datapath.FlowEvent) {
 		(e.Kind == datapath.FlowOpened || e.Kind == datapath.FlowVerdict) {
 		c.redirects.learn(r)
 	}
+	if e.Redirected && e.Kind == datapath.FlowOpened && r.Destination.WorkloadKind == flow.ServiceKind {
+		c.upstreams.learnDial(r)
+	}
 	c.batch = append(c.batch, r)
+}
+
+func (c *Collector) betweenAgents(e *datapath.FlowEvent) bool {
+	isNode := func(n identity.Number) bool { return n == identity.Host || n == identity.RemoteNode }
+	// If its start was not seen, a connection may be reversed.
+	return isNode(e.SourceIdentity) && isNode(e.DestinationIdentity) &&
+		(slices.Contains(c.cfg.AgentPorts, e.Destination.Port()) || slices.Contains(c.cfg.AgentPorts, e.Source.Port()))
 }
 
 // observed returns a record with the fields that all kinds of events share.
@@ -65,6 +82,7 @@ func (c *Collector) observed(e *datapath.FlowEvent) *flow.Record {
 		Total: flow.Counts(e.Total), Added: flow.Counts(e.Added), Flags: e.Flags, ReplyFlags: e.ReplyFlags,
 		Encrypted:     e.Encrypted,
 		Authenticated: e.Authenticated,
+		Overdue:       e.Overdue,
 	}
 	if e.Ingress {
 		r.Direction = flow.Ingress

@@ -53,7 +53,11 @@ func (s *proxySink) Record(in *proxyrecord.Record) {
 	case in.Protocol != proxyrecord.TCP:
 		r.Kind, r.Request = flow.KindRequest, c.request(in)
 		r.Total = flow.Counts{Bytes: uint64(max(in.In, 0)), ReplyBytes: uint64(max(in.Out, 0))}
-		r.Added = r.Total
+		if r.Added = r.Total; s.gateway {
+			c.upstreams.learnRequest(identity.Ingress, r)
+		} else {
+			c.upstreams.learnRequest(r.Source.Identity, r)
+		}
 	case in.Denied || in.Audited:
 		r.Kind = flow.KindPolicy
 	default:

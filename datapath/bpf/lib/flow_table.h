@@ -47,7 +47,7 @@ struct flow_tuple {
 	__u8 pad;
 };
 
-/* The low byte has the TCP flags that were received, the next one those that were sent. */
+/* The low byte has the received TCP flags, the next one those sent. flows.c has bit 29. */
 enum flow_state {
 	STATE_RECEIVED = 1 << 16,
 	STATE_SENT = 1 << 17,

@@ -1,0 +1,129 @@
+package flows
+
+import (
+	"net/netip"
+	"slices"
+	"time"
+
+	"github.com/cilium/statedb"
+
+	"causeway/flow"
+	"causeway/identity"
+	"causeway/lb"
+)
+
+// backendLifetime limits how often a backend is looked up while targets change.
+const backendLifetime = time.Second
+
+// upstreams finds the Service for the connections from this node's proxies to
+// backends. The datapath does not know it, because a proxy dials the backend's IP.
+// A request's record comes too late: after the connection has timed out.
+type upstreams struct {
+	backends cache[netip.AddrPort, backendServices]
+	// dialed has the time at which a client last connected to an L7 Service.
+	dialed cache[dialKey, time.Time]
+	// routed has the Service of the latest request that a route sent to a backend.
+	routed cache[routedKey, lb.Name]
+	shared cache[lb.Name, *flow.Service]
+}
+
+// backendServices are the proxied Services that have a backend.
+type backendServices struct {
+	names    []lb.Name
+	revision statedb.Revision
+	at       time.Time
+}
+
+type dialKey struct {
+	client  identity.Number
+	service lb.Name
+}
+
+type routedKey struct {
+	client  identity.Number
+	backend netip.AddrPort
+}
+
+func backendOf(r *flow.Record) netip.AddrPort {
+	return netip.AddrPortFrom(r.Destination.IP, r.Destination.Port)
+}
+
+// learnDial takes the record of a client's connection to the L7 proxy.
+func (u *upstreams) learnDial(r *flow.Record) {
+	u.dialed.put(dialKey{r.Source.Identity, r.Service.Name}, r.Time)
+}
+
+// learnRequest takes the record of a request that client's connection has carried.
+func (u *upstreams) learnRequest(client identity.Number, r *flow.Record) {
+	if r.Service != nil && r.Request.Route != "" && r.Destination.WorkloadKind != flow.ServiceKind {
+		u.routed.put(routedKey{client, backendOf(r)}, r.Service.Name)
+	}
+}
+
+// complete sets the Service of a datapath's record, if it is of such a connection.
+func (u *upstreams) complete(ns *names, r *flow.Record) {
+	if r.Service != nil || r.Protocol != "TCP" || !ns.fromProxy(r.Source) {
+		return
+	}
+	name := u.choose(ns.directory, r)
+	if name == (lb.Name{}) {
+		return
+	}
+	var ok bool
+	if r.Service, ok = u.shared.get(name); !ok {
+		r.Service = &flow.Service{Name: name, Upstream: true}
+		u.shared.put(name, r.Service)
+	}
+}
+
+// choose prefers the backend's Service that the client has dialed last, then the
+// one whose route leads to the backend, and then the backend's only Service.
+func (u *upstreams) choose(d *directory, r *flow.Record) (name lb.Name) {
+	candidates := u.servicesOf(d, r)
+	var latest time.Time
+	for _, c := range candidates {
+		if at, _ := u.dialed.get(dialKey{r.Source.Identity, c}); at.After(latest) {
+			name, latest = c, at
+		}
+	}
+	if !latest.IsZero() {
+		return name
+	}
+	name, routed := u.routed.get(routedKey{r.Source.Identity, backendOf(r)})
+	if !routed && len(candidates) == 1 {
+		return candidates[0]
+	}
+	return name
+}
+
+func (u *upstreams) servicesOf(d *directory, r *flow.Record) []lb.Name {
+	t, backend := d.tables, backendOf(r)
+	revision := t.Targets.Revision(d.read) + t.Routes.Revision(d.read)
+	known, ok := u.backends.get(backend)
+	if ok && (known.revision == revision || d.now.Sub(known.at).Abs() < backendLifetime) {
+		return known.names
+	}
+	known = backendServices{revision: revision, at: d.now}
+	for _, row := range t.TargetsAt(d.read, identity.NodeName{Cluster: r.Destination.Cluster, Node: r.Destination.Node}) {
+		target := &row.Object
+		if target.Address == backend.Addr() && target.Number == backend.Port() &&
+			!slices.Contains(known.names, target.Port.Service) && get(d, t.Routes, lb.Route{Port: target.Port}) != nil {
+			known.names = append(known.names, target.Port.Service)
+		}
+	}
+	u.backends.put(backend, known)
+	return known.names
+}
+
+// fromProxy reports whether a source has this node's IP and another identity than
+// the node's: that of a proxy's client, or the gateway's.
+func (ns *names) fromProxy(source flow.End) bool {
+	if source.Node != ns.self || source.Cluster != ns.cluster || source.Identity == identity.Host {
+		return false
+	}
+	if source.Identity == identity.Ingress {
+		return true
+	}
+	node := ns.node(source.IP)
+	return node != nil && isNodeIP(node, source.IP)
+}
