@@ -527,8 +527,11 @@ tasks:
       ratio to the better of haproxy and nginx. Last, it measures memory with 10,000 idle
       connections. That needs 10,500 open files (ulimit -Hn); with a lower limit it uses fewer.
 
-      Fails if our CPU time exceeds 1.3 of the better proxy's for small HTTP/1.1 responses, or 1.5
-      for gRPC.
+      Causeway's proxy runs twice: "ours" without flow records, and "ours+flows" with them, which is
+      the default. The agent's work for the records is not included.
+
+      Fails if the CPU time of "ours" exceeds 1.3 of the better proxy's for small HTTP/1.1 responses,
+      or 1.5 for gRPC.
 
       More or longer rounds, or fewer idle connections (0 for none):
         go tool task bench:l7 ROUNDS=21 TIME=5s IDLE=1000

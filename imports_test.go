@@ -42,7 +42,7 @@ var layers = []layer{
 	{folder: "lb/l7/balance", may: []string{"lb", "lb/l7/state", "policy"}, why: "it only chooses: whole histories are table tests"},
 	{folder: "lb/l7/exchange", may: []string{"lb", "lb/l7/state", "lb/l7/balance", "policy", "lb/l7/internal/transport"}, why: "it is what all engines have in common"},
 	{folder: "lb/l7/health", may: []string{"lb", "lb/l7/state", "lb/l7/balance"}, why: "it only asks backends, and tells the balancer"},
-	{folder: "lb/l7/observe", may: []string{"internal/routing/proxyrecord", "policy", "lb", "lb/l7/state", "lb/l7/balance", "lb/l7/exchange"}, why: "it only counts and shows what the engines did"},
+	{folder: "lb/l7/observe", may: []string{"flow", "internal/routing/proxyrecord", "policy", "lb", "lb/l7/state", "lb/l7/balance", "lb/l7/exchange"}, why: "it only counts and shows what the engines did"},
 	{folder: "lb/l7/http1", may: []string{"lb", "lb/l7/state", "lb/l7/balance", "lb/l7/exchange", "lb/l7/internal/transport", "lb/l7/translate"}, why: "it moves requests; whose they are is for others"},
 	{folder: "lb/l7/http2", may: []string{"lb", "lb/l7/state", "lb/l7/balance", "lb/l7/exchange", "lb/l7/internal/transport", "lb/l7/http1"}, why: "it moves requests; whose they are is for others",
 		tests: []string{"lb/l7/translate"}}, // The two are compared.
@@ -223,7 +223,7 @@ var layers = []layer{
 	{folder: "testbed/bubble", why: "it only gives a fake clock to the tests of any layer"},
 	{folder: "testbed/spiffeapp", why: "it is an application that knows nothing of Causeway"},
 	{folder: "testbed/vm", why: "it boots a kernel for a test binary, whatever that tests"},
-	{folder: "testbed/l7bench", may: []string{"internal/trust/inspection", "lb/l7", "lb/l7/exchange", "lb/l7/gate", "lb/l7/state", "policy"}, why: "it measures proxies as programs, and the policy proxy without a datapath"},
+	{folder: "testbed/l7bench", may: []string{"internal/routing/proxyrecord", "internal/trust/inspection", "lb/l7", "lb/l7/exchange", "lb/l7/gate", "lb/l7/state", "policy"}, why: "it measures proxies as programs, and the policy proxy without a datapath"},
 	{folder: "testbed/clients", may: []string{"lb", "lb/l7", "lb/l7/exchange", "lb/l7/state", "testbed/port"}, why: "it runs the proxy alone, with its services in a file"},
 	{folder: "deploy/chart", may: []string{"k8s/install"}, why: "it writes down what the installation is made of"},
 	{folder: "deploy/gatewaycrds", why: "it only copies files from a module"},

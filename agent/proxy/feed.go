@@ -310,7 +310,7 @@ func (c *l7Changes) endpoint(e identity.Endpoint, gone bool, emit func(state.Upd
 	now := map[netip.Addr]state.Client{}
 	if !gone {
 		for _, a := range e.Addresses() {
-			now[a] = state.Client{Address: a, Identity: uint32(e.Identity), Endpoint: e.ID()}
+			now[a] = state.Client{Address: a, Identity: uint32(e.Identity), Endpoint: e.ID(), Workload: e.Workload}
 		}
 	}
 	before := c.sentClients[e.ID()]

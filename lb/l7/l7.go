@@ -58,6 +58,8 @@ type Config struct {
 	OpenPods func(dir string) (LocalPods, error)
 	// Version is the binary's version, reported in ProxyStatus.
 	Version string
+	// Release is the version for people, which spans have.
+	Release string
 	Log     *slog.Logger
 
 	// admin has the admin sockets if they were opened before root was dropped.

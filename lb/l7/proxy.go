@@ -66,10 +66,10 @@ type proxy struct {
 }
 
 func newProxy(cfg Config) (*proxy, error) {
-	records := proxyrecord.NewBuffer()
+	records, table := proxyrecord.NewBuffer(), balance.NewTable()
 	observer, err := observe.New(observe.Config{
 		Records: records, Log: cfg.Log, AccessLog: cfg.AccessLog, OTLP: cfg.OTLP, TracePercent: cfg.TracePercent,
-		OTLPCAFile: cfg.OTLPCAFile, Version: cfg.Version, Gateway: cfg.Gateway,
+		OTLPCAFile: cfg.OTLPCAFile, Version: cfg.Release, Table: table, Gateway: cfg.Gateway,
 	})
 	if err != nil {
 		return nil, err
@@ -80,7 +80,7 @@ func newProxy(cfg Config) (*proxy, error) {
 		return nil, err
 	}
 	p := &proxy{
-		cfg: cfg, engines: defaultEngines, table: balance.NewTable(), conns: conns,
+		cfg: cfg, engines: defaultEngines, table: table, conns: conns,
 		observer: observer, records: records,
 		drain: newDrainSignal(),
 	}

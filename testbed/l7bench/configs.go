@@ -13,6 +13,7 @@ const (
 	oursHTTP1, oursGRPC       = "127.0.0.1:18083", "127.0.0.1:18093"
 	netHTTPHTTP1              = "127.0.0.1:18084"
 	otherHTTP1                = "127.0.0.1:18085"
+	flowsHTTP1, flowsGRPC     = "127.0.0.1:18086", "127.0.0.1:18096"
 )
 
 // The proxies' configuration files.
@@ -79,15 +80,15 @@ const (
 )
 
 // oursConf are the services that "clustermesh proxy --standalone" reads: lines of JSON, as an agent tells them.
-func oursConf() string {
+func oursConf(http1, grpc string, flows bool) string {
 	var out strings.Builder
-	out.WriteString(oursBegin)
+	fmt.Fprintf(&out, `[{"reset":true},{"self":{"cluster":"east","node":"node1","flows":%t}}`, flows)
 	service := func(name, address, app string, backends []string) {
 		fmt.Fprintf(&out, `,{"frontend":{"address":"127.0.0.1","port":%s,"protocol":"TCP","target":%s,"cluster":"east","clusterID":1,"affinity":"none","l7":true}}`, port(address), portKey(name))
 		writeService(&out, name, port(address), app, backends)
 	}
-	service("http1", oursHTTP1, "http", http1Backends)
-	service("grpc", oursGRPC, "h2c", grpcBackends)
+	service("http1", http1, "http", http1Backends)
+	service("grpc", grpc, "h2c", grpcBackends)
 	return out.String() + oursEnd
 }
 

@@ -36,9 +36,12 @@ type command struct {
 // start launches the proxies that are compared without TLS and routes.
 func start(ctx context.Context, dir string, o options) (proxies []proxy, stop func(), err error) {
 	haproxy, nginx, ours := filepath.Join(dir, haproxyFile), filepath.Join(dir, nginxFile), filepath.Join(dir, oursFile)
+	flows, admin := filepath.Join(dir, "flows.ndjson"), filepath.Join(dir, "admin.sock")
 	self, err := os.Executable()
 	err = errors.Join(err, os.WriteFile(haproxy, []byte(haproxyConf), 0o600),
-		os.WriteFile(nginx, []byte(strings.ReplaceAll(nginxConf, "DIR", dir)), 0o600), os.WriteFile(ours, []byte(oursConf()), 0o600))
+		os.WriteFile(nginx, []byte(strings.ReplaceAll(nginxConf, "DIR", dir)), 0o600),
+		os.WriteFile(ours, []byte(oursConf(oursHTTP1, oursGRPC, false)), 0o600),
+		os.WriteFile(flows, []byte(oursConf(flowsHTTP1, flowsGRPC, true)), 0o600))
 	if err != nil {
 		return nil, func() {}, err
 	}
@@ -50,11 +53,18 @@ func start(ctx context.Context, dir string, o options) (proxies []proxy, stop fu
 	if o.program != "" {
 		// Between those that it is compared with, so that their turns are near to its own.
 		all = slices.Insert(all, 1, command{proxy{"ours", oursHTTP1, oursGRPC, 0}, []string{o.program, "proxy", "--standalone", ours, "--log-level", "warn"}})
+		all = slices.Insert(all, 3, command{
+			proxy{withFlows, flowsHTTP1, flowsGRPC, 0},
+			[]string{o.program, "proxy", "--standalone", flows, "--admin", admin, "--log-level", "warn"},
+		})
 	}
 	if o.command != "" {
 		all = append(all, command{proxy{"other", otherHTTP1, "", 0}, strings.Fields(o.command)})
 	}
-	return launch(ctx, dir, all)
+	if proxies, stop, err = launch(ctx, dir, all); err == nil && o.program != "" {
+		err = drainRecords(ctx, admin)
+	}
+	return proxies, stop, err
 }
 
 // launch runs the backends and the proxies; stop ends and reaps them, and is to be called after an error too.

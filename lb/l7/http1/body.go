@@ -52,6 +52,19 @@ func (x *transfer) forwardResponse(e *balance.Endpoint, u *upstream) balance.Out
 	if x.resp.status == http.StatusSwitchingProtocols {
 		return x.switchProtocols(u)
 	}
+	if time.Since(x.record.Began) < impatience || !x.c.sentFIN() {
+		return x.sendResponse(e, u)
+	}
+	// A write to a client that has left succeeds, just like one to a client that
+	// has only half-closed. Its kernel's reaction tells them apart.
+	outcome := x.sendResponse(e, u)
+	if x.record.Local == "client gone" || x.record.Local == "" && x.c.rejectsData() {
+		x.record.Status, x.record.Local, x.record.Out = 0, "client gone", 0
+	}
+	return outcome
+}
+
+func (x *transfer) sendResponse(e *balance.Endpoint, u *upstream) balance.Outcome {
 	c := x.c
 	part, err := x.resp.beginBody(&x.req.head)
 	if err != nil {

@@ -2,6 +2,7 @@ package http1
 
 import (
 	"io"
+	"time"
 
 	"golang.org/x/sys/unix"
 )
@@ -75,4 +76,42 @@ func (l *link) pollPeer(fd uintptr) peerState {
 		return peerHalfClosed
 	}
 	return peerGone
+}
+
+const (
+	// impatience is the latency from which a request is checked for a client that
+	// has given up. That takes a system call.
+	impatience = 50 * time.Millisecond
+	// ackWait limits the wait for a half-closed client's ACK or reset.
+	ackWait = 250 * time.Millisecond
+)
+
+// sentFIN reports whether the client has closed at least its direction.
+func (l *link) sentFIN() bool { return l.poll(unix.POLLRDHUP) != 0 }
+
+// rejectsData reports whether the client resets the connection in place of
+// acknowledging what was written.
+func (l *link) rejectsData() bool {
+	for deadline := time.Now().Add(ackWait); ; time.Sleep(ackWait / 50) {
+		var unacknowledged int
+		l.Raw.Control(func(fd uintptr) { unacknowledged, _ = unix.IoctlGetInt(int(fd), unix.SIOCOUTQ) })
+		if l.poll(0)&(unix.POLLERR|unix.POLLHUP) != 0 {
+			return true
+		}
+		if unacknowledged == 0 || time.Now().After(deadline) {
+			return false
+		}
+	}
+}
+
+// poll returns the socket's pending events, without waiting.
+func (l *link) poll(events int16) int16 {
+	p := []unix.PollFd{{Events: events}}
+	if l.Raw != nil {
+		l.Raw.Control(func(fd uintptr) {
+			p[0].Fd = int32(fd)
+			_, _ = unix.Poll(p, 0) // An error leaves Revents 0.
+		})
+	}
+	return p[0].Revents
 }

@@ -99,3 +99,28 @@ func TestHalfClosed(t *testing.T) {
 		t.Errorf("%q, %v", responses, end)
 	}
 }
+
+// A response that is written to a closed connection is not recorded as delivered.
+func TestRecordOfASlowResponse(t *testing.T) {
+	for _, leaves := range []bool{true, false} {
+		p := start(t, nil, listen(t, func(c net.Conn) {
+			io.Copy(io.Discard, c) // until the proxy passes on the client's FIN
+			time.Sleep(impatience)
+			io.WriteString(c, "HTTP/1.1 200 OK\r\nContent-Length: 2\r\n\r\nok")
+		}))
+		c, err := net.Dial("tcp", p.at)
+		if err != nil {
+			t.Fatal(err)
+		}
+		defer c.Close()
+		io.WriteString(c, "GET / HTTP/1.1\r\nHost: a\r\n\r\n")
+		status, local := http.StatusOK, ""
+		if c.(*net.TCPConn).CloseWrite(); leaves {
+			c.Close()
+			status, local = 0, "client gone"
+		}
+		if r := p.records.wait(t, 1)[0]; r.Status != status || r.Local != local {
+			t.Errorf("leaves %t: status %d and reason %q, want %d and %q", leaves, r.Status, r.Local, status, local)
+		}
+	}
+}

@@ -3,10 +3,12 @@ package observe
 import (
 	"fmt"
 	"math/bits"
+	"net/http"
 	"sync"
 	"sync/atomic"
 	"time"
 
+	"causeway/flow"
 	"causeway/lb/l7/balance"
 	"causeway/lb/l7/exchange"
 	"causeway/lb/l7/state"
@@ -30,6 +32,7 @@ type portCounters struct {
 	port     *balance.Port
 	requests atomic.Int64 // in flight
 	tcp      atomic.Int64
+	failures atomic.Uint64
 	clusters sync.Map // name → *clusterCounters
 	reasons  sync.Map // reason → *atomic.Uint64
 	known    atomic.Int32
@@ -95,20 +98,23 @@ func (p *portCounters) clusterOf(e *balance.Endpoint, b *backendCounters) *clust
 	return c
 }
 
-func (p *portCounters) count(r *exchange.Record) {
+func (p *portCounters) count(r *exchange.Record, failure flow.Failure) {
+	if failure != "" {
+		p.failures.Add(1)
+	}
 	var c *clusterCounters
 	if r.Endpoint != nil {
 		b := backend(r.Endpoint)
 		b.requests.Add(1)
-		if failed(r) {
+		if failure != "" && failure != flow.FailureDenied {
 			b.failures.Add(1)
 		}
 		c = p.clusterOf(r.Endpoint, b)
 	} else {
 		c = p.cluster("")
 	}
-	c.ofProtocol(r.Protocol).count(r)
-	if r.Protocol != exchange.TCP { // A connection's duration is not a latency.
+	c.ofProtocol(r.Protocol).count(r, failure)
+	if hasLatency(r) {
 		c.latency.add(r)
 	}
 	if r.Retries > 0 {
@@ -121,9 +127,17 @@ func (p *portCounters) count(r *exchange.Record) {
 	}
 }
 
-// failed reports whether the response indicates a backend failure.
-func failed(r *exchange.Record) bool {
-	return r.Protocol != exchange.TCP && (r.Status == 0 || r.Status >= 500 || r.GRPC == 14)
+// failureOf classifies a request. TCP connections are not requests, and never fail.
+func failureOf(r *exchange.Record) flow.Failure {
+	if r.Protocol == exchange.TCP {
+		return ""
+	}
+	return flow.RequestFailure(r.Status, r.GRPC, r.Local)
+}
+
+// hasLatency is false for TCP connections and WebSockets, which have a lifetime.
+func hasLatency(r *exchange.Record) bool {
+	return r.Protocol != exchange.TCP && r.Status != http.StatusSwitchingProtocols
 }
 
 func (p *portCounters) reason(name string) *atomic.Uint64 {
@@ -146,12 +160,15 @@ func (c *clusterCounters) ofProtocol(protocol exchange.Protocol) *codes {
 	return at.Load()
 }
 
-func (c *codes) count(r *exchange.Record) {
+func (c *codes) count(r *exchange.Record, failure flow.Failure) {
 	if r.Protocol == exchange.GRPC && r.GRPC >= 0 {
 		c.grpc[min(r.GRPC, grpcCodes)].Add(1)
 		return
 	}
 	status := r.Status
+	if failure == flow.FailureTruncated {
+		status = 0
+	}
 	if status < 0 || status >= maxStatus {
 		status = maxStatus
 	}

@@ -15,6 +15,7 @@ func desc(name, help string, labels ...string) *prometheus.Desc {
 
 var (
 	requestsDesc = desc("requests_total", "Completed requests.", "service", "port", "cluster", "protocol", "code")
+	failuresDesc = desc("failures_total", "Requests that failed.", "service", "port")
 	inFlightDesc = desc("in_flight", "Requests in flight.", "service", "port")
 	durationDesc = desc("request_duration_seconds", "Latency from the first request byte to the last response byte.",
 		"service", "port", "cluster")
@@ -34,12 +35,14 @@ var (
 // Describe implements prometheus.Collector.
 func (o *Observer) Describe(to chan<- *prometheus.Desc) {
 	r := o.routeDescs()
-	for _, d := range []*prometheus.Desc{r.requests, r.duration, r.retries, r.in, r.out, r.mirrorDrops, rejectedDesc} {
+	for _, d := range []*prometheus.Desc{
+		r.requests, r.failures, r.duration, r.retries, r.in, r.out, r.mirrorDrops, rejectedDesc,
+	} {
 		to <- d
 	}
 	for _, d := range []*prometheus.Desc{
 		requestsDesc, inFlightDesc, durationDesc, retriesDesc, ejectionsDesc, inDesc, outDesc, tcpDesc,
-		tcpOpenDesc, localDesc, unknownDesc,
+		tcpOpenDesc, failuresDesc, localDesc, unknownDesc,
 	} {
 		to <- d
 	}
@@ -83,6 +86,7 @@ func (s *sums) addPort(p *portCounters) {
 	key := p.port.Key()
 	service, port := key.Service.String(), key.Port
 	s.add(inFlightDesc, float64(p.requests.Load()), service, port)
+	s.add(failuresDesc, float64(p.failures.Load()), service, port)
 	s.add(tcpOpenDesc, float64(p.tcp.Load()), service, port)
 	p.reasons.Range(func(reason, n any) bool {
 		s.add(localDesc, float64(n.(*atomic.Uint64).Load()), service, port, reason.(string))

@@ -29,7 +29,10 @@ type Config struct {
 	TracePercent float64
 	// OTLPCAFile has the CAs of an https collector. Empty selects the public ones.
 	OTLPCAFile string
-	Version    string
+	// Version is the release, and Table knows the cluster and node. Both are for
+	// spans, and Table may be nil.
+	Version string
+	Table   *balance.Table
 	// Gateway counts by route only. Counters by port would take more memory than
 	// everything else that a gateway keeps for a route.
 	Gateway bool
@@ -102,9 +105,10 @@ func (o *Observer) Begin(port *balance.Port, protocol exchange.Protocol) {
 
 // End counts a finished request, and passes it to the access log, taps and tracer.
 func (o *Observer) End(r *exchange.Record) {
+	failure := failureOf(r)
 	if o.tracing != nil {
 		// Exemplars, logs and flows also lead to a trace that starts here.
-		if started := o.tracing.span(r); started != nil {
+		if started := o.tracing.span(r, failure); started != nil {
 			defer func(sent []byte) { r.TraceParent = sent }(r.TraceParent)
 			r.TraceParent = started
 		}
@@ -114,12 +118,12 @@ func (o *Observer) End(r *exchange.Record) {
 	} else {
 		port := o.port(r.Port)
 		port.inFlight(r.Protocol).Add(-1)
-		port.count(r)
+		port.count(r, failure)
 	}
 	if route, _ := routeOf(r); route != nil {
-		route.count(r)
+		route.count(r, failure)
 	} else if o.cfg.Gateway {
-		o.Route(routing.ID{}, routing.ID{}, "").count(r) // It could not be parsed.
+		o.Route(routing.ID{}, routing.ID{}, "").count(r, failure) // It could not be parsed.
 	}
 	if o.cfg.AccessLog > 0 && rand.Float64()*100 < o.cfg.AccessLog {
 		o.log(r)

@@ -224,3 +224,65 @@ func BenchmarkRequest(b *testing.B) {
 		o.observe(r)
 	}
 }
+
+func TestFailuresAreCountedAndTraced(t *testing.T) {
+	for name, c := range map[string]struct {
+		change func(*exchange.Record)
+		code   string
+		failed bool
+	}{
+		"404":       {func(r *exchange.Record) { r.Status = 404 }, "404", false},
+		"NOT_FOUND": {func(r *exchange.Record) { r.Protocol, r.GRPC = exchange.GRPC, 5 }, "grpc:5", false},
+		"INTERNAL":  {func(r *exchange.Record) { r.Protocol, r.GRPC = exchange.GRPC, 13 }, "grpc:13", true},
+		"truncated": {func(r *exchange.Record) { r.Local = "backend closed early" }, "cut", true},
+		"abandoned": {func(r *exchange.Record) { r.Status, r.Local = 0, "client gone" }, "cut", true},
+	} {
+		for _, gateway := range []bool{false, true} {
+			o, spans := observer(t, Config{Gateway: gateway}), tracetest.NewSpanRecorder()
+			o.tracing = tracingTo(sdk.WithSpanProcessor(spans), Config{TracePercent: 100})
+			o.observe(request(o, table(), c.change))
+			series := `causeway_l7_failures_total{port="80",service="shop/web"} `
+			if gateway {
+				series = `causeway_gateway_failures_total{gateway="",route="",rule=""} `
+			}
+			series += map[bool]string{true: "1.0", false: "0.0"}[c.failed]
+			if text := metrics(o); !strings.Contains(text, series) || !strings.Contains(text, `code="`+c.code+`"`) {
+				t.Errorf("%s: want %s and the code %s in\n%s", name, series, c.code, text)
+			}
+			if status := spans.Ended()[0].Status().Code.String(); (status == "Error") != c.failed {
+				t.Errorf("%s: the span's status is %s", name, status)
+			}
+		}
+	}
+}
+
+func TestWebSocketHasNoLatency(t *testing.T) {
+	o, b := observer(t, Config{}), table()
+	o.observe(request(o, b, nil))
+	o.observe(request(o, b, func(r *exchange.Record) { r.Status, r.Took = 101, 20*time.Second }))
+	if s := o.Stats(b.Ports()[0]); s.Requests != 2 || s.P99MS > 4 {
+		t.Errorf("%d requests with a p99 of %v ms", s.Requests, s.P99MS)
+	}
+}
+
+func TestSpanAttributes(t *testing.T) {
+	o, b, spans := observer(t, Config{}), table(), tracetest.NewSpanRecorder()
+	b.Apply([]state.Update{{Self: &state.Self{Cluster: "west", Node: "n1"}}})
+	o.tracing = tracingTo(sdk.WithSpanProcessor(spans), Config{TracePercent: 100, Table: b})
+	o.observe(request(o, b, func(r *exchange.Record) {
+		r.Host, r.Client.Pod = []byte("web:8080"), state.Client{Endpoint: "shop/cli-1", Workload: "Deployment/cli"}
+	}))
+	got := map[string]any{}
+	for _, a := range spans.Ended()[0].Attributes() {
+		got[string(a.Key)] = a.Value.AsInterface()
+	}
+	for key, want := range map[string]any{
+		"url.scheme": "http", "server.address": "web", "server.port": int64(8080),
+		"network.peer.address": "10.0.0.1", "network.peer.port": int64(80),
+		"k8s.cluster.name": "west", "k8s.node.name": "n1", "causeway.client.workload": "Deployment/cli",
+	} {
+		if got[key] != want {
+			t.Errorf("%s is %v, want %v", key, got[key], want)
+		}
+	}
+}

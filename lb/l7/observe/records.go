@@ -39,7 +39,7 @@ func (o *Observer) addRecord(r *exchange.Record) {
 		Method: r.Method, Host: proxyrecord.CleanHost(r.Host), Path: proxyrecord.CleanPath(r.Path),
 		Status: r.Status, GRPC: r.GRPC, Retries: r.Retries, In: r.In, Out: r.Out, Local: r.Local,
 	}
-	_, out.TLS = c.Conn.(interface{ ConnectionState() tls.ConnectionState })
+	out.TLS = terminatesTLS(c)
 	out.TraceID, out.Sampled = traceID(r.TraceParent)
 	if out.Denied {
 		out.Backend = denied
@@ -66,6 +66,11 @@ func detailOf(r *exchange.Record) string {
 	}
 	detail, _ := r.Route.(exchange.Detail)
 	return string(detail)
+}
+
+func terminatesTLS(c *exchange.Client) bool {
+	_, ok := c.Conn.(interface{ ConnectionState() tls.ConnectionState })
+	return ok
 }
 
 // serviceOf returns the Service that the client dialed or, for a gateway, the

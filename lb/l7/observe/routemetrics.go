@@ -15,13 +15,15 @@ func gatewayDesc(name, help string, labels ...string) *prometheus.Desc {
 
 // routeDescs are the metrics by route. The two proxies use different names,
 // because the agent exposes both.
-type routeDescs struct{ requests, duration, retries, in, out, mirrorDrops *prometheus.Desc }
+type routeDescs struct{ requests, failures, duration, retries, in, out, mirrorDrops *prometheus.Desc }
 
 var (
 	gatewayDescs = routeDescs{
 		requests: gatewayDesc("requests_total",
 			"Completed requests, and with code `tcp`, connections of TCP and TLS routes.",
 			"gateway", "route", "rule", "cluster", "code"),
+		failures: gatewayDesc("failures_total", "Requests, and connections of TCP and TLS routes, that failed.",
+			"gateway", "route", "rule"),
 		duration: gatewayDesc("request_duration_seconds",
 			"Latency from the first request byte to the last response byte.", "gateway", "route", "rule"),
 		retries: gatewayDesc("retries_total", "Request retries.", "gateway", "route", "rule"),
@@ -34,6 +36,8 @@ var (
 	meshDescs = routeDescs{
 		requests: desc("route_requests_total", "Completed requests to a Service that has routes.",
 			"parent", "route", "rule", "cluster", "code"),
+		failures: desc("route_failures_total", "Failed requests to a Service that has routes.",
+			"parent", "route", "rule"),
 		duration: desc("route_request_duration_seconds", "Latency of requests to a Service that has routes.",
 			"parent", "route", "rule"),
 		retries: desc("route_retries_total", "Retries of requests to a Service that has routes.",
@@ -105,6 +109,11 @@ func (o *Observer) collectRoutes(to chan<- prometheus.Metric) {
 		c, parent, route := r.snapshot(), label(r.parent), label(r.route)
 		for _, result := range c.results {
 			counter(d.requests, result.count, parent, route, r.rule, result.cluster, result.code.String())
+		}
+		if len(c.results) > 0 {
+			// Also if it is 0, because increase() misses a series' first value.
+			to <- prometheus.MustNewConstMetric(d.failures, prometheus.CounterValue, float64(c.failures),
+				parent, route, r.rule)
 		}
 		counter(d.retries, c.retries, parent, route, r.rule)
 		counter(d.in, c.in, parent, route, r.rule)

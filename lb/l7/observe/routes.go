@@ -7,6 +7,7 @@ import (
 	"sync/atomic"
 	"time"
 
+	"causeway/flow"
 	"causeway/internal/routing"
 	"causeway/lb/l7/exchange"
 )
@@ -38,6 +39,7 @@ type routeCounts struct {
 	latency          [len(routeBounds) + 1]uint64
 	total            time.Duration
 	retries, in, out uint64
+	failures         uint64
 	// exemplars has one entry per bucket, once a sampled request has been seen.
 	exemplars []exemplar
 }
@@ -147,8 +149,10 @@ func routeOf(r *exchange.Record) (*Route, netip.Addr) {
 	return nil, netip.Addr{}
 }
 
-func codeOf(r *exchange.Record) code {
+func codeOf(r *exchange.Record, failure flow.Failure) code {
 	switch {
+	case failure == flow.FailureTruncated:
+		return 0
 	case r.Protocol == exchange.TCP && r.Local == "":
 		return tcpCode
 	case r.Protocol == exchange.GRPC && r.GRPC > 0:
@@ -157,15 +161,18 @@ func codeOf(r *exchange.Record) code {
 	return code(min(max(r.Status, 0), maxStatus))
 }
 
-func (c *Route) count(r *exchange.Record) {
-	one := result{code: codeOf(r)}
+func (c *Route) count(r *exchange.Record, failure flow.Failure) {
+	one := result{code: codeOf(r, failure)}
 	if r.Endpoint != nil {
 		one.cluster = r.Endpoint.Target().Cluster
 	}
 	c.mu.Lock()
 	defer c.mu.Unlock()
 	c.counter(one).count++
-	if r.Protocol != exchange.TCP {
+	if failure != "" || r.Protocol == exchange.TCP && r.Local != "" {
+		c.failures++
+	}
+	if hasLatency(r) {
 		bucket, _ := slices.BinarySearch(routeBounds[:], r.Took)
 		c.latency[bucket]++
 		c.total += r.Took

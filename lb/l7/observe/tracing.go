@@ -6,7 +6,9 @@ import (
 	"encoding/hex"
 	"errors"
 	"fmt"
+	"net/url"
 	"os"
+	"strconv"
 	"strings"
 	"time"
 
@@ -18,7 +20,9 @@ import (
 	"go.opentelemetry.io/otel/trace"
 	"google.golang.org/grpc/credentials"
 
+	"causeway/flow"
 	"causeway/internal/publicca"
+	"causeway/lb/l7/balance"
 	"causeway/lb/l7/exchange"
 )
 
@@ -27,6 +31,7 @@ import (
 type tracing struct {
 	provider *sdk.TracerProvider
 	tracer   trace.Tracer
+	table    *balance.Table // may be nil
 }
 
 // flushTimeout limits the final flush of spans.
@@ -70,7 +75,7 @@ func tracingTo(processor sdk.TracerProviderOption, cfg Config) *tracing {
 		sdk.WithSampler(sdk.ParentBased(sdk.TraceIDRatioBased(cfg.TracePercent/100))),
 		sdk.WithResource(resource.NewSchemaless(attribute.String("service.name", "causeway-l7-proxy"),
 			attribute.String("service.version", cfg.Version))))
-	return &tracing{provider, provider.Tracer("causeway/lb/l7")}
+	return &tracing{provider, provider.Tracer("causeway/lb/l7"), cfg.Table}
 }
 
 func (t *tracing) close() {
@@ -81,7 +86,7 @@ func (t *tracing) close() {
 
 // span records a request as a child of the client's span. If the client sent
 // none and the request is sampled, it returns the new trace as a traceparent.
-func (t *tracing) span(r *exchange.Record) (started []byte) {
+func (t *tracing) span(r *exchange.Record, failure flow.Failure) (started []byte) {
 	if r.Protocol == exchange.TCP {
 		return nil
 	}
@@ -94,7 +99,13 @@ func (t *tracing) span(r *exchange.Record) (started []byte) {
 	_, span := t.tracer.Start(ctx, name, trace.WithTimestamp(r.Began), trace.WithSpanKind(trace.SpanKindServer))
 	if span.IsRecording() {
 		span.SetAttributes(attributes(r)...)
-		if r.Status >= 500 || r.Status == 0 || r.GRPC > 0 {
+		if t.table != nil { // The proxy learns these after it has made the resource.
+			self := t.table.Self()
+			span.SetAttributes(attribute.String("k8s.cluster.name", self.Cluster),
+				attribute.String("k8s.node.name", self.Node))
+		}
+		if failure != "" {
+			span.SetAttributes(attribute.String("error.type", string(failure)))
 			span.SetStatus(otelcodes.Error, r.Local)
 		}
 	}
@@ -108,14 +119,28 @@ func (t *tracing) span(r *exchange.Record) (started []byte) {
 // attributes returns a span's attributes, named by OpenTelemetry's semantic
 // conventions.
 func attributes(r *exchange.Record) []attribute.KeyValue {
-	key := r.Port.Key()
+	key, scheme := r.Port.Key(), "http"
+	if terminatesTLS(r.Client) {
+		scheme = "https"
+	}
 	list := []attribute.KeyValue{
 		attribute.String("http.request.method", string(r.Method)), attribute.String("url.path", path(r.Path)),
-		attribute.String("server.address", host(r.Host)),
+		attribute.String("url.scheme", scheme),
 		attribute.Int("http.response.status_code", r.Status),
 		attribute.String("client.address", r.Client.Address.Addr().String()),
 		attribute.String("causeway.service", key.Service.String()), attribute.String("causeway.port", key.Port),
 		attribute.Int("http.request.resend_count", r.Retries),
+	}
+	server := url.URL{Host: host(r.Host)}
+	list = append(list, attribute.String("server.address", server.Hostname()))
+	if port, err := strconv.Atoi(server.Port()); err == nil {
+		list = append(list, attribute.Int("server.port", port))
+	}
+	if pod := r.Client.Pod; pod.Endpoint != "" {
+		list = append(list, attribute.String("causeway.client.pod", pod.Endpoint))
+		if pod.Workload != "" {
+			list = append(list, attribute.String("causeway.client.workload", pod.Workload))
+		}
 	}
 	if r.Protocol == exchange.GRPC {
 		service, method, _ := strings.Cut(strings.TrimPrefix(path(r.Path), "/"), "/")
@@ -123,7 +148,8 @@ func attributes(r *exchange.Record) []attribute.KeyValue {
 			attribute.String("rpc.method", method), attribute.Int("rpc.grpc.status_code", r.GRPC))
 	}
 	if r.Endpoint != nil {
-		list = append(list, attribute.String("network.peer.address", r.Endpoint.Address().String()),
+		list = append(list, attribute.String("network.peer.address", r.Endpoint.Address().Addr().String()),
+			attribute.Int("network.peer.port", int(r.Endpoint.Address().Port())),
 			attribute.String("causeway.cluster", r.Endpoint.Target().Cluster))
 	}
 	if route, _ := routeOf(r); route != nil {

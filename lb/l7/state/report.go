@@ -74,7 +74,7 @@ type PortStats struct {
 	InFlight int    `json:"inFlight"`
 	Retries  uint64 `json:"retries"`
 	// Codes counts responses by status: "200", "grpc:14" for a nonzero gRPC
-	// status, or "cut" for requests without a response.
+	// status, or "cut" for requests without a complete response.
 	Codes map[string]uint64 `json:"codes,omitempty"`
 	// Clusters counts responses by the backend's cluster.
 	Clusters map[string]uint64 `json:"clusters,omitempty"`

@@ -88,6 +88,8 @@ type Client struct {
 	Identity uint32     `json:"identity"`
 	// Endpoint is "namespace/name".
 	Endpoint string `json:"endpoint,omitempty"`
+	// Workload is KIND/NAME of the pod's controller, if it has one.
+	Workload string `json:"workload,omitempty"`
 }
 
 // Cluster describes the network path to a cluster.
