@@ -4,7 +4,7 @@ func gateway() dashboard {
 	const (
 		selected = `gateway=~"$gateway", route=~"$route"`
 		all      = "causeway_gateway_requests_total{" + selected + `, code!="tcp"}`
-		errors   = "causeway_gateway_requests_total{" + selected + ", " + failed + "}"
+		errors   = "causeway_gateway_failures_total{" + selected + "}"
 		unrouted = `causeway_gateway_requests_total{gateway=~"$gateway", route=""}`
 		routed   = "causeway_gateway_requests_total{" + selected + `, route!=""}`
 		buckets  = "causeway_gateway_request_duration_seconds_bucket{" + selected + "}"
@@ -20,18 +20,18 @@ func gateway() dashboard {
 		rows: []row{
 			section("",
 				stat("Requests", requests, "Completed HTTP and gRPC requests.", orZero(rate("", all))),
-				stat("Error rate", ratio, "Requests with a 5xx status, a gRPC error or no response.", share(rate("", errors), rate("", all))).redFrom(0.01),
+				stat("Error rate", ratio, failedRequests, share(rate("", errors), rate("", all))).redFrom(0.01),
 				stat("Latency p99", seconds, "From the first byte of the request to the last of the response.", quantile(99, "le", buckets)),
 				stat("Without a route", requests, "Requests that matched no rule. Run clustermesh gateway explain.", orZero(rate("", unrouted))),
 				stat("Open connections", count, "Client connections of all gateways.", orZero("sum(causeway_gateway_connections HERE)")),
 				stat("Retries", perSecond, "Requests that the gateway repeated.", orZero(rate("", "causeway_gateway_retries_total{"+selected+"}"))),
 			),
 			section("Requests",
-				graph("By status", requests, "cut means that there was no response.", query{rate("code", all), "{{code}}"}).stack().wide(8),
+				graph("By status", requests, "cut means that there was no complete response.", query{rate("code", all), "{{code}}"}).stack().wide(8),
 				graph("By route", requests, "The busiest routes. TCP and TLS routes count connections.", query{top(10, rate("route", routed)), "{{route}}"}).wide(8),
 				graph("By serving cluster", requests, "From the gateway's cluster to the backend's.",
 					query{"sum by (from, cluster) (rate(causeway_gateway_requests_total{" + selected + `, cluster!=""}[]) WITH_FROM)`, "{{from}} → {{cluster}}"}).stack().wide(8),
-				graph("Error rate by route", ratio, "Requests with a 5xx status, a gRPC error or no response.", query{top(10, share(rate("route", errors), rate("route", routed))), "{{route}}"}),
+				graph("Error rate by route", ratio, failedRequests, query{top(10, share(rate("route", errors), rate("route", routed))), "{{route}}"}),
 				table("Responses by rule", "Requests", count, "Requests in the time range.", top(50, total("route, rule, code", routed))),
 			),
 			section("Latency",

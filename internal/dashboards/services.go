@@ -1,17 +1,18 @@
 package dashboards
 
-// failed matches the codes of requests that count as errors.
-const failed = `code=~"5..|cut|grpc:.*"`
+// failedRequests describes the requests that package flow counts as failures.
+const failedRequests = "Requests that were denied, abandoned or truncated, or got a 5xx status or a gRPC server error."
 
 func services() dashboard {
 	const (
 		known    = `__name__=~"causeway_service_backends|causeway_service_connections_total|causeway_service_connection_failures_total|causeway_l7_requests_total"`
 		selected = `service=~"$namespace/.*", service=~"$service"`
 		all      = "causeway_l7_requests_total{" + selected + "}"
-		errors   = "causeway_l7_requests_total{" + selected + ", " + failed + "}"
+		errors   = "causeway_l7_failures_total{" + selected + "}"
 		buckets  = "causeway_l7_request_duration_seconds_bucket{" + selected + "}"
 		opened   = "causeway_service_connections_total{" + selected + "}"
 		failures = "causeway_service_connection_failures_total{" + selected + "}"
+		byKind   = "causeway_service_results_total{" + selected + `, result!="ok"}`
 		backends = "max by (service, cluster) (causeway_service_backends{" + selected + "} HERE)"
 		callers  = `{destination_namespace=~"$namespace", reporter="client"}`
 	)
@@ -27,10 +28,16 @@ func services() dashboard {
 			section("",
 				stat("Without backends", count, "Global Services that have no active backend in any cluster.", orZero("count(sum by (service) ("+backends+") == 0)")).redFrom(1),
 				stat("Requests", requests, "Requests to Services that are balanced at L7.", orZero(rate("", all))),
-				stat("Error rate", ratio, "Requests with a 5xx status, a gRPC error or no response.", share(rate("", errors), rate("", all))).redFrom(0.01),
+				stat("Error rate", ratio, failedRequests, share(rate("", errors), rate("", all))).redFrom(0.01),
 				stat("Latency p99", seconds, "From the first byte of the request to the last of the response.", quantile(99, "le", buckets)),
 				stat("Connections", perSecond, "New connections to Services that are balanced at L4.", orZero(rate("", opened))),
 				stat("Failed connections", perSecond, "Connections that were refused, had no response or were dropped.", orZero(rate("", failures))).redFrom(0.01),
+			),
+			section("Failures",
+				graph("By kind", perSecond, "Failed connections and requests. Run clustermesh observe --failure KIND to see each one.",
+					query{rate("result", byKind), "{{result}}"}).stack(),
+				graph("By Service", ratio, "The share of connections and requests that failed.",
+					query{top(10, share(rate("service", byKind), rate("service", "causeway_service_results_total{"+selected+"}"))), "{{service}}"}),
 			),
 			section("Serving clusters",
 				graph("Active backends", count, "Backends of global Services that get new connections.", query{top(20, backends), "{{service}} in {{cluster}}"}).wide(8),
@@ -40,8 +47,8 @@ func services() dashboard {
 					query{rate("source_cluster, destination_cluster", opened), "{{source_cluster}} → {{destination_cluster}}"}).stack().wide(8),
 			),
 			section("Requests (L7)",
-				graph("Requests by status", requests, "cut means that there was no response.", query{rate("code", all), "{{code}}"}).stack(),
-				graph("Error rate by Service", ratio, "Requests with a 5xx status, a gRPC error or no response.", query{top(10, share(rate("service", errors), rate("service", all))), "{{service}}"}),
+				graph("Requests by status", requests, "cut means that there was no complete response.", query{rate("code", all), "{{code}}"}).stack(),
+				graph("Error rate by Service", ratio, failedRequests, query{top(10, share(rate("service", errors), rate("service", all))), "{{service}}"}),
 				latency("Latency", "Includes retries.", buckets),
 				graph("Retries and ejections", perSecond, "Requests that the proxy repeated, and backends that it ejected as outliers.",
 					query{rate("cluster", "causeway_l7_retries_total{"+selected+`, cluster!=""}`), "retries in {{cluster}}"},

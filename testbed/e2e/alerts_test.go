@@ -33,7 +33,13 @@ causeway_store_members{state="silent"} 1
 # TYPE causeway_store_quota_used_ratio gauge
 causeway_store_quota_used_ratio 1
 # TYPE causeway_certificate_expiry_timestamp_seconds gauge
-causeway_certificate_expiry_timestamp_seconds{certificate="peer west"} %d
+causeway_certificate_expiry_timestamp_seconds{certificate="peer west"} %[1]d
+# TYPE causeway_service_results_total counter
+causeway_service_results_total{service="made/up",result="refused"} %[1]d000
+# TYPE causeway_gateway_requests_total counter
+causeway_gateway_requests_total{gateway="Gateway/made/up",route="HTTPRoute/made/up",code="500"} %[1]d000
+# TYPE causeway_gateway_failures_total counter
+causeway_gateway_failures_total{gateway="Gateway/made/up",route="HTTPRoute/made/up"} %[1]d000
 `
 
 // watchedBy starts a Prometheus. What has to last for minutes lasts for a second there.
@@ -59,6 +65,7 @@ func (m *mesh) watchedBy(broken *atomic.Bool) *prometheus {
 		fmt.Fprintf(&jobs, "- {job_name: %s, metrics_path: /%s, static_configs: [{targets: [%q]}]}\n", strings.ReplaceAll(at, "/", "-"), at, metrics.Listener.Addr())
 	}
 	rules := regexp.MustCompile(`for: \w+`).ReplaceAllString(install.Rules, "for: 1s")
+	rules = strings.ReplaceAll(rules, "[5m]", "[10s]")
 	return m.startPrometheus(map[string]string{
 		"rules.yaml":      rules,
 		"prometheus.yaml": "global: {scrape_interval: 1s, evaluation_interval: 1s}\nrule_files: [rules.yaml]\nscrape_configs:\n" + jobs.String(),
@@ -180,7 +187,8 @@ func TestAlerts(t *testing.T) {
 		}, func() error { m.server("west", "node1", "shop-again"); return nil },
 			[]string{"CausewayServiceWithoutBackends"}},
 		{"what a bed has not", func() error { broken.Store(true); return nil }, func() error { broken.Store(false); return nil },
-			[]string{"CausewayStoreMemberAway", "CausewayStoreFull", "CausewayCertificateEnds"}},
+			[]string{"CausewayStoreMemberAway", "CausewayStoreFull", "CausewayCertificateEnds",
+				"CausewayServiceFailing", "CausewayRouteFailing"}},
 	} {
 		if err := fault.breaks(); err != nil {
 			t.Fatalf("%s: %v", fault.what, err)

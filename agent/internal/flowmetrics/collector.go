@@ -68,6 +68,7 @@ func (m *Metrics) Collect(out chan<- prometheus.Metric) {
 	} {
 		out <- prometheus.MustNewConstMetric(lostEvents.desc, prometheus.CounterValue, float64(m.losses(where)), source)
 	}
+	m.collectResults(out)
 	for i := range metricCount {
 		samples, overflowed := m.snapshot(i)
 		out <- prometheus.MustNewConstMetric(seriesInUse.desc, prometheus.GaugeValue, float64(len(samples)),

@@ -2,6 +2,7 @@ package flowmetrics
 
 import (
 	"cmp"
+	"net/http"
 	"slices"
 	"strconv"
 	"strings"
@@ -45,6 +46,35 @@ func (t *table) count(r *flow.Record) {
 		u.drop()
 	}
 	u.verdict()
+	if result := resultOf(r); result != "" && r.DNS == nil && !r.Relayed() {
+		u.result(result)
+	}
+}
+
+// result counts how a connection or request went, by Service and by external host.
+func (u *update) result(result string) {
+	r := u.r
+	if r.Service != nil && u.countsForService() {
+		u.addResult(r.Service, result)
+		if r.Kind == flow.KindConnection && !endsAtProxy(r) {
+			switch flow.Failure(result) {
+			case flow.FailureRefused:
+				u.service(serviceFailures, 1, "CONNECTION_REFUSED")
+			case flow.FailureUnanswered:
+				u.service(serviceFailures, 1, "NO_RESPONSE")
+			}
+		}
+	}
+	if r.Direction == flow.Egress && r.Request == nil && r.Destination.Identity == identity.World {
+		u.add(externalConnections, &u.forward, 1, values(r.Destination.Host(), result, "", ""))
+	}
+}
+
+// endsAtProxy reports whether r is of the client's leg of a proxied or forwarded
+// connection. Only the leg to the backend counts.
+func endsAtProxy(r *flow.Record) bool {
+	who := r.Destination.Who
+	return r.Verdict == flow.Redirected || who != nil && who.WorkloadKind == flow.ServiceKind
 }
 
 func (u *update) event(e hubble.Event) {
@@ -73,8 +103,7 @@ func (u *update) connection() {
 		u.icmp()
 	}
 	u.add(ports, &u.forward, r.Added.Packets, labels{values: [4]string{r.Protocol}, port: int32(r.Destination.Port)})
-	// Of a proxied connection, only the leg from the proxy to the backend counts.
-	if who := r.Destination.Who; r.Verdict != flow.Redirected && (who == nil || who.WorkloadKind != flow.ServiceKind) {
+	if !endsAtProxy(r) {
 		u.clusters()
 		u.balanced()
 	}
@@ -150,31 +179,30 @@ func (u *update) clusters() {
 	}
 }
 
-// balanced counts a connection to a Service.
+// balanced counts a connection that was balanced at L4.
 func (u *update) balanced() {
 	r := u.r
-	if r.Service == nil {
+	if r.Service == nil || r.Service.Upstream {
 		return
 	}
 	u.service(serviceReceived, r.Added.Bytes, "")
 	u.service(serviceSent, r.Added.ReplyBytes, "")
-	unanswered := r.Protocol == "TCP" && r.Flags&hubble.SYN != 0 && r.ReplyFlags&hubble.SYN == 0
-	switch {
-	case r.Event == flow.Opened:
+	if r.Event == flow.Opened {
 		u.service(serviceConnections, 1, "")
-	case unanswered && r.Event == flow.Reset && r.ReplyFlags&hubble.RST != 0:
-		u.service(serviceFailures, 1, "CONNECTION_REFUSED")
-	case unanswered && (r.Event == flow.Closed || r.Event == flow.Reset):
-		u.service(serviceFailures, 1, "NO_RESPONSE")
 	}
 }
 
-// service counts at the client's end, or at the server's if the client is
-// outside the mesh.
 func (u *update) service(m id, n uint64, reason string) {
-	if r := u.r; r.Direction != flow.Ingress || u.forward.ends[0].Cluster == "" {
-		u.add(m, &u.forward, n, values(r.Service.Namespace, r.Service.Name.Name, reason, ""))
+	if s := u.r.Service; u.countsForService() {
+		u.add(m, &u.forward, n, values(s.Namespace, s.Name.Name, reason, ""))
 	}
+}
+
+// countsForService selects the client's end, or the server's if the client is
+// outside the mesh. A proxy's requests and connections have the Service at one end.
+func (u *update) countsForService() bool {
+	r := u.r
+	return r.Direction != flow.Ingress || u.forward.ends[0].Cluster == "" || r.Service.Upstream || r.Request != nil
 }
 
 func (u *update) verdict() {
@@ -226,6 +254,9 @@ func (u *update) request(q *flow.Request) {
 	}
 	counter := u.add(httpRequests, &u.forward, 1,
 		values(method, hubble.HTTPProtocol(q), statusLabel(q.Status), reporter))
+	if q.Status == http.StatusSwitchingProtocols {
+		return // Its latency is the lifetime of a WebSocket.
+	}
 	histogram := u.add(httpDuration, &u.forward, 1, values(method, reporter, "", ""))
 	if histogram.http == nil {
 		histogram.http = &httpSeries{buckets: make([]uint64, len(latencyBounds)+1)}

@@ -78,6 +78,7 @@ const (
 	serviceFailures
 	serviceSent
 	serviceReceived
+	externalConnections
 	metricCount
 )
 
@@ -123,12 +124,16 @@ var metrics = [metricCount]metric{
 	serviceConnections: ownMetric("service_connections_total", "Connections to a Service that were balanced at L4.",
 		"service", "ENDS").joining(2),
 	serviceFailures: ownMetric("service_connection_failures_total",
-		"Connections to a Service that were refused, had no response or were dropped.",
+		"Connections to a Service that were refused, had no response or were dropped, as the client's node sees them.",
 		"service", "reason", "ENDS").joining(2),
 	serviceSent: ownMetric("service_sent_bytes_total",
 		"IP bytes from a Service's backends to clients, balanced at L4.", "service", "ENDS").joining(2),
 	serviceReceived: ownMetric("service_received_bytes_total",
 		"IP bytes from clients to a Service's backends, balanced at L4.", "service", "ENDS").joining(2),
+
+	externalConnections: ownMetric("external_connections_total",
+		"Connections to hosts outside the mesh, by DNS name if it is known, and by result: `ok` or the kind of failure.",
+		"host", "result", "ENDS"),
 }
 
 // These have no series in the table.

@@ -16,6 +16,7 @@ import (
 
 	"causeway/flow"
 	"causeway/flow/hubble"
+	"causeway/identity"
 	"causeway/lb"
 )
 
@@ -372,4 +373,47 @@ func BenchmarkFull(b *testing.B) {
 		runtime.KeepAlive(m)
 	}
 	b.ReportMetric(float64(after.HeapAlloc-before.HeapAlloc)/1e6, "MB")
+}
+
+func TestServiceResults(t *testing.T) {
+	m := counted(DefaultSeries, append(connection(flow.Egress), connection(flow.Ingress)...)...)
+	// increase() needs a sample from before the first failure.
+	if sum, series := scrape(t, m).sum("causeway_service_results_total,service=shop/web"); sum != 1 ||
+		series != len(failureKinds)+1 {
+		t.Errorf("a healthy Service has %d series with the sum %v", series, sum)
+	}
+	silent := func(event flow.Event, overdue bool) *flow.Record {
+		return record(flow.KindConnection, func(r *flow.Record) {
+			r.Event, r.Flags, r.Overdue, r.Service.Upstream = event, hubble.SYN, overdue, true
+		})
+	}
+	for _, r := range []*flow.Record{
+		silent(flow.Opened, false), silent(flow.Updated, false), silent(flow.Closed, true),
+		request("GET", 503, false), request("GET", 404, false), request("GET", 101, false),
+	} {
+		m.Add(r)
+	}
+	expect(t, m, map[string]float64{
+		"causeway_service_results_total,result=ok":                      3,
+		"causeway_service_results_total,result=unanswered":              1,
+		"causeway_service_results_total,result=5xx":                     1,
+		"causeway_service_connection_failures_total,reason=NO_RESPONSE": 1,
+		"causeway_service_connections_total":                            1,
+		"hubble_http_request_duration_seconds":                          2,
+	})
+}
+
+func TestExternalHostsAreNamedAndBounded(t *testing.T) {
+	m := counted(DefaultSeries)
+	for i := range 1000 {
+		for _, r := range connection(flow.Egress) {
+			r.Service, r.Destination = nil, end("", "", "world")
+			r.Destination.Identity, r.Destination.Names = identity.World, []string{fmt.Sprint("h", i, ".test")}
+			m.Add(r)
+		}
+	}
+	expect(t, m, map[string]float64{
+		"causeway_external_connections_total,host=h0.test,result=ok,source=shop/client": 1,
+		"causeway_external_connections_total,host=other,source=shop/client":             1000 - maxPerPair,
+	})
 }

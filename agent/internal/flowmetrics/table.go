@@ -98,12 +98,13 @@ type table struct {
 	used      [metricCount]int
 	overflows [metricCount]uint64
 	sweeps    uint32
+	results   results
 }
 
 func newTable(limit int) *table {
 	return &table{
 		limit: limit, pairs: map[ends]*pair{}, tenants: map[tenant]int{}, recent: map[[2]*flow.Who]*pair{},
-		others: &pair{ends: otherEnds}, none: &pair{},
+		others: &pair{ends: otherEnds}, none: &pair{}, results: results{byService: map[serviceName]*serviceResult{}},
 	}
 }
 
@@ -213,6 +214,7 @@ func (t *table) all(yield func(*pair) bool) {
 // sweep removes idle series.
 func (t *table) sweep() {
 	t.sweeps++
+	t.results.sweep(t.sweeps)
 	clear(t.recent)
 	for p := range t.all {
 		for m := range metricCount {
@@ -245,6 +247,8 @@ func (l labels) coarse(m id) labels {
 		l.port = otherPort
 	case dnsQueries, dnsResponses:
 		l.values[3] = other
+	case externalConnections:
+		l.values[0] = other
 	}
 	return l
 }

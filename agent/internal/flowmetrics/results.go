@@ -1,0 +1,104 @@
+package flowmetrics
+
+import (
+	"maps"
+
+	"github.com/prometheus/client_golang/prometheus"
+
+	"causeway/flow"
+)
+
+// succeeded is the result of a connection or request that has not failed.
+const succeeded = "ok"
+
+var (
+	failureKinds   = flow.FailureKinds()
+	serviceResults = ownMetric("service_results_total",
+		"Connections and requests to a Service, by result: `ok` or the kind of failure.", "service", "result")
+)
+
+// results counts by Service alone, so that it can afford a series for every kind
+// of failure from the start. increase() misses the first value of a new series,
+// which would be all of a short incident.
+type results struct {
+	byService map[serviceName]*serviceResult
+	// zeroed counts the Services that export the kinds that have not occurred.
+	zeroed int
+}
+
+type serviceName struct{ namespace, name string }
+
+type serviceResult struct {
+	ok       uint64
+	failures flow.Failures
+	sweep    uint32
+	zeroed   bool
+}
+
+// resultOf returns what a record says about its connection or request, or "" for
+// nothing. Each has one result, but an established connection may be reset later.
+func resultOf(r *flow.Record) string {
+	if f := r.Failure(); f != "" {
+		return string(f)
+	}
+	switch {
+	case r.Request != nil:
+	case r.Kind != flow.KindConnection || endsAtProxy(r):
+		return ""
+	case r.Protocol == "TCP" && r.Event != flow.Established, r.Protocol != "TCP" && r.Event != flow.Opened:
+		return ""
+	}
+	return succeeded
+}
+
+func (t *table) addResult(s *flow.Service, result string) {
+	all, name := &t.results, serviceName{s.Namespace, s.Name.Name}
+	counts := all.byService[name]
+	if counts == nil && (len(all.byService) >= t.limit/4 || !valid(name.namespace, name.name)) {
+		name = serviceName{name: other}
+		counts = all.byService[name]
+	}
+	if counts == nil {
+		counts = &serviceResult{zeroed: all.zeroed < t.limit/16}
+		if all.byService[name] = counts; counts.zeroed {
+			all.zeroed++
+		}
+	}
+	if counts.sweep = t.sweeps; result == succeeded {
+		counts.ok++
+	} else {
+		counts.failures.Add(flow.Failure(result), 1)
+	}
+}
+
+func (all *results) sweep(now uint32) {
+	maps.DeleteFunc(all.byService, func(_ serviceName, counts *serviceResult) bool {
+		idle := now-counts.sweep > idleSweeps
+		if idle && counts.zeroed {
+			all.zeroed--
+		}
+		return idle
+	})
+}
+
+func (m *Metrics) collectResults(out chan<- prometheus.Metric) {
+	m.mu.Lock()
+	byService := make(map[serviceName]serviceResult, len(m.table.results.byService))
+	for name, counts := range m.table.results.byService {
+		byService[name] = *counts
+	}
+	m.mu.Unlock()
+	for name, counts := range byService {
+		send := func(result string, n uint64) {
+			out <- prometheus.MustNewConstMetric(serviceResults.desc, prometheus.CounterValue, float64(n),
+				joined(name.namespace, name.name), result)
+		}
+		send(succeeded, counts.ok)
+		failures := maps.Collect(counts.failures.All())
+		for _, kind := range failureKinds {
+			if failures[kind] > 0 || counts.zeroed {
+				send(string(kind), failures[kind])
+			}
+		}
+	}
+}
