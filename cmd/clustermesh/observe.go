@@ -42,7 +42,7 @@ Nodes that do not respond and lost records are reported on stderr, or as items o
 JSON output. With --context, this command needs the RBAC permission "create pods/exec"
 in Causeway's namespace.`,
 		Example: `  clustermesh observe --context east --follow
-  clustermesh observe --context east --to-service shop/cart --verdict dropped
+  clustermesh observe --context east --to-service shop/cart --failure any
   clustermesh observe --context east --state never-arrived --since 5m
   clustermesh observe --context east -n shop --http-status 5+ --not --http-path '^/healthz$'
   clustermesh observe --node east/node1 --cluster west --raw --all -o json`,
@@ -145,10 +145,14 @@ func parseFlowTime(flag, text string, now time.Time) (time.Time, error) {
 
 func (e *env) observe(ctx context.Context, observer flow.Observer, q flowjoin.Query, o *observeOptions) (err error) {
 	view := &flowView{p: e.printer(), notices: e.err, json: o.output == "json", missing: map[string]bool{}}
+	view.history.query = q.Query
 	if o.raw {
 		err = observer.Observe(ctx, q.Query, func(item flow.Item) error { return view.item(flowjoin.Item{Item: item}) })
 	} else {
 		err = flowjoin.Observe(ctx, observer, q, view.item)
+	}
+	if err == nil && !q.Follow {
+		err = view.reportReach()
 	}
 	switch {
 	case view.closed, q.Follow && ctx.Err() != nil:

@@ -42,6 +42,8 @@ var recordFlags = []filterFlag{
 	{name: "to-service", usage: "name `PREFIX` of the Service that was dialed, or NAMESPACE/PREFIX"},
 	{name: "service", usage: "the same as --to-service `PREFIX`"},
 	{name: "verdict", usage: "`VERDICT`: " + choices(flowVerdicts)},
+	{name: "failure", usage: "`KIND` of failure: " + choices(flowFailures)},
+	{name: "route", usage: "request's route or Gateway, as `KIND/NAMESPACE/NAME`", record: func(f *flow.Filter) *[]string { return &f.Routes }},
 	{name: "protocol", usage: "`PROTOCOL`: tcp, udp, sctp, icmp, icmpv4, icmpv6, http, grpc or dns", record: func(f *flow.Filter) *[]string { return &f.Protocols }},
 	{name: "policy", usage: "deciding policy's `NAME`, or NAMESPACE/NAME", record: func(f *flow.Filter) *[]string { return &f.Policies }},
 	{name: "drop-reason", usage: "`REASON` of a drop, as this command prints it", whole: true, record: func(f *flow.Filter) *[]string { return &f.Reasons }},
@@ -57,6 +59,7 @@ var recordFlags = []filterFlag{
 
 var (
 	flowVerdicts = []flow.Verdict{flow.Forwarded, flow.Dropped, flow.Audited, flow.Redirected}
+	flowFailures = append([]flow.Failure{flow.AnyFailure}, flow.FailureKinds()...)
 	// flowTypes includes the hubble CLI's names.
 	flowTypes = map[string][]flow.Kind{
 		"connection": {flow.KindConnection}, "drop": {flow.KindDrop}, "policy": {flow.KindPolicy}, "dns": {flow.KindDNS}, "request": {flow.KindRequest},
@@ -309,6 +312,9 @@ func (v filterValues) setRecordFields(f *flow.Filter) (err error) {
 		f.Kinds = append(f.Kinds, flowTypes[name]...)
 	}
 	if f.Verdicts, err = allOf("--verdict", v["verdict"], flowVerdicts); err != nil {
+		return err
+	}
+	if f.Failures, err = allOf("--failure", v["failure"], flowFailures); err != nil {
 		return err
 	}
 	f.Directions, err = allOf("--traffic-direction", v["traffic-direction"], []flow.Direction{flow.Egress, flow.Ingress})

@@ -21,14 +21,24 @@ type flowView struct {
 	json    bool
 	// missing has the nodes and clusters that were reported as not responding.
 	missing map[string]bool
+	history history
 	shown   int
 	closed  bool // nobody reads the output any longer
 }
 
 func (v *flowView) item(item flowjoin.Item) error {
 	if item.Nodes != nil {
+		v.history.note(item.Nodes)
 		if item.Nodes = v.changes(item.Nodes); item.Nodes == nil {
 			return nil
+		}
+	}
+	if item.Connection != nil || item.Record != nil {
+		// A followed query has no end at which to report.
+		if v.shown++; v.history.query.Follow {
+			if err := v.reportReach(); err != nil {
+				return err
+			}
 		}
 	}
 	if v.json {
@@ -40,10 +50,8 @@ func (v *flowView) item(item flowjoin.Item) error {
 	}
 	switch {
 	case item.Connection != nil:
-		v.shown++
 		return v.write(v.connectionLine(item.Connection))
 	case item.Record != nil:
-		v.shown++
 		return v.write(v.recordLine(item.Record))
 	case item.Lost != nil:
 		fmt.Fprintln(v.notices, "warning:", printable(lostText(item.Lost)))
@@ -124,7 +132,7 @@ func (v *flowView) connectionLine(c *flowjoin.Connection) string {
 	switch {
 	case c.State == flow.StateDropped, c.State == flow.StateNeverArrived, c.State == flow.StateReplyLost:
 		colour = red
-	case c.State == flow.StateNodeMissing, c.Refused():
+	case c.State == flow.StateNodeMissing, c.Refused(), c.Failure() != "":
 		colour = yellow
 	}
 	outcome := outcomeText(c)
@@ -197,6 +205,8 @@ func endingText(c *flowjoin.Connection) string {
 	switch {
 	case c.Refused() || !c.Ended():
 		return ""
+	case c.Failure() == flow.FailureReset:
+		return "; reset by the destination"
 	case c.Outcome().Event == flow.Reset:
 		return "; reset"
 	}
@@ -208,7 +218,14 @@ func dropText(r *flow.Record) (text string) {
 	if r.Direction != "" {
 		text = fmt.Sprintf(" (%s)", r.Direction)
 	}
-	return text + ": " + cmp.Or(r.Reason, "denied by policy") + policiesText(" ", r.Policies)
+	return text + ": " + cmp.Or(r.Reason, "denied by policy") + policiesText(" ", r.Policies) + detailText(r)
+}
+
+func detailText(r *flow.Record) string {
+	if r.Detail == "" {
+		return ""
+	}
+	return "; " + r.Detail
 }
 
 func policiesText(prefix string, policies []flow.Policy) string {
@@ -233,13 +250,20 @@ func (v *flowView) recordLine(r *flow.Record) string {
 	what, colour := string(r.Kind), ""
 	switch {
 	case r.Request != nil:
-		if what = requestText(r.Request); r.Request.Status == 0 || r.Request.Status >= 500 {
-			colour = yellow
+		if what = requestText(r.Request); r.Verdict != flow.Dropped {
+			what += detailText(r)
 		}
 	case r.DNS != nil:
 		what = dnsText(r.DNS)
 	case r.Kind == flow.KindConnection:
-		what = string(r.Event) + countsText(r.Total)
+		what = string(r.Event)
+		if f := r.Failure(); f == flow.FailureRefused || f == flow.FailureUnanswered {
+			what += ", " + string(f)
+		}
+		what += countsText(r.Total)
+	}
+	if r.Failure() != "" {
+		colour = yellow
 	}
 	where := fmt.Sprintf(" (%s)%s", r.Direction, policiesText("; policy ", r.Policies))
 	if r.Authenticated {
@@ -256,6 +280,9 @@ func requestText(q *flow.Request) string {
 	if q.Status == 0 {
 		status = "no response"
 	}
+	if q.Failure() == flow.FailureTruncated {
+		status += ", truncated"
+	}
 	if q.GRPC != nil {
 		status += fmt.Sprintf(", gRPC status %d", *q.GRPC)
 	}
@@ -263,6 +290,9 @@ func requestText(q *flow.Request) string {
 	text += fmt.Sprintf(": %s in %s", status, q.Latency.Round(10*time.Microsecond))
 	if q.Local != "" {
 		text += " (" + q.Local + ")"
+	}
+	if q.Route != "" {
+		text += "; route " + q.Route
 	}
 	if q.TraceID != "" {
 		text += "; trace " + q.TraceID

@@ -150,7 +150,7 @@ func (b flowBed) recordsAuthentication() {
 	b.waitSaid("east/node1", "authentication is required", "policy", "explain", "client", b.far.at(7001).String())
 	// West reads the record from east, so it passes the view for a peer.
 	port := b.echoOnce(b.client, b.far.at(7001))
-	b.observed("west/node1", fmt.Sprint("--from-port ", port), `established, east/node1 → west/node1; .*; authenticated\n$`)
+	b.observed("west/node1", fmt.Sprint("--last 1 --from-port ", port), `established, east/node1 → west/node1; .*; authenticated\n$`)
 	port = b.echoOnce(b.client, b.far.at(7002))
 	if out := b.observed("west/node1", fmt.Sprint("--from-port ", port), "east/node1 → west/node1; closed"); strings.Contains(out, "authenticated") {
 		b.Errorf("no rule requires authentication on this port: %s", out)

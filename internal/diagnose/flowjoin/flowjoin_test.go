@@ -61,6 +61,8 @@ func (m *mesh) add(at flow.Direction, port uint16, events ...flow.Event) {
 		switch event {
 		case denied:
 			r.Kind, r.Event, r.Verdict, r.Policies = flow.KindPolicy, "", flow.Dropped, []flow.Policy{{Name: "deny"}}
+		case overdue:
+			r.Event, r.Flags = flow.Updated, syn
 		case allowed:
 			r.Kind, r.Event, r.Policies = flow.KindPolicy, "", []flow.Policy{{Name: "allow"}}
 		case flow.Established, flow.Closed, flow.Updated:
@@ -75,7 +77,7 @@ func (m *mesh) add(at flow.Direction, port uint16, events ...flow.Event) {
 	}
 }
 
-const denied, allowed flow.Event = "denied", "allowed"
+const denied, allowed, overdue flow.Event = "denied", "allowed", "overdue"
 
 func (m *mesh) answered(port uint16) {
 	m.add(flow.Egress, port, flow.Opened)
@@ -247,5 +249,27 @@ func TestFollowHasNoGapAfterTheHistory(t *testing.T) {
 		if got != "1:dropped" {
 			t.Errorf("got %q", got)
 		}
+	})
+}
+
+func TestFailureFilterAppliesToTheWholeConnection(t *testing.T) {
+	bubble.Test(t, func(t *testing.T) {
+		m := newMesh()
+		m.answered(1)
+		for port := uint16(2); port <= 3; port++ {
+			m.add(flow.Egress, port, flow.Opened)
+			if port == 2 {
+				m.add(flow.Ingress, port, denied)
+			}
+			m.add(flow.Egress, port, overdue)
+		}
+		time.Sleep(2 * time.Second)
+		of := func(kind flow.Failure) []flow.Filter {
+			return []flow.Filter{{Services: []string{"shop"}, Failures: []flow.Failure{kind}}}
+		}
+		m.want(t, Query{Query: flow.Query{Include: of(flow.AnyFailure)}}, "2:dropped 3:never-arrived")
+		m.want(t, Query{Query: flow.Query{Include: of(flow.FailureDenied)}}, "2:dropped")
+		m.want(t, Query{Query: flow.Query{Include: of(flow.FailureUnanswered)}}, "3:never-arrived")
+		m.want(t, Query{Query: flow.Query{Exclude: of(flow.FailureUnanswered)}}, "1:answered 2:dropped")
 	})
 }

@@ -46,7 +46,8 @@ func newSelection(q Query) (s *selection, err error) {
 // tellsRecordsApart reports whether f has fields that differ between the records
 // of one connection.
 func tellsRecordsApart(f flow.Filter) bool {
-	return len(f.Verdicts)+len(f.Reasons)+len(f.Policies)+len(f.Kinds)+len(f.Nodes)+len(f.Directions) > 0
+	return len(f.Verdicts)+len(f.Reasons)+len(f.Policies)+len(f.Kinds)+len(f.Nodes)+len(f.Directions)+
+		len(f.Failures) > 0
 }
 
 // splitsConnections reports whether f may match only some of a connection's records.
@@ -79,18 +80,22 @@ func (s *selection) group(records []*flow.Record) (groups []*group, others []Ite
 // selected returns the group's connections that the query selects.
 func (s *selection) selected(g *group) (found []*Connection) {
 	for _, c := range g.connections {
+		// A SYN without a reply is no failure of its own if the destination denied
+		// it, or replied later.
+		explained := c.Failure() != flow.FailureUnanswered
 		includes := func(r *flow.Record) bool {
 			if !c.spans(r.Time) {
 				return false
 			}
 			whole := *r
+			whole.Overdue = explained
 			if whole.Service = c.Service; c.State == flow.StateDropped && r.Verdict != flow.Dropped {
 				whole.Verdict = "" // forwarded by one end is not forwarded
 			}
 			return s.included.Match(&whole)
 		}
 		outcome := *c.Outcome()
-		outcome.Service, outcome.Policies = c.Service, c.Policies
+		outcome.Service, outcome.Policies, outcome.Overdue = c.Service, c.Policies, explained
 		if (len(s.states) == 0 || slices.Contains(s.states, c.State)) && slices.ContainsFunc(g.matched, includes) && s.allowed.Match(&outcome) {
 			found = append(found, c)
 		}
