@@ -94,8 +94,8 @@ func TestFlowStates(t *testing.T) {
 		test func(*testing.T)
 	}{
 		{"TCP", s.testTCP}, {"long-lived", s.testLongLived}, {"ICMP", s.testICMP}, {"drops", s.testDrops},
-		{"overload", s.testOverload}, {"reader", s.testReader}, {"verdicts", s.testVerdicts},
 		{"unanswered", s.testUnanswered},
+		{"overload", s.testOverload}, {"reader", s.testReader}, {"verdicts", s.testVerdicts},
 	} {
 		n.flowEvents(forever)
 		t.Run(c.name, c.test)

@@ -47,6 +47,27 @@ spec:
       annotations:
         summary: "Global Service {{ "{{" }} $labels.service {{ "}}" }} has no backends in any cluster"
         action: "Run kubectl describe service and kubectl get pods in each cluster"
+    - alert: CausewayServiceFailing
+      # The thresholds are flow.FailingRatio and flow.MinFailures.
+      expr: >-
+        sum by (service) (increase(causeway_service_results_total{result!="ok"}[5m]))
+        / sum by (service) (increase(causeway_service_results_total[5m])) >= 0.05
+        and sum by (service) (increase(causeway_service_results_total{result!="ok"}[5m])) >= 3
+      for: 5m
+      labels: {severity: warning}
+      annotations:
+        summary: "{{ "{{" }} $value | humanizePercentage {{ "}}" }} of the connections and requests to Service {{ "{{" }} $labels.service {{ "}}" }} fail"
+        action: "Run clustermesh troubleshoot service/{{ "{{" }} $labels.service {{ "}}" }}"
+    - alert: CausewayRouteFailing
+      expr: >-
+        sum by (gateway, route) (increase(causeway_gateway_failures_total{route!=""}[5m]))
+        / sum by (gateway, route) (increase(causeway_gateway_requests_total[5m])) >= 0.05
+        and sum by (gateway, route) (increase(causeway_gateway_failures_total[5m])) >= 3
+      for: 5m
+      labels: {severity: warning}
+      annotations:
+        summary: "{{ "{{" }} $value | humanizePercentage {{ "}}" }} of the requests of {{ "{{" }} $labels.route {{ "}}" }} at {{ "{{" }} $labels.gateway {{ "}}" }} fail"
+        action: "Run clustermesh observe --route {{ "{{" }} $labels.route {{ "}}" }} --failure any"
     - alert: CausewayStoreMemberAway
       expr: causeway_store_members{state="silent"} > 0
       for: 5m
