@@ -10,6 +10,7 @@ import (
 	"time"
 
 	"causeway/flow"
+	"causeway/ui/internal/redact"
 	"causeway/ui/internal/servicemap"
 )
 
@@ -60,7 +61,7 @@ func targetOf(e flow.Edge) (target, bool) {
 	case e.To.Kind != "" && e.Route != "":
 		return target{route: e.Route, vertex: e.To}, true
 	}
-	return target{vertex: e.To}, e.From.Namespace != "" && e.From.Kind == ""
+	return target{vertex: e.To}, (e.From.Namespace != "" || e.From.Workload == redact.Others) && e.From.Kind == ""
 }
 
 func (t target) name() string {

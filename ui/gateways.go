@@ -34,6 +34,8 @@ type gatewaysView struct {
 	Gateways      []gatewayCard
 	Hidden        int
 	ServiceRoutes routeTable
+	// Restricted is set if the user does not see all gateways.
+	Restricted bool
 }
 
 type gatewayCard struct {
@@ -112,7 +114,7 @@ func (s *server) gatewaysPage(r *request) (*page, error) {
 	lists := s.gatewayLists(r)
 	loading.Wait()
 
-	v := &gatewaysView{Search: r.query.Get("q"), Unavailable: "No agent is responding."}
+	v := &gatewaysView{Search: r.query.Get("q"), Unavailable: "No agent is responding.", Restricted: r.restricted()}
 	p := &page{template: "gateways", Title: "Gateways", Section: "gateways", Every: 2 * time.Second, Data: v}
 	if p.Notices = graphNotices(graph); graph.loaded() {
 		v.Period = period(graph.value.Window)

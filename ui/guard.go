@@ -44,16 +44,23 @@ var securityHeaders = map[string]string{
 	"Cache-Control":                "no-store",
 }
 
-// guard keeps other web sites from using the UI through the user's browser.
-func guard(next http.Handler) http.Handler {
+// guard keeps other web sites from using a local UI through the user's browser.
+func guard(next http.Handler) http.Handler { return guardWith(true, next) }
+
+// guardShared checks neither Host nor Origin, since a proxy may change the one and
+// not the other. A site that rebinds its name to the UI has no user's credentials,
+// and the browser lets no other origin read a response.
+func guardShared(next http.Handler) http.Handler { return guardWith(false, next) }
+
+func guardWith(local bool, next http.Handler) http.Handler {
 	return http.HandlerFunc(func(w http.ResponseWriter, r *http.Request) {
 		for name, value := range securityHeaders {
 			w.Header().Set(name, value)
 		}
 		switch {
-		case !isLoopback(hostOf(r)): // DNS rebinding. Any port is fine: it may be forwarded.
+		case local && !isLoopback(hostOf(r)): // DNS rebinding. Any port is fine: it may be forwarded.
 			http.Error(w, "Rejected the Host header: open the UI as localhost, 127.0.0.1 or [::1].", http.StatusForbidden)
-		case isCrossSite(r):
+		case local && hasOtherOrigin(r), isCrossSite(r):
 			http.Error(w, "Rejected a request from another site.", http.StatusForbidden)
 		case r.Method != http.MethodGet && r.Method != http.MethodHead:
 			w.Header().Set("Allow", "GET, HEAD")
@@ -71,11 +78,13 @@ func hostOf(r *http.Request) string {
 	return strings.TrimSuffix(strings.TrimPrefix(r.Host, "["), "]")
 }
 
+func hasOtherOrigin(r *http.Request) bool {
+	origin := r.Header.Get("Origin")
+	return origin != "" && origin != "http://"+r.Host
+}
+
 // isCrossSite allows links from other sites, which cannot read the page.
 func isCrossSite(r *http.Request) bool {
-	if origin := r.Header.Get("Origin"); origin != "" && origin != "http://"+r.Host {
-		return true
-	}
 	switch r.Header.Get("Sec-Fetch-Site") {
 	case "", "none", "same-origin":
 		return false

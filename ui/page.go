@@ -55,6 +55,8 @@ type page struct {
 	Stale   bool
 	// Agents names the nodes that the data comes from.
 	Agents []string
+	// Viewer is nil unless the UI is shared.
+	Viewer *Viewer
 	Data   any
 }
 
@@ -86,6 +88,7 @@ func (s *server) serve(build func(*request) (*page, error)) http.HandlerFunc {
 			http.Redirect(w, hr, s.pages.base+p.redirect, http.StatusSeeOther)
 			return
 		}
+		p.Viewer = viewerOf(r.ctx)
 		s.render(w, status, p, r.mesh)
 	}
 }

@@ -13,6 +13,7 @@ import (
 	"causeway/agent/api"
 	"causeway/flow"
 	"causeway/policy"
+	"causeway/ui/internal/redact"
 )
 
 const (
@@ -44,7 +45,7 @@ func policyLinks(r *flow.Record) (links []policyLink) {
 	for _, p := range r.Policies[:min(len(r.Policies), 5)] {
 		links = append(links, policyLinkOf(p, clusterOf(r.Node)))
 	}
-	if len(links) > 0 {
+	if len(links) > 0 || whoOf(r.Source).Workload == redact.Others || whoOf(r.Destination).Workload == redact.Others {
 		return links
 	}
 	q, family := questionOf(r), ""
@@ -133,7 +134,10 @@ func (s *server) policyPage(r *request) (*page, error) {
 	})
 	if v.Denials = m.dropTable(denials, maxDenials); len(v.Denials.Rows) > 0 {
 		example := v.Denials.Rows[0]
-		v.Explanation = s.explain(r, example.From.Cluster.Name, example.ID, questionOf(example.latest))
+		// The agent would not explain other ends to a restricted user.
+		if !r.restricted() || example.From.Namespace != "" && example.To.Namespace != "" {
+			v.Explanation = s.explain(r, example.From.Cluster.Name, example.ID, questionOf(example.latest))
+		}
 	}
 	return &page{template: "policy", Title: ref.String(), Section: "policies", Every: time.Second, Data: v}, nil
 }
@@ -224,6 +228,8 @@ type clusterPolicies struct {
 	Problems    []string
 	Rows        []policyRow
 	Hidden      int
+	// Restricted is set if the user does not see all policies.
+	Restricted bool
 }
 
 type policyRow struct {
@@ -240,7 +246,7 @@ func (s *server) policiesPage(r *request) (*page, error) {
 		res := detail(s, r, v, []string{"policies"}, policyAge, func(ctx context.Context, c *api.Client) (api.PolicyStatus, error) { return c.PolicyStatus(ctx) })
 		all := res.value.Policies
 		c := clusterPolicies{clusterTag: r.mesh.tag(v.cluster()), Unavailable: unavailable(res, "policies"), Hidden: max(0, len(all)-maxPolicies)}
-		c.Notices = outdated(res, "policies")
+		c.Notices, c.Restricted = outdated(res, "policies"), r.restricted()
 		c.Problems = slices.Concat(res.value.Problems, res.value.Waiting)
 		c.Problems = c.Problems[:min(len(c.Problems), maxMessages)]
 		for _, p := range all[:len(all)-c.Hidden] {

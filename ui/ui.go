@@ -4,6 +4,9 @@
 // Pages are rendered on the server. A small script requests the current page
 // again at an interval and patches the regions that have changed. Requests to
 // agents are made on demand and shared by all tabs, so an idle UI costs nothing.
+//
+// [Serve] is for one user on their own machine. [ServeShared] is for several, who
+// each see some namespaces.
 package ui
 
 import (
@@ -12,6 +15,7 @@ import (
 	"errors"
 	"net"
 	"net/http"
+	"slices"
 	"time"
 
 	"causeway/agent/api"
@@ -44,10 +48,17 @@ func Serve(ctx context.Context, listener net.Listener, sources ...Source) error 
 		return errors.Join(err, listener.Close())
 	}
 	defer s.close()
-	server := &http.Server{
-		Handler: s.handler(), MaxHeaderBytes: 32 << 10,
+	return serveHTTP(ctx, listener, newPageServer(guard(s.handler())))
+}
+
+func newPageServer(handler http.Handler) *http.Server {
+	return &http.Server{
+		Handler: handler, MaxHeaderBytes: 64 << 10, // SSO proxies pass on large cookies.
 		ReadTimeout: 10 * time.Second, WriteTimeout: 20 * time.Second, IdleTimeout: time.Minute,
 	}
+}
+
+func serveHTTP(ctx context.Context, listener net.Listener, server *http.Server) error {
 	defer context.AfterFunc(ctx, func() { server.Close() })()
 	if err := server.Serve(listener); !errors.Is(err, http.ErrServerClosed) {
 		return err
@@ -66,20 +77,23 @@ func newServer(sources []Source) (*server, error) {
 	if len(sources) == 0 {
 		return nil, errors.New("the UI needs an agent to query")
 	}
-	s := &server{}
-	for _, agents := range sources {
-		if len(agents) == 0 {
-			return nil, errors.New("a source of the UI has no agent")
-		}
-		s.sources = append(s.sources, &source{agents: agents})
+	if slices.ContainsFunc(sources, func(agents Source) bool { return len(agents) == 0 }) {
+		return nil, errors.New("a source of the UI has no agent")
 	}
-	var err error
-	if s.pages, err = parseTemplates(""); err != nil {
+	pages, err := parseTemplates("")
+	if err != nil {
 		return nil, err
 	}
+	return serverOf(sources, pages), nil
+}
+
+func serverOf(sources []Source, pages templates) *server {
 	n := len(sources)
-	s.status, s.details, s.flows = newCache(2*n, 2*n), newCache(32*n, 8*n), newCache(32, 8)
-	return s, nil
+	s := &server{pages: pages, status: newCache(2*n, 2*n), details: newCache(32*n, 8*n), flows: newCache(32, 8)}
+	for _, agents := range sources {
+		s.sources = append(s.sources, &source{agents: agents})
+	}
+	return s
 }
 
 func (s *server) close() {
@@ -107,5 +121,5 @@ func (s *server) handler() http.Handler {
 	mux.HandleFunc("/static/{file}", func(w http.ResponseWriter, r *http.Request) {
 		serveStatic(w, r, r.PathValue("file"))
 	})
-	return guard(mux)
+	return mux
 }

@@ -1,0 +1,139 @@
+package redact
+
+import (
+	"regexp"
+	"slices"
+	"strings"
+	"sync"
+
+	"causeway/agent/api"
+	"causeway/lb"
+)
+
+// adminOnly replaces an agent's message, which may name any namespace.
+const adminOnly = "The details require permission to list pods in all namespaces."
+
+// meshProblems concern nodes and clusters. Any other may be a namespace's.
+var meshProblems = []string{
+	api.ProblemAliasConflict, api.ProblemCertificate, api.ProblemDatapath, api.ProblemEncryption, api.ProblemEtcd,
+	api.ProblemFlowExport, api.ProblemGossip, api.ProblemKubernetes, api.ProblemL7Proxy, api.ProblemListen,
+	api.ProblemMapFull, api.ProblemBlocked, api.ProblemNodeClosed, api.ProblemPeer, api.ProblemTransit,
+	api.ProblemUnreachable, api.ProblemEtcdMember, api.ProblemDrained, api.ProblemPacketLoss, api.ProblemPathMTU,
+	api.ProblemTransitDegraded, api.ProblemClusterDrained, api.ProblemMTUBlackHole,
+}
+
+// Status keeps the state of nodes and links, and the IDs of the problems that
+// concern the mesh or name one of the user's objects.
+func (v View) Status(from *api.Status) *api.Status {
+	s := listed(from)
+	if s == nil {
+		return nil
+	}
+	for _, p := range from.AllProblems() {
+		concerns := slices.Contains(meshProblems, p.ID) || v.isNamedIn(p.Message)
+		switch p.Message = adminOnly; {
+		case !concerns, slices.Contains(s.ProblemDetails, p):
+		case p.Degraded:
+			s.AddDegraded(p.ID, p.Message)
+		default:
+			s.AddProblems(p.ID, p.Message)
+		}
+	}
+	s.OK = len(s.Problems) == 0
+	return s
+}
+
+func (v View) isNamedIn(message string) bool {
+	return slices.ContainsFunc(strings.Fields(message), func(word string) bool {
+		word = strings.TrimLeft(word, `("`)
+		return v.owns(word) || v.ownsID(word)
+	})
+}
+
+// notApplied precedes a row's error, which may name a conflicting Service.
+const notApplied = "could not be applied: "
+
+// Services keeps the user's Services.
+func (v View) Services(from *api.ServiceSummary) *api.ServiceSummary {
+	s := listed(from)
+	if s == nil {
+		return nil
+	}
+	s.Global = keep(s.Global, func(g api.GlobalService) bool { return v.owns(g.Name) })
+	for i, g := range s.Global {
+		if start, _, found := strings.Cut(g.Problem, notApplied); found {
+			s.Global[i].Problem = start + notApplied + adminOnly
+		}
+	}
+	if s.Detail == nil || !v.Has(s.Detail.Name.Namespace) {
+		s.Detail = nil
+		return s
+	}
+	for i := range s.Detail.Frontends {
+		replace(&s.Detail.Frontends[i].Status.Error)
+	}
+	for i := range s.Detail.Backends {
+		replace(&s.Detail.Backends[i].Status.Error)
+	}
+	return s
+}
+
+// replace replaces a message, if there is one.
+func replace(message *string) {
+	if *message != "" {
+		*message = adminOnly
+	}
+}
+
+// rolloutMessage matches the messages about policies that name only a node.
+var rolloutMessage = sync.OnceValue(func() *regexp.Regexp {
+	return regexp.MustCompile(`^node \S+ has (different policies$|no policies: )`)
+})
+
+// Policies keeps the user's policies. Cluster-wide ones are hidden.
+func (v View) Policies(from api.PolicyStatus) api.PolicyStatus {
+	s := listed(from)
+	s.Policies = keep(s.Policies, func(p api.Policy) bool { return v.Has(p.Namespace) })
+	s.Waiting = keep(s.Waiting, rolloutMessage().MatchString)
+	s.Problems = nil
+	for _, p := range s.Policies {
+		if p.Refused != "" {
+			s.Problems = append(s.Problems, p.Ref.String()+": "+p.Refused)
+		} else if slices.ContainsFunc(from.Problems, func(m string) bool { return mentions(m, p.Ref.String()) }) {
+			s.Problems = append(s.Problems, p.Ref.String()+" has a problem. "+adminOnly)
+		}
+	}
+	return s
+}
+
+func mentions(message, name string) bool {
+	return strings.Contains(message, name+":") || strings.Contains(message+" ", name+" ")
+}
+
+// mayExplain reports whether an end of a question is a pod or Service of the user's.
+// The verdict for an IP would say whose it is.
+func (v View) mayExplain(end string) bool {
+	parts := strings.Split(end, "/") // CLUSTER/NAMESPACE/POD or service/NAMESPACE/NAME
+	if len(parts) != 3 || slices.Contains([]string{"node", "ingress", "pod"}, parts[0]) {
+		return false
+	}
+	return v.Has(parts[1]) && lb.CheckName("cluster", parts[0]) == nil
+}
+
+// Answers keeps the verdicts, and the deciding policies if they are the user's.
+func (v View) Answers(from []api.PolicyAnswer) []api.PolicyAnswer {
+	answers := listed(from)
+	for i := range answers {
+		for _, side := range []*api.PolicySide{&answers[i].Egress, &answers[i].Ingress} {
+			side.Node, _, _ = strings.Cut(side.Node, "/")
+			_, name, _ := strings.Cut(side.Policy, " ")
+			if !v.owns(name) {
+				side.Policy, side.Rule = "", ""
+			}
+			if side.Why = strings.TrimSpace(side.Policy + " " + side.Rule); side.Why == "" {
+				side.Why = adminOnly
+			}
+		}
+	}
+	return answers
+}
