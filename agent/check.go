@@ -89,6 +89,9 @@ func (c *Config) check() error {
 	if err := c.checkProxy(); err != nil {
 		return err
 	}
+	if err := c.checkUI(); err != nil {
+		return err
+	}
 	if err := c.checkHubble(); err != nil {
 		return err
 	}

@@ -42,6 +42,8 @@ type Config struct {
 	Flows FlowsConfig `json:"flows,omitzero"`
 	// Hubble's gRPC API, which serves the flows of the whole mesh.
 	Hubble HubbleConfig `json:"hubble,omitzero"`
+	// The read-only API that the [shared UI](shared-ui.md) queries.
+	UI UIConfig `json:"ui,omitzero"`
 	// The xDS server for Envoy and proxyless gRPC clients.
 	XDS XDSConfig `json:"xds,omitzero"`
 	// Failure detection between nodes.
@@ -361,6 +363,13 @@ type HubbleConfig struct {
 	// port-forward". Every process in the node's network namespace can then read
 	// flows. Default: disabled.
 	Loopback string `json:"loopback,omitempty"`
+}
+
+// UIConfig configures the listener for the shared UI.
+type UIConfig struct {
+	// Listen address for mTLS, such as 0.0.0.0:7969. It accepts only the
+	// certificate that the controller issues to the UI. Default: disabled.
+	Listen string `json:"listen,omitempty"`
 }
 
 // WorkloadIdentityConfig configures the SPIFFE Workload API.

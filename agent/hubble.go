@@ -21,8 +21,8 @@ import (
 const (
 	// noHubbleSocket is the value of hubble.socket that disables the socket.
 	noHubbleSocket = "none"
-	// hubbleRetry is the pause before a listener that has failed is opened again.
-	hubbleRetry = 5 * time.Second
+	// listenRetry is the pause before a listener that has failed is opened again.
+	listenRetry = 5 * time.Second
 )
 
 // hubblePart serves Hubble's API on the configured listeners.
@@ -39,33 +39,34 @@ func (p *hubblePart) Start(_ context.Context, r *runner) error {
 	mtls := &pki.ServerTLS{
 		Authority: p.peering.service.Authority, Sign: p.peering.serverSigner(), User: "hubble",
 		Clients: []string{pki.UserHubble}, Now: p.clock.Now,
-		Hosts: append(proxy.XDSHosts(p.cfg.Node.Address, p.cfg.Hubble.Listen), peering.HubbleServerName),
+		Hosts: append(proxy.XDSHosts(p.cfg.Node.Address, p.cfg.Hubble.Listen),
+			peering.HubbleServerName, peering.HubbleRelayNames),
 	}
 	serveTLS := func(ctx context.Context, l net.Listener) error { return s.ServeTLS(ctx, l, mtls.Config) }
 	listenTCP := func(address string) (net.Listener, error) { return net.Listen("tcp", address) }
-	for _, l := range []*hubbleListener{
+	for _, l := range []*optionalListener{
 		{setting: "hubble.socket", address: p.cfg.hubbleSocket(), listen: server.Listen, serve: s.Serve},
 		{setting: "hubble.loopback", address: p.cfg.Hubble.Loopback, listen: listenTCP, serve: s.Serve},
 		{setting: "hubble.listen", address: p.cfg.Hubble.Listen, listen: listenTCP, serve: serveTLS},
 	} {
 		if l.address != "" {
 			r.Report(api.ProblemListen, l.problems)
-			r.Go(infallible(func(ctx context.Context) { l.run(ctx, hubbleRetry) }))
+			r.Go(infallible(func(ctx context.Context) { l.run(ctx, listenRetry) }))
 		}
 	}
 	return nil
 }
 
-// hubbleListener reports a failure as a problem and retries, because a port
+// optionalListener reports a failure as a problem and retries, because a port
 // that is in use must not take down the node's network.
-type hubbleListener struct {
+type optionalListener struct {
 	setting, address string
 	listen           func(address string) (net.Listener, error)
 	serve            func(context.Context, net.Listener) error
 	failure          atomic.Pointer[error]
 }
 
-func (h *hubbleListener) run(ctx context.Context, retry time.Duration) {
+func (h *optionalListener) run(ctx context.Context, retry time.Duration) {
 	for {
 		l, err := h.listen(h.address)
 		if err == nil {
@@ -83,7 +84,7 @@ func (h *hubbleListener) run(ctx context.Context, retry time.Duration) {
 	}
 }
 
-func (h *hubbleListener) problems() []string {
+func (h *optionalListener) problems() []string {
 	if err := h.failure.Load(); err != nil {
 		return []string{fmt.Sprintf("%s: %v: change the setting, or stop the process that uses the address",
 			h.setting, *err)}

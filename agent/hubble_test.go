@@ -30,7 +30,7 @@ func TestHubbleSocketPath(t *testing.T) {
 func TestHubbleListenerReportsAPortInUseAndRetries(t *testing.T) {
 	bubble.Test(t, func(t *testing.T) {
 		results := make(chan error)
-		l := &hubbleListener{
+		l := &optionalListener{
 			setting: "hubble.listen",
 			listen:  func(string) (net.Listener, error) { return nil, <-results },
 			serve:   func(ctx context.Context, _ net.Listener) error { <-ctx.Done(); return nil },

@@ -45,6 +45,7 @@ type Config struct {
 	// WorkloadIdentity configures the issuance of SVIDs.
 	WorkloadIdentity WorkloadIdentity
 	Holder           Holder
+	ClientSecrets    ClientSecrets
 	// HealthSocket is the Unix socket that [Ready] queries, or empty for none.
 	HealthSocket string
 	Log          *slog.Logger
@@ -86,6 +87,9 @@ func Run(ctx context.Context, cfg Config) error {
 	}
 	if err = c.startNodeAPI(ctx, tasks); err == nil { // It may add routes to the holder.
 		err = c.startHolder(ctx, tasks)
+	}
+	if err == nil {
+		err = c.startClientSecrets(ctx, tasks)
 	}
 	if err != nil {
 		cancel()

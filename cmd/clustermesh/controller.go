@@ -68,6 +68,8 @@ elect a leader in the cluster's etcd, and agents keep serving while no replica r
 	flags.StringVar(&f.WorkloadIdentity.TrustDomain, "trust-domain", "", "issue SVIDs in this trust `DOMAIN`, which must be CLUSTER.MESH")
 	flags.StringVar(&f.svidTTL, "svid-ttl", "", "SVID lifetime, a `DURATION` from 10s to 24h (default 1h)")
 	flags.StringVar(&f.WorkloadIdentity.CASecret, "workload-ca-secret", "", "`NAME` of a Secret with the CA that signs SVIDs (default: a generated CA)")
+	flags.StringVar(&f.ClientSecrets.UI, "ui-secret", "", "keep the shared UI's client certificate in this `SECRET`")
+	flags.StringVar(&f.ClientSecrets.Hubble, "hubble-secret", "", "keep a client certificate for Hubble's API in this `SECRET`")
 	flags.StringSliceVar(&f.Etcd.Endpoints, "etcd-endpoints", nil, "`URLS` of the cluster's etcd (required)")
 	flags.BoolVar(&f.TLSInspection.Enabled, "tls-inspection", false, "give nodes the Secrets and CAs that their pods' policies need")
 	flags.StringVar(&f.TLSInspection.Cluster, "cluster", "", "the cluster's `NAME`, for peering and --tls-inspection")

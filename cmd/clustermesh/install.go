@@ -49,6 +49,7 @@ type installFlags struct {
 	unmasqueraded, aliases  []string
 	podCIDRs, serviceCIDRs  []string
 	flows                   flowInstallFlags
+	ui                      uiInstallFlags
 	pods                    podInstallFlags
 	force, dry, wait, check bool
 	newAuthority, migrates  bool
@@ -159,6 +160,7 @@ func (i *installFlags) add(e *env, cmd *cobra.Command) {
 	flags.StringVar(&i.o.WorkloadIdentity.CASecret, "workload-ca-secret", "", "`NAME` of a Secret in Causeway's namespace with the CA that signs SVIDs (default: a generated CA)")
 	flags.StringSliceVar(&i.o.AddressPool, "address-pool", nil, "`ADDRESSES` for LoadBalancer Services and Gateways, each a CIDR or FIRST-LAST")
 	i.flows.add(flags)
+	i.ui.add(flags)
 	addLimitFlags(flags)
 	i.pods.add(flags)
 	flags.BoolVar(&i.o.ClustersetDNS.Enabled, "clusterset-dns", false, "run a DNS server for clusterset.local, to which cluster DNS can forward the zone")
@@ -399,6 +401,9 @@ func (i *installFlags) options(
 		return nil, err
 	}
 	if err := i.flows.apply(cmd.Flags(), o); err != nil {
+		return nil, err
+	}
+	if err := i.ui.apply(cmd.Flags(), &o.UI); err != nil {
 		return nil, err
 	}
 	if err := i.pods.apply(cmd.Flags(), o); err != nil {

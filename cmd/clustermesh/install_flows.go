@@ -44,6 +44,7 @@ func (i *flowInstallFlags) add(flags *pflag.FlagSet) {
 	flags.StringVar(&otlp.HeadersSecret, "flow-otlp-headers-secret", "", "`SECRET` with request headers under the key headers")
 	flags.StringArrayVar(&i.include, "flow-include", nil, "export only flows that match a `FILTER`, such as '{verdicts: [dropped]}'; repeatable")
 	flags.StringArrayVar(&i.exclude, "flow-exclude", nil, "do not export flows that match a `FILTER`; repeatable")
+	flags.BoolVar(&i.hubble.Service, "hubble-service", false, "add the Service hubble-relay, and a client certificate for Hubble UI")
 	flags.IntVar(&i.hubble.Port, "hubble-port", 0, "serve Hubble's API with mTLS on this `PORT` of each node; 0 disables it")
 	flags.IntVar(&i.hubble.LoopbackPort, "hubble-loopback-port", 0, "serve Hubble's API without authentication on this loopback `PORT` of each node; 0 disables it")
 	flags.StringVar(&i.traceEndpoint, "trace-otlp", "", "send the proxies' spans to the OTLP/gRPC collector at `URL`")
@@ -82,6 +83,7 @@ func (i *flowInstallFlags) apply(flags *pflag.FlagSet, o *install.Options) (err 
 		"flow-otlp-ca-secret":      func() { to.OTLP.CASecret = from.OTLP.CASecret },
 		"flow-otlp-cert-secret":    func() { to.OTLP.CertSecret = from.OTLP.CertSecret },
 		"flow-otlp-headers-secret": func() { to.OTLP.HeadersSecret = from.OTLP.HeadersSecret },
+		"hubble-service":           func() { o.Hubble.Service = i.hubble.Service },
 		"hubble-port":              func() { o.Hubble.Port = i.hubble.Port },
 		"hubble-loopback-port":     func() { o.Hubble.LoopbackPort = i.hubble.LoopbackPort },
 		"trace-otlp":               func() { o.Tracing.Endpoint = i.traceEndpoint },

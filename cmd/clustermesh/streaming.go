@@ -2,12 +2,16 @@ package main
 
 import (
 	"causeway/agent/api"
+	"causeway/internal/uiaccess"
+	"causeway/k8s"
+	"causeway/k8s/install"
+	"causeway/k8s/remote"
 
 	"github.com/spf13/cobra"
 )
 
 // streamingClient is like client, but never uses the Kubernetes relay, which
-// stores what it carries in API objects. With --context it needs pods/exec.
+// stores what it carries in API objects.
 func (e *env) streamingClient(cmd *cobra.Command) (*api.Client, error) {
 	if e.context == "" {
 		return e.client(cmd)
@@ -23,10 +27,19 @@ func (e *env) streamingClientIn(cmd *cobra.Command, context string) (*api.Client
 	return e.execInCluster(cmd, context)
 }
 
-// execClient returns a client that reaches an agent by pod exec only.
+// execClient returns a client that reaches an agent by pod exec. For users who may
+// not exec, it reads flows from the shared UI, which cannot select a node.
 func execClient(cmd *cobra.Command, name string) (*api.Client, error) {
 	kubeconfig, _ := cmd.Flags().GetString("kubeconfig")
 	at := placeOf(cmd, name, "")
 	at.NoRelay = true
-	return reach(kubeconfig, name, at)
+	client, err := reach(kubeconfig, name, at)
+	if err != nil || at.Node != "" {
+		return client, err
+	}
+	rest, err := k8s.RESTConfig(kubeconfig, name, false)
+	client.WrapTransport(uiaccess.Fallback{
+		REST: rest, Namespace: install.DefaultNamespace, Service: install.UIFlowsProxy, After: remote.ErrExecRequired,
+	}.Wrap())
+	return client, err
 }

@@ -92,10 +92,10 @@ func placeholderValues() (values, []replacement) {
 		{regexp.MustCompile(`(?m)^ *replicas: 77777\n`), ""},
 		replaceWhole("x-storeSpec-x", `include "causeway.storeSpec" .`),
 		replacePart("x-storeEndpoints-x", `include "causeway.storeEndpoints" .`),
-		dnsReplacement(),
+		dnsReplacement(), hubbleReplacement(),
 		replacePart("x-storeToken-x", "default .Release.Name .Values.etcd.token"),
 	}, controllerReplacements(), flowReplacements(), nodeAPIReplacements(), credentialsReplacements(), settings,
-		setupReplacements())
+		setupReplacements(), uiReplacements())
 }
 
 type replacement struct {
@@ -124,7 +124,7 @@ func Chart() (map[string][]byte, error) {
 	}
 	defaults := []byte(strings.Join([]string{
 		chartValues, setupValues, workloadValues, portValues(), credentialsValues, gatewayValues,
-		limitValues, flowValues, workloadIdentityValues, tlsInspectionValues, dnsValues, transitValues,
+		limitValues, flowValues, workloadIdentityValues, tlsInspectionValues, dnsValues, transitValues, uiValues,
 	}, ""))
 	schema, err := valuesSchema(defaults)
 	if err != nil {
@@ -134,14 +134,15 @@ func Chart() (map[string][]byte, error) {
 		"Chart.yaml": []byte(chartHead), "values.yaml": defaults, "values.schema.json": schema,
 		"templates/NOTES.txt": []byte(chartNotes),
 		"templates/_helpers.tpl": []byte(chartHelpers(config) + checkHelper() + workloadHelpers() +
-			setupHelpers + valuesHelper + gatewayHelpers + flowHelpers()),
+			setupHelpers + valuesHelper + gatewayHelpers + flowHelpers() + uiHelpers()),
 	}
 	addDashboards(files)
 	for name, text := range monitoring() {
 		files["templates/"+name] = append([]byte(generated), text...)
 	}
 	always := chartPart{objects: v.objects()}
-	for _, p := range slices.Concat(v.controllerParts(), v.hookParts(), []chartPart{uninstallPart(v), always}) {
+	parts := slices.Concat(v.controllerParts(), v.uiParts(), v.hookParts(), []chartPart{uninstallPart(v), always})
+	for _, p := range parts {
 		all, err := entries(withKinds(p.objects))
 		if err != nil {
 			return nil, err

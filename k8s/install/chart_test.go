@@ -93,6 +93,8 @@ func TestChartIsTheInstallation(t *testing.T) {
 			withWorkloads(o)
 			o.ClustersetDNS = ClustersetDNS{true, o.ServiceCIDRs[0].Addr().Next().String()}
 		},
+		"UI":                    func(o *Options) { o.UI.Enabled, o.Hubble.Service = true, true },
+		"UI behind a proxy":     withUI,
 		"transit":               func(o *Options) { o.Transit.Service = "NodePort" },
 		"transit at an address": func(o *Options) { o.Transit.Addresses = []string{"mesh.example.com:443", "[2001:db8::1]:7970"} },
 		"transit load balancer": func(o *Options) {

@@ -26,7 +26,7 @@ func (v values) controllerParts() []chartPart {
 		{nodeAPIEnabled, v.nodeAPIObjects()},
 		{workloadIdentityEnabled, v.workloadIdentityObjects()},
 		{tlsInspectionEnabled, v.tlsInspectionObjects()},
-		v.dnsPart(), v.transitPart(),
+		v.dnsPart(), v.transitPart(), v.hubblePart(),
 		{gatewayEnabled, v.gatewayObjects()},
 	}
 }
@@ -71,6 +71,6 @@ const gatewayHelpers = `{{- define "causeway.controllerArgs" -}}
 {{- if ` + nodeAPIEnabled + ` }} ` + nodeAPIFlag + `{{ end -}}
 {{- with dig "ports" "nodeAPI" 0 .Values.AsMap }} --node-api-port={{ . }}{{ end -}}
 {{- with dig "ports" "holder" 0 .Values.AsMap }} --holder-port={{ . }}{{ end -}}
-` + credentialsTemplate + tlsInspectionTemplate + workloadIdentityArgs + `
+` + credentialsTemplate + tlsInspectionTemplate + clientSecretTemplate + workloadIdentityArgs + `
 {{- end -}}
 `

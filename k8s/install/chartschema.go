@@ -140,6 +140,7 @@ func valueSchemas() map[string]jsonSchema {
 		schemas[name+".podLabels"], schemas[name+".podAnnotations"] = texts, texts
 		schemas[name+".priorityClassName"] = optional(secretPattern)
 	}
+	addUISchemas(schemas)
 	return schemas
 }
 

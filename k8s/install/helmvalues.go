@@ -163,6 +163,9 @@ func (o *Options) dropUnusedSettings() {
 	if !o.WorkloadIdentity.Enabled {
 		o.WorkloadIdentity = WorkloadIdentity{}
 	}
+	if !o.UI.Enabled {
+		o.UI = UI{}
+	}
 	if !o.ClustersetDNS.Enabled {
 		o.ClustersetDNS = ClustersetDNS{}
 	}

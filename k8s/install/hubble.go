@@ -1,6 +1,13 @@
 package install
 
-import "fmt"
+import (
+	"cmp"
+	"fmt"
+
+	corev1 "k8s.io/api/core/v1"
+	"k8s.io/apimachinery/pkg/runtime"
+	"k8s.io/apimachinery/pkg/util/intstr"
+)
 
 // Hubble is "hubble" in the chart's values. A port of 0 disables its listener.
 type Hubble struct {
@@ -8,21 +15,41 @@ type Hubble struct {
 	Port int `json:"port,omitempty"`
 	// LoopbackPort is for plaintext, on 127.0.0.1 of each node.
 	LoopbackPort int `json:"loopbackPort,omitempty"`
+	// Service adds the Service hubble-relay in front of Port, which then defaults to
+	// 7959, and a Secret with a client certificate.
+	Service bool `json:"service,omitempty"`
 }
 
+// The hubble CLI and Hubble UI's manifests expect these names.
+const (
+	hubbleServiceName = "hubble-relay"
+	hubbleSecretName  = "hubble-ui-client-certs"
+)
+
+const defaultHubblePort = 7959
+
 const hubbleValues = `
-# Listeners of Hubble's API on each node; see docs/use/hubble.md. For example:
-#   port: 7959                  # mTLS
+# Hubble's API; see docs/use/hubble.md. For example:
+#   service: true               # the Service hubble-relay, and a client certificate for Hubble UI
+#   port: 7959                  # mTLS on each node; with service, this is the default
 #   loopbackPort: 4245          # no authentication, for "kubectl port-forward"
 hubble: {}
 `
+
+// port returns the mTLS port in effect, or 0.
+func (h Hubble) port() int {
+	if h.Service {
+		return cmp.Or(h.Port, defaultHubblePort)
+	}
+	return h.Port
+}
 
 // configText is the agent's "hubble" section, which starts a line. It is empty
 // by default, because older releases reject unknown fields.
 func (h Hubble) configText() string {
 	section := map[string]string{}
-	if h.Port != 0 {
-		section["listen"] = fmt.Sprint("0.0.0.0:", h.Port)
+	if h.port() != 0 {
+		section["listen"] = fmt.Sprint("0.0.0.0:", h.port())
 	}
 	if h.LoopbackPort != 0 {
 		section["loopback"] = fmt.Sprint("127.0.0.1:", h.LoopbackPort)
@@ -33,10 +60,53 @@ func (h Hubble) configText() string {
 	return "\nhubble: " + jsonText(section)
 }
 
+func (o *Options) hubbleObjects() []runtime.Object {
+	if !o.Hubble.Service {
+		return nil
+	}
+	return scope{o.Namespace}.hubbleObjects(o.Hubble.port())
+}
+
+// hubbleObjects need no relay, because every agent serves the whole mesh.
+func (v scope) hubbleObjects(port int) []runtime.Object {
+	return append(v.clientSecret(hubbleSecretName), v.agentService(hubbleServiceName, "grpc", 443, port))
+}
+
+// clientSecret returns an empty Secret, and lets the controller keep a certificate
+// in it. RBAC could not restrict "create" to one name.
+func (v scope) clientSecret(name string) []runtime.Object {
+	return append([]runtime.Object{&corev1.Secret{ObjectMeta: v.meta(name, controllerComponent)}},
+		v.grant(name, ControllerName, named(rule("", []string{"secrets"}, "get", "patch"), name))...)
+}
+
+// agentService leads to a port of any ready agent.
+func (v scope) agentService(name, portName string, port, target int) *corev1.Service {
+	return &corev1.Service{ObjectMeta: v.meta(name, agentComponent), Spec: corev1.ServiceSpec{
+		Selector: selector(agentComponent), IPFamilyPolicy: new(corev1.IPFamilyPolicyPreferDualStack),
+		Ports: []corev1.ServicePort{
+			{Name: portName, Port: int32(port), TargetPort: intstr.FromInt(target), Protocol: corev1.ProtocolTCP},
+		},
+	}}
+}
+
+const (
+	hubbleServiceEnabled  = `(dig "hubble" "service" false .Values.AsMap)`
+	hubblePortPlaceholder = 54301
+)
+
+func (v scope) hubblePart() chartPart {
+	return chartPart{hubbleServiceEnabled, v.hubbleObjects(hubblePortPlaceholder)}
+}
+
+func hubbleReplacement() replacement {
+	return action(fmt.Sprint(hubblePortPlaceholder), portAt("hubble.port", defaultHubblePort))
+}
+
 // hubbleHelper is the template for [Hubble.configText].
 const hubbleHelper = `{{- define "causeway.hubble" -}}
 {{- $ports := get .Values "hubble" | default dict -}}
 {{- $section := dict -}}
+{{- if get $ports "service" }}{{ $_ := set $section "listen" "0.0.0.0:7959" }}{{ end -}}
 {{- with get $ports "port" | int }}{{ $_ := set $section "listen" (print "0.0.0.0:" .) }}{{ end -}}
 {{- with get $ports "loopbackPort" | int }}{{ $_ := set $section "loopback" (print "127.0.0.1:" .) }}{{ end -}}
 {{- with $section }}

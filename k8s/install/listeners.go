@@ -13,7 +13,7 @@ import (
 )
 
 // Ports is "ports" in the chart's values. Zero selects the default, and is not
-// stored. The VXLAN, metrics and Hubble ports have options of their own.
+// stored. The VXLAN, metrics, Hubble and UI ports have options of their own.
 type Ports struct {
 	// WireGuard holds two UDP ports, between which key rotation alternates.
 	WireGuard []uint16 `json:"wireguard,omitempty"`
@@ -99,7 +99,8 @@ func (o *Options) listeners() []listener {
 	}
 	all := []listener{
 		{"--vxlan-port", int(cmp.Or(o.VXLANPort, DefaultVXLANPort)), true}, {"--metrics-port", int(metrics), false},
-		{"--hubble-port", o.Hubble.Port, false}, {"--hubble-loopback-port", o.Hubble.LoopbackPort, false},
+		{"--hubble-port", o.Hubble.port(), false}, {"--hubble-loopback-port", o.Hubble.LoopbackPort, false},
+		{"--ui-agent-port", o.UI.agentPort(), false},
 	}
 	for _, port := range ports.WireGuard {
 		all = append(all, listener{"--wireguard-ports", int(port), true})

@@ -115,6 +115,8 @@ type Options struct {
 	Flows Flows `json:"flows,omitzero"`
 	// Hubble configures the listeners of Hubble's API.
 	Hubble Hubble `json:"hubble,omitzero"`
+	// UI configures the shared web UI.
+	UI UI `json:"ui,omitzero"`
 	// Tracing configures the proxies' spans.
 	Tracing Tracing `json:"tracing,omitzero"`
 	// WorkloadIdentity configures SVIDs for pods.
@@ -239,6 +241,9 @@ func (o *Options) Check() error {
 		return err
 	}
 	if err := o.Transit.check(); err != nil {
+		return err
+	}
+	if err := o.UI.check(); err != nil {
 		return err
 	}
 	if err := o.checkFlows(); err != nil {

@@ -29,6 +29,9 @@ func (c *Cluster) Wait(ctx context.Context, o Options, report func(Step)) error 
 	if o.ClustersetDNS.Enabled {
 		objects = append(objects, v.dnsServer())
 	}
+	if o.UI.Enabled {
+		objects = append(objects, v.uiServer(o.UI.agentPort(), nil))
+	}
 	for _, object := range objects {
 		setKind(object)
 		all, err := entries([]runtime.Object{object})

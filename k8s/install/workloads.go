@@ -39,7 +39,7 @@ func (o *Options) Workloads() map[string]*Workload {
 var workloadOf = map[string]string{
 	agentComponent: "agent", undoComponent: "agent", storeComponent: "etcd",
 	controllerComponent: "controller", setupComponent: "controller", cleanupComponent: "controller",
-	dnsComponent: "controller", uninstallComponent: "controller",
+	dnsComponent: "controller", uiComponent: "controller", uninstallComponent: "controller",
 }
 
 // customize applies the user's settings to a component's pod. The chart does

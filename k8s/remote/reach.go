@@ -47,7 +47,9 @@ func Reach(ctx context.Context, cfg *rest.Config, at Place) (net.Conn, error) {
 	}
 	if at.NoRelay {
 		return nil, fmt.Errorf("%s: %w: ask an administrator for the RBAC permissions \"create pods/exec\" and "+
-			"\"list pods\" in namespace %s; the ClusterRoles %s and %s do not include them",
+			"\"list pods\" in namespace %s; the ClusterRoles %s and %s do not include them. "+
+			"Without --node, the shared UI's observers can instead read the flows of their namespaces "+
+			"(clustermesh upgrade --ui --ui-observers GROUP)",
 			at.Cluster, ErrExecRequired, namespace, install.ReaderName, install.OperatorName)
 	}
 	for _, kind := range []relay.Kind{relay.Commands, relay.Queries} {

@@ -187,8 +187,9 @@ limits: {}
 #     exclude: [{protocols: [dns]}]
 flows: {}
 
-# Listeners of Hubble's API on each node; see docs/use/hubble.md. For example:
-#   port: 7959                  # mTLS
+# Hubble's API; see docs/use/hubble.md. For example:
+#   service: true               # the Service hubble-relay, and a client certificate for Hubble UI
+#   port: 7959                  # mTLS on each node; with service, this is the default
 #   loopbackPort: 4245          # no authentication, for "kubectl port-forward"
 hubble: {}
 
@@ -245,3 +246,27 @@ transit:
   # Secrets with the proxy's USER:PASSWORD under the key credentials, and with its CA as ca.crt.
   proxySecret: ""
   proxyCASecret: ""
+
+# A web UI that teams share; see docs/use/shared-ui.md. Each user sees the namespaces in which RBAC
+# lets them list pods. Its pod uses the controller's resources, tolerations and node selector.
+ui:
+  enabled: false
+  # The path under which browsers see the UI, such as /causeway.
+  basePath: ""
+  # Sources that its NetworkPolicy admits. Without any, only kubectl port-forward reaches the UI.
+  allowNamespaces: []
+  allowCIDRs: []
+  allowGateways: false
+  # IPs, CIDRs or DNS names of the SSO proxy. Whoever has such an address can act as any user.
+  # Without any, users need a Kubernetes token.
+  trustedProxies: []
+  # Headers that the proxy always sets or removes. Default: X-Forwarded-User, and no groups.
+  userHeader: ""
+  groupsHeader: ""
+  # Prepended to the proxy's names, like the API server's OIDC prefixes.
+  userPrefix: ""
+  groupPrefix: ""
+  # Groups that may run "clustermesh observe" without pods/exec, such as system:authenticated.
+  observers: []
+  # The port on which agents serve the UI. Default: 7969.
+  agentPort: 0

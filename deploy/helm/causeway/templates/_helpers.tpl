@@ -65,7 +65,7 @@ controlPorts:{{ end }}{{ with (dig "ports" "etcdPeer" "" $.Values.AsMap) }}
 metrics:
   listen: "{{ with int .Values.metrics.port }}:{{ . }}{{ end }}"
 proxy:
-  cgroup: /sys/fs/cgroup/causeway/proxy{{ include "causeway.tracing" . }}{{ include "causeway.flows" . }}{{ include "causeway.hubble" . }}
+  cgroup: /sys/fs/cgroup/causeway/proxy{{ include "causeway.tracing" . }}{{ include "causeway.flows" . }}{{ include "causeway.hubble" . }}{{ include "causeway.ui" . }}
 logLevel: {{ .Values.logLevel | quote }}
 socket: /run/causeway/agent.sock
 stateDir: /var/lib/causeway{{ with (dig "bigTCP" "" $.Values.AsMap) }}
@@ -126,11 +126,12 @@ workloadIdentity:{{ end }}{{ with (dig "workloadIdentity" "enabled" "" $.Values.
 {{- if (or .Values.nodeCredentials (.Values.workloadIdentity).enabled (.Values.tlsInspection).enabled) }} --node-api-address=$(NODE_API_IP){{ end -}}
 {{- with dig "ports" "nodeAPI" 0 .Values.AsMap }} --node-api-port={{ . }}{{ end -}}
 {{- with dig "ports" "holder" 0 .Values.AsMap }} --holder-port={{ . }}{{ end -}}
-{{ if .Values.nodeCredentials }} --node-credentials{{ end }}{{ if (.Values.tlsInspection).enabled }} --tls-inspection{{ end }}{{ if (.Values.workloadIdentity).enabled }}{{ if eq .Values.mode "chained" }}{{ fail "workloadIdentity is not supported in chained mode" }}{{ end }} --trust-domain={{ nospace .Values.clusterName }}.causeway{{ with .Values.workloadIdentity.ttl }} --svid-ttl={{ nospace . }}{{ end }}{{ with .Values.workloadIdentity.caSecret }} --workload-ca-secret={{ nospace . }}{{ end }}{{ end }}
+{{ if .Values.nodeCredentials }} --node-credentials{{ end }}{{ if (.Values.tlsInspection).enabled }} --tls-inspection{{ end }}{{ if (.Values.ui).enabled }} --ui-secret=causeway-ui-tls{{ end }}{{ if (dig "hubble" "service" false .Values.AsMap) }} --hubble-secret=hubble-ui-client-certs{{ end }}{{ if (.Values.workloadIdentity).enabled }}{{ if eq .Values.mode "chained" }}{{ fail "workloadIdentity is not supported in chained mode" }}{{ end }} --trust-domain={{ nospace .Values.clusterName }}.causeway{{ with .Values.workloadIdentity.ttl }} --svid-ttl={{ nospace . }}{{ end }}{{ with .Values.workloadIdentity.caSecret }} --workload-ca-secret={{ nospace . }}{{ end }}{{ end }}
 {{- end -}}
 {{- define "causeway.hubble" -}}
 {{- $ports := get .Values "hubble" | default dict -}}
 {{- $section := dict -}}
+{{- if get $ports "service" }}{{ $_ := set $section "listen" "0.0.0.0:7959" }}{{ end -}}
 {{- with get $ports "port" | int }}{{ $_ := set $section "listen" (print "0.0.0.0:" .) }}{{ end -}}
 {{- with get $ports "loopbackPort" | int }}{{ $_ := set $section "loopback" (print "127.0.0.1:" .) }}{{ end -}}
 {{- with $section }}
@@ -213,4 +214,38 @@ flows: {{ toJson . }}{{ end -}}
 {{- with (dig "transit" "proxyCASecret" "" $.Values.AsMap) }}
 - {name: transit-proxy-ca, mountPath: /etc/causeway-secrets/transit-proxy-ca, readOnly: true}
 {{- end }}
+{{- end -}}
+{{- define "causeway.uiArgs" -}}
+{{- with (dig "ui" "basePath" "" $.Values.AsMap) }} --base-path={{ . }}{{ end -}}
+{{- with (dig "ui" "userHeader" "" $.Values.AsMap) }} --user-header={{ . }}{{ end -}}
+{{- with (dig "ui" "groupsHeader" "" $.Values.AsMap) }} --groups-header={{ . }}{{ end -}}
+{{- with (dig "ui" "userPrefix" "" $.Values.AsMap) }} --user-prefix={{ . }}{{ end -}}
+{{- with (dig "ui" "groupPrefix" "" $.Values.AsMap) }} --group-prefix={{ . }}{{ end -}}
+{{- range get .Values.ui "trustedProxies" | default list }} --trusted-proxies={{ . }}{{ end -}}
+{{- end -}}
+{{- define "causeway.ui" -}}
+{{- if (.Values.ui).enabled }}
+ui: {listen: "0.0.0.0:{{ ((dig "ui" "agentPort" "" $.Values.AsMap) | int | default 7969) }}"}{{ end -}}
+{{- end -}}
+{{- define "causeway.uiIngress" -}}
+{{- $from := list }}{{ $rules := list -}}
+{{- range get .Values.ui "allowNamespaces" | default list -}}
+{{- $from = append $from (dict "namespaceSelector" (dict "matchLabels" (dict "kubernetes.io/metadata.name" .))) -}}
+{{- end -}}
+{{- range get .Values.ui "allowCIDRs" | default list -}}
+{{- $from = append $from (dict "ipBlock" (dict "cidr" .)) -}}
+{{- end -}}
+{{- if get .Values.ui "allowGateways" -}}
+{{- $from = append $from (dict "namespaceSelector" (dict "matchLabels" (dict "causeway.io/entity" "ingress"))) -}}
+{{- end -}}
+{{- if $from }}{{ $rules = append $rules (dict "from" $from "ports" (list (dict "port" 8080 "protocol" "TCP"))) }}{{ end -}}
+{{- if get .Values.ui "observers" }}{{ $rules = append $rules (dict "ports" (list (dict "port" 8443 "protocol" "TCP"))) }}{{ end -}}
+{{- with $rules }}{{ toJson . }}{{ end -}}
+{{- end -}}
+{{- define "causeway.uiObservers" -}}
+{{- $subjects := list -}}
+{{- range .Values.ui.observers -}}
+{{- $subjects = append $subjects (dict "apiGroup" "rbac.authorization.k8s.io" "kind" "Group" "name" .) -}}
+{{- end -}}
+{{- toJson $subjects -}}
 {{- end -}}

@@ -1,0 +1,58 @@
+package agent
+
+import (
+	"context"
+	"crypto/tls"
+	"fmt"
+	"net"
+	"net/netip"
+
+	"golang.org/x/net/netutil"
+
+	"causeway/agent/api"
+	"causeway/clustermesh/peering"
+	"causeway/identity/pki"
+)
+
+// maxUIConnections leaves room for the 256 flow queries that a node admits.
+const maxUIConnections = 512
+
+// uiPart serves the read-only routes of the local API to the shared UI, over mTLS.
+type uiPart struct {
+	noClose
+	cfg      *Config
+	clock    clock
+	localAPI *localAPIPart
+	peering  *peeringPart
+}
+
+func (p *uiPart) Start(_ context.Context, r *runner) error {
+	if p.cfg.UI.Listen == "" {
+		return nil
+	}
+	mtls := &pki.ServerTLS{
+		Authority: p.peering.service.Authority, Sign: p.peering.serverSigner(), User: "ui-server",
+		Clients: []string{pki.UserUI}, Now: p.clock.Now, Hosts: []string{peering.HubbleServerName},
+	}
+	config := &tls.Config{
+		MinVersion:         tls.VersionTLS13,
+		GetConfigForClient: func(hello *tls.ClientHelloInfo) (*tls.Config, error) { return mtls.Config(hello.Context()) },
+	}
+	l := &optionalListener{
+		setting: "ui.listen", address: p.cfg.UI.Listen,
+		listen: func(address string) (net.Listener, error) { return net.Listen("tcp", address) },
+		serve: func(ctx context.Context, l net.Listener) error {
+			return p.localAPI.server().ServeUI(ctx, tls.NewListener(netutil.LimitListener(l, maxUIConnections), config))
+		},
+	}
+	r.Report(api.ProblemListen, l.problems)
+	r.Go(infallible(func(ctx context.Context) { l.run(ctx, listenRetry) }))
+	return nil
+}
+
+func (c *Config) checkUI() error {
+	if _, err := netip.ParseAddrPort(c.UI.Listen); c.UI.Listen != "" && err != nil {
+		return fmt.Errorf("ui.listen %q: want an address and port such as 0.0.0.0:7969", c.UI.Listen)
+	}
+	return nil
+}
