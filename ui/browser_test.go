@@ -112,7 +112,7 @@ func TestBrowserExpandsNamespaces(t *testing.T) {
 	testenv.Release(t, testenv.Flows)
 	m := newMesh(t)
 	m.send(company()...)
-	p := open(t, start(t, m.sources()...)+"/map")
+	p := open(t, start(t, m.sources()...)+"/map?window=15m")
 	p.WaitText("#hidden", "200 workloads grouped by namespace")
 	p.Eval("window.loadedOnce = true")
 	const toggle = `[...document.querySelectorAll(".toggle")].find((e) => e.textContent === "Expand backup").focus()`
@@ -121,7 +121,8 @@ func TestBrowserExpandsNamespaces(t *testing.T) {
 	p.WaitText("#map", "nightly-database-backup-eu")
 	p.Wait(`document.activeElement.textContent === "Collapse backup"`)
 	want(t, p, `[...document.querySelectorAll(".node")].filter((card) =>
-		card.querySelector(".title").getBoundingClientRect().right > card.querySelector("rect").getBoundingClientRect().right
+		card.querySelector(".title").getBoundingClientRect().right >
+		card.querySelector("rect").getBoundingClientRect().right
 	).length`, "0")
 	p.Type("\r")
 	p.WaitText("#hidden", "200 workloads grouped by namespace")
@@ -156,14 +157,17 @@ func TestBrowserHostileNames(t *testing.T) {
 	m.gateways = api.GatewayList{
 		Gateways: []api.Gateway{{ObjectRef: ref, Listeners: []api.GatewayListener{{
 			Name: hostile, Hostname: hostile, Routes: []api.ObjectRef{ref},
-			Certificates: []api.GatewayCertificate{{ObjectRef: ref, DNSNames: []string{hostile}, NotAfter: time.Unix(1, 0)}},
+			Certificates: []api.GatewayCertificate{{ObjectRef: ref, DNSNames: []string{hostile},
+				NotAfter: time.Unix(1, 0)}},
 		}}}},
-		Routes: []api.GatewayRoute{{ObjectRef: ref, Hostnames: []string{hostile}, Backends: []api.RouteBackend{{Service: hostile}}}},
+		Routes: []api.GatewayRoute{{ObjectRef: ref, Hostnames: []string{hostile},
+			Backends: []api.RouteBackend{{Service: hostile}}}},
 	}
 	m.send(call{from: "east/shop/cart", to: "//world", host: hostile})
 	base := start(t, m.sources()...)
 	p, escaped := open(t, base), url.QueryEscape(hostile)
-	for _, path := range []string{"/", "/flows", "/services", "/gateways", "/flows?workload=x&http-method=" + escaped, "/map?q=" + url.QueryEscape("<img"),
+	for _, path := range []string{"/", "/flows", "/services", "/gateways", "/flows?workload=x&http-method=" + escaped,
+		"/map?q=" + url.QueryEscape("<img"),
 		"/policy?cluster=north&kind=NetworkPolicy&namespace=payments&name=ledger", "/map"} {
 		p.Open(base + path)
 		p.Eval(`document.addEventListener("refreshed", () => { window.refreshed = true })`)
@@ -202,7 +206,8 @@ func TestBrowserThemesAndNarrowWindows(t *testing.T) {
 	base := start(t, m.sources()...)
 	p := open(t, base)
 	p.Resize(380, 700)
-	for _, path := range []string{"/map?select=north/shop/catalog", "/flows", "/services", "/service?name=shop/catalog", "/policies", "/gateways",
+	for _, path := range []string{"/map?select=north/shop/catalog", "/flows", "/services",
+		"/service?name=shop/catalog", "/policies", "/gateways",
 		"/policy?cluster=north&kind=NetworkPolicy&namespace=payments&name=ledger", "/"} {
 		p.Open(base + path)
 		p.Wait(`!document.body.innerText.includes("Loading")`)

@@ -38,7 +38,11 @@ type failureCount struct {
 func failureCounts(f flow.Failures) (all []failureCount) {
 	counts := maps.Collect(f.All())
 	for kind, n := range f.All() {
-		all = append(all, failureCount{kind, fmt.Sprint(n, " ", failureLabels[kind].text), failureLabels[kind].meaning})
+		label, times := failureLabels[kind], " "
+		if kind == flow.FailureHTTP || kind == flow.FailureGRPC || kind == flow.FailureNoBackend {
+			times = " × " // These labels are nouns.
+		}
+		all = append(all, failureCount{kind, fmt.Sprint(n, times, label.text), label.meaning})
 	}
 	slices.SortStableFunc(all, func(a, b failureCount) int { return cmp.Compare(counts[b.Kind], counts[a.Kind]) })
 	return all
@@ -188,7 +192,8 @@ func (t traffic) failing() (all []*demand) {
 		}
 	}
 	slices.SortFunc(all, func(a, b *demand) int {
-		return cmp.Or(severities[b]-severities[a], cmp.Compare(a.name(), b.name()), servicemap.Compare(a.vertex, b.vertex))
+		return cmp.Or(severities[b]-severities[a], cmp.Compare(a.name(), b.name()),
+			servicemap.Compare(a.vertex, b.vertex))
 	})
 	return all
 }
@@ -215,12 +220,13 @@ func (m *mesh) trafficProblem(d *demand, window time.Duration) *problem {
 	}
 	switch anyFailure := string(flow.AnyFailure); {
 	case d.service != "":
-		p.Key, p.Title, p.Link = elementID("service", d.service), "Service "+d.service, link("/service", "name", d.service)
+		p.Title, p.Link = "Service "+d.service, link("/service", "name", d.service)
 		if cluster := m.clientCluster(clients); cluster != "" {
 			p.Command = m.command(cluster, "troubleshoot", "service/"+d.service)
 		}
 	case d.route != "":
-		p.Link = link("/gateways", "q", d.route)
+		p.Title += " of " + d.vertex.Kind + " " + vertexName(d.vertex)
+		p.Link, p.Command = link("/gateways", "q", d.route), m.command(d.vertex.Cluster, "gateway", "list")
 	default:
 		p.Title = "Traffic to " + d.name()
 		p.Link = link("/flows", append(vertexFilters("to-", asRecorded(d.vertex)), "failure", anyFailure)...)

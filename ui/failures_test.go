@@ -29,7 +29,8 @@ func TestHealthFollowsTraffic(t *testing.T) {
 	gateway := flow.Vertex{Cluster: "east", Kind: "Gateway", Namespace: "infra", Workload: "edge"}
 	edge := func(from, to flow.Vertex, service string, attempts uint64, f flow.Failures) flow.Edge {
 		return flow.Edge{
-			EdgeKey: flow.EdgeKey{From: from, To: to, Service: service}, Tally: flow.Tally{Connections: attempts, Failures: f},
+			EdgeKey: flow.EdgeKey{From: from, To: to, Service: service},
+			Tally:   flow.Tally{Connections: attempts, Failures: f},
 		}
 	}
 	busy := edge(pod("web"), pod("cart"), "shop/cart", 100_000, flow.Failures{Reset: 40})
@@ -39,15 +40,20 @@ func TestHealthFollowsTraffic(t *testing.T) {
 		edge flow.Edge
 		want string
 	}{
-		"load":         {edge(pod("job"), pod("cart"), "shop/cart", 2, flow.Failures{Refused: 2}), "good The mesh is healthy"},
+		"load": {edge(pod("job"), pod("cart"), "shop/cart", 2, flow.Failures{Refused: 2}),
+			"good The mesh is healthy"},
 		"port scan":    {edge(world, pod("cart"), "", 500, flow.Failures{Refused: 500}), "good The mesh is healthy"},
 		"pod starting": {edge(host, pod("cart"), "", 9, flow.Failures{Refused: 9}), "good The mesh is healthy"},
 		"one client is cut off": {
-			edge(pod("job"), pod("cart"), "shop/cart", 9, flow.Failures{Unanswered: 9}), "bad Traffic to shop/cart is failing",
+			edge(pod("job"), pod("cart"), "shop/cart", 9, flow.Failures{Unanswered: 9}),
+			"bad Traffic to shop/cart is failing",
 		},
-		"external clients": {edge(world, pod("db"), "shop/lb", 9, flow.Failures{Refused: 9}), "bad Traffic to shop/lb is failing"},
-		"no backend":       {edge(pod("web"), pod("db"), "shop/db", 0, flow.Failures{NoBackend: 9}), "bad Traffic to shop/db is failing"},
-		"denial":           {edge(pod("job"), pod("db"), "", 9, flow.Failures{Denied: 9}), "warn Traffic to shop/db is denied"},
+		"external clients": {edge(world, pod("db"), "shop/lb", 9, flow.Failures{Refused: 9}),
+			"bad Traffic to shop/lb is failing"},
+		"no backend": {edge(pod("web"), pod("db"), "shop/db", 0, flow.Failures{NoBackend: 9}),
+			"bad Traffic to shop/db is failing"},
+		"denial": {edge(pod("job"), pod("db"), "", 9, flow.Failures{Denied: 9}),
+			"warn Traffic to shop/db is denied"},
 		"external host": {
 			edge(pod("job"), flow.Vertex{Workload: "world", Host: "api.example"}, "", 9, flow.Failures{Dropped: 9}),
 			"bad Traffic to api.example is failing",
@@ -61,12 +67,37 @@ func TestHealthFollowsTraffic(t *testing.T) {
 		}
 	}
 	for name, res := range map[string]result[flow.Graph]{
-		"loading": {}, "old": {at: time.Now().Add(-time.Hour)}, "off": {err: flow.ErrOff}, "error": {at: time.Now(), err: errNoAgent},
+		"loading": {}, "old": {at: time.Now().Add(-time.Hour)}, "off": {err: flow.ErrOff},
+		"error": {at: time.Now(), err: errNoAgent},
 	} {
 		h := m.health(nil, serviceTable{traffic: currentTraffic(res)})
 		if h.Tone == good || !strings.Contains(h.Subtitle, "traffic is not checked") {
 			t.Errorf("%s: got %q, %q", name, h.Title, h.Subtitle)
 		}
+	}
+}
+
+func TestRefusedConnectionsAreOnEveryPage(t *testing.T) {
+	t.Parallel()
+	m := newMesh(t)
+	m.send(few[0], few[1],
+		call{from: "east/shop/frontend", to: "west/shop/search", service: "shop/search", port: 9201, count: 9,
+			fate: "refused"},
+		call{from: "east/shop/cart", to: "east/shop/redis", service: "shop/redis", port: 6380, count: 4,
+			fate: "refused"})
+	base := start(t, m.sources()...)
+	wantOrder(t, await(t, base, "Traffic to shop/redis and shop/search is failing",
+		"9 refused. From east/shop/frontend",
+		"clustermesh troubleshoot service/shop/search --context east", "shop/cart"),
+		"Global Services", "shop/search", "100% refused", "shop/cart")
+	wantOrder(t, await(t, base+"/services", "100% refused", "shop/cart 2/2"), "shop/redis", "shop/search", "shop/cart",
+		"shop/cart-db")
+	await(t, base+"/service?name=shop/search", "Errors 100%", "9 refused", "search-7d9f6c5b8d-w0")
+	page := await(t, base+"/map", "frontend → search, 0.1 conn/s, 100% refused", "Rates of the last 1 min")
+	await(t, base+href(t, page, "edge bad"), "100% refused Why?")
+	page = await(t, base+"/flows?failure=refused", "refused", "shop/redis")
+	if rows := strings.Count(page, `class="flow"`); rows != 13 {
+		t.Errorf("got %d refused flows, want 13", rows)
 	}
 }
 
@@ -77,12 +108,12 @@ func TestPagesSayHowFarBackTheyReach(t *testing.T) {
 	busy.Node, busy.Complete, busy.FailuresComplete = "east/node2", now.Add(-10*time.Minute), now.Add(-time.Hour)
 	drops := []flow.Filter{{Verdicts: []flow.Verdict{flow.Dropped}}}
 	for want, q := range map[string]flow.Query{
-		"The records cover the last 10 min. east/node2 has overwritten or lost older ones.": {},
-		"The records cover the last 15 min.":                                                {Include: drops, Since: now.Add(-15 * time.Minute)},
-		"The records cover the last 60 min, since the agent of east/node1 started.":         {Include: drops, Since: now.Add(-2 * time.Hour)},
+		"10 min. east/node2 has overwritten or lost older ones.": {},
+		"15 min.": {Include: drops, Since: now.Add(-15 * time.Minute)},
+		"60 min, since the agent of east/node1 started.": {Include: drops, Since: now.Add(-2 * time.Hour)},
 	} {
 		var c completeness
-		if c.add(flow.Item{Nodes: []flow.NodeState{started, busy}}); c.reach(q) != want {
+		if c.add(flow.Item{Nodes: []flow.NodeState{started, busy}}); c.reach(q) != "The records cover the last "+want {
 			t.Errorf("got %q, want %q", c.reach(q), want)
 		}
 	}

@@ -110,7 +110,8 @@ func (m *fakeMesh) services(cluster string) (all []api.Service) {
 			for n := range spec.backends[j] {
 				b := lb.Target{Cluster: c, Node: fmt.Sprint("node", n+1), Local: c == cluster, Quarantined: m.isDead(c)}
 				b.Address = netip.AddrFrom4([4]byte{10, byte(j + 1), byte(n), byte(i + 2)})
-				s.Backends = append(s.Backends, api.Backend{Target: b, Pod: fmt.Sprintf("%s-7d9f6c5b8d-%c%d", spec.name, c[0], n)})
+				s.Backends = append(s.Backends,
+					api.Backend{Target: b, Pod: fmt.Sprintf("%s-7d9f6c5b8d-%c%d", spec.name, c[0], n)})
 			}
 		}
 		all = append(all, s)

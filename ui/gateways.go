@@ -156,7 +156,8 @@ func gatewayNotices(cluster string, res result[api.GatewayList]) []notice {
 		all = append(all, notice{warn, "The gateways of " + cluster + " may be incomplete.", why})
 	}
 	for _, o := range res.value.Problems[:min(len(res.value.Problems), maxMessages)] {
-		all = append(all, notice{warn, objectName(o.ObjectRef) + " in " + cluster + ":", strings.Join(o.Problems, "; ")})
+		all = append(all, notice{warn, objectName(o.ObjectRef) + " in " + cluster + ":",
+			strings.Join(o.Problems, "; ")})
 	}
 	return all
 }
@@ -229,8 +230,9 @@ func (b gatewayBuilder) card(g api.Gateway) (gatewayCard, bool) {
 	}
 	if whole && unrouted != (flow.Tally{}) {
 		c.Routes.Rows = append(c.Routes.Rows, routeRow{
-			ID: elementID(vertex, "unrouted"), Rates: ratesOf(unrouted, b.window), Failures: failureCounts(unrouted.Failures),
-			Flows: link("/flows", append(vertexFilters("", vertex), "to-workload", "ingress")...),
+			ID: elementID(vertex, "unrouted"), Rates: ratesOf(unrouted, b.window),
+			Failures: failureCounts(unrouted.Failures),
+			Flows:    link("/flows", append(vertexFilters("", vertex), "to-workload", "ingress")...),
 		})
 	}
 	c.Rates = ratesOf(total, b.window)
@@ -264,7 +266,8 @@ func (b gatewayBuilder) serviceRoutes(attachments []api.ServiceRoute) (rows []ro
 	}
 	for _, ref := range refs {
 		if b.matchesRoute(ref) {
-			row := b.routeRow(ref, some(parents[ref]), b.tallies[routeKey{flow.Vertex{Cluster: b.cluster.Name}, ref.String()}])
+			key := routeKey{flow.Vertex{Cluster: b.cluster.Name}, ref.String()}
+			row := b.routeRow(ref, some(parents[ref]), b.tallies[key])
 			row.ID, row.Cluster = elementID(b.cluster.Name, ref), b.cluster
 			rows = append(rows, row)
 		}
@@ -287,7 +290,10 @@ func (b gatewayBuilder) routeRow(ref api.ObjectRef, parents string, t flow.Tally
 	}
 	for _, backend := range route.Backends {
 		service, _, _ := strings.Cut(backend.Service, ":")
-		shown := routeBackend{backend.Service, link("/service", "name", service), fmt.Sprint(backend.Ready, " ready"), good}
+		shown := routeBackend{
+			Name: backend.Service, Link: link("/service", "name", service),
+			State: fmt.Sprint(backend.Ready, " ready"), Tone: good,
+		}
 		if backend.Ready == 0 {
 			shown.Tone, row.severity = bad, manyFailures
 		}
@@ -344,7 +350,8 @@ func (m *mesh) gatewayProblems(lists []result[api.GatewayList]) (all []*problem)
 		Key: "certificates", Title: "A gateway's certificate is not valid", Tone: bad, Link: "/gateways",
 		Advice: "Renew the certificate in the Secret.",
 	}
-	objects := &problem{Key: "gateway-objects", Title: "A gateway or route has a problem", Tone: warn, Link: "/gateways"}
+	objects := &problem{Key: "gateway-objects", Title: "A gateway or route has a problem", Tone: warn,
+		Link: "/gateways"}
 	for i, res := range lists {
 		if time.Since(res.at) > gatewaysAge+fetchTimeout {
 			continue

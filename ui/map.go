@@ -166,7 +166,8 @@ func nameExternal(edges []flow.Edge) []flow.Edge {
 // connect them to every workload.
 func (v *mapView) visible(edges []flow.Edge) []flow.Edge {
 	isNode := func(end flow.Vertex) bool {
-		return end.Namespace == "" && end.Kind == "" && slices.Contains([]string{"host", "remote-node", "unknown"}, end.Workload)
+		return end.Namespace == "" && end.Kind == "" &&
+			slices.Contains([]string{"host", "remote-node", "unknown"}, end.Workload)
 	}
 	return slices.DeleteFunc(slices.Clone(edges), func(e flow.Edge) bool {
 		if !isNode(e.From) && !isNode(e.To) {
@@ -224,7 +225,8 @@ func (v *mapView) addChoices(m *mesh, g flow.Graph) {
 func hiddenText(m *servicemap.Map, omitted int) string {
 	var parts []string
 	if m.Collapsed > 0 {
-		parts = append(parts, plural(m.Collapsed, "workload")+" grouped by namespace: select one to open it, or + to expand it here.")
+		parts = append(parts, plural(m.Collapsed, "workload")+
+			" grouped by namespace: select one to open it, or + to expand it here.")
 	}
 	if m.HiddenCards+m.HiddenLinks > 0 {
 		hidden := plural(m.HiddenLinks, "edge")
@@ -364,10 +366,10 @@ func (b *mapBuilder) link(l *servicemap.Link) mapLink {
 	traffic := ratesOf(l.Tally, b.window)
 	link := mapLink{
 		Link: l, ID: elementID(l.From, l.To), FromID: elementID(l.From), ToID: elementID(l.To),
-		Name: linkEnd(l.From, shortName) + " → " + linkEnd(l.To, shortName), Text: traffic.Main, Marker: "local",
+		Name: linkEnd(l.From, vertexName) + " → " + linkEnd(l.To, vertexName), Text: traffic.Main, Marker: "local",
 		Href: relink("/map", b.r.query, "select", vertexID(l.From), "to", vertexID(l.To)),
 	}
-	link.Label = sentence(link.Name, traffic)
+	link.Label = sentence(linkEnd(l.From, shortName)+" → "+linkEnd(l.To, shortName), traffic)
 	perSecond := float64(max(l.Requests, l.Connections)) / max(b.window, time.Second).Seconds()
 	link.Stroke = math.Round(10*min(1.2+0.8*math.Log10(1+perSecond), 3.5)) / 10
 	switch {

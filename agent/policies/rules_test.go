@@ -26,6 +26,7 @@ func TestRulesOfAPolicy(t *testing.T) {
 		got := fmt.Sprintf("%+v", rules.(api.PolicyRules).Specs)
 		for _, want := range []string{
 			"app=client", "DefaultDeny:[egress]", "Action:allow", "app=friend", "80/TCP", "GET", "Services with",
+			"L7:HTTP requests: GET with x-key",
 		} {
 			if !strings.Contains(got, want) || strings.Contains(got, "secret") {
 				n.Errorf("want %q and no header value: %s", want, got)

@@ -13,7 +13,7 @@ import (
 type grid struct{ cardH, gapX, gapY int }
 
 var (
-	roomy   = grid{cardH: 48, gapX: 104, gapY: 16}
+	roomy   = grid{cardH: 42, gapX: 104, gapY: 16}
 	compact = grid{cardH: 40, gapX: 76, gapY: 16}
 )
 
@@ -23,7 +23,8 @@ const (
 	laneGap      = 12
 	framePadding = 10
 	frameHeader  = 26
-	// A graph that needs more columns or rows in a lane is packed instead of layered.
+	// In a deeper graph, layers share columns. One that then needs more rows in a
+	// lane is packed instead of layered.
 	maxColumns    = 8
 	maxRows       = 9
 	packedColumns = 7
@@ -49,19 +50,26 @@ func (m *Map) layOut(cards map[flow.Vertex]*Card) {
 	for _, c := range m.Cards {
 		lanes[c.Cluster] = append(lanes[c.Cluster], c)
 	}
+	layerCount := maxColumns
+	for _, d := range depth {
+		layerCount = max(layerCount, d+1)
+	}
 	layered := true
 	for _, lane := range lanes {
 		slices.SortFunc(lane, func(a, b *Card) int { return order[nameOf(a.Vertex)] - order[nameOf(b.Vertex)] })
 		rows := map[int]int{}
 		for _, c := range lane {
-			c.column = depth[nameOf(c.Vertex)]
+			// Rounding up leaves the first column to the clients.
+			c.column = (depth[nameOf(c.Vertex)]*(maxColumns-1) + layerCount - 2) / (layerCount - 1)
 			rows[c.column]++
-			layered = layered && c.column < maxColumns && rows[c.column] <= maxRows
+			layered = layered && rows[c.column] <= maxRows
 		}
 	}
 	g := roomy
-	if !layered {
+	if !layered || layerCount > maxColumns {
 		g = compact
+	}
+	if !layered {
 		for _, lane := range lanes {
 			pack(lane)
 		}
@@ -83,7 +91,7 @@ func (m *Map) layOut(cards map[flow.Vertex]*Card) {
 		f.X = columns[first].x - framePadding
 		f.W = columns[last].x + columns[last].w + framePadding - f.X
 	}
-	m.route(g, columns, cards, layered)
+	m.route(g, columns, cards, g == roomy)
 }
 
 // placeColumns makes each column as wide as its longest title, and spreads those
@@ -189,7 +197,8 @@ func (m *Map) addLane(g grid, cluster string, cards []*Card) (frames [][]*Card) 
 		for i := first; i <= last; i++ {
 			used[i], framed[i] = y+h+g.gapY, true
 		}
-		m.Frames, frames = append(m.Frames, Frame{cluster, block[0].frame(), Box{Y: top + y, H: h}}), append(frames, block)
+		m.Frames = append(m.Frames, Frame{cluster, block[0].frame(), Box{Y: top + y, H: h}})
+		frames = append(frames, block)
 	}
 	for _, c := range cards {
 		if c.frame() == "" {

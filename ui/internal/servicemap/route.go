@@ -22,8 +22,8 @@ const (
 	trackGap = 4
 	// sharingCost is the detour that a link accepts to get a track of its own.
 	sharingCost = 120
-	// maxBulge bounds the arc of a link within a column.
-	maxBulge = 48
+	// The arc of a link within a column grows with its length, so that arcs nest.
+	minBulge, maxBulge = 20, 88
 )
 
 // route draws each link between the facing sides of its cards, or as an arc on
@@ -36,7 +36,7 @@ func (m *Map) route(g grid, columns []column, cards map[flow.Vertex]*Card, room 
 		a, b := starts[l], ends[l]
 		l.Path = fmt.Sprintf("M%d %d", a.x, a.y)
 		if from == to {
-			x := a.x + min(24+distance(a.y, b.y)/8, maxBulge, g.gapX/2)
+			x := a.x + minBulge + (min(maxBulge, g.gapX)-minBulge)*distance(a.y, b.y)/m.Height
 			l.Path += fmt.Sprintf("C%d %d %d %d %d %d", x, a.y, x, b.y, b.x, b.y)
 			places[l] = []point{{a.x + labelW/2, (a.y + b.y) / 2}}
 			continue

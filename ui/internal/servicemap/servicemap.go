@@ -41,8 +41,9 @@ type Filter struct {
 }
 
 func (f Filter) matches(v flow.Vertex) bool {
+	name := strings.ToLower(v.Namespace + "/" + cmp.Or(v.Host, v.Workload))
 	return (f.Cluster == "" || v.Cluster == f.Cluster) && (f.Namespace == "" || v.Namespace == f.Namespace) &&
-		(f.Search == "" || strings.Contains(strings.ToLower(v.Namespace+"/"+cmp.Or(v.Host, v.Workload)), strings.ToLower(f.Search)))
+		strings.Contains(name, strings.ToLower(f.Search))
 }
 
 // Map is a graph with positions.
@@ -244,7 +245,9 @@ func (m *Map) trim(cards map[flow.Vertex]*Card) {
 		}
 		return weight(Sum(c.In, c.Out)) + 50
 	}
-	m.Cards = slices.SortedFunc(maps.Values(cards), func(a, b *Card) int { return cmp.Or(rank(b)-rank(a), Compare(a.Vertex, b.Vertex)) })
+	m.Cards = slices.SortedFunc(maps.Values(cards), func(a, b *Card) int {
+		return cmp.Or(rank(b)-rank(a), Compare(a.Vertex, b.Vertex))
+	})
 	m.HiddenCards = max(0, len(m.Cards)-maxCards)
 	for _, c := range m.Cards[len(m.Cards)-m.HiddenCards:] {
 		delete(cards, c.Vertex)

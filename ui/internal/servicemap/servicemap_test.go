@@ -4,6 +4,7 @@ import (
 	"fmt"
 	"math/rand/v2"
 	"slices"
+	"strconv"
 	"strings"
 	"testing"
 
@@ -97,5 +98,68 @@ func TestLargeGraphs(t *testing.T) {
 	m = Build(edges, Filter{Namespace: "ns0"})
 	if len(m.Cards) != maxCards || m.HiddenCards != 2000-maxCards || !slices.ContainsFunc(m.Links, func(l *Link) bool { return l.Drops > 0 }) {
 		t.Errorf("one large namespace: got %d+%d cards, want the limit, including the link with a drop", len(m.Cards), m.HiddenCards)
+	}
+}
+
+func TestFramesHoldOnlyTheirNamespace(t *testing.T) {
+	r := rand.New(rand.NewPCG(5, 6))
+	for workloads := 1; workloads < 200; workloads += 3 {
+		m := Build(randomEdges(r, workloads, 5, 1+r.IntN(2*workloads)), Filter{Expanded: []string{"ns1", "ns2"}})
+		for _, c := range m.Cards {
+			if c.Workload == "" && (c.Namespace == "ns1" || c.Namespace == "ns2") {
+				t.Fatalf("%v is not expanded", c.Vertex)
+			}
+			var in []string
+			for _, f := range m.Frames {
+				if c.X < f.X+f.W && f.X < c.X+c.W && c.Y < f.Y+f.H && f.Y < c.Y+c.H {
+					in = append(in, f.Cluster+"/"+f.Namespace)
+				}
+			}
+			own := []string{c.Cluster + "/" + c.Namespace}
+			if c.Workload != "" && !slices.Equal(in, own) || c.Workload == "" && in != nil {
+				t.Fatalf("of %d workloads, %v is in the frames %v", workloads, c.Vertex, in)
+			}
+		}
+	}
+}
+
+func TestLinksHaveTheirOwnTracks(t *testing.T) {
+	m := Build(edgesOf("e/a>e/m e/b>e/m e/c>e/m e/m>e/z e/a>e/z e/b>e/z e/c>e/z"), Filter{})
+	middle, tracks := positions(m)["e/m"], map[int]bool{}
+	for _, l := range m.Links {
+		if before, _, passes := strings.Cut(l.Path, "H"); passes {
+			y, _ := strconv.Atoi(before[strings.LastIndexByte(before, ' ')+1:])
+			if tracks[y] = true; y >= middle.Y && y <= middle.Y+middle.H {
+				t.Errorf("%v → %v runs through a card", l.From, l.To)
+			}
+		}
+	}
+	if len(tracks) != 3 {
+		t.Errorf("3 links pass the middle column on %d tracks", len(tracks))
+	}
+}
+
+func TestTitlesDiffer(t *testing.T) {
+	long := strings.Repeat("x", 25)
+	edges := edgesOf(fmt.Sprintf("e/nightly-database-backup-eu>e/nightly-database-backup-us "+
+		"e/%[1]s1%[1]s>e/%[1]s2%[1]s e/%[1]s%[1]sa>e/%[1]s%[1]sb", long))
+	titles := map[string]bool{}
+	for _, c := range Build(edges, Filter{}).Cards {
+		titles[c.Title] = true
+	}
+	if len(titles) != 6 || !titles["nightly-database-backup-eu"] || !titles[long[:16]+"…"+long[:14]+"a"] {
+		t.Errorf("got the titles %v", titles)
+	}
+}
+
+func TestCollapsingHidesNoFailure(t *testing.T) {
+	edges := randomEdges(rand.New(rand.NewPCG(7, 8)), 100, 2, 400)
+	for i := range edges {
+		edges[i].Connections = 1000
+	}
+	edges[0].Tally = flow.Tally{Connections: 5, Failures: flow.Failures{Refused: 5}}
+	failing := slices.DeleteFunc(Build(edges, Filter{}).Cards, func(c *Card) bool { return !c.Failing })
+	if len(failing) != 1 || failing[0].Workload != "" || !Contains(failing[0].Vertex, edges[0].To) {
+		t.Errorf("%d cards are failing, want the namespace of %v", len(failing), edges[0].To)
 	}
 }

@@ -55,10 +55,10 @@ func shorten(name string, limit int) string {
 	return string(runes[:limit/2]) + "…" + string(runes[len(runes)-(limit-1)/2:])
 }
 
-// width estimates what a card needs in the widest of the usual fonts.
-func (c *Card) width() int {
+// textWidth estimates the width of a title in the widest of the usual fonts.
+func textWidth(text string) int {
 	tenths := 0
-	for _, r := range c.Title {
+	for _, r := range text {
 		switch {
 		case strings.ContainsRune("fijlrt-./ ", r):
 			tenths += 55
@@ -68,7 +68,12 @@ func (c *Card) width() int {
 			tenths += 90
 		}
 	}
-	width := cardMargins + tenths/10
+	return tenths / 10
+}
+
+// width has room for the card's title, and for that of a frame around it alone.
+func (c *Card) width() int {
+	width := max(cardMargins+textWidth(c.Title), textWidth(shorten(c.frame(), maxName))+toggleWidth)
 	switch {
 	case c.Workload == "":
 		return max(width, minCardWidth-8) + toggleWidth

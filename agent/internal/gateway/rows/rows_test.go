@@ -2,6 +2,10 @@ package rows
 
 import (
 	"context"
+	"crypto/ed25519"
+	"crypto/rand"
+	"crypto/x509"
+	"encoding/pem"
 	"log/slog"
 	"os"
 	"path/filepath"
@@ -158,4 +162,26 @@ func TestMeshRoutesSurviveARestartWithoutEtcd(t *testing.T) {
 		n.put(routing.SyncedKey, "")
 		n.expect("once etcd is known not to have it", true, "", "")
 	})
+}
+
+func TestLeafIsTheFirstCertificate(t *testing.T) {
+	public, private, _ := ed25519.GenerateKey(nil)
+	pair := *certificate.Certificate
+	pair.Chain = string(pem.EncodeToMemory(&pem.Block{Type: "EC PARAMETERS"}))
+	for _, name := range []string{"leaf.example", "ca.example"} {
+		template := &x509.Certificate{DNSNames: []string{name}}
+		der, err := x509.CreateCertificate(rand.Reader, template, template, public, private)
+		if err != nil {
+			t.Fatal(err)
+		}
+		pair.Chain += string(pem.EncodeToMemory(&pem.Block{Type: "CERTIFICATE", Bytes: der}))
+	}
+	var all Certificates
+	if all.Leaf(pair.ID) != nil {
+		t.Error("an unknown Secret has a certificate")
+	}
+	all.set(pair.ID, &pair)
+	if leaf := all.Leaf(pair.ID); leaf == nil || leaf.DNSNames[0] != "leaf.example" {
+		t.Errorf("got %v, want the certificate of leaf.example", leaf)
+	}
 }

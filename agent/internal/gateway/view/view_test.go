@@ -2,11 +2,13 @@ package view
 
 import (
 	"context"
+	"crypto/x509"
 	"encoding/json"
 	"errors"
 	"net/netip"
 	"strings"
 	"testing"
+	"time"
 
 	"causeway/agent/api"
 	"causeway/clustermesh/table/tabletest"
@@ -93,6 +95,46 @@ func TestList(t *testing.T) {
 	expectJSON(t, testView(t).list(t.Context()), `'addresses':['192.0.2.1'],'clusterIPs':['10.96.0.1']`,
 		"etcd is down", `'node':'node1'}],`,
 		`'listeners':[{'name':'http','protocol':'HTTP','port':80,'nodePort':30080,'routes':[{'kind':'HTTPRoute','namespace':'shop','name':'old'},`)
+}
+
+func TestListHasRoutesAndCertificates(t *testing.T) {
+	v := testView(t)
+	gateway := routing.ID{Kind: routing.KindGateway, Namespace: "infra", Name: "web"}
+	secret := func(name string) routing.HostCertificate {
+		return routing.HostCertificate{Certificate: routing.ID{Kind: routing.KindSecret, Namespace: "blog", Name: name}}
+	}
+	ingress := func(name, listener string, rule routing.Rule) *routing.Route {
+		return &routing.Route{
+			ID: routing.ID{Kind: routing.KindIngress, Namespace: "blog", Name: name}, Rules: []routing.Rule{rule},
+			Parents:      []routing.Parent{{Listener: routing.ListenerKey{Of: gateway, Name: listener}}},
+			Certificates: []routing.HostCertificate{secret("tls"), secret("tls"), secret("lost")},
+		}
+	}
+	gone := routing.ServicePort{Service: lb.Name{Namespace: "blog", Name: "gone"}, Port: "80"}
+	tabletest.Put(t, v.Tables, v.Tables.GatewayRoutes,
+		ingress("blog", "https", routing.Rule{Host: "blog.example"}),
+		ingress("blog/2", "http", routing.Rule{
+			Host: "old.example", Backends: []routing.Backend{{ServicePort: gone, Weight: 1,
+				Invalid: "no such Service"}},
+		}))
+	v.Leaf = func(id routing.ID) *x509.Certificate {
+		if id.Name == "lost" {
+			return nil
+		}
+		return &x509.Certificate{DNSNames: []string{"blog.example"},
+			NotAfter: time.Date(2030, 1, 2, 0, 0, 0, 0, time.UTC)}
+	}
+	list := v.list(t.Context())
+	expectJSON(t, list,
+		`'certificates':[{'kind':'Secret','namespace':'blog','name':'tls','dnsNames':['blog.example'],`+
+			`'notAfter':'2030-01-02T00:00:00Z'},{'kind':'Secret','namespace':'blog','name':'lost'}]`,
+		`'name':'old','hostnames':['shop'],'backends':[{'service':'shop/a:http','ready':1},`+
+			`{'service':'shop/empty:http','ready':0}],'problems':['a rule responds with 503: a reason']}`,
+		`'name':'blog','hostnames':['blog.example','old.example'],`+
+			`'backends':[{'service':'blog/gone:80','ready':0,'invalid':'no such Service'}]}`)
+	if plain := list.Gateways[0].Listeners[0]; plain.Certificates != nil {
+		t.Errorf("the listener %s has certificates", plain.Name)
+	}
 }
 
 func TestExplain(t *testing.T) {
