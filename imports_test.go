@@ -78,6 +78,8 @@ var layers = []layer{
 	{folder: "flow", may: []string{"identity", "lb"}, why: "it is pure: records in, records and graphs out"},
 	{folder: "flow/hubble", may: []string{"flow", "identity"}, why: "it only translates records: who collects them and who may connect is the agent's",
 		tests: []string{"identity/pki", "lb"}},
+	{folder: "internal/diagnose/causes", may: []string{"agent/api", "agent/overview", "flow", "identity", "internal/diagnose/flowjoin", "lb"},
+		why: "it only reasons about evidence; the CLI collects it"},
 	{folder: "internal/diagnose/flowjoin", may: []string{"flow"}, why: "it reads any flow.Observer", tests: []string{"lb"}},
 	{folder: "internal/diagnose/flowfile", may: []string{"flow", "flow/hubble"}, why: "it only decodes streams",
 		tests: []string{"identity", "internal/diagnose/flowjoin", "lb"}},
@@ -255,7 +257,7 @@ var internalLayers = []struct {
 		folders: []string{"internal/trust/inspection", "internal/trust/nodeapi", "internal/trust/svid"},
 		uses:    []string{"identity", "policy"},
 	},
-	{name: "diagnosis", folders: []string{"internal/diagnose"}, uses: []string{"agent/api", "flow", "flow/hubble"}},
+	{name: "diagnosis", folders: []string{"internal/diagnose"}, uses: []string{"agent/api", "agent/overview", "flow", "flow/hubble"}},
 	{
 		name:    "trust services",
 		folders: []string{"internal/trust"},

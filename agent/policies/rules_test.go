@@ -32,6 +32,9 @@ func TestRulesOfAPolicy(t *testing.T) {
 				n.Errorf("want %q and no header value: %s", want, got)
 			}
 		}
+		if all := n.AllRules(); len(all) != 1 || all[0].Name != "client" || fmt.Sprintf("%+v", all[0].Specs) != got {
+			n.Errorf("a bundle would have %+v", all)
+		}
 		if _, err := get("other"); api.StatusOf(err) != 404 {
 			n.Errorf("an unknown policy: got %v, want status 404", err)
 		}

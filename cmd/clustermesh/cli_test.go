@@ -11,6 +11,7 @@ import (
 	"os"
 	"path/filepath"
 	"strings"
+	"sync"
 	"testing"
 	"time"
 
@@ -34,7 +35,8 @@ func TestMain(m *testing.M) {
 type fakeAgent struct {
 	socket  string
 	answers map[string]string
-	asked   []string // "METHOD path body" of what changes something
+	asked   []string   // "METHOD path body" of what changes something
+	mu      sync.Mutex // for commands that send requests concurrently
 }
 
 func newFakeAgent(t *testing.T, answers map[string]string) *fakeAgent {
@@ -60,6 +62,8 @@ func serveAgent(t *testing.T, h http.Handler) string {
 }
 
 func (a *fakeAgent) ServeHTTP(w http.ResponseWriter, r *http.Request) {
+	a.mu.Lock()
+	defer a.mu.Unlock()
 	if r.Method != http.MethodGet {
 		body, _ := io.ReadAll(r.Body)
 		a.asked = append(a.asked, fmt.Sprintf("%s %s %s", r.Method, r.URL.RequestURI(), body))

@@ -255,7 +255,7 @@ func (p *printer) age(t time.Time) string {
 	if t.IsZero() {
 		return "never"
 	}
-	return duration(p.now.Sub(t))
+	return duration(max(p.now.Sub(t), 0)) // Another clock may be ahead of this one.
 }
 
 // until returns how far off t is, before or behind.

@@ -12,6 +12,7 @@ import (
 	"time"
 
 	"causeway/agent/api"
+	"causeway/internal/diagnose/causes"
 
 	"github.com/spf13/cobra"
 )
@@ -23,31 +24,37 @@ func newTroubleshootCommand(e *env) *cobra.Command {
 	f := formatTable
 	var from string
 	cmd := &cobra.Command{
-		Use:   "troubleshoot [PEER | service/NAMESPACE/NAME]",
-		Short: "Diagnose connectivity to a peer or Service",
+		Use:   "troubleshoot [PEER | service/NS/NAME | gateway/NS/NAME | pod/NS/NAME]",
+		Short: "Diagnose connectivity to a peer, Service, Gateway or pod",
 		Long: `Test the connection to one or all peers in both directions: DNS, TCP, TLS, clock skew,
 etcd, gossip, tunnel, path MTU, the pod network and each of the peer's nodes. Reports
 the first failure with its likely cause and fix, or else the peer's nodes that other
 nodes of this cluster cannot reach. The checks are live and change no settings. Peers
 that have left are skipped.
 
-For a Service, check where it is defined and global, whether its ports match, and how
-many backends each cluster has, then connect to one backend per cluster, and to those on
-nodes that this node cannot reach. With --from, also connect from that pod.
+For a Service, check where it is defined and global, whether its ports match, how many
+backends each cluster has, and its routes. Then connect to one backend per cluster and to
+those that clients have failed to reach, and send full-size packets to their nodes. With
+--from, also connect from that pod and evaluate its policies.
 
-Both also list the last 5 minutes' connections that were dropped, never arrived, were
-refused or got no reply. These need the permissions of "clustermesh observe", and do not
-change the exit code.
+For a Gateway, check its routes and certificates. For a pod, read only its flows.
+
+All forms read the last 5 minutes' connections, requests and DNS queries, which needs the
+permissions of "clustermesh observe". A cause is named only on evidence. Otherwise the
+command lists what it has ruled out. Failures that have ended, denials while other traffic
+succeeds, and the traffic with a peer do not change the exit code.
 
 Exit codes:
   0    all checks passed, or there are no peers
-  1    a check failed or could not run
+  1    a check failed or could not run, or the subject's traffic keeps failing
   2    usage error, or no agent found
   130  interrupted`,
 		Example: `  clustermesh troubleshoot
   clustermesh troubleshoot west --node east/node1
   clustermesh troubleshoot service/shop/cart --context east
   clustermesh troubleshoot service/shop/cart --from pod/web/frontend-7d4b9 --context east
+  clustermesh troubleshoot gateway/shop/edge --context east
+  clustermesh troubleshoot pod/web/frontend-7d4b9 --context east
   clustermesh troubleshoot -o json | jq 'select(.verdict)'`,
 		Args:              cobra.MaximumNArgs(1),
 		ValidArgsFunction: e.completePeers(),
@@ -59,10 +66,16 @@ Exit codes:
 			defer c.Close()
 			what := strings.Join(args, "")
 			if name, ok := strings.CutPrefix(what, servicePrefix); ok {
-				return troubleshooter{e}.troubleshootService(cmd, c, name, from, f)
+				return troubleshooter{e}.troubleshootService(cmd, c, nameIn(name), from, f)
 			}
 			if from != "" {
 				return usageError("--from requires a service: clustermesh troubleshoot service/NAMESPACE/NAME --from pod/NAMESPACE/NAME")
+			}
+			if name, ok := strings.CutPrefix(what, "gateway/"); ok {
+				return troubleshooter{e}.troubleshootGateway(cmd, c, nameIn(name), f)
+			}
+			if name, ok := strings.CutPrefix(what, "pod/"); ok {
+				return troubleshooter{e}.troubleshootPod(cmd, nameIn(name), f)
 			}
 			return troubleshooter{e}.troubleshoot(cmd, c, what, f)
 		},
@@ -92,6 +105,9 @@ func (ts troubleshooter) troubleshoot(cmd *cobra.Command, c *api.Client, peer st
 	case len(v.verdicts)+len(v.open) == 0 && f == formatTable:
 		v.p.printf("no peers to check\n")
 	}
+	if peer == "" && f == formatTable {
+		ts.printOtherTraffic(cmd, v.verdicts)
+	}
 	return v.result()
 }
 
@@ -113,14 +129,17 @@ type walkView struct {
 func (v *walkView) event(e api.TroubleshootEvent) error {
 	v.note(e)
 	var recent *recentFlows
+	var found causes.Report
 	if e.Verdict != "" || e.OK {
 		recent = v.flows(e.Peer)
+		found = causes.Find(causes.Evidence{Now: v.p.now, Traffic: recent.traffic()})
 	}
 	if v.f != formatTable {
 		return encode(v.out, v.f, struct {
 			api.TroubleshootEvent
-			Flows *recentFlows `json:"flows,omitempty"`
-		}{e, recent}, true)
+			Flows  *recentFlows   `json:"flows,omitempty"`
+			Causes []causes.Cause `json:"causes,omitempty"`
+		}{e, recent, found.Causes}, true)
 	}
 	if c := e.Check; c != nil {
 		if heading := direction(c); heading != v.heading {
@@ -136,11 +155,15 @@ func (v *walkView) event(e api.TroubleshootEvent) error {
 		return nil
 	}
 	v.p.recentFlows(recent)
-	colour := red
+	colour, verdict := red, verdictText(e)
 	if e.OK {
+		// Otherwise the failed check is the cause, and the traffic only its symptom.
 		colour = green
+		if v.p.failingCauses(found) {
+			colour, verdict = yellow, verdict+", but some of the traffic with it fails"
+		}
 	}
-	v.p.printf("%s\n", v.p.paint(colour, printable(e.Peer+": "+verdictText(e))))
+	v.p.printf("%s\n", v.p.paint(colour, printable(e.Peer+": "+verdict)))
 	v.heading = ""
 	return nil
 }

@@ -1,91 +1,239 @@
 package main
 
 import (
+	"context"
 	"fmt"
+	"maps"
+	"net/netip"
+	"regexp"
 	"slices"
 	"strings"
+	"sync"
 
 	"causeway/agent/api"
 	"causeway/agent/overview"
+	"causeway/flow"
+	"causeway/internal/diagnose/causes"
+	"causeway/internal/diagnose/flowjoin"
 	"causeway/lb"
 
 	"github.com/spf13/cobra"
 )
 
-// servicePrefix tells a service from a peer.
+// servicePrefix distinguishes a Service from a peer.
 const servicePrefix = "service/"
 
-// serviceWalk is what "troubleshoot service/…" says.
-type serviceWalk struct {
-	Service string          `json:"service"`
-	OK      bool            `json:"ok"`
-	Verdict string          `json:"verdict,omitempty"` // the first failure
-	Steps   []overview.Step `json:"steps"`
-	Flows   *recentFlows    `json:"flows,omitempty"`
-}
+const (
+	// maxRetestNodes and maxRetestBackends bound the test connections that repeat
+	// recorded failures.
+	maxRetestNodes, maxRetestBackends = 3, 5
+	// maxFilterIPs keeps a query within the limit of filter values.
+	maxFilterIPs = 800
+)
 
-// troubleshootService looks at a service, NAMESPACE/NAME or NAME of the namespace default.
-func (ts troubleshooter) troubleshootService(cmd *cobra.Command, c *api.Client, text, from string, f format) error {
+// troubleshootService collects the evidence about a Service. Only the first checks
+// are required: without the others, fewer causes are named or ruled out.
+func (ts troubleshooter) troubleshootService(cmd *cobra.Command, c *api.Client, of lb.Name, from string, f format) error {
 	ctx := cmd.Context()
-	namespace, name, ok := strings.Cut(text, "/")
-	if !ok {
-		namespace, name = "default", text
-	}
-	of := lb.Name{Namespace: namespace, Name: name}
 	services, err := c.Services(ctx)
 	if err != nil {
 		return err
 	}
 	i := slices.IndexFunc(services, func(s api.Service) bool { return s.Name == of })
 	if i < 0 {
-		return fmt.Errorf("service %s was not found in any connected cluster: check that its namespace is %s", of, namespace)
+		return fmt.Errorf("service %s was not found in any connected cluster: check that its namespace is %s",
+			of, of.Namespace)
 	}
 	tries, err := c.TryService(ctx, of)
 	if err != nil {
 		return err
 	}
-	w := serviceWalk{Service: of.String(), OK: true, Steps: overview.Walk(&services[i], tries)}
+	e := causes.Evidence{Service: &services[i]}
+	e.Gateways, _ = c.Gateways(ctx)
+	here := "this node"
+	if status, err := c.Status(ctx); err == nil {
+		e.Status, here = status, status.Cluster+"/"+status.Node
+	}
+	e.Probes = probesOf(ctx, c, here, tries)
+	d := &diagnosis{Service: of.String(), Steps: causes.Steps(e.Service, e.Gateways, e.Probes)}
 	if from != "" {
-		steps, err := ts.tryFrom(cmd, c, of, from)
-		if err != nil {
+		if e.Client, err = ts.tryFrom(cmd, c, e.Service, nameIn(strings.TrimPrefix(from, "pod/"))); err != nil {
 			return err
 		}
-		w.Steps = append(w.Steps, steps...)
+		d.Steps = append(d.Steps, clientSteps(e.Client)...)
 	}
-	w.Flows = ts.serviceFlows(cmd, of)
-	if broken := slices.IndexFunc(w.Steps, func(s overview.Step) bool { return !s.OK }); broken >= 0 {
-		w.OK, w.Verdict = false, w.Steps[broken].Detail
+	d.Flows = ts.readRecent(cmd, serviceSelection(e.Service, e.Client))
+	e.Now, e.Traffic = ts.now(), d.Flows.traffic()
+	if e.Status != nil {
+		e.Probes = append(e.Probes, ts.retest(cmd, c, &e)...)
 	}
-	if f != formatTable {
-		err = encode(ts.out, f, w, false)
-	} else {
-		printServiceWalk(ts.printer(), &w)
-	}
-	if err == nil && !w.OK {
-		return &exitError{code: exitFailed}
-	}
-	return err
+	d.Report = causes.Find(e)
+	return ts.conclude(d, f)
 }
 
-// tryFrom has the agent of a pod's node connect to a service as the pod does.
-func (ts troubleshooter) tryFrom(
-	cmd *cobra.Command, c *api.Client, of lb.Name, from string,
-) (steps []overview.Step, err error) {
-	pod := strings.TrimPrefix(from, "pod/")
-	if !strings.Contains(pod, "/") {
-		pod = "default/" + pod
+// probesOf adds the policies' verdict to each connection that got no response.
+func probesOf(ctx context.Context, c *api.Client, node string, tries []api.Try) (probes []causes.Probe) {
+	for _, t := range tries {
+		p := causes.Probe{Try: t, From: node}
+		if to, err := netip.ParseAddrPort(t.Address); err == nil && t.Error != "" && !t.Refused() {
+			q := api.PolicyQuestion{From: "node/" + node, To: to.Addr().String(), Port: to.Port(), Protocol: "TCP"}
+			if answers, err := c.ExplainPolicy(ctx, q); err == nil && len(answers) == 1 {
+				p.Policy = &answers[0]
+			}
+		}
+		probes = append(probes, p)
 	}
-	status, err := c.Status(cmd.Context())
+	return probes
+}
+
+// retest connects to the backends that clients have failed to reach, from those
+// clients' nodes if they are in this cluster and can be queried.
+func (ts troubleshooter) retest(cmd *cobra.Command, c *api.Client, e *causes.Evidence) (probes []causes.Probe) {
+	var running sync.WaitGroup
+	var mu sync.Mutex
+	for node, ips := range failedBackends(e) {
+		at := c
+		if node != e.Status.Node {
+			other, err := ts.clientAt(cmd, e.Status.Cluster, node)
+			if err != nil {
+				continue
+			}
+			defer other.Close()
+			at = other
+		}
+		running.Go(func() {
+			tries, _ := at.TryBackends(cmd.Context(), e.Service.Name, ips)
+			found := probesOf(cmd.Context(), at, e.Status.Cluster+"/"+node, tries)
+			mu.Lock()
+			defer mu.Unlock()
+			probes = append(probes, found...)
+		})
+	}
+	running.Wait()
+	slices.SortFunc(probes, func(a, b causes.Probe) int { return strings.Compare(a.From+a.Address, b.From+b.Address) })
+	return probes
+}
+
+// failedBackends returns, by client node, the IPs of the backends in service that
+// have recent failures and were not yet tested from there. The latest come first.
+func failedBackends(e *causes.Evidence) map[string][]netip.Addr {
+	byNode := map[string][]netip.Addr{}
+	items := slices.SortedFunc(slices.Values(e.Traffic.Items), func(a, b flowjoin.Item) int {
+		return endOfItem(b).Compare(endOfItem(a))
+	})
+	for _, item := range items {
+		r := endsOf(item)
+		failure := r.Failure()
+		if item.Connection != nil {
+			failure = item.Connection.Failure()
+		}
+		if failure == "" || failure == flow.FailureDenied {
+			continue
+		}
+		b, node := backendAt(e.Service, r.Destination), e.Status.Node
+		if r.Source.Cluster == e.Status.Cluster && r.Source.Node != "" {
+			node = r.Source.Node
+		}
+		if b == nil || b.Quarantined || slices.Contains(byNode[node], b.Address) ||
+			len(byNode[node]) == maxRetestBackends || byNode[node] == nil && len(byNode) == maxRetestNodes {
+			continue
+		}
+		address := netip.AddrPortFrom(b.Address, b.Number).String()
+		if node != e.Status.Node || !slices.ContainsFunc(e.Probes, func(p causes.Probe) bool { return p.Address == address }) {
+			byNode[node] = append(byNode[node], b.Address)
+		}
+	}
+	return byNode
+}
+
+// backendAt returns the Service's backend at an end, or nil.
+func backendAt(s *api.Service, e flow.End) *api.Backend {
+	for i := range s.Backends {
+		if b := &s.Backends[i]; b.Number == e.Port && (e.Cluster == "" || b.Cluster == e.Cluster) &&
+			(b.Address == e.IP || b.Real.IsValid() && b.Real == e.RealIP()) {
+			return b
+		}
+	}
+	return nil
+}
+
+// serviceSelection selects the traffic to a Service, to its IPs on other ports and
+// to its backends, and the DNS queries for its name. Failed DNS traffic without a
+// name is included for its known clients.
+func serviceSelection(s *api.Service, client *causes.Client) flowSelection {
+	// A search domain may follow the cluster's, but never has a second ".svc.".
+	query := `(?i)^` + regexp.QuoteMeta(s.Name.Name+"."+s.Name.Namespace) + `\.svc\.`
+	named := regexp.MustCompile(query)
+	filters := []flow.Filter{{Services: []string{s.Name.String()}}, {Queries: []string{query}}}
+	own, ips, ports := map[netip.Addr]bool{}, map[string]bool{}, map[uint16]bool{}
+	var clusterIPs []string
+	for _, f := range s.Frontends {
+		if !f.Outside && !own[f.Address] && slices.ContainsFunc(s.Declared, func(d lb.Service) bool {
+			return slices.Contains(d.ClusterIPs, f.Address)
+		}) {
+			own[f.Address], clusterIPs = true, append(clusterIPs, f.Address.String())
+		}
+	}
+	if clusterIPs != nil {
+		filters = append(filters, flow.Filter{Destination: flow.EndFilter{IPs: clusterIPs}})
+	}
+	for _, b := range s.Backends {
+		if ips[b.Address.String()], ports[b.Number] = true, true; b.Real.IsValid() {
+			ips[b.Real.String()] = true
+		}
+	}
+	if len(ips) > 0 && len(ips)+len(ports) <= maxFilterIPs {
+		filters = append(filters, flow.Filter{
+			Destination: flow.EndFilter{IPs: slices.Sorted(maps.Keys(ips)), Ports: slices.Sorted(maps.Keys(ports))},
+		})
+	}
+	isTraffic := func(r *flow.Record) bool {
+		switch {
+		case r.DNS != nil && named.MatchString(r.DNS.Query):
+			return strings.Count(strings.ToLower(r.DNS.Query), ".svc.") == 1
+		case isFromNode(r):
+			return false
+		case r.Service != nil && (r.Service.Name == s.Name || r.Request == nil || r.Request.Route == ""):
+			return r.Service.Name == s.Name // The filter matches by prefix.
+		}
+		return own[r.Destination.IP] || backendAt(s, r.Destination) != nil
+	}
+	return flowSelection{
+		filters: filters, onlyFailed: []flow.Filter{{Destination: flow.EndFilter{Ports: []uint16{53}}}},
+		keep: func(all []flowjoin.Item) func(*flow.Record) bool {
+			clients := map[flow.Vertex]bool{}
+			for _, item := range all {
+				if r := endsOf(item); r.Source.Pod != "" && isTraffic(r) {
+					clients[r.Source.Vertex()] = true
+				}
+			}
+			return func(r *flow.Record) bool {
+				from := r.Source
+				return isTraffic(r) || r.DNS == nil && r.Destination.Port == 53 && r.Verdict == flow.Dropped &&
+					(clients[from.Vertex()] || client != nil && client.Pod == from.Cluster+"/"+from.Namespace+"/"+from.Pod)
+			}
+		},
+	}
+}
+
+// tryFrom has the agent of a pod's node connect to a Service as the pod does, and
+// evaluate the pod's policies.
+func (ts troubleshooter) tryFrom(cmd *cobra.Command, c *api.Client, s *api.Service, pod lb.Name) (*causes.Client, error) {
+	ctx := cmd.Context()
+	status, err := c.Status(ctx)
 	if err != nil {
 		return nil, err
 	}
-	addresses, err := c.Addresses(cmd.Context())
+	addresses, err := c.Addresses(ctx)
 	if err != nil {
 		return nil, err
 	}
-	i := slices.IndexFunc(addresses, func(a api.Address) bool { return a.Endpoint == pod && a.Cluster == status.Cluster })
+	i := slices.IndexFunc(addresses, func(a api.Address) bool {
+		return a.Endpoint == pod.String() && a.Cluster == status.Cluster
+	})
 	if i < 0 {
-		return nil, fmt.Errorf("cluster %s has no pod %s in its pod network: run this command in the pod's cluster", status.Cluster, pod)
+		return nil, fmt.Errorf("cluster %s has no pod %s in its pod network: run this command in the pod's cluster",
+			status.Cluster, pod)
 	}
 	at := c
 	if node := addresses[i].Node; node != status.Node {
@@ -94,33 +242,34 @@ func (ts troubleshooter) tryFrom(
 		}
 		defer at.Close()
 	}
-	tries, err := at.TryServiceFrom(cmd.Context(), of, pod)
-	if err != nil {
+	client := &causes.Client{Pod: status.Cluster + "/" + pod.String()}
+	if client.Tries, err = at.TryServiceFrom(ctx, s.Name, pod.String()); err != nil {
 		return nil, err
 	}
-	for _, t := range tries {
-		step := overview.Step{What: "from pod", OK: t.Error == "", Detail: fmt.Sprintf("%s connected to %s in %.1f ms", pod, t.Address, t.Took)}
+	for _, declared := range s.Declared {
+		for _, port := range declared.Ports {
+			if declared.Cluster == status.Cluster {
+				answers, _ := at.ExplainPolicy(ctx, api.PolicyQuestion{
+					From: client.Pod, To: servicePrefix + s.Name.String(), Port: port.Port, Protocol: string(port.Protocol),
+					IPv6: len(declared.ClusterIPs) > 0 && declared.ClusterIPs[0].Is6(),
+				})
+				client.Policy = append(client.Policy, answers...)
+			}
+		}
+	}
+	return client, nil
+}
+
+func clientSteps(c *causes.Client) (steps []causes.Step) {
+	_, pod, _ := strings.Cut(c.Pod, "/")
+	for _, t := range c.Tries {
+		step := overview.Step{
+			What: "from pod", OK: t.Error == "", Detail: fmt.Sprintf("%s connected to %s in %.1f ms", pod, t.Address, t.Took),
+		}
 		if t.Error != "" {
 			step.Detail = fmt.Sprintf("%s cannot reach %s: %s", pod, t.Address, t.Error)
 		}
-		steps = append(steps, step)
+		steps = append(steps, causes.Step{Step: step})
 	}
-	return steps, nil
-}
-
-func printServiceWalk(p *printer, w *serviceWalk) {
-	p.printf("%s\n", p.paint(bold, printable(w.Service)))
-	for _, s := range w.Steps {
-		word, colour := "ok    ", ""
-		if !s.OK {
-			word, colour = "broken", red
-		}
-		p.printf("  %s  %-10s  %s\n", p.paint(colour, word), s.What, printable(s.Detail))
-	}
-	p.recentFlows(w.Flows)
-	if w.OK {
-		p.printf("%s\n", p.paint(green, printable(w.Service)+": ok"))
-	} else {
-		p.printf("%s\n", p.paint(red, printable(w.Service+": "+w.Verdict)))
-	}
+	return steps
 }

@@ -65,7 +65,7 @@ func newInspector(t *testing.T) *inspector {
 	in.running = startWith(t, defaultEngines, Config{
 		Listeners: []net.Listener{l}, Limits: exchange.DefaultLimits(),
 		File: stateFile(t, []state.Update{
-			{Reset: true}, {Self: &state.Self{Sources: []netip.Addr{at}, Maps: "maps"}},
+			{Reset: true}, {Self: &state.Self{Sources: []netip.Addr{at}, Maps: "maps", Flows: true}},
 		}),
 		OpenMaps: func(string) (gate.Kernel, error) { return in, nil },
 		DialOnward: func(ctx context.Context, network string) (net.Conn, error) {

@@ -2,6 +2,7 @@ package fanout
 
 import (
 	"encoding/json"
+	"hash/maphash"
 	"net/netip"
 	"strings"
 	"testing"
@@ -139,6 +140,19 @@ func TestSharedRequests(t *testing.T) {
 	byPath := flow.Query{Include: []flow.Filter{{Paths: []string{"^/cart$"}}}}
 	if got := e1.query(byPath).String(); got != "west/w1:client>shared" {
 		t.Errorf("got %q", got)
+	}
+}
+
+func TestDetailIsSharedOnlyWithRequests(t *testing.T) {
+	t.Parallel()
+	east, west := newCluster(t, "east", 1, "10.1.0.0/16"), newCluster(t, "west", 2, "10.2.0.0/16")
+	r := opened(west.pod("client", 2), east.pod("server", 1), flow.Egress)
+	r.Detail = "Secret shop/origin has expired"
+	for shared, want := range map[bool]string{true: r.Detail, false: ""} {
+		v := view{peer: reader{"east", 1}, self: reader{"west", 2}, shareRequests: shared, seed: maphash.MakeSeed()}
+		if got := v.record(r).Detail; got != want {
+			t.Errorf("with shareRequests %v: got %q, want %q", shared, got, want)
+		}
 	}
 }
 

@@ -49,7 +49,7 @@ var watched = map[string][]string{
 	"flows": {
 		"flow", "ui", "agent/internal/flows", "agent/internal/flowexport", "agent/internal/flowmetrics", "agent/internal/fanout",
 		"datapath/bpf", "lb/l7/observe", "internal/diagnose/flowjoin", "internal/routing/proxyrecord", "internal/dashboards", "testbed/hubblecli",
-		"internal/publicca", "internal/diagnose/flowfile", "internal/diagnose/suggest", "internal/uiaccess",
+		"internal/publicca", "internal/diagnose/causes", "internal/diagnose/flowfile", "internal/diagnose/suggest", "internal/uiaccess",
 	},
 	"matrix": {
 		"testbed/internal/matrix", "datapath", "tunnel", "agent/pods", "agent/services", "agent/policies",

@@ -1,0 +1,219 @@
+package main
+
+import (
+	"errors"
+	"fmt"
+	"slices"
+	"strings"
+
+	"causeway/agent/api"
+	"causeway/flow"
+	"causeway/identity"
+	"causeway/internal/diagnose/causes"
+	"causeway/internal/diagnose/flowjoin"
+	"causeway/lb"
+
+	"github.com/spf13/cobra"
+)
+
+// diagnosis is troubleshoot's result for a Service, Gateway or pod.
+type diagnosis struct {
+	// One of these is the subject, as NAMESPACE/NAME.
+	Service string `json:"service,omitempty"`
+	Gateway string `json:"gateway,omitempty"`
+	Pod     string `json:"pod,omitempty"`
+	OK      bool   `json:"ok"`
+	// Verdict is the first cause, or the limits of an OK result.
+	Verdict string        `json:"verdict,omitempty"`
+	Steps   []causes.Step `json:"steps,omitempty"`
+	Flows   *recentFlows  `json:"flows,omitempty"`
+	causes.Report
+}
+
+// nameIn parses NAMESPACE/NAME, or NAME in the namespace default.
+func nameIn(text string) lb.Name {
+	if namespace, name, ok := strings.Cut(text, "/"); ok {
+		return lb.Name{Namespace: namespace, Name: name}
+	}
+	return lb.Name{Namespace: "default", Name: text}
+}
+
+// decide sets OK and Verdict.
+func (d *diagnosis) decide() {
+	broken := slices.IndexFunc(d.Steps, func(s causes.Step) bool { return !s.OK })
+	untested := slices.ContainsFunc(d.Steps, func(s causes.Step) bool { return s.Skipped }) &&
+		!slices.ContainsFunc(d.Steps, func(s causes.Step) bool {
+			return !s.Skipped && (s.What == "connection" || s.What == "from pod")
+		})
+	switch first := d.Failing(); {
+	case first != nil && !first.MayBeIntended:
+		d.Verdict = first.Text
+	case broken >= 0:
+		d.Verdict = d.Steps[broken].Detail
+	case first != nil:
+		d.OK, d.Verdict = true, "other traffic succeeds, but "+first.Text
+	case untested:
+		d.OK, d.Verdict = true, "no fault found, but policies do not let this node test a connection"
+	default:
+		d.OK = true
+	}
+}
+
+// conclude prints a diagnosis, and returns the command's result.
+func (ts troubleshooter) conclude(d *diagnosis, f format) (err error) {
+	if d.decide(); f != formatTable {
+		err = encode(ts.out, f, d, false)
+	} else {
+		ts.printer().diagnosis(d)
+	}
+	if err == nil && !d.OK {
+		return &exitError{code: exitFailed}
+	}
+	return err
+}
+
+func (p *printer) diagnosis(d *diagnosis) {
+	subject := printable(d.Service + d.Gateway + d.Pod)
+	p.printf("%s\n", p.paint(bold, subject))
+	for _, s := range d.Steps {
+		word, colour := "ok    ", ""
+		switch {
+		case s.Skipped:
+			word, colour = "skip  ", faint
+		case !s.OK:
+			word, colour = "broken", red
+		}
+		p.printf("  %s  %-10s  %s\n", p.paint(colour, word), s.What, printable(s.Detail))
+	}
+	p.recentFlows(d.Flows)
+	p.causes(d.Causes)
+	if first := d.Failing(); (first == nil || first.ID == causes.Unknown) && len(d.RuledOut) > 0 {
+		p.printf("%s\n", p.paint(bold, "ruled out:"))
+		for _, text := range d.RuledOut {
+			p.printf("  %s\n", printable(text))
+		}
+	}
+	switch {
+	case !d.OK:
+		p.printf("%s\n", p.paint(red, subject+": "+printable(d.Verdict)))
+	case d.Verdict != "":
+		p.printf("%s\n", p.paint(yellow, subject+": "+printable(d.Verdict)))
+	default:
+		p.printf("%s\n", p.paint(green, subject+": ok"))
+	}
+}
+
+var impactWords = map[causes.Impact]struct{ word, colour string }{
+	causes.Failing: {"cause:", red}, causes.Degraded: {"warning:", yellow},
+	causes.Rare: {"occasionally:", faint}, causes.Over: {"earlier:", faint},
+}
+
+func (p *printer) causes(all []causes.Cause) {
+	for _, c := range all[:min(len(all), maxFailureLines)] {
+		look := impactWords[c.Impact]
+		p.printf("%s %s [%s]\n", p.paint(look.colour, look.word), printable(c.Text), c.ID)
+		switch {
+		case c.Count == 1:
+			p.printf("  1 failure, last %s ago\n", p.age(c.Last))
+		case c.Count > 1:
+			p.printf("  %d failures, last %s ago\n", c.Count, p.age(c.Last))
+		}
+		if c.Fix != "" && c.Impact != causes.Over {
+			p.printf("  next: %s\n", printable(c.Fix))
+		}
+	}
+	if more := len(all) - maxFailureLines; more > 0 {
+		p.printf("and %d more causes; see -o json\n", more)
+	}
+}
+
+// failingCauses prints only the causes of current failures, and reports whether
+// there are any.
+func (p *printer) failingCauses(r causes.Report) bool {
+	p.causes(slices.DeleteFunc(slices.Clone(r.Causes), func(c causes.Cause) bool { return c.Impact != causes.Failing }))
+	return r.Failing() != nil
+}
+
+// printOtherTraffic explains the current failures that involve none of the peers.
+func (ts troubleshooter) printOtherTraffic(cmd *cobra.Command, peers map[string]bool) {
+	recent := ts.readRecent(cmd, flowSelection{filters: []flow.Filter{{}}, keep: keeping(func(r *flow.Record) bool {
+		_, from := peers[r.Source.Cluster]
+		_, to := peers[r.Destination.Cluster]
+		return !from && !to
+	})})
+	if found := causes.Find(causes.Evidence{Now: ts.now(), Traffic: recent.traffic()}); found.Failing() != nil {
+		p := ts.printer()
+		p.printf("%s\n", p.paint(bold, "other traffic of this cluster"))
+		p.failingCauses(found)
+	}
+}
+
+// troubleshootPod explains the failures in a pod's traffic, in both directions.
+func (ts troubleshooter) troubleshootPod(cmd *cobra.Command, pod lb.Name, f format) error {
+	end := flow.EndFilter{Pods: []string{pod.String()}}
+	is := func(e flow.End) bool { return e.Namespace == pod.Namespace && e.Pod == pod.Name }
+	recent := ts.readRecent(cmd, flowSelection{
+		filters: []flow.Filter{{Source: end}, {Destination: end}},
+		keep:    keeping(func(r *flow.Record) bool { return is(r.Source) || is(r.Destination) }),
+	})
+	switch {
+	case cmd.Context().Err() != nil:
+		return &exitError{exitInterrupted, errors.New("interrupted")}
+	case recent == nil:
+		return errors.New("diagnosing a pod needs flow records, which this agent does not have: turn flows on, or upgrade")
+	case recent.Error != "":
+		return fmt.Errorf("read the flows of pod %s: %s", pod, recent.Error)
+	case len(recent.items) == 0:
+		return fmt.Errorf("no traffic of pod %s is recorded: check its name and cluster, and reproduce the failure", pod)
+	}
+	found := causes.Find(causes.Evidence{Now: ts.now(), Traffic: recent.traffic()})
+	return ts.conclude(&diagnosis{Pod: pod.String(), Flows: recent, Report: found}, f)
+}
+
+// troubleshootGateway explains the faults of a Gateway, or of a dedicated Ingress.
+func (ts troubleshooter) troubleshootGateway(cmd *cobra.Command, c *api.Client, name lb.Name, f format) error {
+	list, err := c.Gateways(cmd.Context())
+	if err != nil {
+		return err
+	}
+	i := slices.IndexFunc(list.Gateways, func(g api.Gateway) bool {
+		return g.Name == name.Name && (g.Namespace == name.Namespace || g.Namespace == "")
+	})
+	if i < 0 {
+		return fmt.Errorf("gateway %s was not found: clustermesh gateway list shows those of this cluster", name)
+	}
+	g := &list.Gateways[i]
+	recent := ts.readRecent(cmd, gatewaySelection(g))
+	found := causes.Find(causes.Evidence{Now: ts.now(), Gateway: g, Gateways: list, Traffic: recent.traffic()})
+	return ts.conclude(&diagnosis{Gateway: name.String(), Flows: recent, Report: found}, f)
+}
+
+// gatewaySelection selects a gateway's requests, the connections that end at its
+// listeners, and the proxy's connections to the backends of those requests.
+func gatewaySelection(g *api.Gateway) flowSelection {
+	proxy, parent := flow.EndFilter{Identities: []uint32{uint32(identity.Ingress)}}, g.ObjectRef.String()
+	routed := func(r *flow.Record) bool { return r.Request != nil && r.Request.Parent == parent }
+	return flowSelection{
+		filters:    []flow.Filter{{Routes: []string{parent}}, {Source: proxy}},
+		onlyFailed: []flow.Filter{{Destination: proxy}},
+		keep: func(all []flowjoin.Item) func(*flow.Record) bool {
+			backends := map[flow.Vertex]bool{}
+			for _, item := range all {
+				if r := endsOf(item); routed(r) {
+					backends[r.Destination.Vertex()] = true
+				}
+			}
+			return func(r *flow.Record) bool {
+				to := r.Destination
+				if r.Source.Identity == identity.Ingress {
+					return backends[to.Vertex()]
+				}
+				return routed(r) || r.Request == nil &&
+					slices.ContainsFunc(g.Listeners, func(l api.GatewayListener) bool {
+						return to.Port == l.NodePort || to.Port == l.Port &&
+							(g.OnNodes || slices.Contains(g.Addresses, to.IP) || slices.Contains(g.ClusterIPs, to.IP))
+					})
+			}
+		},
+	}
+}
