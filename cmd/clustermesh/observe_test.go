@@ -119,6 +119,7 @@ func TestObserveFilters(t *testing.T) {
 		"--verdict DROPPED": "2", "--type drop": "2", "--type drop --verdict forwarded": "", "-t l7": "4", "--policy data/deny": "2", "--drop-reason other": "", "--drop-reason denied_by_policy": "2", "--protocol http": "4",
 		"-l app=db,tier=a": "22", "-l app=db -l app=cart": "112234", "--to-workload db": "22", "--node-name west/": "12", "--traffic-direction ingress": "12",
 		"--http-status 5+ --http-method get --http-path ^/x": "4", "--http-status 404": "", "--trace-id " + strings.Repeat("AB", 16): "4",
+		"--failure any": "24", "--failure denied,refused": "2", "--not --failure 5xx -n shop": "113", "--route HTTPRoute/a/b": "",
 		"-n shop,data --not --pod db": "1134", "--to-namespace data --not --to-service db": "2",
 		"--not --port 5432 --not --type request --from-port 1001,1002,1004": "11", "--since 57s": "234", "--until 2025-06-01T11:59:01Z": "11",
 	} {
@@ -142,12 +143,47 @@ func TestObserveRejectsBadFilters(t *testing.T) {
 		"--state lost": "never-arrived", "--port 70000": "0 to 65535", "--ip 10.1": "IP address or a CIDR", "--http-path (": "missing closing", "--http-status 9": "such as 404",
 		"--trace-id 12": "32 hexadecimal", "-l a=(": "selector", "--since yesterday": "such as 5m", "--since 1m --until 2m": "before since", "--scope all": "node, cluster or mesh",
 		"--not": "filter after it", "--port 1 --to-port 2": "cannot be combined", "--to-namespace a --to-pod b/c": "contradict", "--pod=": "empty", "-o yaml": "text or json",
+		"--failure slow": "any, refused", "--route cart": "KIND/NAMESPACE/NAME",
 		"--last 0": "at least 1", "--not --state sent --port 1": "list the states", "--context a --context b": "single --context",
 	} {
 		if got := cli(t, nil, append([]string{"observe"}, strings.Fields(args)...)...); got.code != exitNotAsked || got.out != "" || !strings.Contains(got.err, want) {
 			t.Errorf("%s: got %+v, want an error with %q", args, got, want)
 		}
 	}
+}
+
+func TestObserveSaysHowFarBackRecordsReach(t *testing.T) {
+	store := flow.NewStore(flow.StoreConfig{Node: "east/e1", Capacity: 8})
+	for i := range 20 {
+		r := &flow.Record{Time: time.Now(), Kind: flow.KindRequest, Verdict: flow.Forwarded, Request: &flow.Request{Status: 200}}
+		if i == 0 {
+			r.Request.Status = 503
+		}
+		store.Add(r)
+	}
+	mux := http.NewServeMux()
+	api.HandleObserver(mux, announcingStore{store})
+	socket := serveAgent(t, mux)
+	for args, want := range map[string]string{
+		"--all":                    "node east/e1 reach back only",
+		"--all -o json":            `{"reach":{"since":`,
+		"--failure any --since 5m": "to the start of its agent",
+		"--failure any --all":      "",
+		"--last 3":                 "",
+	} {
+		got := cli(t, nil, append([]string{"observe", "--socket", socket}, strings.Fields(args)...)...)
+		if all := got.out + got.err; !strings.Contains(all, want) || want == "" && got.err != "" ||
+			strings.Contains(args, "--failure") && !strings.Contains(got.out, ": 503 in") {
+			t.Errorf("%s: got %+v, want %q", args, got, want)
+		}
+	}
+}
+
+// announcingStore sends its state before its records, as an agent does.
+type announcingStore struct{ *flow.Store }
+
+func (s announcingStore) Observe(ctx context.Context, q flow.Query, yield func(flow.Item) error) error {
+	return errors.Join(yield(flow.Item{Nodes: []flow.NodeState{s.State()}}), s.Store.Observe(ctx, q, yield))
 }
 
 type writerFunc func([]byte) (int, error)
