@@ -12,9 +12,11 @@ import (
 
 func newAgentCommand() *cobra.Command { return linuxOnly("agent", "Run the node agent") }
 func newProxyCommand() *cobra.Command { return linuxOnly("proxy", "Run the L7 proxy") }
-func newSharedUICommand() *cobra.Command { return linuxOnly("shared-ui", "Run the web UI that teams share") }
-func newDNSCommand() *cobra.Command   { return linuxOnly("dns", "Run the DNS server") }
-func newCNICommand() *cobra.Command   { return hidden(linuxOnly("cni", "Run as a CNI plugin")) }
+func newSharedUICommand() *cobra.Command {
+	return linuxOnly("shared-ui", "Run the web UI that teams share")
+}
+func newDNSCommand() *cobra.Command { return linuxOnly("dns", "Run the DNS server") }
+func newCNICommand() *cobra.Command { return hidden(linuxOnly("cni", "Run as a CNI plugin")) }
 
 func newControllerCommand() *cobra.Command {
 	return linuxOnly("controller", "Run the cluster's controller")
