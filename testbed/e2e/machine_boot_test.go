@@ -3,6 +3,7 @@
 package e2e
 
 import (
+	"bytes"
 	"fmt"
 	"os"
 	"path/filepath"
@@ -63,6 +64,14 @@ func bootMachine(t *testing.T, b *testbed.Bed, c *testbed.ClusterState, disk, ro
 		t.Fatal(err)
 	}
 	t.Logf("the machine boots; its console is %s, and a root shell is at %s", console, shell)
+	t.Cleanup(func() {
+		// QEMU 7.2 with two CPUs sometimes hangs at an instruction that the kernel
+		// has just patched. The trace tells that from a fault of Causeway's.
+		text, _ := os.ReadFile(console)
+		if i := bytes.Index(text, []byte("watchdog: BUG: soft lockup")); t.Failed() && i >= 0 {
+			t.Logf("the machine's kernel hung:\n%s", text[i:min(len(text), i+4000)])
+		}
+	})
 	return console
 }
 
