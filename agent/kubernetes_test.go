@@ -40,6 +40,8 @@ func fakeAPIServer(t *testing.T, ready <-chan struct{}) *httptest.Server {
 				`"status":{"phase":"Running","podIPs":[{"ip":"10.1.1.7"}]}}`
 		case "nodes":
 			kind = "Node"
+		case "ciliumlocalredirectpolicies":
+			kind, version = "CiliumLocalRedirectPolicy", "cilium.io/v2"
 		}
 		select {
 		case <-ready:
