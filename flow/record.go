@@ -146,6 +146,12 @@ type Who struct {
 // because the L7 proxy accepts its connections or it has no backend.
 const ServiceKind = "Service"
 
+// ClusterIPKind is the WorkloadKind of a cluster IP that kube-proxy or the primary
+// CNI plugin translates after the source's record. Only the backend's node knows
+// the pod. Workload is NAME.svc, so that a graph does not add the two ends' counts
+// if the backends' workload has the Service's name.
+const ClusterIPKind = "ClusterIP"
+
 // RealIP returns the IP in the end's own cluster.
 func (e End) RealIP() netip.Addr {
 	if e.Who != nil && e.Real.IsValid() {

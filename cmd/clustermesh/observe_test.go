@@ -28,7 +28,10 @@ type sampleMesh struct {
 
 func (m sampleMesh) Observe(ctx context.Context, q flow.Query, yield func(flow.Item) error) error {
 	long := time.Unix(1, 0)
-	err := yield(flow.Item{Nodes: []flow.NodeState{{Node: "east/e1", Complete: long}, {Node: "west/w1", Complete: long}, {Node: "north/", Error: "not responding"}}})
+	err := yield(flow.Item{Nodes: []flow.NodeState{
+		{Node: "east/e1", Started: long, Complete: long}, {Node: "west/w1", Started: long, Complete: long},
+		{Node: "north/", Error: "not responding"},
+	}})
 	matcher, _ := q.Compile()
 	for _, r := range m.records {
 		if matcher.Match(r) {

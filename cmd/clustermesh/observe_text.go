@@ -310,7 +310,8 @@ func dnsText(d *flow.DNS) string {
 
 func routeText(source, destination flow.End, service *flow.Service, protocol string) string {
 	text := strings.TrimSpace(fmt.Sprintf("%s → %s %s", endText(source), endText(destination), protocol))
-	if service != nil && (destination.Who == nil || destination.WorkloadKind != flow.ServiceKind) {
+	kind := cmp.Or(destination.Who, &flow.Who{}).WorkloadKind
+	if service != nil && kind != flow.ServiceKind && kind != flow.ClusterIPKind {
 		text += " via " + service.Name.String()
 	}
 	return text

@@ -31,14 +31,15 @@ type Collector struct {
 	cfg     Config
 	gateway *flow.Who
 
-	mu        sync.Mutex
-	names     names
-	verdicts  verdicts
-	redirects redirects
-	upstreams upstreams
-	datagrams datagrams
-	queries   queries
-	texts     cache[string, string]
+	mu         sync.Mutex
+	names      names
+	verdicts   verdicts
+	redirects  redirects
+	upstreams  upstreams
+	clusterIPs clusterIPs
+	datagrams  datagrams
+	queries    queries
+	texts      cache[string, string]
 	// batch holds the records that publish will pass on.
 	batch []*flow.Record
 }

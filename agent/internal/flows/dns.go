@@ -47,6 +47,7 @@ func (c *Collector) addDNS(e *datapath.FlowEvent) {
 		c.cfg.Store.Lose(flow.InKernel, 1)
 	default:
 		r = c.observed(e)
+		c.nameClusterIP(r)
 		r.Total, r.Added = flow.Counts{}, flow.Counts{}
 		c.setDNS(r, &q.parsed)
 		if q.pending == nil {

@@ -64,7 +64,14 @@ func (c *Collector) addEvent(e *datapath.FlowEvent) {
 	if e.Redirected && e.Kind == datapath.FlowOpened && r.Destination.WorkloadKind == flow.ServiceKind {
 		c.upstreams.learnDial(r)
 	}
+	c.nameClusterIP(r) // after the policies have been looked up, which see an external host
 	c.batch = append(c.batch, r)
+}
+
+func (c *Collector) nameClusterIP(r *flow.Record) {
+	if c.cfg.Node.Chained {
+		c.clusterIPs.complete(&c.names, r)
+	}
 }
 
 func (c *Collector) betweenAgents(e *datapath.FlowEvent) bool {

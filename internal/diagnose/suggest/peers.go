@@ -118,7 +118,9 @@ func whoOf(e flow.End) *flow.Who {
 	return e.Who
 }
 
-func isPod(who *flow.Who) bool { return who.Namespace != "" && who.WorkloadKind != flow.ServiceKind }
+func isPod(who *flow.Who) bool {
+	return who.Namespace != "" && who.WorkloadKind != flow.ServiceKind && who.WorkloadKind != flow.ClusterIPKind
+}
 
 // peerAt returns the source or the destination of a record, as the policies of the
 // pod at its other end see it.
@@ -164,8 +166,8 @@ func (c *Collector) peerAt(r *flow.Record, at flow.Direction) peer {
 
 // serviceAt returns the Service whose own address a destination is.
 func (c *Collector) serviceAt(end flow.End) (lb.Name, bool) {
-	if who := whoOf(end); who.WorkloadKind == flow.ServiceKind {
-		return lb.Name{Namespace: who.Namespace, Name: who.Workload}, true
+	if who := whoOf(end); who.WorkloadKind == flow.ServiceKind || who.WorkloadKind == flow.ClusterIPKind {
+		return lb.Name{Namespace: who.Namespace, Name: strings.TrimSuffix(who.Workload, ".svc")}, true
 	}
 	name, ok := c.o.ClusterIPs[end.IP]
 	return name, ok && end.Identity == identity.World

@@ -44,8 +44,8 @@ type Options struct {
 	MaxAddresses int
 	// Since and Until, if set, limit the records by their time.
 	Since, Until time.Time
-	// ClusterIPs identifies the Services that flows show as external addresses,
-	// because kube-proxy balances them.
+	// ClusterIPs identifies the Services that kube-proxy balances, which the flows
+	// of older agents show as external addresses.
 	ClusterIPs map[netip.Addr]lb.Name
 }
 

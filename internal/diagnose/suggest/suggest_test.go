@@ -181,13 +181,13 @@ func TestExistingL7Rules(t *testing.T) {
 func TestServicesOfKubeProxy(t *testing.T) {
 	clusterIP := func(ip string) (flow.End, netip.Addr) { return world(ip), netip.MustParseAddr(ip) }
 	dns, dnsIP := clusterIP("10.96.0.10")
-	api, apiIP := clusterIP("10.96.0.1")
+	api, _ := clusterIP("10.96.0.1")
+	api.Who = &flow.Who{Cluster: "east", Namespace: "default", Workload: "kubernetes.svc", WorkloadKind: flow.ClusterIPKind}
 	backendOnly := slices.DeleteFunc(recordsOf(call{from: cart, to: kubeDNS, port: "53/UDP"}),
 		func(r *flow.Record) bool { return r.Direction == flow.Egress })
 	records := append(backendOnly, recordsOf(call{from: cart, to: dns, port: "53/UDP"},
 		call{from: cart, to: api, port: "443/TCP"}, call{from: cart, to: service("shop", "db"), port: "80/TCP"})...)
-	o := Options{ClusterIPs: map[netip.Addr]lb.Name{dnsIP: {Namespace: "kube-system", Name: "kube-dns"},
-		apiIP: apiService}}
+	o := Options{ClusterIPs: map[netip.Addr]lb.Name{dnsIP: {Namespace: "kube-system", Name: "kube-dns"}}}
 	s := suggestFor(t, o, records...)
 	s.want(true, call{from: cart, to: kubeDNS, port: "53/UDP"}, call{from: cart, to: db, port: "5432/TCP"},
 		call{from: cart, to: world(apiAddress.String()), port: "6443/TCP"})
