@@ -34,8 +34,31 @@ type outageRow struct {
 	subject, shown string
 	// patience is how long a client waits for a response.
 	patience time.Duration
+	// local makes the row's Service an ordinary one, which only east has.
+	local bool
 	// handler serves the backends' requests.
 	handler atomic.Pointer[http.HandlerFunc]
+}
+
+// outageRows starts the UI with some flags, and returns what runs one row.
+func outageRows(bed *matrixBed, uiFlags ...string) func(name string, test func(*outageRow)) {
+	ui, _ := startUI(bed.T, append([]string{"ui"}, uiFlags...)...)
+	port := uint16(8100)
+	return func(name string, test func(*outageRow)) {
+		port++
+		bed.part(name, func(m *matrixBed) {
+			for _, cluster := range []string{"east", "west"} {
+				m.await("the end of the last row's policies", func() error {
+					_, err := m.cli(cluster, "policy", "status", "--wait")
+					return err
+				})
+			}
+			test(&outageRow{
+				matrixBed: m, name: name, port: port, ui: ui, subject: "service/" + name, shown: "default/" + name,
+				patience: matrixTimeout,
+			})
+		})
+	}
 }
 
 // The backends of a matrixBed.
@@ -64,11 +87,15 @@ func (o *outageRow) serve(p *matrixPod) (crash func() error) {
 
 const withL7 = "service.cilium.io/lb-l7: enabled"
 
-// declare applies the row's Service in both clusters, and returns its address in east.
+// declare applies the row's Service, and returns its address in east.
 func (o *outageRow) declare(pod string, targetPort uint16, annotations string) netip.AddrPort {
 	manifest := strings.Replace(o.serviceManifest(o.name, "pod: "+pod, annotations),
 		fmt.Sprint("targetPort: ", backendPort), fmt.Sprint("targetPort: ", targetPort), 1)
-	o.apply("west", manifest)
+	if o.local {
+		manifest = strings.Replace(manifest, `service.cilium.io/global: "true", `, "", 1)
+	} else {
+		o.apply("west", manifest)
+	}
 	o.apply("east", manifest)
 	ip, err := o.platform.clusterIP(o.Context(), "east", o.name)
 	o.must(err)

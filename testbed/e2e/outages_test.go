@@ -133,23 +133,7 @@ func TestOutages(t *testing.T) {
 	testenv.Release(t, testenv.Flows)
 	testenv.Bed(t)
 	bed := newMatrixBed(t, "cni")
-	ui, _ := startUI(t, "ui", "--node", "east/node1", "--dir", bed.bed.Dir())
-	port := uint16(8100)
-	row := func(name string, test func(*outageRow)) {
-		port++
-		bed.part(name, func(m *matrixBed) {
-			for _, cluster := range []string{"east", "west"} {
-				m.await("the end of the last row's policies", func() error {
-					_, err := m.cli(cluster, "policy", "status", "--wait")
-					return err
-				})
-			}
-			test(&outageRow{
-				matrixBed: m, name: name, port: port, ui: ui, subject: "service/" + name, shown: "default/" + name,
-				patience: matrixTimeout,
-			})
-		})
-	}
+	row := outageRows(bed, "--node", "east/node1", "--dir", bed.bed.Dir())
 	row("healthy", healthyUnderLoad)
 	for _, outage := range outages {
 		row(outage.name, func(o *outageRow) {
@@ -168,6 +152,46 @@ func TestOutages(t *testing.T) {
 			}
 			return nil
 		})
+	})
+}
+
+// In chained mode, the flows of an ordinary Service end at its cluster IP.
+func TestKubernetesOutagesBehindKubeProxy(t *testing.T) {
+	testenv.Release(t, testenv.Flows)
+	bed := newMatrixBed(t, "chained")
+	row := outageRows(bed, "--kubeconfig", bed.bed.Kubeconfig(), "--context", "east")
+	check := func(name string, cause causes.ID, inject func(*outageRow)) {
+		row(name, func(o *outageRow) {
+			o.local, o.shown = true, "Service default/"+name
+			inject(o)
+			o.wantCause("east", []string{o.subject}, cause)
+			o.wantUnhealthy()
+		})
+	}
+	row("healthy", func(o *outageRow) {
+		o.local = true
+		service, _ := o.working(o.otherNode(), "")
+		o.traffic(service)
+		o.await("the Service's flows", func() error {
+			out, err := o.cli("east", "observe", "--to-service", "default/healthy")
+			if !strings.Contains(out, "default/client") || !strings.Contains(out, "east/default/healthy.svc") {
+				return errors.Join(err, errors.New(out))
+			}
+			return err
+		})
+		if d, out := o.diagnose("east", o.subject); !d.OK || len(d.Causes) > 0 {
+			o.Errorf("troubleshoot %s:\n%s", o.subject, out)
+		}
+	})
+	check("wrong-target-port", causes.PortClosed, func(o *outageRow) {
+		o.working(o.otherNode(), "")
+		o.traffic(o.declare(o.otherNode().name, o.port+1000, ""))
+	})
+	check("wrong-selector", causes.NoBackend, wrongSelector(""))
+	check("ingress-denial", causes.IngressDenied, func(o *outageRow) {
+		service, _ := o.working(o.backends[0], "")
+		o.enforce("east", ciliumAbout("backend", onlyFromStranger))
+		o.traffic(service)
 	})
 }
 
