@@ -141,7 +141,7 @@ type flowRead struct {
 }
 
 func (r *flowRead) run(ctx context.Context, o flow.Observer) {
-	r.err = flowjoin.Observe(ctx, o, flowjoin.Query{Query: r.query}, func(item flowjoin.Item) error {
+	r.err = flowjoin.Observe(ctx, o, flowjoin.Query{Query: r.query, Apart: true}, func(item flowjoin.Item) error {
 		if r.nodes = append(r.nodes, item.Nodes...); item.Lost != nil {
 			r.lost += item.Lost.Count
 		}

@@ -40,9 +40,10 @@ func (d *diagnosis) backendNames(f *finding) string {
 		names = append(names, podName(a.to))
 	}
 	for _, p := range f.probes {
-		name, known := d.pods[d.backendOf(p)]
+		b := d.backendOf(p)
+		name, known := d.pods[b]
 		if !known {
-			name = p.Address + " in " + p.Cluster
+			name = b.address.Addr().String() + " in " + p.Cluster
 		}
 		names = append(names, name)
 	}

@@ -23,6 +23,10 @@ type Query struct {
 	flow.Query
 	// States, if set, selects only connections, in one of these states.
 	States []flow.State
+	// Apart makes each TCP drop without a source port a connection of its own, for
+	// callers that count attempts. Otherwise a client's repeated ones are one, as
+	// they cannot be told apart. It does not apply to followed records.
+	Apart bool
 }
 
 // Item is a connection, the record of a request or DNS query, or a notice.
@@ -196,6 +200,7 @@ func (r *reader) read(ctx context.Context, q flow.Query) (records []*flow.Record
 // compare timestamps, because the reader's clock may be wrong.
 func (r *reader) settled(ctx context.Context, records []*flow.Record) ([]Item, error) {
 	ready := time.After(settleTime)
+	records, apart := r.takeApart(records)
 	groups, found := r.group(records)
 	var doubtful []*group
 	if err := r.lookUp(ctx, groups); err != nil {
@@ -219,7 +224,7 @@ func (r *reader) settled(ctx context.Context, records []*flow.Record) ([]Item, e
 			return nil, err
 		}
 	}
-	for _, g := range groups {
+	for _, g := range append(groups, apart...) {
 		for _, c := range r.selected(g) {
 			found = append(found, Item{Connection: c})
 		}

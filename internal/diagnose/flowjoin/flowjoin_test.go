@@ -104,6 +104,18 @@ func (m *mesh) want(t *testing.T, q Query, want string) {
 	}
 }
 
+// A proxy's records have no source port. troubleshoot must not take a hundred
+// failed handshakes for one.
+func TestDropsWithoutAPortCanBeKeptApart(t *testing.T) {
+	bubble.Test(t, func(t *testing.T) {
+		m := newMesh()
+		m.add(flow.Egress, 0, denied, denied, denied)
+		m.answered(1)
+		m.want(t, Query{}, "0:dropped 1:answered")
+		m.want(t, Query{Apart: true}, "0:dropped 0:dropped 0:dropped 1:answered")
+	})
+}
+
 func TestFiltersApplyToTheWholeConnection(t *testing.T) {
 	bubble.Test(t, func(t *testing.T) {
 		m := newMesh()

@@ -17,13 +17,14 @@ type selection struct {
 	states            []flow.State
 	// needsAll is set if Exclude cannot be applied to a part of the records.
 	needsAll bool
+	apart    bool
 }
 
 func newSelection(q Query) (s *selection, err error) {
 	if _, err := q.Compile(); err != nil {
 		return nil, err
 	}
-	s = &selection{wire: q.Query, states: q.States}
+	s = &selection{wire: q.Query, states: q.States, apart: q.Apart}
 	s.wire.Include = slices.Clone(q.Include)
 	for i := range s.wire.Include {
 		// Only the source's node knows the Service, and these may be the other's.
@@ -75,6 +76,21 @@ func (s *selection) group(records []*flow.Record) (groups []*group, others []Ite
 		byKey[k].matched = append(byKey[k].matched, r)
 	}
 	return groups, others
+}
+
+// takeApart removes the records that [Query.Apart] describes, and returns each as
+// a joined group. A socket or a proxy has made them, so there is no other end.
+func (s *selection) takeApart(records []*flow.Record) (rest []*flow.Record, apart []*group) {
+	for _, r := range records {
+		if !s.apart || !joinable(r) || r.Verdict != flow.Dropped || r.Protocol != "TCP" || r.Source.Port != 0 {
+			rest = append(rest, r)
+			continue
+		}
+		g := &group{key: keyOf(r), matched: []*flow.Record{r}}
+		g.join(nil, nil)
+		apart = append(apart, g)
+	}
+	return rest, apart
 }
 
 // selected returns the group's connections that the query selects.
