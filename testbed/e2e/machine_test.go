@@ -121,7 +121,7 @@ func TestMachine(t *testing.T) {
 	k.must(slices.Concat(common, []string{"--context", "west"})...)
 	m.step("Causeway is installed")
 	// The machine is still busy starting, which can exceed connect's deadlines.
-	k.within(10*time.Minute, "the clusters connect", func() string {
+	k.within(20*time.Minute, "the clusters connect", func() string {
 		if _, err := k.clustermesh("connect", "--context", "east", "--to", "west"); err != nil {
 			t.Log(err)
 			return err.Error()
