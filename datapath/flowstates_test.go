@@ -151,7 +151,7 @@ func (s script) testUnanswered(t *testing.T) {
 		s.expect(t, all, port, step.kinds, step.packets, 0)
 		for _, e := range all {
 			if e.Source.Port() == port && e.Overdue != (e.Kind == datapath.FlowClosed) {
-				t.Errorf("%s has Overdue %t", e.Kind, e.Overdue)
+				t.Errorf("kind %d has Overdue %t", e.Kind, e.Overdue)
 			}
 		}
 	}
