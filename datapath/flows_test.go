@@ -297,6 +297,17 @@ func (f flowMesh) testDNS(t *testing.T) {
 		_, err = conn.Read(make([]byte, len(message)))
 		must(t, err)
 	}
+	// One packet with two datagrams, as GRO makes them.
+	merged := f.client.ns.mustDial(t, "udp", at)
+	raw, err := merged.(*net.UDPConn).SyscallConn()
+	must(t, err)
+	must(t, raw.Control(func(fd uintptr) { must(t, unix.SetsockoptInt(int(fd), unix.SOL_UDP, unix.UDP_SEGMENT, 4)) }))
+	_, err = io.WriteString(merged, "AAAAA")
+	must(t, err)
+	for range 2 {
+		_, err = merged.Read(make([]byte, 4))
+		must(t, err)
+	}
 	end := connection(conn, f.client.row.Identity, at, f.near.row.Identity)
 	all := f.east.allFlowEvents(t)
 	all.expect(t, end, "opened dns established dns dns dns closed")
@@ -307,8 +318,10 @@ func (f flowMesh) testDNS(t *testing.T) {
 			got = append(got, fmt.Sprint(e.Response, " ", string(e.DNS)))
 		}
 	}
-	if want := []string{"false first", "true first", "false " + long[:512], "true " +
-		long[:512]}; !slices.Equal(got, want) {
+	if want := []string{
+		"false first", "true first", "false " + long[:512], "true " + long[:512],
+		"false AAAA", "false A", "true AAAA", "true A",
+	}; !slices.Equal(got, want) {
 		t.Errorf("the messages are %q, want %q", got, want)
 	}
 }

@@ -12,6 +12,7 @@ import (
 
 	"causeway/agent/api"
 	"causeway/flow"
+	"causeway/ui/internal/redact"
 	"causeway/ui/internal/servicemap"
 )
 
@@ -245,6 +246,9 @@ func (b gatewayBuilder) matchesRoute(ref api.ObjectRef) bool {
 }
 
 func addressesOf(g api.Gateway) string {
+	if g.Name == redact.Others {
+		return "" // They are hidden.
+	}
 	var all []string
 	for _, ip := range g.Addresses {
 		all = append(all, ip.String())

@@ -307,7 +307,7 @@ func (s sharedUI) checkPages() {
 		open("services")
 		look("services", service)
 		page.Click(`#main a[href^="/causeway/service?"]`)
-		look("service", "Selector", team.client)
+		look("service", "Served from", team.client)
 		open("policies")
 		look("policies", service)
 		page.Click(`#main a[href^="/causeway/policy?"]`)
