@@ -12,7 +12,8 @@ import (
 // cluster. It returns "" if there are none or the user cannot list them.
 func (c *Cluster) PolicyWarning(ctx context.Context) string {
 	policies := ofKind("networking.k8s.io/v1", "NetworkPolicy")
-	found, err := c.api.resource(policies).List(ctx, metav1.ListOptions{Limit: 1})
+	// The shared UI's own policy is no news.
+	found, err := c.api.resource(policies).List(ctx, metav1.ListOptions{Limit: 1, FieldSelector: "metadata.name!=" + UIName})
 	if err != nil || len(found.Items) == 0 {
 		return ""
 	}
