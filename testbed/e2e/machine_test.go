@@ -214,7 +214,7 @@ func TestMachine(t *testing.T) {
 	for _, cluster := range []string{"east", "west"} {
 		k.kubectl("--context", cluster, "delete", "deployment,service", "shop", "--wait")
 	}
-	k.eventually("pods are gone", func() string {
+	m.eventually("pods are gone", func() string {
 		return k.kubectl("--context", "east", "get", "pods", "-l", "app=shop", "-o", "name")
 	})
 	if out := k.must("uninstall", "--context", "east", "--yes", "--purge"); strings.Contains(out, "warning") {
@@ -292,6 +292,13 @@ type machine struct {
 	*kube
 	began   time.Time
 	console string
+}
+
+// eventually is more patient than a kube's, because the machine can be overloaded
+// for many minutes.
+func (m *machine) eventually(what string, problem func() string) {
+	m.Helper()
+	m.within(20*time.Minute, what, problem)
 }
 
 func (m *machine) step(what string) {
