@@ -378,8 +378,17 @@ func (s *Server) services() ([]api.Service, []<-chan struct{}, error) {
 		service.Routes = append(service.Routes, row.Object)
 	}
 	out := make([]api.Service, 0, len(byName))
-	for _, service := range byName {
+	for name, service := range byName {
+		if len(service.Backends) == 0 {
+			for _, t := range s.delegatedTargets(txn, name) {
+				service.Backends = append(service.Backends, api.Backend{Target: t, Status: api.RowStatus{Kind: delegatedKind}})
+			}
+		}
 		out = append(out, *service)
+	}
+	if s.Node.Chained {
+		_, changed := s.Tables.Backends.AllWatch(txn)
+		applied = append(applied, changed)
 	}
 	slices.SortFunc(out, func(a, b api.Service) int { return cmp.Compare(a.Name.String(), b.Name.String()) })
 	return out, append(applied, c1, c2, c3, c4), nil

@@ -98,7 +98,7 @@ func (s *Server) measurePaths(ctx context.Context, tries []api.Try) {
 // addresses are never dialed.
 func (s *Server) findBackends(name lb.Name, ips []string) []api.Try {
 	tries := []api.Try{}
-	for t := range s.Tables.EachTargetOf(s.read(), name) {
+	for t := range s.targetsOf(s.read(), name) {
 		if t.Port.Protocol != lb.TCP || t.Terminating || !slices.Contains(ips, t.Address.String()) {
 			continue
 		}
@@ -116,7 +116,7 @@ func (s *Server) chooseBackends(name lb.Name) []api.Try {
 	type kind struct{ cluster, port string }
 	chosen, lost := map[kind]bool{}, map[identity.NodeName]bool{}
 	txn, tries := s.read(), []api.Try{}
-	for t := range s.Tables.EachTargetOf(txn, name) {
+	for t := range s.targetsOf(txn, name) {
 		k, node := kind{t.Cluster, t.Port.Port}, identity.NodeName{Cluster: t.Cluster, Node: t.Node}
 		switch {
 		case t.Port.Protocol != lb.TCP || len(tries) == maxTries:
@@ -158,6 +158,12 @@ func (s *Server) tryFrom(ctx context.Context, name lb.Name, pod string) ([]api.T
 		if f := row.Object; f.ServicePort.Service == name && f.Protocol == lb.TCP && !f.Outside && !f.Redirect &&
 			len(tries) < maxTries {
 			tries = append(tries, api.Try{Address: netip.AddrPortFrom(f.Address, f.Port).String()})
+		}
+	}
+	if len(tries) == 0 {
+		addresses := s.delegatedAddresses(txn, name)
+		for _, a := range addresses[:min(len(addresses), maxTries)] {
+			tries = append(tries, api.Try{Address: a.String()})
 		}
 	}
 	ctx, cancel := context.WithTimeout(ctx, tryTimeout)

@@ -179,7 +179,8 @@ func TestKubernetesOutagesBehindKubeProxy(t *testing.T) {
 			}
 			return err
 		})
-		if d, out := o.diagnose("east", o.subject); !d.OK || len(d.Causes) > 0 {
+		d, out := o.diagnose("east", o.subject, "--from", "pod/client")
+		if !d.OK || len(d.Causes) > 0 || !strings.Contains(out, "connected to "+service.String()) {
 			o.Errorf("troubleshoot %s:\n%s", o.subject, out)
 		}
 	})
