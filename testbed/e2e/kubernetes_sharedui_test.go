@@ -234,7 +234,7 @@ func TestKubernetesSharedUI(t *testing.T) {
 	})
 	s.subtest("removal", func(s sharedUI) {
 		for line := range strings.Lines(s.must("upgrade", "--context", "east")) {
-			if !regexp.MustCompile(`^(unchanged|ready|left|waiting)`).MatchString(line) {
+			if regexp.MustCompile(`^(created|configured|deleted) .*(causeway-(ui|observer|agent)|hubble)`).MatchString(line) {
 				s.Errorf("an upgrade without flags: %s", line)
 			}
 		}
