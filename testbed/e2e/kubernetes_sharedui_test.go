@@ -103,7 +103,7 @@ data:
     http {
       access_log off; proxy_buffering off;
       server {
-        listen 8081;
+        listen 8081; listen [::]:8081;
         location = /login {
           add_header Set-Cookie user=$arg_user; add_header Set-Cookie groups=$arg_groups;
           absolute_redirect off; return 302 /causeway/;
