@@ -255,7 +255,7 @@ func TestKubernetesSharedUIChainedOnIPv6(t *testing.T) {
 	s.subtest("other pods", sharedUI.checkForgery)
 	s.subtest("observe", sharedUI.checkObserve)
 	s.subtest("hubble", sharedUI.checkHubble)
-	s.must("uninstall", "--context", "east")
+	s.must("uninstall", "--context", "east", "--yes")
 	s.checkRemoved()
 }
 
