@@ -106,9 +106,15 @@ func TestChainedPolicyOnClusterIP(t *testing.T) {
 	vault, friend, foe := n.addChainedPod(300), n.addChainedPod(301), n.addChainedPod(302)
 	vault.row.NetNS = vault.ns.path()
 	n.isolate(vault.row, everywhere, policy.Pod, friend)
+	// A new connection would be translated. This is an ACK of an older one.
+	ack := packet{
+		srcMAC: vault.row.MAC, dstMAC: vault.row.HostMAC, src: vault.addr(), dst: n.shop().Addr(),
+		protocol: 6, dstPort: n.shop().Port(), payload: []byte{0, 0, 0, 1, 5 << 4, 0x10, 1, 0, 0, 0, 0, 0},
+	}
 	for i, backend := range []*pod{friend, foe} {
 		n.openShop(lb.AffinityNone, backend)
-		vault.ns.connects(t, n.shop()) // The test's sockets are outside the node's cgroup.
+		ack.srcPort = uint16(40000 + i)
+		n.run(n.dp.ChainedProgram(), ack.bytes(), skBuff{Ifindex: uint32(vault.row.IfIndex)})
 		if denied, err := n.dp.Policies().View().Denials(); err != nil || len(denied) != i {
 			t.Errorf("with %d forbidden backends, denials are %+v, %v", i, denied, err)
 		}

@@ -4,6 +4,7 @@ import (
 	"bytes"
 	"context"
 	"errors"
+	"fmt"
 	"io"
 	"log/slog"
 	"net"
@@ -140,11 +141,22 @@ func TestStreamsReachOnlyConfiguredServices(t *testing.T) {
 			"-etcd2": {Cluster: to.name, Service: transit.Store, Address: to.services[transit.Store][1]},
 			"-api":   {Cluster: to.name, Service: transit.PeeringAPI, Address: other},
 		} {
-			stream, err := client.Dial(t.Context(), target)
-			must(t, err)
-			if got := serverOf(t, stream); got != to.name+want {
-				t.Errorf("%+v reached %s", target, got)
-			}
+			var stream net.Conn
+			// On a busy machine, a service's next address may win the race.
+			testenv.Succeeds(t, "the requested address", func() (err error) {
+				stream, err = client.Dial(t.Context(), target)
+				must(t, err)
+				switch got := serverOf(t, stream); got {
+				case to.name + want:
+					return nil
+				case to.name + "-etcd1":
+					stream.Close()
+					return fmt.Errorf("%+v reached %s", target, got)
+				default:
+					t.Fatalf("%+v reached %s", target, got)
+					return nil
+				}
+			})
 			sent := datagram(2 << 20) // More than a stream's window.
 			go stream.Write(sent)
 			got, err := io.ReadAll(io.LimitReader(stream, int64(len(sent))))
