@@ -5,6 +5,7 @@ import (
 	"errors"
 	"fmt"
 	"net/netip"
+	"os/exec"
 	"slices"
 	"strings"
 
@@ -167,7 +168,7 @@ func routeCalico(ctx context.Context, pn *podNetworking, s *State, c *ClusterSta
 		if err := runIP(ctx, ns, links); err != nil {
 			return err
 		}
-		if err := runScript(ctx, ns, fdb, "bridge", "-batch", "-"); err != nil {
+		if err := runScript(ctx, ns, fdb, iproute2Bridge(), "-batch", "-"); err != nil {
 			return err
 		}
 		if err := runNFT(ctx, ns, fmt.Sprintf(calicoRules, joined(nodes), c.PodCIDRs()[0])); err != nil {
@@ -205,4 +206,14 @@ func calicoIPAMBlock(c *ClusterState, n *NodeState) string {
 	block := calicoBlock(c, n)
 	name := strings.NewReplacer(".", "-", "/", "-").Replace(block.String())
 	return calicoObject("IPAMBlock", name, map[string]any{"cidr": block, "affinity": "host:" + n.Name})
+}
+
+// iproute2Bridge avoids $PATH, which may have a test-bed's CNI plugin of that name.
+func iproute2Bridge() string {
+	for _, dir := range []string{"/usr/sbin", "/sbin", "/usr/bin"} {
+		if path, err := exec.LookPath(dir + "/bridge"); err == nil {
+			return path
+		}
+	}
+	return "bridge"
 }
