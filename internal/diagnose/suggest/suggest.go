@@ -11,9 +11,11 @@ package suggest
 
 import (
 	"cmp"
+	"errors"
 	"fmt"
 	"net/netip"
 	"slices"
+	"strings"
 	"time"
 
 	"causeway/flow"
@@ -62,9 +64,11 @@ type Suggestion struct {
 
 // Collector reduces flow records to edges. It is not safe for concurrent use.
 type Collector struct {
-	o     Options
-	pods  map[string]*podSet
-	edges map[edgeKey]*edge
+	// redacted is set if a record has come through the shared UI's filter.
+	redacted bool
+	o        Options
+	pods     map[string]*podSet
+	edges    map[edgeKey]*edge
 	// unconfirmed counts the edges without evidence that they work, and truncated is
 	// set once one did not fit.
 	unconfirmed int
@@ -106,12 +110,21 @@ func (c *Collector) Add(item flow.Item) {
 	r := item.Record
 	if r != nil && !r.Time.Before(c.o.Since) && (c.o.Until.IsZero() || !r.Time.After(c.o.Until)) {
 		c.addRecord(r)
+		c.redacted = c.redacted || isRedacted(r.Source) || isRedacted(r.Destination)
 	}
 }
+
+// isRedacted reports whether the shared UI has hidden an end. No real workload has a
+// space in its name.
+func isRedacted(e flow.End) bool { return !e.IP.IsValid() && strings.Contains(whoOf(e).Workload, " ") }
 
 // Suggest returns the policies for the records so far. It fails if there are none
 // of the namespace, since policies from no evidence would deny everything.
 func (c *Collector) Suggest() (Suggestion, error) {
+	if c.redacted {
+		return Suggestion{}, errors.New("the flows hide the pods of other namespaces, such as DNS, and policies " +
+			"without them would deny that traffic: run this as a user who may read all namespaces")
+	}
 	cluster, err := c.coverage.cluster(c.o)
 	if err != nil {
 		return Suggestion{}, err

@@ -198,6 +198,17 @@ func TestServicesOfKubeProxy(t *testing.T) {
 	suggestFor(t, o, records...).wantWarning("not allowed:", "Service shop/db", "cannot select a Service")
 }
 
+func TestRedactedFlowsAreRejected(t *testing.T) {
+	c := New(Options{Namespace: "shop", Cluster: "east"})
+	hidden := flow.End{Who: &flow.Who{Cluster: "east", Workload: "other namespaces"}}
+	for _, r := range recordsOf(call{from: cart, to: db, port: "5432/TCP"}, call{from: cart, to: hidden, port: "53/UDP"}) {
+		c.Add(flow.Item{Record: r})
+	}
+	if s, err := c.Suggest(); err == nil || !strings.Contains(err.Error(), "all namespaces") {
+		t.Errorf("got %v, and policies without DNS:\n%s", err, s.YAML)
+	}
+}
+
 func TestRepliesGetNoRules(t *testing.T) {
 	query, grpc := call{from: cart, to: db, port: "5000/UDP"}, call{from: cart, to: db, port: "50051/TCP"}
 	late := change(recordsOf(call{from: db, to: cart, port: "41000/UDP", outcome: oneWay}),
