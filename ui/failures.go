@@ -144,9 +144,21 @@ type traffic struct {
 
 func trafficOf(g flow.Graph) traffic {
 	t := traffic{window: g.Window, demands: map[target]*demand{}}
+	// Where kube-proxy balances a Service, the backend's node counts its failures
+	// again, without the Service. Only that node knows of denials.
+	type client struct {
+		flow.Vertex
+		toNamespace string
+	}
+	counted := map[client]bool{}
+	for _, e := range g.Edges {
+		if e.Service+".svc" == e.To.Namespace+"/"+e.To.Workload && e.Failures.Total() > 0 {
+			counted[client{e.From, e.To.Namespace}] = true
+		}
+	}
 	for _, e := range g.Edges {
 		key, ok := targetOf(e)
-		if !ok {
+		if !ok || e.Service == "" && e.Failures.Denied == 0 && counted[client{e.From, e.To.Namespace}] {
 			continue
 		}
 		d := t.demands[key]

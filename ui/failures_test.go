@@ -171,3 +171,16 @@ func TestMapOf200Workloads(t *testing.T) {
 		}
 	}
 }
+
+func TestFailuresBehindKubeProxyCountOnce(t *testing.T) {
+	from := flow.Vertex{Cluster: "east", Namespace: "shop", Workload: "web"}
+	refused := flow.Tally{Connections: 9, Failures: flow.Failures{Refused: 9}}
+	edge := func(workload, service string) flow.Edge {
+		to := flow.Vertex{Cluster: "east", Namespace: "shop", Workload: workload}
+		return flow.Edge{EdgeKey: flow.EdgeKey{From: from, To: to, Service: service}, Tally: refused}
+	}
+	failing := trafficOf(flow.Graph{Edges: []flow.Edge{edge("db", ""), edge("db.svc", "shop/db")}}).failing()
+	if len(failing) != 1 || failing[0].service != "shop/db" {
+		t.Errorf("%d targets fail, want only the Service", len(failing))
+	}
+}

@@ -129,7 +129,7 @@ func (m *mesh) health(clusters []clusterCard, services serviceTable, others ...*
 func trafficTitle(problems []*problem) string {
 	var subjects []string
 	for _, p := range problems {
-		if p.denials == problems[0].denials {
+		if p.denials == problems[0].denials && !slices.Contains(subjects, p.subject) {
 			subjects = append(subjects, p.subject)
 		}
 	}

@@ -25,7 +25,7 @@ type stateLabel struct {
 
 var stateLabels = map[flow.State]stateLabel{
 	flow.StateAnswered:     {"established", good, "The source got a reply."},
-	flow.StateArrived:      {"arrived", info, "The destination's node saw it. No reply is recorded at the source."},
+	flow.StateArrived:      {"arrived", info, "The destination's node saw it. The source has no record of a reply, or is not recorded with this destination."},
 	flow.StateReplyLost:    {"reply lost", bad, "The destination replied, but the source's node saw no reply."},
 	flow.StateDropped:      {"dropped", bad, "A node dropped it."},
 	flow.StateNeverArrived: {"sent, never arrived", bad, "The source's node sent it, and the destination's node has no record of it. Check the link between them."},

@@ -301,7 +301,7 @@ func (l *linkProbe) apiCause(ctx context.Context, err error) string {
 	case l.dropped(ctx, l.peer.Endpoints):
 		return "a firewall drops the traffic, or the machines are down: open this TCP port between the clusters"
 	case timedOut:
-		return "the peer's agents are overloaded or stopped, or many packets are lost"
+		return "the peer's agents are overloaded or stopped, its etcd is down, or many packets are lost"
 	case errors.Is(err, syscall.ECONNREFUSED):
 		return "nothing is listening on this port: the peer's agents are stopped, or use another peering.port"
 	}

@@ -323,7 +323,10 @@ func endText(e flow.End) string {
 	if e.Port == 0 {
 		address = e.IP.String()
 	}
-	if !e.IP.IsValid() {
+	switch {
+	case !e.IP.IsValid() && e.Port != 0:
+		return fmt.Sprintf("%s (port %d)", endName(e), e.Port)
+	case !e.IP.IsValid():
 		return endName(e)
 	}
 	return fmt.Sprintf("%s (%s)", endName(e), address)

@@ -135,6 +135,8 @@ func (ts troubleshooter) readRecent(cmd *cobra.Command, s flowSelection) *recent
 type flowRead struct {
 	query flow.Query
 	items []flowjoin.Item
+	// count includes the items that were left out.
+	count int
 	nodes []flow.NodeState
 	lost  uint64
 	err   error
@@ -146,6 +148,9 @@ func (r *flowRead) run(ctx context.Context, o flow.Observer) {
 			r.lost += item.Lost.Count
 		}
 		if item.Connection != nil || item.Record != nil {
+			r.count++
+		}
+		if c := item.Connection; c != nil && !c.Remnant() || item.Record != nil {
 			r.items = append(r.items, item)
 		}
 		return nil
@@ -190,11 +195,11 @@ func readFlows(ctx context.Context, o flow.Observer, s flowSelection, since time
 			recent.Since, recent.sampled = n.Since, true
 		}
 	}
-	if len(latest.items) == recentLimit {
-		// By their ends, because a long connection may have begun much earlier.
-		oldest := slices.MinFunc(latest.items, func(a, b flowjoin.Item) int { return endOfItem(a).Compare(endOfItem(b)) })
-		if recent.sampled = true; endOfItem(oldest).After(recent.Since) {
-			recent.Since = endOfItem(oldest)
+	if latest.count == recentLimit && len(latest.items) > 0 {
+		// By their last records, because a long connection may have begun much earlier.
+		oldest := slices.MinFunc(latest.items, func(a, b flowjoin.Item) int { return a.Latest().Compare(b.Latest()) })
+		if recent.sampled = true; oldest.Latest().After(recent.Since) {
+			recent.Since = oldest.Latest()
 		}
 	}
 	recent.Missing = slices.DeleteFunc(latest.nodes, func(n flow.NodeState) bool { return n.Error == "" })
@@ -223,7 +228,7 @@ func keyOfItem(item flowjoin.Item) itemKey {
 
 func endOfItem(item flowjoin.Item) time.Time {
 	if item.Connection != nil {
-		return item.Connection.Latest()
+		return item.Connection.Decided()
 	}
 	return item.Record.Time
 }

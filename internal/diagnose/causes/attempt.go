@@ -84,7 +84,7 @@ func accepted(c *flowjoin.Connection) bool {
 // ended returns when the outcome was known, which for a connection is after a.at.
 func (a *attempt) ended() time.Time {
 	if a.connection != nil {
-		return a.connection.Latest()
+		return a.connection.Decided()
 	}
 	return a.at
 }

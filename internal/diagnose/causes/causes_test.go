@@ -197,6 +197,35 @@ func TestFind(t *testing.T) {
 			s.probeFails("connection refused", "", nil)
 			s.ongoing(connection(web, cart0, refused), request(web, "/", 503, "connect failed"), request(web, "/", 503, "no backend"))
 		}},
+		{"the cluster's DNS is down", "failing dns-failed", "DNS traffic from east/shop/web", func(s *scene) {
+			s.ongoing(connection(web, resolver, func(c *flow.Connection) {
+				dropped(flow.Egress, "service has no backend", "")(c)
+				c.Drop.Service = &flow.Service{Name: lb.Name{Namespace: "kube-system", Name: "kube-dns"}}
+			}))
+		}},
+		{"denied connections expire after the policy is gone", "over ingress-denied", "", func(s *scene) {
+			s.every(75, 71, connection(web, cart0, func(c *flow.Connection) {
+				denied(flow.Ingress)(c)
+				c.Egress.Time = c.Time.Add(70 * time.Second)
+			}))
+		}},
+		{"a client leaves during a retry", "failing unknown", "while the proxy retries", func(s *scene) {
+			s.ongoing(func(at time.Time) flowjoin.Item {
+				item := request(web, "/", 0, "client gone")(at)
+				item.Record.Request.Retries = 1
+				return item
+			})
+		}},
+		{"a refusal behind kube-proxy", "failing port-closed", "", func(s *scene) {
+			s.Service, s.Probes = nil, nil
+			clusterIP := flow.End{IP: netip.MustParseAddr("10.96.0.5"), Port: 80, Who: &flow.Who{
+				Cluster: "west", Namespace: "shop", Workload: "cart.svc", WorkloadKind: flow.ClusterIPKind,
+			}}
+			s.ongoing(connection(web, clusterIP, refused), connection(web, cart0, func(c *flow.Connection) {
+				refused(c)
+				c.Service = nil
+			}))
+		}},
 		{"one of two backends has crashed", "failing backend-stopped", "west/shop/cart-1 refused", func(s *scene) {
 			s.ongoing(ok, connection(web, cart1, refused))
 		}},

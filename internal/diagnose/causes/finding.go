@@ -2,6 +2,7 @@ package causes
 
 import (
 	"cmp"
+	"fmt"
 	"math"
 	"slices"
 	"time"
@@ -149,20 +150,34 @@ func (f *finding) followsFrom(other *finding) bool {
 	}
 	// A denied scanner does not explain why another client waits. A proxy connects
 	// with its client's identity, and a gateway with its own for all clients.
-	type pair struct {
-		client identity.Number
-		target string
-	}
+	type pair struct{ client, target string }
 	affected := map[pair]bool{}
 	for _, a := range other.failures {
-		affected[pair{a.from.Identity, a.target}], affected[pair{a.from.Identity, workloadName(a.to)}] = true, true
+		for _, client := range a.clientKeys() {
+			affected[pair{client, a.target}], affected[pair{client, workloadName(a.to)}] = true, true
+			affected[pair{client, inNamespace(a.to)}] = true
+		}
 	}
 	return slices.ContainsFunc(f.failures, func(a *attempt) bool {
-		client, to := a.from.Identity, workloadName(a.to)
-		return affected[pair{client, a.target}] || affected[pair{client, to}] ||
-			affected[pair{identity.Ingress, a.target}] || affected[pair{identity.Ingress, to}]
+		to := workloadName(a.to)
+		if a.to.WorkloadKind == flow.ClusterIPKind {
+			to = inNamespace(a.to) // Only the backend's records name the pod.
+		}
+		return slices.ContainsFunc(append(a.clientKeys(), identityKey(identity.Ingress)), func(client string) bool {
+			return affected[pair{client, a.target}] || affected[pair{client, to}]
+		})
 	})
 }
+
+// clientKeys identifies the client. The records of a proxy's connection may have
+// only one of the two.
+func (a *attempt) clientKeys() []string {
+	return []string{identityKey(a.from.Identity), workloadName(a.from)}
+}
+
+func identityKey(n identity.Number) string { return fmt.Sprint("identity ", uint32(n)) }
+
+func inNamespace(e flow.End) string { return "namespace " + e.Cluster + "/" + e.Namespace }
 
 const (
 	// activeWindow is how long failures count as current if nothing shows their end.

@@ -62,6 +62,11 @@ func (d *diagnosis) classify(a *attempt) finding {
 					cmp.Or(q.RCode, "no response"), podName(f.latest().to)),
 				"check the DNS server, and that the Service also exists in the client's cluster"
 		})
+	case q == nil && a.to.Port == 53 && a.failure != "" && a.reason() != "" && !d.isSubject(a):
+		return like(DNSFailed, independent, a.reason(), func(f *finding) (string, string) {
+			return fmt.Sprintf("DNS traffic from %s to %s is dropped: %s", f.clients(), workloadName(f.latest().to), a.reason()),
+				"check the DNS server's pods"
+		})
 	case a.reason() == "no route", a.reason() == "no listener":
 		f := like(NoRoute, independent, "", func(f *finding) (string, string) {
 			return fmt.Sprintf("no route matches %s from %s", f.each(requestText), f.clients()),
@@ -84,6 +89,11 @@ func (d *diagnosis) classify(a *attempt) finding {
 		return d.byConnection(a)
 	}
 	return d.byResponse(a)
+}
+
+// isSubject reports whether an attempt dialed the Service that is being diagnosed.
+func (d *diagnosis) isSubject(a *attempt) bool {
+	return a.record.Service != nil && a.record.Service.Name.String() == d.subject
 }
 
 func denial(a *attempt) finding {
@@ -170,6 +180,10 @@ func (d *diagnosis) byReason(a *attempt) finding {
 	case "client gone", "timeout", "quiet for too long":
 		if _, chosen := a.backend(); !chosen {
 			return unexplained(a, "they end before a backend is chosen")
+		}
+		if q := a.record.Request; q != nil && q.Retries > 0 {
+			// The time may have been spent on another backend than the recorded one.
+			return unexplained(a, "they end while the proxy retries")
 		}
 		return like(BackendSlow, symptom, "", describeSlow)
 	case "backend closed early", "backend reset", "backend refused", "connection lost":
@@ -262,8 +276,11 @@ func unexplained(a *attempt, what string) finding {
 		kind = "requests"
 	}
 	return like(Unknown, symptom, what, func(f *finding) (string, string) {
-		return fmt.Sprintf("%s from %s to %s fail, and no evidence shows why: %s", kind, f.clients(), f.target, what),
-			"reproduce the failure while clustermesh observe --follow runs"
+		fix := "reproduce the failure while clustermesh observe --follow runs"
+		if a.to.WorkloadKind == flow.ClusterIPKind {
+			fix = "kube-proxy balances it; if you have not yet, run clustermesh troubleshoot service/" + f.target
+		}
+		return fmt.Sprintf("%s from %s to %s fail, and no evidence shows why: %s", kind, f.clients(), f.target, what), fix
 	})
 }
 

@@ -23,7 +23,7 @@ type Query struct {
 	flow.Query
 	// States, if set, selects only connections, in one of these states.
 	States []flow.State
-	// Apart makes each TCP drop without a source port a connection of its own, for
+	// Apart makes each TCP or UDP drop without a source port its own connection, for
 	// callers that count attempts. Otherwise a client's repeated ones are one, as
 	// they cannot be told apart. It does not apply to followed records.
 	Apart bool
@@ -35,11 +35,11 @@ type Item struct {
 	Connection *Connection `json:"connection,omitempty"`
 }
 
-func (i Item) time() time.Time {
-	if i.Connection != nil {
-		return i.Connection.Time
+func (item Item) time() time.Time {
+	if item.Connection != nil {
+		return item.Connection.Time
 	}
-	return i.Record.Time
+	return item.Record.Time
 }
 
 // Connection is a joined connection.
@@ -77,6 +77,28 @@ func (c *Connection) Latest() time.Time {
 	return latest
 }
 
+// Decided returns when the connection failed, or else the time of its latest record.
+// That of a failed one may come over a minute later, when the node forgets it.
+func (c *Connection) Decided() time.Time {
+	switch failure := c.Failure(); {
+	case (failure == flow.FailureUnanswered || failure == flow.FailureRefused) && c.Latest().Sub(c.Time) > overdueWithin:
+		return c.Time.Add(overdueWithin)
+	case failure != "" && c.State == flow.StateDropped:
+		return c.Drop.Time
+	}
+	return c.Latest()
+}
+
+// Remnant reports whether only the end of an unanswered connection is recorded, as
+// after an agent's restart. It failed at an unknown, earlier time.
+func (c *Connection) Remnant() bool {
+	r := c.Outcome()
+	return c.Failure() == flow.FailureUnanswered && r.Event == flow.Closed && r.Time.Sub(c.Time) < settleTime &&
+		!slices.ContainsFunc([]*flow.Record{c.Egress, c.Ingress}, func(r *flow.Record) bool {
+			return r != nil && !r.Overdue
+		})
+}
+
 // Ended reports whether the connection was closed or reset.
 func (c *Connection) Ended() bool {
 	const fin = 0x01
@@ -96,6 +118,8 @@ func (c *Connection) Refused() bool {
 const (
 	// settleTime is how long the two ends' records may take to be collected.
 	settleTime = time.Second
+	// overdueWithin is how soon a node reports an unanswered SYN.
+	overdueWithin = 4 * time.Second
 	// maxRecords bounds the records that one query holds in memory.
 	maxRecords = 100_000
 	// recordsPerConnection is the usual most: a verdict and three events at each end.
@@ -157,14 +181,15 @@ func (r *reader) history(ctx context.Context) (found, notices []Item, err error)
 		}
 	}
 	if want > 0 {
-		slices.SortStableFunc(found, func(a, b Item) int { return latestOf(a).Compare(latestOf(b)) })
+		slices.SortStableFunc(found, func(a, b Item) int { return a.Latest().Compare(b.Latest()) })
 		found = found[max(0, len(found)-want):]
 	}
 	sortByTime(found)
 	return found, notices, nil
 }
 
-func latestOf(item Item) time.Time {
+// Latest returns the time of the item's latest record. It must not be a notice.
+func (item Item) Latest() time.Time {
 	if item.Connection != nil {
 		return item.Connection.Latest()
 	}

@@ -116,6 +116,21 @@ func TestDropsWithoutAPortCanBeKeptApart(t *testing.T) {
 	})
 }
 
+func TestTheEndOfAnOldFailureIsARemnant(t *testing.T) {
+	now := time.Now()
+	end := &flow.Record{
+		Time: now, Kind: flow.KindConnection, Event: flow.Closed, Verdict: flow.Forwarded, Protocol: "TCP",
+		Flags: syn, Overdue: true,
+	}
+	c := &Connection{Connection: flow.Connection{Time: now, State: flow.StateSent, Egress: end}}
+	if !c.Remnant() {
+		t.Error("without its start, it counts as a new failure")
+	}
+	if c.Time = now.Add(-70 * time.Second); c.Remnant() || now.Sub(c.Decided()) < time.Minute {
+		t.Errorf("with its start: remnant %t, decided %s ago", c.Remnant(), now.Sub(c.Decided()))
+	}
+}
+
 func TestFiltersApplyToTheWholeConnection(t *testing.T) {
 	bubble.Test(t, func(t *testing.T) {
 		m := newMesh()

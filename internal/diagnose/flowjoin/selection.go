@@ -82,7 +82,8 @@ func (s *selection) group(records []*flow.Record) (groups []*group, others []Ite
 // a joined group. A socket or a proxy has made them, so there is no other end.
 func (s *selection) takeApart(records []*flow.Record) (rest []*flow.Record, apart []*group) {
 	for _, r := range records {
-		if !s.apart || !joinable(r) || r.Verdict != flow.Dropped || r.Protocol != "TCP" || r.Source.Port != 0 {
+		if !s.apart || !joinable(r) || r.Verdict != flow.Dropped || r.Source.Port != 0 ||
+			r.Protocol != "TCP" && r.Protocol != "UDP" {
 			rest = append(rest, r)
 			continue
 		}
