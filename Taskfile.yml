@@ -125,6 +125,8 @@ tasks:
       traffic, checks the processes' privileges, uninstalls Causeway and checks for leftovers. It then
       installs the chart, if Helm 4 is available, and the Debian package. Run it before a release.
 
+      It takes about an hour, and needs two idle CPUs: the emulated machine is near overload alone.
+
       debootstrap builds the system from about 600 MB of packages, which takes a few more minutes.
       BASE=DIRECTORY keeps it for the next run.
     vars:
