@@ -33,7 +33,7 @@ const examples = `
 const dryKubectl = `kubectl() {
 	case " $* " in
 	*" get "* | *" describe "* | *" logs "* | *" edit "* | *" diff "*) ;;
-	*" port-forward "*) set -- "$@" --help ;; # It has no dry run.
+	*" port-forward "* | *" create token "*) set -- "$@" --help ;; # They have no dry run.
 	*) set -- "$@" --dry-run=server ;;
 	esac
 	command kubectl --context east "$@"
@@ -71,7 +71,7 @@ func (k *kube) tryKubectlOfPages() {
 	home := k.TempDir()
 	k.must("certs", "authority", "--cluster", "east", "--out", filepath.Join(home, "east-pki"))
 	k.must("connect", "--context", "east", "--to", "west", "--dry-run", "--output-dir", filepath.Join(home, "clusters"))
-	for name, text := range map[string]string{"closed.yaml": examples, "credentials": "user:password"} {
+	for name, text := range map[string]string{"closed.yaml": examples, "shop.yaml": examples, "credentials": "user:password"} {
 		if err := os.WriteFile(filepath.Join(home, name), []byte(text), 0o600); err != nil {
 			k.Fatal(err)
 		}
