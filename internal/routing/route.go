@@ -1,9 +1,6 @@
 package routing
 
 import (
-	"iter"
-	"net/netip"
-	"slices"
 	"time"
 
 	"causeway/lb"
@@ -26,6 +23,19 @@ type Route struct {
 	// RedirectUnmatched redirects plain HTTP requests for TLSHosts that no rule
 	// matches, instead of responding with 404.
 	RedirectUnmatched bool `json:"redirectUnmatched,omitempty"`
+
+	// Ordered selects a virtual host by [Rule.Domains], and then the first of its
+	// rules that matches, as Envoy does. Such a route is the only one of its ports.
+	Ordered bool `json:"ordered,omitempty"`
+	// AllFrontends also applies the route to its Services' node ports, load
+	// balancer IPs and external IPs.
+	AllFrontends bool `json:"allFrontends,omitempty"`
+	// KeepForwarded leaves X-Forwarded-For as a client in the mesh sent it.
+	KeepForwarded bool `json:"keepForwarded,omitempty"`
+	// Filters belong to the Service ports in Parents, in a row without Rules. They
+	// run before any rule's for each request to such a port, and for each request
+	// that a rule of a gateway or of another Service sends there.
+	Filters []Filter `json:"filters,omitempty"`
 }
 
 // Parent is a listener or, for traffic inside the mesh, a Service port that a
@@ -72,6 +82,9 @@ type Rule struct {
 	// Host restricts an Ingress's rule to a name or, as "*.SUFFIX", to one more
 	// label. It takes the place of the parent's Hostnames.
 	Host string `json:"host,omitempty"`
+	// Domains is the virtual host of an Ordered route's rule, in lower case: names
+	// with an optional port, "*SUFFIX", "PREFIX*" or "*".
+	Domains []string `json:"domains,omitempty"`
 	// Default marks an Ingress's default backend, which serves the requests
 	// that no other rule of the listener matches.
 	Default bool `json:"default,omitempty"`
@@ -94,6 +107,10 @@ type Rule struct {
 	IdleTimeout time.Duration `json:"idleTimeout,omitempty"`
 	Retry       *Retry        `json:"retry,omitempty"`
 	Session     *Session      `json:"session,omitempty"`
+	// HeaderTimeout limits each attempt's wait for the response to begin, or is 0.
+	HeaderTimeout time.Duration `json:"headerTimeout,omitempty"`
+	// Hash lists what consistent hashing selects an endpoint by.
+	Hash []HashSource `json:"hash,omitempty"`
 	// MaxBody is the largest request body in bytes, or 0 for any.
 	MaxBody int64 `json:"maxBody,omitempty"`
 
@@ -112,47 +129,8 @@ type Rule struct {
 type Closed struct {
 	Status int    `json:"status"`
 	Reason string `json:"reason"`
-}
-
-// MatchType is how a value is compared.
-type MatchType string
-
-// Match types. Regular expressions are RE2.
-const (
-	Exact MatchType = "exact"
-	// Prefix compares whole path elements.
-	Prefix MatchType = "prefix"
-	// Regex must match the whole value.
-	Regex MatchType = "regex"
-	// RegexPrefix must match the start of the path, ignoring case, as in
-	// ingress-nginx.
-	RegexPrefix MatchType = "regexPrefix"
-)
-
-// Match selects the requests that meet all of its conditions.
-type Match struct {
-	// Path is empty for any path.
-	Path     string    `json:"path,omitempty"`
-	PathType MatchType `json:"pathType,omitempty"`
-	// GRPC takes the place of Path in a GRPCRoute.
-	GRPC    *GRPCMatch   `json:"grpc,omitempty"`
-	Method  string       `json:"method,omitempty"`
-	Headers []FieldMatch `json:"headers,omitempty"` // names in lower case
-	Query   []FieldMatch `json:"query,omitempty"`
-}
-
-// GRPCMatch selects a service and method. An empty one matches any.
-type GRPCMatch struct {
-	Service string `json:"service,omitempty"`
-	Method  string `json:"method,omitempty"`
-	Regex   bool   `json:"regex,omitempty"`
-}
-
-// FieldMatch compares a header or query parameter.
-type FieldMatch struct {
-	Name  string `json:"name"`
-	Value string `json:"value"`
-	Regex bool   `json:"regex,omitempty"`
+	// Guards is set if the rule has an access control, which closing it upholds.
+	Guards bool `json:"guards,omitempty"`
 }
 
 // Backend is a Service port that gets a share of a rule's traffic.
@@ -166,6 +144,10 @@ type Backend struct {
 	HTTP2   bool        `json:"http2,omitempty"`
 	TLS     *BackendTLS `json:"tls,omitempty"`
 	Filters []Filter    `json:"filters,omitempty"`
+	// Balancing overrides the Service's annotations.
+	Balancing *Balancing `json:"balancing,omitempty"`
+	// External is the HOST:PORT of an ExternalName Service. It replaces endpoints.
+	External string `json:"external,omitempty"`
 }
 
 // BackendTLS describes TLS to a backend.
@@ -179,6 +161,8 @@ type BackendTLS struct {
 	CAs string `json:"cas,omitempty"`
 	// Unverified accepts any certificate, as ingress-nginx does by default.
 	Unverified bool `json:"unverified,omitempty"`
+	// ClientCertificate is presented in place of the Gateway's.
+	ClientCertificate ID `json:"clientCertificate,omitzero"`
 }
 
 // Retry replaces the Service's retry settings. It applies to every method.
@@ -211,157 +195,10 @@ type Canary struct {
 	Total  int `json:"total,omitempty"`
 }
 
-// Filter is one step of a rule. Exactly one field is set. Filters run in order,
-// until one responds.
-type Filter struct {
-	RequestHeaders  *HeaderEdit `json:"requestHeaders,omitempty"`
-	ResponseHeaders *HeaderEdit `json:"responseHeaders,omitempty"`
-	Redirect        *Redirect   `json:"redirect,omitempty"`
-	Rewrite         *Rewrite    `json:"rewrite,omitempty"`
-	Mirror          *Mirror     `json:"mirror,omitempty"`
-	CORS            *CORS       `json:"cors,omitempty"`
-	Sources         *Sources    `json:"sources,omitempty"`
-	RateLimit       *RateLimit  `json:"rateLimit,omitempty"`
-	Auth            *Auth       `json:"auth,omitempty"`
-}
-
-// HeaderEdit changes headers, whose names are compared without case.
-type HeaderEdit struct {
-	Set    []Header `json:"set,omitempty"`
-	Add    []Header `json:"add,omitempty"`
-	Remove []string `json:"remove,omitempty"`
-}
-
-// Header is an HTTP header.
-type Header struct {
-	Name  string `json:"name"`
-	Value string `json:"value"`
-}
-
-// PathEdit replaces the path, or the part of it that a Prefix match selected.
-type PathEdit struct {
-	Value  string `json:"value"`
-	Prefix bool   `json:"prefix,omitempty"`
-	// Captures expands $1 to $9 in Value from a regular expression match.
-	Captures bool `json:"captures,omitempty"`
-}
-
-// Redirect responds with a Location. Empty fields keep the request's values,
-// and the port follows Gateway API's rules.
-type Redirect struct {
-	Status   int       `json:"status"`
-	Scheme   string    `json:"scheme,omitempty"`
-	Hostname string    `json:"hostname,omitempty"`
-	Port     uint16    `json:"port,omitempty"`
-	Path     *PathEdit `json:"path,omitempty"`
-	// URL is the whole Location, in place of the fields above.
-	URL string `json:"url,omitempty"`
-	// IfPlain skips the filter for requests that the client sent over HTTPS.
-	IfPlain bool `json:"ifPlain,omitempty"`
-}
-
-// ToHTTPS is how an Ingress redirects plain HTTP. It must not be modified.
-var ToHTTPS = &Redirect{Status: 308, Scheme: "https", IfPlain: true}
-
-// Rewrite changes the Host and path that the backend sees.
-type Rewrite struct {
-	Hostname string    `json:"hostname,omitempty"`
-	Path     *PathEdit `json:"path,omitempty"`
-}
-
-// Mirror copies Numerator of every Denominator requests to a backend.
-type Mirror struct {
-	Backend     Backend `json:"backend"`
-	Numerator   int32   `json:"numerator"`
-	Denominator int32   `json:"denominator"`
-}
-
-// CORS responds to preflight requests and adds CORS headers to responses. The
-// lists may contain "*", and an origin's host may start with "*.".
-type CORS struct {
-	Origins     []string `json:"origins,omitempty"`
-	Methods     []string `json:"methods,omitempty"`
-	Headers     []string `json:"headers,omitempty"`
-	Expose      []string `json:"expose,omitempty"`
-	Credentials bool     `json:"credentials,omitempty"`
-	MaxAge      int      `json:"maxAge,omitempty"` // seconds
-}
-
-// Sources responds with 403 to clients in Deny and, if it is set, not in Allow.
-type Sources struct {
-	Allow []netip.Prefix `json:"allow,omitempty"`
-	Deny  []netip.Prefix `json:"deny,omitempty"`
-}
-
-// Admits reports whether a client passes.
-func (s *Sources) Admits(a netip.Addr) bool {
-	return !Contains(s.Deny, a) && (len(s.Allow) == 0 || Contains(s.Allow, a))
-}
-
-// Contains reports whether any of the CIDRs contains an address.
-func Contains(cidrs []netip.Prefix, a netip.Addr) bool {
-	return slices.ContainsFunc(cidrs, func(p netip.Prefix) bool { return p.Contains(a) })
-}
-
-// RateLimit limits each client address's requests to a route, on each node.
-type RateLimit struct {
-	Requests int            `json:"requests"`
-	Per      time.Duration  `json:"per"`
-	Burst    int            `json:"burst"`
-	Status   int            `json:"status"` // of a rejected request
-	Exempt   []netip.Prefix `json:"exempt,omitempty"`
-}
-
-// Auth asks another server whether to admit each request. 2xx admits it, 401
-// and 403 are passed to the client, and anything else results in 500.
-//
-// URL and SignIn may contain $scheme, $host, $http_host, $request_uri and
-// $escaped_request_uri, but URL not in its scheme or authority.
-type Auth struct {
-	URL string `json:"url"`
-	// Backend is the Service that URL names, if it names one.
-	Backend *Backend `json:"backend,omitempty"`
-	// TLS has the CAs of a server that is not a Service, or Unverified. If it is
-	// nil, public CAs verify the server.
-	TLS    *BackendTLS `json:"tls,omitempty"`
-	Method string      `json:"method,omitempty"` // GET if empty
-	// SignIn is where a client is redirected instead of getting 401.
-	SignIn string `json:"signIn,omitempty"`
-	// ResponseHeaders are copied from the server's response to the request.
-	ResponseHeaders []string `json:"responseHeaders,omitempty"`
-}
-
 // Protocol returns the transport protocol of the route's backends.
 func (r *Route) Protocol() lb.Protocol {
 	if r.ID.Kind == KindUDPRoute {
 		return lb.UDP
 	}
 	return lb.TCP
-}
-
-// Backends yields every valid backend that the route sends anything to,
-// including mirrors and authorization servers. It may repeat one.
-func (r *Route) Backends() iter.Seq[*Backend] {
-	return func(yield func(*Backend) bool) {
-		valid := func(b *Backend) bool { return b == nil || b.Invalid != "" || yield(b) }
-		ofFilters := func(filters []Filter) bool {
-			for _, f := range filters {
-				if f.Mirror != nil && !valid(&f.Mirror.Backend) || f.Auth != nil && !valid(f.Auth.Backend) {
-					return false
-				}
-			}
-			return true
-		}
-		for i := range r.Rules {
-			rule := &r.Rules[i]
-			if !ofFilters(rule.Filters) {
-				return
-			}
-			for j := range rule.Backends {
-				if !valid(&rule.Backends[j]) || !ofFilters(rule.Backends[j].Filters) {
-					return
-				}
-			}
-		}
-	}
 }

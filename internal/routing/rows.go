@@ -29,6 +29,10 @@ const (
 	KindIngressClass = "IngressClass"
 	KindSecret       = "Secret"
 	KindService      = "Service"
+
+	KindRoutePolicy            = "RoutePolicy"
+	KindEnvoyConfig            = "CiliumEnvoyConfig"
+	KindClusterwideEnvoyConfig = "CiliumClusterwideEnvoyConfig"
 )
 
 // ID identifies the object that a row comes from.
@@ -125,6 +129,8 @@ type Listener struct {
 	// With InsecureFallback, clients without a valid one are admitted too.
 	ClientCAs        string `json:"clientCAs,omitempty"`
 	InsecureFallback bool   `json:"insecureFallback,omitempty"`
+	// Filters run before those of any rule, and for requests that match none.
+	Filters []Filter `json:"filters,omitempty"`
 }
 
 // ListenerKey identifies a listener by its [Listeners] row and its name.
