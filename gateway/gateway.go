@@ -95,6 +95,7 @@ type Config struct {
 //     GRPCRoute, TLSRoute, TCPRoute, UDPRoute, BackendTLSPolicy, ReferenceGrant
 //   - networking.k8s.io/v1: Ingress, IngressClass
 //   - v1: Service, Secret, ConfigMap, Namespace, Node
+//   - cilium.io/v2: CiliumEnvoyConfig, CiliumClusterwideEnvoyConfig, as in internal/envoyconfig
 //   - multicluster.x-k8s.io/v1beta1: ServiceImport
 //
 // The CRDs' defaults need not have been applied.

@@ -12,6 +12,7 @@ import (
 	gatewayv1 "sigs.k8s.io/gateway-api/apis/v1"
 	mcs "sigs.k8s.io/mcs-api/pkg/apis/v1beta1"
 
+	"causeway/internal/envoyconfig"
 	"causeway/internal/routing"
 )
 
@@ -40,7 +41,8 @@ type kind struct {
 
 func (k kind) name() string { return IDOf(k.example).Kind }
 
-func (k kind) custom() bool { return k.group == gatewayv1.GroupName || k.group == mcs.GroupName }
+// custom reports whether a CRD defines the kind.
+func (k kind) custom() bool { return k.group != "" && k.group != networkingv1.GroupName }
 
 func (k kind) in(version string) schema.GroupVersion {
 	return schema.GroupVersion{Group: k.group, Version: version}
@@ -66,6 +68,14 @@ func kinds(gateway bool) []kind {
 		{&corev1.Secret{}, &corev1.SecretList{}, "secrets", "", v1(), irrelevantSecrets},
 		{&corev1.ConfigMap{}, &corev1.ConfigMapList{}, "configmaps", "", v1(), ""},
 		{&corev1.Namespace{}, &corev1.NamespaceList{}, "namespaces", "", v1(), ""},
+		{
+			&envoyconfig.CiliumEnvoyConfig{}, &envoyconfig.CiliumEnvoyConfigList{}, envoyconfig.Resource,
+			envoyconfig.Group, []string{envoyconfig.Version}, "",
+		},
+		{
+			&envoyconfig.CiliumClusterwideEnvoyConfig{}, &envoyconfig.CiliumClusterwideEnvoyConfigList{},
+			envoyconfig.ClusterwideResource, envoyconfig.Group, []string{envoyconfig.Version}, "",
+		},
 		{&networkingv1.Ingress{}, &networkingv1.IngressList{}, "ingresses", networkingv1.GroupName, v1(), ""},
 		{
 			&networkingv1.IngressClass{}, &networkingv1.IngressClassList{}, "ingressclasses",

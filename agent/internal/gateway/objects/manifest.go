@@ -17,6 +17,7 @@ import (
 	strictjson "sigs.k8s.io/json"
 
 	"causeway/gateway"
+	"causeway/internal/envoyconfig"
 	"causeway/internal/routing"
 	"causeway/k8s"
 )
@@ -30,6 +31,7 @@ type kind struct {
 }
 
 var (
+	ciliumV2       = []string{envoyconfig.Group + "/" + envoyconfig.Version}
 	coreV1         = []string{"v1"}
 	networkingV1   = []string{networkingv1.GroupName + "/v1"}
 	gatewayV1      = []string{gatewayv1.GroupName + "/v1"}
@@ -40,6 +42,11 @@ var (
 )
 
 var kinds = map[string]kind{
+	routing.KindEnvoyConfig: {ciliumV2, false, func() gateway.Object { return new(envoyconfig.CiliumEnvoyConfig) }},
+	routing.KindClusterwideEnvoyConfig: {
+		ciliumV2, true, func() gateway.Object { return new(envoyconfig.CiliumClusterwideEnvoyConfig) },
+	},
+
 	"GatewayClass":     {gatewayV1Beta, true, func() gateway.Object { return new(gatewayv1.GatewayClass) }},
 	"Gateway":          {gatewayV1Beta, false, func() gateway.Object { return new(gatewayv1.Gateway) }},
 	"ListenerSet":      {gatewayV1, false, func() gateway.Object { return new(gatewayv1.ListenerSet) }},
