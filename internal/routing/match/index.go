@@ -11,6 +11,7 @@ import (
 	"net/netip"
 	"slices"
 	"sync"
+	"sync/atomic"
 
 	"causeway/internal/routing"
 	"causeway/lb"
@@ -27,7 +28,9 @@ type Index struct {
 	routes    map[routing.ID]*Route
 	tables    map[scope]*table
 	// parents counts the routes' attachments to each Service port.
-	parents map[routing.ServicePort]int
+	parents    map[routing.ServicePort]int
+	filters    map[routing.ServicePort]*ServiceFilters
+	anyFilters atomic.Bool
 }
 
 // Port is a TCP port of a Gateway.
@@ -50,6 +53,7 @@ func NewIndex() *Index {
 		gateways: map[routing.ID]*routing.Gateway{}, frontends: map[netip.AddrPort][]Frontend{},
 		lists: map[routing.ID][]*Listener{}, ports: map[Port]*port{},
 		routes: map[routing.ID]*Route{}, tables: map[scope]*table{}, parents: map[routing.ServicePort]int{},
+		filters: map[routing.ServicePort]*ServiceFilters{},
 	}
 }
 

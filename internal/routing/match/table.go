@@ -58,8 +58,9 @@ type host struct {
 }
 
 func (x *Index) setRoute(id routing.ID, route *Route) {
+	x.setServiceFilters(x.routes[id], route)
 	if old := x.routes[id]; old != nil {
-		for _, p := range old.Parents {
+		for _, p := range old.attachments() {
 			x.detach(old, p)
 		}
 		delete(x.routes, id)
@@ -68,7 +69,7 @@ func (x *Index) setRoute(id routing.ID, route *Route) {
 		return
 	}
 	x.routes[id] = route
-	for _, p := range route.Parents {
+	for _, p := range route.attachments() {
 		x.attach(route, p)
 	}
 }
@@ -190,9 +191,9 @@ func (x *Index) Route(id routing.ID) *Route {
 	return x.routes[id]
 }
 
-// IsParent reports whether any route is attached to a Service port.
+// IsParent reports whether a Service port has any route or filter.
 func (x *Index) IsParent(p routing.ServicePort) bool {
 	x.mu.RLock()
 	defer x.mu.RUnlock()
-	return x.parents[p] > 0
+	return x.parents[p] > 0 || x.filters[p] != nil
 }

@@ -74,6 +74,8 @@ type Plan struct {
 	Mirrors []Mirror
 	// Route is passed on to Record.Route.
 	Route any
+	// RequestID is the ID that a filter has given the request or has accepted.
+	RequestID string
 
 	forwarded forwarded
 }

@@ -26,7 +26,7 @@ func TestExternalAuthServerIsVerified(t *testing.T) {
 		"a malformed CA": {routing.BackendTLS{CAs: "x"}, false},
 		"unverified":     {routing.BackendTLS{Unverified: true}, true},
 	} {
-		steps := new(rule).prepareSteps([]routing.Filter{{Auth: &routing.Auth{TLS: &tc.tls}}})
+		steps := prepareSteps(&routing.ID{}, []routing.Filter{{Auth: &routing.Auth{TLS: &tc.tls}}}).list
 		transport := steps[0].server
 		transport.DialContext = nil // It rejects loopback addresses.
 		response, err := (&http.Client{Transport: transport}).Get(server.URL)

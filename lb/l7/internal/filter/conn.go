@@ -35,7 +35,7 @@ func (f *Filters) Gateway(client *exchange.Client, at match.Frontend) *Conn {
 }
 
 // Service returns the router of a connection to a Service, or nil if its port
-// has no routes.
+// has neither routes nor filters.
 func (f *Filters) Service(client *exchange.Client) *Conn {
 	if !f.HasRoutes(client.Port) {
 		return nil
@@ -47,7 +47,7 @@ func (f *Filters) Service(client *exchange.Client) *Conn {
 	}
 }
 
-// HasRoutes reports whether any route has a port as its parent.
+// HasRoutes reports whether a port has any route or filter.
 func (f *Filters) HasRoutes(p *balance.Port) bool { return f.Index.IsParent(servicePort(p)) }
 
 func servicePort(p *balance.Port) routing.ServicePort {
@@ -71,9 +71,17 @@ type request struct {
 
 	gateway *routing.Gateway // nil in the mesh
 	parent  routing.ID
-	entry   *match.Entry
+	entry   *match.Entry // noEntry without a match
 	// from is the original client, as trusted hops report it.
 	from match.Origin
+
+	scopes
+	// mayBlock is set within Plan.Await, and restart if a step had to block outside.
+	mayBlock, restart bool
+	// The most specific settings:
+	hsts      *routing.HSTS
+	requestID *routing.RequestID
+	ownID     string
 }
 
 // Route implements [exchange.Router].
@@ -84,7 +92,7 @@ func (c *Conn) await(ctx context.Context, m exchange.Message, plan *exchange.Pla
 }
 
 func (c *Conn) route(ctx context.Context, mayBlock bool, m exchange.Message, plan *exchange.Plan) {
-	r := request{conn: c, message: m, plan: plan, ctx: ctx}
+	r := request{conn: c, message: m, plan: plan, ctx: ctx, entry: noEntry, mayBlock: mayBlock}
 	r.from = match.Origin{Address: c.client.Address.Addr(), Chain: c.address, HTTPS: c.tls != nil}
 	var found match.Result
 	if c.inMesh() {
@@ -92,25 +100,26 @@ func (c *Conn) route(ctx context.Context, mayBlock bool, m exchange.Message, pla
 	} else {
 		found = r.findInGateway()
 	}
-	if found.Entry == nil {
-		if found.ToHTTPS {
-			r.redirect(routing.ToHTTPS)
-		}
-		if plan.Status != 0 {
-			plan.Route = c.f.cfg.Observer.Route(r.parent, routing.ID{}, "")
-		}
-		return
+	var rule *rule
+	blocks := r.outer != nil && r.outer.blocks
+	if found.Entry != nil {
+		rule, r.entry = prepared(found.Entry.Rule), found.Entry
+		blocks = r.lookAhead(rule, found.Canary) || blocks
 	}
-	rule := prepared(found.Entry.Rule)
-	if rule.blocks && !mayBlock {
+	switch {
+	case blocks && !mayBlock:
+		r.restart = true
+	case rule == nil:
+		r.serveUnmatched(found.ToHTTPS)
+	default:
+		r.serve(rule, found)
+	}
+	if r.restart {
 		// Only the plan has changed so far, so routing can restart where
 		// blocking is allowed.
 		plan.Reset()
 		plan.Await = c.await
-		return
 	}
-	r.entry = found.Entry
-	r.serve(rule, found)
 }
 
 func (r *request) respond(status int, reason string) { r.plan.Status, r.plan.Reason = status, reason }
@@ -144,7 +153,7 @@ func (r *request) findInGateway() (none match.Result) {
 		return r.checkMatch(none, nil)
 	}
 	if !c.Admits(r.gateway) {
-		r.respond(http.StatusForbidden, "source not allowed")
+		r.respond(http.StatusForbidden, sourceNotAllowed)
 		return none
 	}
 	if !r.parse() {
@@ -159,7 +168,7 @@ func (r *request) findInGateway() (none match.Result) {
 		return none
 	}
 	r.forwardAtEdge(l)
-	r.Plain = !r.from.HTTPS
+	r.Plain, r.outer = !r.from.HTTPS, listenerSteps(l)
 	return r.checkMatch(index.Find(l, &r.Request))
 }
 
@@ -178,13 +187,15 @@ func (r *request) findInMesh() (none match.Result) {
 		Kind: routing.KindService, Namespace: c.service.Service.Namespace, Name: c.service.Service.Name,
 	}
 	r.forwardInMesh()
-	if !index.AppliesInMesh(c.service, c.namespace) {
+	outer := c.f.serviceSteps(c.service)
+	if outer == nil && !index.AppliesInMesh(c.service, c.namespace) {
 		r.toService()
 		return none
 	}
 	if !r.parse() {
 		return none
 	}
+	r.outer = outer
 	found, routed, err := index.FindInMesh(c.service, c.namespace, &r.Request)
 	if !routed {
 		r.toService()

@@ -55,6 +55,11 @@ func (c *cors) allows(origin string) bool {
 	})
 }
 
+func (r *request) isPreflight() bool {
+	return string(r.Method) == http.MethodOptions && len(r.message.Field("origin")) > 0 &&
+		r.message.Field("access-control-request-method") != nil
+}
+
 func (c *cors) apply(r *request) {
 	set := func(name, value string) {
 		if value != "" {
@@ -68,7 +73,7 @@ func (c *cors) apply(r *request) {
 		return
 	}
 	method := r.message.Field("access-control-request-method")
-	preflight := string(r.Method) == http.MethodOptions && method != nil
+	preflight := r.isPreflight()
 	if preflight {
 		r.respond(http.StatusNoContent, "CORS preflight")
 	}

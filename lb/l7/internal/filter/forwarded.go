@@ -2,9 +2,6 @@ package filter
 
 import (
 	"bytes"
-	"encoding/binary"
-	"encoding/hex"
-	"math/rand/v2"
 	"strconv"
 
 	"causeway/internal/routing/match"
@@ -44,10 +41,11 @@ func (r *request) forwardAsIngress(rule *rule) {
 	r.setHeader("x-forwarded-scheme", r.from.Scheme())
 	r.setHeader("x-scheme", r.from.Scheme())
 	if len(r.message.Field(requestID)) == 0 {
-		r.setHeader(requestID, newRequestID())
+		r.plan.RequestID = r.ownRequestID()
+		r.setHeader(requestID, r.plan.RequestID)
 	}
 	if rule.HSTS != "" && r.from.Scheme() == "https" {
-		r.editResponse(exchange.Set, "strict-transport-security", rule.HSTS)
+		r.editResponse(exchange.Set, hstsHeader, rule.HSTS)
 	}
 	if r.from.Screen&match.Untrusted != 0 {
 		r.setHeader(forwardedHost, string(r.Authority))
@@ -59,14 +57,6 @@ func (r *request) forwardAsIngress(rule *rule) {
 	}
 	r.copyHeader(match.ForwardedFor, "x-original-forwarded-for")
 	r.copyHeader(forwardedHost, "x-original-forwarded-host")
-}
-
-// newRequestID returns 16 random bytes in hexadecimal, like nginx's $request_id.
-func newRequestID() string {
-	var id [16]byte
-	binary.LittleEndian.PutUint64(id[:8], rand.Uint64())
-	binary.LittleEndian.PutUint64(id[8:], rand.Uint64())
-	return hex.EncodeToString(id[:])
 }
 
 // copyHeader sets the header to to the value that the client sent in from.

@@ -68,8 +68,14 @@ func (c *Conn) ListenerFor(serverName string) (*match.Listener, []byte) {
 	return c.f.Index.Listener(c.port, name), name
 }
 
+// listenerTLS caches a listener's configuration.
+type listenerTLS struct {
+	plain atomic.Pointer[tls.Config]
+}
+
 func (f *Filters) listenerConfig(l *match.Listener) *tls.Config {
-	if cfg, ok := l.Prepared.Load().(*tls.Config); ok {
+	cached := &preparedListener(l).tls.plain
+	if cfg := cached.Load(); cfg != nil {
 		return cfg
 	}
 	cfg := &tls.Config{MinVersion: tls.VersionTLS12, CipherSuites: cipherSuites}
@@ -88,7 +94,7 @@ func (f *Filters) listenerConfig(l *match.Listener) *tls.Config {
 			cfg.ClientAuth = tls.RequestClientCert
 		}
 	}
-	l.Prepared.Store(cfg)
+	cached.Store(cfg)
 	return cfg
 }
 

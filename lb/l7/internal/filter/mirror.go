@@ -33,13 +33,13 @@ type mirrored struct {
 	done    bool // dropped or sent
 }
 
-func (r *request) mirror(steps []step) {
-	for i := range steps {
-		m := steps[i].Mirror
+func (r *request) mirror(all *steps) {
+	for i := 0; all != nil && i < len(all.list); i++ {
+		m := all.list[i].Mirror
 		if m == nil || m.Denominator <= 0 || rand.Int32N(m.Denominator) >= m.Numerator {
 			continue
 		}
-		if to, ok := r.destination(steps[i].backend, r.message.Protocol()); ok {
+		if to, ok := r.destination(all.list[i].backend, r.message.Protocol()); ok {
 			r.copyTo(to)
 		}
 	}

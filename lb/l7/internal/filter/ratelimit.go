@@ -35,7 +35,8 @@ type bucket struct {
 	client netip.Addr
 }
 
-func (r *request) limit(l *routing.RateLimit) {
+func (r *request) limit(s *step) {
+	l := s.RateLimit
 	if routing.Contains(l.Exempt, r.from.Address) {
 		return
 	}
@@ -44,7 +45,7 @@ func (r *request) limit(l *routing.RateLimit) {
 		// One subscriber has a whole /64.
 		client = netip.PrefixFrom(client, 64).Masked().Addr()
 	}
-	key := maphash.Comparable(limiterSeed, bucket{r.entry.Rule.Route.ID, l.Per, client})
+	key := maphash.Comparable(limiterSeed, bucket{*s.owner, l.Per, client})
 	if wait := r.conn.f.limiter.take(key, l, time.Since(limiterEpoch)); wait > 0 {
 		r.editResponse(exchange.Set, "retry-after", strconv.Itoa(int(wait/time.Second)+1))
 		r.respond(cmp.Or(l.Status, http.StatusTooManyRequests), "rate limited")

@@ -3,9 +3,7 @@ package filter
 import (
 	"math/bits"
 	"math/rand/v2"
-	"net/http"
 	"regexp"
-	"strings"
 	"sync/atomic"
 
 	"causeway/internal/routing"
@@ -21,10 +19,10 @@ import (
 type rule struct {
 	*match.Rule
 	limits   *exchange.RouteLimits
-	steps    []step
+	steps    steps
 	backends []backend
 	total    uint64 // sum of the weights
-	// blocks is set if a step waits for another server.
+	// blocks is set if one of its own or its backends' steps blocks.
 	blocks  bool
 	pattern *regexp.Regexp // of a canary's header
 
@@ -32,20 +30,9 @@ type rule struct {
 	counters atomic.Pointer[observe.Route] // cached for the last parent
 }
 
-// step is a filter with its constant parts prepared.
-type step struct {
-	*routing.Filter
-	edits []exchange.Edit
-	cors  *cors
-	// backend receives a mirror's or an authorization request.
-	backend *backend
-	// server reaches an external authorization server with its own TLS settings.
-	server *http.Transport
-}
-
 type backend struct {
 	*routing.Backend
-	steps []step
+	steps steps
 	ports [2]atomic.Pointer[balance.Port] // IPv4, IPv6
 	tls   atomic.Pointer[boundConfig]
 }
@@ -56,10 +43,12 @@ func prepared(m *match.Rule) *rule {
 	}
 	r := &rule{Rule: m, limits: limitsOf(m.Rule), backends: make([]backend, len(m.Backends))}
 	r.position.Store(rand.Uint64())
-	r.steps = r.prepareSteps(m.Filters)
+	r.steps = prepareSteps(&m.Route.ID, m.Filters)
+	r.blocks = r.steps.blocks
 	for i := range m.Backends {
 		b := &r.backends[i]
-		b.Backend, b.steps = &m.Backends[i], r.prepareSteps(m.Backends[i].Filters)
+		b.Backend, b.steps = &m.Backends[i], prepareSteps(&m.Route.ID, m.Backends[i].Filters)
+		r.blocks = r.blocks || b.steps.blocks
 		r.total += uint64(max(b.Weight, 0))
 	}
 	if m.Canary != nil && m.Canary.HeaderPattern != "" {
@@ -67,48 +56,6 @@ func prepared(m *match.Rule) *rule {
 	}
 	m.Prepared.CompareAndSwap(nil, r)
 	return m.Prepared.Load().(*rule)
-}
-
-// prepareSteps puts response header edits first, so that they also apply to a
-// redirect that is listed before them.
-func (r *rule) prepareSteps(filters []routing.Filter) []step {
-	var first, rest []step
-	for i := range filters {
-		s := step{Filter: &filters[i]}
-		switch {
-		case s.ResponseHeaders != nil:
-			s.edits = editsOf(s.ResponseHeaders)
-			first = append(first, s)
-			continue
-		case s.RequestHeaders != nil:
-			s.edits = editsOf(s.RequestHeaders)
-		case s.CORS != nil:
-			s.cors = newCORS(s.CORS)
-		case s.Mirror != nil:
-			s.backend = &backend{Backend: &s.Mirror.Backend}
-		case s.Auth != nil:
-			if r.blocks = true; s.Auth.Backend != nil {
-				s.backend = &backend{Backend: s.Auth.Backend}
-			} else if s.Auth.TLS != nil {
-				s.server = newExternalTransport(s.Auth.TLS)
-			}
-		}
-		rest = append(rest, s)
-	}
-	return append(first, rest...)
-}
-
-func editsOf(h *routing.HeaderEdit) (edits []exchange.Edit) {
-	for _, name := range h.Remove {
-		edits = append(edits, exchange.Edit{Op: exchange.Remove, Name: strings.ToLower(name)})
-	}
-	for _, s := range h.Set {
-		edits = append(edits, exchange.Edit{Op: exchange.Set, Name: strings.ToLower(s.Name), Value: s.Value})
-	}
-	for _, a := range h.Add {
-		edits = append(edits, exchange.Edit{Op: exchange.Add, Name: strings.ToLower(a.Name), Value: a.Value})
-	}
-	return edits
 }
 
 func limitsOf(r *routing.Rule) *exchange.RouteLimits {

@@ -17,22 +17,29 @@ func (r *request) serve(rule *rule, found match.Result) {
 		r.forwardAsIngress(rule)
 	}
 	r.countUnder(rule)
-	if rule.Closed != nil {
-		// The reason is for the route's owner, who sees it in the status.
-		r.respond(rule.Closed.Status, "route is invalid")
-		return
-	}
+	r.rule, r.plan.Limits = &rule.steps, rule.limits
+	r.applySettings()
 	if found.ToHTTPS {
-		r.redirect(routing.ToHTTPS)
+		if r.runAnonymous(r.outer, nil) && !r.isClosed(rule) {
+			r.redirect(routing.ToHTTPS)
+		}
 		return
 	}
 	if r.Normalized {
 		r.setPath(r.Path)
 	}
-	if !r.run(rule.steps) {
+	if r.serveAnonymous(rule) {
 		return
 	}
-	r.plan.Limits = rule.limits
+	var addressed *steps
+	if r.outer != nil && r.isClientSide(rule) {
+		addressed = r.outer
+	} else if !r.runOuter() {
+		return
+	}
+	if r.isClosed(rule) || !r.run(&rule.steps) {
+		return
+	}
 	if rule.Session != nil {
 		r.applyAffinity(rule.Session)
 	}
@@ -46,52 +53,59 @@ func (r *request) serve(rule *rule, found match.Result) {
 		r.respond(http.StatusInternalServerError, "invalid backend")
 		return
 	}
-	if r.run(b.steps) && r.sendTo(b) {
-		r.mirror(rule.steps)
-		r.mirror(b.steps)
+	if r.runFor(b, addressed) && r.sendTo(b) {
+		for _, all := range [...]*steps{r.outer, r.rule, &b.steps, r.target} {
+			r.mirror(all)
+		}
+	}
+}
+
+// isClosed responds in place of a closed rule, and reports whether it has.
+func (r *request) isClosed(rule *rule) bool {
+	if rule.Closed != nil {
+		// The reason is for the route's owner, who sees it in the status.
+		r.respond(rule.Closed.Status, "route is invalid")
+	}
+	return rule.Closed != nil
+}
+
+// serveUnmatched completes the plan of a request that no rule serves. The plan
+// has its status or its port, which stands unless an outer filter responds.
+func (r *request) serveUnmatched(toHTTPS bool) {
+	status, reason := r.plan.Status, r.plan.Reason
+	r.respond(0, "")
+	r.applySettings()
+	switch {
+	case toHTTPS:
+		if r.runAnonymous(r.outer, nil) {
+			r.redirect(routing.ToHTTPS)
+		}
+	case r.outer == nil:
+		r.respond(status, reason)
+	default:
+		if r.Normalized && r.outer.blocks {
+			r.setPath(r.Path) // The backend must get the path that was authorized.
+		}
+		if !r.run(r.outer) {
+			break
+		}
+		if r.respond(status, reason); status == 0 {
+			r.mirror(r.outer)
+		}
+	}
+	if r.plan.Status != 0 {
+		r.countAs(r.conn.f.cfg.Observer.Route(r.parent, routing.ID{}, ""))
 	}
 }
 
 func (r *request) countUnder(rule *rule) {
-	counters := rule.countersUnder(r.conn.f.cfg.Observer, r.parent)
+	r.countAs(rule.countersUnder(r.conn.f.cfg.Observer, r.parent))
+}
+
+func (r *request) countAs(counters *observe.Route) {
 	if r.plan.Route = counters; r.from.Address != r.conn.client.Address.Addr() {
 		r.plan.Route = &observe.Forwarded{Route: counters, Client: r.from.Address}
 	}
-}
-
-// run applies steps until one responds, and reports whether none has.
-func (r *request) run(steps []step) bool {
-	for i := range steps {
-		switch s := &steps[i]; {
-		case s.RequestHeaders != nil:
-			r.plan.Request = append(r.plan.Request, s.edits...)
-		case s.ResponseHeaders != nil:
-			r.plan.Response = append(r.plan.Response, s.edits...)
-		case s.Redirect != nil:
-			r.redirect(s.Redirect)
-		case s.Rewrite != nil:
-			r.rewrite(s.Rewrite)
-		case s.CORS != nil:
-			s.cors.apply(r)
-		case s.Sources != nil:
-			if !s.Sources.Admits(r.from.Address) {
-				r.respond(http.StatusForbidden, "source not allowed")
-			}
-		case s.RateLimit != nil:
-			r.limit(s.RateLimit)
-		case s.Auth != nil:
-			r.authorize(s)
-		case s.Mirror != nil:
-			// It copies the request as it is finally sent.
-		default:
-			// A newer controller wrote a filter that may be an access control.
-			r.respond(http.StatusInternalServerError, "unknown filter")
-		}
-		if r.plan.Status != 0 {
-			return false
-		}
-	}
-	return true
 }
 
 func (r *request) choose(rule *rule) *backend {

@@ -33,7 +33,7 @@ func (c *Conn) Stream(l *match.Listener, serverName []byte) Stream {
 	switch {
 	case rule.Closed != nil:
 		s.Reason = "route is invalid"
-	case !c.allowsStream(rule.steps):
+	case !c.allowsStream(rule.steps.list), !c.allowsStream(preparedListener(l).steps.list):
 		s.Reason = "source not allowed"
 	case b == nil || b.Invalid != "":
 		s.Reason = "invalid backend"
@@ -51,8 +51,7 @@ func (c *Conn) Stream(l *match.Listener, serverName []byte) Stream {
 // controller.
 func (c *Conn) allowsStream(steps []step) bool {
 	for _, s := range steps {
-		if s.Auth != nil || s.RateLimit != nil || *s.Filter == (routing.Filter{}) ||
-			s.Sources != nil && !s.Sources.Admits(c.client.Address.Addr()) {
+		if s.NeedsRequests() || s.Sources != nil && !s.Sources.Admits(c.client.Address.Addr()) {
 			return false
 		}
 	}

@@ -1,0 +1,46 @@
+package routing
+
+import "slices"
+
+// OnlyFilters reports whether the row holds filters of Service ports and no rules.
+// Both proxies need such a row, since both send requests to Services.
+func (r *Route) OnlyFilters() bool { return len(r.Rules) == 0 && len(r.Filters) > 0 }
+
+// FilteredPorts returns the Service ports that the row's Filters belong to.
+func (r *Route) FilteredPorts() (ports []ServicePort) {
+	for _, p := range r.Parents {
+		if len(r.Filters) > 0 && p.Service != (ServicePort{}) {
+			ports = append(ports, p.Service)
+		}
+	}
+	return ports
+}
+
+// Restricts reports whether the listener has an access control.
+func (l *Listener) Restricts() bool { return anyRestricts(l.Filters) }
+
+func anyRestricts(filters []Filter) bool {
+	return slices.ContainsFunc(filters, func(f Filter) bool { return f.Restricts() })
+}
+
+// Authenticates reports whether the filter asks who the client is.
+func (f *Filter) Authenticates() bool {
+	return f.Auth != nil || f.ExternalAuth != nil || f.BasicAuth != nil || f.JWT != nil || f.ClientCertificate != nil
+}
+
+// IsSetting reports whether the filter takes effect wherever it is listed, even
+// if an earlier one responds.
+func (f *Filter) IsSetting() bool {
+	return f.ErrorPages != nil || f.Transfer != nil || f.HSTS != nil || f.RequestID != nil || f.Compression != nil
+}
+
+// NeedsRequests reports whether the filter is an access control that cannot be
+// applied to a TCP or TLS connection, which it then rejects.
+func (f *Filter) NeedsRequests() bool {
+	return f.Restricts() && f.Sources == nil && f.ConnectionLimit == nil
+}
+
+// ToHTTPS reports whether the redirect sends clients to an https URL.
+func (r *Redirect) ToHTTPS() bool {
+	return r.URL == "" && r.Scheme == "https" || len(r.URL) > 8 && r.URL[:8] == "https://"
+}

@@ -1,0 +1,25 @@
+package filter
+
+import (
+	"net/http"
+	"unsafe"
+
+	"causeway/lb/l7/exchange"
+)
+
+// respondDirectly carries out a Respond filter.
+func (r *request) respondDirectly(s *step) {
+	d := s.Respond
+	if d.Status < http.StatusOK || d.Status > 599 {
+		r.respond(http.StatusInternalServerError, "route is invalid")
+		return
+	}
+	if d.ContentType != "" {
+		r.editResponse(exchange.Set, "content-type", d.ContentType)
+	}
+	// Engines only read the body. A nil one would be replaced with the reason.
+	if r.plan.Body = []byte{}; d.Body != "" {
+		r.plan.Body = unsafe.Slice(unsafe.StringData(d.Body), len(d.Body))
+	}
+	r.respond(d.Status, "direct response")
+}

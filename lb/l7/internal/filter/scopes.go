@@ -1,0 +1,229 @@
+package filter
+
+import (
+	"bytes"
+	"net/http"
+
+	"causeway/internal/routing"
+	"causeway/internal/routing/match"
+)
+
+// scopes holds the filter lists that apply to a request. Any may be nil.
+//
+// Steps run in the order outer, rule, backend, target, so a Service checks
+// a request as the route has edited it. Settings rank outer, target, rule,
+// backend.
+type scopes struct {
+	// outer belongs to the listener, or to the Service port that the client has
+	// addressed. target belongs to the Service port that the rule selects, if
+	// that is another.
+	outer, target, rule, backend *steps
+}
+
+// listener is what the filter step derives from a listener.
+type listener struct {
+	steps steps
+	tls   listenerTLS
+}
+
+func preparedListener(m *match.Listener) *listener {
+	if l, ok := m.Prepared.Load().(*listener); ok {
+		return l
+	}
+	m.Prepared.CompareAndSwap(nil, &listener{steps: prepareSteps(&m.Key.Of, m.Filters)})
+	return m.Prepared.Load().(*listener)
+}
+
+// listenerSteps returns a listener's filters, or nil.
+func listenerSteps(m *match.Listener) *steps {
+	if len(m.Filters) == 0 {
+		return nil
+	}
+	return &preparedListener(m).steps
+}
+
+// serviceSteps returns a Service port's filters, or nil.
+func (f *Filters) serviceSteps(p routing.ServicePort) *steps {
+	m := f.Index.FiltersOf(p)
+	if m == nil {
+		return nil
+	}
+	if all, ok := m.Prepared.Load().(*steps); ok {
+		return all
+	}
+	all := new(steps)
+	for _, row := range m.Rows {
+		all.add(&row.ID, row.Filters)
+	}
+	m.Prepared.CompareAndSwap(nil, all)
+	return m.Prepared.Load().(*steps)
+}
+
+// targetSteps returns the filters of a backend's Service port, unless they
+// are already the request's outer ones.
+func (r *request) targetSteps(b *backend) *steps {
+	if b.ServicePort == r.conn.service {
+		return nil
+	}
+	return r.conn.f.serviceSteps(b.ServicePort)
+}
+
+// lookAhead reports whether any step on the way to one of a rule's backends
+// blocks. If all have the same filters, their settings apply from the start.
+func (r *request) lookAhead(rule *rule, canary *match.Rule) (blocks bool) {
+	blocks = rule.blocks || canary != nil && prepared(canary).blocks
+	if !r.conn.f.Index.AnyServiceFilters() {
+		return blocks
+	}
+	for i := range rule.backends {
+		all := r.targetSteps(&rule.backends[i])
+		if blocks = blocks || all != nil && all.blocks; i == 0 {
+			r.target = all
+		} else if all != r.target {
+			r.target = nil
+		}
+	}
+	if canary != nil {
+		r.target = nil
+		for i := range canary.Backends {
+			all := r.conn.f.serviceSteps(canary.Backends[i].ServicePort)
+			blocks = blocks || all != nil && all.blocks
+		}
+	}
+	return blocks
+}
+
+// applySettings applies the settings of the scopes that are known so far.
+func (r *request) applySettings() {
+	found := false
+	for _, all := range [...]*steps{r.outer, r.target, r.rule, r.backend} {
+		for i := 0; all != nil && i < len(all.settings); i++ {
+			found = true
+			r.applySetting(&all.settings[i])
+		}
+	}
+	if found {
+		r.setHSTS()
+		r.setRequestID()
+	}
+}
+
+// runOuter runs the outer filters, and reports whether the rule may go on.
+func (r *request) runOuter() bool {
+	if r.run(r.outer) {
+		return true
+	}
+	// Without CORS headers, a page could not tell a rejection from a network error.
+	for i := 0; r.rule != nil && i < len(r.rule.list); i++ {
+		if c := r.rule.list[i].cors; c != nil && !r.isPreflight() {
+			c.apply(r)
+		}
+	}
+	return false
+}
+
+// runFor runs the filters of a backend and of its Service port, and reports
+// whether the request may go there. addressed is r.outer if that has yet to run.
+func (r *request) runFor(b *backend, addressed *steps) bool {
+	target := r.targetSteps(b)
+	if len(b.steps.settings) > 0 || target != r.target {
+		r.target, r.backend = target, &b.steps
+		r.applySettings()
+	}
+	if !r.run(&b.steps) {
+		return false
+	}
+	return addressed == nil && target == nil || r.adoptRewrites() && r.run(addressed) && r.run(target)
+}
+
+// adoptRewrites makes the next steps see the host and path that the backend
+// gets. Otherwise a route could have one path authorized and request another.
+func (r *request) adoptRewrites() bool {
+	if len(r.plan.Host) == 0 && len(r.plan.Path) == 0 {
+		return true
+	}
+	host, path := r.Authority, r.message.Path()
+	if len(r.plan.Host) > 0 {
+		host = bytes.Clone(r.plan.Host)
+	}
+	if len(r.plan.Path) > 0 {
+		path = bytes.Clone(r.plan.Path)
+	}
+	edited, err := match.Parse(r.Method, host, path, r.Headers)
+	if err != nil {
+		r.respond(http.StatusBadRequest, err.Error())
+		return false
+	}
+	if r.Request, r.entry = edited, noEntry; r.Normalized {
+		r.setPath(r.Path)
+	}
+	return true
+}
+
+// isClientSide reports whether a rule that forwards requests belongs to another
+// namespace than the Service that the client has addressed. The Service trusts
+// it no more than the client, so its filters run after the rule's.
+func (r *request) isClientSide(rule *rule) bool {
+	if !r.conn.inMesh() || rule.Closed != nil || rule.Route.ID.Namespace == r.conn.service.Service.Namespace {
+		return false
+	}
+	return r.responder(&rule.steps) == nil
+}
+
+// responder returns the first step that responds to the request whoever sent it.
+func (r *request) responder(all *steps) *step {
+	for i := range all.list {
+		switch s := &all.list[i]; {
+		case s.Respond != nil, s.Redirect != nil && !(s.Redirect.IfPlain && r.from.HTTPS),
+			s.CORS != nil && r.isPreflight():
+			return s
+		}
+	}
+	return nil
+}
+
+// serveAnonymous serves the requests that must not be asked for credentials, and
+// reports whether this is one. A password must not travel over plain HTTP just
+// to earn a redirect, and browsers send preflights without credentials.
+func (r *request) serveAnonymous(rule *rule) bool {
+	outer := r.outer != nil && r.outer.authenticates
+	if !outer && !rule.steps.authenticates {
+		return false
+	}
+	s := r.responder(&rule.steps)
+	switch {
+	case s == nil:
+		return false
+	case s.Redirect != nil && s.Redirect.ToHTTPS() && !r.from.HTTPS:
+		if r.runAnonymous(r.outer, nil) && !r.isClosed(rule) && r.runAnonymous(&rule.steps, s) {
+			r.redirect(s.Redirect)
+		}
+	case s.CORS != nil && outer:
+		// The rule's own filters keep their order. At the latest, s responds.
+		if r.runAnonymous(r.outer, nil) && !r.isClosed(rule) {
+			r.run(&rule.steps)
+		}
+	default:
+		return false
+	}
+	return true
+}
+
+// runAnonymous is run for the steps before end, without authentication and
+// without the responses that it may protect. The caller must respond itself.
+func (r *request) runAnonymous(all *steps, end *step) bool {
+	for i := 0; all != nil && i < len(all.list) && &all.list[i] != end; i++ {
+		if s := &all.list[i]; !s.Authenticates() && !s.blocks && s.Respond == nil && s.Redirect == nil {
+			if r.apply(s); r.plan.Status != 0 {
+				return false
+			}
+		}
+	}
+	return true
+}
+
+// noEntry stands in for the match of a request that has none.
+var noEntry = &match.Entry{
+	Rule:  &match.Rule{Rule: &routing.Rule{}, Route: &match.Route{Route: &routing.Route{}}},
+	Match: &routing.Match{},
+}
