@@ -5,6 +5,9 @@ import "time"
 // Balancing is how one route chooses among a Service's endpoints. Zero fields
 // keep what the Service's annotations say.
 type Balancing struct {
+	// Name separates state. A route's backends share ejections and limits if they
+	// have the same Service port and an equal Balancing.
+	Name string `json:"name,omitempty"`
 	// Algorithm is a value of service.cilium.io/lb-l7-algorithm.
 	Algorithm      string        `json:"algorithm,omitempty"`
 	ConnectTimeout time.Duration `json:"connectTimeout,omitempty"`
@@ -28,14 +31,19 @@ type Outliers struct {
 	// An ejection lasts Base times the number of recent ones, up to Max.
 	Base time.Duration `json:"base"`
 	Max  time.Duration `json:"max"`
-	// MaxPercent of the endpoints may be ejected at once.
-	MaxPercent int `json:"maxPercent"`
+	// Interval is the time in service after which one ejection is no longer
+	// recent, or 0 for 10 s.
+	Interval time.Duration `json:"interval,omitempty"`
+	// MaxPercent of the endpoints may be ejected at once. With AtLeastOne, one may
+	// be even if that is more.
+	MaxPercent int  `json:"maxPercent"`
+	AtLeastOne bool `json:"atLeastOne,omitempty"`
 }
 
 // HashSource is one input of a consistent hash. One of its first four fields is
 // set. A request without any of the inputs goes to a random endpoint.
 type HashSource struct {
-	Header string `json:"header,omitempty"` // in lower case
+	Header string `json:"header,omitempty"` // as in [FieldMatch]
 	Cookie string `json:"cookie,omitempty"`
 	Query  string `json:"query,omitempty"`
 	Source bool   `json:"source,omitempty"`

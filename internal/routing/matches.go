@@ -36,7 +36,8 @@ type GRPCMatch struct {
 	Regex   bool   `json:"regex,omitempty"`
 }
 
-// FieldMatch compares a header or query parameter.
+// FieldMatch compares a header or query parameter. A header may also be ":method",
+// ":authority" or ":path", which includes the query.
 type FieldMatch struct {
 	Name  string `json:"name"`
 	Value string `json:"value"`

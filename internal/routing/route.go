@@ -83,7 +83,7 @@ type Rule struct {
 	// label. It takes the place of the parent's Hostnames.
 	Host string `json:"host,omitempty"`
 	// Domains is the virtual host of an Ordered route's rule, in lower case: names
-	// with an optional port, "*SUFFIX", "PREFIX*" or "*".
+	// with an optional port, "*SUFFIX", "PREFIX*" or "*". Empty means "*".
 	Domains []string `json:"domains,omitempty"`
 	// Default marks an Ingress's default backend, which serves the requests
 	// that no other rule of the listener matches.
@@ -109,7 +109,8 @@ type Rule struct {
 	Session     *Session      `json:"session,omitempty"`
 	// HeaderTimeout limits each attempt's wait for the response to begin, or is 0.
 	HeaderTimeout time.Duration `json:"headerTimeout,omitempty"`
-	// Hash lists what consistent hashing selects an endpoint by.
+	// Hash lists what consistent hashing selects an endpoint by, unless there is a
+	// Session or the backend's Balancing names another algorithm.
 	Hash []HashSource `json:"hash,omitempty"`
 	// MaxBody is the largest request body in bytes, or 0 for any.
 	MaxBody int64 `json:"maxBody,omitempty"`
@@ -173,12 +174,24 @@ type Retry struct {
 	Backoff  time.Duration `json:"backoff,omitempty"`
 }
 
-// Session keeps a client on one backend by a cookie, which the gateway sets.
+// Session keeps a client on one endpoint by a cookie, which the proxy sets.
 type Session struct {
 	Cookie   string        `json:"cookie"`
 	Path     string        `json:"path,omitempty"`
 	MaxAge   time.Duration `json:"maxAge,omitempty"` // 0 for a session cookie
 	SameSite string        `json:"sameSite,omitempty"`
+	Domain   string        `json:"domain,omitempty"`
+	// Secure also sets that attribute in responses over plain HTTP.
+	Secure bool `json:"secure,omitempty"`
+	// InHeader uses a header named Cookie in place of a cookie.
+	InHeader bool `json:"inHeader,omitempty"`
+	// Lifetime ends a session that long after its start, or is 0.
+	Lifetime time.Duration `json:"lifetime,omitempty"`
+	// Balanced keeps the Service, but selects the endpoint by consistent hashing,
+	// so that new endpoints take over some sessions.
+	Balanced bool `json:"balanced,omitempty"`
+	// KeepOnFailure keeps a session's endpoint when a retry has used another.
+	KeepOnFailure bool `json:"keepOnFailure,omitempty"`
 }
 
 // Canary selects requests as ingress-nginx does: by Header, then by Cookie,
@@ -193,6 +206,8 @@ type Canary struct {
 	// Weight of every Total requests are selected.
 	Weight int `json:"weight,omitempty"`
 	Total  int `json:"total,omitempty"`
+	// IgnoresSession starts no session for the requests that the canary takes.
+	IgnoresSession bool `json:"ignoresSession,omitempty"`
 }
 
 // Protocol returns the transport protocol of the route's backends.
