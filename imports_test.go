@@ -190,6 +190,7 @@ var layers = []layer{
 	{folder: "internal/atomicfile", why: "every layer writes its files through it"},
 	{folder: "gateway", may: []string{"lb", "gateway/internal/ingress"}, why: "it is pure: objects in, rows and statuses out",
 		tests: []string{"internal/routing/match"}},
+	{folder: "internal/routepolicy", why: "it has only API types"},
 	{folder: "internal/envoyconfig", why: "it has only API types"},
 	{folder: "gateway/internal/ingress", may: []string{"lb"}, why: "it is pure: one Ingress in, rules out"},
 	{folder: "internal/routing", may: []string{"lb"}, why: "every layer passes its rows on"},
@@ -239,7 +240,7 @@ var layers = []layer{
 }
 
 // everywhere lists the packages that any folder may import.
-var everywhere = []string{"internal/atomicfile", "internal/envoyconfig", "internal/publicca", "internal/routing", "internal/wait", "internal/wait/rtt"}
+var everywhere = []string{"internal/atomicfile", "internal/envoyconfig", "internal/publicca", "internal/routepolicy", "internal/routing", "internal/wait", "internal/wait/rtt"}
 
 // internalLayers lists the layers of internal/, lowest first. A package there is
 // in the layer of the first folder that contains it, or else a leaf. Besides its
@@ -313,7 +314,7 @@ var outside = []struct {
 	{"github.com/vishvananda", []string{"agent/internal/pathcheck/probebench", "internal/bigtcp", "tunnel", "tunnel/tun", "datapath", "testbed", "testbed/e2e", "testbed/internal/delay", "testbed/internal/host", "testbed/neighbours", "testbed/settle"}, "links and namespaces are I/O at the edge"},
 	{"github.com/google/renameio", []string{"internal/atomicfile"}, "it does not sync the directory"},
 	{"go.etcd.io", []string{"kvstore"}, "the rest sees the Store interface, which has a fake"},
-	{"k8s.io", []string{"internal/envoyconfig", "k8s", "internal/uiaccess", "internal/etcdkeeper", "k8s/peerings", "k8s/install", "k8s/imports", "k8s/probes", "k8s/relay", "k8s/remote", "k8s/internal/crdwatch", "k8s/internal/watch", "k8s/objects", "gateway", "gateway/internal/ingress", "agent/internal/gateway/objects", "controller"}, "Kubernetes is one source among several, and a large dependency"},
+	{"k8s.io", []string{"internal/envoyconfig", "internal/routepolicy", "k8s", "internal/uiaccess", "internal/etcdkeeper", "k8s/peerings", "k8s/install", "k8s/imports", "k8s/probes", "k8s/relay", "k8s/remote", "k8s/internal/crdwatch", "k8s/internal/watch", "k8s/objects", "gateway", "gateway/internal/ingress", "agent/internal/gateway/objects", "controller"}, "Kubernetes is one source among several, and a large dependency"},
 	{"k8s.io/client-go", []string{"k8s", "internal/uiaccess", "internal/etcdkeeper", "k8s/peerings", "k8s/install", "k8s/imports", "k8s/probes", "k8s/relay", "k8s/remote", "k8s/internal/crdwatch", "k8s/internal/watch", "k8s/objects"}, "the rest sees API types, but no client"},
 	{"k8s.io/client-go/kubernetes", nil, "it brings all kinds that Kubernetes has, and so a quarter more for each process to do when it starts: there are k8s.CoreClient and the dynamic client"},
 	{"github.com/containernetworking", []string{"k8s/cni"}, "what runtimes say to plugins has one home"},

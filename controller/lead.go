@@ -60,11 +60,17 @@ func (c *controller) lead(ctx context.Context, term *publish.Term) error {
 	} else {
 		tasks = append(tasks, leftovers{})
 	}
+	policies := &policyKeeper{store: c.store, definition: c.api.PolicyDefinition, log: c.Log}
 	reminder := time.NewTicker(reminderInterval)
 	defer reminder.Stop()
 	// Upgraded CRDs need a new translator, and so a new term.
 	for bundle == c.api.BundleVersion() {
-		changed := feed.Take()
+		changed, orphans := feed.Take(), len(policies.orphans)
+		if c.Gateway != nil {
+			if err := policies.restore(ctx, changed); err != nil {
+				return err
+			}
+		}
 		var rows []routing.Change
 		var writes []func(*objects.Writer)
 		for _, t := range tasks {
@@ -75,6 +81,9 @@ func (c *controller) lead(ctx context.Context, term *publish.Term) error {
 		for _, write := range writes {
 			write(writer)
 		}
+		if len(policies.orphans) > orphans {
+			policies.warn(writer)
+		}
 		select {
 		case <-feed.Ready():
 		case batch, open := <-records:
@@ -84,6 +93,7 @@ func (c *controller) lead(ctx context.Context, term *publish.Term) error {
 			serving.apply(batch)
 		case <-reminder.C:
 			addresses.warn(writer, addresses.allocator.Waiting())
+			policies.warn(writer)
 		case <-ctx.Done():
 			return nil
 		}

@@ -42,6 +42,9 @@ func (c *controller) removeRows(ctx context.Context) error {
 	err := publish.Lead(ctx, c.store, election, func(ctx context.Context, term *publish.Term) error {
 		term.Write(nil)
 		err := term.Wait(ctx)
+		if err == nil {
+			err = forgetPolicies(ctx, c.store)
+		}
 		if removed = err == nil; removed {
 			cancel()
 		}

@@ -12,6 +12,7 @@ import (
 
 	"causeway/controller"
 	"causeway/identity/pki"
+	"causeway/internal/routepolicy"
 	"causeway/k8s/install"
 	"causeway/testbed/internal/plan"
 )
@@ -115,9 +116,10 @@ func (cr *controlPlaneRunner) bringUpController(ctx context.Context, s *State, c
 	return cr.startParts(ctx, s, c, partController)
 }
 
-// bringUpGateway installs Gateway API.
+// bringUpGateway installs Gateway API and RoutePolicy.
 func (cr *controlPlaneRunner) bringUpGateway(ctx context.Context, c *ClusterState) error {
-	if err := cr.executor.applyManifest(ctx, c.Name, string(install.GatewayCRDs())); err != nil {
+	crds := string(routepolicy.Definition) + "\n---\n" + string(install.GatewayCRDs())
+	if err := cr.executor.applyManifest(ctx, c.Name, crds); err != nil {
 		return fmt.Errorf("install Gateway API in cluster %s: %w", c.Name, err)
 	}
 	// The GatewayClass is rejected until its CRD is established.

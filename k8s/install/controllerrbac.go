@@ -3,6 +3,8 @@ package install
 import (
 	rbacv1 "k8s.io/api/rbac/v1"
 	"sigs.k8s.io/mcs-api/pkg/apis/v1beta1"
+
+	"causeway/internal/routepolicy"
 )
 
 // ControllerRules returns the controller's cluster-wide RBAC rules. Only the
@@ -52,6 +54,10 @@ func gatewayRules() []rbacv1.PolicyRule {
 		rule(gatewayGroup, gatewayResources, "list", "watch"),
 		rule(gatewayGroup, statuses, "patch"),
 		rule(v1beta1.GroupName, []string{v1beta1.ServiceImportPluralName}, "list", "watch"),
+		rule(routepolicy.Group, []string{routepolicy.Resource}, "list", "watch"),
+		rule(routepolicy.Group, []string{routepolicy.Resource + "/status"}, "patch"),
+		// Whether a policy was deleted by itself, or with its CRD.
+		named(rule("apiextensions.k8s.io", []string{"customresourcedefinitions"}, "get", "watch"), routepolicy.CRDName),
 		// The controller waits for these CRDs while they are not installed.
 		named(rule("apiextensions.k8s.io", []string{"customresourcedefinitions"}, "watch"),
 			append(gatewayCRDNames(), v1beta1.ServiceImportPluralName+"."+v1beta1.GroupName)...),

@@ -205,7 +205,8 @@ func (o *Options) optionalObjects() []runtime.Object {
 // objects returns the objects shared with the chart, which leaves the namespace
 // and the options to Helm.
 func (v values) objects() []runtime.Object {
-	return slices.Concat([]runtime.Object{peeringDefinition(), v.priorityQuota()}, v.taintObjects(), []runtime.Object{
+	first := []runtime.Object{peeringDefinition(), routePolicyDefinition(), v.priorityQuota()}
+	return slices.Concat(first, v.taintObjects(), []runtime.Object{
 		v.serviceAccount(AgentName, agentComponent), v.agentClusterRole(), v.agentClusterRoleBinding(),
 		v.serviceAccount(StoreName, storeComponent), v.storeRole(), v.storeRoleBinding(),
 		readerPolicy(), readerPolicyBinding(),

@@ -40,17 +40,16 @@ func peeringRules() []rbacv1.PolicyRule {
 	}
 }
 
-// keepPeerings removes the Peering CRD from the objects to delete, unless it is
-// known to be unused.
-func (c *Cluster) keepPeerings(ctx context.Context, remove []entry, report func(Step)) []entry {
-	list, err := c.api.resource(ofKind(peerings.APIVersion, peerings.Kind)).List(ctx, metav1.ListOptions{Limit: 1})
+// keepUsed removes the CRD of a kind from the objects to delete, unless it is known
+// to have no objects.
+func (c *Cluster) keepUsed(ctx context.Context, remove []entry, kind entry, report func(Step)) []entry {
+	list, err := c.api.resource(kind).List(ctx, metav1.ListOptions{Limit: 1})
 	if apierrors.IsNotFound(err) || err == nil && len(list.Items) == 0 {
 		return remove
 	}
-	report(Step{
-		Object: "CustomResourceDefinition " + peerings.CRDName, Did: Left, Text: "it has objects; --purge deletes it",
-	})
-	return slices.DeleteFunc(remove, func(e entry) bool { return e.GetName() == peerings.CRDName })
+	name := kind.resource().GroupResource().String()
+	report(Step{Object: "CustomResourceDefinition " + name, Did: Left, Text: "it has objects; --purge deletes it"})
+	return slices.DeleteFunc(remove, func(e entry) bool { return e.GetName() == name })
 }
 
 // uninstalledPeeringRules are the permissions of [Cluster.markPeeringsUninstalled].

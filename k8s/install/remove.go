@@ -12,6 +12,8 @@ import (
 	"k8s.io/apimachinery/pkg/runtime"
 
 	"causeway/internal/etcdkeeper"
+	"causeway/internal/routepolicy"
+	"causeway/k8s/peerings"
 )
 
 // Uninstall deletes an installation in reverse order, waits for each object and
@@ -39,7 +41,8 @@ func (c *Cluster) Remove(ctx context.Context, o *Options, purge bool, report fun
 	keep, remove := all[:2], all[2:]
 	slices.Reverse(remove)
 	if !purge {
-		remove = c.keepPeerings(ctx, remove, report)
+		remove = c.keepUsed(ctx, remove, ofKind(peerings.APIVersion, peerings.Kind), report)
+		remove = c.keepUsed(ctx, remove, ofKind(routepolicy.APIVersion, routepolicy.Kind), report)
 	}
 	v := o.values()
 	back, err := c.needsNodeRestore(ctx, &v, report)

@@ -13,6 +13,7 @@ import (
 	mcs "sigs.k8s.io/mcs-api/pkg/apis/v1beta1"
 
 	"causeway/internal/envoyconfig"
+	"causeway/internal/routepolicy"
 	"causeway/internal/routing"
 )
 
@@ -97,6 +98,7 @@ func kinds(gateway bool) []kind {
 			&gatewayv1.ReferenceGrant{}, &gatewayv1.ReferenceGrantList{}, "referencegrants", group,
 			v1("v1beta1", "v1alpha2"), "",
 		},
+		{&routepolicy.RoutePolicy{}, &routepolicy.RoutePolicyList{}, routepolicy.Resource, routepolicy.Group, v1(), ""},
 		{
 			&mcs.ServiceImport{}, &mcs.ServiceImportList{}, "serviceimports", mcs.GroupName,
 			[]string{"v1beta1", "v1alpha1"}, "",

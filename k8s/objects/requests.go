@@ -13,6 +13,7 @@ import (
 	"k8s.io/apimachinery/pkg/types"
 	"k8s.io/client-go/rest"
 
+	"causeway/internal/routepolicy"
 	"causeway/internal/routing"
 )
 
@@ -44,6 +45,23 @@ func (c *Client) DeleteService(ctx context.Context, s Object) error {
 		return nil
 	}
 	return err
+}
+
+// PolicyDefinition asks the API server for the UID of the RoutePolicy CRD. It is
+// empty if that does not exist or is being deleted.
+func (c *Client) PolicyDefinition(ctx context.Context) (types.UID, error) {
+	ctx, cancel := context.WithTimeout(ctx, requestTimeout)
+	defer cancel()
+	body, err := c.core().Get().AbsPath("/apis/apiextensions.k8s.io/v1/customresourcedefinitions", routepolicy.CRDName).
+		SetHeader("Accept", "application/json;as=PartialObjectMetadata;g=meta.k8s.io;v=v1,application/json").DoRaw(ctx)
+	var crd metav1.PartialObjectMetadata
+	if err == nil {
+		err = json.Unmarshal(body, &crd)
+	}
+	if apierrors.IsNotFound(err) || crd.DeletionTimestamp != nil {
+		return "", nil
+	}
+	return crd.UID, err
 }
 
 // apply creates or updates an object by forced server-side apply.

@@ -18,6 +18,7 @@ import (
 
 	"causeway/gateway"
 	"causeway/internal/envoyconfig"
+	"causeway/internal/routepolicy"
 	"causeway/internal/routing"
 	"causeway/k8s"
 )
@@ -32,6 +33,7 @@ type kind struct {
 
 var (
 	ciliumV2       = []string{envoyconfig.Group + "/" + envoyconfig.Version}
+	causewayV1     = []string{routepolicy.APIVersion}
 	coreV1         = []string{"v1"}
 	networkingV1   = []string{networkingv1.GroupName + "/v1"}
 	gatewayV1      = []string{gatewayv1.GroupName + "/v1"}
@@ -57,6 +59,7 @@ var kinds = map[string]kind{
 	"UDPRoute":         {gatewayV1Alpha, false, func() gateway.Object { return new(gatewayv1.UDPRoute) }},
 	"BackendTLSPolicy": {gatewayV1Alpha, false, func() gateway.Object { return new(gatewayv1.BackendTLSPolicy) }},
 	"ReferenceGrant":   {gatewayV1Beta, false, func() gateway.Object { return new(gatewayv1.ReferenceGrant) }},
+	"RoutePolicy":      {causewayV1, false, func() gateway.Object { return new(routepolicy.RoutePolicy) }},
 	"IngressClass":     {networkingV1, true, func() gateway.Object { return new(networkingv1.IngressClass) }},
 	"Ingress":          {networkingV1, false, func() gateway.Object { return new(networkingv1.Ingress) }},
 	"Namespace":        {coreV1, true, func() gateway.Object { return new(corev1.Namespace) }},
@@ -113,7 +116,12 @@ func parseObject(text []byte, namespace string) (gateway.Object, error) {
 	if err != nil {
 		return nil, err
 	}
-	problems, err := strictjson.UnmarshalStrict(text, k.new())
+	object := k.new()
+	problems, err := strictjson.UnmarshalStrict(text, object)
+	if policy, is := object.(*routepolicy.RoutePolicy); is && err == nil {
+		_, ignored, fatal := routepolicy.Parse(policy.Spec)
+		problems = slices.Concat(problems, ignored, []error{fatal})
+	}
 	if err := errors.Join(append(problems, err)...); err != nil {
 		return nil, fmt.Errorf("%s: %w", id, err)
 	}
