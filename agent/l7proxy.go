@@ -106,7 +106,7 @@ func (p *l7ProxyPart) listen(r *runner) (socket string) {
 	p.listener = listener
 	r.Go(func(ctx context.Context) error {
 		feed := p.feed(time.Now())
-		feed.Keys = p.inspection.keys
+		feed.Keys, feed.Certificates = p.inspection.keys, p.gatewayRows.rows.Certificates()
 		return feed.Serve(ctx, listener)
 	})
 	return socket

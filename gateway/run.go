@@ -100,14 +100,16 @@ func (t *topic[V]) count(r *run, id routing.ID, part string) int {
 // rows holds every row, with its table as the part.
 var rows = newTopic[routing.Change]("rows")
 
-// row publishes a row, and with it those of the certificates that it refers to,
-// which must have passed [resolver.keyPair]. It fails if the row is too large.
+// row publishes a row, and with it the secret rows that it refers to, which must
+// have passed [resolver.keyPair] or [resolver.passwords]. It fails if the row is
+// too large.
 func (r *run) row(c routing.Change) error {
 	if _, err := c.Encode(); err != nil {
 		return err
 	}
 	k := c.Key()
 	rows.publish(r, k.ID, string(k.Table), c)
+	r.useSecrets(c)
 	use := func(id routing.ID) { certificateUses.publish(r, id, "", struct{}{}) }
 	switch {
 	case c.Gateway != nil && c.Gateway.ClientCertificate != (routing.ID{}):

@@ -35,6 +35,7 @@ func commonJobs() []job {
 		{stage: stageBalancers, topic: balancerRequests, do: provideBalancer},
 		{stage: stageStatuses, kind: routing.KindService, only: isGenerated, do: collectService},
 		{stage: stageStatuses, topic: certificateUses, do: publishCertificate},
+		{stage: stageStatuses, topic: passwordUses, do: publishPasswords},
 	}
 }
 
@@ -88,7 +89,10 @@ func (t *task) newEvents() (events []Event) {
 }
 
 // tableOrder lists each table after those that it refers to.
-var tableOrder = []routing.Table{routing.Certificates, routing.Gateways, routing.ListenerLists, routing.Routes, routing.Announcements}
+var tableOrder = []routing.Table{
+	routing.Passwords, routing.Certificates, routing.Gateways, routing.ListenerLists, routing.Routes,
+	routing.Announcements,
+}
 
 func (t *Translator) changedRows() []routing.Change {
 	keys := slices.SortedFunc(maps.Keys(t.touchedRows), func(a, b routing.Key) int {

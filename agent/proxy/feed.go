@@ -55,9 +55,11 @@ type Feed struct {
 	// Derived calls done once the derived tables reflect the current gateway
 	// routes. It may be nil.
 	Derived func(ctx context.Context, done func())
-	// Gateway selects the gateway proxy's state, which has listeners and
-	// Certificates instead of frontends, pods and policies.
-	Gateway      bool
+	// Gateway selects the gateway proxy's state, which has listeners instead of
+	// frontends, pods and policies.
+	Gateway bool
+	// Certificates supplies the secret rows. It is only set for a feed on a proxy's
+	// own socket. The pods' proxy gets only those that its routes use.
 	Certificates *gatewayrows.Certificates
 	// Keys supplies those for TLS inspection. It is only set for a feed on the pods'
 	// proxy's own socket.

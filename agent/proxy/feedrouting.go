@@ -17,7 +17,8 @@ import (
 // the ports that they name are derived, so that the reader gets those first.
 type routingChanges struct {
 	feed         *Feed
-	certificates *gatewayrows.Watch // nil for the pods' proxy
+	certificates *gatewayrows.Watch // nil if the reader gets no secret rows
+	mesh         meshSecrets        // for the pods' proxy
 	sentRoutes   map[routing.ID]struct{}
 	// puts and deletes are this round's rows, and due are the last round's.
 	puts, deletes, due []routing.Change
@@ -28,7 +29,7 @@ type routingChanges struct {
 
 func (f *Feed) newRoutingChanges() *routingChanges {
 	c := &routingChanges{feed: f, sentRoutes: map[routing.ID]struct{}{}}
-	if f.Gateway {
+	if f.Certificates != nil {
 		c.certificates = f.Certificates.Watch()
 	}
 	return c
@@ -43,11 +44,15 @@ func (c *routingChanges) close() {
 func (c *routingChanges) inputs() []table.Input {
 	t := c.feed.Tables
 	routes := table.Each(t.GatewayRoutes, c.route)
-	if !c.feed.Gateway {
+	if c.certificates == nil {
 		return []table.Input{routes}
 	}
+	secrets := table.When(c.certificates.Changed, func(statedb.ReadTxn) error { return nil })
+	if !c.feed.Gateway {
+		return []table.Input{secrets, routes}
+	}
 	return []table.Input{
-		table.When(c.certificates.Changed, func(statedb.ReadTxn) error { return nil }),
+		secrets,
 		table.Each(t.Gateways, func(_ statedb.ReadTxn, g *routing.Gateway, gone bool) error {
 			c.queue(routing.Change{Gateway: g}, gone)
 			return nil
@@ -66,12 +71,17 @@ func (c *routingChanges) route(_ statedb.ReadTxn, r *routing.Route, gone bool) e
 	if c.feed.Gateway {
 		served = r.OnListener()
 	}
+	var secrets []routing.Key
 	if !gone && served && r.Protocol() == lb.TCP {
+		secrets = r.Secrets()
 		c.sentRoutes[r.ID] = struct{}{}
 		c.queue(routing.Change{Route: r}, false)
 	} else if _, sent := c.sentRoutes[r.ID]; sent {
 		delete(c.sentRoutes, r.ID)
 		c.queue(routing.Change{Route: r}, true)
+	}
+	if !c.feed.Gateway && c.certificates != nil {
+		c.mesh.set(r.ID, secrets)
 	}
 	return nil
 }
@@ -113,7 +123,9 @@ func (c *routingChanges) certificateChanges() (renewed, expired []routing.Change
 	for key := range c.expired {
 		expired = append(expired, routing.Change{Gone: &key})
 	}
-	c.expired = next
+	if c.expired = next; !c.feed.Gateway {
+		return c.mesh.take(c.feed.Certificates, renewed, expired)
+	}
 	return renewed, expired
 }
 

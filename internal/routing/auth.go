@@ -5,8 +5,8 @@ import "time"
 // Auth asks another server whether to admit each request. 2xx admits it, 401
 // and 403 are passed to the client, and anything else results in 500.
 //
-// URL and SignIn may contain $scheme, $host, $http_host, $request_uri and
-// $escaped_request_uri, but URL not in its scheme or authority.
+// URL, SignIn and the values of Headers may contain [Variables], but URL not in
+// its scheme or authority.
 type Auth struct {
 	URL string `json:"url"`
 	// Backend is the Service that URL names, if it names one.
@@ -19,6 +19,14 @@ type Auth struct {
 	SignIn string `json:"signIn,omitempty"`
 	// ResponseHeaders are copied from the server's response to the request.
 	ResponseHeaders []string `json:"responseHeaders,omitempty"`
+	// RenamedHeaders are also copied. Name is the request's header, and Value the
+	// name of the server's.
+	RenamedHeaders []Header `json:"renamedHeaders,omitempty"`
+	// Headers are set in the request to the server, after the proxy's own. An
+	// empty value removes one. They may include Host.
+	Headers []Header `json:"headers,omitempty"`
+	// AlwaysSetCookie also passes the server's cookies on with 401 and 403.
+	AlwaysSetCookie bool `json:"alwaysSetCookie,omitempty"`
 }
 
 // ExternalAuth asks a Service whether to admit each request, with Envoy's

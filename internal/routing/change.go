@@ -17,6 +17,7 @@ const (
 	Routes        Table = "routes"
 	Certificates  Table = "certificates"
 	Announcements Table = "announcements"
+	Passwords     Table = "passwords"
 )
 
 const (
@@ -58,6 +59,7 @@ type Change struct {
 	Route        *Route        `json:"route,omitempty"`
 	Certificate  *Certificate  `json:"certificate,omitempty"`
 	Announcement *Announcement `json:"announcement,omitempty"`
+	Users        *Users        `json:"users,omitempty"`
 	Gone         *Key          `json:"gone,omitempty"`
 }
 
@@ -74,6 +76,8 @@ func (c Change) Key() Key {
 		return Key{Certificates, c.Certificate.ID}
 	case c.Announcement != nil:
 		return Key{Announcements, c.Announcement.ID}
+	case c.Users != nil:
+		return Key{Passwords, c.Users.ID}
 	case c.Gone != nil:
 		return *c.Gone
 	}

@@ -44,6 +44,9 @@ type HeaderEdit struct {
 	Set    []Header `json:"set,omitempty"`
 	Add    []Header `json:"add,omitempty"`
 	Remove []string `json:"remove,omitempty"`
+	// Variables expands [Variables] in the values. As in nginx, a header whose
+	// value is then empty is not sent.
+	Variables bool `json:"variables,omitempty"`
 }
 
 // Header is an HTTP header.

@@ -132,9 +132,11 @@ func strip(o Object) {
 	}
 	switch o := o.(type) {
 	case *corev1.Secret:
+		all := o.Data
 		*o = corev1.Secret{
 			ObjectMeta: meta, Type: o.Type, Data: only(o.Data, corev1.TLSCertKey, corev1.TLSPrivateKeyKey, "ca.crt"),
 		}
+		keepPasswordHashes(o, all)
 	case *corev1.ConfigMap:
 		*o = corev1.ConfigMap{ObjectMeta: meta, Data: only(o.Data, "ca.crt"), BinaryData: only(o.BinaryData, "ca.crt")}
 	case *corev1.Namespace:

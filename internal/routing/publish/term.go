@@ -26,6 +26,7 @@ var ErrEnded = errors.New("no longer the leader")
 // deletionOrder lists each table before those that its rows refer to.
 var deletionOrder = []routing.Table{
 	routing.Announcements, routing.Routes, routing.ListenerLists, routing.Gateways, routing.Certificates,
+	routing.Passwords,
 }
 
 // Term writes rows during one period of leadership. It is safe for concurrent

@@ -53,7 +53,8 @@ type Update struct {
 
 	// Routing changes a gateway row. The gateway proxy gets all but
 	// announcements. The pods' proxy gets the routes that have a Service as a
-	// parent. The ports that a route names are sent before it.
+	// parent and, on its own socket, the secret rows that those use. The ports and
+	// secret rows that a route names are sent before it.
 	Routing *routing.Change `json:"routing,omitempty"`
 }
 

@@ -8,35 +8,36 @@ import (
 	"causeway/internal/routing"
 )
 
-// Certificates holds the gateways' key pairs. Only the gateway proxy's feed may
-// read the keys.
+// Certificates holds the secret rows: key pairs and password hashes. Only the
+// proxies' feeds may read them.
 type Certificates struct {
 	mu      sync.Mutex
-	all     map[routing.ID]*routing.Certificate
+	all     map[routing.Key]routing.Change
 	watches map[*Watch]struct{}
 }
 
-// Watch yields every certificate, and then those that change.
+// Watch yields every secret row, and then those that change.
 type Watch struct {
 	of      *Certificates
-	pending map[routing.ID]struct{}
+	pending map[routing.Key]struct{}
 	wake    chan struct{}
 }
 
-// set stores a certificate, or deletes it if it is nil.
-func (c *Certificates) set(id routing.ID, certificate *routing.Certificate) {
+// apply stores or deletes a row.
+func (c *Certificates) apply(row routing.Change) {
+	key := row.Key()
 	c.mu.Lock()
 	defer c.mu.Unlock()
 	switch {
-	case certificate == nil:
-		delete(c.all, id)
+	case row.Gone != nil:
+		delete(c.all, key)
 	case c.all == nil:
-		c.all = map[routing.ID]*routing.Certificate{id: certificate}
+		c.all = map[routing.Key]routing.Change{key: row}
 	default:
-		c.all[id] = certificate
+		c.all[key] = row
 	}
 	for w := range c.watches {
-		w.pending[id] = struct{}{}
+		w.pending[key] = struct{}{}
 		select {
 		case w.wake <- struct{}{}:
 		default:
@@ -44,11 +45,18 @@ func (c *Certificates) set(id routing.ID, certificate *routing.Certificate) {
 	}
 }
 
+// Row returns a row, if it exists.
+func (c *Certificates) Row(key routing.Key) (routing.Change, bool) {
+	c.mu.Lock()
+	defer c.mu.Unlock()
+	row, ok := c.all[key]
+	return row, ok
+}
+
 // Leaf returns the first certificate of a chain, or nil if there is no valid one.
 func (c *Certificates) Leaf(id routing.ID) *x509.Certificate {
-	c.mu.Lock()
-	pair := c.all[id]
-	c.mu.Unlock()
+	row, _ := c.Row(routing.Key{Table: routing.Certificates, ID: id})
+	pair := row.Certificate
 	if pair == nil {
 		return nil
 	}
@@ -65,9 +73,9 @@ func (c *Certificates) Leaf(id routing.ID) *x509.Certificate {
 func (c *Certificates) Watch() *Watch {
 	c.mu.Lock()
 	defer c.mu.Unlock()
-	w := &Watch{of: c, pending: map[routing.ID]struct{}{}, wake: make(chan struct{}, 1)}
-	for id := range c.all {
-		w.pending[id] = struct{}{}
+	w := &Watch{of: c, pending: map[routing.Key]struct{}{}, wake: make(chan struct{}, 1)}
+	for key := range c.all {
+		w.pending[key] = struct{}{}
 	}
 	if c.watches == nil {
 		c.watches = map[*Watch]struct{}{}
@@ -83,15 +91,15 @@ func (w *Watch) Changed() <-chan struct{} { return w.wake }
 func (w *Watch) Next() (changes []routing.Change) {
 	w.of.mu.Lock()
 	defer w.of.mu.Unlock()
-	for id := range w.pending {
-		if c := w.of.all[id]; c != nil {
-			changes = append(changes, routing.Change{Certificate: c})
+	for key := range w.pending {
+		if row, ok := w.of.all[key]; ok {
+			changes = append(changes, row)
 		} else {
-			changes = append(changes, routing.Change{Gone: &routing.Key{Table: routing.Certificates, ID: id}})
+			changes = append(changes, routing.Change{Gone: &key})
 		}
 	}
 	if len(changes) > 0 {
-		w.pending = map[routing.ID]struct{}{}
+		w.pending = map[routing.Key]struct{}{}
 	}
 	return changes
 }

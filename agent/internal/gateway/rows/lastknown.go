@@ -6,7 +6,7 @@ import (
 
 // RestoreLastKnown puts the previous agent's rows into the tables, unless etcd has
 // been read. They are deleted once etcd is known not to have them. There are no
-// certificates among them, so the rows are not Whole.
+// secret rows among them, so the rows are not Whole.
 func (r *Rows) RestoreLastKnown() error {
 	r.mu.Lock()
 	defer r.mu.Unlock()
@@ -48,7 +48,7 @@ func (r *Rows) Usable() bool {
 }
 
 // Restored reports whether the previous agent's rows were complete, and have been
-// restored. They may be outdated, but only certificates are missing.
+// restored. They may be outdated, but only secret rows are missing.
 func (r *Rows) Restored() bool {
 	r.mu.Lock()
 	defer r.mu.Unlock()

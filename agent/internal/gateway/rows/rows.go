@@ -1,6 +1,6 @@
 // Package rows copies the gateway rows from the cluster's etcd into the
-// agent's tables. Certificates stay in this package, because bundles include
-// tables.
+// agent's tables. Certificates and password hashes stay in this package,
+// because bundles include tables.
 //
 // It must not interpret the rows.
 package rows
@@ -30,7 +30,7 @@ type Config struct {
 	Store  kv.Store
 	// File is where Keep saves rows for Restore.
 	File string
-	// Journal, if set, keeps all rows but certificates for RestoreLastKnown. Run
+	// Journal, if set, keeps all but the secret rows for RestoreLastKnown. Run
 	// closes it.
 	Journal *journal.Journal
 	// Changed is called after Listed or Complete has changed. It may be nil.
@@ -61,7 +61,7 @@ func New(cfg Config) *Rows {
 	return &Rows{cfg: cfg, missing: map[routing.Key]struct{}{}, rejected: map[string]error{}}
 }
 
-// Certificates returns the key pairs that the rows refer to.
+// Certificates returns the secret rows that the others refer to.
 func (r *Rows) Certificates() *Certificates { return &r.certificates }
 
 // Listed reports whether etcd has been read once. The tables then hold all of
@@ -142,10 +142,10 @@ func (r *Rows) apply(batch kv.Batch) (changed bool, err error) {
 	}
 	r.cfg.Journal.Commit(batch.Revision) // before the kernel and the proxies change
 	txn.Commit()
-	// A certificate outlives the rows that refer to it.
+	// A secret row outlives the rows that refer to it.
 	for _, key := range gone {
-		if key.Table == routing.Certificates {
-			r.certificates.set(key.ID, nil)
+		if key.Table.Secret() {
+			r.certificates.apply(routing.Change{Gone: &key})
 		}
 	}
 	changed = listed != r.listed || synced != r.synced
@@ -169,7 +169,7 @@ func (r *Rows) event(txn statedb.WriteTxn, e kv.Event) error {
 		r.rejected[e.Key] = err
 		return nil
 	}
-	if change.Certificate == nil {
+	if !key.Table.Secret() {
 		r.cfg.Journal.Put(e.Key, e.Value)
 	}
 	return r.put(txn, change)
@@ -186,8 +186,8 @@ func (r *Rows) put(txn statedb.WriteTxn, c routing.Change) (err error) {
 		_, err = table.Put(txn, t.GatewayRoutes, c.Route, table.Equal)
 	case routing.Announcements:
 		_, err = table.Put(txn, t.Announcements, c.Announcement, table.Equal)
-	case routing.Certificates:
-		r.certificates.set(c.Certificate.ID, c.Certificate)
+	case routing.Certificates, routing.Passwords:
+		r.certificates.apply(c)
 	}
 	return err
 }

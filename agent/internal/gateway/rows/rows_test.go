@@ -180,7 +180,7 @@ func TestLeafIsTheFirstCertificate(t *testing.T) {
 	if all.Leaf(pair.ID) != nil {
 		t.Error("an unknown Secret has a certificate")
 	}
-	all.set(pair.ID, &pair)
+	all.apply(routing.Change{Certificate: &pair})
 	if leaf := all.Leaf(pair.ID); leaf == nil || leaf.DNSNames[0] != "leaf.example" {
 		t.Errorf("got %v, want the certificate of leaf.example", leaf)
 	}
