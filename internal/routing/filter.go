@@ -138,8 +138,8 @@ type ErrorPage struct {
 type Transfer struct {
 	// MaxBody is in bytes, and 0 for any. The lowest limit of a request applies.
 	MaxBody int64 `json:"maxBody,omitempty"`
-	// MinRate is in bytes per second of waiting for the client, and 0 for any. It
-	// is enforced once that wait has exceeded Grace.
+	// MinRate is in bytes per second of waiting for the client, and 0 keeps that of
+	// an earlier filter. It is enforced once the wait has exceeded Grace, or else 5 s.
 	MinRate int64         `json:"minRate,omitempty"`
 	Grace   time.Duration `json:"grace,omitempty"`
 }

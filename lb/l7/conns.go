@@ -67,6 +67,9 @@ func (s *connSet) end(c *connection) {
 	if c.client.Idle != nil {
 		c.client.Idle.End()
 	}
+	if r, ok := c.client.Router.(exchange.ClosingRouter); ok {
+		r.Closed()
+	}
 	if c.client.Server != nil {
 		c.client.Server.Remove()
 	}

@@ -47,18 +47,23 @@ const BodyTooLarge = "body too large"
 
 // Exceeds reports whether a request body of n bytes is too long. p may be nil.
 func (p *Plan) Exceeds(n int64) bool {
-	return p != nil && p.Limits != nil && p.Limits.MaxBody > 0 && n > p.Limits.MaxBody
+	return p != nil && (p.MaxBody > 0 && n > p.MaxBody ||
+		p.Limits != nil && p.Limits.MaxBody > 0 && n > p.Limits.MaxBody)
 }
 
-// LocalBody returns the body of the plan's local response.
+// LocalBody returns the body of the plan's local response, and adds its content
+// type to Response.
 func (p *Plan) LocalBody() []byte {
 	switch {
 	case !HasBody(p.Status):
 		return nil
 	case p.Body != nil || p.Status < http.StatusBadRequest:
+		if p.ContentType != "" {
+			p.edit(Set, "content-type", p.ContentType)
+		}
 		return p.Body
 	}
-	return []byte(p.Reason + "\n")
+	return p.ErrorBody(p.Status, p.Reason)
 }
 
 // HasBody reports whether a final response with this status may have a body.
@@ -141,7 +146,7 @@ func (f *forwarded) Field(name string) (value []byte) {
 	edits := f.plan.Request
 	for i := range edits {
 		if e := &edits[i]; e.Name == name && Adds(edits, i) {
-			value = routing.JoinField(name, value, unsafe.Slice(unsafe.StringData(e.Value), len(e.Value)))
+			value = routing.JoinField(name, value, bytesOf(e.Value))
 		}
 	}
 	return value
@@ -216,9 +221,10 @@ func (p *Plan) Speaks(app lb.AppProtocol) bool { return p != nil && p.App == app
 
 // Timeouts are those that apply to a request. 0 is no limit.
 type Timeouts struct {
-	// Request, Attempt and Idle are as in [RouteLimits].
-	Request, Attempt, Idle time.Duration
-	// Try is the port's limit on an attempt's wait for the response headers.
+	// Request, Attempt, Idle and Header are as in [RouteLimits].
+	Request, Attempt, Idle, Header time.Duration
+	// Try limits an attempt's wait for the response headers: Header, or else the
+	// port's limit.
 	Try time.Duration
 }
 
@@ -233,6 +239,9 @@ func (p *Plan) Timeouts(port *lb.L7Options) Timeouts {
 	}
 	if d := p.Limits.AttemptTimeout; d != nil {
 		t.Attempt, t.Try = *d, 0
+	}
+	if d := p.Limits.HeaderTimeout; d > 0 {
+		t.Header, t.Try = d, d
 	}
 	t.Idle = p.Limits.IdleTimeout
 	return t

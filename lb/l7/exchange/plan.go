@@ -6,8 +6,10 @@ import (
 	"iter"
 	"time"
 
+	"causeway/internal/routing"
 	"causeway/lb"
 	"causeway/lb/l7/balance"
+	"causeway/lb/l7/internal/compress"
 )
 
 // Router is the filter step that all engines share. It decides what happens to
@@ -16,6 +18,14 @@ type Router interface {
 	// Route fills in plan, which is zero but for the capacity of its slices. It
 	// may be called concurrently, and must not block: see Plan.Await.
 	Route(r Message, plan *Plan)
+}
+
+// ClosingRouter is a [Router] that keeps track of open connections.
+type ClosingRouter interface {
+	Router
+	// Closed is called once, when the client connection has ended. An Await of one
+	// of its HTTP/2 requests may still be running.
+	Closed()
 }
 
 // Message is a request whose headers have been read. Its byte slices are valid
@@ -35,16 +45,20 @@ type Message interface {
 type Plan struct {
 	// Await, if set, completes the plan and may block, for example to ask an
 	// authorization server. It is called once, before anything else in the plan
-	// is used, and has to return when ctx ends.
+	// is used, and has to return when ctx ends. It may call [Plan.PeekBody].
 	Await func(ctx context.Context, r Message, plan *Plan)
 
 	// Status is nonzero if the proxy responds itself, with the headers that
 	// Response adds. Reason is a short constant for Record.Local. It is also the
-	// body if Status is 400 or more, unless Body is set. A gRPC client gets the
-	// matching gRPC status instead.
+	// body if Status is 400 or more, unless Body is not nil or Pages has one. A gRPC
+	// client gets the matching gRPC status instead.
 	Status int
 	Reason string
 	Body   []byte
+	// ContentType is that of Body. It defaults to plain text.
+	ContentType string
+	// Close ends the client's connection after that response.
+	Close bool
 
 	// Port is the destination if Status is 0.
 	Port *balance.Port
@@ -77,7 +91,23 @@ type Plan struct {
 	// RequestID is the ID that a filter has given the request or has accepted.
 	RequestID string
 
+	// Served, if set, is called once before the headers of a backend's final or
+	// 101 response are forwarded. It may append to Response, and must not block.
+	Served func(e *balance.Endpoint, plan *Plan)
+	// Pages replace the bodies of error responses.
+	Pages []routing.ErrorPage
+	// Compression selects the responses to compress, and Encoding is how. That is
+	// empty if the client accepts none of those offered.
+	Compression *routing.Compression
+	Encoding    string
+	// MaxBody is like that of Limits. The lower one applies.
+	MaxBody int64
+
 	forwarded forwarded
+	received  int // how many of Response's edits Receive has added
+	encoder   *compress.Encoder
+	rate      *minRate
+	onEnd     []func()
 }
 
 // Detail is the Route of a request or connection that a policy has redirected to
@@ -117,6 +147,9 @@ type RouteLimits struct {
 	Timeout, AttemptTimeout *time.Duration
 	// IdleTimeout, if not 0, limits the wait for the response and any pause.
 	IdleTimeout time.Duration
+	// HeaderTimeout, if not 0, limits each attempt from the end of the request to
+	// the start of the response. It replaces the port's limit on that.
+	HeaderTimeout time.Duration
 	// Retry, if set, replaces the port's retry rules.
 	Retry *RetryRule
 	// MaxBody, if not 0, results in 413 for a longer request body.
@@ -143,12 +176,22 @@ type Mirror interface {
 	End(complete bool)
 }
 
-// Reset makes p ready for another request.
+// OnEnd registers f to be called once when the request has ended in any way, or
+// the plan is reset. f must not block.
+func (p *Plan) OnEnd(f func()) { p.onEnd = append(p.onEnd, f) }
+
+// Reset releases what p holds, and makes it ready for another request.
 func (p *Plan) Reset() {
+	p.EndCompression()
+	for _, f := range p.onEnd {
+		f()
+	}
+	clear(p.onEnd)
 	clear(p.Request)
 	clear(p.Response)
 	clear(p.Mirrors)
 	*p = Plan{
 		Host: p.Host[:0], Path: p.Path[:0], Request: p.Request[:0], Response: p.Response[:0], Mirrors: p.Mirrors[:0],
+		onEnd: p.onEnd[:0],
 	}
 }

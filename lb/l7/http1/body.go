@@ -49,6 +49,7 @@ func (x *transfer) forwardInterim(u *upstream) error {
 // forwardResponse forwards the response whose headers have been parsed, and
 // returns the outcome.
 func (x *transfer) forwardResponse(e *balance.Endpoint, u *upstream) balance.Outcome {
+	x.receive(e)
 	if x.resp.status == http.StatusSwitchingProtocols {
 		return x.switchProtocols(u)
 	}
@@ -71,6 +72,7 @@ func (x *transfer) sendResponse(e *balance.Endpoint, u *upstream) balance.Outcom
 		c.arm(time.Time{}, scopeBackend)
 		c.setUpstream(nil)
 		u.close()
+		x.plan.Discard()
 		x.fail(malformed.status, malformed.text)
 		return balance.Failure
 	}
@@ -86,20 +88,21 @@ func (x *transfer) sendResponse(e *balance.Endpoint, u *upstream) balance.Outcom
 	x.record.Status = x.resp.status
 	x.markResponding()
 	x.armBody(scopeBoth)
-	if _, err := c.write(x.withHead(part)); err != nil {
+	if err := x.deliverHead(part); err != nil {
 		return x.abortResponse(u, errClientGone)
 	}
-	if !x.resp.bodyDone() {
+	unread := x.delivery.replaced && !x.resp.bodyDone()
+	if !x.resp.bodyDone() && !unread {
 		u.phase = phaseBody
 		x.resp.releaseBuffer()
 		if err := u.run(); err != nil {
 			return x.abortResponse(u, err)
 		}
 	}
-	x.record.Out = x.resp.bodyBytes()
+	x.record.Out = x.delivered()
 	c.arm(time.Time{}, scopeBackend)
 	c.setUpstream(nil)
-	if x.resp.surplus || x.resp.closeDelimited || last || !x.uploaded() || u.clientState != peerOpen {
+	if unread || x.resp.surplus || x.resp.closeDelimited || last || !x.uploaded() || u.clientState != peerOpen {
 		u.close()
 	} else {
 		u.returnToPool(e, time.Now(), c.env.Limits.UpstreamIdle)
@@ -125,12 +128,12 @@ func (x *transfer) withHead(part []byte) []byte {
 // abortResponse ends a response that has started and cannot be completed.
 func (x *transfer) abortResponse(u *upstream, err error) balance.Outcome {
 	c := x.c
-	x.record.Out = x.resp.bodyBytes()
+	x.record.Out = x.delivered()
 	expired := c.timedOut()
 	x.up.awaitIfClosed(err)
 	p, gone := x.up.clientError()
 	if err == errClientGone || p != nil || gone || u.clientState != peerOpen || x.resp.closeDelimited ||
-		c.ctx.Err() != nil {
+		x.plan.Compresses() && !x.delivery.rechunked || c.ctx.Err() != nil {
 		c.abort()
 	} else {
 		// The framing shows the client that the response is truncated. A reset
@@ -182,6 +185,9 @@ func (u *upstream) copyBody(fd uintptr) bool {
 		case err == errAgain:
 			return false
 		case err == io.EOF && x.resp.closeDelimited && !x.resp.chunked:
+			if x.deliver(nil, true) != nil {
+				u.err = errClientGone
+			}
 			return true
 		case err == io.EOF:
 			u.err = errClosedEarly
@@ -191,7 +197,7 @@ func (u *upstream) copyBody(fd uintptr) bool {
 			return true
 		}
 		taken, kept, p := x.resp.take(into[:n])
-		if _, err := c.write(into[:kept]); err != nil {
+		if x.deliver(into[:kept], x.resp.bodyDone()) != nil {
 			u.err = errClientGone
 			return true
 		}

@@ -25,5 +25,6 @@ func Serve(ctx context.Context, env *exchange.Env, client *exchange.Client) (idl
 	sweeper.add(c)
 	defer sweeper.remove(c)
 	defer context.AfterFunc(ctx, c.interrupt)()
+	defer c.endPlan()
 	return c.serve()
 }

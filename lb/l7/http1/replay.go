@@ -42,7 +42,7 @@ func (r *replay) release() {
 }
 
 // buffered returns the number of body bytes in x.out.
-func (x *transfer) buffered() int { return x.req.taken - len(x.req.raw) + x.replayed }
+func (x *transfer) buffered() int { return len(x.req.body()) + x.replayed }
 
 // replayable reports whether the proxy has all that it has read of the body.
 func (x *transfer) replayable() bool {

@@ -21,11 +21,20 @@ type request struct {
 	complete bool    // the whole body has been buffered, so it can be resent
 	coding   chunked // parses a chunked body
 
+	// ahead is the body so far, with its framing, if more was read for the router.
+	ahead    []byte
+	aheadErr *protocolError
+
 	fieldSeq iter.Seq2[[]byte, []byte]
 }
 
-// body returns the part of the body that arrived with the headers.
-func (r *request) body() []byte { return r.in.bytes()[len(r.raw):r.taken] }
+// body returns the part of the body that is sent with the headers.
+func (r *request) body() []byte {
+	if r.ahead != nil {
+		return r.ahead
+	}
+	return r.in.bytes()[len(r.raw):r.taken]
+}
 
 // Method implements [exchange.Request].
 func (r *request) Method() []byte { return r.method }
@@ -68,7 +77,8 @@ func (r *request) idempotent() bool {
 // forwardsUpgrade reports whether the request has an upgrade to forward. Upgrades
 // to h2c are not forwarded, because the proxy could not see their requests.
 func (r *request) forwardsUpgrade() bool {
-	return r.wantsUpgrade && len(r.upgrade) > 0 && r.minor == 1 && !hasOption(r.upgrade, []byte("h2c")) && r.complete
+	return r.wantsUpgrade && len(r.upgrade) > 0 && r.minor == 1 && !hasOption(r.upgrade, []byte("h2c")) &&
+		r.complete && r.ahead == nil
 }
 
 // hash sets the query's hash from the route's header or cookie.
@@ -91,7 +101,7 @@ func (r *request) hash(q *balance.Query, port *balance.Port) {
 func (r *request) startMirrors(p *exchange.Plan) {
 	body := r.body()
 	switch {
-	case p.Status == http.StatusRequestEntityTooLarge:
+	case p.Status == http.StatusRequestEntityTooLarge, r.aheadErr != nil:
 		p.EndMirrors(false)
 	case r.chunked:
 		again := chunked{mirror: p}

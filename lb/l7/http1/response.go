@@ -15,7 +15,7 @@ type response struct {
 	remaining      int64   // bytes remaining of a fixed-length body
 	received       int64   // bytes so far of a body that is not chunked
 	closeDelimited bool    // for the client, the body ends with the connection
-	strip          bool    // the chunked coding is removed
+	strip          bool    // the chunked coding is removed; may be set before beginBody
 	surplus        bool    // the backend has sent bytes beyond the body
 	// idleTimeout is keepAliveParams, parsed while buf is still valid.
 	idleTimeout time.Duration
@@ -49,8 +49,8 @@ func (r *response) beginBody(req *head) ([]byte, *protocolError) {
 	case string(req.method) == http.MethodHead, r.status == http.StatusNoContent, r.status == http.StatusNotModified:
 		r.chunked = false
 	case r.chunked: // even in HTTP/1.0, where the connection is then not reused (RFC 9112, 6.1)
-		r.strip = req.minor == 0
-		r.closeDelimited = r.strip // The client's body then ends with the connection.
+		r.closeDelimited = req.minor == 0 // The client's body then ends with the connection.
+		r.strip = r.strip || r.closeDelimited
 		r.coding = chunked{strip: r.strip, allowSpace: true}
 	case r.length >= 0:
 		r.remaining = r.length

@@ -22,7 +22,12 @@ func (x *transfer) route() {
 	p := x.spare
 	x.plan = p
 	c.client.Router.Route(&x.req, p)
-	p.Complete(c.ctx, &x.req)
+	if p.Await != nil {
+		p.Complete(c.ctx, awaited{&x.req, x})
+	}
+	if err := x.req.aheadErr; err != nil && p.Status == 0 {
+		p.Status, p.Reason = err.status, err.text // The body cannot be forwarded.
+	}
 	if x.req.chunked && p.Status == 0 && p.ScreensTrailers() {
 		// The trailers may have come with the headers, before there was a plan.
 		if x.req.coding.screen = p; x.req.coding.done() && !validTrailer(x.req.coding.trailer, p) {
@@ -37,13 +42,24 @@ func (x *transfer) route() {
 	}
 }
 
+// endPlan releases what the router holds for a request that a panic has ended.
+func (c *conn) endPlan() {
+	if c.x != nil && c.x.plan != nil {
+		c.x.plan.Reset()
+	}
+}
+
 // respondLocally sends the response of a request that goes to no backend, and
 // reports whether it was one.
 func (x *transfer) respondLocally() bool {
 	switch p := x.plan; {
 	case p == nil:
 		return false
+	case x.req.aheadErr == aheadLost:
+		x.record.Local = aheadLost.text
+		x.c.abort()
 	case p.Status != 0:
+		x.c.closing = x.c.closing || p.Close
 		x.respond(p.Status, p.Reason, p.LocalBody())
 	case p.App == lb.AppHTTP2 && x.req.wantsUpgrade && hasOption(x.req.upgrade, []byte("websocket")):
 		x.fail(http.StatusNotImplemented, "WebSocket to HTTP/2")

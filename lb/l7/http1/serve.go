@@ -303,7 +303,7 @@ var (
 	streamRefused = &failure{http.StatusServiceUnavailable, "backend refused"}
 	closedEarly   = &failure{http.StatusBadGateway, "backend closed early"}
 	malformed     = &failure{http.StatusBadGateway, "malformed answer"}
-	bodyTimedOut  = &failure{http.StatusRequestTimeout, "body timeout"}
+	bodyTimedOut  = &failure{http.StatusRequestTimeout, exchange.BodyTimeout}
 	timedOut      = &failure{http.StatusGatewayTimeout, "timeout"}
 )
 

@@ -37,6 +37,8 @@ type watchdog struct {
 	// stall is a second deadline, in force while an upload waits for the client. It
 	// is fired once the response has begun, because then the body may be unwanted.
 	stall atomic.Int64
+	// slowRead is a third deadline, in force during a write under a minimum rate.
+	slowRead atomic.Int64
 	// awaited is the backend whose response is awaited, if the request can be
 	// retried. The attempt is abandoned if that backend's node dies.
 	awaited atomic.Pointer[balance.Endpoint]
@@ -91,7 +93,8 @@ func (c *conn) checkDeadline(now int64) {
 		return
 	}
 	b := ioScope(d & 3)
-	if at := c.stall.Load(); at > 0 && at <= now && d != fired {
+	due := func(at int64) bool { return at > 0 && at <= now }
+	if (due(c.stall.Load()) || due(c.slowRead.Load())) && d != fired {
 		b = scopeBoth
 	} else if d <= 0 || d > now {
 		return
@@ -113,10 +116,18 @@ func (c *conn) checkDeadline(now int64) {
 }
 
 // awaitBody starts or stops the wait for more of the request's body.
-func (c *conn) awaitBody(waiting bool) {
-	at := noDeadline
-	if limit := c.env.Limits.StallTimeout; waiting && limit > 0 {
-		at = time.Now().Add(limit).UnixNano()
+func (x *transfer) awaitBody(waiting bool) {
+	c, at, received := x.c, noDeadline, x.req.coding.data
+	if !x.req.chunked {
+		received = x.req.length - x.up.remaining
+	}
+	// A client that expects 100 Continue is waiting for the backend at first.
+	deadline := x.plan.AwaitUpload(waiting && (received > 0 || !x.req.expects), received)
+	if waiting {
+		deadline = sooner(deadline, after(time.Now(), c.env.Limits.StallTimeout))
+	}
+	if !deadline.IsZero() {
+		at = deadline.UnixNano()
 	}
 	// A wakeup without data, such as for a TLS key update, does not restart it.
 	if old := c.stall.Load(); old != fired && (old == noDeadline) != (at == noDeadline) {

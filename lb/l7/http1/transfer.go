@@ -18,12 +18,14 @@ type transfer struct {
 
 	up        *upload // nil unless the body is copied after the headers
 	replayed  int     // body bytes that earlier attempts appended to out
-	pipelined []byte  // bytes that those attempts read beyond the body
+	pipelined []byte  // bytes read beyond the body by those attempts, or for the router
 	continued bool    // the client has been sent 100 Continue
 	// afterSend, if set, is called in place of starting the upload.
 	afterSend func()
 
 	tunnelled int64 // bytes from the client after a switch of protocols
+
+	delivery delivery
 
 	plan  *exchange.Plan // nil without a router
 	spare *exchange.Plan // kept for later requests
@@ -105,6 +107,9 @@ func (x *transfer) run() {
 	timeouts := x.plan.Timeouts(options)
 	x.deadlines.request = after(x.record.Began, timeouts.Request)
 	x.deadlines.try, x.deadlines.idle = cmp.Or(timeouts.Idle, timeouts.Try), cmp.Or(timeouts.Idle, options.IdleTimeout)
+	if timeouts.Header > 0 {
+		x.deadlines.try = min(x.deadlines.try, timeouts.Header)
+	}
 	fresh := false
 	for tries := 0; ; tries++ {
 		if p := x.rewind(); p != nil {

@@ -73,7 +73,7 @@ func (x *transfer) startUpload(u *upstream) {
 func (x *transfer) upload(u *upstream) {
 	up := x.up
 	defer close(up.done)
-	defer x.c.awaitBody(false)
+	defer x.awaitBody(false)
 	err := x.c.loop(func(fd uintptr) bool { return x.uploadMore(fd, u) })
 	if err != nil && !errors.Is(err, os.ErrDeadlineExceeded) {
 		up.gone = true
@@ -97,7 +97,7 @@ func (x *transfer) uploadMore(fd uintptr, u *upstream) bool {
 			into = into[:min(int64(len(into)), up.remaining)]
 		}
 		n, err := c.tryRead(fd, into)
-		c.awaitBody(err == errAgain)
+		x.awaitBody(err == errAgain)
 		switch {
 		case err == errAgain:
 			return false

@@ -58,6 +58,9 @@ func (x *transfer) writeResponse(part []byte) {
 			len(edits) > 0 && exchange.RemovesBytes(edits, h.raw[f.start:f.nameEnd])
 	})
 	out = addEdits(out, edits)
+	if x.delivery.rechunked {
+		out = out.addString("Transfer-Encoding: chunked\r\n")
+	}
 	switch {
 	case h.status == http.StatusSwitchingProtocols:
 		out = out.addString("Connection: Upgrade\r\nUpgrade: ").add(h.upgrade).addString("\r\n")
@@ -70,9 +73,11 @@ func (x *transfer) writeResponse(part []byte) {
 	x.out = out.addString("\r\n").add(part)
 }
 
-// fail sends a proxy-generated response. reason is both its body and a
-// constant for the record.
-func (x *transfer) fail(status int, reason string) { x.respond(status, reason, []byte(reason+"\n")) }
+// fail sends a proxy-generated response. reason is a constant for the record, and
+// the body unless there is an error page.
+func (x *transfer) fail(status int, reason string) {
+	x.respond(status, reason, x.plan.ErrorBody(status, reason))
+}
 
 // respond sends a response of the proxy's own.
 func (x *transfer) respond(status int, reason string, body []byte) {

@@ -40,15 +40,16 @@ type client struct {
 	allowed         int // the highest stream limit acknowledged, which is enforced; 0: none
 	offered         int // the highest stream limit sent
 	spareStreams    []*stream
-	hadBackends     bool      // its port has had a backend
-	parking         bool      // its reader should return
-	parked          bool      // its reader has returned
-	goAwayStage     int       // 0: open, 1: first GOAWAY sent, 2: final GOAWAY sent
-	lastTransition  time.Time // time of the first GOAWAY, or else of the reader's last resumption
-	completed       int       // completed streams, consumed by countReset
-	extraWindow     int       // extra window granted to its streams' backends, in bytes
-	peakExtraWindow int       // largest extra window of any one stream
-	uploadWindow    int       // extra window granted to its requests, in bytes
+	lingering       []lingering // oldest first
+	hadBackends     bool        // its port has had a backend
+	parking         bool        // its reader should return
+	parked          bool        // its reader has returned
+	goAwayStage     int         // 0: open, 1: first GOAWAY sent, 2: final GOAWAY sent
+	lastTransition  time.Time   // time of the first GOAWAY, or else of the reader's last resumption
+	completed       int         // completed streams, consumed by countReset
+	extraWindow     int         // extra window granted to its streams' backends, in bytes
+	peakExtraWindow int         // largest extra window of any one stream
+	uploadWindow    int         // extra window granted to its requests, in bytes
 }
 
 func readPreface(env *exchange.Env, x *exchange.Client) error {
@@ -191,7 +192,7 @@ func (c *client) endResponse(s *stream) {
 	if s.clientEnd || s.uploadAbandoned {
 		c.removeStream(s.id)
 	} else {
-		c.abort(s.id, codeNone)
+		c.linger(s)
 	}
 }
 
@@ -244,6 +245,7 @@ func (c *client) trailers(b *batch, id uint32, last bool, fields []hpack.HeaderF
 	s := c.find(id)
 	if s == nil {
 		if c.wasReset(id) {
+			c.stopLingering(id)
 			return nil
 		}
 		return &connError{codeClosed, "HEADERS on a closed stream"}
@@ -270,10 +272,13 @@ func (c *client) trailers(b *batch, id uint32, last bool, fields []hpack.HeaderF
 func (c *client) data(b *batch, id uint32, last bool, data []byte, padding int) *connError {
 	s := c.find(id)
 	if s == nil {
-		if c.wasReset(id) {
-			return nil
+		if !c.wasReset(id) {
+			return &connError{codeClosed, "DATA on a closed stream"}
 		}
-		return &connError{codeClosed, "DATA on a closed stream"}
+		if last {
+			c.stopLingering(id)
+		}
+		return nil
 	}
 	s.mu.Lock()
 	bad := codeNone
@@ -307,7 +312,7 @@ func (c *client) data(b *batch, id uint32, last bool, data []byte, padding int) 
 		return nil
 	}
 	s.mirror(data)
-	s.body.add(data, streamWindow(c.limits))
+	s.body.add(data, s.bodyLimit())
 	s.creditClient(b, padding, false)
 	s.pumpUp(b)
 	s.mu.Unlock()
@@ -317,6 +322,7 @@ func (c *client) data(b *batch, id uint32, last bool, data []byte, padding int) 
 func (c *client) reset(b *batch, id uint32, _ code) *connError {
 	s := c.find(id)
 	if s == nil {
+		c.stopLingering(id)
 		return c.spendCredit()
 	}
 	s.mu.Lock()

@@ -34,7 +34,7 @@ var (
 	bodyTooLarge     = &failure{413, 8, exchange.BodyTooLarge, codeCancel}
 	noGRPC           = &failure{502, 12, "gRPC to HTTP/1", codeInternal}
 	tlsFailed        = &failure{503, 14, exchange.ErrHandshake.Error(), codeInternal}
-	bodyTimedOut     = &failure{408, 4, "body timeout", codeCancel}
+	bodyTimedOut     = &failure{408, 4, exchange.BodyTimeout, codeCancel}
 )
 
 // resetBy converts a backend's RST_STREAM to a failure. gRPC clients get the status

@@ -191,7 +191,7 @@ func (r *relay) forwardResponse(w *scratch, call *http1.Call, first bool) (done,
 	s.responseReceived += int64(len(part))
 	s.downEnd, s.downTrailers = done, trailers
 	if len(part) > 0 || done {
-		s.pumpDown(b, part)
+		s.deliver(b, part)
 	}
 	return done, s.relay == r
 }

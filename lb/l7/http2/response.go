@@ -50,6 +50,7 @@ func (s *stream) handleResponseHeaders(b *batch, fields []hpack.HeaderField, siz
 	if (failed || s.route != nil) && s.retryResponse(b, fields, status, last && grpc == 14) {
 		return
 	}
+	declared := length
 	bodyless := s.req.method == "HEAD" || status == 204 || status == 304
 	if bodyless {
 		length = 0
@@ -66,6 +67,9 @@ func (s *stream) handleResponseHeaders(b *batch, fields []hpack.HeaderField, siz
 	}
 	s.committed, s.body.replayable = true, false
 	s.body.discardSent()
+	if s.plan().Inspects() && s.receive(b, fields, declared, last) {
+		return
+	}
 	fields = edit(fields, s.plan().ResponseEdits())
 	if s.largeHeaders {
 		s.downHead, s.downEnd = slices.Clone(fields), last
@@ -111,13 +115,13 @@ func (s *stream) handleResponseTrailers(b *batch, last bool, fields []hpack.Head
 		s.outcome = balance.Failure
 	}
 	s.downEnd = true
-	if s.down.size == 0 && !s.largeHeaders {
+	if s.down.size == 0 && !s.largeHeaders && !s.plan().Compresses() {
 		s.downTrailers = fields // It is sent at once.
 	} else {
 		s.downTrailers = slices.Clone(fields)
 	}
 	s.releaseIfRequestSent(b)
-	s.pumpDown(b, nil)
+	s.deliver(b, nil)
 }
 
 // protocolError ends an attempt whose backend violated the protocol.

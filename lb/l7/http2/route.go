@@ -22,6 +22,10 @@ type route struct {
 	attemptDeadline time.Time
 	// fresh is set once a pooled HTTP/1 connection has turned out to be closed.
 	fresh bool
+	// compressed is set if the response is. uncredited counts the backend's bytes
+	// whose compressed form has not been sent completely.
+	compressed bool
+	uncredited int
 	// fields is room for the stream's headers.
 	fields [24]hpack.HeaderField
 }
@@ -32,6 +36,7 @@ func (r *route) release() {
 	r.plan.EndMirrors(false)
 	r.plan.Reset()
 	r.timeouts, r.attemptDeadline, r.fresh = exchange.Timeouts{}, time.Time{}, false
+	r.compressed, r.uncredited = false, 0
 	clear(r.fields[:])
 	routes.Put(r)
 }
@@ -51,18 +56,17 @@ func (s *stream) beginRouted(b *batch, r *route) {
 		s.applyPlan(b, r)
 		return
 	}
-	// The connection's other streams go on meanwhile, and this one may end. So the
-	// router gets a copy of the request.
-	clone := s.req
-	clone.fields = slices.Clone(clone.fields)
-	ctx, cancel := context.WithCancel(s.c.ctx)
-	s.cancelAwait = cancel
+	// The connection's other streams go on meanwhile.
+	a := &awaited{request: s.req, s: s}
+	a.fields = slices.Clone(a.fields)
+	a.ctx, a.cancel = context.WithCancel(s.c.ctx)
+	s.awaited = a
 	go func() {
-		defer cancel()
-		r.plan.Complete(ctx, &clone)
+		defer a.cancel()
+		r.plan.Complete(a.ctx, a)
 		var b batch
 		s.mu.Lock()
-		if s.cancelAwait = nil; s.done {
+		if s.awaited = nil; s.done {
 			r.release()
 		} else {
 			s.applyPlan(&b, r)
@@ -84,6 +88,11 @@ func (s *stream) applyPlan(b *batch, r *route) {
 	}
 	switch {
 	case p.Status != 0:
+		if p.Close {
+			c.mu.Lock()
+			c.startDrain(b, time.Now())
+			c.mu.Unlock()
+		}
 		s.respond(b, &failure{p.Status, exchange.GRPCStatus(p.Status), p.Reason, codeInternal}, p.LocalBody())
 	case s.req.grpc && p.App == lb.AppHTTP1:
 		s.fail(b, noGRPC)

@@ -1,7 +1,6 @@
 package http2
 
 import (
-	"context"
 	"strconv"
 	"sync"
 	"time"
@@ -39,8 +38,8 @@ type streamState struct {
 	endpoint    *balance.Endpoint
 	watchNode   bool // the endpoint was not quarantined when chosen
 
-	route       *route             // nil without a router, and until its plan is complete
-	cancelAwait context.CancelFunc // set while the plan is incomplete
+	route   *route   // nil without a router, and until its plan is complete
+	awaited *awaited // set while the plan is incomplete
 
 	// Request direction.
 	clientEnd       bool // the client has ended the request
@@ -210,6 +209,9 @@ func (s *stream) releaseUpstream(b *batch) {
 
 // pumpUp sends the backend as much of the request as flow control allows.
 func (s *stream) pumpUp(b *batch) {
+	if s.awaited != nil {
+		s.awaited.wake()
+	}
 	if s.relay != nil {
 		s.relay.progress.Broadcast()
 		return
@@ -338,7 +340,7 @@ func (s *stream) pumpDown(b *batch, data []byte) {
 			s.extra.updated = s.timers.lastProgress.Sub(s.record.Began)
 		}
 		s.record.Out += int64(sent)
-		s.creditBackend(b, sent)
+		s.creditBackend(b, s.consumed(sent))
 	}
 	if finished {
 		s.completeResponse(b)
@@ -392,8 +394,8 @@ func (s *stream) finish(b *batch) {
 		s.endpoint.End(s.outcome)
 	}
 	r := &s.record
-	if s.cancelAwait != nil {
-		s.cancelAwait()
+	if s.awaited != nil {
+		s.awaited.cancel()
 		c.env.Observer.Begin(r.Port, r.Protocol)
 	}
 	r.Took = time.Since(r.Began)
@@ -429,7 +431,7 @@ func (s *stream) clientGone(b *batch, why string) {
 }
 
 // fail sends a proxy-generated response, or aborts a response that has started.
-func (s *stream) fail(b *batch, f *failure) { s.respond(b, f, []byte(f.text+"\n")) }
+func (s *stream) fail(b *batch, f *failure) { s.respond(b, f, s.plan().ErrorBody(f.status, f.text)) }
 
 // respond is fail with a given body.
 func (s *stream) respond(b *batch, f *failure, body []byte) {

@@ -127,7 +127,7 @@ func (c *client) sweep(b *batch, now time.Time) {
 			list = append(list, s)
 		}
 	}
-	if len(c.out.buf) > 0 {
+	if c.resetLingering(now); len(c.out.buf) > 0 {
 		b.add(&c.conn)
 	}
 	idle := len(list) == 0 && c.limits.IdleTimeout > 0 && now.Sub(c.idleSince) > c.limits.IdleTimeout
@@ -140,9 +140,7 @@ func (c *client) sweep(b *batch, now time.Time) {
 	unread := len(c.out.buf)
 	switch {
 	case c.goAwayStage == 0 && (idle || unserved || closed(c.env.Draining)):
-		c.goAwayStage, c.lastTransition = 1, now
-		c.out.buf = appendPing(appendGoAway(c.out.buf, lastStreamID, codeNone, ""), false, drainPing[:])
-		b.add(&c.conn)
+		c.startDrain(b, now)
 	case c.goAwayStage == 1 && len(list) == 0 && now.Sub(c.lastTransition) > c.withRTT(drainAckTimeout):
 		// It does not ack the PING, so it is gone or not worth waiting for.
 		dead = true
@@ -172,6 +170,15 @@ func (c *client) sweep(b *batch, now time.Time) {
 	c.shed(b, list, memory)
 }
 
+// startDrain sends the first GOAWAY, unless that has been done. c.mu must be held.
+func (c *client) startDrain(b *batch, now time.Time) {
+	if c.goAwayStage == 0 {
+		c.goAwayStage, c.lastTransition = 1, now
+		c.out.buf = appendPing(appendGoAway(c.out.buf, lastStreamID, codeNone, ""), false, drainPing[:])
+		b.add(&c.conn)
+	}
+}
+
 // pingAcked handles the ack of the PING that follows a GOAWAY. It proves that all
 // streams opened before the client saw the GOAWAY have arrived.
 func (c *client) pingAcked(b *batch, data []byte) {
@@ -192,6 +199,7 @@ func (c *client) pingAcked(b *batch, data []byte) {
 
 // sweep runs the stream's timers. mu is held.
 func (s *stream) sweep(b *batch, now time.Time) {
+	s.holdHeaderTimeout(now)
 	switch {
 	case s.timers.expired(now):
 		s.outcome = s.timeoutOutcome()
@@ -223,6 +231,15 @@ func (s *stream) sweep(b *batch, now time.Time) {
 			s.resetUpstream(b, codeCancel)
 			s.retryOrFail(b, balance.Failure, nodeLost, false)
 		}
+	}
+}
+
+// holdHeaderTimeout keeps a route's HeaderTimeout from running while the client is
+// still sending the request.
+func (s *stream) holdHeaderTimeout(now time.Time) {
+	r := s.route
+	if r != nil && r.timeouts.Header > 0 && !s.timers.tryDeadline.IsZero() && !s.clientEnd && !s.unsent() {
+		s.timers.tryDeadline = now.Add(r.timeouts.Header + sweepInterval)
 	}
 }
 

@@ -424,7 +424,7 @@ func (u *upstream) data(b *batch, id uint32, last bool, data []byte, padding int
 		s.creditBackend(b, padding)
 	}
 	if len(data) > 0 || last {
-		s.pumpDown(b, data)
+		s.deliver(b, data)
 	}
 	return nil
 }

@@ -61,6 +61,7 @@ func prepared(m *match.Rule) *rule {
 func limitsOf(r *routing.Rule) *exchange.RouteLimits {
 	l := exchange.RouteLimits{
 		Timeout: r.Timeout, AttemptTimeout: r.BackendTimeout, IdleTimeout: r.IdleTimeout, MaxBody: r.MaxBody,
+		HeaderTimeout: r.HeaderTimeout,
 	}
 	if r.Retry != nil {
 		l.Retry = &exchange.RetryRule{Attempts: r.Retry.Attempts, Codes: r.Retry.Codes, Backoff: r.Retry.Backoff}

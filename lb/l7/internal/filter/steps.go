@@ -152,6 +152,8 @@ func (r *request) applySetting(s *step) {
 		r.hsts = s.HSTS
 	case s.RequestID != nil:
 		r.requestID = s.RequestID
+	default:
+		r.applyBodyFilter(s.Filter)
 	}
 }
 

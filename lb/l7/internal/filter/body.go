@@ -1,0 +1,49 @@
+package filter
+
+import (
+	"bytes"
+	"cmp"
+	"time"
+
+	"causeway/internal/routing"
+	"causeway/lb/l7/exchange"
+	"causeway/lb/l7/internal/compress"
+)
+
+// defaultGrace covers a few retransmissions at the start of a body.
+const defaultGrace = 5 * time.Second
+
+// applyBodyFilter passes a Transfer, ErrorPages or Compression on to the engine.
+func (r *request) applyBodyFilter(f *routing.Filter) {
+	switch {
+	case f.Transfer != nil:
+		r.limitTransfer(f.Transfer)
+	case bytes.HasPrefix(r.message.Field("content-type"), []byte("application/grpc")):
+		// Clients of gRPC and gRPC-Web expect neither pages nor encoded bodies.
+	case f.ErrorPages != nil:
+		r.plan.Pages = f.ErrorPages.Pages
+	case f.Compression != nil:
+		r.offerCompression(f.Compression)
+	}
+}
+
+func (r *request) limitTransfer(t *routing.Transfer) {
+	p := r.plan
+	if t.MaxBody > 0 && (p.MaxBody == 0 || t.MaxBody < p.MaxBody) {
+		p.MaxBody = t.MaxBody
+	}
+	// gRPC streams pause and apply backpressure by design.
+	if t.MinRate > 0 && r.message.Protocol() != exchange.GRPC {
+		p.SetMinRate(t.MinRate, cmp.Or(t.Grace, defaultGrace))
+	}
+}
+
+func (r *request) offerCompression(c *routing.Compression) {
+	p := r.plan
+	if p.Compression, p.Encoding = nil, ""; len(c.Encodings) == 0 {
+		return
+	}
+	if p.Compression = c; !compress.Lists(string(r.message.Field("cache-control")), "no-transform") {
+		p.Encoding = compress.Negotiate(c.Encodings, string(r.message.Field("accept-encoding")))
+	}
+}
