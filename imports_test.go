@@ -135,6 +135,8 @@ var layers = []layer{
 		tests: []string{"clustermesh/table/tabletest"}},
 	{folder: "agent/internal/clusterdrain", may: []string{"agent/api", "agent/statefile", "clustermesh/table", "identity", "internal/kv", "lb"}, why: "it only stores the drain: package services applies it",
 		tests: []string{"clustermesh", "clustermesh/table/tabletest"}},
+	{folder: "agent/internal/gateway/restricted", may: []string{"clustermesh/table", "lb", "tunnel"}, why: "it only reads rows, and reaches the kernel through functions",
+		tests: []string{"clustermesh/table/tabletest", "identity"}},
 	{folder: "agent/internal/gateway/rows", may: []string{"internal/journal", "agent/statefile", "clustermesh/table", "internal/kv", "lb"}, why: "it only copies rows from etcd",
 		tests: []string{"clustermesh/table/tabletest"}},
 	{folder: "agent/internal/resets", may: []string{"agent/statefile", "clustermesh/table", "identity", "lb", "lb/l7/state"}, why: "it only reads rows, and reaches the kernel and the proxies through functions",

@@ -18,6 +18,7 @@ type gatewayRowsPart struct {
 	log       *slog.Logger
 	tables    *table.Tables
 	store     *storePart
+	node      *nodePart
 	lastKnown *lastKnownPart
 
 	rows *gatewayrows.Rows
@@ -30,5 +31,10 @@ func (p *gatewayRowsPart) Start(_ context.Context, r *runner) error {
 	})
 	r.Report(api.ProblemGateway, p.rows.Problems)
 	r.Go(p.rows.Run, p.rows.Keep)
+	if p.node.previousIncarnation == 0 {
+		if err := p.rows.MarkUnknown(); err != nil {
+			return err
+		}
+	}
 	return p.rows.Restore()
 }

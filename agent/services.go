@@ -15,14 +15,15 @@ import (
 // servicesPart derives the frontends and targets that this node translates.
 type servicesPart struct {
 	noClose
-	cfg      *Config
-	log      *slog.Logger
-	tables   *table.Tables
-	refusals *table.Refusals
-	cilium   *ciliumPart
-	store    *storePart
-	routes   *routesPart
-	node     *nodePart
+	cfg         *Config
+	log         *slog.Logger
+	tables      *table.Tables
+	refusals    *table.Refusals
+	cilium      *ciliumPart
+	store       *storePart
+	routes      *routesPart
+	node        *nodePart
+	gatewayRows *gatewayRowsPart `start:"later"`
 
 	balancer *services.Deriver
 }
@@ -36,7 +37,13 @@ func (p *servicesPart) Start(_ context.Context, r *runner) error {
 		Guard:      services.Guard(p.cfg.Cluster.Name, p.tables, p.node.claims, p.store.channels.StoreAt),
 		Kubernetes: p.cfg.Kubernetes.Enabled(),
 	}
-	r.Go(p.balancer.Run)
+	r.Go(func(ctx context.Context) error {
+		// A Service must not be programmed without its access control.
+		if !p.gatewayRows.rows.Await(ctx) {
+			return nil
+		}
+		return p.balancer.Run(ctx)
+	})
 	return nil
 }
 
@@ -66,10 +73,13 @@ func (p *servicesPart) watch(*tunnel.Repairs) error {
 	return nil
 }
 
+// ipvsInterface has the cluster IPs while kube-proxy is in IPVS mode.
+const ipvsInterface = "kube-ipvs0"
+
 // takesClusterIPs reports whether the node has a load balancer that netfilter
 // rules cannot keep from a cluster IP.
 func takesClusterIPs() bool {
-	return slices.ContainsFunc([]string{"kube-ipvs0", cilium.HostInterface}, func(name string) bool {
+	return slices.ContainsFunc([]string{ipvsInterface, cilium.HostInterface}, func(name string) bool {
 		_, err := net.InterfaceByName(name)
 		return err == nil
 	})

@@ -110,14 +110,16 @@ func wire(cfg *Config, log *slog.Logger, clock clock, tables *table.Tables) []pa
 		set(&lastKnown, lastKnownPart{cfg: cfg, log: log, store: &store, datapath: &datapath, node: &node}),
 		set(&services, servicesPart{
 			cfg: cfg, log: log, tables: tables, refusals: refusals, cilium: &cilium, store: &store, routes: &routes,
-			node: &node,
+			node: &node, gatewayRows: &gatewayRows,
 		}),
 		&interfacesPart{log: log, datapath: &datapath, services: &services, gatewayPath: &gatewayPath},
 		set(&identities, identitiesPart{cfg: cfg, log: log, roster: roster, store: &store, pods: &pods}),
 		&clusterDrainPart{cfg: cfg, log: log, tables: tables, store: &store, services: &services, peers: &peers},
 		set(&flows, flowsPart{cfg: cfg, tables: tables, store: &store, node: &node, peering: &peering}),
 		set(&flowSinks, flowSinksPart{cfg: cfg, log: log, flows: &flows}),
-		set(&gatewayRows, gatewayRowsPart{cfg: cfg, log: log, tables: tables, store: &store, lastKnown: &lastKnown}),
+		set(&gatewayRows, gatewayRowsPart{
+			cfg: cfg, log: log, tables: tables, store: &store, node: &node, lastKnown: &lastKnown,
+		}),
 		set(&gatewayPath, gatewayPathPart{
 			cfg: cfg, log: log, tables: tables, store: &store, datapath: &datapath, routes: &routes,
 			upkeep: &upkeep, node: &node, gatewayRows: &gatewayRows, gossip: &gossip, gatewayProxy: &gatewayProxy,
@@ -194,6 +196,10 @@ func wire(cfg *Config, log *slog.Logger, clock clock, tables *table.Tables) []pa
 			services: &services, gatewayRows: &gatewayRows, inspection: &inspection, policies: &policies,
 			flowCollector: &flowCollector, probes: &probes, gatewayProxy: &gatewayProxy,
 		}),
+		&restrictionsPart{
+			cfg: cfg, log: log, tables: tables, cilium: &cilium, store: &store, datapath: &datapath, upkeep: &upkeep,
+			l7Proxy: &l7Proxy,
+		},
 		&resetsPart{
 			cfg: cfg, log: log, tables: tables, datapath: &datapath, node: &node, services: &services,
 			gatewayProxy: &gatewayProxy, l7Proxy: &l7Proxy,

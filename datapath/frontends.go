@@ -18,7 +18,11 @@ type FrontendMap struct{ b *balancer }
 // Update directs connections to the frontend to its port's targets, honoring
 // f.Split, cluster affinity and session affinity. With L7 or an L7Target, they go to
 // the node's proxy while it is listening. External clients must match f.Sources.
+// A Restricted frontend rejects the connections that the proxy does not take.
 func (m *FrontendMap) Update(_ context.Context, f lb.Frontend) error {
+	if f.Restricted {
+		f = withoutBackends(f)
+	}
 	key, err := frontendKey(f.FrontendKey)
 	if err != nil {
 		return fmt.Errorf("frontend of %s: %w", f.ServicePort, err)

@@ -31,17 +31,23 @@ type socketReset struct {
 	d       *Datapath
 	rule    ResetRule
 	destroy func(tcpSocket) error
+	// active also resets the sockets whose backend is responding.
+	active bool
 	// left holds the sockets that the kernel could not destroy, by cookie.
 	left map[uint64]tcpSocket
 	done []netip.Addr
 }
 
 func (d *Datapath) resetSockets(rule ResetRule, destroy func(tcpSocket) error) ([]netip.Addr, error) {
-	processes, err := processesIn(d.cgroup)
+	return (&socketReset{d: d, rule: rule, destroy: destroy}).run()
+}
+
+func (r *socketReset) run() ([]netip.Addr, error) {
+	processes, err := processesIn(r.d.cgroup)
 	if err != nil {
 		return nil, fmt.Errorf("list processes: %w", err)
 	}
-	r := socketReset{d: d, rule: rule, destroy: destroy, left: map[uint64]tcpSocket{}}
+	r.left = map[uint64]tcpSocket{}
 	var first error // Every namespace would report the same error.
 	seen := map[uint64]bool{}
 	for _, process := range processes {
@@ -89,7 +95,7 @@ func (r *socketReset) isStalled(s *tcpSocket) bool {
 	if !due {
 		return false
 	}
-	if tcpreset.Stalled(&s.info, time.Since(since)) {
+	if r.active || tcpreset.Stalled(&s.info, time.Since(since)) {
 		return true
 	}
 	// Behind a policy's proxy, the socket receives from the proxy and not from

@@ -9,7 +9,7 @@ func (v ServiceView) serves(s *Service) bool {
 	if !v.GlobalOnly || s.Global {
 		return true
 	}
-	return v.GlobalL7 && s.Cluster == v.Self && (v.asksForL7(s) || v.hasMeshRoutes())
+	return s.Cluster == v.Self && (v.hasUse(Restricted) || v.GlobalL7 && (v.asksForL7(s) || v.hasMeshRoutes()))
 }
 
 // asksForL7 reports whether a declaration has AnnotationL7, and no other proxy
@@ -19,9 +19,12 @@ func (v ServiceView) asksForL7(s *Service) bool {
 	return asked && value != "disabled" && (s.Global || !v.LeaveLocalL7)
 }
 
-func (v ServiceView) hasMeshRoutes() bool {
+func (v ServiceView) hasMeshRoutes() bool { return v.hasUse(MeshParent) }
+
+// hasUse reports whether any port has a role.
+func (v ServiceView) hasUse(role Use) bool {
 	for _, use := range v.Uses {
-		if use&MeshParent != 0 {
+		if use&role != 0 {
 			return true
 		}
 	}
@@ -34,8 +37,9 @@ func (v ServiceView) proxies() bool { return !v.GlobalOnly || v.GlobalL7 }
 // olderNodes is the reason why it may not.
 const olderNodes = "in chained mode the proxy needs all of this cluster's nodes to run this release: finish the upgrade"
 
-// publishes reports whether this node serves the local declaration's node ports
-// and external IPs.
-func (v ServiceView) publishes(own *Service) bool {
-	return !own.Headless && (!v.GlobalOnly || v.GlobalExternal && (own.Global || v.serves(own) && own.l7External()))
+// publishes reports whether this node serves a port of the local declaration at
+// its node port and external IPs.
+func (v ServiceView) publishes(own *Service, p ServicePort) bool {
+	return !own.Headless && (!v.GlobalOnly || v.routesEverywhere(p) ||
+		v.GlobalExternal && (own.Global || v.serves(own) && own.l7External()))
 }

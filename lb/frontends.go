@@ -38,7 +38,7 @@ func (v ServiceView) claims(l7 bool, l4 l4Options, guard Guard) []claim {
 		for _, ip := range owner.ClusterIPs {
 			c.clusterIP(owner, ip, declared, v.guardReason(guard, owner, ip))
 		}
-		if owner.Cluster == v.Self && v.publishes(owner) {
+		if owner.Cluster == v.Self {
 			c.publish(owner)
 		}
 	}
@@ -85,11 +85,10 @@ func (c *claims) clusterIP(owner *Service, ip netip.Addr, declared []*Service, g
 				continue
 			}
 			done[key] = true
-			if key.Near = c.view.Near[key]; c.view.internalLocal() {
-				key.NodeLocal, key.Near = true, Anywhere
-			}
-			f := c.frontend(owner, FrontendKey{Address: ip, Port: p.Port, Protocol: p.Protocol}, key)
-			f.L7, f.Routed, f.PolicyOnly = c.isL7(p), c.view.isParent(p), !c.view.serves(owner)
+			f := c.frontend(owner, FrontendKey{Address: ip, Port: p.Port, Protocol: p.Protocol}, c.internalTarget(key))
+			f.L7, f.PolicyOnly = c.isL7(p), !c.view.serves(owner)
+			f.Routed = f.L7 && c.view.isParent(p)
+			f.Restricted, f.Closed = c.view.Restricts(p.key()), c.view.whyClosed(p)
 			c.list = append(c.list, claim{Frontend: f, guardReason: guardReason})
 		}
 	}
@@ -99,33 +98,53 @@ func (c *claims) clusterIP(owner *Service, ip netip.Addr, declared []*Service, g
 	}
 }
 
+// internalTarget returns the subset of a port's backends that its cluster IPs use.
+func (c *claims) internalTarget(key PortKey) PortKey {
+	if key.Near = c.view.Near[key]; c.view.internalLocal() {
+		key.NodeLocal, key.Near = true, Anywhere
+	}
+	return key
+}
+
 // isL7 reports whether the proxy takes a port's connections.
-func (c *claims) isL7(p ServicePort) bool { return c.l7 && p.Protocol == TCP || c.view.isParent(p) }
+func (c *claims) isL7(p ServicePort) bool {
+	return (c.l7 && p.Protocol == TCP || c.view.isParent(p)) && c.view.whyClosed(p) == ""
+}
 
 // publish adds the local declaration's external frontends: node ports at this
 // node's addresses, and service ports at external IPs, in the families of its
 // cluster IPs. Each gets one frontend for external clients and one for sockets
 // on the node. As in Kubernetes, those sockets count as in-cluster clients and
-// ignore externalTrafficPolicy. L7 applies only with AnnotationL7External.
+// ignore externalTrafficPolicy. L7 applies only with AnnotationL7External or
+// AllFrontends.
 func (c *claims) publish(own *Service) {
 	families := own.families()
 	add := func(ip netip.Addr, port uint16, p ServicePort, sources Sources, reason string) {
-		target := portKey(own.Name, p, ip)
-		target.Near = c.view.Near[target]
+		target, local := portKey(own.Name, p, ip), own.ExternalLocal
+		if c.view.routesEverywhere(p) { // The proxy serves it as the cluster IP.
+			target, local = c.internalTarget(target), false
+		} else {
+			target.Near = c.view.Near[target]
+		}
 		inside := c.frontend(own, FrontendKey{Address: ip, Port: port, Protocol: p.Protocol}, target)
-		if own.ExternalLocal {
+		if local {
 			target.NodeLocal, target.Near = true, Anywhere
 		}
 		outside := c.frontend(own, inside.FrontendKey, target)
 		outside.Outside, outside.Sources, outside.Maglev = true, sources, c.l4.maglev
 		inside.L7Target = c.l7Target(own, p, ip)
-		outside.L7Target, outside.Delegates = inside.L7Target, c.view.GlobalOnly
+		inside.Restricted, inside.Closed = c.view.Restricts(p.key()), c.view.whyClosed(p)
+		outside.L7Target, outside.Restricted, outside.Closed = inside.L7Target, inside.Restricted, inside.Closed
+		outside.Delegates = c.view.GlobalOnly && !outside.Restricted
 		c.list = append(c.list, claim{Frontend: inside, reason: reason})
-		if !ip.IsLoopback() && !(outside.Delegates && own.ExternalLocal) {
+		if !ip.IsLoopback() && !(outside.Delegates && local) {
 			c.list = append(c.list, claim{Frontend: outside, reason: reason})
 		}
 	}
 	for _, p := range own.Ports {
+		if !c.view.publishes(own, p) {
+			continue
+		}
 		for _, ip := range c.view.NodeAddresses {
 			if p.hasNodePortAt(ip) && slices.Contains(families, FamilyOf(ip)) {
 				add(ip, p.NodePort, p, "", "")

@@ -21,6 +21,14 @@ const (
 	MeshParent
 	// UDPBackend is a backend of a UDPRoute.
 	UDPBackend
+	// AllFrontends is a MeshParent whose routes also apply at its node ports and
+	// external IPs.
+	AllFrontends
+	// Restricted is a MeshParent with an access control. It implies AllFrontends.
+	Restricted
+	// ExportRestricted is a port of a derived Service whose exported Service has
+	// that port Restricted.
+	ExportRestricted
 )
 
 // RoutedPort is a row of the routed-ports table: a TCP port that routes send
@@ -42,15 +50,15 @@ func (v ServiceView) routedPorts(options L7Options) (ports []RoutedPort) {
 	for _, s := range v.byPrecedence() {
 		for _, p := range s.Ports {
 			use := v.Uses[p.key()] & (GatewayBackend | MeshBackend)
-			if use == 0 || p.Protocol != TCP {
+			if use == 0 || p.Protocol != TCP || v.importsRestricted(p.key()) {
 				continue
 			}
 			for _, family := range s.families() {
 				key := PortKey{Service: s.Name, Port: p.key(), Protocol: TCP, Family: family}
 				if !slices.ContainsFunc(ports, func(r RoutedPort) bool { return r.Port == key }) {
-					ports = append(ports, RoutedPort{
-						Route{Port: key, Number: p.Port, App: v.app(key), Options: options}, use,
-					})
+					ports = append(ports, RoutedPort{Route{
+						Port: key, Number: p.Port, App: v.app(key), Options: options, Restricted: v.Restricts(p.key()),
+					}, use})
 				}
 			}
 		}

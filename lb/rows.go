@@ -222,6 +222,11 @@ type Frontend struct {
 	// Routed marks an L7 frontend whose port is the parent of a route. The proxy
 	// gets its connections even if the port has no backends.
 	Routed bool `json:"routed,omitempty"`
+	// Restricted marks a port with an access control. Its connections are never
+	// balanced at L4: unless the proxy takes them, they are rejected.
+	Restricted bool `json:"restricted,omitempty"`
+	// Closed is why the proxy cannot take a Restricted frontend's connections, or "".
+	Closed string `json:"closed,omitempty"`
 	// PolicyOnly limits it to pods whose network policy must see the backend. In
 	// chained mode, kube-proxy serves all other clients.
 	PolicyOnly bool `json:"policyOnly,omitempty"`

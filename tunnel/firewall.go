@@ -286,7 +286,7 @@ func removeFirewall() error {
 		return err
 	}
 	return errors.Join(removeTable(conn, tables, firewallTable), removeTable(conn, tables, gatewayTable),
-		removeTable(conn, tables, proxiedTable))
+		removeTable(conn, tables, proxiedTable), removeTable(conn, tables, restrictedTable))
 }
 
 // removeTable removes one of our tables if it is among those listed.

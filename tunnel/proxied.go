@@ -154,20 +154,9 @@ func (p *proxiedRules) replace(addresses []netip.Addr) error {
 				elements = append(elements, nftables.SetElement{Key: a.AsSlice()})
 			}
 		}
-		set := p.set(is4)
-		err = errors.Join(err, conn.AddSet(set, nil))
-		for some := range slices.Chunk(elements, elementsPerMessage) {
-			err = errors.Join(err, conn.SetAddElements(set, some))
-		}
+		err = errors.Join(err, addSet(conn, p.set(is4), elements))
 	}
-	for _, c := range p.f.chains {
-		added := conn.AddChain(&nftables.Chain{
-			Name: c.name, Table: p.table, Type: c.kind, Hooknum: c.hook, Priority: &c.priority,
-		})
-		for _, r := range c.rules {
-			conn.AddRule(&nftables.Rule{Table: p.table, Chain: added, Exprs: r, UserData: p.f.mark})
-		}
-	}
+	p.f.addChains(conn, p.table)
 	if err == nil {
 		err = conn.Flush()
 	}
@@ -175,4 +164,25 @@ func (p *proxiedRules) replace(addresses []netip.Addr) error {
 		return fmt.Errorf("write nftables table inet %s: %w", proxiedTable, explainNftables(err))
 	}
 	return nil
+}
+
+// addSet adds a set and its elements to conn's batch.
+func addSet(conn *nftables.Conn, set *nftables.Set, elements []nftables.SetElement) error {
+	err := conn.AddSet(set, nil)
+	for some := range slices.Chunk(elements, elementsPerMessage) {
+		err = errors.Join(err, conn.SetAddElements(set, some))
+	}
+	return err
+}
+
+// addChains adds the chains and their rules to conn's batch.
+func (f *Firewall) addChains(conn *nftables.Conn, table *nftables.Table) {
+	for _, c := range f.chains {
+		added := conn.AddChain(&nftables.Chain{
+			Name: c.name, Table: table, Type: c.kind, Hooknum: c.hook, Priority: &c.priority,
+		})
+		for _, r := range c.rules {
+			conn.AddRule(&nftables.Rule{Table: table, Chain: added, Exprs: r, UserData: f.mark})
+		}
+	}
 }

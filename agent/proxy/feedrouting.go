@@ -69,7 +69,7 @@ func (c *routingChanges) inputs() []table.Input {
 func (c *routingChanges) route(_ statedb.ReadTxn, r *routing.Route, gone bool) error {
 	served := r.InMesh()
 	if c.feed.Gateway {
-		served = r.OnListener()
+		served = r.OnListener() || len(r.Filters) > 0
 	}
 	var secrets []routing.Key
 	if !gone && served && r.Protocol() == lb.TCP {
@@ -134,7 +134,8 @@ func (c *routingChanges) hasPending() bool { return len(c.due) > 0 || len(c.expi
 
 // waitDerived waits until the ports of the pending routes are in the tables.
 func (c *routingChanges) waitDerived(ctx context.Context) {
-	if c.feed.Derived == nil || !slices.ContainsFunc(c.due, func(c routing.Change) bool { return c.Route != nil }) {
+	namesPorts := func(c routing.Change) bool { return c.Route != nil || c.Listeners != nil }
+	if c.feed.Derived == nil || !slices.ContainsFunc(c.due, namesPorts) {
 		return
 	}
 	done := make(chan struct{})

@@ -6,6 +6,7 @@
 package proxy
 
 import (
+	"cmp"
 	"context"
 	"errors"
 	"fmt"
@@ -133,6 +134,7 @@ type proxiesView struct {
 	next        *process
 	retiring    []*process
 	problems    []string
+	outage      string
 	redirecting bool
 }
 
@@ -162,6 +164,10 @@ func (p *Proxies) LogFile() string { return p.processLog().Path }
 
 // Serving reports whether a proxy takes connections.
 func (p *Proxies) Serving() bool { return p.snapshot().current != nil }
+
+// Outage returns why connections are not served by a proxy, or "" if they are or
+// if they wait for one that is starting.
+func (p *Proxies) Outage() string { return p.snapshot().outage }
 
 func (p *Proxies) wakeUp() {
 	select {
@@ -500,7 +506,11 @@ func (p *Proxies) publish(wanted bool) {
 		problem("the %s could not be replaced, or has failed before (%s); see %s",
 			p.role.name, p.lastFailure, p.processLog().Path)
 	}
+	if p.current == nil && len(v.problems) > 0 {
+		v.outage = cmp.Or(p.lastFailure, "it is not ready yet")
+	}
 	if p.pathErr != nil {
+		v.outage = p.pathErr.Error()
 		problem("connections cannot be redirected to the %s, so %s: %v", p.role.name, p.role.outageEffect, p.pathErr)
 	}
 	if p.current != nil {

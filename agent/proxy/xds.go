@@ -92,6 +92,9 @@ func (x *XDS) rows() (rows xds.Rows, changed *statedb.WatchSet) {
 	reaches, c3 := t.Reaches.AllWatch(txn)
 	rows = xds.Rows{Self: x.Cluster, RTT: map[string]time.Duration{}}
 	for row := range routes {
+		if row.Object.Restricted {
+			continue // An xDS client would connect to the backends directly.
+		}
 		rows.Routes = append(rows.Routes, row.Object)
 		for target := range t.EachTargetOf(txn, row.Object.Port.Service) {
 			if target.Port == row.Object.Port {

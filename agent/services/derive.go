@@ -175,7 +175,7 @@ func (b *Deriver) inputs() *table.Follow {
 			return nil
 		}),
 		table.Each(t.Gateways, b.udp.onGateway),
-		table.Each(t.GatewayListeners, b.udp.onListeners),
+		table.Each(t.GatewayListeners, b.onListeners),
 		table.Each(t.GatewayRoutes, b.onGatewayRoute),
 		table.Each(t.Services, func(_ statedb.ReadTxn, s lb.Service, _ bool) error {
 			b.dirty[s.Name] = struct{}{}
@@ -388,6 +388,7 @@ func (b *Deriver) syncService(txn statedb.WriteTxn, name lb.Name) error {
 // frontends, routed ports and routes.
 func (b *Deriver) syncFrontendsAndRoutes(txn statedb.WriteTxn, name lb.Name, view lb.ServiceView) error {
 	resolved := lb.Resolve(view, b.guard)
+	b.udp.onService(name)
 	b.clusters.trackDependencies(name, resolved)
 	if b.shadowL7.Load() {
 		resolved.Frontends = withShadows(resolved.Frontends)

@@ -1,7 +1,9 @@
 package services
 
 import (
+	"errors"
 	"fmt"
+	"slices"
 	"sync/atomic"
 
 	"github.com/cilium/statedb"
@@ -38,6 +40,11 @@ func (b *Deriver) syncRedirects(txn statedb.WriteTxn) error {
 		delete(gone, r.RowName())
 		b.redirects.derived[r.RowName()] = struct{}{}
 		frontends, targets, invalid := b.resolveRedirect(txn, r)
+		if n := len(frontends); n > 0 {
+			if frontends = slices.DeleteFunc(frontends, b.bypassesRestriction); len(frontends) < n {
+				invalid = errors.New("it does not apply to the Service's ports that have an access control")
+			}
+		}
 		if err := b.putRedirect(txn, r.RowName(), frontends, targets); err != nil {
 			return err
 		}
@@ -52,6 +59,14 @@ func (b *Deriver) syncRedirects(txn statedb.WriteTxn) error {
 		}
 	}
 	return nil
+}
+
+// bypassesRestriction reports whether a local redirect would take the connections
+// of a restricted frontend.
+func (b *Deriver) bypassesRestriction(redirect lb.Frontend) bool {
+	key := redirect.FrontendKey
+	key.Redirect = false
+	return slices.ContainsFunc(b.claims[key], func(f lb.Frontend) bool { return f.Restricted })
 }
 
 // resolveRedirect keeps an addressMatcher away from the mesh's own addresses, where

@@ -31,7 +31,7 @@ type usage struct {
 // portUses tracks the roles that routes give to service ports. A change costs as
 // much as its route has backends.
 type portUses struct {
-	byRoute   map[routing.ID][]portUse
+	byRow     map[routing.Key][]portUse
 	byService map[lb.Name]map[portUse]*usage
 	// expiring lists roles in the order in which they lost their last route.
 	expiring []expiringUse
@@ -43,7 +43,7 @@ type expiringUse struct {
 }
 
 func newPortUses() *portUses {
-	return &portUses{byRoute: map[routing.ID][]portUse{}, byService: map[lb.Name]map[portUse]*usage{}}
+	return &portUses{byRow: map[routing.Key][]portUse{}, byService: map[lb.Name]map[portUse]*usage{}}
 }
 
 // usesOf returns the roles that a route gives to ports. It may repeat one.
@@ -52,13 +52,21 @@ func usesOf(r *routing.Route) (all []portUse) {
 	for _, p := range r.Parents {
 		switch {
 		case p.Service != routing.ServicePort{}:
-			all = append(all, portUse{p.Service, lb.MeshParent})
-			use |= lb.MeshBackend
+			if all = append(all, portUse{p.Service, lb.MeshParent}); r.AllFrontends && p.Clients == "" {
+				all = append(all, portUse{p.Service, lb.AllFrontends})
+			}
+			if use |= lb.MeshBackend; len(r.Filters) > 0 { // Gateways run these too.
+				use |= lb.GatewayBackend
+			}
 		case r.Protocol() == lb.UDP:
 			use |= lb.UDPBackend
 		default:
 			use |= lb.GatewayBackend
 		}
+	}
+	for _, p := range r.RestrictedPorts() {
+		imported := routing.ServicePort{Service: lb.DerivedName(p.Service), Port: p.Port}
+		all = append(all, portUse{p, lb.Restricted}, portUse{imported, lb.ExportRestricted})
 	}
 	for b := range r.Backends() {
 		for _, one := range []lb.Use{lb.GatewayBackend, lb.MeshBackend, lb.UDPBackend} {
@@ -70,8 +78,8 @@ func usesOf(r *routing.Route) (all []portUse) {
 	return all
 }
 
-// set replaces a route's roles, and adds the services that gain one to dirty.
-func (u *portUses) set(id routing.ID, now time.Time, roles []portUse, dirty map[lb.Name]struct{}) {
+// set replaces a row's roles, and adds the services that gain one to dirty.
+func (u *portUses) set(id routing.Key, now time.Time, roles []portUse, dirty map[lb.Name]struct{}) {
 	for _, role := range roles {
 		if u.byService[role.Service] == nil {
 			u.byService[role.Service] = map[portUse]*usage{}
@@ -82,16 +90,28 @@ func (u *portUses) set(id routing.ID, now time.Time, roles []portUse, dirty map[
 		}
 		u.byService[role.Service][role].routes++
 	}
-	for _, role := range u.byRoute[id] {
+	for _, role := range u.byRow[id] {
 		count := u.byService[role.Service][role]
-		if count.routes--; count.routes == 0 {
+		switch count.routes--; {
+		case count.routes > 0:
+		case role.use&(lb.Restricted|lb.ExportRestricted) != 0: // The proxy rejects such a port without its row.
+			u.end(role, dirty)
+		default:
 			count.until = now.Add(useGrace)
 			u.expiring = append(u.expiring, expiringUse{role, count.until})
 		}
 	}
-	if u.byRoute[id] = roles; len(roles) == 0 {
-		delete(u.byRoute, id)
+	if u.byRow[id] = roles; len(roles) == 0 {
+		delete(u.byRow, id)
 	}
+}
+
+func (u *portUses) end(role portUse, dirty map[lb.Name]struct{}) {
+	roles := u.byService[role.Service]
+	if delete(roles, role); len(roles) == 0 {
+		delete(u.byService, role.Service)
+	}
+	dirty[role.Service] = struct{}{}
 }
 
 // expire ends the roles whose grace period is over and adds their services to
@@ -102,14 +122,9 @@ func (u *portUses) expire(now time.Time, dirty map[lb.Name]struct{}) time.Time {
 		if role.at.After(now) {
 			return role.at
 		}
-		roles := u.byService[role.Service]
-		if count := roles[role.portUse]; count == nil || count.routes > 0 || count.until.After(now) {
-			continue
+		if count := u.byService[role.Service][role.portUse]; count != nil && count.routes == 0 && !count.until.After(now) {
+			u.end(role.portUse, dirty)
 		}
-		if delete(roles, role.portUse); len(roles) == 0 {
-			delete(u.byService, role.Service)
-		}
-		dirty[role.Service] = struct{}{}
 	}
 	return time.Time{}
 }
@@ -131,9 +146,21 @@ func (b *Deriver) onGatewayRoute(_ statedb.ReadTxn, r *routing.Route, gone bool)
 	if !gone {
 		roles = usesOf(r)
 	}
-	b.uses.set(r.ID, time.Now(), roles, b.dirty)
+	b.uses.set(routing.Key{Table: routing.Routes, ID: r.ID}, time.Now(), roles, b.dirty)
 	b.udp.onRoute(r, gone)
 	return nil
+}
+
+// onListeners notes listeners that have changed. Their filters may have backends.
+func (b *Deriver) onListeners(read statedb.ReadTxn, l *routing.Listeners, gone bool) error {
+	var roles []portUse
+	if !gone {
+		for backend := range l.Backends() {
+			roles = append(roles, portUse{backend.ServicePort, lb.GatewayBackend})
+		}
+	}
+	b.uses.set(routing.Key{Table: routing.ListenerLists, ID: l.ID}, time.Now(), roles, b.dirty)
+	return b.udp.onListeners(read, l, gone)
 }
 
 // syncRoutedPorts writes a service's rows of the routed-ports table.

@@ -82,10 +82,14 @@ func (u *udpGateways) onRoute(r *routing.Route, gone bool) {
 
 // onTarget notes a change to one of a port's targets.
 func (u *udpGateways) onTarget(port lb.PortKey) {
-	if port.Protocol != lb.UDP {
-		return
+	if port.Protocol == lb.UDP {
+		u.onService(port.Service)
 	}
-	for id := range u.users[port.Service] {
+}
+
+// onService notes a change to a service.
+func (u *udpGateways) onService(name lb.Name) {
+	for id := range u.users[name] {
 		u.dirty[id] = struct{}{}
 	}
 }
@@ -124,13 +128,14 @@ func (u *udpGateways) setBackends(id routing.ID, services []lb.Name) {
 	}
 }
 
-// backendsAt returns the backends of the oldest route on a Gateway's port.
+// backendsAt returns the backends of the oldest route on a Gateway's port. A
+// listener with an access control has none, because no proxy sees its packets.
 func (u *udpGateways) backendsAt(gateway routing.ID, port uint16) []routing.Backend {
 	attached := func(p routing.Parent) bool {
 		list := u.listeners[p.Listener.Of]
 		return list != nil && list.Gateway == gateway &&
 			slices.ContainsFunc(list.Listeners, func(l routing.Listener) bool {
-				return l.Name == p.Listener.Name && l.Protocol == routing.UDP && l.Port == port
+				return l.Name == p.Listener.Name && l.Protocol == routing.UDP && l.Port == port && !l.Restricts()
 			})
 	}
 	var oldest *routing.Route
@@ -231,8 +236,9 @@ func (b *Deriver) udpFrontends(g *routing.Gateway, name lb.Name) (frontends []lb
 func (b *Deriver) udpShares(txn statedb.ReadTxn, backends []routing.Backend, family lb.Family) (shares []lb.Share) {
 	for _, backend := range backends {
 		share := lb.Share{Weight: backend.Weight}
-		if backend.Invalid == "" {
-			view := b.fullView(txn, backend.Service)
+		view := b.fullView(txn, backend.Service)
+		usable := backend.Invalid == "" && !view.Restricts(backend.Port)
+		if usable {
 			share.Affinity, share.Split = view.RoutedAffinity(), view.RoutedSplit()
 			for target := range b.tables.EachTargetOf(txn, backend.Service) {
 				if target.Port == backend.Key(lb.UDP, family) {
@@ -240,7 +246,7 @@ func (b *Deriver) udpShares(txn statedb.ReadTxn, backends []routing.Backend, fam
 				}
 			}
 		}
-		if len(share.Targets) == 0 && backend.Invalid == "" && !b.udp.startupEnd.IsZero() {
+		if len(share.Targets) == 0 && usable && !b.udp.startupEnd.IsZero() {
 			continue
 		}
 		shares = append(shares, share)

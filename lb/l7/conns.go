@@ -6,6 +6,7 @@ import (
 	"sync/atomic"
 	"time"
 
+	"causeway/lb/l7/balance"
 	"causeway/lb/l7/exchange"
 )
 
@@ -28,8 +29,10 @@ type connSet struct {
 	count   atomic.Int64
 	idle    *idleSet
 
-	mu     sync.Mutex
-	active map[net.Conn]struct{} // sockets that a goroutine is serving
+	mu sync.Mutex
+	// active holds the sockets that a goroutine is serving. The value is the port of
+	// a client that is served without a router, or nil.
+	active map[net.Conn]*balance.Port
 }
 
 // newConnSet returns a set of up to limit connections. 0 means no limit.
@@ -38,7 +41,7 @@ func newConnSet(limit int) (*connSet, error) {
 	if err != nil {
 		return nil, err
 	}
-	s := &connSet{idle: idle, active: map[net.Conn]struct{}{}}
+	s := &connSet{idle: idle, active: map[net.Conn]*balance.Port{}}
 	if limit > 0 {
 		s.slots = make(chan struct{}, limit)
 	}
@@ -84,7 +87,28 @@ func (s *connSet) end(c *connection) {
 func (s *connSet) track(conn net.Conn) {
 	s.mu.Lock()
 	defer s.mu.Unlock()
-	s.active[conn] = struct{}{}
+	s.active[conn] = nil
+}
+
+// markUnrouted notes that a tracked client is served without a router.
+func (s *connSet) markUnrouted(conn net.Conn, port *balance.Port) {
+	s.mu.Lock()
+	defer s.mu.Unlock()
+	if _, tracked := s.active[conn]; tracked {
+		s.active[conn] = port
+	}
+}
+
+// unroutedAt returns the marked clients of the selected ports.
+func (s *connSet) unroutedAt(selects func(*balance.Port) bool) (conns []net.Conn) {
+	s.mu.Lock()
+	defer s.mu.Unlock()
+	for conn, port := range s.active {
+		if port != nil && selects(port) {
+			conns = append(conns, conn)
+		}
+	}
+	return conns
 }
 
 func (s *connSet) untrack(conn net.Conn) {

@@ -86,9 +86,9 @@ func (f *feed) readAgent(ctx context.Context, socket string) (read bool, err err
 		return conn, err
 	}}
 	defer transport.CloseIdleConnections()
-	from := "http://agent/v1/l7/updates"
+	from := "http://agent/v1/l7/updates?" + state.Enforces
 	if synced, _ := f.status(); synced {
-		from += "?" + state.Knows
+		from += "&" + state.Knows
 	}
 	request, err := http.NewRequestWithContext(ctx, http.MethodGet, from, nil)
 	if err != nil {

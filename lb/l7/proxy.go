@@ -222,6 +222,7 @@ func (p *proxy) runTimers(ctx context.Context) {
 func (p *proxy) applyRules(updates []state.Update) error {
 	p.records.Enable(p.table.Self().Flows)
 	p.filters.Apply(updates)
+	p.resetUnrouted(updates)
 	return errors.Join(p.applyPolicies(updates), p.keyLoader.apply(updates))
 }
 

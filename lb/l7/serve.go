@@ -88,6 +88,10 @@ func (p *proxy) serveNew(client *exchange.Client) connState {
 		reset(client.Conn)
 		return ended
 	}
+	if !p.awaitRestrictions(client) {
+		p.rejectRestricted(client, controlMissing)
+		return ended
+	}
 	if !p.cfg.Standalone {
 		// The datapath refuses connections to a port without backends, so it has
 		// learned of the first one before this proxy.

@@ -105,7 +105,7 @@ const (
 // serveClient detects a client's protocol and serves it.
 func (p *proxy) serveClient(client *exchange.Client) connState {
 	app := client.Port.Route().App
-	if mustSpeakFirst(client) {
+	if mustSpeakFirst(client) || app == lb.AppUnknown && p.isRestricted(client) {
 		app = lb.AppHTTP
 	}
 	switch app {
@@ -133,6 +133,9 @@ func (p *proxy) serveClient(client *exchange.Client) connState {
 // serveHTTP runs an engine for a client.
 func (p *proxy) serveHTTP(client *exchange.Client, serve engine) connState {
 	switch {
+	case !p.admitUnrouted(client):
+		reset(client.Conn)
+		return ended
 	case !serve(p.ctx, p.env, client):
 		return ended
 	case client.Idle != nil && client.Pin() == nil:

@@ -93,6 +93,11 @@ func (p *proxy) refuse(client *exchange.Client, err error) {
 // forwardTCP forwards opaque TCP in both directions until both have ended. If s is
 // nil, it connects to a backend first.
 func (p *proxy) forwardTCP(client *exchange.Client, s *server) {
+	if !p.admitUnrouted(client) {
+		s.abandon()
+		p.rejectRestricted(client, notHTTP)
+		return
+	}
 	if s == nil {
 		var err error
 		if s, err = p.connect(client); err != nil {

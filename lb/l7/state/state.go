@@ -18,6 +18,10 @@ import (
 // Knows is the query parameter set by a proxy that has synced before.
 const Knows = "knows"
 
+// Enforces is the query parameter set by a proxy that honors lb.Route.Restricted.
+// Those of earlier releases do not, and are not told of such ports.
+const Enforces = "enforces"
+
 // KeysUID is the user and group ID of the pods' proxy once it holds keys. It is
 // not the gateway proxy's, by which the datapath identifies that one.
 const KeysUID = 64_732
@@ -52,9 +56,10 @@ type Update struct {
 	Keys *inspection.Keys `json:"keys,omitempty"`
 
 	// Routing changes a gateway row. The gateway proxy gets all but
-	// announcements. The pods' proxy gets the routes that have a Service as a
-	// parent and, on its own socket, the secret rows that those use. The ports and
-	// secret rows that a route names are sent before it.
+	// announcements and those routes of Services that have no Filters. The pods'
+	// proxy gets the routes that have a Service as a parent and, on its own socket,
+	// the secret rows that those use. The ports and secret rows that a route names
+	// are sent before it.
 	Routing *routing.Change `json:"routing,omitempty"`
 }
 

@@ -12,6 +12,7 @@ import (
 	"maps"
 	"slices"
 	"sync"
+	"sync/atomic"
 
 	"github.com/cilium/statedb"
 
@@ -42,6 +43,8 @@ type Config struct {
 type Rows struct {
 	cfg          Config
 	certificates Certificates
+	// blocking is true while Await has no saved rows to fall back on.
+	blocking atomic.Bool
 
 	mu           sync.Mutex
 	listed       bool
@@ -218,6 +221,9 @@ func (r *Rows) Problems() (problems []string) {
 	}
 	if more := len(keys) - maxReported; more > 0 {
 		problems = append(problems, fmt.Sprintf("%d more gateway rows are ignored", more))
+	}
+	if r.blocking.Load() && r.cfg.Store.Status().LastError != "" {
+		problems = append(problems, "this node serves no Services until it has read their access controls from etcd")
 	}
 	if r.listed && len(r.missing) > 0 {
 		problems = append(problems, fmt.Sprintf("etcd has lost %d gateway rows, "+

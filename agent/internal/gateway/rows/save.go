@@ -66,9 +66,13 @@ func (r *Rows) Keep(ctx context.Context) error {
 	t, saved := r.cfg.Tables, map[routing.Key]routing.Change{}
 	_, err := os.Stat(r.cfg.File)
 	dirty := err == nil
+	var next time.Time
 	note := func(row routing.Change, gone bool) error {
 		if _, was := saved[row.Key()]; !gone && mustSave(row) {
 			saved[row.Key()], dirty = row, true
+			if row.Route != nil && len(row.Route.RestrictedPorts()) > 0 {
+				next = time.Time{} // After a reboot without it, its ports would be open.
+			}
 		} else if was {
 			delete(saved, row.Key())
 			dirty = true
@@ -86,7 +90,6 @@ func (r *Rows) Keep(ctx context.Context) error {
 		dirty = false
 	}
 	defer save()
-	var next time.Time
 	return table.NewFollow(t,
 		table.Each(t.Gateways, func(_ statedb.ReadTxn, g *routing.Gateway, gone bool) error {
 			return note(routing.Change{Gateway: g}, gone)

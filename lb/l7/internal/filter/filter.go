@@ -41,6 +41,7 @@ type Filters struct {
 	cfg          Config
 	ctx          context.Context
 	certificates certificates
+	restrictions restrictions
 	backendTLS   backendConfigs
 	limiter      limiter
 	side         sideClient
@@ -89,6 +90,7 @@ func (f *Filters) apply(c routing.Change) {
 	}
 	adopted := f.newParents(c.Route)
 	f.Index.Apply(c)
+	f.restrictions.apply(c)
 	for _, p := range adopted {
 		f.reconnect(p)
 	}

@@ -1,0 +1,121 @@
+package restricted
+
+import (
+	"fmt"
+	"maps"
+	"slices"
+	"strings"
+
+	"github.com/cilium/statedb"
+
+	"causeway/internal/routing"
+	"causeway/lb"
+)
+
+// maxNamed is the number of ports or nodes that status names for one cause.
+const maxNamed = 5
+
+func (k *Keeper) snapshot() (frontends []lb.Frontend, rulesErr, resetErr error) {
+	k.mu.Lock()
+	defer k.mu.Unlock()
+	return slices.Collect(maps.Values(k.frontends)), k.rulesErr, k.resetErr
+}
+
+func portOf(f lb.Frontend) routing.ServicePort {
+	return routing.ServicePort{Service: f.ServicePort.Service, Port: f.ServicePort.Port}
+}
+
+// Closed describes the ports that reject all connections, each with its cause.
+func (k *Keeper) Closed() (problems []string) {
+	frontends, _, _ := k.snapshot()
+	causes, outage := map[routing.ServicePort]string{}, k.cfg.ProxyOutage()
+	for _, f := range frontends {
+		if f.Closed != "" {
+			causes[portOf(f)] = f.Closed
+		} else if outage != "" {
+			causes[portOf(f)] = "the L7 proxy, which enforces its access control, does not serve: " + outage
+		}
+	}
+	if len(causes) == 0 {
+		return nil
+	}
+	sources := k.sources(k.cfg.Tables.DB.ReadTxn())
+	for port, cause := range causes {
+		if ids := sources[port]; len(ids) > 0 {
+			cause += " (restricted by " + some(ids) + ")"
+		}
+		problems = append(problems, fmt.Sprintf("service %s port %s is closed, because %s", port.Service, port.Port, cause))
+	}
+	if slices.Sort(problems); len(problems) > maxNamed {
+		problems = append(problems[:maxNamed], fmt.Sprintf("%d more service ports are closed", len(problems)-maxNamed))
+	}
+	return problems
+}
+
+// sources returns the objects that restrict each port.
+func (k *Keeper) sources(read statedb.ReadTxn) map[routing.ServicePort][]string {
+	sources := map[routing.ServicePort][]string{}
+	for r := range k.cfg.Tables.GatewayRoutes.Objects(read) {
+		for _, port := range r.RestrictedPorts() {
+			sources[port] = append(sources[port], r.ID.String())
+		}
+	}
+	return sources
+}
+
+// Bypasses describes the ways past access controls that this node knows of and
+// cannot close.
+func (k *Keeper) Bypasses() (problems []string) {
+	frontends, rulesErr, resetErr := k.snapshot()
+	if len(frontends) == 0 {
+		return nil
+	}
+	read := k.cfg.Tables.DB.ReadTxn()
+	var all, withNodePort []string
+	for _, f := range frontends {
+		if all = append(all, portOf(f).String()); k.cfg.Cilium && k.isNodePort(read, f) {
+			withNodePort = append(withNodePort, portOf(f).String())
+		}
+	}
+	report := func(ports []string, how string) {
+		problems = append(problems, "the access control of "+some(ports)+" is not enforced "+how)
+	}
+	if len(withNodePort) > 0 {
+		report(withNodePort, "at the node ports that Cilium serves: use type ClusterIP, or set "+
+			"allocateLoadBalancerNodePorts to false and remove the node ports")
+	}
+	if k.cfg.IPVS() {
+		report(all, "at the cluster IP, which kube-proxy in IPVS mode takes: remove kube-proxy and kube-ipvs0")
+	}
+	if rulesErr != nil {
+		report(all, "where kube-proxy serves it: "+rulesErr.Error())
+	}
+	if resetErr != nil {
+		report(all, "for the connections that were open before it: "+resetErr.Error())
+	}
+	if older := k.olderNodes(read); len(older) > 0 {
+		report(all, "on the nodes of an earlier release ("+some(older)+"): finish the upgrade")
+	}
+	return problems
+}
+
+// olderNodes returns the cluster's nodes whose agents know no restrictions. Those
+// were added in the same release as path changes.
+func (k *Keeper) olderNodes(read statedb.ReadTxn) (names []string) {
+	nodes := k.cfg.Tables.Nodes
+	for row := range nodes.Prefix(read, nodes.ByKey(k.cfg.Cluster+"/")) {
+		if !row.Object.ChangesPaths {
+			names = append(names, row.Object.Name)
+		}
+	}
+	return names
+}
+
+// some lists the first few of the distinct names.
+func some(names []string) string {
+	names = slices.Compact(slices.Sorted(slices.Values(names)))
+	if more := len(names) - maxNamed; more > 0 {
+		return fmt.Sprintf("%s and %d more", strings.Join(names[:maxNamed], ", "), more)
+	}
+	return strings.Join(names, ", ")
+}

@@ -1,0 +1,183 @@
+// Package restricted closes the remaining ways past a Service port's access
+// control: kube-proxy, and the connections that were balanced at L4 before. It
+// also reports the ports that are closed or can be bypassed.
+//
+// It only reads tables, and reaches the kernel through functions. Package lb
+// decides which frontends are restricted.
+package restricted
+
+import (
+	"context"
+	"log/slog"
+	"net/netip"
+	"slices"
+	"sync"
+	"time"
+
+	"github.com/cilium/statedb"
+
+	"causeway/clustermesh/table"
+	"causeway/lb"
+	"causeway/tunnel"
+)
+
+const (
+	// appliedPoll is how often a frontend is checked until the kernel has it.
+	appliedPoll = 20 * time.Millisecond
+	// retryInterval is the delay after an error. Connections are also reset a second
+	// time after it, because a connect() may have been under way the first time.
+	retryInterval = time.Second
+)
+
+// Config configures a [Keeper].
+type Config struct {
+	Tables  *table.Tables
+	Cluster string
+	// Complete reports whether the tables have all of the cluster's frontends.
+	Complete func() bool
+	// SetRules is tunnel.RestrictedRules.Set, and Reset is datapath's ResetUnproxied.
+	SetRules func(to tunnel.Restrictions, complete bool) (inherits bool, err error)
+	Reset    func(context.Context, func(lb.FrontendKey, netip.AddrPort) bool) (int, error)
+	// ProxyOutage returns why the L7 proxy does not serve, or "".
+	ProxyOutage func() string
+	// Cilium is set if Cilium may serve node ports. IPVS reports whether kube-proxy
+	// takes the connections to the proxy's addresses.
+	Cilium bool
+	IPVS   func() bool
+	Log    *slog.Logger
+}
+
+// Keeper follows the restricted frontends.
+type Keeper struct {
+	cfg Config
+
+	// These belong to Run. unswept holds the frontends that may have connections at
+	// L4, and sweepAt is when to reset them again, or zero.
+	rulesStale bool
+	unswept    map[lb.FrontendKey]struct{}
+	sweepAt    time.Time
+
+	mu                 sync.Mutex // Run reads without it.
+	frontends          map[lb.FrontendKey]lb.Frontend
+	rulesErr, resetErr error
+}
+
+// New returns a Keeper that has read nothing yet.
+func New(cfg Config) *Keeper {
+	return &Keeper{
+		cfg: cfg, rulesStale: true, unswept: map[lb.FrontendKey]struct{}{}, frontends: map[lb.FrontendKey]lb.Frontend{},
+	}
+}
+
+// Run works until ctx is done.
+func (k *Keeper) Run(ctx context.Context) error {
+	follow := table.NewFollow(k.cfg.Tables, table.Each(k.cfg.Tables.Frontends, k.onFrontend))
+	return follow.Run(ctx, func(read statedb.ReadTxn) (time.Time, error) {
+		k.writeRules(read)
+		again := k.sweep(ctx, read)
+		if k.rulesStale && again.IsZero() {
+			again = time.Now().Add(retryInterval)
+		}
+		return again, nil
+	})
+}
+
+func (k *Keeper) onFrontend(_ statedb.ReadTxn, f lb.Frontend, gone bool) error {
+	_, was := k.frontends[f.FrontendKey]
+	is := f.Restricted && !gone
+	if !was && !is {
+		return nil
+	}
+	k.rulesStale = true
+	k.mu.Lock()
+	defer k.mu.Unlock()
+	if !is {
+		delete(k.frontends, f.FrontendKey)
+		delete(k.unswept, f.FrontendKey)
+		return nil
+	}
+	if k.frontends[f.FrontendKey] = f; !was {
+		k.unswept[f.FrontendKey] = struct{}{}
+	}
+	return nil
+}
+
+func (k *Keeper) writeRules(read statedb.ReadTxn) {
+	if !k.rulesStale {
+		return
+	}
+	var rules tunnel.Restrictions
+	for key, f := range k.frontends {
+		switch {
+		case f.L7:
+			rules.Proxied = append(rules.Proxied, key)
+		case k.isNodePort(read, f):
+			rules.NodePorts = append(rules.NodePorts, key)
+		default:
+			rules.Translated = append(rules.Translated, key)
+		}
+	}
+	inherits, err := k.cfg.SetRules(rules, k.cfg.Complete())
+	k.rulesStale = inherits || err != nil
+	k.mu.Lock()
+	defer k.mu.Unlock()
+	k.rulesErr = err
+}
+
+func (k *Keeper) isNodePort(read statedb.ReadTxn, f lb.Frontend) bool {
+	services := k.cfg.Tables.Services
+	key := services.Key(lb.Service{Cluster: k.cfg.Cluster, Name: f.ServicePort.Service})
+	row, _, ok := services.Get(read, services.ByKey(key))
+	if !ok || f.Cluster != k.cfg.Cluster {
+		return false
+	}
+	s := &row.Object
+	return slices.ContainsFunc(s.Ports, func(p lb.ServicePort) bool {
+		return p.NodePort == f.Port && p.Protocol == f.Protocol
+	}) && !slices.Contains(s.ClusterIPs, f.Address) && !slices.Contains(s.ExternalIPs, f.Address)
+}
+
+// sweep resets the connections at L4, once the kernel admits no new ones. It returns
+// when to call it again, or the zero time.
+func (k *Keeper) sweep(ctx context.Context, read statedb.ReadTxn) (again time.Time) {
+	frontends, applied := k.cfg.Tables.Frontends, false
+	for key := range k.unswept {
+		row, _, ok := frontends.Get(read, frontends.ByKey(key.String()))
+		switch {
+		case ok && row.Status().Kind == table.Pending:
+			return time.Now().Add(appliedPoll)
+		case ok && row.Status().Kind == table.Failed:
+			again = time.Now().Add(retryInterval)
+		}
+	}
+	for key := range k.unswept {
+		if row, _, ok := frontends.Get(read, frontends.ByKey(key.String())); !ok || row.Status().Kind == table.Done {
+			delete(k.unswept, key)
+			applied = true
+		}
+	}
+	if applied || !k.sweepAt.IsZero() && !time.Now().Before(k.sweepAt) {
+		k.sweepAt = time.Time{}
+		if failed := k.reset(ctx); applied || failed {
+			k.sweepAt = time.Now().Add(retryInterval)
+		}
+	}
+	if !k.sweepAt.IsZero() {
+		return k.sweepAt
+	}
+	return again
+}
+
+func (k *Keeper) reset(ctx context.Context) (failed bool) {
+	n, err := k.cfg.Reset(ctx, func(key lb.FrontendKey, backend netip.AddrPort) bool {
+		f, restricted := k.frontends[key]
+		return restricted && backend != f.L7Target
+	})
+	if n > 0 {
+		k.cfg.Log.Info("reset connections that bypassed a Service's new access control", "connections", n)
+	}
+	k.mu.Lock()
+	defer k.mu.Unlock()
+	k.resetErr = err
+	return err != nil
+}

@@ -1,0 +1,52 @@
+package agent
+
+import (
+	"context"
+	"log/slog"
+	"net"
+
+	"causeway/agent/api"
+	"causeway/agent/internal/gateway/restricted"
+	"causeway/clustermesh/table"
+	"causeway/tunnel"
+)
+
+// restrictionsPart keeps traffic from bypassing the Services' access controls.
+type restrictionsPart struct {
+	cfg      *Config
+	log      *slog.Logger
+	tables   *table.Tables
+	cilium   *ciliumPart
+	store    *storePart
+	datapath *datapathPart
+	upkeep   *upkeepPart
+	l7Proxy  *l7ProxyPart
+
+	rules *tunnel.RestrictedRules
+}
+
+func (p *restrictionsPart) Start(_ context.Context, r *runner) (err error) {
+	if p.rules, err = tunnel.NewRestrictedRules(); err != nil {
+		return err
+	}
+	keeper := restricted.New(restricted.Config{
+		Tables: p.tables, Cluster: p.cfg.Cluster.Name, Log: p.log,
+		Complete: func() bool { return p.store.channels.IsUsable(p.cfg.Cluster.ID) },
+		SetRules: p.rules.Set, Reset: p.datapath.bpf.ResetUnproxied,
+		ProxyOutage: p.l7Proxy.proxies.Outage, Cilium: p.cilium.primary, IPVS: p.besideIPVS,
+	})
+	p.upkeep.checks.Add(p.rules.Keep)
+	r.Report(api.ProblemL7Proxy, keeper.Closed)
+	r.Report(api.ProblemPolicy, keeper.Bypasses)
+	r.Go(keeper.Run)
+	return nil
+}
+
+func (p *restrictionsPart) Close() error { return p.rules.Close() }
+
+// besideIPVS reports whether IPVS takes the proxy's addresses. In chained mode
+// they are shadow addresses, which it does not know.
+func (p *restrictionsPart) besideIPVS() bool {
+	_, err := net.InterfaceByName(ipvsInterface)
+	return err == nil && !p.cfg.Cluster.Chained
+}

@@ -1,0 +1,48 @@
+package lb
+
+import "fmt"
+
+// This file decides about ports with an access control, which only the proxy can
+// enforce. Each of their frontends leads to the proxy, or is closed.
+
+// Restricts reports whether a port, named as in [PortKey], must never be balanced
+// at L4.
+func (v ServiceView) Restricts(port string) bool {
+	return v.Uses[port]&Restricted != 0 || v.importsRestricted(port)
+}
+
+// importsRestricted reports whether a ServiceImport's port would lead to this
+// cluster's pods without the access control of their own Service.
+func (v ServiceView) importsRestricted(port string) bool {
+	if v.Uses[port]&(Restricted|ExportRestricted) != ExportRestricted || v.local() == nil {
+		return false
+	}
+	_, exported := v.local().Export()
+	return exported
+}
+
+// routesEverywhere reports whether a port's external frontends are treated like
+// its cluster IPs.
+func (v ServiceView) routesEverywhere(p ServicePort) bool {
+	return v.Restricts(p.key()) || v.Uses[p.key()]&AllFrontends != 0 && v.isParent(p)
+}
+
+// whyClosed returns why the proxy cannot enforce a port's access control. It
+// returns "" if it can, or if there is none.
+func (v ServiceView) whyClosed(p ServicePort) string {
+	switch {
+	case !v.Restricts(p.key()):
+		return ""
+	case v.importsRestricted(p.key()):
+		name, _ := v.local().DerivedOf()
+		return fmt.Sprintf("it is the ServiceImport of %s, and lacks that Service's access control: "+
+			"apply it to the ServiceImport too", name)
+	case p.Protocol != TCP:
+		return "an access control needs HTTP, and this port is " + string(p.Protocol) + ": limit it to the HTTP ports"
+	case v.app(PortKey{Port: p.key(), Protocol: TCP}) == AppTCP:
+		return "an access control needs plain HTTP, and this port's appProtocol is not: limit it to the HTTP ports"
+	case !v.proxies():
+		return olderNodes
+	}
+	return ""
+}
