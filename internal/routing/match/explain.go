@@ -187,7 +187,9 @@ func (e *Entry) String() string {
 	m := e.Match
 	var parts []string
 	add := func(format string, args ...any) { parts = append(parts, fmt.Sprintf(format, args...)) }
-	if e.Rule.Host != "" {
+	if len(e.Rule.Domains) > 0 {
+		add("domain %s", strings.Join(e.Rule.Domains, " or "))
+	} else if e.Rule.Host != "" && !e.Rule.Route.Ordered {
 		add("host %s", e.Rule.Host)
 	}
 	switch {
@@ -201,6 +203,8 @@ func (e *Entry) String() string {
 		add("exact path %s", m.Path)
 	case e.kind == byPattern:
 		add("path expression %s", m.Path)
+	case e.kind == byString:
+		add("path starting with %s", m.Path)
 	default:
 		add("path prefix %s", m.Path)
 	}
@@ -208,10 +212,20 @@ func (e *Entry) String() string {
 		add("method %s", m.Method)
 	}
 	for _, h := range m.Headers {
-		add("header %s=%q", h.Name, h.Value)
+		add("header %s", describeField(h))
 	}
 	for _, q := range m.Query {
-		add("query parameter %s=%q", q.Name, q.Value)
+		add("query parameter %s", describeField(q))
 	}
 	return strings.Join(parts, ", ")
+}
+
+func describeField(f routing.FieldMatch) string {
+	switch {
+	case f.Absent:
+		return f.Name + " absent"
+	case f.Invert:
+		return fmt.Sprintf("%s!=%q", f.Name, f.Value)
+	}
+	return fmt.Sprintf("%s=%q", f.Name, f.Value)
 }

@@ -25,6 +25,9 @@ type Request struct {
 	Path, Query []byte
 	// Normalized is set if Path differs from the path that was sent.
 	Normalized bool
+	// Unmerged is Path with the repeated slashes that were sent. It is nil if there
+	// were none, or if the path had dot segments, whose result depends on them.
+	Unmerged []byte
 	// Headers are those that the backend would get, before a rule's filters.
 	Headers Headers
 	// Plain is set if the client has not used TLS.
@@ -38,15 +41,27 @@ type Request struct {
 	skip []*Rule
 }
 
-func (r *Request) header(name string) []byte {
-	if name == "host" {
+// Header returns the value of a header or pseudo-header, or nil.
+func (r *Request) Header(name string) []byte {
+	switch name {
+	case "host", ":authority":
 		return r.Authority
+	case ":method":
+		return r.Method
+	case ":path":
+		if r.Query == nil {
+			return r.Path
+		}
+		return slices.Concat(r.Path, []byte("?"), r.Query)
 	}
 	if name != r.lastName {
 		r.lastName, r.lastValue = name, r.Headers.Field(name)
 	}
 	return r.lastValue
 }
+
+// Parameter returns the decoded value of a query parameter, or nil.
+func (r *Request) Parameter(name string) []byte { return parameter(r.Query, name) }
 
 var errBadHost = errors.New("malformed host")
 
@@ -61,6 +76,9 @@ func Parse(method, authority, target []byte, headers Headers) (r Request, err er
 	sent, query, _ := bytes.Cut(target, []byte("?"))
 	r.Path, err = Normalize(sent)
 	r.Query, r.Normalized = query, !bytes.Equal(r.Path, sent)
+	if r.Normalized && err == nil {
+		r.Unmerged = unmerged(sent)
+	}
 	return r, err
 }
 
@@ -72,6 +90,9 @@ type Result struct {
 	// ToHTTPS is set if [routing.ToHTTPS] applies, because an Ingress has TLS for
 	// the host. Entry may then be nil.
 	ToHTTPS bool
+	// KeepsSlashes is set if the backend may get [Request.Unmerged], unless a filter
+	// outside the rule asks an authorizer.
+	KeepsSlashes bool
 }
 
 // Find returns the rule of a listener that serves a request. It fails if a
@@ -127,26 +148,6 @@ type noHeaders struct{}
 
 func (noHeaders) Field(string) []byte { return nil }
 
-func (t *table) findUnambiguous(r *Request) (Result, error) {
-	found := t.find(r)
-	if found.Entry == nil {
-		return found, nil
-	}
-	decodable := delimiters
-	if strings.Contains(found.Entry.Match.Path, "%") {
-		decodable = separators // The rule asks for the escaped form.
-	}
-	readings, err := looseReadings(r.Path, decodable)
-	for _, loose := range readings {
-		other := *r
-		other.Path = loose
-		if second := t.find(&other); second.Entry != nil && second.Entry.Rule != found.Entry.Rule && !second.Entry.Rule.Default {
-			return found, errAmbiguous
-		}
-	}
-	return found, err
-}
-
 // redirects reports whether plain HTTP for a host is redirected in place of an
 // entry, which may be nil. The request's host decides and not the rule's, which
 // may be a wildcard or empty.
@@ -167,6 +168,9 @@ func (t *table) redirects(name []byte, e *Entry) bool {
 func (t *table) find(r *Request) (fallback Result) {
 	if t == nil {
 		return Result{}
+	}
+	if len(t.ordered) > 0 {
+		return t.ordered[0].hosts.find(r)
 	}
 	for key, labels := range hostKeys(r.Host) {
 		h := t.hosts[string(key)]
@@ -189,7 +193,7 @@ func (h *host) find(r *Request, labels int) Result {
 	}
 	var prefixed Result
 	for end := min(len(r.Path), h.longest); end >= 0 && prefixed.Entry == nil; end-- {
-		if end == len(r.Path) || r.Path[end] == '/' {
+		if end == len(r.Path) || r.Path[end] == '/' || h.stringLengths&lengthBit(end) != 0 {
 			prefixed = first(h.prefixes[string(r.Path[:end])], r, labels)
 		}
 	}
@@ -218,7 +222,7 @@ func outranks(pattern, prefix *Entry) bool {
 func first(list []*Entry, r *Request, labels int) Result {
 	for _, e := range list {
 		rule := e.Rule
-		if rule.Canary != nil || labels > 1 && rule.Host != "" || !e.accepts(r) || e.pattern != nil && !e.pattern.Match(r.Path) || slices.Contains(r.skip, rule) {
+		if rule.Canary != nil || labels > 1 && rule.Host != "" || !e.selects(r) {
 			continue
 		}
 		if rule.Route.ID.Kind != routing.KindIngress {

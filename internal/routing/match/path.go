@@ -17,7 +17,7 @@ func unreserved(c byte) bool {
 	return 'a' <= c && c <= 'z' || 'A' <= c && c <= 'Z' || '0' <= c && c <= '9' || c == '-' || c == '.' || c == '_' || c == '~'
 }
 
-// Normalize returns the path that is matched and forwarded (RFC 3986, 6.2.2):
+// Normalize returns the path that rules are matched against (RFC 3986, 6.2.2):
 // unreserved characters are decoded, non-ASCII bytes are escaped, escapes are in
 // upper case, dot segments are resolved, and repeated slashes are merged. It
 // returns path itself if that is already so.
@@ -174,4 +174,19 @@ func Climbs(path []byte) bool {
 	whole := append([]byte("/"), path...)
 	_, err := looseReadings(whole, delimiters)
 	return err != nil || hasParent(whole)
+}
+
+// unmerged returns a valid path with normalized escapes if it has repeated slashes
+// and no dot segments, and otherwise nil.
+func unmerged(path []byte) []byte {
+	if !bytes.Contains(path, []byte("//")) {
+		return nil
+	}
+	path, _ = decodeUnreserved(path)
+	for segment := range bytes.SplitSeq(path, []byte("/")) {
+		if string(segment) == "." || string(segment) == ".." {
+			return nil
+		}
+	}
+	return path
 }

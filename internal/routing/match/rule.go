@@ -4,8 +4,10 @@ import (
 	"bytes"
 	"cmp"
 	"math"
+	"net/http"
 	"net/url"
 	"regexp"
+	"slices"
 	"strings"
 	"sync/atomic"
 
@@ -16,6 +18,9 @@ import (
 type Route struct {
 	*routing.Route
 	entries []*Entry
+	hosts   *virtualHosts // of an Ordered route
+	// rewrites has the compiled form of each PathEdit.Pattern.
+	rewrites map[string]*regexp.Regexp
 }
 
 // Rule is a rule of a [Route].
@@ -34,9 +39,12 @@ type Entry struct {
 	Match *routing.Match
 	kind  pathKind
 	// path is an exact path, or a prefix without its final slash.
-	path    string
+	path string
+	// slash is set if a StringPrefix has a final slash, which is then required.
+	slash   bool
 	pattern *regexp.Regexp
-	// weight makes a pattern win over prefixes up to this length.
+	// weight makes a pattern win over prefixes up to this length, and a StringPrefix
+	// with a final slash over the same without.
 	weight int
 	// fields has the patterns of Match.Headers and then Match.Query, with nil
 	// for those that are compared exactly.
@@ -49,6 +57,7 @@ const (
 	byPrefix pathKind = iota
 	byPath
 	byPattern
+	byString
 )
 
 var everything = []routing.Match{{}}
@@ -78,6 +87,10 @@ func compile(row *routing.Route) *Route {
 			route.entries = append(route.entries, newEntry(rule, &matches[j]))
 		}
 	}
+	if row.Ordered {
+		route.hosts = newVirtualHosts(route.entries)
+	}
+	route.compileRewrites()
 	return route
 }
 
@@ -93,8 +106,12 @@ func newEntry(rule *Rule, m *routing.Match) *Entry {
 	case m.PathType == routing.RegexPrefix:
 		// ingress-nginx orders all of a host's paths by their length.
 		e.kind, e.pattern, e.weight = byPattern, expression(`(?i)^(?:`+m.Path+`)`), len(strings.TrimSuffix(m.Path, "/"))
-	default:
+	case m.PathType == routing.StringPrefix:
+		e.setString(m.Path)
+	case m.PathType == routing.Prefix || m.PathType == "":
 		e.path = strings.TrimSuffix(normal(m.Path), "/")
+	default:
+		e.setUnknown()
 	}
 	for _, list := range [...][]routing.FieldMatch{m.Headers, m.Query} {
 		for _, f := range list {
@@ -106,6 +123,32 @@ func newEntry(rule *Rule, m *routing.Match) *Entry {
 		}
 	}
 	return e
+}
+
+func (e *Entry) setString(prefix string) {
+	// Its last segment is incomplete: "/." is the start of "/.git".
+	prefix = strings.TrimSuffix(normal(prefix+"x"), "x")
+	e.kind = byString
+	if e.path, e.slash = strings.CutSuffix(prefix, "/"); e.slash && e.path != "" {
+		e.weight = 1
+	}
+}
+
+var always = regexp.MustCompile(``)
+
+// setUnknown handles a newer controller's match type, which selects nothing. If
+// the rule restricts access, its requests must not reach a broader rule either,
+// so every path that it could mean is closed.
+func (e *Entry) setUnknown() {
+	e.kind, e.pattern = byPattern, never
+	if r := e.Rule; r.Closed != nil || r.HasFilter((*routing.Filter).Restricts) {
+		closed := &routing.Closed{Status: http.StatusInternalServerError, Reason: "unknown match type", Guards: true}
+		e.pattern, e.weight = always, math.MaxInt
+		e.Rule = &Rule{
+			Rule:  &routing.Rule{Name: r.Name, Host: r.Host, Domains: r.Domains, Closed: closed},
+			Route: r.Route, Index: r.Index,
+		}
+	}
 }
 
 func normal(path string) string {
@@ -134,7 +177,12 @@ func (e *Entry) setGRPC(m *routing.GRPCMatch) {
 }
 
 // PrefixLength is the length of the part of a path that a prefix match selects.
-func (e *Entry) PrefixLength() int { return len(e.path) }
+func (e *Entry) PrefixLength() int {
+	if e.slash {
+		return len(e.path) + 1
+	}
+	return len(e.path)
+}
 
 // Captures returns a regular expression's groups in path, or nil.
 func (e *Entry) Captures(path []byte) [][]byte {
@@ -179,30 +227,52 @@ func compareIDs(a, b routing.ID) int {
 	return cmp.Or(cmp.Compare(a.Namespace+"/"+a.Name, b.Namespace+"/"+b.Name), cmp.Compare(a.Kind, b.Kind))
 }
 
+// selects checks everything but the host.
+func (e *Entry) selects(r *Request) bool {
+	return e.accepts(r) && e.covers(r.Path) && !slices.Contains(r.skip, e.Rule)
+}
+
+func (e *Entry) covers(path []byte) bool {
+	n := len(e.path)
+	switch {
+	case e.kind == byPattern:
+		return e.pattern.Match(path)
+	case len(path) < n || string(path[:n]) != e.path:
+		return false
+	case len(path) == n:
+		return !e.slash
+	}
+	return e.kind != byPath && path[n] == '/' || e.kind == byString && !e.slash
+}
+
 // accepts checks everything but the host and the path.
 func (e *Entry) accepts(r *Request) bool {
 	m := e.Match
 	if m.Method != "" && m.Method != string(r.Method) {
 		return false
 	}
-	for i, h := range m.Headers {
-		if !equals(r.header(h.Name), h.Value, e.fields[i]) {
+	for i := range m.Headers {
+		if h := &m.Headers[i]; !satisfies(r.Header(h.Name), h, e.fields[i]) {
 			return false
 		}
 	}
-	for i, q := range m.Query {
-		if !equals(parameter(r.Query, q.Name), q.Value, e.fields[len(m.Headers)+i]) {
+	for i := range m.Query {
+		if q := &m.Query[i]; !satisfies(r.Parameter(q.Name), q, e.fields[len(m.Headers)+i]) {
 			return false
 		}
 	}
 	return true
 }
 
-func equals(value []byte, want string, pattern *regexp.Regexp) bool {
-	if pattern != nil {
-		return value != nil && pattern.Match(value)
+// satisfies compares a field's value, which is nil if the field is absent.
+func satisfies(value []byte, f *routing.FieldMatch, pattern *regexp.Regexp) bool {
+	switch {
+	case f.Absent || value == nil:
+		return f.Absent && value == nil
+	case pattern != nil:
+		return pattern != never && pattern.Match(value) != f.Invert
 	}
-	return value != nil && string(value) == want
+	return (string(value) == f.Value) != f.Invert
 }
 
 // parameter returns the decoded value of a query's first parameter of that

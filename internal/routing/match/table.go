@@ -23,6 +23,8 @@ type table struct {
 	hosts        map[string]*host
 	certificates map[string][]certificate
 	tlsHosts     map[string]tlsHost
+	// ordered has the Ordered routes, oldest first. That one serves all requests.
+	ordered []*Route
 }
 
 // tlsHost counts the routes that have TLS for a host, and those of them that
@@ -55,7 +57,12 @@ type host struct {
 	patterns, defaults []*Entry
 	// longest bounds the prefixes, so that a long path costs no more.
 	longest int
+	// stringLengths has the [lengthBit] of each StringPrefix, so that few lookups
+	// are needed within a path's segments.
+	stringLengths uint64
 }
+
+func lengthBit(length int) uint64 { return 1 << (length % 64) }
 
 func (x *Index) setRoute(id routing.ID, route *Route) {
 	x.setServiceFilters(x.routes[id], route)
@@ -83,6 +90,9 @@ func (x *Index) attach(route *Route, p routing.Parent) {
 	t.attached++
 	t.countTLSHosts(route, 1)
 	x.parents[p.Service]++
+	if route.Ordered {
+		t.ordered = insert(t.ordered, route, compareRoutes)
+	}
 	for key, e := range route.placed(p) {
 		if t.hosts[key] == nil {
 			t.hosts[key] = &host{}
@@ -105,6 +115,7 @@ func (x *Index) detach(route *Route, p routing.Parent) {
 	for key := range route.certificates() {
 		without(t.certificates, key, func(c certificate) bool { return c.route == route })
 	}
+	t.ordered = slices.DeleteFunc(t.ordered, func(r *Route) bool { return r == route })
 	t.countTLSHosts(route, -1)
 	if t.attached--; t.attached == 0 {
 		delete(x.tables, scopeOf(p))
@@ -118,6 +129,9 @@ func (x *Index) detach(route *Route, p routing.Parent) {
 // a parent.
 func (r *Route) placed(p routing.Parent) iter.Seq2[string, *Entry] {
 	return func(yield func(string, *Entry) bool) {
+		if r.Ordered {
+			return
+		}
 		for _, e := range r.entries {
 			names := p.Hostnames
 			if e.Rule.Host != "" || len(names) == 0 {
@@ -165,7 +179,9 @@ func (h *host) add(e *Entry) {
 		put(&h.paths)
 	default:
 		put(&h.prefixes)
-		h.longest = max(h.longest, len(e.path))
+		if h.longest = max(h.longest, len(e.path)); e.kind == byString {
+			h.stringLengths |= lengthBit(len(e.path))
+		}
 	}
 }
 
