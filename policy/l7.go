@@ -106,7 +106,25 @@ func (h HTTP) matches(r Request) bool {
 			return false
 		}
 	}
-	return h.Method.matches(r.Method()) && h.Host.matches(r.Host()) && h.Path.matches(r.Path()) && (h.Path == nil || !climbs(r.Path()))
+	return h.Method.matches(r.Method()) && h.Host.matches(r.Host()) && h.Path.matchesTarget(r.Path())
+}
+
+// matchesTarget reports whether a path and query match however a server reads them.
+// Many merge repeated slashes, which turns "/files//x" into a path that
+// "/files/.*/x" does not allow. An expression with "//" asks for them, though.
+func (e *Expression) matchesTarget(target []byte) bool {
+	if e == nil {
+		return true
+	}
+	if !e.matches(target) || climbs(target) {
+		return false
+	}
+	path, _, _ := bytes.Cut(target, []byte("?"))
+	if !bytes.Contains(path, []byte("//")) || strings.Contains(e.text, "//") {
+		return true
+	}
+	merged := slices.CompactFunc(bytes.Clone(path), func(a, b byte) bool { return a == '/' && b == '/' })
+	return e.matches(append(merged, target[len(path):]...))
 }
 
 // climbs tells whether some server would find a segment ".." in a path. Servers differ
