@@ -112,7 +112,11 @@ func (e *explainer) byResult(
 	if rule.Closed != nil {
 		return []trace{tr.withStep("%s responds with %d: %s", rule.Route.ID, rule.Closed.Status, rule.Closed.Reason)}
 	}
-	tr.leg.setPath(r.Path, r.Query)
+	if tr.leg.setPath(r.Path, r.Query); found.KeepsSlashes {
+		tr.leg.setPath(r.Unmerged, r.Query)
+	} else {
+		r.Unmerged = nil
+	}
 	tr, forwarded := tr.filtered(rule.Filters, found.Entry, r)
 	if !forwarded {
 		return []trace{tr}
@@ -139,6 +143,9 @@ func (e *explainer) byResult(
 
 // toRouteBackend prefers a family, as the proxy does.
 func (e *explainer) toRouteBackend(tr trace, family lb.Family, route routing.ID, b routing.Backend) (all []trace) {
+	if b.External != "" {
+		return []trace{tr.withStep("%s sends it to %s, outside the mesh", route, b.External)}
+	}
 	var targets []netip.AddrPort
 	for _, f := range []lb.Family{family, lb.IPv4, lb.IPv6} {
 		if len(targets) == 0 {
@@ -186,7 +193,11 @@ func (tr trace) filtered(filters []routing.Filter, entry *match.Entry, r *match.
 			if f.Rewrite.Path == nil {
 				continue
 			}
-			path, ok := entry.EditPath(nil, r.Path, f.Rewrite.Path)
+			path := r.Path
+			if r.Unmerged != nil && f.Rewrite.Path.Prefix {
+				path = r.Unmerged
+			}
+			path, ok := entry.EditPath(nil, path, f.Rewrite.Path)
 			if !ok {
 				return tr.withStep("%s responds with 400: the rewritten path is ambiguous", route), false
 			}

@@ -94,10 +94,13 @@ func listenFeed(r role, socket string, group int) (_ net.Listener, err error) {
 	return listener, nil
 }
 
-// Serve serves the feed, and nothing else, until ctx is done.
+// Serve serves the feed until ctx is done, and none of the local API.
 func (f *Feed) Serve(ctx context.Context, listener net.Listener) error {
 	mux := http.NewServeMux()
 	mux.Handle("GET "+api.PathL7Updates, f)
+	if f.Gateway {
+		mux.HandleFunc("GET "+state.PathOutside, f.serveOutside)
+	}
 	server := &http.Server{
 		Handler: mux, ReadHeaderTimeout: feedTimeout, IdleTimeout: feedTimeout, MaxHeaderBytes: 4 << 10,
 		BaseContext: func(net.Listener) context.Context { return ctx },

@@ -1,6 +1,7 @@
 package l7
 
 import (
+	"cmp"
 	"context"
 	"fmt"
 	"net"
@@ -31,14 +32,23 @@ type dialer struct {
 // which may be anywhere on the internet.
 const onwardTimeout = 30 * time.Second
 
+// externalTimeout limits connecting to an ExternalName's server, whose RTT is not
+// known.
+const externalTimeout = 5 * time.Second
+
 // dial connects to a backend on behalf of a pod, from the node's source
 // address, and tags the socket with the pod's identity.
 func (d *dialer) dial(ctx context.Context, e *balance.Endpoint, pod state.Client) (net.Conn, error) {
 	if e.Port() == d.redirects {
 		return d.dialOnward(ctx, "tcp", e.Address())
 	}
+	self, timeout := d.table.Self(), d.timeout
+	if e.Port().IsExternal() {
+		self, timeout = state.Self{}, externalTimeout // It connects from the node's own address.
+	}
+	timeout = lb.ConnectTimeout(cmp.Or(e.Port().ConnectTimeout(), timeout), e.RTT())
 	conn, err := e.ConnectAs(pod.Identity, func() (net.Conn, error) {
-		return dialFrom(ctx, "tcp", e.Address(), d.table.Self(), pod.Identity, lb.ConnectTimeout(d.timeout, e.RTT()))
+		return dialFrom(ctx, "tcp", e.Address(), self, pod.Identity, timeout)
 	})
 	if tcp, ok := conn.(*net.TCPConn); ok {
 		d.upstreams.add(tcp, e)

@@ -91,6 +91,9 @@ func newProxy(cfg Config) (*proxy, error) {
 	}
 	p.dns = &dns.Proxy{Gate: p.gate, Dial: p.dialer.dialOnward, Log: cfg.Log, Records: records}
 	p.filters = filter.New(p.ctx, filter.Config{Table: p.table, Observer: observer, Dial: p.dialer.dial, Log: cfg.Log})
+	if cfg.File == "" {
+		p.filters.Names.Outside = outsideOf(cfg.Agent)
+	}
 	p.unrouted, p.serverTLS = p.table.Unbalanced(unrouted), p.filters.ServerConfig()
 	p.keys = inspect.NewKeys(cfg.Log)
 	p.keyLoader = &keyLoader{keys: p.keys, gate: p.gate, user: cfg.KeysUser, agent: cfg.Agent, log: cfg.Log}

@@ -38,7 +38,8 @@ type Query struct {
 	// Guard restricts the backends that may receive Request. Nil allows all.
 	Guard   Guard
 	Request policy.Request
-	// Only is the fixed destination of a connection to an Unbalanced port.
+	// Only is the fixed destination of a connection to an Unbalanced port. With
+	// other ports it is the first choice, such as a session's endpoint.
 	Only *Endpoint
 	// Identity is the client's, as given to [Endpoint.ConnectAs].
 	Identity uint32
@@ -51,12 +52,19 @@ const (
 	// Neutral means that the client or the proxy canceled the attempt, which
 	// implies nothing about the backend.
 	Neutral Outcome = iota
-	// Success means any response that is not a Failure, including 4xx.
+	// Success means any other response than those below, including 4xx.
 	Success
-	// Failure means a connect error, premature close, protocol error or timeout,
-	// or a 502, 503, 504 or gRPC UNAVAILABLE response.
+	// Failure means a connect error, premature close, protocol error or timeout.
 	Failure
+	// Unavailable means a 502, 503, 504 or gRPC UNAVAILABLE response, and
+	// ServerError another 5xx. They count as Failure and Success, unless a route
+	// has its own outlier detection.
+	Unavailable
+	ServerError
 )
+
+// Failed reports whether o is Failure or Unavailable.
+func (o Outcome) Failed() bool { return o == Failure || o == Unavailable }
 
 // Health is an endpoint's health state, for display and active health checks.
 type Health struct {

@@ -29,28 +29,44 @@ func (p *Port) eject(e *Endpoint) {
 func (p *Port) tryEject(e *Endpoint) bool {
 	p.mu.Lock()
 	defer p.mu.Unlock()
+	if p.endpoints[e.address] != e || e.ejectedUntil.Load() != 0 {
+		return false
+	}
+	var length time.Duration
+	if o := p.outliers(); o != nil {
+		length = p.routeEjection(o, e)
+	} else {
+		length = p.serviceEjection(e)
+	}
+	if length < 0 {
+		return false
+	}
+	e.ejectedUntil.Store(p.table.now().Add(length).UnixNano())
+	e.consecutiveFailures.Store(0)
+	e.streaks.reset()
+	if e.ejections.Add(1); e.base != nil {
+		e.base.ejections.Add(1) // for the Service's metrics
+	}
+	p.ejected++
+	return true
+}
+
+// serviceEjection returns how long to eject e for, and counts that toward its next
+// ejection. It returns -1 if too many are ejected. mu is held.
+func (p *Port) serviceEjection(e *Endpoint) time.Duration {
 	o, all := &p.current.Load().Options, len(p.endpoints)
 	allowed := all * o.MaxEjected / 100
 	if all >= 2 && o.MaxEjected > 0 {
 		allowed = max(1, allowed)
 	}
-	select {
-	case <-e.removed:
-		return false
-	default:
-	}
-	if e.ejectedUntil.Load() != 0 || p.ejected >= allowed || all < 2 {
-		return false
+	if p.ejected >= allowed || all < 2 {
+		return -1
 	}
 	if !e.restoredAt.IsZero() && p.table.now().Sub(e.restoredAt) > maxEjection {
 		e.multiplier = 0 // It has been healthy for a long time.
 	}
 	e.multiplier++
-	e.ejectedUntil.Store(p.table.now().Add(ejectionTime(o, e.multiplier)).UnixNano())
-	e.consecutiveFailures.Store(0)
-	e.ejections.Add(1)
-	p.ejected++
-	return true
+	return ejectionTime(o, e.multiplier)
 }
 
 // clientDialError wraps a dial error that is not the backend's fault.

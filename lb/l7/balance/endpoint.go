@@ -15,12 +15,14 @@ type Endpoint struct {
 	address netip.AddrPort
 	row     atomic.Pointer[lb.Target]
 	removed chan struct{}
+	base    *Endpoint // set in a variant
 
 	active              atomic.Int64
 	requests            atomic.Uint64
 	failures            atomic.Uint64
 	successes           atomic.Uint64
 	consecutiveFailures atomic.Int32 // failures since the last success
+	streaks             streaks
 	unhealthy           atomic.Pointer[string]
 	tlsError            atomic.Pointer[tlsError]
 	ejections           atomic.Uint64
@@ -47,12 +49,14 @@ type tlsError struct {
 }
 
 // SetTLSError records why a TLS handshake with the endpoint has failed.
-func (e *Endpoint) SetTLSError(err error) { e.tlsError.Store(&tlsError{time.Now(), err.Error()}) }
+func (e *Endpoint) SetTLSError(err error) {
+	e.Base().tlsError.Store(&tlsError{time.Now(), err.Error()})
+}
 
 // TLSError returns why the latest handshake has failed, or "" if none has since
 // the given time.
 func (e *Endpoint) TLSError(since time.Time) string {
-	if last := e.tlsError.Load(); last != nil && !last.at.Before(since) {
+	if last := e.Base().tlsError.Load(); last != nil && !last.at.Before(since) {
 		return last.text
 	}
 	return ""
@@ -89,20 +93,33 @@ func (e *Endpoint) Counts() (requests, failures uint64) { return e.requests.Load
 func (e *Endpoint) Begin() {
 	e.active.Add(1)
 	e.requests.Add(1)
+	if e.base != nil {
+		e.port.variant.requests.Add(1)
+		e.base.Begin()
+	}
 }
 
 // End records the outcome of an attempt started with Begin.
 func (e *Endpoint) End(r Outcome) {
 	e.active.Add(-1)
+	if e.base != nil {
+		e.port.variant.requests.Add(-1)
+		e.base.End(Neutral)
+	}
+	limit := e.port.Route().Options.OutlierFailures
+	if o := e.port.outliers(); o != nil {
+		if limit = 0; e.streaks.record(o, r) {
+			e.port.eject(e)
+		}
+	}
 	switch r {
-	case Success:
+	case Success, ServerError:
 		e.successes.Add(1)
 		if e.consecutiveFailures.Load() != 0 {
 			e.consecutiveFailures.Store(0)
 		}
-	case Failure:
+	case Failure, Unavailable:
 		e.failures.Add(1)
-		limit := e.port.Route().Options.OutlierFailures
 		if n := e.consecutiveFailures.Add(1); limit > 0 && int(n) >= limit {
 			e.port.eject(e)
 		}

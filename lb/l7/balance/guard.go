@@ -81,7 +81,7 @@ func (t *Table) Unbalanced(key lb.PortKey) *Port { return newPort(t, &lb.Route{P
 
 // Server returns an endpoint for one connection to a [Table.Unbalanced] port.
 func (p *Port) Server(address netip.AddrPort) *Endpoint {
-	e := &Endpoint{port: p, address: address, removed: make(chan struct{}), reach: new(reachability)}
+	e := p.newEndpoint(address)
 	e.row.Store(&lb.Target{})
 	return e
 }

@@ -23,6 +23,8 @@ type plan struct {
 	// maglev returns the hash lookup table. Unless the port hashes, it is built
 	// on first use.
 	maglev func() []uint16
+	// bySession returns all by their SessionID. It is built on first use.
+	bySession func() map[uint64]*Endpoint
 	// starting means that some endpoint is still in slow start.
 	starting bool
 	// condition is that of the preferred endpoints.
@@ -36,6 +38,8 @@ const (
 	// maxEndpoints is the number of endpoints that a plan can index.
 	maxEndpoints = math.MaxUint16
 )
+
+var emptyPlan = &plan{bySession: func() map[uint64]*Endpoint { return nil }}
 
 func newPlan(r *lb.Route, all []*Endpoint, own string, near []string, now time.Time) *plan {
 	all = all[:min(len(all), maxEndpoints)]
@@ -56,6 +60,7 @@ func newPlan(r *lb.Route, all []*Endpoint, own string, near []string, now time.T
 	slices.SortStableFunc(p.fallback, func(a, b *Endpoint) int { return cmp.Compare(a.condition(), b.condition()) })
 	p.sequence = interleave(weights)
 	p.maglev = sync.OnceValue(func() []uint16 { return maglev(p.preferred, weights) })
+	p.bySession = sync.OnceValue(func() map[uint64]*Endpoint { return sessionIndex(all) })
 	if r.Options.Algorithm == lb.Hashed {
 		p.maglev()
 	}

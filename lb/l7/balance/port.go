@@ -26,6 +26,10 @@ type Port struct {
 	next    atomic.Uint64 // position in the plan's sequence
 	budget  budget
 	ticking atomic.Bool // it is in Table.ticking
+	// variant is set if the port follows another, and external if its endpoints
+	// are outside the mesh.
+	variant  *variant
+	external bool
 
 	mu        sync.Mutex
 	endpoints map[netip.AddrPort]*Endpoint
@@ -34,6 +38,8 @@ type Port struct {
 	byRTT []string
 	// refreshed is when the plan was last rebuilt for slow start.
 	refreshed time.Time
+	// variants follow this port. Their mu is taken after this one's.
+	variants []*Port
 
 	valueCache
 }
@@ -41,7 +47,7 @@ type Port struct {
 func newPort(t *Table, r *lb.Route) *Port {
 	p := &Port{table: t, key: r.Port, gone: make(chan struct{}), endpoints: map[netip.AddrPort]*Endpoint{}}
 	p.current.Store(r)
-	p.plan.Store(&plan{})
+	p.plan.Store(emptyPlan)
 	// Keep proxies that start together from all choosing the same backend first.
 	p.next.Store(rand.Uint64())
 	p.budget.begin(t.now())
@@ -59,9 +65,7 @@ func (p *Port) put(target *lb.Target, first bool) {
 	defer p.mu.Unlock()
 	e := p.endpoints[addressOf(target.TargetKey)]
 	if e == nil {
-		e = &Endpoint{
-			port: p, address: addressOf(target.TargetKey), removed: make(chan struct{}), reach: new(reachability),
-		}
+		e = p.newEndpoint(addressOf(target.TargetKey))
 		if !first {
 			e.since = p.table.now()
 		}
@@ -72,14 +76,21 @@ func (p *Port) put(target *lb.Target, first bool) {
 	e.row.Store(target)
 }
 
+func (p *Port) newEndpoint(address netip.AddrPort) *Endpoint {
+	return &Endpoint{port: p, address: address, removed: make(chan struct{}), reach: new(reachability)}
+}
+
 func (p *Port) drop(key lb.TargetKey) {
 	p.mu.Lock()
 	defer p.mu.Unlock()
-	e := p.endpoints[addressOf(key)]
-	if e == nil {
-		return
+	if e := p.endpoints[addressOf(key)]; e != nil {
+		p.remove(e)
 	}
-	delete(p.endpoints, addressOf(key))
+}
+
+// remove deletes an endpoint. mu is held.
+func (p *Port) remove(e *Endpoint) {
+	delete(p.endpoints, e.address)
 	if e.ejectedUntil.Load() != 0 {
 		p.ejected--
 	}
@@ -104,6 +115,10 @@ func (p *Port) rebuild() {
 	p.plan.Store(newPlan(p.current.Load(), all, p.table.node.Cluster, p.byRTT, p.table.now()))
 	if p.ejected > 0 || p.plan.Load().starting {
 		p.needTicks()
+	}
+	for _, v := range p.variants {
+		v.follow(p)
+		v.rebuild()
 	}
 }
 

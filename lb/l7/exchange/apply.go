@@ -98,7 +98,22 @@ func GRPCStatus(status int) int {
 func (p *Plan) Query(c *Client, r Request) balance.Query {
 	q := c.Query(p.Forwarded(r))
 	q.Hash, q.Hashed, q.Sticky = p.Hash, p.Hashed, p.Hashed
+	if p.Prefer != nil {
+		q.Only = p.Prefer
+	}
 	return q
+}
+
+// AdmitsRetry reports whether the route's limit on concurrent retries lets this
+// request be retried. It counts from then until it ends. p may be nil.
+func (p *Plan) AdmitsRetry() bool {
+	if p == nil || p.retrying || p.Port == nil {
+		return true
+	}
+	if p.retrying = p.Port.BeginRetries(); p.retrying {
+		p.OnEnd(p.Port.EndRetries)
+	}
+	return p.retrying
 }
 
 // Forwarded returns a view of r with the plan applied, including later changes

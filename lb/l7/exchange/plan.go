@@ -82,6 +82,8 @@ type Plan struct {
 	// the port's algorithm is.
 	Hash   uint64
 	Hashed bool
+	// Prefer is the endpoint of the first attempt, if policy allows it. It may be nil.
+	Prefer *balance.Endpoint
 	// Limits overrides the port's options. It may be nil.
 	Limits *RouteLimits
 	// Mirrors get a copy of the request body.
@@ -108,6 +110,7 @@ type Plan struct {
 	encoder   *compress.Encoder
 	rate      *minRate
 	onEnd     []func()
+	retrying  bool // it counts toward Port's limit on retries
 }
 
 // Detail is the Route of a request or connection that a policy has redirected to

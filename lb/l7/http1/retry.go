@@ -180,6 +180,9 @@ func (x *transfer) takeResend() bool {
 
 // takeRetry takes a retry from the route's rule, or else from the port's budget.
 func (x *transfer) takeRetry() bool {
+	if !x.plan.AdmitsRetry() {
+		return false
+	}
 	if rule := x.plan.Retry(); rule != nil {
 		return x.redial.Retry(rule, x.deadlines.request)
 	}
@@ -191,12 +194,7 @@ func (x *transfer) takeRetry() bool {
 }
 
 // outcome classifies a response for outlier detection.
-func (h *head) outcome() balance.Outcome {
-	if unavailable(h.status) {
-		return balance.Failure
-	}
-	return balance.Success
-}
+func (h *head) outcome() balance.Outcome { return balance.OutcomeOfStatus(h.status) }
 
 func unavailable(status int) bool {
 	return status == http.StatusBadGateway || status == http.StatusServiceUnavailable ||

@@ -42,12 +42,10 @@ func (s *stream) handleResponseHeaders(b *batch, fields []hpack.HeaderField, siz
 		b.add(&s.c.conn)
 		return
 	}
-	failed := status >= 502 && status <= 504 || last && grpc == 14
-	s.outcome = balance.Success
-	if failed {
-		s.outcome = balance.Failure
+	if s.outcome = balance.OutcomeOfStatus(status); last && (s.outcome == balance.Success || grpc == 14) {
+		s.outcome = balance.OutcomeOfGRPC(grpc)
 	}
-	if (failed || s.route != nil) && s.retryResponse(b, fields, status, last && grpc == 14) {
+	if (s.outcome.Failed() || s.route != nil) && s.retryResponse(b, fields, status, last && grpc == 14) {
 		return
 	}
 	declared := length
@@ -112,7 +110,7 @@ func (s *stream) handleResponseTrailers(b *batch, last bool, fields []hpack.Head
 		}
 	}
 	if s.record.GRPC == 14 {
-		s.outcome = balance.Failure
+		s.outcome = balance.Unavailable
 	}
 	s.downEnd = true
 	if s.down.size == 0 && !s.largeHeaders && !s.plan().Compresses() {

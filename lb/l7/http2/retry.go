@@ -26,6 +26,9 @@ func (s *stream) retryOrFail(b *batch, o balance.Outcome, why *failure, counts b
 
 // chargeRetry takes a retry from the route's rule, or else from the port's budget.
 func (s *stream) chargeRetry() bool {
+	if !s.plan().AdmitsRetry() {
+		return false
+	}
 	if rule := s.plan().Retry(); rule != nil {
 		return s.redial.Retry(rule, s.timers.deadline)
 	}
@@ -87,7 +90,7 @@ func (s *stream) retryResponse(b *batch, fields []hpack.HeaderField, status int,
 		if !rule.Covers(status) {
 			return false
 		}
-	case s.outcome != balance.Failure || !s.clientEnd || !s.upEnd:
+	case !s.outcome.Failed() || !s.clientEnd || !s.upEnd:
 		return false
 	case !s.req.idempotent() && !(unavailable && s.record.Port.Route().Options.RetryUnavailable):
 		return false

@@ -75,7 +75,7 @@ func (p *portCounters) inFlight(protocol exchange.Protocol) *atomic.Int64 {
 func newBackendCounters() any { return &backendCounters{} }
 
 func backend(e *balance.Endpoint) *backendCounters {
-	return e.Keep(balance.KeepCounts, newBackendCounters).(*backendCounters)
+	return e.Base().Keep(balance.KeepCounts, newBackendCounters).(*backendCounters)
 }
 
 func (p *portCounters) cluster(name string) *clusterCounters {

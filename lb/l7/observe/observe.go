@@ -82,6 +82,7 @@ func (o *Observer) Close() {
 
 // port returns the counters of a port, which has one observer.
 func (o *Observer) port(p *balance.Port) *portCounters {
+	p = p.Base()
 	return p.Keep(balance.KeepCounts, func() any {
 		c := &portCounters{port: p}
 		o.mu.Lock()

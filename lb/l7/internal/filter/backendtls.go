@@ -33,6 +33,9 @@ type boundConfig struct {
 }
 
 func (f *Filters) tlsFor(b *backend, certificate routing.ID, app lb.AppProtocol) *tls.Config {
+	if b.External != "" {
+		certificate = routing.ID{} // A route's author must not choose who sees the Gateway's.
+	}
 	if c := b.tls.Load(); c != nil && c.certificate == certificate && c.app == app {
 		return c.config
 	}

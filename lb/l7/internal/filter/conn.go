@@ -74,6 +74,9 @@ type request struct {
 	entry   *match.Entry // noEntry without a match
 	// from is the original client, as trusted hops report it.
 	from match.Origin
+	// unmerged is the backend's path and query with the client's repeated slashes,
+	// or nil. Filters see only the merged form.
+	unmerged []byte
 
 	scopes
 	// mayBlock is set within Plan.Await, and restart if a step had to block outside.

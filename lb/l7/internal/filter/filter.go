@@ -37,6 +37,8 @@ type Config struct {
 type Filters struct {
 	// Index is for lookups only.
 	Index *match.Index
+	// Names must not change once requests are served.
+	Names Names
 
 	cfg          Config
 	ctx          context.Context
@@ -44,6 +46,7 @@ type Filters struct {
 	restrictions restrictions
 	backendTLS   backendConfigs
 	limiter      limiter
+	backends     backendStates
 	side         sideClient
 	warnings     rate.Sometimes
 
@@ -56,6 +59,7 @@ type Filters struct {
 func New(ctx context.Context, cfg Config) *Filters {
 	f := &Filters{Index: match.NewIndex(), cfg: cfg, ctx: ctx, rows: map[routing.Key]int{}}
 	f.side.dial, f.warnings.Interval = cfg.Dial, time.Second
+	f.Names = Names{Lookup: lookupHost, NodeLocal: isNodeLocal}
 	context.AfterFunc(ctx, f.side.close)
 	return f
 }
@@ -87,6 +91,9 @@ func (f *Filters) apply(c routing.Change) {
 	if key.Table == routing.Certificates {
 		f.certificates.set(key.ID, c.Certificate)
 		return
+	}
+	if key.Table == routing.Routes {
+		f.backends.set(key.ID, c.Route, f.cfg.Table)
 	}
 	adopted := f.newParents(c.Route)
 	f.Index.Apply(c)

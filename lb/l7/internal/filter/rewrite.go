@@ -30,11 +30,30 @@ func (r *request) rewrite(w *routing.Rewrite) {
 		r.plan.Host = append(r.plan.Host[:0], w.Hostname...)
 		r.setHeader(forwardedHost, string(r.Authority))
 	}
-	if w.Path != nil {
-		if path, ok := r.editPath(r.plan.Path[:0], w.Path); ok {
-			r.plan.Path = r.withQuery(path)
+	if w.Path == nil {
+		return
+	}
+	if path, ok := r.editPath(r.plan.Path[:0], w.Path); ok {
+		r.plan.Path = r.withQuery(path)
+	}
+	if r.unmerged != nil {
+		if r.unmerged = r.withSlashes(w.Path); r.unmerged != nil {
+			r.unmerged = r.withQuery(r.unmerged)
 		}
 	}
+}
+
+// withSlashes returns a copy of the path with its repeated slashes and an edit,
+// which may be nil. It returns nil if there are none, or the edit merges them.
+func (r *request) withSlashes(e *routing.PathEdit) []byte {
+	if r.Unmerged == nil || e == nil {
+		return bytes.Clone(r.Unmerged)
+	}
+	if !e.Prefix || e.Pattern != "" {
+		return nil
+	}
+	path, _ := r.entry.EditPath(nil, r.Unmerged, e)
+	return path
 }
 
 // editPath appends the edited path to an empty buffer, or responds with 400.
@@ -57,6 +76,9 @@ func (r *request) redirect(d *routing.Redirect) {
 			if path, ok = r.editPath(nil, d.Path); !ok {
 				return
 			}
+		}
+		if kept := r.withSlashes(d.Path); kept != nil {
+			path = kept // The client's next request is matched again.
 		}
 		host := cmp.Or(d.Hostname, string(r.Host))
 		if host == "" {

@@ -35,6 +35,10 @@ type backend struct {
 	steps steps
 	ports [2]atomic.Pointer[balance.Port] // IPv4, IPv6
 	tls   atomic.Pointer[boundConfig]
+	// route is the row that has the backend. It may be nil.
+	route *routing.ID
+	state atomic.Pointer[backendState]
+	tag   uint32 // see tagOf
 }
 
 func prepared(m *match.Rule) *rule {
@@ -50,6 +54,7 @@ func prepared(m *match.Rule) *rule {
 		b.Backend, b.steps = &m.Backends[i], prepareSteps(&m.Route.ID, m.Backends[i].Filters)
 		r.blocks = r.blocks || b.steps.blocks
 		r.total += uint64(max(b.Weight, 0))
+		r.prepareBackend(i)
 	}
 	if m.Canary != nil && m.Canary.HeaderPattern != "" {
 		r.pattern, _ = regexp.Compile(m.Canary.HeaderPattern) // An invalid pattern matches nothing.
@@ -105,8 +110,6 @@ func (r *rule) countersUnder(o *observe.Observer, parent routing.ID) *observe.Ro
 	}
 	return c
 }
-
-var families = [2]lb.Family{lb.IPv4, lb.IPv6}
 
 // port returns the backend's port in the preferred family, or in the other if
 // only that has endpoints. It returns nil if the agent has sent neither.

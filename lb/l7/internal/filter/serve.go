@@ -28,6 +28,9 @@ func (r *request) serve(rule *rule, found match.Result) {
 	if r.Normalized {
 		r.setPath(r.Path)
 	}
+	if found.KeepsSlashes {
+		r.unmerged = r.withQuery(r.Unmerged[:len(r.Unmerged):len(r.Unmerged)])
+	}
 	if r.serveAnonymous(rule) {
 		return
 	}
@@ -40,20 +43,15 @@ func (r *request) serve(rule *rule, found match.Result) {
 	if r.isClosed(rule) || !r.run(&rule.steps) {
 		return
 	}
-	if rule.Session != nil {
-		r.applyAffinity(rule.Session)
-	}
-	chosen := rule
-	if canary := found.Canary; canary != nil && canary.Closed == nil && r.selects(prepared(canary)) {
-		chosen = prepared(canary)
-		r.countUnder(chosen)
-	}
-	b := r.choose(chosen)
+	b := r.chooseBackend(rule, found.Canary)
 	if b == nil || b.Invalid != "" {
 		r.respond(http.StatusInternalServerError, "invalid backend")
 		return
 	}
 	if r.runFor(b, addressed) && r.sendTo(b) {
+		if r.unmerged != nil {
+			r.plan.Path = append(r.plan.Path[:0], r.unmerged...)
+		}
 		for _, all := range [...]*steps{r.outer, r.rule, &b.steps, r.target} {
 			r.mirror(all)
 		}
@@ -108,18 +106,18 @@ func (r *request) countAs(counters *observe.Route) {
 	}
 }
 
-func (r *request) choose(rule *rule) *backend {
-	if r.plan.Hashed {
-		return rule.at(r.plan.Hash)
-	}
-	return rule.next()
-}
-
 func (r *request) sendTo(b *backend) bool {
-	port := b.port(r.conn.f.cfg.Table, r.conn.family())
-	if port == nil {
+	port := r.portOf(b)
+	switch {
+	case port == nil:
 		r.respond(http.StatusServiceUnavailable, "no backend")
 		return false
+	case port.Full():
+		r.plan.Port = port
+		r.respond(http.StatusServiceUnavailable, "overflow")
+		return false
+	case r.plan.Prefer != nil && r.plan.Prefer.Port() != port:
+		r.plan.Prefer = nil // The port has been replaced since.
 	}
 	r.plan.Port, r.plan.App = port, r.protocolOf(b, port, r.message.Protocol())
 	if b.TLS != nil {

@@ -3,33 +3,147 @@ package filter
 import (
 	"bytes"
 	"cmp"
-	"crypto/rand"
-	"math/bits"
 	"net/http"
+	"slices"
 	"strings"
+	"time"
 
 	"causeway/internal/routing"
 	"causeway/lb/l7/balance"
 	"causeway/lb/l7/exchange"
 )
 
+// visit is one request of a persistent session.
+type visit struct {
+	*routing.Session
+	token
+	main, canary *rule // canary may be nil
+	https        bool
+
+	backend *backend
+	// resumed is set if the token had a usable place, and endpoint if that names one.
+	resumed  bool
+	endpoint *balance.Endpoint
+	// pruned is set if an unusable place has been removed from the token.
+	pruned bool
+}
+
+// chooseInSession returns the session's backend, or one by weight if it has none
+// that is usable. The client gets a new token once an endpoint has responded.
+func (r *request) chooseInSession(main, canary *rule) (*rule, *backend) {
+	v := &visit{Session: main.Session, token: r.tokenOf(main.Session), main: main, canary: canary, https: r.from.HTTPS}
+	requested := r.requested(main, canary)
+	chosen := r.resume(v, requested)
+	if chosen == nil {
+		if chosen = requested; chosen == nil {
+			chosen = byWeight(main, canary, v.seed)
+		}
+		if chosen.ignoresSession() {
+			return chosen, chosen.next()
+		}
+		v.backend = chosen.at(v.seed)
+	}
+	r.plan.Hash, r.plan.Hashed, r.plan.Prefer, r.plan.Served = v.seed, true, v.endpoint, v.served
+	return chosen, v.backend
+}
+
+func (r *rule) ignoresSession() bool { return r.Canary != nil && r.Canary.IgnoresSession }
+
+// tokenOf returns the request's token, or a new one.
+func (r *request) tokenOf(s *routing.Session) token {
+	var value string
+	if s.InHeader {
+		value = string(r.message.Field(strings.ToLower(s.Cookie)))
+	} else {
+		value = cookie(r.message, s.Cookie)
+	}
+	now := time.Now()
+	if value != "" {
+		if t := parseToken(value, now); s.Lifetime <= 0 || now.Sub(t.started) < s.Lifetime {
+			return t
+		}
+	}
+	return newToken(now)
+}
+
+// resume looks for the token's first usable place, and returns its rule or nil.
+// only is the rule that the request asks for, or nil. Unusable places are removed,
+// so that an endpoint that recovers does not take the session back.
+func (r *request) resume(v *visit, only *rule) (found *rule) {
+	v.places = slices.DeleteFunc(v.places, func(p place) bool {
+		owner, b := v.owner(p.backend)
+		if found != nil || b == nil || only != nil && owner != only {
+			return false
+		}
+		port := r.portOf(b)
+		if port != nil && p.endpoint != 0 {
+			v.endpoint = port.Resume(p.endpoint, r.conn.client.Who().Identity, owner == v.main && b.Weight > 0)
+		}
+		if v.resumed = v.endpoint != nil || port != nil && p.endpoint == 0 && port.Serves(); v.resumed {
+			found, v.backend = owner, b
+		} else {
+			v.pruned = true
+		}
+		return !v.resumed
+	})
+	return found
+}
+
+// owner returns the valid backend with a tag, whatever its weight, and its rule.
+func (v *visit) owner(tag uint32) (*rule, *backend) {
+	for _, rule := range [...]*rule{v.main, v.canary} {
+		for i := 0; rule != nil && !rule.ignoresSession() && i < len(rule.backends); i++ {
+			if b := &rule.backends[i]; b.tag == tag && b.Invalid == "" {
+				return rule, b
+			}
+		}
+	}
+	return nil, nil
+}
+
+// served sends a new token if the session is not where e is.
+func (v *visit) served(e *balance.Endpoint, plan *exchange.Plan) {
+	if e == v.endpoint && !v.pruned {
+		return
+	}
+	hashes, at := e.Hashes(), place{v.backend.tag, e.SessionID()}
+	switch {
+	case v.endpoint != nil && v.KeepOnFailure:
+		at.endpoint = v.endpoint.SessionID()
+	case v.Balanced && (hashes(v.seed) || v.resumed && v.KeepOnFailure):
+		at.endpoint = 0
+	}
+	if !v.pruned && slices.Contains(v.places, at) {
+		return
+	}
+	v.set(at)
+	value := v.encode(func(hash uint64) bool {
+		return byWeight(v.main, v.canary, hash).at(hash) == v.backend && hashes(hash)
+	})
+	if edit := v.edit(value); !isReservedHeader(edit.Name) {
+		plan.Response = append(plan.Response, edit)
+	}
+}
+
 var sameSites = map[string]http.SameSite{
 	"lax": http.SameSiteLaxMode, "strict": http.SameSiteStrictMode, "none": http.SameSiteNoneMode,
 }
 
-// applyAffinity hashes the client's cookie, or a new one. The value is random, so
-// it reveals no backend and works on every node.
-func (r *request) applyAffinity(s *routing.Session) {
-	value := cookie(r.message, s.Cookie)
-	if value == "" {
-		value = rand.Text()
-		c := http.Cookie{
-			Name: s.Cookie, Value: value, Path: cmp.Or(s.Path, "/"), MaxAge: int(s.MaxAge.Seconds()),
-			HttpOnly: true, Secure: r.from.HTTPS, SameSite: sameSites[strings.ToLower(s.SameSite)],
-		}
-		r.editResponse(exchange.Add, "set-cookie", c.String())
+// edit returns the response header that gives the client a token.
+func (v *visit) edit(value string) exchange.Edit {
+	if v.InHeader {
+		return exchange.Edit{Op: exchange.Set, Name: strings.ToLower(v.Cookie), Value: value}
 	}
-	r.plan.Hash, r.plan.Hashed = balance.Hash([]byte(value)), true
+	age := v.MaxAge
+	// A new token does not prolong a session.
+	if left := age - time.Since(v.started).Truncate(time.Second); left >= time.Second {
+		age = min(age, left)
+	}
+	c := http.Cookie{
+		Name: v.Cookie, Value: value, Path: cmp.Or(v.Path, "/"), Domain: v.Domain, MaxAge: int(age.Seconds()),
+		HttpOnly: true, Secure: v.Secure || v.https, SameSite: sameSites[strings.ToLower(v.SameSite)],
+	}
+	return exchange.Edit{Op: exchange.Add, Name: "set-cookie", Value: c.String()}
 }
 
 // cookie returns a cookie's value. HTTP/2 clients send one header per cookie.
@@ -45,34 +159,4 @@ func cookie(m exchange.Message, name string) string {
 		}
 	}
 	return ""
-}
-
-// selects reports whether a canary takes the request.
-func (r *request) selects(canary *rule) bool {
-	c := canary.Canary
-	if value := r.Headers.Field(c.Header); c.Header != "" && value != nil {
-		switch {
-		case c.HeaderValue != "":
-			if string(value) == c.HeaderValue {
-				return true
-			}
-		case c.HeaderPattern != "":
-			if canary.pattern != nil && canary.pattern.Match(value) {
-				return true
-			}
-		case string(value) == "always" || string(value) == "never":
-			return string(value) == "always"
-		}
-	}
-	if c.Cookie != "" {
-		if value := cookie(r.message, c.Cookie); value == "always" || value == "never" {
-			return value == "always"
-		}
-	}
-	point := r.plan.Hash
-	if !r.plan.Hashed {
-		point = canary.position.Add(golden)
-	}
-	share, _ := bits.Mul64(point, uint64(max(cmp.Or(c.Total, 100), 0)))
-	return int(share) < c.Weight
 }

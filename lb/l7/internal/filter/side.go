@@ -68,7 +68,7 @@ type dialKey struct{}
 // b is invalid or unknown.
 func (r *request) destination(b *backend, sent exchange.Protocol) (d destination, ok bool) {
 	c := r.conn
-	if d.port = b.port(c.f.cfg.Table, c.family()); d.port == nil || b.Invalid != "" {
+	if d.port = r.portOf(b); d.port == nil || b.Invalid != "" {
 		return d, false
 	}
 	protocol := r.protocolOf(b, d.port, sent)

@@ -47,7 +47,9 @@ func (all *steps) add(owner *routing.ID, filters []routing.Filter) {
 	var first, rest, settings []step
 	for i := range filters {
 		s := step{Filter: &filters[i], owner: owner}
-		prepareStep(&s)
+		if prepareStep(&s); s.backend != nil {
+			s.backend.route = owner
+		}
 		all.blocks, all.authenticates = all.blocks || s.blocks, all.authenticates || s.Authenticates()
 		switch {
 		case s.IsSetting():
@@ -114,6 +116,9 @@ func (r *request) run(all *steps) bool {
 
 // apply is a switch, because a function value would move r to the heap.
 func (r *request) apply(s *step) {
+	if s.AsksAuthorizer() {
+		r.unmerged = nil // The backend must get the path that is authorized.
+	}
 	switch {
 	case s.RequestHeaders != nil:
 		r.plan.Request = append(r.plan.Request, s.edits...)

@@ -38,7 +38,7 @@ func (c *Conn) Stream(l *match.Listener, serverName []byte) Stream {
 	case b == nil || b.Invalid != "":
 		s.Reason = "invalid backend"
 	default:
-		s.Port, s.Reason = b.port(f.cfg.Table, c.family()), "no backend"
+		s.Port, s.Reason = c.portOf(f.ctx, b, true), "no backend"
 		if b.TLS != nil && !l.Passthrough {
 			s.TLS = f.tlsFor(b, g.ClientCertificate, lb.AppTCP)
 		}
