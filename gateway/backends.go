@@ -56,6 +56,12 @@ func (b *routeBuilder) resolveBackend(ref reference, number *int32) (backend rou
 	if p != nil {
 		return backend, p
 	}
+	// The clients of a consumer route could not avoid the port's access controls.
+	if ref.Namespace != b.row.ID.Namespace && b.isGuarded(port.ref) {
+		if p := b.refs().permit(b.row.ID, ref); p != nil {
+			return backend, p
+		}
+	}
 	backend.ServicePort = port.ref
 	if policy := policyForPort(policies, port.name); policy != nil {
 		if policy.rejected != nil {
@@ -65,11 +71,15 @@ func (b *routeBuilder) resolveBackend(ref reference, number *int32) (backend rou
 	}
 	if kind := b.row.ID.Kind; kind == routing.KindHTTPRoute || kind == routing.KindGRPCRoute {
 		backend.HTTP2 = kind == routing.KindGRPCRoute || lb.ParseAppProtocol(port.appProtocol) == lb.AppHTTP2
-		if backend.TLS == nil && slices.Contains([]string{"https", "tls", "wss", "kubernetes.io/wss"}, strings.ToLower(port.appProtocol)) {
+		if backend.TLS == nil && port.expectsTLS() {
 			return backend, problemf(gatewayv1.RouteReasonUnsupportedProtocol, "port %d of %s has appProtocol %s, which needs a BackendTLSPolicy", *number, ref.ID, port.appProtocol)
 		}
 	}
 	return backend, nil
+}
+
+func (p servicePort) expectsTLS() bool {
+	return slices.Contains([]string{"https", "tls", "wss", "kubernetes.io/wss"}, strings.ToLower(p.appProtocol))
 }
 
 // policiesOf returns the BackendTLSPolicies of a backend, if they apply to this

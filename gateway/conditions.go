@@ -7,6 +7,8 @@ import (
 
 	"k8s.io/apimachinery/pkg/api/meta"
 	metav1 "k8s.io/apimachinery/pkg/apis/meta/v1"
+
+	"causeway/internal/routepolicy"
 )
 
 // Condition types. Gateway API repeats them for each kind of object.
@@ -22,7 +24,10 @@ const (
 )
 
 // ourConditions are removed when they no longer apply. Other types are kept.
-var ourConditions = []string{accepted, programmed, resolvedRefs, conflicted, overlappingTLS, partiallyInvalid, insecureFrontend, supportedVersion}
+var ourConditions = []string{
+	accepted, programmed, resolvedRefs, conflicted, overlappingTLS, partiallyInvalid, insecureFrontend, supportedVersion,
+	routepolicy.ConditionClosed, routepolicy.ConditionOverridden, ConditionEnforced,
+}
 
 var successMessages = map[string]string{
 	accepted:     "accepted by Causeway",

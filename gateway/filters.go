@@ -25,7 +25,8 @@ func (b *routeBuilder) filters(specs []gatewayv1.HTTPRouteFilter, matches []rout
 	seen := map[gatewayv1.HTTPRouteFilterType]bool{}
 	for _, spec := range specs {
 		steps, err := b.filter(spec, matches)
-		if err == nil && seen[spec.Type] && spec.Type != gatewayv1.HTTPRouteFilterRequestMirror {
+		repeatable := spec.Type == gatewayv1.HTTPRouteFilterRequestMirror || spec.Type == gatewayv1.HTTPRouteFilterExtensionRef
+		if err == nil && seen[spec.Type] && !repeatable {
 			err = fmt.Errorf("two of them %w", errIncompatible)
 		}
 		if err != nil && first == nil {
@@ -68,10 +69,9 @@ func (b *routeBuilder) filter(f gatewayv1.HTTPRouteFilter, matches []routing.Mat
 	case f.Type == gatewayv1.HTTPRouteFilterCORS && f.CORS != nil:
 		step.CORS, err = cors(f.CORS)
 	case f.Type == gatewayv1.HTTPRouteFilterExternalAuth && f.ExternalAuth != nil:
-		err = errors.New("it is not supported")
+		step.ExternalAuth, err = b.externalAuth(f.ExternalAuth)
 	case f.Type == gatewayv1.HTTPRouteFilterExtensionRef && f.ExtensionRef != nil:
-		b.unresolved = cmp.Or(b.unresolved, problemf(gatewayv1.RouteReasonInvalidKind, "filters of kind %.64s are not supported: the rule's requests get 500", f.ExtensionRef.Kind))
-		err = errUnresolvedFilter
+		return b.extensionRef(f.ExtensionRef)
 	default:
 		err = errors.New("the type is unknown, or its settings are missing")
 	}

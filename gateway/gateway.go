@@ -93,6 +93,7 @@ type Config struct {
 //
 //   - gateway.networking.k8s.io/v1: GatewayClass, Gateway, ListenerSet, HTTPRoute,
 //     GRPCRoute, TLSRoute, TCPRoute, UDPRoute, BackendTLSPolicy, ReferenceGrant
+//   - causeway.io/v1: RoutePolicy, as in internal/routepolicy
 //   - networking.k8s.io/v1: Ingress, IngressClass
 //   - v1: Service, Secret, ConfigMap, Namespace, Node
 //   - cilium.io/v2: CiliumEnvoyConfig, CiliumClusterwideEnvoyConfig, as in internal/envoyconfig

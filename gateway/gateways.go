@@ -222,6 +222,7 @@ func serveListeners(r *run, id routing.ID) {
 	publishParent(r, id, group)
 	b, _ := balancers.one(r, group.gateway, "")
 	group.listeners = slices.Clone(group.listeners)
+	r.applyListenerPolicies(id, &group)
 	row := &routing.Listeners{ID: id, Gateway: group.gateway}
 	for i := range group.listeners {
 		l := &group.listeners[i]

@@ -9,6 +9,7 @@ import (
 	metav1 "k8s.io/apimachinery/pkg/apis/meta/v1"
 	gatewayv1 "sigs.k8s.io/gateway-api/apis/v1"
 
+	"causeway/internal/routepolicy"
 	"causeway/internal/routing"
 )
 
@@ -45,6 +46,7 @@ func (r *run) gatewayStatus(o *gatewayv1.Gateway, g *resolvedGateway) (status ga
 		}
 	}
 	want := []metav1.Condition{acceptance, outcome(programmed, unserved), outcome(resolvedRefs, unresolved)}
+	want = append(want, group.closedCondition()...)
 	for _, v := range g.validation {
 		if v != nil && v.fallback {
 			want = append(want, raised(insecureFrontend, problemf(gatewayv1.GatewayReasonConfigurationChanged, "clients without a valid certificate are admitted")))
@@ -85,6 +87,17 @@ func (g *listenerGroup) acceptance(others bool) metav1.Condition {
 	return outcome(accepted, nil)
 }
 
+// closedCondition returns a condition if a RoutePolicy has closed a listener.
+func (g *listenerGroup) closedCondition() []metav1.Condition {
+	for _, l := range g.listeners {
+		if l.closed != nil {
+			why := problemf(reasonClosed, "listener %s: %s", l.Name, l.closed.message)
+			return []metav1.Condition{raised(routepolicy.ConditionClosed, why)}
+		}
+	}
+	return nil
+}
+
 // listenerStatuses reports on the listeners of o, which are waiting for their
 // Gateway if unserved is set.
 func (r *run) listenerStatuses(o Object, has []gatewayv1.ListenerStatus, group listenerGroup, unserved *problem) (out []gatewayv1.ListenerStatus) {
@@ -110,6 +123,9 @@ func (r *run) listenerStatuses(o Object, has []gatewayv1.ListenerStatus, group l
 		want := []metav1.Condition{
 			outcome(accepted, cmp.Or(l.conflict, l.rejected)), outcome(programmed, cmp.Or(l.unusable(), unserved)),
 			outcome(resolvedRefs, l.unresolved), conflict,
+		}
+		if l.closed != nil {
+			want = append(want, raised(routepolicy.ConditionClosed, &problem{reasonClosed, l.closed.message}))
 		}
 		if l.overlap != nil {
 			want = append(want, raised(overlappingTLS, l.overlap))
@@ -146,7 +162,8 @@ func (r *run) listenerSetStatus(o *gatewayv1.ListenerSet, group listenerGroup) (
 	} else if b, _ := balancers.one(r, group.gateway, ""); r.pending(&b) != nil {
 		unserved = problemf(gatewayv1.ListenerSetReasonPending, "%s is not programmed", group.gateway)
 	}
-	status.Conditions = r.conditions(o, o.Status.Conditions, acceptance, outcome(programmed, unserved))
+	want := append([]metav1.Condition{acceptance, outcome(programmed, unserved)}, group.closedCondition()...)
+	status.Conditions = r.conditions(o, o.Status.Conditions, want...)
 	var has []gatewayv1.ListenerStatus
 	for _, s := range o.Status.Listeners {
 		has = append(has, gatewayv1.ListenerStatus(s))

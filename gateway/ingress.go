@@ -104,6 +104,7 @@ func attachIngress(r *run, id routing.ID) {
 	accepted, _ := acceptedIngresses.one(r, id, "")
 	r.reportConflicts(ing, accepted)
 	r.applyGuards(ing, &accepted)
+	policies := r.applyIngressPolicies(ing, &accepted)
 	listeners, problems := r.ingressListeners(accepted.balancer)
 	got, _ := balancers.one(r, accepted.balancer, "")
 	// Every new load balancer waits for an address, and has Events of its own.
@@ -117,11 +118,14 @@ func attachIngress(r *run, id routing.ID) {
 				err = fmt.Errorf("%w. Its requests get 503 until then", err)
 			}
 			problems, served = append(problems, err.Error()), false
+			policies.tooLarge()
 		}
 	}
 	for _, problem := range problems {
 		r.warn(ing, reasonNotServed, "%s", problem)
 	}
+	policies.state.unserved = !served
+	policies.publish(r)
 	if !served {
 		got = balancer{}
 	}

@@ -24,6 +24,8 @@ type listener struct {
 	hasPort bool
 
 	rejected, conflict, unresolved, overlap *problem
+	// closed is why a RoutePolicy makes it reject everything.
+	closed *problem
 }
 
 var routeKinds = map[routing.Protocol][]string{

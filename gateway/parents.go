@@ -52,6 +52,10 @@ type attachment struct {
 	consumer bool
 	// terminates is set unless TLS passes through all of the listeners.
 	terminates bool
+	// closed is set if the route is not accepted, and closes its requests instead.
+	closed bool
+	// bypass says how a Service's clients can avoid the route's access controls.
+	bypass string
 }
 
 // attach evaluates the parentRefs of a route, ignoring other controllers'.
@@ -163,6 +167,11 @@ func (r *run) attachToService(a *attachment, route, to routing.ID) *problem {
 			continue
 		}
 		attached := routing.Parent{Service: p.ref}
+		if a.consumer && r.isGuarded(p.ref) {
+			a.parents = nil
+			return problemf(gatewayv1.RouteReasonNotAllowedByListeners, "port %s of %s has a route with an access "+
+				"control, which a route of another namespace cannot replace", p.ref.Port, to)
+		}
 		if a.consumer {
 			attached.Clients = route.Namespace
 		}

@@ -11,6 +11,7 @@ import (
 	gatewayv1 "sigs.k8s.io/gateway-api/apis/v1"
 	mcsv1beta1 "sigs.k8s.io/mcs-api/pkg/apis/v1beta1"
 
+	"causeway/internal/routepolicy"
 	"causeway/internal/routing"
 )
 
@@ -61,6 +62,11 @@ var grants = newTopic[[]gatewayv1.ReferenceGrantTo]("grants")
 
 func publishGrant(r *run, id routing.ID) {
 	o := get[*gatewayv1.ReferenceGrant](r, id.Namespace, id.Name)
+	for _, from := range o.Spec.From {
+		if from.Group == routepolicy.Group && from.Kind == routepolicy.Kind {
+			grants.publish(r, routing.ID{Namespace: id.Namespace}, routepolicy.Kind+"/"+string(from.Namespace), o.Spec.To)
+		}
+	}
 	for _, from := range o.Spec.From {
 		if from.Group == gatewayv1.GroupName {
 			grants.publish(r, routing.ID{Namespace: id.Namespace}, string(from.Kind)+"/"+string(from.Namespace), o.Spec.To)

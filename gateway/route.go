@@ -51,6 +51,7 @@ type routeBuilder struct {
 	invalid []*problem
 	// rejected applies to all parents. unresolved is the first bad reference.
 	rejected, unresolved *problem
+	routeGuards
 }
 
 func translateRoute(r *run, id routing.ID) {
@@ -69,8 +70,10 @@ func translateRoute(r *run, id routing.ID) {
 		}
 	}
 	if b.attachments = r.attach(id, fields.spec, hostnames); len(b.attachments) > 0 {
+		b.loadPolicies(o)
 		b.addRules(o)
 		b.publish()
+		b.finishGuards()
 	}
 	status := b.parentStatuses(o, fields.status.Parents)
 	if !equality.Semantic.DeepEqual(status, fields.status.Parents) {
@@ -190,6 +193,7 @@ func (b *routeBuilder) parentStatuses(o Object, has []gatewayv1.RouteParentStatu
 			// Gateway API prescribes the message's first words.
 			conditions = append(conditions, raised(partiallyInvalid, problemf(gatewayv1.RouteReasonUnsupportedValue, "Dropped Rule %s", b.invalidRules())))
 		}
+		conditions = append(conditions, b.guardConditions(a)...)
 		s := gatewayv1.RouteParentStatus{ParentRef: a.ref, ControllerName: ControllerName}
 		if i := slices.IndexFunc(has, func(h gatewayv1.RouteParentStatus) bool { return same(s, h) }); i >= 0 {
 			s.Conditions = has[i].Conditions

@@ -18,6 +18,7 @@ const maxRetries = 10
 
 func (b *routeBuilder) addHTTPRule(index int, spec gatewayv1.HTTPRouteRule) {
 	rule := routing.Rule{Name: ruleName(index, spec.Name)}
+	b.section = string(valueOr(spec.Name, ""))
 	matches := spec.Matches
 	if len(matches) == 0 {
 		matches = make([]gatewayv1.HTTPRouteMatch, 1)
@@ -25,7 +26,7 @@ func (b *routeBuilder) addHTTPRule(index int, spec gatewayv1.HTTPRouteRule) {
 	for _, m := range matches {
 		match, err := httpMatch(m)
 		if err != nil {
-			b.drop(rule.Name, err)
+			b.dropRule(rule.Name, spec, widenHTTP(matches), err)
 			return
 		}
 		rule.Matches = append(rule.Matches, match)
@@ -35,6 +36,11 @@ func (b *routeBuilder) addHTTPRule(index int, spec gatewayv1.HTTPRouteRule) {
 
 func (b *routeBuilder) addGRPCRule(index int, spec gatewayv1.GRPCRouteRule) {
 	rule := routing.Rule{Name: ruleName(index, spec.Name)}
+	b.section = string(valueOr(spec.Name, ""))
+	asHTTP := gatewayv1.HTTPRouteRule{Filters: httpFilters(spec.Filters), SessionPersistence: spec.SessionPersistence}
+	for _, ref := range spec.BackendRefs {
+		asHTTP.BackendRefs = append(asHTTP.BackendRefs, gatewayv1.HTTPBackendRef{BackendRef: ref.BackendRef, Filters: httpFilters(ref.Filters)})
+	}
 	matches := spec.Matches
 	if len(matches) == 0 {
 		matches = make([]gatewayv1.GRPCRouteMatch, 1)
@@ -42,14 +48,10 @@ func (b *routeBuilder) addGRPCRule(index int, spec gatewayv1.GRPCRouteRule) {
 	for _, m := range matches {
 		match, err := grpcMatch(m)
 		if err != nil {
-			b.drop(rule.Name, err)
+			b.dropRule(rule.Name, asHTTP, widenGRPC(matches), err)
 			return
 		}
 		rule.Matches = append(rule.Matches, match)
-	}
-	asHTTP := gatewayv1.HTTPRouteRule{Filters: httpFilters(spec.Filters), SessionPersistence: spec.SessionPersistence}
-	for _, ref := range spec.BackendRefs {
-		asHTTP.BackendRefs = append(asHTTP.BackendRefs, gatewayv1.HTTPBackendRef{BackendRef: ref.BackendRef, Filters: httpFilters(ref.Filters)})
 	}
 	b.addRule(rule, asHTTP)
 }
@@ -67,9 +69,7 @@ func httpFilters(filters []gatewayv1.GRPCRouteFilter) (out []gatewayv1.HTTPRoute
 // addRule completes a rule that has its name and matches.
 func (b *routeBuilder) addRule(rule routing.Rule, spec gatewayv1.HTTPRouteRule) {
 	err := cmp.Or(b.setActions(&rule, spec), setTimeouts(&rule, spec.Timeouts), setRetry(&rule, spec.Retry), b.setSession(&rule, spec.SessionPersistence))
-	if err != nil {
-		rule = closedRule(rule, err.Error())
-	}
+	err = b.applyPolicies(&rule, spec, err)
 	b.row.Rules = append(b.row.Rules, rule)
 	// A bad reference is reported by ResolvedRefs, and leaves the rule valid.
 	if err == nil || errors.Is(err, errUnresolvedFilter) {

@@ -10,8 +10,8 @@ import (
 
 	"k8s.io/apimachinery/pkg/api/equality"
 	gatewayv1 "sigs.k8s.io/gateway-api/apis/v1"
-	mcsv1beta1 "sigs.k8s.io/mcs-api/pkg/apis/v1beta1"
 
+	"causeway/internal/routepolicy"
 	"causeway/internal/routing"
 )
 
@@ -182,6 +182,9 @@ func reportPolicy(r *run, id routing.ID) {
 }
 
 func ancestorRef(id routing.ID) gatewayv1.ParentReference {
-	group := map[string]gatewayv1.Group{routing.KindGateway: gatewayv1.GroupName, kindServiceImport: mcsv1beta1.GroupName}[id.Kind]
+	group := gatewayv1.Group(kindGroups[id.Kind])
+	if id.Kind == routepolicy.Kind {
+		group = routepolicy.Group
+	}
 	return gatewayv1.ParentReference{Group: &group, Kind: new(gatewayv1.Kind(id.Kind)), Namespace: new(gatewayv1.Namespace(id.Namespace)), Name: gatewayv1.ObjectName(id.Name)}
 }

@@ -73,7 +73,7 @@ spec:
                     items: {type: string, maxLength: 49, pattern: '^[0-9a-fA-F.:]+(/[0-9]{1,3})?$'}
                   deny: *cidrs
               rateLimits:
-                description: Token buckets, counted on each node. All targets of the policy share them.
+                description: Token buckets, which each target has on each node.
                 type: array
                 maxItems: 8
                 items:

@@ -125,6 +125,7 @@ func newScheme(all []kind) *runtime.Scheme {
 // strip drops the fields that the controller does not read. Kinds that it never
 // writes lose their resource version too, so that irrelevant updates compare equal.
 func strip(o Object) {
+	defer policyEntries(o)()
 	o.SetManagedFields(nil)
 	delete(o.GetAnnotations(), corev1.LastAppliedConfigAnnotation)
 	meta := metav1.ObjectMeta{

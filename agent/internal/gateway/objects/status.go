@@ -15,6 +15,7 @@ import (
 
 	"causeway/agent/api"
 	"causeway/gateway"
+	"causeway/internal/routepolicy"
 )
 
 // These limits keep a status far below etcd's maximum value size.
@@ -148,9 +149,9 @@ func conditionProblems(object gateway.Object) (problems []string) {
 
 func failing(c metav1.Condition) bool {
 	switch c.Type {
-	case "Accepted", "Programmed", "ResolvedRefs":
+	case "Accepted", "Programmed", "ResolvedRefs", gateway.ConditionEnforced:
 		return c.Status == metav1.ConditionFalse
-	case "Conflicted", "PartiallyInvalid":
+	case "Conflicted", "PartiallyInvalid", routepolicy.ConditionClosed:
 		return c.Status == metav1.ConditionTrue
 	}
 	return false

@@ -1,0 +1,213 @@
+package gateway
+
+import (
+	"cmp"
+	"fmt"
+	"slices"
+
+	corev1 "k8s.io/api/core/v1"
+	networkingv1 "k8s.io/api/networking/v1"
+	gatewayv1 "sigs.k8s.io/gateway-api/apis/v1"
+
+	"causeway/gateway/internal/ingress"
+	"causeway/internal/routing"
+	"causeway/lb"
+)
+
+// This file applies RoutePolicies to listeners, Ingresses and Services. Routes are
+// in route_policies.go.
+
+// reasonClosed is the reason of conditions and Events about what a policy closes.
+const reasonClosed = "PolicyNotEnforceable"
+
+// applyListenerPolicies sets the filters of a Gateway's or ListenerSet's listeners.
+// The latter also get those of the policies for their whole Gateway.
+func (r *run) applyListenerPolicies(id routing.ID, group *listenerGroup) {
+	own, inherited := r.policiesFor(id, group.names()), &policySet{}
+	if id != group.gateway && attachedPolicies.count(r, group.gateway, "") > 0 {
+		parent, _ := mergedGroups.one(r, group.gateway, "")
+		inherited = r.policiesFor(group.gateway, parent.names())
+	}
+	if len(own.policies)+len(inherited.policies) == 0 {
+		return
+	}
+	// The listeners' own CAs may take much of the row.
+	room := maxPolicyBytes
+	for _, l := range group.listeners {
+		room -= len(l.ClientCAs)
+	}
+	if len(own.policies) > 0 && len(inherited.policies) > 0 {
+		room /= 2
+	}
+	own.fit(group.names(), room)
+	inherited.fit(make([]string, len(group.listeners)), room)
+	for i := range group.listeners {
+		l := &group.listeners[i]
+		p, outer := own.at(l.Name), inherited.at("")
+		// The proxy lets the later of two settings win.
+		p.controls, p.settings = append(outer.controls, p.controls...), append(outer.settings, p.settings...)
+		p.closed = cmp.Or(outer.closed, p.closed)
+		sortControls(p.controls)
+		if why := l.cannotEnforce(p.controls); why != "" {
+			own.closePart(l.Name, why)
+			p.closed = cmp.Or(p.closed, &problem{reasonClosed, why})
+		}
+		if l.Protocol != routing.HTTP && l.Protocol != routing.HTTPS {
+			p.settings = nil
+		}
+		if l.Filters, l.closed = p.filters(), p.closed; p.closed != nil && l.Protocol == routing.UDP {
+			l.rejected = cmp.Or(l.rejected, problemf(gatewayv1.ListenerReasonUnsupportedValue, "%s", p.closed.message))
+		}
+	}
+	if inherited.state.noSettings {
+		r.warn(r.object(id), "SettingsIgnored", "the settings of the RoutePolicies of %s are ignored, because a copy "+
+			"for each listener is too large", group.gateway)
+	}
+	own.state.unserved = group.rejected != nil
+	own.publish(r)
+}
+
+func (g *listenerGroup) names() (names []string) {
+	for _, l := range g.listeners {
+		names = append(names, l.Name)
+	}
+	return names
+}
+
+// cannotEnforce says why a listener's protocol rules out one of the access
+// controls, or returns "".
+func (l *listener) cannotEnforce(controls []routing.Filter) string {
+	switch {
+	case l.Protocol == routing.HTTP, l.Protocol == routing.HTTPS, len(controls) == 0:
+	case l.Protocol == routing.UDP:
+		return fmt.Sprintf("listener %s is closed, because no RoutePolicy can be enforced for UDP", l.Name)
+	case slices.ContainsFunc(controls, func(f routing.Filter) bool { return f.NeedsRequests() }):
+		return fmt.Sprintf("listener %s is closed, because a RoutePolicy can enforce only sourceRanges and "+
+			"connectionLimit for %s", l.Name, l.Protocol)
+	}
+	return ""
+}
+
+// applyIngressPolicies merges policies into an Ingress's rules. ACME challenges are
+// left as they are, so that certificates are still renewed.
+func (r *run) applyIngressPolicies(ing *networkingv1.Ingress, accepted *acceptedIngress) *policySet {
+	set := r.policiesFor(idOf(ing), nil)
+	if len(set.policies) == 0 {
+		return set
+	}
+	set.fit(make([]string, len(accepted.Rules)), maxPolicyBytes)
+	p := set.at("")
+	rules := make([]routing.Rule, 0, len(accepted.Rules))
+	for _, rule := range accepted.Rules {
+		switch {
+		case ingress.IsChallenge(rule):
+		case rule.Canary != nil && set.restricts(""):
+			set.closePart("", "a canary gets no requests, because only the policies of the main Ingress can be enforced")
+			continue
+		case rule.Canary != nil, rule.Closed != nil:
+		case p.closed != nil:
+			rule = ingress.Closed(rule, closedBy(p.closed))
+		default:
+			rule.Filters = p.around(rule.Filters)
+		}
+		rules = append(rules, rule)
+	}
+	accepted.Rules = rules
+	if len(accepted.Passthrough) > 0 && set.restricts("") {
+		why := &problem{reasonClosed, "TLS is not passed through, because no RoutePolicy can be enforced for it"}
+		set.closePart("", why.message)
+		accepted.Passthrough = slices.Clone(accepted.Passthrough)
+		for i, rule := range accepted.Passthrough {
+			accepted.Passthrough[i] = ingress.Closed(rule, closedBy(why))
+		}
+	}
+	r.warnClosed(ing, p.closed)
+	if why := set.state.closedParts[""]; why != "" {
+		r.warn(ing, reasonClosed, "%s", why)
+	}
+	return set
+}
+
+// warnClosed reports an Event on a target whose status has no place for it.
+func (r *run) warnClosed(o Object, why *problem) {
+	if why != nil {
+		r.warn(o, reasonClosed, "%s. Requests get 503 until that is fixed", why.message)
+	}
+}
+
+// applyServicePolicies publishes a row of filters for each port of a Service or
+// ServiceImport that has any. Rows of their own keep a port covered at all times,
+// however the policies change.
+func applyServicePolicies(r *run, id routing.ID) {
+	if id.Kind != routing.KindService && id.Kind != kindServiceImport {
+		return
+	}
+	s, exists := r.refs().service(id)
+	if !exists {
+		return
+	}
+	o := r.object(id)
+	var names []string
+	for _, port := range s.ports {
+		names = append(names, port.name)
+	}
+	set := r.policiesFor(id, names)
+	if slices.ContainsFunc(append(names, ""), set.restricts) {
+		set.state.bypass = r.bypassOf(id)
+	}
+	// An exported Service's pods are also reached through its ServiceImport.
+	var imported service
+	if id.Kind == routing.KindService {
+		imported, _ = r.refs().service(routing.ID{Kind: kindServiceImport, Namespace: id.Namespace, Name: id.Name})
+	}
+	for _, port := range s.ports {
+		set.fit([]string{port.name}, maxPolicyBytes)
+		if set.state.noSettings {
+			break
+		}
+	}
+	for _, port := range s.ports {
+		p := set.at(port.name)
+		if r.warnClosed(o, p.closed); !port.mayBeHTTP() {
+			if p.settings = nil; set.restricts(port.name) {
+				why := fmt.Sprintf("port %s is closed to pods, because a RoutePolicy can be enforced only for plain "+
+					"HTTP: name the other ports in sectionName", port.ref.Port)
+				set.closePart(port.name, why)
+				r.warn(o, reasonClosed, "%s", why)
+			}
+		}
+		// No object's name has a slash.
+		row := &routing.Route{ID: id, Created: ageOf(o).created, Filters: p.filters()}
+		row.ID.Name += "/" + port.ref.Port
+		row.Parents = []routing.Parent{{Service: port.ref}}
+		for _, other := range imported.ports {
+			if other.name == port.name {
+				row.Parents = append(row.Parents, routing.Parent{Service: other.ref})
+			}
+		}
+		if len(row.Filters) > 0 {
+			_ = r.row(routing.Change{Route: row}) // It fits.
+		}
+	}
+	set.publish(r)
+}
+
+// mayBeHTTP is false for a port that is known to carry something else, such as TLS.
+func (p servicePort) mayBeHTTP() bool {
+	return p.protocol == lb.TCP && lb.ParseAppProtocol(cmp.Or(p.appProtocol, p.name)) != lb.AppTCP
+}
+
+// bypassOf says how clients can avoid the access controls of a Service or
+// ServiceImport, or returns "".
+func (r *run) bypassOf(id routing.ID) string {
+	switch s, is := r.object(id).(*corev1.Service); {
+	case is && isGenerated(s):
+		return id.String() + " is the load balancer of a Gateway or of Ingresses: target those instead"
+	case is:
+		return Bypass(*r.cfg, s)
+	}
+	if imported, _ := r.refs().service(id); imported.headless {
+		return id.String() + " is headless, so clients in the cluster reach its backends directly"
+	}
+	return ""
+}
