@@ -27,8 +27,10 @@ type lingering struct {
 // linger frees the slot of a stream whose response has ended before its request.
 // c.mu must be held.
 func (c *client) linger(s *stream) {
+	// The client still counts these streams against the limit, so leave it half.
+	full := len(c.lingering) == maxLingering || c.allowed > 0 && len(c.lingering) > c.allowed/2
 	// gRPC streams often end that way, and their clients expect the reset.
-	if s.req.grpc || c.dead || len(c.lingering) == maxLingering {
+	if full || s.req.grpc || c.dead {
 		c.abort(s.id, codeNone)
 		return
 	}

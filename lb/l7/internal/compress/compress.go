@@ -17,11 +17,10 @@ import (
 
 const (
 	// maxEncoders limits the responses that are compressed at the same time. An
-	// encoder takes up to encoderMemory bytes for as long as its response lasts,
-	// which a slow client decides.
-	maxEncoders   = 64
-	encoderMemory = 5 << 18
-	// gzipLevel is the highest with a single hash table.
+	// encoder takes up to 1.25 MiB for as long as its response lasts, which a slow
+	// client decides.
+	maxEncoders = 64
+	// gzipLevel favors speed, since the proxy compresses for every request anew.
 	gzipLevel = 3
 	// zstdWindow is also what a client needs for decoding, in bytes.
 	zstdWindow = 128 << 10
