@@ -18,7 +18,8 @@ const (
 	FailureRefused Failure = "refused"
 	// FailureUnanswered is a TCP SYN or a DNS query that got no reply.
 	FailureUnanswered Failure = "unanswered"
-	// FailureDenied is a denial by a policy, or by a list of source ranges.
+	// FailureDenied is a denial by a network policy, a list of source ranges, a rate
+	// or connection limit, or for the lack of a valid client certificate.
 	FailureDenied Failure = "denied"
 	// FailureNoBackend means that the Service had no usable backend.
 	FailureNoBackend Failure = "no-backend"
@@ -139,7 +140,8 @@ func (q *Request) Failure() Failure {
 // or aborted. A client's error, such as 404 or NOT_FOUND, is no failure.
 func RequestFailure(status, grpc int, local string) Failure {
 	switch local {
-	case "denied by policy", "source not allowed":
+	case "denied by policy", "source not allowed", "access control needs HTTP", "client certificate required",
+		"client certificate rejected", "rate limited", "too many connections", "too many concurrent requests":
 		return FailureDenied
 	case "no backend":
 		return FailureNoBackend

@@ -22,7 +22,8 @@ func Contains(cidrs []netip.Prefix, a netip.Addr) bool {
 	return slices.ContainsFunc(cidrs, func(p netip.Prefix) bool { return p.Contains(a) })
 }
 
-// RateLimit limits each client address's requests to a route, on each node.
+// RateLimit limits each client address's requests to a route, on each node. Burst
+// is as in nginx: the number of requests beyond the first that may arrive at once.
 type RateLimit struct {
 	Requests int            `json:"requests"`
 	Per      time.Duration  `json:"per"`

@@ -30,6 +30,10 @@ type Filter struct {
 	HSTS        *HSTS        `json:"hsts,omitempty"`
 	RequestID   *RequestID   `json:"requestID,omitempty"`
 	Compression *Compression `json:"compression,omitempty"`
+
+	// ServiceFilters makes the rule fail while that port's [Route.Filters] are
+	// missing. Package publish adds it, and translators do not.
+	ServiceFilters *ServicePort `json:"serviceFilters,omitempty"`
 }
 
 // Restricts reports whether the filter keeps some requests from the backend on

@@ -171,6 +171,7 @@ func readPlaintext(conn net.Conn) ([]byte, error) {
 func (p *proxy) serveStream(client *exchange.Client, to filter.Stream) connState {
 	setDeadline(client.Conn, 0)
 	if to.Port != nil {
+		defer to.Watch(func() { reset(client.Conn) })()
 		client.Port = to.Port
 		s, err := p.connect(client)
 		if err == nil && to.TLS != nil {

@@ -54,6 +54,8 @@ func like(id ID, r role, variant string, describe func(*finding) (string, string
 // classify returns the finding for an attempt, without an ID if it succeeded.
 func (d *diagnosis) classify(a *attempt) finding {
 	switch q := a.record.DNS; {
+	case a.failure != "" && filterFixes[a.reason()] != "":
+		return rejectedByFilter(a)
 	case a.failure == flow.FailureDenied:
 		return denial(a)
 	case q != nil && (a.failure != "" || q.RCode == "SERVFAIL" || q.RCode == "NXDOMAIN" && d.Service != nil):

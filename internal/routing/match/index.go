@@ -31,6 +31,8 @@ type Index struct {
 	parents    map[routing.ServicePort]int
 	filters    map[routing.ServicePort]*ServiceFilters
 	anyFilters atomic.Bool
+	// clientCertificates counts the routes' ClientCertificate filters.
+	clientCertificates int
 }
 
 // Port is a TCP port of a Gateway.

@@ -16,6 +16,13 @@ type ServiceFilters struct {
 	Prepared atomic.Value
 }
 
+func (s *ServiceFilters) rows() []*Route {
+	if s == nil {
+		return nil
+	}
+	return s.Rows
+}
+
 // FiltersOf returns a Service port's filters, or nil.
 func (x *Index) FiltersOf(p routing.ServicePort) *ServiceFilters {
 	if !x.AnyServiceFilters() {
@@ -31,6 +38,7 @@ func (x *Index) AnyServiceFilters() bool { return x.anyFilters.Load() }
 
 // setServiceFilters replaces one version of a row with another. Either may be nil.
 func (x *Index) setServiceFilters(old, route *Route) {
+	x.clientCertificates += route.countClientCertificates() - old.countClientCertificates()
 	for _, p := range old.filteredPorts() {
 		if s := x.filters[p]; s != nil {
 			rows := slices.DeleteFunc(slices.Clone(s.Rows), func(r *Route) bool { return r == old })
@@ -40,11 +48,7 @@ func (x *Index) setServiceFilters(old, route *Route) {
 		}
 	}
 	for _, p := range route.filteredPorts() {
-		var rows []*Route
-		if s := x.filters[p]; s != nil {
-			rows = slices.Clone(s.Rows)
-		}
-		if !slices.Contains(rows, route) {
+		if rows := slices.Clone(x.filters[p].rows()); !slices.Contains(rows, route) {
 			x.filters[p] = &ServiceFilters{Rows: insert(rows, route, compareRoutes)}
 		}
 	}

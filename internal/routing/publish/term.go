@@ -87,6 +87,7 @@ func (t *Term) Wait(ctx context.Context) error {
 
 // run stores what is written until ctx ends or a request fails.
 func (t *Term) run(ctx context.Context) error {
+	marker := newMarker()
 	for synced := false; ; synced = true {
 		select {
 		case <-t.wake:
@@ -98,7 +99,7 @@ func (t *Term) run(ctx context.Context) error {
 		t.pending, t.next = nil, make(chan struct{})
 		t.mu.Unlock()
 
-		ops := t.encode(changes)
+		ops := t.encode(marker.mark(changes))
 		if !synced {
 			existing, err := t.store.List(ctx, routing.RowsPrefix)
 			if err != nil {
@@ -113,16 +114,11 @@ func (t *Term) run(ctx context.Context) error {
 	}
 }
 
-// encode returns one operation per key, at the position of its last change.
+// encode returns the operation of each change.
 func (t *Term) encode(changes []routing.Change) []kv.Op {
 	ops := make([]kv.Op, 0, len(changes))
-	seen := make(map[routing.Key]bool, len(changes))
-	for _, change := range slices.Backward(changes) {
+	for _, change := range changes {
 		key := change.Key()
-		if seen[key] {
-			continue
-		}
-		seen[key] = true
 		op := kv.Op{Kind: kv.OpDelete, Key: key.String()}
 		if change.Gone == nil {
 			if value, err := change.Encode(); err != nil {
@@ -134,7 +130,6 @@ func (t *Term) encode(changes []routing.Change) []kv.Op {
 		}
 		ops = append(ops, op)
 	}
-	slices.Reverse(ops)
 	return ops
 }
 

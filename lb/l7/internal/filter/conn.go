@@ -4,6 +4,7 @@ import (
 	"context"
 	"net/http"
 	"strings"
+	"sync/atomic"
 
 	"causeway/internal/routing"
 	"causeway/internal/routing/match"
@@ -18,6 +19,7 @@ type Conn struct {
 	client *exchange.Client
 	// address is the client's IP as text.
 	address string
+	held    atomic.Pointer[holding]
 
 	// For a connection to a Gateway:
 	port     match.Port
@@ -85,6 +87,8 @@ type request struct {
 	hsts      *routing.HSTS
 	requestID *routing.RequestID
 	ownID     string
+	// counted holds the first counters that the request is in.
+	counted [8]uint64
 }
 
 // Route implements [exchange.Router].
@@ -167,7 +171,7 @@ func (r *request) findInGateway() (none match.Result) {
 		return r.checkMatch(none, nil)
 	}
 	if !c.serves(l) {
-		r.respond(http.StatusMisdirectedRequest, "misdirected request")
+		r.respond(http.StatusMisdirectedRequest, misdirected)
 		return none
 	}
 	r.forwardAtEdge(l)

@@ -47,6 +47,8 @@ type Filters struct {
 	backendTLS   backendConfigs
 	limiter      limiter
 	backends     backendStates
+	open         openCounts
+	streams      openStreams
 	side         sideClient
 	warnings     rate.Sometimes
 
@@ -98,6 +100,7 @@ func (f *Filters) apply(c routing.Change) {
 	adopted := f.newParents(c.Route)
 	f.Index.Apply(c)
 	f.restrictions.apply(c)
+	f.streams.recheck(c)
 	for _, p := range adopted {
 		f.reconnect(p)
 	}

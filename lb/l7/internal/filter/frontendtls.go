@@ -4,8 +4,9 @@ import (
 	"context"
 	"crypto/tls"
 	"crypto/x509"
-	"encoding/base64"
+	"sync"
 	"sync/atomic"
+	"time"
 
 	"causeway/internal/routing"
 	"causeway/internal/routing/match"
@@ -17,6 +18,8 @@ type session struct {
 	name     []byte // the SNI, in canonical form
 	peer     []*x509.Certificate
 	verified atomic.Pointer[verification]
+	// verdicts is nil unless the handshake asked for a client certificate.
+	verdicts *verdicts
 }
 
 // verification is the result of checking a client certificate against the CAs
@@ -54,7 +57,11 @@ func (f *Filters) ServerConfig() *tls.Config {
 			return &tls.Config{SessionTicketsDisabled: true}, nil
 		}
 		c.tls.listener, c.tls.name = l, name
-		return f.listenerConfig(l), nil
+		cfg, asks := f.handshakeConfig(l, name)
+		if asks {
+			c.tls.verdicts = new(verdicts)
+		}
+		return cfg, nil
 	}}
 }
 
@@ -68,9 +75,12 @@ func (c *Conn) ListenerFor(serverName string) (*match.Listener, []byte) {
 	return c.f.Index.Listener(c.port, name), name
 }
 
-// listenerTLS caches a listener's configuration.
+// listenerTLS caches a listener's configurations.
 type listenerTLS struct {
 	plain atomic.Pointer[tls.Config]
+
+	mu     sync.Mutex
+	asking map[uint64]*tls.Config // by the hash of the CAs that they name
 }
 
 func (f *Filters) listenerConfig(l *match.Listener) *tls.Config {
@@ -129,7 +139,7 @@ func (s *session) validFor(f *Filters, at match.Port, l *match.Listener) bool {
 	if v == nil || v.listener != l {
 		v = &verification{listener: l}
 		if len(s.peer) > 0 && verifyChain(s.peer, f.listenerConfig(l).ClientCAs, x509.ExtKeyUsageClientAuth) == nil {
-			v.header = ":" + base64.StdEncoding.EncodeToString(s.peer[0].Raw) + ":"
+			v.header = clientCertValue(s.peer[0])
 		}
 		s.verified.Store(v)
 	}
@@ -143,10 +153,6 @@ func (s *session) selects(f *Filters, at match.Port, l *match.Listener) bool {
 }
 
 func verifyChain(chain []*x509.Certificate, roots *x509.CertPool, usage x509.ExtKeyUsage) error {
-	options := x509.VerifyOptions{Roots: roots, Intermediates: x509.NewCertPool(), KeyUsages: []x509.ExtKeyUsage{usage}}
-	for _, c := range chain[1:] {
-		options.Intermediates.AddCert(c)
-	}
-	_, err := chain[0].Verify(options)
+	_, err := verifiedChains(chain, roots, usage, time.Now())
 	return err
 }

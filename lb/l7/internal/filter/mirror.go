@@ -41,6 +41,8 @@ func (r *request) mirror(all *steps) {
 		}
 		if to, ok := r.destination(all.list[i].backend, r.message.Protocol()); ok {
 			r.copyTo(to)
+		} else {
+			r.conn.f.cfg.Observer.MirrorDropped()
 		}
 	}
 }

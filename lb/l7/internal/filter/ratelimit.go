@@ -3,8 +3,8 @@ package filter
 import (
 	"cmp"
 	"hash/maphash"
+	"math"
 	"net/http"
-	"net/netip"
 	"strconv"
 	"sync"
 	"time"
@@ -24,38 +24,52 @@ type limiter struct {
 	current, previous map[uint64]time.Duration // when each bucket is full again
 }
 
-var (
-	limiterEpoch = time.Now()
-	limiterSeed  = maphash.MakeSeed()
-)
-
-type bucket struct {
-	route  routing.ID
-	per    time.Duration
-	client netip.Addr
-}
+var limiterEpoch = time.Now()
 
 func (r *request) limit(s *step) {
+	if wait := r.rateWait(s); wait > 0 {
+		r.editResponse(exchange.Set, "retry-after", strconv.Itoa(int(wait/time.Second)+1))
+		r.plan.Response = append(r.plan.Response, s.edits...)
+		r.respond(cmp.Or(s.RateLimit.Status, http.StatusTooManyRequests), "rate limited")
+	}
+}
+
+// rateWait counts the request and returns 0, or returns how long it is too early.
+func (r *request) rateWait(s *step) time.Duration {
 	l := s.RateLimit
 	if routing.Contains(l.Exempt, r.from.Address) {
-		return
+		return 0
 	}
-	client := r.from.Address
-	if client.Is6() {
-		// One subscriber has a whole /64.
-		client = netip.PrefixFrom(client, 64).Masked().Addr()
+	c := counterOf(s, l.Bucket, countsRate)
+	var value []byte
+	if c.per = l.Per; l.Header != "" {
+		value = r.Headers.Field(l.Header)
 	}
-	key := maphash.Comparable(limiterSeed, bucket{*s.owner, l.Per, client})
-	if wait := r.conn.f.limiter.take(key, l, time.Since(limiterEpoch)); wait > 0 {
-		r.editResponse(exchange.Set, "retry-after", strconv.Itoa(int(wait/time.Second)+1))
-		r.respond(cmp.Or(l.Status, http.StatusTooManyRequests), "rate limited")
+	switch {
+	case l.Shared:
+	case len(value) > 0:
+		c.header = maphash.Bytes(hashSeed, value)
+	default:
+		c.client = r.conn.subscriber(r.from.Address)
 	}
+	key := c.key()
+	// Two limits of one route can share a counter and differ in their rates.
+	if l.Bucket != "" && r.isCounted(key) {
+		return 0
+	}
+	wait := r.conn.f.limiter.take(key, l, time.Since(limiterEpoch))
+	if wait == 0 {
+		r.noteCounted(key)
+	}
+	return wait
 }
 
 // take admits a request and returns 0, or returns the wait until it would be
 // admitted.
 func (m *limiter) take(key uint64, l *routing.RateLimit, now time.Duration) (wait time.Duration) {
 	interval := l.Per / time.Duration(max(l.Requests, 1))
+	// A huge burst must not overflow.
+	allowance := min(time.Duration(max(l.Burst, 0)), math.MaxInt64/2/max(interval, 1)) * interval
 	m.mu.Lock()
 	defer m.mu.Unlock()
 	full, known := m.current[key]
@@ -65,7 +79,7 @@ func (m *limiter) take(key uint64, l *routing.RateLimit, now time.Duration) (wai
 		}
 	}
 	full = max(full, now)
-	if wait = max(full-now-time.Duration(l.Burst)*interval, 0); wait == 0 {
+	if wait = max(full-now-allowance, 0); wait == 0 {
 		full += interval
 	}
 	m.current[key] = full

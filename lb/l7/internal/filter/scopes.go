@@ -18,6 +18,9 @@ type scopes struct {
 	// addressed. target belongs to the Service port that the rule selects, if
 	// that is another.
 	outer, target, rule, backend *steps
+	// running is the list that ran last.
+	running *steps
+	passedOuter, passedTarget bool
 }
 
 // listener is what the filter step derives from a listener.
@@ -226,4 +229,36 @@ func (r *request) runAnonymous(all *steps, end *step) bool {
 var noEntry = &match.Entry{
 	Rule:  &match.Rule{Rule: &routing.Rule{}, Route: &match.Route{Route: &routing.Route{}}},
 	Match: &routing.Match{},
+}
+
+// filtersMissing is the reason while a rule has arrived before its Service's row.
+const filtersMissing = "access control not loaded"
+
+// admitsSide reports whether a Service port's filters admit one of the proxy's own
+// requests, such as a mirror's. It counts as the client's. Nobody could answer a
+// challenge to it, so authentication rejects it, unless the Service's own filter
+// sends it or the client's request has passed the same filters.
+func (r *request) admitsSide(b *backend) bool {
+	all := r.conn.f.serviceSteps(b.ServicePort)
+	if all == nil || all == r.running || r.passedOuter && all == r.outer || r.passedTarget && all == r.target {
+		return true
+	}
+	for i := range all.list {
+		s := &all.list[i]
+		admits := !s.Restricts()
+		switch {
+		case s.Sources != nil:
+			admits = s.Sources.Admits(r.from.Address)
+		case s.RateLimit != nil:
+			admits = r.rateWait(s) == 0
+		case s.ConnectionLimit != nil:
+			admits = r.exceedsOpen(s) == ""
+		}
+		if !admits {
+			r.conn.f.warn("a Service's access control rejects a mirrored or authorization request",
+				"service", b.ServicePort, "policy", *s.owner)
+			return false
+		}
+	}
+	return true
 }

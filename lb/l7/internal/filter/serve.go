@@ -101,7 +101,7 @@ func (r *request) countUnder(rule *rule) {
 }
 
 func (r *request) countAs(counters *observe.Route) {
-	if r.plan.Route = counters; r.from.Address != r.conn.client.Address.Addr() {
+	if r.plan.Route = counters; r.isForwarded() {
 		r.plan.Route = &observe.Forwarded{Route: counters, Client: r.from.Address}
 	}
 }

@@ -65,10 +65,10 @@ type dialTo struct {
 type dialKey struct{}
 
 // destination returns where a request of the given protocol goes, or false if
-// b is invalid or unknown.
+// b is invalid or unknown, or its access controls reject the request.
 func (r *request) destination(b *backend, sent exchange.Protocol) (d destination, ok bool) {
 	c := r.conn
-	if d.port = r.portOf(b); d.port == nil || b.Invalid != "" {
+	if d.port = r.portOf(b); d.port == nil || b.Invalid != "" || !r.admitsSide(b) {
 		return d, false
 	}
 	protocol := r.protocolOf(b, d.port, sent)

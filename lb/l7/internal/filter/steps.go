@@ -29,6 +29,7 @@ type step struct {
 
 	edits []exchange.Edit
 	cors  *cors
+	trust *trust
 	// backend receives a mirror's or an authorization request.
 	backend *backend
 	// server reaches an external authorization server with its own TLS settings.
@@ -71,6 +72,10 @@ func prepareStep(s *step) {
 		s.edits = editsOf(s.RequestHeaders)
 	case s.CORS != nil:
 		s.cors = newCORS(s.CORS)
+	case s.RateLimit != nil:
+		s.edits = editsOf(&routing.HeaderEdit{Add: s.RateLimit.ResponseHeaders})
+	case s.ClientCertificate != nil:
+		s.trust = newTrust(s.ClientCertificate)
 	case s.Mirror != nil:
 		s.backend = &backend{Backend: &s.Mirror.Backend}
 	case s.Auth != nil:
@@ -101,6 +106,7 @@ func (r *request) run(all *steps) bool {
 	if all == nil {
 		return true
 	}
+	r.running = all
 	for i := range all.list {
 		s := &all.list[i]
 		if s.blocks && !r.mayBlock {
@@ -111,6 +117,7 @@ func (r *request) run(all *steps) bool {
 			return false
 		}
 	}
+	r.passedOuter, r.passedTarget = r.passedOuter || all == r.outer, all == r.target
 	return true
 }
 
@@ -136,6 +143,14 @@ func (r *request) apply(s *step) {
 		}
 	case s.RateLimit != nil:
 		r.limit(s)
+	case s.ConnectionLimit != nil:
+		r.limitOpen(s)
+	case s.ClientCertificate != nil:
+		r.verifyCertificate(s.trust)
+	case s.ServiceFilters != nil:
+		if r.conn.f.Index.FiltersOf(*s.ServiceFilters) == nil {
+			r.respond(http.StatusServiceUnavailable, filtersMissing)
+		}
 	case s.Auth != nil:
 		r.authorize(s)
 	case s.Respond != nil:

@@ -1,0 +1,193 @@
+package publish
+
+import (
+	"cmp"
+	"maps"
+	"net/http"
+	"slices"
+
+	"causeway/internal/routing"
+	"causeway/lb"
+)
+
+// marker gives every rule that leads to a restricted Service port the filter
+// ServiceFilters. A proxy of an earlier release knows no filters of Services, but
+// responds with 500 to a filter that it does not know. A current one responds with
+// 503 while the Service's row is missing.
+//
+// It is done here, where all rows pass, so that no translator can forget it.
+type marker struct {
+	// routes holds the rows with rules as they were written, and users their IDs by
+	// the ports that they name.
+	routes map[routing.ID]*routing.Route
+	users  map[routing.ServicePort][]routing.ID
+	// restrictedBy holds the ports of each restricting row without rules, and
+	// restricted counts those rows.
+	restrictedBy map[routing.ID][]routing.ServicePort
+	restricted   map[routing.ServicePort]int
+}
+
+func newMarker() *marker {
+	return &marker{
+		routes: map[routing.ID]*routing.Route{}, users: map[routing.ServicePort][]routing.ID{},
+		restrictedBy: map[routing.ID][]routing.ServicePort{}, restricted: map[routing.ServicePort]int{},
+	}
+}
+
+// mark returns the changes to store. They include the routes whose marks change.
+// A Service's row is stored before the rules that need it, and deleted after them.
+func (m *marker) mark(changes []routing.Change) []routing.Change {
+	was := map[routing.ServicePort]bool{}
+	var first, rest, last []routing.Change
+	for _, c := range latest(changes) {
+		key := c.Key()
+		if key.Table != routing.Routes {
+			rest = append(rest, c)
+			continue
+		}
+		lifts := m.restrictedBy[key.ID] != nil
+		switch c.Route = m.note(key.ID, c.Route, was); {
+		case m.restrictedBy[key.ID] != nil:
+			first = append(first, c)
+		case lifts && m.routes[key.ID] == nil:
+			last = append(last, c)
+		default:
+			rest = append(rest, c)
+		}
+	}
+	stale := map[routing.ID]struct{}{}
+	for port, before := range was {
+		if before != (m.restricted[port] > 0) {
+			for _, id := range m.users[port] {
+				stale[id] = struct{}{}
+			}
+		}
+	}
+	for i, c := range rest {
+		if c.Route != nil {
+			delete(stale, c.Route.ID)
+			rest[i].Route = m.marked(c.Route)
+		}
+	}
+	byName := func(a, b routing.ID) int { return cmp.Compare(a.String(), b.String()) }
+	for _, id := range slices.SortedFunc(maps.Keys(stale), byName) {
+		rest = append(rest, routing.Change{Route: m.marked(m.routes[id])})
+	}
+	return slices.Concat(first, rest, last)
+}
+
+// latest returns the last change of each row, in order.
+func latest(changes []routing.Change) []routing.Change {
+	kept := make([]routing.Change, 0, len(changes))
+	seen := make(map[routing.Key]bool, len(changes))
+	for _, c := range slices.Backward(changes) {
+		if key := c.Key(); !seen[key] {
+			seen[key], kept = true, append(kept, c)
+		}
+	}
+	slices.Reverse(kept)
+	return kept
+}
+
+// note replaces a row, which is nil if it is gone, and returns what to store. It
+// records in was whether the ports that it affects were restricted at first.
+func (m *marker) note(id routing.ID, r *routing.Route, was map[routing.ServicePort]bool) *routing.Route {
+	count := func(delta int) {
+		for _, port := range m.restrictedBy[id] {
+			if _, seen := was[port]; !seen {
+				was[port] = m.restricted[port] > 0
+			}
+			if m.restricted[port] += delta; m.restricted[port] == 0 {
+				delete(m.restricted, port)
+			}
+		}
+	}
+	count(-1)
+	delete(m.restrictedBy, id)
+	if old := m.routes[id]; old != nil {
+		for _, port := range portsOf(old) {
+			m.users[port] = slices.DeleteFunc(m.users[port], func(user routing.ID) bool { return user == id })
+			if len(m.users[port]) == 0 {
+				delete(m.users, port)
+			}
+		}
+		delete(m.routes, id)
+	}
+	switch {
+	case r == nil:
+	case r.OnlyFilters():
+		if r = storable(r); r.Restricts() {
+			m.restrictedBy[id] = r.FilteredPorts()
+			count(1)
+		}
+	case r.Protocol() == lb.TCP:
+		m.routes[id] = r
+		for _, port := range portsOf(r) {
+			m.users[port] = append(m.users[port], id)
+		}
+	}
+	return r
+}
+
+// nobody is a namespace that cannot exist.
+const nobody = "-"
+
+// storable returns the form in which a Service's filters are stored. An earlier
+// release reads the row as a route without rules, and responds with 404 to its
+// clients. That is right only for an access control.
+func storable(r *routing.Route) *routing.Route {
+	stored := *r
+	if !r.Restricts() {
+		stored.Parents = slices.Clone(r.Parents)
+		for i := range stored.Parents {
+			stored.Parents[i].Clients = nobody
+		}
+	} else if _, err := (routing.Change{Route: r}).Encode(); err != nil {
+		// Deleting the row, as for a route that is too large, would open the Service.
+		stored.Filters = []routing.Filter{{Respond: &routing.Respond{
+			Status: http.StatusServiceUnavailable, Body: "the Service's policies are too large\n",
+		}}}
+	}
+	return &stored
+}
+
+// portsOf returns a route's Service parents and the ports that it sends to.
+func portsOf(r *routing.Route) (ports []routing.ServicePort) {
+	add := func(p routing.ServicePort) {
+		if p != (routing.ServicePort{}) && !slices.Contains(ports, p) {
+			ports = append(ports, p)
+		}
+	}
+	for _, p := range r.Parents {
+		add(p.Service)
+	}
+	for b := range r.Backends() {
+		add(b.ServicePort)
+	}
+	return ports
+}
+
+// marked returns a route with its marks, which is r itself if it needs none.
+func (m *marker) marked(r *routing.Route) *routing.Route {
+	if len(m.restricted) == 0 || m.routes[r.ID] != r {
+		return r
+	}
+	out := r
+	for i := range r.Rules {
+		var marks []routing.Filter
+		for _, port := range portsOf(&routing.Route{Parents: r.Parents, Rules: r.Rules[i : i+1]}) {
+			if m.restricted[port] > 0 {
+				marks = append(marks, routing.Filter{ServiceFilters: &port})
+			}
+		}
+		if marks == nil {
+			continue
+		}
+		if out == r {
+			out = new(*r)
+			out.Rules = slices.Clone(r.Rules)
+		}
+		out.Rules[i].Filters = append(marks, r.Rules[i].Filters...)
+	}
+	return out
+}
