@@ -37,6 +37,8 @@ type GatewayList struct {
 	Routes []GatewayRoute `json:"routes,omitempty"`
 	// ServiceRoutes are the routes whose parent is a Service.
 	ServiceRoutes []ServiceRoute `json:"serviceRoutes,omitempty"`
+	// Filters lists the listeners and Service ports that have filters of their own.
+	Filters []ScopeFilters `json:"filters,omitempty"`
 	// Problems lists the applied objects whose status is not OK. It is empty on
 	// Kubernetes, where the objects have their statuses.
 	Problems []GatewayObject `json:"problems,omitempty"`
@@ -108,6 +110,16 @@ type ServiceRoute struct {
 	Clients string `json:"clients,omitempty"`
 }
 
+// ScopeFilters describes the filters that apply to all requests of a listener or a
+// Service port. Either Listener or Service is set.
+type ScopeFilters struct {
+	Listener string `json:"listener,omitempty"`
+	Service  string `json:"service,omitempty"`
+	// From is the listener's Gateway or ListenerSet, or the source of a Service's filters.
+	From    ObjectRef `json:"from"`
+	Filters []string  `json:"filters"`
+}
+
 // GatewayObject is the state of an object that was applied without Kubernetes.
 type GatewayObject struct {
 	ObjectRef
@@ -143,11 +155,15 @@ type GatewayAnswer struct {
 	Why string `json:"why"`
 	// Outranked lists other rules that match, in order of precedence.
 	Outranked []GatewayRule `json:"outranked,omitempty"`
-	// Filters describes the rule's filters in order, and then its limits.
+	// Filters describes the listener's and the rule's filters in order, and then
+	// the rule's limits.
 	Filters  []string         `json:"filters,omitempty"`
 	Backends []GatewayBackend `json:"backends,omitempty"`
-	// Served is set if the request gets a redirect or may reach an endpoint.
+	// Served is set if the request gets a redirect or a direct response below 400,
+	// or may reach an endpoint. It assumes that the request passes Checks.
 	Served bool `json:"served"`
+	// Checks names the access controls whose result cannot be predicted.
+	Checks []string `json:"checks,omitempty"`
 	// Status is set if the gateway responds itself. Outcome describes the
 	// result in words.
 	Status  int    `json:"status,omitempty"`

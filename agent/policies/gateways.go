@@ -120,7 +120,14 @@ func (e *explainer) byListener(tr trace, at match.Port) []trace {
 	case l.Protocol != routing.TCP:
 		q.ServerName, q.origin.HTTPS = "", l.Protocol != routing.HTTP
 	}
-	if l.Protocol == routing.TCP || l.Protocol == routing.TLS {
+	isStream := l.Protocol == routing.TCP || l.Protocol == routing.TLS
+	if !isStream && q.Request != "" {
+		q.forwardAtEdge(x.Gateway(at.Gateway), l)
+	}
+	if tr, admitted := tr.pastSources(l.Key.Of, l.Filters); !admitted {
+		return []trace{tr}
+	}
+	if isStream {
 		return e.byStreamRule(tr, x.FindStream(l, host))
 	}
 	if q.Request == "" {
@@ -128,7 +135,6 @@ func (e *explainer) byListener(tr trace, at match.Port) []trace {
 			return p.Listener == l.Key && (len(p.Hostnames) == 0 || hasHostname(p.Hostnames, string(host)))
 		})
 	}
-	q.forwardAtEdge(x.Gateway(at.Gateway), l)
 	r, err := q.parse()
 	var found match.Result
 	if r.Plain = !q.origin.HTTPS; err == nil {

@@ -31,6 +31,9 @@ func (v view) index() *match.Index {
 func (e *explainer) byMeshRoutes(tr trace, f *lb.Frontend, own []netip.AddrPort) ([]trace, error) {
 	service, namespace := f.ServicePort.Service, tr.from.Labels[identity.NamespaceLabel]
 	port := routing.ServicePort{Service: service, Port: f.ServicePort.Port}
+	if tr, admitted := e.pastService(tr, port); !admitted {
+		return []trace{tr}, nil
+	}
 	if tr.leg.ServerName != "" || tr.leg.Query != "" || !e.routes().AppliesInMesh(port, namespace) {
 		return e.toBackends(tr, service, own)
 	}
@@ -146,6 +149,9 @@ func (e *explainer) toRouteBackend(tr trace, family lb.Family, route routing.ID,
 	if b.External != "" {
 		return []trace{tr.withStep("%s sends it to %s, outside the mesh", route, b.External)}
 	}
+	if tr, admitted := e.pastService(tr, b.ServicePort); !admitted {
+		return []trace{tr}
+	}
 	var targets []netip.AddrPort
 	for _, f := range []lb.Family{family, lb.IPv4, lb.IPv6} {
 		if len(targets) == 0 {
@@ -184,6 +190,8 @@ func (tr trace) filtered(filters []routing.Filter, entry *match.Entry, r *match.
 			tr.leg.editHeaders(f.RequestHeaders)
 		case f.Redirect != nil && (!f.Redirect.IfPlain || !tr.leg.origin.HTTPS):
 			return tr.withStep("%s responds with a redirect", route), false
+		case f.Respond != nil:
+			return tr.withStep("%s responds with %d", route, f.Respond.Status), false
 		case f.Sources != nil && !f.Sources.Admits(tr.leg.origin.Address):
 			return tr.rejectedBy("the source ranges of %s exclude %s", route, tr.leg.origin.Address), false
 		case f.Rewrite != nil:

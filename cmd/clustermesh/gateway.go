@@ -23,8 +23,9 @@ func newGatewayListCommand(e *env) *cobra.Command {
 	return query[api.GatewayList]{
 		use:   "list",
 		short: "List gateways with their listeners and routes",
-		long: `List the Gateways and Ingress load balancers that a node serves, and the routes that are
-attached to Services. An address is followed by the node that announces it, if any.
+		long: `List the Gateways and Ingress load balancers that a node serves, the routes that are
+attached to Services, and the filters of listeners and Services. An address is followed by
+the node that announces it, if any.
 
 In a cluster without Kubernetes, also list the objects that have problems. On Kubernetes,
 their status conditions show those.`,
@@ -56,6 +57,7 @@ func printGateways(p *printer, list api.GatewayList) {
 		p.printf("\n")
 		p.table(t)
 	}
+	printScopeFilters(p, list.Filters)
 	if len(list.Problems) > 0 {
 		p.printf("\n%s\n", p.paint(bold, "Problems:"))
 	}
@@ -67,6 +69,24 @@ func printGateways(p *printer, list api.GatewayList) {
 	if list.Incomplete != "" {
 		p.printf("\n%s %s\n", p.paint(yellow, "Incomplete:"), printable(list.Incomplete))
 	}
+}
+
+func printScopeFilters(p *printer, all []api.ScopeFilters) {
+	if len(all) == 0 {
+		return
+	}
+	t := newTable("APPLIES TO", "FROM", "FILTER")
+	for _, s := range all {
+		scope := "Service " + s.Service
+		if s.Listener != "" {
+			scope = "listener " + s.Listener
+		}
+		for _, filter := range s.Filters {
+			t.add(scope, s.From, filter)
+		}
+	}
+	p.printf("\n")
+	p.table(t)
 }
 
 func gatewayAddresses(g api.Gateway) string {

@@ -27,8 +27,10 @@ if none has one.
 Rules see the forwarded headers that the backend would get, so -H sets X-Forwarded-For only
 if the connection comes from a trusted proxy. Name the client or that proxy with --source.
 
+Credentials and limits are not evaluated. The result names those that the request must pass.
+
 Exit codes:
-  0  the request would be forwarded or redirected
+  0  the request would be forwarded or redirected, if it passes those checks
   1  it would fail`,
 		example: `  clustermesh gateway explain https://shop.example.com/cart --context east
   clustermesh gateway explain http://192.0.2.10/api -X POST -H 'Host: shop.example.com'

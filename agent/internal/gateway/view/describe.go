@@ -34,35 +34,6 @@ func describeGateway(g *routing.Gateway) (p phrases) {
 	return p
 }
 
-func describeFilters(filters []routing.Filter) (p phrases) {
-	for _, f := range filters {
-		switch {
-		case f.RequestHeaders != nil:
-			p.add(true, "request headers: %s", describeEdit(f.RequestHeaders))
-		case f.ResponseHeaders != nil:
-			p.add(true, "response headers: %s", describeEdit(f.ResponseHeaders))
-		case f.Redirect != nil:
-			p = append(p, describeRedirect(f.Redirect))
-		case f.Rewrite != nil:
-			p.add(true, "rewrite to %s", describeTarget(f.Rewrite.Hostname, f.Rewrite.Path))
-		case f.Mirror != nil:
-			p.add(true, "mirror %d of %d requests to %s",
-				f.Mirror.Numerator, f.Mirror.Denominator, f.Mirror.Backend.ServicePort)
-		case f.CORS != nil:
-			p.add(true, "CORS for %s", strings.Join(f.CORS.Origins, " "))
-		case f.Sources != nil:
-			p.add(len(f.Sources.Deny) > 0, "deny clients in %s", cidrs(f.Sources.Deny))
-			p.add(len(f.Sources.Allow) > 0, "allow only clients in %s", cidrs(f.Sources.Allow))
-		case f.RateLimit != nil:
-			p.add(true, "limit each client to %d requests per %s, with a burst of %d",
-				f.RateLimit.Requests, f.RateLimit.Per, f.RateLimit.Burst)
-		case f.Auth != nil:
-			p.add(true, "authorize with %s", withoutQuery(f.Auth.URL))
-		}
-	}
-	return p
-}
-
 func describeEdit(e *routing.HeaderEdit) (p phrases) {
 	for _, h := range e.Set {
 		p.add(true, "set %s", h.Name)
@@ -80,7 +51,8 @@ func describeTarget(host string, path *routing.PathEdit) (p phrases) {
 	p.add(host != "", "host %s", host)
 	if path != nil {
 		p.add(path.Prefix, "path prefix %s", cmp.Or(path.Value, "/"))
-		p.add(!path.Prefix, "path %s", withoutQuery(path.Value))
+		p.add(path.Pattern != "", "%q in place of %s in the path", withoutQuery(path.Value), path.Pattern)
+		p.add(!path.Prefix && path.Pattern == "", "path %s", withoutQuery(path.Value))
 	}
 	return p
 }
@@ -106,18 +78,22 @@ func describeLimits(r *routing.Rule) (p phrases) {
 		p.add(*r.BackendTimeout != 0, "timeout %s per attempt", *r.BackendTimeout)
 	}
 	p.add(r.IdleTimeout != 0, "idle timeout %s", r.IdleTimeout)
+	p.add(r.HeaderTimeout != 0, "response header timeout %s", r.HeaderTimeout)
 	if r.Retry != nil {
 		p.add(true, "up to %d retries", r.Retry.Attempts)
 	}
 	if r.Session != nil {
-		p.add(true, "session affinity by cookie %s", r.Session.Cookie)
+		p.add(!r.Session.InHeader, "session affinity by cookie %s", r.Session.Cookie)
+		p.add(r.Session.InHeader, "session affinity by header %s", r.Session.Cookie)
 	}
+	p.add(len(r.Hash) > 0 && r.Session == nil, "consistent hashing")
 	p.add(r.MaxBody != 0, "request body up to %d bytes", r.MaxBody)
 	return p
 }
 
 func describeBackend(b routing.Backend) phrases {
 	p := describeFilters(b.Filters)
+	p.add(b.External != "", "external name %s", b.External)
 	p.add(b.HTTP2, "HTTP/2")
 	if b.TLS != nil {
 		p.add(b.TLS.Unverified, "TLS without verification")

@@ -80,12 +80,17 @@ func (v View) explain(q api.GatewayQuestion) (answers []api.GatewayAnswer, err e
 		if !isNamed(api.ObjectRef(e.Gateway.ID), q.Gateway) {
 			continue
 		}
-		a := v.answer(read, e)
+		a := v.answer(read, e, prediction{
+			index: x, from: e.From, otherHost: !sendsName(u, name),
+			preflight: strings.EqualFold(q.Method, http.MethodOptions) && header.Get("Origin") != "" &&
+				header["Access-Control-Request-Method"] != nil,
+		})
 		if l := e.Listener; l != nil && u.Scheme != "http" && terminatesTLS(l.Listener) {
 			for _, id := range x.Certificates(l, name) {
 				a.Certificates = append(a.Certificates, api.ObjectRef(id))
 			}
 			if a.Certificates == nil {
+				a.Checks = nil
 				a.Served, a.Status, a.Outcome = false, 0, fmt.Sprintf("the TLS handshake fails, "+
 					"because there is no certificate for %s", name)
 			}
@@ -103,21 +108,42 @@ func (v View) explain(q api.GatewayQuestion) (answers []api.GatewayAnswer, err e
 		`"clustermesh gateway list" shows the listeners`)
 }
 
+// sendsName reports whether a client of the URL sends that server name, or none.
+func sendsName(u *url.URL, name []byte) bool {
+	sent, _ := match.Hostname([]byte(u.Host))
+	_, err := netip.ParseAddr(u.Hostname())
+	return err == nil || string(sent) == string(name)
+}
+
 // isNamed reports whether name is empty or [KIND/][NAMESPACE/]NAME of ref.
 func isNamed(ref api.ObjectRef, name string) bool {
 	forms := []string{"", ref.String(), ref.Name, ref.Namespace + "/" + ref.Name, ref.Kind + "/" + ref.Name}
 	return slices.ContainsFunc(forms, func(form string) bool { return strings.EqualFold(form, name) })
 }
 
-func (v View) answer(read statedb.ReadTxn, e match.Explanation) api.GatewayAnswer {
+func (v View) answer(read statedb.ReadTxn, e match.Explanation, p prediction) api.GatewayAnswer {
 	a := api.GatewayAnswer{Gateway: api.ObjectRef(e.Gateway.ID), Path: e.Path, Why: e.Why, Status: e.Status}
-	if e.Listener != nil {
-		a.Listener = new(listenerOf(e.Gateway, e.Listener.Key.Of, e.Listener.Listener))
+	l := e.Listener
+	if l != nil {
+		a.Listener = new(listenerOf(e.Gateway, l.Key.Of, l.Listener))
 	}
-	if e.Entry == nil {
+	if e.Entry == nil && (l == nil || e.Status == 0) {
 		if a.Outcome = "the connection is closed"; a.Status != 0 {
-			a.Served, a.Outcome = e.ToHTTPS, responds(a.Status)
+			a.Outcome = responds(a.Status)
 		}
+		return a
+	}
+	p.tls, p.stream = l.Protocol == routing.HTTPS, l.Protocol != routing.HTTP && l.Protocol != routing.HTTPS
+	if len(e.Gateway.SourceRanges) > 0 && !e.From.Address.IsValid() {
+		p.dependsOn("source ranges")
+	}
+	if l.ClientCAs != "" && !l.InsecureFallback {
+		p.dependsOn("client certificate check")
+	}
+	a.Filters = slices.Concat(describeGateway(e.Gateway), describeFilters(l.Filters).of("listener"))
+	o := p.beforeBackends(e)
+	if e.Entry == nil {
+		p.conclude(&a, cmp.Or(o, &outcome{status: e.Status}))
 		return a
 	}
 	a.Rule, a.Why = new(ruleOf(e.Entry)), whyItWins(e.Entry, e.Outranked)
@@ -125,28 +151,31 @@ func (v View) answer(read statedb.ReadTxn, e match.Explanation) api.GatewayAnswe
 		a.Outranked = append(a.Outranked, ruleOf(other))
 	}
 	rule := e.Entry.Rule
-	filters := rule.Filters
 	if e.ToHTTPS {
-		filters = slices.Concat([]routing.Filter{{Redirect: routing.ToHTTPS}}, filters)
+		a.Filters = append(a.Filters, describeRedirect(routing.ToHTTPS))
 	}
-	a.Filters = slices.Concat(describeGateway(e.Gateway), describeFilters(filters), describeLimits(rule.Rule))
+	a.Filters = append(a.Filters, slices.Concat(describeFilters(rule.Filters), describeLimits(rule.Rule))...)
 	for _, b := range rule.Backends {
-		a.Backends = append(a.Backends, v.backend(read, b))
+		a.Backends = append(a.Backends, v.backend(read, p.index, b))
 	}
 	if e.Canary != nil {
 		for _, b := range e.Canary.Backends {
-			shown := v.backend(read, b)
+			shown := v.backend(read, p.index, b)
 			shown.Canary = describeCanary(e.Canary.Canary)
 			a.Backends = append(a.Backends, shown)
+			if o == nil && slices.ContainsFunc(serviceFilters(p.index, b.ServicePort), restricts) {
+				p.dependsOn("access controls of the canary's Service")
+			}
 		}
 	}
-	a.Served, a.Status, a.Outcome = outcome(rule.Closed, filters, a.Backends, e.From)
-	if p := e.Listener.Protocol; !a.Served && p != routing.HTTP && p != routing.HTTPS {
-		_, reason, _ := strings.Cut(a.Outcome, ": ")
-		a.Status, a.Outcome = 0, "the connection is closed: "+reason
+	if o == nil {
+		o = p.atBackends(rule.Backends, a.Backends)
 	}
+	p.conclude(&a, o)
 	return a
 }
+
+func restricts(f routing.Filter) bool { return f.Restricts() }
 
 func ruleOf(e *match.Entry) api.GatewayRule {
 	return api.GatewayRule{
@@ -179,60 +208,14 @@ func whyItWins(e *match.Entry, outranked []*match.Entry) string {
 	return "its route is the first by name among those of the same age and conditions"
 }
 
-func responds(status int) string {
-	return fmt.Sprintf("the gateway responds with %d %s", status, http.StatusText(status))
-}
-
-// outcome predicts a rule's result. It assumes that rate limits and authorization
-// admit the client, and source ranges too if its address is not known.
-func outcome(
-	closed *routing.Closed, filters []routing.Filter, backends []api.GatewayBackend, from match.Origin,
-) (served bool, status int, text string) {
-	if closed != nil {
-		return false, closed.Status, responds(closed.Status) + ": " + closed.Reason
-	}
-	for _, f := range filters {
-		if r := f.Redirect; r != nil && (!r.IfPlain || !from.HTTPS) {
-			return true, r.Status, responds(r.Status)
-		}
-		if f.Sources != nil && from.Address.IsValid() && !f.Sources.Admits(from.Address) {
-			why := fmt.Sprintf(": the rule's source ranges do not admit %s", from.Address)
-			return false, http.StatusForbidden, responds(http.StatusForbidden) + why
-		}
-	}
-	var total, valid, reachable int64
-	for _, b := range backends {
-		if b.Canary != "" {
-			continue
-		}
-		if total += int64(b.Weight); b.Invalid == "" {
-			valid += int64(b.Weight)
-		}
-		if len(b.Clusters) > 0 {
-			reachable += int64(b.Weight)
-		}
-	}
-	switch {
-	case valid == 0:
-		return false, http.StatusInternalServerError,
-			responds(http.StatusInternalServerError) + ": the rule has no valid backend with a weight"
-	case reachable == 0:
-		return false, http.StatusServiceUnavailable,
-			responds(http.StatusServiceUnavailable) + ": no backend has an endpoint"
-	case reachable < total:
-		return true, 0, fmt.Sprintf("forwarded to a backend, "+
-			"but %.3g%% fail because theirs is invalid or has no endpoint", 100*float64(total-reachable)/float64(total))
-	}
-	return true, 0, "forwarded to a backend"
-}
-
-func (v View) backend(read statedb.ReadTxn, b routing.Backend) api.GatewayBackend {
+func (v View) backend(read statedb.ReadTxn, x *match.Index, b routing.Backend) api.GatewayBackend {
 	out := api.GatewayBackend{
 		Service: b.ServicePort.String(), Weight: b.Weight, Invalid: b.Invalid, Filters: describeBackend(b),
 	}
 	if b.Invalid != "" {
 		return out
 	}
+	out.Filters = append(out.Filters, describeFilters(serviceFilters(x, b.ServicePort)).of("Service")...)
 	clusters := map[string]api.GatewayEndpoints{}
 	for t := range v.Tables.EachTargetOf(read, b.Service) {
 		if t.Port != b.Key(lb.TCP, t.Port.Family) {

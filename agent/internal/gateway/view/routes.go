@@ -18,6 +18,9 @@ func (v View) routes(read statedb.ReadTxn) (all []api.GatewayRoute) {
 	counted := map[lb.Name]bool{}
 	for row := range v.Tables.GatewayRoutes.All(read) {
 		route, ref := row.Object, routeRef(row.Object.ID)
+		if route.OnlyFilters() {
+			continue
+		}
 		if _, ok := index[ref]; !ok {
 			index[ref], all = len(all), append(all, api.GatewayRoute{ObjectRef: ref})
 		}

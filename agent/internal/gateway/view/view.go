@@ -59,6 +59,14 @@ func (v View) list(ctx context.Context) api.GatewayList {
 	attached := map[routing.ListenerKey][]api.ObjectRef{}
 	secrets := map[routing.ListenerKey][]routing.ID{}
 	for row := range v.Tables.GatewayRoutes.All(read) {
+		for _, port := range row.Object.FilteredPorts() {
+			out.Filters = append(out.Filters, api.ScopeFilters{
+				Service: port.String(), From: routeRef(row.Object.ID), Filters: describeFilters(row.Object.Filters),
+			})
+		}
+		if row.Object.OnlyFilters() {
+			continue
+		}
 		for _, p := range row.Object.Parents {
 			if ref := routeRef(row.Object.ID); p.Service == (routing.ServicePort{}) {
 				attached[p.Listener] = append(attached[p.Listener], ref)
@@ -93,6 +101,11 @@ func (v View) list(ctx context.Context) api.GatewayList {
 					one.Certificates = v.certificates(slices.Concat(l.Certificates, secrets[key]))
 				}
 				shown.Listeners = append(shown.Listeners, one)
+				if len(l.Filters) > 0 {
+					out.Filters = append(out.Filters, api.ScopeFilters{
+						Listener: l.Name, From: api.ObjectRef(list.ID), Filters: describeFilters(l.Filters),
+					})
+				}
 			}
 		}
 		slices.SortStableFunc(shown.Listeners, func(a, b api.GatewayListener) int {

@@ -19,7 +19,7 @@ type scopes struct {
 	// that is another.
 	outer, target, rule, backend *steps
 	// running is the list that ran last.
-	running *steps
+	running                   *steps
 	passedOuter, passedTarget bool
 }
 
