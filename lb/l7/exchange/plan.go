@@ -96,6 +96,9 @@ type Plan struct {
 	// Served, if set, is called once before the headers of a backend's final or
 	// 101 response are forwarded. It may append to Response, and must not block.
 	Served func(e *balance.Endpoint, plan *Plan)
+	// NamesServer adds a Server header to a backend's response that has none, unless
+	// Response edits it.
+	NamesServer bool
 	// Pages replace the bodies of error responses.
 	Pages []routing.ErrorPage
 	// Compression selects the responses to compress, and Encoding is how. That is

@@ -25,7 +25,7 @@ type Response struct {
 
 // Inspects reports whether the engine has to call [Plan.Receive]. p may be nil.
 func (p *Plan) Inspects() bool {
-	return p != nil && (p.Served != nil || p.Pages != nil || p.Compression != nil)
+	return p != nil && (p.Served != nil || p.Pages != nil || p.Compression != nil || p.NamesServer)
 }
 
 // Receive completes p.Response for a backend's response that will be forwarded.
@@ -39,6 +39,10 @@ func (p *Plan) Receive(r Response, field func(name string) []byte) (page []byte,
 	defer func() { p.received = len(p.Response) - edits }()
 	if p.Served != nil {
 		p.Served(r.Endpoint, p)
+	}
+	if p.NamesServer && len(field("server")) == 0 &&
+		!slices.ContainsFunc(p.Response, func(e Edit) bool { return e.Name == "server" }) {
+		p.edit(Add, "server", "causeway")
 	}
 	if page, replaced = p.page(r.Status, true); replaced {
 		for _, name := range ofBody {

@@ -33,6 +33,7 @@ func (r *request) forwardAsIngress(rule *rule) {
 	if !rule.AnyHeaderNames {
 		r.plan.Screen = r.from.Screen | match.PlainNames
 	}
+	r.plan.NamesServer = true // ingress-controller-conformance requires the header.
 	address := r.conn.address
 	if r.from.Address != r.conn.client.Address.Addr() {
 		address = r.from.Address.String()

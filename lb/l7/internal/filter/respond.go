@@ -3,8 +3,6 @@ package filter
 import (
 	"net/http"
 	"unsafe"
-
-	"causeway/lb/l7/exchange"
 )
 
 // respondDirectly carries out a Respond filter.
@@ -14,9 +12,7 @@ func (r *request) respondDirectly(s *step) {
 		r.respond(http.StatusInternalServerError, "route is invalid")
 		return
 	}
-	if d.ContentType != "" {
-		r.editResponse(exchange.Set, "content-type", d.ContentType)
-	}
+	r.plan.ContentType = d.ContentType
 	// Engines only read the body. A nil one would be replaced with the reason.
 	if r.plan.Body = []byte{}; d.Body != "" {
 		r.plan.Body = unsafe.Slice(unsafe.StringData(d.Body), len(d.Body))
