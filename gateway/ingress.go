@@ -24,6 +24,7 @@ const reasonNotServed = "NotServed"
 func ingressJobs() []job {
 	return []job{
 		{stage: stageInputs, kind: routing.KindIngressClass, do: publishDefaultIngressClass},
+		{stage: stageInputs, kind: routing.KindIngressClass, do: checkDefaultCertificate},
 		{stage: stageRequests, kind: routing.KindIngress, do: acceptIngress},
 		{stage: stageRequests, kind: routing.KindService, only: isSharedService, do: keepShared},
 		{stage: stageShared, topic: sharedUsers, do: requestShared},
@@ -56,7 +57,7 @@ func acceptIngress(r *run, id routing.ID) {
 	defaults, _ := ingressClasses.get(r, "", class)
 	accepted := acceptedIngress{balancer: id, Result: ingress.Translate(ing, ingress.Options{
 		Resolver: ingressResolver{r}, CheckRegex: checkRegex, CiliumClass: r.isCiliumClass(named), Dedicated: r.cfg.DedicatedIngress,
-		ClassAnnotations: defaults.annotations,
+		ClassAnnotations: defaults.annotations, HasDefaultCertificate: r.httpsListener(defaults).Certificates != nil,
 	})}
 	for _, w := range accepted.Warnings {
 		r.warn(ing, w.Reason, "%s", w.Message)
@@ -103,7 +104,7 @@ func attachIngress(r *run, id routing.ID) {
 	ing := get[*networkingv1.Ingress](r, id.Namespace, id.Name)
 	accepted, _ := acceptedIngresses.one(r, id, "")
 	r.reportConflicts(ing, accepted)
-	r.applyGuards(ing, &accepted)
+	r.applyHosts(ing, &accepted)
 	policies := r.applyIngressPolicies(ing, &accepted)
 	listeners, problems := r.ingressListeners(accepted.balancer)
 	got, _ := balancers.one(r, accepted.balancer, "")
@@ -112,7 +113,7 @@ func attachIngress(r *run, id routing.ID) {
 		problems = append(problems, p.message)
 	}
 	served := len(listeners) > 0
-	for _, row := range r.ingressRows(ing, accepted, listeners) {
+	for _, row := range append(r.ingressRows(ing, accepted, listeners), r.challengeRows(ing, accepted)...) {
 		if err := r.row(row); err != nil {
 			if row.Route != nil && r.row(routing.Change{Route: closedRoute(*row.Route)}) == nil {
 				err = fmt.Errorf("%w. Its requests get 503 until then", err)
@@ -231,7 +232,7 @@ func (r ingressResolver) resolve(id routing.ID, wanted intstr.IntOrString) routi
 }
 
 func (r ingressResolver) HasService(name lb.Name) bool {
-	_, exists := services.get(r.run, name.Namespace, name.Name)
+	_, exists := serviceExists.get(r.run, name.Namespace, name.Name)
 	return exists
 }
 

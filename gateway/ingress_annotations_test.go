@@ -37,8 +37,8 @@ func TestIngressAnnotations(t *testing.T) {
 		"denylist-source-range: 192.0.2.1":                          `'sources':{'deny':['192.0.2.1/32']}`,
 		"limit-rps: 2; limit-whitelist: 10.0.0.0/8":                 `{'requests':2,'per':1000000000,'burst':10,'status':503,'exempt':['10.0.0.0/8']}`,
 		"limit-rpm: 6; limit-burst-multiplier: 1":                   `{'requests':6,'per':60000000000,'burst':6,`,
-		"affinity: cookie":                                          `'session':{'cookie':'INGRESSCOOKIE','path':'/x'}`,
-		"affinity: cookie; use-regex: true; session-cookie-name: s": `'session':{'cookie':'s','path':'/'}`,
+		"affinity: cookie":                                          `'session':{'cookie':'INGRESSCOOKIE','path':'/x','balanced':true,'keepOnFailure':true}`,
+		"affinity: cookie; use-regex: true; session-cookie-name: s": `'session':{'cookie':'s','path':'/',`,
 		"backend-protocol: GRPC":                                    `'port':'web','weight':1,'http2':true}`,
 		"backend-protocol: https":                                   `'weight':1,'tls':{'unverified':true}`,
 		"permanent-redirect: https://g/y":                           `'redirect':{'status':301,'url':'https://g/y'}`,
@@ -50,6 +50,7 @@ func TestIngressAnnotations(t *testing.T) {
 		"auth-url: http://sso.auth; auth-response-headers: A, B":    `'name':'sso'},'port':'web','weight':1},'responseHeaders':['A','B']`,
 		"auth-url: https://$host/a; auth-signin: https://$host/in":  `'url':'https://h/a','signIn':'https://$host/in?rd=$scheme://$http_host$escaped_request_uri'`,
 		"auth-url: https://g.example; auth-signin: /in?rd=$host":    `'signIn':'/in?rd=$host'}`,
+		"proxy-buffering: on; enable-modsecurity: false":            `'name':'a'`,
 		"satisfy: all; cert-manager.io/issuer: x":                   `'name':'a'`,
 	} {
 		t.Run(annotations, func(t *testing.T) {
@@ -90,7 +91,8 @@ func TestIngressFailsClosed(t *testing.T) {
 
 func TestIngressWarnsAndServes(t *testing.T) {
 	for _, annotation := range []string{
-		"proxy-buffering: on", "server-alias: g", "enable-modsecurity: false", "auth-cache-key: x", "proxy-body-size: 8mb", "proxy-body-size: 9999999999999g",
+		"limit-rate: 10", "server-alias: ~^g", "enable-opentracing: true",
+		"auth-cache-key: x", "proxy-body-size: 8mb", "proxy-body-size: 9999999999999g",
 		"proxy-read-timeout: -1", "affinity: ip", "ingress.cilium.io/websocket: enabled", "ingress.cilium.io/force-https: enabled", "ingress.cilium.io/loadbalancer-mode: x",
 	} {
 		t.Run(annotation, func(t *testing.T) {

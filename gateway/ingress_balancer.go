@@ -84,7 +84,7 @@ func requestShared(r *run, id routing.ID) {
 	}
 	b.age, b.namespace = age{slices.Min(sharedUsers.all(r, id, "")), id}, r.cfg.Namespace
 	b.ports = []routing.Port{{Protocol: lb.TCP, Number: ingressHTTP.Port}, {Protocol: lb.TCP, Number: ingressHTTPS.Port}}
-	r.requestIngressBalancer(b, []routing.Listener{ingressHTTP, ingressHTTPS}, err)
+	r.requestIngressBalancer(b, []routing.Listener{ingressHTTP, r.httpsListener(class)}, err)
 }
 
 // sharedOwner starts the owner annotation of a shared load balancer's Service.
@@ -119,12 +119,12 @@ func (r *run) requestDedicated(ing *networkingv1.Ingress, className string, resu
 	b, err := r.newIngressRequest(class.annotations, own, ing.Annotations)
 	b.age, b.namespace, b.owner = ageOf(ing), ing.Namespace, ownerReference(networkingv1.SchemeGroupVersion.String(), ing)
 	b.labels, b.serviceType, b.trafficPolicy = ingress.ForService(ing.Labels), want.Type, want.TrafficPolicy
-	listeners := []routing.Listener{ingressHTTP, ingressHTTPS}
+	listeners := []routing.Listener{ingressHTTP, r.httpsListener(class)}
 	if want.HostPort != 0 {
 		// A port has one protocol here, whereas Cilium detects TLS on it.
 		only := ingressHTTP
 		if len(ing.Spec.TLS) > 0 || len(result.Passthrough) > 0 {
-			only = ingressHTTPS
+			only = r.httpsListener(class)
 		}
 		only.Port = want.HostPort
 		listeners = []routing.Listener{only}

@@ -13,15 +13,34 @@ import (
 	"causeway/internal/routing"
 )
 
-// reasonConflict is the reason of Events about a path that another Ingress serves.
-const reasonConflict = "PathConflict"
+// aged is a value with the age of the Ingress that has published it.
+type aged[V any] struct {
+	age   age
+	value V
+}
+
+// oldestFirst returns a topic's values by the age of their Ingresses.
+func oldestFirst[V any](r *run, t *topic[aged[V]], id routing.ID, part string) (values []V) {
+	all := t.all(r, id, part)
+	slices.SortFunc(all, func(a, b aged[V]) int { return compareAsProxies(a.age, b.age) })
+	for _, a := range all {
+		values = append(values, a.value)
+	}
+	return values
+}
 
 // What the Ingresses of a load balancer, the ID, need to know of each other.
 var (
 	// hostUsers has the Ingresses that use a host, the part.
 	hostUsers = newTopic[age]("users of hosts")
-	// hostGuards has the unsupported access controls of a host, the part.
-	hostGuards = newTopic[ingress.Guard]("access controls of hosts")
+	// hostSettings has what Ingresses ask of all rules of a host, the part.
+	hostSettings = newTopic[aged[ingress.HostSettings]]("settings of hosts")
+	// ruleHosts has a value for each Ingress with rules for a host, and aliasClaims
+	// for each that wants it as an alias.
+	ruleHosts   = newTopic[struct{}]("hosts of rules")
+	aliasClaims = newTopic[aged[ingress.Alias]]("aliases")
+	// regexHosts has a value for each Ingress with expressions for "NAMESPACE HOST".
+	regexHosts = newTopic[struct{}]("hosts with expressions")
 	// pathUsers has the Ingresses whose rules have a [claimOf], the part.
 	pathUsers = newTopic[age]("users of paths")
 )
@@ -34,18 +53,56 @@ func (r *run) publishHosts(ing *networkingv1.Ingress, accepted acceptedIngress) 
 			pathUsers.publish(r, accepted.balancer, claim, ageOf(ing))
 		}
 	}
-	for host, guard := range accepted.Guards {
-		hostGuards.publish(r, accepted.balancer, host, guard)
+	for _, host := range accepted.Hosts {
+		ruleHosts.publish(r, accepted.balancer, host, struct{}{})
 	}
+	for _, host := range accepted.RegexHosts {
+		regexHosts.publish(r, accepted.balancer, ing.Namespace+" "+host, struct{}{})
+	}
+	for host, settings := range accepted.Shared {
+		hostSettings.publish(r, accepted.balancer, host, aged[ingress.HostSettings]{ageOf(ing), settings})
+		for _, a := range settings.Aliases {
+			aliasClaims.publish(r, accepted.balancer, a.Name, aged[ingress.Alias]{ageOf(ing), a})
+		}
+	}
+	r.publishBalancerOf(ing, accepted)
 }
 
-// applyGuards closes the rules that another Ingress's access control covers.
-func (r *run) applyGuards(ing *networkingv1.Ingress, accepted *acceptedIngress) {
+// neighbors implements [ingress.Neighbors] for an Ingress in a namespace.
+type neighbors struct {
+	run       *run
+	balancer  routing.ID
+	namespace string
+}
+
+func (n neighbors) Settings(host string) []ingress.HostSettings {
+	return oldestFirst(n.run, hostSettings, n.balancer, host)
+}
+
+func (n neighbors) Alias(name string) (ingress.Alias, bool) {
+	claims := oldestFirst(n.run, aliasClaims, n.balancer, name)
+	if len(claims) == 0 || ruleHosts.count(n.run, n.balancer, name) > 0 {
+		return ingress.Alias{}, false
+	}
+	return claims[0], true
+}
+
+func (n neighbors) HasRoot(host string) bool {
+	return pathUsers.count(n.run, n.balancer, host+" prefix ") > 0
+}
+
+func (n neighbors) HasDefault(host string) bool {
+	return pathUsers.count(n.run, n.balancer, host+" default") > 0
+}
+
+func (n neighbors) UsesRegex(host string) bool {
+	return regexHosts.count(n.run, n.balancer, n.namespace+" "+host) > 0
+}
+
+// applyHosts applies what any Ingress asks of all rules of a host.
+func (r *run) applyHosts(ing *networkingv1.Ingress, accepted *acceptedIngress) {
 	var warnings []ingress.Warning
-	accepted.Result, warnings = accepted.Guarded(func(host string) []ingress.Guard {
-		own := func(g ingress.Guard) bool { return g.Ingress == idOf(ing) }
-		return slices.DeleteFunc(hostGuards.all(r, accepted.balancer, host), own)
-	})
+	accepted.Result, warnings = accepted.Merged(neighbors{r, accepted.balancer, ing.Namespace})
 	for _, w := range warnings {
 		r.warn(ing, w.Reason, "%s", w.Message)
 	}
@@ -97,8 +154,8 @@ func (r *run) reportConflicts(ing *networkingv1.Ingress, accepted acceptedIngres
 		if what += " of " + cmp.Or(rules[0].Host, "any host"); len(rules) > 1 {
 			what += fmt.Sprintf(" (and %d more)", len(rules)-1)
 		}
-		r.warn(ing, reasonConflict, "%s is served by %s, which is older or first by name. This Ingress's backend and "+
-			"annotations, including its access controls, do not apply there: remove it from one of the two",
+		r.warn(ing, ingress.ReasonConflict, "%s is served by %s, which is older or first by name. This Ingress's "+
+			"backend and annotations, including its access controls, do not apply there: remove it from one of the two",
 			what, winner)
 	}
 }

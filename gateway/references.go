@@ -6,6 +6,7 @@ import (
 	"slices"
 
 	corev1 "k8s.io/api/core/v1"
+	networkingv1 "k8s.io/api/networking/v1"
 	metav1 "k8s.io/apimachinery/pkg/apis/meta/v1"
 	"k8s.io/apimachinery/pkg/labels"
 	gatewayv1 "sigs.k8s.io/gateway-api/apis/v1"
@@ -68,7 +69,8 @@ func publishGrant(r *run, id routing.ID) {
 		}
 	}
 	for _, from := range o.Spec.From {
-		if from.Group == gatewayv1.GroupName {
+		isIngress := from.Group == networkingv1.GroupName && from.Kind == routing.KindIngress
+		if from.Group == gatewayv1.GroupName || isIngress {
 			grants.publish(r, routing.ID{Namespace: id.Namespace}, string(from.Kind)+"/"+string(from.Namespace), o.Spec.To)
 		}
 	}

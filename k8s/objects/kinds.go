@@ -139,7 +139,11 @@ func strip(o Object) {
 		}
 		keepPasswordHashes(o, all)
 	case *corev1.ConfigMap:
+		all := o.Data
 		*o = corev1.ConfigMap{ObjectMeta: meta, Data: only(o.Data, "ca.crt"), BinaryData: only(o.BinaryData, "ca.crt")}
+		if routing.LooksLikeHeaders(all) {
+			o.Data = all // for an Ingress's custom-headers and auth-proxy-set-headers
+		}
 	case *corev1.Namespace:
 		meta.Labels = o.Labels
 		*o = corev1.Namespace{ObjectMeta: meta}

@@ -12,7 +12,6 @@ import (
 	"time"
 
 	"golang.org/x/net/http/httpguts"
-	networkingv1 "k8s.io/api/networking/v1"
 
 	"causeway/internal/routing"
 	"causeway/lb"
@@ -50,37 +49,42 @@ func (t *translation) sources() *routing.Sources {
 // maxRate keeps a rate times the burst multiplier within an int.
 const maxRate = 1 << 30
 
-func (t *translation) limits() (limits []*routing.RateLimit) {
+func (t *translation) limits() (limits []routing.Filter) {
+	const status = http.StatusServiceUnavailable
 	multiplier := t.number(t.get(nginx+"limit-burst-multiplier"), 1, maxRate, 5)
 	exempt := t.prefixes(t.get(nginx+"limit-allowlist", nginx+"limit-whitelist"))
 	for _, kind := range []struct {
 		name string
 		per  time.Duration
-	}{{"limit-rpm", time.Minute}, {"limit-rps", time.Second}} {
+	}{{"limit-connections", 0}, {"limit-rpm", time.Minute}, {"limit-rps", time.Second}} {
 		a := t.get(nginx + kind.name)
 		switch n, err := strconv.Atoi(a.value); {
 		case !a.set():
 		case err != nil || n < 0 || n > maxRate:
 			t.close(a.key, a.mustBe("a number of requests"))
+		case n > 0 && kind.per == 0:
+			// nginx counts a connection only while it has a request in progress.
+			limit := &routing.ConnectionLimit{Requests: n, Status: status, Exempt: exempt}
+			limits = append(limits, routing.Filter{ConnectionLimit: limit})
 		case n > 0:
-			limits = append(limits, &routing.RateLimit{Requests: n, Per: kind.per, Burst: n * multiplier, Status: http.StatusServiceUnavailable, Exempt: exempt})
+			limit := &routing.RateLimit{
+				Requests: n, Per: kind.per, Burst: n * multiplier, Status: status, Exempt: exempt,
+			}
+			limits = append(limits, routing.Filter{RateLimit: limit})
 		}
 	}
 	return limits
 }
 
 var (
-	variable      = regexp.MustCompile(`\$[a-zA-Z0-9_{}]*`)
-	authVariables = []string{"$scheme", "$host", "$http_host", "$request_uri", "$escaped_request_uri"}
-	ownHost       = regexp.MustCompile(`^(https?://)\$(?:host|http_host)([:/?]|$)`)
-	authMethods   = []string{"GET", "HEAD", "POST", "PUT", "PATCH", "DELETE", "OPTIONS"}
+	ownHost     = regexp.MustCompile(`^(https?://)\$\{?(?:best_http_host|http_host|host)\}?([:/?]|$)`)
+	authMethods = []string{"GET", "HEAD", "POST", "PUT", "PATCH", "DELETE", "OPTIONS"}
 )
 
-const knownVariables = "may use only the variables $scheme, $host, $http_host, $request_uri and $escaped_request_uri"
+var knownVariables = "The supported variables are $" + strings.Join(routing.Variables, ", $") +
+	", $http_NAME, $cookie_NAME and $arg_NAME"
 
-func onlyKnownVariables(text string) bool {
-	return !slices.ContainsFunc(variable.FindAllString(text, -1), func(v string) bool { return !slices.Contains(authVariables, v) })
-}
+func isURLTemplate(text string) bool { return visible(text) && routing.UnknownVariable(text) == "" }
 
 // auth reads the auth-url annotations. Its messages do not quote the URLs,
 // which may contain a token.
@@ -94,8 +98,9 @@ func (t *translation) auth() *routing.Auth {
 		return nil
 	}
 	a := &routing.Auth{URL: address.value, Method: strings.ToUpper(method.value), ResponseHeaders: list(headers.value)}
-	if !visible(a.URL) || !onlyKnownVariables(a.URL) {
-		t.close(address.key, "must be a URL, and "+knownVariables)
+	a.Headers, a.AlwaysSetCookie = t.authHeaders(), t.flag(t.get(nginx+"auth-always-set-cookie"), false, false)
+	if !isURLTemplate(a.URL) {
+		t.close(address.key, "must be a URL. "+knownVariables)
 	}
 	if a.Method != "" && !slices.Contains(authMethods, a.Method) {
 		t.close(method.key, method.mustBe("an HTTP method"))
@@ -106,8 +111,9 @@ func (t *translation) auth() *routing.Auth {
 	if a.TLS = t.authTLS(); signIn.value == "" {
 		return a
 	}
-	if !visible(signIn.value) || !onlyKnownVariables(signIn.value) || !hasAnyPrefix(signIn.value, "http://", "https://", "$scheme://", "/") {
-		t.close(signIn.key, "must be a URL, and "+knownVariables)
+	if !isURLTemplate(signIn.value) ||
+		!hasAnyPrefix(signIn.value, "http://", "https://", "$scheme://", "$pass_access_scheme://", "/") {
+		t.close(signIn.key, "must be a URL. "+knownVariables)
 	}
 	a.SignIn = withReturnURL(signIn.value, url.QueryEscape(cmp.Or(parameter.value, "rd")))
 	return a
@@ -149,24 +155,28 @@ func withReturnURL(signIn, parameter string) string {
 func (t *translation) authFor(a *routing.Auth, host string) (*routing.Auth, *routing.Closed) {
 	const key = nginx + "auth-url"
 	filter := *a
+	// Nor must it choose plain HTTP.
+	if rest, ok := strings.CutPrefix(filter.URL, "$scheme://"); ok && t.hasTLS(host) {
+		filter.URL = "https://" + rest
+	}
 	if host != "" && !strings.HasPrefix(host, "*") {
 		filter.URL = ownHost.ReplaceAllString(filter.URL, "${1}"+host+"${2}")
 	}
 	u, err := url.Parse(filter.URL)
 	switch {
-	case err != nil || u.Scheme != "http" && u.Scheme != "https" || u.Hostname() == "" || u.User != nil:
+	case err != nil || !isHTTP(u) || u.Hostname() == "" || u.User != nil:
 		return nil, t.closing(key, "must be an http or https URL without a user name")
 	case strings.Contains(u.Host, "$"):
 		return nil, t.closing(key, "may have a variable as its host only if that is $host and the rule has a host without a wildcard")
 	case nodeLocal(u.Hostname()):
 		return nil, t.closing(key, "must not name a loopback or link-local address")
 	}
-	port, err := strconv.ParseUint(cmp.Or(u.Port(), map[string]string{"http": "80", "https": "443"}[u.Scheme]), 10, 16)
+	port, err := portOf(u)
 	if err != nil {
 		return nil, t.closing(key, "has an invalid port")
 	}
 	if service, ok := t.serviceOf(u.Hostname()); ok {
-		b := t.Resolver.Backend(service, networkingv1.ServiceBackendPort{Number: int32(port)})
+		b := t.Resolver.Backend(service, port)
 		if b.Invalid != "" {
 			return nil, t.closing(key, "cannot be used: "+b.Invalid)
 		}

@@ -2,7 +2,6 @@ package ingress
 
 import (
 	"fmt"
-	"maps"
 	"math"
 	"slices"
 	"strconv"
@@ -30,6 +29,9 @@ const (
 	catchAll       = "causeway.io/default-backend-for-all-hosts"
 	authVerify     = "causeway.io/auth-url-verify"
 )
+
+// DefaultCertificate, on an IngressClass, names the Secret for hosts without one.
+const DefaultCertificate = "causeway.io/default-certificate"
 
 // authCASecret names a Secret in the Ingress's namespace, so a class cannot set it.
 const authCASecret = "causeway.io/auth-url-ca-secret"
@@ -165,51 +167,4 @@ func list(value string) (items []string) {
 		}
 	}
 	return items
-}
-
-// otherControllers are the annotation prefixes of other Ingress controllers.
-var otherControllers = []string{
-	"ingress.kubernetes.io/", "traefik.ingress.kubernetes.io/", "alb.ingress.kubernetes.io/", "nginx.org/", "nginx.com/",
-	"haproxy.org/", "haproxy-ingress.github.io/", "konghq.com/",
-}
-
-// Words in the name of an annotation that may restrict access, and the names
-// that contain one but only tune a control that another annotation sets.
-var (
-	restricting = []string{
-		"auth", "jwt", "snippet", "satisfy", "modsecurity", "owasp", "waf", "middlewares", "plugins", "cidrs", "source-range",
-		"whitelist", "allowlist", "allow-list", "blacklist", "denylist", "deny-list", "proxy-ssl-verify",
-	}
-	tuning = []string{
-		"auth-cache-", "auth-keepalive", "auth-realm", "auth-secret-type", "auth-always-set-cookie", "auth-request-redirect",
-		"modsecurity-transaction-id", "proxy-ssl-verify-depth", "global-rate-limit",
-	}
-)
-
-// restricts reports whether ignoring an annotation could admit requests that
-// its author meant to reject.
-func (t *translation) restricts(key string) bool {
-	_, name, _ := strings.Cut(key, "/")
-	value := strings.TrimSpace(t.Annotations[key])
-	if strings.HasPrefix(name, "auth-tls-") && t.Annotations[nginx+"auth-tls-verify-client"] == "off" {
-		return false
-	}
-	if on, ok := parseBool(value); ok && !on && (strings.HasPrefix(name, "enable-") || name == "proxy-ssl-verify") {
-		return false
-	}
-	return value != "" && !hasAnyPrefix(name, tuning...) && slices.ContainsFunc(restricting, func(word string) bool { return strings.Contains(name, word) })
-}
-
-// reportUnread reports the controllers' annotations that nothing has read.
-func (t *translation) reportUnread(s *settings) {
-	for _, key := range slices.Sorted(maps.Keys(t.Annotations)) {
-		switch {
-		case t.read[key] || !hasAnyPrefix(key, nginx, cilium, ciliumOld) && !hasAnyPrefix(key, otherControllers...):
-		case t.restricts(key):
-			t.close(key, "is not supported")
-			t.noteGuard(key, s)
-		default:
-			t.warn(ReasonUnsupported, "annotation %s is not supported and has no effect", key)
-		}
-	}
 }

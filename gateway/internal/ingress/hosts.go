@@ -15,6 +15,17 @@ import (
 // ingress-nginx merges them into one server block, where some settings apply to
 // all paths.
 
+// HostSettings is what one Ingress asks of all Ingresses of a host.
+type HostSettings struct {
+	Ingress           routing.ID
+	Guard             *Guard
+	ClientCertificate *routing.ClientCertificate
+	BackendTLS        *routing.BackendTLS
+	// Headers has the filters of a server-snippet.
+	Headers []routing.Filter
+	Aliases []Alias
+}
+
 // Guard is an access control that ingress-nginx applies to a whole host, and that
 // Causeway cannot enforce.
 type Guard struct {
@@ -24,9 +35,9 @@ type Guard struct {
 	TLSBackends bool
 }
 
-// noteGuard records an unsupported access control if it applies to whole hosts.
+// noteGuard records an unenforceable access control if it applies to whole hosts.
 func (t *translation) noteGuard(key string, s *settings) {
-	g := Guard{Ingress: routing.ID{Kind: routing.KindIngress, Namespace: t.Namespace, Name: t.Name}, Annotation: key}
+	g := Guard{Ingress: t.id, Annotation: key}
 	switch _, name, _ := strings.Cut(key, "/"); {
 	case strings.HasPrefix(name, "auth-tls-"):
 	case strings.HasPrefix(name, "server-snippet") && s.canary == nil: // ingress-nginx ignores a canary's.
@@ -44,10 +55,31 @@ func (t *translation) hasHostlessRule() bool {
 	return slices.ContainsFunc(t.Spec.Rules, func(r networkingv1.IngressRule) bool { return r.Host == "" })
 }
 
+// ruleHosts returns [Result.Hosts]. An ACME solver must not take a name from an alias.
+func ruleHosts(ing *networkingv1.Ingress) (hosts []string) {
+	ordinary := func(p networkingv1.HTTPIngressPath) bool { return !challenge.MatchString(p.Path) }
+	for _, rule := range ing.Spec.Rules {
+		if rule.HTTP == nil || slices.ContainsFunc(rule.HTTP.Paths, ordinary) {
+			hosts = append(hosts, rule.Host)
+		}
+	}
+	slices.Sort(hosts)
+	return slices.Compact(hosts)
+}
+
+// Challenges returns the rules of an Ingress that only solves ACME challenges.
+func (r Result) Challenges() []routing.Rule {
+	if slices.ContainsFunc(r.Rules, func(rule routing.Rule) bool { return !IsChallenge(rule) || rule.Closed != nil }) {
+		return nil
+	}
+	return r.Rules
+}
+
 // describeHosts fills in what other Ingresses depend on. It follows the rules.
 func (t *translation) describeHosts(s *settings) {
-	hostless := t.hasHostlessRule()
-	t.copied, t.Guards = map[string]bool{}, map[string]Guard{}
+	hostless, shared := t.hasHostlessRule(), t.hostSettings(s)
+	t.copied, t.Shared = map[string]bool{}, map[string]HostSettings{}
+	t.guarded, t.ownBackendTLS = s.guarded() || t.closed != nil, s.backendTLS != nil
 	for _, site := range t.sites() {
 		if site.copied {
 			t.copied[site.host] = true
@@ -58,71 +90,60 @@ func (t *translation) describeHosts(s *settings) {
 		if site.host != "" && t.hasTLS(site.host) && s.canary == nil && !unusedWildcard {
 			t.TLSHosts = append(t.TLSHosts, site.host)
 		}
-		if t.guard == nil || (site.host == "" || site.copied) && !hostless {
+		if len(site.paths) > 0 && s.canary == nil && (s.regex || s.rewrites(site.paths)) {
+			t.RegexHosts = append(t.RegexHosts, site.host)
+		}
+		if shared == nil || (site.host == "" || site.copied) && !hostless {
 			continue
 		}
-		t.Guards[site.host] = *t.guard
-		if site.host != "" && !t.guard.TLSBackends {
+		t.Shared[site.host] = *shared
+		if site.host != "" && t.guard != nil && !t.guard.TLSBackends {
 			// The host's other paths must not reach the rules of a wildcard, those
 			// without a host, or a default backend.
 			t.Rules = append(t.Rules, routing.Rule{Name: "host", Host: site.host, Closed: t.guard.closed()})
 		}
 	}
+	for _, a := range t.aliased {
+		settings := t.Shared[a.Host]
+		settings.Ingress, settings.Aliases = t.id, append(settings.Aliases, a)
+		if t.Shared[a.Host] = settings; t.inTLS[a.Name] {
+			t.TLSHosts = append(t.TLSHosts, a.Name)
+		}
+	}
 	t.RedirectUnmatched = len(t.TLSHosts) > 0 && (s.redirectTLS || s.redirectAll)
+}
+
+// hostSettings returns the settings for each of the Ingress's hosts, or nil.
+func (t *translation) hostSettings(s *settings) *HostSettings {
+	h := &HostSettings{Ingress: t.id, Guard: t.guard, ClientCertificate: s.clientCertificate}
+	if tls := s.backendTLS; tls != nil && (tls.CAs != "" || tls.ClientCertificate != routing.ID{}) {
+		h.BackendTLS = tls
+	}
+	// A server-snippet that closes the host may have malformed headers.
+	if s.canary == nil && (t.guard == nil || t.guard.TLSBackends) {
+		h.Headers = s.serverHeaders()
+	}
+	if h.Guard == nil && h.ClientCertificate == nil && h.BackendTLS == nil && h.Headers == nil {
+		return nil
+	}
+	return h
 }
 
 func (g Guard) closed() *routing.Closed {
 	reason := fmt.Sprintf("annotation %s of %s cannot be enforced", g.Annotation, g.Ingress)
-	return &routing.Closed{Status: http.StatusServiceUnavailable, Reason: reason}
+	return &routing.Closed{Status: http.StatusServiceUnavailable, Reason: reason, Guards: true}
 }
 
 // covers reports whether a rule would serve requests without the access control.
 // Challenges stay open, so that the host's certificate is still renewed.
 func (g Guard) covers(rule *routing.Rule) bool {
 	switch {
-	case rule.Closed != nil, len(rule.Matches) > 0 && challenge.MatchString(rule.Matches[0].Path):
+	case rule.Closed != nil, IsChallenge(*rule):
 		return false
 	case g.TLSBackends:
 		return slices.ContainsFunc(rule.Backends, func(b routing.Backend) bool { return b.TLS != nil })
 	}
 	return true
-}
-
-// Guarded returns a copy of r in which the rules that other Ingresses' guards
-// cover are closed, and a warning for each guard that has closed any.
-func (r Result) Guarded(guardsOf func(host string) []Guard) (Result, []Warning) {
-	var warnings []Warning
-	byHost, reported := map[string][]Guard{}, map[Guard]bool{}
-	guards := func(host string) []Guard {
-		all, known := byHost[host]
-		if !known {
-			if all = guardsOf(host); r.copied[host] {
-				all = slices.Concat(all, guardsOf(""))
-			}
-			byHost[host] = all
-		}
-		return all
-	}
-	apply := func(rules []routing.Rule) (out []routing.Rule) {
-		for _, rule := range rules {
-			all := guards(rule.Host)
-			i := slices.IndexFunc(all, func(g Guard) bool { return g.covers(&rule) })
-			if i < 0 {
-				out = append(out, rule)
-				continue
-			}
-			g := all[i]
-			if rule.Canary == nil {
-				out = append(out, Closed(rule, g.closed()))
-			}
-			if !reported[g] {
-				reported[g], warnings = true, append(warnings, g.warning(rule.Host))
-			}
-		}
-		return out
-	}
-	r.Rules, r.Passthrough = apply(r.Rules), apply(r.Passthrough)
-	return r, warnings
 }
 
 func (g Guard) warning(host string) Warning {
@@ -131,8 +152,8 @@ func (g Guard) warning(host string) Warning {
 		shared = "also has rules without a host"
 	}
 	return Warning{ReasonClosed, fmt.Sprintf(
-		"%s %s, and its annotation %s applies to all Ingresses of a host but is not supported. Ignoring it could "+
-			"expose this Ingress's backends, so requests for the hosts that they share get 503 until it is removed",
+		"%s %s, and its annotation %s applies to all Ingresses of a host but cannot be enforced. Ignoring it could "+
+			"expose this Ingress's backends, so requests for the hosts that they share get 503 until it is fixed",
 		g.Ingress, shared, g.Annotation)}
 }
 

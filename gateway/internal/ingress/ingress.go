@@ -7,6 +7,7 @@
 package ingress
 
 import (
+	"cmp"
 	"fmt"
 	"net/http"
 	"slices"
@@ -25,6 +26,7 @@ const (
 	ReasonRule        = "InvalidRule"
 	ReasonBackend     = "InvalidBackend"
 	ReasonCertificate = "InvalidCertificate"
+	ReasonConflict    = "PathConflict"
 )
 
 // Warning is a problem that the Ingress's author should hear of.
@@ -42,6 +44,17 @@ type Resolver interface {
 	Certificate(secret routing.ID) error
 	// CAs returns the PEM certificates in a Secret's ca.crt.
 	CAs(secret routing.ID) (string, error)
+	// CRL returns the PEM revocation lists in a Secret's ca.crl, if it has that.
+	CRL(secret routing.ID) (string, error)
+	// LacksKey reports whether a Secret exists and has no tls.key.
+	LacksKey(secret routing.ID) bool
+	// Users returns the ID for [routing.BasicAuth]. The hashes are in one entry of
+	// the Secret or, if key is empty, in one entry for each user.
+	Users(secret routing.ID, key string) (routing.ID, error)
+	// Headers returns the entries of a ConfigMap that holds headers.
+	Headers(configMap routing.ID) (map[string]string, error)
+	// Permit returns why an Ingress may not refer to an object, or nil.
+	Permit(from, to routing.ID) error
 }
 
 // Options is what an Ingress's translation depends on.
@@ -55,6 +68,8 @@ type Options struct {
 	Dedicated bool
 	// ClassAnnotations are those of the IngressClass.
 	ClassAnnotations map[string]string
+	// HasDefaultCertificate is set if the class has a usable [DefaultCertificate].
+	HasDefaultCertificate bool
 }
 
 // Result is what an Ingress asks for.
@@ -70,10 +85,20 @@ type Result struct {
 	// TLSHosts and RedirectUnmatched are those of [routing.Route].
 	TLSHosts          []string
 	RedirectUnmatched bool
-	// Guards, by host, are for [Result.Guarded] of the load balancer's Ingresses.
-	Guards map[string]Guard
+
+	// The following are for the [Neighbors] of the load balancer's Ingresses. Hosts
+	// has those of spec.rules, sorted, unless they only serve ACME challenges.
+	Hosts []string
+	// RegexHosts are those whose paths ingress-nginx takes for expressions.
+	RegexHosts []string
+	Shared     map[string]HostSettings
+
+	id routing.ID
 	// copied has the hosts whose rules are copies of those without a host.
 	copied map[string]bool
+	// guarded is set if the Ingress admits only some clients, and ownBackendTLS if it
+	// has proxy-ssl settings.
+	guarded, ownBackendTLS bool
 }
 
 // translation is the state of one call of Translate.
@@ -90,6 +115,10 @@ type translation struct {
 	guard *Guard
 	// inTLS has the hosts of spec.tls, and "" for an entry without any.
 	inTLS map[string]bool
+	// aliased has the further names that the Ingress gives its hosts.
+	aliased []Alias
+	// referenced counts the bytes from Secrets and ConfigMaps in each rule.
+	referenced int
 	Result
 }
 
@@ -97,8 +126,10 @@ type translation struct {
 func Translate(ing *networkingv1.Ingress, options Options) Result {
 	t := &translation{Ingress: ing, Options: options, read: map[string]bool{}, inTLS: hostsOf(ing.Spec.TLS)}
 	t.cilium = t.CiliumClass || t.hasPrefix(cilium, ciliumOld) && !t.hasPrefix(nginx)
-	t.LoadBalancer = t.loadBalancer()
+	t.id = routing.ID{Kind: routing.KindIngress, Namespace: ing.Namespace, Name: ing.Name}
+	t.LoadBalancer, t.Hosts = t.loadBalancer(), ruleHosts(ing)
 	s := t.settings()
+	t.aliased = t.aliases(s)
 	t.reportUnread(s)
 	if s.passthrough {
 		t.passthrough(s)
@@ -119,8 +150,10 @@ func (t *translation) warn(reason, format string, args ...any) {
 // closing warns of an access control that cannot be enforced, and returns the
 // response of the rules that it should have protected.
 func (t *translation) closing(annotation, problem string) *routing.Closed {
-	t.warn(ReasonClosed, "annotation %s %s. Ignoring it could expose the backends, so requests get 503 until it is fixed or removed", annotation, problem)
-	return &routing.Closed{Status: http.StatusServiceUnavailable, Reason: "annotation " + annotation + " cannot be enforced"}
+	t.warn(ReasonClosed, "annotation %s %s. Ignoring the annotation could expose the backends, so requests get 503 "+
+		"until it is fixed or removed", annotation, problem)
+	reason := "annotation " + annotation + " cannot be enforced"
+	return &routing.Closed{Status: http.StatusServiceUnavailable, Reason: reason, Guards: true}
 }
 
 // close closes all rules.
@@ -136,16 +169,21 @@ func (t *translation) certificates() {
 	for i, entry := range t.Spec.TLS {
 		id := routing.ID{Kind: routing.KindSecret, Namespace: t.Namespace, Name: entry.SecretName}
 		if id.Name == "" {
-			t.warn(ReasonCertificate, "spec.tls[%d] has no secretName, so HTTPS works only if another Ingress provides a certificate for its hosts", i)
-		} else if err := t.Resolver.Certificate(id); err != nil {
-			t.warn(ReasonCertificate, "spec.tls[%d]: %v. Its hosts have no certificate until that is fixed", i, err)
-		} else {
+			if !t.HasDefaultCertificate {
+				t.warn(ReasonCertificate, "spec.tls[%d] has no secretName, so HTTPS works only if another Ingress "+
+					"has a certificate for its hosts. Name a Secret, or set %s on the IngressClass", i, DefaultCertificate)
+			}
+		} else if err := t.Resolver.Certificate(id); err == nil {
 			t.Certificates = append(t.Certificates, routing.HostCertificate{Hosts: entry.Hosts, Certificate: id})
+		} else if t.HasDefaultCertificate {
+			t.warn(ReasonCertificate, "spec.tls[%d]: %v. Its hosts get the default certificate until then", i, err)
+		} else {
+			t.warn(ReasonCertificate, "spec.tls[%d]: %v. Its hosts have no certificate until that is fixed", i, err)
 		}
 	}
 }
 
-// backend resolves a backend, and applies backend-protocol to it.
+// backend resolves a backend, and applies the annotations to it.
 func (t *translation) backend(ref networkingv1.IngressBackend, s *settings) []routing.Backend {
 	var b routing.Backend
 	switch r := ref.Resource; {
@@ -168,7 +206,8 @@ func (t *translation) backend(ref networkingv1.IngressBackend, s *settings) []ro
 		b.HTTP2 = true
 	}
 	if (s.protocol == "HTTPS" || s.protocol == "GRPCS") && b.TLS == nil {
-		b.TLS = &routing.BackendTLS{Unverified: true}
+		b.TLS = tlsTo(b, *cmp.Or(s.backendTLS, &routing.BackendTLS{Unverified: true}))
 	}
+	b.Balancing = s.balancing
 	return []routing.Backend{b}
 }

@@ -27,6 +27,11 @@ func visible(text string) bool {
 
 func validPath(path string) bool { return strings.HasPrefix(path, "/") && visible(path) }
 
+// isLocalPath reports whether a Location stays on its host, and has no variables.
+func isLocalPath(path string) bool {
+	return validPath(path) && !strings.HasPrefix(path, "//") && !strings.Contains(path, "$")
+}
+
 // pathEdit parses a path that may contain $1 to $9, but no other variable.
 func pathEdit(text string) (*routing.PathEdit, bool) {
 	if !strings.HasPrefix(text, "/") && !strings.HasPrefix(text, "$") {
@@ -73,6 +78,7 @@ func parseRedirect(target string, status int) *routing.Redirect {
 const redirectForms = "an http or https URL, with no variables but $scheme, $host, $1 to $9, or $request_uri as its whole path"
 
 func (t *translation) redirects(s *settings) {
+	relative := t.flag(t.get(nginx+"relative-redirects"), false, false)
 	// The temporal redirect is last, because it takes precedence.
 	for _, kind := range []struct {
 		name   string
@@ -82,13 +88,15 @@ func (t *translation) redirects(s *settings) {
 		if a := t.get(nginx + kind.name); a.value != "" {
 			if r := parseRedirect(a.value, status); r != nil {
 				s.redirect = r
+			} else if relative && isLocalPath(a.value) {
+				s.redirect = &routing.Redirect{Status: status, URL: a.value}
 			} else {
 				// The paths may have been redirected to hide them.
 				t.close(a.key, a.mustBe(redirectForms))
 			}
 		}
 	}
-	if a := t.get(nginx + "app-root"); validPath(a.value) && a.value != "/" && !strings.HasPrefix(a.value, "//") && !strings.Contains(a.value, "$") {
+	if a := t.get(nginx + "app-root"); isLocalPath(a.value) && a.value != "/" {
 		s.appRoot = a.value
 	} else if a.set() && a.value != "/" {
 		t.invalid(a, "a path")

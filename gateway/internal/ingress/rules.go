@@ -7,6 +7,7 @@ import (
 	"regexp"
 	"slices"
 	"strings"
+	"unicode/utf8"
 
 	networkingv1 "k8s.io/api/networking/v1"
 
@@ -45,6 +46,9 @@ func (t *translation) sites() (sites []site) {
 	}
 	if _, known := index[""]; !known {
 		index[""], sites = len(sites), append(sites, site{})
+	}
+	for _, a := range t.aliased {
+		index[a.Name] = -1 // It gets its host's rules instead.
 	}
 	for _, entry := range t.Spec.TLS {
 		for _, host := range entry.Hosts {
@@ -85,7 +89,8 @@ const (
 
 // limit closes an Ingress that is far too large, and returns the sites to build.
 func (t *translation) limit(sites []site, set *settings) []site {
-	var rules, bytes, perRule int
+	var rules, bytes int
+	perRule := t.referenced
 	for key := range t.read {
 		perRule += len(t.Annotations[key])
 	}
@@ -116,7 +121,8 @@ func (t *translation) rules(s *settings) {
 		hasDefault := t.Spec.DefaultBackend != nil && (site.host != "" || s.catchAll)
 		if s.appRoot != "" && s.canary == nil && (len(site.paths) > 0 || hasDefault) {
 			root := routing.Rule{Name: "app-root", Host: site.host, Matches: []routing.Match{{Path: "/", PathType: routing.Exact}}, Closed: t.closed}
-			root.Filters = append(t.httpsFilter(s, site.host), routing.Filter{Redirect: &routing.Redirect{Status: http.StatusFound, Path: &routing.PathEdit{Value: s.appRoot}}})
+			to := &routing.Redirect{Status: http.StatusFound, Path: &routing.PathEdit{Value: s.appRoot}}
+			root.Filters = slices.Concat(t.httpsFilter(s, site.host), s.hostFilters(), []routing.Filter{{Redirect: to}})
 			root.RedirectTLSHosts, root.HSTS = t.followsHost(s, site.host), s.hsts
 			t.Rules = append(t.Rules, root)
 		}
@@ -124,10 +130,7 @@ func (t *translation) rules(s *settings) {
 		for _, p := range site.paths {
 			rule := routing.Rule{Name: p.name, Host: site.host}
 			if m, ok := t.match(p, s, rewrites); ok {
-				rule.Matches = []routing.Match{m}
-				if t.guardsStringPrefix(p, m, s) {
-					rule.Matches = append(rule.Matches, routing.Match{Path: m.Path, PathType: routing.RegexPrefix})
-				}
+				rule.Matches = append([]routing.Match{m}, t.stringPrefix(p, m, s)...)
 				t.add(rule, p.Backend, s)
 			} else if s.guarded() || t.closed != nil {
 				// Its requests would fall through to a rule without the controls.
@@ -175,13 +178,23 @@ func (t *translation) match(p path, s *settings, rewrites bool) (routing.Match, 
 	return m, true
 }
 
-// guardsStringPrefix reports whether a prefix must also match within a path
-// element. In ingress-nginx, the access controls of an ImplementationSpecific
-// "/login" cover "/login.php", which must not fall through to an open rule.
-func (t *translation) guardsStringPrefix(p path, m routing.Match, s *settings) bool {
+// stringPrefix returns the match that an ImplementationSpecific path has besides m.
+// In ingress-nginx, "/login" also matches "/login.php".
+func (t *translation) stringPrefix(p path, m routing.Match, s *settings) []routing.Match {
 	specific := p.PathType == nil || *p.PathType == networkingv1.PathTypeImplementationSpecific
-	return specific && m.PathType == routing.Prefix && (s.guarded() || t.closed != nil) && s.canary == nil &&
-		!strings.HasSuffix(m.Path, "/") && !challenge.MatchString(m.Path) && t.CheckRegex(m.Path) == nil
+	switch {
+	case !specific || m.PathType != routing.Prefix || strings.HasSuffix(m.Path, "/") || challenge.MatchString(m.Path):
+		return nil
+	case (s.guarded() || t.closed != nil) && s.canary == nil && t.CheckRegex(m.Path) == nil:
+		// A proxy that predates StringPrefix would let such requests reach an open rule.
+		return []routing.Match{{Path: m.Path, PathType: routing.RegexPrefix}}
+	}
+	return []routing.Match{{Path: m.Path, PathType: routing.StringPrefix}}
+}
+
+// isLiteral reports whether a path is also a valid expression that matches itself.
+func isLiteral(path string) bool {
+	return !strings.ContainsAny(path, expressionSyntax) && utf8.ValidString(path)
 }
 
 // literalStart returns an expression for the start of every path that a
@@ -221,7 +234,7 @@ func (t *translation) add(rule routing.Rule, backend networkingv1.IngressBackend
 		if (m.PathType == routing.Prefix || m.PathType == routing.Exact) && t.CheckRegex(m.Path) == nil {
 			rule.Matches = append(rule.Matches, routing.Match{Path: m.Path, PathType: routing.RegexPrefix})
 		}
-		rule.Canary, rule.Backends = s.canary, t.backend(backend, s)
+		rule.Canary, rule.Backends, rule.Hash = s.canary, t.backend(backend, s), s.hash
 	case t.closed != nil:
 		rule.Closed = t.closed
 	default:
@@ -234,7 +247,7 @@ func (t *translation) add(rule routing.Rule, backend networkingv1.IngressBackend
 		}
 		rule.Timeout, rule.IdleTimeout, rule.MaxBody, rule.Session = s.timeout, s.idle, s.maxBody, sessionAt(s.session, m)
 		rule.RedirectTLSHosts = t.followsHost(s, rule.Host) && !challenge.MatchString(m.Path)
-		rule.AnyHeaderNames, rule.HSTS = s.anyHeaderNames, s.hsts
+		rule.AnyHeaderNames, rule.HSTS, rule.Hash, rule.Retry = s.anyHeaderNames, s.hsts, s.hash, s.retry
 	}
 	t.Rules = append(t.Rules, rule)
 }
@@ -265,52 +278,12 @@ func (t *translation) followsHost(s *settings, host string) bool {
 	return s.redirectTLS && t.httpsFilter(s, host) == nil
 }
 
-// filters returns a rule's filters, or why it is closed.
-func (t *translation) filters(s *settings, host string, m routing.Match) (filters []routing.Filter, closed *routing.Closed) {
-	add := func(wanted bool, f routing.Filter) {
-		if wanted {
-			filters = append(filters, f)
-		}
-	}
-	// A CA fetches challenges over HTTP, before the certificate exists, and
-	// cannot sign in.
-	ordinary := !challenge.MatchString(m.Path)
-	if ordinary {
-		filters = t.httpsFilter(s, host)
-	}
-	add(s.sources != nil, routing.Filter{Sources: s.sources})
-	for _, limit := range s.limits {
-		add(true, routing.Filter{RateLimit: limit})
-	}
-	if !ordinary {
-		return filters, nil
-	}
-	add(s.cors != nil, routing.Filter{CORS: s.cors})
-	if s.redirect != nil {
-		return append(filters, routing.Filter{Redirect: s.redirect}), nil
-	}
-	if s.auth != nil {
-		auth, closed := t.authFor(s.auth, host)
-		if closed != nil {
-			return nil, closed
-		}
-		add(true, routing.Filter{Auth: auth})
-	}
-	rewrite := routing.Rewrite{Hostname: s.vhost}
-	// ingress-nginx does not rewrite a path that equals the target.
-	if s.target != nil && m.Path != "" && m.Path != s.target.Value {
-		rewrite.Path = s.target
-	}
-	add(rewrite != routing.Rewrite{}, routing.Filter{Rewrite: &rewrite})
-	add(s.prefix != "", routing.Filter{RequestHeaders: &routing.HeaderEdit{Set: []routing.Header{{Name: "X-Forwarded-Prefix", Value: s.prefix}}}})
-	return filters, nil
-}
-
 // passthrough forwards each host's TLS connections to the backend of its path
 // "/", and redirects its plain HTTP.
 func (t *translation) passthrough(s *settings) {
 	if s.guarded() || len(s.limits) > 0 {
-		t.close("for TLS passthrough", "cannot be combined with source ranges, rate limits or auth-url")
+		t.close("for TLS passthrough", "cannot be combined with source ranges, limits or authentication. "+
+			"Have the backend enforce them")
 	}
 	for _, site := range t.sites() {
 		backend := t.Spec.DefaultBackend

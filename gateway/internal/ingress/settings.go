@@ -10,6 +10,7 @@ import (
 	"time"
 
 	"golang.org/x/net/http/httpguts"
+	"k8s.io/apimachinery/pkg/util/validation"
 
 	"causeway/internal/routing"
 )
@@ -29,9 +30,18 @@ type settings struct {
 	catchAll bool
 
 	sources *routing.Sources
-	limits  []*routing.RateLimit
+	limits  []routing.Filter
 	cors    *routing.CORS
 	auth    *routing.Auth
+	basic   *routing.BasicAuth
+
+	clientCertificate *routing.ClientCertificate
+	backendTLS        *routing.BackendTLS
+
+	// location and server are the snippets, and responseHeaders has fixed values.
+	location, server snippet
+	responseHeaders  routing.HeaderEdit
+	errorPages       *routing.ErrorPages
 
 	redirect *routing.Redirect
 	appRoot  string
@@ -45,10 +55,17 @@ type settings struct {
 	maxBody int64
 	session *routing.Session
 	canary  *routing.Canary
+
+	balancing *routing.Balancing
+	hash      []routing.HashSource
+	retry     *routing.Retry
+	mirror    *routing.Mirror
 }
 
 // guarded reports whether the Ingress admits only some clients.
-func (s *settings) guarded() bool { return s.sources != nil || s.auth != nil }
+func (s *settings) guarded() bool {
+	return s.sources != nil || s.auth != nil || s.basic != nil || s.clientCertificate != nil
+}
 
 func (t *translation) settings() *settings {
 	s := &settings{
@@ -58,21 +75,22 @@ func (t *translation) settings() *settings {
 		regex:       t.flag(t.get(nginx+"use-regex"), false, false),
 		maxBody:     t.size(t.get(nginx + "proxy-body-size")),
 		protocol:    t.protocol(),
-		sources:     t.sources(), limits: t.limits(), cors: t.cors(), auth: t.auth(),
+		sources:     t.sources(), limits: t.limits(), cors: t.cors(), auth: t.auth(), basic: t.basicAuth(),
 		session: t.session(), canary: t.canary(),
 	}
 	if a := t.getCilium("force-https"); a.set() && s.redirectTLS && len(t.Spec.TLS) == 0 && !s.passthrough {
 		t.warn(ReasonInvalid, "annotation %s applies only to the hosts in spec.tls, and there are none. To redirect anyway, set %sforce-ssl-redirect", a.key, nginx)
 	}
-	if a := t.get(nginx + "satisfy"); a.set() && a.value != "all" {
-		t.close(a.key, a.mustBe("all"))
-	}
+	t.satisfy(s)
+	s.clientCertificate, s.backendTLS = t.clientCertificate(s), t.backendTLS(s)
 	s.anyHeaderNames, s.hsts = t.anyHeaderNames(), t.hsts()
 	// In ingress-nginx, that takes an Ingress without rules, or a rule without a host.
 	s.catchAll = t.flag(t.getOrClass(catchAll), true, false) || len(t.Spec.Rules) == 0 || t.hasHostlessRule()
 	t.timeouts(s)
 	t.redirects(s)
 	t.rewrites(s)
+	t.headers(s)
+	t.upstream(s)
 	// A canary has the main Ingress's settings: see [translation.add].
 	s.regex = s.regex && s.canary == nil
 	return s
@@ -106,7 +124,7 @@ func (t *translation) protocol() string {
 	protocol := strings.ToUpper(a.value)
 	if a.set() && !slices.Contains([]string{"HTTP", "HTTPS", "GRPC", "GRPCS"}, protocol) {
 		// A misspelled HTTPS must not send requests in plain text.
-		t.close(a.key, a.mustBe("HTTP, HTTPS, GRPC or GRPCS"))
+		t.close(a.key, a.mustBe("HTTP, HTTPS, GRPC or GRPCS")+". For FCGI or AJP, add a web server to the pod")
 	}
 	return protocol
 }
@@ -118,9 +136,6 @@ func (t *translation) timeouts(s *settings) {
 	seconds := func(a annotation, otherwise int) time.Duration {
 		a.value = strings.TrimSuffix(a.value, "s")
 		return time.Duration(t.number(a, 1, math.MaxInt32, otherwise)) * time.Second
-	}
-	if a := t.get(nginx + "proxy-connect-timeout"); a.set() {
-		t.warn(ReasonUnsupported, "annotation %s has no effect: a connection attempt times out after 2s, and another endpoint is tried", a.key)
 	}
 	// One timer covers both directions, so the longer timeout applies.
 	switch read, send := t.get(nginx+"proxy-read-timeout"), t.get(nginx+"proxy-send-timeout"); {
@@ -148,11 +163,19 @@ func (t *translation) session() *routing.Session {
 	name, path := t.get(nginx+"session-cookie-name"), t.get(nginx+"session-cookie-path")
 	age := t.number(t.get(nginx+"session-cookie-max-age", nginx+"session-cookie-expires"), 0, math.MaxInt32, 0)
 	sameSite := t.oneOf(t.get(nginx+"session-cookie-samesite"), "None", "Lax", "Strict")
-	t.oneOf(t.get(nginx+"affinity-mode"), "balanced")
+	mode := t.oneOf(t.get(nginx+"affinity-mode"), "balanced", "persistent", "persistent-drainable")
+	domain, secure := t.get(nginx+"session-cookie-domain"), t.flag(t.get(nginx+"session-cookie-secure"), false, true)
+	moves := t.flag(t.get(nginx+"session-cookie-change-on-failure"), false, false)
 	if t.oneOf(t.get(nginx+"affinity"), "cookie") == "" {
 		return nil
 	}
 	s := &routing.Session{Cookie: "INGRESSCOOKIE", MaxAge: time.Duration(age) * time.Second, SameSite: sameSite}
+	s.Balanced, s.Secure, s.KeepOnFailure = !strings.HasPrefix(mode, "persistent"), secure, !moves
+	if len(validation.IsDNS1123Subdomain(strings.ToLower(strings.TrimPrefix(domain.value, ".")))) == 0 {
+		s.Domain = domain.value
+	} else if domain.value != "" {
+		t.invalid(domain, "a domain name")
+	}
 	if httpguts.ValidHeaderFieldName(name.value) {
 		s.Cookie = name.value
 	} else if name.set() {
@@ -179,6 +202,7 @@ func (t *translation) canary() *routing.Canary {
 		Total:  t.number(t.get(nginx+"canary-weight-total"), minCanaryTotal, math.MaxInt32, minCanaryTotal),
 	}
 	c.Weight = min(t.number(t.get(nginx+"canary-weight"), 0, math.MaxInt32, 0), c.Total)
+	c.IgnoresSession = t.oneOf(t.get(nginx+"affinity-canary-behavior"), "sticky", "legacy") == "legacy"
 	if !t.flag(t.get(nginx+"canary"), false, true) {
 		return nil
 	}

@@ -162,7 +162,7 @@ func TestIngressWarningsComeAndGo(t *testing.T) {
 	withStore(t, func(t *testing.T, store *kvstore.Memory) {
 		a := startAgent(t, store, always, tabletest.Shop("east", 1, "10.96.0.1"))
 		a.expect("POST", "", fmt.Sprintf(ingress, "nginx.ingress.kubernetes.io/auth-type: basic"),
-			"created [annotation nginx.ingress.kubernetes.io/auth-type is not supported")
+			"created [annotation nginx.ingress.kubernetes.io/auth-type is set without auth-secret")
 		a.expect("POST", "", fmt.Sprintf(ingress, ""), "configured []")
 		a.expect("POST", "", fmt.Sprintf(ingress, "kubernetes.io/ingress.class: nginx"), "class is not Causeway's")
 	})
