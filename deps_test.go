@@ -30,7 +30,7 @@ var heavy = []struct {
 			"agent/pods", "agent/policies", "agent/proxy", "agent/server", "agent/services", "cmd/clustermesh",
 			"controller", "deploy/chart", "k8s", "k8s/imports", "k8s/install", "k8s/internal/crdwatch",
 			"k8s/internal/watch", "k8s/objects", "k8s/peerings", "k8s/probes", "k8s/relay", "k8s/remote",
-			"internal/etcdkeeper", "internal/uiaccess", "testbed",
+			"internal/etcdkeeper", "internal/gatewaycheck", "internal/uiaccess", "testbed",
 		},
 		instead: "pass rows or API types, and keep the client in k8s/",
 	},

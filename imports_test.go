@@ -37,7 +37,7 @@ var layers = []layer{
 		tests: []string{"testbed/port"}},
 	{folder: "lb", why: "it is pure: rows in, rows out, so that whole meshes are table tests"},
 	{folder: "lb/l7", may: []string{"internal/tcpreset", "internal/trust/inspection", "lb/l7/internal/inspect", "internal/unroot", "internal/routing/proxyrecord", "internal/routing/match", "lb/l7/internal/filter", "lb/l7/internal/transport", "lb/l7/internal/routed", "lb", "lb/l7/state", "lb/l7/balance", "lb/l7/exchange", "lb/l7/http1", "lb/l7/http2", "lb/l7/translate", "lb/l7/health", "lb/l7/observe", "lb/l7/gate", "lb/l7/dns", "policy"}, why: "it is a process of its own, which an agent only tells what to do",
-		tests: []string{"policy/manifest"}},
+		tests: []string{"policy/manifest", "gateway"}},
 	{folder: "lb/l7/state", may: []string{"internal/trust/inspection", "lb", "policy"}, why: "it is what agents and proxies say to each other"},
 	{folder: "lb/l7/balance", may: []string{"lb", "lb/l7/state", "policy"}, why: "it only chooses: whole histories are table tests"},
 	{folder: "lb/l7/exchange", may: []string{"lb", "lb/l7/state", "lb/l7/balance", "policy", "lb/l7/internal/transport", "lb/l7/internal/compress"}, why: "it is what all engines have in common"},
@@ -89,6 +89,7 @@ var layers = []layer{
 	{folder: "ui", may: []string{"agent/api", "agent/overview", "flow", "identity", "internal/diagnose/flowjoin", "lb", "policy", "ui/internal/redact", "ui/internal/servicemap"},
 		why: "it is a client of the agents' API", tests: []string{"internal/dev/testenv/browser"}},
 	{folder: "ui/internal/redact", may: []string{"agent/api", "flow", "identity", "lb", "policy"}, why: "it filters data, whoever the user and whatever the page"},
+	{folder: "internal/gatewaycheck", may: []string{"gateway", "k8s/objects"}, why: "it only reads objects, and asks the real translator"},
 	{folder: "internal/uiaccess", may: []string{"agent/api", "k8s", "ui"}, why: "it decides who may read which namespaces, and sees none of their data", tests: []string{"flow"}},
 	{folder: "ui/internal/servicemap", may: []string{"flow"}, why: "it is pure: edges in, positions out"},
 	{folder: "internal/dev/testenv/slowlink", why: "it only delays bytes"},
@@ -110,7 +111,7 @@ var layers = []layer{
 		tests: []string{"internal/bigtcp", "datapath/fault", "tunnel", "tunnel/tun", "testbed/neighbours", "testbed/settle"}},
 	{folder: "datapath/fault", may: []string{"datapath", "lb"}, why: "it only loses packets of the test-bed's underlay"},
 	{folder: "k8s", may: []string{"internal/trust/inspection", "internal/trust/nodeapi", "identity", "lb", "clustermesh/table", "policy", "policy/manifest", "k8s/internal/crdwatch", "k8s/internal/watch"}, why: "it is a source: it turns Kubernetes' objects into rows, and says in Kubernetes what became of them",
-		tests: []string{"kvstore", "identity/pki", "internal/trust/svid", "testbed/port"}}, // A real API server has an etcd, and certificates.
+		tests: []string{"kvstore", "identity/pki", "internal/trust/svid", "testbed/port", "internal/gatewaycheck", "k8s/objects"}}, // A real API server has an etcd, and certificates.
 	{folder: "k8s/internal/crdwatch", why: "it only waits for a CRD"},
 	{folder: "k8s/internal/watch", may: []string{"k8s/internal/crdwatch"}, why: "it only lists and watches"},
 	{folder: "k8s/objects", may: []string{"k8s/internal/crdwatch", "k8s/internal/watch"}, why: "it caches and writes objects, whatever they mean"},
@@ -271,6 +272,7 @@ var internalLayers = []struct {
 	},
 	{name: "etcd's operation", folders: []string{"internal/etcdkeeper"}, uses: []string{"k8s"}},
 	{name: "the shared UI's access", folders: []string{"internal/uiaccess"}, uses: []string{"ui"}},
+	{name: "the migration check", folders: []string{"internal/gatewaycheck"}, uses: []string{"gateway", "k8s/objects"}},
 	{name: "development", folders: []string{"internal/dev"}, uses: []string{"..."}},
 }
 
@@ -318,7 +320,7 @@ var outside = []struct {
 	{"github.com/vishvananda", []string{"agent/internal/pathcheck/probebench", "internal/bigtcp", "tunnel", "tunnel/tun", "datapath", "testbed", "testbed/e2e", "testbed/internal/delay", "testbed/internal/host", "testbed/neighbours", "testbed/settle"}, "links and namespaces are I/O at the edge"},
 	{"github.com/google/renameio", []string{"internal/atomicfile"}, "it does not sync the directory"},
 	{"go.etcd.io", []string{"kvstore"}, "the rest sees the Store interface, which has a fake"},
-	{"k8s.io", []string{"internal/envoyconfig", "internal/routepolicy", "k8s", "internal/uiaccess", "internal/etcdkeeper", "k8s/peerings", "k8s/install", "k8s/imports", "k8s/probes", "k8s/relay", "k8s/remote", "k8s/internal/crdwatch", "k8s/internal/watch", "k8s/objects", "gateway", "gateway/internal/ingress", "agent/internal/gateway/objects", "controller"}, "Kubernetes is one source among several, and a large dependency"},
+	{"k8s.io", []string{"internal/envoyconfig", "internal/routepolicy", "k8s", "internal/uiaccess", "internal/etcdkeeper", "k8s/peerings", "k8s/install", "k8s/imports", "k8s/probes", "k8s/relay", "k8s/remote", "k8s/internal/crdwatch", "k8s/internal/watch", "k8s/objects", "gateway", "gateway/internal/ingress", "internal/gatewaycheck", "agent/internal/gateway/objects", "controller"}, "Kubernetes is one source among several, and a large dependency"},
 	{"k8s.io/client-go", []string{"k8s", "internal/uiaccess", "internal/etcdkeeper", "k8s/peerings", "k8s/install", "k8s/imports", "k8s/probes", "k8s/relay", "k8s/remote", "k8s/internal/crdwatch", "k8s/internal/watch", "k8s/objects"}, "the rest sees API types, but no client"},
 	{"k8s.io/client-go/kubernetes", nil, "it brings all kinds that Kubernetes has, and so a quarter more for each process to do when it starts: there are k8s.CoreClient and the dynamic client"},
 	{"github.com/containernetworking", []string{"k8s/cni"}, "what runtimes say to plugins has one home"},
@@ -339,6 +341,7 @@ var outsideForTests = map[string][]string{
 	"github.com/cilium/cilium/api/v1": {"agent/internal/flowexport"},                    // Its files are read back as Hubble's messages.
 	"github.com/containernetworking":  {"agent/pods"},                                   // A runtime is what the plugin stands before, and an agent behind it.
 	"google.golang.org/grpc":          {"lb/l7/observe", "lb/l7/health", "lb/l7/http2"}, // A collector of traces is what a proxy's are sent to; gRPC's own servers and clients are what it stands between.
+	"k8s.io":                          {"lb/l7"},                                        // Translated Ingresses are tested in the proxy.
 	"k8s.io/client-go/kubernetes":     {"k8s", "k8s/install"},                           // What tests do to an API server is anything.
 	"golang.zx2c4.com/wireguard":      {"datapath"},                                     // A bare tunnel is what the data path is measured beside.
 	"github.com/vishvananda":          {"tunnel/transit/relay"},                         // Its nodes are network namespaces.

@@ -94,3 +94,14 @@ func Clusters(kubeconfig string) (names []string, err error) {
 	slices.Sort(names)
 	return names, nil
 }
+
+// ContextNamespace returns the namespace that kubectl uses in a context by default.
+// The arguments are those of RESTConfig.
+func ContextNamespace(kubeconfig, context string) string {
+	namespace, _, err := clientcmd.NewNonInteractiveDeferredLoadingClientConfig(loadingRules(kubeconfig),
+		&clientcmd.ConfigOverrides{CurrentContext: context}).Namespace()
+	if err != nil {
+		return "default"
+	}
+	return namespace
+}

@@ -14,7 +14,8 @@ import (
 func newGatewayCommand(e *env) *cobra.Command {
 	cmd := family("gateway", "Inspect and manage Gateways and Ingresses",
 		"  clustermesh gateway list\n  clustermesh gateway explain https://shop.example.com/cart",
-		newGatewayListCommand(e), newGatewayExplainCommand(e), newGatewayApplyCommand(e), newGatewayDeleteCommand(e))
+		newGatewayListCommand(e), newGatewayExplainCommand(e), newGatewayCheckCommand(e),
+		newGatewayApplyCommand(e), newGatewayDeleteCommand(e))
 	cmd.Aliases = []string{"gateways"}
 	return cmd
 }

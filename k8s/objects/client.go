@@ -4,6 +4,7 @@
 package objects
 
 import (
+	"cmp"
 	"context"
 	"errors"
 	"fmt"
@@ -41,6 +42,9 @@ type Config struct {
 	// Instance names this process in Events.
 	Instance string
 	Log      *slog.Logger
+
+	// userAgent is empty for the controller's.
+	userAgent string
 }
 
 // Client caches objects without the fields that the controller does not read.
@@ -76,7 +80,8 @@ func New(cfg Config) (*Client, error) {
 	}
 	rc := rest.CopyConfig(cfg.REST)
 	rc.QPS, rc.WarningHandler = -1, rest.NoWarnings{} // The Writer's queues limit the rate.
-	rc.UserAgent, rc.NegotiatedSerializer = FieldManager, serializer.NewCodecFactory(newScheme(all)).WithoutConversion()
+	rc.UserAgent = cmp.Or(cfg.userAgent, FieldManager)
+	rc.NegotiatedSerializer = serializer.NewCodecFactory(newScheme(all)).WithoutConversion()
 	shared, err := rest.HTTPClientFor(rc)
 	if err != nil {
 		return nil, fmt.Errorf("kubernetes: %w", err)

@@ -1,0 +1,229 @@
+package gatewaycheck
+
+import (
+	"cmp"
+	"fmt"
+	"maps"
+	"slices"
+	"time"
+
+	networkingv1 "k8s.io/api/networking/v1"
+
+	"causeway/gateway"
+	"causeway/internal/envoyconfig"
+	"causeway/internal/routepolicy"
+	"causeway/internal/routing"
+	"causeway/k8s/objects"
+)
+
+const (
+	kindConfigMap     = "ConfigMap"
+	kindServiceImport = "ServiceImport"
+)
+
+// checkedKinds are those that get a verdict.
+var checkedKinds = []string{routing.KindIngress, routing.KindEnvoyConfig, routing.KindClusterwideEnvoyConfig}
+
+// contextKinds can change the verdicts, and cannot be found through references.
+var contextKinds = []string{
+	routing.KindIngressClass, "ReferenceGrant", routepolicy.Kind, routing.KindHTTPRoute, routing.KindGRPCRoute,
+}
+
+// referredKinds are assumed to exist if they cannot be read.
+var referredKinds = []string{routing.KindService, kindServiceImport, routing.KindSecret, kindConfigMap}
+
+// check is the state of one run.
+type check struct {
+	objects map[routing.ID]objects.Object
+	// sources has the place of each object in the files, and is nil for a cluster.
+	sources map[routing.ID]string
+	classes []*networkingv1.IngressClass
+	// namespace, if set, selects the objects to report. Others may affect them.
+	namespace string
+	// fetch adds objects that are referred to, and returns those that it cannot read.
+	fetch func([]routing.ID) (unknown []routing.ID, err error)
+	// placeholders stand in for the unknown objects, which assumed has by user.
+	placeholders map[routing.ID]objects.Object
+	assumed      map[routing.ID][]routing.ID
+	report       Report
+}
+
+func newCheck() *check {
+	return &check{
+		objects: map[routing.ID]objects.Object{}, sources: map[routing.ID]string{},
+		placeholders: map[routing.ID]objects.Object{}, assumed: map[routing.ID][]routing.ID{},
+		report: Report{Objects: []Object{}, Summary: map[Verdict]int{}},
+	}
+}
+
+func (c *check) note(format string, args ...any) {
+	if text := fmt.Sprintf(format, args...); !slices.Contains(c.report.Notes, text) {
+		c.report.Notes = append(c.report.Notes, text)
+	}
+}
+
+func compareIDs(a, b routing.ID) int {
+	return cmp.Or(cmp.Compare(a.Namespace, b.Namespace), cmp.Compare(a.Name, b.Name), cmp.Compare(a.Kind, b.Kind))
+}
+
+// all returns the objects of type T, in order.
+func all[T objects.Object](c *check) (found []T) {
+	for _, o := range c.objects {
+		if typed, ok := o.(T); ok {
+			found = append(found, typed)
+		}
+	}
+	slices.SortFunc(found, func(a, b T) int { return compareIDs(objects.IDOf(a), objects.IDOf(b)) })
+	return found
+}
+
+// outcome is what a translator has made of the objects.
+type outcome struct {
+	translator *gateway.Translator
+	events     map[routing.ID][]gateway.Event
+	routes     map[routing.ID]*routing.Route
+	gateways   map[routing.ID]*routing.Gateway
+}
+
+// translate uses a new translator, whose first Flush has all Events and rows.
+func (c *check) translate() outcome {
+	t := gateway.New(gateway.Config{Namespace: "causeway"})
+	for _, from := range []map[routing.ID]objects.Object{c.objects, c.placeholders} {
+		for _, o := range from {
+			t.Put(o)
+		}
+	}
+	for _, class := range c.handedOver() {
+		t.Put(class)
+	}
+	changes := t.Flush(time.Time{})
+	out := outcome{
+		translator: t, events: map[routing.ID][]gateway.Event{},
+		routes: map[routing.ID]*routing.Route{}, gateways: map[routing.ID]*routing.Gateway{},
+	}
+	for _, e := range changes.Events {
+		id := objects.IDOf(e.Object)
+		out.events[id] = append(out.events[id], e)
+	}
+	for _, row := range changes.Rows {
+		if row.Route != nil {
+			out.routes[row.Route.ID] = row.Route
+		} else if row.Gateway != nil {
+			out.gateways[row.Gateway.ID] = row.Gateway
+		}
+	}
+	return out
+}
+
+// resolve translates until each reference has been followed or assumed.
+func (c *check) resolve() (outcome, error) {
+	tried := map[routing.ID]bool{}
+	for {
+		out := c.translate()
+		users := map[routing.ID][]routing.ID{}
+		for user, missing := range out.translator.Missing() {
+			for _, id := range missing {
+				if !tried[id] && c.follows(user, id) {
+					users[id] = append(users[id], user)
+				}
+			}
+		}
+		if len(users) == 0 {
+			return out, nil
+		}
+		unknown, err := c.fetch(slices.SortedFunc(maps.Keys(users), compareIDs))
+		if err != nil {
+			return out, err
+		}
+		for id := range users {
+			tried[id] = true
+		}
+		for _, id := range unknown {
+			slices.SortFunc(users[id], compareIDs)
+			c.assume(id, users[id])
+		}
+	}
+}
+
+// follows reports whether a reference can change a verdict.
+func (c *check) follows(user, to routing.ID) bool {
+	if to.Kind == kindServiceImport {
+		// For other kinds, a ServiceImport is an alternative to a Service.
+		return user.Kind == routing.KindIngress || c.sources == nil && slices.Contains(checkedKinds, user.Kind)
+	}
+	return slices.Contains(checkedKinds, user.Kind) || user.Kind == routing.KindIngressClass ||
+		user.Kind == routepolicy.Kind
+}
+
+// run completes the report.
+func (c *check) run() (*Report, error) {
+	c.classes = all[*networkingv1.IngressClass](c)
+	out, err := c.resolve()
+	if err != nil {
+		return nil, err
+	}
+	controllers := c.nginxControllers()
+	for _, v := range Verdicts {
+		c.report.Summary[v] = 0
+	}
+	for _, id := range slices.SortedFunc(maps.Keys(c.objects), compareIDs) {
+		if id.Kind == routing.KindIngressClass {
+			for _, e := range out.events[id] {
+				c.note("%s: %s", id, e.Message)
+			}
+		}
+		if !slices.Contains(checkedKinds, id.Kind) || c.namespace != "" && id.Namespace != c.namespace {
+			continue
+		}
+		o := Object{ID: id, Source: c.sources[id], Verdict: Works, Assumed: c.assumed[id]}
+		if ing, ok := c.objects[id].(*networkingv1.Ingress); ok {
+			o.Class = c.classOf(ing)
+			o.Findings = append(out.ingressFindings(id), c.lostSettings(ing, controllers, out)...)
+			c.noteController(o.Class)
+		} else {
+			o.Verdict, o.Findings = out.envoyFindings(id)
+		}
+		rank := func(v Verdict) int { return slices.Index(Verdicts, v) }
+		slices.SortStableFunc(o.Findings, func(a, b Finding) int { return rank(b.Verdict) - rank(a.Verdict) })
+		if len(o.Findings) > 0 && rank(o.Findings[0].Verdict) > rank(o.Verdict) {
+			o.Verdict = o.Findings[0].Verdict
+		}
+		c.report.Objects = append(c.report.Objects, o)
+		c.report.Summary[o.Verdict]++
+	}
+	return &c.report, nil
+}
+
+func (out outcome) ingressFindings(id routing.ID) (findings []Finding) {
+	closed := false
+	for _, e := range out.events[id] {
+		f := Finding{Verdict: Differs, Reason: e.Reason, Message: e.Message}
+		if e.FailsRequests() {
+			f.Verdict, closed = Closed, true
+		}
+		findings = append(findings, f)
+	}
+	if route := out.routes[id]; route != nil && !closed {
+		// What closes it is reported on another object.
+		if i := slices.IndexFunc(route.Rules, func(r routing.Rule) bool { return r.Closed != nil }); i >= 0 {
+			findings = append(findings, Finding{Verdict: Closed, Message: route.Rules[i].Closed.Reason})
+		}
+	}
+	return findings
+}
+
+func (out outcome) envoyFindings(id routing.ID) (verdict Verdict, findings []Finding) {
+	report, _ := out.translator.EnvoyReport(id)
+	verdict = Verdict(cmp.Or(report.Verdict, envoyconfig.Ignored))
+	for _, f := range report.Findings {
+		finding := Finding{Verdict: Differs, Field: f.Path, Message: f.Message}
+		switch {
+		case f.Rejected:
+			finding.Verdict = verdict
+		case verdict == Ignored:
+			finding.Verdict = Works // It explains why the object is not needed.
+		}
+		findings = append(findings, finding)
+	}
+	return verdict, findings
+}

@@ -1,0 +1,114 @@
+package gatewaycheck
+
+import (
+	"encoding/json"
+	"errors"
+	"fmt"
+	"io"
+	"regexp"
+	"strconv"
+	"strings"
+
+	"golang.org/x/text/encoding/unicode"
+	"golang.org/x/text/transform"
+	"sigs.k8s.io/yaml"
+)
+
+// document is the text between two separators of a YAML file.
+type document struct {
+	text string
+	// line is the number of its first line in the file.
+	line int
+}
+
+// decodeText undoes what editors and shells do to a file: UTF-16, byte order marks
+// (also of concatenated files), Latin-1 in comments, and other line endings.
+func decodeText(data []byte) string {
+	var fallback transform.Transformer = transform.Nop
+	if len(data) >= 2 && data[0] == 0 {
+		fallback = unicode.UTF16(unicode.BigEndian, unicode.IgnoreBOM).NewDecoder()
+	} else if len(data) >= 2 && data[1] == 0 {
+		fallback = unicode.UTF16(unicode.LittleEndian, unicode.IgnoreBOM).NewDecoder()
+	}
+	if decoded, _, err := transform.Bytes(unicode.BOMOverride(fallback), data); err == nil {
+		data = decoded
+	}
+	text := strings.ToValidUTF8(string(data), "\ufffd")
+	text = strings.NewReplacer("\ufeff", "", "\r\r\n", "\n", "\r\n", "\n", "\r", "\n").Replace(text)
+	return strings.TrimRight(text, "\x00\x1a")
+}
+
+var separator = regexp.MustCompile(`^(---|\.\.\.)(\s|$)`)
+
+// splitDocuments splits a file without parsing it, so that one malformed document
+// does not hide the others.
+func splitDocuments(data []byte) (all []document) {
+	var text strings.Builder
+	start, number := 0, 0
+	end := func() {
+		if text.Len() > 0 {
+			all = append(all, document{text.String(), start})
+		}
+		text.Reset()
+	}
+	for line := range strings.Lines(decodeText(data)) {
+		if number++; separator.MatchString(line) {
+			end()
+			line = strings.TrimLeft(line[len("---"):], " \t")
+		}
+		if text.Len() == 0 {
+			if trimmed := strings.TrimSpace(line); trimmed == "" || trimmed[0] == '#' || line[0] == '%' {
+				continue
+			}
+			start = number
+		}
+		text.WriteString(line)
+	}
+	end()
+	return all
+}
+
+var (
+	checkedKind = regexp.MustCompile(`kind["']?\s*:[\s\x{a0}"']*(Ingress|Cilium(Clusterwide)?EnvoyConfig)\b`)
+	topKind     = regexp.MustCompile(`(?m)^kind *:`)
+	// syntaxError matches the errors of YAML's parser, which do not quote the input.
+	syntaxError = regexp.MustCompile(`^yaml: line (\d+): (.*)$`)
+)
+
+func (d document) mentionsCheckedKind() bool { return checkedKind.MatchString(d.text) }
+
+// toJSON returns the document's values. There are several in the output of jq. Its
+// errors do not quote the document, which may be a Secret.
+func (d document) toJSON() ([]json.RawMessage, error) {
+	if values, ok := splitJSON(d.text); ok {
+		return values, nil
+	}
+	// Like kubectl, this lets the last of two equal keys win.
+	value, err := yaml.YAMLToJSON([]byte(d.text))
+	switch {
+	case err == nil && len(topKind.FindAllString(d.text, 2)) > 1:
+		return nil, errors.New(`it has two objects: put a line with "---" between them`)
+	case err == nil && value[0] == '"' && d.mentionsCheckedKind():
+		return nil, errors.New("it is not a YAML mapping: check the spaces after colons")
+	case err == nil:
+		return []json.RawMessage{value}, nil
+	case strings.Contains(d.text, "{{"):
+		return nil, errors.New(`it looks like a template: check the output of "helm template"`)
+	}
+	if m := syntaxError.FindStringSubmatch(err.Error()); m != nil {
+		line, _ := strconv.Atoi(m[1])
+		return nil, fmt.Errorf("it is not valid YAML near line %d: %s", d.line+line-1, m[2])
+	}
+	return nil, errors.New("it is not valid YAML or JSON")
+}
+
+func splitJSON(text string) (values []json.RawMessage, ok bool) {
+	decoder := json.NewDecoder(strings.NewReader(text))
+	for {
+		var value json.RawMessage
+		if err := decoder.Decode(&value); err != nil {
+			return values, errors.Is(err, io.EOF)
+		}
+		values = append(values, value)
+	}
+}
