@@ -17,7 +17,7 @@ import (
 const maxWeight = 1_000_000
 
 func (b *routeBuilder) weighted(ref gatewayv1.BackendRef) (routing.Backend, error) {
-	backend := b.backend(ref.BackendObjectReference)
+	backend := b.backendOrAlias(ref.BackendObjectReference, b.allowsExternalNames)
 	if backend.Weight = valueOr(ref.Weight, 1); backend.Weight < 0 || backend.Weight > maxWeight {
 		return backend, fmt.Errorf("weight %d is not from 0 to %d", backend.Weight, maxWeight)
 	}
@@ -26,8 +26,13 @@ func (b *routeBuilder) weighted(ref gatewayv1.BackendRef) (routing.Backend, erro
 
 // backend resolves a reference. If that fails, the backend is marked invalid.
 func (b *routeBuilder) backend(spec gatewayv1.BackendObjectReference) routing.Backend {
+	return b.backendOrAlias(spec, func() bool { return false })
+}
+
+// backendOrAlias also accepts an ExternalName Service if external returns true.
+func (b *routeBuilder) backendOrAlias(spec gatewayv1.BackendObjectReference, external func() bool) routing.Backend {
 	ref := refer(spec.Group, spec.Kind, spec.Namespace, spec.Name, coreKind(routing.KindService, b.row.ID.Namespace))
-	backend, p := b.resolveBackend(ref, spec.Port)
+	backend, p := b.resolveBackend(ref, spec.Port, external)
 	if p != nil {
 		b.unresolved = cmp.Or(b.unresolved, p)
 		backend = routing.Backend{Invalid: p.message}
@@ -37,7 +42,9 @@ func (b *routeBuilder) backend(spec gatewayv1.BackendObjectReference) routing.Ba
 	return backend
 }
 
-func (b *routeBuilder) resolveBackend(ref reference, number *int32) (backend routing.Backend, p *problem) {
+func (b *routeBuilder) resolveBackend(
+	ref reference, number *int32, external func() bool,
+) (backend routing.Backend, p *problem) {
 	if !ref.isService() {
 		return backend, problemf(gatewayv1.RouteReasonInvalidKind, "backend %s is a %s, and must be a Service or ServiceImport", ref.Name, ref.groupKind())
 	}
@@ -52,7 +59,7 @@ func (b *routeBuilder) resolveBackend(ref reference, number *int32) (backend rou
 	if number == nil {
 		return backend, problemf(gatewayv1.RouteReasonBackendNotFound, "the reference to %s has no port", ref.ID)
 	}
-	port, p := b.refs().servicePort(ref.ID, intstr.FromInt32(*number), b.row.Protocol())
+	port, p := b.refs().destination(b.row.ID, ref.ID, intstr.FromInt32(*number), b.row.Protocol(), external)
 	if p != nil {
 		return backend, p
 	}
@@ -62,7 +69,10 @@ func (b *routeBuilder) resolveBackend(ref reference, number *int32) (backend rou
 			return backend, p
 		}
 	}
-	backend.ServicePort = port.ref
+	backend.ServicePort, backend.External = port.ref, port.external
+	if len(policies) == 0 && port.service != ref.ID {
+		policies = b.policiesOf(port.service)
+	}
 	if policy := policyForPort(policies, port.name); policy != nil {
 		if policy.rejected != nil {
 			return backend, problemf("InvalidBackendTLSPolicy", "%s is not accepted, so %s is not used", policy.age.id, ref.ID)

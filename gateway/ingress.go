@@ -56,7 +56,8 @@ func acceptIngress(r *run, id routing.ID) {
 	}
 	defaults, _ := ingressClasses.get(r, "", class)
 	accepted := acceptedIngress{balancer: id, Result: ingress.Translate(ing, ingress.Options{
-		Resolver: ingressResolver{r}, CheckRegex: checkRegex, CiliumClass: r.isCiliumClass(named), Dedicated: r.cfg.DedicatedIngress,
+		Resolver:   ingressResolver{r, id, allowsExternalNames(defaults.annotations)},
+		CheckRegex: checkRegex, CiliumClass: r.isCiliumClass(named), Dedicated: r.cfg.DedicatedIngress,
 		ClassAnnotations: defaults.annotations, HasDefaultCertificate: r.httpsListener(defaults).Certificates != nil,
 	})}
 	for _, w := range accepted.Warnings {
@@ -201,7 +202,11 @@ func (r *run) mayPassThrough(ing *networkingv1.Ingress, balancer routing.ID, hos
 }
 
 // ingressResolver makes an Ingress's task depend on what it refers to.
-type ingressResolver struct{ *run }
+type ingressResolver struct {
+	*run
+	ingress       routing.ID
+	externalNames bool
+}
 
 func (r ingressResolver) Backend(service lb.Name, port networkingv1.ServiceBackendPort) routing.Backend {
 	wanted := intstr.FromInt32(port.Number)
@@ -224,11 +229,13 @@ func (r ingressResolver) Import(name lb.Name) routing.Backend {
 }
 
 func (r ingressResolver) resolve(id routing.ID, wanted intstr.IntOrString) routing.Backend {
-	port, p := r.refs().servicePort(id, wanted, lb.TCP)
+	port, p := r.refs().destination(r.ingress, id, wanted, lb.TCP, func() bool { return r.externalNames })
 	if p != nil {
 		return routing.Backend{ServicePort: routing.ServicePort{Service: lb.Name{Namespace: id.Namespace, Name: id.Name}, Port: wanted.String()}, Invalid: p.message}
 	}
-	return routing.Backend{ServicePort: port.ref, HTTP2: lb.ParseAppProtocol(port.appProtocol) == lb.AppHTTP2}
+	return routing.Backend{
+		ServicePort: port.ref, External: port.external, HTTP2: lb.ParseAppProtocol(port.appProtocol) == lb.AppHTTP2,
+	}
 }
 
 func (r ingressResolver) HasService(name lb.Name) bool {

@@ -146,8 +146,8 @@ func TestInvalidRules(t *testing.T) {
 		"timeouts: {request: 1.5s}":                                                       closed,
 		"timeouts: {request: 1s, backendRequest: 2s}":                                     closed,
 		"retry: {codes: [200]}":                                                           closed,
-		"sessionPersistence: {type: Header}":                                              closed,
-		"sessionPersistence: {absoluteTimeout: 1h}":                                       closed,
+		"sessionPersistence: {type: Header, sessionName: Host}":                           closed,
+		"sessionPersistence: {cookieConfig: {lifetimeType: Permanent}}":                   closed,
 
 		"filters: [{type: URLRewrite, urlRewrite: {path: {type: ReplaceFullPath, replaceFullPath: '/a HTTP/1.1'}}}]":                              closed,
 		"matches: [{path: {type: Exact}}], filters: [{type: URLRewrite, urlRewrite: {path: {type: ReplacePrefixMatch, replacePrefixMatch: /a}}}]": closed,

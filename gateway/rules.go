@@ -155,22 +155,31 @@ func (b *routeBuilder) setSession(rule *routing.Rule, spec *gatewayv1.SessionPer
 	if spec == nil {
 		return nil
 	}
-	if kind := valueOr(spec.Type, gatewayv1.CookieBasedSessionPersistence); kind != gatewayv1.CookieBasedSessionPersistence {
-		return fmt.Errorf("sessionPersistence type %.32q is not supported: use Cookie", kind)
-	}
 	// Rules do not share a session unless they are given the same name.
 	name := valueOr(spec.SessionName, "causeway-"+digest([]byte(b.row.ID.String()+"/"+rule.Name)))
 	if !httpguts.ValidHeaderFieldName(name) {
-		return fmt.Errorf("sessionName %.64q is not a valid cookie name", name)
+		return fmt.Errorf("sessionName %.64q is not a valid cookie or header name", name)
 	}
 	timeout, err := parseGatewayDuration("sessionPersistence.absoluteTimeout", spec.AbsoluteTimeout)
 	if err != nil {
 		return err
 	}
-	rule.Session = &routing.Session{Cookie: name, Path: "/", MaxAge: valueOr(timeout, 0)}
-	lifetime := valueOr(valueOr(spec.CookieConfig, gatewayv1.CookieConfig{}).LifetimeType, gatewayv1.SessionCookieLifetimeType)
-	if lifetime == gatewayv1.SessionCookieLifetimeType && timeout == nil || lifetime == gatewayv1.PermanentCookieLifetimeType && rule.Session.MaxAge >= time.Second {
-		return nil
+	if timeout != nil && *timeout < time.Second {
+		return errors.New("sessionPersistence.absoluteTimeout must be at least 1s")
 	}
-	return errors.New("sessionPersistence supports lifetimeType Session without absoluteTimeout, and Permanent with one of at least 1s")
+	s := &routing.Session{Cookie: name, Path: "/", Lifetime: valueOr(timeout, 0)}
+	rule.Session = s
+	lifetime := valueOr(valueOr(spec.CookieConfig, gatewayv1.CookieConfig{}).LifetimeType, gatewayv1.SessionCookieLifetimeType)
+	switch kind := valueOr(spec.Type, gatewayv1.CookieBasedSessionPersistence); {
+	case kind == gatewayv1.HeaderBasedSessionPersistence && spec.CookieConfig == nil:
+		s.InHeader = true
+		return checkHeaderEdit(name, "")
+	case kind != gatewayv1.CookieBasedSessionPersistence:
+		return fmt.Errorf("sessionPersistence type %.32q is not supported: use Cookie, or Header without cookieConfig", kind)
+	case lifetime == gatewayv1.PermanentCookieLifetimeType && timeout != nil:
+		s.MaxAge, s.Lifetime = s.Lifetime, 0 // The client ends the session.
+	case lifetime != gatewayv1.SessionCookieLifetimeType:
+		return errors.New("sessionPersistence needs lifetimeType Session, or Permanent with an absoluteTimeout")
+	}
+	return nil
 }

@@ -71,8 +71,8 @@ func (r resolver) servicePort(id routing.ID, port intstr.IntOrString, protocol l
 	case !exists:
 		return servicePort{}, problemf(gatewayv1.RouteReasonBackendNotFound, "%s does not exist", id)
 	case s.externalName:
-		// It would let a tenant reach any host with the gateway's identity.
-		return servicePort{}, problemf(gatewayv1.RouteReasonInvalidKind, "%s has type ExternalName, which is not supported: use a Service with EndpointSlices", id)
+		return servicePort{}, problemf(gatewayv1.RouteReasonInvalidKind, "%s has type ExternalName, which only a rule of "+
+			"a Gateway or Ingress can use, and only if its class has the annotation %s", id, AnnotationExternalNames)
 	}
 	reason := gatewayv1.RouteReasonBackendNotFound
 	for _, p := range s.ports {

@@ -298,7 +298,9 @@ func (b gatewayBuilder) routeRow(ref api.ObjectRef, parents string, t flow.Tally
 			Name: backend.Service, Link: link("/service", "name", service),
 			State: fmt.Sprint(backend.Ready, " ready"), Tone: good,
 		}
-		if backend.Ready == 0 {
+		if backend.External != "" {
+			shown.Link, shown.State, shown.Tone = "", "external: "+backend.External, ""
+		} else if backend.Ready == 0 {
 			shown.Tone, row.severity = bad, manyFailures
 		}
 		if backend.Invalid != "" {

@@ -98,6 +98,8 @@ type RouteBackend struct {
 	Service string `json:"service"` // NAMESPACE/NAME:PORT
 	// Ready counts its endpoints in all clusters that are not quarantined.
 	Ready int `json:"ready"`
+	// External is the HOST:PORT of an ExternalName Service, which has no endpoints.
+	External string `json:"external,omitempty"`
 	// Invalid is why the reference cannot be used.
 	Invalid string `json:"invalid,omitempty"`
 }
@@ -186,6 +188,8 @@ type GatewayBackend struct {
 	// Invalid is why the reference cannot be used.
 	Invalid string   `json:"invalid,omitempty"`
 	Filters []string `json:"filters,omitempty"`
+	// External is as in [RouteBackend].
+	External string `json:"external,omitempty"`
 	// Clusters lists those that have endpoints.
 	Clusters []GatewayEndpoints `json:"clusters,omitempty"`
 }

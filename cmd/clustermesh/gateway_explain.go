@@ -108,6 +108,9 @@ func endpointLines(b api.GatewayBackend) (lines []string) {
 	if b.Invalid != "" {
 		return []string{"invalid: " + b.Invalid}
 	}
+	if b.External != "" {
+		return []string{"external: " + b.External}
+	}
 	if len(b.Clusters) == 0 {
 		return []string{"no endpoints"}
 	}

@@ -200,7 +200,7 @@ func (d *diagnosis) checkRoute(r api.GatewayRoute, whole bool) {
 		case b.Invalid != "":
 			d.state(RouteInvalid, Failing, independent, "",
 				fmt.Sprintf("%s cannot use its backend %s: %s", r.ObjectRef, b.Service, b.Invalid), routeFix)
-		case b.Ready == 0 && !own:
+		case b.Ready == 0 && !own && b.External == "":
 			// It may be a canary without traffic, so only failures make it a cause.
 			target := d.subject
 			if target == "" {

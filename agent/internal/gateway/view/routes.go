@@ -60,7 +60,7 @@ func (v View) countReady(read statedb.ReadTxn, service lb.Name, ready map[lb.Por
 
 func routeBackend(b routing.Backend, protocol lb.Protocol, ready map[lb.PortKey]int) api.RouteBackend {
 	// The port of a missing Service has no name.
-	out := api.RouteBackend{Service: strings.TrimSuffix(b.ServicePort.String(), ":"), Invalid: b.Invalid}
+	out := api.RouteBackend{Service: strings.TrimSuffix(b.ServicePort.String(), ":"), Invalid: b.Invalid, External: b.External}
 	if b.Invalid == "" { // A dual-stack pod is a target in both families.
 		out.Ready = max(ready[b.Key(protocol, lb.IPv4)], ready[b.Key(protocol, lb.IPv6)])
 	}
