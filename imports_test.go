@@ -51,7 +51,8 @@ var layers = []layer{
 	{folder: "lb/l7/internal/transport", why: "it only moves bytes, with or without TLS"},
 	{folder: "lb/l7/internal/routed", may: []string{"lb/l7/exchange", "lb/l7/http1", "lb/l7/http2"}, why: "it only selects an engine",
 		tests: []string{"testbed/port", "lb", "lb/l7/state", "lb/l7/balance", "lb/l7/internal/transport", "policy"}},
-	{folder: "lb/l7/internal/filter", may: []string{"lb/l7/internal/compress", "internal/routing/match", "lb", "lb/l7/state", "lb/l7/balance", "lb/l7/exchange", "lb/l7/observe"},
+	{folder: "lb/l7/internal/extauthz", may: []string{"lb/l7/exchange"}, why: "it only translates messages"},
+	{folder: "lb/l7/internal/filter", may: []string{"internal/routing/credentials", "lb/l7/internal/extauthz", "lb/l7/internal/compress", "internal/routing/match", "lb", "lb/l7/state", "lb/l7/balance", "lb/l7/exchange", "lb/l7/observe"},
 		why: "it only decides about requests, for every engine alike"},
 	{folder: "lb/l7/internal/inspect", may: []string{"internal/trust/inspection", "lb", "lb/l7/balance", "lb/l7/exchange", "lb/l7/gate", "lb/l7/internal/filter", "policy"},
 		why: "it only holds keys and decides about handshakes and requests"},
@@ -331,20 +332,21 @@ var outside = []struct {
 	{"google.golang.org/grpc", []string{"lb/l7/observe", "agent/internal/flowexport", "internal/trust/inspection/keyservice", "internal/trust/svid", "agent/internal/workloads", "internal/trust/nodeapi", "internal/trust/nodecreds", "kvstore", "clustermesh/peering", "clustermesh/internal/nodelink", "lb/l7/xds", "flow/hubble", "testbed", "testbed/e2e", "testbed/clients"}, "the API between clusters has one home, and Envoy's; pods of the test-bed speak it, and clients of the proxy"},
 	{"github.com/cilium/cilium/api/v1", []string{"flow/hubble", "testbed/e2e"}, "Hubble's API is a translation at the edge"},
 	{"github.com/cilium/cilium/pkg", nil, "most of its packages import a thousand others"},
-	{"github.com/envoyproxy", []string{"lb/l7/xds"}, "Envoy's protocol has one home"},
+	{"github.com/envoyproxy", []string{"lb/l7/xds", "lb/l7/internal/extauthz"}, "each of Envoy's protocols has one home"},
 	{"github.com/chromedp", []string{"internal/dev/testenv/browser"}, "only tests need a browser"},
 	{"github.com/spf13", []string{"cmd/clustermesh"}, "flags end where the program begins"},
 }
 
 // outsideForTests are folders whose tests alone may import such a module besides.
 var outsideForTests = map[string][]string{
-	"github.com/cilium/cilium/api/v1": {"agent/internal/flowexport"},                    // Its files are read back as Hubble's messages.
-	"github.com/containernetworking":  {"agent/pods"},                                   // A runtime is what the plugin stands before, and an agent behind it.
-	"google.golang.org/grpc":          {"lb/l7/observe", "lb/l7/health", "lb/l7/http2"}, // A collector of traces is what a proxy's are sent to; gRPC's own servers and clients are what it stands between.
-	"k8s.io":                          {"lb/l7"},                                        // Translated Ingresses are tested in the proxy.
-	"k8s.io/client-go/kubernetes":     {"k8s", "k8s/install"},                           // What tests do to an API server is anything.
-	"golang.zx2c4.com/wireguard":      {"datapath"},                                     // A bare tunnel is what the data path is measured beside.
-	"github.com/vishvananda":          {"tunnel/transit/relay"},                         // Its nodes are network namespaces.
+	"github.com/envoyproxy":           {"lb/l7"},                                                 // The proxy is tested against a real ext_authz server.
+	"github.com/cilium/cilium/api/v1": {"agent/internal/flowexport"},                             // Its files are read back as Hubble's messages.
+	"github.com/containernetworking":  {"agent/pods"},                                            // A runtime is what the plugin stands before, and an agent behind it.
+	"google.golang.org/grpc":          {"lb/l7", "lb/l7/observe", "lb/l7/health", "lb/l7/http2"}, // A collector of traces is what a proxy's are sent to; gRPC's own servers and clients are what it stands between.
+	"k8s.io":                          {"lb/l7"},                                                 // Translated Ingresses are tested in the proxy.
+	"k8s.io/client-go/kubernetes":     {"k8s", "k8s/install"},                                    // What tests do to an API server is anything.
+	"golang.zx2c4.com/wireguard":      {"datapath"},                                              // A bare tunnel is what the data path is measured beside.
+	"github.com/vishvananda":          {"tunnel/transit/relay"},                                  // Its nodes are network namespaces.
 }
 
 // hiding are names of folders that say nothing of what is in them.

@@ -60,11 +60,7 @@ func (r *request) authorize(s *step) {
 	defer cancel()
 	response, err := r.sendAuthRequest(ctx, s)
 	if err != nil {
-		// The URL may contain the request's query, which must not be logged.
-		if u := (*url.Error)(nil); errors.As(err, &u) {
-			err = u.Err
-		}
-		r.conn.f.warn("authorization request failed", "route", r.entry.Rule.Route.ID, "error", err)
+		r.conn.f.warn("authorization request failed", "route", *s.owner, "error", withoutURL(err))
 		r.respond(http.StatusInternalServerError, "authorization failed")
 		return
 	}
@@ -76,18 +72,20 @@ func (r *request) authorize(s *step) {
 	}
 	switch status := response.StatusCode; {
 	case status/100 == 2:
-		r.copyAuthHeaders(a.ResponseHeaders, response.Header)
+		r.copyAuthHeaders(a, response.Header)
 		pass("set-cookie")
 	case status == http.StatusUnauthorized && a.SignIn != "":
 		pass("set-cookie")
-		r.editResponse(exchange.Set, "location", r.substitute(a.SignIn))
+		r.editResponse(exchange.Set, "location", r.expand(a.SignIn))
 		r.respond(http.StatusFound, "sign-in required")
 	case status == http.StatusUnauthorized || status == http.StatusForbidden:
-		pass("www-authenticate")
+		if pass("www-authenticate"); a.AlwaysSetCookie {
+			pass("set-cookie")
+		}
 		r.respond(status, "not authorized")
 	default:
 		r.conn.f.warn("authorization server sent an unexpected status",
-			"route", r.entry.Rule.Route.ID, "status", status)
+			"route", *s.owner, "status", status)
 		r.respond(http.StatusInternalServerError, "authorization failed")
 	}
 }
@@ -102,25 +100,32 @@ func (r *request) authTimeout(b *backend) time.Duration {
 	return authTimeout
 }
 
+// withoutURL removes the URL from an error. Its query must not be logged.
+func withoutURL(err error) error {
+	if u, ok := errors.AsType[*url.Error](err); ok {
+		return u.Err
+	}
+	return err
+}
+
 // copyAuthHeaders replaces request headers with the authorization server's. The
 // client's are removed even if the server sent none.
-func (r *request) copyAuthHeaders(names []string, from http.Header) {
-	if slices.ContainsFunc(names, isReservedHeader) {
-		names = slices.DeleteFunc(slices.Clone(names), isReservedHeader)
-	}
-	for _, name := range names {
-		// An edit of X-User also removes X_User, but not the other way around.
-		if plain := strings.ReplaceAll(name, "_", "-"); plain != name && !isReservedHeader(plain) {
-			r.removeHeader(strings.ToLower(plain))
-		}
-	}
-	for _, name := range names {
+func (r *request) copyAuthHeaders(a *routing.Auth, from http.Header) {
+	var edits []exchange.Edit
+	replace := func(name, source string) {
 		name = strings.ToLower(name)
-		r.removeHeader(name)
-		for _, value := range from.Values(name) {
-			r.plan.Request = append(r.plan.Request, exchange.Edit{Op: exchange.Add, Name: name, Value: value})
+		edits = append(edits, exchange.Edit{Op: exchange.Remove, Name: name})
+		for _, value := range from.Values(source) {
+			edits = append(edits, exchange.Edit{Op: exchange.Add, Name: name, Value: value})
 		}
 	}
+	for _, name := range a.ResponseHeaders {
+		replace(name, name)
+	}
+	for _, h := range a.RenamedHeaders {
+		replace(h.Name, h.Value)
+	}
+	r.vouch(edits...)
 }
 
 // isReservedHeader reports whether a header is one that an [exchange.Edit] must
@@ -135,7 +140,7 @@ func isReservedHeader(name string) bool {
 
 func (r *request) sendAuthRequest(ctx context.Context, s *step) (*http.Response, error) {
 	a, b := s.Auth, s.backend
-	request, err := http.NewRequestWithContext(ctx, cmp.Or(a.Method, http.MethodGet), r.substitute(a.URL), nil)
+	request, err := http.NewRequestWithContext(ctx, cmp.Or(a.Method, http.MethodGet), r.expandURL(a.URL), nil)
 	if err != nil {
 		return nil, err
 	}
@@ -154,6 +159,17 @@ func (r *request) sendAuthRequest(ctx context.Context, s *step) (*http.Response,
 	} {
 		edited.Request = append(edited.Request, exchange.Edit{Op: exchange.Set, Name: h[0], Value: h[1]})
 	}
+	if edited.Screen == nil {
+		edited.Screen = onlyEdited{}
+	}
+	for _, h := range a.Headers {
+		switch name, value := strings.ToLower(h.Name), strings.Trim(r.expand(h.Value), " \t"); {
+		case name == "host":
+			request.Host = cmp.Or(value, request.Host)
+		case !isReservedHeader(name):
+			edited.Request = append(edited.Request, setOrRemove(name, value))
+		}
+	}
 	request.Header = editedHeaders(r.message, &edited)
 	if s.server != nil {
 		return s.server.RoundTrip(request)
@@ -163,20 +179,10 @@ func (r *request) sendAuthRequest(ctx context.Context, s *step) (*http.Response,
 	}
 	to, ok := r.destination(b, exchange.HTTP1)
 	if !ok {
-		return nil, fmt.Errorf("the Service port %s does not exist", b.ServicePort)
+		return nil, unreachable(b)
 	}
 	return r.conn.f.side.send(to, request)
 }
 
 // uri returns the normalized path and the query, as the backend gets them.
 func (r *request) uri() string { return string(r.withQuery(append([]byte{}, r.Path...))) }
-
-func (r *request) substitute(text string) string {
-	if !strings.Contains(text, "$") {
-		return text
-	}
-	return strings.NewReplacer(
-		"$scheme", r.from.Scheme(), "$host", string(r.Host), "$http_host", string(r.Authority),
-		"$request_uri", r.uri(), "$escaped_request_uri", url.QueryEscape(r.uri()),
-	).Replace(text)
-}

@@ -1,6 +1,7 @@
 package filter
 
 import (
+	"cmp"
 	"crypto/sha256"
 	"crypto/tls"
 	"crypto/x509"
@@ -36,6 +37,7 @@ func (f *Filters) tlsFor(b *backend, certificate routing.ID, app lb.AppProtocol)
 	if b.External != "" {
 		certificate = routing.ID{} // A route's author must not choose who sees the Gateway's.
 	}
+	certificate = cmp.Or(b.TLS.ClientCertificate, certificate)
 	if c := b.tls.Load(); c != nil && c.certificate == certificate && c.app == app {
 		return c.config
 	}

@@ -154,6 +154,7 @@ func (r *request) verifyCertificate(t *trust) {
 		r.plan.Screen = screen | match.VerifiesClients
 	}
 	r.plan.Request = append(r.plan.Request, v.headers...)
+	r.certified = r.certified || v.result == certificateVerified
 }
 
 func (r *request) rejectCertificate(c *routing.ClientCertificate, result certificateResult) {

@@ -83,6 +83,8 @@ type request struct {
 	scopes
 	// mayBlock is set within Plan.Await, and restart if a step had to block outside.
 	mayBlock, restart bool
+	// certified is set once a filter has verified the client's certificate.
+	certified bool
 	// The most specific settings:
 	hsts      *routing.HSTS
 	requestID *routing.RequestID

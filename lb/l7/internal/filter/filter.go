@@ -1,9 +1,9 @@
 // Package filter is the filter step of all engines: it turns a request into an
 // [exchange.Plan] by the rule that matches it.
 //
-// It holds a proxy's gateway rows and certificates. It sends requests of its own
-// only to mirrors and authorization servers, and never reads or writes a client
-// connection.
+// It holds a proxy's gateway rows, certificates and password hashes. It sends
+// requests of its own only to mirrors, authorization servers and token issuers,
+// and never reads or writes a client connection.
 package filter
 
 import (
@@ -43,6 +43,8 @@ type Filters struct {
 	cfg          Config
 	ctx          context.Context
 	certificates certificates
+	passwords    passwords
+	keySets      keySets
 	restrictions restrictions
 	backendTLS   backendConfigs
 	limiter      limiter
@@ -55,11 +57,14 @@ type Filters struct {
 	// rows maps each row to the number of Resets before it was last sent.
 	rows       map[routing.Key]int
 	generation int
+	// secretUses lists the secret rows of each route that has any.
+	secretUses map[routing.Key][]routing.Key
 }
 
 // New returns empty state. Mirrored requests end with ctx.
 func New(ctx context.Context, cfg Config) *Filters {
 	f := &Filters{Index: match.NewIndex(), cfg: cfg, ctx: ctx, rows: map[routing.Key]int{}}
+	f.secretUses = map[routing.Key][]routing.Key{}
 	f.side.dial, f.warnings.Interval = cfg.Dial, time.Second
 	f.Names = Names{Lookup: lookupHost, NodeLocal: isNodeLocal}
 	context.AfterFunc(ctx, f.side.close)
@@ -74,6 +79,7 @@ func (f *Filters) Apply(updates []state.Update) {
 		case u.Reset:
 			f.generation++
 		case u.Synced:
+			f.keepUsedSecrets()
 			for key, generation := range f.rows {
 				if generation != f.generation {
 					f.apply(routing.Change{Gone: &key})
@@ -90,8 +96,7 @@ func (f *Filters) apply(c routing.Change) {
 	if f.rows[key] = f.generation; c.Gone != nil {
 		delete(f.rows, key)
 	}
-	if key.Table == routing.Certificates {
-		f.certificates.set(key.ID, c.Certificate)
+	if f.applySecrets(key, c) {
 		return
 	}
 	if key.Table == routing.Routes {

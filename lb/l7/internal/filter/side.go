@@ -4,6 +4,7 @@ import (
 	"context"
 	"crypto/tls"
 	"errors"
+	"fmt"
 	"net"
 	"net/http"
 	"strings"
@@ -55,6 +56,8 @@ type destination struct {
 	port   *balance.Port
 	client state.Client
 	guard  balance.Guard
+	// repeatable is set if a request may be sent again although it has a body.
+	repeatable bool
 }
 
 type dialTo struct {
@@ -78,6 +81,11 @@ func (r *request) destination(b *backend, sent exchange.Protocol) (d destination
 		d.tls = c.f.tlsFor(b, r.clientCertificate(), protocol)
 	}
 	return d, true
+}
+
+// unreachable is the error for a backend that has no destination.
+func unreachable(b *backend) error {
+	return fmt.Errorf("the Service port %s does not exist or does not admit the request", b.ServicePort)
 }
 
 func (s *sideClient) pool(key poolKey) *http.Transport {
@@ -114,7 +122,7 @@ func (s *sideClient) close() {
 }
 
 // send sends a request to one of a port's endpoints that policy allows. One
-// without a body moves on to the next endpoint after a failure.
+// without a body, or a repeatable one, moves on to the next after a failure.
 func (s *sideClient) send(d destination, request *http.Request) (*http.Response, error) {
 	query := balance.Query{Guard: d.guard, Request: policyView{request}, Identity: d.identity}
 	var failed error
@@ -127,10 +135,13 @@ func (s *sideClient) send(d destination, request *http.Request) (*http.Response,
 		if attempt.URL.Scheme, attempt.URL.Host = "http", e.Address().String(); d.tls != nil {
 			attempt.URL.Scheme = "https"
 		}
+		if attempt.GetBody != nil && failed != nil {
+			attempt.Body, _ = attempt.GetBody() // It is in memory.
+		}
 		e.Begin()
 		response, err := s.pool(d.poolKey).RoundTrip(attempt)
 		e.End(balance.Neutral) // These requests must not get a backend ejected.
-		if err == nil || request.Body != nil || request.Context().Err() != nil || len(query.Tried) == 2 {
+		if err == nil || request.Body != nil && !d.repeatable || request.Context().Err() != nil || len(query.Tried) == 2 {
 			return response, err
 		}
 		failed, query.Tried = err, append(query.Tried, e)

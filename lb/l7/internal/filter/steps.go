@@ -7,6 +7,7 @@ import (
 
 	"causeway/internal/routing"
 	"causeway/lb/l7/exchange"
+	"causeway/lb/l7/internal/extauthz"
 )
 
 // steps is the prepared filter list of one scope: a listener, a Service port, a
@@ -33,7 +34,9 @@ type step struct {
 	// backend receives a mirror's or an authorization request.
 	backend *backend
 	// server reaches an external authorization server with its own TLS settings.
-	server *http.Transport
+	server     *http.Transport
+	authorizer *extauthz.Client
+	providers  []provider
 }
 
 func prepareSteps(owner *routing.ID, filters []routing.Filter) (all steps) {
@@ -78,6 +81,12 @@ func prepareStep(s *step) {
 		s.trust = newTrust(s.ClientCertificate)
 	case s.Mirror != nil:
 		s.backend = &backend{Backend: &s.Mirror.Backend}
+	case s.ExternalAuth != nil:
+		s.blocks, s.backend, s.authorizer = true, &backend{Backend: &s.ExternalAuth.Backend}, extauthz.New(s.ExternalAuth)
+	case s.BasicAuth != nil:
+		s.blocks = true
+	case s.JWT != nil:
+		s.blocks, s.providers = true, newProviders(s.JWT)
 	case s.Auth != nil:
 		if s.blocks = true; s.Auth.Backend != nil {
 			s.backend = &backend{Backend: s.Auth.Backend}
@@ -128,9 +137,9 @@ func (r *request) apply(s *step) {
 	}
 	switch {
 	case s.RequestHeaders != nil:
-		r.plan.Request = append(r.plan.Request, s.edits...)
+		r.plan.Request = append(r.plan.Request, r.editsFor(s, s.RequestHeaders)...)
 	case s.ResponseHeaders != nil:
-		r.plan.Response = append(r.plan.Response, s.edits...)
+		r.plan.Response = append(r.plan.Response, r.editsFor(s, s.ResponseHeaders)...)
 	case s.Redirect != nil:
 		r.redirect(s.Redirect)
 	case s.Rewrite != nil:
@@ -153,6 +162,12 @@ func (r *request) apply(s *step) {
 		}
 	case s.Auth != nil:
 		r.authorize(s)
+	case s.ExternalAuth != nil:
+		r.externalAuth(s)
+	case s.BasicAuth != nil:
+		r.basicAuth(s.BasicAuth)
+	case s.JWT != nil:
+		r.verifyJWT(s)
 	case s.Respond != nil:
 		r.respondDirectly(s)
 	case s.Mirror != nil:

@@ -1,0 +1,93 @@
+package extauthz
+
+import (
+	"fmt"
+	"io"
+	"maps"
+	"net/http"
+	"slices"
+	"strings"
+
+	"golang.org/x/net/http/httpguts"
+
+	"causeway/internal/routing"
+	"causeway/lb/l7/exchange"
+)
+
+// headersToRemove lists the request headers that the backend must not get.
+const headersToRemove = "x-envoy-auth-headers-to-remove"
+
+func (c *Client) httpRequest(check *Check) (*http.Request, error) {
+	// net/http would send a target that starts with "//" as an absolute URL.
+	target := "/" + strings.TrimLeft(c.config.PathPrefix+check.Target, "/")
+	return newRequest(check.Method, check.Host, strings.ReplaceAll(target, " ", "%20"), check.Header, check.Body), nil
+}
+
+// httpDecision admits only with 200, and takes 5xx for a failure, as Envoy does.
+func (c *Client) httpDecision(response *http.Response) (Decision, error) {
+	status := response.StatusCode
+	if status < http.StatusOK || status >= http.StatusInternalServerError {
+		return Decision{}, fmt.Errorf("the server responded with status %d", status)
+	}
+	if status == http.StatusOK {
+		return c.httpAdmission(response.Header), nil
+	}
+	body, err := io.ReadAll(io.LimitReader(response.Body, routing.MaxPage+1))
+	if err != nil {
+		return Decision{}, fmt.Errorf("reading the server's response: %w", err)
+	}
+	return deny(status, copyHeaders(nil, response.Header, replacing, func(name string) bool {
+		return len(c.denied) == 0 || c.denied.match(name) ||
+			name == "location" || name == "www-authenticate" || describesBody(name)
+	}), body), nil
+}
+
+func (c *Client) httpAdmission(from http.Header) (d Decision) {
+	// The backend trusts a listed header, so the client's own is removed even if
+	// the server sends none, unless the server has seen it. Envoy keeps it.
+	for _, m := range c.config.BackendHeaders {
+		if m.Type == routing.Exact && !c.sends(m.Value) {
+			d.Request = append(d.Request, exchange.Edit{Op: exchange.Remove, Name: m.Value})
+		}
+	}
+	d.Request = copyHeaders(d.Request, from, func(string) exchange.EditOp { return exchange.Set }, func(name string) bool {
+		if describesBody(name) { // that of the server's response, not of the request
+			return slices.Contains(c.config.BackendHeaders, routing.NameMatch{Type: routing.Exact, Value: name})
+		}
+		return c.backend.match(name)
+	})
+	for _, list := range from.Values(headersToRemove) {
+		d.Request = removeHeaders(d.Request, strings.Split(list, ","))
+	}
+	d.Response = copyHeaders(nil, from, func(string) exchange.EditOp { return exchange.Add }, func(name string) bool {
+		return c.admitted.match(name) && !describesBody(name)
+	})
+	return d
+}
+
+// copyHeaders appends edits for all lines of the selected headers. first returns
+// the operation for a header's first line.
+func copyHeaders(
+	edits []exchange.Edit, from http.Header, first func(string) exchange.EditOp, selects func(string) bool,
+) []exchange.Edit {
+	for _, key := range slices.Sorted(maps.Keys(from)) {
+		name := strings.ToLower(key)
+		if name == headersToRemove || name == "date" || !httpguts.ValidHeaderFieldName(name) || !selects(name) {
+			continue
+		}
+		op := first(name)
+		for _, value := range from[key] {
+			edits, op = append(edits, exchange.Edit{Op: op, Name: name, Value: value}), exchange.Add
+		}
+	}
+	return edits
+}
+
+func removeHeaders(edits []exchange.Edit, list []string) []exchange.Edit {
+	for _, name := range list {
+		if name = strings.ToLower(strings.TrimSpace(name)); httpguts.ValidHeaderFieldName(name) {
+			edits = append(edits, exchange.Edit{Op: exchange.Remove, Name: name})
+		}
+	}
+	return edits
+}

@@ -1,0 +1,146 @@
+package filter
+
+import (
+	"bytes"
+	"cmp"
+	"context"
+	"crypto/x509"
+	"net/http"
+	"net/netip"
+	"slices"
+	"strings"
+
+	"causeway/lb/l7/exchange"
+	"causeway/lb/l7/internal/extauthz"
+)
+
+func (r *request) externalAuth(s *step) {
+	check, ok := r.describe(s)
+	if !ok {
+		return
+	}
+	d, err := r.ask(s, check)
+	if err != nil {
+		if r.ctx.Err() == nil {
+			r.conn.f.warn("authorization request failed", "route", *s.owner, "error", err)
+		}
+		status := s.ExternalAuth.FailureStatus
+		if status < http.StatusOK || status > 599 {
+			status = http.StatusForbidden
+		}
+		r.respond(status, "authorization failed")
+		return
+	}
+	for _, e := range d.Response {
+		if !isReservedHeader(e.Name) {
+			r.plan.Response = append(r.plan.Response, e)
+		}
+	}
+	if d.Status != 0 {
+		r.plan.Body = d.Body
+		r.respond(d.Status, "not authorized")
+		return
+	}
+	if r.vouch(d.Request...); d.Query != nil {
+		r.editQuery(d.Query)
+	}
+}
+
+func (r *request) ask(s *step, check *extauthz.Check) (none extauthz.Decision, _ error) {
+	a, protocol := s.ExternalAuth, exchange.HTTP1
+	if a.GRPC {
+		protocol = exchange.GRPC
+	}
+	to, ok := r.destination(s.backend, protocol)
+	if !ok {
+		return none, unreachable(s.backend)
+	}
+	ctx, cancel := context.WithTimeout(r.ctx, cmp.Or(a.Timeout, authTimeout)+sideRoundTrips*to.port.MaxRTT())
+	defer cancel()
+	request, err := s.authorizer.Request(ctx, check)
+	if err != nil {
+		return none, err
+	}
+	to.repeatable = true
+	response, err := r.conn.f.side.send(to, request)
+	if err != nil {
+		return none, err
+	}
+	defer discard(response)
+	headers := r.Headers
+	return s.authorizer.Decide(response, func(name string) bool { return headers.Field(name) != nil })
+}
+
+// describe returns the request as the server is to see it. If ok is false, the
+// plan has a response.
+func (r *request) describe(s *step) (_ *extauthz.Check, ok bool) {
+	a, client := s.ExternalAuth, r.conn.client
+	check := &extauthz.Check{Source: client.Address, Destination: client.Frontend, Protocol: "HTTP/2", Size: -1}
+	if a.MaxBody > 0 {
+		var whole bool
+		if check.Body, whole, ok = r.plan.PeekBody(r.message, a.MaxBody); !ok {
+			return nil, false
+		}
+		if check.Partial = !whole; check.Partial && !a.PartialBody {
+			r.respond(http.StatusRequestEntityTooLarge, exchange.BodyTooLarge)
+			return nil, false
+		}
+	}
+	check.Method, check.Scheme, check.Host, check.Target = string(r.Method), r.from.Scheme(), string(r.Authority), r.uri()
+	if check.Header = editedHeaders(r.message, r.plan); r.Headers.Field("user-agent") == nil {
+		delete(check.Header, "User-Agent")
+	}
+	if m, ok := r.message.(exchange.Awaited); ok {
+		check.Size = m.BodyLength()
+	}
+	if r.message.Protocol() == exchange.HTTP1 {
+		check.Protocol = "HTTP/1.1"
+	}
+	if a.GRPC {
+		r.describeSource(check)
+	}
+	return check, true
+}
+
+func (r *request) describeSource(check *extauthz.Check) {
+	c := r.conn
+	if r.from.Address != check.Source.Addr() {
+		check.Source = netip.AddrPortFrom(r.from.Address, 0)
+	}
+	if c.tls != nil {
+		check.SNI = string(c.tls.name)
+		if v := c.tls.verified.Load(); r.certified || v != nil && v.header != "" {
+			check.Principal = principalOf(c.tls.peer[0])
+		}
+	}
+	pod := c.client.Who()
+	if namespace, name, ok := strings.Cut(pod.Endpoint, "/"); ok && c.inMesh() {
+		check.Principal = pod.Endpoint
+		check.Labels = map[string]string{
+			"cluster": c.f.cfg.Table.Self().Cluster, "namespace": namespace, "pod": name, "workload": pod.Workload,
+		}
+	}
+}
+
+// principalOf names a certificate's holder as Envoy does.
+func principalOf(c *x509.Certificate) string {
+	switch {
+	case len(c.URIs) > 0:
+		return c.URIs[0].String()
+	case len(c.DNSNames) > 0:
+		return c.DNSNames[0]
+	}
+	return c.Subject.String()
+}
+
+// editQuery changes the query for the backend and for later filters.
+func (r *request) editQuery(e *extauthz.QueryEdit) {
+	if r.Query = e.Apply(r.Query); len(r.plan.Path) == 0 {
+		r.setPath(r.Path)
+		return
+	}
+	path, query, _ := bytes.Cut(r.plan.Path, []byte("?"))
+	if r.plan.Path, query = path, e.Apply(query); query != nil {
+		r.plan.Path = slices.Concat(path, []byte("?"), query)
+	}
+}
