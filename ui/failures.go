@@ -18,7 +18,7 @@ import (
 var failureLabels = map[flow.Failure]struct{ text, meaning string }{
 	flow.FailureRefused:    {"refused", "The destination reset the SYN. Check that it listens on this port."},
 	flow.FailureUnanswered: {"unanswered", "The source got no reply."},
-	flow.FailureDenied:     {"denied", "A policy or a list of source ranges denied it."},
+	flow.FailureDenied:     {"denied", "A policy, source ranges, a limit or a client certificate check denied it."},
 	flow.FailureNoBackend:  {"no backend", "The Service had no usable backend."},
 	flow.FailureReset:      {"reset", "It was reset before it was complete."},
 	flow.FailureTruncated:  {"truncated", "The response began, and was not completed."},

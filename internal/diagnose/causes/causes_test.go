@@ -181,6 +181,12 @@ func TestFind(t *testing.T) {
 			s.every(50, 1, served, served, served)
 			s.every(0, 0, gone, gone, gone, gone)
 		}},
+		{"a rate limit", "failing proxy-rejected", "raise the rate limit", func(s *scene) {
+			s.ongoing(request(web, "/", 429, "rate limited"))
+		}},
+		{"no client certificate", "failing proxy-rejected", "give the client a certificate", func(s *scene) {
+			s.ongoing(request(web, "/", 400, "client certificate required"))
+		}},
 		{"one error among many", "rare backend-error", "", func(s *scene) {
 			s.every(50, 0, request(web, "/", 200, ""))
 			s.every(1, 1, request(web, "/", 500, ""))

@@ -49,6 +49,9 @@ func evidenceOf(r *flow.Record) evidence {
 	switch failure := r.Failure(); {
 	case r.Kind == flow.KindDrop && failure != "", failure == flow.FailureNoBackend:
 		return dropped
+	case failure == flow.FailureDenied && r.Request != nil && r.Verdict != flow.Dropped &&
+		r.Request.Local != "denied by policy" && r.Request.Local != "source not allowed":
+		return requestEvidence(r) // A route's filter, such as a rate limit, is no network policy.
 	case failure == flow.FailureDenied && (r.Request != nil || r.DNS != nil):
 		return denied | deniedAtL7 | proxied
 	case failure == flow.FailureDenied:

@@ -136,7 +136,12 @@ func (r *request) runFor(b *backend, addressed *steps) bool {
 	if !r.run(&b.steps) {
 		return false
 	}
-	return addressed == nil && target == nil || r.adoptRewrites() && r.run(addressed) && r.run(target)
+	for _, all := range [...]*steps{addressed, target} {
+		if all != nil && (all.authorizes && !r.adoptRewrites() || !r.run(all)) {
+			return false
+		}
+	}
+	return true
 }
 
 // adoptRewrites makes the next steps see the host and path that the backend

@@ -81,7 +81,7 @@ func (r *request) serveUnmatched(toHTTPS bool) {
 	case r.outer == nil:
 		r.respond(status, reason)
 	default:
-		if r.Normalized && r.outer.blocks {
+		if r.Normalized && r.outer.authorizes {
 			r.setPath(r.Path) // The backend must get the path that was authorized.
 		}
 		if !r.run(r.outer) {

@@ -19,6 +19,8 @@ type steps struct {
 	blocks bool
 	// authenticates is set if a step asks who the client is.
 	authenticates bool
+	// authorizes is set if a step shows the path to an authorization server.
+	authorizes bool
 }
 
 // step is a filter with its constant parts prepared.
@@ -55,6 +57,7 @@ func (all *steps) add(owner *routing.ID, filters []routing.Filter) {
 			s.backend.route = owner
 		}
 		all.blocks, all.authenticates = all.blocks || s.blocks, all.authenticates || s.Authenticates()
+		all.authorizes = all.authorizes || s.AsksAuthorizer()
 		switch {
 		case s.IsSetting():
 			settings = append(settings, s)

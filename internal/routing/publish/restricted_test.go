@@ -1,0 +1,67 @@
+package publish
+
+import (
+	"encoding/json"
+	"fmt"
+	"strings"
+	"testing"
+
+	"causeway/internal/routing"
+	"causeway/lb"
+)
+
+func TestRulesThatLeadToRestrictedPortsAreMarked(t *testing.T) {
+	port := func(name string) routing.ServicePort {
+		return routing.ServicePort{Service: lb.Name{Namespace: "shop", Name: name}, Port: "80"}
+	}
+	to := func(name string) routing.Rule {
+		return routing.Rule{Backends: []routing.Backend{{ServicePort: port(name)}}}
+	}
+	row := func(name string, on routing.ServicePort, filters []routing.Filter, rules ...routing.Rule) routing.Change {
+		return routing.Change{Route: &routing.Route{
+			ID:      routing.ID{Kind: routing.KindHTTPRoute, Name: name},
+			Parents: []routing.Parent{{Service: on}}, Filters: filters, Rules: rules,
+		}}
+	}
+	mirror := to("web")
+	mirror.Filters = []routing.Filter{{Mirror: &routing.Mirror{Backend: to("vault").Backends[0]}}}
+	edge := row("edge", routing.ServicePort{}, nil, to("web"), to("vault"), mirror)
+	policy := row("policy", port("vault"), []routing.Filter{{JWT: &routing.JWT{}}})
+	m := newMarker()
+	// expect takes the stored rows in order, each with the marks of its rules.
+	expect := func(want string, changes ...routing.Change) []routing.Change {
+		t.Helper()
+		var got []string
+		stored := m.mark(changes)
+		for _, c := range stored {
+			text := c.Key().ID.Name
+			for i := 0; c.Route != nil && i < len(c.Route.Rules); i++ {
+				encoded, _ := json.Marshal(c.Route.Rules[i])
+				text += fmt.Sprint(":", strings.Count(string(encoded), "serviceFilters"))
+			}
+			got = append(got, text)
+		}
+		if strings.Join(got, " ") != want {
+			t.Errorf("got %q, want %q", got, want)
+		}
+		return stored
+	}
+	expect("edge:0:0:0 other:0", edge, row("other", port("web"), nil, to("web")))
+	expect("policy mesh:1 edge:0:1:1", row("mesh", port("vault"), nil, to("web")), policy)
+	expect("policy", policy)
+	expect("edge:0:1:1", edge)
+	expect("mesh", routing.Change{Gone: new(row("mesh", port(""), nil).Key())})
+	expect("edge:0:0:0 policy", routing.Change{Gone: new(policy.Key())})
+
+	settings := row("policy", port("vault"), []routing.Filter{{HSTS: &routing.HSTS{}}})
+	if stored := expect("policy", settings); stored[0].Route.Parents[0].Clients != nobody {
+		t.Error("an earlier release would respond with 404 because of a setting")
+	}
+	huge := row("policy", port("vault"), []routing.Filter{
+		{ClientCertificate: &routing.ClientCertificate{CAs: strings.Repeat("x", routing.MaxRow)}},
+	})
+	closed := expect("policy edge:0:1:1", huge)[0]
+	if _, err := closed.Encode(); err != nil || !closed.Route.Restricts() {
+		t.Errorf("a row that is too large does not close its Service: %v", err)
+	}
+}
