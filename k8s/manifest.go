@@ -85,6 +85,8 @@ func split(data []byte) ([][]byte, error) {
 	if err != nil {
 		return nil, fmt.Errorf("the file's encoding does not match its byte order mark: %w", err)
 	}
+	// YAML accepts CR alone as a line break, but the reader splits only at LF.
+	data = bytes.ReplaceAll(bytes.ReplaceAll(data, []byte("\r\n"), []byte("\n")), []byte("\r"), []byte("\n"))
 	// YAML may begin with a brace too, but hardly with a quoted key.
 	if rest, ok := bytes.CutPrefix(bytes.TrimSpace(data), []byte("{")); ok &&
 		bytes.HasPrefix(bytes.TrimSpace(rest), []byte(`"`)) && !bytes.Contains(data, []byte("\n---")) {

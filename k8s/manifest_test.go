@@ -96,6 +96,7 @@ func TestParseServicesForms(t *testing.T) {
 	}{
 		{"documents", shop + "---\n" + second, "web/shop default/second"},
 		{"empty documents", "---\n# nothing\n---\n" + shop + "---\n\n---\n", "web/shop"},
+		{"CR line ends", strings.ReplaceAll(shop+"---\n"+second, "\n", "\r"), "web/shop default/second"},
 		{"windows line ends", strings.ReplaceAll(shop+"---\n"+second, "\n", "\r\n"), "web/shop default/second"},
 		{"as exported", exported, "default/cart"},
 		{"JSON objects in a row", exported + "\n" + strings.Replace(exported, `"cart"`, `"card"`, 1), "default/cart default/card"},
