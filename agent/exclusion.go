@@ -9,21 +9,24 @@ import (
 	"causeway/agent/statefile"
 )
 
-// exclusionFile exists while the Node is excluded from external load balancers.
-// A restarted agent goes by it until it has read the Node, so that it takes
-// neither addresses nor transit links for a moment.
-func (c *Config) exclusionFile() string { return filepath.Join(c.StateDir, "excluded") }
+// These files in the state directory exist while the Node is excluded from external
+// load balancers, or is cordoned. A restarted agent goes by them until it has read
+// the Node, so that it takes neither addresses nor transit links for a moment.
+const excludedFile, cordonedFile = "excluded", "cordoned"
 
-func (c *Config) wasExcluded() bool {
-	_, err := os.Stat(c.exclusionFile())
+func (c *Config) wasExcluded() bool { return c.hasNodeMark(excludedFile) }
+
+func (c *Config) hasNodeMark(file string) bool {
+	_, err := os.Stat(filepath.Join(c.StateDir, file))
 	return err == nil && c.Kubernetes.Enabled()
 }
 
-func (c *Config) saveExcluded(excluded bool) error {
-	if excluded {
-		return statefile.Write(c.exclusionFile(), nil)
+func (c *Config) saveNodeMark(file string, set bool) error {
+	file = filepath.Join(c.StateDir, file)
+	if set {
+		return statefile.Write(file, nil)
 	}
-	if err := os.Remove(c.exclusionFile()); !errors.Is(err, fs.ErrNotExist) {
+	if err := os.Remove(file); !errors.Is(err, fs.ErrNotExist) {
 		return err
 	}
 	return nil

@@ -13,6 +13,7 @@ import (
 	"causeway/clustermesh/gossip"
 	"causeway/clustermesh/table"
 	"causeway/internal/routing/served"
+	"causeway/k8s"
 	"causeway/tunnel"
 )
 
@@ -33,8 +34,9 @@ type gatewayPathPart struct {
 
 	path  *gatewaypath.Path
 	rules *tunnel.GatewayRules
-	// excluded is true if the Node is excluded from external load balancers.
-	excluded atomic.Bool
+	// The node announces only what no other can while the Node is excluded from
+	// external load balancers, or is cordoned.
+	excluded, cordoned atomic.Bool
 }
 
 func (p *gatewayPathPart) Start(_ context.Context, r *runner) error {
@@ -56,6 +58,7 @@ func (p *gatewayPathPart) Start(_ context.Context, r *runner) error {
 		r.Go(reporter.Run)
 	}
 	p.excluded.Store(p.cfg.wasExcluded())
+	p.cordoned.Store(p.cfg.hasNodeMark(cordonedFile))
 	solicited := new(tunnel.Solicited)
 	p.path = gatewaypath.New(gatewaypath.Config{
 		Tables: p.tables, Node: p.node.info, Gateway: p.datapath.bpf.Gateway(), Log: p.log,
@@ -69,7 +72,7 @@ func (p *gatewayPathPart) Start(_ context.Context, r *runner) error {
 
 		PeersSynced:  func() bool { return p.store.allPeers(p.store.channels.IsUsable) },
 		Serving:      func() bool { return p.gatewayProxy.proxies.Serving() },
-		Excluded:     p.excluded.Load,
+		Excluded:     func() bool { return p.excluded.Load() || p.cordoned.Load() },
 		SetReadiness: func(r gossip.Readiness) { p.gossip.member.SetReadiness(r) },
 		Readinesses:  func() map[string]*gossip.Readiness { return p.gossip.member.Readinesses() },
 		WaitFile:     filepath.Join(p.cfg.StateDir, "peers-pending"),
@@ -85,12 +88,17 @@ func (p *gatewayPathPart) Start(_ context.Context, r *runner) error {
 	return nil
 }
 
-func (p *gatewayPathPart) setExcluded(excluded bool) {
-	if p.excluded.Swap(excluded) == excluded {
+func (p *gatewayPathPart) setNode(n k8s.OwnNode) {
+	p.setMark(&p.excluded, excludedFile, n.Excluded)
+	p.setMark(&p.cordoned, cordonedFile, n.Cordoned)
+}
+
+func (p *gatewayPathPart) setMark(mark *atomic.Bool, file string, set bool) {
+	if mark.Swap(set) == set {
 		return
 	}
 	p.path.Again()
-	if err := p.cfg.saveExcluded(excluded); err != nil {
+	if err := p.cfg.saveNodeMark(file, set); err != nil {
 		p.log.Warn("the agent's next restart may move load balancer addresses and transit links", "error", err)
 	}
 }

@@ -52,7 +52,7 @@ func (p *kubernetesPart) Start(ctx context.Context, r *runner) (err error) {
 			p.gossip.member.SetZone(n.Zone)
 		}
 		if n.There {
-			p.gatewayPath.setExcluded(n.Excluded)
+			p.gatewayPath.setNode(n)
 		}
 		p.transit.client.Kick()
 		if n.There && p.cfg.Node.fromObject { // a cloud may assign or replace the ExternalIP at any time

@@ -92,6 +92,20 @@ func TestRequestedAddresses(t *testing.T) {
 	b.expect(annotate(gateway.AnnotationRequestedIPs, "10.9.9.9"), "", "", "not in the address pool")
 }
 
+func TestSettingsOfOtherLoadBalancers(t *testing.T) {
+	for _, name := range []string{"metallb.io/loadBalancerIPs", "metallb.universe.tf/loadBalancerIPs"} {
+		b := newBalancer(t)
+		b.expect(annotate(name, "10.0.0.7"), "10.0.0.7", "[10.0.0.7] local=false", "")
+		b.expect(annotate(name, "10.9.9.9"), "10.0.0.7", "[10.0.0.7] local=false", "already has another address")
+		b.expect(annotate(gateway.AnnotationRequestedIPs, "10.0.0.8"), "10.0.0.8", "[10.0.0.8] local=false", "")
+		newBalancer(t).expect(annotate(name, "10.9.9.9"), "", "", "not in the address pool")
+	}
+	newBalancer(t).expect(annotate("metallb.io/address-pool", "internal"), "10.0.0.1", "[10.0.0.1] local=false",
+		"only one address pool")
+	newBalancer(t).expect(func(s *corev1.Service) { s.Spec.LoadBalancerClass = new("io.cilium/l2-announcer") }, "", "",
+		"recreate the Service")
+}
+
 func TestPoolChanges(t *testing.T) {
 	b := newBalancer(t)
 	b.expect(unchanged, "10.0.0.1", "[10.0.0.1] local=false", "")

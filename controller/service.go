@@ -21,7 +21,10 @@ import (
 const conditionAssigned = "causeway.io/AddressAssigned"
 
 // requestAnnotations list requested addresses, in order of precedence.
-var requestAnnotations = []string{gateway.AnnotationRequestedIPs, "lbipam.cilium.io/ips", "io.cilium/lb-ipam-ips"}
+var requestAnnotations = []string{
+	gateway.AnnotationRequestedIPs, "lbipam.cilium.io/ips", "io.cilium/lb-ipam-ips",
+	"metallb.io/loadBalancerIPs", "metallb.universe.tf/loadBalancerIPs",
+}
 
 // relevant reports whether a Service may need or have a load balancer IP.
 func relevant(s *corev1.Service) bool {
@@ -69,18 +72,38 @@ func requestOf(s *corev1.Service, p pool.Pool) (pool.Service, []pool.Problem) {
 			Reason: pool.ReasonUnavailable, Message: "There is no address pool: configure one with --address-pool",
 		}}
 	}
+	problems := ignoredSettings(s, p, request.Wanted)
+	annotation := requestAnnotation(s)
 	var err error
-	if request.Requested, err = requestedIPs(s); err != nil && request.Wanted {
-		request.Frozen = true
-		return request, []pool.Problem{{Reason: "InvalidAddressRequest", Message: err.Error()}}
+	request.Requested, err = requestedIPs(s, annotation)
+	unrequested := func(ip netip.Addr) bool { return !slices.Contains(request.Requested, ip) }
+	// Earlier releases ignored MetalLB's annotation, and an upgrade must move no address.
+	if request.Wanted && strings.HasPrefix(annotation, "metallb.") && slices.ContainsFunc(request.Status, unrequested) {
+		problems = append(problems, pool.Problem{Reason: reasonIgnored, Message: fmt.Sprintf("The annotation %s is "+
+			"ignored, because the Service already has another address: use %s to move it",
+			annotation, gateway.AnnotationRequestedIPs)})
+		request.Requested, err = requestedIPs(s, "")
 	}
-	return request, nil
+	if err != nil && request.Wanted {
+		request.Frozen = true
+		problems = append(problems, pool.Problem{Reason: "InvalidAddressRequest", Message: err.Error()})
+	}
+	return request, problems
 }
 
-func requestedIPs(s *corev1.Service) (ips []netip.Addr, err error) {
-	source, text := "spec.loadBalancerIP", s.Spec.LoadBalancerIP
+// requestAnnotation returns the annotation with which a Service requests addresses, or "".
+func requestAnnotation(s *corev1.Service) string {
 	if i := slices.IndexFunc(requestAnnotations, func(name string) bool { return s.Annotations[name] != "" }); i >= 0 {
-		source, text = "annotation "+requestAnnotations[i], s.Annotations[requestAnnotations[i]]
+		return requestAnnotations[i]
+	}
+	return ""
+}
+
+// requestedIPs parses an annotation or, if that is "", spec.loadBalancerIP.
+func requestedIPs(s *corev1.Service, annotation string) (ips []netip.Addr, err error) {
+	source, text := "spec.loadBalancerIP", s.Spec.LoadBalancerIP
+	if annotation != "" {
+		source, text = "annotation "+annotation, s.Annotations[annotation]
 	}
 	if text == "" {
 		return nil, nil

@@ -32,6 +32,8 @@ type OwnNode struct {
 	Transit bool
 	// Excluded is true if external load balancers must not use the Node.
 	Excluded bool
+	// Cordoned is true if the Node is unschedulable, as before maintenance.
+	Cordoned bool
 	// ExternalIPv4 and ExternalIPv6 are its first ExternalIPs, if any.
 	ExternalIPv4, ExternalIPv6 netip.Addr
 }
@@ -58,6 +60,7 @@ func (s *Source) updateOwnNode(node *corev1.Node) {
 			There: true, Zone: node.Labels[corev1.LabelTopologyZone], Leaving: tainted || node.DeletionTimestamp != nil,
 		}
 		now.Transit, now.Excluded = node.Labels[LabelTransit] == "true", ExcludedFromLoadBalancers(node)
+		now.Cordoned = node.Spec.Unschedulable
 		for _, ip := range slices.Backward(nodeExternalIPs(node)) {
 			if ip.Is4() {
 				now.ExternalIPv4 = ip

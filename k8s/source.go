@@ -376,5 +376,6 @@ func slimNode(n *corev1.Node) {
 	deleted := n.DeletionTimestamp
 	slimMeta(&n.ObjectMeta)
 	n.DeletionTimestamp = deleted
-	n.Spec, n.Status = corev1.NodeSpec{Taints: n.Spec.Taints}, corev1.NodeStatus{Addresses: n.Status.Addresses}
+	n.Spec = corev1.NodeSpec{Taints: n.Spec.Taints, Unschedulable: n.Spec.Unschedulable}
+	n.Status = corev1.NodeStatus{Addresses: n.Status.Addresses}
 }
