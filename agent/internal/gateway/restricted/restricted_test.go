@@ -1,0 +1,132 @@
+package restricted
+
+import (
+	"context"
+	"errors"
+	"fmt"
+	"log/slog"
+	"net/netip"
+	"strings"
+	"sync"
+	"testing"
+	"testing/synctest"
+	"time"
+
+	"causeway/clustermesh/table"
+	"causeway/clustermesh/table/tabletest"
+	"causeway/identity"
+	"causeway/internal/routing"
+	"causeway/lb"
+	"causeway/testbed/bubble"
+	"causeway/tunnel"
+)
+
+var (
+	clusterIP = netip.MustParseAddrPort("100.64.64.9:80")
+	nodePort  = lb.FrontendKey{Address: netip.MustParseAddr("192.0.2.1"), Port: 30080, Protocol: lb.TCP, Outside: true}
+	pod       = netip.MustParseAddrPort("10.1.1.5:8080")
+)
+
+// node is a Keeper with a fake kernel, and a restricted Service with a node port.
+type node struct {
+	*Keeper
+	tables *table.Tables
+
+	mu     sync.Mutex
+	rules  tunnel.Restrictions
+	err    error
+	outage string
+	resets []string
+}
+
+func (n *node) with(f func()) {
+	n.mu.Lock()
+	defer n.mu.Unlock()
+	f()
+}
+
+func start(t *testing.T, cilium bool, rulesErr error) *node {
+	n := &node{tables: tabletest.New(t), err: rulesErr}
+	n.Keeper = New(Config{
+		Tables: n.tables, Cluster: "east", Cilium: cilium, Log: slog.New(slog.DiscardHandler),
+		Complete: func() bool { return true }, IPVS: func() bool { return false },
+		ProxyOutage: func() string { return n.outage },
+		SetRules: func(to tunnel.Restrictions, _ bool) (_ bool, err error) {
+			n.with(func() { n.rules, err = to, n.err })
+			return false, err
+		},
+		Reset: func(_ context.Context, selects func(lb.FrontendKey, netip.AddrPort) bool) (int, error) {
+			n.with(func() { n.resets = append(n.resets, fmt.Sprint(selects(nodePort, pod), selects(nodePort, clusterIP))) })
+			return 0, nil
+		},
+	})
+	shop := tabletest.Shop("east", 1, clusterIP.Addr().String(), func(s *lb.Service) { s.Ports[0].NodePort = 30080 })
+	port := lb.PortKey{Service: shop.Name, Port: "80", Protocol: lb.TCP, Family: lb.IPv4}
+	tabletest.Put(t, n.tables, n.tables.Services, shop)
+	tabletest.Put(t, n.tables, n.tables.Frontends,
+		lb.Frontend{FrontendKey: nodePort, ServicePort: port, Cluster: "east", L7Target: clusterIP, Restricted: true},
+		lb.Frontend{
+			FrontendKey: lb.FrontendKey{Address: clusterIP.Addr(), Port: 80, Protocol: lb.TCP},
+			ServicePort: port, Cluster: "east", L7: true, Restricted: true,
+		})
+	tabletest.Run(t, n.Run)
+	synctest.Wait()
+	return n
+}
+
+const minute = time.Minute + time.Nanosecond
+
+func TestConnectionsAreResetOnceTheKernelAdmitsNoNewOnes(t *testing.T) {
+	bubble.Test(t, func(t *testing.T) {
+		n := start(t, false, nil)
+		time.Sleep(minute)
+		n.with(func() {
+			if len(n.resets) > 0 || len(n.rules.NodePorts) != 1 || len(n.rules.Proxied) != 1 {
+				t.Errorf("before the frontends are applied: resets %q, rules %+v", n.resets, n.rules)
+			}
+		})
+		for row := range n.tables.Frontends.All(n.tables.DB.ReadTxn()) {
+			row.Answer(&table.Status{Kind: table.Done})
+		}
+		time.Sleep(minute)
+		n.with(func() {
+			if got := strings.Join(n.resets, ", "); got != "true false, true false" {
+				t.Errorf("got %q, want two resets of the connections to pods, and not of those to the proxy", got)
+			}
+		})
+	})
+}
+
+func TestStatusNamesClosedPortsAndBypasses(t *testing.T) {
+	bubble.Test(t, func(t *testing.T) {
+		expect := func(problems []string, want ...string) {
+			t.Helper()
+			for i := range max(len(problems), len(want)) {
+				if len(problems) != len(want) || !strings.Contains(problems[i], want[i]) {
+					t.Fatalf("got %q, want %q", problems, want)
+				}
+			}
+		}
+		n := start(t, false, nil)
+		expect(append(n.Closed(), n.Bypasses()...))
+		n.outage = "no room"
+		tabletest.Put(t, n.tables, n.tables.GatewayRoutes, &routing.Route{
+			ID: routing.ID{Kind: routing.KindRoutePolicy, Namespace: "default", Name: "guard"},
+			Parents: []routing.Parent{
+				{Service: routing.ServicePort{Service: lb.Name{Namespace: "default", Name: "shop"}, Port: "80"}},
+			},
+			Filters: []routing.Filter{{Sources: &routing.Sources{}}},
+		})
+		expect(n.Closed(), "does not serve: no room (restricted by RoutePolicy default/guard)")
+
+		n = start(t, true, errors.New("no module"))
+		tabletest.Put(t, n.tables, n.tables.Nodes, identity.Node{Cluster: "east", Name: "old"})
+		expect(n.Bypasses(), "node ports that Cilium serves", "no module", "earlier release (old)")
+		n.with(func() { n.err = nil })
+		for row := range n.tables.Frontends.All(n.tables.DB.ReadTxn()) {
+			row.Answer(&table.Status{Kind: table.Done})
+		}
+		time.Sleep(minute)
+		expect(n.Bypasses(), "Cilium", "earlier release")
+	})
+}

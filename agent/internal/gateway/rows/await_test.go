@@ -1,0 +1,38 @@
+package rows
+
+import (
+	"path/filepath"
+	"testing"
+	"time"
+
+	"causeway/kvstore"
+	"causeway/testbed/bubble"
+)
+
+func TestOnlyANodeThatHasReadTheRowsStartsWithoutEtcd(t *testing.T) {
+	file := filepath.Join(t.TempDir(), "rows.json")
+	bubble.Test(t, func(t *testing.T) {
+		// starts reports whether Await returns within a minute of an etcd outage.
+		starts := func(first bool) bool {
+			store := kvstore.NewMemory()
+			store.Disconnect()
+			n, done := start(t, store, file), make(chan bool, 1)
+			if first {
+				if err := n.MarkUnknown(); err != nil {
+					t.Fatal(err)
+				}
+			}
+			go func() { done <- n.Await(t.Context()) }()
+			time.Sleep(time.Minute + time.Nanosecond)
+			started := len(done) > 0
+			store.Reconnect()
+			return <-done && started
+		}
+		if starts(true) {
+			t.Error("a new node has not waited for etcd")
+		}
+		if !starts(false) {
+			t.Error("a node with saved rows has waited for etcd")
+		}
+	})
+}

@@ -1,0 +1,98 @@
+package tunnel
+
+import (
+	"errors"
+	"log/slog"
+	"net/netip"
+	"testing"
+
+	"github.com/google/nftables"
+	"github.com/google/nftables/binaryutil"
+	"github.com/google/nftables/expr"
+	"golang.org/x/sys/unix"
+
+	"causeway/lb"
+)
+
+func TestKubeProxyCannotServeRestrictedPorts(t *testing.T) {
+	s := newNATTopology(t)
+	s.serve()
+	// Like kube-proxy, these rules send every connection to a backend.
+	in(t, s.node, func() {
+		conn := new(nftables.Conn)
+		table := conn.AddTable(&nftables.Table{Name: "kube-proxy", Family: nftables.TableFamilyINet})
+		chain := conn.AddChain(&nftables.Chain{
+			Name: "services", Table: table, Type: nftables.ChainTypeNAT, Hooknum: nftables.ChainHookPrerouting,
+			Priority: nftables.ChainPriorityNATDest,
+		})
+		for i, family := range []byte{unix.NFPROTO_IPV4, unix.NFPROTO_IPV6} {
+			conn.AddRule(&nftables.Rule{Table: table, Chain: chain, Exprs: append(familyIs(family),
+				&expr.Immediate{Register: 1, Data: streetOutside[i].AsSlice()},
+				&expr.Immediate{Register: 2, Data: binaryutil.BigEndian.PutUint16(7)},
+				&expr.NAT{Type: expr.NATTypeDestNAT, Family: uint32(family), RegAddrMin: 1, RegProtoMin: 2},
+			)})
+		}
+		must(t, conn.Flush())
+	})
+	s.firewall(FirewallConfig{VXLANPort: DefaultPort, PodLinks: "cw"})
+	key := func(ip netip.Addr, port uint16) lb.FrontendKey {
+		return lb.FrontendKey{Address: ip, Port: port, Protocol: lb.TCP}
+	}
+	four, six := netip.MustParseAddr("100.64.64.7"), netip.MustParseAddr("fd00:64::7")
+	all := Restrictions{
+		Translated: []lb.FrontendKey{key(four, 80), key(six, 80)},
+		Proxied:    []lb.FrontendKey{key(streetNode[0], 81), key(streetNode[1], 81)},
+		NodePorts:  []lb.FrontendKey{key(netip.Addr{}, 30080)},
+	}
+	expect := func(when string, restricted bool) {
+		t.Helper()
+		for _, c := range []struct {
+			to       lb.FrontendKey
+			affected bool
+		}{
+			{key(four, 80), true}, {key(six, 80), true}, {key(streetNode[0], 81), true}, {key(streetNode[1], 81), true},
+			{key(streetNode[0], 30080), true}, {key(streetNode[1], 30080), true},
+			{key(four, 81), false}, {key(four, 30080), false}, {key(streetNode[1], 30081), false},
+		} {
+			s.sourcePort++
+			_, err := s.ask("tcp", netip.AddrPortFrom(c.to.Address, c.to.Port), 10)
+			if rejected := restricted && c.affected; rejected && !errors.Is(err, unix.ECONNREFUSED) || !rejected && err != nil {
+				t.Errorf("%s: a connection to %s ends with %v; want it refused: %v", when, c.to, err, rejected)
+			}
+		}
+	}
+	var rules *RestrictedRules
+	start := func() {
+		in(t, s.node, func() {
+			started, err := NewRestrictedRules()
+			must(t, err)
+			rules = started
+			t.Cleanup(func() { started.Close() })
+		})
+	}
+	set := func(to Restrictions, complete bool) {
+		t.Helper()
+		_, err := rules.Set(to, complete)
+		must(t, err)
+	}
+	start()
+	expect("at first", false)
+	set(all, true)
+	expect("when restricted", true)
+	start()
+	set(Restrictions{}, false)
+	expect("after a restart", true)
+	in(t, s.node, func() {
+		conn, repairs := new(nftables.Conn), newRepairs(slog.New(slog.DiscardHandler))
+		repairs.begin()
+		must(t, rules.Keep(repairs))
+		if counts := repairs.snapshotCounts(); counts["firewall"] > 0 {
+			t.Errorf("an intact table was repaired: %v", counts)
+		}
+		conn.DelTable(rules.table)
+		must(t, errors.Join(conn.Flush(), rules.Keep(repairs)))
+	})
+	expect("after a repair", true)
+	set(Restrictions{}, true)
+	expect("once the agent knows better", false)
+}
