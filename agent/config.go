@@ -320,8 +320,12 @@ type ProxyConfig struct {
 	// agent's whole cgroup, which would close proxied connections. Default: the
 	// agent's cgroup.
 	Cgroup string `json:"cgroup,omitempty"`
-	// Percentage of requests to log, 0 to 100, one line each. Default 0.
+	// Percentage of requests to log, 0 to 100, one line each. Default 0, or 100
+	// with accessLogStdout.
 	AccessLog float64 `json:"accessLog,omitempty"`
+	// Write the access log to the agent's standard output as JSON, instead of to
+	// the proxies' log files. Default false.
+	AccessLogStdout bool `json:"accessLogStdout,omitempty"`
 	// OTLP/gRPC collector for trace spans: http://HOST:PORT or
 	// https://HOST:PORT. Default: tracing is disabled.
 	OTLPEndpoint string `json:"otlpEndpoint,omitempty"`

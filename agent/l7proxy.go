@@ -1,6 +1,7 @@
 package agent
 
 import (
+	"cmp"
 	"context"
 	"errors"
 	"fmt"
@@ -78,6 +79,9 @@ func proxyConfig(c *Config, bpf *datapath.Datapath, flows *flowCollectorPart) (p
 		Command: []string{program, "proxy"}, Version: version, Cgroup: c.Proxy.Cgroup,
 		AccessLog: c.Proxy.AccessLog, OTLP: c.Proxy.OTLPEndpoint, TraceSampleRate: c.Proxy.TraceSampleRate,
 		OTLPCAFile: c.Proxy.OTLPCAFile,
+	}
+	if c.Proxy.AccessLogStdout {
+		cfg.AccessLog, cfg.AccessLogOutput = cmp.Or(cfg.AccessLog, 100), os.Stdout
 	}
 	for _, m := range bpf.MapUsage(0) {
 		if m.Name == "addresses" {

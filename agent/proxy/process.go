@@ -57,6 +57,9 @@ func (p *Proxies) arguments(n int, listeners int) []string {
 	if p.cfg.AccessLog > 0 {
 		args = append(args, "--access-log", strconv.FormatFloat(p.cfg.AccessLog, 'f', -1, 64))
 	}
+	if p.cfg.AccessLogOutput != nil {
+		args = append(args, "--access-log-json")
+	}
 	if p.cfg.OTLP != "" {
 		args = append(args, "--otlp", p.cfg.OTLP)
 		if file := p.cfg.OTLPCAFile; file != "" {
@@ -154,6 +157,11 @@ func (p *Proxies) watch(ctx context.Context, proc *process) error {
 	p.watchers.Go(func() { p.pollStatus(ctx, proc) })
 	if p.cfg.Records != nil {
 		p.watchers.Go(func() { p.readRecords(ctx, proc) })
+	}
+	if p.cfg.AccessLogOutput != nil {
+		// Not among the watchers: a write to the output cannot be interrupted, and
+		// must not keep the agent from exiting.
+		go p.copyAccessLog(ctx, proc)
 	}
 	return nil
 }

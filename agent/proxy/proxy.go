@@ -10,6 +10,7 @@ import (
 	"context"
 	"errors"
 	"fmt"
+	"io"
 	"log/slog"
 	"net"
 	"os"
@@ -61,7 +62,10 @@ type Config struct {
 	// Cgroup is the proxies' cgroup. Empty means the agent's cgroup.
 	Cgroup    string
 	AccessLog float64
-	OTLP      string
+	// AccessLogOutput, if set, gets the access log as JSON lines, instead of the
+	// proxies' log file. It must be safe for concurrent use.
+	AccessLogOutput io.Writer
+	OTLP            string
 	// OTLPCAFile has the collector's CAs. A proxy that has read other contents is
 	// replaced when the agent starts.
 	OTLPCAFile string

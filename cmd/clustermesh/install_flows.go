@@ -24,6 +24,7 @@ type flowInstallFlags struct {
 	traceEndpoint    string
 	traceCASecret    string
 	sampleRate       float64
+	accessLog        bool
 }
 
 func (i *flowInstallFlags) add(flags *pflag.FlagSet) {
@@ -47,6 +48,7 @@ func (i *flowInstallFlags) add(flags *pflag.FlagSet) {
 	flags.BoolVar(&i.hubble.Service, "hubble-service", false, "add the Service hubble-relay, and a client certificate for Hubble UI")
 	flags.IntVar(&i.hubble.Port, "hubble-port", 0, "serve Hubble's API with mTLS on this `PORT` of each node; 0 disables it")
 	flags.IntVar(&i.hubble.LoopbackPort, "hubble-loopback-port", 0, "serve Hubble's API without authentication on this loopback `PORT` of each node; 0 disables it")
+	flags.BoolVar(&i.accessLog, "access-log", false, "log the proxies' requests as JSON in the agents' container logs")
 	flags.StringVar(&i.traceEndpoint, "trace-otlp", "", "send the proxies' spans to the OTLP/gRPC collector at `URL`")
 	flags.StringVar(&i.traceCASecret, "trace-otlp-ca-secret", "", "`SECRET` with the trace collector's CA as ca.crt")
 	flags.Float64Var(&i.sampleRate, "trace-sample-rate", defaultSampleRate, "`FRACTION` of requests without a traceparent to trace, 0 to 1")
@@ -86,6 +88,7 @@ func (i *flowInstallFlags) apply(flags *pflag.FlagSet, o *install.Options) (err 
 		"hubble-service":           func() { o.Hubble.Service = i.hubble.Service },
 		"hubble-port":              func() { o.Hubble.Port = i.hubble.Port },
 		"hubble-loopback-port":     func() { o.Hubble.LoopbackPort = i.hubble.LoopbackPort },
+		"access-log":               func() { o.AccessLog = i.accessLog },
 		"trace-otlp":               func() { o.Tracing.Endpoint = i.traceEndpoint },
 		"trace-otlp-ca-secret":     func() { o.Tracing.CASecret = i.traceCASecret },
 		"trace-sample-rate":        func() { o.Tracing.SampleRate = unlessDefault(&i.sampleRate, i.sampleRate == defaultSampleRate) },

@@ -99,6 +99,7 @@ it accepts keys for TLS inspection.`,
 	f.DurationVar(&cfg.DrainTime, "drain-time", l7.DefaultDrainTime, "grace period for connections after a new proxy takes over")
 	f.DurationVar(&cfg.StopTime, "stop-time", l7.DefaultStopTime, "grace period for connections after SIGTERM")
 	f.Float64Var(&cfg.AccessLog, "access-log", 0, "`PERCENT` of requests to log")
+	f.BoolVar(&cfg.AccessLogJSON, "access-log-json", false, "keep the logged requests as JSON for the agent to read")
 	f.StringVar(&cfg.OTLP, "otlp", "", "OpenTelemetry collector `URL` for spans, such as http://127.0.0.1:4317")
 	f.StringVar(&cfg.OTLPCAFile, "otlp-ca", "", "`FILE` with the CA of an https collector (default: public CAs)")
 	f.Float64Var(&cfg.TracePercent, "trace-percent", 1, "`PERCENT` of requests without a traceparent to trace")

@@ -8,6 +8,7 @@ var podValues = map[string]string{
 
 // values maps the other flags to values. Those of boolean flags end in "=true".
 var values = map[string]string{
+	"access-log":               "accessLog=true",
 	"address-pool":             "addressPool",
 	"agent-update-strategy":    "agent.updateStrategy",
 	"aliases":                  "aliases",

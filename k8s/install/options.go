@@ -117,6 +117,8 @@ type Options struct {
 	Hubble Hubble `json:"hubble,omitzero"`
 	// UI configures the shared web UI.
 	UI UI `json:"ui,omitzero"`
+	// AccessLog makes agents write each of the proxies' requests to standard output.
+	AccessLog bool `json:"accessLog,omitempty"`
 	// Tracing configures the proxies' spans.
 	Tracing Tracing `json:"tracing,omitzero"`
 	// WorkloadIdentity configures SVIDs for pods.

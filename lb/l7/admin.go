@@ -1,6 +1,7 @@
 package l7
 
 import (
+	"context"
 	"encoding/json"
 	"net/http"
 	"os"
@@ -28,6 +29,7 @@ type adminAPI struct {
 	feed        *feed
 	observer    *observe.Observer
 	records     *proxyrecord.Buffer
+	accessLog   *observe.AccessLog // may be nil
 	upstreams   *upstreams
 	connections func() int64
 	drain       *drainSignal
@@ -46,7 +48,10 @@ func (a *adminAPI) handler() http.Handler {
 	mux.HandleFunc("GET /v1/proxy", func(w http.ResponseWriter, _ *http.Request) { writeJSON(w, a.status()) })
 	mux.HandleFunc("GET /v1/ports", func(w http.ResponseWriter, _ *http.Request) { writeJSON(w, a.portStatus()) })
 	mux.HandleFunc("GET /v1/tap", a.tap)
-	mux.HandleFunc("GET "+proxyrecord.Path, a.sendRecords)
+	mux.HandleFunc("GET "+proxyrecord.Path, stream("application/octet-stream", a.records.Send))
+	if a.accessLog != nil {
+		mux.HandleFunc("GET "+state.AccessLogPath, stream("application/x-ndjson", a.accessLog.Send))
+	}
 	mux.HandleFunc("POST /v1/drain", func(w http.ResponseWriter, _ *http.Request) {
 		a.drain.start()
 		writeJSON(w, a.status())
@@ -134,20 +139,22 @@ func (a *adminAPI) tap(w http.ResponseWriter, r *http.Request) {
 	}
 }
 
-// sendRecords streams the records of requests and DNS queries to the agent.
-func (a *adminAPI) sendRecords(w http.ResponseWriter, r *http.Request) {
-	w.Header().Set("Content-Type", "application/octet-stream")
-	response := http.NewResponseController(w)
-	if response.Flush() != nil {
-		return
-	}
-	// An error means that the agent is gone. The next one reconnects.
-	_ = a.records.Send(r.Context(), func(frame []byte) error {
-		if _, err := w.Write(frame); err != nil {
-			return err
+// stream returns a handler that passes everything that send writes to the agent.
+func stream(contentType string, send func(context.Context, func([]byte) error) error) http.HandlerFunc {
+	return func(w http.ResponseWriter, r *http.Request) {
+		w.Header().Set("Content-Type", contentType)
+		response := http.NewResponseController(w)
+		if response.Flush() != nil {
+			return
 		}
-		return response.Flush()
-	})
+		// An error means that the agent is gone. The next one reconnects.
+		_ = send(r.Context(), func(data []byte) error {
+			if _, err := w.Write(data); err != nil {
+				return err
+			}
+			return response.Flush()
+		})
+	}
 }
 
 // resetDead serves state.ResetPath. The agent keeps the time, so that a proxy

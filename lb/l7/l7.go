@@ -44,6 +44,9 @@ type Config struct {
 	DrainTime, StopTime time.Duration
 	// AccessLog is the percentage of requests to log.
 	AccessLog float64
+	// AccessLogJSON keeps those requests for state.AccessLogPath instead of
+	// writing them to Log.
+	AccessLogJSON bool
 	// OTLP is the gRPC address of the trace collector: "http://HOST:PORT",
 	// "https://…", or HOST:PORT without TLS. Empty disables tracing.
 	OTLP string

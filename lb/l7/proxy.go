@@ -67,9 +67,13 @@ type proxy struct {
 
 func newProxy(cfg Config) (*proxy, error) {
 	records, table := proxyrecord.NewBuffer(), balance.NewTable()
+	var lines *observe.AccessLog
+	if cfg.AccessLogJSON {
+		lines = observe.NewAccessLog()
+	}
 	observer, err := observe.New(observe.Config{
 		Records: records, Log: cfg.Log, AccessLog: cfg.AccessLog, OTLP: cfg.OTLP, TracePercent: cfg.TracePercent,
-		OTLPCAFile: cfg.OTLPCAFile, Version: cfg.Release, Table: table, Gateway: cfg.Gateway,
+		OTLPCAFile: cfg.OTLPCAFile, Version: cfg.Release, Table: table, Gateway: cfg.Gateway, Lines: lines,
 	})
 	if err != nil {
 		return nil, err
@@ -105,7 +109,7 @@ func newProxy(cfg Config) (*proxy, error) {
 	p.admin = &adminAPI{
 		version: cfg.Version, gateway: cfg.Gateway, started: time.Now(),
 		table: p.table, feed: p.feed, observer: observer, records: records, upstreams: &p.dialer.upstreams,
-		connections: conns.count.Load, drain: p.drain, aborted: p.ctx.Done(),
+		connections: conns.count.Load, drain: p.drain, aborted: p.ctx.Done(), accessLog: lines,
 	}
 	return p, nil
 }
@@ -121,6 +125,7 @@ func (p *proxy) run(ctx context.Context) error {
 	}
 	defer admin.close()
 	defer p.records.Close()
+	defer p.admin.accessLog.Close()
 	if p.cfg.Confine != nil {
 		if err := p.cfg.Confine(); err != nil {
 			return err

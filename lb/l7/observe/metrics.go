@@ -36,7 +36,7 @@ var (
 func (o *Observer) Describe(to chan<- *prometheus.Desc) {
 	r := o.routeDescs()
 	for _, d := range []*prometheus.Desc{
-		r.requests, r.failures, r.duration, r.retries, r.in, r.out, r.mirrorDrops, rejectedDesc,
+		r.requests, r.failures, r.duration, r.retries, r.in, r.out, r.mirrorDrops, r.logDrops, rejectedDesc,
 	} {
 		to <- d
 	}

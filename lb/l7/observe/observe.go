@@ -22,6 +22,8 @@ type Config struct {
 	Log *slog.Logger
 	// AccessLog is the percentage of requests to log.
 	AccessLog float64
+	// Lines, if set, gets those requests instead of Log.
+	Lines *AccessLog
 	// OTLP is the trace collector's URL, or HOST:PORT without TLS. Empty disables
 	// tracing. TracePercent is the sampling percentage for requests without a
 	// parent span.

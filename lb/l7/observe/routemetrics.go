@@ -15,7 +15,9 @@ func gatewayDesc(name, help string, labels ...string) *prometheus.Desc {
 
 // routeDescs are the metrics by route. The two proxies use different names,
 // because the agent exposes both.
-type routeDescs struct{ requests, failures, duration, retries, in, out, mirrorDrops *prometheus.Desc }
+type routeDescs struct {
+	requests, failures, duration, retries, in, out, mirrorDrops, logDrops *prometheus.Desc
+}
 
 var (
 	gatewayDescs = routeDescs{
@@ -32,6 +34,7 @@ var (
 		out: gatewayDesc("sent_bytes_total", "Body and TCP bytes sent to clients.", "gateway", "route", "rule"),
 		mirrorDrops: gatewayDesc("mirror_drops_total",
 			"Copies of requests that exceeded a limit or did not reach their mirror."),
+		logDrops: gatewayDesc("access_log_drops_total", "Lines of the JSON access log that were not read in time."),
 	}
 	meshDescs = routeDescs{
 		requests: desc("route_requests_total", "Completed requests to a Service that has routes.",
@@ -48,6 +51,7 @@ var (
 			"parent", "route", "rule"),
 		mirrorDrops: desc("route_mirror_drops_total",
 			"Copies of requests that exceeded a limit or did not reach their mirror."),
+		logDrops: desc("access_log_drops_total", "Lines of the JSON access log that were not read in time."),
 	}
 	rejectedDesc = gatewayDesc("rejected_connections_total",
 		"Connections closed before any request, by reason.", "reason")
@@ -101,6 +105,9 @@ func (o *Observer) collectRoutes(to chan<- prometheus.Metric) {
 		}
 	}
 	counter(d.mirrorDrops, o.mirrorDrops.Load())
+	if o.cfg.Lines != nil {
+		counter(d.logDrops, o.cfg.Lines.dropped.Load())
+	}
 	o.rejected.Range(func(reason, n any) bool {
 		counter(rejectedDesc, n.(*atomic.Uint64).Load(), reason.(string))
 		return true

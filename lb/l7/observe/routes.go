@@ -58,10 +58,13 @@ const (
 	tcpCode  code = -1
 )
 
-// Forwarded is a request whose client a trusted proxy has named.
+// Forwarded is a request whose client a trusted proxy has named, or that
+// [Observer.Annotate] has seen. Route and Client may then be zero.
 type Forwarded struct {
 	*Route
 	Client netip.Addr
+
+	userAgent, referrer, requestID string
 }
 
 // Counts reports whether r is still the counter to use under a parent.

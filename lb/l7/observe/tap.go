@@ -103,6 +103,10 @@ func path(p []byte) string { return strings.ToValidUTF8(string(proxyrecord.Clean
 func host(h []byte) string { return strings.ToValidUTF8(string(proxyrecord.CleanHost(h)), "\uFFFD") }
 
 func (o *Observer) log(r *exchange.Record) {
+	if o.cfg.Lines != nil {
+		o.addLine(r)
+		return
+	}
 	t := record(r)
 	attrs := []any{
 		"service", t.Service, "protocol", t.Protocol, "client", t.Client, "method", t.Method, "host",

@@ -12,6 +12,7 @@ import (
 //	GET  /v1/proxy           ProxyStatus
 //	GET  /v1/ports           []PortStatus
 //	GET  /v1/tap?service=NAMESPACE/NAME[&sample=PERCENT]   TapRecord, one per line, until the caller disconnects
+//	GET  /v1/access-log      JSON lines that no earlier caller got, if the proxy keeps them
 //	GET  /metrics            for Prometheus
 //	POST /v1/reset           takes []Outage, resets connections to those nodes, and returns their number for each
 //	POST /v1/drain           stops accepting connections, finishes the open ones, and exits
@@ -33,6 +34,9 @@ type ProxyStatus struct {
 	// Problems holds user-facing messages.
 	Problems []string `json:"problems,omitempty"`
 }
+
+// AccessLogPath is the admin call that streams the JSON access log.
+const AccessLogPath = "/v1/access-log"
 
 // ResetPath is the admin call that resets connections to dead nodes.
 const ResetPath = "/v1/reset"

@@ -128,7 +128,9 @@ func (c *Conn) route(ctx context.Context, mayBlock bool, m exchange.Message, pla
 		// blocking is allowed.
 		plan.Reset()
 		plan.Await = c.await
+		return
 	}
+	c.f.cfg.Observer.Annotate(m, plan)
 }
 
 func (r *request) respond(status int, reason string) { r.plan.Status, r.plan.Reason = status, reason }
