@@ -169,13 +169,14 @@ func (b *routeBuilder) setSession(rule *routing.Rule, spec *gatewayv1.SessionPer
 	}
 	s := &routing.Session{Cookie: name, Path: "/", Lifetime: valueOr(timeout, 0)}
 	rule.Session = s
-	lifetime := valueOr(valueOr(spec.CookieConfig, gatewayv1.CookieConfig{}).LifetimeType, gatewayv1.SessionCookieLifetimeType)
+	config := valueOr(spec.CookieConfig, gatewayv1.CookieConfig{})
+	lifetime := valueOr(config.LifetimeType, gatewayv1.SessionCookieLifetimeType)
 	switch kind := valueOr(spec.Type, gatewayv1.CookieBasedSessionPersistence); {
 	case kind == gatewayv1.HeaderBasedSessionPersistence && spec.CookieConfig == nil:
 		s.InHeader = true
 		return checkHeaderEdit(name, "")
 	case kind != gatewayv1.CookieBasedSessionPersistence:
-		return fmt.Errorf("sessionPersistence type %.32q is not supported: use Cookie, or Header without cookieConfig", kind)
+		return fmt.Errorf("sessionPersistence type %.32q is invalid: use Cookie, or Header without cookieConfig", kind)
 	case lifetime == gatewayv1.PermanentCookieLifetimeType && timeout != nil:
 		s.MaxAge, s.Lifetime = s.Lifetime, 0 // The client ends the session.
 	case lifetime != gatewayv1.SessionCookieLifetimeType:

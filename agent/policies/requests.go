@@ -89,8 +89,10 @@ func (q *sideQuestion) forwardAtEdge(g *routing.Gateway, l *match.Listener) {
 }
 
 // forwardInMesh is forwardAtEdge for the proxy of a Service.
-func (q *sideQuestion) forwardInMesh() {
-	q.editHeaders(&routing.HeaderEdit{Add: []routing.Header{{Name: match.ForwardedFor, Value: q.origin.Chain}}})
+func (q *sideQuestion) forwardInMesh(keep bool) {
+	if !keep {
+		q.editHeaders(&routing.HeaderEdit{Add: []routing.Header{{Name: match.ForwardedFor, Value: q.origin.Chain}}})
+	}
 	if q.request().Field(match.ForwardedProto) == nil {
 		q.setHeader(match.ForwardedProto, q.origin.Scheme())
 	}

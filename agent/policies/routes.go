@@ -52,7 +52,7 @@ func (e *explainer) byMeshRoutes(tr trace, f *lb.Frontend, own []netip.AddrPort)
 		tr.leg.host = tr.leg.To
 	}
 	tr = tr.forwarding(f.Address)
-	tr.leg.forwardInMesh()
+	tr.leg.forwardInMesh(e.routes().KeepsForwarded(port, namespace))
 	r, err := tr.leg.parse()
 	var found match.Result
 	if err == nil {

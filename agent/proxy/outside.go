@@ -56,7 +56,8 @@ func outsideMesh(t *table.Tables, addresses []netip.Addr) []netip.Addr {
 	}
 	for cluster := range clusters {
 		drop(func(a netip.Addr) bool {
-			_, _, known := t.Addresses.Get(read, t.Addresses.ByKey(cluster+"/"+netip.PrefixFrom(a, a.BitLen()).String()))
+			key := cluster + "/" + netip.PrefixFrom(a, a.BitLen()).String()
+			_, _, known := t.Addresses.Get(read, t.Addresses.ByKey(key))
 			return known
 		})
 	}

@@ -109,7 +109,7 @@ func endpointLines(b api.GatewayBackend) (lines []string) {
 		return []string{"invalid: " + b.Invalid}
 	}
 	if b.External != "" {
-		return []string{"external: " + b.External}
+		return []string{"its addresses come from DNS"}
 	}
 	if len(b.Clusters) == 0 {
 		return []string{"no endpoints"}

@@ -21,7 +21,8 @@ func (r *Route) CloseForOlderProxies() {
 // matchesAll reports whether a rule takes every request, and leaves its path alone.
 func (r *Rule) matchesAll() bool {
 	anyPath := func(m Match) bool {
-		return (m.Path == "" || m.Path == "/") && (m.PathType == "" || m.PathType == Prefix || m.PathType == StringPrefix) &&
+		return (m.Path == "" || m.Path == "/") &&
+			(m.PathType == "" || m.PathType == Prefix || m.PathType == StringPrefix) &&
 			m.GRPC == nil && m.Method == "" && len(m.Headers)+len(m.Query) == 0
 	}
 	return (len(r.Domains) == 0 || slices.Contains(r.Domains, "*")) &&

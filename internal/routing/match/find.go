@@ -124,6 +124,18 @@ func (x *Index) AppliesInMesh(p routing.ServicePort, namespace string) bool {
 	return x.meshTable(p, namespace) != nil
 }
 
+// KeepsForwarded reports whether all of a Service port's routes for a namespace
+// have KeepForwarded.
+func (x *Index) KeepsForwarded(p routing.ServicePort, namespace string) bool {
+	if x.keepingForwarded.Load() == 0 {
+		return false
+	}
+	x.mu.RLock()
+	defer x.mu.RUnlock()
+	t := x.meshTable(p, namespace)
+	return t != nil && t.keepingForwarded == t.attached
+}
+
 func (x *Index) meshTable(p routing.ServicePort, namespace string) *table {
 	if len(x.tables) == 0 {
 		return nil

@@ -28,9 +28,11 @@ type Index struct {
 	routes    map[routing.ID]*Route
 	tables    map[scope]*table
 	// parents counts the routes' attachments to each Service port.
-	parents    map[routing.ServicePort]int
-	filters    map[routing.ServicePort]*ServiceFilters
-	anyFilters atomic.Bool
+	parents map[routing.ServicePort]int
+	filters map[routing.ServicePort]*ServiceFilters
+	// keepingForwarded counts the attachments of routes with KeepForwarded.
+	keepingForwarded atomic.Int64
+	anyFilters       atomic.Bool
 	// clientCertificates counts the routes' ClientCertificate filters.
 	clientCertificates int
 }

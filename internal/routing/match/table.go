@@ -25,6 +25,8 @@ type table struct {
 	tlsHosts     map[string]tlsHost
 	// ordered has the Ordered routes, oldest first. That one serves all requests.
 	ordered []*Route
+	// keepingForwarded counts those of attached that have KeepForwarded.
+	keepingForwarded int
 }
 
 // tlsHost counts the routes that have TLS for a host, and those of them that
@@ -87,7 +89,10 @@ func (x *Index) attach(route *Route, p routing.Parent) {
 		t = &table{hosts: map[string]*host{}, certificates: map[string][]certificate{}, tlsHosts: map[string]tlsHost{}}
 		x.tables[scopeOf(p)] = t
 	}
-	t.attached++
+	if t.attached++; route.KeepForwarded {
+		t.keepingForwarded++
+		x.keepingForwarded.Add(1)
+	}
 	t.countTLSHosts(route, 1)
 	x.parents[p.Service]++
 	if route.Ordered {
@@ -116,6 +121,10 @@ func (x *Index) detach(route *Route, p routing.Parent) {
 		without(t.certificates, key, func(c certificate) bool { return c.route == route })
 	}
 	t.ordered = slices.DeleteFunc(t.ordered, func(r *Route) bool { return r == route })
+	if route.KeepForwarded {
+		t.keepingForwarded--
+		x.keepingForwarded.Add(-1)
+	}
 	t.countTLSHosts(route, -1)
 	if t.attached--; t.attached == 0 {
 		delete(x.tables, scopeOf(p))

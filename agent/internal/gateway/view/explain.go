@@ -211,6 +211,7 @@ func whyItWins(e *match.Entry, outranked []*match.Entry) string {
 func (v View) backend(read statedb.ReadTxn, x *match.Index, b routing.Backend) api.GatewayBackend {
 	out := api.GatewayBackend{
 		Service: b.ServicePort.String(), Weight: b.Weight, Invalid: b.Invalid, Filters: describeBackend(b),
+		External: b.External,
 	}
 	if b.Invalid != "" {
 		return out

@@ -82,7 +82,8 @@ func byWeight(main, canary *rule, point uint64) *rule {
 	if canary == nil {
 		return main
 	}
-	if share, _ := bits.Mul64(point, uint64(max(cmp.Or(canary.Canary.Total, 100), 0))); int(share) < canary.Canary.Weight {
+	c := canary.Canary
+	if share, _ := bits.Mul64(point, uint64(max(cmp.Or(c.Total, 100), 0))); int(share) < c.Weight {
 		return canary
 	}
 	return main
@@ -131,7 +132,9 @@ func (r *request) hashInput(s *routing.HashSource) []byte {
 	// A connection's concurrent first requests get the same cookie.
 	client := r.conn.client
 	value := strconv.FormatUint(balance.Hash(client.Frontend.AppendTo(client.Address.AppendTo(nil))), 16)
-	c := http.Cookie{Name: s.Cookie, Value: value, Path: s.CookiePath, MaxAge: int(s.CookieTTL.Seconds()), HttpOnly: true}
+	c := http.Cookie{
+		Name: s.Cookie, Value: value, Path: s.CookiePath, MaxAge: int(s.CookieTTL.Seconds()), HttpOnly: true,
+	}
 	r.editResponse(exchange.Add, "set-cookie", c.String())
 	return []byte(value)
 }

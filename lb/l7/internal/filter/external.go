@@ -52,7 +52,9 @@ func isNodeLocal(a netip.Addr) bool {
 
 // resolve returns the permitted addresses of a host, and why any are missing.
 // final is false if an earlier result is the better one. known lists that result.
-func (n *Names) resolve(ctx context.Context, host string, known []netip.Addr) (all []netip.Addr, final bool, err error) {
+func (n *Names) resolve(
+	ctx context.Context, host string, known []netip.Addr,
+) (all []netip.Addr, final bool, err error) {
 	found, err := n.Lookup(ctx, host)
 	if err != nil {
 		dns, ok := errors.AsType[*net.DNSError](err)
@@ -132,7 +134,8 @@ func (x *externalName) refresh(f *Filters) {
 	}
 	addresses, final, err := f.Names.resolve(ctx, x.host, known)
 	if err != nil {
-		f.warn("failed to resolve an ExternalName backend", "service", x.port.Key().Service, "name", x.host, "error", err)
+		f.warn("failed to resolve an ExternalName backend",
+			"service", x.port.Key().Service, "name", x.host, "error", err)
 	}
 	var servers []netip.AddrPort
 	for _, a := range oneFamily(addresses, f.cfg.Table.Self().Sources) {

@@ -70,13 +70,15 @@ func (r *request) copyHeader(from, to string) {
 }
 
 // forwardInMesh adds the same X-Forwarded headers as the proxy does without a
-// route, and removes none.
+// route, unless the route has KeepForwarded. It removes none.
 func (r *request) forwardInMesh() {
-	chain := r.conn.address
-	if earlier := bytes.Trim(r.message.Field(match.ForwardedFor), ", "); len(earlier) > 0 {
-		chain = string(earlier) + ", " + chain
+	if c := r.conn; !c.f.Index.KeepsForwarded(c.service, c.namespace) {
+		chain := c.address
+		if earlier := bytes.Trim(r.message.Field(match.ForwardedFor), ", "); len(earlier) > 0 {
+			chain = string(earlier) + ", " + chain
+		}
+		r.setHeader(match.ForwardedFor, chain)
 	}
-	r.setHeader(match.ForwardedFor, chain)
 	if r.message.Field(match.ForwardedProto) == nil {
 		r.setHeader(match.ForwardedProto, "http")
 	}
