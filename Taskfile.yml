@@ -327,6 +327,7 @@ tasks:
       - cd testbed/gatewaysuite && go mod tidy -diff
       - cd testbed/awscni && go mod tidy -diff
       - cd testbed/hubblecli && go mod tidy -diff
+      - cd testbed/oauth2proxy && go mod tidy -diff
       - cd testbed/cilium && go mod tidy -diff
       - cd testbed/metallb && go mod tidy -diff
       - |

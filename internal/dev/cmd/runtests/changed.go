@@ -44,7 +44,7 @@ var watched = map[string][]string{
 	"conformance": {"k8s", "agent/services", "internal/clustersetdns"},
 	"gateway": {
 		"gateway", "controller", "internal/routing", "lb/l7", "agent/internal/gateway", "testbed/gatewaysuite",
-		"testbed/metallb", "internal/gatewaycheck", "internal/envoyconfig", "internal/routepolicy",
+		"testbed/metallb", "testbed/oauth2proxy", "internal/gatewaycheck", "internal/envoyconfig", "internal/routepolicy",
 	},
 	"flows": {
 		"flow", "ui", "agent/internal/flows", "agent/internal/flowexport", "agent/internal/flowmetrics", "agent/internal/fanout",
