@@ -29,7 +29,7 @@ func (v View) routes(read statedb.ReadTxn) (all []api.GatewayRoute) {
 			out.Hostnames = appendNew(out.Hostnames, p.Hostnames...)
 		}
 		for _, rule := range route.Rules {
-			if rule.Host != "" {
+			if rule.Host != "" && !route.Ordered {
 				out.Hostnames = appendNew(out.Hostnames, rule.Host)
 			}
 			if c := rule.Closed; c != nil {
