@@ -48,10 +48,17 @@ type HeaderEdit struct {
 	Set    []Header `json:"set,omitempty"`
 	Add    []Header `json:"add,omitempty"`
 	Remove []string `json:"remove,omitempty"`
+	// IfAbsent adds headers that the message lacks, and IfPresent replaces those
+	// that it has. They apply after Remove, and cannot have variables.
+	IfAbsent  []Header `json:"ifAbsent,omitempty"`
+	IfPresent []Header `json:"ifPresent,omitempty"`
 	// Variables expands [Variables] in the values. As in nginx, a header whose
 	// value is then empty is not sent.
 	Variables bool `json:"variables,omitempty"`
 }
+
+// Conditional reports whether the edit depends on the headers of the message.
+func (h *HeaderEdit) Conditional() bool { return len(h.IfAbsent)+len(h.IfPresent) > 0 }
 
 // Header is an HTTP header.
 type Header struct {

@@ -162,6 +162,9 @@ type BackendTLS struct {
 	CAs string `json:"cas,omitempty"`
 	// Unverified accepts any certificate, as ingress-nginx does by default.
 	Unverified bool `json:"unverified,omitempty"`
+	// AnyName accepts a certificate from the CAs whatever its names are, as Envoy
+	// does by default.
+	AnyName bool `json:"anyName,omitempty"`
 	// ClientCertificate is presented in place of the Gateway's.
 	ClientCertificate ID `json:"clientCertificate,omitzero"`
 }

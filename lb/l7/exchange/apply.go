@@ -177,7 +177,7 @@ func (p *Plan) Drops(name string) bool {
 	for i := range p.Request {
 		e := &p.Request[i]
 		// An edit of content_length must not remove Content-Length.
-		if e.Op != Add && routing.SameVariable(e.Name, name) &&
+		if e.Op.removes() && routing.SameVariable(e.Name, name) &&
 			(strings.EqualFold(e.Name, name) || !routing.PlainName(name)) {
 			return true
 		}
@@ -198,7 +198,7 @@ func (p *Plan) ScreensTrailers() bool { return p != nil && p.Screen != nil }
 // name, which may be in any case.
 func Removes(edits []Edit, name string) bool {
 	for i := range edits {
-		if e := &edits[i]; e.Op != Add && len(e.Name) == len(name) && strings.EqualFold(e.Name, name) {
+		if e := &edits[i]; e.Op.removes() && len(e.Name) == len(name) && strings.EqualFold(e.Name, name) {
 			return true
 		}
 	}
@@ -212,7 +212,7 @@ func RemovesBytes(edits []Edit, name []byte) bool {
 
 // Adds reports whether edit i adds a header that no later edit removes.
 func Adds(edits []Edit, i int) bool {
-	return edits[i].Op != Remove && !Removes(edits[i+1:], edits[i].Name)
+	return edits[i].Op != Remove && edits[i].Op != SetIfPresent && !Removes(edits[i+1:], edits[i].Name)
 }
 
 // ResponseEdits returns Response. p may be nil.

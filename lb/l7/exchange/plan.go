@@ -74,6 +74,8 @@ type Plan struct {
 	// Request and Response are applied in order. Response also applies to the
 	// proxy's own responses, but not to 1xx other than 101, nor to trailers.
 	Request, Response []Edit
+	// Conditional is set if Response has edits that [Plan.Receive] must resolve.
+	Conditional bool
 	// Screen is set for clients from outside the mesh. It removes more of the
 	// request's own headers and trailers: see [Plan.Drops].
 	Screen Screen
@@ -144,6 +146,10 @@ const (
 	Set
 	// Remove deletes all lines of that name, including those of earlier edits.
 	Remove
+	// AddIfAbsent and SetIfPresent depend on the message: see [Resolve]. Until they
+	// are resolved, they act as on a message without that header.
+	AddIfAbsent
+	SetIfPresent
 )
 
 // RouteLimits holds a rule's timeouts, retries and body limit. It is immutable.

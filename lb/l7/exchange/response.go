@@ -25,7 +25,7 @@ type Response struct {
 
 // Inspects reports whether the engine has to call [Plan.Receive]. p may be nil.
 func (p *Plan) Inspects() bool {
-	return p != nil && (p.Served != nil || p.Pages != nil || p.Compression != nil || p.NamesServer)
+	return p != nil && (p.Served != nil || p.Pages != nil || p.Compression != nil || p.NamesServer || p.Conditional)
 }
 
 // Receive completes p.Response for a backend's response that will be forwarded.
@@ -35,6 +35,9 @@ func (p *Plan) Inspects() bool {
 // edits include its Content-Length. If [Plan.Compresses] afterwards, the body has
 // to pass through [Plan.Compress].
 func (p *Plan) Receive(r Response, field func(name string) []byte) (page []byte, replaced bool) {
+	if p.Conditional {
+		Resolve(p.Response, func(name string) bool { return field(name) != nil })
+	}
 	edits := len(p.Response)
 	defer func() { p.received = len(p.Response) - edits }()
 	if p.Served != nil {

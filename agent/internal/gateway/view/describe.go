@@ -41,6 +41,12 @@ func describeEdit(e *routing.HeaderEdit) (p phrases) {
 	for _, h := range e.Add {
 		p.add(true, "add %s", h.Name)
 	}
+	for _, h := range e.IfAbsent {
+		p.add(true, "add %s if absent", h.Name)
+	}
+	for _, h := range e.IfPresent {
+		p.add(true, "set %s if present", h.Name)
+	}
 	for _, name := range e.Remove {
 		p.add(true, "remove %s", name)
 	}

@@ -42,8 +42,8 @@ func (f *Filters) tlsFor(b *backend, certificate routing.ID, app lb.AppProtocol)
 		return c.config
 	}
 	t := b.TLS
-	key := sha256.Sum256(fmt.Appendf(nil, "%q %q %q %q %t %q %q", t.Hostname, t.DNSNames, t.URIs, t.CAs, t.Unverified,
-		certificate, app))
+	key := sha256.Sum256(fmt.Appendf(nil, "%q %q %q %q %t %t %q %q", t.Hostname, t.DNSNames, t.URIs, t.CAs, t.Unverified,
+		t.AnyName, certificate, app))
 	config := f.backendTLS.get(key, func() *tls.Config { return f.newBackendConfig(t, certificate, app) })
 	b.tls.Store(&boundConfig{certificate, app, config})
 	return config
@@ -90,7 +90,7 @@ func (f *Filters) newBackendConfig(t *routing.BackendTLS, certificate routing.ID
 	if t.CAs == "" {
 		roots = publicca.Pool()
 	}
-	if cfg.RootCAs = roots; len(t.DNSNames)+len(t.URIs) > 0 {
+	if cfg.RootCAs = roots; t.AnyName || len(t.DNSNames)+len(t.URIs) > 0 {
 		// crypto/tls would check the server name, which here is only for SNI.
 		cfg.InsecureSkipVerify = true
 		cfg.VerifyConnection = func(s tls.ConnectionState) error { return verifyNames(s.PeerCertificates, roots, t) }
@@ -99,7 +99,7 @@ func (f *Filters) newBackendConfig(t *routing.BackendTLS, certificate routing.ID
 }
 
 func verifyNames(chain []*x509.Certificate, roots *x509.CertPool, t *routing.BackendTLS) error {
-	if err := verifyChain(chain, roots, x509.ExtKeyUsageServerAuth); err != nil {
+	if err := verifyChain(chain, roots, x509.ExtKeyUsageServerAuth); err != nil || t.AnyName {
 		return err
 	}
 	leaf := chain[0]

@@ -103,6 +103,12 @@ func editsOf(h *routing.HeaderEdit) (edits []exchange.Edit) {
 	for _, name := range h.Remove {
 		edits = append(edits, exchange.Edit{Op: exchange.Remove, Name: strings.ToLower(name)})
 	}
+	for _, s := range h.IfPresent {
+		edits = append(edits, exchange.Edit{Op: exchange.SetIfPresent, Name: strings.ToLower(s.Name), Value: s.Value})
+	}
+	for _, a := range h.IfAbsent {
+		edits = append(edits, exchange.Edit{Op: exchange.AddIfAbsent, Name: strings.ToLower(a.Name), Value: a.Value})
+	}
 	for _, s := range h.Set {
 		edits = append(edits, exchange.Edit{Op: exchange.Set, Name: strings.ToLower(s.Name), Value: s.Value})
 	}
@@ -141,8 +147,13 @@ func (r *request) apply(s *step) {
 	switch {
 	case s.RequestHeaders != nil:
 		r.plan.Request = append(r.plan.Request, r.editsFor(s, s.RequestHeaders)...)
+		if s.RequestHeaders.Conditional() {
+			message := r.message
+			exchange.Resolve(r.plan.Request, func(name string) bool { return message.Field(name) != nil })
+		}
 	case s.ResponseHeaders != nil:
 		r.plan.Response = append(r.plan.Response, r.editsFor(s, s.ResponseHeaders)...)
+		r.plan.Conditional = r.plan.Conditional || s.ResponseHeaders.Conditional()
 	case s.Redirect != nil:
 		r.redirect(s.Redirect)
 	case s.Rewrite != nil:
