@@ -13,8 +13,9 @@ func newCRDsCommand(e *env) *cobra.Command {
 	cmd := &cobra.Command{
 		Use:   "crds",
 		Short: "Print the CRDs that Causeway uses",
-		Long: `Print the CRDs for MCS-API, Cilium's policies, AgentQuery and AgentCommand. The install command
-and the Helm chart apply them themselves, and also create the Peering and RoutePolicy CRDs.
+		Long: `Print the CRDs for MCS-API, Cilium's policies and Envoy configurations, AgentQuery and
+AgentCommand. The install command and the Helm chart apply them themselves, and also create the
+Peering and RoutePolicy CRDs.
 
 With --context or --kubeconfig, the output omits CRDs that other software, such as Cilium, has
 installed in that cluster. Without these flags, all CRDs are printed and no cluster is contacted.`,

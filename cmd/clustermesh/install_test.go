@@ -244,7 +244,7 @@ func TestWhatHelmHasInstalled(t *testing.T) {
 
 func TestCRDs(t *testing.T) {
 	got := cli(t, nil, "crds")
-	if got.code != exitOK || strings.Count(got.out, "\nkind: CustomResourceDefinition\n") != 9 || strings.Count(got.out, "\n---\n") != 8 || !strings.Contains(got.out, "name: agentqueries.causeway.io") ||
+	if got.code != exitOK || strings.Count(got.out, "\nkind: CustomResourceDefinition\n") != 11 || strings.Count(got.out, "\n---\n") != 10 || !strings.Contains(got.out, "name: agentqueries.causeway.io") ||
 		!strings.Contains(got.out, "name: serviceexports.multicluster.x-k8s.io") || !strings.Contains(got.out, "name: serviceimports.multicluster.x-k8s.io") {
 		t.Errorf("got %+v", got)
 	}

@@ -69,6 +69,7 @@ func (c *Cluster) Plan(ctx context.Context, has, o *Options, p Planning) (f Find
 	}
 	o.SetDefaults()
 	f.Warnings = append(f.Warnings, c.detector.awsWarnings(ctx, *o)...)
+	f.Warnings = append(f.Warnings, c.detector.envoyWarnings(ctx, *o)...)
 	if o.Release != "" {
 		o.StoreNodes = listed // The chart is rendered already. The controller remembers a choice.
 		// Default directories that have worked so far are not questioned.

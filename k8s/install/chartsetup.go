@@ -9,6 +9,7 @@ import (
 	"k8s.io/apimachinery/pkg/runtime"
 
 	"causeway/internal/cilium"
+	"causeway/internal/envoyconfig"
 	"causeway/internal/etcdkeeper"
 )
 
@@ -101,6 +102,7 @@ func inspectionRules() []rbacv1.PolicyRule {
 		named(rule("networking.k8s.io", []string{"servicecidrs"}, "get"), "kubernetes"),
 		named(rule("apiextensions.k8s.io", []string{"customresourcedefinitions"}, "get"), peeringCRD().GetName()),
 		named(rule("", []string{"configmaps"}, "get"), "kubeadm-config"),
+		rule(envoyconfig.Group, envoyResources, "list"),
 	}
 }
 

@@ -70,3 +70,43 @@ spec:
     storage: true
     schema:
       openAPIV3Schema: REDIRECT_SCHEMA
+---
+apiVersion: apiextensions.k8s.io/v1
+kind: CustomResourceDefinition
+metadata:
+  name: ciliumenvoyconfigs.cilium.io
+spec:
+  group: cilium.io
+  scope: Namespaced
+  names: {kind: CiliumEnvoyConfig, singular: ciliumenvoyconfig, plural: ciliumenvoyconfigs, shortNames: [cec]}
+  versions:
+  - name: v2
+    served: true
+    storage: true
+    subresources: {status: {}}
+    additionalPrinterColumns:
+    - {name: Accepted, type: string, jsonPath: '.status.conditions[?(@.type=="Accepted")].status'}
+    - {name: Reason, type: string, jsonPath: '.status.conditions[?(@.type=="Accepted")].reason'}
+    - {name: Age, type: date, jsonPath: .metadata.creationTimestamp}
+    schema:
+      openAPIV3Schema: ENVOY_SCHEMA
+---
+apiVersion: apiextensions.k8s.io/v1
+kind: CustomResourceDefinition
+metadata:
+  name: ciliumclusterwideenvoyconfigs.cilium.io
+spec:
+  group: cilium.io
+  scope: Cluster
+  names: {kind: CiliumClusterwideEnvoyConfig, singular: ciliumclusterwideenvoyconfig, plural: ciliumclusterwideenvoyconfigs, shortNames: [ccec]}
+  versions:
+  - name: v2
+    served: true
+    storage: true
+    subresources: {status: {}}
+    additionalPrinterColumns:
+    - {name: Accepted, type: string, jsonPath: '.status.conditions[?(@.type=="Accepted")].status'}
+    - {name: Reason, type: string, jsonPath: '.status.conditions[?(@.type=="Accepted")].reason'}
+    - {name: Age, type: date, jsonPath: .metadata.creationTimestamp}
+    schema:
+      openAPIV3Schema: ENVOY_SCHEMA

@@ -43,6 +43,7 @@ func withCiliumSchemas(crds []byte) []byte {
 	group["required"] = []string{"spec"}
 	return []byte(strings.NewReplacer(
 		"POLICY_SCHEMA", encode(policy), "GROUP_SCHEMA", encode(group), "REDIRECT_SCHEMA", encode(redirectSchema()),
+		"ENVOY_SCHEMA", envoySchema(),
 	).Replace(string(crds)))
 }
 

@@ -19,6 +19,7 @@ func ControllerRules(gateway bool) []rbacv1.PolicyRule {
 	rules = append(rules, peeringRules()...)
 	if gateway {
 		rules = append(rules, gatewayRules()...)
+		rules = append(rules, envoyRules()...)
 	}
 	return rules
 }

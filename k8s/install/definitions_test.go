@@ -173,7 +173,7 @@ func testAbsentCRDs(t *testing.T, cp *controlPlane, c *testClient) {
 		start := time.Now()
 		for _, e := range all {
 			resource, _, _ := strings.Cut(e.GetName(), ".")
-			if resource == "controllercommands" { // Only the controller watches them.
+			if resource == "controllercommands" || slices.Contains(envoyResources, resource) { // Only the controller watches them.
 				continue
 			}
 			testenv.Within(t, 2*time.Minute, "a watch of "+resource,
