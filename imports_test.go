@@ -193,9 +193,11 @@ var layers = []layer{
 	{folder: "testbed/internal/matrix", why: "it is the data of a test and of a page in the manual"},
 	{folder: "testbed/internal/bedtest", why: "the tests of package testbed import it"},
 	{folder: "internal/atomicfile", why: "every layer writes its files through it"},
-	{folder: "gateway", may: []string{"internal/routing/credentials", "lb", "gateway/internal/ingress"}, why: "it is pure: objects in, rows and statuses out",
+	{folder: "gateway", may: []string{"gateway/internal/envoy", "internal/routing/credentials", "lb", "gateway/internal/ingress"}, why: "it is pure: objects in, rows and statuses out",
 		tests: []string{"internal/routing/match"}},
 	{folder: "internal/routepolicy", why: "it has only API types"},
+	{folder: "gateway/internal/envoy", may: []string{"lb", "internal/routing/credentials"}, why: "it is pure: one object in, rows out",
+		tests: []string{"gateway", "lb/l7", "lb/l7/exchange", "lb/l7/state"}},
 	{folder: "internal/envoyconfig", why: "it has only API types"},
 	{folder: "gateway/internal/ingress", may: []string{"lb"}, why: "it is pure: one Ingress in, rules out"},
 	{folder: "internal/routing", may: []string{"lb"}, why: "every layer passes its rows on"},
@@ -339,14 +341,14 @@ var outside = []struct {
 
 // outsideForTests are folders whose tests alone may import such a module besides.
 var outsideForTests = map[string][]string{
-	"github.com/envoyproxy":           {"lb/l7"},                                                 // The proxy is tested against a real ext_authz server.
-	"github.com/cilium/cilium/api/v1": {"agent/internal/flowexport"},                             // Its files are read back as Hubble's messages.
-	"github.com/containernetworking":  {"agent/pods"},                                            // A runtime is what the plugin stands before, and an agent behind it.
-	"google.golang.org/grpc":          {"lb/l7", "lb/l7/observe", "lb/l7/health", "lb/l7/http2"}, // A collector of traces is what a proxy's are sent to; gRPC's own servers and clients are what it stands between.
-	"k8s.io":                          {"lb/l7"},                                                 // Translated Ingresses are tested in the proxy.
-	"k8s.io/client-go/kubernetes":     {"k8s", "k8s/install"},                                    // What tests do to an API server is anything.
-	"golang.zx2c4.com/wireguard":      {"datapath"},                                              // A bare tunnel is what the data path is measured beside.
-	"github.com/vishvananda":          {"tunnel/transit/relay"},                                  // Its nodes are network namespaces.
+	"github.com/envoyproxy":           {"gateway/internal/envoy", "lb/l7"},                                                 // The proxy is tested against a real ext_authz server.
+	"github.com/cilium/cilium/api/v1": {"agent/internal/flowexport"},                                                       // Its files are read back as Hubble's messages.
+	"github.com/containernetworking":  {"agent/pods"},                                                                      // A runtime is what the plugin stands before, and an agent behind it.
+	"google.golang.org/grpc":          {"gateway/internal/envoy", "lb/l7", "lb/l7/observe", "lb/l7/health", "lb/l7/http2"}, // A collector of traces is what a proxy's are sent to; gRPC's own servers and clients are what it stands between.
+	"k8s.io":                          {"gateway/internal/envoy", "lb/l7"},                                                 // Translated Ingresses are tested in the proxy.
+	"k8s.io/client-go/kubernetes":     {"k8s", "k8s/install"},                                                              // What tests do to an API server is anything.
+	"golang.zx2c4.com/wireguard":      {"datapath"},                                                                        // A bare tunnel is what the data path is measured beside.
+	"github.com/vishvananda":          {"tunnel/transit/relay"},                                                            // Its nodes are network namespaces.
 }
 
 // hiding are names of folders that say nothing of what is in them.

@@ -119,6 +119,9 @@ func (r resolver) passwords(namespace, name string, keys ...string) (routing.ID,
 }
 
 func publishPasswords(r *run, id routing.ID) {
+	if id.Kind != routing.KindSecret {
+		return // An Envoy configuration publishes its own.
+	}
 	name, key, _ := strings.Cut(id.Name, "/")
 	if s := get[*corev1.Secret](r, id.Namespace, name); s != nil {
 		if row, err := usersRow(s, key); err == nil {

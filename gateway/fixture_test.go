@@ -23,10 +23,12 @@ import (
 	mcsv1beta1 "sigs.k8s.io/mcs-api/pkg/apis/v1beta1"
 	"sigs.k8s.io/yaml"
 
+	"causeway/internal/envoyconfig"
 	"causeway/internal/routing"
 )
 
 var testKinds = []Object{
+	&envoyconfig.CiliumEnvoyConfig{}, &envoyconfig.CiliumClusterwideEnvoyConfig{},
 	&gatewayv1.GatewayClass{}, &gatewayv1.Gateway{}, &gatewayv1.ListenerSet{}, &gatewayv1.HTTPRoute{}, &gatewayv1.GRPCRoute{},
 	&gatewayv1.TLSRoute{}, &gatewayv1.TCPRoute{}, &gatewayv1.UDPRoute{}, &gatewayv1.BackendTLSPolicy{}, &gatewayv1.ReferenceGrant{},
 	&corev1.Service{}, &corev1.Secret{}, &corev1.ConfigMap{}, &corev1.Namespace{}, &corev1.Node{}, &mcsv1beta1.ServiceImport{},

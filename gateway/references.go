@@ -12,6 +12,7 @@ import (
 	gatewayv1 "sigs.k8s.io/gateway-api/apis/v1"
 	mcsv1beta1 "sigs.k8s.io/mcs-api/pkg/apis/v1beta1"
 
+	"causeway/internal/envoyconfig"
 	"causeway/internal/routepolicy"
 	"causeway/internal/routing"
 )
@@ -70,7 +71,8 @@ func publishGrant(r *run, id routing.ID) {
 	}
 	for _, from := range o.Spec.From {
 		isIngress := from.Group == networkingv1.GroupName && from.Kind == routing.KindIngress
-		if from.Group == gatewayv1.GroupName || isIngress {
+		fromEnvoy := from.Group == envoyconfig.Group && from.Kind == routing.KindEnvoyConfig
+		if from.Group == gatewayv1.GroupName || isIngress || fromEnvoy {
 			grants.publish(r, routing.ID{Namespace: id.Namespace}, string(from.Kind)+"/"+string(from.Namespace), o.Spec.To)
 		}
 	}

@@ -72,6 +72,7 @@ func translateRoute(r *run, id routing.ID) {
 	if b.attachments = r.attach(id, fields.spec, hostnames); len(b.attachments) > 0 {
 		b.loadPolicies(o)
 		b.addRules(o)
+		b.yieldToEnvoy(o)
 		b.publish()
 		b.finishGuards()
 	}

@@ -276,7 +276,7 @@ func (b *routeBuilder) unservedPorts(a *attachment) (parents []routing.Parent) {
 	for _, port := range s.ports {
 		p := routing.Parent{Service: port.ref}
 		served := slices.ContainsFunc(b.row.Parents, func(q routing.Parent) bool { return q.Service == p.Service })
-		if port.mayBeHTTP() && !served {
+		if port.mayBeHTTP() && !served && b.conflictWithEnvoy(p) == "" {
 			parents = append(parents, p)
 		}
 	}

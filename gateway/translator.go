@@ -25,7 +25,7 @@ type Translator struct {
 // New returns a translator without objects.
 func New(cfg Config) *Translator {
 	cfg.Addresses = cmp.Or(cfg.Addresses, LoadBalancer)
-	jobs := slices.Concat(commonJobs(), gatewayJobs(), routePolicyJobs(), ingressJobs())
+	jobs := slices.Concat(commonJobs(), gatewayJobs(), routePolicyJobs(), ingressJobs(), envoyJobs())
 	return &Translator{cfg: cfg, graph: newGraph(jobs), written: map[routing.Key]routing.Change{}}
 }
 

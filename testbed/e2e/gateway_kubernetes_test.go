@@ -138,6 +138,7 @@ func TestKubernetesGateway(t *testing.T) {
 	testenv.Merge(t, testenv.Gateway)
 	t.Parallel()
 	newSite(kubernetesBed(t), "gateway-sample", "east").sample(2)
+	t.Run("EnvoyConfig", func(t *testing.T) { newSite(kubernetesBed(t), "gateway-envoy", "east", "west").envoyConfig() })
 }
 
 func TestKubernetesGatewayChained(t *testing.T) {
