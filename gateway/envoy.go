@@ -150,15 +150,15 @@ func serveEnvoy(r *run, id routing.ID) {
 	}
 	if out.closed = len(closed); len(closed) > 0 {
 		// It has only ports, whose number the object's size limits.
-		_ = r.row(routing.Change{Route: closedPorts(o, closed)})
+		_ = r.row(routing.Change{Route: closedPorts(o, closed, slices.Concat(out.Rejected, out.conflicts)[0])})
 	}
 	r.reportEnvoy(o, out)
 }
 
 // closedPorts stands in for access controls that cannot be enforced.
-func closedPorts(o Object, parents []routing.Parent) *routing.Route {
+func closedPorts(o Object, parents []routing.Parent, why envoyconfig.Finding) *routing.Route {
 	id := idOf(o)
-	reason := "an access control cannot be enforced: see the status and Events of " + id.String()
+	reason := "an access control cannot be enforced: " + why.String()
 	closed := &routing.Closed{Status: http.StatusServiceUnavailable, Reason: reason, Guards: true}
 	id.Name += "/closed"
 	return &routing.Route{

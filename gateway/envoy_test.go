@@ -76,6 +76,10 @@ func TestEnvoyStatus(t *testing.T) {
 	c.expect(name, "Accepted=False/Closed")
 	c.expectEnvoyEvent(name, "Closed", "spec.resources[0].filter_chains[0].filters[0].typed_config.http_filters[0]: ")
 	c.expectMeshRows("config/closed")
+	closed := c.row(routing.Routes, "CiliumEnvoyConfig app/config/closed").Route.Rules[0].Closed
+	if !strings.Contains(closed.Reason, ".http_filters[0]: ") {
+		t.Errorf("gateway list would not name the field: %s", closed.Reason)
+	}
 
 	c.apply(envoyConfig("config", ""))
 	c.remove("Service web")

@@ -156,6 +156,10 @@ func (l *leader) writeStatuses(ctx context.Context) error {
 	var ops []kv.Op
 	for id, a := range l.applied {
 		problems := slices.Concat(a.problems, warnings[id])
+		isEnvoy := id.Kind == routing.KindEnvoyConfig || id.Kind == routing.KindClusterwideEnvoyConfig
+		if isEnvoy && len(warnings[id]) > 0 {
+			problems = warnings[id] // Its conditions only join these.
+		}
 		if id.Kind == routing.KindIngress && len(problems) == 0 && !l.routes[id] {
 			problems = []string{fmt.Sprintf("it has no paths, or its class is not Causeway's: "+
 				"set ingressClassName to %s", gateway.ClassName)}
