@@ -24,6 +24,7 @@ import (
 	"sigs.k8s.io/yaml"
 
 	"causeway/internal/envoyconfig"
+	"causeway/internal/routepolicy"
 	"causeway/internal/routing"
 )
 
@@ -32,6 +33,7 @@ var testKinds = []Object{
 	&gatewayv1.GatewayClass{}, &gatewayv1.Gateway{}, &gatewayv1.ListenerSet{}, &gatewayv1.HTTPRoute{}, &gatewayv1.GRPCRoute{},
 	&gatewayv1.TLSRoute{}, &gatewayv1.TCPRoute{}, &gatewayv1.UDPRoute{}, &gatewayv1.BackendTLSPolicy{}, &gatewayv1.ReferenceGrant{},
 	&corev1.Service{}, &corev1.Secret{}, &corev1.ConfigMap{}, &corev1.Namespace{}, &corev1.Node{}, &mcsv1beta1.ServiceImport{},
+	&routepolicy.RoutePolicy{},
 }
 
 // named parses "KIND [NAMESPACE/]NAME". The default namespace is app.

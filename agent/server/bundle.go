@@ -44,6 +44,7 @@ func (s *Server) bundle(w http.ResponseWriter, r *http.Request) {
 	b := &bundle{tar: tar.NewWriter(packed), dir: name, at: time.Now()}
 	b.addProfiles(r.Context(), cpu)
 	s.fillBundle(b)
+	s.addGateways(r.Context(), b)
 	s.addFailures(r.Context(), b)
 	// An error now can only truncate the archive, which the reader detects.
 	if err := b.tar.Close(); err != nil || b.err != nil {
@@ -145,6 +146,7 @@ encryption.json  tunnels (public keys only)
 certs.json       certificates
 tables/          the desired state, with each row's status
 maps/            the BPF maps
+gateways.json    gateways, routes and their filters, as "gateway list -o json" prints them
 policies/        the network policies' rules, without header values, and the last hour's denials on this node
 failures.jsonl   the node's latest failed connections, requests and DNS queries, with their hosts and paths
 metrics.json     the agent's memory use and goroutines
@@ -162,6 +164,17 @@ func (s *Server) addPolicies(b *bundle) {
 	if s.Policies != nil {
 		drops, err := s.Policies.Drops()
 		b.addJSON("policies/drops", drops, err)
+	}
+}
+
+// bundleEtcdTimeout keeps an unavailable etcd from delaying a bundle.
+const bundleEtcdTimeout = 2 * time.Second
+
+func (s *Server) addGateways(ctx context.Context, b *bundle) {
+	if s.ListGateways != nil {
+		ctx, cancel := context.WithTimeout(ctx, bundleEtcdTimeout)
+		defer cancel()
+		b.addJSON("gateways", s.ListGateways(ctx), nil)
 	}
 }
 

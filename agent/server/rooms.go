@@ -58,6 +58,8 @@ type Rooms struct {
 	ClusterDrain interface{ Handle(*http.ServeMux) }
 	// Gateways register the handlers of "clustermesh gateway".
 	Gateways []interface{ Handle(*http.ServeMux) }
+	// ListGateways returns what "gateway list" shows. It may be nil.
+	ListGateways func(context.Context) api.GatewayList
 	// Workloads registers the handlers of "clustermesh svid", and WorkloadIdentity
 	// returns nil while that feature is disabled. Either may be nil.
 	Workloads        interface{ Handle(*http.ServeMux) }

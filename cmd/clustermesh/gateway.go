@@ -143,7 +143,7 @@ printed as warnings, and "gateway list" shows them until they are fixed.
 
 Supported kinds: Gateway, ListenerSet, HTTPRoute, GRPCRoute, TLSRoute, TCPRoute, UDPRoute,
 BackendTLSPolicy, ReferenceGrant, GatewayClass, Ingress, IngressClass, Secret, ConfigMap,
-CiliumEnvoyConfig, CiliumClusterwideEnvoyConfig, and Namespace (for its labels).
+RoutePolicy, CiliumEnvoyConfig, CiliumClusterwideEnvoyConfig, and Namespace (for its labels).
 The classes named causeway are built in.`,
 		Example: "  clustermesh gateway apply -f shop.yaml --node east/node1",
 		Args:    cobra.NoArgs,

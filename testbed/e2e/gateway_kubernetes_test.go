@@ -156,6 +156,7 @@ func (s site) sample(families int) {
 	}
 	s.waitField("httproute/web", ".status.parents[0].conditions[*].status", "True True")
 	s.waitField("gateway/edge", `.status.conditions[?(@.type=="Programmed")].status`, "True")
+	s.routePolicies(s.addresses("gateway/edge", 2)[0])
 	s.in("east", "delete", "gateway", "edge")
 	s.waitField("service/causeway-gateway-edge", ".metadata.name", "")
 }
