@@ -33,10 +33,11 @@ func (p *gatewayObjectsPart) Start(_ context.Context, r *runner) error {
 		Chained: p.cfg.Cluster.Chained, Kubernetes: p.cfg.Kubernetes.Enabled(), Log: p.log,
 		Ready: func() bool { return p.ready(started) },
 	})
-	r.api.Gateways = append(r.api.Gateways, objects, gatewayview.View{
+	view := gatewayview.View{
 		Tables: p.tables, Listed: p.gatewayRows.rows.Usable, Announcements: p.gatewayPath.path.Announcements,
 		Problems: objects.Problems, Leaf: p.gatewayRows.rows.Certificates().Leaf,
-	})
+	}
+	r.api.Gateways, r.api.ListGateways = append(r.api.Gateways, objects, view), view.List
 	r.Go(objects.Run)
 	return nil
 }

@@ -70,6 +70,11 @@ func (r resolver) destination(
 		to.servicePort, p = r.servicePort(id, port, protocol)
 		return to, p
 	}
+	// Its filters would belong to its listed ports, which a reference need not use.
+	if r.run.policiesFor(id, nil).restricts("") {
+		return to, problemf(reasonClosed, "%s is not used, because its RoutePolicy cannot be enforced for an "+
+			"ExternalName: target its routes instead", id)
+	}
 	a, _ := aliases.get(r.run, id.Namespace, id.Name)
 	// DNS ignores an ExternalName's ports, so they need not be listed.
 	listed := corev1.ServicePort{Port: port.IntVal}

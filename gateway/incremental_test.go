@@ -39,7 +39,7 @@ func variants(t *testing.T) []string {
 		routePolicyOn("p", "HTTPRoute r", "hsts: {}, clientCertificate: {"+trustCA+"}"), routePolicyOn("q", "Service web http", allowOffice),
 		routePolicyOn("q", "HTTPRoute r", "hsts: {}, externalAuth: {protocol: HTTP, backendRef: {name: web, port: 80}}"),
 		routePolicyOn("q", "Gateway gw", "hsts: {}"), routePolicyOn("q", "ListenerSet s", "typo: 1"),
-		routeWith("HTTPRoute", "{"+extensionRef("p")+", "+webRef+"}"), meshRoute("r", "port: 80", "{"+extensionRef("q")+"}"),
+		routeWith("HTTPRoute", "{"+extensionRef("p")+", "+webRef+"}"), routeOnWeb("r", "port: 80", "{"+extensionRef("q")+"}"),
 		grant("team", "HTTPRoute", "{group: '', kind: Service}"), grant("team", "GRPCRoute", "{group: '', kind: Service}"),
 		webService, "Service web: spec: {ports: [{name: other, port: 80}]}", "Service team/web: spec: {ports: [{port: 80}]}",
 		tlsSecret(t, "a", "a.com"), tlsSecret(t, "a", "a.com"), "Secret a: stringData: {tls.crt: junk}", caConfigMap(t, "ca"), "ConfigMap ca: data: {}",

@@ -58,6 +58,7 @@ func acceptIngress(r *run, id routing.ID) {
 	accepted := acceptedIngress{balancer: id, Result: ingress.Translate(ing, ingress.Options{
 		Resolver:   ingressResolver{r, id, allowsExternalNames(defaults.annotations)},
 		CheckRegex: checkRegex, CiliumClass: r.isCiliumClass(named), Dedicated: r.cfg.DedicatedIngress,
+		Guarded:          r.policiesFor(id, nil).restricts(""),
 		ClassAnnotations: defaults.annotations, HasDefaultCertificate: r.httpsListener(defaults).Certificates != nil,
 	})}
 	for _, w := range accepted.Warnings {

@@ -72,14 +72,16 @@ func (b *routeBuilder) extensionRef(ref *gatewayv1.LocalObjectReference) ([]rout
 	id := routing.ID{Kind: routepolicy.Kind, Namespace: b.row.ID.Namespace, Name: string(ref.Name)}
 	p, exists := resolvedPolicies.one(b.run, id, "")
 	if !exists {
-		b.unresolved = cmp.Or(b.unresolved, problemf("PolicyNotFound", "%s does not exist: the rule's requests get 500", id))
+		b.unresolved = cmp.Or(b.unresolved,
+			problemf("PolicyNotFound", "%s does not exist: the rule's requests get 500", id))
 		return nil, errUnresolvedFilter
 	}
 	for _, ancestor := range b.ancestors() {
 		policyUses.publish(b.run, policyUse(id, ancestor), "", struct{}{})
 	}
 	// A policy that also targets the rule must not count its requests twice.
-	if slices.ContainsFunc(b.policies.policies, func(a attachedPolicy) bool { return a.age.id == id && a.covers(b.section) }) {
+	targetsRule := func(a attachedPolicy) bool { return a.age.id == id && a.covers(b.section) }
+	if slices.ContainsFunc(b.policies.policies, targetsRule) {
 		return nil, nil
 	}
 	if p.closed != nil {

@@ -113,23 +113,23 @@ func TestRejectedMeshRouteClosesItsService(t *testing.T) {
 		}
 	}
 	for route, ports := range map[string]string{
-		meshRoute("r", "port: 80", "{matches: [{method: get}], "+askWeb+"}"):                               "http",
-		meshRoute("r", "port: 80", "{timeouts: {request: x}, "+askWeb+"}"):                                 "http",
-		strings.Replace(meshRoute("r", "port: 80", guarded), "rules:", "hostnames: [10.0.0.1], rules:", 1): "http",
-		meshRoute("r", "port: 8080", guarded):                                                              "http 81 h2",
+		routeOnWeb("r", "port: 80", "{matches: [{method: get}], "+askWeb+"}"):                               "http",
+		routeOnWeb("r", "port: 80", "{timeouts: {request: x}, "+askWeb+"}"):                                 "http",
+		strings.Replace(routeOnWeb("r", "port: 80", guarded), "rules:", "hostnames: [10.0.0.1], rules:", 1): "http",
+		routeOnWeb("r", "port: 8080", guarded):                                                              "http 81 h2",
 	} {
 		c.apply(route)
 		restricted(ports)
 		c.expect("HTTPRoute r", "web:"+isClosed)
 	}
-	large := manifest(t, meshRoute("r", "port: 80", "{matches: [{path: {value: /a}}], "+askWeb+"}")).(*gatewayv1.HTTPRoute)
+	large := manifest(t, routeOnWeb("r", "port: 80", "{matches: [{path: {value: /a}}], "+askWeb+"}")).(*gatewayv1.HTTPRoute)
 	*large.Spec.Rules[0].Matches[0].Path.Value += strings.Repeat("a", routing.MaxRow)
 	c.update(large)
 	c.settle()
 	restricted("http")
-	c.apply(meshRoute("r", "port: 8080", toWeb))
+	c.apply(routeOnWeb("r", "port: 8080", toWeb))
 	restricted("")
-	c.apply(meshRoute("team/r", "port: 8080", externalAuthRule("app")))
+	c.apply(routeOnWeb("team/r", "port: 8080", externalAuthRule("app")))
 	if len(c.rows) > 0 {
 		t.Error("a route of another namespace has closed the Service")
 	}
@@ -141,8 +141,8 @@ func externalAuthRule(namespace string) string {
 
 func TestConsumerRouteCannotAvoidAccessControls(t *testing.T) {
 	const toApp = "{backendRefs: [{name: web, namespace: app, port: 80}]}"
-	c := newCluster(t, standalone, meshRoute("team/r", "port: 80", toApp), meshRoute("team/other", "port: 81", toApp),
-		meshRoute("r", "port: 80", toWeb))
+	c := newCluster(t, standalone, routeOnWeb("team/r", "port: 80", toApp), routeOnWeb("team/other", "port: 81", toApp),
+		routeOnWeb("r", "port: 80", toWeb))
 	c.expect("HTTPRoute team/r", "web:Accepted=True/Accepted")
 	c.apply(routePolicyOn("p", "HTTPRoute r", allowOffice))
 	c.expect("HTTPRoute team/r", "web:Accepted=False/NotAllowedByListeners")
@@ -152,6 +152,6 @@ func TestConsumerRouteCannotAvoidAccessControls(t *testing.T) {
 	c.expect("HTTPRoute team/r", "web:Accepted=True/Accepted")
 
 	// Unlike its backends, its authorizer always needs a ReferenceGrant.
-	c.apply(meshRoute("team/r", "port: 80", externalAuthRule("app")))
+	c.apply(routeOnWeb("team/r", "port: 80", externalAuthRule("app")))
 	c.expect("HTTPRoute team/r", "web:ResolvedRefs=False/RefNotPermitted")
 }

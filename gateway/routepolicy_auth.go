@@ -120,7 +120,8 @@ func (b *policyBuilder) forwardAuth(spec *routepolicy.ForwardAuth) (a *routing.A
 	switch unknown := cmp.Or(routing.UnknownVariable(a.URL), routing.UnknownVariable(a.SignIn)); {
 	case unknown != "":
 		return nil, fmt.Errorf("variable %.64s is unknown", unknown)
-	case a.Method == http.MethodConnect, a.Method == http.MethodTrace, a.Method != "" && !slices.Contains(methods, a.Method):
+	case a.Method == http.MethodConnect, a.Method == http.MethodTrace,
+		a.Method != "" && !slices.Contains(methods, a.Method):
 		return nil, fmt.Errorf("method %.32q is not GET, HEAD, POST, PUT, PATCH, DELETE or OPTIONS", a.Method)
 	case a.SignIn != "" && (!isVisible(a.SignIn) || !slices.ContainsFunc(signInPrefixes, starts)):
 		return nil, errors.New("signInURL must be an http or https URL, or a path")

@@ -42,7 +42,8 @@ var targetStates = newTopic[targetState]("targets of RoutePolicies")
 // policiesFor returns a target's policies. One that restricts a section that does
 // not exist closes the target, since the section may have been renamed.
 func (r *run) policiesFor(target routing.ID, sections []string) *policySet {
-	s := &policySet{target: target, policies: attachedPolicies.all(r, target, ""), state: targetState{sections: sections}}
+	s := &policySet{target: target, policies: attachedPolicies.all(r, target, "")}
+	s.state.sections = sections
 	slices.SortFunc(s.policies, func(a, b attachedPolicy) int { return a.age.compare(b.age) })
 	for _, p := range s.policies {
 		for _, name := range p.sections {
@@ -203,7 +204,9 @@ func (p sectionPolicy) around(own []routing.Filter) (out []routing.Filter) {
 	for _, s := range p.settings {
 		out = append(out, s.filter)
 	}
-	admission, controls := cutAt(p.controls, func(f routing.Filter) bool { return f.Authenticates() || f.Respond != nil })
+	admission, controls := cutAt(p.controls, func(f routing.Filter) bool {
+		return f.Authenticates() || f.Respond != nil
+	})
 	authentication, responses := cutAt(controls, func(f routing.Filter) bool { return f.Respond != nil })
 	early, rest := cutAt(own, func(f routing.Filter) bool { return !precedesAuthentication(f) })
 	// Browsers send preflights without credentials, so CORS must come first. An

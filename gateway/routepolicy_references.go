@@ -170,7 +170,9 @@ func (b *policyBuilder) service(ref reference, number int32, tls *routing.Backen
 
 // server resolves a URL to the Service that it names or else, for an https URL
 // with CAs of its own, to how the server is verified.
-func (b *policyBuilder) server(address string, caRefs []routepolicy.CARef) (*routing.Backend, *routing.BackendTLS, error) {
+func (b *policyBuilder) server(
+	address string, caRefs []routepolicy.CARef,
+) (*routing.Backend, *routing.BackendTLS, error) {
 	u, err := url.Parse(address)
 	if err != nil || !isVisible(address) || u.Scheme != "http" && u.Scheme != "https" || u.User != nil {
 		return nil, nil, errors.New("url must be an http or https URL without a user name")
@@ -218,7 +220,7 @@ func (b *policyBuilder) serviceNamed(host string) (ref reference, inCluster bool
 	// An address may be that of another namespace's Service. Resolvers also take
 	// names such as 0x7f.1 for addresses.
 	case checkHostname(name, false) != nil, len(labels) > 1 && last[0] >= '0' && last[0] <= '9', last == "localhost":
-		return ref, false, errors.New("the host must be a DNS name: for an IP address, use a Service with EndpointSlices")
+		return ref, false, errors.New("the host must be a DNS name: for an IP, use a Service with EndpointSlices")
 	case len(labels) == 1:
 		return service(b.id.Namespace), true, nil
 	case len(labels) == 2:

@@ -114,12 +114,8 @@ func (r *run) applyIngressPolicies(ing *networkingv1.Ingress, accepted *accepted
 	}
 	accepted.Rules = rules
 	if len(accepted.Passthrough) > 0 && set.restricts("") {
-		why := &problem{reasonClosed, "TLS is not passed through, because no RoutePolicy can be enforced for it"}
-		set.closePart("", why.message)
-		accepted.Passthrough = slices.Clone(accepted.Passthrough)
-		for i, rule := range accepted.Passthrough {
-			accepted.Passthrough[i] = ingress.Closed(rule, closedBy(why))
-		}
+		// See [ingress.Options.Guarded].
+		set.closePart("", "TLS is not passed through, because no RoutePolicy can be enforced for it")
 	}
 	r.warnClosed(ing, p.closed)
 	if why := set.state.closedParts[""]; why != "" {
@@ -142,11 +138,11 @@ func applyServicePolicies(r *run, id routing.ID) {
 	if id.Kind != routing.KindService && id.Kind != kindServiceImport {
 		return
 	}
-	s, exists := r.refs().service(id)
-	if !exists {
+	o := r.object(id)
+	if o == nil {
 		return
 	}
-	o := r.object(id)
+	s, _ := r.refs().service(id)
 	var names []string
 	for _, port := range s.ports {
 		names = append(names, port.name)
@@ -159,6 +155,10 @@ func applyServicePolicies(r *run, id routing.ID) {
 	var imported service
 	if id.Kind == routing.KindService {
 		imported, _ = r.refs().service(routing.ID{Kind: kindServiceImport, Namespace: id.Namespace, Name: id.Name})
+	}
+	if s.externalName && set.state.bypass != "" {
+		set.state.closed = cmp.Or(set.state.closed, problemf(gatewayv1.PolicyReasonInvalid,
+			"routes do not use %s, as no access control can be enforced for an ExternalName: target them", id))
 	}
 	for _, port := range s.ports {
 		set.fit([]string{port.name}, maxPolicyBytes)

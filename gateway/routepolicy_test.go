@@ -39,7 +39,7 @@ func extensionRef(name string) string {
 	return "filters: [{type: ExtensionRef, extensionRef: {group: causeway.io, kind: RoutePolicy, name: " + name + "}}]"
 }
 
-func meshRoute(name, section, rules string) string {
+func routeOnWeb(name, section, rules string) string {
 	return "HTTPRoute " + name + ": spec: {parentRefs: [{group: '', kind: Service, name: web, namespace: app, " + section +
 		"}], rules: [" + rules + "]}"
 }

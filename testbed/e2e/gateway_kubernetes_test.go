@@ -156,7 +156,10 @@ func (s site) sample(families int) {
 	}
 	s.waitField("httproute/web", ".status.parents[0].conditions[*].status", "True True")
 	s.waitField("gateway/edge", `.status.conditions[?(@.type=="Programmed")].status`, "True")
-	s.routePolicies(s.addresses("gateway/edge", 2)[0])
+	s.Run("RoutePolicy", func(t *testing.T) {
+		s := site{&kubeMesh{kube: &kube{T: t, bed: s.bed}, namespace: s.namespace}}
+		s.routePolicies(s.addresses("gateway/edge", 2)[0])
+	})
 	s.in("east", "delete", "gateway", "edge")
 	s.waitField("service/causeway-gateway-edge", ".metadata.name", "")
 }

@@ -62,6 +62,9 @@ type Options struct {
 	Resolver Resolver
 	// CheckRegex returns why a proxy cannot use an expression, or nil.
 	CheckRegex func(string) error
+	// Guarded is set if a RoutePolicy adds an access control to the rules. That closes
+	// TLS passthrough and invalid paths, as an annotation would.
+	Guarded bool
 	// CiliumClass is set if the Ingress's class is Cilium's.
 	CiliumClass bool
 	// Dedicated is the default of [LoadBalancer.Dedicated].

@@ -17,6 +17,9 @@ import (
 
 // settings are the annotations that apply to each of an Ingress's rules.
 type settings struct {
+	// policy is [Options.Guarded].
+	policy bool
+
 	passthrough bool
 	// redirectTLS redirects the hosts in spec.tls to HTTPS, and redirectAll all.
 	redirectTLS, redirectAll bool
@@ -64,11 +67,12 @@ type settings struct {
 
 // guarded reports whether the Ingress admits only some clients.
 func (s *settings) guarded() bool {
-	return s.sources != nil || s.auth != nil || s.basic != nil || s.clientCertificate != nil
+	return s.policy || s.sources != nil || s.auth != nil || s.basic != nil || s.clientCertificate != nil
 }
 
 func (t *translation) settings() *settings {
 	s := &settings{
+		policy:      t.Guarded,
 		passthrough: t.flag(t.get(cilium+"tls-passthrough", ciliumOld+"tls-passthrough", nginx+"ssl-passthrough"), false, true),
 		redirectTLS: t.flag(t.get(cilium+"force-https", ciliumOld+"force-https", nginx+"ssl-redirect"), true, true),
 		redirectAll: t.flag(t.get(nginx+"force-ssl-redirect"), false, true),

@@ -80,7 +80,7 @@ func TestExplainFollowsAllScopes(t *testing.T) {
 
 func TestListHasTheFiltersOfScopes(t *testing.T) {
 	filters := []routing.Filter{{HSTS: &routing.HSTS{Value: "max-age=1"}}}
-	list := withScopes(t, filters, filters).list(t.Context())
+	list := withScopes(t, filters, filters).List(t.Context())
 	expectJSON(t, list.Filters,
 		`{'service':'shop/a:http','from':{'kind':'RoutePolicy','namespace':'shop','name':'p'},`+
 			`'filters':['HSTS max-age=1']}`,

@@ -38,7 +38,7 @@ type View struct {
 // Handle registers the routes.
 func (v View) Handle(mux *http.ServeMux) {
 	mux.HandleFunc("GET "+api.PathGateways, func(w http.ResponseWriter, r *http.Request) {
-		api.Answer(w, v.list(r.Context()), nil)
+		api.Answer(w, v.List(r.Context()), nil)
 	})
 	mux.HandleFunc("POST "+api.PathGatewayExplain, func(w http.ResponseWriter, r *http.Request) {
 		var q api.GatewayQuestion
@@ -53,7 +53,8 @@ func (v View) Handle(mux *http.ServeMux) {
 
 const notListed = "the agent has not read the gateway configuration from etcd yet"
 
-func (v View) list(ctx context.Context) api.GatewayList {
+// List returns the gateways and routes.
+func (v View) List(ctx context.Context) api.GatewayList {
 	read := v.Tables.DB.ReadTxn()
 	out := api.GatewayList{Gateways: []api.Gateway{}, Routes: v.routes(read)}
 	attached := map[routing.ListenerKey][]api.ObjectRef{}

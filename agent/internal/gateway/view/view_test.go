@@ -92,7 +92,7 @@ func expectJSON(t *testing.T, v any, parts ...string) {
 }
 
 func TestList(t *testing.T) {
-	expectJSON(t, testView(t).list(t.Context()), `'addresses':['192.0.2.1'],'clusterIPs':['10.96.0.1']`,
+	expectJSON(t, testView(t).List(t.Context()), `'addresses':['192.0.2.1'],'clusterIPs':['10.96.0.1']`,
 		"etcd is down", `'node':'node1'}],`,
 		`'listeners':[{'name':'http','protocol':'HTTP','port':80,'nodePort':30080,'routes':[{'kind':'HTTPRoute','namespace':'shop','name':'old'},`)
 }
@@ -124,7 +124,7 @@ func TestListHasRoutesAndCertificates(t *testing.T) {
 		return &x509.Certificate{DNSNames: []string{"blog.example"},
 			NotAfter: time.Date(2030, 1, 2, 0, 0, 0, 0, time.UTC)}
 	}
-	list := v.list(t.Context())
+	list := v.List(t.Context())
 	expectJSON(t, list,
 		`'certificates':[{'kind':'Secret','namespace':'blog','name':'tls','dnsNames':['blog.example'],`+
 			`'notAfter':'2030-01-02T00:00:00Z'},{'kind':'Secret','namespace':'blog','name':'lost'}]`,
