@@ -36,7 +36,7 @@ func variants(t *testing.T) []string {
 		"HTTPRoute team/r: spec: {parentRefs: [{group: '', kind: Service, name: web, namespace: app}], rules: [{backendRefs: [{name: web, namespace: app, port: 80}]}]}",
 		policyWith("p", "", "hostname: a.com, "+trustCA), policyWith("p", "http", "hostname: a.com, "+trustSystem), policyWith("q", "", "hostname: b.com, "+trustSystem),
 		routePolicyOn("p", "Gateway gw", allowOffice), routePolicyOn("p", "Gateway gw https", "hsts: {}"),
-		routePolicyOn("p", "HTTPRoute r", "hsts: {}, clientCertificate: {"+trustCA+"}"), routePolicyOn("q", "Service web http", allowOffice),
+		routePolicyOn("p", "HTTPRoute r", "hsts: {}, clientCertificate: {"+trustCA+"}"), routePolicyOn("q", "Service web", "hsts: {}"),
 		routePolicyOn("q", "HTTPRoute r", "hsts: {}, externalAuth: {protocol: HTTP, backendRef: {name: web, port: 80}}"),
 		routePolicyOn("q", "Gateway gw", "hsts: {}"), routePolicyOn("q", "ListenerSet s", "typo: 1"),
 		routeWith("HTTPRoute", "{"+extensionRef("p")+", "+webRef+"}"), routeOnWeb("r", "port: 80", "{"+extensionRef("q")+"}"),

@@ -197,6 +197,9 @@ hubble: {}
 # caSecret names a Secret with the CA of an https collector, as ca.crt.
 tracing: {}
 
+# Log each request of the gateway and L7 proxies as JSON, in the agents' container logs.
+accessLog: false
+
 # Grafana dashboards, as ConfigMaps for Grafana's sidecar.
 dashboards:
   enabled: false

@@ -65,7 +65,8 @@ controlPorts:{{ end }}{{ with (dig "ports" "etcdPeer" "" $.Values.AsMap) }}
 metrics:
   listen: "{{ with int .Values.metrics.port }}:{{ . }}{{ end }}"
 proxy:
-  cgroup: /sys/fs/cgroup/causeway/proxy{{ include "causeway.tracing" . }}{{ include "causeway.flows" . }}{{ include "causeway.hubble" . }}{{ include "causeway.ui" . }}
+  cgroup: /sys/fs/cgroup/causeway/proxy{{ with (dig "accessLog" "" $.Values.AsMap) }}
+  accessLogStdout: {{ toJson . }}{{ end }}{{ include "causeway.tracing" . }}{{ include "causeway.flows" . }}{{ include "causeway.hubble" . }}{{ include "causeway.ui" . }}
 logLevel: {{ .Values.logLevel | quote }}
 socket: /run/causeway/agent.sock
 stateDir: /var/lib/causeway{{ with (dig "bigTCP" "" $.Values.AsMap) }}

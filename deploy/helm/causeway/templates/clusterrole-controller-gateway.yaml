@@ -85,6 +85,28 @@ rules:
   - list
   - watch
 - apiGroups:
+  - causeway.io
+  resources:
+  - routepolicies
+  verbs:
+  - list
+  - watch
+- apiGroups:
+  - causeway.io
+  resources:
+  - routepolicies/status
+  verbs:
+  - patch
+- apiGroups:
+  - apiextensions.k8s.io
+  resourceNames:
+  - routepolicies.causeway.io
+  resources:
+  - customresourcedefinitions
+  verbs:
+  - get
+  - watch
+- apiGroups:
   - apiextensions.k8s.io
   resourceNames:
   - gatewayclasses.gateway.networking.k8s.io

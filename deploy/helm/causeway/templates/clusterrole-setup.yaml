@@ -24,6 +24,8 @@ rules:
   - ciliumclusterwidenetworkpolicies.cilium.io
   - ciliumcidrgroups.cilium.io
   - ciliumlocalredirectpolicies.cilium.io
+  - ciliumenvoyconfigs.cilium.io
+  - ciliumclusterwideenvoyconfigs.cilium.io
   resources:
   - customresourcedefinitions
   verbs:
@@ -92,6 +94,13 @@ rules:
   - configmaps
   verbs:
   - get
+- apiGroups:
+  - cilium.io
+  resources:
+  - ciliumenvoyconfigs
+  - ciliumclusterwideenvoyconfigs
+  verbs:
+  - list
 - apiGroups:
   - ""
   resourceNames:
