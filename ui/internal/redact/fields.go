@@ -82,7 +82,7 @@ var classes = sync.OnceValue(func() map[reflect.Type]class {
 		of[api.GatewayListener]():    {"Name From Protocol Port NodePort Hostname Routes Certificates", ""},
 		of[api.GatewayCertificate](): {"ObjectRef DNSNames NotBefore NotAfter", ""},
 		of[api.GatewayRoute]():       {"ObjectRef Hostnames Backends Problems", ""},
-		of[api.RouteBackend]():       {"Service Ready Invalid", ""},
+		of[api.RouteBackend]():       {"Service Ready Invalid External", ""},
 		of[api.ServiceRoute]():       {"Service Route", "Clients"},
 		of[api.GatewayObject]():      {"ObjectRef Problems", "Action"},
 
