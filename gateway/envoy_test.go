@@ -164,7 +164,7 @@ func TestEnvoyAndMeshRoutes(t *testing.T) {
 	c.expectMeshRows("config/closed")
 	c.expect(config, "Accepted=False/Conflicted")
 	c.remove(config)
-	c.expectMeshRows("consumer", "route")
+	c.expectMeshRows("route")
 }
 
 func TestCiliumsEnvoyConfigsAreIgnored(t *testing.T) {

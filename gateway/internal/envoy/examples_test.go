@@ -1,6 +1,7 @@
 package envoy_test
 
 import (
+	"fmt"
 	"io/fs"
 	"net/http"
 	"os"
@@ -124,10 +125,13 @@ func trafficManagement(t *testing.T, http2 bool, o gateway.Object) *mesh {
 	}
 	want(t, "a longer path", m.send("GET echo-service-1/food/x?q=1").seen.URI, "/?q=1")
 	want(t, "another path", m.send("GET echo-service-1/bar").seen.URI, "/bar")
-	failures.Store(3)
-	want(t, "after three failures", m.send("POST echo-service-1/ body").StatusCode, 200)
-	failures.Store(4)
-	want(t, "after four failures", m.send("POST echo-service-1/ body").StatusCode, 500)
+	for n, status := range map[int32]int{3: 200, 4: 500} {
+		// On a busy machine, the example's per_try_timeout can use up an attempt.
+		testenv.Eventually(t, fmt.Sprint(status, " after ", n, " failures"), func() bool {
+			failures.Store(n)
+			return m.send("POST echo-service-1/ body").StatusCode == status
+		})
+	}
 	return m
 }
 

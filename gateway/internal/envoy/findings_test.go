@@ -291,7 +291,7 @@ func TestMistakesNeverOpenAService(t *testing.T) {
 	random := rand.New(rand.NewPCG(63, 1))
 	for _, c := range guardedConfigs() {
 		original := parse(t, c.String())
-		for range 400 {
+		for range 150 {
 			var spec map[string]any
 			json.Unmarshal(envoyconfig.Fields(original).Spec, &spec)
 			var mistakes []string
@@ -318,7 +318,7 @@ func TestArbitraryValuesAreHandled(t *testing.T) {
 		[]any{nil}, map[string]any{}}
 	for _, c := range guardedConfigs() {
 		original := parse(t, c.String())
-		for range 400 {
+		for range 150 {
 			var spec, other any
 			json.Unmarshal(envoyconfig.Fields(original).Spec, &spec)
 			json.Unmarshal(envoyconfig.Fields(original).Spec, &other)

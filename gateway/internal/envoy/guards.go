@@ -15,7 +15,7 @@ var openExtension = regexp.MustCompile(`^(type\.googleapis\.com/)?(` +
 	`cilium\.(l7policy|L7Policy|network|NetworkFilter|bpf_metadata|BpfMetadata))$`)
 
 // mentionsGuard finds a filter's name or type, and configuration in a string.
-var mentionsGuard = regexp.MustCompile(`envoy\.(extensions\.)?filters\.|direct_?[rR]esponse"?:`)
+var mentionsGuard = regexp.MustCompile(`envoy\.(extensions\.)?filters\.|direct_?[rR]esponse`)
 
 // mayGuard reports whether a rejected spec may have an access control. It assumes
 // nothing about the structure, because any part may be misspelled or misplaced.

@@ -173,13 +173,12 @@ func TestMirror(t *testing.T) {
 
 func TestRetriesAndTimeouts(t *testing.T) {
 	bothVersions(t, func(t *testing.T, http2 bool) {
-		var failures, stalls atomic.Int32
+		var failures, tries atomic.Int32
 		backend := func(w http.ResponseWriter, r *http.Request) {
-			if stalls.Add(-1) >= 0 {
+			if r.URL.Path == "/short" || r.URL.Path == "/try" && tries.Add(1) == 1 {
 				<-r.Context().Done()
 				return
 			}
-			stalls.Store(0)
 			failing("a", 503, &failures)(w, r)
 		}
 		m := serve(t, http2, config{routes: join(
@@ -193,9 +192,7 @@ func TestRetriesAndTimeouts(t *testing.T) {
 			failures.Store(1)
 			m.expect(wanted, "GET web"+path)
 		}
-		stalls.Store(1)
 		m.expect("a /try", "GET web/try")
-		stalls.Store(1)
 		m.expect("504", "GET web/short")
 	})
 }
