@@ -120,7 +120,7 @@ var layers = []layer{
 	{folder: "k8s/relay", may: []string{"identity", "k8s/internal/watch"}, why: "it carries bytes; whose they are is for others"},
 	{folder: "internal/helmvalues", why: "it only rewords text"},
 	{folder: "k8s/install", may: []string{"internal/etcdkeeper", "internal/etcdkeeper/plan", "internal/helmvalues", "tunnel/transit", "internal/cilium", "k8s/peerings", "flow", "internal/dashboards", "internal/trust/inspection", "internal/trust/svid", "internal/trust/nodeapi", "identity", "identity/pki", "lb", "agent/api", "clustermesh/peering", "k8s", "k8s/relay", "gateway", "controller/pool"}, why: "it makes Kubernetes' objects, of what agents and stores are told by flags and files",
-		tests: []string{"clustermesh/table", "kvstore", "testbed/port"}}, // An API server has an etcd.
+		tests: []string{"clustermesh/table", "k8s/objects", "kvstore", "testbed/port"}}, // An API server has an etcd.
 	{folder: "k8s/remote", may: []string{"identity", "k8s", "k8s/install", "k8s/relay"}, why: "it finds a way to agents; what is asked there is for others"},
 	{folder: "k8s/cni", may: []string{"identity", "agent/api"}, why: "it turns what the CNI specification says into requests to the agent, and its answers back"},
 	{folder: "agent/api", may: []string{"tunnel/transit", "flow", "identity", "lb", "lb/l7/state", "policy"}, why: "clients of the agent must not link what the agent is made of"},

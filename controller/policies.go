@@ -19,7 +19,7 @@ import (
 // policiesPrefix is the etcd prefix of the copies of RoutePolicies.
 const policiesPrefix = kv.PrivatePrefix + "gateway/policies/"
 
-// policyKeeper keeps RoutePolicies in force that were deleted with their CRD, which
+// policyKeeper keeps enforcing RoutePolicies that were deleted with their CRD, which
 // would otherwise open every route that they protect. It stores a copy of each in
 // etcd, so that this outlasts the controller. Such an orphan ends when a policy of
 // its name is created.
@@ -69,7 +69,7 @@ func (k *policyKeeper) restore(ctx context.Context, changed map[routing.ID]objec
 		}
 		if policy == nil && (*crd == "" || *crd != before.CRD) {
 			changed[id], k.orphans[id] = before.Policy, before.Policy
-			k.log.Warn("a RoutePolicy was deleted with its CRD, and stays in force", "policy", id.String())
+			k.log.Warn("a RoutePolicy was deleted with its CRD, and is still enforced", "policy", id.String())
 		} else if err := k.save(ctx, id, policy, *crd); err != nil {
 			return fmt.Errorf("storing the copy of %s: %w", id, err)
 		}
@@ -121,7 +121,7 @@ func (k *policyKeeper) save(ctx context.Context, id routing.ID, policy *routepol
 // warn reports the orphans in Events, since kubectl lists them nowhere else.
 func (k *policyKeeper) warn(w *objects.Writer) {
 	for _, orphan := range k.orphans {
-		w.Warn(orphan, "Orphaned", "This policy was deleted with its CRD, and stays in force. "+
+		w.Warn(orphan, "Orphaned", "This policy was deleted with its CRD, and is still enforced. "+
 			"Restore the CRD and apply the policy again. After that, it can be deleted")
 	}
 }

@@ -33,12 +33,12 @@ func TestPoliciesOutliveTheirCRD(t *testing.T) {
 	}
 	deletion := func() map[routing.ID]objects.Object { return map[routing.ID]objects.Object{id: nil} }
 	nothing := func() map[routing.ID]objects.Object { return map[routing.ID]objects.Object{} }
-	expect := func(when string, changed map[routing.ID]objects.Object, inForce bool) {
+	expect := func(when string, changed map[routing.ID]objects.Object, enforced bool) {
 		t.Helper()
 		if err := keeper.restore(t.Context(), changed); err != nil {
 			t.Fatalf("%s: %v", when, err)
 		}
-		if p, _ := changed[id].(*routepolicy.RoutePolicy); inForce != (p != nil && string(p.Spec) == `{"a":1}`) {
+		if p, _ := changed[id].(*routepolicy.RoutePolicy); enforced != (p != nil && string(p.Spec) == `{"a":1}`) {
 			t.Errorf("%s: the translator gets %v", when, changed[id])
 		}
 	}
