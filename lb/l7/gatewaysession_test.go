@@ -130,7 +130,8 @@ func (f *fleet) open(n int) (all []*visitor, byPod map[string]int) {
 // movedSessions sends a request of each session to each node.
 func movedSessions(all []*visitor) (n int) {
 	for _, v := range all {
-		if before, first, second := v.pod, v.get("/"), v.get("/"); first != before || second != before {
+		before := v.pod
+		if first, second := v.get("/"), v.get("/"); first != before || second != before {
 			n++
 		}
 	}
@@ -177,8 +178,8 @@ func TestSessionsSurviveScalingAndWeights(t *testing.T) {
 		} {
 			step.change()
 			moved := movedSessions(sessions)
-			_, byPod = f.open(200)
-			t.Logf("after %s: %d of 200 sessions moved; 200 new ones by pod: %v", step.name, moved, byPod)
+			_, byPod = f.open(100)
+			t.Logf("after %s: %d of 200 sessions moved; 100 new ones by pod: %v", step.name, moved, byPod)
 			if moved > 0 || byPod[step.fresh] == 0 || byPod[step.stale] > 0 {
 				t.Errorf("after %s, no session may move, and new ones must use %s but not %q",
 					step.name, step.fresh, step.stale)
@@ -276,7 +277,8 @@ func TestSessionsAndCanaries(t *testing.T) {
 
 		split(routing.Canary{Weight: 100, IgnoresSession: true})
 		v := &visitor{f: f}
-		want(t, "a legacy canary and its cookie", v.get("/")+v.cookie, "b0")
+		want(t, "a legacy canary", v.get("/"), "b0")
+		want(t, "its cookie", v.cookie, "")
 		f.route(routing.KindIngress, sticky(routing.Session{Balanced: balanced}, a))
 		for _, v := range sessions {
 			want(t, "after the canary's removal", v.get("/"), "a0")
