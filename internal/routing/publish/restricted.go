@@ -7,7 +7,6 @@ import (
 	"slices"
 
 	"causeway/internal/routing"
-	"causeway/lb"
 )
 
 // marker gives every rule that leads to a restricted Service port the filter
@@ -120,7 +119,7 @@ func (m *marker) note(id routing.ID, r *routing.Route, was map[routing.ServicePo
 			m.restrictedBy[id] = r.FilteredPorts()
 			count(1)
 		}
-	case r.Protocol() == lb.TCP:
+	case id.Kind != routing.KindUDPRoute:
 		m.routes[id] = r
 		for _, port := range portsOf(r) {
 			m.users[port] = append(m.users[port], id)

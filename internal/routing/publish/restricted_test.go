@@ -7,12 +7,11 @@ import (
 	"testing"
 
 	"causeway/internal/routing"
-	"causeway/lb"
 )
 
 func TestRulesThatLeadToRestrictedPortsAreMarked(t *testing.T) {
 	port := func(name string) routing.ServicePort {
-		return routing.ServicePort{Service: lb.Name{Namespace: "shop", Name: name}, Port: "80"}
+		return routing.ServicePort{Port: name}
 	}
 	to := func(name string) routing.Rule {
 		return routing.Rule{Backends: []routing.Backend{{ServicePort: port(name)}}}
