@@ -99,6 +99,7 @@ type conn struct {
 	spare          []byte
 	bytesWritten   int64 // bytes handed to the socket, excluding failed writes
 	flushing       bool
+	yielded        bool // a relay has yielded, and flushes when it resumes
 	writeFunc      func(uintptr) bool
 	writing        []byte
 	wrote          int

@@ -96,10 +96,32 @@ func (r *relay) run(w *scratch) {
 		s.retryConnect(&w.batch, err)
 		s.mu.Unlock()
 	}
-	if w.batch.hasOtherStreams() {
-		runtime.Gosched() // Other responses may join the same write.
+	w.batch.flushTogether()
+}
+
+// flushTogether is flush, but lets the responses of other ready relays join the same
+// write. Only the first of them yields for that, and then writes for all.
+func (b *batch) flushTogether() {
+	if len(b.conns) != 1 || len(b.pools) > 0 {
+		b.flush()
+		return
 	}
-	w.batch.flush()
+	c := b.conns[0]
+	c.mu.Lock()
+	joined, yield := c.yielded, len(c.streams) > 1
+	c.yielded = joined || yield
+	c.mu.Unlock()
+	if joined {
+		b.conns[0], b.conns = nil, b.conns[:0]
+		return
+	}
+	if yield {
+		runtime.Gosched()
+		c.mu.Lock()
+		c.yielded = false
+		c.mu.Unlock()
+	}
+	b.flush()
 }
 
 // exchange sends the request and passes the response on. It reports whether the
