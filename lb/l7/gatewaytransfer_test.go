@@ -144,12 +144,13 @@ func TestCurlGetsEarlyResponsesToHTTP2Uploads(t *testing.T) {
 	e.listen(https("web", "", e.certificate("a", "a.test")))
 	backend := e.httpService(t, "web", func(w http.ResponseWriter, r *http.Request) {
 		w.WriteHeader(http.StatusForbidden)
-		if io.WriteString(w, "early\n"); r.URL.Path == "/unsized" {
+		if io.WriteString(w, "early\n"); strings.HasSuffix(r.URL.Path, "/unsized") {
 			w.(http.Flusher).Flush()
 		}
 	}, nil)
-	backend.HTTP2 = true
-	e.route(routing.KindHTTPRoute, "web", under("/", backend),
+	h2 := backend
+	h2.HTTP2 = true
+	e.route(routing.KindHTTPRoute, "web", under("/", backend), under("/h2", h2),
 		under("/limited", backend, routing.Filter{Transfer: &routing.Transfer{MaxBody: 1 << 20}}))
 	upload := filepath.Join(t.TempDir(), "upload")
 	if os.WriteFile(upload, nil, 0o600) != nil || os.Truncate(upload, 200<<20) != nil {
@@ -157,6 +158,7 @@ func TestCurlGetsEarlyResponsesToHTTP2Uploads(t *testing.T) {
 	}
 	for path, response := range map[string]string{
 		"/limited": "body too large\n413 2", "/sized": "early\n403 2", "/unsized": "early\n403 2",
+		"/h2/sized": "early\n403 2", "/h2/unsized": "early\n403 2",
 	} {
 		out, err := exec.CommandContext(t.Context(), "curl", "-q", "-sSk", "--http2", "--noproxy", "*", "-m", "60",
 			"--connect-to", "::"+e.address, "-T", upload, "-w", "%{http_code} %{http_version}", "https://a.test"+path,

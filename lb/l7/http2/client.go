@@ -276,7 +276,7 @@ func (c *client) data(b *batch, id uint32, last bool, data []byte, padding int) 
 			return &connError{codeClosed, "DATA on a closed stream"}
 		}
 		if last {
-			c.stopLingering(id)
+			c.endLingering(b, id)
 		}
 		return nil
 	}

@@ -40,10 +40,21 @@ func (c *client) linger(s *stream) {
 }
 
 // stopLingering notes that the client has closed a stream, which needs no reset then.
-func (c *client) stopLingering(id uint32) {
+// It reports whether the stream was lingering.
+func (c *client) stopLingering(id uint32) bool {
 	c.mu.Lock()
 	defer c.mu.Unlock()
+	before := len(c.lingering)
 	c.lingering = slices.DeleteFunc(c.lingering, func(l lingering) bool { return l.id == id })
+	return len(c.lingering) < before
+}
+
+// endLingering handles END_STREAM on a stream that may be lingering. It responds with
+// a PING, because curl 7.88 notices that it has closed the stream only on its next read.
+func (c *client) endLingering(b *batch, id uint32) {
+	if c.stopLingering(id) {
+		c.queueControlFrame(b, func(o []byte) []byte { return appendPing(o, false, make([]byte, 8)) })
+	}
 }
 
 // resetLingering resets the streams whose time is up. c.mu must be held.

@@ -20,8 +20,8 @@ const (
 	// encoder takes up to 1.25 MiB for as long as its response lasts, which a slow
 	// client decides.
 	maxEncoders = 64
-	// gzipLevel favors speed, since the proxy compresses for every request anew.
-	gzipLevel = 3
+	// gzipLevel has smaller hash tables than its neighbors, and is fast.
+	gzipLevel = 4
 	// zstdWindow is also what a client needs for decoding, in bytes.
 	zstdWindow = 128 << 10
 )
