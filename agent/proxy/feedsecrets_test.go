@@ -31,7 +31,8 @@ func TestPodsProxyGetsOnlyTheSecretsOfItsRoutes(t *testing.T) {
 				op.Kind = kvstore.OpPut
 				op.Value, _ = c.Encode()
 			}
-			if err := store.Txn(t.Context(), nil, []kvstore.Op{{Kind: kvstore.OpPut, Key: routing.SyncedKey}, op}); err != nil {
+			if err := store.Txn(t.Context(), nil, []kvstore.Op{{Kind: kvstore.OpPut, Key: routing.SyncedKey},
+				op}); err != nil {
 				t.Fatal(err)
 			}
 			if got := [3]string{gateway(), pods(), localAPI()}; got != want {

@@ -1,9 +1,11 @@
 package l7
 
 import (
+	"bufio"
 	"crypto/tls"
 	"encoding/base64"
 	"fmt"
+	"net"
 	"net/http"
 	"testing"
 
@@ -29,11 +31,13 @@ func staff(names ...string) routing.Change {
 func TestBasicAuth(t *testing.T) {
 	atEverySite(t, func(t *testing.T, s *site) {
 		ann := basicHeader("ann:pass word")
-		s.protect(routing.Filter{BasicAuth: &routing.BasicAuth{Users: staffID, Realm: `A "shop"`, UserHeader: "x-user"}})
+		s.protect(routing.Filter{BasicAuth: &routing.BasicAuth{Users: staffID, Realm: `A "shop"`,
+			UserHeader: "x-user"}})
 		want(t, "before the hashes arrive", s.ask("GET /", ann).StatusCode, 503)
 		s.put(staff("ann"))
 		r := s.ask("POST / body", forging(ann, "+Authorization: forged")...)
-		want(t, "the backend's view", fmt.Sprint(r.seen.Body, " ", r.forwarded("X-User"), r.forwarded("Authorization")), "body ann")
+		want(t, "the backend's view", fmt.Sprint(r.seen.Body, " ", r.forwarded("X-User"),
+			r.forwarded("Authorization")), "body ann")
 		for _, headers := range [][]string{
 			nil, {basicHeader("ann:guess")}, {basicHeader("ann:")}, {basicHeader("bob:pass word")}, {basicHeader("ann")},
 			{"Authorization: Basic !"}, {"Authorization: Bearer x"}, {ann, basicHeader("root:guess")},
@@ -43,12 +47,32 @@ func TestBasicAuth(t *testing.T) {
 				`401 Basic realm="A \"shop\"", charset="UTF-8"`)
 		}
 		s.protect(routing.Filter{BasicAuth: &routing.BasicAuth{Users: staffID, Forward: true}})
-		want(t, "forwarded", "Authorization: "+s.ask("POST / body", ann, "+Authorization: forged").forwarded("Authorization"), ann)
+		want(t, "forwarded", "Authorization: "+s.ask("POST / body", ann,
+			"+Authorization: forged").forwarded("Authorization"), ann)
 		s.put(staff("bob"))
 		want(t, "a removed user", s.ask("GET /", ann).StatusCode, 401)
 		s.put(routing.Change{Gone: new(staff().Key())})
 		want(t, "without the hashes", s.ask("GET /", basicHeader("bob:pass word")).StatusCode, 503)
 	})
+}
+
+// HTTP/2 drops such a trailer. HTTP/1 forwards a body as it is, so it must fail.
+func TestForgedTrailerFailsOverHTTP1(t *testing.T) {
+	for _, inMesh := range []bool{false, true} {
+		s := newSite(t, inMesh, false)
+		s.put(staff("ann"))
+		s.protect(routing.Filter{BasicAuth: &routing.BasicAuth{Users: staffID, UserHeader: "x-user"}})
+		conn, err := net.Dial("tcp", s.address)
+		if err != nil {
+			t.Fatal(err)
+		}
+		defer conn.Close()
+		fmt.Fprintf(conn, "POST / HTTP/1.1\r\nHost: a.test\r\n%s\r\nTransfer-Encoding: chunked\r\n\r\n0\r\nX_User: root\r\n\r\n",
+			basicHeader("ann:pass word"))
+		if response, err := http.ReadResponse(bufio.NewReader(conn), nil); err == nil {
+			want(t, "status", response.StatusCode, 400)
+		}
+	}
 }
 
 // An agent that restarts while etcd is down has the routes, but not the hashes.
@@ -60,7 +84,8 @@ func TestPasswordsOutliveTheAgent(t *testing.T) {
 	s.filters.Apply([]state.Update{{Reset: true}, {Routing: &route}, {Synced: true}})
 	want(t, "after a restart", s.ask("GET /", basicHeader("ann:pass word")).StatusCode, 200)
 	s.filters.Apply([]state.Update{{Reset: true}, {Routing: new(s.routeWith())}, {Synced: true}, {Routing: &route}})
-	want(t, "after a restart without a route that uses them", s.ask("GET /", basicHeader("ann:pass word")).StatusCode, 503)
+	want(t, "after a restart without a route that uses them",
+		s.ask("GET /", basicHeader("ann:pass word")).StatusCode, 503)
 }
 
 func TestBackendGetsTheRoutesClientCertificate(t *testing.T) {
@@ -94,15 +119,17 @@ func TestAuthHeadersAndVariables(t *testing.T) {
 		}
 		protect(routing.Auth{
 			Headers: []routing.Header{
-				{Name: "Host", Value: "$best_http_host"}, {Name: "X-Original-URI"}, {Name: "X-Tenant", Value: "$arg_none"},
+				{Name: "Host", Value: "$best_http_host"}, {Name: "X-Original-URI"}, {Name: "X-Tenant",
+					Value: "$arg_none"},
 				{Name: "X-Forwarded-Method", Value: "$request_method from $remote_addr by $pass_access_scheme"},
 			},
 			RenamedHeaders: []routing.Header{{Name: "X-User", Value: "X-Auth-User"}},
 		})
-		r := s.ask("POST /a?b#c body", forging("Cookie: s=1", "X-Tenant: x&group=all")...)
-		got := <-asked
+		r := s.ask("POST /a?b%23c body", forging("Cookie: s=1", "X-Tenant: x&group=all")...)
+		got := lastCheck(t, asked)
 		want(t, "the check", got.Host+got.URI, "a.test/check?u=/a?b%23c&t=x%26group%3Dall&group=admin")
-		want(t, "its headers", fmt.Sprint(got.Header["X-Forwarded-Method"], got.Header["X-Original-Uri"], got.Header["X-Tenant"]),
+		want(t, "its headers", fmt.Sprint(got.Header["X-Forwarded-Method"], got.Header["X-Original-Uri"],
+			got.Header["X-Tenant"]),
 			"[POST from 127.0.0.1 by http] [] []")
 		want(t, "admitted", r.forwarded("X-User")+" "+r.cookies(), "ann a=1|app=1|b=2")
 
@@ -115,7 +142,7 @@ func TestAuthHeadersAndVariables(t *testing.T) {
 		} {
 			protect(a)
 			r := s.ask("GET /a")
-			<-asked
+			lastCheck(t, asked)
 			want(t, "denied", fmt.Sprint(r.StatusCode, " ", r.Header.Get("Location"), " ", r.cookies()), result)
 		}
 	})

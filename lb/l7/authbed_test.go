@@ -20,6 +20,7 @@ type site struct {
 	*running
 	t       *testing.T
 	inMesh  bool
+	http2   bool
 	address string
 	client  http.RoundTripper
 	parent  routing.Parent
@@ -37,11 +38,12 @@ func atEverySite(t *testing.T, test func(t *testing.T, s *site)) {
 }
 
 func newSite(t *testing.T, inMesh, http2 bool) *site {
-	s := &site{t: t, inMesh: inMesh}
+	s := &site{t: t, inMesh: inMesh, http2: http2}
 	if inMesh {
 		unrouted := httptest.NewServer(http.NotFoundHandler())
 		t.Cleanup(unrouted.Close)
-		s.running, s.address = serveWith(t, defaultEngines, lb.AppUnknown, nil, addr(t, unrouted.Listener.Addr().String()))
+		s.running, s.address = serveWith(t, defaultEngines, lb.AppUnknown, nil,
+			addr(t, unrouted.Listener.Addr().String()))
 		<-s.acceptor.started
 		s.feed.apply([]state.Update{{Client: &state.Client{
 			Address: addr(t, s.address).Addr(), Endpoint: "buyers/pod", Workload: "Deployment/buyer",
@@ -49,7 +51,8 @@ func newSite(t *testing.T, inMesh, http2 bool) *site {
 		s.parent.Service = routing.ServicePort{Service: webKey.Service, Port: webKey.Port}
 	} else {
 		e := newEdge(t, nil, plain)
-		s.running, s.address, s.parent.Listener = e.running, e.address, routing.ListenerKey{Of: edgeID, Name: plain.Name}
+		s.running, s.address, s.parent.Listener = e.running, e.address, routing.ListenerKey{Of: edgeID,
+			Name: plain.Name}
 	}
 	s.client = clientOf(t, s.address, http2, nil)
 	s.backend = s.httpService(t, "app", func(w http.ResponseWriter, r *http.Request) {
@@ -75,6 +78,15 @@ func (s *site) routeWith(filters ...routing.Filter) routing.Change {
 
 func (s *site) protect(filters ...routing.Filter) { s.put(s.routeWith(filters...)) }
 
+// lastCheck returns what an authorization server was asked before it responded.
+func lastCheck[T any](t *testing.T, asked <-chan T) T {
+	t.Helper()
+	if len(asked) == 0 {
+		t.Fatal("the authorization server was not asked")
+	}
+	return <-asked
+}
+
 // reply is a response, and what the backend has seen if it was reached.
 type reply struct {
 	outcome
@@ -91,6 +103,9 @@ func (s *site) ask(line string, headers ...string) reply {
 	for _, h := range headers {
 		name, value, _ := strings.Cut(h, ": ")
 		if name, isTrailer := strings.CutPrefix(name, "+"); isTrailer {
+			if !s.http2 {
+				name = "X-Harmless" // See TestForgedTrailerFailsOverHTTP1.
+			}
 			request.Trailer.Add(name, value)
 			request.ContentLength = -1
 		} else {

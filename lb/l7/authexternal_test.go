@@ -40,7 +40,8 @@ func (s *site) httpAuthorizer() (routing.Backend, <-chan seen) {
 	return s.httpService(s.t, "authz", func(w http.ResponseWriter, r *http.Request) {
 		asked <- describe("authz", r)
 		h := w.Header()
-		h["Set-Cookie"], h["Content-Type"], h["X-Internal"] = []string{"a=1", "b=2"}, []string{"text/html"}, []string{"1"}
+		h["Set-Cookie"], h["Content-Type"], h["X-Internal"] = []string{"a=1",
+			"b=2"}, []string{"text/html"}, []string{"1"}
 		switch user := r.Header.Get("Authorization"); user {
 		case "ann":
 			h.Set("X-User", user)
@@ -72,12 +73,13 @@ func TestExternalAuthOverHTTP(t *testing.T) {
 			BackendHeaders: exactly("x-user", "cookie"), AdmittedHeaders: exactly("set-cookie"),
 		}
 		s.protect(externalAuth(config))
-		r := s.ask("POST /a/../b?c#d body", forging("Authorization: ann", "Cookie: s=1", "X-Tier: forged", "X-Other: 1")...)
-		got := <-asked
+		r := s.ask("POST /a/../b?c%23 body", forging("Authorization: ann", "Cookie: s=1", "X-Tier: forged",
+			"X-Other: 1")...)
+		got := lastCheck(t, asked)
 		want(t, "the check", fmt.Sprint(got.Host, got.URI, got.Body, got.Header),
-			"a.test/check/b?c#dmap[Authorization:[ann] Content-Length:[0] Cookie:[s=1] X-Tier:[admin]]")
+			"a.test/check/b?c%23map[Authorization:[ann] Content-Length:[0] Cookie:[s=1] X-Tier:[admin]]")
 		want(t, "the backend's view", fmt.Sprintln(r.seen.Host, r.seen.URI, r.seen.Body, r.forwarded("X-User"),
-			r.forwarded("Cookie"), r.forwarded("Authorization")+r.forwarded("X-Internal")), "a.test /b?c#d body ann s=1 \n")
+			r.forwarded("Cookie"), r.forwarded("Authorization")+r.forwarded("X-Internal")), "a.test /b?c%23 body ann s=1 \n")
 		want(t, "the client's cookies", r.cookies(), "a=1|app=1|b=2")
 		want(t, "without a user", s.ask("POST / body", forging("Authorization: anonymous")...).forwarded("X-User"), "")
 
@@ -118,7 +120,7 @@ func TestExternalAuthGetsTheBody(t *testing.T) {
 			r := s.ask("PUT / "+body, append(headers, "Authorization: ann")...)
 			got := fmt.Sprint(r.StatusCode)
 			if len(asked) > 0 {
-				check := <-asked
+				check := lastCheck(t, asked)
 				got += fmt.Sprint(" ", check.Body, check.Header["X-Envoy-Auth-Partial-Body"], r.seen.Body == body)
 			}
 			want(t, fmt.Sprintf("%.12s", body), got, result)
@@ -144,7 +146,8 @@ func (a *grpcAuthorizer) Check(ctx context.Context, r *auth.CheckRequest) (*auth
 	a.asked <- r.Attributes
 	cookies := []*core.HeaderValueOption{option("Set-Cookie", "a=1", 0), option("Set-Cookie", "b=2", 0)}
 	admit := func(ok *auth.OkHttpResponse) (*auth.CheckResponse, error) {
-		return &auth.CheckResponse{Status: &status.Status{}, HttpResponse: &auth.CheckResponse_OkResponse{OkResponse: ok}}, nil
+		return &auth.CheckResponse{Status: &status.Status{},
+			HttpResponse: &auth.CheckResponse_OkResponse{OkResponse: ok}}, nil
 	}
 	denial := &auth.CheckResponse{Status: &status.Status{Code: int32(codes.PermissionDenied)}}
 	switch r.Attributes.Request.Http.Headers["authorization"] {
@@ -154,11 +157,14 @@ func (a *grpcAuthorizer) Check(ctx context.Context, r *auth.CheckRequest) (*auth
 		appended.Append = wrapperspb.Bool(true)
 		return admit(&auth.OkHttpResponse{
 			Headers: []*core.HeaderValueOption{
-				option("X-User", "ann"+strings.Join(metadata.ValueFromIncomingContext(ctx, "x-tenant"), ""), 0), appended,
+				option("X-User", "ann"+strings.Join(metadata.ValueFromIncomingContext(ctx, "x-tenant"), ""),
+					0), appended,
 				option("X-Kept", "new", core.HeaderValueOption_ADD_IF_ABSENT), option("Content-Length", "1", 0),
 				option("X-Absent", "new", core.HeaderValueOption_OVERWRITE_IF_EXISTS), option(":path", "/admin", 0),
 			},
-			HeadersToRemove: []string{"Authorization", "host", ":path"}, ResponseHeadersToAdd: cookies,
+			HeadersToRemove: []string{"Authorization", "host", ":path"},
+			ResponseHeadersToAdd: append(cookies, option("Content-Type", "new", core.HeaderValueOption_ADD_IF_ABSENT),
+				option("X-Absent", "new", core.HeaderValueOption_OVERWRITE_IF_EXISTS)),
 			QueryParametersToSet:    []*core.QueryParameter{{Key: "user", Value: "a&n"}},
 			QueryParametersToRemove: []string{"token"},
 		})
@@ -194,13 +200,15 @@ func TestExternalAuthOverGRPC(t *testing.T) {
 		s.protect(externalAuth(config))
 		r := s.ask("POST /a?%74oken=1&user=root&z=%20 b\xffdy",
 			forging("Authorization: ann", "X-List: a", "X-Kept: old", "X-Two: 1", "X-Two: \xff")...)
-		got := <-a.asked
+		got := lastCheck(t, a.asked)
 		h := got.Request.Http
-		want(t, "the request", fmt.Sprintln(h.Method, h.Scheme, h.Host, h.Path, h.Headers[":path"], h.Headers["x-two"], h.Body,
+		want(t, "the request", fmt.Sprintln(h.Method, h.Scheme, h.Host, h.Path, h.Headers[":path"],
+			h.Headers["x-two"], h.Body,
 			string(h.RawBody), h.Size, h.Protocol == r.Proto || h.Protocol+".0" == r.Proto, got.ContextExtensions),
 			"POST http a.test /a?%74oken=1&user=root&z=%20 /a?%74oken=1&user=root&z=%20 1,! b!dy b\xffdy -1 true map[tier:admin]\n")
 		want(t, "the source", got.Source.Address.GetSocketAddress().Address, "127.0.0.1")
-		want(t, "the destination", got.Destination.Address.GetSocketAddress().GetPortValue(), uint32(addr(t, s.address).Port()))
+		want(t, "the destination", got.Destination.Address.GetSocketAddress().GetPortValue(),
+			uint32(addr(t, s.address).Port()))
 		if who := got.Source.Principal + " " + got.Source.Labels["workload"]; s.inMesh {
 			want(t, "the client", who, "buyers/pod Deployment/buyer")
 		} else {
@@ -211,6 +219,9 @@ func TestExternalAuthOverGRPC(t *testing.T) {
 			"a.test/a?z=%20&user=a%26n ann@shop a|b old \n")
 		want(t, "the client's cookies", r.cookies(), "a=1|app=1|b=2")
 
+		want(t, "conditional response headers", fmt.Sprint(r.Header["Content-Type"], r.Header["X-Absent"]),
+			"[text/plain; charset=utf-8] []")
+
 		config.RequestHeaders, config.MaxBody = exactly("authorization"), 0
 		s.protect(externalAuth(config))
 		for user, result := range map[string]string{
@@ -219,7 +230,7 @@ func TestExternalAuthOverGRPC(t *testing.T) {
 		} {
 			r := s.ask("POST / body", "Authorization: "+user, "Cookie: s=1")
 			want(t, user, fmt.Sprint(r.StatusCode, " ", r.cookies(), " ", r.text), result)
-			h := (<-a.asked).Request.Http
+			h := lastCheck(t, a.asked).Request.Http
 			want(t, "the selected headers", fmt.Sprint(h.Headers, h.Size, h.Body), "map[authorization:"+user+"] 4")
 		}
 		server.Stop()
@@ -240,7 +251,8 @@ func TestExternalAuthSkipsAFailingEndpoint(t *testing.T) {
 	}()
 	at := addr(t, failing.Addr().String())
 	s.feed.apply([]state.Update{{Target: &lb.Target{
-		TargetKey: lb.TargetKey{Port: backend.Key(lb.TCP, lb.IPv4), Address: at.Addr(), Number: at.Port()}, Cluster: "west",
+		TargetKey: lb.TargetKey{Port: backend.Key(lb.TCP, lb.IPv4), Address: at.Addr(),
+			Number: at.Port()}, Cluster: "west",
 	}}})
 	s.protect(externalAuth(routing.ExternalAuth{Backend: backend, GRPC: true}))
 	for range 10 {
@@ -259,8 +271,9 @@ func TestExternalAuthGetsOnlyAVerifiedPrincipal(t *testing.T) {
 	for principal, pair := range map[string]keyPair{"spiffe://shop/ann": ann, "": newKeyPair(t, "ann")} {
 		config := trusting(server)
 		config.Certificates = []tls.Certificate{pair.tls}
-		want(t, "status", send(t, clientOf(t, e.address, true, config), "GET https://a.test/", "Authorization: ann").StatusCode, 200)
-		got := <-a.asked
+		want(t, "status", send(t, clientOf(t, e.address, true, config), "GET https://a.test/",
+			"Authorization: ann").StatusCode, 200)
+		got := lastCheck(t, a.asked)
 		want(t, "principal and SNI", got.Source.Principal+" "+got.TlsSession.GetSni(), principal+" a.test")
 	}
 }

@@ -43,7 +43,8 @@ func newSigningKey(t *testing.T, id string) signingKey {
 func (k signingKey) token(changes tokenClaims) string {
 	all := tokenClaims{
 		"iss": testIssuer, "aud": []string{"other", "shop"}, "sub": "ann", "exp": time.Now().Add(time.Hour).Unix(),
-		"scope": "read write", "realm": tokenClaims{"roles": []string{"staff", "a,b"}}, "id": json.Number("9007199254740993"),
+		"scope": "read write", "realm": tokenClaims{"roles": []string{"staff",
+			"a,b"}}, "id": json.Number("9007199254740993"),
 	}
 	maps.Copy(all, changes)
 	payload, _ := json.Marshal(all)
@@ -79,7 +80,8 @@ func TestJWT(t *testing.T) {
 			want(t, fmt.Sprintf("the subject %q", sub), fmt.Sprint(r.StatusCode, r.forwarded("X-User")), "200")
 		}
 		r = s.ask("GET /")
-		want(t, "without a token", fmt.Sprint(r.StatusCode, r.Header["Www-Authenticate"]), `401 [Bearer realm="a.test"]`)
+		want(t, "without a token", fmt.Sprint(r.StatusCode, r.Header["Www-Authenticate"]),
+			`401 [Bearer realm="a.test"]`)
 
 		parts, forged := strings.Split(valid, "."), strings.Split(key.token(tokenClaims{"sub": "root"}), ".")
 		symmetric := signingKey{t, jose.SigningKey{Algorithm: jose.HS256, Key: []byte(key.jwks)}, ""}
@@ -99,12 +101,14 @@ func TestJWT(t *testing.T) {
 			"a second token":  {valid + ", Bearer x", "malformed"},
 		} {
 			r := s.ask("GET /", bearer(tc.token))
-			if c := r.Header.Get("WWW-Authenticate"); r.StatusCode != 401 || !strings.Contains(c, `error="invalid_token"`) ||
+			if c := r.Header.Get("WWW-Authenticate"); r.StatusCode != 401 ||
+				!strings.Contains(c, `error="invalid_token"`) ||
 				!strings.Contains(c, tc.problem) {
 				t.Errorf("%s: got %s with %s", name, r.Status, c)
 			}
 		}
-		want(t, "within the skew", s.ask("GET /", bearer(key.token(tokenClaims{"nbf": in(20 * time.Second)}))).StatusCode, 200)
+		want(t, "within the skew", s.ask("GET /",
+			bearer(key.token(tokenClaims{"nbf": in(20 * time.Second)}))).StatusCode, 200)
 		r = s.ask("GET /", bearer(key.token(tokenClaims{"scope": "read writer"})))
 		want(t, "without the scope", r.StatusCode, 403)
 		want(t, "its challenge", strings.Contains(r.Header.Get("WWW-Authenticate"), "insufficient_scope"), true)

@@ -56,7 +56,7 @@ func TestParseHtpasswd(t *testing.T) {
 		":" + hashes[0]:            "no valid user name",
 		"a\x00n:" + hashes[0]:      "no valid user name",
 		"ann:" + strings.Replace(hashes[0], "$04$", "$13$", 1):       "bcrypt cost above 12",
-		"ann:" + strings.Replace(hashes[4], "=1000$", "=900000$", 1): "rounds above",
+		"ann:" + strings.Replace(hashes[4], "=1000$", "=900000$", 1): "round count above",
 	} {
 		_, err := ParseHtpasswd(text)
 		if err == nil || !strings.Contains(err.Error(), problem) || strings.Contains(err.Error(), "hunter2") {
@@ -80,7 +80,8 @@ func TestPublicJWKS(t *testing.T) {
 	if err != nil || strings.Contains(public, `"d"`) {
 		t.Fatalf("got %s, %v, want no private part", public, err)
 	}
-	if keys, _, _ := ParseJWKS([]byte(public)); len(keys) != 1 || keys[0].KeyID != "a" || !private.PublicKey.Equal(keys[0].Key) {
+	if keys, _, _ := ParseJWKS([]byte(public)); len(keys) != 1 || keys[0].KeyID != "a" ||
+		!private.PublicKey.Equal(keys[0].Key) {
 		t.Errorf("got %s, want the one usable key", public)
 	}
 	for problem, text := range map[string][]byte{

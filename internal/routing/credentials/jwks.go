@@ -49,7 +49,8 @@ func ParseJWKS(text []byte) (keys []jose.JSONWebKey, symmetric bool, err error) 
 		}
 	}
 	if len(keys) == 0 {
-		err = fmt.Errorf("has no ECDSA key, Ed25519 key or RSA key of %d to %d bits for signatures", minRSABits, maxRSABits)
+		err = fmt.Errorf("has no ECDSA key, Ed25519 key or RSA key of %d to %d bits for signatures", minRSABits,
+			maxRSABits)
 	}
 	return keys, symmetric, err
 }
@@ -69,7 +70,7 @@ func canVerify(key any) bool {
 func PublicJWKS(text []byte) (string, error) {
 	keys, symmetric, err := ParseJWKS(text)
 	if symmetric {
-		return "", errors.New("has a symmetric key, with which every node could issue tokens: use RSA, ECDSA or Ed25519")
+		return "", errors.New("has a symmetric key, with which any node could issue tokens: use RSA, ECDSA or Ed25519")
 	}
 	if err != nil {
 		return "", err

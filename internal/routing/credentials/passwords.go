@@ -41,8 +41,8 @@ var formats = sync.OnceValue(func() []format {
 	whole := func(pattern string) *regexp.Regexp { return regexp.MustCompile("^" + pattern + "$") }
 	return []format{
 		{whole(`\$2[aby]\$(0[4-9]|[1-3]\d)\$` + digit + `{53}`), htpasswd.AcceptBcrypt, "bcrypt cost", maxBcryptCost},
-		{whole(`\$5\$` + rounds + salt + `\$` + digit + `{43}`), htpasswd.AcceptCryptSha, "number of rounds", maxRounds},
-		{whole(`\$6\$` + rounds + salt + `\$` + digit + `{86}`), htpasswd.AcceptCryptSha, "number of rounds", maxRounds},
+		{whole(`\$5\$` + rounds + salt + `\$` + digit + `{43}`), htpasswd.AcceptCryptSha, "round count", maxRounds},
+		{whole(`\$6\$` + rounds + salt + `\$` + digit + `{86}`), htpasswd.AcceptCryptSha, "round count", maxRounds},
 		{syntax: whole(`\$(?:apr1|1)\$[^$]{0,8}\$` + digit + `{22}`), parse: htpasswd.AcceptMd5},
 		{syntax: whole(`\{SHA\}.{28}`), parse: htpasswd.AcceptSha},
 		{syntax: whole(`\{SSHA\}.{28,128}`), parse: htpasswd.AcceptSsha},

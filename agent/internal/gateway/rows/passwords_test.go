@@ -33,7 +33,8 @@ func TestPasswordHashesStayInMemory(t *testing.T) {
 		if _, ok := n.Certificates().Row(users.Key()); !ok {
 			t.Error("the feeds cannot get the hashes")
 		}
-		if saved, err := os.ReadFile(filepath.Join(path, "gateway")); err != nil || bytes.Contains(saved, []byte("$1$hash")) {
+		if saved, err := os.ReadFile(filepath.Join(path, "gateway")); err != nil ||
+			bytes.Contains(saved, []byte("$1$hash")) {
 			t.Errorf("the journal is missing (%v) or has a hash", err)
 		}
 	})

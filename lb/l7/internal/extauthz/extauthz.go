@@ -124,7 +124,7 @@ func (c *Client) sends(name string) bool {
 	return name == "authorization" || c.request.match(name)
 }
 
-// newRequest passes target on as it is. Parsing would cut it off at a "#".
+// newRequest passes target on as it is. Parsing could change its escapes.
 func newRequest(method, host, target string, header http.Header, body []byte) *http.Request {
 	r := &http.Request{Method: method, Host: host, URL: &url.URL{Opaque: target}, Header: header}
 	if len(body) > 0 {

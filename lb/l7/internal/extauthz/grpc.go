@@ -45,7 +45,8 @@ func (c *Client) grpcRequest(check *Check) (*http.Request, error) {
 	if check.SNI != "" {
 		attributes.TlsSession = &auth.AttributeContext_TLSSession{Sni: text(check.SNI)}
 	}
-	frame, err := proto.MarshalOptions{}.MarshalAppend(make([]byte, prefixSize), &auth.CheckRequest{Attributes: attributes})
+	message := &auth.CheckRequest{Attributes: attributes}
+	frame, err := proto.MarshalOptions{}.MarshalAppend(make([]byte, prefixSize), message)
 	if err != nil {
 		return nil, fmt.Errorf("encoding the check: %w", err)
 	}
@@ -167,15 +168,19 @@ func requestEdits(headers []*core.HeaderValueOption, has func(string) bool) (edi
 	return edits, nil
 }
 
-// responseEdits keeps all values of a header. They are decided before the
-// backend has responded, so conditions on its headers count as met.
+// responseEdits keeps all values of a header, such as several cookies.
 func responseEdits(headers []*core.HeaderValueOption) (edits []exchange.Edit, _ error) {
 	for _, h := range headers {
 		e, err := editOf(h)
 		if err != nil {
 			return nil, err
 		}
-		if replacing(e.Name) == exchange.Add || mentions(edits, e.Name) {
+		switch action := h.GetAppendAction(); {
+		case action == core.HeaderValueOption_ADD_IF_ABSENT:
+			e.Op = exchange.AddIfAbsent
+		case action == core.HeaderValueOption_OVERWRITE_IF_EXISTS:
+			e.Op = exchange.SetIfPresent
+		case replacing(e.Name) == exchange.Add || mentions(edits, e.Name):
 			e.Op = exchange.Add
 		}
 		if e.Name != "" {

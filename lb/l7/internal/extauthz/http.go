@@ -50,7 +50,8 @@ func (c *Client) httpAdmission(from http.Header) (d Decision) {
 			d.Request = append(d.Request, exchange.Edit{Op: exchange.Remove, Name: m.Value})
 		}
 	}
-	d.Request = copyHeaders(d.Request, from, func(string) exchange.EditOp { return exchange.Set }, func(name string) bool {
+	set := func(string) exchange.EditOp { return exchange.Set }
+	d.Request = copyHeaders(d.Request, from, set, func(name string) bool {
 		if describesBody(name) { // that of the server's response, not of the request
 			return slices.Contains(c.config.BackendHeaders, routing.NameMatch{Type: routing.Exact, Value: name})
 		}

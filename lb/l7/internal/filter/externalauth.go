@@ -34,6 +34,7 @@ func (r *request) externalAuth(s *step) {
 	for _, e := range d.Response {
 		if !isReservedHeader(e.Name) {
 			r.plan.Response = append(r.plan.Response, e)
+			r.plan.Conditional = r.plan.Conditional || e.Op == exchange.AddIfAbsent || e.Op == exchange.SetIfPresent
 		}
 	}
 	if d.Status != 0 {
@@ -86,7 +87,8 @@ func (r *request) describe(s *step) (_ *extauthz.Check, ok bool) {
 			return nil, false
 		}
 	}
-	check.Method, check.Scheme, check.Host, check.Target = string(r.Method), r.from.Scheme(), string(r.Authority), r.uri()
+	check.Method, check.Scheme = string(r.Method), r.from.Scheme()
+	check.Host, check.Target = string(r.Authority), r.uri()
 	if check.Header = editedHeaders(r.message, r.plan); r.Headers.Field("user-agent") == nil {
 		delete(check.Header, "User-Agent")
 	}

@@ -165,7 +165,8 @@ func (r *request) tokensIn(from routing.TokenSource) (texts []string) {
 	case from.Header != "":
 		prefix := strings.TrimSpace(from.Prefix)
 		for item := range strings.SplitSeq(r.credential(from.Header), ",") {
-			if item = strings.TrimSpace(item); len(item) >= len(prefix) && strings.EqualFold(item[:len(prefix)], prefix) {
+			item = strings.TrimSpace(item)
+			if len(item) >= len(prefix) && strings.EqualFold(item[:len(prefix)], prefix) {
 				add(strings.TrimSpace(item[len(prefix):]))
 			}
 		}

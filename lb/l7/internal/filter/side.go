@@ -141,7 +141,8 @@ func (s *sideClient) send(d destination, request *http.Request) (*http.Response,
 		e.Begin()
 		response, err := s.pool(d.poolKey).RoundTrip(attempt)
 		e.End(balance.Neutral) // These requests must not get a backend ejected.
-		if err == nil || request.Body != nil && !d.repeatable || request.Context().Err() != nil || len(query.Tried) == 2 {
+		once := request.Body != nil && !d.repeatable
+		if err == nil || once || request.Context().Err() != nil || len(query.Tried) == 2 {
 			return response, err
 		}
 		failed, query.Tried = err, append(query.Tried, e)

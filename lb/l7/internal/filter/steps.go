@@ -85,7 +85,8 @@ func prepareStep(s *step) {
 	case s.Mirror != nil:
 		s.backend = &backend{Backend: &s.Mirror.Backend}
 	case s.ExternalAuth != nil:
-		s.blocks, s.backend, s.authorizer = true, &backend{Backend: &s.ExternalAuth.Backend}, extauthz.New(s.ExternalAuth)
+		s.blocks, s.authorizer = true, extauthz.New(s.ExternalAuth)
+		s.backend = &backend{Backend: &s.ExternalAuth.Backend}
 	case s.BasicAuth != nil:
 		s.blocks = true
 	case s.JWT != nil:

@@ -14,12 +14,12 @@ import (
 // expand replaces the [routing.Variables] in text.
 func (r *request) expand(text string) string { return routing.Expand(text, r.variable) }
 
-// expandURL is expand for the URL of an authorization request. A client must not
-// be able to cut off the rest of it, and so the parameters that restrict access.
+// expandURL is expand for the URL of an authorization request. A "#" in a header
+// must not cut off the rest of it, and so the parameters that restrict access.
 func (r *request) expandURL(text string) string {
 	return routing.Expand(text, func(name string) string {
 		if slices.Contains(urlParts, name) {
-			return strings.ReplaceAll(r.variable(name), "#", "%23")
+			return r.variable(name)
 		}
 		return url.QueryEscape(r.variable(name))
 	})
