@@ -35,6 +35,6 @@ func (t *Translator) Missing() map[routing.ID][]routing.ID {
 // FailsRequests reports whether an Ingress's Event means that some of its requests
 // do not reach their backend.
 func (e Event) FailsRequests() bool {
-	failing := []string{ingress.ReasonClosed, ingress.ReasonRule, ingress.ReasonBackend, reasonNotServed}
+	failing := []string{ingress.ReasonClosed, ingress.ReasonRule, ingress.ReasonBackend, reasonNotServed, reasonClosed}
 	return slices.Contains(failing, e.Reason)
 }

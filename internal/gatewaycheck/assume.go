@@ -13,6 +13,7 @@ import (
 
 	corev1 "k8s.io/api/core/v1"
 
+	"causeway/internal/routepolicy"
 	"causeway/internal/routing"
 	"causeway/k8s/objects"
 )
@@ -37,10 +38,10 @@ func (c *check) assume(id routing.ID, users []routing.ID) {
 			"auth": "user:" + anyHash, "user": anyHash,
 		}}
 	default:
-		// An Ingress reads headers from a ConfigMap, and a RoutePolicy mostly a CA.
+		// An Ingress reads headers from a ConfigMap, and so needs values of one line.
 		data := map[string]string{"X-Assumed": "true"}
 		if !byIngress {
-			data["ca.crt"], _ = throwawayKeyPair()
+			data = c.policyEntries(users)
 		}
 		o = &corev1.ConfigMap{Data: data}
 	}
@@ -51,6 +52,24 @@ func (c *check) assume(id routing.ID, users []routing.ID) {
 		c.assumed[user] = append(c.assumed[user], id)
 	}
 }
+
+var pageKey = regexp.MustCompile(`[\w.-]+\.(html|body)\b`)
+
+// policyEntries returns each entry that RoutePolicies could read from a ConfigMap.
+func (c *check) policyEntries(users []routing.ID) map[string]string {
+	certificate, _ := throwawayKeyPair()
+	data := map[string]string{"ca.crt": certificate, routepolicy.KeyJWKS: anyJWKS, routepolicy.KeyPage: "page"}
+	for _, user := range users {
+		text, _ := json.Marshal(c.objects[user]) // It was decoded from JSON.
+		for _, key := range pageKey.FindAll(text, -1) {
+			data[string(key)] = "page"
+		}
+	}
+	return data
+}
+
+// anyJWKS has the public key of RFC 8037's example.
+const anyJWKS = `{"keys": [{"kty": "OKP", "crv": "Ed25519", "x": "11qYAYKxCrfVS_7TyWQHOg7hcvPapiMlrwIaaPcHURo"}]}`
 
 // anyHash has the form of a password hash. No password has it.
 const anyHash = "{SHA}AAAAAAAAAAAAAAAAAAAAAAAAAAA="

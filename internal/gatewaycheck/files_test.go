@@ -148,7 +148,10 @@ func TestARoutePolicyReplacesTheConfigMap(t *testing.T) {
 apiVersion: causeway.io/v1
 kind: RoutePolicy
 metadata: {name: a}
-spec: {targetRefs: [{kind: Ingress, name: a}], forwardAuth: {url: "http://sso.shop.svc:4180/auth"}}
+spec:
+  targetRefs: [{kind: Ingress, name: a}]
+  forwardAuth: {url: "http://sso.shop.svc:4180/auth"}
+  jwt: {providers: [{issuer: "https://sso.example", jwks: {configMapRef: {name: keys}}}]}
 ---
 apiVersion: causeway.io/v1
 kind: RoutePolicy
