@@ -47,6 +47,8 @@ func TestClientCertificatesCoverAHost(t *testing.T) {
 	t.Run("backends stay", func(t *testing.T) {
 		w := worldWithReferences(t, mutual+"h Prefix /a a | default b; h Prefix /b b")
 		w.expect("https://h/a", "a", "https://h/other", "b")
+		w = worldWithReferences(t, mutual+"default b; h Prefix /a a")
+		w.expect("https://h/other", "b", "https://g/", "404")
 		w = worldWithReferences(t, mutual+"h Prefix /a a | h Prefix / b")
 		w.expect("https://h/other", "b")
 	})

@@ -7,6 +7,8 @@
 package gatewaycheck
 
 import (
+	"slices"
+
 	"causeway/internal/routing"
 )
 
@@ -81,11 +83,13 @@ type Setting struct {
 // Passed reports whether all objects can be moved as they are. With strict, they
 // must not differ either.
 func (r *Report) Passed(strict bool) bool {
+	// An ignored object fails only for a rejected field: Cilium's own are not needed.
+	rejected := func(f Finding) bool { return f.Verdict == Ignored }
 	for _, o := range r.Objects {
-		for _, f := range o.Findings {
-			if f.Verdict != Works && (strict || f.Verdict != Differs) {
-				return false
-			}
+		switch {
+		case o.Verdict == Closed, o.Verdict == Exposed, o.Verdict == Differs && strict,
+			slices.ContainsFunc(o.Findings, rejected):
+			return false
 		}
 	}
 	return len(r.Errors) == 0

@@ -89,7 +89,9 @@ func (t *translation) settings() *settings {
 	s.clientCertificate, s.backendTLS = t.clientCertificate(s), t.backendTLS(s)
 	s.anyHeaderNames, s.hsts = t.anyHeaderNames(), t.hsts()
 	// In ingress-nginx, that takes an Ingress without rules, or a rule without a host.
-	s.catchAll = t.flag(t.getOrClass(catchAll), true, false) || len(t.Spec.Rules) == 0 || t.hasHostlessRule()
+	// With client certificates, it would make the handshakes of all hosts ask for one.
+	forAll := t.flag(t.getOrClass(catchAll), true, false) && s.clientCertificate == nil
+	s.catchAll = forAll || len(t.Spec.Rules) == 0 || t.hasHostlessRule()
 	t.timeouts(s)
 	t.redirects(s)
 	t.rewrites(s)
