@@ -218,10 +218,10 @@ func (out outcome) envoyFindings(id routing.ID) (verdict Verdict, findings []Fin
 	for _, f := range report.Findings {
 		finding := Finding{Verdict: Differs, Field: f.Path, Message: f.Message}
 		switch {
-		case f.Rejected:
+		case verdict == Ignored && f.Path == "metadata" && !f.Rejected:
+			finding.Verdict = Works // Cilium has generated the object, which is not needed.
+		case f.Rejected, verdict == Ignored:
 			finding.Verdict = verdict
-		case verdict == Ignored:
-			finding.Verdict = Works // It explains why the object is not needed.
 		}
 		findings = append(findings, finding)
 	}

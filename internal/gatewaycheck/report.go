@@ -83,7 +83,7 @@ type Setting struct {
 // Passed reports whether all objects can be moved as they are. With strict, they
 // must not differ either.
 func (r *Report) Passed(strict bool) bool {
-	// An ignored object fails only for a rejected field: Cilium's own are not needed.
+	// The objects that Cilium generates are ignored without such a finding.
 	rejected := func(f Finding) bool { return f.Verdict == Ignored }
 	for _, o := range r.Objects {
 		switch {

@@ -180,6 +180,9 @@ func (t *translation) authFor(a *routing.Auth, host string) (*routing.Auth, *rou
 		if b.Invalid != "" {
 			return nil, t.closing(key, "cannot be used: "+b.Invalid)
 		}
+		if b.External != "" {
+			return nil, t.closing(key, "names an ExternalName Service. Use the server's own name in the URL")
+		}
 		if b.Weight = 1; u.Scheme == "https" && b.TLS == nil {
 			b.TLS = &routing.BackendTLS{Hostname: u.Hostname(), Unverified: true}
 			if a.TLS != nil {
