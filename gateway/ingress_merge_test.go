@@ -104,12 +104,16 @@ func TestAliases(t *testing.T) {
 	w.expectEvent("the alias g is ignored")
 }
 
-// Another namespace's aliases must not make an Ingress too large to be stored.
+// Aliases must neither make an Ingress too large to be stored, nor bypass it.
 func TestAliasesAreBounded(t *testing.T) {
 	w := newIngressWorld(t, Config{})
 	w.put(ingressOf("admin", append(numbered("h Prefix /admin%d b", 300), ingressNginx+"allowlist-source-range: ::1")...))
 	w.put(ingressOf("public", "h Prefix / a", ingressNginx+"server-alias: "+strings.Join(numbered("g%d", 500), ",")))
 	w.expect("http://h/admin7", "b", "http://g0/admin7", "b", "http://g99/admin7", "503", "http://g100/admin7", "404")
+	w.delete(ingressOf("public"))
+	w.put(ingressesOf("elsewhere; h Prefix /x b; @server-alias: " + strings.Join(numbered("g%d", 100), ","))[0])
+	w.expectEvent("too many rules")
+	w.expect("http://h/admin7", "b", "http://g0/admin7", "b", "http://g99/admin7", "404")
 }
 
 func TestImplementationSpecificIsAStringPrefix(t *testing.T) {

@@ -1,6 +1,7 @@
 package gatewaycheck
 
 import (
+	"bytes"
 	"cmp"
 	"encoding/json"
 	"errors"
@@ -144,6 +145,8 @@ func (l *loader) loadObject(source string, t metav1.TypeMeta, value json.RawMess
 		l.seen++
 	}
 	isChecked := slices.ContainsFunc(checkedKinds, func(kind string) bool { return strings.EqualFold(kind, t.Kind) })
+	// No other kind of that group has backends, so the kind is missing or misspelled.
+	isChecked = isChecked || t.APIVersion == "networking.k8s.io/v1" && bytes.Contains(value, []byte(`"backend":`))
 	if !isChecked && (encrypted || !slices.Contains(contextKinds, t.Kind) && !slices.Contains(referredKinds, t.Kind)) {
 		return
 	}
@@ -153,7 +156,7 @@ func (l *loader) loadObject(source string, t metav1.TypeMeta, value json.RawMess
 	case o != nil:
 		err = decode(value, o)
 	case isChecked && (!strings.Contains(group, ".") || group == "networking.k8s.io" || group == "cilium.io"):
-		err = fmt.Errorf("%.40s of apiVersion %.40q is not supported: use Ingress of networking.k8s.io/v1, or the "+
+		err = fmt.Errorf("the kind %.40q of %.40q is not supported: use Ingress of networking.k8s.io/v1, or the "+
 			"kinds of cilium.io/v2", t.Kind, t.APIVersion)
 	default:
 		return // Another API has a kind of that name.

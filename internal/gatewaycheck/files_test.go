@@ -192,9 +192,9 @@ spec:
 }
 
 func TestEnvoyConfigurations(t *testing.T) {
-	const rbac = `- {name: envoy.filters.http.rbac, ` +
-		`typed_config: {"@type": type.googleapis.com/envoy.extensions.filters.http.rbac.v3.RBAC}}`
-	r := checkText(t, envoyConfig("a", "", "")+envoyConfig("b", rbac, "")+envoyConfig("c", "", ", no_such_field: 1"))
+	const lua = `- {name: envoy.filters.http.lua, typed_config: {inline_code: "-- none", ` +
+		`"@type": type.googleapis.com/envoy.extensions.filters.http.lua.v3.Lua}}`
+	r := checkText(t, envoyConfig("a", "", "")+envoyConfig("b", lua, "")+envoyConfig("c", "", ", no_such_field: 1"))
 	expect(t, r, "a=works b=closed c=ignored", "route.no_such_field", `"name":"v2"`)
 	if checkText(t, envoyConfig("c", "", ", no_such_field: 1")).Passed(false) {
 		t.Error("a rejected configuration has passed")
@@ -240,6 +240,7 @@ func TestMalformedInputNeverPasses(t *testing.T) {
 		ingress("a", "nginx", "@ssl-redirect: true"):                            "need quotes",
 		strings.Replace(good, "annotations:", "annotation:", 1):                 "metadata.annotation",
 		strings.Replace(good, "networking.k8s.io/v1", "extensions/v1beta1", 1):  "use Ingress of networking.k8s.io/v1",
+		strings.Replace(good, "kind: Ingress", "kind: Ingres", 1):               `the kind "Ingres"`,
 		strings.Replace(good, "  name: a\n", "", 1):                             "has no name",
 		strings.Replace(good, "  name: a", "\tname: a", 1):                      "near line 5",
 		strings.Replace(good, "name: a\n", "name: {{ .Release.Name }}-a\n", 1):  "helm template",

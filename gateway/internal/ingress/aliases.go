@@ -73,8 +73,17 @@ func (m *merge) addAliases() {
 	}
 	budget := maxAliasBytes
 	for _, a := range m.servedAliases() {
-		if budget -= closedRuleBytes; budget < -maxAliasBytes {
-			break
+		cost := closedRuleBytes
+		if !a.Redirect {
+			cost += closedSize(byHost[a.Host])
+		}
+		fits := cost <= budget
+		if fits {
+			budget -= cost
+		} else if a.Ingress.Namespace != m.id.Namespace {
+			// Skipping it leaves the name to that namespace's own backends.
+			m.warn(ReasonRule, "the Ingress has too many rules to serve each alias that other namespaces give "+a.Host)
+			continue
 		}
 		m.shareCertificates(a)
 		if a.Redirect {
@@ -88,7 +97,7 @@ func (m *merge) addAliases() {
 		if slices.Contains(m.TLSHosts, a.Host) && !slices.Contains(m.TLSHosts, a.Name) {
 			m.TLSHosts = append(m.TLSHosts, a.Name)
 		}
-		if budget -= closedSize(byHost[a.Host]); budget < 0 {
+		if !fits {
 			m.closeAlias(a)
 			continue
 		}
@@ -99,23 +108,27 @@ func (m *merge) addAliases() {
 	}
 }
 
-// servedAliases returns the aliases of the Ingress's hosts that nothing else uses.
-func (m *merge) servedAliases() (served []Alias) {
+// servedAliases returns the aliases of the Ingress's hosts that nothing else uses,
+// those from its own namespace first.
+func (m *merge) servedAliases() []Alias {
+	var own, foreign []Alias
 	hosts := slices.Concat(m.Hosts, m.TLSHosts)
 	slices.Sort(hosts)
 	for _, host := range slices.Compact(hosts) {
 		for _, s := range m.neighbors.Settings(host) {
 			for _, a := range s.Aliases {
 				switch winner, free := m.neighbors.Alias(a.Name); {
+				case free && winner == a && a.Ingress.Namespace == m.id.Namespace:
+					own = append(own, a)
 				case free && winner == a:
-					served = append(served, a)
+					foreign = append(foreign, a)
 				case a.Ingress == m.id && !a.Redirect && (!free || winner.Host != a.Host || winner.Redirect):
 					m.warn(ReasonConflict, "the alias "+a.Name+" is ignored, because another Ingress serves that name")
 				}
 			}
 		}
 	}
-	return served
+	return append(own, foreign...)
 }
 
 func (m *merge) shareCertificates(a Alias) {
