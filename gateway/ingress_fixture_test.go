@@ -161,6 +161,9 @@ func (w *ingressWorld) outcome(target string) string {
 		if r := f.Redirect; r != nil && (!r.IfPlain || strings.HasPrefix(target, "http:")) {
 			return fmt.Sprint(r.Status)
 		}
+		if f.Respond != nil {
+			return fmt.Sprint(f.Respond.Status)
+		}
 	}
 	if rule.Backends[0].Invalid != "" {
 		return "500"

@@ -228,8 +228,10 @@ func TestUnderscoresInHeaders(t *testing.T) {
 func TestIncrementalIngressesEqualFresh(t *testing.T) {
 	pool := ingressesOf("h Prefix / a | h Prefix /b b; default c | tls nope h; h Prefix /c c | - Prefix /b b | " +
 		"@auth-tls-secret: x; h Prefix /c c | @server-snippet: x; - Prefix / a | @canary: true; h Prefix / b | " +
-		"@ssl-redirect: false; tls nope h g; g Prefix / a")
+		"@ssl-redirect: false; tls nope h g; g Prefix / a | " +
+		"@auth-tls-secret: ca; h Prefix /c c | @server-alias: g, other; h Prefix /b b | @use-regex: true; h Prefix /. a")
 	w, random := newIngressWorld(t, Config{}), rand.New(rand.NewPCG(1, 0))
+	w.put(ingressReferences(t, "shop")...)
 	for step := range 200 {
 		ing := pool[random.IntN(len(pool))].DeepCopy()
 		if ing.Name = fmt.Sprint("i", random.IntN(4)); random.IntN(4) == 0 {
