@@ -184,7 +184,7 @@ func (proc *process) waitExit() bool {
 func (p *Proxies) pollStatus(ctx context.Context, proc *process) {
 	for {
 		// A slow response is still a sign of life.
-		s, err := proc.admin.statusWithin(ctx, p.role.responseTimeout)
+		s, err := proc.admin.status(ctx, p.role.responseTimeout)
 		proc.mu.Lock()
 		changed := err == nil && s.Synced != proc.status.Synced
 		if err == nil {

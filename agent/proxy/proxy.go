@@ -83,8 +83,8 @@ type Config struct {
 	// Changed, if not nil, is called when Serving changes, or when connections start
 	// or stop being redirected. It must not block.
 	Changed func()
-	// slack is added to the backlog timeout by tests, because a busy machine
-	// starts processes late.
+	// slack is added to the backlog and adoption timeouts by tests, because a busy
+	// machine runs processes late.
 	slack time.Duration
 }
 
@@ -262,8 +262,11 @@ func (p *Proxies) finishUpgrades(err error) {
 	p.upgradeWaiters = nil
 }
 
-// adopt takes over the proxies that an earlier agent has left running.
+// adopt takes over the proxies that an earlier agent has left running. They get
+// as long to respond as at any other time: a node is busy while an agent starts,
+// and a proxy that is retired here accepts nothing until the next is ready.
 func (p *Proxies) adopt(ctx context.Context) {
+	timeout := p.role.responseTimeout + p.cfg.slack
 	var newest *process
 	for _, n := range p.sockets.list() {
 		p.number = max(p.number, n)
@@ -284,9 +287,13 @@ func (p *Proxies) adopt(ctx context.Context) {
 			number: n, pid: pid, started: time.Now(), lastResponse: time.Now(), admin: adminClient{p.sockets.path(n)},
 			exited: make(chan struct{}),
 		}
-		s, err := proc.admin.status(ctx)
-		if err == nil {
-			proc.started, proc.responded, proc.status = s.Started, true, s
+		s, err := proc.admin.status(ctx, timeout)
+		if ctx.Err() != nil {
+			return
+		} else if err != nil {
+			p.log.Warn("failed to adopt a proxy that does not respond", "pid", pid, "error", err)
+		} else {
+			proc.started, proc.lastResponse, proc.responded, proc.status = s.Started, time.Now(), true, s
 		}
 		if p.watch(ctx, proc) != nil {
 			continue // It has just exited.
@@ -303,7 +310,7 @@ func (p *Proxies) adopt(ctx context.Context) {
 	if newest == nil {
 		return
 	}
-	listeners, err := newest.admin.listeners()
+	listeners, err := newest.admin.listeners(timeout)
 	if err != nil {
 		p.log.Warn("failed to adopt the running proxy; starting a new one", "pid", newest.pid, "error", err)
 		p.retire(ctx, newest)

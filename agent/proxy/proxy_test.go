@@ -364,6 +364,21 @@ func TestLivingProxyIsTakenOver(t *testing.T) {
 	}
 }
 
+func TestSlowProxyIsTakenOver(t *testing.T) {
+	dir := t.TempDir()
+	s := supervise(t, dir, "v1")
+	first := s.serving(t)
+	s.stop()
+	if err := unix.Kill(first, unix.SIGSTOP); err != nil {
+		t.Fatal(err)
+	}
+	waitStopped(t, first)
+	defer time.AfterFunc(adminTimeout*3/2, func() { unix.Kill(first, unix.SIGCONT) }).Stop()
+	if pid := supervise(t, dir, "v1").serving(t); pid != first {
+		t.Errorf("process %d serves, want %d as before", pid, first)
+	}
+}
+
 func TestRestartAppliesANewSampleRate(t *testing.T) {
 	dir := t.TempDir()
 	sampling := func(rate float64) func(*Config) {

@@ -144,11 +144,7 @@ func (a adminClient) call(ctx context.Context, timeout time.Duration, method, pa
 	return nil
 }
 
-func (a adminClient) status(ctx context.Context) (state.ProxyStatus, error) {
-	return a.statusWithin(ctx, adminTimeout)
-}
-
-func (a adminClient) statusWithin(ctx context.Context, timeout time.Duration) (s state.ProxyStatus, err error) {
+func (a adminClient) status(ctx context.Context, timeout time.Duration) (s state.ProxyStatus, err error) {
 	err = a.call(ctx, timeout, http.MethodGet, "/v1/proxy", &s)
 	if more := len(s.Problems) - maxProblems; more > 0 {
 		s.Problems = append(s.Problems[:maxProblems:maxProblems], fmt.Sprintf("%d more problems", more))
@@ -186,13 +182,13 @@ func (a adminClient) drain(ctx context.Context) error {
 }
 
 // listeners receives duplicates of the proxy's listeners.
-func (a adminClient) listeners() (_ []*net.TCPListener, err error) {
-	conn, err := net.DialTimeout("unix", a.socket+listenersSuffix, adminTimeout)
+func (a adminClient) listeners(timeout time.Duration) (_ []*net.TCPListener, err error) {
+	conn, err := net.DialTimeout("unix", a.socket+listenersSuffix, timeout)
 	if err != nil {
 		return nil, fmt.Errorf("asking the proxy for its listeners: %w", err)
 	}
 	defer conn.Close()
-	if err := conn.SetDeadline(time.Now().Add(adminTimeout)); err != nil {
+	if err := conn.SetDeadline(time.Now().Add(timeout)); err != nil {
 		return nil, err
 	}
 	data, oob := make([]byte, 1), make([]byte, unix.CmsgSpace(4*maxListeners))
