@@ -68,5 +68,8 @@ func (e *env) socket(cmd *cobra.Command) (string, error) {
 	if socket, ok := e.testbed.SocketHere(); ok {
 		return socket, nil
 	}
+	if wait, _ := cmd.Flags().GetDuration("wait"); wait > 0 {
+		return api.DefaultSocket, nil // The agent may just have been started.
+	}
 	return "", usageError("no agent is running on this machine: select a Kubernetes cluster with --context NAME, a socket with --socket PATH, or a test-bed node with --node CLUSTER/NODE")
 }

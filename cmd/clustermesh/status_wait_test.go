@@ -8,6 +8,8 @@ import (
 	"strings"
 	"sync/atomic"
 	"testing"
+
+	"causeway/agent/api"
 )
 
 func TestStatusShowsPeers(t *testing.T) {
@@ -123,5 +125,17 @@ func TestStatusListsAPeersProblemOnce(t *testing.T) {
 	got := cli(t, nil, "status", "--socket", a.socket)
 	if strings.Count(got.out, "nothing answers") != 1 || !strings.Contains(got.out, "far/node1 [peer-disconnected]") {
 		t.Errorf("got\n%s", got.out)
+	}
+}
+
+// systemctl returns before the agent has created its socket.
+func TestStatusWaitsForTheAgentsSocket(t *testing.T) {
+	e := testEnv(io.Discard, io.Discard, nil)
+	status := newStatusCommand(e)
+	if err := status.Flags().Set("wait", "1m"); err != nil {
+		t.Fatal(err)
+	}
+	if socket, err := e.socket(status); socket != api.DefaultSocket {
+		t.Errorf("it waits for %q, %v", socket, err)
 	}
 }
