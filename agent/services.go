@@ -9,6 +9,7 @@ import (
 	"causeway/agent/services"
 	"causeway/clustermesh/table"
 	"causeway/internal/cilium"
+	"causeway/lb"
 	"causeway/tunnel"
 )
 
@@ -38,13 +39,29 @@ func (p *servicesPart) Start(_ context.Context, r *runner) error {
 		Kubernetes: p.cfg.Kubernetes.Enabled(),
 	}
 	r.Go(func(ctx context.Context) error {
-		// A Service must not be programmed without its access control.
-		if !p.gatewayRows.rows.Await(ctx) {
-			return nil
+		if err := p.awaitAccessControls(ctx); err != nil || ctx.Err() != nil {
+			return err
 		}
 		return p.balancer.Run(ctx)
 	})
 	return nil
+}
+
+// awaitAccessControls returns once they are known, because a Service must not be
+// programmed without its own. The API server's Service is served meanwhile: etcd's
+// storage driver may need it, and it has no plain HTTP to check.
+func (p *servicesPart) awaitAccessControls(ctx context.Context) error {
+	if !p.cfg.Kubernetes.Enabled() || p.cfg.Cluster.Chained {
+		p.gatewayRows.rows.Await(ctx)
+		return nil
+	}
+	waiting, stop := context.WithCancel(ctx)
+	defer stop()
+	go func() {
+		p.gatewayRows.rows.Await(waiting)
+		stop()
+	}()
+	return p.balancer.RunOnly(waiting, lb.Name{Namespace: "default", Name: "kubernetes"})
 }
 
 // setupChainedL7 keeps the cluster's own load balancer away from the connections to

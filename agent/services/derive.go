@@ -206,6 +206,33 @@ func (b *Deriver) inputs() *table.Follow {
 // Run keeps the derived tables up to date until ctx is done.
 func (b *Deriver) Run(ctx context.Context) error { return b.follow.Run(ctx, b.step) }
 
+// RunOnly is Run for one service. It may precede Run, and runs no function that
+// was passed to After.
+func (b *Deriver) RunOnly(ctx context.Context, name lb.Name) error {
+	t, changed := b.tables, false
+	b.dirty[name] = struct{}{} // Run must notice if it is deleted in between.
+	return table.NewFollow(t,
+		table.Each(t.Services, func(_ statedb.ReadTxn, s lb.Service, _ bool) error {
+			changed = changed || s.Name == name
+			return nil
+		}),
+		table.Each(t.Backends, func(_ statedb.ReadTxn, backend lb.Backend, _ bool) error {
+			changed = changed || backend.Service == name
+			return nil
+		}),
+	).Run(ctx, func(statedb.ReadTxn) (never time.Time, err error) {
+		if !changed {
+			return never, nil
+		}
+		txn := t.DB.WriteTxn(t.Frontends, t.Routes, t.RoutedPorts, t.Targets)
+		defer txn.Abort()
+		if changed, err = false, b.syncService(txn, name); err == nil {
+			txn.Commit()
+		}
+		return never, err
+	})
+}
+
 // step updates the derived tables after a batch of changes.
 func (b *Deriver) step(read statedb.ReadTxn) (wakeAt time.Time, err error) {
 	now := time.Now()

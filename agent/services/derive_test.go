@@ -1,6 +1,7 @@
 package services
 
 import (
+	"context"
 	"math/rand/v2"
 	"net/netip"
 	"slices"
@@ -111,6 +112,39 @@ func TestRoutesFollowTheServices(t *testing.T) {
 	}
 	tabletest.Remove(t, tables, tables.Services, "west/default/shop")
 	tabletest.Until(t, tables, tables.Routes, "it is gone", routed(-1))
+}
+
+func TestRunOnlyLeavesOtherServicesToRun(t *testing.T) {
+	tables := tabletest.New(t)
+	b := New(tables, eastNode, nil, table.NewRefusals())
+	shop := tabletest.Shop("east", 1, "100.64.64.9")
+	other := tabletest.Shop("east", 1, "100.64.64.10", func(s *lb.Service) { s.Name.Name = "other" })
+	tabletest.Put(t, tables, tables.Services, shop, other)
+	// until runs the deriver until a service has the only frontend, and targets are in place.
+	until := func(run func(context.Context) error, name lb.Name, targets int) {
+		t.Helper()
+		ctx, stop := context.WithCancel(t.Context())
+		defer stop()
+		ended := make(chan error, 1)
+		go func() { ended <- run(ctx) }()
+		tabletest.Until(t, tables, tables.Frontends, name.Name+" is served", func(txn statedb.ReadTxn) bool {
+			all := slices.Collect(tables.Frontends.Objects(txn))
+			return len(all) == 1 && all[0].ServicePort.Service == name
+		})
+		if targets > 0 {
+			tabletest.Put(t, tables, tables.Backends, tabletest.Backend("east", 1, "10.1.1.2"))
+		}
+		tabletest.Until(t, tables, tables.Targets, "it has its targets", func(txn statedb.ReadTxn) bool {
+			return tables.Targets.NumObjects(txn) == targets
+		})
+		stop()
+		if err := <-ended; err != nil {
+			t.Fatal(err)
+		}
+	}
+	until(func(ctx context.Context) error { return b.RunOnly(ctx, shop.Name) }, shop.Name, 1)
+	tabletest.Remove(t, tables, tables.Services, "east/default/shop")
+	until(b.Run, other.Name, 0)
 }
 
 func TestRefusedFrontendsAreRememberedOnce(t *testing.T) {
