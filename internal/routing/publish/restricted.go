@@ -188,5 +188,22 @@ func (m *marker) marked(r *routing.Route) *routing.Route {
 		}
 		out.Rules[i].Filters = append(marks, r.Rules[i].Filters...)
 	}
+	if out != r {
+		closeIfTooLarge(out, r.Restricts())
+	}
 	return out
+}
+
+// closeIfTooLarge closes the marked rules of a route that its marks have made too
+// large. The row would otherwise be deleted, and its requests reach broader rules.
+func closeIfTooLarge(r *routing.Route, guards bool) {
+	if _, err := (routing.Change{Route: r}).Encode(); err == nil {
+		return
+	}
+	closed := &routing.Closed{Status: http.StatusServiceUnavailable, Reason: "too large: split it", Guards: guards}
+	for i := range r.Rules {
+		if rule := &r.Rules[i]; len(rule.Filters) > 0 && rule.Filters[0].ServiceFilters != nil {
+			rule.Closed, rule.Filters, rule.Backends = closed, nil, nil
+		}
+	}
 }

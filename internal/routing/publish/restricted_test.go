@@ -64,3 +64,25 @@ func TestRulesThatLeadToRestrictedPortsAreMarked(t *testing.T) {
 		t.Errorf("a row that is too large does not close its Service: %v", err)
 	}
 }
+
+func TestMarksDoNotRemoveALargeRoute(t *testing.T) {
+	vault := routing.ServicePort{Port: "http"}
+	vault.Service.Namespace, vault.Service.Name = "shop", "vault"
+	policy := &routing.Route{
+		ID: routing.ID{Name: "policy"}, Parents: []routing.Parent{{Service: vault}},
+		Filters: []routing.Filter{{JWT: &routing.JWT{}}},
+	}
+	route := &routing.Route{ID: routing.ID{Name: "large"}, Rules: []routing.Rule{
+		{Backends: []routing.Backend{{ServicePort: vault}}},
+		{Name: "admin", Filters: []routing.Filter{{BasicAuth: &routing.BasicAuth{}}}},
+	}}
+	value, _ := routing.Change{Route: route}.Encode()
+	route.Rules[1].Name += strings.Repeat("x", routing.MaxRow-len(value))
+	stored := newMarker().mark([]routing.Change{{Route: policy}, {Route: route}})[1]
+	if _, err := stored.Encode(); err != nil {
+		t.Fatal(err)
+	}
+	if rules := stored.Route.Rules; rules[0].Closed == nil || rules[1].Closed != nil || route.Rules[0].Closed != nil {
+		t.Error("not only the stored rule that leads to the restricted port is closed")
+	}
+}
