@@ -4,6 +4,7 @@ import (
 	"context"
 	"crypto/ed25519"
 	"encoding/base64"
+	"encoding/json"
 	"fmt"
 	"net/http"
 	"strings"
@@ -247,4 +248,16 @@ func TestRejectedObjectsInTheProxy(t *testing.T) {
 		m.expect("a /", "GET a/")
 		serve(t, http2, config{cluster: "lb_subset_config: {}"}).expect("web /", "GET web/")
 	})
+}
+
+func TestJWKSFromDNSClusterKeepsItsNames(t *testing.T) {
+	tls := upstreamTLS(`validation_context: {system_root_certs: {},
+		match_typed_subject_alt_names: [{san_type: DNS, matcher: {exact: keys.example.com}}]}`)
+	report, rows := translate(parse(t, config{
+		filters:   jwtAuthn("remote_jwks: {http_uri: {uri: 'https://login.example.com/keys', cluster: login}}"),
+		resources: strings.Replace(cluster("login", tls), "EDS", "LOGICAL_DNS", 1),
+	}.String()))
+	if text, _ := json.Marshal(rows); !strings.Contains(string(text), `"tls":{"dnsNames":["keys.example.com"]}`) {
+		t.Errorf("the server's name is not checked: %v, %s", report, text)
+	}
 }

@@ -192,7 +192,7 @@ func (t *translation) remoteJWKS(n *node, p *routing.JWTProvider) {
 		"load_assignment")
 	c.approximate("the keys are fetched from the host in http_uri.uri, whose certificate is always verified")
 	tls, err := t.upstreamTLS(c.get("transport_socket"))
-	if name.check(err) && tls != nil && tls.CAs != "" {
+	if name.check(err) && tls != nil && (tls.CAs != "" || len(tls.DNSNames)+len(tls.URIs) > 0) {
 		p.TLS = &routing.BackendTLS{CAs: tls.CAs, DNSNames: tls.DNSNames, URIs: tls.URIs}
 	}
 }

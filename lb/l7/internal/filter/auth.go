@@ -33,6 +33,12 @@ func newExternalTransport(t *routing.BackendTLS) *http.Transport {
 	if t.CAs == "" && !t.Unverified {
 		config.RootCAs = publicca.Pool()
 	}
+	if !t.Unverified && len(t.DNSNames)+len(t.URIs) > 0 { // They replace the URL's host.
+		config.InsecureSkipVerify = true
+		config.VerifyConnection = func(s tls.ConnectionState) error {
+			return verifyNames(s.PeerCertificates, config.RootCAs, t)
+		}
+	}
 	dialer := net.Dialer{Timeout: authTimeout, Control: rejectNodeLocal}
 	return &http.Transport{
 		DialContext: dialer.DialContext, TLSClientConfig: config, TLSHandshakeTimeout: authTimeout,

@@ -25,6 +25,10 @@ func TestExternalAuthServerIsVerified(t *testing.T) {
 		"its CA":         {routing.BackendTLS{CAs: ca}, true},
 		"a malformed CA": {routing.BackendTLS{CAs: "x"}, false},
 		"unverified":     {routing.BackendTLS{Unverified: true}, true},
+
+		"its name":            {routing.BackendTLS{CAs: ca, DNSNames: []string{"example.com"}}, true},
+		"another name":        {routing.BackendTLS{CAs: ca, DNSNames: []string{"example.org"}}, false},
+		"its name, but no CA": {routing.BackendTLS{DNSNames: []string{"example.com"}}, false},
 	} {
 		steps := prepareSteps(&routing.ID{}, []routing.Filter{{Auth: &routing.Auth{TLS: &tc.tls}}}).list
 		transport := steps[0].server
