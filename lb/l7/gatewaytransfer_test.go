@@ -89,7 +89,7 @@ func TestGatewayCutsASlowReader(t *testing.T) {
 
 func TestGatewayMinimumRateIgnoresASlowBackend(t *testing.T) {
 	allVersions(t, func(t *testing.T, b *bodyBed) {
-		const grace = 400 * time.Millisecond
+		const grace = time.Second
 		b.serve(func(w http.ResponseWriter, _ *http.Request) {
 			for range 2 {
 				<-time.After(grace * 3 / 2)
@@ -129,10 +129,16 @@ func TestGatewayHeaderTimeout(t *testing.T) {
 
 func TestGatewayHeaderTimeoutStartsAfterTheUpload(t *testing.T) {
 	allVersions(t, func(t *testing.T, b *bodyBed) {
-		rule := b.rule(countBody)
-		rule.HeaderTimeout = time.Second
+		rule := b.rule(func(_ http.ResponseWriter, r *http.Request) {
+			io.Copy(io.Discard, r.Body)
+			<-r.Context().Done()
+		})
+		rule.HeaderTimeout = 10 * time.Millisecond
 		b.route(routing.KindHTTPRoute, "web", rule)
-		want(t, "response", b.summary(b.start("POST /", &trickle{3, 500 * time.Millisecond})), "200|3")
+		const pause = 200 * time.Millisecond
+		began := time.Now()
+		want(t, "response", b.summary(b.start("POST /", &trickle{3, pause})), "504|timeout\n")
+		want(t, "after the upload", time.Since(began) > 3*pause, true)
 	})
 }
 

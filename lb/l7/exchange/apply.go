@@ -238,8 +238,7 @@ func (p *Plan) Speaks(app lb.AppProtocol) bool { return p != nil && p.App == app
 type Timeouts struct {
 	// Request, Attempt, Idle and Header are as in [RouteLimits].
 	Request, Attempt, Idle, Header time.Duration
-	// Try limits an attempt's wait for the response headers: Header, or else the
-	// port's limit.
+	// Try is the port's limit on an attempt's wait for the response headers.
 	Try time.Duration
 }
 
@@ -256,7 +255,7 @@ func (p *Plan) Timeouts(port *lb.L7Options) Timeouts {
 		t.Attempt, t.Try = *d, 0
 	}
 	if d := p.Limits.HeaderTimeout; d > 0 {
-		t.Header, t.Try = d, d
+		t.Header, t.Try = d, 0
 	}
 	t.Idle = p.Limits.IdleTimeout
 	return t

@@ -7,6 +7,7 @@ type deadlines struct {
 	request time.Time     // of the request as a whole
 	attempt time.Time     // of this attempt, including the response body
 	try     time.Duration // how long an attempt may wait for the response
+	header  time.Duration // the same, but not for a connection
 	idle    time.Duration // how long a body may make no progress
 }
 
@@ -33,7 +34,12 @@ func (d *deadlines) forConnection() time.Time {
 }
 
 // forResponse returns the deadline for the response headers.
-func (d *deadlines) forResponse() time.Time { return d.within(d.try) }
+func (d *deadlines) forResponse() time.Time {
+	if d.header > 0 && (d.try <= 0 || d.header < d.try) {
+		return d.within(d.header)
+	}
+	return d.within(d.try)
+}
 
 // forBody returns the deadline for the next bytes of a body.
 func (d *deadlines) forBody() time.Time { return d.within(d.idle) }

@@ -107,9 +107,7 @@ func (x *transfer) run() {
 	timeouts := x.plan.Timeouts(options)
 	x.deadlines.request = after(x.record.Began, timeouts.Request)
 	x.deadlines.try, x.deadlines.idle = cmp.Or(timeouts.Idle, timeouts.Try), cmp.Or(timeouts.Idle, options.IdleTimeout)
-	if timeouts.Header > 0 {
-		x.deadlines.try = min(x.deadlines.try, timeouts.Header)
-	}
+	x.deadlines.header = timeouts.Header
 	fresh := false
 	for tries := 0; ; tries++ {
 		if p := x.rewind(); p != nil {

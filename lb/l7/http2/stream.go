@@ -334,16 +334,14 @@ func (s *stream) pumpDown(b *batch, data []byte) {
 	}
 	c.mu.Unlock()
 	b.add(&c.conn)
-	if sent > 0 {
+	if s.record.Out += int64(sent); finished {
+		s.completeResponse(b)
+	} else if sent > 0 {
 		s.timers.lastProgress = time.Now()
 		if s.extra.updated == 0 {
 			s.extra.updated = s.timers.lastProgress.Sub(s.record.Began)
 		}
-		s.record.Out += int64(sent)
 		s.creditBackend(b, s.consumed(sent))
-	}
-	if finished {
-		s.completeResponse(b)
 	}
 }
 

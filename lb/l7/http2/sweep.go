@@ -199,7 +199,7 @@ func (c *client) pingAcked(b *batch, data []byte) {
 
 // sweep runs the stream's timers. mu is held.
 func (s *stream) sweep(b *batch, now time.Time) {
-	s.holdHeaderTimeout(now)
+	s.startHeaderTimeout()
 	switch {
 	case s.timers.expired(now):
 		s.outcome = s.timeoutOutcome()
@@ -234,12 +234,14 @@ func (s *stream) sweep(b *batch, now time.Time) {
 	}
 }
 
-// holdHeaderTimeout keeps a route's HeaderTimeout from running while the client is
-// still sending the request.
-func (s *stream) holdHeaderTimeout(now time.Time) {
-	r := s.route
-	if r != nil && r.timeouts.Header > 0 && !s.timers.tryDeadline.IsZero() && !s.clientEnd && !s.unsent() {
-		s.timers.tryDeadline = now.Add(r.timeouts.Header + sweepInterval)
+// startHeaderTimeout starts a route's HeaderTimeout once the attempt has a connection
+// and the client has sent the whole request.
+func (s *stream) startHeaderTimeout() {
+	if s.route == nil || s.route.timeouts.Header <= 0 || !s.timers.tryDeadline.IsZero() {
+		return
+	}
+	if s.clientEnd && !s.committed && s.endpoint != nil && !s.unsent() {
+		s.timers.tryDeadline = time.Now().Add(s.route.timeouts.Header)
 	}
 }
 
