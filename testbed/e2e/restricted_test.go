@@ -27,7 +27,9 @@ import (
 // load balancer IP.
 type guardedShop struct {
 	*edge
-	ways []wayIn
+	// unrestricted are the ways that work without an access control. In chained mode
+	// the others then need kube-proxy, which the test-bed lacks.
+	ways, unrestricted []wayIn
 	// The clients' IPs.
 	podIP, externalIP netip.Addr
 }
@@ -65,7 +67,9 @@ func newGuardedShop(t *testing.T, o testbed.Options) *guardedShop {
 		g.podIP, network, balancer = client.Address6, "tcp6", addr("2001:db8:ffff::80")
 	}
 	route := exec.Command("ip", "-n", inside.KVStoreNS("east"), "route", "add", balancer.String(), "via", node.String())
-	if out, err := route.CombinedOutput(); err != nil {
+	if o.Network.Chained() {
+		balancer = node // Its VPC drops packets from other addresses.
+	} else if out, err := route.CombinedOutput(); err != nil {
 		t.Fatalf("%s: %v: %s", route, err, out)
 	}
 
@@ -99,14 +103,17 @@ func newGuardedShop(t *testing.T, o testbed.Options) *guardedShop {
 	add("pod", inside.PodNS("east", "client"), true, all...)
 	add("sandbox", inside.PodNS("east", "client"), false, all...)
 	add("host", inside.NodeNS("east", "node1"), true, all...)
-	add("external", inside.KVStoreNS("east"), false, all[1:]...)
+	g.unrestricted = g.ways
+	if add("external", inside.KVStoreNS("east"), false, all[1:]...); !o.Network.Chained() {
+		g.unrestricted = g.ways
+	}
 	return g
 }
 
-// each runs a check for all ways at once.
-func (g *guardedShop) each(check func(wayIn) error) error {
+// eachWay runs a check for all ways at once.
+func eachWay(ways []wayIn, check func(wayIn) error) error {
 	var checks []func() error
-	for _, w := range g.ways {
+	for _, w := range ways {
 		checks = append(checks, func() error {
 			if err := check(w); err != nil {
 				return fmt.Errorf("%s: %w", w, err)
@@ -120,8 +127,12 @@ func (g *guardedShop) each(check func(wayIn) error) error {
 // awaitStatus waits until the named clients get 403, and the others 200.
 func (g *guardedShop) awaitStatus(when string, denied ...string) {
 	g.Helper()
+	ways := g.ways
+	if len(denied) == 0 {
+		ways = g.unrestricted
+	}
 	g.eventually(when, func() string {
-		err := g.each(func(w wayIn) error {
+		err := eachWay(ways, func(w wayIn) error {
 			return w.connected(g.Context(), 2*time.Second, func(conn net.Conn) error {
 				response, err := roundTrip(conn, "GET", "/cart?token=secret")
 				want := http.StatusOK
@@ -144,7 +155,7 @@ func (g *guardedShop) awaitStatus(when string, denied ...string) {
 // wantClosed checks that no client gets a response.
 func (g *guardedShop) wantClosed(when string) {
 	g.Helper()
-	err := g.each(func(w wayIn) error {
+	err := eachWay(g.ways, func(w wayIn) error {
 		return notServed(w.connected(g.Context(), time.Second, func(conn net.Conn) error {
 			_, err := roundTrip(conn, "GET", "/")
 			return err
@@ -172,7 +183,7 @@ func (g *guardedShop) deny(clients ...netip.Addr) {
 // holdOpen opens a connection on each way, and returns a check that all have ended.
 func (g *guardedShop) holdOpen() (wantEnded func()) {
 	held := map[string]net.Conn{}
-	for _, w := range g.ways {
+	for _, w := range g.unrestricted {
 		conn, err := w.open(g.Context(), w.to)
 		g.must(err)
 		g.Cleanup(func() { conn.Close() })

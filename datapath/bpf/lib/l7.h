@@ -94,7 +94,8 @@ static __always_inline bool l7_accepts(const struct frontend *f, const struct ip
 		return false;
 	listener = l7_listener(address);
 	if (!listener) {
-		count_l7_fallback();
+		if (service_has_backends(f)) /* Otherwise it is refused, as at a restricted port. */
+			count_l7_fallback();
 		return false;
 	}
 	bpf_sk_release(listener);
