@@ -19,7 +19,6 @@ func ControllerRules(gateway bool) []rbacv1.PolicyRule {
 	rules = append(rules, peeringRules()...)
 	if gateway {
 		rules = append(rules, gatewayRules()...)
-		rules = append(rules, envoyRules()...)
 	}
 	return rules
 }
@@ -43,7 +42,7 @@ func gatewayRules() []rbacv1.PolicyRule {
 			statuses = append(statuses, resource+"/status")
 		}
 	}
-	return []rbacv1.PolicyRule{
+	return append([]rbacv1.PolicyRule{
 		// Certificates, CA bundles, and the labels that allowedRoutes selects.
 		rule("", []string{"secrets", "configmaps", "namespaces"}, "list", "watch"),
 		// Each Gateway has a generated Service.
@@ -62,7 +61,7 @@ func gatewayRules() []rbacv1.PolicyRule {
 		// The controller waits for these CRDs while they are not installed.
 		named(rule("apiextensions.k8s.io", []string{"customresourcedefinitions"}, "watch"),
 			append(gatewayCRDNames(), v1beta1.ServiceImportPluralName+"."+v1beta1.GroupName)...),
-	}
+	}, envoyRules()...)
 }
 
 func rule(group string, resources []string, verbs ...string) rbacv1.PolicyRule {

@@ -124,4 +124,28 @@ rules:
   - customresourcedefinitions
   verbs:
   - watch
+- apiGroups:
+  - cilium.io
+  resources:
+  - ciliumenvoyconfigs
+  - ciliumclusterwideenvoyconfigs
+  verbs:
+  - list
+  - watch
+- apiGroups:
+  - cilium.io
+  resources:
+  - ciliumenvoyconfigs/status
+  - ciliumclusterwideenvoyconfigs/status
+  verbs:
+  - patch
+- apiGroups:
+  - apiextensions.k8s.io
+  resourceNames:
+  - ciliumenvoyconfigs.cilium.io
+  - ciliumclusterwideenvoyconfigs.cilium.io
+  resources:
+  - customresourcedefinitions
+  verbs:
+  - watch
 {{- end }}
