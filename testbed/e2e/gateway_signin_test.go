@@ -66,7 +66,7 @@ apiVersion: causeway.io/v1
 kind: RoutePolicy
 metadata: {name: token}
 spec:
-  targetRefs: [{kind: Service, name: app}]
+  targetRefs: [{kind: Service, name: app, sectionName: http}]
   jwt:
     providers:
     - issuer: %s
@@ -82,7 +82,7 @@ apiVersion: causeway.io/v1
 kind: RoutePolicy
 metadata: {name: staff}
 spec:
-  targetRefs: [{kind: Service, name: wiki}]
+  targetRefs: [{kind: Service, name: wiki, sectionName: http}]
   basicAuth: {secretRef: {name: staff}}
 `
 
@@ -166,10 +166,11 @@ func newSignInBed(t *testing.T) *signInBed {
 	b.declare("app", "app", "")
 	b.listenIn("app", func() (io.Closer, error) {
 		listener, err := net.Listen("tcp", ":8080")
+		server := &http.Server{Handler: http.HandlerFunc(b.serveApp)}
 		if err == nil {
-			go http.Serve(listener, http.HandlerFunc(b.serveApp))
+			go server.Serve(listener)
 		}
-		return listener, err
+		return server, err
 	})
 	b.applyObjects(fmt.Sprintf(signInObjects, "http://"+public+"/oidc"))
 	return b
