@@ -186,7 +186,14 @@ func (m *marker) marked(r *routing.Route) *routing.Route {
 			out = new(*r)
 			out.Rules = slices.Clone(r.Rules)
 		}
-		out.Rules[i].Filters = append(marks, r.Rules[i].Filters...)
+		rule := &out.Rules[i]
+		rule.Filters = slices.Concat(marks, rule.Filters)
+		if rule.Canary != nil { // Only its backends' filters run.
+			rule.Backends = slices.Clone(rule.Backends)
+			for j := range rule.Backends {
+				rule.Backends[j].Filters = slices.Concat(marks, rule.Backends[j].Filters)
+			}
+		}
 	}
 	if out != r {
 		closeIfTooLarge(out, r.Restricts())

@@ -49,6 +49,13 @@ func TestRulesThatLeadToRestrictedPortsAreMarked(t *testing.T) {
 	expect("policy mesh:1 edge:0:1:1", row("mesh", port("vault"), nil, to("web")), policy)
 	expect("policy", policy)
 	expect("edge:0:1:1", edge)
+	canary := to("vault")
+	canary.Canary = &routing.Canary{Weight: 10}
+	marked := expect("canary:2", row("canary", routing.ServicePort{}, nil, canary))[0].Route
+	if len(marked.Rules[0].Backends[0].Filters) != 1 || canary.Backends[0].Filters != nil {
+		t.Error("a canary's backend has no mark, or its original has one")
+	}
+	expect("canary", routing.Change{Gone: new(row("canary", port(""), nil).Key())})
 	expect("mesh", routing.Change{Gone: new(row("mesh", port(""), nil).Key())})
 	expect("edge:0:0:0 policy", routing.Change{Gone: new(policy.Key())})
 
