@@ -28,7 +28,8 @@ func (b *policyBuilder) basicAuth(spec *routepolicy.BasicAuth) (*routing.BasicAu
 		return nil, err
 	}
 	users, err := b.refs().passwords(secret.Namespace, secret.Name, routepolicy.KeyHtpasswd, routepolicy.KeyAuth)
-	return &routing.BasicAuth{Users: users, Realm: spec.Realm, UserHeader: header, Forward: spec.ForwardCredentials},
+	realm := cmp.Or(spec.Realm, "Restricted")
+	return &routing.BasicAuth{Users: users, Realm: realm, UserHeader: header, Forward: spec.ForwardCredentials},
 		b.unusable(err)
 }
 

@@ -177,15 +177,12 @@ func countedAt(target routing.ID, controls []routing.Filter) []routing.Filter {
 	return controls
 }
 
-// closedFilters stand in for the filters of a listener or port that is closed.
-var closedFilters = []routing.Filter{{Respond: &routing.Respond{
-	Status: http.StatusServiceUnavailable, Body: "route is invalid\n",
-}}}
-
 // filters returns the filters of a listener or port.
 func (p sectionPolicy) filters() []routing.Filter {
 	if p.closed != nil {
-		return closedFilters
+		return []routing.Filter{{Respond: &routing.Respond{
+			Status: http.StatusServiceUnavailable, Body: "route is invalid\n", Closed: p.closed.message,
+		}}}
 	}
 	return p.around(nil)
 }

@@ -28,8 +28,8 @@ func newGatewayListCommand(e *env) *cobra.Command {
 attached to Services, and the filters of listeners and Services. An address is followed by
 the node that announces it, if any.
 
-In a cluster without Kubernetes, also list the objects that have problems. On Kubernetes,
-their status conditions show those.`,
+Also list the routes that have closed rules and, in a cluster without Kubernetes, all objects
+that have problems. On Kubernetes, their status conditions show those.`,
 		example: "  clustermesh gateway list --context east\n  clustermesh gateway list -o json",
 		get:     (*api.Client).Gateways,
 		print:   printGateways,
@@ -59,10 +59,18 @@ func printGateways(p *printer, list api.GatewayList) {
 		p.table(t)
 	}
 	printScopeFilters(p, list.Filters)
-	if len(list.Problems) > 0 {
+	// On Kubernetes the agent has no statuses, but knows which rules are closed.
+	problems := list.Problems
+	for _, r := range list.Routes {
+		listed := func(o api.GatewayObject) bool { return o.ObjectRef == r.ObjectRef }
+		if len(r.Problems) > 0 && !slices.ContainsFunc(list.Problems, listed) {
+			problems = append(problems, api.GatewayObject{ObjectRef: r.ObjectRef, Problems: r.Problems})
+		}
+	}
+	if len(problems) > 0 {
 		p.printf("\n%s\n", p.paint(bold, "Problems:"))
 	}
-	for _, o := range list.Problems {
+	for _, o := range problems {
 		for _, problem := range o.Problems {
 			p.printf("  %s: %s\n", printable(o.String()), printable(problem))
 		}

@@ -124,6 +124,9 @@ type Respond struct {
 	Status      int    `json:"status"`
 	ContentType string `json:"contentType,omitempty"`
 	Body        string `json:"body,omitempty"`
+	// Closed is set if the response stands in for an access control that cannot be
+	// enforced, and says why. Clients do not see it.
+	Closed string `json:"closed,omitempty"`
 }
 
 // MaxPage is the size limit of a body in [Respond] and [ErrorPage], in bytes.

@@ -14,3 +14,22 @@ func (r *Route) RestrictedPorts() (ports []ServicePort) {
 	}
 	return ports
 }
+
+// ClosedBecause returns why the row rejects all requests in place of an access
+// control, or "" if it serves any.
+func (r *Route) ClosedBecause() (reason string) {
+	for _, f := range r.Filters {
+		if f.Respond != nil && f.Respond.Closed != "" {
+			return f.Respond.Closed
+		}
+	}
+	for _, rule := range r.Rules {
+		if rule.Closed == nil {
+			return ""
+		}
+		if reason == "" && rule.Closed.Guards {
+			reason = rule.Closed.Reason
+		}
+	}
+	return reason
+}

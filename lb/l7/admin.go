@@ -5,6 +5,7 @@ import (
 	"encoding/json"
 	"net/http"
 	"os"
+	"slices"
 	"strconv"
 	"strings"
 	"time"
@@ -15,6 +16,7 @@ import (
 	"causeway/internal/routing/proxyrecord"
 	"causeway/lb"
 	"causeway/lb/l7/balance"
+	"causeway/lb/l7/internal/filter"
 	"causeway/lb/l7/observe"
 	"causeway/lb/l7/state"
 )
@@ -26,6 +28,7 @@ type adminAPI struct {
 	started time.Time
 
 	table       *balance.Table
+	filters     *filter.Filters
 	feed        *feed
 	observer    *observe.Observer
 	records     *proxyrecord.Buffer
@@ -75,7 +78,7 @@ func (a *adminAPI) status() state.ProxyStatus {
 	if s.Synced, problem = a.feed.status(); problem != "" {
 		s.Problems = append(s.Problems, problem)
 	}
-	s.Problems = append(s.Problems, a.table.Problems()...)
+	s.Problems = slices.Concat(s.Problems, a.filters.Problems(), a.table.Problems())
 	return s
 }
 

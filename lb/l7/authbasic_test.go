@@ -86,6 +86,9 @@ func TestPasswordsOutliveTheAgent(t *testing.T) {
 	s.filters.Apply([]state.Update{{Reset: true}, {Routing: new(s.routeWith())}, {Synced: true}, {Routing: &route}})
 	want(t, "after a restart without a route that uses them",
 		s.ask("GET /", basicHeader("ann:pass word")).StatusCode, 503)
+	want(t, "problems", len(s.admin.status().Problems), 1)
+	s.put(staff("ann"))
+	want(t, "problems once etcd is back", len(s.admin.status().Problems), 0)
 }
 
 func TestBackendGetsTheRoutesClientCertificate(t *testing.T) {

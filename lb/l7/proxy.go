@@ -107,7 +107,7 @@ func newProxy(cfg Config) (*proxy, error) {
 	}
 	p.acceptor = newAcceptor(cfg.Listeners, p.accept, p.drain, cfg.Log)
 	p.admin = &adminAPI{
-		version: cfg.Version, gateway: cfg.Gateway, started: time.Now(),
+		version: cfg.Version, gateway: cfg.Gateway, started: time.Now(), filters: p.filters,
 		table: p.table, feed: p.feed, observer: observer, records: records, upstreams: &p.dialer.upstreams,
 		connections: conns.count.Load, drain: p.drain, aborted: p.ctx.Done(), accessLog: lines,
 	}

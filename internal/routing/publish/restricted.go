@@ -144,7 +144,7 @@ func storable(r *routing.Route) *routing.Route {
 	} else if _, err := (routing.Change{Route: r}).Encode(); err != nil {
 		// Deleting the row, as for a route that is too large, would open the Service.
 		stored.Filters = []routing.Filter{{Respond: &routing.Respond{
-			Status: http.StatusServiceUnavailable, Body: "the Service's policies are too large\n",
+			Status: http.StatusServiceUnavailable, Body: "route is invalid\n", Closed: "its policies are too large",
 		}}}
 	}
 	return &stored

@@ -25,7 +25,7 @@ func portOf(f lb.Frontend) routing.ServicePort {
 	return routing.ServicePort{Service: f.ServicePort.Service, Port: f.ServicePort.Port}
 }
 
-// Closed describes the ports that reject all connections, each with its cause.
+// Closed describes the ports that reject all connections or requests, each with its cause.
 func (k *Keeper) Closed() (problems []string) {
 	frontends, _, _ := k.snapshot()
 	causes, outage := map[routing.ServicePort]string{}, k.cfg.ProxyOutage()
@@ -36,10 +36,18 @@ func (k *Keeper) Closed() (problems []string) {
 			causes[portOf(f)] = "the L7 proxy, which enforces its access control, does not serve: " + outage
 		}
 	}
-	if len(causes) == 0 {
+	if len(frontends) == 0 {
 		return nil
 	}
-	sources := k.sources(k.cfg.Tables.DB.ReadTxn())
+	sources := map[routing.ServicePort][]string{}
+	for r := range k.cfg.Tables.GatewayRoutes.Objects(k.cfg.Tables.DB.ReadTxn()) {
+		for _, port := range r.RestrictedPorts() {
+			sources[port] = append(sources[port], r.ID.String())
+			if why := r.ClosedBecause(); why != "" && causes[port] == "" {
+				causes[port] = "its access control is invalid: " + why
+			}
+		}
+	}
 	for port, cause := range causes {
 		if ids := sources[port]; len(ids) > 0 {
 			cause += " (restricted by " + some(ids) + ")"
@@ -50,17 +58,6 @@ func (k *Keeper) Closed() (problems []string) {
 		problems = append(problems[:maxNamed], fmt.Sprintf("%d more service ports are closed", len(problems)-maxNamed))
 	}
 	return problems
-}
-
-// sources returns the objects that restrict each port.
-func (k *Keeper) sources(read statedb.ReadTxn) map[routing.ServicePort][]string {
-	sources := map[routing.ServicePort][]string{}
-	for r := range k.cfg.Tables.GatewayRoutes.Objects(read) {
-		for _, port := range r.RestrictedPorts() {
-			sources[port] = append(sources[port], r.ID.String())
-		}
-	}
-	return sources
 }
 
 // Bypasses describes the ways past access controls that this node knows of and

@@ -118,6 +118,16 @@ func TestStatusNamesClosedPortsAndBypasses(t *testing.T) {
 			Filters: []routing.Filter{{Sources: &routing.Sources{}}},
 		})
 		expect(n.Closed(), "does not serve: no room (restricted by RoutePolicy default/guard)")
+		n.outage = ""
+		expect(n.Closed())
+		tabletest.Put(t, n.tables, n.tables.GatewayRoutes, &routing.Route{
+			ID: routing.ID{Kind: routing.KindEnvoyConfig, Namespace: "default", Name: "lua"},
+			Parents: []routing.Parent{
+				{Service: routing.ServicePort{Service: lb.Name{Namespace: "default", Name: "shop"}, Port: "80"}},
+			},
+			Rules: []routing.Rule{{Closed: &routing.Closed{Status: 503, Reason: "Lua", Guards: true}}},
+		})
+		expect(n.Closed(), "its access control is invalid: Lua")
 
 		n = start(t, true, errors.New("no module"))
 		tabletest.Put(t, n.tables, n.tables.Nodes, identity.Node{Cluster: "east", Name: "old"})

@@ -35,6 +35,8 @@ func describeFilters(filters []routing.Filter) (p phrases) {
 			l := f.ConnectionLimit
 			p.add(l.Connections > 0, "limit each client to %d connections%s", l.Connections, except(l.Exempt))
 			p.add(l.Requests > 0, "limit each client to %d concurrent requests%s", l.Requests, except(l.Exempt))
+		case f.Respond != nil && f.Respond.Closed != "":
+			p.add(true, "closed with %d: %s", f.Respond.Status, f.Respond.Closed)
 		case f.Respond != nil:
 			p.add(true, "respond with %d and %d bytes", f.Respond.Status, len(f.Respond.Body))
 		case f.Authenticates():

@@ -115,6 +115,8 @@ func (p *prediction) through(scope string, filters []routing.Filter) *outcome {
 			return &outcome{served: true, status: f.Redirect.Status}
 		case f.CORS != nil && p.preflight:
 			return &outcome{true, http.StatusNoContent, "a CORS preflight"}
+		case f.Respond != nil && f.Respond.Closed != "":
+			return rejected(f.Respond.Status, "%s", f.Respond.Closed)
 		case f.Respond != nil:
 			status := f.Respond.Status
 			return &outcome{status < http.StatusBadRequest, status, "the " + scope + "'s direct response"}

@@ -11,6 +11,7 @@ import (
 	"log/slog"
 	"net"
 	"slices"
+	"sync/atomic"
 	"time"
 
 	"golang.org/x/time/rate"
@@ -58,7 +59,8 @@ type Filters struct {
 	rows       map[routing.Key]int
 	generation int
 	// secretUses lists the secret rows of each route that has any.
-	secretUses map[routing.Key][]routing.Key
+	secretUses     map[routing.Key][]routing.Key
+	missingSecrets atomic.Pointer[[]string]
 }
 
 // New returns empty state. Mirrored requests end with ctx.
@@ -74,11 +76,13 @@ func New(ctx context.Context, cfg Config) *Filters {
 // Apply applies the routing updates and ignores the rest. Rows from before a
 // Reset keep serving until Synced.
 func (f *Filters) Apply(updates []state.Update) {
+	recheck := len(f.Problems()) > 0
 	for i := range updates {
 		switch u := &updates[i]; {
 		case u.Reset:
 			f.generation++
 		case u.Synced:
+			recheck = true
 			f.keepUsedSecrets()
 			for key, generation := range f.rows {
 				if generation != f.generation {
@@ -88,6 +92,9 @@ func (f *Filters) Apply(updates []state.Update) {
 		case u.Routing != nil:
 			f.apply(*u.Routing)
 		}
+	}
+	if recheck {
+		f.findMissingSecrets()
 	}
 }
 

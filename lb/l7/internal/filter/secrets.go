@@ -1,6 +1,9 @@
 package filter
 
 import (
+	"fmt"
+	"slices"
+
 	"causeway/internal/routing"
 )
 
@@ -36,4 +39,28 @@ func (f *Filters) keepUsedSecrets() {
 			}
 		}
 	}
+}
+
+// findMissingSecrets updates Problems. A secret row is sent before the routes that
+// use it, so it is missing only if the agent has none.
+func (f *Filters) findMissingSecrets() {
+	var problems []string
+	for route, used := range f.secretUses {
+		for _, key := range used {
+			if _, has := f.rows[key]; !has {
+				problems = append(problems, fmt.Sprintf("%s rejects its requests until the agent can read %s/%s from "+
+					"etcd, because Secrets are not saved on the node", route.ID, key.ID.Namespace, key.ID.Name))
+			}
+		}
+	}
+	slices.Sort(problems)
+	f.missingSecrets.Store(&problems)
+}
+
+// Problems describes the routes that lack a secret row.
+func (f *Filters) Problems() []string {
+	if problems := f.missingSecrets.Load(); problems != nil {
+		return *problems
+	}
+	return nil
 }
