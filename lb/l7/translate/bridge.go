@@ -61,6 +61,7 @@ type bridge struct {
 
 	cancel      context.CancelFunc // set by the first Write
 	unprocessed atomic.Bool
+	closed      atomic.Bool
 }
 
 // Write does not block the first time, because the engine reads only after that,
@@ -84,6 +85,8 @@ func (b *bridge) Read(p []byte) (int, error) {
 // socketError converts pipe errors to those that a socket would return.
 func (b *bridge) socketError(err error) error {
 	switch {
+	case err == io.EOF && b.closed.Load():
+		return net.ErrClosed // Close has ended the far end first, so the backend is not to blame.
 	case err == io.EOF && b.unprocessed.Load():
 		return ErrUnprocessed
 	case err == io.ErrClosedPipe:
@@ -93,6 +96,7 @@ func (b *bridge) socketError(err error) error {
 }
 
 func (b *bridge) Close() error {
+	b.closed.Store(true)
 	if b.cancel == nil {
 		b.backend.Release()
 		b.cancel = func() {}
