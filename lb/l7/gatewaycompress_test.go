@@ -58,7 +58,8 @@ func TestGatewayCompresses(t *testing.T) {
 		for _, encoding := range []string{"gzip", "zstd"} {
 			for _, size := range []int{1000, len(text)} {
 				for _, sized := range []string{"", fmt.Sprint("&content-length=", size)} {
-					path := fmt.Sprint("/", size, "?content-type=text/html&etag=%22v1%22&vary=Origin&accept-ranges=bytes")
+					path := fmt.Sprint("/", size,
+						"?content-type=text/html&etag=%22v1%22&vary=Origin&accept-ranges=bytes")
 					r := b.start("GET "+path+sized, nil, "Accept-Encoding", "br, *;q=0.1, "+encoding+";q=0.5")
 					if got := b.read(decoded(t, r, encoding)); got != text[:size] {
 						t.Errorf("%s%s in %s: got %d other bytes", path, sized, encoding, len(got))
@@ -119,7 +120,9 @@ func TestGatewayCompressionSeesEditsAndCanBeTurnedOff(t *testing.T) {
 		rule := b.rule(func(w http.ResponseWriter, _ *http.Request) { io.WriteString(w, noise(200)) })
 		for _, later := range []routing.Filter{
 			{Compression: &routing.Compression{}},
-			{ResponseHeaders: &routing.HeaderEdit{Add: []routing.Header{{Name: "Cache-Control", Value: "no-transform"}}}},
+			{ResponseHeaders: &routing.HeaderEdit{
+				Add: []routing.Header{{Name: "Cache-Control", Value: "no-transform"}},
+			}},
 		} {
 			rule.Filters = []routing.Filter{compressing, later}
 			b.route(routing.KindHTTPRoute, "web", rule)
@@ -227,7 +230,8 @@ func TestGatewayCompressesHTTP10(t *testing.T) {
 			}
 			defer conn.Close()
 			conn.SetDeadline(time.Now().Add(time.Minute))
-			fmt.Fprintf(conn, "GET %s HTTP/1.0\r\nHost: a.test\r\nConnection: keep-alive\r\nAccept-Encoding: gzip\r\n\r\n", path)
+			fmt.Fprintf(conn, "GET %s HTTP/1.0\r\nHost: a.test\r\nConnection: keep-alive\r\n"+
+				"Accept-Encoding: gzip\r\n\r\n", path)
 			r, err := http.ReadResponse(bufio.NewReader(conn), nil)
 			if err != nil {
 				t.Fatal(err)

@@ -34,7 +34,8 @@ func TestGatewayErrorPagesReplaceItsOwnErrors(t *testing.T) {
 		slow := under("/slow", rule.Backends[0], pages)
 		slow.HeaderTimeout = 50 * time.Millisecond
 		b.route(routing.KindHTTPRoute, "web", rule, slow,
-			under("/denied", rule.Backends[0], routing.Filter{Sources: &routing.Sources{Deny: cidrs("127.0.0.0/8")}}, pages),
+			under("/denied", rule.Backends[0],
+				routing.Filter{Sources: &routing.Sources{Deny: cidrs("127.0.0.0/8")}}, pages),
 			under("/none", routing.Backend{ServicePort: routing.ServicePort{Port: "80"}, Weight: 1}, pages))
 		for _, test := range []struct {
 			line   string
@@ -72,7 +73,9 @@ func TestGatewayErrorPagesReplaceABackendsErrors(t *testing.T) {
 			io.WriteString(w, long[:size])
 		}, compressing, pagesOf(routing.ErrorPage{Statuses: []int{200, 401}, Body: "Sorry", Backends: true}))
 		const query = "?www-authenticate=Basic&retry-after=5&etag=%22v1%22&content-encoding=br&content-type=text/html"
-		headers := []string{"Www-Authenticate", "Retry-After", "Etag", "Content-Encoding", "Content-Type", "Content-Length"}
+		headers := []string{
+			"Www-Authenticate", "Retry-After", "Etag", "Content-Encoding", "Content-Type", "Content-Length",
+		}
 		const replaced = "401|Basic|5|||text/plain; charset=utf-8|5|"
 		for _, size := range []int{0, 10, len(long), 10} {
 			path := "/" + strconv.Itoa(size)

@@ -55,7 +55,8 @@ func TestGatewayAppliesTheLowestBodyLimit(t *testing.T) {
 func TestGatewayCutsASlowUpload(t *testing.T) {
 	allVersions(t, func(t *testing.T, b *bodyBed) {
 		rate := routing.Transfer{MinRate: 1000, Grace: 100 * time.Millisecond}
-		rule := b.rule(countBody, routing.Filter{Transfer: &rate}, routing.Filter{Transfer: &routing.Transfer{MaxBody: 1e6}})
+		rule := b.rule(countBody, routing.Filter{Transfer: &rate},
+			routing.Filter{Transfer: &routing.Transfer{MaxBody: 1e6}})
 		patient := under("/patient", rule.Backends[0], routing.Filter{Transfer: &routing.Transfer{MinRate: 1000}})
 		b.route(routing.KindHTTPRoute, "web", rule, patient)
 		want(t, "slow", b.summary(b.start("POST /", &trickle{1000, 20 * time.Millisecond})), "408|body timeout\n")

@@ -68,7 +68,8 @@ func TestAPeekedBodyCanBeRetried(t *testing.T) {
 			p.Limits = &exchange.RouteLimits{Retry: &exchange.RetryRule{Attempts: 1, Codes: []int{500}}}
 		})
 		body := strings.Repeat("0123456789", 3000)
-		r.equal("response", r.do(r.request("POST", "/", strings.NewReader(body), "Expect", "100-continue")), "200 "+body)
+		request := r.request("POST", "/", strings.NewReader(body), "Expect", "100-continue")
+		r.equal("response", r.do(request), "200 "+body)
 	})
 }
 
@@ -151,7 +152,8 @@ func TestOnEndRunsOnceOnEveryPath(t *testing.T) {
 func TestALocalResponseCanCloseTheConnection(t *testing.T) {
 	forPairs(t, func(p pair) bool { return p.backend == hop{} }, func(r *rig) {
 		r.plan(func(p *exchange.Plan) {
-			p.Status, p.Reason, p.Body, p.ContentType, p.Close = http.StatusOK, "local", []byte("{}"), "application/json", true
+			p.Status, p.Reason, p.Close = http.StatusOK, "local", true
+			p.Body, p.ContentType = []byte("{}"), "application/json"
 		})
 		for range 2 {
 			got := r.get("/")
