@@ -4,6 +4,7 @@ import (
 	"context"
 	"fmt"
 	"net"
+	"net/http"
 	"net/netip"
 	"strings"
 	"testing"
@@ -74,6 +75,41 @@ func (m *matrixBed) checkExternalL7() {
 				})
 			})
 		}
+	}
+}
+
+// The Service is not global, so that kube-proxy would serve it in chained mode.
+func (m *matrixBed) checkAccessControl() {
+	const name, nodePort = "restricted", 30082
+	m.apply("east", strings.NewReplacer(
+		`service.cilium.io/global: "true",`, "", "ports: [{", fmt.Sprintf("type: NodePort, ports: [{nodePort: %d, ", nodePort),
+	).Replace(m.serviceManifest(name, "app: backend", "")))
+	ip, err := m.platform.clusterIP(m.Context(), "east", name)
+	m.must(err)
+	deny := func(a netip.Addr) {
+		m.apply("east", fmt.Sprintf(`{apiVersion: causeway.io/v1, kind: RoutePolicy, metadata: {name: %s},
+  spec: {targetRefs: [{kind: Service, name: %[1]s}], sourceRanges: {deny: [%q]}}}`, name, a))
+	}
+	await := func(from *matrixPod, to netip.AddrPort, status int) {
+		m.await(to.String(), func() error {
+			return m.connected(from, to, func(conn net.Conn) error {
+				response, err := roundTrip(conn, "GET", "/")
+				if err == nil && response.StatusCode != status {
+					err = fmt.Errorf("got %s, want %d", response.Status, status)
+				}
+				return err
+			})
+		})
+	}
+	deny(m.external.ip)
+	for _, node := range []string{"node1", "node2"} {
+		await(nil, netip.AddrPortFrom(m.nodeIP("east", node), nodePort), http.StatusForbidden)
+	}
+	deny(m.stranger.ip)
+	await(m.stranger, netip.AddrPortFrom(ip, 80), http.StatusForbidden)
+	await(m.client, netip.AddrPortFrom(ip, 80), http.StatusOK)
+	for _, node := range []string{"node1", "node2"} {
+		await(nil, netip.AddrPortFrom(m.nodeIP("east", node), nodePort), http.StatusOK)
 	}
 }
 

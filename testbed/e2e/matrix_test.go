@@ -58,6 +58,7 @@ var matrixChecks = map[string]matrixCheck{
 	"packets":        {run: (*matrixBed).checkPackets},
 	"node-port":      {run: (*matrixBed).checkNodePort},
 	"l7-external":    {run: (*matrixBed).checkExternalL7},
+	"access-control": {run: (*matrixBed).checkAccessControl},
 	"udp-listener":   {run: (*matrixBed).checkUDPListener},
 	"authentication": {run: (*matrixBed).checkAuthentication, try: (*matrixBed).tryAuthentication},
 	"sidecar":        {run: (*matrixBed).checkSidecar},

@@ -46,6 +46,8 @@ var Checks = []Check{
 	{"node-port", "[Node port](services.md)", "An external host reaches all backends through each node"},
 	{"l7-external", "[L7 at a node port](l7.md#external-clients)",
 		"The requests of one external connection reach all backends"},
+	{"access-control", "[Access control on a Service](l7.md#access-controls)",
+		"Source ranges reject an external host at each node port, and one of two pods at the cluster IP"},
 	{"udp-listener", "[UDP listener](gateway.md)", "An external host and a pod get each backend's echo"},
 	{"sidecar", "[Sidecar](sandboxes.md#sidecars)",
 		"A proxy behind an nftables redirect reads the cluster IP from `SO_ORIGINAL_DST`, and reaches all backends"},
@@ -83,10 +85,11 @@ var Modes = []Mode{
 }
 
 // onlyIn lists the modes of the checks that need Kubernetes objects. Cilium has its own
-// local redirects.
+// local redirects, and may serve node ports past an access control.
 var onlyIn = map[string][]string{
 	"node-port":      {"cni-k8s", "chained", "aws", "cilium"},
 	"l7-external":    {"cni-k8s", "chained", "aws", "cilium"},
+	"access-control": {"cni-k8s", "chained", "aws"},
 	"sidecar":        {"cni-k8s", "chained", "aws", "cilium"},
 	"local-redirect": {"cni-k8s", "chained", "aws"},
 }
