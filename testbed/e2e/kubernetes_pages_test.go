@@ -27,6 +27,8 @@ const examples = `
 {apiVersion: multicluster.x-k8s.io/v1beta1, kind: ServiceExport, metadata: {name: cart}}
 ---
 {apiVersion: v1, kind: Service, metadata: {name: cart, namespace: shop}, spec: {ports: [{port: 80}]}}
+---
+{apiVersion: networking.k8s.io/v1, kind: IngressClass, metadata: {name: causeway}, spec: {controller: example.com/none}}
 `
 
 // dryKubectl has the API server judge what would change something, and keep nothing.
@@ -71,7 +73,9 @@ func (k *kube) tryKubectlOfPages() {
 	home := k.TempDir()
 	k.must("certs", "authority", "--cluster", "east", "--out", filepath.Join(home, "east-pki"))
 	k.must("connect", "--context", "east", "--to", "west", "--dry-run", "--output-dir", filepath.Join(home, "clusters"))
-	for name, text := range map[string]string{"closed.yaml": examples, "shop.yaml": examples, "credentials": "user:password"} {
+	for name, text := range map[string]string{
+		"closed.yaml": examples, "shop.yaml": examples, "credentials": "user:password", "auth": "ann:hash",
+	} {
 		if err := os.WriteFile(filepath.Join(home, name), []byte(text), 0o600); err != nil {
 			k.Fatal(err)
 		}
