@@ -92,7 +92,7 @@ func TestRoutePolicyFields(t *testing.T) {
 		"rateLimits: [{requests: 5, per: 1m, burst: 1, by: Header, header: X-Key, status: 503}]": `rateLimit: {requests: 5,
 			per: 60000000000, burst: 0, status: 503, header: x-key, bucket: RoutePolicy app/p 0 at HTTPRoute app/r}`,
 		"connectionLimit: {requests: 2}":                            "connectionLimit: {requests: 2, status: 429, bucket: RoutePolicy app/p at HTTPRoute app/r}",
-		"basicAuth: {secretRef: {name: users}, userHeader: X-User}": "basicAuth: {users: {kind: Secret, namespace: app, name: users/.htpasswd}, userHeader: x-user}",
+		"basicAuth: {secretRef: {name: users}, userHeader: X-User}": "basicAuth: {users: {kind: Secret, namespace: app, name: users/.htpasswd}, realm: Restricted, userHeader: x-user}",
 		"jwt: {providers: [{issuer: i, jwks: {url: 'https://a.example.com/k'}, claimToHeaders: [{claim: sub, header: X-Sub}]}]}": `jwt: {
 			providers: [{issuer: i, url: 'https://a.example.com/k', claimHeaders: {x-sub: sub}}]}`,
 		"forwardAuth: {url: 'http://web/a', signInURL: '/in?rd=$request_uri'}": "auth: {url: 'http://web/a', signIn: '/in?rd=$request_uri', backend: " + web + "}",
