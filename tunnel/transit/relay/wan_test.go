@@ -43,7 +43,8 @@ func TestLossyUDPMovesAllNodesToTCP(t *testing.T) {
 		for _, n := range ends[0].nodes {
 			testenv.Eventually(t, fmt.Sprint(n.name(), " uses TCP and says why"), func() bool {
 				for range 5 {
-					from.send(0, to, 0, datagram(200))
+					// Nothing reads these. In slot 0 they would fill the socket's buffer.
+					from.send(0, to, 1, datagram(200))
 				}
 				status := n.client.Status().Peer(ends[1].name)
 				return status.Transport == transit.TCP && status.UDPLoss >= 0.1 &&
