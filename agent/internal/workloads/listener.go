@@ -43,6 +43,14 @@ func (s *Server) serveOnce(ctx context.Context, address netip.AddrPort) error {
 		return err
 	}
 	s.setProblem("listen "+address.String(), "")
+	server := s.newGRPCServer()
+	defer server.Stop()
+	defer context.AfterFunc(ctx, server.Stop)()
+	return server.Serve(podListener{l, s})
+}
+
+// newGRPCServer returns a server for any listener whose connections are podConns.
+func (s *Server) newGRPCServer() *grpc.Server {
 	server := grpc.NewServer(
 		grpc.ConnectionTimeout(5*time.Second), grpc.MaxConcurrentStreams(maxStreamsPerConnection),
 		grpc.MaxRecvMsgSize(maxRequestBytes), grpc.MaxHeaderListSize(8<<10), grpc.WaitForHandlers(true),
@@ -52,9 +60,7 @@ func (s *Server) serveOnce(ctx context.Context, address netip.AddrPort) error {
 		}),
 	)
 	workload.RegisterSpiffeWorkloadAPIServer(server, &service{s: s})
-	defer server.Stop()
-	defer context.AfterFunc(ctx, server.Stop)()
-	return server.Serve(podListener{l, s})
+	return server
 }
 
 // podListener accepts connections only from this node's pods.
@@ -143,4 +149,10 @@ func (c *podConn) RemoteAddr() net.Addr { return podAddr{c.Conn.RemoteAddr(), c.
 func callerOf(ctx context.Context) *pod {
 	from, _ := peer.FromContext(ctx)
 	return from.Addr.(podAddr).pod
+}
+
+// overTCP reports whether the caller uses the TCP endpoint, and not a Unix socket.
+func overTCP(ctx context.Context) bool {
+	from, _ := peer.FromContext(ctx)
+	return from.Addr.Network() == "tcp"
 }
