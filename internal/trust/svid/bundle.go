@@ -1,10 +1,12 @@
 package svid
 
 import (
+	"crypto"
 	"crypto/x509"
 	"encoding/json"
 	"errors"
 	"fmt"
+	"maps"
 	"slices"
 
 	"github.com/spiffe/go-spiffe/v2/bundle/x509bundle"
@@ -18,29 +20,40 @@ import (
 const (
 	maxBundleBytes = 64 << 10
 	maxRoots       = 32
+	maxBundleKeys  = 32
 )
 
-// TrustDomain returns the trust domain of a cluster in a mesh.
+// TrustDomain returns the default trust domain of a cluster in a mesh.
 func TrustDomain(cluster, mesh string) string { return cluster + "." + mesh }
 
 // BundleKey returns the etcd key from which peers read a cluster's bundle.
 // Earlier releases ignore unknown keys under this prefix, and report others.
 func BundleKey(cluster string) string { return identity.IdentitiesPrefix(cluster) + "trust-bundle" }
 
-// Bundle holds the roots that verify one trust domain's SVIDs.
+// Bundle holds the authorities that verify one trust domain's SVIDs.
 type Bundle struct {
 	Domain string
 	Roots  []*x509.Certificate
+	// JWTKeys verify JWT-SVIDs, by key ID. Copies share the map: do not modify it.
+	JWTKeys map[string]crypto.PublicKey
+	// Sequence grows with each change. It is 0 if unknown.
+	Sequence uint64
 }
 
 type bundleJSON struct {
 	TrustDomain string   `json:"trustDomain"`
 	Roots       [][]byte `json:"roots"`
+	// JWTKeys are in PKIX DER.
+	JWTKeys  map[string][]byte `json:"jwtKeys,omitempty"`
+	Sequence uint64            `json:"sequence,omitempty"`
 }
 
 // Encode returns the bundle as it is stored.
 func (b Bundle) Encode() []byte {
-	out := bundleJSON{TrustDomain: b.Domain}
+	out := bundleJSON{TrustDomain: b.Domain, JWTKeys: map[string][]byte{}, Sequence: b.Sequence}
+	for id, key := range b.JWTKeys {
+		out.JWTKeys[id], _ = x509.MarshalPKIXPublicKey(key) // DecodeBundle rejects an empty key.
+	}
 	for _, root := range b.Roots {
 		out.Roots = append(out.Roots, root.Raw)
 	}
@@ -61,8 +74,17 @@ func DecodeBundle(domain string, data []byte) (Bundle, error) {
 		return Bundle{}, fmt.Errorf("it is for trust domain %.64q, not %s", in.TrustDomain, domain)
 	case len(in.Roots) == 0 || len(in.Roots) > maxRoots:
 		return Bundle{}, fmt.Errorf("it has %d roots; want 1 to %d", len(in.Roots), maxRoots)
+	case len(in.JWTKeys) > maxBundleKeys:
+		return Bundle{}, fmt.Errorf("it has %d JWT keys; the limit is %d", len(in.JWTKeys), maxBundleKeys)
 	}
-	b := Bundle{Domain: domain}
+	b := Bundle{Domain: domain, JWTKeys: map[string]crypto.PublicKey{}, Sequence: in.Sequence}
+	for id, der := range in.JWTKeys {
+		key, err := x509.ParsePKIXPublicKey(der)
+		if err != nil || id == "" {
+			return Bundle{}, fmt.Errorf("JWT key %.64q is invalid", id)
+		}
+		b.JWTKeys[id] = key
+	}
 	for i, der := range in.Roots {
 		root, err := x509.ParseCertificate(der)
 		if err == nil && !root.IsCA {
@@ -76,9 +98,10 @@ func DecodeBundle(domain string, data []byte) (Bundle, error) {
 	return b, nil
 }
 
-// Equal reports whether two bundles have the same domain and roots.
+// Equal reports whether two bundles have the same domain and authorities.
 func (b Bundle) Equal(other Bundle) bool {
-	return b.Domain == other.Domain && slices.EqualFunc(b.Roots, other.Roots, (*x509.Certificate).Equal)
+	return b.Domain == other.Domain && slices.EqualFunc(b.Roots, other.Roots, (*x509.Certificate).Equal) &&
+		maps.EqualFunc(b.JWTKeys, other.JWTKeys, sameKey)
 }
 
 // Verify checks a chain as a workload would, and returns its SPIFFE ID.

@@ -142,7 +142,7 @@ func (c *ca) try(domain spiffeid.TrustDomain, now time.Time) error {
 	if err != nil {
 		return err
 	}
-	if _, err := (Bundle{domain.Name(), c.roots}).Verify(chain, x509svid.WithTime(now)); err != nil {
+	if _, err := (Bundle{Domain: domain.Name(), Roots: c.roots}).Verify(chain, x509svid.WithTime(now)); err != nil {
 		return fmt.Errorf("an SVID signed by tls.crt does not verify against ca.crt: %w", err)
 	}
 	return nil
@@ -153,12 +153,15 @@ func idOf(domain spiffeid.TrustDomain, pod Pod) (spiffeid.ID, error) {
 }
 
 // sign returns an SVID followed by the intermediates that lead to a root.
-func (c *ca) sign(id spiffeid.ID, key *ecdsa.PublicKey, now time.Time, ttl time.Duration) ([]*x509.Certificate, error) {
+func (c *ca) sign(
+	id spiffeid.ID, key *ecdsa.PublicKey, now time.Time, ttl time.Duration, dnsNames ...string,
+) ([]*x509.Certificate, error) {
 	if !now.Before(c.expires) {
 		return nil, fmt.Errorf("the CA expired at %s", c.expires.UTC().Format(time.RFC3339))
 	}
 	der, err := x509.CreateCertificate(rand.Reader, &x509.Certificate{
-		Subject: pkix.Name{Organization: []string{"Causeway"}}, URIs: []*url.URL{id.URL()},
+		Subject: pkix.Name{Organization: []string{"Causeway"}, CommonName: commonName(id)},
+		URIs:    []*url.URL{id.URL()}, DNSNames: dnsNames,
 		NotBefore: now.Add(-backdate), NotAfter: earlier(now.Add(ttl), c.expires),
 		BasicConstraintsValid: true, KeyUsage: x509.KeyUsageDigitalSignature,
 		ExtKeyUsage: []x509.ExtKeyUsage{x509.ExtKeyUsageServerAuth, x509.ExtKeyUsageClientAuth},

@@ -46,8 +46,10 @@ var ErrUnusable = errors.New("cannot be used")
 
 // Config configures an [Issuer].
 type Config struct {
-	// TrustDomain starts with the cluster's name; see [TrustDomain].
 	TrustDomain string
+	// Cluster defaults to the first label of TrustDomain; see [TrustDomain].
+	Cluster     string
+	Granularity Granularity
 	TTL         time.Duration
 	Store       Store
 	// External is nil if the CA is generated.
@@ -75,9 +77,15 @@ const syncTimeout = 10 * time.Second
 
 // NewIssuer returns an issuer that signs nothing until it has synced.
 func NewIssuer(cfg Config) (*Issuer, error) {
-	domain, err := spiffeid.TrustDomainFromString(cfg.TrustDomain)
-	if err != nil || domain.Name() != cfg.TrustDomain || strings.Count(cfg.TrustDomain, ".") != 1 {
-		return nil, fmt.Errorf("trust domain %q: want CLUSTER.MESH in lower case", cfg.TrustDomain)
+	if err := errors.Join(CheckTrustDomain(cfg.TrustDomain), cfg.Granularity.Check()); err != nil {
+		return nil, err
+	}
+	domain := spiffeid.RequireTrustDomainFromString(cfg.TrustDomain)
+	if cfg.Cluster == "" {
+		if strings.Count(cfg.TrustDomain, ".") != 1 {
+			return nil, fmt.Errorf("trust domain %q: want CLUSTER.MESH, or the cluster's name as well", cfg.TrustDomain)
+		}
+		cfg.Cluster, _, _ = strings.Cut(cfg.TrustDomain, ".")
 	}
 	if cfg.Now == nil {
 		cfg.Now = time.Now
@@ -204,8 +212,7 @@ func (i *Issuer) adopt(s *state, err error) {
 // publish writes s's bundle to etcd. If it writes, or s has an unpublished root,
 // it also confirms that s is current, and returns it as stored.
 func (i *Issuer) publish(ctx context.Context, s *state) (current Stored, err error) {
-	cluster, _, _ := strings.Cut(i.cfg.TrustDomain, ".")
-	key, value := BundleKey(cluster), Bundle{i.cfg.TrustDomain, s.roots()}.Encode()
+	key, value := BundleKey(i.cfg.Cluster), Bundle{Domain: i.cfg.TrustDomain, Roots: s.roots()}.Encode()
 	entry, err := i.cfg.Etcd.Get(ctx, key)
 	if err != nil && !errors.Is(err, kv.ErrNotFound) {
 		return current, err
@@ -231,9 +238,9 @@ func (i *Issuer) publish(ctx context.Context, s *state) (current Stored, err err
 
 // Sign implements [Authority].
 func (i *Issuer) Sign(_ context.Context, pod Pod, csr []byte) ([]*x509.Certificate, error) {
-	id, err := idOf(i.domain, pod)
+	id, err := i.ID(pod)
 	if err != nil {
-		return nil, fmt.Errorf("%w: namespace %q and service account %q: %w", ErrDenied, pod.Namespace, pod.ServiceAccount, err)
+		return nil, err
 	}
 	key, err := keyOf(csr)
 	if err != nil {

@@ -330,10 +330,10 @@ func TestInvalidBundlesAreRejected(t *testing.T) {
 		many[i] = root
 	}
 	for want, data := range map[string][]byte{
-		`trust domain "west.mesh"`: Bundle{"west.mesh", many[:1]}.Encode(),
+		`trust domain "west.mesh"`: Bundle{Domain: "west.mesh", Roots: many[:1]}.Encode(),
 		"0 roots":                  Bundle{Domain: testDomain}.Encode(),
-		"33 roots":                 Bundle{testDomain, many}.Encode(),
-		"not a CA":                 Bundle{testDomain, []*x509.Certificate{root, leaf}}.Encode(),
+		"33 roots":                 Bundle{Domain: testDomain, Roots: many}.Encode(),
+		"not a CA":                 Bundle{Domain: testDomain, Roots: []*x509.Certificate{root, leaf}}.Encode(),
 		"root 1: x509":             []byte(`{"trustDomain":"east.mesh","roots":["AAAA"]}`),
 		"the limit is":             make([]byte, maxBundleBytes+1),
 	} {

@@ -39,7 +39,7 @@ func (s *service) Sign(ctx context.Context, r *SignRequest) (*SignResponse, erro
 	account, err := s.accounts.ServiceAccountOf(ctx, node, r.Namespace, r.Name, r.Uid)
 	var chain []*x509.Certificate
 	if err == nil {
-		chain, err = s.issuer.Sign(ctx, Pod{Namespace: r.Namespace, ServiceAccount: account}, r.Csr)
+		chain, err = s.issuer.Sign(ctx, Pod{Namespace: r.Namespace, Name: r.Name, UID: r.Uid, ServiceAccount: account}, r.Csr)
 	}
 	switch {
 	case errors.Is(err, nodeapi.ErrDenied), errors.Is(err, ErrDenied):
@@ -80,7 +80,7 @@ func (r remote) Trust(ctx context.Context) (Trust, error) {
 	}
 	roots, err := x509.ParseCertificates(response.Roots)
 	return Trust{
-		Bundle: Bundle{response.TrustDomain, roots}, TTL: time.Duration(response.TtlSeconds) * time.Second,
+		Bundle: Bundle{Domain: response.TrustDomain, Roots: roots}, TTL: time.Duration(response.TtlSeconds) * time.Second,
 		Expires: unixTime(response.Expires), Rotating: response.Rotating, Switch: unixTime(response.Switch), Problem: response.Problem,
 	}, err
 }
