@@ -386,6 +386,14 @@ type WorkloadIdentityConfig struct {
 	// SVID lifetime without Kubernetes, 10s to 24h. Use the same value on all
 	// nodes of a cluster. A stolen key is valid this long. Default 1h.
 	TTL string `json:"ttl,omitempty"`
+	// JWT-SVID lifetime where agents sign SVIDs, 10s to 1h. Default 5m.
+	JWTTTL string `json:"jwtTTL,omitempty"`
+	// URL in the iss claim of JWT-SVIDs where agents sign SVIDs. Use the same
+	// value on all nodes of a cluster. Default: no such claim.
+	JWTIssuer string `json:"jwtIssuer,omitempty"`
+	// IP:PORT or :PORT on which to serve OIDC discovery over HTTP. It requires
+	// jwtIssuer. Default: not served.
+	OIDCListen string `json:"oidcListen,omitempty"`
 }
 
 // NodeAPIConfig configures the connection to the controller's node API.

@@ -74,7 +74,13 @@ func (p *workloadIdentityPart) setupIssuer(cfg *workloads.Config, r *runner) err
 		return err
 	}
 	store := &svid.EtcdStore{Etcd: p.store.etcd, Cluster: cfg.Cluster}
+	jwt, err := p.cfg.jwtConfig()
+	if err != nil {
+		return err
+	}
+	jwt.Store = &svid.EtcdJWTStore{Etcd: p.store.etcd, Cluster: cfg.Cluster}
 	issuer, err := svid.NewIssuer(svid.Config{
+		JWT:         jwt,
 		TrustDomain: svid.TrustDomain(cfg.Cluster, cfg.Mesh), TTL: ttl, Store: store, Etcd: store.Etcd, Log: p.log,
 	})
 	if err != nil {
@@ -116,16 +122,25 @@ type signByAddress struct {
 }
 
 func (s signByAddress) Sign(ctx context.Context, pod svid.Pod, csr []byte) ([]*x509.Certificate, error) {
+	pod, err := s.addressed(pod)
+	if err != nil {
+		return nil, err
+	}
+	return s.Authority.Sign(ctx, pod, csr)
+}
+
+// addressed returns a pod as the CA holder knows it.
+func (s signByAddress) addressed(pod svid.Pod) (svid.Pod, error) {
 	row, _, ok := s.tables.Endpoints.Get(s.tables.DB.ReadTxn(), s.tables.Endpoints.ByKey(pod.Namespace+"/"+pod.Name))
 	if !ok {
-		return nil, errors.New("the pod was removed")
+		return pod, errors.New("the pod was removed")
 	}
 	for _, address := range row.Object.Addresses() {
 		if address.IsValid() {
 			pod.UID = address.String()
 		}
 	}
-	return s.Authority.Sign(ctx, pod, csr)
+	return pod, nil
 }
 
 func (c *Config) checkWorkloadIdentity() error {
@@ -143,6 +158,9 @@ func (c *Config) checkWorkloadIdentity() error {
 			"workloadIdentity requires the nodeAPI section on Kubernetes, where the controller signs SVIDs")
 	case c.Kubernetes.Enabled() && w.TTL != "":
 		return errors.New("workloadIdentity.ttl has no effect on Kubernetes: set the controller's --svid-ttl instead")
+	}
+	if _, err := c.jwtConfig(); err != nil {
+		return err
 	}
 	if _, err := svid.ParseTTL(w.TTL); err != nil {
 		return fmt.Errorf("workloadIdentity.ttl: %w", err)

@@ -28,6 +28,8 @@ type WorkloadIdentity struct {
 	// StateSecret names the existing Secret in which the CA is kept. CASecret, if
 	// set, names one that supplies the CA.
 	StateSecret, CASecret string
+	// JWT configures JWT-SVIDs. The controller sets its Store.
+	JWT svid.JWTConfig
 }
 
 // svidConfig returns the SVID issuer's configuration, or nil if it is disabled.
@@ -40,6 +42,8 @@ func (c *controller) svidConfig(kube *k8s.NodeAPI) *svid.Config {
 		TrustDomain: w.TrustDomain, TTL: w.TTL, Etcd: c.store, Log: c.Log,
 		Store: caSecret{kube, c.NodeAPI.Namespace, w.StateSecret},
 	}
+	cfg.JWT = w.JWT
+	cfg.JWT.Store = jwtSecret{caSecret{kube, c.NodeAPI.Namespace, w.StateSecret}}
 	if w.CASecret != "" {
 		cfg.External = caSecret{kube, c.NodeAPI.Namespace, w.CASecret}
 	}

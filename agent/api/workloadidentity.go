@@ -27,6 +27,13 @@ type WorkloadIdentity struct {
 	// Issued and Failed count attempts to get an SVID since the agent started.
 	Issued uint64 `json:"issued"`
 	Failed uint64 `json:"failed"`
+	// JWTIssued and JWTFailed count the same for JWT-SVIDs, without cache hits.
+	JWTIssued uint64 `json:"jwtIssued,omitempty"`
+	JWTFailed uint64 `json:"jwtFailed,omitempty"`
+	// JWTIssuer is their iss claim. JWKS has the public keys that verify them, and
+	// is empty while the agent cannot confirm those with the signer.
+	JWTIssuer string `json:"jwtIssuer,omitempty"`
+	JWKS      string `json:"jwks,omitempty"`
 	// UnknownCallers and OverLimit count rejected Workload API connections.
 	UnknownCallers uint64   `json:"unknownCallers"`
 	OverLimit      uint64   `json:"overLimit"`

@@ -28,6 +28,7 @@ type controllerFlags struct {
 	addresses, ingress, logging string
 	svidTTL                     string
 	nodeAPI                     string
+	jwt                         svid.JWTSettings
 	nodeAPIPort                 uint16
 }
 
@@ -66,6 +67,7 @@ elect a leader in the cluster's etcd, and agents keep serving while no replica r
 	flags.StringVar(&f.nodeAPI, "node-api-address", "", "serve agents on this `IP`")
 	flags.Uint16Var(&f.nodeAPIPort, "node-api-port", nodeapi.Port, "TCP `PORT` on which to serve agents")
 	flags.StringVar(&f.WorkloadIdentity.TrustDomain, "trust-domain", "", "issue SVIDs in this trust `DOMAIN`, which must be CLUSTER.MESH")
+	addJWTFlags(flags, &f.jwt)
 	flags.StringVar(&f.svidTTL, "svid-ttl", "", "SVID lifetime, a `DURATION` from 10s to 24h (default 1h)")
 	flags.StringVar(&f.WorkloadIdentity.CASecret, "workload-ca-secret", "", "`NAME` of a Secret with the CA that signs SVIDs (default: a generated CA)")
 	flags.StringVar(&f.ClientSecrets.UI, "ui-secret", "", "keep the shared UI's client certificate in this `SECRET`")
@@ -108,6 +110,9 @@ func (f *controllerFlags) config() (cfg controller.Config, err error) {
 		cfg.Gateway = &f.gateway
 	}
 	cfg.WorkloadIdentity.StateSecret = install.WorkloadCAName
+	if cfg.WorkloadIdentity.JWT, err = parseJWTFlags(f.jwt, cfg.WorkloadIdentity.TrustDomain); err != nil {
+		return cfg, err
+	}
 	if cfg.WorkloadIdentity.TTL, err = svid.ParseTTL(f.svidTTL); err != nil {
 		return cfg, usageError("--svid-ttl: %v", err)
 	}

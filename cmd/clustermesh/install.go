@@ -156,6 +156,9 @@ func (i *installFlags) add(e *env, cmd *cobra.Command) {
 	flags.StringVar((*string)(&i.o.Gateway.Addresses), "gateway-addresses", "loadbalancer", "how clients reach Gateways, `MODE` loadbalancer or nodes")
 	flags.StringVar(&i.o.Gateway.IngressMode, "ingress-mode", install.IngressShared, "load balancer `MODE` of Ingresses: shared or dedicated")
 	flags.BoolVar(&i.o.WorkloadIdentity.Enabled, "workload-identity", false, "give pods SPIFFE SVIDs; --workload-identity=false stops that and deletes the workload CA")
+	flags.StringVar(&i.o.WorkloadIdentity.JWT.Issuer, "jwt-issuer", "", jwtIssuerUsage)
+	flags.StringVar(&i.o.WorkloadIdentity.JWT.TTL, "jwt-ttl", "", jwtTTLUsage)
+	flags.Uint16Var(&i.o.WorkloadIdentity.JWT.Port, "oidc-port", 0, "TCP `PORT` of OIDC discovery, with --jwt-issuer (default 7975)")
 	flags.StringVar(&i.o.WorkloadIdentity.TTL, "svid-ttl", "", "SVID lifetime, a `DURATION` from 10s to 24h (default 1h)")
 	flags.StringVar(&i.o.WorkloadIdentity.CASecret, "workload-ca-secret", "", "`NAME` of a Secret in Causeway's namespace with the CA that signs SVIDs (default: a generated CA)")
 	flags.StringSliceVar(&i.o.AddressPool, "address-pool", nil, "`ADDRESSES` for LoadBalancer Services and Gateways, each a CIDR or FIRST-LAST")
@@ -357,6 +360,9 @@ func (i *installFlags) options(
 				o.WorkloadIdentity = install.WorkloadIdentity{}
 			}
 		}},
+		{"jwt-issuer", func() { o.WorkloadIdentity.JWT.Issuer = i.o.WorkloadIdentity.JWT.Issuer }},
+		{"jwt-ttl", func() { o.WorkloadIdentity.JWT.TTL = i.o.WorkloadIdentity.JWT.TTL }},
+		{"oidc-port", func() { o.WorkloadIdentity.JWT.Port = i.o.WorkloadIdentity.JWT.Port }},
 		{"svid-ttl", func() { o.WorkloadIdentity.TTL = i.o.WorkloadIdentity.TTL }},
 		{"workload-ca-secret", func() { o.WorkloadIdentity.CASecret = i.o.WorkloadIdentity.CASecret }},
 		{"address-pool", func() { o.AddressPool = i.o.AddressPool }},

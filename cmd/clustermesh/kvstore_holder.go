@@ -41,6 +41,7 @@ type holderFlags struct {
 	advertise            string
 	listen, socket       string
 	trustDomain, svidTTL string
+	jwt                  svid.JWTSettings
 }
 
 func (h *holderFlags) add(flags *pflag.FlagSet) {
@@ -57,6 +58,7 @@ func (h *holderFlags) add(flags *pflag.FlagSet) {
 		"Unix socket `PATH` for commands that need the CA key, with --node-credentials")
 	flags.StringVar(&h.trustDomain, "trust-domain", "",
 		"with --node-credentials, issue SVIDs in this trust `DOMAIN`, which must be CLUSTER.MESH")
+	addJWTFlags(flags, &h.jwt)
 	flags.StringVar(&h.svidTTL, "svid-ttl", "", "SVID lifetime, a `DURATION` from 10s to 24h (default 1h)")
 }
 
@@ -65,6 +67,9 @@ func (c *storeCerts) checkHolder(cfg kvstore.ServerConfig) error {
 	host, _, _ := net.SplitHostPort(cmp.Or(withBrackets(c.holder.listen), cfg.ListenClient))
 	everywhere := host == "" || net.ParseIP(host).IsUnspecified()
 	h := c.holder
+	if _, err := parseJWTFlags(h.jwt, h.trustDomain); err != nil {
+		return err
+	}
 	_, ttlErr := svid.ParseTTL(h.svidTTL)
 	switch serves := h.listen != "" || h.trustDomain != ""; {
 	case h.nodeCredentials && c.dir == "":
@@ -151,7 +156,10 @@ func (c *storeCerts) serveHolder(ctx context.Context, addr net.Addr, authority *
 	}
 	if domain := c.holder.trustDomain; domain != "" {
 		ttl, _ := svid.ParseTTL(c.holder.svidTTL) // checkHolder has checked it.
+		jwt, _ := c.holder.jwt.Parse(svid.JWTFlags)
+		jwt.Store = &svid.EtcdJWTStore{Etcd: store, Cluster: c.cluster}
 		cfg.SVID = &svid.Config{
+			JWT:         jwt,
 			TrustDomain: domain, TTL: ttl, Store: &svid.EtcdStore{Etcd: store, Cluster: c.cluster},
 			Etcd: store, Log: log,
 		}

@@ -28,11 +28,15 @@ causeway-workload-ca instead.`,
 		get:     (*api.Client).RotateWorkloadCA,
 		print:   printWorkloadIdentity,
 	}
-	return family("svid", "Inspect workload identity and rotate its CA", "  clustermesh svid list", list.command(e), rotate.command(e))
+	return family("svid", "Inspect workload identity and rotate its CA", "  clustermesh svid list", list.command(e), rotate.command(e),
+		newSVIDOIDCCommand(e))
 }
 
 func printWorkloadIdentity(p *printer, w api.WorkloadIdentity) {
 	p.printf("Trust domain: %s\n", w.TrustDomain)
+	if w.JWTIssuer != "" {
+		p.printf("JWT issuer:   %s\n", printable(w.JWTIssuer))
+	}
 	if !w.CAExpires.IsZero() {
 		p.printf("CA expires:   %s\n", minute(w.CAExpires))
 	}

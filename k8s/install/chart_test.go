@@ -76,10 +76,16 @@ func TestChartIsTheInstallation(t *testing.T) {
 			o.AddressPool, o.LogLevel = []string{"192.0.2.64/28", "2001:db8::10-2001:db8::20"}, "debug"
 			o.Mode, o.Encryption = ModeChained, "off"
 		},
-		"flows off":         func(o *Options) { o.Flows.Enabled, o.Tracing.SampleRate = new(false), new(0.0) },
-		"hubble":            func(o *Options) { o.Hubble.LoopbackPort = 4245 },
-		"flows on":          func(o *Options) { o.Flows.Enabled = new(true) },
-		"export":            withExport,
+		"flows off": func(o *Options) { o.Flows.Enabled, o.Tracing.SampleRate = new(false), new(0.0) },
+		"hubble":    func(o *Options) { o.Hubble.LoopbackPort = 4245 },
+		"flows on":  func(o *Options) { o.Flows.Enabled = new(true) },
+		"export":    withExport,
+		"OIDC discovery": func(o *Options) {
+			o.WorkloadIdentity = WorkloadIdentity{Enabled: true, JWT: JWT{Issuer: "https://oidc.example/east"}}
+		},
+		"OIDC discovery on another port": func(o *Options) {
+			o.WorkloadIdentity = WorkloadIdentity{Enabled: true, JWT: JWT{Issuer: "https://oidc.example", TTL: "1m", Port: 8975}}
+		},
 		"workload identity": func(o *Options) { o.WorkloadIdentity.Enabled = true },
 		"workload identity with a CA, and the gateway": func(o *Options) {
 			o.WorkloadIdentity, o.Gateway.Enabled = WorkloadIdentity{Enabled: true, TTL: "30m", CASecret: "1"}, true

@@ -25,6 +25,7 @@ func (v values) controllerParts() []chartPart {
 		{"", v.keeperObjects()},
 		{nodeAPIEnabled, v.nodeAPIObjects()},
 		{workloadIdentityEnabled, v.workloadIdentityObjects()},
+		v.oidcPart(),
 		{tlsInspectionEnabled, v.tlsInspectionObjects()},
 		v.dnsPart(), v.transitPart(), v.hubblePart(),
 		{gatewayEnabled, v.gatewayObjects()},
@@ -34,6 +35,7 @@ func (v values) controllerParts() []chartPart {
 func controllerReplacements() []replacement {
 	return []replacement{
 		listItems("x-controllerArgs-x", "causeway.controllerArgs"),
+		oidcReplacement(),
 		listItems("x-setupArgs-x", "causeway.setupArgs"),
 		replacePart("x-storeURLs-x", `include "causeway.storeEndpoints" . | fromJsonArray | join ","`),
 		replacePart("x-logLevel-x", ".Values.logLevel"),
@@ -71,6 +73,6 @@ const gatewayHelpers = `{{- define "causeway.controllerArgs" -}}
 {{- if ` + nodeAPIEnabled + ` }} ` + nodeAPIFlag + `{{ end -}}
 {{- with dig "ports" "nodeAPI" 0 .Values.AsMap }} --node-api-port={{ . }}{{ end -}}
 {{- with dig "ports" "holder" 0 .Values.AsMap }} --holder-port={{ . }}{{ end -}}
-` + credentialsTemplate + tlsInspectionTemplate + clientSecretTemplate + workloadIdentityArgs + `
+` + credentialsTemplate + tlsInspectionTemplate + clientSecretTemplate + jwtArgs + workloadIdentityArgs + `
 {{- end -}}
 `

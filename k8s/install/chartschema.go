@@ -141,6 +141,7 @@ func valueSchemas() map[string]jsonSchema {
 		schemas[name+".priorityClassName"] = optional(secretPattern)
 	}
 	addUISchemas(schemas)
+	addJWTSchemas(schemas)
 	return schemas
 }
 

@@ -64,6 +64,7 @@ func (o *Options) controllerObjects() []runtime.Object {
 	}
 	if o.WorkloadIdentity.Enabled {
 		all = append(all, v.workloadIdentityObjects()...)
+		all = append(all, v.oidcObjects(o.WorkloadIdentity.JWT.port())...)
 	}
 	return append(all, v.controller())
 }

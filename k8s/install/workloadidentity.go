@@ -28,12 +28,16 @@ type WorkloadIdentity struct {
 	// CASecret names a Secret in Causeway's namespace that holds the signing CA.
 	// If it is empty, the controller generates one.
 	CASecret string `json:"caSecret,omitempty"`
+	JWT      JWT    `json:"jwt,omitzero"`
 }
 
 func (w WorkloadIdentity) check(mode string) error {
 	if w.Enabled && mode == ModeChained {
 		return errors.New("--workload-identity is not supported with --mode chained, " +
 			"where Causeway cannot verify a caller's source IP")
+	}
+	if err := w.JWT.check(w.Enabled); err != nil {
+		return err
 	}
 	if !w.Enabled && w != (WorkloadIdentity{}) {
 		return errors.New("--svid-ttl and --workload-ca-secret require --workload-identity")
@@ -90,7 +94,7 @@ workloadIdentity:
   ttl: ""
   # A Secret in this namespace with the signing CA (tls.crt, tls.key, ca.crt). Default: a generated CA.
   caSecret: ""
-`
+` + jwtValues
 
 // workloadIdentityArgs is [WorkloadIdentity.controllerArgs] as a template.
 const workloadIdentityArgs = `{{ if ` + workloadIdentityEnabled + ` }}` +

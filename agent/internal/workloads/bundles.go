@@ -55,6 +55,10 @@ func (s *Server) refreshTrust(ctx context.Context) bool {
 		problem = "SVIDs cannot be issued or renewed: " + problem
 	}
 	s.setProblemLocked("authority", problem)
+	if problem != "" { // It is likely to have the same cause.
+		trust.JWTProblem = ""
+	}
+	s.setProblemLocked("jwt", trust.JWTProblem)
 	return problem == ""
 }
 

@@ -18,9 +18,11 @@ import (
 
 // Limits on the resources that one pod can consume.
 const (
-	maxConnectionsPerPod    = 32
-	maxStreamsPerConnection = 8
-	maxRequestBytes         = 4 << 10
+	maxConnectionsPerPod = 32
+	// Envoy opens a stream for each secret, and lists all its extensions in the
+	// first request.
+	maxStreamsPerConnection = 32
+	maxRequestBytes         = 128 << 10
 )
 
 const listenRetry = 5 * time.Second
@@ -60,6 +62,7 @@ func (s *Server) newGRPCServer() *grpc.Server {
 		}),
 	)
 	workload.RegisterSpiffeWorkloadAPIServer(server, &service{s: s})
+	s.registerSDS(server)
 	return server
 }
 

@@ -3,13 +3,11 @@ package workloads
 import (
 	"context"
 	"errors"
-	"slices"
 	"time"
 
 	"github.com/spiffe/go-spiffe/v2/proto/spiffe/workload"
 	"google.golang.org/grpc"
 	"google.golang.org/grpc/codes"
-	"google.golang.org/grpc/metadata"
 	"google.golang.org/grpc/status"
 	"google.golang.org/protobuf/proto"
 
@@ -21,7 +19,8 @@ import (
 // was tricked into forwarding a request.
 const securityHeader = "workload.spiffe.io"
 
-// service implements the X.509 profile. The JWT and WIT calls are Unimplemented.
+// service implements the X.509 profile and the JWT profile (jwt.go). The WIT calls
+// are Unimplemented.
 type service struct {
 	workload.UnimplementedSpiffeWorkloadAPIServer
 	s *Server
@@ -46,8 +45,8 @@ type responder func(*pod) (proto.Message, time.Duration, error)
 // streamResponses sends the response whenever it changes.
 func (w *service) streamResponses(stream grpc.ServerStream, respond responder) error {
 	ctx := stream.Context()
-	if !slices.Equal(metadata.ValueFromIncomingContext(ctx, securityHeader), []string{"true"}) {
-		return status.Error(codes.InvalidArgument, "the security header "+securityHeader+": true is missing")
+	if err := checkSecurityHeader(ctx); err != nil {
+		return err
 	}
 	p := callerOf(ctx)
 	var sent proto.Message

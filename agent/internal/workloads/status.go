@@ -47,6 +47,12 @@ func (s *Server) Status() api.WorkloadIdentity {
 		OverLimit: s.counts.overLimit,
 		Problems:  s.problemsLocked(),
 	}
+	out.JWTIssuer, out.JWTIssued, out.JWTFailed = s.trust.JWTIssuer, s.counts.tokensIssued, s.counts.tokensFailed
+	// Keys that the authority has not just confirmed must not be published as current.
+	if keys := s.trust.Bundle.JWTKeys; len(keys) > 0 && s.problems["authority"] == "" {
+		jwks, _ := svid.JWKS(keys) // They are RSA keys.
+		out.JWKS = string(jwks)
+	}
 	for _, cluster := range slices.Sorted(maps.Keys(s.bundles)) {
 		b := api.TrustBundle{Cluster: cluster, TrustDomain: s.bundles[cluster].Domain}
 		for _, root := range s.bundles[cluster].Roots {

@@ -14,6 +14,7 @@ import (
 	"log/slog"
 	"net/netip"
 	"sync"
+	"time"
 
 	"golang.org/x/time/rate"
 
@@ -53,6 +54,9 @@ type Server struct {
 	domain  string
 	limiter *rate.Limiter
 	tasks   sync.WaitGroup
+	// tokenLimiter and tokenWarnings pace JWT-SVIDs and the log of their failures.
+	tokenLimiter  *rate.Limiter
+	tokenWarnings rate.Sometimes
 	// refreshing keeps an older response from replacing a newer one.
 	refreshing sync.Mutex
 
@@ -68,7 +72,7 @@ type Server struct {
 	counts   counts
 }
 
-type counts struct{ issued, failed, unknownCallers, overLimit uint64 }
+type counts struct{ issued, failed, unknownCallers, overLimit, tokensIssued, tokensFailed uint64 }
 
 // pod is one sandbox. Another with the same name or IP is another pod.
 type pod struct {
@@ -82,15 +86,18 @@ type pod struct {
 	connections int
 	renewing    bool
 	credential  *credential
-	failure     error // of the last attempt
+	tokens      *podTokens // nil until it makes a JWT call
+	failure     error      // of the last attempt
 }
 
 // New returns a server that is idle until Run is called.
 func New(cfg Config) *Server {
 	return &Server{
 		cfg: cfg, domain: svid.TrustDomain(cfg.Cluster, cfg.Mesh),
-		limiter: rate.NewLimiter(issuedPerSecond, issueBurst),
-		changed: make(chan struct{}), pods: map[string]*pod{}, bundles: map[string]svid.Bundle{},
+		limiter:       rate.NewLimiter(issuedPerSecond, issueBurst),
+		tokenLimiter:  rate.NewLimiter(nodeTokensPerSecond, nodeTokenBurst),
+		tokenWarnings: rate.Sometimes{Interval: 10 * time.Second},
+		changed:       make(chan struct{}), pods: map[string]*pod{}, bundles: map[string]svid.Bundle{},
 		problems: map[string]string{},
 	}
 }

@@ -56,6 +56,7 @@ type Config struct {
 	External External
 	// Etcd is the cluster's etcd, in which peers find the bundle.
 	Etcd kv.Store
+	JWT  JWTConfig
 	// Now defaults to time.Now.
 	Now func() time.Time
 	Log *slog.Logger
@@ -66,6 +67,7 @@ type Config struct {
 type Issuer struct {
 	cfg    Config
 	domain spiffeid.TrustDomain
+	jwt    jwtKeyring
 
 	mu      sync.Mutex
 	active  *ca
@@ -98,6 +100,9 @@ func NewIssuer(cfg Config) (*Issuer, error) {
 
 // Run syncs until ctx ends.
 func (i *Issuer) Run(ctx context.Context) error {
+	var oidc sync.WaitGroup
+	defer oidc.Wait()
+	oidc.Go(func() { i.serveOIDC(ctx) })
 	for last := ""; ctx.Err() == nil; {
 		pause := PollInterval(i.cfg.TTL)
 		switch err := i.Sync(ctx); {
@@ -122,6 +127,7 @@ func (i *Issuer) Run(ctx context.Context) error {
 // Sync reads the CA, takes the rotation steps that are due, and publishes the
 // bundle.
 func (i *Issuer) Sync(ctx context.Context) error {
+	i.syncJWT(ctx)
 	ctx, cancel := context.WithTimeout(ctx, syncTimeout)
 	defer cancel()
 	s, err := i.step(ctx)
@@ -212,11 +218,12 @@ func (i *Issuer) adopt(s *state, err error) {
 // publish writes s's bundle to etcd. If it writes, or s has an unpublished root,
 // it also confirms that s is current, and returns it as stored.
 func (i *Issuer) publish(ctx context.Context, s *state) (current Stored, err error) {
-	key, value := BundleKey(i.cfg.Cluster), Bundle{Domain: i.cfg.TrustDomain, Roots: s.roots()}.Encode()
+	key := BundleKey(i.cfg.Cluster)
 	entry, err := i.cfg.Etcd.Get(ctx, key)
 	if err != nil && !errors.Is(err, kv.ErrNotFound) {
 		return current, err
 	}
+	value := Bundle{Domain: i.cfg.TrustDomain, Roots: s.roots(), JWTKeys: i.jwtKeysToPublish(ctx, entry.Value)}.Encode()
 	published := bytes.Equal(entry.Value, value)
 	if published && (s.Next == nil || !s.Next.Published.IsZero()) {
 		return current, nil
@@ -260,6 +267,7 @@ func (i *Issuer) Trust(context.Context) (Trust, error) {
 	i.mu.Lock()
 	defer i.mu.Unlock()
 	trust := i.trust
+	i.addJWTTrust(&trust)
 	if i.problem != nil {
 		trust.Problem = i.problem.Error()
 	}

@@ -55,6 +55,7 @@ func (s *service) Sign(ctx context.Context, r *SignRequest) (*SignResponse, erro
 func (s *service) GetTrust(ctx context.Context, _ *GetTrustRequest) (*GetTrustResponse, error) {
 	t, err := s.issuer.Trust(ctx)
 	return &GetTrustResponse{
+		Jwt:         encodeJWTTrust(t),
 		TrustDomain: t.Bundle.Domain, Roots: Concat(t.Bundle.Roots), TtlSeconds: int64(t.TTL / time.Second),
 		Expires: max(t.Expires.Unix(), 0), Rotating: t.Rotating, Switch: max(t.Switch.Unix(), 0), Problem: t.Problem,
 	}, err
@@ -79,10 +80,11 @@ func (r remote) Trust(ctx context.Context) (Trust, error) {
 		return Trust{}, fromStatus(err)
 	}
 	roots, err := x509.ParseCertificates(response.Roots)
-	return Trust{
+	t := Trust{
 		Bundle: Bundle{Domain: response.TrustDomain, Roots: roots}, TTL: time.Duration(response.TtlSeconds) * time.Second,
 		Expires: unixTime(response.Expires), Rotating: response.Rotating, Switch: unixTime(response.Switch), Problem: response.Problem,
-	}, err
+	}
+	return t, errors.Join(err, response.Jwt.addTo(&t))
 }
 
 func fromStatus(err error) error {

@@ -1,4 +1,5 @@
-// Package svid issues X.509 SVIDs and rotates the workload CA that signs them.
+// Package svid issues X.509 SVIDs and JWT-SVIDs, and rotates the workload CA and
+// the keys (jwtkeys.go) that sign them.
 //
 // An [Issuer] runs in each controller replica or, without Kubernetes, in each
 // agent. The issuers of a cluster share one [Store], and any of them may advance
@@ -21,6 +22,8 @@ type Authority interface {
 	// Sign returns the certificate chain, leaf first, for the key in a DER CSR.
 	// The error wraps [ErrDenied] if the pod is not entitled to one.
 	Sign(ctx context.Context, pod Pod, csr []byte) ([]*x509.Certificate, error)
+	// SignJWT returns a JWT-SVID. The error wraps [ErrDenied] as Sign's does.
+	SignJWT(ctx context.Context, pod Pod, audiences []string) (string, error)
 	Trust(ctx context.Context) (Trust, error)
 }
 
@@ -47,6 +50,9 @@ type Trust struct {
 	Switch   time.Time
 	// Problem is why no SVID can be issued, if that is so.
 	Problem string
+	// JWTIssuer is the iss claim of JWT-SVIDs. JWTProblem is a sentence that says
+	// why they are not issued, or why OIDC discovery is not served.
+	JWTIssuer, JWTProblem string
 }
 
 // PollInterval is how often the CA's state is read for a given SVID lifetime.

@@ -180,10 +180,11 @@ type GetTrustResponse struct {
 	Roots      []byte `protobuf:"bytes,2,opt,name=roots,proto3" json:"roots,omitempty"`
 	TtlSeconds int64  `protobuf:"varint,3,opt,name=ttl_seconds,json=ttlSeconds,proto3" json:"ttl_seconds,omitempty"`
 	// Times are Unix seconds, and 0 if unknown.
-	Expires       int64  `protobuf:"varint,4,opt,name=expires,proto3" json:"expires,omitempty"`
-	Rotating      bool   `protobuf:"varint,5,opt,name=rotating,proto3" json:"rotating,omitempty"`
-	Switch        int64  `protobuf:"varint,6,opt,name=switch,proto3" json:"switch,omitempty"`
-	Problem       string `protobuf:"bytes,7,opt,name=problem,proto3" json:"problem,omitempty"`
+	Expires       int64     `protobuf:"varint,4,opt,name=expires,proto3" json:"expires,omitempty"`
+	Rotating      bool      `protobuf:"varint,5,opt,name=rotating,proto3" json:"rotating,omitempty"`
+	Switch        int64     `protobuf:"varint,6,opt,name=switch,proto3" json:"switch,omitempty"`
+	Problem       string    `protobuf:"bytes,7,opt,name=problem,proto3" json:"problem,omitempty"`
+	Jwt           *JWTTrust `protobuf:"bytes,20,opt,name=jwt,proto3" json:"jwt,omitempty"`
 	unknownFields protoimpl.UnknownFields
 	sizeCache     protoimpl.SizeCache
 }
@@ -267,6 +268,187 @@ func (x *GetTrustResponse) GetProblem() string {
 	return ""
 }
 
+func (x *GetTrustResponse) GetJwt() *JWTTrust {
+	if x != nil {
+		return x.Jwt
+	}
+	return nil
+}
+
+type JWTTrust struct {
+	state protoimpl.MessageState `protogen:"open.v1"`
+	// Public keys in PKIX DER, by key ID.
+	Keys          map[string][]byte `protobuf:"bytes,1,rep,name=keys,proto3" json:"keys,omitempty" protobuf_key:"bytes,1,opt,name=key" protobuf_val:"bytes,2,opt,name=value"`
+	Issuer        string            `protobuf:"bytes,2,opt,name=issuer,proto3" json:"issuer,omitempty"`
+	Problem       string            `protobuf:"bytes,3,opt,name=problem,proto3" json:"problem,omitempty"`
+	unknownFields protoimpl.UnknownFields
+	sizeCache     protoimpl.SizeCache
+}
+
+func (x *JWTTrust) Reset() {
+	*x = JWTTrust{}
+	mi := &file_svid_proto_msgTypes[4]
+	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
+	ms.StoreMessageInfo(mi)
+}
+
+func (x *JWTTrust) String() string {
+	return protoimpl.X.MessageStringOf(x)
+}
+
+func (*JWTTrust) ProtoMessage() {}
+
+func (x *JWTTrust) ProtoReflect() protoreflect.Message {
+	mi := &file_svid_proto_msgTypes[4]
+	if x != nil {
+		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
+		if ms.LoadMessageInfo() == nil {
+			ms.StoreMessageInfo(mi)
+		}
+		return ms
+	}
+	return mi.MessageOf(x)
+}
+
+// Deprecated: Use JWTTrust.ProtoReflect.Descriptor instead.
+func (*JWTTrust) Descriptor() ([]byte, []int) {
+	return file_svid_proto_rawDescGZIP(), []int{4}
+}
+
+func (x *JWTTrust) GetKeys() map[string][]byte {
+	if x != nil {
+		return x.Keys
+	}
+	return nil
+}
+
+func (x *JWTTrust) GetIssuer() string {
+	if x != nil {
+		return x.Issuer
+	}
+	return ""
+}
+
+func (x *JWTTrust) GetProblem() string {
+	if x != nil {
+		return x.Problem
+	}
+	return ""
+}
+
+type SignJWTRequest struct {
+	state         protoimpl.MessageState `protogen:"open.v1"`
+	Namespace     string                 `protobuf:"bytes,1,opt,name=namespace,proto3" json:"namespace,omitempty"`
+	Name          string                 `protobuf:"bytes,2,opt,name=name,proto3" json:"name,omitempty"`
+	Uid           string                 `protobuf:"bytes,3,opt,name=uid,proto3" json:"uid,omitempty"`
+	Audiences     []string               `protobuf:"bytes,4,rep,name=audiences,proto3" json:"audiences,omitempty"`
+	unknownFields protoimpl.UnknownFields
+	sizeCache     protoimpl.SizeCache
+}
+
+func (x *SignJWTRequest) Reset() {
+	*x = SignJWTRequest{}
+	mi := &file_svid_proto_msgTypes[5]
+	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
+	ms.StoreMessageInfo(mi)
+}
+
+func (x *SignJWTRequest) String() string {
+	return protoimpl.X.MessageStringOf(x)
+}
+
+func (*SignJWTRequest) ProtoMessage() {}
+
+func (x *SignJWTRequest) ProtoReflect() protoreflect.Message {
+	mi := &file_svid_proto_msgTypes[5]
+	if x != nil {
+		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
+		if ms.LoadMessageInfo() == nil {
+			ms.StoreMessageInfo(mi)
+		}
+		return ms
+	}
+	return mi.MessageOf(x)
+}
+
+// Deprecated: Use SignJWTRequest.ProtoReflect.Descriptor instead.
+func (*SignJWTRequest) Descriptor() ([]byte, []int) {
+	return file_svid_proto_rawDescGZIP(), []int{5}
+}
+
+func (x *SignJWTRequest) GetNamespace() string {
+	if x != nil {
+		return x.Namespace
+	}
+	return ""
+}
+
+func (x *SignJWTRequest) GetName() string {
+	if x != nil {
+		return x.Name
+	}
+	return ""
+}
+
+func (x *SignJWTRequest) GetUid() string {
+	if x != nil {
+		return x.Uid
+	}
+	return ""
+}
+
+func (x *SignJWTRequest) GetAudiences() []string {
+	if x != nil {
+		return x.Audiences
+	}
+	return nil
+}
+
+type SignJWTResponse struct {
+	state protoimpl.MessageState `protogen:"open.v1"`
+	// In JWS compact serialization.
+	Token         string `protobuf:"bytes,1,opt,name=token,proto3" json:"token,omitempty"`
+	unknownFields protoimpl.UnknownFields
+	sizeCache     protoimpl.SizeCache
+}
+
+func (x *SignJWTResponse) Reset() {
+	*x = SignJWTResponse{}
+	mi := &file_svid_proto_msgTypes[6]
+	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
+	ms.StoreMessageInfo(mi)
+}
+
+func (x *SignJWTResponse) String() string {
+	return protoimpl.X.MessageStringOf(x)
+}
+
+func (*SignJWTResponse) ProtoMessage() {}
+
+func (x *SignJWTResponse) ProtoReflect() protoreflect.Message {
+	mi := &file_svid_proto_msgTypes[6]
+	if x != nil {
+		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
+		if ms.LoadMessageInfo() == nil {
+			ms.StoreMessageInfo(mi)
+		}
+		return ms
+	}
+	return mi.MessageOf(x)
+}
+
+// Deprecated: Use SignJWTResponse.ProtoReflect.Descriptor instead.
+func (*SignJWTResponse) Descriptor() ([]byte, []int) {
+	return file_svid_proto_rawDescGZIP(), []int{6}
+}
+
+func (x *SignJWTResponse) GetToken() string {
+	if x != nil {
+		return x.Token
+	}
+	return ""
+}
+
 var File_svid_proto protoreflect.FileDescriptor
 
 const file_svid_proto_rawDesc = "" +
@@ -280,7 +462,7 @@ const file_svid_proto_rawDesc = "" +
 	"\x03csr\x18\x04 \x01(\fR\x03csr\"$\n" +
 	"\fSignResponse\x12\x14\n" +
 	"\x05chain\x18\x01 \x01(\fR\x05chain\"\x11\n" +
-	"\x0fGetTrustRequest\"\xd4\x01\n" +
+	"\x0fGetTrustRequest\"\x82\x02\n" +
 	"\x10GetTrustResponse\x12!\n" +
 	"\ftrust_domain\x18\x01 \x01(\tR\vtrustDomain\x12\x14\n" +
 	"\x05roots\x18\x02 \x01(\fR\x05roots\x12\x1f\n" +
@@ -289,10 +471,26 @@ const file_svid_proto_rawDesc = "" +
 	"\aexpires\x18\x04 \x01(\x03R\aexpires\x12\x1a\n" +
 	"\brotating\x18\x05 \x01(\bR\brotating\x12\x16\n" +
 	"\x06switch\x18\x06 \x01(\x03R\x06switch\x12\x18\n" +
-	"\aproblem\x18\a \x01(\tR\aproblem2\xa2\x01\n" +
+	"\aproblem\x18\a \x01(\tR\aproblem\x12,\n" +
+	"\x03jwt\x18\x14 \x01(\v2\x1a.causeway.svid.v1.JWTTrustR\x03jwt\"\xaf\x01\n" +
+	"\bJWTTrust\x128\n" +
+	"\x04keys\x18\x01 \x03(\v2$.causeway.svid.v1.JWTTrust.KeysEntryR\x04keys\x12\x16\n" +
+	"\x06issuer\x18\x02 \x01(\tR\x06issuer\x12\x18\n" +
+	"\aproblem\x18\x03 \x01(\tR\aproblem\x1a7\n" +
+	"\tKeysEntry\x12\x10\n" +
+	"\x03key\x18\x01 \x01(\tR\x03key\x12\x14\n" +
+	"\x05value\x18\x02 \x01(\fR\x05value:\x028\x01\"r\n" +
+	"\x0eSignJWTRequest\x12\x1c\n" +
+	"\tnamespace\x18\x01 \x01(\tR\tnamespace\x12\x12\n" +
+	"\x04name\x18\x02 \x01(\tR\x04name\x12\x10\n" +
+	"\x03uid\x18\x03 \x01(\tR\x03uid\x12\x1c\n" +
+	"\taudiences\x18\x04 \x03(\tR\taudiences\"'\n" +
+	"\x0fSignJWTResponse\x12\x14\n" +
+	"\x05token\x18\x01 \x01(\tR\x05token2\xf2\x01\n" +
 	"\x06Signer\x12E\n" +
 	"\x04Sign\x12\x1d.causeway.svid.v1.SignRequest\x1a\x1e.causeway.svid.v1.SignResponse\x12Q\n" +
-	"\bGetTrust\x12!.causeway.svid.v1.GetTrustRequest\x1a\".causeway.svid.v1.GetTrustResponseB\x1eZ\x1ccauseway/internal/trust/svidb\x06proto3"
+	"\bGetTrust\x12!.causeway.svid.v1.GetTrustRequest\x1a\".causeway.svid.v1.GetTrustResponse\x12N\n" +
+	"\aSignJWT\x12 .causeway.svid.v1.SignJWTRequest\x1a!.causeway.svid.v1.SignJWTResponseB\x1eZ\x1ccauseway/internal/trust/svidb\x06proto3"
 
 var (
 	file_svid_proto_rawDescOnce sync.Once
@@ -306,23 +504,31 @@ func file_svid_proto_rawDescGZIP() []byte {
 	return file_svid_proto_rawDescData
 }
 
-var file_svid_proto_msgTypes = make([]protoimpl.MessageInfo, 4)
+var file_svid_proto_msgTypes = make([]protoimpl.MessageInfo, 8)
 var file_svid_proto_goTypes = []any{
 	(*SignRequest)(nil),      // 0: causeway.svid.v1.SignRequest
 	(*SignResponse)(nil),     // 1: causeway.svid.v1.SignResponse
 	(*GetTrustRequest)(nil),  // 2: causeway.svid.v1.GetTrustRequest
 	(*GetTrustResponse)(nil), // 3: causeway.svid.v1.GetTrustResponse
+	(*JWTTrust)(nil),         // 4: causeway.svid.v1.JWTTrust
+	(*SignJWTRequest)(nil),   // 5: causeway.svid.v1.SignJWTRequest
+	(*SignJWTResponse)(nil),  // 6: causeway.svid.v1.SignJWTResponse
+	nil,                      // 7: causeway.svid.v1.JWTTrust.KeysEntry
 }
 var file_svid_proto_depIdxs = []int32{
-	0, // 0: causeway.svid.v1.Signer.Sign:input_type -> causeway.svid.v1.SignRequest
-	2, // 1: causeway.svid.v1.Signer.GetTrust:input_type -> causeway.svid.v1.GetTrustRequest
-	1, // 2: causeway.svid.v1.Signer.Sign:output_type -> causeway.svid.v1.SignResponse
-	3, // 3: causeway.svid.v1.Signer.GetTrust:output_type -> causeway.svid.v1.GetTrustResponse
-	2, // [2:4] is the sub-list for method output_type
-	0, // [0:2] is the sub-list for method input_type
-	0, // [0:0] is the sub-list for extension type_name
-	0, // [0:0] is the sub-list for extension extendee
-	0, // [0:0] is the sub-list for field type_name
+	4, // 0: causeway.svid.v1.GetTrustResponse.jwt:type_name -> causeway.svid.v1.JWTTrust
+	7, // 1: causeway.svid.v1.JWTTrust.keys:type_name -> causeway.svid.v1.JWTTrust.KeysEntry
+	0, // 2: causeway.svid.v1.Signer.Sign:input_type -> causeway.svid.v1.SignRequest
+	2, // 3: causeway.svid.v1.Signer.GetTrust:input_type -> causeway.svid.v1.GetTrustRequest
+	5, // 4: causeway.svid.v1.Signer.SignJWT:input_type -> causeway.svid.v1.SignJWTRequest
+	1, // 5: causeway.svid.v1.Signer.Sign:output_type -> causeway.svid.v1.SignResponse
+	3, // 6: causeway.svid.v1.Signer.GetTrust:output_type -> causeway.svid.v1.GetTrustResponse
+	6, // 7: causeway.svid.v1.Signer.SignJWT:output_type -> causeway.svid.v1.SignJWTResponse
+	5, // [5:8] is the sub-list for method output_type
+	2, // [2:5] is the sub-list for method input_type
+	2, // [2:2] is the sub-list for extension type_name
+	2, // [2:2] is the sub-list for extension extendee
+	0, // [0:2] is the sub-list for field type_name
 }
 
 func init() { file_svid_proto_init() }
@@ -336,7 +542,7 @@ func file_svid_proto_init() {
 			GoPackagePath: reflect.TypeOf(x{}).PkgPath(),
 			RawDescriptor: unsafe.Slice(unsafe.StringData(file_svid_proto_rawDesc), len(file_svid_proto_rawDesc)),
 			NumEnums:      0,
-			NumMessages:   4,
+			NumMessages:   8,
 			NumExtensions: 0,
 			NumServices:   1,
 		},

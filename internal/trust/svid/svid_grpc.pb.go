@@ -23,6 +23,7 @@ const _ = grpc.SupportPackageIsVersion9
 const (
 	Signer_Sign_FullMethodName     = "/causeway.svid.v1.Signer/Sign"
 	Signer_GetTrust_FullMethodName = "/causeway.svid.v1.Signer/GetTrust"
+	Signer_SignJWT_FullMethodName  = "/causeway.svid.v1.Signer/SignJWT"
 )
 
 // SignerClient is the client API for Signer service.
@@ -33,6 +34,8 @@ type SignerClient interface {
 	Sign(ctx context.Context, in *SignRequest, opts ...grpc.CallOption) (*SignResponse, error)
 	// GetTrust returns the cluster's trust bundle and the state of its CA.
 	GetTrust(ctx context.Context, in *GetTrustRequest, opts ...grpc.CallOption) (*GetTrustResponse, error)
+	// SignJWT issues a JWT-SVID for a pod on the calling node.
+	SignJWT(ctx context.Context, in *SignJWTRequest, opts ...grpc.CallOption) (*SignJWTResponse, error)
 }
 
 type signerClient struct {
@@ -63,6 +66,16 @@ func (c *signerClient) GetTrust(ctx context.Context, in *GetTrustRequest, opts .
 	return out, nil
 }
 
+func (c *signerClient) SignJWT(ctx context.Context, in *SignJWTRequest, opts ...grpc.CallOption) (*SignJWTResponse, error) {
+	cOpts := append([]grpc.CallOption{grpc.StaticMethod()}, opts...)
+	out := new(SignJWTResponse)
+	err := c.cc.Invoke(ctx, Signer_SignJWT_FullMethodName, in, out, cOpts...)
+	if err != nil {
+		return nil, err
+	}
+	return out, nil
+}
+
 // SignerServer is the server API for Signer service.
 // All implementations must embed UnimplementedSignerServer
 // for forward compatibility.
@@ -71,6 +84,8 @@ type SignerServer interface {
 	Sign(context.Context, *SignRequest) (*SignResponse, error)
 	// GetTrust returns the cluster's trust bundle and the state of its CA.
 	GetTrust(context.Context, *GetTrustRequest) (*GetTrustResponse, error)
+	// SignJWT issues a JWT-SVID for a pod on the calling node.
+	SignJWT(context.Context, *SignJWTRequest) (*SignJWTResponse, error)
 	mustEmbedUnimplementedSignerServer()
 }
 
@@ -86,6 +101,9 @@ func (UnimplementedSignerServer) Sign(context.Context, *SignRequest) (*SignRespo
 }
 func (UnimplementedSignerServer) GetTrust(context.Context, *GetTrustRequest) (*GetTrustResponse, error) {
 	return nil, status.Error(codes.Unimplemented, "method GetTrust not implemented")
+}
+func (UnimplementedSignerServer) SignJWT(context.Context, *SignJWTRequest) (*SignJWTResponse, error) {
+	return nil, status.Error(codes.Unimplemented, "method SignJWT not implemented")
 }
 func (UnimplementedSignerServer) mustEmbedUnimplementedSignerServer() {}
 func (UnimplementedSignerServer) testEmbeddedByValue()                {}
@@ -144,6 +162,24 @@ func _Signer_GetTrust_Handler(srv interface{}, ctx context.Context, dec func(int
 	return interceptor(ctx, in, info, handler)
 }
 
+func _Signer_SignJWT_Handler(srv interface{}, ctx context.Context, dec func(interface{}) error, interceptor grpc.UnaryServerInterceptor) (interface{}, error) {
+	in := new(SignJWTRequest)
+	if err := dec(in); err != nil {
+		return nil, err
+	}
+	if interceptor == nil {
+		return srv.(SignerServer).SignJWT(ctx, in)
+	}
+	info := &grpc.UnaryServerInfo{
+		Server:     srv,
+		FullMethod: Signer_SignJWT_FullMethodName,
+	}
+	handler := func(ctx context.Context, req interface{}) (interface{}, error) {
+		return srv.(SignerServer).SignJWT(ctx, req.(*SignJWTRequest))
+	}
+	return interceptor(ctx, in, info, handler)
+}
+
 // Signer_ServiceDesc is the grpc.ServiceDesc for Signer service.
 // It's only intended for direct use with grpc.RegisterService,
 // and not to be introspected or modified (even as a copy)
@@ -158,6 +194,10 @@ var Signer_ServiceDesc = grpc.ServiceDesc{
 		{
 			MethodName: "GetTrust",
 			Handler:    _Signer_GetTrust_Handler,
+		},
+		{
+			MethodName: "SignJWT",
+			Handler:    _Signer_SignJWT_Handler,
 		},
 	},
 	Streams:  []grpc.StreamDesc{},
