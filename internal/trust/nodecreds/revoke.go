@@ -259,6 +259,9 @@ func (s *Service) Revoke(ctx context.Context, node string) (api.NodeCredential, 
 		return api.NodeCredential{}, api.Unavailable("node %s is marked as revoked, and the remaining steps are being retried: %w", node, err)
 	}
 	out := r.show()
+	if warning := s.unconfirmed(ctx, node); warning != "" {
+		out.Steps = append(out.Steps, warning)
+	}
 	if s.hasKey(ctx, all, node) {
 		out.Steps = append(out.Steps, "warning: this node runs etcd or the CA holder, so it has the CA key and can undo its revocation: "+
 			"move those off it, and replace the CA (docs/use/security.md)")
