@@ -57,6 +57,7 @@ clustermesh install and upgrade. It exits with 2, before it changes anything, if
 	cmd.Flags().StringVar(&p.ClusterName, "cluster-name", "", "cluster `NAME` in the mesh, for --authority")
 	cmd.Flags().BoolVar(&p.Authority, "authority", false, "generate the CA if there is none")
 	cmd.Flags().BoolVar(&p.Gateway, "gateway", false, "prepare the gateway too")
+	cmd.Flags().BoolVar(&p.TLSInspection, "tls-inspection", false, "also apply the CRD of ReferenceGrants")
 	cmd.Flags().StringVar(&p.Release, "release", "", "`NAME` of the Helm release")
 	cmd.Flags().StringVar(&values, "values", "", "`FILE` with all of the release's values, including the chart's defaults")
 	return cmd

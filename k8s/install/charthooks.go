@@ -42,6 +42,7 @@ createNamespace: false
 
 const setupHelpers = `{{- define "causeway.setupArgs" -}}
 {{- if ` + generatesAuthority + ` }} --authority{{ end }}{{ if ` + gatewayEnabled + ` }} --gateway{{ end -}}
+` + tlsInspectionTemplate + `
 {{- end -}}
 `
 
@@ -91,6 +92,10 @@ func (v values) hookParts() []chartPart {
 			gatewayEnabled,
 			grant(setupName+"-gateway", definitions(gatewayCRDNames(), "get", "list", "watch", "create", "patch"),
 				class("create", "patch")),
+		},
+		{
+			tlsInspectionEnabled,
+			grant(setupName+"-tls-inspection", definitions([]string{grantCRD}, "get", "create", "patch")),
 		},
 		// The CLI runs a Job when the gateway is disabled. A chart cannot know that
 		// it was enabled, so the controller deletes the generated Services.

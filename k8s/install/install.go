@@ -116,6 +116,12 @@ func (c *Cluster) Install(ctx context.Context, o Options, s Settings) error {
 			return err
 		}
 		types = append(types, crds...)
+	} else if o.TLSInspection {
+		crds, err := c.crds.grantDefinitionToApply(ctx, s.Report)
+		if err != nil {
+			return err
+		}
+		types = append(types, crds...)
 	}
 	// Create the namespace, then the stored options, then the CA, and finally
 	// the objects that use it.

@@ -18,6 +18,8 @@ type Preparation struct {
 	// Authority generates the CA if its Secret does not exist.
 	Authority bool
 	Gateway   bool
+	// TLSInspection adds the CRD of ReferenceGrants.
+	TLSInspection bool
 	// Release and Values are a Helm release's name and its values, in YAML or JSON.
 	// Without them, nothing is checked, repaired or detected.
 	Release, Values string
@@ -85,6 +87,14 @@ func (c *Cluster) createUnrendered(ctx context.Context, p Preparation, report fu
 	}
 	if p.Gateway {
 		return c.PrepareGateway(ctx, report)
+	}
+	if p.TLSInspection {
+		if crds, err = c.crds.grantDefinitionToApply(ctx, report); err != nil {
+			return err
+		}
+		if err := c.api.apply(ctx, crds, false, false, report); err != nil {
+			return err
+		}
 	}
 	class := gatewayClass()
 	switch has, err := c.api.resource(class).Get(ctx, class.GetName(), metav1.GetOptions{}); {

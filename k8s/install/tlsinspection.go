@@ -1,6 +1,9 @@
 package install
 
 import (
+	"context"
+	"slices"
+
 	corev1 "k8s.io/api/core/v1"
 	rbacv1 "k8s.io/api/rbac/v1"
 	"k8s.io/apimachinery/pkg/runtime"
@@ -39,6 +42,19 @@ func (v scope) tlsInspectionObjects() []runtime.Object {
 		v.controllerClusterRoleBinding(inspectionRoleName),
 	}, v.grant(inspectionRoleName, ControllerName,
 		named(rule("", []string{"secrets"}, "patch"), inspection.RootName))...)
+}
+
+// grantCRD is the one CRD of Gateway API that TLS inspection needs without the gateway.
+const grantCRD = "referencegrants." + gatewayGroup
+
+// grantDefinitionToApply is definitionsToApply for grantCRD.
+func (m crdManager) grantDefinitionToApply(ctx context.Context, report func(Step)) ([]entry, error) {
+	all, err := parseDefinitions(GatewayCRDs())
+	if err != nil {
+		return nil, err
+	}
+	all = slices.DeleteFunc(all, func(e entry) bool { return e.GetName() != grantCRD })
+	return m.applicable(ctx, all, report, installedByUs)
 }
 
 func (o *Options) tlsInspectionArgs() []string {

@@ -1,0 +1,42 @@
+package install
+
+import (
+	"testing"
+
+	apierrors "k8s.io/apimachinery/pkg/api/errors"
+	metav1 "k8s.io/apimachinery/pkg/apis/meta/v1"
+
+	"causeway/internal/dev/testenv"
+)
+
+func TestTLSInspectionInstallsOnlyTheGrantCRD(t *testing.T) {
+	testenv.Release(t, testenv.Install)
+	o := testOptions()
+	o.TLSInspection = true
+	for name, install := range map[string]func(*testClient) error{
+		"CLI": func(c *testClient) error { return c.Install(t.Context(), o, Settings{Report: func(Step) {}}) },
+		"Helm": func(c *testClient) error {
+			return c.Prepare(t.Context(), Preparation{Namespace: o.Namespace, TLSInspection: true}, func(Step) {})
+		},
+	} {
+		t.Run(name, func(t *testing.T) {
+			c, err := openTest(startControlPlane(t).admin)
+			if err == nil {
+				err = install(c)
+			}
+			if err != nil {
+				t.Fatal(err)
+			}
+			crds, err := parseDefinitions(GatewayCRDs())
+			if err != nil {
+				t.Fatal(err)
+			}
+			for _, e := range crds {
+				_, err := c.api.resource(e).Get(t.Context(), e.GetName(), metav1.GetOptions{})
+				if wanted := e.GetName() == grantCRD; wanted && err != nil || !wanted && !apierrors.IsNotFound(err) {
+					t.Errorf("getting %s: %v", e, err)
+				}
+			}
+		})
+	}
+}
