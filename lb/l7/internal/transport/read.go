@@ -72,7 +72,13 @@ func (in *input) take(p []byte) (n int) {
 func (w *wire) Read(p []byte) (int, error) {
 	in := &w.in
 	switch {
+	case w.renegotiation.requested(in) && w.established.Load():
+		return 0, ErrAgain // The record is left for Conn.renegotiate.
 	case len(in.rest) > 0:
+	case w.renegotiation.running():
+		if err := w.renegotiation.await(); err != nil {
+			return 0, err
+		}
 	case w.established.Load():
 		return 0, ErrAgain
 	default:
@@ -109,7 +115,11 @@ func (c *Conn) decrypt(fd uintptr, p []byte) (n int, err error) {
 	}
 	for drained, empty := false, false; n < len(p) && in.err == nil; {
 		got := 0
-		if in.plaintext || len(in.rest) > 0 {
+		if r := c.renegotiation; r.running() && len(in.rest) > 0 || r.requested(in) && !in.plaintext {
+			got, err = c.renegotiate(fd, p[n:])
+			n += got
+			in.plaintext = got > 0
+		} else if in.plaintext || len(in.rest) > 0 {
 			got, err = c.tls.Read(p[n:])
 			n += got
 			in.plaintext = n == len(p)

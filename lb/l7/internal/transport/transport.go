@@ -30,6 +30,8 @@ type Conn struct {
 
 	reading sync.Mutex // never held while waiting, except in the handshake
 	in      input
+	// renegotiation is nil unless the configuration allows that.
+	renegotiation *renegotiation
 
 	writing sync.Mutex // never held while waiting; taken before queuing
 	sending *records   // under writing
@@ -51,6 +53,9 @@ func Server(raw *net.TCPConn, read []byte, cfg *tls.Config) *Conn {
 // Client returns the client side of a TLS connection on raw.
 func Client(raw *net.TCPConn, cfg *tls.Config) *Conn {
 	c := newConn(raw)
+	if cfg.Renegotiation != tls.RenegotiateNever {
+		c.renegotiation = new(renegotiation)
+	}
 	c.tls = tls.Client((*wire)(c), cfg)
 	return c
 }
@@ -110,7 +115,13 @@ func (c *Conn) Close() error {
 		}
 		c.writing.Unlock()
 	}
-	return c.tcp.Close()
+	err := c.tcp.Close()
+	if c.renegotiation != nil && c.established.Load() {
+		c.reading.Lock()
+		defer c.reading.Unlock()
+		c.endRenegotiation()
+	}
+	return err
 }
 
 func (c *Conn) LocalAddr() net.Addr                { return c.tcp.LocalAddr() }

@@ -71,6 +71,9 @@ func (c *Conn) flush(fd uintptr) (progress bool, err error) {
 // encrypt sends p without blocking. It returns the number of bytes that it has
 // accepted, and ErrAgain if it is not done with all of p. c.writing is held.
 func (c *Conn) encrypt(fd uintptr, p []byte) (n int, err error) {
+	if c.renegotiation.running() && len(p) > 0 {
+		return 0, errRenegotiating
+	}
 	if c.sending != nil {
 		if _, err := c.flush(fd); err != nil {
 			return 0, err
