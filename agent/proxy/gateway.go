@@ -38,7 +38,8 @@ type role struct {
 
 var (
 	podsRole = role{
-		name: "L7 proxy", outageEffect: "L7 services are balanced by connection, at L4",
+		name: "L7 proxy", outageEffect: "L7 services are balanced by connection, at L4, " +
+			"and pods' DNS queries and connections under L7 policy rules fail",
 		responseTimeout: proxyResponseTimeout, syncTimeout: proxySyncTimeout, backlogTimeout: proxyBacklogTimeout,
 	}
 	// The gateway has no fallback, so its timeouts are longer: a flood of
