@@ -180,7 +180,8 @@ func (in inspectionObjects) Grants(_ context.Context, namespace string) (all []i
 		}
 	}
 	if apierrors.IsNotFound(err) {
-		return nil, inspection.Rejection("it needs a ReferenceGrant, and Gateway API's CRD for those is not installed")
+		return nil, inspection.Rejection("it needs a ReferenceGrant, and Gateway API's CRD for those is not installed: " +
+			"run clustermesh upgrade, or upgrade the Helm release")
 	}
 	for _, item := range list.Items {
 		all = append(all, item.Spec)

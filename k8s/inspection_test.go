@@ -168,7 +168,8 @@ func TestInspectionKeysOfNodes(t *testing.T) {
 	c.pod("web", "same-labels", "node2", "")
 	c.pod("shop", "static", "node2", "annotations: {kubernetes.io/config.mirror: a}")
 	c.pod("shop", "app", "node1", "")
-	const noCRD = "it needs a ReferenceGrant, and Gateway API's CRD for those is not installed"
+	const noCRD = "it needs a ReferenceGrant, and Gateway API's CRD for those is not installed: " +
+		"run clustermesh upgrade, or upgrade the Helm release"
 	c.wantKeys("node1", "api.example", "value-of-own", noCRD, noCRD)
 	c.wantKeys("node2")
 
@@ -184,7 +185,9 @@ func TestInspectionKeysOfNodes(t *testing.T) {
 	c.put("ciliumclusterwidenetworkpolicies/web", "cilium.io/v2", "CiliumClusterwideNetworkPolicy", annotated+"}",
 		inspectionSpec("io.cilium.k8s.namespace.labels.team: web", `"*.cdn.example"`, "namespace: keys, name: granted"))
 	c.wantKeys("node2", "cdn.example",
-		"no ReferenceGrant in namespace keys allows references from CiliumClusterwideNetworkPolicy")
+		"no ReferenceGrant in namespace keys allows references from CiliumClusterwideNetworkPolicy: create one there "+
+			`with the spec {from: [{group: cilium.io, kind: CiliumClusterwideNetworkPolicy, namespace: "keys"}], `+
+			`to: [{group: "", kind: Secret, name: "granted"}]}`)
 	c.wantBundles("shop web")
 
 	if err := c.client.CoreV1().Pods("shop").Delete(t.Context(), "app", *metav1.NewDeleteOptions(0)); err != nil {

@@ -7,6 +7,7 @@ import (
 	"maps"
 	"slices"
 	"sync"
+	"time"
 
 	apierrors "k8s.io/apimachinery/pkg/api/errors"
 	metav1 "k8s.io/apimachinery/pkg/apis/meta/v1"
@@ -42,6 +43,8 @@ type inspectionKind struct {
 type inspectionObject struct {
 	labels map[string]string
 	policy *policy.Policy
+	// created is set for policies.
+	created time.Time
 }
 
 func (c *inspectionCache) init(cluster string) {
@@ -53,11 +56,13 @@ func (c *inspectionCache) init(cluster string) {
 	}
 }
 
-// policies fails while the cache is incomplete or stale: a node would lose keys,
-// or keep some that it must not have.
+// policies returns the oldest first, since limits reject the last. It fails while
+// the cache is incomplete or stale: a node would lose keys, or keep some that it
+// must not have.
 func (c *inspectionCache) policies() (all []*policy.Policy, err error) {
 	c.mu.Lock()
 	defer c.mu.Unlock()
+	var objects []inspectionObject
 	for _, name := range slices.Sorted(maps.Keys(c.kinds)) {
 		k := c.kinds[name]
 		if k.failure != nil {
@@ -67,9 +72,13 @@ func (c *inspectionCache) policies() (all []*policy.Policy, err error) {
 		}
 		if name != policy.KindNamespace {
 			for _, key := range slices.Sorted(maps.Keys(k.objects)) {
-				all = append(all, k.objects[key].policy)
+				objects = append(objects, k.objects[key])
 			}
 		}
+	}
+	slices.SortStableFunc(objects, func(a, b inspectionObject) int { return a.created.Compare(b.created) })
+	for _, o := range objects {
+		all = append(all, o.policy)
 	}
 	return all, nil
 }
@@ -163,5 +172,5 @@ func (k *inspectionKind) read(o *unstructured.Unstructured) (_ inspectionObject,
 		return inspectionObject{}, false
 	}
 	p, _ := manifest.Parse(&d) // The agents report its errors.
-	return inspectionObject{policy: p}, p.NeedsKeys()
+	return inspectionObject{policy: p, created: o.GetCreationTimestamp().Time}, p.NeedsKeys()
 }

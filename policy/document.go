@@ -33,6 +33,8 @@ const (
 	ShareAnnotation = "causeway.io/share"
 	// InspectAnnotation has the node issue the certificates for TLS inspection.
 	InspectAnnotation = "causeway.io/tls-inspection"
+	// GatewaysAnnotation extends toFQDNs rules to the Gateways that serve their names.
+	GatewaysAnnotation = "causeway.io/fqdn-gateways"
 )
 
 // Ref names a document in the mesh.
@@ -58,12 +60,13 @@ func (r Ref) String() string { return r.Kind + " " + strings.TrimPrefix(r.Namesp
 // depend on. It is both a table row and the stored format.
 type Document struct {
 	Ref
-	// Body has a policy's "spec" or "specs", and Audit, Share and Inspect its
+	// Body has a policy's "spec" or "specs", and the next four fields its
 	// annotations.
-	Body    json.RawMessage `json:"body,omitempty"`
-	Audit   string          `json:"audit,omitempty"`
-	Share   string          `json:"share,omitempty"`
-	Inspect string          `json:"inspect,omitempty"`
+	Body     json.RawMessage `json:"body,omitempty"`
+	Audit    string          `json:"audit,omitempty"`
+	Share    string          `json:"share,omitempty"`
+	Inspect  string          `json:"inspect,omitempty"`
+	Gateways string          `json:"gateways,omitempty"`
 
 	Labels map[string]string `json:"labels,omitempty"`
 	// Addresses of a node or a group, and of a Service that has no Selector.

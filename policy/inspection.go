@@ -19,6 +19,8 @@ type Inspection struct {
 	// issues it instead. Without either, the rule is for plaintext HTTP.
 	Terminate SecretUse `json:"terminate,omitzero"`
 	Issue     bool      `json:"issue,omitempty"`
+	// AnyName, with Issue, means that the node's CA must not be limited to DNS names.
+	AnyName bool `json:"anyName,omitempty"`
 	// Encrypt uses TLS to the server, with the CA and client certificate of
 	// Originate. The default is the system's roots and no client certificate.
 	Encrypt   bool      `json:"encrypt,omitempty"`

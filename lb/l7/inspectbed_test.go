@@ -45,6 +45,7 @@ type inspector struct {
 	origin    atomic.Pointer[string]
 	dials     atomic.Int32
 	secrets   map[string]map[string][]byte
+	grants    []inspection.Grant
 	root      *inspection.Root
 	rules     []*policy.Inspection
 }
@@ -97,8 +98,10 @@ func (in *inspector) Secret(_ context.Context, _, name string) (map[string][]byt
 	return in.secrets[name], nil
 }
 
-func (*inspector) Grants(context.Context, string) ([]inspection.Grant, error) { return nil, nil }
-func (in *inspector) Root(context.Context) (*inspection.Root, error)          { return in.root, nil }
+func (in *inspector) Grants(context.Context, string) ([]inspection.Grant, error) {
+	return in.grants, nil
+}
+func (in *inspector) Root(context.Context) (*inspection.Root, error) { return in.root, nil }
 
 // pair stores a Secret as cert-manager writes it.
 func (in *inspector) pair(name string, hosts ...string) keyPair {
@@ -131,13 +134,19 @@ func (in *inspector) enforceRules(rules ...string) {
 	if err != nil {
 		in.t.Fatal(err)
 	}
-	p, err := manifest.Parse(&policy.Document{
+	in.enforceDocument(&policy.Document{
 		Ref: policy.Ref{Kind: policy.KindCilium, Namespace: "shop"}, Inspect: "true", Body: body,
-	})
+	}, map[string]string{"io.kubernetes.pod.namespace": "shop"})
+}
+
+// enforceDocument sets a policy without its keys, for a pod with these labels.
+func (in *inspector) enforceDocument(d *policy.Document, labels map[string]string) {
+	in.t.Helper()
+	p, err := manifest.Parse(d)
 	if err != nil {
 		in.t.Fatal(err)
 	}
-	pod := policy.End{Kind: policy.Pod, Labels: map[string]string{"io.kubernetes.pod.namespace": "shop"}}
+	pod := policy.End{Kind: policy.Pod, Labels: labels}
 	set := policy.Compile([]*policy.Policy{p}, &pod, nil)
 	in.rules = inspection.RulesFor(p, []policy.End{pod})
 	in.set.Store(set)

@@ -48,6 +48,8 @@ type ciliumReader struct {
 	// issues is true if the policy has the TLS inspection annotation, and issued
 	// once that has applied to a rule.
 	issues, issued bool
+	// issuesAll is true if the annotation also applies to entries without names.
+	issuesAll bool
 }
 
 func (r *ciliumReader) read(p *policy.Policy, body json.RawMessage) {

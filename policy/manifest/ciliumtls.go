@@ -2,6 +2,7 @@ package manifest
 
 import (
 	"cmp"
+	"net/netip"
 	"slices"
 	"strings"
 
@@ -44,7 +45,8 @@ func (r *ciliumReader) inspect(at string, rule *policy.Rule, l7 *policy.L7, writ
 	if names == nil {
 		names = fqdnsOf(rule.Peers)
 	}
-	in.Issue = r.issues && !terminates && rule.Direction == policy.Egress && in.HTTP != nil && names != nil
+	in.Issue = r.issues && !terminates && rule.Direction == policy.Egress && in.HTTP != nil &&
+		(names != nil || r.issuesAll)
 	checks := slices.ContainsFunc(in.HTTP, func(h policy.HTTP) bool { return h.Checks != nil })
 	switch {
 	case plain.DNS != nil && (terminates || in.Encrypt):
@@ -65,7 +67,7 @@ func (r *ciliumReader) inspect(at string, rule *policy.Rule, l7 *policy.L7, writ
 	}
 	all := []*policy.L7{{Inspection: in}}
 	if in.Issue {
-		r.checkIssuable(at, names)
+		r.checkIssuable(at, in)
 		// An agent that ignores the annotation reads this entry as one for plaintext.
 		// It stays that too, so that such an agent allows nothing more than others.
 		if plain.ServerNames == nil && written.OriginatingTLS == nil && !checks {
@@ -86,28 +88,59 @@ func fqdnsOf(peers []policy.Peer) (names []policy.Pattern) {
 	return names
 }
 
-func (r *ciliumReader) checkIssuable(at string, names []policy.Pattern) {
+// checkIssuable also marks a rule that needs a CA for any name.
+func (r *ciliumReader) checkIssuable(at string, in *policy.Inspection) {
 	if r.issued = true; r.shared {
 		r.refuse(at, notShared)
 	}
-	for _, name := range names {
-		if name != "" && name.Domain() == "" {
-			r.refuse(at, "certificates cannot be issued for %.80q: want a DNS name whose last two labels have no wildcard", name)
+	for _, name := range in.ServerNames {
+		switch _, err := netip.ParseAddr(string(name)); {
+		case name == "" || name.Domain() != "":
+		case err == nil:
+			r.refuse(at, "certificates cannot be issued for %.80q: want a DNS name", name)
+		case !r.issuesAll:
+			r.refuse(at, "certificates cannot be issued for %.80q: want a DNS name whose last two labels have no "+
+				"wildcard, or %s", name, inspectAllHint)
+		default:
+			in.AnyName = true
 		}
+	}
+	// Like an entry without names, "*" leaves out what others pass by serverNames.
+	isAll := func(p policy.Pattern) bool { return p == "*" || p == "**" }
+	if r.issuesAll && (in.ServerNames == nil || slices.ContainsFunc(in.ServerNames, isAll)) {
+		in.ServerNames, in.AnyName = nil, true
 	}
 }
 
+const inspectAllHint = "a " + policy.KindCiliumClusterwide + " with " + policy.InspectAnnotation + ": all"
+
 // readInspectAnnotation reads the annotation before the specs.
 func (r *ciliumReader) readInspectAnnotation(d *policy.Document) {
-	if r.issues = d.Inspect == "true"; !r.issues && d.Inspect != "" && d.Inspect != "false" {
-		r.refuse("annotation "+policy.InspectAnnotation, `%.80q is neither "true" nor "false"`, d.Inspect)
+	const at = "annotation " + policy.InspectAnnotation
+	switch d.Inspect {
+	case "", "false":
+	case "true":
+		r.issues = true
+	case "all":
+		// A node's CA is then valid for every name, which is not for a tenant to decide.
+		if r.issues = d.Kind == policy.KindCiliumClusterwide; !r.issues {
+			r.refuse(at, `"all" is only allowed on a %s: use "true" and list the names`, policy.KindCiliumClusterwide)
+		}
+		r.issuesAll = r.issues
+	default:
+		r.refuse(at, `%.80q is neither "true", "all" nor "false"`, d.Inspect)
 	}
 }
 
 // checkInspections warns about settings under which nothing is inspected.
 func (r *ciliumReader) checkInspections(p *policy.Policy) {
 	if r.issues && !r.issued {
-		r.warn("annotation "+policy.InspectAnnotation, "it has no effect: it applies to Cilium's egress rules that have rules.http, and serverNames or toFQDNs")
+		hint := ", and serverNames or toFQDNs; to inspect every name, use " + inspectAllHint
+		if r.issuesAll {
+			hint = ""
+		}
+		r.warn("annotation "+policy.InspectAnnotation,
+			"it has no effect: it applies to Cilium's egress rules that have rules.http%s", hint)
 	}
 	for _, spec := range p.Specs {
 		for _, rule := range spec.Rules {

@@ -224,3 +224,44 @@ func TestOlderProxyAllowsNothing(t *testing.T) {
 		}
 	}
 }
+
+func TestInspectingAllNames(t *testing.T) {
+	clusterwide := func(spec string) *policy.Document {
+		d := inspecting(t, "all", spec)
+		d.Kind, d.Namespace = policy.KindCiliumClusterwide, ""
+		return d
+	}
+	inside := func(method string) *policy.Said {
+		return &policy.Said{
+			ServerName: "shop.com", Stage: policy.Terminated, Rewrites: true, Request: request{method, "shop.com"},
+		}
+	}
+	const pinned = "serverNames: [pinned.example]"
+	for _, names := range []string{"", `serverNames: ["*"], `, `serverNames: ["*.com"], `} {
+		p, err := Parse(clusterwide(toWorld(names+getOnly, pinned)))
+		if err != nil || len(p.Warnings) > 0 || !p.Specs[0].Rules[0].L7.Inspection.AnyName {
+			t.Fatalf("%q: error %v, warnings %q, rules %s", names, err, p.Warnings, describeRules(p))
+		}
+		got := strings.Join([]string{
+			judge(t, p, inside("GET")), judge(t, p, inside("PUT")),
+			judge(t, p, &policy.Said{ServerName: "shop.com"}), judge(t, p, &policy.Said{ServerName: "pinned.example"}),
+		}, " ")
+		if got != "allowed denied denied allowed" {
+			t.Errorf("%q: GET, PUT, uninspected TLS and an exempt name are %s", names, got)
+		}
+	}
+	if p, _ := Parse(clusterwide(toAPI(getOnly))); p.Specs[0].Rules[0].L7.Inspection.AnyName {
+		t.Error("a rule with a name lifts the CA's constraints")
+	}
+	for want, d := range map[string]*policy.Document{
+		"only allowed on a CiliumClusterwideNetworkPolicy": inspecting(t, "all", toWorld(getOnly)),
+		"cannot be issued": clusterwide(toWorld("serverNames: [192.0.2.1], " + getOnly)),
+	} {
+		if p, err := Parse(d); !strings.Contains(fmt.Sprint(err), want) || p.NeedsKeys() {
+			t.Errorf("%s: got %v, want no keys and %q", d.Body, err, want)
+		}
+	}
+	if p, err := ParseIn("west", clusterwide(toWorld(getOnly))); err == nil || p.NeedsKeys() {
+		t.Error("a shared policy gets a CA")
+	}
+}

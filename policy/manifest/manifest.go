@@ -74,6 +74,7 @@ func Read(cluster string, text []byte) (d policy.Document, err error) {
 	}
 	d.Audit, d.Share = o.Metadata.Annotations[policy.AuditAnnotation], o.Metadata.Annotations[policy.ShareAnnotation]
 	d.Inspect = o.Metadata.Annotations[policy.InspectAnnotation]
+	d.Gateways = o.Metadata.Annotations[policy.GatewaysAnnotation]
 	d.Body, err = json.Marshal(body)
 	return d, err
 }
@@ -136,6 +137,7 @@ func ParseIn(cluster string, d *policy.Document) (*policy.Policy, error) {
 		r.refuse("kind", "%.80q is not known to this version", d.Kind)
 	}
 	cilium.checkInspections(p)
+	cilium.addGatewayRules(p, d.Gateways)
 	p.Warnings = r.warnings
 	return p, r.err()
 }

@@ -133,6 +133,9 @@ func (k *Keeper) fetch(ctx context.Context) {
 	if k.ca != nil {
 		request.Current = k.ca.Raw
 	}
+	if k.response != nil {
+		request.Held = k.response.Held()
+	}
 	key := k.key
 	k.mu.Unlock()
 	response, newKey, err := k.request(ctx, request)

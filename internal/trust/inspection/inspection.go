@@ -32,6 +32,9 @@ type Request struct {
 	PublicKey []byte `json:"publicKey,omitempty"`
 	// Current is the node's CA certificate, in DER form.
 	Current []byte `json:"current,omitempty"`
+	// Held is [Response.Held] of the node's last response. It grants nothing, and
+	// only decides which references a limit rejects.
+	Held []byte `json:"held,omitempty"`
 }
 
 // Response holds everything that a node may have.

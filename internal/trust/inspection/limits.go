@@ -1,6 +1,8 @@
 package inspection
 
 import (
+	"crypto/sha256"
+	"crypto/x509"
 	"encoding/json"
 	"fmt"
 	"maps"
@@ -14,9 +16,45 @@ import (
 // that one tenant cannot stop renewal and revocation for the others.
 const (
 	namespaceUses, nodeUses   = 64, 1024
-	namespaceBytes, nodeBytes = 256 << 10, 3 << 20
+	namespaceBytes, nodeBytes = 1 << 20, 3 << 20 // A bundle of public CAs has about 220 KiB.
 	constraintBytes           = 16 << 10
 )
+
+// digestSize keeps [Request.Held] within 8 KiB.
+const digestSize = 8
+
+func digest(use policy.SecretUse) [digestSize]byte {
+	sum := sha256.Sum256(fmt.Appendf(nil, "%q", []string{
+		use.From, string(use.Purpose), use.Namespace, use.Name, use.TrustedCA, use.Certificate, use.PrivateKey,
+	}))
+	return [digestSize]byte(sum[:])
+}
+
+// Held identifies the usable Secrets, in the order in which they were admitted.
+func (r *Response) Held() (digests []byte) {
+	for _, s := range r.Secrets {
+		if s.Problem == "" {
+			d := digest(s.Use)
+			digests = append(digests, d[:]...)
+		}
+	}
+	return digests
+}
+
+// heldFirst moves the references that a node already has to the front, so that
+// the limits reject a new one, even if an older policy has added it.
+func heldFirst(uses []policy.SecretUse, held []byte) []policy.SecretUse {
+	places := map[[digestSize]byte]int{}
+	for i := 0; i+digestSize <= len(held); i += digestSize {
+		places[[digestSize]byte(held[i:])] = i - len(held) // negative, so before all others
+	}
+	rank := map[policy.SecretUse]int{}
+	for _, use := range uses {
+		rank[use] = places[digest(use)]
+	}
+	slices.SortStableFunc(uses, func(a, b policy.SecretUse) int { return rank[a] - rank[b] })
+	return uses
+}
 
 // budget counts a node's Secrets, by the namespace of their policies.
 type budget struct {
@@ -51,16 +89,26 @@ func (b *budget) charge(s Secret) error {
 	return nil
 }
 
-// constraints returns the sorted domains of a node's CA. If they do not all fit,
-// namespaces take turns, and problem says so.
-func constraints(rules []*policy.Inspection) (all []string, problem string) {
+// constraints returns the sorted domains of a node's CA, or only [AnyName]. If they
+// do not all fit, namespaces take turns, and problem says so. current is the node's
+// CA certificate.
+func constraints(rules []*policy.Inspection, current []byte) (all []string, problem string) {
+	if slices.Contains(Domains(rules), AnyName) {
+		return []string{AnyName}, ""
+	}
+	held := map[string]bool{}
+	if ca, err := x509.ParseCertificate(current); err == nil {
+		for _, domain := range ca.PermittedDNSDomains {
+			held[domain] = true
+		}
+	}
 	byNamespace := map[string][]*policy.Inspection{}
 	for _, rule := range rules {
 		byNamespace[rule.Namespace] = append(byNamespace[rule.Namespace], rule)
 	}
 	var queues [][]string
 	for _, namespace := range slices.Sorted(maps.Keys(byNamespace)) {
-		queues = append(queues, Domains(byNamespace[namespace]))
+		queues = append(queues, domainsBySeniority(byNamespace[namespace], held))
 	}
 	const encoding = 8 // bytes of DER around a name
 	for size := 0; len(queues) > 0 && problem == ""; queues = queues[1:] {
@@ -74,4 +122,24 @@ func constraints(rules []*policy.Inspection) (all []string, problem string) {
 	}
 	slices.Sort(all)
 	return slices.Compact(all), problem
+}
+
+// domainsBySeniority returns the domains that the node's CA has, and then the
+// others in the order of their rules.
+func domainsBySeniority(rules []*policy.Inspection, held map[string]bool) []string {
+	var old, added []string
+	seen := map[string]bool{}
+	for i := range rules {
+		for _, domain := range Domains(rules[i : i+1]) {
+			switch {
+			case seen[domain]:
+			case held[domain]:
+				old = append(old, domain)
+			default:
+				added = append(added, domain)
+			}
+			seen[domain] = true
+		}
+	}
+	return append(old, added...)
 }

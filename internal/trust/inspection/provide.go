@@ -5,6 +5,7 @@ import (
 	"errors"
 	"fmt"
 	"slices"
+	"strings"
 	"time"
 
 	"causeway/policy"
@@ -83,9 +84,15 @@ func Uses(rules []*policy.Inspection) (all []policy.SecretUse) {
 	return all
 }
 
+// AnyName is the domain of a rule that needs a CA without DNS name constraints.
+const AnyName = "*"
+
 // Domains returns the sorted name constraints of a CA for rules.
 func Domains(rules []*policy.Inspection) (all []string) {
 	for _, rule := range rules {
+		if rule.Issue && rule.AnyName {
+			all = append(all, AnyName)
+		}
 		for _, name := range rule.ServerNames {
 			if domain := name.Domain(); rule.Issue && domain != "" {
 				all = append(all, domain)
@@ -96,18 +103,20 @@ func Domains(rules []*policy.Inspection) (all []string) {
 	return slices.Compact(all)
 }
 
-// Provide returns the keys for a node's rules.
+// Provide returns the keys for a node's rules. At a limit, it prefers those that
+// the node has, and then earlier rules.
 func Provide(ctx context.Context, objects Objects, node string, rules []*policy.Inspection, request Request, now time.Time) (Response, error) {
 	var r Response
 	spent := budget{uses: map[string]int{}, bytes: map[string]int{}}
-	for _, use := range Uses(rules) {
+	uses := heldFirst(Uses(rules), request.Held)
+	for _, use := range uses {
 		omit, err := spent.admit(use)
 		if omit {
 			continue
 		}
 		var s Secret
 		if err == nil {
-			s, err = read(ctx, objects, use, now)
+			s, err = read(ctx, objects, use, uses, now)
 		}
 		if err == nil {
 			err = spent.charge(s)
@@ -122,8 +131,11 @@ func Provide(ctx context.Context, objects Objects, node string, rules []*policy.
 		r.Secrets = append(r.Secrets, s)
 	}
 	var domains []string
-	if domains, r.CAProblem = constraints(rules); len(domains) == 0 {
+	if domains, r.CAProblem = constraints(rules, request.Current); len(domains) == 0 {
 		return r, nil
+	}
+	if domains[0] == AnyName {
+		domains = nil
 	}
 	root, err := objects.Root(ctx)
 	if err == nil {
@@ -140,18 +152,16 @@ func Provide(ctx context.Context, objects Objects, node string, rules []*policy.
 
 // read checks the grant first, so that a policy cannot find out which Secrets
 // another namespace has.
-func read(ctx context.Context, objects Objects, use policy.SecretUse, now time.Time) (Secret, error) {
+func read(
+	ctx context.Context, objects Objects, use policy.SecretUse, all []policy.SecretUse, now time.Time,
+) (Secret, error) {
 	if use.From != use.Namespace {
 		grants, err := objects.Grants(ctx, use.Namespace)
 		if err != nil {
 			return Secret{}, err
 		}
 		if !slices.ContainsFunc(grants, func(g Grant) bool { return g.permits(use) }) {
-			from := policy.KindCilium + " in namespace " + use.From
-			if use.From == "" {
-				from = policy.KindCiliumClusterwide
-			}
-			return Secret{}, reject("no ReferenceGrant in namespace %s allows references from %s", use.Namespace, from)
+			return Secret{}, notGranted(use, all, grants)
 		}
 	}
 	items, err := objects.Secret(ctx, use.Namespace, use.Name)
@@ -159,4 +169,29 @@ func read(ctx context.Context, objects Objects, use policy.SecretUse, now time.T
 		return Secret{}, err
 	}
 	return extract(use, items, now)
+}
+
+// maxSuggested bounds the Secrets that the error for one of them names.
+const maxSuggested = 4
+
+// notGranted returns an error with the grant to create. That also covers the other
+// Secrets that the same policies lack in the namespace, so that it takes one step.
+func notGranted(use policy.SecretUse, all []policy.SecretUse, grants []Grant) error {
+	kind, namespace, from := policy.KindCilium, use.From, policy.KindCilium+" in namespace "+use.From
+	if use.From == "" {
+		kind, namespace, from = policy.KindCiliumClusterwide, use.Namespace, policy.KindCiliumClusterwide
+	}
+	var to []string
+	for _, u := range slices.Concat([]policy.SecretUse{use}, all) {
+		if len(to) == maxSuggested || u.From != use.From || u.Namespace != use.Namespace {
+			continue
+		}
+		entry := fmt.Sprintf(`{group: "", kind: Secret, name: %q}`, u.Name)
+		if !slices.Contains(to, entry) && !slices.ContainsFunc(grants, func(g Grant) bool { return g.permits(u) }) {
+			to = append(to, entry)
+		}
+	}
+	return reject("no ReferenceGrant in namespace %s allows references from %s: "+
+		"create one there with the spec {from: [{group: cilium.io, kind: %s, namespace: %q}], to: [%s]}",
+		use.Namespace, from, kind, namespace, strings.Join(to, ", "))
 }

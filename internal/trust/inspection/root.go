@@ -93,7 +93,7 @@ func (r *Root) certify(node string, domains []string, request Request, now time.
 
 // Permits reports whether a node's CA may issue a certificate for a name.
 func Permits(ca *x509.Certificate, name string) bool {
-	return slices.ContainsFunc(ca.PermittedDNSDomains, func(domain string) bool {
+	return len(ca.PermittedDNSDomains) == 0 || slices.ContainsFunc(ca.PermittedDNSDomains, func(domain string) bool {
 		rest, ok := strings.CutSuffix(name, domain)
 		return ok && (rest == "" || strings.HasSuffix(rest, "."))
 	})

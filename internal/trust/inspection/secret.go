@@ -104,12 +104,22 @@ func encodeCertificate(der []byte) []byte {
 	return pem.EncodeToMemory(&pem.Block{Type: "CERTIFICATE", Bytes: der})
 }
 
-// Covers reports whether the certificate is valid for a DNS name.
+// Covers is [Covers] for the certificate in the Secret.
 func (s Secret) Covers(name string) bool {
 	for block, rest := pem.Decode([]byte(s.Chain)); block != nil; block, rest = pem.Decode(rest) {
 		if leaf, err := x509.ParseCertificate(block.Bytes); err == nil {
-			return leaf.VerifyHostname(name) == nil
+			return Covers(leaf, name)
 		}
 	}
 	return false
+}
+
+// Covers reports whether a certificate may be presented to a client that asks for
+// a DNS name. One without DNS SANs is matched by its common name: OpenSSL and curl
+// accept that, and whether to do so is the client's decision.
+func Covers(leaf *x509.Certificate, name string) bool {
+	if len(leaf.DNSNames) == 0 && leaf.VerifyHostname(name) != nil {
+		leaf = &x509.Certificate{DNSNames: []string{leaf.Subject.CommonName}}
+	}
+	return leaf.VerifyHostname(name) == nil
 }

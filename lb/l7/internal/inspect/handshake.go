@@ -7,6 +7,7 @@ import (
 	"slices"
 
 	"causeway/internal/publicca"
+	"causeway/internal/trust/inspection"
 	"causeway/policy"
 )
 
@@ -37,7 +38,7 @@ func (s *Session) Terminate(ctx context.Context, rule *policy.Inspection, offere
 	if rule.Issue {
 		err = s.keys.current.Load().issuer.check(s.ServerName)
 	} else if h.own, err = s.keys.secret(rule.Terminate); err == nil && len(rule.ServerNames) > 0 &&
-		h.own.pair.Leaf.VerifyHostname(s.ServerName) != nil {
+		!inspection.Covers(h.own.pair.Leaf, s.ServerName) {
 		err = fmt.Errorf("%w: the certificate of %s does not cover this name", ErrUnavailable, rule.Terminate)
 	}
 	if err != nil || !rule.Encrypt {
@@ -55,6 +56,8 @@ func originConfig(from *secret, name string, protocols []string) *tls.Config {
 	cfg := &tls.Config{MinVersion: tls.VersionTLS12, ServerName: name, NextProtos: protocols}
 	if from != nil && from.pair != nil {
 		cfg.Certificates = []tls.Certificate{*from.pair}
+		// A TLS 1.2 server renegotiates to ask for it on some paths only.
+		cfg.Renegotiation = tls.RenegotiateFreelyAsClient
 	}
 	if from != nil && from.pool != nil {
 		cfg.RootCAs = from.pool

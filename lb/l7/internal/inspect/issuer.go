@@ -63,6 +63,8 @@ func (i *issuer) check(name string) error {
 		return fmt.Errorf("%w: the node's inspection CA has not arrived", ErrUnavailable)
 	case time.Now().After(i.ca.NotAfter):
 		return fmt.Errorf("%w: the node's inspection CA has expired", ErrUnavailable)
+	case name == "":
+		return fmt.Errorf("%w: the client has sent no SNI, so no certificate can be issued", ErrUnavailable)
 	case !isHostname(name) || !inspection.Permits(i.ca, name):
 		return fmt.Errorf("%w: the node's inspection CA does not cover this name", ErrUnavailable)
 	}

@@ -135,9 +135,9 @@ func (set *keySet) waitDeadline(rules []*policy.L7) (until time.Time) {
 				miss(use)
 			}
 		}
-		for _, name := range rule.ServerNames {
-			if rule.Issue && (set.issuer == nil || !inspection.Permits(set.issuer.ca, name.Domain())) {
-				miss(name.Domain())
+		for _, domain := range inspection.Domains([]*policy.Inspection{rule}) {
+			if set.issuer == nil || !inspection.Permits(set.issuer.ca, domain) {
+				miss(domain)
 			}
 		}
 	}
