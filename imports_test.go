@@ -152,7 +152,7 @@ var layers = []layer{
 	{folder: "agent/internal/fanout", may: []string{"clustermesh/peering", "flow", "identity"}, why: "it only passes on queries and records; the agent tells it who the nodes and peers are",
 		tests: []string{"identity/pki", "kvstore"}},
 	{folder: "agent/internal/sds", why: "it only translates a caller's SVID for Envoy; the Workload API identifies the caller"},
-	{folder: "agent/internal/workloads", may: []string{"agent/internal/sds", "agent/api", "clustermesh/table", "identity", "internal/trust/svid", "internal/kv", "policy"}, why: "it only serves SVIDs; who signs them is the agent's choice",
+	{folder: "agent/internal/workloads", may: []string{"internal/trust/nodeapi", "agent/internal/sds", "agent/api", "clustermesh/table", "identity", "internal/trust/svid", "internal/kv", "policy"}, why: "it only serves SVIDs; who signs them is the agent's choice",
 		tests: []string{"clustermesh/table/tabletest", "testbed/port"}},
 	{folder: "agent/internal/inspectkeys", may: []string{"agent/api", "internal/trust/inspection", "k8s", "internal/kv", "policy"}, why: "it holds keys, so it must not know the tables"},
 	{folder: "internal/trust/inspection", may: []string{"policy"}, why: "it decides about keys, in the controller and in agents alike"},

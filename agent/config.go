@@ -59,6 +59,8 @@ type Config struct {
 	Kubernetes KubernetesConfig `json:"kubernetes,omitzero"`
 	// X.509 SVIDs for pods, through the SPIFFE Workload API.
 	WorkloadIdentity WorkloadIdentityConfig `json:"workloadIdentity,omitzero"`
+	// The Workload API's Unix socket without Kubernetes.
+	WorkloadSocket WorkloadSocketConfig `json:"workloadSocket,omitzero"`
 	// The connection to the controller, for features that need its Secrets.
 	NodeAPI NodeAPIConfig `json:"nodeAPI,omitzero"`
 	// Ports of etcd and the controller that host firewall policies must not block.
@@ -379,10 +381,15 @@ type UIConfig struct {
 // WorkloadIdentityConfig configures the SPIFFE Workload API.
 type WorkloadIdentityConfig struct {
 	// Serve the Workload API to this node's pods. On Kubernetes it requires
-	// nodeAPI. Not supported in chained mode. Default false.
+	// nodeAPI. Default false.
 	Enabled bool `json:"enabled,omitempty"`
-	// TCP port on the node's IPs. Default 7967.
+	// TCP port on the node's IPs, except in chained mode. Default 7967.
 	Port uint16 `json:"port,omitempty"`
+	// Name of the CSI driver for the SVID volume, or none. Default csi.spiffe.io.
+	CSIDriver string `json:"csiDriver,omitempty"`
+	// The kubelet's root directory as the agent sees it. Default: /var/lib/kubelet
+	// with kubernetes.inCluster, and otherwise no volume.
+	KubeletDir string `json:"kubeletDir,omitempty"`
 	// SVID lifetime without Kubernetes, 10s to 24h. Use the same value on all
 	// nodes of a cluster. A stolen key is valid this long. Default 1h.
 	TTL string `json:"ttl,omitempty"`
@@ -394,6 +401,30 @@ type WorkloadIdentityConfig struct {
 	// IP:PORT or :PORT on which to serve OIDC discovery over HTTP. It requires
 	// jwtIssuer. Default: not served.
 	OIDCListen string `json:"oidcListen,omitempty"`
+}
+
+// WorkloadSocketConfig configures the Workload API's Unix socket on a machine
+// without Kubernetes.
+type WorkloadSocketConfig struct {
+	// Path of the socket, such as /run/spiffe/agent.sock. Any user may connect.
+	// It requires workloadIdentity.enabled. Default: no socket.
+	Path string `json:"path,omitempty"`
+	// Identities of processes outside pods. The first entry that matches applies.
+	// Default: only pods get SVIDs.
+	Processes []WorkloadProcessConfig `json:"processes,omitempty"`
+}
+
+// WorkloadProcessConfig gives an identity to the host processes of a user, of a
+// systemd unit, or of both at once.
+type WorkloadProcessConfig struct {
+	// Name or UID of the process's effective user. Default: any user in the unit.
+	User string `json:"user,omitempty"`
+	// A system unit, such as nginx.service. Default: any unit.
+	Unit string `json:"unit,omitempty"`
+	// Namespace in the SPIFFE ID. Required.
+	Namespace string `json:"namespace"`
+	// Service account in the SPIFFE ID. Required.
+	ServiceAccount string `json:"serviceAccount"`
 }
 
 // NodeAPIConfig configures the connection to the controller's node API.

@@ -48,6 +48,11 @@ func (p *workloadIdentityPart) Start(_ context.Context, r *runner) error {
 	if !p.cfg.WorkloadIdentity.Enabled {
 		return errors.Join(os.RemoveAll(cfg.KeyDir), os.RemoveAll(cfg.BundleFile))
 	}
+	processes, err := p.cfg.WorkloadSocket.rules()
+	if err != nil {
+		return err
+	}
+	cfg.CSI, cfg.Socket, cfg.Processes = p.cfg.csiConfig(), p.cfg.WorkloadSocket.Path, processes
 	cfg.Listen = p.cfg.workloadAPIAddresses()
 	p.services.balancer.Reserve(cfg.Listen)
 	switch {
@@ -150,9 +155,6 @@ func (c *Config) checkWorkloadIdentity() error {
 		return errors.New("workloadIdentity: ttl and port require enabled: true")
 	case !w.Enabled:
 		return nil
-	case c.Cluster.Chained:
-		return errors.New("workloadIdentity is not supported in chained mode, " +
-			"where Causeway cannot verify a caller's source IP: remove the section")
 	case c.Kubernetes.Enabled() && c.NodeAPI == NodeAPIConfig{}:
 		return errors.New(
 			"workloadIdentity requires the nodeAPI section on Kubernetes, where the controller signs SVIDs")
@@ -168,12 +170,12 @@ func (c *Config) checkWorkloadIdentity() error {
 	return nil
 }
 
-// workloadAPIAddresses returns where the Workload API listens, if it is enabled.
+// workloadAPIAddresses returns where the Workload API listens for TCP, if it does.
 // Clients do not authenticate it, so a Service, host port or Gateway at one of
 // these addresses could give them a forged trust bundle.
 func (c *Config) workloadAPIAddresses() (all []netip.AddrPort) {
 	for _, ip := range []netip.Addr{c.Node.Address, c.Node.OtherAddress} {
-		if c.WorkloadIdentity.Enabled && ip.IsValid() {
+		if c.WorkloadIdentity.Enabled && !c.Cluster.Chained && ip.IsValid() {
 			all = append(all, netip.AddrPortFrom(ip, cmp.Or(c.WorkloadIdentity.Port, workloads.DefaultPort)))
 		}
 	}

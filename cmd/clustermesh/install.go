@@ -159,6 +159,8 @@ func (i *installFlags) add(e *env, cmd *cobra.Command) {
 	flags.StringVar(&i.o.WorkloadIdentity.JWT.Issuer, "jwt-issuer", "", jwtIssuerUsage)
 	flags.StringVar(&i.o.WorkloadIdentity.JWT.TTL, "jwt-ttl", "", jwtTTLUsage)
 	flags.Uint16Var(&i.o.WorkloadIdentity.JWT.Port, "oidc-port", 0, "TCP `PORT` of OIDC discovery, with --jwt-issuer (default 7975)")
+	flags.StringVar(&i.o.WorkloadIdentity.CSIDriver, "csi-driver", "", "`NAME` of the SVID volume's CSI driver, or none (default csi.spiffe.io)")
+	flags.StringVar(&i.o.WorkloadIdentity.KubeletDir, "kubelet-dir", "", "the kubelet's root `DIR`, for the SVID volume (default /var/lib/kubelet)")
 	flags.StringVar(&i.o.WorkloadIdentity.TTL, "svid-ttl", "", "SVID lifetime, a `DURATION` from 10s to 24h (default 1h)")
 	flags.StringVar(&i.o.WorkloadIdentity.CASecret, "workload-ca-secret", "", "`NAME` of a Secret in Causeway's namespace with the CA that signs SVIDs (default: a generated CA)")
 	flags.StringSliceVar(&i.o.AddressPool, "address-pool", nil, "`ADDRESSES` for LoadBalancer Services and Gateways, each a CIDR or FIRST-LAST")
@@ -363,6 +365,8 @@ func (i *installFlags) options(
 		{"jwt-issuer", func() { o.WorkloadIdentity.JWT.Issuer = i.o.WorkloadIdentity.JWT.Issuer }},
 		{"jwt-ttl", func() { o.WorkloadIdentity.JWT.TTL = i.o.WorkloadIdentity.JWT.TTL }},
 		{"oidc-port", func() { o.WorkloadIdentity.JWT.Port = i.o.WorkloadIdentity.JWT.Port }},
+		{"csi-driver", func() { o.WorkloadIdentity.CSIDriver = i.o.WorkloadIdentity.CSIDriver }},
+		{"kubelet-dir", func() { o.WorkloadIdentity.KubeletDir = i.o.WorkloadIdentity.KubeletDir }},
 		{"svid-ttl", func() { o.WorkloadIdentity.TTL = i.o.WorkloadIdentity.TTL }},
 		{"workload-ca-secret", func() { o.WorkloadIdentity.CASecret = i.o.WorkloadIdentity.CASecret }},
 		{"address-pool", func() { o.AddressPool = i.o.AddressPool }},

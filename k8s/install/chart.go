@@ -45,6 +45,7 @@ func placeholderValues() (values, []replacement) {
 		flowMounts:  []corev1.VolumeMount{{Name: "x-flowVolumes-x"}},
 		credentials: credentials{shared: true, perNode: true}, nodeAPI: true, features: "x-features-x",
 		workloadCASecret: "x-workloadCASecret-x",
+		csiDriver: "x-csiDriver-x", kubeletDir: "x-kubeletDir-x",
 	}
 	var ports, settings []replacement
 	v.ports, ports = placeholderPorts()
@@ -95,7 +96,7 @@ func placeholderValues() (values, []replacement) {
 		dnsReplacement(), hubbleReplacement(),
 		replacePart("x-storeToken-x", "default .Release.Name .Values.etcd.token"),
 	}, controllerReplacements(), flowReplacements(), nodeAPIReplacements(), credentialsReplacements(), settings,
-		setupReplacements(), uiReplacements())
+		csiDriverReplacements(), setupReplacements(), uiReplacements())
 }
 
 type replacement struct {
@@ -141,7 +142,8 @@ func Chart() (map[string][]byte, error) {
 		files["templates/"+name] = append([]byte(generated), text...)
 	}
 	always := chartPart{objects: v.objects()}
-	parts := slices.Concat(v.controllerParts(), v.uiParts(), v.hookParts(), []chartPart{uninstallPart(v), always})
+	driver := chartPart{csiDriverEnabled, v.csiDriverObjects()}
+	parts := slices.Concat(v.controllerParts(), v.uiParts(), v.hookParts(), []chartPart{uninstallPart(v), driver, always})
 	for _, p := range parts {
 		all, err := entries(withKinds(p.objects))
 		if err != nil {
@@ -171,6 +173,8 @@ func template(e entry, condition string, replacements []replacement) (name strin
 	switch {
 	case e.GetKind() == "Namespace":
 		name = "namespace.yaml"
+	case e.GetKind() == csiDriverKind:
+		name = "csidriver.yaml"
 	case e.GetKind() == "Job" && e.GetName() == setupName:
 		text = nameAfterSpec(text)
 	case isAdmission(e):

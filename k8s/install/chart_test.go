@@ -116,6 +116,10 @@ func TestChartIsTheInstallation(t *testing.T) {
 			o.Transit.TransitProxy = TransitProxy{"https://proxy.test:3128", ".corp.test,10.0.0.0/8", "login", "ca"}
 		},
 		"transit on another port": func(o *Options) { o.Transit.Service, o.Ports.Transit = "LoadBalancer", 8443 },
+		"SVID volume": func(o *Options) {
+			o.WorkloadIdentity = WorkloadIdentity{Enabled: true, CSIDriver: "csi.causeway.io", KubeletDir: "/var/lib/k0s/kubelet"}
+		},
+		"no SVID volume": func(o *Options) { o.WorkloadIdentity = WorkloadIdentity{Enabled: true, CSIDriver: "none"} },
 		"node credentials":        func(o *Options) { o.NodeCredentials = true },
 		"ports":                   withPorts,
 		"pod settings":            withPodSettings,

@@ -126,6 +126,8 @@ func valueSchemas() map[string]jsonSchema {
 		"dashboards.labels":         texts,
 		"dashboards.annotations":    {"type": "object", "additionalProperties": jsonSchema{"type": "string"}},
 		"workloadIdentity.ttl":      matching(`([0-9]+(\.[0-9]+)?(ms|s|m|h))*`),
+		"workloadIdentity.csiDriver": optional(csiDriverPattern),
+		"workloadIdentity.kubeletDir": optional(kubeletDirPattern),
 		"workloadIdentity.caSecret": optional(secretPattern),
 		"mtu":                       port,
 		"controller.replicas":       {"type": "integer", "minimum": 1, "maximum": 65535},

@@ -69,6 +69,7 @@ var agentSettings = []agentSetting{
 	{section: "controlPorts", key: "nodeAPI", value: "ports.nodeAPI"},
 	{section: "controlPorts", key: "holder", value: "ports.holder"},
 	{section: "workloadIdentity", key: "enabled", value: "workloadIdentity.enabled"},
+	{section: "workloadIdentity", key: "csiDriver", value: "workloadIdentity.csiDriver"},
 	{section: "workloadIdentity", key: "port", value: "ports.workloadAPI"},
 }
 

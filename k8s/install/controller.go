@@ -66,7 +66,7 @@ func (o *Options) controllerObjects() []runtime.Object {
 		all = append(all, v.workloadIdentityObjects()...)
 		all = append(all, v.oidcObjects(o.WorkloadIdentity.JWT.port())...)
 	}
-	return append(all, v.controller())
+	return append(append(all, v.csiDriverObjects()...), v.controller())
 }
 
 // controller declares no port: replicas on one node share the node API's.

@@ -2,6 +2,7 @@ package install
 
 import (
 	"cmp"
+	"slices"
 
 	appsv1 "k8s.io/api/apps/v1"
 	corev1 "k8s.io/api/core/v1"
@@ -44,7 +45,7 @@ var hostPaths = []hostPath{
 
 // hostPaths returns the fixed host paths and the runtime's CNI directories.
 func (v values) hostPaths() []hostPath {
-	return append(hostPaths[:len(hostPaths):len(hostPaths)],
+	return append(slices.Concat(hostPaths, v.kubeletPaths()),
 		hostPath{name: binVolume, path: v.cniBinDir, kind: corev1.HostPathType(v.cniBinKind), init: true},
 		// The agent follows the primary plugin's configuration here.
 		hostPath{

@@ -19,6 +19,7 @@ import (
 	"k8s.io/apimachinery/pkg/util/intstr"
 
 	"causeway/internal/etcdkeeper"
+	"causeway/internal/trust/svid"
 	"causeway/k8s/relay"
 )
 
@@ -96,6 +97,7 @@ type values struct {
 	nodeAPI                                bool
 	credentials                            credentials
 	features                               string // see featureText
+	csiDriver, kubeletDir string // no driver if empty
 	workloadCASecret                       string
 	controllerArgs                         []string
 	storageClass, storageSize, storeToken  string
@@ -150,6 +152,8 @@ func (o *Options) values() values {
 	v.flowVolumes, v.flowMounts = o.Flows.volumes(o.Tracing)
 	v.addProxyVolumes(o)
 	v.nodeAPI, v.features, v.workloadCASecret = o.hasNodeAPI(), o.featureText(), o.WorkloadIdentity.CASecret
+	v.csiDriver = o.WorkloadIdentity.csiDriver()
+	v.kubeletDir = cmp.Or(o.WorkloadIdentity.KubeletDir, svid.DefaultKubeletDir)
 	v.credentials = credentials{shared: !o.NodeCredentials, perNode: o.NodeCredentials}
 	v.config = v.agentYAML()
 	v.configHash = fmt.Sprintf("%x", sha256.Sum256([]byte(v.config)))

@@ -30,6 +30,9 @@ func (c *Cluster) Uninstall(ctx context.Context, namespace string, purge bool, r
 // Remove is Uninstall with the installation's options, in which the caller may
 // have replaced an image that does not run.
 func (c *Cluster) Remove(ctx context.Context, o *Options, purge bool, report func(Step)) error {
+	if err := c.api.checkDriverChange(ctx, o.WorkloadIdentity.csiDriver(), ""); err != nil {
+		return err
+	}
 	objects, err := Objects(*o)
 	if err != nil {
 		return err
@@ -144,6 +147,11 @@ func (c *Cluster) retainedObjects(ctx context.Context, o *Options) (out []entry,
 
 // delete deletes an object and its dependents, and waits until it is gone.
 func (c *apiClient) delete(ctx context.Context, e entry, report func(Step)) error {
+	if e.GetKind() == csiDriverKind {
+		if ours, _, err := c.driverOwner(ctx, e.GetName()); err != nil || !ours {
+			return err
+		}
+	}
 	how := metav1.DeletePropagationBackground
 	if slices.Contains([]string{"DaemonSet", "StatefulSet", "Deployment", "Job"}, e.GetKind()) {
 		how = metav1.DeletePropagationForeground // wait for its pods too

@@ -29,12 +29,15 @@ type WorkloadIdentity struct {
 	// If it is empty, the controller generates one.
 	CASecret string `json:"caSecret,omitempty"`
 	JWT      JWT    `json:"jwt,omitzero"`
+	// CSIDriver names the volume's driver, or is "none". Empty means csi.spiffe.io.
+	CSIDriver string `json:"csiDriver,omitempty"`
+	// KubeletDir is the kubelet's root directory. Empty means /var/lib/kubelet.
+	KubeletDir string `json:"kubeletDir,omitempty"`
 }
 
 func (w WorkloadIdentity) check(mode string) error {
-	if w.Enabled && mode == ModeChained {
-		return errors.New("--workload-identity is not supported with --mode chained, " +
-			"where Causeway cannot verify a caller's source IP")
+	if err := w.checkVolume(mode); err != nil {
+		return err
 	}
 	if err := w.JWT.check(w.Enabled); err != nil {
 		return err
@@ -90,7 +93,7 @@ const workloadIdentityValues = `
 # X.509 SVIDs for pods through the SPIFFE Workload API; see docs/use/workload-identity.md.
 workloadIdentity:
   enabled: false
-  # Lifetime of an SVID, 10s to 24h. Default: 1h.
+` + csiDriverValues + `  # Lifetime of an SVID, 10s to 24h. Default: 1h.
   ttl: ""
   # A Secret in this namespace with the signing CA (tls.crt, tls.key, ca.crt). Default: a generated CA.
   caSecret: ""
@@ -98,8 +101,8 @@ workloadIdentity:
 
 // workloadIdentityArgs is [WorkloadIdentity.controllerArgs] as a template.
 const workloadIdentityArgs = `{{ if ` + workloadIdentityEnabled + ` }}` +
-	`{{ if eq .Values.mode "` + ModeChained +
-	`" }}{{ fail "workloadIdentity is not supported in chained mode" }}{{ end }}` +
+	`{{ if and (eq .Values.mode "` + ModeChained + `") (eq (toString .Values.workloadIdentity.csiDriver) "none") }}` +
+	`{{ fail "workloadIdentity.csiDriver none is not supported in chained mode" }}{{ end }}` +
 	` --trust-domain={{ nospace .Values.clusterName }}.` + meshName +
 	`{{ with .Values.workloadIdentity.ttl }} --svid-ttl={{ nospace . }}{{ end }}` +
 	`{{ with .Values.workloadIdentity.caSecret }} --workload-ca-secret={{ nospace . }}{{ end }}{{ end }}`

@@ -71,7 +71,7 @@ func (s *Server) newGRPCServer() *grpc.Server {
 // The source IP identifies the caller for two reasons. The datapath drops a
 // pod's packets that have another source. And the node routes responses for that
 // IP only to the pod's interface, so a sender elsewhere cannot complete the
-// handshake or read a key. Neither holds in chained mode.
+// handshake or read a key. Neither holds in chained mode, which has no TCP endpoint.
 type podListener struct {
 	net.Listener
 	s *Server

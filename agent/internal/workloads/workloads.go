@@ -1,6 +1,8 @@
 // Package workloads serves the SPIFFE Workload API to a node's pods.
 //
-// A caller is identified by its source IP (listener.go). Its key is generated
+// A caller is identified by its source IP (listener.go), by the volume that has
+// its socket (csi.go, volumes.go), or on a plain machine by its process
+// (processes.go). Volumes also have PEM files (files.go). Keys are generated
 // here and signed by an [svid.Authority] (renew.go). Trust bundles come from that
 // authority and from peers (bundles.go). Both are saved, so that an agent that
 // restarts needs neither the controller nor etcd (saved.go).
@@ -39,6 +41,11 @@ type Config struct {
 	Rotate func(context.Context) error
 	// Listen holds the node's addresses with the port.
 	Listen []netip.AddrPort
+	CSI    CSIConfig
+	// Socket is the path of a plain machine's socket, or empty. Processes identify
+	// its callers outside pods.
+	Socket    string
+	Processes []ProcessRule
 	// KeyDir holds SVIDs with their keys, and should not survive a reboot.
 	// BundleFile holds the trust bundles, and should.
 	KeyDir, BundleFile string
@@ -84,6 +91,7 @@ type pod struct {
 
 	// Guarded by Server.mu.
 	connections int
+	holds int // see Server.hold
 	renewing    bool
 	credential  *credential
 	tokens      *podTokens // nil until it makes a JWT call
@@ -108,7 +116,14 @@ func (s *Server) Run(ctx context.Context) error {
 	defer s.tasks.Wait()
 	s.restoreBundles()
 	changed := s.syncPods(ctx)
+	volumes, processes := s.restoreVolumes(ctx), s.holdProcesses(ctx)
 	s.restoreCredentials()
+	if s.cfg.CSI.Driver != "" {
+		s.tasks.Go(volumes.run)
+	}
+	if s.cfg.Socket != "" {
+		s.tasks.Go(func() { s.serveMachine(ctx, processes) })
+	}
 	s.tasks.Go(func() { s.pollTrust(ctx) })
 	s.tasks.Go(func() { s.watchPeers(ctx) })
 	for _, address := range s.cfg.Listen {
@@ -144,6 +159,10 @@ func (s *Server) syncPods(ctx context.Context) <-chan struct{} {
 		}
 	}
 	for _, p := range gone {
+		if p.holds > 0 {
+			s.pods[p.key] = p
+			continue
+		}
 		p.cancel()
 		s.dropCredential(p)
 	}

@@ -1,0 +1,173 @@
+package install
+
+import (
+	"cmp"
+	"context"
+	"errors"
+	"fmt"
+	"regexp"
+	"slices"
+	"strings"
+
+	corev1 "k8s.io/api/core/v1"
+	apierrors "k8s.io/apimachinery/pkg/api/errors"
+	metav1 "k8s.io/apimachinery/pkg/apis/meta/v1"
+	"k8s.io/apimachinery/pkg/apis/meta/v1/unstructured"
+	"k8s.io/apimachinery/pkg/runtime"
+
+	"causeway/internal/trust/svid"
+)
+
+const (
+	csiDriverKind = "CSIDriver"
+	// The patterns are shared with the chart's schema.
+	csiDriverPattern  = `[a-z0-9]([-.a-z0-9]{0,61}[a-z0-9])?`
+	kubeletDirPattern = `(/[-_A-Za-z0-9][-_.A-Za-z0-9]*)+`
+)
+
+// csiDriver returns the name of the volume's driver, or "" if there is none.
+func (w WorkloadIdentity) csiDriver() string {
+	if !w.Enabled || w.CSIDriver == svid.NoCSIDriver {
+		return ""
+	}
+	return cmp.Or(w.CSIDriver, svid.DefaultCSIDriver)
+}
+
+func (w WorkloadIdentity) checkVolume(mode string) error {
+	valid := func(pattern, value string) bool { return regexp.MustCompile(`^(` + pattern + `)?$`).MatchString(value) }
+	switch {
+	case !w.Enabled && (w.CSIDriver != "" || w.KubeletDir != ""):
+		return errors.New("--csi-driver and --kubelet-dir require --workload-identity")
+	case !valid(csiDriverPattern, w.CSIDriver):
+		return fmt.Errorf("--csi-driver %q: want a lower-case DNS name of at most 63 characters, or none", w.CSIDriver)
+	case !valid(kubeletDirPattern, w.KubeletDir):
+		return fmt.Errorf("--kubelet-dir %q: want an absolute path without a final slash", w.KubeletDir)
+	case w.CSIDriver == svid.NoCSIDriver && mode == ModeChained:
+		return errors.New("--csi-driver none is not supported with --mode chained, where pods need the volume")
+	}
+	return nil
+}
+
+// csiDriverObjects returns the CSIDriver, if there is one.
+func (v values) csiDriverObjects() []runtime.Object {
+	if v.csiDriver == "" {
+		return nil
+	}
+	driver := ofKind("storage.k8s.io/v1", csiDriverKind)
+	driver.SetName(v.csiDriver)
+	driver.SetLabels(labels(agentComponent))
+	driver.Object["spec"] = map[string]any{
+		"attachRequired": false, "podInfoOnMount": true, "fsGroupPolicy": "None",
+		"volumeLifecycleModes": []any{"Ephemeral"},
+	}
+	return []runtime.Object{driver.Unstructured}
+}
+
+// kubeletPaths are created if they are missing, so that a wrong directory cannot
+// keep agents, and with them the cluster, from starting.
+func (v values) kubeletPaths() []hostPath {
+	if v.csiDriver == "" {
+		return nil
+	}
+	return []hostPath{
+		{
+			name: "kubelet-pods", path: v.kubeletDir + "/pods", at: svid.DefaultKubeletDir + "/pods",
+			kind: corev1.HostPathDirectoryOrCreate, propagation: corev1.MountPropagationBidirectional,
+		},
+		{
+			name: "kubelet-plugins", path: v.kubeletDir + "/plugins_registry",
+			at: svid.DefaultKubeletDir + "/plugins_registry", kind: corev1.HostPathDirectoryOrCreate,
+		},
+	}
+}
+
+// csiDriverEnabled is the chart's condition for the driver.
+var csiDriverEnabled = "(and " + workloadIdentityEnabled + " (ne " + valueAt("workloadIdentity.csiDriver") +
+	` "` + svid.NoCSIDriver + `"))`
+
+const csiDriverValues = `  # Name of the CSI driver for the SVID volume, or none. Default: ` + svid.DefaultCSIDriver + `.
+  csiDriver: ""
+  # The kubelet's root directory. Default: ` + svid.DefaultKubeletDir + `.
+  kubeletDir: ""
+`
+
+func csiDriverReplacements() []replacement {
+	condition := strings.ReplaceAll(csiDriverEnabled, "$", "$$")
+	optional := func(lines string) replacement {
+		return replacement{
+			regexp.MustCompile(`(?m)^( *)` + lines), "${1}{{- if " + condition + " }}\n${0}${1}{{- end }}\n",
+		}
+	}
+	value := func(name, usual string) string {
+		return fmt.Sprintf("%s | default %q", valueAt("workloadIdentity."+name), usual)
+	}
+	return []replacement{
+		optional(`- hostPath:\n *path: x-kubeletDir-x/.*\n.*\n.*\n`),
+		optional(`- mountPath: ` + svid.DefaultKubeletDir + `/.*\n(?: *mountPropagation: .*\n)?.*\n`),
+		action("x-kubeletDir-x", value("kubeletDir", svid.DefaultKubeletDir)),
+		action("x-csiDriver-x", value("csiDriver", svid.DefaultCSIDriver)+" | quote"),
+	}
+}
+
+// isForeignDriver reports whether an object is the CSIDriver of other software,
+// such as SPIRE. Causeway neither changes nor deletes that.
+func isForeignDriver(has *unstructured.Unstructured) bool {
+	return has.GetKind() == csiDriverKind && has.GetLabels()[labelPartOf] != "causeway"
+}
+
+func errForeignDriver(name string) error {
+	return fmt.Errorf("the CSIDriver %s belongs to other software: "+
+		"pass --csi-driver csi.causeway.io to run beside it, or --csi-driver none", name)
+}
+
+// driverOwner reports whether a CSIDriver exists, and as whose.
+func (c *apiClient) driverOwner(ctx context.Context, name string) (ours, foreign bool, err error) {
+	driver := ofKind("storage.k8s.io/v1", csiDriverKind)
+	driver.SetName(name)
+	has, err := c.resource(driver).Get(ctx, name, metav1.GetOptions{})
+	if apierrors.IsNotFound(err) {
+		return false, false, nil
+	} else if err != nil {
+		return false, false, c.explain(driver, err)
+	}
+	return !isForeignDriver(has), isForeignDriver(has), nil
+}
+
+// checkDriverChange rejects taking over another driver, and removing ours while
+// pods use it: the kubelet cannot finish deleting a pod without its driver.
+func (c *apiClient) checkDriverChange(ctx context.Context, has, wanted string) error {
+	if wanted != "" {
+		if _, foreign, err := c.driverOwner(ctx, wanted); err != nil {
+			return err
+		} else if foreign {
+			return errForeignDriver(wanted)
+		}
+	}
+	if has == "" || has == wanted {
+		return nil
+	}
+	if ours, _, err := c.driverOwner(ctx, has); err != nil || !ours {
+		return err
+	}
+	pods, err := listObjects[corev1.Pod](ctx, c, metav1.NamespaceAll, metav1.ListOptions{})
+	if err != nil {
+		return fmt.Errorf("the API server %s: list pods: %w", c.host, err)
+	}
+	if users := podsWithDriver(pods, has); len(users) > 0 {
+		return fmt.Errorf("%d pods, such as %s, have a volume of the CSI driver %s, and could not terminate "+
+			"without it: delete them or remove the volume first", len(users), users[0], has)
+	}
+	return nil
+}
+
+func podsWithDriver(pods []corev1.Pod, driver string) (names []string) {
+	for _, p := range pods {
+		finished := p.Status.Phase == corev1.PodSucceeded || p.Status.Phase == corev1.PodFailed
+		if !finished && p.Spec.NodeName != "" && slices.ContainsFunc(p.Spec.Volumes, func(v corev1.Volume) bool {
+			return v.CSI != nil && v.CSI.Driver == driver
+		}) {
+			names = append(names, p.Namespace+"/"+p.Name)
+		}
+	}
+	return names
+}
