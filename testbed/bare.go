@@ -38,6 +38,7 @@ func (kr *kubeletRunner) hostPaths(s *State, cluster, n string) (flags []string)
 		{kr.binDir(), kr.binDir()},
 		{"/run/wireguard", kr.kube().host(cluster, n, "wireguard")},
 		{"/var/lib/causeway", kr.kube().host(cluster, n, "lib")},
+		{"/var/lib/kubelet", kr.kubeletDir(cluster, n)},
 		{ciliumRunDir, kr.kube().host(cluster, n, "cilium")},
 		{"/sys/fs/bpf", kr.bpffs(cluster, n)},
 		{"/sys/fs/cgroup", s.cgroup(plan.CgroupNode(cluster, n))},

@@ -28,6 +28,8 @@ func (l kubeLayout) cni(cluster, n string, parts ...string) string {
 func (l kubeLayout) imagesFile() string { return l.path("bin", "images.yaml") }
 func (l kubeLayout) imagesCert() string { return l.path("bin", "localhost") }
 
+func (l layout) kubeletDir(cluster, n string) string { return l.path(cluster, n, "kubelet") }
+
 func cgroupKubelet(cluster, n string) string { return filepath.Join(cluster, n, "kubelet") }
 
 // image says what runs in a container instead of an image: nothing is downloaded here, and every machine has a shell.
@@ -219,12 +221,16 @@ func (kr *kubeletRunner) startKubelet(ctx context.Context, s *State, c *ClusterS
 	if s.Bare {
 		// Not the link to it: the CNI plugin also reads files beside the socket.
 		socket = filepath.Join(kr.kube().host(c.Name, n.Name, "run"), filepath.Base(socket))
+		// A CSI driver in a pod mounts volumes here.
+		if err := mountShared(filepath.Join(kr.kubeletDir(c.Name, n.Name), "pods")); err != nil {
+			return err
+		}
 	}
 	p, err := spawn(spec{
 		argv: append([]string{filepath.Join(kr.binDir(), "kubelet"),
 			"--kubeconfig=" + kr.kube().kubeletKubeconfig(c.Name, n.Name), "--node-name=" + n.objectName(),
 			"--node-ip=" + joined(n.addresses()), "--pod-cidr=" + joined(n.PodCIDRs),
-			"--root-dir=" + kr.path(c.Name, n.Name, "kubelet"), "--cgroup=" + s.cgroup(c.Name, n.Name, "pods"),
+			"--root-dir=" + kr.kubeletDir(c.Name, n.Name), "--cgroup=" + s.cgroup(c.Name, n.Name, "pods"),
 			"--cni-conf-dir=" + kr.kube().cni(c.Name, n.Name, "conf"),
 			"--cni-bin-dir=" + kr.kube().cni(c.Name, n.Name, "bin"),
 			"--cluster-dns=" + c.dnsAddress().String(), "--cluster-domain=" + clusterDomain,

@@ -76,6 +76,31 @@ func mountBPF(dir string) error {
 	return nil
 }
 
+// mountShared makes dir a mount with a peer group of its own, unless it is a mount.
+func mountShared(dir string) error {
+	if mounted, err := isMountPoint(dir); err != nil || mounted {
+		return err
+	}
+	if err := os.MkdirAll(dir, 0o750); err != nil {
+		return err
+	}
+	for _, flags := range []uintptr{unix.MS_BIND, unix.MS_PRIVATE, unix.MS_SHARED} {
+		if err := unix.Mount(dir, dir, "", flags, ""); err != nil {
+			return fmt.Errorf("making %s a shared mount: %w", dir, err)
+		}
+	}
+	return nil
+}
+
+// unmountBelow removes all mounts in dir.
+func unmountBelow(ctx context.Context, dir string) error {
+	points, err := mountsBelow(dir)
+	for _, point := range points {
+		err = errors.Join(err, unmount(ctx, point))
+	}
+	return err
+}
+
 // mountsBelow returns the mount points in dir, the innermost and newest first.
 func mountsBelow(dir string) ([]string, error) {
 	mounts, err := readMounts()

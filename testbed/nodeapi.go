@@ -34,6 +34,11 @@ func (ar *agentRunner) configureFeatures(cfg *agent.Config, o *Options) {
 	if cfg.WorkloadIdentity.Enabled = o.WorkloadIdentity; o.WorkloadIdentity && !o.Kubernetes {
 		cfg.WorkloadIdentity.TTL = o.SVIDTTL
 	}
+	if o.WorkloadIdentity && o.Kubernetes {
+		cfg.WorkloadIdentity.KubeletDir = ar.kubeletDir(cfg.Cluster.Name, cfg.Node.Name)
+	} else if o.WorkloadIdentity {
+		cfg.WorkloadSocket.Path = ar.workloadSocket(cfg.Cluster.Name, cfg.Node.Name)
+	}
 	if o.credentials(cfg.Cluster.Name) != nil {
 		cfg.NodeCredentials = agent.NodeCredentialsConfig{
 			Enabled: true, JoinTokenFile: ar.joinToken(cfg.Cluster.Name, cfg.Node.Name),
@@ -56,6 +61,13 @@ func (cr *controlPlaneRunner) nodeAPIFlags(c *ClusterState) (flags []string) {
 	return flags
 }
 
+// WorkloadSocket returns the path of a node's Workload API without Kubernetes.
+func (b *Bed) WorkloadSocket(cluster, node string) string { return b.workloadSocket(cluster, node) }
+
+func (l layout) workloadSocket(cluster, node string) string {
+	return l.path(cluster, node, "svid.sock")
+}
+
 // TrustDomain returns a cluster's SPIFFE trust domain.
 func (b *Bed) TrustDomain(cluster string) string { return b.trustDomain(cluster) }
 
@@ -67,6 +79,7 @@ func (cr *controlPlaneRunner) bringUpNodeAPI(ctx context.Context, c *ClusterStat
 	objects := install.NodeAPIObjects(install.DefaultNamespace)
 	if c.Kubernetes.WorkloadIdentity {
 		objects = append(objects, install.WorkloadIdentityObjects(install.DefaultNamespace)...)
+		objects = append(objects, install.CSIDriverObjects()...)
 	}
 	if c.Kubernetes.TLSInspection {
 		objects = append(objects, install.TLSInspectionObjects(install.DefaultNamespace)...)

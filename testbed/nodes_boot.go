@@ -297,7 +297,7 @@ func (p NodePool) discardKernelState(ctx context.Context, s *State, c *ClusterSt
 	cgroup, pins := s.cgroup(plan.CgroupNode(c.Name, n.Name)), b.bpffs(c.Name, n.Name)
 	errs = append(errs, host.KillCgroup(ctx, cgroup), host.RemoveCgroup(ctx, cgroup), deleteNS(b.nodeNS(c.Name, n.Name)))
 	// Removing the mount point also unmounts the copies in other mount namespaces.
-	errs = append(errs, unmount(ctx, pins), os.RemoveAll(pins))
+	errs = append(errs, unmount(ctx, pins), os.RemoveAll(pins), unmountBelow(ctx, b.kubeletDir(c.Name, n.Name)))
 	sockets, err := filepath.Glob(filepath.Join(wireGuardDir, b.wireGuardName(c.ID, nodeNumber(n.Name))+"?.sock"))
 	errs = append(errs, err)
 	for _, socket := range sockets {

@@ -83,6 +83,8 @@ var values = map[string]string{
 	"oidc-port":                "workloadIdentity.jwt.port",
 	"csi-driver": "workloadIdentity.csiDriver",
 	"kubelet-dir": "workloadIdentity.kubeletDir",
+	"csi-driver":               "workloadIdentity.csiDriver",
+	"kubelet-dir":              "workloadIdentity.kubeletDir",
 	"svid-ttl":                 "workloadIdentity.ttl",
 	"tls-inspection":           "tlsInspection.enabled=true",
 	"trace-otlp":               "tracing.endpoint",

@@ -110,10 +110,15 @@ func (c *Cluster) admit(ctx context.Context, has *Options, o Options) error {
 	if err := c.preflight.checkMonitoring(ctx, o); err != nil {
 		return err
 	}
+	driver := ""
 	if has != nil {
 		if err := has.CheckChange(&o); err != nil {
 			return err
 		}
+		driver = has.WorkloadIdentity.csiDriver()
+	}
+	if err := c.api.checkDriverChange(ctx, driver, o.WorkloadIdentity.csiDriver()); err != nil {
+		return err
 	}
 	return c.api.checkStoreData(ctx, o)
 }

@@ -45,7 +45,7 @@ func placeholderValues() (values, []replacement) {
 		flowMounts:  []corev1.VolumeMount{{Name: "x-flowVolumes-x"}},
 		credentials: credentials{shared: true, perNode: true}, nodeAPI: true, features: "x-features-x",
 		workloadCASecret: "x-workloadCASecret-x",
-		csiDriver: "x-csiDriver-x", kubeletDir: "x-kubeletDir-x",
+		csiDriver:        "x-csiDriver-x", kubeletDir: "x-kubeletDir-x",
 	}
 	var ports, settings []replacement
 	v.ports, ports = placeholderPorts()

@@ -98,6 +98,7 @@ func inspectionRules() []rbacv1.PolicyRule {
 		rule("", []string{"nodes", "pods"}, "list"),
 		rule("apps", []string{"daemonsets"}, "list"),
 		rule("storage.k8s.io", []string{"storageclasses"}, "list"),
+		rule("storage.k8s.io", []string{"csidrivers"}, "get"),
 		named(rule("", []string{"namespaces"}, "get"), "kube-system"),
 		named(rule("networking.k8s.io", []string{"servicecidrs"}, "get"), "kubernetes"),
 		named(rule("apiextensions.k8s.io", []string{"customresourcedefinitions"}, "get"), peeringCRD().GetName()),

@@ -12,7 +12,6 @@ import (
 	corev1 "k8s.io/api/core/v1"
 	apierrors "k8s.io/apimachinery/pkg/api/errors"
 	metav1 "k8s.io/apimachinery/pkg/apis/meta/v1"
-	"k8s.io/apimachinery/pkg/apis/meta/v1/unstructured"
 	"k8s.io/apimachinery/pkg/runtime"
 
 	"causeway/internal/trust/svid"
@@ -63,6 +62,11 @@ func (v values) csiDriverObjects() []runtime.Object {
 	return []runtime.Object{driver.Unstructured}
 }
 
+// CSIDriverObjects returns the CSIDriver of the SVID volume, with its default name.
+func CSIDriverObjects() []runtime.Object {
+	return values{csiDriver: svid.DefaultCSIDriver}.csiDriverObjects()
+}
+
 // kubeletPaths are created if they are missing, so that a wrong directory cannot
 // keep agents, and with them the cluster, from starting.
 func (v values) kubeletPaths() []hostPath {
@@ -109,18 +113,8 @@ func csiDriverReplacements() []replacement {
 	}
 }
 
-// isForeignDriver reports whether an object is the CSIDriver of other software,
-// such as SPIRE. Causeway neither changes nor deletes that.
-func isForeignDriver(has *unstructured.Unstructured) bool {
-	return has.GetKind() == csiDriverKind && has.GetLabels()[labelPartOf] != "causeway"
-}
-
-func errForeignDriver(name string) error {
-	return fmt.Errorf("the CSIDriver %s belongs to other software: "+
-		"pass --csi-driver csi.causeway.io to run beside it, or --csi-driver none", name)
-}
-
-// driverOwner reports whether a CSIDriver exists, and as whose.
+// driverOwner reports whether a CSIDriver is ours, or that of other software such
+// as SPIRE. Causeway neither changes nor deletes the latter.
 func (c *apiClient) driverOwner(ctx context.Context, name string) (ours, foreign bool, err error) {
 	driver := ofKind("storage.k8s.io/v1", csiDriverKind)
 	driver.SetName(name)
@@ -130,7 +124,8 @@ func (c *apiClient) driverOwner(ctx context.Context, name string) (ours, foreign
 	} else if err != nil {
 		return false, false, c.explain(driver, err)
 	}
-	return !isForeignDriver(has), isForeignDriver(has), nil
+	ours = has.GetLabels()[labelPartOf] == "causeway"
+	return ours, !ours, nil
 }
 
 // checkDriverChange rejects taking over another driver, and removing ours while
@@ -140,7 +135,8 @@ func (c *apiClient) checkDriverChange(ctx context.Context, has, wanted string) e
 		if _, foreign, err := c.driverOwner(ctx, wanted); err != nil {
 			return err
 		} else if foreign {
-			return errForeignDriver(wanted)
+			return fmt.Errorf("the CSIDriver %s belongs to other software: "+
+				"pass --csi-driver csi.causeway.io to run beside it, or --csi-driver none", wanted)
 		}
 	}
 	if has == "" || has == wanted {

@@ -97,7 +97,7 @@ type values struct {
 	nodeAPI                                bool
 	credentials                            credentials
 	features                               string // see featureText
-	csiDriver, kubeletDir string // no driver if empty
+	csiDriver, kubeletDir                  string // no driver if empty
 	workloadCASecret                       string
 	controllerArgs                         []string
 	storageClass, storageSize, storeToken  string

@@ -13,10 +13,10 @@ func TestWorkloadIdentityOptionsAreValidated(t *testing.T) {
 		`--svid-ttl: "5s"`:            func(o *Options) { o.WorkloadIdentity.TTL = "5s" },
 		"uses that Secret itself":     func(o *Options) { o.WorkloadIdentity.CASecret = AuthorityName },
 		`--workload-ca-secret "a/b"`:  func(o *Options) { o.WorkloadIdentity.CASecret = "a/b" },
-		"with --mode chained":         func(o *Options) {
+		"with --mode chained": func(o *Options) {
 			o.Mode, o.Encryption, o.WorkloadIdentity.CSIDriver = ModeChained, "off", "none"
 		},
-		`--csi-driver "a/b"`: func(o *Options) { o.WorkloadIdentity.CSIDriver = "a/b" },
+		`--csi-driver "a/b"`:      func(o *Options) { o.WorkloadIdentity.CSIDriver = "a/b" },
 		`--kubelet-dir "/a/../b"`: func(o *Options) { o.WorkloadIdentity.KubeletDir = "/a/../b" },
 	} {
 		o := testOptions()

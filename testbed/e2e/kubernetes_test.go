@@ -40,7 +40,7 @@ func kubernetesUp() (bed *testbed.Bed, err error) {
 			// Tests kill API servers, and a busy machine can take a minute to start
 			// one. No heartbeat arrives meanwhile, and Kubernetes would call
 			// healthy pods not ready.
-			NodeGrace: time.Hour,
+			NodeGrace: time.Hour, WorkloadIdentity: true,
 		})
 	}
 	sharedKubernetes = func() (*testbed.Bed, error) { return bed, err } // a second try would take as long, and fail likewise

@@ -31,6 +31,8 @@ const matrixWait, matrixTimeout = 90 * time.Second, 5 * time.Second
 type matrixPod struct {
 	cluster, node, name, app string
 	command, env             []string
+	// svidVolume mounts the CSI volume, on Kubernetes.
+	svidVolume bool
 
 	// The platform sets these. ip is in the mode's family, as its own cluster knows it.
 	ip    netip.Addr

@@ -17,7 +17,6 @@ import (
 	"github.com/vishvananda/netlink"
 	"sigs.k8s.io/yaml"
 
-	"causeway/agent"
 	"causeway/testbed"
 	"causeway/testbed/internal/host"
 )
@@ -33,8 +32,6 @@ type matrixPlatform interface {
 	// policies takes the verb apply or delete.
 	policies(ctx context.Context, cluster, verb string, manifests []string) error
 	clusterIP(ctx context.Context, cluster, service string) (netip.Addr, error)
-	// enableWorkloadIdentity returns the output of an attempt that must be rejected.
-	enableWorkloadIdentity(ctx context.Context) (string, error)
 }
 
 // plainPlatform has agents without Kubernetes.
@@ -116,20 +113,6 @@ func (p plainPlatform) clusterIP(_ context.Context, cluster, service string) (ne
 	return netip.ParseAddr(p.clusterIPs[cluster+"/"+service])
 }
 
-func (p plainPlatform) enableWorkloadIdentity(ctx context.Context) (string, error) {
-	var config agent.Config
-	text, err := os.ReadFile(p.bed.Internals().AgentConfig("east", "node1"))
-	if err = errors.Join(err, yaml.Unmarshal(text, &config)); err != nil {
-		return "", err
-	}
-	config.WorkloadIdentity.Enabled = true
-	if text, err = yaml.Marshal(config); err != nil {
-		return "", err
-	}
-	node := testbed.Target{Cluster: "east", Node: "node1"}
-	return p.run(ctx, node, string(text), "clustermesh", "agent", "--check", "--config", "/dev/stdin")
-}
-
 // kubePlatform has Kubernetes clusters in which Causeway was installed with the
 // CLI. Its commands end with the mode's test.
 type kubePlatform struct{ *kube }
@@ -166,10 +149,14 @@ func (p kubePlatform) start(ctx context.Context, pods []*matrixPod) error {
 		}
 		command, _ := json.Marshal(pod.command)
 		variables, _ := json.Marshal(env)
+		volumes, mounts := "[]", "[]"
+		if pod.svidVolume {
+			volumes, mounts = svidVolumes, svidMounts
+		}
 		manifest := fmt.Sprintf(`{apiVersion: v1, kind: Pod, metadata: {name: %s, labels: {pod: %[1]s, app: %s}},
-  spec: {nodeName: %s, containers: [{name: app, image: debian, command: %s, env: %s,
+  spec: {nodeName: %s, volumes: %s, containers: [{name: app, image: debian, command: %s, env: %s, volumeMounts: %s,
     readinessProbe: {tcpSocket: {port: %d}, periodSeconds: 2, timeoutSeconds: 10}}]}}`,
-			pod.name, pod.app, pod.node, command, variables, backendPort)
+			pod.name, pod.app, pod.node, volumes, command, variables, mounts, backendPort)
 		if err := p.apply(ctx, pod.cluster, []string{manifest}); err != nil {
 			return err
 		}
@@ -232,8 +219,4 @@ func (p kubePlatform) clusterIP(_ context.Context, cluster, service string) (net
 		return netip.Addr{}, err
 	}
 	return netip.ParseAddr(ip)
-}
-
-func (p kubePlatform) enableWorkloadIdentity(ctx context.Context) (string, error) {
-	return p.cli(ctx, "east", []string{"upgrade", "--workload-identity"})
 }

@@ -216,11 +216,16 @@ func (m *matrixBed) checkSVID() {
 	installSPIFFEApp(m.T, m.bed)
 	var apps []*matrixPod
 	for _, p := range append([]*matrixPod{m.client}, m.backends...) {
-		socket := netip.AddrPortFrom(m.nodeIP(p.cluster, p.node), 7967)
+		socket, volume := "tcp://"+netip.AddrPortFrom(m.nodeIP(p.cluster, p.node), 7967).String(), false
+		if m.mode.Network.Chained() {
+			if socket, volume = svidSocket, m.mode.Kubernetes; !volume {
+				socket = "unix://" + m.bed.WorkloadSocket(p.cluster, p.node)
+			}
+		}
 		apps = append(apps, &matrixPod{
 			cluster: p.cluster, node: p.node, name: "svid-" + p.name, app: "svid",
 			command: []string{filepath.Join(m.bed.BinDir(), "spiffeapp")},
-			env:     []string{"SPIFFE_ENDPOINT_SOCKET=tcp://" + socket.String()},
+			env:     []string{"SPIFFE_ENDPOINT_SOCKET=" + socket}, svidVolume: volume,
 		})
 	}
 	m.start(apps...)
@@ -242,12 +247,4 @@ func (m *matrixBed) checkSVID() {
 			return err
 		})
 	}
-}
-
-func (m *matrixBed) trySVID() string {
-	out, err := m.platform.enableWorkloadIdentity(m.Context())
-	if err == nil {
-		m.Fatalf("workload identity was not rejected:\n%s", out)
-	}
-	return err.Error()
 }

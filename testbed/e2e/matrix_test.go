@@ -67,7 +67,7 @@ var matrixChecks = map[string]matrixCheck{
 	"deny":           {run: (*matrixBed).checkDeny},
 	"fqdn":           {run: (*matrixBed).checkFQDN, try: (*matrixBed).tryFQDN},
 	"tls-inspection": {run: (*matrixBed).checkTLSInspection, try: (*matrixBed).tryTLSInspection},
-	"svid":           {run: (*matrixBed).checkSVID, try: (*matrixBed).trySVID},
+	"svid":           {run: (*matrixBed).checkSVID},
 	"flows":          {run: (*matrixBed).checkFlows},
 	"failover":       {run: (*matrixBed).checkFailover},
 }

@@ -61,6 +61,9 @@ func (vs *volumes) serveKubeletOnce() error {
 	if err := cfg.checkNoRival(); err != nil {
 		return err
 	}
+	if err := os.MkdirAll(cfg.registry(), 0o750); err != nil { // The kubelet may start later.
+		return err
+	}
 	socket := filepath.Join(cfg.registry(), pluginSocket)
 	l, err := listenAt(socket, 0o600)
 	if err != nil {

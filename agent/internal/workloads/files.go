@@ -52,11 +52,11 @@ func (s *Server) currentFiles(p *pod) (volumeFiles, <-chan struct{}, error) {
 	if err != nil || response == nil {
 		return nil, changed, err
 	}
-	files, err := filesOf(s.domain, response.(*workload.X509SVIDResponse))
+	files, err := filesOf(response.(*workload.X509SVIDResponse))
 	return files, changed, err
 }
 
-func filesOf(domain string, r *workload.X509SVIDResponse) (_ volumeFiles, err error) {
+func filesOf(r *workload.X509SVIDResponse) (_ volumeFiles, err error) {
 	encode := func(der []byte) (text []byte) {
 		certs, failure := x509.ParseCertificates(der)
 		err = errors.Join(err, failure)
@@ -66,6 +66,7 @@ func filesOf(domain string, r *workload.X509SVIDResponse) (_ volumeFiles, err er
 		return text
 	}
 	own := r.Svids[0]
+	domain, _, _ := strings.Cut(strings.TrimPrefix(own.SpiffeId, "spiffe://"), "/")
 	files := volumeFiles{
 		certFile: encode(own.X509Svid), bundleFile: encode(own.Bundle),
 		keyFile: pem.EncodeToMemory(&pem.Block{Type: "PRIVATE KEY", Bytes: own.X509SvidKey}),

@@ -91,7 +91,7 @@ type pod struct {
 
 	// Guarded by Server.mu.
 	connections int
-	holds int // see Server.hold
+	holds       int // see Server.hold
 	renewing    bool
 	credential  *credential
 	tokens      *podTokens // nil until it makes a JWT call

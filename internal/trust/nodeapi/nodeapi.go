@@ -35,6 +35,10 @@ const (
 
 const authorizationHeader, bearer = "authorization", "Bearer "
 
+// ProcessUID, followed by a service account, takes the place of a pod's UID in
+// requests for a host process. Only clusters without Kubernetes accept it.
+const ProcessUID = "process:"
+
 // ErrDenied marks a definite rejection, as opposed to a failure to find out.
 var ErrDenied = errors.New("denied")
 

@@ -148,6 +148,13 @@ func (s *Service) ServiceAccountOf(ctx context.Context, node, namespace, name, u
 	if allowed := namespacesOf(cert); len(allowed) > 0 && !slices.Contains(allowed, namespace) {
 		return "", denied("node %s is limited to the namespaces %s", node, strings.Join(allowed, ", "))
 	}
+	// The node's configuration declares its processes, as the node does its pods.
+	if account, ok := strings.CutPrefix(uid, nodeapi.ProcessUID); ok {
+		if account == "" || name != "process-"+account {
+			return "", denied("invalid name %.253q of a host process", name)
+		}
+		return account, nil
+	}
 	ip, err := netip.ParseAddr(uid)
 	if err != nil {
 		return "", denied("the request has no pod address")

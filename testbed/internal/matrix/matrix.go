@@ -61,7 +61,8 @@ var Checks = []Check{
 		"An external host is reachable only after its name was resolved, with each backend as the DNS server"},
 	{"tls-inspection", "[TLS inspection](tls-inspection.md)",
 		"HTTP rules apply inside HTTPS to each backend and to an external host"},
-	{"svid", "[Workload identity](workload-identity.md)", "Pods get SVIDs, and verify each other's with mTLS"},
+	{"svid", "[Workload identity](workload-identity.md)",
+		"Pods get SVIDs, in chained modes from a Unix socket, and verify each other's with mTLS"},
 	{"flows", "[Flows](flows.md)", "`observe` names both pods and their nodes, in each cluster that has an end"},
 	{"failover", "[Failover](failover.md)", "When the preferred cluster dies, the remaining backends take over"},
 }
@@ -116,12 +117,6 @@ var Gaps = []Gap{
 		Check: "tls-inspection", Modes: []string{"cilium"}, Message: leftToCilium,
 		Reason: "Cilium enforces its own policy kinds within the cluster and to external hosts, " +
 			"so Causeway does not inspect that traffic. `clustermesh policy status` shows a warning.",
-	},
-	{
-		Check: "svid", Modes: []string{"chained", "aws", "azure", "calico", "cilium"},
-		Message: "Causeway cannot verify a caller's source IP",
-		Reason: "The Workload API identifies a pod by its source IP, which Causeway cannot verify in chained mode. " +
-			"The agent and the installer reject the setting.",
 	},
 }
 

@@ -2,7 +2,7 @@
 // a restart) on a container runtime of our own, package cri, in the same process, so that nodes of a test-bed need no container engine and no images.
 //
 // The kubelet leaves the machine alone, so that nothing is left when everything is killed: it mounts nothing, evicts nothing, and makes no cgroups and no rules of iptables.
-// Hence emptyDir of medium Memory lies on disk, volumes are of the kinds configMap, downwardAPI, emptyDir, hostPath (persistent ones too), projected and secret, and statistics are empty.
+// Hence emptyDir of medium Memory lies on disk, volumes are of the kinds configMap, csi, downwardAPI, emptyDir, hostPath (persistent ones too), projected and secret, and statistics are empty.
 package kubelet
 
 import (
@@ -40,6 +40,7 @@ import (
 	"k8s.io/kubernetes/pkg/util/oom"
 	"k8s.io/kubernetes/pkg/volume"
 	"k8s.io/kubernetes/pkg/volume/configmap"
+	"k8s.io/kubernetes/pkg/volume/csi"
 	"k8s.io/kubernetes/pkg/volume/downwardapi"
 	"k8s.io/kubernetes/pkg/volume/emptydir"
 	"k8s.io/kubernetes/pkg/volume/hostpath"
@@ -232,6 +233,7 @@ func (c config) dependencies(ctx context.Context, s *options.KubeletServer) (*ku
 	var plugins []volume.VolumePlugin
 	for _, probe := range []func() []volume.VolumePlugin{
 		configmap.ProbeVolumePlugins, downwardapi.ProbeVolumePlugins, emptydir.ProbeVolumePlugins, projected.ProbeVolumePlugins, secret.ProbeVolumePlugins,
+		csi.ProbeVolumePlugins,
 		func() []volume.VolumePlugin {
 			return []volume.VolumePlugin{hostPaths{hostpath.ProbeVolumePlugins(volume.VolumeConfig{})[0], c.hostPaths}}
 		},
