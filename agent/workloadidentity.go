@@ -10,10 +10,12 @@ import (
 	"net/netip"
 	"os"
 	"path/filepath"
+	"strings"
 
 	"causeway/agent/api"
 	"causeway/agent/internal/workloads"
 	"causeway/clustermesh/table"
+	"causeway/internal/trust/nodeapi"
 	"causeway/internal/trust/svid"
 	"causeway/kvstore"
 )
@@ -150,6 +152,7 @@ func (s signByAddress) addressed(pod svid.Pod) (svid.Pod, error) {
 
 func (c *Config) checkWorkloadIdentity() error {
 	w := c.WorkloadIdentity
+	w.CSIDriver = "" // The chart renders it even while the feature is disabled.
 	switch {
 	case !w.Enabled && w != WorkloadIdentityConfig{}:
 		return errors.New("workloadIdentity: ttl and port require enabled: true")
