@@ -11,6 +11,7 @@ import (
 	"time"
 
 	"causeway/agent/api"
+	"causeway/agent/internal/workloads"
 	"causeway/datapath"
 	"causeway/internal/bigtcp"
 	"causeway/tunnel"
@@ -48,7 +49,10 @@ func LeaveNode() error {
 	if err := stopCompanions(companionCgroup); err != nil {
 		return fmt.Errorf("stop the proxies and tunnel processes: %w", err)
 	}
-	// The socket, its marker, and the directory of SVIDs.
+	if err := workloads.RemoveVolumes(api.DefaultSocket + volumesDirSuffix); err != nil {
+		return fmt.Errorf("remove the pods' SVID volumes: %w", err)
+	}
+	// The socket, its marker, and the directories of SVIDs and volumes.
 	names, err := filepath.Glob(api.DefaultSocket + "*")
 	for _, name := range names {
 		err = errors.Join(err, os.RemoveAll(name))

@@ -14,6 +14,9 @@ import (
 	"causeway/internal/trust/svid"
 )
 
+// volumesDirSuffix names the directory that lists volumes, like svidDirSuffix.
+const volumesDirSuffix = ".volumes"
+
 // csiConfig enables the CSI plugin where the kubelet's directory is known: in the
 // DaemonSet's pod, or by the configuration.
 func (c *Config) csiConfig() workloads.CSIConfig {
@@ -23,7 +26,7 @@ func (c *Config) csiConfig() workloads.CSIConfig {
 	}
 	return workloads.CSIConfig{
 		Driver: cmp.Or(w.CSIDriver, svid.DefaultCSIDriver), Node: c.Node.Name,
-		KubeletDir: cmp.Or(w.KubeletDir, svid.DefaultKubeletDir), RecordDir: c.Socket + ".volumes",
+		KubeletDir: cmp.Or(w.KubeletDir, svid.DefaultKubeletDir), RecordDir: c.Socket + volumesDirSuffix,
 	}
 }
 

@@ -19,6 +19,7 @@ import (
 
 const (
 	csiDriverKind = "CSIDriver"
+	podsVolume    = "kubelet-pods"
 	// The patterns are shared with the chart's schema.
 	csiDriverPattern  = `[a-z0-9]([-.a-z0-9]{0,61}[a-z0-9])?`
 	kubeletDirPattern = `(/[-_A-Za-z0-9][-_.A-Za-z0-9]*)+`
@@ -75,7 +76,7 @@ func (v values) kubeletPaths() []hostPath {
 	}
 	return []hostPath{
 		{
-			name: "kubelet-pods", path: v.kubeletDir + "/pods", at: svid.DefaultKubeletDir + "/pods",
+			name: podsVolume, path: v.kubeletDir + "/pods", at: svid.DefaultKubeletDir + "/pods",
 			kind: corev1.HostPathDirectoryOrCreate, propagation: corev1.MountPropagationBidirectional,
 		},
 		{

@@ -76,7 +76,7 @@ func (v values) undo(purge bool) *appsv1.DaemonSet {
 	var volumes []corev1.Volume
 	var mounts []corev1.VolumeMount
 	for _, h := range v.hostPaths() {
-		if !slices.Contains([]string{confVolume, binVolume, "bpf", "cgroup", "run", "state"}, h.name) {
+		if !slices.Contains([]string{confVolume, binVolume, "bpf", "cgroup", "run", "state", podsVolume}, h.name) {
 			continue
 		}
 		kind := h.kind
@@ -87,7 +87,11 @@ func (v values) undo(purge bool) *appsv1.DaemonSet {
 			Name:         h.name,
 			VolumeSource: corev1.VolumeSource{HostPath: &corev1.HostPathVolumeSource{Path: h.path, Type: &kind}},
 		})
-		mounts = append(mounts, corev1.VolumeMount{Name: h.name, MountPath: h.path})
+		mount := corev1.VolumeMount{Name: h.name, MountPath: h.path}
+		if h.name == podsVolume { // to unmount SVID volumes
+			mount.MountPath, mount.MountPropagation = h.at, &h.propagation
+		}
+		mounts = append(mounts, mount)
 	}
 	container := func(name string, command []string, env ...corev1.EnvVar) corev1.Container {
 		return corev1.Container{

@@ -211,6 +211,25 @@ func (vs *volumes) unpublish(dir string) error {
 	return removeMount(dir)
 }
 
+// RemoveVolumes empties and unmounts the volumes listed in a [CSIConfig.RecordDir].
+// After an uninstall, nothing else would remove their keys.
+func RemoveVolumes(recordDir string) error {
+	files, err := os.ReadDir(recordDir)
+	if errors.Is(err, fs.ErrNotExist) {
+		return nil
+	}
+	for _, f := range files {
+		var r volumeRecord
+		if load(filepath.Join(recordDir, f.Name()), &r) != nil {
+			continue
+		}
+		if root, gone := reopenTmpfs(r.Dir, r.Device); gone == nil {
+			err = errors.Join(err, removeVersions(root), root.Close(), removeMount(r.Dir))
+		}
+	}
+	return err
+}
+
 // awaitFiles waits for a pod's first SVID. Its error is fit for the pod's Events.
 func (s *Server) awaitFiles(ctx context.Context, p *pod) (volumeFiles, error) {
 	ctx, cancel := context.WithTimeout(ctx, publishTimeout)

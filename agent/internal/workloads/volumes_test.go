@@ -210,6 +210,23 @@ func TestVolumeFilesRotateUntilThePodIsDenied(t *testing.T) {
 	})
 }
 
+func TestUninstallRemovesVolumes(t *testing.T) {
+	testenv.Root(t)
+	k := newKubelet(t, time.Hour)
+	dir := k.publish("cart", "uid-1")
+	container, err := os.OpenRoot(dir) // It keeps the tmpfs alive.
+	k.check(err)
+	defer container.Close()
+	k.stop()
+	k.check(RemoveVolumes(k.cfg.CSI.RecordDir))
+	if _, err := container.ReadFile(keyFile); err == nil {
+		t.Error("the key remains")
+	}
+	if _, err := os.Stat(dir); err == nil {
+		t.Error("the mount remains")
+	}
+}
+
 func TestInvalidVolumesAreRejected(t *testing.T) {
 	k := newKubelet(t, time.Hour)
 	type request = csi.NodePublishVolumeRequest
