@@ -138,6 +138,9 @@ func (s signByAddress) Sign(ctx context.Context, pod svid.Pod, csr []byte) ([]*x
 
 // addressed returns a pod as the CA holder knows it.
 func (s signByAddress) addressed(pod svid.Pod) (svid.Pod, error) {
+	if strings.HasPrefix(pod.UID, nodeapi.ProcessUID) {
+		return pod, nil
+	}
 	row, _, ok := s.tables.Endpoints.Get(s.tables.DB.ReadTxn(), s.tables.Endpoints.ByKey(pod.Namespace+"/"+pod.Name))
 	if !ok {
 		return pod, errors.New("the pod was removed")

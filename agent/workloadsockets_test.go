@@ -25,7 +25,8 @@ func TestWorkloadSocketsAreValidated(t *testing.T) {
 			Processes: []WorkloadProcessConfig{{User: "0", Namespace: "ops", ServiceAccount: "backup"}},
 		}}
 		change(c)
-		if err := c.checkWorkloadSockets(); (err == nil) != (want == "") || err != nil && !strings.Contains(err.Error(), want) {
+		err := c.checkWorkloadSockets()
+		if (err == nil) != (want == "") || err != nil && !strings.Contains(err.Error(), want) {
 			t.Errorf("got %v, want %q", err, want)
 		}
 	}

@@ -81,8 +81,6 @@ var values = map[string]string{
 	"jwt-issuer":               "workloadIdentity.jwt.issuer",
 	"jwt-ttl":                  "workloadIdentity.jwt.ttl",
 	"oidc-port":                "workloadIdentity.jwt.port",
-	"csi-driver": "workloadIdentity.csiDriver",
-	"kubelet-dir": "workloadIdentity.kubeletDir",
 	"csi-driver":               "workloadIdentity.csiDriver",
 	"kubelet-dir":              "workloadIdentity.kubeletDir",
 	"svid-ttl":                 "workloadIdentity.ttl",

@@ -51,7 +51,8 @@ func listenIn(root *os.Root, name string, mode fs.FileMode) (*net.UnixListener, 
 		return nil, err
 	}
 	defer dir.Close()
-	l, err := net.ListenUnix("unix", &net.UnixAddr{Net: "unix", Name: fmt.Sprintf("/proc/self/fd/%d/%s", dir.Fd(), name)})
+	address := &net.UnixAddr{Net: "unix", Name: fmt.Sprintf("/proc/self/fd/%d/%s", dir.Fd(), name)}
+	l, err := net.ListenUnix("unix", address)
 	if err != nil {
 		return nil, fmt.Errorf("in %s: %w", root.Name(), err)
 	}

@@ -98,7 +98,8 @@ func (k *kubelet) publish(name, uid string) string {
 
 func (k *kubelet) unpublish(dir string) {
 	k.Helper()
-	_, err := csi.NewNodeClient(k.conn).NodeUnpublishVolume(k.Context(), &csi.NodeUnpublishVolumeRequest{TargetPath: dir})
+	r := &csi.NodeUnpublishVolumeRequest{TargetPath: dir}
+	_, err := csi.NewNodeClient(k.conn).NodeUnpublishVolume(k.Context(), r)
 	k.check(err)
 	if _, err := os.Stat(dir); !errors.Is(err, fs.ErrNotExist) {
 		k.Fatalf("the volume remains: %v", err)
@@ -257,7 +258,8 @@ func TestPluginYieldsToAnotherDriver(t *testing.T) {
 
 func TestRegistrationProblems(t *testing.T) {
 	p := &plugin{}
-	if early, late := p.problem(time.Second), p.problem(time.Hour); early != "" || !strings.Contains(late, "--kubelet-dir") {
+	early, late := p.problem(time.Second), p.problem(time.Hour)
+	if early != "" || !strings.Contains(late, "--kubelet-dir") {
 		t.Errorf("without a kubelet: got %q at first, and %q later", early, late)
 	}
 	p.verdict.Store(&registration.RegistrationStatus{Error: "no CSINode"})
