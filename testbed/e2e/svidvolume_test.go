@@ -10,6 +10,7 @@ import (
 	"time"
 
 	"causeway/internal/dev/testenv"
+	"causeway/k8s/install"
 	"causeway/testbed"
 )
 
@@ -213,11 +214,20 @@ func TestKubernetesSVIDVolumeOnAWS(t *testing.T) {
 		return ""
 	})
 
-	if _, err := k.clustermesh("uninstall", "--context", "east"); err == nil ||
+	if _, err := k.clustermesh("uninstall", "--context", "east", "--yes"); err == nil ||
 		!strings.Contains(err.Error(), "default/nginx") {
 		t.Fatalf("uninstalling with a mounted volume: got %v, want a rejection that names the pod", err)
 	}
 	dir := k.mountedVolume("east", "nginx")
-	k.kubectl("--context", "east", "delete", "pod/nginx", inTime)
+	selectNodes := func(value string) {
+		k.system("east", "patch", "daemonset", install.AgentName, "--patch",
+			`{"spec": {"template": {"spec": {"nodeSelector": {"causeway.test/agent": `+value+`}}}}}`)
+	}
+	selectNodes(`"none"`)
+	k.eventually("the agent stops", func() string {
+		return k.system("east", "get", "pods", "-l", "app.kubernetes.io/component=agent", "-o", "name")
+	})
+	k.kubectl("--context", "east", "delete", "pod/nginx", "--force", inTime)
+	selectNodes("null")
 	k.wantVolumeGone(dir)
 }
