@@ -328,6 +328,7 @@ tasks:
       - cd testbed/awscni && go mod tidy -diff
       - cd testbed/hubblecli && go mod tidy -diff
       - cd testbed/oauth2proxy && go mod tidy -diff
+      - cd testbed/spire && go mod tidy -diff
       - cd testbed/cilium && go mod tidy -diff
       - cd testbed/metallb && go mod tidy -diff
       - |

@@ -74,7 +74,8 @@ func (c *Config) check() error {
 	if c.Kubernetes.Context != "" && c.Kubernetes.Kubeconfig == "" {
 		return errors.New("kubernetes.context is set without kubeconfig; specify the file that defines it")
 	}
-	if err := errors.Join(c.checkNodeAPI(), c.checkWorkloadIdentity(), c.checkWorkloadSockets()); err != nil {
+	if err := errors.Join(c.checkNodeAPI(), c.checkFederation(),
+		c.checkWorkloadIdentity(), c.checkWorkloadSockets()); err != nil {
 		return err
 	}
 	if err := health.CheckAddress(c.Kubernetes.Healthz); err != nil {

@@ -393,6 +393,22 @@ type WorkloadIdentityConfig struct {
 	// SVID lifetime without Kubernetes, 10s to 24h. Use the same value on all
 	// nodes of a cluster. A stolen key is valid this long. Default 1h.
 	TTL string `json:"ttl,omitempty"`
+	// SPIFFE trust domain, if agents sign SVIDs: without Kubernetes and
+	// nodeCredentials. Use the same value on all nodes. Default CLUSTER.MESH.
+	TrustDomain string `json:"trustDomain,omitempty"`
+	// Which pods share a SPIFFE ID, if agents sign SVIDs: namespace,
+	// service-account or pod. Default service-account.
+	Granularity string `json:"granularity,omitempty"`
+	// File that declares other trust domains, if agents sign SVIDs. It is read
+	// again when it changes. Default: what other nodes declare.
+	FederationFile string `json:"federationFile,omitempty"`
+	// IP:PORT of the SPIFFE bundle endpoint, if agents sign SVIDs. Default: none.
+	BundleEndpoint string `json:"bundleEndpoint,omitempty"`
+	// Certificate file of the bundle endpoint, for the profile https_web.
+	// Default: the profile https_spiffe.
+	BundleEndpointCert string `json:"bundleEndpointCert,omitempty"`
+	// Key file of bundleEndpointCert. Default: none.
+	BundleEndpointKey string `json:"bundleEndpointKey,omitempty"`
 	// JWT-SVID lifetime where agents sign SVIDs, 10s to 1h. Default 5m.
 	JWTTTL string `json:"jwtTTL,omitempty"`
 	// URL in the iss claim of JWT-SVIDs where agents sign SVIDs. Use the same

@@ -88,7 +88,9 @@ func (p *workloadIdentityPart) setupIssuer(cfg *workloads.Config, r *runner) err
 	jwt.Store = &svid.EtcdJWTStore{Etcd: p.store.etcd, Cluster: cfg.Cluster}
 	issuer, err := svid.NewIssuer(svid.Config{
 		JWT:         jwt,
-		TrustDomain: svid.TrustDomain(cfg.Cluster, cfg.Mesh), TTL: ttl, Store: store, Etcd: store.Etcd, Log: p.log,
+		TrustDomain: cmp.Or(p.cfg.WorkloadIdentity.TrustDomain, svid.TrustDomain(cfg.Cluster, cfg.Mesh)),
+		Cluster:     cfg.Cluster, Granularity: svid.Granularity(p.cfg.WorkloadIdentity.Granularity),
+		TTL: ttl, Store: store, Etcd: store.Etcd, Log: p.log,
 	})
 	if err != nil {
 		return err
@@ -102,7 +104,7 @@ func (p *workloadIdentityPart) setupIssuer(cfg *workloads.Config, r *runner) err
 		return nil
 	}
 	r.Go(issuer.Run)
-	return nil
+	return p.startFederation(issuer, r)
 }
 
 func (p *workloadIdentityPart) peerStores() map[string]kvstore.Store {

@@ -44,6 +44,7 @@ type Config struct {
 	NodeAPI NodeAPI
 	// WorkloadIdentity configures the issuance of SVIDs.
 	WorkloadIdentity WorkloadIdentity
+	SPIFFE           SPIFFE
 	Holder           Holder
 	ClientSecrets    ClientSecrets
 	// HealthSocket is the Unix socket that [Ready] queries, or empty for none.

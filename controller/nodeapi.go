@@ -43,6 +43,7 @@ func (c *controller) startNodeAPI(ctx context.Context, tasks *errgroup.Group) er
 		}
 		cfg.Holder, cfg.Mirror = c.holder, k8s.RevokedNodes{API: kube}
 	}
+	c.configureSPIFFE(ctx, tasks, kube, &cfg)
 	nodes, err := caholder.NewNodeAPI(cfg)
 	if err != nil {
 		return err

@@ -22,7 +22,7 @@ const (
 
 // WorkloadIdentity configures the issuance of SVIDs. It requires the node API.
 type WorkloadIdentity struct {
-	// TrustDomain is CLUSTER.MESH. Empty disables issuance.
+	// TrustDomain is CLUSTER.MESH unless Holder.Cluster is set. Empty disables issuance.
 	TrustDomain string
 	TTL         time.Duration
 	// StateSecret names the existing Secret in which the CA is kept. CASecret, if

@@ -22,6 +22,8 @@ type WorkloadIdentity struct {
 	Rotating       bool          `json:"rotating,omitempty"`
 	NewCASignsFrom time.Time     `json:"newCASignsFrom,omitzero"`
 	Bundles        []TrustBundle `json:"bundles,omitempty"`
+	// Federated lists the trust domains outside the mesh.
+	Federated []FederatedDomain `json:"federated,omitempty"`
 	// SVIDs lists the pods that have asked for one.
 	SVIDs []SVID `json:"svids,omitempty"`
 	// Issued and Failed count attempts to get an SVID since the agent started.

@@ -99,7 +99,11 @@ Exit codes:
 			if req.Token, err = (connector{&e.console}).tokenArgument(cmd.Context(), args); err != nil {
 				return err
 			}
-			return connector{&e.console}.join(cmd.Context(), c, req, timeout, f)
+			peer, err := connector{&e.console}.joinPeer(cmd.Context(), c, req, timeout, f)
+			if err == nil {
+				connector{&e.console}.warnOfTrustDomain(cmd.Context(), c, peer)
+			}
+			return err
 		},
 	}
 	e.outputFlag(cmd, &f)
@@ -161,9 +165,24 @@ func (cn connector) tokenArgument(ctx context.Context, args []string) (string, e
 func (cn connector) join(
 	ctx context.Context, c *api.Client, req api.ConnectRequest, timeout time.Duration, f format,
 ) error {
+	_, err := cn.joinPeer(ctx, c, req, timeout, f)
+	return err
+}
+
+// joinPeer is join, and also returns the other cluster's name.
+func (cn connector) joinPeer(
+	ctx context.Context, c *api.Client, req api.ConnectRequest, timeout time.Duration, f format,
+) (string, error) {
+	v := &connectView{p: cn.printer(), out: cn.out, f: f, token: req.Token, live: cn.terminal && f == formatTable}
+	err := cn.showJoin(ctx, c, req, timeout, v)
+	return v.last.Peer, err
+}
+
+func (cn connector) showJoin(
+	ctx context.Context, c *api.Client, req api.ConnectRequest, timeout time.Duration, v *connectView,
+) error {
 	bounded, cancel := context.WithTimeout(ctx, timeout)
 	defer cancel()
-	v := &connectView{p: cn.printer(), out: cn.out, f: f, token: req.Token, live: cn.terminal && f == formatTable}
 	event, waiting := v.event, v.waiting
 	if v.live && cn.summarize() {
 		phases := &phaseView{connectView: v}

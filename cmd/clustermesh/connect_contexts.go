@@ -57,6 +57,7 @@ func (cn connector) connectContexts(
 	if err := cn.joinClusters(cmd.Context(), from, to, req, timeout, f); err != nil {
 		return err
 	}
+	cn.warnOfTrustDomains(cmd.Context(), k)
 	cn.next(f, nextOfConnect(k.context)...)
 	return nil
 }

@@ -66,7 +66,9 @@ elect a leader in the cluster's etcd, and agents keep serving while no replica r
 	flags.StringVar(&f.gateway.Namespace, "namespace", install.DefaultNamespace, "Causeway's `NAMESPACE`")
 	flags.StringVar(&f.nodeAPI, "node-api-address", "", "serve agents on this `IP`")
 	flags.Uint16Var(&f.nodeAPIPort, "node-api-port", nodeapi.Port, "TCP `PORT` on which to serve agents")
-	flags.StringVar(&f.WorkloadIdentity.TrustDomain, "trust-domain", "", "issue SVIDs in this trust `DOMAIN`, which must be CLUSTER.MESH")
+	flags.StringVar(&f.WorkloadIdentity.TrustDomain, "trust-domain", "",
+		"issue SVIDs in this trust `DOMAIN`; without --cluster, it must be CLUSTER.MESH")
+	addSPIFFEControllerFlags(flags, &f.SPIFFE)
 	addJWTFlags(flags, &f.jwt)
 	flags.StringVar(&f.svidTTL, "svid-ttl", "", "SVID lifetime, a `DURATION` from 10s to 24h (default 1h)")
 	flags.StringVar(&f.WorkloadIdentity.CASecret, "workload-ca-secret", "", "`NAME` of a Secret with the CA that signs SVIDs (default: a generated CA)")
@@ -118,6 +120,9 @@ func (f *controllerFlags) config() (cfg controller.Config, err error) {
 	}
 	if cfg.WorkloadIdentity.TrustDomain != "" && f.nodeAPI == "" {
 		return cfg, usageError("--trust-domain requires --node-api-address")
+	}
+	if err := checkSPIFFEControllerFlags(cfg); err != nil {
+		return cfg, err
 	}
 	if f.nodeAPI != "" {
 		ip, err := netip.ParseAddr(f.nodeAPI)

@@ -163,6 +163,7 @@ func (i *installFlags) add(e *env, cmd *cobra.Command) {
 	flags.StringVar(&i.o.WorkloadIdentity.KubeletDir, "kubelet-dir", "", "the kubelet's root `DIR`, for the SVID volume (default /var/lib/kubelet)")
 	flags.StringVar(&i.o.WorkloadIdentity.TTL, "svid-ttl", "", "SVID lifetime, a `DURATION` from 10s to 24h (default 1h)")
 	flags.StringVar(&i.o.WorkloadIdentity.CASecret, "workload-ca-secret", "", "`NAME` of a Secret in Causeway's namespace with the CA that signs SVIDs (default: a generated CA)")
+	addSPIFFEInstallFlags(flags, &i.o.WorkloadIdentity)
 	flags.StringSliceVar(&i.o.AddressPool, "address-pool", nil, "`ADDRESSES` for LoadBalancer Services and Gateways, each a CIDR or FIRST-LAST")
 	i.flows.add(flags)
 	i.ui.add(flags)
@@ -369,6 +370,15 @@ func (i *installFlags) options(
 		{"kubelet-dir", func() { o.WorkloadIdentity.KubeletDir = i.o.WorkloadIdentity.KubeletDir }},
 		{"svid-ttl", func() { o.WorkloadIdentity.TTL = i.o.WorkloadIdentity.TTL }},
 		{"workload-ca-secret", func() { o.WorkloadIdentity.CASecret = i.o.WorkloadIdentity.CASecret }},
+		{"trust-domain", func() { o.WorkloadIdentity.TrustDomain = i.o.WorkloadIdentity.TrustDomain }},
+		{"svid-granularity", func() { o.WorkloadIdentity.Granularity = i.o.WorkloadIdentity.Granularity }},
+		{"svid-dns-domain", func() { o.WorkloadIdentity.DNSDomain = i.o.WorkloadIdentity.DNSDomain }},
+		{"bundle-endpoint-port", func() {
+			o.WorkloadIdentity.BundleEndpointPort = i.o.WorkloadIdentity.BundleEndpointPort
+		}},
+		{"bundle-endpoint-secret", func() {
+			o.WorkloadIdentity.BundleEndpointSecret = i.o.WorkloadIdentity.BundleEndpointSecret
+		}},
 		{"address-pool", func() { o.AddressPool = i.o.AddressPool }},
 		{"clusterset-dns", func() {
 			if o.ClustersetDNS.Enabled = i.o.ClustersetDNS.Enabled; !o.ClustersetDNS.Enabled {

@@ -13,7 +13,6 @@ import (
 	"os"
 	"path/filepath"
 	"strconv"
-	"strings"
 
 	"causeway/agent/api"
 	"causeway/clustermesh/peering"
@@ -22,6 +21,7 @@ import (
 	"causeway/internal/trust/nodeapi"
 	"causeway/internal/trust/nodecreds"
 	"causeway/internal/trust/svid"
+	"causeway/internal/trust/svid/federation"
 	"causeway/kvstore"
 
 	"github.com/spf13/pflag"
@@ -42,6 +42,8 @@ type holderFlags struct {
 	listen, socket       string
 	trustDomain, svidTTL string
 	jwt                  svid.JWTSettings
+	granularity          string
+	federation           federation.Files
 }
 
 func (h *holderFlags) add(flags *pflag.FlagSet) {
@@ -57,7 +59,13 @@ func (h *holderFlags) add(flags *pflag.FlagSet) {
 	flags.StringVar(&h.socket, "admin-socket", api.DefaultAdminSocket,
 		"Unix socket `PATH` for commands that need the CA key, with --node-credentials")
 	flags.StringVar(&h.trustDomain, "trust-domain", "",
-		"with --node-credentials, issue SVIDs in this trust `DOMAIN`, which must be CLUSTER.MESH")
+		"with --node-credentials, issue SVIDs in this trust `DOMAIN`, normally CLUSTER.MESH")
+	flags.StringVar(&h.granularity, "svid-granularity", "", granularityUsage)
+	flags.StringVar(&h.federation.Declaration, "federation-file", "", "`FILE` that declares other SPIFFE trust domains")
+	flags.StringVar(&h.federation.Listen, "bundle-endpoint", "", "serve the SPIFFE bundle endpoint on `IP:PORT`")
+	flags.StringVar(&h.federation.Cert, "bundle-endpoint-cert", "",
+		"certificate `FILE` of the bundle endpoint, which selects the profile https_web")
+	flags.StringVar(&h.federation.Key, "bundle-endpoint-key", "", "key `FILE` of --bundle-endpoint-cert")
 	addJWTFlags(flags, &h.jwt)
 	flags.StringVar(&h.svidTTL, "svid-ttl", "", "SVID lifetime, a `DURATION` from 10s to 24h (default 1h)")
 }
@@ -85,11 +93,37 @@ func (c *storeCerts) checkHolder(cfg kvstore.ServerConfig) error {
 		return usageError("--svid-ttl requires --trust-domain")
 	case ttlErr != nil:
 		return usageError("--svid-ttl: %v", ttlErr)
-	case h.trustDomain != "" && !strings.HasPrefix(h.trustDomain, c.cluster+"."):
-		return usageError("--trust-domain %q: want %s.MESH, where MESH is the agents' gossip.mesh (default causeway)",
-			h.trustDomain, c.cluster)
+	}
+	return h.checkSPIFFE()
+}
+
+func (h holderFlags) checkSPIFFE() error {
+	if h.trustDomain == "" {
+		if h.granularity != "" || h.federation != (federation.Files{}) {
+			return usageError("--svid-granularity, --federation-file and --bundle-endpoint require --trust-domain")
+		}
+		return nil
+	}
+	if err := svid.CheckTrustDomain(h.trustDomain); err != nil {
+		return usageError("--trust-domain: %v", err)
+	}
+	if err := svid.Granularity(h.granularity).Check(); err != nil {
+		return usageError("--svid-granularity: %v", err)
+	}
+	if _, err := h.federation.Config(nil); err != nil {
+		return usageError("--bundle-endpoint: %v", err)
 	}
 	return nil
+}
+
+// federationConfig declares no domains if there is no file, so that removing the
+// flag removes the trust.
+func (h holderFlags) federationConfig(store kvstore.Store) *federation.Config {
+	cfg, _ := h.federation.Config(store) // checkHolder has checked it.
+	if cfg.Declaration == nil {
+		cfg.Declaration = func(context.Context) ([]byte, error) { return nil, nil }
+	}
+	return &cfg
 }
 
 // prepareShared gives the store the shared user and the CA key. It does not undo
@@ -156,10 +190,12 @@ func (c *storeCerts) serveHolder(ctx context.Context, addr net.Addr, authority *
 	}
 	if domain := c.holder.trustDomain; domain != "" {
 		ttl, _ := svid.ParseTTL(c.holder.svidTTL) // checkHolder has checked it.
+		cfg.Federation = c.holder.federationConfig(store)
 		jwt, _ := c.holder.jwt.Parse(svid.JWTFlags)
 		jwt.Store = &svid.EtcdJWTStore{Etcd: store, Cluster: c.cluster}
 		cfg.SVID = &svid.Config{
-			JWT:         jwt,
+			JWT:     jwt,
+			Cluster: c.cluster, Granularity: svid.Granularity(c.holder.granularity),
 			TrustDomain: domain, TTL: ttl, Store: &svid.EtcdStore{Etcd: store, Cluster: c.cluster},
 			Etcd: store, Log: log,
 		}

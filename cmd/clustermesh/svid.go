@@ -29,7 +29,7 @@ causeway-workload-ca instead.`,
 		print:   printWorkloadIdentity,
 	}
 	return family("svid", "Inspect workload identity and rotate its CA", "  clustermesh svid list", list.command(e), rotate.command(e),
-		newSVIDOIDCCommand(e))
+		newSVIDBundleCommand(e), newSVIDOIDCCommand(e))
 }
 
 func printWorkloadIdentity(p *printer, w api.WorkloadIdentity) {
@@ -56,6 +56,7 @@ func printWorkloadIdentity(p *printer, w api.WorkloadIdentity) {
 		p.printf("\n")
 		p.table(t)
 	}
+	printFederatedDomains(p, w.Federated)
 	if len(w.SVIDs) > 0 {
 		t := newTable("POD", "SPIFFE ID", "EXPIRES", "ERROR")
 		for _, s := range w.SVIDs {

@@ -86,6 +86,12 @@ func TestChartIsTheInstallation(t *testing.T) {
 		"OIDC discovery on another port": func(o *Options) {
 			o.WorkloadIdentity = WorkloadIdentity{Enabled: true, JWT: JWT{Issuer: "https://oidc.example", TTL: "1m", Port: 8975}}
 		},
+		"SPIFFE settings": func(o *Options) {
+			o.WorkloadIdentity = WorkloadIdentity{
+				Enabled: true, TrustDomain: "prod.example.org", Granularity: "pod", DNSDomain: "cluster.local",
+				BundleEndpointPort: 8443, BundleEndpointSecret: "web",
+			}
+		},
 		"workload identity": func(o *Options) { o.WorkloadIdentity.Enabled = true },
 		"workload identity with a CA, and the gateway": func(o *Options) {
 			o.WorkloadIdentity, o.Gateway.Enabled = WorkloadIdentity{Enabled: true, TTL: "30m", CASecret: "1"}, true

@@ -26,6 +26,7 @@ func (v values) controllerParts() []chartPart {
 		{nodeAPIEnabled, v.nodeAPIObjects()},
 		{workloadIdentityEnabled, v.workloadIdentityObjects()},
 		v.oidcPart(),
+		{workloadIdentityEnabled, v.federationObjects()}, {dnsNamesEnabled, v.dnsNamesObjects()},
 		{tlsInspectionEnabled, v.tlsInspectionObjects()},
 		v.dnsPart(), v.transitPart(), v.hubblePart(),
 		{gatewayEnabled, v.gatewayObjects()},

@@ -84,6 +84,12 @@ func valueSchemas() map[string]jsonSchema {
 		"type": "object", "additionalProperties": jsonSchema{"type": []string{"string", "number", "boolean"}},
 	}
 	schemas := map[string]jsonSchema{
+		"workloadIdentity.trustDomain":          optional(`[a-z0-9_-]+(\.[a-z0-9_-]+)*`),
+		"workloadIdentity.granularity":          oneOf("", "namespace", "service-account", "pod"),
+		"workloadIdentity.dnsDomain":            optional(secretPattern),
+		"workloadIdentity.bundleEndpointPort":   port,
+		"workloadIdentity.bundleEndpointSecret": optional(secretPattern),
+
 		"global":           {"type": "object"},
 		"clusterName":      optional(labelPattern),
 		"clusterID":        {"type": "integer", "minimum": 0, "maximum": 255},

@@ -65,6 +65,10 @@ func (o *Options) controllerObjects() []runtime.Object {
 	if o.WorkloadIdentity.Enabled {
 		all = append(all, v.workloadIdentityObjects()...)
 		all = append(all, v.oidcObjects(o.WorkloadIdentity.JWT.port())...)
+		all = append(all, v.federationObjects()...)
+	}
+	if o.WorkloadIdentity.DNSDomain != "" {
+		all = append(all, v.dnsNamesObjects()...)
 	}
 	return append(append(all, v.csiDriverObjects()...), v.controller())
 }

@@ -101,6 +101,7 @@ func (o *Options) listeners() []listener {
 		{"--vxlan-port", int(cmp.Or(o.VXLANPort, DefaultVXLANPort)), true}, {"--metrics-port", int(metrics), false},
 		{"--hubble-port", o.Hubble.port(), false}, {"--hubble-loopback-port", o.Hubble.LoopbackPort, false},
 		{"--ui-agent-port", o.UI.agentPort(), false}, {"--oidc-port", o.WorkloadIdentity.JWT.port(), false},
+		{"--bundle-endpoint-port", int(o.WorkloadIdentity.BundleEndpointPort), false},
 	}
 	for _, port := range ports.WireGuard {
 		all = append(all, listener{"--wireguard-ports", int(port), true})

@@ -251,6 +251,9 @@ func (o *Options) Check() error {
 	if err := o.checkFlows(); err != nil {
 		return err
 	}
+	if err := o.WorkloadIdentity.checkSPIFFE(o.ClusterName); err != nil {
+		return err
+	}
 	if err := o.WorkloadIdentity.check(o.Mode); err != nil {
 		return err
 	}

@@ -23,6 +23,16 @@ const meshName = "causeway"
 // is not stored.
 type WorkloadIdentity struct {
 	Enabled bool `json:"enabled,omitempty"`
+	// TrustDomain defaults to CLUSTER.causeway.
+	TrustDomain string `json:"trustDomain,omitempty"`
+	// Granularity is namespace, service-account or pod. Empty means service-account.
+	Granularity string `json:"granularity,omitempty"`
+	// DNSDomain, such as cluster.local, adds the names of a pod's Services to its SVID.
+	DNSDomain string `json:"dnsDomain,omitempty"`
+	// BundleEndpointPort enables the controller's SPIFFE bundle endpoint.
+	BundleEndpointPort uint16 `json:"bundleEndpointPort,omitempty"`
+	// BundleEndpointSecret names a TLS Secret, and selects the profile https_web.
+	BundleEndpointSecret string `json:"bundleEndpointSecret,omitempty"`
 	// TTL is an SVID's lifetime, such as 30m. Empty means one hour.
 	TTL string `json:"ttl,omitempty"`
 	// CASecret names a Secret in Causeway's namespace that holds the signing CA.
@@ -61,7 +71,7 @@ func (w WorkloadIdentity) controllerArgs(cluster string) (args []string) {
 	if !w.Enabled {
 		return nil
 	}
-	args = []string{"--trust-domain=" + svid.TrustDomain(cluster, meshName)}
+	args = append([]string{"--trust-domain=" + w.trustDomain(cluster)}, w.spiffeArgs()...)
 	if w.TTL != "" {
 		args = append(args, "--svid-ttl="+w.TTL)
 	}
@@ -74,7 +84,8 @@ func (w WorkloadIdentity) controllerArgs(cluster string) (args []string) {
 // WorkloadIdentityObjects returns the workload CA's empty Secret and the
 // controller's access to it.
 func WorkloadIdentityObjects(namespace string) []runtime.Object {
-	return withKinds(values{scope: scope{namespace}}.workloadIdentityObjects())
+	v := values{scope: scope{namespace}}
+	return withKinds(append(v.workloadIdentityObjects(), v.federationObjects()...))
 }
 
 // workloadIdentityObjects include the Secret, because RBAC cannot restrict
@@ -93,7 +104,7 @@ const workloadIdentityValues = `
 # X.509 SVIDs for pods through the SPIFFE Workload API; see docs/use/workload-identity.md.
 workloadIdentity:
   enabled: false
-` + csiDriverValues + `  # Lifetime of an SVID, 10s to 24h. Default: 1h.
+` + csiDriverValues + spiffeValues + `  # Lifetime of an SVID, 10s to 24h. Default: 1h.
   ttl: ""
   # A Secret in this namespace with the signing CA (tls.crt, tls.key, ca.crt). Default: a generated CA.
   caSecret: ""
@@ -103,6 +114,6 @@ workloadIdentity:
 const workloadIdentityArgs = `{{ if ` + workloadIdentityEnabled + ` }}` +
 	`{{ if and (eq .Values.mode "` + ModeChained + `") (eq (toString .Values.workloadIdentity.csiDriver) "none") }}` +
 	`{{ fail "workloadIdentity.csiDriver none is not supported in chained mode" }}{{ end }}` +
-	` --trust-domain={{ nospace .Values.clusterName }}.` + meshName +
+	` --trust-domain=` + trustDomainTemplate + spiffeTemplate +
 	`{{ with .Values.workloadIdentity.ttl }} --svid-ttl={{ nospace . }}{{ end }}` +
 	`{{ with .Values.workloadIdentity.caSecret }} --workload-ca-secret={{ nospace . }}{{ end }}{{ end }}`

@@ -2,7 +2,7 @@ package workloads
 
 import (
 	"context"
-	"fmt"
+	"strings"
 	"time"
 
 	"causeway/internal/kv"
@@ -37,8 +37,8 @@ func (s *Server) refreshTrust(ctx context.Context) bool {
 	limited, cancel := context.WithTimeout(ctx, callTimeout)
 	defer cancel()
 	trust, err := s.cfg.Authority.Trust(limited)
-	if err == nil && trust.Bundle.Domain != s.domain {
-		err = fmt.Errorf("the controller's trust domain is %s, but this node's is %s", trust.Bundle.Domain, s.domain)
+	if err == nil {
+		err = s.checkOwnDomain(trust.Bundle.Domain)
 	}
 	if ctx.Err() != nil {
 		return false
@@ -49,7 +49,12 @@ func (s *Server) refreshTrust(ctx context.Context) bool {
 	if err != nil {
 		problem = err.Error()
 	} else if s.trust = trust; len(trust.Bundle.Roots) > 0 {
+		s.domain = trust.Bundle.Domain
 		s.setBundle(s.cfg.Cluster, trust.Bundle)
+	}
+	if err == nil {
+		s.applyFederation(trust.Federation)
+		s.renewOutdatedNames(trust.NameDigests)
 	}
 	if problem != "" {
 		problem = "SVIDs cannot be issued or renewed: " + problem
@@ -101,7 +106,7 @@ func (s *Server) watchPeers(ctx context.Context) {
 			if peers[name] != w.etcd {
 				w.cancel()
 				delete(watches, name)
-				s.setProblem("peer "+name, "")
+				s.forgetPublished(name)
 			}
 		}
 		if ctx.Err() != nil { // A stopping agent closes its peers' connections.
@@ -122,7 +127,7 @@ func (s *Server) pruneBundles(peers map[string]kv.Store) {
 	s.mu.Lock()
 	defer s.mu.Unlock()
 	for cluster := range s.bundles {
-		if cluster != s.cfg.Cluster && peers[cluster] == nil {
+		if cluster != s.cfg.Cluster && peers[cluster] == nil && !strings.HasPrefix(cluster, foreignPrefix) {
 			delete(s.bundles, cluster)
 			s.saveBundles()
 			s.notify()
@@ -159,17 +164,21 @@ func (s *Server) watchPeer(ctx context.Context, cluster string, etcd kv.Store) {
 }
 
 func (s *Server) acceptPeerBundle(ctx context.Context, cluster string, event kv.Event) {
-	b, err := svid.DecodeBundle(svid.TrustDomain(cluster, s.cfg.Mesh), event.Value)
+	if event.Kind == kv.EventDelete {
+		s.forgetPublished(cluster)
+		return
+	}
 	s.mu.Lock()
 	defer s.mu.Unlock()
-	problem := ""
-	switch {
-	case ctx.Err() != nil: // It was disconnected meanwhile.
-	case event.Kind == kv.EventDelete:
-	case err != nil:
-		problem = fmt.Sprintf("the trust bundle of cluster %s is rejected: %v", cluster, err)
-	default:
-		s.setBundle(cluster, b)
+	if ctx.Err() == nil { // Otherwise it was disconnected meanwhile.
+		s.published[cluster] = event.Value
+		s.judgePeerBundle(cluster, event.Value)
 	}
-	s.setProblemLocked("peer "+cluster, problem)
+}
+
+func (s *Server) forgetPublished(cluster string) {
+	s.mu.Lock()
+	defer s.mu.Unlock()
+	delete(s.published, cluster)
+	s.setProblemLocked("peer "+cluster, "")
 }

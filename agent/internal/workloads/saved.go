@@ -7,6 +7,7 @@ import (
 	"io/fs"
 	"os"
 	"path/filepath"
+	"strings"
 
 	"causeway/internal/atomicfile"
 	"causeway/internal/trust/svid"
@@ -62,11 +63,14 @@ func (s *Server) restoreBundles() {
 	s.mu.Lock()
 	defer s.mu.Unlock()
 	for cluster, data := range all {
-		b, err := svid.DecodeBundle(svid.TrustDomain(cluster, s.cfg.Mesh), data)
-		if s.warn(err); err == nil && (cluster == s.cfg.Cluster || peers[cluster] != nil) {
+		b, err := svid.DecodeStoredBundle(data)
+		foreign := strings.HasPrefix(cluster, foreignPrefix)
+		if s.warn(err); err == nil && (cluster == s.cfg.Cluster || peers[cluster] != nil || foreign) {
 			s.bundles[cluster] = b
+			s.restoreDomain(cluster, b)
 		}
 	}
+	s.applyFederation(nil)
 	if len(s.bundles) != len(all) {
 		s.saveBundles()
 	}

@@ -8,6 +8,7 @@ import (
 	"maps"
 	"net/http"
 	"slices"
+	"strings"
 
 	"causeway/agent/api"
 	"causeway/internal/trust/svid"
@@ -54,14 +55,13 @@ func (s *Server) Status() api.WorkloadIdentity {
 		out.JWKS = string(jwks)
 	}
 	for _, cluster := range slices.Sorted(maps.Keys(s.bundles)) {
-		b := api.TrustBundle{Cluster: cluster, TrustDomain: s.bundles[cluster].Domain}
-		for _, root := range s.bundles[cluster].Roots {
-			b.Roots = append(b.Roots, api.TrustRoot{
-				SHA256: fmt.Sprintf("%x", sha256.Sum256(root.Raw)), Expires: root.NotAfter,
+		if b := s.bundles[cluster]; !strings.HasPrefix(cluster, foreignPrefix) {
+			out.Bundles = append(out.Bundles, api.TrustBundle{
+				Cluster: cluster, TrustDomain: b.Domain, Roots: rootsOf(b),
 			})
 		}
-		out.Bundles = append(out.Bundles, b)
 	}
+	out.Federated = slices.Clone(s.foreign)
 	for _, p := range s.pods {
 		one := api.SVID{Pod: p.Namespace + "/" + p.Name}
 		if c := p.credential; c != nil {
@@ -78,6 +78,13 @@ func (s *Server) Status() api.WorkloadIdentity {
 	return out
 }
 
+func rootsOf(b svid.Bundle) (roots []api.TrustRoot) {
+	for _, root := range b.Roots {
+		roots = append(roots, api.TrustRoot{SHA256: fmt.Sprintf("%x", sha256.Sum256(root.Raw)), Expires: root.NotAfter})
+	}
+	return roots
+}
+
 // Handle registers the handlers of "clustermesh svid". s is nil if workload
 // identity is disabled.
 func (s *Server) Handle(mux *http.ServeMux) {
@@ -89,6 +96,13 @@ func (s *Server) Handle(mux *http.ServeMux) {
 			return
 		}
 		api.Answer(w, s.Status(), nil)
+	})
+	mux.HandleFunc("GET "+api.PathTrustBundles, func(w http.ResponseWriter, _ *http.Request) {
+		if s == nil {
+			api.Answer(w, nil, disabled)
+			return
+		}
+		s.serveBundles(w)
 	})
 	mux.HandleFunc("POST "+api.PathWorkloadCARotate, func(w http.ResponseWriter, r *http.Request) {
 		switch {

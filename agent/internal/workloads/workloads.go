@@ -20,6 +20,7 @@ import (
 
 	"golang.org/x/time/rate"
 
+	"causeway/agent/api"
 	"causeway/clustermesh/table"
 	"causeway/identity"
 	"causeway/internal/kv"
@@ -58,7 +59,6 @@ const issuedPerSecond, issueBurst = 10, 200
 // Server holds the SVIDs of a node's pods and serves them.
 type Server struct {
 	cfg     Config
-	domain  string
 	limiter *rate.Limiter
 	tasks   sync.WaitGroup
 	// tokenLimiter and tokenWarnings pace JWT-SVIDs and the log of their failures.
@@ -72,8 +72,14 @@ type Server struct {
 	changed chan struct{}
 	pods    map[string]*pod // by key
 	byIP    map[netip.Addr]*pod
-	bundles map[string]svid.Bundle // by cluster, including this one
+	bundles map[string]svid.Bundle // by cluster, including this one, or by foreign key
 	trust   svid.Trust
+	// domain is this cluster's trust domain. The next four are explained in domains.go.
+	domain      string
+	federation  svid.Federation
+	peerDomains map[string]string // the valid ones of federation
+	foreign     []api.FederatedDomain
+	published   map[string][]byte // each peer's bundle as it is in its etcd
 	// problems are keyed by their source.
 	problems map[string]string
 	counts   counts
@@ -106,7 +112,7 @@ func New(cfg Config) *Server {
 		tokenLimiter:  rate.NewLimiter(nodeTokensPerSecond, nodeTokenBurst),
 		tokenWarnings: rate.Sometimes{Interval: 10 * time.Second},
 		changed:       make(chan struct{}), pods: map[string]*pod{}, bundles: map[string]svid.Bundle{},
-		problems: map[string]string{},
+		problems: map[string]string{}, published: map[string][]byte{},
 	}
 }
 

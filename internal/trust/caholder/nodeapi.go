@@ -11,6 +11,7 @@ import (
 	"causeway/internal/trust/nodeapi"
 	"causeway/internal/trust/nodecreds"
 	"causeway/internal/trust/svid"
+	"causeway/internal/trust/svid/federation"
 )
 
 // NodeAPIConfig configures a [NodeAPI].
@@ -24,7 +25,9 @@ type NodeAPIConfig struct {
 	Kubernetes *Kubernetes
 	// SVID, if not nil, enables the issuance of SVIDs.
 	SVID *svid.Config
-	Log  *slog.Logger
+	// Federation, if not nil, adds other trust domains to SVID.
+	Federation *federation.Config
+	Log        *slog.Logger
 }
 
 // Kubernetes is the API server's knowledge of nodes and pods.
@@ -77,6 +80,9 @@ func NewNodeAPI(cfg NodeAPIConfig) (n *NodeAPI, err error) {
 		}
 		svid.Register(n.Server, issuer, accounts)
 		n.tasks = append(n.tasks, issuer.Run)
+		if cfg.Federation != nil {
+			n.tasks = append(n.tasks, federation.New(*cfg.Federation, issuer).Run)
+		}
 	}
 	return n, nil
 }

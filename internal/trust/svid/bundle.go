@@ -98,6 +98,21 @@ func DecodeBundle(domain string, data []byte) (Bundle, error) {
 	return b, nil
 }
 
+// DecodeStoredBundle is DecodeBundle for whichever trust domain the data names.
+// That name is not evidence of anything if the data comes from a peer.
+func DecodeStoredBundle(data []byte) (Bundle, error) {
+	var in struct {
+		TrustDomain string `json:"trustDomain"`
+	}
+	if err := json.Unmarshal(data, &in); err != nil {
+		return Bundle{}, err
+	}
+	if err := CheckTrustDomain(in.TrustDomain); err != nil {
+		return Bundle{}, err
+	}
+	return DecodeBundle(in.TrustDomain, data)
+}
+
 // Equal reports whether two bundles have the same domain and authorities.
 func (b Bundle) Equal(other Bundle) bool {
 	return b.Domain == other.Domain && slices.EqualFunc(b.Roots, other.Roots, (*x509.Certificate).Equal) &&

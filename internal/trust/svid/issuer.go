@@ -50,8 +50,10 @@ type Config struct {
 	// Cluster defaults to the first label of TrustDomain; see [TrustDomain].
 	Cluster     string
 	Granularity Granularity
-	TTL         time.Duration
-	Store       Store
+	// Names is nil if SVIDs have no DNS names.
+	Names Names
+	TTL   time.Duration
+	Store Store
 	// External is nil if the CA is generated.
 	External External
 	// Etcd is the cluster's etcd, in which peers find the bundle.
@@ -259,7 +261,11 @@ func (i *Issuer) Sign(_ context.Context, pod Pod, csr []byte) ([]*x509.Certifica
 	if problem != nil {
 		return nil, problem
 	}
-	return active.sign(id, key, i.cfg.Now(), i.cfg.TTL)
+	names, err := i.namesOf(pod)
+	if err != nil {
+		return nil, err
+	}
+	return active.sign(id, key, i.cfg.Now(), i.cfg.TTL, names...)
 }
 
 // Trust implements [Authority].

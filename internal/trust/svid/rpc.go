@@ -52,19 +52,26 @@ func (s *service) Sign(ctx context.Context, r *SignRequest) (*SignResponse, erro
 	return &SignResponse{Chain: Concat(chain)}, nil
 }
 
-func (s *service) GetTrust(ctx context.Context, _ *GetTrustRequest) (*GetTrustResponse, error) {
+func (s *service) GetTrust(ctx context.Context, r *GetTrustRequest) (*GetTrustResponse, error) {
 	t, err := s.issuer.Trust(ctx)
+	digest, federation := encodeFederation(t.Federation, r.FederationDigest)
 	return &GetTrustResponse{
-		Jwt:         encodeJWTTrust(t),
+		Jwt:        encodeJWTTrust(t),
+		Federation: federation, FederationDigest: digest, NameDigests: s.issuer.nameDigests(nodeapi.Node(ctx)),
 		TrustDomain: t.Bundle.Domain, Roots: Concat(t.Bundle.Roots), TtlSeconds: int64(t.TTL / time.Second),
 		Expires: max(t.Expires.Unix(), 0), Rotating: t.Rotating, Switch: max(t.Switch.Unix(), 0), Problem: t.Problem,
 	}, err
 }
 
 // Remote returns the controller's issuer as an agent sees it.
-func Remote(conn grpc.ClientConnInterface) Authority { return remote{NewSignerClient(conn)} }
+func Remote(conn grpc.ClientConnInterface) Authority {
+	return remote{client: NewSignerClient(conn), federation: &federationCache{}}
+}
 
-type remote struct{ client SignerClient }
+type remote struct {
+	client     SignerClient
+	federation *federationCache
+}
 
 func (r remote) Sign(ctx context.Context, pod Pod, csr []byte) ([]*x509.Certificate, error) {
 	response, err := r.client.Sign(ctx, &SignRequest{Namespace: pod.Namespace, Name: pod.Name, Uid: pod.UID, Csr: csr})
@@ -75,12 +82,18 @@ func (r remote) Sign(ctx context.Context, pod Pod, csr []byte) ([]*x509.Certific
 }
 
 func (r remote) Trust(ctx context.Context) (Trust, error) {
-	response, err := r.client.GetTrust(ctx, &GetTrustRequest{})
+	known := r.federation.load()
+	response, err := r.client.GetTrust(ctx, &GetTrustRequest{FederationDigest: known.digest})
 	if err != nil {
 		return Trust{}, fromStatus(err)
 	}
+	federation, err := r.federation.update(known, response)
+	if err != nil {
+		return Trust{}, err
+	}
 	roots, err := x509.ParseCertificates(response.Roots)
 	t := Trust{
+		Federation: federation, NameDigests: response.NameDigests,
 		Bundle: Bundle{Domain: response.TrustDomain, Roots: roots}, TTL: time.Duration(response.TtlSeconds) * time.Second,
 		Expires: unixTime(response.Expires), Rotating: response.Rotating, Switch: unixTime(response.Switch), Problem: response.Problem,
 	}

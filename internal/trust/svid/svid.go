@@ -48,6 +48,11 @@ type Trust struct {
 	// is zero until its root has been published.
 	Rotating bool
 	Switch   time.Time
+	// Federation is nil if the issuer has none, as in earlier releases.
+	Federation *Federation
+	// NameDigests has the [NamesDigest] of each of the calling node's pods, by UID,
+	// if SVIDs have DNS names.
+	NameDigests map[string]uint64
 	// Problem is why no SVID can be issued, if that is so.
 	Problem string
 	// JWTIssuer is the iss claim of JWT-SVIDs. JWTProblem is a sentence that says

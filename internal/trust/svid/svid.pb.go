@@ -138,9 +138,11 @@ func (x *SignResponse) GetChain() []byte {
 }
 
 type GetTrustRequest struct {
-	state         protoimpl.MessageState `protogen:"open.v1"`
-	unknownFields protoimpl.UnknownFields
-	sizeCache     protoimpl.SizeCache
+	state protoimpl.MessageState `protogen:"open.v1"`
+	// The federation_digest of an earlier response.
+	FederationDigest []byte `protobuf:"bytes,1,opt,name=federation_digest,json=federationDigest,proto3" json:"federation_digest,omitempty"`
+	unknownFields    protoimpl.UnknownFields
+	sizeCache        protoimpl.SizeCache
 }
 
 func (x *GetTrustRequest) Reset() {
@@ -173,6 +175,13 @@ func (*GetTrustRequest) Descriptor() ([]byte, []int) {
 	return file_svid_proto_rawDescGZIP(), []int{2}
 }
 
+func (x *GetTrustRequest) GetFederationDigest() []byte {
+	if x != nil {
+		return x.FederationDigest
+	}
+	return nil
+}
+
 type GetTrustResponse struct {
 	state       protoimpl.MessageState `protogen:"open.v1"`
 	TrustDomain string                 `protobuf:"bytes,1,opt,name=trust_domain,json=trustDomain,proto3" json:"trust_domain,omitempty"`
@@ -180,11 +189,16 @@ type GetTrustResponse struct {
 	Roots      []byte `protobuf:"bytes,2,opt,name=roots,proto3" json:"roots,omitempty"`
 	TtlSeconds int64  `protobuf:"varint,3,opt,name=ttl_seconds,json=ttlSeconds,proto3" json:"ttl_seconds,omitempty"`
 	// Times are Unix seconds, and 0 if unknown.
-	Expires       int64     `protobuf:"varint,4,opt,name=expires,proto3" json:"expires,omitempty"`
-	Rotating      bool      `protobuf:"varint,5,opt,name=rotating,proto3" json:"rotating,omitempty"`
-	Switch        int64     `protobuf:"varint,6,opt,name=switch,proto3" json:"switch,omitempty"`
-	Problem       string    `protobuf:"bytes,7,opt,name=problem,proto3" json:"problem,omitempty"`
-	Jwt           *JWTTrust `protobuf:"bytes,20,opt,name=jwt,proto3" json:"jwt,omitempty"`
+	Expires  int64  `protobuf:"varint,4,opt,name=expires,proto3" json:"expires,omitempty"`
+	Rotating bool   `protobuf:"varint,5,opt,name=rotating,proto3" json:"rotating,omitempty"`
+	Switch   int64  `protobuf:"varint,6,opt,name=switch,proto3" json:"switch,omitempty"`
+	Problem  string `protobuf:"bytes,7,opt,name=problem,proto3" json:"problem,omitempty"`
+	// The JSON of svid.Federation. It is omitted if the request has its digest.
+	Federation       []byte `protobuf:"bytes,10,opt,name=federation,proto3" json:"federation,omitempty"`
+	FederationDigest []byte `protobuf:"bytes,11,opt,name=federation_digest,json=federationDigest,proto3" json:"federation_digest,omitempty"`
+	// A digest of the DNS names of each of the calling node's pods, by UID.
+	NameDigests   map[string]uint64 `protobuf:"bytes,12,rep,name=name_digests,json=nameDigests,proto3" json:"name_digests,omitempty" protobuf_key:"bytes,1,opt,name=key" protobuf_val:"fixed64,2,opt,name=value"`
+	Jwt           *JWTTrust         `protobuf:"bytes,20,opt,name=jwt,proto3" json:"jwt,omitempty"`
 	unknownFields protoimpl.UnknownFields
 	sizeCache     protoimpl.SizeCache
 }
@@ -266,6 +280,27 @@ func (x *GetTrustResponse) GetProblem() string {
 		return x.Problem
 	}
 	return ""
+}
+
+func (x *GetTrustResponse) GetFederation() []byte {
+	if x != nil {
+		return x.Federation
+	}
+	return nil
+}
+
+func (x *GetTrustResponse) GetFederationDigest() []byte {
+	if x != nil {
+		return x.FederationDigest
+	}
+	return nil
+}
+
+func (x *GetTrustResponse) GetNameDigests() map[string]uint64 {
+	if x != nil {
+		return x.NameDigests
+	}
+	return nil
 }
 
 func (x *GetTrustResponse) GetJwt() *JWTTrust {
@@ -461,8 +496,9 @@ const file_svid_proto_rawDesc = "" +
 	"\x03uid\x18\x03 \x01(\tR\x03uid\x12\x10\n" +
 	"\x03csr\x18\x04 \x01(\fR\x03csr\"$\n" +
 	"\fSignResponse\x12\x14\n" +
-	"\x05chain\x18\x01 \x01(\fR\x05chain\"\x11\n" +
-	"\x0fGetTrustRequest\"\x82\x02\n" +
+	"\x05chain\x18\x01 \x01(\fR\x05chain\">\n" +
+	"\x0fGetTrustRequest\x12+\n" +
+	"\x11federation_digest\x18\x01 \x01(\fR\x10federationDigest\"\xe7\x03\n" +
 	"\x10GetTrustResponse\x12!\n" +
 	"\ftrust_domain\x18\x01 \x01(\tR\vtrustDomain\x12\x14\n" +
 	"\x05roots\x18\x02 \x01(\fR\x05roots\x12\x1f\n" +
@@ -471,8 +507,17 @@ const file_svid_proto_rawDesc = "" +
 	"\aexpires\x18\x04 \x01(\x03R\aexpires\x12\x1a\n" +
 	"\brotating\x18\x05 \x01(\bR\brotating\x12\x16\n" +
 	"\x06switch\x18\x06 \x01(\x03R\x06switch\x12\x18\n" +
-	"\aproblem\x18\a \x01(\tR\aproblem\x12,\n" +
-	"\x03jwt\x18\x14 \x01(\v2\x1a.causeway.svid.v1.JWTTrustR\x03jwt\"\xaf\x01\n" +
+	"\aproblem\x18\a \x01(\tR\aproblem\x12\x1e\n" +
+	"\n" +
+	"federation\x18\n" +
+	" \x01(\fR\n" +
+	"federation\x12+\n" +
+	"\x11federation_digest\x18\v \x01(\fR\x10federationDigest\x12V\n" +
+	"\fname_digests\x18\f \x03(\v23.causeway.svid.v1.GetTrustResponse.NameDigestsEntryR\vnameDigests\x12,\n" +
+	"\x03jwt\x18\x14 \x01(\v2\x1a.causeway.svid.v1.JWTTrustR\x03jwt\x1a>\n" +
+	"\x10NameDigestsEntry\x12\x10\n" +
+	"\x03key\x18\x01 \x01(\tR\x03key\x12\x14\n" +
+	"\x05value\x18\x02 \x01(\x06R\x05value:\x028\x01\"\xaf\x01\n" +
 	"\bJWTTrust\x128\n" +
 	"\x04keys\x18\x01 \x03(\v2$.causeway.svid.v1.JWTTrust.KeysEntryR\x04keys\x12\x16\n" +
 	"\x06issuer\x18\x02 \x01(\tR\x06issuer\x12\x18\n" +
@@ -504,7 +549,7 @@ func file_svid_proto_rawDescGZIP() []byte {
 	return file_svid_proto_rawDescData
 }
 
-var file_svid_proto_msgTypes = make([]protoimpl.MessageInfo, 8)
+var file_svid_proto_msgTypes = make([]protoimpl.MessageInfo, 9)
 var file_svid_proto_goTypes = []any{
 	(*SignRequest)(nil),      // 0: causeway.svid.v1.SignRequest
 	(*SignResponse)(nil),     // 1: causeway.svid.v1.SignResponse
@@ -513,22 +558,24 @@ var file_svid_proto_goTypes = []any{
 	(*JWTTrust)(nil),         // 4: causeway.svid.v1.JWTTrust
 	(*SignJWTRequest)(nil),   // 5: causeway.svid.v1.SignJWTRequest
 	(*SignJWTResponse)(nil),  // 6: causeway.svid.v1.SignJWTResponse
-	nil,                      // 7: causeway.svid.v1.JWTTrust.KeysEntry
+	nil,                      // 7: causeway.svid.v1.GetTrustResponse.NameDigestsEntry
+	nil,                      // 8: causeway.svid.v1.JWTTrust.KeysEntry
 }
 var file_svid_proto_depIdxs = []int32{
-	4, // 0: causeway.svid.v1.GetTrustResponse.jwt:type_name -> causeway.svid.v1.JWTTrust
-	7, // 1: causeway.svid.v1.JWTTrust.keys:type_name -> causeway.svid.v1.JWTTrust.KeysEntry
-	0, // 2: causeway.svid.v1.Signer.Sign:input_type -> causeway.svid.v1.SignRequest
-	2, // 3: causeway.svid.v1.Signer.GetTrust:input_type -> causeway.svid.v1.GetTrustRequest
-	5, // 4: causeway.svid.v1.Signer.SignJWT:input_type -> causeway.svid.v1.SignJWTRequest
-	1, // 5: causeway.svid.v1.Signer.Sign:output_type -> causeway.svid.v1.SignResponse
-	3, // 6: causeway.svid.v1.Signer.GetTrust:output_type -> causeway.svid.v1.GetTrustResponse
-	6, // 7: causeway.svid.v1.Signer.SignJWT:output_type -> causeway.svid.v1.SignJWTResponse
-	5, // [5:8] is the sub-list for method output_type
-	2, // [2:5] is the sub-list for method input_type
-	2, // [2:2] is the sub-list for extension type_name
-	2, // [2:2] is the sub-list for extension extendee
-	0, // [0:2] is the sub-list for field type_name
+	7, // 0: causeway.svid.v1.GetTrustResponse.name_digests:type_name -> causeway.svid.v1.GetTrustResponse.NameDigestsEntry
+	4, // 1: causeway.svid.v1.GetTrustResponse.jwt:type_name -> causeway.svid.v1.JWTTrust
+	8, // 2: causeway.svid.v1.JWTTrust.keys:type_name -> causeway.svid.v1.JWTTrust.KeysEntry
+	0, // 3: causeway.svid.v1.Signer.Sign:input_type -> causeway.svid.v1.SignRequest
+	2, // 4: causeway.svid.v1.Signer.GetTrust:input_type -> causeway.svid.v1.GetTrustRequest
+	5, // 5: causeway.svid.v1.Signer.SignJWT:input_type -> causeway.svid.v1.SignJWTRequest
+	1, // 6: causeway.svid.v1.Signer.Sign:output_type -> causeway.svid.v1.SignResponse
+	3, // 7: causeway.svid.v1.Signer.GetTrust:output_type -> causeway.svid.v1.GetTrustResponse
+	6, // 8: causeway.svid.v1.Signer.SignJWT:output_type -> causeway.svid.v1.SignJWTResponse
+	6, // [6:9] is the sub-list for method output_type
+	3, // [3:6] is the sub-list for method input_type
+	3, // [3:3] is the sub-list for extension type_name
+	3, // [3:3] is the sub-list for extension extendee
+	0, // [0:3] is the sub-list for field type_name
 }
 
 func init() { file_svid_proto_init() }
@@ -542,7 +589,7 @@ func file_svid_proto_init() {
 			GoPackagePath: reflect.TypeOf(x{}).PkgPath(),
 			RawDescriptor: unsafe.Slice(unsafe.StringData(file_svid_proto_rawDesc), len(file_svid_proto_rawDesc)),
 			NumEnums:      0,
-			NumMessages:   8,
+			NumMessages:   9,
 			NumExtensions: 0,
 			NumServices:   1,
 		},
