@@ -259,6 +259,8 @@ type Status struct {
 	Maps []MapUsage `json:"maps,omitempty"`
 	// Credentials describes how this node authenticates to its cluster's etcd.
 	Credentials OwnCredentials `json:"credentials,omitzero"`
+	// Federated lists the SPIFFE trust domains outside the mesh.
+	Federated []FederatedDomain `json:"federated,omitempty"`
 }
 
 // Announcement names the node that responds to ARP or NDP for an address.

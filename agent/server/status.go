@@ -47,6 +47,11 @@ func (s *Server) status() (api.Status, []<-chan struct{}, error) {
 	if s.Credentials != nil {
 		out.Credentials = s.Credentials()
 	}
+	if s.WorkloadIdentity != nil {
+		if w := s.WorkloadIdentity(); w != nil {
+			out.Federated = w.Federated
+		}
+	}
 	if s.BigTCP != nil {
 		out.BigTCP = s.BigTCP()
 	}

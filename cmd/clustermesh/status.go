@@ -134,6 +134,9 @@ func printStatus(p *printer, s *api.Status) {
 	if text := exporterText(p, s.Exporter); text != "" {
 		p.printf("  %s\n", text)
 	}
+	if len(s.Federated) > 0 {
+		p.printf("  federated with %s\n", federatedText(s.Federated))
+	}
 	p.printf("  version %s, up %s\n\n", printable(s.Version), p.age(s.Started))
 	p.table(storeTable(s.Stores))
 	p.printf("\n")

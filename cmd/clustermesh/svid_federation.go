@@ -121,6 +121,20 @@ func printFederatedDomains(p *printer, domains []api.FederatedDomain) {
 	p.table(t)
 }
 
+func federatedText(domains []api.FederatedDomain) string {
+	var all []string
+	for _, d := range domains {
+		state := "ok"
+		if d.Error != "" {
+			state = "failing"
+		} else if d.URL != "" && d.Refreshed.IsZero() {
+			state = "pending"
+		}
+		all = append(all, printable(d.TrustDomain)+" "+state)
+	}
+	return strings.Join(all, ", ")
+}
+
 // bundleWait covers an agent's delay in reading a new peer's bundle.
 const bundleWait = 3 * time.Second
 
