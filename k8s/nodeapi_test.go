@@ -14,6 +14,7 @@ import (
 	"testing"
 	"time"
 
+	"github.com/spiffe/go-spiffe/v2/svid/jwtsvid"
 	authenticationv1 "k8s.io/api/authentication/v1"
 	corev1 "k8s.io/api/core/v1"
 	apierrors "k8s.io/apimachinery/pkg/api/errors"
@@ -79,7 +80,7 @@ func (b nodeAPIBed) serve(token string) svid.Authority {
 	b.Cleanup(func() { etcd.Close() })
 	issuer, err := svid.NewIssuer(svid.Config{
 		TrustDomain: "east.mesh", TTL: time.Hour, Store: &svid.EtcdStore{Etcd: etcd, Cluster: "east"}, Etcd: etcd,
-		Log: log,
+		JWT: svid.JWTConfig{Store: &svid.EtcdJWTStore{Etcd: etcd, Cluster: "east"}}, Log: log,
 	})
 	b.check(nil, err)
 	b.check(nil, issuer.Sync(b.Context()))
@@ -150,6 +151,17 @@ func TestNodeAPIAgainstAPIServer(t *testing.T) {
 				Namespace: "default", Name: pod.Name, UID: string(pod.UID), ServiceAccount: "admin",
 			}, csr)
 		}
+		signJWT := func(pod *corev1.Pod) (string, error) {
+			return signer.SignJWT(ctx, svid.Pod{
+				Namespace: "default", Name: pod.Name, UID: string(pod.UID), ServiceAccount: "admin",
+			}, []string{"vault"})
+		}
+		token, err := signJWT(web)
+		b.check(nil, err)
+		if got, err := jwtsvid.ParseInsecure(token, []string{"vault"}); err != nil ||
+			got.ID.Path() != "/ns/default/sa/web" {
+			t.Errorf("its own pod's JWT-SVID: %v, %v", got, err)
+		}
 		chain, err := sign(web)
 		b.check(nil, err)
 		trust, err := signer.Trust(ctx)
@@ -169,6 +181,9 @@ func TestNodeAPIAgainstAPIServer(t *testing.T) {
 			"without a UID":   {ObjectMeta: metav1.ObjectMeta{Name: "web"}},
 			"without a name":  {},
 		} {
+			if _, err := signJWT(pod); !errors.Is(err, svid.ErrDenied) {
+				t.Errorf("%s, JWT-SVID: %v", name, err)
+			}
 			if _, err := sign(pod); !errors.Is(err, svid.ErrDenied) {
 				t.Errorf("%s: %v", name, err)
 			}

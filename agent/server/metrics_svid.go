@@ -10,6 +10,8 @@ import (
 var (
 	metricSVIDRequests = describe("svid_requests_total",
 		"Attempts to issue or renew an SVID. The result is issued or failed.", "result")
+	metricJWTRequests = describe("jwt_svid_requests_total",
+		"Attempts to have a JWT-SVID signed. The result is issued or failed.", "result")
 	metricSVIDs      = describe("svids", "Pods on this node that have an unexpired SVID.")
 	metricSVIDExpiry = describe("svid_earliest_expiry_timestamp_seconds",
 		"Earliest expiry of this node's SVIDs, as a Unix timestamp.")
@@ -26,6 +28,8 @@ func (e emitter) workloadIdentity(w *api.WorkloadIdentity, now time.Time) {
 	}
 	e.counter(metricSVIDRequests, w.Issued, "issued")
 	e.counter(metricSVIDRequests, w.Failed, "failed")
+	e.counter(metricJWTRequests, w.JWTIssued, "issued")
+	e.counter(metricJWTRequests, w.JWTFailed, "failed")
 	e.counter(metricSVIDRejected, w.UnknownCallers, "unknown-caller")
 	e.counter(metricSVIDRejected, w.OverLimit, "limit")
 	var valid float64

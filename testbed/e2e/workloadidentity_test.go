@@ -50,13 +50,17 @@ func installSPIFFEApp(t *testing.T, bed *testbed.Bed) {
 
 // ask returns an app's response, or the error.
 func (p spiffePair) ask(app spiffeApp, path string) string {
+	return p.get(app.netns, netip.AddrPortFrom(app.ip, 8080), path)
+}
+
+func (p spiffePair) get(netns string, to netip.AddrPort, path string) string {
 	client := http.Client{Timeout: time.Minute, Transport: &http.Transport{
 		DisableKeepAlives: true,
 		DialContext: func(ctx context.Context, network, address string) (net.Conn, error) {
-			return p.bed.Internals().DialIn(ctx, app.netns, network, address)
+			return p.bed.Internals().DialIn(ctx, netns, network, address)
 		},
 	}}
-	response, err := client.Get("http://" + netip.AddrPortFrom(app.ip, 8080).String() + path)
+	response, err := client.Get("http://" + to.String() + path)
 	if err != nil {
 		return err.Error()
 	}
@@ -140,6 +144,7 @@ func TestWorkloadIdentity(t *testing.T) {
 	}
 	p.wantOnlyOwnBundles()
 	m.connect("west", "east")
+	p.waitJWT()
 	p.survivesRotation(func() { m.command("east/node1", "clustermesh", "svid", "rotate-ca") })
 	m.wantSaid(m.command("east/node1", "clustermesh", "svid", "list"), "shop/app", p.east.id, p.west.domain)
 	m.wantSaid(m.command("east/node1", "clustermesh", "metrics"), "causeway_svids 1", `causeway_trust_bundle_roots{cluster="west"} 1`)
@@ -193,8 +198,11 @@ func TestKubernetesWorkloadIdentity(t *testing.T) {
 	testenv.Release(t, testenv.Install)
 	k := ownKubernetes(t, testbed.Options{Dir: bareKubernetesDir + "-svid", Clusters: []string{"east", "west"}, Nodes: 1, Bare: true})
 	installSPIFFEApp(t, k.bed)
+	const issuer = "https://oidc.example/east"
 	var both errgroup.Group
-	for _, args := range [][]string{{"--context", "east"}, {"--context", "west", "--workload-ca-secret", "corporate"}} {
+	for _, args := range [][]string{
+		{"--context", "east", "--jwt-issuer", issuer}, {"--context", "west", "--workload-ca-secret", "corporate"},
+	} {
 		both.Go(func() error {
 			_, err := k.clustermesh(append([]string{"install", "--etcd-members", "1", "--workload-identity", "--svid-ttl", svidTTL}, args...)...)
 			return err
@@ -233,6 +241,14 @@ func TestKubernetesWorkloadIdentity(t *testing.T) {
 	}
 	p := spiffePair{T: t, bed: k.bed, eventually: k.eventually, east: app("east"), west: app("west")}
 	before := p.waitMTLS()
+	p.waitJWT()
+	documents := t.TempDir()
+	k.must("svid", "oidc", documents, "--context", "east")
+	service := addr(k.kubectl("--context", "east", "-n", "causeway-system", "get", "service/causeway-oidc",
+		"-o", "jsonpath={.spec.clusterIP}"))
+	p.wantOIDC(issuer, documents, func(path string) string {
+		return p.get(p.east.netns, netip.AddrPortFrom(service, 80), path)
+	})
 	k.must("upgrade", "--context", "east")
 	if after := p.waitMTLS(); after != before {
 		t.Errorf("an upgrade replaced the CA %s with %s", before, after)
@@ -251,7 +267,7 @@ func TestKubernetesWorkloadIdentity(t *testing.T) {
 	k.must("disconnect", "west", "--context", "east")
 	p.wantOnlyOwnBundles()
 	k.must("upgrade", "--context", "east", "--workload-identity=false", "--node-credentials=false")
-	if left := k.kubectl("--context", "east", "get", "deployments,secrets,configmaps,roles,clusterroles", "-A", "-l", "app.kubernetes.io/component=controller", "-o", "name"); left != "" {
+	if left := k.kubectl("--context", "east", "get", "deployments,services,secrets,configmaps,roles,clusterroles", "-A", "-l", "app.kubernetes.io/component=controller", "-o", "name"); left != "" {
 		t.Errorf("left after --workload-identity=false: %s", left)
 	}
 }

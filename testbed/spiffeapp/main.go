@@ -4,6 +4,8 @@
 //
 //	/call?to=HOST:PORT  makes an mTLS request, and prints both IDs and its CA
 //	/bundles            prints each trust domain with its number of roots
+//	/jwt?audience=A     prints a JWT-SVID
+//	/validate?audience=A&token=T  prints the SPIFFE ID of a valid JWT-SVID
 package main
 
 import (
@@ -32,6 +34,8 @@ func main() {
 	}}
 	http.HandleFunc("/call", func(w http.ResponseWriter, r *http.Request) { call(w, client, r.FormValue("to")) })
 	http.HandleFunc("/bundles", listBundles)
+	http.HandleFunc("/jwt", printJWT)
+	http.HandleFunc("/validate", validateJWT)
 	log.Fatal(http.ListenAndServe(":8080", nil))
 }
 

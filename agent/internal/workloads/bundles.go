@@ -50,6 +50,9 @@ func (s *Server) refreshTrust(ctx context.Context) bool {
 		problem = err.Error()
 	} else if s.trust = trust; len(trust.Bundle.Roots) > 0 {
 		s.domain = trust.Bundle.Domain
+		if len(trust.Bundle.JWTKeys) == 0 && trust.JWTProblem != "" { // This replica could not read them.
+			trust.Bundle.JWTKeys = s.bundles[s.cfg.Cluster].JWTKeys
+		}
 		s.setBundle(s.cfg.Cluster, trust.Bundle)
 	}
 	if err == nil {
