@@ -44,6 +44,9 @@ func printStatusSummary(p *printer, s *api.Status) {
 		line("Transit", text)
 	}
 	line("Peers", strings.Join(peers, ", "))
+	if len(s.Federated) > 0 {
+		line("Federated", federatedText(s.Federated))
+	}
 	p.printf("\n")
 	if len(s.ProblemDetails) > 0 {
 		p.printf("%s\n", p.paint(faint, "Each [ID] has a section in docs/use/troubleshooting.md."))
