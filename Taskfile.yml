@@ -331,6 +331,7 @@ tasks:
       - cd testbed/spire && go mod tidy -diff
       - cd testbed/cilium && go mod tidy -diff
       - cd testbed/metallb && go mod tidy -diff
+      - cd testbed/certmanager && go mod tidy -diff
       - |
         tar --exclude=./.git --exclude=./.task --exclude=node_modules -cf - . | tar -xf - -C "$COPY"
         (cd "$COPY" && go generate ./...)

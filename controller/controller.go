@@ -21,6 +21,7 @@ import (
 	"causeway/internal/routing/publish"
 	"causeway/internal/trust/caholder"
 	"causeway/internal/trust/nodeapi"
+	"causeway/internal/trust/upstream"
 	"causeway/internal/wait"
 	"causeway/k8s"
 	"causeway/k8s/objects"
@@ -67,6 +68,8 @@ type controller struct {
 	rest     *k8s.ClientConfig
 	nodes    *nodeapi.Server  // nil if disabled
 	holder   *caholder.Holder // nil if disabled
+	// renewers obtain intermediate CAs while this replica leads.
+	renewers []*upstream.Renewer
 }
 
 // Run runs a controller until ctx ends. It fails only for a bad configuration,

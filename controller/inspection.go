@@ -14,6 +14,9 @@ type TLSInspection struct {
 	Enabled bool
 	// Cluster is the cluster's name, which policies can select by.
 	Cluster string
+	// CASecret names a Secret that supplies the CA, and CAIssuer is the URL of a CA
+	// that signs an intermediate. Without either, a root is generated.
+	CASecret, CAIssuer string
 }
 
 func (c *controller) startTLSInspection(ctx context.Context, tasks *errgroup.Group) error {
@@ -22,6 +25,7 @@ func (c *controller) startTLSInspection(ctx context.Context, tasks *errgroup.Gro
 	}
 	provider, err := k8s.NewInspection(c.rest, k8s.InspectionConfig{
 		Cluster: c.TLSInspection.Cluster, Namespace: c.NodeAPI.Namespace, Log: c.Log,
+		CASecret: c.TLSInspection.CASecret, Upstream: c.TLSInspection.CAIssuer != "",
 	})
 	if err != nil {
 		return err

@@ -37,6 +37,9 @@ func (c *controller) lead(ctx context.Context, term *publish.Term) error {
 	ctx, cancel := context.WithCancel(ctx)
 	defer cancel()
 	writing.Go(func() { writer.Run(ctx, term.Wait) })
+	for _, renewer := range c.renewers {
+		writing.Go(func() { renewer.Run(ctx) })
+	}
 
 	// Without a pool, this task only withdraws an earlier pool's addresses.
 	addresses := newAddresses(c.Pool)

@@ -31,6 +31,9 @@ func (c *controller) startNodeAPI(ctx context.Context, tasks *errgroup.Group) er
 	if err != nil {
 		return err
 	}
+	if err := c.newRenewers(kube); err != nil {
+		return err
+	}
 	cfg := caholder.NodeAPIConfig{SVID: c.svidConfig(kube), Log: c.Log, Kubernetes: &caholder.Kubernetes{
 		Directory: kube, Nodes: nodeObjects{kube}, Accounts: kube,
 		Authenticate: func(ctx context.Context, token string) (string, error) {

@@ -9,6 +9,7 @@ import (
 	apierrors "k8s.io/apimachinery/pkg/api/errors"
 
 	"causeway/internal/trust/svid"
+	"causeway/internal/trust/upstream"
 	"causeway/k8s"
 	"causeway/kvstore"
 )
@@ -28,6 +29,8 @@ type WorkloadIdentity struct {
 	// StateSecret names the existing Secret in which the CA is kept. CASecret, if
 	// set, names one that supplies the CA.
 	StateSecret, CASecret string
+	// CAIssuer, instead of CASecret, is the URL of the CA that signs an intermediate.
+	CAIssuer string
 	// JWT configures JWT-SVIDs. The controller sets its Store.
 	JWT svid.JWTConfig
 }
@@ -46,6 +49,9 @@ func (c *controller) svidConfig(kube *k8s.NodeAPI) *svid.Config {
 	cfg.JWT.Store = jwtSecret{caSecret{kube, c.NodeAPI.Namespace, w.StateSecret}}
 	if w.CASecret != "" {
 		cfg.External = caSecret{kube, c.NodeAPI.Namespace, w.CASecret}
+	}
+	if w.CAIssuer != "" {
+		cfg.Upstream = upstreamSecret{kube, w.StateSecret}
 	}
 	return &cfg
 }
@@ -83,8 +89,6 @@ func (s caSecret) Save(ctx context.Context, data []byte, version string) error {
 
 func (s caSecret) KeyPair(ctx context.Context) (svid.KeyPair, error) {
 	secret, err := s.get(ctx)
-	return svid.KeyPair{
-		Chain: string(secret.Data[corev1.TLSCertKey]), Key: string(secret.Data[corev1.TLSPrivateKeyKey]),
-		Roots: string(secret.Data["ca.crt"]),
-	}, err
+	chain, key, roots := upstream.SecretCA(secret.Data)
+	return svid.KeyPair{Chain: chain, Key: key, Roots: roots}, err
 }

@@ -21,6 +21,7 @@ import (
 	"k8s.io/klog/v2"
 
 	"causeway/internal/trust/inspection"
+	"causeway/internal/trust/upstream"
 	"causeway/policy"
 )
 
@@ -30,7 +31,11 @@ type InspectionConfig struct {
 	Cluster string
 	// Namespace is Causeway's. It has the root CA.
 	Namespace string
-	Log       *slog.Logger
+	// CASecret names a Secret there that supplies the CA. Upstream selects the
+	// intermediate in the root's Secret. Without either, a root is generated.
+	CASecret string
+	Upstream bool
+	Log      *slog.Logger
 }
 
 // Inspection decides from the API server's objects which keys a node may have,
@@ -192,6 +197,9 @@ func (in inspectionObjects) Grants(_ context.Context, namespace string) (all []i
 // Root fills in the Secret that the installation has created. Of several
 // replicas one succeeds, and the others read its root on their next attempt.
 func (in inspectionObjects) Root(ctx context.Context) (*inspection.Root, error) {
+	if in.cfg.CASecret != "" {
+		return in.secretRoot()
+	}
 	var secret corev1.Secret
 	switch err := in.get(secretPath(in.cfg.Namespace, inspection.RootName), &secret); {
 	case apierrors.IsNotFound(err):
@@ -199,7 +207,9 @@ func (in inspectionObjects) Root(ctx context.Context) (*inspection.Root, error) 
 			" does not exist: run clustermesh upgrade")
 	case err != nil:
 		return nil, err
-	case len(secret.Data) > 0:
+	case in.cfg.Upstream:
+		return upstreamRoot(secret.Data, time.Now())
+	case len(secret.Data) > 1, len(secret.Data) == 1 && secret.Data[upstream.StoreItem] == nil:
 		return inspection.ParseRoot(secret.Data[corev1.TLSCertKey], secret.Data[corev1.TLSPrivateKeyKey])
 	}
 	cert, key, err := inspection.NewRoot(in.cfg.Cluster, time.Now())

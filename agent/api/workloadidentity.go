@@ -17,6 +17,8 @@ type WorkloadIdentity struct {
 	TrustDomain string `json:"trustDomain"`
 	// CAExpires is when the signing CA expires.
 	CAExpires time.Time `json:"caExpires,omitzero"`
+	// CARenewalError is why an upstream CA is not renewing the signing CA.
+	CARenewalError string `json:"caRenewalError,omitempty"`
 	// Rotating is true while a new CA waits to sign. NewCASignsFrom is zero until
 	// its root has been published to peers.
 	Rotating       bool          `json:"rotating,omitempty"`

@@ -17,6 +17,8 @@ var (
 		"Earliest expiry of this node's SVIDs, as a Unix timestamp.")
 	metricWorkloadCA = describe("workload_ca_expiry_timestamp_seconds",
 		"Expiry of the CA that signs SVIDs, as a Unix timestamp.")
+	metricWorkloadCARenewal = describe("workload_ca_renewal_failing",
+		"1 while an upstream CA is not renewing the CA that signs SVIDs, and otherwise 0.")
 	metricTrustRoots   = describe("trust_bundle_roots", "Roots in a cluster's trust bundle.", "cluster")
 	metricSVIDRejected = describe("workload_api_rejected_total",
 		"Rejected Workload API connections. The reason is unknown-caller or limit.", "reason")
@@ -49,6 +51,11 @@ func (e emitter) workloadIdentity(w *api.WorkloadIdentity, now time.Time) {
 	if !w.CAExpires.IsZero() {
 		e.gauge(metricWorkloadCA, float64(w.CAExpires.Unix()))
 	}
+	var failing float64
+	if w.CARenewalError != "" {
+		failing = 1
+	}
+	e.gauge(metricWorkloadCARenewal, failing)
 	for _, b := range w.Bundles {
 		e.gauge(metricTrustRoots, float64(len(b.Roots)), b.Cluster)
 	}

@@ -76,6 +76,7 @@ elect a leader in the cluster's etcd, and agents keep serving while no replica r
 	flags.StringVar(&f.ClientSecrets.Hubble, "hubble-secret", "", "keep a client certificate for Hubble's API in this `SECRET`")
 	flags.StringSliceVar(&f.Etcd.Endpoints, "etcd-endpoints", nil, "`URLS` of the cluster's etcd (required)")
 	flags.BoolVar(&f.TLSInspection.Enabled, "tls-inspection", false, "give nodes the Secrets and CAs that their pods' policies need")
+	addIssuerFlags(flags, &f.WorkloadIdentity.CAIssuer, &f.TLSInspection.CAIssuer, &f.TLSInspection.CASecret)
 	flags.StringVar(&f.TLSInspection.Cluster, "cluster", "", "the cluster's `NAME`, for peering and --tls-inspection")
 	flags.BoolVar(&f.Holder.NodeCredentials, "node-credentials", false, "agents have their own credentials and no CA key")
 	flags.Uint16Var(&f.Holder.Port, "holder-port", peering.DefaultHolderPort, "TCP `PORT` to which agents forward peering, with --node-credentials")
@@ -133,6 +134,13 @@ func (f *controllerFlags) config() (cfg controller.Config, err error) {
 	}
 	if in := cfg.TLSInspection; in.Enabled && (in.Cluster == "" || f.nodeAPI == "") {
 		return cfg, usageError("--tls-inspection requires --cluster and --node-api-address")
+	}
+	switch w, in := cfg.WorkloadIdentity, cfg.TLSInspection; {
+	case w.CAIssuer != "" && (w.TrustDomain == "" || w.CASecret != ""):
+		return cfg, usageError("--workload-ca-issuer requires --trust-domain, and excludes --workload-ca-secret")
+	case in.CAIssuer+in.CASecret != "" && !in.Enabled, in.CAIssuer != "" && in.CASecret != "":
+		return cfg, usageError(
+			"--inspection-ca-issuer and --inspection-ca-secret require --tls-inspection, and exclude each other")
 	}
 	cfg.Holder.Cluster, cfg.Holder.Namespace = cfg.TLSInspection.Cluster, f.gateway.Namespace
 	if h := cfg.Holder; h.NodeCredentials && (h.Cluster == "" || f.nodeAPI == "" || cfg.Etcd.CAKeyFile == "") {

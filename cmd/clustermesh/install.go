@@ -172,6 +172,7 @@ func (i *installFlags) add(e *env, cmd *cobra.Command) {
 	flags.BoolVar(&i.o.ClustersetDNS.Enabled, "clusterset-dns", false, "run a DNS server for clusterset.local, to which cluster DNS can forward the zone")
 	flags.StringVar(&i.o.ClustersetDNS.ClusterIP, "clusterset-dns-ip", "", "cluster `IP` of that server (default: Kubernetes picks one)")
 	flags.BoolVar(&i.o.TLSInspection, "tls-inspection", false, "let network policies use Secrets and inspect TLS; --tls-inspection=false stops that and deletes the root CA")
+	addIssuerFlags(flags, &i.o.WorkloadIdentity.CAIssuer, &i.o.InspectionCA.Issuer, &i.o.InspectionCA.Secret)
 	flags.BoolVar(&i.o.NodeCredentials, "node-credentials", false, "give each node its own etcd user, and keep the CA key from agents (default for install: true)")
 	flags.IntVar(&i.o.Members, "etcd-members", install.DefaultMembers, "etcd members, on separate nodes: 1, 3 or 5; a new cluster with fewer than three nodes gets 1")
 	flags.StringSliceVar(&i.o.StoreNodes, "etcd-nodes", nil, "preferred `NODES` for etcd's data, one per member (default: chosen in cni mode; chained mode uses volumes)")
@@ -386,7 +387,14 @@ func (i *installFlags) options(
 			}
 		}},
 		{"clusterset-dns-ip", func() { o.ClustersetDNS.ClusterIP = i.o.ClustersetDNS.ClusterIP }},
-		{"tls-inspection", func() { o.TLSInspection = i.o.TLSInspection }},
+		{"tls-inspection", func() {
+			if o.TLSInspection = i.o.TLSInspection; !o.TLSInspection {
+				o.InspectionCA = install.InspectionCA{}
+			}
+		}},
+		{"inspection-ca-issuer", func() { o.InspectionCA.Issuer = i.o.InspectionCA.Issuer }},
+		{"inspection-ca-secret", func() { o.InspectionCA.Secret = i.o.InspectionCA.Secret }},
+		{"workload-ca-issuer", func() { o.WorkloadIdentity.CAIssuer = i.o.WorkloadIdentity.CAIssuer }},
 		{"node-credentials", func() { o.NodeCredentials = i.o.NodeCredentials }},
 		{"etcd-nodes", func() { o.StoreNodes = i.o.StoreNodes }},
 		{"etcd-members", func() { o.Members = i.o.Members }},

@@ -41,6 +41,7 @@ type holderFlags struct {
 	advertise            string
 	listen, socket       string
 	trustDomain, svidTTL string
+	caIssuer             string
 	jwt                  svid.JWTSettings
 	granularity          string
 	federation           federation.Files
@@ -68,6 +69,8 @@ func (h *holderFlags) add(flags *pflag.FlagSet) {
 	flags.StringVar(&h.federation.Key, "bundle-endpoint-key", "", "key `FILE` of --bundle-endpoint-cert")
 	addJWTFlags(flags, &h.jwt)
 	flags.StringVar(&h.svidTTL, "svid-ttl", "", "SVID lifetime, a `DURATION` from 10s to 24h (default 1h)")
+	flags.StringVar(&h.caIssuer, "workload-ca-issuer", "",
+		"`URL` of the CA that signs a short-lived workload CA: vault://HOST:PORT/MOUNT?OPTIONS")
 }
 
 func (c *storeCerts) checkHolder(cfg kvstore.ServerConfig) error {
@@ -79,6 +82,9 @@ func (c *storeCerts) checkHolder(cfg kvstore.ServerConfig) error {
 		return err
 	}
 	_, ttlErr := svid.ParseTTL(h.svidTTL)
+	if _, err := h.newRenewer(nil, nil); err != nil {
+		return usageError("--workload-ca-issuer: %v", err)
+	}
 	switch serves := h.listen != "" || h.trustDomain != ""; {
 	case h.nodeCredentials && c.dir == "":
 		return usageError("--node-credentials requires --pki")
@@ -200,12 +206,22 @@ func (c *storeCerts) serveHolder(ctx context.Context, addr net.Addr, authority *
 			Etcd: store, Log: log,
 		}
 	}
+	renewer, err := c.holder.newRenewer(store, log)
+	if err != nil {
+		return err
+	}
+	if renewer != nil {
+		cfg.SVID.Upstream = renewer.Store
+	}
 	nodes, err := caholder.NewNodeAPI(cfg)
 	if err != nil {
 		return err
 	}
 	tasks, ctx := errgroup.WithContext(ctx)
 	tasks.Go(func() error { return nodes.Run(ctx, listener) })
+	if renewer != nil {
+		tasks.Go(func() error { renewer.Run(ctx); return nil })
+	}
 	tasks.Go(func() error { return holder.Run(ctx) })
 	ready()
 	return tasks.Wait()

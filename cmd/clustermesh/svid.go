@@ -20,7 +20,8 @@ asked for one.`,
 		use:   "rotate-ca",
 		short: "Rotate the workload CA of a cluster without Kubernetes",
 		long: `Generate a new workload CA. Its root is published first, and it signs after half an SVID
-lifetime. The old root stays trusted until its SVIDs have expired.
+lifetime. The old root stays trusted until its SVIDs have expired. With an upstream
+issuer, request a new intermediate instead.
 
 On Kubernetes, change the annotation causeway.io/rotate of the Secret
 causeway-workload-ca instead.`,
@@ -39,6 +40,9 @@ func printWorkloadIdentity(p *printer, w api.WorkloadIdentity) {
 	}
 	if !w.CAExpires.IsZero() {
 		p.printf("CA expires:   %s\n", minute(w.CAExpires))
+	}
+	if w.CARenewalError != "" {
+		p.printf("CA renewal:   %s\n", printable(w.CARenewalError))
 	}
 	switch {
 	case w.Rotating && w.NewCASignsFrom.IsZero():

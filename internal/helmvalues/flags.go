@@ -59,6 +59,8 @@ var values = map[string]string{
 	"image":                    "image",
 	"image-pull-secrets":       "imagePullSecrets",
 	"ingress-mode":             "gateway.ingressMode",
+	"inspection-ca-issuer":     "inspectionCA.issuer",
+	"inspection-ca-secret":     "inspectionCA.secret",
 	"log-level":                "logLevel",
 	"masquerade":               "masquerade.enabled=true",
 	"masquerade-exclude":       "masquerade.exclude",
@@ -120,6 +122,7 @@ var values = map[string]string{
 	"vxlan-port":               "vxlanPort",
 	"wireguard-ports":          "ports.wireguard",
 	"workload-api-port":        "ports.workloadAPI",
+	"workload-ca-issuer":       "workloadIdentity.caIssuer",
 	"workload-ca-secret":       "workloadIdentity.caSecret",
 	"workload-identity":        "workloadIdentity.enabled=true",
 }

@@ -44,8 +44,8 @@ func placeholderValues() (values, []replacement) {
 		flows: "x-flows-x", tracing: "x-tracing-x", flowVolumes: []corev1.Volume{{Name: "x-flowVolumes-x"}},
 		flowMounts:  []corev1.VolumeMount{{Name: "x-flowVolumes-x"}},
 		credentials: credentials{shared: true, perNode: true}, nodeAPI: true, features: "x-features-x",
-		workloadCASecret: "x-workloadCASecret-x",
-		csiDriver:        "x-csiDriver-x", kubeletDir: "x-kubeletDir-x",
+		workloadCASecret: "x-workloadCASecret-x", vaultToken: true,
+		csiDriver: "x-csiDriver-x", kubeletDir: "x-kubeletDir-x",
 	}
 	var ports, settings []replacement
 	v.ports, ports = placeholderPorts()
@@ -96,7 +96,7 @@ func placeholderValues() (values, []replacement) {
 		dnsReplacement(), hubbleReplacement(),
 		replacePart("x-storeToken-x", "default .Release.Name .Values.etcd.token"),
 	}, controllerReplacements(), flowReplacements(), nodeAPIReplacements(), credentialsReplacements(), settings,
-		csiDriverReplacements(), setupReplacements(), uiReplacements())
+		csiDriverReplacements(), setupReplacements(), issuerReplacements(), uiReplacements())
 }
 
 type replacement struct {
@@ -125,7 +125,8 @@ func Chart() (map[string][]byte, error) {
 	}
 	defaults := []byte(strings.Join([]string{
 		chartValues, setupValues, workloadValues, portValues(), credentialsValues, gatewayValues,
-		limitValues, flowValues, workloadIdentityValues, tlsInspectionValues, dnsValues, transitValues, uiValues,
+		limitValues, flowValues, workloadIdentityValues, tlsInspectionValues, inspectionCAValues,
+		dnsValues, transitValues, uiValues,
 	}, ""))
 	schema, err := valuesSchema(defaults)
 	if err != nil {

@@ -80,6 +80,14 @@ func TestChartIsTheInstallation(t *testing.T) {
 		"hubble":    func(o *Options) { o.Hubble.LoopbackPort = 4245 },
 		"flows on":  func(o *Options) { o.Flows.Enabled = new(true) },
 		"export":    withExport,
+		"Vault for SVIDs, cert-manager for inspection": func(o *Options) {
+			o.WorkloadIdentity = WorkloadIdentity{Enabled: true, CAIssuer: testVaultURL}
+			o.TLSInspection, o.InspectionCA.Issuer = true, testCertManagerURL
+		},
+		"cert-manager for SVIDs, a Secret for inspection": func(o *Options) {
+			o.WorkloadIdentity = WorkloadIdentity{Enabled: true, CAIssuer: testCertManagerURL}
+			o.TLSInspection, o.InspectionCA.Secret = true, "corporate"
+		},
 		"OIDC discovery": func(o *Options) {
 			o.WorkloadIdentity = WorkloadIdentity{Enabled: true, JWT: JWT{Issuer: "https://oidc.example/east"}}
 		},

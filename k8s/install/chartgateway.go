@@ -4,6 +4,8 @@ import (
 	"regexp"
 
 	"k8s.io/apimachinery/pkg/runtime"
+
+	"causeway/internal/trust/upstream"
 )
 
 // A chartPart is a set of objects, and the template condition that includes them.
@@ -28,6 +30,7 @@ func (v values) controllerParts() []chartPart {
 		v.oidcPart(),
 		{workloadIdentityEnabled, v.federationObjects()}, {dnsNamesEnabled, v.dnsNamesObjects()},
 		{tlsInspectionEnabled, v.tlsInspectionObjects()},
+		{issuerCondition(upstream.CertManager), v.certManagerObjects()},
 		v.dnsPart(), v.transitPart(), v.hubblePart(),
 		{gatewayEnabled, v.gatewayObjects()},
 	}
@@ -74,6 +77,6 @@ const gatewayHelpers = `{{- define "causeway.controllerArgs" -}}
 {{- if ` + nodeAPIEnabled + ` }} ` + nodeAPIFlag + `{{ end -}}
 {{- with dig "ports" "nodeAPI" 0 .Values.AsMap }} --node-api-port={{ . }}{{ end -}}
 {{- with dig "ports" "holder" 0 .Values.AsMap }} --holder-port={{ . }}{{ end -}}
-` + credentialsTemplate + tlsInspectionTemplate + clientSecretTemplate + jwtArgs + workloadIdentityArgs + `
+` + credentialsTemplate + tlsInspectionTemplate + issuerTemplate + clientSecretTemplate + jwtArgs + workloadIdentityArgs + `
 {{- end -}}
 `

@@ -149,6 +149,7 @@ func valueSchemas() map[string]jsonSchema {
 		schemas[name+".priorityClassName"] = optional(secretPattern)
 	}
 	addUISchemas(schemas)
+	addIssuerSchemas(schemas)
 	addJWTSchemas(schemas)
 	return schemas
 }

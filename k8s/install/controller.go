@@ -8,6 +8,8 @@ import (
 	"k8s.io/apimachinery/pkg/api/resource"
 	metav1 "k8s.io/apimachinery/pkg/apis/meta/v1"
 	"k8s.io/apimachinery/pkg/runtime"
+
+	"causeway/internal/trust/upstream"
 )
 
 // ControllerName names the controller's ServiceAccount, roles and Deployment.
@@ -59,6 +61,9 @@ func (o *Options) controllerObjects() []runtime.Object {
 	if o.hasNodeAPI() {
 		all = append(all, v.nodeAPIObjects()...)
 	}
+	if o.usesIssuer(upstream.CertManager) {
+		all = append(all, v.certManagerObjects()...)
+	}
 	if o.TLSInspection {
 		all = append(all, v.tlsInspectionObjects()...)
 	}
@@ -105,6 +110,9 @@ func (v values) controller() *appsv1.Deployment {
 	c.Env = append(c.Env, keeperEnv)
 	if v.nodeAPI {
 		c.Env = append(c.Env, fieldEnv(nodeAPIEnv, "status.podIP"))
+	}
+	if v.vaultToken {
+		addVaultToken(&pod)
 	}
 	c.ReadinessProbe = &corev1.Probe{
 		ProbeHandler: corev1.ProbeHandler{

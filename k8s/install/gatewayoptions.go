@@ -73,7 +73,7 @@ func (o *Options) controllerArgs() (args []string) {
 	if o.Ports.Holder != 0 {
 		args = append(args, fmt.Sprint("--holder-port=", o.Ports.Holder))
 	}
-	args = slices.Concat(args, o.credentialsArgs(), o.tlsInspectionArgs(), o.clientSecretArgs())
+	args = slices.Concat(args, o.credentialsArgs(), o.tlsInspectionArgs(), o.issuerArgs(), o.clientSecretArgs())
 	args = append(args, o.WorkloadIdentity.JWT.controllerArgs()...)
 	return append(args, o.WorkloadIdentity.controllerArgs(o.ClusterName)...)
 }

@@ -163,6 +163,9 @@ func (o *Options) dropUnusedSettings() {
 	if !o.WorkloadIdentity.Enabled {
 		o.WorkloadIdentity = WorkloadIdentity{}
 	}
+	if !o.TLSInspection {
+		o.InspectionCA = InspectionCA{}
+	}
 	if !o.UI.Enabled {
 		o.UI = UI{}
 	}

@@ -20,6 +20,7 @@ import (
 
 	"causeway/internal/etcdkeeper"
 	"causeway/internal/trust/svid"
+	"causeway/internal/trust/upstream"
 	"causeway/k8s/relay"
 )
 
@@ -99,6 +100,7 @@ type values struct {
 	features                               string // see featureText
 	csiDriver, kubeletDir                  string // no driver if empty
 	workloadCASecret                       string
+	vaultToken                             bool // the controller may log in to Vault
 	controllerArgs                         []string
 	storageClass, storageSize, storeToken  string
 	onNodes                                bool // etcd's data is on the nodes' disks
@@ -155,6 +157,7 @@ func (o *Options) values() values {
 	v.csiDriver = o.WorkloadIdentity.csiDriver()
 	v.kubeletDir = cmp.Or(o.WorkloadIdentity.KubeletDir, svid.DefaultKubeletDir)
 	v.credentials = credentials{shared: !o.NodeCredentials, perNode: o.NodeCredentials}
+	v.vaultToken = o.usesIssuer(upstream.Vault)
 	v.config = v.agentYAML()
 	v.configHash = fmt.Sprintf("%x", sha256.Sum256([]byte(v.config)))
 	return v

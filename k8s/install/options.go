@@ -126,6 +126,8 @@ type Options struct {
 	// TLSInspection lets the controller give nodes the Secrets and CAs that their
 	// pods' policies need.
 	TLSInspection bool `json:"tlsInspection,omitempty"`
+	// InspectionCA selects the CA for TLS inspection.
+	InspectionCA InspectionCA `json:"inspectionCA,omitzero"`
 	// ClustersetDNS configures the DNS server for clusterset.local.
 	ClustersetDNS ClustersetDNS `json:"clustersetDNS,omitzero"`
 	// Transit exposes one port for peers that cannot reach the nodes.
@@ -252,6 +254,9 @@ func (o *Options) Check() error {
 		return err
 	}
 	if err := o.WorkloadIdentity.checkSPIFFE(o.ClusterName); err != nil {
+		return err
+	}
+	if err := o.checkIssuers(); err != nil {
 		return err
 	}
 	if err := o.WorkloadIdentity.check(o.Mode); err != nil {

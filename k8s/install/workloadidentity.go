@@ -38,6 +38,9 @@ type WorkloadIdentity struct {
 	// CASecret names a Secret in Causeway's namespace that holds the signing CA.
 	// If it is empty, the controller generates one.
 	CASecret string `json:"caSecret,omitempty"`
+	// CAIssuer, instead of CASecret, is the URL of cert-manager's or Vault's CA,
+	// which signs an intermediate.
+	CAIssuer string `json:"caIssuer,omitempty"`
 	JWT      JWT    `json:"jwt,omitzero"`
 	// CSIDriver names the volume's driver, or is "none". Empty means csi.spiffe.io.
 	CSIDriver string `json:"csiDriver,omitempty"`
@@ -108,6 +111,9 @@ workloadIdentity:
   ttl: ""
   # A Secret in this namespace with the signing CA (tls.crt, tls.key, ca.crt). Default: a generated CA.
   caSecret: ""
+  # Or the CA that signs a short-lived intermediate: cert-manager:KIND/NAME or
+  # vault://HOST:PORT/MOUNT?OPTIONS; see docs/use/certificate-authorities.md.
+  caIssuer: ""
 ` + jwtValues
 
 // workloadIdentityArgs is [WorkloadIdentity.controllerArgs] as a template.

@@ -4,6 +4,7 @@
 //
 //	/call?to=HOST:PORT  makes an mTLS request, and prints both IDs and its CA
 //	/bundles            prints each trust domain with its number of roots
+//	/vault?to=HOST:PORT&method=cert|jwt&ca=PEM  logs in to Vault, and prints the result
 //	/jwt?audience=A     prints a JWT-SVID
 //	/validate?audience=A&token=T  prints the SPIFFE ID of a valid JWT-SVID
 package main
@@ -34,6 +35,7 @@ func main() {
 	}}
 	http.HandleFunc("/call", func(w http.ResponseWriter, r *http.Request) { call(w, client, r.FormValue("to")) })
 	http.HandleFunc("/bundles", listBundles)
+	http.HandleFunc("/vault", func(w http.ResponseWriter, r *http.Request) { fmt.Fprint(w, vaultLogin(source, r)) })
 	http.HandleFunc("/jwt", printJWT)
 	http.HandleFunc("/validate", validateJWT)
 	log.Fatal(http.ListenAndServe(":8080", nil))

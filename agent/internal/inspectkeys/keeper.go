@@ -213,7 +213,7 @@ func (k *Keeper) Keys() *inspection.Keys {
 		}
 	}
 	if issues && k.ca != nil {
-		keys.Issuer = &inspection.Issuer{Certificate: k.ca.Raw, Key: k.key}
+		keys.Issuer = &inspection.Issuer{Certificate: k.ca.Raw, Key: k.key, Chain: k.response.Chain}
 	}
 	return keys
 }

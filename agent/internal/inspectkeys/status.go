@@ -22,6 +22,8 @@ func (k *Keeper) Status() (s inspection.Status) {
 	defer k.mu.Unlock()
 	if k.failure != nil && k.response != nil {
 		s.Failure = k.failure.Error()
+	} else if k.response != nil {
+		s.Failure = k.response.CAWarning
 	}
 	for ref, rules := range k.needs {
 		switch problem, missing := k.check(rules, time.Now()); {

@@ -23,6 +23,9 @@ func (s *Server) Problems() []string {
 
 func (s *Server) problemsLocked() []string {
 	problems := slices.Sorted(maps.Values(s.problems))
+	if warning := s.trust.RenewalProblem; warning != "" && s.problems["authority"] == "" {
+		problems = append(problems, "SVIDs are still issued, but "+warning)
+	}
 	var failing []string
 	for _, p := range s.pods {
 		// A denial is the pod's problem, and a broken authority is reported above.
@@ -45,8 +48,9 @@ func (s *Server) Status() api.WorkloadIdentity {
 	out := api.WorkloadIdentity{
 		TrustDomain: s.domain, CAExpires: s.trust.Expires, Rotating: s.trust.Rotating, NewCASignsFrom: s.trust.Switch,
 		Issued: s.counts.issued, Failed: s.counts.failed, UnknownCallers: s.counts.unknownCallers,
-		OverLimit: s.counts.overLimit,
-		Problems:  s.problemsLocked(),
+		OverLimit:      s.counts.overLimit,
+		CARenewalError: s.trust.RenewalProblem,
+		Problems:       s.problemsLocked(),
 	}
 	out.JWTIssuer, out.JWTIssued, out.JWTFailed = s.trust.JWTIssuer, s.counts.tokensIssued, s.counts.tokensFailed
 	// Keys that the authority has not just confirmed must not be published as current.

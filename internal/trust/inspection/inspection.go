@@ -44,6 +44,10 @@ type Response struct {
 	// empty if no rule needs it. CAProblem says why it is missing or lacks names.
 	Certificate []byte `json:"certificate,omitempty"`
 	CAProblem   string `json:"caProblem,omitempty"`
+	// Chain holds the intermediates above Certificate, in DER form. CAWarning says
+	// why an upstream CA is not renewing them.
+	Chain     [][]byte `json:"chain,omitempty"`
+	CAWarning string   `json:"caWarning,omitempty"`
 }
 
 // Secret is the part of a Secret that one reference needs.
@@ -75,6 +79,8 @@ func (s Secret) LogValue() slog.Value { return slog.StringValue(s.String()) }
 type Issuer struct {
 	Certificate []byte `json:"certificate"`
 	Key         []byte `json:"key"`
+	// Chain holds the intermediates above Certificate.
+	Chain [][]byte `json:"chain,omitempty"`
 }
 
 func (Issuer) String() string { return "inspection CA" }

@@ -139,7 +139,7 @@ func Provide(ctx context.Context, objects Objects, node string, rules []*policy.
 	}
 	root, err := objects.Root(ctx)
 	if err == nil {
-		r.Certificate, err = root.certify(node, domains, request, now)
+		err = root.supply(&r, node, domains, request, now)
 	}
 	switch _, rejected := errors.AsType[Rejection](err); {
 	case rejected:

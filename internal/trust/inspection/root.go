@@ -23,7 +23,15 @@ const (
 )
 
 // Root is a cluster's inspection CA. It signs nothing but nodes' CAs.
-type Root struct{ pair tls.Certificate }
+type Root struct {
+	pair tls.Certificate
+	// path leads from the signing certificate to its root, which may be the same.
+	// roots is what clients have to trust.
+	path, roots []*x509.Certificate
+	// name describes an external CA, and is empty for a generated one.
+	name    string
+	warning string
+}
 
 // NewRoot returns the certificate and key of a new root, in PEM form.
 func NewRoot(cluster string, now time.Time) (cert, key []byte, err error) {
@@ -52,16 +60,26 @@ func ParseRoot(cert, key []byte) (*Root, error) {
 	if err != nil || !pair.Leaf.IsCA {
 		return nil, reject("Secret %s has no CA certificate with a matching key; remove its data to get a new root", RootName)
 	}
-	return &Root{pair}, nil
+	own := []*x509.Certificate{pair.Leaf}
+	return &Root{pair: pair, path: own, roots: own}, nil
 }
 
 // Bundle returns what clients have to trust, in PEM form.
-func (r *Root) Bundle() string { return string(encodeCertificate(r.pair.Leaf.Raw)) }
+func (r *Root) Bundle() (bundle string) {
+	for _, root := range r.roots {
+		bundle += string(encodeCertificate(root.Raw))
+	}
+	return bundle
+}
 
 // certify returns the node's current certificate while that is right, and
 // otherwise a new one.
 func (r *Root) certify(node string, domains []string, request Request, now time.Time) ([]byte, error) {
-	root := r.pair.Leaf
+	root, expires := r.pair.Leaf, r.expires()
+	if r.name != "" && (now.After(expires) || now.Before(root.NotBefore)) {
+		return nil, reject("%s is valid only from %s to %s", r.name,
+			root.NotBefore.Format(time.RFC3339), expires.Format(time.RFC3339))
+	}
 	if now.After(root.NotAfter) {
 		return nil, reject("the root in Secret %s expired at %s; remove its data to get a new one", RootName, root.NotAfter.Format(time.RFC3339))
 	}
@@ -71,6 +89,7 @@ func (r *Root) certify(node string, domains []string, request Request, now time.
 			RootName, root.NotBefore.Format(time.RFC3339), now.UTC().Format(time.RFC3339))
 	}
 	if c, err := x509.ParseCertificate(request.Current); err == nil && !now.Before(c.NotBefore) &&
+		(c.NotAfter.Equal(expires) || c.NotAfter.Sub(c.NotBefore) >= nodeLifetime) &&
 		slices.Equal(c.PermittedDNSDomains, domains) && now.Before(c.NotBefore.Add(renewAfter)) && c.CheckSignatureFrom(root) == nil {
 		return request.Current, nil
 	}
@@ -80,8 +99,9 @@ func (r *Root) certify(node string, domains []string, request Request, now time.
 	}
 	return x509.CreateCertificate(rand.Reader, &x509.Certificate{
 		Subject:   pkix.Name{CommonName: "Causeway TLS inspection on a node", OrganizationalUnit: []string{node[:min(len(node), 64)]}},
-		NotBefore: now.Add(-clockSkew), NotAfter: now.Add(nodeLifetime),
-		IsCA: true, BasicConstraintsValid: true, MaxPathLenZero: true,
+		NotBefore: now.Add(-clockSkew),
+		NotAfter:  slices.MinFunc([]time.Time{now.Add(nodeLifetime), expires}, time.Time.Compare),
+		IsCA:      true, BasicConstraintsValid: true, MaxPathLenZero: true,
 		KeyUsage: x509.KeyUsageCertSign, ExtKeyUsage: []x509.ExtKeyUsage{x509.ExtKeyUsageServerAuth},
 		PermittedDNSDomainsCritical: true, PermittedDNSDomains: domains,
 		// A kind of name without a constraint would be unrestricted (RFC 5280, 4.2.1.10).

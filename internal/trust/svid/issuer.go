@@ -14,6 +14,7 @@ import (
 	"github.com/spiffe/go-spiffe/v2/spiffeid"
 
 	"causeway/internal/kv"
+	"causeway/internal/trust/upstream"
 )
 
 // Store holds the CA's state, including its keys.
@@ -56,6 +57,9 @@ type Config struct {
 	Store Store
 	// External is nil if the CA is generated.
 	External External
+	// Upstream, instead of External, holds an intermediate that an
+	// [upstream.Renewer] keeps fresh.
+	Upstream upstream.Store
 	// Etcd is the cluster's etcd, in which peers find the bundle.
 	Etcd kv.Store
 	JWT  JWTConfig
@@ -165,7 +169,13 @@ func (i *Issuer) step(ctx context.Context) (*state, error) {
 		return nil, fmt.Errorf("the workload CA in %s %w: %w", i.cfg.Store, ErrUnusable, err)
 	}
 	w := wanted{domain: i.domain, ttl: i.cfg.TTL, request: stored.Request, now: i.cfg.Now().UTC()}
-	if w.external, err = i.external(ctx, w.now); err != nil {
+	if i.cfg.Upstream != nil {
+		w.external, err = i.upstreamCA(ctx, &s, w.now)
+		w.pending = w.external == nil
+	} else {
+		w.external, err = i.external(ctx, w.now)
+	}
+	if err != nil {
 		return &s, err
 	}
 	if err := s.advance(w); err != nil {

@@ -98,6 +98,9 @@ type wanted struct {
 	ttl    time.Duration
 	// external is nil if the CA is generated.
 	external *slot
+	// pending keeps the CAs as they are, because an upstream has yet to supply the
+	// external one. There must be an active CA.
+	pending bool
 	// request starts a rotation when it changes.
 	request string
 	now     time.Time
@@ -131,12 +134,20 @@ func (s *state) advance(w wanted) error {
 func (s *state) prepare(w wanted) error {
 	requested := w.request != "" && w.request != s.Request
 	s.Request = w.request
+	if w.pending {
+		return nil
+	}
 	if w.external != nil {
 		switch {
 		case s.Active != nil && s.Active.KeyPair == w.external.KeyPair:
 			s.Next = nil
 		case s.Next == nil || s.Next.KeyPair != w.external.KeyPair:
-			s.Next = &slot{KeyPair: w.external.KeyPair, ca: w.external.ca, External: true, Delay: w.ttl / 2}
+			next := &slot{KeyPair: w.external.KeyPair, ca: w.external.ca, External: true, Delay: w.ttl / 2}
+			// Otherwise frequent renewals could keep a new root from ever signing.
+			if s.Next != nil && s.Next.includes(next) {
+				next.Published = s.Next.Published
+			}
+			s.Next = next
 		}
 		return nil
 	}

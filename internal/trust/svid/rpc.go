@@ -60,6 +60,7 @@ func (s *service) GetTrust(ctx context.Context, r *GetTrustRequest) (*GetTrustRe
 		Federation: federation, FederationDigest: digest, NameDigests: s.issuer.nameDigests(nodeapi.Node(ctx)),
 		TrustDomain: t.Bundle.Domain, Roots: Concat(t.Bundle.Roots), TtlSeconds: int64(t.TTL / time.Second),
 		Expires: max(t.Expires.Unix(), 0), Rotating: t.Rotating, Switch: max(t.Switch.Unix(), 0), Problem: t.Problem,
+		RenewalProblem: t.RenewalProblem,
 	}, err
 }
 
@@ -96,6 +97,7 @@ func (r remote) Trust(ctx context.Context) (Trust, error) {
 		Federation: federation, NameDigests: response.NameDigests,
 		Bundle: Bundle{Domain: response.TrustDomain, Roots: roots}, TTL: time.Duration(response.TtlSeconds) * time.Second,
 		Expires: unixTime(response.Expires), Rotating: response.Rotating, Switch: unixTime(response.Switch), Problem: response.Problem,
+		RenewalProblem: response.RenewalProblem,
 	}
 	return t, errors.Join(err, response.Jwt.addTo(&t))
 }

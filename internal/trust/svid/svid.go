@@ -55,6 +55,8 @@ type Trust struct {
 	NameDigests map[string]uint64
 	// Problem is why no SVID can be issued, if that is so.
 	Problem string
+	// RenewalProblem is why an upstream CA is not renewing the intermediate.
+	RenewalProblem string
 	// JWTIssuer is the iss claim of JWT-SVIDs. JWTProblem is a sentence that says
 	// why they are not issued, or why OIDC discovery is not served.
 	JWTIssuer, JWTProblem string

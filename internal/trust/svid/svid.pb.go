@@ -189,10 +189,11 @@ type GetTrustResponse struct {
 	Roots      []byte `protobuf:"bytes,2,opt,name=roots,proto3" json:"roots,omitempty"`
 	TtlSeconds int64  `protobuf:"varint,3,opt,name=ttl_seconds,json=ttlSeconds,proto3" json:"ttl_seconds,omitempty"`
 	// Times are Unix seconds, and 0 if unknown.
-	Expires  int64  `protobuf:"varint,4,opt,name=expires,proto3" json:"expires,omitempty"`
-	Rotating bool   `protobuf:"varint,5,opt,name=rotating,proto3" json:"rotating,omitempty"`
-	Switch   int64  `protobuf:"varint,6,opt,name=switch,proto3" json:"switch,omitempty"`
-	Problem  string `protobuf:"bytes,7,opt,name=problem,proto3" json:"problem,omitempty"`
+	Expires        int64  `protobuf:"varint,4,opt,name=expires,proto3" json:"expires,omitempty"`
+	Rotating       bool   `protobuf:"varint,5,opt,name=rotating,proto3" json:"rotating,omitempty"`
+	Switch         int64  `protobuf:"varint,6,opt,name=switch,proto3" json:"switch,omitempty"`
+	Problem        string `protobuf:"bytes,7,opt,name=problem,proto3" json:"problem,omitempty"`
+	RenewalProblem string `protobuf:"bytes,8,opt,name=renewal_problem,json=renewalProblem,proto3" json:"renewal_problem,omitempty"`
 	// The JSON of svid.Federation. It is omitted if the request has its digest.
 	Federation       []byte `protobuf:"bytes,10,opt,name=federation,proto3" json:"federation,omitempty"`
 	FederationDigest []byte `protobuf:"bytes,11,opt,name=federation_digest,json=federationDigest,proto3" json:"federation_digest,omitempty"`
@@ -278,6 +279,13 @@ func (x *GetTrustResponse) GetSwitch() int64 {
 func (x *GetTrustResponse) GetProblem() string {
 	if x != nil {
 		return x.Problem
+	}
+	return ""
+}
+
+func (x *GetTrustResponse) GetRenewalProblem() string {
+	if x != nil {
+		return x.RenewalProblem
 	}
 	return ""
 }
@@ -498,7 +506,7 @@ const file_svid_proto_rawDesc = "" +
 	"\fSignResponse\x12\x14\n" +
 	"\x05chain\x18\x01 \x01(\fR\x05chain\">\n" +
 	"\x0fGetTrustRequest\x12+\n" +
-	"\x11federation_digest\x18\x01 \x01(\fR\x10federationDigest\"\xe7\x03\n" +
+	"\x11federation_digest\x18\x01 \x01(\fR\x10federationDigest\"\x90\x04\n" +
 	"\x10GetTrustResponse\x12!\n" +
 	"\ftrust_domain\x18\x01 \x01(\tR\vtrustDomain\x12\x14\n" +
 	"\x05roots\x18\x02 \x01(\fR\x05roots\x12\x1f\n" +
@@ -507,7 +515,8 @@ const file_svid_proto_rawDesc = "" +
 	"\aexpires\x18\x04 \x01(\x03R\aexpires\x12\x1a\n" +
 	"\brotating\x18\x05 \x01(\bR\brotating\x12\x16\n" +
 	"\x06switch\x18\x06 \x01(\x03R\x06switch\x12\x18\n" +
-	"\aproblem\x18\a \x01(\tR\aproblem\x12\x1e\n" +
+	"\aproblem\x18\a \x01(\tR\aproblem\x12'\n" +
+	"\x0frenewal_problem\x18\b \x01(\tR\x0erenewalProblem\x12\x1e\n" +
 	"\n" +
 	"federation\x18\n" +
 	" \x01(\fR\n" +

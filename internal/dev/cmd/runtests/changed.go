@@ -38,6 +38,7 @@ var watched = map[string][]string{
 	"install": {
 		"k8s/install", "internal/helmvalues", "internal/kubeprobe", "k8s/relay", "k8s/remote", "deploy", "controller", "internal/trust/nodeapi", "internal/trust/svid",
 		"internal/etcdkeeper",
+		"internal/trust/upstream", "testbed/certmanager",
 		"internal/trust/nodecreds", "internal/trust/caholder", "internal/cilium", "internal/diagnose/connectivity", "internal/clustersetdns",
 		"agent/internal/gate",
 	},

@@ -10,6 +10,7 @@ import (
 	"crypto/x509/pkix"
 	"errors"
 	"fmt"
+	"slices"
 	"strings"
 	"sync"
 	"time"
@@ -34,6 +35,7 @@ var ErrRateLimited = errors.New("certificate rate limit")
 type issuer struct {
 	ca      *x509.Certificate
 	caKey   any
+	chain   [][]byte // above ca
 	leafKey *ecdsa.PrivateKey
 	limit   *rate.Limiter
 
@@ -49,11 +51,13 @@ func newIssuer(in *inspection.Issuer, limit *rate.Limiter) (*issuer, error) {
 	if err := errors.Join(errCA, errKey, errLeaf); err != nil {
 		return nil, err
 	}
-	return &issuer{ca: ca, caKey: caKey, leafKey: leafKey, limit: limit, current: map[string]*tls.Certificate{}}, nil
+	return &issuer{
+		ca: ca, caKey: caKey, chain: in.Chain, leafKey: leafKey, limit: limit, current: map[string]*tls.Certificate{},
+	}, nil
 }
 
 func (i *issuer) is(in *inspection.Issuer) bool {
-	return i != nil && bytes.Equal(i.ca.Raw, in.Certificate)
+	return i != nil && bytes.Equal(i.ca.Raw, in.Certificate) && slices.EqualFunc(i.chain, in.Chain, bytes.Equal)
 }
 
 // check returns an error if no certificate can be issued for name. i may be nil.
@@ -109,5 +113,5 @@ func (i *issuer) issue(name string) (*tls.Certificate, error) {
 	if err != nil {
 		return nil, fmt.Errorf("%w: %w", ErrUnavailable, err)
 	}
-	return &tls.Certificate{Certificate: [][]byte{der, i.ca.Raw}, PrivateKey: i.leafKey}, nil
+	return &tls.Certificate{Certificate: append([][]byte{der, i.ca.Raw}, i.chain...), PrivateKey: i.leafKey}, nil
 }
