@@ -74,7 +74,7 @@ func (k *kube) tryKubectlOfPages() {
 	k.must("certs", "authority", "--cluster", "east", "--out", filepath.Join(home, "east-pki"))
 	k.must("connect", "--context", "east", "--to", "west", "--dry-run", "--output-dir", filepath.Join(home, "clusters"))
 	for name, text := range map[string]string{
-		"closed.yaml": examples, "shop.yaml": examples, "credentials": "user:password", "auth": "ann:hash",
+		"closed.yaml": examples, "shop.yaml": examples, "credentials": "user:password", "auth": "ann:hash", "ca.crt": "PEM",
 	} {
 		if err := os.WriteFile(filepath.Join(home, name), []byte(text), 0o600); err != nil {
 			k.Fatal(err)

@@ -83,7 +83,7 @@ func (r Record) backoff(now time.Time) time.Duration {
 }
 
 // Warning says why issuance will stop, or has stopped, unless someone acts. It is
-// empty while all is well.
+// empty while renewals succeed.
 func (r Record) Warning(now time.Time) string {
 	c, cause := r.Current, r.Attempt.Error
 	switch {
