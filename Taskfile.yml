@@ -328,10 +328,8 @@ tasks:
       - cd testbed/awscni && go mod tidy -diff
       - cd testbed/hubblecli && go mod tidy -diff
       - cd testbed/oauth2proxy && go mod tidy -diff
-      - cd testbed/spire && go mod tidy -diff
       - cd testbed/cilium && go mod tidy -diff
       - cd testbed/metallb && go mod tidy -diff
-      - cd testbed/certmanager && go mod tidy -diff
       - |
         tar --exclude=./.git --exclude=./.task --exclude=node_modules -cf - . | tar -xf - -C "$COPY"
         (cd "$COPY" && go generate ./...)

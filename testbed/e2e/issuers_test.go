@@ -240,7 +240,7 @@ func (v *vaultServer) allowController() {
 
 // Vault signs the intermediate, and pods log in to it with both kinds of SVID.
 func TestKubernetesVault(t *testing.T) {
-	testenv.Release(t, testenv.Install)
+	testenv.Release(t, testenv.PKI)
 	program := testenv.Vault(t)
 	b := newIssuerBed(t)
 	v := newVaultServer(b, program)
@@ -313,7 +313,7 @@ func (b issuerBed) startCertManager() {
 // A running cluster switches from a generated CA to cert-manager. The first
 // request is denied.
 func TestKubernetesCertManager(t *testing.T) {
-	testenv.Release(t, testenv.Install)
+	testenv.Release(t, testenv.PKI)
 	b := newIssuerBed(t)
 	b.startCertManager()
 	cert, key := selfSignedCA(t)

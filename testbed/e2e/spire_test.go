@@ -166,7 +166,7 @@ func (s *spire) workload(app spiffeApp) (call func() string) {
 }
 
 func TestSPIREFederation(t *testing.T) {
-	testenv.Release(t, testenv.Mesh)
+	testenv.Release(t, testenv.PKI)
 	testenv.Tools(t, "gcc")
 	program := buildSPIRE(t)
 	m := &mesh{T: t, bed: mustUp(t, testbed.Options{

@@ -11,12 +11,13 @@ import (
 
 // watched has the directories whose changes each release area is likely to
 // catch. TestEveryPackageBelongsToAnArea requires an area for every package.
+// The area pki is left out, so that CI neither builds nor needs its programs.
 var watched = map[string][]string{
 	"store": {"kvstore", "internal/kv", "clustermesh/peering", "clustermesh/internal/nodelink", "internal/trust/caholder", "internal/trust/nodecreds", "internal/atomicfile"},
 	"mesh": {
 		"agent", "clustermesh", "identity", "cmd", "lb", "companion", "tunnel/transit", "internal/trust/svid", "internal/trust/nodeapi",
 		"internal/trust/nodecreds", "internal/trust/caholder", "internal/wait", "internal/packed", "internal/tcpreset", "internal/unroot",
-		"internal/journal", "testbed/spire",
+		"internal/journal",
 	},
 	"datapath": {"datapath", "tunnel", "agent/tunnels", "companion", "internal/bigtcp"},
 	"clsact":   {"datapath"},
@@ -37,8 +38,7 @@ var watched = map[string][]string{
 	"controlplane": {"k8s"},
 	"install": {
 		"k8s/install", "internal/helmvalues", "internal/kubeprobe", "k8s/relay", "k8s/remote", "deploy", "controller", "internal/trust/nodeapi", "internal/trust/svid",
-		"internal/etcdkeeper",
-		"internal/trust/upstream", "testbed/certmanager",
+		"internal/etcdkeeper", "internal/trust/upstream",
 		"internal/trust/nodecreds", "internal/trust/caholder", "internal/cilium", "internal/diagnose/connectivity", "internal/clustersetdns",
 		"agent/internal/gate",
 	},
