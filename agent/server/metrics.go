@@ -67,7 +67,7 @@ var (
 		metricPath, metricTransitUp, metricTransitNodes, metricTransitLinks, metricTransitBytes, metricTransitDenied,
 		metricMapEntries, metricMapCapacity, metricMapWaiting, metricUnreachable, metricWatched, metricProbes,
 		metricSVIDRequests, metricSVIDs, metricSVIDExpiry, metricWorkloadCA, metricTrustRoots, metricSVIDRejected,
-		metricWorkloadCARenewal,
+		metricWorkloadCARenewal, metricJWTRequests,
 	}
 )
 

@@ -40,6 +40,7 @@ var readerRoutes = []string{
 	"GET " + api.PathPolicyRules,
 	"GET " + api.PathGateways,
 	"GET " + api.PathWorkloadIdentity,
+	"GET " + api.PathTrustBundles,
 	"POST " + api.PathGatewayExplain,
 	"POST " + api.PathPolicyExplain,
 	"POST " + api.PathPolicyTry,

@@ -54,7 +54,7 @@ func (s *service) Sign(ctx context.Context, r *SignRequest) (*SignResponse, erro
 
 func (s *service) GetTrust(ctx context.Context, r *GetTrustRequest) (*GetTrustResponse, error) {
 	t, err := s.issuer.Trust(ctx)
-	digest, federation := encodeFederation(t.Federation, r.FederationDigest)
+	digest, federation := encodeFederation(t.Federation, r.GetFederationDigest())
 	return &GetTrustResponse{
 		Jwt:        encodeJWTTrust(t),
 		Federation: federation, FederationDigest: digest, NameDigests: s.issuer.nameDigests(nodeapi.Node(ctx)),
