@@ -6,6 +6,7 @@ import (
 	"fmt"
 	"maps"
 	"slices"
+	"strings"
 	"time"
 
 	"github.com/go-jose/go-jose/v4"
@@ -99,12 +100,14 @@ func (s *Server) token(ctx context.Context, p *pod, audiences []string) (*token,
 	}
 }
 
-// cachedToken returns nil unless the token is unexpired and its key still trusted.
+// cachedToken returns nil unless the token is unexpired, and its key and trust
+// domain are still this cluster's.
 func (s *Server) cachedToken(tokens *podTokens, key string) *token {
 	s.mu.Lock()
 	defer s.mu.Unlock()
 	t := tokens.cache[key]
-	if t == nil || !time.Now().Before(t.expires) || s.bundles[s.cfg.Cluster].JWTKeys[t.keyID] == nil {
+	if t == nil || !time.Now().Before(t.expires) || s.bundles[s.cfg.Cluster].JWTKeys[t.keyID] == nil ||
+		!strings.HasPrefix(t.id, "spiffe://"+s.domain+"/") {
 		return nil
 	}
 	return t
