@@ -423,7 +423,7 @@ type WorkloadIdentityConfig struct {
 // without Kubernetes.
 type WorkloadSocketConfig struct {
 	// Path of the socket, such as /run/spiffe/agent.sock. Any user may connect.
-	// It requires workloadIdentity.enabled. Default: no socket.
+	// It requires workloadIdentity.enabled and Linux 6.5. Default: no socket.
 	Path string `json:"path,omitempty"`
 	// Identities of processes outside pods. The first entry that matches applies.
 	// Default: only pods get SVIDs.

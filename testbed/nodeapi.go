@@ -36,7 +36,7 @@ func (ar *agentRunner) configureFeatures(cfg *agent.Config, o *Options) {
 	}
 	if o.WorkloadIdentity && o.Kubernetes {
 		cfg.WorkloadIdentity.KubeletDir = ar.kubeletDir(cfg.Cluster.Name, cfg.Node.Name)
-	} else if o.WorkloadIdentity {
+	} else if o.WorkloadIdentity && cfg.Cluster.Chained { // Earlier releases reject the section.
 		cfg.WorkloadSocket.Path = ar.workloadSocket(cfg.Cluster.Name, cfg.Node.Name)
 	}
 	if o.credentials(cfg.Cluster.Name) != nil {
@@ -61,7 +61,8 @@ func (cr *controlPlaneRunner) nodeAPIFlags(c *ClusterState) (flags []string) {
 	return flags
 }
 
-// WorkloadSocket returns the path of a node's Workload API without Kubernetes.
+// WorkloadSocket returns the path of a node's Workload API in chained mode without
+// Kubernetes.
 func (b *Bed) WorkloadSocket(cluster, node string) string { return b.workloadSocket(cluster, node) }
 
 func (l layout) workloadSocket(cluster, node string) string {

@@ -34,6 +34,16 @@ type process struct {
 	onHost bool
 }
 
+// isIn reports whether p is in a pod's network namespace. A path in /proc never
+// matches: it names another pod's namespace once its PID has been reused.
+func (p process) isIn(netns string) bool {
+	if p.onHost || strings.HasPrefix(filepath.Clean(netns), "/proc/") {
+		return false
+	}
+	info, err := os.Stat(netns)
+	return err == nil && os.SameFile(info, p.netns)
+}
+
 // matches requires a unit of a process in another network namespace, so that the
 // root of a container is not taken for the host's.
 func (r ProcessRule) matches(p process) bool {
@@ -56,6 +66,10 @@ func (s *Server) holdProcesses(ctx context.Context) (callers []*pod) {
 
 // serveMachine serves the socket for declared pods and host processes.
 func (s *Server) serveMachine(ctx context.Context, callers []*pod) {
+	if !hasPeerPidfd() {
+		s.setProblem("socket", "workloadSocket is not served: identifying its callers requires Linux 6.5 or later")
+		return
+	}
 	for ctx.Err() == nil {
 		l, err := listenForAll(s.cfg.Socket)
 		if err == nil {
@@ -67,6 +81,18 @@ func (s *Server) serveMachine(ctx context.Context, callers []*pod) {
 			wait.Sleep(ctx, listenRetry)
 		}
 	}
+}
+
+// hasPeerPidfd reports whether the kernel has SO_PEERPIDFD. Without it, a caller
+// whose PID was reused would get the identity of the new process.
+func hasPeerPidfd() bool {
+	fd, err := unix.Socket(unix.AF_UNIX, unix.SOCK_STREAM|unix.SOCK_CLOEXEC, 0)
+	if err != nil {
+		return true // Listening reports the error.
+	}
+	defer unix.Close(fd)
+	_, err = unix.GetsockoptInt(fd, unix.SOL_SOCKET, unix.SO_PEERPIDFD) // ENODATA, as it has no peer
+	return !errors.Is(err, unix.ENOPROTOOPT)
 }
 
 // listenForAll leaves the mode of an existing directory to its owner.
@@ -89,7 +115,7 @@ func (s *Server) identifyProcess(c *net.UnixConn, callers []*pod) *pod {
 		return nil
 	}
 	for row := range s.cfg.Tables.Endpoints.All(s.cfg.Tables.DB.ReadTxn()) {
-		if netns, err := os.Stat(row.Object.NetNS); err == nil && !caller.onHost && os.SameFile(netns, caller.netns) {
+		if caller.isIn(row.Object.NetNS) {
 			_, key := subjectOf(&row.Object)
 			s.mu.Lock()
 			p := s.pods[key]

@@ -45,6 +45,15 @@ func TestProcessRules(t *testing.T) {
 	}
 }
 
+func TestNamespaceNamedByAPIDIdentifiesNoPod(t *testing.T) {
+	for path, want := range map[string]bool{t.TempDir(): true, "/proc/self/ns/net": false} {
+		info, err := os.Stat(path)
+		if got := (process{netns: info}).isIn(path); err != nil || got != want {
+			t.Errorf("%s: got %t, %v", path, got, err)
+		}
+	}
+}
+
 func TestMachineSocketIdentifiesTheUser(t *testing.T) {
 	n, dir := newNode(t, "east", time.Hour), t.TempDir()
 	other := ProcessRule{UID: new(uint32(os.Geteuid() + 1)), Namespace: "ops", ServiceAccount: "other"}
@@ -52,6 +61,10 @@ func TestMachineSocketIdentifiesTheUser(t *testing.T) {
 	n.stop()
 	n.cfg.Socket, n.cfg.Processes = filepath.Join(dir, "s"), []ProcessRule{other, own}
 	n.start()
+	if !hasPeerPidfd() {
+		n.wantProblem("Linux 6.5")
+		return
+	}
 	n.eventually(func() error {
 		got, err := n.fetchAt(dir, "s")
 		if err == nil && got.ID.String() != "spiffe://east.mesh/ns/ops/sa/backup" {
