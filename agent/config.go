@@ -437,9 +437,9 @@ type WorkloadProcessConfig struct {
 	User string `json:"user,omitempty"`
 	// A system unit, such as nginx.service. Default: any unit.
 	Unit string `json:"unit,omitempty"`
-	// Namespace in the SPIFFE ID. Required.
+	// Namespace in the SPIFFE ID.
 	Namespace string `json:"namespace"`
-	// Service account in the SPIFFE ID. Required.
+	// Service account in the SPIFFE ID.
 	ServiceAccount string `json:"serviceAccount"`
 }
 

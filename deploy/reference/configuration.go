@@ -63,7 +63,11 @@ func writeFields(to *strings.Builder, structs map[string]*ast.StructType, path s
 			return err
 		}
 		fmt.Fprintf(to, "| `%s.%s` | %s |\n", path, name, about)
-		if inner, ok := f.Type.(*ast.Ident); ok && structs[inner.Name] != nil {
+		kind := f.Type
+		if list, ok := kind.(*ast.ArrayType); ok {
+			kind, name = list.Elt, name+"[]"
+		}
+		if inner, ok := kind.(*ast.Ident); ok && structs[inner.Name] != nil {
 			if err := writeFields(to, structs, path+"."+name, structs[inner.Name]); err != nil {
 				return err
 			}
