@@ -88,7 +88,7 @@ func (p *nodePart) describe(instance string, incarnation uint64) identity.Node {
 		VXLANPort: c.Node.VXLANPort, PeeringPort: c.Peering.Port, Transit: p.transit.entry(),
 		Gateways: true, Subnets: p.datapath.bpf.Gateway().Attachment().Subnets(),
 		Number: p.nodeNumber.number, Families: p.nodeNumber.self().Families, AcceptsNumbered: true, EtcdProxy: true,
-		ChangesPaths: true, ClusterTunnel: c.Cluster.Chained,
+		ChangesPaths: true, ClusterTunnel: c.Cluster.Chained, Scopes: true,
 		Version: identity.Version{Incarnation: incarnation, Sequence: 1},
 	}
 }

@@ -115,6 +115,8 @@ type Node struct {
 	// ChangesPaths is true if the node's agent can move a connected peer to another
 	// path.
 	ChangesPaths bool `json:"changesPaths,omitempty"`
+	// Scopes is true if the node's agent enforces the scopes of peers.
+	Scopes bool `json:"scopes,omitempty"`
 	// ClusterTunnel is true if the node, in chained mode, carries the traffic within
 	// its cluster that needs its sender's identity.
 	ClusterTunnel bool `json:"clusterTunnel,omitempty"`

@@ -13,6 +13,7 @@ import (
 	"google.golang.org/grpc/codes"
 
 	"causeway/identity"
+	"causeway/internal/scope"
 	"causeway/internal/wait/rtt"
 )
 
@@ -36,6 +37,9 @@ type ConnectOptions struct {
 	Isolated bool
 	// Path forces a path to the token's cluster. Its peers are unaffected.
 	Path PathChoice
+	// Scope limits what this cluster shares with the token's cluster. A limited
+	// scope implies Isolated.
+	Scope scope.Scope
 }
 
 // connector runs connects, as the joiner.
@@ -52,6 +56,9 @@ type connector struct {
 func (n *connector) connect(
 	ctx context.Context, local *localCluster, t Token, o ConnectOptions, report func(Event),
 ) error {
+	if err := n.records.checkEnforceable(ctx, o.Scope); err != nil {
+		return err
+	}
 	lock, err := lockConnecting(ctx, local.Config)
 	if err != nil {
 		return err
@@ -66,7 +73,7 @@ func (n *connector) connect(
 		report(e)
 	}
 	c := n.newConnect(local, t, progress{ordered, began})
-	c.isolated, c.choice = o.Isolated, o.Path
+	c.isolated, c.choice, c.scope = o.Isolated || o.Scope.Limited(), o.Path, o.Scope
 	if err := c.run(ctx); err != nil || c.isolated {
 		return err
 	}
@@ -102,6 +109,7 @@ type connect struct {
 	issuerConn
 	isolated bool
 	choice   PathChoice
+	scope    scope.Scope
 	own      side
 	issuer   side
 	// request is the issuer's CSR for its user in the local etcd.

@@ -12,6 +12,7 @@ import (
 	"google.golang.org/grpc/codes"
 
 	"causeway/identity"
+	"causeway/internal/scope"
 	"causeway/tunnel/transit"
 )
 
@@ -26,6 +27,8 @@ type Declaration struct {
 	TransitEndpoints []string
 	// Path forces a path. A connected peer changes to it.
 	Path PathChoice
+	// Scope limits what this cluster shares with the peer.
+	Scope scope.Scope
 	// AllowNodeAddressChange is as in [PathOptions].
 	AllowNodeAddressChange bool
 	// Unreachable is true if the last attempt to contact the peer failed.
@@ -99,7 +102,7 @@ func standing(reason, format string, args ...any) *Standing {
 // Check returns why the cluster named self cannot use d, or nil.
 func (d Declaration) Check(self string) *Standing {
 	if err := errors.Join(checkClusterName(d.Peer), checkOptionalEndpoints(d.endpoints()),
-		checkOptionalEndpoints(d.transit()), d.Path.Check()); err != nil {
+		checkOptionalEndpoints(d.transit()), d.Path.Check(), checkScope(d.Scope)); err != nil {
 		return standing(ReasonInvalidSpec, "%s", err)
 	}
 	distinct := len(slices.Compact(slices.Sorted(slices.Values(d.Secret))))

@@ -54,7 +54,7 @@ func (c *connect) join(ctx context.Context) error {
 	err = c.connector.records.administer(ctx, func(access Administrator) error {
 		// Revoke even if the outcome of GrantRead is unknown.
 		c.undo.add(func(ctx context.Context) error { return c.connector.records.revoke(ctx, user) })
-		return access.GrantRead(ctx, user, kvstore.Prefix)
+		return access.GrantRead(ctx, user, readPrefix(c.scope))
 	})
 	if err != nil {
 		return fmt.Errorf("create user %s in the local etcd: %w", user, err)
@@ -162,7 +162,7 @@ func (c *connect) buildRecord(resp *JoinResponse, key []byte, user string) error
 	c.peer = Peer{
 		Cluster: c.issuer.info, State: Joining, Since: c.local.Now(),
 		Authority: string(c.issuer.pem), Cert: string(pair.Cert), Key: string(pair.Key), User: user,
-		UserExpires: c.peer.UserExpires, Isolated: c.isolated,
+		UserExpires: c.peer.UserExpires, Isolated: c.isolated, Scope: c.scope,
 		Restricted: c.issuer.restricted, Access: c.local.accessAt(c.issuer),
 	}
 	c.peer.setPath(c.own.path, c.issuer, c.linkKey)

@@ -144,6 +144,9 @@ func sealOf(ca *pki.Authority, p Peer) string {
 	mac.Write(encode([]any{
 		p.Name(), p.Cluster.ID, p.State, p.Authority, p.User, p.FirstUser, p.Isolated, p.Restricted, p.Exposed.IsZero(),
 	}))
+	if p.Scope.Limited() {
+		mac.Write(encode(p.Scope))
+	}
 	if p.Path.Indirect() {
 		mac.Write(encode([]any{p.Path, p.StoreNames}))
 	}

@@ -127,7 +127,7 @@ func (v *server) authorizeIntroduction(ctx context.Context, name string) (_, _ P
 }
 
 func mayIntroduce(a, b Peer) bool {
-	return a.Name() != b.Name() && a.State == Connected && b.State == Connected && !a.Isolated && !b.Isolated
+	return a.Name() != b.Name() && a.introduces() && b.introduces()
 }
 
 // Introduce obtains a token from another peer on the caller's behalf.
@@ -185,7 +185,7 @@ func (v *server) Invite(ctx context.Context, req *InviteRequest) (*InviteRespons
 	if err := checkClusterName(req.GetCluster()); err != nil {
 		return nil, reject(codes.InvalidArgument, Refusal_UNKNOWN, "%s", err)
 	}
-	if caller.State != Connected || caller.Isolated || req.GetCluster() == v.Self.Cluster ||
+	if !caller.introduces() || req.GetCluster() == v.Self.Cluster ||
 		req.GetCluster() == caller.Name() {
 		return nil, reject(codes.FailedPrecondition, Refusal_UNKNOWN,
 			"cluster %s is not allowed to introduce cluster %s", caller.Name(), req.GetCluster())

@@ -172,7 +172,10 @@ func (v *server) Join(ctx context.Context, req *JoinRequest) (*JoinResponse, err
 		return nil, reject(codes.InvalidArgument, Refusal_UNKNOWN,
 			"the certificate issued for cluster %s is invalid: %s", v.Self.Cluster, sanitize(err.Error()))
 	}
-	p.Isolated = t.Isolated || req.GetIsolated()
+	p.Isolated, p.Scope = t.Isolated || req.GetIsolated(), t.Scope
+	if err := v.records.checkEnforceable(ctx, p.Scope); err != nil {
+		return nil, v.localFailure(err)
+	}
 	linkKey, err := linkKeyOf(joiner.path, req.GetLinkKey())
 	if err != nil {
 		return nil, err
@@ -255,7 +258,7 @@ func (v *server) admit(
 	if err != nil {
 		return nil, err
 	}
-	if err := access.GrantRead(ctx, p.User, kvstore.Prefix); err != nil {
+	if err := access.GrantRead(ctx, p.User, readPrefix(p.Scope)); err != nil {
 		return nil, fmt.Errorf("create user %s in the local etcd: %w", p.User, err)
 	}
 	used, use := t.usedBy(p.Name(), v.Now())

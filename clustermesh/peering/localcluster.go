@@ -60,7 +60,7 @@ func (l *localCluster) side(ctx context.Context) (side, error) {
 		own.peers = append(own.peers, knownPeer{
 			info: p.Cluster, state: p.State, since: p.Since, replaceable: replaceable(p, l.Now()),
 			authority:  pki.FingerprintOf(cert),
-			introduced: p.State == Connected && !p.Isolated, byTransit: p.ByTransit(), endpoints: p.Endpoints,
+			introduced: p.introduces(), byTransit: p.ByTransit(), endpoints: p.Endpoints,
 			declared: p.Declared,
 		})
 	}

@@ -33,7 +33,7 @@ func (h pathsServer) meet(
 	if err != nil {
 		return err
 	}
-	if caller.State != Connected || caller.Isolated {
+	if !caller.introduces() {
 		return reject(codes.FailedPrecondition, Refusal_UNKNOWN, "cluster %s is not allowed to introduce clusters",
 			caller.Name())
 	}

@@ -133,7 +133,13 @@ func (p pairingServer) Pair(req *PairRequest, stream grpc.ServerStreamingServer[
 	if err != nil {
 		return h.api.localFailure(err)
 	}
-	options := TokenOptions{TTL: pairConnectTimeout, Isolated: true, authority: string(req.GetAuthority())}
+	d, found := h.Declarations.Lookup(ctx, req.GetCluster())
+	if !found {
+		return reject(codes.NotFound, Refusal_UNKNOWN, "it has no Peering for this cluster")
+	}
+	options := TokenOptions{
+		TTL: pairConnectTimeout, Isolated: true, Scope: d.Scope, authority: string(req.GetAuthority()),
+	}
 	token, err := h.tokens.create(ctx, local, options, req.GetCluster())
 	if err != nil {
 		return h.api.localFailure(err)

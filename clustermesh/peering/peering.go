@@ -20,6 +20,7 @@ import (
 	"causeway/clustermesh/gossip"
 	"causeway/identity"
 	"causeway/identity/pki"
+	"causeway/internal/scope"
 	"causeway/kvstore"
 	"causeway/tunnel/transit"
 )
@@ -89,6 +90,9 @@ type Peer struct {
 	// Isolated is true if either cluster opted out of connecting to the other's
 	// peers. Neither then introduces its peers.
 	Isolated bool `json:"isolated,omitempty"`
+	// Scope is what this cluster exports to the peer and imports from it. The
+	// peer's own record has the scope of the other side.
+	Scope scope.Scope `json:"scope,omitzero"`
 	// Declared is true if a Peering resource manages the connection. It only selects
 	// the advice in messages.
 	Declared bool `json:"declared,omitempty"`

@@ -274,7 +274,8 @@ func (r *Reconciler) join(ctx context.Context, t *declarationState) {
 			}}
 			return nil
 		}
-		failure = r.h.Connect(ctx, resp.GetToken(), ConnectOptions{Isolated: true, Path: path}, func(e Event) {
+		options := ConnectOptions{Isolated: true, Path: path, Scope: t.Scope}
+		failure = r.h.Connect(ctx, resp.GetToken(), options, func(e Event) {
 			if e.Notice || e.Stage == StageRenumber {
 				r.h.Log.Info(e.Text, "cluster", t.Peer)
 			}

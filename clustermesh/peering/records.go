@@ -13,6 +13,7 @@ import (
 
 	"causeway/identity"
 	"causeway/identity/pki"
+	"causeway/internal/scope"
 	"causeway/kvstore"
 	"causeway/lb"
 )
@@ -31,6 +32,7 @@ func PeerKey(cluster string) string { return PeersPrefix + cluster }
 // EncodePeer returns the stored form of a record.
 func EncodePeer(p Peer) []byte {
 	p.Since, p.UserExpires, p.Exposed = p.Since.UTC(), p.UserExpires.UTC(), p.Exposed.UTC()
+	p.State = storedState(p)
 	return encode(p)
 }
 
@@ -43,6 +45,9 @@ func DecodePeer(key string, value []byte) (Peer, error) {
 		return Peer{}, fmt.Errorf("peer record: key %.100q does not begin with %s", key, PeersPrefix)
 	}
 	err := lb.Unmarshal(value, &p)
+	if err == nil {
+		err = readState(&p)
+	}
 	if err == nil {
 		err = checkPeer(p)
 	}
@@ -108,6 +113,8 @@ type TokenRecord struct {
 	// Secret is the SHA-256 of the token's secret.
 	Secret   []byte `json:"secret"`
 	Isolated bool   `json:"isolated,omitempty"`
+	// Scope is the scope that the joining cluster gets in this cluster's record.
+	Scope scope.Scope `json:"scope,omitzero"`
 	// For names the only cluster that may use the token. It is set on tokens
 	// created for an introduction.
 	For string `json:"for,omitempty"`
@@ -127,12 +134,13 @@ func tokenKey(id string) string { return tokensPrefix + id }
 
 func encodeTokenRecord(r TokenRecord) []byte {
 	r.Created, r.Expires, r.UsedAt = r.Created.UTC(), r.Expires.UTC(), r.UsedAt.UTC()
-	return encode(r)
+	return encode(storeToken(r))
 }
 
 func decodeTokenRecord(key string, value []byte) (TokenRecord, error) {
-	var r TokenRecord
-	err := lb.Unmarshal(value, &r)
+	var stored storedToken
+	err := lb.Unmarshal(value, &stored)
+	r := stored.record()
 	switch {
 	case err != nil:
 	case key != tokenKey(r.ID) || checkID(r.ID) != nil:

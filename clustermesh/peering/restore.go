@@ -13,7 +13,7 @@ func (r *recordStore) restore(ctx context.Context, peers []Peer) error {
 	return r.administer(ctx, func(access Administrator) error {
 		for _, p := range peers {
 			if p.State != Left {
-				if err := access.GrantRead(ctx, p.User, kvstore.Prefix); err != nil {
+				if err := access.GrantRead(ctx, p.User, readPrefix(p.Scope)); err != nil {
 					return fmt.Errorf("recreate user %s in the local etcd: %w", p.User, err)
 				}
 			}
@@ -55,6 +55,6 @@ func (r *recordStore) restoreFromBackup(ctx context.Context, p Peer, overwrite b
 		if !found || now.State == Left {
 			return nil
 		}
-		return access.GrantRead(ctx, now.User, kvstore.Prefix)
+		return access.GrantRead(ctx, now.User, readPrefix(now.Scope))
 	})
 }

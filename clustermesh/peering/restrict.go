@@ -11,7 +11,6 @@ import (
 
 	"causeway/identity/pki"
 	"causeway/internal/wait/rtt"
-	"causeway/kvstore"
 )
 
 // Access is the access that a peer grants to this cluster's certificate, which
@@ -98,7 +97,7 @@ func (r *recordStore) replaceUser(ctx context.Context, p storedPeer, request []b
 		if err := access.Revoke(ctx, old); err != nil {
 			return err
 		}
-		err := access.GrantRead(ctx, user, kvstore.Prefix)
+		err := access.GrantRead(ctx, user, readPrefix(p.Scope))
 		if err == nil {
 			err = r.swap(ctx, p)
 		}

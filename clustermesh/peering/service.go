@@ -136,6 +136,9 @@ func (s *Service) CreateToken(ctx context.Context, o TokenOptions) (Token, error
 	if o.TTL < minTTL || o.TTL > maxTTL {
 		return Token{}, fmt.Errorf("invalid token TTL %s: must be between %s and %s", o.TTL, minTTL, maxTTL)
 	}
+	if err := s.records.checkEnforceable(ctx, o.Scope); err != nil {
+		return Token{}, err
+	}
 	local, err := s.role.describe(ctx)
 	if err != nil {
 		return Token{}, err

@@ -12,6 +12,7 @@ import (
 	"google.golang.org/grpc/codes"
 
 	"causeway/clustermesh/internal/nodelink"
+	"causeway/internal/scope"
 	"causeway/kvstore"
 	"causeway/lb"
 )
@@ -35,6 +36,9 @@ type TokenOptions struct {
 	// Isolated prevents the joining cluster from being introduced to this
 	// cluster's peers.
 	Isolated bool
+	// Scope limits what this cluster shares with the joining cluster. A limited
+	// scope implies Isolated.
+	Scope scope.Scope
 	// authority, if set, is the fingerprint of the only CA that may use the token.
 	// It is a string so that the struct stays comparable, as released.
 	authority string
@@ -69,6 +73,9 @@ func (s *tokenStore) create(ctx context.Context, local *localCluster, o TokenOpt
 	}
 	record := recordOf(t)
 	record.Created, record.Node, record.Isolated, record.For = now.UTC(), s.Self.Node, o.Isolated, only
+	if record.Scope = o.Scope; o.Scope.Limited() {
+		record.Isolated = true
+	}
 	if o.authority != "" {
 		record.ForAuthority = []byte(o.authority)
 	}

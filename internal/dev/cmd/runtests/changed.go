@@ -13,7 +13,7 @@ import (
 // catch. TestEveryPackageBelongsToAnArea requires an area for every package.
 // The area pki is left out, so that CI neither builds nor needs its programs.
 var watched = map[string][]string{
-	"store": {"kvstore", "internal/kv", "clustermesh/peering", "clustermesh/internal/nodelink", "internal/trust/caholder", "internal/trust/nodecreds", "internal/atomicfile"},
+	"store": {"kvstore", "internal/kv", "internal/scope", "clustermesh/peering", "clustermesh/internal/nodelink", "internal/trust/caholder", "internal/trust/nodecreds", "internal/atomicfile"},
 	"mesh": {
 		"agent", "clustermesh", "identity", "cmd", "lb", "companion", "tunnel/transit", "internal/trust/svid", "internal/trust/nodeapi",
 		"internal/trust/nodecreds", "internal/trust/caholder", "internal/wait", "internal/packed", "internal/tcpreset", "internal/unroot",

@@ -1,0 +1,79 @@
+package peering
+
+import (
+	"errors"
+	"fmt"
+	"strings"
+
+	"causeway/internal/scope"
+	"causeway/kvstore"
+)
+
+// scopedState precedes the stored state of a peer that has a scope. A release
+// without scopes rejects such a record as damaged. It then neither serves the
+// peer, which it would do without limits, nor rewrites the record without its
+// scope.
+const scopedState = "scoped-"
+
+// storedState returns the state that a record is stored with.
+func storedState(p Peer) State {
+	if p.Scope.Limited() && p.State != Left {
+		return scopedState + p.State
+	}
+	return p.State
+}
+
+// readState reverses storedState.
+func readState(p *Peer) error {
+	state, scoped := strings.CutPrefix(string(p.State), scopedState)
+	if scoped && !p.Scope.Limited() {
+		return errors.New("its state requires a scope, but it has none")
+	}
+	p.State = State(state)
+	return checkScope(p.Scope)
+}
+
+// checkScope rejects a scope that a record cannot hold.
+func checkScope(s scope.Scope) error {
+	for _, set := range []scope.Namespaces{s.Export, s.Import} {
+		if names, _ := set.Names(); len(names) > scope.MaxNamespaces {
+			return fmt.Errorf("the scope lists %d namespaces; the limit is %d", len(names), scope.MaxNamespaces)
+		}
+	}
+	return nil
+}
+
+// readPrefix returns the prefix that the etcd user of a peer with this scope is
+// granted.
+func readPrefix(s scope.Scope) string {
+	if s.Export.All() {
+		return kvstore.Prefix
+	}
+	return kvstore.FilteredPrefix
+}
+
+// introduces reports whether the peer takes part in introductions. A scope rules
+// them out, because they would reveal other peers and connect them without one.
+func (p *Peer) introduces() bool { return p.State == Connected && !p.Isolated && !p.Scope.Limited() }
+
+// storedToken is the stored form of a TokenRecord. A token with a scope has its
+// hash in ScopedSecret, so that a release without scopes cannot accept it.
+type storedToken struct {
+	TokenRecord
+	ScopedSecret []byte `json:"scopedSecret,omitempty"`
+}
+
+func storeToken(r TokenRecord) storedToken {
+	s := storedToken{TokenRecord: r}
+	if r.Scope.Limited() {
+		s.ScopedSecret, s.Secret = r.Secret, nil
+	}
+	return s
+}
+
+func (s storedToken) record() TokenRecord {
+	if s.Scope.Limited() {
+		s.Secret = s.ScopedSecret
+	}
+	return s.TokenRecord
+}

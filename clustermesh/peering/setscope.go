@@ -1,0 +1,114 @@
+package peering
+
+import (
+	"context"
+	"errors"
+	"fmt"
+	"strings"
+
+	"causeway/identity"
+	"causeway/internal/scope"
+	"causeway/kvstore"
+)
+
+// ErrScopeUnsupported means that this cluster cannot enforce a scope.
+var ErrScopeUnsupported = errors.New("this cluster cannot enforce the scope")
+
+// SetScope replaces the scope of a peer, without reconnecting. The peer takes no
+// part, and may be unreachable. It needs the CA key.
+func (s *Service) SetScope(ctx context.Context, peer string, to scope.Scope) error {
+	r := s.records
+	p, found, err := r.get(ctx, peer)
+	switch {
+	case err != nil:
+		return err
+	case !found || p.State == Left:
+		return fmt.Errorf("cluster %.80q is not a connected peer: see clustermesh peers", peer)
+	}
+	// Older nodes already reject a scoped record, and must not prevent narrowing it.
+	if !p.Scope.Limited() {
+		if err := r.checkNodesEnforce(ctx, to); err != nil {
+			return err
+		}
+	}
+	if err := r.checkEtcdEnforces(ctx, to); err != nil {
+		return err
+	}
+	return r.administer(ctx, func(access Administrator) error {
+		// An etcd without the filter must deny the peer whenever the record limits it.
+		if !to.Export.All() {
+			if err := access.GrantRead(ctx, p.User, kvstore.FilteredPrefix); err != nil {
+				return fmt.Errorf("restrict user %s in the local etcd: %w", p.User, err)
+			}
+		}
+		if err := r.update(ctx, p.Peer, func(p *Peer) { p.Scope = to }); err != nil {
+			return err
+		}
+		now, found, err := r.get(ctx, peer)
+		if err != nil {
+			return err
+		}
+		if !found || now.State == Left || now.User != p.User {
+			// The grant above may have recreated a revoked user.
+			return errors.Join(fmt.Errorf("the connection with cluster %s changed meanwhile: try again", peer),
+				access.Revoke(ctx, p.User))
+		}
+		if err := access.GrantRead(ctx, now.User, readPrefix(now.Scope)); err != nil {
+			return fmt.Errorf("update user %s in the local etcd: %w", now.User, err)
+		}
+		r.Log.Info("set a peer's scope", "cluster", peer, "export", to.Export, "import", to.Import)
+		return nil
+	})
+}
+
+// checkEnforceable rejects a scope for a new peer that this cluster would not
+// enforce.
+func (r *recordStore) checkEnforceable(ctx context.Context, s scope.Scope) error {
+	if err := r.checkNodesEnforce(ctx, s); err != nil {
+		return err
+	}
+	return r.checkEtcdEnforces(ctx, s)
+}
+
+func (r *recordStore) checkNodesEnforce(ctx context.Context, s scope.Scope) error {
+	if !s.Limited() {
+		return nil
+	}
+	entries, err := r.Store.List(ctx, identity.NodesPrefix(r.Self.Cluster))
+	if err != nil {
+		return fmt.Errorf("list the nodes: %w", err)
+	}
+	var older []string
+	for _, e := range entries {
+		if n, err := identity.DecodeNode(e.Key, e.Value); err == nil && !n.Scopes {
+			older = append(older, n.Name)
+		}
+	}
+	if len(older) > 0 {
+		return fmt.Errorf("%w: these nodes run a release without scopes: %.300s: upgrade them first",
+			ErrScopeUnsupported, strings.Join(older, ", "))
+	}
+	return nil
+}
+
+// filterChecker is an Administrator that can tell whether etcd filters reads.
+type filterChecker interface {
+	CheckFilter(ctx context.Context) error
+}
+
+func (r *recordStore) checkEtcdEnforces(ctx context.Context, s scope.Scope) error {
+	if err := checkScope(s); err != nil || s.Export.All() {
+		return err
+	}
+	return r.administer(ctx, func(access Administrator) error {
+		err := kvstore.ErrNoFilter
+		if checker, ok := access.(filterChecker); ok {
+			err = checker.CheckFilter(ctx)
+		}
+		if errors.Is(err, kvstore.ErrNoFilter) {
+			return fmt.Errorf("%w: %w: limiting exports needs clustermesh kvstore of this release, "+
+				"and does not work with an external etcd", ErrScopeUnsupported, err)
+		}
+		return err
+	})
+}
