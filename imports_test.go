@@ -225,6 +225,7 @@ var layers = []layer{
 		tests: []string{"identity"}},
 	{folder: "internal/diagnose/connectivity/probe", why: "it is an application that knows nothing of Causeway", tests: []string{"testbed/port"}},
 	{folder: "k8s/probes", may: []string{"internal/diagnose/connectivity", "internal/diagnose/connectivity/probe", "k8s", "k8s/install", "k8s/relay", "k8s/remote", "lb"}, why: "it only manages the connectivity test's objects"},
+	{folder: "internal/globaldns", may: []string{"internal/kv", "lb"}, why: "it is pure: documents in, records out"},
 	{folder: "internal/clustersetdns", why: "it answers from any list of imports"},
 	{folder: "k8s/imports", may: []string{"internal/clustersetdns", "k8s/internal/watch"}, why: "it only reads what agents have written"},
 	{folder: "internal/cilium", why: "the installer and the agent share it"},
@@ -254,7 +255,7 @@ var layers = []layer{
 }
 
 // everywhere lists the packages that any folder may import.
-var everywhere = []string{"internal/atomicfile", "internal/envoyconfig", "internal/publicca", "internal/routepolicy", "internal/routing", "internal/scope", "internal/wait", "internal/wait/rtt"}
+var everywhere = []string{"internal/atomicfile", "internal/envoyconfig", "internal/globaldns", "internal/publicca", "internal/routepolicy", "internal/routing", "internal/scope", "internal/wait", "internal/wait/rtt"}
 
 // internalLayers lists the layers of internal/, lowest first. A package there is
 // in the layer of the first folder that contains it, or else a leaf. Besides its
@@ -267,7 +268,7 @@ var internalLayers = []struct {
 	uses    []string // packages outside internal/; "..." is any
 }{
 	{name: "leaves"},
-	{name: "routing", folders: []string{"internal/routing"}, uses: []string{"lb"}},
+	{name: "routing", folders: []string{"internal/globaldns", "internal/routing"}, uses: []string{"lb"}},
 	{
 		name:    "trust protocols",
 		folders: []string{"internal/trust/inspection", "internal/trust/nodeapi", "internal/trust/svid", "internal/trust/upstream"},

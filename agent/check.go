@@ -113,6 +113,9 @@ func (c *Config) check() error {
 	if err := c.Peering.check(); err != nil {
 		return fmt.Errorf("peering: %w", err)
 	}
+	if err := c.GlobalDNS.Check(); err != nil {
+		return err
+	}
 	if err := c.checkTransit(); err != nil {
 		return fmt.Errorf("transit: %w", err)
 	}

@@ -52,6 +52,8 @@ type Config struct {
 	Peering PeeringConfig `json:"peering,omitzero"`
 	// Transit nodes, which relay traffic to peers whose nodes are not reachable.
 	Transit TransitConfig `json:"transit,omitzero"`
+	// The authoritative DNS server for host names that several clusters serve.
+	GlobalDNS GlobalDNSConfig `json:"globalDNS,omitzero"`
 	// The L7 proxy process.
 	Proxy ProxyConfig `json:"proxy,omitzero"`
 	// The connection to the Kubernetes API server. Without this section, pods

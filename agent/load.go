@@ -75,6 +75,7 @@ func (c *Config) setDefaults() {
 	}
 	c.setCredentialDefaults()
 	c.setTransitDefaults()
+	c.setGlobalDNSDefaults()
 }
 
 // hostName returns the machine's lower-case host name without its domain, or ""

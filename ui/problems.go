@@ -23,6 +23,7 @@ var remedies = map[string]remedy{
 	api.ProblemEtcd:          {"etcd is unhealthy", "Restore quorum, and check the disk space.", "status --verbose"},
 	api.ProblemExport:        {"Global Services are not fully exported", "Check etcd.", "status --verbose"},
 	api.ProblemGateway:       {"A gateway is not served", "Check its address and the controller.", "gateway list"},
+	api.ProblemGlobalDNS:     {"Global DNS is impaired", "Check the names and the delegation.", "global-dns list"},
 	api.ProblemGossip:        {"Nodes are not responding", "Check the nodes and their gossip ports.", "members"},
 	api.ProblemKubernetes:    {"The Kubernetes API is unavailable", "Check the API server and the agent's RBAC rules.", "status --verbose"},
 	api.ProblemL7Proxy:       {"A proxy is not running", "Read the log that the message names.", "l7 stats"},

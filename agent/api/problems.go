@@ -20,6 +20,7 @@ const (
 	ProblemExport        = "export-incomplete"
 	ProblemFlowExport    = "flow-export"
 	ProblemGateway       = "gateway"
+	ProblemGlobalDNS     = "global-dns"
 	ProblemGossip        = "gossip-unhealthy"
 	ProblemKubernetes    = "kubernetes-api"
 	ProblemL7Proxy       = "l7-proxy"

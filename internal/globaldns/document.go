@@ -1,0 +1,100 @@
+package globaldns
+
+import (
+	"errors"
+	"fmt"
+	"time"
+
+	"causeway/internal/kv"
+	"causeway/lb"
+)
+
+// Readiness is whether a cluster has backends for a host name.
+type Readiness string
+
+const (
+	// Local means that every Service has a ready backend in the cluster.
+	Local Readiness = "local"
+	// Remote means that every Service has one, but some only in other clusters.
+	Remote Readiness = "remote"
+	// Partial means that only some of the Services have one.
+	Partial Readiness = "partial"
+	// NotReady means that no Service has one.
+	NotReady Readiness = "none"
+)
+
+// And returns the readiness of two groups of Services together. The empty value
+// stands for no Services.
+func (r Readiness) And(other Readiness) Readiness {
+	switch {
+	case r == "" || r == other:
+		return other
+	case other == "":
+		return r
+	case r.complete() && other.complete():
+		return Remote
+	}
+	return Partial
+}
+
+func (r Readiness) complete() bool { return r == Local || r == Remote }
+
+// Document is a [Declaration] as peers see it: with the state of its Services
+// instead of their names. It is a table row, and immutable once it is shared.
+type Document struct {
+	Cluster string `json:"cluster"`
+	ID
+	Created time.Time `json:"created,omitzero"`
+	Endpoint
+	Hosts []Host `json:"hosts,omitempty"`
+}
+
+// Host is a host name in a [Document].
+type Host struct {
+	Name string `json:"name"`
+	// Ready is empty if the name has no Services.
+	Ready Readiness `json:"ready,omitempty"`
+	Split Split     `json:"split,omitzero"`
+}
+
+// DocumentsPrefix is followed by an [ID.Path]. It is under identities/ because
+// older releases ignore unknown keys there.
+func DocumentsPrefix(cluster string) string { return kv.Prefix + "identities/" + cluster + "/dns/" }
+
+// Key returns the document's etcd key.
+func (d *Document) Key() string { return DocumentsPrefix(d.Cluster) + d.Path() }
+
+// Encode returns the stored form.
+func (d *Document) Encode() []byte { return encode(d) }
+
+// Names returns the names of its hosts.
+func (d *Document) Names() []string {
+	names := make([]string, len(d.Hosts))
+	for i, h := range d.Hosts {
+		names[i] = h.Name
+	}
+	return names
+}
+
+// DecodeDocument decodes and validates an entry of a cluster's etcd.
+func DecodeDocument(cluster, key string, value []byte) (*Document, error) {
+	d := &Document{}
+	err := lb.Unmarshal(value, d)
+	if err == nil && (d.Cluster != cluster || d.Key() != key) {
+		err = fmt.Errorf("the value is for %.400q", d.Key())
+	}
+	if err == nil {
+		err = errors.Join(d.ID.check(), d.Endpoint.check(), checkHosts(d.Names()))
+	}
+	for i := 0; i < len(d.Hosts) && err == nil; i++ {
+		h := &d.Hosts[i]
+		if h.Ready != "" && h.Ready != NotReady && !h.Ready.complete() {
+			h.Ready = Partial // or a value of a later release
+		}
+		err = h.Split.check()
+	}
+	if err != nil {
+		return nil, fmt.Errorf("global DNS entry %.400q: %w", key, err)
+	}
+	return d, nil
+}
