@@ -12,7 +12,7 @@ import (
 var capabilities = []string{
 	"ipv4", capabilityIPv6, "vxlan", capabilityWireGuard, identity.CapabilityAsked, identity.CapabilityAliases,
 	identity.CapabilityNodeVXLANPort, identity.CapabilityRouteByAddress, peering.CapabilityPaths,
-	identity.CapabilityClusterDrain, peering.CapabilityPathChange,
+	identity.CapabilityIDAliases, identity.CapabilityClusterDrain, peering.CapabilityPathChange,
 }
 
 const (

@@ -49,7 +49,7 @@ func (p *followersPart) Start(ctx context.Context, r *runner) error {
 // newFollower returns the Follower that applies a channel to the tables.
 func (p *followersPart) newFollower(ctx context.Context, c *peers.Channel) *clustermesh.Follower {
 	cfg := clustermesh.FollowerConfig{
-		Cluster: c.Cluster, ID: c.ID, Path: c.Peer().Path,
+		Cluster: c.Cluster, ID: c.ID, IDAlias: c.Peer().IDAlias, Path: c.Peer().Path,
 		Self:  identity.NodeName{Cluster: p.cfg.Cluster.Name, Node: p.cfg.Node.Name},
 		Store: c.Store, Tables: p.tables, Refusals: p.refusals, Claims: p.node.claims, Log: p.log,
 		Synced:   func() { p.prune.storeSynced(ctx, c) },

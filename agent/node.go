@@ -88,14 +88,14 @@ func (p *nodePart) describe(instance string, incarnation uint64) identity.Node {
 		VXLANPort: c.Node.VXLANPort, PeeringPort: c.Peering.Port, Transit: p.transit.entry(),
 		Gateways: true, Subnets: p.datapath.bpf.Gateway().Attachment().Subnets(),
 		Number: p.nodeNumber.number, Families: p.nodeNumber.self().Families, AcceptsNumbered: true, EtcdProxy: true,
-		ChangesPaths: true, ClusterTunnel: c.Cluster.Chained, Scopes: true,
+		ChangesPaths: true, AliasesIDs: true, ClusterTunnel: c.Cluster.Chained, Scopes: true,
 		Version: identity.Version{Incarnation: incarnation, Sequence: 1},
 	}
 }
 
 // clusterInfo describes the cluster as it is now, for peers. Unlike Config.info
 // it has the pod ranges discovered so far, and offers routing by address,
-// indirect paths and path changes only if every node supports them.
+// indirect paths, path changes and alias IDs only if every node supports them.
 func (p *nodePart) clusterInfo() identity.ClusterInfo {
 	info := p.claims.Self()
 	nodes := p.tables.Nodes
@@ -109,6 +109,9 @@ func (p *nodePart) clusterInfo() identity.ClusterInfo {
 		}
 		if !row.Object.ChangesPaths {
 			lacking[peering.CapabilityPathChange] = true
+		}
+		if !row.Object.AliasesIDs {
+			lacking[identity.CapabilityIDAliases] = true
 		}
 	}
 	info.Capabilities = slices.DeleteFunc(slices.Clone(info.Capabilities), func(c string) bool { return lacking[c] })

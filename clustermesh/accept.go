@@ -91,7 +91,7 @@ func (f *Follower) accept(txn statedb.WriteTxn, key string, value []byte) error 
 }
 
 func (f *Follower) acceptCluster(txn statedb.WriteTxn, key string, value []byte) error {
-	info, err := identity.DecodeCluster(key, value)
+	info, err := f.scope.decodeCluster(key, value)
 	if err != nil {
 		return err
 	}
@@ -188,6 +188,7 @@ func (f *Follower) acceptIdentity(txn statedb.WriteTxn, key string, value []byte
 	if err != nil {
 		return err
 	}
+	id.Number = f.scope.localIdentity(id.Number)
 	if err := f.scope.channel(txn).CheckIdentity(id); err != nil {
 		return err
 	}
@@ -243,6 +244,7 @@ func (f *Follower) acceptService(txn statedb.WriteTxn, key string, value []byte)
 	if err != nil {
 		return err
 	}
+	service.ClusterID = f.scope.localOwner(service.ClusterID)
 	if err := f.scope.channel(txn).CheckService(service); err != nil {
 		return err
 	}

@@ -44,6 +44,7 @@ func (sc *clusterScope) addressKey(text string) (string, error) {
 }
 
 func (sc *clusterScope) translateNode(n identity.Node) (identity.Node, error) {
+	n.ClusterID, n.IDAlias = sc.localID(n.ClusterID), sc.cfg.IDAlias
 	real := identity.Channel{
 		Cluster: sc.cfg.Cluster, ID: sc.cfg.ID, PodCIDRs: sc.info.PodCIDRs, ByAddress: sc.info.ByAddress(),
 	}
@@ -54,6 +55,7 @@ func (sc *clusterScope) translateNode(n identity.Node) (identity.Node, error) {
 }
 
 func (sc *clusterScope) translateAddress(a *identity.Address) error {
+	a.ClusterID, a.Identity = sc.localID(a.ClusterID), sc.localIdentity(a.Identity)
 	local, err := sc.localAddress(a.Prefix.Addr())
 	a.Prefix = netip.PrefixFrom(local, a.Prefix.Bits())
 	return err
@@ -79,6 +81,7 @@ func (sc *clusterScope) translateService(s *lb.Service) error {
 }
 
 func (sc *clusterScope) translateSlice(s *lb.Slice) error {
+	s.ClusterID = sc.localOwner(s.ClusterID)
 	for i := range s.Backends {
 		b := &s.Backends[i]
 		local, err := sc.localAddress(b.Address)

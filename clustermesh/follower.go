@@ -32,6 +32,8 @@ type FollowerConfig struct {
 	// Cluster and ID identify the only cluster whose entries are accepted.
 	Cluster string
 	ID      identity.ClusterID
+	// IDAlias is a peer's. If it has a real ID, the entries contain that instead of ID.
+	IDAlias identity.IDAlias
 	// Path is how a peer's nodes are reached. Change it with SetPath.
 	Path identity.Path
 	// Self is the local node. It is the source of truth for its own entries, so

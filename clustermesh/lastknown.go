@@ -113,7 +113,7 @@ func (f *Follower) firstListing(batch kv.Batch, now time.Time) kv.Batch {
 // describesCluster reports whether a cluster entry is this cluster's. Another
 // cluster's etcd must not count as one from which everything was deleted.
 func (f *Follower) describesCluster(value []byte) bool {
-	info, err := identity.DecodeCluster(identity.ClusterKey, value)
+	info, err := f.scope.decodeCluster(identity.ClusterKey, value)
 	return err == nil && (identity.Channel{Cluster: f.Cluster, ID: f.ID}).CheckCluster(info) == nil
 }
 

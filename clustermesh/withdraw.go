@@ -37,6 +37,7 @@ func (f *Follower) delete(txn statedb.WriteTxn, key string) {
 	case parts[0] == "identities" && len(parts) == 4 && parts[2] == "ids":
 		var number identity.Number
 		if _, e := fmt.Sscan(parts[3], &number); e == nil {
+			number = f.scope.localIdentity(number)
 			err = table.Remove(txn, f.Tables.Identities, f.Tables.Identities.Key(identity.Identity{Number: number}))
 		}
 	case parts[0] == "addresses" && len(parts) == 3:

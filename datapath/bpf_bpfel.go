@@ -496,7 +496,7 @@ type bpfNode struct {
 	Cluster   uint8
 	Mode      uint8
 	Flags     uint8
-	Pad       uint8
+	KnownAs   uint8
 	Mtu       uint16
 	VxlanPort uint16
 	Address   bpfIpAddr

@@ -189,6 +189,7 @@ func (m *TunnelMap) entry(t identity.Tunnel) (bpfNode, error) {
 		return bpfNode{}, fmt.Errorf("an MTU of %d bytes is not between 0 and %d", t.MTU, math.MaxUint16)
 	}
 	value := bpfNode{Cluster: uint8(t.ClusterID), Mtu: uint16(m.mtu), VxlanPort: t.VXLANPort, Address: toIP(t.Address)}
+	value.KnownAs = uint8(t.IDAlias.KnownAs)
 	if t.Either {
 		value.Flags = uint8(bpfNodeFlagNODE_EITHER)
 	}

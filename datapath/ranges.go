@@ -23,7 +23,7 @@ func rangesOf(t identity.Tunnel) nodeRanges {
 	if t.Number == 0 && !t.AddressAliased {
 		return nodeRanges{}
 	}
-	r := nodeRanges{cluster: t.ClusterID, shared: t.Ranges, own: t.AddressAliases()}
+	r := nodeRanges{cluster: t.ClusterID, shared: t.Ranges, own: append(t.AddressAliases(), t.PodSideAliases()...)}
 	for i, real := range t.RealPodCIDRs {
 		r.own = append(r.own, identity.Alias{Real: real, Local: t.PodCIDRs[i]})
 	}

@@ -236,7 +236,7 @@ func (n *Node) NodeName() NodeName { return NodeName{n.Cluster, n.Name} }
 // PodSides returns the node's own IPs on the pod network: the second address of
 // each pod CIDR, which is never assigned to a pod. The first result is PodSide.
 // The L7 proxy uses all of them as source addresses. Those of a numbered node
-// are in MeshTunnelRanges, so they are unique in the mesh and never aliased.
+// are in MeshTunnelRanges, so they have aliases only if their cluster ID has one.
 func (n *Node) PodSides() (sides []netip.Addr) {
 	if n.Numbered() {
 		for _, family := range n.Families {

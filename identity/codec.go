@@ -42,6 +42,7 @@ type storedNode struct {
 	EtcdProxy bool           `json:"etcdProxy,omitempty"`
 	// These were added after release f73770f6.
 	ChangesPaths  bool `json:"changesPaths,omitempty"`
+	AliasesIDs    bool `json:"aliasesIDs,omitempty"`
 	ClusterTunnel bool `json:"clusterTunnel,omitempty"`
 	Scopes        bool `json:"scopes,omitempty"`
 	// Number and Families replace PodCIDRs in a cluster that is routed by address.
@@ -80,7 +81,7 @@ func EncodeNode(n Node) []byte {
 		PodCIDRs: n.PodCIDRs, Instance: n.Instance, GossipKey: n.GossipKey, TunnelKeys: n.TunnelKeys, MTU: n.MTU,
 		Encryption: n.Encryption, Chained: n.Chained,
 		Aliased: n.Aliased, Gateways: n.Gateways, Subnets: n.Subnets, EtcdProxy: n.EtcdProxy, Version: n.Version,
-		ChangesPaths: n.ChangesPaths, ClusterTunnel: n.ClusterTunnel, Scopes: n.Scopes,
+		ChangesPaths: n.ChangesPaths, AliasesIDs: n.AliasesIDs, ClusterTunnel: n.ClusterTunnel, Scopes: n.Scopes,
 		Number: n.Number, Families: n.Families, AcceptsNumbered: n.AcceptsNumbered, PeeringPort: n.PeeringPort,
 		VXLANPort:     n.VXLANPort,
 		PublicAddress: n.PublicAddress, Transit: n.Transit,
@@ -113,7 +114,7 @@ func decodeNode(key string, value []byte) (Node, error) {
 		PodCIDRs: s.PodCIDRs, Instance: s.Instance, GossipKey: s.GossipKey, TunnelKeys: s.TunnelKeys, MTU: s.MTU,
 		Encryption: s.Encryption, Chained: s.Chained,
 		Aliased: s.Aliased, Gateways: s.Gateways, Subnets: s.Subnets, EtcdProxy: s.EtcdProxy, Version: s.Version,
-		ChangesPaths: s.ChangesPaths, ClusterTunnel: s.ClusterTunnel, Scopes: s.Scopes,
+		ChangesPaths: s.ChangesPaths, AliasesIDs: s.AliasesIDs, ClusterTunnel: s.ClusterTunnel, Scopes: s.Scopes,
 		Number: s.Number, Families: s.Families, AcceptsNumbered: s.AcceptsNumbered, PeeringPort: s.PeeringPort,
 		VXLANPort:     s.VXLANPort,
 		PublicAddress: s.PublicAddress, Transit: s.Transit,

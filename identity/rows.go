@@ -43,6 +43,8 @@ type Node struct {
 	Cluster   string    `json:"cluster"`
 	ClusterID ClusterID `json:"clusterID"`
 	Name      string    `json:"name"`
+	// IDAlias is that of the node's cluster. It comes from the peer record.
+	IDAlias IDAlias `json:"idAlias,omitzero"`
 	// Address identifies the node in all tables and maps. It is the node's
 	// underlay IP, where tunnels terminate, or its stand-in if Path is indirect.
 	Address netip.Addr `json:"address"`
@@ -117,6 +119,8 @@ type Node struct {
 	ChangesPaths bool `json:"changesPaths,omitempty"`
 	// Scopes is true if the node's agent enforces the scopes of peers.
 	Scopes bool `json:"scopes,omitempty"`
+	// AliasesIDs is true if the node's agent supports [IDAlias].
+	AliasesIDs bool `json:"aliasesIDs,omitempty"`
 	// ClusterTunnel is true if the node, in chained mode, carries the traffic within
 	// its cluster that needs its sender's identity.
 	ClusterTunnel bool `json:"clusterTunnel,omitempty"`

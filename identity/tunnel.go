@@ -186,6 +186,8 @@ type Tunnel struct {
 	ClusterID ClusterID  `json:"clusterID"`
 	Node      string     `json:"node"`
 	Mode      TunnelMode `json:"mode"`
+	// IDAlias is copied from the Node.
+	IDAlias IDAlias `json:"idAlias,omitzero"`
 	// Why explains in one sentence why the tunnel is closed.
 	Why string `json:"why,omitempty"`
 	// Address is the node's underlay IP or stand-in, which identifies it in the
@@ -267,5 +269,5 @@ func (t Tunnel) Equal(other Tunnel) bool {
 		t.Number == other.Number && slices.Equal(t.Families, other.Families) && slices.Equal(t.Ranges, other.Ranges) &&
 		t.AddressAliased == other.AddressAliased &&
 		t.OtherAddress == other.OtherAddress && t.Path == other.Path && t.RealAddress == other.RealAddress &&
-		t.PublicAddress == other.PublicAddress
+		t.PublicAddress == other.PublicAddress && t.IDAlias == other.IDAlias
 }

@@ -23,6 +23,8 @@ type peer struct {
 	key    identity.WireGuardKey
 	// address is the tunnel address, which is the peer's only allowed IP.
 	address netip.Addr
+	// knownAs is the alias ID in this node's address toward the peer, or 0.
+	knownAs identity.ClusterID
 	// endpoint comes from the node's row. It is invalid if the row has no address.
 	endpoint netip.AddrPort
 	// path is the path of the node's cluster.
@@ -47,7 +49,7 @@ func (p *peer) currentEndpoint() netip.AddrPort {
 // same reports whether p and q have the same kernel configuration.
 func (p *peer) same(q *peer) bool {
 	return p.remote == q.remote && p.key == q.key && p.address == q.address && p.endpoint == q.endpoint &&
-		p.fragmentSize == q.fragmentSize && p.path == q.path
+		p.fragmentSize == q.fragmentSize && p.path == q.path && p.knownAs == q.knownAs
 }
 
 // peers is the desired set of peers. Each key and tunnel address belongs to the
@@ -56,6 +58,8 @@ type peers struct {
 	nodes     map[identity.NodeName]*peerNode
 	byKey     map[identity.WireGuardKey]*peer
 	byAddress map[netip.Addr]*peer
+	// knownAs counts the peers by their knownAs, except for 0.
+	knownAs map[identity.ClusterID]int
 	// transitEndpoint is WireGuardConfig.TransitEndpoint.
 	transitEndpoint func(identity.NodeName, uint8) netip.AddrPort
 }
@@ -69,7 +73,7 @@ type peerNode struct {
 func newPeers() *peers {
 	return &peers{
 		nodes: map[identity.NodeName]*peerNode{}, byKey: map[identity.WireGuardKey]*peer{},
-		byAddress: map[netip.Addr]*peer{},
+		byAddress: map[netip.Addr]*peer{}, knownAs: map[identity.ClusterID]int{},
 	}
 }
 
@@ -122,12 +126,14 @@ func (p *peers) set(t identity.Tunnel, own localClaims) (peerDiff, error) {
 		}
 		delete(p.byKey, o.key)
 		delete(p.byAddress, o.address)
+		p.countAlias(o.knownAs, -1)
 	}
 	for _, q := range want {
 		if !slices.ContainsFunc(old, func(o *peer) bool { return o.key == q.key }) {
 			d.added = append(d.added, q)
 		}
 		p.byKey[q.key], p.byAddress[q.address] = q, q
+		p.countAlias(q.knownAs, 1)
 	}
 	if len(want) == 0 {
 		delete(p.nodes, name)
@@ -147,6 +153,9 @@ func (p *peers) wanted(t identity.Tunnel, own localClaims) (list []*peer, err er
 	for _, k := range t.Keys {
 		q := &peer{node: t.NodeName(), remote: k.Slot, key: k.Key, address: t.TunnelAddress(k.Slot).Unmap()}
 		q.path = t.Path
+		if t.Mesh {
+			q.knownAs = t.IDAlias.KnownAs
+		}
 		if at := t.Location(); at.IsValid() && k.Port != 0 {
 			q.endpoint = netip.AddrPortFrom(at.Unmap(), k.Port)
 		}

@@ -70,7 +70,7 @@ func (w *WireGuard) bareSlot(number uint8) *slot {
 	}
 	s.routing = slotRouting{
 		links: w.links, link: &s.link, table: slotTable + int(number),
-		addresses: w.cfg.tunnelAddresses(number), unlisted: w.cfg.Unlisted,
+		own: w.cfg.tunnelAddresses(number), addresses: w.cfg.tunnelAddresses(number), unlisted: w.cfg.Unlisted,
 		repaired: func(kind string, n int) { w.repaired(kind, s, n) },
 	}
 	return s

@@ -38,9 +38,10 @@ type slotRouting struct {
 	links *netlink.Handle
 	link  *slotLink
 	table int
-	// addresses holds the primary tunnel address, and then any secondary one.
-	addresses []netip.Addr
-	unlisted  bool // see WireGuardConfig.Unlisted
+	// own holds the primary tunnel address, and then any secondary one. addresses
+	// also has those of alias IDs; see idalias.go.
+	own, addresses []netip.Addr
+	unlisted       bool // see WireGuardConfig.Unlisted
 	// repaired is called with the number of objects of a kind that were missing.
 	repaired func(kind string, n int)
 }
@@ -56,6 +57,7 @@ func (cfg *WireGuardConfig) tunnelAddresses(slot uint8) []netip.Addr {
 // ensure reconciles the addresses, routes and rules. It deletes unknown routes
 // only if prune is set.
 func (t *slotRouting) ensure(peers *peers, prune bool) error {
+	t.addresses = t.wantedAddresses(peers)
 	if err := t.ensureAddresses(); err != nil {
 		return err
 	}

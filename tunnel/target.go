@@ -112,6 +112,9 @@ func (w *WireGuard) applyTo(s *slot, d peerDiff, now time.Time) error {
 		}
 		w.sessions.expect(s, p, now, first)
 	}
+	if err := s.routing.applyAliases(w.peers); err != nil {
+		return err
+	}
 	if err := s.set(wgtypes.Config{Peers: list}); err != nil {
 		return err
 	}

@@ -138,6 +138,9 @@ type Plane struct {
 type Peer struct {
 	Name string             `json:"name"`
 	ID   identity.ClusterID `json:"id"`
+	// IDAlias is set if either cluster knows the other by an alias ID. If this one
+	// does, ID is that alias.
+	IDAlias identity.IDAlias `json:"idAlias,omitzero"`
 	// State is "connected", "not connected", "joining" or "left". It is
 	// "connected" only if all components below are healthy.
 	State string `json:"state"`

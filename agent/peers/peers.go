@@ -236,7 +236,7 @@ func (p *Peers) ensureChannels(wanted map[string]peering.Peer) {
 // storeChanged reports whether a peer was reconnected, or has changed its path while
 // it was joining.
 func storeChanged(old, now peering.Peer) bool {
-	return old.Authority != now.Authority || old.Connection() != now.Connection() ||
+	return old.Authority != now.Authority || old.Connection() != now.Connection() || old.IDAlias != now.IDAlias ||
 		old.Path != now.Path && old.State == peering.Joining
 }
 

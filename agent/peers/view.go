@@ -59,7 +59,7 @@ func (p *Peers) describe(c *Channel, overview gossip.Overview, includeRemote boo
 		Endpoints:       record.Endpoints,
 		PeerCertExpires: record.UserExpires, Entries: follower.Accepted, Quota: p.cfg.Quota, Excess: store.Excess,
 		Refused: p.cfg.Refusals.Total(c.Cluster),
-		Version: record.Cluster.Version, SyncLag: -1, Aliases: record.Aliases,
+		Version: record.Cluster.Version, SyncLag: -1, Aliases: record.Aliases, IDAlias: record.IDAlias,
 		Path: cmp.Or(record.Path, identity.PathDirect), Declared: record.Declared,
 	}
 	out.Drained = p.cfg.Tables.Drained(p.cfg.Tables.DB.ReadTxn(), c.Cluster)

@@ -276,7 +276,7 @@ func (r *rotator) lagging(old uint8) (map[identity.NodeName]string, <-chan struc
 			continue
 		}
 		name := o.NodeName()
-		moved := o.Local != r.enc.cfg.Node.TunnelEnd(old, o.Mesh)
+		moved := o.Local != o.LocalEnd(&r.enc.cfg.Node, old)
 		switch {
 		case moved && row.Status().Kind == table.Done:
 		case r.dead(name, o.Keys, old):

@@ -71,8 +71,8 @@ func (r *tunnelRules) derive(
 		Unrouted:     n.Chained && n.Cluster == r.self.Cluster,
 		RealPodCIDRs: n.RealPodCIDRs, Mesh: r.self.NeedsMeshTunnel(&n),
 		Number: n.Number, Families: n.Families, Ranges: n.Ranges, AddressAliased: n.AddressAliased,
-		OtherAddress: n.OtherAddress,
-		Path:         n.Path, RealAddress: n.RealAddress, PublicAddress: n.PublicAddress,
+		OtherAddress: n.OtherAddress, IDAlias: n.IDAlias,
+		Path: n.Path, RealAddress: n.RealAddress, PublicAddress: n.PublicAddress,
 	}
 	if row.Self {
 		return row
@@ -98,7 +98,7 @@ func (r *tunnelRules) derive(
 		row.Mode, row.Local, row.Remote = identity.TunnelClosed, netip.Addr{}, netip.Addr{}
 	} else if encrypted {
 		p := chooseSlots(r.slots, slotsOf(n.TunnelKeys), r.pairOf(n, before), hasSession)
-		row.Local, row.Remote = r.self.TunnelEnd(p.local, row.Mesh), row.TunnelAddress(p.remote)
+		row.Local, row.Remote = row.LocalEnd(&r.self, p.local), row.TunnelAddress(p.remote)
 	}
 	return row
 }
@@ -171,7 +171,7 @@ func (r *tunnelRules) pairOf(n identity.Node, row *identity.Tunnel) *slotPair {
 	}
 	for local := range uint8(identity.TunnelSlots) {
 		for remote := range uint8(identity.TunnelSlots) {
-			if row.Local == r.self.TunnelEnd(local, row.Mesh) && row.Remote == n.TunnelEnd(remote, row.Mesh) {
+			if row.Local == row.LocalEnd(&r.self, local) && row.Remote == n.TunnelEnd(remote, row.Mesh) {
 				return &slotPair{local, remote}
 			}
 		}

@@ -89,7 +89,7 @@ func (e *Encryption) nodeOf(row *table.Row[identity.Tunnel], peers []tunnel.Wire
 	for _, p := range peers {
 		n.Received += p.Received
 		n.Transmitted += p.Transmitted
-		if t.Mode != identity.TunnelWireGuard || e.cfg.Node.TunnelEnd(p.Slot, t.Mesh) != t.Local ||
+		if t.Mode != identity.TunnelWireGuard || t.LocalEnd(&e.cfg.Node, p.Slot) != t.Local ||
 			t.TunnelAddress(p.Remote) != t.Remote {
 			continue
 		}

@@ -166,6 +166,9 @@ func (l *localCluster) writeWithAliases(
 		}
 		aliases, err := l.aliasesFor(ctx, before, now)
 		if err == nil {
+			err = l.checkIDs(ctx, *p)
+		}
+		if err == nil {
 			p.setAliases(aliases)
 			err = l.Store.Txn(ctx, append(slices.Clip(conds), mark), append(slices.Clip(ops),
 				kvstore.Op{Kind: kvstore.OpPut, Key: PeerKey(p.Name()), Value: EncodePeer(*p)}, kvstore.Op{

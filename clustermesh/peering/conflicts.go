@@ -43,7 +43,8 @@ type knownPeer struct {
 	authority   pki.Fingerprint
 	byTransit   bool
 	declared    bool
-	endpoints   []string // known only on the side that has the record, and only on the direct path
+	knownAs     identity.ClusterID // as in identity.IDAlias; known only on the side that has the record
+	endpoints   []string           // known only on the side that has the record, and only on the direct path
 }
 
 // joiningTTL is how long a peer may stay Joining before its record may be
@@ -158,7 +159,16 @@ func alreadyConnected(k knownPeer) string {
 		with, formatTime(k.since), k.disconnectCommand())
 }
 
-func idConflicts(joiner, issuer side) (all []string) {
+// idConflicts reports IDs that are in use, unless the clusters can give them aliases.
+func idConflicts(joiner, issuer side) []string {
+	if canAliasIDs(joiner, issuer) {
+		return nil
+	}
+	return append(idClashes(joiner, issuer), aliasIDConflicts(joiner, issuer)...)
+}
+
+// idClashes reports each cluster whose ID the other cluster or one of its peers has.
+func idClashes(joiner, issuer side) (all []string) {
 	free := freeID(joiner, issuer)
 	for _, c := range issuer.others(joiner) {
 		if c.ID == joiner.info.ID {
@@ -188,6 +198,9 @@ func freeID(joiner, issuer side) identity.ClusterID {
 	taken := map[int]bool{}
 	for _, c := range slices.Concat(joiner.others(side{}), issuer.others(side{})) {
 		taken[int(c.ID)] = true
+	}
+	for _, k := range slices.Concat(joiner.peers, issuer.peers) {
+		taken[int(k.knownAs)] = true
 	}
 	for id := 1; id <= 255; id++ {
 		if !taken[id] {

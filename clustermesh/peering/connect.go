@@ -248,11 +248,11 @@ func (c *connect) describeIssuer(ctx context.Context) (*LookResponse, error) {
 var ErrRenumbered = errors.New(
 	"the cluster is changing its ID and its agents are restarting; connect again with the same token")
 
-// replacementID returns a new ID for the local cluster if its ID is the only conflict
-// and was assigned automatically. Otherwise it returns 0.
+// replacementID returns a new ID for the local cluster if its ID is the only conflict,
+// was assigned automatically, and no peer knows it. Otherwise it returns 0.
 func (c *connect) replacementID(all []string) identity.ClusterID {
 	free := freeID(c.own, c.issuer)
-	if c.local.Renumber == nil || len(all) == 0 || free == 0 {
+	if c.local.Renumber == nil || len(all) == 0 || free == 0 || len(c.own.others(c.issuer)) > 1 {
 		return 0
 	}
 	ids := idConflicts(c.own, c.issuer)

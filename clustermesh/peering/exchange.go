@@ -68,7 +68,9 @@ func (c *connect) join(ctx context.Context) error {
 		return err
 	}
 	c.info(StageJoin, "exchanged certificates with %s", c.issuer.info.Name)
-	err = c.write(ctx, old, replaces)
+	if err = c.acceptIDs(resp); err == nil {
+		err = c.write(ctx, old, replaces)
+	}
 	// This is undone first, while the record still keeps a transit link up.
 	c.undo.add(c.undoAtIssuer)
 	if err != nil {
@@ -112,6 +114,10 @@ func (c *connect) exchange(
 	if err != nil {
 		return nil, nil, err
 	}
+	used, err := c.local.usedIDs(ctx, c.token.Cluster)
+	if err != nil {
+		return nil, nil, err
+	}
 	var keys [][]byte
 	if c.own.leads {
 		keys = c.local.Ring().Keys
@@ -127,6 +133,7 @@ func (c *connect) exchange(
 		resp, err = c.link.Join(ctx, &JoinRequest{
 			Token: c.credential(), Joiner: c.own.message(), Certificate: cert, Request: request, Isolated: c.isolated,
 			LinkKey: c.linkKeyMessage(), Keys: keys,
+			UsedIds: used.message(),
 		})
 		if err == nil {
 			return resp, key, nil

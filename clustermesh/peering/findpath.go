@@ -53,6 +53,9 @@ func (c *connect) findPath(ctx context.Context, first *LookResponse) error {
 	if len(viable) == 0 {
 		return c.resolveConflicts(ctx, fewest)
 	}
+	if err := c.renumberIfAlone(ctx); err != nil {
+		return err
+	}
 	var trials []*trial
 	for _, path := range viable {
 		trials = append(trials, c.startTrial(ctx, path))
@@ -125,6 +128,9 @@ func (c *connect) resolveConflicts(ctx context.Context, all []string) error {
 		}
 		return fmt.Errorf("%w; to change only the path, run this in %s instead: clustermesh peers set-path %s %s",
 			err, c.own.info.Name, c.token.Cluster, c.choice)
+	}
+	if len(idClashes(c.own, c.issuer)) > 0 && c.own.aliasesIDs() != c.issuer.aliasesIDs() {
+		err.Conflicts = append(err.Conflicts, "or "+upgradeForIDAliases(c.own, c.issuer))
 	}
 	if c.own.path == ChooseDirect && len(nodeConflicts(c.own, c.issuer)) > 0 {
 		return &NoPathError{err, pathAdvice(c.own, c.issuer, c.choice)}

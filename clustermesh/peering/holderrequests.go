@@ -130,7 +130,7 @@ func (c *peerClient) readCluster(ctx context.Context, p Peer) (info identity.Clu
 		return info, err
 	}
 	if info, err = identity.DecodeCluster(entry.Key, entry.Value); err == nil &&
-		(info.Name != p.Name() || info.ID != p.Cluster.ID) {
+		(info.Name != p.Name() || info.ID != p.RealID()) {
 		err = fmt.Errorf("its etcd belongs to cluster %s with ID %d", info.Name, info.ID)
 	}
 	return info, err
@@ -146,6 +146,9 @@ func sealOf(ca *pki.Authority, p Peer) string {
 	}))
 	if p.Scope.Limited() {
 		mac.Write(encode(p.Scope))
+	}
+	if p.IDAlias != (identity.IDAlias{}) {
+		mac.Write(encode(p.IDAlias))
 	}
 	if p.Path.Indirect() {
 		mac.Write(encode([]any{p.Path, p.StoreNames}))

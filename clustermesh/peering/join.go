@@ -187,6 +187,12 @@ func (v *server) Join(ctx context.Context, req *JoinRequest) (*JoinResponse, err
 			return nil, reject(codes.InvalidArgument, Refusal_UNKNOWN, "the gossip keys are invalid")
 		}
 	}
+	// A joiner of an older release sends no list.
+	if used := req.GetUsedIds(); used != nil && canAliasIDs(joiner, issuer) {
+		if err := v.chooseIDs(ctx, local, joiner, used, &p, resp); err != nil {
+			return nil, err
+		}
+	}
 	err = v.records.administer(ctx, func(access Administrator) error {
 		resp.Certificate, err = v.admit(ctx, local, access, t, joiner, p, req.GetRequest())
 		return err
@@ -286,6 +292,9 @@ func (v *server) admit(
 func (v *server) joinFailed(ctx context.Context, req *JoinRequest, cluster string, err error) error {
 	if errors.Is(err, errBadRequest) {
 		return reject(codes.InvalidArgument, Refusal_UNKNOWN, "%s", sanitize(err.Error()))
+	}
+	if errors.Is(err, errIDTaken) {
+		return reject(codes.Aborted, Refusal_LOOK_AGAIN, "%s", errIDTaken)
 	}
 	if conflict, ok := errors.AsType[aliasError](err); ok {
 		return reject(codes.FailedPrecondition, Refusal_CONFLICT, "%s", sanitize(conflict.Error()))

@@ -55,9 +55,11 @@ const (
 // where only local agents can read it.
 type Peer struct {
 	// Cluster is the peer's description at connection time, updated with its
-	// latest CIDRs.
+	// latest CIDRs. Its ID is the peer's local ID; see [Peer.RealID].
 	Cluster identity.ClusterInfo `json:"cluster"`
 	State   State                `json:"state"`
+	// IDAlias is fixed for the life of the connection.
+	IDAlias identity.IDAlias `json:"idAlias,omitzero"`
 	// Since is when the peer entered its current state.
 	Since time.Time `json:"since"`
 	// StoreEndpoints lists the peer's etcd endpoints, and Endpoints its peering

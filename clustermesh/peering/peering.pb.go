@@ -85,7 +85,7 @@ func (x Refusal_Reason) Number() protoreflect.EnumNumber {
 
 // Deprecated: Use Refusal_Reason.Descriptor instead.
 func (Refusal_Reason) EnumDescriptor() ([]byte, []int) {
-	return file_peering_proto_rawDescGZIP(), []int{25, 0}
+	return file_peering_proto_rawDescGZIP(), []int{26, 0}
 }
 
 type Cluster struct {
@@ -811,6 +811,7 @@ type JoinRequest struct {
 	LinkKey *TransitKey `protobuf:"bytes,6,opt,name=link_key,json=linkKey,proto3" json:"link_key,omitempty"`
 	// The gossip keys of a joiner that leads.
 	Keys          [][]byte `protobuf:"bytes,7,rep,name=keys,proto3" json:"keys,omitempty"`
+	UsedIds       *UsedIDs `protobuf:"bytes,40,opt,name=used_ids,json=usedIds,proto3" json:"used_ids,omitempty"`
 	unknownFields protoimpl.UnknownFields
 	sizeCache     protoimpl.SizeCache
 }
@@ -894,18 +895,84 @@ func (x *JoinRequest) GetKeys() [][]byte {
 	return nil
 }
 
+func (x *JoinRequest) GetUsedIds() *UsedIDs {
+	if x != nil {
+		return x.UsedIds
+	}
+	return nil
+}
+
+// The cluster IDs that a joiner uses besides its own, one byte each.
+type UsedIDs struct {
+	state protoimpl.MessageState `protogen:"open.v1"`
+	// The alias IDs by which its peers know it.
+	Aliases []byte `protobuf:"bytes,1,opt,name=aliases,proto3" json:"aliases,omitempty"`
+	// The IDs by which it knows its peers.
+	Peers         []byte `protobuf:"bytes,2,opt,name=peers,proto3" json:"peers,omitempty"`
+	unknownFields protoimpl.UnknownFields
+	sizeCache     protoimpl.SizeCache
+}
+
+func (x *UsedIDs) Reset() {
+	*x = UsedIDs{}
+	mi := &file_peering_proto_msgTypes[9]
+	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
+	ms.StoreMessageInfo(mi)
+}
+
+func (x *UsedIDs) String() string {
+	return protoimpl.X.MessageStringOf(x)
+}
+
+func (*UsedIDs) ProtoMessage() {}
+
+func (x *UsedIDs) ProtoReflect() protoreflect.Message {
+	mi := &file_peering_proto_msgTypes[9]
+	if x != nil {
+		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
+		if ms.LoadMessageInfo() == nil {
+			ms.StoreMessageInfo(mi)
+		}
+		return ms
+	}
+	return mi.MessageOf(x)
+}
+
+// Deprecated: Use UsedIDs.ProtoReflect.Descriptor instead.
+func (*UsedIDs) Descriptor() ([]byte, []int) {
+	return file_peering_proto_rawDescGZIP(), []int{9}
+}
+
+func (x *UsedIDs) GetAliases() []byte {
+	if x != nil {
+		return x.Aliases
+	}
+	return nil
+}
+
+func (x *UsedIDs) GetPeers() []byte {
+	if x != nil {
+		return x.Peers
+	}
+	return nil
+}
+
 type JoinResponse struct {
 	state       protoimpl.MessageState `protogen:"open.v1"`
 	Certificate []byte                 `protobuf:"bytes,1,opt,name=certificate,proto3" json:"certificate,omitempty"`
 	// The gossip keys of the issuer's mesh.
-	Keys          [][]byte `protobuf:"bytes,2,rep,name=keys,proto3" json:"keys,omitempty"`
+	Keys [][]byte `protobuf:"bytes,2,rep,name=keys,proto3" json:"keys,omitempty"`
+	// The ID by which the issuer knows the joiner, and the reverse. They are set if both
+	// clusters have the capability id-aliases.
+	JoinerId      uint32 `protobuf:"varint,40,opt,name=joiner_id,json=joinerId,proto3" json:"joiner_id,omitempty"`
+	IssuerId      uint32 `protobuf:"varint,41,opt,name=issuer_id,json=issuerId,proto3" json:"issuer_id,omitempty"`
 	unknownFields protoimpl.UnknownFields
 	sizeCache     protoimpl.SizeCache
 }
 
 func (x *JoinResponse) Reset() {
 	*x = JoinResponse{}
-	mi := &file_peering_proto_msgTypes[9]
+	mi := &file_peering_proto_msgTypes[10]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -917,7 +984,7 @@ func (x *JoinResponse) String() string {
 func (*JoinResponse) ProtoMessage() {}
 
 func (x *JoinResponse) ProtoReflect() protoreflect.Message {
-	mi := &file_peering_proto_msgTypes[9]
+	mi := &file_peering_proto_msgTypes[10]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -930,7 +997,7 @@ func (x *JoinResponse) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use JoinResponse.ProtoReflect.Descriptor instead.
 func (*JoinResponse) Descriptor() ([]byte, []int) {
-	return file_peering_proto_rawDescGZIP(), []int{9}
+	return file_peering_proto_rawDescGZIP(), []int{10}
 }
 
 func (x *JoinResponse) GetCertificate() []byte {
@@ -945,6 +1012,20 @@ func (x *JoinResponse) GetKeys() [][]byte {
 		return x.Keys
 	}
 	return nil
+}
+
+func (x *JoinResponse) GetJoinerId() uint32 {
+	if x != nil {
+		return x.JoinerId
+	}
+	return 0
+}
+
+func (x *JoinResponse) GetIssuerId() uint32 {
+	if x != nil {
+		return x.IssuerId
+	}
+	return 0
 }
 
 type CheckResult struct {
@@ -963,7 +1044,7 @@ type CheckResult struct {
 
 func (x *CheckResult) Reset() {
 	*x = CheckResult{}
-	mi := &file_peering_proto_msgTypes[10]
+	mi := &file_peering_proto_msgTypes[11]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -975,7 +1056,7 @@ func (x *CheckResult) String() string {
 func (*CheckResult) ProtoMessage() {}
 
 func (x *CheckResult) ProtoReflect() protoreflect.Message {
-	mi := &file_peering_proto_msgTypes[10]
+	mi := &file_peering_proto_msgTypes[11]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -988,7 +1069,7 @@ func (x *CheckResult) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use CheckResult.ProtoReflect.Descriptor instead.
 func (*CheckResult) Descriptor() ([]byte, []int) {
-	return file_peering_proto_rawDescGZIP(), []int{10}
+	return file_peering_proto_rawDescGZIP(), []int{11}
 }
 
 func (x *CheckResult) GetName() string {
@@ -1058,7 +1139,7 @@ type VerifyRequest struct {
 
 func (x *VerifyRequest) Reset() {
 	*x = VerifyRequest{}
-	mi := &file_peering_proto_msgTypes[11]
+	mi := &file_peering_proto_msgTypes[12]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -1070,7 +1151,7 @@ func (x *VerifyRequest) String() string {
 func (*VerifyRequest) ProtoMessage() {}
 
 func (x *VerifyRequest) ProtoReflect() protoreflect.Message {
-	mi := &file_peering_proto_msgTypes[11]
+	mi := &file_peering_proto_msgTypes[12]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -1083,7 +1164,7 @@ func (x *VerifyRequest) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use VerifyRequest.ProtoReflect.Descriptor instead.
 func (*VerifyRequest) Descriptor() ([]byte, []int) {
-	return file_peering_proto_rawDescGZIP(), []int{11}
+	return file_peering_proto_rawDescGZIP(), []int{12}
 }
 
 func (x *VerifyRequest) GetWait() bool {
@@ -1111,7 +1192,7 @@ type VerifyEvent struct {
 
 func (x *VerifyEvent) Reset() {
 	*x = VerifyEvent{}
-	mi := &file_peering_proto_msgTypes[12]
+	mi := &file_peering_proto_msgTypes[13]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -1123,7 +1204,7 @@ func (x *VerifyEvent) String() string {
 func (*VerifyEvent) ProtoMessage() {}
 
 func (x *VerifyEvent) ProtoReflect() protoreflect.Message {
-	mi := &file_peering_proto_msgTypes[12]
+	mi := &file_peering_proto_msgTypes[13]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -1136,7 +1217,7 @@ func (x *VerifyEvent) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use VerifyEvent.ProtoReflect.Descriptor instead.
 func (*VerifyEvent) Descriptor() ([]byte, []int) {
-	return file_peering_proto_rawDescGZIP(), []int{12}
+	return file_peering_proto_rawDescGZIP(), []int{13}
 }
 
 func (x *VerifyEvent) GetCheck() *CheckResult {
@@ -1161,7 +1242,7 @@ type ConfirmRequest struct {
 
 func (x *ConfirmRequest) Reset() {
 	*x = ConfirmRequest{}
-	mi := &file_peering_proto_msgTypes[13]
+	mi := &file_peering_proto_msgTypes[14]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -1173,7 +1254,7 @@ func (x *ConfirmRequest) String() string {
 func (*ConfirmRequest) ProtoMessage() {}
 
 func (x *ConfirmRequest) ProtoReflect() protoreflect.Message {
-	mi := &file_peering_proto_msgTypes[13]
+	mi := &file_peering_proto_msgTypes[14]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -1186,7 +1267,7 @@ func (x *ConfirmRequest) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use ConfirmRequest.ProtoReflect.Descriptor instead.
 func (*ConfirmRequest) Descriptor() ([]byte, []int) {
-	return file_peering_proto_rawDescGZIP(), []int{13}
+	return file_peering_proto_rawDescGZIP(), []int{14}
 }
 
 type ConfirmResponse struct {
@@ -1197,7 +1278,7 @@ type ConfirmResponse struct {
 
 func (x *ConfirmResponse) Reset() {
 	*x = ConfirmResponse{}
-	mi := &file_peering_proto_msgTypes[14]
+	mi := &file_peering_proto_msgTypes[15]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -1209,7 +1290,7 @@ func (x *ConfirmResponse) String() string {
 func (*ConfirmResponse) ProtoMessage() {}
 
 func (x *ConfirmResponse) ProtoReflect() protoreflect.Message {
-	mi := &file_peering_proto_msgTypes[14]
+	mi := &file_peering_proto_msgTypes[15]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -1222,7 +1303,7 @@ func (x *ConfirmResponse) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use ConfirmResponse.ProtoReflect.Descriptor instead.
 func (*ConfirmResponse) Descriptor() ([]byte, []int) {
-	return file_peering_proto_rawDescGZIP(), []int{14}
+	return file_peering_proto_rawDescGZIP(), []int{15}
 }
 
 type ReportRequest struct {
@@ -1233,7 +1314,7 @@ type ReportRequest struct {
 
 func (x *ReportRequest) Reset() {
 	*x = ReportRequest{}
-	mi := &file_peering_proto_msgTypes[15]
+	mi := &file_peering_proto_msgTypes[16]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -1245,7 +1326,7 @@ func (x *ReportRequest) String() string {
 func (*ReportRequest) ProtoMessage() {}
 
 func (x *ReportRequest) ProtoReflect() protoreflect.Message {
-	mi := &file_peering_proto_msgTypes[15]
+	mi := &file_peering_proto_msgTypes[16]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -1258,7 +1339,7 @@ func (x *ReportRequest) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use ReportRequest.ProtoReflect.Descriptor instead.
 func (*ReportRequest) Descriptor() ([]byte, []int) {
-	return file_peering_proto_rawDescGZIP(), []int{15}
+	return file_peering_proto_rawDescGZIP(), []int{16}
 }
 
 type ReportResponse struct {
@@ -1278,7 +1359,7 @@ type ReportResponse struct {
 
 func (x *ReportResponse) Reset() {
 	*x = ReportResponse{}
-	mi := &file_peering_proto_msgTypes[16]
+	mi := &file_peering_proto_msgTypes[17]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -1290,7 +1371,7 @@ func (x *ReportResponse) String() string {
 func (*ReportResponse) ProtoMessage() {}
 
 func (x *ReportResponse) ProtoReflect() protoreflect.Message {
-	mi := &file_peering_proto_msgTypes[16]
+	mi := &file_peering_proto_msgTypes[17]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -1303,7 +1384,7 @@ func (x *ReportResponse) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use ReportResponse.ProtoReflect.Descriptor instead.
 func (*ReportResponse) Descriptor() ([]byte, []int) {
-	return file_peering_proto_rawDescGZIP(), []int{16}
+	return file_peering_proto_rawDescGZIP(), []int{17}
 }
 
 func (x *ReportResponse) GetAt() int64 {
@@ -1378,7 +1459,7 @@ type RenewRequest struct {
 
 func (x *RenewRequest) Reset() {
 	*x = RenewRequest{}
-	mi := &file_peering_proto_msgTypes[17]
+	mi := &file_peering_proto_msgTypes[18]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -1390,7 +1471,7 @@ func (x *RenewRequest) String() string {
 func (*RenewRequest) ProtoMessage() {}
 
 func (x *RenewRequest) ProtoReflect() protoreflect.Message {
-	mi := &file_peering_proto_msgTypes[17]
+	mi := &file_peering_proto_msgTypes[18]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -1403,7 +1484,7 @@ func (x *RenewRequest) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use RenewRequest.ProtoReflect.Descriptor instead.
 func (*RenewRequest) Descriptor() ([]byte, []int) {
-	return file_peering_proto_rawDescGZIP(), []int{17}
+	return file_peering_proto_rawDescGZIP(), []int{18}
 }
 
 func (x *RenewRequest) GetRequest() []byte {
@@ -1422,7 +1503,7 @@ type RenewResponse struct {
 
 func (x *RenewResponse) Reset() {
 	*x = RenewResponse{}
-	mi := &file_peering_proto_msgTypes[18]
+	mi := &file_peering_proto_msgTypes[19]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -1434,7 +1515,7 @@ func (x *RenewResponse) String() string {
 func (*RenewResponse) ProtoMessage() {}
 
 func (x *RenewResponse) ProtoReflect() protoreflect.Message {
-	mi := &file_peering_proto_msgTypes[18]
+	mi := &file_peering_proto_msgTypes[19]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -1447,7 +1528,7 @@ func (x *RenewResponse) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use RenewResponse.ProtoReflect.Descriptor instead.
 func (*RenewResponse) Descriptor() ([]byte, []int) {
-	return file_peering_proto_rawDescGZIP(), []int{18}
+	return file_peering_proto_rawDescGZIP(), []int{19}
 }
 
 func (x *RenewResponse) GetCertificate() []byte {
@@ -1467,7 +1548,7 @@ type LeaveRequest struct {
 
 func (x *LeaveRequest) Reset() {
 	*x = LeaveRequest{}
-	mi := &file_peering_proto_msgTypes[19]
+	mi := &file_peering_proto_msgTypes[20]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -1479,7 +1560,7 @@ func (x *LeaveRequest) String() string {
 func (*LeaveRequest) ProtoMessage() {}
 
 func (x *LeaveRequest) ProtoReflect() protoreflect.Message {
-	mi := &file_peering_proto_msgTypes[19]
+	mi := &file_peering_proto_msgTypes[20]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -1492,7 +1573,7 @@ func (x *LeaveRequest) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use LeaveRequest.ProtoReflect.Descriptor instead.
 func (*LeaveRequest) Descriptor() ([]byte, []int) {
-	return file_peering_proto_rawDescGZIP(), []int{19}
+	return file_peering_proto_rawDescGZIP(), []int{20}
 }
 
 func (x *LeaveRequest) GetUndo() bool {
@@ -1510,7 +1591,7 @@ type LeaveResponse struct {
 
 func (x *LeaveResponse) Reset() {
 	*x = LeaveResponse{}
-	mi := &file_peering_proto_msgTypes[20]
+	mi := &file_peering_proto_msgTypes[21]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -1522,7 +1603,7 @@ func (x *LeaveResponse) String() string {
 func (*LeaveResponse) ProtoMessage() {}
 
 func (x *LeaveResponse) ProtoReflect() protoreflect.Message {
-	mi := &file_peering_proto_msgTypes[20]
+	mi := &file_peering_proto_msgTypes[21]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -1535,7 +1616,7 @@ func (x *LeaveResponse) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use LeaveResponse.ProtoReflect.Descriptor instead.
 func (*LeaveResponse) Descriptor() ([]byte, []int) {
-	return file_peering_proto_rawDescGZIP(), []int{20}
+	return file_peering_proto_rawDescGZIP(), []int{21}
 }
 
 type IntroduceRequest struct {
@@ -1547,7 +1628,7 @@ type IntroduceRequest struct {
 
 func (x *IntroduceRequest) Reset() {
 	*x = IntroduceRequest{}
-	mi := &file_peering_proto_msgTypes[21]
+	mi := &file_peering_proto_msgTypes[22]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -1559,7 +1640,7 @@ func (x *IntroduceRequest) String() string {
 func (*IntroduceRequest) ProtoMessage() {}
 
 func (x *IntroduceRequest) ProtoReflect() protoreflect.Message {
-	mi := &file_peering_proto_msgTypes[21]
+	mi := &file_peering_proto_msgTypes[22]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -1572,7 +1653,7 @@ func (x *IntroduceRequest) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use IntroduceRequest.ProtoReflect.Descriptor instead.
 func (*IntroduceRequest) Descriptor() ([]byte, []int) {
-	return file_peering_proto_rawDescGZIP(), []int{21}
+	return file_peering_proto_rawDescGZIP(), []int{22}
 }
 
 func (x *IntroduceRequest) GetTo() string {
@@ -1591,7 +1672,7 @@ type IntroduceResponse struct {
 
 func (x *IntroduceResponse) Reset() {
 	*x = IntroduceResponse{}
-	mi := &file_peering_proto_msgTypes[22]
+	mi := &file_peering_proto_msgTypes[23]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -1603,7 +1684,7 @@ func (x *IntroduceResponse) String() string {
 func (*IntroduceResponse) ProtoMessage() {}
 
 func (x *IntroduceResponse) ProtoReflect() protoreflect.Message {
-	mi := &file_peering_proto_msgTypes[22]
+	mi := &file_peering_proto_msgTypes[23]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -1616,7 +1697,7 @@ func (x *IntroduceResponse) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use IntroduceResponse.ProtoReflect.Descriptor instead.
 func (*IntroduceResponse) Descriptor() ([]byte, []int) {
-	return file_peering_proto_rawDescGZIP(), []int{22}
+	return file_peering_proto_rawDescGZIP(), []int{23}
 }
 
 func (x *IntroduceResponse) GetToken() string {
@@ -1635,7 +1716,7 @@ type InviteRequest struct {
 
 func (x *InviteRequest) Reset() {
 	*x = InviteRequest{}
-	mi := &file_peering_proto_msgTypes[23]
+	mi := &file_peering_proto_msgTypes[24]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -1647,7 +1728,7 @@ func (x *InviteRequest) String() string {
 func (*InviteRequest) ProtoMessage() {}
 
 func (x *InviteRequest) ProtoReflect() protoreflect.Message {
-	mi := &file_peering_proto_msgTypes[23]
+	mi := &file_peering_proto_msgTypes[24]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -1660,7 +1741,7 @@ func (x *InviteRequest) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use InviteRequest.ProtoReflect.Descriptor instead.
 func (*InviteRequest) Descriptor() ([]byte, []int) {
-	return file_peering_proto_rawDescGZIP(), []int{23}
+	return file_peering_proto_rawDescGZIP(), []int{24}
 }
 
 func (x *InviteRequest) GetCluster() string {
@@ -1679,7 +1760,7 @@ type InviteResponse struct {
 
 func (x *InviteResponse) Reset() {
 	*x = InviteResponse{}
-	mi := &file_peering_proto_msgTypes[24]
+	mi := &file_peering_proto_msgTypes[25]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -1691,7 +1772,7 @@ func (x *InviteResponse) String() string {
 func (*InviteResponse) ProtoMessage() {}
 
 func (x *InviteResponse) ProtoReflect() protoreflect.Message {
-	mi := &file_peering_proto_msgTypes[24]
+	mi := &file_peering_proto_msgTypes[25]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -1704,7 +1785,7 @@ func (x *InviteResponse) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use InviteResponse.ProtoReflect.Descriptor instead.
 func (*InviteResponse) Descriptor() ([]byte, []int) {
-	return file_peering_proto_rawDescGZIP(), []int{24}
+	return file_peering_proto_rawDescGZIP(), []int{25}
 }
 
 func (x *InviteResponse) GetToken() string {
@@ -1724,7 +1805,7 @@ type Refusal struct {
 
 func (x *Refusal) Reset() {
 	*x = Refusal{}
-	mi := &file_peering_proto_msgTypes[25]
+	mi := &file_peering_proto_msgTypes[26]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -1736,7 +1817,7 @@ func (x *Refusal) String() string {
 func (*Refusal) ProtoMessage() {}
 
 func (x *Refusal) ProtoReflect() protoreflect.Message {
-	mi := &file_peering_proto_msgTypes[25]
+	mi := &file_peering_proto_msgTypes[26]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -1749,7 +1830,7 @@ func (x *Refusal) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use Refusal.ProtoReflect.Descriptor instead.
 func (*Refusal) Descriptor() ([]byte, []int) {
-	return file_peering_proto_rawDescGZIP(), []int{25}
+	return file_peering_proto_rawDescGZIP(), []int{26}
 }
 
 func (x *Refusal) GetReason() Refusal_Reason {
@@ -1769,7 +1850,7 @@ type PolicyMessage struct {
 
 func (x *PolicyMessage) Reset() {
 	*x = PolicyMessage{}
-	mi := &file_peering_proto_msgTypes[26]
+	mi := &file_peering_proto_msgTypes[27]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -1781,7 +1862,7 @@ func (x *PolicyMessage) String() string {
 func (*PolicyMessage) ProtoMessage() {}
 
 func (x *PolicyMessage) ProtoReflect() protoreflect.Message {
-	mi := &file_peering_proto_msgTypes[26]
+	mi := &file_peering_proto_msgTypes[27]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -1794,7 +1875,7 @@ func (x *PolicyMessage) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use PolicyMessage.ProtoReflect.Descriptor instead.
 func (*PolicyMessage) Descriptor() ([]byte, []int) {
-	return file_peering_proto_rawDescGZIP(), []int{26}
+	return file_peering_proto_rawDescGZIP(), []int{27}
 }
 
 func (x *PolicyMessage) GetJson() []byte {
@@ -1814,7 +1895,7 @@ type FlowRequest struct {
 
 func (x *FlowRequest) Reset() {
 	*x = FlowRequest{}
-	mi := &file_peering_proto_msgTypes[27]
+	mi := &file_peering_proto_msgTypes[28]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -1826,7 +1907,7 @@ func (x *FlowRequest) String() string {
 func (*FlowRequest) ProtoMessage() {}
 
 func (x *FlowRequest) ProtoReflect() protoreflect.Message {
-	mi := &file_peering_proto_msgTypes[27]
+	mi := &file_peering_proto_msgTypes[28]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -1839,7 +1920,7 @@ func (x *FlowRequest) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use FlowRequest.ProtoReflect.Descriptor instead.
 func (*FlowRequest) Descriptor() ([]byte, []int) {
-	return file_peering_proto_rawDescGZIP(), []int{27}
+	return file_peering_proto_rawDescGZIP(), []int{28}
 }
 
 func (x *FlowRequest) GetJson() []byte {
@@ -1858,7 +1939,7 @@ type FlowBatch struct {
 
 func (x *FlowBatch) Reset() {
 	*x = FlowBatch{}
-	mi := &file_peering_proto_msgTypes[28]
+	mi := &file_peering_proto_msgTypes[29]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -1870,7 +1951,7 @@ func (x *FlowBatch) String() string {
 func (*FlowBatch) ProtoMessage() {}
 
 func (x *FlowBatch) ProtoReflect() protoreflect.Message {
-	mi := &file_peering_proto_msgTypes[28]
+	mi := &file_peering_proto_msgTypes[29]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -1883,7 +1964,7 @@ func (x *FlowBatch) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use FlowBatch.ProtoReflect.Descriptor instead.
 func (*FlowBatch) Descriptor() ([]byte, []int) {
-	return file_peering_proto_rawDescGZIP(), []int{28}
+	return file_peering_proto_rawDescGZIP(), []int{29}
 }
 
 func (x *FlowBatch) GetItems() [][]byte {
@@ -1905,7 +1986,7 @@ type LocateRequest struct {
 
 func (x *LocateRequest) Reset() {
 	*x = LocateRequest{}
-	mi := &file_peering_proto_msgTypes[29]
+	mi := &file_peering_proto_msgTypes[30]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -1917,7 +1998,7 @@ func (x *LocateRequest) String() string {
 func (*LocateRequest) ProtoMessage() {}
 
 func (x *LocateRequest) ProtoReflect() protoreflect.Message {
-	mi := &file_peering_proto_msgTypes[29]
+	mi := &file_peering_proto_msgTypes[30]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -1930,7 +2011,7 @@ func (x *LocateRequest) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use LocateRequest.ProtoReflect.Descriptor instead.
 func (*LocateRequest) Descriptor() ([]byte, []int) {
-	return file_peering_proto_rawDescGZIP(), []int{29}
+	return file_peering_proto_rawDescGZIP(), []int{30}
 }
 
 func (x *LocateRequest) GetTransit() []string {
@@ -1960,7 +2041,7 @@ type LocateResponse struct {
 
 func (x *LocateResponse) Reset() {
 	*x = LocateResponse{}
-	mi := &file_peering_proto_msgTypes[30]
+	mi := &file_peering_proto_msgTypes[31]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -1972,7 +2053,7 @@ func (x *LocateResponse) String() string {
 func (*LocateResponse) ProtoMessage() {}
 
 func (x *LocateResponse) ProtoReflect() protoreflect.Message {
-	mi := &file_peering_proto_msgTypes[30]
+	mi := &file_peering_proto_msgTypes[31]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -1985,7 +2066,7 @@ func (x *LocateResponse) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use LocateResponse.ProtoReflect.Descriptor instead.
 func (*LocateResponse) Descriptor() ([]byte, []int) {
-	return file_peering_proto_rawDescGZIP(), []int{30}
+	return file_peering_proto_rawDescGZIP(), []int{31}
 }
 
 func (x *LocateResponse) GetStoreEndpoints() []string {
@@ -2090,7 +2171,7 @@ const file_peering_proto_rawDesc = "" +
 	"\arequest\x18\x03 \x01(\fR\arequest\x12\x1c\n" +
 	"\tconflicts\x18\x04 \x03(\tR\tconflicts\x128\n" +
 	"\x06probes\x18\x05 \x03(\v2 .causeway.peering.v1.CheckResultR\x06probes\x12\x1a\n" +
-	"\bisolated\x18\x06 \x01(\bR\bisolated\"\x9f\x02\n" +
+	"\bisolated\x18\x06 \x01(\bR\bisolated\"\xd8\x02\n" +
 	"\vJoinRequest\x125\n" +
 	"\x05token\x18\x01 \x01(\v2\x1f.causeway.peering.v1.CredentialR\x05token\x121\n" +
 	"\x06joiner\x18\x02 \x01(\v2\x19.causeway.peering.v1.SideR\x06joiner\x12 \n" +
@@ -2098,10 +2179,16 @@ const file_peering_proto_rawDesc = "" +
 	"\arequest\x18\x04 \x01(\fR\arequest\x12\x1a\n" +
 	"\bisolated\x18\x05 \x01(\bR\bisolated\x12:\n" +
 	"\blink_key\x18\x06 \x01(\v2\x1f.causeway.peering.v1.TransitKeyR\alinkKey\x12\x12\n" +
-	"\x04keys\x18\a \x03(\fR\x04keys\"D\n" +
+	"\x04keys\x18\a \x03(\fR\x04keys\x127\n" +
+	"\bused_ids\x18( \x01(\v2\x1c.causeway.peering.v1.UsedIDsR\ausedIds\"9\n" +
+	"\aUsedIDs\x12\x18\n" +
+	"\aaliases\x18\x01 \x01(\fR\aaliases\x12\x14\n" +
+	"\x05peers\x18\x02 \x01(\fR\x05peers\"~\n" +
 	"\fJoinResponse\x12 \n" +
 	"\vcertificate\x18\x01 \x01(\fR\vcertificate\x12\x12\n" +
-	"\x04keys\x18\x02 \x03(\fR\x04keys\"\xb9\x01\n" +
+	"\x04keys\x18\x02 \x03(\fR\x04keys\x12\x1b\n" +
+	"\tjoiner_id\x18( \x01(\rR\bjoinerId\x12\x1b\n" +
+	"\tissuer_id\x18) \x01(\rR\bissuerId\"\xb9\x01\n" +
 	"\vCheckResult\x12\x12\n" +
 	"\x04name\x18\x01 \x01(\tR\x04name\x12\x12\n" +
 	"\x04from\x18\x02 \x01(\tR\x04from\x12\x0e\n" +
@@ -2198,7 +2285,7 @@ func file_peering_proto_rawDescGZIP() []byte {
 }
 
 var file_peering_proto_enumTypes = make([]protoimpl.EnumInfo, 1)
-var file_peering_proto_msgTypes = make([]protoimpl.MessageInfo, 31)
+var file_peering_proto_msgTypes = make([]protoimpl.MessageInfo, 32)
 var file_peering_proto_goTypes = []any{
 	(Refusal_Reason)(0),       // 0: causeway.peering.v1.Refusal.Reason
 	(*Cluster)(nil),           // 1: causeway.peering.v1.Cluster
@@ -2210,28 +2297,29 @@ var file_peering_proto_goTypes = []any{
 	(*LookRequest)(nil),       // 7: causeway.peering.v1.LookRequest
 	(*LookResponse)(nil),      // 8: causeway.peering.v1.LookResponse
 	(*JoinRequest)(nil),       // 9: causeway.peering.v1.JoinRequest
-	(*JoinResponse)(nil),      // 10: causeway.peering.v1.JoinResponse
-	(*CheckResult)(nil),       // 11: causeway.peering.v1.CheckResult
-	(*VerifyRequest)(nil),     // 12: causeway.peering.v1.VerifyRequest
-	(*VerifyEvent)(nil),       // 13: causeway.peering.v1.VerifyEvent
-	(*ConfirmRequest)(nil),    // 14: causeway.peering.v1.ConfirmRequest
-	(*ConfirmResponse)(nil),   // 15: causeway.peering.v1.ConfirmResponse
-	(*ReportRequest)(nil),     // 16: causeway.peering.v1.ReportRequest
-	(*ReportResponse)(nil),    // 17: causeway.peering.v1.ReportResponse
-	(*RenewRequest)(nil),      // 18: causeway.peering.v1.RenewRequest
-	(*RenewResponse)(nil),     // 19: causeway.peering.v1.RenewResponse
-	(*LeaveRequest)(nil),      // 20: causeway.peering.v1.LeaveRequest
-	(*LeaveResponse)(nil),     // 21: causeway.peering.v1.LeaveResponse
-	(*IntroduceRequest)(nil),  // 22: causeway.peering.v1.IntroduceRequest
-	(*IntroduceResponse)(nil), // 23: causeway.peering.v1.IntroduceResponse
-	(*InviteRequest)(nil),     // 24: causeway.peering.v1.InviteRequest
-	(*InviteResponse)(nil),    // 25: causeway.peering.v1.InviteResponse
-	(*Refusal)(nil),           // 26: causeway.peering.v1.Refusal
-	(*PolicyMessage)(nil),     // 27: causeway.peering.v1.PolicyMessage
-	(*FlowRequest)(nil),       // 28: causeway.peering.v1.FlowRequest
-	(*FlowBatch)(nil),         // 29: causeway.peering.v1.FlowBatch
-	(*LocateRequest)(nil),     // 30: causeway.peering.v1.LocateRequest
-	(*LocateResponse)(nil),    // 31: causeway.peering.v1.LocateResponse
+	(*UsedIDs)(nil),           // 10: causeway.peering.v1.UsedIDs
+	(*JoinResponse)(nil),      // 11: causeway.peering.v1.JoinResponse
+	(*CheckResult)(nil),       // 12: causeway.peering.v1.CheckResult
+	(*VerifyRequest)(nil),     // 13: causeway.peering.v1.VerifyRequest
+	(*VerifyEvent)(nil),       // 14: causeway.peering.v1.VerifyEvent
+	(*ConfirmRequest)(nil),    // 15: causeway.peering.v1.ConfirmRequest
+	(*ConfirmResponse)(nil),   // 16: causeway.peering.v1.ConfirmResponse
+	(*ReportRequest)(nil),     // 17: causeway.peering.v1.ReportRequest
+	(*ReportResponse)(nil),    // 18: causeway.peering.v1.ReportResponse
+	(*RenewRequest)(nil),      // 19: causeway.peering.v1.RenewRequest
+	(*RenewResponse)(nil),     // 20: causeway.peering.v1.RenewResponse
+	(*LeaveRequest)(nil),      // 21: causeway.peering.v1.LeaveRequest
+	(*LeaveResponse)(nil),     // 22: causeway.peering.v1.LeaveResponse
+	(*IntroduceRequest)(nil),  // 23: causeway.peering.v1.IntroduceRequest
+	(*IntroduceResponse)(nil), // 24: causeway.peering.v1.IntroduceResponse
+	(*InviteRequest)(nil),     // 25: causeway.peering.v1.InviteRequest
+	(*InviteResponse)(nil),    // 26: causeway.peering.v1.InviteResponse
+	(*Refusal)(nil),           // 27: causeway.peering.v1.Refusal
+	(*PolicyMessage)(nil),     // 28: causeway.peering.v1.PolicyMessage
+	(*FlowRequest)(nil),       // 29: causeway.peering.v1.FlowRequest
+	(*FlowBatch)(nil),         // 30: causeway.peering.v1.FlowBatch
+	(*LocateRequest)(nil),     // 31: causeway.peering.v1.LocateRequest
+	(*LocateResponse)(nil),    // 32: causeway.peering.v1.LocateResponse
 }
 var file_peering_proto_depIdxs = []int32{
 	1,  // 0: causeway.peering.v1.Known.cluster:type_name -> causeway.peering.v1.Cluster
@@ -2241,41 +2329,42 @@ var file_peering_proto_depIdxs = []int32{
 	6,  // 4: causeway.peering.v1.LookRequest.token:type_name -> causeway.peering.v1.Credential
 	3,  // 5: causeway.peering.v1.LookRequest.joiner:type_name -> causeway.peering.v1.Side
 	3,  // 6: causeway.peering.v1.LookResponse.issuer:type_name -> causeway.peering.v1.Side
-	11, // 7: causeway.peering.v1.LookResponse.probes:type_name -> causeway.peering.v1.CheckResult
+	12, // 7: causeway.peering.v1.LookResponse.probes:type_name -> causeway.peering.v1.CheckResult
 	6,  // 8: causeway.peering.v1.JoinRequest.token:type_name -> causeway.peering.v1.Credential
 	3,  // 9: causeway.peering.v1.JoinRequest.joiner:type_name -> causeway.peering.v1.Side
 	5,  // 10: causeway.peering.v1.JoinRequest.link_key:type_name -> causeway.peering.v1.TransitKey
-	11, // 11: causeway.peering.v1.VerifyEvent.check:type_name -> causeway.peering.v1.CheckResult
-	0,  // 12: causeway.peering.v1.Refusal.reason:type_name -> causeway.peering.v1.Refusal.Reason
-	7,  // 13: causeway.peering.v1.Peering.Look:input_type -> causeway.peering.v1.LookRequest
-	9,  // 14: causeway.peering.v1.Peering.Join:input_type -> causeway.peering.v1.JoinRequest
-	12, // 15: causeway.peering.v1.Peering.Verify:input_type -> causeway.peering.v1.VerifyRequest
-	14, // 16: causeway.peering.v1.Peering.Confirm:input_type -> causeway.peering.v1.ConfirmRequest
-	16, // 17: causeway.peering.v1.Peering.Report:input_type -> causeway.peering.v1.ReportRequest
-	18, // 18: causeway.peering.v1.Peering.Renew:input_type -> causeway.peering.v1.RenewRequest
-	20, // 19: causeway.peering.v1.Peering.Leave:input_type -> causeway.peering.v1.LeaveRequest
-	22, // 20: causeway.peering.v1.Peering.Introduce:input_type -> causeway.peering.v1.IntroduceRequest
-	24, // 21: causeway.peering.v1.Peering.Invite:input_type -> causeway.peering.v1.InviteRequest
-	27, // 22: causeway.peering.v1.Peering.Policy:input_type -> causeway.peering.v1.PolicyMessage
-	30, // 23: causeway.peering.v1.Peering.Locate:input_type -> causeway.peering.v1.LocateRequest
-	28, // 24: causeway.peering.v1.Flows.Read:input_type -> causeway.peering.v1.FlowRequest
-	8,  // 25: causeway.peering.v1.Peering.Look:output_type -> causeway.peering.v1.LookResponse
-	10, // 26: causeway.peering.v1.Peering.Join:output_type -> causeway.peering.v1.JoinResponse
-	13, // 27: causeway.peering.v1.Peering.Verify:output_type -> causeway.peering.v1.VerifyEvent
-	15, // 28: causeway.peering.v1.Peering.Confirm:output_type -> causeway.peering.v1.ConfirmResponse
-	17, // 29: causeway.peering.v1.Peering.Report:output_type -> causeway.peering.v1.ReportResponse
-	19, // 30: causeway.peering.v1.Peering.Renew:output_type -> causeway.peering.v1.RenewResponse
-	21, // 31: causeway.peering.v1.Peering.Leave:output_type -> causeway.peering.v1.LeaveResponse
-	23, // 32: causeway.peering.v1.Peering.Introduce:output_type -> causeway.peering.v1.IntroduceResponse
-	25, // 33: causeway.peering.v1.Peering.Invite:output_type -> causeway.peering.v1.InviteResponse
-	27, // 34: causeway.peering.v1.Peering.Policy:output_type -> causeway.peering.v1.PolicyMessage
-	31, // 35: causeway.peering.v1.Peering.Locate:output_type -> causeway.peering.v1.LocateResponse
-	29, // 36: causeway.peering.v1.Flows.Read:output_type -> causeway.peering.v1.FlowBatch
-	25, // [25:37] is the sub-list for method output_type
-	13, // [13:25] is the sub-list for method input_type
-	13, // [13:13] is the sub-list for extension type_name
-	13, // [13:13] is the sub-list for extension extendee
-	0,  // [0:13] is the sub-list for field type_name
+	10, // 11: causeway.peering.v1.JoinRequest.used_ids:type_name -> causeway.peering.v1.UsedIDs
+	12, // 12: causeway.peering.v1.VerifyEvent.check:type_name -> causeway.peering.v1.CheckResult
+	0,  // 13: causeway.peering.v1.Refusal.reason:type_name -> causeway.peering.v1.Refusal.Reason
+	7,  // 14: causeway.peering.v1.Peering.Look:input_type -> causeway.peering.v1.LookRequest
+	9,  // 15: causeway.peering.v1.Peering.Join:input_type -> causeway.peering.v1.JoinRequest
+	13, // 16: causeway.peering.v1.Peering.Verify:input_type -> causeway.peering.v1.VerifyRequest
+	15, // 17: causeway.peering.v1.Peering.Confirm:input_type -> causeway.peering.v1.ConfirmRequest
+	17, // 18: causeway.peering.v1.Peering.Report:input_type -> causeway.peering.v1.ReportRequest
+	19, // 19: causeway.peering.v1.Peering.Renew:input_type -> causeway.peering.v1.RenewRequest
+	21, // 20: causeway.peering.v1.Peering.Leave:input_type -> causeway.peering.v1.LeaveRequest
+	23, // 21: causeway.peering.v1.Peering.Introduce:input_type -> causeway.peering.v1.IntroduceRequest
+	25, // 22: causeway.peering.v1.Peering.Invite:input_type -> causeway.peering.v1.InviteRequest
+	28, // 23: causeway.peering.v1.Peering.Policy:input_type -> causeway.peering.v1.PolicyMessage
+	31, // 24: causeway.peering.v1.Peering.Locate:input_type -> causeway.peering.v1.LocateRequest
+	29, // 25: causeway.peering.v1.Flows.Read:input_type -> causeway.peering.v1.FlowRequest
+	8,  // 26: causeway.peering.v1.Peering.Look:output_type -> causeway.peering.v1.LookResponse
+	11, // 27: causeway.peering.v1.Peering.Join:output_type -> causeway.peering.v1.JoinResponse
+	14, // 28: causeway.peering.v1.Peering.Verify:output_type -> causeway.peering.v1.VerifyEvent
+	16, // 29: causeway.peering.v1.Peering.Confirm:output_type -> causeway.peering.v1.ConfirmResponse
+	18, // 30: causeway.peering.v1.Peering.Report:output_type -> causeway.peering.v1.ReportResponse
+	20, // 31: causeway.peering.v1.Peering.Renew:output_type -> causeway.peering.v1.RenewResponse
+	22, // 32: causeway.peering.v1.Peering.Leave:output_type -> causeway.peering.v1.LeaveResponse
+	24, // 33: causeway.peering.v1.Peering.Introduce:output_type -> causeway.peering.v1.IntroduceResponse
+	26, // 34: causeway.peering.v1.Peering.Invite:output_type -> causeway.peering.v1.InviteResponse
+	28, // 35: causeway.peering.v1.Peering.Policy:output_type -> causeway.peering.v1.PolicyMessage
+	32, // 36: causeway.peering.v1.Peering.Locate:output_type -> causeway.peering.v1.LocateResponse
+	30, // 37: causeway.peering.v1.Flows.Read:output_type -> causeway.peering.v1.FlowBatch
+	26, // [26:38] is the sub-list for method output_type
+	14, // [14:26] is the sub-list for method input_type
+	14, // [14:14] is the sub-list for extension type_name
+	14, // [14:14] is the sub-list for extension extendee
+	0,  // [0:14] is the sub-list for field type_name
 }
 
 func init() { file_peering_proto_init() }
@@ -2289,7 +2378,7 @@ func file_peering_proto_init() {
 			GoPackagePath: reflect.TypeOf(x{}).PkgPath(),
 			RawDescriptor: unsafe.Slice(unsafe.StringData(file_peering_proto_rawDesc), len(file_peering_proto_rawDesc)),
 			NumEnums:      1,
-			NumMessages:   31,
+			NumMessages:   32,
 			NumExtensions: 0,
 			NumServices:   2,
 		},

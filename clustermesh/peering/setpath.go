@@ -165,7 +165,7 @@ func (s side) pathMessage(path PathChoice) *Side {
 // parsePeerSide is parseSide for the description of a connected peer.
 func parsePeerSide(m *Side, p Peer) (side, error) {
 	s, err := parseSide(m)
-	if err == nil && (s.info.Name != p.Name() || s.info.ID != p.Cluster.ID) {
+	if err == nil && (s.info.Name != p.Name() || s.info.ID != p.RealID()) {
 		err = errors.New("it describes another cluster")
 	}
 	return s, err

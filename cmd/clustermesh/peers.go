@@ -238,6 +238,12 @@ func printPeer(p *printer, x *api.Peer) {
 	if x.Path != "" { // An agent of an earlier release does not report it.
 		p.about("path", peerPathText(x))
 	}
+	if a := x.IDAlias; a.Real != 0 {
+		p.about("alias ID", fmt.Sprintf("%d in this cluster; its own ID is %d", x.ID, a.Real))
+	}
+	if a := x.IDAlias; a.KnownAs != 0 {
+		p.about("known as", fmt.Sprintf("it knows this cluster by the alias ID %d", a.KnownAs))
+	}
 	if x.Drained {
 		p.about("traffic", p.paint(yellow, drainedPeer))
 	}

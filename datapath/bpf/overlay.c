@@ -208,7 +208,7 @@ int from_overlay(struct __sk_buff *skb)
 	activity_received(skb, &p, node);
 	mss_clamp(skb, &p, node->mtu);
 	dst = endpoint_lookup(&p.dst);
-	if (dst && numbered_cluster && !expected_identity_matches(skb, dst->ifindex, dst->identity))
+	if (dst && numbered_cluster && !expected_identity_matches(skb, dst->ifindex, dst->identity, node->known_as))
 		return drop(skb, DROP_MOVED, INGRESS);
 	if (dst && node->cluster == chained_cluster && is_shared_pod_side(address_lookup(&p.src)))
 		tunnel_track(skb, TUNNEL_ARRIVED);

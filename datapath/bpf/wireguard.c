@@ -18,9 +18,31 @@ volatile const struct ip_addr mesh_tunnel_address = {};
 /* The tag for decrypted packets. */
 volatile const __u32 wireguard_tag = WIREGUARD_TAG;
 
-static __always_inline bool is_tunnel_address(const struct ip_addr *a)
+/* The bits of an IPv4 mesh tunnel address that hold the cluster ID, minus 1. */
+#define MESH_ID_SHIFT 17
+/* The byte of an IPv6 one that holds the ID. */
+#define MESH_ID_BYTE 5
+
+/* Reports whether an address is this node's end of the tunnel to a node. If that node
+ * knows this cluster by an alias ID, the mesh tunnel address contains the alias; see
+ * identity.AddressInCluster. */
+static __always_inline bool is_tunnel_address(const struct ip_addr *a, const struct node *node)
 {
-	return ip_addr_is(a, &tunnel_address) || ip_addr_is(a, &mesh_tunnel_address);
+	struct ip_addr alias;
+
+	if (ip_addr_is(a, &tunnel_address) || ip_addr_is(a, &mesh_tunnel_address))
+		return true;
+	if (!node->known_as)
+		return false;
+	alias = ip_addr_load(&mesh_tunnel_address);
+	if (ip_addr_is_v4(&alias)) {
+		const __u32 rest = bpf_ntohl(ip_addr_to_v4(&alias)) & ~(0xffu << MESH_ID_SHIFT);
+
+		alias = ip_addr_v4(bpf_htonl(rest | (node->known_as - 1u) << MESH_ID_SHIFT));
+	} else {
+		alias.bytes[MESH_ID_BYTE] = node->known_as;
+	}
+	return ip_addr_equal(a, &alias);
 }
 
 /* Drops a packet that is not VXLAN. The kernel sends link-local packets on every IPv6
@@ -43,8 +65,12 @@ SEC("tc")
 int from_wireguard(struct __sk_buff *skb)
 {
 	struct datagram d = {};
+	const struct node *node;
 
-	if (datagram_parse(skb, 0, &d) == DATAGRAM_OTHER || !is_tunnel_address(&d.dst) || !node_lookup(&d.src))
+	if (datagram_parse(skb, 0, &d) == DATAGRAM_OTHER)
+		return reject(skb, INGRESS);
+	node = node_lookup(&d.src);
+	if (!node || !is_tunnel_address(&d.dst, node))
 		return reject(skb, INGRESS);
 	skb->priority = wireguard_tag;
 	/* For the previous release's overlay program, in case of a rollback. */
@@ -58,10 +84,10 @@ int to_wireguard(struct __sk_buff *skb)
 	struct datagram d = {};
 	const struct node *node;
 
-	if (datagram_parse(skb, 0, &d) == DATAGRAM_OTHER || !is_tunnel_address(&d.src))
+	if (datagram_parse(skb, 0, &d) == DATAGRAM_OTHER)
 		return reject(skb, EGRESS);
 	node = node_lookup(&d.dst);
-	if (!node)
+	if (!node || !is_tunnel_address(&d.src, node))
 		return reject(skb, EGRESS);
 	set_vxlan_port(skb, &d, node);
 	return PASS;

@@ -70,7 +70,7 @@ func (m *Mesh) readRequest(peer string, encoded []byte) (req request, err error)
 	if i < 0 {
 		return req, errors.New("it is not connected to this cluster")
 	}
-	req.For = reader{peer, peers[i].Cluster.ID}
+	req.For, req.ForIDs = reader{peer, peers[i].Cluster.ID}, peers[i].IDAlias
 	return req, nil
 }
 

@@ -15,6 +15,7 @@ import (
 type view struct {
 	peer, self    reader
 	aliases       identity.Aliases
+	ids           identity.IDAlias
 	shareRequests bool
 	seed          maphash.Seed
 }
@@ -25,7 +26,7 @@ func (m *Mesh) viewOf(req request) *view {
 	}
 	return &view{
 		peer: req.For, self: reader{m.cfg.Self.Cluster, m.cfg.Cluster().ID},
-		aliases: req.Aliases, shareRequests: m.cfg.ShareRequests, seed: m.seed,
+		aliases: req.Aliases, ids: req.ForIDs, shareRequests: m.cfg.ShareRequests, seed: m.seed,
 	}
 }
 
@@ -70,7 +71,7 @@ func (v *view) record(r *flow.Record) *flow.Record {
 	}
 	switch {
 	case v.self.owns(*ours):
-		*ours = localized(*ours, v.self.Name, v.aliases)
+		*ours = inCluster(localized(*ours, v.self.Name, v.aliases), v.ids.KnownAs)
 	case ours.Cluster == "" && ours.Identity.Reserved():
 		// Hide external clients of a gateway or node port from the peer.
 		*ours = flow.End{
@@ -79,7 +80,7 @@ func (v *view) record(r *flow.Record) *flow.Record {
 	default:
 		return nil // a third cluster
 	}
-	*theirs = localized(*theirs, v.peer.Name, nil)
+	*theirs = inCluster(localized(*theirs, v.peer.Name, nil), v.ids.Real)
 	if s := r.Service; s != nil {
 		seen.Service = &flow.Service{Name: s.Name, Upstream: s.Upstream}
 	}
@@ -109,6 +110,13 @@ func localized(e flow.End, cluster string, aliases identity.Aliases) flow.End {
 	if local := aliases.Local(real); local.IsValid() && local != real {
 		e.IP, who.Real = local, real
 	}
+	return e
+}
+
+// inCluster returns an end with the ID by which the reader knows its cluster, or
+// unchanged if id is 0. A numbered node's pod-side address also contains the ID.
+func inCluster(e flow.End, id identity.ClusterID) flow.End {
+	e.Identity, e.IP = e.Identity.InCluster(id), identity.AddressInCluster(e.IP, id)
 	return e
 }
 

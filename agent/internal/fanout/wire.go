@@ -31,6 +31,8 @@ type request struct {
 	// and For is the peer on whose behalf the request is made.
 	Node string `json:"node,omitempty"`
 	For  reader `json:"for,omitzero"`
+	// ForIDs is the IDAlias of that peer.
+	ForIDs identity.IDAlias `json:"forIDs,omitzero"`
 }
 
 // reader identifies a peer. The zero value is this cluster.

@@ -149,7 +149,7 @@ func (m *mover) announce(read statedb.ReadTxn, changes map[netip.Addr]identity.N
 	}
 	for _, to := range m.withoutAgent(read) {
 		for pod, id := range changes {
-			if failed := m.Datapath.Announce(to, pod, id); failed != nil {
+			if failed := m.Datapath.Announce(to.podSide, pod, id.InCluster(to.knownAs)); failed != nil {
 				err = failed
 			}
 		}
@@ -157,16 +157,24 @@ func (m *mover) announce(read statedb.ReadTxn, changes map[netip.Addr]identity.N
 	return err
 }
 
-// withoutAgent returns the pod-side addresses of the nodes that may forward
-// packets while their agent does not run.
-func (m *mover) withoutAgent(read statedb.ReadTxn) (all []netip.Addr) {
+// recipient is a node to which moves are announced.
+type recipient struct {
+	podSide netip.Addr
+	knownAs identity.ClusterID // see identity.IDAlias
+}
+
+func recipientOf(n identity.Node) recipient { return recipient{n.PodSide(), n.IDAlias.KnownAs} }
+
+// withoutAgent returns the nodes that may forward packets while their agent does
+// not run.
+func (m *mover) withoutAgent(read statedb.ReadTxn) (all []recipient) {
 	t := m.Tables
-	down := map[identity.NodeName]netip.Addr{}
+	down := map[identity.NodeName]recipient{}
 	for row := range t.Liveness.All(read) {
 		if l := row.Object; l.State == identity.NodeAgentDown || l.State == identity.NodeSuspect ||
 			l.State == identity.NodeLeft {
 			if node, _, ok := t.Nodes.Get(read, t.Nodes.ByKey(l.NodeName().String())); ok {
-				down[l.NodeName()] = node.Object.PodSide()
+				down[l.NodeName()] = recipientOf(node.Object)
 			}
 		}
 	}
@@ -176,12 +184,12 @@ func (m *mover) withoutAgent(read statedb.ReadTxn) (all []netip.Addr) {
 		}
 		// No agent is left to report them.
 		for node := range t.Nodes.Prefix(read, t.Nodes.ByKey(row.Object.Cluster+"/")) {
-			down[node.Object.NodeName()] = node.Object.PodSide()
+			down[node.Object.NodeName()] = recipientOf(node.Object)
 		}
 	}
-	for name, side := range down {
-		if name != m.Node.NodeName() && side.IsValid() {
-			all = append(all, side)
+	for name, to := range down {
+		if name != m.Node.NodeName() && to.podSide.IsValid() {
+			all = append(all, to)
 		}
 	}
 	return all

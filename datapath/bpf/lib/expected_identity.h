@@ -48,8 +48,8 @@ static __always_inline void expected_identity_set(struct __sk_buff *skb, const s
 }
 
 /* Reports whether a packet from the tunnel is intended for the pod with this interface
- * and identity. */
-__noinline int expected_identity_matches(struct __sk_buff *skb, __u32 link, __u32 identity)
+ * and identity. known_as is that of the sending node. */
+__noinline int expected_identity_matches(struct __sk_buff *skb, __u32 link, __u32 identity, __u32 known_as)
 {
 	const __u8 *mac = (void *)(long)skb->data;
 	const struct former *former;
@@ -59,6 +59,8 @@ __noinline int expected_identity_matches(struct __sk_buff *skb, __u32 link, __u3
 	    (mac[0] << 16 | mac[1] << 8 | mac[2]) != EXPECTED_IDENTITY_TAG)
 		return true;
 	expected = mac[3] << 16 | mac[4] << 8 | mac[5];
+	if (known_as && identity_cluster(expected) == known_as)
+		expected = identity_in_cluster(expected, own_cluster);
 	if (expected == identity || identity_is_reserved(expected))
 		return true;
 	former = bpf_map_lookup_elem(&former_identities, &link);

@@ -20,6 +20,11 @@ static __always_inline __u8 identity_cluster(__u32 identity)
 	return (identity >> 16) & 0xff;
 }
 
+static __always_inline __u32 identity_in_cluster(__u32 identity, __u8 cluster)
+{
+	return (__u32)cluster << 16 | (identity & 0xffff);
+}
+
 static __always_inline bool identity_is_reserved(__u32 identity)
 {
 	return identity <= IDENTITY_RESERVED_MAX;

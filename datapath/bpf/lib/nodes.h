@@ -37,7 +37,7 @@ struct node {
 	__u8 cluster; /* ID of the node's cluster, which also owns the entry */
 	__u8 mode; /* enum node_mode */
 	__u8 flags; /* enum node_flag */
-	__u8 pad;
+	__u8 known_as; /* its cluster's alias ID for this cluster, or 0; see identity.IDAlias */
 	__u16 mtu; /* path MTU for pods' IP packets */
 	__u16 vxlan_port; /* on which it listens; 0: the same as this node */
 	struct ip_addr address; /* on the underlay */

@@ -1,9 +1,10 @@
 /* The tunnel to other nodes: one VXLAN device in external mode, with the source
- * identity as the VNI. */
+ * identity as the VNI. The VNI has the ID by which the receiver knows this cluster. */
 #pragma once
 
 #include "aliases.h"
 #include "drops.h"
+#include "identity.h"
 #include "net.h"
 #include "nodes.h"
 
@@ -30,6 +31,8 @@ static __always_inline bool tunnel_set_key(struct __sk_buff *skb, const struct n
 	};
 	__u64 flags = BPF_F_DONT_FRAGMENT;
 
+	if (node->known_as && identity_cluster(identity) == own_cluster)
+		key.tunnel_id = identity_in_cluster(identity, node->known_as);
 	if (may_fragment) {
 		key.tunnel_tos = TUNNEL_TOS;
 		flags = 0;
