@@ -114,31 +114,33 @@ type bpfDropCount struct {
 type bpfDropReason uint32
 
 const (
-	bpfDropReasonDROP_MALFORMED        bpfDropReason = 1
-	bpfDropReasonDROP_NOT_IP           bpfDropReason = 2
-	bpfDropReasonDROP_IPV6LINK_LOCAL   bpfDropReason = 3
-	bpfDropReasonDROP_SPOOFED_ADDRESS  bpfDropReason = 4
-	bpfDropReasonDROP_SPOOFED_MAC      bpfDropReason = 5
-	bpfDropReasonDROP_TTL_EXPIRED      bpfDropReason = 6
-	bpfDropReasonDROP_TOO_BIG          bpfDropReason = 7
-	bpfDropReasonDROP_NO_ENDPOINT      bpfDropReason = 8
-	bpfDropReasonDROP_UNUSED_ADDRESS   bpfDropReason = 9
-	bpfDropReasonDROP_NO_TUNNEL_KEY    bpfDropReason = 10
-	bpfDropReasonDROP_UNKNOWN_NODE     bpfDropReason = 11
-	bpfDropReasonDROP_FOREIGN_IDENTITY bpfDropReason = 12
-	bpfDropReasonDROP_NO_BACKEND       bpfDropReason = 13
-	bpfDropReasonDROP_NO_TUNNEL        bpfDropReason = 14
-	bpfDropReasonDROP_NO_NODE          bpfDropReason = 15
-	bpfDropReasonDROP_UNENCRYPTED      bpfDropReason = 16
-	bpfDropReasonDROP_CLEARTEXT        bpfDropReason = 17
-	bpfDropReasonDROP_NOT_VXLAN        bpfDropReason = 18
-	bpfDropReasonDROP_NO_NAT_PORT      bpfDropReason = 19
-	bpfDropReasonDROP_NO_CONNECTION    bpfDropReason = 20
-	bpfDropReasonDROP_FRAGMENT         bpfDropReason = 21
-	bpfDropReasonDROP_SOURCE           bpfDropReason = 22
-	bpfDropReasonDROP_POLICY           bpfDropReason = 23
-	bpfDropReasonDROP_MOVED            bpfDropReason = 24
-	bpfDropReasonDROP_REASON_MAX       bpfDropReason = 25
+	bpfDropReasonDROP_MALFORMED         bpfDropReason = 1
+	bpfDropReasonDROP_NOT_IP            bpfDropReason = 2
+	bpfDropReasonDROP_IPV6LINK_LOCAL    bpfDropReason = 3
+	bpfDropReasonDROP_SPOOFED_ADDRESS   bpfDropReason = 4
+	bpfDropReasonDROP_SPOOFED_MAC       bpfDropReason = 5
+	bpfDropReasonDROP_TTL_EXPIRED       bpfDropReason = 6
+	bpfDropReasonDROP_TOO_BIG           bpfDropReason = 7
+	bpfDropReasonDROP_NO_ENDPOINT       bpfDropReason = 8
+	bpfDropReasonDROP_UNUSED_ADDRESS    bpfDropReason = 9
+	bpfDropReasonDROP_NO_TUNNEL_KEY     bpfDropReason = 10
+	bpfDropReasonDROP_UNKNOWN_NODE      bpfDropReason = 11
+	bpfDropReasonDROP_FOREIGN_IDENTITY  bpfDropReason = 12
+	bpfDropReasonDROP_NO_BACKEND        bpfDropReason = 13
+	bpfDropReasonDROP_NO_TUNNEL         bpfDropReason = 14
+	bpfDropReasonDROP_NO_NODE           bpfDropReason = 15
+	bpfDropReasonDROP_UNENCRYPTED       bpfDropReason = 16
+	bpfDropReasonDROP_CLEARTEXT         bpfDropReason = 17
+	bpfDropReasonDROP_NOT_VXLAN         bpfDropReason = 18
+	bpfDropReasonDROP_NO_NAT_PORT       bpfDropReason = 19
+	bpfDropReasonDROP_NO_CONNECTION     bpfDropReason = 20
+	bpfDropReasonDROP_FRAGMENT          bpfDropReason = 21
+	bpfDropReasonDROP_SOURCE            bpfDropReason = 22
+	bpfDropReasonDROP_POLICY            bpfDropReason = 23
+	bpfDropReasonDROP_MOVED             bpfDropReason = 24
+	bpfDropReasonDROP_SCOPE_DESTINATION bpfDropReason = 25
+	bpfDropReasonDROP_SCOPE_SOURCE      bpfDropReason = 26
+	bpfDropReasonDROP_REASON_MAX        bpfDropReason = 27
 )
 
 type bpfEchoAnswer struct {
@@ -197,6 +199,13 @@ type bpfEndpointKey struct {
 	Address bpfIpAddr
 	Cluster uint8
 	Pad     [3]uint8
+}
+
+type bpfExportKey struct {
+	_        structs.HostLayout
+	Cluster  uint8
+	Protocol uint8
+	Number   uint16
 }
 
 type bpfFlow struct {
@@ -463,6 +472,7 @@ type bpfNatSpace uint32
 
 const (
 	bpfNatSpaceNAT_EXTERNAL        bpfNatSpace = 0
+	bpfNatSpaceNAT_SCOPED_REPLIES  bpfNatSpace = 252
 	bpfNatSpaceNAT_TUNNEL_ARRIVALS bpfNatSpace = 253
 	bpfNatSpaceNAT_POD_REPLIES     bpfNatSpace = 254
 	bpfNatSpaceNAT_POD_REQUESTS    bpfNatSpace = 255
@@ -722,6 +732,8 @@ const (
 	bpfMapOutsideFrontends    = "outside_frontends"
 	bpfMapOutsideUsed         = "outside_used"
 	bpfMapOwnAddresses        = "own_addresses"
+	bpfMapPeerExports         = "peer_exports"
+	bpfMapPeerScopes          = "peer_scopes"
 	bpfMapPolicyPrograms      = "policy_programs"
 	bpfMapPolicySockets       = "policy_sockets"
 	bpfMapRedirectsUsed       = "redirects_used"
@@ -855,6 +867,8 @@ type bpfMapSpecs struct {
 	OutsideFrontends *ebpf.MapSpec `ebpf:"outside_frontends"`
 	OutsideUsed      *ebpf.MapSpec `ebpf:"outside_used"`
 	OwnAddresses     *ebpf.MapSpec `ebpf:"own_addresses"`
+	PeerExports      *ebpf.MapSpec `ebpf:"peer_exports"`
+	PeerScopes       *ebpf.MapSpec `ebpf:"peer_scopes"`
 	PolicyPrograms   *ebpf.MapSpec `ebpf:"policy_programs"`
 	PolicySockets    *ebpf.MapSpec `ebpf:"policy_sockets"`
 	RedirectsUsed    *ebpf.MapSpec `ebpf:"redirects_used"`
@@ -966,6 +980,8 @@ type bpfMaps struct {
 	OutsideFrontends *ebpf.Map `ebpf:"outside_frontends"`
 	OutsideUsed      *ebpf.Map `ebpf:"outside_used"`
 	OwnAddresses     *ebpf.Map `ebpf:"own_addresses"`
+	PeerExports      *ebpf.Map `ebpf:"peer_exports"`
+	PeerScopes       *ebpf.Map `ebpf:"peer_scopes"`
 	PolicyPrograms   *ebpf.Map `ebpf:"policy_programs"`
 	PolicySockets    *ebpf.Map `ebpf:"policy_sockets"`
 	RedirectsUsed    *ebpf.Map `ebpf:"redirects_used"`
@@ -1021,6 +1037,8 @@ func (m *bpfMaps) Close() error {
 		m.OutsideFrontends,
 		m.OutsideUsed,
 		m.OwnAddresses,
+		m.PeerExports,
+		m.PeerScopes,
 		m.PolicyPrograms,
 		m.PolicySockets,
 		m.RedirectsUsed,

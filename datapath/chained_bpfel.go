@@ -54,6 +54,8 @@ const (
 	chainedMapOutsideFrontends = "outside_frontends"
 	chainedMapOutsideUsed      = "outside_used"
 	chainedMapOwnAddresses     = "own_addresses"
+	chainedMapPeerExports      = "peer_exports"
+	chainedMapPeerScopes       = "peer_scopes"
 	chainedMapPolicyPrograms   = "policy_programs"
 	chainedMapPolicySockets    = "policy_sockets"
 	chainedMapRedirectsUsed    = "redirects_used"
@@ -171,6 +173,8 @@ type chainedMapSpecs struct {
 	OutsideFrontends *ebpf.MapSpec `ebpf:"outside_frontends"`
 	OutsideUsed      *ebpf.MapSpec `ebpf:"outside_used"`
 	OwnAddresses     *ebpf.MapSpec `ebpf:"own_addresses"`
+	PeerExports      *ebpf.MapSpec `ebpf:"peer_exports"`
+	PeerScopes       *ebpf.MapSpec `ebpf:"peer_scopes"`
 	PolicyPrograms   *ebpf.MapSpec `ebpf:"policy_programs"`
 	PolicySockets    *ebpf.MapSpec `ebpf:"policy_sockets"`
 	RedirectsUsed    *ebpf.MapSpec `ebpf:"redirects_used"`
@@ -262,6 +266,8 @@ type chainedMaps struct {
 	OutsideFrontends *ebpf.Map `ebpf:"outside_frontends"`
 	OutsideUsed      *ebpf.Map `ebpf:"outside_used"`
 	OwnAddresses     *ebpf.Map `ebpf:"own_addresses"`
+	PeerExports      *ebpf.Map `ebpf:"peer_exports"`
+	PeerScopes       *ebpf.Map `ebpf:"peer_scopes"`
 	PolicyPrograms   *ebpf.Map `ebpf:"policy_programs"`
 	PolicySockets    *ebpf.Map `ebpf:"policy_sockets"`
 	RedirectsUsed    *ebpf.Map `ebpf:"redirects_used"`
@@ -314,6 +320,8 @@ func (m *chainedMaps) Close() error {
 		m.OutsideFrontends,
 		m.OutsideUsed,
 		m.OwnAddresses,
+		m.PeerExports,
+		m.PeerScopes,
 		m.PolicyPrograms,
 		m.PolicySockets,
 		m.RedirectsUsed,

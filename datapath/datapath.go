@@ -132,6 +132,7 @@ type Datapath struct {
 	endpoints *EndpointMap
 	balancer  *balancer
 	policies  *Policies
+	scopes    *ScopeMap
 }
 
 // Load loads and attaches the BPF programs, reusing any pinned maps. It
@@ -192,6 +193,9 @@ func (d *Datapath) load(cfg Config) error {
 	d.tunnel, d.podMTU, d.cgroup, d.echoAnswers = cfg.VXLANIndex, cfg.PodMTU, cfg.CgroupPath, maps.EchoAnswers
 	if d.balancer, err = newBalancer(d.Maps); err != nil {
 		return fmt.Errorf("adopt the previous agent's services: %w", err)
+	}
+	if d.scopes, err = newScopeMap(maps, &d.Maps.nodes); err != nil {
+		return fmt.Errorf("adopt the previous agent's scopes: %w", err)
 	}
 	d.tunnels = newTunnelMap(d.Maps, d.node, cfg.PodMTU)
 	d.addresses = &AddressMap{t: &d.Maps.addresses, node: d.node, owner: cfg.ClusterID}

@@ -45,6 +45,8 @@ const (
 	deliveryMapOutsideFrontends = "outside_frontends"
 	deliveryMapOutsideUsed      = "outside_used"
 	deliveryMapOwnAddresses     = "own_addresses"
+	deliveryMapPeerExports      = "peer_exports"
+	deliveryMapPeerScopes       = "peer_scopes"
 	deliveryMapServices         = "services"
 	deliveryMapSlots            = "slots"
 	deliveryMapTranslations     = "translations"
@@ -139,6 +141,8 @@ type deliveryMapSpecs struct {
 	OutsideFrontends *ebpf.MapSpec `ebpf:"outside_frontends"`
 	OutsideUsed      *ebpf.MapSpec `ebpf:"outside_used"`
 	OwnAddresses     *ebpf.MapSpec `ebpf:"own_addresses"`
+	PeerExports      *ebpf.MapSpec `ebpf:"peer_exports"`
+	PeerScopes       *ebpf.MapSpec `ebpf:"peer_scopes"`
 	Services         *ebpf.MapSpec `ebpf:"services"`
 	Slots            *ebpf.MapSpec `ebpf:"slots"`
 	Translations     *ebpf.MapSpec `ebpf:"translations"`
@@ -209,6 +213,8 @@ type deliveryMaps struct {
 	OutsideFrontends *ebpf.Map `ebpf:"outside_frontends"`
 	OutsideUsed      *ebpf.Map `ebpf:"outside_used"`
 	OwnAddresses     *ebpf.Map `ebpf:"own_addresses"`
+	PeerExports      *ebpf.Map `ebpf:"peer_exports"`
+	PeerScopes       *ebpf.Map `ebpf:"peer_scopes"`
 	Services         *ebpf.Map `ebpf:"services"`
 	Slots            *ebpf.Map `ebpf:"slots"`
 	Translations     *ebpf.Map `ebpf:"translations"`
@@ -245,6 +251,8 @@ func (m *deliveryMaps) Close() error {
 		m.OutsideFrontends,
 		m.OutsideUsed,
 		m.OwnAddresses,
+		m.PeerExports,
+		m.PeerScopes,
 		m.Services,
 		m.Slots,
 		m.Translations,

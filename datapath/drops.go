@@ -41,6 +41,9 @@ const (
 	DropSource          = "not in the service's source ranges"
 	DropPolicy          = "denied by policy"
 	DropMoved           = "the address has passed to another pod"
+
+	DropScopeDestination = "destination is outside the peer's scope"
+	DropScopeSource      = "source is outside the peer's scope"
 )
 
 var dropReasons = map[bpfDropReason]string{
@@ -68,6 +71,9 @@ var dropReasons = map[bpfDropReason]string{
 	bpfDropReasonDROP_SOURCE:           DropSource,
 	bpfDropReasonDROP_POLICY:           DropPolicy,
 	bpfDropReasonDROP_MOVED:            DropMoved,
+
+	bpfDropReasonDROP_SCOPE_DESTINATION: DropScopeDestination,
+	bpfDropReasonDROP_SCOPE_SOURCE:      DropScopeSource,
 }
 
 var directions = map[bpfDirection]string{bpfDirectionEGRESS: "egress", bpfDirectionINGRESS: "ingress"}

@@ -57,6 +57,8 @@ const (
 	outsideMapOutsideFrontends = "outside_frontends"
 	outsideMapOutsideUsed      = "outside_used"
 	outsideMapOwnAddresses     = "own_addresses"
+	outsideMapPeerExports      = "peer_exports"
+	outsideMapPeerScopes       = "peer_scopes"
 	outsideMapPolicyPrograms   = "policy_programs"
 	outsideMapServices         = "services"
 	outsideMapSessions         = "sessions"
@@ -177,6 +179,8 @@ type outsideMapSpecs struct {
 	OutsideFrontends *ebpf.MapSpec `ebpf:"outside_frontends"`
 	OutsideUsed      *ebpf.MapSpec `ebpf:"outside_used"`
 	OwnAddresses     *ebpf.MapSpec `ebpf:"own_addresses"`
+	PeerExports      *ebpf.MapSpec `ebpf:"peer_exports"`
+	PeerScopes       *ebpf.MapSpec `ebpf:"peer_scopes"`
 	PolicyPrograms   *ebpf.MapSpec `ebpf:"policy_programs"`
 	Services         *ebpf.MapSpec `ebpf:"services"`
 	Sessions         *ebpf.MapSpec `ebpf:"sessions"`
@@ -269,6 +273,8 @@ type outsideMaps struct {
 	OutsideFrontends *ebpf.Map `ebpf:"outside_frontends"`
 	OutsideUsed      *ebpf.Map `ebpf:"outside_used"`
 	OwnAddresses     *ebpf.Map `ebpf:"own_addresses"`
+	PeerExports      *ebpf.Map `ebpf:"peer_exports"`
+	PeerScopes       *ebpf.Map `ebpf:"peer_scopes"`
 	PolicyPrograms   *ebpf.Map `ebpf:"policy_programs"`
 	Services         *ebpf.Map `ebpf:"services"`
 	Sessions         *ebpf.Map `ebpf:"sessions"`
@@ -322,6 +328,8 @@ func (m *outsideMaps) Close() error {
 		m.OutsideFrontends,
 		m.OutsideUsed,
 		m.OwnAddresses,
+		m.PeerExports,
+		m.PeerScopes,
 		m.PolicyPrograms,
 		m.Services,
 		m.Sessions,

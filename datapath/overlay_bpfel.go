@@ -58,6 +58,8 @@ const (
 	overlayMapOutsideFrontends = "outside_frontends"
 	overlayMapOutsideUsed      = "outside_used"
 	overlayMapOwnAddresses     = "own_addresses"
+	overlayMapPeerExports      = "peer_exports"
+	overlayMapPeerScopes       = "peer_scopes"
 	overlayMapPolicyPrograms   = "policy_programs"
 	overlayMapServices         = "services"
 	overlayMapSessions         = "sessions"
@@ -178,6 +180,8 @@ type overlayMapSpecs struct {
 	OutsideFrontends *ebpf.MapSpec `ebpf:"outside_frontends"`
 	OutsideUsed      *ebpf.MapSpec `ebpf:"outside_used"`
 	OwnAddresses     *ebpf.MapSpec `ebpf:"own_addresses"`
+	PeerExports      *ebpf.MapSpec `ebpf:"peer_exports"`
+	PeerScopes       *ebpf.MapSpec `ebpf:"peer_scopes"`
 	PolicyPrograms   *ebpf.MapSpec `ebpf:"policy_programs"`
 	Services         *ebpf.MapSpec `ebpf:"services"`
 	Sessions         *ebpf.MapSpec `ebpf:"sessions"`
@@ -272,6 +276,8 @@ type overlayMaps struct {
 	OutsideFrontends *ebpf.Map `ebpf:"outside_frontends"`
 	OutsideUsed      *ebpf.Map `ebpf:"outside_used"`
 	OwnAddresses     *ebpf.Map `ebpf:"own_addresses"`
+	PeerExports      *ebpf.Map `ebpf:"peer_exports"`
+	PeerScopes       *ebpf.Map `ebpf:"peer_scopes"`
 	PolicyPrograms   *ebpf.Map `ebpf:"policy_programs"`
 	Services         *ebpf.Map `ebpf:"services"`
 	Sessions         *ebpf.Map `ebpf:"sessions"`
@@ -326,6 +332,8 @@ func (m *overlayMaps) Close() error {
 		m.OutsideFrontends,
 		m.OutsideUsed,
 		m.OwnAddresses,
+		m.PeerExports,
+		m.PeerScopes,
 		m.PolicyPrograms,
 		m.Services,
 		m.Sessions,

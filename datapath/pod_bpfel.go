@@ -53,6 +53,8 @@ const (
 	podMapOutsideFrontends = "outside_frontends"
 	podMapOutsideUsed      = "outside_used"
 	podMapOwnAddresses     = "own_addresses"
+	podMapPeerExports      = "peer_exports"
+	podMapPeerScopes       = "peer_scopes"
 	podMapPolicyPrograms   = "policy_programs"
 	podMapPolicySockets    = "policy_sockets"
 	podMapRedirectsUsed    = "redirects_used"
@@ -167,6 +169,8 @@ type podMapSpecs struct {
 	OutsideFrontends *ebpf.MapSpec `ebpf:"outside_frontends"`
 	OutsideUsed      *ebpf.MapSpec `ebpf:"outside_used"`
 	OwnAddresses     *ebpf.MapSpec `ebpf:"own_addresses"`
+	PeerExports      *ebpf.MapSpec `ebpf:"peer_exports"`
+	PeerScopes       *ebpf.MapSpec `ebpf:"peer_scopes"`
 	PolicyPrograms   *ebpf.MapSpec `ebpf:"policy_programs"`
 	PolicySockets    *ebpf.MapSpec `ebpf:"policy_sockets"`
 	RedirectsUsed    *ebpf.MapSpec `ebpf:"redirects_used"`
@@ -257,6 +261,8 @@ type podMaps struct {
 	OutsideFrontends *ebpf.Map `ebpf:"outside_frontends"`
 	OutsideUsed      *ebpf.Map `ebpf:"outside_used"`
 	OwnAddresses     *ebpf.Map `ebpf:"own_addresses"`
+	PeerExports      *ebpf.Map `ebpf:"peer_exports"`
+	PeerScopes       *ebpf.Map `ebpf:"peer_scopes"`
 	PolicyPrograms   *ebpf.Map `ebpf:"policy_programs"`
 	PolicySockets    *ebpf.Map `ebpf:"policy_sockets"`
 	RedirectsUsed    *ebpf.Map `ebpf:"redirects_used"`
@@ -308,6 +314,8 @@ func (m *podMaps) Close() error {
 		m.OutsideFrontends,
 		m.OutsideUsed,
 		m.OwnAddresses,
+		m.PeerExports,
+		m.PeerScopes,
 		m.PolicyPrograms,
 		m.PolicySockets,
 		m.RedirectsUsed,

@@ -80,6 +80,8 @@ func newLoader(pinDir string, maps *bpfMaps, flows bool) (*loader, error) {
 		bpfMapBalancerProgram:  maps.BalancerProgram,
 		bpfMapSidecars:         maps.Sidecars,
 		bpfMapAuthRoles:        maps.AuthRoles,
+		bpfMapPeerScopes:       maps.PeerScopes,
+		bpfMapPeerExports:      maps.PeerExports,
 	}
 	return l.with(nil)
 }

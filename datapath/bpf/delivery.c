@@ -9,6 +9,7 @@
 #include "lib/identity.h"
 #include "lib/nat_pod_replies.h"
 #include "lib/net.h"
+#include "lib/peer_scope.h"
 #include "lib/pod_side.h"
 #include "lib/verdict.h"
 
@@ -25,6 +26,15 @@ static __always_inline __u32 local_sender(struct __sk_buff *skb, const struct pa
 										: IDENTITY_HOST;
 }
 
+/* Reports whether the host has forwarded a packet from a peer to a pod that is hidden from
+ * it. A peer's node on the same network can route packets there without the tunnel. */
+static __noinline bool evades_scope(struct __sk_buff *skb, const struct ip_addr *from, __u32 identity)
+{
+	const struct address *src = skb->ingress_ifindex && peer_is_scoped(ANY_CLUSTER) ? address_lookup(from) : NULL;
+
+	return src && src->kind == ADDRESS_REMOTE && scope_hides(src->owner, identity);
+}
+
 /* Counts a packet, and restores its Service's address. If the pod has a policy, to_pod in
  * policy.c does both after its verdict, so the order of the two programs does not matter. */
 SEC("tc")
@@ -39,6 +49,8 @@ int deliver_to_pod(struct __sk_buff *skb)
 	ep = endpoint_lookup(&p.dst);
 	if (!ep || ep->ifindex != skb->ifindex)
 		return PASS;
+	if (evades_scope(skb, &p.src, ep->identity))
+		return drop(skb, DROP_SCOPE_DESTINATION, INGRESS);
 	if (chained_cluster && !numbered_cluster && !is_tcp_reply(skb, &p) && is_shared_pod_side(address_lookup(&p.src)))
 		tunnel_track(skb, TUNNEL_BYPASSED);
 	if (ep->flags & ENDPOINT_POLICY)

@@ -24,6 +24,8 @@
 #include "lib/net.h"
 #include "lib/node_activity.h"
 #include "lib/nodes.h"
+#include "lib/peer_scope.h"
+#include "lib/peer_scope_host.h"
 #include "lib/pmtu.h"
 #include "lib/pod_side.h"
 #include "lib/policy_call.h"
@@ -159,6 +161,8 @@ static __always_inline int handle_node_message(struct __sk_buff *skb, const stru
 		echo_report_reply(sender, &echo);
 		return TC_ACT_SHOT; /* Consumed, so not counted as a drop. */
 	default:
+		if (!pod_side && !scope_admits_to_host(skb, sender->cluster))
+			return drop(skb, DROP_SCOPE_DESTINATION, INGRESS);
 		if (!pod_side)
 			return to_host(skb, IDENTITY_REMOTE_NODE);
 		if (p->protocol == IPPROTO_UDP && !src->identity &&
@@ -208,6 +212,8 @@ int from_overlay(struct __sk_buff *skb)
 	activity_received(skb, &p, node);
 	mss_clamp(skb, &p, node->mtu);
 	dst = endpoint_lookup(&p.dst);
+	if (dst && scope_hides(node->cluster, dst->identity))
+		return drop(skb, DROP_SCOPE_DESTINATION, INGRESS);
 	if (dst && numbered_cluster && !expected_identity_matches(skb, dst->ifindex, dst->identity, node->known_as))
 		return drop(skb, DROP_MOVED, INGRESS);
 	if (dst && node->cluster == chained_cluster && is_shared_pod_side(address_lookup(&p.src)))
@@ -227,6 +233,8 @@ int from_overlay(struct __sk_buff *skb)
 	/* Only the node's own identity counts, so a pod's packet is never taken for an echo. */
 	if (identity == IDENTITY_REMOTE_NODE)
 		return handle_node_message(skb, &p, node, false);
+	if (!scope_admits_to_host(skb, node->cluster))
+		return drop(skb, DROP_SCOPE_DESTINATION, INGRESS);
 	if (!outside_is_used())
 		return to_host(skb, identity);
 	host_policy_before_balance(skb, identity);
@@ -309,6 +317,10 @@ int to_overlay(struct __sk_buff *skb)
 		return drop(skb, DROP_MALFORMED, EGRESS);
 	node = node_lookup(&dst->tunnel);
 	identity = is_from_gateway(skb) ? gateway_identity(skb, &p, node) : sender_identity(skb, &p);
+	if (node && !identity_is_reserved(identity) && scope_hides(node->cluster, identity))
+		return drop(skb, DROP_SCOPE_SOURCE, EGRESS); /* the proxy's client */
+	if (node && !reply && !is_pod_side(&p.src))
+		scope_track_host(skb, node->cluster);
 	if (!reply && node && node->mode != NODE_CLOSED)
 		count_host_packet(skb, &p, dst, identity);
 	reason = tunnel_prepare(skb, node, identity, node && packet_fit(skb, &p, node) == FIT_IN_FRAGMENTS);

@@ -33,4 +33,6 @@ var dropReasons = map[string]flowpb.DropReason{
 	"fragment without the first one of its packet":  flowpb.DropReason_FIRST_LOGICAL_DATAGRAM_FRAGMENT_NOT_FOUND,
 	"not in the service's source ranges":            flowpb.DropReason_DENIED_BY_LB_SRC_RANGE_CHECK,
 	"denied by policy":                              flowpb.DropReason_POLICY_DENIED,
+	"destination is outside the peer's scope":       flowpb.DropReason_POLICY_DENY,
+	"source is outside the peer's scope":            flowpb.DropReason_POLICY_DENY,
 }

@@ -27,6 +27,7 @@ struct nat_tuple {
 /* Keeps the table's users apart. */
 enum nat_space {
 	NAT_EXTERNAL = CLUSTER_MESH,
+	NAT_SCOPED_REPLIES = 0xfc, /* keys only; see peer_scope_host.h */
 	NAT_TUNNEL_ARRIVALS = 0xfd, /* keys only; see cluster_tunnel.h */
 	NAT_POD_REPLIES, /* reverse entries */
 	NAT_POD_REQUESTS, /* forward entries */

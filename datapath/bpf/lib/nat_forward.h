@@ -21,6 +21,7 @@
 #include "nat_packet.h"
 #include "net.h"
 #include "nodes.h"
+#include "peer_scope.h"
 #include "pmtu.h"
 #include "pod_side.h"
 #include "policy_call.h"
@@ -54,6 +55,8 @@ static __always_inline int to_remote_backend(struct __sk_buff *skb, const struct
 	node = node_lookup(&address->tunnel);
 	if (!node)
 		return drop(skb, DROP_NO_NODE, INGRESS);
+	if (identity_cluster(sender) == own_cluster && scope_hides(node->cluster, sender))
+		return drop(skb, DROP_SCOPE_SOURCE, INGRESS);
 	fit = packet_fit(skb, p, node);
 	/* A first fragment may begin a connection, so it needs room for the client's address. */
 	room = node->mtu - (p->version == 6 && n->ports ? sizeof(struct client_trailer) : 0);

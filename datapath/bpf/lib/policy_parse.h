@@ -10,11 +10,6 @@
 #include "net.h"
 #include "protocols.h"
 
-#define ECHO_REQUEST_V4 8
-#define ECHO_REPLY_V4 0
-#define ECHO_REQUEST_V6 128
-#define ECHO_REPLY_V6 129
-
 struct transport {
 	/* Both ports of an echo are its identifier. */
 	struct nat_packet n;

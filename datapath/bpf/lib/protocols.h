@@ -15,6 +15,11 @@
 #define ICMP_CHECK 2 /* offset of the checksum */
 #define ICMP_LEN 8
 
+#define ECHO_REQUEST_V4 8
+#define ECHO_REPLY_V4 0
+#define ECHO_REQUEST_V6 128
+#define ECHO_REPLY_V6 129
+
 #define TCP_FLAGS 13 /* offset of the flags */
 #define TCP_FIN 0x01
 #define TCP_SYN 0x02

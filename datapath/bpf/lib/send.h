@@ -12,6 +12,7 @@
 #include "net.h"
 #include "node_activity.h"
 #include "nodes.h"
+#include "peer_scope.h"
 #include "pmtu.h"
 #include "policy_programs.h"
 #include "tunnel.h"
@@ -52,6 +53,8 @@ static __always_inline int send_from_pod(struct __sk_buff *skb, const struct pac
 
 	if (!node)
 		return drop(skb, DROP_NO_NODE, EGRESS);
+	if (scope_hides(node->cluster, src->identity))
+		return drop(skb, DROP_SCOPE_SOURCE, EGRESS);
 	fit = packet_fit(skb, p, node);
 	if (fit == FIT_TOO_BIG)
 		return too_big(skb, p, node, src->flags & (ENDPOINT_POLICY | ENDPOINT_NAT));

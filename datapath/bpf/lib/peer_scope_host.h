@@ -1,0 +1,71 @@
+/* Export scopes at the node's own addresses.
+ *
+ * Node ports, Gateways and host-network pods share those addresses, so a peer with a
+ * scope reaches only the exported ports. It may also reply to the host's connections,
+ * which are tracked for that purpose. */
+#pragma once
+
+#include "identity.h"
+#include "nat.h"
+#include "nat_packet.h"
+#include "net.h"
+#include "peer_scope.h"
+#include "protocols.h"
+
+/* Reports whether a packet is an ICMP echo request or reply, which no socket can serve. */
+static __always_inline bool is_ping(struct __sk_buff *skb, const struct packet *p)
+{
+	const bool v4 = p->version == 4;
+	__u8 type;
+
+	if (p->fragment || p->protocol != (v4 ? IPPROTO_ICMP : IPPROTO_ICMPV6) ||
+	    bpf_skb_load_bytes(skb, ETH_HLEN + p->header_len, &type, sizeof(type)))
+		return false;
+	return v4 ? type == ECHO_REQUEST_V4 || type == ECHO_REPLY_V4 : type == ECHO_REQUEST_V6 || type == ECHO_REPLY_V6;
+}
+
+/* Reports whether a cluster may send a packet to an address of this node. */
+__noinline int scope_admits_to_host(struct __sk_buff *skb, __u32 cluster)
+{
+	struct nat_tuple *tuple;
+	struct nat_work *work;
+
+	if (cluster == own_cluster || !peer_is_scoped(cluster))
+		return true;
+	work = nat_scratch();
+	if (!work)
+		return false;
+	if (!nat_read(skb))
+		return packet_parse(skb, &work->headers) && is_ping(skb, &work->headers);
+	tuple = &work->packet.tuple;
+	if (is_exported(cluster, tuple->protocol, bpf_ntohs(tuple->dport)))
+		return true;
+	tuple->cluster = NAT_SCOPED_REPLIES;
+	return !is_syn(&work->packet) && bpf_map_lookup_elem(&nat, tuple);
+}
+
+/* Admits the replies to a packet that the host sends to a cluster, if it opens a
+ * connection. A datagram from an exported port is a server's: its client must lose access
+ * with the port. Returns 0. */
+__noinline int scope_track_host(struct __sk_buff *skb, __u32 cluster)
+{
+	const struct nat_tuple *sent;
+	struct nat_work *work;
+
+	if (cluster == own_cluster || !peer_is_scoped(cluster))
+		return 0;
+	work = nat_scratch();
+	if (!work || !nat_read(skb) || work->packet.quoted)
+		return 0;
+	sent = &work->packet.tuple;
+	if (sent->protocol == IPPROTO_TCP ? !is_syn(&work->packet)
+					  : is_exported(cluster, sent->protocol, bpf_ntohs(sent->sport)))
+		return 0;
+	nat_tuple_reverse(&work->to, sent);
+	work->to.cluster = NAT_SCOPED_REPLIES;
+	if (!bpf_map_lookup_elem(&nat, &work->to)) {
+		__builtin_memset(&work->entry, 0, sizeof(work->entry));
+		bpf_map_update_elem(&nat, &work->to, &work->entry, BPF_ANY);
+	}
+	return 0;
+}

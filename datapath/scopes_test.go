@@ -1,0 +1,108 @@
+package datapath_test
+
+import (
+	"net/netip"
+	"testing"
+	"time"
+
+	"causeway/datapath"
+	"causeway/identity"
+	"causeway/internal/dev/testenv"
+	"causeway/lb"
+)
+
+func (n *node) limit(t *testing.T, peer *node, exports ...datapath.Export) {
+	t.Helper()
+	set := datapath.Exports{}
+	for _, e := range exports {
+		set[e] = struct{}{}
+	}
+	must(t, n.dp.Scopes().Limit(peer.row.ClusterID, 1, set, true))
+}
+
+func exportPort(port uint16) []datapath.Export {
+	return []datapath.Export{datapath.ExportPort(lb.TCP, port), datapath.ExportPort(lb.UDP, port)}
+}
+
+func TestScopeHidesPods(t *testing.T) {
+	testenv.Release(t, testenv.Datapath)
+	for name, opts := range map[string]options{"IPv4": {}, "IPv6": allIPv6, "chained": {chained: true}} {
+		t.Run(name, func(t *testing.T) {
+			m := newMesh(t, opts, 1, 2, 3)
+			home, partner := m.nodes[0], m.nodes[1]
+			public, hidden := home.addAnyPod(300), home.addAnyPod(301)
+			client, trusted := partner.addAnyPod(300), m.nodes[2].addAnyPod(300)
+			m.learnRanges()
+			publicAt, hiddenAt, clientAt := public.echoAt(t, 7001), hidden.echoAt(t, 7001), client.echoAt(t, 7001)
+			open, err := client.ns.dial(t, "tcp", hiddenAt)
+			if err != nil {
+				t.Fatal(err)
+			}
+			defer open.Close()
+			exchange(t, open, 100)
+
+			home.limit(t, partner, datapath.ExportPods(public.row.Identity))
+			_, err = open.Write([]byte("more"))
+			must(t, err)
+			must(t, open.SetReadDeadline(time.Now().Add(300*time.Millisecond)))
+			if n, _ := open.Read(make([]byte, 4)); n > 0 {
+				t.Error("a connection to a hidden pod has outlived the scope")
+			}
+			client.ns.reach(t, publicAt)
+			public.ns.reach(t, clientAt)
+			trusted.ns.reach(t, hiddenAt)
+			home.dropsSYN(t, "a hidden pod", client.ns, hiddenAt, datapath.DropScopeDestination)
+			home.dropsSYN(t, "a hidden pod, from a node", partner.ns, hiddenAt, datapath.DropScopeDestination)
+			home.dropsSYN(t, "a hidden client", hidden.ns, clientAt, datapath.DropScopeSource)
+
+			must(t, home.dp.Scopes().Lift(partner.row.ClusterID))
+			client.ns.reach(t, hiddenAt)
+		})
+	}
+}
+
+func TestScopeAtNodeAddresses(t *testing.T) {
+	eachFamily(t, func(t *testing.T, opts options) {
+		opts.outside = true
+		m := newMesh(t, opts, 1, 2)
+		home, partner := m.nodes[0], m.nodes[1]
+		backend, client := home.addPod(300), partner.addPod(300)
+		m.learnRanges()
+		backend.echoAt(t, 7080)
+		at := func(port uint16) netip.AddrPort { return netip.AddrPortFrom(home.row.Address, port) }
+		home.openService(30000, func(f *lb.Frontend) { f.Address, f.Outside = home.row.Address, true }, backend.addr())
+		home.ns.do(t, func() { serveEcho(t, at(7002)) })
+		clientAt := client.echoAt(t, 7001)
+
+		home.limit(t, partner)
+		home.dropsSYN(t, "a node port", client.ns, at(30000), datapath.DropScopeDestination)
+		home.dropsSYN(t, "a host process", client.ns, at(7002), datapath.DropScopeDestination)
+		home.dropsSYN(t, "a hidden pod", client.ns, netip.AddrPortFrom(backend.addr(), 7080),
+			datapath.DropScopeDestination)
+		home.ns.reach(t, clientAt) // Replies to the host pass.
+
+		home.limit(t, partner, append(exportPort(30000), exportPort(7002)...)...)
+		client.ns.reach(t, at(30000))
+		client.ns.reach(t, at(7002))
+	})
+}
+
+// A restarted agent knows few identities until it has read etcd.
+func TestScopeKeepsExportsUntilTheyAreComplete(t *testing.T) {
+	m := newMesh(t, options{}, 1, 2)
+	home, partner := m.nodes[0], m.nodes[1]
+	server, client := home.addPod(300), partner.addPod(300)
+	at, id, scopes := server.echoAt(t, 7001), partner.row.ClusterID, home.dp.Scopes()
+	home.limit(t, partner, datapath.ExportPods(server.row.Identity))
+	must(t, scopes.Limit(id, 1, nil, false))
+	client.ns.reach(t, at)
+
+	must(t, scopes.Limit(id, 2, nil, false))
+	home.dropsSYN(t, "an export of the previous scope", client.ns, at, datapath.DropScopeDestination)
+
+	pending, err := scopes.Prune(func(identity.ClusterID) bool { return true })
+	if err != nil || !pending {
+		t.Errorf("Prune = %t, %v, want the scope to stay while its cluster has a node", pending, err)
+	}
+	home.dropsSYN(t, "a former peer", client.ns, at, datapath.DropScopeDestination)
+}
