@@ -21,9 +21,8 @@ type Filter interface {
 	// Inputs returns the keys whose values determine what a user sees.
 	Inputs(user string) []string
 	// Compile returns the user's Selection for the values of its Inputs, where
-	// nil is a missing key. After an error, the user is denied. The result is
-	// nil if the values say nothing about the user: its role then applies.
-	Compile(user string, inputs [][]byte) (*Selection, error)
+	// nil is a missing key.
+	Compile(user string, inputs [][]byte) Selection
 }
 
 // Selection is the part of the keys that a user sees.
@@ -34,6 +33,9 @@ type Selection struct {
 	// Admit reports whether an entry is visible, and may shorten its value. It
 	// must be a pure function. If it is nil, everything is visible.
 	Admit func(key string, value []byte) (shown []byte, visible bool)
+	// Provisional is true if the inputs do not describe the user, or cannot be
+	// read. A user with only FilteredPrefix is then served nothing.
+	Provisional bool
 }
 
 // ErrNoFilter means that an etcd member has no [Filter].

@@ -75,6 +75,8 @@ type ServerConfig struct {
 	// restricted to reads and watches, regardless of its etcd permissions. It
 	// is meant for peers' users. If nil, no user is restricted.
 	Limited func(user string) bool
+	// Filter hides keys from the limited users. If nil, only their roles apply.
+	Filter Filter
 	// Confinement restricts the nodes' users. If nil, only their roles apply.
 	Confinement Confinement
 	// Ready, if not nil, is called once with the listen address when the server
@@ -290,11 +292,12 @@ func startServer(
 
 func startEtcd(cfg ServerConfig, ec *embed.Config, streams *streams) (*embed.Etcd, error) {
 	limits, confined := newLimits(cfg.Limited), &authorizer{rules: cfg.Confinement}
+	filtered := &readFilter{filter: cfg.Filter, limits: limits, server: &confined.server}
 	ec.GRPCAdditionalServerOptions = []grpc.ServerOption{
 		grpc.ChainUnaryInterceptor(
-			limits.call, newListGate(limits).call, confined.call, streams.call, disk(cfg.DataDir).call,
+			limits.call, newListGate(limits).call, filtered.call, confined.call, streams.call, disk(cfg.DataDir).call,
 		),
-		grpc.ChainStreamInterceptor(limits.stream, streams.stream, confined.stream),
+		grpc.ChainStreamInterceptor(limits.stream, streams.stream, confined.stream, filtered.stream),
 		grpc.StaticStreamWindowSize(flowWindow), grpc.StaticConnWindowSize(flowWindow),
 	}
 	server, err := embed.StartEtcd(ec)
