@@ -12,6 +12,7 @@ import (
 	"causeway/clustermesh/table"
 	"causeway/flow"
 	"causeway/identity"
+	"causeway/internal/scope"
 )
 
 // Limits of flows.buffer, in records.
@@ -75,6 +76,10 @@ func (p *flowsPart) newFanout(store *flow.Store) *fanout.Mesh {
 				all = append(all, c.Peer())
 			}
 			return all
+		},
+		Exports: func(peer string) scope.Namespaces { return p.tables.Exports(p.tables.DB.ReadTxn(), peer) },
+		IsLocalNamespace: func(namespace string) bool {
+			return p.tables.IsLocalNamespace(p.tables.DB.ReadTxn(), p.cfg.Cluster.Name, namespace)
 		},
 		RTT:       func(peer string) time.Duration { return p.peering.service.RTT(peer) },
 		Transport: func() fanout.Transport { return p.peering.service },

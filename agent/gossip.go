@@ -18,6 +18,7 @@ import (
 	"causeway/clustermesh"
 	"causeway/clustermesh/gossip"
 	"causeway/clustermesh/table"
+	"causeway/clustermesh/visibility"
 	"causeway/identity"
 	"causeway/kvstore"
 	"causeway/lb"
@@ -125,15 +126,25 @@ func (p *gossipPart) publish(pub table.Publication, gone bool) {
 		return
 	}
 	e.Node, e.Withdrawn = p.self, gone
-	if gone {
+	p.send(e)
+}
+
+// send gossips an entry, but not to peers if its namespace is local.
+func (p *gossipPart) send(e gossip.Entry) {
+	namespace := visibility.NamespaceOf(kvstore.Prefix+e.Key, e.Value)
+	if e.Withdrawn {
 		e.Value = nil
 	}
-	p.member.Publish(e)
+	if p.tables.IsLocalNamespace(p.tables.DB.ReadTxn(), p.self.Cluster, namespace) {
+		p.member.PublishLocal(e)
+	} else {
+		p.member.Publish(e)
+	}
 }
 
 // publishSlice gossips a cluster-owned slice that this node exports.
 func (p *gossipPart) publishSlice(n clustermesh.News) {
-	p.member.Publish(gossip.Entry{
+	p.send(gossip.Entry{
 		Node: p.self, Key: strings.TrimPrefix(n.Key, kvstore.Prefix), Version: n.Version, Withdrawn: n.Withdrawn,
 		Value: n.Value,
 	})

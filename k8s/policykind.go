@@ -121,6 +121,7 @@ func (k *policyKind) document(o *unstructured.Unstructured) (d policy.Document, 
 		}
 	}
 	d.Ref = k.ref(o)
+	d.Local = k.Kind == policy.KindNamespace && policy.IsLocalNamespace(o.GetAnnotations())
 	return d, err
 }
 
@@ -170,6 +171,9 @@ func (k *policyKind) write(objects []any, gone []*policy.Document) (err error) {
 			k.p.warn(referenceTo(o), "Refused", partErr.Error())
 		}
 		k.p.remember(d.Ref, o)
+	}
+	if k.Kind == policy.KindNamespace {
+		err = k.p.s.namespacesChanged(documents, gone)
 	}
 	t := k.p.s.cfg.Tables
 	txn := t.DB.WriteTxn(t.Documents)

@@ -30,12 +30,16 @@ const annotationDerived = "multicluster.kubernetes.io/derived-service"
 func (m *multicluster) reconcile(ctx context.Context, read statedb.ReadTxn, key lb.Name) error {
 	m.mu.Lock()
 	export, imported, usable := m.exports[key], m.imports[key], m.namespaces[key.Namespace]
+	local := m.services.local.names[key.Namespace]
 	m.mu.Unlock()
 	if !usable {
 		return nil // its objects are deleted with the namespace
 	}
 	if export != nil && export.DeletionTimestamp != nil {
 		export = nil
+	}
+	if local {
+		return m.withdrawLocal(ctx, key, export, imported)
 	}
 	name, exports := m.remoteExports(read, key)
 	var state exportState

@@ -17,6 +17,7 @@ type services struct {
 	*Source
 	// known holds all existing Services, including those without a row.
 	known map[lb.Name]types.UID
+	local localNamespaces
 }
 
 func (s *services) all(txn statedb.WriteTxn, objects []*corev1.Service) error {
@@ -45,13 +46,17 @@ func (s *services) put(txn statedb.WriteTxn, object *corev1.Service) error {
 	// Ignore the row if it belongs to an earlier Service with the same name,
 	// whose deletion was missed.
 	if row, _, ok := t.Services.Get(txn, t.Services.ByKey(key)); ok && s.known[name] == object.UID {
-		former = &row.Object
+		former = new(s.local.declared(row.Object))
 	}
 	s.known[name] = object.UID
 	s.activeMulticluster.serviceChanged(name)
 	row, warnings, ok := serviceRow(object, former)
-	if _, derived := row.DerivedOf(); !derived { // a derived Service has no author to notify
+	_, derived := row.DerivedOf()
+	if !derived { // a derived Service has no author to notify
 		s.reportWarnings(name, warnings)
+	}
+	if s.local.apply(&row) && !derived {
+		s.warn(name, notGlobal)
 	}
 	if !ok {
 		return table.Remove(txn, t.Services, key)
@@ -67,6 +72,7 @@ func (s *services) drop(txn statedb.WriteTxn, object *corev1.Service) error {
 
 func (s *services) remove(txn statedb.WriteTxn, name lb.Name) error {
 	delete(s.known, name)
+	delete(s.local.demoted, name)
 	s.activeMulticluster.serviceChanged(name)
 	s.cfg.Refusals.Clear(s.cfg.Cluster, rejectionKey(name))
 	return table.Remove(txn, s.cfg.Tables.Services, s.cfg.Cluster+"/"+name.String())

@@ -72,6 +72,8 @@ type Document struct {
 	// Addresses of a node or a group, and of a Service that has no Selector.
 	Addresses []netip.Prefix    `json:"addresses,omitempty"`
 	Selector  map[string]string `json:"selector,omitempty"`
+	// Local marks a Kubernetes Namespace that is kept out of the mesh.
+	Local bool `json:"local,omitempty"`
 	// Incomplete marks a group with invalid entries, which Addresses lacks.
 	Incomplete bool `json:"incomplete,omitempty"`
 }

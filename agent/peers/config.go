@@ -63,6 +63,9 @@ type Config struct {
 	// RTT returns the RTT to a peer, or 0 if it is unknown. It may be nil.
 	RTT func(cluster string) time.Duration
 
+	// SetScoped, if not nil, is [gossip.Gossip.SetScoped].
+	SetScoped func(scoped bool, secrets []string)
+
 	Gossip  Gossip
 	Peering Peering
 	Links   Links

@@ -184,6 +184,7 @@ func (p *Peers) apply(records peering.Peers) {
 		}
 	}
 	p.records, p.expiry = records, nextExpiry(records.List, time.Now())
+	p.announceScopes(records.List)
 	wanted, left := map[string]peering.Peer{}, map[string]peering.Peer{}
 	for _, record := range records.List {
 		if key := peering.PeerKey(record.Name()); records.Damaged[key] == nil {
@@ -314,7 +315,7 @@ func (p *Peers) putRow(record peering.Peer) error {
 	defer txn.Abort()
 	row := table.Peer{
 		Name: record.Name(), ID: record.Cluster.ID, Joining: record.State == peering.Joining, Aliases: record.Aliases,
-		Path: record.Path,
+		Path: record.Path, Scope: record.Scope,
 	}
 	old, _, had := p.cfg.Tables.Peers.Get(txn, p.cfg.Tables.Peers.ByKey(row.Name))
 	if len(row.Aliases) > 0 && (!had || !slices.Equal(old.Object.Aliases, row.Aliases)) {

@@ -62,14 +62,22 @@ func (p *Policies) export(ctx context.Context) {
 
 func exportOps(v view, prefix string, stored map[string][]byte) (ops []kv.Op) {
 	stale := maps.Clone(stored)
-	for d := range withPrefix(v, v.Documents, v.cluster+"/") {
-		if !d.Exported() {
-			continue
-		}
+	put := func(d *policy.Document) {
 		key, value := prefix+d.Path(), d.Encode()
 		if delete(stale, key); !bytes.Equal(stored[key], value) && len(value) <= maxTxnBytes {
 			ops = append(ops, kv.Op{Kind: kv.OpPut, Key: key, Value: value})
 		}
+	}
+	var local []string
+	for d := range withPrefix(v, v.Documents, v.cluster+"/") {
+		if d.Local {
+			local = append(local, d.Name)
+		} else if d.Exported() {
+			put(d)
+		}
+	}
+	if len(local) > 0 {
+		put(policy.LocalNamespaces(v.cluster, local))
 	}
 	for key := range stale {
 		ops = append(ops, kv.Op{Kind: kv.OpDelete, Key: key})

@@ -43,11 +43,14 @@ func (p *Policies) queryPeer(ctx context.Context, cluster string, q peerRequest)
 func (p *Policies) Answer(ctx context.Context, cluster string, text []byte) ([]byte, error) {
 	var q peerRequest
 	var a peerResponse
+	export := p.cfg.view().exportsTo(cluster)
 	now, err := p.current(ctx)
 	switch err = errors.Join(err, json.Unmarshal(text, &q)); {
 	case err != nil:
 	case q.Side != nil && !p.synced():
 		err = errors.New(notSyncedMessage)
+	case q.Side != nil && !export.All():
+		a.Side = p.newExplainer(ctx, now, cluster).sideForScopedPeer(ctx, *q.Side, export)
 	case q.Side != nil:
 		a.Side, err = p.newExplainer(ctx, now, cluster).sideForPeer(ctx, *q.Side)
 	default:
@@ -60,6 +63,9 @@ func (p *Policies) Answer(ctx context.Context, cluster string, text []byte) ([]b
 	}
 	if err != nil {
 		a = peerResponse{Error: err.Error()}
+	}
+	if !export.All() {
+		a = withoutDetails(a, p.cfg.Node.Cluster)
 	}
 	return json.Marshal(a)
 }

@@ -21,6 +21,7 @@ const (
 	kindSlice   = "slices"    // slices/CLUSTER/NAMESPACE/SERVICE/SLICE
 	kindFacts   = "facts"     // facts/CLUSTER/NODE: a node's own state
 	kindVerdict = "verdicts"  // verdicts/CLUSTER/NODE: a node's liveness, decided by its cluster
+	kindSealed  = "sealed"    // sealed/CLUSTER/HASH: an entry that only its cluster can read
 	kindKeyring = "keyring"   // keyring: the mesh's gossip keys
 )
 
@@ -50,6 +51,9 @@ type Delta struct {
 	// Signature is the Ed25519 signature (RFC 8032) of the fields above. The
 	// public key is in the node's entry in its cluster's etcd.
 	Signature []byte
+
+	// inner is the entry in a sealed delta, once that is opened. It is not sent.
+	inner *Delta
 }
 
 // Version returns the entry's version.

@@ -18,6 +18,8 @@ type directory struct {
 	all   []identity.Node
 	nodes map[identity.NodeName]identity.Node
 	local []identity.NodeName
+	// olderNodes is true if a local node would reject sealed entries.
+	olderNodes bool
 	// admitted may be read without Gossip.mu.
 	admitted atomic.Pointer[admission]
 }
@@ -44,10 +46,11 @@ func (dir *directory) rebuild() {
 	}
 	a.indirect, a.standIns = map[string]bool{}, map[identity.NodeName]netip.Addr{}
 	clear(dir.nodes)
-	dir.local = nil
+	dir.local, dir.olderNodes = nil, false
 	for _, n := range dir.all {
 		if n.Cluster == dir.cfg.Self.Cluster {
 			dir.local = append(dir.local, n.NodeName())
+			dir.olderNodes = dir.olderNodes || !n.Scopes
 		}
 		a.addresses[n.Address] = true
 		if dir.inMesh(n.Cluster) {

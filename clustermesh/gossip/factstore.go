@@ -83,6 +83,7 @@ func (s *factStore) forget(cluster string) {
 // service, or the next step of a key rotation.
 func urgentFacts(old, now facts) bool {
 	return old.Draining != now.Draining || old.Stopping != now.Stopping || old.Speaker != now.Speaker ||
+		old.Scoped != now.Scoped ||
 		!slices.Equal(old.Keys, now.Keys) || !old.Readiness.Equal(now.Readiness) ||
 		!maps.Equal(old.Votes, now.Votes) || !maps.EqualFunc(old.Silent, now.Silent, slices.Equal)
 }

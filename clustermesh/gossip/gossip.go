@@ -91,6 +91,7 @@ type Entry struct {
 }
 
 func (d *Delta) entry() Entry {
+	d = d.opened()
 	return Entry{Node: d.Signer(), Key: d.Key, Version: d.Version(), Withdrawn: d.Withdrawn, Value: d.Value}
 }
 
@@ -146,6 +147,7 @@ type Gossip struct {
 	reporter *reporter
 	outages  *outageReports
 
+	privacy privacy
 	// early holds deltas whose signer is not in the directory yet.
 	early map[string]Delta
 	// dirty is true if the rows must be recomputed.
@@ -387,14 +389,7 @@ func (g *Gossip) SetNodes(nodes []identity.Node) {
 
 // Publish gossips an entry that this node has written or withdrawn. It must
 // have the same version as in etcd.
-func (g *Gossip) Publish(e Entry) {
-	g.mu.Lock()
-	defer g.mu.Unlock()
-	g.deltas.publish(Delta{
-		Key: e.Key, Incarnation: e.Incarnation, Sequence: e.Sequence, Withdrawn: e.Withdrawn, Value: e.Value,
-	}, false, time.Now())
-	g.wake()
-}
+func (g *Gossip) Publish(e Entry) { g.publish(e, false) }
 
 // Complete announces that this node has published all its current entries.
 func (g *Gossip) Complete() {

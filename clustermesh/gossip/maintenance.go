@@ -14,6 +14,7 @@ func (g *Gossip) maintain(now time.Time) {
 	g.deltas.ledger.expire(now.Add(-entryRetention), func(d *Delta) bool { return g.canExpire(d, now) })
 	g.verdicts.prune(g.dir.nodes)
 	g.facts.prune(g.dir.nodes)
+	g.updatePrivacy(now)
 	g.outages.refresh(now)
 	g.refreshFacts(now)
 }
@@ -40,8 +41,7 @@ func (g *Gossip) dropOldIncarnations(now time.Time) {
 			continue
 		}
 		for _, d := range g.deltas.ledger.bySigners([]identity.NodeName{name}, func(d *Delta) bool {
-			return (d.kind() == kindAddress || d.kind() == kindClaim || d.kind() == kindSlice && !d.clusterOwned()) &&
-				d.Incarnation < c.incarnation
+			return d.opened().isEntry() && !d.opened().clusterOwned() && d.Incarnation < c.incarnation
 		}) {
 			g.deltas.ledger.drop(d.Key)
 			if e := d.entry(); !d.Withdrawn && !g.Settled(e) {

@@ -99,10 +99,10 @@ const maxEarly = 4096
 // receive applies and forwards a delta from another member, if it is new and
 // its signer is authorized.
 func (g *Gossip) receive(d Delta, via string, now time.Time) {
-	if !g.dir.inMesh(d.Cluster) || !g.deltas.ledger.isNew(&d) {
+	if !g.dir.inMesh(d.Cluster) || !g.deltas.ledger.isNew(&d) || !g.unseal(&d) {
 		return
 	}
-	if err := d.authorize(); err != nil {
+	if err := d.opened().authorize(); err != nil {
 		g.reject(d.Cluster, d.Key, err)
 		return
 	}
@@ -113,7 +113,7 @@ func (g *Gossip) receive(d Delta, via string, now time.Time) {
 		}
 		return
 	}
-	err := errors.Join(d.verify(signer.GossipKey), d.authorizeAddress(signer.OwnPodCIDRs()))
+	err := errors.Join(d.verify(signer.GossipKey), d.opened().authorizeAddress(signer.OwnPodCIDRs()))
 	urgent := err == nil && g.isUrgent(&d)
 	if err == nil {
 		err = g.accept(d, now)
@@ -123,6 +123,8 @@ func (g *Gossip) receive(d Delta, via string, now time.Time) {
 		return
 	case err != nil:
 		g.reject(d.Cluster, d.Key, err)
+		return
+	case g.withholds(&d):
 		return
 	}
 	if err := g.deltas.ledger.put(d, now); err != nil {
@@ -187,6 +189,9 @@ func (g *Gossip) acceptFacts(d Delta, f facts, now time.Time) error {
 		defer g.keys.notify()
 	}
 	g.facts.put(&d, f, now)
+	if old.Scoped != f.Scoped {
+		g.updatePrivacy(now)
+	}
 	return nil
 }
 
@@ -229,18 +234,18 @@ func (g *Gossip) acceptEntry(d Delta) error {
 	if d.Signer() == g.Self {
 		if !known && !d.Withdrawn {
 			// Another member holds an entry that this node no longer has.
-			g.deltas.publish(Delta{Key: d.Key, Incarnation: d.Incarnation, Sequence: d.Sequence, Withdrawn: true},
-				false, time.Now())
+			g.publishEntry(Delta{Key: e.Key, Incarnation: d.Incarnation, Sequence: d.Sequence, Withdrawn: true},
+				d.inner != nil, time.Now())
 		}
 		return errAlreadyKnown
 	}
-	if gone && !d.Withdrawn && d.Cluster == g.Self.Cluster {
+	if gone && !d.Withdrawn && d.Cluster == g.Self.Cluster && !g.withholds(&d) {
 		// Send the stale entry to its owner, which then withdraws it
 		// everywhere.
 		g.pools.reply(clusterPool, netip.AddrPortFrom(g.dir.nodes[d.Signer()].Address, g.Port).String(),
 			message(msgDeltas, []Delta{d}))
 	}
-	if known || !d.clusterOwned() && d.Incarnation < g.facts.complete[d.Signer()].incarnation {
+	if known || !d.opened().clusterOwned() && d.Incarnation < g.facts.complete[d.Signer()].incarnation {
 		return errAlreadyKnown
 	}
 	g.deferred.add(func() { g.Deliver(e) })

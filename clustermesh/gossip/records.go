@@ -44,6 +44,9 @@ type facts struct {
 	Zone string `cbor:"20,keyasint,omitempty"`
 	// Readiness is nil if the node runs an earlier release.
 	Readiness *Readiness `cbor:"13,keyasint,omitempty"`
+	// Scoped is true if the node's cluster limits its exports to a peer; see
+	// privacy.go.
+	Scoped bool `cbor:"40,keyasint,omitempty"`
 	// Complete is true once all entries of this incarnation have been
 	// published. Older entries are left over from a previous run.
 	Complete bool `cbor:"10,keyasint,omitempty"`

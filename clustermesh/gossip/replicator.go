@@ -51,8 +51,11 @@ func (r *replicator) broadcast(d Delta, via string, urgent bool) {
 // sharedIn returns the filter for the deltas that a pool's members exchange.
 func sharedIn(pool string) func(*Delta) bool {
 	return func(d *Delta) bool {
-		if pool == clusterPool || d.kind() != kindFacts {
+		if pool == clusterPool {
 			return true
+		}
+		if d.kind() != kindFacts {
+			return d.kind() != kindSealed
 		}
 		f, err := decodeFacts(d)
 		return err == nil && f.Shared

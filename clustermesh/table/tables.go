@@ -15,6 +15,7 @@ import (
 
 	"causeway/identity"
 	"causeway/internal/routing"
+	"causeway/internal/scope"
 	"causeway/lb"
 	"causeway/policy"
 )
@@ -94,6 +95,8 @@ type Peer struct {
 	Aliases identity.Aliases `json:"aliases,omitempty"`
 	// Path is empty for the direct path.
 	Path identity.Path `json:"path,omitempty"`
+	// Scope is what this cluster exports to the peer and imports from it.
+	Scope scope.Scope `json:"scope,omitzero"`
 }
 
 // Publication is a row of the publications table: a key that this node

@@ -104,6 +104,7 @@ etcd is down, agents use their last known state.`,
 			}
 			certs.holder.inKubernetes = podsOf != ""
 			cfg.Confinement = nodecreds.Rules{Cluster: certs.cluster}
+			cfg.Filter = peering.ReadFilter{Cluster: certs.cluster}
 			cfg.Limited = func(user string) bool { _, peer := pki.ClusterOf(user); return peer }
 			ready := func(addr net.Addr) {
 				fmt.Fprintf(cmd.OutOrStdout(), "kvstore: ready, serving %s from %s\n", addr, cfg.DataDir)

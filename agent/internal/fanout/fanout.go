@@ -18,6 +18,7 @@ import (
 	"causeway/clustermesh/peering"
 	"causeway/flow"
 	"causeway/identity"
+	"causeway/internal/scope"
 	"causeway/internal/wait/rtt"
 )
 
@@ -33,6 +34,10 @@ type Config struct {
 	Nodes     func(cluster string) []Node
 	Peers     func() []peering.Peer
 	Transport func() Transport
+	// Exports returns a peer's export scope, and IsLocalNamespace whether a
+	// namespace is hidden from all peers. If nil, they hide nothing.
+	Exports          func(peer string) scope.Namespaces
+	IsLocalNamespace func(namespace string) bool
 	// RTT, if not nil, returns the RTT to a peer, or 0 if it is unknown.
 	RTT func(peer string) time.Duration
 }

@@ -18,6 +18,7 @@ type view struct {
 	ids           identity.IDAlias
 	shareRequests bool
 	seed          maphash.Seed
+	exposure      func() exposure
 }
 
 func (m *Mesh) viewOf(req request) *view {
@@ -27,6 +28,7 @@ func (m *Mesh) viewOf(req request) *view {
 	return &view{
 		peer: req.For, self: reader{m.cfg.Self.Cluster, m.cfg.Cluster().ID},
 		aliases: req.Aliases, ids: req.ForIDs, shareRequests: m.cfg.ShareRequests, seed: m.seed,
+		exposure: func() exposure { return m.exposureTo(req.For.Name) },
 	}
 }
 
@@ -61,7 +63,10 @@ func (v *view) record(r *flow.Record) *flow.Record {
 	if r.Source.Who == nil || r.Destination.Who == nil || v.peer.owns(r.Source) == v.peer.owns(r.Destination) {
 		return nil
 	}
-	if (r.DNS != nil || r.Kind == flow.KindDNS) && !v.shareRequests {
+	// Hosts, paths and DNS queries can name any namespace.
+	exposed := v.exposure()
+	shareRequests := v.shareRequests && !exposed.scoped()
+	if (r.DNS != nil || r.Kind == flow.KindDNS) && !shareRequests {
 		return nil
 	}
 	seen := *r
@@ -70,6 +75,8 @@ func (v *view) record(r *flow.Record) *flow.Record {
 		theirs, ours = ours, theirs
 	}
 	switch {
+	case v.self.owns(*ours) && !exposed.showsEnd(*ours):
+		return nil
 	case v.self.owns(*ours):
 		*ours = inCluster(localized(*ours, v.self.Name, v.aliases), v.ids.KnownAs)
 	case ours.Cluster == "" && ours.Identity.Reserved():
@@ -84,10 +91,11 @@ func (v *view) record(r *flow.Record) *flow.Record {
 	if s := r.Service; s != nil {
 		seen.Service = &flow.Service{Name: s.Name, Upstream: s.Upstream}
 	}
-	if !v.shareRequests {
+	exposed.redact(&seen, v.peer.Name)
+	if !shareRequests {
 		seen.Detail = "" // It may name hosts, headers and Secrets.
 	}
-	if q := r.Request; q != nil && !v.shareRequests {
+	if q := r.Request; q != nil && !shareRequests {
 		seen.Request = &flow.Request{
 			Protocol: q.Protocol, TLS: q.TLS, Method: q.Method, Status: q.Status, GRPC: q.GRPC, Latency: q.Latency,
 		}
@@ -135,7 +143,7 @@ func (v *view) graph(g flow.Graph) flow.Graph {
 	if v == nil {
 		return g
 	}
-	seen := flow.Graph{Window: g.Window}
+	seen, exposed := flow.Graph{Window: g.Window}, v.exposure()
 	for _, e := range g.Edges {
 		theirs, ours := &e.From, &e.To
 		if e.To.Cluster == v.peer.Name {
@@ -144,10 +152,10 @@ func (v *view) graph(g flow.Graph) flow.Graph {
 		if ours.Cluster == "" {
 			*ours = flow.Vertex{Cluster: v.self.Name, Workload: identity.World.String()}
 		}
-		if !v.shareRequests {
+		if !v.shareRequests || exposed.scoped() {
 			e.Gateway, e.Route = flow.Vertex{}, ""
 		}
-		if theirs.Cluster == v.peer.Name && ours.Cluster == v.self.Name {
+		if theirs.Cluster == v.peer.Name && ours.Cluster == v.self.Name && exposed.showsEdge(&e, *ours) {
 			seen.Edges = append(seen.Edges, e)
 		}
 	}

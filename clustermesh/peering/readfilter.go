@@ -1,0 +1,45 @@
+package peering
+
+import (
+	"encoding/json"
+
+	"causeway/clustermesh/visibility"
+	"causeway/identity/pki"
+	"causeway/internal/scope"
+	"causeway/kvstore"
+	"causeway/policy"
+)
+
+// ReadFilter makes the embedded etcd enforce the scopes in the peer records. It
+// implements [kvstore.Filter].
+type ReadFilter struct {
+	// Cluster is the local cluster's name. If it is empty, local namespaces are
+	// not hidden.
+	Cluster string
+}
+
+// Inputs returns the keys of the user's peer record and of the local namespaces.
+func (f ReadFilter) Inputs(user string) []string {
+	peer, _ := pki.ClusterOf(user)
+	return []string{PeerKey(peer), policy.LocalNamespacesKey(f.Cluster)}
+}
+
+// Compile returns the user's view of the keys. It reads only the fields that it
+// needs, so that other damage to a record does not affect the peer's watches.
+func (f ReadFilter) Compile(user string, inputs [][]byte) (s kvstore.Selection) {
+	var record struct {
+		User  string      `json:"user"`
+		Scope scope.Scope `json:"scope"`
+	}
+	v := visibility.View{Global: policy.GlobalNamespaces(inputs[1])}
+	v.Peer, _ = pki.ClusterOf(user)
+	if json.Unmarshal(inputs[0], &record) == nil && record.User == user {
+		v.Export = record.Scope.Export
+	} else {
+		s.Provisional = true // a connect grants access before it writes the record
+	}
+	if !v.Unfiltered() {
+		s.ID, s.Admit = string(encode([]scope.Namespaces{v.Export, v.Global})), v.Admit
+	}
+	return s
+}
