@@ -43,8 +43,10 @@ type knownPeer struct {
 	authority   pki.Fingerprint
 	byTransit   bool
 	declared    bool
-	knownAs     identity.ClusterID // as in identity.IDAlias; known only on the side that has the record
-	endpoints   []string           // known only on the side that has the record, and only on the direct path
+	// aliasIDs has the alias IDs in the record, or zeros. Only the side that has the
+	// record knows them. info has the peer's real ID.
+	aliasIDs  [2]identity.ClusterID
+	endpoints []string // known only on the side that has the record, and only on the direct path
 }
 
 // joiningTTL is how long a peer may stay Joining before its record may be
@@ -200,7 +202,7 @@ func freeID(joiner, issuer side) identity.ClusterID {
 		taken[int(c.ID)] = true
 	}
 	for _, k := range slices.Concat(joiner.peers, issuer.peers) {
-		taken[int(k.knownAs)] = true
+		taken[int(k.aliasIDs[0])], taken[int(k.aliasIDs[1])] = true, true
 	}
 	for id := 1; id <= 255; id++ {
 		if !taken[id] {

@@ -115,7 +115,7 @@ func (c *connect) conflictsOn(ctx context.Context, path PathChoice, resp *LookRe
 func (c *connect) resolveConflicts(ctx context.Context, all []string) error {
 	ids := idConflicts(c.own, c.issuer)
 	if c.own.leads && len(except(all, ids)) == 0 {
-		return c.renumberIssuer(ctx, all)
+		return c.renumberIssuer(ctx, c.withUpgradeAdvice(all))
 	}
 	if id := c.replacementID(all); id != 0 {
 		return c.renumber(ctx, id)
@@ -129,9 +129,7 @@ func (c *connect) resolveConflicts(ctx context.Context, all []string) error {
 		return fmt.Errorf("%w; to change only the path, run this in %s instead: clustermesh peers set-path %s %s",
 			err, c.own.info.Name, c.token.Cluster, c.choice)
 	}
-	if len(idClashes(c.own, c.issuer)) > 0 && c.own.aliasesIDs() != c.issuer.aliasesIDs() {
-		err.Conflicts = append(err.Conflicts, "or "+upgradeForIDAliases(c.own, c.issuer))
-	}
+	err.Conflicts = c.withUpgradeAdvice(err.Conflicts)
 	if c.own.path == ChooseDirect && len(nodeConflicts(c.own, c.issuer)) > 0 {
 		return &NoPathError{err, pathAdvice(c.own, c.issuer, c.choice)}
 	}

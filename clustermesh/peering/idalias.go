@@ -21,6 +21,22 @@ import (
 // local ID, which may be an alias.
 func (p *Peer) RealID() identity.ClusterID { return cmp.Or(p.IDAlias.Real, p.Cluster.ID) }
 
+// realInfo returns the peer's description with its real ID.
+func (p *Peer) realInfo() identity.ClusterInfo {
+	info := p.Cluster
+	info.ID = p.RealID()
+	return info
+}
+
+// aliasIDs returns the peer's alias ID here and this cluster's there. Each may be 0.
+func (p *Peer) aliasIDs() (ids [2]identity.ClusterID) {
+	if p.IDAlias.Real != 0 {
+		ids[0] = p.Cluster.ID
+	}
+	ids[1] = p.IDAlias.KnownAs
+	return ids
+}
+
 func (s side) aliasesIDs() bool {
 	return slices.Contains(s.info.Capabilities, identity.CapabilityIDAliases)
 }
@@ -199,15 +215,15 @@ func (l *localCluster) checkIDs(ctx context.Context, p Peer) error {
 	return nil
 }
 
-// aliasIDConflicts reports a cluster that has no support for alias IDs, and whose ID
-// the other side already uses as its own alias. Only that side knows of the conflict.
+// aliasIDConflicts reports a cluster whose ID the other side already uses as an alias.
+// Only that side knows of the conflict.
 func aliasIDConflicts(joiner, issuer side) (all []string) {
 	for _, pair := range [][2]side{{joiner, issuer}, {issuer, joiner}} {
 		of, other := pair[0], pair[1].info
 		if slices.ContainsFunc(of.peers, func(k knownPeer) bool {
-			return k.knownAs == other.ID && k.state != Left && k.info.Name != other.Name
+			return slices.Contains(k.aliasIDs[:], other.ID) && k.state != Left && k.info.Name != other.Name
 		}) {
-			all = append(all, fmt.Sprintf("cluster ID %d of %s is an alias ID of %s: %s",
+			all = append(all, fmt.Sprintf("cluster ID %d of %s is used as an alias ID in %s: %s",
 				other.ID, other.Name, of.info.Name, upgradeForIDAliases(joiner, issuer)))
 		}
 	}
@@ -223,6 +239,16 @@ func upgradeForIDAliases(a, b side) string {
 		old = a.info.Name
 	}
 	return "upgrade Causeway on all nodes of " + old + ", so that both clusters can keep their IDs"
+}
+
+// withUpgradeAdvice appends the other fix for an ID conflict with an older cluster. The
+// conflicts' own wording is part of the protocol.
+func (c *connect) withUpgradeAdvice(conflicts []string) []string {
+	if len(idClashes(c.own, c.issuer)) == 0 || c.own.aliasesIDs() == c.issuer.aliasesIDs() {
+		return conflicts
+	}
+	return append(slices.Clip(conflicts),
+		"to avoid the ID conflict, you can also "+upgradeForIDAliases(c.own, c.issuer))
 }
 
 // renumberIfAlone gives a joiner without peers another ID if its automatic one is in

@@ -58,10 +58,10 @@ func (l *localCluster) side(ctx context.Context) (side, error) {
 			p.Endpoints = nil // its node IPs need not be unique
 		}
 		own.peers = append(own.peers, knownPeer{
-			info: p.Cluster, state: p.State, since: p.Since, replaceable: replaceable(p, l.Now()),
+			info: p.realInfo(), state: p.State, since: p.Since, replaceable: replaceable(p, l.Now()),
 			authority:  pki.FingerprintOf(cert),
 			introduced: p.introduces(), byTransit: p.ByTransit(), endpoints: p.Endpoints,
-			declared: p.Declared, knownAs: p.IDAlias.KnownAs,
+			declared: p.Declared, aliasIDs: p.aliasIDs(),
 		})
 	}
 	return own, nil
