@@ -94,9 +94,9 @@ type Config struct {
 type ClusterConfig struct {
 	// Cluster name in the mesh, a DNS label. It cannot be changed later.
 	Name string `json:"name"`
-	// Cluster ID, 1 to 255, unique in the mesh. An explicit ID never changes.
-	// Default: a free ID, stored in etcd and replaced if it conflicts when the
-	// cluster joins a mesh.
+	// Cluster ID, 1 to 255. An explicit ID never changes; a peer that already
+	// uses it assigns an alias ID. Default: a random ID, stored in etcd and
+	// replaced if it conflicts when the cluster gets its first peer.
 	ID identity.ClusterID `json:"id,omitempty"`
 	// Pod CIDRs: IPv4, IPv6, or both for dual stack. They may overlap with
 	// other clusters'.

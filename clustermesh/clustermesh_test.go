@@ -33,7 +33,7 @@ type mesh struct {
 	follower *Follower
 }
 
-func newMesh(t *testing.T) *mesh {
+func newMesh(t *testing.T, change ...func(*FollowerConfig)) *mesh {
 	t.Helper()
 	m := &mesh{t: t, west: kvstore.NewMemory(), refusals: table.NewRefusals()}
 	var err error
@@ -44,11 +44,15 @@ func newMesh(t *testing.T) *mesh {
 		Name: "east", ID: 1, PodCIDRs: prefixes("10.1.0.0/16"),
 		ServiceCIDRs: []netip.Prefix{netip.MustParsePrefix("100.64.64.0/18")}, Version: "1",
 	}
-	m.follower = NewFollower(FollowerConfig{
+	cfg := FollowerConfig{
 		Cluster: "west", ID: 2, Self: identity.NodeName{Cluster: "east", Node: "node1"},
 		Store: m.west.Client(), Tables: m.tables, Refusals: m.refusals, Claims: NewClaims(east),
 		Log: slog.New(slog.DiscardHandler),
-	})
+	}
+	for _, change := range change {
+		change(&cfg)
+	}
+	m.follower = NewFollower(cfg)
 	tabletest.Run(t, m.follower.Run)
 	return m
 }

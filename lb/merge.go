@@ -222,7 +222,7 @@ func (p ServicePort) key() string {
 	return p.Name
 }
 
-// byID sorts declarations by cluster ID, so that all clusters agree on the order.
+// byID sorts declarations by cluster ID, so that all nodes of a cluster agree on the order.
 func byID(declared []*Service) []*Service {
 	sorted := slices.Clone(declared)
 	slices.SortFunc(sorted, func(a, b *Service) int {

@@ -64,6 +64,9 @@ func (ar *agentRunner) writeAgentConfig(s *State, c ClusterState, n NodeState, o
 	if o.configure != nil {
 		o.configure(&cfg)
 	}
+	if id, ok := o.IDOf[c.Name]; ok {
+		cfg.Cluster.ID = id
+	}
 	if o.AssignIDs {
 		cfg.Cluster.ID = 0
 	}

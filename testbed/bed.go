@@ -25,6 +25,9 @@ type Options struct {
 	// AssignIDs omits cluster IDs from the agents' configurations, so that they
 	// are assigned automatically.
 	AssignIDs bool
+	// IDOf overrides the cluster IDs in the configurations that [Up] writes, so that
+	// clusters can have the same ID. Their addresses still follow their order.
+	IDOf map[string]identity.ClusterID
 	// Binary is the clustermesh binary to copy and run. The default is the
 	// running one.
 	Binary string

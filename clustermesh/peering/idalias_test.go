@@ -1,0 +1,143 @@
+package peering
+
+import (
+	"context"
+	"errors"
+	"fmt"
+	"slices"
+	"testing"
+
+	"causeway/identity"
+)
+
+// newAliasingCluster starts a cluster that supports alias IDs. Its CIDRs derive from
+// number, so that they do not depend on its ID.
+func newAliasingCluster(t *testing.T, name string, number, id identity.ClusterID, change ...func(*cluster)) *cluster {
+	info := sampleInfo(name, number)
+	info.ID, info.Capabilities = id, []string{identity.CapabilityIDAliases}
+	return newCluster(t, name, number, append(change, func(c *cluster) {
+		c.Cluster = func() identity.ClusterInfo { return info }
+	})...)
+}
+
+// wantConsistentIDs checks that both clusters of each pair agree on their IDs, and that
+// no cluster uses an ID twice.
+func wantConsistentIDs(t *testing.T, all ...*cluster) {
+	t.Helper()
+	for _, c := range all {
+		self := c.Cluster()
+		own, peers := []identity.ClusterID{self.ID}, []identity.ClusterID(nil)
+		for _, other := range all {
+			if other == c {
+				continue
+			}
+			here, there := c.peer(other.Self.Cluster), other.peer(self.Name)
+			knownAs := here.IDAlias.KnownAs
+			if knownAs == 0 {
+				knownAs = self.ID
+			}
+			if here.State != Connected || here.RealID() != other.Cluster().ID || there.Cluster.ID != knownAs ||
+				slices.Contains(peers, here.Cluster.ID) {
+				t.Errorf("%s has %s as %s with ID %d and %+v, and has ID %d there",
+					self.Name, here.Name(), here.State, here.Cluster.ID, here.IDAlias, there.Cluster.ID)
+			}
+			own, peers = append(own, knownAs), append(peers, here.Cluster.ID)
+		}
+		if slices.ContainsFunc(own, func(id identity.ClusterID) bool { return slices.Contains(peers, id) }) {
+			t.Errorf("%s has the IDs %v, and its peers %v", self.Name, own, peers)
+		}
+	}
+}
+
+func TestClustersWithOneIDFormAMesh(t *testing.T) {
+	t.Parallel()
+	west, east := newAliasingCluster(t, "west", 1, 1), newAliasingCluster(t, "east", 2, 1)
+	north, south := newAliasingCluster(t, "north", 3, 1), newAliasingCluster(t, "south", 4, 4)
+	for _, c := range []*cluster{east, north, south} {
+		c.mustConnect(west)
+	}
+	wantConsistentIDs(t, west, east, north, south)
+	if p := west.peer("south"); p.Cluster.ID != 4 || p.IDAlias.Real != 0 {
+		t.Errorf("a cluster with a free ID has ID %d and %+v", p.Cluster.ID, p.IDAlias)
+	}
+	if a, b := east.peer("west").Cluster.ID, north.peer("west").Cluster.ID; a != b {
+		t.Errorf("west has two aliases, %d and %d", a, b)
+	}
+}
+
+func TestOnlyAClusterWithoutPeersIsRenumbered(t *testing.T) {
+	t.Parallel()
+	automatic := func(c *cluster) { c.Renumber = func(context.Context, identity.ClusterID) error { return nil } }
+	west, east := newAliasingCluster(t, "west", 1, 1), newAliasingCluster(t, "east", 2, 2)
+	east.mustConnect(west)
+	alone := newAliasingCluster(t, "north", 3, 2, automatic)
+	if _, err := alone.connect(west.token(TokenOptions{}), ConnectOptions{}); !errors.Is(err, ErrRenumbered) {
+		t.Errorf("without peers: %v", err)
+	}
+
+	// south has west as its peer when it meets north, which has its ID.
+	south, north := newAliasingCluster(t, "south", 4, 4, automatic), newAliasingCluster(t, "north", 3, 4)
+	for _, c := range []*cluster{south, north} {
+		_, err := c.connect(west.token(TokenOptions{}), ConnectOptions{Isolated: true})
+		must(t, err)
+	}
+	_, err := south.connect(north.token(TokenOptions{}), ConnectOptions{Isolated: true})
+	must(t, err)
+	wantConsistentIDs(t, west, north, south)
+}
+
+func TestOlderClusterCannotHaveAnAliasID(t *testing.T) {
+	t.Parallel()
+	west, east := newAliasingCluster(t, "west", 7, 1), newAliasingCluster(t, "east", 8, 1)
+	east.mustConnect(west)
+	for _, id := range []identity.ClusterID{1, west.peer("east").Cluster.ID, west.peer("east").IDAlias.KnownAs} {
+		old := newCluster(t, "old", id)
+		_, err := old.connect(west.token(TokenOptions{}), ConnectOptions{})
+		wantError(t, err, fmt.Sprintf("cluster ID %d of old", id), "upgrade Causeway on all nodes of old")
+	}
+}
+
+func TestAgreeIDs(t *testing.T) {
+	type ids = []identity.ClusterID
+	var full ids
+	for id := 2; id <= 255; id++ {
+		full = append(full, identity.ClusterID(id))
+	}
+	for name, tc := range map[string]struct {
+		joiner, issuer idSpace
+		want           [2]identity.ClusterID // zeros: no ID is free
+	}{
+		"free IDs":         {idSpace{own: ids{1}}, idSpace{own: ids{2}}, [2]identity.ClusterID{1, 2}},
+		"the same ID":      {idSpace{own: ids{1}}, idSpace{own: ids{1}}, [2]identity.ClusterID{128, 129}},
+		"a peer's ID":      {idSpace{own: ids{1}}, idSpace{own: ids{2}, peers: ids{1}}, [2]identity.ClusterID{128, 2}},
+		"an alias's ID":    {idSpace{own: ids{9}}, idSpace{own: ids{2, 9}}, [2]identity.ClusterID{128, 2}},
+		"an earlier alias": {idSpace{own: ids{1, 7}}, idSpace{own: ids{1, 7, 8}}, [2]identity.ClusterID{128, 8}},
+		"free in both": {
+			idSpace{own: ids{1}, peers: ids{128}}, idSpace{own: ids{1}, peers: ids{129}},
+			[2]identity.ClusterID{130, 131},
+		},
+		"none is free": {idSpace{own: ids{1}}, idSpace{own: ids{1}, peers: full}, [2]identity.ClusterID{}},
+	} {
+		joiner, issuer, err := agreeIDs(tc.joiner, tc.issuer)
+		if got := [2]identity.ClusterID{joiner, issuer}; got != tc.want || (err != nil) != (joiner == 0) {
+			t.Errorf("%s: got %v, %v, want %v", name, got, err, tc.want)
+		}
+	}
+}
+
+// Two connects that have chosen the same ID cannot both store it.
+func TestTakenIDIsNotStored(t *testing.T) {
+	t.Parallel()
+	west, east := newAliasingCluster(t, "west", 1, 1), newAliasingCluster(t, "east", 2, 1)
+	east.mustConnect(west)
+	local, known := &localCluster{Config: &west.Config}, west.peer("east")
+	for _, ids := range [][2]identity.ClusterID{
+		{1, 0}, {known.Cluster.ID, 0}, {known.IDAlias.KnownAs, 0}, {3, known.Cluster.ID},
+	} {
+		p := Peer{Cluster: sampleInfo("north", 3), State: Joining, IDAlias: identity.IDAlias{KnownAs: ids[1]}}
+		p.Cluster.ID = ids[0]
+		if err := local.writeWithAliases(t.Context(), &p, side{info: p.Cluster}, nil); !errors.Is(err, errIDTaken) {
+			t.Errorf("ID %d, known as %d: %v", ids[0], ids[1], err)
+		}
+	}
+}
