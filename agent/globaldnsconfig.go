@@ -22,8 +22,8 @@ type GlobalDNSConfig struct {
 	// IP:PORT or :PORT on which this node serves DNS over UDP and TCP, or none.
 	// Default: port 53 of node.address.
 	Listen string `json:"listen,omitempty"`
-	// IPs at which resolvers reach this cluster's servers on port 53. Default: on
-	// Kubernetes those of the Service causeway-dns, and otherwise one node's.
+	// IPs at which resolvers reach this cluster's servers on port 53. Default:
+	// those of the Service causeway-global-dns, or else of the first three nodes.
 	Addresses []netip.Addr `json:"addresses,omitempty"`
 	// Peers that the zones' NS records may name. Such a peer can answer for every
 	// name. Default: each peer that serves the zone and has no import scope.

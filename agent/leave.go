@@ -1,6 +1,7 @@
 package agent
 
 import (
+	"context"
 	"errors"
 	"fmt"
 	"io/fs"
@@ -11,6 +12,7 @@ import (
 	"time"
 
 	"causeway/agent/api"
+	"causeway/agent/internal/dnsfeed"
 	"causeway/agent/internal/workloads"
 	"causeway/datapath"
 	"causeway/internal/bigtcp"
@@ -43,6 +45,7 @@ func LeaveNode() error {
 	if err := os.RemoveAll(transit.ConfigFile((&Config{StateDir: defaultStateDir}).transitDir())); err != nil {
 		return fmt.Errorf("stop the transit process: %w", err)
 	}
+	dnsfeed.StopServer(context.Background(), (&Config{StateDir: defaultStateDir}).dnsDir())
 	if err := os.RemoveAll((&Config{StateDir: defaultStateDir}).lastKnownDir()); err != nil {
 		return fmt.Errorf("remove the mesh's last known state: %w", err)
 	}
@@ -78,7 +81,7 @@ func HasRun() bool {
 // stopCompanions kills the processes in the companions' cgroups, and removes those.
 func stopCompanions(parent string) error {
 	const attempts, interval = 100, 50 * time.Millisecond
-	for _, name := range []string{"proxy", "wireguard", "transit"} {
+	for _, name := range []string{"proxy", "wireguard", "transit", "dns"} {
 		dir := filepath.Join(parent, name)
 		if _, err := os.Stat(dir); errors.Is(err, fs.ErrNotExist) {
 			continue

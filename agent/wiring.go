@@ -60,6 +60,7 @@ func wire(cfg *Config, log *slog.Logger, clock clock, tables *table.Tables) []pa
 		prune         prunePart
 		followers     followersPart
 		peers         peersPart
+		globalDNS     globalDNSPart
 	)
 	return []part{
 		// Open the listeners, and reject a node that cannot run the agent. The
@@ -223,6 +224,7 @@ func wire(cfg *Config, log *slog.Logger, clock clock, tables *table.Tables) []pa
 			gossip: &gossip, outages: &outages, peering: &peering, prune: &prune,
 			followers: &followers, lastKnown: &lastKnown,
 		}),
+		set(&globalDNS, globalDNSPart{cfg: cfg, log: log, tables: tables, store: &store}),
 		&rosterPart{cfg: cfg, log: log, roster: roster, store: &store, peers: &peers},
 		&transitConfigPart{
 			cfg: cfg, log: log, tables: tables, store: &store, transit: &transit, node: &node,

@@ -14,6 +14,7 @@ import (
 
 	"causeway/clustermesh/table"
 	"causeway/identity"
+	"causeway/internal/globaldns"
 	"causeway/internal/kv"
 	"causeway/lb"
 	"causeway/policy"
@@ -178,6 +179,9 @@ func (f *Follower) acceptIdentity(txn statedb.WriteTxn, key string, value []byte
 	if path, ok := strings.CutPrefix(key, policy.ExportPrefix(f.Cluster)); ok {
 		return f.acceptDocument(txn, key, path, value)
 	}
+	if strings.HasPrefix(key, globaldns.DocumentsPrefix(f.Cluster)) {
+		return f.acceptDNSDocument(txn, key, value)
+	}
 	if key == identity.DrainKey(f.Cluster) {
 		return f.acceptDrain(txn, key, value)
 	}
@@ -312,5 +316,6 @@ func (f *Follower) acceptVersion(key string, value []byte) error {
 
 func (f *Follower) writeTxn() statedb.WriteTxn {
 	t := f.Tables
-	return t.DB.WriteTxn(t.Nodes, t.Identities, t.Addresses, t.Claims, t.Services, t.Backends, t.Documents, t.Drains)
+	return t.DB.WriteTxn(t.Nodes, t.Identities, t.Addresses, t.Claims, t.Services, t.Backends, t.Documents, t.Drains,
+		t.DNSDocuments)
 }

@@ -5,6 +5,7 @@ import (
 
 	"causeway/clustermesh/table"
 	"causeway/identity"
+	"causeway/internal/globaldns"
 	"causeway/lb"
 	"causeway/policy"
 )
@@ -13,7 +14,7 @@ import (
 // must have stopped.
 func Forget(t *table.Tables, cluster string) error {
 	txn := t.DB.WriteTxn(t.Nodes, t.Identities, t.Addresses, t.Claims, t.Services, t.Backends, t.Documents,
-		t.Drains, t.Peers)
+		t.DNSDocuments, t.Drains, t.Peers)
 	defer txn.Abort()
 	for _, forget := range []func() error{
 		func() error {
@@ -36,6 +37,9 @@ func Forget(t *table.Tables, cluster string) error {
 		},
 		func() error {
 			return forgetRows(txn, t.Documents, func(d policy.Document) bool { return d.Cluster == cluster })
+		},
+		func() error {
+			return forgetRows(txn, t.DNSDocuments, func(d *globaldns.Document) bool { return d.Cluster == cluster })
 		},
 		func() error { return table.Remove(txn, t.Drains, cluster) },
 		func() error { return forgetRows(txn, t.Peers, func(p table.Peer) bool { return p.Name == cluster }) },

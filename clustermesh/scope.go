@@ -9,6 +9,7 @@ import (
 	"github.com/cilium/statedb"
 
 	"causeway/identity"
+	"causeway/internal/globaldns"
 	"causeway/internal/kv"
 	"causeway/lb"
 	"causeway/policy"
@@ -186,6 +187,7 @@ func (sc *clusterScope) addressOwner(text string) (string, bool) {
 func (sc *clusterScope) markerOf(key string) (string, bool) {
 	if lb.OfClusterKey(key) || strings.HasPrefix(key, lb.ServicesPrefix(sc.cfg.Cluster)) ||
 		strings.HasPrefix(key, policy.ExportPrefix(sc.cfg.Cluster)) ||
+		strings.HasPrefix(key, globaldns.DocumentsPrefix(sc.cfg.Cluster)) ||
 		key == identity.DrainKey(sc.cfg.Cluster) {
 		return identity.ServicesMark, true
 	}

@@ -8,6 +8,7 @@ import (
 
 	"causeway/clustermesh/table"
 	"causeway/identity"
+	"causeway/internal/globaldns"
 	"causeway/internal/kv"
 	"causeway/lb"
 	"causeway/policy"
@@ -30,6 +31,8 @@ func (f *Follower) delete(txn statedb.WriteTxn, key string) {
 	switch {
 	case strings.HasPrefix(key, policy.ExportPrefix(f.Cluster)):
 		err = f.deleteDocument(txn, strings.TrimPrefix(key, policy.ExportPrefix(f.Cluster)))
+	case strings.HasPrefix(key, globaldns.DocumentsPrefix(f.Cluster)):
+		err = table.Remove(txn, f.Tables.DNSDocuments, key)
 	case key == identity.DrainKey(f.Cluster):
 		err = f.deleteDrain(txn)
 	case parts[0] == "nodes" && len(parts) == 3:

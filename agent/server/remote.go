@@ -39,6 +39,7 @@ var readerRoutes = []string{
 	"GET " + api.PathPolicyDrops,
 	"GET " + api.PathPolicyRules,
 	"GET " + api.PathGateways,
+	"GET " + api.PathGlobalDNS,
 	"GET " + api.PathWorkloadIdentity,
 	"GET " + api.PathTrustBundles,
 	"POST " + api.PathGatewayExplain,

@@ -16,7 +16,7 @@ func TestRemoteAccess(t *testing.T) {
 		{true, true, []string{
 			"GET /v1/status", "GET /v1/services?watch=true", "GET /v1/services/summary", "GET /v1/flows",
 			"GET /v1/policies", "GET /v1/l7",
-			"GET /v1/gateways", "POST /v1/gateways/explain {}",
+			"GET /v1/gateways", "GET /v1/global-dns", "POST /v1/gateways/explain {}",
 			"POST /v1/services/shop/cart/try", "POST /v1/troubleshoot {}", "POST /v1/policies/explain {}",
 			`POST /v1/keyring {"action":"list"}`,
 		}},

@@ -56,6 +56,8 @@ type Rooms struct {
 	// ClusterDrain registers the handlers of "clustermesh drain --cluster". It
 	// may be nil.
 	ClusterDrain interface{ Handle(*http.ServeMux) }
+	// GlobalDNS returns what "global-dns list" shows. It may be nil.
+	GlobalDNS func() api.GlobalDNS
 	// Gateways register the handlers of "clustermesh gateway".
 	Gateways []interface{ Handle(*http.ServeMux) }
 	// ListGateways returns what "gateway list" shows. It may be nil.

@@ -82,6 +82,11 @@ func (s *Server) handler() http.Handler {
 	if s.ClusterDrain != nil {
 		s.ClusterDrain.Handle(mux)
 	}
+	if s.GlobalDNS != nil {
+		mux.HandleFunc("GET "+api.PathGlobalDNS, func(w http.ResponseWriter, _ *http.Request) {
+			api.Answer(w, s.GlobalDNS(), nil)
+		})
+	}
 	for _, g := range s.Gateways {
 		g.Handle(mux)
 	}

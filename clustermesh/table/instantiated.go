@@ -4,6 +4,7 @@ import (
 	"github.com/cilium/statedb"
 
 	"causeway/identity"
+	"causeway/internal/globaldns"
 	"causeway/internal/routing"
 	"causeway/lb"
 	"causeway/policy"
@@ -41,6 +42,7 @@ type instantiated struct {
 	_ func(
 		rw[*routing.Announcement], ro[*routing.Announcement], ix[*routing.Announcement], Access[*routing.Announcement],
 	)
+	_ func(rw[*globaldns.Document], ro[*globaldns.Document], ix[*globaldns.Document], Access[*globaldns.Document])
 }
 
 type (

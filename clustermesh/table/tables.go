@@ -14,6 +14,7 @@ import (
 	"github.com/cilium/statedb"
 
 	"causeway/identity"
+	"causeway/internal/globaldns"
 	"causeway/internal/routing"
 	"causeway/internal/scope"
 	"causeway/lb"
@@ -65,6 +66,8 @@ type Tables struct {
 	GatewayListeners Table[*routing.Listeners]
 	GatewayRoutes    Table[*routing.Route]
 	Announcements    Table[*routing.Announcement]
+	// DNSDocuments holds all clusters' host names for global DNS, by etcd key.
+	DNSDocuments Table[*globaldns.Document]
 
 	// These query the secondary indexes. They are functions, because importers
 	// would compile the methods of a statedb.Index field.
@@ -189,6 +192,7 @@ func NewTables() (*Tables, error) {
 	add(newTable(t.DB, &t.Announcements, "announcements", func(a *routing.Announcement) string {
 		return a.ID.String()
 	}))
+	add(newTable(t.DB, &t.DNSDocuments, "dns-documents", (*globaldns.Document).Key))
 	if err != nil {
 		return nil, err
 	}
@@ -282,6 +286,11 @@ func (t *Tables) BackendsOf(txn statedb.ReadTxn, name lb.Name) []lb.Backend {
 // BackendsFrom lists a service's backends in one cluster.
 func (t *Tables) BackendsFrom(txn statedb.ReadTxn, cluster string, name lb.Name) []lb.Backend {
 	return slices.Collect(t.Backends.objectsOf(txn, t.Backends.ByKey(backendsPrefix(name, cluster)), matchPrefix))
+}
+
+// EachBackendFrom is BackendsFrom as a lazy iterator.
+func (t *Tables) EachBackendFrom(txn statedb.ReadTxn, cluster string, name lb.Name) iter.Seq[lb.Backend] {
+	return t.Backends.objectsOf(txn, t.Backends.ByKey(backendsPrefix(name, cluster)), matchPrefix)
 }
 
 // HasSlice reports whether a slice has any backends.

@@ -34,6 +34,10 @@ func newTransitCommand(*env) *cobra.Command {
 	return hidden(linuxOnly("transit", "Run a node's transit process"))
 }
 
+func newDNSServerCommand(*env) *cobra.Command {
+	return hidden(linuxOnly("dns-server", "Run a node's global DNS server"))
+}
+
 func newDemoCommand(*env) *cobra.Command    { return linuxOnly("demo", "Run a two-cluster demo") }
 func newTestbedCommand(*env) *cobra.Command { return linuxOnly("testbed", "Run local test clusters") }
 func newSimCommand(*env) *cobra.Command     { return linuxOnly("sim", "Run simulations") }

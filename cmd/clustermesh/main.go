@@ -198,6 +198,7 @@ a Service can have backends in any of them.`,
 		newAddressCommand(e), newServiceCommand(e), newFlowsCommand(e), newObserveCommand(e), newHubbleCommand(e), newPolicyCommand(e), newGatewayCommand(e), newSVIDCommand(e), newL7Command(e), newBPFCommand(e), newMetricsCommand(e))
 	addGroup(root, "run", "Node components:", newAgentCommand(), newControllerCommand(), newDNSCommand(), newSharedUICommand(), newProxyCommand(), newKVStoreCommand(e), newPrepareNodeCommand(e), newPrepareClusterCommand(e), newPrepareGatewayCommand(e), newCleanNodesCommand(e))
 	addGroup(root, "try", "Local testing:", newDemoCommand(e), newTestbedCommand(e), newSimCommand(e))
+	root.AddCommand(newDNSServerCommand(e))
 	root.AddCommand(newVersionCommand(e), newWireGuardCommand(e), newTransitCommand(e), newCNICommand(), newHandOnCommand(e))
 	askInContexts(root, e)
 	markStart(root, started)

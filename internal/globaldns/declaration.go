@@ -118,6 +118,9 @@ type DeclaredHost struct {
 	Name string `json:"name"`
 	// Services get its traffic. Without any, as for a redirect, it is always ready.
 	Services []lb.Name `json:"services,omitempty"`
+	// Unserved is set if some requests fail whatever the state of Services, as with
+	// an invalid listener or backend. It counts as a Service that is [NotReady].
+	Unserved bool `json:"unserved,omitempty"`
 }
 
 // Key returns the declaration's etcd key.

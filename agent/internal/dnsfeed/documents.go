@@ -1,0 +1,136 @@
+package dnsfeed
+
+import (
+	"net/netip"
+	"slices"
+
+	"github.com/cilium/statedb"
+
+	"causeway/clustermesh/table"
+	"causeway/identity"
+	"causeway/internal/globaldns"
+	"causeway/internal/routing"
+	"causeway/lb"
+)
+
+// defaultServers is the number of nodes whose addresses a name server has by default.
+const defaultServers = 3
+
+// serviceState is what a document needs to know of a Service.
+type serviceState struct {
+	ready globaldns.Readiness
+	// externalLocal is true if its own load balancer uses only local backends.
+	externalLocal bool
+	split         globaldns.Split
+}
+
+// readService stops at the first ready backend, so its cost does not grow with a
+// healthy Service.
+func readService(t *table.Tables, read statedb.ReadTxn, self string, name lb.Name) serviceState {
+	hasReady := func(cluster string) bool {
+		for b := range t.EachBackendFrom(read, cluster, name) {
+			if !b.Terminating && !t.QuarantinedByGossip(read, identity.NodeName{Cluster: cluster, Node: b.Node}) {
+				return true
+			}
+		}
+		return false
+	}
+	declared := t.ServicesNamed(read, name)
+	local := lb.ServiceView{Declared: declared}.Of(self)
+	state := serviceState{ready: globaldns.NotReady}
+	if local != nil {
+		// Invalid annotations are reported with the Service, and leave the default.
+		state.split, _ = globaldns.ParseSplit(local.Annotations)
+		state.externalLocal = local.ExternalLocal
+	}
+	switch {
+	case local != nil && hasReady(self):
+		state.ready = globaldns.Local
+	case local != nil && !local.Global:
+	case slices.ContainsFunc(declared, func(s lb.Service) bool {
+		return s.Cluster != self && s.Shared && hasReady(s.Cluster)
+	}):
+		state.ready = globaldns.Remote
+	}
+	return state
+}
+
+// nodes is what documents need to know of the cluster's nodes.
+type nodes struct {
+	// first has an address of each of the first nodes by name.
+	first []netip.Addr
+	// down holds the addresses of the nodes that are dead or drained.
+	down map[netip.Addr]bool
+}
+
+func readNodes(t *table.Tables, read statedb.ReadTxn, self string) nodes {
+	all := nodes{down: map[netip.Addr]bool{}}
+	for row := range t.Nodes.Prefix(read, t.Nodes.ByKey(self+"/")) {
+		n := &row.Object
+		switch {
+		case len(all.first) == defaultServers:
+		case n.PublicAddress.IsValid():
+			all.first = append(all.first, n.PublicAddress)
+		default:
+			all.first = append(all.first, n.Address)
+		}
+		if t.QuarantinedByGossip(read, n.NodeName()) {
+			all.down[n.Address], all.down[n.OtherAddress], all.down[n.PublicAddress] = true, true, true
+		}
+	}
+	return all
+}
+
+// documentOf adds the state of Services and nodes to a declaration.
+func documentOf(
+	cluster string, d *globaldns.Declaration, stateOf func(lb.Name) serviceState, n nodes,
+) *globaldns.Document {
+	doc := &globaldns.Document{Cluster: cluster, ID: d.ID, Created: d.Created, Endpoint: d.Endpoint}
+	up := slices.DeleteFunc(slices.Clone(d.Addresses), func(a netip.Addr) bool { return n.down[a] })
+	allDown := len(up) == 0 && len(d.Addresses) > 0
+	if !allDown {
+		doc.Addresses = up
+	}
+	for _, declared := range d.Hosts {
+		h := globaldns.Host{Name: declared.Name, Split: d.Split}
+		for _, name := range declared.Services {
+			s := stateOf(name)
+			if s.ready == globaldns.Remote && s.externalLocal && d.Kind == routing.KindService {
+				s.ready = globaldns.NotReady
+			}
+			if h.Ready = h.Ready.And(s.ready); h.Split.IsZero() {
+				h.Split = s.split
+			}
+		}
+		if declared.Unserved {
+			h.Ready = h.Ready.And(globaldns.NotReady)
+		}
+		if allDown {
+			h.Ready = globaldns.NotReady
+		}
+		doc.Hosts = append(doc.Hosts, h)
+	}
+	return doc
+}
+
+// serverDocument returns the document of the cluster's name server, or nil if its
+// address is unknown. d may be nil. Dead nodes stay in it, because it must agree
+// with the glue records in the parent zone.
+func serverDocument(cfg *Config, d *globaldns.Declaration, n nodes) *globaldns.Document {
+	doc := &globaldns.Document{Cluster: cfg.Cluster, ID: globaldns.NameServerID}
+	switch {
+	case len(cfg.Addresses) > 0:
+		doc.Addresses = cfg.Addresses
+	case d != nil:
+		doc.Endpoint = d.Endpoint
+	case cfg.OnNodes:
+		doc.Addresses = n.first
+	}
+	if doc.Empty() {
+		return nil
+	}
+	for _, zone := range cfg.Zones {
+		doc.Hosts = append(doc.Hosts, globaldns.Host{Name: zone})
+	}
+	return doc
+}

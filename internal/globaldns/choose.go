@@ -1,0 +1,193 @@
+package globaldns
+
+import (
+	"fmt"
+	"math"
+	"math/bits"
+	"net"
+	"net/netip"
+	"slices"
+	"strconv"
+	"strings"
+)
+
+// ClusterState is a cluster's state as the local cluster sees it. The local
+// cluster is always alive, so each side of a partition answers with itself.
+type ClusterState struct {
+	Alive   bool `json:"alive,omitempty"`
+	Drained bool `json:"drained,omitempty"`
+}
+
+// Health is what a choice depends on besides the record.
+type Health struct {
+	// Clusters is by name. A missing cluster is not alive.
+	Clusters map[string]ClusterState
+	// Failing holds the [Endpoint.Targets] that fail their probes.
+	Failing map[string]bool
+}
+
+// Choice is a candidate's part in the answers.
+type Choice struct {
+	*Candidate
+	// Weight is 0 if the candidate is in no answer.
+	Weight uint64
+	// State is "ready", or the reason why other candidates come first.
+	State string
+
+	rank int
+}
+
+// Penalties that rank candidates. Each exceeds all that come before it together.
+const (
+	probePenalty = 10
+	deadPenalty  = 20
+)
+
+// Choose returns a choice for each candidate. Only those with the best state get
+// a weight, however bad that state is, so at least one always has one. The split
+// applies among them.
+func Choose(candidates []Candidate, split Split, h Health) []Choice {
+	choices, best := make([]Choice, len(candidates)), math.MaxInt
+	for i := range candidates {
+		c := &choices[i]
+		c.Candidate = &candidates[i]
+		c.rank, c.State = h.rank(c.Candidate)
+		best = min(best, c.rank)
+	}
+	bestNamed := func(cluster string) int {
+		return slices.IndexFunc(choices, func(c Choice) bool { return c.rank == best && c.Cluster == cluster })
+	}
+	listed := false
+	for _, w := range split.Weights {
+		if i := bestNamed(w.Cluster); i >= 0 && w.Weight > 0 {
+			choices[i].Weight, listed = uint64(w.Weight), true
+		}
+	}
+	for _, cluster := range split.Failover {
+		if i := bestNamed(cluster); i >= 0 {
+			choices[i].Weight, listed = 1, true
+			break
+		}
+	}
+	for i := range choices {
+		if !listed && choices[i].rank == best {
+			choices[i].Weight = 1
+		}
+	}
+	return choices
+}
+
+// rank orders candidates; lower is better. A drained cluster still serves, so it
+// comes before one that would fail some requests.
+func (h Health) rank(c *Candidate) (rank int, state string) {
+	cluster := h.Clusters[c.Cluster]
+	switch c.Ready {
+	case "", Local:
+		rank, state = 0, "ready"
+	case Remote:
+		rank, state = 1, "uses other clusters' backends"
+	case NotReady:
+		rank, state = 6, "no ready backend, or not served"
+	default:
+		rank, state = 4, "only partly ready"
+	}
+	if cluster.Drained {
+		rank, state = max(rank+1, 2), "drained"
+	}
+	if h.FailsProbes(c.Endpoint) {
+		rank, state = rank+probePenalty, "fails the probe"
+	}
+	if !cluster.Alive {
+		rank, state = rank+deadPenalty, "unreachable"
+	}
+	return rank, state
+}
+
+// FailsProbes reports whether all of an endpoint's probes fail.
+func (h Health) FailsProbes(e Endpoint) bool {
+	if len(h.Failing) == 0 {
+		return false
+	}
+	targets := e.Targets()
+	return len(targets) > 0 && !slices.ContainsFunc(targets, func(t string) bool { return !h.Failing[t] })
+}
+
+// Targets returns the HOST:PORT of each probe.
+func (e Endpoint) Targets() (targets []string) {
+	if e.Port == 0 {
+		return nil
+	}
+	for _, a := range e.Addresses {
+		targets = append(targets, netip.AddrPortFrom(a, e.Port).String())
+	}
+	if len(targets) == 0 && e.Hostname != "" {
+		targets = append(targets, net.JoinHostPort(e.Hostname, strconv.Itoa(int(e.Port))))
+	}
+	return targets
+}
+
+// Answer is the response to one query: a cluster's addresses, or its load
+// balancer's name. The zero value means that no cluster in use has an address of
+// that family.
+type Answer struct {
+	Cluster   string
+	Addresses []netip.Addr
+	CNAME     string
+}
+
+// Answer selects one cluster, because resolvers reorder the records of a set and
+// would lose the weights. draw must be uniformly distributed.
+//
+// Clients that have both families prefer IPv6. So a cluster that is not in use
+// never supplies an IPv6 address, but it does supply an IPv4 address if those in
+// use have none.
+func (r *Record) Answer(ipv6 bool, h Health, draw uint64) Answer {
+	inFamily := func(a netip.Addr) bool { return a.Is6() == ipv6 }
+	lacks := func(c Candidate) bool { return len(c.Addresses) > 0 && !slices.ContainsFunc(c.Addresses, inFamily) }
+	candidates := r.Candidates
+	if !ipv6 && slices.ContainsFunc(candidates, lacks) {
+		candidates = slices.DeleteFunc(slices.Clone(candidates), lacks)
+	}
+	choices := slices.DeleteFunc(Choose(candidates, r.Split, h), func(c Choice) bool { return lacks(*c.Candidate) })
+	var total uint64
+	for _, c := range choices {
+		total += c.Weight
+	}
+	point, _ := bits.Mul64(draw, total)
+	for _, c := range choices {
+		if point >= c.Weight {
+			point -= c.Weight
+			continue
+		}
+		if len(c.Addresses) == 0 {
+			return Answer{Cluster: c.Cluster, CNAME: c.Hostname}
+		}
+		all := slices.DeleteFunc(slices.Clone(c.Addresses), func(a netip.Addr) bool { return !inFamily(a) })
+		return Answer{Cluster: c.Cluster, Addresses: h.responding(all, c.Port)}
+	}
+	return Answer{}
+}
+
+// responding leaves out the addresses that fail their probes, unless all do.
+func (h Health) responding(all []netip.Addr, port uint16) []netip.Addr {
+	if len(h.Failing) == 0 {
+		return all
+	}
+	failing := func(a netip.Addr) bool { return h.Failing[netip.AddrPortFrom(a, port).String()] }
+	if some := slices.DeleteFunc(slices.Clone(all), failing); len(some) > 0 {
+		return some
+	}
+	return all
+}
+
+// String returns "east=90,west=10", "east>west", or "" for equal shares.
+func (s Split) String() string {
+	if len(s.Weights) == 0 {
+		return strings.Join(s.Failover, ">")
+	}
+	parts := make([]string, len(s.Weights))
+	for i, w := range s.Weights {
+		parts[i] = fmt.Sprintf("%s=%d", w.Cluster, w.Weight)
+	}
+	return strings.Join(parts, ",")
+}
