@@ -32,6 +32,7 @@ var remedies = map[string]remedy{
 	api.ProblemBlocked:       {"Traffic between nodes is blocked", "Open the port between all nodes, in both directions.", "members"},
 	api.ProblemUnreachable:   {"Some nodes cannot reach each other", "Check the routes and firewall rules between them.", "troubleshoot"},
 	api.ProblemMapFull:       {"A BPF map is full", "Raise its size, or remove pods or Services. Existing entries keep working.", "status"},
+	api.ProblemMerge:         {"A merge of two meshes is unfinished", "Restore or disconnect the cluster that it waits for.", "status"},
 	api.ProblemNotApplied:    {"A change is not applied", "Check for a full BPF map or an unavailable etcd.", "status --verbose"},
 	api.ProblemPeer:          {"A peer is disconnected", "Find the first layer that fails.", "troubleshoot"},
 	api.ProblemPodNetwork:    {"A pod is not in the mesh", "If it persists, recreate the pod.", "endpoint list"},

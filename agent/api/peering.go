@@ -27,6 +27,10 @@ const StageDone = "done"
 // before it joins.
 const StageRenumber = "renumber"
 
+// StageMerge reports the steps of merging two meshes. Once it has occurred, an
+// interrupted connect may continue in the background.
+const StageMerge = "merge"
+
 // TokenRequest asks for a token.
 type TokenRequest struct {
 	// TTL is the token's lifetime in seconds. 0 means 15 minutes.

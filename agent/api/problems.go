@@ -36,6 +36,8 @@ const (
 	ProblemFailOpen      = "service-fail-open"
 	ProblemIPFamily      = "service-ip-family"
 	ProblemTransit       = "transit-failing"
+	// ProblemMerge is a merge of two meshes that is in progress or being retried.
+	ProblemMerge = "merge-unfinished"
 	// ProblemMTUBlackHole is a path within the cluster that drops large packets.
 	ProblemMTUBlackHole = "mtu-black-hole"
 	// ProblemUnreachable names pairs of live nodes that cannot reach each other.

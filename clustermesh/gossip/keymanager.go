@@ -132,9 +132,11 @@ func (k *keyManager) accept(d Delta) (installed bool, err error) {
 		return false, err
 	}
 	switch {
-	case r.At < k.at:
+	case r.At < k.at && !equalKeys(keys, k.keys):
 		return false, errAlreadyKnown // this node has a newer keyring, from its file or etcd
-	case r.At == k.at:
+	case r.At <= k.at:
+		// After a merge, one mesh has the other's keys with a later time. It keeps the
+		// delta, which it would otherwise pull again after every exchange of digests.
 		return false, nil
 	case r.At > uint64(time.Now().Add(maxRingSkew).UnixMilli()):
 		return false, fmt.Errorf("the keys are dated more than %v in the future; check the nodes' clocks", maxRingSkew)

@@ -28,7 +28,8 @@ func (p *Peer) HowToReconnect() string {
 
 func (k knownPeer) disconnectCommand() string { return DisconnectCommand(k.info.Name, k.declared) }
 
-// meshesDontMerge identifies the conflict of two meshes in any release.
+// meshesDontMerge identifies the conflict of two meshes in any release. It arises if
+// a cluster lacks CapabilityMerge.
 const meshesDontMerge = "meshes don't merge"
 
 // explainMeshes adds to a conflict of two meshes what the sentence itself cannot

@@ -75,7 +75,20 @@ type aliasError struct{ error }
 // aliasesFor allocates a cluster's aliases, given the records of all other
 // peers.
 func (l *localCluster) aliasesFor(ctx context.Context, before Peer, now side) (identity.Aliases, error) {
-	plan := addressPlan{self: l.Cluster(), pool: l.Aliases, networks: now.networks()}
+	plan, err := l.addressPlanFor(ctx, now)
+	if err != nil {
+		return nil, err
+	}
+	aliases, err := plan.choose(before, now.info)
+	if err != nil {
+		return nil, aliasError{err}
+	}
+	return aliases, nil
+}
+
+// addressPlanFor returns the addresses that are in use, apart from a cluster's own.
+func (l *localCluster) addressPlanFor(ctx context.Context, now side) (*addressPlan, error) {
+	plan := &addressPlan{self: l.Cluster(), pool: l.Aliases, networks: now.networks()}
 	entries, err := l.Store.List(ctx, PeersPrefix)
 	if err != nil {
 		return nil, fmt.Errorf("list the peers: %w", err)
@@ -100,11 +113,7 @@ func (l *localCluster) aliasesFor(ctx context.Context, before Peer, now side) (i
 		}
 		plan.networks, plan.local = append(plan.networks, networks...), networks
 	}
-	aliases, err := plan.choose(before, now.info)
-	if err != nil {
-		return nil, aliasError{err}
-	}
-	return aliases, nil
+	return plan, nil
 }
 
 // networks returns the networks known to be in use around a cluster: its

@@ -31,6 +31,8 @@ type side struct {
 	// path and leads are a joiner's, and as in the message Side.
 	path  PathChoice
 	leads bool
+	// mergeID is a joiner's, and as in the message Side.
+	mergeID string
 }
 
 // knownPeer is a cluster for which a side has a peer record.
@@ -328,8 +330,9 @@ func capabilityConflicts(joiner, issuer side) (all []string) {
 	return all
 }
 
-// meshConflicts rejects merging two meshes, because each has its own gossip
-// keys. Only a cluster without other peers can join a mesh.
+// meshConflicts rejects connecting two meshes that have different gossip keys. A
+// merge resolves that before it joins, so users see these sentences only if a cluster
+// is too old to merge.
 func meshConflicts(joiner, issuer side) (all []string) {
 	if joiner.leads {
 		if len(issuer.others(joiner)) > 1 {

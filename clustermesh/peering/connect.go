@@ -50,6 +50,7 @@ type connector struct {
 	records *recordStore
 	tokens  *tokenStore
 	client  *peerClient
+	merger  *merger
 }
 
 // connect implements [Service.Connect].
@@ -74,8 +75,12 @@ func (n *connector) connect(
 	}
 	c := n.newConnect(local, t, progress{ordered, began})
 	c.isolated, c.choice, c.scope = o.Isolated || o.Scope.Limited(), o.Path, o.Scope
+	c.lock = lock
 	if err := c.run(ctx); err != nil || c.isolated {
 		return err
+	}
+	if c.merge != nil {
+		return c.finishMerge(ctx)
 	}
 	by := &introduction{connector: n, local: local, progress: c.progress, own: c.own, peer: c.peer}
 	if c.own.leads {
@@ -125,6 +130,11 @@ type connect struct {
 	fallbacks []*trial
 	trials    sync.WaitGroup
 	linkKey   LinkKey
+	// lock is nil in an introduction, which never merges. merging is true if preflight
+	// has found two meshes, and merge is set once they are locked.
+	lock    *connectLock
+	merging bool
+	merge   *merge
 }
 
 // run joins the cluster, and rolls back on failure.
@@ -133,6 +143,9 @@ func (c *connect) run(ctx context.Context) (err error) {
 	defer func() {
 		cancel()
 		c.trials.Wait()
+		if c.merge != nil {
+			c.merge.hold.release()
+		}
 		if c.link != nil {
 			c.link.Close()
 		}
@@ -142,11 +155,15 @@ func (c *connect) run(ctx context.Context) (err error) {
 		c.link, c.rejected = nil, nil
 		err = c.preflight(ctx)
 	}
+	join := c.join
+	if err == nil && c.merging {
+		join, err = c.joinMeshes, c.prepareMerge(ctx)
+	}
 	if err != nil {
 		return err
 	}
 	c.plan()
-	if err = c.join(ctx); err == nil {
+	if err = join(ctx); err == nil {
 		err = c.verifyAnyPath(ctx)
 	}
 	if err == nil {
@@ -342,6 +359,10 @@ func (c *connect) plan() {
 		c.own.info.Name, i.Name)
 	if c.local.accessAt(c.issuer) == AccessFull {
 		c.notice(StagePlan, "%s", FullAccessWarning(i.Name))
+	}
+	if c.merge != nil {
+		c.planMerge()
+		return
 	}
 	if string(c.own.ring) != string(c.issuer.ring) {
 		follower, leader := c.own.info.Name, i.Name

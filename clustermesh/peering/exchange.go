@@ -42,6 +42,9 @@ func (c *connect) rollBack(ctx context.Context, why error) {
 // join exchanges certificates and creates a user for each cluster in the
 // other's etcd.
 func (c *connect) join(ctx context.Context) error {
+	if err := c.awaitOtherMerge(ctx); err != nil {
+		return err
+	}
 	old, replaces, err := c.connector.records.get(ctx, c.token.Cluster)
 	if err != nil {
 		return err
@@ -180,7 +183,13 @@ func (c *connect) buildRecord(resp *JoinResponse, key []byte, user string) error
 // meanwhile.
 func (c *connect) write(ctx context.Context, old storedPeer, replaces bool) error {
 	key := PeerKey(c.peer.Name())
-	err := c.local.writeWithAliases(ctx, &c.peer, c.issuer, []kvstore.Condition{{Key: key, Revision: old.revision}})
+	unlocked, err := awaitUnlocked(ctx, c.local.Config, c.own.mergeID, mergeLockWait)
+	if err != nil {
+		return err
+	}
+	err = c.local.writeWithAliases(ctx, &c.peer, c.issuer, []kvstore.Condition{
+		{Key: key, Revision: old.revision}, unlocked,
+	})
 	if errors.Is(err, kvstore.ErrConflict) {
 		return fmt.Errorf("another command is connecting or disconnecting peer %s; try again with a new token",
 			c.peer.Name())

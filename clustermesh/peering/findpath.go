@@ -34,6 +34,7 @@ type trial struct {
 // to those after it. first is the issuer's response about the direct path.
 func (c *connect) findPath(ctx context.Context, first *LookResponse) error {
 	c.own.leads = shouldLead(c.own, c.issuer, c.local.Renumber == nil)
+	c.merging = c.lock != nil && needsMerge(c.own, c.issuer, c.isolated)
 	var viable []PathChoice
 	var fewest []string
 	for _, path := range candidatePaths(c.own, c.issuer, c.choice) {
@@ -107,6 +108,9 @@ func (c *connect) conflictsOn(ctx context.Context, path PathChoice, resp *LookRe
 			all = append(all, sentence)
 		}
 	}
+	if c.merging {
+		all = except(all, meshConflicts(own, c.issuer))
+	}
 	return all, nil
 }
 
@@ -120,6 +124,7 @@ func (c *connect) resolveConflicts(ctx context.Context, all []string) error {
 	if id := c.replacementID(all); id != 0 {
 		return c.renumber(ctx, id)
 	}
+	all = append(all, except(mergeUpgradeAdvice(c.own, c.issuer), all)...)
 	err := &ConflictError{Cluster: c.token.Cluster, Conflicts: explainMeshes(all, c.own, c.isolated)}
 	if k, ok := c.own.peer(c.token.Cluster); ok && k.state == Connected && !k.replaceable && !c.choice.auto() &&
 		k.authority == c.issuer.authority {

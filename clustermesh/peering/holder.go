@@ -100,6 +100,8 @@ func (r *holderRole) run(ctx context.Context, s *Service, forwarded net.Listener
 	port := newPort(s, s.api.services(r.pairing), noServices)
 	tasks, ctx := errgroup.WithContext(ctx)
 	tasks.Go(func() error { return s.renewer.run(ctx) })
+	tasks.Go(func() error { return s.holders.merges.watch(ctx, s.Store) })
+	tasks.Go(func() error { return s.merger.run(ctx) })
 	tasks.Go(func() error { return port.Serve(ctx, forwarded, r.serverTLS) })
 	return tasks.Wait()
 }

@@ -31,6 +31,7 @@ const (
 // holderDirectory is an agent's copy of HoldersPrefix.
 type holderDirectory struct {
 	*Config
+	merges pendingMerges
 
 	mu       sync.Mutex
 	listed   bool
@@ -50,6 +51,7 @@ func (h *holderDirectory) watch(ctx context.Context) error {
 		changed := false
 		for _, e := range batch.Events {
 			switch gone := e.Kind == kvstore.EventDelete; {
+			case h.merges.apply(e):
 			case h.applyTransit(e):
 				changed = true
 			case e.Key == rotationKey && gone:

@@ -130,6 +130,7 @@ func (v *server) Look(ctx context.Context, req *LookRequest) (*LookResponse, err
 		Issuer: issuer.message(), Request: request, Conflicts: append(conflicts(joiner, issuer), aliasConflicts...),
 		Isolated: t.Isolated,
 	}
+	resp.Conflicts = append(resp.Conflicts, mergeUpgradeAdvice(joiner, issuer)...)
 	if req.GetProbe() {
 		resp.Probes = v.probeJoiner(ctx, joiner)
 	}
@@ -155,6 +156,10 @@ func (v *server) probeJoiner(ctx context.Context, joiner side) (results []*Check
 // Join consumes the token, creates an etcd user for the joining cluster, and
 // writes its peer record.
 func (v *server) Join(ctx context.Context, req *JoinRequest) (*JoinResponse, error) {
+	unlocked, err := v.awaitOtherMerge(ctx, req)
+	if err != nil {
+		return nil, err
+	}
 	t, local, joiner, issuer, err := v.authenticateJoiner(ctx, req.GetToken(), req.GetJoiner())
 	if err != nil {
 		return nil, err
@@ -194,7 +199,7 @@ func (v *server) Join(ctx context.Context, req *JoinRequest) (*JoinResponse, err
 		}
 	}
 	err = v.records.administer(ctx, func(access Administrator) error {
-		resp.Certificate, err = v.admit(ctx, local, access, t, joiner, p, req.GetRequest())
+		resp.Certificate, err = v.admit(ctx, local, access, t, joiner, p, req.GetRequest(), unlocked)
 		return err
 	})
 	if err != nil {
@@ -245,7 +250,7 @@ var errBadRequest = errors.New("the CSR was rejected")
 // only if there is a record. It rolls back on failure.
 func (v *server) admit(
 	ctx context.Context, local *localCluster, access Administrator, t presentedToken, joiner side, p Peer,
-	request []byte,
+	request []byte, unlocked kvstore.Condition,
 ) (cert []byte, err error) {
 	authority, err := v.keys.authority(ctx)
 	if err != nil {
@@ -269,7 +274,7 @@ func (v *server) admit(
 	}
 	used, use := t.usedBy(p.Name(), v.Now())
 	err = local.writeWithAliases(ctx, &p, joiner, []kvstore.Condition{
-		used, {Key: PeerKey(p.Name()), Revision: old.revision},
+		used, unlocked, {Key: PeerKey(p.Name()), Revision: old.revision},
 	}, use)
 	after, cancel := context.WithTimeout(context.WithoutCancel(ctx), rollbackTimeout)
 	defer cancel()

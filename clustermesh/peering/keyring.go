@@ -74,6 +74,9 @@ func (h *Holder) rotateIfDue(ctx context.Context) []CutOffResult {
 // rotate replaces the gossip keys in steps that keep all nodes compatible. Each
 // attempt has a new key, because gossip may have revealed an earlier attempt's.
 func (h *Holder) rotate(ctx context.Context) error {
+	if _, err := awaitUnlocked(ctx, &h.Config, "", mergeLockWait); err != nil {
+		return err
+	}
 	ring, _, err := h.rings.readRing(ctx)
 	if err != nil {
 		return err

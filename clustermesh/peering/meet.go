@@ -90,6 +90,7 @@ func (h pathsServer) MeetPeers(req *MeetPeersRequest, stream meetStream) error {
 			}
 			peers = append(peers, k)
 		}
+		by.introduceVia(ctx, req.GetVia())
 		return by.connectPeers(ctx, peers, lock)
 	})
 }

@@ -433,8 +433,10 @@ func (x *MeetRequest) GetToken() string {
 }
 
 type MeetPeersRequest struct {
-	state         protoimpl.MessageState `protogen:"open.v1"`
-	Peers         []*Known               `protobuf:"bytes,1,rep,name=peers,proto3" json:"peers,omitempty"`
+	state protoimpl.MessageState `protogen:"open.v1"`
+	Peers []*Known               `protobuf:"bytes,1,rep,name=peers,proto3" json:"peers,omitempty"`
+	// The introducer instead of the caller, if the server is connected with it.
+	Via           string `protobuf:"bytes,10,opt,name=via,proto3" json:"via,omitempty"`
 	unknownFields protoimpl.UnknownFields
 	sizeCache     protoimpl.SizeCache
 }
@@ -474,6 +476,13 @@ func (x *MeetPeersRequest) GetPeers() []*Known {
 		return x.Peers
 	}
 	return nil
+}
+
+func (x *MeetPeersRequest) GetVia() string {
+	if x != nil {
+		return x.Via
+	}
+	return ""
 }
 
 // MeetEvent is a sentence for the user.
@@ -615,9 +624,11 @@ const file_paths_proto_rawDesc = "" +
 	"\x02to\x18\x01 \x01(\tR\x02to\x12\x14\n" +
 	"\x05token\x18\x02 \x01(\tR\x05token\"#\n" +
 	"\vMeetRequest\x12\x14\n" +
-	"\x05token\x18\x01 \x01(\tR\x05token\"D\n" +
+	"\x05token\x18\x01 \x01(\tR\x05token\"V\n" +
 	"\x10MeetPeersRequest\x120\n" +
-	"\x05peers\x18\x01 \x03(\v2\x1a.causeway.peering.v1.KnownR\x05peers\"\x1f\n" +
+	"\x05peers\x18\x01 \x03(\v2\x1a.causeway.peering.v1.KnownR\x05peers\x12\x10\n" +
+	"\x03via\x18\n" +
+	" \x01(\tR\x03via\"\x1f\n" +
 	"\tMeetEvent\x12\x12\n" +
 	"\x04text\x18\x01 \x01(\tR\x04text\"q\n" +
 	"\rEgressMessage\x12\x12\n" +

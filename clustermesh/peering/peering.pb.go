@@ -319,7 +319,9 @@ type Side struct {
 	// From a joiner: the path that the request is about, as in connect --path. Empty is direct.
 	Path string `protobuf:"bytes,13,opt,name=path,proto3" json:"path,omitempty"`
 	// From a joiner: the issuer, which has no peers, is to join this cluster's mesh.
-	Leads         bool `protobuf:"varint,14,opt,name=leads,proto3" json:"leads,omitempty"`
+	Leads bool `protobuf:"varint,14,opt,name=leads,proto3" json:"leads,omitempty"`
+	// From a joiner: the merge for which it has locked both meshes (merge.proto).
+	MergeId       string `protobuf:"bytes,30,opt,name=merge_id,json=mergeId,proto3" json:"merge_id,omitempty"`
 	unknownFields protoimpl.UnknownFields
 	sizeCache     protoimpl.SizeCache
 }
@@ -450,6 +452,13 @@ func (x *Side) GetLeads() bool {
 		return x.Leads
 	}
 	return false
+}
+
+func (x *Side) GetMergeId() string {
+	if x != nil {
+		return x.MergeId
+	}
+	return ""
 }
 
 // Reachability has the fields of the Go type Exposure.
@@ -2125,7 +2134,7 @@ const file_peering_proto_rawDesc = "" +
 	"introduced\x12\x1d\n" +
 	"\n" +
 	"by_transit\x18\a \x01(\bR\tbyTransit\x12\x1a\n" +
-	"\bdeclared\x18\b \x01(\bR\bdeclared\"\xe4\x03\n" +
+	"\bdeclared\x18\b \x01(\bR\bdeclared\"\xff\x03\n" +
 	"\x04Side\x12\x1a\n" +
 	"\bprotocol\x18\x01 \x01(\rR\bprotocol\x12\x12\n" +
 	"\x04mesh\x18\x02 \x01(\tR\x04mesh\x126\n" +
@@ -2143,7 +2152,8 @@ const file_peering_proto_rawDesc = "" +
 	"\trestricts\x18\v \x01(\bR\trestricts\x12E\n" +
 	"\freachability\x18\f \x01(\v2!.causeway.peering.v1.ReachabilityR\freachability\x12\x12\n" +
 	"\x04path\x18\r \x01(\tR\x04path\x12\x14\n" +
-	"\x05leads\x18\x0e \x01(\bR\x05leads\"\xf5\x01\n" +
+	"\x05leads\x18\x0e \x01(\bR\x05leads\x12\x19\n" +
+	"\bmerge_id\x18\x1e \x01(\tR\amergeId\"\xf5\x01\n" +
 	"\fReachability\x12\x1f\n" +
 	"\vlocal_store\x18\x01 \x03(\tR\n" +
 	"localStore\x12!\n" +

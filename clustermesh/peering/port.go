@@ -39,6 +39,7 @@ func (v *server) services(pairing PairingServer) services {
 		RegisterPairingServer(g, pairing)
 		RegisterControlServer(g, controlServer{v: v})
 		RegisterPathsServer(g, pathsServer{v: v})
+		RegisterMergesServer(g, mergesServer{v: v})
 		RegisterPathChangesServer(g, pathChangeServer{v: v, paths: v.paths})
 	}
 }

@@ -94,7 +94,7 @@ func (r *Reconciler) Reconcile(ctx context.Context, all []Declaration, report fu
 		report(d.Peer, r.tracked[d.Peer].last)
 	}
 	// One connect per round, to the best candidate. Clusters that start together
-	// thus join the same one, and do not form meshes that cannot merge.
+	// thus join the same one, and do not form meshes that must then be merged.
 	candidates := slices.DeleteFunc(slices.Collect(maps.Values(r.tracked)), func(t *declarationState) bool {
 		return t.rank == nil
 	})

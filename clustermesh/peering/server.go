@@ -31,6 +31,7 @@ type server struct {
 	locator   *locator
 	rings     *ringUpdater
 	connector *connector
+	merger    *merger
 	paths     *pathChanger
 
 	pending   pendingCSRs

@@ -35,6 +35,7 @@ type Service struct {
 	locator      *locator
 	rings        *ringUpdater
 	connector    *connector
+	merger       *merger
 	disconnector *disconnector
 	paths        *pathChanger
 	api          *server
@@ -83,12 +84,17 @@ func newService(cfg Config, r role) *Service {
 	s.connector = &connector{
 		keys: r, node: r, network: s.network, records: s.records, tokens: s.tokens, client: s.client,
 	}
+	s.merger = &merger{
+		Config: c, node: r, records: s.records, client: s.client, rings: s.rings, connector: s.connector,
+		pending: &s.holders.merges,
+	}
+	s.connector.merger = s.merger
 	s.disconnector = &disconnector{Config: c, records: s.records, client: s.client, notifyTimeout: notifyTimeout}
 	s.paths = &pathChanger{Config: c, node: r, records: s.records, client: s.client}
 	s.api = &server{
 		Config: c, keys: r, node: r, network: s.network, records: s.records, tokens: s.tokens, client: s.client,
 		locator: s.locator, rings: s.rings, connector: s.connector, verifying: make(chan struct{}, maxVerifying),
-		paths: s.paths,
+		paths: s.paths, merger: s.merger,
 	}
 	return s
 }

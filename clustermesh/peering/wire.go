@@ -95,6 +95,7 @@ func (s side) message() *Side {
 		Restricted: s.restricted, Restricts: s.restricts, Reachability: s.exposure.message(),
 		Path: string(s.path), Leads: s.leads,
 	}
+	m.MergeId = s.mergeID
 	for _, k := range s.peers {
 		m.Peers = append(m.Peers, k.message())
 	}
@@ -112,6 +113,7 @@ func parseSide(m *Side) (s side, err error) {
 	}
 	s.restricted, s.restricts = m.GetRestricted(), m.GetRestricts()
 	s.path, s.leads = PathChoice(m.GetPath()), m.GetLeads()
+	s.mergeID = m.GetMergeId()
 	if err := s.path.Check(); err != nil {
 		return s, err
 	}

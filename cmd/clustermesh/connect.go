@@ -37,6 +37,10 @@ Preflight checks run before any change. The command succeeds once probes cross t
 network in both directions, and rolls back otherwise. If only one of the additional
 peers fails, the error names it and the others stay connected.
 
+If both clusters have peers, their meshes are merged without interrupting traffic: every
+cluster of one connects to every cluster of the other, or with --isolated only these two.
+A merge that cannot finish continues in the background, and "clustermesh status" shows it.
+
 It finds the best path that works: direct between the node IPs, between the nodes' public
 addresses (1:1 NAT), or through transit nodes over UDP or else TLS. If only one cluster
 exposes a transit port, TOKEN must come from that cluster.
@@ -55,7 +59,7 @@ Exit codes:
   0    connected in both directions
   1    rejected, timed out, or not connected to every peer
   2    usage error, or no agent found
-  130  interrupted and rolled back`,
+  130  interrupted and rolled back, unless a merge continues`,
 		Example: `  # Connect two Kubernetes clusters
   clustermesh connect --context east --to west
 
@@ -194,9 +198,9 @@ func (cn connector) showJoin(
 	case errors.Is(err, api.ErrNoAgent):
 		return err
 	case err != nil && ctx.Err() != nil:
-		return &exitError{exitInterrupted, errors.New("interrupted; changes are rolled back")}
+		return &exitError{exitInterrupted, errors.New("interrupted; " + v.aftermath())}
 	case err != nil && bounded.Err() != nil:
-		return fmt.Errorf("not connected within %s, while %s; changes are rolled back", duration(timeout), v.doing())
+		return fmt.Errorf("not connected within %s, while %s; %s", duration(timeout), v.doing(), v.aftermath())
 	case err != nil && strings.Contains(err.Error(), `unknown field "path"`):
 		return errors.New("this cluster's release does not support --path: upgrade it, or omit the flag")
 	case err != nil:
@@ -219,6 +223,16 @@ type connectView struct {
 	live  bool   // somebody watches
 	token string // never to be shown, should somebody quote it
 	last  api.ConnectEvent
+	// merging is true once a merge of two meshes has begun.
+	merging bool
+}
+
+// aftermath says what becomes of a connect that ends early.
+func (v *connectView) aftermath() string {
+	if v.merging {
+		return "the merge continues in the background or is rolled back: see clustermesh status and clustermesh peers"
+	}
+	return "changes are rolled back"
 }
 
 func (v *connectView) text(s string) string {
@@ -237,7 +251,7 @@ func (v *connectView) hidden(err error) error {
 }
 
 func (v *connectView) event(e api.ConnectEvent) error {
-	v.last = e
+	v.last, v.merging = e, v.merging || e.Stage == api.StageMerge
 	if v.f != formatTable {
 		return encode(v.out, v.f, e, true)
 	}
@@ -279,6 +293,8 @@ func (v *connectView) doing() string {
 		return "checking both directions"
 	case "verify":
 		return "waiting for packets to pass in both directions"
+	case api.StageMerge:
+		return "merging the meshes"
 	case "undo":
 		return "rolling back"
 	}

@@ -19,7 +19,7 @@ var meshProblems = []string{
 	api.ProblemFlowExport, api.ProblemGossip, api.ProblemKubernetes, api.ProblemL7Proxy, api.ProblemListen,
 	api.ProblemMapFull, api.ProblemBlocked, api.ProblemNodeClosed, api.ProblemPeer, api.ProblemTransit,
 	api.ProblemUnreachable, api.ProblemEtcdMember, api.ProblemDrained, api.ProblemPacketLoss, api.ProblemPathMTU,
-	api.ProblemTransitDegraded, api.ProblemClusterDrained, api.ProblemMTUBlackHole,
+	api.ProblemTransitDegraded, api.ProblemClusterDrained, api.ProblemMTUBlackHole, api.ProblemMerge,
 }
 
 // Status keeps the state of nodes and links, and the IDs of the problems that

@@ -1,0 +1,314 @@
+package peering
+
+import (
+	"context"
+	"crypto/rand"
+	"errors"
+	"fmt"
+	mathrand "math/rand/v2"
+	"slices"
+	"strings"
+	"time"
+
+	"causeway/internal/wait"
+)
+
+// A connect whose joiner has peers of its own merges the two meshes. The joiner runs
+// the merge:
+//
+//  1. It surveys and locks both meshes (mergesurvey.go), and checks all pairs of
+//     clusters for conflicts (mergeplan.go). Nothing has changed yet.
+//  2. One mesh switches to the other's gossip keys (mergekeys.go).
+//  3. It connects with the issuer as usual, and releases the locks.
+//  4. Unless that connection is isolated, it introduces the other pairs.
+//
+// Steps 2 and 4 have records in etcd, from which they resume (mergerecords.go).
+
+// StageMerge reports the steps that concern both clusters' meshes.
+const StageMerge Stage = "merge"
+
+// mergePatience is how long a merge waits for other merges and connects.
+const mergePatience = 45 * time.Second
+
+// merger runs this cluster's part of merges.
+type merger struct {
+	*Config
+	node      nodeAccess
+	records   *recordStore
+	client    *peerClient
+	rings     *ringUpdater
+	connector *connector
+	pending   *pendingMerges
+}
+
+// merge is the state of a connect's merge.
+type merge struct {
+	mergePlan
+	hold *surveyHold
+}
+
+func newMergeID() string { return strings.ToLower(rand.Text()) }
+
+// prepareMerge locks both meshes and sets c.merge, or returns their conflicts.
+func (c *connect) prepareMerge(ctx context.Context) error {
+	c.info(StageMerge, "checking the clusters in the meshes of %s and %s", c.own.info.Name, c.token.Cluster)
+	for began, told := time.Now(), false; ; told = true {
+		c.own.mergeID = newMergeID()
+		hold := newSurveyHold(ctx)
+		ours, theirs, err := c.surveyBoth(hold)
+		if err == nil {
+			plan, all := planMerge(ours, theirs, c.own.path.path().Indirect())
+			if len(all) > 0 {
+				hold.release()
+				return &ConflictError{Cluster: c.token.Cluster, Conflicts: all}
+			}
+			c.merge = &merge{plan, hold}
+			return c.lock.refresh(ctx)
+		}
+		if !told && isBusy(err) {
+			c.info(StageMerge, "waiting: %s", sanitize(err.Error()))
+		}
+		// A random pause separates merges that each got some of the locks.
+		pause := 50*time.Millisecond + mathrand.N(min(time.Second/2+time.Since(began), 5*time.Second))
+		if !isBusy(err) || time.Since(began) > mergePatience || !wait.Sleep(ctx, pause) {
+			return fmt.Errorf("cannot merge with the mesh of %s, and nothing was changed: %w", c.token.Cluster, err)
+		}
+	}
+}
+
+func (c *connect) surveyBoth(h *surveyHold) (ours, theirs mesh, err error) {
+	request := func(other side) *SurveyRequest {
+		req := &SurveyRequest{MergeId: c.own.mergeID, Isolated: c.isolated}
+		for _, k := range other.circle() {
+			if !c.isolated {
+				req.Newcomers = append(req.Newcomers, clusterMessage(k.info))
+			}
+		}
+		return req
+	}
+	err = h.within(func() (err error) {
+		if ours, err = c.connector.merger.surveyMesh(h, request(c.issuer)); err != nil {
+			return err
+		}
+		req := request(c.own)
+		req.Token, req.Joiner = c.credential(), c.own.message()
+		theirs, err = collect(func(found func(*Member) error) error { return requestSurvey(h.ctx, c.link, req, found) })
+		return err
+	})
+	return ours, theirs, err
+}
+
+// planMerge reports the changes to the two meshes.
+func (c *connect) planMerge() {
+	m := c.merge
+	if m.follower != "" {
+		switching := m.ours
+		if m.follower != c.own.info.Name {
+			switching = m.theirs
+		}
+		var names []string
+		for _, member := range switching {
+			names = append(names, member.name)
+		}
+		slices.Sort(names)
+		c.notice(StagePlan, "%s will switch to the gossip keys of the other mesh", strings.Join(names, ", "))
+	}
+	if c.isolated {
+		c.notice(StagePlan, "the connection is isolated, so the other clusters of the two meshes stay unconnected")
+	} else if len(m.pairs) > 0 {
+		c.notice(StagePlan, "the meshes will be merged by also connecting %s", formatPairs(m.pairs))
+	}
+	for _, member := range slices.Concat(m.ours, m.theirs) {
+		if member.unreachable != "" {
+			c.notice(StagePlan, "cluster %s does not respond, so it was not checked for all conflicts: %s",
+				member.name, member.unreachable)
+		}
+	}
+}
+
+func formatPairs(pairs []pair) string {
+	const shown = 12
+	var texts []string
+	for _, p := range pairs[:min(len(pairs), shown)] {
+		texts = append(texts, p.String())
+	}
+	if len(pairs) > shown {
+		texts = append(texts, fmt.Sprintf("and %d more", len(pairs)-shown))
+	}
+	return strings.Join(texts, ", ")
+}
+
+// joinMeshes is join for a merge.
+func (c *connect) joinMeshes(ctx context.Context) error {
+	defer c.merge.hold.release() // the joining record keeps other merges waiting
+	if follower := c.merge.follower; follower != "" {
+		pending, err := c.shareKeys()
+		if err != nil {
+			return err
+		}
+		if pending == "" {
+			c.info(StageMerge, "both meshes now use the same gossip keys")
+		} else {
+			c.notice(StageMerge, "cluster %s will finish switching the gossip keys in the background: %s",
+				follower, pending)
+		}
+	}
+	if err := c.lock.refresh(ctx); err != nil {
+		return err
+	}
+	if len(c.merge.pairs) > 0 {
+		key := mergePairsPrefix + c.token.Cluster
+		c.undo.add(func(ctx context.Context) error { return c.local.Store.Delete(ctx, key) })
+		r := mergeRecord{Peer: c.token.Cluster, Since: c.local.Now().UTC(), Pairs: c.merge.pairs}
+		if err := c.connector.merger.save(ctx, key, r); err != nil {
+			return err
+		}
+	}
+	return c.join(ctx)
+}
+
+// finishMerge connects the remaining pairs.
+func (c *connect) finishMerge(ctx context.Context) error {
+	if len(c.merge.pairs) == 0 {
+		return nil
+	}
+	merger, key := c.connector.merger, mergePairsPrefix+c.token.Cluster
+	// The issuer comes first, so that its description is found.
+	err := merger.connectPairs(ctx, key, slices.Concat(c.merge.theirs, c.merge.ours), c.lock, c.progress)
+	if err != nil {
+		merger.postpone(ctx, key, err, 0)
+		return fmt.Errorf("connected with %s, but the merge is unfinished, and continues in the background "+
+			"(see clustermesh status): %w", c.token.Cluster, err)
+	}
+	c.info(StageMerge, "merged the meshes of %s and %s", c.own.info.Name, c.token.Cluster)
+	return nil
+}
+
+// unreachableError means that a merge waits for a cluster.
+type unreachableError struct{ error }
+
+func errUnreachable(c member) error {
+	return unreachableError{fmt.Errorf("cluster %s does not respond: %s", c.name, c.unreachable)}
+}
+
+// connectPairs tries each pair of a record once, and removes those that need no
+// further attempt. The caller holds lock.
+func (m *merger) connectPairs(ctx context.Context, key string, all mesh, lock *connectLock, p progress) error {
+	r, _, found, err := m.load(ctx, key)
+	if !found {
+		return err
+	}
+	var failed, waiting error
+	for i, next := range r.Pairs {
+		if waits := all.blocks(r.Peer, next); waits != nil {
+			waiting = waits
+			continue
+		}
+		p.report(Event{
+			Stage: StageMerge, Peer: r.Peer,
+			Text: fmt.Sprintf("connecting %s with %s (%d of %d)", next.From, next.To, i+1, len(r.Pairs)),
+		})
+		if err := lock.refresh(ctx); err != nil {
+			return err
+		}
+		if err := m.connectPair(ctx, r.Peer, next, all, p); err != nil {
+			err = fmt.Errorf("%s: %w", next, err)
+			p.report(Event{Stage: StageMerge, Peer: r.Peer, Text: sanitize(err.Error())})
+			if failed == nil {
+				failed = err
+			}
+			continue
+		}
+		err := m.update(ctx, key, func(r *mergeRecord) {
+			r.Pairs = slices.DeleteFunc(r.Pairs, func(p pair) bool { return p == next })
+		})
+		if err != nil {
+			return err
+		}
+	}
+	switch {
+	case failed != nil:
+		return failed
+	case waiting != nil:
+		return waiting
+	}
+	m.Log.Info("merged with another mesh", "cluster", r.Peer)
+	return m.Store.Delete(ctx, key)
+}
+
+// blocks returns why a pair of the merge with peer cannot be tried now, or nil.
+func (m mesh) blocks(peer string, p pair) error {
+	for _, name := range []string{peer, p.From, p.To} {
+		if c, _ := m.find(name); c.unreachable != "" {
+			return errUnreachable(c)
+		}
+	}
+	// An introduction would skip the pair, although that connect may still fail.
+	if from, _ := m.find(p.From); from.side != nil {
+		if k, found := from.side.peer(p.To); found && k.state == Joining && !k.replaceable {
+			return unreachableError{fmt.Errorf("cluster %s is being connected with %s", p.From, p.To)}
+		}
+	}
+	return nil
+}
+
+// connectPair connects two clusters through the connection with peer. It does
+// nothing if they are connected, or if one has left its mesh.
+func (m *merger) connectPair(ctx context.Context, peer string, next pair, all mesh, p progress) error {
+	ctx, cancel := context.WithTimeout(ctx, meetTimeout) // which ends before the lock does
+	defer cancel()
+	local, err := m.node.describe(ctx)
+	if err != nil {
+		return err
+	}
+	by := &introduction{connector: m.connector, local: local, progress: p}
+	if by.own, err = local.side(ctx); err != nil {
+		return err
+	}
+	to, introduced := by.own.peer(peer)
+	if introduced = introduced && to.introduced; introduced && next.To != peer {
+		other, _ := all.find(peer)
+		if other.side == nil {
+			return fmt.Errorf("cluster %s did not list its peers", peer)
+		}
+		to, introduced = other.side.peer(next.To)
+	}
+	via := next.From
+	if via == m.Self.Cluster {
+		via = peer
+	}
+	record, found, err := m.records.get(ctx, via)
+	if err != nil || !introduced || !to.introduced || !found || !record.introduces() {
+		return err
+	}
+	if by.peer = record.Peer; next.From == m.Self.Cluster {
+		if here, _ := by.own.peer(next.To); here.state == Connected && by.own.hasPeer(to) {
+			return nil
+		}
+		return by.connectIntroduced(ctx, to)
+	}
+	req := &MeetPeersRequest{Peers: []*Known{to.message()}}
+	if next.To != peer {
+		req.Via = peer // this cluster may have no path to the other
+	}
+	err = m.client.call(ctx, by.peer, func(l *link) error {
+		events, err := NewPathsClient(l.GRPC).MeetPeers(ctx, req)
+		return receiveMeet(events, err, func(text string) {
+			p.report(Event{Stage: StageMerge, Peer: peer, Text: fmt.Sprintf("in %s: %s", via, text), Notice: true})
+		})
+	})
+	if errors.Is(err, ErrLeft) {
+		return nil
+	}
+	return err
+}
+
+// introduceVia makes another peer the introducer, if it may be one.
+func (by *introduction) introduceVia(ctx context.Context, name string) {
+	if checkClusterName(name) != nil {
+		return
+	}
+	if p, found, _ := by.records.get(ctx, name); found && mayIntroduce(by.peer, p.Peer) {
+		by.peer = p.Peer
+	}
+}

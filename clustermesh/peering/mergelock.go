@@ -1,0 +1,83 @@
+package peering
+
+import (
+	"context"
+	"errors"
+	"fmt"
+	"time"
+
+	"google.golang.org/grpc/codes"
+
+	"causeway/internal/wait"
+	"causeway/kvstore"
+)
+
+const (
+	// mergeLockKey has the ID of the merge that may change this cluster's gossip keys.
+	// Meanwhile no other connect writes a record: its peer would miss the change.
+	mergeLockKey = kvstore.PrivatePrefix + "merging"
+	maxMergeID   = 64
+	// mergeLockWait is how long a Join waits for that lock. It is below joinTimeout.
+	mergeLockWait = 5 * time.Second
+)
+
+func errMerging(cluster string) error {
+	return fmt.Errorf("the mesh of cluster %s is being merged with another: try again in a minute", cluster)
+}
+
+// awaitUnlocked waits until no merge has locked this cluster, except the one with
+// the given ID. The condition holds until that changes.
+func awaitUnlocked(
+	ctx context.Context, cfg *Config, mergeID string, patience time.Duration,
+) (kvstore.Condition, error) {
+	for began := time.Now(); ; {
+		entry, err := cfg.Store.Get(ctx, mergeLockKey)
+		switch {
+		case errors.Is(err, kvstore.ErrNotFound):
+			return kvstore.Condition{Key: mergeLockKey}, nil
+		case err != nil:
+			return kvstore.Condition{}, fmt.Errorf("cannot read the local etcd: %w", err)
+		case string(entry.Value) == mergeID:
+			return kvstore.Condition{Key: mergeLockKey, Revision: entry.Revision}, nil
+		case time.Since(began) > patience || !wait.Sleep(ctx, 50*time.Millisecond):
+			return kvstore.Condition{}, busyError{errMerging(cfg.Self.Cluster)}
+		}
+	}
+}
+
+// awaitOtherMerge is the issuer's awaitUnlocked. Join calls it before it reads the
+// gossip keys, which the merge may change.
+func (v *server) awaitOtherMerge(ctx context.Context, req *JoinRequest) (unlocked kvstore.Condition, err error) {
+	joiner := req.GetJoiner()
+	if joiner.GetProtocol() != Protocol {
+		return unlocked, nil // Join rejects it
+	}
+	if _, err := v.authenticateToken(ctx, req.GetToken(), joiner.GetCluster().GetName()); err != nil {
+		return unlocked, err
+	}
+	switch unlocked, err = awaitUnlocked(ctx, v.Config, joiner.GetMergeId(), mergeLockWait); {
+	case isBusy(err):
+		return unlocked, reject(codes.Aborted, Refusal_UNKNOWN, "%s", err)
+	case err != nil:
+		return unlocked, v.localFailure(err)
+	}
+	return unlocked, nil
+}
+
+// awaitOtherMerge is the joiner's awaitUnlocked. It also updates the joiner's
+// description, because any merge may have changed its keys and peers since preflight.
+func (c *connect) awaitOtherMerge(ctx context.Context) error {
+	_, err := awaitUnlocked(ctx, c.local.Config, c.own.mergeID, mergePatience)
+	if err != nil || len(c.own.peers) == 0 {
+		return err
+	}
+	local, err := c.connector.node.describe(ctx)
+	if err != nil {
+		return err
+	}
+	own, err := local.side(ctx)
+	if err == nil {
+		c.local, c.own.ring, c.own.peers = local, own.ring, own.peers
+	}
+	return err
+}
