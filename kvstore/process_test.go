@@ -45,6 +45,9 @@ func serverMain(config string) int {
 		UnsafeNoFsync: true, LogLevel: cmp.Or(p.LogLevel, "error"),
 		Limited: func(user string) bool { return strings.HasPrefix(user, "peer-") }, Confinement: ownKeys{},
 	}
+	if p.Filtered {
+		cfg.Filter = wordFilter{}
+	}
 	if p.Root.CertFile != "" {
 		cfg.Root = func(members []string) (Config, error) {
 			return Config{Endpoints: members, CAFile: p.CAFile, CertFile: p.Root.CertFile, KeyFile: p.Root.KeyFile}, nil
@@ -74,6 +77,7 @@ type processConfig struct {
 	QuotaBytes                                       int64
 	LogLevel                                         string
 	Members                                          MembersConfig
+	Filtered                                         bool
 	Root                                             struct{ CertFile, KeyFile string }
 }
 

@@ -51,6 +51,7 @@ func serverMain(dir string) int {
 		CAFile:   filepath.Join(dir, "ca.crt"), CertFile: filepath.Join(dir, "server.crt"),
 		KeyFile: filepath.Join(dir, "server.key"),
 		Ready:   func(net.Addr) { fmt.Println("ready") },
+		Filter:  ReadFilter{}, Limited: func(user string) bool { _, peer := pki.ClusterOf(user); return peer },
 	}
 	if err := kvstore.Serve(ctx, cfg); err != nil {
 		fmt.Println(err)

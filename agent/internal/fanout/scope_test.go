@@ -1,0 +1,62 @@
+package fanout
+
+import (
+	"strings"
+	"sync/atomic"
+	"testing"
+
+	"causeway/clustermesh/peering"
+	"causeway/flow"
+	"causeway/internal/scope"
+	"causeway/lb"
+)
+
+func TestScopeHidesNamespacesFromFlowQueries(t *testing.T) {
+	t.Parallel()
+	east, west := newCluster(t, "east", 1, "10.1.0.0/16"), newCluster(t, "west", 2, "10.2.0.0/16")
+	client, server := east.pod("client", 1), west.pod("server", 2)
+	hidden, local := west.pod("db", 3), west.pod("cache", 4)
+	hidden.Namespace, local.Namespace = "secret", "secret-local"
+	limited, err := scope.Only(server.Namespace, local.Namespace)
+	must(t, err)
+	var widened atomic.Bool
+	limit := func(cfg *Config, _ *peering.Config) {
+		cfg.ShareRequests = true
+		cfg.IsLocalNamespace = func(namespace string) bool { return namespace == local.Namespace }
+		cfg.Exports = func(string) scope.Namespaces {
+			if widened.Load() {
+				return scope.Namespaces{}
+			}
+			return limited
+		}
+	}
+	e1, nodes := east.addNode("e1"), []*node{west.addNode("w1", limit), west.addNode("w2", limit)}
+	connect(east, west)
+	for _, n := range nodes {
+		allowed := opened(client, server, flow.Ingress)
+		allowed.Detail, allowed.Service = "secret", &flow.Service{Name: lb.Name{Namespace: "secret", Name: "db"}}
+		allowed.Policies = []flow.Policy{
+			{Kind: "NetworkPolicy", Namespace: server.Namespace, Name: "allow"},
+			{Kind: "CiliumClusterwideNetworkPolicy", Name: "protect-secret"},
+		}
+		lookup := opened(server, client, flow.Egress)
+		lookup.Kind, lookup.DNS = flow.KindDNS, &flow.DNS{Query: "db.secret.svc"}
+		n.store.Add(allowed, lookup, opened(client, hidden, flow.Ingress), opened(hidden, client, flow.Egress),
+			opened(client, local, flow.Ingress))
+	}
+	raw := func(operation string) (all string) {
+		must(t, e1.service.AskPeerFlows(t.Context(), east.listPeers()[0], []byte(`{"operation":"`+operation+`"}`),
+			func(item []byte) error { all += string(item); return nil }))
+		return all
+	}
+	if all := raw("observe"); strings.Count(all, `"allow"`) != 2 || strings.Contains(all, "secret") {
+		t.Errorf("observe returns %s", all)
+	}
+	if all := raw("graph"); strings.Contains(all, "secret") {
+		t.Errorf("graph returns %s", all)
+	}
+	widened.Store(true)
+	if all := raw("observe"); !strings.Contains(all, "db.secret.svc") || strings.Contains(all, local.Namespace) {
+		t.Errorf("without a scope, observe returns %s", all)
+	}
+}

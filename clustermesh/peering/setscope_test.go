@@ -1,0 +1,134 @@
+package peering
+
+import (
+	"encoding/json"
+	"errors"
+	"net/netip"
+	"strings"
+	"testing"
+
+	"causeway/identity"
+	"causeway/identity/pki"
+	"causeway/internal/dev/testenv"
+	"causeway/internal/scope"
+	"causeway/kvstore"
+)
+
+func exporting(t testing.TB, names ...string) scope.Scope {
+	return scope.Scope{Export: mustGet[scope.Namespaces](t)(scope.Only(names...))}
+}
+
+// visibleAt returns a function that lists the namespaces of the Services that c
+// reads in a peer's etcd, with the certificate from its record.
+func (c *cluster) visibleAt(peer *cluster) func() string {
+	record := c.peer(peer.Self.Cluster)
+	store := peer.dial(peer.authority, pki.Pair{Cert: []byte(record.Cert), Key: []byte(record.Key)})
+	return func() string {
+		entries, err := store.List(c.t.Context(), kvstore.Prefix+"services/")
+		if err != nil {
+			return err.Error()
+		}
+		var namespaces []string
+		for _, e := range entries {
+			namespaces = append(namespaces, strings.Split(e.Key, "/")[4])
+		}
+		return strings.Join(namespaces, " ")
+	}
+}
+
+func TestScopesLimitWhatPeersRead(t *testing.T) {
+	t.Parallel()
+	east, west := newEtcdCluster(t, "east", 1), newEtcdCluster(t, "west", 2)
+	for _, c := range []*cluster{east, west} {
+		for _, namespace := range []string{"db", "web"} {
+			must(t, c.Store.Put(t.Context(), kvstore.Prefix+"services/"+c.Self.Cluster+"/"+namespace+"/shop", []byte("{}")))
+		}
+	}
+	token := east.token(TokenOptions{Scope: exporting(t, "web")})
+	if e, err := west.connect(token, ConnectOptions{Scope: exporting(t, "db")}); err != nil {
+		t.Fatalf("%v\n%s", err, e)
+	}
+	ofEast, ofWest := west.visibleAt(east), east.visibleAt(west)
+	if a, b := ofEast(), ofWest(); a != "web" || b != "db" {
+		t.Fatalf("west sees %q of east, and east %q of west", a, b)
+	}
+	if !east.peer("west").Isolated || !west.peer("east").Isolated {
+		t.Error("a scoped connection takes part in introductions")
+	}
+	for _, step := range []struct {
+		to   scope.Scope
+		want string
+	}{{scope.Scope{}, "db web"}, {exporting(t, "db"), "db"}, {exporting(t), ""}} {
+		must(t, east.SetScope(t.Context(), "west", step.to))
+		testenv.Eventually(t, "west sees "+step.to.Export.String(), func() bool { return ofEast() == step.want })
+	}
+	if err := east.SetScope(t.Context(), "north", scope.Scope{}); err == nil {
+		t.Error("set the scope of a cluster that is not a peer")
+	}
+}
+
+func TestScopesThatCannotBeEnforcedAreRejected(t *testing.T) {
+	t.Parallel()
+	ctx := t.Context()
+	east, west := newCluster(t, "east", 1), newCluster(t, "west", 2)
+	// These stores cannot filter, like an external etcd.
+	export, imports := exporting(t, "web"), scope.Scope{Import: exporting(t, "web").Export}
+	_, tokenErr := east.CreateToken(ctx, TokenOptions{Scope: export})
+	_, connectErr := west.connect(east.token(TokenOptions{}), ConnectOptions{Scope: export})
+	west.mustConnect(east)
+	for _, err := range []error{tokenErr, connectErr, east.SetScope(ctx, "west", export)} {
+		if !errors.Is(err, ErrScopeUnsupported) || !strings.Contains(err.Error(), "external etcd") {
+			t.Errorf("got %v", err)
+		}
+	}
+	must(t, east.SetScope(ctx, "west", imports))
+
+	older := identity.Node{
+		Cluster: "west", ClusterID: 2, Name: "node7", Address: netip.MustParseAddr("172.29.2.17"), Instance: "a",
+		PodCIDRs: []netip.Prefix{netip.MustParsePrefix("10.2.7.0/24")}, Version: identity.Version{Incarnation: 1},
+	}
+	must(t, west.Store.Put(ctx, identity.NodeKey("west", "node7"), identity.EncodeNode(older)))
+	if err := west.SetScope(ctx, "east", imports); !errors.Is(err, ErrScopeUnsupported) ||
+		!strings.Contains(err.Error(), "node7") {
+		t.Errorf("with a node of an older release: %v", err)
+	}
+}
+
+// Release f73770f6 accepts only its three states, and tokens with a secret.
+func TestOlderReleasesRejectScopedRecords(t *testing.T) {
+	t.Parallel()
+	east, west := newCluster(t, "east", 1), newCluster(t, "west", 2)
+	limited := scope.Scope{Import: scope.None()}
+	if e, err := west.connect(east.token(TokenOptions{Scope: limited}), ConnectOptions{}); err != nil {
+		t.Fatalf("%v\n%s", err, e)
+	}
+	if p := east.peer("west"); p.State != Connected || p.Scope != limited {
+		t.Fatalf("the record has state %s and scope %v", p.State, p.Scope)
+	}
+	for _, prefix := range []string{PeersPrefix, tokensPrefix} {
+		entries := mustGet[[]kvstore.Entry](t)(east.Store.List(t.Context(), prefix))
+		var older struct {
+			State  State
+			Secret []byte
+		}
+		if len(entries) != 1 || json.Unmarshal(entries[0].Value, &older) != nil ||
+			older.State == Connected || older.Secret != nil {
+			t.Errorf("an older release would use one of %d records under %s", len(entries), prefix)
+		}
+	}
+}
+
+func TestRecordOfAnotherConnectionGrantsNothing(t *testing.T) {
+	record := []byte(`{"user":"peer-west-aaaaaaaa"}`)
+	for name, c := range map[string]struct {
+		record []byte
+		want   bool
+	}{"own": {record, false}, "missing": {nil, true}, "damaged": {record[1:], true}} {
+		if got := (ReadFilter{}).Compile("peer-west-aaaaaaaa", [][]byte{c.record, nil}).Provisional; got != c.want {
+			t.Errorf("%s record: provisional is %t", name, got)
+		}
+	}
+	if !(ReadFilter{}).Compile("peer-west-bbbbbbbb", [][]byte{record, nil}).Provisional {
+		t.Error("a new user gets the scope of the previous connection")
+	}
+}

@@ -1,0 +1,207 @@
+package kvstore
+
+import (
+	"bytes"
+	"errors"
+	"fmt"
+	"strings"
+	"testing"
+
+	"go.etcd.io/etcd/api/v3/mvccpb"
+	"go.etcd.io/etcd/api/v3/v3rpc/rpctypes"
+	clientv3 "go.etcd.io/etcd/client/v3"
+
+	"causeway/internal/dev/testenv"
+)
+
+const hiddenWordKey = PrivatePrefix + "hidden-word"
+
+// wordFilter hides the entries whose value contains the word at hiddenWordKey.
+type wordFilter struct{}
+
+func (wordFilter) Inputs(string) []string { return []string{hiddenWordKey} }
+
+func (wordFilter) Compile(_ string, inputs [][]byte) Selection {
+	word := inputs[0]
+	if len(word) == 0 {
+		return Selection{Provisional: true}
+	}
+	return Selection{ID: string(word), Admit: func(_ string, value []byte) ([]byte, bool) {
+		return value, !bytes.Contains(value, word)
+	}}
+}
+
+// restartFiltered restarts a server with or without wordFilter.
+func (p *process) restartFiltered(t *testing.T, filtered bool) {
+	p.kill()
+	p.config.Filtered = filtered
+	p.start(t)
+}
+
+// startFiltered returns a server that hides "secret" from peer-west, and an
+// agent's Store.
+func startFiltered(t *testing.T) (*process, *Access, Store) {
+	p := startProcess(t)
+	p.restartFiltered(t, true)
+	a := p.access(t)
+	must(t, a.Prepare(t.Context(), "agent"))
+	must(t, a.GrantRead(t.Context(), "peer-west", FilteredPrefix))
+	agent := p.dialAs(t, "agent")
+	put(t, agent, hiddenWordKey, []byte("secret"))
+	return p, a, agent
+}
+
+func shortKey(kv *mvccpb.KeyValue) string { return strings.TrimPrefix(string(kv.GetKey()), Prefix) }
+
+func TestFilteredRanges(t *testing.T) {
+	t.Parallel()
+	ctx := t.Context()
+	p, _, agent := startFiltered(t)
+	// More hidden keys in a row than one read returns.
+	var ops []Op
+	for i := range listPage + 50 {
+		if ops = append(ops, Op{Kind: OpPut, Key: fmt.Sprintf("%sb/%04d", Prefix, i), Value: []byte("secret")}); len(ops) == 50 {
+			must(t, agent.Txn(ctx, nil, ops))
+			ops = nil
+		}
+	}
+	for key, value := range map[string]string{"a": "2", "c": "1", "d": "secret"} {
+		put(t, agent, Prefix+key, []byte(value))
+	}
+	peer, all := p.rawAs(t, "peer-west"), clientv3.WithPrefix()
+	for _, c := range []struct {
+		key     string
+		options []clientv3.OpOption
+		want    string
+	}{
+		{"", []clientv3.OpOption{all}, "a=2 c=1 count 2"},
+		{"", []clientv3.OpOption{all, clientv3.WithSerializable()}, "a=2 c=1 count 2"},
+		{"", []clientv3.OpOption{all, clientv3.WithLimit(1)}, "a=2 count 2 more"},
+		{"", []clientv3.OpOption{all, clientv3.WithLimit(2)}, "a=2 c=1 count 2"},
+		{"", []clientv3.OpOption{all, clientv3.WithKeysOnly()}, "a= c= count 2"},
+		{"", []clientv3.OpOption{all, clientv3.WithCountOnly()}, "count 2"},
+		{"", append(clientv3.WithLastKey(), all), "c=1 count 2 more"},
+		{"", []clientv3.OpOption{all, clientv3.WithSort(clientv3.SortByValue, clientv3.SortAscend)}, "c=1 a=2 count 2"},
+		{"", []clientv3.OpOption{all, clientv3.WithMaxModRev(1)}, "count 2"},
+		{"b/", []clientv3.OpOption{all, clientv3.WithLimit(1)}, "count 0"},
+		{"d", nil, "count 0"},
+		{"d", []clientv3.OpOption{clientv3.WithCountOnly()}, "count 0"},
+		{"a", nil, "a=2 count 1"},
+	} {
+		resp, err := peer.Get(ctx, Prefix+c.key, c.options...)
+		must(t, err)
+		got := ""
+		for _, kv := range resp.Kvs {
+			got += fmt.Sprintf("%s=%s ", shortKey(kv), kv.Value)
+		}
+		if got += fmt.Sprint("count ", resp.Count); resp.More {
+			got += " more"
+		}
+		if got != c.want {
+			t.Errorf("get %q: got %q, want %q", c.key, got, c.want)
+		}
+	}
+	for what, err := range map[string]error{
+		"a private key":       second(peer.Get(ctx, hiddenWordKey)),
+		"all keys":            second(peer.Get(ctx, "", all)),
+		"all keys from a key": second(peer.Get(ctx, Prefix, clientv3.WithFromKey())),
+		"in a transaction":    second(peer.Txn(ctx).Then(clientv3.OpGet(Prefix + "d")).Commit()),
+		"a private key's changes": func() error {
+			resp := testenv.Receive(t, "a response", peer.Watch(ctx, hiddenWordKey, clientv3.WithRev(1)))
+			return resp.Err()
+		}(),
+	} {
+		if err == nil || !strings.Contains(err.Error(), "permission denied") {
+			t.Errorf("the peer reads %s: %v", what, err)
+		}
+	}
+
+	before := get(t, agent, Prefix+"a").Revision
+	put(t, agent, hiddenWordKey, []byte("2"))
+	if _, err := peer.Get(ctx, Prefix+"a", clientv3.WithRev(before)); !errors.Is(err, rpctypes.ErrCompacted) {
+		t.Errorf("a revision from before the change of scope: %v", err)
+	}
+}
+
+func TestFilteredWatch(t *testing.T) {
+	t.Parallel()
+	ctx := t.Context()
+	p, _, agent := startFiltered(t)
+	start := get(t, agent, hiddenWordKey).Revision + 1
+	for _, write := range []string{
+		"a=1", "hidden=secret", "hidden=secret2", "hidden=", "a=secret", "a=secret2", "a=2", "a=3", "a=", "end=1",
+	} {
+		if key, value, _ := strings.Cut(write, "="); value == "" {
+			must(t, agent.Delete(ctx, Prefix+key))
+		} else {
+			must(t, agent.Put(ctx, Prefix+key, []byte(value)))
+		}
+	}
+	changes := p.rawAs(t, "peer-west").Watch(ctx, Prefix, clientv3.WithPrefix(), clientv3.WithPrevKV(),
+		clientv3.WithRev(start))
+	got := ""
+	for !strings.Contains(got, "end") {
+		resp := testenv.Receive(t, "events", changes)
+		must(t, resp.Err())
+		for _, ev := range resp.Events {
+			got += fmt.Sprintf("%s %s=%s was %s; ", ev.Type, shortKey(ev.Kv), ev.Kv.Value, ev.PrevKv.GetValue())
+		}
+	}
+	const want = "PUT a=1 was ; DELETE a= was 1; PUT a=2 was ; PUT a=2 was ; PUT a=3 was 2; DELETE a= was 3; " +
+		"PUT end=1 was ; "
+	if got != want {
+		t.Errorf("got  %s\nwant %s", got, want)
+	}
+	put(t, agent, hiddenWordKey, []byte("other"))
+	if resp := testenv.Receive(t, "the end of the watch", changes); !errors.Is(resp.Err(), rpctypes.ErrCompacted) {
+		t.Errorf("after a change of scope: %v, %v", resp.Events, resp.Err())
+	}
+}
+
+// The first two nodes forward the etcd to the others, which compare their streams.
+func TestChangeOfSelectionReachesAllNodes(t *testing.T) {
+	t.Parallel()
+	s := startSite(t, 4, func(s *site) {
+		s.etcd.restartFiltered(t, true)
+		s.etcd.client = s.etcd.as(t, "peer-west")
+		put(t, s.writer, hiddenWordKey, []byte("red"))
+		put(t, s.writer, Prefix+"a", []byte("red"))
+		put(t, s.writer, Prefix+"b", []byte("blue"))
+	})
+	see := func(want map[string]string) {
+		t.Helper()
+		for i, n := range s.nodes {
+			testenv.Eventually(t, fmt.Sprintf("node%d has %v", i, want), func() bool { return n.has(want) })
+		}
+	}
+	see(map[string]string{Prefix + "b": "blue"})
+	put(t, s.writer, hiddenWordKey, []byte("blue"))
+	see(map[string]string{Prefix + "a": "red"})
+	put(t, s.writer, Prefix+"a", []byte("blue"))
+	put(t, s.writer, Prefix+"b", []byte("green"))
+	see(map[string]string{Prefix + "b": "green"})
+	must(t, s.writer.Delete(t.Context(), hiddenWordKey))
+	see(map[string]string{Prefix + "a": "blue", Prefix + "b": "green"})
+}
+
+func TestServerWithoutFilterDeniesAFilteredUser(t *testing.T) {
+	t.Parallel()
+	ctx := t.Context()
+	p, a, agent := startFiltered(t)
+	put(t, agent, Prefix+"a", []byte("secret"))
+	must(t, a.CheckFilter(ctx))
+
+	must(t, agent.Delete(ctx, hiddenWordKey))
+	short := p.dial(t, func(c *Config) { *c = p.as(t, "peer-west"); c.RequestTimeout = defaultRequestTimeout / 5 })
+	if entries, err := short.List(ctx, Prefix); err == nil {
+		t.Errorf("a user whose scope is unknown lists %v", entries)
+	}
+
+	p.restartFiltered(t, false)
+	if err := p.access(t).CheckFilter(ctx); !errors.Is(err, ErrNoFilter) {
+		t.Errorf("CheckFilter: %v", err)
+	}
+	if entries, err := p.dialAs(t, "peer-west").List(ctx, Prefix); !errors.Is(err, ErrDenied) {
+		t.Errorf("after a rollback, the peer lists %v, %v", entries, err)
+	}
+}
