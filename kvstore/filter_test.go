@@ -60,7 +60,8 @@ func TestFilteredRanges(t *testing.T) {
 	// More hidden keys in a row than one read returns.
 	var ops []Op
 	for i := range listPage + 50 {
-		if ops = append(ops, Op{Kind: OpPut, Key: fmt.Sprintf("%sb/%04d", Prefix, i), Value: []byte("secret")}); len(ops) == 50 {
+		ops = append(ops, Op{Kind: OpPut, Key: fmt.Sprintf("%sb/%04d", Prefix, i), Value: []byte("secret")})
+		if len(ops) == 50 {
 			must(t, agent.Txn(ctx, nil, ops))
 			ops = nil
 		}

@@ -23,7 +23,8 @@ func TestScopedPeerGetsVerdictsWithoutNames(t *testing.T) {
 		n.pod("west", "client", "10.2.1.2")
 		n.announce("east", identity.Endpoint{
 			Namespace: "secret", Name: "db", Labels: identity.Labels{identity.NamespaceLabel: "secret"},
-			Identity: identity.Compose(1, 400), Address: netip.MustParseAddr("10.1.1.9"), IfIndex: 99, HostLink: "vethdb",
+			Identity: identity.Compose(1, 400), Address: netip.MustParseAddr("10.1.1.9"),
+			IfIndex: 99, HostLink: "vethdb",
 		})
 		n.apply(knp("server", "ingress: [{from: [{namespaceSelector: {matchLabels: {team: secret}}}]}]"))
 		ask := func(to string) (a peerResponse) {

@@ -13,7 +13,8 @@ func (n *node) publishSlice(namespace string, publish func(Entry)) (key string) 
 	n.mu.Lock()
 	n.owned[key] = true
 	n.mu.Unlock()
-	publish(Entry{Key: key, Version: identity.Version{Incarnation: n.Incarnation, Sequence: 1}, Value: []byte(namespace)})
+	version := identity.Version{Incarnation: n.Incarnation, Sequence: 1}
+	publish(Entry{Key: key, Version: version, Value: []byte(namespace)})
 	return key
 }
 
@@ -131,7 +132,8 @@ func TestSealedDeltaOpensOnlyWithItsSecretAndKey(t *testing.T) {
 	if other.open(&received) || s.open(&moved) || s.open(&facts) {
 		t.Error("a delta opens with another secret, under another key, or without being an entry")
 	}
-	if !s.open(&received) || received.entry().Key != "addresses/east/10.0.1.5" || string(received.entry().Value) != "value" {
+	if !s.open(&received) || received.entry().Key != "addresses/east/10.0.1.5" ||
+		string(received.entry().Value) != "value" {
 		t.Errorf("opened %+v", received.entry())
 	}
 }

@@ -41,7 +41,8 @@ func TestScopesLimitWhatPeersRead(t *testing.T) {
 	east, west := newEtcdCluster(t, "east", 1), newEtcdCluster(t, "west", 2)
 	for _, c := range []*cluster{east, west} {
 		for _, namespace := range []string{"db", "web"} {
-			must(t, c.Store.Put(t.Context(), kvstore.Prefix+"services/"+c.Self.Cluster+"/"+namespace+"/shop", []byte("{}")))
+			key := kvstore.Prefix + "services/" + c.Self.Cluster + "/" + namespace + "/shop"
+			must(t, c.Store.Put(t.Context(), key, []byte("{}")))
 		}
 	}
 	token := east.token(TokenOptions{Scope: exporting(t, "web")})

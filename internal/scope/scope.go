@@ -73,8 +73,9 @@ func checkNames(names []string) error {
 }
 
 func isLabel(name string) bool {
+	invalid := func(r rune) bool { return r != '-' && (r < 'a' || r > 'z') && (r < '0' || r > '9') }
 	return name != "" && len(name) <= 63 && name[0] != '-' && name[len(name)-1] != '-' &&
-		!strings.ContainsFunc(name, func(r rune) bool { return r != '-' && (r < 'a' || r > 'z') && (r < '0' || r > '9') })
+		!strings.ContainsFunc(name, invalid)
 }
 
 // All reports whether the set has every namespace.
