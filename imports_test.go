@@ -136,6 +136,7 @@ var layers = []layer{
 	{folder: "agent/internal/flowmetrics", may: []string{"flow", "flow/hubble", "identity"}, why: "it only counts records", tests: []string{"lb"}},
 	{folder: "agent/internal/flowexport", may: []string{"flow", "flow/hubble"}, why: "it only writes records out",
 		tests: []string{"clustermesh/table/tabletest", "identity/pki", "testbed/port"}},
+	{folder: "agent/internal/delegation", may: []string{"agent/api"}, why: "it only sends DNS queries"},
 	{folder: "agent/internal/gateway/view", may: []string{"agent/api", "clustermesh/table", "internal/routing/match", "lb"}, why: "it only reads tables, which hold no keys",
 		tests: []string{"clustermesh/table/tabletest"}},
 	{folder: "agent/internal/clusterdrain", may: []string{"agent/api", "agent/statefile", "clustermesh/table", "identity", "internal/kv", "lb"}, why: "it only stores the drain: package services applies it",
@@ -231,6 +232,7 @@ var layers = []layer{
 	{folder: "k8s/probes", may: []string{"internal/diagnose/connectivity", "internal/diagnose/connectivity/probe", "k8s", "k8s/install", "k8s/relay", "k8s/remote", "lb"}, why: "it only manages the connectivity test's objects"},
 	{folder: "internal/globaldns/server", may: []string{"internal/unroot"}, why: "it faces the internet, and knows only what an agent sends it"},
 	{folder: "internal/globaldns", may: []string{"internal/kv", "lb"}, why: "it is pure: documents in, records out"},
+	{folder: "internal/globaldns/declare", may: []string{"internal/kv", "lb"}, why: "it is pure: annotations in, etcd operations out"},
 	{folder: "internal/clustersetdns", why: "it answers from any list of imports"},
 	{folder: "k8s/imports", may: []string{"internal/clustersetdns", "k8s/internal/watch"}, why: "it only reads what agents have written"},
 	{folder: "internal/cilium", why: "the installer and the agent share it"},
@@ -260,7 +262,7 @@ var layers = []layer{
 }
 
 // everywhere lists the packages that any folder may import.
-var everywhere = []string{"internal/atomicfile", "internal/envoyconfig", "internal/globaldns", "internal/publicca", "internal/routepolicy", "internal/routing", "internal/scope", "internal/wait", "internal/wait/rtt"}
+var everywhere = []string{"internal/atomicfile", "internal/envoyconfig", "internal/globaldns", "internal/globaldns/declare", "internal/publicca", "internal/routepolicy", "internal/routing", "internal/scope", "internal/wait", "internal/wait/rtt"}
 
 // internalLayers lists the layers of internal/, lowest first. A package there is
 // in the layer of the first folder that contains it, or else a leaf. Besides its

@@ -26,6 +26,11 @@ func TestInstalledConfigIsTaken(t *testing.T) {
 	o := install.Options{
 		ClusterName: "east", PodCIDRs: []netip.Prefix{netip.MustParsePrefix("10.1.0.0/16")},
 		ServiceCIDRs: []netip.Prefix{netip.MustParsePrefix("100.64.64.0/18")},
+		GlobalDNS: install.GlobalDNS{
+			Zones: []string{"g.example.com"}, Addresses: []string{"192.0.2.53"}, NameServerPeers: []string{"west"},
+			TTL: "5s", Probe: true, ACMEDomain: "acme.example.com", RateLimit: -1, Resolvers: []string{"192.0.2.1"},
+			SkipDelegationCheck: true,
+		},
 	}
 	o.SetDefaults()
 	// The test does not run in a pod, so it cannot read a Node.

@@ -31,7 +31,7 @@ func (p *gatewayObjectsPart) Start(_ context.Context, r *runner) error {
 	objects := gatewayobjects.New(gatewayobjects.Config{
 		Tables: p.tables, Store: p.store.etcd, Cluster: p.cfg.Cluster.Name, Node: p.cfg.Node.Name,
 		Chained: p.cfg.Cluster.Chained, Kubernetes: p.cfg.Kubernetes.Enabled(), Log: p.log,
-		Ready: func() bool { return p.ready(started) },
+		DNSZones: p.cfg.GlobalDNS.Zones, Ready: func() bool { return p.ready(started) },
 	})
 	view := gatewayview.View{
 		Tables: p.tables, Listed: p.gatewayRows.rows.Usable, Announcements: p.gatewayPath.path.Announcements,

@@ -40,6 +40,12 @@ type GlobalDNSConfig struct {
 	// UDP responses per second that a node sends to one IPv4 /24 or IPv6 /56, or -1
 	// for no limit. Further queries are dropped or told to use TCP. Default 200.
 	RateLimit int `json:"rateLimit,omitempty"`
+	// Recursive resolvers that find the parent zone's servers for the delegation
+	// check, each IP or IP:PORT. Default: those in /etc/resolv.conf.
+	Resolvers []string `json:"resolvers,omitempty"`
+	// Omit the periodic delegation check, for zones that resolvers forward to the
+	// clusters, or nodes that cannot reach the parent's servers. Default false.
+	SkipDelegationCheck bool `json:"skipDelegationCheck,omitempty"`
 	// The cgroup v2 directory for the server process. Default: "dns" next to
 	// encryption.cgroup if that is set, otherwise the agent's cgroup.
 	Cgroup string `json:"cgroup,omitempty"`
@@ -105,6 +111,9 @@ func (g GlobalDNSConfig) Check() error {
 		if err := lb.CheckName("globalDNS.nameServerPeers: cluster", peer); err != nil {
 			return err
 		}
+	}
+	if _, err := globaldns.ParseResolvers(g.Resolvers); err != nil {
+		return fmt.Errorf("globalDNS.resolvers: %w", err)
 	}
 	if g.TTL != "" {
 		if d, err := time.ParseDuration(g.TTL); err != nil || d < 0 || d > time.Hour || d%time.Second != 0 {

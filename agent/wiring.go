@@ -225,6 +225,7 @@ func wire(cfg *Config, log *slog.Logger, clock clock, tables *table.Tables) []pa
 			followers: &followers, lastKnown: &lastKnown,
 		}),
 		set(&globalDNS, globalDNSPart{cfg: cfg, log: log, tables: tables, store: &store}),
+		&dnsDelegationPart{cfg: cfg, tables: tables, globalDNS: &globalDNS},
 		&rosterPart{cfg: cfg, log: log, roster: roster, store: &store, peers: &peers},
 		&transitConfigPart{
 			cfg: cfg, log: log, tables: tables, store: &store, transit: &transit, node: &node,

@@ -39,6 +39,8 @@ type Config struct {
 	Gateway *gateway.Config
 	// Pool holds the addresses for LoadBalancer Services. It may be empty.
 	Pool pool.Pool
+	// DNSZones are the zones of global DNS, as in the agents' configuration.
+	DNSZones []string
 	// TLSInspection requires NodeAPI.
 	TLSInspection TLSInspection
 	// NodeAPI configures the server that agents call.

@@ -14,6 +14,8 @@ import (
 // gateways is the task for Gateway API and Ingress.
 type gateways struct {
 	translator *gateway.Translator
+	// namesChanged is set if the last update changed the global DNS names.
+	namesChanged bool
 }
 
 func newGateways(cfg gateway.Config, p pool.Pool, bundle string) *gateways {
@@ -35,6 +37,7 @@ func (g *gateways) update(changed map[routing.ID]objects.Object) ([]routing.Chan
 		}
 	}
 	changes := g.translator.Flush(time.Now())
+	g.namesChanged = changes.NamesChanged
 	return changes.Rows, func(w *objects.Writer) {
 		for _, id := range changes.ServicesGone {
 			w.DeleteService(id)

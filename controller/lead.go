@@ -45,13 +45,16 @@ func (c *controller) lead(ctx context.Context, term *publish.Term) error {
 	addresses := newAddresses(c.Pool)
 	advertiser := newAdvertiser(c.Holder.Namespace)
 	writing.Go(func() { advertiser.run(ctx, c.store, c.Log) })
-	tasks := []task{addresses, newTransitEndpoints(c.Holder.Namespace), advertiser}
+	tasks := []task{addresses, newTransitEndpoints(c.Holder.Namespace), advertiser, newDNSEndpoints(c.Holder.Namespace)}
 	bundle := c.api.BundleVersion()
 	serving := &servedAddresses{addresses: addresses, records: served.Records{}}
 	var records <-chan kv.Batch
+	var routes *gateways
 	if c.Gateway != nil {
-		gateways := newGateways(*c.Gateway, c.Pool, bundle)
-		serving.translator, tasks = gateways.translator, append(tasks, serving, gateways)
+		cfg := *c.Gateway
+		cfg.DNSZones = c.DNSZones
+		routes = newGateways(cfg, c.Pool, bundle)
+		serving.translator, tasks = routes.translator, append(tasks, serving, routes)
 		tasks = append(tasks, newGatewayEndpoints(!c.Pool.Empty()))
 		// The first statuses need all records.
 		records = c.store.Watch(ctx, served.Prefix)
@@ -63,6 +66,11 @@ func (c *controller) lead(ctx context.Context, term *publish.Term) error {
 	} else {
 		tasks = append(tasks, leftovers{})
 	}
+	names, err := c.newDNSNames(ctx, routes, term.Apply)
+	if err != nil {
+		return err
+	}
+	tasks = append(tasks, names)
 	policies := &policyKeeper{store: c.store, definition: c.api.PolicyDefinition, log: c.Log}
 	reminder := time.NewTicker(reminderInterval)
 	defer reminder.Stop()
@@ -96,6 +104,7 @@ func (c *controller) lead(ctx context.Context, term *publish.Term) error {
 			serving.apply(batch)
 		case <-reminder.C:
 			addresses.warn(writer, addresses.allocator.Waiting())
+			names.warn(writer)
 			policies.warn(writer)
 		case <-ctx.Done():
 			return nil

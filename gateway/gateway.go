@@ -87,6 +87,8 @@ type Config struct {
 	Standalone bool
 	// BundleVersion is the version of the installed Gateway API CRDs, if known.
 	BundleVersion string
+	// DNSZones are the zones of global DNS. Without any, no names are requested.
+	DNSZones []string
 }
 
 // Object is a pointer to one of these types, which the translator never modifies:
@@ -121,6 +123,8 @@ type Changes struct {
 	ServicesGone []routing.ID
 	// Events holds new warnings.
 	Events []Event
+	// NamesChanged is set if [Translator.NameRequests] has changed.
+	NamesChanged bool
 }
 
 // Event is a warning about an object.

@@ -99,10 +99,11 @@ type graph struct {
 	objects map[routing.ID]Object
 	cells   map[key]*cell
 	// views lists the cells that hold a view of each object.
-	views       map[routing.ID][]*cell
-	tasks       map[taskKey]*task
-	queue       [stages][]*task
-	touchedRows map[routing.Key]struct{}
+	views        map[routing.ID][]*cell
+	tasks        map[taskKey]*task
+	queue        [stages][]*task
+	touchedRows  map[routing.Key]struct{}
+	touchedNames bool
 }
 
 func newGraph(jobs []job) graph {
@@ -244,6 +245,7 @@ func (g *graph) commit(t *task, r *run) {
 func (g *graph) changed(c *cell) {
 	g.wakeReaders(c)
 	g.trigger(c.key.of, c.key.id)
+	g.touchedNames = g.touchedNames || c.key.of == any(nameRequests)
 	if c.key.of == any(rows) {
 		if g.touchedRows == nil {
 			g.touchedRows = map[routing.Key]struct{}{}

@@ -129,6 +129,7 @@ func attachIngress(r *run, id routing.ID) {
 	}
 	policies.state.unserved = !served
 	policies.publish(r)
+	r.requestIngressNames(ing, accepted, served)
 	if !served {
 		got = balancer{}
 	}

@@ -75,6 +75,7 @@ func translateRoute(r *run, id routing.ID) {
 		b.yieldToEnvoy(o)
 		b.publish()
 		b.finishGuards()
+		b.requestNames(o)
 	}
 	status := b.parentStatuses(o, fields.status.Parents)
 	if !equality.Semantic.DeepEqual(status, fields.status.Parents) {

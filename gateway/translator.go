@@ -25,7 +25,7 @@ type Translator struct {
 // New returns a translator without objects.
 func New(cfg Config) *Translator {
 	cfg.Addresses = cmp.Or(cfg.Addresses, LoadBalancer)
-	jobs := slices.Concat(commonJobs(), gatewayJobs(), routePolicyJobs(), ingressJobs(), envoyJobs())
+	jobs := slices.Concat(commonJobs(), gatewayJobs(), routePolicyJobs(), ingressJobs(), envoyJobs(), globalDNSJobs())
 	return &Translator{cfg: cfg, graph: newGraph(jobs), written: map[routing.Key]routing.Change{}}
 }
 
@@ -57,6 +57,7 @@ func (t *Translator) Flush(now time.Time) Changes {
 		task.effects = effects{}
 	}
 	changes.Rows = t.changedRows()
+	changes.NamesChanged, t.touchedNames = t.touchedNames, false
 	return changes
 }
 

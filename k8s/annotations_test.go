@@ -49,6 +49,16 @@ func TestPoolAnnotationsAreAccepted(t *testing.T) {
 	}
 }
 
+// Older peers would reject them.
+func TestGlobalDNSAnnotationsAreNotExported(t *testing.T) {
+	s := annotatedService(map[string]string{
+		lb.AnnotationGlobal: "true", "causeway.io/global-dns": "true", "causeway.io/global-dns-hosts": "shop.g.test",
+	})
+	if row, remarks, _ := serviceRow(s, nil); !row.Global || len(row.Annotations) != 1 || remarks != nil {
+		t.Errorf("%+v, %v", row, remarks)
+	}
+}
+
 func TestLegacyCiliumAnnotations(t *testing.T) {
 	row, remarks, _ := serviceRow(annotatedService(map[string]string{
 		"io.cilium/global-service": "true", "io.cilium/shared-service": "false",

@@ -10,6 +10,7 @@ import (
 	"k8s.io/apimachinery/pkg/util/intstr"
 	"k8s.io/apimachinery/pkg/util/validation"
 
+	"causeway/internal/globaldns/declare"
 	"causeway/lb"
 )
 
@@ -25,6 +26,10 @@ func convert(s *corev1.Service) (Declaration, error) {
 	name, err := serviceName(s)
 	if err != nil {
 		return Declaration{}, err
+	}
+	if declare.Annotated(s.Annotations) {
+		return Declaration{}, fmt.Errorf("annotation %s needs a LoadBalancer Service, and so Kubernetes: "+
+			"put it on a Gateway or an Ingress instead", declare.Annotation)
 	}
 	annotations, warnings := lb.NormalizeAnnotations(s.Annotations)
 	options, err := lb.ParseAnnotations(annotations)

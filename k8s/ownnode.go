@@ -15,6 +15,9 @@ const taintToBeDeleted = "ToBeDeletedByClusterAutoscaler"
 // TransitService names the Service that exposes the transit port.
 const TransitService = "causeway-transit"
 
+// GlobalDNSService names the Service that exposes the global DNS servers.
+const GlobalDNSService = "causeway-global-dns"
+
 // ManagedByGateway is the manager of the EndpointSlices of Gateways and Ingresses.
 // They are only for other load balancers, so agents do not watch them.
 const ManagedByGateway = "gateway.causeway.io"

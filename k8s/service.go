@@ -9,6 +9,7 @@ import (
 	corev1 "k8s.io/api/core/v1"
 	"k8s.io/apimachinery/pkg/util/intstr"
 
+	"causeway/internal/globaldns/declare"
 	"causeway/lb"
 )
 
@@ -228,15 +229,19 @@ func annotate(row *lb.Service, annotations map[string]string, former *lb.Service
 	return all
 }
 
-// poolAnnotations request addresses from the pool. Only the controller reads them.
-var poolAnnotations = []string{"causeway.io/load-balancer-ips", "lbipam.cilium.io/ips", "io.cilium/lb-ipam-ips"}
+// controllerAnnotations request addresses from the pool, or global DNS names. Only
+// the controller reads them, and older peers would reject them.
+var controllerAnnotations = []string{
+	"causeway.io/load-balancer-ips", "lbipam.cilium.io/ips", "io.cilium/lb-ipam-ips",
+	declare.Annotation, declare.AnnotationHosts, declare.AnnotationTarget,
+}
 
 // ourAnnotations returns the annotations with a Causeway or Cilium prefix,
-// except for poolAnnotations.
+// except for controllerAnnotations.
 func ourAnnotations(annotations map[string]string) map[string]string {
 	var ours map[string]string
 	for key, value := range annotations {
-		if slices.Contains(poolAnnotations, key) {
+		if slices.Contains(controllerAnnotations, key) {
 			continue
 		}
 		if strings.HasPrefix(key, "service.cilium.io/") || strings.HasPrefix(key, "io.cilium/") ||

@@ -71,6 +71,9 @@ type Options struct {
 	// Gateway installs Gateway API and runs a controller with an address pool in
 	// each cluster. It requires Kubernetes, and excludes Bare.
 	Gateway bool
+	// GlobalDNS is the agents' section of that name. The delegation is checked only
+	// if it has resolvers. With Kubernetes it requires Gateway.
+	GlobalDNS agent.GlobalDNSConfig
 	// NodeAPI runs a controller that agents call. It requires Kubernetes, and
 	// excludes Bare.
 	NodeAPI bool

@@ -62,13 +62,17 @@ func (k *KubernetesState) parts() []string {
 
 func (cr *controlPlaneRunner) controllerCommand(c *ClusterState) []string {
 	ca := filepath.Join(cr.pki(c.Name), caFile)
+	flags := cr.nodeAPIFlags(c)
+	for _, zone := range c.Kubernetes.DNSZones {
+		flags = append(flags, "--global-dns-zone="+zone)
+	}
 	return append([]string{
 		cr.binary(), "controller", fmt.Sprintf("--gateway=%t", c.Kubernetes.Gateway),
 		"--address-pool=" + joined(c.AddressPool()), fmt.Sprintf("--chained=%t", c.Chained),
 		"--etcd-endpoints=https://" + plan.KVStoreEndpoint(c.KVStore.Address), "--ca=" + ca + ".crt", "--ca-key=" + ca + ".key",
 		"--kubeconfig=" + cr.kube().controllerKubeconfig(c.Name),
 		"--health-socket=" + cr.kube().controllerSocket(c.Name),
-	}, cr.nodeAPIFlags(c)...)
+	}, flags...)
 }
 
 // waitController waits until the controller is ready or, if it cannot be because

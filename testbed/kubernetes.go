@@ -69,6 +69,8 @@ type KubernetesState struct {
 	NodeGrace time.Duration `json:"nodeGrace,omitempty"`
 	// Gateway means that the cluster has a controller, as in [Options.Gateway].
 	Gateway bool `json:"gateway,omitempty"`
+	// DNSZones saves the zones of [Options.GlobalDNS].
+	DNSZones []string `json:"dnsZones,omitempty"`
 	// TLSInspection saves the option of this name.
 	TLSInspection bool `json:"tlsInspection,omitempty"`
 	// NodeAPI, WorkloadIdentity and SVIDTTL save the [Options] of these names.

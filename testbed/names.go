@@ -226,6 +226,12 @@ func (o *Options) validate(l layout) error {
 	if o.NodeDomain != "" && !o.Bare {
 		return errors.New("a node domain needs a bare test-bed")
 	}
+	if len(o.GlobalDNS.Zones) > 0 && o.Kubernetes && !o.Gateway {
+		return errors.New("--global-dns-zone with --kubernetes needs a controller: add --gateway")
+	}
+	if err := o.GlobalDNS.Check(); err != nil {
+		return err
+	}
 	if o.Gateway && (!o.Kubernetes || o.Bare) {
 		return errors.New("--gateway needs --kubernetes and excludes --bare; in a bare test-bed, use clustermesh install --gateway")
 	}

@@ -26,6 +26,11 @@ func (l layout) nodeToken(cluster, node string) string {
 
 // configureFeatures enables the agent's features that may use the controller.
 func (ar *agentRunner) configureFeatures(cfg *agent.Config, o *Options) {
+	if len(o.GlobalDNS.Zones) > 0 {
+		cfg.GlobalDNS = o.GlobalDNS
+		// The host's resolvers are outside the test-bed.
+		cfg.GlobalDNS.SkipDelegationCheck = o.GlobalDNS.SkipDelegationCheck || len(o.GlobalDNS.Resolvers) == 0
+	}
 	if o.hasNodeAPI() {
 		cfg.NodeAPI = agent.NodeAPIConfig{
 			Namespace: install.DefaultNamespace, TokenFile: ar.nodeToken(cfg.Cluster.Name, cfg.Node.Name),

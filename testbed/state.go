@@ -200,6 +200,7 @@ func newState(l layout, o *Options) (*State, error) {
 		}
 		if o.Kubernetes {
 			c.Kubernetes = &KubernetesState{NodeGrace: o.NodeGrace, Gateway: o.Gateway, NodeAPI: o.hasNodeAPI(), WorkloadIdentity: o.WorkloadIdentity, SVIDTTL: o.SVIDTTL}
+			c.Kubernetes.DNSZones = o.GlobalDNS.Zones
 			c.Kubernetes.TLSInspection = o.TLSInspection
 		}
 		c.Credentials = o.credentials(name)

@@ -18,6 +18,7 @@ var remedies = map[string]remedy{
 	api.ProblemAliasConflict: {"An alias CIDR conflicts with a local network", "Choose another alias pool, then reconnect the peer.", "peers"},
 	api.ProblemCertificate:   {"A certificate could not be renewed", "Fix the error, then rotate the certificates.", "certs"},
 	api.ProblemDatapath:      {"Datapath error", "Look for other software on the node that manages the object.", "status --verbose"},
+	api.ProblemDNSDelegation: {"A DNS delegation needs attention", "Check the parent zone.", "global-dns check"},
 	api.ProblemNodeClosed:    {"A node is not ready for pods", "Check its CNI chain and its startup taint.", "status"},
 	api.ProblemEncryption:    {"Encryption is failing", "Check the WireGuard ports on both nodes.", "encryption status"},
 	api.ProblemEtcd:          {"etcd is unhealthy", "Restore quorum, and check the disk space.", "status --verbose"},

@@ -231,6 +231,8 @@ type Status struct {
 	Encryption EncryptionSummary `json:"encryption"`
 	// BigTCP is absent in earlier releases.
 	BigTCP BigTCP `json:"bigTCP,omitzero"`
+	// DNSDelegations has the last check of each global DNS zone.
+	DNSDelegations []DNSDelegation `json:"dnsDelegations,omitempty"`
 	// L7 is a summary. PathL7 serves the details.
 	L7     L7Summary `json:"l7,omitzero"`
 	Gossip Members   `json:"gossip"`

@@ -15,6 +15,7 @@ const (
 	ProblemAliasConflict = "alias-conflict"
 	ProblemCertificate   = "certificate-renewal"
 	ProblemDatapath      = "datapath-error"
+	ProblemDNSDelegation = "dns-delegation"
 	ProblemEncryption    = "encryption-failing"
 	ProblemEtcd          = "etcd-unhealthy"
 	ProblemExport        = "export-incomplete"

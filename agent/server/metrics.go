@@ -111,6 +111,7 @@ func (c collector) Collect(out chan<- prometheus.Metric) {
 	e.pathCheck(&s.status)
 	e.transit(&s.status)
 	e.maps(s.status.Maps)
+	e.delegations(s.status.DNSDelegations)
 	e.encryption(s)
 	for path, n := range s.resets {
 		e.counter(metricResets, n, path)

@@ -42,6 +42,7 @@ var readerRoutes = []string{
 	"GET " + api.PathGlobalDNS,
 	"GET " + api.PathWorkloadIdentity,
 	"GET " + api.PathTrustBundles,
+	"GET " + api.PathDNSDelegation,
 	"POST " + api.PathGatewayExplain,
 	"POST " + api.PathPolicyExplain,
 	"POST " + api.PathPolicyTry,

@@ -106,6 +106,8 @@ type Rooms struct {
 	ExplainTimeout func(context.Context, identity.NodeName) string
 	// MeasureMTU returns the MTU and PathMTU of an api.Try. It may be nil.
 	MeasureMTU func(context.Context, identity.NodeName) (mtu, path int)
+	// DNSDelegation is nil without global DNS.
+	DNSDelegation DNSDelegation
 	// BigTCP may be nil.
 	BigTCP func() api.BigTCP
 	// EtcdMembers returns the controller's report on the local etcd: problems, and the

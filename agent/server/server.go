@@ -78,6 +78,7 @@ func (s *Server) handler() http.Handler {
 	mux.HandleFunc("POST "+api.PathDrain, s.drain(true))
 	mux.HandleFunc("DELETE "+api.PathDrain, s.drain(false))
 	mux.HandleFunc("POST "+api.PathKeyring, s.keyring)
+	mux.HandleFunc("GET "+api.PathDNSDelegation, s.checkDelegation)
 	s.Pods.Handle(mux)
 	if s.ClusterDrain != nil {
 		s.ClusterDrain.Handle(mux)

@@ -104,6 +104,9 @@ func (s *Server) status() (api.Status, []<-chan struct{}, error) {
 	out.L7, l7Problems = s.L7.Summary()
 	out.AddProblems(api.ProblemL7Proxy, l7Problems...)
 	s.componentProblems(&out)
+	if s.DNSDelegation != nil {
+		s.DNSDelegation.AddTo(&out)
+	}
 	s.addEtcdMembers(&out)
 	out.AddProblems(api.ProblemFailOpen, failOpenProblems(txn, s.Tables)...)
 	out.AddProblems(api.ProblemIPFamily, ipFamilyProblems(txn, s.Tables, s.Node.Cluster)...)

@@ -13,6 +13,7 @@ import (
 	"causeway/controller/pool"
 	"causeway/gateway"
 	"causeway/internal/etcdkeeper"
+	"causeway/internal/globaldns"
 	"causeway/internal/trust/nodeapi"
 	"causeway/internal/trust/svid"
 	"causeway/k8s/install"
@@ -62,6 +63,7 @@ elect a leader in the cluster's etcd, and agents keep serving while no replica r
 	flags.StringSliceVar(&f.pool, "address-pool", nil, "`ADDRESSES` for LoadBalancer Services, as CIDR or FIRST-LAST (repeatable)")
 	flags.StringVar(&f.addresses, "gateway-addresses", string(gateway.LoadBalancer), "default address `MODE` of gateways: loadbalancer or nodes")
 	flags.StringVar(&f.ingress, "ingress-mode", "shared", "default load balancer `MODE` of Ingresses: shared or dedicated")
+	flags.StringSliceVar(&f.DNSZones, "global-dns-zone", nil, "declare global DNS names in these `ZONES`")
 	flags.BoolVar(&f.gateway.Chained, "chained", false, "the agents run in chained mode")
 	flags.StringVar(&f.gateway.Namespace, "namespace", install.DefaultNamespace, "Causeway's `NAMESPACE`")
 	flags.StringVar(&f.nodeAPI, "node-api-address", "", "serve agents on this `IP`")
@@ -102,6 +104,11 @@ func (f *controllerFlags) config() (cfg controller.Config, err error) {
 	cfg = f.Config
 	if cfg.Pool, err = pool.Parse(f.pool); err != nil {
 		return cfg, usageError("--address-pool: %v", err)
+	}
+	for _, zone := range cfg.DNSZones {
+		if err := globaldns.CheckDomain(zone); err != nil {
+			return cfg, usageError("--global-dns-zone: %v", err)
+		}
 	}
 	f.gateway.Addresses, f.gateway.DedicatedIngress = gateway.AddressMode(f.addresses), f.ingress == "dedicated"
 	switch {

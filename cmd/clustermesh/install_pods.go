@@ -92,6 +92,7 @@ func (i *podInstallFlags) add(flags *pflag.FlagSet) {
 	mtu := flags.Uint16("mtu", 0, "upper limit in `BYTES` for the MTU between nodes (default: that of each node's interface)")
 	i.setters["mtu"] = func(o *install.Options) error { o.MTU = *mtu; return nil }
 	i.addTransit(flags)
+	i.addGlobalDNS(flags)
 	podMonitor := flags.Bool("pod-monitor", false, "create a PodMonitor for the Prometheus Operator")
 	i.setters["pod-monitor"] = func(o *install.Options) error { o.Metrics.PodMonitor = *podMonitor; return nil }
 	rules := flags.Bool("prometheus-rules", false, "create a PrometheusRule with Causeway's alerts")

@@ -195,7 +195,8 @@ a Service can have backends in any of them.`,
 		newTokenCommand(e), newConnectCommand(e), newPeersCommand(e), newDisconnectCommand(e), newCertsCommand(e), newConnectivityCommand(e), newTroubleshootCommand(e), newBundleCommand(e))
 	addGroup(root, "ask", "Inspect and manage:",
 		newTopCommand(e), newUICommand(e), newStatusCommand(e), newMembersCommand(e), newDrainCommand(e), newEncryptionCommand(e), newKeyringCommand(e), newNodeCommand(e), newEndpointCommand(e), newIdentityCommand(e),
-		newAddressCommand(e), newServiceCommand(e), newFlowsCommand(e), newObserveCommand(e), newHubbleCommand(e), newPolicyCommand(e), newGatewayCommand(e), newSVIDCommand(e), newL7Command(e), newBPFCommand(e), newMetricsCommand(e))
+		newAddressCommand(e), newServiceCommand(e), newFlowsCommand(e), newObserveCommand(e), newHubbleCommand(e), newPolicyCommand(e), newGatewayCommand(e),
+		newGlobalDNSCommand(e), newSVIDCommand(e), newL7Command(e), newBPFCommand(e), newMetricsCommand(e))
 	addGroup(root, "run", "Node components:", newAgentCommand(), newControllerCommand(), newDNSCommand(), newSharedUICommand(), newProxyCommand(), newKVStoreCommand(e), newPrepareNodeCommand(e), newPrepareClusterCommand(e), newPrepareGatewayCommand(e), newCleanNodesCommand(e))
 	addGroup(root, "try", "Local testing:", newDemoCommand(e), newTestbedCommand(e), newSimCommand(e))
 	root.AddCommand(newDNSServerCommand(e))

@@ -116,6 +116,9 @@ func printStatus(p *printer, s *api.Status) {
 	if text := bigTCPText(s.BigTCP); text != "" {
 		p.printf("  BIG TCP %s\n", text)
 	}
+	if text := delegationsText(s.DNSDelegations); text != "" {
+		p.printf("  global DNS %s\n", text)
+	}
 	if text := credentialsText(s.Credentials); text != "" {
 		p.printf("  credentials %s\n", text)
 	}

@@ -43,6 +43,9 @@ func printStatusSummary(p *printer, s *api.Status) {
 	if text := transitText(s.Transit); text != "" {
 		line("Transit", text)
 	}
+	if text := delegationsText(s.DNSDelegations); text != "" {
+		line("Global DNS", text)
+	}
 	line("Peers", strings.Join(peers, ", "))
 	if len(s.Federated) > 0 {
 		line("Federated", federatedText(s.Federated))

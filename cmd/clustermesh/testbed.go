@@ -153,6 +153,10 @@ needs --kubernetes, and cilium and cilium-kpr need --kubernetes and --bare.`,
 	cmd.Flags().BoolVar(&o.NodeCredentials, "node-credentials", false, "join each node with a token, so that it has its own etcd user; not with --kubernetes")
 	cmd.Flags().BoolVar(&o.WorkloadIdentity, "workload-identity", false, "give pods SPIFFE SVIDs; with --kubernetes, run a controller that signs them")
 	cmd.Flags().BoolVar(&o.Gateway, "gateway", false, "with --kubernetes, install Gateway API and run a controller with an address pool")
+	cmd.Flags().StringSliceVar(&o.GlobalDNS.Zones, "global-dns-zone", nil,
+		"serve these DNS `ZONES` on port 53 of the nodes")
+	cmd.Flags().StringSliceVar(&o.GlobalDNS.Resolvers, "global-dns-resolver", nil,
+		"check the zones' delegation with the resolver at `IP[:PORT]`")
 	cmd.Flags().BoolVar(&o.TLSInspection, "tls-inspection", false, "with --kubernetes, run a controller that supplies the keys for TLS inspection")
 	cmd.Flags().Var(networksFlag{&o}, "network", "pod network as `[CLUSTER=]MODE`: cni, chained (bridge and host-local), aws, azure, azure-overlay, calico, cilium or cilium-kpr (repeatable)")
 	cmd.Flags().BoolVar(&o.SameRanges, "same-ranges", false, "use the same pod and Service CIDRs in all clusters; aws and azure clusters share one subnet")

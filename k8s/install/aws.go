@@ -33,6 +33,9 @@ func (det detector) awsWarnings(ctx context.Context, o Options) (warnings []stri
 	if o.Transit.Service == TransitLoadBalancer && det.onAWS(ctx) {
 		warnings = append(warnings, awsTransitWarnings(o.Transit, det.mayHaveAWSController(ctx))...)
 	}
+	if o.GlobalDNS.balanced() && det.onAWS(ctx) {
+		warnings = append(warnings, o.GlobalDNS.awsWarnings(det.mayHaveAWSController(ctx))...)
+	}
 	return warnings
 }
 

@@ -96,7 +96,7 @@ func placeholderValues() (values, []replacement) {
 		dnsReplacement(), hubbleReplacement(),
 		replacePart("x-storeToken-x", "default .Release.Name .Values.etcd.token"),
 	}, controllerReplacements(), flowReplacements(), nodeAPIReplacements(), credentialsReplacements(), settings,
-		csiDriverReplacements(), setupReplacements(), issuerReplacements(), uiReplacements())
+		csiDriverReplacements(), setupReplacements(), issuerReplacements(), uiReplacements(), globalDNSReplacements())
 }
 
 type replacement struct {
@@ -126,7 +126,7 @@ func Chart() (map[string][]byte, error) {
 	defaults := []byte(strings.Join([]string{
 		chartValues, setupValues, workloadValues, portValues(), credentialsValues, gatewayValues,
 		limitValues, flowValues, workloadIdentityValues, tlsInspectionValues, inspectionCAValues,
-		dnsValues, transitValues, uiValues,
+		dnsValues, globalDNSValues, transitValues, uiValues,
 	}, ""))
 	schema, err := valuesSchema(defaults)
 	if err != nil {
@@ -136,7 +136,7 @@ func Chart() (map[string][]byte, error) {
 		"Chart.yaml": []byte(chartHead), "values.yaml": defaults, "values.schema.json": schema,
 		"templates/NOTES.txt": []byte(chartNotes),
 		"templates/_helpers.tpl": []byte(chartHelpers(config) + checkHelper() + workloadHelpers() +
-			setupHelpers + valuesHelper + gatewayHelpers + flowHelpers() + uiHelpers()),
+			setupHelpers + valuesHelper + gatewayHelpers + flowHelpers() + uiHelpers() + globalDNSHelper()),
 	}
 	addDashboards(files)
 	for name, text := range monitoring() {

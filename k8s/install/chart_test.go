@@ -117,6 +117,11 @@ func TestChartIsTheInstallation(t *testing.T) {
 		"UI behind a proxy":     withUI,
 		"transit":               func(o *Options) { o.Transit.Service = "NodePort" },
 		"transit at an address": func(o *Options) { o.Transit.Addresses = []string{"mesh.example.com:443", "[2001:db8::1]:7970"} },
+		"global DNS":            func(o *Options) { o.GlobalDNS.Zones = []string{"g.example.com"} },
+		"global DNS on nodes": func(o *Options) {
+			o.GlobalDNS = GlobalDNS{Zones: []string{"g.example.com"}, Mode: GlobalDNSNodes, RateLimit: -1}
+		},
+		"global DNS with all settings": func(o *Options) { o.GlobalDNS, o.Gateway.Enabled = fullGlobalDNS(), true },
 		"transit load balancer": func(o *Options) {
 			o.Transit = Transit{
 				Service: "LoadBalancer", ServicePort: 443, TCPOnly: true,

@@ -46,7 +46,8 @@ func flowReplacements() []replacement {
 			`$1{{- range include "` + template + `" . | fromYamlArray }}` + "\n$1- {{ toJson . }}\n$1{{- end }}"}
 	}
 	return []replacement{
-		replacePart("x-flows-x", `include "causeway.flows" . }}{{ include "causeway.hubble" . }}{{ include "causeway.ui" .`),
+		replacePart("x-flows-x", `include "causeway.flows" . }}{{ include "causeway.hubble" . }}`+
+			`{{ include "causeway.ui" . }}{{ include "causeway.globalDNS" .`),
 		replacePart("x-tracing-x", `include "causeway.tracing" .`),
 		items(`mountPath: ""\n *name: x-flowVolumes-x`, "causeway.flowMounts"),
 		items("name: x-flowVolumes-x", "causeway.flowVolumes"),

@@ -31,7 +31,7 @@ func (v values) controllerParts() []chartPart {
 		{workloadIdentityEnabled, v.federationObjects()}, {dnsNamesEnabled, v.dnsNamesObjects()},
 		{tlsInspectionEnabled, v.tlsInspectionObjects()},
 		{issuerCondition(upstream.CertManager), v.certManagerObjects()},
-		v.dnsPart(), v.transitPart(), v.hubblePart(),
+		v.dnsPart(), v.transitPart(), v.hubblePart(), v.globalDNSPart(),
 		{gatewayEnabled, v.gatewayObjects()},
 	}
 }
@@ -77,6 +77,7 @@ const gatewayHelpers = `{{- define "causeway.controllerArgs" -}}
 {{- if ` + nodeAPIEnabled + ` }} ` + nodeAPIFlag + `{{ end -}}
 {{- with dig "ports" "nodeAPI" 0 .Values.AsMap }} --node-api-port={{ . }}{{ end -}}
 {{- with dig "ports" "holder" 0 .Values.AsMap }} --holder-port={{ . }}{{ end -}}
-` + credentialsTemplate + tlsInspectionTemplate + issuerTemplate + clientSecretTemplate + jwtArgs + workloadIdentityArgs + `
+` + credentialsTemplate + tlsInspectionTemplate + issuerTemplate + clientSecretTemplate + globalDNSArgs +
+	jwtArgs + workloadIdentityArgs + `
 {{- end -}}
 `

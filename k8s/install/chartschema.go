@@ -151,6 +151,7 @@ func valueSchemas() map[string]jsonSchema {
 	addUISchemas(schemas)
 	addIssuerSchemas(schemas)
 	addJWTSchemas(schemas)
+	addGlobalDNSSchemas(schemas)
 	return schemas
 }
 

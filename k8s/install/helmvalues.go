@@ -172,6 +172,11 @@ func (o *Options) dropUnusedSettings() {
 	if !o.ClustersetDNS.Enabled {
 		o.ClustersetDNS = ClustersetDNS{}
 	}
+	if g := &o.GlobalDNS; len(g.Zones) == 0 {
+		*g = GlobalDNS{}
+	} else if !g.balanced() {
+		g.Port, g.Annotations = 0, nil
+	}
 	if t := &o.Transit; t.Service == "" {
 		t.ServicePort, t.TCPOnly, t.Annotations = 0, false, nil
 	}

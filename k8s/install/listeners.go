@@ -102,6 +102,7 @@ func (o *Options) listeners() []listener {
 		{"--hubble-port", o.Hubble.port(), false}, {"--hubble-loopback-port", o.Hubble.LoopbackPort, false},
 		{"--ui-agent-port", o.UI.agentPort(), false}, {"--oidc-port", o.WorkloadIdentity.JWT.port(), false},
 		{"--bundle-endpoint-port", int(o.WorkloadIdentity.BundleEndpointPort), false},
+		{"--global-dns-port", o.GlobalDNS.port(), true},
 	}
 	for _, port := range ports.WireGuard {
 		all = append(all, listener{"--wireguard-ports", int(port), true})

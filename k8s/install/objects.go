@@ -151,6 +151,7 @@ func (o *Options) values() values {
 		DefaultCNIBinDir), cmp.Or(o.CNIConfDir, DefaultCNIConfDir)
 	v.cniBinKind, v.cniConfKind = o.cniKind(v.cniBinDir, DefaultCNIBinDir), o.cniKind(v.cniConfDir, DefaultCNIConfDir)
 	v.flows, v.tracing = o.Flows.flowsText()+o.Hubble.configText()+o.UI.configText(), o.Tracing.proxyText()
+	v.flows += o.GlobalDNS.configText()
 	v.flowVolumes, v.flowMounts = o.Flows.volumes(o.Tracing)
 	v.addProxyVolumes(o)
 	v.nodeAPI, v.features, v.workloadCASecret = o.hasNodeAPI(), o.featureText(), o.WorkloadIdentity.CASecret
@@ -206,7 +207,7 @@ func Objects(o Options) ([]runtime.Object, error) {
 // optionalObjects are those that an upgrade deletes when their option is off.
 func (o *Options) optionalObjects() []runtime.Object {
 	return slices.Concat(o.monitoringObjects(), o.controllerObjects(), o.dnsObjects(), o.transitObjects(),
-		o.hubbleObjects(), o.uiObjects())
+		o.hubbleObjects(), o.uiObjects(), o.globalDNSObjects())
 }
 
 // objects returns the objects shared with the chart, which leaves the namespace

@@ -130,6 +130,8 @@ type Options struct {
 	InspectionCA InspectionCA `json:"inspectionCA,omitzero"`
 	// ClustersetDNS configures the DNS server for clusterset.local.
 	ClustersetDNS ClustersetDNS `json:"clustersetDNS,omitzero"`
+	// GlobalDNS configures the DNS servers for names that several clusters serve.
+	GlobalDNS GlobalDNS `json:"globalDNS,omitzero"`
 	// Transit exposes one port for peers that cannot reach the nodes.
 	Transit Transit `json:"transit,omitzero"`
 	// NodeCredentials gives each node its own etcd user, and keeps the CA key from
@@ -245,6 +247,9 @@ func (o *Options) Check() error {
 		return err
 	}
 	if err := o.Transit.check(); err != nil {
+		return err
+	}
+	if err := o.GlobalDNS.check(); err != nil {
 		return err
 	}
 	if err := o.UI.check(); err != nil {

@@ -36,6 +36,8 @@ causeway_store_quota_used_ratio 1
 causeway_certificate_expiry_timestamp_seconds{certificate="peer west"} %[1]d
 # TYPE causeway_workload_ca_renewal_failing gauge
 causeway_workload_ca_renewal_failing 1
+# TYPE causeway_global_dns_zones gauge
+causeway_global_dns_zones{delegation="broken"} 1
 # TYPE causeway_service_results_total counter
 causeway_service_results_total{service="made/up",result="refused"} %[1]d000
 # TYPE causeway_gateway_requests_total counter
@@ -190,7 +192,8 @@ func TestAlerts(t *testing.T) {
 			[]string{"CausewayServiceWithoutBackends"}},
 		{"what a bed has not", func() error { broken.Store(true); return nil }, func() error { broken.Store(false); return nil },
 			[]string{"CausewayStoreMemberAway", "CausewayStoreFull", "CausewayCertificateEnds",
-				"CausewayServiceFailing", "CausewayRouteFailing", "CausewayWorkloadCANotRenewed"}},
+				"CausewayServiceFailing", "CausewayRouteFailing", "CausewayWorkloadCANotRenewed",
+				"CausewayDNSDelegation"}},
 	} {
 		if err := fault.breaks(); err != nil {
 			t.Fatalf("%s: %v", fault.what, err)

@@ -40,6 +40,7 @@ type Term struct {
 
 	mu      sync.Mutex
 	pending []routing.Change
+	other   []kv.Op
 	started bool
 	// next is closed when pending is stored, and last when everything written so
 	// far is.
@@ -64,6 +65,27 @@ func (t *Term) Write(changes []routing.Change) {
 		return
 	}
 	t.started, t.pending, t.last = true, append(t.pending, changes...), t.next
+	select {
+	case t.wake <- struct{}{}:
+	default:
+	}
+}
+
+// Apply queues writes to keys that are not rows, under the same fence. They are
+// stored in order, after the rows. It must not precede the first Write.
+func (t *Term) Apply(ops []kv.Op) {
+	if len(ops) == 0 {
+		return
+	}
+	replaced := make(map[string]bool, len(ops))
+	for _, op := range ops {
+		replaced[op.Key] = true
+	}
+	t.mu.Lock()
+	defer t.mu.Unlock()
+	// A transaction must not have a key twice.
+	t.other = append(slices.DeleteFunc(t.other, func(op kv.Op) bool { return replaced[op.Key] }), ops...)
+	t.last = t.next
 	select {
 	case t.wake <- struct{}{}:
 	default:
@@ -95,8 +117,8 @@ func (t *Term) run(ctx context.Context) error {
 			return nil
 		}
 		t.mu.Lock()
-		changes, stored := t.pending, t.next
-		t.pending, t.next = nil, make(chan struct{})
+		changes, other, stored := t.pending, t.other, t.next
+		t.pending, t.other, t.next = nil, nil, make(chan struct{})
 		t.mu.Unlock()
 
 		ops := t.encode(marker.mark(changes))
@@ -107,7 +129,7 @@ func (t *Term) run(ctx context.Context) error {
 			}
 			ops = differences(existing, ops)
 		}
-		if err := t.commit(ctx, ops); err != nil {
+		if err := t.commit(ctx, append(ops, other...)); err != nil {
 			return err
 		}
 		close(stored)

@@ -10,6 +10,7 @@ import (
 
 	"causeway/agent/api"
 	"causeway/identity/pki"
+	"causeway/internal/globaldns"
 	"causeway/internal/routing/served"
 	"causeway/kvstore"
 )
@@ -32,11 +33,13 @@ func role(kubernetes bool) kvstore.Role {
 			kvstore.Prefix, migratedPrefix, private + "gossip", private + "cluster-id", private + "policy/declared/", private + "policy/nodes/",
 		},
 	}
+	r.Read, r.Write = append(r.Read, private+"global-dns/"), append(r.Write, globaldns.PublisherKey)
 	if kubernetes {
 		r.Read = append(r.Read, private+"gateway/", RevokedPrefix)
 		r.Write = append(r.Write, private+"exporter/", served.Prefix)
 	} else {
 		r.Write = append(r.Write, private+"gateway/", private+"policy/keys/", private+"workload-ca-rotation")
+		r.Write = append(r.Write, globaldns.DeclarationsPrefix)
 	}
 	return r
 }

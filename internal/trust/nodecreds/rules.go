@@ -14,6 +14,7 @@ import (
 
 	"causeway/identity"
 	"causeway/identity/pki"
+	"causeway/internal/globaldns"
 	"causeway/internal/routing/served"
 	"causeway/kvstore"
 	"causeway/lb"
@@ -79,6 +80,8 @@ func (j *judge) check(w kvstore.Write) error {
 		return j.signed(w)
 	case j.Object == "" && under(private+"gateway/"):
 		return nil
+	case w.Key == globaldns.PublisherKey:
+		return own(w)
 	case w.Leased:
 		return errLeased
 	case under(identity.IDsPrefix(j.cluster)):
@@ -97,6 +100,8 @@ func (j *judge) check(w kvstore.Write) error {
 	case w.Key == private+"gossip" && !w.Delete:
 		return gossipRing(w)
 	case served.ValidKey(w.Key) && (w.Delete || string(w.Value) == served.Value):
+		return nil
+	case under(globaldns.DocumentsPrefix(j.cluster)), j.Object == "" && under(globaldns.DeclarationsPrefix):
 		return nil
 	case j.configuration(w.Key):
 		return nil

@@ -12,6 +12,7 @@ import (
 	"causeway/clustermesh/table"
 	"causeway/gateway"
 	"causeway/identity"
+	"causeway/internal/globaldns/declare"
 	"causeway/internal/kv"
 	"causeway/internal/routing"
 	"causeway/internal/routing/publish"
@@ -30,6 +31,9 @@ type leader struct {
 	namespaces map[string]bool
 	// written holds the statuses in etcd.
 	written map[string][]byte
+	// names is nil without global DNS. declared is set once it has been updated.
+	names    *declare.Registry
+	declared bool
 }
 
 // applied is an object that the translator has.
@@ -42,10 +46,14 @@ type applied struct {
 // lead translates the objects until the term ends.
 func (o *Objects) lead(ctx context.Context, term *publish.Term) (err error) {
 	l := &leader{
-		Objects: o, term: term, translator: gateway.New(gateway.Config{Standalone: true, Chained: o.cfg.Chained}),
-		applied: map[routing.ID]*applied{}, routes: map[routing.ID]bool{}, namespaces: map[string]bool{},
+		Objects: o, term: term,
+		translator: gateway.New(gateway.Config{Standalone: true, Chained: o.cfg.Chained, DNSZones: o.cfg.DNSZones}),
+		applied:    map[routing.ID]*applied{}, routes: map[routing.ID]bool{}, namespaces: map[string]bool{},
 	}
 	if l.written, err = o.statuses(ctx); err != nil {
+		return err
+	}
+	if l.names, err = o.loadNames(ctx); err != nil {
 		return err
 	}
 	for _, id := range builtinClasses {
@@ -84,6 +92,10 @@ func (l *leader) step(ctx context.Context) error {
 	l.takeObjects()
 	changes := l.translator.Flush(time.Now())
 	l.term.Write(changes.Rows)
+	if l.names != nil && (changes.NamesChanged || !l.declared) {
+		l.declared = true
+		l.term.Apply(l.names.Update(l.translator.NameRequests()))
+	}
 	for _, c := range changes.Rows {
 		if key := c.Key(); c.Route != nil {
 			l.routes[key.ID] = true
@@ -163,6 +175,9 @@ func (l *leader) writeStatuses(ctx context.Context) error {
 		if id.Kind == routing.KindIngress && len(problems) == 0 && !l.routes[id] {
 			problems = []string{fmt.Sprintf("it has no paths, or its class is not Causeway's: "+
 				"set ingressClassName to %s", gateway.ClassName)}
+		}
+		if l.names != nil {
+			problems = slices.Concat(problems, l.names.Warnings()[id])
 		}
 		key, value := keyOf(statusPrefix, id), encodeStatus(a.digest, problems)
 		if wanted[key] = value; !bytes.Equal(value, l.written[key]) {

@@ -46,6 +46,8 @@ type Config struct {
 	Store         kv.Store
 	Cluster, Node string
 	Chained       bool
+	// DNSZones are the zones of global DNS.
+	DNSZones []string
 	// Kubernetes makes every change fail with a pointer to kubectl.
 	Kubernetes bool
 	// Ready reports whether the tables hold the Services. An agent that led

@@ -1,0 +1,202 @@
+// Package delegation checks that the parent of a global DNS zone delegates it to
+// the clusters' servers. It only sends DNS queries, and reports only what their
+// responses show.
+package delegation
+
+import (
+	"cmp"
+	"context"
+	"fmt"
+	"net/netip"
+	"slices"
+	"strings"
+	"sync"
+
+	"github.com/miekg/dns"
+
+	"causeway/agent/api"
+)
+
+// Limits on the queries that a parent's response can cause.
+const maxServers, maxAddresses, maxParentAddresses = 32, 16, 4
+
+// checker sends the queries of a check.
+type checker struct {
+	resolvers []netip.AddrPort
+	exchange  func(context.Context, *dns.Msg, netip.AddrPort) (*dns.Msg, error)
+}
+
+// server is the target of an NS record at the parent.
+type server struct {
+	name      string
+	addresses []netip.Addr
+	// unresolved is why addresses may be incomplete.
+	unresolved error
+	// probes has a result for each address.
+	probes []probe
+}
+
+// probe is the result of asking an address for the zone's NS records.
+type probe struct {
+	// ours is set if a cluster's server responded, and silent if none did.
+	ours, silent bool
+	// finding is empty if it is ours.
+	finding string
+}
+
+func (c checker) check(ctx context.Context, zone api.DNSZone) api.DNSDelegation {
+	out := api.DNSDelegation{Zone: zone.Name, State: api.DelegationUnknown}
+	parent, names, err := c.findParent(ctx, zone.Name)
+	var referral *dns.Msg
+	if err == nil {
+		out.Parent = parent
+		referral, out.ParentServer, err = c.askParent(ctx, zone.Name, names)
+	}
+	if err != nil {
+		out.Findings = []string{err.Error()}
+		return out
+	}
+	listed := nameServers(zone.Name, referral)
+	if len(listed) == 0 {
+		out.State = api.DelegationBroken
+		out.Findings = []string{fmt.Sprintf("%s, a server of %s, has no NS records for it", out.ParentServer, parent)}
+		return out
+	}
+	servers := make([]server, min(len(listed), maxServers))
+	var tasks sync.WaitGroup
+	for i := range servers {
+		tasks.Go(func() { servers[i] = c.inspect(ctx, zone, listed[i], referral) })
+	}
+	tasks.Wait()
+	out.State, out.Findings = evaluate(zone, servers)
+	return out
+}
+
+// findParent returns the closest zone above a name, and its servers' names. It
+// does not query the name itself, which a resolver would ask the clusters for.
+func (c checker) findParent(ctx context.Context, name string) (parent string, servers []string, err error) {
+	for name != "" {
+		_, name, _ = strings.Cut(name, ".")
+		response, err := c.resolve(ctx, name, dns.TypeNS)
+		if err != nil {
+			return "", nil, err
+		}
+		if servers = nameServers(name, response); len(servers) > 0 {
+			return cmp.Or(name, "."), servers, nil
+		}
+	}
+	return "", nil, fmt.Errorf("the resolvers %v return no NS records for any zone above it", c.resolvers)
+}
+
+// askParent returns the first conclusive response from one of the parent's servers.
+func (c checker) askParent(ctx context.Context, zone string, names []string) (*dns.Msg, string, error) {
+	var failures []string
+	for _, name := range names {
+		if len(failures) >= maxParentAddresses {
+			break
+		}
+		addresses, err := c.lookUp(ctx, name)
+		if len(addresses) == 0 {
+			failures = append(failures, cmp.Or(err, fmt.Errorf("%s has no address", name)).Error())
+			continue
+		}
+		// One address per family, because the node may have only one of them.
+		for _, a := range slices.CompactFunc(addresses, func(a, b netip.Addr) bool { return a.Is4() == b.Is4() }) {
+			at := fmt.Sprintf("%s (%s)", name, a)
+			switch response, err := c.ask(ctx, a, zone); {
+			case err != nil:
+				failures = append(failures, fmt.Sprintf("%s: %v", at, err))
+			case conclusive(response) && (response.Authoritative || len(nameServers(zone, response)) > 0):
+				return response, at, nil
+			default:
+				failures = append(failures, at+" responds with "+describe(response))
+			}
+		}
+	}
+	return nil, "", fmt.Errorf("no server of the parent zone answered: %s", strings.Join(failures, "; "))
+}
+
+// inspect finds a server's addresses as a resolver would, and queries each.
+func (c checker) inspect(ctx context.Context, zone api.DNSZone, name string, referral *dns.Msg) server {
+	s := server{name: name}
+	if dns.IsSubDomain(dns.Fqdn(zone.Name), dns.Fqdn(name)) {
+		s.addresses = addressesIn(referral.Extra, name)
+	} else {
+		s.addresses, s.unresolved = c.lookUp(ctx, name)
+	}
+	s.addresses = s.addresses[:min(len(s.addresses), maxAddresses)]
+	s.probes = make([]probe, len(s.addresses))
+	var tasks sync.WaitGroup
+	for i, a := range s.addresses {
+		tasks.Go(func() { s.probes[i] = c.probe(ctx, zone, fmt.Sprintf("%s (%s)", name, a), a) })
+	}
+	tasks.Wait()
+	return s
+}
+
+func (c checker) probe(ctx context.Context, zone api.DNSZone, at string, a netip.Addr) probe {
+	response, err := c.ask(ctx, a, zone.Name)
+	switch {
+	case err != nil:
+		return probe{silent: true, finding: fmt.Sprintf("this node gets no response from %s: %v", at, err)}
+	case !response.Authoritative || response.Rcode != dns.RcodeSuccess:
+		return probe{finding: fmt.Sprintf("%s does not serve the zone: it responds with %s", at, describe(response))}
+	}
+	named := nameServers(zone.Name, response)
+	isNamed := func(s api.DNSServer) bool { return slices.Contains(named, s.Name) }
+	if slices.ContainsFunc(zone.Servers, isNamed) || belongs(zone, a) {
+		return probe{ours: true}
+	}
+	return probe{finding: fmt.Sprintf("%s serves another version of the zone, with the NS records %v", at, named)}
+}
+
+// belongs reports whether an address is that of a cluster's server.
+func belongs(zone api.DNSZone, a netip.Addr) bool {
+	return slices.ContainsFunc(zone.Servers, func(s api.DNSServer) bool { return slices.Contains(s.Addresses, a) })
+}
+
+// evaluate compares the parent's servers with the clusters'. Silence does not
+// prove a delegation broken: many nodes cannot reach their own public address.
+func evaluate(zone api.DNSZone, listed []server) (state string, findings []string) {
+	for _, want := range zone.Servers {
+		i := slices.IndexFunc(listed, func(s server) bool { return s.name == want.Name })
+		if i < 0 {
+			findings = append(findings, fmt.Sprintf("the parent lacks the NS record %s of cluster %s",
+				want.Name, want.Cluster))
+			continue
+		}
+		wanted := slices.SortedFunc(slices.Values(want.Addresses), netip.Addr.Compare)
+		if has := listed[i].addresses; len(wanted) > 0 && len(has) > 0 && !slices.Equal(has, wanted) {
+			findings = append(findings, fmt.Sprintf("the parent's glue for %s is %v, but cluster %s has %v",
+				want.Name, has, want.Cluster, wanted))
+		}
+	}
+	mayWork := false
+	for _, s := range listed {
+		known := slices.ContainsFunc(zone.Servers, func(want api.DNSServer) bool { return want.Name == s.name })
+		if !known {
+			findings = append(findings, fmt.Sprintf("the parent lists %s, which is no known cluster's server", s.name))
+		}
+		switch {
+		case len(s.addresses) > 0:
+		case s.unresolved != nil:
+			findings, mayWork = append(findings, s.unresolved.Error()), true
+		default:
+			findings = append(findings, fmt.Sprintf("%s has no A or AAAA record: add it, or its glue", s.name))
+		}
+		for i, p := range s.probes {
+			// A load balancer's name has no known addresses to compare with.
+			plausible := belongs(zone, s.addresses[i]) || known && !dns.IsSubDomain(zone.Name+".", s.name+".")
+			if mayWork = mayWork || p.ours || p.silent && plausible; p.finding != "" {
+				findings = append(findings, p.finding)
+			}
+		}
+	}
+	switch {
+	case len(findings) == 0:
+		return api.DelegationOK, nil
+	case mayWork:
+		return api.DelegationImpaired, findings
+	}
+	return api.DelegationBroken, findings
+}

@@ -1,0 +1,41 @@
+package server
+
+import (
+	"context"
+	"net/http"
+
+	"causeway/agent/api"
+)
+
+// DNSDelegation checks the delegation of the global DNS zones.
+type DNSDelegation interface {
+	Check(context.Context) []api.DNSDelegation
+	// AddTo adds the last results, with their problems.
+	AddTo(*api.Status)
+}
+
+func (s *Server) checkDelegation(w http.ResponseWriter, r *http.Request) {
+	results := []api.DNSDelegation{}
+	if s.DNSDelegation != nil {
+		results = s.DNSDelegation.Check(r.Context())
+	}
+	api.Answer(w, results, nil)
+}
+
+var metricDNSZones = describe("global_dns_zones",
+	"Global DNS zones by the last check of their delegation: ok, impaired, broken or unknown.", "delegation")
+
+func (e emitter) delegations(all []api.DNSDelegation) {
+	if len(all) == 0 {
+		return
+	}
+	counts := map[string]float64{
+		api.DelegationOK: 0, api.DelegationImpaired: 0, api.DelegationBroken: 0, api.DelegationUnknown: 0,
+	}
+	for _, d := range all {
+		counts[d.State]++
+	}
+	for state, n := range counts {
+		e.gauge(metricDNSZones, n, state)
+	}
+}

@@ -1,0 +1,219 @@
+package install
+
+import (
+	"cmp"
+	"errors"
+	"fmt"
+	"maps"
+	"net/netip"
+	"reflect"
+	"slices"
+	"strings"
+	"time"
+
+	corev1 "k8s.io/api/core/v1"
+	apivalidation "k8s.io/apimachinery/pkg/api/validation"
+	"k8s.io/apimachinery/pkg/runtime"
+	"k8s.io/apimachinery/pkg/util/intstr"
+	"k8s.io/apimachinery/pkg/util/validation/field"
+
+	"causeway/internal/globaldns"
+	"causeway/k8s"
+	"causeway/lb"
+)
+
+// Values of [GlobalDNS.Mode].
+const (
+	// GlobalDNSLoadBalancer exposes the servers through a LoadBalancer Service.
+	GlobalDNSLoadBalancer = "loadbalancer"
+	// GlobalDNSNodes serves port 53 of each node's IP.
+	GlobalDNSNodes = "nodes"
+)
+
+const (
+	globalDNSComponent = "global-dns"
+	// defaultGlobalDNSPort leaves port 53 to the nodes' own resolvers.
+	defaultGlobalDNSPort = 7953
+	// These limits are the agent's.
+	maxDNSZones, maxDNSZoneLength, maxDNSRate = 16, 180, 1_000_000
+)
+
+// GlobalDNS configures the authoritative DNS servers. Except for Mode, Port and
+// Annotations, its fields are those of globalDNS in the agent configuration.
+type GlobalDNS struct {
+	// Zones enables it.
+	Zones []string `json:"zones,omitempty"`
+	// Mode is how resolvers reach the servers. Empty means GlobalDNSLoadBalancer.
+	Mode string `json:"mode,omitempty"`
+	// Port is where the nodes serve the load balancer. 0 means 7953.
+	Port uint16 `json:"port,omitempty"`
+	// Annotations of the Service configure a cloud's load balancer.
+	Annotations map[string]string `json:"annotations,omitempty"`
+
+	Addresses           []string `json:"addresses,omitempty"`
+	NameServerPeers     []string `json:"nameServerPeers,omitempty"`
+	TTL                 string   `json:"ttl,omitempty"`
+	Probe               bool     `json:"probe,omitempty"`
+	ACMEDomain          string   `json:"acmeDomain,omitempty"`
+	RateLimit           int      `json:"rateLimit,omitempty"`
+	Resolvers           []string `json:"resolvers,omitempty"`
+	SkipDelegationCheck bool     `json:"skipDelegationCheck,omitempty"`
+}
+
+// globalDNSKeys are the values that are copied to the agents' configuration.
+var globalDNSKeys = []string{
+	"zones", "addresses", "nameServerPeers", "ttl", "probe", "acmeDomain", "rateLimit", "resolvers",
+	"skipDelegationCheck",
+}
+
+// IsZero keeps the disabled feature out of the stored options, which older CLIs
+// would reject.
+func (g GlobalDNS) IsZero() bool { return len(g.Zones) == 0 }
+
+func (g GlobalDNS) balanced() bool { return len(g.Zones) > 0 && g.Mode != GlobalDNSNodes }
+
+// port returns the nodes' port, or 0.
+func (g GlobalDNS) port() int {
+	switch {
+	case g.balanced():
+		return int(cmp.Or(g.Port, defaultGlobalDNSPort))
+	case len(g.Zones) > 0:
+		return 53
+	}
+	return 0
+}
+
+func (g GlobalDNS) check() error {
+	switch ttl, err := time.ParseDuration(cmp.Or(g.TTL, "0s")); {
+	case len(g.Zones) == 0 && (len(g.settings()) > 0 || g.Mode != "" || g.Port != 0 || len(g.Annotations) > 0):
+		return errors.New("the other --global-dns-* flags require --global-dns-zone")
+	case !slices.Contains([]string{"", GlobalDNSLoadBalancer, GlobalDNSNodes}, g.Mode):
+		return fmt.Errorf("--global-dns-mode %q: want %s or %s", g.Mode, GlobalDNSLoadBalancer, GlobalDNSNodes)
+	case g.Mode == GlobalDNSNodes && (g.Port != 0 || len(g.Annotations) > 0):
+		return errors.New("--global-dns-port and --global-dns-annotation have no effect with --global-dns-mode nodes")
+	case err != nil || ttl < 0 || ttl > time.Hour || ttl%time.Second != 0:
+		return fmt.Errorf("--global-dns-ttl %q: want whole seconds from 0s to 1h", g.TTL)
+	case g.RateLimit < -1 || g.RateLimit > maxDNSRate:
+		return fmt.Errorf("--global-dns-rate-limit %d: want 1 to %d, or -1 for no limit", g.RateLimit, maxDNSRate)
+	}
+	path := field.NewPath("--global-dns-annotation")
+	if problems := apivalidation.ValidateAnnotations(g.Annotations, path); len(problems) > 0 {
+		return problems[0]
+	}
+	return cmp.Or(g.checkNames(), g.checkAddresses())
+}
+
+func (g GlobalDNS) checkNames() error {
+	for i, zone := range g.Zones {
+		if err := globaldns.CheckDomain(zone); err != nil {
+			return fmt.Errorf("--global-dns-zone: %w", err)
+		}
+		if i >= maxDNSZones || len(zone) > maxDNSZoneLength || slices.Contains(g.Zones[:i], zone) {
+			return fmt.Errorf("--global-dns-zone %s: want up to %d different zones of up to %d characters",
+				zone, maxDNSZones, maxDNSZoneLength)
+		}
+	}
+	for _, peer := range g.NameServerPeers {
+		if err := lb.CheckName("--global-dns-peers: cluster", peer); err != nil {
+			return err
+		}
+	}
+	if g.ACMEDomain == "" {
+		return nil
+	}
+	if zone, inside := globaldns.ZoneOf(g.ACMEDomain, g.Zones); inside {
+		return fmt.Errorf("--global-dns-acme-domain %s is in the zone %s, which cannot hold TXT records: "+
+			"want a domain at your DNS provider", g.ACMEDomain, zone)
+	}
+	if err := globaldns.CheckDomain(g.ACMEDomain); err != nil {
+		return fmt.Errorf("--global-dns-acme-domain: %w", err)
+	}
+	return nil
+}
+
+func (g GlobalDNS) checkAddresses() error {
+	for i, text := range g.Addresses {
+		if a, err := netip.ParseAddr(text); err != nil || lb.CheckAddress(a) != nil || i >= globaldns.MaxAddresses {
+			return fmt.Errorf("--global-dns-address %q: want up to %d unicast IPs", text, globaldns.MaxAddresses)
+		}
+	}
+	if _, err := globaldns.ParseResolvers(g.Resolvers); err != nil {
+		return fmt.Errorf("--global-dns-resolver: %w", err)
+	}
+	return nil
+}
+
+// settings returns those of globalDNSKeys that are set.
+func (g GlobalDNS) settings() map[string]any {
+	section := map[string]any{}
+	for _, key := range globalDNSKeys {
+		if v := fieldAt(reflect.ValueOf(g), key); !v.IsZero() && (v.Kind() != reflect.Slice || v.Len() > 0) {
+			section[key] = v.Interface()
+		}
+	}
+	return section
+}
+
+// configText is the agent's "globalDNS" section, which starts a line. It is empty
+// by default, because older releases reject unknown fields.
+func (g GlobalDNS) configText() string {
+	if len(g.Zones) == 0 {
+		return ""
+	}
+	section := g.settings()
+	if g.balanced() {
+		section["listen"] = fmt.Sprint(":", g.port())
+	}
+	return "\nglobalDNS: " + jsonText(section)
+}
+
+func (g GlobalDNS) controllerArgs() []string {
+	if len(g.Zones) == 0 {
+		return nil
+	}
+	return []string{"--global-dns-zone=" + strings.Join(g.Zones, ",")}
+}
+
+func (o *Options) globalDNSObjects() []runtime.Object {
+	if !o.GlobalDNS.balanced() {
+		return nil
+	}
+	annotations := map[string]string{awsBothProtocols: "true"}
+	maps.Copy(annotations, o.GlobalDNS.Annotations)
+	v := scope{o.Namespace}
+	return append(v.globalDNSAccess(), v.globalDNSService(o.GlobalDNS.port(), annotations))
+}
+
+// globalDNSService has no selector, because the controller writes its endpoints. Its
+// traffic policy preserves resolvers' IPs, which the rate limit needs.
+func (v scope) globalDNSService(port int, annotations map[string]string) *corev1.Service {
+	service := &corev1.Service{ObjectMeta: v.meta(k8s.GlobalDNSService, globalDNSComponent), Spec: corev1.ServiceSpec{
+		Type: corev1.ServiceTypeLoadBalancer, ExternalTrafficPolicy: corev1.ServiceExternalTrafficPolicyLocal,
+		IPFamilyPolicy: new(corev1.IPFamilyPolicyPreferDualStack),
+		Ports: []corev1.ServicePort{
+			{Name: "dns-tcp", Port: 53, Protocol: corev1.ProtocolTCP, TargetPort: intstr.FromInt(port)},
+			{Name: "dns", Port: 53, Protocol: corev1.ProtocolUDP, TargetPort: intstr.FromInt(port)},
+		},
+	}}
+	service.Annotations = annotations
+	return service
+}
+
+func (v scope) globalDNSAccess() []runtime.Object {
+	const name = k8s.GlobalDNSService
+	endpoints := rule("discovery.k8s.io", []string{"endpointslices"}, "create", "patch")
+	return v.grant(name, ControllerName, named(endpoints, name+"-ipv4", name+"-ipv6"))
+}
+
+// awsWarnings describes what AWS's load balancers do with the Service.
+func (g GlobalDNS) awsWarnings(hasController bool) []string {
+	switch {
+	case !hasController:
+		return []string{"the global DNS Service will get no address, because AWS's cloud provider rejects a load " +
+			"balancer with both TCP and UDP: install the AWS Load Balancer Controller"}
+	case g.Annotations[awsScheme] == "" && g.Annotations[awsInternal] == "":
+		return []string{"the global DNS load balancer will be internal by default, so public resolvers cannot " +
+			"reach it: set " + awsScheme + " to internet-facing or internal with --global-dns-annotation"}
+	}
+	return nil
+}
