@@ -71,6 +71,12 @@ type Peer struct {
 	Keys [][]byte `json:"keys,omitempty"`
 	// Transport restricts pod traffic to UDP or TCP, unless it is empty.
 	Transport string `json:"transport,omitempty"`
+	// Hub names the peer through which this one is reached. Such a peer has neither
+	// Addresses nor Keys.
+	Hub string `json:"hub,omitempty"`
+	// Spoke lets this peer reach the others that have it, with this cluster as
+	// their hub.
+	Spoke bool `json:"spoke,omitempty"`
 	// Endpoints has the number of each of the peer's nodes; see
 	// [EndpointAddress]. The Client sets it.
 	Endpoints map[string]uint32 `json:"endpoints,omitempty"`
@@ -80,6 +86,8 @@ type Peer struct {
 type Guest struct {
 	Key     []byte    `json:"key"`
 	Expires time.Time `json:"expires"`
+	// Hub, if set, lets that peer relay other clusters' streams to the peering API.
+	Hub string `json:"hub,omitempty"`
 }
 
 // IsRelay reports whether this node is a transit node.

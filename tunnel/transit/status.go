@@ -46,12 +46,33 @@ type PeerStatus struct {
 	// Error says why the path is down, or why it does not use UDP.
 	Error string `json:"error,omitempty"`
 
+	// Hub is the cluster through which the peer is reached, if any. HubState is then
+	// one of the Hub constants.
+	Hub      string `json:"hub,omitempty"`
+	HubState string `json:"hubState,omitempty"`
+	// Spoke is true if this cluster is a hub for the peer.
+	Spoke bool `json:"spoke,omitempty"`
+
 	// The rest is set only on a transit node. Bytes count pod traffic.
 	Links         []LinkStatus `json:"links,omitempty"`
 	Streams       int          `json:"streams,omitempty"`
 	SentBytes     uint64       `json:"sentBytes,omitempty"`
 	ReceivedBytes uint64       `json:"receivedBytes,omitempty"`
+	// For a spoke: the pod traffic relayed from it and to it, and the other
+	// spokes' open streams to it.
+	RelayedFromBytes uint64 `json:"relayedFromBytes,omitempty"`
+	RelayedToBytes   uint64 `json:"relayedToBytes,omitempty"`
+	RelayedStreams   int    `json:"relayedStreams,omitempty"`
 }
+
+// The values of PeerStatus.HubState.
+const (
+	HubUp              = "up"
+	HubUnreachable     = "hub-unreachable"  // No link to the hub works.
+	HubPeerUnreachable = "peer-unreachable" // The hub reports that it has no link to the peer.
+	HubDenied          = "denied"           // The hub does not relay for one of the clusters, or is too old.
+	HubUnknown         = "unknown"          // The hub, or this cluster's transit nodes, have not reported.
+)
 
 // The values of PeerStatus.Reason.
 const (
@@ -61,6 +82,7 @@ const (
 	ReasonUDPLoss    = "udp-loss"    // UDP loses far more than TCP.
 	ReasonUDPPoliced = "udp-policed" // UDP's loss rises with its rate.
 	ReasonTCPDown    = "tcp-down"    // UDP is worse, but no TCP link works.
+	ReasonHub        = "hub"         // The links on each side of the hub have their own reason.
 )
 
 // AvoidsUDP reports whether traffic uses TCP because that was measured to be better.

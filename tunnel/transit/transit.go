@@ -44,7 +44,14 @@ type Service string
 const (
 	Store      Service = "etcd"
 	PeeringAPI Service = "peering"
+	// Onward makes the target's cluster a hub. The stream continues to the peering
+	// API of the cluster that the target's Address names.
+	Onward Service = "onward"
 )
+
+// NoOffer is in the error of a stream to a cluster that has not agreed to be
+// reached through the hub. Only text crosses all the processes on the way.
+const NoOffer = "accepts no new cluster through the hub"
 
 // Target is the destination of a stream.
 type Target struct {

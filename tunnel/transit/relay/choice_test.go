@@ -259,7 +259,7 @@ func TestVerdictsArePassedOnOnce(t *testing.T) {
 }
 
 func TestReachesKeepTheirMeaningForOlderNodes(t *testing.T) {
-	want := reach{classTCP, 80 * time.Millisecond, quality{udpPoliced, 7000}}
+	want := reach{class: classTCP, rtt: 80 * time.Millisecond, udp: quality{udpPoliced, 7000}}
 	b := appendReach(nil, 7, want)
 	if got := parseReaches(b)[7]; got != want {
 		t.Errorf("got %+v, want %+v", got, want)

@@ -14,11 +14,13 @@ const (
 	dropCongested
 	dropTooBig
 	dropOverLimit
+	dropNotRelayed
 	reasons
 )
 
 var reasonNames = [reasons]string{
 	"malformed", "unauthenticated", "replayed", "unknown-node", "no-path", "congested", "too-big", "over-limit",
+	"not-relayed",
 }
 
 // drops counts by reason.

@@ -48,6 +48,9 @@ type tables struct {
 	members  map[wire.NodeID]*member
 	services map[transit.Service][]string
 	relays   map[wire.NodeID]bool
+	// spokes is indexed by the ID of a cluster's name, and offers by a hub's name.
+	spokes map[wire.NodeID]*spoke
+	offers map[string]time.Time
 }
 
 func (t *tables) peer(cluster string) *peer {
@@ -98,7 +101,7 @@ func (h *hub) listen(address string, keys *keyring) error {
 }
 
 func (h *hub) greeting() wire.Greeting {
-	return wire.Greeting{Node: h.self.Node, Relays: uint8(len(h.tables.Load().relays))}
+	return wire.Greeting{Node: h.self.Node, Relays: uint8(len(h.tables.Load().relays)), Hubs: true}
 }
 
 // close notifies the nodes and peers first, so that they need not detect it.
@@ -137,6 +140,8 @@ func (h *hub) configure(cfg *transit.Config) error {
 		g.expires.Store(guest.Expires.Unix())
 		outside = append(outside, g)
 	}
+	now.spokes, now.offers = configureSpokes(now.peers, cfg.Peers), offersOf(cfg.Guests)
+	configureDetours(now.peers, cfg.Peers)
 	h.tables.Store(now)
 	for i, p := range now.peers {
 		p.configure(cfg.Peers[i], cfg.Proxy)

@@ -69,6 +69,8 @@ type path struct {
 
 	health
 	meter meter
+	// routes is set on a link to a hub.
+	routes atomic.Pointer[routeTable]
 	// lastProbe is the time of the last probe received, as from clock.
 	lastProbe      atomic.Int64
 	sent, received atomic.Uint64

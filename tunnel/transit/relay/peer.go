@@ -58,6 +58,12 @@ type peer struct {
 	busy           atomic.Bool
 	sent, received atomic.Uint64
 	streams        atomic.Int64
+
+	// detour is set if the peer is behind a hub, and spoke if this cluster is one
+	// for it.
+	detour atomic.Pointer[detour]
+	spoke  atomic.Pointer[spoke]
+	gatewayState
 	// These are as of the last tick, and only for the hub's ticker.
 	reach  reach
 	busyAt time.Time
@@ -170,6 +176,7 @@ func (p *peer) ping(link *path, now time.Time) {
 	body := *p.selector.announced.Load()
 	body.Relays, body.Sent = p.hub.greeting().Relays, link.meter.out.load()
 	link.ping(now, wire.Encode(body))
+	p.queryRoutes(link, now)
 }
 
 // pong responds to a ping, with counts if the ping has them.
@@ -200,7 +207,19 @@ func (p *peer) receive(link *path, h wire.Header, run wire.Run) {
 		if pong, ok := wire.Decode[wire.PongBody](payloadOf(run)[tokenSize:]); ok {
 			link.meter.record(pong, link.up.Load())
 		}
+	case wire.Reach:
+		if queries := wire.DecodeQueries(payloadOf(run)); len(queries) > 0 {
+			p.answerQueries(link, queries)
+		} else if routes := wire.DecodeRoutes(payloadOf(run)); len(routes) > 0 {
+			p.learnRoutes(link, routes)
+		}
+	case wire.Handover:
+		p.relayFrames(h, run)
 	case wire.Data:
+		if h.Peer != 0 {
+			p.receiveRelayed(h, run)
+			return
+		}
 		h.Peer = p.id
 		p.received.Add(uint64(len(run.Bytes)))
 		p.hub.toNode(h, run, true)
@@ -219,7 +238,20 @@ func (p *peer) classOf(link *path) class {
 
 func (p *peer) send(h wire.Header, run wire.Run) {
 	mark(&p.busy)
-	var best *path
+	if d := p.detour.Load(); d != nil {
+		d.send(h, run)
+		return
+	}
+	h.Peer = 0
+	if best := p.bestLink(h); best == nil {
+		p.hub.drops.add(dropNoPath, run.Len())
+	} else if best.forward(h, run) {
+		p.sent.Add(uint64(len(run.Bytes)))
+	}
+}
+
+// bestLink returns the link for a pair of nodes, or nil.
+func (p *peer) bestLink(h wire.Header) (best *path) {
 	var top rank // A link that has never responded stays below this.
 	for _, link := range *p.links.Load() {
 		if link.kind == forStreams || link.closed() {
@@ -229,17 +261,15 @@ func (p *peer) send(h wire.Header, run wire.Run) {
 			best, top = link, r
 		}
 	}
-	h.Peer = 0
-	if best == nil {
-		p.hub.drops.add(dropNoPath, run.Len())
-	} else if best.forward(h, run) {
-		p.sent.Add(uint64(len(run.Bytes)))
-	}
+	return best
 }
 
 // tick probes the links, closes those that are dead or replaced, and returns
 // the best of the rest.
 func (p *peer) tick(now time.Time) (best reach) {
+	if d := p.detour.Load(); d != nil {
+		return d.tick(now)
+	}
 	links, s := *p.links.Load(), p.settings.Load()
 	if p.busy.Swap(false) {
 		p.busyAt = now
@@ -274,6 +304,9 @@ func (p *peer) tick(now time.Time) (best reach) {
 	}
 	best.udp = p.selector.quality
 	p.reach = best
+	if s := p.spoke.Load(); s != nil {
+		s.publish(best)
+	}
 	return best
 }
 

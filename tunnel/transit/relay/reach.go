@@ -15,6 +15,8 @@ type reach struct {
 	class class
 	rtt   time.Duration
 	udp   quality
+	// why is set if the peer is behind a hub and down. It is sent in place of the RTT.
+	why detourState
 }
 
 func (r reach) better(other reach) bool {
@@ -39,6 +41,9 @@ func appendReach(b []byte, peer uint8, r reach) []byte {
 		b = binary.BigEndian.AppendUint16(append(b, peer, qualityFlag|byte(r.udp.verdict)), uint16(r.udp.loss))
 	}
 	b = append(b, peer, byte(slices.Index(encodedClasses, r.class)))
+	if r.class == classDown {
+		return binary.BigEndian.AppendUint16(b, uint16(r.why))
+	}
 	return binary.BigEndian.AppendUint16(b, uint16(min(r.rtt/rttUnit, math.MaxUint16)))
 }
 
@@ -51,6 +56,8 @@ func parseReaches(b []byte) *reaches {
 		r, value := &all[b[0]], binary.BigEndian.Uint16(b[2:])
 		if b[1]&qualityFlag != 0 {
 			r.udp = quality{min(verdict(b[1]&^qualityFlag), udpPoliced), wire.Fraction(value)}
+		} else if b[1] == 0 {
+			r.why = detourState(value)
 		} else {
 			r.class, r.rtt = encodedClasses[min(int(b[1]), len(encodedClasses)-1)], time.Duration(value)*rttUnit
 		}

@@ -52,8 +52,13 @@ func (e *edge) status(peers []transit.Peer) (relays []transit.RelayStatus, paths
 	}
 	for _, peer := range peers {
 		status, best, udp := transit.PeerStatus{Cluster: peer.Cluster}, reach{}, quality{}
+		status.Hub, status.Spoke = peer.Hub, peer.Spoke
+		var why detourState
 		for i, u := range uplinks {
 			r := u.reaches.Load()[peer.ID]
+			if relays[i].Up {
+				why = max(why, r.why)
+			}
 			if !relays[i].Up || r.class == classDown {
 				continue
 			}
@@ -75,6 +80,9 @@ func (e *edge) status(peers []transit.Peer) (relays []transit.RelayStatus, paths
 		default:
 			status.Error = "no transit node of this cluster has a link to the peer"
 		}
+		if peer.Hub != "" {
+			explainDetour(&status, e.self.Cluster, why)
+		}
 		paths = append(paths, status)
 	}
 	return relays, paths
@@ -83,6 +91,12 @@ func (e *edge) status(peers []transit.Peer) (relays []transit.RelayStatus, paths
 // describe adds the fields that are set only on a transit node.
 func (p *peer) describe(status *transit.PeerStatus) {
 	status.SentBytes, status.ReceivedBytes = p.sent.Load(), p.received.Load()
+	if p.detour.Load() != nil {
+		return // The links are the hub's.
+	}
+	if s := p.spoke.Load(); s != nil {
+		s.describe(status)
+	}
 	status.Streams = p.multiplexed()
 	var up [kinds]bool
 	var firsts []*path // the first path of each link

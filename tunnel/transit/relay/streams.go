@@ -74,7 +74,13 @@ func (p *peer) serveStream(link *path, stream net.Conn) {
 		p.hub.respond(stream, fmt.Errorf("the limit of %d streams is reached", maxStreams))
 		return
 	}
-	if request, err := readRequest(stream, link.roundTrip()); err == nil {
+	switch request, err := readRequest(stream, link.roundTrip()); {
+	case err != nil:
+	case request.Purpose == wire.ForRelay:
+		p.relayStream(link.ctx, stream, request)
+	case request.Purpose == wire.ForRelayed:
+		p.serveRelayed(link.ctx, stream, request)
+	default:
 		p.hub.splice(link.ctx, stream, func(ctx context.Context) (net.Conn, error) {
 			return p.hub.dialService(ctx, request)
 		})
@@ -155,12 +161,22 @@ func (h *hub) dialPeer(ctx context.Context, request wire.Request) (net.Conn, err
 	if p == nil {
 		return nil, fmt.Errorf("transit node %s does not know that peer yet", h.self.Node)
 	}
+	if d := p.detour.Load(); d != nil {
+		return d.dial(ctx, request)
+	}
+	if request.Service == string(transit.Onward) {
+		return p.dialThrough(ctx, wire.Request{Cluster: request.Address, Service: string(transit.PeeringAPI)}, 0)
+	}
 	links := p.streamLinks()
 	if len(links) == 0 {
 		return nil, fmt.Errorf("transit node %s has no link: %s", h.self.Node, p.noLinkReason(forStreams))
 	}
 	onward := wire.Request{Purpose: wire.ForStream, Service: request.Service, Address: request.Address}
-	rtt := links[0].roundTrip()
+	return openStream(ctx, links, links[0].roundTrip(), onward)
+}
+
+// openStream sends a request on the first control link that accepts it.
+func openStream(ctx context.Context, links []*path, rtt time.Duration, request wire.Request) (net.Conn, error) {
 	ctx, cancel := context.WithTimeout(ctx, wire.Extend(connectTimeout, rtt))
 	defer cancel()
 	return wire.DialFirst(ctx, rtt, links, func(ctx context.Context, link *path) (net.Conn, error) {
@@ -168,7 +184,7 @@ func (h *hub) dialPeer(ctx context.Context, request wire.Request) (net.Conn, err
 		if err != nil {
 			return nil, err
 		}
-		_, err = wire.Ask(ctx, stream, onward)
+		_, err = wire.Ask(ctx, stream, request)
 		return stream, err
 	})
 }

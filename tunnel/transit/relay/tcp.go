@@ -30,6 +30,12 @@ type record struct {
 
 var records = sync.Pool{New: func() any { return new(record) }}
 
+func newRecord(h wire.Header, run wire.Run) *record {
+	r := records.Get().(*record)
+	r.bytes, r.frames, r.queued = wire.AppendRecord(r.bytes[:0], h, run), run.Len(), time.Now()
+	return r
+}
+
 // tcpCarrier carries a path over TLS. Probes overtake queued datagrams.
 type tcpCarrier struct {
 	path          *path
@@ -37,18 +43,27 @@ type tcpCarrier struct {
 	socket        *tcpSocket
 	data, signals chan *record
 	queued        atomic.Int64 // bytes in data
+	// relayed has the datagrams of other clusters, if one end is a hub.
+	relayed *fairQueue
 }
 
 // carryOverTLS makes conn, which must be on a corkable, the carrier of a path.
 func carryOverTLS(p *path, conn *tls.Conn, socket *tcpSocket) *tcpCarrier {
 	c := &tcpCarrier{
 		path: p, conn: conn, socket: socket, data: make(chan *record, maxQueuedRecords), signals: make(chan *record, 64),
+		relayed: newFairQueue(),
 	}
 	p.carrier = c
 	return c
 }
 
 func (c *tcpCarrier) send(h wire.Header, run wire.Run) error {
+	if h.HasDatagram() && h.Peer != 0 {
+		for _, r := range c.relayed.push(h.Peer, newRecord(h, run)) {
+			c.drop(r)
+		}
+		return nil
+	}
 	queue, size := c.signals, int64(0)
 	if h.HasDatagram() || h.Kind == wire.Padding {
 		queue, size = c.data, int64(len(run.Bytes))
@@ -56,8 +71,7 @@ func (c *tcpCarrier) send(h wire.Header, run wire.Run) error {
 			return errQueueFull
 		}
 	}
-	r := records.Get().(*record)
-	r.bytes, r.frames, r.queued = wire.AppendRecord(r.bytes[:0], h, run), run.Len(), time.Now()
+	r := newRecord(h, run)
 	if h.Kind == wire.Padding {
 		r.frames = 0
 	}
@@ -96,7 +110,7 @@ func (c *tcpCarrier) run() {
 // write waits for a record, and sends it with those that are queued behind it.
 func (c *tcpCarrier) write() error {
 	cork, batch := c.conn.NetConn().(*corkable), int(c.socket.unsent.Load())
-	for written := 0; written == 0 || written < batch && len(c.signals)+len(c.data) > 0; {
+	for written := 0; written == 0 || written < batch && c.pending(); {
 		r := c.next()
 		if r == nil {
 			return net.ErrClosed
@@ -112,6 +126,19 @@ func (c *tcpCarrier) write() error {
 	return cork.flush()
 }
 
+func (c *tcpCarrier) pending() bool { return len(c.signals)+len(c.data) > 0 || !c.relayed.empty() }
+
+// stale reports whether a record has waited for too long.
+func (c *tcpCarrier) stale(r *record) bool {
+	waited := time.Since(r.queued) - maxQueueDelay
+	return r.frames > 0 && waited > 0 && waited > c.path.roundTrip()
+}
+
+func (c *tcpCarrier) drop(r *record) {
+	c.path.drops.add(dropCongested, r.frames)
+	records.Put(r)
+}
+
 // next returns the next record to send, or nil if the path is closed.
 func (c *tcpCarrier) next() *record {
 	for {
@@ -123,12 +150,18 @@ func (c *tcpCarrier) next() *record {
 			return r
 		case r := <-c.data:
 			c.queued.Add(-int64(len(r.bytes)))
-			waited := time.Since(r.queued) - maxQueueDelay
-			if len(c.data) == 0 || r.frames == 0 || waited <= 0 || waited <= c.path.roundTrip() {
+			if len(c.data) == 0 || !c.stale(r) {
 				return r
 			}
-			c.path.drops.add(dropCongested, r.frames)
-			records.Put(r)
+			c.drop(r)
+		case <-c.relayed.ready:
+			switch r, more := c.relayed.pop(); {
+			case r == nil:
+			case more && c.stale(r):
+				c.drop(r)
+			default:
+				return r
+			}
 		case <-c.path.ctx.Done():
 			return nil
 		}

@@ -22,10 +22,10 @@ const (
 	Hello Kind = 0x10 + iota
 	Welcome
 	Data     // A WireGuard datagram.
-	Handover // Data that a transit node passes to another of its cluster.
+	Handover // Data for a transit node to pass on: within its cluster or, from a link, as a hub.
 	Ping
 	Pong
-	Reach // A transit node's links have changed.
+	Reach // A transit node's links have changed. On a link, see routes.go.
 	Close
 	Padding // Test traffic, only for a hub that has sent a PongBody.
 )
@@ -49,7 +49,8 @@ const (
 type Header struct {
 	Kind Kind
 	// Peer is the ID of the other cluster, between a node and its transit nodes.
-	// It is ignored on a link, where the key determines the cluster.
+	// On a link it is 0, unless one end is a hub that relays the frame. It is then
+	// the hub's ID for the cluster behind it.
 	Peer             uint8
 	SrcSlot, DstSlot uint8
 	Src, Dst         NodeID

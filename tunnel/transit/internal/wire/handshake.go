@@ -36,6 +36,9 @@ type Greeting struct {
 	Relays uint8 `json:"relays,omitempty"`
 	// Slot is the WireGuard slot that a node's session receives for.
 	Slot uint8 `json:"-"`
+	// Hubs is true if the sender knows ForRelay and ForRelayed. It is sent only
+	// over TLS.
+	Hubs bool `json:"hubs,omitempty"`
 }
 
 // Handshake is a hello or a welcome.

@@ -74,13 +74,17 @@ const (
 	ForControl = "control" // A yamux session, each of whose streams begins with a request ForStream.
 	ForStream  = "stream"  // One connection to a service.
 	ForCheck   = "check"   // Nothing beyond the response.
+	// Streams on a control link, from a cluster to its hub and from the hub onward.
+	ForRelay   = "relay"
+	ForRelayed = "relayed"
 )
 
 // Request is the first message of a TLS connection or stream.
 type Request struct {
 	Greeting
 	Purpose string `json:"purpose"`
-	// The target of a stream. Only a node's request names the cluster.
+	// The target of a stream. Cluster is set in a node's request and with ForRelay.
+	// With ForRelayed it is the source.
 	Cluster string `json:"cluster,omitempty"`
 	Service string `json:"service,omitempty"`
 	Address string `json:"address,omitempty"`

@@ -1,0 +1,197 @@
+package relay
+
+import (
+	"context"
+	"errors"
+	"fmt"
+	"math"
+	"net"
+	"sync"
+	"sync/atomic"
+
+	"causeway/tunnel/transit"
+	"causeway/tunnel/transit/internal/wire"
+)
+
+// This file has what a transit node does when its cluster is a hub: it passes
+// frames and streams between two peers, its spokes. detour.go has the spokes' side.
+// The type hub is unrelated, and is any transit node.
+
+const (
+	// maxRelayedStreams limits the streams that all spokes together open to one
+	// spoke. The rest of its maxStreams is left for the hub's own.
+	maxRelayedStreams = maxStreams / 2
+	// maxPairStreams limits those of one spoke, even if there are few others.
+	maxPairStreams = 512
+)
+
+// spoke is a peer's permission to reach the other peers that have one.
+type spoke struct {
+	peer *peer
+	// ctx ends when the permission is withdrawn, which closes the streams.
+	ctx      context.Context
+	withdraw context.CancelFunc
+	// route is the response to queries about this peer, as of the last tick.
+	route atomic.Pointer[wire.Route]
+	// from and to count the bytes relayed from this peer, and to it.
+	from, to atomic.Uint64
+
+	mu sync.Mutex
+	// streams counts the open streams to this peer, by source.
+	streams map[string]int
+}
+
+// configureSpokes grants and withdraws permissions, and returns them by name.
+func configureSpokes(peers []*peer, settings []transit.Peer) map[wire.NodeID]*spoke {
+	spokes := map[wire.NodeID]*spoke{}
+	for i, p := range peers {
+		s := p.spoke.Load()
+		if !settings[i].Spoke || settings[i].Hub != "" { // A path has at most one hub.
+			if p.spoke.Store(nil); s != nil {
+				s.withdraw()
+			}
+			continue
+		}
+		if s == nil {
+			s = &spoke{peer: p, streams: map[string]int{}}
+			s.ctx, s.withdraw = context.WithCancel(p.ctx)
+			s.publish(reach{})
+			p.spoke.Store(s)
+		}
+		spokes[wire.IDOf(p.cluster)] = s
+	}
+	return spokes
+}
+
+// publish updates the response to queries about the spoke.
+func (s *spoke) publish(r reach) {
+	state := wire.RouteUDP
+	switch r.class {
+	case classDown:
+		state = wire.RouteDown
+	case classTCP:
+		state = wire.RouteTCP
+	}
+	s.route.Store(&wire.Route{ID: s.peer.id, State: state, RTT: uint16(min(r.rtt/wire.RTTUnit, math.MaxUint16))})
+}
+
+// answerQueries responds to a peer's queries. A peer without permission learns
+// nothing about the others.
+func (p *peer) answerQueries(link *path, queries []wire.RouteQuery) {
+	own, spokes := p.spoke.Load(), p.hub.tables.Load().spokes
+	routes := make([]wire.Route, len(queries))
+	for i, q := range queries {
+		switch to := spokes[q.Cluster]; {
+		case own == nil:
+			routes[i].State = wire.RouteDenied
+		case to == nil || to == own:
+			routes[i].State = wire.RouteUnknown
+		default:
+			if routes[i] = *to.route.Load(); q.Busy {
+				mark(&to.peer.busy)
+			}
+		}
+		routes[i].Cluster = q.Cluster
+	}
+	link.signal(wire.Reach, wire.EncodeRoutes(routes))
+}
+
+// relayFrames passes a peer's frames on to the spoke that they name. They leave
+// as Data, which no transit node passes to another cluster, so they cannot loop.
+func (p *peer) relayFrames(h wire.Header, run wire.Run) {
+	from, to := p.spoke.Load(), (*spoke)(nil)
+	if other := p.hub.tables.Load().byID[h.Peer]; other != nil && other != p {
+		to = other.spoke.Load()
+	}
+	if from == nil || to == nil {
+		p.hub.drops.add(dropNotRelayed, run.Len())
+		return
+	}
+	mark(&to.peer.busy)
+	h.Kind, h.Peer = wire.Data, p.id
+	if link := to.peer.bestLink(h); link == nil {
+		p.hub.drops.add(dropNoPath, run.Len())
+	} else if link.forward(h, run) {
+		from.from.Add(uint64(len(run.Bytes)))
+		to.to.Add(uint64(len(run.Bytes)))
+	}
+}
+
+// relayStream connects a peer's stream to the spoke that its request names.
+func (p *peer) relayStream(ctx context.Context, stream net.Conn, request wire.Request) {
+	h, spokes := p.hub, p.hub.tables.Load().spokes
+	from, to := p.spoke.Load(), spokes[wire.IDOf(request.Cluster)]
+	if from == nil || to == nil || to == from {
+		h.drops.add(dropNotRelayed, 1)
+		state := detourNotRelayed
+		if from == nil {
+			state = detourDenied
+		}
+		h.respond(stream, errors.New(state.explain(p.cluster, h.self.Cluster, wire.Printable(request.Cluster, 63))))
+		return
+	}
+	share := streamShare(len(spokes))
+	defer to.countStream(p.cluster, -1)
+	if to.countStream(p.cluster, 1) > share {
+		h.drops.add(dropOverLimit, 1)
+		h.respond(stream, fmt.Errorf("hub %s relays at most %d streams from %s to %s",
+			h.self.Cluster, share, p.cluster, to.peer.cluster))
+		return
+	}
+	ctx, cancel := context.WithCancel(ctx)
+	defer cancel()
+	defer context.AfterFunc(from.ctx, cancel)()
+	defer context.AfterFunc(to.ctx, cancel)()
+	// The link's key determines the source, so one spoke cannot pose as another.
+	onward := wire.Request{
+		Purpose: wire.ForRelayed, Cluster: p.cluster, Service: request.Service, Address: request.Address,
+	}
+	h.splice(ctx, stream, func(ctx context.Context) (net.Conn, error) {
+		switch links, older := to.peer.relayLinks(); {
+		case older:
+			return nil, fmt.Errorf("cluster %s runs a release that cannot be reached through a hub: "+
+				"upgrade Causeway there", to.peer.cluster)
+		case len(links) == 0:
+			return nil, errors.New(detourPeerDown.explain(p.cluster, h.self.Cluster, to.peer.cluster))
+		default:
+			return openStream(ctx, links, links[0].roundTrip(), onward)
+		}
+	})
+}
+
+// streamShare returns how many streams one spoke may open to another, so that all
+// of them together stay within maxRelayedStreams.
+func streamShare(spokes int) int { return min(maxRelayedStreams/max(spokes-1, 1), maxPairStreams) }
+
+// countStream changes the number of streams from a cluster, and returns it.
+func (s *spoke) countStream(from string, change int) int {
+	s.mu.Lock()
+	defer s.mu.Unlock()
+	n := s.streams[from] + change
+	if s.streams[from] = n; n == 0 {
+		delete(s.streams, from)
+	}
+	return n
+}
+
+func (s *spoke) describe(status *transit.PeerStatus) {
+	status.RelayedFromBytes, status.RelayedToBytes = s.from.Load(), s.to.Load()
+	s.mu.Lock()
+	defer s.mu.Unlock()
+	for _, n := range s.streams {
+		status.RelayedStreams += n
+	}
+}
+
+// relayLinks is streamLinks without those to transit nodes of a release that has
+// no hubs, which would connect a relayed stream to their own cluster. older is
+// true if there are only such links.
+func (p *peer) relayLinks() (links []*path, older bool) {
+	all := p.streamLinks()
+	for _, link := range all {
+		if link.remote.Hubs {
+			links = append(links, link)
+		}
+	}
+	return links, len(links) == 0 && len(all) > 0
+}
