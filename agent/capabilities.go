@@ -13,7 +13,7 @@ var capabilities = []string{
 	"ipv4", capabilityIPv6, "vxlan", capabilityWireGuard, identity.CapabilityAsked, identity.CapabilityAliases,
 	identity.CapabilityNodeVXLANPort, identity.CapabilityRouteByAddress, peering.CapabilityPaths,
 	identity.CapabilityIDAliases, identity.CapabilityClusterDrain, peering.CapabilityPathChange,
-	peering.CapabilityMerge,
+	peering.CapabilityMerge, peering.CapabilityHubs,
 }
 
 const (

@@ -198,6 +198,9 @@ type TransitConfig struct {
 	// the Node's label causeway.io/transit. If no node is selected, three are
 	// chosen automatically.
 	Node *bool `json:"node,omitempty"`
+	// Relay between all transit peers that agree to it, as their hub, except those
+	// denied by clustermesh hub deny or a Peering's spec.relay. Set it on all agents.
+	Hub bool `json:"hub,omitempty"`
 	// UDP and TCP port on which a transit node serves its own cluster's nodes.
 	// Default 7971.
 	ClusterPort uint16 `json:"clusterPort,omitempty"`

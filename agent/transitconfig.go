@@ -155,6 +155,9 @@ func (p *transitConfigPart) peersByTransit() (peers []transit.Peer) {
 		for _, key := range link.Keys {
 			peer.Keys = append(peer.Keys, key.Key)
 		}
+		if peer.Spoke = record.Relays(p.cfg.Transit.Hub); link.Hub != "" {
+			peer.Hub, peer.Addresses, peer.Keys = link.Hub, nil, nil
+		}
 		peers = append(peers, peer)
 	}
 	return peers
@@ -228,7 +231,7 @@ func (p *transitConfigPart) addCluster(ctx context.Context, cfg *transit.Config)
 	cfg.Nodes = members
 	cfg.Services = map[transit.Service][]string{transit.Store: p.storeAddresses(ctx), transit.PeeringAPI: apis}
 	for _, guest := range p.peering.service.TransitGuests() {
-		cfg.Guests = append(cfg.Guests, transit.Guest{Key: guest.Key, Expires: guest.Expires})
+		cfg.Guests = append(cfg.Guests, transit.Guest{Key: guest.Key, Expires: guest.Expires, Hub: guest.Hub})
 	}
 }
 

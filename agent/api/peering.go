@@ -38,6 +38,8 @@ type TokenRequest struct {
 	// Isolated prevents the joining cluster from being introduced to this
 	// cluster's peers.
 	Isolated bool `json:"isolated,omitempty"`
+	// Via makes the token valid only through this hub.
+	Via string `json:"via,omitempty"`
 }
 
 // Token is a newly created token. Its Text cannot be retrieved again.
@@ -51,6 +53,8 @@ type Token struct {
 	// none although its release supports them.
 	Transit  []string `json:"transit,omitempty"`
 	DialOnly bool     `json:"dialOnly,omitempty"`
+	// Via is the hub through which the token is valid. There are then no addresses.
+	Via string `json:"via,omitempty"`
 }
 
 // TokenInfo is a token's metadata, without its secret text.
@@ -62,6 +66,7 @@ type TokenInfo struct {
 	State    string    `json:"state"` // open, used, expired
 	Isolated bool      `json:"isolated,omitempty"`
 	For      string    `json:"for,omitempty"` // the only cluster that may use it
+	Via      string    `json:"via,omitempty"` // the only hub through which it is valid
 	UsedBy   string    `json:"usedBy,omitempty"`
 	UsedAt   time.Time `json:"usedAt,omitzero"`
 }
@@ -84,6 +89,8 @@ type ConnectRequest struct {
 	Isolated bool   `json:"isolated,omitempty"`
 	// Path forces direct, public, transit, transit-udp or transit-tcp.
 	Path string `json:"path,omitempty"`
+	// Via agrees to connect through this hub, which must be the token's.
+	Via string `json:"via,omitempty"`
 }
 
 // ConnectEvent reports the progress of Connect. The last event has StageDone or
@@ -193,8 +200,12 @@ type Peer struct {
 	Aliases identity.Aliases `json:"aliases,omitempty"`
 }
 
-// PathText names the path and the transport in use, such as "transit/udp".
+// PathText names the path and the transport in use, such as "transit/udp", or
+// the hub, as in "hub/east".
 func (p *Peer) PathText() string {
+	if p.Transit != nil && p.Transit.Hub != "" {
+		return "hub/" + p.Transit.Hub
+	}
 	if p.Transit != nil && p.Transit.Up {
 		return string(p.Path) + "/" + p.Transit.Transport
 	}

@@ -36,11 +36,14 @@ func (l *linkProbe) awaitTransit(wait bool) func(context.Context) checkResult {
 }
 
 func lacksUDP(peer peering.Peer, status transit.PeerStatus) bool {
-	return status.Transport == transit.TCP && peer.Choice() != peering.ChooseTransitTCP
+	return status.Transport == transit.TCP && peer.Hub() == "" && peer.Choice() != peering.ChooseTransitTCP
 }
 
 // transitResult describes the link to a peer. own lists this cluster's transit port.
 func transitResult(peer peering.Peer, own []string, status transit.PeerStatus) checkResult {
+	if peer.Hub() != "" {
+		return hubResult(peer.Hub(), status)
+	}
 	var theirs, directions []string
 	if peer.Transit != nil {
 		theirs = peer.Transit.Addresses
@@ -73,6 +76,18 @@ func transitResult(peer peering.Peer, own []string, status transit.PeerStatus) c
 		t.cause = "allow TCP, and if possible UDP, " + direction
 	}
 	t.err = errors.New(cmp.Or(status.Error, "no link is up"))
+	return t
+}
+
+// hubResult describes the path through a hub. The status has the cause of a failure.
+func hubResult(hub string, status transit.PeerStatus) checkResult {
+	t := checkResult{target: "hub " + hub}
+	if !status.Up {
+		t.err = errors.New(cmp.Or(status.Error, "no link is up"))
+		return t
+	}
+	t.detail = fmt.Sprintf("%s via %s and the hub %s, RTT %s", transportName(status.Transport),
+		strings.Join(status.Via, ", "), hub, status.RTT.Round(10*time.Microsecond))
 	return t
 }
 

@@ -238,7 +238,7 @@ func goroutines() []byte {
 // secrets matches tokens and keys in a log. Causeway logs none, but bundles are
 // shared with others.
 var secrets = sync.OnceValue(func() *regexp.Regexp {
-	return regexp.MustCompile(`cm1\.[A-Za-z0-9_-]+|` +
+	return regexp.MustCompile(`cm[0-9]+\.[A-Za-z0-9_-]+|` +
 		`-----BEGIN [A-Z ]*PRIVATE KEY-----[^-]*-----END [A-Z ]*PRIVATE KEY-----|` +
 		`\b[A-Za-z0-9+/]{43}=`)
 })

@@ -65,6 +65,7 @@ var (
 		metricWireGuardRepairs, metricNetworkRepairs, metricFallbacks, metricResets, metricAnnounced,
 		metricRoundTrip, metricLost, metricLag, metricStores, metricMembers, metricCerts, metricBackends,
 		metricPath, metricTransitUp, metricTransitNodes, metricTransitLinks, metricTransitBytes, metricTransitDenied,
+		metricHubState, metricHubBytes, metricHubStreams,
 		metricMapEntries, metricMapCapacity, metricMapWaiting, metricUnreachable, metricWatched, metricProbes,
 		metricSVIDRequests, metricSVIDs, metricSVIDExpiry, metricWorkloadCA, metricTrustRoots, metricSVIDRejected,
 		metricWorkloadCARenewal, metricJWTRequests,

@@ -15,7 +15,7 @@ func (s *Server) handlePeering(mux *http.ServeMux) {
 	caholder.Routes{Peering: s.Peering, Store: s.Store, Now: s.Now, Elsewhere: s.CAHolder, Problems: func() []string {
 		_, problems := s.Channels.Own().State(s.Refusals, s.started)
 		return problems
-	}, SetPath: s.SetPath}.Handle(mux)
+	}, SetPath: s.SetPath, SetRelay: s.SetRelay}.Handle(mux)
 	mux.HandleFunc("POST "+api.PathTroubleshoot, s.troubleshoot)
 	mux.HandleFunc("GET "+api.PathBundle, s.bundle)
 }

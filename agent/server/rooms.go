@@ -81,6 +81,8 @@ type Rooms struct {
 	// Forget removes a decommissioned node of this cluster from the mesh.
 	Forget func(ctx context.Context, node string) error
 	Store  Store
+	// SetRelay is peering.Service.SetRelay. It may be nil.
+	SetRelay func(ctx context.Context, name string, allow bool) error
 	// SetPath is peering.Service.SetPath. It may be nil.
 	SetPath func(ctx context.Context, name string, o peering.PathOptions, report func(peering.Event)) error
 	// CAHolder is set if the node has no CA key. It explains where to run the

@@ -18,7 +18,7 @@ var (
 		"1 if pod traffic to a transit peer uses this transport. Both are 0 while no link works.",
 		"cluster", "transport")
 	metricTransitReason = describe("transit_transport_reason",
-		"1 for why a transit peer has its transport: preferred, forced, udp-down, udp-loss, udp-policed or tcp-down.",
+		"1 for why a transit peer has its transport: preferred, forced, udp-down, udp-loss, udp-policed, tcp-down or hub.",
 		"cluster", "reason")
 	metricTransitLoss = describe("transit_udp_loss_ratio",
 		"Fraction of packets lost over UDP to or from a transit peer. While UDP is avoided, that of its last test.",
@@ -117,12 +117,15 @@ func (e emitter) transit(s *api.Status) {
 		}
 		if p.Transit.Reason != "" {
 			e.gauge(metricTransitReason, 1, p.Name, p.Transit.Reason)
+		}
+		if p.Transit.Reason != "" && p.Transit.Hub == "" {
 			e.gauge(metricTransitLoss, p.Transit.UDPLoss, p.Name)
 		}
 	}
 	if s.Transit == nil {
 		return
 	}
+	e.hubs(s.Transit)
 	up := 0
 	for _, r := range s.Transit.Relays {
 		if r.Up {
@@ -138,6 +141,11 @@ func (e emitter) transit(s *api.Status) {
 		return
 	}
 	for _, p := range s.Transit.Peers {
+		e.counter(metricTransitBytes, p.SentBytes, p.Cluster, "out")
+		e.counter(metricTransitBytes, p.ReceivedBytes, p.Cluster, "in")
+		if p.Hub != "" {
+			continue // The links are the hub's.
+		}
 		links := map[string]int{}
 		for _, l := range p.Links {
 			if l.Up && !l.Control {
@@ -147,7 +155,5 @@ func (e emitter) transit(s *api.Status) {
 		for _, transport := range transports {
 			e.gauge(metricTransitLinks, float64(links[transport]), p.Cluster, transport)
 		}
-		e.counter(metricTransitBytes, p.SentBytes, p.Cluster, "out")
-		e.counter(metricTransitBytes, p.ReceivedBytes, p.Cluster, "in")
 	}
 }

@@ -303,7 +303,7 @@ func causeOf(check string, err error) string {
 	var hosts x509.HostnameError
 	var notTLS tls.RecordHeaderError
 	switch {
-	case errors.Is(err, context.Canceled):
+	case errors.Is(err, context.Canceled), check == CheckHub: // A hub's error has the fix.
 		return ""
 	case errors.Is(err, transit.ErrProxyDenied): // The error has the fix.
 		return ""

@@ -33,6 +33,8 @@ type side struct {
 	leads bool
 	// mergeID is a joiner's, and as in the message Side.
 	mergeID string
+	// hub is that of the token. It is not sent: each cluster sets it on both sides.
+	hub string
 }
 
 // knownPeer is a cluster for which a side has a peer record.
@@ -44,6 +46,7 @@ type knownPeer struct {
 	introduced  bool // it may be introduced
 	authority   pki.Fingerprint
 	byTransit   bool
+	hub         string // known only on the side that has the record
 	declared    bool
 	// aliasIDs has the alias IDs in the record, or zeros. Only the side that has the
 	// record knows them. info has the peer's real ID.

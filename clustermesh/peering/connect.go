@@ -37,6 +37,8 @@ type ConnectOptions struct {
 	Isolated bool
 	// Path forces a path to the token's cluster. Its peers are unaffected.
 	Path PathChoice
+	// Via agrees to connect through this hub, which must be the token's.
+	Via string
 	// Scope limits what this cluster shares with the token's cluster. A limited
 	// scope implies Isolated.
 	Scope scope.Scope
@@ -76,6 +78,7 @@ func (n *connector) connect(
 	c := n.newConnect(local, t, progress{ordered, began})
 	c.isolated, c.choice, c.scope = o.Isolated || o.Scope.Limited(), o.Path, o.Scope
 	c.lock = lock
+	c.via, c.requested = o.Via, true
 	if err := c.run(ctx); err != nil || c.isolated {
 		return err
 	}
@@ -114,9 +117,12 @@ type connect struct {
 	issuerConn
 	isolated bool
 	choice   PathChoice
-	scope    scope.Scope
-	own      side
-	issuer   side
+	// requested is false in an introduction, where a peer has supplied the token.
+	requested bool
+	via       string
+	scope     scope.Scope
+	own       side
+	issuer    side
 	// request is the issuer's CSR for its user in the local etcd.
 	request []byte
 	// aliases are those that the issuer's CIDRs will get, unless something
@@ -202,6 +208,9 @@ func (c *connect) preflight(ctx context.Context) (err error) {
 		return err
 	}
 	if err := c.checkToken(); err != nil {
+		return err
+	}
+	if err := c.agreeOnHub(); err != nil {
 		return err
 	}
 	if now := c.local.Now(); now.After(c.token.Expires) {
@@ -319,6 +328,7 @@ func (c *connect) readIssuer(resp *LookResponse) (side, error) {
 		return side{}, fmt.Errorf("the token is from cluster %s, but cluster %s responded at %s",
 			c.token.Cluster, issuer.info.Name, c.endpoint)
 	}
+	issuer.hub = c.token.Hub
 	return issuer, nil
 }
 

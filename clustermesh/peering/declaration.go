@@ -29,6 +29,10 @@ type Declaration struct {
 	Path PathChoice
 	// Scope limits what this cluster shares with the peer.
 	Scope scope.Scope
+	// Via is the hub through which the peer is reached, in place of any endpoints.
+	Via string
+	// Relay is as in [Peer].
+	Relay *bool
 	// AllowNodeAddressChange is as in [PathOptions].
 	AllowNodeAddressChange bool
 	// Unreachable is true if the last attempt to contact the peer failed.
@@ -105,11 +109,18 @@ func (d Declaration) Check(self string) *Standing {
 		checkOptionalEndpoints(d.transit()), d.Path.Check(), checkScope(d.Scope)); err != nil {
 		return standing(ReasonInvalidSpec, "%s", err)
 	}
+	if err := checkVia(d.Via, d.Peer, d.Path); err != nil {
+		return standing(ReasonInvalidSpec, "%s", err)
+	}
 	distinct := len(slices.Compact(slices.Sorted(slices.Values(d.Secret))))
 	switch {
 	case d.Peer == self:
 		return standing(ReasonInvalidSpec, "%s is this cluster: a Peering must have the name of the other cluster",
 			self)
+	case d.Via == self && self != "":
+		return standing(ReasonInvalidSpec, "spec.via is this cluster: a hub sets spec.relay instead")
+	case d.Via != "" && len(d.Endpoints)+len(d.TransitEndpoints) > 0:
+		return standing(ReasonInvalidSpec, "spec.via cannot be combined with endpoints or transitEndpoints")
 	case d.SecretErr != nil:
 		return standing(ReasonSecretMissing, "%s", d.SecretErr)
 	case len(d.Secret) < MinSecretSize || distinct < 8:
@@ -125,7 +136,9 @@ func (d Declaration) endpoints() []string { return withPort(d.Endpoints, Default
 func (d Declaration) transit() []string { return withPort(d.TransitEndpoints, transit.DefaultPort) }
 
 // passive reports whether the peer must dial this cluster.
-func (d Declaration) passive() bool { return len(d.Endpoints)+len(d.TransitEndpoints) == 0 }
+func (d Declaration) passive() bool {
+	return d.Via == "" && len(d.Endpoints)+len(d.TransitEndpoints) == 0
+}
 
 // withPort adds the default port where there is none.
 func withPort(endpoints []string, port int) (all []string) {
@@ -141,6 +154,9 @@ func withPort(endpoints []string, port int) (all []string) {
 // contactFailed explains an error of [Holder.pair]. left is true if the peer has
 // ended an earlier connection.
 func contactFailed(self, peer string, left bool, err error) *Standing {
+	if failure, ok := errors.AsType[*hubError](err); ok {
+		return hubContactFailed(self, peer, left, failure)
+	}
 	switch code := codeOf(err); {
 	case errors.Is(err, transit.ErrRejected) && !left:
 		return standing(ReasonWaitingForPeer,

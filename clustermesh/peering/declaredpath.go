@@ -29,12 +29,16 @@ func needsChange(current, declared, satisfied PathChoice) bool {
 // applyPath changes the path to a peer if its declaration asks for that, and returns
 // the peer's record. It keeps the reason for a failure in t.pathErr.
 func (r *Reconciler) applyPath(ctx context.Context, t *declarationState, p Peer) Peer {
+	if err := viaChanged(t.Declaration, p); err != nil {
+		t.pathErr = err
+		return p
+	}
 	declared := cmp.Or(t.Path, ChooseAuto)
 	mark, err := r.h.readMark(ctx, t.Peer)
 	if err != nil || p.Change != nil {
 		return p
 	}
-	if needsChange(p.Choice(), declared, mark.Path) {
+	if t.Via == "" && needsChange(p.Choice(), declared, mark.Path) {
 		if r.h.Now().Before(t.pathRetry) || !r.setPath(ctx, t) {
 			return p
 		}

@@ -89,6 +89,9 @@ func (c *connect) undoAtIssuer(ctx context.Context) error {
 		return c.connector.client.sendLeave(ctx, c.peer, true)
 	}
 	dial := func(ctx context.Context, at string) (net.Conn, error) {
+		if c.token.Hub != "" {
+			return c.network.dialHub(ctx, c.token.Hub, c.token.Cluster)
+		}
 		if slices.Contains(c.token.Transit, at) {
 			return c.network.dialGuest(ctx, at, guestKey(c.token.Secret))
 		}

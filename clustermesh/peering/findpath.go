@@ -164,7 +164,7 @@ func (c *connect) reportTrials(trials ...*trial) {
 // direction to work, and the others both.
 func (t *trial) tryPath(ctx context.Context) (checks []Check, err error) {
 	byTransit := t.own.path.byTransit()
-	if byTransit && slices.Contains(t.token.Transit, t.endpoint) {
+	if byTransit && (t.token.Hub != "" || slices.Contains(t.token.Transit, t.endpoint)) {
 		return nil, nil
 	}
 	ctx, cancel := context.WithCancel(ctx)
@@ -273,6 +273,8 @@ func (c *connect) planPath() {
 	}
 	ours, theirs := c.own.info.Name, c.issuer.info.Name
 	switch a, b := c.own.exposure, c.issuer.exposure; {
+	case c.own.hub != "":
+		c.planHub()
 	case c.own.path == ChooseDirect:
 		c.info(StagePlan, "path: direct, between the node IPs")
 	case c.own.path == ChoosePublic:
@@ -385,6 +387,9 @@ func (c *connect) callPeer(ctx context.Context, send func(*link) error) error {
 func describePath(ctx context.Context, node nodeAccess, p Peer) string {
 	if !p.ByTransit() {
 		return string(p.Choice())
+	}
+	if p.Hub() != "" {
+		return "transit through the hub " + p.Hub()
 	}
 	// Without a report, the transport is left out.
 	switch r, _ := node.report(ctx, p.Name()); r.Transport {

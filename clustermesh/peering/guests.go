@@ -36,6 +36,8 @@ type Guest struct {
 	ID      string    `json:"id"`
 	Key     []byte    `json:"key"`
 	Expires time.Time `json:"expires"`
+	// Hub is the peer through which the guest may also arrive.
+	Hub string `json:"hub,omitempty"`
 }
 
 // noExpiry is the expiry of a Peering's guest, which is deleted with the Peering
@@ -48,9 +50,9 @@ func guestKey(secret []byte) []byte {
 	return mac.Sum(nil)
 }
 
-func putGuest(id string, secret []byte, expires time.Time) kvstore.Op {
+func putGuest(id string, secret []byte, hub string, expires time.Time) kvstore.Op {
 	return kvstore.Op{
-		Kind: kvstore.OpPut, Key: guestsPrefix + id, Value: encode(Guest{id, guestKey(secret), expires.UTC()}),
+		Kind: kvstore.OpPut, Key: guestsPrefix + id, Value: encode(Guest{id, guestKey(secret), expires.UTC(), hub}),
 	}
 }
 
@@ -139,7 +141,7 @@ func (s *tokenStore) admitDeclared(ctx context.Context, all []Declaration) error
 			continue
 		}
 		declared[d.Peer] = true
-		op := putGuest(peeringGuest+d.Peer, d.Secret, noExpiry)
+		op := putGuest(peeringGuest+d.Peer, d.Secret, d.Via, noExpiry)
 		if err := putIfChanged(ctx, s.Store, op.Key, op.Value); err != nil {
 			return err
 		}

@@ -150,6 +150,9 @@ func sealOf(ca *pki.Authority, p Peer) string {
 	if p.IDAlias != (identity.IDAlias{}) {
 		mac.Write(encode(p.IDAlias))
 	}
+	if p.Relay != nil || p.Hub() != "" {
+		mac.Write(encode([]any{"hub", p.Relay, p.Hub()}))
+	}
 	if p.Path.Indirect() {
 		mac.Write(encode([]any{p.Path, p.StoreNames}))
 	}

@@ -98,6 +98,9 @@ func (by *introduction) connectIntroduced(ctx context.Context, k knownPeer) erro
 	// is not a failure.
 	why := fmt.Sprintf("neither it nor %s exposes a transit port: %s, and connect them with a token from that cluster",
 		by.local.Self.Cluster, howToExpose)
+	if by.peer.ByTransit() && k.byTransit {
+		why += fmt.Sprintf(", or through %s with token create --via %[1]s", by.peer.Name())
+	}
 	if !slices.Contains(k.info.Capabilities, CapabilityPaths) {
 		why = tooOldForPaths(k.info)
 	}

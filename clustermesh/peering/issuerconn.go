@@ -25,6 +25,9 @@ type issuerConn struct {
 // dial opens the connection for the token's requests, at whichever address of the
 // token responds first. That does not decide the path.
 func (c *issuerConn) dial(ctx context.Context, own side, report func(Check)) (err error) {
+	if c.token.Hub != "" {
+		return c.dialHub(ctx, own, report)
+	}
 	direct, clashes := c.foreignEndpoints(own)
 	if len(direct)+len(c.token.Transit) == 0 {
 		return &NoPathError{&ConflictError{Cluster: c.token.Cluster, Conflicts: clashes}, tokenAdvice(own, c.token)}

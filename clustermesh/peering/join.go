@@ -104,6 +104,12 @@ func (v *server) authenticateJoiner(
 	if err != nil {
 		return t, local, joiner, issuer, v.localFailure(err)
 	}
+	if t.For != "" && t.ForAuthority == nil { // an introduction
+		if err := local.checkTakeover(issuer, joiner.info.Name, joiner.authority); err != nil {
+			return t, local, joiner, issuer, reject(codes.FailedPrecondition, Refusal_CONFLICT, "%s", err)
+		}
+	}
+	joiner.hub, issuer.hub = t.Hub, t.Hub
 	return t, local, joiner, issuer, nil
 }
 
@@ -211,8 +217,8 @@ func (v *server) Join(ctx context.Context, req *JoinRequest) (*JoinResponse, err
 			return nil, err
 		}
 	}
-	if len(issuer.exposure.Transit) > 0 {
-		guest := putGuest(t.ID, req.GetToken().GetSecret(), v.Now().Add(guestLinger))
+	if len(issuer.exposure.Transit) > 0 || t.Hub != "" {
+		guest := putGuest(t.ID, req.GetToken().GetSecret(), t.Hub, v.Now().Add(guestLinger))
 		_ = v.Store.Put(ctx, guest.Key, guest.Value) // on failure, the guest expires with the token
 	}
 	v.Log.Info("a cluster is joining", "cluster", joiner.info.Name, "token", t.ID, "from", nodelink.RemoteAddr(ctx))

@@ -61,7 +61,7 @@ func (l *localCluster) side(ctx context.Context) (side, error) {
 			info: p.realInfo(), state: p.State, since: p.Since, replaceable: replaceable(p, l.Now()),
 			authority:  pki.FingerprintOf(cert),
 			introduced: p.introduces(), byTransit: p.ByTransit(), endpoints: p.Endpoints,
-			declared: p.Declared, aliasIDs: p.aliasIDs(),
+			declared: p.Declared, aliasIDs: p.aliasIDs(), hub: p.Hub(),
 		})
 	}
 	return own, nil

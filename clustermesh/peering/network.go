@@ -23,6 +23,8 @@ type network struct {
 	dial func(ctx context.Context, network, address string) (net.Conn, error)
 	// dialGuest opens a stream to the peering API behind a transit port.
 	dialGuest func(ctx context.Context, endpoint string, key []byte) (net.Conn, error)
+	// dialTransit is that of the role.
+	dialTransit func(ctx context.Context, cluster, service, address string) (net.Conn, error)
 	// estimates holds an *rtt.Estimate for each cluster.
 	estimates sync.Map
 	// describe is that of the role.

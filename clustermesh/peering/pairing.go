@@ -138,7 +138,7 @@ func (p pairingServer) Pair(req *PairRequest, stream grpc.ServerStreamingServer[
 		return reject(codes.NotFound, Refusal_UNKNOWN, "it has no Peering for this cluster")
 	}
 	options := TokenOptions{
-		TTL: pairConnectTimeout, Isolated: true, Scope: d.Scope, authority: string(req.GetAuthority()),
+		TTL: pairConnectTimeout, Isolated: true, Scope: d.Scope, Via: d.Via, authority: string(req.GetAuthority()),
 	}
 	token, err := h.tokens.create(ctx, local, options, req.GetCluster())
 	if err != nil {
@@ -195,6 +195,9 @@ func (h *Holder) reachDeclared(ctx context.Context, d Declaration) (*link, error
 		return h.network.dialTCP(ctx, at)
 	}
 	pin := nodelink.Pin{Cluster: d.Peer, AnyCA: true, OwnCA: h.party().authority}
+	if d.Via != "" {
+		return h.reachThroughHub(ctx, d, pin)
+	}
 	return h.network.reach(ctx, dial, pin, slices.Concat(d.endpoints(), d.transit()))
 }
 
@@ -246,8 +249,10 @@ func (h *Holder) pairWith(
 		if err != nil || (party{t.Cluster, t.Authority}) != server {
 			return fmt.Errorf("cluster %s sent an invalid token", d.Peer)
 		}
-		// The address that has just worked comes first.
-		if slices.Contains(d.transit(), l.Endpoint) {
+		// The address that has just worked comes first, unless the token has none.
+		if t.Hub != "" {
+			return use(server.authority, resp)
+		} else if slices.Contains(d.transit(), l.Endpoint) {
 			t.setEndpoints(t.Endpoints, nil, merged([]string{l.Endpoint}, t.Transit))
 		} else {
 			t.setEndpoints(merged([]string{l.TLS.RemoteAddr().String()}, t.Endpoints), nil,

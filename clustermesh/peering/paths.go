@@ -173,12 +173,17 @@ func (p *Peer) setPath(choice PathChoice, to side, key LinkKey) {
 	p.Path, p.Transit = choice.path(), nil
 	p.StoreEndpoints, p.Endpoints, p.StoreNames = to.store, to.endpoints, to.storeNames
 	if choice.byTransit() {
-		p.Transit = &Transit{Addresses: to.exposure.Transit, Keys: []LinkKey{key}, Transport: choice.transport()}
+		p.Transit = &Transit{
+			Addresses: to.exposure.Transit, Keys: []LinkKey{key}, Transport: choice.transport(), Hub: to.hub,
+		}
 	}
 }
 
 // pathObstacle returns why two clusters cannot even try an indirect path, or "".
 func pathObstacle(joiner, issuer side, choice PathChoice) string {
+	if joiner.hub != "" || issuer.hub != "" {
+		return hubObstacle(joiner, issuer, choice)
+	}
 	if !choice.path().Indirect() {
 		return ""
 	}
@@ -203,6 +208,8 @@ func pathObstacle(joiner, issuer side, choice PathChoice) string {
 	}
 	return ""
 }
+
+const orUseHub = "; or connect through a third cluster that has one: see clustermesh hub allow --help"
 
 const howToExpose = "expose one with clustermesh upgrade --transit loadbalancer, " +
 	"with transit.service in Helm, or with the setting peering.transitEndpoints"
@@ -278,7 +285,7 @@ func tokenAdvice(own side, t Token) string {
 			t.Cluster, own.info.Name)
 	}
 	return "if the clusters' nodes cannot reach each other, one cluster needs a transit port: " + howToExpose +
-		", and create the token in that cluster"
+		", and create the token in that cluster" + orUseHub
 }
 
 // pathAdvice returns the fix for when the issuer responds but no path works.

@@ -73,6 +73,9 @@ type Peer struct {
 	StoreNames []string `json:"storeNames,omitempty"`
 	// Transit is set if the path is transit, until the peer has left.
 	Transit *Transit `json:"transit,omitempty"`
+	// Relay is whether this cluster is a hub for the peer. If it is nil, the
+	// agents' configuration decides. See [Peer.Relays].
+	Relay *bool `json:"relay,omitempty"`
 	// Change is set while the path is being changed. Agents apply [Peer.At].
 	Change *PathChange `json:"change,omitempty"`
 	// Authority is the peer's CA certificate. Cert is the client certificate

@@ -171,6 +171,10 @@ func (r *Reconciler) check(ctx context.Context, t *declarationState, p Peer) {
 			t.applied = t.Version
 		}
 	}
+	if err := r.applyRelay(ctx, t.Declaration, p); err != nil {
+		t.last.Reason, t.last.Message = ReasonPending, sanitize("cannot apply spec.relay: "+err.Error())
+		return
+	}
 	p = r.applyPath(ctx, t, p)
 	theirs, err := r.h.Ask(ctx, p)
 	if err == nil {
@@ -274,7 +278,7 @@ func (r *Reconciler) join(ctx context.Context, t *declarationState) {
 			}}
 			return nil
 		}
-		options := ConnectOptions{Isolated: true, Path: path, Scope: t.Scope}
+		options := ConnectOptions{Isolated: true, Path: path, Scope: t.Scope, Via: t.Via}
 		failure = r.h.Connect(ctx, resp.GetToken(), options, func(e Event) {
 			if e.Notice || e.Stage == StageRenumber {
 				r.h.Log.Info(e.Text, "cluster", t.Peer)

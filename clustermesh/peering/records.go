@@ -119,15 +119,17 @@ type TokenRecord struct {
 	// created for an introduction.
 	For string `json:"for,omitempty"`
 	// ForAuthority is the fingerprint of that cluster's CA, on tokens of a pairing.
-	ForAuthority []byte    `json:"forAuthority,omitempty"`
-	UsedBy       string    `json:"usedBy,omitempty"`
-	UsedAt       time.Time `json:"usedAt,omitzero"`
+	ForAuthority []byte `json:"forAuthority,omitempty"`
+	// Hub is the only cluster through which the token may be used, if any.
+	Hub    string    `json:"hub,omitempty"`
+	UsedBy string    `json:"usedBy,omitempty"`
+	UsedAt time.Time `json:"usedAt,omitzero"`
 }
 
 // recordOf returns the stored record for a token.
 func recordOf(t Token) TokenRecord {
 	sum := sha256.Sum256(t.Secret)
-	return TokenRecord{ID: t.ID, Expires: t.Expires, Secret: sum[:]}
+	return TokenRecord{ID: t.ID, Expires: t.Expires, Secret: sum[:], Hub: t.Hub}
 }
 
 func tokenKey(id string) string { return tokensPrefix + id }

@@ -138,6 +138,8 @@ func checkChangeable(p Peer, now time.Time) error {
 	switch {
 	case p.State != Connected:
 		return fmt.Errorf("the state of peer %s is %s, not connected", p.Name(), p.State)
+	case p.Hub() != "":
+		return errHubPath
 	case p.Change != nil:
 		return fmt.Errorf("another change of the path to %s is in progress: try again within %s",
 			p.Name(), max(p.Change.Expires.Sub(now), 0).Round(time.Second)+5*time.Second)

@@ -24,8 +24,12 @@ import (
 	"causeway/lb"
 )
 
-// TokenPrefix begins every token. The digit is the format version.
+// TokenPrefix begins a token. The digit is the format version.
 const TokenPrefix = "cm1."
+
+// hubTokenPrefix begins a token that has its hub's name in place of endpoints. A
+// release without hubs rejects it as too new.
+const hubTokenPrefix = "cm2."
 
 const (
 	maxToken     = 2 << 10 // characters
@@ -53,6 +57,9 @@ type Token struct {
 	Expires   time.Time
 	// Transit lists the issuer's transit port (host:port), if it exposes one.
 	Transit []string
+	// Hub is the cluster through which the issuer is reached. There are then no
+	// addresses.
+	Hub string
 }
 
 // transitMark precedes the transit addresses among a token's endpoints. Older
@@ -109,8 +116,10 @@ func checkID(id string) error {
 // never be logged.
 func (t Token) String() string {
 	id, _ := idEncoding.DecodeString(t.ID)
-	endpoints := t.Endpoints
-	if len(t.Transit) > 0 {
+	prefix, endpoints := TokenPrefix, t.Endpoints
+	if t.Hub != "" {
+		prefix, endpoints = hubTokenPrefix, []string{t.Hub}
+	} else if len(t.Transit) > 0 {
 		endpoints = slices.Concat(endpoints, []string{transitMark}, t.Transit)
 	}
 	body, err := tokenEncoding.Marshal(encodedToken{
@@ -121,7 +130,7 @@ func (t Token) String() string {
 		panic(fmt.Sprintf("peering: a token does not marshal: %v", err)) // strings, bytes and numbers always marshal
 	}
 	sum := sha256.Sum256(body)
-	return TokenPrefix + base64.RawURLEncoding.EncodeToString(append(body, sum[:checksumSize]...))
+	return prefix + base64.RawURLEncoding.EncodeToString(append(body, sum[:checksumSize]...))
 }
 
 // LogValue keeps the secret out of logs.
@@ -145,6 +154,10 @@ var tokenVersion = regexp.MustCompile(`^cm[0-9]{1,3}\.`)
 func ParseToken(text string) (Token, error) {
 	text = strings.TrimSpace(text)
 	payload, ours := strings.CutPrefix(text, TokenPrefix)
+	hasHub := !ours && strings.HasPrefix(text, hubTokenPrefix)
+	if hasHub {
+		payload, ours = text[len(hubTokenPrefix):], true
+	}
 	switch {
 	case !ours && tokenVersion.MatchString(text):
 		return Token{}, errNewToken
@@ -165,8 +178,10 @@ func ParseToken(text string) (Token, error) {
 	if !bytes.Equal(raw[len(body):], sum[:checksumSize]) {
 		return Token{}, errCorruptToken
 	}
-	t, err := decodeToken(body)
-	if err != nil {
+	t, err := decodeToken(body, hasHub)
+	if errors.Is(err, errNewToken) {
+		return Token{}, err
+	} else if err != nil {
 		return Token{}, fmt.Errorf("the token was not created by Causeway: %w", err)
 	}
 	if t.String() != text {
@@ -175,7 +190,7 @@ func ParseToken(text string) (Token, error) {
 	return t, nil
 }
 
-func decodeToken(body []byte) (Token, error) {
+func decodeToken(body []byte, hasHub bool) (Token, error) {
 	var e encodedToken
 	if err := tokenDecoding.Unmarshal(body, &e); err != nil {
 		return Token{}, errors.New("invalid contents") // CBOR errors may quote the secret
@@ -189,12 +204,18 @@ func decodeToken(body []byte) (Token, error) {
 	if err := checkMesh(e.Mesh); err != nil {
 		return Token{}, err
 	}
-	if err := checkEndpoints(e.Endpoints); err != nil {
+	var hub string
+	if hasHub {
+		if len(e.Endpoints) != 1 || checkClusterName(e.Endpoints[0]) != nil {
+			return Token{}, errNewToken // This leaves room for other uses of the version.
+		}
+		hub, e.Endpoints = e.Endpoints[0], nil
+	} else if err := checkEndpoints(e.Endpoints); err != nil {
 		return Token{}, err
 	}
 	t := Token{
 		Mesh: e.Mesh, Cluster: e.Cluster, ID: idEncoding.EncodeToString(e.ID), Secret: e.Secret, Endpoints: e.Endpoints,
-		Authority: pki.Fingerprint(e.Authority), Expires: time.Unix(e.Expires, 0).UTC(),
+		Authority: pki.Fingerprint(e.Authority), Expires: time.Unix(e.Expires, 0).UTC(), Hub: hub,
 	}
 	if i := slices.Index(e.Endpoints, transitMark); i > 0 {
 		t.Endpoints, t.Transit = e.Endpoints[:i:i], e.Endpoints[i+1:]

@@ -39,6 +39,8 @@ type TokenOptions struct {
 	// Scope limits what this cluster shares with the joining cluster. A limited
 	// scope implies Isolated.
 	Scope scope.Scope
+	// Via makes the token valid only through this hub, and implies Isolated.
+	Via string
 	// authority, if set, is the fingerprint of the only CA that may use the token.
 	// It is a string so that the struct stays comparable, as released.
 	authority string
@@ -67,6 +69,12 @@ func (s *tokenStore) create(ctx context.Context, local *localCluster, o TokenOpt
 	t.Expires = now.Add(o.TTL).Truncate(time.Second).UTC()
 	exposure := local.ownExposure(ctx)
 	t.setEndpoints(local.ownEndpoints(), exposure.PublicEndpoints, exposure.Transit)
+	if o.Via != "" {
+		if err := t.setHub(ctx, local, o.Via); err != nil {
+			return Token{}, err
+		}
+		o.Isolated = true
+	}
 	if _, err := ParseToken(t.String()); err != nil {
 		return Token{}, fmt.Errorf(
 			"create a token: %w: set peering.endpoints to addresses that other clusters can reach", err)
@@ -80,8 +88,8 @@ func (s *tokenStore) create(ctx context.Context, local *localCluster, o TokenOpt
 		record.ForAuthority = []byte(o.authority)
 	}
 	writes := []kvstore.Op{{Kind: kvstore.OpPut, Key: tokenKey(t.ID), Value: encodeTokenRecord(record)}}
-	if len(t.Transit) > 0 {
-		writes = append(writes, putGuest(t.ID, t.Secret, t.Expires))
+	if len(t.Transit) > 0 || t.Hub != "" {
+		writes = append(writes, putGuest(t.ID, t.Secret, t.Hub, t.Expires))
 	}
 	if err := s.Store.Txn(ctx, []kvstore.Condition{{Key: tokenKey(t.ID)}}, writes); err != nil {
 		return Token{}, fmt.Errorf("write the token's record: %w", err)

@@ -18,6 +18,9 @@ type Transit struct {
 	Keys []LinkKey `json:"keys"`
 	// Transport is TransportUDP or TransportTCP if one is forced.
 	Transport string `json:"transport,omitempty"`
+	// Hub is the transit peer that relays between the two clusters, if any. There
+	// are then no links of their own, so the other fields have no effect.
+	Hub string `json:"hub,omitempty"`
 }
 
 // Transports of pod traffic between transit nodes.
@@ -77,7 +80,7 @@ func checkPath(p Peer) error {
 			return fmt.Errorf("%s does not have %d bytes", k, linkKeySize)
 		}
 	}
-	return checkOptionalEndpoints(t.Addresses)
+	return errors.Join(checkOptionalEndpoints(t.Addresses), checkVia(t.Hub, p.Name(), ""))
 }
 
 // CheckEndpoints validates a list of host:port that is advertised to peers.

@@ -43,7 +43,8 @@ A merge that cannot finish continues in the background, and "clustermesh status"
 
 It finds the best path that works: direct between the node IPs, between the nodes' public
 addresses (1:1 NAT), or through transit nodes over UDP or else TLS. If only one cluster
-exposes a transit port, TOKEN must come from that cluster.
+exposes a transit port, TOKEN must come from that cluster. If neither does, --via
+connects them through a third that does: see "clustermesh hub allow".
 
 A connection with an expired certificate is replaced. Any other existing connection must
 be disconnected first. To change only its path, use "clustermesh peers set-path".
@@ -89,7 +90,7 @@ Exit codes:
 			if req.Path == string(peering.ChooseAuto) {
 				req.Path = "" // Older agents reject the field.
 			}
-			if manifests.path = req.Path; manifests.wanted() {
+			if manifests.path, manifests.via = req.Path, req.Via; manifests.wanted() {
 				return connector{&e.console}.printPeerings(cmd.Context(), manifests, kube, args, f)
 			}
 			if kube.wanted() {
@@ -117,6 +118,7 @@ Exit codes:
 	cmd.Flags().BoolVar(&req.Isolated, "isolated", false, "connect only to that cluster, not to its peers")
 	cmd.Flags().StringVar(&req.Path, "path", string(peering.ChooseAuto), "force a `PATH`: direct, public, transit, transit-udp or transit-tcp")
 	_ = cmd.RegisterFlagCompletionFunc("path", cobra.FixedCompletions(pathChoices(), cobra.ShellCompDirectiveNoFileComp)) // The flag exists.
+	cmd.Flags().StringVar(&req.Via, "via", "", "connect through the `HUB`, a transit peer of both clusters")
 	cmd.Flags().DurationVar(&timeout, "timeout", 5*time.Minute, "time to wait before rolling back")
 	return cmd
 }
@@ -204,7 +206,7 @@ func (cn connector) showJoin(
 	case err != nil && strings.Contains(err.Error(), `unknown field "path"`):
 		return errors.New("this cluster's release does not support --path: upgrade it, or omit the flag")
 	case err != nil:
-		return v.hidden(err)
+		return v.hidden(explainOldVia(err))
 	case v.last.NoPath:
 		return noPathError{v.hidden(errors.New(v.last.Error))}
 	case v.last.Error != "":

@@ -77,9 +77,11 @@ func (cn connector) joinClusters(
 		}
 	}()
 	issue := func(issuer, joiner *api.Client) error {
-		token, err := issuer.CreateToken(ctx, api.TokenRequest{TTL: int64((timeout + tokenMargin) / time.Second)})
+		token, err := issuer.CreateToken(ctx, api.TokenRequest{
+			TTL: int64((timeout + tokenMargin) / time.Second), Via: req.Via,
+		})
 		if err != nil {
-			return fmt.Errorf("create a token at %s: %w", issuer.Socket(), err)
+			return fmt.Errorf("create a token at %s: %w", issuer.Socket(), explainOldVia(err))
 		}
 		unused = append(unused, issuedToken{token, issuer, joiner})
 		return nil
@@ -96,7 +98,7 @@ func (cn connector) joinClusters(
 		return err
 	}
 	canReverse := func() bool { return issue(from, to) == nil && len(unused[1].Transit) > 0 }
-	if unused[0].DialOnly && canReverse() {
+	if req.Via == "" && unused[0].DialOnly && canReverse() {
 		return use(1)
 	}
 	err := use(0)

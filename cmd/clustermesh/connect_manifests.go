@@ -21,6 +21,8 @@ type manifestFlags struct {
 	dir string
 	// path is --path, or empty for the default.
 	path string
+	// via is --via.
+	via string
 	// ends override what is read from the clusters of --context and --to.
 	ends [2]install.PeeringEnd
 }
@@ -53,7 +55,7 @@ func (cn connector) printPeerings(ctx context.Context, m manifestFlags, k kubeCo
 		return usageError("--dry-run only supports -o yaml")
 	}
 	for i, name := range []string{k.context, k.to} {
-		m.ends[i].Path = peering.PathChoice(m.path)
+		m.ends[i].Path, m.ends[i].Via = peering.PathChoice(m.path), m.via
 		if err := completeEnd(ctx, &m.ends[i], kubeFlags{k.kubeconfig, name, k.namespace}); err != nil {
 			return err
 		}
@@ -88,7 +90,9 @@ func completeEnd(ctx context.Context, end *install.PeeringEnd, k kubeFlags) erro
 		if found, err = c.PeeringEnd(ctx, k.namespace); err != nil {
 			return err
 		}
-		end.Endpoints, end.Transit = found.Endpoints, found.Transit
+		if end.Via == "" {
+			end.Endpoints, end.Transit = found.Endpoints, found.Transit
+		}
 	}
 	end.Name = cmp.Or(end.Name, found.Name, k.clusterName())
 	return nil

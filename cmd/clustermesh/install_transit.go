@@ -39,6 +39,8 @@ func (i *podInstallFlags) addTransit(flags *pflag.FlagSet) {
 	i.setters["transit-service-port"] = func(o *install.Options) error { o.Transit.ServicePort = *port; return nil }
 	tcpOnly := flags.Bool("transit-tcp-only", false, "leave UDP out of the transit Service, for load balancers that cannot serve both protocols")
 	i.setters["transit-tcp-only"] = func(o *install.Options) error { o.Transit.TCPOnly = *tcpOnly; return nil }
+	hub := flags.Bool("transit-hub", false, "relay between all transit peers that agree to it, as their hub")
+	i.setters["transit-hub"] = func(o *install.Options) error { o.Transit.Hub = *hub; return nil }
 	i.addTransitProxy(flags)
 }
 

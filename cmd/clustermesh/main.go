@@ -192,7 +192,8 @@ a Service can have backends in any of them.`,
 	addGroup(root, "install", "Install on Kubernetes:", newInstallCommand(e), newUpgradeCommand(e), newUninstallCommand(e),
 		newValuesCommand(e), newHandoverCommand(e), newCRDsCommand(e), newDashboardsCommand(e))
 	addGroup(root, "join", "Connect clusters:",
-		newTokenCommand(e), newConnectCommand(e), newPeersCommand(e), newDisconnectCommand(e), newCertsCommand(e), newConnectivityCommand(e), newTroubleshootCommand(e), newBundleCommand(e))
+		newTokenCommand(e), newConnectCommand(e), newPeersCommand(e), newDisconnectCommand(e),
+		newHubCommand(e), newCertsCommand(e), newConnectivityCommand(e), newTroubleshootCommand(e), newBundleCommand(e))
 	addGroup(root, "ask", "Inspect and manage:",
 		newTopCommand(e), newUICommand(e), newStatusCommand(e), newMembersCommand(e), newDrainCommand(e), newEncryptionCommand(e), newKeyringCommand(e), newNodeCommand(e), newEndpointCommand(e), newIdentityCommand(e),
 		newAddressCommand(e), newServiceCommand(e), newFlowsCommand(e), newObserveCommand(e), newHubbleCommand(e), newPolicyCommand(e), newGatewayCommand(e),

@@ -15,6 +15,9 @@ func peerPathText(x *api.Peer) string {
 		return printable(x.PathText())
 	}
 	text := fmt.Sprintf("%s through %s, RTT %.2f ms", x.PathText(), strings.Join(t.Via, ", "), api.Milliseconds(t.RTT))
+	if t.Spoke {
+		text += "; this cluster is a hub for it"
+	}
 	if t.UDPLoss > 0 && !t.AvoidsUDP() {
 		text += fmt.Sprintf(", UDP loss %.1f%%", 100*t.UDPLoss)
 	}

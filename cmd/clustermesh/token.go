@@ -26,6 +26,7 @@ func newTokenCommand(e *env) *cobra.Command {
 func newTokenCreateCommand(e *env) *cobra.Command {
 	var ttl time.Duration
 	var isolated bool
+	var via string
 	f := formatTable
 	cmd := &cobra.Command{
 		Use:   "create",
@@ -35,6 +36,8 @@ token is written to stdout.
 
 The token contains this cluster's addresses, its identity and a secret. Treat it like a
 password until it is used or expires.
+
+With --via, the other cluster connects through that hub. Do not let the hub see the token.
 
 Exit codes:
   0  token created
@@ -53,15 +56,17 @@ Exit codes:
 				return err
 			}
 			defer c.Close()
-			t, err := c.CreateToken(cmd.Context(), api.TokenRequest{TTL: int64(ttl / time.Second), Isolated: isolated})
+			req := api.TokenRequest{TTL: int64(ttl / time.Second), Isolated: isolated, Via: via}
+			t, err := c.CreateToken(cmd.Context(), req)
 			if err != nil {
-				return err
+				return explainOldVia(err)
 			}
 			return e.showToken(f, t)
 		},
 	}
 	e.outputFlag(cmd, &f)
 	cmd.Flags().DurationVar(&ttl, "ttl", 15*time.Minute, "token lifetime, 10s to 24h")
+	cmd.Flags().StringVar(&via, "via", "", "make the token valid only through the `HUB`, a transit peer of both")
 	cmd.Flags().BoolVar(&isolated, "isolated", false, "do not introduce the joining cluster to this cluster's peers")
 	return cmd
 }
@@ -73,8 +78,12 @@ func (e *env) showToken(f format, t *api.Token) error {
 	}
 	if e.terminalErr {
 		left := duration(t.Expires.Sub(e.now()).Round(time.Second))
-		fmt.Fprintf(e.err, "To connect to %s, run this in the other cluster, with the line below as TOKEN:\n  clustermesh connect TOKEN\nThe token can be used once, and expires at %s (in %s).\n",
-			printable(t.Cluster), t.Expires.Local().Format(time.TimeOnly), left)
+		flags := ""
+		if t.Via != "" {
+			flags = " --via " + printable(t.Via)
+		}
+		fmt.Fprintf(e.err, "To connect to %s, run this in the other cluster, with the line below as TOKEN:\n  clustermesh connect TOKEN%s\nThe token can be used once, and expires at %s (in %s).\n",
+			printable(t.Cluster), flags, t.Expires.Local().Format(time.TimeOnly), left)
 	}
 	_, err := fmt.Fprintln(e.out, printable(t.Text))
 	return err
@@ -109,6 +118,9 @@ func tokenState(t api.TokenInfo) string {
 	state := t.State
 	if t.Isolated {
 		state += ", isolated"
+	}
+	if t.Via != "" {
+		state += ", via " + t.Via
 	}
 	if t.For != "" {
 		state += ", for " + t.For

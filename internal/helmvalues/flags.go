@@ -111,6 +111,7 @@ var values = map[string]string{
 	"transit-annotation":       "transit.annotations",
 	"transit-cluster-port":     "ports.transitCluster",
 	"transit-forward-port":     "ports.transitForward",
+	"transit-hub":              "transit.hub=true",
 	"transit-no-proxy":         "transit.noProxy",
 	"transit-port":             "ports.transit",
 	"transit-proxy":            "transit.proxy",

@@ -53,6 +53,7 @@ var agentSettings = []agentSetting{
 	{section: "peering", key: "port", value: "ports.peering"},
 	{section: "peering", key: "transitEndpoints", value: "transit.addresses"},
 	{section: "transit", key: "expose", value: "transit.service", flag: true},
+	{section: "transit", key: "hub", value: "transit.hub"},
 	{section: "transit", key: "port", value: "ports.transit"},
 	{section: "transit", key: "clusterPort", value: "ports.transitCluster"},
 	{section: "transit", key: "forwardPort", value: "ports.transitForward"},

@@ -76,8 +76,9 @@ type PeeringEnd struct {
 	Endpoints []string
 	// Transit lists its transit port, if it exposes one.
 	Transit []string
-	// Path is spec.path.
+	// Path is spec.path, and Via spec.via.
 	Path peering.PathChoice
+	Via  string
 }
 
 // peeringEndpoints is how many nodes a generated Peering lists.
@@ -153,7 +154,7 @@ func PeeringManifests(namespace string, ends [2]PeeringEnd) (manifests [2][]byte
 		peer := ends[1-i]
 		d := peering.Declaration{
 			Peer: peer.Name, Endpoints: peer.Endpoints, TransitEndpoints: peer.Transit, Path: peer.Path,
-			Secret: []byte(shared),
+			Secret: []byte(shared), Via: peer.Via,
 		}
 		if invalid := d.Check(own.Name); invalid != nil {
 			return manifests, fmt.Errorf("the Peering for cluster %q: %s", peer.Name, invalid.Message)
@@ -164,7 +165,7 @@ func PeeringManifests(namespace string, ends [2]PeeringEnd) (manifests [2][]byte
 		secret.Object["data"] = map[string]any{peerings.SecretKey: []byte(shared)}
 		resource.SetName(peer.Name)
 		spec := peerings.Spec{Endpoints: peer.Endpoints, TransitEndpoints: peer.Transit, Path: peer.Path}
-		spec.SecretRef.Name = secret.GetName()
+		spec.SecretRef.Name, spec.Via = secret.GetName(), peer.Via
 		if resource.Object["spec"], err = runtime.DefaultUnstructuredConverter.ToUnstructured(&spec); err != nil {
 			return manifests, err
 		}

@@ -43,6 +43,8 @@ type Transit struct {
 	Annotations map[string]string `json:"annotations,omitempty"`
 	// Addresses are what peers dial, each HOST:PORT. The default is the Service's.
 	Addresses []string `json:"addresses,omitempty"`
+	// Hub relays between all transit peers that agree to it.
+	Hub bool `json:"hub,omitempty"`
 	TransitProxy
 }
 
@@ -132,6 +134,8 @@ transit:
   annotations: {}
   # What peers dial, each HOST:PORT. Default: the Service's addresses.
   addresses: []
+  # Relay between all transit peers that agree to it; see docs/use/hubs.md.
+  hub: false
   # HTTP proxy through which this cluster dials its peers, such as http://proxy.example.com:3128.
   proxy: ""
   # Comma-separated domains, IPs and CIDRs to dial without it.

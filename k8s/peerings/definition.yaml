@@ -54,6 +54,18 @@ spec:
                   Editing it moves both clusters to the new path without disconnecting them.
                 type: string
                 enum: [auto, direct, public, transit, transit-udp, transit-tcp]
+              via:
+                description: >-
+                  Connects through this hub, a transit peer of both clusters, in place of any endpoints. Both
+                  Peerings need it. To change it, delete the Peering and create it again.
+                type: string
+                maxLength: 63
+                pattern: '^[a-z0-9]([-a-z0-9]*[a-z0-9])?$'
+              relay:
+                description: >-
+                  Lets the other cluster use this one as a hub, to reach the other peers that have it. The
+                  default is the setting transit.hub.
+                type: boolean
               allowNodeAddressChange:
                 description: >-
                   Lets an edit of path move connected clusters to or from the direct path. That ends open

@@ -55,6 +55,8 @@ type Spec struct {
 
 	AllowNodeAddressChange bool   `json:"allowNodeAddressChange,omitempty"`
 	ReplaceCA              string `json:"replaceCA,omitempty"`
+	Via                    string `json:"via,omitempty"`
+	Relay                  *bool  `json:"relay,omitempty"`
 }
 
 // Status is described in definition.yaml.

@@ -259,6 +259,9 @@ func (c *Client) Dial(ctx context.Context, target Target) (net.Conn, error) {
 		select {
 		case <-time.After(dialRetryDelay):
 		case <-ctx.Done():
+			if target.Service == Onward { // Its errors name the hub and both clusters.
+				return nil, last
+			}
 			return nil, fmt.Errorf("reach %s of cluster %s through a transit node: %w",
 				target.Service, target.Cluster, last)
 		}

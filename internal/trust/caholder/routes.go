@@ -29,7 +29,8 @@ type Routes struct {
 		Backup(ctx context.Context) (api.Backup, error)
 		Restore(ctx context.Context, from api.Backup, overwrite bool) (api.Restored, error)
 	}
-	SetPath SetPathFunc
+	SetPath  SetPathFunc
+	SetRelay func(ctx context.Context, name string, allow bool) error
 	// Problems returns the reasons why the cluster cannot connect to another now.
 	Problems func() []string
 	Now      func() time.Time
@@ -50,6 +51,7 @@ func (s Routes) Handle(mux *http.ServeMux) {
 		"POST " + api.PathBackup:                              s.backup,
 		"POST " + api.PathRestore:                             s.restore,
 		"POST " + api.PathPeers + "/{name}" + api.PathSetPath: s.setPath,
+		"POST " + api.PathPeers + "/{name}" + api.PathRelay:   s.setRelay,
 		"POST " + api.PathXDSCert: func(w http.ResponseWriter, r *http.Request) {
 			s.clientCertificate(w, r, pki.UserXDS)
 		},
@@ -83,7 +85,7 @@ func (s Routes) createToken(w http.ResponseWriter, r *http.Request) {
 		return
 	}
 	token, err := s.Peering.CreateToken(r.Context(), peering.TokenOptions{
-		TTL: time.Duration(req.TTL) * time.Second, Isolated: req.Isolated,
+		TTL: time.Duration(req.TTL) * time.Second, Isolated: req.Isolated, Via: req.Via,
 	})
 	if err != nil {
 		api.Answer(w, nil, err)
@@ -91,7 +93,7 @@ func (s Routes) createToken(w http.ResponseWriter, r *http.Request) {
 	}
 	api.Answer(w, api.Token{
 		Text: token.String(), ID: token.ID, Expires: token.Expires, Cluster: token.Cluster, Endpoints: token.Endpoints,
-		Transit: token.Transit, DialOnly: len(token.Transit) == 0,
+		Transit: token.Transit, DialOnly: len(token.Transit) == 0, Via: token.Hub,
 	}, nil)
 }
 
@@ -101,7 +103,7 @@ func (s Routes) tokens(w http.ResponseWriter, r *http.Request) {
 	for _, t := range records {
 		info := api.TokenInfo{
 			ID: t.ID, Created: t.Created, Expires: t.Expires, Node: t.Node, State: "open", Isolated: t.Isolated,
-			For: t.For, UsedBy: t.UsedBy, UsedAt: t.UsedAt,
+			For: t.For, UsedBy: t.UsedBy, UsedAt: t.UsedAt, Via: t.Hub,
 		}
 		switch {
 		case t.UsedBy != "":
@@ -129,6 +131,7 @@ func (s Routes) connect(w http.ResponseWriter, r *http.Request) {
 		return
 	}
 	options := peering.ConnectOptions{Isolated: req.Isolated, Path: peering.PathChoice(req.Path)}
+	options.Via = req.Via
 	if err := options.Path.Check(); err != nil {
 		api.Answer(w, nil, api.Invalid("%w", err))
 		return

@@ -215,11 +215,9 @@ func (p *peer) receive(link *path, h wire.Header, run wire.Run) {
 		}
 	case wire.Handover:
 		p.relayFrames(h, run)
+	case wire.Relayed:
+		p.receiveRelayed(h, run)
 	case wire.Data:
-		if h.Peer != 0 {
-			p.receiveRelayed(h, run)
-			return
-		}
 		h.Peer = p.id
 		p.received.Add(uint64(len(run.Bytes)))
 		p.hub.toNode(h, run, true)
@@ -254,7 +252,7 @@ func (p *peer) send(h wire.Header, run wire.Run) {
 func (p *peer) bestLink(h wire.Header) (best *path) {
 	var top rank // A link that has never responded stays below this.
 	for _, link := range *p.links.Load() {
-		if link.kind == forStreams || link.closed() {
+		if link.kind == forStreams || link.closed() || h.Kind == wire.Relayed && !link.queried.Load() {
 			continue
 		}
 		if r := link.rank(h, p.classOf(link), h.Dst); r.above(top) {

@@ -79,6 +79,7 @@ func (s *spoke) publish(r reach) {
 // nothing about the others.
 func (p *peer) answerQueries(link *path, queries []wire.RouteQuery) {
 	own, spokes := p.spoke.Load(), p.hub.tables.Load().spokes
+	mark(&link.queried)
 	routes := make([]wire.Route, len(queries))
 	for i, q := range queries {
 		switch to := spokes[q.Cluster]; {
@@ -97,7 +98,7 @@ func (p *peer) answerQueries(link *path, queries []wire.RouteQuery) {
 }
 
 // relayFrames passes a peer's frames on to the spoke that they name. They leave
-// as Data, which no transit node passes to another cluster, so they cannot loop.
+// as Relayed, which no transit node passes to another cluster, so they cannot loop.
 func (p *peer) relayFrames(h wire.Header, run wire.Run) {
 	from, to := p.spoke.Load(), (*spoke)(nil)
 	if other := p.hub.tables.Load().byID[h.Peer]; other != nil && other != p {
@@ -108,7 +109,7 @@ func (p *peer) relayFrames(h wire.Header, run wire.Run) {
 		return
 	}
 	mark(&to.peer.busy)
-	h.Kind, h.Peer = wire.Data, p.id
+	h.Kind, h.Peer = wire.Relayed, p.id
 	if link := to.peer.bestLink(h); link == nil {
 		p.hub.drops.add(dropNoPath, run.Len())
 	} else if link.forward(h, run) {

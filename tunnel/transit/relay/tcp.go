@@ -58,7 +58,7 @@ func carryOverTLS(p *path, conn *tls.Conn, socket *tcpSocket) *tcpCarrier {
 }
 
 func (c *tcpCarrier) send(h wire.Header, run wire.Run) error {
-	if h.HasDatagram() && h.Peer != 0 {
+	if h.Kind == wire.Handover || h.Kind == wire.Relayed {
 		for _, r := range c.relayed.push(h.Peer, newRecord(h, run)) {
 			c.drop(r)
 		}

@@ -28,6 +28,7 @@ const (
 	Reach // A transit node's links have changed. On a link, see routes.go.
 	Close
 	Padding // Test traffic, only for a hub that has sent a PongBody.
+	Relayed // Data from a cluster's hub, only on a link that has sent a RouteQuery.
 )
 
 // HeaderSize is the size of a frame without its payload.
@@ -49,8 +50,8 @@ const (
 type Header struct {
 	Kind Kind
 	// Peer is the ID of the other cluster, between a node and its transit nodes.
-	// On a link it is 0, unless one end is a hub that relays the frame. It is then
-	// the hub's ID for the cluster behind it.
+	// On a link, the key determines the cluster. Only Handover and Relayed use the
+	// field there, for the hub's ID of the cluster behind it.
 	Peer             uint8
 	SrcSlot, DstSlot uint8
 	Src, Dst         NodeID
@@ -65,7 +66,7 @@ func Parse(frame []byte) (h Header, session uint32, ok bool) {
 		Kind: Kind(frame[0]), Peer: frame[atPeer], SrcSlot: frame[atSrcSlot], DstSlot: frame[atDstSlot],
 		Src: NodeID(binary.BigEndian.Uint64(frame[atSrc:])), Dst: NodeID(binary.BigEndian.Uint64(frame[atDst:])),
 	}
-	if h.Kind < Data || h.Kind > Padding || h.SrcSlot > 1 || h.DstSlot > 1 {
+	if h.Kind < Data || h.Kind > Relayed || h.SrcSlot > 1 || h.DstSlot > 1 {
 		return Header{}, 0, false
 	}
 	return h, binary.BigEndian.Uint32(frame[atSession:]), true
@@ -80,7 +81,7 @@ func (h Header) put(frame []byte, session uint32, counter uint64) {
 }
 
 // HasDatagram reports whether the payload is a WireGuard datagram.
-func (h Header) HasDatagram() bool { return h.Kind == Data || h.Kind == Handover }
+func (h Header) HasDatagram() bool { return h.Kind == Data || h.Kind == Handover || h.Kind == Relayed }
 
 // Run is a sequence of frames of Size bytes each, except that the last may be
 // shorter. It is the layout of UDP GSO and GRO, so a relay rewrites the headers
