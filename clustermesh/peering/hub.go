@@ -97,7 +97,8 @@ func hubObstacle(joiner, issuer side, choice PathChoice) string {
 // its record can be replaced, and then introduce itself under the name. A name
 // that a Peering expects through a hub is reserved likewise.
 func (l *localCluster) checkTakeover(own side, name string, authority pki.Fingerprint) error {
-	if slices.ContainsFunc(l.holders.listGuests(), func(g Guest) bool { return g.ID == peeringGuest+name && g.Hub != "" }) {
+	reserves := func(g Guest) bool { return g.ID == peeringGuest+name && g.Hub != "" }
+	if slices.ContainsFunc(l.holders.listGuests(), reserves) {
 		return fmt.Errorf("cluster %s has a Peering for %s through a hub, so it accepts no introduction of it",
 			own.info.Name, name)
 	}

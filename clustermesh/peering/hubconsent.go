@@ -33,7 +33,8 @@ func (s *Service) SetRelay(ctx context.Context, peer string, allow bool) error {
 	case !found || p.State != Connected:
 		return fmt.Errorf("cluster %s is not a connected peer: see clustermesh peers", peer)
 	case p.Declared:
-		return fmt.Errorf("peer %s is managed by a Peering resource: set spec.relay with kubectl edit peering %[1]s", peer)
+		return fmt.Errorf("peer %s is managed by a Peering resource: set spec.relay with kubectl edit peering %[1]s",
+			peer)
 	case allow && p.Hub() != "":
 		return fmt.Errorf("peer %s is reached through the hub %s, and a path can have only one hub", peer, p.Hub())
 	case allow && !p.ByTransit():

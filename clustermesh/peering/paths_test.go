@@ -74,6 +74,7 @@ func (n *internet) add(name string, id identity.ClusterID, options ...func(*site
 			defer n.mu.Unlock()
 			info := sampleInfo(name, id)
 			info.ID, info.Capabilities = s.id, append(slices.Clip(info.Capabilities), CapabilityPaths, CapabilityPathChange)
+			info.Capabilities = append(info.Capabilities, CapabilityHubs)
 			info.Capabilities = slices.DeleteFunc(info.Capabilities, func(c string) bool { return c == s.lacks })
 			info.Encryption = cmp.Or(s.encryption, info.Encryption)
 			return info
@@ -88,7 +89,12 @@ func (n *internet) add(name string, id identity.ClusterID, options ...func(*site
 			}
 			return e
 		}
-		c.DialTransit = func(ctx context.Context, to, service, _ string) (net.Conn, error) {
+		c.DialTransit = func(ctx context.Context, to, service, address string) (net.Conn, error) {
+			if service == string(transit.Onward) {
+				return n.streamThrough(ctx, s, to, address, ServiceAPI)
+			} else if p := s.record(to); p.Hub() != "" {
+				return n.streamThrough(ctx, s, p.Hub(), to, service)
+			}
 			return n.stream(ctx, s, to, service)
 		}
 		n.attach(s, c.Service)

@@ -42,7 +42,7 @@ Columns:
   SYNC LAG  age of the latest update from the peer's etcd
 
 Overlapping CIDRs are listed with their aliases (local names), and a path that is not direct
-with its kind: public (1:1 NAT), transit/udp or transit/tcp.
+with its kind: public (1:1 NAT), transit/udp, transit/tcp or hub/NAME.
 
 Exit codes:
   0  listed, whatever their state; use "clustermesh status" as a health check

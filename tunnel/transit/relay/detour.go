@@ -61,7 +61,8 @@ func configureDetours(peers []*peer, settings []transit.Peer) {
 			continue
 		}
 		var gateway *peer
-		if j := slices.IndexFunc(settings, func(s transit.Peer) bool { return s.Cluster == via && s.Hub == "" }); j >= 0 {
+		isGateway := func(s transit.Peer) bool { return s.Cluster == via && s.Hub == "" }
+		if j := slices.IndexFunc(settings, isGateway); j >= 0 {
 			gateway = peers[j]
 		}
 		d := p.detour.Load()

@@ -17,13 +17,9 @@ import (
 // frames and streams between two peers, its spokes. detour.go has the spokes' side.
 // The type hub is unrelated, and is any transit node.
 
-const (
-	// maxRelayedStreams limits the streams that all spokes together open to one
-	// spoke. The rest of its maxStreams is left for the hub's own.
-	maxRelayedStreams = maxStreams / 2
-	// maxPairStreams limits those of one spoke, even if there are few others.
-	maxPairStreams = 512
-)
+// maxRelayedStreams limits the streams that all spokes together open to one spoke.
+// The rest of its maxStreams is left for the hub's own.
+const maxRelayedStreams = maxStreams / 2
 
 // spoke is a peer's permission to reach the other peers that have one.
 type spoke struct {
@@ -39,6 +35,7 @@ type spoke struct {
 	mu sync.Mutex
 	// streams counts the open streams to this peer, by source.
 	streams map[string]int
+	total   int
 }
 
 // configureSpokes grants and withdraws permissions, and returns them by name.
@@ -131,14 +128,12 @@ func (p *peer) relayStream(ctx context.Context, stream net.Conn, request wire.Re
 		h.respond(stream, errors.New(state.explain(p.cluster, h.self.Cluster, wire.Printable(request.Cluster, 63))))
 		return
 	}
-	share := streamShare(len(spokes))
-	defer to.countStream(p.cluster, -1)
-	if to.countStream(p.cluster, 1) > share {
+	if !to.openSlot(p.cluster, len(spokes)-1) {
 		h.drops.add(dropOverLimit, 1)
-		h.respond(stream, fmt.Errorf("hub %s relays at most %d streams from %s to %s",
-			h.self.Cluster, share, p.cluster, to.peer.cluster))
+		h.respond(stream, fmt.Errorf("the hub %s relays too many streams to %s", h.self.Cluster, to.peer.cluster))
 		return
 	}
+	defer to.closeSlot(p.cluster)
 	ctx, cancel := context.WithCancel(ctx)
 	defer cancel()
 	defer context.AfterFunc(from.ctx, cancel)()
@@ -160,28 +155,34 @@ func (p *peer) relayStream(ctx context.Context, stream net.Conn, request wire.Re
 	})
 }
 
-// streamShare returns how many streams one spoke may open to another, so that all
-// of them together stay within maxRelayedStreams.
-func streamShare(spokes int) int { return min(maxRelayedStreams/max(spokes-1, 1), maxPairStreams) }
-
-// countStream changes the number of streams from a cluster, and returns it.
-func (s *spoke) countStream(from string, change int) int {
+// openSlot counts a stream from one of the other spokes, and reports whether there
+// was room. Half of the limit is divided among them, so that none can shut out
+// another, and the other half goes to whoever comes first.
+func (s *spoke) openSlot(from string, others int) bool {
+	const half = maxRelayedStreams / 2
 	s.mu.Lock()
 	defer s.mu.Unlock()
-	n := s.streams[from] + change
-	if s.streams[from] = n; n == 0 {
+	if s.total >= maxRelayedStreams || s.total >= half && s.streams[from] >= half/max(others, 1) {
+		return false
+	}
+	s.streams[from]++
+	s.total++
+	return true
+}
+
+func (s *spoke) closeSlot(from string) {
+	s.mu.Lock()
+	defer s.mu.Unlock()
+	s.total--
+	if s.streams[from]--; s.streams[from] == 0 {
 		delete(s.streams, from)
 	}
-	return n
 }
 
 func (s *spoke) describe(status *transit.PeerStatus) {
-	status.RelayedFromBytes, status.RelayedToBytes = s.from.Load(), s.to.Load()
 	s.mu.Lock()
 	defer s.mu.Unlock()
-	for _, n := range s.streams {
-		status.RelayedStreams += n
-	}
+	status.RelayedFromBytes, status.RelayedToBytes, status.RelayedStreams = s.from.Load(), s.to.Load(), s.total
 }
 
 // relayLinks is streamLinks without those to transit nodes of a release that has

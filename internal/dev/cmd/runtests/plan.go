@@ -157,6 +157,7 @@ var measuring = []string{
 	"TestLostTransitLink",
 	"TestTransitNodeKill",
 	"TestTransitHeals",
+	"TestConnectThroughAHub",
 	"TestTransitAvoidsLossyUDP",
 	"TestTransitAvoidsPolicedUDP",
 }

@@ -1,0 +1,248 @@
+package peering
+
+import (
+	"context"
+	"errors"
+	"fmt"
+	"net"
+	"slices"
+	"strings"
+	"testing"
+
+	"causeway/internal/dev/testenv"
+	"causeway/tunnel/transit"
+)
+
+func (s *site) record(peer string) Peer {
+	entry, _ := s.memory.Get(context.Background(), PeerKey(peer))
+	p, _ := DecodePeer(entry.Key, entry.Value)
+	return p
+}
+
+// streamThrough works if the records and guests of the three clusters would make
+// their transit nodes relay it.
+func (n *internet) streamThrough(ctx context.Context, from *site, hub, name, service string) (net.Conn, error) {
+	n.mu.Lock()
+	via, to, self := n.sites[hub], n.sites[name], from.Self.Cluster
+	n.mu.Unlock()
+	for _, spoke := range []string{self, name} {
+		if p := via.record(spoke); !p.Relays(false) {
+			return nil, fmt.Errorf("the hub does not relay for %s", spoke)
+		}
+	}
+	offered := slices.ContainsFunc(to.node.TransitGuests(), func(g Guest) bool { return g.Hub == hub })
+	if p := to.record(self); p.Hub() != hub && (service != ServiceAPI || !offered) {
+		return nil, errors.New(transit.NoOffer)
+	}
+	return dialLoopback(ctx, map[string]string{ServiceAPI: to.endpoint, ServiceStore: to.store}[service])
+}
+
+// newStar connects west and north, which only dial out, with east.
+func newStar(t *testing.T, o ConnectOptions) (n *internet, east, west, north *site) {
+	n = newInternet(t)
+	east, west, north = n.add("east", 1, exposed), n.add("west", 2), n.add("north", 3)
+	for _, s := range []*site{west, north} {
+		_, err := s.connect(east.token(TokenOptions{}), o)
+		must(t, err)
+	}
+	return n, east, west, north
+}
+
+func (s *site) allow(peers ...string) {
+	for _, peer := range peers {
+		must(s.t, s.SetRelay(s.t.Context(), peer, true))
+	}
+}
+
+// tokenVia returns a token once the transit nodes would admit its bearer.
+func (s *site) tokenVia(hub string) string {
+	token := s.token(TokenOptions{Via: hub})
+	testenv.Eventually(s.t, "the guest is known", func() bool {
+		return slices.ContainsFunc(s.node.TransitGuests(), func(g Guest) bool { return g.Hub == hub })
+	})
+	return token
+}
+
+func TestConnectThroughHub(t *testing.T) {
+	n, east, west, north := newStar(t, ConnectOptions{Isolated: true})
+	via := ConnectOptions{Via: "east"}
+	for hub, want := range map[string]string{
+		"south": "not connected with the hub south", "north": "north is this cluster", "East!": "hub: ",
+	} {
+		_, err := north.CreateToken(t.Context(), TokenOptions{Via: hub})
+		wantError(t, err, want)
+	}
+	_, err := west.connect(north.token(TokenOptions{}), via)
+	wantError(t, err, "north has not agreed", "token create --via east")
+
+	token := north.tokenVia("east")
+	for want, o := range map[string]ConnectOptions{
+		"pass --via east":         {},
+		"to agree":                {Via: "south"},
+		"cannot be forced":        {Via: "east", Path: ChooseTransitTCP},
+		"does not relay for west": via,
+	} {
+		_, err := west.connect(token, o)
+		wantError(t, err, want)
+	}
+	wantError(t, east.SetRelay(t.Context(), "south", true), "not a connected peer")
+	east.allow("west", "north")
+
+	n.mu.Lock()
+	north.lacks = CapabilityHubs
+	n.mu.Unlock()
+	_, err = west.connect(token, via)
+	wantError(t, err, "cluster north", "cannot connect through a hub: upgrade")
+	n.mu.Lock()
+	north.lacks = ""
+	n.mu.Unlock()
+
+	events, err := west.connect(token, via)
+	must(t, err)
+	if text := events.String(); !strings.Contains(text, "path: transit through the hub east") ||
+		strings.Contains(text, "can still introduce") {
+		t.Errorf("connect said:\n%s", text)
+	}
+	wantPath(t, west, north, ChooseTransit)
+	for _, p := range []Peer{west.peer("north"), north.peer("west")} {
+		if p.Hub() != "east" || !p.Isolated {
+			t.Errorf("the record of %s has the hub %q, and isolated %v", p.Name(), p.Hub(), p.Isolated)
+		}
+	}
+	wantError(t, west.SetPath(t.Context(), "north", PathOptions{Path: ChooseTransitTCP}, func(Event) {}), "through a hub")
+	wantError(t, west.SetRelay(t.Context(), "north", true), "only one hub")
+	_, err = west.CreateToken(t.Context(), TokenOptions{Via: "north"})
+	wantError(t, err, "only one hub")
+
+	must(t, east.SetRelay(t.Context(), "north", false))
+	_, err = west.Ask(t.Context(), west.peer("north"))
+	wantError(t, err, "does not relay for north")
+	if p := east.peer("north"); p.Relays(true) {
+		t.Error("the setting transit.hub overrides a denial")
+	}
+}
+
+// The hub answers in the issuer's place, with a cluster of the same name.
+func TestHubCannotAnswerForTheIssuer(t *testing.T) {
+	n, east, west, north := newStar(t, ConnectOptions{Isolated: true})
+	east.allow("west", "north")
+	token, other := north.tokenVia("east"), newCluster(t, "north", 3)
+	west.network.dialTransit = func(ctx context.Context, _, _, _ string) (net.Conn, error) {
+		return dialLoopback(ctx, other.endpoint)
+	}
+	_, err := west.connect(token, ConnectOptions{Via: "east"})
+	wantError(t, err, "did not relay a connection to the cluster that issued the token")
+
+	west.network.dialTransit = func(ctx context.Context, hub, _, name string) (net.Conn, error) {
+		return n.streamThrough(ctx, west, hub, name, ServiceAPI)
+	}
+	_, err = west.connect(token, ConnectOptions{Via: "east"})
+	must(t, err)
+}
+
+func TestIntroductionsDoNotReachBehindAHub(t *testing.T) {
+	_, east, west, north := newStar(t, ConnectOptions{})
+	east.allow("west", "north")
+	token := north.tokenVia("east")
+	introduce := func(text string) error {
+		return west.newConnect(mustGet[Token](t)(ParseToken(text))).run(t.Context())
+	}
+	wantError(t, introduce(token), "an introduction cannot connect through a hub")
+
+	events, err := west.connect(token, ConnectOptions{Via: "east"})
+	if must(t, err); !strings.Contains(events.String(), "east is not connected with --isolated") {
+		t.Errorf("connect does not warn of introductions:\n%s", events)
+	}
+
+	// The hub has kept the certificates from being renewed, and brings its own north.
+	expire := func(p *Peer) { p.UserExpires = p.Since.AddDate(-1, 0, 0) }
+	must(t, west.records.update(t.Context(), west.peer("north"), expire))
+	other := newCluster(t, "north", 3)
+	wantError(t, introduce(other.token(TokenOptions{})), "an introduction cannot replace")
+
+	invitation, err := east.client.requestToken(t.Context(), east.peer("west"), "north")
+	must(t, err)
+	_, err = other.connect(invitation, ConnectOptions{})
+	wantError(t, err, "an introduction cannot replace")
+}
+
+func TestPeeringsThroughHub(t *testing.T) {
+	n := newInternet(t)
+	healthy := func(s *site) { s.Report = func(string) Report { return Report{} } }
+	sites := []*site{n.add("east", 1, exposed, healthy), n.add("west", 2, healthy), n.add("north", 3, healthy)}
+	var clusters []*declaring
+	for _, s := range sites {
+		g := n.guard(s)
+		g.declared.all = map[string]Declaration{}
+		clusters = append(clusters, &declaring{holderCluster: g, reconciler: NewReconciler(g.holder)})
+	}
+	for _, a := range clusters {
+		for _, b := range clusters {
+			if a != b {
+				a.watch(b.holderCluster)
+			}
+		}
+	}
+	east, west, north := clusters[0], clusters[1], clusters[2]
+	declare := func(c *declaring, d Declaration) {
+		c.declared.mu.Lock()
+		defer c.declared.mu.Unlock()
+		d.Secret, d.Version = []byte(testSecret), d.Via+relayText(d.Relay)
+		c.declared.all[d.Peer] = d
+	}
+	await := func(c *declaring, peer, reason, text string) {
+		t.Helper()
+		testenv.Eventually(t, fmt.Sprintf("%s has %s as %s: %s", c.Self.Cluster, peer, reason, text), func() bool {
+			for _, c := range clusters {
+				c.round()
+			}
+			return c.standings[peer].Reason == reason && strings.Contains(c.standings[peer].Message, text)
+		})
+	}
+	declare(west, Declaration{Peer: "north", Via: "east"})
+	await(west, "north", ReasonPeerUnreachable, "not connected with the hub east")
+	for _, c := range []*declaring{west, north} {
+		declare(east, Declaration{Peer: c.Self.Cluster})
+		declare(c, Declaration{Peer: "east", TransitEndpoints: sites[0].transit})
+		await(c, "east", ReasonConnected, "")
+	}
+	await(west, "north", ReasonPeerUnreachable, "does not relay for west")
+	declare(east, Declaration{Peer: "west", Relay: new(true)})
+	declare(east, Declaration{Peer: "north", Relay: new(true)})
+	await(west, "north", ReasonWaitingForPeer, "create the Peering west there")
+	declare(north, Declaration{Peer: "west", Via: "east"})
+	await(west, "north", ReasonConnected, "through the hub east")
+	await(north, "west", ReasonConnected, "through the hub east")
+
+	declare(north, Declaration{Peer: "west", Via: "south"})
+	await(north, "west", ReasonPathChangeFailed, "delete the Peering west")
+	wantError(t, east.holder.SetRelay(t.Context(), "west", false), "spec.relay")
+	declare(east, Declaration{Peer: "west"})
+	if east.round(); sites[0].record("west").Relay != nil {
+		t.Error("removing spec.relay did not withdraw the hub's consent")
+	}
+}
+
+func TestInvalidVia(t *testing.T) {
+	for want, d := range map[string]Declaration{
+		"its own hub":      {Via: "north"},
+		"spec.relay":       {Via: "west"},
+		"cannot be forced": {Via: "east", Path: ChooseDirect},
+		"combined":         {Via: "east", Endpoints: []string{"192.0.2.1"}},
+	} {
+		d.Peer, d.Secret = "north", []byte(testSecret)
+		if s := d.Check("west"); s == nil || s.Reason != ReasonInvalidSpec || !strings.Contains(s.Message, want) {
+			t.Errorf("via %s: %+v, want %q", d.Via, s, want)
+		}
+	}
+}
+
+func TestHubToken(t *testing.T) {
+	token := sampleToken()
+	token.Endpoints, token.Transit, token.Hub = nil, nil, "east"
+	got, err := ParseToken(token.String())
+	// An older release reports any other version as too new.
+	if err != nil || got.Hub != "east" || len(got.Endpoints) > 0 || !strings.HasPrefix(token.String(), "cm2.") {
+		t.Errorf("got the hub %q and the endpoints %q: %v", got.Hub, got.Endpoints, err)
+	}
+}
