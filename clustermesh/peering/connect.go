@@ -210,7 +210,7 @@ func (c *connect) preflight(ctx context.Context) (err error) {
 	if err := c.checkToken(); err != nil {
 		return err
 	}
-	if err := c.agreeOnHub(); err != nil {
+	if err := c.agreeOnHub(ctx); err != nil {
 		return err
 	}
 	if now := c.local.Now(); now.After(c.token.Expires) {

@@ -3,6 +3,7 @@ package peering
 import (
 	"cmp"
 	"context"
+	"encoding/json"
 	"errors"
 	"fmt"
 	"net"
@@ -13,6 +14,7 @@ import (
 	"causeway/clustermesh/internal/nodelink"
 	"causeway/identity/pki"
 	"causeway/internal/wait/rtt"
+	"causeway/kvstore"
 	"causeway/tunnel/transit"
 )
 
@@ -96,19 +98,25 @@ func hubObstacle(joiner, issuer side, choice PathChoice) string {
 // hub, but another CA. The hub could otherwise withhold that peer's renewals until
 // its record can be replaced, and then introduce itself under the name. A name
 // that a Peering expects through a hub is reserved likewise.
-func (l *localCluster) checkTakeover(own side, name string, authority pki.Fingerprint) error {
-	reserves := func(g Guest) bool { return g.ID == peeringGuest+name && g.Hub != "" }
-	if slices.ContainsFunc(l.holders.listGuests(), reserves) {
-		return fmt.Errorf("cluster %s has a Peering for %s through a hub, so it accepts no introduction of it",
-			own.info.Name, name)
+func (l *localCluster) checkTakeover(ctx context.Context, own side, name string, authority pki.Fingerprint) error {
+	entry, err := l.Store.Get(ctx, guestsPrefix+peeringGuest+name)
+	if err != nil && !errors.Is(err, kvstore.ErrNotFound) {
+		return fmt.Errorf("cluster %s cannot read its etcd: %w", own.info.Name, err)
+	}
+	if g := new(Guest); json.Unmarshal(entry.Value, g) == nil && g.Hub != "" {
+		return takeoverError{fmt.Errorf("cluster %s has a Peering for %s through a hub, "+
+			"so it accepts no introduction of it", own.info.Name, name)}
 	}
 	if k, found := own.peer(name); found && k.hub != "" && k.authority != authority {
-		return fmt.Errorf("cluster %s reaches another cluster called %s through the hub %s, "+
+		return takeoverError{fmt.Errorf("cluster %s reaches another cluster called %s through the hub %s, "+
 			"which an introduction cannot replace: run clustermesh disconnect %[2]s there first",
-			own.info.Name, name, k.hub)
+			own.info.Name, name, k.hub)}
 	}
 	return nil
 }
+
+// takeoverError is a rejection by checkTakeover, as opposed to a local failure.
+type takeoverError struct{ error }
 
 // setHub makes a new token valid through a hub only.
 func (t *Token) setHub(ctx context.Context, local *localCluster, hub string) error {
@@ -124,12 +132,12 @@ func (t *Token) setHub(ctx context.Context, local *localCluster, hub string) err
 }
 
 // agreeOnHub checks that the user has named the token's hub, and prepares its use.
-func (c *connect) agreeOnHub() error {
+func (c *connect) agreeOnHub(ctx context.Context) error {
 	switch t := c.token; {
 	case !c.requested && t.Hub != "":
 		return fmt.Errorf("an introduction cannot connect through a hub, and the token has the hub %s", t.Hub)
 	case !c.requested:
-		return c.local.checkTakeover(c.own, t.Cluster, t.Authority)
+		return c.local.checkTakeover(ctx, c.own, t.Cluster, t.Authority)
 	case t.Hub == "" && c.via == "":
 		return nil
 	case t.Hub == "":

@@ -9,6 +9,7 @@ import (
 	"strings"
 	"testing"
 
+	"causeway/identity/pki"
 	"causeway/internal/dev/testenv"
 	"causeway/tunnel/transit"
 )
@@ -207,6 +208,8 @@ func TestPeeringsThroughHub(t *testing.T) {
 		await(c, "east", ReasonConnected, "")
 	}
 	await(west, "north", ReasonPeerUnreachable, "does not relay for west")
+	local := mustGet[*localCluster](t)(west.holder.role.describe(t.Context()))
+	wantError(t, local.checkTakeover(t.Context(), side{}, "north", pki.Fingerprint{}), "accepts no introduction")
 	declare(east, Declaration{Peer: "west", Relay: new(true)})
 	declare(east, Declaration{Peer: "north", Relay: new(true)})
 	await(west, "north", ReasonWaitingForPeer, "create the Peering west there")

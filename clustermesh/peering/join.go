@@ -105,8 +105,11 @@ func (v *server) authenticateJoiner(
 		return t, local, joiner, issuer, v.localFailure(err)
 	}
 	if t.For != "" && t.ForAuthority == nil { // an introduction
-		if err := local.checkTakeover(issuer, joiner.info.Name, joiner.authority); err != nil {
-			return t, local, joiner, issuer, reject(codes.FailedPrecondition, Refusal_CONFLICT, "%s", err)
+		if err := local.checkTakeover(ctx, issuer, joiner.info.Name, joiner.authority); err != nil {
+			if errors.As(err, new(takeoverError)) {
+				return t, local, joiner, issuer, reject(codes.FailedPrecondition, Refusal_CONFLICT, "%s", err)
+			}
+			return t, local, joiner, issuer, v.localFailure(err)
 		}
 	}
 	joiner.hub, issuer.hub = t.Hub, t.Hub
