@@ -12,6 +12,7 @@ import (
 	"causeway/gateway"
 	"causeway/internal/envoyconfig"
 	"causeway/internal/routepolicy"
+	"causeway/internal/globaldns/declare"
 	"causeway/internal/routing"
 	"causeway/k8s/objects"
 )
@@ -102,6 +103,9 @@ func (c *check) translate() outcome {
 		routes: map[routing.ID]*routing.Route{}, gateways: map[routing.ID]*routing.Gateway{},
 	}
 	for _, e := range changes.Events {
+		if e.Message == declare.Disabled {
+			continue // The check does not know the cluster's zones.
+		}
 		id := objects.IDOf(e.Object)
 		out.events[id] = append(out.events[id], e)
 	}
