@@ -11,8 +11,8 @@ import (
 
 	"causeway/gateway"
 	"causeway/internal/envoyconfig"
-	"causeway/internal/routepolicy"
 	"causeway/internal/globaldns/declare"
+	"causeway/internal/routepolicy"
 	"causeway/internal/routing"
 	"causeway/k8s/objects"
 )
