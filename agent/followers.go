@@ -50,8 +50,9 @@ func (p *followersPart) Start(ctx context.Context, r *runner) error {
 func (p *followersPart) newFollower(ctx context.Context, c *peers.Channel) *clustermesh.Follower {
 	cfg := clustermesh.FollowerConfig{
 		Cluster: c.Cluster, ID: c.ID, IDAlias: c.Peer().IDAlias, Path: c.Peer().Path,
-		Self:  identity.NodeName{Cluster: p.cfg.Cluster.Name, Node: p.cfg.Node.Name},
-		Store: c.Store, Tables: p.tables, Refusals: p.refusals, Claims: p.node.claims, Log: p.log,
+		Import: c.Peer().Scope.Import,
+		Self:   identity.NodeName{Cluster: p.cfg.Cluster.Name, Node: p.cfg.Node.Name},
+		Store:  c.Store, Tables: p.tables, Refusals: p.refusals, Claims: p.node.claims, Log: p.log,
 		Synced:   func() { p.prune.storeSynced(ctx, c) },
 		Own:      func(keys []string, complete bool) { p.node.own.Own(ctx, keys, complete) },
 		Disputed: func(keys []string) { p.node.own.Disputed(ctx, keys) },

@@ -60,6 +60,7 @@ func (p *peeringPart) Start(_ context.Context, r *runner) (err error) {
 	r.api.Peering, r.api.Store, r.api.CAHolder = p.service, p.backups(), p.caHolderHint()
 	r.api.SetPath = p.service.SetPath
 	r.api.SetRelay = p.service.SetRelay
+	r.api.EditScope = p.service.EditScope
 	r.Report(api.ProblemCertificate, p.service.Problems)
 	r.Report(api.ProblemMerge, p.service.MergeProblems)
 	r.Go(func(ctx context.Context) error { return p.service.Run(ctx, p.listener) })

@@ -33,6 +33,7 @@ type peersPart struct {
 	prune       *prunePart
 	followers   *followersPart
 	lastKnown   *lastKnownPart
+	scopes      *scopesPart
 
 	watches *peers.Peers
 }
@@ -51,7 +52,7 @@ func (p *peersPart) Start(ctx context.Context, r *runner) error {
 		Aliased:       func(ids []int) { p.node.own.SetAliased(ctx, ids) },
 		TransitStatus: func(cluster string) transit.PeerStatus { return p.transit.client.Status().Peer(cluster) },
 		Gossip:        p.gossip.member, Links: p.probes.links, Ports: p.encryption.ports, Now: p.clock.Now, Log: p.log,
-		CheckNodes: p.outages.monitor.CheckCluster, SetScoped: p.gossip.member.SetScoped,
+		CheckNodes: p.outages.monitor.CheckCluster, Guard: p.scopes.keeper.Guard, SetScoped: p.gossip.member.SetScoped,
 	})
 	if err := p.watches.Restore(); err != nil {
 		return err

@@ -59,6 +59,7 @@ func wire(cfg *Config, log *slog.Logger, clock clock, tables *table.Tables) []pa
 		l7Proxy       l7ProxyPart
 		prune         prunePart
 		followers     followersPart
+		scopes        scopesPart
 		peers         peersPart
 		globalDNS     globalDNSPart
 	)
@@ -218,11 +219,12 @@ func wire(cfg *Config, log *slog.Logger, clock clock, tables *table.Tables) []pa
 			export: &export, prune: &prune, lastKnown: &lastKnown, gatewayRows: &gatewayRows,
 		}),
 		&handshakesPart{encryption: &encryption},
+		set(&scopes, scopesPart{cfg: cfg, tables: tables, store: &store, datapath: &datapath, node: &node}),
 		set(&peers, peersPart{
 			cfg: cfg, log: log, clock: clock, tables: tables, refusals: refusals, credentials: &credentials,
 			store: &store, transit: &transit, encryption: &encryption, node: &node, probes: &probes,
 			gossip: &gossip, outages: &outages, peering: &peering, prune: &prune,
-			followers: &followers, lastKnown: &lastKnown,
+			followers: &followers, lastKnown: &lastKnown, scopes: &scopes,
 		}),
 		set(&globalDNS, globalDNSPart{cfg: cfg, log: log, tables: tables, store: &store}),
 		&dnsDelegationPart{cfg: cfg, tables: tables, globalDNS: &globalDNS},

@@ -23,6 +23,11 @@ import (
 // put validates an entry and writes its rows, or records why it was not
 // accepted.
 func (f *Follower) put(txn statedb.WriteTxn, key string, value []byte) {
+	if !f.isImported(key) {
+		f.ignore(txn, key)
+		return
+	}
+	f.imports.ignored.remove(key)
 	f.waiting.remove(key)
 	if f.scope.isOwn(key, value) {
 		f.own.keys[key] = struct{}{}

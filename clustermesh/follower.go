@@ -20,6 +20,7 @@ import (
 	"causeway/identity"
 	"causeway/internal/journal"
 	"causeway/internal/kv"
+	"causeway/internal/scope"
 )
 
 // orphanGrace is how long a node's missing entries are kept after etcd has lost
@@ -36,6 +37,9 @@ type FollowerConfig struct {
 	IDAlias identity.IDAlias
 	// Path is how a peer's nodes are reached. Change it with SetPath.
 	Path identity.Path
+	// Import has the namespaces in which a peer's Services, backends and policies
+	// count. Change it with SetImport.
+	Import scope.Namespaces
 	// Self is the local node. It is the source of truth for its own entries, so
 	// their copies in the local etcd are not applied, only collected for Own.
 	Self   identity.NodeName
@@ -125,10 +129,12 @@ type Follower struct {
 	// FormerAddress.
 	pathCh      chan struct{}
 	formerUntil time.Time
+	imports     importState
 
 	mu sync.Mutex
-	// wantedPath is the last argument of SetPath.
-	wantedPath identity.Path
+	// wantedPath and wantedImport are the last arguments of SetPath and SetImport.
+	wantedPath   identity.Path
+	wantedImport scope.Namespaces
 	// offered holds unprocessed gossip updates. The fields after it are for State.
 	offered   []News
 	listed    bool
@@ -154,6 +160,7 @@ func NewFollower(cfg FollowerConfig) *Follower {
 		orphans:        map[string]struct{}{},
 		offeredCh:      make(chan struct{}, 1),
 		pathCh:         make(chan struct{}, 1),
+		imports:        importState{wake: make(chan struct{}, 1), ignored: keySet{}},
 	}
 	shared := &f.FollowerConfig
 	f.scope = &clusterScope{cfg: shared, local: cfg.Cluster == cfg.Self.Cluster}
@@ -204,6 +211,7 @@ func (f *Follower) State() State {
 // etcd outage.
 func (f *Follower) Run(ctx context.Context) error {
 	defer f.Journal.Close()
+	defer f.imports.stopListing()
 	watch := f.Store.Watch(ctx, kv.Prefix)
 	tick := time.NewTicker(waitGrace / 2)
 	defer tick.Stop()
@@ -235,6 +243,10 @@ func (f *Follower) Run(ctx context.Context) error {
 			f.applyGossip(time.Now())
 		case <-f.pathCh:
 			f.applyPath(time.Now())
+		case <-f.imports.wake:
+			f.applyImport(ctx)
+		case batch, open := <-f.imports.listing:
+			f.applyIgnored(batch, open)
 		case now := <-tick.C:
 			f.expireFormerAddresses(now)
 			f.versions.expire(now, f.Store.Status().Connected && f.synced)

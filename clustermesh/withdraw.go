@@ -18,6 +18,7 @@ import (
 func (f *Follower) delete(txn statedb.WriteTxn, key string) {
 	f.Journal.Delete(key)
 	f.waiting.remove(key)
+	f.imports.ignored.remove(key)
 	f.Refusals.Clear(f.Cluster, key)
 	delete(f.own.keys, key)
 	f.versions.remove(key)

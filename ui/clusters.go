@@ -97,6 +97,8 @@ type linkRow struct {
 	Path                       string
 	// Out is the traffic from A to B, and In the reverse.
 	Out, In string
+	// Scopes describes the scope that each queried end has for the other.
+	Scopes []string
 }
 
 // lossThreshold is the percentage at which agents report packet-loss.
@@ -125,6 +127,7 @@ func (m *mesh) linkRows(g flow.Graph) (rows []linkRow) {
 			if row.Path = string(identity.PathDirect); directions[0].Path != "" {
 				row.Path, row.Encryption = directions[0].Path, "WireGuard" // whatever the modes
 			}
+			row.Scopes = slices.Concat(m.scopeOf(a.Name, b.Name), m.scopeOf(b.Name, a.Name))
 			if seconds := g.Window.Seconds(); seconds > 0 {
 				row.Out = size(float64(bytes[[2]string{a.Name, b.Name}])/seconds) + "/s"
 				row.In = size(float64(bytes[[2]string{b.Name, a.Name}])/seconds) + "/s"
@@ -135,6 +138,18 @@ func (m *mesh) linkRows(g flow.Graph) (rows []linkRow) {
 	rank := map[tone]int{bad: 0, warn: 1, good: 2}
 	slices.SortStableFunc(rows, func(a, b linkRow) int { return cmp.Compare(rank[a.Tone], rank[b.Tone]) })
 	return rows
+}
+
+// scopeOf describes a cluster's scope for a peer, if it has one and is queried.
+func (m *mesh) scopeOf(cluster, peer string) (lines []string) {
+	if v := m.viewOf(cluster); v != nil {
+		for _, p := range v.status.Peers {
+			if p.Name == peer && p.Scope.Limited() {
+				lines = append(lines, fmt.Sprintf("%s: %s", cluster, p.Scope))
+			}
+		}
+	}
+	return lines
 }
 
 // linkOf reports the worse direction. A link that is down has no current RTT.

@@ -5,6 +5,7 @@ import (
 	"time"
 
 	"causeway/identity"
+	"causeway/internal/scope"
 	"causeway/tunnel/transit"
 )
 
@@ -40,6 +41,8 @@ type TokenRequest struct {
 	Isolated bool `json:"isolated,omitempty"`
 	// Via makes the token valid only through this hub.
 	Via string `json:"via,omitempty"`
+	// Scope is what this cluster exports to the joining cluster and imports from it.
+	Scope scope.Scope `json:"scope,omitzero"`
 }
 
 // Token is a newly created token. Its Text cannot be retrieved again.
@@ -69,6 +72,8 @@ type TokenInfo struct {
 	Via      string    `json:"via,omitempty"` // the only hub through which it is valid
 	UsedBy   string    `json:"usedBy,omitempty"`
 	UsedAt   time.Time `json:"usedAt,omitzero"`
+	// Scope is as in TokenRequest.
+	Scope scope.Scope `json:"scope,omitzero"`
 }
 
 // Check is the result of one connectivity check between two clusters.
@@ -87,6 +92,8 @@ type Check struct {
 type ConnectRequest struct {
 	Token    string `json:"token"`
 	Isolated bool   `json:"isolated,omitempty"`
+	// Scope is what this cluster exports to the other and imports from it.
+	Scope scope.Scope `json:"scope,omitzero"`
 	// Path forces direct, public, transit, transit-udp or transit-tcp.
 	Path string `json:"path,omitempty"`
 	// Via agrees to connect through this hub, which must be the token's.
@@ -161,6 +168,10 @@ type Peer struct {
 	Since time.Time `json:"since"` // when the peer joined or left
 	// Declared means that a Peering resource manages the connection.
 	Declared bool `json:"declared,omitempty"`
+	// Scope is what this cluster exports to the peer and imports from it.
+	Scope scope.Scope `json:"scope,omitzero"`
+	// Visible is set only by "clustermesh peers NAME"; see [Client.PeerVisible].
+	Visible *PeerVisible `json:"visible,omitempty"`
 	// Drained means that the peer has moved its global services to other clusters.
 	Drained bool `json:"drained,omitempty"`
 	// Warnings lists security limits of the connection, which still works, and an

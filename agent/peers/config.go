@@ -45,6 +45,8 @@ type Config struct {
 	DialProxy func(ctx context.Context, node, address string) (net.Conn, error)
 	// Follow returns a Follower that syncs a channel into the tables.
 	Follow func(ctx context.Context, c *Channel) *clustermesh.Follower
+	// Guard, if not nil, applies a peer's export scope before its nodes are added.
+	Guard func(table.Peer) error
 	// Changed is called when the set of peers changes.
 	Changed func()
 	// Aliased is called with the IDs of the peers whose pods have alias IPs.

@@ -243,6 +243,9 @@ func storeChanged(old, now peering.Peer) bool {
 
 // ensureChannel starts watching a peer, or applies the changes in its record.
 func (p *Peers) ensureChannel(record peering.Peer) error {
+	if err := p.applyScope(record); err != nil {
+		return err
+	}
 	files, err := p.writeFiles(record)
 	if err != nil {
 		return err
@@ -305,6 +308,20 @@ func (p *Peers) ensureChannel(record peering.Peer) error {
 	return nil
 }
 
+// applyScope changes the scope of a watched peer. It precedes the other changes,
+// so that a full disk cannot keep a scope from narrowing.
+func (p *Peers) applyScope(record peering.Peer) error {
+	c := p.cfg.Channels.Get(record.Name())
+	if c == nil || c.Local {
+		return nil
+	}
+	now := c.Peer()
+	now.Scope = record.Scope
+	c.setPeer(now)
+	c.Follower.SetImport(now.Scope.Import)
+	return p.putRow(now)
+}
+
 // bytesPerEntry, times the entry quota, limits the memory of a peer's entries.
 // Real entries have 200 to 4000 bytes.
 const bytesPerEntry = 2048
@@ -325,7 +342,10 @@ func (p *Peers) putRow(record peering.Peer) error {
 		return err
 	}
 	txn.Commit()
-	return nil
+	if p.cfg.Guard == nil || p.cfg.Channels.Get(row.Name) != nil {
+		return nil
+	}
+	return p.cfg.Guard(row)
 }
 
 // closeChannel closes a channel and keeps its rows.

@@ -60,7 +60,7 @@ func (p *Peers) describe(c *Channel, overview gossip.Overview, includeRemote boo
 		PeerCertExpires: record.UserExpires, Entries: follower.Accepted, Quota: p.cfg.Quota, Excess: store.Excess,
 		Refused: p.cfg.Refusals.Total(c.Cluster),
 		Version: record.Cluster.Version, SyncLag: -1, Aliases: record.Aliases, IDAlias: record.IDAlias,
-		Path: cmp.Or(record.Path, identity.PathDirect), Declared: record.Declared,
+		Path: cmp.Or(record.Path, identity.PathDirect), Declared: record.Declared, Scope: record.Scope,
 	}
 	out.Drained = p.cfg.Tables.Drained(p.cfg.Tables.DB.ReadTxn(), c.Cluster)
 	if record.Access == peering.AccessFull {

@@ -42,6 +42,9 @@ func (e *explainer) evaluate(q sideQuestion) (s api.PolicySide, err error) {
 	if q.Direction == policy.Ingress {
 		d, subject, peer = policy.Ingress, &to, &from
 	}
+	if why := e.scopeDenial(d, subject, peer, q.Relay); why != "" {
+		return api.PolicySide{Node: subject.node.String(), Why: why}, nil
+	}
 	if to.Kind == policy.World && e.gatewayAt(to, q.PolicyQuestion) != nil {
 		to.Kind, to.node.Cluster = policy.Gateway, e.cluster
 	}

@@ -85,6 +85,9 @@ func (e *explainer) answer(ctx context.Context, from namedEnd, tr trace) (api.Po
 		From: from.name, To: tr.to, Port: tr.port, Protocol: tr.leg.Protocol,
 		Via: tr.via, AskNode: tr.askNode, Egress: unchecked, Ingress: unchecked,
 	}
+	if e.hasExportScope() && e.answerByScope(&a, tr) {
+		return a, nil
+	}
 	for _, c := range tr.checks {
 		side := &a.Egress
 		if c.Direction == policy.Ingress {

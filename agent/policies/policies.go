@@ -60,6 +60,8 @@ type Config struct {
 	// and TransitPort, if it is not 0.
 	WireGuardPorts []uint16
 	TransitPort    uint16
+	// PeerPorts are the ports of a node that a scope does not close.
+	PeerPorts []uint16
 	// AwaitProxy blocks until the node's proxy is ready, or gives up waiting.
 	AwaitProxy func()
 	// SetPolicyFrontends, if set, is called with whether policies need a frontend

@@ -115,6 +115,9 @@ func (e *explainer) traces(q api.PolicyQuestion, from namedEnd) ([]trace, error)
 func (e *explainer) toAddress(tr trace, to namedEnd) ([]trace, error) {
 	q := tr.leg.PolicyQuestion
 	tr = tr.endingAt(to.name, q.Port)
+	if why := e.nodeScopeDenial(&tr.from, &to, policy.Protocols[q.Protocol], q.Port); why != "" {
+		return []trace{tr.withEgress(to, q.Port).rejectedBy("%s", why)}, nil
+	}
 	owner := to
 	e.resolveHostAddress(&owner, &owner)
 	if g := e.gatewayAt(owner, q); g != nil {

@@ -15,9 +15,17 @@ func (s *Server) handlePeering(mux *http.ServeMux) {
 	caholder.Routes{Peering: s.Peering, Store: s.Store, Now: s.Now, Elsewhere: s.CAHolder, Problems: func() []string {
 		_, problems := s.Channels.Own().State(s.Refusals, s.started)
 		return problems
-	}, SetPath: s.SetPath, SetRelay: s.SetRelay}.Handle(mux)
+	}, SetPath: s.SetPath, SetRelay: s.SetRelay, EditScope: s.EditScope}.Handle(mux)
+	if s.PeerVisible != nil {
+		mux.HandleFunc("GET "+api.PathPeers+"/{name}"+api.PathPeerVisible, s.peerVisible)
+	}
 	mux.HandleFunc("POST "+api.PathTroubleshoot, s.troubleshoot)
 	mux.HandleFunc("GET "+api.PathBundle, s.bundle)
+}
+
+func (s *Server) peerVisible(w http.ResponseWriter, r *http.Request) {
+	visible, err := s.PeerVisible(r.Context(), r.PathValue("name"))
+	api.Answer(w, visible, err)
 }
 
 func (s *Server) rotateCerts(w http.ResponseWriter, r *http.Request) {

@@ -21,6 +21,7 @@ var readerRoutes = []string{
 	"GET " + api.PathNodes,
 	"GET " + api.PathMembers,
 	"GET " + api.PathPeers,
+	"GET " + api.PathPeers + "/{name}" + api.PathPeerVisible,
 	"GET " + api.PathEndpoints,
 	"GET " + api.PathIdentities,
 	"GET " + api.PathAddresses,

@@ -18,6 +18,7 @@ import (
 	"causeway/flow"
 	"causeway/identity"
 	"causeway/identity/pki"
+	"causeway/internal/scope"
 	"causeway/lb"
 	"causeway/tunnel"
 	"causeway/tunnel/transit"
@@ -85,6 +86,10 @@ type Rooms struct {
 	SetRelay func(ctx context.Context, name string, allow bool) error
 	// SetPath is peering.Service.SetPath. It may be nil.
 	SetPath func(ctx context.Context, name string, o peering.PathOptions, report func(peering.Event)) error
+	// EditScope is peering.Service.EditScope. It and PeerVisible may be nil.
+	EditScope func(ctx context.Context, peer string, edit func(*scope.Scope)) (scope.Scope, error)
+	// PeerVisible lists what a peer can read from the local etcd.
+	PeerVisible func(ctx context.Context, peer string) (api.PeerVisible, error)
 	// CAHolder is set if the node has no CA key. It explains where to run the
 	// commands that need the key, and Peering and Store are not used.
 	CAHolder string

@@ -85,6 +85,7 @@ const (
 	ReasonConflict          = "Conflict"
 	ReasonConnectFailed     = "ConnectFailed"
 	ReasonPathChangeFailed  = "PathChangeFailed"
+	ReasonScopeNotApplied   = "ScopeNotApplied"
 )
 
 // Standing is the state of a declared connection.

@@ -35,6 +35,8 @@ type declaredMark struct {
 	Epoch   string    `json:"epoch,omitempty"`
 	// Rebuilt is set from the replacement of a peer's CA until the peer has rejoined.
 	Rebuilt bool `json:"rebuilt,omitempty"`
+	// Scoped is true once the declaration has had a scope.
+	Scoped bool `json:"scoped,omitempty"`
 }
 
 // An Origin tells apart the declarations that have had one name.

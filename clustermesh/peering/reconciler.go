@@ -164,6 +164,7 @@ func (r *Reconciler) observe(ctx context.Context, t *declarationState) {
 
 // check asks a connected peer whether the connection works.
 func (r *Reconciler) check(ctx context.Context, t *declarationState, p Peer) {
+	scopeErr := r.applyScope(ctx, t, p)
 	// A new address in the spec restores a link that has lost all others.
 	if p.Transit != nil && checkEndpoints(t.transit()) == nil && t.Version != t.applied {
 		if fresh := except(t.transit(), p.Transit.Addresses); len(fresh) == 0 ||
@@ -184,6 +185,8 @@ func (r *Reconciler) check(ctx context.Context, t *declarationState, p Peer) {
 	case errors.Is(err, ErrLeft):
 		t.last = *standing(ReasonPeerDisconnected, "cluster %s has disconnected this cluster", t.Peer)
 		return
+	case scopeErr != nil:
+		t.last = *standing(ReasonScopeNotApplied, "%s", scopeErr)
 	case err != nil:
 		if t.last = *r.diagnose(ctx, t, p, err); t.last.Reason == ReasonConnecting {
 			return // the connection has ended
@@ -198,6 +201,9 @@ func (r *Reconciler) check(ctx context.Context, t *declarationState, p Peer) {
 	default:
 		t.last = *standing(ReasonConnected, "connected with cluster %s since %s", t.Peer, formatTime(p.Since))
 		t.last.Message += ", path: " + describePath(ctx, r.h.agents, p)
+		if t.Scope.Limited() {
+			t.last.Message += fmt.Sprintf(", scope: %.300s", t.Scope)
+		}
 		t.next, t.pause = r.h.Now().Add(checkInterval), 0
 	}
 	t.last.PeerID, t.last.Path, t.last.PeerCA = p.Cluster.ID, p.Choice(), p.pinnedCA().String()

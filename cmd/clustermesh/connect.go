@@ -49,6 +49,10 @@ connects them through a third that does: see "clustermesh hub allow".
 A connection with an expired certificate is replaced. Any other existing connection must
 be disconnected first. To change only its path, use "clustermesh peers set-path".
 
+--export and --import limit the connection to some of this cluster's namespaces, and make
+it isolated. The other cluster sets its own limits with the same flags of "token create",
+or with --to-export and --to-import. To change them later, use "peers set-scope".
+
 With --context and --to, the token is created and used through the two API servers and
 never shown. --dry-run instead prints Peering resources that connect the two clusters
 once they are applied. Causeway need not be installed yet.
@@ -73,6 +77,9 @@ Exit codes:
   clustermesh token create --node east/node1 | clustermesh connect --node west/node1
   ssh west1 clustermesh token create | clustermesh connect - --isolated
 
+  # Show a partner one namespace, and use none of its backends
+  clustermesh connect TOKEN --export shop --import none
+
   # Use transit nodes even if the nodes could reach each other
   clustermesh connect TOKEN --path transit
 
@@ -90,6 +97,7 @@ Exit codes:
 			if req.Path == string(peering.ChooseAuto) {
 				req.Path = "" // Older agents reject the field.
 			}
+			manifests.ends[0].Scope, manifests.ends[1].Scope = req.Scope, kube.toScope
 			if manifests.path, manifests.via = req.Path, req.Via; manifests.wanted() {
 				return connector{&e.console}.printPeerings(cmd.Context(), manifests, kube, args, f)
 			}
@@ -115,6 +123,7 @@ Exit codes:
 	e.verboseFlag(cmd, "show every check")
 	kube.add(cmd)
 	manifests.add(cmd)
+	scopeFlags(cmd, &req.Scope)
 	cmd.Flags().BoolVar(&req.Isolated, "isolated", false, "connect only to that cluster, not to its peers")
 	cmd.Flags().StringVar(&req.Path, "path", string(peering.ChooseAuto), "force a `PATH`: direct, public, transit, transit-udp or transit-tcp")
 	_ = cmd.RegisterFlagCompletionFunc("path", cobra.FixedCompletions(pathChoices(), cobra.ShellCompDirectiveNoFileComp)) // The flag exists.
@@ -206,7 +215,7 @@ func (cn connector) showJoin(
 	case err != nil && strings.Contains(err.Error(), `unknown field "path"`):
 		return errors.New("this cluster's release does not support --path: upgrade it, or omit the flag")
 	case err != nil:
-		return v.hidden(explainOldVia(err))
+		return v.hidden(explainOldVia(scopeUnsupported(err)))
 	case v.last.NoPath:
 		return noPathError{v.hidden(errors.New(v.last.Error))}
 	case v.last.Error != "":

@@ -8,6 +8,7 @@ import (
 	"time"
 
 	"causeway/agent/api"
+	"causeway/internal/scope"
 	"causeway/k8s/remote"
 
 	"github.com/spf13/cobra"
@@ -17,14 +18,18 @@ import (
 type kubeConnect struct {
 	kubeFlags
 	to string
+	// toScope is what the cluster of --to exports to the other and imports from it.
+	toScope scope.Scope
 }
 
 func (k *kubeConnect) add(cmd *cobra.Command) {
 	k.kubeFlags.add(cmd)
 	cmd.Flags().StringVar(&k.to, "to", "", "kubeconfig `CONTEXT` of the other cluster; use with --context instead of a token")
+	cmd.Flags().Var(&namespacesFlag{to: &k.toScope.Export}, "to-export", "like --export: `NAMESPACES` of the cluster of --to")
+	cmd.Flags().Var(&namespacesFlag{to: &k.toScope.Import}, "to-import", "like --import: `NAMESPACES` of the cluster of --to")
 }
 
-func (k *kubeConnect) wanted() bool { return k.context != "" || k.to != "" }
+func (k *kubeConnect) wanted() bool { return k.context != "" || k.to != "" || k.toScope.Limited() }
 
 // tokenMargin is how much longer a token holds than a connect may take.
 const tokenMargin = time.Minute
@@ -34,6 +39,8 @@ func (cn connector) connectContexts(
 	cmd *cobra.Command, k kubeConnect, args []string, req api.ConnectRequest, timeout time.Duration, f format,
 ) error {
 	switch {
+	case k.context == "" && k.to == "":
+		return usageError("--to-export and --to-import require --to: with a token, pass --export and --import to token create")
 	case len(args) > 0:
 		return usageError("a token cannot be combined with --context or --to, which create their own token")
 	case k.context == "" || k.to == "":
@@ -54,7 +61,7 @@ func (cn connector) connectContexts(
 	for _, name := range []string{k.context, k.to} {
 		cn.warnOfPolicies(cmd.Context(), kubeFlags{kubeconfig: k.kubeconfig, context: name})
 	}
-	if err := cn.joinClusters(cmd.Context(), from, to, req, timeout, f); err != nil {
+	if err := cn.joinClusters(cmd.Context(), from, to, req, k.toScope, timeout, f); err != nil {
 		return err
 	}
 	cn.warnOfTrustDomains(cmd.Context(), k)
@@ -68,8 +75,11 @@ const tidyTimeout = 10 * time.Second
 // joinClusters has one cluster use a token of the other. The token is never shown,
 // and does not outlive a failure. It comes from to, unless only from can be dialed.
 func (cn connector) joinClusters(
-	ctx context.Context, from, to *api.Client, req api.ConnectRequest, timeout time.Duration, f format,
+	ctx context.Context, from, to *api.Client, req api.ConnectRequest, toScope scope.Scope, timeout time.Duration,
+	f format,
 ) error {
+	// A cluster keeps its scope, whether it issues the token or uses it.
+	scopes := map[*api.Client]scope.Scope{from: req.Scope, to: toScope}
 	var unused []issuedToken
 	defer func() {
 		for _, t := range unused {
@@ -78,16 +88,16 @@ func (cn connector) joinClusters(
 	}()
 	issue := func(issuer, joiner *api.Client) error {
 		token, err := issuer.CreateToken(ctx, api.TokenRequest{
-			TTL: int64((timeout + tokenMargin) / time.Second), Via: req.Via,
+			TTL: int64((timeout + tokenMargin) / time.Second), Via: req.Via, Scope: scopes[issuer],
 		})
 		if err != nil {
-			return fmt.Errorf("create a token at %s: %w", issuer.Socket(), explainOldVia(err))
+			return fmt.Errorf("create a token at %s: %w", issuer.Socket(), explainOldVia(scopeUnsupported(err)))
 		}
 		unused = append(unused, issuedToken{token, issuer, joiner})
 		return nil
 	}
 	use := func(i int) error {
-		req.Token = unused[i].Text
+		req.Token, req.Scope = unused[i].Text, scopes[unused[i].joiner]
 		err := cn.join(ctx, unused[i].joiner, req, timeout, f)
 		if err == nil {
 			unused = slices.Delete(unused, i, i+1)

@@ -8,6 +8,7 @@ import (
 	"time"
 
 	"causeway/agent/api"
+	"causeway/internal/scope"
 )
 
 const madeToken = `{"token":"` + tokenSecret + `","id":"tid","cluster":"west"}`
@@ -38,7 +39,7 @@ func TestJoinClusters(t *testing.T) {
 			return api.NewDialingClient(name, dialTo(a.socket))
 		}
 		err := connector{&e.console}.joinClusters(t.Context(), at("east", from), at("west", to),
-			api.ConnectRequest{Isolated: true}, time.Minute, formatTable)
+			api.ConnectRequest{Isolated: true}, scope.Scope{}, time.Minute, formatTable)
 		if code := exitCode(t.Context(), err, true); code != c.code || !strings.Contains(out.String()+errs.String(), c.said) {
 			t.Errorf("%s: code %d, %v, said %q and %q", c.name, code, err, out.String(), errs.String())
 		}

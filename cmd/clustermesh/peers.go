@@ -24,7 +24,7 @@ const drainedPeer = "drained, so other clusters serve its global Services"
 
 func newPeersCommand(e *env) *cobra.Command {
 	f := formatTable
-	var watching bool
+	var watching, visible bool
 	cmd := &cobra.Command{
 		Use:   "peers [NAME]",
 		Short: "Show peer clusters and their connection state",
@@ -44,6 +44,9 @@ Columns:
 Overlapping CIDRs are listed with their aliases (local names), and a path that is not direct
 with its kind: public (1:1 NAT), transit/udp, transit/tcp or hub/NAME.
 
+For a peer with an export scope, NAME also lists the namespaces, Services, pods and
+policies that it can read from this cluster.
+
 Exit codes:
   0  listed, whatever their state; use "clustermesh status" as a health check
   1  no such peer, or the request failed
@@ -61,28 +64,36 @@ Exit codes:
 			}
 			defer c.Close()
 			if len(args) == 1 {
-				return onePeer(args[0]).run(cmd.Context(), e, c, f, watching)
+				return onePeer(args[0], visible).run(cmd.Context(), e, c, f, watching)
 			}
 			return allPeers.run(cmd.Context(), e, c, f, watching)
 		},
 	}
 	e.outputFlag(cmd, &f)
 	watchFlag(cmd, &watching)
-	cmd.AddCommand(newSetPathCommand(e))
+	cmd.Flags().BoolVar(&visible, "visible", false, "with NAME, list what it can see even if it has no scope")
+	cmd.AddCommand(newSetPathCommand(e), newSetScopeCommand(e))
 	return cmd
 }
 
 var allPeers = query[[]api.Peer]{get: (*api.Client).Peers, watch: (*api.Client).WatchPeers, print: printPeers}
 
 // onePeer asks for all, and is about one of them.
-func onePeer(name string) query[*api.Peer] {
+func onePeer(name string, visible bool) query[*api.Peer] {
 	return query[*api.Peer]{
 		get: func(c *api.Client, ctx context.Context) (*api.Peer, error) {
 			peers, err := c.Peers(ctx)
 			if err != nil {
 				return nil, err
 			}
-			return findPeer(peers, name)
+			peer, err := findPeer(peers, name)
+			if err != nil || peer.State == peerLeft || !visible && peer.Scope.Export.All() {
+				return peer, err
+			}
+			if peer.Visible, err = c.PeerVisible(ctx, name); err != nil {
+				peer.Warnings = append(peer.Warnings, fmt.Sprintf("cannot list what %s can see: %v", name, err))
+			}
+			return peer, nil
 		},
 		watch: func(c *api.Client, ctx context.Context) iter.Seq2[*api.Peer, error] {
 			return func(yield func(*api.Peer, error) bool) {
@@ -101,6 +112,7 @@ func onePeer(name string) query[*api.Peer] {
 			printPeer(p, peer)
 			if peer.State != peerLeft {
 				printPeerMore(p, peer)
+				printVisible(p, peer)
 			}
 		},
 	}
@@ -139,6 +151,9 @@ func printPeers(p *printer, peers []api.Peer) {
 	for _, x := range peers {
 		if x.Path.Indirect() {
 			p.printf("  %s: path %s\n", printable(x.Name), peerPathText(&x))
+		}
+		if x.Scope.Limited() {
+			p.printf("  %s: %s\n", printable(x.Name), x.Scope)
 		}
 		if x.Drained {
 			p.printf("  %s: %s\n", printable(x.Name), p.paint(yellow, drainedPeer))
@@ -243,6 +258,9 @@ func printPeer(p *printer, x *api.Peer) {
 	}
 	if a := x.IDAlias; a.KnownAs != 0 {
 		p.about("known as", fmt.Sprintf("it knows this cluster by the alias ID %d", a.KnownAs))
+	}
+	if x.Scope.Limited() {
+		p.about("scope", x.Scope.String())
 	}
 	if x.Drained {
 		p.about("traffic", p.paint(yellow, drainedPeer))

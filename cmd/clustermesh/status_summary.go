@@ -39,6 +39,9 @@ func printStatusSummary(p *printer, s *api.Status) {
 		if peer.Path.Indirect() {
 			peers[i] += " (" + printable(peer.PathText()) + ")"
 		}
+		if peer.Scope.Limited() {
+			peers[i] += " (scoped)"
+		}
 	}
 	if text := transitText(s.Transit); text != "" {
 		line("Transit", text)

@@ -6,6 +6,7 @@ import (
 	"time"
 
 	"causeway/agent/api"
+	"causeway/internal/scope"
 
 	"github.com/spf13/cobra"
 )
@@ -27,6 +28,7 @@ func newTokenCreateCommand(e *env) *cobra.Command {
 	var ttl time.Duration
 	var isolated bool
 	var via string
+	var limits scope.Scope
 	f := formatTable
 	cmd := &cobra.Command{
 		Use:   "create",
@@ -39,12 +41,16 @@ password until it is used or expires.
 
 With --via, the other cluster connects through that hub. Do not let the hub see the token.
 
+--export and --import limit the connection to some of this cluster's namespaces, and make
+it isolated. They are stored here and not in the token, so its holder cannot change them.
+
 Exit codes:
   0  token created
   1  failed
   2  usage error, or no agent found`,
 		Example: `  clustermesh token create
   clustermesh token create --ttl 1h --isolated
+  clustermesh token create --export shop,catalog --import none
   clustermesh token create --node east/node1 | clustermesh connect --node west/node1`,
 		Args: cobra.NoArgs,
 		RunE: func(cmd *cobra.Command, _ []string) error {
@@ -56,10 +62,10 @@ Exit codes:
 				return err
 			}
 			defer c.Close()
-			req := api.TokenRequest{TTL: int64(ttl / time.Second), Isolated: isolated, Via: via}
+			req := api.TokenRequest{TTL: int64(ttl / time.Second), Isolated: isolated, Via: via, Scope: limits}
 			t, err := c.CreateToken(cmd.Context(), req)
 			if err != nil {
-				return explainOldVia(err)
+				return explainOldVia(scopeUnsupported(err))
 			}
 			return e.showToken(f, t)
 		},
@@ -68,6 +74,7 @@ Exit codes:
 	cmd.Flags().DurationVar(&ttl, "ttl", 15*time.Minute, "token lifetime, 10s to 24h")
 	cmd.Flags().StringVar(&via, "via", "", "make the token valid only through the `HUB`, a transit peer of both")
 	cmd.Flags().BoolVar(&isolated, "isolated", false, "do not introduce the joining cluster to this cluster's peers")
+	scopeFlags(cmd, &limits)
 	return cmd
 }
 
@@ -121,6 +128,9 @@ func tokenState(t api.TokenInfo) string {
 	}
 	if t.Via != "" {
 		state += ", via " + t.Via
+	}
+	if t.Scope.Limited() {
+		state += " (" + t.Scope.String() + ")"
 	}
 	if t.For != "" {
 		state += ", for " + t.For

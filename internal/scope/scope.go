@@ -23,6 +23,9 @@ type Scope struct {
 // Limited reports whether either direction excludes a namespace.
 func (s Scope) Limited() bool { return s != Scope{} }
 
+// String describes both directions, as in "export a, b; import none".
+func (s Scope) String() string { return fmt.Sprintf("export %s; import %s", s.Export, s.Import) }
+
 // MaxNamespaces limits a list that a user gives, so that a peer record stays
 // within etcd's value size.
 const MaxNamespaces = 256

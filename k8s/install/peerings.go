@@ -18,6 +18,7 @@ import (
 	"sigs.k8s.io/yaml"
 
 	"causeway/clustermesh/peering"
+	peerscope "causeway/internal/scope"
 	"causeway/k8s"
 	"causeway/k8s/peerings"
 )
@@ -79,6 +80,8 @@ type PeeringEnd struct {
 	// Path is spec.path, and Via spec.via.
 	Path peering.PathChoice
 	Via  string
+	// Scope is what this cluster exports to the other and imports from it.
+	Scope peerscope.Scope
 }
 
 // peeringEndpoints is how many nodes a generated Peering lists.
@@ -166,6 +169,7 @@ func PeeringManifests(namespace string, ends [2]PeeringEnd) (manifests [2][]byte
 		resource.SetName(peer.Name)
 		spec := peerings.Spec{Endpoints: peer.Endpoints, TransitEndpoints: peer.Transit, Path: peer.Path}
 		spec.SecretRef.Name, spec.Via = secret.GetName(), peer.Via
+		spec.SetScope(own.Scope)
 		if resource.Object["spec"], err = runtime.DefaultUnstructuredConverter.ToUnstructured(&spec); err != nil {
 			return manifests, err
 		}

@@ -71,6 +71,20 @@ spec:
                   Lets an edit of path move connected clusters to or from the direct path. That ends open
                   connections between a node's own address and the other cluster's pods.
                 type: boolean
+              export:
+                description: >-
+                  The namespaces that the other cluster may see and reach. The default is all, and [] means
+                  none. Editing it does not disconnect the clusters.
+                type: array
+                maxItems: 256
+                items: {type: string, maxLength: 63, pattern: '^[a-z0-9]([-a-z0-9]*[a-z0-9])?$'}
+              import:
+                description: >-
+                  The namespaces in which the other cluster's Services, backends, names and shared policies
+                  count. The default is all, and [] means none.
+                type: array
+                maxItems: 256
+                items: {type: string, maxLength: 63, pattern: '^[a-z0-9]([-a-z0-9]*[a-z0-9])?$'}
               replaceCA:
                 description: >-
                   Lets a rebuilt cluster with a new CA replace the one that has this CA, once that no longer

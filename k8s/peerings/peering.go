@@ -11,6 +11,7 @@ import (
 	metav1 "k8s.io/apimachinery/pkg/apis/meta/v1"
 
 	"causeway/clustermesh/peering"
+	"causeway/internal/scope"
 )
 
 // Definition is the CRD.
@@ -57,6 +58,33 @@ type Spec struct {
 	ReplaceCA              string `json:"replaceCA,omitempty"`
 	Via                    string `json:"via,omitempty"`
 	Relay                  *bool  `json:"relay,omitempty"`
+
+	// Export and Import are pointers, because an empty list differs from none.
+	Export *[]string `json:"export,omitempty"`
+	Import *[]string `json:"import,omitempty"`
+}
+
+// Scope returns the spec's scope. A list that the CRD would reject counts as empty.
+func (s *Spec) Scope() scope.Scope {
+	parse := func(list *[]string) (n scope.Namespaces) {
+		if list != nil {
+			n, _ = scope.Only(*list...)
+		}
+		return n
+	}
+	return scope.Scope{Export: parse(s.Export), Import: parse(s.Import)}
+}
+
+// SetScope is the inverse of Scope, for sets that list their members.
+func (s *Spec) SetScope(to scope.Scope) {
+	list := func(n scope.Namespaces) *[]string {
+		if n.All() {
+			return nil
+		}
+		names, _ := n.Names()
+		return new(append([]string{}, names...))
+	}
+	s.Export, s.Import = list(to.Export), list(to.Import)
 }
 
 // Status is described in definition.yaml.

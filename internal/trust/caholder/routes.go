@@ -29,8 +29,9 @@ type Routes struct {
 		Backup(ctx context.Context) (api.Backup, error)
 		Restore(ctx context.Context, from api.Backup, overwrite bool) (api.Restored, error)
 	}
-	SetPath  SetPathFunc
-	SetRelay func(ctx context.Context, name string, allow bool) error
+	SetPath   SetPathFunc
+	SetRelay  func(ctx context.Context, name string, allow bool) error
+	EditScope EditScopeFunc
 	// Problems returns the reasons why the cluster cannot connect to another now.
 	Problems func() []string
 	Now      func() time.Time
@@ -43,15 +44,16 @@ type Routes struct {
 // Handle registers the routes.
 func (s Routes) Handle(mux *http.ServeMux) {
 	for pattern, handle := range map[string]http.HandlerFunc{
-		"GET " + api.PathTokens:                               s.tokens,
-		"POST " + api.PathTokens:                              s.createToken,
-		"DELETE " + api.PathTokens + "/{id}":                  s.deleteToken,
-		"POST " + api.PathConnect:                             s.connect,
-		"DELETE " + api.PathPeers + "/{name}":                 s.disconnect,
-		"POST " + api.PathBackup:                              s.backup,
-		"POST " + api.PathRestore:                             s.restore,
-		"POST " + api.PathPeers + "/{name}" + api.PathSetPath: s.setPath,
-		"POST " + api.PathPeers + "/{name}" + api.PathRelay:   s.setRelay,
+		"GET " + api.PathTokens:                                s.tokens,
+		"POST " + api.PathTokens:                               s.createToken,
+		"DELETE " + api.PathTokens + "/{id}":                   s.deleteToken,
+		"POST " + api.PathConnect:                              s.connect,
+		"DELETE " + api.PathPeers + "/{name}":                  s.disconnect,
+		"POST " + api.PathBackup:                               s.backup,
+		"POST " + api.PathRestore:                              s.restore,
+		"POST " + api.PathPeers + "/{name}" + api.PathSetPath:  s.setPath,
+		"POST " + api.PathPeers + "/{name}" + api.PathRelay:    s.setRelay,
+		"POST " + api.PathPeers + "/{name}" + api.PathSetScope: s.setScope,
 		"POST " + api.PathXDSCert: func(w http.ResponseWriter, r *http.Request) {
 			s.clientCertificate(w, r, pki.UserXDS)
 		},
@@ -85,7 +87,7 @@ func (s Routes) createToken(w http.ResponseWriter, r *http.Request) {
 		return
 	}
 	token, err := s.Peering.CreateToken(r.Context(), peering.TokenOptions{
-		TTL: time.Duration(req.TTL) * time.Second, Isolated: req.Isolated, Via: req.Via,
+		TTL: time.Duration(req.TTL) * time.Second, Isolated: req.Isolated, Via: req.Via, Scope: req.Scope,
 	})
 	if err != nil {
 		api.Answer(w, nil, err)
@@ -103,7 +105,7 @@ func (s Routes) tokens(w http.ResponseWriter, r *http.Request) {
 	for _, t := range records {
 		info := api.TokenInfo{
 			ID: t.ID, Created: t.Created, Expires: t.Expires, Node: t.Node, State: "open", Isolated: t.Isolated,
-			For: t.For, UsedBy: t.UsedBy, UsedAt: t.UsedAt, Via: t.Hub,
+			For: t.For, UsedBy: t.UsedBy, UsedAt: t.UsedAt, Via: t.Hub, Scope: t.Scope,
 		}
 		switch {
 		case t.UsedBy != "":
@@ -130,7 +132,7 @@ func (s Routes) connect(w http.ResponseWriter, r *http.Request) {
 		api.Answer(w, nil, err)
 		return
 	}
-	options := peering.ConnectOptions{Isolated: req.Isolated, Path: peering.PathChoice(req.Path)}
+	options := peering.ConnectOptions{Isolated: req.Isolated, Scope: req.Scope, Path: peering.PathChoice(req.Path)}
 	options.Via = req.Via
 	if err := options.Path.Check(); err != nil {
 		api.Answer(w, nil, api.Invalid("%w", err))

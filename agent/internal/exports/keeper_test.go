@@ -1,0 +1,128 @@
+package exports
+
+import (
+	"maps"
+	"net/netip"
+	"sync"
+	"testing"
+
+	"causeway/clustermesh/table"
+	"causeway/clustermesh/table/tabletest"
+	"causeway/datapath"
+	"causeway/identity"
+	"causeway/internal/dev/testenv"
+	"causeway/internal/scope"
+	"causeway/lb"
+)
+
+// fakeKernel has the exports of the clusters that are limited.
+type fakeKernel struct {
+	mu      sync.Mutex
+	exports map[identity.ClusterID]datapath.Exports
+}
+
+func (k *fakeKernel) Limit(id identity.ClusterID, _ uint64, exports datapath.Exports, _ bool) error {
+	k.mu.Lock()
+	defer k.mu.Unlock()
+	k.exports[id] = exports
+	return nil
+}
+
+func (k *fakeKernel) Lift(id identity.ClusterID) error {
+	k.mu.Lock()
+	defer k.mu.Unlock()
+	delete(k.exports, id)
+	return nil
+}
+
+func (k *fakeKernel) Prune(func(identity.ClusterID) bool) (bool, error) { return false, nil }
+
+// has reports whether a cluster reaches exactly want. Nil stands for everything.
+func (k *fakeKernel) has(id identity.ClusterID, want datapath.Exports) bool {
+	k.mu.Lock()
+	defer k.mu.Unlock()
+	got, limited := k.exports[id]
+	return limited == (want != nil) && maps.Equal(got, want)
+}
+
+func put[T any](t *testing.T, tables *table.Tables, rows table.Table[T], objects ...T) {
+	t.Helper()
+	txn := tables.DB.WriteTxn(rows)
+	defer txn.Abort()
+	for _, object := range objects {
+		if _, err := table.Put(txn, rows, object, table.Equal); err != nil {
+			t.Fatal(err)
+		}
+	}
+	txn.Commit()
+}
+
+func set(all ...datapath.Export) datapath.Exports {
+	s := datapath.Exports{}
+	for _, e := range all {
+		s[e] = struct{}{}
+	}
+	return s
+}
+
+func exporting(t *testing.T, namespace string) table.Peer {
+	t.Helper()
+	only, err := scope.Only(namespace)
+	if err != nil {
+		t.Fatal(err)
+	}
+	return table.Peer{Name: "west", ID: 2, Scope: scope.Scope{Export: only}}
+}
+
+func identityIn(cluster string, n identity.Number, namespace string) identity.Identity {
+	return identity.Identity{Cluster: cluster, Number: n, Labels: identity.Labels{identity.NamespaceLabel: namespace}}
+}
+
+func TestKeeperFollowsScopesAndRows(t *testing.T) {
+	tables, kernel := tabletest.New(t), &fakeKernel{exports: map[identity.ClusterID]datapath.Exports{}}
+	node := identity.Node{Cluster: "east", Name: "node1", Address: netip.MustParseAddr("172.29.1.11")}
+	keeper := New(Config{
+		Tables: tables, Node: node, Kernel: kernel, Complete: func() bool { return true },
+		Gone: func(identity.ClusterID) bool { return false },
+	})
+	await := func(what string, want datapath.Exports) {
+		t.Helper()
+		testenv.Eventually(t, what, func() bool { return kernel.has(2, want) })
+	}
+	shop, vault := identity.Compose(1, 300), identity.Compose(1, 301)
+	put(t, tables, tables.Identities, identityIn("east", shop, "shop"), identityIn("east", vault, "vault"),
+		identityIn("west", identity.Compose(2, 301), "shop"))
+	service := func(namespace string, nodePort uint16) lb.Service {
+		return lb.Service{
+			Cluster: "east", Name: lb.Name{Namespace: namespace, Name: "web"},
+			Ports: []lb.ServicePort{{Protocol: lb.TCP, Port: 80, NodePort: nodePort}},
+		}
+	}
+	put(t, tables, tables.Services, service("shop", 30000), service("vault", 30001))
+	backend := func(ip string, port uint16) lb.Backend {
+		return lb.Backend{
+			Cluster: "east", Service: lb.Name{Namespace: "shop", Name: "web"}, Address: netip.MustParseAddr(ip),
+			Slice: "a", Ports: []lb.BackendPort{{Protocol: lb.UDP, Port: port}},
+		}
+	}
+	put(t, tables, tables.Backends, backend("172.29.1.11", 53), backend("172.29.1.12", 54))
+
+	peer := exporting(t, "shop")
+	put(t, tables, tables.Peers, peer)
+	if err := keeper.Guard(peer); err != nil || !kernel.has(2, set()) {
+		t.Fatalf("Guard = %v, and must limit the peer before Run does", err)
+	}
+	tabletest.Run(t, keeper.Run)
+	want := set(datapath.ExportPods(shop), datapath.ExportPort(lb.TCP, 30000), datapath.ExportPort(lb.UDP, 53))
+	await("shop is exported", want)
+
+	added := identity.Compose(1, 302)
+	put(t, tables, tables.Endpoints, identity.Endpoint{Namespace: "shop", Name: "new", Identity: added})
+	want[datapath.ExportPods(added)] = struct{}{}
+	await("a new pod is exported before etcd lists its identity", want)
+
+	put(t, tables, tables.Peers, table.Peer{Name: "west", ID: 2})
+	await("the scope is lifted", nil)
+	put(t, tables, tables.Peers, exporting(t, "vault"))
+	await("only vault is exported", set(datapath.ExportPods(vault), datapath.ExportPort(lb.TCP, 30001)))
+}

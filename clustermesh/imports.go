@@ -1,0 +1,141 @@
+package clustermesh
+
+import (
+	"context"
+	"strings"
+
+	"github.com/cilium/statedb"
+
+	"causeway/internal/kv"
+	"causeway/internal/scope"
+	"causeway/lb"
+	"causeway/policy"
+)
+
+// A peer's Services, backends and shared policies count only in the imported
+// namespaces. Its pods, their identities and its namespaces' labels always do:
+// routing and local policies need them, and they cannot attract traffic.
+//
+// Narrowing the set only deletes rows, so a peer cannot delay it. Widening it needs
+// the values that were ignored, which come from a second listing.
+
+// importState tracks the entries that FollowerConfig.Import excludes.
+type importState struct {
+	// wake signals a call of SetImport.
+	wake    chan struct{}
+	ignored keySet
+	// listing is the second watch, or nil. stop ends it.
+	listing <-chan kv.Batch
+	stop    context.CancelFunc
+}
+
+func (s *importState) stopListing() {
+	if s.listing != nil {
+		s.stop()
+		s.listing = nil
+	}
+}
+
+// SetImport replaces FollowerConfig.Import. It never blocks.
+func (f *Follower) SetImport(namespaces scope.Namespaces) {
+	f.mu.Lock()
+	f.wantedImport = namespaces
+	f.mu.Unlock()
+	select {
+	case f.imports.wake <- struct{}{}:
+	default:
+	}
+}
+
+// isImported reports whether an entry may be applied.
+func (f *Follower) isImported(key string) bool {
+	if f.Import.All() {
+		return true
+	}
+	namespace, limited := importNamespace(f.Cluster, key)
+	return !limited || f.Import.Has(namespace)
+}
+
+// importNamespace returns the namespace of an entry that the import scope limits.
+// It is empty for a cluster-wide policy. Decoding checks that a value is for
+// the namespace in its key.
+func importNamespace(cluster, key string) (namespace string, limited bool) {
+	rest, ok := strings.CutPrefix(key, lb.ServicesPrefix(cluster))
+	if !ok {
+		rest, ok = strings.CutPrefix(key, lb.SlicesPrefix(cluster))
+	}
+	if path, document := strings.CutPrefix(key, policy.ExportPrefix(cluster)); document {
+		var kind string
+		kind, rest, _ = strings.Cut(path, "/")
+		ok = kind != policy.KindNamespace
+	}
+	namespace, _, _ = strings.Cut(rest, "/")
+	return namespace, ok
+}
+
+// ignore removes an entry that is not imported, and remembers that it exists.
+func (f *Follower) ignore(txn statedb.WriteTxn, key string) {
+	f.delete(txn, key)
+	f.imports.ignored.add(key)
+}
+
+// applyImport changes the import scope to that of SetImport.
+func (f *Follower) applyImport(ctx context.Context) {
+	f.mu.Lock()
+	wanted := f.wantedImport
+	f.mu.Unlock()
+	if wanted == f.Import {
+		return
+	}
+	if widens := wanted.Intersect(f.Import) != wanted; widens && len(f.imports.ignored) > 0 {
+		f.imports.stopListing()
+		ctx, f.imports.stop = context.WithCancel(ctx)
+		f.imports.listing = f.Store.Watch(ctx, kv.Prefix)
+	}
+	f.Import = wanted
+	txn := f.writeTxn()
+	defer txn.Abort()
+	for key := range f.importableKeys(txn) {
+		if !f.isImported(key) {
+			f.accepted.add(key) // A policy that the enforcer has restored has a row too.
+			f.ignore(txn, key)
+		}
+	}
+	f.commit(txn)
+	f.report(kv.Batch{})
+}
+
+// importableKeys returns the keys of the cluster's Services, slices and documents
+// that have rows.
+func (f *Follower) importableKeys(txn statedb.ReadTxn) map[string]struct{} {
+	t, keys := f.Tables, map[string]struct{}{}
+	for row := range t.Services.Prefix(txn, t.Services.ByKey(f.Cluster+"/")) {
+		keys[lb.ServiceKey(f.Cluster, row.Object.Name)] = struct{}{}
+	}
+	for b := range t.Backends.Objects(txn) {
+		if b.Cluster == f.Cluster {
+			keys[lb.SliceKey(f.Cluster, b.Service, b.Slice)] = struct{}{}
+		}
+	}
+	for row := range t.Documents.Prefix(txn, t.Documents.ByKey(f.Cluster+"/")) {
+		keys[policy.ExportPrefix(f.Cluster)+row.Object.Path()] = struct{}{}
+	}
+	return keys
+}
+
+// applyIgnored applies the entries of the second listing that are still ignored.
+// Any that the main watch has changed or deleted since then no longer are.
+func (f *Follower) applyIgnored(batch kv.Batch, open bool) {
+	if !open || batch.Listed {
+		f.imports.stopListing()
+	}
+	txn := f.writeTxn()
+	defer txn.Abort()
+	for c := range changesOf(batch) {
+		if c.Kind == kv.EventPut && f.imports.ignored.has(c.Key) && f.isImported(c.Key) {
+			f.put(txn, c.Key, c.Value)
+		}
+	}
+	f.commit(txn)
+	f.report(kv.Batch{})
+}

@@ -1,0 +1,46 @@
+package peering
+
+import (
+	"strings"
+	"testing"
+
+	"causeway/internal/scope"
+)
+
+func (c *declaring) declareScope(peer string, s scope.Scope) {
+	c.declared.mu.Lock()
+	defer c.declared.mu.Unlock()
+	d := c.declared.all[peer]
+	d.Scope, d.Version = s, s.String()
+	c.declared.all[peer] = d
+}
+
+func TestDeclarationChangesTheScopeInPlace(t *testing.T) {
+	east, west := newDeclaring(t, "east", 1), newDeclaring(t, "west", 2)
+	east.mustConnect(west.cluster)
+	user, limited := east.peer("west").User, scope.Scope{Import: scope.None()}
+	limit := func(s *scope.Scope) { *s = limited }
+	if _, err := east.holder.EditScope(t.Context(), "west", limit); err != nil {
+		t.Fatal(err)
+	}
+	want := func(when string, s scope.Scope) {
+		t.Helper()
+		if p := east.peer("west"); p.Scope != s || p.User != user {
+			t.Errorf("%s: the scope is %q and the user %s, want %q and %s", when, p.Scope, p.User, s, user)
+		}
+	}
+
+	declareBoth(east, west)
+	east.want("west", ReasonScopeNotApplied, "import none")
+	want("after adoption by a Peering without a scope", limited)
+
+	east.declareScope("west", limited)
+	east.want("west", ReasonConnected, "import none")
+	if _, err := east.holder.EditScope(t.Context(), "west", limit); err == nil || !strings.Contains(err.Error(), "spec.export") {
+		t.Errorf("EditScope of a declared peer: %v", err)
+	}
+
+	east.declareScope("west", scope.Scope{})
+	east.want("west", ReasonConnected, "")
+	want("after the scope was removed from the Peering", scope.Scope{})
+}

@@ -1,0 +1,33 @@
+package caholder
+
+import (
+	"context"
+	"net/http"
+
+	"causeway/agent/api"
+	"causeway/internal/scope"
+)
+
+// EditScopeFunc is [peering.Service.EditScope].
+type EditScopeFunc = func(ctx context.Context, peer string, edit func(*scope.Scope)) (scope.Scope, error)
+
+func (s Routes) setScope(w http.ResponseWriter, r *http.Request) {
+	var req api.SetScopeRequest
+	if err := api.Decode(r, &req); err != nil {
+		api.Answer(w, nil, err)
+		return
+	}
+	if s.EditScope == nil {
+		api.Answer(w, nil, api.Missing("this server cannot change scopes"))
+		return
+	}
+	now, err := s.EditScope(r.Context(), r.PathValue("name"), func(current *scope.Scope) {
+		if !req.KeepExport {
+			current.Export = req.Scope.Export
+		}
+		if !req.KeepImport {
+			current.Import = req.Scope.Import
+		}
+	})
+	api.Answer(w, now, err)
+}
