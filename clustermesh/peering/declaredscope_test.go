@@ -36,7 +36,8 @@ func TestDeclarationChangesTheScopeInPlace(t *testing.T) {
 
 	east.declareScope("west", limited)
 	east.want("west", ReasonConnected, "import none")
-	if _, err := east.holder.EditScope(t.Context(), "west", limit); err == nil || !strings.Contains(err.Error(), "spec.export") {
+	_, err := east.holder.EditScope(t.Context(), "west", limit)
+	if err == nil || !strings.Contains(err.Error(), "spec.export") {
 		t.Errorf("EditScope of a declared peer: %v", err)
 	}
 

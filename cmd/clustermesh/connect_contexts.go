@@ -25,8 +25,10 @@ type kubeConnect struct {
 func (k *kubeConnect) add(cmd *cobra.Command) {
 	k.kubeFlags.add(cmd)
 	cmd.Flags().StringVar(&k.to, "to", "", "kubeconfig `CONTEXT` of the other cluster; use with --context instead of a token")
-	cmd.Flags().Var(&namespacesFlag{to: &k.toScope.Export}, "to-export", "like --export: `NAMESPACES` of the cluster of --to")
-	cmd.Flags().Var(&namespacesFlag{to: &k.toScope.Import}, "to-import", "like --import: `NAMESPACES` of the cluster of --to")
+	cmd.Flags().Var(&namespacesFlag{to: &k.toScope.Export}, "to-export",
+		"like --export: `NAMESPACES` of the cluster of --to")
+	cmd.Flags().Var(&namespacesFlag{to: &k.toScope.Import}, "to-import",
+		"like --import: `NAMESPACES` of the cluster of --to")
 }
 
 func (k *kubeConnect) wanted() bool { return k.context != "" || k.to != "" || k.toScope.Limited() }
@@ -40,7 +42,8 @@ func (cn connector) connectContexts(
 ) error {
 	switch {
 	case k.context == "" && k.to == "":
-		return usageError("--to-export and --to-import require --to: with a token, pass --export and --import to token create")
+		return usageError("--to-export and --to-import require --to: " +
+			"with a token, pass --export and --import to token create")
 	case len(args) > 0:
 		return usageError("a token cannot be combined with --context or --to, which create their own token")
 	case k.context == "" || k.to == "":

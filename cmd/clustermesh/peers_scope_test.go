@@ -55,7 +55,8 @@ func TestEachClusterKeepsItsScopeWhenTheTokenIsReversed(t *testing.T) {
 	if sent := fmt.Sprint(from.asked); !strings.Contains(sent, `"scope":{"export":[]}`) {
 		t.Errorf("east was sent %s", sent)
 	}
-	if sent := fmt.Sprint(to.asked); strings.Count(sent, `"scope":{"import":[]}`) != 2 || strings.Contains(sent, "export") {
+	sent := fmt.Sprint(to.asked)
+	if strings.Count(sent, `"scope":{"import":[]}`) != 2 || strings.Contains(sent, "export") {
 		t.Errorf("west was sent %s", sent)
 	}
 }
