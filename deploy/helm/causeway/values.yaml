@@ -212,15 +212,47 @@ dashboards:
 # X.509 SVIDs for pods through the SPIFFE Workload API; see docs/use/workload-identity.md.
 workloadIdentity:
   enabled: false
+  # Name of the CSI driver for the SVID volume, or none. Default: csi.spiffe.io.
+  csiDriver: ""
+  # The kubelet's root directory. Default: /var/lib/kubelet.
+  kubeletDir: ""
+  # See docs/use/spiffe-federation.md for the next five. Default: CLUSTER.causeway.
+  trustDomain: ""
+  # Which pods share a SPIFFE ID: namespace, service-account or pod. Default: service-account.
+  granularity: ""
+  # The cluster's DNS domain, such as cluster.local, to add the names of a pod's Services to its SVID.
+  dnsDomain: ""
+  # The port of the SPIFFE bundle endpoint on the controller's nodes. 0 disables it.
+  bundleEndpointPort: 0
+  # A TLS Secret in this namespace, for the profile https_web. Default: https_spiffe.
+  bundleEndpointSecret: ""
   # Lifetime of an SVID, 10s to 24h. Default: 1h.
   ttl: ""
   # A Secret in this namespace with the signing CA (tls.crt, tls.key, ca.crt). Default: a generated CA.
   caSecret: ""
+  # Or the CA that signs a short-lived intermediate: cert-manager:KIND/NAME or
+  # vault://HOST:PORT/MOUNT?OPTIONS; see docs/use/certificate-authorities.md.
+  caIssuer: ""
+  # JWT-SVIDs; see docs/use/workload-jwt.md.
+  jwt:
+    # The URL in the iss claim. It also enables OIDC discovery behind the Service causeway-oidc.
+    issuer: ""
+    # Lifetime of a token, 10s to 1h. Default: 5m.
+    ttl: ""
+    # TCP port of OIDC discovery on the controller's nodes. Default: 7975.
+    port: 0
 
 # Lets the controller read the Secrets that network policies refer to, and issue certificates for
 # them; see docs/use/tls-inspection.md.
 tlsInspection:
   enabled: false
+
+# The CA for TLS inspection; see docs/use/certificate-authorities.md. Default: a generated root.
+inspectionCA:
+  # Signs a short-lived intermediate: cert-manager:KIND/NAME or vault://HOST:PORT/MOUNT?OPTIONS.
+  issuer: ""
+  # Or a Secret in this namespace with the CA (tls.crt, tls.key, ca.crt).
+  secret: ""
 
 # A DNS server for clusterset.local, for cluster DNS that can only forward the zone; see
 # docs/use/mcs.md. Its pods use the controller's resources, tolerations and node selector.

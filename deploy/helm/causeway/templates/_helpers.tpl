@@ -75,9 +75,10 @@ nodeAPI:
   namespace: {{ .Release.Namespace | quote }}
   tokenFile: /var/run/secrets/causeway.io/token{{ end }}{{ if or false (dig "nodeCredentials" "" $.Values.AsMap) }}
 nodeCredentials:{{ end }}{{ with (dig "nodeCredentials" "" $.Values.AsMap) }}
-  enabled: {{ toJson . }}{{ end }}{{ if or false (dig "workloadIdentity" "enabled" "" $.Values.AsMap) (dig "ports" "workloadAPI" "" $.Values.AsMap) }}
+  enabled: {{ toJson . }}{{ end }}{{ if or false (dig "workloadIdentity" "enabled" "" $.Values.AsMap) (dig "workloadIdentity" "csiDriver" "" $.Values.AsMap) (dig "ports" "workloadAPI" "" $.Values.AsMap) }}
 workloadIdentity:{{ end }}{{ with (dig "workloadIdentity" "enabled" "" $.Values.AsMap) }}
-  enabled: {{ toJson . }}{{ end }}{{ with (dig "ports" "workloadAPI" "" $.Values.AsMap) }}
+  enabled: {{ toJson . }}{{ end }}{{ with (dig "workloadIdentity" "csiDriver" "" $.Values.AsMap) }}
+  csiDriver: {{ toJson . }}{{ end }}{{ with (dig "ports" "workloadAPI" "" $.Values.AsMap) }}
   port: {{ toJson . }}{{ end }}
 {{- end -}}
 {{- define "causeway.check" -}}
@@ -103,6 +104,7 @@ workloadIdentity:{{ end }}{{ with (dig "workloadIdentity" "enabled" "" $.Values.
 {{- end -}}
 {{- define "causeway.setupArgs" -}}
 {{- if ne (dig "authority" "generate" true .Values.AsMap) false }} --authority{{ end }}{{ if (.Values.gateway).enabled }} --gateway{{ end -}}
+{{ if (.Values.tlsInspection).enabled }} --tls-inspection{{ end }}
 {{- end -}}
 {{- define "causeway.cniBinDir" -}}
 {{- .Values.cni.binDir | default (ternary "/home/kubernetes/bin" "" (contains "-gke." .Capabilities.KubeVersion.Version)) -}}
@@ -127,7 +129,7 @@ workloadIdentity:{{ end }}{{ with (dig "workloadIdentity" "enabled" "" $.Values.
 {{- if (or .Values.nodeCredentials (.Values.workloadIdentity).enabled (.Values.tlsInspection).enabled) }} --node-api-address=$(NODE_API_IP){{ end -}}
 {{- with dig "ports" "nodeAPI" 0 .Values.AsMap }} --node-api-port={{ . }}{{ end -}}
 {{- with dig "ports" "holder" 0 .Values.AsMap }} --holder-port={{ . }}{{ end -}}
-{{ if .Values.nodeCredentials }} --node-credentials{{ end }}{{ if (.Values.tlsInspection).enabled }} --tls-inspection{{ end }}{{ if (.Values.ui).enabled }} --ui-secret=causeway-ui-tls{{ end }}{{ if (dig "hubble" "service" false .Values.AsMap) }} --hubble-secret=hubble-ui-client-certs{{ end }}{{ if (.Values.workloadIdentity).enabled }}{{ if eq .Values.mode "chained" }}{{ fail "workloadIdentity is not supported in chained mode" }}{{ end }} --trust-domain={{ nospace .Values.clusterName }}.causeway{{ with .Values.workloadIdentity.ttl }} --svid-ttl={{ nospace . }}{{ end }}{{ with .Values.workloadIdentity.caSecret }} --workload-ca-secret={{ nospace . }}{{ end }}{{ end }}
+{{ if .Values.nodeCredentials }} --node-credentials{{ end }}{{ if (.Values.tlsInspection).enabled }} --tls-inspection{{ end }}{{ if (.Values.workloadIdentity).enabled }}{{ with .Values.workloadIdentity.caIssuer }} --workload-ca-issuer={{ nospace . }}{{ end }}{{ end }}{{ if (.Values.tlsInspection).enabled }}{{ with (.Values.inspectionCA).issuer }} --inspection-ca-issuer={{ nospace . }}{{ end }}{{ with (.Values.inspectionCA).secret }} --inspection-ca-secret={{ nospace . }}{{ end }}{{ end }}{{ if (.Values.ui).enabled }} --ui-secret=causeway-ui-tls{{ end }}{{ if (dig "hubble" "service" false .Values.AsMap) }} --hubble-secret=hubble-ui-client-certs{{ end }}{{ if (.Values.workloadIdentity).enabled }}{{ if (dig "workloadIdentity" "jwt" "issuer" "" .Values.AsMap) }} --jwt-issuer={{ (dig "workloadIdentity" "jwt" "issuer" "" .Values.AsMap) }} --oidc-listen=:{{ dig "workloadIdentity" "jwt" "port" 0 .Values.AsMap | int | default 7975 }}{{ end }}{{ with dig "workloadIdentity" "jwt" "ttl" "" .Values.AsMap }} --jwt-ttl={{ nospace . }}{{ end }}{{ end }}{{ if (.Values.workloadIdentity).enabled }}{{ if and (eq .Values.mode "chained") (eq (toString .Values.workloadIdentity.csiDriver) "none") }}{{ fail "workloadIdentity.csiDriver none is not supported in chained mode" }}{{ end }} --trust-domain={{ $usual := print (nospace .Values.clusterName) ".causeway" }}{{ $domain := default $usual .Values.workloadIdentity.trustDomain }}{{ if and (ne $domain $usual) (regexMatch "^[^.]+[.]causeway$" $domain) }}{{ fail "workloadIdentity.trustDomain is reserved for another cluster" }}{{ end }}{{ nospace $domain }}{{ with .Values.workloadIdentity.granularity }} --svid-granularity={{ . }}{{ end }}{{ with .Values.workloadIdentity.dnsDomain }} --svid-dns-domain={{ nospace . }}{{ end }}{{ with .Values.workloadIdentity.bundleEndpointPort }} --bundle-endpoint-port={{ . }}{{ end }}{{ with .Values.workloadIdentity.bundleEndpointSecret }} --bundle-endpoint-secret={{ nospace . }}{{ if not $.Values.workloadIdentity.bundleEndpointPort }}{{ fail "workloadIdentity.bundleEndpointSecret requires bundleEndpointPort" }}{{ end }}{{ end }}{{ with .Values.workloadIdentity.ttl }} --svid-ttl={{ nospace . }}{{ end }}{{ with .Values.workloadIdentity.caSecret }} --workload-ca-secret={{ nospace . }}{{ end }}{{ end }}
 {{- end -}}
 {{- define "causeway.hubble" -}}
 {{- $ports := get .Values "hubble" | default dict -}}

@@ -63,6 +63,12 @@ rules:
   verbs:
   - list
 - apiGroups:
+  - storage.k8s.io
+  resources:
+  - csidrivers
+  verbs:
+  - get
+- apiGroups:
   - ""
   resourceNames:
   - kube-system

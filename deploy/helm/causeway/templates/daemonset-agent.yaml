@@ -134,6 +134,15 @@ spec:
           name: wireguard
         - mountPath: /var/lib/causeway
           name: state
+        {{- if (and (.Values.workloadIdentity).enabled (ne (dig "workloadIdentity" "csiDriver" "" $.Values.AsMap) "none")) }}
+        - mountPath: /var/lib/kubelet/pods
+          mountPropagation: Bidirectional
+          name: kubelet-pods
+        {{- end }}
+        {{- if (and (.Values.workloadIdentity).enabled (ne (dig "workloadIdentity" "csiDriver" "" $.Values.AsMap) "none")) }}
+        - mountPath: /var/lib/kubelet/plugins_registry
+          name: kubelet-plugins
+        {{- end }}
         - mountPath: {{ (.Values.cni.confDir | default "/etc/cni/net.d") | quote }}
           name: cni-conf
         {{- range include "causeway.flowMounts" . | fromYamlArray }}
@@ -245,6 +254,18 @@ spec:
           path: /var/lib/causeway
           type: DirectoryOrCreate
         name: state
+      {{- if (and (.Values.workloadIdentity).enabled (ne (dig "workloadIdentity" "csiDriver" "" $.Values.AsMap) "none")) }}
+      - hostPath:
+          path: {{ (dig "workloadIdentity" "kubeletDir" "" $.Values.AsMap) | default "/var/lib/kubelet" }}/pods
+          type: DirectoryOrCreate
+        name: kubelet-pods
+      {{- end }}
+      {{- if (and (.Values.workloadIdentity).enabled (ne (dig "workloadIdentity" "csiDriver" "" $.Values.AsMap) "none")) }}
+      - hostPath:
+          path: {{ (dig "workloadIdentity" "kubeletDir" "" $.Values.AsMap) | default "/var/lib/kubelet" }}/plugins_registry
+          type: DirectoryOrCreate
+        name: kubelet-plugins
+      {{- end }}
       - hostPath:
           path: {{ (include "causeway.cniBinDir" . | default "/opt/cni/bin") | quote }}
           type: {{ ternary "Directory" "DirectoryOrCreate" (or (eq .Values.mode "chained") (ne (include "causeway.cniBinDir" . | default "/opt/cni/bin") "/opt/cni/bin")) }}

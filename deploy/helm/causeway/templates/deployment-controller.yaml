@@ -114,6 +114,11 @@ spec:
           readOnly: true
         - mountPath: /run/controller
           name: health
+        {{- if (or (and (.Values.workloadIdentity).enabled (hasPrefix "vault:" (default "" (.Values.workloadIdentity).caIssuer))) (and (.Values.tlsInspection).enabled (hasPrefix "vault:" (default "" (.Values.inspectionCA).issuer)))) }}
+        - mountPath: /var/run/secrets/vault
+          name: vault-token
+          readOnly: true
+        {{- end }}
       dnsPolicy: Default
       enableServiceLinks: false
       hostNetwork: true
@@ -151,3 +156,12 @@ spec:
       - emptyDir:
           medium: Memory
         name: health
+      {{- if (or (and (.Values.workloadIdentity).enabled (hasPrefix "vault:" (default "" (.Values.workloadIdentity).caIssuer))) (and (.Values.tlsInspection).enabled (hasPrefix "vault:" (default "" (.Values.inspectionCA).issuer)))) }}
+      - name: vault-token
+        projected:
+          sources:
+          - serviceAccountToken:
+              audience: vault
+              expirationSeconds: 600
+              path: token
+      {{- end }}

@@ -99,6 +99,14 @@ spec:
       annotations:
         summary: "Certificate {{ "{{" }} $labels.certificate {{ "}}" }} of {{ "{{" }} $labels.instance {{ "}}" }} expires in {{ "{{" }} $value | humanizeDuration {{ "}}" }}"
         action: "Run clustermesh certs to see why renewal failed"
+    - alert: CausewayWorkloadCANotRenewed
+      # An upstream CA is first asked when two thirds of the intermediate's lifetime remain.
+      expr: count(causeway_workload_ca_renewal_failing == 1) > 0
+      for: 10m
+      labels: {severity: warning}
+      annotations:
+        summary: "The upstream CA is not renewing the CA that signs SVIDs for {{ "{{" }} $value {{ "}}" }} nodes"
+        action: "Run clustermesh status for the upstream's error, and the time at which issuance stops"
     - alert: CausewayNodeNotAlive
       expr: max by (cluster) (causeway_nodes{state=~"suspect|dead|agent-down"}) > 0
       for: 10m

@@ -1,0 +1,26 @@
+{{- /* Generated from k8s/install by go generate. Change it there. */ -}}
+{{- if (.Values.tlsInspection).enabled }}
+apiVersion: rbac.authorization.k8s.io/v1
+kind: ClusterRole
+metadata:
+  annotations:
+    helm.sh/hook: pre-install,pre-upgrade,pre-rollback
+    helm.sh/hook-delete-policy: before-hook-creation,hook-succeeded
+    helm.sh/hook-weight: "0"
+  labels:
+    app.kubernetes.io/component: controller
+    app.kubernetes.io/name: causeway
+    app.kubernetes.io/part-of: causeway
+  name: causeway-setup-tls-inspection
+rules:
+- apiGroups:
+  - apiextensions.k8s.io
+  resourceNames:
+  - referencegrants.gateway.networking.k8s.io
+  resources:
+  - customresourcedefinitions
+  verbs:
+  - get
+  - create
+  - patch
+{{- end }}
