@@ -126,7 +126,8 @@ func TestSVIDHasOnlyThePodsID(t *testing.T) {
 		t.Fatal(err)
 	}
 	leaf := parsed.Certificates[0]
-	if id, err := c.published().Verify(chain); id != "spiffe://east.mesh/ns/shop/sa/web" || err != nil || leaf.Subject.CommonName != "" || leaf.DNSNames != nil {
+	if id, err := c.published().Verify(chain); id != "spiffe://east.mesh/ns/shop/sa/web" || err != nil ||
+		leaf.Subject.CommonName != "east.mesh:shop:web" || leaf.DNSNames != nil {
 		t.Errorf("ID %s, subject %s, names %v, %v", id, leaf.Subject, leaf.DNSNames, err)
 	}
 	if life := leaf.NotAfter.Sub(c.now); life.Round(time.Minute) != time.Hour {
