@@ -26,6 +26,7 @@ var debianPackages = map[string]string{
 	"ss":              "iproute2",
 	"iptables-legacy": "iptables",
 	"musl-gcc":        "musl-tools",
+	"named":           "bind9",
 	"nc":              "netcat-openbsd",
 	"nft":             "nftables",
 	"nsenter":         "util-linux",
