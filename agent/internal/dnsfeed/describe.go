@@ -89,8 +89,9 @@ func (f *Feed) problemLocked(name string, r globaldns.Resolution, health globald
 	case !r.Declared:
 		// Only a peer that shares the zone can expect this cluster to answer.
 		zone, _ := globaldns.ZoneOf(name, f.cfg.Zones)
+		expected := !globaldns.Reserved(name, zone) && f.servesLocked(f.cfg.Cluster, zone)
 		for _, c := range r.Rejected {
-			if !globaldns.Reserved(name, zone) && f.servesLocked(f.cfg.Cluster, zone) && f.servesLocked(c.Cluster, zone) {
+			if expected && f.servesLocked(c.Cluster, zone) {
 				return fmt.Sprintf("only the servers of the clusters that declare it have it, such as %s; "+
 					"declare it in %s too", c.Cluster, f.cfg.Cluster)
 			}

@@ -79,7 +79,8 @@ func socketsOf(files []*os.File) (s Sockets, err error) {
 	udp, udpErr := net.FilePacketConn(files[0])
 	tcp, tcpErr := net.FileListener(files[1])
 	control, controlErr := net.FileListener(files[2])
-	if err := errors.Join(udpErr, tcpErr, controlErr, files[0].Close(), files[1].Close(), files[2].Close()); err != nil {
+	err = errors.Join(udpErr, tcpErr, controlErr, files[0].Close(), files[1].Close(), files[2].Close())
+	if err != nil {
 		return s, fmt.Errorf("use the inherited sockets: %w", err)
 	}
 	return Sockets{UDP: udp.(*net.UDPConn), TCP: tcp, Control: control}, nil

@@ -92,7 +92,8 @@ func (s *server) serveTCP(conn net.Conn, limit *connectionLimit) {
 		if err != nil {
 			return
 		}
-		if _, err := conn.Write(append(binary.BigEndian.AppendUint16(nil, uint16(len(response))), response...)); err != nil {
+		length := binary.BigEndian.AppendUint16(nil, uint16(len(response)))
+		if _, err := conn.Write(append(length, response...)); err != nil {
 			return
 		}
 	}
