@@ -122,13 +122,27 @@ func (l *linkProbe) storeStream(ctx context.Context, address string) checkResult
 	t := checkResult{target: address + "/tcp through transit"}
 	var conn net.Conn
 	if conn, t.err = l.cfg.dialStore(l.peer)(ctx, address); t.err != nil {
-		t.cause = fmt.Sprintf("the transit nodes of %s cannot reach its etcd, "+
-			"or this node cannot reach TCP transit.clusterPort (default %d) of its own transit nodes",
-			l.peer.Name(), transit.DefaultClusterPort)
+		t.cause = streamCause(l.peer, t.err)
 		return t
 	}
 	conn.Close()
 	return t
+}
+
+// streamCause explains why a stream to a transit peer's etcd did not open.
+func streamCause(peer peering.Peer, err error) string {
+	switch {
+	case peer.Hub() == "":
+		return fmt.Sprintf("the transit nodes of %s cannot reach its etcd, "+
+			"or this node cannot reach TCP transit.clusterPort (default %d) of its own transit nodes",
+			peer.Name(), transit.DefaultClusterPort)
+	case strings.Contains(err.Error(), transit.NoOffer):
+		// The response is not authenticated, so it cannot end the connection.
+		return fmt.Sprintf("according to the hub %s, cluster %s has disconnected this cluster or was rebuilt: "+
+			"if clustermesh peers there confirms that, run %s",
+			peer.Hub(), peer.Name(), peering.DisconnectCommand(peer.Name(), peer.Declared))
+	}
+	return "" // The error names the transit node or the cluster that failed.
 }
 
 // inTunnel corrects the cause of a failed gossip check on an indirect path, where

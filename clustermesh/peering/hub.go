@@ -244,6 +244,20 @@ func viaChanged(d Declaration, p Peer) error {
 		cmp.Or(p.Hub(), "none"), cmp.Or(d.Via, "not set"), d.Peer)
 }
 
+// hubInUse returns why the connection with a hub must stay on the transit path, or "".
+// A hub that is on another path may move back.
+func hubInUse(own side, hub string) string {
+	if k, _ := own.peer(hub); !k.byTransit {
+		return ""
+	}
+	i := slices.IndexFunc(own.peers, func(k knownPeer) bool { return k.hub == hub })
+	if i < 0 {
+		return ""
+	}
+	return fmt.Sprintf("cluster %s reaches %s through the hub %s, which relays only on the transit path: "+
+		"first run in %[1]s: %[4]s", own.info.Name, own.peers[i].info.Name, hub, own.peers[i].disconnectCommand())
+}
+
 // errHubPath rejects a path change of a peer behind a hub.
 var errHubPath = errors.New("the clusters are connected through a hub: to leave it, disconnect and connect again; " +
 	"to change the transport, set the path of each connection with the hub")

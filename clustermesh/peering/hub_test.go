@@ -111,6 +111,10 @@ func TestConnectThroughHub(t *testing.T) {
 		}
 	}
 	wantError(t, west.SetPath(t.Context(), "north", PathOptions{Path: ChooseTransitTCP}, func(Event) {}), "through a hub")
+	for from, to := range map[*site]string{west: "east", east: "west"} {
+		err := from.SetPath(t.Context(), to, PathOptions{Path: ChooseDirect}, func(Event) {})
+		wantError(t, err, "cluster west reaches north through the hub east")
+	}
 	wantError(t, west.SetRelay(t.Context(), "north", true), "only one hub")
 	_, err = west.CreateToken(t.Context(), TokenOptions{Via: "north"})
 	wantError(t, err, "only one hub")

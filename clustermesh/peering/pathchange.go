@@ -1,6 +1,7 @@
 package peering
 
 import (
+	"cmp"
 	"errors"
 	"fmt"
 	"slices"
@@ -187,7 +188,7 @@ func changeObstacles(own, peer side, from, to PathChoice) []string {
 	if from.path() == to.path() {
 		return nil
 	}
-	if obstacle := pathObstacle(own, peer, to); obstacle != "" {
+	if obstacle := cmp.Or(hubInUse(own, peer.info.Name), pathObstacle(own, peer, to)); obstacle != "" {
 		return []string{obstacle}
 	}
 	if to.path().Indirect() {

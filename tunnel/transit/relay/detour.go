@@ -257,7 +257,12 @@ func (p *peer) serveRelayed(ctx context.Context, stream net.Conn, request wire.R
 	switch {
 	case d != nil && d.gateway == p:
 		defer context.AfterFunc(d.peer.ctx, cancel)()
-	case request.Service != string(transit.PeeringAPI) || !time.Now().Before(t.offers[p.cluster]):
+	case request.Service != string(transit.PeeringAPI):
+		h.drops.add(dropUnauthenticated, 1)
+		h.respond(stream, fmt.Errorf("cluster %s %s %s, and is not connected with %s through it",
+			h.self.Cluster, transit.NoOffer, p.cluster, wire.Printable(request.Cluster, 63)))
+		return
+	case !time.Now().Before(t.offers[p.cluster]):
 		h.drops.add(dropUnauthenticated, 1)
 		h.respond(stream, fmt.Errorf("cluster %s %s %s: it needs an unused token from token create --via %[3]s, "+
 			"or a Peering with spec.via: %[3]s", h.self.Cluster, transit.NoOffer, p.cluster))

@@ -1,0 +1,21 @@
+package peers
+
+import (
+	"errors"
+	"strings"
+	"testing"
+
+	"causeway/clustermesh/peering"
+	"causeway/identity"
+	"causeway/tunnel/transit"
+)
+
+func TestCauseOfAStreamThroughAHub(t *testing.T) {
+	peer := peering.Peer{Cluster: identity.ClusterInfo{Name: "north"}, Transit: &peering.Transit{Hub: "east"}}
+	if cause := streamCause(peer, errors.New(transit.NoOffer)); !strings.Contains(cause, "disconnect north") {
+		t.Errorf("a peer without a record of this cluster has the cause %q", cause)
+	}
+	if cause := streamCause(peer, errors.New("the hub east relays too many streams to north")); cause != "" {
+		t.Errorf("the hub's failure is blamed on the peer: %s", cause)
+	}
+}
