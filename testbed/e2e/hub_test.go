@@ -153,6 +153,94 @@ func TestConnectThroughAHub(t *testing.T) {
 	})
 }
 
+// The spokes connect with the hub with no flags, so that their introduction fails.
+// Each link has an RTT of 250 ms, and north's has no UDP.
+func TestDistantHubWithoutIsolation(t *testing.T) {
+	testenv.Release(t, testenv.Distance)
+	clusters := []string{"east", "west", "north"}
+	m := behindNAT(t, westDialsEast(testbed.Options{
+		Clusters: clusters, Distance: testbed.Distance{RTT: 250 * time.Millisecond},
+	}))
+	m.inject(m.bed.BlockUDP(t.Context(), "north", true))
+	m.mustJoin("east", "west")
+	m.mustJoin("east", "north", "not connected with west", "token create --via east")
+	m.command("east/node1", "clustermesh", "hub", "allow", "west", "north")
+	connect := func(parts ...string) {
+		t.Helper()
+		token := strings.TrimSpace(m.command("north/node1", "sh", "-c", "clustermesh token create --via east 2>/dev/null"))
+		said := m.command("west/node1", "clustermesh", "connect", token, "--via", "east")
+		t.Logf("connect through the hub:\n%s", said)
+		m.wantSaid(said, parts...)
+	}
+	connect("connected with north", "east is not connected with --isolated")
+	west, north := m.server("west", "node1", "shop"), m.server("north", "node1", "shop")
+	service := m.declare(shop, "north", "west")[0]
+	m.shop = "http://" + service + ":80/"
+	m.allTalk(west, north)
+	m.waitServers(west, service, false, "north/shop", "west/shop")
+	if verdict := m.troubleshoot("north", "west"); verdict != "" {
+		t.Error(verdict)
+	}
+
+	load := m.echo(west, north, newMarker())
+	for _, cluster := range clusters {
+		agent, what := testbed.Victim{Kind: "agent", Cluster: cluster, Node: "node1"}, "restarting the agent of "+cluster
+		t.Logf("%s: stalled for %s", what, load.across(what, func() {
+			m.kill(agent)
+			m.start(agent)
+			m.waitHubState("west/node1", "north", transit.HubUp)
+		}))
+	}
+	etcd := testbed.Victim{Kind: "kvstore", Cluster: "east"}
+	load.across("losing the hub's etcd", func() {
+		m.kill(etcd)
+		m.talk(west, m.pod(testbed.PodSpec{
+			Cluster: "north", Node: "node1", Name: "late", ReadyPort: 8080,
+			Command: []string{"clustermesh", "testbed", "serve", "--name", "north/late"},
+		}))
+		m.start(etcd)
+	})
+	load.across("a hub that may see nothing", func() {
+		for _, node := range []string{"west/node1", "north/node1"} {
+			m.command(node, "clustermesh", "peers", "set-scope", "east", "--export", "none", "--import", "none")
+		}
+		m.eventually("the hub has forgotten the pods", func() string {
+			if out := m.command("east/node1", "clustermesh", "address", "list"); strings.Contains(out, "default/") {
+				return out
+			}
+			return ""
+		})
+		m.allTalk(west, north)
+	})
+
+	// North is still alive in the hub's gossip, but west must not use it.
+	load.across("the hub's withdrawal and return", func() {
+		m.eventually("the hub denies north", func() string {
+			if out, code := run(t, m.bed, "east/node1", "clustermesh", "hub", "deny", "north"); code != 0 {
+				return out // its etcd has just restarted
+			}
+			return ""
+		})
+		began := time.Now()
+		m.eventually("west has only its own backend", func() string {
+			if backends := m.kernel("west", "node1"); len(backends) != 1 {
+				return fmt.Sprint("it has ", backends)
+			}
+			return ""
+		})
+		t.Logf("west failed over after %s", time.Since(began))
+		m.command("east/node1", "clustermesh", "hub", "allow", "north")
+		m.waitServers(west, service, false, "north/shop", "west/shop")
+	})
+	load.stop()
+
+	m.command("west/node1", "clustermesh", "disconnect", "north", "--force")
+	m.waitSaid("north/node1", "cluster west has disconnected this cluster or was rebuilt", "troubleshoot", "west")
+	connect("connected with north")
+	m.allTalk(west, north)
+	m.wantSaid(m.command("north/node1", "clustermesh", "disconnect", "west"), "the peer was notified")
+}
+
 // West and north pass the connectivity test through east: connected by the CLI, and
 // then by Peerings.
 func TestKubernetesHub(t *testing.T) {

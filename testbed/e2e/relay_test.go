@@ -108,6 +108,7 @@ func (m *mesh) connectPods(from, to *testbed.PodStatus) (client, server net.Conn
 type echoes struct {
 	m     *mesh
 	bytes atomic.Int64
+	stop  func()
 
 	mu sync.Mutex
 	// last has each connection's last response, and stall the longest gap.
@@ -134,10 +135,11 @@ func (m *mesh) echo(a, b *testbed.PodStatus, marker string) *echoes {
 			}
 		})
 	}
-	m.Cleanup(func() {
+	e.stop = func() {
 		cancel()
 		clients.Wait()
-	})
+	}
+	m.Cleanup(e.stop)
 	e.across("the start", func() {})
 	return e
 }
