@@ -124,7 +124,7 @@ func (c *connect) resolveConflicts(ctx context.Context, all []string) error {
 	if id := c.replacementID(all); id != 0 {
 		return c.renumber(ctx, id)
 	}
-	all = append(all, except(mergeUpgradeAdvice(c.own, c.issuer), all)...)
+	all = withoutMeshAdvice(append(all, except(mergeUpgradeAdvice(c.own, c.issuer), all)...), c.own, c.issuer)
 	err := &ConflictError{Cluster: c.token.Cluster, Conflicts: explainMeshes(all, c.own, c.isolated)}
 	if k, ok := c.own.peer(c.token.Cluster); ok && k.state == Connected && !k.replaceable && !c.choice.auto() &&
 		k.authority == c.issuer.authority {

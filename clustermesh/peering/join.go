@@ -173,7 +173,7 @@ func (v *server) Join(ctx context.Context, req *JoinRequest) (*JoinResponse, err
 	if err != nil {
 		return nil, err
 	}
-	if all := conflicts(joiner, issuer); len(all) > 0 {
+	if all := withoutMeshAdvice(conflicts(joiner, issuer), joiner, issuer); len(all) > 0 {
 		return nil, reject(codes.FailedPrecondition, Refusal_CONFLICT, "%s", strings.Join(all, "; "))
 	}
 	key, ok := v.pending.key(t.ID)

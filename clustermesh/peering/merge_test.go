@@ -438,6 +438,25 @@ func TestInterruptedKeySwitchResumes(t *testing.T) {
 	w.want(fullMeshOfFour)
 }
 
+// The connect must not advise taking a mesh apart, because the switch resumes.
+func TestMergeWaitsForTheJoinersOwnKeys(t *testing.T) {
+	w, _, b, c, _ := twoMeshes(t)
+	w.setInstall(b, func(now, next [][]byte) error {
+		if !bytes.Equal(now[0], next[0]) {
+			return errNodeLags
+		}
+		return nil
+	})
+	token := c.token(TokenOptions{})
+	_, err := b.connect(token, ConnectOptions{})
+	wantError(t, err, "clusters b and c do not use the same gossip keys yet")
+	w.setInstall(b, nil)
+	b.clock.set(minMergeRetry)
+	w.want("ab cd")
+	mustGet[*events](t)(b.connect(token, ConnectOptions{}))
+	w.want(fullMeshOfFour)
+}
+
 func TestConcurrentMergesInOppositeDirections(t *testing.T) {
 	w, a, b, c, d := twoMeshes(t)
 	var connects sync.WaitGroup

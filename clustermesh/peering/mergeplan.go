@@ -39,6 +39,17 @@ func mergeUpgradeAdvice(joiner, issuer side) (all []string) {
 		"upgrade Causeway there, or connect an upgraded cluster of its mesh instead", old.Name, old.Version)}
 }
 
+// withoutMeshAdvice replaces the advice to take a mesh apart, if both clusters can merge.
+// Their keys then differ only because a change is in progress or came after preflight.
+func withoutMeshAdvice(all []string, joiner, issuer side) []string {
+	rest := except(all, meshConflicts(joiner, issuer))
+	if len(rest) == len(all) || joiner.leads || !canMerge(joiner) || !canMerge(issuer) {
+		return all
+	}
+	return append(rest, fmt.Sprintf("clusters %s and %s do not use the same gossip keys yet: "+
+		"wait until clustermesh status reports no merge in either, and try again", joiner.info.Name, issuer.info.Name))
+}
+
 // hasPeer reports whether a side is, or is being, connected with a cluster.
 func (s side) hasPeer(k knownPeer) bool {
 	own, found := s.peer(k.info.Name)

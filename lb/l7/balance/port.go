@@ -106,8 +106,9 @@ func (p *Port) rebuild() {
 	for _, e := range p.endpoints {
 		all = append(all, e)
 	}
+	// A hash needs the same order in every cluster, and alias IDs differ between them.
 	slices.SortFunc(all, func(a, b *Endpoint) int {
-		return cmp.Or(a.realAddress().Compare(b.realAddress()), cmp.Compare(a.Target().ClusterID, b.Target().ClusterID))
+		return cmp.Or(a.realAddress().Compare(b.realAddress()), cmp.Compare(a.Target().Cluster, b.Target().Cluster))
 	})
 	p.byRTT = lb.ByRTT(p.byRTT, clustersOf(all), func(cluster string) time.Duration {
 		return p.table.rtts[cluster].value
