@@ -20,6 +20,7 @@ import (
 	"causeway/clustermesh/table"
 	"causeway/clustermesh/visibility"
 	"causeway/identity"
+	"causeway/internal/scope"
 	"causeway/kvstore"
 	"causeway/lb"
 )
@@ -63,7 +64,7 @@ func (p *gossipPart) Start(_ context.Context, r *runner) (err error) {
 		Readiness: new(p.gatewayPath.path.InitialReadiness()), ReadinessChanged: p.gatewayPath.path.Reelect,
 		Echo: p.probes.echo.Send, LinkDown: p.probes.linkDown,
 		Deliver: p.deliver, Settled: p.settled, Known: p.known, Changed: p.liveness.setGossip,
-		OwnView:     p.liveness.row,
+		OwnView: p.liveness.row, Shows: p.shows,
 		RingChanged: func(gossip.Ring) { wakeUp(p.ringChanged) }, Dialer: kvstore.NewDialer(),
 		Refused: p.refusals.AddMessage, Log: p.log.With("from", "gossip"),
 	})
@@ -126,25 +127,22 @@ func (p *gossipPart) publish(pub table.Publication, gone bool) {
 		return
 	}
 	e.Node, e.Withdrawn = p.self, gone
-	p.send(e)
+	p.member.Publish(e)
 }
 
-// send gossips an entry, but not to peers if its namespace is local.
-func (p *gossipPart) send(e gossip.Entry) {
-	namespace := visibility.NamespaceOf(kvstore.Prefix+e.Key, e.Value)
-	if e.Withdrawn {
-		e.Value = nil
-	}
-	if p.tables.IsLocalNamespace(p.tables.DB.ReadTxn(), p.self.Cluster, namespace) {
-		p.member.PublishLocal(e)
-	} else {
-		p.member.Publish(e)
-	}
+// shows reports whether a peer gets an entry from etcd unchanged.
+func (p *gossipPart) shows(export scope.Namespaces, e gossip.Entry) bool {
+	read, key := p.tables.DB.ReadTxn(), kvstore.Prefix+e.Key
+	return visibility.ShowsWhole(export, key, e.Value, func(namespace string) bool {
+		local, known := p.tables.LocalNamespace(read, p.self.Cluster, namespace)
+		// A starting agent has its pods before it has listed their Namespaces.
+		return local || !known && namespace != "" && p.cfg.Kubernetes.Enabled()
+	})
 }
 
 // publishSlice gossips a cluster-owned slice that this node exports.
 func (p *gossipPart) publishSlice(n clustermesh.News) {
-	p.send(gossip.Entry{
+	p.member.Publish(gossip.Entry{
 		Node: p.self, Key: strings.TrimPrefix(n.Key, kvstore.Prefix), Version: n.Version, Withdrawn: n.Withdrawn,
 		Value: n.Value,
 	})

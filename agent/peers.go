@@ -52,7 +52,7 @@ func (p *peersPart) Start(ctx context.Context, r *runner) error {
 		Aliased:       func(ids []int) { p.node.own.SetAliased(ctx, ids) },
 		TransitStatus: func(cluster string) transit.PeerStatus { return p.transit.client.Status().Peer(cluster) },
 		Gossip:        p.gossip.member, Links: p.probes.links, Ports: p.encryption.ports, Now: p.clock.Now, Log: p.log,
-		CheckNodes: p.outages.monitor.CheckCluster, Guard: p.scopes.keeper.Guard, SetScoped: p.gossip.member.SetScoped,
+		CheckNodes: p.outages.monitor.CheckCluster, Guard: p.scopes.keeper.Guard, SetScopes: p.gossip.member.SetScopes,
 	})
 	if err := p.watches.Restore(); err != nil {
 		return err

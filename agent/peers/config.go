@@ -16,6 +16,7 @@ import (
 	"causeway/clustermesh/table"
 	"causeway/identity"
 	"causeway/identity/pki"
+	"causeway/internal/scope"
 	"causeway/tunnel/transit"
 )
 
@@ -65,8 +66,8 @@ type Config struct {
 	// RTT returns the RTT to a peer, or 0 if it is unknown. It may be nil.
 	RTT func(cluster string) time.Duration
 
-	// SetScoped, if not nil, is [gossip.Gossip.SetScoped].
-	SetScoped func(scoped bool, secrets []string)
+	// SetScopes, if not nil, is [gossip.Gossip.SetScopes].
+	SetScopes func(exports map[string]scope.Namespaces, secrets []string)
 
 	Gossip  Gossip
 	Peering Peering

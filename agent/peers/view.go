@@ -69,6 +69,9 @@ func (p *Peers) describe(c *Channel, overview gossip.Overview, includeRemote boo
 	if warning := changeWarning(record, time.Now()); warning != "" {
 		out.Warnings = append(out.Warnings, warning)
 	}
+	if warning := p.sealingWarning(c.Cluster); warning != "" {
+		out.Warnings = append(out.Warnings, warning)
+	}
 	if follower.Info != nil {
 		out.Version = follower.Info.Version
 	}

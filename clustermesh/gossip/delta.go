@@ -21,7 +21,7 @@ const (
 	kindSlice   = "slices"    // slices/CLUSTER/NAMESPACE/SERVICE/SLICE
 	kindFacts   = "facts"     // facts/CLUSTER/NODE: a node's own state
 	kindVerdict = "verdicts"  // verdicts/CLUSTER/NODE: a node's liveness, decided by its cluster
-	kindSealed  = "sealed"    // sealed/CLUSTER/HASH: an entry that only its cluster can read
+	kindSealed  = "sealed"    // sealed/CLUSTER/NODE/HASH: an entry that only some clusters can read
 	kindKeyring = "keyring"   // keyring: the mesh's gossip keys
 )
 
@@ -52,8 +52,12 @@ type Delta struct {
 	// public key is in the node's entry in its cluster's etcd.
 	Signature []byte
 
-	// inner is the entry in a sealed delta, once that is opened. It is not sent.
+	// The remaining fields are not sent. inner is the entry in a sealed delta, once that
+	// is opened, and local is true if no peer can open it.
 	inner *Delta
+	local bool
+	// last is the value that this node has withdrawn, if it is known.
+	last []byte
 }
 
 // Version returns the entry's version.

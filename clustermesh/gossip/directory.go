@@ -18,7 +18,7 @@ type directory struct {
 	all   []identity.Node
 	nodes map[identity.NodeName]identity.Node
 	local []identity.NodeName
-	// olderNodes is true if a local node would reject sealed entries.
+	// olderNodes is true if one of nodes cannot open sealed entries.
 	olderNodes bool
 	// admitted may be read without Gossip.mu.
 	admitted atomic.Pointer[admission]
@@ -50,11 +50,11 @@ func (dir *directory) rebuild() {
 	for _, n := range dir.all {
 		if n.Cluster == dir.cfg.Self.Cluster {
 			dir.local = append(dir.local, n.NodeName())
-			dir.olderNodes = dir.olderNodes || !n.Scopes
 		}
 		a.addresses[n.Address] = true
 		if dir.inMesh(n.Cluster) {
 			dir.nodes[n.NodeName()], a.nodes[n.NodeName()] = n, n.OwnAddress()
+			dir.olderNodes = dir.olderNodes || !n.Scopes
 		}
 		if n.Path.Indirect() {
 			a.indirect[n.Cluster], a.standIns[n.NodeName()] = true, n.Address

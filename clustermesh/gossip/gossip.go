@@ -15,6 +15,7 @@ import (
 	"github.com/hashicorp/memberlist"
 
 	"causeway/identity"
+	"causeway/internal/scope"
 )
 
 // Config configures gossip on a node.
@@ -60,6 +61,10 @@ type Config struct {
 	// from any source, and whether it has since been withdrawn (gone). For this
 	// node's own entries, it reports the local state.
 	Known func(Entry) (known, gone bool)
+	// Shows reports whether a peer with this export scope may see an entry of this
+	// cluster. A withdrawn entry may have no value. If Shows is nil, only peers
+	// without a scope see entries. It must not block.
+	Shows func(export scope.Namespaces, e Entry) bool
 	// Changed receives all rows whenever one changes. Calls are serialized.
 	Changed func([]identity.Liveness, []identity.Reach)
 	// OwnView, if not nil, returns a node's row with the findings of this node's
@@ -198,7 +203,7 @@ func New(cfg Config) (*Gossip, error) {
 // wire creates the parts.
 func (g *Gossip) wire(keys Ring, ring *memberlist.Keyring) {
 	cfg, markDirty := &g.Config, func() { g.dirty = true }
-	g.deferred = &callQueue{}
+	g.deferred, g.privacy.sealer = &callQueue{}, newSealer(cfg.Self, cfg.SigningKey)
 	g.dir = &directory{cfg: cfg, nodes: map[identity.NodeName]identity.Node{}}
 	g.pools = &poolSet{
 		cfg: cfg, dir: g.dir, deferred: g.deferred, prober: &probeResponder{dir: g.dir}, onClosed: g.poolClosed,
@@ -388,8 +393,18 @@ func (g *Gossip) SetNodes(nodes []identity.Node) {
 }
 
 // Publish gossips an entry that this node has written or withdrawn. It must
-// have the same version as in etcd.
-func (g *Gossip) Publish(e Entry) { g.publish(e, false) }
+// have the same version as in etcd. A withdrawn entry's value is passed to
+// Config.Shows, and not sent.
+func (g *Gossip) Publish(e Entry) {
+	d := Delta{Key: e.Key, Incarnation: e.Incarnation, Sequence: e.Sequence, Withdrawn: e.Withdrawn, Value: e.Value}
+	if d.Withdrawn {
+		d.Value, d.last = nil, e.Value
+	}
+	g.mu.Lock()
+	defer g.mu.Unlock()
+	g.publishEntry(d, time.Now())
+	g.wake()
+}
 
 // Complete announces that this node has published all its current entries.
 func (g *Gossip) Complete() {

@@ -41,10 +41,11 @@ func (g *Gossip) dropOldIncarnations(now time.Time) {
 			continue
 		}
 		for _, d := range g.deltas.ledger.bySigners([]identity.NodeName{name}, func(d *Delta) bool {
-			return d.opened().isEntry() && !d.opened().clusterOwned() && d.Incarnation < c.incarnation
+			d = d.opened()
+			return d.isEntry() && !d.clusterOwned() && d.Incarnation < c.incarnation
 		}) {
 			g.deltas.ledger.drop(d.Key)
-			if e := d.entry(); !d.Withdrawn && !g.Settled(e) {
+			if e := d.entry(); !e.Withdrawn && !g.Settled(e) {
 				e.Withdrawn, e.Value = true, nil
 				g.deferred.add(func() { g.Deliver(e) })
 			}

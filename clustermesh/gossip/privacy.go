@@ -1,36 +1,51 @@
 package gossip
 
 import (
+	"maps"
 	"slices"
 	"time"
+
+	"causeway/internal/scope"
 )
 
-// A cluster that limits its exports to a peer announces that in its facts. It and
-// all its peers then exchange only liveness: each seals its own entries, and stores
-// or forwards no others. Filtering by recipient would not suffice, because
-// memberlist piggybacks broadcasts on replies to anyone who has the gossip keys,
-// and a third cluster would relay them.
+// A cluster that limits its exports to a peer announces that in its facts, and
+// seals each entry for the clusters that may see it. Choosing the recipients of a
+// message would not suffice: memberlist piggybacks broadcasts on replies to anyone
+// who has the gossip keys, and third clusters relay them. The cluster's peers seal
+// their entries too, because the scoped peer has their gossip keys as well.
 
-// privacy is the state of that mode.
+// privacy decides who can read this node's entries.
 type privacy struct {
-	// sealers has the cluster's secrets. The first seals.
-	sealers []sealer
-	// livenessOnly is true while this node or another announces a scope.
-	livenessOnly bool
+	sealer *sealer
+	// exports has each peer's export scope.
+	exports map[string]scope.Namespaces
+	// scoped has the clusters, including this one, that announce an export scope.
+	scoped map[string]bool
+	// sealsAll is true if no entry of this node is sent unsealed.
+	sealsAll bool
+	// readers has the public keys that the peers' speakers announce, sorted.
+	readers map[string][]string
+	// stale is true if the stored entries were sealed for other secrets or scopes.
+	stale    bool
+	sequence uint64
 }
 
-// SetScoped sets whether this cluster limits its exports to any peer. Call it before
-// SetPeers adds such a peer. secrets must be known to the cluster's nodes and to no
-// peer. The first seals entries, and all open them.
-func (g *Gossip) SetScoped(scoped bool, secrets []string) {
-	sealers := make([]sealer, len(secrets))
-	for i, secret := range secrets {
-		sealers[i] = newSealer(secret)
-	}
+// maxReaderKeys limits a peer's public keys. It has two while it changes its secret.
+const maxReaderKeys = 3
+
+// SetScopes sets each peer's export scope. Call it before SetPeers adds the peer.
+// secrets must be known to this cluster's nodes and to no peer. Entries are sealed
+// for the first, and opened with any.
+func (g *Gossip) SetScopes(exports map[string]scope.Namespaces, secrets []string) {
 	g.mu.Lock()
 	defer g.mu.Unlock()
-	now := time.Now()
-	g.privacy.sealers, g.facts.own.Scoped = sealers, scoped
+	p, now := &g.privacy, time.Now()
+	p.stale = p.sealer.setSecrets(secrets) || !maps.Equal(p.exports, exports)
+	p.exports = maps.Clone(exports)
+	g.facts.own.SealKey, g.facts.own.Scoped = p.sealer.publicKey(), false
+	for _, export := range exports {
+		g.facts.own.Scoped = g.facts.own.Scoped || !export.All()
+	}
 	g.updatePrivacy(now)
 	if len(g.pools.active) > 0 { // otherwise start publishes the facts
 		g.facts.publish(now)
@@ -38,73 +53,151 @@ func (g *Gossip) SetScoped(scoped bool, secrets []string) {
 	g.wake()
 }
 
-// updatePrivacy enters or leaves the mode in which only liveness is exchanged.
+// updatePrivacy applies changes of the scopes, the secrets and other nodes' facts.
 func (g *Gossip) updatePrivacy(now time.Time) {
-	before, scoped := g.privacy.livenessOnly, g.facts.own.Scoped
-	for name, f := range g.facts.byNode {
-		scoped = scoped || f.Scoped && name != g.Self
+	p := &g.privacy
+	scoped, readers := map[string]bool{}, map[string][]string{}
+	if g.facts.own.Scoped {
+		scoped[g.Self.Cluster] = true
 	}
-	if g.privacy.livenessOnly = scoped; scoped && !before {
+	for name, f := range g.facts.byNode {
+		if f.Scoped && name != g.Self {
+			scoped[name.Cluster] = true
+		}
+		if f.Speaker && f.SealKey != nil && name.Cluster != g.Self.Cluster {
+			readers[name.Cluster] = append(readers[name.Cluster], string(f.SealKey))
+		}
+	}
+	for cluster, keys := range readers {
+		keys = slices.Compact(slices.Sorted(slices.Values(keys)))
+		readers[cluster] = keys[:min(len(keys), maxReaderKeys)]
+	}
+	// Another cluster's scope must not cut off nodes that cannot open entries.
+	sealsAll := scoped[g.Self.Cluster] || len(scoped) > 0 && !g.dir.olderNodes
+	purge := p.stale || sealsAll != p.sealsAll || !maps.Equal(scoped, p.scoped)
+	reseal := p.stale || sealsAll && !maps.EqualFunc(readers, p.readers, slices.Equal)
+	p.scoped, p.readers, p.sealsAll, p.stale = scoped, readers, sealsAll, false
+	g.deltas.confined = scoped[g.Self.Cluster]
+	if purge {
 		g.purgeEntries(now)
+	}
+	if reseal {
+		g.resealEntries(now)
 	}
 }
 
 // requeueAge covers the time that a delta spends in a broadcast queue.
 const requeueAge = 5 * time.Second
 
-// purgeEntries drops the unsealed entries, which a new peer could otherwise still
-// pull or find in a broadcast queue.
+// purgeEntries drops the unsealed entries that a new peer must neither pull nor
+// find in a broadcast queue, and seals this node's.
 func (g *Gossip) purgeEntries(now time.Time) {
+	var own, recent []Delta
+	reset := g.deltas.confined
+	for key, e := range g.deltas.ledger.entries {
+		switch {
+		case g.withholds(&e.Delta):
+			g.deltas.ledger.drop(key)
+			if reset = true; e.Signer() == g.Self {
+				own = append(own, e.Delta)
+			}
+		case now.Sub(e.at) < requeueAge:
+			recent = append(recent, e.Delta)
+		}
+	}
+	if !reset {
+		return
+	}
 	for _, p := range g.pools.active {
 		g.deferred.add(p.queue.Reset)
 	}
+	for _, d := range recent {
+		g.deltas.broadcast(d, "", false)
+	}
+	g.republish(own, now)
+}
+
+// resealEntries seals this node's entries again, for their current readers.
+func (g *Gossip) resealEntries(now time.Time) {
 	var own []Delta
 	for key, e := range g.deltas.ledger.entries {
-		if e.isEntry() {
+		if e.inner != nil && e.Signer() == g.Self && !g.Settled(e.entry()) {
 			g.deltas.ledger.drop(key)
-			if e.Signer() == g.Self {
-				own = append(own, e.Delta)
-			}
-		} else if now.Sub(e.at) < requeueAge {
-			g.deltas.broadcast(e.Delta, "", false)
+			own = append(own, *e.inner)
 		}
 	}
+	g.republish(own, now)
+}
+
+// republish skips the entries that etcd delivers.
+func (g *Gossip) republish(own []Delta, now time.Time) {
 	for _, d := range own {
-		g.publishEntry(d, true, now)
-	}
-}
-
-// PublishLocal is like Publish, for an entry that no peer may see.
-func (g *Gossip) PublishLocal(e Entry) { g.publish(e, true) }
-
-func (g *Gossip) publish(e Entry, local bool) {
-	g.mu.Lock()
-	defer g.mu.Unlock()
-	g.publishEntry(Delta{
-		Key: e.Key, Incarnation: e.Incarnation, Sequence: e.Sequence, Withdrawn: e.Withdrawn, Value: e.Value,
-	}, local, time.Now())
-	g.wake()
-}
-
-// publishEntry gossips one of this node's entries. One that must be sealed and cannot
-// be is left to etcd.
-func (g *Gossip) publishEntry(d Delta, local bool, now time.Time) {
-	if local || g.privacy.livenessOnly {
-		if len(g.privacy.sealers) == 0 || g.dir.olderNodes {
-			return
+		if !g.Settled(d.entry()) {
+			g.publishEntry(d, now)
 		}
-		d.Cluster, d.Node = g.Self.Cluster, g.Self.Node
-		d = g.privacy.sealers[0].seal(d)
 	}
-	g.deltas.publish(d, false, now)
 }
 
-// unseal opens d if it is sealed, and reports whether it is readable. A secret may
-// reach this node after the delta does; a later pull then repeats the delta.
-func (g *Gossip) unseal(d *Delta) bool {
-	return d.kind() != kindSealed ||
-		d.Cluster == g.Self.Cluster && slices.ContainsFunc(g.privacy.sealers, func(s sealer) bool { return s.open(d) })
+// publishEntry gossips one of this node's entries, sealed if necessary.
+func (g *Gossip) publishEntry(d Delta, now time.Time) {
+	p := &g.privacy
+	d.Cluster, d.Node = g.Self.Cluster, g.Self.Node
+	sealedKey := p.sealer.keyOf(d.Key)
+	sealed := g.deltas.ledger.get(sealedKey)
+	if sealed != nil && !d.newer(sealed.inner) {
+		return
+	}
+	if !g.withholds(&d) {
+		g.deltas.ledger.drop(sealedKey)
+		g.deltas.publish(d, false, now)
+		return
+	}
+	if !p.sealer.hasSecret() {
+		return // this node has not read the peer records yet, so etcd is up
+	}
+	if plain := g.deltas.ledger.get(d.Key); plain != nil && d.newer(plain) {
+		g.deltas.ledger.drop(d.Key)
+	}
+	// The outer version is independent, so that an entry can be sealed again.
+	outer := p.sealer.seal(d, g.readersOf(&d))
+	p.sequence++
+	outer.Incarnation, outer.Sequence = g.Incarnation, p.sequence
+	g.deltas.publish(outer, false, now)
 }
 
-// withholds reports whether d may be applied here, but not passed on.
-func (g *Gossip) withholds(d *Delta) bool { return g.privacy.livenessOnly && d.isEntry() }
+// readersOf returns the public keys of the peers that may see an entry.
+func (g *Gossip) readersOf(d *Delta) (keys []string) {
+	shown := map[scope.Namespaces]bool{}
+	for peer, export := range g.privacy.exports {
+		if _, known := shown[export]; !known {
+			shown[export] = g.shows(export, d)
+		}
+		if shown[export] {
+			keys = append(keys, g.privacy.readers[peer]...)
+		}
+	}
+	return keys
+}
+
+// shows reports whether a peer with this scope may see an entry of this cluster.
+func (g *Gossip) shows(export scope.Namespaces, d *Delta) bool {
+	if g.Shows == nil {
+		return export.All()
+	}
+	e := d.entry()
+	if d.Withdrawn {
+		e.Value = d.last
+	}
+	return g.Shows(export, e)
+}
+
+// withholds reports whether d is an entry that must not be passed on unsealed.
+func (g *Gossip) withholds(d *Delta) bool {
+	p := &g.privacy
+	if !d.isEntry() || d.Cluster != g.Self.Cluster {
+		return d.isEntry() && p.scoped[d.Cluster]
+	}
+	// Without a secret the cluster has no peer.
+	return p.scoped[d.Cluster] || p.sealsAll && d.Signer() == g.Self ||
+		p.sealer.hasSecret() && !g.shows(scope.Namespaces{}, d)
+}

@@ -2,19 +2,21 @@ package gossip
 
 import (
 	"bytes"
+	"strings"
 	"testing"
 	"time"
 
 	"causeway/identity"
+	"causeway/internal/scope"
 )
 
-func (n *node) publishSlice(namespace string, publish func(Entry)) (key string) {
+func (n *node) publishSlice(namespace string) (key string) {
 	key = "slices/" + n.row.Cluster + "/" + namespace + "/shop/" + n.row.Name
 	n.mu.Lock()
 	n.owned[key] = true
 	n.mu.Unlock()
 	version := identity.Version{Incarnation: n.Incarnation, Sequence: 1}
-	publish(Entry{Key: key, Version: version, Value: []byte(namespace)})
+	n.Publish(Entry{Key: key, Version: version, Value: []byte(namespace)})
 	return key
 }
 
@@ -41,33 +43,68 @@ func (n *node) offers(word string) bool {
 	return false
 }
 
-func (m *mesh) setScoped(cluster string, scoped bool) {
+// setExports limits what a cluster exports to west.
+func (m *mesh) setExports(cluster string, toWest scope.Namespaces) {
+	exports := map[string]scope.Namespaces{"east": {}, "north": {}, "west": toWest}
+	delete(exports, cluster)
 	for _, n := range m.nodes {
 		if n.row.Cluster == cluster {
-			n.SetScoped(scoped, []string{"known only in " + cluster})
+			n.SetScopes(exports, []string{"known only in " + cluster})
 		}
 	}
 }
 
-func meshWithSecrets(t *testing.T) *mesh {
+// showsSlice treats the namespaces that start with "local" as local.
+func showsSlice(export scope.Namespaces, e Entry) bool {
+	namespace := strings.Split(e.Key, "/")[2]
+	return export.Has(namespace) && !strings.HasPrefix(namespace, "local")
+}
+
+func only(namespaces ...string) scope.Namespaces {
+	set, _ := scope.Only(namespaces...)
+	return set
+}
+
+func meshWithSecrets(t *testing.T, older string) *mesh {
 	m := newMesh(t)
 	for _, name := range []string{"east/n1", "east/n2", "west/n1", "north/n1", "north/n2"} {
-		m.add(name).row.Scopes = true
+		n := m.add(name)
+		n.row.Scopes, n.Shows = name != older, showsSlice
 	}
 	for cluster := range m.clusters() {
-		m.setScoped(cluster, false)
+		m.setExports(cluster, scope.Namespaces{})
 	}
 	m.start()
 	return m
 }
 
-func TestScopeLeavesOnlyLiveness(t *testing.T) {
-	inFakeTime(t, func(t *testing.T) {
-		m := meshWithSecrets(t)
-		east, west, north := m.nodes["east/n1"], m.nodes["west/n1"], m.nodes["north/n1"]
-		m.awaitEntry("north/n2", east.publishSlice("secret-earlier", east.Publish))
+// wantHidden waits for several state syncs, and checks that a node has not received
+// some entries, and that no node offers a word in plaintext.
+func (m *mesh) wantHidden(from, word string, keys ...string) {
+	m.Helper()
+	time.Sleep(time.Minute)
+	for _, key := range keys {
+		if _, ok := m.nodes[from].entry(key); ok {
+			m.Errorf("%s has received %s", from, key)
+		}
+	}
+	for name, n := range m.nodes {
+		n.mu.Lock()
+		refused := len(n.refused)
+		n.mu.Unlock()
+		if n.offers(word) || refused > 0 {
+			m.Errorf("%s offers a hidden name, or has rejected %d messages", name, refused)
+		}
+	}
+}
 
-		m.setScoped("east", true)
+func TestEntriesReachOnlyThePeersThatMaySeeThem(t *testing.T) {
+	inFakeTime(t, func(t *testing.T) {
+		m := meshWithSecrets(t, "")
+		east, north := m.nodes["east/n1"], m.nodes["north/n1"]
+		m.awaitEntry("north/n2", east.publishSlice("secret-earlier"))
+
+		m.setExports("east", only("web"))
 		m.eventually("no node still offers the entry", func() string {
 			for name, n := range m.nodes {
 				if n.offers("secret") {
@@ -77,63 +114,87 @@ func TestScopeLeavesOnlyLiveness(t *testing.T) {
 			return ""
 		})
 		time.Sleep(3 * time.Second) // every node has east's facts
-		own, third := east.publishSlice("secret", east.Publish), north.publishSlice("secret", north.Publish)
-		m.awaitEntry("east/n2", own)
-		m.awaitEntry("north/n2", third)
-		time.Sleep(time.Minute) // several state syncs
-		for _, key := range []string{own, third} {
-			if _, ok := west.entry(key); ok {
-				t.Errorf("west has received %s", key)
-			}
-		}
-		for name, n := range m.nodes {
-			n.mu.Lock()
-			refused := len(n.refused)
-			n.mu.Unlock()
-			if n.offers("secret") || refused > 0 {
-				t.Errorf("%s offers a hidden name, or has rejected %d messages", name, refused)
-			}
-		}
+		hidden := east.publishSlice("secret")
+		m.awaitEntry("east/n2", hidden)
+		m.awaitEntry("north/n2", hidden)
+		m.awaitEntry("west/n1", east.publishSlice("web"))
+		third := north.publishSlice("secret")
+		m.awaitEntry("east/n2", third)
+		m.awaitEntry("west/n1", third) // north exports it
+		m.wantHidden("west/n1", "secret", hidden)
 
-		m.setScoped("east", false)
-		time.Sleep(time.Minute)
-		m.awaitEntry("west/n1", east.publishSlice("later", east.Publish))
+		// etcd has none of the entries, so they are sealed again.
+		m.setExports("east", only("web", "secret"))
+		m.awaitEntry("west/n1", hidden)
+		m.setExports("east", only("secret"))
+		narrowed := m.nodes["east/n2"].publishSlice("web")
+		m.awaitEntry("north/n2", narrowed)
+		m.wantHidden("west/n1", "web", narrowed)
 
-		m.setScoped("east", true)
+		m.setExports("east", scope.Namespaces{})
+		m.awaitEntry("west/n1", narrowed)
+		m.awaitEntry("west/n1", east.publishSlice("later"))
+
+		m.setExports("east", scope.None())
 		m.killNode("east/n2")
 		m.waitState("east/n2", identity.NodeDead, "east/n2")
 	})
 }
 
-func TestLocalEntriesStayInTheCluster(t *testing.T) {
+func TestAnotherClustersScopeLeavesOlderNodesTheirEntries(t *testing.T) {
 	inFakeTime(t, func(t *testing.T) {
-		m := meshWithSecrets(t)
-		east := m.nodes["east/n1"]
-		local := east.publishSlice("secret", east.PublishLocal)
-		m.awaitEntry("east/n2", local)
-		m.awaitEntry("west/n1", east.publishSlice("web", east.Publish))
-		time.Sleep(time.Minute)
-		if _, ok := m.nodes["west/n1"].entry(local); ok || east.offers("secret") {
-			t.Error("an entry of a local namespace is readable outside its cluster")
+		m := meshWithSecrets(t, "north/n2")
+		m.setExports("east", only("web"))
+		time.Sleep(3 * time.Second)
+		north := m.nodes["north/n1"]
+		key := north.publishSlice("plain")
+		m.awaitEntry("east/n2", key)
+		if !north.offers("plain") {
+			t.Error("north seals an entry that one of its nodes cannot open")
+		}
+		east := m.nodes["east/n2"]
+		east.Gossip.mu.Lock()
+		defer east.Gossip.mu.Unlock()
+		if d := east.deltas.ledger.get(key); d == nil || east.deltas.sharedIn(meshPool)(d) {
+			t.Error("east has not stored north's entry, or relays it to the mesh pool")
 		}
 	})
 }
 
-func TestSealedDeltaOpensOnlyWithItsSecretAndKey(t *testing.T) {
-	s, other := newSealer("one"), newSealer("two")
-	sealed := s.seal(Delta{Cluster: "east", Node: "n1", Key: "addresses/east/10.0.1.5", Value: []byte("value")})
+func TestLocalEntriesStayInTheCluster(t *testing.T) {
+	inFakeTime(t, func(t *testing.T) {
+		m := meshWithSecrets(t, "")
+		east := m.nodes["east/n1"]
+		local := east.publishSlice("local-secret")
+		m.awaitEntry("east/n2", local)
+		m.awaitEntry("west/n1", east.publishSlice("web"))
+		m.wantHidden("west/n1", "secret", local)
+	})
+}
+
+func TestSealedDeltaOpensOnlyForItsReaders(t *testing.T) {
+	sealerOf := func(cluster string, secrets ...string) *sealer {
+		s := newSealer(identity.NodeName{Cluster: cluster, Node: "n1"}, []byte(cluster))
+		s.setSecrets(secrets)
+		return s
+	}
+	east, north, west := sealerOf("east", "e"), sealerOf("north", "n"), sealerOf("west", "w")
+	entry := Delta{Cluster: "east", Node: "n1", Key: "addresses/east/10.0.1.5", Sequence: 7, Value: []byte("value")}
+	sealed := east.seal(entry, []string{"no valid key", string(make([]byte, 32)), string(north.publicKey())})
 	var received Delta
 	if err := decode(encode(&sealed), &received); err != nil {
 		t.Fatal(err)
 	}
-	moved := received
-	moved.Key = s.keyOf("east", "addresses/east/10.0.1.6")
-	facts := s.seal(Delta{Cluster: "east", Node: "n1", Key: "facts/east/n1"})
-	if other.open(&received) || s.open(&moved) || s.open(&facts) {
-		t.Error("a delta opens with another secret, under another key, or without being an entry")
+	moved, stolen := received, received
+	moved.Key, stolen.Node = east.keyOf("addresses/east/10.0.1.6"), "n2"
+	facts := east.seal(Delta{Cluster: "east", Node: "n1", Key: "facts/east/n1"}, nil)
+	if west.open(&received) || east.open(&moved) || east.open(&stolen) || east.open(&facts) {
+		t.Error("a delta opens for another cluster, under another key or signer, or without being an entry")
 	}
-	if !s.open(&received) || received.entry().Key != "addresses/east/10.0.1.5" ||
-		string(received.entry().Value) != "value" {
-		t.Errorf("opened %+v", received.entry())
+	for _, s := range []*sealer{east, north, sealerOf("north", "renewed", "n")} {
+		d := received
+		if !s.open(&d) || !bytes.Equal(encode(d.inner), encode(&entry)) || d.local {
+			t.Errorf("%s opened %+v", s.self, d.inner)
+		}
 	}
 }

@@ -63,7 +63,7 @@ func (g *Gossip) handleMessage(e event) {
 	}
 	var err error
 	switch body := e.payload[1:]; e.payload[0] {
-	case msgDeltas:
+	case msgDeltas, msgSealed:
 		var deltas []Delta
 		if err = decode(body, &deltas); err == nil {
 			for _, d := range deltas {
@@ -99,7 +99,11 @@ const maxEarly = 4096
 // receive applies and forwards a delta from another member, if it is new and
 // its signer is authorized.
 func (g *Gossip) receive(d Delta, via string, now time.Time) {
-	if !g.dir.inMesh(d.Cluster) || !g.deltas.ledger.isNew(&d) || !g.unseal(&d) {
+	if !g.dir.inMesh(d.Cluster) || !g.deltas.ledger.isNew(&d) {
+		return
+	}
+	// If a secret reaches this node after the delta does, a later pull repeats the delta.
+	if d.kind() == kindSealed && !g.privacy.sealer.open(&d) {
 		return
 	}
 	if err := d.opened().authorize(); err != nil {
@@ -232,20 +236,21 @@ func (g *Gossip) acceptEntry(d Delta) error {
 	e := d.entry()
 	known, gone := g.Known(e)
 	if d.Signer() == g.Self {
-		if !known && !d.Withdrawn {
+		if !known && !e.Withdrawn {
 			// Another member holds an entry that this node no longer has.
-			g.publishEntry(Delta{Key: e.Key, Incarnation: d.Incarnation, Sequence: d.Sequence, Withdrawn: true},
-				d.inner != nil, time.Now())
+			g.publishEntry(Delta{
+				Key: e.Key, Incarnation: e.Incarnation, Sequence: e.Sequence, Withdrawn: true, last: e.Value,
+			}, time.Now())
 		}
 		return errAlreadyKnown
 	}
-	if gone && !d.Withdrawn && d.Cluster == g.Self.Cluster && !g.withholds(&d) {
+	if gone && !e.Withdrawn && d.Cluster == g.Self.Cluster && !g.withholds(&d) {
 		// Send the stale entry to its owner, which then withdraws it
 		// everywhere.
 		g.pools.reply(clusterPool, netip.AddrPortFrom(g.dir.nodes[d.Signer()].Address, g.Port).String(),
-			message(msgDeltas, []Delta{d}))
+			message(d.messageType(), []Delta{d}))
 	}
-	if known || !d.opened().clusterOwned() && d.Incarnation < g.facts.complete[d.Signer()].incarnation {
+	if known || !d.opened().clusterOwned() && e.Incarnation < g.facts.complete[d.Signer()].incarnation {
 		return errAlreadyKnown
 	}
 	g.deferred.add(func() { g.Deliver(e) })

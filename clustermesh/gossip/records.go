@@ -47,6 +47,9 @@ type facts struct {
 	// Scoped is true if the node's cluster limits its exports to a peer; see
 	// privacy.go.
 	Scoped bool `cbor:"40,keyasint,omitempty"`
+	// SealKey is the X25519 public key for which peers seal entries for the node's
+	// cluster.
+	SealKey []byte `cbor:"41,keyasint,omitempty"`
 	// Complete is true once all entries of this incarnation have been
 	// published. Older entries are left over from a previous run.
 	Complete bool `cbor:"10,keyasint,omitempty"`
@@ -87,7 +90,7 @@ func decodeFacts(d *Delta) (f facts, err error) {
 		return f, fmt.Errorf("%s: %w", d.Key, err)
 	}
 	if len(f.Votes) > 255 || len(f.Silent) > 255 || len(f.RTTs) > 255 || len(f.Blocked) > 255 ||
-		len(f.Keys) > maxKeys || len(f.ClusterKeys) > maxKeys ||
+		len(f.Keys) > maxKeys || len(f.ClusterKeys) > maxKeys || len(f.SealKey) > 32 ||
 		f.Readiness != nil && len(f.Readiness.Down) > identity.MaxSubnets {
 		return f, fmt.Errorf("%s: exceeds the limits of a mesh", d.Key)
 	}

@@ -15,6 +15,9 @@ type replicator struct {
 	pools    *poolSet
 	deferred *callQueue
 	ledger   *ledger
+	// confined is true if the mesh pool may have a member with a scope from this
+	// cluster. Other clusters' unsealed entries are then not relayed there.
+	confined bool
 }
 
 // publish signs, stores and gossips one of this node's deltas.
@@ -34,9 +37,9 @@ func (r *replicator) publish(d Delta, urgent bool, now time.Time) {
 // broadcast gossips a delta in both pools. An urgent delta is also pushed
 // immediately to some members of each pool that it did not come from.
 func (r *replicator) broadcast(d Delta, via string, urgent bool) {
-	msg := message(msgDeltas, []Delta{d})
+	msg := message(d.messageType(), []Delta{d})
 	for name, p := range r.pools.active {
-		if !sharedIn(name)(&d) {
+		if !r.sharedIn(name)(&d) {
 			continue
 		}
 		r.deferred.add(func() {
@@ -49,13 +52,13 @@ func (r *replicator) broadcast(d Delta, via string, urgent bool) {
 }
 
 // sharedIn returns the filter for the deltas that a pool's members exchange.
-func sharedIn(pool string) func(*Delta) bool {
+func (r *replicator) sharedIn(pool string) func(*Delta) bool {
 	return func(d *Delta) bool {
 		if pool == clusterPool {
 			return true
 		}
 		if d.kind() != kindFacts {
-			return d.kind() != kindSealed
+			return !d.local && (!r.confined || !d.isEntry())
 		}
 		f, err := decodeFacts(d)
 		return err == nil && f.Shared
@@ -65,7 +68,8 @@ func sharedIn(pool string) func(*Delta) bool {
 // localState returns this node's side of a push/pull sync.
 func (r *replicator) localState(pool string) []byte {
 	sender := []digest{{Signer: r.cfg.Self}} // see state.sender
-	return encode(&state{ReplyTo: r.dir.ownAddress(pool), Digests: append(sender, r.ledger.digests(sharedIn(pool))...)})
+	digests := append(sender, r.ledger.digests(r.sharedIn(pool))...)
+	return encode(&state{ReplyTo: r.dir.ownAddress(pool), Digests: digests})
 }
 
 // handleState pulls the entries for which another member's digests differ.
@@ -75,7 +79,7 @@ func (r *replicator) handleState(e event) {
 		r.cfg.Log.Debug("invalid state exchange", "error", err)
 		return
 	}
-	lacking := slices.DeleteFunc(r.ledger.differing(s.Digests, sharedIn(e.pool)), func(n identity.NodeName) bool {
+	lacking := slices.DeleteFunc(r.ledger.differing(s.Digests, r.sharedIn(e.pool)), func(n identity.NodeName) bool {
 		return !r.dir.inMesh(n.Cluster)
 	})
 	if len(lacking) > 0 {
@@ -94,12 +98,13 @@ func (r *replicator) handlePull(pool string, p pull) {
 	size := 0
 	flush := func() {
 		if len(batch) > 0 {
-			r.pools.reply(pool, r.dir.pullerAddress(p), message(msgDeltas, batch))
+			r.pools.reply(pool, r.dir.pullerAddress(p), message(batch[0].messageType(), batch))
 		}
 		batch, size = nil, 0
 	}
-	for _, d := range r.ledger.bySigners(p.Signers, sharedIn(pool)) {
-		if size += len(d.Value) + 200; size > maxPullResponse {
+	for _, d := range r.ledger.bySigners(p.Signers, r.sharedIn(pool)) {
+		size += len(d.Value) + 200
+		if size > maxPullResponse || len(batch) > 0 && batch[0].messageType() != d.messageType() {
 			flush()
 			size = len(d.Value) + 200
 		}

@@ -1,37 +1,88 @@
 package gossip
 
 import (
+	"bytes"
 	"crypto/aes"
 	"crypto/cipher"
+	"crypto/ecdh"
+	"crypto/ed25519"
 	"crypto/hmac"
+	"crypto/rand"
 	"crypto/sha256"
+	"crypto/subtle"
 	"encoding/hex"
+	"slices"
+	"strings"
+
+	"causeway/identity"
 )
 
-// Every peer has the gossip keys. An entry that a peer must not see is therefore
-// encrypted again, with a secret of its cluster, and stays in the cluster pool.
+// Every peer has the gossip keys. An entry that some peer must not see is therefore
+// encrypted again, with a random key of its own. That key is wrapped for each cluster
+// that may read the entry, with a secret from X25519 (RFC 7748) between the sender and
+// that cluster. HPKE would add 80 bytes for each cluster, and soon exceed a packet.
 
-// sealer seals entries with one secret.
-type sealer struct {
-	names []byte // the HMAC key
-	aead  cipher.AEAD
+// A slot is a wrapped key, followed by a hint with which its reader finds it.
+const (
+	entryKeySize = 16
+	slotSize     = entryKeySize + 2
+)
+
+// envelope is the value of a sealed delta.
+type envelope struct {
+	_ struct{} `cbor:",toarray"`
+	// Sender is the signer's X25519 public key.
+	Sender []byte
+	// Slots has one slot for each reader. The first is for the signer's cluster.
+	Slots []byte
+	// Box is a sealedEntry, encrypted with AES-GCM.
+	Box []byte
 }
 
-// sealedEntry is the plaintext of a sealed delta's value.
 type sealedEntry struct {
-	_     struct{} `cbor:",toarray"`
-	Key   string
-	Value []byte
+	_                     struct{} `cbor:",toarray"`
+	Key                   string
+	Incarnation, Sequence uint64
+	Withdrawn             bool
+	Value                 []byte
 }
 
-func mac(key []byte, text string) []byte {
+// sealer seals a node's entries, and opens those that are sealed for its cluster.
+type sealer struct {
+	self identity.NodeName
+	// names is the HMAC key that hides etcd keys.
+	names  []byte
+	sender *ecdh.PrivateKey
+	// cluster has the private keys that are derived from secrets.
+	secrets []string
+	cluster []*ecdh.PrivateKey
+	shared  map[keyPair][]byte
+}
+
+type keyPair struct {
+	private *ecdh.PrivateKey
+	public  string
+}
+
+// maxShared limits the cached results of X25519.
+const maxShared = 8192
+
+func mac(key, text []byte) []byte {
 	h := hmac.New(sha256.New, key)
-	h.Write([]byte(text))
+	h.Write(text)
 	return h.Sum(nil)
 }
 
-func newSealer(secret string) sealer {
-	block, err := aes.NewCipher(mac([]byte(secret), "causeway gossip seal v1"))
+func deriveKey(secret []byte, purpose string) *ecdh.PrivateKey {
+	key, err := ecdh.X25519().NewPrivateKey(mac(secret, []byte(purpose)))
+	if err != nil {
+		panic(err) // any 32 bytes are valid
+	}
+	return key
+}
+
+func newAEAD(key []byte) cipher.AEAD {
+	block, err := aes.NewCipher(key)
 	if err != nil {
 		panic(err) // the key has a valid size
 	}
@@ -39,31 +90,130 @@ func newSealer(secret string) sealer {
 	if err != nil {
 		panic(err)
 	}
-	return sealer{names: mac([]byte(secret), "causeway gossip name v1"), aead: aead}
+	return aead
 }
 
-// keyOf returns the key under which the versions of an entry replace each other.
-func (s sealer) keyOf(cluster, key string) string {
-	return kindSealed + "/" + cluster + "/" + hex.EncodeToString(mac(s.names, key)[:16])
+func newSealer(self identity.NodeName, nodeKey ed25519.PrivateKey) *sealer {
+	return &sealer{
+		self: self, names: mac(nodeKey, []byte("causeway gossip name v1")),
+		sender: deriveKey(nodeKey, "causeway gossip sender v1"), shared: map[keyPair][]byte{},
+	}
 }
 
-// seal returns an unsigned delta that contains d, whose signer must be set.
-func (s sealer) seal(d Delta) Delta {
-	outer := d
-	outer.Key, outer.inner = s.keyOf(d.Cluster, d.Key), &d
-	outer.Value = s.aead.Seal(nil, nil, encode(&sealedEntry{Key: d.Key, Value: d.Value}), []byte(outer.Key))
+func (s *sealer) setSecrets(secrets []string) (changed bool) {
+	if slices.Equal(s.secrets, secrets) {
+		return false
+	}
+	s.secrets, s.cluster = slices.Clone(secrets), nil
+	for _, secret := range secrets {
+		s.cluster = append(s.cluster, deriveKey([]byte(secret), "causeway gossip reader v1"))
+	}
+	clear(s.shared)
+	return true
+}
+
+func (s *sealer) hasSecret() bool { return len(s.cluster) > 0 }
+
+// publicKey returns the key for which entries are sealed for this cluster, or nil.
+func (s *sealer) publicKey() []byte {
+	if !s.hasSecret() {
+		return nil
+	}
+	return s.cluster[0].PublicKey().Bytes()
+}
+
+// pad returns the mask and the hint of a slot, or nil if the public key is invalid.
+// digest is the box's, so that no mask is used twice.
+func (s *sealer) pad(private *ecdh.PrivateKey, public string, digest [sha256.Size]byte) []byte {
+	secret, cached := s.shared[keyPair{private, public}]
+	if !cached {
+		key, err := ecdh.X25519().NewPublicKey([]byte(public))
+		if err == nil {
+			secret, err = private.ECDH(key)
+		}
+		if err != nil {
+			return nil
+		}
+		if len(s.shared) >= maxShared {
+			clear(s.shared)
+		}
+		s.shared[keyPair{private, public}] = secret
+	}
+	return mac(secret, digest[:])[:slotSize]
+}
+
+func sealedPrefix(signer identity.NodeName) string { return kindSealed + "/" + signer.String() + "/" }
+
+// keyOf returns the key under which this node's versions of an entry replace each other.
+func (s *sealer) keyOf(key string) string {
+	return sealedPrefix(s.self) + hex.EncodeToString(mac(s.names, []byte(key))[:12])
+}
+
+// seal returns a delta without a version or signature that this cluster and the
+// owners of the public keys can open. It needs a secret.
+func (s *sealer) seal(d Delta, readers []string) Delta {
+	outer := Delta{Cluster: d.Cluster, Node: d.Node, Key: s.keyOf(d.Key), inner: &d}
+	key := make([]byte, entryKeySize)
+	_, _ = rand.Read(key) // it never fails
+	e := envelope{Sender: s.sender.PublicKey().Bytes(), Box: newAEAD(key).Seal(nil, nil, encode(&sealedEntry{
+		Key: d.Key, Incarnation: d.Incarnation, Sequence: d.Sequence, Withdrawn: d.Withdrawn, Value: d.Value,
+	}), []byte(outer.Key))}
+	digest := sha256.Sum256(e.Box)
+	for _, reader := range append([]string{string(s.publicKey())}, readers...) {
+		slot := s.pad(s.sender, reader, digest)
+		subtle.XORBytes(slot, slot, key)
+		e.Slots = append(e.Slots, slot...)
+	}
+	outer.Value, outer.local = encode(&e), len(e.Slots) == slotSize
 	return outer
 }
 
+// maxSlots is the number of readers in the largest mesh, and maxSealed the size of its
+// largest envelope.
+const (
+	maxSlots  = 256 * maxReaderKeys
+	maxSealed = maxValue + maxKey + maxSlots*slotSize + 256
+)
+
 // open sets the inner delta of a sealed one, and reports whether it could.
-func (s sealer) open(d *Delta) bool {
-	var e sealedEntry
-	plain, err := s.aead.Open(nil, nil, d.Value, []byte(d.Key))
-	if err != nil || decode(plain, &e) != nil || s.keyOf(d.Cluster, e.Key) != d.Key {
+func (s *sealer) open(d *Delta) bool {
+	var e envelope
+	if !strings.HasPrefix(d.Key, sealedPrefix(d.Signer())) || len(d.Key) > maxKey || len(d.Value) > maxSealed ||
+		decode(d.Value, &e) != nil || len(e.Slots)%slotSize != 0 || len(e.Slots) > maxSlots*slotSize {
 		return false
 	}
-	inner := *d
-	inner.Key, inner.Value, inner.Signature = e.Key, e.Value, nil
+	digest := sha256.Sum256(e.Box)
+	for _, private := range s.cluster {
+		pad := s.pad(private, string(e.Sender), digest)
+		if pad == nil {
+			return false
+		}
+		attempts := 0 // more than a few equal hints are no accident
+		for slot := range slices.Chunk(e.Slots, slotSize) {
+			if attempts == 4 || !bytes.Equal(slot[entryKeySize:], pad[entryKeySize:]) {
+				continue
+			}
+			attempts++
+			key := make([]byte, entryKeySize)
+			subtle.XORBytes(key, slot[:entryKeySize], pad)
+			if plain, err := newAEAD(key).Open(nil, nil, e.Box, []byte(d.Key)); err == nil {
+				d.local = len(e.Slots) == slotSize
+				return d.setInner(plain)
+			}
+		}
+	}
+	return false
+}
+
+func (d *Delta) setInner(plain []byte) bool {
+	var e sealedEntry
+	if decode(plain, &e) != nil {
+		return false
+	}
+	inner := Delta{
+		Cluster: d.Cluster, Node: d.Node, Key: e.Key, Incarnation: e.Incarnation, Sequence: e.Sequence,
+		Withdrawn: e.Withdrawn, Value: e.Value,
+	}
 	if !inner.isEntry() {
 		return false
 	}
@@ -83,4 +233,12 @@ func (d *Delta) opened() *Delta {
 func (d *Delta) isEntry() bool {
 	kind := d.kind()
 	return kind == kindAddress || kind == kindClaim || kind == kindSlice
+}
+
+// messageType returns the type of the message that carries d.
+func (d *Delta) messageType() byte {
+	if d.kind() == kindSealed {
+		return msgSealed
+	}
+	return msgDeltas
 }

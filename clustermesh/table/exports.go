@@ -19,7 +19,14 @@ func (t *Tables) Exports(read statedb.ReadTxn, peer string) scope.Namespaces {
 // IsLocalNamespace reports whether a namespace of the local cluster is hidden from
 // all peers. See [policy.IsLocalNamespace].
 func (t *Tables) IsLocalNamespace(read statedb.ReadTxn, cluster, namespace string) bool {
+	local, _ := t.LocalNamespace(read, cluster, namespace)
+	return local
+}
+
+// LocalNamespace is like IsLocalNamespace, and also reports whether the Namespace
+// is known.
+func (t *Tables) LocalNamespace(read statedb.ReadTxn, cluster, namespace string) (local, known bool) {
 	ref := policy.Ref{Cluster: cluster, Kind: policy.KindNamespace, Name: namespace}
 	row, _, ok := t.Documents.Get(read, t.Documents.ByKey(ref.Key()))
-	return ok && row.Object.Local
+	return ok && row.Object.Local, ok
 }

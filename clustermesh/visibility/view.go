@@ -50,6 +50,22 @@ func (v View) Admit(key string, value []byte) (shown []byte, visible bool) {
 	return value, v.shows(NamespaceOf(key, value))
 }
 
+// ShowsWhole reports whether a peer sees an address, claim or slice unchanged, so that
+// it may also get the entry by gossip. value is nil for a slice that was deleted.
+func ShowsWhole(export scope.Namespaces, key string, value []byte, isLocal func(namespace string) bool) bool {
+	shows := func(namespace string) bool { return export.Has(namespace) && !isLocal(namespace) }
+	if !shows(NamespaceOf(key, value)) {
+		return false
+	}
+	if kind, _ := splitKey(key); kind != "slices" || value == nil || export.All() {
+		return true
+	}
+	s, err := lb.DecodeSlice(key, value)
+	return err == nil && !slices.ContainsFunc(s.Backends, func(b lb.SliceBackend) bool {
+		return b.Endpoint != "" && !shows(namespaceIn(b.Endpoint))
+	})
+}
+
 // splitKey returns KIND and PATH of causeway/v1/KIND/CLUSTER/PATH.
 func splitKey(key string) (kind, path string) {
 	rest, ok := strings.CutPrefix(key, kv.Prefix)
