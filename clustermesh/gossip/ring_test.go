@@ -150,6 +150,27 @@ func TestOldRingByGossip(t *testing.T) {
 	}
 }
 
+// After a merge, one mesh has the other's keys with a later time. It must keep their
+// delta, or it would pull it again after every exchange of digests.
+func TestOlderDeltaWithTheSameKeysIsKept(t *testing.T) {
+	m := newMesh(t)
+	g, other := m.add("east/n1").Gossip, m.add("east/n2").Gossip
+	g.SetNodes(m.rows())
+	keys := [][]byte{NewKey()}
+	if err := g.LearnRing(Ring{At: 100, Keys: keys}); err != nil {
+		t.Fatal(err)
+	}
+	d := Delta{Cluster: "east", Node: "n2", Key: kindKeyring, Incarnation: 50, Value: encode(keys)}
+	d.sign(other.SigningKey)
+	g.mu.Lock()
+	g.receive(d, clusterPool, time.Now())
+	pullsAgain := g.deltas.ledger.isNew(&d)
+	g.mu.Unlock()
+	if at := g.Ring().At; pullsAgain || at != 100 {
+		t.Errorf("the delta is still new: %t; the keys are dated %d", pullsAgain, at)
+	}
+}
+
 // A cluster switches to another mesh's keys quickly, and no node is suspected
 // meanwhile.
 func TestAdoptRing(t *testing.T) {

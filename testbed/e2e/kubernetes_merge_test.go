@@ -1,6 +1,7 @@
 package e2e
 
 import (
+	"fmt"
 	"math/rand/v2"
 	"path/filepath"
 	"strings"
@@ -25,7 +26,8 @@ func TestKubernetesPeeringsMergeMeshes(t *testing.T) {
 	installs.SetLimit(2)
 	for _, name := range clusters {
 		installs.Go(func() error {
-			_, err := k.clustermesh("install", "--etcd-members", "1", "--context", name)
+			_, err := k.clustermesh("install", "--etcd-members", "1", "--context", name,
+				"--cluster-id", fmt.Sprint(sameIDs[name]))
 			return err
 		})
 	}

@@ -3,6 +3,8 @@ package e2e
 import (
 	"fmt"
 	"net/netip"
+	"slices"
+	"strings"
 	"testing"
 	"time"
 
@@ -32,13 +34,13 @@ type mergingCluster struct {
 
 // startMerging starts a cluster's pods, its Service and its policy. The order of the
 // names decides which identities the pods get.
-func (b policyBed) startMerging(cluster string, names ...string) mergingCluster {
+func (b policyBed) startMerging(cluster, service string, names ...string) mergingCluster {
 	b.Helper()
 	pods := map[string]*testbed.PodStatus{}
 	for _, name := range names {
 		pods[name] = b.serverAt(cluster, "node1", name, name, netip.Addr{})
 	}
-	b.declare(shop, cluster)
+	b.declare(service, cluster)
 	b.apply(cluster, onlyClients)
 	m := &mesh{T: b.T, bed: b.bed, shop: "http://" + b.serviceIP(cluster) + "/"}
 	return mergingCluster{m, pods["shop"], pods["client"], pods["stranger"]}
@@ -56,14 +58,19 @@ func (c mergingCluster) waitShopIn(clusters int) {
 	})
 }
 
+// ipOf returns the alias IP of a peer's pod.
+func (c mergingCluster) ipOf(pod *testbed.PodStatus) netip.Addr {
+	c.Helper()
+	return c.aliasIn(c.client.Cluster, pod.Cluster, pod.Address)
+}
+
 // wantPolicyFor checks that the client of c reaches the server of another cluster, and
 // that its stranger does not.
 func (c mergingCluster) wantPolicyFor(to mergingCluster) {
 	c.Helper()
-	at := c.aliasIn(c.client.Cluster, to.server.Cluster, to.server.Address)
+	at := c.ipOf(to.server)
 	c.waitServed(c.netnsOf(c.client), at, to.server.Cluster+"/shop")
-	c.waitServed(c.netnsOf(c.stranger), c.aliasIn(c.client.Cluster, to.server.Cluster, to.client.Address),
-		to.server.Cluster+"/client") // no policy selects it
+	c.waitServed(c.netnsOf(c.stranger), c.ipOf(to.client), to.server.Cluster+"/client") // no policy selects it
 	if served, err := fetch(c.netnsOf(c.stranger), netip.AddrPortFrom(at, 8080).String()); err == nil {
 		c.Errorf("the policy of %s admits the stranger of %s: %+v", to.server.Cluster, c.client.Cluster, served)
 	}
@@ -77,45 +84,47 @@ func wantNoFailure(all []mergingCluster, fn func()) {
 	}
 	c := all[0]
 	r := c.during(c.client.Cluster, 20, func() { wantNoFailure(all[1:], fn) })
+	report := c.Logf
 	if r.Failed > 0 || r.Requests == 0 {
-		c.Errorf("%d of %d requests from %s failed: %v", r.Failed, r.Requests, c.client.Cluster, r.Errors)
+		report = c.Errorf
 	}
+	report("%d of %d requests from %s failed: %v", r.Failed, r.Requests, c.client.Cluster, r.Errors)
 }
 
-// Two meshes with the same cluster IDs and CIDRs merge under traffic and under policy.
-func TestMeshesWithTheSameIDsMerge(t *testing.T) {
-	testenv.Release(t, testenv.Mesh)
-	t.Parallel()
-	names := []string{"east", "west", "north", "south"}
-	ids := map[string]identity.ClusterID{"east": 1, "west": 2, "north": 1, "south": 2}
-	b := newPolicyBed(t, testbed.Options{Clusters: names, Nodes: 1, IDOf: ids, SameRanges: true, Unconnected: true})
+// sameIDs are those of the meshes east–west and north–south.
+var sameIDs = map[string]identity.ClusterID{"east": 1, "west": 2, "north": 1, "south": 2}
+
+// mergeSameIDs merges two meshes with the same IDs under traffic and under policy. West
+// and south stay apart if both only dial out.
+func mergeSameIDs(t *testing.T, o testbed.Options, service string) (b policyBed, east, north mergingCluster) {
+	o.Clusters, o.IDOf, o.Nodes, o.Unconnected = []string{"east", "west", "north", "south"}, sameIDs, 1, true
+	b = newPolicyBed(t, o)
 	// In the second mesh, a stranger has the identity that a client has in the first.
-	east := b.startMerging("east", "shop", "client", "stranger")
-	west := b.startMerging("west", "shop", "client", "stranger")
-	north := b.startMerging("north", "shop", "stranger", "client")
-	south := b.startMerging("south", "shop", "stranger", "client")
+	east = b.startMerging("east", service, "shop", "client", "stranger")
+	west := b.startMerging("west", service, "shop", "client", "stranger")
+	north = b.startMerging("north", service, "shop", "stranger", "client")
+	south := b.startMerging("south", service, "shop", "stranger", "client")
 	all := []mergingCluster{east, west, north, south}
 	b.connect("east", "west")
 	b.connect("north", "south")
 	for _, c := range all {
 		c.waitShopIn(2)
 	}
+	peersOf := func(cluster string) []string {
+		return slices.DeleteFunc(slices.Clone(o.Clusters), func(peer string) bool {
+			return peer == cluster || o.NATOf[peer] == testbed.NATDialOut && o.NATOf[cluster] == testbed.NATDialOut
+		})
+	}
 
 	open := map[string]func() (int, error){
-		"east to west":   b.keepConnection("east", "client", b.aliasIn("east", "west", west.server.Address)),
-		"north to south": b.keepConnection("north", "client", b.aliasIn("north", "south", south.server.Address)),
+		"east to west":   b.keepConnection("east", "client", east.ipOf(west.server)),
+		"north to south": b.keepConnection("north", "client", north.ipOf(south.server)),
 	}
 	wantNoFailure(all, func() {
-		said, code := b.join("west", "north")
-		if code != 0 {
-			t.Fatalf("connect ended with %d:\n%s", code, said)
-		}
-		b.wantSaid(said, "alias ID")
-		for _, cluster := range names {
-			for _, peer := range names {
-				if peer != cluster {
-					b.wantConnected(cluster, peer)
-				}
+		b.mustJoin("east", "south", "alias ID", "merged the meshes")
+		for _, cluster := range o.Clusters {
+			for _, peer := range peersOf(cluster) {
+				b.wantConnected(cluster, peer)
 			}
 		}
 	})
@@ -126,14 +135,24 @@ func TestMeshesWithTheSameIDsMerge(t *testing.T) {
 	}
 
 	for _, c := range all {
-		c.waitShopIn(4)
 		name := c.client.Cluster
-		b.eventually(name+" is healthy and has kept its ID", func() string { return b.notID(name, "node1", ids[name]) })
+		c.waitShopIn(1 + len(peersOf(name)))
+		b.eventually(name+" is healthy and has kept its ID", func() string {
+			return b.notID(name, "node1", sameIDs[name])
+		})
 	}
 	east.wantPolicyFor(north) // the same ID
 	north.wantPolicyFor(west) // the ID of a peer, in both directions
 	b.waitSaid("east/node1", "its own ID is 1", "peers", "north")
 	b.waitSaid("east/node1", "east/node1 → north/node1", "observe", "--last", "1000", "--cluster", "north")
+	b.command("east/node1", "clustermesh", "troubleshoot", "north")
+	return b, east, north
+}
+
+func TestMeshesWithTheSameIDsMerge(t *testing.T) {
+	testenv.Release(t, testenv.Mesh)
+	t.Parallel()
+	b, east, north := mergeSameIDs(t, testbed.Options{SameRanges: true}, shop)
 
 	// The aliases outlast an agent, and apply to the address of a new WireGuard key.
 	wantNoFailure([]mergingCluster{east, north}, func() {
@@ -143,6 +162,72 @@ func TestMeshesWithTheSameIDsMerge(t *testing.T) {
 		b.wantConnected("north", "east")
 		b.rotate("north/node1")
 	})
+
+	// The merged mesh has one keyring.
+	b.command("west/node1", "clustermesh", "keyring", "add")
+	keys := b.gossipKeys("west")
+	for _, step := range [][]string{{"use", keys[1]}, {"remove", keys[0]}} {
+		b.eventually("keyring "+step[0]+" succeeds", func() string {
+			if out, code := run(t, b.bed, "west/node1", "clustermesh", "keyring", step[0], step[1]); code != 0 {
+				return out
+			}
+			return ""
+		})
+	}
+	b.eventually("south has only the new gossip key", func() string {
+		if got := b.gossipKeys("south"); !slices.Equal(got, keys[1:]) {
+			return fmt.Sprint(got)
+		}
+		return ""
+	})
+	b.waitWell("east", "west", "north", "south")
+}
+
+// The CA holders merge the meshes, whose nodes have the same IPs.
+func TestMergeThroughTransitAt250ms(t *testing.T) {
+	testenv.Release(t, testenv.Distance)
+	testenv.Tools(t, "nft", "haproxy")
+	t.Parallel()
+	mergeSameIDs(t, testbed.Options{
+		SameRanges: true, SameNodeAddresses: true, NodeCredentials: true,
+		Distance: testbed.Distance{RTT: 250 * time.Millisecond}, NAT: testbed.NATLoadBalancer,
+		NATOf: map[string]testbed.NAT{"west": testbed.NATDialOut, "south": testbed.NATDialOut},
+	}, shop)
+}
+
+// The L7 proxy sends its clients' identities. One cluster of each mesh is chained.
+func TestMergeWithL7OnIPv6(t *testing.T) {
+	testenv.Release(t, testenv.Mesh)
+	t.Parallel()
+	mergeSameIDs(t, testbed.Options{
+		SameRanges: true, Underlay: testbed.UnderlayIPv6, Encryption: identity.EncryptInterCluster,
+		NetworkOf: map[string]testbed.Network{"west": testbed.NetworkChained, "north": testbed.NetworkChained},
+	}, strings.Replace(shop, `global: "true"`, `global: "true", service.cilium.io/lb-l7: enabled`, 1))
+}
+
+// West runs the latest release, and its mesh switches to the other's gossip keys.
+func TestMergeWithAnOlderRelease(t *testing.T) {
+	testenv.Release(t, testenv.Compat)
+	t.Parallel()
+	names := []string{"east", "west", "north", "south"}
+	b := newPolicyBed(t, testbed.Options{Clusters: names, Nodes: 1, Unconnected: true})
+	b.startRelease("west", "node1", latestRelease)
+	var all []mergingCluster
+	for _, name := range names {
+		all = append(all, b.startMerging(name, shop, "shop", "client"))
+	}
+	b.connect("east", "west")
+	b.connect("north", "south")
+	all[1].waitShopIn(2)
+	said, code := b.join("west", "north")
+	if b.wantSaid(said, "cannot merge meshes"); code != 1 {
+		t.Errorf("with the older cluster's token, connect ended with %d", code)
+	}
+	wantNoFailure(all[:2], func() { b.mustJoin("north", "east", "east, west will switch", "merged the meshes") })
+	for _, c := range all {
+		c.waitShopIn(4)
+	}
+	b.waitWell(names...)
 }
 
 // The pod-network IPs of nodes without a pod CIDR contain the cluster ID, so these nodes
