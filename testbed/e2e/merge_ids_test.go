@@ -58,10 +58,10 @@ func (c mergingCluster) waitShopIn(clusters int) {
 	})
 }
 
-// ipOf returns the alias IP of a peer's pod.
+// ipOf returns the IP of a peer's pod, or its alias if it has one.
 func (c mergingCluster) ipOf(pod *testbed.PodStatus) netip.Addr {
 	c.Helper()
-	return c.aliasIn(c.client.Cluster, pod.Cluster, pod.Address)
+	return c.peerOf(c.client.Cluster, pod.Cluster).Aliases.Local(pod.Address)
 }
 
 // wantPolicyFor checks that the client of c reaches the server of another cluster, and
@@ -195,12 +195,13 @@ func TestMergeThroughTransitAt250ms(t *testing.T) {
 	}, shop)
 }
 
-// The L7 proxy sends its clients' identities. One cluster of each mesh is chained.
+// The L7 proxy sends its clients' identities. One cluster of each mesh is chained, and no
+// CIDRs overlap.
 func TestMergeWithL7OnIPv6(t *testing.T) {
 	testenv.Release(t, testenv.Mesh)
 	t.Parallel()
 	mergeSameIDs(t, testbed.Options{
-		SameRanges: true, Underlay: testbed.UnderlayIPv6, Encryption: identity.EncryptInterCluster,
+		Underlay: testbed.UnderlayIPv6, Encryption: identity.EncryptInterCluster,
 		NetworkOf: map[string]testbed.Network{"west": testbed.NetworkChained, "north": testbed.NetworkChained},
 	}, strings.Replace(shop, `global: "true"`, `global: "true", service.cilium.io/lb-l7: enabled`, 1))
 }
