@@ -21,10 +21,11 @@ import (
 // node's DNS server.
 type globalDNSPart struct {
 	noClose
-	cfg    *Config
-	log    *slog.Logger
-	tables *table.Tables
-	store  *storePart
+	cfg        *Config
+	log        *slog.Logger
+	tables     *table.Tables
+	store      *storePart
+	kubernetes *kubernetesPart
 
 	// feed is nil while global DNS is disabled.
 	feed *dnsfeed.Feed
@@ -38,13 +39,17 @@ func (p *globalDNSPart) Start(_ context.Context, r *runner) error {
 	if err != nil {
 		return err
 	}
-	g, channels := p.cfg.GlobalDNS, p.store.channels
+	g, channels, started := p.cfg.GlobalDNS, p.store.channels, time.Now()
 	cfg := dnsfeed.Config{
 		Cluster: p.cfg.Cluster.Name, Node: p.cfg.Node.Name, Tables: p.tables, Store: p.store.etcd, Dir: dir,
 		Zones: g.Zones, NameServerPeers: g.NameServerPeers, Listen: p.cfg.dnsListen(), Cgroup: g.Cgroup,
 		Synced:      func() bool { return channels.IsUsable(p.cfg.Cluster.ID) },
 		PeersSynced: func() bool { return p.store.allPeers(channels.IsUsable) },
-		Log:         p.log.With("from", "global-dns"),
+		BackendsKnown: func() bool {
+			return channels.IsSynced(p.cfg.Cluster.ID) && p.kubernetes.synced() &&
+				(p.store.allPeers(channels.IsUsable) || time.Since(started) > peerSyncWait)
+		},
+		Log: p.log.With("from", "global-dns"),
 	}
 	if len(g.Zones) == 0 {
 		r.Go(infallible(func(ctx context.Context) { dnsfeed.Retire(ctx, cfg) }))

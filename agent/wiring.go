@@ -226,7 +226,7 @@ func wire(cfg *Config, log *slog.Logger, clock clock, tables *table.Tables) []pa
 			gossip: &gossip, outages: &outages, peering: &peering, prune: &prune,
 			followers: &followers, lastKnown: &lastKnown, scopes: &scopes,
 		}),
-		set(&globalDNS, globalDNSPart{cfg: cfg, log: log, tables: tables, store: &store}),
+		set(&globalDNS, globalDNSPart{cfg: cfg, log: log, tables: tables, store: &store, kubernetes: &kubernetes}),
 		&dnsDelegationPart{cfg: cfg, tables: tables, globalDNS: &globalDNS},
 		&rosterPart{cfg: cfg, log: log, roster: roster, store: &store, peers: &peers},
 		&transitConfigPart{

@@ -49,7 +49,7 @@ func testConfig(t *testing.T) Config {
 	yes := func() bool { return true }
 	return Config{
 		Cluster: "east", Node: "node1", Tables: tabletest.New(t), Zones: []string{zone}, Dir: t.TempDir(),
-		Synced: yes, PeersSynced: yes, Log: slog.New(slog.DiscardHandler),
+		Synced: yes, PeersSynced: yes, BackendsKnown: yes, Log: slog.New(slog.DiscardHandler),
 	}
 }
 
@@ -328,6 +328,24 @@ func TestPublisherIsReplaced(t *testing.T) {
 	p.store.Wipe()
 	p.declare()
 	p.expect("after etcd has lost its data", shopID, published)
+}
+
+// An agent that has yet to list the API server's Services would withdraw its cluster.
+func TestPublisherAwaitsBackends(t *testing.T) {
+	bubble.Test(t, func(t *testing.T) {
+		p := newPublishing(t)
+		var known atomic.Bool
+		p.cfg.BackendsKnown = known.Load
+		defer start(t, NewPublisher(p.cfg).Run)()
+		for _, want := range []int{0, 2} {
+			time.Sleep(2*campaignSpread + time.Millisecond)
+			stored, err := p.store.List(t.Context(), globaldns.DocumentsPrefix("east"))
+			if err != nil || len(stored) != want {
+				t.Errorf("with backends known: %t; %d documents, %v; want %d", known.Load(), len(stored), err, want)
+			}
+			known.Store(true)
+		}
+	})
 }
 
 func TestRetire(t *testing.T) {

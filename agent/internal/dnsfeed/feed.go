@@ -33,6 +33,9 @@ type Config struct {
 	// Synced reports whether the tables have the local cluster's rows, from etcd or
 	// from the last run. PeersSynced does the same for all peers.
 	Synced, PeersSynced func() bool
+	// BackendsKnown reports whether the tables have the current Services and their
+	// backends. On Kubernetes, the local ones do not come from etcd.
+	BackendsKnown func() bool
 
 	Zones, NameServerPeers []string
 	// Settings has the server's fixed settings. The feed adds the others.

@@ -66,7 +66,7 @@ func (p *Publisher) setProblem(path string, err error) {
 
 // Run takes part in the election until ctx is done.
 func (p *Publisher) Run(ctx context.Context) {
-	for !p.cfg.Synced() { // Otherwise every name would look as if it had no backends.
+	for !p.cfg.BackendsKnown() { // Otherwise every name would look as if it had no backends.
 		if !wait.Sleep(ctx, pollInterval) {
 			return
 		}
