@@ -127,8 +127,7 @@ func (e Endpoint) Targets() (targets []string) {
 }
 
 // Answer is the response to one query: a cluster's addresses, or its load
-// balancer's name. The zero value means that no cluster in use has an address of
-// that family.
+// balancer's name. The zero value means that there is no address of that family.
 type Answer struct {
 	Cluster   string
 	Addresses []netip.Addr
@@ -148,7 +147,13 @@ func (r *Record) Answer(ipv6 bool, h Health, draw uint64) Answer {
 	if !ipv6 && slices.ContainsFunc(candidates, lacks) {
 		candidates = slices.DeleteFunc(slices.Clone(candidates), lacks)
 	}
-	choices := slices.DeleteFunc(Choose(candidates, r.Split, h), func(c Choice) bool { return lacks(*c.Candidate) })
+	choices := Choose(candidates, r.Split, h)
+	// A CNAME must not take over the others' shares, because resolvers would then use
+	// it for both families.
+	supplies := func(c Choice) bool { return c.Weight > 0 && slices.ContainsFunc(c.Addresses, inFamily) }
+	if slices.ContainsFunc(choices, supplies) {
+		choices = slices.DeleteFunc(choices, func(c Choice) bool { return lacks(*c.Candidate) })
+	}
 	var total uint64
 	for _, c := range choices {
 		total += c.Weight
@@ -158,6 +163,9 @@ func (r *Record) Answer(ipv6 bool, h Health, draw uint64) Answer {
 		if point >= c.Weight {
 			point -= c.Weight
 			continue
+		}
+		if lacks(*c.Candidate) {
+			break
 		}
 		if len(c.Addresses) == 0 {
 			return Answer{Cluster: c.Cluster, CNAME: c.Hostname}

@@ -145,6 +145,13 @@ func TestAnswersByFamily(t *testing.T) {
 		}
 	}
 
+	mixed := &Record{Split: splitOf(t, lb.AnnotationClusters, "east=90,west=10"), Candidates: []Candidate{
+		{Cluster: "east", Endpoint: v4}, {Cluster: "west", Endpoint: Endpoint{Hostname: "lb.example.net"}},
+	}}
+	if got, want := shares(mixed, true, h), "=90 west=10"; got != want {
+		t.Errorf("with IPv4 addresses and a CNAME, AAAA is %s, want %s", got, want)
+	}
+
 	// A node without IPv6 fails all such probes, which says nothing about the address.
 	r := &Record{Candidates: []Candidate{{Cluster: "east", Endpoint: endpoint("192.0.2.1", "192.0.2.2", "2001:db8::1")}}}
 	h.Failing = map[string]bool{"192.0.2.1:443": true, "[2001:db8::1]:443": true}
