@@ -28,8 +28,11 @@ func (l layout) nodeToken(cluster, node string) string {
 func (ar *agentRunner) configureFeatures(cfg *agent.Config, o *Options) {
 	if len(o.GlobalDNS.Zones) > 0 {
 		cfg.GlobalDNS = o.GlobalDNS
-		// The host's resolvers are outside the test-bed.
-		cfg.GlobalDNS.SkipDelegationCheck = o.GlobalDNS.SkipDelegationCheck || len(o.GlobalDNS.Resolvers) == 0
+		if len(o.GlobalDNS.Resolvers) == 0 {
+			// Not even "global-dns check" may use the host's resolvers, which are
+			// outside the test-bed.
+			cfg.GlobalDNS.Resolvers, cfg.GlobalDNS.SkipDelegationCheck = []string{"127.0.0.1"}, true
+		}
 	}
 	if o.hasNodeAPI() {
 		cfg.NodeAPI = agent.NodeAPIConfig{

@@ -155,6 +155,8 @@ needs --kubernetes, and cilium and cilium-kpr need --kubernetes and --bare.`,
 	cmd.Flags().BoolVar(&o.Gateway, "gateway", false, "with --kubernetes, install Gateway API and run a controller with an address pool")
 	cmd.Flags().StringSliceVar(&o.GlobalDNS.Zones, "global-dns-zone", nil,
 		"serve these DNS `ZONES` on port 53 of the nodes")
+	cmd.Flags().StringVar(&o.GlobalDNS.TTL, "global-dns-ttl", "",
+		"TTL of the zones' responses, a `DURATION` (default 10s)")
 	cmd.Flags().StringSliceVar(&o.GlobalDNS.Resolvers, "global-dns-resolver", nil,
 		"check the zones' delegation with the resolver at `IP[:PORT]`")
 	cmd.Flags().BoolVar(&o.TLSInspection, "tls-inspection", false, "with --kubernetes, run a controller that supplies the keys for TLS inspection")

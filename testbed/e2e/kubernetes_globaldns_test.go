@@ -42,7 +42,7 @@ func TestKubernetesInstallGlobalDNS(t *testing.T) {
 	}
 
 	k.must("install", "--context", "east", "--etcd-members", "1", "--gateway", "--address-pool", "198.19.1.8/29",
-		"--global-dns-zone", "g.test", "--global-dns-skip-check",
+		"--global-dns-zone", "g.test", "--global-dns-skip-check", "--global-dns-resolver", "127.0.0.1",
 		"--global-dns-annotation", "causeway.io/load-balancer-ips="+serverIP)
 	if _, err := k.try(installedGateway, "apply", "-f", "-"); err != nil {
 		t.Fatal(err)
