@@ -67,6 +67,7 @@ func newMatrixBed(t *testing.T, mode string) *matrixBed {
 	testenv.Tools(t, append([]string{"curl", "ip", "nft"}, m.mode.tools...)...)
 	o := m.mode.Options
 	o.Clusters, o.Nodes, o.WorkloadIdentity = []string{"east", "west"}, 2, matrix.GapAt("svid", mode) < 0
+	o.GlobalDNS.Zones = []string{publicZone}
 	// The machine of east's etcd is external, unless it also runs the API server.
 	machine := 0
 	if o.Kubernetes {

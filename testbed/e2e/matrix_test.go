@@ -69,6 +69,7 @@ var matrixChecks = map[string]matrixCheck{
 	"tls-inspection": {run: (*matrixBed).checkTLSInspection, try: (*matrixBed).tryTLSInspection},
 	"svid":           {run: (*matrixBed).checkSVID},
 	"flows":          {run: (*matrixBed).checkFlows},
+	"global-dns":     {run: (*matrixBed).checkGlobalDNS},
 	"failover":       {run: (*matrixBed).checkFailover},
 }
 

@@ -142,6 +142,9 @@ func (m *matrixBed) namesBothPods(out string, port uint16, backend *matrixPod) e
 func (m *matrixBed) checkFailover() {
 	service := m.service("failover", "app: backend", "service.cilium.io/affinity: remote")
 	m.await("the preferred cluster", func() error { return m.reaches(m.client, service, m.backends[2]) })
-	m.must(m.bed.Kill(m.Context(), testbed.Victim{Kind: "cluster", Cluster: "west"}))
+	m.publishName()
+	m.answersMoveToEast("a cluster's death", func() {
+		m.must(m.bed.Kill(m.Context(), testbed.Victim{Kind: "cluster", Cluster: "west"}))
+	})
 	m.await("the remaining backends", func() error { return m.reaches(m.client, service, m.backends[:2]...) })
 }

@@ -64,7 +64,10 @@ var Checks = []Check{
 	{"svid", "[Workload identity](workload-identity.md)",
 		"Pods get SVIDs, in chained modes from a Unix socket, and verify each other's with mTLS"},
 	{"flows", "[Flows](flows.md)", "`observe` names both pods and their nodes, in each cluster that has an end"},
-	{"failover", "[Failover](failover.md)", "When the preferred cluster dies, the remaining backends take over"},
+	{"global-dns", "[Global DNS](global-dns.md)",
+		"Each node of one cluster answers with the other's Gateway, and with its own while the other is drained"},
+	{"failover", "[Failover](failover.md)",
+		"When the preferred cluster dies, the remaining backends take over, and global DNS stops naming it"},
 }
 
 // Modes apply to both clusters.
