@@ -72,6 +72,7 @@ type publicBed struct {
 	// dir has the files of BIND and Unbound, and fetched counts the wildcard names used.
 	dir     string
 	fetched int
+	named   *os.Process
 }
 
 func newPublicBed(t *testing.T, cfg agent.GlobalDNSConfig, clusters ...string) *publicBed {
@@ -95,9 +96,11 @@ func newPublicBed(t *testing.T, cfg agent.GlobalDNSConfig, clusters ...string) *
 	return b
 }
 
-// resolve asks a cluster's server, and returns the address or what went wrong.
+// resolve asks a cluster's server from its own network, and returns the address or
+// what went wrong.
 func (b *publicBed) resolve(cluster, network, name string) string {
-	conn, err := (&party{netns: b.outside}).dial(network, netip.AddrPortFrom(b.servers[cluster], 53), time.Second)
+	neighbor := &party{netns: b.bed.Internals().KVStoreNS(cluster)}
+	conn, err := neighbor.dial(network, netip.AddrPortFrom(b.servers[cluster], 53), time.Second)
 	if err != nil {
 		return err.Error()
 	}
@@ -237,12 +240,42 @@ func (b *publicBed) delegate(at netip.Addr, records string) {
 		b.must(os.WriteFile(filepath.Join(b.dir, name), []byte(text), 0o600))
 	}
 	// Unbound would avoid a server that was not up for its first query.
-	b.daemon(netip.AddrPortFrom(at, 53), "named", "-g", "-4", "-n", "1", "-c", filepath.Join(b.dir, "named.conf"))
+	b.named = b.daemon(netip.AddrPortFrom(at, 53), "named", "-g", "-4", "-n", "1", "-c", filepath.Join(b.dir, "named.conf"))
 	b.daemon(netip.AddrPortFrom(at, 5353), "unbound", "-d", "-c", filepath.Join(b.dir, "unbound.conf"))
 }
 
+// editParent replaces the records that delegate added.
+func (b *publicBed) editParent(at netip.Addr, records string) {
+	b.Helper()
+	b.must(os.WriteFile(filepath.Join(b.dir, "parent.zone"), []byte(fmt.Sprintf(zoneApex, at)+records), 0o600))
+	b.must(b.named.Signal(syscall.SIGHUP))
+}
+
+// wantCheck waits until west's check of the delegation has an exit code and a text.
+func (b *publicBed) wantCheck(code int, text string) {
+	b.Helper()
+	b.eventually(fmt.Sprintf("global-dns check exits with %d and prints %q", code, text), func() string {
+		out, got := run(b.T, b.bed, "west/node1", "clustermesh", "global-dns", "check")
+		if got != code || !strings.Contains(out, text) {
+			return fmt.Sprintf("exit code %d:\n%s", got, out)
+		}
+		b.Logf("global-dns check:\n%s", out)
+		return ""
+	})
+}
+
+func (b *publicBed) wantStatus(text string) {
+	b.Helper()
+	b.eventually(fmt.Sprintf("west's status has %q", text), func() string {
+		if out, _ := run(b.T, b.bed, "west/node1", "clustermesh", "status"); !strings.Contains(out, text) {
+			return "it is:\n" + out
+		}
+		return ""
+	})
+}
+
 // daemon runs a DNS server outside the clusters, and waits until it has the parent zone.
-func (b *publicBed) daemon(at netip.AddrPort, program string, args ...string) {
+func (b *publicBed) daemon(at netip.AddrPort, program string, args ...string) *os.Process {
 	b.Helper()
 	var log bytes.Buffer
 	cmd := exec.CommandContext(b.Context(), program, args...)
@@ -265,6 +298,7 @@ func (b *publicBed) daemon(at netip.AddrPort, program string, args ...string) {
 		}
 		return ""
 	})
+	return cmd.Process
 }
 
 // fetch has curl get publicName and n new wildcard names through Unbound. It counts
@@ -302,9 +336,11 @@ func (b *publicBed) wantSplit(when string) {
 		b.awaitAnswer(when, cluster, publicName, b.gateways["west"])
 	}
 	b.eventually(when+", curl reaches the clusters at 90/10", func() string {
-		if reached, output := b.fetch(99); reached["east"]+reached["west"] != 100 || reached["west"] < 5 || reached["west"] > 15 {
+		reached, output := b.fetch(99)
+		if reached["east"]+reached["west"] != 100 || reached["west"] < 5 || reached["west"] > 15 {
 			return output + b.describe("west")
 		}
+		b.Logf("%s, 100 requests reach %v", when, reached)
 		return ""
 	})
 }
@@ -342,14 +378,25 @@ func TestGlobalDNSWithBINDAndUnbound(t *testing.T) {
 		}
 		return ""
 	})
+	t.Logf("global-dns records:\n%s", records)
 	b.delegate(outside, records)
 	b.wantSplit("at first")
-	b.eventually("the delegation is correct", func() string {
-		if out, code := run(t, b.bed, "west/node1", "clustermesh", "global-dns", "check"); code != 0 {
-			return out
-		}
-		return ""
-	})
+	t.Logf("global-dns list:\n%s", b.command("east/node1", "clustermesh", "global-dns", "list"))
+	b.wantCheck(0, publicZone+": ok")
+	b.wantStatus(publicZone + " (delegation ok)")
+
+	east := b.servers["east"].String()
+	for _, mistake := range []struct{ records, want string }{
+		{"", "broken, according to ns.example.com"},
+		{strings.Replace(records, "NS east.ns", "NS west.ns", 1), "lacks the NS record east.ns." + publicZone},
+		{strings.Replace(records, east+"\n", outside.String()+"\n", 1), "but cluster east has [" + east},
+	} {
+		b.editParent(outside, mistake.records)
+		b.wantCheck(1, mistake.want)
+		b.wantStatus("the delegation of " + publicZone + " is")
+	}
+	b.editParent(outside, records)
+	b.wantCheck(0, publicZone+": ok")
 
 	drain := func(on bool) {
 		_, err := b.agent("east").DrainCluster(t.Context(), "east", on)

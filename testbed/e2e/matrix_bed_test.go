@@ -62,12 +62,13 @@ type matrixBed struct {
 	sockets map[string]func() *nodeSockets
 }
 
-func newMatrixBed(t *testing.T, mode string) *matrixBed {
+// newMatrixBed serves dnsZones, if any, on port 53 of the nodes.
+func newMatrixBed(t *testing.T, mode string, dnsZones ...string) *matrixBed {
 	m := &matrixBed{T: t, mode: matrixModes[mode]}
 	testenv.Tools(t, append([]string{"curl", "ip", "nft"}, m.mode.tools...)...)
 	o := m.mode.Options
 	o.Clusters, o.Nodes, o.WorkloadIdentity = []string{"east", "west"}, 2, matrix.GapAt("svid", mode) < 0
-	o.GlobalDNS.Zones = []string{publicZone}
+	o.GlobalDNS.Zones = dnsZones
 	// The machine of east's etcd is external, unless it also runs the API server.
 	machine := 0
 	if o.Kubernetes {

@@ -125,9 +125,11 @@ func upWithKubernetes(t *testing.T, o testbed.Options) (*testbed.Bed, matrixPlat
 	if o.WorkloadIdentity {
 		install = append(install, "--workload-identity")
 	}
-	// The resolver keeps the delegation check away from the host's.
-	install = append(install, "--global-dns-zone", o.GlobalDNS.Zones[0], "--global-dns-mode", "nodes",
-		"--global-dns-skip-check", "--global-dns-resolver", "127.0.0.1")
+	for _, zone := range o.GlobalDNS.Zones {
+		// The resolver keeps the delegation check away from the host's.
+		install = append(install, "--global-dns-zone", zone, "--global-dns-mode", "nodes",
+			"--global-dns-skip-check", "--global-dns-resolver", "127.0.0.1")
+	}
 	o.GlobalDNS.Zones = nil
 	o.Dir, o.Bare, o.WorkloadIdentity, o.NodeGrace = filepath.Join(os.TempDir(), "cw-matrix"), true, false, time.Hour
 	p := kubePlatform{ownKubernetes(t, o)}

@@ -116,7 +116,7 @@ func TestKubernetesMatrix(t *testing.T) {
 	defer results.print(checks, modes)
 	for _, mode := range modes {
 		t.Run(mode, func(t *testing.T) {
-			bed := newMatrixBed(t, mode)
+			bed := newMatrixBed(t, mode, publicZone)
 			for _, check := range checks {
 				if !matrix.IsTested(check, mode) {
 					continue

@@ -1,0 +1,128 @@
+package e2e
+
+import (
+	"context"
+	"fmt"
+	"maps"
+	"os"
+	"slices"
+	"strings"
+	"testing"
+	"time"
+
+	"causeway/agent"
+	"causeway/internal/dev/testenv"
+	"causeway/internal/wait"
+	"causeway/testbed"
+)
+
+// wantAnswers waits until a cluster's server answers with exactly these clusters.
+func (b *publicBed) wantAnswers(when, at string, clusters ...string) {
+	b.Helper()
+	var want []string
+	for _, cluster := range clusters {
+		want = append(want, b.gateways[cluster].String())
+	}
+	b.eventually(fmt.Sprintf("%s, %s answers with %v", when, at, clusters), func() string {
+		got := map[string]int{}
+		for range 25 { // The draws are even, so these include a share of 10%.
+			got[b.resolve(at, "tcp", publicName)]++
+		}
+		if !slices.Equal(slices.Sorted(maps.Keys(got)), want) {
+			return fmt.Sprintf("got %v\n%s", got, b.describe(at))
+		}
+		return ""
+	})
+}
+
+// watchAnswers queries a cluster's server until stop is called, which fails the test
+// if any response was not a gateway's address.
+func (b *publicBed) watchAnswers(at string) (stop func()) {
+	ctx, cancel := context.WithCancel(b.Context())
+	result := make(chan map[string]int, 1)
+	go func() {
+		got := map[string]int{}
+		for wait.Sleep(ctx, 50*time.Millisecond) {
+			got[b.resolve(at, "tcp", publicName)]++
+		}
+		result <- got
+	}()
+	return func() {
+		b.Helper()
+		cancel()
+		got := <-result
+		b.Logf("%s responded with %v", at, got)
+		for _, address := range b.gateways {
+			delete(got, address.String())
+		}
+		for response, n := range got {
+			if !strings.Contains(response, "timeout") { // as on a busy machine
+				b.Errorf("%d queries at %s got %s", n, at, response)
+			}
+		}
+	}
+}
+
+func TestGlobalDNSThroughFaults(t *testing.T) {
+	testenv.Release(t, testenv.Gateway)
+	testenv.Tools(t, "nft")
+	b := newPublicBed(t, agent.GlobalDNSConfig{Probe: true}, "east", "west")
+	both := func(when string) {
+		t.Helper()
+		b.wantAnswers(when, "east", "east", "west")
+		b.wantAnswers(when, "west", "east", "west")
+	}
+	both("at first")
+	defer b.watchAnswers("west")()
+
+	// The tunnel stays up, so only the probe can tell.
+	b.command("west/node1", "nft", fmt.Sprintf(
+		"table ip blocked { chain out { type filter hook output priority 0; ip daddr %s drop; }; }", b.gateways["east"]))
+	b.wantAnswers("with east's address blocked", "west", "west")
+	b.wantStatus("cannot connect to " + b.gateways["east"].String())
+	b.command("west/node1", "nft", "delete table ip blocked")
+	both("with the address unblocked")
+
+	b.must(b.bed.Partition(t.Context(), testbed.Partition{A: "east", B: "west", Loss: 100}))
+	b.wantAnswers("in a partition", "east", "east")
+	b.wantAnswers("in a partition", "west", "west")
+	b.must(b.bed.HealAll(t.Context()))
+	both("after the partition")
+
+	etcd := testbed.Victim{Kind: "kvstore", Cluster: "west"}
+	b.kill(etcd)
+	b.must(os.RemoveAll(b.bed.Internals().Path("west", "kvstore", "data")))
+	b.start(etcd)
+	_, err := b.bed.DeletePod(t.Context(), "west", "shop", 0)
+	b.must(err)
+	for _, at := range []string{"west", "east"} {
+		b.wantAnswers("after west has lost etcd's data and its backend", at, "east")
+	}
+	b.server("west", "node1", "shop-2")
+	both("with a new backend")
+
+	scope := func(cluster, peer, direction, namespaces string) {
+		t.Helper()
+		b.command(cluster+"/node1", "clustermesh", "peers", "set-scope", peer, direction, namespaces)
+	}
+	for _, s := range [][3]string{{"west", "east", "--import"}, {"east", "west", "--export"}} {
+		scope(s[0], s[1], s[2], "other")
+		b.wantAnswers("with "+s[2]+" other", "west", "west")
+		scope(s[0], s[1], s[2], "default")
+		both("with " + s[2] + " default")
+	}
+
+	westAgent := testbed.Victim{Kind: "agent", Cluster: "west", Node: "node1"}
+	b.kill(etcd)
+	b.kill(westAgent)
+	b.start(westAgent)
+	b.wantAnswers("after a restart without etcd", "west", "east", "west")
+	b.kill(testbed.Victim{Kind: "cluster", Cluster: "east"})
+	b.wantAnswers("after east's death", "west", "west")
+	b.eventually("the agent has found east dead", func() string {
+		if said := b.describe("west"); !strings.Contains(said, "State:unreachable") {
+			return said
+		}
+		return ""
+	})
+}
