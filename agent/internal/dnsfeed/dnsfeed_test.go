@@ -143,6 +143,10 @@ func TestAnswers(t *testing.T) {
 	}{
 		{"at first", func() {}, west},
 		{"west is dead", reach(identity.Unreachable), east},
+		{"west is back", reach(identity.Reachable), west},
+		{"west is quarantined without a vote", func() {
+			tabletest.Put(t, tables, tables.Reaches, identity.Reach{Cluster: "west", State: identity.ReachUnknown, Quarantined: true})
+		}, east},
 		{"only west's agents are down", reach(identity.ReachControlPlaneDown), west},
 		{"west is drained", drain("west", true), east},
 		{"both are drained", drain("east", true), west},

@@ -199,7 +199,8 @@ func (f *Feed) readCluster(read statedb.ReadTxn, cluster string) {
 	default:
 		p := old
 		p.joining, p.drained = row.Object.Joining, t.Drained(read, cluster)
-		if r, _, ok := t.Reaches.Get(read, t.Reaches.ByKey(cluster)); ok && r.Object.State != identity.ReachUnknown {
+		r, _, ok := t.Reaches.Get(read, t.Reaches.ByKey(cluster))
+		if ok && (r.Object.State != identity.ReachUnknown || r.Object.Quarantined) {
 			p.judged, p.reachable = true, r.Object.State != identity.Unreachable && !r.Object.Quarantined
 		}
 		if had && p == old {

@@ -150,6 +150,7 @@ func (s step) measures() bool {
 
 // measuring are the end-to-end tests that check performance targets as they go.
 var measuring = []string{
+	"TestGlobalDNSWithBINDAndUnbound",
 	"TestJoin", "TestJoinAndLeaveAgainAndAgain", "TestPeerGoneForGood", "TestStoreAwayUnderTraffic",
 	"TestNothingInTheClear", "TestL7", "TestNarrowPathIsNoProblem", "TestPathNarrowsUnderTransfer",
 	"TestKubernetesPropagation", "TestSameRanges", "TestScenarios", "TestScenariosWithSameRanges",
