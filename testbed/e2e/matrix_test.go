@@ -70,6 +70,7 @@ var matrixChecks = map[string]matrixCheck{
 	"svid":           {run: (*matrixBed).checkSVID},
 	"flows":          {run: (*matrixBed).checkFlows},
 	"global-dns":     {run: (*matrixBed).checkGlobalDNS},
+	"scope":          {run: (*matrixBed).checkScope},
 	"failover":       {run: (*matrixBed).checkFailover},
 }
 

@@ -66,6 +66,8 @@ var Checks = []Check{
 	{"flows", "[Flows](flows.md)", "`observe` names both pods and their nodes, in each cluster that has an end"},
 	{"global-dns", "[Global DNS](global-dns.md)",
 		"Each node of one cluster answers with the other's Gateway, and with its own while the other is drained"},
+	{"scope", "[Scope](scopes.md)",
+		"The peer reaches only exported pods. Hidden clients get only local backends, as do all outside the import"},
 	{"failover", "[Failover](failover.md)",
 		"When the preferred cluster dies, the remaining backends take over, and global DNS stops naming it"},
 }

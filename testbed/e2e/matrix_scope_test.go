@@ -1,0 +1,83 @@
+package e2e
+
+import (
+	"context"
+	"errors"
+	"fmt"
+	"net"
+	"net/netip"
+	"strings"
+
+	"causeway/datapath"
+)
+
+// setScope changes what east exports to west and imports from it.
+func (m *matrixBed) setScope(export, imported string) {
+	m.Helper()
+	_, err := m.platform.cli(context.WithoutCancel(m.Context()), "east",
+		[]string{"peers", "set-scope", "west", "--export", export, "--import", imported})
+	m.must(err)
+}
+
+// prints returns a check that a command succeeds and prints a text.
+func (m *matrixBed) prints(cluster, text string, args ...string) func() error {
+	return func() error {
+		out, err := m.cli(cluster, args...)
+		if err == nil && !strings.Contains(out, text) {
+			err = fmt.Errorf("%q does not print %q:\n%s", args, text, out)
+		}
+		return err
+	}
+}
+
+// All pods are in the namespace default, which the scope first has and then lacks.
+func (m *matrixBed) checkScope() {
+	local, remote := m.backends[:2], m.backends[2]
+	l4 := m.service("scope", "app: backend", "")
+	l7 := m.service("scope-l7", "app: backend", "service.cilium.io/lb-l7: enabled")
+	m.apply("east", `{apiVersion: gateway.networking.k8s.io/v1, kind: Gateway, metadata: {name: scope},
+  spec: {gatewayClassName: causeway, listeners: [{name: http, protocol: HTTP, port: 8081}]}}`,
+		m.routeByPath("scope", "name: scope"))
+	listener := netip.AddrPortFrom(m.nodeIP("east", "node1"), 8081)
+
+	balances := func(backends ...*matrixPod) error {
+		return allAtOnce(
+			func() error { return m.reaches(m.client, l4, backends...) },
+			func() error {
+				return spreadOver(backends, func() (string, error) { return m.servedInPackets(m.client.netns, l4) })
+			},
+			func() error {
+				return m.connected(m.client, l7, func(conn net.Conn) error {
+					return spreadOver(backends, func() (string, error) { return servedOn(conn, "/") })
+				})
+			})
+	}
+	gateway := func() error { return m.connected(nil, listener, m.followsRoute) }
+	// These find the addresses now, because west forgets those of hidden pods.
+	allowed := []func() error{m.allowed(remote, local[0]), m.allowed(remote, local[1]), m.allowed(m.client, remote)}
+	dropped := []func() error{m.dropped(remote, local[0]), m.dropped(remote, local[1]), m.dropped(m.client, remote)}
+	healthy := func() error { return errors.Join(m.prints("east", "", "status")(), m.prints("west", "", "status")()) }
+	defer m.setScope("all", "all")
+
+	m.setScope("other", "all")
+	m.await("hidden pods", func() error { return allAtOnce(dropped...) })
+	m.await("a hidden client's Services", func() error { return balances(local...) })
+	m.await("the Gateway, with its backends hidden", gateway)
+	m.await("the reason", m.prints("east", datapath.DropScopeSource, "observe", "--verdict", "dropped"))
+	m.await("the status", healthy)
+
+	m.setScope("default", "all")
+	m.await("exported pods", func() error { return allAtOnce(allowed...) })
+	m.await("an exported client's Services", func() error { return balances(m.backends...) })
+	m.await("the Gateway", gateway)
+	m.await("the Gateway's port, from the peer", func() error { return m.blocked(remote, listener) })
+	m.await("the listing", m.prints("east", "default/"+m.client.name, "peers", "west"))
+	m.checkFlows()
+
+	m.setScope("default", "other")
+	m.await("backends that are not imported", func() error { return balances(local...) })
+	m.await("pods that are not imported", func() error { return allAtOnce(allowed...) })
+
+	m.setScope("all", "all")
+	m.await("the lifted scope", func() error { return balances(m.backends...) })
+}
