@@ -41,6 +41,7 @@ const (
 	chainedMapGatewayListeners = "gateway_listeners"
 	chainedMapGatewayPorts     = "gateway_ports"
 	chainedMapGatewayUsed      = "gateway_used"
+	chainedMapHiddenSockets    = "hidden_sockets"
 	chainedMapL7Addresses      = "l7_addresses"
 	chainedMapL7Fallbacks      = "l7_fallbacks"
 	chainedMapL7Listeners      = "l7_listeners"
@@ -160,6 +161,7 @@ type chainedMapSpecs struct {
 	GatewayListeners *ebpf.MapSpec `ebpf:"gateway_listeners"`
 	GatewayPorts     *ebpf.MapSpec `ebpf:"gateway_ports"`
 	GatewayUsed      *ebpf.MapSpec `ebpf:"gateway_used"`
+	HiddenSockets    *ebpf.MapSpec `ebpf:"hidden_sockets"`
 	L7Addresses      *ebpf.MapSpec `ebpf:"l7_addresses"`
 	L7Fallbacks      *ebpf.MapSpec `ebpf:"l7_fallbacks"`
 	L7Listeners      *ebpf.MapSpec `ebpf:"l7_listeners"`
@@ -253,6 +255,7 @@ type chainedMaps struct {
 	GatewayListeners *ebpf.Map `ebpf:"gateway_listeners"`
 	GatewayPorts     *ebpf.Map `ebpf:"gateway_ports"`
 	GatewayUsed      *ebpf.Map `ebpf:"gateway_used"`
+	HiddenSockets    *ebpf.Map `ebpf:"hidden_sockets"`
 	L7Addresses      *ebpf.Map `ebpf:"l7_addresses"`
 	L7Fallbacks      *ebpf.Map `ebpf:"l7_fallbacks"`
 	L7Listeners      *ebpf.Map `ebpf:"l7_listeners"`
@@ -307,6 +310,7 @@ func (m *chainedMaps) Close() error {
 		m.GatewayListeners,
 		m.GatewayPorts,
 		m.GatewayUsed,
+		m.HiddenSockets,
 		m.L7Addresses,
 		m.L7Fallbacks,
 		m.L7Listeners,

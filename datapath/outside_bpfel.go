@@ -44,6 +44,7 @@ const (
 	outsideMapGatewayListeners = "gateway_listeners"
 	outsideMapGatewayPorts     = "gateway_ports"
 	outsideMapGatewayUsed      = "gateway_used"
+	outsideMapHiddenSockets    = "hidden_sockets"
 	outsideMapL7Addresses      = "l7_addresses"
 	outsideMapL7Fallbacks      = "l7_fallbacks"
 	outsideMapL7Listeners      = "l7_listeners"
@@ -166,6 +167,7 @@ type outsideMapSpecs struct {
 	GatewayListeners *ebpf.MapSpec `ebpf:"gateway_listeners"`
 	GatewayPorts     *ebpf.MapSpec `ebpf:"gateway_ports"`
 	GatewayUsed      *ebpf.MapSpec `ebpf:"gateway_used"`
+	HiddenSockets    *ebpf.MapSpec `ebpf:"hidden_sockets"`
 	L7Addresses      *ebpf.MapSpec `ebpf:"l7_addresses"`
 	L7Fallbacks      *ebpf.MapSpec `ebpf:"l7_fallbacks"`
 	L7Listeners      *ebpf.MapSpec `ebpf:"l7_listeners"`
@@ -260,6 +262,7 @@ type outsideMaps struct {
 	GatewayListeners *ebpf.Map `ebpf:"gateway_listeners"`
 	GatewayPorts     *ebpf.Map `ebpf:"gateway_ports"`
 	GatewayUsed      *ebpf.Map `ebpf:"gateway_used"`
+	HiddenSockets    *ebpf.Map `ebpf:"hidden_sockets"`
 	L7Addresses      *ebpf.Map `ebpf:"l7_addresses"`
 	L7Fallbacks      *ebpf.Map `ebpf:"l7_fallbacks"`
 	L7Listeners      *ebpf.Map `ebpf:"l7_listeners"`
@@ -315,6 +318,7 @@ func (m *outsideMaps) Close() error {
 		m.GatewayListeners,
 		m.GatewayPorts,
 		m.GatewayUsed,
+		m.HiddenSockets,
 		m.L7Addresses,
 		m.L7Fallbacks,
 		m.L7Listeners,

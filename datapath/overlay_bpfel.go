@@ -44,6 +44,7 @@ const (
 	overlayMapGatewayListeners = "gateway_listeners"
 	overlayMapGatewayPorts     = "gateway_ports"
 	overlayMapGatewayUsed      = "gateway_used"
+	overlayMapHiddenSockets    = "hidden_sockets"
 	overlayMapL7Addresses      = "l7_addresses"
 	overlayMapL7Fallbacks      = "l7_fallbacks"
 	overlayMapL7Listeners      = "l7_listeners"
@@ -166,6 +167,7 @@ type overlayMapSpecs struct {
 	GatewayListeners *ebpf.MapSpec `ebpf:"gateway_listeners"`
 	GatewayPorts     *ebpf.MapSpec `ebpf:"gateway_ports"`
 	GatewayUsed      *ebpf.MapSpec `ebpf:"gateway_used"`
+	HiddenSockets    *ebpf.MapSpec `ebpf:"hidden_sockets"`
 	L7Addresses      *ebpf.MapSpec `ebpf:"l7_addresses"`
 	L7Fallbacks      *ebpf.MapSpec `ebpf:"l7_fallbacks"`
 	L7Listeners      *ebpf.MapSpec `ebpf:"l7_listeners"`
@@ -262,6 +264,7 @@ type overlayMaps struct {
 	GatewayListeners *ebpf.Map `ebpf:"gateway_listeners"`
 	GatewayPorts     *ebpf.Map `ebpf:"gateway_ports"`
 	GatewayUsed      *ebpf.Map `ebpf:"gateway_used"`
+	HiddenSockets    *ebpf.Map `ebpf:"hidden_sockets"`
 	L7Addresses      *ebpf.Map `ebpf:"l7_addresses"`
 	L7Fallbacks      *ebpf.Map `ebpf:"l7_fallbacks"`
 	L7Listeners      *ebpf.Map `ebpf:"l7_listeners"`
@@ -318,6 +321,7 @@ func (m *overlayMaps) Close() error {
 		m.GatewayListeners,
 		m.GatewayPorts,
 		m.GatewayUsed,
+		m.HiddenSockets,
 		m.L7Addresses,
 		m.L7Fallbacks,
 		m.L7Listeners,

@@ -40,6 +40,7 @@ const (
 	podMapGatewayListeners = "gateway_listeners"
 	podMapGatewayPorts     = "gateway_ports"
 	podMapGatewayUsed      = "gateway_used"
+	podMapHiddenSockets    = "hidden_sockets"
 	podMapL7Addresses      = "l7_addresses"
 	podMapL7Fallbacks      = "l7_fallbacks"
 	podMapL7Listeners      = "l7_listeners"
@@ -156,6 +157,7 @@ type podMapSpecs struct {
 	GatewayListeners *ebpf.MapSpec `ebpf:"gateway_listeners"`
 	GatewayPorts     *ebpf.MapSpec `ebpf:"gateway_ports"`
 	GatewayUsed      *ebpf.MapSpec `ebpf:"gateway_used"`
+	HiddenSockets    *ebpf.MapSpec `ebpf:"hidden_sockets"`
 	L7Addresses      *ebpf.MapSpec `ebpf:"l7_addresses"`
 	L7Fallbacks      *ebpf.MapSpec `ebpf:"l7_fallbacks"`
 	L7Listeners      *ebpf.MapSpec `ebpf:"l7_listeners"`
@@ -248,6 +250,7 @@ type podMaps struct {
 	GatewayListeners *ebpf.Map `ebpf:"gateway_listeners"`
 	GatewayPorts     *ebpf.Map `ebpf:"gateway_ports"`
 	GatewayUsed      *ebpf.Map `ebpf:"gateway_used"`
+	HiddenSockets    *ebpf.Map `ebpf:"hidden_sockets"`
 	L7Addresses      *ebpf.Map `ebpf:"l7_addresses"`
 	L7Fallbacks      *ebpf.Map `ebpf:"l7_fallbacks"`
 	L7Listeners      *ebpf.Map `ebpf:"l7_listeners"`
@@ -301,6 +304,7 @@ func (m *podMaps) Close() error {
 		m.GatewayListeners,
 		m.GatewayPorts,
 		m.GatewayUsed,
+		m.HiddenSockets,
 		m.L7Addresses,
 		m.L7Fallbacks,
 		m.L7Listeners,

@@ -82,6 +82,7 @@ func newLoader(pinDir string, maps *bpfMaps, flows bool) (*loader, error) {
 		bpfMapAuthRoles:        maps.AuthRoles,
 		bpfMapPeerScopes:       maps.PeerScopes,
 		bpfMapPeerExports:      maps.PeerExports,
+		bpfMapHiddenSockets:    maps.HiddenSockets,
 	}
 	return l.with(nil)
 }

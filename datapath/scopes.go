@@ -45,11 +45,13 @@ type ScopeMap struct {
 	// digests and exported mirror the two maps.
 	digests  map[identity.ClusterID]uint64
 	exported map[identity.ClusterID]Exports
+	hidden   hiddenSockets
 }
 
 func newScopeMap(all *bpfMaps, nodes *table[bpfNodeKey, bpfNode]) (m *ScopeMap, err error) {
 	m = &ScopeMap{nodes: nodes, digests: map[identity.ClusterID]uint64{}, exported: map[identity.ClusterID]Exports{}}
 	m.scopes.m, m.exports.m = all.PeerScopes, all.PeerExports
+	m.hidden.t.m = all.HiddenSockets
 	for cluster, digest := range m.scopes.scan(&err) {
 		if id := identity.ClusterID(cluster); digest != 0 && id != anyCluster {
 			m.digests[id] = digest

@@ -87,6 +87,38 @@ func TestScopeAtNodeAddresses(t *testing.T) {
 	})
 }
 
+func TestScopeSteersHiddenClients(t *testing.T) {
+	m := newMesh(t, options{}, 1, 2, 3)
+	home, partner := m.nodes[0], m.nodes[1]
+	exported, hidden := home.addPod(300), home.addPod(301)
+	local, scoped, trusted := home.addPod(302).serve(), partner.addPod(300).serve(), m.nodes[2].addPod(300).serve()
+	home.limit(t, partner, datapath.ExportPods(exported.row.Identity))
+	check := func(path string) {
+		home.openShop(lb.AffinityNone, local, scoped)
+		hidden.stays(t, path, local)
+		if by := exported.answers(t, 100); len(by) != 2 {
+			t.Errorf("%s: an exported client is served by %v", path, by)
+		}
+		home.setSplit(ordered(2, 1), 60)
+		hidden.stays(t, path+", with the peer first", local)
+
+		home.openShop(lb.AffinityNone, trusted)
+		for _, protocol := range []lb.Protocol{lb.TCP, lb.UDP} {
+			must(t, home.dp.Targets().Delete(t.Context(), home.shopTarget(local, protocol)))
+		}
+		hidden.stays(t, path+", without a local backend", trusted)
+		for _, protocol := range []lb.Protocol{lb.TCP, lb.UDP} {
+			must(t, home.dp.Targets().Delete(t.Context(), home.shopTarget(trusted, protocol)))
+		}
+		home.dropsSYN(t, path+", with only the peer's", hidden.ns, home.shop(), datapath.DropScopeSource)
+	}
+	check("packets")
+	hidden.row.NetNS = hidden.ns.path()
+	home.ns.do(t, func() { must(t, home.dp.Scopes().SetHidden([]identity.Endpoint{hidden.row}, true)) })
+	home.join()
+	check("sockets")
+}
+
 // A restarted agent knows few identities until it has read etcd.
 func TestScopeKeepsExportsUntilTheyAreComplete(t *testing.T) {
 	m := newMesh(t, options{}, 1, 2)

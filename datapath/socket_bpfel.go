@@ -33,6 +33,7 @@ const (
 	socketMapGatewayListeners = "gateway_listeners"
 	socketMapGatewayPorts     = "gateway_ports"
 	socketMapGatewayUsed      = "gateway_used"
+	socketMapHiddenSockets    = "hidden_sockets"
 	socketMapL7Addresses      = "l7_addresses"
 	socketMapL7Fallbacks      = "l7_fallbacks"
 	socketMapL7Listeners      = "l7_listeners"
@@ -40,6 +41,8 @@ const (
 	socketMapLearned          = "learned"
 	socketMapNodes            = "nodes"
 	socketMapOwnAddresses     = "own_addresses"
+	socketMapPeerExports      = "peer_exports"
+	socketMapPeerScopes       = "peer_scopes"
 	socketMapPolicySockets    = "policy_sockets"
 	socketMapRedirectsUsed    = "redirects_used"
 	socketMapServices         = "services"
@@ -146,6 +149,7 @@ type socketMapSpecs struct {
 	GatewayListeners *ebpf.MapSpec `ebpf:"gateway_listeners"`
 	GatewayPorts     *ebpf.MapSpec `ebpf:"gateway_ports"`
 	GatewayUsed      *ebpf.MapSpec `ebpf:"gateway_used"`
+	HiddenSockets    *ebpf.MapSpec `ebpf:"hidden_sockets"`
 	L7Addresses      *ebpf.MapSpec `ebpf:"l7_addresses"`
 	L7Fallbacks      *ebpf.MapSpec `ebpf:"l7_fallbacks"`
 	L7Listeners      *ebpf.MapSpec `ebpf:"l7_listeners"`
@@ -153,6 +157,8 @@ type socketMapSpecs struct {
 	Learned          *ebpf.MapSpec `ebpf:"learned"`
 	Nodes            *ebpf.MapSpec `ebpf:"nodes"`
 	OwnAddresses     *ebpf.MapSpec `ebpf:"own_addresses"`
+	PeerExports      *ebpf.MapSpec `ebpf:"peer_exports"`
+	PeerScopes       *ebpf.MapSpec `ebpf:"peer_scopes"`
 	PolicySockets    *ebpf.MapSpec `ebpf:"policy_sockets"`
 	RedirectsUsed    *ebpf.MapSpec `ebpf:"redirects_used"`
 	Services         *ebpf.MapSpec `ebpf:"services"`
@@ -219,6 +225,7 @@ type socketMaps struct {
 	GatewayListeners *ebpf.Map `ebpf:"gateway_listeners"`
 	GatewayPorts     *ebpf.Map `ebpf:"gateway_ports"`
 	GatewayUsed      *ebpf.Map `ebpf:"gateway_used"`
+	HiddenSockets    *ebpf.Map `ebpf:"hidden_sockets"`
 	L7Addresses      *ebpf.Map `ebpf:"l7_addresses"`
 	L7Fallbacks      *ebpf.Map `ebpf:"l7_fallbacks"`
 	L7Listeners      *ebpf.Map `ebpf:"l7_listeners"`
@@ -226,6 +233,8 @@ type socketMaps struct {
 	Learned          *ebpf.Map `ebpf:"learned"`
 	Nodes            *ebpf.Map `ebpf:"nodes"`
 	OwnAddresses     *ebpf.Map `ebpf:"own_addresses"`
+	PeerExports      *ebpf.Map `ebpf:"peer_exports"`
+	PeerScopes       *ebpf.Map `ebpf:"peer_scopes"`
 	PolicySockets    *ebpf.Map `ebpf:"policy_sockets"`
 	RedirectsUsed    *ebpf.Map `ebpf:"redirects_used"`
 	Services         *ebpf.Map `ebpf:"services"`
@@ -257,6 +266,7 @@ func (m *socketMaps) Close() error {
 		m.GatewayListeners,
 		m.GatewayPorts,
 		m.GatewayUsed,
+		m.HiddenSockets,
 		m.L7Addresses,
 		m.L7Fallbacks,
 		m.L7Listeners,
@@ -264,6 +274,8 @@ func (m *socketMaps) Close() error {
 		m.Learned,
 		m.Nodes,
 		m.OwnAddresses,
+		m.PeerExports,
+		m.PeerScopes,
 		m.PolicySockets,
 		m.RedirectsUsed,
 		m.Services,

@@ -2,6 +2,7 @@ package policies
 
 import (
 	"fmt"
+	"net/netip"
 	"slices"
 	"strings"
 
@@ -38,6 +39,22 @@ func (v view) scopeDenial(d policy.Direction, subject, other *namedEnd, relay st
 		return ""
 	}
 	return fmt.Sprintf("%s: namespace %s is not exported to cluster %s", reason, namespace, cluster)
+}
+
+// inScope removes the targets that a client is hidden from, unless none would
+// remain, like peer_scope_backends.h.
+func (v view) inScope(client namedEnd, targets []netip.AddrPort) []netip.AddrPort {
+	if !v.hasExportScope() {
+		return targets
+	}
+	usable := slices.DeleteFunc(slices.Clone(targets), func(t netip.AddrPort) bool {
+		backend := v.endAt(t.Addr())
+		return v.scopeDenial(policy.Egress, &client, &backend, "") != ""
+	})
+	if len(usable) == 0 {
+		return targets
+	}
+	return usable
 }
 
 // nodeScopeDenial returns why a scope denies a connection of a peer's pod to one of

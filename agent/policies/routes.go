@@ -155,7 +155,7 @@ func (e *explainer) toRouteBackend(tr trace, family lb.Family, route routing.ID,
 	var targets []netip.AddrPort
 	for _, f := range []lb.Family{family, lb.IPv4, lb.IPv6} {
 		if len(targets) == 0 {
-			targets, tr.leg.IPv6 = e.targets(b.Key(lb.TCP, f), ""), f == lb.IPv6
+			targets, tr.leg.IPv6 = e.inScope(tr.from, e.targets(b.Key(lb.TCP, f), "")), f == lb.IPv6
 		}
 	}
 	if tr.leg.Request != "" {

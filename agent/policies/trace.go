@@ -141,7 +141,7 @@ func (e *explainer) toAddress(tr trace, to namedEnd) ([]trace, error) {
 func (e *explainer) toFrontend(tr trace, f *lb.Frontend) ([]trace, error) {
 	f = e.proxiedAt(f)
 	tr.leg.Proxied = f.L7
-	targets := e.targets(f.ServicePort, tr.from.node.Node)
+	targets := e.inScope(tr.from, e.targets(f.ServicePort, tr.from.node.Node))
 	foreign := tr.from.node.Cluster != "" && tr.from.node.Cluster != e.cluster
 	if foreign && tr.from.node.Node != "" {
 		tr.askNode = tr.from.node.String() // Its own cluster's Service and routes apply.
@@ -167,7 +167,7 @@ func (e *explainer) fromOutside(tr trace, f *lb.Frontend, to, owner namedEnd) ([
 	if tr.leg.Relay = e.cluster + "/" + node; known {
 		tr = tr.withStep("node %s balances it for %s", node, service)
 	}
-	targets := e.targets(f.ServicePort, node)
+	targets := e.inScope(tr.from, e.targets(f.ServicePort, node))
 	if f.L7Target.IsValid() {
 		// The proxy knows only its own node's pods, and hides the client's address.
 		tr.from = namedEnd{End: policy.End{Kind: policy.World, Address: tr.from.Address}, name: tr.from.Address.String()}

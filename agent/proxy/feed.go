@@ -8,6 +8,7 @@ import (
 	"net/netip"
 	"reflect"
 	"slices"
+	"strings"
 	"time"
 
 	"github.com/cilium/statedb"
@@ -234,8 +235,16 @@ func (c *l7Changes) inputs(updates *[]state.Update) []table.Input {
 		targets,
 		table.Each(t.Frontends,
 			func(_ statedb.ReadTxn, f lb.Frontend, gone bool) error { c.frontend(f, gone, emit); return nil }),
-		table.Each(t.Endpoints,
-			func(_ statedb.ReadTxn, e identity.Endpoint, gone bool) error { c.endpoint(e, gone, emit); return nil }),
+		table.Each(t.Endpoints, func(read statedb.ReadTxn, e identity.Endpoint, gone bool) error {
+			c.endpoint(read, e, gone, emit)
+			return nil
+		}),
+		table.Each(t.Peers, func(read statedb.ReadTxn, _ table.Peer, _ bool) error {
+			for e := range t.Endpoints.Objects(read) {
+				c.endpoint(read, e, false, emit)
+			}
+			return nil
+		}),
 	}
 }
 
@@ -313,11 +322,25 @@ func (c *l7Changes) frontend(f lb.Frontend, gone bool, emit func(state.Update)) 
 	}
 }
 
-func (c *l7Changes) endpoint(e identity.Endpoint, gone bool, emit func(state.Update)) {
+// hiddenFrom returns a pod's state.Client.HiddenFrom.
+func (c *l7Changes) hiddenFrom(txn statedb.ReadTxn, e identity.Endpoint) string {
+	var clusters []string
+	for peer := range c.feed.Tables.Peers.Objects(txn) {
+		if !peer.Scope.Export.Has(e.Namespace) {
+			clusters = append(clusters, peer.Name)
+		}
+	}
+	return strings.Join(clusters, ",")
+}
+
+func (c *l7Changes) endpoint(txn statedb.ReadTxn, e identity.Endpoint, gone bool, emit func(state.Update)) {
 	now := map[netip.Addr]state.Client{}
 	if !gone {
 		for _, a := range e.Addresses() {
-			now[a] = state.Client{Address: a, Identity: uint32(e.Identity), Endpoint: e.ID(), Workload: e.Workload}
+			now[a] = state.Client{
+				Address: a, Identity: uint32(e.Identity), Endpoint: e.ID(), Workload: e.Workload,
+				HiddenFrom: c.hiddenFrom(txn, e),
+			}
 		}
 	}
 	before := c.sentClients[e.ID()]

@@ -27,6 +27,7 @@
 #include "lib/node_activity.h"
 #include "lib/nodes.h"
 #include "lib/peer_scope.h"
+#include "lib/peer_scope_backends.h"
 #include "lib/policy_programs.h"
 #include "lib/policy_sockets.h"
 #include "lib/services.h"

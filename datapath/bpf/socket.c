@@ -17,6 +17,8 @@
 #include "lib/learned_addresses.h"
 #include "lib/local_redirects.h"
 #include "lib/net.h"
+#include "lib/peer_scope.h"
+#include "lib/peer_scope_backends.h"
 #include "lib/pod_side.h"
 #include "lib/policy_sockets.h"
 #include "lib/proxy_route.h"
@@ -215,6 +217,14 @@ static __always_inline int to_backend(struct bpf_sock_addr *ctx, struct peer *pe
 	}
 	client = session_of_namespace(bpf_get_netns_cookie(ctx));
 	backend = session_choose(frontend, &client, &number);
+	if (backend_is_scoped(backend)) {
+		const __u64 namespace = bpf_get_netns_cookie(ctx);
+		const __u32 identity = hidden_identity(namespace);
+		const __u32 hash = frontend->session_seconds ? namespace : bpf_get_prandom_u32();
+
+		if (identity && scope_hides(backend->owner, identity))
+			backend = scope_replace_backend(frontend, &client, identity, hash, &number);
+	}
 	/* The hook cannot write an address of the other family. */
 	if (!backend || ip_addr_is_v4(&backend->address) != ip_addr_is_v4(&peer->address)) {
 		count_drop(DROP_NO_BACKEND, EGRESS, 0);

@@ -14,6 +14,7 @@ import (
 	"causeway/clustermesh/table"
 	"causeway/datapath"
 	"causeway/identity"
+	"causeway/internal/scope"
 	"causeway/lb"
 )
 
@@ -22,6 +23,7 @@ type Kernel interface {
 	Limit(cluster identity.ClusterID, digest uint64, exports datapath.Exports, complete bool) error
 	Lift(cluster identity.ClusterID) error
 	Prune(gone func(identity.ClusterID) bool) (pending bool, err error)
+	SetHidden(pods []identity.Endpoint, complete bool) error
 }
 
 // Config configures a Keeper.
@@ -138,13 +140,24 @@ func (k *Keeper) sync(read statedb.ReadTxn, v *Inventory, complete bool) (finish
 	}
 	var errs []error
 	listed := map[identity.ClusterID]bool{}
+	var common scope.Namespaces // exported to every peer
 	for peer := range t.Peers.Objects(read) {
-		listed[peer.ID] = true
+		listed[peer.ID], common = true, common.Intersect(peer.Scope.Export)
 		errs = append(errs, k.apply(peer, v, complete))
 	}
+	errs = append(errs, k.cfg.Kernel.SetHidden(k.podsOutside(read, common), complete))
 	pending, err := k.cfg.Kernel.Prune(func(id identity.ClusterID) bool { return !listed[id] && k.cfg.Gone(id) })
 	k.err = errors.Join(append(errs, err)...)
 	return k.err == nil && !pending
+}
+
+func (k *Keeper) podsOutside(read statedb.ReadTxn, namespaces scope.Namespaces) (pods []identity.Endpoint) {
+	for ep := range k.cfg.Tables.Endpoints.Objects(read) {
+		if !namespaces.Has(ep.Namespace) {
+			pods = append(pods, ep)
+		}
+	}
+	return pods
 }
 
 // Problems returns the error of the last attempt to write the scopes.

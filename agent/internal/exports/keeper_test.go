@@ -19,6 +19,7 @@ import (
 type fakeKernel struct {
 	mu      sync.Mutex
 	exports map[identity.ClusterID]datapath.Exports
+	hidden  []identity.Endpoint
 }
 
 func (k *fakeKernel) Limit(id identity.ClusterID, _ uint64, exports datapath.Exports, _ bool) error {
@@ -36,6 +37,19 @@ func (k *fakeKernel) Lift(id identity.ClusterID) error {
 }
 
 func (k *fakeKernel) Prune(func(identity.ClusterID) bool) (bool, error) { return false, nil }
+
+func (k *fakeKernel) SetHidden(pods []identity.Endpoint, _ bool) error {
+	k.mu.Lock()
+	defer k.mu.Unlock()
+	k.hidden = pods
+	return nil
+}
+
+func (k *fakeKernel) hidesOnly(name string) bool {
+	k.mu.Lock()
+	defer k.mu.Unlock()
+	return len(k.hidden) == 1 && k.hidden[0].Name == name
+}
 
 // has reports whether a cluster reaches exactly want. Nil stands for everything.
 func (k *fakeKernel) has(id identity.ClusterID, want datapath.Exports) bool {
@@ -125,4 +139,6 @@ func TestKeeperFollowsScopesAndRows(t *testing.T) {
 	await("the scope is lifted", nil)
 	put(t, tables, tables.Peers, exporting(t, "vault"))
 	await("only vault is exported", set(datapath.ExportPods(vault), datapath.ExportPort(lb.TCP, 30001)))
+	put(t, tables, tables.Endpoints, identity.Endpoint{Namespace: "vault", Name: "open", Identity: vault})
+	testenv.Eventually(t, "only the pod in shop avoids the peer's backends", func() bool { return kernel.hidesOnly("new") })
 }

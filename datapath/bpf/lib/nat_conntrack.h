@@ -22,6 +22,8 @@
 #include "nat.h"
 #include "nat_packet.h"
 #include "net.h"
+#include "peer_scope.h"
+#include "peer_scope_backends.h"
 #include "pod_side.h"
 #include "protocols.h"
 #include "services.h"
@@ -224,6 +226,13 @@ static __always_inline bool nat_delegates(const struct frontend *f, const struct
 	       ((f->flags & FRONTEND_DELEGATES) || (beside_cilium && t->cluster != NAT_EXTERNAL));
 }
 
+static __noinline __u32 nat_flow_hash(const struct frontend *f)
+{
+	const struct nat_work *work = nat_scratch();
+
+	return work ? maglev_hash(f, &work->packet.tuple) : 0;
+}
+
 /* The result of nat_create for a delegated connection. */
 #define NAT_LEFT (-1)
 
@@ -254,6 +263,9 @@ __noinline int nat_create(const struct frontend *frontend, __u32 tunneled)
 	id = frontend->algorithm == ALGORITHM_MAGLEV ? maglev_choose(frontend, maglev_hash(frontend, &n->tuple)) : 0;
 	session = session_of_address(&n->tuple.src);
 	backend = session_choose(frontend, &session, &id);
+	if (backend && backend->owner != own_cluster && identity_cluster(work->sender) == own_cluster &&
+	    scope_hides(backend->owner, work->sender))
+		backend = scope_replace_backend(frontend, &session, work->sender, nat_flow_hash(frontend), &id);
 	if (!backend || ip_addr_is_v4(&backend->address) != ip_addr_is_v4(&n->tuple.dst))
 		return DROP_NO_BACKEND;
 	work->to.dst = backend->address;

@@ -142,6 +142,7 @@ static __always_inline bool balance(struct __sk_buff *skb, const struct packet *
 		*verdict = TC_ACT_SHOT; /* It has been reinjected. */
 		return true;
 	}
+	work->sender = sender;
 	client = bpf_map_lookup_elem(&nat, &n->tuple);
 	if (is_reply_to_host(client) || nat_stays_delegated(frontend, n, client))
 		return false;

@@ -43,6 +43,7 @@ struct nat_work {
 	struct fragment fragment;
 	struct bpf_fib_lookup route;
 	__u32 link; /* the client's ingress interface */
+	__u32 sender; /* the client's identity, for nat_create */
 	struct nat_tuple to; /* the translated tuple */
 	struct nat entry; /* the entry being written */
 };

@@ -1,6 +1,7 @@
 package balance
 
 import (
+	"cmp"
 	"errors"
 	"math/rand/v2"
 	"net/netip"
@@ -25,6 +26,13 @@ type Guard interface {
 // must call Begin and End on the endpoint, once each.
 func (p *Port) Pick(q *Query) (*Endpoint, error) {
 	e, err := p.pick(q)
+	if err == nil && e != q.Only && e.outOfScopeFor(q.Identity) {
+		// Without another, the datapath drops the connection and reports why.
+		plan := p.plan.Load()
+		if other := cmp.Or(plan.reachable(q), plan.find(q, q.permits)); other != nil {
+			return other, nil
+		}
+	}
 	if err == nil && e != q.Only && e.unreachableFor(q.Identity) {
 		if other := p.plan.Load().reachable(q); other != nil {
 			return other, nil
@@ -43,9 +51,10 @@ func (p *Port) Pick(q *Query) (*Endpoint, error) {
 	return nil, ErrForbidden
 }
 
-// permits reports whether e is untried and allowed by the guard.
+// permits reports whether e is untried, in scope and allowed by the guard.
 func (q *Query) permits(e *Endpoint) bool {
-	return !slices.Contains(q.Tried, e) && (q.Guard == nil || q.Guard.Allows(e.address, q.Request))
+	return !slices.Contains(q.Tried, e) && !e.outOfScopeFor(q.Identity) &&
+		(q.Guard == nil || q.Guard.Allows(e.address, q.Request))
 }
 
 // reachable finds a permitted endpoint that is not ejected for the client.

@@ -36,7 +36,7 @@ func (p *Port) Resume(id uint64, identity uint32, lastResort bool) *Endpoint {
 	}
 	t, c := e.Target(), e.condition()
 	switch {
-	case t.NodeDown, c == nodeDown:
+	case t.NodeDown, c == nodeDown, e.outOfScopeFor(identity):
 		return nil
 	case lastResort && plan.condition != healthy && c <= plan.condition:
 		return e

@@ -21,6 +21,8 @@ type Table struct {
 	frontends map[netip.AddrPort]versioned[lb.Frontend]
 	services  map[lb.PortKey]*service
 	clients   map[netip.Addr]versioned[*Pod]
+	// hidden has the clusters that each client identity is hidden from, or is nil.
+	hidden atomic.Pointer[map[uint32][]string]
 	// rtts holds the clusters' RTTs.
 	rtts map[string]versioned[time.Duration]
 	// lastRTTs maps cluster names to their last known RTTs. Unlike rtts, it
@@ -69,6 +71,9 @@ func (t *Table) Apply(updates []state.Update) {
 	}
 	for p := range touched {
 		p.rebuild()
+	}
+	if slices.ContainsFunc(updates, changesClients) {
+		t.indexHidden()
 	}
 	close(t.change)
 	t.change = make(chan struct{})

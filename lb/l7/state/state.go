@@ -96,6 +96,9 @@ type Client struct {
 	Endpoint string `json:"endpoint,omitempty"`
 	// Workload is KIND/NAME of the pod's controller, if it has one.
 	Workload string `json:"workload,omitempty"`
+	// HiddenFrom has the clusters to which the pod's namespace is not exported,
+	// separated by commas. The datapath drops its packets to them.
+	HiddenFrom string `json:"hiddenFrom,omitempty"`
 }
 
 // Cluster describes the network path to a cluster.

@@ -1,0 +1,84 @@
+/* Keeps a pod's connections to a Service away from the peers that it is hidden from.
+ *
+ * The backend is chosen as for any client. If the pod's packets to it would be dropped, it
+ * is replaced, so the other clients and the Service's maps are not affected. */
+#pragma once
+
+#include "affinity.h"
+#include "endpoints.h"
+#include "identity.h"
+#include "net.h"
+#include "peer_scope.h"
+#include "services.h"
+
+/* Network namespace cookie to identity, for the pods that are hidden from any peer. */
+struct {
+	__uint(type, BPF_MAP_TYPE_HASH);
+	__uint(max_entries, ENDPOINTS_MAX);
+	__uint(map_flags, BPF_F_NO_PREALLOC);
+	__type(key, __u64);
+	__type(value, __u32);
+	__uint(pinning, LIBBPF_PIN_BY_NAME);
+} hidden_sockets SEC(".maps");
+
+/* Returns the identity of a hidden pod's network namespace, or 0. */
+static __always_inline __u32 hidden_identity(__u64 namespace)
+{
+	const __u32 *identity = bpf_map_lookup_elem(&hidden_sockets, &namespace);
+
+	return identity ? *identity : 0;
+}
+
+static __always_inline bool backend_is_scoped(const struct backend *backend)
+{
+	return backend && backend->owner != own_cluster && peer_is_scoped(backend->owner);
+}
+
+#define SCOPE_ATTEMPTS 128
+/* A prime above SLOTS_MAX, so that no slot is tried twice. */
+#define SCOPE_STRIDE 1000003
+
+/* Returns the number of a backend in a group's first count slots that a pod with an
+ * identity may reach, or 0. It is the last frame of a deep chain, so it calls nothing. */
+__noinline __u32 scope_find_backend(__u32 service, __u32 group, __u32 count, __u32 identity, __u32 hash)
+{
+	struct slot_key slot = { .service = service, .group = group };
+
+	for (__u32 i = 0; i < SCOPE_ATTEMPTS && i < count; i++) {
+		const struct backend *backend;
+		const __u32 *number;
+
+		slot.index = (hash % count + i * SCOPE_STRIDE) % count;
+		number = bpf_map_lookup_elem(&slots, &slot);
+		backend = number ? backend_of(service, number) : NULL;
+		if (backend && (!backend_is_scoped(backend) || is_exported(backend->owner, 0, identity)))
+			return *number;
+	}
+	return 0;
+}
+
+/* Replaces the backend and *number that session_choose has returned for a hidden pod. This
+ * cluster's active backends come first, then other peers', then this cluster's quarantined
+ * ones. Without any, the backend stays, so that the drop has a reason. */
+static __always_inline const struct backend *scope_replace_backend(const struct frontend *f,
+								   const struct session_key *client, __u32 identity,
+								   __u32 hash, __u32 *number)
+{
+	const struct service *s = service_of(f);
+	struct session *session;
+	__u32 found;
+
+	if (!s)
+		return NULL;
+	found = scope_find_backend(f->service, GROUP_LOCAL, s->count[GROUP_LOCAL], identity, hash);
+	if (!found)
+		found = scope_find_backend(f->service, GROUP_REMOTE, s->count[GROUP_REMOTE], identity, hash);
+	if (!found)
+		found = scope_find_backend(f->service, GROUP_LOCAL, s->quarantined[GROUP_LOCAL], identity, hash);
+	if (found)
+		*number = found;
+	session = f->session_seconds ? bpf_map_lookup_elem(&sessions, client) : NULL;
+	if (session)
+		session->backend = *number;
+	return bpf_map_lookup_elem(&backends, number);
+}
