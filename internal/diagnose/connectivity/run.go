@@ -254,7 +254,14 @@ func (r *run) checkPeering(ctx context.Context) (peered []pair, err error) {
 			result.Status, result.Detail = Passed, "connected"
 		}
 		r.add(result)
-		if _, mutual := (pair{p.to, p.from}).peer(); ok && mutual {
+		switch back, mutual := (pair{p.to, p.from}).peer(); {
+		case !ok || !mutual:
+		case peer.Scope.Limited() || back.Scope.Limited():
+			r.add(Result{
+				Check: PodToPod, From: p.from.name, To: p.to.name, Status: Skipped,
+				Detail: "a scope excludes the test's namespace, so no other check runs between these clusters",
+			})
+		default:
 			peered = append(peered, p)
 		}
 	}

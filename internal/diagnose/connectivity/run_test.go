@@ -13,6 +13,7 @@ import (
 	"causeway/agent/api"
 	"causeway/identity"
 	"causeway/internal/diagnose/connectivity/probe"
+	"causeway/internal/scope"
 	"causeway/testbed/bubble"
 )
 
@@ -27,6 +28,7 @@ type fake struct {
 	// unpeered and unknown name a cluster that is no peer, or whose pods are
 	// missing from the address table.
 	unpeered, unknown string
+	scope             scope.Scope // of all its peers
 	fails             func(f *fake, p probe.Probe) bool
 	deploy            func(context.Context) error
 
@@ -45,7 +47,7 @@ func (f *fake) Status(context.Context) (*api.Status, error) {
 	s := &api.Status{Cluster: f.name, Refusals: f.refusals}
 	for _, other := range f.mesh {
 		if other != f && other.name != f.unpeered && other.unpeered != f.name {
-			s.Peers = append(s.Peers, api.Peer{Name: other.name, State: "connected"})
+			s.Peers = append(s.Peers, api.Peer{Name: other.name, State: "connected", Scope: f.scope})
 		}
 	}
 	return s, nil
@@ -224,4 +226,12 @@ func TestPartialFailureNamesTheNodes(t *testing.T) {
 			}
 		}
 	})
+}
+
+func TestAScopeSkipsTheTrafficChecks(t *testing.T) {
+	east := &fake{name: "east", unknown: "west", scope: scope.Scope{Export: scope.None()}}
+	report, err := runMesh(t.Context(), nil, east, &fake{name: "west"})
+	if err != nil || !report.OK || report.Count(Passed) != 2 || report.Count(Skipped) != 2 {
+		t.Errorf("%v: %+v", err, report)
+	}
 }
