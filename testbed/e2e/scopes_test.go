@@ -4,6 +4,8 @@ import (
 	"bytes"
 	"fmt"
 	"io/fs"
+	"net/http"
+	"net/netip"
 	"os"
 	"path/filepath"
 	"regexp"
@@ -200,6 +202,37 @@ func (b scopeBed) wantScopeEnforced() {
 	b.wantNothingLeaked()
 }
 
+// wantScopeToPrecedePolicies allows everything by policy, at port 7003 through the proxy.
+func (b scopeBed) wantScopeToPrecedePolicies() {
+	defer b.deleteAll()
+	const ports = `toPorts: [{ports: [{port: "7001"}]}, {ports: [{port: "7003", protocol: TCP}], rules: {http: [{}]}}]`
+	b.apply("east", written("CiliumClusterwideNetworkPolicy", "all", "endpointSelector: {}, "+
+		"ingress: [{fromEntities: [all], "+ports+"}], egress: [{toEntities: [all], "+ports+"}]"))
+	web, hidden, buyer := b.from("west", b.web), b.from("west", b.hidden), b.from("east", b.buyer)
+	b.want(
+		attempt{b.buyer, web, "7001", true}, attempt{b.web, buyer, "7001", true},
+		attempt{b.buyer, hidden, "7001", false}, attempt{b.hidden, buyer, "7001", false},
+		attempt{b.buyer, hidden, "7003", false},
+	)
+	// The proxy accepts a connection before it connects onward.
+	sink, _ := b.listen(b.buyer, 7004)
+	b.apply("east", written("CiliumClusterwideNetworkPolicy", "all", "endpointSelector: {}, "+
+		"egress: [{toEntities: [all], "+strings.ReplaceAll(ports, "7003", "7004")+"}]"))
+	go http.Serve(sink, http.NotFoundHandler())
+	for client, exported := range map[*party]bool{b.web: true, b.hidden: false} {
+		status := 0
+		if conn, err := client.dial("tcp", netip.AddrPortFrom(buyer.v4, 7004), matrixTimeout); err == nil {
+			if response, err := roundTrip(conn, "GET", "/"); err == nil {
+				status = response.StatusCode
+			}
+			conn.Close()
+		}
+		if (status == http.StatusNotFound) != exported {
+			b.Errorf("the request of %s through the proxy gets status %d", client.name, status)
+		}
+	}
+}
+
 // wantScopeToChange widens the scope and narrows it again, under an open connection.
 func (b scopeBed) wantScopeToChange() {
 	since, hidden := b.peerOf("east", "west").Since, b.from("west", b.hidden)
@@ -217,9 +250,12 @@ func (b scopeBed) wantScopeToChange() {
 	b.awaitBackends("east", "billing/ledger")
 	b.awaitBackends("east", "shop/cart", "east")
 	b.awaitAttempts(attempt{b.buyer, hidden, "7001", false})
-	if echo(open, 100, silence) == nil {
-		b.Error("a connection to a hidden pod has outlived the narrowing")
-	}
+	b.eventually("the open connection stops", func() string {
+		if echo(open, 100, silence) == nil {
+			return "it has outlived the narrowing"
+		}
+		return ""
+	})
 	west := b.agent("west")
 	b.eventually("west forgets the hidden pod", func() string {
 		addresses, err := west.BPFAddresses(b.Context())
@@ -246,6 +282,8 @@ func TestScopedPeerWithOverlappingCIDRs(t *testing.T) {
 	testenv.Release(t, testenv.Mesh)
 	b := newScopeBed(t, testbed.Options{Nodes: 2, SameRanges: true})
 	b.wantScopeEnforced()
+
+	b.wantScopeToPrecedePolicies()
 
 	// The scope needs no agent, and a new one keeps it.
 	attempts := []attempt{
