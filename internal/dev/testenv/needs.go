@@ -22,6 +22,7 @@ const (
 var debianPackages = map[string]string{
 	"dig":             "bind9-dnsutils",
 	"nslookup":        "bind9-dnsutils",
+	"etcdctl":         "etcd-client",
 	"ip":              "iproute2",
 	"ss":              "iproute2",
 	"iptables-legacy": "iptables",
