@@ -121,7 +121,6 @@ func (k *policyKind) document(o *unstructured.Unstructured) (d policy.Document, 
 		}
 	}
 	d.Ref = k.ref(o)
-	d.Local = k.Kind == policy.KindNamespace && policy.IsLocalNamespace(o.GetAnnotations())
 	return d, err
 }
 

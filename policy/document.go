@@ -72,7 +72,7 @@ type Document struct {
 	// Addresses of a node or a group, and of a Service that has no Selector.
 	Addresses []netip.Prefix    `json:"addresses,omitempty"`
 	Selector  map[string]string `json:"selector,omitempty"`
-	// Local marks a Kubernetes Namespace that is kept out of the mesh.
+	// Local marks a Namespace that is kept out of the mesh.
 	Local bool `json:"local,omitempty"`
 	// Incomplete marks a group with invalid entries, which Addresses lacks.
 	Incomplete bool `json:"incomplete,omitempty"`
@@ -85,7 +85,9 @@ func (d *Document) SharedWith(cluster string) bool {
 }
 
 // Exported reports whether the document is published to other clusters.
-func (d *Document) Exported() bool { return d.Kind == KindNamespace || d.IsPolicy() && d.Share != "" }
+func (d *Document) Exported() bool {
+	return d.Kind == KindNamespace && !d.Local || d.IsPolicy() && d.Share != ""
+}
 
 // Encode returns the stored form.
 func (d *Document) Encode() []byte { return marshal(d) }

@@ -47,9 +47,10 @@ func GlobalNamespaces(value []byte) scope.Namespaces {
 	if json.Unmarshal(value, &d) != nil {
 		return scope.Namespaces{}
 	}
-	global, err := scope.Except(d.Body...)
-	if err != nil {
-		return scope.Namespaces{}
-	}
+	// One invalid name must not reveal the other namespaces.
+	global, _ := scope.Except(slices.DeleteFunc(d.Body, func(name string) bool {
+		_, err := scope.Except(name)
+		return err != nil
+	})...)
 	return global
 }

@@ -3,6 +3,7 @@ package policies
 import (
 	"context"
 	"errors"
+	"slices"
 	"strings"
 	"time"
 
@@ -95,11 +96,17 @@ func (s *declaredStore) applyBatch(batch kv.Batch, stored map[string]bool) error
 // restoreLost writes this node's documents back to an etcd that has lost them.
 func (s *declaredStore) restoreLost(ctx context.Context) error {
 	var ops []kv.Op
+	var local []string
 	for _, d := range s.cfg.view().declared() {
-		ops = append(ops, putOps(d)...)
+		if ops = append(ops, putOps(d)...); d.Local {
+			local = append(local, d.Name)
+		}
 	}
 	if len(ops) == 0 {
 		return nil
+	}
+	if len(local) > 0 {
+		ops = append([]kv.Op{localNamespacesOp(s.cfg.Node.Cluster, local)}, ops...)
 	}
 	err := commit(ctx, s.cfg.Store, []kv.Condition{{Key: markerKey}}, append(ops, putMarker))
 	if errors.Is(err, kv.ErrConflict) {
@@ -192,7 +199,8 @@ func (s *declaredStore) apply(
 		}
 		results = append(results, api.PolicyResult{Ref: d.Ref, Action: action})
 	}
-	return results, commit(ctx, s.cfg.Store, nil, append([]kv.Op{putMarker}, ops...))
+	err = commit(ctx, s.cfg.Store, nil, append([]kv.Op{putMarker}, ops...))
+	return results, errors.Join(err, s.listLocalNamespaces(ctx, results))
 }
 
 // delete removes documents by name. Each [KIND/][NAMESPACE/]NAME must match
@@ -221,7 +229,46 @@ func (s *declaredStore) delete(ctx context.Context, names ...string) (results []
 				name, namesOf(refs[0])[0], namesOf(refs[1])[0])
 		}
 	}
-	return results, commit(ctx, s.cfg.Store, nil, ops)
+	err = commit(ctx, s.cfg.Store, nil, ops)
+	return results, errors.Join(err, s.listLocalNamespaces(ctx, results))
+}
+
+// listLocalNamespaces updates the list by which etcd hides local namespaces from
+// peers, if the results include a Namespace.
+func (s *declaredStore) listLocalNamespaces(ctx context.Context, results []api.PolicyResult) error {
+	if !slices.ContainsFunc(results, func(r api.PolicyResult) bool { return r.Kind == policy.KindNamespace }) {
+		return nil
+	}
+	cluster := s.cfg.Node.Cluster
+	for key := policy.LocalNamespacesKey(cluster); ; {
+		old, err := s.cfg.Store.Get(ctx, key)
+		if err != nil && !errors.Is(err, kv.ErrNotFound) {
+			return err
+		}
+		documents, err := s.list(ctx)
+		if err != nil {
+			return err
+		}
+		var local []string
+		for _, d := range documents {
+			if d.Local {
+				local = append(local, d.Name)
+			}
+		}
+		unchanged := []kv.Condition{{Key: key, Revision: old.Revision}}
+		err = s.cfg.Store.Txn(ctx, unchanged, []kv.Op{localNamespacesOp(cluster, local)})
+		if !errors.Is(err, kv.ErrConflict) {
+			return err
+		}
+	}
+}
+
+func localNamespacesOp(cluster string, names []string) kv.Op {
+	op := kv.Op{Kind: kv.OpDelete, Key: policy.LocalNamespacesKey(cluster)}
+	if len(names) > 0 {
+		op.Kind, op.Value = kv.OpPut, policy.LocalNamespaces(cluster, names).Encode()
+	}
+	return op
 }
 
 // namesOf returns the names by which users may refer to a document, with the

@@ -63,6 +63,7 @@ func Read(cluster string, text []byte) (d policy.Document, err error) {
 		d.Namespace = o.Metadata.Namespace
 	}
 	if !d.IsPolicy() {
+		d.Local = d.Kind == policy.KindNamespace && policy.IsLocalNamespace(o.Metadata.Annotations)
 		if d.Labels = o.Metadata.Labels; d.Kind == policy.KindCIDRGroup {
 			d.Addresses, err = readGroup(body["spec"])
 			d.Incomplete = err != nil

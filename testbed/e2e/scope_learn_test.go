@@ -131,6 +131,16 @@ func (m *mesh) addresses(cluster string) func() string {
 	}
 }
 
+func (m *mesh) awaitForgotten(cluster, name string) {
+	m.Helper()
+	m.eventually(cluster+" forgets "+name, func() string {
+		if known := m.addresses(cluster)(); strings.Contains(known, name) {
+			return known
+		}
+		return ""
+	})
+}
+
 // replica starts another pod like an existing one, on the cluster's last node.
 func (b learnBed) replica(cluster, namespace, app, name string) *party {
 	nodes := b.nodesOf(cluster)
@@ -216,12 +226,7 @@ func (b learnBed) wantNarrowingToHide() {
 	watch := b.watchAsWest()
 	b.setScope("--export", "shop")
 	b.awaitText("etcdctl watch", watch, "compacted")
-	b.eventually("west forgets the namespace", func() string {
-		if known := b.addresses("west")(); strings.Contains(known, narrowedName) {
-			return known
-		}
-		return ""
-	})
+	b.awaitForgotten("west", narrowedName)
 	b.gossip = b.captureGossip("west")
 	later := b.replica("east", narrowedName, "wine", laterName)
 	b.awaitText("north's addresses", b.addresses("north"), laterName)
@@ -249,12 +254,32 @@ func (b learnBed) wantChangesToBeHidden() {
 	b.wantWithout("etcdctl watch", watch(), hiddenName)
 }
 
+// wantAnnotationToHide hides a namespace from the unscoped peer with Cilium's annotation.
+func (b learnBed) wantAnnotationToHide() {
+	const namespace = `{apiVersion: v1, kind: Namespace,
+  metadata: {name: ` + narrowedName + `, annotations: {clustermesh.cilium.io/global: "%t"}}}`
+	b.apply("east", fmt.Sprintf(namespace, false))
+	b.awaitForgotten("north", narrowedName)
+	capture := b.captureGossip("north")
+	b.replica("east", narrowedName, "wine", "private")
+	b.replica("east", hiddenName, hiddenName, "public")
+	b.awaitText("north's addresses", b.addresses("north"), hiddenName+"/public")
+	b.wantWithout("north's addresses", b.addresses("north")(), narrowedName)
+	b.wantWithout("etcdctl as north", b.etcdctl("north", "get", "--prefix", kvstore.Prefix), narrowedName)
+	plain, _, _ := capture.decrypt()
+	b.wantWithout("north's gossip", plain, narrowedName)
+
+	b.apply("east", fmt.Sprintf(namespace, true))
+	b.awaitText("north's addresses", b.addresses("north"), narrowedName+"/private")
+}
+
 func TestScopedPeerLearnsNoHiddenName(t *testing.T) {
 	testenv.Release(t, testenv.Mesh)
 	testenv.Tools(t, "etcdctl")
 	b := newLearnBed(t, 2)
 	b.wantChangesToBeHidden()
 	b.wantNarrowingToHide()
+	b.wantAnnotationToHide()
 
 	// Without etcd, also after a restart, each peer still gets the pods that it may see.
 	store, agent := testbed.Victim{Kind: "kvstore", Cluster: "east"}, testbed.Victim{Kind: "agent", Cluster: "east", Node: "node2"}
