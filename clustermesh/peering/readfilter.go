@@ -33,11 +33,10 @@ func (f ReadFilter) Compile(user string, inputs [][]byte) (s kvstore.Selection) 
 	}
 	v := visibility.View{Global: policy.GlobalNamespaces(inputs[1])}
 	v.Peer, _ = pki.ClusterOf(user)
-	if json.Unmarshal(inputs[0], &record) == nil && record.User == user {
-		v.Export = record.Scope.Export
-	} else {
-		s.Provisional = true // a connect grants access before it writes the record
-	}
+	err := json.Unmarshal(inputs[0], &record)
+	// A connect grants access before it writes the record. The scope also binds a user
+	// of an earlier connection that has not been revoked.
+	v.Export, s.Provisional = record.Scope.Export, err != nil || record.User != user
 	if !v.Unfiltered() {
 		s.ID, s.Admit = string(encode([]scope.Namespaces{v.Export, v.Global})), v.Admit
 	}

@@ -133,3 +133,26 @@ func TestRecordOfAnotherConnectionGrantsNothing(t *testing.T) {
 		t.Error("a new user gets the scope of the previous connection")
 	}
 }
+
+func TestUserOfAnEarlierConnectionGetsTheScope(t *testing.T) {
+	record := []byte(`{"user":"peer-west-aaaaaaaa","scope":{"export":["web"]}}`)
+	if (ReadFilter{}).Compile("peer-west-bbbbbbbb", [][]byte{record, nil}).Admit == nil {
+		t.Error("it reads everything")
+	}
+}
+
+func TestIntroductionDoesNotLiftAScope(t *testing.T) {
+	t.Parallel()
+	east, west, north := newCluster(t, "east", 1), newCluster(t, "west", 2), newCluster(t, "north", 3)
+	limited := scope.Scope{Import: scope.None()}
+	north.mustConnect(east)
+	if e, err := west.connect(east.token(TokenOptions{Scope: limited}), ConnectOptions{}); err != nil {
+		t.Fatalf("%v\n%s", err, e)
+	}
+	must(t, second(west.Disconnect(t.Context(), "east", false)))
+	_, err := west.connect(north.token(TokenOptions{}), ConnectOptions{})
+	wantError(t, err, "an introduction cannot lift")
+	if p := east.peer("west"); p.State != Left || p.Scope != limited {
+		t.Errorf("the record has state %s and scope %v", p.State, p.Scope)
+	}
+}
