@@ -51,7 +51,7 @@ func (p *Policies) keyProblems() []string {
 	return nil
 }
 
-const staleKeysMessage = "TLS inspection uses the keys that it has, but cannot renew them: "
+const staleKeysMessage = "TLS inspection uses the keys that it has, but cannot get new ones: "
 
 // addKeyStatus adds a node's report about its keys to s.
 func addKeyStatus(s *api.PolicyStatus, node string, keys *inspection.Status) {

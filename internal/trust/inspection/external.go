@@ -128,7 +128,8 @@ func forbids(ca *x509.Certificate, domain string) bool {
 func (r *Root) supply(response *Response, node string, domains []string, request Request, now time.Time) (err error) {
 	domains, problem := r.restrict(domains)
 	if len(domains) == 0 && problem != "" { // A CA without domains would be unconstrained.
-		return Rejection(problem)
+		response.CAProblem = problem
+		return nil
 	}
 	if response.CAProblem == "" {
 		response.CAProblem = problem

@@ -1,6 +1,7 @@
 package inspection
 
 import (
+	"context"
 	"crypto/ecdsa"
 	"crypto/elliptic"
 	"crypto/rand"
@@ -11,6 +12,8 @@ import (
 	"strings"
 	"testing"
 	"time"
+
+	"causeway/policy"
 )
 
 // corporateCA returns an intermediate that lasts two hours, under a new root.
@@ -73,8 +76,21 @@ func TestNodeCAUnderAnExternalCA(t *testing.T) {
 	if Permits(ca, "bank.example") || !strings.Contains(r.CAProblem, "do not permit bank.example") || r.CAWarning == "" {
 		t.Errorf("domains %v, problem %q, warning %q", ca.PermittedDNSDomains, r.CAProblem, r.CAWarning)
 	}
-	if r := n.keys(issuing("bank.example")); r.Certificate != nil {
-		t.Error("a node got a CA although none of its names is permitted")
+	if r := n.keys(issuing("bank.example")); r.Certificate != nil || r.CAProblem == "" || r.CAWarning != "" {
+		t.Errorf("for a policy without a permitted name: CA %t, problem %q, warning %q",
+			r.Certificate != nil, r.CAProblem, r.CAWarning)
+	}
+}
+
+type withoutRoot struct{ objects }
+
+func (withoutRoot) Root(context.Context) (*Root, error) { return nil, Rejection("no Secret") }
+
+func TestUnusableCAIsReportedForTheNode(t *testing.T) {
+	rules := []*policy.Inspection{issuing("api.example")}
+	r, err := Provide(t.Context(), withoutRoot{}, "node1", rules, Request{}, time.Now())
+	if err != nil || r.CAProblem != "no Secret" || r.CAWarning != "no Secret" {
+		t.Errorf("problem %q, warning %q, %v", r.CAProblem, r.CAWarning, err)
 	}
 }
 

@@ -45,7 +45,7 @@ type Response struct {
 	Certificate []byte `json:"certificate,omitempty"`
 	CAProblem   string `json:"caProblem,omitempty"`
 	// Chain holds the intermediates above Certificate, in DER form. CAWarning says
-	// why an upstream CA is not renewing them.
+	// why the cluster's inspection CA is unusable, or is not being renewed.
 	Chain     [][]byte `json:"chain,omitempty"`
 	CAWarning string   `json:"caWarning,omitempty"`
 }

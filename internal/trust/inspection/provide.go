@@ -142,8 +142,8 @@ func Provide(ctx context.Context, objects Objects, node string, rules []*policy.
 		err = root.supply(&r, node, domains, request, now)
 	}
 	switch _, rejected := errors.AsType[Rejection](err); {
-	case rejected:
-		r.CAProblem = err.Error()
+	case rejected: // No policy has caused this, so it is also the node's problem.
+		r.CAProblem, r.CAWarning = err.Error(), err.Error()
 	case err != nil:
 		return Response{}, fmt.Errorf("issuing the inspection CA of node %s: %w", node, err)
 	}
