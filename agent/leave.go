@@ -52,15 +52,26 @@ func LeaveNode() error {
 	if err := stopCompanions(companionCgroup); err != nil {
 		return fmt.Errorf("stop the proxies and tunnel processes: %w", err)
 	}
-	if err := workloads.RemoveVolumes(api.DefaultSocket + volumesDirSuffix); err != nil {
-		return fmt.Errorf("remove the pods' SVID volumes: %w", err)
+	if err := RemoveSVIDs(); err != nil {
+		return err
 	}
-	// The socket, its marker, and the directories of SVIDs and volumes.
+	// The socket, its marker, and the directory of volumes.
 	names, err := filepath.Glob(api.DefaultSocket + "*")
 	for _, name := range names {
 		err = errors.Join(err, os.RemoveAll(name))
 	}
 	return err
+}
+
+// RemoveSVIDs deletes the pods' keys from their volumes and from the node. It is
+// the part of [LeaveNode] that also applies if running pods still need the datapath.
+func RemoveSVIDs() error {
+	err := errors.Join(workloads.RemoveVolumes(api.DefaultSocket+volumesDirSuffix),
+		os.RemoveAll(api.DefaultSocket+svidDirSuffix))
+	if err != nil {
+		return fmt.Errorf("remove the pods' SVIDs: %w", err)
+	}
+	return nil
 }
 
 // IsRunning reports whether an agent listens on the default socket.

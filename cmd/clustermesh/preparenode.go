@@ -119,8 +119,11 @@ func cleanNode(f install.NodeFiles, ifOther, dataPath bool) (remains string, err
 			return "", err
 		}
 		if !given && agent.HasRun() {
+			if dataPath && !agent.IsRunning() {
+				err = agent.RemoveSVIDs()
+			}
 			return "there is no other CNI plugin, so Causeway's plugin and datapath stay for the running pods: " +
-				"install another one, and run clustermesh uninstall again", nil
+				"install another one, and run clustermesh uninstall again", err
 		}
 	}
 	if !given {

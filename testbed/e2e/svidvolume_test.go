@@ -231,3 +231,24 @@ func TestKubernetesSVIDVolumeOnAWS(t *testing.T) {
 	selectNodes("null")
 	k.wantVolumeGone(dir)
 }
+
+// Without another CNI plugin the datapath stays for the running pods. Their keys do not.
+func TestKubernetesHelmUninstallDeletesSVIDs(t *testing.T) {
+	testenv.Release(t, testenv.Install)
+	testenv.Helm(t, 4)
+	k := ownKubernetes(t, testbed.Options{Dir: dirs.New(t), Clusters: []string{"east"}, Nodes: 1, Bare: true})
+	helm := k.helm(4, "east")
+	helm.install("clusterName: east\netcd: {members: 1}\nworkloadIdentity: {enabled: true}\n")
+	if _, err := k.try(svidPod("app", "", "sleep", "infinity"), "apply", "-f", "-"); err != nil {
+		t.Fatal(err)
+	}
+	k.kubectl("wait", "--for=condition=Ready", "pod/app", inTime)
+	const read = "cat /spiffe-workload-api/svid_key.pem"
+	if _, err := k.shellIn("east", "app", read); err != nil {
+		t.Fatal(err)
+	}
+	helm.uninstall()
+	if out, err := k.shellIn("east", "app", read+" || echo gone"); err != nil || !strings.HasSuffix(strings.TrimSpace(out), "gone") {
+		t.Errorf("the pod can still read its key (%v)", err)
+	}
+}
