@@ -261,6 +261,34 @@ clustersetDNS:
   # The Service's address, in the Service CIDR. Empty: Kubernetes picks one.
   clusterIP: ""
 
+# Authoritative DNS for host names that several clusters serve; see docs/use/global-dns.md.
+globalDNS:
+  # Zones that you delegate to the clusters, such as [global.example.com]. Empty: disabled.
+  zones: []
+  # How resolvers reach the servers: loadbalancer, through the Service causeway-global-dns, or
+  # nodes, on port 53 of the nodes' IPs. Default: loadbalancer.
+  mode: ""
+  # The nodes' port behind the load balancer; 0 means 7953.
+  port: 0
+  # Annotations of the Service.
+  annotations: {}
+  # IPs for this cluster's NS record. Default: the Service's, or the first three nodes'.
+  addresses: []
+  # Peers that the NS records may name. Default: those that serve the zone and have no import scope.
+  nameServerPeers: []
+  # TTL of responses, 0s to 1h. Default: 10s.
+  ttl: ""
+  # Connect to each cluster's public address, and avoid those that do not respond.
+  probe: false
+  # Makes _acme-challenge.NAME a CNAME for NAME.DOMAIN, for DNS-01 challenges.
+  acmeDomain: ""
+  # UDP responses per second and node to one /24 or /56; -1 means no limit, and 0 means 200.
+  rateLimit: 0
+  # Resolvers for the delegation check, each IP or IP:PORT. Default: the nodes' own.
+  resolvers: []
+  # For zones that resolvers forward to the clusters, without a delegation.
+  skipDelegationCheck: false
+
 # One port for peers that cannot reach this cluster's nodes; see docs/use/nat.md. A cluster that
 # only dials out needs at most a proxy.
 transit:
@@ -274,6 +302,8 @@ transit:
   annotations: {}
   # What peers dial, each HOST:PORT. Default: the Service's addresses.
   addresses: []
+  # Relay between all transit peers that agree to it; see docs/use/hubs.md.
+  hub: false
   # HTTP proxy through which this cluster dials its peers, such as http://proxy.example.com:3128.
   proxy: ""
   # Comma-separated domains, IPs and CIDRs to dial without it.

@@ -44,9 +44,10 @@ peering:{{ end }}{{ with (dig "aliases" "" $.Values.AsMap) }}
   aliases: {{ toJson . }}{{ end }}{{ with (dig "ports" "peering" "" $.Values.AsMap) }}
   port: {{ toJson . }}{{ end }}{{ with (dig "transit" "addresses" "" $.Values.AsMap) }}
   transitEndpoints: {{ toJson . }}{{ end }}{{ with (dig "limits" "peerEntries" "" $.Values.AsMap) }}
-  quota: {{ toJson . }}{{ end }}{{ if or false (dig "transit" "service" "" $.Values.AsMap) (dig "ports" "transit" "" $.Values.AsMap) (dig "ports" "transitCluster" "" $.Values.AsMap) (dig "ports" "transitForward" "" $.Values.AsMap) (dig "transit" "proxy" "" $.Values.AsMap) (dig "transit" "noProxy" "" $.Values.AsMap) (dig "transit" "proxySecret" "" $.Values.AsMap) (dig "transit" "proxyCASecret" "" $.Values.AsMap) }}
+  quota: {{ toJson . }}{{ end }}{{ if or false (dig "transit" "service" "" $.Values.AsMap) (dig "transit" "hub" "" $.Values.AsMap) (dig "ports" "transit" "" $.Values.AsMap) (dig "ports" "transitCluster" "" $.Values.AsMap) (dig "ports" "transitForward" "" $.Values.AsMap) (dig "transit" "proxy" "" $.Values.AsMap) (dig "transit" "noProxy" "" $.Values.AsMap) (dig "transit" "proxySecret" "" $.Values.AsMap) (dig "transit" "proxyCASecret" "" $.Values.AsMap) }}
 transit:{{ end }}{{ with (dig "transit" "service" "" $.Values.AsMap) }}
-  expose: {{ toJson true }}{{ end }}{{ with (dig "ports" "transit" "" $.Values.AsMap) }}
+  expose: {{ toJson true }}{{ end }}{{ with (dig "transit" "hub" "" $.Values.AsMap) }}
+  hub: {{ toJson . }}{{ end }}{{ with (dig "ports" "transit" "" $.Values.AsMap) }}
   port: {{ toJson . }}{{ end }}{{ with (dig "ports" "transitCluster" "" $.Values.AsMap) }}
   clusterPort: {{ toJson . }}{{ end }}{{ with (dig "ports" "transitForward" "" $.Values.AsMap) }}
   forwardPort: {{ toJson . }}{{ end }}{{ with (dig "transit" "proxy" "" $.Values.AsMap) }}
@@ -66,7 +67,7 @@ metrics:
   listen: "{{ with int .Values.metrics.port }}:{{ . }}{{ end }}"
 proxy:
   cgroup: /sys/fs/cgroup/causeway/proxy{{ with (dig "accessLog" "" $.Values.AsMap) }}
-  accessLogStdout: {{ toJson . }}{{ end }}{{ include "causeway.tracing" . }}{{ include "causeway.flows" . }}{{ include "causeway.hubble" . }}{{ include "causeway.ui" . }}
+  accessLogStdout: {{ toJson . }}{{ end }}{{ include "causeway.tracing" . }}{{ include "causeway.flows" . }}{{ include "causeway.hubble" . }}{{ include "causeway.ui" . }}{{ include "causeway.globalDNS" . }}
 logLevel: {{ .Values.logLevel | quote }}
 socket: /run/causeway/agent.sock
 stateDir: /var/lib/causeway{{ with (dig "bigTCP" "" $.Values.AsMap) }}
@@ -129,7 +130,7 @@ workloadIdentity:{{ end }}{{ with (dig "workloadIdentity" "enabled" "" $.Values.
 {{- if (or .Values.nodeCredentials (.Values.workloadIdentity).enabled (.Values.tlsInspection).enabled) }} --node-api-address=$(NODE_API_IP){{ end -}}
 {{- with dig "ports" "nodeAPI" 0 .Values.AsMap }} --node-api-port={{ . }}{{ end -}}
 {{- with dig "ports" "holder" 0 .Values.AsMap }} --holder-port={{ . }}{{ end -}}
-{{ if .Values.nodeCredentials }} --node-credentials{{ end }}{{ if (.Values.tlsInspection).enabled }} --tls-inspection{{ end }}{{ if (.Values.workloadIdentity).enabled }}{{ with .Values.workloadIdentity.caIssuer }} --workload-ca-issuer={{ nospace . }}{{ end }}{{ end }}{{ if (.Values.tlsInspection).enabled }}{{ with (.Values.inspectionCA).issuer }} --inspection-ca-issuer={{ nospace . }}{{ end }}{{ with (.Values.inspectionCA).secret }} --inspection-ca-secret={{ nospace . }}{{ end }}{{ end }}{{ if (.Values.ui).enabled }} --ui-secret=causeway-ui-tls{{ end }}{{ if (dig "hubble" "service" false .Values.AsMap) }} --hubble-secret=hubble-ui-client-certs{{ end }}{{ if (.Values.workloadIdentity).enabled }}{{ if (dig "workloadIdentity" "jwt" "issuer" "" .Values.AsMap) }} --jwt-issuer={{ (dig "workloadIdentity" "jwt" "issuer" "" .Values.AsMap) }} --oidc-listen=:{{ dig "workloadIdentity" "jwt" "port" 0 .Values.AsMap | int | default 7975 }}{{ end }}{{ with dig "workloadIdentity" "jwt" "ttl" "" .Values.AsMap }} --jwt-ttl={{ nospace . }}{{ end }}{{ end }}{{ if (.Values.workloadIdentity).enabled }}{{ if and (eq .Values.mode "chained") (eq (toString .Values.workloadIdentity.csiDriver) "none") }}{{ fail "workloadIdentity.csiDriver none is not supported in chained mode" }}{{ end }} --trust-domain={{ $usual := print (nospace .Values.clusterName) ".causeway" }}{{ $domain := default $usual .Values.workloadIdentity.trustDomain }}{{ if and (ne $domain $usual) (regexMatch "^[^.]+[.]causeway$" $domain) }}{{ fail "workloadIdentity.trustDomain is reserved for another cluster" }}{{ end }}{{ nospace $domain }}{{ with .Values.workloadIdentity.granularity }} --svid-granularity={{ . }}{{ end }}{{ with .Values.workloadIdentity.dnsDomain }} --svid-dns-domain={{ nospace . }}{{ end }}{{ with .Values.workloadIdentity.bundleEndpointPort }} --bundle-endpoint-port={{ . }}{{ end }}{{ with .Values.workloadIdentity.bundleEndpointSecret }} --bundle-endpoint-secret={{ nospace . }}{{ if not $.Values.workloadIdentity.bundleEndpointPort }}{{ fail "workloadIdentity.bundleEndpointSecret requires bundleEndpointPort" }}{{ end }}{{ end }}{{ with .Values.workloadIdentity.ttl }} --svid-ttl={{ nospace . }}{{ end }}{{ with .Values.workloadIdentity.caSecret }} --workload-ca-secret={{ nospace . }}{{ end }}{{ end }}
+{{ if .Values.nodeCredentials }} --node-credentials{{ end }}{{ if (.Values.tlsInspection).enabled }} --tls-inspection{{ end }}{{ if (.Values.workloadIdentity).enabled }}{{ with .Values.workloadIdentity.caIssuer }} --workload-ca-issuer={{ nospace . }}{{ end }}{{ end }}{{ if (.Values.tlsInspection).enabled }}{{ with (.Values.inspectionCA).issuer }} --inspection-ca-issuer={{ nospace . }}{{ end }}{{ with (.Values.inspectionCA).secret }} --inspection-ca-secret={{ nospace . }}{{ end }}{{ end }}{{ if (.Values.ui).enabled }} --ui-secret=causeway-ui-tls{{ end }}{{ if (dig "hubble" "service" false .Values.AsMap) }} --hubble-secret=hubble-ui-client-certs{{ end }}{{ with (dig "globalDNS" "zones" list .Values.AsMap) }} --global-dns-zone={{ join "," . }}{{ end }}{{ if (.Values.workloadIdentity).enabled }}{{ if (dig "workloadIdentity" "jwt" "issuer" "" .Values.AsMap) }} --jwt-issuer={{ (dig "workloadIdentity" "jwt" "issuer" "" .Values.AsMap) }} --oidc-listen=:{{ dig "workloadIdentity" "jwt" "port" 0 .Values.AsMap | int | default 7975 }}{{ end }}{{ with dig "workloadIdentity" "jwt" "ttl" "" .Values.AsMap }} --jwt-ttl={{ nospace . }}{{ end }}{{ end }}{{ if (.Values.workloadIdentity).enabled }}{{ if and (eq .Values.mode "chained") (eq (toString .Values.workloadIdentity.csiDriver) "none") }}{{ fail "workloadIdentity.csiDriver none is not supported in chained mode" }}{{ end }} --trust-domain={{ $usual := print (nospace .Values.clusterName) ".causeway" }}{{ $domain := default $usual .Values.workloadIdentity.trustDomain }}{{ if and (ne $domain $usual) (regexMatch "^[^.]+[.]causeway$" $domain) }}{{ fail "workloadIdentity.trustDomain is reserved for another cluster" }}{{ end }}{{ nospace $domain }}{{ with .Values.workloadIdentity.granularity }} --svid-granularity={{ . }}{{ end }}{{ with .Values.workloadIdentity.dnsDomain }} --svid-dns-domain={{ nospace . }}{{ end }}{{ with .Values.workloadIdentity.bundleEndpointPort }} --bundle-endpoint-port={{ . }}{{ end }}{{ with .Values.workloadIdentity.bundleEndpointSecret }} --bundle-endpoint-secret={{ nospace . }}{{ if not $.Values.workloadIdentity.bundleEndpointPort }}{{ fail "workloadIdentity.bundleEndpointSecret requires bundleEndpointPort" }}{{ end }}{{ end }}{{ with .Values.workloadIdentity.ttl }} --svid-ttl={{ nospace . }}{{ end }}{{ with .Values.workloadIdentity.caSecret }} --workload-ca-secret={{ nospace . }}{{ end }}{{ end }}
 {{- end -}}
 {{- define "causeway.hubble" -}}
 {{- $ports := get .Values "hubble" | default dict -}}
@@ -251,4 +252,13 @@ ui: {listen: "0.0.0.0:{{ ((dig "ui" "agentPort" "" $.Values.AsMap) | int | defau
 {{- $subjects = append $subjects (dict "apiGroup" "rbac.authorization.k8s.io" "kind" "Group" "name" .) -}}
 {{- end -}}
 {{- toJson $subjects -}}
+{{- end -}}
+{{- define "causeway.globalDNS" -}}
+{{- if (dig "globalDNS" "zones" list .Values.AsMap) -}}
+{{- $section := dict -}}
+{{- range $key := list "zones" "addresses" "nameServerPeers" "ttl" "probe" "acmeDomain" "rateLimit" "resolvers" "skipDelegationCheck" -}}
+{{- with get $.Values.globalDNS $key }}{{ $_ := set $section $key . }}{{ end -}}
+{{- end -}}
+{{- if and (dig "globalDNS" "zones" list .Values.AsMap) (ne (dig "globalDNS" "mode" "" .Values.AsMap) "nodes") }}{{ $_ := set $section "listen" (print ":" ((dig "globalDNS" "port" "" $.Values.AsMap) | int | default 7953)) }}{{ end }}
+globalDNS: {{ toJson $section }}{{ end -}}
 {{- end -}}

@@ -76,6 +76,26 @@ spec:
                   type: string
                 maxItems: 8
                 type: array
+              export:
+                description: The namespaces that the other cluster may see and reach.
+                  The default is all, and [] means none. Editing it does not disconnect
+                  the clusters.
+                items:
+                  maxLength: 63
+                  pattern: ^[a-z0-9]([-a-z0-9]*[a-z0-9])?$
+                  type: string
+                maxItems: 256
+                type: array
+              import:
+                description: The namespaces in which the other cluster's Services,
+                  backends, names and shared policies count. The default is all, and
+                  [] means none.
+                items:
+                  maxLength: 63
+                  pattern: ^[a-z0-9]([-a-z0-9]*[a-z0-9])?$
+                  type: string
+                maxItems: 256
+                type: array
               path:
                 description: Forces a path. By default, the first of direct, public
                   and transit that works is used. Editing it moves both clusters to
@@ -88,6 +108,10 @@ spec:
                 - transit-udp
                 - transit-tcp
                 type: string
+              relay:
+                description: Lets the other cluster use this one as a hub, to reach
+                  the other peers that have it. The default is the setting transit.hub.
+                type: boolean
               replaceCA:
                 description: Lets a rebuilt cluster with a new CA replace the one
                   that has this CA, once that no longer responds. Copy it from status.peerCA.
@@ -115,6 +139,13 @@ spec:
                   type: string
                 maxItems: 8
                 type: array
+              via:
+                description: Connects through this hub, a transit peer of both clusters,
+                  in place of any endpoints. Both Peerings need it. To change it,
+                  delete the Peering and create it again.
+                maxLength: 63
+                pattern: ^[a-z0-9]([-a-z0-9]*[a-z0-9])?$
+                type: string
             required:
             - secretRef
             type: object

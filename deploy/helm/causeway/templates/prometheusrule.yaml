@@ -107,6 +107,13 @@ spec:
       annotations:
         summary: "The upstream CA is not renewing the CA that signs SVIDs for {{ "{{" }} $value {{ "}}" }} nodes"
         action: "Run clustermesh status for the upstream's error, and the time at which issuance stops"
+    - alert: CausewayDNSDelegation
+      expr: max by (delegation) (causeway_global_dns_zones{delegation=~"broken|impaired"}) > 0
+      for: 15m
+      labels: {severity: warning}
+      annotations:
+        summary: "The delegation of {{ "{{" }} $value {{ "}}" }} global DNS zones is {{ "{{" }} $labels.delegation {{ "}}" }}"
+        action: "Run clustermesh global-dns check for the findings"
     - alert: CausewayNodeNotAlive
       expr: max by (cluster) (causeway_nodes{state=~"suspect|dead|agent-down"}) > 0
       for: 10m
