@@ -1,18 +1,10 @@
 package server
 
 import (
-	"context"
 	"net/http"
 
 	"causeway/agent/api"
 )
-
-// DNSDelegation checks the delegation of the global DNS zones.
-type DNSDelegation interface {
-	Check(context.Context) []api.DNSDelegation
-	// AddTo adds the last results, with their problems.
-	AddTo(*api.Status)
-}
 
 func (s *Server) checkDelegation(w http.ResponseWriter, r *http.Request) {
 	results := []api.DNSDelegation{}

@@ -113,8 +113,13 @@ type Rooms struct {
 	ExplainTimeout func(context.Context, identity.NodeName) string
 	// MeasureMTU returns the MTU and PathMTU of an api.Try. It may be nil.
 	MeasureMTU func(context.Context, identity.NodeName) (mtu, path int)
-	// DNSDelegation is nil without global DNS.
-	DNSDelegation DNSDelegation
+	// DNSDelegation checks the delegation of the global DNS zones. It is nil
+	// without any.
+	DNSDelegation interface {
+		Check(context.Context) []api.DNSDelegation
+		// AddTo adds the last results, with their problems.
+		AddTo(*api.Status)
+	}
 	// BigTCP may be nil.
 	BigTCP func() api.BigTCP
 	// EtcdMembers returns the controller's report on the local etcd: problems, and the
