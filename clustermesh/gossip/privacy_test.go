@@ -141,6 +141,28 @@ func TestEntriesReachOnlyThePeersThatMaySeeThem(t *testing.T) {
 	})
 }
 
+func TestResealedEntryIsForwarded(t *testing.T) {
+	inFakeTime(t, func(t *testing.T) {
+		m := meshWithSecrets(t, "")
+		m.setExports("east", only("web"))
+		owner, other := m.nodes["east/n1"], m.nodes["east/n2"]
+		key := owner.publishSlice("secret")
+		m.awaitEntry("east/n2", key)
+		m.setExports("east", only("secret"))
+		sequence := func(n *node) uint64 {
+			n.Gossip.mu.Lock()
+			defer n.Gossip.mu.Unlock()
+			return n.deltas.ledger.get(owner.privacy.sealer.keyOf(key)).Sequence
+		}
+		m.eventually("a node that knows the entry offers it to the new reader", func() string {
+			if sequence(other) != sequence(owner) {
+				return "it has the previous copy"
+			}
+			return ""
+		})
+	})
+}
+
 func TestAnotherClustersScopeLeavesOlderNodesTheirEntries(t *testing.T) {
 	inFakeTime(t, func(t *testing.T) {
 		m := meshWithSecrets(t, "north/n2")

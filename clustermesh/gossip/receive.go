@@ -250,6 +250,9 @@ func (g *Gossip) acceptEntry(d Delta) error {
 		g.pools.reply(clusterPool, netip.AddrPortFrom(g.dir.nodes[d.Signer()].Address, g.Port).String(),
 			message(d.messageType(), []Delta{d}))
 	}
+	if held := g.deltas.ledger.get(d.Key); known && d.inner != nil && held != nil && !held.inner.newer(d.inner) {
+		return nil // it was sealed again, and its new readers have yet to get it
+	}
 	if known || !d.opened().clusterOwned() && e.Incarnation < g.facts.complete[d.Signer()].incarnation {
 		return errAlreadyKnown
 	}

@@ -19,7 +19,7 @@ func TestKubernetesLocalNamespace(t *testing.T) {
 	readAsWest := func() string { return b.etcdctl("west", "get", "--prefix", kvstore.Prefix) }
 	m.waitAnswers("west", both...)
 	b.wantSaid(readAsWest(), hiddenName)
-	gossip.await("slices/east/" + hiddenName)
+	gossip.await(hiddenName + "/" + m.pods("east")[0])
 
 	m.in("east", "annotate", "namespace", hiddenName, "clustermesh.cilium.io/global=false")
 	b.awaitForgotten("west", m.pods("east")[0])

@@ -308,11 +308,16 @@ func TestScopedPeerLearnsNoHiddenName(t *testing.T) {
 func TestReleasedPeersLearnNoHiddenName(t *testing.T) {
 	testenv.Release(t, testenv.Mesh)
 	testenv.Tools(t, "etcdctl")
-	b := newLearnBed(t, 1, "west", "north")
-	b.wantChangesToBeHidden()
-	b.wantNarrowingToHide()
-	for _, peer := range []string{"west", "north"} {
-		b.command(peer+"/node1", "clustermesh", "status", "--wait", "1m")
-		b.waitSaid("east/node1", "cluster "+peer+" learns of no new pods", "status")
+	for _, older := range []string{"west", "north"} {
+		t.Run(older, func(t *testing.T) {
+			b := newLearnBed(t, 1, older)
+			b.wantChangesToBeHidden()
+			b.wantNarrowingToHide()
+			b.command(older+"/node1", "clustermesh", "status", "--wait", "1m")
+			if n := b.peerOf(older, "east").Refused; n > 0 {
+				b.Errorf("%s has rejected %d of east's entries or messages", older, n)
+			}
+			b.waitSaid("east/node1", "cluster "+older+" learns of no new pods", "status")
+		})
 	}
 }

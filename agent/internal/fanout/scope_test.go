@@ -8,7 +8,6 @@ import (
 	"causeway/clustermesh/peering"
 	"causeway/flow"
 	"causeway/internal/scope"
-	"causeway/lb"
 )
 
 func TestScopeHidesNamespacesFromFlowQueries(t *testing.T) {
@@ -34,7 +33,8 @@ func TestScopeHidesNamespacesFromFlowQueries(t *testing.T) {
 	connect(east, west)
 	for _, n := range nodes {
 		allowed := opened(client, server, flow.Ingress)
-		allowed.Detail, allowed.Service = "secret", &flow.Service{Name: lb.Name{Namespace: "secret", Name: "db"}}
+		allowed.Detail, allowed.Service = "secret", &flow.Service{}
+		allowed.Service.Namespace = "secret"
 		allowed.Policies = []flow.Policy{
 			{Kind: "NetworkPolicy", Namespace: server.Namespace, Name: "allow"},
 			{Kind: "CiliumClusterwideNetworkPolicy", Name: "protect-secret"},

@@ -150,6 +150,7 @@ func TestDetailIsSharedOnlyWithRequests(t *testing.T) {
 	r.Detail = "Secret shop/origin has expired"
 	for shared, want := range map[bool]string{true: r.Detail, false: ""} {
 		v := view{peer: reader{"east", 1}, self: reader{"west", 2}, shareRequests: shared, seed: maphash.MakeSeed()}
+		v.exposure = func() exposure { return exposure{} }
 		if got := v.record(r).Detail; got != want {
 			t.Errorf("with shareRequests %v: got %q, want %q", shared, got, want)
 		}
