@@ -108,8 +108,8 @@ func (g *holderCluster) addNode(name, address string) *Service {
 	info := cfg.Cluster()
 	must(t, cfg.Store.Put(t.Context(), identity.NodeKey(info.Name, name), identity.EncodeNode(identity.Node{
 		Cluster: info.Name, ClusterID: info.ID, Name: name, Address: netip.MustParseAddr("192.0.2.1"), Instance: name,
-		GossipKey: public,
-		PodCIDRs:  []netip.Prefix{netip.PrefixFrom(info.PodCIDRs[0].Addr(), 24)}, PeeringPort: cfg.Address.Port(),
+		GossipKey: public, Scopes: true,
+		PodCIDRs: []netip.Prefix{netip.PrefixFrom(info.PodCIDRs[0].Addr(), 24)}, PeeringPort: cfg.Address.Port(),
 		Version: identity.Version{Incarnation: 1, Sequence: 1},
 	})))
 	cfg.Follows = func(cluster, user string) bool {

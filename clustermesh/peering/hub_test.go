@@ -41,7 +41,8 @@ func (n *internet) streamThrough(ctx context.Context, from *site, hub, name, ser
 // newStar connects west and north, which only dial out, with east.
 func newStar(t *testing.T, o ConnectOptions) (n *internet, east, west, north *site) {
 	n = newInternet(t)
-	east, west, north = n.add("east", 1, exposed), n.add("west", 2), n.add("north", 3)
+	east, west, north = n.add("east", 1, exposed, encrypting), n.add("west", 2, encrypting),
+		n.add("north", 3, encrypting)
 	for _, s := range []*site{west, north} {
 		_, err := s.connect(east.token(TokenOptions{}), o)
 		must(t, err)
@@ -112,7 +113,8 @@ func TestConnectThroughHub(t *testing.T) {
 	}
 	wantError(t, west.SetPath(t.Context(), "north", PathOptions{Path: ChooseTransitTCP}, func(Event) {}), "through a hub")
 	for from, to := range map[*site]string{west: "east", east: "west"} {
-		err := from.SetPath(t.Context(), to, PathOptions{Path: ChooseDirect}, func(Event) {})
+		err := from.SetPath(t.Context(), to, PathOptions{Path: ChooseDirect, AllowNodeAddressChange: true},
+			func(Event) {})
 		wantError(t, err, "cluster west reaches north through the hub east")
 	}
 	wantError(t, west.SetRelay(t.Context(), "north", true), "only one hub")

@@ -257,6 +257,7 @@ func TestMergeJoinsTwoMeshes(t *testing.T) {
 }
 
 func TestIsolatedMergeLinksOnePair(t *testing.T) {
+	testenv.Release(t, testenv.Mesh)
 	for name, byToken := range map[string]bool{"by the token": true, "by the joiner": false} {
 		t.Run(name, func(t *testing.T) {
 			w, a, b, c, d := twoMeshes(t)
@@ -285,6 +286,7 @@ func TestMergeHidesClustersFromAScopedPeer(t *testing.T) {
 }
 
 func TestMergeSwitchesTheSmallerMeshAndAllBehindIt(t *testing.T) {
+	testenv.Release(t, testenv.Mesh)
 	w, a, b, c, d := twoMeshes(t)
 	mustGet[*events](t)(w.add("x", 5).tryJoin(d, ConnectOptions{Isolated: true}))
 	w.add("y", 6).joins(a)
@@ -347,6 +349,7 @@ func TestMergeFindsConflictsBeforeAnyChange(t *testing.T) {
 }
 
 func TestMergeResumesWhenAClusterReturns(t *testing.T) {
+	testenv.Release(t, testenv.Mesh)
 	for down, before := range map[string]string{"a": "ab bc bd cd", "d": "ab ac bc cd"} {
 		t.Run(down, func(t *testing.T) {
 			w, a, b, c, d := twoMeshes(t)
@@ -370,6 +373,7 @@ func TestMergeResumesWhenAClusterReturns(t *testing.T) {
 }
 
 func TestMergeForgetsADisconnectedCluster(t *testing.T) {
+	testenv.Release(t, testenv.Mesh)
 	w, a, b, c, d := twoMeshes(t)
 	d.stopHolder()
 	_, err := b.tryJoin(c, ConnectOptions{})
@@ -395,6 +399,7 @@ func TestMergeNeedsOneMeshWithAllClustersUp(t *testing.T) {
 var errNodeLags = errors.New("a node does not have the keys")
 
 func TestMergeRollsBackKeysThatAClusterDoesNotAccept(t *testing.T) {
+	testenv.Release(t, testenv.Mesh)
 	w, a, b, c, _ := twoMeshes(t)
 	w.setInstall(a, func(_, next [][]byte) error {
 		if len(next) > 1 {
@@ -416,6 +421,7 @@ func TestMergeRollsBackKeysThatAClusterDoesNotAccept(t *testing.T) {
 }
 
 func TestInterruptedKeySwitchResumes(t *testing.T) {
+	testenv.Release(t, testenv.Mesh)
 	w, a, b, c, _ := twoMeshes(t)
 	ctx, interrupt := context.WithCancel(t.Context())
 	defer interrupt()
@@ -440,6 +446,7 @@ func TestInterruptedKeySwitchResumes(t *testing.T) {
 
 // The connect must not advise taking a mesh apart, because the switch resumes.
 func TestMergeWaitsForTheJoinersOwnKeys(t *testing.T) {
+	testenv.Release(t, testenv.Mesh)
 	w, _, b, c, _ := twoMeshes(t)
 	w.setInstall(b, func(now, next [][]byte) error {
 		if !bytes.Equal(now[0], next[0]) {
@@ -458,6 +465,7 @@ func TestMergeWaitsForTheJoinersOwnKeys(t *testing.T) {
 }
 
 func TestConcurrentMergesInOppositeDirections(t *testing.T) {
+	testenv.Release(t, testenv.Mesh)
 	w, a, b, c, d := twoMeshes(t)
 	var connects sync.WaitGroup
 	for joiner, token := range map[*meshCluster]string{a: c.token(TokenOptions{}), d: b.token(TokenOptions{})} {
@@ -498,6 +506,7 @@ func TestMergeRejectsAnOlderClusterWhoseIDIsTaken(t *testing.T) {
 }
 
 func TestPeeringsConvergeInAnyOrder(t *testing.T) {
+	testenv.Release(t, testenv.Mesh)
 	for seed := range uint64(10) {
 		t.Run(fmt.Sprint("seed ", seed), func(t *testing.T) {
 			random, w := rand.New(rand.NewPCG(seed, 0)), &meshWorld{t: t}

@@ -195,15 +195,21 @@ func TestMergeThroughTransitAt250ms(t *testing.T) {
 	}, shop)
 }
 
-// The L7 proxy sends its clients' identities. One cluster of each mesh is chained, and no
-// CIDRs overlap.
-func TestMergeWithL7OnIPv6(t *testing.T) {
+// The L7 proxy sends its clients' identities from its node's pod-network IP, which
+// contains the cluster ID if the cluster is routed by address.
+func TestMergeWithL7(t *testing.T) {
 	testenv.Release(t, testenv.Mesh)
 	t.Parallel()
-	mergeSameIDs(t, testbed.Options{
-		Underlay: testbed.UnderlayIPv6, Encryption: identity.EncryptInterCluster,
-		NetworkOf: map[string]testbed.Network{"west": testbed.NetworkChained, "north": testbed.NetworkChained},
-	}, strings.Replace(shop, `global: "true"`, `global: "true", service.cilium.io/lb-l7: enabled`, 1))
+	service := strings.Replace(shop, `global: "true"`, `global: "true", service.cilium.io/lb-l7: enabled`, 1)
+	for name, o := range map[string]testbed.Options{
+		"ipv6": {Underlay: testbed.UnderlayIPv6},
+		"by-address": {
+			Encryption: identity.EncryptInterCluster, Network: testbed.NetworkAzure,
+			NetworkOf: map[string]testbed.Network{"west": testbed.NetworkCNI},
+		},
+	} {
+		t.Run(name, func(t *testing.T) { mergeSameIDs(t, o, service) })
+	}
 }
 
 // West runs the latest release, and its mesh switches to the other's gossip keys.
