@@ -89,17 +89,27 @@ func TestGlobalDNSThroughFaults(t *testing.T) {
 	b.must(b.bed.HealAll(t.Context()))
 	both("after the partition")
 
+	// A change of readiness shows that west publishes again.
+	replaceBackend := func(after, old, next string) {
+		t.Helper()
+		_, err := b.bed.DeletePod(t.Context(), "west", old, 0)
+		b.must(err)
+		for _, at := range []string{"west", "east"} {
+			b.wantAnswers("after "+after+" and the loss of west's backend", at, "east")
+		}
+		b.server("west", "node1", next)
+		both("with a new backend")
+	}
+	westAgent := testbed.Victim{Kind: "agent", Cluster: "west", Node: "node1"}
+	b.kill(westAgent)
+	b.start(westAgent)
+	replaceBackend("an agent's crash", "shop", "shop-2")
+
 	etcd := testbed.Victim{Kind: "kvstore", Cluster: "west"}
 	b.kill(etcd)
 	b.must(os.RemoveAll(b.bed.Internals().Path("west", "kvstore", "data")))
 	b.start(etcd)
-	_, err := b.bed.DeletePod(t.Context(), "west", "shop", 0)
-	b.must(err)
-	for _, at := range []string{"west", "east"} {
-		b.wantAnswers("after west has lost etcd's data and its backend", at, "east")
-	}
-	b.server("west", "node1", "shop-2")
-	both("with a new backend")
+	replaceBackend("the loss of etcd's data", "shop-2", "shop-3")
 
 	scope := func(cluster, peer, direction, namespaces string) {
 		t.Helper()
@@ -112,7 +122,6 @@ func TestGlobalDNSThroughFaults(t *testing.T) {
 		both("with " + s[2] + " default")
 	}
 
-	westAgent := testbed.Victim{Kind: "agent", Cluster: "west", Node: "node1"}
 	b.kill(etcd)
 	b.kill(westAgent)
 	b.start(westAgent)

@@ -145,7 +145,7 @@ func (b *publicBed) serverPID(cluster string) int {
 }
 
 func TestGlobalDNSOutlivesAgentAndEtcd(t *testing.T) {
-	testenv.Bed(t)
+	testenv.Default(t)
 	b := newPublicBed(t, agent.GlobalDNSConfig{}, "east")
 	address := b.gateways["east"]
 	b.awaitAnswer("at first", "east", publicName, address)
@@ -194,6 +194,8 @@ func TestGlobalDNSOutlivesAgentAndEtcd(t *testing.T) {
 }
 
 // BIND is the root and the parent zone, so that Unbound needs no other server.
+// Unbound keeps its default for use-caps-for-id: with that option, timeouts make it
+// wait for every server of the zone, including the dead one.
 const (
 	namedConfig = `options {
   directory "%[1]s"; pid-file none; session-keyfile none; recursion no; notify no; dnssec-validation no;
@@ -218,7 +220,6 @@ ns.example.com. A %s
   qname-minimisation: yes
   qname-minimisation-strict: yes
   harden-below-nxdomain: yes
-  use-caps-for-id: yes
   do-ip6: no
   username: ""
   chroot: ""
@@ -348,8 +349,25 @@ func (b *publicBed) wantSplit(when string) {
 // wantOnlyWest measures how long after a fault curl still goes to east.
 func (b *publicBed) wantOnlyWest(fault string, inject func()) {
 	b.Helper()
+	// The worst case is a resolver that has only just cached east's address.
+	b.eventually("the resolver caches east", func() string {
+		conn, err := (&party{netns: b.outside}).dial("udp", netip.MustParseAddrPort("127.0.0.1:53"), time.Second)
+		if err != nil {
+			return err.Error()
+		}
+		defer conn.Close()
+		query := new(dns.Msg).SetQuestion(publicName+".", dns.TypeA)
+		reply, _, err := new(dns.Client).ExchangeWithConn(query, &dns.Conn{Conn: conn})
+		if err != nil || len(reply.Answer) == 0 || dns.Field(reply.Answer[0], 1) != b.gateways["east"].String() ||
+			time.Duration(reply.Answer[0].Header().Ttl)*time.Second != publicTTL {
+			return fmt.Sprint(reply, err)
+		}
+		return ""
+	})
 	began := time.Now()
 	inject()
+	b.wantAnswers("after "+fault, "west", "west")
+	promiseWithin(b.T, "DNS answers follow "+fault, time.Since(began), 5*time.Second)
 	var took time.Duration
 	b.eventually("after "+fault+", curl reaches only west", func() string {
 		took = time.Since(began)
