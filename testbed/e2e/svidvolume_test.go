@@ -238,7 +238,9 @@ func TestKubernetesHelmUninstallDeletesSVIDs(t *testing.T) {
 	testenv.Helm(t, 4)
 	k := ownKubernetes(t, testbed.Options{Dir: dirs.New(t), Clusters: []string{"east"}, Nodes: 1, Bare: true})
 	helm := k.helm(4, "east")
-	helm.install("clusterName: east\netcd: {members: 1}\nworkloadIdentity: {enabled: true}\n")
+	api := k.kubectl("get", "endpointslice", "kubernetes", "-o", "jsonpath={.endpoints[0].addresses[0]}")
+	helm.install(fmt.Sprintf(
+		"{clusterName: east, apiServer: {host: %q}, etcd: {members: 1}, workloadIdentity: {enabled: true}}", api))
 	if _, err := k.try(svidPod("app", "", "sleep", "infinity"), "apply", "-f", "-"); err != nil {
 		t.Fatal(err)
 	}
