@@ -64,11 +64,9 @@ func (i *Issuer) syncJWT(ctx context.Context) {
 	if i.cfg.JWT.Store == nil {
 		return
 	}
-	limited, cancel := context.WithTimeout(ctx, jwtSyncTimeout)
-	defer cancel()
-	s, err := i.stepJWT(limited)
+	s, err := i.stepJWT(ctx)
 	for n := 1; n < jwtSyncAttempts && errors.Is(err, kv.ErrConflict); n++ {
-		s, err = i.stepJWT(limited)
+		s, err = i.stepJWT(ctx)
 	}
 	r := &i.jwt
 	r.mu.Lock()
@@ -88,7 +86,9 @@ func (i *Issuer) syncJWT(ctx context.Context) {
 }
 
 func (i *Issuer) stepJWT(ctx context.Context) (s jwtState, err error) {
-	stored, err := i.cfg.JWT.Store.Load(ctx)
+	reading, cancel := context.WithTimeout(ctx, jwtSyncTimeout)
+	defer cancel()
+	stored, err := i.cfg.JWT.Store.Load(reading)
 	if err != nil {
 		return s, err
 	}
@@ -98,7 +98,7 @@ func (i *Issuer) stepJWT(ctx context.Context) (s jwtState, err error) {
 	var published map[string]crypto.PublicKey
 	if s.Next != nil && s.Next.Since.IsZero() {
 		// While etcd is down, the key only waits longer. The rest must still succeed.
-		limited, cancel := context.WithTimeout(ctx, jwtSyncTimeout/2)
+		limited, cancel := context.WithTimeout(reading, jwtSyncTimeout/2)
 		defer cancel()
 		if entry, err := i.cfg.Etcd.Get(limited, BundleKey(i.cfg.Cluster)); err == nil {
 			published = i.jwtKeysIn(entry.Value)
@@ -108,7 +108,10 @@ func (i *Issuer) stepJWT(ctx context.Context) (s jwtState, err error) {
 		return s, fmt.Errorf("generate a key: %w", err)
 	}
 	if data := s.encode(); !bytes.Equal(data, stored.Data) {
-		err = i.cfg.JWT.Store.Save(ctx, data, stored.Version)
+		// Generating RSA keys can take longer than the timeout when CPU is scarce.
+		writing, cancel := context.WithTimeout(ctx, jwtSyncTimeout)
+		defer cancel()
+		err = i.cfg.JWT.Store.Save(writing, data, stored.Version)
 	}
 	return s, err
 }
