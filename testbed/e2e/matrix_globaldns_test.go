@@ -45,9 +45,11 @@ func (m *matrixBed) awaitAnswers(cluster string) {
 	}
 }
 
-// lookUpPublicName asks from the external host for the addresses in the server's family.
+// lookUpPublicName asks for the addresses in the server's family. It uses the machine
+// of east's etcd, because on Kubernetes the external host dies with west.
 func (m *matrixBed) lookUpPublicName(network string, server netip.AddrPort) (addresses []string, err error) {
-	conn, err := m.dial(nil, network, server)
+	neighbor := &party{netns: m.bed.Internals().KVStoreNS("east")}
+	conn, err := neighbor.dial(network, server, matrixTimeout)
 	if err != nil {
 		return nil, err
 	}
