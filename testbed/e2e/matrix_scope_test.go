@@ -2,13 +2,16 @@ package e2e
 
 import (
 	"context"
+	"encoding/json"
 	"errors"
 	"fmt"
 	"net"
 	"net/netip"
 	"strings"
 
+	"causeway/agent/api"
 	"causeway/datapath"
+	"causeway/identity"
 )
 
 // setScope changes what east exports to west and imports from it.
@@ -30,6 +33,24 @@ func (m *matrixBed) prints(cluster, text string, args ...string) func() error {
 	}
 }
 
+// nodeIPInWest returns the IP at which west's pods reach a node of east through the
+// tunnel, which may be an alias IP.
+func (m *matrixBed) nodeIPInWest(node string) netip.Addr {
+	m.Helper()
+	out, err := m.cli("west", "address", "list", "-o", "json")
+	var rows []api.Address
+	m.must(errors.Join(err, json.Unmarshal([]byte(out), &rows)))
+	for _, row := range rows {
+		ip := row.Prefix.Addr()
+		if row.Cluster == "east" && row.Node == node && row.Identity == identity.RemoteNode &&
+			ip.Is6() == m.client.ip.Is6() {
+			return ip
+		}
+	}
+	m.Fatalf("west has no address of east/%s:\n%s", node, out)
+	return netip.Addr{}
+}
+
 // All pods are in the namespace default, which the scope first has and then lacks.
 func (m *matrixBed) checkScope() {
 	local, remote := m.backends[:2], m.backends[2]
@@ -39,6 +60,7 @@ func (m *matrixBed) checkScope() {
   spec: {gatewayClassName: causeway, listeners: [{name: http, protocol: HTTP, port: 8081}]}}`,
 		m.routeByPath("scope", "name: scope"))
 	listener := netip.AddrPortFrom(m.nodeIP("east", "node1"), 8081)
+	tunneled := netip.AddrPortFrom(m.nodeIPInWest("node1"), listener.Port())
 
 	balances := func(backends ...*matrixPod) error {
 		return allAtOnce(
@@ -70,7 +92,7 @@ func (m *matrixBed) checkScope() {
 	m.await("exported pods", func() error { return allAtOnce(allowed...) })
 	m.await("an exported client's Services", func() error { return balances(m.backends...) })
 	m.await("the Gateway", gateway)
-	m.await("the Gateway's port, from the peer", func() error { return m.blocked(remote, listener) })
+	m.await("the Gateway's port, from the peer", func() error { return m.blocked(remote, tunneled) })
 	m.await("the listing", m.prints("east", "default/"+m.client.name, "peers", "west"))
 	m.checkFlows()
 
@@ -79,5 +101,7 @@ func (m *matrixBed) checkScope() {
 	m.await("pods that are not imported", func() error { return allAtOnce(allowed...) })
 
 	m.setScope("all", "all")
-	m.await("the lifted scope", func() error { return balances(m.backends...) })
+	m.await("the lifted scope", func() error {
+		return errors.Join(balances(m.backends...), m.connected(remote, tunneled, m.followsRoute))
+	})
 }
