@@ -17,8 +17,9 @@ func TestCompletionScripts(t *testing.T) {
 	}
 }
 
-// setPathWord is the completion of the subcommand of peers.
-const setPathWord = "set-path\tChange the path to a peer without disconnecting\n"
+// peersSubcommands is the completion of the subcommands of peers.
+const peersSubcommands = "set-path\tChange the path to a peer without disconnecting\n" +
+	"set-scope\tChange what is exported to a peer and imported from it\n"
 
 func TestCompletion(t *testing.T) {
 	a := newFakeAgent(t, map[string]string{
@@ -32,7 +33,7 @@ func TestCompletion(t *testing.T) {
 		"peers set-path --socket " + a.socket + " ":    peers,
 		"peers set-path west ":                         "auto\ndirect\npublic\ntransit\ntransit-udp\ntransit-tcp\n:4\n",
 		"disconnect --socket " + a.socket + " ":        peers,
-		"peers --socket " + a.socket + " ":             setPathWord + peers,
+		"peers --socket " + a.socket + " ":             peersSubcommands + peers,
 		"troubleshoot --socket " + a.socket + " ":      peers,
 		"troubleshoot west --socket " + a.socket + " ": ":4\n",
 		"token delete --socket " + a.socket + " ":      "5f0c9a17\topen\n:4\n",
@@ -41,14 +42,14 @@ func TestCompletion(t *testing.T) {
 		"peers -o ":                             "table\nwide\njson\nyaml\n:4\n",
 		"keyring list -o ":                      "table\nwide\njson\nyaml\n:4\n",
 		"connect ":                              ":4\n",
-		"peers --socket /does/not/exist ":       setPathWord + ":4\n",
-		"peers --node west/node1 ":              setPathWord + ":4\n",
-		"peers --socket " + broken.socket + " ": setPathWord + ":4\n",
+		"peers --socket /does/not/exist ":       peersSubcommands + ":4\n",
+		"peers --node west/node1 ":              peersSubcommands + ":4\n",
+		"peers --socket " + broken.socket + " ": peersSubcommands + ":4\n",
 	} {
 		words := strings.Split(args, " ")
 		got := cli(t, nil, append([]string{"__complete"}, words...)...)
 		// A busy machine may miss the time that a shell waits, and offer nothing.
-		for late := time.Now().Add(10 * time.Second); strings.TrimPrefix(got.out, setPathWord) == ":4\n" &&
+		for late := time.Now().Add(10 * time.Second); strings.TrimPrefix(got.out, peersSubcommands) == ":4\n" &&
 			got.out != want && time.Now().Before(late); {
 			got = cli(t, nil, append([]string{"__complete"}, words...)...)
 		}
@@ -68,7 +69,7 @@ func TestCompletionDoesNotWaitForLong(t *testing.T) {
 	defer cancel()
 	var out, errs bytes.Buffer
 	code := run(ctx, testEnv(&out, &errs, nil), []string{"__complete", "peers", "--socket", socket, ""})
-	if code != exitOK || out.String() != setPathWord+":4\n" || ctx.Err() != nil {
+	if code != exitOK || out.String() != peersSubcommands+":4\n" || ctx.Err() != nil {
 		t.Errorf("got code %d, %q, %v", code, out.String(), ctx.Err())
 	}
 }
