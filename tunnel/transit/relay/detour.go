@@ -10,6 +10,7 @@ import (
 	"sync/atomic"
 	"time"
 
+	"causeway/internal/wait"
 	"causeway/tunnel/transit"
 	"causeway/tunnel/transit/internal/wire"
 )
@@ -256,13 +257,20 @@ func (p *peer) serveRelayed(ctx context.Context, stream net.Conn, request wire.R
 	defer cancel()
 	switch {
 	case d != nil && d.gateway == p:
-		defer context.AfterFunc(d.peer.ctx, cancel)()
+		defer context.AfterFunc(d.peer.ctx, func() {
+			// A connect replaces a stale record of its source, and must still get
+			// its response. The stream then counts as a guest's.
+			if request.Service == string(transit.PeeringAPI) && h.tables.Load().hasOffer(p.cluster) {
+				wait.Sleep(ctx, guestLifetime)
+			}
+			cancel()
+		})()
 	case request.Service != string(transit.PeeringAPI):
 		h.drops.add(dropUnauthenticated, 1)
 		h.respond(stream, fmt.Errorf("cluster %s %s %s, and is not connected with %s through it",
 			h.self.Cluster, transit.NoOffer, p.cluster, wire.Printable(request.Cluster, 63)))
 		return
-	case !time.Now().Before(t.offers[p.cluster]):
+	case !t.hasOffer(p.cluster):
 		h.drops.add(dropUnauthenticated, 1)
 		h.respond(stream, fmt.Errorf("cluster %s %s %s: it needs an unused token from token create --via %[3]s, "+
 			"or a Peering with spec.via: %[3]s", h.self.Cluster, transit.NoOffer, p.cluster))
@@ -278,6 +286,8 @@ func (p *peer) serveRelayed(ctx context.Context, stream net.Conn, request wire.R
 	}
 	h.splice(ctx, stream, func(ctx context.Context) (net.Conn, error) { return h.dialService(ctx, request) })
 }
+
+func (t *tables) hasOffer(hub string) bool { return time.Now().Before(t.offers[hub]) }
 
 // offersOf returns until when guests may arrive through each hub.
 func offersOf(guests []transit.Guest) map[string]time.Time {

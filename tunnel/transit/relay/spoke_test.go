@@ -145,6 +145,29 @@ func TestHubNeedsTheConsentOfAllThree(t *testing.T) {
 	s.awaitTraffic(t)
 }
 
+// West connects again, and north replaces the record that it still has.
+func TestConnectThroughHubOutlivesAStaleRecord(t *testing.T) {
+	t.Parallel()
+	s := newStar(t)
+	s.north.guests = []transit.Guest{{Key: secret(), Expires: time.Now().Add(time.Hour), Hub: "east"}}
+	s.agree()
+	watch := s.client().awaitStream(northEtcd)
+	join := s.client().awaitStream(northAsGuest)
+	serverOf(t, watch)
+	serverOf(t, join)
+
+	delete(s.north.peers, s.west)
+	s.north.configure()
+	if _, err := io.Copy(io.Discard, watch); errors.Is(err, os.ErrDeadlineExceeded) {
+		t.Errorf("a stream to etcd outlived the record: %v", err)
+	}
+	_, err := io.WriteString(join, "echo\n")
+	must(t, err)
+	if got := serverOf(t, join); got != "echo" {
+		t.Errorf("the response is %q", got)
+	}
+}
+
 func TestHubKeepsTheSourceOfDatagrams(t *testing.T) {
 	t.Parallel()
 	for _, transport := range []string{transit.UDP, transit.TCP} {
