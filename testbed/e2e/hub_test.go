@@ -175,7 +175,7 @@ func TestDistantHubWithoutIsolation(t *testing.T) {
 	connect("connected with north", "east is not connected with --isolated")
 	west, north := m.server("west", "node1", "shop"), m.server("north", "node1", "shop")
 	service := m.declare(shop, "north", "west")[0]
-	m.shop = "http://" + service + ":80/"
+	m.shop = "http://" + service + "/"
 	m.allTalk(west, north)
 	m.waitServers(west, service, false, "north/shop", "west/shop")
 	if verdict := m.troubleshoot("north", "west"); verdict != "" {
@@ -195,14 +195,21 @@ func TestDistantHubWithoutIsolation(t *testing.T) {
 	load.across("losing the hub's etcd", func() {
 		m.kill(etcd)
 		m.talk(west, m.pod(testbed.PodSpec{
-			Cluster: "north", Node: "node1", Name: "late", ReadyPort: 8080,
-			Command: []string{"clustermesh", "testbed", "serve", "--name", "north/late"},
+			Cluster: "north", Node: "node1", Name: "new", ReadyPort: 8080,
+			Command: []string{"clustermesh", "testbed", "serve", "--name", "north/new"},
 		}))
 		m.start(etcd)
 	})
 	load.across("a hub that may see nothing", func() {
-		for _, node := range []string{"west/node1", "north/node1"} {
-			m.command(node, "clustermesh", "peers", "set-scope", "east", "--export", "none", "--import", "none")
+		for _, pair := range [][2]string{{"west", "east"}, {"north", "east"}, {"east", "west"}, {"east", "north"}} {
+			m.eventually(pair[0]+" has a scope for "+pair[1], func() string {
+				out, code := run(t, m.bed, pair[0]+"/node1",
+					"clustermesh", "peers", "set-scope", pair[1], "--export", "none", "--import", "none")
+				if code != 0 {
+					return out // the hub's etcd has just restarted
+				}
+				return ""
+			})
 		}
 		m.eventually("the hub has forgotten the pods", func() string {
 			if out := m.command("east/node1", "clustermesh", "address", "list"); strings.Contains(out, "default/") {
@@ -215,12 +222,7 @@ func TestDistantHubWithoutIsolation(t *testing.T) {
 
 	// North is still alive in the hub's gossip, but west must not use it.
 	load.across("the hub's withdrawal and return", func() {
-		m.eventually("the hub denies north", func() string {
-			if out, code := run(t, m.bed, "east/node1", "clustermesh", "hub", "deny", "north"); code != 0 {
-				return out // its etcd has just restarted
-			}
-			return ""
-		})
+		m.command("east/node1", "clustermesh", "hub", "deny", "north")
 		began := time.Now()
 		m.eventually("west has only its own backend", func() string {
 			if backends := m.kernel("west", "node1"); len(backends) != 1 {
@@ -233,6 +235,8 @@ func TestDistantHubWithoutIsolation(t *testing.T) {
 		m.waitServers(west, service, false, "north/shop", "west/shop")
 	})
 	load.stop()
+	m.wantGossip(west, "north")
+	m.start(testbed.Victim{Kind: "kvstore", Cluster: "north"})
 
 	m.command("west/node1", "clustermesh", "disconnect", "north", "--force")
 	m.waitSaid("north/node1", "cluster west has disconnected this cluster or was rebuilt", "troubleshoot", "west")
