@@ -27,7 +27,7 @@ func TestGatewayByName(t *testing.T) {
 		})
 	}
 	apply := func(annotation string) {
-		policyBed{b.mesh}.apply("east", written("CiliumNetworkPolicy",
+		policyBed(b).apply("east", written("CiliumNetworkPolicy",
 			`login, annotations: {causeway.io/fqdn-gateways: "`+annotation+`"}`,
 			`endpointSelector: {}, egress: [{toFQDNs: [{matchName: login.example}], toPorts: [{ports: [{port: "80"}]}]}]`))
 	}
