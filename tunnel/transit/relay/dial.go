@@ -40,6 +40,8 @@ type dialer struct {
 	failure atomic.Pointer[error]
 	// wasMissing is as of the last tick, and only for the hub's ticker.
 	wasMissing int
+	// idle is true if the last round found nothing missing, and so set no timer.
+	idle atomic.Bool
 }
 
 // redialDelay returns the time between rounds. The first come quickly, because
@@ -91,7 +93,9 @@ func (d *dialer) count() (lacking int, linked bool) {
 
 func (d *dialer) tick() {
 	lacking, _ := d.count()
-	if lacking != d.wasMissing { // A success also makes another try worthwhile.
+	// A success also makes another try worthwhile. A link that comes and goes
+	// between two ticks leaves the count unchanged, but may leave the dialer idle.
+	if lacking != d.wasMissing || lacking > 0 && d.idle.Load() {
 		wake(d.changed)
 	}
 	d.wasMissing = lacking
@@ -135,6 +139,7 @@ func (d *dialer) run() {
 			// round-robin load balancer.
 			again = time.After(pause/2 + rand.N(pause))
 		}
+		d.idle.Store(again == nil)
 		select {
 		case <-again:
 		case <-d.changed:

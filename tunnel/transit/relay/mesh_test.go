@@ -199,6 +199,17 @@ func newPair(t testing.TB) pair {
 // awaitLinks waits for every kind of link between all transit nodes.
 func (p pair) awaitLinks(t testing.TB) {
 	t.Helper()
+	var linked bool
+	defer func() {
+		if linked {
+			return
+		}
+		for _, ends := range [][2]*cluster{{p.east, p.west}, {p.west, p.east}} {
+			for _, n := range ends[0].nodes[:2] {
+				t.Logf("links of %v: %+v", n.name(), n.client.Status().Peer(ends[1].name).Links)
+			}
+		}
+	}()
 	for _, ends := range [][2]*cluster{{p.east, p.west}, {p.west, p.east}} {
 		for _, n := range ends[0].nodes[:2] {
 			testenv.Eventually(t, fmt.Sprint(n.name(), " has six links"), func() bool {
@@ -215,6 +226,7 @@ func (p pair) awaitLinks(t testing.TB) {
 			return len(ends[0].nodes[2].client.Status().Peer(ends[1].name).Via) == 2
 		})
 	}
+	linked = true
 }
 
 func (p pair) awaitTransport(t testing.TB, transport string) {
