@@ -230,6 +230,34 @@ func TestResolveMergesLocalObjects(t *testing.T) {
 	}
 }
 
+func TestResolveWarnsAboutSplits(t *testing.T) {
+	weights := func(value string) Split { return splitOf(t, lb.AnnotationClusters, value) }
+	order := func(value string) Split { return splitOf(t, lb.AnnotationFailover, value) }
+	for _, tc := range []struct {
+		east, west Split
+		want       string
+	}{
+		{Split{}, Split{}, ""},
+		{weights("east=9,west=1"), weights("west=1,east=9"), ""},
+		{order("gone,west"), order("gone,west"), ""},
+		{weights("east=9"), weights("east=1"), "east=9 in east but east=1 in west"},
+		{order("east,west"), order("west,east"), "east>west in east but west>east in west"},
+		{Split{}, order("west"), "unset in east but west in west"},
+		{weights("eats=1"), weights("eats=1"), "eats=1 names no cluster"},
+		{order("eats"), order("eats"), "eats names no cluster"},
+	} {
+		got := strings.Join(Resolve(testView(t), shop, []*Document{
+			document("east", "web", "a", endpoint("192.0.2.1"), Host{Name: shop, Split: tc.east}),
+			document("west", "web", "a", endpoint("192.0.2.2"), Host{Name: shop, Split: tc.west}),
+			// An offer that is rejected does not count.
+			document("west", "intruder", "a", endpoint("192.0.2.2"), Host{Name: shop, Split: order("north")}),
+		}).Warnings, "; ")
+		if !strings.Contains(got, tc.want) || (got == "") != (tc.want == "") {
+			t.Errorf("splits %q and %q: got the warnings %q, want %q", tc.east, tc.west, got, tc.want)
+		}
+	}
+}
+
 func TestNameServersAreTrustedPeers(t *testing.T) {
 	server := func(cluster string, e Endpoint) *Document {
 		return &Document{Cluster: cluster, ID: NameServerID, Endpoint: e, Hosts: []Host{{Name: zone}}}

@@ -49,6 +49,8 @@ type Resolution struct {
 	Declared bool
 	// Conflict describes local objects that want different endpoints for it.
 	Conflict string
+	// Warnings describe a split that is probably a mistake.
+	Warnings []string
 	// Rejected lists the offers that do not count, with the reason in State.
 	Rejected []Choice
 }
@@ -88,6 +90,7 @@ func Resolve(v View, name string, documents []*Document) Resolution {
 			self.Object, loser.ID)
 	}
 	r.Record = &Record{Name: name, Split: split}
+	var differing []string
 	owners := map[string]bool{}
 	for _, d := range own {
 		owners[d.Namespace] = owners[d.Namespace] || d.Empty() || d.sameAs(self.Endpoint)
@@ -102,7 +105,11 @@ func Resolve(v View, name string, documents []*Document) Resolution {
 			r.Rejected = append(r.Rejected, Choice{Candidate: &offer, State: reason})
 			continue
 		}
-		switch offer, _, _ := merge(name, admitted); {
+		offer, theirs, _ := merge(name, admitted)
+		if !theirs.equal(split) {
+			differing = append(differing, theirs.describe()+" in "+cluster)
+		}
+		switch {
 		case offer.Empty():
 			r.Rejected = append(r.Rejected, Choice{Candidate: &offer, State: "no address"})
 		case len(offer.Addresses) == 0 && name == zone: // RFC 1034, 3.6.2
@@ -111,8 +118,37 @@ func Resolve(v View, name string, documents []*Document) Resolution {
 			r.Record.Candidates = append(r.Record.Candidates, offer)
 		}
 	}
+	if len(differing) > 0 {
+		r.Warnings = append(r.Warnings, fmt.Sprintf("the split is %s in %s but %s, so their servers give different answers",
+			split.describe(), v.Self, strings.Join(differing, " and ")))
+	}
+	if serving := r.Record.Candidates; !split.IsZero() && len(serving) > 0 &&
+		!slices.ContainsFunc(serving, func(c Candidate) bool { return split.names(c.Cluster) }) {
+		r.Warnings = append(r.Warnings, fmt.Sprintf("the split %s names no cluster that serves it", split))
+	}
 	return r
 }
+
+// equal ignores the order of weights, which has no effect.
+func (s Split) equal(other Split) bool {
+	for _, w := range s.Weights {
+		if !slices.Contains(other.Weights, w) {
+			return false
+		}
+	}
+	return len(s.Weights) == len(other.Weights) && slices.Equal(s.Failover, other.Failover)
+}
+
+func (s Split) names(cluster string) bool {
+	for _, w := range s.Weights {
+		if w.Cluster == cluster {
+			return true
+		}
+	}
+	return slices.Contains(s.Failover, cluster)
+}
+
+func (s Split) describe() string { return cmp.Or(s.String(), "unset") }
 
 // admit returns those of a peer's documents that count, given the namespaces that
 // have the name locally, and the reason why some other does not.

@@ -108,6 +108,9 @@ func (f *Feed) problemLocked(name string, r globaldns.Resolution, health globald
 				strings.Join(c.Targets(), " or "), c.Cluster)
 		}
 	}
+	if len(r.Warnings) > 0 {
+		return strings.Join(r.Warnings, "; ") + "; check causeway.io/clusters and causeway.io/failover"
+	}
 	return ""
 }
 
