@@ -44,6 +44,9 @@ type ScaleOptions struct {
 	// Peers, if not 0, replaces Kubernetes with that many peer clusters. Their
 	// entries are written straight into their etcds, and one agent imports them.
 	Peers int
+	// Nodes is the minimum number of nodes in all Peers together. By default they
+	// have only as many as their endpoints need.
+	Nodes int
 	// Bundle is an optional file for the last agent's support bundle, whose
 	// profiles cover the burst.
 	Bundle string
@@ -63,6 +66,8 @@ func (o *ScaleOptions) validate() error {
 		return fmt.Errorf("scale supports up to %d peers, each with at least one service", maxDirectPeers)
 	case o.Peers > 0 && (o.Services > o.Peers*maxPeerServices || o.Endpoints > o.Peers*maxPeerEndpoints):
 		return fmt.Errorf("a peer has room for %d services and %d endpoints: use more peers", maxPeerServices, maxPeerEndpoints)
+	case o.Nodes < 0 || o.Nodes > o.Peers*maxPeerNodes:
+		return fmt.Errorf("nodes are added to peers, and a peer has room for %d: use more peers", maxPeerNodes)
 	case o.Alone < 0 || o.Row < 0 || o.Row > 0 && !(o.Rate > 0):
 		return errors.New("specify the number of endpoint changes and their rate per second")
 	}

@@ -20,6 +20,7 @@ const (
 	podsPerNode = 110
 	// A peer's pods are in a /12 and its Services in a /18, which bounds these.
 	maxDirectPeers, maxPeerEndpoints, maxPeerServices = 8, 800_000, 16_000
+	maxPeerNodes                                      = 8_000
 )
 
 // directPeer generates what a Kubernetes cluster's agents would write to etcd:
@@ -54,7 +55,7 @@ func planPeers(o ScaleOptions, clusters []ClusterState) (peers []*directPeer) {
 			}
 			p.sizes, p.endpoints = append(p.sizes, size), p.endpoints+size
 		}
-		p.nodes = (p.endpoints + podsPerNode - 1) / podsPerNode
+		p.nodes = max((p.endpoints+podsPerNode-1)/podsPerNode, (o.Nodes+i)/len(clusters))
 		peers = append(peers, p)
 	}
 	return peers

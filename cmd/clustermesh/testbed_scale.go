@@ -48,6 +48,7 @@ starts and imports them all, with its limits raised as needed.`,
 	cmd.Flags().IntVar(&o.Row, "row", 1000, "number of changes in the burst")
 	cmd.Flags().Float64Var(&o.Rate, "rate", 100, "changes per second in the burst")
 	cmd.Flags().IntVar(&o.Peers, "peers", 0, "write into the etcds of this `NUMBER` of peers instead of using Kubernetes")
+	cmd.Flags().IntVar(&o.Nodes, "nodes", 0, "with --peers, the minimum `NUMBER` of nodes in all peers together")
 	cmd.Flags().StringVar(&o.Bundle, "bundle", "", "save the last agent's bundle, with profiles of a burst, to `FILE`")
 	cmd.Flags().StringVar(&o.Binary, "binary", "", "measure this clustermesh binary `FILE` instead of the running one")
 	cmd.Flags().StringVar(&o.KubernetesProgram, "kubernetes-program", "", "use this prebuilt testbed/kubernetes binary `FILE`")
