@@ -363,6 +363,25 @@ tasks:
       - task: throughput
         vars: {COMPARISON: vxlan}
 
+  bench:cilium:
+    desc: "Throughput, round trips and new connections, compared with Cilium and with bare nodes (root, clang-19, iptables, nft)"
+    summary: |
+      Starts three Kubernetes test-beds of two nodes: with Causeway, with Cilium, and without a pod
+      network. Both CNIs use VXLAN, BPF masquerading, and neither encryption nor flows. Measures one
+      TCP stream, one-byte round trips and new connections on five paths, without and with a
+      NetworkPolicy, in interleaved rounds. Prints rates, CPU times and ratios with confidence
+      intervals. Fails if a rate is below 1.05 of Cilium's, or 1.2 for round trips between pods.
+      Takes under three minutes, plus the time to build and start the test-beds.
+
+      Some cells, with more or longer rounds:
+        go tool task bench:cilium -- -cells 'rr/.*/none' -rounds 240 -time 100ms
+      With Causeway's default masquerading:
+        go tool task bench:cilium -- -nftables
+      Keep the test-beds for the next run, which restarts only Causeway's, and remove them:
+        go tool task bench:cilium -- -keep -binary ./clustermesh
+        go tool task bench:cilium -- -down
+    cmd: go run ./internal/dev/cmd/ciliumbench {{.CLI_ARGS}}
+
   bench:ranges:
     desc: "Throughput between clusters with overlapping CIDRs, compared with distinct CIDRs (root)"
     summary: |

@@ -247,6 +247,7 @@ var layers = []layer{
 	{folder: "internal/wait/hedge", why: "it only schedules attempts"},
 	{folder: "internal/dev/cmd/fanin", may: []string{"clustermesh", "clustermesh/table", "identity", "identity/pki", "kvstore"}, why: "it runs agents' control planes without a datapath"},
 	{folder: "internal/dev/cmd/bench", why: "it runs benchmarks as processes"},
+	{folder: "internal/dev/cmd/ciliumbench", why: "it controls test-beds through the binary that it measures"},
 	{folder: "internal/dev/testenv", why: "the tests of every layer import it"},
 	{folder: "testbed/neighbours", why: "it is what other software does to a node, which knows nothing of Causeway"},
 	{folder: "testbed/port", why: "it only asks the kernel for ports, for the tests of any layer"},

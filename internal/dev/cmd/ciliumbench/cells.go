@@ -1,0 +1,107 @@
+//go:build linux
+
+package main
+
+import "fmt"
+
+// A side is one of the compared networks.
+type side int
+
+const (
+	causeway side = iota
+	cilium
+	host
+	sides
+)
+
+func (s side) String() string { return [...]string{"causeway", "cilium", "host"}[s] }
+
+// order returns the sides in a round's order. Six rounds cover all permutations,
+// so no side always runs first or after the same one.
+func order(round int) [sides]side {
+	first, step := side(round)%sides, side(1+round/int(sides)%2)
+	return [sides]side{first, (first + step) % sides, (first + 2*step) % sides}
+}
+
+type workload string
+
+const (
+	stream      workload = "stream"  // one TCP stream; the unit is a byte
+	roundTrips  workload = "rr"      // one-byte round trips on one connection
+	connections workload = "connect" // connect, one round trip, orderly close
+)
+
+type path int
+
+const (
+	sameNode  path = iota
+	otherNode      // pod to pod
+	clusterIP      // pod to a Service with a backend on the other node
+	nodePort       // external host to node1, with a backend on node2
+	external       // pod to the external host, masqueraded
+	paths
+)
+
+func (p path) String() string {
+	return [...]string{"same-node", "other-node", "cluster-ip", "node-port", "external"}[p]
+}
+
+// A scenario is a path without or with a NetworkPolicy.
+type scenario struct {
+	path   path
+	policy bool
+}
+
+// namespace returns the Kubernetes namespace of the scenario's pods. Each has
+// its own pods, so that no policy changes between samples.
+func (s scenario) namespace() string {
+	if s.policy {
+		return "policy"
+	}
+	return "none"
+}
+
+func (s scenario) String() string { return fmt.Sprint(s.path, "/", s.namespace()) }
+
+const (
+	// allowedPorts is the number of server ports that a scenario's rounds rotate
+	// through. With one port, clients would soon reuse the 5-tuples of closed
+	// connections, and NAT would run short of source ports. Policies deny the
+	// next port.
+	allowedPorts = 48
+	// nodePortOffset is the difference between a node port and its server port.
+	nodePortOffset = 20000
+)
+
+// port returns the scenario's ith server port.
+func (s scenario) port(i int) int {
+	first := 10000 + 100*int(s.path)
+	if s.policy {
+		first += 50
+	}
+	return first + i
+}
+
+type cell struct {
+	workload workload
+	scenario
+}
+
+func (c cell) String() string { return fmt.Sprint(c.workload, "/", c.scenario) }
+
+// target returns the lowest acceptable ratio of Causeway's rate to Cilium's.
+func (c cell) target() float64 {
+	if c.workload == roundTrips && (c.path == sameNode || c.path == otherNode) {
+		return 1.2
+	}
+	return 1.05
+}
+
+func allCells() (cells []cell) {
+	for _, w := range []workload{stream, roundTrips, connections} {
+		for p := range paths {
+			cells = append(cells, cell{w, scenario{p, false}}, cell{w, scenario{p, true}})
+		}
+	}
+	return cells
+}

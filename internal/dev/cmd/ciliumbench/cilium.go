@@ -1,0 +1,102 @@
+//go:build linux
+
+package main
+
+import (
+	"context"
+	"encoding/json"
+	"fmt"
+	"net"
+	"net/http"
+	"path/filepath"
+	"time"
+)
+
+// ciliumSettings are added to those of the test-bed's cilium-kpr network. The
+// tables hold all connections of a default run. No events are emitted, like
+// Causeway with flows off. Conntrack uses jiffies, as Cilium's tuning guide
+// recommends.
+const ciliumSettings = `{"data": {
+	"bpf-ct-global-tcp-max": "1048576",
+	"bpf-ct-global-any-max": "65536",
+	"bpf-nat-global-max": "524288",
+	"bpf-events-trace-enabled": "false",
+	"bpf-events-policy-verdict-enabled": "false",
+	"bpf-events-drop-enabled": "false",
+	"trace-sock": "false",
+	"enable-bpf-clock-probe": "true"
+}}`
+
+func (b *bed) configureCilium(ctx context.Context) error {
+	const namespace = "kube-system"
+	return sequence(
+		b.kubectl(ctx, namespace, "patch", "configmap/cilium-config", "--type=merge", "--patch", ciliumSettings),
+		b.kubectl(ctx, namespace, "rollout", "restart", "daemonset/cilium"),
+		b.kubectl(ctx, namespace, "rollout", "status", "daemonset/cilium", readyTimeout))
+}
+
+// ciliumStatus is the part of the agent's status that selects its datapath.
+type ciliumStatus struct {
+	Routing struct {
+		Host   string `json:"intra-host-routing-mode"`
+		Nodes  string `json:"inter-host-routing-mode"`
+		Tunnel string `json:"tunnel-protocol"`
+	} `json:"routing"`
+	Masquerading         struct{ Mode string }  `json:"masquerading"`
+	KubeProxyReplacement struct{ Mode string }  `json:"kube-proxy-replacement"`
+	Encryption           struct{ Mode string }  `json:"encryption"`
+	ClockSource          struct{ Mode string }  `json:"clock-source"`
+	BigTCP               struct{ Enabled bool } `json:"ipv4-big-tcp"`
+}
+
+// check fails unless the agent uses its fast paths. It falls back to slower ones
+// when a requirement is missing.
+func (s ciliumStatus) check() error {
+	for _, c := range []struct{ what, have, want string }{
+		{"host routing", s.Routing.Host, "BPF"},
+		{"routing", s.Routing.Nodes + " " + s.Routing.Tunnel, "Tunnel vxlan"},
+		{"masquerading", s.Masquerading.Mode, "BPF"},
+		{"kube-proxy replacement", s.KubeProxyReplacement.Mode, "True"},
+		{"encryption", s.Encryption.Mode, "Disabled"},
+		{"clock source", s.ClockSource.Mode, "jiffies"},
+		{"BIG TCP", fmt.Sprint(s.BigTCP.Enabled), "false"},
+	} {
+		if c.have != c.want {
+			return fmt.Errorf("%s is %q, want %q", c.what, c.have, c.want)
+		}
+	}
+	return nil
+}
+
+func (b *bed) verifyCilium(ctx context.Context) error {
+	for _, node := range []string{node1, node2} {
+		status, err := readCiliumStatus(ctx, filepath.Join(b.dir, node, "host", "cilium", "cilium.sock"))
+		if err == nil {
+			err = status.check()
+		}
+		if err != nil {
+			return fmt.Errorf("checking Cilium on %s: %w", node, err)
+		}
+	}
+	return nil
+}
+
+func readCiliumStatus(ctx context.Context, socket string) (status ciliumStatus, err error) {
+	client := http.Client{Timeout: time.Minute, Transport: &http.Transport{
+		DisableKeepAlives: true,
+		DialContext: func(ctx context.Context, _, _ string) (net.Conn, error) {
+			return new(net.Dialer).DialContext(ctx, "unix", socket)
+		},
+	}}
+	req, err := http.NewRequestWithContext(ctx, http.MethodGet, "http://cilium/v1/healthz", nil)
+	if err != nil {
+		return status, err
+	}
+	resp, err := client.Do(req)
+	if err != nil {
+		return status, err
+	}
+	defer resp.Body.Close()
+	err = json.NewDecoder(resp.Body).Decode(&status)
+	return status, err
+}

@@ -1,0 +1,115 @@
+//go:build linux
+
+package main
+
+import (
+	"context"
+	"errors"
+	"fmt"
+	"log"
+	"math/rand/v2"
+	"time"
+
+	"golang.org/x/sys/unix"
+)
+
+// measure verifies the cells' scenarios, and then runs the rounds.
+func measure(ctx context.Context, o options, beds [sides]*bed, cells []cell) ([]result, error) {
+	for _, b := range beds {
+		defer b.stopWorkers()
+	}
+	routes := map[scenario][sides]route{}
+	results := make([]result, len(cells))
+	for i, c := range cells {
+		results[i].cell = c
+		if _, ok := routes[c.scenario]; ok {
+			continue
+		}
+		verified, err := verifiedRoutes(ctx, beds, c.scenario)
+		if err != nil {
+			return nil, fmt.Errorf("%v: %w", c.scenario, err)
+		}
+		routes[c.scenario] = verified
+	}
+	cpus, err := allowedCPUs()
+	if err != nil {
+		return nil, err
+	}
+	log.Printf("measuring %d cells for about %v", len(cells), (time.Duration((o.rounds+1)*len(cells)*int(sides)) * o.length).Round(time.Second))
+	firstPort := rand.N(allowedPorts) // Kept test-beds still track the last run's connections.
+	// Round 0 is a warm-up. Each cell's rounds are spread over the whole run, so
+	// that a burst of other load spoils few of them.
+	for n := range o.rounds + 1 {
+		for i, c := range cells {
+			// On one CPU, no sample includes cross-CPU wake-ups or idle time.
+			clientCPU, serverCPU := cpus[len(cpus)-1], cpus[len(cpus)-1]
+			if o.splitStream && c.workload == stream {
+				serverCPU = cpus[0]
+			}
+			var samples round
+			for _, s := range order(n) {
+				samples[s], err = routes[c.scenario][s].sample(c.workload, c.port((firstPort+n)%allowedPorts), o.length, clientCPU, serverCPU)
+				if err != nil {
+					return nil, fmt.Errorf("%v on %v: %w", c, s, errors.Join(ctx.Err(), err))
+				}
+			}
+			if n > 0 {
+				results[i].rounds = append(results[i].rounds, samples)
+			}
+		}
+	}
+	return results, nil
+}
+
+func allowedCPUs() (cpus []int, err error) {
+	var set unix.CPUSet
+	if err := unix.SchedGetaffinity(0, &set); err != nil {
+		return nil, err
+	}
+	for cpu := 0; len(cpus) < set.Count(); cpu++ {
+		if set.IsSet(cpu) {
+			cpus = append(cpus, cpu)
+		}
+	}
+	return cpus, nil
+}
+
+// verifiedRoutes returns a scenario's routes once they work as intended.
+func verifiedRoutes(ctx context.Context, beds [sides]*bed, sc scenario) (routes [sides]route, err error) {
+	var mss [sides]int
+	for s, b := range beds {
+		if routes[s], err = b.route(ctx, sc); err == nil {
+			mss[s], err = converge(ctx, routes[s], sc, sc.policy && b.side != host)
+		}
+		if err != nil {
+			return routes, fmt.Errorf("%v: %w", b.side, err)
+		}
+	}
+	if mss[causeway] != mss[cilium] {
+		return routes, fmt.Errorf("the MSS is %d with Causeway, but %d with Cilium", mss[causeway], mss[cilium])
+	}
+	return routes, nil
+}
+
+// converge waits until an allowed port is reachable, and the denied one exactly
+// if no policy is enforced. It returns the path's MSS.
+func converge(ctx context.Context, r route, sc scenario, enforced bool) (int, error) {
+	for deadline := time.Now().Add(time.Minute); ; time.Sleep(200 * time.Millisecond) {
+		allowed, err := r.probe(sc.port(0))
+		if err != nil {
+			return 0, err
+		}
+		denied, err := r.probe(sc.port(allowedPorts))
+		switch {
+		case err != nil || ctx.Err() != nil:
+			return 0, errors.Join(ctx.Err(), err)
+		case allowed > 0 && enforced == (denied == 0):
+			return allowed, nil
+		case time.Now().Before(deadline):
+		case allowed > 0 && enforced:
+			return 0, errors.New("the NetworkPolicy is not enforced")
+		default:
+			return 0, errors.New("the server is unreachable")
+		}
+	}
+}
