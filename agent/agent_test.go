@@ -85,6 +85,8 @@ kvstore: {endpoints: ["https://172.29.1.2:2379"], caFile: ca, certFile: cert, ke
 		{"node:", "encryption: {rotateEvery: 5s}\nnode:", "at least a minute"},
 		{"node:", "masquerade: {exclude: [192.0.2.0/24, \"2001:db8::/32\"]}\nnode:", ""},
 		{"node:", "masquerade: {enabled: false}\nnode:", ""},
+		{"node:", "masquerade: {bpf: true}\nnode:", ""},
+		{"node:", "masquerade: {enabled: false, bpf: true}\nnode:", "bpf has no effect"},
 		{"node:", "masquerade: {enabled: false, exclude: [192.0.2.0/24]}\nnode:", "no effect without masquerading"},
 		{"node:", "masquerade: {exclude: [192.0.2.1/24]}\nnode:", "host bits, write 192.0.2.0/24"},
 		{"node:", "masquerade: {exclude: [192.0.2.0]}\nnode:", "192.0.2.0"},

@@ -64,11 +64,15 @@ func (p *datapathPart) config(self identity.Node) datapath.Config {
 		}
 	}
 	c := p.cfg
+	var masquerade *datapath.Masquerade
+	if c.Masquerade.BPF {
+		masquerade = &datapath.Masquerade{Exclude: c.unmasqueraded()}
+	}
 	return datapath.Config{
 		PinDir: c.BPFFS, CgroupPath: c.Cgroup, ClusterID: c.Cluster.ID, Chained: c.Cluster.Chained, Log: p.log,
 		NodeAddress: c.Node.Address, NodeOther: c.Node.OtherAddress, UnderlayIndex: p.underlay.index,
 		VXLANIndex: p.device.Index, VXLANPort: c.Node.VXLANPort, PodMTU: p.device.MTU,
-		PodSide: self.PodSide(), PodSideOther: podSideOther,
+		PodSide: self.PodSide(), PodSideOther: podSideOther, Masquerade: masquerade,
 		Tunnel:       [identity.TunnelSlots]netip.Addr{self.TunnelAddress(0), self.TunnelAddress(1)},
 		MeshTunnel:   [identity.TunnelSlots]netip.Addr{self.MeshTunnelAddress(0), self.MeshTunnelAddress(1)},
 		DisableFlows: !c.Flows.On(), Numbered: self.Numbered(), MapSizes: c.Maps.sizes(), NoTransit: p.noTransit(),

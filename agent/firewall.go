@@ -5,6 +5,7 @@ import (
 	"errors"
 	"fmt"
 	"log/slog"
+	"net/netip"
 	"slices"
 
 	"causeway/agent/pods"
@@ -27,10 +28,7 @@ type firewallPart struct {
 func (p *firewallPart) Start(_ context.Context, r *runner) (err error) {
 	cfg := tunnel.FirewallConfig{VXLANPort: p.cfg.Node.VXLANPort, NoMasquerade: !p.cfg.Masquerade.enabled()}
 	if !p.cfg.Cluster.Chained {
-		// Never masquerade traffic to the cluster's own CIDRs, even to
-		// addresses that are not known yet.
-		cfg.PodLinks, cfg.Exclude = pods.LinkPrefix, slices.Concat(p.cfg.Cluster.PodCIDRs, p.cfg.Cluster.ServiceCIDRs,
-			p.cfg.Masquerade.Exclude)
+		cfg.PodLinks, cfg.Exclude = pods.LinkPrefix, p.cfg.unmasqueraded()
 	} else {
 		self := p.nodeNumber.self()
 		cfg.Chained = &tunnel.ChainedRules{
@@ -54,14 +52,23 @@ func (p *firewallPart) Close() error { return p.rules.Close() }
 // enabled reports whether pod traffic that leaves the mesh is masqueraded.
 func (m MasqueradeConfig) enabled() bool { return m.Enabled == nil || *m.Enabled }
 
+// unmasqueraded returns the destinations that see pod addresses. They include
+// the cluster's own CIDRs, for addresses that are not known yet.
+func (c *Config) unmasqueraded() []netip.Prefix {
+	return slices.Concat(c.Cluster.PodCIDRs, c.Cluster.ServiceCIDRs, c.Masquerade.Exclude)
+}
+
 func (c *Config) checkMasquerade() error {
 	m := c.Masquerade
-	if c.Cluster.Chained && (m.Enabled != nil && *m.Enabled || len(m.Exclude) > 0) {
+	if c.Cluster.Chained && (m.Enabled != nil && *m.Enabled || len(m.Exclude) > 0 || m.BPF) {
 		return errors.New("in chained mode the primary CNI plugin masquerades pod traffic: configure it there, " +
 			"and remove this section")
 	}
 	if !m.enabled() && len(m.Exclude) > 0 {
 		return errors.New("exclude has no effect without masquerading: remove either exclude or enabled: false")
+	}
+	if !m.enabled() && m.BPF {
+		return errors.New("bpf has no effect without masquerading: remove either bpf or enabled: false")
 	}
 	for i, p := range m.Exclude {
 		switch {

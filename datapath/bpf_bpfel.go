@@ -192,6 +192,7 @@ const (
 	bpfEndpointFlagENDPOINT_POLICY     bpfEndpointFlag = 1
 	bpfEndpointFlagENDPOINT_NAT        bpfEndpointFlag = 2
 	bpfEndpointFlagENDPOINT_SERVES_NAT bpfEndpointFlag = 4
+	bpfEndpointFlagENDPOINT_WATCHED    bpfEndpointFlag = 8
 )
 
 type bpfEndpointKey struct {
@@ -449,6 +450,19 @@ const (
 	bpfMaglevSizeMAGLEV_PAGE    bpfMaglevSize = 480
 	bpfMaglevSizeMAGLEV_PAGES   bpfMaglevSize = 35
 )
+
+type bpfMasquerade struct {
+	_            structs.HostLayout
+	Address      bpfIpAddr
+	Tick         uint32
+	Port         uint16
+	Answered     uint8
+	PodClosed    uint8
+	RemoteClosed uint8
+	Reset        uint8
+	Queued       uint8
+	Pad          [5]uint8
+}
 
 type bpfMoveMessage struct {
 	_       structs.HostLayout
@@ -727,6 +741,8 @@ const (
 	bpfMapLearned             = "learned"
 	bpfMapLearnedCounts       = "learned_counts"
 	bpfMapMaglev              = "maglev"
+	bpfMapMasqueradeQueue     = "masquerade_queue"
+	bpfMapMasquerades         = "masquerades"
 	bpfMapNat                 = "nat"
 	bpfMapNodeActivity        = "node_activity"
 	bpfMapNodes               = "nodes"
@@ -748,9 +764,12 @@ const (
 	bpfMapTcpPeers            = "tcp_peers"
 	bpfMapTranslations        = "translations"
 	bpfMapUdpPeers            = "udp_peers"
+	bpfMapUnmasqueraded       = "unmasqueraded"
 	bpfVarChainedCluster      = "chained_cluster"
 	bpfVarFlowsEnabled        = "flows_enabled"
 	bpfVarGatewayUid          = "gateway_uid"
+	bpfVarMasqueradeFirstPort = "masquerade_first_port"
+	bpfVarMasqueradePorts     = "masquerade_ports"
 	bpfVarNodeAddress         = "node_address"
 	bpfVarNodeOther           = "node_other"
 	bpfVarNumberedCluster     = "numbered_cluster"
@@ -863,6 +882,8 @@ type bpfMapSpecs struct {
 	Learned          *ebpf.MapSpec `ebpf:"learned"`
 	LearnedCounts    *ebpf.MapSpec `ebpf:"learned_counts"`
 	Maglev           *ebpf.MapSpec `ebpf:"maglev"`
+	MasqueradeQueue  *ebpf.MapSpec `ebpf:"masquerade_queue"`
+	Masquerades      *ebpf.MapSpec `ebpf:"masquerades"`
 	Nat              *ebpf.MapSpec `ebpf:"nat"`
 	NodeActivity     *ebpf.MapSpec `ebpf:"node_activity"`
 	Nodes            *ebpf.MapSpec `ebpf:"nodes"`
@@ -884,6 +905,7 @@ type bpfMapSpecs struct {
 	TcpPeers         *ebpf.MapSpec `ebpf:"tcp_peers"`
 	Translations     *ebpf.MapSpec `ebpf:"translations"`
 	UdpPeers         *ebpf.MapSpec `ebpf:"udp_peers"`
+	Unmasqueraded    *ebpf.MapSpec `ebpf:"unmasqueraded"`
 }
 
 // bpfVariableSpecs contains global variables before they are loaded into the kernel.
@@ -893,6 +915,8 @@ type bpfVariableSpecs struct {
 	ChainedCluster      *ebpf.VariableSpec `ebpf:"chained_cluster"`
 	FlowsEnabled        *ebpf.VariableSpec `ebpf:"flows_enabled"`
 	GatewayUid          *ebpf.VariableSpec `ebpf:"gateway_uid"`
+	MasqueradeFirstPort *ebpf.VariableSpec `ebpf:"masquerade_first_port"`
+	MasqueradePorts     *ebpf.VariableSpec `ebpf:"masquerade_ports"`
 	NodeAddress         *ebpf.VariableSpec `ebpf:"node_address"`
 	NodeOther           *ebpf.VariableSpec `ebpf:"node_other"`
 	NumberedCluster     *ebpf.VariableSpec `ebpf:"numbered_cluster"`
@@ -977,6 +1001,8 @@ type bpfMaps struct {
 	Learned          *ebpf.Map `ebpf:"learned"`
 	LearnedCounts    *ebpf.Map `ebpf:"learned_counts"`
 	Maglev           *ebpf.Map `ebpf:"maglev"`
+	MasqueradeQueue  *ebpf.Map `ebpf:"masquerade_queue"`
+	Masquerades      *ebpf.Map `ebpf:"masquerades"`
 	Nat              *ebpf.Map `ebpf:"nat"`
 	NodeActivity     *ebpf.Map `ebpf:"node_activity"`
 	Nodes            *ebpf.Map `ebpf:"nodes"`
@@ -998,6 +1024,7 @@ type bpfMaps struct {
 	TcpPeers         *ebpf.Map `ebpf:"tcp_peers"`
 	Translations     *ebpf.Map `ebpf:"translations"`
 	UdpPeers         *ebpf.Map `ebpf:"udp_peers"`
+	Unmasqueraded    *ebpf.Map `ebpf:"unmasqueraded"`
 }
 
 func (m *bpfMaps) Close() error {
@@ -1035,6 +1062,8 @@ func (m *bpfMaps) Close() error {
 		m.Learned,
 		m.LearnedCounts,
 		m.Maglev,
+		m.MasqueradeQueue,
+		m.Masquerades,
 		m.Nat,
 		m.NodeActivity,
 		m.Nodes,
@@ -1056,6 +1085,7 @@ func (m *bpfMaps) Close() error {
 		m.TcpPeers,
 		m.Translations,
 		m.UdpPeers,
+		m.Unmasqueraded,
 	)
 }
 
@@ -1066,6 +1096,8 @@ type bpfVariables struct {
 	ChainedCluster      *ebpf.Variable `ebpf:"chained_cluster"`
 	FlowsEnabled        *ebpf.Variable `ebpf:"flows_enabled"`
 	GatewayUid          *ebpf.Variable `ebpf:"gateway_uid"`
+	MasqueradeFirstPort *ebpf.Variable `ebpf:"masquerade_first_port"`
+	MasqueradePorts     *ebpf.Variable `ebpf:"masquerade_ports"`
 	NodeAddress         *ebpf.Variable `ebpf:"node_address"`
 	NodeOther           *ebpf.Variable `ebpf:"node_other"`
 	NumberedCluster     *ebpf.Variable `ebpf:"numbered_cluster"`

@@ -78,6 +78,8 @@ type Config struct {
 	// DisableFlows removes connection tracking and flow events from the programs;
 	// see [Datapath.ReadFlows].
 	DisableFlows bool
+	// Masquerade is optional, and has no effect in chained mode.
+	Masquerade *Masquerade
 	// MapSizes also applies to pinned maps, which keep their entries.
 	MapSizes MapSizes
 	// Log may be nil.
@@ -126,6 +128,8 @@ type Datapath struct {
 	cgroup      string // Its processes get service translation.
 	sockets     *socketAttacher
 	echoAnswers *ebpf.Map
+	// masqueradeOff says why Config.Masquerade has no effect on this node.
+	masqueradeOff string
 
 	tunnels   *TunnelMap
 	addresses *AddressMap
@@ -183,7 +187,7 @@ func (cfg *Config) validate() error {
 func isUnspecified(a netip.Addr) bool { return a.IsValid() && a.IsUnspecified() }
 
 func (d *Datapath) load(cfg Config) error {
-	maps, err := loadMaps(cfg.PinDir, !cfg.DisableFlows, cfg.MapSizes, d.log)
+	maps, err := loadMaps(cfg, d.log)
 	if err != nil {
 		return err
 	}
@@ -216,13 +220,18 @@ func (d *Datapath) load(cfg Config) error {
 }
 
 // loadMaps opens the pinned maps, and creates any that are missing.
-func loadMaps(pinDir string, flows bool, sizes MapSizes, log *slog.Logger) (*bpfMaps, error) {
+func loadMaps(cfg Config, log *slog.Logger) (*bpfMaps, error) {
+	pinDir := cfg.PinDir
 	spec, err := loadBpf()
 	if err != nil {
 		return nil, err
 	}
+	if cfg.Masquerade == nil {
+		shrinkMasqueradeMaps(spec)
+	}
 	err = errors.Join(
-		configureFlows(spec, flows), unpinOtherFlowMaps(spec, pinDir), resizeMaps(spec, pinDir, sizes, log),
+		configureFlows(spec, !cfg.DisableFlows), unpinIfDifferent(spec, pinDir, flowMaps),
+		unpinIfDifferent(spec, pinDir, masqueradeMaps), resizeMaps(spec, pinDir, cfg.MapSizes, log),
 	)
 	if err != nil {
 		return nil, err
@@ -274,6 +283,7 @@ func (d *Datapath) loadPrograms(cfg Config, maps *bpfMaps) error {
 		"gateway_uid":    uint32(routing.ProxyUID),
 		"node_address":   cfg.NodeAddress.As16(),
 		"tunnel_ifindex": uint32(cfg.VXLANIndex), "underlay_ifindex": uint32(cfg.UnderlayIndex),
+		"vxlan_port":     cfg.vxlanPort(),
 		"nat_first_port": ports.first, "nat_ports": ports.count, "own_cluster": uint8(cfg.ClusterID),
 	}
 	if cfg.NodeOther.IsValid() {
@@ -293,6 +303,9 @@ func (d *Datapath) loadPrograms(cfg Config, maps *bpfMaps) error {
 	}
 	if cfg.NoTransit {
 		variables["no_transit"] = uint8(1)
+	}
+	if err := d.configureMasquerade(cfg, maps, ports, variables); err != nil {
+		return err
 	}
 	l, err := newLoader(cfg.PinDir, maps, !cfg.DisableFlows)
 	if err != nil {

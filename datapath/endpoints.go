@@ -45,7 +45,7 @@ func (m *EndpointMap) Update(_ context.Context, ep identity.Endpoint) error {
 		if err == nil && old.Ifindex == value.Ifindex && old.Identity != value.Identity {
 			err = m.saveFormerIdentity(old)
 		}
-		if value.Flags = 0; old.Ifindex == value.Ifindex {
+		if value.Flags = uint8(bpfEndpointFlagENDPOINT_WATCHED); old.Ifindex == value.Ifindex {
 			value.Flags = old.Flags
 		}
 		if err == nil {

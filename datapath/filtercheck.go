@@ -45,13 +45,16 @@ func (d *Datapath) KeepFilters(ctx context.Context) error {
 	}
 }
 
-// Problems describes foreign tc filters that keep packets from reaching ours, and
-// cgroups without the socket programs.
+// Problems describes foreign tc filters that keep packets from reaching ours,
+// cgroups without the socket programs, and why Config.Masquerade has no effect.
 func (d *Datapath) Problems() []string {
-	cgroups := d.sockets.listProblems()
+	others := d.sockets.listProblems()
+	if d.masqueradeOff != "" {
+		others = append(slices.Clip(others), "masquerade.bpf has no effect, so nftables masquerades: "+d.masqueradeOff)
+	}
 	d.attacher.mu.Lock()
 	defer d.attacher.mu.Unlock()
-	return append(slices.Sorted(maps.Values(d.attacher.problems)), cgroups...)
+	return append(slices.Sorted(maps.Values(d.attacher.problems)), others...)
 }
 
 // setFilter installs a filter and records it for restoreFilters.

@@ -1,13 +1,10 @@
 package datapath
 
 import (
-	"errors"
 	"fmt"
-	"io/fs"
 	"log/slog"
 	"net/netip"
 	"os"
-	"path/filepath"
 	"sync"
 	"sync/atomic"
 
@@ -66,26 +63,6 @@ func configureFlows(spec *ebpf.CollectionSpec, enabled bool) error {
 	if v := spec.Variables["flows_enabled"]; v != nil {
 		if err := v.Set(uint8(0)); err != nil {
 			return fmt.Errorf("disable flows: %w", err)
-		}
-	}
-	return nil
-}
-
-// unpinOtherFlowMaps removes the pinned flow maps if one differs from the spec,
-// because flows were turned on or off or another release created them.
-func unpinOtherFlowMaps(spec *ebpf.CollectionSpec, pinDir string) error {
-	fit := true
-	for _, name := range flowMaps {
-		m, err := ebpf.LoadPinnedMap(filepath.Join(pinDir, name), nil)
-		fit = fit && err == nil && spec.Maps[name].Compatible(m) == nil
-		_ = m.Close()
-	}
-	if fit {
-		return nil
-	}
-	for _, name := range flowMaps {
-		if err := os.Remove(filepath.Join(pinDir, name)); err != nil && !errors.Is(err, fs.ErrNotExist) {
-			return fmt.Errorf("replace the flow maps: %w", err)
 		}
 	}
 	return nil

@@ -127,7 +127,8 @@ func newMaps(all *bpfMaps) *Maps {
 		all.FlowTable, all.FlowEvents, all.FlowCounters, all.FlowLimits, all.FlowDatagrams,
 		all.AliasRanges, all.Learned, all.LearnedCounts, all.AddressLeases, all.FormerIdentities,
 		all.Splits, all.ClusterSlots, all.Maglev, all.L7Targets, all.RedirectsUsed, all.Sidecars, all.AuthRoles,
-		all.BalancerProgram, all.PeerScopes, all.PeerExports, all.HiddenSockets}
+		all.BalancerProgram, all.PeerScopes, all.PeerExports, all.HiddenSockets,
+		all.Masquerades, all.MasqueradeQueue, all.Unmasqueraded}
 	return m
 }
 

@@ -7,6 +7,7 @@ import (
 	"log/slog"
 	"os"
 	"path/filepath"
+	"slices"
 
 	"github.com/cilium/ebpf"
 	"golang.org/x/sys/unix"
@@ -165,9 +166,29 @@ func copyMap(to, from *ebpf.Map) (entries int, err error) {
 
 // adoptMapSizes makes an object file's spec match the maps that it will share.
 func adoptMapSizes(spec *ebpf.CollectionSpec, maps map[string]*ebpf.Map) {
-	for name := range sizedMaps {
-		if m := spec.Maps[name]; m != nil {
+	for name, m := range spec.Maps {
+		if _, sized := sizedMaps[name]; sized || slices.Contains(masqueradeMaps, name) {
 			m.MaxEntries = maps[name].MaxEntries()
 		}
 	}
+}
+
+// unpinIfDifferent removes a feature's pinned maps if one differs from the spec,
+// because the feature was turned on or off or another release created them.
+func unpinIfDifferent(spec *ebpf.CollectionSpec, pinDir string, names []string) error {
+	fit := true
+	for _, name := range names {
+		m, err := ebpf.LoadPinnedMap(filepath.Join(pinDir, name), nil)
+		fit = fit && err == nil && spec.Maps[name].Compatible(m) == nil
+		_ = m.Close()
+	}
+	if fit {
+		return nil
+	}
+	for _, name := range names {
+		if err := os.Remove(filepath.Join(pinDir, name)); err != nil && !errors.Is(err, fs.ErrNotExist) {
+			return fmt.Errorf("replace map %s: %w", name, err)
+		}
+	}
+	return nil
 }

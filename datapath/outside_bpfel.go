@@ -16,76 +16,81 @@ import (
 //
 // Used for safe lookups in a Collection or CollectionSpec.
 const (
-	outsideMapAddresses        = "addresses"
-	outsideMapAliasRanges      = "alias_ranges"
-	outsideMapAliases          = "aliases"
-	outsideMapBackends         = "backends"
-	outsideMapBalancerProgram  = "balancer_program"
-	outsideMapClusterSlots     = "cluster_slots"
-	outsideMapCutWork          = "cut_work"
-	outsideMapDrops            = "drops"
-	outsideMapEarly            = "early"
-	outsideMapEarlyWork        = "early_work"
-	outsideMapEchoAnswers      = "echo_answers"
-	outsideMapEndpoints        = "endpoints"
-	outsideMapFlowCounters     = "flow_counters"
-	outsideMapFlowDatagrams    = "flow_datagrams"
-	outsideMapFlowDnsWork      = "flow_dns_work"
-	outsideMapFlowEvents       = "flow_events"
-	outsideMapFlowLimits       = "flow_limits"
-	outsideMapFlowTable        = "flow_table"
-	outsideMapFlowWork         = "flow_work"
-	outsideMapFlows            = "flows"
-	outsideMapFormerIdentities = "former_identities"
-	outsideMapFragmented       = "fragmented"
-	outsideMapFrontends        = "frontends"
-	outsideMapGatewayAnnounced = "gateway_announced"
-	outsideMapGatewayIps       = "gateway_ips"
-	outsideMapGatewayListeners = "gateway_listeners"
-	outsideMapGatewayPorts     = "gateway_ports"
-	outsideMapGatewayUsed      = "gateway_used"
-	outsideMapHiddenSockets    = "hidden_sockets"
-	outsideMapL7Addresses      = "l7_addresses"
-	outsideMapL7Fallbacks      = "l7_fallbacks"
-	outsideMapL7Listeners      = "l7_listeners"
-	outsideMapL7Targets        = "l7_targets"
-	outsideMapLearned          = "learned"
-	outsideMapMaglev           = "maglev"
-	outsideMapNat              = "nat"
-	outsideMapNatWork          = "nat_work"
-	outsideMapNodeActivity     = "node_activity"
-	outsideMapNodes            = "nodes"
-	outsideMapOutsideFrontends = "outside_frontends"
-	outsideMapOutsideUsed      = "outside_used"
-	outsideMapOwnAddresses     = "own_addresses"
-	outsideMapPeerExports      = "peer_exports"
-	outsideMapPeerScopes       = "peer_scopes"
-	outsideMapPolicyPrograms   = "policy_programs"
-	outsideMapServices         = "services"
-	outsideMapSessions         = "sessions"
-	outsideMapSightings        = "sightings"
-	outsideMapSlots            = "slots"
-	outsideMapSources          = "sources"
-	outsideMapSplits           = "splits"
-	outsideMapTranslations     = "translations"
-	outsideProgBalanceAllowed  = "balance_allowed"
-	outsideProgFromOutside     = "from_outside"
-	outsideProgToOutside       = "to_outside"
-	outsideVarBesideCilium     = "beside_cilium"
-	outsideVarChainedCluster   = "chained_cluster"
-	outsideVarFlowsEnabled     = "flows_enabled"
-	outsideVarGatewayUid       = "gateway_uid"
-	outsideVarNatFirstPort     = "nat_first_port"
-	outsideVarNatPorts         = "nat_ports"
-	outsideVarNodeAddress      = "node_address"
-	outsideVarNodeOther        = "node_other"
-	outsideVarNumberedCluster  = "numbered_cluster"
-	outsideVarOwnCluster       = "own_cluster"
-	outsideVarPodSideAddress   = "pod_side_address"
-	outsideVarPodSideOther     = "pod_side_other"
-	outsideVarTunnelIfindex    = "tunnel_ifindex"
-	outsideVarUnderlayIfindex  = "underlay_ifindex"
-	outsideVarVxlanPort        = "vxlan_port"
+	outsideMapAddresses           = "addresses"
+	outsideMapAliasRanges         = "alias_ranges"
+	outsideMapAliases             = "aliases"
+	outsideMapBackends            = "backends"
+	outsideMapBalancerProgram     = "balancer_program"
+	outsideMapClusterSlots        = "cluster_slots"
+	outsideMapCutWork             = "cut_work"
+	outsideMapDrops               = "drops"
+	outsideMapEarly               = "early"
+	outsideMapEarlyWork           = "early_work"
+	outsideMapEchoAnswers         = "echo_answers"
+	outsideMapEndpoints           = "endpoints"
+	outsideMapFlowCounters        = "flow_counters"
+	outsideMapFlowDatagrams       = "flow_datagrams"
+	outsideMapFlowDnsWork         = "flow_dns_work"
+	outsideMapFlowEvents          = "flow_events"
+	outsideMapFlowLimits          = "flow_limits"
+	outsideMapFlowTable           = "flow_table"
+	outsideMapFlowWork            = "flow_work"
+	outsideMapFlows               = "flows"
+	outsideMapFormerIdentities    = "former_identities"
+	outsideMapFragmented          = "fragmented"
+	outsideMapFrontends           = "frontends"
+	outsideMapGatewayAnnounced    = "gateway_announced"
+	outsideMapGatewayIps          = "gateway_ips"
+	outsideMapGatewayListeners    = "gateway_listeners"
+	outsideMapGatewayPorts        = "gateway_ports"
+	outsideMapGatewayUsed         = "gateway_used"
+	outsideMapHiddenSockets       = "hidden_sockets"
+	outsideMapL7Addresses         = "l7_addresses"
+	outsideMapL7Fallbacks         = "l7_fallbacks"
+	outsideMapL7Listeners         = "l7_listeners"
+	outsideMapL7Targets           = "l7_targets"
+	outsideMapLearned             = "learned"
+	outsideMapMaglev              = "maglev"
+	outsideMapMasqueradeQueue     = "masquerade_queue"
+	outsideMapMasquerades         = "masquerades"
+	outsideMapNat                 = "nat"
+	outsideMapNatWork             = "nat_work"
+	outsideMapNodeActivity        = "node_activity"
+	outsideMapNodes               = "nodes"
+	outsideMapOutsideFrontends    = "outside_frontends"
+	outsideMapOutsideUsed         = "outside_used"
+	outsideMapOwnAddresses        = "own_addresses"
+	outsideMapPeerExports         = "peer_exports"
+	outsideMapPeerScopes          = "peer_scopes"
+	outsideMapPolicyPrograms      = "policy_programs"
+	outsideMapServices            = "services"
+	outsideMapSessions            = "sessions"
+	outsideMapSightings           = "sightings"
+	outsideMapSlots               = "slots"
+	outsideMapSources             = "sources"
+	outsideMapSplits              = "splits"
+	outsideMapTranslations        = "translations"
+	outsideMapUnmasqueraded       = "unmasqueraded"
+	outsideProgBalanceAllowed     = "balance_allowed"
+	outsideProgFromOutside        = "from_outside"
+	outsideProgToOutside          = "to_outside"
+	outsideVarBesideCilium        = "beside_cilium"
+	outsideVarChainedCluster      = "chained_cluster"
+	outsideVarFlowsEnabled        = "flows_enabled"
+	outsideVarGatewayUid          = "gateway_uid"
+	outsideVarMasqueradeFirstPort = "masquerade_first_port"
+	outsideVarMasqueradePorts     = "masquerade_ports"
+	outsideVarNatFirstPort        = "nat_first_port"
+	outsideVarNatPorts            = "nat_ports"
+	outsideVarNodeAddress         = "node_address"
+	outsideVarNodeOther           = "node_other"
+	outsideVarNumberedCluster     = "numbered_cluster"
+	outsideVarOwnCluster          = "own_cluster"
+	outsideVarPodSideAddress      = "pod_side_address"
+	outsideVarPodSideOther        = "pod_side_other"
+	outsideVarTunnelIfindex       = "tunnel_ifindex"
+	outsideVarUnderlayIfindex     = "underlay_ifindex"
+	outsideVarVxlanPort           = "vxlan_port"
 )
 
 // loadOutside returns the embedded CollectionSpec for outside.
@@ -174,6 +179,8 @@ type outsideMapSpecs struct {
 	L7Targets        *ebpf.MapSpec `ebpf:"l7_targets"`
 	Learned          *ebpf.MapSpec `ebpf:"learned"`
 	Maglev           *ebpf.MapSpec `ebpf:"maglev"`
+	MasqueradeQueue  *ebpf.MapSpec `ebpf:"masquerade_queue"`
+	Masquerades      *ebpf.MapSpec `ebpf:"masquerades"`
 	Nat              *ebpf.MapSpec `ebpf:"nat"`
 	NatWork          *ebpf.MapSpec `ebpf:"nat_work"`
 	NodeActivity     *ebpf.MapSpec `ebpf:"node_activity"`
@@ -191,27 +198,30 @@ type outsideMapSpecs struct {
 	Sources          *ebpf.MapSpec `ebpf:"sources"`
 	Splits           *ebpf.MapSpec `ebpf:"splits"`
 	Translations     *ebpf.MapSpec `ebpf:"translations"`
+	Unmasqueraded    *ebpf.MapSpec `ebpf:"unmasqueraded"`
 }
 
 // outsideVariableSpecs contains global variables before they are loaded into the kernel.
 //
 // It can be passed ebpf.CollectionSpec.Assign.
 type outsideVariableSpecs struct {
-	BesideCilium    *ebpf.VariableSpec `ebpf:"beside_cilium"`
-	ChainedCluster  *ebpf.VariableSpec `ebpf:"chained_cluster"`
-	FlowsEnabled    *ebpf.VariableSpec `ebpf:"flows_enabled"`
-	GatewayUid      *ebpf.VariableSpec `ebpf:"gateway_uid"`
-	NatFirstPort    *ebpf.VariableSpec `ebpf:"nat_first_port"`
-	NatPorts        *ebpf.VariableSpec `ebpf:"nat_ports"`
-	NodeAddress     *ebpf.VariableSpec `ebpf:"node_address"`
-	NodeOther       *ebpf.VariableSpec `ebpf:"node_other"`
-	NumberedCluster *ebpf.VariableSpec `ebpf:"numbered_cluster"`
-	OwnCluster      *ebpf.VariableSpec `ebpf:"own_cluster"`
-	PodSideAddress  *ebpf.VariableSpec `ebpf:"pod_side_address"`
-	PodSideOther    *ebpf.VariableSpec `ebpf:"pod_side_other"`
-	TunnelIfindex   *ebpf.VariableSpec `ebpf:"tunnel_ifindex"`
-	UnderlayIfindex *ebpf.VariableSpec `ebpf:"underlay_ifindex"`
-	VxlanPort       *ebpf.VariableSpec `ebpf:"vxlan_port"`
+	BesideCilium        *ebpf.VariableSpec `ebpf:"beside_cilium"`
+	ChainedCluster      *ebpf.VariableSpec `ebpf:"chained_cluster"`
+	FlowsEnabled        *ebpf.VariableSpec `ebpf:"flows_enabled"`
+	GatewayUid          *ebpf.VariableSpec `ebpf:"gateway_uid"`
+	MasqueradeFirstPort *ebpf.VariableSpec `ebpf:"masquerade_first_port"`
+	MasqueradePorts     *ebpf.VariableSpec `ebpf:"masquerade_ports"`
+	NatFirstPort        *ebpf.VariableSpec `ebpf:"nat_first_port"`
+	NatPorts            *ebpf.VariableSpec `ebpf:"nat_ports"`
+	NodeAddress         *ebpf.VariableSpec `ebpf:"node_address"`
+	NodeOther           *ebpf.VariableSpec `ebpf:"node_other"`
+	NumberedCluster     *ebpf.VariableSpec `ebpf:"numbered_cluster"`
+	OwnCluster          *ebpf.VariableSpec `ebpf:"own_cluster"`
+	PodSideAddress      *ebpf.VariableSpec `ebpf:"pod_side_address"`
+	PodSideOther        *ebpf.VariableSpec `ebpf:"pod_side_other"`
+	TunnelIfindex       *ebpf.VariableSpec `ebpf:"tunnel_ifindex"`
+	UnderlayIfindex     *ebpf.VariableSpec `ebpf:"underlay_ifindex"`
+	VxlanPort           *ebpf.VariableSpec `ebpf:"vxlan_port"`
 }
 
 // outsideObjects contains all objects after they have been loaded into the kernel.
@@ -269,6 +279,8 @@ type outsideMaps struct {
 	L7Targets        *ebpf.Map `ebpf:"l7_targets"`
 	Learned          *ebpf.Map `ebpf:"learned"`
 	Maglev           *ebpf.Map `ebpf:"maglev"`
+	MasqueradeQueue  *ebpf.Map `ebpf:"masquerade_queue"`
+	Masquerades      *ebpf.Map `ebpf:"masquerades"`
 	Nat              *ebpf.Map `ebpf:"nat"`
 	NatWork          *ebpf.Map `ebpf:"nat_work"`
 	NodeActivity     *ebpf.Map `ebpf:"node_activity"`
@@ -286,6 +298,7 @@ type outsideMaps struct {
 	Sources          *ebpf.Map `ebpf:"sources"`
 	Splits           *ebpf.Map `ebpf:"splits"`
 	Translations     *ebpf.Map `ebpf:"translations"`
+	Unmasqueraded    *ebpf.Map `ebpf:"unmasqueraded"`
 }
 
 func (m *outsideMaps) Close() error {
@@ -325,6 +338,8 @@ func (m *outsideMaps) Close() error {
 		m.L7Targets,
 		m.Learned,
 		m.Maglev,
+		m.MasqueradeQueue,
+		m.Masquerades,
 		m.Nat,
 		m.NatWork,
 		m.NodeActivity,
@@ -342,6 +357,7 @@ func (m *outsideMaps) Close() error {
 		m.Sources,
 		m.Splits,
 		m.Translations,
+		m.Unmasqueraded,
 	)
 }
 
@@ -349,21 +365,23 @@ func (m *outsideMaps) Close() error {
 //
 // It can be passed to loadOutsideObjects or ebpf.CollectionSpec.LoadAndAssign.
 type outsideVariables struct {
-	BesideCilium    *ebpf.Variable `ebpf:"beside_cilium"`
-	ChainedCluster  *ebpf.Variable `ebpf:"chained_cluster"`
-	FlowsEnabled    *ebpf.Variable `ebpf:"flows_enabled"`
-	GatewayUid      *ebpf.Variable `ebpf:"gateway_uid"`
-	NatFirstPort    *ebpf.Variable `ebpf:"nat_first_port"`
-	NatPorts        *ebpf.Variable `ebpf:"nat_ports"`
-	NodeAddress     *ebpf.Variable `ebpf:"node_address"`
-	NodeOther       *ebpf.Variable `ebpf:"node_other"`
-	NumberedCluster *ebpf.Variable `ebpf:"numbered_cluster"`
-	OwnCluster      *ebpf.Variable `ebpf:"own_cluster"`
-	PodSideAddress  *ebpf.Variable `ebpf:"pod_side_address"`
-	PodSideOther    *ebpf.Variable `ebpf:"pod_side_other"`
-	TunnelIfindex   *ebpf.Variable `ebpf:"tunnel_ifindex"`
-	UnderlayIfindex *ebpf.Variable `ebpf:"underlay_ifindex"`
-	VxlanPort       *ebpf.Variable `ebpf:"vxlan_port"`
+	BesideCilium        *ebpf.Variable `ebpf:"beside_cilium"`
+	ChainedCluster      *ebpf.Variable `ebpf:"chained_cluster"`
+	FlowsEnabled        *ebpf.Variable `ebpf:"flows_enabled"`
+	GatewayUid          *ebpf.Variable `ebpf:"gateway_uid"`
+	MasqueradeFirstPort *ebpf.Variable `ebpf:"masquerade_first_port"`
+	MasqueradePorts     *ebpf.Variable `ebpf:"masquerade_ports"`
+	NatFirstPort        *ebpf.Variable `ebpf:"nat_first_port"`
+	NatPorts            *ebpf.Variable `ebpf:"nat_ports"`
+	NodeAddress         *ebpf.Variable `ebpf:"node_address"`
+	NodeOther           *ebpf.Variable `ebpf:"node_other"`
+	NumberedCluster     *ebpf.Variable `ebpf:"numbered_cluster"`
+	OwnCluster          *ebpf.Variable `ebpf:"own_cluster"`
+	PodSideAddress      *ebpf.Variable `ebpf:"pod_side_address"`
+	PodSideOther        *ebpf.Variable `ebpf:"pod_side_other"`
+	TunnelIfindex       *ebpf.Variable `ebpf:"tunnel_ifindex"`
+	UnderlayIfindex     *ebpf.Variable `ebpf:"underlay_ifindex"`
+	VxlanPort           *ebpf.Variable `ebpf:"vxlan_port"`
 }
 
 // outsidePrograms contains all programs after they have been loaded into the kernel.

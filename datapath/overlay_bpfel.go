@@ -16,77 +16,82 @@ import (
 //
 // Used for safe lookups in a Collection or CollectionSpec.
 const (
-	overlayMapAddressLeases    = "address_leases"
-	overlayMapAddresses        = "addresses"
-	overlayMapAliasRanges      = "alias_ranges"
-	overlayMapAliases          = "aliases"
-	overlayMapBackends         = "backends"
-	overlayMapBalancerProgram  = "balancer_program"
-	overlayMapClusterSlots     = "cluster_slots"
-	overlayMapCutWork          = "cut_work"
-	overlayMapDrops            = "drops"
-	overlayMapEarly            = "early"
-	overlayMapEarlyWork        = "early_work"
-	overlayMapEchoAnswers      = "echo_answers"
-	overlayMapEndpoints        = "endpoints"
-	overlayMapFlowCounters     = "flow_counters"
-	overlayMapFlowDatagrams    = "flow_datagrams"
-	overlayMapFlowDnsWork      = "flow_dns_work"
-	overlayMapFlowEvents       = "flow_events"
-	overlayMapFlowLimits       = "flow_limits"
-	overlayMapFlowTable        = "flow_table"
-	overlayMapFlowWork         = "flow_work"
-	overlayMapFlows            = "flows"
-	overlayMapFormerIdentities = "former_identities"
-	overlayMapFragmented       = "fragmented"
-	overlayMapFrontends        = "frontends"
-	overlayMapGatewayIps       = "gateway_ips"
-	overlayMapGatewayListeners = "gateway_listeners"
-	overlayMapGatewayPorts     = "gateway_ports"
-	overlayMapGatewayUsed      = "gateway_used"
-	overlayMapHiddenSockets    = "hidden_sockets"
-	overlayMapL7Addresses      = "l7_addresses"
-	overlayMapL7Fallbacks      = "l7_fallbacks"
-	overlayMapL7Listeners      = "l7_listeners"
-	overlayMapL7Targets        = "l7_targets"
-	overlayMapLearned          = "learned"
-	overlayMapLearnedCounts    = "learned_counts"
-	overlayMapMaglev           = "maglev"
-	overlayMapNat              = "nat"
-	overlayMapNatWork          = "nat_work"
-	overlayMapNodeActivity     = "node_activity"
-	overlayMapNodes            = "nodes"
-	overlayMapOutsideFrontends = "outside_frontends"
-	overlayMapOutsideUsed      = "outside_used"
-	overlayMapOwnAddresses     = "own_addresses"
-	overlayMapPeerExports      = "peer_exports"
-	overlayMapPeerScopes       = "peer_scopes"
-	overlayMapPolicyPrograms   = "policy_programs"
-	overlayMapServices         = "services"
-	overlayMapSessions         = "sessions"
-	overlayMapSightings        = "sightings"
-	overlayMapSlots            = "slots"
-	overlayMapSources          = "sources"
-	overlayMapSplits           = "splits"
-	overlayMapTranslations     = "translations"
-	overlayProgFromOverlay     = "from_overlay"
-	overlayProgToOverlay       = "to_overlay"
-	overlayVarBesideCilium     = "beside_cilium"
-	overlayVarChainedCluster   = "chained_cluster"
-	overlayVarFlowsEnabled     = "flows_enabled"
-	overlayVarGatewayUid       = "gateway_uid"
-	overlayVarNatFirstPort     = "nat_first_port"
-	overlayVarNatPorts         = "nat_ports"
-	overlayVarNoTransit        = "no_transit"
-	overlayVarNodeAddress      = "node_address"
-	overlayVarNodeOther        = "node_other"
-	overlayVarNumberedCluster  = "numbered_cluster"
-	overlayVarOwnCluster       = "own_cluster"
-	overlayVarPodSideAddress   = "pod_side_address"
-	overlayVarPodSideOther     = "pod_side_other"
-	overlayVarTunnelIfindex    = "tunnel_ifindex"
-	overlayVarUnderlayIfindex  = "underlay_ifindex"
-	overlayVarVxlanPort        = "vxlan_port"
+	overlayMapAddressLeases       = "address_leases"
+	overlayMapAddresses           = "addresses"
+	overlayMapAliasRanges         = "alias_ranges"
+	overlayMapAliases             = "aliases"
+	overlayMapBackends            = "backends"
+	overlayMapBalancerProgram     = "balancer_program"
+	overlayMapClusterSlots        = "cluster_slots"
+	overlayMapCutWork             = "cut_work"
+	overlayMapDrops               = "drops"
+	overlayMapEarly               = "early"
+	overlayMapEarlyWork           = "early_work"
+	overlayMapEchoAnswers         = "echo_answers"
+	overlayMapEndpoints           = "endpoints"
+	overlayMapFlowCounters        = "flow_counters"
+	overlayMapFlowDatagrams       = "flow_datagrams"
+	overlayMapFlowDnsWork         = "flow_dns_work"
+	overlayMapFlowEvents          = "flow_events"
+	overlayMapFlowLimits          = "flow_limits"
+	overlayMapFlowTable           = "flow_table"
+	overlayMapFlowWork            = "flow_work"
+	overlayMapFlows               = "flows"
+	overlayMapFormerIdentities    = "former_identities"
+	overlayMapFragmented          = "fragmented"
+	overlayMapFrontends           = "frontends"
+	overlayMapGatewayIps          = "gateway_ips"
+	overlayMapGatewayListeners    = "gateway_listeners"
+	overlayMapGatewayPorts        = "gateway_ports"
+	overlayMapGatewayUsed         = "gateway_used"
+	overlayMapHiddenSockets       = "hidden_sockets"
+	overlayMapL7Addresses         = "l7_addresses"
+	overlayMapL7Fallbacks         = "l7_fallbacks"
+	overlayMapL7Listeners         = "l7_listeners"
+	overlayMapL7Targets           = "l7_targets"
+	overlayMapLearned             = "learned"
+	overlayMapLearnedCounts       = "learned_counts"
+	overlayMapMaglev              = "maglev"
+	overlayMapMasqueradeQueue     = "masquerade_queue"
+	overlayMapMasquerades         = "masquerades"
+	overlayMapNat                 = "nat"
+	overlayMapNatWork             = "nat_work"
+	overlayMapNodeActivity        = "node_activity"
+	overlayMapNodes               = "nodes"
+	overlayMapOutsideFrontends    = "outside_frontends"
+	overlayMapOutsideUsed         = "outside_used"
+	overlayMapOwnAddresses        = "own_addresses"
+	overlayMapPeerExports         = "peer_exports"
+	overlayMapPeerScopes          = "peer_scopes"
+	overlayMapPolicyPrograms      = "policy_programs"
+	overlayMapServices            = "services"
+	overlayMapSessions            = "sessions"
+	overlayMapSightings           = "sightings"
+	overlayMapSlots               = "slots"
+	overlayMapSources             = "sources"
+	overlayMapSplits              = "splits"
+	overlayMapTranslations        = "translations"
+	overlayMapUnmasqueraded       = "unmasqueraded"
+	overlayProgFromOverlay        = "from_overlay"
+	overlayProgToOverlay          = "to_overlay"
+	overlayVarBesideCilium        = "beside_cilium"
+	overlayVarChainedCluster      = "chained_cluster"
+	overlayVarFlowsEnabled        = "flows_enabled"
+	overlayVarGatewayUid          = "gateway_uid"
+	overlayVarMasqueradeFirstPort = "masquerade_first_port"
+	overlayVarMasqueradePorts     = "masquerade_ports"
+	overlayVarNatFirstPort        = "nat_first_port"
+	overlayVarNatPorts            = "nat_ports"
+	overlayVarNoTransit           = "no_transit"
+	overlayVarNodeAddress         = "node_address"
+	overlayVarNodeOther           = "node_other"
+	overlayVarNumberedCluster     = "numbered_cluster"
+	overlayVarOwnCluster          = "own_cluster"
+	overlayVarPodSideAddress      = "pod_side_address"
+	overlayVarPodSideOther        = "pod_side_other"
+	overlayVarTunnelIfindex       = "tunnel_ifindex"
+	overlayVarUnderlayIfindex     = "underlay_ifindex"
+	overlayVarVxlanPort           = "vxlan_port"
 )
 
 // loadOverlay returns the embedded CollectionSpec for overlay.
@@ -175,6 +180,8 @@ type overlayMapSpecs struct {
 	Learned          *ebpf.MapSpec `ebpf:"learned"`
 	LearnedCounts    *ebpf.MapSpec `ebpf:"learned_counts"`
 	Maglev           *ebpf.MapSpec `ebpf:"maglev"`
+	MasqueradeQueue  *ebpf.MapSpec `ebpf:"masquerade_queue"`
+	Masquerades      *ebpf.MapSpec `ebpf:"masquerades"`
 	Nat              *ebpf.MapSpec `ebpf:"nat"`
 	NatWork          *ebpf.MapSpec `ebpf:"nat_work"`
 	NodeActivity     *ebpf.MapSpec `ebpf:"node_activity"`
@@ -192,28 +199,31 @@ type overlayMapSpecs struct {
 	Sources          *ebpf.MapSpec `ebpf:"sources"`
 	Splits           *ebpf.MapSpec `ebpf:"splits"`
 	Translations     *ebpf.MapSpec `ebpf:"translations"`
+	Unmasqueraded    *ebpf.MapSpec `ebpf:"unmasqueraded"`
 }
 
 // overlayVariableSpecs contains global variables before they are loaded into the kernel.
 //
 // It can be passed ebpf.CollectionSpec.Assign.
 type overlayVariableSpecs struct {
-	BesideCilium    *ebpf.VariableSpec `ebpf:"beside_cilium"`
-	ChainedCluster  *ebpf.VariableSpec `ebpf:"chained_cluster"`
-	FlowsEnabled    *ebpf.VariableSpec `ebpf:"flows_enabled"`
-	GatewayUid      *ebpf.VariableSpec `ebpf:"gateway_uid"`
-	NatFirstPort    *ebpf.VariableSpec `ebpf:"nat_first_port"`
-	NatPorts        *ebpf.VariableSpec `ebpf:"nat_ports"`
-	NoTransit       *ebpf.VariableSpec `ebpf:"no_transit"`
-	NodeAddress     *ebpf.VariableSpec `ebpf:"node_address"`
-	NodeOther       *ebpf.VariableSpec `ebpf:"node_other"`
-	NumberedCluster *ebpf.VariableSpec `ebpf:"numbered_cluster"`
-	OwnCluster      *ebpf.VariableSpec `ebpf:"own_cluster"`
-	PodSideAddress  *ebpf.VariableSpec `ebpf:"pod_side_address"`
-	PodSideOther    *ebpf.VariableSpec `ebpf:"pod_side_other"`
-	TunnelIfindex   *ebpf.VariableSpec `ebpf:"tunnel_ifindex"`
-	UnderlayIfindex *ebpf.VariableSpec `ebpf:"underlay_ifindex"`
-	VxlanPort       *ebpf.VariableSpec `ebpf:"vxlan_port"`
+	BesideCilium        *ebpf.VariableSpec `ebpf:"beside_cilium"`
+	ChainedCluster      *ebpf.VariableSpec `ebpf:"chained_cluster"`
+	FlowsEnabled        *ebpf.VariableSpec `ebpf:"flows_enabled"`
+	GatewayUid          *ebpf.VariableSpec `ebpf:"gateway_uid"`
+	MasqueradeFirstPort *ebpf.VariableSpec `ebpf:"masquerade_first_port"`
+	MasqueradePorts     *ebpf.VariableSpec `ebpf:"masquerade_ports"`
+	NatFirstPort        *ebpf.VariableSpec `ebpf:"nat_first_port"`
+	NatPorts            *ebpf.VariableSpec `ebpf:"nat_ports"`
+	NoTransit           *ebpf.VariableSpec `ebpf:"no_transit"`
+	NodeAddress         *ebpf.VariableSpec `ebpf:"node_address"`
+	NodeOther           *ebpf.VariableSpec `ebpf:"node_other"`
+	NumberedCluster     *ebpf.VariableSpec `ebpf:"numbered_cluster"`
+	OwnCluster          *ebpf.VariableSpec `ebpf:"own_cluster"`
+	PodSideAddress      *ebpf.VariableSpec `ebpf:"pod_side_address"`
+	PodSideOther        *ebpf.VariableSpec `ebpf:"pod_side_other"`
+	TunnelIfindex       *ebpf.VariableSpec `ebpf:"tunnel_ifindex"`
+	UnderlayIfindex     *ebpf.VariableSpec `ebpf:"underlay_ifindex"`
+	VxlanPort           *ebpf.VariableSpec `ebpf:"vxlan_port"`
 }
 
 // overlayObjects contains all objects after they have been loaded into the kernel.
@@ -272,6 +282,8 @@ type overlayMaps struct {
 	Learned          *ebpf.Map `ebpf:"learned"`
 	LearnedCounts    *ebpf.Map `ebpf:"learned_counts"`
 	Maglev           *ebpf.Map `ebpf:"maglev"`
+	MasqueradeQueue  *ebpf.Map `ebpf:"masquerade_queue"`
+	Masquerades      *ebpf.Map `ebpf:"masquerades"`
 	Nat              *ebpf.Map `ebpf:"nat"`
 	NatWork          *ebpf.Map `ebpf:"nat_work"`
 	NodeActivity     *ebpf.Map `ebpf:"node_activity"`
@@ -289,6 +301,7 @@ type overlayMaps struct {
 	Sources          *ebpf.Map `ebpf:"sources"`
 	Splits           *ebpf.Map `ebpf:"splits"`
 	Translations     *ebpf.Map `ebpf:"translations"`
+	Unmasqueraded    *ebpf.Map `ebpf:"unmasqueraded"`
 }
 
 func (m *overlayMaps) Close() error {
@@ -329,6 +342,8 @@ func (m *overlayMaps) Close() error {
 		m.Learned,
 		m.LearnedCounts,
 		m.Maglev,
+		m.MasqueradeQueue,
+		m.Masquerades,
 		m.Nat,
 		m.NatWork,
 		m.NodeActivity,
@@ -346,6 +361,7 @@ func (m *overlayMaps) Close() error {
 		m.Sources,
 		m.Splits,
 		m.Translations,
+		m.Unmasqueraded,
 	)
 }
 
@@ -353,22 +369,24 @@ func (m *overlayMaps) Close() error {
 //
 // It can be passed to loadOverlayObjects or ebpf.CollectionSpec.LoadAndAssign.
 type overlayVariables struct {
-	BesideCilium    *ebpf.Variable `ebpf:"beside_cilium"`
-	ChainedCluster  *ebpf.Variable `ebpf:"chained_cluster"`
-	FlowsEnabled    *ebpf.Variable `ebpf:"flows_enabled"`
-	GatewayUid      *ebpf.Variable `ebpf:"gateway_uid"`
-	NatFirstPort    *ebpf.Variable `ebpf:"nat_first_port"`
-	NatPorts        *ebpf.Variable `ebpf:"nat_ports"`
-	NoTransit       *ebpf.Variable `ebpf:"no_transit"`
-	NodeAddress     *ebpf.Variable `ebpf:"node_address"`
-	NodeOther       *ebpf.Variable `ebpf:"node_other"`
-	NumberedCluster *ebpf.Variable `ebpf:"numbered_cluster"`
-	OwnCluster      *ebpf.Variable `ebpf:"own_cluster"`
-	PodSideAddress  *ebpf.Variable `ebpf:"pod_side_address"`
-	PodSideOther    *ebpf.Variable `ebpf:"pod_side_other"`
-	TunnelIfindex   *ebpf.Variable `ebpf:"tunnel_ifindex"`
-	UnderlayIfindex *ebpf.Variable `ebpf:"underlay_ifindex"`
-	VxlanPort       *ebpf.Variable `ebpf:"vxlan_port"`
+	BesideCilium        *ebpf.Variable `ebpf:"beside_cilium"`
+	ChainedCluster      *ebpf.Variable `ebpf:"chained_cluster"`
+	FlowsEnabled        *ebpf.Variable `ebpf:"flows_enabled"`
+	GatewayUid          *ebpf.Variable `ebpf:"gateway_uid"`
+	MasqueradeFirstPort *ebpf.Variable `ebpf:"masquerade_first_port"`
+	MasqueradePorts     *ebpf.Variable `ebpf:"masquerade_ports"`
+	NatFirstPort        *ebpf.Variable `ebpf:"nat_first_port"`
+	NatPorts            *ebpf.Variable `ebpf:"nat_ports"`
+	NoTransit           *ebpf.Variable `ebpf:"no_transit"`
+	NodeAddress         *ebpf.Variable `ebpf:"node_address"`
+	NodeOther           *ebpf.Variable `ebpf:"node_other"`
+	NumberedCluster     *ebpf.Variable `ebpf:"numbered_cluster"`
+	OwnCluster          *ebpf.Variable `ebpf:"own_cluster"`
+	PodSideAddress      *ebpf.Variable `ebpf:"pod_side_address"`
+	PodSideOther        *ebpf.Variable `ebpf:"pod_side_other"`
+	TunnelIfindex       *ebpf.Variable `ebpf:"tunnel_ifindex"`
+	UnderlayIfindex     *ebpf.Variable `ebpf:"underlay_ifindex"`
+	VxlanPort           *ebpf.Variable `ebpf:"vxlan_port"`
 }
 
 // overlayPrograms contains all programs after they have been loaded into the kernel.

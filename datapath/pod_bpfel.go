@@ -16,72 +16,80 @@ import (
 //
 // Used for safe lookups in a Collection or CollectionSpec.
 const (
-	podMapAddresses        = "addresses"
-	podMapAliasRanges      = "alias_ranges"
-	podMapAliases          = "aliases"
-	podMapBackends         = "backends"
-	podMapBalancerProgram  = "balancer_program"
-	podMapClusterSlots     = "cluster_slots"
-	podMapDrops            = "drops"
-	podMapEchoAnswers      = "echo_answers"
-	podMapEndpoints        = "endpoints"
-	podMapFlowCounters     = "flow_counters"
-	podMapFlowDatagrams    = "flow_datagrams"
-	podMapFlowDnsWork      = "flow_dns_work"
-	podMapFlowEvents       = "flow_events"
-	podMapFlowLimits       = "flow_limits"
-	podMapFlowTable        = "flow_table"
-	podMapFlowWork         = "flow_work"
-	podMapFlows            = "flows"
-	podMapFormerIdentities = "former_identities"
-	podMapFragmented       = "fragmented"
-	podMapFrontends        = "frontends"
-	podMapGatewayIps       = "gateway_ips"
-	podMapGatewayListeners = "gateway_listeners"
-	podMapGatewayPorts     = "gateway_ports"
-	podMapGatewayUsed      = "gateway_used"
-	podMapHiddenSockets    = "hidden_sockets"
-	podMapL7Addresses      = "l7_addresses"
-	podMapL7Fallbacks      = "l7_fallbacks"
-	podMapL7Listeners      = "l7_listeners"
-	podMapL7Targets        = "l7_targets"
-	podMapLearned          = "learned"
-	podMapMaglev           = "maglev"
-	podMapNat              = "nat"
-	podMapNatWork          = "nat_work"
-	podMapNodeActivity     = "node_activity"
-	podMapNodes            = "nodes"
-	podMapOutsideFrontends = "outside_frontends"
-	podMapOutsideUsed      = "outside_used"
-	podMapOwnAddresses     = "own_addresses"
-	podMapPeerExports      = "peer_exports"
-	podMapPeerScopes       = "peer_scopes"
-	podMapPolicyPrograms   = "policy_programs"
-	podMapPolicySockets    = "policy_sockets"
-	podMapRedirectsUsed    = "redirects_used"
-	podMapServices         = "services"
-	podMapSessions         = "sessions"
-	podMapSightings        = "sightings"
-	podMapSlots            = "slots"
-	podMapSources          = "sources"
-	podMapSplits           = "splits"
-	podMapTranslations     = "translations"
-	podProgFromPod         = "from_pod"
-	podVarBesideCilium     = "beside_cilium"
-	podVarChainedCluster   = "chained_cluster"
-	podVarFlowsEnabled     = "flows_enabled"
-	podVarGatewayUid       = "gateway_uid"
-	podVarNatFirstPort     = "nat_first_port"
-	podVarNatPorts         = "nat_ports"
-	podVarNodeAddress      = "node_address"
-	podVarNodeOther        = "node_other"
-	podVarNumberedCluster  = "numbered_cluster"
-	podVarOwnCluster       = "own_cluster"
-	podVarPodSideAddress   = "pod_side_address"
-	podVarPodSideOther     = "pod_side_other"
-	podVarTunnelIfindex    = "tunnel_ifindex"
-	podVarUnderlayIfindex  = "underlay_ifindex"
-	podVarVxlanPort        = "vxlan_port"
+	podMapAddresses           = "addresses"
+	podMapAliasRanges         = "alias_ranges"
+	podMapAliases             = "aliases"
+	podMapBackends            = "backends"
+	podMapBalancerProgram     = "balancer_program"
+	podMapClusterSlots        = "cluster_slots"
+	podMapDrops               = "drops"
+	podMapEchoAnswers         = "echo_answers"
+	podMapEndpoints           = "endpoints"
+	podMapFlowCounters        = "flow_counters"
+	podMapFlowDatagrams       = "flow_datagrams"
+	podMapFlowDnsWork         = "flow_dns_work"
+	podMapFlowEvents          = "flow_events"
+	podMapFlowLimits          = "flow_limits"
+	podMapFlowTable           = "flow_table"
+	podMapFlowWork            = "flow_work"
+	podMapFlows               = "flows"
+	podMapFormerIdentities    = "former_identities"
+	podMapFragmented          = "fragmented"
+	podMapFrontends           = "frontends"
+	podMapGatewayIps          = "gateway_ips"
+	podMapGatewayListeners    = "gateway_listeners"
+	podMapGatewayPorts        = "gateway_ports"
+	podMapGatewayUsed         = "gateway_used"
+	podMapHiddenSockets       = "hidden_sockets"
+	podMapL7Addresses         = "l7_addresses"
+	podMapL7Fallbacks         = "l7_fallbacks"
+	podMapL7Listeners         = "l7_listeners"
+	podMapL7Targets           = "l7_targets"
+	podMapLearned             = "learned"
+	podMapMaglev              = "maglev"
+	podMapMasqueradeQueue     = "masquerade_queue"
+	podMapMasquerades         = "masquerades"
+	podMapNat                 = "nat"
+	podMapNatWork             = "nat_work"
+	podMapNodeActivity        = "node_activity"
+	podMapNodes               = "nodes"
+	podMapOutsideFrontends    = "outside_frontends"
+	podMapOutsideUsed         = "outside_used"
+	podMapOwnAddresses        = "own_addresses"
+	podMapPeerExports         = "peer_exports"
+	podMapPeerScopes          = "peer_scopes"
+	podMapPolicyPrograms      = "policy_programs"
+	podMapPolicySockets       = "policy_sockets"
+	podMapRedirectsUsed       = "redirects_used"
+	podMapServices            = "services"
+	podMapSessions            = "sessions"
+	podMapSightings           = "sightings"
+	podMapSlots               = "slots"
+	podMapSources             = "sources"
+	podMapSplits              = "splits"
+	podMapTranslations        = "translations"
+	podMapUnmasqueraded       = "unmasqueraded"
+	podProgFromPod            = "from_pod"
+	podVarBesideCilium        = "beside_cilium"
+	podVarChainedCluster      = "chained_cluster"
+	podVarFlowsEnabled        = "flows_enabled"
+	podVarGatewayUid          = "gateway_uid"
+	podVarMasqueradeFirstPort = "masquerade_first_port"
+	podVarMasqueradePodMtu    = "masquerade_pod_mtu"
+	podVarMasqueradePorts     = "masquerade_ports"
+	podVarMasqueradeSource4   = "masquerade_source4"
+	podVarMasqueradeSource6   = "masquerade_source6"
+	podVarNatFirstPort        = "nat_first_port"
+	podVarNatPorts            = "nat_ports"
+	podVarNodeAddress         = "node_address"
+	podVarNodeOther           = "node_other"
+	podVarNumberedCluster     = "numbered_cluster"
+	podVarOwnCluster          = "own_cluster"
+	podVarPodSideAddress      = "pod_side_address"
+	podVarPodSideOther        = "pod_side_other"
+	podVarTunnelIfindex       = "tunnel_ifindex"
+	podVarUnderlayIfindex     = "underlay_ifindex"
+	podVarVxlanPort           = "vxlan_port"
 )
 
 // loadPod returns the embedded CollectionSpec for pod.
@@ -164,6 +172,8 @@ type podMapSpecs struct {
 	L7Targets        *ebpf.MapSpec `ebpf:"l7_targets"`
 	Learned          *ebpf.MapSpec `ebpf:"learned"`
 	Maglev           *ebpf.MapSpec `ebpf:"maglev"`
+	MasqueradeQueue  *ebpf.MapSpec `ebpf:"masquerade_queue"`
+	Masquerades      *ebpf.MapSpec `ebpf:"masquerades"`
 	Nat              *ebpf.MapSpec `ebpf:"nat"`
 	NatWork          *ebpf.MapSpec `ebpf:"nat_work"`
 	NodeActivity     *ebpf.MapSpec `ebpf:"node_activity"`
@@ -183,27 +193,33 @@ type podMapSpecs struct {
 	Sources          *ebpf.MapSpec `ebpf:"sources"`
 	Splits           *ebpf.MapSpec `ebpf:"splits"`
 	Translations     *ebpf.MapSpec `ebpf:"translations"`
+	Unmasqueraded    *ebpf.MapSpec `ebpf:"unmasqueraded"`
 }
 
 // podVariableSpecs contains global variables before they are loaded into the kernel.
 //
 // It can be passed ebpf.CollectionSpec.Assign.
 type podVariableSpecs struct {
-	BesideCilium    *ebpf.VariableSpec `ebpf:"beside_cilium"`
-	ChainedCluster  *ebpf.VariableSpec `ebpf:"chained_cluster"`
-	FlowsEnabled    *ebpf.VariableSpec `ebpf:"flows_enabled"`
-	GatewayUid      *ebpf.VariableSpec `ebpf:"gateway_uid"`
-	NatFirstPort    *ebpf.VariableSpec `ebpf:"nat_first_port"`
-	NatPorts        *ebpf.VariableSpec `ebpf:"nat_ports"`
-	NodeAddress     *ebpf.VariableSpec `ebpf:"node_address"`
-	NodeOther       *ebpf.VariableSpec `ebpf:"node_other"`
-	NumberedCluster *ebpf.VariableSpec `ebpf:"numbered_cluster"`
-	OwnCluster      *ebpf.VariableSpec `ebpf:"own_cluster"`
-	PodSideAddress  *ebpf.VariableSpec `ebpf:"pod_side_address"`
-	PodSideOther    *ebpf.VariableSpec `ebpf:"pod_side_other"`
-	TunnelIfindex   *ebpf.VariableSpec `ebpf:"tunnel_ifindex"`
-	UnderlayIfindex *ebpf.VariableSpec `ebpf:"underlay_ifindex"`
-	VxlanPort       *ebpf.VariableSpec `ebpf:"vxlan_port"`
+	BesideCilium        *ebpf.VariableSpec `ebpf:"beside_cilium"`
+	ChainedCluster      *ebpf.VariableSpec `ebpf:"chained_cluster"`
+	FlowsEnabled        *ebpf.VariableSpec `ebpf:"flows_enabled"`
+	GatewayUid          *ebpf.VariableSpec `ebpf:"gateway_uid"`
+	MasqueradeFirstPort *ebpf.VariableSpec `ebpf:"masquerade_first_port"`
+	MasqueradePodMtu    *ebpf.VariableSpec `ebpf:"masquerade_pod_mtu"`
+	MasqueradePorts     *ebpf.VariableSpec `ebpf:"masquerade_ports"`
+	MasqueradeSource4   *ebpf.VariableSpec `ebpf:"masquerade_source4"`
+	MasqueradeSource6   *ebpf.VariableSpec `ebpf:"masquerade_source6"`
+	NatFirstPort        *ebpf.VariableSpec `ebpf:"nat_first_port"`
+	NatPorts            *ebpf.VariableSpec `ebpf:"nat_ports"`
+	NodeAddress         *ebpf.VariableSpec `ebpf:"node_address"`
+	NodeOther           *ebpf.VariableSpec `ebpf:"node_other"`
+	NumberedCluster     *ebpf.VariableSpec `ebpf:"numbered_cluster"`
+	OwnCluster          *ebpf.VariableSpec `ebpf:"own_cluster"`
+	PodSideAddress      *ebpf.VariableSpec `ebpf:"pod_side_address"`
+	PodSideOther        *ebpf.VariableSpec `ebpf:"pod_side_other"`
+	TunnelIfindex       *ebpf.VariableSpec `ebpf:"tunnel_ifindex"`
+	UnderlayIfindex     *ebpf.VariableSpec `ebpf:"underlay_ifindex"`
+	VxlanPort           *ebpf.VariableSpec `ebpf:"vxlan_port"`
 }
 
 // podObjects contains all objects after they have been loaded into the kernel.
@@ -257,6 +273,8 @@ type podMaps struct {
 	L7Targets        *ebpf.Map `ebpf:"l7_targets"`
 	Learned          *ebpf.Map `ebpf:"learned"`
 	Maglev           *ebpf.Map `ebpf:"maglev"`
+	MasqueradeQueue  *ebpf.Map `ebpf:"masquerade_queue"`
+	Masquerades      *ebpf.Map `ebpf:"masquerades"`
 	Nat              *ebpf.Map `ebpf:"nat"`
 	NatWork          *ebpf.Map `ebpf:"nat_work"`
 	NodeActivity     *ebpf.Map `ebpf:"node_activity"`
@@ -276,6 +294,7 @@ type podMaps struct {
 	Sources          *ebpf.Map `ebpf:"sources"`
 	Splits           *ebpf.Map `ebpf:"splits"`
 	Translations     *ebpf.Map `ebpf:"translations"`
+	Unmasqueraded    *ebpf.Map `ebpf:"unmasqueraded"`
 }
 
 func (m *podMaps) Close() error {
@@ -311,6 +330,8 @@ func (m *podMaps) Close() error {
 		m.L7Targets,
 		m.Learned,
 		m.Maglev,
+		m.MasqueradeQueue,
+		m.Masquerades,
 		m.Nat,
 		m.NatWork,
 		m.NodeActivity,
@@ -330,6 +351,7 @@ func (m *podMaps) Close() error {
 		m.Sources,
 		m.Splits,
 		m.Translations,
+		m.Unmasqueraded,
 	)
 }
 
@@ -337,21 +359,26 @@ func (m *podMaps) Close() error {
 //
 // It can be passed to loadPodObjects or ebpf.CollectionSpec.LoadAndAssign.
 type podVariables struct {
-	BesideCilium    *ebpf.Variable `ebpf:"beside_cilium"`
-	ChainedCluster  *ebpf.Variable `ebpf:"chained_cluster"`
-	FlowsEnabled    *ebpf.Variable `ebpf:"flows_enabled"`
-	GatewayUid      *ebpf.Variable `ebpf:"gateway_uid"`
-	NatFirstPort    *ebpf.Variable `ebpf:"nat_first_port"`
-	NatPorts        *ebpf.Variable `ebpf:"nat_ports"`
-	NodeAddress     *ebpf.Variable `ebpf:"node_address"`
-	NodeOther       *ebpf.Variable `ebpf:"node_other"`
-	NumberedCluster *ebpf.Variable `ebpf:"numbered_cluster"`
-	OwnCluster      *ebpf.Variable `ebpf:"own_cluster"`
-	PodSideAddress  *ebpf.Variable `ebpf:"pod_side_address"`
-	PodSideOther    *ebpf.Variable `ebpf:"pod_side_other"`
-	TunnelIfindex   *ebpf.Variable `ebpf:"tunnel_ifindex"`
-	UnderlayIfindex *ebpf.Variable `ebpf:"underlay_ifindex"`
-	VxlanPort       *ebpf.Variable `ebpf:"vxlan_port"`
+	BesideCilium        *ebpf.Variable `ebpf:"beside_cilium"`
+	ChainedCluster      *ebpf.Variable `ebpf:"chained_cluster"`
+	FlowsEnabled        *ebpf.Variable `ebpf:"flows_enabled"`
+	GatewayUid          *ebpf.Variable `ebpf:"gateway_uid"`
+	MasqueradeFirstPort *ebpf.Variable `ebpf:"masquerade_first_port"`
+	MasqueradePodMtu    *ebpf.Variable `ebpf:"masquerade_pod_mtu"`
+	MasqueradePorts     *ebpf.Variable `ebpf:"masquerade_ports"`
+	MasqueradeSource4   *ebpf.Variable `ebpf:"masquerade_source4"`
+	MasqueradeSource6   *ebpf.Variable `ebpf:"masquerade_source6"`
+	NatFirstPort        *ebpf.Variable `ebpf:"nat_first_port"`
+	NatPorts            *ebpf.Variable `ebpf:"nat_ports"`
+	NodeAddress         *ebpf.Variable `ebpf:"node_address"`
+	NodeOther           *ebpf.Variable `ebpf:"node_other"`
+	NumberedCluster     *ebpf.Variable `ebpf:"numbered_cluster"`
+	OwnCluster          *ebpf.Variable `ebpf:"own_cluster"`
+	PodSideAddress      *ebpf.Variable `ebpf:"pod_side_address"`
+	PodSideOther        *ebpf.Variable `ebpf:"pod_side_other"`
+	TunnelIfindex       *ebpf.Variable `ebpf:"tunnel_ifindex"`
+	UnderlayIfindex     *ebpf.Variable `ebpf:"underlay_ifindex"`
+	VxlanPort           *ebpf.Variable `ebpf:"vxlan_port"`
 }
 
 // podPrograms contains all programs after they have been loaded into the kernel.

@@ -83,6 +83,9 @@ func newLoader(pinDir string, maps *bpfMaps, flows bool) (*loader, error) {
 		bpfMapPeerScopes:       maps.PeerScopes,
 		bpfMapPeerExports:      maps.PeerExports,
 		bpfMapHiddenSockets:    maps.HiddenSockets,
+		bpfMapMasquerades:      maps.Masquerades,
+		bpfMapMasqueradeQueue:  maps.MasqueradeQueue,
+		bpfMapUnmasqueraded:    maps.Unmasqueraded,
 	}
 	return l.with(nil)
 }

@@ -4,6 +4,7 @@ import (
 	"errors"
 	"fmt"
 	"net/netip"
+	"slices"
 	"testing"
 
 	"causeway/internal/dev/testenv"
@@ -34,6 +35,8 @@ func TestProgramsLoad(t *testing.T) {
 		"policy beside Cilium":   with(loadJudge, "chained_cluster", "numbered_cluster", "beside_cilium"),
 		"numbered overlay":       with(loadOverlay, "numbered_cluster", "no_transit"),
 		"numbered socket":        with(loadSocket, "numbered_cluster"),
+		"masquerading pod":       masquerading(loadPod),
+		"masquerading outside":   masquerading(loadOutside),
 	} {
 		t.Run(name, func(t *testing.T) {
 			spec, err := load()
@@ -55,8 +58,11 @@ func TestProgramsLoad(t *testing.T) {
 					t.Fatal(err)
 				}
 			}
-			for _, m := range spec.Maps {
+			for name, m := range spec.Maps {
 				m.Pinning = ebpf.PinNone
+				if slices.Contains(masqueradeMaps, name) {
+					m.MaxEntries = 1
+				}
 			}
 			loaded, err := ebpf.NewCollection(spec)
 			if refused := (*ebpf.VerifierError)(nil); errors.As(err, &refused) {
@@ -89,6 +95,20 @@ func with(load func() (*ebpf.CollectionSpec, error), names ...string) func() (*e
 			err = spec.Variables[names[i]].Set(uint8(1))
 		}
 		return spec, err
+	}
+}
+
+// masquerading enables an object's code for Config.Masquerade.
+func masquerading(load func() (*ebpf.CollectionSpec, error)) func() (*ebpf.CollectionSpec, error) {
+	return func() (*ebpf.CollectionSpec, error) {
+		spec, err := load()
+		if err != nil {
+			return nil, err
+		}
+		if source := spec.Variables["masquerade_source4"]; source != nil {
+			err = source.Set(netip.MustParseAddr("192.0.2.1").As16())
+		}
+		return spec, errors.Join(err, spec.Variables["masquerade_ports"].Set(uint16(1024)))
 	}
 }
 

@@ -22,6 +22,7 @@
 #include "lib/learned_addresses.h"
 #include "lib/local_redirects.h"
 #include "lib/maglev.h"
+#include "lib/masquerade_table.h"
 #include "lib/nat.h"
 #include "lib/net.h"
 #include "lib/node_activity.h"

@@ -5,14 +5,36 @@
 #include "lib/drops.h"
 #include "lib/external_frontends.h"
 #include "lib/gateway.h"
+#include "lib/host_addresses.h"
 #include "lib/identity.h"
+#include "lib/masquerade_table.h"
 #include "lib/nat_forward.h"
 #include "lib/nat_packet.h"
 #include "lib/nat_reply.h"
 #include "lib/net.h"
+#include "lib/outer_headers.h"
 #include "lib/policy_call.h"
 #include "lib/tunnel.h"
 #include "lib/verdict.h"
+
+/* The first word of a VXLAN header, with only the VNI flag set. */
+#define VXLAN_FLAGS 0x08000000
+
+/* Recognizes this node's tunnel packets over IPv4 without a map lookup. They are most of
+ * its traffic, and need no NAT. */
+__noinline int is_own_vxlan(struct __sk_buff *skb, int sent)
+{
+	const struct iphdr *ip = (void *)(long)skb->data + ETH_HLEN;
+	const struct udphdr *udp = (void *)(ip + 1);
+	const __be32 *flags = (void *)(udp + 1);
+	struct ip_addr own;
+
+	if (skb->protocol != bpf_htons(ETH_P_IP) || (void *)(flags + 1) > (void *)(long)skb->data_end ||
+	    ip->protocol != IPPROTO_UDP || ip->ihl != sizeof(*ip) / 4 || (ip->frag_off & bpf_htons(IP_FRAGMENT)))
+		return false;
+	own = ip_addr_v4(sent ? ip->saddr : ip->daddr);
+	return udp->dest == bpf_htons(vxlan_port) && *flags == bpf_htonl(VXLAN_FLAGS) && ip_addr_is(&own, &node_address);
+}
 
 SEC("tc")
 int from_outside(struct __sk_buff *skb)
@@ -26,8 +48,8 @@ int from_outside(struct __sk_buff *skb)
 			return verdict;
 	}
 	/* A switch floods frames for unknown MACs, so those for other machines can arrive here. */
-	if (!outside_is_used() || skb->pkt_type != PACKET_HOST || packet_has_vlan(skb) || !packet_is_ip(skb) ||
-	    !packet_parse(skb, &p))
+	if (!(masquerade_ports || outside_is_used()) || is_own_vxlan(skb, false) || skb->pkt_type != PACKET_HOST ||
+	    packet_has_vlan(skb) || !packet_is_ip(skb) || !packet_parse(skb, &p))
 		return host_policy_call(skb, INGRESS, IDENTITY_WORLD);
 	host_policy_before_balance(skb, IDENTITY_WORLD);
 	return balance(skb, &p, false, IDENTITY_WORLD, &verdict) ? verdict
@@ -60,7 +82,8 @@ int to_outside(struct __sk_buff *skb)
 	}
 	if (skb->protocol == bpf_htons(ETH_P_ARP) && !packet_has_vlan(skb))
 		arp_hide_virtual(skb);
-	if (!outside_is_used() || packet_has_vlan(skb) || !packet_is_ip(skb) || !packet_parse(skb, &p))
+	if (!outside_is_used() || is_own_vxlan(skb, true) || packet_has_vlan(skb) || !packet_is_ip(skb) ||
+	    !packet_parse(skb, &p))
 		return host_policy_call(skb, EGRESS, 0);
 	if (!nat_host_reply(skb, &p, &link, &reply))
 		return drop(skb, DROP_MALFORMED, EGRESS);

@@ -10,6 +10,7 @@
 #include "lib/host_addresses.h"
 #include "lib/identity.h"
 #include "lib/l7.h"
+#include "lib/masquerade.h"
 #include "lib/nat_reply.h"
 #include "lib/net.h"
 #include "lib/pod_balance.h"
@@ -25,6 +26,17 @@ static __always_inline int to_stack(struct __sk_buff *skb, const struct packet *
 	flow_stats_add(skb, p, EGRESS, src->identity, peer);
 	flow_sent(skb, src->identity, peer);
 	return forwarded(skb, EGRESS, host_policy_call(skb, INGRESS, src->identity));
+}
+
+static __always_inline int to_world(struct __sk_buff *skb, const struct packet *p, const struct endpoint *src)
+{
+	flow_stats_add(skb, p, EGRESS, src->identity, IDENTITY_WORLD);
+	flow_sent(skb, src->identity, IDENTITY_WORLD);
+	if (!masquerade_takes(skb, p))
+		return forwarded(skb, EGRESS, host_policy_call(skb, INGRESS, src->identity));
+	if (masquerade_send(skb) != TC_ACT_REDIRECT)
+		return drop(skb, DROP_MALFORMED, EGRESS);
+	return forwarded(skb, EGRESS, TC_ACT_REDIRECT);
 }
 
 static __always_inline int to_proxy(struct __sk_buff *skb, const struct endpoint *src)
@@ -67,7 +79,7 @@ int from_pod(struct __sk_buff *skb)
 	if ((src->flags & ENDPOINT_POLICY) && mark != MARK_ALLOWED)
 		return policy_call(skb, EGRESS, src->identity);
 
-	if (outside_is_used() && nat_reply(skb, &p, EGRESS, &verdict))
+	if (endpoint_may_serve_nat(src) && outside_is_used() && nat_reply(skb, &p, EGRESS, &verdict))
 		return verdict;
 	if (ip_addr_is(&p.dst, &node_address) || ip_addr_is(&p.dst, &node_other))
 		return to_stack(skb, &p, src, IDENTITY_HOST);
@@ -83,8 +95,7 @@ int from_pod(struct __sk_buff *skb)
 	if ((!address || address->kind == ADDRESS_BLACKHOLE) && gateway_is_virtual(&p.dst))
 		return to_stack(skb, &p, src, IDENTITY_INGRESS);
 	if (!address)
-		/* The host stack routes traffic that leaves the mesh. */
-		return to_stack(skb, &p, src, IDENTITY_WORLD);
+		return to_world(skb, &p, src);
 	switch (address->kind) {
 	case ADDRESS_REMOTE:
 		return send_from_pod(skb, &p, src, address, mark);

@@ -75,6 +75,7 @@ var values = map[string]string{
 	"inspection-ca-secret":     "inspectionCA.secret",
 	"log-level":                "logLevel",
 	"masquerade":               "masquerade.enabled=true",
+	"masquerade-bpf":           "masquerade.bpf=true",
 	"masquerade-exclude":       "masquerade.exclude",
 	"max-addresses":            "limits.addresses",
 	"max-backends":             "limits.backends",

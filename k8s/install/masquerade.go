@@ -14,16 +14,21 @@ type Masquerade struct {
 	Enabled *bool `json:"enabled,omitempty"`
 	// Exclude lists destination CIDRs that have routes to pods and need no SNAT.
 	Exclude []netip.Prefix `json:"exclude,omitempty"`
+	// BPF masquerades TCP in the datapath, which bypasses the nodes' firewalls.
+	BPF bool `json:"bpf,omitempty"`
 }
 
 func (o *Options) checkMasquerade() error {
 	m := o.Masquerade
-	if o.Mode == ModeChained && (m.Enabled != nil || len(m.Exclude) > 0) {
-		return fmt.Errorf("--masquerade and --masquerade-exclude have no effect with --mode %s, "+
+	if o.Mode == ModeChained && (m.Enabled != nil || len(m.Exclude) > 0 || m.BPF) {
+		return fmt.Errorf("--masquerade, --masquerade-bpf and --masquerade-exclude have no effect with --mode %s, "+
 			"because the primary CNI plugin masquerades pod traffic: configure it there", ModeChained)
 	}
 	if m.Enabled != nil && !*m.Enabled && len(m.Exclude) > 0 {
 		return errors.New("--masquerade-exclude has no effect with --masquerade=false: omit one of them")
+	}
+	if m.Enabled != nil && !*m.Enabled && m.BPF {
+		return errors.New("--masquerade-bpf has no effect with --masquerade=false: omit one of them")
 	}
 	for _, p := range m.Exclude {
 		if p != p.Masked() {

@@ -13,9 +13,12 @@ struct endpoint_key {
 
 enum endpoint_flag {
 	ENDPOINT_POLICY = 1, /* its packets are subject to policy; see policy_call.h */
-	/* Programs set the others, on first use: */
+	/* Programs set the next two, on first use: */
 	ENDPOINT_NAT = 2, /* it sends packets to Services; see nat_pods.h */
-	ENDPOINT_SERVES_NAT = 4, /* chained mode: it has external clients; see nat_forward.h */
+	ENDPOINT_SERVES_NAT = 4, /* it has external clients; see nat_forward.h */
+	/* It was added under programs that set ENDPOINT_SERVES_NAT in CNI mode too, which
+	 * those of release f73770f6 do not. */
+	ENDPOINT_WATCHED = 8,
 };
 
 struct endpoint {
@@ -45,6 +48,12 @@ static __always_inline const struct endpoint *endpoint_lookup(const struct ip_ad
 	};
 
 	return bpf_map_lookup_elem(&endpoints, &key);
+}
+
+/* Reports whether a pod's packets may be replies to external clients. */
+static __always_inline bool endpoint_may_serve_nat(const struct endpoint *ep)
+{
+	return (ep->flags & (ENDPOINT_WATCHED | ENDPOINT_SERVES_NAT)) != ENDPOINT_WATCHED;
 }
 
 static __always_inline void endpoint_set_flag(const struct endpoint *ep, enum endpoint_flag flag)

@@ -102,7 +102,7 @@ __noinline int flow_stats_count(struct __sk_buff *skb, __u32 header, __u32 direc
 	struct ports ports;
 	__u8 flags;
 
-	if (bpf_skb_load_bytes(skb, at, &ports, sizeof(ports)))
+	if ((protocol == IPPROTO_TCP && tcp_lacks_syn(skb, at)) || bpf_skb_load_bytes(skb, at, &ports, sizeof(ports)))
 		return 0;
 	if (protocol == IPPROTO_TCP) {
 		if (bpf_skb_load_bytes(skb, at + TCP_FLAGS, &flags, sizeof(flags)) ||

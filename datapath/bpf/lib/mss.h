@@ -49,7 +49,8 @@ __noinline int mss_lower(struct __sk_buff *skb, __u32 tcp, __u32 max)
 	__u8 flags[2];
 	__u32 at, end;
 
-	if (bpf_skb_load_bytes(skb, tcp + TCP_FLAGS_OFFSET, flags, sizeof(flags)) || !(flags[1] & TCP_SYN))
+	if (tcp_lacks_syn(skb, tcp) || bpf_skb_load_bytes(skb, tcp + TCP_FLAGS_OFFSET, flags, sizeof(flags)) ||
+	    !(flags[1] & TCP_SYN))
 		return 0;
 	at = tcp + sizeof(struct tcphdr);
 	end = tcp + (flags[0] >> 4) * 4;

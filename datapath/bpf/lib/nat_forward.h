@@ -16,6 +16,8 @@
 #include "host_addresses.h"
 #include "identity.h"
 #include "l7.h"
+#include "masquerade_conntrack.h"
+#include "masquerade_table.h"
 #include "nat.h"
 #include "nat_conntrack.h"
 #include "nat_packet.h"
@@ -91,8 +93,9 @@ static __always_inline int to_remote_backend(struct __sk_buff *skb, const struct
 	return send_to_node(skb, p, node, sender, fit, INGRESS);
 }
 
+/* Translates a packet and forwards it. serves is false for a reply to a masqueraded pod. */
 static __always_inline int to_backend(struct __sk_buff *skb, const struct packet *p, const struct nat_packet *n,
-				      bool tunneled, __u32 sender, const struct nat_tuple *to)
+				      bool tunneled, __u32 sender, const struct nat_tuple *to, bool serves)
 {
 	const struct endpoint *ep = endpoint_lookup(&to->dst);
 
@@ -100,21 +103,21 @@ static __always_inline int to_backend(struct __sk_buff *skb, const struct packet
 		return to_remote_backend(skb, p, n, tunneled, sender, to);
 	if (nat_translate(skb, n, to))
 		return drop(skb, DROP_MALFORMED, INGRESS);
-	if (ep && chained_cluster)
+	if (ep && serves)
 		endpoint_set_flag(ep, ENDPOINT_SERVES_NAT);
 	return ep ? endpoint_deliver(skb, p, ep, sender, INGRESS) : forwarded(skb, INGRESS, PASS);
 }
 
-/* Forwards a packet for a frontend to a backend, with its sender's identity, and sets
- * *verdict. If tunneled is set, replies return through the tunnel. Returns false for
- * any other packet. */
+/* Forwards a packet for a frontend to a backend, with its sender's identity, or a reply
+ * to a masqueraded pod, and sets *verdict. If tunneled is set, replies return through the
+ * tunnel. Returns false for any other packet. */
 static __always_inline bool balance(struct __sk_buff *skb, const struct packet *p, bool tunneled, __u32 sender,
 				    int *verdict)
 {
 	struct nat_work *work = nat_scratch();
-	const struct frontend *frontend;
+	const struct frontend *frontend = NULL;
 	struct nat_packet *n;
-	struct nat *client;
+	struct nat *client = NULL;
 	enum nat_kind kind;
 	int reason;
 
@@ -134,20 +137,25 @@ static __always_inline bool balance(struct __sk_buff *skb, const struct packet *
 	}
 	if (kind != NAT_PACKET)
 		return false;
-	frontend = outside_lookup(&n->tuple.dst, n->tuple.dport, n->tuple.protocol);
-	if (!frontend)
-		return false;
+	/* From here on, frontend is NULL only for such a reply. */
+	if (tunneled || !masquerade_ports || !masquerade_find_reply()) {
+		frontend = outside_lookup(&n->tuple.dst, n->tuple.dport, n->tuple.protocol);
+		if (!frontend)
+			return false;
+	}
 	if (p->fragment && !tunneled && n->ports && work->fragment.early) {
 		early_replay(skb, &work->fragment.key);
 		*verdict = TC_ACT_SHOT; /* It has been reinjected. */
 		return true;
 	}
 	work->sender = sender;
-	client = bpf_map_lookup_elem(&nat, &n->tuple);
-	if (is_reply_to_host(client) || nat_stays_delegated(frontend, n, client))
-		return false;
-	if (nat_continue(skb, frontend, n, client, &work->to, work->link)) {
-		*verdict = to_backend(skb, p, n, tunneled, sender, &work->to);
+	if (frontend) {
+		client = bpf_map_lookup_elem(&nat, &n->tuple);
+		if (is_reply_to_host(client) || nat_stays_delegated(frontend, n, client))
+			return false;
+	}
+	if (!frontend || nat_continue(skb, frontend, n, client, &work->to, work->link)) {
+		*verdict = to_backend(skb, p, n, tunneled, sender, &work->to, frontend);
 		return true;
 	}
 	if (n->quoted)
@@ -166,6 +174,6 @@ static __always_inline bool balance(struct __sk_buff *skb, const struct packet *
 	else if (reason)
 		*verdict = drop(skb, reason, INGRESS);
 	else
-		*verdict = to_backend(skb, p, n, tunneled, sender, &work->to);
+		*verdict = to_backend(skb, p, n, tunneled, sender, &work->to, true);
 	return true;
 }

@@ -46,6 +46,7 @@ struct nat_work {
 	__u32 sender; /* the client's identity, for nat_create */
 	struct nat_tuple to; /* the translated tuple */
 	struct nat entry; /* the entry being written */
+	struct ip_addr next_hop; /* for masquerade.h */
 };
 
 struct {

@@ -94,9 +94,9 @@ static __always_inline int nat_reply_to_pod(struct __sk_buff *skb, const struct 
 	return send_to_node(skb, p, node, IDENTITY_REMOTE_NODE, fit, direction);
 }
 
-/* The priority of a translated reply until it leaves the node, which exempts it from a
- * second lookup. Pods cannot forge it, because the kernel clears their packets'
- * priority. */
+/* The priority of a translated reply or a masqueraded packet until it leaves the node,
+ * which exempts it from a second lookup. Pods cannot forge it, because the kernel
+ * clears their packets' priority. */
 #define REPLY_TAG 0xca000001
 
 /* If the packet is a reply, translates it, sends it to the client and sets *verdict.

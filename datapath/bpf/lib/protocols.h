@@ -43,6 +43,15 @@ struct ports {
 	__be16 dest;
 };
 
+/* Reports whether a TCP packet is certainly no SYN or SYN-ACK. It spares most packets a
+ * helper call, and is false if the header is not in the linear area. */
+static __always_inline bool tcp_lacks_syn(const struct __sk_buff *skb, __u32 offset)
+{
+	const __u8 *flags = (void *)(long)skb->data + (offset & 0x1ff) + TCP_FLAGS;
+
+	return (void *)(flags + 1) <= (void *)(long)skb->data_end && !(*flags & TCP_SYN);
+}
+
 static __always_inline __be16 checksum_fold(__u32 sum)
 {
 	sum = (sum & 0xffff) + (sum >> 16);

@@ -1,0 +1,63 @@
+/* The connections that are masqueraded in BPF; see masquerade.h.
+ *
+ * Each has a forward entry, keyed by the pod's packets, and a reverse entry, keyed by
+ * the replies. They are not in the NAT table, where pods' short connections would
+ * evict idle ones. */
+#pragma once
+
+#include "addresses.h"
+#include "nat.h"
+#include "net.h"
+
+/* Two entries per connection. Preallocated like every LRU map: about 32 MiB. */
+#define MASQUERADES_MAX (256 * 1024)
+#define MASQUERADES_RECENT (16 * 1024)
+
+/* Entries keep time in ticks of 134 ms. */
+#define MASQUERADE_TICK_SHIFT 27
+
+/* The node's source ports, which neither its sockets nor netfilter's NAT use. Without
+ * any, the feature is off. */
+volatile const __u16 masquerade_first_port = 0;
+volatile const __u16 masquerade_ports = 0;
+
+struct masquerade {
+	struct ip_addr address; /* forward: the next hop; reverse: the pod's address */
+	__u32 tick; /* forward: when the route was looked up; reverse: of the last packet */
+	__be16 port; /* forward: the node's; reverse: the pod's */
+	/* The reverse entry's state. Bytes and not bits, because two CPUs write them. */
+	__u8 answered, pod_closed, remote_closed, reset;
+	__u8 queued; /* it is in masquerade_queue */
+	__u8 pad[5];
+};
+
+/* Forward keys are in the space NAT_POD_REQUESTS, so no external packet matches them. */
+struct {
+	__uint(type, BPF_MAP_TYPE_LRU_HASH);
+	__uint(max_entries, MASQUERADES_MAX);
+	__type(key, struct nat_tuple);
+	__type(value, struct masquerade);
+	__uint(pinning, LIBBPF_PIN_BY_NAME);
+} masquerades SEC(".maps");
+
+/* The reverse keys of the connections that have opened or closed most recently. One that
+ * leaves the queue is deleted unless it is established. So the table needs no agent to
+ * clean it, and evicts only if it is full of established connections. */
+struct {
+	__uint(type, BPF_MAP_TYPE_QUEUE);
+	__uint(max_entries, MASQUERADES_RECENT);
+	__type(value, struct nat_tuple);
+	__uint(pinning, LIBBPF_PIN_BY_NAME);
+} masquerade_queue SEC(".maps");
+
+#define UNMASQUERADED_MAX 4096
+
+/* The destinations that are left to the host stack. */
+struct {
+	__uint(type, BPF_MAP_TYPE_LPM_TRIE);
+	__uint(max_entries, UNMASQUERADED_MAX);
+	__uint(map_flags, BPF_F_NO_PREALLOC);
+	__type(key, struct address_key);
+	__type(value, __u8);
+	__uint(pinning, LIBBPF_PIN_BY_NAME);
+} unmasqueraded SEC(".maps");

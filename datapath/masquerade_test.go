@@ -1,0 +1,216 @@
+package datapath_test
+
+import (
+	"errors"
+	"fmt"
+	"net"
+	"net/netip"
+	"path/filepath"
+	"strings"
+	"testing"
+	"time"
+
+	"github.com/cilium/ebpf"
+	"github.com/vishvananda/netlink"
+	"golang.org/x/sys/unix"
+
+	"causeway/datapath"
+	"causeway/internal/dev/testenv"
+	"causeway/tunnel"
+)
+
+// world is a node that masquerades in BPF, and a server behind a router. The
+// server has no route to the pods.
+type world struct {
+	*node
+	pod    *pod
+	router externalHost
+	server namespace
+	at     netip.AddrPort
+}
+
+// Netfilter masquerades to the ports from this one on, and BPF to lower ones.
+const firstNetfilterPort = 32768
+
+func newWorld(t *testing.T, opts options) *world {
+	t.Helper()
+	m := newOutsideMesh(t, opts, 1)
+	w := &world{node: m.nodes[0], router: newClient(t, m), server: newNamespace(t)}
+	gateway := netip.MustParsePrefix("198.51.100.1/24")
+	if opts.underlay6 {
+		gateway = netip.MustParsePrefix("2001:db8::1/64")
+	}
+	w.at = netip.AddrPortFrom(gateway.Addr().Next(), 7080)
+	assign := func(name string, a netip.Addr) {
+		link, err := netlink.LinkByName(name)
+		must(t, err)
+		must(t, netlink.AddrAdd(link, &netlink.Addr{
+			IPNet: ipNet(netip.PrefixFrom(a, gateway.Bits())), Flags: unix.IFA_F_NODAD,
+		}))
+		up(t, name)
+	}
+	w.router.ns.do(t, func() {
+		must(t, netlink.LinkAdd(&netlink.Veth{
+			LinkAttrs: attrs("far"), PeerName: "eth0", PeerNamespace: netlink.NsFd(int(w.server.handle)),
+		}))
+		assign("far", gateway.Addr())
+		sysctl(t, "net/ipv4/ip_forward", "1")
+		sysctl(t, "net/ipv6/conf/all/forwarding", "1")
+	})
+	w.server.do(t, func() {
+		assign("eth0", w.at.Addr())
+		must(t, netlink.RouteAdd(&netlink.Route{Dst: hostRoute(w.row.Address), Gw: gateway.Addr().AsSlice()}))
+	})
+	awaitReady(t, w.router.ns, w.server)
+	w.server.do(t, func() { serveIdentifyOn(t, w.at) })
+	w.ns.do(t, func() {
+		sysctl(t, "net/ipv6/conf/all/forwarding", "1")
+		must(t, netlink.RouteAdd(&netlink.Route{Dst: ipNet(gateway.Masked()), Gw: w.router.addr.AsSlice()}))
+		firewall, err := tunnel.NewFirewall(tunnel.FirewallConfig{VXLANPort: tunnel.DefaultPort, PodLinks: "cw"})
+		must(t, err)
+		defer firewall.Close()
+		must(t, firewall.Ensure())
+	})
+	w.restart(&datapath.Masquerade{})
+	w.pod = w.addPod(300)
+	return w
+}
+
+func hostRoute(a netip.Addr) *net.IPNet { return ipNet(netip.PrefixFrom(a, a.BitLen())) }
+
+func (w *world) restart(m *datapath.Masquerade) {
+	must(w.mesh.t, w.dp.Close())
+	w.config.Masquerade = m
+	w.load()
+}
+
+// connect opens a connection from a pod, and checks who has masqueraded it.
+func (w *world) connect(t *testing.T, from *pod, network string, inBPF bool) net.Conn {
+	t.Helper()
+	got, conn := externalHost{ns: from.ns}.ask(t, network, w.at)
+	t.Cleanup(func() { conn.Close() })
+	if got.from.Addr() != w.row.Address || got.from.Port() < firstNetfilterPort != inBPF {
+		t.Errorf("the server sees %s as %s; want address %s, and masquerading in BPF: %t",
+			conn.LocalAddr(), got.from, w.row.Address, inBPF)
+	}
+	return conn
+}
+
+func TestMasqueradeInBPF(t *testing.T) {
+	eachFamily(t, func(t *testing.T, opts options) {
+		w := newWorld(t, opts)
+		conn := w.connect(t, w.pod, "tcp", true)
+		exchange(t, conn, 4<<20)
+		w.connect(t, w.pod, "udp", false)
+
+		t.Run("a closed port", func(t *testing.T) {
+			if _, err := w.pod.ns.dial(t, "tcp", netip.AddrPortFrom(w.at.Addr(), 9)); !errors.Is(err, unix.ECONNREFUSED) {
+				t.Errorf("got %v, want a refused connection", err)
+			}
+		})
+		t.Run("two pods with one port", func(t *testing.T) {
+			other := w.addPod(301)
+			port := conn.LocalAddr().(*net.TCPAddr).Port
+			other.ns.do(t, func() { sysctl(t, "net/ipv4/ip_local_port_range", portsFrom(port, 1)) })
+			exchange(t, w.connect(t, other, "tcp", true), 1000)
+			exchange(t, conn, 1000)
+		})
+		t.Run("an ICMP error lowers the MTU", func(t *testing.T) {
+			w.router.ns.do(t, func() {
+				must(t, netlink.RouteAdd(&netlink.Route{
+					Dst: hostRoute(w.at.Addr()), LinkIndex: linkIndex(t, "far"), MTU: 1300, MTULock: true,
+				}))
+			})
+			exchange(t, w.connect(t, w.pod, "tcp", true), 1<<20)
+		})
+		t.Run("the host's routes apply", func(t *testing.T) {
+			open := w.connect(t, w.pod, "tcp", true)
+			route := &netlink.Route{Dst: hostRoute(w.at.Addr()), Type: unix.RTN_BLACKHOLE}
+			w.ns.do(t, func() { must(t, netlink.RouteAdd(route)) })
+			defer w.ns.do(t, func() { must(t, netlink.RouteDel(route)) })
+			if w.pod.ns.connects(t, w.at) {
+				t.Error("a new connection ignores the blackhole route")
+			}
+			testenv.Eventually(t, "an open connection follows the route", func() bool {
+				open.SetDeadline(time.Now().Add(200 * time.Millisecond))
+				open.Write([]byte("?"))
+				_, err := open.Read(make([]byte, 1))
+				return err != nil
+			})
+		})
+		t.Run("policy applies", func(t *testing.T) {
+			confined := w.addPod(302)
+			confined.restrict(t, w.pod, 2)
+			if confined.ns.connects(t, w.at) {
+				t.Error("a pod connects against its policy")
+			}
+		})
+		t.Run("restarts", func(t *testing.T) {
+			w.restart(&datapath.Masquerade{Exclude: []netip.Prefix{netip.PrefixFrom(w.at.Addr(), 24).Masked()}})
+			must(t, conn.SetDeadline(time.Now().Add(10*packetTimeout)))
+			exchange(t, conn, 1000)
+			w.connect(t, w.pod, "tcp", false)
+
+			w.restart(nil)
+			before := w.connect(t, w.pod, "tcp", false)
+			w.restart(&datapath.Masquerade{})
+			w.connect(t, w.pod, "tcp", true)
+			exchange(t, before, 1000)
+		})
+	})
+}
+
+func portsFrom(first, count int) string { return fmt.Sprint(first, first+count-1) }
+
+func linkIndex(t *testing.T, name string) int {
+	link, err := net.InterfaceByName(name)
+	if err != nil {
+		t.Error(err)
+		return 0
+	}
+	return link.Index
+}
+
+// Short connections must not fill the table, which would evict idle ones.
+func TestMasqueradeForgetsClosedConnections(t *testing.T) {
+	testenv.Release(t, testenv.Datapath)
+	const connections, recent = 25_000, 16 << 10
+	w := newWorld(t, options{noFlows: true})
+	idle := w.connect(t, w.pod, "tcp", true)
+	w.pod.ns.do(t, func() {
+		sysctl(t, "net/ipv4/ip_local_port_range", portsFrom(2000, 60_000))
+		for i := range connections {
+			// Different destination ports keep the connections from sharing entries.
+			to := netip.AddrPortFrom(w.at.Addr(), uint16(10_000+i))
+			if _, err := net.DialTimeout("tcp", to.String(), packetTimeout); !errors.Is(err, unix.ECONNREFUSED) {
+				t.Errorf("connection %d: %v", i, err)
+				return
+			}
+		}
+	})
+	table, err := ebpf.LoadPinnedMap(filepath.Join(w.config.PinDir, "masquerades"), nil)
+	if err != nil {
+		t.Fatal(err)
+	}
+	defer table.Close()
+	var key, value []byte
+	entries := 0
+	for all := table.Iterate(); all.Next(&key, &value); {
+		entries++
+	}
+	if most := 2 * (recent + 1); entries < recent || entries > most {
+		t.Errorf("the table has %d entries, want %d to %d", entries, recent, most)
+	}
+	must(t, idle.SetDeadline(time.Now().Add(packetTimeout)))
+	exchange(t, idle, 1000)
+}
+
+func TestMasqueradeNeedsFreePorts(t *testing.T) {
+	w := newWorld(t, options{})
+	w.ns.do(t, func() { sysctl(t, "net/ipv4/ip_local_port_range", "1024 60999") })
+	w.restart(&datapath.Masquerade{})
+	w.connect(t, w.pod, "tcp", false)
+	if problems := strings.Join(w.dp.Problems(), "\n"); !strings.Contains(problems, "ip_local_port_range") {
+		t.Errorf("the problems are %q, want the sysctl named", problems)
+	}
+}
