@@ -74,9 +74,9 @@ type Source struct {
 // A watch delivers changes one by one, but their consumers, on this node and
 // all others, process them in batches. Limiting transactions to changeRate per
 // second, with bursts of changeBurst, bounds the cost of heavy churn without
-// delaying an isolated change.
+// delaying an isolated change. Under churn, a change waits for at most 10 ms.
 const (
-	changeRate  = 10
+	changeRate  = 100
 	changeBurst = 20
 )
 
