@@ -63,12 +63,15 @@ func Each[T any](rows Table[T], f func(read statedb.ReadTxn, row T, gone bool) e
 			return reader{}, err
 		}
 		return reader{close: changes.Close, next: func(read statedb.ReadTxn) (<-chan struct{}, error) {
-			batch, more := changes.Next(read)
+			batch, _ := changes.Next(read)
 			for change := range batch {
 				if err := f(read, change.Object.Object, change.Deleted); err != nil {
 					return nil, err
 				}
 			}
+			// The channel that comes with a batch is already closed, which
+			// would cause a second iteration for every change.
+			_, more := changes.Next(read)
 			return more, nil
 		}}, nil
 	}}
