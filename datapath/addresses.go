@@ -22,6 +22,9 @@ type AddressMap struct {
 	// blackholes is nil until it has been set or read from the map. An address
 	// takes precedence over a blackhole with the same prefix.
 	blackholes map[bpfAddressKey]bool
+	// inherited holds the owners of the entries that were found along with the
+	// blackholes, and have been neither updated nor pruned since.
+	inherited map[bpfAddressKey]identity.ClusterID
 }
 
 // Update makes the prefix reachable.
@@ -33,7 +36,10 @@ func (m *AddressMap) Update(_ context.Context, a identity.Address) error {
 	m.mu.Lock()
 	defer m.mu.Unlock()
 	key := toPrefixKey(a.Prefix)
-	if err = m.t.put(key, value); !isFull(err) {
+	if err = m.t.put(key, value); err == nil {
+		m.dropInherited(key)
+	}
+	if !isFull(err) {
 		return err
 	}
 	// Older kernels reject even an update of an existing key in a full trie.
@@ -84,9 +90,40 @@ func (m *AddressMap) Prune(
 	}
 	m.mu.Lock()
 	defer m.mu.Unlock()
-	return m.removeAll(func(k bpfAddressKey, v bpfAddress) bool {
+	err := m.removeAll(func(k bpfAddressKey, v bpfAddress) bool {
 		return !v.blackhole() && !keep[k] && synced(identity.ClusterID(v.Owner))
 	})
+	if err != nil {
+		return err
+	}
+	for key, owner := range m.inherited {
+		if synced(owner) {
+			m.dropInherited(key)
+		}
+	}
+	return nil
+}
+
+// HasInherited reports whether a synced cluster may have an entry from the
+// previous agent that no Update has confirmed.
+func (m *AddressMap) HasInherited(synced func(identity.ClusterID) bool) bool {
+	m.mu.Lock()
+	defer m.mu.Unlock()
+	if m.findBlackholes() != nil {
+		return true // Prune reports the error.
+	}
+	for _, owner := range m.inherited {
+		if synced(owner) {
+			return true
+		}
+	}
+	return false
+}
+
+func (m *AddressMap) dropInherited(key bpfAddressKey) {
+	if delete(m.inherited, key); len(m.inherited) == 0 {
+		m.inherited = nil // a Go map never shrinks
+	}
 }
 
 // SetBlackholes replaces the set of prefixes that are unreachable unless a
@@ -115,14 +152,16 @@ func (m *AddressMap) findBlackholes() (err error) {
 	if m.blackholes != nil {
 		return nil
 	}
-	found := map[bpfAddressKey]bool{}
+	found, others := map[bpfAddressKey]bool{}, map[bpfAddressKey]identity.ClusterID{}
 	for k, v := range m.t.scan(&err) {
 		if v.blackhole() {
 			found[k] = true
+		} else {
+			others[k] = identity.ClusterID(v.Owner)
 		}
 	}
 	if err == nil {
-		m.blackholes = found
+		m.blackholes, m.inherited = found, others
 	}
 	return err
 }

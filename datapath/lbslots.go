@@ -112,10 +112,40 @@ func (b *balancer) write(svc *service) error {
 	return errors.Join(errs...)
 }
 
+// fill writes a new service with all its targets, in three system calls. No
+// frontend leads to it yet, so the slots may be written in any order. After a
+// failure, destroyUnused removes what was written.
+func (b *balancer) fill(svc *service, targets map[backendKey]target) error {
+	n := len(targets)
+	ids, values, slots := make([]uint32, 0, n), make([]bpfBackend, 0, n), make([]bpfSlotKey, 0, n)
+	for _, quarantined := range []bool{false, true} {
+		for key, t := range targets {
+			if t.quarantined != quarantined {
+				continue
+			}
+			t.value.Service = svc.id
+			be := &backend{id: b.newBackendID(), index: len(svc.slots[t.group]), group: t.group, value: t.value, wanted: true}
+			svc.slots[t.group], svc.backends[key] = append(svc.slots[t.group], be), be
+			if !quarantined {
+				svc.active[t.group]++
+			}
+			b.backendIDs.add(be.id)
+			ids, values, slots = append(ids, be.id), append(values, be.value), append(slots, slotKey(svc.id, be.group, be.index))
+		}
+	}
+	if err := b.maps.backends.writeAll(ids, values); err != nil {
+		return err
+	}
+	if err := b.maps.slots.writeAll(slots, ids); err != nil {
+		return err
+	}
+	return b.maps.services.write(svc.id, svc.record())
+}
+
 // add creates a backend for the target and gives it a slot.
 func (b *balancer) add(svc *service, t target) error {
 	be := &backend{id: b.newBackendID(), group: t.group, value: t.value, wanted: true}
-	if err := b.maps.backends.put(be.id, be.value); err != nil {
+	if err := b.maps.backends.write(be.id, be.value); err != nil {
 		return err
 	}
 	if err := b.addSlot(svc, be, t.quarantined); err != nil {
@@ -146,10 +176,10 @@ func (b *balancer) addSlot(svc *service, be *backend, quarantined bool) error {
 			return err
 		}
 	}
-	if err := b.maps.slots.put(slotKey(svc.id, be.group, at), be.id); err != nil {
+	if err := b.maps.slots.write(slotKey(svc.id, be.group, at), be.id); err != nil {
 		return err
 	}
-	if err := b.maps.services.put(svc.id, record); err != nil {
+	if err := b.maps.services.write(svc.id, record); err != nil {
 		return err
 	}
 	be.index = len(slots)

@@ -7,6 +7,8 @@ import (
 	"slices"
 	"testing"
 
+	"github.com/cilium/ebpf"
+
 	"causeway/internal/dev/testenv"
 	"causeway/lb"
 )
@@ -37,6 +39,13 @@ func (m failingMap) Put(key, value any) error {
 		return err
 	}
 	return m.kernelMap.Put(key, value)
+}
+
+func (m failingMap) BatchUpdate(keys, values any, opts *ebpf.BatchOptions) (int, error) {
+	if err := m.budget.spend(); err != nil {
+		return 0, err
+	}
+	return m.kernelMap.BatchUpdate(keys, values, opts)
 }
 
 func (m failingMap) Delete(key any) error {

@@ -39,6 +39,11 @@ type balancer struct {
 	// wanted holds the targets of ports without a frontend. They are not in the
 	// kernel.
 	wanted map[portID]map[backendKey]target
+	// lastPort caches the ID of a port, whose targets usually arrive together.
+	lastPort struct {
+		key lb.PortKey
+		id  portID
+	}
 	// The last IDs allocated. A freed ID is reused only after the counter wraps.
 	lastService, lastBackend uint32
 	backendIDs               idSet
@@ -50,6 +55,14 @@ type balancer struct {
 	sources sourceRanges
 	splits  splitTables
 	maglevs maglevTables
+}
+
+// portID is newPortID with a cache. The caller must hold mu.
+func (b *balancer) portID(k lb.PortKey) portID {
+	if last := &b.lastPort; last.key != k || last.id == 0 {
+		last.key, last.id = k, newPortID(k)
+	}
+	return b.lastPort.id
 }
 
 // frontendID identifies a frontend and the map that holds it.
@@ -175,15 +188,10 @@ func (b *balancer) serviceOf(port portID) (*service, error) {
 	if svc := b.services[port]; svc != nil {
 		return svc, nil
 	}
-	svc := &service{id: b.newServiceID(), port: port, backends: make(map[backendKey]*backend)}
-	if err := b.maps.services.put(svc.id, svc.record()); err != nil {
-		return nil, err
-	}
+	svc := &service{id: b.newServiceID(), port: port, backends: make(map[backendKey]*backend, len(b.wanted[port]))}
 	b.services[port], b.byID[svc.id] = svc, svc
-	for _, t := range b.wanted[port] {
-		if err := b.put(svc, t); err != nil {
-			return nil, errors.Join(err, b.destroyUnused(svc))
-		}
+	if err := b.fill(svc, b.wanted[port]); err != nil {
+		return nil, errors.Join(err, b.destroyUnused(svc))
 	}
 	delete(b.wanted, port)
 	return svc, nil

@@ -14,6 +14,7 @@ import (
 type kernelMap interface {
 	Lookup(key, valueOut any) error
 	Put(key, value any) error
+	BatchUpdate(keys, values any, opts *ebpf.BatchOptions) (int, error)
 	Delete(key any) error
 	Iterate() *ebpf.MapIterator
 	BatchLookup(cursor *ebpf.MapBatchCursor, keysOut, valuesOut any, opts *ebpf.BatchOptions) (int, error)
@@ -65,6 +66,24 @@ func (t *table[K, V]) write(key K, value V) error {
 		return fmt.Errorf("writing map %s: %w", t.name(), err)
 	}
 	t.writes.Add(1)
+	return nil
+}
+
+// writeAll is write for many entries, with one system call. If it fails, some
+// may have been written.
+func (t *table[K, V]) writeAll(keys []K, values []V) error {
+	if len(keys) > 1 {
+		if _, err := t.m.BatchUpdate(keys, values, nil); err == nil {
+			t.writes.Add(uint64(len(keys)))
+			return nil
+		}
+	}
+	// Single writes tell a full map from other errors.
+	for i, key := range keys {
+		if err := t.write(key, values[i]); err != nil {
+			return err
+		}
+	}
 	return nil
 }
 

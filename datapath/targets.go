@@ -23,7 +23,7 @@ func (m *TargetMap) Update(_ context.Context, t lb.Target) error {
 	}
 	m.b.mu.Lock()
 	defer m.b.mu.Unlock()
-	port := newPortID(t.Port)
+	port := m.b.portID(t.Port)
 	for ; want.value.Copy < max(1, t.Copies); want.value.Copy++ {
 		if err := m.b.setTarget(port, want); err != nil {
 			return err
@@ -36,7 +36,24 @@ func (m *TargetMap) Update(_ context.Context, t lb.Target) error {
 func (m *TargetMap) Delete(_ context.Context, t lb.Target) error {
 	m.b.mu.Lock()
 	defer m.b.mu.Unlock()
-	return m.b.deleteCopies(newPortID(t.Port), targetKey(t))
+	return m.b.deleteCopies(m.b.portID(t.Port), targetKey(t))
+}
+
+// HasInherited reports whether a synced cluster has a backend from the previous
+// agent that no Update has confirmed.
+func (m *TargetMap) HasInherited(synced func(identity.ClusterID) bool) bool {
+	m.b.mu.Lock()
+	defer m.b.mu.Unlock()
+	for _, svc := range m.b.services {
+		for _, slots := range svc.slots {
+			for _, be := range slots {
+				if !be.wanted && synced(identity.ClusterID(be.value.Owner)) {
+					return true
+				}
+			}
+		}
+	}
+	return false
 }
 
 // Prune deletes stale targets of synced clusters.

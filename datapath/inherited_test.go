@@ -1,0 +1,89 @@
+package datapath
+
+import (
+	"net/netip"
+	"slices"
+	"testing"
+
+	"causeway/identity"
+	"causeway/lb"
+)
+
+func allSynced(identity.ClusterID) bool  { return true }
+func noneSynced(identity.ClusterID) bool { return false }
+
+// A restarted agent needs a prune only while a synced cluster has entries that
+// it has not written again.
+func TestInheritedTargets(t *testing.T) {
+	m := newTestMaps(t, smallMaps)
+	frontends, targets := newTestBalancer(t, m)
+	kept, stale := testTarget(1, 1, true), testTarget(1, 2, true)
+	must(t, targets.Update(t.Context(), kept))
+	must(t, targets.Update(t.Context(), stale))
+	must(t, frontends.Update(t.Context(), testFrontend(1, 1)))
+	if targets.HasInherited(allSynced) {
+		t.Error("the agent's own targets count as inherited")
+	}
+	_, targets = newTestBalancer(t, m)
+	must(t, targets.Update(t.Context(), kept))
+	if !targets.HasInherited(allSynced) || targets.HasInherited(noneSynced) {
+		t.Error("a stale target must need a prune once its cluster has synced, and no sooner")
+	}
+	must(t, targets.Prune(t.Context(), slices.Values([]lb.Target{kept}), allSynced))
+	if targets.HasInherited(allSynced) {
+		t.Error("a second prune is needed")
+	}
+}
+
+func TestInheritedAddresses(t *testing.T) {
+	m := newTestMaps(t, smallMaps)
+	address := func(prefix string, owner identity.ClusterID) identity.Address {
+		return identity.Address{Prefix: netip.MustParsePrefix(prefix), ClusterID: owner, Local: true}
+	}
+	kept, stale := address("10.1.0.1/32", 1), address("10.2.0.1/32", 2)
+	addresses := &AddressMap{t: &m.addresses}
+	must(t, addresses.Update(t.Context(), kept))
+	must(t, addresses.Update(t.Context(), stale))
+
+	addresses = &AddressMap{t: &m.addresses}
+	first := func(id identity.ClusterID) bool { return id == 1 }
+	if !addresses.HasInherited(first) {
+		t.Error("the previous agent's address needs no prune")
+	}
+	must(t, addresses.Update(t.Context(), kept))
+	if addresses.HasInherited(first) {
+		t.Error("an address that was written again needs a prune")
+	}
+	desired := slices.Values([]identity.Address{kept})
+	must(t, addresses.Prune(t.Context(), desired, first))
+	if !addresses.HasInherited(allSynced) {
+		t.Error("one cluster's prune dropped the need for another's")
+	}
+	must(t, addresses.Prune(t.Context(), desired, allSynced))
+	if addresses.HasInherited(allSynced) {
+		t.Error("a further prune is needed")
+	}
+}
+
+// A new service that could not be written gets all its targets on the next
+// attempt.
+func TestNewServiceSurvivesFailedWrites(t *testing.T) {
+	m, want := newTestMaps(t, smallMaps), serviceWith(2, 2, 1)
+	for writes := range 4 {
+		budget := &writeBudget{left: writes}
+		frontends, targets := newTestBalancer(t, m.withFailures(budget))
+		for _, target := range want {
+			must(t, targets.Update(t.Context(), target))
+		}
+		if err := frontends.Update(t.Context(), testFrontend(1, 1)); (err == nil) != (writes == 3) {
+			t.Fatalf("a new service takes three system calls, but with %d the error is %v", writes, err)
+		}
+		budget.left = 1 << 30
+		must(t, frontends.Update(t.Context(), testFrontend(1, 1)))
+		if diff := compareFrontends(m, oneFrontend, byKey(want)); diff != "" {
+			t.Fatalf("after %d writes: %s", writes, diff)
+		}
+		must(t, frontends.Delete(t.Context(), testFrontend(1, 1)))
+		newTestBalancer(t, m)
+	}
+}
