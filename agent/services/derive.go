@@ -89,6 +89,7 @@ type Deriver struct {
 	dirty         map[lb.Name]struct{}
 	dirtyBackends []lb.Backend
 	dirtyNodes    []identity.NodeName
+	backlog       backlog
 }
 
 // rejectionID identifies one of a service's rejections in refusals.
@@ -138,7 +139,9 @@ func (b *Deriver) SetPolicyFrontends(needed bool) {
 }
 
 // After runs f once all rows currently in the tables have been processed.
-func (b *Deriver) After(ctx context.Context, f func()) { b.follow.After(ctx, f) }
+func (b *Deriver) After(ctx context.Context, f func()) {
+	b.follow.After(ctx, func() { b.afterBacklog(ctx, f) })
+}
 
 // Recheck schedules re-evaluation of all services and their backends. It never
 // blocks.
@@ -185,12 +188,7 @@ func (b *Deriver) inputs() *table.Follow {
 		table.When(func() <-chan struct{} { return b.clusters.released }, b.releaseDrained),
 		table.Each(t.Reaches, b.onReach),
 		table.Each(t.Nodes, b.onNode),
-		table.Each(t.Backends, func(_ statedb.ReadTxn, backend lb.Backend, _ bool) error {
-			if _, whole := b.dirty[backend.Service]; !whole {
-				b.dirtyBackends = append(b.dirtyBackends, backend)
-			}
-			return nil
-		}),
+		table.Each(t.Backends, b.onBackend),
 		table.Each(t.Liveness, func(_ statedb.ReadTxn, l identity.Liveness, _ bool) error {
 			b.dirtyNodes = append(b.dirtyNodes, l.NodeName())
 			return nil
@@ -233,70 +231,21 @@ func (b *Deriver) RunOnly(ctx context.Context, name lb.Name) error {
 	})
 }
 
-// step updates the derived tables after a batch of changes.
-func (b *Deriver) step(read statedb.ReadTxn) (wakeAt time.Time, err error) {
-	now := time.Now()
-	wakeAt = b.uses.expire(now, b.dirty)
-	if next := b.udp.expire(now); wakeAt.IsZero() || !next.IsZero() && next.Before(wakeAt) {
-		wakeAt = next
-	}
-	if len(b.dirty) == 0 && len(b.dirtyBackends) == 0 && len(b.dirtyNodes) == 0 && len(b.udp.dirty) == 0 &&
-		!b.addrsDirty && !b.redirects.dirty {
-		return wakeAt, nil
-	}
-	t := b.tables
-	txn := t.DB.WriteTxn(t.Frontends, t.Routes, t.RoutedPorts, t.Targets)
-	defer txn.Abort()
-	// In key order, which fills the tables' pages in a full sync.
-	for _, name := range slices.SortedFunc(maps.Keys(b.dirty), compareNames) {
-		if err := b.syncService(txn, name); err != nil {
-			return wakeAt, err
-		}
-	}
-	if b.redirects.dirty || b.addrsDirty || len(b.dirty) > 0 {
-		if err := b.syncRedirects(txn); err != nil {
-			return wakeAt, err
-		}
-	}
-	if err := b.recheckFrontends(read, txn); err != nil {
-		return wakeAt, err
-	}
-	for _, backend := range b.dirtyBackends {
-		if err := b.syncBackend(txn, backend); err != nil {
-			return wakeAt, err
-		}
-	}
-	for _, node := range b.dirtyNodes {
-		if err := b.syncQuarantine(txn, node); err != nil {
-			return wakeAt, err
-		}
-	}
-	if err := b.applyHintChanges(txn); err != nil {
-		return wakeAt, err
-	}
-	for id := range b.udp.dirty {
-		if err := b.syncUDPGateway(txn, id); err != nil {
-			return wakeAt, err
-		}
-	}
-	txn.Commit()
-	b.dirty = map[lb.Name]struct{}{} // a cleared map would keep the size of a full sync
-	clear(b.udp.dirty)
-	b.dirtyBackends, b.dirtyNodes = nil, nil
-	return wakeAt, nil
-}
-
-// recheckFrontends updates the frontends of the services that step has not derived, if
-// RecheckAddresses was called. It uses the inputs' snapshot, because txn may have
-// a newer service, whose frontends must not come before its targets.
-func (b *Deriver) recheckFrontends(read statedb.ReadTxn, txn statedb.WriteTxn) error {
+// recheckFrontends updates the frontends of the services that are neither dirty
+// nor derived by this step, if RecheckAddresses was called. It uses the inputs'
+// snapshot, because txn may have a newer service, whose frontends must not come
+// before its targets.
+func (b *Deriver) recheckFrontends(read statedb.ReadTxn, txn statedb.WriteTxn, derived []lb.Name) error {
 	if !b.addrsDirty {
 		return nil
 	}
 	b.addrsDirty = false
 	done := maps.Clone(b.dirty)
+	for _, name := range derived {
+		done[name] = struct{}{}
+	}
 	for service := range b.tables.Services.Objects(read) {
-		if _, ok := done[service.Name]; ok {
+		if _, ok := done[service.Name]; ok || b.stillAllowed(service) {
 			continue
 		}
 		done[service.Name] = struct{}{}
@@ -305,6 +254,14 @@ func (b *Deriver) recheckFrontends(read statedb.ReadTxn, txn statedb.WriteTxn) e
 		}
 	}
 	return nil
+}
+
+// stillAllowed reports whether the guard accepts a declaration's addresses, and did
+// so when the service was last derived.
+func (b *Deriver) stillAllowed(s lb.Service) bool {
+	return len(b.rejected[s.Name]) == 0 && !slices.ContainsFunc(s.ClusterIPs, func(ip netip.Addr) bool {
+		return b.guard != nil && b.guard(s.Cluster, ip) != ""
+	})
 }
 
 func compareNames(a, b lb.Name) int {
@@ -332,11 +289,14 @@ func (b *Deriver) syncQuarantine(txn statedb.WriteTxn, node identity.NodeName) e
 	if !down {
 		delete(b.down, node)
 	}
+	targets := b.tables.Targets
 	for _, row := range b.tables.TargetsAt(txn, node) {
 		if row.Object.NodeDown == down || isDerived(row.Object.Port.Service) {
 			continue
 		}
-		if err := b.putTarget(txn, row.Object, down); err != nil {
+		// An earlier write may have changed the quarantine of this row's tier.
+		row, _, _ = targets.Get(txn, targets.ByKey(table.TargetKey(row.Object)))
+		if err := b.putTarget(txn, row, row.Object, down); err != nil {
 			return err
 		}
 	}
@@ -344,14 +304,14 @@ func (b *Deriver) syncQuarantine(txn statedb.WriteTxn, node identity.NodeName) e
 }
 
 // putTargets writes the targets of backends, which are grouped by cluster and
-// address, and returns their keys.
+// address, and returns their keys. fresh means that the table has none of them.
 //
 // A local EndpointSlice may list a pod that a peer exports too. The peer's entry
 // wins, because it names the node whose failure takes the pod out of service.
 func (b *Deriver) putTargets(
-	txn statedb.WriteTxn, view lb.ServiceView, backends []lb.Backend,
+	txn statedb.WriteTxn, view lb.ServiceView, backends []lb.Backend, fresh bool,
 ) (map[string]struct{}, error) {
-	want := map[string]struct{}{}
+	want := make(map[string]struct{}, len(backends))
 	for _, local := range []bool{false, true} {
 		for at := range lb.ByAddress(backends) {
 			if (at[0].Cluster == b.node.Cluster) != local {
@@ -363,8 +323,12 @@ func (b *Deriver) putTargets(
 					continue
 				}
 				want[key] = struct{}{}
+				var old *table.Row[lb.Target]
+				if !fresh {
+					old, _, _ = b.tables.Targets.Get(txn, b.tables.Targets.ByKey(key))
+				}
 				down := b.tables.Quarantined(txn, identity.NodeName{Cluster: target.Cluster, Node: target.Node})
-				if err := b.putTarget(txn, target, down); err != nil {
+				if err := b.putTarget(txn, old, target, down); err != nil {
 					return nil, err
 				}
 			}
@@ -404,11 +368,22 @@ func (b *Deriver) syncService(txn statedb.WriteTxn, name lb.Name) error {
 	if err := b.syncFrontendsAndRoutes(txn, name, view); err != nil {
 		return err
 	}
-	want, err := b.putTargets(txn, view, t.BackendsOf(txn, name))
-	if err != nil {
+	backends, fresh := t.BackendsOf(txn, name), !b.hasTargets(txn, name)
+	b.backlog.work += 1 + len(backends)
+	want, err := b.putTargets(txn, view, backends, fresh)
+	if err != nil || fresh {
 		return err
 	}
-	return b.pruneTargets(txn, t.TargetsOf(txn, name), want)
+	have := t.TargetsOf(txn, name)
+	b.backlog.work += max(0, len(have)-len(want))
+	return b.pruneTargets(txn, have, want)
+}
+
+func (b *Deriver) hasTargets(txn statedb.ReadTxn, name lb.Name) bool {
+	for range b.tables.EachTargetOf(txn, name) {
+		return true
+	}
+	return false
 }
 
 // syncFrontendsAndRoutes updates the rows that lead to a service's targets:
@@ -430,16 +405,15 @@ func (b *Deriver) syncFrontendsAndRoutes(txn statedb.WriteTxn, name lb.Name, vie
 }
 
 // syncBackend updates the targets at the address of a changed or deleted backend.
-func (b *Deriver) syncBackend(txn statedb.WriteTxn, backend lb.Backend) error {
+func (b *Deriver) syncBackend(txn statedb.WriteTxn, view lb.ServiceView, backend lb.Backend) error {
 	t := b.tables
-	view := b.fullView(txn, backend.Service)
 	var all []lb.Backend
 	for _, declared := range view.Declared {
 		in := backend
 		in.Cluster = declared.Cluster
 		all = append(all, t.BackendsAt(txn, in)...)
 	}
-	want, err := b.putTargets(txn, view, all)
+	want, err := b.putTargets(txn, view, all, false)
 	if err != nil {
 		return err
 	}
@@ -534,8 +508,10 @@ func (b *Deriver) elect(txn statedb.WriteTxn, key lb.FrontendKey) error {
 		return table.Remove(txn, b.tables.Frontends, table.FrontendKey(lb.Frontend{FrontendKey: key}))
 	}
 	winner, losers := lb.Elect(b.node.Cluster, b.claims[key])
-	b.refusals.Clear(winner.Cluster, rejectionKey(winner))
-	delete(b.rejected[winner.ServicePort.Service], rejectionID{winner.Cluster, rejectionKey(winner)})
+	if rejected := b.rejected[winner.ServicePort.Service]; len(rejected) > 0 {
+		b.refusals.Clear(winner.Cluster, rejectionKey(winner))
+		delete(rejected, rejectionID{winner.Cluster, rejectionKey(winner)})
+	}
 	for _, r := range losers {
 		b.rejectFrontend(r.ServicePort.Service, r)
 	}

@@ -20,7 +20,7 @@ func (w TargetsFirst) Update(ctx context.Context, f lb.Frontend) error {
 	for {
 		answers := t.Targets.Answers()
 		waits := false
-		for _, row := range t.TargetsOf(t.DB.ReadTxn(), f.ServicePort.Service) {
+		for row := range t.EachTargetRowOf(t.DB.ReadTxn(), f.ServicePort.Service) {
 			if row.Object.Port != f.ServicePort {
 				continue
 			}

@@ -73,8 +73,8 @@ func (s *tierCounts) add(t lb.Target, n int) {
 func hintsApply(t lb.Target) bool { return tierOf(t) <= tierDrained }
 
 // putTarget writes a target whose node is down or not, and updates the port's
-// other targets if its best tier changes.
-func (b *Deriver) putTarget(txn statedb.WriteTxn, target lb.Target, down bool) error {
+// other targets if its best tier changes. old is its current row, or nil.
+func (b *Deriver) putTarget(txn statedb.WriteTxn, old *table.Row[lb.Target], target lb.Target, down bool) error {
 	b.udp.onTarget(target.Port)
 	s := b.tiers[target.Port]
 	if s == nil {
@@ -82,8 +82,7 @@ func (b *Deriver) putTarget(txn statedb.WriteTxn, target lb.Target, down bool) e
 		b.tiers[target.Port] = s
 	}
 	defer b.pruneTiers(target.Port)
-	before := s.best()
-	old, _, had := b.tables.Targets.Get(txn, b.tables.Targets.ByKey(table.TargetKey(target)))
+	before, had := s.best(), old != nil
 	if target.NodeDown = down; down {
 		b.down[identity.NodeName{Cluster: target.Cluster, Node: target.Node}] = struct{}{}
 	}
@@ -109,8 +108,13 @@ func (b *Deriver) putTarget(txn statedb.WriteTxn, target lb.Target, down bool) e
 		}
 	}
 	target.Quarantined = down || tierOf(target) > after || tierOf(target) == tierDrained && b.clusters.held
-	if _, err := table.Put(txn, b.tables.Targets, target, equal); err != nil || after >= before {
-		return err
+	if !had || old.Object != target {
+		if _, _, err := b.tables.Targets.Insert(txn, table.NewRow(target)); err != nil {
+			return err
+		}
+	}
+	if after >= before {
+		return nil
 	}
 	return b.quarantineTier(txn, target.Port, before, true)
 }

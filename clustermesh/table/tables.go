@@ -324,6 +324,11 @@ func (t *Tables) TargetsOf(txn statedb.ReadTxn, name lb.Name) []*Row[lb.Target] 
 	return rows(t.Targets.Prefix(txn, t.Targets.ByKey(targetsPrefix(name))))
 }
 
+// EachTargetRowOf is TargetsOf as a lazy iterator.
+func (t *Tables) EachTargetRowOf(txn statedb.ReadTxn, name lb.Name) iter.Seq2[*Row[lb.Target], statedb.Revision] {
+	return t.Targets.Prefix(txn, t.Targets.ByKey(targetsPrefix(name)))
+}
+
 // EachTargetOf returns a lazy iterator over a service's targets.
 func (t *Tables) EachTargetOf(txn statedb.ReadTxn, name lb.Name) iter.Seq[lb.Target] {
 	return t.Targets.objectsOf(txn, t.Targets.ByKey(targetsPrefix(name)), matchPrefix)
@@ -343,6 +348,11 @@ func (t *Tables) TargetsOfBackend(txn statedb.ReadTxn, b lb.Backend) []*Row[lb.T
 // TargetsAt lists the targets on a node.
 func (t *Tables) TargetsAt(txn statedb.ReadTxn, node identity.NodeName) []*Row[lb.Target] {
 	return rows(t.Targets.List(txn, t.targetsByNode(node.String())))
+}
+
+// AddressRowsAt lists the addresses on a node.
+func (t *Tables) AddressRowsAt(txn statedb.ReadTxn, node identity.NodeName) []*Row[identity.Address] {
+	return rows(t.Addresses.List(txn, t.addressesByNode(node.String())))
 }
 
 // HasTargetsAt reports whether a node has any target.
