@@ -3,6 +3,9 @@ package agent
 import (
 	"context"
 	"log/slog"
+	"slices"
+
+	"github.com/cilium/statedb"
 
 	"causeway/agent/api"
 	"causeway/agent/reconcile"
@@ -30,18 +33,33 @@ type reconcilersPart struct {
 
 func (p *reconcilersPart) Start(_ context.Context, r *runner) error {
 	d, t, locals := p.datapath.bpf, p.tables, p.routes.locals
+	self := p.node.info.NodeName()
 	addReconciler(p, r, "tunnels", t.Tunnels,
-		reconcile.Chain[identity.Tunnel]{p.encryption.enc, d.Tunnels(), p.routes.kernel}, tunnels.Moved)
-	addReconciler(p, r, "addresses", t.Addresses, d.Addresses(), nil)
-	addReconciler(p, r, "endpoints", t.Endpoints, d.Endpoints(), func(old, now identity.Endpoint) bool {
-		return old.Address != now.Address || old.Address6 != now.Address6
+		reconcile.Chain[identity.Tunnel]{p.encryption.enc, d.Tunnels(), p.routes.kernel},
+		func(c *reconcile.Reconciler[identity.Tunnel]) { c.Moved = tunnels.Moved })
+	addReconciler(p, r, "addresses", t.Addresses, d.Addresses(), func(c *reconcile.Reconciler[identity.Address]) {
+		c.NeedsPrune = d.Addresses().HasInherited
+		c.Urgent = func(read statedb.ReadTxn) []*table.Row[identity.Address] { return t.AddressRowsAt(read, self) }
+	})
+	addReconciler(p, r, "endpoints", t.Endpoints, d.Endpoints(), func(c *reconcile.Reconciler[identity.Endpoint]) {
+		c.Moved = func(old, now identity.Endpoint) bool {
+			return old.Address != now.Address || old.Address6 != now.Address6
+		}
 	})
 	addReconciler(p, r, "frontends", t.Frontends, reconcile.Chain[lb.Frontend]{
 		services.TargetsFirst{Tables: t}, locals, d.Frontends(), locals.Unused(),
 	}, nil)
 	addReconciler(p, r, "targets", t.Targets, reconcile.Chain[lb.Target]{
 		d.Targets(), services.FrontendsFirst{Tables: t, Frontends: d.Frontends()},
-	}, nil)
+	}, func(c *reconcile.Reconciler[lb.Target]) {
+		c.NeedsPrune = d.Targets().HasInherited
+		c.Urgent = func(read statedb.ReadTxn) []*table.Row[lb.Target] {
+			// A quarantine must wait for the targets that take over.
+			return slices.DeleteFunc(t.TargetsAt(read, self), func(row *table.Row[lb.Target]) bool {
+				return row.Object.Quarantined
+			})
+		}
+	})
 	addReconciler(p, r, "publications", t.Publications, &clustermesh.Publisher{
 		Store: p.store.etcd, Node: p.node.info, Assigned: p.clusterID.assigned,
 		NumberTaken: func() { wakeUp(p.nodeNumber.taken) },
@@ -51,13 +69,15 @@ func (p *reconcilersPart) Start(_ context.Context, r *runner) error {
 
 // addReconciler syncs a target with a table. It prunes immediately, to remove the
 // state of clusters that are no longer watched, and again whenever a channel has
-// synced.
+// synced. configure may be nil.
 func addReconciler[T any](
 	p *reconcilersPart, r *runner, name string, rows table.Table[T], target reconcile.Target[T],
-	moved func(old, now T) bool,
+	configure func(*reconcile.Reconciler[T]),
 ) {
 	reconciler := reconcile.New(name, p.tables, rows, target, p.store.channels.IsSynced, p.log)
-	reconciler.Moved = moved
+	if configure != nil {
+		configure(reconciler)
+	}
 	reconciler.Prune()
 	r.reconcilers.OnPrune(reconciler.Prune)
 	r.reconcilers.OnOverflow(reconciler.Overflow)

@@ -88,7 +88,7 @@ func (r *Reconciler[T]) retryOverflow(ctx context.Context) (done []outcome[T]) {
 		if !ok {
 			continue // its deletion is among the next changes
 		}
-		done = append(done, r.update(ctx, row))
+		done = append(done, r.update(ctx, key, row))
 		if done[len(done)-1].err != nil {
 			failures++
 		}

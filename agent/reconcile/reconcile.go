@@ -29,7 +29,7 @@ const (
 
 // statusBatchSize limits the rows whose status has not been written yet. After the
 // first listing a table may have a million changes.
-const statusBatchSize = 4096
+const statusBatchSize = 1024
 
 // Target is the state that a reconciler syncs with a table, such as a BPF map,
 // routes or etcd. Its methods are called from one goroutine and must be
@@ -59,7 +59,15 @@ type Reconciler[T any] struct {
 	// target.
 	Moved   func(old, now T) bool
 	applied map[string]T
-	log     *slog.Logger
+	// Urgent, if set, lists the few rows that must not wait behind a backlog.
+	// It must be safe to apply them before earlier changes of other rows.
+	Urgent func(statedb.ReadTxn) []*table.Row[T]
+	// ahead holds the revisions of the rows that were applied early.
+	ahead map[string]statedb.Revision
+	// NeedsPrune, if set, reports whether the target may have stale entries of
+	// synced clusters. A prune reads the whole table.
+	NeedsPrune func(synced func(identity.ClusterID) bool) bool
+	log        *slog.Logger
 
 	failed map[string]*failure[T]
 	// retried is when failures were last retried.
@@ -117,28 +125,50 @@ func (r *Reconciler[T]) Run(ctx context.Context) error {
 	retry := time.NewTimer(time.Hour)
 	defer retry.Stop()
 	for {
-		batch, more := changes.Next(r.db.ReadTxn())
-		var done []outcome[T]
-		for change := range batch {
-			if done = r.applyChange(ctx, change, done); len(done) == statusBatchSize {
-				r.setStatuses(done)
-				done = done[:0]
-			}
-		}
-		r.setStatuses(done)
+		more := r.applyChanges(ctx, changes)
 		r.recordFailedDeletes()
-		retry.Reset(r.untilRetry())
+		if len(r.failed) > 0 || len(r.overflow.keys) > 0 {
+			retry.Reset(r.untilRetry())
+		} else {
+			retry.Stop()
+		}
 		select {
 		case <-more:
 		case <-retry.C:
 			r.setStatuses(r.retry(ctx))
 			r.setStatuses(r.retryOverflow(ctx))
 		case <-r.prune:
+			r.applyChanges(ctx, changes) // They may show that no prune is needed.
 			r.runPrune(ctx)
 		case <-ctx.Done():
 			return nil
 		}
 	}
+}
+
+// applyChanges applies the changes up to now. It returns a channel that is
+// closed when there are more.
+func (r *Reconciler[T]) applyChanges(ctx context.Context, changes statedb.ChangeIterator[*table.Row[T]]) <-chan struct{} {
+	read := r.db.ReadTxn()
+	batch, _ := changes.Next(read)
+	var done []outcome[T]
+	n := 0
+	for change := range batch {
+		if !r.superseded(change) {
+			done = r.applyChange(ctx, change, done)
+		}
+		if n++; n%statusBatchSize == 0 {
+			r.setStatuses(done)
+			done = done[:0]
+			r.applyUrgent(ctx)
+		}
+	}
+	r.setStatuses(done)
+	r.ahead = nil // The next batch is at least as new as those rows.
+
+	// The channel that comes with a batch is already closed.
+	_, more := changes.Next(read)
+	return more
 }
 
 // outcome is the result of applying a row.
@@ -163,11 +193,10 @@ func (r *Reconciler[T]) applyChange(
 		// old entry, or deletes it if the row has moved.
 		delete(r.failed, key)
 	}
-	return append(done, r.update(ctx, row))
+	return append(done, r.update(ctx, key, row))
 }
 
-func (r *Reconciler[T]) update(ctx context.Context, row *table.Row[T]) outcome[T] {
-	key := r.table.Key(row.Object)
+func (r *Reconciler[T]) update(ctx context.Context, key string, row *table.Row[T]) outcome[T] {
 	err := r.deleteIfMoved(ctx, key, row.Object)
 	if err == nil {
 		err = r.target.Update(ctx, row.Object)
@@ -280,7 +309,7 @@ func (r *Reconciler[T]) retry(ctx context.Context) []outcome[T] {
 			delete(r.failed, key)
 			continue
 		}
-		done = append(done, r.update(ctx, row))
+		done = append(done, r.update(ctx, key, row))
 	}
 	if len(r.failed) < before {
 		r.retrySoon(now)
@@ -329,7 +358,11 @@ func (r *Reconciler[T]) runPrune(ctx context.Context) {
 	}
 	synced := func(id identity.ClusterID) bool { return settled[id] }
 	desired := func(yield func(T) bool) { r.table.Objects(r.db.ReadTxn())(yield) }
-	err, text := r.target.Prune(ctx, desired, synced), ""
+	var err error
+	if r.NeedsPrune == nil || r.NeedsPrune(synced) {
+		err = r.target.Prune(ctx, desired, synced)
+	}
+	text := ""
 	if err != nil {
 		r.log.Warn("failed to remove stale entries; will retry", "error", err)
 		text = fmt.Sprintf("stale %s remain: %v", r.name, err)
