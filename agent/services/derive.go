@@ -363,19 +363,23 @@ func (b *Deriver) View(txn statedb.ReadTxn, name lb.Name) lb.ServiceView {
 
 // syncService updates all derived rows of a service.
 func (b *Deriver) syncService(txn statedb.WriteTxn, name lb.Name) error {
+	return b.syncServiceFrom(txn, txn, name)
+}
+
+// syncServiceFrom reads the service's current targets from before, which must have
+// the same as txn. A scan of txn would flush its buffered writes.
+func (b *Deriver) syncServiceFrom(before statedb.ReadTxn, txn statedb.WriteTxn, name lb.Name) error {
 	t := b.tables
 	view := b.fullView(txn, name)
 	if err := b.syncFrontendsAndRoutes(txn, name, view); err != nil {
 		return err
 	}
-	backends, fresh := t.BackendsOf(txn, name), !b.hasTargets(txn, name)
-	b.backlog.work += 1 + len(backends)
-	want, err := b.putTargets(txn, view, backends, fresh)
-	if err != nil || fresh {
+	backends, have := t.BackendsOf(txn, name), t.TargetsOf(before, name)
+	b.backlog.work += 1 + max(len(backends), len(have))
+	want, err := b.putTargets(txn, view, backends, len(have) == 0)
+	if err != nil {
 		return err
 	}
-	have := t.TargetsOf(txn, name)
-	b.backlog.work += max(0, len(have)-len(want))
 	return b.pruneTargets(txn, have, want)
 }
 

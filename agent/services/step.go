@@ -93,7 +93,7 @@ func (b *Deriver) step(read statedb.ReadTxn) (wakeAt time.Time, err error) {
 }
 
 func (b *Deriver) syncChanges(read statedb.ReadTxn, txn statedb.WriteTxn) error {
-	derived, err := b.syncDirty(txn)
+	derived, err := b.syncDirty(read, txn)
 	if err != nil {
 		return err
 	}
@@ -131,8 +131,9 @@ func (b *Deriver) syncChanges(read statedb.ReadTxn, txn statedb.WriteTxn) error 
 	return nil
 }
 
-// syncDirty derives dirty services up to stepWork, and returns their names.
-func (b *Deriver) syncDirty(txn statedb.WriteTxn) (derived []lb.Name, err error) {
+// syncDirty derives dirty services up to stepWork, and returns their names. It
+// must be the first writer in txn, so that read has the same targets.
+func (b *Deriver) syncDirty(read statedb.ReadTxn, txn statedb.WriteTxn) (derived []lb.Name, err error) {
 	q := &b.backlog
 	for q.work = 0; len(b.dirty) > 0 && q.work < stepWork; {
 		if len(q.queue) == 0 {
@@ -150,7 +151,7 @@ func (b *Deriver) syncDirty(txn statedb.WriteTxn) (derived []lb.Name, err error)
 		if delete(b.dirty, name); len(b.dirty) == 0 {
 			b.dirty = map[lb.Name]struct{}{} // an empty map would keep the size of a full sync
 		}
-		if err := b.syncService(txn, name); err != nil {
+		if err := b.syncServiceFrom(read, txn, name); err != nil {
 			return nil, err
 		}
 		derived = append(derived, name)
