@@ -86,10 +86,16 @@ func (p *gossipPart) follower(cluster string) *clustermesh.Follower {
 	return nil
 }
 
+// nodesPausePerNode is the minimum time between two lists of nodes for gossip, per
+// node. Each list costs time in proportion to the mesh, so without the pause a
+// burst of changes, such as the first sync, would cost quadratic time.
+const nodesPausePerNode = 50 * time.Microsecond
+
 // follow passes the known nodes and this node's publications to gossip.
 func (p *gossipPart) follow(ctx context.Context) error {
 	t := p.tables
 	moved, complete := true, false
+	var notBefore time.Time
 	follow := table.NewFollow(t,
 		table.Each(t.Nodes, func(statedb.ReadTxn, identity.Node, bool) error {
 			moved = true
@@ -105,13 +111,15 @@ func (p *gossipPart) follow(ctx context.Context) error {
 		}),
 	)
 	return follow.Run(ctx, func(read statedb.ReadTxn) (again time.Time, err error) {
-		if moved {
-			var nodes []identity.Node
+		if moved && time.Now().Before(notBefore) {
+			again = notBefore
+		} else if moved {
+			nodes := make([]identity.Node, 0, t.Nodes.NumObjects(read))
 			for row := range t.Nodes.All(read) {
 				nodes = append(nodes, row.Object)
 			}
 			p.member.SetNodes(nodes)
-			moved = false
+			moved, notBefore = false, time.Now().Add(time.Duration(len(nodes))*nodesPausePerNode)
 		}
 		if complete {
 			p.member.Complete()

@@ -1,6 +1,7 @@
 package agent
 
 import (
+	"maps"
 	"reflect"
 	"slices"
 	"sync"
@@ -24,6 +25,8 @@ type livenessWriter struct {
 	clusters       []identity.Reach
 	accused        pathcheck.Accusations
 	verdicts       map[identity.NodeName]pathcheck.Verdict
+	// stale is true if the liveness table may differ from the reports.
+	stale bool
 	// onAccused, if non-nil, receives gossip's accusations after each report.
 	onAccused func(pathcheck.Accusations)
 
@@ -32,8 +35,11 @@ type livenessWriter struct {
 }
 
 func (l *livenessWriter) setGossip(nodes []identity.Liveness, clusters []identity.Reach) {
+	accused := pathcheck.Accused(l.self, nodes, clusters)
 	l.update(func() {
-		l.nodes, l.clusters, l.accused = nodes, clusters, pathcheck.Accused(l.self, nodes, clusters)
+		// Most reports only change a cluster's RTT.
+		l.stale = l.stale || !slices.Equal(nodes, l.nodes) || !maps.Equal(accused, l.accused)
+		l.nodes, l.clusters, l.accused = nodes, clusters, accused
 		if l.onAccused != nil {
 			l.onAccused(l.accused)
 		}
@@ -41,7 +47,7 @@ func (l *livenessWriter) setGossip(nodes []identity.Liveness, clusters []identit
 }
 
 func (l *livenessWriter) setVerdicts(verdicts map[identity.NodeName]pathcheck.Verdict) {
-	l.update(func() { l.verdicts = verdicts })
+	l.update(func() { l.verdicts, l.stale = verdicts, true })
 }
 
 // notify sets the receiver of gossip's accusations. Call it before gossip runs.
@@ -52,7 +58,7 @@ func (l *livenessWriter) notify(f func(pathcheck.Accusations)) {
 }
 
 func (l *livenessWriter) setRevoked(nodes []identity.Liveness) {
-	l.update(func() { l.revoked = nodes })
+	l.update(func() { l.revoked, l.stale = nodes, true })
 }
 
 // update changes the reports, and writes the tables.
@@ -60,7 +66,7 @@ func (l *livenessWriter) update(change func()) {
 	l.updating.Lock()
 	defer l.updating.Unlock()
 	change()
-	err := l.write(withRevoked(pathcheck.Merge(l.nodes, l.accused, l.verdicts), l.revoked), l.clusters)
+	err := l.write()
 	l.mu.Lock()
 	defer l.mu.Unlock()
 	l.problem = ""
@@ -69,17 +75,22 @@ func (l *livenessWriter) update(change func()) {
 	}
 }
 
-func (l *livenessWriter) write(nodes []identity.Liveness, clusters []identity.Reach) error {
+func (l *livenessWriter) write() error {
 	t := l.tables
 	txn := t.DB.WriteTxn(t.Liveness, t.Reaches)
 	defer txn.Abort()
-	if err := replace(txn, t.Liveness, nodes); err != nil {
-		return err
+	if l.stale {
+		nodes := withRevoked(pathcheck.Merge(l.nodes, l.accused, l.verdicts), l.revoked)
+		if err := replace(txn, t.Liveness, nodes, func(a, b identity.Liveness) bool { return a == b }); err != nil {
+			return err
+		}
 	}
-	if err := replace(txn, t.Reaches, clusters); err != nil {
+	sameReach := func(a, b identity.Reach) bool { return reflect.DeepEqual(a, b) }
+	if err := replace(txn, t.Reaches, l.clusters, sameReach); err != nil {
 		return err
 	}
 	txn.Commit()
+	l.stale = false
 	return nil
 }
 
@@ -109,13 +120,16 @@ func withRevoked(nodes, revoked []identity.Liveness) []identity.Liveness {
 }
 
 // replace sets the contents of a table to objects.
-func replace[T any](txn statedb.WriteTxn, rows table.Table[T], objects []T) error {
-	want := map[string]struct{}{}
+func replace[T any](txn statedb.WriteTxn, rows table.Table[T], objects []T, equal func(a, b T) bool) error {
+	want := make(map[string]struct{}, len(objects))
 	for _, o := range objects {
 		want[rows.Key(o)] = struct{}{}
-		if _, err := table.Put(txn, rows, o, func(a, b T) bool { return reflect.DeepEqual(a, b) }); err != nil {
+		if _, err := table.Put(txn, rows, o, equal); err != nil {
 			return err
 		}
+	}
+	if rows.NumObjects(txn) == len(want) {
+		return nil
 	}
 	for row := range rows.All(txn) {
 		if _, ok := want[rows.Key(row.Object)]; ok {

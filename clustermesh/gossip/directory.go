@@ -18,6 +18,14 @@ type directory struct {
 	all   []identity.Node
 	nodes map[identity.NodeName]identity.Node
 	local []identity.NodeName
+	// byCluster names the nodes of each cluster, and addresses holds their IPs.
+	// With them, periodic work does not visit the whole mesh.
+	byCluster map[string][]identity.NodeName
+	addresses map[netip.Addr]bool
+	// speakers caches defaultSpeakers.
+	speakers map[string][]identity.NodeName
+	// version counts the rebuilds.
+	version uint64
 	// olderNodes is true if one of nodes cannot open sealed entries.
 	olderNodes bool
 	// admitted may be read without Gossip.mu.
@@ -46,14 +54,15 @@ func (dir *directory) rebuild() {
 	}
 	a.indirect, a.standIns = map[string]bool{}, map[identity.NodeName]netip.Addr{}
 	clear(dir.nodes)
-	dir.local, dir.olderNodes = nil, false
+	dir.byCluster, dir.speakers = map[string][]identity.NodeName{}, map[string][]identity.NodeName{}
+	dir.addresses, dir.olderNodes = make(map[netip.Addr]bool, len(dir.all)), false
+	dir.version++
 	for _, n := range dir.all {
-		if n.Cluster == dir.cfg.Self.Cluster {
-			dir.local = append(dir.local, n.NodeName())
-		}
 		a.addresses[n.Address] = true
 		if dir.inMesh(n.Cluster) {
 			dir.nodes[n.NodeName()], a.nodes[n.NodeName()] = n, n.OwnAddress()
+			dir.byCluster[n.Cluster] = append(dir.byCluster[n.Cluster], n.NodeName())
+			dir.addresses[n.Address] = true
 			dir.olderNodes = dir.olderNodes || !n.Scopes
 		}
 		if n.Path.Indirect() {
@@ -61,7 +70,17 @@ func (dir *directory) rebuild() {
 		}
 	}
 	a.nodes[dir.cfg.Self] = dir.cfg.Address
+	dir.local = dir.byCluster[dir.cfg.Self.Cluster]
 	dir.admitted.Store(a)
+}
+
+// defaultSpeakers returns the nodes that would be a cluster's speakers if all
+// were alive and had no zone.
+func (dir *directory) defaultSpeakers(cluster string) []identity.NodeName {
+	if _, cached := dir.speakers[cluster]; !cached {
+		dir.speakers[cluster] = speakersOf(dir.byCluster[cluster])
+	}
+	return dir.speakers[cluster]
 }
 
 // inMesh reports whether cluster is the local cluster or a peer. Messages from
@@ -99,12 +118,7 @@ func (dir *directory) knownAddress(address string) bool {
 	if err != nil || at.Port() != dir.cfg.Port && at.Port() != dir.cfg.MeshPort {
 		return false
 	}
-	for _, n := range dir.nodes {
-		if n.Address == at.Addr() {
-			return true
-		}
-	}
-	return false
+	return dir.addresses[at.Addr()]
 }
 
 // ownAddress returns this node's reply address in a pool.

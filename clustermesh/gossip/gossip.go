@@ -65,7 +65,8 @@ type Config struct {
 	// cluster. A withdrawn entry may have no value. If Shows is nil, only peers
 	// without a scope see entries. It must not block.
 	Shows func(export scope.Namespaces, e Entry) bool
-	// Changed receives all rows whenever one changes. Calls are serialized.
+	// Changed receives all rows whenever one changes, and must not modify them.
+	// Calls are serialized.
 	Changed func([]identity.Liveness, []identity.Reach)
 	// OwnView, if not nil, returns a node's row with the findings of this node's
 	// own probes, for Overview. It must not block.

@@ -1,8 +1,6 @@
 package gossip
 
 import (
-	"cmp"
-	"maps"
 	"math/rand/v2"
 	"net/netip"
 	"slices"
@@ -25,62 +23,56 @@ type joiner struct {
 // time, so that no node is contacted by many at once.
 func (j *joiner) joinMissing() {
 	if p := j.pools.active[clusterPool]; p != nil {
-		local := func(n identity.NodeName) bool { return n.Cluster == j.cfg.Self.Cluster }
-		j.pools.join(p, j.cfg.Port, j.absent(p, local), 3)
+		j.pools.join(p, j.cfg.Port, j.absent(p, j.dir.local), 3)
 	}
 	p := j.pools.active[meshPool]
 	if p == nil {
 		return
 	}
-	members := p.snapshot()
-	for _, cluster := range j.cfg.Peers {
-		met := slices.ContainsFunc(slices.Collect(maps.Keys(members)), func(n identity.NodeName) bool {
-			return n.Cluster == cluster
-		})
-		if met {
-			continue
-		}
-		candidates := j.absent(p, func(n identity.NodeName) bool { return n.Cluster == cluster })
-		j.pools.join(p, j.cfg.MeshPort, j.speakersFirst(cluster, candidates), 3)
+	met := map[string]bool{}
+	for name := range p.snapshot() {
+		met[name.Cluster] = true
 	}
-	j.pools.join(p, j.cfg.MeshPort, j.absent(p, func(n identity.NodeName) bool {
-		return n.Cluster == j.cfg.Self.Cluster && j.facts.byNode[n].Speaker
-	}), 2)
+	for _, cluster := range j.cfg.Peers {
+		if !met[cluster] {
+			j.pools.join(p, j.cfg.MeshPort, j.speakersFirst(cluster, j.absent(p, j.dir.byCluster[cluster])), 3)
+		}
+	}
+	speakers := slices.DeleteFunc(slices.Clone(j.dir.local), func(n identity.NodeName) bool {
+		return !j.facts.byNode[n].Speaker
+	})
+	j.pools.join(p, j.cfg.MeshPort, j.absent(p, speakers), 2)
 }
 
 // speakersFirst sorts a cluster's nodes: first the announced speakers, then
 // those that would be speakers if all nodes were alive and had no zone. The first
 // of those is one with any zones.
 func (j *joiner) speakersFirst(cluster string, names []identity.NodeName) []identity.NodeName {
-	var all []identity.NodeName
-	for name := range j.dir.nodes {
-		if name.Cluster == cluster {
-			all = append(all, name)
-		}
-	}
-	chosen := speakersOf(all)
-	rank := func(name identity.NodeName) int {
+	chosen := j.dir.defaultSpeakers(cluster)
+	var announced, likely, others []identity.NodeName
+	for _, name := range names {
 		switch {
 		case j.facts.byNode[name].Speaker:
-			return 0
+			announced = append(announced, name)
 		case slices.Contains(chosen, name):
-			return 1
+			likely = append(likely, name)
+		default:
+			others = append(others, name)
 		}
-		return 2
 	}
-	slices.SortStableFunc(names, func(a, b identity.NodeName) int { return cmp.Compare(rank(a), rank(b)) })
-	return names
+	return slices.Concat(announced, likely, others)
 }
 
-// absent returns the nodes that are not members of p, in random order. Suspect
+// absent returns the candidates that are not members of p, in random order. Suspect
 // and dead nodes are included only one time in five.
-func (j *joiner) absent(p *pool, of func(identity.NodeName) bool) (names []identity.NodeName) {
+func (j *joiner) absent(p *pool, candidates []identity.NodeName) (names []identity.NodeName) {
 	members := p.snapshot()
-	for name := range j.dir.nodes {
-		_, member := members[name]
+	for _, name := range candidates {
+		if _, member := members[name]; member || name == j.cfg.Self {
+			continue
+		}
 		state := j.verdicts.stateOf(name)
-		dead := state == identity.NodeSuspect || state == identity.NodeDead
-		if !member && of(name) && name != j.cfg.Self && (!dead || rand.IntN(5) == 0) {
+		if dead := state == identity.NodeSuspect || state == identity.NodeDead; !dead || rand.IntN(5) == 0 {
 			names = append(names, name)
 		}
 	}
@@ -92,8 +84,8 @@ func (j *joiner) absent(p *pool, of func(identity.NodeName) bool) (names []ident
 // responds, because its agent may be back.
 func (j *joiner) rejoin(address netip.Addr) {
 	p := j.pools.active[clusterPool]
-	for name, n := range j.dir.nodes {
-		if n.Address == address && name.Cluster == j.cfg.Self.Cluster && p != nil && !p.has(name) {
+	for _, name := range j.dir.local {
+		if p != nil && j.dir.nodes[name].Address == address && !p.has(name) {
 			if v := j.verdicts.stateOf(name); v == identity.NodeSuspect || v == identity.NodeDead {
 				j.deferred.add(func() { p.join(name, address, j.cfg.Port) })
 			}

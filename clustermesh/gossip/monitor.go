@@ -182,12 +182,10 @@ func (m *monitor) samples(cluster string) map[identity.NodeName]netip.Addr {
 		return known
 	}
 	var speakers, others []identity.NodeName
-	for name := range m.dir.nodes {
-		switch {
-		case name.Cluster != cluster:
-		case m.facts.byNode[name].Speaker:
+	for _, name := range m.dir.byCluster[cluster] {
+		if m.facts.byNode[name].Speaker {
 			speakers = append(speakers, name)
-		default:
+		} else {
 			others = append(others, name)
 		}
 	}

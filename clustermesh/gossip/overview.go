@@ -92,6 +92,7 @@ func (g *Gossip) Overview() Overview {
 		}
 	}
 	rows, reaches := g.reporter.snapshot()
+	rows = slices.Clone(rows)
 	refuted := g.applyOwnView(rows, reaches)
 	o.Clusters, o.Unreachable = reaches, g.outages.others()
 	members := g.pools.allMembers()

@@ -28,7 +28,10 @@ func rendezvous(purpose string, candidates []identity.NodeName, k int) []identit
 		all = append(all, ranked{name, xxhash.Sum64String(purpose + "\x00" + name.String())})
 	}
 	slices.SortFunc(all, func(a, b ranked) int {
-		return cmp.Or(cmp.Compare(b.score, a.score), cmp.Compare(a.name.String(), b.name.String()))
+		if a.score != b.score {
+			return cmp.Compare(b.score, a.score)
+		}
+		return cmp.Compare(a.name.String(), b.name.String()) // allocates, so only for ties
 	})
 	out := make([]identity.NodeName, 0, k)
 	for _, r := range all[:min(k, len(all))] {

@@ -22,6 +22,14 @@ type reporter struct {
 
 	rows    map[identity.NodeName]identity.Liveness
 	reaches map[string]identity.Reach
+	// sorted caches the rows in order, or is nil. It is replaced, never modified.
+	sorted []identity.Liveness
+	// These are the last refresh's inputs: the directory's version, the reasons of
+	// the unreachable clusters, and the nodes that had a state of their own.
+	version     uint64
+	unreachable map[string]string
+	notable     map[identity.NodeName]NodeView
+
 	removed bool // rows were removed since the last refresh
 	// unvoted records until when a previously reachable cluster keeps that state
 	// although no speaker has a vote on it.
@@ -38,24 +46,12 @@ func (rep *reporter) refresh(now time.Time) bool {
 	view := rep.view()
 	nodes, clusters := Quarantine(view)
 	lost := rep.lostLinks(clusters)
-	rows := map[identity.NodeName]identity.Liveness{}
-	for name := range rep.dir.nodes {
-		rows[name] = rep.row(name, nodes[name], clusters[name.Cluster])
-	}
+	rowsChanged := rep.refreshRows(view, nodes, clusters, now)
 	reaches := map[string]identity.Reach{}
 	for _, cluster := range append([]string{rep.cfg.Self.Cluster}, rep.cfg.Peers...) {
 		r := rep.reach(cluster, view.Votes[cluster], clusters[cluster], now)
 		r.LinkDown = lost[cluster]
 		reaches[cluster] = r
-	}
-	for name, row := range rows {
-		old, had := rep.rows[name]
-		if from := cmp.Or(old.State, identity.NodeAlive); from != row.State || had && old.Draining != row.Draining {
-			rep.record(Transition{
-				At: now, Subject: name.String(), From: describeState(old), To: describeState(row), Reason: row.Reason,
-				By: row.By,
-			})
-		}
 	}
 	for cluster, r := range reaches {
 		if old := rep.reaches[cluster]; old.State != r.State && old.State != "" {
@@ -64,9 +60,67 @@ func (rep *reporter) refresh(now time.Time) bool {
 			})
 		}
 	}
-	changed := rep.removed || !reflect.DeepEqual(rows, rep.rows) || !reflect.DeepEqual(reaches, rep.reaches)
-	rep.rows, rep.reaches, rep.removed = rows, reaches, false
+	changed := rep.removed || rowsChanged || !reflect.DeepEqual(reaches, rep.reaches)
+	rep.reaches, rep.removed = reaches, false
 	return changed
+}
+
+// refreshRows updates the rows that may have changed, given the reasons for
+// quarantine. Speakers publish RTTs all the time, so it must not visit every node.
+func (rep *reporter) refreshRows(
+	view View, nodes map[identity.NodeName]string, clusters map[string]string, now time.Time,
+) (changed bool) {
+	update := func(name identity.NodeName) {
+		if _, known := rep.dir.nodes[name]; known {
+			changed = rep.setRow(rep.row(name, nodes[name], clusters[name.Cluster]), now) || changed
+		}
+	}
+	rebuilt := rep.version != rep.dir.version
+	if rebuilt {
+		before := len(rep.rows)
+		maps.DeleteFunc(rep.rows, func(name identity.NodeName, _ identity.Liveness) bool {
+			_, known := rep.dir.nodes[name]
+			return !known
+		})
+		changed = len(rep.rows) != before
+	}
+	for cluster, names := range rep.dir.byCluster {
+		if rebuilt || clusters[cluster] != rep.unreachable[cluster] {
+			for _, name := range names {
+				update(name)
+			}
+		}
+	}
+	for name := range view.Nodes {
+		update(name)
+	}
+	for name := range rep.notable {
+		if _, still := view.Nodes[name]; !still {
+			update(name)
+		}
+	}
+	rep.version, rep.unreachable, rep.notable = rep.dir.version, clusters, view.Nodes
+	if changed {
+		rep.sorted = nil
+	}
+	return changed
+}
+
+// setRow stores a row, records its transition, and reports whether it differs.
+func (rep *reporter) setRow(row identity.Liveness, now time.Time) bool {
+	name := row.NodeName()
+	old, had := rep.rows[name]
+	if had && old == row {
+		return false
+	}
+	if from := cmp.Or(old.State, identity.NodeAlive); from != row.State || had && old.Draining != row.Draining {
+		rep.record(Transition{
+			At: now, Subject: name.String(), From: describeState(old), To: describeState(row), Reason: row.Reason,
+			By: row.By,
+		})
+	}
+	rep.rows[name] = row
+	return true
 }
 
 // linkDownReason is the reason given for an unreachable peer whose link is
@@ -99,15 +153,29 @@ func (rep *reporter) record(t Transition) {
 	rep.history = rep.history[:min(len(rep.history), maxTransitions)]
 }
 
-// view returns the input to Quarantine.
+// view returns the input to Quarantine. It omits the nodes that have no verdict,
+// and are neither drained nor silent: their rows depend only on their cluster.
 func (rep *reporter) view() View {
 	v := View{
 		Self: rep.cfg.Self, Nodes: map[identity.NodeName]NodeView{}, Votes: map[string][]identity.ReachState{},
 		Silent: map[identity.NodeName]int{},
 	}
-	for name := range rep.dir.nodes {
-		v.Nodes[name] = NodeView{
-			State: rep.verdicts.stateOf(name), Draining: rep.facts.byNode[name].Draining, Known: true,
+	add := func(name identity.NodeName) {
+		if _, known := rep.dir.nodes[name]; known {
+			v.Nodes[name] = NodeView{
+				State: rep.verdicts.stateOf(name), Draining: rep.facts.byNode[name].Draining, Known: true,
+			}
+		}
+	}
+	for name := range rep.verdicts.public {
+		add(name)
+	}
+	for name := range rep.verdicts.private {
+		add(name)
+	}
+	for name, f := range rep.facts.byNode {
+		if f.Draining {
+			add(name)
 		}
 	}
 	for _, name := range rep.pools.live() {
@@ -123,7 +191,9 @@ func (rep *reporter) view() View {
 		}
 		for cluster, nodes := range f.Silent {
 			for _, node := range nodes {
-				v.Silent[identity.NodeName{Cluster: cluster, Node: node}]++
+				silent := identity.NodeName{Cluster: cluster, Node: node}
+				v.Silent[silent]++
+				add(silent)
 			}
 		}
 	}
@@ -214,15 +284,18 @@ func (rep *reporter) reach(
 	return r
 }
 
-// snapshot returns the rows, sorted.
+// snapshot returns the rows, sorted. The caller must not modify the nodes' rows.
 func (rep *reporter) snapshot() (rows []identity.Liveness, reaches []identity.Reach) {
-	for _, name := range slices.SortedFunc(maps.Keys(rep.rows), compareNames) {
-		rows = append(rows, rep.rows[name])
+	if rep.sorted == nil {
+		rep.sorted = slices.Grow(rep.sorted, len(rep.rows))
+		for _, name := range slices.SortedFunc(maps.Keys(rep.rows), compareNames) {
+			rep.sorted = append(rep.sorted, rep.rows[name])
+		}
 	}
 	for _, cluster := range slices.Sorted(maps.Keys(rep.reaches)) {
 		reaches = append(reaches, rep.reaches[cluster])
 	}
-	return rows, reaches
+	return rep.sorted, reaches
 }
 
 // forget drops the rows of a cluster.
@@ -230,5 +303,5 @@ func (rep *reporter) forget(cluster string) {
 	deleteCluster(rep.rows, cluster)
 	delete(rep.reaches, cluster)
 	delete(rep.unvoted, cluster)
-	rep.removed = true
+	rep.sorted, rep.removed = nil, true
 }

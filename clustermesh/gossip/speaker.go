@@ -57,8 +57,8 @@ func (s *speakerRole) update(now time.Time) {
 // because an agent that knows no other node would always choose itself.
 func (s *speakerRole) alwaysChosen() bool {
 	all := []identity.NodeName{s.cfg.Self}
-	for name := range s.dir.nodes {
-		if name.Cluster == s.cfg.Self.Cluster && name != s.cfg.Self {
+	for _, name := range s.dir.local {
+		if name != s.cfg.Self {
 			all = append(all, name)
 		}
 	}
@@ -79,9 +79,9 @@ func (s *speakerRole) zoneOf(name identity.NodeName) string {
 // for that.
 func (s *speakerRole) candidates(now time.Time) []identity.NodeName {
 	names := s.pools.live()
-	for name := range s.dir.nodes {
+	for _, name := range s.dir.local {
 		t := s.detector.targets[name]
-		if name.Cluster == s.cfg.Self.Cluster && name != s.cfg.Self && t != nil && !t.member &&
+		if name != s.cfg.Self && t != nil && !t.member &&
 			now.Sub(t.missingSince) < s.cfg.Timing.Patience &&
 			now.Sub(s.pools.started) > 2*s.cfg.Timing.Patience && s.verdicts.stateOf(name) == identity.NodeAlive {
 			names = append(names, name)
