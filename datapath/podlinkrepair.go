@@ -1,13 +1,13 @@
 package datapath
 
 import (
-	"errors"
 	"fmt"
 	"net"
 	"net/netip"
 
 	"github.com/vishvananda/netlink"
-	"golang.org/x/sys/unix"
+
+	"causeway/internal/routedump"
 )
 
 // WrongPodLinks returns the indexes in links of the veths that are down, lack
@@ -46,23 +46,21 @@ func WrongPodLinks(links []PodLinkConfig) (wrong []int, err error) {
 
 // podRoutes maps the destination of each host route to its interface index.
 func podRoutes() (map[netip.Addr]int, error) {
-	to := map[netip.Addr]int{}
-	for _, family := range []int{netlink.FAMILY_V4, netlink.FAMILY_V6} {
-		list, err := Dump(func() ([]netlink.Route, error) { return netlink.RouteList(nil, family) })
-		if family == netlink.FAMILY_V6 && errors.Is(err, unix.EOPNOTSUPP) {
-			continue // The kernel has no IPv6.
-		}
-		if err != nil {
-			return nil, fmt.Errorf("listing routes: %w", err)
-		}
-		for _, r := range list {
-			if r.Dst == nil {
-				continue
+	list, err := Dump(func() (hosts []routedump.Route, err error) {
+		err = routedump.Main(func(r routedump.Route) {
+			if r.Dst.IsSingleIP() {
+				hosts = append(hosts, r)
 			}
-			address, _ := netip.AddrFromSlice(r.Dst.IP)
-			if ones, bits := r.Dst.Mask.Size(); ones == bits && to[address] == 0 {
-				to[address] = r.LinkIndex
-			}
+		})
+		return hosts, err
+	})
+	if err != nil {
+		return nil, fmt.Errorf("listing routes: %w", err)
+	}
+	to := make(map[netip.Addr]int, len(list))
+	for _, r := range list {
+		if to[r.Dst.Addr()] == 0 {
+			to[r.Dst.Addr()] = r.Link
 		}
 	}
 	return to, nil

@@ -52,6 +52,9 @@ func NewLocalAddresses(node netip.Addr, podSides []netip.Addr) (*LocalAddresses,
 		handle.Close()
 		return nil, err
 	}
+	// The kernel then filters dumps, and leaves out the routes to all other nodes.
+	// The library filters too, so a failure only costs CPU.
+	_ = handle.SetStrictCheck(true)
 	l.sources = append([]netip.Addr{node.Unmap()}, podSides...)
 	return l, nil
 }
@@ -268,6 +271,9 @@ func (l *LocalAddresses) routes() (all []netlink.Route, err error) {
 		})
 		if family == netlink.FAMILY_V6 && errors.Is(err, unix.EOPNOTSUPP) {
 			continue // The kernel has no IPv6.
+		}
+		if errors.Is(err, unix.ENOENT) {
+			continue // The table does not exist until it gets a route.
 		}
 		if err != nil {
 			return nil, fmt.Errorf("listing local routes: %w", err)

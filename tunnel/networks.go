@@ -15,22 +15,24 @@ const widestNetwork = 7
 // ForeignRoutes returns the destination CIDRs of the routes, in any table, that
 // Causeway did not install: the node's own networks and its operator's.
 func ForeignRoutes() ([]netip.Prefix, error) {
-	routes, err := dump(func() ([]netlink.Route, error) {
-		return netlink.RouteListFiltered(netlink.FAMILY_ALL, &netlink.Route{Table: unix.RT_TABLE_UNSPEC},
-			netlink.RT_FILTER_TABLE)
+	all, err := dump(func() (all []netip.Prefix, err error) {
+		anyTable := &netlink.Route{Table: unix.RT_TABLE_UNSPEC}
+		err = netlink.RouteListFilteredIter(netlink.FAMILY_ALL, anyTable, netlink.RT_FILTER_TABLE,
+			func(r netlink.Route) bool {
+				if r.Dst == nil || r.Protocol == routeProtocol ||
+					r.Type != unix.RTN_UNICAST && r.Type != unix.RTN_LOCAL {
+					return true
+				}
+				addr, ok := netip.AddrFromSlice(r.Dst.IP)
+				if bits, _ := r.Dst.Mask.Size(); ok && bits >= widestNetwork {
+					all = append(all, netip.PrefixFrom(addr.Unmap(), bits))
+				}
+				return true
+			})
+		return all, err
 	})
 	if err != nil {
 		return nil, fmt.Errorf("listing this node's routes: %w", err)
-	}
-	var all []netip.Prefix
-	for _, r := range routes {
-		if r.Dst == nil || r.Protocol == routeProtocol || r.Type != unix.RTN_UNICAST && r.Type != unix.RTN_LOCAL {
-			continue
-		}
-		addr, ok := netip.AddrFromSlice(r.Dst.IP)
-		if bits, _ := r.Dst.Mask.Size(); ok && bits >= widestNetwork {
-			all = append(all, netip.PrefixFrom(addr.Unmap(), bits))
-		}
 	}
 	return all, nil
 }

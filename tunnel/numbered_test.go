@@ -28,8 +28,8 @@ func TestNumberedNodesShareRoutes(t *testing.T) {
 			have, err := routes.list()
 			must(t, err)
 			got := map[string]int{}
-			for key, route := range have {
-				got[key.prefix.String()] = route.MTU
+			for key, mtu := range have {
+				got[key.prefix.String()] = mtu
 			}
 			if !maps.Equal(got, want) {
 				t.Errorf("%s: routes are %v, want %v", when, got, want)

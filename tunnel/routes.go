@@ -16,6 +16,7 @@ import (
 	"golang.org/x/sys/unix"
 
 	"causeway/identity"
+	"causeway/internal/routedump"
 )
 
 const (
@@ -43,6 +44,8 @@ type Routes struct {
 	// users counts the nodes behind a route by their MTU. All nodes of a cluster
 	// that is routed by address share the routes to its ranges.
 	users map[routeKey]map[int]int
+	// intact is scratch space for Keep.
+	intact map[routeKey]struct{}
 }
 
 type nodeRoutes struct {
@@ -66,7 +69,7 @@ func NewRoutes(device Device, sources ...netip.Addr) (*Routes, error) {
 	return &Routes{
 		handle: handle, device: device.Index, mtu: device.MTU, sources: sources,
 		nodes: make(map[identity.NodeName]nodeRoutes), set: make(map[routeKey]int),
-		users: make(map[routeKey]map[int]int),
+		users: make(map[routeKey]map[int]int), intact: make(map[routeKey]struct{}),
 	}, nil
 }
 
@@ -162,27 +165,44 @@ func (r *Routes) Prune(
 	return errors.Join(errs...)
 }
 
-// Keep restores routes after external changes. Pass it to [Upkeep.Add].
+// Keep restores routes after external changes. Pass it to [Upkeep.Add], which
+// calls it in the right network namespace.
 func (r *Routes) Keep(repairs *Repairs) error {
 	r.mu.Lock()
 	defer r.mu.Unlock()
 	if len(r.set) == 0 {
 		return nil
 	}
-	have, err := r.list()
+	_, err := dump(func() ([]struct{}, error) {
+		clear(r.intact)
+		return nil, routedump.Main(r.markIntact)
+	})
 	if err != nil {
-		return err
+		return fmt.Errorf("listing routes: %w", err)
+	}
+	if len(r.intact) == len(r.set) {
+		return nil
 	}
 	for key, mtu := range r.set {
-		want := r.route(key, mtu)
-		if h, ok := have[key]; ok && h.MTU == want.MTU && h.Src.Equal(want.Src) {
-			continue
+		if _, ok := r.intact[key]; !ok {
+			repairs.Do("route", "the route to pod CIDR "+key.prefix.String(), func() error {
+				return r.handle.RouteReplace(r.route(key, mtu))
+			})
 		}
-		repairs.Do("route", "the route to pod CIDR "+key.prefix.String(), func() error {
-			return r.handle.RouteReplace(want)
-		})
 	}
 	return nil
+}
+
+// markIntact records a kernel route if it is one of ours, and unchanged.
+func (r *Routes) markIntact(have routedump.Route) {
+	owner := have.Metric - routeMetric
+	if have.Link != r.device || have.Protocol != routeProtocol || owner <= 0 || owner > 255 {
+		return
+	}
+	key := routeKey{prefix: have.Dst, owner: identity.ClusterID(owner)}
+	if mtu, ok := r.set[key]; ok && have.MTU == r.routeMTU(key, mtu) && have.Src == r.source(key) {
+		r.intact[key] = struct{}{}
+	}
 }
 
 // keys returns the routes that the node needs. Those of a numbered node lead to
@@ -209,28 +229,27 @@ func (r *Routes) keys(n identity.Tunnel) []routeKey {
 	return keys
 }
 
-// list returns our routes from the kernel.
-func (r *Routes) list() (map[routeKey]netlink.Route, error) {
+// list returns our routes from the kernel, with their MTUs.
+func (r *Routes) list() (map[routeKey]int, error) {
+	have := make(map[routeKey]int, len(r.set))
 	filter := &netlink.Route{LinkIndex: r.device, Protocol: routeProtocol}
-	have := make(map[routeKey]netlink.Route)
 	for _, family := range []int{netlink.FAMILY_V4, netlink.FAMILY_V6} {
-		routes, err := dump(func() ([]netlink.Route, error) {
-			return r.handle.RouteListFiltered(family, filter, netlink.RT_FILTER_OIF|netlink.RT_FILTER_PROTOCOL)
+		_, err := dump(func() ([]struct{}, error) {
+			return nil, r.handle.RouteListFilteredIter(family, filter, netlink.RT_FILTER_OIF|netlink.RT_FILTER_PROTOCOL,
+				func(route netlink.Route) bool {
+					if owner := route.Priority - routeMetric; route.Dst != nil && owner > 0 && owner <= 255 {
+						addr, _ := netip.AddrFromSlice(route.Dst.IP)
+						bits, _ := route.Dst.Mask.Size()
+						have[routeKey{netip.PrefixFrom(addr.Unmap(), bits), identity.ClusterID(owner)}] = route.MTU
+					}
+					return true
+				})
 		})
 		if family == netlink.FAMILY_V6 && errors.Is(err, unix.EOPNOTSUPP) {
 			continue // The kernel has no IPv6.
 		}
 		if err != nil {
 			return nil, fmt.Errorf("listing routes: %w", err)
-		}
-		for _, route := range routes {
-			owner := route.Priority - routeMetric
-			if route.Dst == nil || owner <= 0 || owner > 255 {
-				continue
-			}
-			addr, _ := netip.AddrFromSlice(route.Dst.IP)
-			bits, _ := route.Dst.Mask.Size()
-			have[routeKey{prefix: netip.PrefixFrom(addr.Unmap(), bits), owner: identity.ClusterID(owner)}] = route
 		}
 	}
 	return have, nil
@@ -246,30 +265,41 @@ func (r *Routes) remove(key routeKey) error {
 	return nil
 }
 
-// route returns the route for key. An mtu of 0 means the device's MTU. The
-// source IP is the node's address in the same family, if any, because other
-// nodes accept only that source from this node.
+// route returns the route for key. An mtu of 0 means the device's MTU.
 func (r *Routes) route(key routeKey, mtu int) *netlink.Route {
-	if mtu == 0 || mtu > r.mtu {
-		mtu = r.mtu
-	}
 	addr := key.prefix.Addr()
 	route := &netlink.Route{
 		LinkIndex: r.device,
 		Dst:       &net.IPNet{IP: addr.AsSlice(), Mask: net.CIDRMask(key.prefix.Bits(), addr.BitLen())},
-		MTU:       mtu,
+		Src:       r.source(key).AsSlice(),
+		MTU:       r.routeMTU(key, mtu),
 		Priority:  routeMetric + int(key.owner),
 		Protocol:  routeProtocol,
 	}
 	if addr.Is4() {
 		route.Scope = netlink.SCOPE_LINK
-	} else {
-		route.MTU = max(mtu, smallMTU)
-	}
-	if i := slices.IndexFunc(r.sources, func(a netip.Addr) bool {
-		return a.IsValid() && a.Is4() == addr.Is4()
-	}); i >= 0 {
-		route.Src = r.sources[i].AsSlice()
 	}
 	return route
+}
+
+// routeMTU limits an MTU to what the device and the address family allow.
+func (r *Routes) routeMTU(key routeKey, mtu int) int {
+	if mtu == 0 || mtu > r.mtu {
+		mtu = r.mtu
+	}
+	if key.prefix.Addr().Is4() {
+		return mtu
+	}
+	return max(mtu, smallMTU)
+}
+
+// source returns the node's address in a route's family, if it has one. Other
+// nodes accept only that source IP from this node.
+func (r *Routes) source(key routeKey) netip.Addr {
+	for _, a := range r.sources {
+		if a.IsValid() && a.Is4() == key.prefix.Addr().Is4() {
+			return a
+		}
+	}
+	return netip.Addr{}
 }

@@ -2,6 +2,7 @@ package tunnel
 
 import (
 	"fmt"
+	"log/slog"
 	"maps"
 	"testing"
 
@@ -53,5 +54,38 @@ func TestRoutesOfBothFamilies(t *testing.T) {
 		must(t, routes.Delete(t.Context(), far))
 		must(t, routes.Delete(t.Context(), near))
 		expect("without them", map[string]string{})
+	})
+}
+
+// Keep restores a route that differs in any attribute, and touches no other.
+func TestKeepRestoresChangedRoutes(t *testing.T) {
+	inNode(t, func() {
+		device, err := EnsureVXLAN(Config{Address: self, IPv6: true})
+		must(t, err)
+		routes, err := NewRoutes(device, self)
+		must(t, err)
+		defer routes.Close()
+		node := testNode(1, 1, "10.1.1.0/24", "fd10:1:1::/64")
+		node.MTU = 1100 // below the IPv6 minimum
+		must(t, routes.Update(t.Context(), node))
+		must(t, routes.Update(t.Context(), testNode(2, 0, "10.2.0.0/24")))
+		underlay, _, err := FindUnderlay(self)
+		must(t, err)
+		for what, change := range map[string]func(*netlink.Route){
+			"MTU":       func(r *netlink.Route) { r.MTU = 1000 },
+			"source":    func(r *netlink.Route) { r.Src = nil },
+			"interface": func(r *netlink.Route) { r.LinkIndex = underlay },
+			"protocol":  func(r *netlink.Route) { r.Protocol++ },
+		} {
+			route := routes.route(routes.keys(node)[0], node.MTU)
+			change(route)
+			must(t, netlink.RouteReplace(route))
+			repairs := newRepairs(slog.New(slog.DiscardHandler))
+			must(t, routes.Keep(repairs))
+			must(t, routes.Keep(repairs))
+			if n := repairs.snapshotCounts()["route"]; n != 1 {
+				t.Errorf("%d repairs of a route with another %s, want 1", n, what)
+			}
+		}
 	})
 }
