@@ -211,13 +211,7 @@ func TestPoliciesOfNames(t *testing.T) {
 	b.happen(attempt{app, api, "7001", true}, attempt{app, api, "7002", false})
 	b.waitSaid("east/node1", "spec.egress[0] of CiliumNetworkPolicy default/app allows it", "policy", "explain", "app", "api.good.example:7001")
 
-	var through, direct []time.Duration
-	for range 1000 {
-		_, one := app.lookUp("udp", server.v4, "api.good.example")
-		_, another := free.lookUp("udp", server.v4, "api.good.example")
-		through, direct = append(through, one), append(direct, another)
-	}
-	promiseWithin(t, "what the proxy adds to a query of DNS, p99", p99(through)-p99(direct), time.Millisecond)
+	promiseDNSLatency(t, app, free, server.v4)
 
 	ctx, stop := context.WithCancel(t.Context())
 	var asking sync.WaitGroup
@@ -240,6 +234,32 @@ func TestPoliciesOfNames(t *testing.T) {
 		egress: [{action: Accept, to: [{domainNames: ["*.good.example"]}, {namespaces: {}}]}, {action: Deny, to: [{networks: [0.0.0.0/0]}]}]`))
 	free.lookUp("udp", server.v4, "other.deep.good.example")
 	b.happen(attempt{free, other, "7001", true}, attempt{free, api, "7001", false})
+}
+
+// promiseDNSLatency compares the queries of a pod with DNS rules and one without.
+// They alternate, so that background load affects both.
+func promiseDNSLatency(t *testing.T, proxied, free *party, server netip.Addr) {
+	samples := 200
+	if measurePromises {
+		samples = 10_000 // The p99 then rests on 100 samples.
+	}
+	query := func(p *party) time.Duration {
+		code, took := p.lookUp("udp", server, "api.good.example")
+		if code != "NOERROR" {
+			t.Fatalf("a query from %s failed: %s", p.name, code)
+		}
+		return took
+	}
+	var through, direct []time.Duration
+	for range samples {
+		through, direct = append(through, query(proxied)), append(direct, query(free))
+	}
+	const target = 500 * time.Microsecond
+	added := p99(through) - p99(direct) // sorts both
+	t.Logf("DNS latency, median and p99: %v and %v through the proxy, %v and %v direct",
+		through[samples/2], p99(through), direct[samples/2], p99(direct))
+	promise(t, "latency that the proxy adds to a DNS query, p99", "at most "+target.String(),
+		added.Round(10*time.Microsecond).String(), added <= target)
 }
 
 func p99(all []time.Duration) time.Duration {
