@@ -67,6 +67,10 @@ func (d *dialer) dialOnward(ctx context.Context, network string, client netip.Ad
 		return d.onward(ctx, network)
 	}
 	self := state.Self{Sources: d.table.Self().Sources, Priority: policy.OnwardTag}
+	if network == "udp" {
+		// It cannot block, and setting a timer may wake another thread.
+		return dialFrom(ctx, network, client, self, 0, 0)
+	}
 	return dialFrom(ctx, network, client, self, 0, onwardTimeout)
 }
 

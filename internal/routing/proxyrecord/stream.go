@@ -35,6 +35,8 @@ type Buffer struct {
 
 	mu   sync.Mutex
 	data []byte
+	// answers has the DNS answers that the agent already knows.
+	answers recentAnswers
 
 	urgent  chan struct{}
 	closed  chan struct{}
@@ -69,8 +71,10 @@ func (b *Buffer) Admit() bool {
 func (b *Buffer) Add(r *Record) {
 	var scratch [512]byte
 	encoded := r.append(scratch[:0])
+	urgent := false
 	b.mu.Lock()
 	if b.spent.Load() < budget {
+		urgent = b.answers.add(r)
 		b.data = append(b.data, encoded...)
 		b.spent.Add(int64(max(len(encoded), minCost)))
 	} else {
@@ -78,7 +82,8 @@ func (b *Buffer) Add(r *Record) {
 	}
 	b.mu.Unlock()
 	// The agent needs an answer's names before it sees connections to its IPs.
-	if len(r.IPs) > 0 {
+	// Waking it delays the response, so a repeated answer waits for the next frame.
+	if urgent {
 		select {
 		case b.urgent <- struct{}{}:
 		default:
@@ -95,6 +100,9 @@ func (b *Buffer) Send(ctx context.Context, write func(frame []byte) error) error
 	case <-ctx.Done():
 		return ctx.Err()
 	}
+	b.mu.Lock()
+	b.answers = recentAnswers{} // This may be another agent.
+	b.mu.Unlock()
 	tick := time.NewTicker(interval)
 	defer tick.Stop()
 	var frame []byte

@@ -22,6 +22,8 @@ const (
 	// maxPending limits one pod's pending queries. Further ones are dropped,
 	// as by any server.
 	maxPending = 256
+	// maxIdleWorkers limits the goroutines that wait for a socket's next query.
+	maxIdleWorkers = 8
 	// drainTime is how long a closing proxy keeps reading queued queries.
 	drainTime = 200 * time.Millisecond
 )
@@ -61,7 +63,30 @@ func shareAndFreeBind(_, _ string, raw syscall.RawConn) (err error) {
 	return errors.Join(failed, err)
 }
 
+// request is a query and the pod's address.
+type request struct {
+	query []byte
+	from  netip.AddrPort
+}
+
+// read passes a socket's queries to workers, and starts one if none is idle.
+// Reusing them saves growing a new goroutine's stack several times per query.
 func (p *Proxy) read(ctx context.Context, socket *net.UDPConn, at netip.Addr) {
+	requests, idle := make(chan request), make(chan struct{}, maxIdleWorkers)
+	defer close(requests)
+	work := func(r request) {
+		for more := true; more; {
+			p.serve(ctx, r.query, r.from, at, func(reply []byte) { _, _ = socket.WriteToUDPAddrPort(reply, r.from) })
+			p.count(r.from.Addr(), -1)
+			select {
+			case idle <- struct{}{}:
+				r, more = <-requests
+				<-idle
+			default:
+				return
+			}
+		}
+	}
 	for buffer := make([]byte, dns.MaxMsgSize); ; {
 		n, from, err := socket.ReadFromUDPAddrPort(buffer)
 		if errors.Is(err, os.ErrDeadlineExceeded) || errors.Is(err, net.ErrClosed) {
@@ -70,11 +95,12 @@ func (p *Proxy) read(ctx context.Context, socket *net.UDPConn, at netip.Addr) {
 		if err != nil || !p.count(from.Addr(), 1) {
 			continue
 		}
-		query := bytes.Clone(buffer[:n])
-		p.tasks.Go(func() {
-			defer p.count(from.Addr(), -1)
-			p.serve(ctx, query, from, at, func(reply []byte) { _, _ = socket.WriteToUDPAddrPort(reply, from) })
-		})
+		r := request{bytes.Clone(buffer[:n]), from}
+		select {
+		case requests <- r:
+		default:
+			p.tasks.Go(func() { work(r) })
+		}
 	}
 }
 
@@ -110,10 +136,11 @@ func (p *Proxy) serve(ctx context.Context, query []byte, from netip.AddrPort, at
 		return
 	}
 	defer server.Close()
+	_, err = server.Write(query) // A new socket's buffer is empty, so it does not block.
 	server.SetDeadline(time.Now().Add(responseTimeout))
 	buffer := buffers.Get().(*[dns.MaxMsgSize]byte)
 	defer buffers.Put(buffer)
-	for _, err = server.Write(query); err == nil; {
+	for err == nil {
 		var n int
 		if n, err = server.Read(buffer[:]); err == nil {
 			if sameID := n >= 2 && bytes.HasPrefix(query, buffer[:2]); sameID {
