@@ -53,9 +53,13 @@ type generator struct {
 	buffer   []byte
 }
 
-// work handles requests until its input ends.
-func work(in io.Reader, out io.Writer) error {
+// work handles requests until its input ends. It names its thread, so that
+// "perf report --comms NAME" selects one side.
+func work(name string, in io.Reader, out io.Writer) error {
 	runtime.LockOSThread()
+	if err := os.WriteFile("/proc/thread-self/comm", []byte(name), 0); err != nil {
+		return err
+	}
 	// Without privileges, other processes only add noise.
 	_ = unix.Setpriority(unix.PRIO_PROCESS, unix.Gettid(), -20)
 	g := generator{listener: -1, buffer: make([]byte, 128<<10)} // iperf3's size

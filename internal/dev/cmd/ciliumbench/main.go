@@ -48,13 +48,13 @@ func main() {
 	flag.BoolVar(&o.splitStream, "split-stream", false, "run a stream's sender and receiver on different CPUs")
 	flag.BoolVar(&o.keep, "keep", false, "leave the test-beds up; the next run restarts only Causeway's, if its binary or settings changed")
 	flag.BoolVar(&o.down, "down", false, "only remove the test-beds that -keep left")
-	worker := flag.Bool("worker", false, "internal: generate load as requested on standard input")
+	worker := flag.String("worker", "", "internal: generate load for this side, as requested on standard input")
 	flag.Parse()
 	log.SetFlags(log.Ltime)
 
 	var err error
-	if *worker {
-		err = work(os.Stdin, os.Stdout)
+	if *worker != "" {
+		err = work(*worker, os.Stdin, os.Stdout)
 	} else {
 		ctx, stop := signal.NotifyContext(context.Background(), os.Interrupt, syscall.SIGTERM)
 		err = run(ctx, o)

@@ -87,7 +87,7 @@ func (b *bed) worker(ctx context.Context, key workerKey) (*worker, error) {
 		enter = exec.CommandContext(ctx, "nsenter", "--net", "--target", pid)
 		enter.SysProcAttr = &syscall.SysProcAttr{UseCgroupFD: true, CgroupFD: int(cgroup.Fd())}
 	}
-	w, err := startWorker(enter)
+	w, err := startWorker(enter, b.side)
 	if err != nil {
 		return nil, fmt.Errorf("starting a worker in %s: %w", key.place, err)
 	}
