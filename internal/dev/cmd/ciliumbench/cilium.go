@@ -15,7 +15,7 @@ import (
 // ciliumSettings are added to those of the test-bed's cilium-kpr network. The
 // tables hold all connections of a default run. No events are emitted, like
 // Causeway with flows off. Conntrack uses jiffies, as Cilium's tuning guide
-// recommends.
+// recommends, if the kernel has /proc/schedstat.
 const ciliumSettings = `{"data": {
 	"bpf-ct-global-tcp-max": "1048576",
 	"bpf-ct-global-any-max": "65536",
@@ -45,7 +45,6 @@ type ciliumStatus struct {
 	Masquerading         struct{ Mode string }  `json:"masquerading"`
 	KubeProxyReplacement struct{ Mode string }  `json:"kube-proxy-replacement"`
 	Encryption           struct{ Mode string }  `json:"encryption"`
-	ClockSource          struct{ Mode string }  `json:"clock-source"`
 	BigTCP               struct{ Enabled bool } `json:"ipv4-big-tcp"`
 }
 
@@ -58,7 +57,6 @@ func (s ciliumStatus) check() error {
 		{"masquerading", s.Masquerading.Mode, "BPF"},
 		{"kube-proxy replacement", s.KubeProxyReplacement.Mode, "True"},
 		{"encryption", s.Encryption.Mode, "Disabled"},
-		{"clock source", s.ClockSource.Mode, "jiffies"},
 		{"BIG TCP", fmt.Sprint(s.BigTCP.Enabled), "false"},
 	} {
 		if c.have != c.want {

@@ -11,7 +11,7 @@ import (
 func TestLegacyHostRoutingIsRejected(t *testing.T) {
 	const doc = `{"routing": {"intra-host-routing-mode": "MODE", "inter-host-routing-mode": "Tunnel", "tunnel-protocol": "vxlan"},
 		"masquerading": {"mode": "BPF"}, "kube-proxy-replacement": {"mode": "True"},
-		"encryption": {"mode": "Disabled"}, "clock-source": {"mode": "jiffies"}, "ipv4-big-tcp": {}}`
+		"encryption": {"mode": "Disabled"}, "ipv4-big-tcp": {}}`
 	for mode, ok := range map[string]bool{"BPF": true, "Legacy": false, "": false} {
 		var status ciliumStatus
 		if err := json.Unmarshal([]byte(strings.Replace(doc, "MODE", mode, 1)), &status); err != nil {
