@@ -23,6 +23,9 @@ import (
 // table. So locks, snapshots, commits and aborts are StateDB's, and cover both
 // kinds of table. Callers can see two differences: each read returns a new *Row,
 // and a watch channel closes when any row changes.
+//
+// Writes are buffered, and reach a tree when it is next scanned, which may be
+// after the commit. A lookup by primary key is not a scan.
 type packedTable[T any] struct {
 	statedb.TableMeta
 	db    *statedb.DB
@@ -38,21 +41,45 @@ type packedTable[T any] struct {
 	// writing is the last packedRows that a transaction created.
 	writing atomic.Pointer[packedRows]
 	readers changeReaders
+	// record and entry are reused by writes, which hold the table's lock.
+	record packed.Scratch
+	entry  entryScratch
 }
 
 // packedRows is one version of a table. Only the transaction that created it
 // may modify it.
 type packedRows struct {
 	revision statedb.Revision
-	rows     packed.Tree[*cell]
+	rows     *packed.Buffer[*cell]
 	// indexes have one key for each row and value: VALUE, 0, PRIMARY KEY.
-	indexes []packed.Tree[packed.NoTag]
+	indexes []*packed.Buffer[packed.NoTag]
 	// deleted has the rows whose deletion a change iterator has yet to report.
 	// prunedLen is its size after it was last pruned.
 	deleted   packed.Tree[*cell]
 	prunedLen int
 	// pending is shared by the rows that were written at about the same time.
 	pending *Status
+	// inserted counts the transaction's rows, and cells are unused ones.
+	inserted int
+	cells    []cell
+}
+
+// newCell returns the cell of the next revision. A large transaction allocates
+// them in blocks, which the garbage collector marks much faster. Others do not,
+// because one live cell keeps its whole block.
+func (v *packedRows) newCell() *cell {
+	const large, block = 128, 16
+	if v.inserted++; len(v.cells) == 0 {
+		size := 1
+		if v.inserted > large {
+			size = block
+		}
+		v.cells = make([]cell, size)
+	}
+	c := &v.cells[0]
+	v.revision++
+	v.cells, c.revision = v.cells[1:], v.revision
+	return c
 }
 
 // cell is the part of a packed row that all its copies share.
@@ -95,7 +122,11 @@ func newPackedTable[T any](
 	*table = tableOf(rows, key, primary)
 	txn := db.WriteTxn(store)
 	defer txn.Abort()
-	if _, _, err := store.Insert(txn, &packedRows{indexes: make([]packed.Tree[packed.NoTag], len(more))}); err != nil {
+	empty := &packedRows{rows: new(packed.Buffer[*cell])}
+	for range more {
+		empty.indexes = append(empty.indexes, new(packed.Buffer[packed.NoTag]))
+	}
+	if _, _, err := store.Insert(txn, empty); err != nil {
 		return err
 	}
 	txn.Commit()
@@ -116,7 +147,10 @@ func (t *packedTable[T]) write(txn statedb.WriteTxn) (*packedRows, error) {
 		return v, nil
 	}
 	next := *v
-	next.indexes = slices.Clone(v.indexes)
+	next.rows, next.indexes, next.inserted, next.cells = packed.NewBuffer(v.rows.Tree()), nil, 0, nil
+	for _, index := range v.indexes {
+		next.indexes = append(next.indexes, packed.NewBuffer(index.Tree()))
+	}
 	if _, _, err := t.store.Insert(txn, &next); err != nil {
 		return nil, err
 	}
@@ -190,9 +224,9 @@ func (t *packedTable[T]) query(
 func (t *packedTable[T]) cursors(v *packedRows, q statedb.Query[*Row[T]], m match) iter.Seq[*packed.Cursor[*cell]] {
 	name, key := parseQuery(q)
 	if name == t.primary.Name {
-		return search(v.rows, key, m)
+		return search(v.rows.Tree(), key, m)
 	}
-	rows, entries := v.rows, t.entries(v, name, key, m)
+	rows, entries := v.rows.Tree(), t.entries(v, name, key, m)
 	return func(yield func(*packed.Cursor[*cell]) bool) {
 		c := packed.NewCursor[*cell]()
 		defer c.Close()
@@ -240,13 +274,13 @@ func (t *packedTable[T]) Insert(txn statedb.WriteTxn, row *Row[T]) (*Row[T], boo
 		return nil, false, err
 	}
 	key := t.key(row.Object)
-	record := t.codec.Encode(key, &row.Object)
+	record := t.codec.EncodeTo(&t.record, key, &row.Object)
 	old := t.find(v, record[0])
-	v.revision++
-	c := &cell{revision: v.revision}
+	c := v.newCell()
 	c.result.Store(statusOf(v, row))
 	row.cell = c
-	v.rows, v.deleted = v.rows.Put(record, c), v.deleted.Delete(record[0])
+	v.rows.Put(record, c)
+	v.deleted = v.deleted.Delete(record[0])
 	t.reindex(v, key, old, row)
 	return old, old != nil, nil
 }
@@ -263,7 +297,7 @@ func (t *packedTable[T]) Delete(txn statedb.WriteTxn, row *Row[T]) (*Row[T], boo
 		return nil, false, err
 	}
 	v.revision++
-	v.rows = v.rows.Delete([]byte(key))
+	v.rows.Delete([]byte(key))
 	t.reindex(v, key, old, nil)
 	if t.readers.oldest() < v.revision {
 		c := &cell{revision: v.revision}
@@ -353,7 +387,7 @@ func (t *packedTable[T]) All(txn statedb.ReadTxn) iter.Seq2[*Row[T], statedb.Rev
 
 func (t *packedTable[T]) AllWatch(txn statedb.ReadTxn) (iter.Seq2[*Row[T], statedb.Revision], <-chan struct{}) {
 	v, changed := t.read(txn)
-	return t.decode(v.rows.From(nil)), changed
+	return t.decode(v.rows.Tree().From(nil)), changed
 }
 
 func (t *packedTable[T]) List(txn statedb.ReadTxn, q statedb.Query[*Row[T]]) iter.Seq2[*Row[T], statedb.Revision] {
@@ -387,7 +421,7 @@ func (t *packedTable[T]) LowerBoundWatch(
 ) (iter.Seq2[*Row[T], statedb.Revision], <-chan struct{}) {
 	if name, key := parseQuery(q); name == statedb.RevisionIndex {
 		v, changed := t.read(txn)
-		return t.decode(writtenSince(v.rows, max(binary.BigEndian.Uint64(key), 1)-1)), changed
+		return t.decode(writtenSince(v.rows.Tree(), max(binary.BigEndian.Uint64(key), 1)-1)), changed
 	}
 	return t.query(txn, q, matchFrom)
 }
@@ -395,7 +429,7 @@ func (t *packedTable[T]) LowerBoundWatch(
 func unwatched[S any](rows S, _ <-chan struct{}) S { return rows }
 
 func (t *packedTable[T]) NumObjects(txn statedb.ReadTxn) int {
-	return unwatched(t.read(txn)).rows.Len()
+	return unwatched(t.read(txn)).rows.Tree().Len()
 }
 
 func (t *packedTable[T]) Revision(txn statedb.ReadTxn) statedb.Revision {

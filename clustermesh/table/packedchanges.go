@@ -104,7 +104,7 @@ func (p *packedChanges[T]) Next(
 		return func(func(statedb.Change[*Row[T]], statedb.Revision) bool) {}, changed
 	}
 	return func(yield func(statedb.Change[*Row[T]], statedb.Revision) bool) {
-		written, deleted := v.rows.Since(p.written), v.deleted.Since(p.deleted.Load())
+		written, deleted := v.rows.Tree().Since(p.written), v.deleted.Since(p.deleted.Load())
 		c, d := packed.NewCursor[*cell](), decoder[T]{codec: p.table.codec}
 		defer c.Close()
 		for {

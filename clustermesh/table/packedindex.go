@@ -14,8 +14,17 @@ import (
 
 // indexKey relies on indexed values being names, which have no zero byte.
 func indexKey(value []byte, primary string) []byte {
-	key := append(make([]byte, 0, len(value)+1+len(primary)), value...)
-	return append(append(key, 0), primary...)
+	return appendIndexKey(make([]byte, 0, len(value)+1+len(primary)), value, primary)
+}
+
+func appendIndexKey(key, value []byte, primary string) []byte {
+	return append(append(append(key, value...), 0), primary...)
+}
+
+// entryScratch is the memory of an index entry: its key and its row's digest.
+type entryScratch struct {
+	fields  [2][]byte
+	encoded []byte
 }
 
 func primaryKey(indexKey []byte) []byte { return indexKey[bytes.IndexByte(indexKey, 0)+1:] }
@@ -31,7 +40,7 @@ func (t *packedTable[T]) entries(
 	if m == matchEqual {
 		key, m = indexKey(key, ""), matchPrefix
 	}
-	return search(v.indexes[i], key, m)
+	return search(v.indexes[i].Tree(), key, m)
 }
 
 // digestsOf iterates over the digests and primary keys of the rows that a
@@ -51,10 +60,10 @@ func (t *packedTable[T]) digestsOf(v *packedRows, q statedb.Query[*Row[T]]) iter
 
 // reindex updates the secondary indexes for a row. old or now may be nil.
 func (t *packedTable[T]) reindex(v *packedRows, key string, old, now *Row[T]) {
-	entry := make([][]byte, 1, 2)
+	entry := t.entry.fields[:1]
 	if t.digests && now != nil {
-		scratch := make([]byte, 0, 256)
-		entry = append(entry, binary.LittleEndian.AppendUint64(nil, t.codec.Digest(&now.Object, &scratch)))
+		entry = t.entry.fields[:2]
+		entry[1] = binary.LittleEndian.AppendUint64(entry[1][:0], t.codec.Digest(&now.Object, &t.entry.encoded))
 	}
 	for i, secondary := range t.indexes {
 		var was, is index.KeySet
@@ -66,13 +75,13 @@ func (t *packedTable[T]) reindex(v *packedRows, key string, old, now *Row[T]) {
 		}
 		was.Foreach(func(value index.Key) {
 			if !is.Exists(value) {
-				v.indexes[i] = v.indexes[i].Delete(indexKey(value, key))
+				v.indexes[i].Delete(indexKey(value, key))
 			}
 		})
 		is.Foreach(func(value index.Key) {
 			if t.digests || !was.Exists(value) {
-				entry[0] = indexKey(value, key)
-				v.indexes[i] = v.indexes[i].Put(entry, packed.NoTag{})
+				entry[0] = appendIndexKey(entry[0][:0], value, key)
+				v.indexes[i].Put(entry, packed.NoTag{})
 			}
 		})
 	}

@@ -57,5 +57,5 @@ func (t *packedTable[T]) objects(txn statedb.ReadTxn, q statedb.Query[*Row[T]], 
 }
 
 func (t *packedTable[T]) unapplied(txn statedb.ReadTxn) iter.Seq2[*Row[T], statedb.Revision] {
-	return t.decode(unwatched(t.read(txn)).rows.Where(func(c *cell) bool { return c.result.Load().Kind != Done }))
+	return t.decode(unwatched(t.read(txn)).rows.Tree().Where(func(c *cell) bool { return c.result.Load().Kind != Done }))
 }

@@ -45,15 +45,26 @@ func NewCodec[T any]() (*Codec[T], error) {
 
 // Encode returns the record for an object.
 func (c *Codec[T]) Encode(key string, object *T) [][]byte {
+	return c.EncodeTo(new(Scratch), key, object)
+}
+
+// Scratch is the memory of a record. The zero value is ready to use.
+type Scratch struct {
+	record [][]byte
+	data   []byte
+}
+
+// EncodeTo is like Encode. The record is valid until s is used again.
+func (c *Codec[T]) EncodeTo(s *Scratch, key string, object *T) [][]byte {
 	v := reflect.ValueOf(object).Elem()
-	record := make([][]byte, 1, 1+len(c.fields))
-	data := append(make([]byte, 0, 256), key...)
-	record[0] = data
+	data := append(slices.Grow(s.data[:0], 256), key...)
+	record := append(slices.Grow(s.record[:0], 1+len(c.fields)), data)
 	for _, f := range c.fields {
 		start := len(data)
 		data = f.encode(data, v.FieldByIndex(f.index))
 		record = append(record, data[start:])
 	}
+	s.record, s.data = record, data
 	return record
 }
 

@@ -131,12 +131,13 @@ func (c *Cursor[T]) stopBefore(page *node[T], key []byte, width int) (found bool
 	return false
 }
 
+var emptyFields [MaxFields][]byte
+
 // appendRecord appends the edits that turn previous into fields. A nil previous
 // stands for empty fields.
 func appendRecord(data []byte, previous, fields [][]byte) []byte {
-	var empty [MaxFields][]byte
 	if previous == nil {
-		previous = empty[:]
+		previous = emptyFields[:]
 	}
 	var mask uint64
 	for i, field := range fields {
