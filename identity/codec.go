@@ -270,8 +270,8 @@ func decodeAddress(key string, value []byte) (Address, error) {
 	if err := lb.CheckName("cluster", parts[0]); err != nil {
 		return Address{}, err
 	}
-	var s storedAddress
-	if err := lb.Unmarshal(value, &s); err != nil {
+	s, err := unmarshalAddress(value)
+	if err != nil {
 		return Address{}, err
 	}
 	if err := checkAddress(s); err != nil {
