@@ -2,7 +2,6 @@ package clustermesh
 
 import (
 	"iter"
-	"maps"
 	"slices"
 	"strings"
 
@@ -17,31 +16,16 @@ type change struct {
 	// skipped is the last value that the batch wrote to such an entry, if it then
 	// deleted the entry.
 	skipped []byte
+	// startsUnit is true if the changes before this one may be committed without it.
+	startsUnit bool
 }
 
-// changesOf yields a batch's changes in the same order as coalesce. A listing has
-// each key once and may have a million keys, so it is sorted without copying
-// the events. Each event is cleared after use, so that its memory can be freed
-// while the tables grow.
+// changesOf yields a batch's changes in dependency order.
 func changesOf(batch kv.Batch) iter.Seq[change] {
-	if !batch.Listed {
-		return slices.Values(coalesce(batch.Events))
+	if batch.Listed {
+		return listedChanges(batch.Events)
 	}
-	return func(yield func(change) bool) {
-		byRank := map[int][]int32{}
-		for i, ev := range batch.Events {
-			r := rank(ev)
-			byRank[r] = append(byRank[r], int32(i))
-		}
-		for _, r := range slices.Sorted(maps.Keys(byRank)) {
-			for _, i := range byRank[r] {
-				if !yield(change{Event: batch.Events[i]}) {
-					return
-				}
-				batch.Events[i] = kv.Event{}
-			}
-		}
-	}
+	return slices.Values(coalesce(batch.Events))
 }
 
 // coalesce returns the last event of each key, in dependency order: the cluster,

@@ -260,7 +260,8 @@ func (f *Follower) Run(ctx context.Context) error {
 	}
 }
 
-// apply applies a batch to the tables in one transaction.
+// apply applies a batch to the tables. Only a peer's listing may take more than
+// one transaction; see listing.go.
 func (f *Follower) apply(batch kv.Batch) {
 	if batch.Listed && !f.listed {
 		batch = f.firstListing(batch, time.Now())
@@ -269,9 +270,10 @@ func (f *Follower) apply(batch kv.Batch) {
 	f.listing = batch.Listed
 	f.reportExported(batch)
 
-	txn := f.writeTxn()
-	defer txn.Abort()
+	w := f.newBatchWriter()
+	defer w.abort()
 	for c := range changesOf(batch) {
+		txn := w.txnFor(c)
 		f.own.checkDispute(c)
 		if c.skipped != nil && !lost {
 			f.versions.observeSkipped(c.Key, c.skipped, time.Now())
@@ -292,8 +294,8 @@ func (f *Follower) apply(batch kv.Batch) {
 			f.delete(txn, c.Key)
 		}
 	}
-	f.retryWaiting(txn)
-	f.commit(txn)
+	f.retryWaiting(w.txn)
+	f.commit(w.txn)
 	f.report(batch)
 }
 

@@ -129,13 +129,13 @@ func (f *Follower) applyIgnored(batch kv.Batch, open bool) {
 	if !open || batch.Listed {
 		f.imports.stopListing()
 	}
-	txn := f.writeTxn()
-	defer txn.Abort()
+	w := f.newBatchWriter()
+	defer w.abort()
 	for c := range changesOf(batch) {
 		if c.Kind == kv.EventPut && f.imports.ignored.has(c.Key) && f.isImported(c.Key) {
-			f.put(txn, c.Key, c.Value)
+			f.put(w.txnFor(c), c.Key, c.Value)
 		}
 	}
-	f.commit(txn)
+	f.commit(w.txn)
 	f.report(kv.Batch{})
 }

@@ -62,10 +62,11 @@ func (f *Follower) restore(now time.Time) {
 	if !ok || !slices.ContainsFunc(events, func(ev kv.Event) bool { return ev.Key == completeKey }) {
 		return
 	}
-	txn := f.writeTxn()
-	defer txn.Abort()
+	w := f.newBatchWriter()
+	defer w.abort()
 	f.revision, f.restoring = revision, true
 	for c := range changesOf(kv.Batch{Events: events, Listed: true}) {
+		txn := w.txnFor(c)
 		if key, ok := strings.CutPrefix(c.Key, pendingPrefix); ok {
 			f.versions.restorePending(key, c.Value, now)
 		} else if c.Key != completeKey {
@@ -73,9 +74,9 @@ func (f *Follower) restore(now time.Time) {
 			f.put(txn, c.Key, c.Value)
 		}
 	}
-	f.retryWaiting(txn)
+	f.retryWaiting(w.txn)
 	f.restoring = false
-	f.commit(txn)
+	f.commit(w.txn)
 
 	f.mu.Lock()
 	f.restored = true
