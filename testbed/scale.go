@@ -213,7 +213,7 @@ func (b scaleBench) pollScale(ctx context.Context, n identity.NodeName, rows map
 		if err == nil {
 			return nil
 		}
-		if wait.SleepErr(ctx, time.Second+2*time.Since(began)) != nil {
+		if wait.SleepErr(ctx, time.Second/2+2*time.Since(began)) != nil {
 			return fmt.Errorf("agent %s: %w", n, errors.Join(context.Cause(ctx), err))
 		}
 	}

@@ -39,6 +39,10 @@ type ScaleStore struct {
 type ScaleSync struct {
 	Seconds    float64 `json:"seconds"`
 	CPUSeconds float64 `json:"cpuSeconds"`
+	// Pods is how many pods were added meanwhile. PodWaitSeconds is the longest
+	// time that one of them took from the request to its first connection.
+	Pods           int     `json:"pods"`
+	PodWaitSeconds float64 `json:"podWaitSeconds"`
 }
 
 // scaleDirect measures one agent whose peers' etcds are filled without
@@ -150,15 +154,30 @@ func (b scaleBench) syncMeasured(ctx context.Context, s *State, o ScaleOptions) 
 	if err != nil {
 		return nil, nil, err
 	}
-	if err := b.pollScale(ctx, node, map[string]int{"targets": o.Endpoints, "addresses": o.Endpoints, "frontends": o.Services}); err != nil {
+	var sync ScaleSync
+	g, ctx := errgroup.WithContext(ctx)
+	synced := make(chan struct{})
+	g.Go(func() error {
+		defer close(synced)
+		if err := b.pollScale(ctx, node, map[string]int{"targets": o.Endpoints, "addresses": o.Endpoints, "frontends": o.Services}); err != nil {
+			return err
+		}
+		cpu, err := process.cpuTime()
+		sync.Seconds, sync.CPUSeconds = time.Since(began).Seconds(), cpu.Seconds()
+		return err
+	})
+	g.Go(func() error {
+		waits, err := b.probePods(ctx, synced)
+		if err == nil {
+			sync.Pods, sync.PodWaitSeconds = len(waits), slices.Max(waits).Seconds()
+		}
+		return err
+	})
+	if err := g.Wait(); err != nil {
 		return nil, nil, withLog(err, b.agentLog(node.Cluster, node.Node))
 	}
-	cpu, err := process.cpuTime()
-	if err != nil {
-		return nil, nil, err
-	}
 	a, err := b.measured(s, node, "elsewhere", process)
-	return a, &ScaleSync{Seconds: time.Since(began).Seconds(), CPUSeconds: cpu.Seconds()}, err
+	return a, &sync, err
 }
 
 // waitInService waits until the agent has heard from the largest Service's

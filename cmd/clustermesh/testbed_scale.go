@@ -25,7 +25,8 @@ other processes compete for CPU caches.
 
 With --peers, Kubernetes is not used. The Services and their nodes, identities and pod
 addresses are written straight into the etcds of that many peer clusters. One agent then
-starts and imports them all, with its limits raised as needed.`,
+starts and imports them all, with its limits raised as needed. Pods are added to its node
+meanwhile, and the longest wait is reported.`,
 		Example: `  clustermesh testbed scale
   clustermesh testbed scale --services 1000 --endpoints 20000 -o json
   clustermesh testbed scale --peers 4 --endpoints 1000000`,
@@ -64,7 +65,8 @@ func printScale(p *printer, r *testbed.ScaleResult) {
 	p.table(t)
 	if len(r.Stores) > 0 {
 		sync := r.Agents[0].Sync
-		p.printf("\nThe agent imported them and %d nodes in %.0f s, with %.0f s of CPU time\n\n", r.Nodes, sync.Seconds, sync.CPUSeconds)
+		p.printf("\nThe agent imported them and %d nodes in %.1f s, with %.1f s of CPU time\n", r.Nodes, sync.Seconds, sync.CPUSeconds)
+		p.printf("Pods added meanwhile: %d, with a longest wait of %.2f s\n\n", sync.Pods, sync.PodWaitSeconds)
 		t = newTable("ETCD", "ENDPOINTS", "ENTRIES", "RSS MB", "DATABASE MB")
 		for _, s := range r.Stores {
 			t.add(s.Cluster, s.Endpoints, s.Entries, megabytes(s.RSSBytes), megabytes(uint64(s.DatabaseBytes)))
