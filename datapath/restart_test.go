@@ -142,7 +142,7 @@ func TestRestartKeepsPrograms(t *testing.T) {
 		// others marks the programs that change.
 		others [3]bool
 	}{
-		{"another port of VXLAN", func() { n.config.VXLANPort = 4790 }, [3]bool{false, true, true}},
+		{"another port of VXLAN", func() { n.config.VXLANPort = 4790 }, [3]bool{true, true, true}},
 		{"another cluster ID", func() { n.config.ClusterID++ }, [3]bool{true, false, false}},
 		{"a map that was removed", func() {
 			must(t,
