@@ -63,6 +63,7 @@ func TestChartIsTheInstallation(t *testing.T) {
 		"all else": func(o *Options) {
 			o.ClusterID, o.Namespace, o.Encryption, o.Image = 7, "mesh", "off", "registry.example.com/c@sha256:0"
 			o.Masquerade.Exclude, _ = prefixes([]string{"192.0.2.0/24", "2001:db8::/32"})
+			o.Masquerade.BPF = true
 		},
 		"IPv6 too": func(o *Options) { o.PodCIDRs, _ = prefixes([]string{"10.1.0.0/16", "fd00:1::/48"}) },
 		"of a distribution": func(o *Options) {

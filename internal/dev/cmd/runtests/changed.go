@@ -19,7 +19,7 @@ var watched = map[string][]string{
 		"internal/trust/nodecreds", "internal/trust/caholder", "internal/wait", "internal/packed", "internal/tcpreset", "internal/unroot",
 		"internal/journal",
 	},
-	"datapath": {"datapath", "tunnel", "agent/tunnels", "companion", "internal/bigtcp"},
+	"datapath": {"datapath", "tunnel", "agent/tunnels", "companion", "internal/bigtcp", "internal/routedump"},
 	"clsact":   {"datapath"},
 	"l7":       {"lb/l7", "agent/proxy", "companion", "internal/unroot"},
 	"policy": {
