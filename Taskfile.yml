@@ -367,7 +367,7 @@ tasks:
     desc: "Throughput, round trips and new connections, compared with Cilium and with bare nodes (root, clang-19, iptables, nft)"
     summary: |
       Starts three Kubernetes test-beds of two nodes: with Causeway, with Cilium, and without a pod
-      network. Both CNIs use VXLAN, BPF masquerading, and neither encryption nor flows. Measures one
+      network. Both CNIs use VXLAN, and neither encryption nor flows. Measures one
       TCP stream, one-byte round trips and new connections on five paths, without and with a
       NetworkPolicy, in interleaved rounds. Prints rates, CPU times and ratios with confidence
       intervals. Fails if a rate is below 1.05 of Cilium's, or 1.2 for round trips between pods.
@@ -375,7 +375,7 @@ tasks:
 
       Some cells, with more or longer rounds:
         go tool task bench:cilium -- -cells 'rr/.*/none' -rounds 240 -time 100ms
-      With Causeway's default masquerading:
+      Without Causeway's masquerade.bpf, which does not cover the external host's interface:
         go tool task bench:cilium -- -nftables
       Keep the test-beds for the next run, which restarts only Causeway's, and remove them:
         go tool task bench:cilium -- -keep -binary ./clustermesh
