@@ -232,8 +232,8 @@ type MasqueradeConfig struct {
 	// Destination CIDRs that can route to pods and need no masquerading, such
 	// as [192.0.2.0/24]. Default: none.
 	Exclude []netip.Prefix `json:"exclude,omitempty"`
-	// Masquerade TCP [in BPF](cni.md#bpf-masquerading), which is faster, but
-	// bypasses the node's nftables and iptables rules. Default false.
+	// Masquerade TCP on the node IP's interface [in BPF](cni.md#bpf-masquerading),
+	// which bypasses the node's nftables and iptables rules. Default false.
 	BPF bool `json:"bpf,omitempty"`
 }
 

@@ -37,7 +37,7 @@ bigTCP: ""
 
 # Pod traffic that leaves the mesh is SNATed to the node's address. Disable that with
 # {enabled: false}, or exempt destinations with {exclude: [192.0.2.0/24]}.
-# {bpf: true} is faster for TCP, but bypasses the nodes' nftables and iptables rules.
+# {bpf: true} SNATs TCP in BPF, which bypasses the nodes' nftables and iptables rules.
 masquerade: {}
 
 # Unused CIDRs from which overlapping peer CIDRs get aliases.
