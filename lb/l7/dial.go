@@ -26,6 +26,7 @@ type dialer struct {
 	onward    func(ctx context.Context, network string) (net.Conn, error) // Config.DialOnward
 
 	upstreams upstreams
+	queries   querySockets
 }
 
 // onwardTimeout limits connecting to the server of a redirected connection,
@@ -68,8 +69,11 @@ func (d *dialer) dialOnward(ctx context.Context, network string, client netip.Ad
 	}
 	self := state.Self{Sources: d.table.Self().Sources, Priority: policy.OnwardTag}
 	if network == "udp" {
-		// It cannot block, and setting a timer may wake another thread.
-		return dialFrom(ctx, network, client, self, 0, 0)
+		source, _ := sourceFor(self.Sources, client.Addr())
+		return d.queries.connect(source, client, func() (net.Conn, error) {
+			// It cannot block, and setting a timer may wake another thread.
+			return dialFrom(ctx, network, client, self, 0, 0)
+		})
 	}
 	return dialFrom(ctx, network, client, self, 0, onwardTimeout)
 }

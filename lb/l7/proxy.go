@@ -185,6 +185,7 @@ func (p *proxy) shutdown(left time.Duration) error {
 	done := make(chan struct{})
 	go func() {
 		p.dns.Close()
+		p.dialer.queries.closeIdle()
 		p.conns.serving.Wait()
 		close(done)
 	}()
