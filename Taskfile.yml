@@ -375,7 +375,7 @@ tasks:
 
       Some cells, with more or longer rounds:
         go tool task bench:cilium -- -cells 'rr/.*/none' -rounds 240 -time 100ms
-      Without Causeway's masquerade.bpf, which does not cover the external host's interface:
+      Without Causeway's masquerade.bpf, as by default:
         go tool task bench:cilium -- -nftables
       Keep the test-beds for the next run, which restarts only Causeway's, and remove them:
         go tool task bench:cilium -- -keep -binary ./clustermesh

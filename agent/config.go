@@ -232,7 +232,7 @@ type MasqueradeConfig struct {
 	// Destination CIDRs that can route to pods and need no masquerading, such
 	// as [192.0.2.0/24]. Default: none.
 	Exclude []netip.Prefix `json:"exclude,omitempty"`
-	// Masquerade TCP on the node IP's interface [in BPF](cni.md#bpf-masquerading),
+	// Masquerade TCP [in BPF](cni.md#bpf-masquerading),
 	// which bypasses the node's nftables and iptables rules. Default false.
 	BPF bool `json:"bpf,omitempty"`
 }

@@ -98,6 +98,21 @@ const (
 	bpfBackendStateBACKEND_QUARANTINED bpfBackendState = 1
 )
 
+type bpfCachedVerdict struct {
+	_   structs.HostLayout
+	Key struct {
+		_         structs.HostLayout
+		Pod       [2]uint64
+		Peer      [2]uint64
+		Rest      uint64
+		Protocols uint32
+		Client    uint32
+	}
+	Stamp    uint64
+	Identity uint32
+	Pad      uint32
+}
+
 type bpfDirection uint32
 
 const (
@@ -454,6 +469,8 @@ const (
 type bpfMasquerade struct {
 	_            structs.HostLayout
 	Address      bpfIpAddr
+	Source       bpfIpAddr
+	Link         uint32
 	Tick         uint32
 	Port         uint16
 	Answered     uint8
@@ -461,7 +478,7 @@ type bpfMasquerade struct {
 	RemoteClosed uint8
 	Reset        uint8
 	Queued       uint8
-	Pad          [5]uint8
+	Pad          uint8
 }
 
 type bpfMoveMessage struct {
@@ -513,6 +530,13 @@ type bpfNatTuple struct {
 	Protocol uint8
 	Cluster  uint8
 	Pad      [2]uint8
+}
+
+type bpfNextHopKey struct {
+	_         structs.HostLayout
+	PrefixLen uint32
+	Link      uint32
+	Address   bpfIpAddr
 }
 
 type bpfNode struct {
@@ -741,6 +765,7 @@ const (
 	bpfMapLearned             = "learned"
 	bpfMapLearnedCounts       = "learned_counts"
 	bpfMapMaglev              = "maglev"
+	bpfMapMasqueradeIps       = "masquerade_ips"
 	bpfMapMasqueradeQueue     = "masquerade_queue"
 	bpfMapMasquerades         = "masquerades"
 	bpfMapNat                 = "nat"
@@ -751,6 +776,8 @@ const (
 	bpfMapOwnAddresses        = "own_addresses"
 	bpfMapPeerExports         = "peer_exports"
 	bpfMapPeerScopes          = "peer_scopes"
+	bpfMapPolicyCache         = "policy_cache"
+	bpfMapPolicyEpoch         = "policy_epoch"
 	bpfMapPolicyPrograms      = "policy_programs"
 	bpfMapPolicySockets       = "policy_sockets"
 	bpfMapRedirectsUsed       = "redirects_used"
@@ -882,6 +909,7 @@ type bpfMapSpecs struct {
 	Learned          *ebpf.MapSpec `ebpf:"learned"`
 	LearnedCounts    *ebpf.MapSpec `ebpf:"learned_counts"`
 	Maglev           *ebpf.MapSpec `ebpf:"maglev"`
+	MasqueradeIps    *ebpf.MapSpec `ebpf:"masquerade_ips"`
 	MasqueradeQueue  *ebpf.MapSpec `ebpf:"masquerade_queue"`
 	Masquerades      *ebpf.MapSpec `ebpf:"masquerades"`
 	Nat              *ebpf.MapSpec `ebpf:"nat"`
@@ -892,6 +920,8 @@ type bpfMapSpecs struct {
 	OwnAddresses     *ebpf.MapSpec `ebpf:"own_addresses"`
 	PeerExports      *ebpf.MapSpec `ebpf:"peer_exports"`
 	PeerScopes       *ebpf.MapSpec `ebpf:"peer_scopes"`
+	PolicyCache      *ebpf.MapSpec `ebpf:"policy_cache"`
+	PolicyEpoch      *ebpf.MapSpec `ebpf:"policy_epoch"`
 	PolicyPrograms   *ebpf.MapSpec `ebpf:"policy_programs"`
 	PolicySockets    *ebpf.MapSpec `ebpf:"policy_sockets"`
 	RedirectsUsed    *ebpf.MapSpec `ebpf:"redirects_used"`
@@ -1001,6 +1031,7 @@ type bpfMaps struct {
 	Learned          *ebpf.Map `ebpf:"learned"`
 	LearnedCounts    *ebpf.Map `ebpf:"learned_counts"`
 	Maglev           *ebpf.Map `ebpf:"maglev"`
+	MasqueradeIps    *ebpf.Map `ebpf:"masquerade_ips"`
 	MasqueradeQueue  *ebpf.Map `ebpf:"masquerade_queue"`
 	Masquerades      *ebpf.Map `ebpf:"masquerades"`
 	Nat              *ebpf.Map `ebpf:"nat"`
@@ -1011,6 +1042,8 @@ type bpfMaps struct {
 	OwnAddresses     *ebpf.Map `ebpf:"own_addresses"`
 	PeerExports      *ebpf.Map `ebpf:"peer_exports"`
 	PeerScopes       *ebpf.Map `ebpf:"peer_scopes"`
+	PolicyCache      *ebpf.Map `ebpf:"policy_cache"`
+	PolicyEpoch      *ebpf.Map `ebpf:"policy_epoch"`
 	PolicyPrograms   *ebpf.Map `ebpf:"policy_programs"`
 	PolicySockets    *ebpf.Map `ebpf:"policy_sockets"`
 	RedirectsUsed    *ebpf.Map `ebpf:"redirects_used"`
@@ -1062,6 +1095,7 @@ func (m *bpfMaps) Close() error {
 		m.Learned,
 		m.LearnedCounts,
 		m.Maglev,
+		m.MasqueradeIps,
 		m.MasqueradeQueue,
 		m.Masquerades,
 		m.Nat,
@@ -1072,6 +1106,8 @@ func (m *bpfMaps) Close() error {
 		m.OwnAddresses,
 		m.PeerExports,
 		m.PeerScopes,
+		m.PolicyCache,
+		m.PolicyEpoch,
 		m.PolicyPrograms,
 		m.PolicySockets,
 		m.RedirectsUsed,

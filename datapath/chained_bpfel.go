@@ -57,6 +57,8 @@ const (
 	chainedMapOwnAddresses     = "own_addresses"
 	chainedMapPeerExports      = "peer_exports"
 	chainedMapPeerScopes       = "peer_scopes"
+	chainedMapPolicyCache      = "policy_cache"
+	chainedMapPolicyEpoch      = "policy_epoch"
 	chainedMapPolicyPrograms   = "policy_programs"
 	chainedMapPolicySockets    = "policy_sockets"
 	chainedMapRedirectsUsed    = "redirects_used"
@@ -177,6 +179,8 @@ type chainedMapSpecs struct {
 	OwnAddresses     *ebpf.MapSpec `ebpf:"own_addresses"`
 	PeerExports      *ebpf.MapSpec `ebpf:"peer_exports"`
 	PeerScopes       *ebpf.MapSpec `ebpf:"peer_scopes"`
+	PolicyCache      *ebpf.MapSpec `ebpf:"policy_cache"`
+	PolicyEpoch      *ebpf.MapSpec `ebpf:"policy_epoch"`
 	PolicyPrograms   *ebpf.MapSpec `ebpf:"policy_programs"`
 	PolicySockets    *ebpf.MapSpec `ebpf:"policy_sockets"`
 	RedirectsUsed    *ebpf.MapSpec `ebpf:"redirects_used"`
@@ -271,6 +275,8 @@ type chainedMaps struct {
 	OwnAddresses     *ebpf.Map `ebpf:"own_addresses"`
 	PeerExports      *ebpf.Map `ebpf:"peer_exports"`
 	PeerScopes       *ebpf.Map `ebpf:"peer_scopes"`
+	PolicyCache      *ebpf.Map `ebpf:"policy_cache"`
+	PolicyEpoch      *ebpf.Map `ebpf:"policy_epoch"`
 	PolicyPrograms   *ebpf.Map `ebpf:"policy_programs"`
 	PolicySockets    *ebpf.Map `ebpf:"policy_sockets"`
 	RedirectsUsed    *ebpf.Map `ebpf:"redirects_used"`
@@ -326,6 +332,8 @@ func (m *chainedMaps) Close() error {
 		m.OwnAddresses,
 		m.PeerExports,
 		m.PeerScopes,
+		m.PolicyCache,
+		m.PolicyEpoch,
 		m.PolicyPrograms,
 		m.PolicySockets,
 		m.RedirectsUsed,

@@ -129,7 +129,9 @@ type Datapath struct {
 	sockets     *socketAttacher
 	echoAnswers *ebpf.Map
 	// masqueradeOff says why Config.Masquerade has no effect on this node.
-	masqueradeOff string
+	masqueradeOff atomic.Pointer[string]
+	// masqueradeIPs is nil unless the programs masquerade.
+	masqueradeIPs *ebpf.Map
 
 	tunnels   *TunnelMap
 	addresses *AddressMap

@@ -49,8 +49,8 @@ func (d *Datapath) KeepFilters(ctx context.Context) error {
 // cgroups without the socket programs, and why Config.Masquerade has no effect.
 func (d *Datapath) Problems() []string {
 	others := d.sockets.listProblems()
-	if d.masqueradeOff != "" {
-		others = append(slices.Clip(others), "masquerade.bpf has no effect, so nftables masquerades: "+d.masqueradeOff)
+	if reason := d.masqueradeOff.Load(); reason != nil {
+		others = append(slices.Clip(others), "masquerade.bpf has no effect, so nftables masquerades: "+*reason)
 	}
 	d.attacher.mu.Lock()
 	defer d.attacher.mu.Unlock()

@@ -150,10 +150,12 @@ const (
 	judgeMapOutsideFrontends = "outside_frontends"
 	judgeMapOutsideUsed      = "outside_used"
 	judgeMapOwnAddresses     = "own_addresses"
+	judgeMapPolicyCache      = "policy_cache"
 	judgeMapPolicyClasses    = "policy_classes"
 	judgeMapPolicyConns      = "policy_conns"
 	judgeMapPolicyDenials    = "policy_denials"
 	judgeMapPolicyDetours    = "policy_detours"
+	judgeMapPolicyEpoch      = "policy_epoch"
 	judgeMapPolicyNamed      = "policy_named"
 	judgeMapPolicyNodes      = "policy_nodes"
 	judgeMapPolicyPeers      = "policy_peers"
@@ -272,10 +274,12 @@ type judgeMapSpecs struct {
 	OutsideFrontends *ebpf.MapSpec `ebpf:"outside_frontends"`
 	OutsideUsed      *ebpf.MapSpec `ebpf:"outside_used"`
 	OwnAddresses     *ebpf.MapSpec `ebpf:"own_addresses"`
+	PolicyCache      *ebpf.MapSpec `ebpf:"policy_cache"`
 	PolicyClasses    *ebpf.MapSpec `ebpf:"policy_classes"`
 	PolicyConns      *ebpf.MapSpec `ebpf:"policy_conns"`
 	PolicyDenials    *ebpf.MapSpec `ebpf:"policy_denials"`
 	PolicyDetours    *ebpf.MapSpec `ebpf:"policy_detours"`
+	PolicyEpoch      *ebpf.MapSpec `ebpf:"policy_epoch"`
 	PolicyNamed      *ebpf.MapSpec `ebpf:"policy_named"`
 	PolicyNodes      *ebpf.MapSpec `ebpf:"policy_nodes"`
 	PolicyPeers      *ebpf.MapSpec `ebpf:"policy_peers"`
@@ -362,10 +366,12 @@ type judgeMaps struct {
 	OutsideFrontends *ebpf.Map `ebpf:"outside_frontends"`
 	OutsideUsed      *ebpf.Map `ebpf:"outside_used"`
 	OwnAddresses     *ebpf.Map `ebpf:"own_addresses"`
+	PolicyCache      *ebpf.Map `ebpf:"policy_cache"`
 	PolicyClasses    *ebpf.Map `ebpf:"policy_classes"`
 	PolicyConns      *ebpf.Map `ebpf:"policy_conns"`
 	PolicyDenials    *ebpf.Map `ebpf:"policy_denials"`
 	PolicyDetours    *ebpf.Map `ebpf:"policy_detours"`
+	PolicyEpoch      *ebpf.Map `ebpf:"policy_epoch"`
 	PolicyNamed      *ebpf.Map `ebpf:"policy_named"`
 	PolicyNodes      *ebpf.Map `ebpf:"policy_nodes"`
 	PolicyPeers      *ebpf.Map `ebpf:"policy_peers"`
@@ -416,10 +422,12 @@ func (m *judgeMaps) Close() error {
 		m.OutsideFrontends,
 		m.OutsideUsed,
 		m.OwnAddresses,
+		m.PolicyCache,
 		m.PolicyClasses,
 		m.PolicyConns,
 		m.PolicyDenials,
 		m.PolicyDetours,
+		m.PolicyEpoch,
 		m.PolicyNamed,
 		m.PolicyNodes,
 		m.PolicyPeers,

@@ -128,7 +128,7 @@ func newMaps(all *bpfMaps) *Maps {
 		all.AliasRanges, all.Learned, all.LearnedCounts, all.AddressLeases, all.FormerIdentities,
 		all.Splits, all.ClusterSlots, all.Maglev, all.L7Targets, all.RedirectsUsed, all.Sidecars, all.AuthRoles,
 		all.BalancerProgram, all.PeerScopes, all.PeerExports, all.HiddenSockets,
-		all.Masquerades, all.MasqueradeQueue, all.Unmasqueraded}
+		all.Masquerades, all.MasqueradeQueue, all.MasqueradeIps, all.Unmasqueraded, all.PolicyCache, all.PolicyEpoch}
 	return m
 }
 

@@ -1,17 +1,18 @@
 package datapath
 
 import (
-	"errors"
 	"fmt"
+	"maps"
+	"net"
 	"net/netip"
 	"slices"
 
 	"github.com/cilium/ebpf"
 )
 
-// Masquerade makes the datapath masquerade pods' TCP connections that leave
-// through the underlay interface, which bypasses netfilter. The firewall of
-// package tunnel must still masquerade all other traffic.
+// Masquerade makes the datapath masquerade pods' TCP connections to external
+// hosts, which bypasses netfilter. The firewall of package tunnel must still
+// masquerade all other traffic.
 type Masquerade struct {
 	// Exclude lists the destinations that are left to the host stack.
 	Exclude []netip.Prefix
@@ -53,60 +54,93 @@ func (d *Datapath) configureMasquerade(cfg Config, maps *bpfMaps, free portRange
 	if cfg.Masquerade == nil || cfg.Chained {
 		return nil
 	}
-	links, err := listNodeLinks()
-	if err != nil {
-		return err
-	}
 	ports := masqueradePorts(free)
-	i := slices.IndexFunc(links, func(l nodeLink) bool { return l.Attrs().Index == cfg.UnderlayIndex })
-	switch {
-	case i < 0 || linkHeaders[links[i].Attrs().EncapType] != ethernetHeader || links[i].Attrs().MasterIndex != 0 ||
-		links[i].Attrs().Name == "lo":
-		d.masqueradeOff = "the node's IP is not on an Ethernet interface outside VRFs"
-		return nil
-	case ports.count == 0:
-		d.masqueradeOff = fmt.Sprintf("it needs the ports below the sysctl net.ipv4.ip_local_port_range, "+
-			"which must start at %d or higher", firstUserPort+minNATPorts)
+	if ports.count == 0 {
+		d.masqueradeOff.Store(new(fmt.Sprintf("it needs the ports below the sysctl net.ipv4.ip_local_port_range, "+
+			"which must start at %d or higher", firstUserPort+minNATPorts)))
 		return nil
 	}
-	for _, p := range links[i].addresses {
-		switch a := p.Addr(); {
-		case a != cfg.NodeAddress.Unmap() && a != cfg.NodeOther.Unmap():
-		case a.Is4():
-			variables["masquerade_source4"] = a.As16()
-		default:
-			variables["masquerade_source6"] = a.As16()
-		}
-	}
+	d.masqueradeIPs = maps.MasqueradeIps
 	variables["masquerade_first_port"], variables["masquerade_ports"] = ports.first, ports.count
 	variables["masquerade_pod_mtu"] = uint16(cfg.PodMTU)
-	if err := setUnmasqueraded(maps.Unmasqueraded, slices.Concat(metadataServices, cfg.Masquerade.Exclude)); err != nil {
+	excluded := map[bpfAddressKey]uint8{}
+	for _, p := range slices.Concat(metadataServices, cfg.Masquerade.Exclude) {
+		excluded[toPrefixKey(p)] = 1
+	}
+	if err := replaceEntries(maps.Unmasqueraded, excluded); err != nil {
 		return fmt.Errorf("write the destinations that are not masqueraded: %w", err)
 	}
 	return nil
 }
 
-// setUnmasqueraded replaces the map's entries. It adds before it deletes,
-// because the previous agent's programs are still running.
-func setUnmasqueraded(m *ebpf.Map, prefixes []netip.Prefix) error {
-	keep := map[bpfAddressKey]bool{}
-	for _, p := range prefixes {
-		key := toPrefixKey(p)
-		keep[key] = true
-		if err := m.Put(key, uint8(1)); err != nil {
-			return fmt.Errorf("%s: %w", p, err)
+// masqueradeOn lets connections leave through the served interfaces, whose
+// programs must be attached to translate the replies.
+func (d *Datapath) masqueradeOn(links []nodeLink, served []int) error {
+	if d.masqueradeIPs == nil {
+		return nil
+	}
+	entries := map[bpfNextHopKey]bpfIpAddr{}
+	for _, l := range links {
+		a := l.Attrs()
+		if !slices.Contains(served, a.Index) || a.MasterIndex != 0 || a.Flags&net.FlagLoopback != 0 {
+			continue
+		}
+		for nextHops, source := range masqueradeSources(l.sources) {
+			key := toPrefixKey(nextHops)
+			entries[bpfNextHopKey{PrefixLen: key.PrefixLen, Link: uint32(a.Index), Address: key.Address}] = toIP(source)
 		}
 	}
-	var err error
-	var stale []bpfAddressKey
-	t := table[bpfAddressKey, uint8]{m: m}
-	for key := range t.all(&err) {
-		if !keep[key] {
-			stale = append(stale, key)
+	var reason *string
+	if len(entries) == 0 {
+		reason = new("no Ethernet interface outside VRFs has an IPv4 address, or exactly one global IPv6 address")
+	}
+	d.masqueradeOff.Store(reason)
+	if err := replaceEntries(d.masqueradeIPs, entries); err != nil {
+		return fmt.Errorf("write the source addresses for masquerading: %w", err)
+	}
+	return nil
+}
+
+// masqueradeSources maps next hops to the source address that netfilter would
+// choose among an interface's addresses, which are in the kernel's order. For
+// IPv4, that is the first one in the next hop's subnet, or else the first of all.
+// A choice among IPv6 addresses (RFC 6724) is left to netfilter.
+func masqueradeSources(addresses []netip.Prefix) map[netip.Prefix]netip.Addr {
+	sources := map[netip.Prefix]netip.Addr{}
+	var v6 []netip.Addr
+	for _, p := range addresses {
+		if p.Addr().Is6() {
+			v6 = append(v6, p.Addr())
+			continue
+		}
+		if len(sources) == 0 {
+			sources[netip.PrefixFrom(netip.IPv4Unspecified(), 0)] = p.Addr()
+		}
+		covers := func(q netip.Prefix) bool { return q.Bits() <= p.Bits() && q.Contains(p.Addr()) }
+		if first := slices.IndexFunc(addresses, covers); first >= 0 {
+			sources[p.Masked()] = addresses[first].Addr()
 		}
 	}
-	for _, key := range stale {
-		err = errors.Join(err, t.del(key))
+	if len(v6) == 1 {
+		sources[netip.PrefixFrom(netip.IPv6Unspecified(), 0)] = v6[0]
+	}
+	return sources
+}
+
+// replaceEntries sets a map's entries. It adds before it deletes, because
+// programs are reading the map.
+func replaceEntries[K, V comparable](m *ebpf.Map, want map[K]V) (err error) {
+	t := table[K, V]{m: m}
+	have := maps.Collect(t.all(&err))
+	for key, value := range want {
+		if old, ok := have[key]; err == nil && (!ok || old != value) {
+			err = t.write(key, value)
+		}
+	}
+	for key := range have {
+		if _, ok := want[key]; err == nil && !ok {
+			err = t.del(key)
+		}
 	}
 	return err
 }

@@ -27,6 +27,7 @@ type world struct {
 	router externalHost
 	server namespace
 	at     netip.AddrPort
+	source netip.Addr // that the server must see
 }
 
 // Netfilter masquerades to the ports from this one on, and BPF to lower ones.
@@ -41,24 +42,17 @@ func newWorld(t *testing.T, opts options) *world {
 		gateway = netip.MustParsePrefix("2001:db8::1/64")
 	}
 	w.at = netip.AddrPortFrom(gateway.Addr().Next(), 7080)
-	assign := func(name string, a netip.Addr) {
-		link, err := netlink.LinkByName(name)
-		must(t, err)
-		must(t, netlink.AddrAdd(link, &netlink.Addr{
-			IPNet: ipNet(netip.PrefixFrom(a, gateway.Bits())), Flags: unix.IFA_F_NODAD,
-		}))
-		up(t, name)
-	}
+	w.source = w.row.Address
 	w.router.ns.do(t, func() {
 		must(t, netlink.LinkAdd(&netlink.Veth{
 			LinkAttrs: attrs("far"), PeerName: "eth0", PeerNamespace: netlink.NsFd(int(w.server.handle)),
 		}))
-		assign("far", gateway.Addr())
+		assignAddress(t, "far", gateway)
 		sysctl(t, "net/ipv4/ip_forward", "1")
 		sysctl(t, "net/ipv6/conf/all/forwarding", "1")
 	})
 	w.server.do(t, func() {
-		assign("eth0", w.at.Addr())
+		assignAddress(t, "eth0", netip.PrefixFrom(w.at.Addr(), gateway.Bits()))
 		must(t, netlink.RouteAdd(&netlink.Route{Dst: hostRoute(w.row.Address), Gw: gateway.Addr().AsSlice()}))
 	})
 	awaitReady(t, w.router.ns, w.server)
@@ -89,9 +83,9 @@ func (w *world) connect(t *testing.T, from *pod, network string, inBPF bool) net
 	t.Helper()
 	got, conn := externalHost{ns: from.ns}.ask(t, network, w.at)
 	t.Cleanup(func() { conn.Close() })
-	if got.from.Addr() != w.row.Address || got.from.Port() < firstNetfilterPort != inBPF {
+	if got.from.Addr() != w.source || got.from.Port() < firstNetfilterPort != inBPF {
 		t.Errorf("the server sees %s as %s; want address %s, and masquerading in BPF: %t",
-			conn.LocalAddr(), got.from, w.row.Address, inBPF)
+			conn.LocalAddr(), got.from, w.source, inBPF)
 	}
 	return conn
 }
@@ -213,4 +207,61 @@ func TestMasqueradeNeedsFreePorts(t *testing.T) {
 	if problems := strings.Join(w.dp.Problems(), "\n"); !strings.Contains(problems, "ip_local_port_range") {
 		t.Errorf("the problems are %q, want the sysctl named", problems)
 	}
+}
+
+// The default route often uses another interface than the node's IP. The source
+// must be the one that netfilter chooses, which UDP reveals.
+func TestMasqueradeOnEachLink(t *testing.T) {
+	eachFamily(t, func(t *testing.T, opts options) {
+		w := newWorld(t, opts)
+		near, extra := netip.MustParsePrefix("203.0.113.1/25"), netip.MustParsePrefix("203.0.113.129/25")
+		if opts.underlay6 {
+			near, extra = netip.MustParsePrefix("2001:db8:1::1/64"), netip.MustParsePrefix("2001:db8:2::1/64")
+		}
+		old := w.connect(t, w.pod, "tcp", true)
+		w.ns.do(t, func() {
+			must(t, netlink.LinkAdd(&netlink.Veth{
+				LinkAttrs: attrs("eth1"), PeerName: "eth1", PeerNamespace: netlink.NsFd(int(w.server.handle)),
+			}))
+		})
+		routeFrom := func(own netip.Prefix) {
+			gateway := own.Addr().Next()
+			w.server.do(t, func() { assignAddress(t, "eth1", netip.PrefixFrom(gateway, own.Bits())) })
+			w.ns.do(t, func() {
+				assignAddress(t, "eth1", own)
+				must(t, netlink.RouteReplace(&netlink.Route{Dst: hostRoute(w.at.Addr()), Gw: gateway.AsSlice()}))
+			})
+			awaitReady(t, w.ns, w.server)
+			w.source = own.Addr()
+		}
+
+		routeFrom(near)
+		unserved := w.connect(t, w.pod, "tcp", false) // Nothing would translate the replies yet.
+		w.serveLinks(t)
+		exchange(t, w.connect(t, w.pod, "tcp", true), 1<<20)
+		exchange(t, unserved, 1000)
+		w.connect(t, w.pod, "udp", false)
+		testenv.Eventually(t, "a connection from the former source address is reset", func() bool {
+			old.SetDeadline(time.Now().Add(200 * time.Millisecond))
+			_, err := old.Write([]byte("?"))
+			if err == nil {
+				_, err = old.Read(make([]byte, 1))
+			}
+			return errors.Is(err, unix.ECONNRESET)
+		})
+
+		routeFrom(extra)
+		w.serveLinks(t)
+		byNetfilter, conn := externalHost{ns: w.pod.ns}.ask(t, "udp", w.at)
+		conn.Close()
+		w.source = byNetfilter.from.Addr()
+		w.connect(t, w.pod, "tcp", !opts.underlay6)
+	})
+}
+
+func assignAddress(t *testing.T, name string, p netip.Prefix) {
+	link, err := netlink.LinkByName(name)
+	must(t, err)
+	must(t, netlink.AddrAdd(link, &netlink.Addr{IPNet: ipNet(p), Flags: unix.IFA_F_NODAD}))
+	up(t, name)
 }

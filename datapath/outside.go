@@ -88,19 +88,23 @@ func (d *Datapath) ServeLinks() ([]netip.Addr, error) {
 	d.attachment.Store(attachmentOf(links, append([]int{d.underlay}, serve...), addresses))
 	// Write the addresses first: a packet to an unknown address is treated as
 	// another machine's.
-	return addresses, errors.Join(d.setOwnAddresses(addresses), d.serveOnly(serve))
+	err = d.setOwnAddresses(addresses)
+	attached, attachErr := d.serveOnly(serve)
+	return addresses, errors.Join(err, attachErr, d.masqueradeOn(links, append(attached, d.underlay)))
 }
 
 // serveOnly attaches the programs to the links, and detaches them from all
 // others except the underlay. It ignores links that disappear meanwhile.
-func (d *Datapath) serveOnly(links []int) error {
+func (d *Datapath) serveOnly(links []int) (attached []int, _ error) {
 	var errs []error
 	for _, index := range links {
 		err := errors.Join(
 			d.attacher.device(outsideName(outsideEgressName, index), index, egress, d.outside.ToOutside),
 			d.attacher.device(outsideName(outsideIngressName, index), index, ingress, d.outside.FromOutside),
 		)
-		if _, gone := netlink.LinkByIndex(index); err != nil && gone == nil {
+		if err == nil {
+			attached = append(attached, index)
+		} else if _, gone := netlink.LinkByIndex(index); gone == nil {
 			errs = append(errs, err)
 		}
 	}
@@ -115,7 +119,7 @@ func (d *Datapath) serveOnly(links []int) error {
 			d.attacher.detach(outsideName(outsideIngressName, index), ingress))
 	}
 	d.serving = append([]int{}, links...)
-	return errors.Join(errs...)
+	return attached, errors.Join(errs...)
 }
 
 // previouslyServed returns the links, other than the underlay, to which a

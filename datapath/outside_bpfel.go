@@ -51,6 +51,7 @@ const (
 	outsideMapL7Targets           = "l7_targets"
 	outsideMapLearned             = "learned"
 	outsideMapMaglev              = "maglev"
+	outsideMapMasqueradeIps       = "masquerade_ips"
 	outsideMapMasqueradeQueue     = "masquerade_queue"
 	outsideMapMasquerades         = "masquerades"
 	outsideMapNat                 = "nat"
@@ -62,6 +63,8 @@ const (
 	outsideMapOwnAddresses        = "own_addresses"
 	outsideMapPeerExports         = "peer_exports"
 	outsideMapPeerScopes          = "peer_scopes"
+	outsideMapPolicyCache         = "policy_cache"
+	outsideMapPolicyEpoch         = "policy_epoch"
 	outsideMapPolicyPrograms      = "policy_programs"
 	outsideMapServices            = "services"
 	outsideMapSessions            = "sessions"
@@ -179,6 +182,7 @@ type outsideMapSpecs struct {
 	L7Targets        *ebpf.MapSpec `ebpf:"l7_targets"`
 	Learned          *ebpf.MapSpec `ebpf:"learned"`
 	Maglev           *ebpf.MapSpec `ebpf:"maglev"`
+	MasqueradeIps    *ebpf.MapSpec `ebpf:"masquerade_ips"`
 	MasqueradeQueue  *ebpf.MapSpec `ebpf:"masquerade_queue"`
 	Masquerades      *ebpf.MapSpec `ebpf:"masquerades"`
 	Nat              *ebpf.MapSpec `ebpf:"nat"`
@@ -190,6 +194,8 @@ type outsideMapSpecs struct {
 	OwnAddresses     *ebpf.MapSpec `ebpf:"own_addresses"`
 	PeerExports      *ebpf.MapSpec `ebpf:"peer_exports"`
 	PeerScopes       *ebpf.MapSpec `ebpf:"peer_scopes"`
+	PolicyCache      *ebpf.MapSpec `ebpf:"policy_cache"`
+	PolicyEpoch      *ebpf.MapSpec `ebpf:"policy_epoch"`
 	PolicyPrograms   *ebpf.MapSpec `ebpf:"policy_programs"`
 	Services         *ebpf.MapSpec `ebpf:"services"`
 	Sessions         *ebpf.MapSpec `ebpf:"sessions"`
@@ -279,6 +285,7 @@ type outsideMaps struct {
 	L7Targets        *ebpf.Map `ebpf:"l7_targets"`
 	Learned          *ebpf.Map `ebpf:"learned"`
 	Maglev           *ebpf.Map `ebpf:"maglev"`
+	MasqueradeIps    *ebpf.Map `ebpf:"masquerade_ips"`
 	MasqueradeQueue  *ebpf.Map `ebpf:"masquerade_queue"`
 	Masquerades      *ebpf.Map `ebpf:"masquerades"`
 	Nat              *ebpf.Map `ebpf:"nat"`
@@ -290,6 +297,8 @@ type outsideMaps struct {
 	OwnAddresses     *ebpf.Map `ebpf:"own_addresses"`
 	PeerExports      *ebpf.Map `ebpf:"peer_exports"`
 	PeerScopes       *ebpf.Map `ebpf:"peer_scopes"`
+	PolicyCache      *ebpf.Map `ebpf:"policy_cache"`
+	PolicyEpoch      *ebpf.Map `ebpf:"policy_epoch"`
 	PolicyPrograms   *ebpf.Map `ebpf:"policy_programs"`
 	Services         *ebpf.Map `ebpf:"services"`
 	Sessions         *ebpf.Map `ebpf:"sessions"`
@@ -338,6 +347,7 @@ func (m *outsideMaps) Close() error {
 		m.L7Targets,
 		m.Learned,
 		m.Maglev,
+		m.MasqueradeIps,
 		m.MasqueradeQueue,
 		m.Masquerades,
 		m.Nat,
@@ -349,6 +359,8 @@ func (m *outsideMaps) Close() error {
 		m.OwnAddresses,
 		m.PeerExports,
 		m.PeerScopes,
+		m.PolicyCache,
+		m.PolicyEpoch,
 		m.PolicyPrograms,
 		m.Services,
 		m.Sessions,

@@ -18,6 +18,8 @@ import (
 type nodeLink struct {
 	netlink.Link
 	addresses []netip.Prefix
+	// sources are those with global scope, in the kernel's order.
+	sources []netip.Prefix
 }
 
 // containerBridges matches the bridges that connect only local containers and
@@ -111,16 +113,20 @@ func listNodeLinks() ([]nodeLink, error) {
 	if err != nil && !errors.Is(err, netlink.ErrDumpInterrupted) {
 		return nil, fmt.Errorf("listing addresses: %w", err)
 	}
-	addresses := map[int][]netip.Prefix{}
+	addresses, sources := map[int][]netip.Prefix{}, map[int][]netip.Prefix{}
 	for _, a := range found {
 		ip, ok := netip.AddrFromSlice(a.IP)
 		if ones, _ := a.Mask.Size(); ok && a.Flags&(unix.IFA_F_TENTATIVE|unix.IFA_F_DADFAILED) == 0 {
-			addresses[a.LinkIndex] = append(addresses[a.LinkIndex], netip.PrefixFrom(ip.Unmap(), ones))
+			p := netip.PrefixFrom(ip.Unmap(), ones)
+			addresses[a.LinkIndex] = append(addresses[a.LinkIndex], p)
+			if a.Scope == unix.RT_SCOPE_UNIVERSE {
+				sources[a.LinkIndex] = append(sources[a.LinkIndex], p)
+			}
 		}
 	}
 	links := make([]nodeLink, len(all))
 	for i, l := range all {
-		links[i] = nodeLink{Link: l, addresses: addresses[l.Attrs().Index]}
+		links[i] = nodeLink{Link: l, addresses: addresses[l.Attrs().Index], sources: sources[l.Attrs().Index]}
 	}
 	return links, nil
 }

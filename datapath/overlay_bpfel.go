@@ -52,6 +52,7 @@ const (
 	overlayMapLearned             = "learned"
 	overlayMapLearnedCounts       = "learned_counts"
 	overlayMapMaglev              = "maglev"
+	overlayMapMasqueradeIps       = "masquerade_ips"
 	overlayMapMasqueradeQueue     = "masquerade_queue"
 	overlayMapMasquerades         = "masquerades"
 	overlayMapNat                 = "nat"
@@ -63,6 +64,8 @@ const (
 	overlayMapOwnAddresses        = "own_addresses"
 	overlayMapPeerExports         = "peer_exports"
 	overlayMapPeerScopes          = "peer_scopes"
+	overlayMapPolicyCache         = "policy_cache"
+	overlayMapPolicyEpoch         = "policy_epoch"
 	overlayMapPolicyPrograms      = "policy_programs"
 	overlayMapServices            = "services"
 	overlayMapSessions            = "sessions"
@@ -180,6 +183,7 @@ type overlayMapSpecs struct {
 	Learned          *ebpf.MapSpec `ebpf:"learned"`
 	LearnedCounts    *ebpf.MapSpec `ebpf:"learned_counts"`
 	Maglev           *ebpf.MapSpec `ebpf:"maglev"`
+	MasqueradeIps    *ebpf.MapSpec `ebpf:"masquerade_ips"`
 	MasqueradeQueue  *ebpf.MapSpec `ebpf:"masquerade_queue"`
 	Masquerades      *ebpf.MapSpec `ebpf:"masquerades"`
 	Nat              *ebpf.MapSpec `ebpf:"nat"`
@@ -191,6 +195,8 @@ type overlayMapSpecs struct {
 	OwnAddresses     *ebpf.MapSpec `ebpf:"own_addresses"`
 	PeerExports      *ebpf.MapSpec `ebpf:"peer_exports"`
 	PeerScopes       *ebpf.MapSpec `ebpf:"peer_scopes"`
+	PolicyCache      *ebpf.MapSpec `ebpf:"policy_cache"`
+	PolicyEpoch      *ebpf.MapSpec `ebpf:"policy_epoch"`
 	PolicyPrograms   *ebpf.MapSpec `ebpf:"policy_programs"`
 	Services         *ebpf.MapSpec `ebpf:"services"`
 	Sessions         *ebpf.MapSpec `ebpf:"sessions"`
@@ -282,6 +288,7 @@ type overlayMaps struct {
 	Learned          *ebpf.Map `ebpf:"learned"`
 	LearnedCounts    *ebpf.Map `ebpf:"learned_counts"`
 	Maglev           *ebpf.Map `ebpf:"maglev"`
+	MasqueradeIps    *ebpf.Map `ebpf:"masquerade_ips"`
 	MasqueradeQueue  *ebpf.Map `ebpf:"masquerade_queue"`
 	Masquerades      *ebpf.Map `ebpf:"masquerades"`
 	Nat              *ebpf.Map `ebpf:"nat"`
@@ -293,6 +300,8 @@ type overlayMaps struct {
 	OwnAddresses     *ebpf.Map `ebpf:"own_addresses"`
 	PeerExports      *ebpf.Map `ebpf:"peer_exports"`
 	PeerScopes       *ebpf.Map `ebpf:"peer_scopes"`
+	PolicyCache      *ebpf.Map `ebpf:"policy_cache"`
+	PolicyEpoch      *ebpf.Map `ebpf:"policy_epoch"`
 	PolicyPrograms   *ebpf.Map `ebpf:"policy_programs"`
 	Services         *ebpf.Map `ebpf:"services"`
 	Sessions         *ebpf.Map `ebpf:"sessions"`
@@ -342,6 +351,7 @@ func (m *overlayMaps) Close() error {
 		m.Learned,
 		m.LearnedCounts,
 		m.Maglev,
+		m.MasqueradeIps,
 		m.MasqueradeQueue,
 		m.Masquerades,
 		m.Nat,
@@ -353,6 +363,8 @@ func (m *overlayMaps) Close() error {
 		m.OwnAddresses,
 		m.PeerExports,
 		m.PeerScopes,
+		m.PolicyCache,
+		m.PolicyEpoch,
 		m.PolicyPrograms,
 		m.Services,
 		m.Sessions,

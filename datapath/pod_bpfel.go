@@ -47,6 +47,7 @@ const (
 	podMapL7Targets           = "l7_targets"
 	podMapLearned             = "learned"
 	podMapMaglev              = "maglev"
+	podMapMasqueradeIps       = "masquerade_ips"
 	podMapMasqueradeQueue     = "masquerade_queue"
 	podMapMasquerades         = "masquerades"
 	podMapNat                 = "nat"
@@ -58,6 +59,8 @@ const (
 	podMapOwnAddresses        = "own_addresses"
 	podMapPeerExports         = "peer_exports"
 	podMapPeerScopes          = "peer_scopes"
+	podMapPolicyCache         = "policy_cache"
+	podMapPolicyEpoch         = "policy_epoch"
 	podMapPolicyPrograms      = "policy_programs"
 	podMapPolicySockets       = "policy_sockets"
 	podMapRedirectsUsed       = "redirects_used"
@@ -77,8 +80,6 @@ const (
 	podVarMasqueradeFirstPort = "masquerade_first_port"
 	podVarMasqueradePodMtu    = "masquerade_pod_mtu"
 	podVarMasqueradePorts     = "masquerade_ports"
-	podVarMasqueradeSource4   = "masquerade_source4"
-	podVarMasqueradeSource6   = "masquerade_source6"
 	podVarNatFirstPort        = "nat_first_port"
 	podVarNatPorts            = "nat_ports"
 	podVarNodeAddress         = "node_address"
@@ -172,6 +173,7 @@ type podMapSpecs struct {
 	L7Targets        *ebpf.MapSpec `ebpf:"l7_targets"`
 	Learned          *ebpf.MapSpec `ebpf:"learned"`
 	Maglev           *ebpf.MapSpec `ebpf:"maglev"`
+	MasqueradeIps    *ebpf.MapSpec `ebpf:"masquerade_ips"`
 	MasqueradeQueue  *ebpf.MapSpec `ebpf:"masquerade_queue"`
 	Masquerades      *ebpf.MapSpec `ebpf:"masquerades"`
 	Nat              *ebpf.MapSpec `ebpf:"nat"`
@@ -183,6 +185,8 @@ type podMapSpecs struct {
 	OwnAddresses     *ebpf.MapSpec `ebpf:"own_addresses"`
 	PeerExports      *ebpf.MapSpec `ebpf:"peer_exports"`
 	PeerScopes       *ebpf.MapSpec `ebpf:"peer_scopes"`
+	PolicyCache      *ebpf.MapSpec `ebpf:"policy_cache"`
+	PolicyEpoch      *ebpf.MapSpec `ebpf:"policy_epoch"`
 	PolicyPrograms   *ebpf.MapSpec `ebpf:"policy_programs"`
 	PolicySockets    *ebpf.MapSpec `ebpf:"policy_sockets"`
 	RedirectsUsed    *ebpf.MapSpec `ebpf:"redirects_used"`
@@ -207,8 +211,6 @@ type podVariableSpecs struct {
 	MasqueradeFirstPort *ebpf.VariableSpec `ebpf:"masquerade_first_port"`
 	MasqueradePodMtu    *ebpf.VariableSpec `ebpf:"masquerade_pod_mtu"`
 	MasqueradePorts     *ebpf.VariableSpec `ebpf:"masquerade_ports"`
-	MasqueradeSource4   *ebpf.VariableSpec `ebpf:"masquerade_source4"`
-	MasqueradeSource6   *ebpf.VariableSpec `ebpf:"masquerade_source6"`
 	NatFirstPort        *ebpf.VariableSpec `ebpf:"nat_first_port"`
 	NatPorts            *ebpf.VariableSpec `ebpf:"nat_ports"`
 	NodeAddress         *ebpf.VariableSpec `ebpf:"node_address"`
@@ -273,6 +275,7 @@ type podMaps struct {
 	L7Targets        *ebpf.Map `ebpf:"l7_targets"`
 	Learned          *ebpf.Map `ebpf:"learned"`
 	Maglev           *ebpf.Map `ebpf:"maglev"`
+	MasqueradeIps    *ebpf.Map `ebpf:"masquerade_ips"`
 	MasqueradeQueue  *ebpf.Map `ebpf:"masquerade_queue"`
 	Masquerades      *ebpf.Map `ebpf:"masquerades"`
 	Nat              *ebpf.Map `ebpf:"nat"`
@@ -284,6 +287,8 @@ type podMaps struct {
 	OwnAddresses     *ebpf.Map `ebpf:"own_addresses"`
 	PeerExports      *ebpf.Map `ebpf:"peer_exports"`
 	PeerScopes       *ebpf.Map `ebpf:"peer_scopes"`
+	PolicyCache      *ebpf.Map `ebpf:"policy_cache"`
+	PolicyEpoch      *ebpf.Map `ebpf:"policy_epoch"`
 	PolicyPrograms   *ebpf.Map `ebpf:"policy_programs"`
 	PolicySockets    *ebpf.Map `ebpf:"policy_sockets"`
 	RedirectsUsed    *ebpf.Map `ebpf:"redirects_used"`
@@ -330,6 +335,7 @@ func (m *podMaps) Close() error {
 		m.L7Targets,
 		m.Learned,
 		m.Maglev,
+		m.MasqueradeIps,
 		m.MasqueradeQueue,
 		m.Masquerades,
 		m.Nat,
@@ -341,6 +347,8 @@ func (m *podMaps) Close() error {
 		m.OwnAddresses,
 		m.PeerExports,
 		m.PeerScopes,
+		m.PolicyCache,
+		m.PolicyEpoch,
 		m.PolicyPrograms,
 		m.PolicySockets,
 		m.RedirectsUsed,
@@ -366,8 +374,6 @@ type podVariables struct {
 	MasqueradeFirstPort *ebpf.Variable `ebpf:"masquerade_first_port"`
 	MasqueradePodMtu    *ebpf.Variable `ebpf:"masquerade_pod_mtu"`
 	MasqueradePorts     *ebpf.Variable `ebpf:"masquerade_ports"`
-	MasqueradeSource4   *ebpf.Variable `ebpf:"masquerade_source4"`
-	MasqueradeSource6   *ebpf.Variable `ebpf:"masquerade_source6"`
 	NatFirstPort        *ebpf.Variable `ebpf:"nat_first_port"`
 	NatPorts            *ebpf.Variable `ebpf:"nat_ports"`
 	NodeAddress         *ebpf.Variable `ebpf:"node_address"`

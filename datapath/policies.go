@@ -176,7 +176,18 @@ func (p *Policies) Move(s Subject) error {
 		return err
 	}
 	p.subjects[link] = now
-	return errors.Join(p.translateSockets(s), p.updateEnforcement(s))
+	return errors.Join(p.expireVerdicts(), p.translateSockets(s), p.updateEnforcement(s))
+}
+
+// expireVerdicts empties the cache of bpf/lib/policy_cache.h, so that a new rule
+// set applies to the very next packet.
+func (p *Policies) expireVerdicts() error {
+	epochs := table[uint32, uint64]{m: p.loader.maps[bpfMapPolicyEpoch]}
+	epoch, _, err := epochs.get(0)
+	if err != nil {
+		return err
+	}
+	return epochs.write(0, epoch+1)
 }
 
 // updateEnforcement turns policy evaluation for a subject's packets on or off.

@@ -56,6 +56,8 @@ func newLoader(pinDir string, maps *bpfMaps, flows bool) (*loader, error) {
 		bpfMapL7Listeners:      maps.L7Listeners,
 		bpfMapL7Addresses:      maps.L7Addresses,
 		bpfMapL7Fallbacks:      maps.L7Fallbacks,
+		bpfMapPolicyCache:      maps.PolicyCache,
+		bpfMapPolicyEpoch:      maps.PolicyEpoch,
 		bpfMapPolicySockets:    maps.PolicySockets,
 		bpfMapGatewayListeners: maps.GatewayListeners,
 		bpfMapGatewayUsed:      maps.GatewayUsed,
@@ -85,6 +87,7 @@ func newLoader(pinDir string, maps *bpfMaps, flows bool) (*loader, error) {
 		bpfMapHiddenSockets:    maps.HiddenSockets,
 		bpfMapMasquerades:      maps.Masquerades,
 		bpfMapMasqueradeQueue:  maps.MasqueradeQueue,
+		bpfMapMasqueradeIps:    maps.MasqueradeIps,
 		bpfMapUnmasqueraded:    maps.Unmasqueraded,
 	}
 	return l.with(nil)

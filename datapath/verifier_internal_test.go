@@ -105,10 +105,7 @@ func masquerading(load func() (*ebpf.CollectionSpec, error)) func() (*ebpf.Colle
 		if err != nil {
 			return nil, err
 		}
-		if source := spec.Variables["masquerade_source4"]; source != nil {
-			err = source.Set(netip.MustParseAddr("192.0.2.1").As16())
-		}
-		return spec, errors.Join(err, spec.Variables["masquerade_ports"].Set(uint16(1024)))
+		return spec, spec.Variables["masquerade_ports"].Set(uint16(1024))
 	}
 }
 

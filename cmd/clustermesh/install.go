@@ -144,7 +144,7 @@ func (i *installFlags) add(e *env, cmd *cobra.Command) {
 	flags.StringVar(&i.o.APIServer, "api-server", "", "`HOST:PORT` at which nodes reach the API server (default in cni mode: from the kubeconfig)")
 	flags.StringSliceVar(&i.aliases, "aliases", nil, "unused `CIDRS` from which overlapping peer CIDRs get aliases (default: most of 100.64.0.0/10, and fdca:5e00::/24)")
 	flags.BoolVar(&i.masquerade, "masquerade", true, "SNAT pod traffic that leaves the mesh")
-	flags.BoolVar(&i.o.Masquerade.BPF, "masquerade-bpf", false, "SNAT TCP on the node IP's interface in BPF, bypassing the nodes' firewalls")
+	flags.BoolVar(&i.o.Masquerade.BPF, "masquerade-bpf", false, "SNAT TCP in BPF, bypassing the nodes' firewalls")
 	flags.StringSliceVar(&i.unmasqueraded, "masquerade-exclude", nil, "destination `CIDRS` to exempt from SNAT")
 	flags.StringVar(&i.encryption, "encryption", "", "encryption `MODE`: all, inter-cluster or off (default: all; in chained mode inter-cluster)")
 	flags.StringVar(&i.o.CNIBinDir, "cni-bin-dir", "", "CNI plugin `DIRECTORY` (default: detected, or "+install.DefaultCNIBinDir+")")

@@ -16,6 +16,7 @@
 #include "lib/nat_reply.h"
 #include "lib/net.h"
 #include "lib/pod_balance.h"
+#include "lib/policy_cache.h"
 #include "lib/policy_call.h"
 #include "lib/policy_programs.h"
 #include "lib/send.h"
@@ -59,7 +60,7 @@ static __always_inline bool takes_tunnel(struct __sk_buff *skb, const struct end
 SEC("tc")
 int from_chained_pod(struct __sk_buff *skb)
 {
-	const __u32 mark = policy_take_mark(skb);
+	__u32 mark = policy_take_mark(skb);
 	const struct address *address;
 	const struct endpoint *src;
 	struct packet p;
@@ -80,8 +81,11 @@ int from_chained_pod(struct __sk_buff *skb)
 	if (src && mark != MARK_ALLOWED) {
 		if (!packet_has_vlan(skb) && pod_balance(skb, &p, src, &verdict))
 			return verdict;
-		if (src->flags & ENDPOINT_POLICY)
-			return policy_call(skb, EGRESS, src->identity);
+		if (src->flags & ENDPOINT_POLICY) {
+			if (!policy_cache_allows(skb, src->ifindex, EGRESS, 0))
+				return policy_call(skb, EGRESS, src->identity);
+			mark = MARK_ALLOWED;
+		}
 	}
 	if (src && (src->flags & ENDPOINT_SERVES_NAT) && nat_reply(skb, &p, EGRESS, &verdict))
 		return verdict;

@@ -29,6 +29,7 @@
 #include "lib/nodes.h"
 #include "lib/peer_scope.h"
 #include "lib/peer_scope_backends.h"
+#include "lib/policy_cache.h"
 #include "lib/policy_programs.h"
 #include "lib/policy_sockets.h"
 #include "lib/services.h"

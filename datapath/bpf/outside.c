@@ -24,13 +24,13 @@
  * its traffic, and need no NAT. */
 __noinline int is_own_vxlan(struct __sk_buff *skb, int sent)
 {
-	const struct iphdr *ip = (void *)(long)skb->data + ETH_HLEN;
+	const struct iphdr *ip = packet_start(skb) + ETH_HLEN;
 	const struct udphdr *udp = (void *)(ip + 1);
 	const __be32 *flags = (void *)(udp + 1);
 	struct ip_addr own;
 
-	if (skb->protocol != bpf_htons(ETH_P_IP) || (void *)(flags + 1) > (void *)(long)skb->data_end ||
-	    ip->protocol != IPPROTO_UDP || ip->ihl != sizeof(*ip) / 4 || (ip->frag_off & bpf_htons(IP_FRAGMENT)))
+	if (skb->protocol != bpf_htons(ETH_P_IP) || (void *)(flags + 1) > packet_end(skb) ||
+	    ip->protocol != IPPROTO_UDP || !ipv4_is_plain(ip))
 		return false;
 	own = ip_addr_v4(sent ? ip->saddr : ip->daddr);
 	return udp->dest == bpf_htons(vxlan_port) && *flags == bpf_htonl(VXLAN_FLAGS) && ip_addr_is(&own, &node_address);

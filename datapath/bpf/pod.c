@@ -15,6 +15,7 @@
 #include "lib/net.h"
 #include "lib/pod_balance.h"
 #include "lib/pod_side.h"
+#include "lib/policy_cache.h"
 #include "lib/policy_call.h"
 #include "lib/policy_programs.h"
 #include "lib/send.h"
@@ -48,7 +49,7 @@ static __always_inline int to_proxy(struct __sk_buff *skb, const struct endpoint
 SEC("tc")
 int from_pod(struct __sk_buff *skb)
 {
-	const __u32 mark = policy_take_mark(skb);
+	__u32 mark = policy_take_mark(skb);
 	const struct endpoint *src, *dst;
 	const struct address *address;
 	struct packet p;
@@ -76,8 +77,11 @@ int from_pod(struct __sk_buff *skb)
 		bpf_skb_change_type(skb, PACKET_HOST);
 	if (mark != MARK_ALLOWED && pod_balance(skb, &p, src, &verdict))
 		return verdict;
-	if ((src->flags & ENDPOINT_POLICY) && mark != MARK_ALLOWED)
-		return policy_call(skb, EGRESS, src->identity);
+	if ((src->flags & ENDPOINT_POLICY) && mark != MARK_ALLOWED) {
+		if (!policy_cache_allows(skb, src->ifindex, EGRESS, 0))
+			return policy_call(skb, EGRESS, src->identity);
+		mark = MARK_ALLOWED;
+	}
 
 	if (endpoint_may_serve_nat(src) && outside_is_used() && nat_reply(skb, &p, EGRESS, &verdict))
 		return verdict;

@@ -21,6 +21,7 @@
 #include "lib/nat_pod_replies.h"
 #include "lib/net.h"
 #include "lib/pod_side.h"
+#include "lib/policy_cache.h"
 #include "lib/policy_call.h"
 #include "lib/policy_conntrack.h"
 #include "lib/policy_parse.h"
@@ -95,11 +96,19 @@ static __noinline void find_carrier(struct policy_work *w)
 		eval->subject.scope |= SCOPE_ANY;
 }
 
+/* Reports whether an allowed packet's verdict holds for its whole connection. The host's
+ * identity is left out, because other nodes may send with it too. */
+static __always_inline bool is_cacheable(const struct evaluation *eval)
+{
+	return eval->link != NODE_LINK && !eval->packet.untracked && !eval->verifies_senders &&
+	       eval->allowed != IDENTITY_HOST;
+}
+
 /* Evaluates the packet in the scratch space, and returns an enum next_step. */
 __noinline int evaluate_packet(struct __sk_buff *skb, __u32 link, __u32 direction, __u32 sender)
 {
-	const struct subject *subject = bpf_map_lookup_elem(&policy_subjects, &link);
 	struct policy_work *w = policy_scratch();
+	const struct subject *subject;
 	struct evaluation *eval;
 	enum next_step next;
 
@@ -109,6 +118,8 @@ __noinline int evaluate_packet(struct __sk_buff *skb, __u32 link, __u32 directio
 	eval->denial = eval->first = eval->authenticated = eval->allowed = eval->unprotected = 0;
 	eval->direction = direction;
 	eval->sender = sender;
+	eval->stamp = policy_cache_stamp();
+	subject = bpf_map_lookup_elem(&policy_subjects, &link);
 	if (!subject)
 		return NEXT_CONTINUE; /* The pod's last policy was just removed. */
 	if (!transport_parse(skb, &w->packet, &eval->packet))
@@ -134,6 +145,8 @@ __noinline int evaluate_packet(struct __sk_buff *skb, __u32 link, __u32 directio
 			nat_tuple_reverse(&w->key.tuple, &eval->packet.n.tuple);
 			bpf_map_delete_elem(&policy_detours, &w->key);
 		}
+		if (is_cacheable(eval))
+			policy_cache_add(skb, eval->link, eval->direction, eval->allowed, eval->stamp);
 		return NEXT_CONTINUE;
 	case VERDICT_PROXY:
 		/* A TCP connection that predates the rule is reset, and its client reconnects. */

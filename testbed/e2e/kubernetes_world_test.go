@@ -14,6 +14,8 @@ import (
 	"testing"
 	"time"
 
+	"causeway/agent"
+	"causeway/identity"
 	"causeway/internal/dev/testenv"
 	"causeway/testbed"
 	"causeway/testbed/internal/host"
@@ -55,28 +57,54 @@ func TestKubernetesWorld(t *testing.T) {
 		}
 	})
 	t.Run("while an agent is killed and started", func(t *testing.T) {
-		const rate = 100
-		m := &kubeMesh{kube: &kube{T: t, bed: k.bed}, namespace: "default"}
-		stop, began := m.send("east", "http://"+plan.WorldWeb+"/", rate), time.Now()
-		node := m.in("east", "get", "pod", "traffic", "-o", "jsonpath={.spec.nodeName}")
-		for range 5 {
-			v := testbed.Victim{Kind: "agent", Cluster: "east", Node: node}
-			if err := k.bed.Kill(t.Context(), v); err != nil {
-				t.Fatal(err)
-			}
-			if err := k.bed.Start(t.Context(), v); err != nil {
-				t.Fatal(err)
-			}
-		}
-		lasted := time.Since(began)
-		m.wantAllAnswered("while an agent was killed and started 5 times", stop(), rate, lasted)
+		reachWorldThroughRestarts(&kube{T: t, bed: k.bed})
 	})
+}
+
+func TestKubernetesWorldWithBPFMasquerading(t *testing.T) {
+	testenv.Release(t, testenv.Datapath)
+	k := kubernetesBed(t)
+	east := mustState(t, k.bed).Clusters[0]
+	enable := func(on bool) {
+		for _, n := range east.Nodes {
+			at := identity.NodeName{Cluster: east.Name, Node: n.Name}
+			(&mesh{T: t, bed: k.bed}).configure(at, func(c *agent.Config) { c.Masquerade.BPF = on })
+		}
+	}
+	defer enable(false)
+	enable(true)
+	k.apply(east.Name, strings.ReplaceAll(worldPod, "NODE", "node1"))
+	k.kubectl("--context", east.Name, "wait", "--for=condition=Ready", "pod/world-node1", inTime)
+	p := &worldClient{kube: k, cluster: east.Name, pod: "world-node1", inBPF: true}
+	for f, node := range plan.PublicAddresses(east.ID, 1) {
+		p.reaches(f, node.Addr())
+	}
+	reachWorldThroughRestarts(k)
+}
+
+func reachWorldThroughRestarts(k *kube) {
+	const rate = 100
+	m := &kubeMesh{kube: k, namespace: "default"}
+	stop, began := m.send("east", "http://"+plan.WorldWeb+"/", rate), time.Now()
+	node := m.in("east", "get", "pod", "traffic", "-o", "jsonpath={.spec.nodeName}")
+	for range 5 {
+		v := testbed.Victim{Kind: "agent", Cluster: "east", Node: node}
+		if err := k.bed.Kill(k.Context(), v); err != nil {
+			k.Fatal(err)
+		}
+		if err := k.bed.Start(k.Context(), v); err != nil {
+			k.Fatal(err)
+		}
+	}
+	lasted := time.Since(began)
+	m.wantAllAnswered("while an agent was killed and started 5 times", stop(), rate, lasted)
 }
 
 // worldClient is a pod that asks the machine outside.
 type worldClient struct {
 	*kube
 	cluster, pod string
+	inBPF        bool // its node has masquerade.bpf
 }
 
 func (p *worldClient) curl(family int, args ...string) string {
@@ -92,8 +120,8 @@ func (p *worldClient) reaches(family int, node netip.Addr) {
 	if err := json.Unmarshal([]byte(p.curl(family, "http://"+plan.WorldWeb+"/")), &served); err != nil {
 		p.Fatal(err)
 	}
-	if client, err := netip.ParseAddrPort(served.Client); err != nil || client.Addr() != node || client.Port() < 32768 {
-		p.Errorf("the machine outside was asked by %s, want %s from port 32768 up", served.Client, node)
+	if client, err := netip.ParseAddrPort(served.Client); err != nil || client.Addr() != node || client.Port() < 32768 != p.inBPF {
+		p.Errorf("the external host sees %s; want %s, and a port below 32768: %t", served.Client, node, p.inBPF)
 	}
 	if got := p.curl(family, "-o", "/dev/null", "-w", "%{size_download}", fmt.Sprintf("http://%s/bytes/%d", plan.WorldWeb, much)); got != fmt.Sprint(much) {
 		p.Errorf("%s bytes came down, want %d", got, much)

@@ -180,12 +180,12 @@ __noinline int range_translate(struct __sk_buff *skb, __u32 cluster, __u32 to_lo
  * cluster is not 0, that cluster's ranges are used. */
 __noinline int alias_translate_tcp4(struct __sk_buff *skb, const struct ip_addr *node, __u32 cluster, __u32 to_local)
 {
-	struct iphdr *ip = (void *)(long)skb->data + ETH_HLEN;
+	struct iphdr *ip = packet_start(skb) + ETH_HLEN;
 	const struct alias *alias;
 	__be32 from, to, old, new;
 	__u32 sum;
 
-	if (skb->protocol != bpf_htons(ETH_P_IP) || (void *)(ip + 1) > (void *)(long)skb->data_end)
+	if (skb->protocol != bpf_htons(ETH_P_IP) || (void *)(ip + 1) > packet_end(skb))
 		return -1;
 	if (ip->ihl != sizeof(*ip) / 4 || ip->protocol != IPPROTO_TCP ||
 	    (ip->frag_off & bpf_htons(IPV4_FRAGMENT_OFFSET)))

@@ -34,9 +34,9 @@ struct client_trailer {
 /* Returns the MAC of a packet with the tag, or NULL. */
 static __always_inline struct client_mac *client_mac(struct __sk_buff *skb)
 {
-	struct client_mac *mac = (void *)(long)skb->data + ETH_ALEN;
+	struct client_mac *mac = packet_start(skb) + ETH_ALEN;
 
-	return (void *)(mac + 1) <= (void *)(long)skb->data_end && mac->tag == CLIENT_TAG ? mac : NULL;
+	return (void *)(mac + 1) <= packet_end(skb) && mac->tag == CLIENT_TAG ? mac : NULL;
 }
 
 /* Returns the enum client_kind of a packet. *client is overwritten if that is

@@ -7,6 +7,7 @@
 #include "flow_track.h"
 #include "nat_pod_replies.h"
 #include "net.h"
+#include "policy_cache.h"
 #include "policy_call.h"
 #include "verdict.h"
 
@@ -23,8 +24,8 @@ static __always_inline int endpoint_redirect(struct __sk_buff *skb, const struct
 	flow_received(skb, ep->identity, sender);
 	if (endpoint_restore_source(skb, ep) < 0)
 		return drop(skb, DROP_MALFORMED, direction);
-	eth = (void *)(long)skb->data;
-	if ((void *)(eth + 1) > (void *)(long)skb->data_end)
+	eth = packet_start(skb);
+	if ((void *)(eth + 1) > packet_end(skb))
 		return drop(skb, DROP_MALFORMED, direction);
 	__builtin_memcpy(eth->h_dest, ep->mac, ETH_ALEN);
 	__builtin_memcpy(eth->h_source, ep->host_mac, ETH_ALEN);
@@ -36,7 +37,7 @@ static __always_inline int endpoint_redirect(struct __sk_buff *skb, const struct
 static __always_inline int endpoint_deliver(struct __sk_buff *skb, const struct packet *p, const struct endpoint *ep,
 					    __u32 sender, enum direction direction)
 {
-	if (ep->flags & ENDPOINT_POLICY)
+	if ((ep->flags & ENDPOINT_POLICY) && !policy_cache_allows(skb, ep->ifindex, INGRESS, sender))
 		return policy_call(skb, INGRESS, sender);
 	return endpoint_redirect(skb, p, ep, sender, direction);
 }

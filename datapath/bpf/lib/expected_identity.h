@@ -36,8 +36,8 @@ static __always_inline void expected_identity_set(struct __sk_buff *skb, const s
 
 	if (!(node->flags & NODE_NUMBERED))
 		return;
-	mac = (void *)(long)skb->data;
-	if ((void *)(mac + ETH_ALEN) > (void *)(long)skb->data_end)
+	mac = packet_start(skb);
+	if ((void *)(mac + ETH_ALEN) > packet_end(skb))
 		return;
 	mac[0] = EXPECTED_IDENTITY_TAG >> 16;
 	mac[1] = (__u8)(EXPECTED_IDENTITY_TAG >> 8);
@@ -51,11 +51,11 @@ static __always_inline void expected_identity_set(struct __sk_buff *skb, const s
  * and identity. known_as is that of the sending node. */
 __noinline int expected_identity_matches(struct __sk_buff *skb, __u32 link, __u32 identity, __u32 known_as)
 {
-	const __u8 *mac = (void *)(long)skb->data;
+	const __u8 *mac = packet_start(skb);
 	const struct former *former;
 	__u32 expected;
 
-	if ((void *)(mac + ETH_ALEN) > (void *)(long)skb->data_end ||
+	if ((void *)(mac + ETH_ALEN) > packet_end(skb) ||
 	    (mac[0] << 16 | mac[1] << 8 | mac[2]) != EXPECTED_IDENTITY_TAG)
 		return true;
 	expected = mac[3] << 16 | mac[4] << 8 | mac[5];

@@ -99,23 +99,19 @@ __noinline int flow_stats_count(struct __sk_buff *skb, __u32 header, __u32 direc
 	struct flow_key key = { .from = direction == INGRESS ? peer : pod,
 				.to = direction == INGRESS ? pod : peer,
 				.protocol = protocol };
-	struct ports ports;
-	__u8 flags;
+	__be16 ports[2];
+	__u8 flags = 0;
 
-	if ((protocol == IPPROTO_TCP && tcp_lacks_syn(skb, at)) || bpf_skb_load_bytes(skb, at, &ports, sizeof(ports)))
+	if (!ports_load(skb, at, protocol == IPPROTO_TCP, ports, &flags))
 		return 0;
-	if (protocol == IPPROTO_TCP) {
-		if (bpf_skb_load_bytes(skb, at + TCP_FLAGS, &flags, sizeof(flags)) ||
-		    (flags & (TCP_SYN | TCP_ACK)) != TCP_SYN)
-			return 0;
-	} else if (bpf_ntohs(ports.dest) > bpf_ntohs(ports.source)) {
+	if (protocol == IPPROTO_TCP ? (flags & (TCP_SYN | TCP_ACK)) != TCP_SYN
+				    : bpf_ntohs(ports[1]) > bpf_ntohs(ports[0]))
 		return 0;
-	}
-	key.port = ports.dest;
+	key.port = ports[1];
 	flow_increment(&flows, &key);
 	if (direction == LEAVING)
 		return 0;
-	seen.port = bpf_ntohs(ports.dest);
+	seen.port = bpf_ntohs(ports[1]);
 	flow_address(skb, version, direction == EGRESS, &seen.pod);
 	if (direction != INGRESS || client_read(skb, &seen.peer) != CLIENT_KNOWN)
 		flow_address(skb, version, direction == INGRESS, &seen.peer);
@@ -130,7 +126,8 @@ static __always_inline void flow_stats_add(struct __sk_buff *skb, const struct p
 	if (p->fragment)
 		return;
 	/* Packed, because a BPF function has at most five arguments. */
-	if (p->protocol == IPPROTO_UDP || (p->protocol == IPPROTO_TCP && p->len <= SYN_MAX))
+	if (p->protocol == IPPROTO_UDP ||
+	    (p->protocol == IPPROTO_TCP && p->len <= SYN_MAX && !tcp_lacks_syn(skb, ETH_HLEN + p->header_len)))
 		flow_stats_count(skb, p->version << 16 | p->protocol << 8 | (ETH_HLEN + p->header_len), direction, pod,
 				 peer);
 }

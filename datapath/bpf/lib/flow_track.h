@@ -190,7 +190,7 @@ __noinline int flow_update(struct __sk_buff *skb)
 /* The fast path: counts a TCP or UDP packet with a plain IP header, if it changes no state. */
 static __always_inline bool flow_count_steady(struct __sk_buff *skb, __u32 sent)
 {
-	const void *data = (void *)(long)skb->data, *end = (void *)(long)skb->data_end;
+	const void *data = packet_start(skb), *end = packet_end(skb);
 	const struct ipv6hdr *v6 = data + ETH_HLEN;
 	const struct iphdr *v4 = data + ETH_HLEN;
 	const struct ports *ports;
@@ -200,8 +200,7 @@ static __always_inline bool flow_count_steady(struct __sk_buff *skb, __u32 sent)
 
 	if (skb->protocol == bpf_htons(ETH_P_IP)) {
 		ports = (const void *)(v4 + 1);
-		if ((const void *)(ports + 1) > end || v4->ihl != sizeof(*v4) / 4 ||
-		    (v4->frag_off & bpf_htons(IP_FRAGMENT)))
+		if ((const void *)(ports + 1) > end || !ipv4_is_plain(v4))
 			return false;
 		key.local = ip_addr_v4(sent ? v4->saddr : v4->daddr);
 		key.remote = ip_addr_v4(sent ? v4->daddr : v4->saddr);

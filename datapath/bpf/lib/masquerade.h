@@ -1,6 +1,5 @@
-/* Masquerades pods' TCP connections that leave through the underlay interface, without
- * the host stack. This is opt-in, because it bypasses the host's firewall. The host's
- * routes stay in effect.
+/* Masquerades pods' TCP connections to external hosts, without the host stack. This is
+ * opt-in, because it bypasses the host's firewall. The host's routes stay in effect.
  *
  * A connection that cannot be handled here goes to the host stack from its first packet
  * on, and netfilter masquerades it with another range of ports. */
@@ -15,20 +14,20 @@
 #include "net.h"
 #include "protocols.h"
 
-/* The node's addresses on the underlay interface. Unset if it has none of that family. */
-volatile const struct ip_addr masquerade_source4 = {};
-volatile const struct ip_addr masquerade_source6 = {};
 volatile const __u16 masquerade_pod_mtu = 0;
 
 /* Some servers, such as NFS, require a source port below this, which netfilter preserves. */
 #define MASQUERADE_FIRST_POD_PORT 1024
 #define MASQUERADE_TRIES 8
 
-/* Sets the next hop of a forward entry. Returns false unless the host would forward
- * packets of size len through the underlay interface. A len of 0 means this packet's. */
-static __noinline bool masquerade_route(struct __sk_buff *skb, struct nat_work *work, struct masquerade *forward,
-					__u16 len)
+/* Looks up the host's route for the packet in the scratch space, and sets work->link and
+ * work->next_hop. Returns the node's source address, or NULL unless packets of size len
+ * leave through an interface that has one. A len of 0 means this packet's. */
+static __noinline const struct ip_addr *masquerade_route(struct __sk_buff *skb, struct nat_work *work, __u16 len)
 {
+	struct next_hop_key key = { .prefix_len = ADDRESS_FULL_PREFIX };
+	const bool v4 = work->packet.version == 4;
+	const struct ip_addr *source;
 	const struct nat_tuple *t = &work->packet.tuple;
 	struct bpf_fib_lookup *route = &work->route;
 	int result;
@@ -39,7 +38,7 @@ static __noinline bool masquerade_route(struct __sk_buff *skb, struct nat_work *
 	route->sport = t->sport;
 	route->dport = t->dport;
 	route->tot_len = len;
-	if (work->packet.version == 4) {
+	if (v4) {
 		route->family = AF_INET;
 		route->ipv4_src = ip_addr_to_v4(&t->src);
 		route->ipv4_dst = ip_addr_to_v4(&t->dst);
@@ -49,16 +48,18 @@ static __noinline bool masquerade_route(struct __sk_buff *skb, struct nat_work *
 		__builtin_memcpy(route->ipv6_dst, &t->dst, sizeof(route->ipv6_dst));
 	}
 	result = bpf_fib_lookup(skb, route, sizeof(*route), 0);
-	if ((result != BPF_FIB_LKUP_RET_SUCCESS && result != BPF_FIB_LKUP_RET_NO_NEIGH) ||
-	    route->ifindex != underlay_ifindex)
-		return false;
+	if (result != BPF_FIB_LKUP_RET_SUCCESS && result != BPF_FIB_LKUP_RET_NO_NEIGH)
+		return NULL;
 	/* The lookup has replaced the destination with the gateway, if there is one. */
 	if (route->family == AF_INET)
-		forward->address = ip_addr_v4(route->ipv4_dst);
+		work->next_hop = ip_addr_v4(route->ipv4_dst);
 	else
-		__builtin_memcpy(&forward->address, route->ipv6_dst, sizeof(forward->address));
-	forward->tick = masquerade_now();
-	return true;
+		__builtin_memcpy(&work->next_hop, route->ipv6_dst, sizeof(work->next_hop));
+	key.link = work->link = route->ifindex;
+	/* An IPv4 route may have an IPv6 gateway (RFC 8950). */
+	key.address = *(route->family == AF_INET ? &work->next_hop : &t->dst);
+	source = bpf_map_lookup_elem(&masquerade_ips, &key);
+	return source && ip_addr_is_v4(source) == v4 ? source : NULL;
 }
 
 static __noinline bool is_unmasqueraded(const struct ip_addr *a)
@@ -69,9 +70,9 @@ static __noinline bool is_unmasqueraded(const struct ip_addr *a)
 }
 
 /* Adds the reverse entry of a new connection, and sets the port in its key. */
-static __always_inline bool masquerade_claim_port(const struct nat_tuple *sent, struct nat_tuple *key)
+static __noinline bool masquerade_claim_port(const struct nat_tuple *sent, struct nat_tuple *key, __u32 now)
 {
-	const struct masquerade reverse = { .address = sent->src, .port = sent->sport, .tick = masquerade_now() };
+	const struct masquerade reverse = { .address = sent->src, .port = sent->sport, .tick = now, .queued = true };
 	/* The first choice maps a pod's ports one to one. A server's TIME_WAIT sockets then
 	 * see a port again only when the pod's kernel considers that safe. */
 	__u32 choice = bpf_ntohs(sent->sport) + ((ip_addr_to_v4(&sent->src) >> 16) * 0x9e3779b1U >> 16);
@@ -93,40 +94,60 @@ static __always_inline bool masquerade_claim_port(const struct nat_tuple *sent, 
 	return false;
 }
 
-/* Adds the entries for the SYN in the scratch space. work->to has the reverse key, apart
- * from its port. Returns false if the connection is left to the host stack. */
+static __always_inline void masquerade_save_route(struct masquerade *forward, const struct nat_work *work, __u32 now)
+{
+	forward->address = work->next_hop;
+	forward->link = work->link;
+	forward->tick = now;
+}
+
+/* Adds the entries for the SYN for which masquerade_continue has failed, and completes the
+ * scratch space as that does. Returns false if the connection is left to the host stack. */
 __noinline int masquerade_open(struct __sk_buff *skb)
 {
 	struct nat_work *work = nat_scratch();
+	const __u32 now = masquerade_now();
 	struct masquerade forward = {};
+	const struct ip_addr *source;
 	const struct nat_tuple *sent;
 
-	if (!work)
+	if (!work || !is_syn(&work->packet))
 		return false;
 	sent = &work->packet.tuple;
-	if (bpf_ntohs(sent->sport) < MASQUERADE_FIRST_POD_PORT || is_unmasqueraded(&sent->dst) ||
-	    !masquerade_route(skb, work, &forward, masquerade_pod_mtu) || !masquerade_claim_port(sent, &work->to))
+	if (bpf_ntohs(sent->sport) < MASQUERADE_FIRST_POD_PORT || is_unmasqueraded(&sent->dst))
 		return false;
+	source = masquerade_route(skb, work, masquerade_pod_mtu);
+	if (!source)
+		return false;
+	forward.source = work->to.dst = *source;
+	if (!masquerade_claim_port(sent, &work->to, now))
+		return false;
+	masquerade_enqueue(&work->to);
 	forward.port = work->to.dport;
+	masquerade_save_route(&forward, work, now);
 	return !bpf_map_update_elem(&masquerades, sent, &forward, BPF_ANY);
 }
 
-/* Finds the connection of the pod's packet in the scratch space, and completes its reverse
- * key in work->to. Returns false if it has none, or no longer a route. Otherwise
- * work->next_hop is set. */
+/* Finds the connection of the pod's packet in the scratch space, and sets work->to to its
+ * reverse key, and work->link and work->next_hop. Returns false if it has none, or no
+ * longer a route from its source address. */
 __noinline int masquerade_continue(struct __sk_buff *skb)
 {
 	struct nat_work *work = nat_scratch();
 	struct masquerade *forward, *reverse;
-	const struct nat_packet *n;
+	const struct ip_addr *source;
+	struct nat_packet *n;
 	__u32 now;
 
-	if (!work)
+	if (!work || work->packet.tuple.protocol != IPPROTO_TCP)
 		return false;
 	n = &work->packet;
+	nat_tuple_reverse(&work->to, &n->tuple);
+	n->tuple.cluster = NAT_POD_REQUESTS;
 	forward = bpf_map_lookup_elem(&masquerades, &n->tuple);
 	if (!forward)
 		return false;
+	work->to.dst = forward->source;
 	work->to.dport = forward->port;
 	reverse = bpf_map_lookup_elem(&masquerades, &work->to);
 	now = masquerade_now();
@@ -134,35 +155,24 @@ __noinline int masquerade_continue(struct __sk_buff *skb)
 		bpf_map_delete_elem(&masquerades, &n->tuple); /* Its port was taken. */
 		return false;
 	}
-	if (forward->tick != now && !masquerade_route(skb, work, forward, 0)) {
-		/* A connection survives a brief loss of its route, but a new one must not
-		 * switch paths later. */
-		if (is_syn(n))
-			bpf_map_delete_elem(&masquerades, &n->tuple);
-		return false;
+	if (forward->tick != now) {
+		source = masquerade_route(skb, work, 0);
+		if (!source || !ip_addr_equal(source, &forward->source)) {
+			/* A connection survives a brief loss of its route, but a new one must
+			 * not switch paths later. */
+			if (is_syn(n))
+				bpf_map_delete_elem(&masquerades, &n->tuple);
+			return false;
+		}
+		masquerade_save_route(forward, work, now);
 	}
 	work->next_hop = forward->address;
+	work->link = forward->link;
 	masquerade_touch(reverse, &work->to, n, true, now);
 	return true;
 }
 
-/* Prepares the pod's packet for the functions above. Returns false if it cannot be
- * masqueraded here. */
-__noinline int masquerade_prepare(void)
-{
-	struct nat_work *work = nat_scratch();
-	struct nat_tuple *sent;
-
-	if (!work || work->packet.tuple.protocol != IPPROTO_TCP)
-		return false;
-	sent = &work->packet.tuple;
-	nat_tuple_reverse(&work->to, sent);
-	sent->cluster = NAT_POD_REQUESTS;
-	work->to.dst = work->packet.version == 4 ? ip_addr_load(&masquerade_source4) : ip_addr_load(&masquerade_source6);
-	return ip_addr_is(&work->to.dst, &masquerade_source4) || ip_addr_is(&work->to.dst, &masquerade_source6);
-}
-
-/* Translates the packet for which masquerade_continue has succeeded, and sends it. */
+/* Translates the packet that masquerade_takes has accepted, and sends it. */
 __noinline int masquerade_send(struct __sk_buff *skb)
 {
 	struct nat_work *work = nat_scratch();
@@ -181,19 +191,13 @@ __noinline int masquerade_send(struct __sk_buff *skb)
 		__builtin_memcpy(next.ipv6_nh, &work->next_hop, sizeof(next.ipv6_nh));
 	}
 	skb->priority = REPLY_TAG; /* It is not the host's packet, despite its address. */
-	return bpf_redirect_neigh(underlay_ifindex, &next, sizeof(next), 0);
+	return bpf_redirect_neigh(work->link, &next, sizeof(next), 0);
 }
 
 /* Reports whether a pod's packet to an external host belongs to a connection that is
  * masqueraded here, or opens one. The host stack reports an expired TTL. */
 static __always_inline bool masquerade_takes(struct __sk_buff *skb, const struct packet *p)
 {
-	const struct nat_work *work;
-
-	if (!masquerade_ports || p->hops <= 1 || p->protocol == IPPROTO_UDP || !nat_read(skb) || !masquerade_prepare())
-		return false;
-	if (masquerade_continue(skb))
-		return true;
-	work = nat_scratch();
-	return work && is_syn(&work->packet) && masquerade_open(skb) && masquerade_continue(skb);
+	return masquerade_ports && p->hops > 1 && p->protocol != IPPROTO_UDP && nat_read(skb) &&
+	       (masquerade_continue(skb) || masquerade_open(skb));
 }

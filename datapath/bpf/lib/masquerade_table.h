@@ -9,7 +9,7 @@
 #include "nat.h"
 #include "net.h"
 
-/* Two entries per connection. Preallocated like every LRU map: about 32 MiB. */
+/* Two entries per connection. Preallocated like every LRU map: about 40 MiB. */
 #define MASQUERADES_MAX (256 * 1024)
 #define MASQUERADES_RECENT (16 * 1024)
 
@@ -23,12 +23,14 @@ volatile const __u16 masquerade_ports = 0;
 
 struct masquerade {
 	struct ip_addr address; /* forward: the next hop; reverse: the pod's address */
+	struct ip_addr source; /* forward: the node's address */
+	__u32 link; /* forward: the egress interface */
 	__u32 tick; /* forward: when the route was looked up; reverse: of the last packet */
 	__be16 port; /* forward: the node's; reverse: the pod's */
 	/* The reverse entry's state. Bytes and not bits, because two CPUs write them. */
 	__u8 answered, pod_closed, remote_closed, reset;
 	__u8 queued; /* it is in masquerade_queue */
-	__u8 pad[5];
+	__u8 pad;
 };
 
 /* Forward keys are in the space NAT_POD_REQUESTS, so no external packet matches them. */
@@ -61,3 +63,23 @@ struct {
 	__type(value, __u8);
 	__uint(pinning, LIBBPF_PIN_BY_NAME);
 } unmasqueraded SEC(".maps");
+
+#define MASQUERADE_SOURCES_MAX 4096
+
+/* The interface takes the place of address_key's cluster, so prefix lengths are the same. */
+struct next_hop_key {
+	__u32 prefix_len;
+	__u32 link;
+	struct ip_addr address;
+};
+
+/* The node's source address, by egress interface and next hop. An interface has entries
+ * only while outside.c translates the replies that arrive on it. */
+struct {
+	__uint(type, BPF_MAP_TYPE_LPM_TRIE);
+	__uint(max_entries, MASQUERADE_SOURCES_MAX);
+	__uint(map_flags, BPF_F_NO_PREALLOC);
+	__type(key, struct next_hop_key);
+	__type(value, struct ip_addr);
+	__uint(pinning, LIBBPF_PIN_BY_NAME);
+} masquerade_ips SEC(".maps");

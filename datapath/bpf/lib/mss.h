@@ -49,8 +49,7 @@ __noinline int mss_lower(struct __sk_buff *skb, __u32 tcp, __u32 max)
 	__u8 flags[2];
 	__u32 at, end;
 
-	if (tcp_lacks_syn(skb, tcp) || bpf_skb_load_bytes(skb, tcp + TCP_FLAGS_OFFSET, flags, sizeof(flags)) ||
-	    !(flags[1] & TCP_SYN))
+	if (bpf_skb_load_bytes(skb, tcp + TCP_FLAGS_OFFSET, flags, sizeof(flags)) || !(flags[1] & TCP_SYN))
 		return 0;
 	at = tcp + sizeof(struct tcphdr);
 	end = tcp + (flags[0] >> 4) * 4;
@@ -82,6 +81,7 @@ static __always_inline void mss_clamp(struct __sk_buff *skb, const struct packet
 {
 	const __u16 headers = (p->version == 4 ? sizeof(struct iphdr) : sizeof(struct ipv6hdr)) + sizeof(struct tcphdr);
 
-	if (p->protocol == IPPROTO_TCP && !p->fragment && mtu > headers)
+	if (p->protocol == IPPROTO_TCP && !p->fragment && mtu > headers &&
+	    !tcp_lacks_syn(skb, ETH_HLEN + p->header_len))
 		mss_lower(skb, ETH_HLEN + p->header_len, mtu - headers);
 }

@@ -42,7 +42,7 @@ struct nat_work {
 	struct frontend frontend; /* for nat_pods.h */
 	struct fragment fragment;
 	struct bpf_fib_lookup route;
-	__u32 link; /* the client's ingress interface */
+	__u32 link; /* the client's ingress interface, or a masqueraded packet's egress interface */
 	__u32 sender; /* the client's identity, for nat_create */
 	struct nat_tuple to; /* the translated tuple */
 	struct nat entry; /* the entry being written */
@@ -164,13 +164,10 @@ static __always_inline enum nat_kind nat_parse(struct __sk_buff *skb, const stru
 		n->ports = ETH_HLEN + p->header_len;
 	}
 	if ((n->tuple.protocol != IPPROTO_TCP && n->tuple.protocol != IPPROTO_UDP) ||
-	    bpf_skb_load_bytes(skb, n->ports, ports, sizeof(ports)))
+	    !ports_load(skb, n->ports, n->tuple.protocol == IPPROTO_TCP && !n->quoted, ports, &n->flags))
 		return NAT_OTHER;
 	n->tuple.sport = n->quoted ? ports[1] : ports[0];
 	n->tuple.dport = n->quoted ? ports[0] : ports[1];
-	if (n->tuple.protocol == IPPROTO_TCP && !n->quoted &&
-	    bpf_skb_load_bytes(skb, n->ports + TCP_FLAGS, &n->flags, sizeof(n->flags)))
-		return NAT_OTHER;
 	return NAT_PACKET;
 }
 
@@ -242,6 +239,35 @@ static __always_inline bool nat_translate_error(struct __sk_buff *skb, const str
 	       nat_replace_addresses(skb, n, &outer, n->version == 6 ? check : 0, 0);
 }
 
+/* Returns what replacing a word adds to a ones' complement sum (RFC 1624), unfolded. */
+static __always_inline __u64 sum_change(__u32 old, __u32 new)
+{
+	return (__u64)(__u32)~old + new;
+}
+
+static __always_inline __u32 sum_fold(__u64 sum)
+{
+	return (sum & 0xffff) + (sum >> 16);
+}
+
+/* Translates an IPv4 packet whose ports directly follow ip. Only the L4 checksum needs
+ * helpers, because it may be offloaded. */
+static __always_inline bool nat_translate_in_place(struct __sk_buff *skb, struct iphdr *ip, const struct nat_tuple *to,
+						   __u32 check, __u64 flags)
+{
+	const __be32 src = ip_addr_to_v4(&to->src), dst = ip_addr_to_v4(&to->dst);
+	const __u32 addresses = sum_fold(sum_change(ip->saddr, src) + sum_change(ip->daddr, dst));
+	__be32 *ports = (void *)(ip + 1);
+	const __be32 old = *ports, new = *(const __be32 *)&to->sport;
+
+	ip->saddr = src;
+	ip->daddr = dst;
+	ip->check = checksum_fold((__u16)~ip->check + addresses);
+	*ports = new;
+	return (old == new || !bpf_l4_csum_replace(skb, check, 0, sum_fold(sum_change(old, new)), flags)) &&
+	       !bpf_l4_csum_replace(skb, check, 0, addresses, BPF_F_PSEUDO_HDR | flags);
+}
+
 static __always_inline bool nat_translate_l4(struct __sk_buff *skb, const struct nat_packet *n,
 					     const struct nat_tuple *to)
 {
@@ -249,10 +275,16 @@ static __always_inline bool nat_translate_l4(struct __sk_buff *skb, const struct
 	const __u32 check = n->ports +
 			    (tcp ? __builtin_offsetof(struct tcphdr, check) : __builtin_offsetof(struct udphdr, check));
 	const __u64 flags = tcp ? 0 : BPF_F_MARK_MANGLED_0; /* A UDP checksum of 0 means none. */
-	struct nat_addresses outer = { .src = to->src, .dst = to->dst };
+	struct iphdr *ip = packet_start(skb) + ETH_HLEN;
 	const __be16 ports[2] = { to->sport, to->dport };
+	struct nat_addresses outer;
 	__s64 sum;
 
+	if (n->version == 4 && n->ports == ETH_HLEN + sizeof(*ip) &&
+	    (void *)(ip + 1) + sizeof(ports) <= packet_end(skb))
+		return nat_translate_in_place(skb, ip, to, check, flags);
+	outer.src = to->src;
+	outer.dst = to->dst;
 	if (!n->ports)
 		return nat_replace_addresses(skb, n, &outer, 0, 0);
 	sum = bpf_csum_diff((__be32 *)&n->tuple.sport, sizeof(ports), (__be32 *)&to->sport, sizeof(ports), 0);

@@ -22,6 +22,12 @@
 
 #define SECOND 1000000000ULL /* in ns */
 
+/* Fibonacci hashing, for caches in which a collision only costs time. */
+static __always_inline __u32 hash_word(__u64 word, __u32 bits)
+{
+	return word * 0x9e3779b97f4a7c15ULL >> (64 - bits);
+}
+
 /* The address space that all clusters share. Map keys carry a cluster, so that clusters with
  * overlapping addresses can have spaces of their own. */
 #define CLUSTER_MESH 0
@@ -87,6 +93,13 @@ static __always_inline struct ip_addr ip_addr_load(const volatile struct ip_addr
 #define IP_FRAGMENT 0x3fff /* more fragments, or an offset */
 #define IPV6_FRAGMENT 44 /* next header, RFC 8200 */
 
+/* Reports whether the transport header directly follows: there are no options, and the
+ * packet is no fragment. */
+static __always_inline bool ipv4_is_plain(const struct iphdr *ip)
+{
+	return ip->ihl == sizeof(*ip) / 4 && !(ip->frag_off & bpf_htons(IP_FRAGMENT));
+}
+
 /* A BIG TCP packet is longer than this, and has a length of 0 in its header. */
 #define IP_LEN_MAX 0xffff
 
@@ -123,17 +136,52 @@ struct packet {
 	bool fragment; /* only the first fragment has ports */
 };
 
+/* Loads a packet pointer with one instruction. Otherwise the compiler may keep the field's
+ * address in a register, which the verifier rejects. */
+#define PACKET_POINTER(skb, field) \
+	({ \
+		void *pointer; \
+		asm volatile("%0 = *(u32 *)(%1 + %2)" \
+			     : "=r"(pointer) \
+			     : "r"(skb), "i"(__builtin_offsetof(struct __sk_buff, field))); \
+		pointer; \
+	})
+
+/* These two bound the linear area. */
+static __always_inline void *packet_start(const struct __sk_buff *skb)
+{
+	return PACKET_POINTER(skb, data);
+}
+
+static __always_inline void *packet_end(const struct __sk_buff *skb)
+{
+	return PACKET_POINTER(skb, data_end);
+}
+
 /* Makes the first len bytes of the packet linear, and returns their address or NULL. */
 static __always_inline void *packet_pull(struct __sk_buff *skb, __u32 len)
 {
-	void *data = (void *)(long)skb->data;
+	void *data = packet_start(skb);
 
-	if (data + len <= (void *)(long)skb->data_end)
+	if (data + len <= packet_end(skb))
 		return data;
 	if (bpf_skb_pull_data(skb, len))
 		return NULL;
-	data = (void *)(long)skb->data;
-	return data + len <= (void *)(long)skb->data_end ? data : NULL;
+	data = packet_start(skb);
+	return data + len <= packet_end(skb) ? data : NULL;
+}
+
+/* Returns the address of len bytes at an offset, or NULL if they are not in the linear
+ * area. Hot paths try this before a helper; see "Cost" in README.md. */
+static __always_inline void *packet_at(const struct __sk_buff *skb, __u64 offset, __u32 len)
+{
+	void *at;
+
+	OPAQUE(offset);
+	if (offset > 0x1ff)
+		return NULL;
+	at = packet_start(skb) + offset;
+	return at + len <= packet_end(skb) ? at : NULL;
 }
 
 /* Returns the length of the IP packet, given the one in its header. It has no
@@ -229,7 +277,7 @@ static __always_inline bool packet_parse(struct __sk_buff *skb, struct packet *p
  * checksum wrong. */
 static __always_inline bool packet_decrement_ttl(struct __sk_buff *skb, const struct packet *p)
 {
-	struct iphdr *v4 = (void *)(long)skb->data + ETH_HLEN;
+	struct iphdr *v4 = packet_start(skb) + ETH_HLEN;
 	const __u8 hops = p->hops - 1;
 	__u32 check;
 
@@ -238,7 +286,7 @@ static __always_inline bool packet_decrement_ttl(struct __sk_buff *skb, const st
 	if (p->version == 6)
 		return !bpf_skb_store_bytes(skb, ETH_HLEN + __builtin_offsetof(struct ipv6hdr, hop_limit), &hops,
 					    sizeof(hops), BPF_F_RECOMPUTE_CSUM);
-	if ((void *)(v4 + 1) > (void *)(long)skb->data_end)
+	if ((void *)(v4 + 1) > packet_end(skb))
 		return false;
 	check = v4->check + bpf_htons(0x0100);
 	v4->check = (__u16)(check + (check >= 0xffff));

@@ -40,8 +40,18 @@ static __always_inline enum datagram_kind datagram_by_port(struct __sk_buff *skb
 
 static __always_inline enum datagram_kind datagram_parse4(struct __sk_buff *skb, __u32 offset, struct datagram *d)
 {
+	const struct iphdr *linear = packet_at(skb, offset, sizeof(struct iphdr) + sizeof(struct udphdr));
 	struct iphdr ip;
 
+	if (linear && ipv4_is_plain(linear)) {
+		if (linear->protocol != IPPROTO_UDP)
+			return DATAGRAM_OTHER;
+		d->src = ip_addr_v4(linear->saddr);
+		d->dst = ip_addr_v4(linear->daddr);
+		d->udp = offset + sizeof(ip);
+		return ((const struct udphdr *)(linear + 1))->dest == bpf_htons(vxlan_port) ? DATAGRAM_VXLAN
+											     : DATAGRAM_OTHER;
+	}
 	if (bpf_skb_load_bytes(skb, offset, &ip, sizeof(ip)) || ip.protocol != IPPROTO_UDP)
 		return DATAGRAM_OTHER;
 	d->src = ip_addr_v4(ip.saddr);
@@ -91,8 +101,8 @@ static __always_inline enum datagram_kind datagram_parse6(struct __sk_buff *skb,
 	return DATAGRAM_VXLAN; /* Fail closed on a chain this long. */
 }
 
-/* Classifies the packet whose IP header is at offset. For DATAGRAM_OTHER, *d is valid
- * only if the packet is a UDP fragment. */
+/* Classifies the packet whose IP header is at offset. *d must be zeroed. For
+ * DATAGRAM_OTHER, it is valid only if the packet is a UDP fragment. */
 static __always_inline enum datagram_kind datagram_parse(struct __sk_buff *skb, __u32 offset, struct datagram *d)
 {
 	switch (skb->protocol) {

@@ -51,9 +51,14 @@ static __always_inline bool is_exported(__u8 cluster, __u8 protocol, __u16 numbe
 	return bpf_map_lookup_elem(&peer_exports, &key);
 }
 
-/* Reports whether this cluster's pods with an identity are hidden from another cluster.
- * It is not inlined, to keep its map keys out of the programs' frames. */
-__noinline int scope_hides(__u32 cluster, __u32 identity)
+/* Not inlined, to keep its map keys out of the programs' frames. */
+__noinline int scope_omits(__u32 cluster, __u32 identity)
 {
-	return cluster != own_cluster && peer_is_scoped(cluster) && !is_exported(cluster, 0, identity);
+	return peer_is_scoped(cluster) && !is_exported(cluster, 0, identity);
+}
+
+/* Reports whether this cluster's pods with an identity are hidden from another cluster. */
+static __always_inline bool scope_hides(__u32 cluster, __u32 identity)
+{
+	return cluster != own_cluster && scope_omits(cluster, identity);
 }

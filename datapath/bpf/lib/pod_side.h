@@ -21,8 +21,11 @@ static __always_inline bool is_tcp_reply(struct __sk_buff *skb, const struct pac
 {
 	__u8 flags;
 
-	if (p->protocol != IPPROTO_TCP || p->fragment ||
-	    bpf_skb_load_bytes(skb, ETH_HLEN + p->header_len + TCP_FLAGS, &flags, sizeof(flags)))
+	if (p->protocol != IPPROTO_TCP || p->fragment)
+		return false;
+	if (tcp_lacks_syn(skb, ETH_HLEN + p->header_len))
+		return true;
+	if (bpf_skb_load_bytes(skb, ETH_HLEN + p->header_len + TCP_FLAGS, &flags, sizeof(flags)))
 		return false;
 	return (flags & (TCP_SYN | TCP_ACK)) != TCP_SYN;
 }

@@ -88,6 +88,7 @@ struct evaluation {
 	struct subject subject;
 	struct connection fresh; /* for a packet without a tracked connection */
 	__u64 now;
+	__u64 stamp; /* for policy_cache.h */
 	struct transport packet;
 	struct ip_addr pod;
 	__u32 link;
@@ -95,6 +96,7 @@ struct evaluation {
 	__u32 sender; /* identity, for ingress */
 	__u32 claimed; /* the sender, if the packet is from the connection's other end; else 0 */
 	__u32 allowed; /* the peer's identity that the verdict is for, or 0 */
+	__u32 verifies_senders; /* set if the connection requires authentication */
 	/* Chained mode: */
 	__u32 carried; /* set if the primary plugin does not see the packet, so all policies apply */
 	__u32 unprotected; /* set if that plugin carries it between nodes, so it proves no identity */
@@ -410,6 +412,7 @@ static __always_inline enum verdict connection_verdict(struct evaluation *eval, 
 		return VERDICT_DENY;
 	verdict = connection_evaluate(eval, c);
 	eval->allowed = c->question.identity;
+	eval->verifies_senders = requires_authentication(c);
 	if (!requires_authentication(c) || verdict == VERDICT_DENY || !(eval->claimed || eval->unprotected))
 		return verdict;
 	/* Check again, because the requirement may be new. */
@@ -586,7 +589,9 @@ static __always_inline enum verdict connection_track(struct __sk_buff *skb, stru
 	q->direction = connection_origin(skb, eval, &key->tuple);
 	q->peer.link = eval->link;
 	q->peer.address = eval->direction == EGRESS ? n->outer.dst : n->outer.src;
-	q->identity = eval->direction == INGRESS ? eval->sender : identity_at(&q->peer.address);
+	/* connection_evaluate looks up the destination of an outgoing connection. */
+	q->identity = eval->direction == EGRESS && q->direction == INGRESS ? identity_at(&q->peer.address)
+									   : eval->sender;
 	q->began = eval->now / SECOND;
 	q->protocol = eval->packet.protocol;
 	q->port = is_icmp(q->protocol) ? eval->packet.type

@@ -141,10 +141,8 @@ __noinline int transport_parse(struct __sk_buff *skb, const struct packet *p, st
 		 * after it (RFC 1858). */
 		if (t->fragmented && n->ports + sizeof(struct tcphdr) > ETH_HLEN + p->len)
 			return 0;
-		if (has_ports(t->protocol) && bpf_skb_load_bytes(skb, n->ports, &n->tuple.sport, 2 * sizeof(__be16)))
-			return 0;
-		if (t->protocol == IPPROTO_TCP &&
-		    bpf_skb_load_bytes(skb, n->ports + TCP_FLAGS, &n->flags, sizeof(n->flags)))
+		if (has_ports(t->protocol) &&
+		    !ports_load(skb, n->ports, t->protocol == IPPROTO_TCP, &n->tuple.sport, &n->flags))
 			return 0;
 		t->opens = (n->flags & (TCP_SYN | TCP_ACK)) == TCP_SYN;
 		if (is_icmp(t->protocol) && !transport_parse_icmp(skb, p, t))

@@ -47,9 +47,25 @@ struct ports {
  * helper call, and is false if the header is not in the linear area. */
 static __always_inline bool tcp_lacks_syn(const struct __sk_buff *skb, __u32 offset)
 {
-	const __u8 *flags = (void *)(long)skb->data + (offset & 0x1ff) + TCP_FLAGS;
+	const __u8 *flags = packet_start(skb) + (offset & 0x1ff) + TCP_FLAGS;
 
-	return (void *)(flags + 1) <= (void *)(long)skb->data_end && !(*flags & TCP_SYN);
+	return (void *)(flags + 1) <= packet_end(skb) && !(*flags & TCP_SYN);
+}
+
+/* Reads the ports at an offset and, if tcp is set, the flags. Returns false if the packet
+ * is too short. */
+static __always_inline bool ports_load(struct __sk_buff *skb, __u32 offset, bool tcp, __be16 ports[2], __u8 *flags)
+{
+	const __be16 *header = packet_at(skb, offset, TCP_FLAGS + 1);
+
+	if (!header)
+		return !bpf_skb_load_bytes(skb, offset, ports, sizeof(struct ports)) &&
+		       !(tcp && bpf_skb_load_bytes(skb, offset + TCP_FLAGS, flags, sizeof(*flags)));
+	ports[0] = header[0];
+	ports[1] = header[1];
+	if (tcp)
+		*flags = ((const __u8 *)header)[TCP_FLAGS];
+	return true;
 }
 
 static __always_inline __be16 checksum_fold(__u32 sum)

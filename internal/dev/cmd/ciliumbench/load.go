@@ -22,6 +22,7 @@ const (
 	opListen = "listen" // replace the listener with one on Address
 	opServe  = "serve"  // serve one sample on the listener
 	opSend   = "send"   // be the client of one sample
+	opPeer   = "peer"   // accept a probe's connection, and report its source port
 	opProbe  = "probe"  // try to connect for Length
 )
 
@@ -36,6 +37,7 @@ type request struct {
 type response struct {
 	Sample sample
 	MSS    int // of a probe's connection, or 0 if it failed
+	Port   int // for opPeer
 }
 
 // The byte of a round trip tells the server whether another connection follows.
@@ -88,6 +90,12 @@ func (g *generator) handle(req request) (resp response, err error) {
 	switch req.Op {
 	case opListen:
 		return resp, g.listen(req.Address)
+	case opPeer:
+		fd, from, err := unix.Accept(g.listener)
+		if err != nil {
+			return resp, os.NewSyscallError("accept", err)
+		}
+		return response{Port: from.(*unix.SockaddrInet4).Port}, unix.Close(fd)
 	case opProbe:
 		resp.MSS, err = probe(req)
 		return resp, err

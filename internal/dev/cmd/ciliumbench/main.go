@@ -115,8 +115,8 @@ func run(ctx context.Context, o options) (err error) {
 	if err != nil {
 		return err
 	}
-	fmt.Printf("Medians of %d rounds of %v, with 95 %% confidence intervals. Causeway's masquerade.bpf is %t.\n"+
-		"It does not cover the interface that leads to the external host.\n\n", o.rounds, o.length, !o.nftables)
+	fmt.Printf("Medians of %d rounds of %v, with 95 %% confidence intervals. Causeway's masquerade.bpf is %t.\n\n",
+		o.rounds, o.length, !o.nftables)
 	return report(os.Stdout, results)
 }
 

@@ -26,6 +26,9 @@ func measure(ctx context.Context, o options, beds [sides]*bed, cells []cell) ([]
 			continue
 		}
 		verified, err := verifiedRoutes(ctx, beds, c.scenario)
+		if err == nil && c.path == external {
+			err = verifyMasquerading(verified[causeway], c.port(0), o)
+		}
 		if err != nil {
 			return nil, fmt.Errorf("%v: %w", c.scenario, err)
 		}
@@ -89,6 +92,20 @@ func verifiedRoutes(ctx context.Context, beds [sides]*bed, sc scenario) (routes 
 		return routes, fmt.Errorf("the MSS is %d with Causeway, but %d with Cilium", mss[causeway], mss[cilium])
 	}
 	return routes, nil
+}
+
+// verifyMasquerading checks that Causeway has not fallen back to nftables, which
+// uses higher source ports than BPF.
+func verifyMasquerading(r route, port int, o options) error {
+	const firstNftablesPort = 32768
+	if _, err := r.probe(port); err != nil {
+		return err
+	}
+	peer, err := r.server.call(request{Op: opPeer})
+	if err == nil && peer.Port >= firstNftablesPort != o.nftables {
+		err = fmt.Errorf("the server sees source port %d, so %s did not masquerade", peer.Port, o.masquerading())
+	}
+	return err
 }
 
 // converge waits until an allowed port is reachable, and the denied one exactly
