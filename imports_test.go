@@ -31,6 +31,7 @@ type layer struct {
 var layers = []layer{
 	{folder: ".", why: "the module's rules stand above all layers"},
 	{folder: "internal/wait", why: "every layer sleeps through it"},
+	{folder: "internal/version", why: "every layer may report it"},
 	{folder: "internal/scope", why: "every layer enforces scopes, so their type depends on none"},
 	{folder: "internal/publicca", why: "every layer's TLS clients trust the same CAs"},
 	{folder: "internal/kv", why: "it is only an interface, so that importing it costs nothing"},
@@ -267,7 +268,7 @@ var layers = []layer{
 }
 
 // everywhere lists the packages that any folder may import.
-var everywhere = []string{"internal/atomicfile", "internal/envoyconfig", "internal/globaldns", "internal/globaldns/declare", "internal/publicca", "internal/routepolicy", "internal/routing", "internal/scope", "internal/wait", "internal/wait/rtt"}
+var everywhere = []string{"internal/atomicfile", "internal/envoyconfig", "internal/globaldns", "internal/globaldns/declare", "internal/publicca", "internal/routepolicy", "internal/routing", "internal/scope", "internal/version", "internal/wait", "internal/wait/rtt"}
 
 // internalLayers lists the layers of internal/, lowest first. A package there is
 // in the layer of the first folder that contains it, or else a leaf. Besides its

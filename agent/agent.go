@@ -22,8 +22,8 @@ import (
 	"causeway/tunnel"
 )
 
-// Version is the agent protocol version, shown to users and peers. "clustermesh
-// version" prints the build version.
+// Version is the agent protocol version. It is not the release's, which
+// api.Status reports.
 const Version = "0.1.0"
 
 // Run runs the agent until ctx is done. The datapath stays in the kernel and

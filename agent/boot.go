@@ -15,6 +15,7 @@ import (
 	"causeway/agent/api"
 	"causeway/agent/internal/gate"
 	"causeway/agent/server"
+	"causeway/internal/version"
 	"causeway/internal/wait"
 	"causeway/k8s"
 )
@@ -194,7 +195,7 @@ func (c *Config) bootClient() (*k8s.Boot, error) {
 	k := c.Kubernetes
 	return k8s.NewBoot(k8s.Config{
 		Kubeconfig: k.Kubeconfig, Context: k.Context, InCluster: k.InCluster, Node: c.nodeObject(),
-		Cluster: c.Cluster.Name, Version: Version,
+		Cluster: c.Cluster.Name, Version: version.Current(),
 	})
 }
 

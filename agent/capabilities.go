@@ -6,6 +6,7 @@ import (
 
 	"causeway/clustermesh/peering"
 	"causeway/identity"
+	"causeway/internal/version"
 )
 
 // capabilities lists the features of this release that peers may require.
@@ -50,7 +51,7 @@ func (c *Config) info() identity.ClusterInfo {
 	info := identity.ClusterInfo{
 		Name: c.Cluster.Name, ID: c.Cluster.ID, PodCIDRs: c.Cluster.PodCIDRs, ServiceCIDRs: c.Cluster.ServiceCIDRs,
 		Encryption: c.Encryption.Mode,
-		Version:    Version, Capabilities: capabilities, VXLANPort: c.Node.VXLANPort,
+		Version:    version.Current(), Capabilities: capabilities, VXLANPort: c.Node.VXLANPort,
 	}
 	if c.Cluster.RouteByAddress {
 		return identity.ByAddressCluster(info)

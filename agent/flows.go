@@ -13,6 +13,7 @@ import (
 	"causeway/flow"
 	"causeway/identity"
 	"causeway/internal/scope"
+	"causeway/internal/version"
 )
 
 // Limits of flows.buffer, in records.
@@ -54,7 +55,7 @@ func (p *flowsPart) Start(_ context.Context, r *runner) error {
 	name := p.cfg.Cluster.Name + "/" + p.cfg.Node.Name
 	if p.cfg.Flows.On() {
 		p.buffer = flow.NewStore(flow.StoreConfig{
-			Node: name, Version: Version, Capacity: cmp.Or(p.cfg.Flows.Buffer, defaultFlowBuffer),
+			Node: name, Version: version.Current(), Capacity: cmp.Or(p.cfg.Flows.Buffer, defaultFlowBuffer),
 		})
 		p.mesh = p.newFanout(p.buffer)
 		p.observer = p.mesh

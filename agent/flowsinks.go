@@ -11,6 +11,7 @@ import (
 	"causeway/agent/internal/flowexport"
 	"causeway/agent/internal/flowmetrics"
 	"causeway/flow"
+	"causeway/internal/version"
 )
 
 // flowSinksPart turns flow records into metrics, and exports them. The sinks outlive
@@ -31,7 +32,7 @@ func (p *flowSinksPart) Start(ctx context.Context, r *runner) (err error) {
 		return nil
 	}
 	cfg := p.cfg.Flows.export()
-	cfg.Cluster, cfg.Node, cfg.Version, cfg.Log = p.cfg.Cluster.Name, p.cfg.Node.Name, Version, p.log
+	cfg.Cluster, cfg.Node, cfg.Version, cfg.Log = p.cfg.Cluster.Name, p.cfg.Node.Name, version.Current(), p.log
 	if p.exporter, err = flowexport.New(cfg); err != nil {
 		return err
 	}

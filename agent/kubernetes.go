@@ -7,6 +7,7 @@ import (
 
 	"causeway/agent/api"
 	"causeway/clustermesh/table"
+	"causeway/internal/version"
 	"causeway/k8s"
 )
 
@@ -41,7 +42,7 @@ func (p *kubernetesPart) Start(ctx context.Context, r *runner) (err error) {
 		Kubeconfig: k.Kubeconfig, Context: k.Context, InCluster: k.InCluster,
 		Node: p.cfg.nodeObject(), Cluster: p.cfg.Cluster.Name, ClusterID: uint8(p.cfg.Cluster.ID),
 		Chained: p.cfg.Cluster.Chained,
-		Tables:  p.tables, Refusals: p.refusals, Version: Version, Log: p.log, Cilium: p.cilium.primary,
+		Tables:  p.tables, Refusals: p.refusals, Version: version.Current(), Log: p.log, Cilium: p.cilium.primary,
 	})
 	if err != nil {
 		return err

@@ -11,6 +11,7 @@ import (
 
 	"causeway/agent/server"
 	"causeway/clustermesh/table"
+	"causeway/internal/version"
 )
 
 // localAPIPart serves the local API on the agent's socket. Other parts provide the
@@ -31,7 +32,7 @@ func (p *localAPIPart) Start(_ context.Context, r *runner) (err error) {
 	if p.listener, err = server.Listen(p.cfg.Socket); err != nil {
 		return err
 	}
-	r.api.Version, r.api.Now = Version, p.clock.Now
+	r.api.Version, r.api.Now = version.Current(), p.clock.Now
 	r.api.Tables, r.api.Refusals = p.tables, p.refusals
 	r.api.ProblemsByID = r.reconcilers.ProblemsByID
 	r.api.RecentLog = func() []byte { return logTailOf(p.log) }

@@ -22,6 +22,7 @@ import (
 	"causeway/clustermesh/peering"
 	"causeway/clustermesh/table"
 	"causeway/identity"
+	"causeway/internal/version"
 )
 
 // nodePart describes this node, and is the source of the entries that it owns.
@@ -89,6 +90,7 @@ func (p *nodePart) describe(instance string, incarnation uint64) identity.Node {
 		Gateways: true, Subnets: p.datapath.bpf.Gateway().Attachment().Subnets(),
 		Number: p.nodeNumber.number, Families: p.nodeNumber.self().Families, AcceptsNumbered: true, EtcdProxy: true,
 		ChangesPaths: true, AliasesIDs: true, ClusterTunnel: c.Cluster.Chained, Scopes: true,
+		Release: version.Current(),
 		Version: identity.Version{Incarnation: incarnation, Sequence: 1},
 	}
 }

@@ -40,11 +40,12 @@ type storedNode struct {
 	Gateways  bool           `json:"gateways,omitempty"`
 	Subnets   []netip.Prefix `json:"subnets,omitempty"`
 	EtcdProxy bool           `json:"etcdProxy,omitempty"`
-	// These were added after release f73770f6.
-	ChangesPaths  bool `json:"changesPaths,omitempty"`
-	AliasesIDs    bool `json:"aliasesIDs,omitempty"`
-	ClusterTunnel bool `json:"clusterTunnel,omitempty"`
-	Scopes        bool `json:"scopes,omitempty"`
+	// These were added in 0.4.0.
+	Release       string `json:"release,omitempty"`
+	ChangesPaths  bool   `json:"changesPaths,omitempty"`
+	AliasesIDs    bool   `json:"aliasesIDs,omitempty"`
+	ClusterTunnel bool   `json:"clusterTunnel,omitempty"`
+	Scopes        bool   `json:"scopes,omitempty"`
 	// Number and Families replace PodCIDRs in a cluster that is routed by address.
 	Number          uint16   `json:"number,omitempty"`
 	Families        []Family `json:"families,omitempty"`
@@ -83,7 +84,7 @@ func EncodeNode(n Node) []byte {
 		Aliased: n.Aliased, Gateways: n.Gateways, Subnets: n.Subnets, EtcdProxy: n.EtcdProxy, Version: n.Version,
 		ChangesPaths: n.ChangesPaths, AliasesIDs: n.AliasesIDs, ClusterTunnel: n.ClusterTunnel, Scopes: n.Scopes,
 		Number: n.Number, Families: n.Families, AcceptsNumbered: n.AcceptsNumbered, PeeringPort: n.PeeringPort,
-		VXLANPort:     n.VXLANPort,
+		VXLANPort: n.VXLANPort, Release: n.Release,
 		PublicAddress: n.PublicAddress, Transit: n.Transit,
 	})
 }
@@ -116,7 +117,7 @@ func decodeNode(key string, value []byte) (Node, error) {
 		Aliased: s.Aliased, Gateways: s.Gateways, Subnets: s.Subnets, EtcdProxy: s.EtcdProxy, Version: s.Version,
 		ChangesPaths: s.ChangesPaths, AliasesIDs: s.AliasesIDs, ClusterTunnel: s.ClusterTunnel, Scopes: s.Scopes,
 		Number: s.Number, Families: s.Families, AcceptsNumbered: s.AcceptsNumbered, PeeringPort: s.PeeringPort,
-		VXLANPort:     s.VXLANPort,
+		VXLANPort: s.VXLANPort, Release: s.Release,
 		PublicAddress: s.PublicAddress, Transit: s.Transit,
 	}
 	if err := checkNode(n); err != nil {
@@ -167,6 +168,11 @@ func checkNode(n Node) error {
 	}
 	if err := lb.CheckName("node", n.Name); err != nil {
 		return err
+	}
+	if n.Release != "" {
+		if err := checkPlain("release", n.Release); err != nil {
+			return err
+		}
 	}
 	if n.ClusterID == 0 {
 		return errors.New("cluster ID is missing")

@@ -117,6 +117,8 @@ type Node struct {
 	// ChangesPaths is true if the node's agent can move a connected peer to another
 	// path.
 	ChangesPaths bool `json:"changesPaths,omitempty"`
+	// Release is the agent's version, since 0.4.0; see [Node.AgentVersion].
+	Release string `json:"release,omitempty"`
 	// Scopes is true if the node's agent enforces the scopes of peers.
 	Scopes bool `json:"scopes,omitempty"`
 	// AliasesIDs is true if the node's agent supports [IDAlias].

@@ -261,6 +261,8 @@ type Status struct {
 	Maps []MapUsage `json:"maps,omitempty"`
 	// Credentials describes how this node authenticates to its cluster's etcd.
 	Credentials OwnCredentials `json:"credentials,omitzero"`
+	// Behind lists the nodes of this cluster and its peers that run an outdated version.
+	Behind []Behind `json:"behind,omitempty"`
 	// Federated lists the SPIFFE trust domains outside the mesh.
 	Federated []FederatedDomain `json:"federated,omitempty"`
 }

@@ -46,7 +46,7 @@ func leftPeer(p peering.Peer) api.Peer {
 		Why: []string{fmt.Sprintf(
 			"peer left: cluster %s has disconnected this cluster; remove it with: %s",
 			p.Name(), peering.DisconnectCommand(p.Name(), p.Declared))},
-		SyncLag: -1, Out: api.Path{Last: -1}, In: api.Path{Last: -1}, Version: p.Cluster.Version,
+		SyncLag: -1, Out: api.Path{Last: -1}, In: api.Path{Last: -1}, Version: p.Cluster.AgentVersion(),
 	}
 }
 
@@ -59,7 +59,7 @@ func (p *Peers) describe(c *Channel, overview gossip.Overview, includeRemote boo
 		Endpoints:       record.Endpoints,
 		PeerCertExpires: record.UserExpires, Entries: follower.Accepted, Quota: p.cfg.Quota, Excess: store.Excess,
 		Refused: p.cfg.Refusals.Total(c.Cluster),
-		Version: record.Cluster.Version, SyncLag: -1, Aliases: record.Aliases, IDAlias: record.IDAlias,
+		Version: record.Cluster.AgentVersion(), SyncLag: -1, Aliases: record.Aliases, IDAlias: record.IDAlias,
 		Path: cmp.Or(record.Path, identity.PathDirect), Declared: record.Declared, Scope: record.Scope,
 	}
 	out.Drained = p.cfg.Tables.Drained(p.cfg.Tables.DB.ReadTxn(), c.Cluster)
@@ -73,7 +73,7 @@ func (p *Peers) describe(c *Channel, overview gossip.Overview, includeRemote boo
 		out.Warnings = append(out.Warnings, warning)
 	}
 	if follower.Info != nil {
-		out.Version = follower.Info.Version
+		out.Version = follower.Info.AgentVersion()
 	}
 	if !follower.Heartbeat.IsZero() {
 		out.SyncLag = max(0, time.Since(follower.Heartbeat).Milliseconds())

@@ -30,7 +30,7 @@ type Rooms struct {
 	Device string
 
 	Node    identity.Node // the local node
-	Version string        // agent protocol version
+	Version string        // of this binary
 	Config  any           // effective configuration; has key paths but no keys
 	Now     func() time.Time
 

@@ -30,7 +30,7 @@ func (s *Server) read() statedb.ReadTxn { return s.Tables.DB.ReadTxn() }
 func (s *Server) status() (api.Status, []<-chan struct{}, error) {
 	txn, overview := s.read(), s.Gossip.Overview()
 	out := api.Status{
-		Problems: []string{}, Version: s.Version,
+		Problems: []string{}, Version: s.Version, Behind: s.nodesBehind(txn),
 		Cluster: s.Node.Cluster, ClusterID: s.Node.ClusterID, Node: s.Node.Name,
 		Address: s.Node.Address.String(), PodCIDR: joinCommas(s.Node.PodCIDRs), Started: s.started,
 		Datapath: api.Datapath{

@@ -362,7 +362,7 @@ func (c *connect) checkClock(theirs, received time.Time, took time.Duration) err
 func (c *connect) plan() {
 	i := c.issuer.info
 	c.info(StagePlan, "%s has cluster ID %d, pod CIDR %s, service CIDR %s, version %s",
-		i.Name, i.ID, formatPrefixes(i.PodCIDRs), formatPrefixes(i.ServiceCIDRs), i.Version)
+		i.Name, i.ID, formatPrefixes(i.PodCIDRs), formatPrefixes(i.ServiceCIDRs), i.AgentVersion())
 	c.planPath()
 	c.planAliases()
 	c.info(StagePlan, "%s and %s each get a user in the other's etcd, with read-only access to its exports",

@@ -85,7 +85,7 @@ func hubObstacle(joiner, issuer side, choice PathChoice) string {
 	for _, s := range []side{issuer, joiner} {
 		if !slices.Contains(s.info.Capabilities, CapabilityHubs) {
 			return fmt.Sprintf("cluster %s (version %s) cannot connect through a hub: upgrade Causeway there",
-				s.info.Name, s.info.Version)
+				s.info.Name, s.info.AgentVersion())
 		}
 	}
 	if choice != ChooseTransit {

@@ -36,7 +36,7 @@ func mergeUpgradeAdvice(joiner, issuer side) (all []string) {
 		old = issuer.info
 	}
 	return []string{fmt.Sprintf("cluster %s (version %s) cannot merge meshes: to keep all connections, "+
-		"upgrade Causeway there, or connect an upgraded cluster of its mesh instead", old.Name, old.Version)}
+		"upgrade Causeway there, or connect an upgraded cluster of its mesh instead", old.Name, old.AgentVersion())}
 }
 
 // withoutMeshAdvice replaces the advice to take a mesh apart, if both clusters can merge.

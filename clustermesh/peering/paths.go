@@ -217,7 +217,7 @@ const howToExpose = "expose one with clustermesh upgrade --transit loadbalancer,
 func tooOldForPaths(c identity.ClusterInfo) string {
 	return fmt.Sprintf("cluster %s (version %s) supports neither public addresses nor transit nodes: "+
 		"upgrade Causeway on all of its nodes",
-		c.Name, c.Version)
+		c.Name, c.AgentVersion())
 }
 
 // sharedNode returns an IP that a node of each cluster has.

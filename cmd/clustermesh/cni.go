@@ -7,6 +7,7 @@ import (
 	"path/filepath"
 
 	"causeway/datapath"
+	"causeway/internal/version"
 	"causeway/k8s/cni"
 
 	"github.com/spf13/cobra"
@@ -47,7 +48,7 @@ The binary does the same when invoked as ` + cni.Name + `, for example through a
 
 func cniPlugin() *cni.Plugin {
 	return &cni.Plugin{
-		Version: buildVersion(), Patience: cni.DefaultPatience, Remove: datapath.DeletePodEnd,
+		Version: version.Current(), Patience: cni.DefaultPatience, Remove: datapath.DeletePodEnd,
 		Look: func(netns, name string) (cni.Interface, error) {
 			end, err := datapath.LookAtPodEnd(netns, name)
 			return cni.Interface(end), err

@@ -6,6 +6,7 @@ import (
 
 	"causeway/flow"
 	"causeway/flow/hubble"
+	"causeway/internal/version"
 
 	"github.com/spf13/cobra"
 )
@@ -49,7 +50,7 @@ func (e *env) serveHubble(cmd *cobra.Command, address string) error {
 	if err != nil {
 		return err
 	}
-	server := hubble.Server{Flows: c.Observer(), Version: buildVersion()}
+	server := hubble.Server{Flows: c.Observer(), Version: version.Current()}
 	for _, n := range nodes {
 		if server.Name = printable(n.Node); n.Error != "" {
 			return fmt.Errorf("%s: %s", n.Node, n.Error)

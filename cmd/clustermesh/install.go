@@ -11,6 +11,7 @@ import (
 	"time"
 
 	"causeway/identity"
+	"causeway/internal/version"
 	"causeway/k8s"
 	"causeway/k8s/install"
 
@@ -186,14 +187,7 @@ func (i *installFlags) add(e *env, cmd *cobra.Command) {
 	flags.DurationVar(&i.timeout, "timeout", 10*time.Minute, "maximum time to wait for pods")
 }
 
-// defaultImage is the image of this build, or, if that has no version, what deploy/image calls its own.
-func defaultImage() string {
-	version := buildVersion()
-	if version == unversioned {
-		version = "dev"
-	}
-	return install.DefaultImage + ":" + strings.ReplaceAll(version, "+", "-")
-}
+func defaultImage() string { return install.DefaultImage + ":" + version.ImageTag() }
 
 // release is the shape of a release's version. Of what others build, nobody
 // knows how its image is tagged.
@@ -289,7 +283,7 @@ func (ins installer) install(cmd *cobra.Command, i *installFlags, upgrade bool) 
 // reportImage says whether an upgrade changes the image, or keeps one that is not
 // of the CLI's version.
 func (ins installer) reportImage(i *installFlags, image string, chosen bool) {
-	own := upgradedImage(image, buildVersion())
+	own := upgradedImage(image, version.ImageTag())
 	switch {
 	case i.had == "":
 	case i.had != image && i.f == formatTable:
@@ -330,7 +324,7 @@ func (i *installFlags) options(
 		i.had = o.Image
 		// Earlier releases cannot migrate.
 		if i.migrates = i.o.NodeCredentials && !o.NodeCredentials; i.migrates || !reconfigures(cmd.Flags()) {
-			o.Image = upgradedImage(o.Image, buildVersion())
+			o.Image = upgradedImage(o.Image, version.ImageTag())
 		}
 	}
 	has := *o

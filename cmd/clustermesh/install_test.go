@@ -80,7 +80,7 @@ func TestUpgradedImage(t *testing.T) {
 		{"registry.example.com:5000/causeway/clustermesh:v1.0.0", "v1.2.0", "registry.example.com:5000/causeway/clustermesh:v1.2.0"},
 		{"registry.example.com:5000/clustermesh", "v1.2.0-rc.1", "registry.example.com:5000/clustermesh:v1.2.0-rc.1"},
 		{"causeway/clustermesh:v1@sha256:0123", "v1.2.0", "causeway/clustermesh:v1.2.0"},
-		{"registry.example.com/clustermesh:mine", unversioned, "registry.example.com/clustermesh:mine"},
+		{"registry.example.com/clustermesh:mine", "dev", "registry.example.com/clustermesh:mine"},
 		{"registry.example.com/clustermesh:mine", "v0.0.0-20260102030405-0123456789ab+dirty", "registry.example.com/clustermesh:mine"},
 	} {
 		if got := upgradedImage(tc.has, tc.version); got != tc.want {

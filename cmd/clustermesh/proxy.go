@@ -8,10 +8,10 @@ import (
 	"net"
 	"os"
 
-	"causeway/agent"
 	"causeway/cmd/clustermesh/heap"
 	"causeway/datapath"
 	"causeway/internal/unroot"
+	"causeway/internal/version"
 	"causeway/lb/l7"
 	"causeway/lb/l7/exchange"
 	"causeway/lb/l7/gate"
@@ -26,7 +26,7 @@ const firstInherited = 3
 
 // newProxyCommand is what an agent starts; by hand it runs without one.
 func newProxyCommand() *cobra.Command {
-	cfg := l7.Config{Limits: exchange.DefaultLimits(), Release: agent.Version}
+	cfg := l7.Config{Limits: exchange.DefaultLimits(), Release: version.Current()}
 	cfg.OpenMaps = func(dir string) (gate.Kernel, error) { return datapath.OpenPolicyView(dir) }
 	cfg.OpenPods = func(dir string) (l7.LocalPods, error) { return datapath.OpenLocalPods(dir) }
 	var standalone, level string

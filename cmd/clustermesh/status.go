@@ -140,7 +140,11 @@ func printStatus(p *printer, s *api.Status) {
 	if len(s.Federated) > 0 {
 		p.printf("  federated with %s\n", federatedText(s.Federated))
 	}
-	p.printf("  version %s, up %s\n\n", printable(s.Version), p.age(s.Started))
+	p.printf("  version %s, up %s\n", printable(s.Version), p.age(s.Started))
+	for _, b := range s.Behind {
+		p.printf("  %s\n", behindText(b))
+	}
+	p.printf("\n")
 	p.table(storeTable(s.Stores))
 	p.printf("\n")
 	for i := range s.Peers {

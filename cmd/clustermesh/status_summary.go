@@ -33,6 +33,9 @@ func printStatusSummary(p *printer, s *api.Status) {
 		line("BIG TCP", bigTCPText(s.BigTCP))
 	}
 	line("Mesh", counted(s.Tables["nodes"].Rows, "node"))
+	for _, b := range s.Behind {
+		line("Version", behindText(b))
+	}
 	peers := []string{"none"}
 	for i, peer := range s.Peers {
 		peers = append(peers[:i], printable(peer.Name)+" "+state(peer.State))

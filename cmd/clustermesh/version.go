@@ -4,8 +4,12 @@ import (
 	"fmt"
 	"runtime"
 	"runtime/debug"
+	"strings"
 
 	"github.com/spf13/cobra"
+
+	"causeway/agent/api"
+	"causeway/internal/version"
 )
 
 func newVersionCommand(e *env) *cobra.Command {
@@ -22,32 +26,37 @@ func newVersionCommand(e *env) *cobra.Command {
 }
 
 func versionLine() string {
-	return fmt.Sprintf("clustermesh %s %s %s/%s", buildVersion(), runtime.Version(), runtime.GOOS, runtime.GOARCH)
+	line := fmt.Sprintf("clustermesh %s %s %s/%s", version.Current(), runtime.Version(), runtime.GOOS, runtime.GOARCH)
+	if version.IsRelease() {
+		return line
+	}
+	return line + " (development build" + commitSuffix() + ")"
 }
 
-// unversioned is the version of a build that knows neither the module's nor the commit, as Go says it.
-const unversioned = "(devel)"
-
-// buildVersion returns the module's version, or the commit that it was built from, or unversioned.
-func buildVersion() string {
+// commitSuffix names the commit that the binary was built from, if Go recorded it.
+func commitSuffix() string {
 	info, ok := debug.ReadBuildInfo()
 	if !ok {
-		return unversioned
+		return ""
 	}
-	version, revision, dirty := info.Main.Version, "", ""
+	commit, dirty := "", ""
 	for _, s := range info.Settings {
 		switch {
 		case s.Key == "vcs.revision":
-			revision = s.Value
+			commit = fmt.Sprintf(" of commit %.12s", s.Value)
 		case s.Key == "vcs.modified" && s.Value == "true":
-			dirty = "+changes"
+			dirty = " with changes"
 		}
 	}
-	if version != "" && version != unversioned {
-		return version
+	return commit + dirty
+}
+
+// behindText describes nodes that run an outdated version.
+func behindText(b api.Behind) string {
+	names := strings.Join(b.Nodes, ", ")
+	if more := b.Count - len(b.Nodes); more > 0 {
+		names += fmt.Sprintf(" and %d more", more)
 	}
-	if len(revision) >= 12 {
-		return revision[:12] + dirty
-	}
-	return unversioned
+	return printable(fmt.Sprintf("behind %s: %s of %s on %s (%s)",
+		b.Newest, counted(b.Count, "node"), b.Cluster, b.Version, names))
 }

@@ -9,6 +9,8 @@ import (
 
 	corev1 "k8s.io/api/core/v1"
 	"sigs.k8s.io/yaml"
+
+	"causeway/internal/version"
 )
 
 //go:generate go run causeway/deploy/chart ../../deploy/helm/causeway
@@ -221,8 +223,8 @@ apiVersion: v2
 name: causeway
 description: Multi-cluster networking for Kubernetes, built on eBPF and WireGuard
 type: application
-version: 0.3.0
-# The tag of the default image. A release sets it with helm package --app-version.
+version: ` + version.Development + `
+# The tag of the default image. A release has its own version here.
 appVersion: dev
 kubeVersion: ">=` + minimumVersion + `-0"
 `

@@ -18,6 +18,7 @@ import (
 	"time"
 
 	"causeway/internal/dev/testenv"
+	"causeway/internal/version"
 	"causeway/testbed"
 	"causeway/testbed/internal/bedtest"
 	"causeway/testbed/internal/host"
@@ -30,6 +31,8 @@ const (
 	secondRelease = "777786299b78"
 	latestRelease = "f73770f6e0c1"
 )
+
+var releaseNames = map[string]string{firstRelease: "0.1.0", secondRelease: "0.2.0", latestRelease: "0.3.0"}
 
 // olderReleases are tested in the release tier, so that CI builds only one.
 var olderReleases = []string{firstRelease, secondRelease}
@@ -336,6 +339,11 @@ func upgradeUnderLoad(t *testing.T, release string) {
 		old.restart("agent", "east/node2")
 	}
 	replaceBy(now.path)
+	behind := fmt.Sprintf("behind %s: 2 nodes of west on %s (node1, node2)", version.Development, releaseNames[release])
+	testenv.Eventually(t, "status says "+behind, func() bool {
+		out, _ := now.try("status", "--node", "east/node1", "--dir", now.dir)
+		return strings.Contains(out, behind) && !strings.Contains(out, "of east on")
+	})
 	// A packet to a node that there is not is dropped, so both have drops to tell of.
 	for from, nobody := range map[string]string{"east/pod:shop-east-node1": "10.1.98.1", "west/pod:shop-west-node1": "10.2.98.1"} {
 		if out, err := old.try("testbed", "exec", "--dir", old.dir, from, "--", "clustermesh", "testbed", "load", "--url", "http://"+nobody+"/", "--rate", "10", "--duration", "1s"); err == nil {

@@ -31,7 +31,7 @@ var classes = sync.OnceValue(func() map[reflect.Type]class {
 		of[api.Status](): {
 			"Version Cluster Node Encryption Gossip Stores Peers Unreachable",
 			"OK Problems Degraded ProblemDetails ClusterID Address PodCIDR Started Datapath NodeNumber PodRanges BigTCP " +
-				"L7 Kubernetes Exporter Tables Refusals Transit Announcements Drained PathCheck Maps Credentials " +
+				"L7 Kubernetes Exporter Tables Refusals Transit Announcements Drained PathCheck Behind Maps Credentials " +
 				"DNSDelegations Federated",
 		},
 		of[api.EncryptionSummary](): {"Mode Nodes", "*"},

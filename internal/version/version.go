@@ -1,0 +1,32 @@
+// Package version is the one source of Causeway's version. It needs no git tag.
+package version
+
+// Number is the release that this source is, or leads to.
+const Number = "0.4.0"
+
+// Development is the version of every build but a release's.
+const Development = Number + "-dev"
+
+// ReleaseFlags are the linker flags that make a build the release.
+const ReleaseFlags = "-X causeway/internal/version.release=true"
+
+var release string
+
+// IsRelease reports whether this binary was built with [ReleaseFlags].
+func IsRelease() bool { return release != "" }
+
+// Current returns this binary's version.
+func Current() string {
+	if IsRelease() {
+		return Number
+	}
+	return Development
+}
+
+// ImageTag returns the tag of the image that matches this binary.
+func ImageTag() string {
+	if IsRelease() {
+		return "v" + Number
+	}
+	return "dev"
+}
