@@ -287,6 +287,18 @@ tasks:
       - cd deploy/package && go build -o "$WORK/package" .
       - '"$WORK/package" {{.CLI_ARGS}}'
 
+  release:
+    desc: "Build the release: archives, packages, images, the chart, SBOMs and checksums"
+    summary: |
+      Writes the files of the version in internal/version to dist. The same commit and Go version
+      give the same bytes. docs/use/versions.md lists the files.
+
+      Another directory, one platform:  go tool task release -- -output /tmp/dist -os linux -arch amd64
+    preconditions:
+      - sh: test -z "$(git status --porcelain 2>/dev/null)"
+        msg: "the checkout has uncommitted changes, so the release would not be reproducible: commit or stash them"
+    cmd: go tool task package -- -release {{.CLI_ARGS}}
+
   build:clients:
     desc: Check that the CLI compiles for macOS and Windows
     vars: # Without optimization and debug information, a cold build is faster.

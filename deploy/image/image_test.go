@@ -22,7 +22,7 @@ func TestImage(t *testing.T) {
 	if err := build("./testdata/program", runtime.GOARCH, file); err != nil {
 		t.Fatal(err)
 	}
-	image, err := pack(file, runtime.GOARCH)
+	image, err := pack(file, runtime.GOARCH, "1.2.3")
 	if err != nil {
 		t.Fatal(err)
 	}
@@ -32,7 +32,7 @@ func TestImage(t *testing.T) {
 		t.Fatal(err)
 	}
 	// From the same program, later.
-	if image, err = pack(file, runtime.GOARCH); err != nil {
+	if image, err = pack(file, runtime.GOARCH, "1.2.3"); err != nil {
 		t.Fatal(err)
 	}
 	images[runtime.GOARCH] = image
@@ -81,6 +81,9 @@ func TestImage(t *testing.T) {
 		}
 		unpack(t, content, root)
 		content.Close()
+	}
+	if got := config.Config.Labels["org.opencontainers.image.version"]; got != "1.2.3" {
+		t.Errorf("the version label is %q", got)
 	}
 	out, err := exec.Command(filepath.Join(root, config.Config.Entrypoint[0]), "version").CombinedOutput()
 	if err != nil || !strings.HasPrefix(string(out), "clustermesh ") {

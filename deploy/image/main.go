@@ -24,6 +24,8 @@ import (
 	"github.com/google/go-containerregistry/pkg/v1/mutate"
 	"github.com/google/go-containerregistry/pkg/v1/tarball"
 	"github.com/google/go-containerregistry/pkg/v1/types"
+
+	"causeway/internal/version"
 )
 
 const (
@@ -40,18 +42,26 @@ func main() {
 	tag := flag.String("tag", "causeway/clustermesh:dev", "the image's `NAME` in FILE.tar")
 	arch := flag.String("arch", runtime.GOARCH, "`ARCHITECTURES`, as in amd64,arm64")
 	source := flag.String("source", "./cmd/clustermesh", "the program's `PACKAGE`")
+	binary := flag.String("binary", "", "a static binary `FILE` to pack instead of building one")
+	label := flag.String("version", version.Development, "the `VERSION` of that binary, for the image's label")
 	flag.Parse()
 	if *output == "" || flag.NArg() > 0 {
 		flag.Usage()
 		os.Exit(2)
 	}
-	if err := run(*output, *tag, *source, strings.Split(*arch, ",")); err != nil {
+	if err := run(*output, *tag, contents{*source, *binary, *label}, strings.Split(*arch, ",")); err != nil {
 		fmt.Fprintln(os.Stderr, "image:", err)
 		os.Exit(1)
 	}
 }
 
-func run(output, tag, source string, architectures []string) error {
+// contents selects an image's binary: a file, or else a package to build.
+type contents struct{ source, binary, version string }
+
+func run(output, tag string, c contents, architectures []string) error {
+	if c.binary != "" && len(architectures) != 1 {
+		return fmt.Errorf("-binary has one architecture, but -arch names %d", len(architectures))
+	}
 	work, err := os.MkdirTemp("", "causeway-image")
 	if err != nil {
 		return err
@@ -60,10 +70,15 @@ func run(output, tag, source string, architectures []string) error {
 	images := map[string]v1.Image{}
 	for _, arch := range architectures {
 		file := filepath.Join(work, arch)
-		if err := build(source, arch, file); err != nil {
+		if c.binary != "" {
+			file, err = c.binary, checkStatic(c.binary)
+		} else {
+			err = build(c.source, arch, file)
+		}
+		if err != nil {
 			return err
 		}
-		if images[arch], err = pack(file, arch); err != nil {
+		if images[arch], err = pack(file, arch, c.version); err != nil {
 			return err
 		}
 	}
@@ -103,7 +118,7 @@ func checkStatic(file string) error {
 }
 
 // pack makes an image of a program.
-func pack(file, arch string) (v1.Image, error) {
+func pack(file, arch, version string) (v1.Image, error) {
 	layer, err := tarball.LayerFromOpener(func() (io.ReadCloser, error) {
 		content, err := archive(file)
 		if err != nil {
@@ -129,6 +144,7 @@ func pack(file, arch string) (v1.Image, error) {
 		Entrypoint: []string{"/" + program}, Env: []string{"PATH=/"}, WorkingDir: "/",
 		Labels: map[string]string{
 			"org.opencontainers.image.title":       "causeway",
+			"org.opencontainers.image.version":     version,
 			"org.opencontainers.image.description": "Causeway joins clusters into one network: agent, store, CNI plugin and command line",
 		},
 	}

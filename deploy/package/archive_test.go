@@ -18,7 +18,7 @@ func TestClientArchives(t *testing.T) {
 	var sums [2][]byte
 	for i := range sums {
 		dir = t.TempDir()
-		err := run(dir, "./testdata/program", "1.2.0", []string{"darwin", "windows"}, []string{"arm64"})
+		err := (&packer{output: dir, version: "1.2.0"}).run("./testdata/program", []string{"darwin", "windows"}, []string{"arm64"})
 		if err == nil {
 			sums[i], err = os.ReadFile(filepath.Join(dir, "causeway_1.2.0_checksums.txt"))
 		}
@@ -57,7 +57,7 @@ func TestClientArchives(t *testing.T) {
 }
 
 func TestUnknownSystem(t *testing.T) {
-	if err := run(t.TempDir(), "./testdata/program", "", []string{"macos"}, []string{"arm64"}); err == nil || !strings.Contains(err.Error(), "darwin") {
+	if err := (&packer{output: t.TempDir()}).run("./testdata/program", []string{"macos"}, []string{"arm64"}); err == nil || !strings.Contains(err.Error(), "darwin") {
 		t.Errorf("got %v", err)
 	}
 }

@@ -1,7 +1,8 @@
 // Command package builds a .deb, an .rpm and an archive of clustermesh for each
 // architecture, with systemd units, a commented configuration and shell
-// completions, and archives of the CLI for macOS and Windows. It is a separate
-// module because nothing else needs its dependencies.
+// completions, and archives of the CLI for macOS and Windows. For a release, it
+// adds the images, the chart and SBOMs. It is a separate module because
+// nothing else needs its dependencies.
 package main
 
 import (
@@ -44,12 +45,14 @@ func main() {
 	systems := flag.String("os", strings.Join(allSystems, ","), "operating `SYSTEMS`")
 	source := flag.String("source", "./cmd/clustermesh", "the program's `PACKAGE`")
 	version := flag.String("version", "", "the packages' `VERSION` (default: what the program says of itself)")
+	release := flag.Bool("release", false, "build the release, and add its images, chart and SBOMs")
 	flag.Parse()
 	if flag.NArg() > 0 {
 		flag.Usage()
 		os.Exit(2)
 	}
-	if err := run(*output, *source, *version, strings.Split(*systems, ","), strings.Split(*arch, ",")); err != nil {
+	p := &packer{output: *output, version: *version, release: *release}
+	if err := p.run(*source, strings.Split(*systems, ","), strings.Split(*arch, ",")); err != nil {
 		fmt.Fprintln(os.Stderr, "package:", err)
 		os.Exit(1)
 	}
@@ -57,7 +60,10 @@ func main() {
 
 var allSystems = []string{"linux", "darwin", "windows"}
 
-func run(output, source, version string, systems, architectures []string) error {
+func (p *packer) run(source string, systems, architectures []string) error {
+	if p.release && p.version != "" {
+		return errors.New("a release has the version in internal/version: omit -version")
+	}
 	for _, system := range systems {
 		if !slices.Contains(allSystems, system) {
 			return fmt.Errorf("-os %q: must be one of %s", system, strings.Join(allSystems, ", "))
@@ -69,25 +75,27 @@ func run(output, source, version string, systems, architectures []string) error 
 	}
 	defer os.RemoveAll(work)
 	here := filepath.Join(work, program)
-	if err := build(source, runtime.GOOS, runtime.GOARCH, here); err != nil {
+	if err := p.build(source, runtime.GOOS, runtime.GOARCH, here); err != nil {
 		return err
 	}
-	p := &packer{work: work, output: output, version: version}
-	if version == "" {
+	if p.work = work; p.version == "" {
 		if p.version, err = versionOf(here); err != nil {
 			return err
 		}
 	}
+	if p.release && !releaseVersion.MatchString(p.version) {
+		return fmt.Errorf("%s reports version %s, which is not a release's: check internal/version", source, p.version)
+	}
 	if err := p.makeFiles(here); err != nil {
 		return err
 	}
-	if err := os.MkdirAll(output, 0o755); err != nil {
+	if err := os.MkdirAll(p.output, 0o755); err != nil {
 		return err
 	}
 	for _, system := range systems {
 		for _, arch := range architectures {
 			binary := filepath.Join(work, system+"-"+arch)
-			if err := build(source, system, arch, binary); err != nil {
+			if err := p.build(source, system, arch, binary); err != nil {
 				return err
 			}
 			if err := p.pack(system, arch, binary); err != nil {
@@ -95,13 +103,22 @@ func run(output, source, version string, systems, architectures []string) error 
 			}
 		}
 	}
+	if p.release {
+		if err := p.packChart(chartSource); err != nil {
+			return err
+		}
+	}
 	return p.writeChecksums()
 }
 
 // build compiles the program, so that it needs nothing of the machine that it runs on.
-func build(source, system, arch, file string) error {
+func (p *packer) build(source, system, arch, file string) error {
+	ldflags := "-s -w"
+	if p.release {
+		ldflags += " " + releaseFlags
+	}
 	// The tag leaves out the validators of Envoy's messages, which only tests call.
-	cmd := exec.Command("go", "build", "-trimpath", "-tags", "disable_pgv", "-ldflags", "-s -w", "-o", file, source)
+	cmd := exec.Command("go", "build", "-trimpath", "-tags", "disable_pgv", "-ldflags", ldflags, "-o", file, source)
 	cmd.Env = append(os.Environ(), "CGO_ENABLED=0", "GOOS="+system, "GOARCH="+arch)
 	cmd.Stderr = os.Stderr
 	if err := cmd.Run(); err != nil {
@@ -136,6 +153,7 @@ func versionOf(file string) (string, error) {
 // packer makes the packages of one version.
 type packer struct {
 	work, output, version string
+	release               bool
 	contents              files.Contents // but the program
 	checksums             []string       // lines
 }
@@ -201,6 +219,11 @@ func (p *packer) pack(system, arch, binary string) error {
 			return err
 		}
 	}
+	if p.release {
+		if err := p.packSBOM(system, arch, binary); err != nil {
+			return err
+		}
+	}
 	dir, members := fmt.Sprintf("causeway_%s_%s_%s", p.version, system, arch), p.members(system, binary)
 	if system == "windows" {
 		return p.write(dir+".zip", func(w io.Writer) error { return writeZip(w, dir, members) })
@@ -231,6 +254,9 @@ func (p *packer) packLinux(arch, binary string) error {
 		if err := p.write(packager.ConventionalFileName(info), func(w io.Writer) error { return packager.Package(info, w) }); err != nil {
 			return fmt.Errorf("%s: %w", kind, err)
 		}
+	}
+	if p.release {
+		return p.packImage(arch, binary)
 	}
 	return nil
 }

@@ -13,7 +13,7 @@ import (
 // TestPackages has dpkg unpack a package, and tar an archive.
 func TestPackages(t *testing.T) {
 	dir := t.TempDir()
-	if err := run(dir, "./testdata/program", "", []string{"linux"}, []string{"amd64", "arm64"}); err != nil {
+	if err := (&packer{output: dir}).run("./testdata/program", []string{"linux"}, []string{"amd64", "arm64"}); err != nil {
 		t.Fatal(err)
 	}
 	for _, name := range []string{

@@ -1,0 +1,72 @@
+package main
+
+import (
+	"bytes"
+	"fmt"
+	"io"
+	"io/fs"
+	"os"
+	"os/exec"
+	"path/filepath"
+	"regexp"
+)
+
+// releaseFlags is version.ReleaseFlags, which this module cannot import. A release
+// fails if they have no effect.
+const releaseFlags = "-X causeway/internal/version.release=true"
+
+const chartSource = "deploy/helm/causeway"
+
+var (
+	releaseVersion = regexp.MustCompile(`^\d+\.\d+\.\d+$`)
+	chartVersions  = regexp.MustCompile(`(?m)^(version|appVersion): .*$`)
+)
+
+// packImage puts the packages' own binary into an image archive.
+func (p *packer) packImage(arch, binary string) error {
+	file := filepath.Join(p.work, "image.tar")
+	cmd := exec.Command("go", "run", "./deploy/image", "-binary", binary, "-version", p.version, "-arch", arch,
+		"-tag", "causeway/clustermesh:v"+p.version, "-output", file)
+	cmd.Stderr = os.Stderr
+	if err := cmd.Run(); err != nil {
+		return fmt.Errorf("building the image: %w", err)
+	}
+	image, err := os.Open(file)
+	if err != nil {
+		return err
+	}
+	defer image.Close()
+	return p.write(fmt.Sprintf("causeway_%s_image_%s.tar", p.version, arch), func(w io.Writer) error {
+		_, err := io.Copy(w, image)
+		return err
+	})
+}
+
+// packChart does what "helm package" does, without the time stamps.
+func (p *packer) packChart(dir string) error {
+	const metadata = "Chart.yaml"
+	text, err := os.ReadFile(filepath.Join(dir, metadata))
+	if err != nil {
+		return fmt.Errorf("reading the chart; run this in the repository's root: %w", err)
+	}
+	text = chartVersions.ReplaceAllFunc(text, func(line []byte) []byte {
+		if bytes.HasPrefix(line, []byte("app")) {
+			return []byte("appVersion: v" + p.version)
+		}
+		return []byte("version: " + p.version)
+	})
+	members := []member{{metadata, filepath.Join(p.work, metadata), 0o644}}
+	if err := os.WriteFile(members[0].from, text, 0o644); err != nil {
+		return err
+	}
+	err = fs.WalkDir(os.DirFS(dir), ".", func(name string, entry fs.DirEntry, err error) error {
+		if err == nil && !entry.IsDir() && name != metadata {
+			members = append(members, member{name, filepath.Join(dir, name), 0o644})
+		}
+		return err
+	})
+	if err != nil {
+		return err
+	}
+	return p.write("causeway-"+p.version+".tgz", func(w io.Writer) error { return writeTar(w, "causeway", members) })
+}
