@@ -37,7 +37,8 @@ var layers = []layer{
 	{folder: "internal/kv", why: "it is only an interface, so that importing it costs nothing"},
 	{folder: "kvstore", may: []string{"internal/kv", "internal/packed"}, why: "it is about keys and values, whatever they mean, so that another store can take its place",
 		tests: []string{"testbed/port"}},
-	{folder: "lb", why: "it is pure: rows in, rows out, so that whole meshes are table tests"},
+	{folder: "internal/canonjson", why: "it only reads text"},
+	{folder: "lb", may: []string{"internal/canonjson"}, why: "it is pure: rows in, rows out, so that whole meshes are table tests"},
 	{folder: "lb/l7", may: []string{"internal/tcpreset", "internal/trust/inspection", "lb/l7/internal/inspect", "internal/unroot", "internal/routing/proxyrecord", "internal/routing/match", "lb/l7/internal/filter", "lb/l7/internal/transport", "lb/l7/internal/routed", "lb", "lb/l7/state", "lb/l7/balance", "lb/l7/exchange", "lb/l7/http1", "lb/l7/http2", "lb/l7/translate", "lb/l7/health", "lb/l7/observe", "lb/l7/gate", "lb/l7/dns", "policy"}, why: "it is a process of its own, which an agent only tells what to do",
 		tests: []string{"policy/manifest", "gateway"}},
 	{folder: "lb/l7/state", may: []string{"internal/trust/inspection", "lb", "policy"}, why: "it is what agents and proxies say to each other"},
@@ -65,7 +66,7 @@ var layers = []layer{
 		tests: []string{"lb/l7/state"}},
 	{folder: "lb/l7/xds", may: []string{"lb"}, why: "it only reads rows: who serves them to whom is the agent's",
 		tests: []string{"identity/pki"}}, // Clients show certificates.
-	{folder: "identity", may: []string{"internal/kv", "lb"}, why: "it says who is who; how that is published or programmed is for others",
+	{folder: "identity", may: []string{"internal/canonjson", "internal/kv", "lb"}, why: "it says who is who; how that is published or programmed is for others",
 		tests: []string{"testbed/port"}},
 	{folder: "identity/pki", may: []string{"lb"}, why: "it makes certificates; who keeps them where is for others"},
 	{folder: "policy", may: []string{"identity"}, why: "it is pure: policies in, verdicts and rules out, so that random ones can be tested"},

@@ -1,11 +1,9 @@
 package identity
 
 import (
-	"math"
 	"net/netip"
-	"strconv"
-	"strings"
 
+	"causeway/internal/canonjson"
 	"causeway/lb"
 )
 
@@ -26,44 +24,46 @@ func canonicalAddress(value []byte) (s storedAddress, ok bool) {
 	if len(value) > lb.MaxValue {
 		return s, false
 	}
-	r := canonicalReader{rest: string(value)}
-	ip, err := netip.ParseAddr(r.text(`{"ip":"`))
-	number := r.number(`,"identity":`)
-	s = storedAddress{IP: ip, Identity: Number(number)}
-	s.Node = r.text(`,"node":"`)
-	s.Endpoint = r.text(`,"endpoint":"`)
-	s.Workload = r.text(`,"workload":"`)
-	s.Claimed = r.number(`,"claimed":`)
-	s.Incarnation = r.number(`,"incarnation":`)
-	s.Sequence = r.number(`,"sequence":`)
-	return s, err == nil && number <= math.MaxUint32 && r.rest == "}"
+	r := canonjson.Reader(value)
+	ip, err := netip.ParseAddr(r.Text(`{"ip":"`))
+	s = storedAddress{IP: ip, Identity: Number(r.Uint(`,"identity":`, 32))}
+	s.Node = r.Text(`,"node":"`)
+	s.Endpoint = r.Text(`,"endpoint":"`)
+	s.Workload = r.Text(`,"workload":"`)
+	s.Claimed = r.Uint(`,"claimed":`, 64)
+	s.Incarnation = r.Uint(`,"incarnation":`, 64)
+	s.Sequence = r.Uint(`,"sequence":`, 64)
+	return s, err == nil && r == "}"
 }
 
-// canonicalReader reads the fields of compact JSON in a known order. A field that
-// is missing, or that it cannot read, is zero and is not consumed.
-type canonicalReader struct{ rest string }
+// unmarshalIdentity is lb.Unmarshal with a fast path.
+func unmarshalIdentity(value []byte) (storedIdentity, error) {
+	if s, ok := canonicalIdentity(value); ok {
+		return s, nil
+	}
+	var s storedIdentity
+	err := lb.Unmarshal(value, &s)
+	return s, err
+}
 
-func (r *canonicalReader) text(prefix string) string {
-	rest, ok := strings.CutPrefix(r.rest, prefix)
-	for i := 0; ok && i < len(rest) && rest[i] >= ' ' && rest[i] <= '~' && rest[i] != '\\'; i++ {
-		if rest[i] == '"' {
-			r.rest = rest[i+1:]
-			return rest[:i]
+// canonicalIdentity is canonicalAddress for an identity with labels.
+func canonicalIdentity(value []byte) (s storedIdentity, ok bool) {
+	if len(value) > lb.MaxValue {
+		return s, false
+	}
+	r := canonjson.Reader(value)
+	s = storedIdentity{Number: Number(r.Uint(`{"id":`, 32)), Labels: Labels{}}
+	if s.Number == 0 || !r.Skip(`,"labels":{`) {
+		return s, false
+	}
+	for last, more := "", true; more; more = r.Skip(",") {
+		key := r.Text(`"`)
+		unread := len(r)
+		// Sorted keys rule out duplicates.
+		if s.Labels[key] = r.Text(`:"`); key <= last || len(r) == unread {
+			return s, false
 		}
+		last = key
 	}
-	return ""
-}
-
-func (r *canonicalReader) number(prefix string) uint64 {
-	rest, ok := strings.CutPrefix(r.rest, prefix)
-	end := strings.IndexAny(rest, ",}")
-	if !ok || end < 1 || rest[0] == '0' && end > 1 {
-		return 0
-	}
-	n, err := strconv.ParseUint(rest[:end], 10, 64)
-	if err != nil {
-		return 0
-	}
-	r.rest = rest[end:]
-	return n
+	return s, r == "}}"
 }

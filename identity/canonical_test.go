@@ -3,6 +3,8 @@ package identity
 import (
 	"bytes"
 	"net/netip"
+	"reflect"
+	"slices"
 	"testing"
 
 	"causeway/lb"
@@ -42,4 +44,27 @@ func TestCanonicalAddressMatchesJSON(t *testing.T) {
 		}
 	}
 	checkCanonical(t, bytes.Replace(value, []byte(`"identity":`), []byte(`"identity":99999`), 1))
+}
+
+func TestCanonicalIdentityMatchesJSON(t *testing.T) {
+	value := EncodeIdentity(Identity{Number: 1<<32 - 1, Labels: Labels{"a": "cart", "b": "", "c": "x"}})
+	if _, ok := canonicalIdentity(value); !ok {
+		t.Fatalf("%s misses the fast path", value)
+	}
+	check := func(value []byte) {
+		if got, ok := canonicalIdentity(value); ok {
+			var want storedIdentity
+			if err := lb.Unmarshal(value, &want); err != nil || !reflect.DeepEqual(got, want) {
+				t.Fatalf("%q is read as %+v; as JSON it is %+v, error %v", value, got, want, err)
+			}
+		}
+	}
+	for i := range value {
+		for j := range len(value) + 1 { // removes or repeats each range
+			check(slices.Concat(value[:i], value[j:]))
+		}
+		for b := range 256 {
+			check(slices.Concat(value[:i], []byte{byte(b)}, value[i+1:]))
+		}
+	}
 }

@@ -117,7 +117,7 @@ func (c Channel) checkConflicts(n Node) error {
 // CheckAddress returns an error if the channel may not publish a. The owner is
 // the previously accepted node named by a.Node.
 func (c Channel) CheckAddress(a Address, owner Node) error {
-	what := fmt.Sprintf("address entry %s", a.Prefix.Addr())
+	what := string(a.Prefix.Addr().AppendTo(append(make([]byte, 0, 64), "address entry "...)))
 	if err := c.checkCluster(what, a.Cluster, c.ID); err != nil {
 		return err
 	}

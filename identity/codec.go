@@ -367,8 +367,8 @@ func decodeIdentity(key string, value []byte) (Identity, error) {
 	if err := lb.CheckName("cluster", parts[0]); err != nil {
 		return Identity{}, err
 	}
-	var s storedIdentity
-	if err := lb.Unmarshal(value, &s); err != nil {
+	s, err := unmarshalIdentity(value)
+	if err != nil {
 		return Identity{}, err
 	}
 	if err := checkNumber(s.Number); err != nil {

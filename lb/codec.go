@@ -1,7 +1,6 @@
 package lb
 
 import (
-	"bytes"
 	"encoding/json"
 	"errors"
 	"fmt"
@@ -46,7 +45,11 @@ func decodeService(key string, value []byte) (Service, error) {
 	if err := Unmarshal(value, &s); err != nil {
 		return Service{}, err
 	}
-	if err := CheckService(s); err != nil {
+	check := CheckService
+	if len(value) <= MaxValue/8 { // Encoding it again turns a byte into at most six.
+		check = checkServiceFields
+	}
+	if err := check(s); err != nil {
 		return Service{}, err
 	}
 	if want := (Name{parts[1], parts[2]}); s.Cluster != parts[0] || s.Name != want {
@@ -58,6 +61,16 @@ func decodeService(key string, value []byte) (Service, error) {
 
 // CheckService validates a service, both before it is stored and after it is read.
 func CheckService(s Service) error {
+	if err := checkServiceFields(s); err != nil {
+		return err
+	}
+	if size := len(encode(s)); size > MaxValue {
+		return fmt.Errorf("it is %d bytes, at most %d are allowed: shorten its annotations", size, MaxValue)
+	}
+	return nil
+}
+
+func checkServiceFields(s Service) error {
 	if err := checkOwner(s.Cluster, s.ClusterID, s.Name); err != nil {
 		return err
 	}
@@ -85,9 +98,6 @@ func CheckService(s Service) error {
 		if _, err := DecodeExport(text); err != nil {
 			return fmt.Errorf("annotation %s: %w", AnnotationExport, err)
 		}
-	}
-	if size := len(encode(s)); size > MaxValue {
-		return fmt.Errorf("it is %d bytes, at most %d are allowed: shorten its annotations", size, MaxValue)
 	}
 	return nil
 }
@@ -216,25 +226,25 @@ func EncodeSlice(s Slice) []byte {
 
 // DecodeSlice decodes the slice stored under key. It checks that the result is
 // complete, is within the limits and matches the key. Errors are user-facing.
-func DecodeSlice(key string, value []byte) (Slice, error) {
-	s, err := decodeSlice(key, value)
+func DecodeSlice(key string, value []byte) (Slice, error) { return DecodeSliceInto(key, value, nil) }
+
+// DecodeSliceInto is [DecodeSlice] with a buffer, which the result's Backends
+// may use.
+func DecodeSliceInto(key string, value []byte, buffer []SliceBackend) (Slice, error) {
+	s, err := decodeSlice(key, value, buffer)
 	if err != nil {
 		return Slice{}, fmt.Errorf("slice entry %s: %w", entryName(key, "slices"), err)
 	}
 	return s, nil
 }
 
-func decodeSlice(key string, value []byte) (Slice, error) {
+func decodeSlice(key string, value []byte, backends []SliceBackend) (Slice, error) {
 	parts, err := splitKey(key, "slices", 4)
 	if err != nil {
 		return Slice{}, err
 	}
-	if value, err = Expand(value); err != nil {
-		return Slice{}, err
-	}
-	// An estimate. Growing the list would allocate it three times over.
-	s := Slice{Backends: make([]SliceBackend, 0, min(bytes.Count(value, []byte(`"ip"`)), MaxSliceBackends))}
-	if err := Unmarshal(value, &s); err != nil {
+	s, err := unmarshalSlice(value, backends)
+	if err != nil {
 		return Slice{}, err
 	}
 	if err := CheckSlice(s); err != nil {
@@ -306,15 +316,17 @@ func checkBackends(s Slice) error {
 	if len(s.Backends) == 0 || len(s.Backends) > MaxSliceBackends {
 		return fmt.Errorf("%d backends, 1 to %d are allowed", len(s.Backends), MaxSliceBackends)
 	}
-	seen := make(map[netip.Addr]bool, len(s.Backends))
-	for _, b := range s.Backends {
+	var highest netip.Addr
+	for i, b := range s.Backends {
 		if err := CheckAddress(b.Address); err != nil {
 			return fmt.Errorf("backend: %w", err)
 		}
-		if seen[b.Address] {
+		// Writers sort the backends, so the search rarely runs.
+		if highest.Less(b.Address) {
+			highest = b.Address
+		} else if slices.ContainsFunc(s.Backends[:i], func(o SliceBackend) bool { return o.Address == b.Address }) {
 			return fmt.Errorf("backend %s is listed twice", b.Address)
 		}
-		seen[b.Address] = true
 		if err := checkBackend(s, b); err != nil {
 			return fmt.Errorf("backend %s: %w", b.Address, err)
 		}

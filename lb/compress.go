@@ -40,14 +40,17 @@ func compress(value []byte) []byte { return compressor.EncodeAll(value, nil) }
 
 // Expand returns a stored value as JSON, decompressing it if necessary.
 // Decompressed output is limited to [MaxValue] bytes.
-func Expand(value []byte) ([]byte, error) {
+func Expand(value []byte) ([]byte, error) { return expandInto(nil, value) }
+
+// expandInto is Expand with an empty buffer for the result.
+func expandInto(buffer, value []byte) ([]byte, error) {
 	if !bytes.HasPrefix(value, zstdMagic) {
 		return value, nil
 	}
 	if len(value) > MaxValue {
 		return nil, fmt.Errorf("value has %d bytes, at most %d are allowed", len(value), MaxValue)
 	}
-	expanded, err := decompressor.DecodeAll(value, nil)
+	expanded, err := decompressor.DecodeAll(value, buffer)
 	if err != nil {
 		return nil, fmt.Errorf("value cannot be decompressed to at most %d bytes: %w", MaxValue, err)
 	}

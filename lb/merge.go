@@ -140,7 +140,11 @@ func Targets(view ServiceView, at ...Backend) []Target {
 	}
 	var targets []Target
 	for _, b := range at {
-		for _, target := range view.targets(owner, b) {
+		own := view.targets(owner, b)
+		if targets == nil && len(own) > 0 {
+			targets = own[:0] // Most addresses have one row, so filter in place.
+		}
+		for _, target := range own {
 			i := slices.IndexFunc(targets, func(t Target) bool { return t.TargetKey == target.TargetKey })
 			switch {
 			case i < 0:

@@ -71,6 +71,15 @@ func isSubdomain(name string) bool {
 	return true
 }
 
+// labelChars is a table, because comparisons mispredict on the random letters and
+// digits in pod names.
+var labelChars = func() (is [256]bool) {
+	for _, c := range "abcdefghijklmnopqrstuvwxyz0123456789-" {
+		is[c] = true
+	}
+	return is
+}()
+
 // isLabel reports whether s has 1 to most characters from a-z, 0-9 and "-", and
 // neither starts nor ends with "-". It avoids a regular expression because it
 // runs for several names per backend on every slice change.
@@ -79,7 +88,7 @@ func isLabel(s string, limit int) bool {
 		return false
 	}
 	for i := range len(s) {
-		if c := s[i]; (c < 'a' || c > 'z') && (c < '0' || c > '9') && c != '-' {
+		if !labelChars[s[i]] {
 			return false
 		}
 	}

@@ -17,7 +17,7 @@ var watched = map[string][]string{
 	"mesh": {
 		"agent", "clustermesh", "identity", "cmd", "lb", "companion", "tunnel/transit", "internal/trust/svid", "internal/trust/nodeapi",
 		"internal/trust/nodecreds", "internal/trust/caholder", "internal/wait", "internal/packed", "internal/tcpreset", "internal/unroot",
-		"internal/journal",
+		"internal/journal", "internal/canonjson",
 	},
 	"datapath": {"datapath", "tunnel", "agent/tunnels", "companion", "internal/bigtcp", "internal/routedump"},
 	"clsact":   {"datapath"},
