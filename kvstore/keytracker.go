@@ -100,8 +100,11 @@ type listing struct {
 	sameStore   bool
 	listed      packed.Builder[packed.NoTag]
 	listedBytes int64
-	puts        []Event
-	confirmed   int // tracked keys that are still there
+	record      versionRecord
+	// puts continues chunks. One growing slice would be copied five times over.
+	chunks    [][]Event
+	puts      []Event
+	confirmed int // tracked keys that are still there
 	// entries and bytes are the quota in use: by listed, and by the tracked
 	// keys that the listing has not reached yet.
 	entries int
@@ -140,11 +143,14 @@ func (l *listing) add(e Entry) {
 	}
 	l.entries++
 	l.bytes += int64(v.size)
-	if !l.listed.Add(v.record(e.Key), packed.NoTag{}) {
+	if !l.listed.Add(l.record.of(e.Key, v), packed.NoTag{}) {
 		return // Sources reject pages that are out of order.
 	}
 	l.listedBytes += int64(v.size)
 	if !known || old.hash != v.hash || l.sameStore && old.revision != v.revision {
+		if len(l.puts) == listPage {
+			l.chunks, l.puts = append(l.chunks, l.puts), make([]Event, 0, listPage)
+		}
 		l.puts = append(l.puts, Event{Kind: EventPut, Entry: e})
 	}
 }
@@ -165,10 +171,7 @@ func (l *listing) finish(revision int64, rest int) []Event {
 	// Deleted keys have held their share of the quota until now.
 	s.freed = l.sameStore && len(deletes) > 0
 	s.keys, s.excess, s.bytes = now, l.excess+rest, l.listedBytes
-	if len(deletes) == 0 {
-		return l.puts // without a copy
-	}
-	return append(deletes, l.puts...)
+	return slices.Concat(slices.Concat([][]Event{deletes}, l.chunks, [][]Event{l.puts})...)
 }
 
 // replace applies a complete listing at once.

@@ -11,11 +11,14 @@ import (
 // take 120, and a watch may have millions of keys. The zero value is empty.
 type keyVersions struct{ tree packed.Tree[packed.NoTag] }
 
-func (v version) record(key string) [][]byte {
-	data := binary.AppendVarint(append(make([]byte, 0, len(key)+32), key...), v.revision)
-	split := len(data)
-	data = binary.AppendUvarint(binary.LittleEndian.AppendUint64(data, v.hash), uint64(v.size))
-	return [][]byte{data[:len(key)], data[len(key):split], data[split:]}
+// versionRecord is the reusable memory of a record.
+type versionRecord [3][]byte
+
+func (r *versionRecord) of(key string, v version) [][]byte {
+	r[0] = append(r[0][:0], key...)
+	r[1] = binary.AppendVarint(r[1][:0], v.revision)
+	r[2] = binary.AppendUvarint(binary.LittleEndian.AppendUint64(r[2][:0], v.hash), uint64(v.size))
+	return r[:]
 }
 
 func versionOf(record [][]byte) version {
@@ -27,6 +30,9 @@ func versionOf(record [][]byte) version {
 func (k *keyVersions) len() int { return k.tree.Len() }
 
 func (k *keyVersions) get(key string) (version, bool) {
+	if k.len() == 0 {
+		return version{}, false // throughout the first listing
+	}
 	c := packed.NewCursor[packed.NoTag]()
 	defer c.Close()
 	if !k.tree.Get(c, []byte(key)) {
@@ -35,7 +41,9 @@ func (k *keyVersions) get(key string) (version, bool) {
 	return versionOf(c.Fields), true
 }
 
-func (k *keyVersions) set(key string, v version) { k.tree = k.tree.Put(v.record(key), packed.NoTag{}) }
+func (k *keyVersions) set(key string, v version) {
+	k.tree = k.tree.Put(new(versionRecord).of(key, v), packed.NoTag{})
+}
 
 func (k *keyVersions) delete(key string) { k.tree = k.tree.Delete([]byte(key)) }
 

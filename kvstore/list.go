@@ -95,6 +95,7 @@ func (e *etcd) page(ctx context.Context, from, end string, revision, limit int64
 // advance would never end.
 func entriesOf(resp *clientv3.GetResponse, from, prefix string) (page []Entry, size int, err error) {
 	last := ""
+	page = make([]Entry, 0, len(resp.Kvs))
 	for _, kv := range resp.Kvs {
 		key := string(kv.Key)
 		if !strings.HasPrefix(key, prefix) || key < from || key <= last {
