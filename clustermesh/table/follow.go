@@ -47,6 +47,9 @@ type reader struct {
 	// when there are more.
 	next  func(read statedb.ReadTxn) (more <-chan struct{}, err error)
 	close func()
+	// afterStep, if not nil, is called after each step with its snapshot. It
+	// returns true to request another iteration.
+	afterStep func(db *statedb.DB, read statedb.ReadTxn) (again bool, err error)
 }
 
 // NewFollow returns a Follow that reads its inputs in the given order, all from
@@ -62,19 +65,46 @@ func Each[T any](rows Table[T], f func(read statedb.ReadTxn, row T, gone bool) e
 		if err != nil {
 			return reader{}, err
 		}
-		return reader{close: changes.Close, next: func(read statedb.ReadTxn) (<-chan struct{}, error) {
-			batch, _ := changes.Next(read)
-			for change := range batch {
-				if err := f(read, change.Object.Object, change.Deleted); err != nil {
-					return nil, err
-				}
-			}
-			// The channel that comes with a batch is already closed, which
-			// would cause a second iteration for every change.
-			_, more := changes.Next(read)
-			return more, nil
-		}}, nil
+		return changeReader(rows, changes, f), nil
 	}}
+}
+
+func changeReader[T any](
+	rows Table[T], changes statedb.ChangeIterator[*Row[T]], f func(statedb.ReadTxn, T, bool) error,
+) reader {
+	if p, ok := changes.(interface{ reuseRow() }); ok {
+		p.reuseRow()
+	}
+	var more <-chan struct{}
+	var seen statedb.Revision
+	drain := func(read statedb.ReadTxn) error {
+		batch, _ := changes.Next(read)
+		for change := range batch {
+			if err := f(read, change.Object.Object, change.Deleted); err != nil {
+				return err
+			}
+		}
+		// The channel that comes with a batch is already closed, which
+		// would cause a second iteration for every change.
+		_, more = changes.Next(read)
+		return nil
+	}
+	return reader{close: changes.Close, next: func(read statedb.ReadTxn) (_ <-chan struct{}, err error) {
+		// The channel alone does not tell: it closes after a commit is visible.
+		if revision := rows.Revision(read); more == nil || revision != seen || isClosed(more) {
+			seen, err = revision, drain(read)
+		}
+		return more, err
+	}}
+}
+
+func isClosed(c <-chan struct{}) bool {
+	select {
+	case <-c:
+		return true
+	default:
+		return false
+	}
 }
 
 // When returns an Input that calls f in each iteration after the channel
@@ -121,8 +151,9 @@ func (f *Follow) Run(ctx context.Context, step func(read statedb.ReadTxn) (again
 	}
 	armed := make([]<-chan struct{}, len(readers))
 	var fired []<-chan struct{}
+	watch := statedb.NewWatchSet()
 	for {
-		watch := statedb.NewWatchSet()
+		watch.Clear()
 		// This comes first, so that any later call to Again or After causes
 		// another iteration.
 		watch.Add(f.again.next())
@@ -145,6 +176,9 @@ func (f *Follow) Run(ctx context.Context, step func(read statedb.ReadTxn) (again
 		if err != nil {
 			return err
 		}
+		if err := f.afterStep(readers, read); err != nil {
+			return err
+		}
 		for _, done := range after {
 			done()
 		}
@@ -153,6 +187,22 @@ func (f *Follow) Run(ctx context.Context, step func(read statedb.ReadTxn) (again
 			return nil
 		}
 	}
+}
+
+func (f *Follow) afterStep(readers []reader, read statedb.ReadTxn) error {
+	for _, r := range readers {
+		if r.afterStep == nil {
+			continue
+		}
+		again, err := r.afterStep(f.tables.DB, read)
+		if err != nil {
+			return err
+		}
+		if again {
+			f.Again()
+		}
+	}
+	return nil
 }
 
 // addWatch adds c to watch, unless c is nil.

@@ -31,6 +31,8 @@ func PutNodeAddresses(txn statedb.WriteTxn, t *Tables, node identity.Node) error
 	if a := node.FormerAddress; a.IsValid() {
 		own = append(own, netip.PrefixFrom(a, a.BitLen()))
 	}
+	known := t.Addresses.RWTable.(*packedTable[identity.Address]).
+		hasEntries(txn, t.addressesByNode(node.NodeName().String()))
 	want := map[string]struct{}{}
 	for _, row.Prefix = range own {
 		want[t.Addresses.Key(row)] = struct{}{}
@@ -56,6 +58,9 @@ func PutNodeAddresses(txn statedb.WriteTxn, t *Tables, node identity.Node) error
 		if _, err := Put(txn, t.Addresses, row, Equal); err != nil {
 			return err
 		}
+	}
+	if !known {
+		return nil
 	}
 	// Remove the node's stale rows, and update its pods' rows to its current
 	// address.

@@ -35,13 +35,14 @@ type packedTable[T any] struct {
 	key     func(T) string
 	primary statedb.Index[*Row[T], string]
 	indexes []statedb.Index[*Row[T], string]
-	// digests adds each row's digest to its index entries; see digestsOf.
-	digests bool
+	// digest, if set, adds a hash of each row to its index entries; see digestsOf.
+	digest func(*T) uint64
 
 	// writing is the last packedRows that a transaction created.
 	writing atomic.Pointer[packedRows]
 	readers changeReaders
-	// record and entry are reused by writes, which hold the table's lock.
+	// These are reused by writes, which hold the table's lock.
+	row    Row[T]
 	record packed.Scratch
 	entry  entryScratch
 }
@@ -78,17 +79,21 @@ func (v *packedRows) newCell() *cell {
 	}
 	c := &v.cells[0]
 	v.revision++
-	v.cells, c.revision = v.cells[1:], v.revision
+	v.cells, c.version = v.cells[1:], v.revision
 	return c
 }
 
 // cell is the part of a packed row that all its copies share.
 type cell struct {
-	revision statedb.Revision
-	result   atomic.Pointer[Status]
+	// version is the revision, and the flag newKey.
+	version uint64
+	result  atomic.Pointer[Status]
 }
 
-func (c *cell) Revision() uint64 { return c.revision }
+// newKey is the flag behind Row.IsNew.
+const newKey = 1 << 63
+
+func (c *cell) Revision() uint64 { return c.version &^ newKey }
 
 var (
 	rootIndex = statedb.Index[*packedRows, string]{
@@ -180,7 +185,7 @@ func (t *packedTable[T]) decode(cursors iter.Seq[*packed.Cursor[*cell]]) iter.Se
 	return func(yield func(*Row[T], statedb.Revision) bool) {
 		d := decoder[T]{codec: t.codec}
 		for c := range cursors {
-			if !yield(d.row(c), c.Tag.revision) {
+			if !yield(d.row(c), c.Tag.Revision()) {
 				return
 			}
 		}
@@ -266,6 +271,34 @@ func statusOf[T any](v *packedRows, row *Row[T]) *Status {
 	return v.pending
 }
 
+// insert writes a row, and returns the one that it replaces, or nil.
+func (t *packedTable[T]) insert(v *packedRows, key string, row *Row[T]) *Row[T] {
+	record := t.codec.EncodeTo(&t.record, key, &row.Object)
+	old := t.find(v, record[0])
+	deleted := v.deleted.Len()
+	v.deleted = v.deleted.Delete(record[0])
+	c := v.newCell()
+	if old == nil && v.deleted.Len() == deleted {
+		c.version |= newKey
+	}
+	c.result.Store(statusOf(v, row))
+	row.cell = c
+	v.rows.Put(record, c)
+	t.reindex(v, key, old, row)
+	return old
+}
+
+// writeObject implements Write.
+func (t *packedTable[T]) writeObject(txn statedb.WriteTxn, key string, object T) error {
+	v, err := t.write(txn)
+	if err != nil {
+		return err
+	}
+	t.row.Object, t.row.since, t.row.cell = object, time.Now().UnixNano(), nil
+	t.insert(v, key, &t.row)
+	return nil
+}
+
 // The remaining methods implement statedb.RWTable.
 
 func (t *packedTable[T]) Insert(txn statedb.WriteTxn, row *Row[T]) (*Row[T], bool, error) {
@@ -273,15 +306,7 @@ func (t *packedTable[T]) Insert(txn statedb.WriteTxn, row *Row[T]) (*Row[T], boo
 	if err != nil {
 		return nil, false, err
 	}
-	key := t.key(row.Object)
-	record := t.codec.EncodeTo(&t.record, key, &row.Object)
-	old := t.find(v, record[0])
-	c := v.newCell()
-	c.result.Store(statusOf(v, row))
-	row.cell = c
-	v.rows.Put(record, c)
-	v.deleted = v.deleted.Delete(record[0])
-	t.reindex(v, key, old, row)
+	old := t.insert(v, t.key(row.Object), row)
 	return old, old != nil, nil
 }
 
@@ -300,9 +325,9 @@ func (t *packedTable[T]) Delete(txn statedb.WriteTxn, row *Row[T]) (*Row[T], boo
 	v.rows.Delete([]byte(key))
 	t.reindex(v, key, old, nil)
 	if t.readers.oldest() < v.revision {
-		c := &cell{revision: v.revision}
+		c := &cell{version: v.revision}
 		c.result.Store(old.cell.result.Load())
-		v.deleted = v.deleted.Put(t.codec.Encode(key, &old.Object), c)
+		v.deleted = v.deleted.Put(t.codec.EncodeTo(&t.record, key, &old.Object), c)
 	}
 	return old, true, nil
 }
@@ -371,7 +396,7 @@ func (t *packedTable[T]) GetWatch(
 	v, changed := t.read(txn)
 	if name, key := parseQuery(q); name == t.primary.Name {
 		if row := t.find(v, key); row != nil {
-			return row, row.cell.revision, changed, true
+			return row, row.cell.Revision(), changed, true
 		}
 		return nil, 0, changed, false
 	}

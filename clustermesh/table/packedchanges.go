@@ -78,10 +78,14 @@ type packedChanges[T any] struct {
 	// each kind of change. They differ until it has reported the initial rows.
 	written statedb.Revision
 	deleted *atomic.Uint64
+	// decoder is kept, because consecutive changes share most of their strings.
+	decoder decoder[T]
+	// shared, if not nil, is the Row of every change; see reuseRow.
+	shared *Row[T]
 }
 
 func (t *packedTable[T]) Changes(txn statedb.WriteTxn) (statedb.ChangeIterator[*Row[T]], error) {
-	changes := &packedChanges[T]{table: t, deleted: new(atomic.Uint64)}
+	changes := &packedChanges[T]{table: t, deleted: new(atomic.Uint64), decoder: decoder[T]{codec: t.codec}}
 	changes.deleted.Store(t.Revision(txn))
 	t.readers.add(changes.deleted)
 	runtime.AddCleanup(changes, t.readers.remove, changes.deleted)
@@ -105,7 +109,7 @@ func (p *packedChanges[T]) Next(
 	}
 	return func(yield func(statedb.Change[*Row[T]], statedb.Revision) bool) {
 		written, deleted := v.rows.Tree().Since(p.written), v.deleted.Since(p.deleted.Load())
-		c, d := packed.NewCursor[*cell](), decoder[T]{codec: p.table.codec}
+		c := packed.NewCursor[*cell]()
 		defer c.Close()
 		for {
 			w, anyWritten := written.Peek()
@@ -113,9 +117,9 @@ func (p *packedChanges[T]) Next(
 			var change statedb.Change[*Row[T]]
 			switch {
 			case anyDeleted && (!anyWritten || gone < w):
-				change = statedb.Change[*Row[T]]{Object: d.row(deleted.Pop(c)), Revision: gone, Deleted: true}
+				change = statedb.Change[*Row[T]]{Object: p.row(deleted.Pop(c)), Revision: gone, Deleted: true}
 			case anyWritten:
-				change = statedb.Change[*Row[T]]{Object: d.row(written.Pop(c)), Revision: w}
+				change = statedb.Change[*Row[T]]{Object: p.row(written.Pop(c)), Revision: w}
 			default:
 				p.advance(v.revision)
 				return
@@ -126,6 +130,21 @@ func (p *packedChanges[T]) Next(
 		}
 	}, closedChannel
 }
+
+func (p *packedChanges[T]) row(c *packed.Cursor[*cell]) *Row[T] {
+	if p.shared == nil {
+		return p.decoder.row(c)
+	}
+	p.shared.Object, p.shared.cell = *p.decoder.object(c), c.Tag
+	return p.shared
+}
+
+// reuseRow makes each change's Row valid only until the next change.
+func (p *packedChanges[T]) reuseRow() { p.shared = new(Row[T]) }
+
+// skipExisting omits the rows that existed when the iterator was created. Call it
+// before Next.
+func (p *packedChanges[T]) skipExisting() { p.written = p.deleted.Load() }
 
 func (p *packedChanges[T]) advance(revision statedb.Revision) {
 	p.written = max(p.written, revision)

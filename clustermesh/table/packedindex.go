@@ -23,8 +23,7 @@ func appendIndexKey(key, value []byte, primary string) []byte {
 
 // entryScratch is the memory of an index entry: its key and its row's digest.
 type entryScratch struct {
-	fields  [2][]byte
-	encoded []byte
+	fields [2][]byte
 }
 
 func primaryKey(indexKey []byte) []byte { return indexKey[bytes.IndexByte(indexKey, 0)+1:] }
@@ -40,7 +39,20 @@ func (t *packedTable[T]) entries(
 	if m == matchEqual {
 		key, m = indexKey(key, ""), matchPrefix
 	}
+	if m == matchPrefix {
+		return v.indexes[i].TreeFor(key).Prefix(key)
+	}
 	return search(v.indexes[i].Tree(), key, m)
+}
+
+// hasEntries reports whether a secondary index has a value. Unlike a query, it does
+// not flush the buffered rows.
+func (t *packedTable[T]) hasEntries(txn statedb.ReadTxn, q statedb.Query[*Row[T]]) bool {
+	name, key := parseQuery(q)
+	for range t.entries(unwatched(t.read(txn)), name, key, matchEqual) {
+		return true
+	}
+	return false
 }
 
 // digestsOf iterates over the digests and primary keys of the rows that a
@@ -61,9 +73,9 @@ func (t *packedTable[T]) digestsOf(v *packedRows, q statedb.Query[*Row[T]]) iter
 // reindex updates the secondary indexes for a row. old or now may be nil.
 func (t *packedTable[T]) reindex(v *packedRows, key string, old, now *Row[T]) {
 	entry := t.entry.fields[:1]
-	if t.digests && now != nil {
+	if t.digest != nil && now != nil {
 		entry = t.entry.fields[:2]
-		entry[1] = binary.LittleEndian.AppendUint64(entry[1][:0], t.codec.Digest(&now.Object, &t.entry.encoded))
+		entry[1] = binary.LittleEndian.AppendUint64(entry[1][:0], t.digest(&now.Object))
 	}
 	for i, secondary := range t.indexes {
 		var was, is index.KeySet
@@ -79,7 +91,7 @@ func (t *packedTable[T]) reindex(v *packedRows, key string, old, now *Row[T]) {
 			}
 		})
 		is.Foreach(func(value index.Key) {
-			if t.digests || !was.Exists(value) {
+			if t.digest != nil || !was.Exists(value) {
 				entry[0] = appendIndexKey(entry[0][:0], value, key)
 				v.indexes[i].Put(entry, packed.NoTag{})
 			}

@@ -38,6 +38,11 @@ type Status struct {
 // NewRow returns a row that is pending reconciliation.
 func NewRow[T any](object T) *Row[T] { return &Row[T]{Object: object, since: time.Now().UnixNano()} }
 
+// IsNew returns true only if the row replaces nothing that an open change iterator
+// has reported: neither a row, nor one whose deletion it has yet to report. It may
+// be false for any row.
+func (r *Row[T]) IsNew() bool { return r.cell != nil && r.cell.version&newKey != 0 }
+
 // Status returns the row's reconciliation status.
 func (r *Row[T]) Status() Status {
 	if answer := r.status().Load(); answer != nil {

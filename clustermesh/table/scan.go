@@ -59,3 +59,16 @@ func (t *packedTable[T]) objects(txn statedb.ReadTxn, q statedb.Query[*Row[T]], 
 func (t *packedTable[T]) unapplied(txn statedb.ReadTxn) iter.Seq2[*Row[T], statedb.Revision] {
 	return t.decode(unwatched(t.read(txn)).rows.Tree().Where(func(c *cell) bool { return c.result.Load().Kind != Done }))
 }
+
+// objectsWith iterates over the objects in which a boolean field is true.
+func (t *packedTable[T]) objectsWith(txn statedb.ReadTxn, name string) iter.Seq[T] {
+	rows, field := unwatched(t.read(txn)).rows.Tree(), t.codec.Field(name)
+	return func(yield func(T) bool) {
+		d := decoder[T]{codec: t.codec}
+		for c := range rows.From(nil) {
+			if len(c.Fields[field]) > 0 && !yield(*d.object(c)) {
+				return
+			}
+		}
+	}
+}

@@ -1,7 +1,8 @@
 package table
 
 import (
-	"maps"
+	"encoding/binary"
+	"hash/maphash"
 	"net/netip"
 	"slices"
 
@@ -15,32 +16,33 @@ import (
 // only the rows that differ.
 func PutSlice(txn statedb.WriteTxn, t *Tables, slice lb.Slice) error {
 	rows := t.Backends.RWTable.(*packedTable[lb.Backend])
-	var backend lb.Backend
-	var scratch []byte
-	missing := make(map[uint64]int, len(slice.Backends))
+	// missing has the digest of each backend, or 0 once its row is found.
+	missing := make([]uint64, 0, lb.MaxSliceBackends)
 	for i := range slice.Backends {
-		backend = slice.Row(i)
-		missing[rows.codec.Digest(&backend, &scratch)] = i
+		backend := slice.Row(i)
+		missing = append(missing, backendDigest(&backend))
 	}
 	var stale []lb.Backend
 	v, _ := rows.read(txn)
 	for digest, key := range rows.digestsOf(v, t.backendsBySlice(sliceKey(slice.Cluster, slice.Service, slice.Slice))) {
-		if _, same := missing[digest]; same {
-			delete(missing, digest)
+		if i := slices.Index(missing, digest); i >= 0 {
+			missing[i] = 0
 		} else {
 			stale = append(stale, rows.find(v, key).Object)
 		}
 	}
 	// Additions first, so that a replaced backend leaves no gap.
-	written := make(map[netip.Addr]bool, len(missing))
-	for _, i := range slices.Sorted(maps.Values(missing)) {
-		written[slice.Backends[i].Address] = true
-		if _, _, err := t.Backends.Insert(txn, NewRow(slice.Row(i))); err != nil {
+	for i, digest := range missing {
+		if digest == 0 {
+			continue
+		}
+		backend := slice.Row(i)
+		if err := rows.writeObject(txn, BackendKey(backend), backend); err != nil {
 			return err
 		}
 	}
 	for _, backend := range stale {
-		if written[backend.Address] {
+		if slices.ContainsFunc(slice.Backends, func(b lb.SliceBackend) bool { return b.Address == backend.Address }) {
 			continue
 		}
 		if _, _, err := t.Backends.Delete(txn, NewRow(backend)); err != nil {
@@ -54,4 +56,33 @@ func PutSlice(txn statedb.WriteTxn, t *Tables, slice lb.Slice) error {
 func DropSlice(txn statedb.WriteTxn, t *Tables, slice lb.Slice) error {
 	slice.Backends = nil
 	return PutSlice(txn, t, slice)
+}
+
+// digestSeed is secret, so a peer cannot choose two backends with the same digest.
+var digestSeed = maphash.MakeSeed()
+
+// backendDigest hashes the fields that can differ between the rows of one slice. It
+// is never 0. A stored slice has no hints, so only their presence counts.
+func backendDigest(b *lb.Backend) uint64 {
+	data := append(make([]byte, 0, 256), b.ClusterID, bit(b.Terminating), bit(b.Hints != nil))
+	for _, ip := range [...]netip.Addr{b.Address, b.Real} {
+		bytes := ip.As16()
+		data = append(append(data, byte(ip.BitLen())), bytes[:]...)
+	}
+	data = appendSized(appendSized(appendSized(data, b.Node), b.Endpoint), b.Hostname)
+	for _, p := range b.Ports {
+		data = binary.BigEndian.AppendUint16(appendSized(appendSized(data, p.Name), string(p.Protocol)), p.Port)
+	}
+	return max(maphash.Bytes(digestSeed, data), 1)
+}
+
+func appendSized(data []byte, s string) []byte {
+	return append(binary.AppendUvarint(data, uint64(len(s))), s...)
+}
+
+func bit(set bool) byte {
+	if set {
+		return 1
+	}
+	return 0
 }

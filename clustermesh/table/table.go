@@ -85,12 +85,27 @@ func (b *notifier) notify() {
 // Put inserts an object as a pending row, unless an equal object exists. It
 // reports whether it inserted the row.
 func Put[T any](txn statedb.WriteTxn, table Table[T], object T, equal func(a, b T) bool) (bool, error) {
-	old, _, ok := table.Get(txn, table.ByKey(table.Key(object)))
+	key := table.Key(object)
+	old, _, ok := table.Get(txn, table.ByKey(key))
 	if ok && equal(old.Object, object) {
 		return false, nil
 	}
+	return true, Write(txn, table, key, object)
+}
+
+// Write inserts an object as a pending row. key must be its primary key. Unlike
+// Insert, it allocates no Row for a packed table.
+func Write[T any](txn statedb.WriteTxn, table Table[T], key string, object T) error {
+	if p, ok := table.RWTable.(objectWriter[T]); ok {
+		return p.writeObject(txn, key, object)
+	}
 	_, _, err := table.Insert(txn, NewRow(object))
-	return true, err
+	return err
+}
+
+// objectWriter is implemented by packed tables.
+type objectWriter[T any] interface {
+	writeObject(txn statedb.WriteTxn, key string, object T) error
 }
 
 // Remove deletes the row with the given primary key, if there is one.

@@ -114,7 +114,8 @@ type Publication struct {
 
 // NewTables creates empty tables.
 func NewTables() (*Tables, error) {
-	t := &Tables{DB: statedb.New()}
+	// By default, every transaction updates expvar metrics that nothing reads.
+	t := &Tables{DB: statedb.New(statedb.WithMetrics(&statedb.NopMetrics{}))}
 	identitiesByLabels := stringIndex("labels", false, func(i identity.Identity) string {
 		return i.Cluster + "|" + i.Labels.String()
 	})
@@ -165,8 +166,7 @@ func NewTables() (*Tables, error) {
 		nodesByAddress, nodesByTunnelKey, nodesByPrefix))
 	add(newPackedTable(t.DB, &t.Identities, "identities",
 		func(i identity.Identity) string { return fmt.Sprintf("%08d", i.Number) }, identitiesByLabels))
-	add(newPackedTable(t.DB, &t.Addresses, "addresses",
-		func(a identity.Address) string { return a.Cluster + "/" + a.Prefix.String() }, addressesByNode))
+	add(newPackedTable(t.DB, &t.Addresses, "addresses", addressKey, addressesByNode))
 	add(newPackedTable(t.DB, &t.Claims, "claims", claimKey))
 	add(newTable(t.DB, &t.Endpoints, "endpoints", func(e identity.Endpoint) string { return e.ID() }))
 	add(newPackedTable(t.DB, &t.Services, "services",
@@ -196,8 +196,22 @@ func NewTables() (*Tables, error) {
 	if err != nil {
 		return nil, err
 	}
-	t.Backends.RWTable.(*packedTable[lb.Backend]).digests = true // for PutSlice
+	t.Backends.RWTable.(*packedTable[lb.Backend]).digest = backendDigest // for PutSlice
 	return t, nil
+}
+
+// Keys are built on the stack, because a full sync needs several per endpoint.
+const keyBuffer = 192
+
+func addressKey(a identity.Address) string {
+	return string(a.Prefix.AppendTo(join(make([]byte, 0, keyBuffer), a.Cluster, "/")))
+}
+
+func join(key []byte, parts ...string) []byte {
+	for _, part := range parts {
+		key = append(key, part...)
+	}
+	return key
 }
 
 // There are as many backends and targets as endpoints in the whole mesh. To
@@ -205,11 +219,15 @@ func NewTables() (*Tables, error) {
 
 // BackendKey returns the primary key of the backends table, which has one row
 // per address and slice.
-func BackendKey(b lb.Backend) string { return addressPrefix(b) + b.Slice }
+func BackendKey(b lb.Backend) string {
+	key := join(make([]byte, 0, keyBuffer), b.Service.Namespace, "/", b.Service.Name, "/", b.Cluster, "/")
+	return string(join(b.Address.AppendTo(key), "|", b.Slice))
+}
 
 // addressPrefix returns the key prefix of the backends with b's address.
 func addressPrefix(b lb.Backend) string {
-	return backendsPrefix(b.Service, b.Cluster) + b.Address.String() + "|"
+	b.Slice = ""
+	return BackendKey(b)
 }
 
 // backendsPrefix returns the key prefix of a service's backends in a cluster,
@@ -228,15 +246,16 @@ func FrontendKey(f lb.Frontend) string { return f.FrontendKey.String() }
 // service, backend address, service port and backend port. The address implies
 // the IP family.
 func TargetKey(t lb.Target) string {
-	key := targetsPrefix(t.Port.Service) + t.Address.String() + "|" + t.Port.Port + "/" + string(t.Port.Protocol) +
-		"|" + strconv.Itoa(int(t.Number))
+	key := join(make([]byte, 0, keyBuffer), t.Port.Service.Namespace, "/", t.Port.Service.Name, "|")
+	key = join(t.Address.AppendTo(key), "|", t.Port.Port, "/", string(t.Port.Protocol), "|")
+	key = strconv.AppendUint(key, uint64(t.Number), 10)
 	if t.Port.NodeLocal {
-		key += "|node-local"
+		key = join(key, "|node-local")
 	}
 	if t.Port.Near != lb.Anywhere {
-		key += "|" + string(t.Port.Near)
+		key = join(key, "|", string(t.Port.Near))
 	}
-	return key
+	return string(key)
 }
 
 // targetsPrefix returns the key prefix of a service's targets.
@@ -334,6 +353,12 @@ func (t *Tables) EachTargetOf(txn statedb.ReadTxn, name lb.Name) iter.Seq[lb.Tar
 	return t.Targets.objectsOf(txn, t.Targets.ByKey(targetsPrefix(name)), matchPrefix)
 }
 
+// QuarantinedTargets iterates over the quarantined targets, and does not decode
+// the others.
+func (t *Tables) QuarantinedTargets(txn statedb.ReadTxn) iter.Seq[lb.Target] {
+	return t.Targets.RWTable.(*packedTable[lb.Target]).objectsWith(txn, "Quarantined")
+}
+
 // TargetsOfBackend lists the targets derived from a backend's address.
 func (t *Tables) TargetsOfBackend(txn statedb.ReadTxn, b lb.Backend) []*Row[lb.Target] {
 	var out []*Row[lb.Target]
@@ -405,5 +430,5 @@ func rows[T any](seq func(func(*Row[T], statedb.Revision) bool)) []*Row[T] {
 }
 
 func sliceKey(cluster string, service lb.Name, slice string) string {
-	return cluster + "/" + service.String() + "/" + slice
+	return cluster + "/" + service.Namespace + "/" + service.Name + "/" + slice
 }

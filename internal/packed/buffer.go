@@ -14,6 +14,8 @@ import (
 // bounds the memory of a Buffer that nobody scans.
 const maxBuffered = 1024
 
+const buckets = 2 * maxBuffered
+
 // Buffer is a [Tree] with deferred writes. [Tree.Put] decodes and copies a page,
 // and copies the path to it, for every record. A Buffer collects records until
 // the tree is needed, and then does that once per page.
@@ -39,25 +41,27 @@ type batch struct {
 	data    []byte
 	records []pending
 	width   int
-	// latest maps the hash of a key to the last record with that hash. It covers
-	// the first indexed records, because some buffers never see a Get.
-	latest  map[uint64]int32
+	// latest is a hash table with each bucket's last record, counted from 1. It
+	// covers the first indexed records, because some buffers never see a Get.
+	latest  [buckets]int16
 	indexed int
 	// absent is a range of keys that the tree lacks. Bulk loads look up many
 	// adjacent keys before they write them.
 	absent gap
+	// searches counts the calls of lacks.
+	searches int
 }
 
 // pending locates a record in batch.data.
 type pending struct {
 	start, keyStart, keyEnd int
-	// arrival counts from 0. previous is the record before it with the same hash,
+	// arrival counts from 0. previous is the record before it in the same bucket,
 	// or -1.
 	arrival, previous int32
 }
 
 var (
-	batches = sync.Pool{New: func() any { return &batch{latest: map[uint64]int32{}} }}
+	batches = sync.Pool{New: func() any { return new(batch) }}
 	keySeed = maphash.MakeSeed()
 )
 
@@ -92,6 +96,31 @@ func (b *Buffer[T]) Tree() Tree[T] {
 		b.dirty.Store(false)
 	}
 	return b.tree
+}
+
+// TreeFor returns a snapshot that is up to date for the keys with a prefix. A bulk
+// load that checks for each group of keys before it writes them thus keeps its
+// batch.
+func (b *Buffer[T]) TreeFor(prefix []byte) Tree[T] {
+	if !b.dirty.Load() {
+		return b.tree
+	}
+	b.mu.Lock()
+	tree, current := b.tree, b.batch == nil || b.batch.lacks(prefix)
+	b.mu.Unlock()
+	if current {
+		return tree
+	}
+	return b.Tree()
+}
+
+// lacks returns true only if no key has the prefix. It gives up once the searches
+// have cost about as much as a merge.
+func (b *batch) lacks(prefix []byte) bool {
+	const maxSearches = 64
+	b.searches++
+	return b.searches <= maxSearches &&
+		!slices.ContainsFunc(b.records, func(r pending) bool { return bytes.HasPrefix(b.key(r), prefix) })
 }
 
 // Get is like [Tree.Get], and merges nothing.
@@ -143,10 +172,10 @@ func (b *batch) fields(r pending, into *[MaxFields][]byte) [][]byte {
 func (b *batch) find(key []byte) (pending, bool) {
 	for ; b.indexed < len(b.records); b.indexed++ {
 		r := &b.records[b.indexed]
-		hash := maphash.Bytes(keySeed, b.key(*r))
-		r.previous, b.latest[hash] = b.latest[hash]-1, r.arrival+1
+		hash := maphash.Bytes(keySeed, b.key(*r)) % buckets
+		r.previous, b.latest[hash] = int32(b.latest[hash])-1, int16(r.arrival+1)
 	}
-	for i := b.latest[maphash.Bytes(keySeed, key)] - 1; i >= 0; i = b.records[i].previous {
+	for i := int32(b.latest[maphash.Bytes(keySeed, key)%buckets]) - 1; i >= 0; i = b.records[i].previous {
 		if bytes.Equal(b.key(b.records[i]), key) {
 			return b.records[i], true
 		}
@@ -158,17 +187,19 @@ func (b *batch) find(key []byte) (pending, bool) {
 // longer works.
 func (b *batch) sorted() []pending {
 	slices.SortFunc(b.records, func(x, y pending) int {
-		return cmp.Or(bytes.Compare(b.key(x), b.key(y)), cmp.Compare(y.arrival, x.arrival))
+		if order := bytes.Compare(b.key(x), b.key(y)); order != 0 {
+			return order
+		}
+		return cmp.Compare(y.arrival, x.arrival)
 	})
 	return slices.CompactFunc(b.records, func(x, y pending) bool { return bytes.Equal(b.key(x), b.key(y)) })
 }
 
 func (b *batch) release() {
-	// Clearing a map takes as long as it was ever large.
-	if b.indexed > maxRecords*4 {
-		b.latest = map[uint64]int32{}
+	if b.indexed > 0 {
+		clear(b.latest[:])
 	}
-	clear(b.latest)
+	b.searches = 0
 	b.data, b.records, b.indexed, b.absent.known = b.data[:0], b.records[:0], 0, false
 	batches.Put(b)
 }

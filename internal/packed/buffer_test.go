@@ -91,3 +91,14 @@ func TestBufferAllocatesPerPage(t *testing.T) {
 		t.Errorf("%v allocations, want at most %d", allocations, limit)
 	}
 }
+
+func TestTreeForMergesOnlyIfNeeded(t *testing.T) {
+	var b Buffer[NoTag]
+	b.Put([][]byte{[]byte("a/1")}, NoTag{})
+	if b.TreeFor([]byte("b/")).Len() != 0 {
+		t.Error("a scan of other keys merged the batch")
+	}
+	if b.TreeFor([]byte("a/")).Len() != 1 {
+		t.Error("a buffered record is missing")
+	}
+}

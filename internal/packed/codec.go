@@ -3,7 +3,6 @@ package packed
 import (
 	"encoding/binary"
 	"fmt"
-	"hash/maphash"
 	"maps"
 	"math/bits"
 	"net/netip"
@@ -43,6 +42,17 @@ func NewCodec[T any]() (*Codec[T], error) {
 	return &Codec[T]{fields}, nil
 }
 
+// Field returns the position in a record of the struct's field with this name. It
+// panics if there is none.
+func (c *Codec[T]) Field(name string) int {
+	want, _ := reflect.TypeFor[T]().FieldByName(name)
+	i := slices.IndexFunc(c.fields, func(f field) bool { return slices.Equal(f.index, want.Index) })
+	if i < 0 {
+		panic("packed: no field " + name)
+	}
+	return 1 + i
+}
+
 // Encode returns the record for an object.
 func (c *Codec[T]) Encode(key string, object *T) [][]byte {
 	return c.EncodeTo(new(Scratch), key, object)
@@ -61,21 +71,11 @@ func (c *Codec[T]) EncodeTo(s *Scratch, key string, object *T) [][]byte {
 	record := append(slices.Grow(s.record[:0], 1+len(c.fields)), data)
 	for _, f := range c.fields {
 		start := len(data)
-		data = f.encode(data, v.FieldByIndex(f.index))
+		data = f.encode(data, f.of(v))
 		record = append(record, data[start:])
 	}
 	s.record, s.data = record, data
 	return record
-}
-
-// digestSeed is secret, so nobody can choose two objects with the same digest.
-var digestSeed = maphash.MakeSeed()
-
-// Digest returns a hash of all the object's fields. It is valid only in this
-// process. scratch is a buffer that calls can share.
-func (c *Codec[T]) Digest(object *T, scratch *[]byte) uint64 {
-	*scratch = nested(c.fields).encode((*scratch)[:0], reflect.ValueOf(object).Elem())
-	return maphash.Bytes(digestSeed, *scratch)
 }
 
 // Decode sets the object's fields that have a bit in changed. It does not write
@@ -84,7 +84,7 @@ func (c *Codec[T]) Decode(object *T, record [][]byte, changed uint64) {
 	v := reflect.ValueOf(object).Elem()
 	for changed >>= 1; changed != 0; changed &= changed - 1 {
 		i := bits.TrailingZeros64(changed)
-		c.fields[i].decode(record[i+1], v.FieldByIndex(c.fields[i].index))
+		c.fields[i].decode(record[i+1], c.fields[i].of(v))
 	}
 }
 
@@ -122,7 +122,11 @@ func coderOf(t reflect.Type) (coder, error) {
 	case t.Kind() == reflect.String:
 		return coder{
 			func(data []byte, v reflect.Value) []byte { return append(data, v.String()...) },
-			func(data []byte, v reflect.Value) { v.SetString(string(data)) },
+			func(data []byte, v reflect.Value) {
+				if v.String() != string(data) { // Each page repeats all fields.
+					v.SetString(string(data))
+				}
+			},
 		}, nil
 	case t.Kind() == reflect.Bool:
 		return coder{encodeBool, func(data []byte, v reflect.Value) { v.SetBool(len(data) > 0) }}, nil
@@ -237,7 +241,15 @@ func sliceCoder(element nested) coder {
 		}
 		length, n := binary.Uvarint(data)
 		data = data[n:]
-		v.Set(reflect.MakeSlice(v.Type(), int(length), int(length)))
+		if length == 0 {
+			v.Set(reflect.MakeSlice(v.Type(), 0, 0))
+			return
+		}
+		// Unlike MakeSlice, this does not allocate a slice header.
+		v.SetZero()
+		v.Grow(int(length))
+		v.SetLen(int(length))
+		v.SetCap(int(length))
 		for i := range v.Len() {
 			data = element.decode(data, v.Index(i))
 		}
@@ -286,8 +298,8 @@ func (fields nested) decode(data []byte, v reflect.Value) (rest []byte) {
 
 // of returns the field of v, or v if that is not a struct with fields.
 func (f field) of(v reflect.Value) reflect.Value {
-	if f.index == nil {
-		return v
+	for _, i := range f.index {
+		v = v.Field(i)
 	}
-	return v.FieldByIndex(f.index)
+	return v
 }

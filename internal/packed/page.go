@@ -72,11 +72,14 @@ func (c *Cursor[T]) next() bool {
 	for ; mask != 0; mask &= mask - 1 {
 		field := &c.Fields[bits.TrailingZeros64(mask)]
 		head, tail, middle := c.edit()
-		if head+len(middle)+tail == len(*field) {
-			copy((*field)[head:], middle)
-		} else {
-			*field = slices.Replace(*field, head, len(*field)-tail, middle...)
+		if old, size := *field, head+len(middle)+tail; size != len(old) {
+			if size > cap(old) {
+				*field = slices.Grow(old, size-len(old))
+			}
+			*field = (*field)[:size] // Setting only the length needs no write barrier.
+			copy((*field)[size-tail:], old[len(old)-tail:])
 		}
+		copy((*field)[head:], middle)
 	}
 	c.Tag = c.page.tags[c.read]
 	c.read++
@@ -149,10 +152,7 @@ func appendRecord(data []byte, previous, fields [][]byte) []byte {
 	for ; mask != 0; mask &= mask - 1 {
 		i := bits.TrailingZeros64(mask)
 		old, field := previous[i], fields[i]
-		head, tail, most := 0, 0, min(len(old), len(field))
-		for head < most && old[head] == field[head] {
-			head++
-		}
+		head, tail, most := commonPrefix(old, field), 0, min(len(old), len(field))
 		for head+tail < most && old[len(old)-1-tail] == field[len(field)-1-tail] {
 			tail++
 		}
@@ -163,6 +163,20 @@ func appendRecord(data []byte, previous, fields [][]byte) []byte {
 		data = append(data, middle...)
 	}
 	return data
+}
+
+// commonPrefix returns the number of leading bytes that a and b share.
+func commonPrefix(a, b []byte) (n int) {
+	most := min(len(a), len(b))
+	for ; n+8 <= most; n += 8 {
+		if diff := binary.LittleEndian.Uint64(a[n:]) ^ binary.LittleEndian.Uint64(b[n:]); diff != 0 {
+			return n + bits.TrailingZeros64(diff)/8
+		}
+	}
+	for n < most && a[n] == b[n] {
+		n++
+	}
+	return n
 }
 
 // putInPage encodes only the record and the one after it anew.

@@ -260,6 +260,9 @@ func (t Tree[T]) Since(revision uint64) *Recent[T] {
 	t.root.pages(nil, revision+1, func(page *node[T]) bool {
 		for i, tag := range page.tags {
 			if tag.Revision() > revision {
+				if len(r.places) == cap(r.places) { // append grows large slices slowly
+					r.places = slices.Grow(r.places, len(r.places)+1)
+				}
 				r.places = append(r.places, place{tag.Revision(), int32(len(r.pages)), int32(i)})
 			}
 		}
