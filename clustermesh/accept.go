@@ -218,12 +218,15 @@ func (f *Follower) acceptAddress(txn statedb.WriteTxn, key string, value []byte)
 	if err := f.scope.admitAddress(txn, &address); err != nil {
 		return err
 	}
-	old, _, had := f.Tables.Addresses.Get(txn, f.Tables.Addresses.ByKey(f.Tables.Addresses.Key(address)))
+	rowKey := f.Tables.Addresses.Key(address)
+	old, _, had := f.Tables.Addresses.Get(txn, f.Tables.Addresses.ByKey(rowKey))
 	if had && old.Object.Newer(address.Version) && old.Object.Node == address.Node {
 		return nil
 	}
 	f.save(key, value)
-	_, err = table.Put(txn, f.Tables.Addresses, address, table.Equal)
+	if !had || !table.Equal(old.Object, address) {
+		err = table.Write(txn, f.Tables.Addresses, rowKey, address)
+	}
 	return err
 }
 
@@ -277,7 +280,7 @@ func (f *Follower) acceptSlice(txn statedb.WriteTxn, key string, value []byte) e
 	if f.scope.isExported(key) {
 		return f.acceptVersion(key, value)
 	}
-	slice, err := lb.DecodeSlice(key, value)
+	slice, err := lb.DecodeSliceInto(key, value, f.backends[:])
 	if err != nil {
 		return err
 	}

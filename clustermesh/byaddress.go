@@ -68,7 +68,7 @@ func (sc *clusterScope) withoutUnroutable(txn statedb.ReadTxn, slice *lb.Slice) 
 	if !sc.info.ByAddress() {
 		return nil
 	}
-	nodes := sc.cfg.Tables.KnownNodes(txn)
+	nodes := sc.knownNodes(txn)
 	slice.Backends = slices.DeleteFunc(slice.Backends, func(b lb.SliceBackend) bool {
 		if n, ok := nodes.ByName(identity.NodeName{Cluster: sc.cfg.Cluster, Node: b.Node}); ok &&
 			n.OwnAddress() == b.Address {

@@ -21,6 +21,7 @@ import (
 	"causeway/internal/journal"
 	"causeway/internal/kv"
 	"causeway/internal/scope"
+	"causeway/lb"
 )
 
 // orphanGrace is how long a node's missing entries are kept after etcd has lost
@@ -94,6 +95,8 @@ type Follower struct {
 	versions *versionTracker
 	waiting  *waitList
 	own      *ownKeyTracker
+	// backends is the buffer of the slice that is being applied.
+	backends [lb.MaxSliceBackends]lb.SliceBackend
 
 	// accepted holds the keys whose rows are in the tables.
 	accepted keySet

@@ -23,9 +23,19 @@ import (
 //   - A Service and its slices. Without backends it would reject connections.
 //   - All deletions, because a node's rows go with those that depend on it.
 
-// maxTxnBytes is the size of keys and values after which a transaction ends with
+// maxTxnBytes is the weighted size of entries after which a transaction ends with
 // the current unit. That is about 2,000 addresses.
 const maxTxnBytes = 512 << 10
+
+// weightedSize estimates an entry's cost, in bytes of address entries. Slices are
+// compressed, and a node has several rows and indexes.
+func weightedSize(ev *kv.Event) int {
+	size := len(ev.Key) + len(ev.Value)
+	if strings.HasPrefix(ev.Key, kv.Prefix+"slices/") || strings.HasPrefix(ev.Key, kv.Prefix+"nodes/") {
+		return 8 * size
+	}
+	return size
+}
 
 // batchWriter provides the transactions for one batch. The caller commits the last.
 type batchWriter struct {
@@ -40,10 +50,13 @@ func (f *Follower) newBatchWriter() *batchWriter { return &batchWriter{follower:
 // is not split: new pods need all of it, and elections must see all nodes.
 func (w *batchWriter) txnFor(c change) statedb.WriteTxn {
 	if f := w.follower; c.startsUnit && w.bytes >= maxTxnBytes && !f.scope.local {
+		if !f.listed && !f.restored && !f.restoring { // firstListing has reset the journal
+			f.Journal.CommitPart(f.revision)
+		}
 		f.commit(w.txn)
 		w.txn, w.bytes = f.writeTxn(), 0
 	}
-	w.bytes += len(c.Key) + len(c.Value)
+	w.bytes += weightedSize(&c.Event)
 	return w.txn
 }
 

@@ -31,6 +31,8 @@ type clusterScope struct {
 	aliasList atomic.Pointer[identity.Aliases]
 	// ranges is Node.Ranges for its nodes, if it is routed by address.
 	ranges identity.Aliases
+
+	nodeCache nodeCache
 }
 
 // set records an accepted cluster entry and its aliases.
@@ -47,7 +49,7 @@ func (sc *clusterScope) set(info *identity.ClusterInfo, aliases identity.Aliases
 func (sc *clusterScope) channel(txn statedb.ReadTxn) identity.Channel {
 	return identity.Channel{
 		Cluster: sc.cfg.Cluster, ID: sc.cfg.ID, PodCIDRs: sc.pods, ByAddress: sc.info.ByAddress(),
-		Nodes: sc.cfg.Tables.KnownNodes(txn),
+		Nodes: sc.knownNodes(txn),
 	}
 }
 
@@ -77,12 +79,12 @@ func (sc *clusterScope) checkNoForeignNodes(txn statedb.ReadTxn, info identity.C
 // owner returns the node that owns an entry, or errMissingDependency if the
 // entry has arrived before its node.
 func (sc *clusterScope) owner(txn statedb.ReadTxn, node string) (identity.Node, error) {
-	row, _, ok := sc.cfg.Tables.Nodes.Get(txn, sc.cfg.Tables.Nodes.ByKey(sc.cfg.Cluster+"/"+node))
-	if !ok {
+	found := sc.node(txn, node)
+	if found == nil {
 		return identity.Node{}, fmt.Errorf("%w: the entry of its node %s/%s",
 			errMissingDependency, sc.cfg.Cluster, node)
 	}
-	return row.Object, nil
+	return *found, nil
 }
 
 // allowsOtherAddress reports whether a node may have other as its second address. A

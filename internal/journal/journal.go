@@ -162,6 +162,15 @@ func (j *Journal) commit(revision int64) error {
 	return j.header.write(j.file)
 }
 
+// CommitPart is Commit for a part of the entries that follow a Reset. Those are not
+// outdated, so their growth does not start a compaction.
+func (j *Journal) CommitPart(revision int64) {
+	if j != nil {
+		j.compacted = j.end
+		j.Commit(revision)
+	}
+}
+
 // Close keeps the file as of the last commit.
 func (j *Journal) Close() {
 	if j == nil {

@@ -214,3 +214,18 @@ func BenchmarkChange(b *testing.B) {
 		})
 	}
 }
+
+func TestFillingInPartsDoesNotCompact(t *testing.T) {
+	n := newNode(t)
+	j, value := n.open(n.start()), make([]byte, 32<<10)
+	j.Reset()
+	for i := range 2 * compactSlack / len(value) {
+		j.Put(fmt.Sprint(i), value)
+		if j.CommitPart(1); j.compaction != nil {
+			t.Fatalf("a compaction started after %d entries", i+1)
+		}
+	}
+	if got, want := len(contents(j)), 2*compactSlack/len(value); got != want {
+		t.Errorf("%d entries, want %d", got, want)
+	}
+}
