@@ -38,7 +38,7 @@ func (p *reconcilersPart) Start(_ context.Context, r *runner) error {
 		reconcile.Chain[identity.Tunnel]{p.encryption.enc, d.Tunnels(), p.routes.kernel},
 		func(c *reconcile.Reconciler[identity.Tunnel]) { c.Moved = tunnels.Moved })
 	addReconciler(p, r, "addresses", t.Addresses, d.Addresses(), func(c *reconcile.Reconciler[identity.Address]) {
-		c.NeedsPrune = d.Addresses().HasInherited
+		c.NeedsPrune, c.UpdateAll = d.Addresses().HasInherited, d.Addresses().UpdateAll
 		c.Urgent = func(read statedb.ReadTxn) []*table.Row[identity.Address] { return t.AddressRowsAt(read, self) }
 	})
 	addReconciler(p, r, "endpoints", t.Endpoints, d.Endpoints(), func(c *reconcile.Reconciler[identity.Endpoint]) {

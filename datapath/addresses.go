@@ -25,6 +25,9 @@ type AddressMap struct {
 	// inherited holds the owners of the entries that were found along with the
 	// blackholes, and have been neither updated nor pruned since.
 	inherited map[bpfAddressKey]identity.ClusterID
+	// keys and values are the buffers of UpdateAll.
+	keys   []bpfAddressKey
+	values []bpfAddress
 }
 
 // Update makes the prefix reachable.
@@ -47,6 +50,33 @@ func (m *AddressMap) Update(_ context.Context, a identity.Address) error {
 		return err
 	}
 	return errors.Join(m.t.del(key), m.t.write(key, value))
+}
+
+// UpdateAll is Update for many addresses, with one system call for those that the
+// previous agent did not have. After an error, some may have been written.
+func (m *AddressMap) UpdateAll(addresses iter.Seq[identity.Address]) error {
+	m.mu.Lock()
+	defer m.mu.Unlock()
+	if err := m.findBlackholes(); err != nil {
+		return err
+	}
+	m.keys, m.values = m.keys[:0], m.values[:0]
+	for a := range addresses {
+		value, err := m.entry(a)
+		if err != nil {
+			return err
+		}
+		key := toPrefixKey(a.Prefix)
+		if _, inherited := m.inherited[key]; !inherited {
+			m.keys, m.values = append(m.keys, key), append(m.values, value)
+			continue
+		}
+		if err := m.t.put(key, value); err != nil { // usually unchanged, and only read
+			return err
+		}
+		m.dropInherited(key)
+	}
+	return m.t.writeAll(m.keys, m.values)
 }
 
 func (m *AddressMap) entry(a identity.Address) (bpfAddress, error) {

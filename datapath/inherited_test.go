@@ -65,6 +65,27 @@ func TestInheritedAddresses(t *testing.T) {
 	}
 }
 
+func TestUpdateAllAddresses(t *testing.T) {
+	m := newTestMaps(t, smallMaps)
+	address := func(prefix string, id identity.Number) identity.Address {
+		return identity.Address{Prefix: netip.MustParsePrefix(prefix), ClusterID: 1, Identity: id, Local: true}
+	}
+	all := []identity.Address{address("10.1.0.1/32", 1), address("10.1.0.2/32", 2)}
+	must(t, (&AddressMap{t: &m.addresses}).UpdateAll(slices.Values(all)))
+
+	restarted, before := &AddressMap{t: &m.addresses}, m.addresses.writes.Load()
+	all = append(all[:1], address("10.1.0.2/32", 3), address("10.1.0.0/24", 4), address("fd00::1/128", 5))
+	must(t, restarted.UpdateAll(slices.Values(all)))
+	if writes := m.addresses.writes.Load() - before; writes != 3 || restarted.HasInherited(allSynced) {
+		t.Errorf("%d writes, want 3 and no need for a prune", writes)
+	}
+	for _, a := range all {
+		if got, _, err := m.addresses.get(toPrefixKey(a.Prefix)); err != nil || got.Identity != uint32(a.Identity) {
+			t.Errorf("%s has identity %d, want %d; error %v", a.Prefix, got.Identity, a.Identity, err)
+		}
+	}
+}
+
 // A new service that could not be written gets all its targets on the next
 // attempt.
 func TestNewServiceSurvivesFailedWrites(t *testing.T) {

@@ -118,13 +118,15 @@ func (b *balancer) write(svc *service) error {
 func (b *balancer) fill(svc *service, targets map[backendKey]target) error {
 	n := len(targets)
 	ids, values, slots := make([]uint32, 0, n), make([]bpfBackend, 0, n), make([]bpfSlotKey, 0, n)
+	block := make([]backend, n) // one object for the garbage collector to mark
 	for _, quarantined := range []bool{false, true} {
 		for key, t := range targets {
 			if t.quarantined != quarantined {
 				continue
 			}
 			t.value.Service = svc.id
-			be := &backend{id: b.newBackendID(), index: len(svc.slots[t.group]), group: t.group, value: t.value, wanted: true}
+			be := &block[len(ids)]
+			*be = backend{id: b.newBackendID(), index: len(svc.slots[t.group]), group: t.group, value: t.value, wanted: true}
 			svc.slots[t.group], svc.backends[key] = append(svc.slots[t.group], be), be
 			if !quarantined {
 				svc.active[t.group]++

@@ -116,7 +116,7 @@ func (m *TunnelMap) Prune(
 	defer m.mu.Unlock()
 	var err error
 	var stale []bpfNodeKey
-	for k, v := range m.t.all(&err) {
+	for k, v := range m.t.scan(&err) {
 		if !keep[k] && synced(identity.ClusterID(v.Cluster)) {
 			stale = append(stale, k)
 		}

@@ -62,6 +62,9 @@ type Reconciler[T any] struct {
 	// Urgent, if set, lists the few rows that must not wait behind a backlog.
 	// It must be safe to apply them before earlier changes of other rows.
 	Urgent func(statedb.ReadTxn) []*table.Row[T]
+	// UpdateAll, if set, is a faster equivalent of the target's Update for each
+	// object in order. After an error, any of them may have been applied.
+	UpdateAll func(objects iter.Seq[T]) error
 	// ahead holds the revisions of the rows that were applied early.
 	ahead map[string]statedb.Revision
 	// NeedsPrune, if set, reports whether the target may have stale entries of
@@ -152,17 +155,30 @@ func (r *Reconciler[T]) applyChanges(ctx context.Context, changes statedb.Change
 	read := r.db.ReadTxn()
 	batch, _ := changes.Next(read)
 	var done []outcome[T]
+	var updates []*table.Row[T]
+	flush := func() {
+		if len(updates) > 0 {
+			done, updates = r.applyUpdates(ctx, updates, done), updates[:0]
+		}
+	}
 	n := 0
 	for change := range batch {
-		if !r.superseded(change) {
+		switch {
+		case r.superseded(change):
+		case r.UpdateAll != nil && !change.Deleted:
+			updates = append(updates, change.Object)
+		default:
+			flush()
 			done = r.applyChange(ctx, change, done)
 		}
 		if n++; n%statusBatchSize == 0 {
+			flush()
 			r.setStatuses(done)
 			done = done[:0]
 			r.applyUrgent(ctx)
 		}
 	}
+	flush()
 	r.setStatuses(done)
 	r.ahead = nil // The next batch is at least as new as those rows.
 
