@@ -85,11 +85,17 @@ func newEnforcer(
 		onChange(t.Identities, func(id identity.Identity) {
 			c.identities[id.Number], c.ports = true, c.ports || e.compiler.isNewPort(id.Labels)
 		}),
-		onChange(t.Addresses, func(a identity.Address) {
-			c.ports, c.catalog = c.ports || e.compiler.byAddress, c.catalog || e.catalog.draining[a.Prefix.Addr()]
-		}),
+		table.While(t.Addresses,
+			func() bool { return e.compiler.byAddress || len(e.catalog.draining) > 0 },
+			func(a identity.Address) {
+				c.ports, c.catalog = c.ports || e.compiler.byAddress, c.catalog || e.catalog.draining[a.Prefix.Addr()]
+			},
+			func() { c.ports, c.catalog = true, true }),
 		onChange(t.Peers, func(table.Peer) { c.catalog = true }),
-		onChange(t.Backends, func(b lb.Backend) { c.catalog = c.catalog || e.catalog.byAddress[b.Service] }),
+		table.While(t.Backends,
+			func() bool { return len(e.catalog.byAddress) > 0 },
+			func(b lb.Backend) { c.catalog = c.catalog || e.catalog.byAddress[b.Service] },
+			func() { c.catalog = true }),
 		onChange(t.Services, func(lb.Service) { c.referred[policy.KindService] = true }),
 		onChange(t.Nodes, func(identity.Node) {
 			c.referred[policy.KindNode], c.pods = true, c.pods || cfg.Node.Chained
@@ -130,7 +136,7 @@ func (e *enforcer) readyToApply() bool {
 	}
 	select {
 	case <-e.listed:
-		return waited || e.allSynced() || !e.kernel.maps.Loaded() && !e.acceptsSharedPolicies()
+		return waited || e.allSynced() || !e.acceptsSharedPolicies() && (!e.kernel.maps.Loaded() || e.canSkipPeers())
 	default:
 		return waited && (e.saved.existed || k != nil)
 	}

@@ -185,6 +185,12 @@ func onNode(t *testing.T, test func(*testNode)) {
 
 // restart replaces the agent by one whose tables have only some local pods.
 func (n *testNode) restart(pods ...identity.Endpoint) {
+	n.launch(pods...)
+	n.advance(2 * storeSyncTimeout)
+}
+
+// launch is restart without waiting for the agent.
+func (n *testNode) launch(pods ...identity.Endpoint) {
 	n.stop()
 	var err error
 	n.tables, err = table.NewTables()
@@ -203,7 +209,6 @@ func (n *testNode) restart(pods ...identity.Endpoint) {
 	done := make(chan error)
 	go func() { done <- n.Policies.Run(ctx) }()
 	n.stop = func() { cancel(); n.must(<-done) }
-	n.advance(2 * storeSyncTimeout)
 }
 
 // advance advances the fake clock.
