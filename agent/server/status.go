@@ -228,10 +228,8 @@ func countRows[T any](txn statedb.ReadTxn, rows table.Table[T], into map[string]
 // would be quarantined.
 func failOpenProblems(txn statedb.ReadTxn, tables *table.Tables) (problems []string) {
 	out := map[lb.PortKey]int{}
-	for t := range tables.Targets.Objects(txn) {
-		if t.Quarantined {
-			out[t.Port]++
-		}
+	for t := range tables.QuarantinedTargets(txn) {
+		out[t.Port]++
 	}
 	for port, n := range out {
 		if countTargets(txn, tables, port, n+1) == n {

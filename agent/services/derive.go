@@ -374,7 +374,8 @@ func (b *Deriver) syncServiceFrom(before statedb.ReadTxn, txn statedb.WriteTxn, 
 	if err := b.syncFrontendsAndRoutes(txn, name, view); err != nil {
 		return err
 	}
-	backends, have := t.BackendsOf(txn, name), t.TargetsOf(before, name)
+	backends, have := slices.AppendSeq(b.backlog.backends[:0], t.EachBackendFrom(txn, "", name)), t.TargetsOf(before, name)
+	b.backlog.backends = backends
 	b.backlog.work += 1 + max(len(backends), len(have))
 	want, err := b.putTargets(txn, view, backends, len(have) == 0)
 	if err != nil {

@@ -28,6 +28,8 @@ type backlog struct {
 	queue, urgent []lb.Name
 	// work counts towards stepWork.
 	work int
+	// backends is a buffer for the service that is being derived.
+	backends []lb.Backend
 	// waiting holds the callbacks of After until no service is dirty.
 	waiting []func()
 }

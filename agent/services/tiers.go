@@ -81,7 +81,7 @@ func (b *Deriver) putTarget(txn statedb.WriteTxn, old *table.Row[lb.Target], tar
 		s = &tierCounts{}
 		b.tiers[target.Port] = s
 	}
-	defer b.pruneTiers(target.Port)
+	defer b.pruneTiers(target.Port, s)
 	before, had := s.best(), old != nil
 	if target.NodeDown = down; down {
 		b.down[identity.NodeName{Cluster: target.Cluster, Node: target.Node}] = struct{}{}
@@ -109,7 +109,7 @@ func (b *Deriver) putTarget(txn statedb.WriteTxn, old *table.Row[lb.Target], tar
 	}
 	target.Quarantined = down || tierOf(target) > after || tierOf(target) == tierDrained && b.clusters.held
 	if !had || old.Object != target {
-		if _, _, err := b.tables.Targets.Insert(txn, table.NewRow(target)); err != nil {
+		if err := table.Write(txn, b.tables.Targets, table.TargetKey(target), target); err != nil {
 			return err
 		}
 	}
@@ -125,7 +125,7 @@ func (b *Deriver) deleteTarget(txn statedb.WriteTxn, row *table.Row[lb.Target]) 
 	target := row.Object
 	b.udp.onTarget(target.Port)
 	if s := b.tiers[target.Port]; s != nil {
-		defer b.pruneTiers(target.Port)
+		defer b.pruneTiers(target.Port, s)
 		if hintsApply(target) {
 			b.countHints(target, -1)
 		}
@@ -169,8 +169,8 @@ func (b *Deriver) quarantineTier(txn statedb.WriteTxn, port lb.PortKey, of tier,
 }
 
 // pruneTiers forgets a port that has no target on a live node.
-func (b *Deriver) pruneTiers(port lb.PortKey) {
-	if b.tiers[port].best() == tierDown {
+func (b *Deriver) pruneTiers(port lb.PortKey, counts *tierCounts) {
+	if counts.best() == tierDown {
 		delete(b.tiers, port)
 	}
 }

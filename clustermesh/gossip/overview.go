@@ -96,6 +96,7 @@ func (g *Gossip) Overview() Overview {
 	refuted := g.applyOwnView(rows, reaches)
 	o.Clusters, o.Unreachable = reaches, g.outages.others()
 	members := g.pools.allMembers()
+	o.Nodes = slices.Grow(o.Nodes, len(rows))
 	for _, row := range rows {
 		node := g.overviewOf(row, members, now)
 		o.Nodes = append(o.Nodes, node)

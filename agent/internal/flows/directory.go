@@ -74,6 +74,9 @@ func (d *directory) refresh(now time.Time) <-chan struct{} {
 			d.deleted.put(row.Prefix.Addr(), deletedPod{row, now})
 		case row.Endpoint != "":
 			d.forgetNode(row) // Nodes and pods may get their IPs from one subnet.
+			if change.Object.IsNew() {
+				continue
+			}
 			// A deletion is not reported if the IP is reused before it is read.
 			if old, _, ok := t.Addresses.Get(before, t.Addresses.ByKey(t.Addresses.Key(*row))); ok &&
 				old.Object.Endpoint != row.Endpoint && old.Object.Endpoint != "" {

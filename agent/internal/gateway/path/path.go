@@ -126,10 +126,10 @@ func New(cfg Config) *Path {
 		table.Each(t.Announcements, markStale[*routing.Announcement](a)),
 		table.Each(t.Nodes, markStale[identity.Node](a)),
 		table.Each(t.Liveness, markStale[identity.Liveness](a)),
-		table.Each(t.Backends, func(_ statedb.ReadTxn, b lb.Backend, _ bool) error {
-			a.stale = a.stale || a.local[b.Service]
-			return nil
-		}),
+		table.While(t.Backends,
+			func() bool { return len(a.local) > 0 },
+			func(b lb.Backend) { a.stale = a.stale || a.local[b.Service] },
+			func() { a.stale = true }),
 	)
 	return p
 }
