@@ -30,18 +30,15 @@ type Route struct {
 // concurrent change may have left the dump incomplete.
 func Main(visit func(Route)) error {
 	for _, family := range []uint8{unix.AF_INET, unix.AF_INET6} {
-		request := nl.NewNetlinkRequest(unix.RTM_GETROUTE, unix.NLM_F_DUMP)
-		request.AddData(&nl.RtMsg{RtMsg: unix.RtMsg{Family: family}})
-		err := request.ExecuteIter(unix.NETLINK_ROUTE, unix.RTM_NEWROUTE, func(message []byte) bool {
+		err := dump(family, func(message []byte) {
 			if len(message) < unix.SizeofRtMsg {
-				return true
+				return
 			}
 			// A kernel without IPv6 may respond with the routes of all families.
 			h := nl.DeserializeRtMsg(message)
 			if h.Family == family && h.Table == unix.RT_TABLE_MAIN && h.Flags&unix.RTM_F_CLONED == 0 {
 				visit(decode(h, message[unix.SizeofRtMsg:]))
 			}
-			return true
 		})
 		if err != nil && (family != unix.AF_INET6 || !errors.Is(err, unix.EOPNOTSUPP)) {
 			return err
