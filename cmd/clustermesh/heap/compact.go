@@ -2,7 +2,6 @@ package heap
 
 import (
 	"runtime/debug"
-	"sync"
 	"sync/atomic"
 	"time"
 )
@@ -10,35 +9,45 @@ import (
 const (
 	// compactGCPercent replaces defaultGCPercent after [Compact].
 	compactGCPercent = 20
-	// releaseDelay is how long there must be no collection before memory is
+	// releaseDelay is how long the allocation rate must be low before memory is
 	// returned.
-	releaseDelay = 3 * time.Second
+	releaseDelay = time.Second
 )
 
 var (
 	compact atomic.Bool
 	// released is the live heap after memory was last returned, in bytes.
 	released atomic.Uint64
-	// release returns the timer that fires once the heap has settled.
-	release = sync.OnceValue(func() *time.Timer {
-		return time.AfterFunc(releaseDelay, func() {
-			debug.FreeOSMemory()
-			released.Store(liveBytes())
-		})
-	})
+	// releasing is true while a goroutine waits to return memory.
+	releasing atomic.Bool
+	// settled tells the next collection that a burst is over, although the average
+	// rate since the last one may still be high.
+	settled atomic.Bool
 )
 
 // Compact keeps a large heap close to its live size. It suits the agent: its
-// tables have few pointers, so collecting them often is cheap.
+// tables have few pointers, so collecting them often is cheap. Bursts such as a
+// full sync are the exception; see burst.go.
 func Compact() { compact.Store(true) }
 
-// releaseWhenSettled returns unused memory to the OS after the heap has changed
-// in size, as it does in a full sync. The runtime would wait for its next
-// collection, up to two minutes, and then return the memory slowly.
-func releaseWhenSettled(live uint64) {
+// releaseWhenSettled returns unused memory to the OS after a burst, or after the
+// heap has changed in size. The runtime would wait for its next collection, up to
+// two minutes, and then return the memory slowly.
+func releaseWhenSettled(live uint64, burst bool) {
 	last := released.Load()
-	if !compact.Load() || max(live, last)-min(live, last) < max(leastGarbage, last/10) {
+	resized := max(live, last)-min(live, last) >= max(leastGarbage, last/10)
+	if !compact.Load() || !resized && !burst || releasing.Swap(true) {
 		return
 	}
-	release().Reset(releaseDelay)
+	go func() {
+		defer releasing.Store(false)
+		for meter := newRateMeter(); ; {
+			if time.Sleep(releaseDelay); meter.read() < burstRate/2 {
+				break
+			}
+		}
+		settled.Store(true)
+		debug.FreeOSMemory()
+		released.Store(liveBytes())
+	}()
 }

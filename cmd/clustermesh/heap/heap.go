@@ -45,12 +45,20 @@ func collectRarely() {
 }
 
 // collector adapts Go's GC percentage to the heap after each collection.
-type collector struct{ percent int }
+type collector struct {
+	percent int
+	rate    rateMeter
+}
 
 func (c *collector) adapt() {
 	live := liveBytes()
-	releaseWhenSettled(live)
-	if wanted := gcPercent(live); wanted != c.percent {
+	usual := gcPercent(live)
+	wanted := usual
+	if rate, over := c.rate.read(), settled.Swap(false); compact.Load() && rate >= burstRate && !over {
+		wanted = burstPercent(usual, live, freeMemory(os.DirFS("/")))
+	}
+	releaseWhenSettled(live, wanted > usual)
+	if wanted != c.percent {
 		c.percent = wanted
 		debug.SetGCPercent(wanted)
 	}
@@ -58,10 +66,12 @@ func (c *collector) adapt() {
 	runtime.AddCleanup(new(*collector), (*collector).adapt, c)
 }
 
-func liveBytes() uint64 {
-	live := []metrics.Sample{{Name: "/gc/heap/live:bytes"}}
-	metrics.Read(live)
-	return live[0].Value.Uint64()
+func liveBytes() uint64 { return readMetric("/gc/heap/live:bytes") }
+
+func readMetric(name string) uint64 {
+	sample := []metrics.Sample{{Name: name}}
+	metrics.Read(sample)
+	return sample[0].Value.Uint64()
 }
 
 // gcPercent is how much garbage a heap may make, in percent of what it holds (live, in bytes).
