@@ -120,6 +120,8 @@ func (m *matrixBed) checkUDPListener() {
 	for i, backend := range m.backends {
 		name := "udp-" + backend.name
 		service := strings.Replace(m.serviceManifest(name, "pod: "+backend.name, ""), "port: 80", "protocol: UDP, port: 80", 1)
+		// The listener has the nodes' families, and status fails if one has no backend.
+		service = strings.Replace(service, "ipFamilies:", "ipFamilyPolicy: PreferDualStack, ipFamilies:", 1)
 		m.apply("west", service)
 		m.apply("east", service)
 		listeners = append(listeners, fmt.Sprintf("{name: %s, protocol: UDP, port: %d}", name, firstPort+i))
