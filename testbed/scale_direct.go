@@ -180,14 +180,24 @@ func (b scaleBench) syncMeasured(ctx context.Context, s *State, o ScaleOptions) 
 	return a, &sync, err
 }
 
-// waitInService waits until the agent has heard from the largest Service's
-// cluster. Before that it may have quarantined the backends.
+// waitInService waits until the agent has heard from every peer. Gossip must find
+// a peer's one real node among the made-up ones, and may quarantine its backends
+// meanwhile, even after the sync.
 func (m *scaleMeasurement) waitInService(ctx context.Context) error {
-	ctx, cancel := context.WithTimeoutCause(ctx, 3*time.Minute, errors.New("the peer's backends remain quarantined"))
+	ctx, cancel := context.WithTimeoutCause(ctx, 3*time.Minute, errors.New("a peer remains unreachable, or its backends quarantined"))
 	defer cancel()
+	client := m.bed.Client(measuredCluster, nodeName(1))
+	defer client.Close()
 	for {
+		status, err := client.Status(ctx)
+		if err != nil {
+			return errors.Join(context.Cause(ctx), err)
+		}
+		reached := slices.DeleteFunc(status.Gossip.Clusters, func(r identity.Reach) bool {
+			return r.Cluster == measuredCluster || r.State != identity.Reachable
+		})
 		n, err := m.agents[0].maps.CountBackends(lb.FrontendKey{Address: m.frontend.Addr(), Port: m.frontend.Port(), Protocol: lb.TCP})
-		if err != nil || n == m.o.Largest {
+		if err != nil || n == m.o.Largest && len(reached) == m.o.Peers {
 			return err
 		}
 		if wait.SleepErr(ctx, time.Second) != nil {
