@@ -138,6 +138,25 @@ func TestUDPRoute(t *testing.T) {
 	})
 }
 
+// Such a frontend could never have a backend, so status would always fail.
+func TestUDPListenersSkipNodeIPsOfAFamilyWithoutPods(t *testing.T) {
+	node := eastNode
+	node.PodCIDRs = []netip.Prefix{netip.MustParsePrefix("10.1.1.0/24")}
+	gateway := &routing.Gateway{OnNodes: true, Ports: []routing.Port{{Number: 53, Protocol: lb.UDP}}}
+	served := func(ip string) bool {
+		b := New(tabletest.New(t), node, nil, table.NewRefusals())
+		b.SetNodeAddresses([]netip.Addr{netip.MustParseAddr(ip)})
+		return len(b.udpFrontends(gateway, edgeService)) > 0
+	}
+	if v4, v6 := served("172.29.1.11"), served("2001:db8::11"); !v4 || v6 {
+		t.Errorf("with IPv4 pods, the node's IPv4 address is served: %t, and its IPv6 address: %t", v4, v6)
+	}
+	node.PodCIDRs = append(node.PodCIDRs, netip.MustParsePrefix("fd00:10:1:1::/64"))
+	if !served("2001:db8::11") {
+		t.Error("with dual-stack pods, the node's IPv6 address is not served")
+	}
+}
+
 // Until every node of the cluster can reply through the tunnel.
 func TestUDPListenersAreRejectedInChainedMode(t *testing.T) {
 	tables, node := tabletest.New(t), eastNode

@@ -193,6 +193,13 @@ func (b *Deriver) syncUDPGateway(txn statedb.WriteTxn, id routing.ID) error {
 	return b.replaceTargets(txn, name, targets)
 }
 
+// podsHaveFamilyOf reports whether a backend can have an address's IP family. Nodes
+// of a single-stack cluster often have addresses of both.
+func (b *Deriver) podsHaveFamilyOf(ip netip.Addr) bool {
+	sides := b.node.PodSides()
+	return len(sides) == 0 || slices.ContainsFunc(sides, func(a netip.Addr) bool { return a.Is4() == ip.Is4() })
+}
+
 // udpFrontends returns the frontends of a Gateway's UDP ports.
 func (b *Deriver) udpFrontends(g *routing.Gateway, name lb.Name) (frontends []lb.Frontend) {
 	add := func(ip netip.Addr, number uint16, p routing.Port) {
@@ -224,6 +231,9 @@ func (b *Deriver) udpFrontends(g *routing.Gateway, name lb.Name) (frontends []lb
 			add(ip, p.Number, p)
 		}
 		for _, ip := range *b.addresses.Load() {
+			if !b.podsHaveFamilyOf(ip) {
+				continue
+			}
 			if add(ip, p.NodePort, p); g.OnNodes {
 				add(ip, p.Number, p)
 			}
