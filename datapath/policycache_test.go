@@ -52,6 +52,9 @@ func TestCachedVerdictsAdmitNothingElse(t *testing.T) {
 				}
 				alternate(t, client, server, func(allowed bool) {
 					must(t, kernel.Move(datapath.Subject{Endpoint: subject.row, Set: sets[allowed].ID}))
+					if got, err := kernel.View().SetsOf(subject.addr()); got.Set != sets[allowed].ID {
+						t.Fatalf("the proxy would see %+v, %v", got, err)
+					}
 				})
 			})
 		}

@@ -149,6 +149,16 @@ func (v *PolicyView) Standing(s *policy.Sighting) (st policy.Standing, err error
 	return st, err
 }
 
+// SetsOf returns only the rule sets of a pod's Standing, with a fifth of the lookups.
+func (v *PolicyView) SetsOf(pod netip.Addr) (policy.Standing, error) {
+	ep, ok, err := v.endpoint(pod)
+	if !ok {
+		return policy.Standing{}, err
+	}
+	subject, _, err := v.subjects.get(ep.Ifindex)
+	return policy.Standing{Set: policy.ID(subject.Set), Audited: policy.ID(subject.Audited)}, err
+}
+
 func hostPrefixKey(a netip.Addr) bpfAddressKey { return toPrefixKey(netip.PrefixFrom(a, a.BitLen())) }
 
 // locate fills in a peer's identity, and reports whether that is authenticated.

@@ -32,6 +32,11 @@ type answerCache interface {
 	RecordAnswer(pod netip.Addr, name string, addresses []netip.Addr, ttl time.Duration) error
 }
 
+// setReader is a Kernel that can read a pod's sets without evaluating a peer.
+type setReader interface {
+	SetsOf(pod netip.Addr) (policy.Standing, error)
+}
+
 // Gate holds a proxy's policy state. It is safe for concurrent use.
 type Gate struct {
 	open func(dir string) (Kernel, error)

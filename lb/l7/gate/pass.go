@@ -217,8 +217,8 @@ func (v *Verdict) Admit(name string, addresses []netip.Addr, ttl time.Duration) 
 
 // withCurrentSets returns the verdict's sets and any that have replaced them.
 func (v *Verdict) withCurrentSets() []*policy.Set {
-	sets, sighting := slices.Clip(v.sets), v.Sighting
-	now, err := v.kernel.Standing(&sighting)
+	sets := slices.Clip(v.sets)
+	now, err := v.currentSets()
 	if err != nil {
 		return sets
 	}
@@ -231,4 +231,12 @@ func (v *Verdict) withCurrentSets() []*policy.Set {
 		}
 	}
 	return sets
+}
+
+func (v *Verdict) currentSets() (policy.Standing, error) {
+	if kernel, ok := v.kernel.(setReader); ok {
+		return kernel.SetsOf(v.Pod)
+	}
+	sighting := v.Sighting
+	return v.kernel.Standing(&sighting)
 }
