@@ -63,6 +63,8 @@ type linkState struct {
 	// first.
 	estimate  rttEstimate
 	gossipRTT time.Duration
+	// resumed is when a reply last ended a silence.
+	resumed time.Time
 	// window holds the results of the recent small echoes, newest last.
 	window []echoResult
 	// replied lists the probed nodes that have replied at least once.
@@ -274,8 +276,7 @@ func (l *link) record(node identity.Node, start time.Time, interval time.Duratio
 	}
 	s.window = appendWindow(s.window, echoResult{name, start, v.err == nil && !v.repeated})
 	if v.err == nil {
-		s.rtt = v.rtt
-		s.estimate.add(v.rtt)
+		s.sample(start, time.Now(), v.rtt)
 	}
 	if v.anyReply() {
 		s.lastReply = time.Now()
@@ -290,8 +291,19 @@ func (l *link) recordLate(start time.Time, rtt time.Duration) {
 	if i := slices.IndexFunc(s.window, func(e echoResult) bool { return e.sent.Equal(start) }); i >= 0 {
 		s.window[i].ok = true
 	}
-	s.lastReply, s.rtt = time.Now(), rtt
-	s.estimate.add(rtt)
+	s.sample(start, time.Now(), rtt)
+}
+
+// sample records a reply's RTT, unless its echo was sent during an outage. WireGuard
+// queues those until it has a session, so they measure the outage and not the path.
+func (s *linkState) sample(sent, now time.Time, rtt time.Duration) {
+	if s.estimate.mean != 0 && s.silent(now) {
+		s.resumed = now
+	}
+	if s.lastReply = now; !sent.Before(s.resumed) {
+		s.rtt = rtt
+		s.estimate.add(rtt)
+	}
 }
 
 // recordAlive records a reply that is no sample of the RTT or loss.

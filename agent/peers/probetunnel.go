@@ -59,10 +59,13 @@ func (l *linkProbe) echoes(
 		return checkResult{err: errors.New("the VXLAN ports differ"), cause: mismatch}
 	}
 	var t checkResult
-	for try := range tunnelAttempts {
+	// ask waits longer after a probe was queued through an outage. Fewer attempts then
+	// leave time to find the cause.
+	timeout, began := l.packetTimeout(checkTimeout/tunnelAttempts), time.Now()
+	for try := 0; try == 0 || try < tunnelAttempts && time.Since(began) < tunnelAttempts*timeout; try++ {
 		n := nodes[try%len(nodes)]
 		t = checkResult{target: l.cfg.Ports.Target(n)}
-		rtt, err := ask(ctx, n, l.packetTimeout(checkTimeout/tunnelAttempts))
+		rtt, err := ask(ctx, n, timeout)
 		if err == nil {
 			t.detail = fmt.Sprintf("%s replied in %s", n.NodeName(), rtt.Round(10*time.Microsecond))
 			return t

@@ -210,6 +210,8 @@ func (m *mesh) troubleshoot(cluster, peer string) (verdict string) {
 		}
 		if ev.Check == nil {
 			verdict = ev.Verdict
+		} else if ev.Check.Outcome == "failed" {
+			m.Logf("%+v", *ev.Check)
 		}
 	}
 	promiseWithin(m.T, "a verdict of troubleshoot", time.Since(began), 10*time.Second)
