@@ -72,6 +72,7 @@ clusters: [{name: east, cluster: {server: "https://127.0.0.1:6443"}}]
 `)
 	m.configureUnhealthy("east", func(c *agent.Config) {
 		c.Kubernetes.Kubeconfig = kubeconfig
+		c.NodeCredentials = agent.NodeCredentialsConfig{} // It has the defaults for Linux hosts.
 		c.Cluster.Chained, c.Encryption.Mode = true, identity.EncryptInterCluster
 	})
 	succeeds := func(command string) {
