@@ -75,9 +75,13 @@ func (r *runner) run(ctx context.Context, s step) error {
 		return command(ctx, "go", "tool", "task", s.task).Run()
 	}
 	events := filepath.Join(r.results, strings.Join(words.FindAllString(s.name, 8), "-")+".json")
+	timeout := "-timeout=1h"
+	if s.area != "" {
+		timeout = "-timeout=4h" // install starts dozens of Kubernetes test-beds in sequence
+	}
 	// The lint task runs vet.
 	args := []string{
-		"--format=pkgname", "--hide-summary=skipped", "--jsonfile", events, "--", "-vet=off", "-timeout=60m",
+		"--format=pkgname", "--hide-summary=skipped", "--jsonfile", events, "--", "-vet=off", timeout,
 	}
 	if !s.cached || os.Getenv("NOCACHE") != "" {
 		args = append(args, "-count=1")
