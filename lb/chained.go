@@ -35,7 +35,8 @@ func (v ServiceView) hasUse(role Use) bool {
 func (v ServiceView) proxies() bool { return !v.GlobalOnly || v.GlobalL7 }
 
 // olderNodes is the reason why it may not.
-const olderNodes = "in chained mode the proxy needs all of this cluster's nodes to run this release: finish the upgrade"
+const olderNodes = "in chained mode the proxy needs all of this cluster's nodes to run 0.4.0 or later: " +
+	"finish the upgrade"
 
 // publishes reports whether this node serves a port of the local declaration at
 // its node port and external IPs.

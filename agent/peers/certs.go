@@ -228,8 +228,8 @@ func revocationProblem(p peering.Peer, now time.Time) string {
 	case p.Exposed.IsZero():
 		return ""
 	case p.Access == peering.AccessFull:
-		return fmt.Sprintf("peer %[1]s: a revoked node keeps its access, because %[1]s runs an older release: "+
-			"upgrade %[1]s, or disconnect and reconnect it", p.Name())
+		return fmt.Sprintf("peer %[1]s: a revoked node keeps its access, because %[1]s runs a version "+
+			"before 0.3.0: upgrade %[1]s, or disconnect and reconnect it", p.Name())
 	case now.Sub(p.Exposed) < certReplaceGrace:
 		return ""
 	}

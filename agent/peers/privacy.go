@@ -42,7 +42,7 @@ func (p *Peers) sealingWarning(peer string) string {
 	for row := range t.Nodes.Prefix(read, t.Nodes.ByKey(peer+"/")) {
 		if !row.Object.Scopes {
 			return fmt.Sprintf("cluster %s learns of no new pods or backends while this cluster's etcd is down, "+
-				"because an export scope seals them in gossip and its node %s runs an older release: upgrade it",
+				"because an export scope seals them in gossip and its node %s runs a version before 0.4.0: upgrade it",
 				peer, row.Object.Name)
 		}
 	}

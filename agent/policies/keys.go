@@ -59,7 +59,7 @@ func addKeyStatus(s *api.PolicyStatus, node string, keys *inspection.Status) {
 		keys = &inspection.Status{Problems: map[string]string{}}
 		for _, one := range s.Policies {
 			if one.NeedsKeys {
-				keys.Problems[one.Key()] = "the agent's release does not support TLS inspection: upgrade it"
+				keys.Problems[one.Key()] = "TLS inspection needs 0.3.0 or later: upgrade the agent"
 			}
 		}
 	}

@@ -16,7 +16,7 @@ func TestKeysCondition(t *testing.T) {
 		"Available: every node":                       {},
 		"Pending: node b has not received Secret a/b": {Waiting: about("Secret a/b")},
 		"Unavailable: Secret a/b: gone (on node b)":   {Problems: about("Secret a/b: gone")},
-		"Unavailable: the agent's release":            nil,
+		"Unavailable: TLS inspection needs":           nil,
 	} {
 		s := api.PolicyStatus{Policies: []api.Policy{{Ref: ref, NeedsKeys: true}, {}}}
 		addKeyStatus(&s, "a", new(inspection.Status))

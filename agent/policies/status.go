@@ -133,7 +133,7 @@ func (p *Policies) statusOf(ctx context.Context, now *snapshot) (api.PolicyStatu
 			s.Waiting = append(s.Waiting, "node "+n.Name+" has different policies")
 		default:
 			s.Waiting = append(s.Waiting,
-				"node "+n.Name+" has no policies: its agent is starting, or its release does not support them")
+				"node "+n.Name+" has no policies: its agent is starting, or runs 0.1.0")
 		}
 	}
 	return s, err

@@ -188,7 +188,7 @@ func (b *Deriver) syncUDPGateway(txn statedb.WriteTxn, id routing.ID) error {
 	}
 	if used != nil && !b.tunnelsInCluster() {
 		b.recordRejection(name, b.node.Cluster, fmt.Sprintf("UDP listeners of %s", id),
-			"in chained mode they need all of this cluster's nodes to run this release: finish the upgrade")
+			"in chained mode they need all of this cluster's nodes to run 0.4.0 or later: finish the upgrade")
 	}
 	return b.replaceTargets(txn, name, targets)
 }

@@ -142,8 +142,8 @@ func (r *tunnelRules) encrypts(n identity.Node) bool {
 func (r *tunnelRules) closedReason(n identity.Node, encrypted bool) string {
 	switch {
 	case r.self.Numbered() && !n.Numbered() && !n.AcceptsNumbered:
-		return fmt.Sprintf("node %s runs a release that cannot reach nodes without a pod CIDR: upgrade Causeway on it",
-			n.NodeName())
+		return fmt.Sprintf("node %s runs a version before 0.3.0, which cannot reach nodes without a pod CIDR: "+
+			"upgrade Causeway on it", n.NodeName())
 	case (!encrypted || n.Path.Indirect()) && n.Address.Is4() != r.self.Address.Is4():
 		return fmt.Sprintf(
 			"node %s has address %s and this node has %s: node.address must be in the same IP family on all nodes",

@@ -130,7 +130,7 @@ func (p *addressPlan) allocate(
 ) (netip.Prefix, error) {
 	if pods && !slices.Contains(of.Capabilities, identity.CapabilityAliases) {
 		return netip.Prefix{}, fmt.Errorf("pod CIDR %s of cluster %s overlaps another cluster's, "+
-			"and its agents are too old to support aliases: upgrade Causeway in %[2]s",
+			"and it has agents of 0.1.0, which do not support aliases: upgrade Causeway in %[2]s",
 			real, of.Name)
 	}
 	local := p.free(real, taken)

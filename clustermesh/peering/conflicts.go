@@ -288,7 +288,7 @@ func rangeConflicts(joiner, issuer side) (all []string) {
 				for _, y := range ranges(b) {
 					if x.prefix.Overlaps(y.prefix) {
 						all = append(all, fmt.Sprintf("%s %s of %s and %s %s of %s overlap, "+
-							"and the agents of %s are too old to give ranges local names: update Causeway there",
+							"and %s has agents of 0.1.0, which do not support aliases: upgrade Causeway there",
 							x.kind, x.prefix, a.Name, y.kind, y.prefix, b.Name, old.Name))
 					}
 				}
@@ -321,7 +321,8 @@ func capabilityConflicts(joiner, issuer side) (all []string) {
 			case slices.Contains(has.info.Capabilities, capability):
 			case capability == identity.CapabilityRouteByAddress:
 				all = append(all, fmt.Sprintf("the nodes of cluster %s have no pod CIDRs, and some or all nodes of "+
-					"cluster %s run a release that cannot reach such nodes: upgrade Causeway on all nodes of %[2]s",
+					"cluster %s run a version before 0.3.0, which cannot reach such nodes: "+
+					"upgrade Causeway on all nodes of %[2]s",
 					needs.info.Name, has.info.Name))
 			default:
 				all = append(all, fmt.Sprintf(

@@ -151,8 +151,8 @@ func peerResult(peer string, err error) CutOffResult {
 	case err == nil:
 		r.Detail = "replaced this cluster's user and certificate"
 	case errors.Is(err, errOlderPeer):
-		r.Detail = fmt.Sprintf("the node keeps its access, because %[1]s runs an older release: upgrade %[1]s, "+
-			"or disconnect and reconnect it", peer)
+		r.Detail = fmt.Sprintf("the node keeps its access, because %[1]s runs a version before 0.3.0: "+
+			"upgrade %[1]s, or disconnect and reconnect it", peer)
 	default:
 		r.Detail = fmt.Sprintf("the node keeps its access until a retry succeeds: %s", err)
 	}

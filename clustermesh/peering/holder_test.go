@@ -204,7 +204,7 @@ func TestCutOffIsRetriedUntilThePeerCanTakePart(t *testing.T) {
 	east := migrate(shared)
 	testenv.Eventually(t, "the old peer is noticed", func() bool { return east.peer("west").Access == AccessFull })
 	stolen, oldKeys := east.peer("west"), east.storedKeys()
-	for _, want := range []string{"older release", "cannot be reached"} {
+	for _, want := range []string{"before 0.3.0", "cannot be reached"} {
 		for _, r := range mustGet[[]CutOffResult](t)(east.holder.CutOff(t.Context())) {
 			if r.Done || !strings.Contains(r.Detail, want) {
 				t.Errorf("got %+v, want %q", r, want)

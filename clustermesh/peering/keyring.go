@@ -182,8 +182,8 @@ func (u *ringUpdater) sendRing(ctx context.Context, p Peer, req *KeyringRequest)
 	case errors.Is(err, ErrLeft):
 		return nil
 	case codeOf(err) == codes.Unimplemented:
-		return fmt.Errorf("cluster %s runs an older release, which gets keys only by gossip: upgrade or disconnect it",
-			p.Name())
+		return fmt.Errorf("cluster %s runs a version before 0.3.0, which gets keys only by gossip: "+
+			"upgrade or disconnect it", p.Name())
 	}
 	return err
 }

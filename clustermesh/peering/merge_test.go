@@ -80,7 +80,7 @@ func (w *meshWorld) add(name string, id identity.ClusterID, options ...func(*mes
 	return m
 }
 
-// addOlder adds a cluster with the services and capabilities of release f73770f6.
+// addOlder adds a cluster with the services and capabilities of release 0.3.0.
 func (w *meshWorld) addOlder(name string, id identity.ClusterID) (m *meshCluster) {
 	c := newCluster(w.t, name, id, func(c *cluster) {
 		m = w.configure(c)

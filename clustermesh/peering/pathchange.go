@@ -203,8 +203,9 @@ func changeObstacles(own, peer side, from, to PathChoice) []string {
 }
 
 func tooOldToChange(cluster string) string {
-	return fmt.Sprintf("cluster %s runs a release that cannot change the path of a connection: upgrade Causeway "+
-		"on all of its nodes and its CA holder, or disconnect and connect again with the new path", cluster)
+	return fmt.Sprintf("cluster %s runs a version before 0.4.0, which cannot change the path of a connection: "+
+		"upgrade Causeway on all of its nodes and its CA holder, or disconnect and connect again with the new path",
+		cluster)
 }
 
 // movesNodes reports whether each cluster knows the other's nodes by different

@@ -281,7 +281,7 @@ func tokenAdvice(own side, t Token) string {
 		return fmt.Sprintf("allow TCP, and if possible UDP, from this cluster to %s", strings.Join(t.Transit, " or "))
 	case len(own.exposure.Transit) > 0:
 		return fmt.Sprintf("cluster %s exposes no transit port, but this cluster does: create the token here, in %s, "+
-			"and run connect in %[1]s, whose release must support transit nodes",
+			"and run connect in %[1]s, which needs 0.3.0 or later",
 			t.Cluster, own.info.Name)
 	}
 	return "if the clusters' nodes cannot reach each other, one cluster needs a transit port: " + howToExpose +

@@ -32,7 +32,7 @@ func (c *peerClient) requestPolicy(ctx context.Context, peer Peer, question []by
 		return err
 	})
 	if older {
-		err = fmt.Errorf("cluster %s runs a release without policy support: %w", peer.Name(), errors.ErrUnsupported)
+		err = fmt.Errorf("cluster %s runs 0.1.0, which has no policy support: %w", peer.Name(), errors.ErrUnsupported)
 	}
 	return answer, err
 }

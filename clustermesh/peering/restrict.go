@@ -26,8 +26,8 @@ const (
 
 // FullAccessWarning explains AccessFull.
 func FullAccessWarning(peer string) string {
-	return fmt.Sprintf("%[1]s runs an older release that cannot restrict this cluster's nodes: root on any node, "+
-		"even a revoked one, can read %[1]s's exports, "+
+	return fmt.Sprintf("%[1]s runs a version before 0.3.0, which cannot restrict this cluster's nodes: "+
+		"root on any node, even a revoked one, can read %[1]s's exports, "+
 		"disconnect it and introduce clusters to it; upgrade %[1]s", peer)
 }
 
@@ -116,7 +116,7 @@ func (r *recordStore) replaceUser(ctx context.Context, p storedPeer, request []b
 const restrictTimeout = 6 * time.Second
 
 // errOlderPeer means that a peer's release lacks the service Control.
-var errOlderPeer = errors.New("it runs an older release")
+var errOlderPeer = errors.New("it runs a version before 0.3.0")
 
 // restrict asks a peer to limit this cluster's certificate to reading, and to
 // replace it if a revoked node knows it. The caller holds upkeepKey.

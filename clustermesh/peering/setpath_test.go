@@ -123,7 +123,7 @@ func TestSetPathRejects(t *testing.T) {
 	_, err := west.connect(east.token(TokenOptions{}), ConnectOptions{Path: ChooseTransitTCP})
 	wantError(t, err, "already connected", "clustermesh peers set-path east transit-tcp")
 	defer east.downgrade()()
-	wantError(t, west.setPath(east, ChooseTransit), "cluster east runs a release that cannot change the path")
+	wantError(t, west.setPath(east, ChooseTransit), "cluster east runs a version before 0.4.0")
 	wantSettled(t, east, west, ChooseDirect)
 }
 

@@ -85,7 +85,7 @@ func (r *recordStore) checkNodesEnforce(ctx context.Context, s scope.Scope) erro
 		}
 	}
 	if len(older) > 0 {
-		return fmt.Errorf("%w: these nodes run a release without scopes: %.300s: upgrade them first",
+		return fmt.Errorf("%w: these nodes run a version before 0.4.0: %.300s: upgrade them first",
 			ErrScopeUnsupported, strings.Join(older, ", "))
 	}
 	return nil
@@ -106,7 +106,7 @@ func (r *recordStore) checkEtcdEnforces(ctx context.Context, s scope.Scope) erro
 			err = checker.CheckFilter(ctx)
 		}
 		if errors.Is(err, kvstore.ErrNoFilter) {
-			return fmt.Errorf("%w: %w: limiting exports needs clustermesh kvstore of this release, "+
+			return fmt.Errorf("%w: %w: limiting exports needs clustermesh kvstore of 0.4.0 or later, "+
 				"and does not work with an external etcd", ErrScopeUnsupported, err)
 		}
 		return err

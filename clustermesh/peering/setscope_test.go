@@ -95,7 +95,7 @@ func TestScopesThatCannotBeEnforcedAreRejected(t *testing.T) {
 	}
 }
 
-// Release f73770f6 accepts only its three states, and tokens with a secret.
+// Release 0.3.0 accepts only its three states, and tokens with a secret.
 func TestOlderReleasesRejectScopedRecords(t *testing.T) {
 	t.Parallel()
 	east, west := newCluster(t, "east", 1), newCluster(t, "west", 2)

@@ -213,7 +213,7 @@ func (cn connector) showJoin(
 	case err != nil && bounded.Err() != nil:
 		return fmt.Errorf("not connected within %s, while %s; %s", duration(timeout), v.doing(), v.aftermath())
 	case err != nil && strings.Contains(err.Error(), `unknown field "path"`):
-		return errors.New("this cluster's release does not support --path: upgrade it, or omit the flag")
+		return errors.New("--path needs 0.3.0 or later: upgrade this cluster, or omit the flag")
 	case err != nil:
 		return v.hidden(explainOldVia(scopeUnsupported(err)))
 	case v.last.NoPath:

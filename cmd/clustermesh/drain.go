@@ -23,7 +23,7 @@ drain persists across agent restarts until you undo it.
 
 With --cluster, move the whole cluster's share of all global Services to the other
 clusters instead. NAME must be the cluster that the command connects to. Its own clients
-move too, and its other Services are not affected. Peers that run an older release ignore
+move too, and its other Services are not affected. Peers before version 0.3.0 ignore
 a cluster drain; the command lists them.
 
 If all of a Service's backends are drained or down, they stay in use.
@@ -87,7 +87,7 @@ func (e *env) printClusterDrain(r *api.ClusterDrainResult) {
 			fmt.Fprintf(e.err, "warning: %s keeps serving Services that have no ready backend elsewhere: %s\n", name, printable(strings.Join(r.Remaining, ", ")))
 		}
 		for _, peer := range r.OlderPeers {
-			fmt.Fprintf(e.err, "warning: peer %s runs an older release and keeps sending connections to %s: upgrade it, or drain each node of %s\n", printable(peer), name, name)
+			fmt.Fprintf(e.err, "warning: peer %s runs a version before 0.3.0 and keeps sending connections to %s: upgrade it, or drain each node of %s\n", printable(peer), name, name)
 		}
 	case r.Changed:
 		fmt.Fprintf(e.out, "cluster %s is back in service for its %d global Services\n", name, r.Services)

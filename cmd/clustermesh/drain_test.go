@@ -15,7 +15,7 @@ func TestClusterDrain(t *testing.T) {
 	}
 	got := cli(t, nil, "drain", "--cluster", "east", "--socket", a.socket)
 	if got.code != exitOK || !strings.Contains(got.out, "2 of its 3 global Services") ||
-		!strings.Contains(got.err, "no ready backend elsewhere: web/db") || !strings.Contains(got.err, "peer north runs an older release") {
+		!strings.Contains(got.err, "no ready backend elsewhere: web/db") || !strings.Contains(got.err, "peer north runs a version before 0.3.0") {
 		t.Errorf("drain: %+v", got)
 	}
 	if got := cli(t, nil, "drain", "--undo", "--cluster", "east", "--socket", a.socket); got.code != exitOK || !strings.Contains(got.out, "back in service") || got.err != "" {

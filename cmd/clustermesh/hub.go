@@ -78,7 +78,7 @@ func (e *env) setRelay(allow bool, done string) func(*cobra.Command, []string) e
 			case rejected == nil:
 				return err
 			case rejected.Status == http.StatusNotFound || rejected.Status == http.StatusMethodNotAllowed:
-				return errors.New("this cluster's release cannot be a hub: upgrade it")
+				return errors.New("this cluster cannot be a hub: upgrade it to 0.4.0 or later")
 			default:
 				failures = append(failures, err)
 			}
@@ -113,7 +113,7 @@ also shows what that node has relayed since its transit process started.`,
 // explainOldVia replaces the error of an agent or CA holder that does not know --via.
 func explainOldVia(err error) error {
 	if err != nil && strings.Contains(err.Error(), `unknown field "via"`) {
-		return errors.New("this cluster's release cannot connect through a hub: upgrade it")
+		return errors.New("this cluster cannot connect through a hub: upgrade it to 0.4.0 or later")
 	}
 	return err
 }

@@ -25,7 +25,7 @@ func (i *installFlags) checkCanMigrate(ctx context.Context) error {
 	case err != nil:
 		return fmt.Errorf("check whether the agents can migrate: %w; --check=false proceeds anyway", err)
 	case status.Credentials.User == "":
-		return errors.New("the installed image " + printable(i.had) + " does not support per-node credentials: pass a newer one with --image")
+		return errors.New("the installed image " + printable(i.had) + " does not support per-node credentials: pass one of 0.3.0 or later with --image")
 	}
 	return nil
 }

@@ -49,7 +49,7 @@ func scopeFlags(cmd *cobra.Command, s *scope.Scope) {
 // scopeUnsupported explains the error of an agent that predates scopes.
 func scopeUnsupported(err error) error {
 	if err != nil && strings.Contains(err.Error(), `unknown field "scope"`) {
-		return errors.New("this cluster's release does not support --export and --import: upgrade it")
+		return errors.New("this cluster does not support --export and --import: upgrade it to 0.4.0 or later")
 	}
 	return err
 }
@@ -95,7 +95,7 @@ Exit codes:
 			rejected, _ := errors.AsType[*api.Error](err)
 			switch {
 			case errors.Is(err, api.ErrNotFound), rejected != nil && rejected.Status == http.StatusMethodNotAllowed:
-				return errors.New("this cluster's release does not support scopes: upgrade it")
+				return errors.New("this cluster does not support scopes: upgrade it to 0.4.0 or later")
 			case err != nil:
 				return err
 			case f != formatTable:

@@ -109,7 +109,7 @@ func (cn connector) setPath(ctx context.Context, c *api.Client, peer string, req
 	case ctx.Err() != nil:
 		return &exitError{exitInterrupted, errors.New("interrupted; " + outcome)}
 	case status == http.StatusNotFound || status == http.StatusMethodNotAllowed:
-		return errors.New("this cluster's release cannot change the path of a connection: upgrade it, " +
+		return errors.New("this cluster cannot change the path of a connection: upgrade it to 0.4.0 or later, " +
 			"or disconnect and connect again with --path")
 	case err != nil && v.last.Stage == "":
 		return err

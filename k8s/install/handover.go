@@ -32,8 +32,8 @@ func (c *Cluster) Stored(ctx context.Context, namespace string) (*Options, error
 	if err != nil {
 		return nil, err
 	} else if stored == nil {
-		return nil, fmt.Errorf("the Helm release in the namespace %s has an earlier chart, which stores no options: "+
-			"run helm upgrade first", namespace)
+		return nil, fmt.Errorf("the Helm release in the namespace %s has a chart before 0.4.0, "+
+			"which stores no options: run helm upgrade first", namespace)
 	}
 	o = &Options{}
 	return o, yaml.UnmarshalStrict([]byte(stored.Data[optionsKey]), o) // Installed has parsed it.

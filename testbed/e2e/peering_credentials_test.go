@@ -144,7 +144,7 @@ func TestReleasedPeersOfNodeCredentials(t *testing.T) {
 			m.command("east/node1", "clustermesh", "disconnect", "west")
 			m.connect("west", "east")
 			m.wantConnected("west", "east")
-			if out := m.command("east/node1", "clustermesh", "peers"); !strings.Contains(out, "older release") {
+			if out := m.command("east/node1", "clustermesh", "peers"); !strings.Contains(out, "before 0.3.0") {
 				t.Errorf("peers does not warn:\n%s", out)
 			}
 			stolen := m.copyOfPeer("west", "east")

@@ -292,7 +292,7 @@ func TestReleasedPeerBesideSameRanges(t *testing.T) {
 	m.startReleased("north", "node1")
 	m.connect("east", "north")
 	said, _ := m.join("east", "west")
-	m.wantSaid(said, "connected with east, but not with north", "the agents of north are too old to give ranges local names: update Causeway there")
+	m.wantSaid(said, "connected with east, but not with north", "north has agents of 0.1.0, which do not support aliases: upgrade Causeway there")
 	m.allTalk(east, west)
 	m.allTalk(east, north)
 }

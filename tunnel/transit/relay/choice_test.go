@@ -264,7 +264,7 @@ func TestReachesKeepTheirMeaningForOlderNodes(t *testing.T) {
 	if got := parseReaches(b)[7]; got != want {
 		t.Errorf("got %+v, want %+v", got, want)
 	}
-	// Release f73770f6 keeps a peer's last entry, in which TCP is 1.
+	// Release 0.3.0 keeps a peer's last entry, in which TCP is 1.
 	if last := string(b[len(b)-reachSize:]); len(b)%reachSize != 0 || last != "\x07\x01\x03\x20" {
 		t.Errorf("the entries are %x", b)
 	}

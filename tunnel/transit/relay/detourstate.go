@@ -59,7 +59,7 @@ func (s detourState) explain(from, via, to string) string {
 		return fmt.Sprintf("no link to the hub %s works, so nothing is known about %s: "+
 			"run clustermesh troubleshoot %[1]s", via, to)
 	case detourHubTooOld:
-		return fmt.Sprintf("the hub %s runs a release that cannot relay between its peers: upgrade Causeway there", via)
+		return fmt.Sprintf("the hub %s runs 0.3.0, which cannot relay between its peers: upgrade Causeway there", via)
 	case detourDenied:
 		return fmt.Sprintf("the hub %s does not relay for %s: run in %[1]s: clustermesh hub allow %[2]s", via, from)
 	case detourNotRelayed:

@@ -28,11 +28,11 @@ const (
 	reachSize = 4
 	rttUnit   = 100 * time.Microsecond
 	// qualityFlag marks an entry with a verdict and a loss instead. It precedes
-	// the peer's main entry, which replaces it in release f73770f6.
+	// the peer's main entry, which replaces it in release 0.3.0.
 	qualityFlag = 0x80
 )
 
-// encodedClasses has the classes in the order of their numbers. Release f73770f6
+// encodedClasses has the classes in the order of their numbers. Release 0.3.0
 // takes the last for classUDP.
 var encodedClasses = []class{classDown, classTCP, classUDP, classAvoidedUDP}
 

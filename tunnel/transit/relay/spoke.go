@@ -145,7 +145,7 @@ func (p *peer) relayStream(ctx context.Context, stream net.Conn, request wire.Re
 	h.splice(ctx, stream, func(ctx context.Context) (net.Conn, error) {
 		switch links, older := to.peer.relayLinks(); {
 		case older:
-			return nil, fmt.Errorf("cluster %s runs a release that cannot be reached through a hub: "+
+			return nil, fmt.Errorf("cluster %s runs 0.3.0, which cannot be reached through a hub: "+
 				"upgrade Causeway there", to.peer.cluster)
 		case len(links) == 0:
 			return nil, errors.New(detourPeerDown.explain(p.cluster, h.self.Cluster, to.peer.cluster))

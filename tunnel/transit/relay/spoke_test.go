@@ -220,7 +220,7 @@ func TestHubFailuresAreToldApart(t *testing.T) {
 	s.awaitTraffic(t)
 }
 
-// linkAsOlderRelease opens a control link whose greeting is that of release f73770f6.
+// linkAsOlderRelease opens a control link whose greeting is that of release 0.3.0.
 func linkAsOlderRelease(t *testing.T, from string, id uint8, to *cluster, spoke bool) {
 	key := secret()
 	to.peers[&cluster{name: from}] = &transit.Peer{Cluster: from, ID: id, Keys: [][]byte{key}, Spoke: spoke}
@@ -251,7 +251,7 @@ func TestHubsRejectOlderReleases(t *testing.T) {
 	join(west, east, east.nodes[0].exposed().String())
 	east.peers[west].Spoke = true
 	linkAsOlderRelease(t, "north", 3, east, true)
-	west.nodes[0].awaitRejection(northAsGuest, "cluster north runs a release that cannot be reached through a hub")
+	west.nodes[0].awaitRejection(northAsGuest, "cluster north runs 0.3.0, which cannot be reached through a hub")
 	east.nodes[0].awaitRejection(transit.Target{Cluster: "north", Service: transit.Onward, Address: "south"},
-		"the hub north runs a release that cannot relay")
+		"the hub north runs 0.3.0, which cannot relay")
 }

@@ -91,7 +91,7 @@ func (k *Keeper) Bypasses() (problems []string) {
 		report(all, "for the connections that were open before it: "+resetErr.Error())
 	}
 	if older := k.olderNodes(read); len(older) > 0 {
-		report(all, "on the nodes of an earlier release ("+some(older)+"): finish the upgrade")
+		report(all, "on the nodes of a version before 0.4.0 ("+some(older)+"): finish the upgrade")
 	}
 	return problems
 }

@@ -131,12 +131,12 @@ func TestStatusNamesClosedPortsAndBypasses(t *testing.T) {
 
 		n = start(t, true, errors.New("no module"))
 		tabletest.Put(t, n.tables, n.tables.Nodes, identity.Node{Cluster: "east", Name: "old"})
-		expect(n.Bypasses(), "node ports that Cilium serves", "no module", "earlier release (old)")
+		expect(n.Bypasses(), "node ports that Cilium serves", "no module", "before 0.4.0 (old)")
 		n.with(func() { n.err = nil })
 		for row := range n.tables.Frontends.All(n.tables.DB.ReadTxn()) {
 			row.Answer(&table.Status{Kind: table.Done})
 		}
 		time.Sleep(minute)
-		expect(n.Bypasses(), "Cilium", "earlier release")
+		expect(n.Bypasses(), "Cilium", "before 0.4.0")
 	})
 }

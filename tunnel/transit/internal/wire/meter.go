@@ -5,7 +5,7 @@ import (
 	"math"
 )
 
-// The bodies of probes on a link, after their token. Release f73770f6 sends only
+// The bodies of probes on a link, after their token. Release 0.3.0 sends only
 // the first byte of a ping's body and none of a pong's, and ignores the rest.
 
 // Counts are the totals of one direction of a link. They wrap around.

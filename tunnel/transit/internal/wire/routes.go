@@ -6,7 +6,7 @@ import (
 )
 
 // A cluster asks its hub about the clusters behind it with Reach frames on a
-// link. Release f73770f6 ignores them. The payload is one byte of flags and a
+// link. Release 0.3.0 ignores them. The payload is one byte of flags and a
 // list. Clusters are named by [IDOf], because their IDs need not be the same
 // everywhere.
 
