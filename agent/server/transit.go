@@ -18,8 +18,7 @@ var (
 		"1 if pod traffic to a transit peer uses this transport. Both are 0 while no link works.",
 		"cluster", "transport")
 	metricTransitReason = describe("transit_transport_reason",
-		"1 for why a transit peer has its transport: "+
-			"preferred, forced, udp-down, udp-loss, udp-policed, tcp-down or hub.",
+		"1 for why a peer has its transport: preferred, forced, udp-down, udp-loss, udp-policed, tcp-down or hub.",
 		"cluster", "reason")
 	metricTransitLoss = describe("transit_udp_loss_ratio",
 		"Fraction of packets lost over UDP to or from a transit peer. While UDP is avoided, that of its last test.",
