@@ -18,7 +18,7 @@ var tokenText = regexp.MustCompile(`\bcm[0-9]+\.[A-Za-z0-9_=+/.-]{16,}`)
 func hideTokens(s string) string { return tokenText.ReplaceAllString(s, "(a token)") }
 
 func newTokenCommand(e *env) *cobra.Command {
-	return family("token", "Manage join tokens", `  clustermesh token create
+	return family("token", "Manage peering tokens", `  clustermesh token create
   clustermesh token list
   clustermesh token delete ejkcwktfykopk`,
 		newTokenCreateCommand(e), newTokenListCommand(e), newTokenDeleteCommand(e))
@@ -32,7 +32,7 @@ func newTokenCreateCommand(e *env) *cobra.Command {
 	f := formatTable
 	cmd := &cobra.Command{
 		Use:   "create",
-		Short: "Create a single-use join token",
+		Short: "Create a single-use peering token",
 		Long: `Create a single-use token with which another cluster can connect to this one. Only the
 token is written to stdout.
 
