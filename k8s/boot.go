@@ -28,7 +28,8 @@ const (
 	AnnotationBootNamespaces = "causeway.io/boot-namespaces"
 	// annotationShared, on sharedService, is "true" while the cluster enforces a
 	// policy of another cluster. Such policies cannot be read without etcd.
-	annotationShared = "causeway.io/shared-policies"
+	// Agents reject unknown annotations of a Service under causeway.io/ itself.
+	annotationShared = "state.causeway.io/shared-policies"
 	sharedService    = "causeway-peering"
 
 	ownNamespaceFile = "/var/run/secrets/kubernetes.io/serviceaccount/namespace"
