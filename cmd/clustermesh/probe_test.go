@@ -10,17 +10,19 @@ import (
 	"os"
 	"os/exec"
 	"path/filepath"
+	"regexp"
 	"strings"
 	"sync/atomic"
 	"testing"
 
 	"causeway/agent/api"
+	"causeway/k8s/install"
 )
 
 // runProbe runs this test binary as the kubelet runs the real one.
 func runProbe(t *testing.T, socket string, args ...string) (output string, ok bool) {
 	t.Helper()
-	cmd := exec.CommandContext(t.Context(), os.Args[0], append([]string{"probe"}, args...)...)
+	cmd := exec.CommandContext(t.Context(), os.Args[0], args...)
 	cmd.Env = append(os.Environ(), "CAUSEWAY_SOCKET="+socket, "GODEBUG=inittrace=1")
 	out, err := cmd.CombinedOutput()
 	for _, heavy := range []string{"init k8s.io/api", "init github.com/envoyproxy", "init go.etcd.io/etcd/api"} {
@@ -44,7 +46,7 @@ func listenUnix(t *testing.T, socket string) net.Listener {
 
 func TestAgentProbe(t *testing.T) {
 	socket := filepath.Join(t.TempDir(), "s")
-	if said, ok := runProbe(t, socket, "agent"); ok || !strings.Contains(said, "does not respond at "+socket) {
+	if said, ok := runProbe(t, socket, "probe", "agent"); ok || !strings.Contains(said, "does not respond at "+socket) {
 		t.Errorf("without an agent: %q", said)
 	}
 	var works atomic.Bool
@@ -56,11 +58,11 @@ func TestAgentProbe(t *testing.T) {
 	})}
 	go server.Serve(listenUnix(t, socket))
 	defer server.Close()
-	if said, ok := runProbe(t, socket, "agent"); ok || said != "the agent has failed: no BTF" {
+	if said, ok := runProbe(t, socket, "probe", "agent"); ok || said != "the agent has failed: no BTF" {
 		t.Errorf("with a failed agent: %q", said)
 	}
 	works.Store(true)
-	if said, ok := runProbe(t, socket, "agent"); !ok {
+	if said, ok := runProbe(t, socket, "probe", "agent"); !ok {
 		t.Errorf("with a working agent: %q", said)
 	}
 }
@@ -75,8 +77,33 @@ func TestControllerProbe(t *testing.T) {
 				conn.Close()
 			}
 		}()
-		if said, ok := runProbe(t, "", "controller", socket); ok != (want == "") || said != want {
+		if said, ok := runProbe(t, "", "probe", "controller", socket); ok != (want == "") || said != want {
 			t.Errorf("after %q: %q, success %t", response, said, ok)
+		}
+	}
+}
+
+// The installed probes are cheap here, and ordinary commands to the image of 0.3.0.
+func TestInstalledProbes(t *testing.T) {
+	o := install.Options{ClusterName: "east"}
+	o.SetDefaults()
+	objects, err := install.Objects(o)
+	if err != nil {
+		t.Fatal(err)
+	}
+	text, err := json.Marshal(objects)
+	probes := regexp.MustCompile(`"readinessProbe":\{"exec":\{"command":\["/clustermesh","(.*?)"]`).FindAllSubmatch(text, -1)
+	if err != nil || len(probes) != 2 {
+		t.Fatalf("%d probes, want the agent's and the controller's: %v", len(probes), err)
+	}
+	for _, probe := range probes {
+		args := strings.Split(string(probe[1]), `","`)
+		if said, ok := runProbe(t, filepath.Join(t.TempDir(), "s"), args...); ok || said == "" {
+			t.Errorf("%q without a server: %q", args, said)
+		}
+		root, _ := newRootCommand(&env{})
+		if cmd, flags, err := root.Find(args); err != nil || cmd.ParseFlags(flags) != nil {
+			t.Errorf("%q is no command", args)
 		}
 	}
 }

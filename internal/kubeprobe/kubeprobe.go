@@ -1,7 +1,10 @@
 // Package kubeprobe runs the kubelet's exec probes, as "clustermesh probe agent" and
 // "clustermesh probe controller SOCKET". It exits with 0, or prints a reason.
 //
-// It does so while the program is being initialized. The other packages take
+// Pod specs spell them as commands that the images of every version have, because a
+// rollback changes only the image.
+//
+// It runs them while the program is being initialized. The other packages take
 // about 20 times as much CPU to initialize, which a busy node cannot spare every few
 // seconds: the probes time out, and their retries keep the node busy. Go
 // initializes this package early because of its name and its few imports. It must
@@ -26,13 +29,21 @@ const (
 	controllerReady = "ready"
 )
 
+const (
+	// portableAgentProbe ends in arguments without effect, which tell it from a user's command.
+	portableAgentProbe = "node list --output=json --node= --"
+	healthFlag         = "--health-socket="
+)
+
 func init() {
 	var err error
 	switch args := os.Args[min(1, len(os.Args)):]; {
-	case len(args) == 2 && args[0] == "probe" && args[1] == "agent":
+	case len(args) == 2 && args[0] == "probe" && args[1] == "agent", strings.Join(args, " ") == portableAgentProbe:
 		err = probeAgent(cmp.Or(os.Getenv("CAUSEWAY_SOCKET"), agentSocket))
 	case len(args) == 3 && args[0] == "probe" && args[1] == "controller":
 		err = probeController(args[2])
+	case len(args) == 3 && args[0] == "controller" && args[1] == "ready" && strings.HasPrefix(args[2], healthFlag):
+		err = probeController(args[2][len(healthFlag):])
 	default:
 		return
 	}

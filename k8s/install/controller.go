@@ -116,7 +116,7 @@ func (v values) controller() *appsv1.Deployment {
 	}
 	c.ReadinessProbe = &corev1.Probe{
 		ProbeHandler: corev1.ProbeHandler{
-			Exec: &corev1.ExecAction{Command: []string{Program, "probe", "controller", healthSocket}},
+			Exec: &corev1.ExecAction{Command: []string{Program, "controller", "ready", healthFlag}},
 		},
 		PeriodSeconds: 10, TimeoutSeconds: 10,
 	}

@@ -114,7 +114,9 @@ func (v values) agent() *appsv1.DaemonSet {
 	}
 	volumes, mounts = append(volumes, v.flowVolumes...), append(mounts, v.flowMounts...)
 	volumes, mounts = v.withNodeToken(volumes, mounts)
-	alive := corev1.ProbeHandler{Exec: &corev1.ExecAction{Command: []string{Program, "probe", "agent"}}}
+	alive := corev1.ProbeHandler{Exec: &corev1.ExecAction{
+		Command: []string{Program, "node", "list", "--output=json", "--node=", "--"}, // see package kubeprobe
+	}}
 	set := &appsv1.DaemonSet{
 		ObjectMeta: v.meta(AgentName, agentComponent),
 		Spec: appsv1.DaemonSetSpec{
