@@ -189,8 +189,8 @@ a Service can have backends in any of them.`,
 	addSocketFlags(root, e)
 	addContextFlags(root, e)
 	root.SetUsageFunc(printUsage)
-	addGroup(root, "install", "Install on Kubernetes:", newInstallCommand(e), newUpgradeCommand(e), newUninstallCommand(e),
-		newValuesCommand(e), newHandoverCommand(e), newCRDsCommand(e), newDashboardsCommand(e))
+	addGroup(root, "install", "Install on Kubernetes:", newInstallCommand(e), newUpgradeCommand(e), newRollbackCommand(e),
+		newUninstallCommand(e), newValuesCommand(e), newHandoverCommand(e), newCRDsCommand(e), newDashboardsCommand(e))
 	addGroup(root, "join", "Connect clusters:",
 		newTokenCommand(e), newConnectCommand(e), newPeersCommand(e), newDisconnectCommand(e),
 		newHubCommand(e), newCertsCommand(e), newConnectivityCommand(e), newTroubleshootCommand(e), newBundleCommand(e))

@@ -143,15 +143,21 @@ func (c *apiClient) revisions(
 	}
 	templates := map[string]corev1.PodTemplateSpec{}
 	for _, revision := range all {
-		var patch struct {
-			Spec struct{ Template corev1.PodTemplateSpec }
+		if templates[revision.Name], err = templateOf(revision); err != nil {
+			return nil, err
 		}
-		if err := yaml.Unmarshal(revision.Data.Raw, &patch); err != nil {
-			return nil, fmt.Errorf("ControllerRevision %s/%s: %w", namespace, revision.Name, err)
-		}
-		templates[revision.Name] = patch.Spec.Template
 	}
 	return templates, nil
+}
+
+func templateOf(revision appsv1.ControllerRevision) (corev1.PodTemplateSpec, error) {
+	var patch struct {
+		Spec struct{ Template corev1.PodTemplateSpec }
+	}
+	if err := yaml.Unmarshal(revision.Data.Raw, &patch); err != nil {
+		return patch.Spec.Template, fmt.Errorf("ControllerRevision %s/%s: %w", revision.Namespace, revision.Name, err)
+	}
+	return patch.Spec.Template, nil
 }
 
 // readStore sets the options that etcd's StatefulSet and volumes reveal. With

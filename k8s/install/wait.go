@@ -23,6 +23,13 @@ import (
 // Wait blocks until all pods of an installation are ready and up to date. If ctx
 // is done first, the error describes what was still pending.
 func (c *Cluster) Wait(ctx context.Context, o Options, report func(Step)) error {
+	if err := c.rollouts.waitForAll(ctx, o.workloadObjects(), report); err != nil {
+		return err
+	}
+	return c.api.awaitMembers(ctx, o, report)
+}
+
+func (o *Options) workloadObjects() []runtime.Object {
 	v := o.values()
 	// Wait for etcd first: no agent becomes ready without it.
 	objects := []runtime.Object{v.store(), v.agent(), v.controller()}
@@ -32,21 +39,24 @@ func (c *Cluster) Wait(ctx context.Context, o Options, report func(Step)) error 
 	if o.UI.Enabled {
 		objects = append(objects, v.uiServer(o.UI.agentPort(), nil))
 	}
-	for _, object := range objects {
-		setKind(object)
-		all, err := entries([]runtime.Object{object})
-		if err != nil {
-			return err
-		}
-		if err := c.rollouts.waitFor(ctx, all[0], report); err != nil {
-			return err
-		}
-	}
-	return c.api.awaitMembers(ctx, o, report)
+	return objects
 }
 
 // rolloutWaiter waits for the pods of workloads and Jobs, and explains delays.
 type rolloutWaiter struct{ api *apiClient }
+
+func (rw rolloutWaiter) waitForAll(ctx context.Context, objects []runtime.Object, report func(Step)) error {
+	all, err := entries(withKinds(objects))
+	if err != nil {
+		return err
+	}
+	for _, e := range all {
+		if err := rw.waitFor(ctx, e, report); err != nil {
+			return err
+		}
+	}
+	return nil
+}
 
 // pollInterval is the polling interval for pending pods, whose status changes
 // without a change to their owner.

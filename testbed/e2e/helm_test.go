@@ -127,3 +127,19 @@ func (h *helm) uninstall(flags ...string) string {
 	h.k.Helper()
 	return h.must(append([]string{"uninstall", h.release, "--wait", inTime}, flags...)...)
 }
+
+// offerToCLI makes this the Helm that "clustermesh rollback" runs.
+func (h *helm) offerToCLI() {
+	h.k.Helper()
+	dir := h.k.TempDir()
+	if err := os.Symlink(h.program, filepath.Join(dir, "helm")); err != nil {
+		h.k.Fatal(err)
+	}
+	h.k.Setenv("PATH", dir+":"+os.Getenv("PATH"))
+	for _, variable := range os.Environ() {
+		if name, _, _ := strings.Cut(variable, "="); strings.HasPrefix(name, "HELM_") {
+			h.k.Setenv(name, "")
+		}
+	}
+	h.k.Setenv("KUBECACHEDIR", dir)
+}

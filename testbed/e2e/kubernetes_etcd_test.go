@@ -294,7 +294,11 @@ func TestKubernetesEtcdOfReleasedChart(t *testing.T) {
 	}
 	b.wantMark()
 
-	b.helm.rollback(1)
+	b.helm.offerToCLI()
+	b.helm.upgrade(values, "--set", "clustersetDNS.enabled=true")
+	b.wantLosses("east", "changed Helm values: clustersetDNS.enabled")
+	b.must("rollback", "--context", "east", "--force")
 	b.awaitMembers("node1", "node2", "node3")
+	b.wantImage("east", "released")
 	b.wantMark()
 }

@@ -38,7 +38,7 @@ var watched = map[string][]string{
 	"controlplane": {"k8s"},
 	"install": {
 		"k8s/install", "internal/helmvalues", "internal/kubeprobe", "k8s/relay", "k8s/remote", "deploy", "controller", "internal/trust/nodeapi", "internal/trust/svid",
-		"internal/etcdkeeper", "internal/trust/upstream",
+		"internal/etcdkeeper", "internal/rollback", "internal/trust/upstream",
 		"internal/trust/nodecreds", "internal/trust/caholder", "internal/cilium", "internal/diagnose/connectivity", "internal/clustersetdns",
 		"agent/internal/gate",
 	},

@@ -1,0 +1,38 @@
+package rollback
+
+import (
+	"path"
+
+	"causeway/internal/etcdkeeper/plan"
+)
+
+var (
+	changingEtcd = Loss{
+		Feature: "etcd's membership change", Fatal: true, Effect: "nothing would finish the change",
+		Fix: "wait until clustermesh status reports no pending, moving or joining member",
+	}
+	renumberedEtcd = Loss{
+		Feature: "moved etcd", Fatal: true, Effect: "agents would look for the members from " + plan.PodName(0) + " up",
+		Fix: "move the member once more with --etcd-nodes, or grow etcd with --etcd-members",
+	}
+	movedEtcd = Loss{
+		Feature: "etcd's new volumes", Fatal: true,
+		Effect: "the chart of " + Target + " would create volumes for the members' former directories",
+		Fix:    "take a backup, reinstall " + Target + " with the same CA, and restore the backup",
+	}
+)
+
+// CheckEtcd adds the losses of a layout that should have the given number of members.
+// With chart, the volumes will be rendered by Target's Helm chart.
+func (all *Losses) CheckEtcd(s plan.State, members int, chart bool) {
+	for i, slot := range s.Slots {
+		switch name := plan.PodName(slot.Index); {
+		case slot.Role != plan.Voter || len(s.Slots) != members || s.Survivor:
+			all.Add(changingEtcd, name)
+		case slot.Index != i:
+			all.Add(renumberedEtcd, name)
+		case chart && s.OnNodes && slot.Dir != path.Join(plan.DataRoot, s.Token):
+			all.Add(movedEtcd, name)
+		}
+	}
+}

@@ -1,0 +1,97 @@
+package install
+
+import (
+	"cmp"
+	"context"
+	"errors"
+	"fmt"
+	"slices"
+	"strings"
+	"time"
+
+	appsv1 "k8s.io/api/apps/v1"
+	corev1 "k8s.io/api/core/v1"
+	metav1 "k8s.io/apimachinery/pkg/apis/meta/v1"
+
+	"causeway/internal/rollback"
+	"causeway/internal/wait"
+)
+
+// RollbackImage returns the agents' image from before the upgrade to this version,
+// or "" if their DaemonSet's history does not reach back that far.
+func (c *Cluster) RollbackImage(ctx context.Context, namespace string) (string, error) {
+	all, err := listObjects[appsv1.ControllerRevision](ctx, c.api, namespace, metav1.ListOptions{
+		LabelSelector: selectorText(agentComponent),
+	})
+	if err != nil {
+		return "", fmt.Errorf("the API server %s: list ControllerRevisions: %w", c.api.host, err)
+	}
+	slices.SortFunc(all, func(a, b appsv1.ControllerRevision) int { return cmp.Compare(b.Revision, a.Revision) })
+	for _, revision := range all {
+		if template, err := templateOf(revision); err != nil {
+			return "", err
+		} else if predatesOptions(template) {
+			return template.Spec.Containers[0].Image, nil
+		}
+	}
+	return "", nil
+}
+
+// CheckRollbackImage runs the options' image in a pod, and rejects it unless it is
+// version 0.3.0. Its tag may have been deleted or moved since the upgrade.
+func (c *Cluster) CheckRollbackImage(ctx context.Context, o Options) error {
+	v := o.values()
+	pod := &corev1.Pod{ObjectMeta: v.podMeta(cleanupComponent, nil), Spec: v.unprivilegedPod("check", []string{"--help"})}
+	v.customize(cleanupComponent, &pod.Spec)
+	pod.GenerateName, pod.Namespace = "causeway-image-check-", o.Namespace
+	pod.Spec.RestartPolicy, pod.Spec.ActiveDeadlineSeconds = corev1.RestartPolicyNever, new(int64(jobSeconds))
+	pod.Spec.ServiceAccountName, pod.Spec.AutomountServiceAccountToken = StoreName, new(false)
+	pod, err := createObject(ctx, c.api, pod)
+	if err != nil {
+		return fmt.Errorf("create a pod that checks the image %s: %w; --check=false proceeds anyway", o.Image, err)
+	}
+	defer func() {
+		ctx, cancel := context.WithTimeout(context.WithoutCancel(ctx), 10*time.Second)
+		defer cancel()
+		e := ofKind("v1", "Pod")
+		e.SetNamespace(pod.Namespace)
+		_ = c.api.resource(e).Delete(ctx, pod.Name, metav1.DeleteOptions{}) // Its deadline ends it anyway.
+	}()
+	help, err := c.api.outputOf(ctx, pod.Namespace, pod.Name)
+	if err != nil {
+		return fmt.Errorf("the image %s does not run: %w; --check=false proceeds anyway", o.Image, err)
+	}
+	// That version does not know its number, but its commands identify it.
+	if !strings.Contains(help, "\n  controller ") || strings.Contains(help, "\n  handover ") {
+		return fmt.Errorf("the image %s is not version %s: pass that version's image with --image", o.Image, rollback.Target)
+	}
+	return nil
+}
+
+// outputOf waits until a pod has succeeded, and returns its log.
+func (c *apiClient) outputOf(ctx context.Context, namespace, name string) (string, error) {
+	ctx, cancel := context.WithTimeout(ctx, jobSeconds*time.Second)
+	defer cancel()
+	for {
+		pod, err := getObject[corev1.Pod](ctx, c, namespace, name)
+		if err != nil {
+			return "", err
+		}
+		if pod.Status.Phase == corev1.PodSucceeded {
+			log, err := c.core.Get().AbsPath("/api/v1/namespaces", namespace, "pods", name, "log").DoRaw(ctx)
+			return string(log), err
+		}
+		why := cmp.Or(reasons([]corev1.Pod{*pod}, nil), "its pod is "+string(pod.Status.Phase))
+		if pod.Status.Phase == corev1.PodFailed || slices.ContainsFunc(pod.Status.ContainerStatuses, cannotPull) {
+			return "", errors.New(why)
+		}
+		if !wait.Sleep(ctx, pollInterval) {
+			return "", fmt.Errorf("%s: %w", why, ctx.Err())
+		}
+	}
+}
+
+func cannotPull(s corev1.ContainerStatus) bool {
+	return s.State.Waiting != nil &&
+		slices.Contains([]string{"ErrImagePull", "ImagePullBackOff", "InvalidImageName"}, s.State.Waiting.Reason)
+}
