@@ -68,7 +68,8 @@ func TestContextsAreAskedThroughTheirPods(t *testing.T) {
 	if got := inClusters(t, []podOf{east, west}, "status", "--context", "east", "--context", "west"); got.out != "east:\n"+here.out+"\nwest:\n"+here.out || got.code != exitOK {
 		t.Errorf("two contexts: %+v", got)
 	}
-	if got := inClusters(t, []podOf{east, west}, "drain", "--context", "west"); got.code != exitOK || len(agent.asked) != 1 {
+	if got := inClusters(t, []podOf{east, west}, "drain", "--context", "west"); got.code != exitOK || len(agent.asked) != 1 ||
+		!strings.Contains(got.err, "an arbitrary node of west") {
 		t.Errorf("a change from afar: %+v, the agent was asked %q", got, agent.asked)
 	}
 

@@ -62,6 +62,10 @@ Upgrading an agent does not require a drain.`,
 				return err
 			}
 			fmt.Fprintf(e.out, "%d backends on this node are %s; %d nodes acknowledged in %.2fs, and gossip will update the rest\n", r.Backends, done, r.Told, time.Since(began).Seconds())
+			if node, _ := cmd.Flags().GetString("node"); e.context != "" && node == "" {
+				fmt.Fprintf(e.err, "warning: this was an arbitrary node of %s: find drained nodes with clustermesh members, "+
+					"and choose one with --node\n", printable(e.context))
+			}
 			if !undo {
 				fmt.Fprintln(e.out, "existing connections are kept; to undrain the node, run: clustermesh drain --undo")
 			}
