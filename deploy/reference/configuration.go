@@ -13,22 +13,12 @@ import (
 )
 
 // configuration makes a table of each block of the agent's configuration, from
-// the structs of agent/config.go and the comments of their fields.
+// the structs of agent/*config.go and the comments of their fields.
 func configuration(root string) (string, error) {
-	file, err := parser.ParseFile(token.NewFileSet(), filepath.Join(root, "agent", "config.go"), nil, parser.ParseComments)
+	structs, err := structsOf(filepath.Join(root, "agent", "*config.go"))
 	if err != nil {
 		return "", err
 	}
-	structs := map[string]*ast.StructType{}
-	ast.Inspect(file, func(n ast.Node) bool {
-		if t, ok := n.(*ast.TypeSpec); ok {
-			if s, ok := t.Type.(*ast.StructType); ok {
-				structs[t.Name.Name] = s
-			}
-		}
-		return true
-	})
-
 	var top, blocks strings.Builder
 	for _, f := range structs["Config"].Fields.List {
 		name, about, err := describe(f)
@@ -50,6 +40,30 @@ func configuration(root string) (string, error) {
 		blocks.WriteString("\n")
 	}
 	return blocks.String() + "## Top-level fields\n\n| Field | Description |\n|---|---|\n" + top.String(), nil
+}
+
+// structsOf returns the struct types in the files that match a pattern, by name.
+func structsOf(pattern string) (map[string]*ast.StructType, error) {
+	names, err := filepath.Glob(pattern)
+	if err != nil {
+		return nil, err
+	}
+	structs := map[string]*ast.StructType{}
+	for _, name := range names {
+		file, err := parser.ParseFile(token.NewFileSet(), name, nil, parser.ParseComments)
+		if err != nil {
+			return nil, err
+		}
+		ast.Inspect(file, func(n ast.Node) bool {
+			if t, ok := n.(*ast.TypeSpec); ok {
+				if s, ok := t.Type.(*ast.StructType); ok {
+					structs[t.Name.Name] = s
+				}
+			}
+			return true
+		})
+	}
+	return structs, nil
 }
 
 // writeFields writes a row for each field of a block, including nested blocks.
