@@ -71,8 +71,8 @@ func newInstallCommand(e *env) *cobra.Command {
 		Short: "Install Causeway in a Kubernetes cluster",
 		Long: `Install Causeway in a Kubernetes cluster with server-side apply: an agent on every node, a dedicated
 etcd, CRDs and RBAC rules. The command reports each object and waits until all pods are ready.
-Running it again applies only the differences. --gateway adds the controller for Gateway API and
-Ingress, the classes named causeway, and Gateway API's CRDs if they are missing.
+Running it again applies only the differences. --gateway serves Gateway API and Ingress, and adds
+the classes named causeway, and Gateway API's CRDs if they are missing.
 
 Settings are detected from the cluster where possible. Before anything changes, preflight checks
 cover the Kubernetes version, the nodes' kernels, your permissions, an existing CNI plugin and its
@@ -137,7 +137,7 @@ func (i *installFlags) add(e *env, cmd *cobra.Command) {
 	flags := cmd.Flags()
 	flags.StringVar(&i.o.ClusterName, "cluster-name", "", "cluster `NAME` in the mesh (default: from the context's name)")
 	flags.Uint8Var(&i.id, "cluster-id", 0, "cluster `ID` in the mesh, 1 to 255 (default: a free one)")
-	flags.StringVar(&i.o.Image, "image", "", "container `IMAGE` for agents and etcd (default for install: "+defaultImage()+")")
+	flags.StringVar(&i.o.Image, "image", "", "container `IMAGE` for all of Causeway's pods (default for install: "+defaultImage()+")")
 	flags.StringVar(&i.o.Mode, "mode", install.ModeCNI, "`MODE`: cni to provide the pod network, or chained to run after the cluster's existing plugin")
 	flags.BoolVar(&i.o.RouteByAddress, "route-by-address", false, "route to each pod, for a CNI plugin that gives nodes no pod CIDR (default: detected)")
 	flags.StringSliceVar(&i.podCIDRs, "pod-cidr", nil, "pod `CIDRS` (default: detected)")

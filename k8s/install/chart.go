@@ -326,7 +326,7 @@ etcd:
 
 const chartNotes = `Causeway is starting in namespace {{ .Release.Namespace }}. Check it with:
 
-  clustermesh status --context CONTEXT --namespace {{ .Release.Namespace }} --wait 5m
+  clustermesh status --context CONTEXT --wait 5m
 
 The Secret ` + AuthorityName + ` holds the cluster's CA. Back it up.
 To connect clusters with Peering resources, see docs/use/gitops.md.

@@ -6,8 +6,7 @@
 # Before the first start, write the output of "clustermesh node token NODE" to
 # /etc/causeway/join-token.
 
-# The same on all nodes of the cluster. Ranges of pods and services must not
-# overlap those of clusters that are to be joined.
+# The same on all nodes of the cluster. The CIDRs may overlap those of peers.
 cluster: {name: east, podCIDRs: [10.1.0.0/16], serviceCIDRs: [100.64.64.0/18]}
 
 # This node's address on the network between the nodes, and its part of podCIDRs.
