@@ -124,7 +124,7 @@ func (k *kubeFlags) status(ctx context.Context) (*api.Status, error) {
 // findTarget sets the plan's image, and a Helm release's revision.
 func (r *rollbackFlags) findTarget(ctx context.Context, c *install.Cluster, o *install.Options, p *rollbackPlan) (err error) {
 	if o.Release != "" {
-		return helmRelease{r.kube, o.Release}.plan(ctx, p)
+		return helmRelease{r.kube, o.Release}.plan(ctx, o.Members, p)
 	}
 	if p.Image == "" {
 		p.Image, err = c.RollbackImage(ctx, o.Namespace)

@@ -5,6 +5,7 @@ import (
 	"context"
 	"encoding/json"
 	"fmt"
+	"os"
 	"os/exec"
 	"strconv"
 	"strings"
@@ -30,6 +31,8 @@ func (h helmRelease) run(ctx context.Context, out any, command string, operands 
 		args = append(args, "--output=json")
 	}
 	cmd := exec.CommandContext(ctx, "helm", append(append(args, "--", h.name), operands...)...)
+	// A Helm that is killed leaves its revision pending.
+	cmd.Cancel, cmd.WaitDelay = func() error { return cmd.Process.Signal(os.Interrupt) }, 10*time.Second
 	var problems bytes.Buffer
 	cmd.Stderr = &problems
 	text, err := cmd.Output()
@@ -48,7 +51,7 @@ func (h helmRelease) run(ctx context.Context, out any, command string, operands 
 }
 
 // plan finds the revision to return to, and the values that have changed since.
-func (h helmRelease) plan(ctx context.Context, p *rollbackPlan) error {
+func (h helmRelease) plan(ctx context.Context, members int, p *rollbackPlan) error {
 	const byHand = "apply the chart and values of " + rollback.Target + " with the tool that manages the release"
 	var history []rollback.Revision
 	if err := h.run(ctx, &history, "history"); err != nil {
@@ -67,14 +70,18 @@ func (h helmRelease) plan(ctx context.Context, p *rollbackPlan) error {
 			return err
 		}
 	}
-	p.Losses.CheckValues(before, now, givenBefore, givenNow)
+	if p.Image, _ = before["image"].(string); p.Image == "" {
+		return fmt.Errorf("the Helm release %s is of a chart that only includes Causeway's: %s", h.name, byHand)
+	}
 	p.Revision = revision.Number
-	p.Image, _ = before["image"].(string)
+	p.Losses.CheckValues(before, now, givenBefore, givenNow)
+	p.Losses.CheckMembers(before, members)
 	return nil
 }
 
 func (h helmRelease) rollBack(ctx context.Context, revision int, timeout time.Duration, report func(install.Step)) error {
 	number := strconv.Itoa(revision)
 	report(install.Step{Object: "Helm release " + h.name, Did: install.Waiting, Text: "returning to revision " + number})
-	return h.run(ctx, nil, "rollback --wait --timeout="+timeout.String(), number)
+	// Without --wait, because etcd's pods may need FinishRollback first.
+	return h.run(ctx, nil, "rollback --timeout="+timeout.String(), number)
 }

@@ -1,9 +1,11 @@
 package rollback
 
 import (
+	"fmt"
 	"maps"
 	"reflect"
 	"slices"
+	"strconv"
 )
 
 // A Revision is an entry of "helm history".
@@ -47,13 +49,23 @@ func (all *Losses) CheckValues(before, now Object, given ...Object) {
 	for _, name := range slices.Sorted(maps.Keys(names)) {
 		switch {
 		case name == "image" || name == "setup.check" || reflect.DeepEqual(old[name], current[name]):
-		case slices.Contains([]string{"etcd.members", "etcd.nodes", "etcd.storageSize"}, name):
+		case name == "etcd.members": // See CheckMembers.
+		case (name == "podCIDRs" || name == "serviceCIDRs") && current[name] == nil: // They are detected.
+		case name == "etcd.nodes" || name == "etcd.storageSize":
 			if current[name] != nil { // Unset, they keep the installed layout.
 				all.Add(changedStoreValues, name)
 			}
 		default:
 			all.Add(changedValues, name)
 		}
+	}
+}
+
+// CheckMembers adds a loss unless etcd has as many members as the values from before
+// the upgrade. Today's values do not tell: without a number, they keep what exists.
+func (all *Losses) CheckMembers(before Object, members int) {
+	if fmt.Sprint(leaves(before)["etcd.members"]) != strconv.Itoa(members) {
+		all.Add(changedStoreValues, "etcd.members")
 	}
 }
 

@@ -19,6 +19,9 @@ type Checker struct {
 
 	// The classes by name, and whether Causeway serves each. "" is the default one.
 	ingressClasses, gatewayClasses map[string]bool
+	// cilium is true once a pod of Cilium's agent was seen in chained mode. Cilium
+	// then enforces its own kinds, before and after a rollback.
+	cilium bool
 }
 
 // Run checks all objects. list calls each for every object of a resource, so that
@@ -29,10 +32,10 @@ func (c Checker) Run(list func(r Resource, each func(Object)) error) error {
 		{"causeway.io/v1", "peerings", (*Checker).peering},
 		{"v1", "namespaces", (*Checker).namespace},
 		{"v1", "services", (*Checker).service},
-		{"v1", "pods", (*Checker).pod},
+		{"v1", "pods", (*Checker).pod}, // before Cilium's kinds
 		{"cilium.io/v2", "ciliumnetworkpolicies", (*Checker).policy},
 		{"cilium.io/v2", "ciliumclusterwidenetworkpolicies", (*Checker).policy},
-		{"cilium.io/v2", "ciliumlocalredirectpolicies", always(localRedirects)},
+		{"cilium.io/v2", "ciliumlocalredirectpolicies", (*Checker).localRedirect},
 		{"karpenter.sh/v1", "nodepools", (*Checker).nodePool},
 	}
 	if c.Gateway {
@@ -48,7 +51,7 @@ func (c Checker) Run(list func(r Resource, each func(Object)) error) error {
 
 var (
 	localNamespaces = Loss{
-		Feature: "local namespaces", Effect: "peers would see their pods and reach their global Services",
+		Feature: "local namespaces", Fatal: true, Effect: "peers would see their pods and reach their global Services",
 		Fix: "protect them with network policies, and remove the annotation clustermesh.cilium.io/global",
 	}
 	serviceAnnotations = Loss{
@@ -68,8 +71,9 @@ var (
 		Fix: "remove authentication from the rules",
 	}
 	svidVolumes = Loss{
-		Feature: "the SVID volume", Effect: "the pods would get no SVIDs, and could neither start nor terminate",
-		Fix: "delete the pods, or switch them to the Workload API's TCP port",
+		Feature: "the SVID volume", Fatal: true,
+		Effect: "the pods would get no SVIDs, and could neither start nor terminate",
+		Fix:    "delete the pods, or switch them to the Workload API's TCP port",
 	}
 	sidecars = Loss{
 		Feature: "sidecar routing", Effect: "connections to Services would bypass the sidecar's routes",
@@ -129,6 +133,7 @@ func (c *Checker) pod(o Object) {
 	if o.is("status.phase", "Succeeded", "Failed") {
 		return
 	}
+	c.cilium = c.cilium || c.Chained && o.is("metadata.labels.k8s-app", "cilium")
 	c.addIf(c.CSIDriver != "" && o.is("spec.volumes.csi.driver", c.CSIDriver), svidVolumes, o)
 	proxies := []string{"istio-proxy", "linkerd-proxy"}
 	// A proxy that is alone in its pod is a gateway.
@@ -138,7 +143,12 @@ func (c *Checker) pod(o Object) {
 	c.addIf(sidecar && !o.annotated(ownDomain+"sidecar", "false"), sidecars, o)
 }
 
+func (c *Checker) localRedirect(o Object) { c.addIf(!c.cilium, localRedirects, o) }
+
 func (c *Checker) policy(o Object) {
+	if c.cilium {
+		return
+	}
 	c.addIf(o.annotated(ownDomain+"fqdn-gateways", "true"), fqdnGateways, o)
 	c.addIf(o.annotated(ownDomain+"tls-inspection", "all"), inspectAll, o)
 	required := false
@@ -149,5 +159,9 @@ func (c *Checker) policy(o Object) {
 }
 
 func (c *Checker) nodePool(o Object) {
-	c.addIf(o.is("spec.template.spec.startupTaints.key", ownDomain+"agent-not-ready"), startupTaints, o)
+	taints := []string{ownDomain + "agent-not-ready", "startup-taint.cluster-autoscaler.kubernetes.io/causeway"}
+	if !c.cilium {
+		taints = append(taints, "node.cilium.io/agent-not-ready")
+	}
+	c.addIf(o.is("spec.template.spec.startupTaints.key", taints...), startupTaints, o)
 }

@@ -27,8 +27,9 @@ type Loss struct {
 	// Effect is what would happen, and Fix how to prepare.
 	Effect string `json:"effect"`
 	Fix    string `json:"fix"`
-	// Fatal is true if the loss cannot be accepted: the cluster would not start, or
-	// would be opened to a peer.
+	// Fatal is true if the loss cannot be accepted: pods would not start, or an access
+	// control would fail open. A failed upgrade often needs --force for the unchecked
+	// peers, which must not accept those too.
 	Fatal bool `json:"fatal,omitempty"`
 }
 

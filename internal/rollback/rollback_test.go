@@ -77,7 +77,13 @@ gatewayclasses: [{metadata: {name: causeway}, spec: {controllerName: causeway.io
 		{"ciliumlocalredirectpolicies", "", localRedirects, false},
 		{"nodepools", "spec: {template: {spec: {startupTaints: [{key: causeway.io/agent-not-ready}]}}}", startupTaints, false},
 		{"routepolicies", "", routePolicies, false},
-		{"ciliumclusterwideenvoyconfigs", "", envoyConfigs, false},
+		{"ciliumclusterwideenvoyconfigs", "status: {conditions: [{reason: Pending}]}", envoyConfigs, false},
+		{"ciliumenvoyconfigs", "status: {conditions: [{reason: GeneratedByCilium}]}", Loss{}, false},
+		{"ingresses", noted("nginx.ingress.kubernetes.io/auth-tls-secret: a/b"), hostControls, false},
+		{"ingresses", noted("nginx.ingress.kubernetes.io/auth-tls-verify-client: 'off'"), Loss{}, false},
+		{"ingresses", noted("causeway.io/auth-url-ca-secret: ca"), authServiceCA, false},
+		{"ingresses", noted("nginx.ingress.kubernetes.io/auth-url: 'http://a/$host$request_uri'"), Loss{}, false},
+		{"ingresses", noted("nginx.ingress.kubernetes.io/auth-url: 'http://a/$hostname'"), gatewayAnnotations, false},
 		{"ingresses", basicAuth, gatewayAnnotations, false},
 		{"ingresses", basicAuth + ", spec: {ingressClassName: cilium}", gatewayAnnotations, false},
 		{"ingresses", basicAuth + ", spec: {ingressClassName: nginx}", Loss{}, false},
@@ -108,6 +114,27 @@ gatewayclasses: [{metadata: {name: causeway}, spec: {controllerName: causeway.io
 			if got := features(lost); got != want || err != nil {
 				t.Errorf("%s {%s}, chained %t: %q, %v, want %q", c.plural, c.object, chained, got, err, want)
 			}
+		}
+	}
+}
+
+// The fix for these would be to delete objects that Cilium enforces.
+func TestCiliumsObjectsAreNoLoss(t *testing.T) {
+	objects := parse[map[string][]Object](t, `
+pods: [{metadata: {labels: {k8s-app: cilium}}}]
+ciliumenvoyconfigs: [{}]
+ciliumlocalredirectpolicies: [{}]
+nodepools: [{spec: {template: {spec: {startupTaints: [{key: node.cilium.io/agent-not-ready}]}}}}]`)
+	for chained, want := range map[bool]string{true: "", false: "local redirects; startup taints; CiliumEnvoyConfigs"} {
+		var lost Losses
+		err := Checker{Losses: &lost, Chained: chained, Gateway: true}.Run(func(r Resource, each func(Object)) error {
+			for _, o := range objects[r.Plural] {
+				each(o)
+			}
+			return nil
+		})
+		if got := features(lost); got != want || err != nil {
+			t.Errorf("chained %t: %q, %v, want %q", chained, got, err, want)
 		}
 	}
 }
@@ -170,6 +197,34 @@ func TestEtcd(t *testing.T) {
 	}
 }
 
+func TestGrownEtcd(t *testing.T) {
+	const slots = "slots: [{role: voter}, {index: 1, role: voter}, {index: 2, role: voter}]"
+	for _, c := range []struct {
+		state string
+		chart bool
+		want  Loss
+	}{
+		{"generation: 0", false, Loss{}},
+		{"generation: 1", false, rebuiltEtcd},
+		{"generation: 3", true, Loss{}}, // as after an upgrade with Helm 3
+		{"generation: 3, epoch: 2", true, rebuiltEtcd},
+	} {
+		var lost Losses
+		if lost.CheckEtcd(parse[plan.State](t, "{"+c.state+", "+slots+"}"), 3, c.chart); features(lost) != c.want.Feature {
+			t.Errorf("%+v: got %q", c, features(lost))
+		}
+	}
+}
+
+func TestChartWouldShrinkEtcd(t *testing.T) {
+	for members, fatal := range map[int]bool{1: false, 3: true} {
+		var lost Losses
+		if lost.CheckMembers(parse[Object](t, "{etcd: {members: 1}}"), members); lost.Fatal() != fatal {
+			t.Errorf("with %d members: %+v", members, lost)
+		}
+	}
+}
+
 func TestLastRevision(t *testing.T) {
 	history := []Revision{{1, "superseded", ""}, {2, "superseded", ""}, {3, "failed", ""}, {4, "deployed", "v0.4.0"}}
 	if r, found := LastRevision(history); r.Number != 2 || !found {
@@ -183,11 +238,11 @@ func TestLastRevision(t *testing.T) {
 func TestValues(t *testing.T) {
 	var lost Losses
 	lost.CheckValues(
-		parse[Object](t, "{image: a, gateway: {enabled: false}, etcd: {members: 1}, logLevel: debug, mode: cni}"),
-		parse[Object](t, "{image: b, gateway: {enabled: true}, etcd: {members: 3}, logLevel: info, mode: cni, mtu: 0, new: 1}"),
-		parse[Object](t, "{image: a, logLevel: debug}"),
-		parse[Object](t, "{image: b, gateway: {enabled: true}, etcd: {members: 3}, mode: cni, mtu: 0}"))
-	if len(lost) != 2 || !lost[0].Fatal || lost[0].UsedBy() != "etcd.members" ||
+		parse[Object](t, "{image: a, gateway: {enabled: false}, etcd: {storageSize: 2Gi}, logLevel: debug, podCIDRs: [a]}"),
+		parse[Object](t, "{image: b, gateway: {enabled: true}, etcd: {storageSize: 8Gi}, logLevel: info, mtu: 0, new: 1}"),
+		parse[Object](t, "{image: a, logLevel: debug, podCIDRs: [a]}"),
+		parse[Object](t, "{image: b, gateway: {enabled: true}, etcd: {storageSize: 8Gi}, mtu: 0}"))
+	if len(lost) != 2 || !lost[0].Fatal || lost[0].UsedBy() != "etcd.storageSize" ||
 		lost[1].UsedBy() != "gateway.enabled, logLevel" {
 		t.Errorf("got %+v", lost)
 	}

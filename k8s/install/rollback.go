@@ -6,6 +6,7 @@ import (
 	"fmt"
 	"slices"
 
+	corev1 "k8s.io/api/core/v1"
 	apierrors "k8s.io/apimachinery/pkg/api/errors"
 	metav1 "k8s.io/apimachinery/pkg/apis/meta/v1"
 	"k8s.io/apimachinery/pkg/apis/meta/v1/unstructured"
@@ -19,8 +20,8 @@ import (
 // A rollback applies this version's objects with the image of rollback.Target. So
 // pod specs pass new settings in environment variables, which that image ignores.
 
-// CheckRollback returns the installed options, even of a Helm release, and what
-// the cluster's objects use that version 0.3.0 lacks. It changes nothing.
+// CheckRollback returns the options to roll back with, even for a Helm release, and
+// what the cluster's objects use that version 0.3.0 lacks. It changes nothing.
 func (c *Cluster) CheckRollback(ctx context.Context, namespace string) (o *Options, lost rollback.Losses, err error) {
 	if o, err = c.Installed(ctx, namespace); errors.Is(err, ErrHelmRelease) {
 		o, _, err = c.api.released(ctx, Options{Namespace: namespace, Release: c.api.helmRelease(ctx, namespace)})
@@ -46,6 +47,9 @@ func (c *Cluster) CheckRollback(ctx context.Context, namespace string) (o *Optio
 		CSIDriver: o.WorkloadIdentity.csiDriver(),
 	}
 	err = checker.Run(func(r rollback.Resource, each func(rollback.Object)) error { return c.api.scan(ctx, r, each) })
+	if o.Release == "" {
+		o.WorkloadIdentity = o.WorkloadIdentity.withoutVolume()
+	}
 	return o, lost, err
 }
 
@@ -85,29 +89,59 @@ func (c *apiClient) scan(ctx context.Context, r rollback.Resource, each func(rol
 // the API server would accept access controls that nothing enforces.
 func (c *Cluster) FinishRollback(ctx context.Context, o Options, report func(Step)) error {
 	v := o.values()
-	if o.Release != "" { // Helm has removed the rest, but does not wait for the last agents.
-		if err := c.rollouts.waitForAll(ctx, []runtime.Object{v.store(), v.agent()}, report); err != nil {
+	workloads := o.workloadObjects()
+	unused := slices.Concat(v.taintObjects(), v.keeperObjects(), []runtime.Object{v.storeHold()})
+	if o.Release == "" {
+		if err := c.api.apply(ctx, []entry{unscopedPeeringDefinition()}, false, false, report); err != nil {
 			return err
 		}
-		return c.removeUnused(ctx, nil, report)
+	} else {
+		var err error
+		if workloads, err = c.api.existing(ctx, workloads); err != nil { // The former values decide.
+			return err
+		}
+		if err := c.api.keeper(o.Namespace).ReturnPods(ctx); err != nil {
+			return fmt.Errorf("return etcd's pods to their StatefulSet: %w", err)
+		}
+		// Helm has removed the others, unless it was interrupted. The setup Job's options
+		// would be outdated at the next upgrade.
+		unused = slices.Concat(unused, v.csiDriverObjects(),
+			[]runtime.Object{&corev1.ConfigMap{ObjectMeta: v.meta(OptionsName, "")}})
 	}
-	if err := c.rollouts.waitForAll(ctx, o.workloadObjects(), report); err != nil {
+	if err := c.rollouts.waitForAll(ctx, workloads, report); err != nil {
 		return err
 	}
-	if err := c.api.apply(ctx, []entry{unscopedPeeringDefinition()}, false, false, report); err != nil {
-		return err
-	}
-	unused := slices.Concat(v.taintObjects(), v.keeperObjects(), v.csiDriverObjects(), []runtime.Object{v.storeHold()})
 	return c.removeUnused(ctx, unused, report)
+}
+
+// existing returns the objects that the cluster has.
+func (c *apiClient) existing(ctx context.Context, objects []runtime.Object) (found []runtime.Object, err error) {
+	all, err := entries(withKinds(objects))
+	if err != nil {
+		return nil, err
+	}
+	for i, e := range all {
+		if has, err := c.resource(e).Get(ctx, e.GetName(), metav1.GetOptions{}); err == nil {
+			if has.GetDeletionTimestamp() == nil {
+				found = append(found, objects[i])
+			}
+		} else if !apierrors.IsNotFound(err) {
+			return nil, c.explain(e, err)
+		}
+	}
+	return found, nil
 }
 
 // removeUnused deletes objects, and the RoutePolicy CRD if it has none.
 func (c *Cluster) removeUnused(ctx context.Context, objects []runtime.Object, report func(Step)) error {
-	all, err := entries(withKinds(append(objects, routePolicyDefinition())))
+	all, err := entries(withKinds(slices.Concat([]runtime.Object{routePolicyDefinition()}, objects)))
 	if err != nil {
 		return err
 	}
-	all = c.keepUsed(ctx, all, ofKind(routepolicy.APIVersion, routepolicy.Kind), func(Step) {})
+	all = c.keepUsed(ctx, all, ofKind(routepolicy.APIVersion, routepolicy.Kind), func(s Step) {
+		s.Text = "it has objects, which nothing enforces"
+		report(s)
+	})
 	for _, e := range slices.Backward(all) { // Roles go before the policies that confine them.
 		if err := c.api.delete(ctx, e, report); err != nil {
 			return err
@@ -116,13 +150,19 @@ func (c *Cluster) removeUnused(ctx context.Context, objects []runtime.Object, re
 	return nil
 }
 
+// unscopedPeeringDefinition rejects scopes. Without their fields, the API server would
+// prune them for most clients, and the peer would be connected without its scope.
 func unscopedPeeringDefinition() entry {
 	crd := peeringDefinition().(*unstructured.Unstructured)
 	for _, version := range specOf(crd)["versions"].([]any) {
-		for _, field := range []string{"export", "import"} {
-			unstructured.RemoveNestedField(version.(map[string]any),
-				"schema", "openAPIV3Schema", "properties", "spec", "properties", field)
-		}
+		field, _, _ := unstructured.NestedFieldNoCopy(version.(map[string]any),
+			"schema", "openAPIV3Schema", "properties", "spec")
+		spec := field.(map[string]any)
+		rules, _ := spec["x-kubernetes-validations"].([]any)
+		spec["x-kubernetes-validations"] = append(rules, map[string]any{
+			// import is a keyword of CEL.
+			"rule": "!has(self.export) && !has(self.__import__)", "message": "scopes need Causeway 0.4.0",
+		})
 	}
 	return entry{crd}
 }

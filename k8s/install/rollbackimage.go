@@ -63,7 +63,11 @@ func (c *Cluster) CheckRollbackImage(ctx context.Context, o Options) error {
 	}
 	// That version does not know its number, but its commands identify it.
 	if !strings.Contains(help, "\n  controller ") || strings.Contains(help, "\n  handover ") {
-		return fmt.Errorf("the image %s is not version %s: pass that version's image with --image", o.Image, rollback.Target)
+		fix := "pass that version's image with --image"
+		if o.Release != "" {
+			fix = "run helm upgrade with that version's chart, values and image"
+		}
+		return fmt.Errorf("the image %s is not version %s: %s", o.Image, rollback.Target, fix)
 	}
 	return nil
 }

@@ -12,6 +12,22 @@ import (
 )
 
 var (
+	rejectedOptions = rollback.Loss{
+		Feature: "new options", Fatal: true, Effect: "pods would not start, or not be replaced",
+		Fix: "reset them to their defaults with clustermesh upgrade",
+	}
+	lostGlobalDNS = rollback.Loss{
+		Feature: "global DNS", Fatal: true, Effect: "the nodes' DNS servers would keep giving their last answers",
+		Fix: "remove the cluster from the delegation, reset the option with clustermesh upgrade, and wait 15 s",
+	}
+	lostHub = rollback.Loss{
+		Feature: "the hub role", Fatal: true, Effect: "the peers that connect through this cluster would be cut off",
+		Fix: "connect them in another way, and reset the option with clustermesh upgrade",
+	}
+	lostIssuers = rollback.Loss{
+		Feature: "external CAs and custom trust domains", Fatal: true, Effect: "no certificates would be issued",
+		Fix: "reset the options with clustermesh upgrade, and wait until the generated CA signs",
+	}
 	istioLayout = rollback.Loss{
 		Feature: "Istio's cacerts layout", Effect: "pods would get no SVIDs",
 		Fix: "add the same CA to the Secret as tls.crt, tls.key and ca.crt",
@@ -41,30 +57,46 @@ func (c *apiClient) checkTrustRollback(ctx context.Context, o *Options, lost *ro
 	return err
 }
 
-// rollbackLosses lists the options that version 0.3.0 rejects. Those that only
-// change a pod's spec, such as its labels, keep working.
+// A newOption is one that version 0.3.0 rejects. Those that only change a pod's
+// spec, such as its labels, keep working.
+type newOption struct {
+	flag string
+	set  bool
+}
+
+// rollbackLosses lists the options that must be reset before a rollback.
 func (o *Options) rollbackLosses() (lost rollback.Losses) {
-	loss := rollback.Loss{
-		Feature: "new options", Fatal: true, Effect: "pods would not start, or not be replaced",
-		Fix: "reset them to their defaults with clustermesh upgrade",
-	}
-	if o.Release != "" {
-		loss.Fix = helmvalues.Advice(loss.Fix)
+	add := func(loss rollback.Loss, options ...newOption) {
+		if o.Release != "" {
+			loss.Fix = helmvalues.Advice(loss.Fix)
+		}
+		for _, option := range options {
+			name := "--" + option.flag
+			if o.Release != "" {
+				name, _ = helmvalues.OfFlag(option.flag)
+			}
+			if option.set {
+				lost.Add(loss, name)
+			}
+		}
 	}
 	w := o.WorkloadIdentity
-	for _, option := range []struct {
-		flag string
-		set  bool
-	}{
+	add(lostGlobalDNS, newOption{"global-dns-zone", len(o.GlobalDNS.Zones) > 0})
+	add(lostHub, newOption{"transit-hub", o.Transit.Hub})
+	add(lostIssuers,
+		newOption{"inspection-ca-issuer", o.InspectionCA.Issuer != ""},
+		newOption{"inspection-ca-secret", o.InspectionCA.Secret != ""},
+		newOption{"trust-domain", w.TrustDomain != ""},
+		newOption{"workload-ca-issuer", w.CAIssuer != ""})
+	if o.Release != "" {
+		return lost // Helm resets the others, which leave no state behind.
+	}
+	add(rejectedOptions, []newOption{
 		{"access-log", o.AccessLog},
 		{"agent-update-strategy", o.AgentUpdateStrategy.Type == appsv1.OnDeleteDaemonSetStrategyType},
 		{"bundle-endpoint-port", w.BundleEndpointPort != 0},
 		{"bundle-endpoint-secret", w.BundleEndpointSecret != ""},
-		{"csi-driver", w.CSIDriver != ""},
-		{"global-dns-zone", len(o.GlobalDNS.Zones) > 0},
 		{"hubble-service", o.Hubble.Service},
-		{"inspection-ca-issuer", o.InspectionCA.Issuer != ""},
-		{"inspection-ca-secret", o.InspectionCA.Secret != ""},
 		{"jwt-issuer", w.JWT.Issuer != ""},
 		{"jwt-ttl", w.JWT.TTL != ""},
 		{"masquerade-bpf", o.Masquerade.BPF},
@@ -73,23 +105,19 @@ func (o *Options) rollbackLosses() (lost rollback.Losses) {
 		{"svid-dns-domain", w.DNSDomain != ""},
 		{"svid-granularity", w.Granularity != ""},
 		{"trace-otlp-ca-secret", o.Tracing.CASecret != ""},
-		{"transit-hub", o.Transit.Hub},
 		{"transit-no-proxy", o.Transit.NoProxy != ""},
 		{"transit-proxy", o.Transit.Proxy != ""},
 		{"transit-proxy-ca-secret", o.Transit.ProxyCASecret != ""},
 		{"transit-proxy-secret", o.Transit.ProxySecret != ""},
-		{"trust-domain", w.TrustDomain != ""},
 		{"ui", o.UI.Enabled},
-		{"workload-ca-issuer", w.CAIssuer != ""},
 		{"workload-identity", w.Enabled && o.Mode == ModeChained},
-	} {
-		name := "--" + option.flag
-		if o.Release != "" {
-			name, _ = helmvalues.OfFlag(option.flag)
-		}
-		if option.set {
-			lost.Add(loss, name)
-		}
-	}
+	}...)
 	return lost
+}
+
+// withoutVolume drops the SVID volume's options. Users cannot reset them beside
+// SPIRE, which owns the default driver.
+func (w WorkloadIdentity) withoutVolume() WorkloadIdentity {
+	w.CSIDriver, w.KubeletDir, w.noVolume = "", "", true
+	return w
 }

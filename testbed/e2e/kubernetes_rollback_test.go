@@ -55,6 +55,21 @@ spec:
   sourceRanges: {allow: [192.0.2.0/24]}
 `
 
+// spireDriver has the name that 0.4.0 gives its own driver by default.
+const spireDriver = `
+apiVersion: storage.k8s.io/v1
+kind: CSIDriver
+metadata: {name: csi.spiffe.io}
+spec: {attachRequired: false, volumeLifecycleModes: [Ephemeral]}
+`
+
+const scopedPeering = `
+apiVersion: causeway.io/v1
+kind: Peering
+metadata: {name: north}
+spec: {secretRef: {name: north}, import: [shop]}
+`
+
 // wantLosses runs a rollback that must be rejected.
 func (k *kube) wantLosses(cluster string, lines ...string) {
 	k.Helper()
@@ -231,7 +246,8 @@ func TestKubernetesUpgradeAndRollback(t *testing.T) {
 		}
 	}
 	change("upgrade", "--context", "east", "--image", rollingImage+"new")
-	change("upgrade", "--context", "west", "--image", rollingImage+"new")
+	m.apply("west", spireDriver)
+	change("upgrade", "--context", "west", "--image", rollingImage+"new", "--csi-driver", "csi.causeway.io")
 	m.wantRollbackChecks()
 	for _, cluster := range []string{"east", "west"} {
 		change("rollback", "--context", cluster)
@@ -246,10 +262,45 @@ func TestKubernetesUpgradeAndRollback(t *testing.T) {
 	if _, err := m.try(unusedRoutePolicy, "--context", "east", "apply", "-f", "-"); err == nil {
 		t.Error("the cluster accepts a RoutePolicy that nothing enforces")
 	}
-	m.mustOld("upgrade", "--context", "east", "--dry-run")
+	if _, err := m.try(scopedPeering, "--context", "east", "apply", "--dry-run=server", "-f", "-"); err == nil ||
+		!strings.Contains(err.Error(), "scopes need") {
+		t.Errorf("a Peering with a scope that nothing enforces: %v", err)
+	}
+	for cluster, want := range map[string]string{"east": "", "west": "csi.spiffe.io"} {
+		if got := m.kubectl("--context", cluster, "get", "csidrivers", "-o", "jsonpath={..metadata.name}"); got != want {
+			t.Errorf("%s has the CSI drivers %q, want %q", cluster, got, want)
+		}
+		m.mustOld("upgrade", "--context", cluster, "--dry-run")
+	}
 	change("upgrade", "--context", "east", "--image", rollingImage+"new")
 	m.restore(backup)
 	m.in("east", "scale", "deployment/shop", "--replicas=3")
 	m.in("east", "rollout", "status", "deployment/shop", inTime)
 	m.wantWorking()
+}
+
+// An upgrade that fails leaves an etcd member and an agent down, which is when
+// people roll back.
+func TestKubernetesRollbackOfAFailedUpgrade(t *testing.T) {
+	testenv.Release(t, testenv.Compat)
+	released := releasedProgram(t, latestRelease)
+	k := ownKubernetes(t, testbed.Options{
+		Dir: bareKubernetesDir, Clusters: []string{"east"}, Nodes: 3, Bare: true, Network: testbed.NetworkChained,
+	})
+	k.offerImage("clustermesh:released", released)
+	m, b := &rollingMesh{kubeMesh: &kubeMesh{kube: k}, program: released}, &etcdBed{kube: k}
+	t.Cleanup(func() {
+		if t.Failed() {
+			b.dump()
+		}
+	})
+	m.mustOld("install", "--context", "east", "--mode", "chained", "--image", rollingImage+"released")
+	b.mark()
+	if out, err := k.clustermesh("upgrade", "--context", "east", "--image", "no/such", "--timeout", "20s"); err == nil {
+		t.Fatalf("an upgrade to a missing image succeeds:\n%s", out)
+	}
+	k.must("rollback", "--context", "east")
+	k.wantImage("east", rollingImage+"released")
+	b.awaitMembers("node1", "node2", "node3")
+	b.wantMark()
 }

@@ -73,8 +73,11 @@ spec:
           exec:
             command:
             - /clustermesh
-            - probe
-            - agent
+            - node
+            - list
+            - --output=json
+            - --node=
+            - --
           failureThreshold: 4
           periodSeconds: 30
           timeoutSeconds: 10
@@ -90,8 +93,11 @@ spec:
           exec:
             command:
             - /clustermesh
-            - probe
-            - agent
+            - node
+            - list
+            - --output=json
+            - --node=
+            - --
           failureThreshold: 2
           periodSeconds: 15
           timeoutSeconds: 10
@@ -106,8 +112,11 @@ spec:
           exec:
             command:
             - /clustermesh
-            - probe
-            - agent
+            - node
+            - list
+            - --output=json
+            - --node=
+            - --
           failureThreshold: 240
           periodSeconds: 5
           timeoutSeconds: 5

@@ -91,9 +91,9 @@ spec:
           exec:
             command:
             - /clustermesh
-            - probe
             - controller
-            - /run/controller/health.sock
+            - ready
+            - --health-socket=/run/controller/health.sock
           periodSeconds: 10
           timeoutSeconds: 10
         {{- with (dig "controller" "resources" "" $.Values.AsMap) }}
