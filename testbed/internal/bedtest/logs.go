@@ -25,7 +25,7 @@ func KeepLogs(t *testing.T, dir string) {
 
 // copyLogs goes by patterns, as a walk would enter what is mounted in a bed.
 func copyLogs(from, to string) (failed error) {
-	for _, pattern := range []string{"*/*.log", "*/*/*.log", "*/*/pods/*.log"} {
+	for _, pattern := range []string{"*/*.log", "*/*/*.log", "*/*/pods/*.log", "*/*/kubelet/logs/*/*/*.log"} {
 		logs, err := fs.Glob(os.DirFS(from), pattern)
 		if err != nil {
 			return err
