@@ -126,7 +126,8 @@ func newRollingMesh(t *testing.T) *rollingMesh {
 	k.inBoth(func(cluster string) (string, error) {
 		args := []string{"install", "--context", cluster, "--etcd-members", "1", "--workload-identity"}
 		if cluster == "east" {
-			args = append(args, "--transit", "loadbalancer", "--gateway", "--address-pool", "198.19.1.8/29")
+			args = append(args, "--transit", "loadbalancer", "--transit-service-port", "443",
+				"--gateway", "--address-pool", "198.19.1.8/29")
 		}
 		return m.old(append(args, "--image", rollingImage+"released")...)
 	})
