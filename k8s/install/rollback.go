@@ -47,7 +47,7 @@ func (c *Cluster) CheckRollback(ctx context.Context, namespace string) (o *Optio
 		CSIDriver: o.WorkloadIdentity.csiDriver(),
 	}
 	err = checker.Run(func(r rollback.Resource, each func(rollback.Object)) error { return c.api.scan(ctx, r, each) })
-	if o.Release == "" {
+	if o.Release == "" && o.WorkloadIdentity.Enabled {
 		o.WorkloadIdentity = o.WorkloadIdentity.withoutVolume()
 	}
 	return o, lost, err

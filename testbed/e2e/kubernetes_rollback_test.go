@@ -26,7 +26,7 @@ spec:
   ingress:
   - fromEntities: [ingress]
   - fromEndpoints: [{matchExpressions: [{key: io.cilium.k8s.policy.cluster, operator: Exists}]}]
-    toPorts: [{ports: [{port: "8080", protocol: TCP}], rules: {http: [{path: /hostname}]}}]
+    toPorts: [{ports: [{port: "8080", protocol: TCP}], rules: {http: [{path: "/hostname.*"}]}}]
 `
 
 const rollbackGateway = `
