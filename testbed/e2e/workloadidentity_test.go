@@ -9,6 +9,7 @@ import (
 	"net/netip"
 	"os/exec"
 	"path/filepath"
+	"slices"
 	"strings"
 	"testing"
 	"time"
@@ -196,6 +197,7 @@ spec:
 // describes. East generates its CA, and west's comes from a Secret.
 func TestKubernetesWorkloadIdentity(t *testing.T) {
 	testenv.Release(t, testenv.Install)
+	testenv.Tools(t, "curl")
 	k := ownKubernetes(t, testbed.Options{Dir: bareKubernetesDir + "-svid", Clusters: []string{"east", "west"}, Nodes: 1, Bare: true})
 	installSPIFFEApp(t, k.bed)
 	const issuer = "https://oidc.example/east"
@@ -247,7 +249,9 @@ func TestKubernetesWorkloadIdentity(t *testing.T) {
 	service := addr(k.kubectl("--context", "east", "-n", "causeway-system", "get", "service/causeway-oidc",
 		"-o", "jsonpath={.spec.clusterIP}"))
 	p.wantOIDC(issuer, documents, func(path string) string {
-		return p.get(p.east.netns, netip.AddrPortFrom(service, 80), path)
+		// Only a node's processes reach cluster IPs.
+		out, _ := run(t, k.bed, "east/node1", "curl", "-sS", "--max-time", "5", "http://"+service.String()+path)
+		return strings.TrimSpace(out)
 	})
 	k.must("upgrade", "--context", "east")
 	if after := p.waitMTLS(); after != before {
@@ -267,7 +271,12 @@ func TestKubernetesWorkloadIdentity(t *testing.T) {
 	k.must("disconnect", "west", "--context", "east")
 	p.wantOnlyOwnBundles()
 	k.must("upgrade", "--context", "east", "--workload-identity=false", "--node-credentials=false")
-	if left := k.kubectl("--context", "east", "get", "deployments,services,secrets,configmaps,roles,clusterroles", "-A", "-l", "app.kubernetes.io/component=controller", "-o", "name"); left != "" {
+	left := strings.Fields(k.kubectl("--context", "east", "get", "services,secrets,configmaps,roles,clusterroles", "-A",
+		"-l", "app.kubernetes.io/component=controller", "-o", "name"))
+	left = slices.DeleteFunc(left, func(name string) bool { // The controller still manages etcd.
+		return strings.HasSuffix(name, "/causeway-controller") || strings.Contains(name, "etcd")
+	})
+	if len(left) > 0 {
 		t.Errorf("left after --workload-identity=false: %s", left)
 	}
 }
