@@ -50,16 +50,21 @@ func (pn *podNetworking) bridgePlugin(c ClusterState, n NodeState) map[string]an
 	}
 }
 
-// routeBetweenNodes gives each node of a cluster the way to the others' pods, in the underlay's family, as the other plugin's network has it.
+// routeBetweenNodes gives each node of a cluster routes to the others' pods, in each
+// family in which the nodes have addresses.
 func (pn *podNetworking) routeBetweenNodes(c *ClusterState) error {
 	for _, from := range c.Nodes {
 		err := host.WithHandle(pn.nodeNS(c.Name, from.Name), func(h *netlink.Handle) error {
 			for _, to := range c.Nodes {
 				for _, pods := range to.PodCIDRs {
-					if to.Name == from.Name || pods.Addr().Is4() != to.Address.Is4() {
+					via := to.Address
+					if pods.Addr().Is4() != via.Is4() {
+						via = to.OtherAddress
+					}
+					if to.Name == from.Name || !via.IsValid() {
 						continue
 					}
-					if err := h.RouteReplace(&netlink.Route{Dst: ipNet(pods), Gw: to.Address.AsSlice()}); err != nil {
+					if err := h.RouteReplace(&netlink.Route{Dst: ipNet(pods), Gw: via.AsSlice()}); err != nil {
 						return fmt.Errorf("routing to %s at %s: %w", pods, to.Name, err)
 					}
 				}

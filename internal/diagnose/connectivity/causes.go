@@ -19,7 +19,8 @@ const (
 var causes = map[string]string{
 	MTU: "the network drops large packets or fragments, or blocks ICMP \"packet too big\" errors: " +
 		"check the path MTU with clustermesh peers --context {from-context}, and see \"Large transfers hang\" in docs/use/troubleshooting.md",
-	ServiceL4: "the Service's remote backends are missing, or another load balancer translates its cluster IP first: " +
+	ServiceL4: "the Service's remote backends are missing, its local ones are unreachable, " +
+		"or another load balancer translates its cluster IP first: " +
 		"repeat with --keep, and run clustermesh service list --context {from-context}",
 	ServiceL7: "the node's L7 proxy is not running, or cannot reach the backends: run clustermesh status --context {from-context}",
 	DNS:       "cluster DNS in {from} is down, or a policy blocks it: check the DNS pods in kube-system",
