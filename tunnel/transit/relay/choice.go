@@ -30,6 +30,9 @@ const (
 	// UDP is avoided once a test loses leaveLoss, and until one loses less than
 	// returnLoss.
 	leaveLoss, returnLoss = 0.10, 0.06
+	// A policer that limits the current rate drops at least half of a test's padding.
+	// Less than policerLoss more than before may be random loss that has just begun.
+	policerLoss = 0.35
 
 	udpTestTime = 2 * time.Second
 	// maxPadding is the size of a padding frame that fits IPv6's minimum MTU, so
@@ -299,7 +302,7 @@ func (c *choice) continueUDP(s sample) {
 	switch {
 	case c.verdict != udpFine:
 		c.conclude(c.verdict)
-	case c.testLoss > 1.5*c.baseline.loss()+0.15:
+	case c.testLoss > 1.5*c.baseline.loss()+policerLoss:
 		c.conclude(udpPoliced)
 	default:
 		c.conclude(udpLossy)

@@ -171,6 +171,19 @@ func TestBadUDPIsAvoidedUntilItRecovers(t *testing.T) {
 	}
 }
 
+// Loss that begins during a comparison seems to come with the padding.
+func TestRisingLossIsNotCalledAPolicer(t *testing.T) {
+	t.Parallel()
+	slight := network{capacity: 50 * mbit, udpLoss: 0.02, tcpLoss: 0.02, demand: bulk}
+	for onset := time.Second; onset < 20*time.Second; onset += 250 * time.Millisecond {
+		s := &simulation{rtt: 80 * time.Millisecond, random: rand.New(rand.NewPCG(1, 0))}
+		s.run(slight, onset)
+		if s.run(lossy, time.Minute); s.verdict != udpLossy {
+			t.Errorf("with 20%% loss from %s on, the verdict is %d", onset, s.verdict)
+		}
+	}
+}
+
 func TestUDPStaysUnlessTCPIsBetter(t *testing.T) {
 	t.Parallel()
 	alike := func(loss float64, proxied bool) network {
