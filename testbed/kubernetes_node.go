@@ -196,6 +196,8 @@ func nodesManifest(c *ClusterState, nodes ...NodeState) (string, error) {
 		maps.Copy(labels, n.Labels)
 		doc, err := json.Marshal(map[string]any{
 			"apiVersion": "v1", "kind": "Node", "metadata": map[string]any{"name": n.objectName(), "labels": labels}, "spec": spec,
+			// Until the kubelet reports its own, it would reject pods that are bound already.
+			"status": map[string]any{"allocatable": map[string]string{"pods": "110"}},
 		})
 		if err != nil {
 			return "", err
