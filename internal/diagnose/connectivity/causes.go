@@ -57,6 +57,22 @@ func likelyCause(t *trial, failed []step) string {
 	return causes[t.Check]
 }
 
+// blameDNS gives a path's other DNS checks the cause of the basic one, if that
+// has failed too. Their own causes assume that cluster DNS responds.
+func blameDNS(trials []*trial) {
+	fixes := map[*path]string{}
+	for _, t := range trials {
+		if t.Check == DNS && t.Status == Failed {
+			fixes[t.path] = t.Fix
+		}
+	}
+	for _, t := range trials {
+		if fix := fixes[t.path]; fix != "" && t.Status == Failed && (t.Check == DNSHeadless || t.Check == DNSClusterset) {
+			t.Fix = fix
+		}
+	}
+}
+
 // failedPairs names the pairs of nodes with a failed step.
 func failedPairs(t *trial, failed []step) string {
 	var pairs []string

@@ -140,6 +140,7 @@ func (r *run) checkFeatures(ctx context.Context, paths []*path) error {
 	if err := r.attempt(ctx, trials); err != nil {
 		return err
 	}
+	blameDNS(trials)
 	for _, t := range trials {
 		if t.Check == MTU && t.Status == "" {
 			t.Detail = fmt.Sprintf("a TCP upload, and UDP in packets of %d bytes", t.steps[0].result.MTU)

@@ -165,6 +165,9 @@ func TestFailuresNameTheirCheck(t *testing.T) {
 					if r.Status == Failed && (r.From != "east" || r.Fix == "" || strings.Contains(r.Fix, "{")) {
 						t.Errorf("%+v", r)
 					}
+					if r.Status == Failed && tt.east.dnsDown && !strings.Contains(r.Fix, "DNS in east is down") {
+						t.Errorf("%s blames something other than the DNS outage: %s", r.Check, r.Fix)
+					}
 				}
 				if strings.Join(got[Failed], " ") != tt.failed || strings.Join(got[Skipped], " ") != tt.skipped {
 					t.Errorf("got %v", got)
