@@ -476,7 +476,7 @@ func notReady(ctx context.Context, client *http.Client, c *ClusterState) (proble
 	}
 	states := map[string]string{}
 	for _, n := range nodes.Items {
-		states[n.Metadata.Name] = "it has not reported its status"
+		states[n.Metadata.Name] = statusNotReported
 		for _, cond := range n.Status.Conditions {
 			if cond.Type == "Ready" {
 				states[n.Metadata.Name] = cond.Message

@@ -176,6 +176,17 @@ func (c *ClusterState) zoneOf(n *NodeState) string {
 	return cmp.Or(n.Labels[zoneLabel], c.Name+"-"+string("abc"[(nodeNumber(n.Name)-1)%3]))
 }
 
+const statusNotReported = "it has not reported its status"
+
+// initialNodeStatus holds until the kubelet reports its own. Without room for
+// pods, the kubelet would reject those that are bound already. Without the
+// condition, others would be scheduled before the node has a pod network, and
+// their volume mounts would back off for minutes.
+var initialNodeStatus = map[string]any{
+	"allocatable": map[string]string{"pods": "110"},
+	"conditions":  []map[string]string{{"type": "Ready", "status": "False", "message": statusNotReported}},
+}
+
 // nodesManifest returns Nodes with the fields that a cloud controller would set.
 func nodesManifest(c *ClusterState, nodes ...NodeState) (string, error) {
 	var all strings.Builder
@@ -196,8 +207,7 @@ func nodesManifest(c *ClusterState, nodes ...NodeState) (string, error) {
 		maps.Copy(labels, n.Labels)
 		doc, err := json.Marshal(map[string]any{
 			"apiVersion": "v1", "kind": "Node", "metadata": map[string]any{"name": n.objectName(), "labels": labels}, "spec": spec,
-			// Until the kubelet reports its own, it would reject pods that are bound already.
-			"status": map[string]any{"allocatable": map[string]string{"pods": "110"}},
+			"status": initialNodeStatus,
 		})
 		if err != nil {
 			return "", err
