@@ -11,6 +11,7 @@ import (
 
 	"causeway/internal/dev/testenv"
 	"causeway/testbed"
+	"causeway/testbed/internal/bedtest"
 )
 
 // soaking takes the longer ones of the scenarios' durations; see: go tool task soak.
@@ -109,6 +110,7 @@ type sharedBeds struct {
 	// machine meets.
 	exact  bool
 	worlds map[testbed.Setup]stage
+	dirs   map[testbed.Setup]string
 }
 
 func (s *sharedBeds) world(t *testing.T, setup testbed.Setup) stage {
@@ -132,9 +134,9 @@ func (s *sharedBeds) world(t *testing.T, setup testbed.Setup) stage {
 		t.Fatal(err)
 	}
 	if s.worlds == nil {
-		s.worlds = map[testbed.Setup]stage{}
+		s.worlds, s.dirs = map[testbed.Setup]stage{}, map[testbed.Setup]string{}
 	}
-	s.worlds[setup] = w
+	s.worlds[setup], s.dirs[setup] = w, o.Dir
 	return w
 }
 
@@ -158,6 +160,7 @@ func (s *sharedBeds) run(t *testing.T, scenario *testbed.Scenario) {
 	}
 	if err != nil {
 		t.Error(err)
+		bedtest.KeepLogs(t, s.dirs[scenario.Setup])
 	}
 }
 
@@ -195,6 +198,7 @@ func (s *sharedBeds) restore(t *testing.T, scenario *testbed.Scenario) {
 	}
 	if err := w.Restore(t.Context(), scenario); err != nil {
 		t.Errorf("the bed does not come back to be well after %s: %v", scenario.Name, err)
+		bedtest.KeepLogs(t, s.dirs[scenario.Setup])
 	}
 }
 
