@@ -187,7 +187,15 @@ func TestDivergedMemberDoesNotStart(t *testing.T) {
 	for _, p := range m {
 		put(t, p.dial(t, nil), Prefix+"a", []byte("new"))
 	}
-	m[2].kill()
+	// A leader that remembers the member's longer log would make its Raft panic,
+	// sometimes before the hash check.
+	for _, p := range m {
+		p.kill()
+	}
+	startAll(t, m[:2])
+	for _, p := range m[:2] {
+		p.has(t, "a", "new")
+	}
 	m[2].config.DataDir = old
 	m[2].begin(t)
 	if said, _ := m[2].stdout.ReadString('\n'); !strings.Contains(said, "differs from another member's") {

@@ -25,8 +25,13 @@ func fillUp(t *testing.T, s Store, keys int) {
 	t.Helper()
 	value, i := make([]byte, 256<<10), 0
 	testenv.Eventually(t, "etcd is full", func() bool {
-		i++
-		return errors.Is(s.Put(t.Context(), fmt.Sprint(Prefix, "fill/", i%keys), value), rpctypes.ErrNoSpace)
+		for range 64 { // Polling backs off, so one write each time would take minutes.
+			i++
+			if err := s.Put(t.Context(), fmt.Sprint(Prefix, "fill/", i%keys), value); err != nil {
+				return errors.Is(err, rpctypes.ErrNoSpace)
+			}
+		}
+		return false
 	})
 }
 
