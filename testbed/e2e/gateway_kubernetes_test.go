@@ -189,7 +189,7 @@ func TestKubernetesAddressPool(t *testing.T) {
 	s.in("east", "patch", generated, "--subresource=status", "--type=merge", "-p", `{"status": {"loadBalancer": {"ingress": [{"ip": "203.0.113.99"}]}}}`)
 	s.waitField(generated, ".status.conditions[*].type", "")
 	s.waitField("gateway/edge", ".status.addresses[*].value", "203.0.113.99")
-	s.waitField("endpointslice/"+filepath.Base(generated)+"-placeholder", ".endpoints[*].conditions.ready", "true")
+	s.waitField("endpointslice/"+filepath.Base(generated)+"-placeholder", ".endpoints[*].conditions.ready", "true true") // the nodes
 	s.waitField("service/other", ips, "")
 }
 
