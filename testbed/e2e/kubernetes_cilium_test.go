@@ -54,6 +54,8 @@ spec: {selector: {app: shop}, ports: [{port: 80, targetPort: 8080}]}
 type ciliumMesh struct {
 	*kubeMesh
 	east, west []string // the servers
+	// replacesKubeProxy is true if Cilium translates Services at the socket.
+	replacesKubeProxy bool
 }
 
 // testAlongsideCilium installs Causeway in a running cluster, uses it, restarts
@@ -76,7 +78,8 @@ func testAlongsideCilium(t *testing.T, network testbed.Network) {
 	m.east, m.west = m.pods("east"), m.pods("west")
 	part := func(name string, check func(*ciliumMesh)) bool {
 		return t.Run(name, func(t *testing.T) {
-			check(&ciliumMesh{&kubeMesh{kube: &kube{T: t, bed: k.bed}, namespace: m.namespace}, m.east, m.west})
+			mesh := &kubeMesh{kube: &kube{T: t, bed: k.bed}, namespace: m.namespace}
+			check(&ciliumMesh{mesh, m.east, m.west, network != testbed.NetworkCilium})
 		})
 	}
 	m.waitAnswers("west", m.west...)
@@ -221,8 +224,16 @@ func (m *ciliumMesh) checkServices() {
 	m.waitAt("west", "http://own/hostname", m.west)
 	// Causeway reaches east's pods. Cilium must not choose them, because those requests would fail.
 	const nodePort = "http://172.29.2.11:30080/hostname"
-	m.waitAt("west", nodePort, slices.Concat(m.east, m.west))
-	if out, _ := run(m.T, m.bed, "east/node1", "curl", "-sS", "--max-time", "5", "-H", "Connection: close", nodePort+"?[1-40]"); strings.Count(out, "shop-") != 40 || !strings.Contains(out, m.west[0]) {
+	own := m.in("west", "get", "pod", "client", "-o", "jsonpath={.status.hostIP}")
+	for _, node := range []string{"172.29.2.11", "172.29.2.12"} {
+		if url := "http://" + node + ":30080/hostname"; m.replacesKubeProxy && node != own {
+			m.waitAt("west", url, m.west) // The connection never gets to that node's port.
+		} else {
+			m.waitAt("west", url, m.east, m.west)
+		}
+	}
+	if out, _ := run(m.T, m.bed, "east/node1", "curl", "-sS", "--max-time", "5", "-H", "Connection: close", nodePort+"?[1-40]"); strings.Count(out, "shop-") != 40 ||
+		!strings.Contains(out, m.west[0]) || !strings.Contains(out, m.east[0]) {
 		m.Errorf("40 requests to the node port from outside got %q", out)
 	}
 	global := "http://" + m.in("west", "get", "service", "shop", "-o", "jsonpath={.spec.clusterIP}") + "/hostname?[1-30]"
@@ -325,7 +336,11 @@ func (m *ciliumMesh) checkRestarts() {
 			}
 		}
 	}
-	m.waitAt("west", "http://shop/hostname", m.west)
+	if m.replacesKubeProxy {
+		m.waitAt("west", "http://shop/hostname", m.west)
+	} else { // The cluster IP is still in the packets, where Causeway translates it too.
+		m.waitAt("west", "http://shop/hostname", m.east, m.west)
+	}
 	restart("causeway-system", "daemonset/causeway-agent")
 }
 
