@@ -23,16 +23,21 @@ func (p *process) rawClient(t *testing.T, user string) *clientv3.Client {
 // fillUp writes to a number of keys in turn until etcd reports that it is full.
 func fillUp(t *testing.T, s Store, keys int) {
 	t.Helper()
-	value, i := make([]byte, 256<<10), 0
-	testenv.Eventually(t, "etcd is full", func() bool {
-		for range 64 { // Polling backs off, so one write each time would take minutes.
-			i++
-			if err := s.Put(t.Context(), fmt.Sprint(Prefix, "fill/", i%keys), value); err != nil {
-				return errors.Is(err, rpctypes.ErrNoSpace)
-			}
+	// The limit is in bytes, because the time depends on the machine's load.
+	const size, limit = 256 << 10, 1 << 30
+	value, full := make([]byte, size), false
+	for i := 0; !full; i++ {
+		if i*size > limit {
+			t.Fatalf("etcd is not full after %d MiB", limit>>20)
 		}
-		return false
-	})
+		testenv.Succeeds(t, "a write", func() error {
+			err := s.Put(t.Context(), fmt.Sprint(Prefix, "fill/", i%keys), value)
+			if full = errors.Is(err, rpctypes.ErrNoSpace); full {
+				return nil
+			}
+			return err
+		})
+	}
 }
 
 func waitWritable(t *testing.T, s Store) {
