@@ -54,7 +54,7 @@ func unsetOptions(prefix string, all []reflect.Value) (names []string) {
 		}
 		if field.Type.Kind() == reflect.Struct && field.Type.PkgPath() == all[0].Type().PkgPath() {
 			names = append(names, unsetOptions(prefix+field.Name+".", values)...)
-		} else if !set && field.Name != "Release" {
+		} else if !set && field.IsExported() && field.Name != "Release" {
 			names = append(names, prefix+field.Name)
 		}
 	}
