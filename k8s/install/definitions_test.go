@@ -19,6 +19,7 @@ import (
 	"causeway/internal/dev/testenv"
 	"causeway/k8s"
 	"causeway/k8s/relay"
+	"causeway/lb"
 
 	metav1 "k8s.io/apimachinery/pkg/apis/meta/v1"
 	"k8s.io/apimachinery/pkg/types"
@@ -145,6 +146,8 @@ func testAbsentCRDs(t *testing.T, cp *controlPlane, c *testClient) {
 	})
 	must(err)
 	policies, err := source.Policies()
+	must(err)
+	_, err = source.OnLocalRedirects(func([]lb.LocalRedirect) {})
 	must(err)
 	server, err := relay.NewServer(source.REST(), "node1", func() []string { return nil }, log)
 	must(err)

@@ -5,7 +5,6 @@ import (
 	"encoding/json"
 	"errors"
 	"net/netip"
-	"reflect"
 	"slices"
 	"strings"
 	"testing"
@@ -191,7 +190,7 @@ func TestOnARealAPIServer(t *testing.T) {
 		})
 		must(install(o, Settings{})).all(t, Unchanged)
 		must(install(o, Settings{DryRun: true})).all(t, Unchanged)
-		if got, err := c.Installed(ctx, o.Namespace); err != nil || !reflect.DeepEqual(got.values(), o.values()) {
+		if got, err := c.Installed(ctx, o.Namespace); err != nil || jsonText(got) != jsonText(&o) {
 			t.Errorf("options are %+v, %v", got, err)
 		}
 	})
