@@ -2,6 +2,7 @@ package install
 
 import (
 	"errors"
+	"fmt"
 	"maps"
 	"regexp"
 	"slices"
@@ -14,8 +15,11 @@ import (
 	metav1 "k8s.io/apimachinery/pkg/apis/meta/v1"
 	"k8s.io/apimachinery/pkg/apis/meta/v1/unstructured"
 	"k8s.io/client-go/rest"
+	"sigs.k8s.io/yaml"
 
 	"causeway/internal/dev/testenv"
+	"causeway/internal/etcdkeeper"
+	"causeway/internal/etcdkeeper/plan"
 )
 
 // releaseTest plays Helm and the setup Job against a control plane without nodes.
@@ -118,6 +122,10 @@ func (r *releaseTest) detected() string {
 // template. The others keep their state.
 func (r *releaseTest) startMembers(ready bool, members ...int) {
 	r.Helper()
+	// The chart leaves the replicas to Causeway's controller, which does not run here.
+	r.must(nil, patchObject(r.Context(), r.admin.api,
+		&appsv1.StatefulSet{ObjectMeta: metav1.ObjectMeta{Namespace: DefaultNamespace, Name: StoreName}},
+		map[string]any{"spec": map[string]any{"replicas": 3}}))
 	pods := r.admin.CoreV1().Pods(DefaultNamespace)
 	for _, i := range members {
 		testenv.Within(r.T, time.Minute, memberName(i)+" is up to date", func() bool {
@@ -135,6 +143,44 @@ func (r *releaseTest) startMembers(ready bool, members ...int) {
 			_, err = pods.UpdateStatus(r.Context(), pod, metav1.UpdateOptions{})
 			return err == nil
 		})
+	}
+}
+
+// recordVoters plays the controller, which records the members that have joined.
+func (r *releaseTest) recordVoters() {
+	r.Helper()
+	store, err := r.admin.api.keeper(DefaultNamespace).Survey(r.Context())
+	r.must(nil, err)
+	state := store.Record.State
+	for i := range state.Slots {
+		state.Slots[i].Role = plan.Voter
+	}
+	r.must(nil, patchObject(r.Context(), r.admin.api,
+		&corev1.ConfigMap{ObjectMeta: metav1.ObjectMeta{Namespace: DefaultNamespace, Name: etcdkeeper.StateName}},
+		map[string]any{"data": map[string]string{"state.json": jsonText(state)}}))
+}
+
+// addVolumes creates the volumes that the chart of 0.3.0 renders.
+func (r *releaseTest) addVolumes(o Options) {
+	r.Helper()
+	const text = `
+metadata: {name: %[1]s}
+spec:
+  capacity: {storage: 2Gi}
+  accessModes: [ReadWriteOnce]
+  persistentVolumeReclaimPolicy: Retain
+  claimRef: {namespace: %[2]s, name: data-%[1]s}
+  hostPath: {path: %[3]s/%[1]s}
+  nodeAffinity:
+    required:
+      nodeSelectorTerms: [{matchExpressions: [{key: kubernetes.io/hostname, operator: In, values: [%[4]s]}]}]
+`
+	for i, node := range o.StoreNodes {
+		var v corev1.PersistentVolume
+		dir := plan.DataRoot + "/" + o.StoreToken
+		r.must(nil, yaml.Unmarshal(fmt.Appendf(nil, text, memberName(i), o.Namespace, dir, node), &v))
+		v.Labels = o.values().store().Labels
+		r.must(r.admin.CoreV1().PersistentVolumes().Create(r.Context(), &v, metav1.CreateOptions{}))
 	}
 }
 
@@ -170,6 +216,7 @@ func TestSetupDetectsAndRejects(t *testing.T) {
 		t.Errorf("to the CLI: %v", err)
 	}
 	r.startMembers(true, 0, 1, 2)
+	r.recordVoters()
 	for values, want := range map[string]string{
 		detect + "clusterName: west":                        "clusterName: cannot change",
 		detect + "clusterID: 7":                             "clusterID: cannot change",
@@ -212,6 +259,7 @@ func TestSetupTakesOverAnEarlierChart(t *testing.T) {
 	}
 	r.must(nil, r.admin.Prepare(t.Context(),
 		Preparation{Namespace: o.Namespace, ClusterName: o.ClusterName, Authority: true}, func(Step) {}))
+	r.addVolumes(o)
 	r.apply(o, "", false, earlier)
 	r.startMembers(true, 0, 1)
 	r.rejects(o, "clusterName: west", "clusterName: cannot change")
