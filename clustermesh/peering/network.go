@@ -63,15 +63,21 @@ func (n *network) reach(
 
 // enterAsGuest retries for up to twice the timeout of an attempt while something
 // responds. A new guest key takes a moment to reach the transit nodes, and a load
-// balancer to find them.
+// balancer to find them. An unreachable host gets one timeout, as a silent one
+// does: its address may be about to be announced.
 func (n *network) enterAsGuest(
 	ctx context.Context, endpoint string, key []byte, timeout time.Duration,
 ) (net.Conn, error) {
 	ctx, cancel := context.WithTimeout(ctx, 2*timeout)
 	defer cancel()
 	var last error
+	began := time.Now()
 	for delay := 100 * time.Millisecond; ; delay = min(2*delay, 500*time.Millisecond) {
-		attempt, stop := context.WithTimeout(ctx, timeout)
+		limit := timeout
+		if errors.Is(last, syscall.EHOSTUNREACH) {
+			limit -= time.Since(began)
+		}
+		attempt, stop := context.WithTimeout(ctx, limit)
 		conn, err := n.dialGuest(attempt, endpoint, key)
 		silent := attempt.Err() != nil
 		if stop(); err == nil {

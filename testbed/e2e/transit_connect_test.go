@@ -195,7 +195,11 @@ func TestConnectSaysWhatToExpose(t *testing.T) {
 	for to, want := range map[string]string{"north": "one cluster needs a transit port", "east": "from this cluster to transit.east.example:443"} {
 		began := time.Now()
 		said, code := m.join(to, "west")
-		promiseWithin(t, "finding no path", time.Since(began), 5*time.Second)
+		limit := 5 * time.Second
+		if to == "east" {
+			limit = 13 * time.Second // A transit port gets time for a handshake at the longest RTT.
+		}
+		promiseWithin(t, "finding no path to "+to, time.Since(began), limit)
 		t.Log(said)
 		if m.wantSaid(said, want); code != 1 || m.peerOf("west", to) != nil || m.peerOf(to, "west") != nil {
 			t.Errorf("connect exits with %d, or has changed something", code)
