@@ -129,6 +129,8 @@ tasks:
 
       debootstrap builds the system from about 600 MB of packages, which takes a few more minutes.
       BASE=DIRECTORY keeps it for the next run.
+
+      One way to install (CLI, Helm or package):  go tool task test:machine PART=package
     vars:
       PACKAGES: systemd,systemd-sysv,udev,dbus,iproute2,iptables,nftables,kmod,procps,conntrack,containerd,runc,containernetworking-plugins,busybox-static,ca-certificates,linux-image-cloud-amd64
     env:
@@ -147,7 +149,7 @@ tasks:
           debootstrap --variant=minbase --include={{.PACKAGES}} bookworm "$WORK/part" >"$WORK/log" || { tail "$WORK/log"; exit 1; }
           mv "$WORK/part" "$MACHINE_BASE"
         fi
-        go test -count 1 -tags machine -timeout 2h -v -run '^TestMachine$' ./testbed/e2e
+        go test -count 1 -tags machine -timeout 2h -v -run '^TestMachine$/'{{.PART | default "" | q}} ./testbed/e2e
 
   kubernetes:
     desc: "Build the test-bed's Kubernetes ahead of time (once; takes several minutes)"

@@ -26,6 +26,10 @@ const machineNumber = 40
 const machineKernelFlags = "root=/dev/vda rw console=ttyS0 panic=-1 systemd.show_status=no " +
 	"tsc=reliable clocksource=tsc mitigations=off init_on_alloc=0 highres=off systemd.setenv=GOMAXPROCS=1"
 
+// machineCPU lacks features that are slow to emulate. With ERMS, for example, the
+// kernel copies and clears pages with an instruction that QEMU runs byte by byte.
+const machineCPU = "max,la57=off,erms=off,fsrm=off,smap=off,pku=off"
+
 // bootMachine starts an emulated machine with a link to the underlay and one to the public
 // network, as nodes have them. It ends with the bed. What it says is in the returned file.
 func bootMachine(t *testing.T, b *testbed.Bed, c *testbed.ClusterState, disk, root string, config machineConfig) (console string) {
@@ -52,8 +56,7 @@ func bootMachine(t *testing.T, b *testbed.Bed, c *testbed.ClusterState, disk, ro
 	}
 	err = b.Internals().Spawn(cgroup, b.Internals().Path("machine-qemu.log"), []*os.File{underlay, public},
 		"qemu-system-x86_64", "-m", "3072", "-nodefaults", "-display", "none", "-no-reboot",
-		// Emulation is slow enough without five-level paging and CPU mitigations.
-		"-accel", "tcg,thread=multi", "-cpu", "max,la57=off", "-smp", "2",
+		"-accel", "tcg,thread=multi", "-cpu", machineCPU, "-smp", "2",
 		"-kernel", kernels[0], "-initrd", initrds[0], "-append", machineKernelFlags,
 		"-drive", "file="+disk+",format=raw,if=virtio,cache=unsafe",
 		"-netdev", "tap,id=underlay,fd=3", "-device", "virtio-net-pci,netdev=underlay,mac="+config.UnderlayMAC,

@@ -111,6 +111,17 @@ func TestMachine(t *testing.T) {
 	m.step("its first pod runs")
 	before := m.traces()
 
+	// Each takes many minutes, and can be selected alone with -run.
+	if !t.Run("by the CLI", func(t *testing.T) { m.in(t).byCLI(node, config, before) }) {
+		return // Causeway may still be installed.
+	}
+	t.Run("by Helm", func(t *testing.T) { m.in(t).byHelm(before) })
+	t.Run("by its package", func(t *testing.T) { m.byPackage(t, node) })
+}
+
+// byCLI installs Causeway in both clusters, uses its features and uninstalls it.
+func (m *machine) byCLI(node testbed.NodeState, config machineConfig, before []string) {
+	t, k := m.T, m.kube
 	defer func() {
 		if t.Failed() {
 			m.logPods()
@@ -229,10 +240,6 @@ func TestMachine(t *testing.T) {
 		t.Error(err)
 	}
 	m.step("Causeway is uninstalled")
-	t.Run("by Helm", func(t *testing.T) { m.in(t).byHelm(before) })
-	m.step("Helm has installed and uninstalled it")
-	t.Run("by its package", func(t *testing.T) { m.byPackage(t, node) })
-	m.step("the package is installed")
 }
 
 // byPackage has the machine join a cluster without Kubernetes, as docs/use/install-nodes.md says.
