@@ -20,7 +20,10 @@ func scripted(t *testing.T, script func(east, west *cluster) []any) *node {
 	east, west := newCluster(t, "east", 1, "10.1.0.0/16"), newCluster(t, "west", 2, "10.2.0.0/16")
 	e1, items := east.addNode("e1"), script(east, west)
 	west.addNode("w1", func(_ *Config, p *peering.Config) {
-		p.AnswerFlows = func(ctx context.Context, _ string, _ []byte, send func([]byte) error) error {
+		p.AnswerFlows = func(ctx context.Context, peer string, _ []byte, send func([]byte) error) error {
+			if peer == "" {
+				return nil // The node queries itself when it starts.
+			}
 			for _, item := range items {
 				switch item := item.(type) {
 				case nil:
