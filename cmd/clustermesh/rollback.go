@@ -86,6 +86,9 @@ func (ins installer) rollBack(ctx context.Context, r *rollbackFlags) error {
 	plan := rollbackPlan{
 		Version: rollback.Target, Image: r.image, Losses: append(rollback.Losses{}, lost...), Unchecked: rollback.Unchecked,
 	}
+	if r.dry || !r.check {
+		plan.Unchecked = "whether the image is " + rollback.Target + ", " + plan.Unchecked
+	}
 	plan.Losses.CheckMesh(r.kube.status(ctx))
 	noTarget := r.findTarget(ctx, c, o, &plan)
 	if ctx.Err() != nil {
@@ -109,7 +112,13 @@ func (ins installer) rollBack(ctx context.Context, r *rollbackFlags) error {
 	if err := r.preflight(ctx, c, *o); err != nil || r.dry {
 		return err
 	}
-	return r.apply(ctx, c, *o, plan, ins.reportSteps(r.f, false))
+	if err := r.apply(ctx, c, *o, plan, ins.reportSteps(r.f, false)); err != nil {
+		return fmt.Errorf("the rollback has not finished: %w; repeat this command to finish it", err)
+	}
+	if o.Release == "" {
+		fmt.Fprintf(ins.err, "note: change this cluster's options only with the CLI of %s\n", rollback.Target)
+	}
+	return nil
 }
 
 func (k *kubeFlags) status(ctx context.Context) (*api.Status, error) {
@@ -163,7 +172,7 @@ func (r *rollbackFlags) apply(
 	ctx, cancel := context.WithTimeout(ctx, r.timeout)
 	defer cancel()
 	if err := c.FinishRollback(ctx, o, report); err != nil {
-		return fmt.Errorf("%w; repeat this command to finish the rollback", err)
+		return err
 	}
 	report(install.Step{Object: "cluster " + o.ClusterName, Did: install.Ready, Text: "runs " + o.Image})
 	return nil
@@ -187,6 +196,9 @@ func (ins installer) printRollbackPlan(f format, plan rollbackPlan) error {
 	p.printf("not checked: %s\n", plan.Unchecked)
 	if plan.Image != "" {
 		p.printf("image: %s\n", printable(plan.Image))
+	}
+	if plan.Revision != 0 {
+		p.printf("Helm revision: %d\n", plan.Revision)
 	}
 	return nil
 }

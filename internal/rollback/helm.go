@@ -29,7 +29,7 @@ func LastRevision(history []Revision) (Revision, bool) {
 var (
 	changedValues = Loss{
 		Feature: "changed Helm values", Effect: "they would return to those from before the upgrade",
-		Fix: "restore those with helm upgrade",
+		Fix: "compare with helm get values --revision, and set the former values with helm upgrade",
 	}
 	changedStoreValues = Loss{
 		Feature: "changed Helm values of etcd", Fatal: true,

@@ -9,7 +9,8 @@ var (
 	scopes = Loss{
 		Feature: "scopes", Fatal: true,
 		Effect: "the peer would be cut off, or its Peering would reconnect it without a scope",
-		Fix:    "disconnect the peer and delete its Peering, or remove the scope",
+		Fix: "disconnect the peer and delete its Peering, or remove the scope: " +
+			"in its Peering, or with clustermesh peers set-scope PEER --export all --import all",
 	}
 	hubs = Loss{
 		Feature: "hubs", Effect: "clusters that are connected through a hub would lose their connection",

@@ -2,6 +2,8 @@ package install
 
 import (
 	"context"
+	"maps"
+	"slices"
 
 	appsv1 "k8s.io/api/apps/v1"
 	corev1 "k8s.io/api/core/v1"
@@ -11,10 +13,16 @@ import (
 	"causeway/k8s"
 )
 
+const resetOptions = "pass their defaults to clustermesh upgrade: 0, false or empty, unless its --help names another"
+
 var (
 	rejectedOptions = rollback.Loss{
 		Feature: "new options", Fatal: true, Effect: "pods would not start, or not be replaced",
-		Fix: "reset them to their defaults with clustermesh upgrade",
+		Fix: resetOptions,
+	}
+	unreadableOptions = rollback.Loss{
+		Feature: "new pod options", Fix: resetOptions,
+		Effect: "they would keep working, but the CLI of " + rollback.Target + " could neither upgrade nor uninstall the cluster",
 	}
 	lostGlobalDNS = rollback.Loss{
 		Feature: "global DNS", Fatal: true, Effect: "the nodes' DNS servers would keep giving their last answers",
@@ -57,8 +65,7 @@ func (c *apiClient) checkTrustRollback(ctx context.Context, o *Options, lost *ro
 	return err
 }
 
-// A newOption is one that version 0.3.0 rejects. Those that only change a pod's
-// spec, such as its labels, keep working.
+// A newOption is one that version 0.3.0 rejects.
 type newOption struct {
 	flag string
 	set  bool
@@ -112,7 +119,27 @@ func (o *Options) rollbackLosses() (lost rollback.Losses) {
 		{"ui", o.UI.Enabled},
 		{"workload-identity", w.Enabled && o.Mode == ModeChained},
 	}...)
+	add(unreadableOptions, o.newPodOptions()...)
 	return lost
+}
+
+// newPodOptions change only Kubernetes objects, so the pods of 0.3.0 never see them.
+// Its CLI does, in the stored options.
+func (o *Options) newPodOptions() []newOption {
+	strategy := o.AgentUpdateStrategy
+	options := []newOption{
+		{"agent-update-strategy", strategy != UpdateStrategy{} && strategy.Type != appsv1.OnDeleteDaemonSetStrategyType},
+		{"controller-replicas", o.ControllerReplicas != 0},
+	}
+	workloads := o.Workloads()
+	for _, name := range slices.Sorted(maps.Keys(workloads)) {
+		w := workloads[name]
+		options = append(options,
+			newOption{name + "-pod-annotations", len(w.PodAnnotations) > 0},
+			newOption{name + "-pod-labels", len(w.PodLabels) > 0},
+			newOption{name + "-priority-class", w.PriorityClassName != ""})
+	}
+	return options
 }
 
 // withoutVolume drops the SVID volume's options. Users cannot reset them beside
