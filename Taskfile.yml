@@ -75,8 +75,9 @@ tasks:
     summary: |
       Runs the tests of datapath/ and tunnel/ on Debian's kernels 6.1 and 6.12. Linux 6.1 is the
       oldest supported kernel and has no tcx. Both have in-kernel WireGuard, which the tunnel tests
-      then use. Each package boots its own emulated machine and takes two to five minutes. The
-      kernels are downloaded and unpacked, not installed.
+      then use. Each package boots its own emulated machine. The datapath takes about half an hour
+      on each kernel, most of it in the BPF verifier. The kernels are downloaded and unpacked, not
+      installed.
 
       One kernel, package and test:
         go tool task test:kernels KERNELS=linux-image-amd64 PACKAGES=./tunnel RUN=TestPeers
@@ -112,7 +113,7 @@ tasks:
         failed=
         for kernel in "$WORK"/kernels/*; do
           echo "=== $(basename "$kernel")"
-          go test -count 1 -p 1 -timeout 20m -run '{{.RUN}}' -exec "$WORK/vm -kernel $kernel" {{.PACKAGES}} || failed="$failed $(basename "$kernel")"
+          go test -count 1 -p 1 -timeout 110m -v -run '{{.RUN}}' -exec "$WORK/vm -kernel $kernel" {{.PACKAGES}} || failed="$failed $(basename "$kernel")"
         done
         [ -z "$failed" ] || { echo "failed on:$failed"; exit 1; }
 

@@ -37,6 +37,9 @@ const (
 	modulesDir = "modules"
 	// exitMark begins the guest's last line, which ends with the test's exit code.
 	exitMark = "causeway-vm: exit code "
+	// cpuModel lacks features that are slow to emulate, such as the byte-wise
+	// copies of ERMS, which take a third of the BPF verifier's time.
+	cpuModel = "max,la57=off,erms=off,fsrm=off,smap=off,pku=off"
 )
 
 // modules are what Causeway needs of a distribution's kernel, with what they depend on in some version or other.
@@ -68,9 +71,9 @@ func (m *machine) run(ctx context.Context, out io.Writer) (int, error) {
 	qemu := exec.CommandContext(ctx, "qemu-system-x86_64",
 		// One processor: Linux changes its own code while it runs, and emulated ones that run side by side do not notice in time, which
 		// newer kernels end in a panic ("int3") with.
-		"-accel", "tcg", "-cpu", "max", "-smp", "1", "-m", strconv.Itoa(m.memory),
+		"-accel", "tcg", "-cpu", cpuModel, "-smp", "1", "-m", strconv.Itoa(m.memory),
 		"-nodefaults", "-no-reboot", "-display", "none", "-serial", "stdio", "-kernel", image, "-initrd", initramfs,
-		"-append", "console=ttyS0 quiet loglevel=3 panic=-1 mitigations=off")
+		"-append", "console=ttyS0 quiet loglevel=3 panic=-1 mitigations=off init_on_alloc=0 tsc=reliable clocksource=tsc")
 	pipe, err := qemu.StdoutPipe()
 	if err != nil {
 		return 0, err

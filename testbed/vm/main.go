@@ -6,7 +6,7 @@
 // DIR is an unpacked distribution kernel package, with "boot/vmlinuz-VERSION"
 // and "lib/modules/VERSION". "go tool task test:kernels" downloads some. The
 // machine is emulated, so it also works inside a VM, but is slow: it boots in
-// about 4 s, and tests take several times as long.
+// about 4 s, and tests take about 20 times as long.
 //
 // The test's output is streamed and its exit code passed through. It runs as
 // root, with only CI and the variables named by -env in its environment.
@@ -30,7 +30,7 @@ func main() {
 	}
 	var m machine
 	flag.StringVar(&m.kernel, "kernel", "", "`directory` of an unpacked kernel package")
-	flag.DurationVar(&m.timeout, "timeout", 20*time.Minute, "time after which the machine is switched off")
+	flag.DurationVar(&m.timeout, "timeout", 2*time.Hour, "time after which the machine is switched off")
 	flag.IntVar(&m.memory, "memory", 2048, "memory of the machine, in MiB")
 	env := flag.String("env", "", "names of environment variables that the test gets, separated by commas")
 	flag.Parse()
