@@ -7,6 +7,7 @@ import (
 	"io"
 	"net"
 	"net/netip"
+	"os"
 	"testing"
 	"time"
 
@@ -97,9 +98,16 @@ func useReno(t *testing.T, conn net.Conn) {
 	})
 }
 
+// ignoreRTT does the same for the RTT, in the current namespace. By default TCP
+// halves a slow connection's packets for every 512 µs.
+func ignoreRTT(t *testing.T) {
+	must(t, os.WriteFile("/proc/sys/net/ipv4/tcp_tso_rtt_log", []byte("30"), 0))
+}
+
 // serveBulk echoes blocks of bulkSize, each in one write.
 func (n namespace) serveBulk(t *testing.T, at string) (l *net.TCPListener) {
 	n.do(t, func() {
+		ignoreRTT(t)
 		var cfg net.ListenConfig
 		cfg.SetMultipathTCP(false)
 		opened, err := cfg.Listen(context.Background(), "tcp", at)
@@ -133,6 +141,7 @@ func (n namespace) serveBulk(t *testing.T, at string) (l *net.TCPListener) {
 
 func (n namespace) dialBulk(t *testing.T, to netip.AddrPort) net.Conn {
 	t.Helper()
+	n.do(t, func() { ignoreRTT(t) })
 	conn := n.mustDial(t, "tcp", to)
 	t.Cleanup(func() { conn.Close() })
 	useReno(t, conn)
