@@ -75,9 +75,11 @@ tasks:
     summary: |
       Runs the tests of datapath/ and tunnel/ on Debian's kernels 6.1 and 6.12. Linux 6.1 is the
       oldest supported kernel and has no tcx. Both have in-kernel WireGuard, which the tunnel tests
-      then use. Each package boots its own emulated machine. The datapath takes about half an hour
-      on each kernel, most of it in the BPF verifier. The kernels are downloaded and unpacked, not
-      installed.
+      then use. Each package boots its own emulated machine. The kernels are downloaded and
+      unpacked, not installed.
+
+      The emulated BPF verifier is slow, so the datapath runs only its default tier, unless RUN names
+      tests. That takes about half an hour on each kernel.
 
       One kernel, package and test:
         go tool task test:kernels KERNELS=linux-image-amd64 PACKAGES=./tunnel RUN=TestPeers
@@ -113,7 +115,12 @@ tasks:
         failed=
         for kernel in "$WORK"/kernels/*; do
           echo "=== $(basename "$kernel")"
-          go test -count 1 -p 1 -timeout 110m -v -run '{{.RUN}}' -exec "$WORK/vm -kernel $kernel" {{.PACKAGES}} || failed="$failed $(basename "$kernel")"
+          for package in {{.PACKAGES}}; do
+            short=false
+            if [ "$package" = ./datapath ] && [ {{q .RUN}} = . ]; then short=true; fi
+            go test -count 1 -p 1 -vet=off -timeout 110m -v -short=$short -run {{q .RUN}} -exec "$WORK/vm -kernel $kernel" "$package" ||
+              failed="$failed $(basename "$kernel"):$package"
+          done
         done
         [ -z "$failed" ] || { echo "failed on:$failed"; exit 1; }
 
@@ -126,7 +133,7 @@ tasks:
       traffic, checks the processes' privileges, uninstalls Causeway and checks for leftovers. It then
       installs the chart, if Helm 4 is available, and the Debian package. Run it before a release.
 
-      It takes about an hour, and needs two idle CPUs: the emulated machine is near overload alone.
+      It takes 20 to 60 minutes, and needs two idle CPUs: the emulated machine is near overload alone.
 
       debootstrap builds the system from about 600 MB of packages, which takes a few more minutes.
       BASE=DIRECTORY keeps it for the next run.

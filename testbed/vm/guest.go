@@ -34,7 +34,10 @@ func runJob() (code int, err error) {
 			return 0, fmt.Errorf("mounting %s: %w", m.dir, err)
 		}
 	}
-	if err := os.Mkdir("/var", 0o755); err != nil {
+	if err := errors.Join(os.Mkdir("/var", 0o755), os.Mkdir("/etc", 0o755)); err != nil {
+		return 0, err
+	}
+	if err := os.WriteFile("/etc/hosts", []byte("127.0.0.1 localhost\n::1 localhost\n"), 0o644); err != nil {
 		return 0, err
 	}
 	if err := os.Symlink("/run", "/var/run"); err != nil {
