@@ -148,7 +148,7 @@ func (f *Firewall) installed(conn *nftables.Conn) (bool, error) {
 
 func explainNftables(err error) error {
 	if errors.Is(err, unix.EOPNOTSUPP) || errors.Is(err, unix.ENOENT) || errors.Is(err, unix.EPROTONOSUPPORT) {
-		return fmt.Errorf("%w: load the kernel modules nf_tables, nft_ct, nft_chain_nat and nft_masq", err)
+		return fmt.Errorf("%w: load the kernel modules nf_tables, nft_ct, nft_chain_nat, nft_nat and nft_masq", err)
 	}
 	return err
 }
