@@ -79,14 +79,17 @@ func (p *process) find() (int, error) {
 	if pid == 0 {
 		return 0, nil
 	}
-	if !p.netns.hasProcess(pid) {
-		if _, err := os.Stat(fmt.Sprintf("/proc/%d", pid)); errors.Is(err, fs.ErrNotExist) {
-			return 0, nil // It just exited.
-		}
+	here, ours := p.netns.hasProcess(pid), p.isOurs(pid)
+	// An exiting process looks foreign: it loses its command line, and then its
+	// namespaces. So this check comes after those two.
+	if companion.Command(pid) == nil {
+		return 0, nil
+	}
+	if !here {
 		return 0, permanentError{fmt.Errorf("the socket %s is served by process %d in another network namespace: "+
 			"configure another encryption.deviceName, because all namespaces share the socket directory", path, pid)}
 	}
-	if !p.isOurs(pid) {
+	if !ours {
 		return 0, permanentError{fmt.Errorf("the socket %s is served by process %d, which Causeway did not start: "+
 			"stop it, or configure another encryption.deviceName", path, pid)}
 	}
