@@ -90,7 +90,7 @@ tasks:
     env:
       WORK:
         sh: mktemp -d -t causeway-kernels.XXXXXX
-      CGO_ENABLED: 0 # The test binary and vm are the only programs in the machines.
+      CGO_ENABLED: 0 # The machines have no shared libraries.
     preconditions:
       - sh: command -v qemu-system-x86_64
         msg: "qemu is missing: apt-get install --no-install-recommends qemu-system-x86"
@@ -112,13 +112,16 @@ tasks:
           (cd "$WORK" && apt-get -qq -o APT::Sandbox::User=root download "$package")
           dpkg -x "$WORK/$package"_*.deb "$WORK/kernels/$package"
         done
+        (cd "$WORK" && apt-get -qq -o APT::Sandbox::User=root download busybox-static)
+        dpkg -x "$WORK"/busybox-static_*.deb "$WORK/busybox"
+        vm="$WORK/vm -busybox $(find "$WORK/busybox" -type f -path '*/bin/busybox')"
         failed=
         for kernel in "$WORK"/kernels/*; do
           echo "=== $(basename "$kernel")"
           for package in {{.PACKAGES}}; do
             short=false
             if [ "$package" = ./datapath ] && [ {{q .RUN}} = . ]; then short=true; fi
-            go test -count 1 -p 1 -vet=off -timeout 110m -v -short=$short -run {{q .RUN}} -exec "$WORK/vm -kernel $kernel" "$package" ||
+            go test -count 1 -p 1 -vet=off -timeout 110m -v -short=$short -run {{q .RUN}} -exec "$vm -kernel $kernel" "$package" ||
               failed="$failed $(basename "$kernel"):$package"
           done
         done

@@ -164,8 +164,8 @@ func TestInheritedUDPSocketsGetAnotherBackend(t *testing.T) {
 	copied, err := unix.Dup(s.fd)
 	must(t, err)
 	inherited := os.NewFile(uintptr(copied), "socket")
-	heir := exec.CommandContext(t.Context(), "bash", "-c",
-		`read && printf "?" >&3 && timeout 5 dd bs=64 count=1 <&3 2>/dev/null`)
+	heir := exec.CommandContext(t.Context(), "sh", "-c",
+		`read line && printf "?" >&3 && timeout 5 dd bs=64 count=1 <&3 2>/dev/null`)
 	heir.ExtraFiles = []*os.File{inherited}
 	var answer strings.Builder
 	heir.Stdout = &answer

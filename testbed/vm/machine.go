@@ -18,6 +18,7 @@ import (
 // machine is a virtual machine for one run of a test binary.
 type machine struct {
 	kernel    string // directory of an unpacked kernel package
+	busybox   string // a static BusyBox, or empty
 	timeout   time.Duration
 	memory    int // MiB
 	env       []string
@@ -141,6 +142,12 @@ func (m *machine) writeInitramfs(path, modulesFrom string) error {
 	}
 	a.addFile(self, "init")
 	a.addFile(m.binary, testBinary)
+	if m.busybox != "" {
+		a.addFile(m.busybox, "busybox")
+		for _, applet := range []string{"dd", "sh", "sleep", "timeout"} {
+			a.add(applet, 0o120777, []byte("busybox")) // a symbolic link
+		}
+	}
 	text, err := json.Marshal(job{Arguments: m.arguments, Env: m.env})
 	if err != nil {
 		return err

@@ -1,5 +1,5 @@
 // Command vm runs a test binary on another kernel, in a virtual machine that
-// contains only vm and that binary:
+// contains only vm, that binary and optionally BusyBox:
 //
 //	go test -exec "vm -kernel DIR" ./datapath
 //
@@ -30,6 +30,7 @@ func main() {
 	}
 	var m machine
 	flag.StringVar(&m.kernel, "kernel", "", "`directory` of an unpacked kernel package")
+	flag.StringVar(&m.busybox, "busybox", "", "a static BusyBox `binary`, for tests that run sh or sleep")
 	flag.DurationVar(&m.timeout, "timeout", 2*time.Hour, "time after which the machine is switched off")
 	flag.IntVar(&m.memory, "memory", 2048, "memory of the machine, in MiB")
 	env := flag.String("env", "", "names of environment variables that the test gets, separated by commas")
