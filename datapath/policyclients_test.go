@@ -163,6 +163,9 @@ func TestPolicyChangeReachesRelayedConnections(t *testing.T) {
 		if _, err := conn.Read(make([]byte, 1)); !errors.Is(err, os.ErrDeadlineExceeded) {
 			t.Errorf("reading from a denied connection: %v", err)
 		}
+		// Its retransmissions would count as drops under the next rules.
+		must(t, conn.(*net.TCPConn).SetLinger(0))
+		conn.Close()
 
 		// A pod at another node's node port keeps its address too.
 		pod := backend.node.addPod(301)
