@@ -79,7 +79,7 @@ tasks:
       unpacked, not installed.
 
       The emulated BPF verifier is slow, so the datapath runs only its default tier, unless RUN names
-      tests. That takes about half an hour on each kernel.
+      tests. That takes about 45 minutes on each kernel.
 
       One kernel, package and test:
         go tool task test:kernels KERNELS=linux-image-amd64 PACKAGES=./tunnel RUN=TestPeers
