@@ -7,6 +7,7 @@ import (
 	"net/netip"
 	"slices"
 	"strings"
+	"sync"
 	"testing"
 	"time"
 
@@ -214,8 +215,11 @@ func TestOneClusterTwice(t *testing.T) {
 
 func TestPartialFailureNamesTheNodes(t *testing.T) {
 	bubble.Test(t, func(t *testing.T) {
-		var cut string // the first server that is probed
+		var mu sync.Mutex // Pods probe concurrently.
+		var cut string    // the first server that is probed
 		east := &fake{name: "east", fails: func(_ *fake, p probe.Probe) bool {
+			mu.Lock()
+			defer mu.Unlock()
 			if p.Kind == probe.TCP && cut == "" {
 				cut = p.Servers[0]
 			}
