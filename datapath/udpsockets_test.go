@@ -1,6 +1,7 @@
 package datapath_test
 
 import (
+	"context"
 	"errors"
 	"net"
 	"net/netip"
@@ -164,8 +165,9 @@ func TestInheritedUDPSocketsGetAnotherBackend(t *testing.T) {
 	copied, err := unix.Dup(s.fd)
 	must(t, err)
 	inherited := os.NewFile(uintptr(copied), "socket")
-	heir := exec.CommandContext(t.Context(), "sh", "-c",
-		`read line && printf "?" >&3 && timeout 5 dd bs=64 count=1 <&3 2>/dev/null`)
+	ctx, cancel := context.WithTimeout(t.Context(), time.Minute)
+	defer cancel()
+	heir := exec.CommandContext(ctx, "sh", "-c", `read line && printf "?" >&3 && exec dd bs=64 count=1 <&3 2>/dev/null`)
 	heir.ExtraFiles = []*os.File{inherited}
 	var answer strings.Builder
 	heir.Stdout = &answer

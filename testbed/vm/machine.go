@@ -144,7 +144,7 @@ func (m *machine) writeInitramfs(path, modulesFrom string) error {
 	a.addFile(m.binary, testBinary)
 	if m.busybox != "" {
 		a.addFile(m.busybox, "busybox")
-		for _, applet := range []string{"dd", "sh", "sleep", "timeout"} {
+		for _, applet := range []string{"dd", "sh", "sleep"} {
 			a.add(applet, 0o120777, []byte("busybox")) // a symbolic link
 		}
 	}
