@@ -163,7 +163,9 @@ func TestPolicyChangeReachesRelayedConnections(t *testing.T) {
 		if _, err := conn.Read(make([]byte, 1)); !errors.Is(err, os.ErrDeadlineExceeded) {
 			t.Errorf("reading from a denied connection: %v", err)
 		}
-		// Its retransmissions would count as drops under the next rules.
+		// Either end's retransmissions would cause drops under the next rules, so
+		// the reset must reach the backend.
+		backend.enforce(policy.Ingress, allowCIDR(single(client.addr))...)
 		must(t, conn.(*net.TCPConn).SetLinger(0))
 		conn.Close()
 
