@@ -2,6 +2,7 @@ package e2e
 
 import (
 	"bytes"
+	"context"
 	"crypto/tls"
 	"fmt"
 	"io"
@@ -95,7 +96,11 @@ func TestGatewayKeepsServing(t *testing.T) {
 	e.listenIn("socket", func() (io.Closer, error) {
 		listener, err := net.Listen("tcp", ":8080")
 		if err == nil {
-			go http.Serve(listener, websocket.Handler(func(c *websocket.Conn) { io.Copy(c, c) }))
+			go http.Serve(listener, websocket.Handler(func(c *websocket.Conn) {
+				// The test-bed may be gone before the proxy's FIN arrives.
+				defer context.AfterFunc(t.Context(), func() { c.Close() })()
+				io.Copy(c, c)
+			}))
 		}
 		return listener, err
 	})
