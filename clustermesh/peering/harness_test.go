@@ -250,7 +250,7 @@ func (c *cluster) logged() string {
 // start serves the API on a new port until the test ends or stop is called.
 func (c *cluster) start() {
 	must(c.t, StoreAuthority(c.t.Context(), c.Store, c.authority))
-	listener := mustGet[net.Listener](c.t)(net.Listen("tcp", "127.0.0.1:0"))
+	listener := mustGet[net.Listener](c.t)(net.Listen("tcp", reservePort(c.t)))
 	c.endpoint = listener.Addr().String()
 	c.serveOn(listener)
 }
