@@ -150,6 +150,8 @@ tasks:
     preconditions:
       - sh: command -v qemu-system-x86_64 && command -v debootstrap && command -v mke2fs
         msg: "a program is missing: apt-get install --no-install-recommends qemu-system-x86 debootstrap e2fsprogs"
+      - sh: case {{.PART | default "" | q}} in ""|CLI|Helm|package) ;; *) exit 1 ;; esac
+        msg: "unknown PART {{.PART}}: use CLI, Helm or package"
     cmds:
       - defer: rm -rf "$WORK"
       - |
