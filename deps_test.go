@@ -8,7 +8,8 @@ import (
 )
 
 // heavy lists the dependencies that are slow to compile or link, and the only
-// packages that may depend on them, directly or not.
+// packages that may depend on them, directly or not. A trailing "/..." includes
+// subfolders.
 var heavy = []struct {
 	prefix  string
 	folders []string
@@ -17,9 +18,9 @@ var heavy = []struct {
 	{
 		prefix: "go.etcd.io/etcd/server",
 		folders: []string{
-			"agent", "agent/internal/fanout", "agent/peers", "agent/server", "clustermesh/peering", "cmd/clustermesh",
-			"controller", "deploy/chart", "internal/trust/caholder", "internal/dev/cmd/fanin", "internal/trust/nodecreds",
-			"k8s/install", "k8s/peerings", "k8s/probes", "k8s/remote", "kvstore", "testbed",
+			"agent", "agent/internal/fanout", "agent/peers", "agent/server", "clustermesh/caholder", "clustermesh/nodecreds",
+			"clustermesh/peering", "cmd/...", "controller/...", "deploy/...", "internal/dev/...", "k8s/install/...",
+			"k8s/peerings", "k8s/probes", "k8s/remote", "kvstore/...", "testbed",
 		},
 		instead: "import internal/kv instead of kvstore",
 	},
@@ -27,10 +28,8 @@ var heavy = []struct {
 		prefix: "k8s.io/client-go",
 		folders: []string{
 			"agent", "agent/health", "agent/internal/gate", "agent/internal/gateway/objects", "agent/internal/inspectkeys",
-			"agent/pods", "agent/policies", "agent/proxy", "agent/server", "agent/services", "cmd/clustermesh",
-			"controller", "deploy/chart", "k8s", "k8s/imports", "k8s/install", "k8s/internal/crdwatch",
-			"k8s/internal/watch", "k8s/objects", "k8s/peerings", "k8s/probes", "k8s/relay", "k8s/remote",
-			"internal/etcdkeeper", "internal/gatewaycheck", "internal/uiaccess", "testbed",
+			"agent/pods", "agent/policies", "agent/proxy", "agent/server", "agent/services", "cmd/...", "controller/...",
+			"deploy/...", "gateway/gatewaycheck", "k8s/...", "testbed", "ui/uiaccess",
 		},
 		instead: "pass rows or API types, and keep the client in k8s/",
 	},
@@ -56,12 +55,16 @@ func TestTransitiveImports(t *testing.T) {
 				chains[pkg] = pkg + " > " + chains[imports[i]]
 			}
 			folder, ours := strings.CutPrefix(pkg, module+"/")
-			if ours && chains[pkg] != "" && !slices.Contains(h.folders, folder) {
+			allowed := slices.ContainsFunc(h.folders, func(pattern string) bool {
+				root, recursive := strings.CutSuffix(pattern, "/...")
+				return folder == root || recursive && under(folder, root)
+			})
+			if ours && chains[pkg] != "" && !allowed {
 				t.Errorf("%s must not depend on %s; %s:\n%s", folder, h.prefix, h.instead, chains[pkg])
 			}
 		}
 		for _, folder := range h.folders {
-			if chains[module+"/"+folder] == "" {
+			if !strings.HasSuffix(folder, "/...") && chains[module+"/"+folder] == "" {
 				t.Errorf("%s does not depend on %s: remove it from the list", folder, h.prefix)
 			}
 		}

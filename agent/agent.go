@@ -17,8 +17,8 @@ import (
 	"errors"
 	"log/slog"
 
+	"causeway/clustermesh/nodecreds"
 	"causeway/clustermesh/table"
-	"causeway/internal/trust/nodecreds"
 	"causeway/tunnel"
 )
 

@@ -8,8 +8,8 @@ import (
 
 	"causeway/agent/api"
 	"causeway/clustermesh/table"
+	"causeway/datapath/bigtcp"
 	"causeway/identity"
-	"causeway/internal/bigtcp"
 	"causeway/tunnel"
 )
 

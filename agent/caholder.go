@@ -6,10 +6,10 @@ import (
 	"os"
 	"time"
 
+	"causeway/clustermesh/caholder"
 	"causeway/clustermesh/peering"
 	"causeway/identity"
 	"causeway/identity/pki"
-	"causeway/internal/trust/caholder"
 )
 
 // nodeConfig returns the callbacks through which a CA holder and other nodes

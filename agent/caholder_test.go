@@ -7,7 +7,7 @@ import (
 	gatewayobjects "causeway/agent/internal/gateway/objects"
 	"causeway/agent/internal/inspectkeys"
 	"causeway/agent/policies"
-	"causeway/internal/trust/caholder"
+	"causeway/clustermesh/caholder"
 )
 
 // Package caholder cannot import these constants.

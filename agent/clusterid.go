@@ -14,8 +14,8 @@ import (
 	"time"
 
 	"causeway/agent/statefile"
+	"causeway/clustermesh/caholder"
 	"causeway/identity"
-	"causeway/internal/trust/caholder"
 	"causeway/kvstore"
 )
 

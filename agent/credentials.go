@@ -11,8 +11,8 @@ import (
 	"strconv"
 
 	"causeway/agent/api"
+	"causeway/clustermesh/nodecreds"
 	"causeway/internal/trust/nodeapi"
-	"causeway/internal/trust/nodecreds"
 )
 
 // credentialsPart obtains this node's etcd credential, and connects to the node

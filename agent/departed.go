@@ -8,9 +8,9 @@ import (
 
 	"causeway/agent/api"
 	"causeway/clustermesh"
+	"causeway/clustermesh/nodecreds"
 	"causeway/clustermesh/table"
 	"causeway/identity"
-	"causeway/internal/trust/nodecreds"
 )
 
 // departedInterval is how often unresponsive nodes are checked.

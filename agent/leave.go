@@ -15,7 +15,7 @@ import (
 	"causeway/agent/internal/dnsfeed"
 	"causeway/agent/internal/workloads"
 	"causeway/datapath"
-	"causeway/internal/bigtcp"
+	"causeway/datapath/bigtcp"
 	"causeway/tunnel"
 	"causeway/tunnel/transit"
 )

@@ -7,8 +7,8 @@ import (
 	"time"
 
 	"causeway/agent/api"
+	"causeway/clustermesh/nodecreds"
 	"causeway/identity/pki"
-	"causeway/internal/trust/nodecreds"
 	"causeway/internal/wait"
 )
 

@@ -3,8 +3,8 @@ package agent
 import (
 	"context"
 
+	"causeway/clustermesh/nodecreds"
 	"causeway/identity"
-	"causeway/internal/trust/nodecreds"
 )
 
 // revokedPart quarantines the backends on this cluster's revoked nodes. Kubernetes

@@ -15,8 +15,8 @@ import (
 
 	"causeway/identity"
 	"causeway/identity/pki"
-	"causeway/internal/etcdkeeper"
 	"causeway/k8s"
+	"causeway/k8s/etcdkeeper"
 	"causeway/kvstore"
 )
 

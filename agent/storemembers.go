@@ -5,9 +5,9 @@ import (
 	"sync"
 	"time"
 
-	"causeway/internal/etcdkeeper"
-	"causeway/internal/etcdkeeper/plan"
 	"causeway/k8s"
+	"causeway/k8s/etcdkeeper"
+	"causeway/k8s/etcdkeeper/plan"
 )
 
 const (

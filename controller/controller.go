@@ -16,10 +16,10 @@ import (
 
 	"golang.org/x/sync/errgroup"
 
+	"causeway/clustermesh/caholder"
 	"causeway/controller/pool"
 	"causeway/gateway"
 	"causeway/internal/routing/publish"
-	"causeway/internal/trust/caholder"
 	"causeway/internal/trust/nodeapi"
 	"causeway/internal/trust/upstream"
 	"causeway/internal/wait"

@@ -9,7 +9,7 @@ import (
 	"time"
 
 	"causeway/identity/pki"
-	"causeway/internal/etcdkeeper"
+	"causeway/k8s/etcdkeeper"
 	"causeway/kvstore"
 )
 

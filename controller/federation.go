@@ -11,7 +11,7 @@ import (
 	corev1 "k8s.io/api/core/v1"
 	apierrors "k8s.io/apimachinery/pkg/api/errors"
 
-	"causeway/internal/trust/caholder"
+	"causeway/clustermesh/caholder"
 	"causeway/internal/trust/svid"
 	"causeway/internal/trust/svid/federation"
 	"causeway/k8s"

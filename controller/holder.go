@@ -7,7 +7,7 @@ import (
 
 	"golang.org/x/sync/errgroup"
 
-	"causeway/internal/trust/caholder"
+	"causeway/clustermesh/caholder"
 	"causeway/internal/trust/nodeapi"
 	"causeway/k8s"
 	"causeway/k8s/relay"

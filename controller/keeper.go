@@ -8,9 +8,9 @@ import (
 	"golang.org/x/sync/errgroup"
 
 	"causeway/identity/pki"
-	"causeway/internal/etcdkeeper"
-	"causeway/internal/etcdkeeper/plan"
 	"causeway/k8s"
+	"causeway/k8s/etcdkeeper"
+	"causeway/k8s/etcdkeeper/plan"
 	"causeway/kvstore"
 )
 

@@ -8,9 +8,9 @@ import (
 
 	"golang.org/x/sync/errgroup"
 
-	"causeway/internal/trust/caholder"
+	"causeway/clustermesh/caholder"
+	"causeway/clustermesh/nodecreds"
 	"causeway/internal/trust/nodeapi"
-	"causeway/internal/trust/nodecreds"
 	"causeway/k8s"
 )
 

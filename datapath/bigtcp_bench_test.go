@@ -6,7 +6,7 @@ import (
 
 	"github.com/vishvananda/netlink"
 
-	"causeway/internal/bigtcp"
+	"causeway/datapath/bigtcp"
 )
 
 // BenchmarkBigTCP alternates between a mode and off for TCP between the same

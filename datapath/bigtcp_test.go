@@ -15,7 +15,7 @@ import (
 	"golang.org/x/sys/unix"
 
 	"causeway/datapath"
-	"causeway/internal/bigtcp"
+	"causeway/datapath/bigtcp"
 	"causeway/internal/dev/testenv"
 	"causeway/lb"
 )

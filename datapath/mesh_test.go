@@ -15,8 +15,8 @@ import (
 	"time"
 
 	"causeway/datapath"
+	"causeway/datapath/bigtcp"
 	"causeway/identity"
-	"causeway/internal/bigtcp"
 	"causeway/internal/dev/testenv"
 	"causeway/testbed/settle"
 	"causeway/tunnel"

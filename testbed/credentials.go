@@ -12,8 +12,8 @@ import (
 	"time"
 
 	"causeway/agent/api"
+	"causeway/clustermesh/nodecreds"
 	"causeway/identity/pki"
-	"causeway/internal/trust/nodecreds"
 	"causeway/kvstore"
 	"causeway/testbed/internal/host"
 	"causeway/testbed/internal/plan"

@@ -8,7 +8,7 @@ import (
 	"net/netip"
 
 	"causeway/datapath"
-	"causeway/internal/bigtcp"
+	"causeway/datapath/bigtcp"
 	"causeway/testbed/internal/host"
 	"causeway/testbed/internal/plan"
 

@@ -11,8 +11,8 @@ import (
 	"strings"
 
 	"causeway/flow"
+	"causeway/flow/flowjoin"
 	"causeway/identity"
-	"causeway/internal/diagnose/flowjoin"
 	"causeway/ui/internal/servicemap"
 )
 

@@ -7,7 +7,7 @@ import (
 	"time"
 
 	"causeway/flow"
-	"causeway/internal/diagnose/flowjoin"
+	"causeway/flow/flowjoin"
 )
 
 const maxRows = 100

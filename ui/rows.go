@@ -13,7 +13,7 @@ import (
 	"time"
 
 	"causeway/flow"
-	"causeway/internal/diagnose/flowjoin"
+	"causeway/flow/flowjoin"
 	"causeway/ui/internal/servicemap"
 )
 

@@ -4,7 +4,7 @@ import (
 	"net/http"
 
 	"causeway/agent/api"
-	"causeway/internal/trust/caholder"
+	"causeway/clustermesh/caholder"
 )
 
 // handlePeering registers the peering routes of the local API.

@@ -6,8 +6,8 @@ import (
 
 	"causeway/agent/api"
 	"causeway/agent/peers"
+	"causeway/clustermesh/caholder"
 	"causeway/clustermesh/peering"
-	"causeway/internal/trust/caholder"
 )
 
 // troubleshoot handles requests to check the connection to one peer or to all.

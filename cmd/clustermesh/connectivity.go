@@ -11,8 +11,8 @@ import (
 	"time"
 
 	"causeway/agent/api"
-	"causeway/internal/diagnose/connectivity"
-	"causeway/internal/diagnose/connectivity/probe"
+	"causeway/diagnose/connectivity"
+	"causeway/diagnose/connectivity/probe"
 	"causeway/k8s"
 	"causeway/k8s/probes"
 	"causeway/k8s/remote"

@@ -12,10 +12,10 @@ import (
 	"causeway/controller"
 	"causeway/controller/pool"
 	"causeway/gateway"
-	"causeway/internal/etcdkeeper"
 	"causeway/internal/globaldns"
 	"causeway/internal/trust/nodeapi"
 	"causeway/internal/trust/svid"
+	"causeway/k8s/etcdkeeper"
 	"causeway/k8s/install"
 
 	"github.com/spf13/cobra"

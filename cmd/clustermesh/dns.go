@@ -7,8 +7,8 @@ import (
 	"net"
 	"sync"
 
-	"causeway/internal/clustersetdns"
 	"causeway/k8s"
+	"causeway/k8s/clustersetdns"
 	"causeway/k8s/imports"
 
 	"github.com/spf13/cobra"

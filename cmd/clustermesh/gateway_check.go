@@ -6,7 +6,7 @@ import (
 	"slices"
 	"strings"
 
-	"causeway/internal/gatewaycheck"
+	"causeway/gateway/gatewaycheck"
 	"causeway/k8s"
 	"causeway/k8s/objects"
 

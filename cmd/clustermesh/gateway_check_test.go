@@ -8,7 +8,7 @@ import (
 	"strings"
 	"testing"
 
-	"causeway/internal/gatewaycheck"
+	"causeway/gateway/gatewaycheck"
 )
 
 func TestGatewayCheckCommand(t *testing.T) {

@@ -14,12 +14,12 @@ import (
 	"syscall"
 	"time"
 
+	"causeway/clustermesh/nodecreds"
 	"causeway/clustermesh/peering"
 	"causeway/identity/pki"
-	"causeway/internal/etcdkeeper"
-	"causeway/internal/etcdkeeper/plan"
-	"causeway/internal/trust/nodecreds"
 	"causeway/k8s"
+	"causeway/k8s/etcdkeeper"
+	"causeway/k8s/etcdkeeper/plan"
 	"causeway/kvstore"
 
 	"github.com/spf13/cobra"

@@ -15,11 +15,11 @@ import (
 	"strconv"
 
 	"causeway/agent/api"
+	"causeway/clustermesh/caholder"
+	"causeway/clustermesh/nodecreds"
 	"causeway/clustermesh/peering"
 	"causeway/identity/pki"
-	"causeway/internal/trust/caholder"
 	"causeway/internal/trust/nodeapi"
-	"causeway/internal/trust/nodecreds"
 	"causeway/internal/trust/svid"
 	"causeway/internal/trust/svid/federation"
 	"causeway/kvstore"

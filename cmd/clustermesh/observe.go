@@ -8,7 +8,7 @@ import (
 	"time"
 
 	"causeway/flow"
-	"causeway/internal/diagnose/flowjoin"
+	"causeway/flow/flowjoin"
 
 	"github.com/spf13/cobra"
 )

@@ -16,7 +16,7 @@ import (
 
 	"causeway/agent/api"
 	"causeway/flow"
-	"causeway/internal/diagnose/flowjoin"
+	"causeway/flow/flowjoin"
 	"causeway/lb"
 )
 

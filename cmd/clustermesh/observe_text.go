@@ -11,7 +11,7 @@ import (
 	"unicode/utf16"
 
 	"causeway/flow"
-	"causeway/internal/diagnose/flowjoin"
+	"causeway/flow/flowjoin"
 )
 
 // flowView prints the items of "observe".

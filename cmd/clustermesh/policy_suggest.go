@@ -12,9 +12,9 @@ import (
 	"time"
 
 	"causeway/agent/api"
+	"causeway/diagnose/suggest"
 	"causeway/flow"
-	"causeway/internal/diagnose/flowfile"
-	"causeway/internal/diagnose/suggest"
+	"causeway/flow/flowfile"
 	"causeway/lb"
 	"causeway/policy"
 

@@ -7,8 +7,8 @@ import (
 	"time"
 
 	"causeway/agent/api"
-	"causeway/internal/rollback"
 	"causeway/k8s/install"
+	"causeway/k8s/rollback"
 
 	"github.com/spf13/cobra"
 )

@@ -11,8 +11,8 @@ import (
 	"strings"
 	"time"
 
-	"causeway/internal/rollback"
 	"causeway/k8s/install"
+	"causeway/k8s/rollback"
 )
 
 // helmRelease runs the user's Helm, which knows the release's storage and apply method.

@@ -2,10 +2,10 @@ package main
 
 import (
 	"causeway/agent/api"
-	"causeway/internal/uiaccess"
 	"causeway/k8s"
 	"causeway/k8s/install"
 	"causeway/k8s/remote"
+	"causeway/ui/uiaccess"
 
 	"github.com/spf13/cobra"
 )

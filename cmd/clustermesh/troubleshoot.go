@@ -12,7 +12,7 @@ import (
 	"time"
 
 	"causeway/agent/api"
-	"causeway/internal/diagnose/causes"
+	"causeway/diagnose/causes"
 
 	"github.com/spf13/cobra"
 )

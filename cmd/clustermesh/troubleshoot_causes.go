@@ -7,10 +7,10 @@ import (
 	"strings"
 
 	"causeway/agent/api"
+	"causeway/diagnose/causes"
 	"causeway/flow"
+	"causeway/flow/flowjoin"
 	"causeway/identity"
-	"causeway/internal/diagnose/causes"
-	"causeway/internal/diagnose/flowjoin"
 	"causeway/lb"
 
 	"github.com/spf13/cobra"

@@ -10,10 +10,10 @@ import (
 	"sync"
 	"time"
 
+	"causeway/diagnose/causes"
 	"causeway/flow"
+	"causeway/flow/flowjoin"
 	"causeway/identity"
-	"causeway/internal/diagnose/causes"
-	"causeway/internal/diagnose/flowjoin"
 
 	"github.com/spf13/cobra"
 )

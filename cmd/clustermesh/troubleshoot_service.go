@@ -12,9 +12,9 @@ import (
 
 	"causeway/agent/api"
 	"causeway/agent/overview"
+	"causeway/diagnose/causes"
 	"causeway/flow"
-	"causeway/internal/diagnose/causes"
-	"causeway/internal/diagnose/flowjoin"
+	"causeway/flow/flowjoin"
 	"causeway/lb"
 
 	"github.com/spf13/cobra"

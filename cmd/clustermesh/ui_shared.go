@@ -12,10 +12,10 @@ import (
 	"causeway/agent/api"
 	"causeway/clustermesh/peering"
 	"causeway/identity/pki"
-	"causeway/internal/uiaccess"
 	"causeway/k8s"
 	"causeway/k8s/install"
 	"causeway/ui"
+	"causeway/ui/uiaccess"
 
 	"github.com/spf13/cobra"
 	"golang.org/x/sync/errgroup"

@@ -19,7 +19,7 @@ import (
 	"k8s.io/utils/ptr"
 	mcs "sigs.k8s.io/mcs-api/pkg/apis/v1beta1"
 
-	"causeway/internal/clustersetdns"
+	"causeway/k8s/clustersetdns"
 	"causeway/k8s/internal/watch"
 )
 

@@ -10,7 +10,7 @@ import (
 
 	"causeway/internal/cilium"
 	"causeway/internal/envoyconfig"
-	"causeway/internal/etcdkeeper"
+	"causeway/k8s/etcdkeeper"
 )
 
 // The setup Job reads the release's values from a ConfigMap. They name Secrets,

@@ -6,7 +6,7 @@ import (
 	rbacv1 "k8s.io/api/rbac/v1"
 	"sigs.k8s.io/mcs-api/pkg/apis/v1beta1"
 
-	"causeway/internal/etcdkeeper"
+	"causeway/k8s/etcdkeeper"
 	"causeway/k8s/relay"
 )
 

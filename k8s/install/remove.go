@@ -11,8 +11,8 @@ import (
 	"k8s.io/apimachinery/pkg/apis/meta/v1/unstructured"
 	"k8s.io/apimachinery/pkg/runtime"
 
-	"causeway/internal/etcdkeeper"
 	"causeway/internal/routepolicy"
+	"causeway/k8s/etcdkeeper"
 	"causeway/k8s/peerings"
 )
 

@@ -13,8 +13,8 @@ import (
 	"k8s.io/apimachinery/pkg/runtime"
 	"k8s.io/apimachinery/pkg/runtime/schema"
 
-	"causeway/internal/rollback"
 	"causeway/internal/routepolicy"
+	"causeway/k8s/rollback"
 )
 
 // A rollback applies this version's objects with the image of rollback.Target. So

@@ -13,8 +13,8 @@ import (
 	corev1 "k8s.io/api/core/v1"
 	metav1 "k8s.io/apimachinery/pkg/apis/meta/v1"
 
-	"causeway/internal/rollback"
 	"causeway/internal/wait"
+	"causeway/k8s/rollback"
 )
 
 // RollbackImage returns the agents' image from before the upgrade to this version,

@@ -9,8 +9,8 @@ import (
 	corev1 "k8s.io/api/core/v1"
 
 	"causeway/internal/helmvalues"
-	"causeway/internal/rollback"
 	"causeway/k8s"
+	"causeway/k8s/rollback"
 )
 
 const resetOptions = "pass their defaults to clustermesh upgrade: 0, false or empty, unless its --help names another"

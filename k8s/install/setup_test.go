@@ -18,8 +18,8 @@ import (
 	"sigs.k8s.io/yaml"
 
 	"causeway/internal/dev/testenv"
-	"causeway/internal/etcdkeeper"
-	"causeway/internal/etcdkeeper/plan"
+	"causeway/k8s/etcdkeeper"
+	"causeway/k8s/etcdkeeper/plan"
 )
 
 // releaseTest plays Helm and the setup Job against a control plane without nodes.

@@ -11,7 +11,7 @@ import (
 	"k8s.io/apimachinery/pkg/runtime"
 	"k8s.io/apimachinery/pkg/util/intstr"
 
-	"causeway/internal/etcdkeeper"
+	"causeway/k8s/etcdkeeper"
 )
 
 // storeService gives the etcd members DNS names. It is headless: clients and

@@ -10,8 +10,8 @@ import (
 	corev1 "k8s.io/api/core/v1"
 	metav1 "k8s.io/apimachinery/pkg/apis/meta/v1"
 
-	"causeway/internal/etcdkeeper/plan"
 	"causeway/internal/wait"
+	"causeway/k8s/etcdkeeper/plan"
 )
 
 // This file checks and awaits changes to a running etcd. The controller makes them.

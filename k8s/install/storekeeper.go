@@ -7,8 +7,8 @@ import (
 	rbacv1 "k8s.io/api/rbac/v1"
 	"k8s.io/apimachinery/pkg/runtime"
 
-	"causeway/internal/etcdkeeper"
-	"causeway/internal/etcdkeeper/plan"
+	"causeway/k8s/etcdkeeper"
+	"causeway/k8s/etcdkeeper/plan"
 )
 
 // This file has the objects with which the controller looks after etcd; see package

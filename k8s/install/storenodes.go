@@ -12,9 +12,9 @@ import (
 	apierrors "k8s.io/apimachinery/pkg/api/errors"
 	metav1 "k8s.io/apimachinery/pkg/apis/meta/v1"
 
-	"causeway/internal/etcdkeeper"
-	"causeway/internal/etcdkeeper/plan"
 	"causeway/k8s"
+	"causeway/k8s/etcdkeeper"
+	"causeway/k8s/etcdkeeper/plan"
 )
 
 // In a new ModeCNI cluster, most volume provisioners are pods that wait for the

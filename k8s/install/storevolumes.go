@@ -15,7 +15,7 @@ import (
 	"k8s.io/apimachinery/pkg/runtime"
 	"k8s.io/apimachinery/pkg/types"
 
-	"causeway/internal/etcdkeeper"
+	"causeway/k8s/etcdkeeper"
 )
 
 // This file prepares etcd's volumes and StatefulSet for the objects that Install or

@@ -19,8 +19,8 @@ import (
 	"k8s.io/apimachinery/pkg/labels"
 	"k8s.io/client-go/rest"
 
-	"causeway/internal/diagnose/connectivity"
-	"causeway/internal/diagnose/connectivity/probe"
+	"causeway/diagnose/connectivity"
+	"causeway/diagnose/connectivity/probe"
 	"causeway/k8s"
 	"causeway/k8s/install"
 	"causeway/k8s/relay"

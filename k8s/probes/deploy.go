@@ -14,7 +14,7 @@ import (
 	metav1 "k8s.io/apimachinery/pkg/apis/meta/v1"
 	mcs "sigs.k8s.io/mcs-api/pkg/apis/v1beta1"
 
-	"causeway/internal/diagnose/connectivity"
+	"causeway/diagnose/connectivity"
 	"causeway/k8s/install"
 )
 

@@ -7,8 +7,8 @@ import (
 	metav1 "k8s.io/apimachinery/pkg/apis/meta/v1"
 	"k8s.io/apimachinery/pkg/util/intstr"
 
-	"causeway/internal/diagnose/connectivity"
-	"causeway/internal/diagnose/connectivity/probe"
+	"causeway/diagnose/connectivity"
+	"causeway/diagnose/connectivity/probe"
 	"causeway/k8s/install"
 	"causeway/lb"
 )

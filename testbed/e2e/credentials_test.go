@@ -19,11 +19,11 @@ import (
 	"time"
 
 	"causeway/agent/api"
+	"causeway/clustermesh/nodecreds"
 	"causeway/clustermesh/peering"
 	"causeway/identity"
 	"causeway/internal/dev/testenv"
 	"causeway/internal/trust/nodeapi"
-	"causeway/internal/trust/nodecreds"
 	"causeway/internal/trust/svid"
 	"causeway/kvstore"
 	"causeway/testbed"

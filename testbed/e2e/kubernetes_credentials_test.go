@@ -13,9 +13,9 @@ import (
 	"time"
 
 	"causeway/agent/api"
+	"causeway/clustermesh/nodecreds"
 	"causeway/internal/dev/testenv"
 	"causeway/internal/trust/nodeapi"
-	"causeway/internal/trust/nodecreds"
 	"causeway/internal/trust/svid"
 	"causeway/k8s/install"
 	"causeway/testbed"

@@ -17,7 +17,7 @@ import (
 	"sync/atomic"
 	"time"
 
-	"causeway/internal/diagnose/causes"
+	"causeway/diagnose/causes"
 	"causeway/internal/wait"
 	"causeway/testbed/internal/host"
 )

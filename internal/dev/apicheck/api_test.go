@@ -78,8 +78,8 @@ var (
 func onlyMoved(message string, moved, aliases *types.Package) bool {
 	found := false
 	unqualify := func(qualified string) string {
-		// Other modules cannot import an internal package, so it may move.
-		if strings.Contains(qualified, "/internal/") && !strings.HasPrefix(qualified, declarer+".") {
+		// A private package may move.
+		if private.MatchString(qualified) && !strings.HasPrefix(qualified, declarer+".") {
 			found = true
 			return "internal" + path.Ext(qualified)
 		}
@@ -99,10 +99,15 @@ func find(all []*types.Package, importPath string) *types.Package {
 	return all[slices.IndexFunc(all, func(p *types.Package) bool { return p.Path() == importPath })]
 }
 
-// public returns the packages that other modules can import.
+// private matches the packages, and their types, that are not public API. Some are
+// outside internal/ only because several top-level folders import them.
+var private = regexp.MustCompile(`/internal/|^causeway/(clustermesh/(caholder|nodecreds)|datapath/bigtcp|diagnose|` +
+	`flow/(flowfile|flowjoin)|gateway/gatewaycheck|k8s/(clustersetdns|etcdkeeper|rollback)|ui/uiaccess)\b`)
+
+// public returns the packages that other modules may rely on.
 func public(all []*types.Package) *apidiff.Module {
 	return &apidiff.Module{Path: "causeway", Packages: slices.DeleteFunc(slices.Clone(all), func(p *types.Package) bool {
-		return p.Name() == "main" || strings.Contains(p.Path(), "/internal/")
+		return p.Name() == "main" || private.MatchString(p.Path())
 	})}
 }
 

@@ -13,13 +13,13 @@ import (
 // their imports. TestEveryPackageBelongsToAnArea requires one for every package.
 // The area pki is left out, so that CI neither builds nor needs its programs.
 var watched = map[string][]string{
-	"store": {"kvstore", "internal/kv", "internal/scope", "clustermesh/peering", "clustermesh/internal/nodelink", "internal/trust/caholder", "internal/trust/nodecreds", "internal/atomicfile"},
+	"store": {"kvstore", "internal/kv", "internal/scope", "clustermesh/peering", "clustermesh/internal/nodelink", "clustermesh/caholder", "clustermesh/nodecreds", "internal/atomicfile"},
 	"mesh": {
 		"agent", "clustermesh", "identity", "cmd", "lb", "companion", "tunnel/transit", "internal/trust/svid", "internal/trust/nodeapi",
-		"internal/trust/nodecreds", "internal/trust/caholder", "internal/wait", "internal/packed", "internal/tcpreset", "internal/unroot",
+		"clustermesh/nodecreds", "clustermesh/caholder", "internal/wait", "internal/packed", "internal/tcpreset", "internal/unroot",
 		"internal/journal", "internal/canonjson",
 	},
-	"datapath": {"datapath", "tunnel", "agent/tunnels", "companion", "internal/bigtcp", "internal/routedump"},
+	"datapath": {"datapath", "tunnel", "agent/tunnels", "companion", "internal/routedump"},
 	"clsact":   {"datapath"},
 	"l7":       {"lb/l7", "agent/proxy", "companion", "internal/unroot"},
 	"policy": {
@@ -37,24 +37,24 @@ var watched = map[string][]string{
 	"compat":       {"identity", "agent/api", "datapath/bpf", "internal/dev/apicheck", "internal/version"},
 	"testbed":      {"testbed", "internal/dev/testenv", "internal/dev/cmd/runtests"},
 	"large":        {"kvstore", "k8s", "clustermesh/gossip", "clustermesh/table", "internal/packed", "tunnel/tun"},
-	"kubernetes":   {"k8s", "agent/pods", "agent/services", "internal/cilium", "internal/diagnose/connectivity"},
+	"kubernetes":   {"k8s", "agent/pods", "agent/services", "internal/cilium", "diagnose/connectivity"},
 	"controlplane": {"k8s"},
 	"install": {
 		"k8s/install", "internal/helmvalues", "internal/kubeprobe", "k8s/relay", "k8s/remote", "deploy", "controller", "internal/trust/nodeapi", "internal/trust/svid",
-		"internal/etcdkeeper", "internal/rollback", "internal/trust/upstream",
-		"internal/trust/nodecreds", "internal/trust/caholder", "internal/cilium", "internal/diagnose/connectivity", "internal/clustersetdns",
+		"k8s/etcdkeeper", "k8s/rollback", "internal/trust/upstream",
+		"clustermesh/nodecreds", "clustermesh/caholder", "internal/cilium", "diagnose/connectivity", "k8s/clustersetdns",
 		"agent/internal/gate",
 	},
-	"conformance": {"k8s", "agent/services", "internal/clustersetdns"},
+	"conformance": {"k8s", "agent/services", "k8s/clustersetdns"},
 	"gateway": {
 		"gateway", "controller", "internal/routing", "lb/l7", "agent/internal/gateway", "testbed/gatewaysuite",
-		"testbed/metallb", "testbed/oauth2proxy", "internal/gatewaycheck", "internal/envoyconfig", "internal/routepolicy",
+		"testbed/metallb", "testbed/oauth2proxy", "gateway/gatewaycheck", "internal/envoyconfig", "internal/routepolicy",
 		"internal/globaldns", "agent/internal/delegation", "agent/internal/dnsfeed",
 	},
 	"flows": {
 		"flow", "ui", "agent/internal/flows", "agent/internal/flowexport", "agent/internal/flowmetrics", "agent/internal/fanout",
-		"datapath/bpf", "lb/l7/observe", "internal/diagnose/flowjoin", "internal/routing/proxyrecord", "internal/dashboards", "testbed/hubblecli",
-		"internal/publicca", "internal/diagnose/causes", "internal/diagnose/flowfile", "internal/diagnose/suggest", "internal/uiaccess",
+		"datapath/bpf", "lb/l7/observe", "flow/flowjoin", "internal/routing/proxyrecord", "internal/dashboards", "testbed/hubblecli",
+		"internal/publicca", "diagnose/causes", "flow/flowfile", "diagnose/suggest", "ui/uiaccess",
 	},
 	"matrix": {
 		"testbed/internal/matrix", "datapath", "tunnel", "agent/pods", "agent/services", "agent/policies",

@@ -1,0 +1,184 @@
+package caholder
+
+import (
+	"bytes"
+	"context"
+	"errors"
+	"fmt"
+	"os"
+	"slices"
+	"strings"
+	"time"
+
+	"causeway/agent/api"
+	"causeway/clustermesh/nodecreds"
+	"causeway/clustermesh/peering"
+	"causeway/identity"
+	"causeway/identity/pki"
+	"causeway/kvstore"
+	"causeway/lb"
+	"causeway/policy"
+)
+
+// Backups backs up and restores the local etcd.
+type Backups struct {
+	Cluster string
+	Store   kvstore.Store
+	Peering *peering.Service
+	Now     func() time.Time
+	// CA is set if etcd must not hold the CA key. A backup still includes it.
+	CA *pki.Authority
+	// CertFile is an agent's certificate, which identifies the CA while etcd lacks it.
+	CertFile string
+}
+
+// BackupPrefixes lists the keys that a new etcd would lack. Agents write all
+// others again.
+func BackupPrefixes(cluster string) []string {
+	return []string{
+		peering.AuthorityKey, peering.RingKey, ClusterIDKey, peering.PeersPrefix, nodecreds.RevokedPrefix,
+		policy.ExportPrefix(cluster),
+		kvstore.PrivatePrefix + "policy/declared/", kvstore.PrivatePrefix + "gateway/objects/",
+		kvstore.PrivatePrefix + "policy/keys/",
+		lb.ServicesPrefix(cluster), kvstore.Prefix + "clusterips/" + cluster + "/", identity.IDsPrefix(cluster),
+		identity.LabelsPrefix(cluster),
+	}
+}
+
+// Backup reads the keys under BackupPrefixes.
+func (b Backups) Backup(ctx context.Context) (out api.Backup, err error) {
+	out = api.Backup{Version: api.BackupVersion, Cluster: b.Cluster, At: b.Now().UTC(), Entries: []api.BackupEntry{}}
+	if entry, err := b.Store.Get(ctx, identity.ClusterKey); err == nil {
+		info, _ := identity.DecodeCluster(entry.Key, entry.Value) // the ID is only a label
+		out.ClusterID = uint8(info.ID)
+	}
+	for _, prefix := range BackupPrefixes(b.Cluster) {
+		if prefix == peering.AuthorityKey && b.CA != nil {
+			out.Entries = append(out.Entries, api.BackupEntry{Key: prefix, Value: peering.EncodeAuthority(b.CA)})
+			continue
+		}
+		entries, err := b.Store.List(ctx, prefix)
+		if err != nil {
+			return out, err
+		}
+		for _, e := range entries {
+			out.Entries = append(out.Entries, api.BackupEntry{Key: e.Key, Value: e.Value})
+		}
+	}
+	return out, nil
+}
+
+// Restore writes the entries that etcd lacks, and with overwrite those that differ.
+func (b Backups) Restore(ctx context.Context, from api.Backup, overwrite bool) (done api.Restored, err error) {
+	switch {
+	case from.Version != api.BackupVersion:
+		return done, api.Invalid("the backup has format version %d, but this release supports version %d: "+
+			"restore it with the release that created it, or a later one",
+			from.Version, api.BackupVersion)
+	case from.Cluster != b.Cluster:
+		return done, api.Invalid("the backup is of cluster %q, but this is cluster %q", from.Cluster, b.Cluster)
+	}
+	if overwrite && replacesCA(from) {
+		if _, err := peering.DecodeAuthority(from.Entries[0].Value); err != nil {
+			return done, api.Invalid("the new CA is invalid: %v; nothing was changed", err)
+		}
+		err = b.restoreEntry(ctx, from.Entries[0], true, &done)
+		return done, err
+	}
+	prefixes := BackupPrefixes(b.Cluster)
+	for _, e := range from.Entries {
+		if !slices.ContainsFunc(prefixes, func(prefix string) bool { return strings.HasPrefix(e.Key, prefix) }) {
+			return done, api.Invalid("the backup contains the unexpected key %q; nothing was changed", e.Key)
+		}
+	}
+	peers := map[string]peering.Peer{}
+	for _, e := range from.Entries {
+		switch {
+		case e.Key == peering.AuthorityKey:
+			if err := b.checkCA(ctx, e.Value); err != nil {
+				return done, err
+			}
+		case strings.HasPrefix(e.Key, peering.PeersPrefix):
+			if peers[e.Key], err = peering.DecodePeer(e.Key, e.Value); err != nil {
+				return done, api.Invalid(
+					"the backup is damaged: %v; nothing was changed; use --skip-peer to omit that peer", err)
+			}
+		}
+	}
+	for _, e := range from.Entries {
+		write := func() error { return b.restoreEntry(ctx, e, overwrite, &done) }
+		if peer, ok := peers[e.Key]; ok {
+			err = b.Peering.RestorePeer(ctx, peer, overwrite, write)
+		} else {
+			err = write()
+		}
+		if err != nil {
+			return done, fmt.Errorf("restored %d of %d entries; try again for the rest: %w",
+				done.Written, len(from.Entries), err)
+		}
+	}
+	return done, b.Peering.FinishRestore(ctx)
+}
+
+// replacesCA recognizes the request of "upgrade --new-authority", which replaces
+// etcd's files next. Released CLIs send it as a backup that holds only the CA
+// and, unlike any real backup, has no date.
+func replacesCA(from api.Backup) bool {
+	return from.At.IsZero() && len(from.Entries) == 1 && from.Entries[0].Key == peering.AuthorityKey
+}
+
+// restoreEntry writes one entry and counts the outcome in done.
+func (b Backups) restoreEntry(ctx context.Context, e api.BackupEntry, overwrite bool, done *api.Restored) error {
+	if e.Key == peering.AuthorityKey && b.CA != nil {
+		done.Same++
+		return nil
+	}
+	store := b.Store
+	err := store.Create(ctx, e.Key, e.Value)
+	if errors.Is(err, kvstore.ErrConflict) {
+		var existing kvstore.Entry
+		existing, err = store.Get(ctx, e.Key)
+		switch {
+		case err != nil:
+		case bytes.Equal(existing.Value, e.Value):
+			done.Same++
+			return nil
+		case !overwrite:
+			done.Other = append(done.Other, e.Key)
+			return nil
+		default:
+			err = store.Put(ctx, e.Key, e.Value)
+		}
+	}
+	if err == nil {
+		done.Written++
+	}
+	return err
+}
+
+// checkCA rejects a backup made under another CA. etcd trusts the CA in its
+// files: it would reject the backup's peers, and fail its next start.
+func (b Backups) checkCA(ctx context.Context, value []byte) error {
+	ca, err := peering.DecodeAuthority(value)
+	if err != nil {
+		return api.Invalid("the backup is damaged: %v; nothing was changed", err)
+	}
+	own, err := b.Peering.Authority(ctx)
+	if err != nil {
+		// An external etcd may not hold the CA yet. This agent's issuer decides then.
+		text, _ := os.ReadFile(b.CertFile)
+		cert, certErr := pki.ParseCert(text)
+		if certErr != nil {
+			return fmt.Errorf("check the backup's CA: %w", err)
+		}
+		if cert.CheckSignatureFrom(ca.Cert) == nil {
+			return nil
+		}
+	} else if own.Fingerprint() == ca.Fingerprint() {
+		return nil
+	}
+	return api.Invalid("the backup was made under a different CA (%.16s…); nothing was changed. To use it, "+
+		"run clustermesh kvstore restore FILE --extract-ca DIR, "+
+		"reinstall with an empty etcd and those files (as the Secret causeway-authority, or in the --pki directory), "+
+		"and restore again", ca.Fingerprint())
+}

@@ -1,0 +1,63 @@
+// Package rollback finds what a cluster uses that version [Target] lacks. The rules
+// are pure functions of the cluster's objects, its status and etcd's layout.
+//
+// This package is not a stable API.
+package rollback
+
+import (
+	"fmt"
+	"slices"
+	"strings"
+)
+
+// Target is the version that a rollback returns to.
+const Target = "0.3.0"
+
+// Unchecked describes the uses that leave no trace in the cluster.
+const Unchecked = "JWT-SVIDs that pods request, startup taints of node pools other than Karpenter's, " +
+	"Linux hosts, and the changes of behavior in the changelog"
+
+// maxNamed limits the objects that a Loss names.
+const maxNamed = 5
+
+// A Loss is a feature in use that a rollback would break.
+type Loss struct {
+	Feature string `json:"feature"`
+	// Users names the first few of the Count objects, peers or options that use it.
+	Users []string `json:"users"`
+	Count int      `json:"count"`
+	// Effect is what would happen, and Fix how to prepare.
+	Effect string `json:"effect"`
+	Fix    string `json:"fix"`
+	// Fatal is true if the loss cannot be accepted: pods would not start, or an access
+	// control would fail open. A failed upgrade often needs --force for the unchecked
+	// peers, which must not accept those too.
+	Fatal bool `json:"fatal,omitempty"`
+}
+
+// UsedBy lists the users.
+func (l Loss) UsedBy() string {
+	text := strings.Join(l.Users, ", ")
+	if more := l.Count - len(l.Users); more > 0 {
+		text += fmt.Sprintf(" and %d more", more)
+	}
+	return text
+}
+
+// Losses has one Loss per feature.
+type Losses []Loss
+
+// Add records a user of a feature.
+func (all *Losses) Add(kind Loss, user string) {
+	i := slices.IndexFunc(*all, func(l Loss) bool { return l.Feature == kind.Feature })
+	if i < 0 {
+		i, *all = len(*all), append(*all, kind)
+	}
+	l := &(*all)[i]
+	if l.Count++; l.Count <= maxNamed {
+		l.Users = append(l.Users, user)
+	}
+}
+
+// Fatal reports whether any loss is fatal.
+func (all Losses) Fatal() bool { return slices.ContainsFunc(all, func(l Loss) bool { return l.Fatal }) }
