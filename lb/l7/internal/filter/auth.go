@@ -71,13 +71,20 @@ func rejectNodeLocal(_, address string, _ syscall.RawConn) error {
 	return nil
 }
 
-func (r *request) authorize(s *step) {
-	a := s.Auth
-	ctx, cancel := context.WithTimeout(r.ctx, r.authTimeout(s.backend))
+// forwardAuth is a prepared [routing.Auth].
+type forwardAuth struct {
+	*routing.Auth
+	owner   *routing.ID
+	backend *backend        // nil for an external server
+	server  *http.Transport // for an external server with its own TLS settings
+}
+
+func (a *forwardAuth) apply(r *request) {
+	ctx, cancel := context.WithTimeout(r.ctx, r.conn.authTimeout(a.backend))
 	defer cancel()
-	response, err := r.sendAuthRequest(ctx, s)
+	response, err := a.send(ctx, r)
 	if err != nil {
-		r.conn.f.warn("authorization request failed", "route", *s.owner, "error", withoutURL(err))
+		r.conn.f.warn("authorization request failed", "route", *a.owner, "error", withoutURL(err))
 		r.respond(http.StatusInternalServerError, "authorization failed")
 		return
 	}
@@ -89,7 +96,7 @@ func (r *request) authorize(s *step) {
 	}
 	switch status := response.StatusCode; {
 	case status/100 == 2:
-		r.copyAuthHeaders(a, response.Header)
+		a.copyHeaders(r, response.Header)
 		pass("set-cookie")
 	case status == http.StatusUnauthorized && a.SignIn != "":
 		pass("set-cookie")
@@ -102,15 +109,15 @@ func (r *request) authorize(s *step) {
 		r.respond(status, "not authorized")
 	default:
 		r.conn.f.warn("authorization server sent an unexpected status",
-			"route", *s.owner, "status", status)
+			"route", *a.owner, "status", status)
 		r.respond(http.StatusInternalServerError, "authorization failed")
 	}
 }
 
 // authTimeout returns the timeout for b, which is nil for an external server.
-func (r *request) authTimeout(b *backend) time.Duration {
+func (c *Conn) authTimeout(b *backend) time.Duration {
 	if b != nil {
-		if port := b.port(r.conn.f.cfg.Table, r.conn.family()); port != nil {
+		if port := b.port(c.f.cfg.Table, c.family()); port != nil {
 			return authTimeout + sideRoundTrips*port.MaxRTT()
 		}
 	}
@@ -125,9 +132,9 @@ func withoutURL(err error) error {
 	return err
 }
 
-// copyAuthHeaders replaces request headers with the authorization server's. The
+// copyHeaders replaces request headers with the authorization server's. The
 // client's are removed even if the server sent none.
-func (r *request) copyAuthHeaders(a *routing.Auth, from http.Header) {
+func (a *forwardAuth) copyHeaders(r *request, from http.Header) {
 	var edits []exchange.Edit
 	replace := func(name, source string) {
 		name = strings.ToLower(name)
@@ -155,8 +162,8 @@ func isReservedHeader(name string) bool {
 	return false
 }
 
-func (r *request) sendAuthRequest(ctx context.Context, s *step) (*http.Response, error) {
-	a, b := s.Auth, s.backend
+func (a *forwardAuth) send(ctx context.Context, r *request) (*http.Response, error) {
+	b := a.backend
 	request, err := http.NewRequestWithContext(ctx, cmp.Or(a.Method, http.MethodGet), r.expandURL(a.URL), nil)
 	if err != nil {
 		return nil, err
@@ -189,13 +196,13 @@ func (r *request) sendAuthRequest(ctx context.Context, s *step) (*http.Response,
 	}
 	request.Header = editedHeaders(r.message, &edited)
 	request = request.WithContext(context.WithValue(request.Context(), onBehalfKey{}, r.conn))
-	if s.server != nil {
-		return s.server.RoundTrip(request)
+	if a.server != nil {
+		return a.server.RoundTrip(request)
 	}
 	if b == nil {
 		return externalServers().RoundTrip(request)
 	}
-	to, ok := r.destination(b, exchange.HTTP1)
+	to, ok := b.destination(r, exchange.HTTP1)
 	if !ok {
 		return nil, unreachable(b)
 	}

@@ -31,7 +31,7 @@ func TestExternalAuthServerIsVerified(t *testing.T) {
 		"its name, but no CA": {routing.BackendTLS{DNSNames: []string{"example.com"}}, false},
 	} {
 		steps := prepareSteps(&routing.ID{}, []routing.Filter{{Auth: &routing.Auth{TLS: &tc.tls}}}).list
-		transport := steps[0].server
+		transport := steps[0].forwardAuth.server
 		transport.DialContext = nil // It rejects loopback addresses.
 		response, err := (&http.Client{Transport: transport}).Get(server.URL)
 		if err == nil {

@@ -13,9 +13,8 @@ import (
 // maxBasicCredentials limits the encoded user name and password, in bytes.
 const maxBasicCredentials = 1 << 10
 
-func (r *request) basicAuth(b *routing.BasicAuth) {
-	store := &r.conn.f.passwords
-	users := store.get(b.Users)
+func (p *passwords) authenticate(r *request, b *routing.BasicAuth) {
+	users := p.get(b.Users)
 	if users == nil {
 		r.conn.f.warn("the proxy has not received the password hashes for basic authentication", "secret", b.Users)
 		r.respond(http.StatusServiceUnavailable, "passwords not loaded")
@@ -24,7 +23,7 @@ func (r *request) basicAuth(b *routing.BasicAuth) {
 	user, password, ok := parseBasic(r.credential("authorization"))
 	if ok {
 		var err error
-		if ok, err = store.verify(r.ctx, users, r.from.Address, user, password); err != nil {
+		if ok, err = p.verify(r.ctx, users, r.from.Address, user, password); err != nil {
 			r.editResponse(exchange.Set, "retry-after", "1")
 			r.respond(http.StatusServiceUnavailable, "too many password checks")
 			return

@@ -14,20 +14,20 @@ import (
 const defaultGrace = 5 * time.Second
 
 // applyBodyFilter passes a Transfer, ErrorPages or Compression on to the engine.
-func (r *request) applyBodyFilter(f *routing.Filter) {
+func applyBodyFilter(r *request, f *routing.Filter) {
 	switch {
 	case f.Transfer != nil:
-		r.limitTransfer(f.Transfer)
+		limitTransfer(r, f.Transfer)
 	case bytes.HasPrefix(r.message.Field("content-type"), []byte("application/grpc")):
 		// Clients of gRPC and gRPC-Web expect neither pages nor encoded bodies.
 	case f.ErrorPages != nil:
 		r.plan.Pages = f.ErrorPages.Pages
 	case f.Compression != nil:
-		r.offerCompression(f.Compression)
+		offerCompression(r, f.Compression)
 	}
 }
 
-func (r *request) limitTransfer(t *routing.Transfer) {
+func limitTransfer(r *request, t *routing.Transfer) {
 	p := r.plan
 	if t.MaxBody > 0 && (p.MaxBody == 0 || t.MaxBody < p.MaxBody) {
 		p.MaxBody = t.MaxBody
@@ -38,7 +38,7 @@ func (r *request) limitTransfer(t *routing.Transfer) {
 	}
 }
 
-func (r *request) offerCompression(c *routing.Compression) {
+func offerCompression(r *request, c *routing.Compression) {
 	p := r.plan
 	if p.Compression, p.Encoding = nil, ""; len(c.Encodings) == 0 {
 		return

@@ -16,33 +16,33 @@ import (
 
 // chooseBackend returns a backend of a rule or of its canary, which may be nil. It
 // returns nil if none has any weight.
-func (r *request) chooseBackend(main *rule, candidate *match.Rule) (b *backend) {
+func (r *rule) chooseBackend(req *request, candidate *match.Rule) (b *backend) {
 	var canary *rule
 	if candidate != nil && candidate.Closed == nil {
 		canary = prepared(candidate)
 	}
-	chosen := main
-	if main.Session != nil {
-		chosen, b = r.chooseInSession(main, canary)
+	chosen := r
+	if r.Session != nil {
+		chosen, b = r.chooseInSession(req, canary)
 	} else {
 		if canary != nil {
-			if chosen = r.requested(main, canary); chosen == nil {
-				chosen = byWeight(main, canary, canary.position.Add(golden))
+			if chosen = r.requested(req, canary); chosen == nil {
+				chosen = byWeight(r, canary, canary.position.Add(golden))
 			}
 		}
-		if b = chosen.next(); b != nil && len(main.Hash) > 0 && b.mayHash() {
-			r.plan.Hash, r.plan.Hashed = r.hashOf(main.Hash), true
+		if b = chosen.next(); b != nil && len(r.Hash) > 0 && b.mayHash() {
+			req.plan.Hash, req.plan.Hashed = hashOf(req, r.Hash), true
 		}
 	}
-	if chosen != main {
-		r.countUnder(chosen)
+	if chosen != r {
+		req.countUnder(chosen)
 	}
 	return b
 }
 
 // requested returns the rule that the request selects by a canary's header or
 // cookie, or nil. canary may be nil.
-func (r *request) requested(main, canary *rule) *rule {
+func (r *rule) requested(req *request, canary *rule) *rule {
 	if canary == nil {
 		return nil
 	}
@@ -52,11 +52,11 @@ func (r *request) requested(main, canary *rule) *rule {
 		case "always":
 			return canary
 		case "never":
-			return main
+			return r
 		}
 		return nil
 	}
-	if value := r.Headers.Field(c.Header); c.Header != "" && value != nil {
+	if value := req.Headers.Field(c.Header); c.Header != "" && value != nil {
 		switch {
 		case c.HeaderValue != "":
 			if string(value) == c.HeaderValue {
@@ -73,7 +73,7 @@ func (r *request) requested(main, canary *rule) *rule {
 	if c.Cookie == "" {
 		return nil
 	}
-	return byWord(cookie(r.message, c.Cookie))
+	return byWord(cookie(req.message, c.Cookie))
 }
 
 // byWeight returns canary, which may be nil, if its share of all 64-bit numbers
@@ -94,10 +94,10 @@ func (b *backend) mayHash() bool {
 }
 
 // hashOf combines the inputs that the request has. It is random if there is none.
-func (r *request) hashOf(sources []routing.HashSource) (hash uint64) {
+func hashOf(r *request, sources []routing.HashSource) (hash uint64) {
 	found := false
 	for i := range sources {
-		if value := r.hashInput(&sources[i]); value != nil {
+		if value := hashInput(r, &sources[i]); value != nil {
 			// The rotation keeps equal inputs from canceling each other.
 			hash, found = bits.RotateLeft64(hash, 1)^balance.Hash(value), true
 		}
@@ -112,7 +112,7 @@ func (r *request) hashOf(sources []routing.HashSource) (hash uint64) {
 }
 
 // hashInput returns nil if the request lacks the input.
-func (r *request) hashInput(s *routing.HashSource) []byte {
+func hashInput(r *request, s *routing.HashSource) []byte {
 	switch {
 	case s.Header != "":
 		return r.Header(s.Header)

@@ -129,7 +129,7 @@ const (
 	misdirected         = "misdirected request"
 )
 
-func (r *request) verifyCertificate(t *trust) {
+func (t *trust) apply(r *request) {
 	s := r.conn.tls
 	if s == nil {
 		// Not even an optional check passes: its headers could not be trusted.
@@ -147,7 +147,7 @@ func (r *request) verifyCertificate(t *trust) {
 	}
 	v := s.verdicts.of(t, s.peer, time.Now())
 	if !v.result.admits() {
-		r.rejectCertificate(t.ClientCertificate, v.result)
+		t.reject(r, v.result)
 		return
 	}
 	if screen, ok := r.plan.Screen.(match.Screen); ok {
@@ -157,17 +157,17 @@ func (r *request) verifyCertificate(t *trust) {
 	r.certified = r.certified || v.result == certificateVerified
 }
 
-func (r *request) rejectCertificate(c *routing.ClientCertificate, result certificateResult) {
+func (t *trust) reject(r *request, result certificateResult) {
 	status, reason := http.StatusForbidden, certificateRejected
 	if result == certificateMissing {
 		reason = certificateRequired
 	}
 	switch {
 	case result == certificateOfOther:
-	case c.ErrorPage != "":
+	case t.ErrorPage != "":
 		status = http.StatusFound
-		r.editResponse(exchange.Set, "location", c.ErrorPage)
-	case c.Nginx:
+		r.editResponse(exchange.Set, "location", t.ErrorPage)
+	case t.Nginx:
 		status = http.StatusBadRequest // as nginx reports its 495 and 496
 	}
 	r.respond(status, reason)

@@ -63,7 +63,8 @@ func (c *Conn) Admits(g *routing.Gateway) bool {
 	return c.internal || len(g.SourceRanges) == 0 || routing.Contains(g.SourceRanges, c.client.Address.Addr())
 }
 
-// request is the state of one call of Route. It must stay on the stack.
+// request is the state of one call of Route. It must stay on the stack, so
+// filters take it as an argument and never store it.
 type request struct {
 	match.Request
 	conn    *Conn
@@ -80,17 +81,14 @@ type request struct {
 	// or nil. Filters see only the merged form.
 	unmerged []byte
 
-	scopes
-	// mayBlock is set within Plan.Await, and restart if a step had to block outside.
-	mayBlock, restart bool
+	// mayBlock is set within Plan.Await.
+	mayBlock bool
 	// certified is set once a filter has verified the client's certificate.
 	certified bool
-	// The most specific settings:
-	hsts      *routing.HSTS
-	requestID *routing.RequestID
-	ownID     string
-	// counted holds the first counters that the request is in.
-	counted [8]uint64
+
+	pipeline pipeline
+	settings settings
+	quota    quota
 }
 
 // Route implements [exchange.Router].
@@ -101,29 +99,29 @@ func (c *Conn) await(ctx context.Context, m exchange.Message, plan *exchange.Pla
 }
 
 func (c *Conn) route(ctx context.Context, mayBlock bool, m exchange.Message, plan *exchange.Plan) {
-	r := request{conn: c, message: m, plan: plan, ctx: ctx, entry: noEntry, mayBlock: mayBlock}
+	r := &request{conn: c, message: m, plan: plan, ctx: ctx, entry: noEntry, mayBlock: mayBlock}
 	r.from = match.Origin{Address: c.client.Address.Addr(), Chain: c.address, HTTPS: c.tls != nil}
 	var found match.Result
 	if c.inMesh() {
-		found = r.findInMesh()
+		found = c.findInMesh(r)
 	} else {
-		found = r.findInGateway()
+		found = c.findInGateway(r)
 	}
 	var rule *rule
-	blocks := r.outer != nil && r.outer.blocks
+	blocks := r.pipeline.outer != nil && r.pipeline.outer.blocks
 	if found.Entry != nil {
 		rule, r.entry = prepared(found.Entry.Rule), found.Entry
-		blocks = r.lookAhead(rule, found.Canary) || blocks
+		blocks = r.pipeline.lookAhead(r, rule, found.Canary) || blocks
 	}
 	switch {
 	case blocks && !mayBlock:
-		r.restart = true
+		r.pipeline.restart = true
 	case rule == nil:
-		r.serveUnmatched(found.ToHTTPS)
+		r.pipeline.serveUnmatched(r, found.ToHTTPS)
 	default:
-		r.serve(rule, found)
+		r.pipeline.serve(r, rule, found)
 	}
-	if r.restart {
+	if r.pipeline.restart {
 		// Only the plan has changed so far, so routing can restart where
 		// blocking is allowed.
 		plan.Reset()
@@ -156,8 +154,8 @@ func (r *request) checkMatch(found match.Result, err error) match.Result {
 	return match.Result{}
 }
 
-func (r *request) findInGateway() (none match.Result) {
-	c, index := r.conn, r.conn.f.Index
+func (c *Conn) findInGateway(r *request) (none match.Result) {
+	index := c.f.Index
 	r.parent = c.port.Gateway
 	if r.gateway = index.Gateway(c.port.Gateway); r.gateway == nil {
 		r.parent = routing.ID{}
@@ -178,8 +176,8 @@ func (r *request) findInGateway() (none match.Result) {
 		r.respond(http.StatusMisdirectedRequest, misdirected)
 		return none
 	}
-	r.forwardAtEdge(l)
-	r.Plain, r.outer = !r.from.HTTPS, listenerSteps(l)
+	c.forwardAtEdge(r, l)
+	r.Plain, r.pipeline.outer = !r.from.HTTPS, listenerSteps(l)
 	return r.checkMatch(index.Find(l, &r.Request))
 }
 
@@ -192,33 +190,33 @@ func (c *Conn) serves(l *match.Listener) bool {
 	return l.Protocol == routing.HTTPS && c.tls.validFor(c.f, c.port, l)
 }
 
-func (r *request) findInMesh() (none match.Result) {
-	c, index := r.conn, r.conn.f.Index
+func (c *Conn) findInMesh(r *request) (none match.Result) {
+	index := c.f.Index
 	r.parent = routing.ID{
 		Kind: routing.KindService, Namespace: c.service.Service.Namespace, Name: c.service.Service.Name,
 	}
-	r.forwardInMesh()
+	c.forwardInMesh(r)
 	outer := c.f.serviceSteps(c.service)
 	if outer == nil && !index.AppliesInMesh(c.service, c.namespace) {
-		r.toService()
+		c.toService(r)
 		return none
 	}
 	if !r.parse() {
 		return none
 	}
-	r.outer = outer
+	r.pipeline.outer = outer
 	found, routed, err := index.FindInMesh(c.service, c.namespace, &r.Request)
 	if !routed {
-		r.toService()
+		c.toService(r)
 		return none
 	}
 	return r.checkMatch(found, err)
 }
 
 // toService forwards a request that no route applies to, as if there were none.
-func (r *request) toService() {
-	port := r.conn.client.Port
-	if current, ok := r.conn.f.cfg.Table.Port(port.Key()); ok {
+func (c *Conn) toService(r *request) {
+	port := c.client.Port
+	if current, ok := c.f.cfg.Table.Port(port.Key()); ok {
 		port = current
 	}
 	r.plan.Port, r.plan.App = port, port.Route().App

@@ -95,8 +95,8 @@ func (c *Conn) Closed() {
 
 // holdRequest counts the request until it ends, and reports whether it is within
 // the limit.
-func (r *request) holdRequest(key uint64, limit int) bool {
-	if r.isCounted(key) {
+func (q *quota) holdRequest(r *request, key uint64, limit int) bool {
+	if q.isCounted(key) {
 		return true
 	}
 	o := &r.conn.f.open
@@ -105,7 +105,7 @@ func (r *request) holdRequest(key uint64, limit int) bool {
 	if !o.take(key, limit) {
 		return false
 	}
-	r.noteCounted(key)
+	q.noteCounted(key)
 	r.plan.OnEnd(func() {
 		o.mu.Lock()
 		defer o.mu.Unlock()
@@ -120,15 +120,15 @@ const (
 	tooManyRequests    = "too many concurrent requests"
 )
 
-func (r *request) limitOpen(s *step) {
-	if reason := r.exceedsOpen(s); reason != "" {
+func (q *quota) limitOpen(r *request, s *step) {
+	if reason := q.exceedsOpen(r, s); reason != "" {
 		r.respond(cmp.Or(s.ConnectionLimit.Status, http.StatusTooManyRequests), reason)
 		r.plan.Close = reason == tooManyConnections && !r.isForwarded()
 	}
 }
 
 // exceedsOpen counts the request and its connection, or returns why it cannot.
-func (r *request) exceedsOpen(s *step) (reason string) {
+func (q *quota) exceedsOpen(r *request, s *step) (reason string) {
 	l := s.ConnectionLimit
 	if routing.Contains(l.Exempt, r.from.Address) {
 		return ""
@@ -139,13 +139,13 @@ func (r *request) exceedsOpen(s *step) (reason string) {
 	case l.Connections <= 0:
 	case r.isForwarded():
 		// The connection is a proxy's, and carries other clients' requests too.
-		if !r.holdRequest(c.key(), l.Connections) {
+		if !q.holdRequest(r, c.key(), l.Connections) {
 			return tooManyConnections
 		}
 	case !r.conn.hold(c.key(), l.Connections):
 		return tooManyConnections
 	}
-	if c.counts = countsRequests; l.Requests > 0 && !r.holdRequest(c.key(), l.Requests) {
+	if c.counts = countsRequests; l.Requests > 0 && !q.holdRequest(r, c.key(), l.Requests) {
 		return tooManyRequests
 	}
 	return ""

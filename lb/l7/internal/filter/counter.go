@@ -53,12 +53,16 @@ func (c *Conn) subscriber(a netip.Addr) netip.Addr {
 // isForwarded reports whether a trusted proxy has named the client.
 func (r *request) isForwarded() bool { return r.from.Address != r.conn.client.Address.Addr() }
 
+// quota applies rate and connection limits to one request. It holds the first
+// counters that the request is in.
+type quota struct{ counted [8]uint64 }
+
 // isCounted reports whether a filter of another scope has counted the request in
 // the same counter, as happens if one policy targets a Gateway and its route.
-func (r *request) isCounted(key uint64) bool { return slices.Contains(r.counted[:], key) }
+func (q *quota) isCounted(key uint64) bool { return slices.Contains(q.counted[:], key) }
 
-func (r *request) noteCounted(key uint64) {
-	if i := slices.Index(r.counted[:], 0); i >= 0 {
-		r.counted[i] = key
+func (q *quota) noteCounted(key uint64) {
+	if i := slices.Index(q.counted[:], 0); i >= 0 {
+		q.counted[i] = key
 	}
 }

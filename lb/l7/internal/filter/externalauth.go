@@ -10,21 +10,30 @@ import (
 	"slices"
 	"strings"
 
+	"causeway/internal/routing"
 	"causeway/lb/l7/exchange"
 	"causeway/lb/l7/internal/extauthz"
 )
 
-func (r *request) externalAuth(s *step) {
-	check, ok := r.describe(s)
+// externalAuth is a prepared [routing.ExternalAuth].
+type externalAuth struct {
+	*routing.ExternalAuth
+	owner      *routing.ID
+	backend    *backend
+	authorizer *extauthz.Client
+}
+
+func (a *externalAuth) apply(r *request) {
+	check, ok := a.describe(r)
 	if !ok {
 		return
 	}
-	d, err := r.ask(s, check)
+	d, err := a.ask(r, check)
 	if err != nil {
 		if r.ctx.Err() == nil {
-			r.conn.f.warn("authorization request failed", "route", *s.owner, "error", err)
+			r.conn.f.warn("authorization request failed", "route", *a.owner, "error", err)
 		}
-		status := s.ExternalAuth.FailureStatus
+		status := a.FailureStatus
 		if status < http.StatusOK || status > 599 {
 			status = http.StatusForbidden
 		}
@@ -47,18 +56,18 @@ func (r *request) externalAuth(s *step) {
 	}
 }
 
-func (r *request) ask(s *step, check *extauthz.Check) (none extauthz.Decision, _ error) {
-	a, protocol := s.ExternalAuth, exchange.HTTP1
+func (a *externalAuth) ask(r *request, check *extauthz.Check) (none extauthz.Decision, _ error) {
+	protocol := exchange.HTTP1
 	if a.GRPC {
 		protocol = exchange.GRPC
 	}
-	to, ok := r.destination(s.backend, protocol)
+	to, ok := a.backend.destination(r, protocol)
 	if !ok {
-		return none, unreachable(s.backend)
+		return none, unreachable(a.backend)
 	}
 	ctx, cancel := context.WithTimeout(r.ctx, cmp.Or(a.Timeout, authTimeout)+sideRoundTrips*to.port.MaxRTT())
 	defer cancel()
-	request, err := s.authorizer.Request(ctx, check)
+	request, err := a.authorizer.Request(ctx, check)
 	if err != nil {
 		return none, err
 	}
@@ -69,13 +78,13 @@ func (r *request) ask(s *step, check *extauthz.Check) (none extauthz.Decision, _
 	}
 	defer discard(response)
 	headers := r.Headers
-	return s.authorizer.Decide(response, func(name string) bool { return headers.Field(name) != nil })
+	return a.authorizer.Decide(response, func(name string) bool { return headers.Field(name) != nil })
 }
 
 // describe returns the request as the server is to see it. If ok is false, the
 // plan has a response.
-func (r *request) describe(s *step) (_ *extauthz.Check, ok bool) {
-	a, client := s.ExternalAuth, r.conn.client
+func (a *externalAuth) describe(r *request) (_ *extauthz.Check, ok bool) {
+	client := r.conn.client
 	check := &extauthz.Check{Source: client.Address, Destination: client.Frontend, Protocol: "HTTP/2", Size: -1}
 	if a.MaxBody > 0 {
 		var whole bool
@@ -99,12 +108,12 @@ func (r *request) describe(s *step) (_ *extauthz.Check, ok bool) {
 		check.Protocol = "HTTP/1.1"
 	}
 	if a.GRPC {
-		r.describeSource(check)
+		describeSource(r, check)
 	}
 	return check, true
 }
 
-func (r *request) describeSource(check *extauthz.Check) {
+func describeSource(r *request, check *extauthz.Check) {
 	c := r.conn
 	if r.from.Address != check.Source.Addr() {
 		check.Source = netip.AddrPortFrom(r.from.Address, 0)

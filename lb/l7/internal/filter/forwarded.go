@@ -15,12 +15,12 @@ const (
 
 // forwardAtEdge finds the original client and describes it to the backend. It
 // precedes matching, so that rules never see a header that the backend does not.
-func (r *request) forwardAtEdge(l *match.Listener) {
+func (c *Conn) forwardAtEdge(r *request, l *match.Listener) {
 	r.from.Trace(r.gateway, l, r.message)
 	r.plan.Screen = r.from.Screen
 	r.setHeader(match.ForwardedFor, r.from.Chain)
 	r.setHeader(match.ForwardedProto, r.from.Scheme())
-	if s := r.conn.tls; s != nil {
+	if s := c.tls; s != nil {
 		if v := s.verified.Load(); v != nil && v.header != "" {
 			r.setHeader(match.ClientCert, v.header)
 		}
@@ -29,35 +29,35 @@ func (r *request) forwardAtEdge(l *match.Listener) {
 
 // forwardAsIngress also overwrites and removes the headers that ingress-nginx
 // does. It can follow matching, because an Ingress matches on no header.
-func (r *request) forwardAsIngress(rule *rule) {
-	if !rule.AnyHeaderNames {
-		r.plan.Screen = r.from.Screen | match.PlainNames
+func (r *rule) forwardAsIngress(req *request) {
+	if !r.AnyHeaderNames {
+		req.plan.Screen = req.from.Screen | match.PlainNames
 	}
-	r.plan.NamesServer = true // ingress-controller-conformance requires the header.
-	address := r.conn.address
-	if r.from.Address != r.conn.client.Address.Addr() {
-		address = r.from.Address.String()
+	req.plan.NamesServer = true // ingress-controller-conformance requires the header.
+	address := req.conn.address
+	if req.from.Address != req.conn.client.Address.Addr() {
+		address = req.from.Address.String()
 	}
-	r.setHeader("x-real-ip", address)
-	r.setHeader("x-forwarded-scheme", r.from.Scheme())
-	r.setHeader("x-scheme", r.from.Scheme())
-	if len(r.message.Field(requestID)) == 0 {
-		r.plan.RequestID = r.ownRequestID()
-		r.setHeader(requestID, r.plan.RequestID)
+	req.setHeader("x-real-ip", address)
+	req.setHeader("x-forwarded-scheme", req.from.Scheme())
+	req.setHeader("x-scheme", req.from.Scheme())
+	if len(req.message.Field(requestID)) == 0 {
+		req.plan.RequestID = req.settings.ownRequestID()
+		req.setHeader(requestID, req.plan.RequestID)
 	}
-	if rule.HSTS != "" && r.from.Scheme() == "https" {
-		r.editResponse(exchange.Set, hstsHeader, rule.HSTS)
+	if r.HSTS != "" && req.from.Scheme() == "https" {
+		req.editResponse(exchange.Set, hstsHeader, r.HSTS)
 	}
-	if r.from.Screen&match.Untrusted != 0 {
-		r.setHeader(forwardedHost, string(r.Authority))
-		r.setHeader("x-forwarded-port", strconv.Itoa(int(r.conn.port.Number)))
+	if req.from.Screen&match.Untrusted != 0 {
+		req.setHeader(forwardedHost, string(req.Authority))
+		req.setHeader("x-forwarded-port", strconv.Itoa(int(req.conn.port.Number)))
 		return
 	}
-	if r.message.Field(forwardedHost) == nil {
-		r.setHeader(forwardedHost, string(r.Authority))
+	if req.message.Field(forwardedHost) == nil {
+		req.setHeader(forwardedHost, string(req.Authority))
 	}
-	r.copyHeader(match.ForwardedFor, "x-original-forwarded-for")
-	r.copyHeader(forwardedHost, "x-original-forwarded-host")
+	req.copyHeader(match.ForwardedFor, "x-original-forwarded-for")
+	req.copyHeader(forwardedHost, "x-original-forwarded-host")
 }
 
 // copyHeader sets the header to to the value that the client sent in from.
@@ -71,8 +71,8 @@ func (r *request) copyHeader(from, to string) {
 
 // forwardInMesh adds the same X-Forwarded headers as the proxy does without a
 // route, unless the route has KeepForwarded. It removes none.
-func (r *request) forwardInMesh() {
-	if c := r.conn; !c.f.Index.KeepsForwarded(c.service, c.namespace) {
+func (c *Conn) forwardInMesh(r *request) {
+	if !c.f.Index.KeepsForwarded(c.service, c.namespace) {
 		chain := c.address
 		if earlier := bytes.Trim(r.message.Field(match.ForwardedFor), ", "); len(earlier) > 0 {
 			chain = string(earlier) + ", " + chain

@@ -135,19 +135,19 @@ func (s *keySet) run(fetch keyFetch) {
 }
 
 // fetchedKeys returns a provider's keys, as [keySet.get] does.
-func (r *request) fetchedKeys(p *provider, missing bool) []jose.JSONWebKey {
+func (p *provider) fetchedKeys(r *request, missing bool) []jose.JSONWebKey {
 	set := r.conn.f.keySets.of(keySource{p.digest, r.clientCertificate()})
-	return set.get(r.ctx, missing, func() keyFetch { return r.prepareFetch(p) })
+	return set.get(r.ctx, missing, func() keyFetch { return p.prepareFetch(r) })
 }
 
 // prepareFetch returns a fetch that does not depend on the client, because all
 // clients share its result: it has the node's identity, and outlives the request.
-func (r *request) prepareFetch(p *provider) keyFetch {
-	f, timeout := r.conn.f, r.authTimeout(p.backend)
+func (p *provider) prepareFetch(r *request) keyFetch {
+	f, timeout := r.conn.f, r.conn.authTimeout(p.backend)
 	var send func(*http.Request) (*http.Response, error)
 	switch {
 	case p.backend != nil:
-		to, ok := r.destination(p.backend, exchange.HTTP1)
+		to, ok := p.backend.destination(r, exchange.HTTP1)
 		if !ok {
 			f.warn("cannot fetch a JWKS", "issuer", p.Issuer, "error", unreachable(p.backend))
 			return nil

@@ -44,6 +44,12 @@ var (
 	errNoKeys         = errors.New("JWKS unavailable")
 )
 
+// jwtAuth is a prepared [routing.JWT].
+type jwtAuth struct {
+	providers []provider
+	optional  bool
+}
+
 // provider is a prepared [routing.JWTProvider].
 type provider struct {
 	*routing.JWTProvider
@@ -76,29 +82,29 @@ type foundToken struct {
 	providers []*provider
 }
 
-// verifyJWT requires all of a request's tokens to be valid, since the backend may
+// apply requires all of a request's tokens to be valid, since the backend may
 // read any of them. The first supplies the claim headers.
-func (r *request) verifyJWT(s *step) {
-	tokens, err := r.findTokens(s.providers)
-	if err != nil || len(tokens) == 0 && !s.JWT.Optional {
-		r.rejectToken(err)
+func (j *jwtAuth) apply(r *request) {
+	tokens, err := j.findTokens(r)
+	if err != nil || len(tokens) == 0 && !j.optional {
+		rejectToken(r, err)
 		return
 	}
 	var edits []exchange.Edit
-	for i := range s.providers {
-		for name := range s.providers[i].ClaimHeaders {
+	for i := range j.providers {
+		for name := range j.providers[i].ClaimHeaders {
 			edits = append(edits, setOrRemove(name, ""))
 		}
-		for _, from := range s.providers[i].from {
+		for _, from := range j.providers[i].from {
 			if from.Header != "" {
 				r.consume(from.Header, true)
 			}
 		}
 	}
 	for i, t := range tokens {
-		p, all, err := r.verifyToken(t)
+		p, all, err := t.verify(r)
 		if err != nil {
-			r.rejectToken(err)
+			rejectToken(r, err)
 			return
 		}
 		if i == 0 {
@@ -116,7 +122,7 @@ func (r *request) verifyJWT(s *step) {
 }
 
 // rejectToken responds as RFC 6750, 3 describes. err is nil without a token.
-func (r *request) rejectToken(err error) {
+func rejectToken(r *request, err error) {
 	status, code := http.StatusUnauthorized, "invalid_token"
 	switch {
 	case errors.Is(err, errNoKeys):
@@ -135,11 +141,11 @@ func (r *request) rejectToken(err error) {
 	r.respond(status, "not authorized")
 }
 
-func (r *request) findTokens(providers []provider) (tokens []foundToken, _ error) {
-	for i := range providers {
-		p := &providers[i]
+func (j *jwtAuth) findTokens(r *request) (tokens []foundToken, _ error) {
+	for i := range j.providers {
+		p := &j.providers[i]
 		for _, from := range p.from {
-			for _, text := range r.tokensIn(from) {
+			for _, text := range tokensIn(r, from) {
 				at := slices.IndexFunc(tokens, func(t foundToken) bool { return t.text == text })
 				switch {
 				case at < 0 && len(tokens) == maxTokens:
@@ -155,7 +161,7 @@ func (r *request) findTokens(providers []provider) (tokens []foundToken, _ error
 	return tokens, nil
 }
 
-func (r *request) tokensIn(from routing.TokenSource) (texts []string) {
+func tokensIn(r *request, from routing.TokenSource) (texts []string) {
 	add := func(text string) {
 		if text != "" {
 			texts = append(texts, text)
@@ -187,9 +193,9 @@ func (r *request) tokensIn(from routing.TokenSource) (texts []string) {
 	return texts
 }
 
-// verifyToken returns the first provider that accepts a token, or else the error
+// verify returns the first provider that accepts a token, or else the error
 // of the last one with its issuer.
-func (r *request) verifyToken(t foundToken) (*provider, claims, error) {
+func (t foundToken) verify(r *request) (*provider, claims, error) {
 	if len(t.text) > maxToken {
 		return nil, nil, errTokenMalformed
 	}
@@ -207,7 +213,7 @@ func (r *request) verifyToken(t foundToken) (*provider, claims, error) {
 		if p.Issuer != standard.Issuer {
 			continue
 		}
-		if err = r.verifySignature(p, signed); err == nil {
+		if err = p.verifySignature(r, signed); err == nil {
 			err = checkClaims(p.JWTProvider, standard, all, time.Now())
 		}
 		if err == nil {
@@ -217,17 +223,17 @@ func (r *request) verifyToken(t foundToken) (*provider, claims, error) {
 	return nil, nil, err
 }
 
-func (r *request) verifySignature(p *provider, signed *jose.JSONWebSignature) error {
+func (p *provider) verifySignature(r *request, signed *jose.JSONWebSignature) error {
 	keys := p.keys
 	if p.Keys == "" {
-		keys = r.fetchedKeys(p, false)
+		keys = p.fetchedKeys(r, false)
 	}
 	if len(keys) == 0 {
 		return errNoKeys
 	}
 	valid, named := signedBy(keys, signed)
 	if !valid && !named && p.Keys == "" { // The issuer may have a new key.
-		valid, _ = signedBy(r.fetchedKeys(p, true), signed)
+		valid, _ = signedBy(p.fetchedKeys(r, true), signed)
 	}
 	if !valid {
 		return errTokenSignature

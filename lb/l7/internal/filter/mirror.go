@@ -33,21 +33,21 @@ type mirrored struct {
 	done    bool // dropped or sent
 }
 
-func (r *request) mirror(all *steps) {
+func (all *steps) mirror(r *request) {
 	for i := 0; all != nil && i < len(all.list); i++ {
 		m := all.list[i].Mirror
 		if m == nil || m.Denominator <= 0 || rand.Int32N(m.Denominator) >= m.Numerator {
 			continue
 		}
-		if to, ok := r.destination(all.list[i].backend, r.message.Protocol()); ok {
-			r.copyTo(to)
+		if to, ok := all.list[i].backend.destination(r, r.message.Protocol()); ok {
+			copyTo(r, to)
 		} else {
 			r.conn.f.cfg.Observer.MirrorDropped()
 		}
 	}
 }
 
-func (r *request) copyTo(to destination) {
+func copyTo(r *request, to destination) {
 	host, target := r.plan.Host, r.plan.Path
 	if len(host) == 0 {
 		host = r.Authority

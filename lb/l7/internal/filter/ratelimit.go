@@ -26,8 +26,8 @@ type limiter struct {
 
 var limiterEpoch = time.Now()
 
-func (r *request) limit(s *step) {
-	if wait := r.rateWait(s); wait > 0 {
+func (q *quota) limitRate(r *request, s *step) {
+	if wait := q.rateWait(r, s); wait > 0 {
 		r.editResponse(exchange.Set, "retry-after", strconv.Itoa(int(wait/time.Second)+1))
 		r.plan.Response = append(r.plan.Response, s.edits...)
 		r.respond(cmp.Or(s.RateLimit.Status, http.StatusTooManyRequests), "rate limited")
@@ -35,7 +35,7 @@ func (r *request) limit(s *step) {
 }
 
 // rateWait counts the request and returns 0, or returns how long it is too early.
-func (r *request) rateWait(s *step) time.Duration {
+func (q *quota) rateWait(r *request, s *step) time.Duration {
 	l := s.RateLimit
 	if routing.Contains(l.Exempt, r.from.Address) {
 		return 0
@@ -54,12 +54,12 @@ func (r *request) rateWait(s *step) time.Duration {
 	}
 	key := c.key()
 	// Two limits of one route can share a counter and differ in their rates.
-	if l.Bucket != "" && r.isCounted(key) {
+	if l.Bucket != "" && q.isCounted(key) {
 		return 0
 	}
 	wait := r.conn.f.limiter.take(key, l, time.Since(limiterEpoch))
 	if wait == 0 {
-		r.noteCounted(key)
+		q.noteCounted(key)
 	}
 	return wait
 }

@@ -6,7 +6,7 @@ import (
 )
 
 // respondDirectly carries out a Respond filter.
-func (r *request) respondDirectly(s *step) {
+func (s *step) respondDirectly(r *request) {
 	d := s.Respond
 	if d.Status < http.StatusOK || d.Status > 599 {
 		r.respond(http.StatusInternalServerError, "route is invalid")

@@ -8,12 +8,12 @@ import (
 	"causeway/internal/routing/match"
 )
 
-// scopes holds the filter lists that apply to a request. Any may be nil.
+// pipeline runs the filter lists of a request's scopes. Any may be nil.
 //
 // Steps run in the order outer, rule, backend, target, so a Service checks
 // a request as the route has edited it. Settings rank outer, target, rule,
 // backend.
-type scopes struct {
+type pipeline struct {
 	// outer belongs to the listener, or to the Service port that the client has
 	// addressed. target belongs to the Service port that the rule selects, if
 	// that is another.
@@ -21,6 +21,8 @@ type scopes struct {
 	// running is the list that ran last.
 	running                   *steps
 	passedOuter, passedTarget bool
+	// restart is set if a step had to block outside Plan.Await.
+	restart bool
 }
 
 // listener is what the filter step derives from a listener.
@@ -64,30 +66,30 @@ func (f *Filters) serviceSteps(p routing.ServicePort) *steps {
 
 // targetSteps returns the filters of a backend's Service port, unless they
 // are already the request's outer ones.
-func (r *request) targetSteps(b *backend) *steps {
-	if b.ServicePort == r.conn.service {
+func (c *Conn) targetSteps(b *backend) *steps {
+	if b.ServicePort == c.service {
 		return nil
 	}
-	return r.conn.f.serviceSteps(b.ServicePort)
+	return c.f.serviceSteps(b.ServicePort)
 }
 
 // lookAhead reports whether any step on the way to one of a rule's backends
 // blocks. If all have the same filters, their settings apply from the start.
-func (r *request) lookAhead(rule *rule, canary *match.Rule) (blocks bool) {
+func (p *pipeline) lookAhead(r *request, rule *rule, canary *match.Rule) (blocks bool) {
 	blocks = rule.blocks || canary != nil && prepared(canary).blocks
 	if !r.conn.f.Index.AnyServiceFilters() {
 		return blocks
 	}
 	for i := range rule.backends {
-		all := r.targetSteps(&rule.backends[i])
+		all := r.conn.targetSteps(&rule.backends[i])
 		if blocks = blocks || all != nil && all.blocks; i == 0 {
-			r.target = all
-		} else if all != r.target {
-			r.target = nil
+			p.target = all
+		} else if all != p.target {
+			p.target = nil
 		}
 	}
 	if canary != nil {
-		r.target = nil
+		p.target = nil
 		for i := range canary.Backends {
 			all := r.conn.f.serviceSteps(canary.Backends[i].ServicePort)
 			blocks = blocks || all != nil && all.blocks
@@ -97,28 +99,28 @@ func (r *request) lookAhead(rule *rule, canary *match.Rule) (blocks bool) {
 }
 
 // applySettings applies the settings of the scopes that are known so far.
-func (r *request) applySettings() {
+func (p *pipeline) applySettings(r *request) {
 	found := false
-	for _, all := range [...]*steps{r.outer, r.target, r.rule, r.backend} {
+	for _, all := range [...]*steps{p.outer, p.target, p.rule, p.backend} {
 		for i := 0; all != nil && i < len(all.settings); i++ {
 			found = true
-			r.applySetting(&all.settings[i])
+			r.settings.apply(r, &all.settings[i])
 		}
 	}
 	if found {
-		r.setHSTS()
-		r.setRequestID()
+		r.settings.setHSTS(r)
+		r.settings.setRequestID(r)
 	}
 }
 
 // runOuter runs the outer filters, and reports whether the rule may go on.
-func (r *request) runOuter() bool {
-	if r.run(r.outer) {
+func (p *pipeline) runOuter(r *request) bool {
+	if p.run(r, p.outer) {
 		return true
 	}
 	// Without CORS headers, a page could not tell a rejection from a network error.
-	for i := 0; r.rule != nil && i < len(r.rule.list); i++ {
-		if c := r.rule.list[i].cors; c != nil && !r.isPreflight() {
+	for i := 0; p.rule != nil && i < len(p.rule.list); i++ {
+		if c := p.rule.list[i].cors; c != nil && !r.isPreflight() {
 			c.apply(r)
 		}
 	}
@@ -126,18 +128,18 @@ func (r *request) runOuter() bool {
 }
 
 // runFor runs the filters of a backend and of its Service port, and reports
-// whether the request may go there. addressed is r.outer if that has yet to run.
-func (r *request) runFor(b *backend, addressed *steps) bool {
-	target := r.targetSteps(b)
-	if len(b.steps.settings) > 0 || target != r.target {
-		r.target, r.backend = target, &b.steps
-		r.applySettings()
+// whether the request may go there. addressed is p.outer if that has yet to run.
+func (p *pipeline) runFor(r *request, b *backend, addressed *steps) bool {
+	target := r.conn.targetSteps(b)
+	if len(b.steps.settings) > 0 || target != p.target {
+		p.target, p.backend = target, &b.steps
+		p.applySettings(r)
 	}
-	if !r.run(&b.steps) {
+	if !p.run(r, &b.steps) {
 		return false
 	}
 	for _, all := range [...]*steps{addressed, target} {
-		if all != nil && (all.authorizes && !r.adoptRewrites() || !r.run(all)) {
+		if all != nil && (all.authorizes && !r.adoptRewrites() || !p.run(r, all)) {
 			return false
 		}
 	}
@@ -171,15 +173,15 @@ func (r *request) adoptRewrites() bool {
 // isClientSide reports whether a rule that forwards requests belongs to another
 // namespace than the Service that the client has addressed. The Service trusts
 // it no more than the client, so its filters run after the rule's.
-func (r *request) isClientSide(rule *rule) bool {
-	if !r.conn.inMesh() || rule.Closed != nil || rule.Route.ID.Namespace == r.conn.service.Service.Namespace {
+func (r *rule) isClientSide(req *request) bool {
+	if !req.conn.inMesh() || r.Closed != nil || r.Route.ID.Namespace == req.conn.service.Service.Namespace {
 		return false
 	}
-	return r.responder(&rule.steps) == nil
+	return r.steps.responder(req) == nil
 }
 
 // responder returns the first step that responds to the request whoever sent it.
-func (r *request) responder(all *steps) *step {
+func (all *steps) responder(r *request) *step {
 	for i := range all.list {
 		switch s := &all.list[i]; {
 		case s.Respond != nil, s.Redirect != nil && !(s.Redirect.IfPlain && r.from.HTTPS),
@@ -193,23 +195,23 @@ func (r *request) responder(all *steps) *step {
 // serveAnonymous serves the requests that must not be asked for credentials, and
 // reports whether this is one. A password must not travel over plain HTTP just
 // to earn a redirect, and browsers send preflights without credentials.
-func (r *request) serveAnonymous(rule *rule) bool {
-	outer := r.outer != nil && r.outer.authenticates
+func (p *pipeline) serveAnonymous(r *request, rule *rule) bool {
+	outer := p.outer != nil && p.outer.authenticates
 	if !outer && !rule.steps.authenticates {
 		return false
 	}
-	s := r.responder(&rule.steps)
+	s := rule.steps.responder(r)
 	switch {
 	case s == nil:
 		return false
 	case s.Redirect != nil && s.Redirect.ToHTTPS() && !r.from.HTTPS:
-		if r.runAnonymous(r.outer, nil) && !r.isClosed(rule) && r.runAnonymous(&rule.steps, s) {
+		if p.outer.runAnonymous(r, nil) && !rule.isClosed(r) && rule.steps.runAnonymous(r, s) {
 			r.redirect(s.Redirect)
 		}
 	case s.CORS != nil && outer:
 		// The rule's own filters keep their order. At the latest, s responds.
-		if r.runAnonymous(r.outer, nil) && !r.isClosed(rule) {
-			r.run(&rule.steps)
+		if p.outer.runAnonymous(r, nil) && !rule.isClosed(r) {
+			p.run(r, &rule.steps)
 		}
 	default:
 		return false
@@ -219,10 +221,10 @@ func (r *request) serveAnonymous(rule *rule) bool {
 
 // runAnonymous is run for the steps before end, without authentication and
 // without the responses that it may protect. The caller must respond itself.
-func (r *request) runAnonymous(all *steps, end *step) bool {
+func (all *steps) runAnonymous(r *request, end *step) bool {
 	for i := 0; all != nil && i < len(all.list) && &all.list[i] != end; i++ {
 		if s := &all.list[i]; !s.Authenticates() && !s.blocks && s.Respond == nil && s.Redirect == nil {
-			if r.apply(s); r.plan.Status != 0 {
+			if s.apply(r); r.plan.Status != 0 {
 				return false
 			}
 		}
@@ -243,9 +245,9 @@ const filtersMissing = "access control not loaded"
 // requests, such as a mirror's. It counts as the client's. Nobody could answer a
 // challenge to it, so authentication rejects it, unless the Service's own filter
 // sends it or the client's request has passed the same filters.
-func (r *request) admitsSide(b *backend) bool {
+func (p *pipeline) admitsSide(r *request, b *backend) bool {
 	all := r.conn.f.serviceSteps(b.ServicePort)
-	if all == nil || all == r.running || r.passedOuter && all == r.outer || r.passedTarget && all == r.target {
+	if all == nil || all == p.running || p.passedOuter && all == p.outer || p.passedTarget && all == p.target {
 		return true
 	}
 	for i := range all.list {
@@ -255,9 +257,9 @@ func (r *request) admitsSide(b *backend) bool {
 		case s.Sources != nil:
 			admits = s.Sources.Admits(r.from.Address)
 		case s.RateLimit != nil:
-			admits = r.rateWait(s) == 0
+			admits = r.quota.rateWait(r, s) == 0
 		case s.ConnectionLimit != nil:
-			admits = r.exceedsOpen(s) == ""
+			admits = r.quota.exceedsOpen(r, s) == ""
 		}
 		if !admits {
 			r.conn.f.warn("a Service's access control rejects a mirrored or authorization request",

@@ -12,15 +12,15 @@ import (
 )
 
 // serve completes the plan according to a rule.
-func (r *request) serve(rule *rule, found match.Result) {
+func (p *pipeline) serve(r *request, rule *rule, found match.Result) {
 	if rule.Route.ID.Kind == routing.KindIngress {
-		r.forwardAsIngress(rule)
+		rule.forwardAsIngress(r)
 	}
 	r.countUnder(rule)
-	r.rule, r.plan.Limits = &rule.steps, rule.limits
-	r.applySettings()
+	p.rule, r.plan.Limits = &rule.steps, rule.limits
+	p.applySettings(r)
 	if found.ToHTTPS {
-		if r.runAnonymous(r.outer, nil) && !r.isClosed(rule) {
+		if p.outer.runAnonymous(r, nil) && !rule.isClosed(r) {
 			r.redirect(routing.ToHTTPS)
 		}
 		return
@@ -31,64 +31,64 @@ func (r *request) serve(rule *rule, found match.Result) {
 	if found.KeepsSlashes {
 		r.unmerged = r.withQuery(r.Unmerged[:len(r.Unmerged):len(r.Unmerged)])
 	}
-	if r.serveAnonymous(rule) {
+	if p.serveAnonymous(r, rule) {
 		return
 	}
 	var addressed *steps
-	if r.outer != nil && r.isClientSide(rule) {
-		addressed = r.outer
-	} else if !r.runOuter() {
+	if p.outer != nil && rule.isClientSide(r) {
+		addressed = p.outer
+	} else if !p.runOuter(r) {
 		return
 	}
-	if r.isClosed(rule) || !r.run(&rule.steps) {
+	if rule.isClosed(r) || !p.run(r, &rule.steps) {
 		return
 	}
-	b := r.chooseBackend(rule, found.Canary)
+	b := rule.chooseBackend(r, found.Canary)
 	if b == nil || b.Invalid != "" {
 		r.respond(http.StatusInternalServerError, "invalid backend")
 		return
 	}
-	if r.runFor(b, addressed) && r.sendTo(b) {
+	if p.runFor(r, b, addressed) && b.receive(r) {
 		if r.unmerged != nil {
 			r.plan.Path = append(r.plan.Path[:0], r.unmerged...)
 		}
-		for _, all := range [...]*steps{r.outer, r.rule, &b.steps, r.target} {
-			r.mirror(all)
+		for _, all := range [...]*steps{p.outer, p.rule, &b.steps, p.target} {
+			all.mirror(r)
 		}
 	}
 }
 
 // isClosed responds in place of a closed rule, and reports whether it has.
-func (r *request) isClosed(rule *rule) bool {
-	if rule.Closed != nil {
+func (r *rule) isClosed(req *request) bool {
+	if r.Closed != nil {
 		// The reason is for the route's owner, who sees it in the status.
-		r.respond(rule.Closed.Status, "route is invalid")
+		req.respond(r.Closed.Status, "route is invalid")
 	}
-	return rule.Closed != nil
+	return r.Closed != nil
 }
 
 // serveUnmatched completes the plan of a request that no rule serves. The plan
 // has its status or its port, which stands unless an outer filter responds.
-func (r *request) serveUnmatched(toHTTPS bool) {
+func (p *pipeline) serveUnmatched(r *request, toHTTPS bool) {
 	status, reason := r.plan.Status, r.plan.Reason
 	r.respond(0, "")
-	r.applySettings()
+	p.applySettings(r)
 	switch {
 	case toHTTPS:
-		if r.runAnonymous(r.outer, nil) {
+		if p.outer.runAnonymous(r, nil) {
 			r.redirect(routing.ToHTTPS)
 		}
-	case r.outer == nil:
+	case p.outer == nil:
 		r.respond(status, reason)
 	default:
-		if r.Normalized && r.outer.authorizes {
+		if r.Normalized && p.outer.authorizes {
 			r.setPath(r.Path) // The backend must get the path that was authorized.
 		}
-		if !r.run(r.outer) {
+		if !p.run(r, p.outer) {
 			break
 		}
 		if r.respond(status, reason); status == 0 {
-			r.mirror(r.outer)
+			p.outer.mirror(r)
 		}
 	}
 	if r.plan.Status != 0 {
@@ -106,7 +106,7 @@ func (r *request) countAs(counters *observe.Route) {
 	}
 }
 
-func (r *request) sendTo(b *backend) bool {
+func (b *backend) receive(r *request) bool {
 	port := r.portOf(b)
 	switch {
 	case port == nil:
@@ -119,7 +119,7 @@ func (r *request) sendTo(b *backend) bool {
 	case r.plan.Prefer != nil && r.plan.Prefer.Port() != port:
 		r.plan.Prefer = nil // The port has been replaced since.
 	}
-	r.plan.Port, r.plan.App = port, r.protocolOf(b, port, r.message.Protocol())
+	r.plan.Port, r.plan.App = port, b.protocol(r, port, r.message.Protocol())
 	if b.TLS != nil {
 		r.plan.TLS = r.conn.f.tlsFor(b, r.clientCertificate(), r.plan.App)
 	}
@@ -133,9 +133,9 @@ func (r *request) clientCertificate() routing.ID {
 	return r.gateway.ClientCertificate
 }
 
-// protocolOf returns the HTTP version for a backend. Unless its port names one,
+// protocol returns the HTTP version for a backend. Unless its port names one,
 // a gateway uses HTTP/2 only for gRPC, and the pods' proxy keeps the client's.
-func (r *request) protocolOf(b *backend, port *balance.Port, sent exchange.Protocol) lb.AppProtocol {
+func (b *backend) protocol(r *request, port *balance.Port, sent exchange.Protocol) lb.AppProtocol {
 	switch app := port.Route().App; {
 	case b.HTTP2:
 		return lb.AppHTTP2

@@ -30,27 +30,27 @@ type visit struct {
 
 // chooseInSession returns the session's backend, or one by weight if it has none
 // that is usable. The client gets a new token once an endpoint has responded.
-func (r *request) chooseInSession(main, canary *rule) (*rule, *backend) {
-	v := &visit{Session: main.Session, token: r.tokenOf(main.Session), main: main, canary: canary, https: r.from.HTTPS}
-	requested := r.requested(main, canary)
-	chosen := r.resume(v, requested)
+func (r *rule) chooseInSession(req *request, canary *rule) (*rule, *backend) {
+	v := &visit{Session: r.Session, token: tokenOf(req, r.Session), main: r, canary: canary, https: req.from.HTTPS}
+	requested := r.requested(req, canary)
+	chosen := v.resume(req, requested)
 	if chosen == nil {
 		if chosen = requested; chosen == nil {
-			chosen = byWeight(main, canary, v.seed)
+			chosen = byWeight(r, canary, v.seed)
 		}
 		if chosen.ignoresSession() {
 			return chosen, chosen.next()
 		}
 		v.backend = chosen.at(v.seed)
 	}
-	r.plan.Hash, r.plan.Hashed, r.plan.Prefer, r.plan.Served = v.seed, true, v.endpoint, v.served
+	req.plan.Hash, req.plan.Hashed, req.plan.Prefer, req.plan.Served = v.seed, true, v.endpoint, v.served
 	return chosen, v.backend
 }
 
 func (r *rule) ignoresSession() bool { return r.Canary != nil && r.Canary.IgnoresSession }
 
 // tokenOf returns the request's token, or a new one.
-func (r *request) tokenOf(s *routing.Session) token {
+func tokenOf(r *request, s *routing.Session) token {
 	var value string
 	if s.InHeader {
 		value = string(r.message.Field(strings.ToLower(s.Cookie)))
@@ -69,7 +69,7 @@ func (r *request) tokenOf(s *routing.Session) token {
 // resume looks for the token's first usable place, and returns its rule or nil.
 // only is the rule that the request asks for, or nil. Unusable places are removed,
 // so that an endpoint that recovers does not take the session back.
-func (r *request) resume(v *visit, only *rule) (found *rule) {
+func (v *visit) resume(r *request, only *rule) (found *rule) {
 	v.places = slices.DeleteFunc(v.places, func(p place) bool {
 		owner, b := v.owner(p.backend)
 		if found != nil || b == nil || only != nil && owner != only {

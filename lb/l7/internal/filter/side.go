@@ -69,12 +69,12 @@ type dialKey struct{}
 
 // destination returns where a request of the given protocol goes, or false if
 // b is invalid or unknown, or its access controls reject the request.
-func (r *request) destination(b *backend, sent exchange.Protocol) (d destination, ok bool) {
+func (b *backend) destination(r *request, sent exchange.Protocol) (d destination, ok bool) {
 	c := r.conn
-	if d.port = r.portOf(b); d.port == nil || b.Invalid != "" || !r.admitsSide(b) {
+	if d.port = r.portOf(b); d.port == nil || b.Invalid != "" || !r.pipeline.admitsSide(r, b) {
 		return d, false
 	}
-	protocol := r.protocolOf(b, d.port, sent)
+	protocol := b.protocol(r, d.port, sent)
 	d.client, d.guard = c.client.Who(), c.client.Guard
 	d.identity, d.http2 = d.client.Identity, protocol == lb.AppHTTP2
 	if b.TLS != nil {

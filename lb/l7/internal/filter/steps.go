@@ -12,7 +12,7 @@ import (
 
 // steps is the prepared filter list of one scope: a listener, a Service port, a
 // rule or a backend. A new filter needs a case in [prepareStep] if it has
-// constant parts, and one in [request.apply] or [request.applySetting].
+// constant parts, and one in [step.apply] or [settings.apply].
 type steps struct {
 	list, settings []step
 	// blocks is set if a step waits, which it may do only in Plan.Await.
@@ -30,15 +30,14 @@ type step struct {
 	owner  *routing.ID
 	blocks bool
 
-	edits []exchange.Edit
-	cors  *cors
-	trust *trust
+	edits        []exchange.Edit
+	cors         *cors
+	trust        *trust
+	jwt          *jwtAuth
+	forwardAuth  *forwardAuth
+	externalAuth *externalAuth
 	// backend receives a mirror's or an authorization request.
 	backend *backend
-	// server reaches an external authorization server with its own TLS settings.
-	server     *http.Transport
-	authorizer *extauthz.Client
-	providers  []provider
 }
 
 func prepareSteps(owner *routing.ID, filters []routing.Filter) (all steps) {
@@ -85,17 +84,19 @@ func prepareStep(s *step) {
 	case s.Mirror != nil:
 		s.backend = &backend{Backend: &s.Mirror.Backend}
 	case s.ExternalAuth != nil:
-		s.blocks, s.authorizer = true, extauthz.New(s.ExternalAuth)
-		s.backend = &backend{Backend: &s.ExternalAuth.Backend}
+		s.blocks, s.backend = true, &backend{Backend: &s.ExternalAuth.Backend}
+		s.externalAuth = &externalAuth{s.ExternalAuth, s.owner, s.backend, extauthz.New(s.ExternalAuth)}
 	case s.BasicAuth != nil:
 		s.blocks = true
 	case s.JWT != nil:
-		s.blocks, s.providers = true, newProviders(s.JWT)
+		s.blocks, s.jwt = true, &jwtAuth{newProviders(s.JWT), s.JWT.Optional}
 	case s.Auth != nil:
-		if s.blocks = true; s.Auth.Backend != nil {
+		s.blocks, s.forwardAuth = true, &forwardAuth{Auth: s.Auth, owner: s.owner}
+		if s.Auth.Backend != nil {
 			s.backend = &backend{Backend: s.Auth.Backend}
+			s.forwardAuth.backend = s.backend
 		} else if s.Auth.TLS != nil {
-			s.server = newExternalTransport(s.Auth.TLS)
+			s.forwardAuth.server = newExternalTransport(s.Auth.TLS)
 		}
 	}
 }
@@ -121,39 +122,39 @@ func editsOf(h *routing.HeaderEdit) (edits []exchange.Edit) {
 
 // run applies steps until one responds, and reports whether none has. all may
 // be nil.
-func (r *request) run(all *steps) bool {
+func (p *pipeline) run(r *request, all *steps) bool {
 	if all == nil {
 		return true
 	}
-	r.running = all
+	p.running = all
 	for i := range all.list {
 		s := &all.list[i]
 		if s.blocks && !r.mayBlock {
-			r.restart = true // A row has changed since route looked ahead.
+			p.restart = true // A row has changed since route looked ahead.
 			return false
 		}
-		if r.apply(s); r.plan.Status != 0 {
+		if s.apply(r); r.plan.Status != 0 {
 			return false
 		}
 	}
-	r.passedOuter, r.passedTarget = r.passedOuter || all == r.outer, all == r.target
+	p.passedOuter, p.passedTarget = p.passedOuter || all == p.outer, all == p.target
 	return true
 }
 
 // apply is a switch, because a function value would move r to the heap.
-func (r *request) apply(s *step) {
+func (s *step) apply(r *request) {
 	if s.AsksAuthorizer() {
 		r.unmerged = nil // The backend must get the path that is authorized.
 	}
 	switch {
 	case s.RequestHeaders != nil:
-		r.plan.Request = append(r.plan.Request, r.editsFor(s, s.RequestHeaders)...)
+		r.plan.Request = append(r.plan.Request, s.editsFor(r, s.RequestHeaders)...)
 		if s.RequestHeaders.Conditional() {
 			message := r.message
 			exchange.Resolve(r.plan.Request, func(name string) bool { return message.Field(name) != nil })
 		}
 	case s.ResponseHeaders != nil:
-		r.plan.Response = append(r.plan.Response, r.editsFor(s, s.ResponseHeaders)...)
+		r.plan.Response = append(r.plan.Response, s.editsFor(r, s.ResponseHeaders)...)
 		r.plan.Conditional = r.plan.Conditional || s.ResponseHeaders.Conditional()
 	case s.Redirect != nil:
 		r.redirect(s.Redirect)
@@ -166,44 +167,30 @@ func (r *request) apply(s *step) {
 			r.respond(http.StatusForbidden, sourceNotAllowed)
 		}
 	case s.RateLimit != nil:
-		r.limit(s)
+		r.quota.limitRate(r, s)
 	case s.ConnectionLimit != nil:
-		r.limitOpen(s)
+		r.quota.limitOpen(r, s)
 	case s.ClientCertificate != nil:
-		r.verifyCertificate(s.trust)
+		s.trust.apply(r)
 	case s.ServiceFilters != nil:
 		if r.conn.f.Index.FiltersOf(*s.ServiceFilters) == nil {
 			r.respond(http.StatusServiceUnavailable, filtersMissing)
 		}
 	case s.Auth != nil:
-		r.authorize(s)
+		s.forwardAuth.apply(r)
 	case s.ExternalAuth != nil:
-		r.externalAuth(s)
+		s.externalAuth.apply(r)
 	case s.BasicAuth != nil:
-		r.basicAuth(s.BasicAuth)
+		r.conn.f.passwords.authenticate(r, s.BasicAuth)
 	case s.JWT != nil:
-		r.verifyJWT(s)
+		s.jwt.apply(r)
 	case s.Respond != nil:
-		r.respondDirectly(s)
+		s.respondDirectly(r)
 	case s.Mirror != nil:
 		// It copies the request as it is finally sent.
 	default:
 		// A newer controller wrote a filter that may be an access control.
 		r.respond(http.StatusInternalServerError, "unknown filter")
-	}
-}
-
-// applySetting is called before any step runs, for the settings of all scopes
-// from the least specific to the most. Each must replace what an earlier one of
-// its type has set. It may be called for all again once the backend is known.
-func (r *request) applySetting(s *step) {
-	switch {
-	case s.HSTS != nil:
-		r.hsts = s.HSTS
-	case s.RequestID != nil:
-		r.requestID = s.RequestID
-	default:
-		r.applyBodyFilter(s.Filter)
 	}
 }
 

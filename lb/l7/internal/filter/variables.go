@@ -101,7 +101,7 @@ func (r *request) expandEdits(edits []exchange.Edit) []exchange.Edit {
 }
 
 // editsFor returns a step's header edits for this request.
-func (r *request) editsFor(s *step, h *routing.HeaderEdit) []exchange.Edit {
+func (s *step) editsFor(r *request, h *routing.HeaderEdit) []exchange.Edit {
 	if h.Variables {
 		return r.expandEdits(s.edits)
 	}
