@@ -51,7 +51,7 @@ func (b *routeBuilder) resolveBackend(
 	// A consumer route redirects only its own namespace's clients, which could
 	// connect to the backend themselves.
 	if slices.ContainsFunc(b.attachments, func(a attachment) bool { return !a.consumer }) {
-		if p := b.refs().permit(b.row.ID, ref); p != nil {
+		if p := b.run.refs().permit(b.row.ID, ref); p != nil {
 			return backend, p
 		}
 	}
@@ -59,13 +59,13 @@ func (b *routeBuilder) resolveBackend(
 	if number == nil {
 		return backend, problemf(gatewayv1.RouteReasonBackendNotFound, "the reference to %s has no port", ref.ID)
 	}
-	port, p := b.refs().destination(b.row.ID, ref.ID, intstr.FromInt32(*number), b.row.Protocol(), external)
+	port, p := b.run.refs().destination(b.row.ID, ref.ID, intstr.FromInt32(*number), b.row.Protocol(), external)
 	if p != nil {
 		return backend, p
 	}
 	// The clients of a consumer route could not avoid the port's access controls.
-	if ref.Namespace != b.row.ID.Namespace && b.isGuarded(port.ref) {
-		if p := b.refs().permit(b.row.ID, ref); p != nil {
+	if ref.Namespace != b.row.ID.Namespace && b.run.isGuarded(port.ref) {
+		if p := b.run.refs().permit(b.row.ID, ref); p != nil {
 			return backend, p
 		}
 	}

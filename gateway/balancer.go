@@ -65,18 +65,18 @@ func portName(protocol lb.Protocol, number uint16) string {
 	return strconv.Itoa(int(number)) + "/" + string(protocol)
 }
 
-// requestBalancer makes stageBalancers publish a [routing.Gateway] row, generate
+// publish makes stageBalancers publish a [routing.Gateway] row, generate
 // a Service, and report the outcome on [balancers].
-func (r *run) requestBalancer(b balancerRequest) {
-	balancerRequests.publish(r, b.age.id, "", b)
-	for _, place := range r.places(&b) {
+func (b *balancerRequest) publish(r *run) {
+	balancerRequests.publish(r, b.age.id, "", *b)
+	for _, place := range b.places(r) {
 		for _, p := range b.ports {
 			portClaims.publish(r, place, portName(p.Protocol, p.Number), b.age)
 		}
 	}
 }
 
-func (r *run) onNodes(b *balancerRequest) bool {
+func (b *balancerRequest) onNodes(r *run) bool {
 	if r.cfg.Standalone {
 		return len(b.addresses) == 0
 	}
@@ -100,13 +100,13 @@ func (b *balancerRequest) adoptSourceRanges(cfg *Config) (err error) {
 var theNodes = routing.ID{Kind: "the nodes"}
 
 // places returns where a load balancer's ports may conflict with another's.
-func (r *run) places(b *balancerRequest) (places []routing.ID) {
-	if r.onNodes(b) {
+func (b *balancerRequest) places(r *run) (places []routing.ID) {
+	if b.onNodes(r) {
 		return []routing.ID{theNodes}
 	}
 	addresses := b.addresses
 	if !r.cfg.Standalone {
-		addresses = r.assignment(b).addresses
+		addresses = b.assignment(r).addresses
 	}
 	for _, a := range addresses {
 		place := routing.ID{Kind: "address ", Name: a.String()}
@@ -124,21 +124,21 @@ func (r *run) places(b *balancerRequest) (places []routing.ID) {
 func provideBalancer(r *run, id routing.ID) {
 	b, _ := balancerRequests.one(r, id, "")
 	row := &routing.Gateway{
-		ID: id, OnNodes: r.onNodes(&b), ClientCertificate: b.clientCertificate,
+		ID: id, OnNodes: b.onNodes(r), ClientCertificate: b.clientCertificate,
 		ProxyProtocol: b.settings.proxyProtocol, TrustedProxies: b.settings.trustedProxies,
 		TrustedHops: b.settings.trustedHops, SourceRanges: b.settings.sourceRanges,
 	}
 	var assigned assignment
 	if !r.cfg.Standalone {
-		assigned = r.assignment(&b)
+		assigned = b.assignment(r)
 	}
 	row.HealthCheck = assigned.healthCheck
-	out := r.provideAddresses(&b, assigned, row)
-	places := r.places(&b)
+	out := b.provideAddresses(r, assigned, row)
+	places := b.places(r)
 	out.unavailable = map[string]string{}
 	for _, p := range b.ports {
 		name := portName(p.Protocol, p.Number)
-		if why := r.portConflict(&b, places, p); why != "" {
+		if why := b.portConflict(r, places, p); why != "" {
 			out.unavailable[name] = why
 			continue
 		}
@@ -146,7 +146,7 @@ func provideBalancer(r *run, id routing.ID) {
 		row.Ports = append(row.Ports, p)
 	}
 	if !r.cfg.Standalone {
-		out.problem = cmp.Or(r.generateService(&b), out.problem)
+		out.problem = cmp.Or(b.generateService(r), out.problem)
 	}
 	if err := r.row(routing.Change{Gateway: row}); err != nil {
 		out.problem = problemf(gatewayv1.GatewayReasonInvalid, "%v", err)
@@ -155,7 +155,7 @@ func provideBalancer(r *run, id routing.ID) {
 }
 
 // provideAddresses sets the row's addresses, and returns those of the status.
-func (r *run) provideAddresses(b *balancerRequest, assigned assignment, row *routing.Gateway) (out balancer) {
+func (b *balancerRequest) provideAddresses(r *run, assigned assignment, row *routing.Gateway) (out balancer) {
 	switch {
 	case r.cfg.Standalone && !row.OnNodes:
 		row.Addresses, out.addresses = b.addresses, b.addresses
@@ -163,13 +163,13 @@ func (r *run) provideAddresses(b *balancerRequest, assigned assignment, row *rou
 			rows.publish(r, row.ID, string(routing.Announcements), routing.Change{Announcement: &routing.Announcement{ID: row.ID, Addresses: virtual}})
 		}
 	case row.OnNodes || b.serviceType == corev1.ServiceTypeNodePort:
-		out.addresses, out.problem = r.addressesOnNodes(b)
+		out.addresses, out.problem = b.addressesOnNodes(r)
 	case b.serviceType == corev1.ServiceTypeClusterIP:
 		out.addresses = assigned.clusterIPs
 	default:
 		// Only what a load balancer assigned is served, whatever was requested.
 		row.Addresses = assigned.delivered
-		out.addresses, out.hostnames, out.problem = r.assignedAddresses(b, assigned)
+		out.addresses, out.hostnames, out.problem = b.assignedAddresses(r, assigned)
 	}
 	for _, a := range row.Addresses {
 		if r.isNodeAddress(a) {
@@ -181,7 +181,7 @@ func (r *run) provideAddresses(b *balancerRequest, assigned assignment, row *rou
 }
 
 // portConflict returns why a port cannot be served, or "".
-func (r *run) portConflict(b *balancerRequest, places []routing.ID, p routing.Port) string {
+func (b *balancerRequest) portConflict(r *run, places []routing.ID, p routing.Port) string {
 	name := portName(p.Protocol, p.Number)
 	if user := reservedPort(p, r.cfg.Standalone); user != "" && slices.Contains(places, theNodes) {
 		return fmt.Sprintf("port %s on the nodes is reserved for %s: choose another", name, user)
@@ -195,7 +195,9 @@ func (r *run) portConflict(b *balancerRequest, places []routing.ID, p routing.Po
 }
 
 // assignedAddresses compares what a load balancer assigned with the request.
-func (r *run) assignedAddresses(b *balancerRequest, got assignment) (addresses []netip.Addr, hostnames []string, p *problem) {
+func (b *balancerRequest) assignedAddresses(
+	r *run, got assignment,
+) (addresses []netip.Addr, hostnames []string, p *problem) {
 	for _, a := range got.addresses {
 		if len(b.addresses) == 0 || b.anyAddress || slices.Contains(b.addresses, a) {
 			addresses = append(addresses, a)

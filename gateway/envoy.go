@@ -152,7 +152,7 @@ func serveEnvoy(r *run, id routing.ID) {
 		// It has only ports, whose number the object's size limits.
 		_ = r.row(routing.Change{Route: closedPorts(o, closed, slices.Concat(out.Rejected, out.conflicts)[0])})
 	}
-	r.reportEnvoy(o, out)
+	out.report(r, o)
 }
 
 // closedPorts stands in for access controls that cannot be enforced.
@@ -169,7 +169,7 @@ func closedPorts(o Object, parents []routing.Parent, why envoyconfig.Finding) *r
 
 // envoyResolver makes an object's task depend on what the object refers to.
 type envoyResolver struct {
-	*run
+	run  *run
 	from routing.ID
 }
 
@@ -178,7 +178,7 @@ type envoyResolver struct {
 func (r envoyResolver) permit(kind string, name lb.Name) (routing.ID, error) {
 	id := routing.ID{Kind: kind, Namespace: name.Namespace, Name: name.Name}
 	if r.from.Namespace != "" {
-		if p := r.refs().permit(r.from, reference{ID: id}); p != nil {
+		if p := r.run.refs().permit(r.from, reference{ID: id}); p != nil {
 			return id, errors.New(p.message)
 		}
 	}
@@ -186,7 +186,7 @@ func (r envoyResolver) permit(kind string, name lb.Name) (routing.ID, error) {
 }
 
 func (r envoyResolver) Frontends(name lb.Name) ([]envoy.Port, error) {
-	if s, _ := r.refs().service(serviceID(name)); s.headless || s.externalName {
+	if s, _ := r.run.refs().service(serviceID(name)); s.headless || s.externalName {
 		return nil, fmt.Errorf("%s has no cluster IP", serviceID(name))
 	}
 	return r.Ports(name)
@@ -197,7 +197,7 @@ func (r envoyResolver) Ports(name lb.Name) (ports []envoy.Port, err error) {
 	if err != nil {
 		return nil, err
 	}
-	s, exists := r.refs().service(id)
+	s, exists := r.run.refs().service(id)
 	for _, p := range s.ports {
 		if p.protocol == lb.TCP {
 			ports = append(ports, envoy.Port{ServicePort: p.ref, Number: p.number})
@@ -219,7 +219,7 @@ func (r envoyResolver) Port(name lb.Name, port string) (envoy.Port, error) {
 	if err != nil {
 		return envoy.Port{}, err
 	}
-	found, p := r.refs().servicePort(id, intstr.Parse(port), lb.TCP)
+	found, p := r.run.refs().servicePort(id, intstr.Parse(port), lb.TCP)
 	if p != nil {
 		return envoy.Port{}, errors.New(p.message)
 	}
@@ -229,7 +229,7 @@ func (r envoyResolver) Port(name lb.Name, port string) (envoy.Port, error) {
 func (r envoyResolver) Certificate(secret lb.Name) (routing.ID, error) {
 	id, err := r.permit(routing.KindSecret, secret)
 	if err == nil {
-		_, _, err = r.refs().keyPair(id.Namespace, id.Name)
+		_, _, err = r.run.refs().keyPair(id.Namespace, id.Name)
 	}
 	return id, err
 }
@@ -239,5 +239,5 @@ func (r envoyResolver) CAs(secret lb.Name) (string, error) {
 	if err != nil {
 		return "", err
 	}
-	return r.refs().caCertificates(id)
+	return r.run.refs().caCertificates(id)
 }

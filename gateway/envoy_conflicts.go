@@ -60,7 +60,7 @@ func claimForRoute(r *run, id routing.ID) {
 	for _, ref := range fieldsOf(o).spec.ParentRefs {
 		to := refer(ref.Group, ref.Kind, ref.Namespace, ref.Name, gatewayIn(id.Namespace))
 		a := attachment{ref: ref}
-		if to.is("", routing.KindService) && to.Namespace == id.Namespace && r.attachToService(&a, id, to.ID) == nil {
+		if to.is("", routing.KindService) && to.Namespace == id.Namespace && a.toService(r, id, to.ID) == nil {
 			for _, p := range a.parents {
 				routeClaims.publish(r, portID(p.Service), "", portClaim{age: ageOf(o)})
 			}
@@ -130,7 +130,7 @@ func (b *routeBuilder) yieldToEnvoy(o Object) {
 			why := b.conflictWithEnvoy(p)
 			if why != "" {
 				conflict = problemf(conflicted, "port %s of %s %s", p.Service.Port, a.ancestor, why)
-				b.warn(o, conflict.reason, "%s", conflict.message)
+				b.run.warn(o, conflict.reason, "%s", conflict.message)
 			}
 			return why != ""
 		})

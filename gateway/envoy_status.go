@@ -39,10 +39,10 @@ type envoyOutcome struct {
 	conflicts      []envoyconfig.Finding
 }
 
-// reportEnvoy says the same in conditions, Events and a report. Cilium's own CRD
+// report says the same in conditions, Events and a report. Cilium's own CRD
 // has no status, so the Events must be complete.
-func (r *run) reportEnvoy(o Object, out envoyOutcome) {
-	bypasses, imports := r.otherWaysIn(out)
+func (out envoyOutcome) report(r *run, o Object) {
+	bypasses, imports := out.otherWaysIn(r)
 	approximated := slices.Concat(out.Approximated, imports)
 	warn := func(reason, effect string, findings []envoyconfig.Finding) *problem {
 		var messages []string
@@ -104,7 +104,7 @@ func (r *run) reportEnvoy(o Object, out envoyOutcome) {
 
 // otherWaysIn finds where clients can get around an object's access controls, and
 // the ServiceImports that agents close so that they cannot.
-func (r *run) otherWaysIn(out envoyOutcome) (bypasses, imports []envoyconfig.Finding) {
+func (out envoyOutcome) otherWaysIn(r *run) (bypasses, imports []envoyconfig.Finding) {
 	if !out.Guards {
 		return nil, nil
 	}

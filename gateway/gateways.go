@@ -210,9 +210,9 @@ func mergeListeners(r *run, id routing.ID) {
 		return cmp.Or(cmp.Compare(a.Number, b.Number), cmp.Compare(a.Protocol, b.Protocol))
 	})
 	if g.rejected != nil || len(request.ports) == 0 {
-		r.keepService(&request)
+		request.keepService(r)
 	} else {
-		r.requestBalancer(request)
+		request.publish(r)
 	}
 }
 
@@ -222,7 +222,7 @@ func serveListeners(r *run, id routing.ID) {
 	publishParent(r, id, group)
 	b, _ := balancers.one(r, group.gateway, "")
 	group.listeners = slices.Clone(group.listeners)
-	r.applyListenerPolicies(id, &group)
+	group.applyPolicies(r, id)
 	row := &routing.Listeners{ID: id, Gateway: group.gateway}
 	for i := range group.listeners {
 		l := &group.listeners[i]

@@ -17,7 +17,7 @@ func reportGateway(r *run, id routing.ID) {
 	o := get[*gatewayv1.Gateway](r, id.Namespace, id.Name)
 	var status gatewayv1.GatewayStatus
 	if g, ours := resolvedGateways.one(r, id, ""); ours {
-		status = r.gatewayStatus(o, &g)
+		status = g.status(r, o)
 	} else if r.object(classOf(o)) != nil {
 		return
 	} else if status.Conditions, ours = r.abandoned(o, o.Status.Conditions, classOf(o).String()+" does not exist"); !ours {
@@ -30,12 +30,12 @@ func reportGateway(r *run, id routing.ID) {
 	}
 }
 
-func (r *run) gatewayStatus(o *gatewayv1.Gateway, g *resolvedGateway) (status gatewayv1.GatewayStatus) {
+func (g *resolvedGateway) status(r *run, o *gatewayv1.Gateway) (status gatewayv1.GatewayStatus) {
 	id := idOf(o)
 	group, _ := servedGroups.one(r, id, "")
 	b, _ := balancers.one(r, id, "")
 	sets := attachedSets.count(r, id, "")
-	acceptance, unserved := group.acceptance(sets > 0), r.pending(&b)
+	acceptance, unserved := group.acceptance(sets > 0), b.pending(r)
 	if acceptance.Status == metav1.ConditionFalse {
 		unserved = problemf(gatewayv1.GatewayReasonInvalid, "%s", acceptance.Message)
 	}
@@ -54,7 +54,7 @@ func (r *run) gatewayStatus(o *gatewayv1.Gateway, g *resolvedGateway) (status ga
 		}
 	}
 	status.Conditions = r.conditions(o, o.Status.Conditions, want...)
-	status.Listeners = r.listenerStatuses(o, o.Status.Listeners, group, unserved)
+	status.Listeners = group.listenerStatuses(r, o, o.Status.Listeners, unserved)
 	if sets > 0 || o.Spec.AllowedListeners != nil {
 		status.AttachedListenerSets = new(int32(sets))
 	}
@@ -100,11 +100,13 @@ func (g *listenerGroup) closedCondition() []metav1.Condition {
 
 // listenerStatuses reports on the listeners of o, which are waiting for their
 // Gateway if unserved is set.
-func (r *run) listenerStatuses(o Object, has []gatewayv1.ListenerStatus, group listenerGroup, unserved *problem) (out []gatewayv1.ListenerStatus) {
+func (g *listenerGroup) listenerStatuses(
+	r *run, o Object, has []gatewayv1.ListenerStatus, unserved *problem,
+) (out []gatewayv1.ListenerStatus) {
 	if unserved != nil {
 		unserved = problemf(gatewayv1.ListenerReasonPending, "%s", unserved.message)
 	}
-	for _, l := range group.listeners {
+	for _, l := range g.listeners {
 		named := func(s gatewayv1.ListenerStatus) bool { return string(s.Name) == l.Name }
 		if slices.ContainsFunc(out, named) {
 			continue
@@ -143,7 +145,7 @@ func reportListenerSet(r *run, id routing.ID) {
 	o := get[*gatewayv1.ListenerSet](r, id.Namespace, id.Name)
 	var status gatewayv1.ListenerSetStatus
 	if group, ours := servedGroups.one(r, id, ""); ours {
-		status = r.listenerSetStatus(o, group)
+		status = group.listenerSetStatus(r, o)
 	} else if status.Conditions, ours = r.abandoned(o, o.Status.Conditions, "the parent is not a Gateway that Causeway serves"); !ours {
 		return
 	}
@@ -154,21 +156,21 @@ func reportListenerSet(r *run, id routing.ID) {
 	}
 }
 
-func (r *run) listenerSetStatus(o *gatewayv1.ListenerSet, group listenerGroup) (status gatewayv1.ListenerSetStatus) {
+func (g *listenerGroup) listenerSetStatus(r *run, o *gatewayv1.ListenerSet) (status gatewayv1.ListenerSetStatus) {
 	var unserved *problem
-	acceptance := group.acceptance(false)
+	acceptance := g.acceptance(false)
 	if acceptance.Status == metav1.ConditionFalse {
 		unserved = &problem{acceptance.Reason, acceptance.Message}
-	} else if b, _ := balancers.one(r, group.gateway, ""); r.pending(&b) != nil {
-		unserved = problemf(gatewayv1.ListenerSetReasonPending, "%s is not programmed", group.gateway)
+	} else if b, _ := balancers.one(r, g.gateway, ""); b.pending(r) != nil {
+		unserved = problemf(gatewayv1.ListenerSetReasonPending, "%s is not programmed", g.gateway)
 	}
-	want := append([]metav1.Condition{acceptance, outcome(programmed, unserved)}, group.closedCondition()...)
+	want := append([]metav1.Condition{acceptance, outcome(programmed, unserved)}, g.closedCondition()...)
 	status.Conditions = r.conditions(o, o.Status.Conditions, want...)
 	var has []gatewayv1.ListenerStatus
 	for _, s := range o.Status.Listeners {
 		has = append(has, gatewayv1.ListenerStatus(s))
 	}
-	for _, s := range r.listenerStatuses(o, has, group, unserved) {
+	for _, s := range g.listenerStatuses(r, o, has, unserved) {
 		status.Listeners = append(status.Listeners, gatewayv1.ListenerEntryStatus(s))
 	}
 	return status

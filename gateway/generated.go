@@ -113,7 +113,7 @@ var assignments = newView(func(s *corev1.Service) assignment {
 })
 
 // assignment is empty unless the Service was generated for this load balancer.
-func (r *run) assignment(b *balancerRequest) assignment {
+func (b *balancerRequest) assignment(r *run) assignment {
 	id := b.serviceID()
 	if a, _ := assignments.get(r, id.Namespace, id.Name); a.owner == b.age.id.String() {
 		return a
@@ -122,12 +122,12 @@ func (r *run) assignment(b *balancerRequest) assignment {
 }
 
 // generateService asks for the Service to be applied if it is missing or differs.
-func (r *run) generateService(b *balancerRequest) *problem {
+func (b *balancerRequest) generateService(r *run) *problem {
 	if len(b.ports) == 0 {
-		r.keepService(b)
+		b.keepService(r)
 		return problemf(gatewayv1.GatewayReasonInvalid, "there is no valid listener")
 	}
-	id, want := b.serviceID(), b.service(r.assignment(b).nodePorts)
+	id, want := b.serviceID(), b.service(b.assignment(r).nodePorts)
 	has := get[*corev1.Service](r, id.Namespace, id.Name)
 	if has != nil && has.Annotations[annotationOwner] != want.Annotations[annotationOwner] {
 		return problemf(gatewayv1.GatewayReasonNoResources, "%s exists and was not generated for %s: delete it, or rename one of them", id, b.age.id)
@@ -150,8 +150,8 @@ func (r *run) generateService(b *balancerRequest) *problem {
 
 // keepService leaves the Service of a load balancer that is not served as it is,
 // so that a mistake in a manifest does not release its address.
-func (r *run) keepService(b *balancerRequest) {
-	if r.assignment(b).owner != "" {
+func (b *balancerRequest) keepService(r *run) {
+	if b.assignment(r).owner != "" {
 		wantedServices.publish(r, b.serviceID(), "", struct{}{})
 	}
 }

@@ -67,10 +67,10 @@ func dnsOwnerOf(o Object) dnsOwner {
 var dnsGateways = newView(func(o *gatewayv1.Gateway) dnsOwner { return dnsOwnerOf(o) })
 
 // nameRequest returns the request of o, which is the owner or one of its routes.
-func (r *run) nameRequest(o Object, owner dnsOwner, gateway routing.ID, hosts declare.Hosts) declare.Request {
+func (owner dnsOwner) nameRequest(r *run, o Object, gateway routing.ID, hosts declare.Hosts) declare.Request {
 	source := idOf(o)
 	b, _ := balancers.one(r, gateway, "")
-	if r.pending(&b) != nil {
+	if b.pending(r) != nil {
 		for name := range hosts {
 			hosts[name] = declare.Backing{Broken: true}
 		}
@@ -129,7 +129,7 @@ func (r *run) gatewayPort(id routing.ID) (port uint16) {
 
 // requestNames requests a route's host names at each annotated Gateway.
 func (b *routeBuilder) requestNames(o Object) {
-	if len(b.cfg.DNSZones) == 0 {
+	if len(b.run.cfg.DNSZones) == 0 {
 		return
 	}
 	byGateway := map[routing.ID]declare.Hosts{}
@@ -143,7 +143,7 @@ func (b *routeBuilder) requestNames(o Object) {
 			continue
 		}
 		backing := backingOf(b.row.Rules...)
-		if b.rejected != nil || !b.isServed(p.Listener) {
+		if b.rejected != nil || !b.run.isServed(p.Listener) {
 			backing = declare.Backing{Broken: true}
 		}
 		if byGateway[id] == nil {
@@ -161,11 +161,11 @@ func (b *routeBuilder) requestNames(o Object) {
 		owner, _ := dnsGateways.get(b.run, id.Namespace, id.Name)
 		hosts := byGateway[id]
 		if _, hostless := hosts[""]; hostless && len(hosts) == 1 && len(owner.Hosts) == 0 {
-			b.warn(o, declare.Reason, "%s of %s", declare.Nameless, id)
+			b.run.warn(o, declare.Reason, "%s of %s", declare.Nameless, id)
 		}
-		requests = append(requests, b.nameRequest(o, owner, id, hosts))
+		requests = append(requests, owner.nameRequest(b.run, o, id, hosts))
 	}
-	b.publishNames(requests...)
+	b.run.publishNames(requests...)
 }
 
 func (r *run) isServed(k routing.ListenerKey) bool {
@@ -175,8 +175,8 @@ func (r *run) isServed(k routing.ListenerKey) bool {
 	})
 }
 
-// checkOwner reports an annotated object's problems, and whether it can have names.
-func (r *run) checkOwner(o Object, owner dnsOwner, ours bool) bool {
+// check reports an annotated object's problems, and whether it can have names.
+func (owner dnsOwner) check(r *run, o Object, ours bool) bool {
 	for _, problem := range owner.Problems {
 		r.warn(o, declare.Reason, "%s", problem)
 	}
@@ -199,7 +199,7 @@ func requestGatewayNames(r *run, id routing.ID) {
 	o := get[*gatewayv1.Gateway](r, id.Namespace, id.Name)
 	owner := dnsOwnerOf(o)
 	group, ours := servedGroups.one(r, id, "")
-	if !r.checkOwner(o, owner, ours) {
+	if !owner.check(r, o, ours) {
 		return
 	}
 	routed := map[string]bool{}
@@ -221,21 +221,21 @@ func requestGatewayNames(r *run, id routing.ID) {
 			hosts[l.Hostname] = declare.Backing{Broken: true}
 		}
 	}
-	r.publishNames(r.nameRequest(o, owner, id, hosts))
+	r.publishNames(owner.nameRequest(r, o, id, hosts))
 }
 
 func checkIngressNames(r *run, id routing.ID) {
 	ing := get[*networkingv1.Ingress](r, id.Namespace, id.Name)
-	r.checkOwner(ing, dnsOwnerOf(ing), acceptedIngresses.count(r, id, "") > 0)
+	dnsOwnerOf(ing).check(r, ing, acceptedIngresses.count(r, id, "") > 0)
 }
 
-// requestIngressNames requests the host names of an Ingress's rules.
-func (r *run) requestIngressNames(ing *networkingv1.Ingress, accepted acceptedIngress, served bool) {
-	if len(r.cfg.DNSZones) == 0 || ing.Annotations[declare.Annotation] != "true" {
+// requestNames requests the host names of an Ingress's rules.
+func (t *ingressTask) requestNames(served bool) {
+	if len(t.run.cfg.DNSZones) == 0 || t.ing.Annotations[declare.Annotation] != "true" {
 		return
 	}
-	owner, hosts := dnsOwnerOf(ing), declare.Hosts{}
-	for _, rule := range slices.Concat(accepted.Rules, accepted.Passthrough) {
+	owner, hosts := dnsOwnerOf(t.ing), declare.Hosts{}
+	for _, rule := range slices.Concat(t.accepted.Rules, t.accepted.Passthrough) {
 		if served {
 			hosts.Add(rule.Host, backingOf(rule))
 		} else {
@@ -243,7 +243,7 @@ func (r *run) requestIngressNames(ing *networkingv1.Ingress, accepted acceptedIn
 		}
 	}
 	if _, hostless := hosts[""]; (len(hosts) == 0 || hostless && len(hosts) == 1) && len(owner.Hosts) == 0 {
-		r.warn(ing, declare.Reason, "%s", declare.Nameless)
+		t.run.warn(t.ing, declare.Reason, "%s", declare.Nameless)
 	}
-	r.publishNames(r.nameRequest(ing, owner, accepted.balancer, hosts))
+	t.run.publishNames(owner.nameRequest(t.run, t.ing, t.accepted.balancer, hosts))
 }

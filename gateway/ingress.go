@@ -42,36 +42,44 @@ type acceptedIngress struct {
 
 var acceptedIngresses = newTopic[acceptedIngress]("accepted Ingresses")
 
+// ingressTask translates one Ingress.
+type ingressTask struct {
+	run      *run
+	ing      *networkingv1.Ingress
+	accepted acceptedIngress
+}
+
 func acceptIngress(r *run, id routing.ID) {
 	ing := get[*networkingv1.Ingress](r, id.Namespace, id.Name)
-	named := r.ingressClassName(ing)
+	t := ingressTask{run: r, ing: ing}
+	named := t.className()
 	class := r.servingClass(named)
 	if class == "" {
 		return
 	}
 	if err := checkIngressHosts(ing); err != nil {
 		r.warn(ing, ingress.ReasonRule, "the Ingress is not served: %v", err)
-		r.ingressStatus(ing, balancer{})
+		t.setStatus(balancer{})
 		return
 	}
 	defaults, _ := ingressClasses.get(r, "", class)
-	accepted := acceptedIngress{balancer: id, Result: ingress.Translate(ing, ingress.Options{
+	t.accepted = acceptedIngress{balancer: id, Result: ingress.Translate(ing, ingress.Options{
 		Resolver:   ingressResolver{r, id, allowsExternalNames(defaults.annotations)},
 		CheckRegex: checkRegex, CiliumClass: r.isCiliumClass(named), Dedicated: r.cfg.DedicatedIngress,
 		Guarded:          r.policiesFor(id, nil).restricts(""),
-		ClassAnnotations: defaults.annotations, HasDefaultCertificate: r.httpsListener(defaults).Certificates != nil,
+		ClassAnnotations: defaults.annotations, HasDefaultCertificate: defaults.httpsListener(r).Certificates != nil,
 	})}
-	for _, w := range accepted.Warnings {
+	for _, w := range t.accepted.Warnings {
 		r.warn(ing, w.Reason, "%s", w.Message)
 	}
-	if accepted.LoadBalancer.Dedicated {
-		r.requestDedicated(ing, class, accepted.Result)
+	if t.accepted.LoadBalancer.Dedicated {
+		t.requestDedicated(class)
 	} else {
-		accepted.balancer = routing.ID{Kind: routing.KindIngressClass, Name: class}
-		sharedUsers.publish(r, accepted.balancer, "", ageOf(ing).created)
+		t.accepted.balancer = routing.ID{Kind: routing.KindIngressClass, Name: class}
+		sharedUsers.publish(r, t.accepted.balancer, "", ageOf(ing).created)
 	}
-	r.publishHosts(ing, accepted)
-	acceptedIngresses.publish(r, id, "", accepted)
+	t.publishHosts()
+	acceptedIngresses.publish(r, id, "", t.accepted)
 }
 
 // checkIngressHosts repeats the API server's checks, for other sources.
@@ -104,18 +112,19 @@ func checkIngressHosts(ing *networkingv1.Ingress) error {
 // attachIngress publishes an Ingress's rows and status.
 func attachIngress(r *run, id routing.ID) {
 	ing := get[*networkingv1.Ingress](r, id.Namespace, id.Name)
-	accepted, _ := acceptedIngresses.one(r, id, "")
-	r.reportConflicts(ing, accepted)
-	r.applyHosts(ing, &accepted)
-	policies := r.applyIngressPolicies(ing, &accepted)
-	listeners, problems := r.ingressListeners(accepted.balancer)
-	got, _ := balancers.one(r, accepted.balancer, "")
+	t := ingressTask{run: r, ing: ing}
+	t.accepted, _ = acceptedIngresses.one(r, id, "")
+	t.reportConflicts()
+	t.applyHosts()
+	policies := t.applyPolicies()
+	listeners, problems := r.ingressListeners(t.accepted.balancer)
+	got, _ := balancers.one(r, t.accepted.balancer, "")
 	// Every new load balancer waits for an address, and has Events of its own.
 	if p := got.problem; p != nil && p.reason != string(gatewayv1.GatewayReasonAddressNotAssigned) {
 		problems = append(problems, p.message)
 	}
 	served := len(listeners) > 0
-	for _, row := range append(r.ingressRows(ing, accepted, listeners), r.challengeRows(ing, accepted)...) {
+	for _, row := range append(t.rows(listeners), t.challengeRows()...) {
 		if err := r.row(row); err != nil {
 			if row.Route != nil && r.row(routing.Change{Route: closedRoute(*row.Route)}) == nil {
 				err = fmt.Errorf("%w. Its requests get 503 until then", err)
@@ -129,11 +138,11 @@ func attachIngress(r *run, id routing.ID) {
 	}
 	policies.state.unserved = !served
 	policies.publish(r)
-	r.requestIngressNames(ing, accepted, served)
+	t.requestNames(served)
 	if !served {
 		got = balancer{}
 	}
-	r.ingressStatus(ing, got)
+	t.setStatus(got)
 }
 
 // closedRoute stands in for a route that is too large, whose requests would
@@ -150,28 +159,29 @@ func closedRoute(route routing.Route) *routing.Route {
 	return &route
 }
 
-func (r *run) ingressRows(ing *networkingv1.Ingress, accepted acceptedIngress, listeners []routing.Listener) (changes []routing.Change) {
-	id, created := idOf(ing), ageOf(ing).created
-	own := &routing.Listeners{ID: id, Gateway: accepted.balancer}
-	if accepted.balancer == id {
+func (t *ingressTask) rows(listeners []routing.Listener) (changes []routing.Change) {
+	id, created := idOf(t.ing), ageOf(t.ing).created
+	own := &routing.Listeners{ID: id, Gateway: t.accepted.balancer}
+	if t.accepted.balancer == id {
 		own.Listeners = slices.Clone(listeners)
 	}
-	web := &routing.Route{ID: id, Created: created, Rules: accepted.Rules, Certificates: accepted.Certificates}
-	web.TLSHosts, web.RedirectUnmatched = accepted.TLSHosts, accepted.RedirectUnmatched
+	web := &routing.Route{ID: id, Created: created, Rules: t.accepted.Rules, Certificates: t.accepted.Certificates}
+	web.TLSHosts, web.RedirectUnmatched = t.accepted.TLSHosts, t.accepted.RedirectUnmatched
 	streams := &routing.Route{ID: id, Created: created}
-	if len(accepted.Passthrough) > 0 {
+	if len(t.accepted.Passthrough) > 0 {
 		// A route's rules apply to all of its listeners, so the redirects from
 		// plain HTTP need a row of their own. No object's name has a slash.
 		web.ID.Name += "/redirect"
 	}
 	for _, l := range listeners {
-		if l.Protocol == routing.HTTP || len(accepted.Passthrough) == 0 {
-			web.Parents = append(web.Parents, routing.Parent{Listener: routing.ListenerKey{Of: accepted.balancer, Name: l.Name}})
+		if l.Protocol == routing.HTTP || len(t.accepted.Passthrough) == 0 {
+			key := routing.ListenerKey{Of: t.accepted.balancer, Name: l.Name}
+			web.Parents = append(web.Parents, routing.Parent{Listener: key})
 			continue
 		}
-		for _, rule := range accepted.Passthrough {
-			if err := r.mayPassThrough(ing, accepted.balancer, rule.Host); err != nil {
-				r.warn(ing, reasonNotServed, "TLS for %s is not passed through: %v", rule.Host, err)
+		for _, rule := range t.accepted.Passthrough {
+			if err := t.mayPassThrough(rule.Host); err != nil {
+				t.run.warn(t.ing, reasonNotServed, "TLS for %s is not passed through: %v", rule.Host, err)
 				continue
 			}
 			name := "tls-" + rule.Host
@@ -193,11 +203,12 @@ func (r *run) ingressRows(ing *networkingv1.Ingress, accepted acceptedIngress, l
 
 // mayPassThrough protects the other users of a shared load balancer: a
 // passthrough listener takes all TLS connections for its host.
-func (r *run) mayPassThrough(ing *networkingv1.Ingress, balancer routing.ID, host string) error {
-	if balancer.Kind == routing.KindIngressClass && strings.HasPrefix(host, "*") {
+func (t *ingressTask) mayPassThrough(host string) error {
+	if t.accepted.balancer.Kind == routing.KindIngressClass && strings.HasPrefix(host, "*") {
 		return errors.New("a wildcard needs a dedicated load balancer")
 	}
-	if first := slices.MinFunc(append(hostUsers.all(r, balancer, host), ageOf(ing)), age.compare); first.id.Namespace != ing.Namespace {
+	first := slices.MinFunc(append(hostUsers.all(t.run, t.accepted.balancer, host), ageOf(t.ing)), age.compare)
+	if first.id.Namespace != t.ing.Namespace {
 		return fmt.Errorf("%s uses that host, and is older", first.id)
 	}
 	return nil
@@ -205,7 +216,7 @@ func (r *run) mayPassThrough(ing *networkingv1.Ingress, balancer routing.ID, hos
 
 // ingressResolver makes an Ingress's task depend on what it refers to.
 type ingressResolver struct {
-	*run
+	run           *run
 	ingress       routing.ID
 	externalNames bool
 }
@@ -220,7 +231,7 @@ func (r ingressResolver) Backend(service lb.Name, port networkingv1.ServiceBacke
 
 func (r ingressResolver) Import(name lb.Name) routing.Backend {
 	id := routing.ID{Kind: kindServiceImport, Namespace: name.Namespace, Name: name.Name}
-	s, exists := r.refs().service(id)
+	s, exists := r.run.refs().service(id)
 	switch {
 	case !exists:
 		return routing.Backend{Invalid: id.String() + " does not exist"}
@@ -231,7 +242,7 @@ func (r ingressResolver) Import(name lb.Name) routing.Backend {
 }
 
 func (r ingressResolver) resolve(id routing.ID, wanted intstr.IntOrString) routing.Backend {
-	port, p := r.refs().destination(r.ingress, id, wanted, lb.TCP, func() bool { return r.externalNames })
+	port, p := r.run.refs().destination(r.ingress, id, wanted, lb.TCP, func() bool { return r.externalNames })
 	if p != nil {
 		return routing.Backend{ServicePort: routing.ServicePort{Service: lb.Name{Namespace: id.Namespace, Name: id.Name}, Port: wanted.String()}, Invalid: p.message}
 	}
@@ -246,10 +257,10 @@ func (r ingressResolver) HasService(name lb.Name) bool {
 }
 
 func (r ingressResolver) Certificate(secret routing.ID) error {
-	_, _, err := r.refs().keyPair(secret.Namespace, secret.Name)
+	_, _, err := r.run.refs().keyPair(secret.Namespace, secret.Name)
 	return err
 }
 
 func (r ingressResolver) CAs(secret routing.ID) (string, error) {
-	return r.refs().caCertificates(secret)
+	return r.run.refs().caCertificates(secret)
 }

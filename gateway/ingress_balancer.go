@@ -62,14 +62,14 @@ func (r *run) newIngressRequest(layers ...map[string]string) (b balancerRequest,
 	return b, nil
 }
 
-func (r *run) requestIngressBalancer(b balancerRequest, listeners []routing.Listener, invalid error) {
+func (b *balancerRequest) publishForIngress(r *run, listeners []routing.Listener, invalid error) {
 	want := ingressBalancer{listeners: listeners}
 	if invalid = cmp.Or(invalid, b.adoptSourceRanges(r.cfg)); invalid != nil {
 		// The request may lack its source ranges, addresses or class.
 		want = ingressBalancer{invalid: invalid.Error()}
-		r.keepService(&b)
+		b.keepService(r)
 	} else {
-		r.requestBalancer(b)
+		b.publish(r)
 	}
 	ingressBalancers.publish(r, b.age.id, "", want)
 }
@@ -84,7 +84,7 @@ func requestShared(r *run, id routing.ID) {
 	}
 	b.age, b.namespace = age{slices.Min(sharedUsers.all(r, id, "")), id}, r.cfg.Namespace
 	b.ports = []routing.Port{{Protocol: lb.TCP, Number: ingressHTTP.Port}, {Protocol: lb.TCP, Number: ingressHTTPS.Port}}
-	r.requestIngressBalancer(b, []routing.Listener{ingressHTTP, r.httpsListener(class)}, err)
+	b.publishForIngress(r, []routing.Listener{ingressHTTP, class.httpsListener(r)}, err)
 }
 
 // sharedOwner starts the owner annotation of a shared load balancer's Service.
@@ -104,9 +104,9 @@ func keepShared(r *run, id routing.ID) {
 	}
 }
 
-func (r *run) requestDedicated(ing *networkingv1.Ingress, className string, result ingress.Result) {
-	want := result.LoadBalancer
-	class, _ := ingressClasses.get(r, "", className)
+func (t *ingressTask) requestDedicated(className string) {
+	want := t.accepted.LoadBalancer
+	class, _ := ingressClasses.get(t.run, "", className)
 	own := map[string]string{}
 	if want.Class != "" {
 		own[AnnotationLoadBalancerClass] = want.Class
@@ -116,15 +116,16 @@ func (r *run) requestDedicated(ing *networkingv1.Ingress, className string, resu
 	} else if want.Type != "" {
 		own[AnnotationAddresses] = string(LoadBalancer)
 	}
-	b, err := r.newIngressRequest(class.annotations, own, ing.Annotations)
-	b.age, b.namespace, b.owner = ageOf(ing), ing.Namespace, ownerReference(networkingv1.SchemeGroupVersion.String(), ing)
-	b.labels, b.serviceType, b.trafficPolicy = ingress.ForService(ing.Labels), want.Type, want.TrafficPolicy
-	listeners := []routing.Listener{ingressHTTP, r.httpsListener(class)}
+	b, err := t.run.newIngressRequest(class.annotations, own, t.ing.Annotations)
+	b.age, b.namespace = ageOf(t.ing), t.ing.Namespace
+	b.owner = ownerReference(networkingv1.SchemeGroupVersion.String(), t.ing)
+	b.labels, b.serviceType, b.trafficPolicy = ingress.ForService(t.ing.Labels), want.Type, want.TrafficPolicy
+	listeners := []routing.Listener{ingressHTTP, class.httpsListener(t.run)}
 	if want.HostPort != 0 {
 		// A port has one protocol here, whereas Cilium detects TLS on it.
 		only := ingressHTTP
-		if len(ing.Spec.TLS) > 0 || len(result.Passthrough) > 0 {
-			only = r.httpsListener(class)
+		if len(t.ing.Spec.TLS) > 0 || len(t.accepted.Passthrough) > 0 {
+			only = class.httpsListener(t.run)
 		}
 		only.Port = want.HostPort
 		listeners = []routing.Listener{only}
@@ -136,7 +137,7 @@ func (r *run) requestDedicated(ing *networkingv1.Ingress, className string, resu
 		}
 		b.ports = append(b.ports, routing.Port{Protocol: lb.TCP, Number: l.Port, NodePort: nodePort})
 	}
-	r.requestIngressBalancer(b, listeners, err)
+	b.publishForIngress(t.run, listeners, err)
 }
 
 // ingressListeners returns the listeners that a load balancer serves, and why
@@ -165,8 +166,8 @@ func publishSharedListeners(r *run, id routing.ID) {
 	}
 }
 
-// ingressStatus reports the load balancer's addresses while it serves the Ingress.
-func (r *run) ingressStatus(ing *networkingv1.Ingress, got balancer) {
+// setStatus reports the load balancer's addresses while it serves the Ingress.
+func (t *ingressTask) setStatus(got balancer) {
 	var want []networkingv1.IngressLoadBalancerIngress
 	for _, a := range got.addresses {
 		want = append(want, networkingv1.IngressLoadBalancerIngress{IP: a.String()})
@@ -175,9 +176,9 @@ func (r *run) ingressStatus(ing *networkingv1.Ingress, got balancer) {
 		want = append(want, networkingv1.IngressLoadBalancerIngress{Hostname: name})
 	}
 	key := func(in networkingv1.IngressLoadBalancerIngress) string { return cmp.Or(in.IP, in.Hostname) }
-	if !slices.EqualFunc(want, ing.Status.LoadBalancer.Ingress, func(a, b networkingv1.IngressLoadBalancerIngress) bool { return key(a) == key(b) }) {
-		updated := ing.DeepCopy()
+	if !slices.EqualFunc(want, t.ing.Status.LoadBalancer.Ingress, func(a, b networkingv1.IngressLoadBalancerIngress) bool { return key(a) == key(b) }) {
+		updated := t.ing.DeepCopy()
 		updated.Status.LoadBalancer.Ingress = want
-		r.status(updated)
+		t.run.status(updated)
 	}
 }

@@ -35,16 +35,16 @@ func publishDefaultIngressClass(r *run, id routing.ID) {
 	}
 }
 
-// ingressClassName returns the class that an Ingress names, or else the newest
+// className returns the class that an Ingress names, or else the newest
 // default class, which is the one that the API server would have assigned.
-func (r *run) ingressClassName(ing *networkingv1.Ingress) string {
-	if name := ing.Annotations[annotationIngressClass]; name != "" {
+func (t *ingressTask) className() string {
+	if name := t.ing.Annotations[annotationIngressClass]; name != "" {
 		return name
 	}
-	if name := valueOr(ing.Spec.IngressClassName, ""); name != "" {
+	if name := valueOr(t.ing.Spec.IngressClassName, ""); name != "" {
 		return name
 	}
-	if defaults := defaultIngressClasses.all(r, routing.ID{}, ""); len(defaults) > 0 {
+	if defaults := defaultIngressClasses.all(t.run, routing.ID{}, ""); len(defaults) > 0 {
 		return slices.MaxFunc(defaults, age.compare).id.Name
 	}
 	return ""

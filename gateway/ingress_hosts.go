@@ -46,26 +46,26 @@ var (
 )
 
 // publishHosts tells the load balancer's other Ingresses of an Ingress's hosts.
-func (r *run) publishHosts(ing *networkingv1.Ingress, accepted acceptedIngress) {
-	for _, rule := range slices.Concat(accepted.Rules, accepted.Passthrough) {
-		hostUsers.publish(r, accepted.balancer, rule.Host, ageOf(ing))
-		if claim := claimOf(ing, rule); claim != "" {
-			pathUsers.publish(r, accepted.balancer, claim, ageOf(ing))
+func (t *ingressTask) publishHosts() {
+	for _, rule := range slices.Concat(t.accepted.Rules, t.accepted.Passthrough) {
+		hostUsers.publish(t.run, t.accepted.balancer, rule.Host, ageOf(t.ing))
+		if claim := claimOf(t.ing, rule); claim != "" {
+			pathUsers.publish(t.run, t.accepted.balancer, claim, ageOf(t.ing))
 		}
 	}
-	for _, host := range accepted.Hosts {
-		ruleHosts.publish(r, accepted.balancer, host, struct{}{})
+	for _, host := range t.accepted.Hosts {
+		ruleHosts.publish(t.run, t.accepted.balancer, host, struct{}{})
 	}
-	for _, host := range accepted.RegexHosts {
-		regexHosts.publish(r, accepted.balancer, ing.Namespace+" "+host, struct{}{})
+	for _, host := range t.accepted.RegexHosts {
+		regexHosts.publish(t.run, t.accepted.balancer, t.ing.Namespace+" "+host, struct{}{})
 	}
-	for host, settings := range accepted.Shared {
-		hostSettings.publish(r, accepted.balancer, host, aged[ingress.HostSettings]{ageOf(ing), settings})
+	for host, settings := range t.accepted.Shared {
+		hostSettings.publish(t.run, t.accepted.balancer, host, aged[ingress.HostSettings]{ageOf(t.ing), settings})
 		for _, a := range settings.Aliases {
-			aliasClaims.publish(r, accepted.balancer, a.Name, aged[ingress.Alias]{ageOf(ing), a})
+			aliasClaims.publish(t.run, t.accepted.balancer, a.Name, aged[ingress.Alias]{ageOf(t.ing), a})
 		}
 	}
-	r.publishBalancerOf(ing, accepted)
+	t.publishBalancer()
 }
 
 // neighbors implements [ingress.Neighbors] for an Ingress in a namespace.
@@ -100,11 +100,11 @@ func (n neighbors) UsesRegex(host string) bool {
 }
 
 // applyHosts applies what any Ingress asks of all rules of a host.
-func (r *run) applyHosts(ing *networkingv1.Ingress, accepted *acceptedIngress) {
+func (t *ingressTask) applyHosts() {
 	var warnings []ingress.Warning
-	accepted.Result, warnings = accepted.Merged(neighbors{r, accepted.balancer, ing.Namespace})
+	t.accepted.Result, warnings = t.accepted.Merged(neighbors{t.run, t.accepted.balancer, t.ing.Namespace})
 	for _, w := range warnings {
-		r.warn(ing, w.Reason, "%s", w.Message)
+		t.run.warn(t.ing, w.Reason, "%s", w.Message)
 	}
 }
 
@@ -132,16 +132,17 @@ func claimOf(ing *networkingv1.Ingress, rule routing.Rule) string {
 }
 
 // reportConflicts reports one Event for each Ingress that takes paths from ing.
-func (r *run) reportConflicts(ing *networkingv1.Ingress, accepted acceptedIngress) {
+func (t *ingressTask) reportConflicts() {
 	lost := map[routing.ID][]routing.Rule{}
-	for _, rule := range accepted.Rules {
-		claim := claimOf(ing, rule)
+	for _, rule := range t.accepted.Rules {
+		claim := claimOf(t.ing, rule)
 		// A default backend beside rules is meant for their hosts.
-		if claim == "" || rule.Default && rule.Host == "" && len(ing.Spec.Rules) > 0 {
+		if claim == "" || rule.Default && rule.Host == "" && len(t.ing.Spec.Rules) > 0 {
 			continue
 		}
-		winner := slices.MinFunc(append(pathUsers.all(r, accepted.balancer, claim), ageOf(ing)), compareAsProxies)
-		if winner.id != idOf(ing) {
+		users := pathUsers.all(t.run, t.accepted.balancer, claim)
+		winner := slices.MinFunc(append(users, ageOf(t.ing)), compareAsProxies)
+		if winner.id != idOf(t.ing) {
 			lost[winner.id] = append(lost[winner.id], rule)
 		}
 	}
@@ -154,7 +155,7 @@ func (r *run) reportConflicts(ing *networkingv1.Ingress, accepted acceptedIngres
 		if what += " of " + cmp.Or(rules[0].Host, "any host"); len(rules) > 1 {
 			what += fmt.Sprintf(" (and %d more)", len(rules)-1)
 		}
-		r.warn(ing, ingress.ReasonConflict, "%s is served by %s, which is older or first by name. This Ingress's "+
+		t.run.warn(t.ing, ingress.ReasonConflict, "%s is served by %s, which is older or first by name. This Ingress's "+
 			"backend and annotations, including its access controls, do not apply there: remove it from one of the two",
 			what, winner)
 	}

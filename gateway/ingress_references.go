@@ -15,7 +15,7 @@ import (
 )
 
 func (r ingressResolver) Permit(from, to routing.ID) error {
-	if r.refs().permit(from, reference{ID: to}) != nil {
+	if r.run.refs().permit(from, reference{ID: to}) != nil {
 		return fmt.Errorf("%s is in another namespace. Copy it to %s, or add a ReferenceGrant there from the group %s "+
 			"and the kind Ingress", to, from.Namespace, networkingv1.GroupName)
 	}
@@ -23,7 +23,7 @@ func (r ingressResolver) Permit(from, to routing.ID) error {
 }
 
 func (r ingressResolver) Users(secret routing.ID, key string) (routing.ID, error) {
-	return r.refs().passwords(secret.Namespace, secret.Name, key)
+	return r.run.refs().passwords(secret.Namespace, secret.Name, key)
 }
 
 // serviceExists is for names that may be those of other servers, and so are not
@@ -83,7 +83,7 @@ func (r ingressResolver) Headers(id routing.ID) (map[string]string, error) {
 
 // defaultCertificate returns the class's Secret for hosts without one, or the zero
 // ID. Only cluster administrators can edit a class, so it needs no ReferenceGrant.
-func (r *run) defaultCertificate(class ingressClass) (routing.ID, error) {
+func (class ingressClass) defaultCertificate(r *run) (routing.ID, error) {
 	name, ok := class.annotations[ingress.DefaultCertificate]
 	if !ok {
 		return routing.ID{}, nil
@@ -99,9 +99,9 @@ func (r *run) defaultCertificate(class ingressClass) (routing.ID, error) {
 }
 
 // httpsListener returns the HTTPS listener of a class's load balancers.
-func (r *run) httpsListener(class ingressClass) routing.Listener {
+func (class ingressClass) httpsListener(r *run) routing.Listener {
 	l := ingressHTTPS
-	if id, _ := r.defaultCertificate(class); id != (routing.ID{}) {
+	if id, _ := class.defaultCertificate(r); id != (routing.ID{}) {
 		l.Certificates = []routing.ID{id}
 	}
 	return l
@@ -109,7 +109,7 @@ func (r *run) httpsListener(class ingressClass) routing.Listener {
 
 func checkDefaultCertificate(r *run, id routing.ID) {
 	class, _ := ingressClasses.get(r, "", id.Name)
-	if _, err := r.defaultCertificate(class); err != nil && class.controller == IngressControllerName {
+	if _, err := class.defaultCertificate(r); err != nil && class.controller == IngressControllerName {
 		r.warn(get[*networkingv1.IngressClass](r, "", id.Name), ingress.ReasonCertificate,
 			"annotation %s cannot be used: %v. Hosts without a certificate fail the handshake until that is fixed",
 			ingress.DefaultCertificate, err)

@@ -83,7 +83,7 @@ func (r *run) resolveListeners(o Object, specs []gatewayv1.Listener) []listener 
 		}
 		invalid := l.allowRoutes(valueOr(spec.AllowedRoutes, gatewayv1.AllowedRoutes{}))
 		if l.rejected = cmp.Or(l.check(spec, r.cfg), invalid); l.rejected == nil && l.usesTLS() {
-			r.resolveTLS(o, l, spec.TLS)
+			l.resolveTLS(r, o, spec.TLS)
 		}
 		l.hasPort = l.rejected == nil
 	}
@@ -130,7 +130,7 @@ func (l *listener) allowRoutes(allowed gatewayv1.AllowedRoutes) *problem {
 	return nil
 }
 
-func (r *run) resolveTLS(o Object, l *listener, tls *gatewayv1.ListenerTLSConfig) {
+func (l *listener) resolveTLS(r *run, o Object, tls *gatewayv1.ListenerTLSConfig) {
 	r.warnOfOptions(o, tls.Options)
 	switch mode := valueOr(tls.Mode, gatewayv1.TLSModeTerminate); {
 	case mode == gatewayv1.TLSModePassthrough && l.Protocol == routing.TLS:

@@ -69,7 +69,7 @@ func publishNode(r *run, id routing.ID) {
 	}
 }
 
-func (r *run) addressesOnNodes(b *balancerRequest) ([]netip.Addr, *problem) {
+func (b *balancerRequest) addressesOnNodes(r *run) ([]netip.Addr, *problem) {
 	for _, a := range b.addresses {
 		if !r.isNodeAddress(a) {
 			return nil, problemf(gatewayv1.GatewayReasonAddressNotUsable, "%s is not a node's address: remove it, or set %s to %s", a, AnnotationAddresses, LoadBalancer)

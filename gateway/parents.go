@@ -75,10 +75,10 @@ func (r *run) attach(id routing.ID, spec *gatewayv1.CommonRouteSpec, hostnames [
 		}
 		a := attachment{ref: ref, ancestor: to.ID}
 		if to.isService() {
-			a.rejected = r.attachToService(&a, id, to.ID)
+			a.rejected = a.toService(r, id, to.ID)
 		} else if p, ours := parents.one(r, to.ID, ""); ours && to.group == gatewayv1.GroupName {
 			a.ancestor = p.gateway
-			a.rejected = r.attachToListeners(&a, id, hostnames, to.ID, p.listeners)
+			a.rejected = a.toListeners(r, id, hostnames, to.ID, p.listeners)
 		} else {
 			continue
 		}
@@ -97,7 +97,9 @@ func (a *attachment) selects(name string, port int32) bool {
 	return string(valueOr(a.ref.SectionName, gatewayv1.SectionName(name))) == name && valueOr(a.ref.Port, port) == port
 }
 
-func (r *run) attachToListeners(a *attachment, route routing.ID, hostnames []string, to routing.ID, listeners []attachPoint) *problem {
+func (a *attachment) toListeners(
+	r *run, route routing.ID, hostnames []string, to routing.ID, listeners []attachPoint,
+) *problem {
 	var selected, allowed bool
 	for _, l := range listeners {
 		if !a.selects(l.name, int32(l.port)) {
@@ -149,7 +151,7 @@ func intersect(listener string, route []string) (common []string, ok bool) {
 	return common, len(common) > 0
 }
 
-func (r *run) attachToService(a *attachment, route, to routing.ID) *problem {
+func (a *attachment) toService(r *run, route, to routing.ID) *problem {
 	a.consumer, a.terminates = to.Namespace != route.Namespace, true
 	s, exists := r.refs().service(to)
 	switch {

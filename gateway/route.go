@@ -43,7 +43,7 @@ func fieldsOf(o Object) routeFields {
 
 // routeBuilder collects a route's rules and what is wrong with them.
 type routeBuilder struct {
-	*run
+	run         *run
 	row         routing.Route
 	attachments []attachment
 	// valid counts the rules that work. invalid has a problem for each other.
@@ -200,7 +200,7 @@ func (b *routeBuilder) parentStatuses(o Object, has []gatewayv1.RouteParentStatu
 		if i := slices.IndexFunc(has, func(h gatewayv1.RouteParentStatus) bool { return same(s, h) }); i >= 0 {
 			s.Conditions = has[i].Conditions
 		}
-		s.Conditions = b.conditions(o, s.Conditions, conditions...)
+		s.Conditions = b.run.conditions(o, s.Conditions, conditions...)
 		want = append(want, s)
 	}
 	return replaceOurs(has, want, maxParents, ours, same)

@@ -48,7 +48,7 @@ func (b *routeBuilder) loadPolicies(o Object) {
 			names = append(names, string(valueOr(rule.Name, "")))
 		}
 	}
-	b.policies = b.policiesFor(b.row.ID, names)
+	b.policies = b.run.policiesFor(b.row.ID, names)
 	b.policies.fit(append(names, ""), maxPolicyBytes) // A route without rules has a default one.
 }
 
@@ -274,7 +274,7 @@ func (b *routeBuilder) unservedPorts(a *attachment) (parents []routing.Parent) {
 	if a.consumer || a.rejected.reason != string(gatewayv1.RouteReasonNoMatchingParent) || !a.inMesh() {
 		return nil
 	}
-	s, _ := b.refs().service(a.ancestor)
+	s, _ := b.run.refs().service(a.ancestor)
 	for _, port := range s.ports {
 		p := routing.Parent{Service: port.ref}
 		served := slices.ContainsFunc(b.row.Parents, func(q routing.Parent) bool { return q.Service == p.Service })
@@ -309,7 +309,7 @@ func (b *routeBuilder) finishGuards() {
 	b.closeRejected()
 	for i := range b.attachments {
 		if a := &b.attachments[i]; a.inMesh() && !a.consumer && b.row.Restricts() {
-			a.bypass = b.bypassOf(a.ancestor)
+			a.bypass = b.run.bypassOf(a.ancestor)
 			b.policies.state.bypass = cmp.Or(b.policies.state.bypass, a.bypass)
 		}
 	}

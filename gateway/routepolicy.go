@@ -161,7 +161,7 @@ func encodedSize(v any) int {
 
 // policyBuilder translates the fields of one policy, or one route's ExternalAuth.
 type policyBuilder struct {
-	*run
+	run *run
 	// id is the object that refers to others.
 	id routing.ID
 	// ancestors are for the status of the BackendTLSPolicies that it uses.

@@ -27,7 +27,7 @@ func (b *policyBuilder) basicAuth(spec *routepolicy.BasicAuth) (*routing.BasicAu
 	if err != nil {
 		return nil, err
 	}
-	users, err := b.refs().passwords(secret.Namespace, secret.Name, routepolicy.KeyHtpasswd, routepolicy.KeyAuth)
+	users, err := b.run.refs().passwords(secret.Namespace, secret.Name, routepolicy.KeyHtpasswd, routepolicy.KeyAuth)
 	realm := cmp.Or(spec.Realm, "Restricted")
 	return &routing.BasicAuth{Users: users, Realm: realm, UserHeader: header, Forward: spec.ForwardCredentials},
 		b.unusable(err)
@@ -107,7 +107,7 @@ func (b *policyBuilder) setKeys(p *routing.JWTProvider, spec routepolicy.JWKS) (
 	default:
 		var id routing.ID
 		if id, err = b.permitted(kindConfigMap, *spec.ConfigMapRef); err == nil {
-			p.Keys, err = b.refs().jwks(id, routepolicy.KeyJWKS)
+			p.Keys, err = b.run.refs().jwks(id, routepolicy.KeyJWKS)
 			err = b.unusable(err)
 		}
 	}

@@ -35,7 +35,7 @@ func (b *policyBuilder) permitted(kind string, ref routepolicy.Ref) (routing.ID,
 	if id.Name == "" {
 		return id, fmt.Errorf("the reference to a %s has no name", kind)
 	}
-	if p := b.refs().permit(b.id, reference{ID: id}); p != nil {
+	if p := b.run.refs().permit(b.id, reference{ID: id}); p != nil {
 		return id, b.badRef(p)
 	}
 	return id, nil
@@ -61,7 +61,7 @@ func (b *policyBuilder) cas(specs []routepolicy.CARef) (string, error) {
 	for _, ref := range specs {
 		refs = append(refs, b.caReference(ref))
 	}
-	bundle, p := b.refs().trust(b.id, refs, string(gatewayv1.RouteReasonInvalidKind))
+	bundle, p := b.run.refs().trust(b.id, refs, string(gatewayv1.RouteReasonInvalidKind))
 	if p != nil {
 		return "", b.badRef(p)
 	}
@@ -90,7 +90,7 @@ func (b *policyBuilder) crls(refs []routepolicy.CARef) (string, error) {
 
 // entry returns a value of a Secret or ConfigMap, and whether it exists.
 func (b *policyBuilder) entry(id routing.ID, key string) (string, bool) {
-	switch o := b.object(id).(type) {
+	switch o := b.run.object(id).(type) {
 	case *corev1.Secret:
 		value := secretValue(o, key)
 		return string(value), value != nil
@@ -141,7 +141,7 @@ func (b *policyBuilder) service(ref reference, number int32, tls *routing.Backen
 		return fail(problemf(gatewayv1.RouteReasonInvalidKind,
 			"backend %s is a %s, and must be a Service or ServiceImport", ref.Name, ref.groupKind()))
 	}
-	if p := b.refs().permit(b.id, ref); p != nil {
+	if p := b.run.refs().permit(b.id, ref); p != nil {
 		return fail(p)
 	}
 	policies := tlsPolicies.all(b.run, ref.ID, "")
@@ -150,7 +150,7 @@ func (b *policyBuilder) service(ref reference, number int32, tls *routing.Backen
 			policyUses.publish(b.run, policyUse(ref.ID, ancestor), "", struct{}{})
 		}
 	}
-	port, p := b.refs().servicePort(ref.ID, intstr.FromInt32(number), lb.TCP)
+	port, p := b.run.refs().servicePort(ref.ID, intstr.FromInt32(number), lb.TCP)
 	if p != nil {
 		return fail(p)
 	}

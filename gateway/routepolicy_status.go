@@ -48,7 +48,7 @@ func reportRoutePolicy(r *run, id routing.ID) {
 		want, summary = append(want, s), summary.and(v)
 	}
 	for _, t := range p.targets {
-		report(t.id, t.section, r.verdictAt(p, t))
+		report(t.id, t.section, p.verdictAt(r, t))
 	}
 	users := policyAncestors.all(r, id, "")
 	slices.SortFunc(users, compareIDs)
@@ -90,7 +90,7 @@ func (v verdict) closing(why *problem) verdict {
 	return v
 }
 
-func (r *run) verdictAt(p resolvedPolicy, t policyTarget) verdict {
+func (p resolvedPolicy) verdictAt(r *run, t policyTarget) verdict {
 	v := p.verdict()
 	state, served := targetStates.one(r, t.id, "")
 	switch {
@@ -126,7 +126,7 @@ func (r *run) verdictAt(p resolvedPolicy, t policyTarget) verdict {
 		}
 		return v
 	}
-	return r.withConflicts(v, p, t, r.policiesFor(t.id, state.sections))
+	return p.withConflicts(r, v, t, r.policiesFor(t.id, state.sections))
 }
 
 // closedIn returns why parts of a section, or of the whole target, are closed.
@@ -141,7 +141,7 @@ func (s targetState) closedIn(section string) string {
 }
 
 // withConflicts adds the settings that other policies win.
-func (r *run) withConflicts(v verdict, p resolvedPolicy, t policyTarget, set *policySet) verdict {
+func (p resolvedPolicy) withConflicts(r *run, v verdict, t policyTarget, set *policySet) verdict {
 	var lost, replaced []string
 	for _, s := range p.settings {
 		if s.field == fieldMaxBodySize {

@@ -6,7 +6,6 @@ import (
 	"slices"
 
 	corev1 "k8s.io/api/core/v1"
-	networkingv1 "k8s.io/api/networking/v1"
 	gatewayv1 "sigs.k8s.io/gateway-api/apis/v1"
 
 	"causeway/gateway/internal/ingress"
@@ -20,29 +19,29 @@ import (
 // reasonClosed is the reason of conditions and Events about what a policy closes.
 const reasonClosed = "PolicyNotEnforceable"
 
-// applyListenerPolicies sets the filters of a Gateway's or ListenerSet's listeners.
+// applyPolicies sets the filters of a Gateway's or ListenerSet's listeners.
 // The latter also get those of the policies for their whole Gateway.
-func (r *run) applyListenerPolicies(id routing.ID, group *listenerGroup) {
-	own, inherited := r.policiesFor(id, group.names()), &policySet{}
-	if id != group.gateway && attachedPolicies.count(r, group.gateway, "") > 0 {
-		parent, _ := mergedGroups.one(r, group.gateway, "")
-		inherited = r.policiesFor(group.gateway, parent.names())
+func (g *listenerGroup) applyPolicies(r *run, id routing.ID) {
+	own, inherited := r.policiesFor(id, g.names()), &policySet{}
+	if id != g.gateway && attachedPolicies.count(r, g.gateway, "") > 0 {
+		parent, _ := mergedGroups.one(r, g.gateway, "")
+		inherited = r.policiesFor(g.gateway, parent.names())
 	}
 	if len(own.policies)+len(inherited.policies) == 0 {
 		return
 	}
 	// The listeners' own CAs may take much of the row.
 	room := maxPolicyBytes
-	for _, l := range group.listeners {
+	for _, l := range g.listeners {
 		room -= len(l.ClientCAs)
 	}
 	if len(own.policies) > 0 && len(inherited.policies) > 0 {
 		room /= 2
 	}
-	own.fit(group.names(), room)
-	inherited.fit(make([]string, len(group.listeners)), room)
-	for i := range group.listeners {
-		l := &group.listeners[i]
+	own.fit(g.names(), room)
+	inherited.fit(make([]string, len(g.listeners)), room)
+	for i := range g.listeners {
+		l := &g.listeners[i]
 		p, outer := own.at(l.Name), inherited.at("")
 		// The proxy lets the later of two settings win.
 		p.controls, p.settings = append(outer.controls, p.controls...), append(outer.settings, p.settings...)
@@ -61,9 +60,9 @@ func (r *run) applyListenerPolicies(id routing.ID, group *listenerGroup) {
 	}
 	if inherited.state.noSettings {
 		r.warn(r.object(id), "SettingsIgnored", "the settings of the RoutePolicies of %s are ignored, because a copy "+
-			"for each listener is too large", group.gateway)
+			"for each listener is too large", g.gateway)
 	}
-	own.state.unserved = group.rejected != nil
+	own.state.unserved = g.rejected != nil
 	own.publish(r)
 }
 
@@ -88,17 +87,17 @@ func (l *listener) cannotEnforce(controls []routing.Filter) string {
 	return ""
 }
 
-// applyIngressPolicies merges policies into an Ingress's rules. ACME challenges are
+// applyPolicies merges policies into an Ingress's rules. ACME challenges are
 // left as they are, so that certificates are still renewed.
-func (r *run) applyIngressPolicies(ing *networkingv1.Ingress, accepted *acceptedIngress) *policySet {
-	set := r.policiesFor(idOf(ing), nil)
+func (t *ingressTask) applyPolicies() *policySet {
+	set := t.run.policiesFor(idOf(t.ing), nil)
 	if len(set.policies) == 0 {
 		return set
 	}
-	set.fit(make([]string, len(accepted.Rules)), maxPolicyBytes)
+	set.fit(make([]string, len(t.accepted.Rules)), maxPolicyBytes)
 	p := set.at("")
-	rules := make([]routing.Rule, 0, len(accepted.Rules))
-	for _, rule := range accepted.Rules {
+	rules := make([]routing.Rule, 0, len(t.accepted.Rules))
+	for _, rule := range t.accepted.Rules {
 		switch {
 		case ingress.IsChallenge(rule):
 		case rule.Canary != nil && set.restricts(""):
@@ -112,14 +111,14 @@ func (r *run) applyIngressPolicies(ing *networkingv1.Ingress, accepted *accepted
 		}
 		rules = append(rules, rule)
 	}
-	accepted.Rules = rules
-	if len(accepted.Passthrough) > 0 && set.restricts("") {
+	t.accepted.Rules = rules
+	if len(t.accepted.Passthrough) > 0 && set.restricts("") {
 		// See [ingress.Options.Guarded].
 		set.closePart("", "TLS is not passed through, because no RoutePolicy can be enforced for it")
 	}
-	r.warnClosed(ing, p.closed)
+	t.run.warnClosed(t.ing, p.closed)
 	if why := set.state.closedParts[""]; why != "" {
-		r.warn(ing, reasonClosed, "%s", why)
+		t.run.warn(t.ing, reasonClosed, "%s", why)
 	}
 	return set
 }

@@ -27,7 +27,7 @@ func unservedID(a netip.Addr) routing.ID {
 }
 
 // pending returns why a load balancer does not serve at all its addresses, or nil.
-func (r *run) pending(b *balancer) *problem {
+func (b *balancer) pending(r *run) *problem {
 	if b.problem != nil {
 		return b.problem
 	}
