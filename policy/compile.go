@@ -30,7 +30,7 @@ func Compile(policies []*Policy, subject *End, others Receivers) *Set {
 		}
 	}
 	if c.ingressCIDRs {
-		// By these entries the datapath knows that the set provides for hidden clients.
+		// These entries show the datapath that the set supports hidden clients.
 		c.Matches = append(c.Matches, Match{Direction: Ingress, Peers: []ID{hiddenV4, hiddenV6}})
 	}
 	if c.watchDNS {
@@ -48,7 +48,7 @@ type compiler struct {
 	Set
 	subject *End
 	others  Receivers
-	// watchDNS: there are names in a kind of policy that has no rules for DNS.
+	// watchDNS: a policy kind without DNS rules has FQDN peers.
 	watchDNS bool
 	// ingressCIDRs: an ingress rule matches by address.
 	ingressCIDRs bool
@@ -56,8 +56,8 @@ type compiler struct {
 
 var dnsPorts = []Port{{Protocol: UDP, First: 53, Last: 53}, {Protocol: TCP, First: 53, Last: 53}}
 
-// resolvers are believed what names stand for, where no rule says who is. Whoever runs
-// a pod must not get past the cluster's administrator by a name server of their own.
+// resolvers are the DNS servers that FQDN rules trust if no DNS rule names one. A
+// pod's owner must not bypass an admin policy by running a DNS server.
 func resolvers(cluster string) []Peer {
 	system := Requirement{Key: identity.NamespaceLabel, Values: []string{"kube-system", "openshift-dns"}}
 	return []Peer{
@@ -91,7 +91,7 @@ func effectOf(r Cited, place int) (e Effect) {
 	return e
 }
 
-// rule adds matches that are like m.
+// rule adds the matches of a rule, with m as the template.
 func (c *compiler) rule(r Cited, m Match) {
 	var peers []Peer
 	for _, p := range r.Peers {
@@ -106,7 +106,7 @@ func (c *compiler) rule(r Cited, m Match) {
 	}
 	for _, port := range r.Ports {
 		if port.Name != "" && r.Direction == Egress {
-			c.othersPort(m, port, r.Peers)
+			c.addNamedPort(m, port, r.Peers)
 		} else {
 			m.Ports = append(m.Ports, port.at(c.subject)...)
 		}
@@ -116,11 +116,11 @@ func (c *compiler) rule(r Cited, m Match) {
 	}
 }
 
-// othersPort adds a match for each number that pods have for a port's name.
-func (c *compiler) othersPort(m Match, port Port, peers []Peer) {
+// addNamedPort adds a match for each number that a named port has in any pod.
+func (c *compiler) addNamedPort(m Match, port Port, peers []Peer) {
 	label := PortLabels + port.Name
 	for _, value := range c.others.PortValues(label) {
-		if m.Ports = port.numbered(value); len(m.Ports) == 0 {
+		if m.Ports = port.resolveNamed(value); len(m.Ports) == 0 {
 			continue
 		}
 		var having []Peer
@@ -140,7 +140,7 @@ func (c *compiler) othersPort(m Match, port Port, peers []Peer) {
 	}
 }
 
-// add adds a match like m for some peers. The FQDN peers of a rule without L7
+// add adds a copy of m for some peers. The FQDN peers of a rule without L7
 // restrictions have an effect of their own, and so a second match.
 func (c *compiler) add(m Match, peers ...Peer) {
 	isName := func(p Peer) bool { return p.Name != "" }

@@ -10,11 +10,11 @@ import (
 	"causeway/identity"
 )
 
-// world is random ends, and makes random policies about them.
+// world holds random Ends and generates random policies for them.
 type world struct {
 	*rand.Rand
 	ends []End
-	// clients are the ends, and some whose address is hidden.
+	// clients are the ends, plus clients with hidden addresses.
 	clients []End
 }
 
@@ -101,7 +101,7 @@ func (w *world) policy() *Policy {
 	return p
 }
 
-// peersOf finds them as a kernel does.
+// peersOf finds the matching peers as the datapath does.
 func peersOf(set *Set, e *End) []ID {
 	index := NewIndex(set.Peers)
 	var longest netip.Prefix
@@ -125,7 +125,7 @@ func peersOf(set *Set, e *End) []ID {
 	return slices.DeleteFunc(peers, func(id ID) bool { return id&Outside != 0 && e.Kind != World })
 }
 
-// sumOf looks each peer up as a kernel does: the longest prefix alone.
+// sumOf combines each peer's longest-prefix match, as the datapath does.
 func sumOf(entries map[Entry]Effect, peers []ID, d Direction, c *Connection) (sum Effect) {
 	for _, peer := range peers {
 		e := Entry{Peer: peer, Direction: d, Bits: protocolBits + portBits, Protocol: c.Protocol, Port: c.Port}
@@ -179,7 +179,8 @@ func TestCompiledRulesAgreeWithDecide(t *testing.T) {
 	}
 }
 
-// BenchmarkIndex finds the peers of 100,000 identities among 10,000 selectors, and one for all.
+// BenchmarkIndex finds the peers of 100,000 identities among 10,000 selectors,
+// plus a wildcard.
 func BenchmarkIndex(b *testing.B) {
 	peers := map[ID]Peer{2: {Kind: Pod}}
 	for i := range 10_000 {

@@ -17,7 +17,7 @@ type Connection struct {
 	Said *Said
 }
 
-// ends returns whose policies judge in a direction, and the other.
+// ends returns the subject and the peer for a direction.
 func (c *Connection) ends(d Direction) (subject, peer *End) {
 	if d == Ingress {
 		return &c.To, &c.From
@@ -100,7 +100,7 @@ func Decide(policies []*Policy, d Direction, c *Connection) (v Verdict) {
 
 func by(r Cited) Verdict { return Verdict{Allowed: r.Action == Allow, Reason: ByRule, By: []Cited{r}} }
 
-// union decides by the matching rules of tier Network, whose order means nothing.
+// union evaluates the matching rules of the Network tier, which are unordered.
 func union(matching []Cited, isolated bool, peer *End, c *Connection) Verdict {
 	for _, r := range matching {
 		if r.Action == Deny {
@@ -140,12 +140,12 @@ func union(matching []Cited, isolated bool, peer *End, c *Connection) Verdict {
 }
 
 // decide evaluates L7 content. matching has the rule of each grant.
-func (s *sharing) decide(matching []Cited, said *Said) Verdict {
-	if i := s.passing(said); i >= 0 {
+func (s *sharing) decide(matching []Cited, content *Said) Verdict {
+	if i := s.passing(content); i >= 0 {
 		return by(matching[i])
 	}
-	rules, indexes := s.restricting(said)
-	if i := allowing(rules, said); i >= 0 {
+	rules, indexes := s.restricting(content)
+	if i := allowing(rules, content); i >= 0 {
 		return by(matching[indexes[i]])
 	}
 	v := Verdict{Reason: NotSaid}
@@ -169,8 +169,8 @@ func (r *Rule) namesOf(e *End) (names []Pattern) {
 	return names
 }
 
-// rulesOf returns the rules that are about a pod in the order in which they count, and
-// the policies that isolate it.
+// rulesOf returns the rules that apply to a pod, in evaluation order, and the
+// policies that isolate it.
 func rulesOf(policies []*Policy, subject *End, d Direction) (rules []Cited, isolating []*Policy) {
 	for _, p := range Selecting(policies, subject) {
 		isolates := false

@@ -33,7 +33,7 @@ func TestTiers(t *testing.T) {
 	}
 }
 
-// People ask about a server by its name or by its address, and rules have either.
+// A query and a rule can each identify a server by name or by address.
 func TestServerOutsideByNameOrAddress(t *testing.T) {
 	block := func(cidr string, except ...netip.Prefix) Peer {
 		return Peer{Block: netip.MustParsePrefix(cidr), Except: except}

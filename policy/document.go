@@ -121,7 +121,7 @@ func hash(content []byte) ID {
 	return ID(binary.BigEndian.Uint64(sum[:]))
 }
 
-// marshal is for values of this package, of which that cannot fail.
+// marshal encodes this package's types, for which encoding cannot fail.
 func marshal(v any) []byte {
 	text, err := json.Marshal(v)
 	if err != nil {

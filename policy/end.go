@@ -31,8 +31,8 @@ const PortLabels = "port.causeway.io/"
 // PortValue returns the PortLabels value for one port.
 func PortValue(protocol string, port int) string { return fmt.Sprintf("%s-%d", protocol, port) }
 
-// numbered returns the ports that a named one is in a pod with that value of its label.
-func (p Port) numbered(value string) (ports []Port) {
+// resolveNamed resolves a named port from the value of its PortLabels label.
+func (p Port) resolveNamed(value string) (ports []Port) {
 	for one := range strings.SplitSeq(value, "_") {
 		protocol, digits, _ := strings.Cut(one, "-")
 		if n, err := strconv.ParseUint(digits, 10, 16); err == nil && Protocols[protocol] == p.Protocol {
@@ -42,12 +42,12 @@ func (p Port) numbered(value string) (ports []Port) {
 	return ports
 }
 
-// at returns what a port is at a receiver.
+// at resolves a port for a destination.
 func (p Port) at(to *End) []Port {
 	if p.Name == "" {
 		return []Port{p}
 	}
-	return p.numbered(to.Labels[PortLabels+p.Name])
+	return p.resolveNamed(to.Labels[PortLabels+p.Name])
 }
 
 // Kind classifies an End.

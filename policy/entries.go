@@ -56,7 +56,7 @@ func (e Entry) parent() Entry {
 	return e
 }
 
-// prefixes cuts ranges of ports into the fewest that there can be.
+// prefixes splits port ranges into a minimal set of prefixes.
 func prefixes(ports []Port) (all []Entry) {
 	if len(ports) == 0 {
 		return []Entry{{}}

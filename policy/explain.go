@@ -13,10 +13,10 @@ type Miss struct {
 	distance int
 }
 
-// mostNamed things are listed in a sentence.
-const mostNamed = 3
+// maxListed limits the number of items in a message.
+const maxListed = 3
 
-// nearest returns the allowing rules of which the peer matches or the port.
+// nearest returns the allow rules that match either the peer or the port.
 func nearest(rules []Cited, peer *End, c *Connection) (near []Miss) {
 	for _, r := range rules {
 		switch {
@@ -25,15 +25,15 @@ func nearest(rules []Cited, peer *End, c *Connection) (near []Miss) {
 			why := fmt.Sprintf("it allows port %s, and this is %d/%s", listed(r.Ports), c.Port, c.Protocol)
 			near = append(near, Miss{Cited: r, Why: why})
 		case r.hasPort(c):
-			near = append(near, missedPeer(r, peer))
+			near = append(near, explainPeerMiss(r, peer))
 		}
 	}
 	slices.SortStableFunc(near, func(a, b Miss) int { return a.distance - b.distance })
-	return near[:min(len(near), mostNamed)]
+	return near[:min(len(near), maxListed)]
 }
 
-// missedPeer says what an end lacks for the peer of a rule that it is most like.
-func missedPeer(r Cited, e *End) Miss {
+// explainPeerMiss explains why an End does not match the rule's closest peer.
+func explainPeerMiss(r Cited, e *End) Miss {
 	const far = 100
 	miss := Miss{Cited: r, Why: "it allows " + listed(r.Peers), distance: far}
 	if miss.ByName() && e.Kind == World && len(e.Names) == 0 {
@@ -57,10 +57,10 @@ func missedPeer(r Cited, e *End) Miss {
 
 func listed[T any](all []T) string {
 	var texts []string
-	for _, one := range all[:min(len(all), mostNamed)] {
+	for _, one := range all[:min(len(all), maxListed)] {
 		texts = append(texts, fmt.Sprint(one))
 	}
-	if more := len(all) - mostNamed; more > 0 {
+	if more := len(all) - maxListed; more > 0 {
 		texts = append(texts, fmt.Sprintf("%d more", more))
 	}
 	return strings.Join(texts, " and ")

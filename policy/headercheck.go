@@ -30,21 +30,21 @@ type HeaderCheck struct {
 
 // evaluate returns the expected value and whether the request has it. ok is false
 // if the value is not known.
-func (c *HeaderCheck) evaluate(said *Said) (want string, matches, ok bool) {
+func (c *HeaderCheck) evaluate(content *Said) (want string, matches, ok bool) {
 	want = c.Value
 	if !c.Secret.IsZero() {
-		if said.Keys == nil {
+		if content.Keys == nil {
 			return "", false, false
 		}
-		if want, ok = said.Keys.HeaderValue(c); !ok {
+		if want, ok = content.Keys.HeaderValue(c); !ok {
 			return "", false, false
 		}
 	}
-	got := said.Request.Field(c.Name)
+	got := content.Request.Field(c.Name)
 	if got == nil || want == "" {
 		return want, got != nil, true
 	}
-	return want, subtle.ConstantTimeCompare(got, []byte(want)) == 1 && !repeats(said.Request, c.Name), true
+	return want, subtle.ConstantTimeCompare(got, []byte(want)) == 1 && !repeats(content.Request, c.Name), true
 }
 
 // repeats reports whether a header occurs twice. A server might use the value
@@ -65,11 +65,11 @@ func repeats(r Request, name string) bool {
 	return n > 1
 }
 
-func (h *HTTP) passesChecks(said *Said) bool {
+func (h *HTTP) passesChecks(content *Said) bool {
 	for i := range h.Checks {
 		c := &h.Checks[i]
-		_, matches, ok := c.evaluate(said)
-		if !ok || !matches && (c.Mismatch == "" || c.Mismatch != MismatchLog && !said.Rewrites) {
+		_, matches, ok := c.evaluate(content)
+		if !ok || !matches && (c.Mismatch == "" || c.Mismatch != MismatchLog && !content.Rewrites) {
 			return false
 		}
 	}
@@ -85,11 +85,11 @@ type Rewrite struct {
 	Mismatches []HeaderCheck
 }
 
-func (r *Rewrite) add(checks []HeaderCheck, said *Said) {
+func (r *Rewrite) add(checks []HeaderCheck, content *Said) {
 	for i := range checks {
 		c := checks[i]
 		var matches, ok bool
-		if c.Value, matches, ok = checks[i].evaluate(said); ok && !matches && !slices.Contains(r.Mismatches, c) {
+		if c.Value, matches, ok = checks[i].evaluate(content); ok && !matches && !slices.Contains(r.Mismatches, c) {
 			r.Mismatches = append(r.Mismatches, c)
 		}
 	}
@@ -97,13 +97,13 @@ func (r *Rewrite) add(checks []HeaderCheck, said *Said) {
 
 // Rewrite returns the effects of all rules that allow a request. A rule adds its
 // headers only if the server is reached as that rule demands.
-func (p *Permit) Rewrite(said *Said) (r Rewrite) {
-	for _, l := range p.For(said).Only {
+func (p *Permit) Rewrite(content *Said) (r Rewrite) {
+	for _, l := range p.For(content).Only {
 		in := l.Inspection
 		if in == nil || r.Rule != nil && (in.Encrypt != r.Rule.Encrypt || in.Originate != r.Rule.Originate) {
 			continue
 		}
-		if in.allows(said, &r) && r.Rule == nil {
+		if in.allows(content, &r) && r.Rule == nil {
 			r.Rule = in
 		}
 	}

@@ -11,8 +11,8 @@ import (
 // Index finds the peers that match an identity or address without a full scan.
 type Index struct {
 	peers map[ID]Peer
-	// byLabel has selectors under the values of one key that they want; rest has the
-	// other peers that go by identity.
+	// byLabel indexes selectors by the values of one required key. rest holds the
+	// other peers that match by identity.
 	byLabel map[string]map[string][]ID
 	rest    []ID
 	blocks  map[netip.Prefix][]ID
@@ -22,7 +22,7 @@ type Index struct {
 func NewIndex(peers map[ID]Peer) *Index {
 	x := &Index{peers: peers, byLabel: map[string]map[string][]ID{}, blocks: map[netip.Prefix][]ID{}}
 	for id, p := range peers {
-		switch anchor := rarest(p.Pods); {
+		switch anchor := mostSelective(p.Pods); {
 		case p.Block.IsValid():
 			x.blocks[p.Block] = append(x.blocks[p.Block], id)
 		case anchor != nil:
@@ -39,8 +39,8 @@ func NewIndex(peers map[ID]Peer) *Index {
 	return x
 }
 
-// rarest returns the requirement for some values that the fewest pods are likely to meet.
-func rarest(s Selector) (best *Requirement) {
+// mostSelective returns the value requirement that is likely to match the fewest pods.
+func mostSelective(s Selector) (best *Requirement) {
 	breadth := func(key string) int {
 		switch {
 		case key == ClusterLabel:
@@ -89,7 +89,7 @@ func (x *Index) Of(e *End) (ids []ID) {
 // Prefixes returns the CIDRs needed to classify addresses by longest-prefix
 // match. The result may contain duplicates.
 func (x *Index) Prefixes() []netip.Prefix {
-	// The kernel has IPv4 as a part of IPv6, and ::/0 does not mean that part.
+	// The datapath stores IPv4 as mapped IPv6 addresses, which ::/0 must not match.
 	all := []netip.Prefix{netip.PrefixFrom(netip.IPv4Unspecified(), 0)}
 	for block, ids := range x.blocks {
 		all = append(all, block)

@@ -104,18 +104,18 @@ func (s *Spec) NeedsKeys() bool {
 	return false
 }
 
-// NeedsKeys reports whether one of the policy's specs does.
+// NeedsKeys reports whether any of the policy's specs needs keys.
 func (p *Policy) NeedsKeys() bool {
 	return slices.ContainsFunc(p.Specs, func(s Spec) bool { return s.NeedsKeys() })
 }
 
-// Stage is how far the proxy has got with a connection's TLS.
+// Stage is the state of a connection's TLS in the proxy.
 type Stage uint8
 
 const (
 	// Untouched: there is no TLS, or it would be forwarded as it is.
 	Untouched Stage = iota
-	// Hello asks whether the handshake may begin, be it terminated or not.
+	// Hello checks whether the handshake may begin, with or without termination.
 	Hello
 	// Terminated: the content is from inside TLS.
 	Terminated
@@ -156,52 +156,52 @@ func (in *Inspection) rank() (n int) {
 	return n + min(len(in.ServerNames), 1)
 }
 
-// allowing returns the index of a rule that allows said, or -1.
-func allowing(rules []*L7, said *Said) int {
+// allowing returns the index of a rule that allows the content, or -1.
+func allowing(rules []*L7, content *Said) int {
 	switch {
-	case said.Stage == Untouched && (said.ServerName == "" || said.Request != nil):
-		return slices.IndexFunc(rules, func(l *L7) bool { return l.Allows(said) })
-	case Inspecting(rules, said.ServerName) == nil:
-		return slices.IndexFunc(rules, func(l *L7) bool { return anyMatches(l.ServerNames, said.ServerName) })
-	case said.Stage == Untouched:
+	case content.Stage == Untouched && (content.ServerName == "" || content.Request != nil):
+		return slices.IndexFunc(rules, func(l *L7) bool { return l.Allows(content) })
+	case Inspecting(rules, content.ServerName) == nil:
+		return slices.IndexFunc(rules, func(l *L7) bool { return anyMatches(l.ServerNames, content.ServerName) })
+	case content.Stage == Untouched:
 		return -1
 	}
-	return slices.IndexFunc(rules, func(l *L7) bool { return l.Inspection.allows(said, nil) })
+	return slices.IndexFunc(rules, func(l *L7) bool { return l.Inspection.allows(content, nil) })
 }
 
 // allows reports whether the rule matches, and adds its effects to r if that is
 // not nil. in may be nil.
-func (in *Inspection) allows(said *Said, r *Rewrite) (allowed bool) {
+func (in *Inspection) allows(content *Said, r *Rewrite) (allowed bool) {
 	switch {
-	case in == nil || in.Terminates() != (said.Stage != Untouched):
+	case in == nil || in.Terminates() != (content.Stage != Untouched):
 		return false
-	case said.Stage == Untouched:
-		if in.Encrypt && !said.Rewrites || said.Request != nil && !in.hasHost(said.Request.Host()) {
+	case content.Stage == Untouched:
+		if in.Encrypt && !content.Rewrites || content.Request != nil && !in.hasHost(content.Request.Host()) {
 			return false
 		}
-	case !in.selects(said.ServerName):
+	case !in.selects(content.ServerName):
 		return false
-	case said.Stage == Hello:
+	case content.Stage == Hello:
 		return true
-	case in.Terminate.TrustedCA != "" && said.Keys != nil && !said.Keys.ClientVerified(in.Terminate):
+	case in.Terminate.TrustedCA != "" && content.Keys != nil && !content.Keys.ClientVerified(in.Terminate):
 		return false
 	case len(in.HTTP) == 0:
 		return true
-	case said.Request != nil && !isHost(said.Request.Host(), said.ServerName):
+	case content.Request != nil && !isHost(content.Request.Host(), content.ServerName):
 		return false
 	}
-	if said.Request == nil {
+	if content.Request == nil {
 		return false
 	}
 	for i := range in.HTTP {
 		h := &in.HTTP[i]
-		if !h.matches(said.Request) || !h.passesChecks(said) {
+		if !h.matches(content.Request) || !h.passesChecks(content) {
 			continue
 		}
 		if allowed = true; r == nil {
 			break
 		}
-		r.add(h.Checks, said)
+		r.add(h.Checks, content)
 	}
 	return allowed
 }

@@ -28,13 +28,13 @@ type Said struct {
 	// TLS is set for a connection that begins like TLS, even if it has no SNI.
 	TLS bool
 
-	// Stage says what happens to the connection's TLS.
+	// Stage is the state of the connection's TLS.
 	Stage Stage
 	// Rewrites is set if the caller applies [Permit.Rewrite]. Otherwise a request
 	// that would need it is denied.
 	Rewrites bool
-	// Keys has what an [Inspection] needs from Secrets. If it is nil, header checks
-	// with a Secret fail, and clients count as verified.
+	// Keys provides the Secrets of an [Inspection]. If it is nil, header checks with a
+	// Secret fail, and clients count as verified.
 	Keys Keys
 }
 
@@ -58,16 +58,16 @@ type Request interface {
 }
 
 // Allows reports whether an entry matches the content.
-func (l *L7) Allows(said *Said) bool {
+func (l *L7) Allows(content *Said) bool {
 	if l.Inspection != nil {
-		return l.Inspection.allows(said, nil)
+		return l.Inspection.allows(content, nil)
 	}
-	if said.Request != nil {
-		return slices.ContainsFunc(l.HTTP, func(h HTTP) bool { return h.matches(said.Request) })
+	if content.Request != nil {
+		return slices.ContainsFunc(l.HTTP, func(h HTTP) bool { return h.matches(content.Request) })
 	}
-	patterns, name := l.DNS, said.Query
+	patterns, name := l.DNS, content.Query
 	if name == "" {
-		patterns, name = l.ServerNames, said.ServerName
+		patterns, name = l.ServerNames, content.ServerName
 	}
 	return name != "" && slices.ContainsFunc(patterns, func(p Pattern) bool { return p.Matches(name) })
 }
@@ -116,7 +116,7 @@ func (e *Expression) matchesTarget(target []byte) bool {
 	if e == nil {
 		return true
 	}
-	if !e.matches(target) || climbs(target) {
+	if !e.matches(target) || hasDotDot(target) {
 		return false
 	}
 	path, _, _ := bytes.Cut(target, []byte("?"))
@@ -127,9 +127,9 @@ func (e *Expression) matchesTarget(target []byte) bool {
 	return e.matches(append(merged, target[len(path):]...))
 }
 
-// climbs tells whether some server would find a segment ".." in a path. Servers differ
-// in where that leads, and clients resolve it before they ask (RFC 3986, 5.2.4).
-func climbs(target []byte) bool {
+// hasDotDot reports whether any server could find a ".." segment in a path. Servers
+// resolve it differently, and clients remove it before sending (RFC 3986, 5.2.4).
+func hasDotDot(target []byte) bool {
 	path, _, _ := bytes.Cut(target, []byte("?"))
 	if bytes.IndexByte(path, '%') < 0 && !bytes.Contains(path, []byte("..")) {
 		return false
@@ -164,7 +164,7 @@ func (h HTTP) String() string {
 type Expression struct {
 	text  string
 	whole *regexp.Regexp
-	// Most are a text, or a text and ".*", and need no machine.
+	// Most are a literal, optionally followed by ".*", and need no regexp engine.
 	prefix      []byte
 	exact, open bool
 }
@@ -175,7 +175,7 @@ func (e *Expression) MarshalText() ([]byte, error) { return []byte(e.text), nil 
 // UnmarshalText implements encoding.TextUnmarshaler.
 func (e *Expression) UnmarshalText(text []byte) (err error) {
 	e.text = string(text)
-	if _, err = regexp.Compile(e.text); err != nil { // by itself, or "a)|(b" would do
+	if _, err = regexp.Compile(e.text); err != nil { // unwrapped, or "a)|(b" would be accepted
 		return err
 	}
 	if head, open := strings.CutSuffix(e.text, ".*"); regexp.QuoteMeta(head) == head {

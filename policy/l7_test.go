@@ -9,7 +9,7 @@ import (
 	"unicode/utf8"
 )
 
-// A pattern matches what the expression does that the manual's words amount to.
+// A pattern matches the same names as the equivalent regular expression.
 func FuzzPattern(f *testing.F) {
 	for _, pattern := range []string{"example.com", "*.example.com.", "**.Example.com", "a*.*.com", "*"} {
 		for _, name := range []string{"example.com.", "A.example.com", "a.b.example.com", "badexample.com", `a\.example.com`, "example.com.evil", "com"} {
@@ -53,7 +53,7 @@ func (g get) Host() []byte        { return nil }
 func (g get) Path() []byte        { return []byte(g) }
 func (g get) Field(string) []byte { return nil }
 
-// No path that is allowed leads a server out of the folder that a rule names.
+// No allowed path escapes the directory that a rule names.
 func FuzzPath(f *testing.F) {
 	rule := HTTP{Path: new(Expression)}
 	if err := rule.Path.UnmarshalText([]byte("/public/.*")); err != nil {

@@ -37,7 +37,7 @@ func (p Pattern) Matches(name string) bool {
 	}
 	name = canonical(name)
 	if strings.ContainsAny(name, `\/`) {
-		return false // An escaped dot ends no label, so the name is in another zone than it seems.
+		return false // An escaped dot does not end a label, so the name is in a different zone.
 	}
 	rest, deep := strings.CutPrefix(string(p), "**.")
 	for {

@@ -171,7 +171,7 @@ func (p *Peer) Matches(e *End) bool {
 	return p.covers(netip.PrefixFrom(e.Address, e.Address.BitLen()))
 }
 
-// covers tells whether a prefix is in the block, and in none of its exceptions.
+// covers reports whether a prefix is in the block and outside its exceptions.
 func (p *Peer) covers(inner netip.Prefix) bool {
 	within := func(outer netip.Prefix) bool { return outer.Bits() <= inner.Bits() && outer.Contains(inner.Addr()) }
 	return within(p.Block) && !slices.ContainsFunc(p.Except, within)

@@ -53,7 +53,7 @@ func (p *Policy) Resolve(cluster string, find func(*Reference) []Document) *Poli
 	here.Guest, here.Specs = p.Ref.Cluster != cluster, slices.Clone(p.Specs)
 	for i := range here.Specs {
 		if nodes := here.Specs[i].Nodes; nodes != nil {
-			named := Is(NameLabel, "") // No values would mean any.
+			named := Is(NameLabel, "") // An empty list would match any value.
 			for _, d := range find(nodes) {
 				named.Values = append(named.Values, d.Name)
 			}

@@ -57,8 +57,8 @@ const (
 	flagIsolated = 1 << iota
 	flagAllow
 	flagDeny
-	flagNarrow // some things may be said
-	flagDNS    // the proxy is to see the answers
+	flagNarrow // allowed subject to L7 rules
+	flagDNS    // the proxy must see the DNS responses
 	flagAuthenticated
 	// With flagAllow in egress rules, these say how the peer matches. A rule for a
 	// name does not lift the L7 rules of other names at its address.
@@ -68,8 +68,8 @@ const (
 
 func ranked(place int, a Action) uint32 { return (math.MaxUint32>>2-uint32(place))<<2 | uint32(a) }
 
-// decides returns the action of a tier's first rule, if that ends the judging.
-func decides(first uint32) (Action, bool) {
+// finalAction returns the action of a tier's first rule, if that ends the evaluation.
+func finalAction(first uint32) (Action, bool) {
 	return Action(first & 3), first != 0 && Action(first&3) != Pass
 }
 
@@ -77,9 +77,9 @@ func (e Effect) add(more Effect) Effect {
 	return Effect{max(e.Admin, more.Admin), max(e.Baseline, more.Baseline), e.Flags | more.Flags}
 }
 
-// outcome tells whether a connection is allowed, and whether only for what rules let be said.
+// outcome reports whether a connection is allowed, and whether L7 rules restrict it.
 func (e Effect) outcome(authenticated bool) (allowed, narrowed bool) {
-	if action, ok := decides(e.Admin); ok {
+	if action, ok := finalAction(e.Admin); ok {
 		return action == Allow, false
 	}
 	switch {
@@ -91,7 +91,7 @@ func (e Effect) outcome(authenticated bool) (allowed, narrowed bool) {
 	case e.Flags&flagIsolated != 0:
 		return false, false
 	}
-	action, ok := decides(e.Baseline)
+	action, ok := finalAction(e.Baseline)
 	return !ok || action == Allow, false
 }
 
@@ -108,12 +108,12 @@ type Permit struct {
 }
 
 // Allows reports whether the content is allowed.
-func (p *Permit) Allows(said *Said) bool {
-	only := p.For(said).Only
+func (p *Permit) Allows(content *Said) bool {
+	only := p.For(content).Only
 	if len(only) == 0 {
 		return p.Allowed
 	}
-	return allowing(only, said) >= 0
+	return allowing(only, content) >= 0
 }
 
 // Judge evaluates a connection whose other end matches the given peers.

@@ -38,12 +38,12 @@ func (s *sharing) ambiguous() bool {
 	return false
 }
 
-// passing returns the index of a rule that allows said untouched, or -1.
-func (s *sharing) passing(said *Said) int {
-	name := said.name()
+// passing returns the index of a rule that allows the content without inspection, or -1.
+func (s *sharing) passing(content *Said) int {
+	name := content.name()
 	// A stream of another protocol names no server. It passes unless a lenient
 	// server could take it for a request that an HTTP rule restricts.
-	unnamed := said.Query != "" || s.tcp && said.opaque() && !slices.ContainsFunc(s.grants, grant.restrictsPlaintext)
+	unnamed := content.Query != "" || s.tcp && content.opaque() && !slices.ContainsFunc(s.grants, grant.restrictsPlaintext)
 	return slices.IndexFunc(s.grants, func(g grant) bool {
 		return g.l7 == nil && (unnamed || anyMatches(g.names, name))
 	})
@@ -53,10 +53,10 @@ func (g grant) restrictsPlaintext() bool {
 	return g.l7 != nil && (len(g.l7.HTTP) > 0 || g.l7.Inspection != nil && !g.l7.Inspection.Terminates())
 }
 
-// restricting returns the L7 rules for said, and their indexes. A name that has
-// rules of its own does not get those of other names.
-func (s *sharing) restricting(said *Said) (rules []*L7, indexes []int) {
-	name := said.name()
+// restricting returns the L7 rules for the content, and their indexes. A name that
+// has rules of its own does not get those of other names.
+func (s *sharing) restricting(content *Said) (rules []*L7, indexes []int) {
+	name := content.name()
 	own := slices.ContainsFunc(s.grants, func(g grant) bool { return anyMatches(g.names, name) })
 	for i, g := range s.grants {
 		if g.l7 != nil && (!own || g.names == nil || anyMatches(g.names, name)) {
@@ -89,14 +89,14 @@ func HostName(r Request) string {
 	return canonical(string(host))
 }
 
-// For returns the decision for the name that said is directed to.
-func (p *Permit) For(said *Said) Permit {
+// For returns the decision for the server name in the content.
+func (p *Permit) For(content *Said) Permit {
 	if p.shared == nil {
 		return *p
 	}
 	one := Permit{Allowed: p.Allowed, DNS: p.DNS}
-	if p.shared.passing(said) < 0 {
-		one.Only, _ = p.shared.restricting(said)
+	if p.shared.passing(content) < 0 {
+		one.Only, _ = p.shared.restricting(content)
 	}
 	return one
 }

@@ -28,7 +28,7 @@ func TestNamesThatShareAnAddress(t *testing.T) {
 	for name, c := range map[string]struct {
 		rules    []Rule
 		protocol Protocol
-		said     Said
+		content  Said
 		want     string
 	}{
 		"the restricted name":         {[]Rule{api, login}, TCP, send("DELETE", "api.example"), "denied"},
@@ -47,14 +47,14 @@ func TestNamesThatShareAnAddress(t *testing.T) {
 	} {
 		policies := []*Policy{{Tier: Network, Specs: []Spec{{Isolates: [2]bool{Egress: true}, Rules: c.rules}}}}
 		conn := &Connection{
-			From: End{Kind: Pod}, Protocol: c.protocol, Said: &c.said,
+			From: End{Kind: Pod}, Protocol: c.protocol, Said: &c.content,
 			To: End{Kind: World, Address: netip.MustParseAddr("192.0.2.1")},
 		}
 		conn.To.Names = []string{"api.example", "login.example"}
 		set := Compile(policies, &conn.From, nil)
 		permit, got := set.Judge(Egress, peersOf(set, &conn.To), c.protocol, 80, false), "denied"
-		if permit.Allows(&c.said) {
-			if got = "allowed"; len(permit.Rewrite(&c.said).Mismatches) > 0 {
+		if permit.Allows(&c.content) {
+			if got = "allowed"; len(permit.Rewrite(&c.content).Mismatches) > 0 {
 				got = "changed"
 			}
 		}

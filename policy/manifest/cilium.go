@@ -15,13 +15,13 @@ type ciliumSpec struct {
 	Egress            []json.RawMessage `json:"egress"`
 	EgressDeny        []json.RawMessage `json:"egressDeny"`
 	EnableDefaultDeny json.RawMessage   `json:"enableDefaultDeny"`
-	// These are notes for people.
+	// Informational fields.
 	Description string          `json:"description"`
 	Labels      json.RawMessage `json:"labels"`
 	Log         json.RawMessage `json:"log"`
 }
 
-// ciliumRule is what rules of both directions have.
+// ciliumRule holds the fields common to ingress and egress rules.
 type ciliumRule struct {
 	ToPorts        []ciliumPorts `json:"toPorts"`
 	ICMPs          []ciliumICMP  `json:"icmps"`
@@ -68,15 +68,15 @@ func (r *ciliumReader) read(p *policy.Policy, body json.RawMessage) {
 	}
 }
 
-// ciliumSpec reads one spec of an object whose top level has the damage d.
-func (r *ciliumReader) ciliumSpec(at string, text json.RawMessage, d damage) (spec policy.Spec) {
+// ciliumSpec reads one spec. d is the severity of the object's top-level errors.
+func (r *ciliumReader) ciliumSpec(at string, text json.RawMessage, d severity) (spec policy.Spec) {
 	var s ciliumSpec
 	before := len(r.refused)
 	d = max(d, r.decode(at, text, &s))
 	if given(s.NodeSelector) {
 		spec = r.nodes(at, s)
 	} else if !given(s.EndpointSelector) {
-		r.refuse(at+".endpointSelector", "it is missing; {} selects all pods")
+		r.reject(at+".endpointSelector", "it is missing; {} selects all pods")
 	}
 	if given(s.EndpointSelector) || !given(s.NodeSelector) {
 		spec.Subject = r.ciliumSubject(at+".endpointSelector", s.EndpointSelector)
@@ -87,7 +87,7 @@ func (r *ciliumReader) ciliumSpec(at string, text json.RawMessage, d damage) (sp
 		rule.Action = action
 		all := r.ciliumRule(rule, written, side, peers)
 		if spec.Nodes != nil {
-			r.ofNode(all)
+			r.checkNodeRule(all)
 			// An invalid allow rule must not become one that locks the node.
 			rule.Action, rule.Authenticated = action, false
 		} else if slices.ContainsFunc(all, deniesHost) {
@@ -120,26 +120,26 @@ func deniesHost(rule policy.Rule) bool {
 		slices.ContainsFunc(rule.Peers, func(p policy.Peer) bool { return p.Any || p.Kind == policy.Host })
 }
 
-// ciliumRule returns a rule for each list of ports, as each may have its own rules at L7.
+// ciliumRule returns one rule per port list, because each may have its own L7 rules.
 func (r *ciliumReader) ciliumRule(
 	rule *policy.Rule, written ciliumRule, side string, peers ciliumTo,
 ) (all []policy.Rule) {
 	at := rule.Name
 	rule.Peers = r.ciliumPeers(at+side, peers)
 	if !peers.any() && len(written.ToPorts)+len(written.ICMPs) > 0 {
-		rule.Peers = anybody
+		rule.Peers = anyPeer
 	}
 	if rule.Action == policy.Deny && len(peers.FQDNs) > 0 {
-		r.refuse(at+".toFQDNs", "FQDNs are only supported in allow rules")
+		r.reject(at+".toFQDNs", "FQDNs are only supported in allow rules")
 	}
 	if len(peers.Requires) > 0 {
-		r.refuse(at+side+"Requires", "it is not supported, so all %s is denied for selected pods; add the requirement to each selector in %sEndpoints", rule.Direction, side[1:])
+		r.reject(at+side+"Requires", "it is not supported, so all %s is denied for selected pods; add the requirement to each selector in %sEndpoints", rule.Direction, side[1:])
 		rule.Action = policy.Deny // It restricts all other rules.
 		return nil
 	}
 	if a := written.Authentication; a != nil {
 		if rule.Authenticated = a.Mode != "disabled"; rule.Authenticated && a.Mode != "required" {
-			r.refuse(at+".authentication.mode", "%.80q is neither required nor disabled", a.Mode)
+			r.reject(at+".authentication.mode", "%.80q is neither required nor disabled", a.Mode)
 		}
 	}
 	if len(written.ToPorts) == 0 {
@@ -151,7 +151,7 @@ func (r *ciliumReader) ciliumRule(
 		return []policy.Rule{*rule}
 	}
 	if len(written.ICMPs) > 0 {
-		r.refuse(at+".icmps", "it cannot be combined with toPorts; give it a rule of its own")
+		r.reject(at+".icmps", "it cannot be combined with toPorts; give it a rule of its own")
 	}
 	for i, ports := range written.ToPorts {
 		meant := r.ciliumPorts(item(at+".toPorts", i), *rule, ports)

@@ -15,7 +15,7 @@ func (r *ciliumReader) addGatewayRules(p *policy.Policy, annotation string) {
 	const at = "annotation " + policy.GatewaysAnnotation
 	if annotation != "true" {
 		if annotation != "" && annotation != "false" {
-			r.refuse(at, `%.80q is neither "true" nor "false"`, annotation)
+			r.reject(at, `%.80q is neither "true" nor "false"`, annotation)
 		}
 		return
 	}
@@ -36,7 +36,7 @@ func (r *ciliumReader) addGatewayRules(p *policy.Policy, annotation string) {
 	}
 }
 
-// gatewayRules returns what a rule allows at Gateways.
+// gatewayRules returns the rules that extend an FQDN rule to Gateways.
 func gatewayRules(rule policy.Rule) (all []policy.Rule) {
 	var names []policy.Pattern
 	for _, peer := range rule.Peers {

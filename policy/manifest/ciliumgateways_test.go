@@ -11,23 +11,23 @@ import (
 )
 
 func TestFQDNRulesAtGateways(t *testing.T) {
-	type said = policy.Said
-	sni := func(name string) said { return said{ServerName: name, TLS: true} }
-	plain := func(r string) said { return said{Request: request(strings.Fields(r))} }
-	inside := func(name, r string) said {
-		return said{ServerName: name, Stage: policy.Terminated, Rewrites: true, Request: request(strings.Fields(r))}
+	type content = policy.Said
+	sni := func(name string) content { return content{ServerName: name, TLS: true} }
+	plain := func(r string) content { return content{Request: request(strings.Fields(r))} }
+	inside := func(name, r string) content {
+		return content{ServerName: name, Stage: policy.Terminated, Rewrites: true, Request: request(strings.Fields(r))}
 	}
 	const allPorts = all + "egress: [{toFQDNs: [{matchPattern: '*.example'}]}]"
 	for name, c := range map[string]struct {
 		annotation, spec string
-		said             said
+		content          content
 		want             bool
 	}{
 		"no annotation":         {"", toAPI(""), sni("api.example"), false},
 		"its SNI":               {"true", toAPI(""), sni("api.example"), true},
 		"another SNI":           {"true", toAPI(""), sni("admin.example"), false},
 		"no SNI":                {"true", toAPI(""), sni(""), false},
-		"another protocol":      {"true", toAPI(""), said{}, false},
+		"another protocol":      {"true", toAPI(""), content{}, false},
 		"its Host":              {"true", toAPI(""), plain("PUT api.example:443"), true},
 		"another Host":          {"true", toAPI(""), plain("GET admin.example"), false},
 		"another port":          {"true", strings.Replace(toAPI(""), "443", "80", 1), sni("api.example"), false},
@@ -52,7 +52,7 @@ func TestFQDNRulesAtGateways(t *testing.T) {
 		connection := policy.Connection{
 			From:     policy.End{Kind: policy.Pod, Cluster: "east", Labels: map[string]string{identity.NamespaceLabel: "shop"}},
 			To:       policy.End{Kind: policy.Gateway, Address: netip.MustParseAddr("192.0.2.64")},
-			Protocol: policy.TCP, Port: 443, Said: &c.said,
+			Protocol: policy.TCP, Port: 443, Said: &c.content,
 		}
 		policies := []*policy.Policy{p.Resolve("east", nil)}
 		if v := policy.Decide(policies, policy.Egress, &connection); v.Allowed != c.want {

@@ -21,7 +21,7 @@ type ciliumTo struct {
 	FQDNs     []ciliumName    `json:"toFQDNs"`
 }
 
-// ciliumFrom is the same by other names.
+// ciliumFrom is ciliumTo with the ingress field names.
 type ciliumFrom struct {
 	Endpoints []labelSelector `json:"fromEndpoints"`
 	Entities  []string        `json:"fromEntities"`
@@ -33,7 +33,7 @@ type ciliumFrom struct {
 	FQDNs     []ciliumName    `json:"-"`
 }
 
-// any tells whether there is a list of peers: an empty one stands for nobody.
+// any reports whether a peer list is present. An empty list matches nothing.
 func (p *ciliumTo) any() bool {
 	return p.Endpoints != nil || p.Entities != nil || p.CIDR != nil || p.CIDRSet != nil || p.Nodes != nil || p.Services != nil || p.FQDNs != nil
 }
@@ -68,7 +68,7 @@ var (
 	APIServer = &policy.Reference{Kind: policy.KindService, Select: policy.Selector{policy.Is(policy.NameLabel, "kubernetes"), policy.Is(identity.NamespaceLabel, "default")}}
 
 	entities = map[string][]policy.Peer{
-		"all":            anybody,
+		"all":            anyPeer,
 		"world":          {{Kind: policy.World}},
 		"world-ipv4":     {{Block: netip.MustParsePrefix("0.0.0.0/0"), Outside: true}},
 		"world-ipv6":     {{Block: netip.MustParsePrefix("::/0"), Outside: true}},
@@ -78,7 +78,7 @@ var (
 		"kube-apiserver": {{Of: APIServer}},
 		"cluster":        {host, remoteNode, gateway, {Of: APIServer}, {Kind: policy.Pod}},
 		"cluster-mesh":   {host, remoteNode, gateway, {Of: APIServer}, {Kind: policy.Pod, Pods: policy.Selector{{Key: policy.ClusterLabel}}}},
-		// Cilium has such endpoints, and Causeway none.
+		// These endpoints exist only in Cilium.
 		"init": nil, "health": nil, "unmanaged": nil, "none": nil,
 	}
 )
@@ -114,7 +114,7 @@ func (r *ciliumReader) ciliumPeers(at string, p ciliumTo) (peers []policy.Peer) 
 func (r *ciliumReader) entity(at, name string) []policy.Peer {
 	peers, known := entities[name]
 	if !known {
-		r.refuse(at, "%.80q is not an entity; there are all, world, cluster, cluster-mesh, host, remote-node, ingress and kube-apiserver, among others", name)
+		r.reject(at, "%.80q is not an entity; there are all, world, cluster, cluster-mesh, host, remote-node, ingress and kube-apiserver, among others", name)
 	}
 	return peers
 }
@@ -129,12 +129,12 @@ func (r *ciliumReader) endpoints(at string, text labelSelector) []policy.Peer {
 	s = r.withoutSources(at, s)
 	byLabels := slices.ContainsFunc(s, func(q policy.Requirement) bool { return strings.HasPrefix(q.Key, policy.NamespaceLabels) })
 	if !byLabels && !s.Names(identity.NamespaceLabel) {
-		s = r.here(s)
+		s = r.inOwnNamespace(s)
 	}
 	return []policy.Peer{{Kind: policy.Pod, Pods: s}}
 }
 
-// withoutSources takes from keys what says where Cilium has a label from. No pod has a
+// withoutSources strips Cilium's source prefixes from label keys. No pod has a
 // reserved label, so those keys may stay where a selector excludes them.
 func (r *ciliumReader) withoutSources(at string, s policy.Selector) policy.Selector {
 	for i := range s {
@@ -143,7 +143,7 @@ func (r *ciliumReader) withoutSources(at string, s policy.Selector) policy.Selec
 		case source == "k8s", source == "any", source == "node":
 			s[i].Key = key
 		default:
-			r.refuse(at, "label %.80q is not a Kubernetes label; use an entity for peers that are not pods", s[i].Key)
+			r.reject(at, "label %.80q is not a Kubernetes label; use an entity for peers that are not pods", s[i].Key)
 			s[i].Key = key
 		}
 	}
@@ -177,7 +177,7 @@ func (r *ciliumReader) service(at string, s ciliumService) policy.Peer {
 	case s.ByLabels != nil:
 		of, namespace = r.reference(at+".k8sServiceSelector.selector", policy.KindService, s.ByLabels.Selector), s.ByLabels.Namespace
 	}
-	if namespace != "" { // else those of all namespaces are meant
+	if namespace != "" { // otherwise it selects from all namespaces
 		of.Select = of.Select.And(policy.Is(identity.NamespaceLabel, namespace))
 	}
 	return policy.Peer{Of: of}
@@ -187,7 +187,7 @@ func (r *ciliumReader) names(at string, names []ciliumName) (patterns []policy.P
 	for i, n := range names {
 		r.one(item(at, i), "matchName and matchPattern", n.Name != "", n.Pattern != "")
 		if strings.Contains(n.Name, "*") {
-			r.refuse(item(at, i)+".matchName", `"*" requires matchPattern`)
+			r.reject(item(at, i)+".matchName", `"*" requires matchPattern`)
 		}
 		patterns = append(patterns, r.pattern(item(at, i), cmp.Or(n.Name, n.Pattern)))
 	}

@@ -35,11 +35,11 @@ type ciliumICMP struct {
 	} `json:"fields"`
 }
 
-// withoutPorts are the other IP protocols that toPorts can name. ANY excludes them.
-var withoutPorts = []string{"VRRP", "IGMP", "GRE", "IPIP", "IPV6", "ESP", "AH"}
+// portlessProtocols are the other IP protocols that toPorts can name. ANY excludes them.
+var portlessProtocols = []string{"VRRP", "IGMP", "GRE", "IPIP", "IPV6", "ESP", "AH"}
 
 func (r *ciliumReader) ciliumPorts(at string, rule policy.Rule, written ciliumPorts) (all []policy.Rule) {
-	spoken := withPorts // the protocols by which what is allowed can be said
+	spoken := portProtocols // the IP protocols that can carry the allowed content
 	contents := r.inspect(at, &rule, r.l7(at, written), written)
 	if rule.L7 = contents[0]; rule.L7 != nil {
 		if spoken = []string{"TCP"}; len(rule.L7.DNS) > 0 {
@@ -47,11 +47,11 @@ func (r *ciliumReader) ciliumPorts(at string, rule policy.Rule, written ciliumPo
 		}
 		switch {
 		case rule.Action == policy.Deny:
-			r.refuse(at+".rules", "deny rules can only match ports")
+			r.reject(at+".rules", "deny rules can only match ports")
 		case len(written.Ports) == 0:
-			r.refuse(at+".ports", "rules and serverNames require ports")
+			r.reject(at+".ports", "rules and serverNames require ports")
 		case len(rule.L7.DNS) > 0 && rule.Direction == policy.Ingress:
-			r.refuse(at+".rules.dns", "it is only supported for egress")
+			r.reject(at+".rules.dns", "it is only supported for egress")
 		}
 	}
 	for i, f := range written.Ports {
@@ -62,14 +62,14 @@ func (r *ciliumReader) ciliumPorts(at string, rule policy.Rule, written ciliumPo
 		switch {
 		case protocols[0] == "" || protocols[0] == "ANY":
 			protocols = spoken
-		case rule.L7 == nil && slices.Contains(withoutPorts, protocols[0]):
+		case rule.L7 == nil && slices.Contains(portlessProtocols, protocols[0]):
 			if f.Port != "" || f.EndPort != 0 {
-				r.refuse(item(at+".ports", i)+".port", `%s has no ports: omit it, or write "0"`, protocols[0])
+				r.reject(item(at+".ports", i)+".port", `%s has no ports: omit it, or write "0"`, protocols[0])
 			}
 			rule.Ports = append(rule.Ports, policy.Port{Protocol: policy.Protocols[protocols[0]], Last: math.MaxUint16})
 			continue
 		case !slices.Contains(spoken, protocols[0]):
-			r.refuse(item(at+".ports", i)+".protocol", "%.80q must be one of %s or ANY", f.Protocol, strings.Join(spoken, ", "))
+			r.reject(item(at+".ports", i)+".protocol", "%.80q must be one of %s or ANY", f.Protocol, strings.Join(spoken, ", "))
 			continue
 		}
 		f.Protocol = protocols[0]
@@ -119,7 +119,7 @@ func (r *ciliumReader) http(at string, h ciliumHTTP) policy.HTTP {
 	}
 	for i, f := range rule.Headers {
 		if rule.Headers[i].Name = strings.ToLower(f.Name); f.Name == "" || f.Name[0] == ':' {
-			r.refuse(at+".headers", "a header needs a name; for HTTP/2 pseudo-headers use method, host and path")
+			r.reject(at+".headers", "a header needs a name; for HTTP/2 pseudo-headers use method, host and path")
 		}
 	}
 	return rule
@@ -131,12 +131,12 @@ func (r *ciliumReader) expression(at, text string) *policy.Expression {
 	}
 	e := new(policy.Expression)
 	if err := e.UnmarshalText([]byte(text)); err != nil {
-		r.refuse(at, "%.200s", err)
+		r.reject(at, "%.200s", err)
 	}
 	return e
 }
 
-// icmpTypes by the names that IANA has for them, without blanks.
+// icmpTypes maps IANA names, without spaces, to ICMP types.
 var icmpTypes = map[policy.Protocol]map[numberOrName]uint64{
 	policy.ICMP: {
 		"EchoReply": 0, "DestinationUnreachable": 3, "Redirect": 5, "Echo": 8, "EchoRequest": 8, "RouterAdvertisement": 9, "RouterSelection": 10,
@@ -163,7 +163,7 @@ func (r *ciliumReader) icmps(at string, list []ciliumICMP) (ports []policy.Port)
 				number, err = named, nil
 			}
 			if err != nil || !family {
-				r.refuse(item(item(at, i)+".fields", j), "want a type like EchoRequest or 0 to 255, and the family IPv4 or IPv6")
+				r.reject(item(item(at, i)+".fields", j), "want a type like EchoRequest or 0 to 255, and the family IPv4 or IPv6")
 			}
 			ports = append(ports, policy.Port{Protocol: protocol, First: uint16(number), Last: uint16(number)})
 		}

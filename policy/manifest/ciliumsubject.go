@@ -20,10 +20,10 @@ func (r *ciliumReader) ciliumSubject(at string, text labelSelector) policy.Selec
 			} else if peers != nil {
 				r.warn(at, "%s selects no pod; use nodeSelector for nodes", q.Key)
 			}
-			return nobody()
+			return matchNone()
 		}
 	}
-	return r.here(slices.DeleteFunc(r.withoutSources(at, s), func(q policy.Requirement) bool {
+	return r.inOwnNamespace(slices.DeleteFunc(r.withoutSources(at, s), func(q policy.Requirement) bool {
 		if r.namespace == "" || q.Key != identity.NamespaceLabel || q.Not || len(q.Values) == 0 || slices.Contains(q.Values, r.namespace) {
 			return false
 		}
@@ -57,7 +57,7 @@ func (r *ciliumReader) defaultDeny(at string, s ciliumSpec) (isolates [2]bool) {
 	}
 	hasRules := [2]bool{policy.Ingress: len(s.Ingress)+len(s.IngressDeny) > 0, policy.Egress: len(s.Egress)+len(s.EgressDeny) > 0}
 	if isolates = hasRules; hasRules == [2]bool{} {
-		r.refuse(at, "it has no rule; for default deny write ingress: [{}] or egress: [{}]")
+		r.reject(at, "it has no rule; for default deny write ingress: [{}] or egress: [{}]")
 		if given(s.EndpointSelector) {
 			// An empty list names the direction. With none, it may be either.
 			in, out := s.Ingress != nil || enable.Ingress != nil, s.Egress != nil || enable.Egress != nil

@@ -50,16 +50,16 @@ func (r *ciliumReader) inspect(at string, rule *policy.Rule, l7 *policy.L7, writ
 	checks := slices.ContainsFunc(in.HTTP, func(h policy.HTTP) bool { return h.Checks != nil })
 	switch {
 	case plain.DNS != nil && (terminates || in.Encrypt):
-		r.refuse(at+".rules.dns", "it cannot be combined with terminatingTLS or originatingTLS")
+		r.reject(at+".rules.dns", "it cannot be combined with terminatingTLS or originatingTLS")
 	case plain.DNS != nil && (in.HTTP != nil || in.ServerNames != nil):
-		r.refuse(at, "want exactly one of rules.http, rules.dns and serverNames")
+		r.reject(at, "want exactly one of rules.http, rules.dns and serverNames")
 	case terminates || in.Issue:
 		// Unlike in Cilium, plaintext never leaves the node.
 		in.ServerNames, in.Encrypt = names, in.Encrypt || rule.Direction == policy.Egress
 	case in.HTTP != nil && in.ServerNames != nil:
-		r.refuse(at, "rules.http with serverNames requires terminatingTLS or, for egress, the annotation %s", policy.InspectAnnotation)
+		r.reject(at, "rules.http with serverNames requires terminatingTLS or, for egress, the annotation %s", policy.InspectAnnotation)
 	case in.Encrypt && in.HTTP == nil:
-		r.refuse(at+".originatingTLS", "it requires terminatingTLS or rules.http, which supply the name to verify")
+		r.reject(at+".originatingTLS", "it requires terminatingTLS or rules.http, which supply the name to verify")
 	case !in.Encrypt && !checks:
 		return []*policy.L7{l7}
 	case in.Encrypt:
@@ -91,21 +91,22 @@ func fqdnsOf(peers []policy.Peer) (names []policy.Pattern) {
 // checkIssuable also marks a rule that needs a CA for any name.
 func (r *ciliumReader) checkIssuable(at string, in *policy.Inspection) {
 	if r.issued = true; r.shared {
-		r.refuse(at, notShared)
+		r.reject(at, notShared)
 	}
 	for _, name := range in.ServerNames {
 		switch _, err := netip.ParseAddr(string(name)); {
 		case name == "" || name.Domain() != "":
 		case err == nil:
-			r.refuse(at, "certificates cannot be issued for %.80q: want a DNS name", name)
+			r.reject(at, "certificates cannot be issued for %.80q: want a DNS name", name)
 		case !r.issuesAll:
-			r.refuse(at, "certificates cannot be issued for %.80q: want a DNS name whose last two labels have no "+
+			r.reject(at, "certificates cannot be issued for %.80q: want a DNS name whose last two labels have no "+
 				"wildcard, or %s", name, inspectAllHint)
 		default:
 			in.AnyName = true
 		}
 	}
-	// Like an entry without names, "*" leaves out what others pass by serverNames.
+	// Like an entry without names, "*" excludes the names that other rules pass
+	// through with serverNames.
 	isAll := func(p policy.Pattern) bool { return p == "*" || p == "**" }
 	if r.issuesAll && (in.ServerNames == nil || slices.ContainsFunc(in.ServerNames, isAll)) {
 		in.ServerNames, in.AnyName = nil, true
@@ -124,11 +125,11 @@ func (r *ciliumReader) readInspectAnnotation(d *policy.Document) {
 	case "all":
 		// A node's CA is then valid for every name, which is not for a tenant to decide.
 		if r.issues = d.Kind == policy.KindCiliumClusterwide; !r.issues {
-			r.refuse(at, `"all" is only allowed on a %s: use "true" and list the names`, policy.KindCiliumClusterwide)
+			r.reject(at, `"all" is only allowed on a %s: use "true" and list the names`, policy.KindCiliumClusterwide)
 		}
 		r.issuesAll = r.issues
 	default:
-		r.refuse(at, `%.80q is neither "true", "all" nor "false"`, d.Inspect)
+		r.reject(at, `%.80q is neither "true", "all" nor "false"`, d.Inspect)
 	}
 }
 
@@ -159,7 +160,7 @@ func (r *ciliumReader) tlsContext(at string, purpose policy.Purpose, written *ci
 	use.TrustedCA, use.Certificate, use.PrivateKey = written.TrustedCA, written.Certificate, written.PrivateKey
 	for _, item := range []string{use.TrustedCA, use.Certificate, use.PrivateKey} {
 		if len(item) > 253 || strings.Trim(strings.ToLower(item), "abcdefghijklmnopqrstuvwxyz0123456789-_.") != "" {
-			r.refuse(at+"."+string(purpose), `%.80q is not the name of an item: want up to 253 letters, digits, "-", "_" and "."`, item)
+			r.reject(at+"."+string(purpose), `%.80q is not the name of an item: want up to 253 letters, digits, "-", "_" and "."`, item)
 		}
 	}
 	return use
@@ -169,13 +170,13 @@ func (r *ciliumReader) secret(at string, purpose policy.Purpose, s *ciliumSecret
 	use := policy.SecretUse{From: r.namespace, Purpose: purpose, Namespace: cmp.Or(s.Namespace, r.namespace), Name: s.Name}
 	switch {
 	case use.Name == "":
-		r.refuse(at+".name", "it is missing")
+		r.reject(at+".name", "it is missing")
 	case use.Namespace == "":
-		r.refuse(at+".namespace", "a cluster-wide policy must specify it")
+		r.reject(at+".namespace", "a cluster-wide policy must specify it")
 	case !isObjectName(use.Name) || !isObjectName(use.Namespace):
-		r.refuse(at, `want a name and a namespace of lower-case letters, digits, "-" and "."`)
+		r.reject(at, `want a name and a namespace of lower-case letters, digits, "-" and "."`)
 	case r.shared:
-		r.refuse(at, notShared)
+		r.reject(at, notShared)
 	}
 	return use
 }
@@ -193,19 +194,19 @@ func (r *ciliumReader) headerCheck(at string, h ciliumHeader) policy.HeaderCheck
 		c.Secret = r.secret(at+".secret", policy.ForHeader, h.Secret)
 	}
 	if !httpguts.ValidHeaderFieldName(c.Name) {
-		r.refuse(at+".name", "%.80q is not a header name", h.Name)
+		r.reject(at+".name", "%.80q is not a header name", h.Name)
 	}
 	if !httpguts.ValidHeaderFieldValue(c.Value) {
-		r.refuse(at+".value", "it has control characters")
+		r.reject(at+".value", "it has control characters")
 	}
 	switch c.Mismatch {
 	case "", policy.MismatchLog:
 	case policy.MismatchAdd, policy.MismatchDelete, policy.MismatchReplace:
 		if slices.Contains(reservedHeaders, c.Name) {
-			r.refuse(at+".mismatch", "the header %s cannot be changed", c.Name)
+			r.reject(at+".mismatch", "the header %s cannot be changed", c.Name)
 		}
 	default:
-		r.refuse(at+".mismatch", "%.80q must be LOG, ADD, DELETE or REPLACE", c.Mismatch)
+		r.reject(at+".mismatch", "%.80q must be LOG, ADD, DELETE or REPLACE", c.Mismatch)
 	}
 	return c
 }

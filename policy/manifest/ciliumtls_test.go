@@ -113,15 +113,15 @@ func (keys) ClientVerified(policy.SecretUse) bool { return false }
 
 func (keys) HeaderValue(c *policy.HeaderCheck) (string, bool) { return "s3", c.Secret.Name == "token" }
 
-// judge returns "denied", or "allowed" with the request's changes. Decide and the
+// evaluate returns "denied", or "allowed" with the request's changes. Decide and the
 // compiled set, as the proxy receives it, have to agree.
-func judge(t *testing.T, p *policy.Policy, said *policy.Said) string {
+func evaluate(t *testing.T, p *policy.Policy, content *policy.Said) string {
 	t.Helper()
 	policies := []*policy.Policy{p.Resolve("east", nil)}
 	c := policy.Connection{
 		From:     policy.End{Kind: policy.Pod, Cluster: "east", Labels: map[string]string{identity.NamespaceLabel: "shop"}},
 		To:       policy.End{Kind: policy.World, Address: netip.MustParseAddr("192.0.2.1"), Names: []string{"api.example"}},
-		Protocol: policy.TCP, Port: 443, Said: said,
+		Protocol: policy.TCP, Port: 443, Said: content,
 	}
 	compiled := policy.Compile(policies, &c.From, nil)
 	var peers []policy.ID
@@ -135,30 +135,32 @@ func judge(t *testing.T, p *policy.Policy, said *policy.Said) string {
 		t.Fatalf("cannot decode %s", text)
 	}
 	permit := set.Judge(policy.Egress, peers, policy.TCP, 443, false)
-	if verdict := policy.Decide(policies, policy.Egress, &c); verdict.Allowed != permit.Allows(said) {
+	if verdict := policy.Decide(policies, policy.Egress, &c); verdict.Allowed != permit.Allows(content) {
 		t.Errorf("the set differs from Decide: %s", verdict)
 	}
-	if !permit.Allows(said) {
+	if !permit.Allows(content) {
 		return "denied"
 	}
 	result := "allowed"
-	for _, m := range permit.Rewrite(said).Mismatches {
+	for _, m := range permit.Rewrite(content).Mismatches {
 		result += fmt.Sprintf(" %s %s=%s", m.Mismatch, m.Name, m.Value)
 	}
 	return result
 }
 
 func TestInspectionDecisions(t *testing.T) {
-	type said = policy.Said
-	plain := func(r string) said { return said{Request: request(strings.Fields(r)), Rewrites: true, Keys: keys{}} }
-	inside := func(name, r string) said {
-		s := said{ServerName: name, Stage: policy.Terminated, Rewrites: true, Keys: keys{}}
+	type content = policy.Said
+	plain := func(r string) content {
+		return content{Request: request(strings.Fields(r)), Rewrites: true, Keys: keys{}}
+	}
+	inside := func(name, r string) content {
+		s := content{ServerName: name, Stage: policy.Terminated, Rewrites: true, Keys: keys{}}
 		if r != "" {
 			s.Request = request(strings.Fields(r))
 		}
 		return s
 	}
-	untouched := func(name string) said { return said{ServerName: name} }
+	untouched := func(name string) content { return content{ServerName: name} }
 	header := func(fields string) string {
 		return toWorld("rules: {http: [{headerMatches: [{name: X-Key, " + fields + "}]}]}")
 	}
@@ -166,7 +168,7 @@ func TestInspectionDecisions(t *testing.T) {
 	named := "serverNames: [api.example], " + terminating + getOnly
 	for name, c := range map[string]struct {
 		annotation, spec string
-		said             said
+		content          content
 		want             string
 	}{
 		"allowed method":           {"", toWorld(named), inside("api.example", "GET API.example:443"), "allowed"},
@@ -189,7 +191,7 @@ func TestInspectionDecisions(t *testing.T) {
 		"annotation, plaintext":    {"true", toAPI(getOnly), plain("GET api.example"), "allowed"},
 		"originated for the FQDN":  {"", toAPI("originatingTLS: {secret: {name: ca}}, " + getOnly), plain("GET API.example:443"), "allowed"},
 		"originated elsewhere":     {"", toAPI("originatingTLS: {secret: {name: ca}}, " + getOnly), plain("GET www.example"), "denied"},
-		"no annotation":            {"", toAPI(getOnly), said{ServerName: "api.example", Stage: policy.Hello}, "denied"},
+		"no annotation":            {"", toAPI(getOnly), content{ServerName: "api.example", Stage: policy.Hello}, "denied"},
 		"no secret in plaintext":   {"true", toAPI("rules: {http: [{headerMatches: [{name: a, mismatch: ADD, " + token + "}]}]}"), plain("GET api.example"), "denied"},
 
 		"secret matches":          {"", header(token), plain("GET a x-key=s3"), "allowed"},
@@ -202,12 +204,12 @@ func TestInspectionDecisions(t *testing.T) {
 		"DELETE":                  {"", header("value: v, mismatch: DELETE"), plain("GET a x-key=w"), "allowed DELETE x-key=v"},
 		"DELETE without a value":  {"", header("mismatch: DELETE"), plain("GET a x-key=w"), "allowed"},
 		"REPLACE":                 {"", header(token + ", mismatch: REPLACE"), plain("GET a x-key=w"), "allowed REPLACE x-key=s3"},
-		"caller cannot rewrite":   {"", header("value: v, mismatch: ADD"), said{Request: request{"GET", "a"}}, "denied"},
-		"caller cannot originate": {"", toWorld("originatingTLS: {secret: {name: ca}}, " + getOnly), said{Request: request{"GET", "a"}}, "denied"},
+		"caller cannot rewrite":   {"", header("value: v, mismatch: ADD"), content{Request: request{"GET", "a"}}, "denied"},
+		"caller cannot originate": {"", toWorld("originatingTLS: {secret: {name: ca}}, " + getOnly), content{Request: request{"GET", "a"}}, "denied"},
 		"all matching rules edit": {"", toWorld("rules: {http: [{}, {headerMatches: [{name: a, value: v, mismatch: ADD}]}]}"), plain("GET a"), "allowed ADD a=v"},
 	} {
 		p, err := Parse(inspecting(t, c.annotation, c.spec))
-		if got := judge(t, p, &c.said); err != nil || got != c.want {
+		if got := evaluate(t, p, &c.content); err != nil || got != c.want {
 			t.Errorf("%s: got %s (%v), want %s", name, got, err, c.want)
 		}
 	}
@@ -243,8 +245,8 @@ func TestInspectingAllNames(t *testing.T) {
 			t.Fatalf("%q: error %v, warnings %q, rules %s", names, err, p.Warnings, describeRules(p))
 		}
 		got := strings.Join([]string{
-			judge(t, p, inside("GET")), judge(t, p, inside("PUT")),
-			judge(t, p, &policy.Said{ServerName: "shop.com"}), judge(t, p, &policy.Said{ServerName: "pinned.example"}),
+			evaluate(t, p, inside("GET")), evaluate(t, p, inside("PUT")),
+			evaluate(t, p, &policy.Said{ServerName: "shop.com"}), evaluate(t, p, &policy.Said{ServerName: "pinned.example"}),
 		}, " ")
 		if got != "allowed denied denied allowed" {
 			t.Errorf("%q: GET, PUT, uninspected TLS and an exempt name are %s", names, got)

@@ -73,11 +73,11 @@ func (r clusterPolicyReader) read(p *policy.Policy, body json.RawMessage) {
 	d := r.decodeSpec(body, &s)
 	tier, known := map[string]policy.Tier{"Admin": policy.Admin, "Baseline": policy.Baseline}[s.Tier]
 	if !known {
-		r.refuse("spec.tier", "%.80q is neither Admin nor Baseline", s.Tier)
+		r.reject("spec.tier", "%.80q is neither Admin nor Baseline", s.Tier)
 		tier = policy.Admin
 	}
 	if p.Tier, p.Priority = tier, min(max(s.Priority, 0), 1000); p.Priority != s.Priority {
-		r.refuse("spec.priority", "%d is not between 0 and 1000", s.Priority)
+		r.reject("spec.priority", "%d is not between 0 and 1000", s.Priority)
 	}
 	var pods clusterPods
 	r.decode("spec.subject", s.Subject, &pods)
@@ -120,7 +120,7 @@ func (r clusterPolicyReader) clusterPeer(at string, p clusterPeer, action string
 	case given(p.Nodes):
 		return []policy.Peer{{Of: &policy.Reference{Kind: policy.KindNode, Select: r.selector(at+".nodes", p.Nodes)}}}
 	case len(p.DomainNames) > 0 && action != "Accept":
-		r.refuse(at+".domainNames", "domain names are only supported with the Accept action")
+		r.reject(at+".domainNames", "domain names are only supported with the Accept action")
 	}
 	for _, block := range r.prefixes(at+".networks", p.Networks) {
 		peers = append(peers, policy.Peer{Block: block})
@@ -138,10 +138,10 @@ func (r clusterPolicyReader) clusterRule(rule *policy.Rule, written clusterRule)
 	action, known := map[string]policy.Action{"Accept": policy.Allow, "Deny": policy.Deny, "Pass": policy.Pass}[written.Action]
 	if rule.Action = action; !known {
 		rule.Action = policy.Deny
-		r.refuse(rule.Name+".action", "%.80q must be Accept, Deny or Pass", written.Action)
+		r.reject(rule.Name+".action", "%.80q must be Accept, Deny or Pass", written.Action)
 	}
 	if len(rule.Peers) == 0 {
-		r.refuse(rule.Name, "it has no peer")
+		r.reject(rule.Name, "it has no peer")
 	}
 	for i, p := range written.Protocols {
 		rule.Ports = append(rule.Ports, r.clusterProtocol(item(rule.Name+".protocols", i), p)...)
@@ -155,7 +155,7 @@ func (r clusterPolicyReader) clusterRule(rule *policy.Rule, written clusterRule)
 func (r clusterPolicyReader) clusterProtocol(at string, p clusterProtocol) (ports []policy.Port) {
 	r.one(at, "tcp, udp, sctp and destinationNamedPort", p.TCP != nil, p.UDP != nil, p.SCTP != nil, p.Named != "")
 	for i, of := range []*clusterPort{p.TCP, p.UDP, p.SCTP} {
-		f := portField{Protocol: withPorts[i], Port: p.Named}
+		f := portField{Protocol: portProtocols[i], Port: p.Named}
 		switch {
 		case p.Named != "":
 		case of == nil:

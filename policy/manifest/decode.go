@@ -24,16 +24,16 @@ var unsupported = map[string]string{
 
 // decode reads as much of text as it can, and rejects unknown fields and values
 // of the wrong type.
-func (r *reader) decode(at string, text json.RawMessage, into any) damage {
+func (r *reader) decode(at string, text json.RawMessage, into any) severity {
 	if len(text) == 0 {
-		r.refuse(at, "it is missing")
+		r.reject(at, "it is missing")
 		return invalid
 	}
 	unknown, err := strictjson.UnmarshalStrict(text, into, strictjson.DisallowUnknownFields)
 	if err == nil && len(unknown) == 0 {
 		return intact
 	}
-	if corrected := r.respell(at, text, reflect.TypeOf(into).Elem()); corrected != nil {
+	if corrected := r.correctTypos(at, text, reflect.TypeOf(into).Elem()); corrected != nil {
 		return max(invalid, r.decode(at, corrected, into))
 	}
 	if err != nil {
@@ -42,13 +42,13 @@ func (r *reader) decode(at string, text json.RawMessage, into any) damage {
 	for _, err := range unknown {
 		path := err.(strictjson.FieldError).FieldPath()
 		why := unsupported[path[strings.LastIndexByte(path, '.')+1:]]
-		r.refuse(child(at, path), "%s", cmp.Or(why, "there is no such field"))
+		r.reject(child(at, path), "%s", cmp.Or(why, "there is no such field"))
 	}
 	return unreadable
 }
 
 // decodeSpec decodes the spec of a body that has no other field.
-func (r *reader) decodeSpec(body json.RawMessage, into any) damage {
+func (r *reader) decodeSpec(body json.RawMessage, into any) severity {
 	var o struct {
 		Spec json.RawMessage `json:"spec"`
 	}
@@ -65,7 +65,7 @@ func child(at, field string) string { return strings.Trim(at+"."+field, ".") }
 func (r *reader) wrongType(at string, err error) {
 	var mismatch *json.UnmarshalTypeError
 	if !errors.As(err, &mismatch) {
-		r.refuse(at, "%v", err)
+		r.reject(at, "%v", err)
 		return
 	}
 	embedded := []string{"ciliumRule", "ciliumFrom", "ciliumTo", "clusterRule", "clusterPods", "portField"}
@@ -81,13 +81,13 @@ func (r *reader) wrongType(at string, err error) {
 		reflect.Slice:  "a list",
 	}[mismatch.Type.Kind()]
 	got := map[string]string{"array": "list", "object": "map", "bool": "boolean"}[mismatch.Value]
-	r.refuse(at, "want %s, not a %.80s", cmp.Or(want, "a map"), cmp.Or(got, mismatch.Value))
+	r.reject(at, "want %s, not a %.80s", cmp.Or(want, "a map"), cmp.Or(got, mismatch.Value))
 }
 
-// respell rejects the keys that are one typo away from exactly one field of t,
+// correctTypos rejects the keys that are one typo away from exactly one field of t,
 // and returns the object with those corrected, or nil if there are none. This
 // lets "matchLabel" close the intended pods instead of the whole namespace.
-func (r *reader) respell(at string, text json.RawMessage, t reflect.Type) (corrected json.RawMessage) {
+func (r *reader) correctTypos(at string, text json.RawMessage, t reflect.Type) (corrected json.RawMessage) {
 	var object map[string]json.RawMessage
 	if t.Kind() != reflect.Struct || json.Unmarshal(text, &object) != nil {
 		return nil
@@ -103,7 +103,7 @@ func (r *reader) respell(at string, text json.RawMessage, t reflect.Type) (corre
 		if len(similar) != 1 || object[similar[0]] != nil {
 			continue
 		}
-		r.refuse(child(at, key), "there is no such field (did you mean %s?)", similar[0])
+		r.reject(child(at, key), "there is no such field (did you mean %s?)", similar[0])
 		object[similar[0]] = object[key]
 		delete(object, key)
 		corrected, _ = json.Marshal(object) // Its values were valid JSON.

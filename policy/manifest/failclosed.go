@@ -6,11 +6,11 @@ import (
 	"causeway/policy"
 )
 
-// damage is how much of an object's meaning its errors leave in doubt.
-type damage int
+// severity classifies errors by how uncertain they leave an object's meaning.
+type severity int
 
 const (
-	intact damage = iota
+	intact severity = iota
 	// invalid: there are errors, but no rule can have been missed.
 	invalid
 	// unreadable: a part was skipped, and it may have contained any rule.
@@ -18,7 +18,7 @@ const (
 )
 
 // since returns invalid if errors were added after the first n.
-func (r *reader) since(n int) damage {
+func (r *reader) since(n int) severity {
 	if len(r.refused) > n {
 		return invalid
 	}
@@ -28,7 +28,7 @@ func (r *reader) since(n int) damage {
 // failClosed makes a spec with errors outside of its rules at least as strict
 // as its author can have intended. Its subject may be wider than intended, so
 // it must not allow anything.
-func failClosed(at string, spec policy.Spec, d damage) policy.Spec {
+func failClosed(at string, spec policy.Spec, d severity) policy.Spec {
 	if d == intact {
 		return spec
 	}
@@ -47,5 +47,5 @@ func failClosed(at string, spec policy.Spec, d damage) policy.Spec {
 }
 
 func denyAll(name string, d policy.Direction) policy.Rule {
-	return policy.Rule{Name: name, Direction: d, Action: policy.Deny, Peers: anybody}
+	return policy.Rule{Name: name, Direction: d, Action: policy.Deny, Peers: anyPeer}
 }

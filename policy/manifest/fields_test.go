@@ -98,7 +98,7 @@ func TestCiliumRuleFields(t *testing.T) {
 	} {
 		wantRules(t, cnp, all+"description: a, labels: [{key: b}], log: {value: c}, egress: [{"+field+"}]", "allow egress "+want)
 	}
-	for _, name := range withoutPorts {
+	for _, name := range portlessProtocols {
 		wantRules(t, cnp, all+"egress: [{toPorts: [{ports: [{port: '0', protocol: "+name+"}, {port: '80', protocol: TCP}]}]}]", "allow egress anybody 0-65535/"+name+" 80/TCP")
 	}
 	wantRules(t, cnp, all+"egress: [{icmps: [{}]}, {toEntities: [all], toPorts: [{}]}]", "")

@@ -34,7 +34,7 @@ var Types = []Type{
 	{policy.KindNamespace, "", "namespaces", []string{"v1"}, false},
 }
 
-// object is what all kinds have.
+// object holds the fields common to all kinds.
 type object struct {
 	APIVersion string
 	Kind       string
@@ -120,11 +120,11 @@ func ParseIn(cluster string, d *policy.Document) (*policy.Policy, error) {
 	cilium.readInspectAnnotation(d) // for every kind, to warn where it has no effect
 	p := &policy.Policy{Ref: d.Ref, Tier: policy.Network, Audit: d.Audit == "true"}
 	if d.Audit != "" && d.Audit != "true" && d.Audit != "false" {
-		r.refuse("annotation "+policy.AuditAnnotation, `%.80q is neither "true" nor "false"`, d.Audit)
+		r.reject("annotation "+policy.AuditAnnotation, `%.80q is neither "true" nor "false"`, d.Audit)
 	}
 	for name := range strings.SplitSeq(strings.ReplaceAll(d.Share, " ", ""), ",") {
 		if d.Share != "" && name != "*" && lb.CheckName("cluster", name) != nil {
-			r.refuse("annotation "+policy.ShareAnnotation, `%.80q is not a cluster name: want comma-separated names, or "*"`, name)
+			r.reject("annotation "+policy.ShareAnnotation, `%.80q is not a cluster name: want comma-separated names, or "*"`, name)
 		}
 	}
 	switch d.Kind {
@@ -135,7 +135,7 @@ func ParseIn(cluster string, d *policy.Document) (*policy.Policy, error) {
 	case policy.KindCilium, policy.KindCiliumClusterwide:
 		cilium.read(p, d.Body)
 	default:
-		r.refuse("kind", "%.80q is not known to this version", d.Kind)
+		r.reject("kind", "%.80q is not known to this version", d.Kind)
 	}
 	cilium.checkInspections(p)
 	cilium.addGatewayRules(p, d.Gateways)
@@ -160,7 +160,7 @@ func (r *reader) warn(field, format string, args ...any) {
 	}
 }
 
-func (r *reader) refuse(field, format string, args ...any) {
+func (r *reader) reject(field, format string, args ...any) {
 	r.refused = append(r.refused, field+": "+fmt.Sprintf(format, args...))
 }
 
@@ -174,8 +174,8 @@ func (r *reader) err() error {
 	return errors.New(strings.Join(r.refused, "; "))
 }
 
-// rules reads a list of rules, each by itself. read is given one with its name and
-// direction, in which it sets the action, and returns what it stands for.
+// rules parses each rule of a list independently. read receives a rule with its
+// name and direction, sets the action, and returns the resulting rules.
 func rules[T any](r *reader, at string, d policy.Direction, list []json.RawMessage, read func(*policy.Rule, *T) []policy.Rule) (all []policy.Rule) {
 	for i, text := range list {
 		before, rule := len(r.refused), policy.Rule{Name: item(at, i), Direction: d}
@@ -191,6 +191,6 @@ func rules[T any](r *reader, at string, d policy.Direction, list []json.RawMessa
 	return all
 }
 
-var anybody = []policy.Peer{{Any: true}}
+var anyPeer = []policy.Peer{{Any: true}}
 
 func item(list string, i int) string { return fmt.Sprintf("%s[%d]", list, i) }

@@ -17,7 +17,8 @@ const (
 	admin, all  = "tier: Admin, subject: {namespaces: {}}, ", "endpointSelector: {}, "
 )
 
-// cases say whom a pod of east/shop reaches at 80/TCP, and which field is refused.
+// cases list the peers that a pod in east/shop reaches on 80/TCP, and the rejected
+// field.
 var cases = []struct{ kind, spec, reaches, refused string }{
 	{np, "ingress: []", "near other far world host", ""},
 	{np, "policyTypes: [Egress]", "", ""},
@@ -85,7 +86,7 @@ func reached(kind string, body []byte) (string, error) {
 	return strings.Join(names, " "), err
 }
 
-func TestWhatPoliciesMean(t *testing.T) {
+func TestPolicySemantics(t *testing.T) {
 	for _, c := range cases {
 		got, err := reached(c.kind, body(t, c.spec))
 		if got != c.reaches || (err == nil) != (c.refused == "") || err != nil && !strings.Contains(err.Error(), c.refused+":") {
@@ -94,7 +95,7 @@ func TestWhatPoliciesMean(t *testing.T) {
 	}
 }
 
-// What another cluster shares may be anything. All nodes have to make the same of it.
+// A shared policy is untrusted input, and all nodes must parse it identically.
 func FuzzParse(f *testing.F) {
 	for _, c := range cases {
 		f.Add(c.kind, body(f, c.spec))

@@ -39,7 +39,7 @@ func (r networkPolicyReader) read(p *policy.Policy, body json.RawMessage) {
 	}
 	before := len(r.refused)
 	d := r.decodeSpec(body, &s)
-	spec := policy.Spec{Subject: r.here(r.selector("spec.podSelector", s.PodSelector))}
+	spec := policy.Spec{Subject: r.inOwnNamespace(r.selector("spec.podSelector", s.PodSelector))}
 	if len(s.PolicyTypes) == 0 {
 		spec.Isolates[policy.Ingress], spec.Isolates[policy.Egress] = true, len(s.Egress) > 0
 	}
@@ -50,7 +50,7 @@ func (r networkPolicyReader) read(p *policy.Policy, body json.RawMessage) {
 		case "Egress":
 			spec.Isolates[policy.Egress] = true
 		default:
-			r.refuse(item("spec.policyTypes", i), "%.80q is neither Ingress nor Egress", t)
+			r.reject(item("spec.policyTypes", i), "%.80q is neither Ingress nor Egress", t)
 			d = unreadable
 		}
 	}
@@ -75,7 +75,7 @@ func (r networkPolicyReader) networkRule(
 	rule policy.Rule, field string, peers []networkPeer, ports []portField,
 ) []policy.Rule {
 	if len(peers) == 0 {
-		rule.Peers = anybody
+		rule.Peers = anyPeer
 	}
 	for i, peer := range peers {
 		rule.Peers = append(rule.Peers, r.networkPeer(item(rule.Name+field, i), peer))
@@ -94,7 +94,7 @@ func (r networkPolicyReader) networkPeer(at string, p networkPeer) policy.Peer {
 	}
 	pods := r.selector(at+".podSelector", p.PodSelector)
 	if !given(p.NamespaceSelector) {
-		return policy.Peer{Kind: policy.Pod, Pods: r.here(pods)}
+		return policy.Peer{Kind: policy.Pod, Pods: r.inOwnNamespace(pods)}
 	}
 	return podsOrGateway(pods.And(r.namespaces(at+".namespaceSelector", p.NamespaceSelector)...))
 }

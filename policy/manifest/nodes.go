@@ -6,36 +6,36 @@ import (
 	"causeway/policy"
 )
 
-// nodes returns a spec that is about nodes, without its rules.
+// nodes returns a spec that selects nodes, without its rules.
 func (r *ciliumReader) nodes(at string, s ciliumSpec) policy.Spec {
 	switch {
 	case r.namespace != "":
-		r.refuse(at+".nodeSelector", "it is only supported in a CiliumClusterwideNetworkPolicy")
+		r.reject(at+".nodeSelector", "it is only supported in a CiliumClusterwideNetworkPolicy")
 	case given(s.EndpointSelector):
-		r.refuse(at+".nodeSelector", "it cannot be combined with endpointSelector; give each a spec of its own")
+		r.reject(at+".nodeSelector", "it cannot be combined with endpointSelector; give each a spec of its own")
 	default:
 		// A wider selector could lock the administrator out of all nodes, and so
 		// out of the API server at which the policy has to be corrected.
 		if nodes, d := r.checkedSelector(at+".nodeSelector", s.NodeSelector); d != unreadable {
 			return policy.Spec{Nodes: &policy.Reference{Kind: policy.KindNode, Select: r.withoutSources(at+".nodeSelector", nodes)}}
 		}
-		r.refuse(at, "it is not enforced on any node")
+		r.reject(at, "it is not enforced on any node")
 	}
-	return policy.Spec{Subject: nobody()}
+	return policy.Spec{Subject: matchNone()}
 }
 
-// ofNode refuses what takes the proxy, or two pods.
-func (r *ciliumReader) ofNode(rules []policy.Rule) {
+// checkNodeRule rejects features that need the proxy, or a pod at both ends.
+func (r *ciliumReader) checkNodeRule(rules []policy.Rule) {
 	const why = "node rules can only match peers and ports"
 	for _, rule := range rules {
 		if rule.L7 != nil {
-			r.refuse(rule.Name+".toPorts", "rules and serverNames are for pods; "+why)
+			r.reject(rule.Name+".toPorts", "rules and serverNames are for pods; "+why)
 		}
 		if rule.Authenticated {
-			r.refuse(rule.Name+".authentication", why)
+			r.reject(rule.Name+".authentication", why)
 		}
 		if slices.ContainsFunc(rule.Peers, func(p policy.Peer) bool { return p.Name != "" }) {
-			r.refuse(rule.Name+".toFQDNs", why)
+			r.reject(rule.Name+".toFQDNs", why)
 		}
 	}
 }
@@ -54,9 +54,9 @@ func Lifelines(cluster string, mesh, stores []uint16) *policy.Policy {
 	return &policy.Policy{Ref: policy.Ref{Cluster: cluster, Kind: "Causeway's", Name: "lifelines"}, Tier: policy.Admin, Specs: []policy.Spec{{Nodes: &policy.Reference{Kind: policy.KindNode}, Rules: []policy.Rule{
 		{Name: "rule mesh", Direction: policy.Ingress, Peers: nodes, Ports: between},
 		{Name: "rule mesh", Direction: policy.Egress, Peers: nodes, Ports: between},
-		{Name: "rule etcd", Direction: policy.Egress, Peers: anybody, Ports: store},
+		{Name: "rule etcd", Direction: policy.Egress, Peers: anyPeer, Ports: store},
 		{Name: "rule kube-apiserver", Direction: policy.Egress, Peers: []policy.Peer{{Of: APIServer}}, Ports: ports(policy.TCP, 443, 6443)},
-		{Name: "rule DHCP", Direction: policy.Ingress, Peers: anybody, Ports: ports(policy.UDP, 68, 546)},
-		{Name: "rule DHCP", Direction: policy.Egress, Peers: anybody, Ports: ports(policy.UDP, 67, 547)},
+		{Name: "rule DHCP", Direction: policy.Ingress, Peers: anyPeer, Ports: ports(policy.UDP, 68, 546)},
+		{Name: "rule DHCP", Direction: policy.Egress, Peers: anyPeer, Ports: ports(policy.UDP, 67, 547)},
 	}}}}
 }

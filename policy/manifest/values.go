@@ -13,8 +13,8 @@ import (
 	"causeway/policy"
 )
 
-// labelSelector is read by itself, so that a subject with a fault is told from one that
-// selects all.
+// labelSelector is decoded separately, to distinguish an invalid selector from one
+// that selects everything.
 type labelSelector = json.RawMessage
 
 func given(s labelSelector) bool { return len(s) > 0 && string(s) != "null" }
@@ -27,7 +27,7 @@ func (r *reader) selector(at string, text labelSelector) policy.Selector {
 }
 
 // checkedSelector is like selector, and returns unreadable if it left something out.
-func (r *reader) checkedSelector(at string, text labelSelector) (s policy.Selector, d damage) {
+func (r *reader) checkedSelector(at string, text labelSelector) (s policy.Selector, d severity) {
 	if !given(text) {
 		return nil, intact
 	}
@@ -64,14 +64,14 @@ func (r *reader) requirement(at string, text json.RawMessage) (q policy.Requirem
 	}
 	withValues, known := map[string]bool{"In": true, "NotIn": true, "Exists": false, "DoesNotExist": false}[e.Operator]
 	if e.Key == "" || !known || withValues != (len(e.Values) > 0) {
-		r.refuse(at, "want a key, and In or NotIn with values, or Exists or DoesNotExist without")
+		r.reject(at, "want a key, and In or NotIn with values, or Exists or DoesNotExist without")
 		return q, false
 	}
 	return policy.Requirement{Key: e.Key, Values: e.Values, Not: strings.Contains(e.Operator, "Not")}, true
 }
 
-// nobody is a selector that no pod matches.
-func nobody() policy.Selector { return policy.Selector{{Key: policy.ClusterLabel, Not: true}} }
+// matchNone is a selector that no pod matches.
+func matchNone() policy.Selector { return policy.Selector{{Key: policy.ClusterLabel, Not: true}} }
 
 // namespaces selects the pods of namespaces.
 func (r *reader) namespaces(at string, text labelSelector) policy.Selector {
@@ -84,8 +84,8 @@ func (r *reader) namespaces(at string, text labelSelector) policy.Selector {
 	return s
 }
 
-// here narrows a selector to the policy's namespace, if it has one.
-func (r *reader) here(s policy.Selector) policy.Selector {
+// inOwnNamespace narrows a selector to the policy's namespace, if it has one.
+func (r *reader) inOwnNamespace(s policy.Selector) policy.Selector {
 	if r.namespace == "" {
 		return s
 	}
@@ -98,7 +98,7 @@ func (r *reader) prefix(at, text string) netip.Prefix {
 		p, err = netip.PrefixFrom(a, a.BitLen()), nil
 	}
 	if err != nil || p.Addr().Is4In6() {
-		r.refuse(at, "%.80q is not a CIDR like 192.0.2.0/24 or 2001:db8::/32", text)
+		r.reject(at, "%.80q is not a CIDR like 192.0.2.0/24 or 2001:db8::/32", text)
 		return netip.Prefix{}
 	}
 	return p.Masked()
@@ -116,7 +116,7 @@ func (r *reader) prefixes(at string, texts []string) (all []netip.Prefix) {
 func (r *reader) pattern(at, text string) policy.Pattern {
 	p, err := policy.ParsePattern(text)
 	if err != nil {
-		r.refuse(at, "%v", err)
+		r.reject(at, "%v", err)
 	}
 	return p
 }
@@ -138,39 +138,39 @@ type portField struct {
 	EndPort  int          `json:"endPort"`
 }
 
-// withPorts are the protocols that have some.
-var withPorts = []string{"TCP", "UDP", "SCTP"}
+// portProtocols are the protocols that have ports.
+var portProtocols = []string{"TCP", "UDP", "SCTP"}
 
 func (r *reader) port(at string, f portField) policy.Port {
 	p := policy.Port{Protocol: policy.Protocols[f.Protocol]}
 	if p.Protocol != policy.TCP && p.Protocol != policy.UDP && p.Protocol != policy.SCTP {
-		r.refuse(at+".protocol", "%.80q must be TCP, UDP or SCTP", f.Protocol)
+		r.reject(at+".protocol", "%.80q must be TCP, UDP or SCTP", f.Protocol)
 	}
 	first, err := strconv.Atoi(string(f.Port))
 	switch {
 	case err != nil && f.EndPort != 0:
-		r.refuse(at+".endPort", "it requires a numeric port")
+		r.reject(at+".endPort", "it requires a numeric port")
 	case f.Port == "":
 		p.Last = math.MaxUint16
 	case err != nil:
 		p.Name = strings.ToLower(string(f.Port))
 		if len(p.Name) > 15 || strings.Trim(p.Name, "abcdefghijklmnopqrstuvwxyz0123456789-") != "" || strings.Trim(p.Name, "0123456789-") == "" {
-			r.refuse(at+".port", "%.80q is neither a number nor a port name; use endPort for a range", f.Port)
+			r.reject(at+".port", "%.80q is neither a number nor a port name; use endPort for a range", f.Port)
 		}
 	case first < 1 || first > math.MaxUint16:
-		r.refuse(at+".port", "%d is not between 1 and 65535", first)
+		r.reject(at+".port", "%d is not between 1 and 65535", first)
 	case f.EndPort != 0 && (f.EndPort < first || f.EndPort > math.MaxUint16):
-		r.refuse(at+".endPort", "%d is not between %d and 65535", f.EndPort, first)
+		r.reject(at+".endPort", "%d is not between %d and 65535", f.EndPort, first)
 	default:
 		p.First, p.Last = uint16(first), uint16(max(first, f.EndPort))
 	}
 	return p
 }
 
-// one refuses unless exactly one of some fields is set.
+// one requires exactly one of the fields to be set.
 func (r *reader) one(at, fields string, set ...bool) {
 	if count(set...) != 1 {
-		r.refuse(at, "want exactly one of %s", fields)
+		r.reject(at, "want exactly one of %s", fields)
 	}
 }
 
