@@ -157,6 +157,7 @@ func TestConnectThroughAHub(t *testing.T) {
 // Each link has an RTT of 250 ms, and north's has no UDP.
 func TestDistantHubWithoutIsolation(t *testing.T) {
 	testenv.Release(t, testenv.Distance)
+	parallel(t)
 	clusters := []string{"east", "west", "north"}
 	m := behindNAT(t, westDialsEast(testbed.Options{
 		Clusters: clusters, Distance: testbed.Distance{RTT: 250 * time.Millisecond},

@@ -25,6 +25,13 @@ var (
 	measurePromises = holdPromises || os.Getenv("CAUSEWAY_PROMISES") == "report"
 )
 
+// parallel is t.Parallel, except in a run that measures targets.
+func parallel(t *testing.T) {
+	if !measurePromises {
+		t.Parallel()
+	}
+}
+
 // logTarget logs a figure and its target, on a line that the runner collects.
 func logTarget(t *testing.T, what, claimed, measured string, kept bool) {
 	t.Helper()

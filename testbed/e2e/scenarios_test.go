@@ -34,6 +34,7 @@ func TestNodeFailover(t *testing.T) {
 // What dies is noticed as soon between clusters that have one range.
 func TestScenariosWithSameRanges(t *testing.T) {
 	testenv.Release(t, testenv.Scenarios)
+	parallel(t)
 	files := slices.DeleteFunc(scenarioFiles(t), func(s *testbed.Scenario) bool {
 		return !slices.Contains([]string{"node-kill.txt", "cluster-kill.txt", "agent-kill.txt", "kvstore-kill.txt", "partition-two-way.txt"}, s.Name)
 	})
@@ -47,6 +48,7 @@ func TestScenariosWithSameRanges(t *testing.T) {
 func TestScenariosOverTransit(t *testing.T) {
 	testenv.Release(t, testenv.Scenarios)
 	testenv.Tools(t, "nft", "haproxy")
+	parallel(t)
 	files := slices.DeleteFunc(scenarioFiles(t), func(s *testbed.Scenario) bool {
 		return !slices.Contains([]string{"node-kill.txt", "cluster-kill.txt", "agent-kill.txt"}, s.Name)
 	})
@@ -61,8 +63,10 @@ func runScenarios(t *testing.T, files []*testbed.Scenario) {
 	if len(files) == 0 {
 		t.Fatal("no scenario is selected")
 	}
-	if err := takeKubernetesDown(); err != nil {
-		t.Fatal(err)
+	if measurePromises {
+		if err := takeKubernetesDown(); err != nil {
+			t.Fatal(err)
+		}
 	}
 	program, err := realBinary()
 	if err != nil {

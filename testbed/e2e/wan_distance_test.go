@@ -18,9 +18,14 @@ import (
 // geostationary link, on the direct path and over transit.
 func eachDistance(t *testing.T, test func(t *testing.T, d testbed.Distance, transit bool)) {
 	testenv.Tools(t, "nft", "haproxy")
+	parallel(t)
 	for _, rtt := range []time.Duration{80 * time.Millisecond, 250 * time.Millisecond, 600 * time.Millisecond} {
-		t.Run(fmt.Sprint(rtt, "-direct"), func(t *testing.T) { test(t, testbed.Distance{RTT: rtt}, false) })
-		t.Run(fmt.Sprint(rtt, "-transit"), func(t *testing.T) { test(t, testbed.Distance{RTT: rtt}, true) })
+		for _, path := range []string{"direct", "transit"} {
+			t.Run(fmt.Sprint(rtt, "-", path), func(t *testing.T) {
+				parallel(t)
+				test(t, testbed.Distance{RTT: rtt}, path == "transit")
+			})
+		}
 	}
 }
 
@@ -37,7 +42,6 @@ func distantOptions(d testbed.Distance, transit bool) testbed.Options {
 func TestConnectivityAtADistance(t *testing.T) {
 	testenv.Release(t, testenv.Distance)
 	eachDistance(t, func(t *testing.T, d testbed.Distance, transit bool) {
-		t.Parallel()
 		b := newOutageBed(&mesh{T: t, bed: mustUp(t, distantOptions(d, transit))})
 		for _, client := range b.nodes {
 			b.holdIdle(client, b.nodes...)
@@ -68,12 +72,13 @@ func TestScenariosAtADistance(t *testing.T) {
 	})
 }
 
+// The test calls t.Parallel only once its traffic flows, so that its ten minutes
+// pass while other tests run.
 func TestNoFalseVerdictUnderLoss(t *testing.T) {
 	testenv.Release(t, testenv.Distance)
 	testenv.Tools(t, "nft", "haproxy")
 	for name, transit := range map[string]bool{"direct": false, "transit": true} {
 		t.Run(name, func(t *testing.T) {
-			t.Parallel()
 			o := distantOptions(testbed.Distance{RTT: 250 * time.Millisecond, Loss: 2}, transit)
 			b := newOutageBed(&mesh{T: t, bed: mustUp(t, o)}, "east/node1", "west/node2")
 			idle := slices.Collect(maps.Values(b.holdIdle("east/node1", b.nodes...)))
@@ -82,7 +87,9 @@ func TestNoFalseVerdictUnderLoss(t *testing.T) {
 			}
 			began, verdicts := time.Now(), b.ownVerdicts()
 			b.sendTraffic(time.Second)
-			b.wantOpen("under loss", 10*time.Minute, idle)
+			end := time.Now().Add(10 * time.Minute)
+			t.Parallel()
+			b.wantOpen("under loss", max(time.Until(end), 0), idle)
 			if n := b.ownVerdicts() - verdicts; n > 0 {
 				t.Errorf("probes found nodes unreachable %d times", n)
 			}
@@ -96,6 +103,7 @@ func TestNoFalseVerdictUnderLoss(t *testing.T) {
 			t.Logf("%d connections; status at the end:\n%s", len(b.clients["east/node1"].since(began)), b.statuses())
 		})
 	}
+	t.Parallel()
 }
 
 // ownVerdicts counts how often the agents have logged unreachable nodes.

@@ -32,6 +32,7 @@ func newGatewayBed(t *testing.T, o testbed.Options) (b announceBed, vip netip.Ad
 
 func TestFirstGatewayWorksAtOnce(t *testing.T) {
 	testenv.Release(t, testenv.Distance)
+	parallel(t)
 	b, vip := newGatewayBed(t, testbed.Options{Clusters: []string{"east"}, Nodes: 1})
 	applied := time.Now()
 	b.eventually("the Gateway responds", func() string {
@@ -49,6 +50,7 @@ func TestFirstGatewayWorksAtOnce(t *testing.T) {
 
 func TestRebootedNodeTakesNoAddressThatItCannotServe(t *testing.T) {
 	testenv.Release(t, testenv.Distance)
+	parallel(t)
 	b, vip := newGatewayBed(t, testbed.Options{Nodes: 2})
 	b.awaitStatus(b.world, vip, "/ping", http.StatusFound)
 	owner := b.announcer(vip, b.nodesOf("east")...)

@@ -32,6 +32,7 @@ func TestNodeFailsOverOnItsOwn(t *testing.T) {
 func TestPartialPartitionInEachMode(t *testing.T) {
 	testenv.Release(t, testenv.Distance)
 	testenv.Tools(t, "nft")
+	parallel(t)
 	const client, between = "east/node1", identity.EncryptInterCluster
 	for name, o := range map[string]testbed.Options{
 		"chained":           {Network: testbed.NetworkAzureOverlay, Encryption: between},
@@ -41,6 +42,7 @@ func TestPartialPartitionInEachMode(t *testing.T) {
 		"800ms":             {Distance: testbed.Distance{RTT: 800 * time.Millisecond}},
 	} {
 		t.Run(name, func(t *testing.T) {
+			parallel(t)
 			b := newOutageBed(&mesh{T: t, bed: mustUp(t, o)}, client)
 			b.rtt = o.Distance.RTT
 			idle := b.holdIdle(client, "west/node1", "west/node2")
@@ -80,6 +82,7 @@ func (b *outageBed) wantFailover(client, lost string, all []testbed.Partition, d
 
 func TestPartialPartitions(t *testing.T) {
 	testenv.Release(t, testenv.Distance)
+	parallel(t)
 	b := newOutageBed(&mesh{T: t, bed: mustUp(t, testbed.Options{Nodes: 4})}, "east/node1", "east/node2",
 		"east/node3", "east/node4")
 	speakers, other := b.speakers("east")

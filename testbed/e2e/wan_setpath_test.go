@@ -72,6 +72,7 @@ func (m *mesh) keepBoth(stall time.Duration, east, west *testbed.PodStatus) (end
 // The CA holders change the transport. The clusters have the same node IPs.
 func TestSetTransitTransport(t *testing.T) {
 	testenv.Release(t, testenv.Distance)
+	parallel(t)
 	m := behindNAT(t, westDialsEast(testbed.Options{NodeCredentials: true}))
 	east, west := m.server("east", "node1", "shop"), m.server("west", "node1", "shop")
 	m.mustJoin("east", "west")
@@ -100,6 +101,7 @@ func TestSetTransitTransport(t *testing.T) {
 func TestSetPath(t *testing.T) {
 	testenv.Release(t, testenv.Distance)
 	testenv.Tools(t, "nft", "haproxy")
+	parallel(t)
 	m := sameRanges(t, testbed.Options{
 		SharedNetwork: []string{"east", "west"},
 		NATOf:         map[string]testbed.NAT{"east": testbed.NATLoadBalancer, "west": testbed.NATOneToOne},

@@ -25,8 +25,10 @@ func distantPair(t *testing.T, transit bool, d testbed.Distance) *mesh {
 // At the distance of a geostationary link, connect and the commands that follow it work.
 func TestConnectAt600ms(t *testing.T) {
 	testenv.Release(t, testenv.Distance)
+	parallel(t)
 	for _, path := range []string{"direct", "transit"} {
 		t.Run(path, func(t *testing.T) {
+			parallel(t)
 			m := distantPair(t, path == "transit", testbed.Distance{RTT: 600 * time.Millisecond})
 			m.mustJoin("east", "west", "path: "+path, "in sync")
 			m.wantConnected("east", "west")
@@ -47,12 +49,14 @@ func TestConnectAt600ms(t *testing.T) {
 // An agent that restarts behind a slow or lossy link syncs a peer with many Services.
 func TestFirstSyncOverASlowLink(t *testing.T) {
 	testenv.Release(t, testenv.Distance)
+	parallel(t)
 	const services = 1200
 	for path, distance := range map[string]testbed.Distance{
 		"transit": {RTT: 250 * time.Millisecond, Loss: 2},
 		"direct":  {RTT: 30 * time.Millisecond, Rate: 256_000},
 	} {
 		t.Run(path, func(t *testing.T) {
+			parallel(t)
 			m := distantPair(t, path == "transit", testbed.Distance{RTT: time.Millisecond})
 			m.mustJoin("east", "west", "path: "+path)
 			m.exportServices("west", services)

@@ -100,6 +100,7 @@ func (r *relayed) wantTransport(transport string, length time.Duration) {
 
 func TestTransitAvoidsLossyUDP(t *testing.T) {
 	testenv.Release(t, testenv.Distance)
+	parallel(t)
 	r := newRelayed(t, testbed.Options{Distance: testbed.Distance{RTT: transitRTT}})
 	r.waitRedundant(transit.UDP)
 	r.echo(r.west, r.east, newMarker())
@@ -118,6 +119,7 @@ func TestTransitAvoidsLossyUDP(t *testing.T) {
 
 func TestTransitAvoidsPolicedUDP(t *testing.T) {
 	testenv.Release(t, testenv.Distance)
+	parallel(t)
 	r := newRelayed(t, testbed.Options{Distance: testbed.Distance{RTT: transitRTT, Rate: 50 * testbed.Mbit}})
 	r.waitRedundant(transit.UDP)
 	load := r.startDownloads(r.west, r.east, 4)
@@ -166,6 +168,7 @@ func (m *mesh) clusterState(name string) testbed.ClusterState {
 // the load balancer terminates TCP and so does the congestion control.
 func TestTransitSpeedWithLoss(t *testing.T) {
 	testenv.Release(t, testenv.Distance)
+	parallel(t)
 	r := newRelayed(t, testbed.Options{Distance: testbed.Distance{RTT: transitRTT, Rate: 50 * testbed.Mbit}})
 	r.setDistance(testbed.Distance{Loss: 1, Rate: 50 * testbed.Mbit})
 	measure := func(transport string, from, to *testbed.PodStatus) float64 {
@@ -191,8 +194,10 @@ func TestTransitSpeedWithLoss(t *testing.T) {
 func TestTransitThroughAProxy(t *testing.T) {
 	testenv.Release(t, testenv.Distance)
 	testenv.Tools(t, "tinyproxy", "unshare")
+	parallel(t)
 	for name, perNode := range map[string]bool{"the agent connects": false, "the CA holder connects": true} {
 		t.Run(name, func(t *testing.T) {
+			parallel(t)
 			r := &relayed{mesh: behindNAT(t, testbed.Options{
 				Nodes: 3, NodeCredentials: perNode, SharedCredentials: []string{"east"},
 				NATOf: map[string]testbed.NAT{"east": testbed.NATLoadBalancer, "west": testbed.NATDialOut},

@@ -185,14 +185,22 @@ func named(name string, tier testenv.Tier, race bool, tests []test) step {
 	for _, t := range tests {
 		names = append(names, t.name)
 	}
-	parallel := "-parallel=2" // test-beds at a time
-	if slices.ContainsFunc(tests, test.kubernetesBed) {
-		parallel = "-parallel=4" // tests on the one shared bed
-	}
+	parallel := fmt.Sprint("-parallel=", parallelism(tests))
 	return step{
 		name: name, tier: tier, tests: tests, race: race,
 		args: append(packages(tests), parallel, "-run=^("+strings.Join(names, "|")+")$"),
 	}
+}
+
+// parallelism returns how many of a step's tests run at a time.
+func parallelism(tests []test) int {
+	switch {
+	case slices.ContainsFunc(tests, func(t test) bool { return t.area == testenv.Distance }):
+		return 3 // they mostly wait for timers and delayed packets
+	case slices.ContainsFunc(tests, test.kubernetesBed):
+		return 4 // on one shared test-bed
+	}
+	return 2
 }
 
 // byPackage returns a step for each package, and a last one for the tests with
