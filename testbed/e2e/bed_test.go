@@ -22,15 +22,20 @@ var dirs = bedtest.Dirs{Clean: testbed.Clean, Leftovers: testbed.Leftovers}
 // clusters of two nodes, which run the current source.
 func mustUp(t *testing.T, o testbed.Options) *testbed.Bed {
 	t.Helper()
+	b := startBed(t, o)
+	bedtest.KeepLogs(t, b.Dir())
+	return b
+}
+
+// startBed is mustUp that keeps no logs.
+func startBed(t *testing.T, o testbed.Options) *testbed.Bed {
+	t.Helper()
 	testenv.Bed(t)
 	var err error
 	if o.Binary == "" {
 		if o.Binary, err = realBinary(); err != nil {
 			t.Fatal(err)
 		}
-	}
-	if o.Dir == "" {
-		o.Dir = dirs.New(t)
 	}
 	if len(o.Clusters) == 0 {
 		o.Clusters = []string{"east", "west"}
@@ -39,12 +44,15 @@ func mustUp(t *testing.T, o testbed.Options) *testbed.Bed {
 	if o.Kubernetes {
 		needKubernetes(t)
 		o.Timeout = cmp.Or(o.Timeout, kubernetesUpWait)
+		reserveKubernetes(t, len(o.Clusters), o.Nodes)
+	}
+	if o.Dir == "" {
+		o.Dir = dirs.New(t)
 	}
 	b, err := testbed.Up(t.Context(), o)
 	if err != nil {
 		t.Fatal(err)
 	}
-	bedtest.KeepLogs(t, b.Dir())
 	return b
 }
 

@@ -17,6 +17,7 @@ import (
 // What involves a node's own stack, under the routes and rules of each plugin.
 func TestProxiesWithoutPodCIDRs(t *testing.T) {
 	testenv.Release(t, testenv.L7)
+	parallel(t)
 	for name, networks := range map[string]map[string]testbed.Network{
 		"aws-aws":      {"east": testbed.NetworkAWS, "west": testbed.NetworkAWS},
 		"calico-azure": {"east": testbed.NetworkCalico, "west": testbed.NetworkAzure},
@@ -113,6 +114,7 @@ func TestProxiesWithoutPodCIDRs(t *testing.T) {
 // Nodes and clusters that die are noticed as soon without pod CIDRs.
 func TestScenariosWithoutPodCIDRs(t *testing.T) {
 	testenv.Release(t, testenv.Scenarios)
+	parallel(t)
 	for _, network := range []testbed.Network{testbed.NetworkAWS, testbed.NetworkCalico} {
 		t.Run(string(network), func(t *testing.T) {
 			files := slices.DeleteFunc(scenarioFiles(t), func(s *testbed.Scenario) bool {

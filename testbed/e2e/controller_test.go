@@ -64,6 +64,7 @@ func (s site) startReplica(name string, flags ...string) (stop func()) {
 // the loss of etcd's data, and removal.
 func TestKubernetesController(t *testing.T) {
 	testenv.Release(t, testenv.Gateway)
+	parallel(t)
 	bed := mustUp(t, testbed.Options{Clusters: []string{"east"}, Nodes: 1, Kubernetes: true, NodeGrace: time.Hour})
 	s := site{&kubeMesh{kube: &kube{T: t, bed: bed}, namespace: "default"}}
 	stop := s.startReplica("pool")

@@ -255,6 +255,7 @@ func (m *mesh) peerStoreOf(node string) kvstore.Store {
 // Restarting etcd with --node-credentials is all that machines need to migrate.
 func TestMachinesMigrate(t *testing.T) {
 	testenv.Release(t, testenv.Mesh)
+	parallel(t)
 	m := newMesh(t)
 	in := m.bed.Internals()
 	shared := m.storeWith("east", in.Path("east", "node1", "pki"), "agent.crt", "agent.key", "ca.crt")

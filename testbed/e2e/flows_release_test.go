@@ -178,6 +178,7 @@ const flowNodePort = `{apiVersion: v1, kind: Service, metadata: {name: door, nam
 // East is in chained mode.
 func TestKubernetesFlows(t *testing.T) {
 	testenv.Release(t, testenv.Flows)
+	parallel(t)
 	b := flowBed{policyBed: newPolicyBed(t, testbed.Options{Kubernetes: true, NetworkOf: map[string]testbed.Network{"east": testbed.NetworkChained}, Ephemeral: true})}
 	m := (&kube{T: t, bed: b.bed}).mesh("flows", 1, 0)
 	m.apply("west", flowStatefulSet)

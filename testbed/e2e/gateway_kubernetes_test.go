@@ -143,6 +143,7 @@ func TestKubernetesGateway(t *testing.T) {
 
 func TestKubernetesGatewayChained(t *testing.T) {
 	testenv.Release(t, testenv.Gateway)
+	parallel(t)
 	bed := mustUp(t, testbed.Options{Clusters: []string{"east"}, Kubernetes: true, Gateway: true, Network: testbed.NetworkChained, NodeGrace: time.Hour})
 	// The primary plugin routes between nodes only in the underlay's family.
 	site{&kubeMesh{kube: &kube{T: t, bed: bed}, namespace: "default"}}.sample(1)
@@ -288,6 +289,7 @@ func TestKubernetesGatewayAcrossClusters(t *testing.T) {
 // changes take effect again afterwards.
 func TestKubernetesGatewayWithoutControlPlane(t *testing.T) {
 	testenv.Release(t, testenv.Gateway)
+	parallel(t)
 	bed := mustUp(t, testbed.Options{Clusters: []string{"east"}, Kubernetes: true, Gateway: true, NodeGrace: time.Hour})
 	s := site{&kubeMesh{kube: &kube{T: t, bed: bed}, namespace: "default"}}
 	s.create("east", sitePod("web", "web"), siteService("web", "web", "", "type: LoadBalancer"), siteGateway, siteRoute("web", "name: web"), siteRoute("old", "name: web"))

@@ -66,6 +66,7 @@ func (b *publicBed) watchAnswers(at string) (stop func()) {
 func TestGlobalDNSThroughFaults(t *testing.T) {
 	testenv.Release(t, testenv.Gateway)
 	testenv.Tools(t, "nft")
+	parallel(t)
 	b := newPublicBed(t, agent.GlobalDNSConfig{Probe: true}, "east", "west")
 	both := func(when string) {
 		t.Helper()

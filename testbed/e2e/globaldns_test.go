@@ -385,6 +385,7 @@ func (b *publicBed) wantOnlyWest(fault string, inject func()) {
 func TestGlobalDNSWithBINDAndUnbound(t *testing.T) {
 	testenv.Release(t, testenv.Gateway)
 	testenv.Tools(t, "named", "unbound", "curl", "unshare")
+	parallel(t)
 	outside := netip.AddrFrom4([4]byte{172, 29, 2, plan.HostKVStore}) // west's etcd
 	resolver := net.JoinHostPort(outside.String(), "5353")
 	b := newPublicBed(t, agent.GlobalDNSConfig{Resolvers: []string{resolver}}, "east", "west")

@@ -135,11 +135,10 @@ func (h *helm) offerToCLI() {
 	if err := os.Symlink(h.program, filepath.Join(dir, "helm")); err != nil {
 		h.k.Fatal(err)
 	}
-	h.k.Setenv("PATH", dir+":"+os.Getenv("PATH"))
+	h.k.cliEnv = []string{"PATH=" + dir + ":" + os.Getenv("PATH"), "KUBECACHEDIR=" + dir}
 	for _, variable := range os.Environ() {
 		if name, _, _ := strings.Cut(variable, "="); strings.HasPrefix(name, "HELM_") {
-			h.k.Setenv(name, "")
+			h.k.cliEnv = append(h.k.cliEnv, name+"=")
 		}
 	}
-	h.k.Setenv("KUBECACHEDIR", dir)
 }

@@ -80,6 +80,7 @@ func (m *mesh) waitHubState(node, peer, state string) {
 // pod and Service addresses.
 func TestConnectThroughAHub(t *testing.T) {
 	testenv.Release(t, testenv.Mesh)
+	parallel(t)
 	m := behindNAT(t, westDialsEast(testbed.Options{Clusters: []string{"east", "west", "north"}, Nodes: 2}))
 	for _, cluster := range []string{"west", "north"} {
 		if said, code := m.join("east", cluster, "--isolated", "--path", "transit"); code != 0 {
@@ -251,9 +252,10 @@ func TestDistantHubWithoutIsolation(t *testing.T) {
 func TestKubernetesHub(t *testing.T) {
 	testenv.Release(t, testenv.Install)
 	testenv.Tools(t, "nft", "haproxy")
+	parallel(t)
 	// startConnectivity tests east and west, so north is the hub here.
 	k := ownKubernetes(t, testbed.Options{
-		Dir: bareKubernetesDir, Clusters: []string{"east", "west", "north"}, Nodes: 1, Bare: true,
+		Clusters: []string{"east", "west", "north"}, Nodes: 1, Bare: true,
 		SameRanges: true, SameNodeAddresses: true, Network: testbed.NetworkCNI,
 		NAT: testbed.NATDialOut, NATOf: map[string]testbed.NAT{"north": testbed.NATLoadBalancer},
 	})

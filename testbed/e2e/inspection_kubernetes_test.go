@@ -19,6 +19,7 @@ const inspectedPod = `{apiVersion: v1, kind: Pod, metadata: {name: app, labels: 
 func TestKubernetesTLSInspection(t *testing.T) {
 	testenv.Release(t, testenv.Policy)
 	testenv.Tools(t, "curl")
+	parallel(t)
 	bed := mustUp(t, testbed.Options{Clusters: []string{"east"}, Nodes: 1, Kubernetes: true, TLSInspection: true, NodeGrace: time.Hour})
 	s := site{&kubeMesh{kube: &kube{T: t, bed: bed}, namespace: "default"}}
 	origin := newSignedPair(t, time.Now().Add(time.Hour), inspectedName)

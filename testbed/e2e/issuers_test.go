@@ -40,7 +40,7 @@ type issuerBed struct {
 }
 
 func newIssuerBed(t *testing.T) issuerBed {
-	k := ownKubernetes(t, testbed.Options{Dir: dirs.New(t), Clusters: []string{"east"}, Nodes: 1, Bare: true})
+	k := ownKubernetes(t, testbed.Options{Clusters: []string{"east"}, Nodes: 1, Bare: true})
 	installSPIFFEApp(t, k.bed)
 	node := k.kubectl("get", "nodes", "-o", `jsonpath={.items[0].status.addresses[?(@.type=="InternalIP")].address}`)
 	api := k.kubectl("get", "endpointslice", "kubernetes", "-o", "jsonpath={.endpoints[0].addresses[0]}")
@@ -241,6 +241,7 @@ func (v *vaultServer) allowController() {
 // Vault signs the intermediate, and pods log in to it with both kinds of SVID.
 func TestKubernetesVault(t *testing.T) {
 	testenv.Release(t, testenv.PKI)
+	parallel(t)
 	program := testenv.Vault(t)
 	b := newIssuerBed(t)
 	v := newVaultServer(b, program)
@@ -314,6 +315,7 @@ func (b issuerBed) startCertManager() {
 // request is denied.
 func TestKubernetesCertManager(t *testing.T) {
 	testenv.Release(t, testenv.PKI)
+	parallel(t)
 	b := newIssuerBed(t)
 	b.startCertManager()
 	cert, key := selfSignedCA(t)

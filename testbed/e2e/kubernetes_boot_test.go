@@ -71,8 +71,9 @@ func (k *kube) awaitOutput(command func() (string, error), texts ...string) {
 func TestKubernetesBootsFromEmptyNodes(t *testing.T) {
 	testenv.Release(t, testenv.Install)
 	testenv.Tools(t, "iptables")
+	parallel(t)
 	k := ownKubernetes(t, testbed.Options{
-		Dir: dirs.New(t), Clusters: []string{"east"}, Nodes: 1, Bare: true, Network: testbed.NetworkAWS,
+		Clusters: []string{"east"}, Nodes: 1, Bare: true, Network: testbed.NetworkAWS,
 	})
 	kubectl := func(args ...string) func() (string, error) {
 		return func() (string, error) { return k.try("", args...) }

@@ -13,6 +13,7 @@ import (
 // Two clusters with the real Amazon VPC CNI plugin have their pods in one subnet.
 func TestKubernetesRoutedByAddress(t *testing.T) {
 	testenv.Release(t, testenv.Install)
+	parallel(t)
 	clusters := []string{"east", "west"}
 	m := sameRanges(t, testbed.Options{Clusters: clusters, Kubernetes: true, Network: testbed.NetworkAWS, Ephemeral: true})
 	k := &kube{T: t, bed: m.bed}

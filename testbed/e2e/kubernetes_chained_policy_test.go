@@ -14,6 +14,7 @@ import (
 func TestKubernetesChainedPolicies(t *testing.T) {
 	testenv.Release(t, testenv.Policy)
 	testenv.Tools(t, "nft")
+	parallel(t)
 	b := newPolicyBed(t, testbed.Options{Kubernetes: true, NetworkOf: map[string]testbed.Network{"east": testbed.NetworkChained}, Ephemeral: true})
 	m := (&kube{T: t, bed: b.bed}).mesh("chained", 1, 0)
 	m.apply("east", chainedOrdinary)

@@ -39,6 +39,7 @@ spec:
 func TestKubernetesChained(t *testing.T) {
 	testenv.Release(t, testenv.Install)
 	testenv.Bed(t)
+	parallel(t)
 	program, err := realBinary()
 	if err != nil {
 		t.Fatal(err)

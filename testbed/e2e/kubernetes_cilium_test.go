@@ -21,11 +21,13 @@ import (
 
 func TestKubernetesCilium(t *testing.T) {
 	testenv.Release(t, testenv.Install)
+	parallel(t)
 	testAlongsideCilium(t, testbed.NetworkCilium)
 }
 
 func TestKubernetesCiliumReplacingKubeProxy(t *testing.T) {
 	testenv.Release(t, testenv.Install)
+	parallel(t)
 	testAlongsideCilium(t, testbed.NetworkCiliumKPR)
 }
 
@@ -63,7 +65,7 @@ type ciliumMesh struct {
 func testAlongsideCilium(t *testing.T, network testbed.Network) {
 	testenv.Tools(t, "clang-19", "iptables")
 	k := ownKubernetes(t, testbed.Options{
-		Dir: filepath.Join(os.TempDir(), "cw-"+string(network)), Clusters: []string{"east", "west"}, Nodes: 2, Bare: true,
+		Clusters: []string{"east", "west"}, Nodes: 2, Bare: true,
 		Network: testbed.NetworkChained, NetworkOf: map[string]testbed.Network{"west": network},
 	})
 	// Unlike k.mesh, this deletes nothing afterwards, when east is down.

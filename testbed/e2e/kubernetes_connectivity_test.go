@@ -95,8 +95,9 @@ spec:
 func TestKubernetesConnectivityInstalled(t *testing.T) {
 	testenv.Release(t, testenv.Install)
 	testenv.Tools(t, "dig")
+	parallel(t)
 	k := ownKubernetes(t, testbed.Options{
-		Dir: bareKubernetesDir, Clusters: []string{"east", "west"}, Nodes: 2, Bare: true, SameRanges: true,
+		Clusters: []string{"east", "west"}, Nodes: 2, Bare: true, SameRanges: true,
 		NetworkOf: map[string]testbed.Network{"west": testbed.NetworkChained},
 	})
 	var both errgroup.Group

@@ -65,6 +65,7 @@ func (k *kube) asNode(name string) (n asNode, etcd string) {
 
 func TestKubernetesNodeIsConfinedAndRevoked(t *testing.T) {
 	testenv.Release(t, testenv.Install)
+	parallel(t)
 	k := bareBed(t, 2, testbed.NetworkCNI)
 	k.inBoth(func(cluster string) (string, error) {
 		return k.clustermesh("install", "--context", cluster, "--etcd-members", "1", "--etcd-nodes", "node1", "--workload-identity")
@@ -175,6 +176,7 @@ func (k *kube) offerImage(name, program string) {
 
 func TestKubernetesReleasedMeshMigrates(t *testing.T) {
 	testenv.Release(t, testenv.Install)
+	parallel(t)
 	released := releasedProgram(t, secondRelease)
 	k := bareBed(t, 2, testbed.NetworkCNI)
 	const image, rate = "registry.example.com/causeway/clustermesh:", 100

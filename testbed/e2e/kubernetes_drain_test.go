@@ -4,30 +4,12 @@ import (
 	"fmt"
 	"strings"
 	"testing"
-
-	"causeway/internal/dev/testenv"
-	"causeway/testbed"
-
-	"golang.org/x/sync/errgroup"
 )
 
-// TestKubernetesClusterDrain orders the clusters of a ServiceImport and of a node
-// port, and drains the first as a user with RBAC roles does. It has its own
-// installation, because a drain affects every Service.
-func TestKubernetesClusterDrain(t *testing.T) {
-	testenv.Release(t, testenv.Install)
-	k := bareBed(t, 1, testbed.NetworkCNI)
+// testClusterDrain orders the clusters of a ServiceImport and of a node port, and
+// drains the first as a user with RBAC roles does.
+func testClusterDrain(t *testing.T, k *kube) {
 	clusters := []string{"east", "west"}
-	var installs errgroup.Group
-	for _, c := range clusters {
-		installs.Go(func() error {
-			_, err := k.clustermesh("install", "--image", "registry.example.com/causeway/clustermesh:v1", "--context", c, "--etcd-members", "1")
-			return err
-		})
-	}
-	if err := installs.Wait(); err != nil {
-		t.Fatal(err)
-	}
 	k.must("connect", "--context", "east", "--to", "west")
 	m := k.mesh("drained", 1, 0)
 	for _, c := range clusters {

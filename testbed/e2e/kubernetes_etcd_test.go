@@ -30,7 +30,7 @@ type etcdBed struct {
 func newEtcdBed(t *testing.T, major, nodes int) *etcdBed {
 	t.Helper()
 	testenv.Helm(t, major)
-	k := ownKubernetes(t, testbed.Options{Dir: dirs.New(t), Clusters: []string{"east"}, Nodes: nodes, Bare: true})
+	k := ownKubernetes(t, testbed.Options{Clusters: []string{"east"}, Nodes: nodes, Bare: true})
 	api := k.kubectl("get", "endpointslices", "kubernetes", "-o", "jsonpath={.endpoints[0].addresses[0]}")
 	b := &etcdBed{kube: k, helm: k.helm(major, "east"), base: fmt.Sprintf(
 		"clusterName: east\npodCIDRs: [10.1.0.0/16, 'fd00:10:1::/48']\napiServer: {host: %q}\n", api)}
@@ -133,11 +133,18 @@ func (b *etcdBed) awaitStatus(node, text string) {
 	})
 }
 
-func TestKubernetesEtcdFollowsItsNodes(t *testing.T) {
+func TestKubernetesEtcdIsManaged(t *testing.T) {
 	testenv.Release(t, testenv.Install)
+	parallel(t)
 	b := newEtcdBed(t, 4, 2)
 	b.helm.install(b.base + "etcd: {nodes: [node1]}")
 	b.awaitMembers("node1")
+	in := func(k *kube) *etcdBed { return &etcdBed{kube: k, helm: k.helm(4, "east"), base: b.base} }
+	b.subtest("the CA is restored", func(t *testing.T, k *kube) { testCAIsRestored(t, in(k)) })
+	b.subtest("members follow their nodes", func(t *testing.T, k *kube) { testEtcdFollowsItsNodes(t, in(k)) })
+}
+
+func testEtcdFollowsItsNodes(t *testing.T, b *etcdBed) {
 	b.mark()
 
 	b.drain("node1")
@@ -170,6 +177,7 @@ func TestKubernetesEtcdFollowsItsNodes(t *testing.T) {
 
 func TestKubernetesEtcdOutlivesItsNamespace(t *testing.T) {
 	testenv.Release(t, testenv.Install)
+	parallel(t)
 	b := newEtcdBed(t, 3, 1)
 	b.helm.install(b.base)
 	b.awaitMembers("node1")
@@ -208,10 +216,7 @@ func TestKubernetesEtcdOutlivesItsNamespace(t *testing.T) {
 	b.wantMark()
 }
 
-func TestKubernetesAuthorityIsRestored(t *testing.T) {
-	testenv.Release(t, testenv.Install)
-	b := newEtcdBed(t, 4, 1)
-	b.helm.install(b.base)
+func testCAIsRestored(t *testing.T, b *etcdBed) {
 	authority := func() string {
 		return b.in("get", "secret", install.AuthorityName, "--ignore-not-found", "-o", "jsonpath={.data}")
 	}
@@ -250,6 +255,7 @@ func TestKubernetesAuthorityIsRestored(t *testing.T) {
 // that a chart stops rendering.
 func TestKubernetesEtcdOfReleasedChart(t *testing.T) {
 	testenv.Release(t, testenv.Install)
+	parallel(t)
 	b := newEtcdBed(t, 3, 3)
 	b.offerImage("released", releasedProgram(t, latestRelease))
 	source := t.TempDir()

@@ -16,8 +16,9 @@ import (
 // The installed controller has the rights that docs/use/spiffe-federation.md needs.
 func TestKubernetesSPIFFEFederation(t *testing.T) {
 	testenv.Release(t, testenv.Install)
+	parallel(t)
 	k := ownKubernetes(t, testbed.Options{
-		Dir: bareKubernetesDir + "-fed", Clusters: []string{"east", "west"}, Nodes: 1, Bare: true,
+		Clusters: []string{"east", "west"}, Nodes: 1, Bare: true,
 	})
 	installSPIFFEApp(t, k.bed)
 	var both errgroup.Group

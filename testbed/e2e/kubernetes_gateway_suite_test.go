@@ -37,7 +37,7 @@ func TestKubernetesGatewayConformance(t *testing.T) {
 		(&kube{T: t, bed: bed}).runGatewaySuite(os.Getenv("CAUSEWAY_SPECS"), flags...)
 		return
 	}
-	k := ownKubernetes(t, testbed.Options{Dir: filepath.Join(os.TempDir(), "cw-gateway-suite"), Clusters: []string{"east"}, Nodes: 2, Gateway: true})
+	k := ownKubernetes(t, testbed.Options{Clusters: []string{"east"}, Nodes: 2, Gateway: true})
 	k.runGatewaySuite(os.Getenv("CAUSEWAY_SPECS"), "-cleanup-base-resources=false")
 }
 

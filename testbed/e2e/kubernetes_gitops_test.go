@@ -58,6 +58,7 @@ var gitopsValues = map[string]string{
 // rendered manifests and kubectl apply only.
 func TestKubernetesGitOps(t *testing.T) {
 	testenv.Release(t, testenv.Install)
+	parallel(t)
 	k := bareBed(t, 2, testbed.NetworkCNI)
 	clusters, charts, dir := []string{"east", "west"}, map[string]string{}, t.TempDir()
 	peerOf := map[string]string{"east": "west", "west": "east"}

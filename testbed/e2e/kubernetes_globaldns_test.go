@@ -21,7 +21,8 @@ spec: {type: LoadBalancer, ports: [{port: 80}]}
 func TestKubernetesInstallGlobalDNS(t *testing.T) {
 	testenv.Release(t, testenv.Install)
 	testenv.Tools(t, "dig")
-	k := ownKubernetes(t, testbed.Options{Dir: bareKubernetesDir, Clusters: []string{"east"}, Nodes: 1, Bare: true})
+	parallel(t)
+	k := ownKubernetes(t, testbed.Options{Clusters: []string{"east"}, Nodes: 1, Bare: true})
 	const gatewayIP, plainIP, serverIP = "198.19.1.10", "198.19.1.11", "198.19.1.12"
 	resolves := func(name, want string) {
 		t.Helper()

@@ -28,9 +28,10 @@ func TestKubernetesHelmOnCalico(t *testing.T) {
 	testenv.Release(t, testenv.Install)
 	testenv.Helm(t, 3)
 	testenv.Helm(t, 4)
+	parallel(t)
 	clusters := []string{"east", "west"}
 	k := ownKubernetes(t, testbed.Options{
-		Dir: bareKubernetesDir, Clusters: clusters, Nodes: 2, Bare: true, Network: testbed.NetworkCalico,
+		Clusters: clusters, Nodes: 2, Bare: true, Network: testbed.NetworkCalico,
 	})
 	releases := []*helm{k.helm(3, "east"), k.helm(4, "west")}
 	values := func(h *helm) string {
@@ -90,6 +91,7 @@ func TestKubernetesHandoverToHelm(t *testing.T) {
 	testenv.Release(t, testenv.Install)
 	testenv.Helm(t, 3)
 	testenv.Helm(t, 4)
+	parallel(t)
 	k := bareBed(t, 1, testbed.NetworkCNI)
 	releases := []*helm{k.helm(3, "east"), k.helm(4, "west")}
 	for _, h := range releases {

@@ -19,8 +19,9 @@ import (
 // The hubble CLI and the web UI reach an installed agent with only a kubeconfig.
 func TestKubernetesHubbleAndUI(t *testing.T) {
 	testenv.Release(t, testenv.Flows)
+	parallel(t)
 	hubble := testenv.HubbleCLI(t)
-	k := ownKubernetes(t, testbed.Options{Dir: bareKubernetesDir, Clusters: []string{"east"}, Nodes: 2, Bare: true})
+	k := ownKubernetes(t, testbed.Options{Clusters: []string{"east"}, Nodes: 2, Bare: true})
 	k.must("install", "--context", "east", "--image", "registry.example.com/causeway/clustermesh:v1", "--etcd-members", "1", "--hubble-loopback-port", "4245")
 	k.must("certs", "issue", "--context", "east", "--for", "hubble", "--out", t.TempDir())
 	for name, argv := range map[string][]string{

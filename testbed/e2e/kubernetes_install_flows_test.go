@@ -9,20 +9,32 @@ import (
 	"causeway/testbed"
 )
 
+// The subtests share one installation. The last one uninstalls it.
+func TestKubernetesInstallFeatures(t *testing.T) {
+	testenv.Release(t, testenv.Install)
+	parallel(t)
+	k := ownKubernetes(t, testbed.Options{Clusters: []string{"east"}, Nodes: 1, Bare: true})
+	k.kubectl("create", "namespace", "causeway-system")
+	k.system("east", "create", "secret", "generic", "token", "--from-literal", "headers=Authorization: Bearer hunter2")
+	k.must("install", "--context", "east", "--etcd-members", "1", "--gateway", "--address-pool", "198.19.1.8/29",
+		// The test-bed gives each node its own /var/lib/causeway.
+		"--flow-file", "/var/lib/causeway/flows.json",
+		"--flow-otlp", "127.0.0.1:4317", "--flow-otlp-headers-secret", "token", "--flow-otlp-ca-secret", "missing")
+	ready := k.system("east", "get", "deployment", "causeway-controller", "-o", "jsonpath={.status.readyReplicas}")
+	if ready != "2" {
+		t.Errorf("install returned with %q ready controllers on one node, want 2", ready)
+	}
+	k.subtest("flow export", testInstalledFlowExport)
+	k.subtest("gateway", testInstalledGateway)
+}
+
 // Installed agents export to the node's disk and read their Secrets. A missing
 // Secret stops only its export.
-func TestKubernetesInstallFlowExport(t *testing.T) {
-	testenv.Release(t, testenv.Install)
-	k := ownKubernetes(t, testbed.Options{Dir: bareKubernetesDir, Clusters: []string{"east"}, Nodes: 1, Bare: true})
+func testInstalledFlowExport(t *testing.T, k *kube) {
 	agent := func(command string) string {
 		out, _ := k.clustermesh(command, "--context", "east", "--node", "node1")
 		return out
 	}
-	k.kubectl("create", "namespace", "causeway-system")
-	k.kubectl("-n", "causeway-system", "create", "secret", "generic", "token", "--from-literal", "headers=Authorization: Bearer hunter2")
-	// The test-bed gives each node its own /var/lib/causeway.
-	k.must("install", "--context", "east", "--etcd-members", "1", "--flow-file", "/var/lib/causeway/flows.json",
-		"--flow-otlp", "127.0.0.1:4317", "--flow-otlp-headers-secret", "token", "--flow-otlp-ca-secret", "missing")
 	// Readiness probes are traffic.
 	if _, err := k.try(`{apiVersion: v1, kind: Pod, metadata: {name: web}, spec: {terminationGracePeriodSeconds: 1, containers: [
   {name: web, image: "e2e-test-images/agnhost:2.53", args: [netexec], readinessProbe: {tcpSocket: {port: 8080}, periodSeconds: 1}}]}}`, "apply", "-f", "-"); err != nil {

@@ -4,9 +4,6 @@ import (
 	"fmt"
 	"strings"
 	"testing"
-
-	"causeway/internal/dev/testenv"
-	"causeway/testbed"
 )
 
 const installedGateway = `
@@ -56,9 +53,7 @@ spec:
 
 // A cluster without a network or Gateway API gets a gateway, loses it and gets it
 // back, as docs/use/install-kubernetes.md describes.
-func TestKubernetesInstallGateway(t *testing.T) {
-	testenv.Release(t, testenv.Install)
-	k := ownKubernetes(t, testbed.Options{Dir: bareKubernetesDir, Clusters: []string{"east"}, Nodes: 1, Bare: true})
+func testInstalledGateway(t *testing.T, k *kube) {
 	const gatewayIP, plainIP = "198.19.1.10", "198.19.1.11"
 	serves := func(ip string, want bool) {
 		t.Helper()
@@ -78,10 +73,6 @@ func TestKubernetesInstallGateway(t *testing.T) {
 		return strings.TrimSpace(out) == "yes"
 	}
 
-	k.must("install", "--context", "east", "--etcd-members", "1", "--gateway", "--address-pool", "198.19.1.8/29")
-	if got := k.kubectl("-n", "causeway-system", "get", "deployment", "causeway-controller", "-o", "jsonpath={.status.readyReplicas}"); got != "2" {
-		t.Errorf("install returned with %q ready controllers on one node, want 2", got)
-	}
 	if readsSecrets("causeway-agent") || !readsSecrets("causeway-controller") {
 		t.Error("the controller, and only the controller, should read Secrets")
 	}

@@ -2,9 +2,7 @@ package e2e
 
 import (
 	"bufio"
-	"context"
 	"encoding/json"
-	"errors"
 	"fmt"
 	"os"
 	"os/exec"
@@ -16,58 +14,16 @@ import (
 
 	"causeway/internal/dev/testenv"
 	"causeway/testbed"
-	"causeway/testbed/internal/bedtest"
 	"causeway/testbed/internal/host"
 
 	"github.com/vishvananda/netlink"
 	"golang.org/x/sync/errgroup"
 )
 
-// bareKubernetesDir is always the same, so that what a killed run left goes with the next one.
-var bareKubernetesDir = filepath.Join(os.TempDir(), "cw-bare-test")
-
-// bareBed brings up Kubernetes clusters without Causeway. They have the same ranges,
-// as those that people make with defaults do.
-func bareBed(t *testing.T, nodes int, network testbed.Network) *kube {
-	t.Helper()
-	return ownKubernetes(t, testbed.Options{Dir: bareKubernetesDir, Clusters: []string{"east", "west"}, Nodes: nodes, Bare: true, SameRanges: true, Network: network})
-}
-
-// ownKubernetes brings up a Kubernetes test-bed for one test.
-func ownKubernetes(t *testing.T, o testbed.Options) *kube {
-	t.Helper()
-	needKubernetes(t)
-	program, err := realBinary()
-	if err != nil {
-		t.Fatal(err)
-	}
-	o.Binary, o.Kubernetes, o.Ephemeral, o.Timeout = program, true, true, kubernetesUpWait
-	b, err := testbed.Up(t.Context(), o)
-	if err != nil {
-		t.Fatal(err)
-	}
-	t.Cleanup(func() {
-		ctx, cancel := context.WithTimeout(context.Background(), time.Minute)
-		defer cancel()
-		s, err := b.State()
-		if err == nil {
-			err = host.KillCgroup(ctx, s.CgroupRoot) // faster than a graceful shutdown
-		}
-		if err := errors.Join(err, b.Down(ctx)); err != nil {
-			t.Error(err)
-		}
-		if left, err := testbed.Leftovers(o.Dir); len(left) > 0 || err != nil {
-			t.Errorf("left of the bed: %v, %v", left, err)
-		}
-	})
-	bedtest.KeepLogs(t, b.Dir())
-	return &kube{T: t, bed: b}
-}
-
 // clustermesh runs it as a user does, outside of all namespaces, and returns what it printed.
 func (k *kube) clustermesh(args ...string) (string, error) {
 	cmd := exec.CommandContext(k.Context(), k.bed.Internals().Binary(), args...)
-	cmd.Env = append(os.Environ(), "KUBECONFIG="+k.bed.Kubeconfig())
+	cmd.Env = slices.Concat(os.Environ(), k.cliEnv, []string{"KUBECONFIG=" + k.bed.Kubeconfig()})
 	out, err := cmd.CombinedOutput()
 	if err != nil {
 		err = fmt.Errorf("clustermesh %s: %w:\n%s", strings.Join(args, " "), err, out)
@@ -117,6 +73,7 @@ spec:
 // What docs/use/install-kubernetes.md says, typed by a user, in clusters that had no network.
 func TestKubernetesInstall(t *testing.T) {
 	testenv.Release(t, testenv.Install)
+	parallel(t)
 	k := bareBed(t, 3, testbed.NetworkCNI) // as many nodes as an installation's store has members
 	const image = "registry.example.com/causeway/clustermesh:"
 	var both errgroup.Group
@@ -281,6 +238,7 @@ func TestKubernetesInstall(t *testing.T) {
 // Clusters that have a network and kube-proxy get Causeway beside them, and lose it again. What ran before is served throughout, and need not be started anew.
 func TestKubernetesInstallChained(t *testing.T) {
 	testenv.Release(t, testenv.Install)
+	parallel(t)
 	k := bareBed(t, 2, testbed.NetworkChained)
 	m := k.mesh("before", 2, podDrain)
 	old := map[string][]string{"east": m.pods("east"), "west": m.pods("west")}

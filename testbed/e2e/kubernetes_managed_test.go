@@ -15,6 +15,7 @@ import (
 func TestKubernetesOnAWSAndCalico(t *testing.T) {
 	testenv.Release(t, testenv.Install)
 	testenv.Tools(t, "iptables")
+	parallel(t)
 	networks := map[string]testbed.Network{"east": testbed.NetworkAWS, "west": testbed.NetworkCalico}
 	testManaged(t, testbed.Options{Nodes: 2, NetworkOf: networks, NodeDomain: "ec2.internal"}, map[string][]string{
 		"east": {"CNI plugin: AWS VPC CNI", "pod CIDRs: 172.29.0.0/16", "VPC security groups", "no default StorageClass"},
@@ -24,6 +25,7 @@ func TestKubernetesOnAWSAndCalico(t *testing.T) {
 
 func TestKubernetesOnAzure(t *testing.T) {
 	testenv.Release(t, testenv.Install)
+	parallel(t)
 	networks := map[string]testbed.Network{"east": testbed.NetworkAzure, "west": testbed.NetworkAzureOverlay}
 	testManaged(t, testbed.Options{Nodes: 1, NetworkOf: networks}, map[string][]string{
 		"east": {"CNI plugin: Azure CNI\n", "pod CIDRs: 172.29.0.0/16"},
@@ -34,6 +36,7 @@ func TestKubernetesOnAzure(t *testing.T) {
 func TestKubernetesOnAWSInOneSubnet(t *testing.T) {
 	testenv.Release(t, testenv.Install)
 	testenv.Tools(t, "iptables")
+	parallel(t)
 	detected := []string{"CNI plugin: AWS VPC CNI", "pod CIDRs: 172.29.0.0/16"}
 	testManaged(t, testbed.Options{Nodes: 1, Network: testbed.NetworkAWS, SameRanges: true}, map[string][]string{"east": detected, "west": detected})
 }
@@ -42,7 +45,7 @@ func TestKubernetesOnAWSInOneSubnet(t *testing.T) {
 // clusters and runs the connectivity test. The clusters' own traffic must not
 // fail during that, nor when the agents crash or are uninstalled.
 func testManaged(t *testing.T, o testbed.Options, detected map[string][]string) {
-	o.Dir, o.Clusters, o.Bare = bareKubernetesDir, []string{"east", "west"}, true
+	o.Clusters, o.Bare = []string{"east", "west"}, true
 	k := ownKubernetes(t, o)
 	m := k.mesh("before", o.Nodes, 0)
 	inBoth := func(args ...string) map[string]string {

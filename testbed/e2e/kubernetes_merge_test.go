@@ -18,9 +18,10 @@ import (
 // the meshes are then applied in a random order, under traffic.
 func TestKubernetesPeeringsMergeMeshes(t *testing.T) {
 	testenv.Release(t, testenv.Install)
+	parallel(t)
 	clusters, dir := []string{"east", "west", "north", "south"}, t.TempDir()
 	k := ownKubernetes(t, testbed.Options{
-		Dir: bareKubernetesDir, Clusters: clusters, Nodes: 1, Bare: true, SameRanges: true, Network: testbed.NetworkCNI,
+		Clusters: clusters, Nodes: 1, Bare: true, SameRanges: true, Network: testbed.NetworkCNI,
 	})
 	var installs errgroup.Group
 	installs.SetLimit(2)

@@ -137,7 +137,7 @@ func TestKubernetesMetalLB(t *testing.T) {
 		"chained on IPv6": {Network: testbed.NetworkChained, Underlay: testbed.UnderlayIPv6},
 	} {
 		t.Run(name, func(t *testing.T) {
-			o.Dir, o.Clusters, o.Nodes, o.Bare = bareKubernetesDir, []string{"east"}, 2, true
+			o.Clusters, o.Nodes, o.Bare = []string{"east"}, 2, true
 			k := ownKubernetes(t, o)
 			k.kubectl("label", "node", "node1", "node.kubernetes.io/exclude-from-external-load-balancers=")
 			k.kubectl("apply", "--server-side", "-f", filepath.Join(source, "config", "crd", "bases"))

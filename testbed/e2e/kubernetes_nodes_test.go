@@ -62,8 +62,9 @@ func TestKubernetesNodesComeAndGo(t *testing.T) {
 	testenv.Release(t, testenv.Install)
 	testenv.Helm(t, 3)
 	testenv.Helm(t, 4)
+	parallel(t)
 	k := ownKubernetes(t, testbed.Options{
-		Dir: dirs.New(t), Clusters: []string{"east"}, Nodes: 1, Bare: true, Network: testbed.NetworkAWS,
+		Clusters: []string{"east"}, Nodes: 1, Bare: true, Network: testbed.NetworkAWS,
 	})
 	chart := t.TempDir()
 	for name, content := range hookChart {

@@ -38,6 +38,7 @@ const twinServices = `
 // Three clusters of Kubernetes that have one range. North has another network.
 func TestKubernetesSameRanges(t *testing.T) {
 	testenv.Release(t, testenv.Install)
+	parallel(t)
 	clusters := []string{"east", "west", "north"}
 	m := sameRanges(t, testbed.Options{Clusters: clusters, Kubernetes: true, NetworkOf: map[string]testbed.Network{"north": testbed.NetworkChained}, Ephemeral: true})
 	k := &kube{T: t, bed: m.bed}

@@ -11,11 +11,40 @@ import (
 	"causeway/testbed"
 )
 
+// The subtests share two installed clusters. Each finds them unconnected.
+func TestKubernetesInstalledPair(t *testing.T) {
+	testenv.Release(t, testenv.Install)
+	parallel(t)
+	k := bareBed(t, 1, testbed.NetworkCNI)
+	k.inBoth(func(cluster string) (string, error) {
+		return k.clustermesh("install", "--etcd-members", "1", "--context", cluster)
+	})
+	k.subtest("rebuilt peer", testRebuiltPeer) // first, because it searches the controller's log
+	k.subtest("scoped peering", testScopedPeering)
+	k.subtest("cluster drain", testClusterDrain)
+}
+
+// deletePeerings disconnects east and west.
+func (k *kube) deletePeerings() {
+	k.Helper()
+	k.inBoth(func(cluster string) (string, error) {
+		return k.try("", "--context", cluster, "delete", "peerings", "--all")
+	})
+	for cluster, peer := range map[string]string{"east": "west", "west": "east"} {
+		k.eventually(cluster+" forgets its peer", func() string {
+			if out, err := k.clustermesh("peers", "--context", cluster); err != nil || strings.Contains(out, peer) {
+				return fmt.Sprint(out, err)
+			}
+			return ""
+		})
+	}
+}
+
 // A Peering is recreated at once, loses its controller, and admits its rebuilt peer
 // after one edit.
-func TestKubernetesRebuiltPeer(t *testing.T) {
-	testenv.Release(t, testenv.Install)
-	k, dir := bareBed(t, 1, testbed.NetworkCNI), t.TempDir()
+func testRebuiltPeer(t *testing.T, k *kube) {
+	defer k.deletePeerings()
+	dir := t.TempDir()
 	peerOf := map[string]string{"east": "west", "west": "east"}
 	file := func(name string) string { return filepath.Join(dir, name, "peering-"+peerOf[name]+".yaml") }
 	field := func(name, path string) string {
@@ -34,13 +63,10 @@ func TestKubernetesRebuiltPeer(t *testing.T) {
 		})
 		t.Logf("%s:\n%s", name, k.kubectl("--context", name, "get", "peerings", "-o", "wide"))
 	}
-	install := func(name string) {
-		k.must("install", "--etcd-members", "1", "--context", name)
-		k.kubectl("--context", name, "apply", "-f", file(name))
-	}
+	apply := func(name string) { k.kubectl("--context", name, "apply", "-f", file(name)) }
 	k.must("connect", "--context", "east", "--to", "west", "--dry-run", "--output-dir", dir)
-	install("east")
-	install("west")
+	apply("east")
+	apply("west")
 	await("east", "True", "Connected", "")
 
 	k.kubectl("--context", "east", "replace", "--force", "-f", file("east"))
@@ -61,7 +87,8 @@ func TestKubernetesRebuiltPeer(t *testing.T) {
 	await("east", "True", "Connected", "its controller does not respond")
 
 	k.must("uninstall", "--purge", "--yes", "--context", "west")
-	install("west")
+	k.must("install", "--etcd-members", "1", "--context", "west")
+	apply("west")
 	advice := "set spec.replaceCA: " + oldCA
 	await("east", "False", "PeerCAChanged", advice)
 	await("west", "False", "CARejected", advice)

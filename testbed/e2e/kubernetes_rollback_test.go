@@ -118,7 +118,7 @@ func (m *rollingMesh) mustOld(args ...string) {
 func newRollingMesh(t *testing.T) *rollingMesh {
 	m := &rollingMesh{program: releasedProgram(t, latestRelease)}
 	k := ownKubernetes(t, westDialsEast(testbed.Options{
-		Dir: bareKubernetesDir, Clusters: []string{"east", "west"}, Nodes: 2, Bare: true, Network: testbed.NetworkCNI,
+		Clusters: []string{"east", "west"}, Nodes: 2, Bare: true, Network: testbed.NetworkCNI,
 	}))
 	m.kubeMesh = &kubeMesh{kube: k}
 	k.offerImage("clustermesh:released", m.program)
@@ -226,6 +226,7 @@ func (m *rollingMesh) restore(backup string) {
 func TestKubernetesUpgradeAndRollback(t *testing.T) {
 	testenv.Release(t, testenv.Compat)
 	testenv.Tools(t, "nft", "haproxy")
+	parallel(t)
 	const rate = 20
 	m := newRollingMesh(t)
 	ca := m.wantWorking()
@@ -284,9 +285,10 @@ func TestKubernetesUpgradeAndRollback(t *testing.T) {
 // people roll back.
 func TestKubernetesRollbackOfAFailedUpgrade(t *testing.T) {
 	testenv.Release(t, testenv.Compat)
+	parallel(t)
 	released := releasedProgram(t, latestRelease)
 	k := ownKubernetes(t, testbed.Options{
-		Dir: bareKubernetesDir, Clusters: []string{"east"}, Nodes: 3, Bare: true, Network: testbed.NetworkChained,
+		Clusters: []string{"east"}, Nodes: 3, Bare: true, Network: testbed.NetworkChained,
 	})
 	k.offerImage("clustermesh:released", released)
 	m, b := &rollingMesh{kubeMesh: &kubeMesh{kube: k}, program: released}, &etcdBed{kube: k}

@@ -5,18 +5,12 @@ import (
 	"slices"
 	"strings"
 	"testing"
-
-	"causeway/internal/dev/testenv"
-	"causeway/testbed"
 )
 
 // A Peering connects with a scope, and edits of it apply without reconnecting.
-func TestKubernetesScopedPeering(t *testing.T) {
-	testenv.Release(t, testenv.Install)
-	k, dir := bareBed(t, 1, testbed.NetworkCNI), t.TempDir()
-	k.inBoth(func(cluster string) (string, error) {
-		return k.clustermesh("install", "--etcd-members", "1", "--context", cluster)
-	})
+func testScopedPeering(t *testing.T, k *kube) {
+	defer k.deletePeerings()
+	dir := t.TempDir()
 	m := k.mesh(hiddenName, 1, 1)
 	east, west := m.pods("east"), m.pods("west")
 	awaitScope := func(want string) (since string) {

@@ -174,7 +174,7 @@ type sharedUI struct {
 func installSharedUI(t *testing.T, o testbed.Options, flags ...string) sharedUI {
 	testenv.Tools(t, "nginx", "curl")
 	nginx, _ := exec.LookPath("nginx")
-	o.Dir, o.Clusters, o.Bare = bareKubernetesDir, []string{"east"}, true
+	o.Clusters, o.Bare = []string{"east"}, true
 	s := sharedUI{kube: ownKubernetes(t, o)}
 	s.must(append([]string{
 		"install", "--context", "east", "--etcd-members", "1", "--controller-replicas", "1", "--hubble-service",
@@ -245,6 +245,7 @@ func TestKubernetesSharedUI(t *testing.T) {
 
 func TestKubernetesSharedUIChainedOnIPv6(t *testing.T) {
 	testenv.Release(t, testenv.Flows)
+	parallel(t)
 	s := installSharedUI(t, testbed.Options{Nodes: 1, Network: testbed.NetworkChained, Underlay: testbed.UnderlayIPv6},
 		"--mode", "chained", "--node-credentials=false")
 	s.subtest("pages", func(s sharedUI) {

@@ -70,6 +70,8 @@ var inTime = "--timeout=" + kubernetesWait.String()
 type kube struct {
 	*testing.T
 	bed *testbed.Bed
+	// cliEnv is added to the environment of clustermesh.
+	cliEnv []string
 }
 
 // kubernetesBed returns the bed with Kubernetes that the tests of a run share; the first one brings it up.

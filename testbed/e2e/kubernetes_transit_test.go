@@ -41,8 +41,9 @@ func (k *kube) provision(cluster string) (address string) {
 func TestKubernetesTransit(t *testing.T) {
 	testenv.Release(t, testenv.Install)
 	testenv.Tools(t, "nft", "haproxy")
+	parallel(t)
 	k := ownKubernetes(t, westDialsEast(testbed.Options{
-		Dir: bareKubernetesDir, Clusters: []string{"east", "west"}, Nodes: 2, Bare: true, SameRanges: true, SameNodeAddresses: true, Network: testbed.NetworkCNI,
+		Clusters: []string{"east", "west"}, Nodes: 2, Bare: true, SameRanges: true, SameNodeAddresses: true, Network: testbed.NetworkCNI,
 	}))
 	var both errgroup.Group
 	for _, args := range [][]string{{"east", "--transit", "loadbalancer", "--transit-service-port", "443"}, {"west"}} {

@@ -51,8 +51,9 @@ func TestKubernetesHelmUninstallCleansNodes(t *testing.T) {
 	testenv.Tools(t, "iptables")
 	testenv.Helm(t, 3)
 	testenv.Helm(t, 4)
+	parallel(t)
 	k := ownKubernetes(t, testbed.Options{
-		Dir: dirs.New(t), Clusters: []string{"east"}, Nodes: 2, Bare: true, Network: testbed.NetworkCalico,
+		Clusters: []string{"east"}, Nodes: 2, Bare: true, Network: testbed.NetworkCalico,
 	})
 	const values = "clusterName: east\nmode: chained\netcd: {members: 1, nodes: [node1]}\n"
 	pods := 0

@@ -30,8 +30,9 @@ func TestKubernetesYearWithHelm(t *testing.T) {
 	testenv.Release(t, testenv.Install)
 	testenv.Helm(t, 3)
 	testenv.Helm(t, 4)
+	parallel(t)
 	k := ownKubernetes(t, testbed.Options{
-		Dir: dirs.New(t), Clusters: []string{"east", "west"}, Nodes: 1, Bare: true, SameRanges: true,
+		Clusters: []string{"east", "west"}, Nodes: 1, Bare: true, SameRanges: true,
 	})
 	y := &yearBed{
 		kubeMesh: &kubeMesh{kube: k}, east: &etcdBed{kube: k}, secret: rand.Text() + rand.Text(),

@@ -42,6 +42,7 @@ func (m *mesh) serveGRPCOnly(cluster, pod string) {
 func TestL7HealthOfTwoPorts(t *testing.T) {
 	testenv.Release(t, testenv.L7)
 	testenv.Tools(t, "curl")
+	parallel(t)
 	m := newMesh(t)
 	for _, cluster := range []string{"east", "west"} {
 		for _, node := range m.nodesOf(cluster) {

@@ -83,7 +83,7 @@ spec:
 // machine runs its cluster's agent, etcd, controllers, Jobs and gateway proxy.
 func TestMachine(t *testing.T) {
 	k := ownKubernetes(t, testbed.Options{
-		Dir: bareKubernetesDir + "-machine", Clusters: []string{"east", "west"}, Nodes: 1, Bare: true, SameRanges: true,
+		Clusters: []string{"east", "west"}, Nodes: 1, Bare: true, SameRanges: true,
 		Network:   testbed.NetworkCNI,
 		NodeGrace: time.Hour, // A busy emulated machine renews its lease late.
 	})

@@ -7,8 +7,6 @@ import (
 	"errors"
 	"fmt"
 	"net/netip"
-	"os"
-	"path/filepath"
 	"slices"
 	"strings"
 	"testing"
@@ -131,7 +129,7 @@ func upWithKubernetes(t *testing.T, o testbed.Options) (*testbed.Bed, matrixPlat
 			"--global-dns-skip-check", "--global-dns-resolver", "127.0.0.1")
 	}
 	o.GlobalDNS.Zones = nil
-	o.Dir, o.Bare, o.WorkloadIdentity, o.NodeGrace = filepath.Join(os.TempDir(), "cw-matrix"), true, false, time.Hour
+	o.Bare, o.WorkloadIdentity, o.NodeGrace = true, false, time.Hour
 	p := kubePlatform{ownKubernetes(t, o)}
 	in := func(cluster string) func() error {
 		return func() error {

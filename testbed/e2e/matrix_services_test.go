@@ -179,6 +179,7 @@ func (m *matrixBed) tryAuthentication() string {
 func TestL7BesideIPVS(t *testing.T) {
 	testenv.Release(t, testenv.Matrix)
 	testenv.Bed(t)
+	parallel(t)
 	newMatrixBed(t, "azure").part("l7", func(m *matrixBed) {
 		service := m.service("l7", "app: backend", "service.cilium.io/lb-l7: enabled")
 		for _, script := range []string{"true", fmt.Sprintf(`ip link add kube-ipvs0 type bridge

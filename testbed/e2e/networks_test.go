@@ -14,6 +14,7 @@ import (
 func TestPodNetworksOfTheTestbed(t *testing.T) {
 	testenv.Release(t, testenv.Testbed)
 	testenv.Tools(t, "curl", "ip", "nft", "iptables")
+	parallel(t)
 	for _, network := range []testbed.Network{testbed.NetworkAWS, testbed.NetworkAzure, testbed.NetworkAzureOverlay, testbed.NetworkCalico} {
 		t.Run(string(network), func(t *testing.T) {
 			m := &mesh{T: t, bed: mustUp(t, testbed.Options{Clusters: []string{"east"}, Network: network})}

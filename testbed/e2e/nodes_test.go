@@ -16,6 +16,7 @@ import (
 func TestNodesComeAndGo(t *testing.T) {
 	testenv.Release(t, testenv.Testbed)
 	testenv.Tools(t, "curl", "ip", "nft", "haproxy")
+	parallel(t)
 	for name, o := range map[string]testbed.Options{
 		"one-to-one":    {NAT: testbed.NATOneToOne, NodeCredentials: true},
 		"load-balancer": {NAT: testbed.NATLoadBalancer},

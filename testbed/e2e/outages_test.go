@@ -132,6 +132,7 @@ var (
 func TestOutages(t *testing.T) {
 	testenv.Release(t, testenv.Flows)
 	testenv.Bed(t)
+	parallel(t)
 	bed := newMatrixBed(t, "cni")
 	row := outageRows(bed, "--node", "east/node1", "--dir", bed.bed.Dir())
 	row("healthy", healthyUnderLoad)
@@ -158,6 +159,7 @@ func TestOutages(t *testing.T) {
 // In chained mode, the flows of an ordinary Service end at its cluster IP.
 func TestKubernetesOutagesBehindKubeProxy(t *testing.T) {
 	testenv.Release(t, testenv.Flows)
+	parallel(t)
 	bed := newMatrixBed(t, "chained")
 	row := outageRows(bed, "--kubeconfig", bed.bed.Kubeconfig(), "--context", "east")
 	check := func(name string, cause causes.ID, inject func(*outageRow)) {

@@ -240,6 +240,7 @@ func (m *mesh) wantNoVerdicts(since time.Time, but ...string) {
 func TestLostTransitLink(t *testing.T) {
 	testenv.Release(t, testenv.Mesh)
 	testenv.Tools(t, "nft", "haproxy")
+	parallel(t)
 	m := newMeshOf(t, testbed.Options{
 		Nodes: 3, SameNodeAddresses: true, SameRanges: true,
 		NATOf: map[string]testbed.NAT{"east": testbed.NATLoadBalancer, "west": testbed.NATDialOut},

@@ -13,6 +13,7 @@ import (
 // outside its exceptions.
 func TestPoliciesWithOverlappingCIDRs(t *testing.T) {
 	testenv.Release(t, testenv.Policy)
+	parallel(t)
 	b := newPolicyBed(t, testbed.Options{Nodes: 1, SameRanges: true})
 	app, peer, world := b.party("east/default/app", "node1"), b.party("west/default/peer", "node1"), b.outsider("east")
 	aliased := func(p *party, in, of string) *party {

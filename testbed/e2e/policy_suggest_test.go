@@ -139,6 +139,7 @@ func TestSuggestedPoliciesForTheDemo(t *testing.T) {
 // TestSuggestedPoliciesForOtherPeers covers the peers that the demo lacks.
 func TestSuggestedPoliciesForOtherPeers(t *testing.T) {
 	testenv.Release(t, testenv.Flows)
+	parallel(t)
 	b := newFlowBed(newPolicyBed(t, testbed.Options{}))
 	e := newEdge(b.mesh)
 	e.declare("local", "near", "")

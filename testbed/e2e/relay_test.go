@@ -203,6 +203,7 @@ func (m *mesh) inject(err error) {
 // Every transit node loses power in turn, so the one in use is among them.
 func TestTransitNodeKill(t *testing.T) {
 	testenv.Release(t, testenv.Mesh)
+	parallel(t)
 	for _, transport := range []string{transit.UDP, transit.TCP} {
 		t.Run(transport, func(t *testing.T) {
 			r := newRelayed(t, testbed.Options{BlockUDP: transport == transit.TCP})
@@ -279,6 +280,7 @@ func TestTransitNodesSeeNoPlaintext(t *testing.T) {
 
 func TestTransitHeals(t *testing.T) {
 	testenv.Release(t, testenv.Mesh)
+	parallel(t)
 	r, ctx := newRelayed(t, testbed.Options{}), t.Context()
 	r.waitRedundant(transit.UDP)
 	load := r.echo(r.west, r.east, newMarker())

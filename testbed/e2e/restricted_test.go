@@ -239,6 +239,7 @@ func TestAccessControlFailsClosed(t *testing.T) {
 
 func TestAccessControlFailsClosedInEachMode(t *testing.T) {
 	testenv.Release(t, testenv.Gateway)
+	parallel(t)
 	for _, mode := range []string{"cni", "ipv6", "azure"} {
 		t.Run(mode, func(t *testing.T) {
 			g := newGuardedShop(t, matrixModes[mode].Options)

@@ -25,6 +25,7 @@ func TestSandboxesAndRoutersReachServices(t *testing.T) {
 	testenv.Release(t, testenv.Matrix)
 	testenv.Bed(t)
 	testenv.Tools(t, "runsc", "unshare")
+	parallel(t)
 	for _, mode := range []string{"cni", "azure"} {
 		t.Run(mode, func(t *testing.T) {
 			newMatrixBed(t, mode).part("clients", (*matrixBed).checkSandboxAndRouter)

@@ -22,6 +22,7 @@ var soaking = os.Getenv("CAUSEWAY_SOAK") == "1"
 // alike beds share one, as long as each leaves it as it was.
 func TestScenarios(t *testing.T) {
 	testenv.Release(t, testenv.Scenarios)
+	parallel(t)
 	runScenarios(t, scenarioFiles(t))
 }
 

@@ -276,6 +276,7 @@ func (b learnBed) wantAnnotationToHide() {
 func TestScopedPeerLearnsNoHiddenName(t *testing.T) {
 	testenv.Release(t, testenv.Mesh)
 	testenv.Tools(t, "etcdctl")
+	parallel(t)
 	b := newLearnBed(t, 2)
 	b.wantChangesToBeHidden()
 	b.wantNarrowingToHide()

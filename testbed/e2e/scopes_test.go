@@ -280,6 +280,7 @@ func TestScopedPeer(t *testing.T) {
 
 func TestScopedPeerWithOverlappingCIDRs(t *testing.T) {
 	testenv.Release(t, testenv.Mesh)
+	parallel(t)
 	b := newScopeBed(t, testbed.Options{Nodes: 2, SameRanges: true})
 	b.wantScopeEnforced()
 

@@ -151,9 +151,10 @@ printf 'GET / HTTP/1.0\r\n\r\n' |
 func TestKubernetesSVIDVolumeOnAWS(t *testing.T) {
 	testenv.Release(t, testenv.Install)
 	testenv.Tools(t, "nginx", "curl", "openssl")
+	parallel(t)
 	const ttl = 40 * time.Second
 	k := ownKubernetes(t, testbed.Options{
-		Dir: filepath.Join(os.TempDir(), "cw-svid-aws"), Clusters: []string{"east", "west"}, Nodes: 1, Bare: true,
+		Clusters: []string{"east", "west"}, Nodes: 1, Bare: true,
 		Network: testbed.NetworkAWS, NodeGrace: time.Hour,
 	})
 	k.inBoth(func(cluster string) (string, error) {
@@ -236,7 +237,8 @@ func TestKubernetesSVIDVolumeOnAWS(t *testing.T) {
 func TestKubernetesHelmUninstallDeletesSVIDs(t *testing.T) {
 	testenv.Release(t, testenv.Install)
 	testenv.Helm(t, 4)
-	k := ownKubernetes(t, testbed.Options{Dir: dirs.New(t), Clusters: []string{"east"}, Nodes: 1, Bare: true})
+	parallel(t)
+	k := ownKubernetes(t, testbed.Options{Clusters: []string{"east"}, Nodes: 1, Bare: true})
 	helm := k.helm(4, "east")
 	api := k.kubectl("get", "endpointslice", "kubernetes", "-o", "jsonpath={.endpoints[0].addresses[0]}")
 	helm.install(fmt.Sprintf(

@@ -43,6 +43,8 @@ func TestTutorial(t *testing.T) {
 
 func TestKubernetesTutorial(t *testing.T) {
 	testenv.Release(t, testenv.Install)
+	parallel(t)
+	reserveKubernetes(t, 2, 2)
 	_, kubernetes := tutorial(t)
 	newReader(t).follow(kubernetes, []outcome{
 		{command: "http://shop/hostname", prints: `shop-\w+-\w+`},

@@ -124,6 +124,7 @@ func (p spiffePair) wantOnlyOwnBundles() {
 
 func TestWorkloadIdentity(t *testing.T) {
 	testenv.Release(t, testenv.Mesh)
+	parallel(t)
 	// The Kubernetes test covers IPv4 nodes.
 	m := &mesh{T: t, bed: mustUp(t, testbed.Options{Nodes: 1, Underlay: testbed.UnderlayIPv6, Unconnected: true, WorkloadIdentity: true, SVIDTTL: svidTTL})}
 	installSPIFFEApp(t, m.bed)
@@ -198,7 +199,8 @@ spec:
 func TestKubernetesWorkloadIdentity(t *testing.T) {
 	testenv.Release(t, testenv.Install)
 	testenv.Tools(t, "curl")
-	k := ownKubernetes(t, testbed.Options{Dir: bareKubernetesDir + "-svid", Clusters: []string{"east", "west"}, Nodes: 1, Bare: true})
+	parallel(t)
+	k := ownKubernetes(t, testbed.Options{Clusters: []string{"east", "west"}, Nodes: 1, Bare: true})
 	installSPIFFEApp(t, k.bed)
 	const issuer = "https://oidc.example/east"
 	var both errgroup.Group

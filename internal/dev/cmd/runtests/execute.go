@@ -82,7 +82,7 @@ func (r *runner) run(ctx context.Context, s step) error {
 	events := filepath.Join(r.results, strings.Join(words.FindAllString(s.name, 8), "-")+".json")
 	timeout := "-timeout=1h"
 	if s.area != "" {
-		timeout = "-timeout=4h" // install starts dozens of Kubernetes test-beds in sequence
+		timeout = "-timeout=4h" // install starts dozens of Kubernetes test-beds
 	}
 	// The lint task runs vet.
 	args := []string{

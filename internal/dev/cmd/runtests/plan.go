@@ -198,7 +198,7 @@ func parallelism(tests []test) int {
 	case slices.ContainsFunc(tests, func(t test) bool { return t.area == testenv.Distance }):
 		return 3 // they mostly wait for timers and delayed packets
 	case slices.ContainsFunc(tests, test.kubernetesBed):
-		return 4 // on one shared test-bed
+		return 4 // they share a test-bed, or wait for capacity to start their own
 	}
 	return 2
 }
