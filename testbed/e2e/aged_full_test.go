@@ -47,9 +47,9 @@ func (b agedBed) fillTable(resource string, kind idleKind) {
 		b.Errorf("one pod got %d connections of %d", n, smallTables)
 	}
 	for _, text := range []string{resource, "default/hog"} {
-		b.waitSaid("east/node1", text, "status")
+		b.waitPrinted("east/node1", text, "status")
 	}
-	b.waitSaid("east/node1", `"resource-exhausted"`, "status", "-o", "json")
+	b.waitPrinted("east/node1", `"resource-exhausted"`, "status", "-o", "json")
 	const modest = smallTables / 20
 	more := b.openUntilRejected(neighbor, modest)
 	if kept = append(kept, more...); len(more) < modest {
@@ -85,7 +85,7 @@ func (b agedBed) fillTable(resource string, kind idleKind) {
 		firing, err := alerts.firing()
 		return err == nil && len(firing) == 0
 	})
-	b.waitWell("east")
+	b.waitHealthy("east")
 }
 
 // openUntilRejected opens up to limit connections. The first that fails must be

@@ -101,7 +101,7 @@ func TestIdleConnectionsInGrownTables(t *testing.T) {
 		conns = b.wantAlive(fmt.Sprint("after a restart with a limit of ", size), conns)
 	}
 	b.configureUnhealthy("east", func(c *agent.Config) { c.Maps.Connections = smallTables })
-	b.waitSaid("east/node1", `"resource-exhausted"`, "status", "-o", "json")
+	b.waitPrinted("east/node1", `"resource-exhausted"`, "status", "-o", "json")
 	b.wantAlive("far over the limit", conns)
 }
 
@@ -166,11 +166,11 @@ func TestAgeCommand(t *testing.T) {
 			cli.run("service", "list", "--node", "east/node1"), cli.run("policy", "status", "--node", "east/node1"),
 		}
 	}
-	b.wantSaid(cli.run("testbed", "age", "east/node1", "--connections", "800", "--keep"), "2400 connections", "node-port")
+	b.wantPrinted(cli.run("testbed", "age", "east/node1", "--connections", "800", "--keep"), "2400 connections", "node-port")
 	for _, listing := range listings() {
-		b.wantSaid(listing, "testbed-age")
+		b.wantPrinted(listing, "testbed-age")
 	}
-	b.wantSaid(cli.run("bpf", "drops", "--node", "east/node1"), "denied by policy")
+	b.wantPrinted(cli.run("bpf", "drops", "--node", "east/node1"), "denied by policy")
 
 	var r testbed.AgeResult
 	b.must(json.Unmarshal([]byte(cli.run("testbed", "age", "east/node2", "-o", "json")), &r))
@@ -184,6 +184,6 @@ func TestAgeCommand(t *testing.T) {
 		"east/node3": "no node", "east": "CLUSTER/NODE", "east/node1 --connections 0": "at least 1",
 	} {
 		_, err := cli.try(append([]string{"testbed", "age", "--dir", cli.dir}, strings.Fields(args)...)...)
-		b.wantSaid(fmt.Sprint(err), want)
+		b.wantPrinted(fmt.Sprint(err), want)
 	}
 }

@@ -21,14 +21,14 @@ import (
 	"causeway/testbed/port"
 )
 
-// prometheus scrapes a bed's agents, and evaluates the rules that the chart has.
+// prometheus scrapes a test-bed's agents and evaluates the chart's alerting rules.
 type prometheus struct {
 	*mesh
 	address string
 }
 
-// madeUp are metrics of what can't be broken in a bed.
-const madeUp = `# TYPE causeway_store_members gauge
+// syntheticMetrics are synthetic metrics for faults that a test-bed cannot inject.
+const syntheticMetrics = `# TYPE causeway_store_members gauge
 causeway_store_members{state="silent"} 1
 # TYPE causeway_store_quota_used_ratio gauge
 causeway_store_quota_used_ratio 1
@@ -53,7 +53,7 @@ causeway_gateway_requests_total{gateway="Gateway/made/up",route="HTTPRoute/made/
 causeway_gateway_failures_total{gateway="Gateway/made/up",route="HTTPRoute/made/up"} %[1]d000
 `
 
-// watchedBy starts a Prometheus. What has to last for minutes lasts for a second there.
+// watchedBy starts Prometheus, with the rules' durations shortened to a second.
 func (m *mesh) watchedBy(broken *atomic.Bool) *prometheus {
 	m.Helper()
 	mux := http.NewServeMux()
@@ -66,7 +66,7 @@ func (m *mesh) watchedBy(broken *atomic.Bool) *prometheus {
 	})
 	mux.HandleFunc("/made-up", func(w http.ResponseWriter, _ *http.Request) {
 		if broken.Load() {
-			fmt.Fprintf(w, madeUp, time.Now().Add(24*time.Hour).Unix())
+			fmt.Fprintf(w, syntheticMetrics, time.Now().Add(24*time.Hour).Unix())
 		}
 	})
 	metrics := httptest.NewServer(mux)
@@ -113,7 +113,7 @@ func (m *mesh) startPrometheus(files map[string]string, flags ...string) *promet
 	return p
 }
 
-// firing lists the alerts that fire, or says why nobody knows.
+// firing lists the firing alerts, or the reason why the query failed.
 func (p *prometheus) firing() (names []string, err error) {
 	resp, err := (&http.Client{Timeout: 5 * time.Second, Transport: &http.Transport{DisableKeepAlives: true}}).Get("http://" + p.address + "/api/v1/alerts")
 	if err != nil {
@@ -160,7 +160,7 @@ func (p *prometheus) wait(why string, alerts ...string) {
 	})
 }
 
-// TestAlerts breaks what alerts are for, and heals it again.
+// TestAlerts triggers each alert with a fault, and then resolves it.
 func TestAlerts(t *testing.T) {
 	testenv.Release(t, testenv.Mesh)
 	testenv.Tools(t, "prometheus")

@@ -12,7 +12,8 @@ import (
 	"causeway/testbed"
 )
 
-// TestStoreIsRestored loses all of a store's data, and brings back from a backup what nobody else has: the services that were declared by hand.
+// TestStoreIsRestored wipes etcd and restores a backup, which has the only copy
+// of manually declared Services.
 func TestStoreIsRestored(t *testing.T) {
 	testenv.Release(t, testenv.Store)
 	t.Parallel()
@@ -82,7 +83,7 @@ func TestStoreIsRestored(t *testing.T) {
 	}
 }
 
-// TestNodeIsForgotten: a node that died is known until somebody says that it is gone for good.
+// A dead node stays listed until an operator removes it.
 func TestNodeIsForgotten(t *testing.T) {
 	testenv.Release(t, testenv.Store)
 	t.Parallel()

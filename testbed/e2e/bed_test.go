@@ -56,8 +56,8 @@ func startBed(t *testing.T, o testbed.Options) *testbed.Bed {
 	return b
 }
 
-// needKubernetes declares what a bed with Kubernetes needs. Its pods run this
-// machine's tools.
+// needKubernetes declares the requirements of a Kubernetes test-bed. Its pods
+// run the host's tools.
 func needKubernetes(t *testing.T) {
 	t.Helper()
 	testenv.Bed(t)

@@ -38,7 +38,7 @@ func TestBigTCPFollowsTheMesh(t *testing.T) {
 		m.configure(identity.NodeName{Cluster: "east", Node: "node1"}, func(c *agent.Config) { c.BigTCP = mode })
 	}
 
-	m.waitSaid(node, "on (mode auto), 192 KiB for IPv4", "status")
+	m.waitPrinted(node, "on (mode auto), 192 KiB for IPv4", "status")
 	east, west := m.server("east", "node1", "a"), m.server("west", "node1", "a")
 	if out := hasLimit(pod, "eth0", on); out != "" {
 		t.Errorf("a new pod starts without BIG TCP: %s", out)
@@ -47,7 +47,7 @@ func TestBigTCPFollowsTheMesh(t *testing.T) {
 	waitLimit(pod, "eth0", on)
 
 	m.connect("east", "west")
-	m.waitSaid(node, "off (mode auto): tunnels to cluster west are encrypted", "status")
+	m.waitPrinted(node, "off (mode auto): tunnels to cluster west are encrypted", "status")
 	waitLimit(pod, "eth0", off)
 	waitLimit(node, "eth0", off)
 	var status api.Status
@@ -59,7 +59,7 @@ func TestBigTCPFollowsTheMesh(t *testing.T) {
 	}
 
 	setMode(api.BigTCPOn)
-	m.waitSaid(node, "some paths are slower", "status")
+	m.waitPrinted(node, "some paths are slower", "status")
 	waitLimit(pod, "eth0", on)
 	m.allTalk(east, west)
 	m.command(pod, "sh", "-c", "head -c 8000000 /dev/zero | curl -fsS -m 60 -o /dev/null --data-binary @- http://"+west.Address.String()+":8080/")

@@ -39,7 +39,8 @@ func untar(t *testing.T, r io.Reader) map[string][]byte {
 	}
 }
 
-// TestBundleHoldsNoSecret compares a bundle with every secret that a bed has: private keys, gossip keys, a token.
+// TestBundleHoldsNoSecret searches a bundle for private keys, gossip keys and a
+// token.
 func TestBundleHoldsNoSecret(t *testing.T) {
 	testenv.Release(t, testenv.Mesh)
 	t.Parallel()
@@ -70,7 +71,7 @@ func TestBundleHoldsNoSecret(t *testing.T) {
 	}
 }
 
-// bedSecrets returns a line of every private key that is in a file of the bed, and the token's.
+// bedSecrets returns one line of the token and of each private key in the test-bed.
 func bedSecrets(t *testing.T, b *testbed.Bed, token string) map[string]string {
 	t.Helper()
 	secrets := map[string]string{"the token": strings.TrimPrefix(token, "cm1.")[40:80]}

@@ -14,7 +14,7 @@ import (
 	"causeway/testbed"
 )
 
-// What involves a node's own stack, under the routes and rules of each plugin.
+// Traffic through a node's own stack, under each plugin's routes and rules.
 func TestProxiesWithoutPodCIDRs(t *testing.T) {
 	testenv.Release(t, testenv.L7)
 	parallel(t)

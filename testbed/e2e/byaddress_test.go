@@ -109,10 +109,10 @@ func TestRoutedByAddress(t *testing.T) {
 	b.waitServed(b.bed.Internals().NodeNS("east", "node2"), b.aliasIn("east", "west", west.Address), "west/a")
 	b.waitServers(east, b.declare(shop, "west", "east")[0], false, "east/a", "west/a")
 
-	b.waitSaid("east/node1", "pods routed by address in 172.29.0.0/16", "status")
-	b.waitSaid("east/node1", "by address", "node", "list")
-	b.waitSaid("east/node1", "(real: "+west.Address.String()+")", "address", "list", west.Address.String())
-	b.waitSaid("east/node1", b.aliasIn("east", "west", west.Address).String()+":8080) TCP via default/shop  established, east/node1 → west/node2",
+	b.waitPrinted("east/node1", "pods routed by address in 172.29.0.0/16", "status")
+	b.waitPrinted("east/node1", "by address", "node", "list")
+	b.waitPrinted("east/node1", "(real: "+west.Address.String()+")", "address", "list", west.Address.String())
+	b.waitPrinted("east/node1", b.aliasIn("east", "west", west.Address).String()+":8080) TCP via default/shop  established, east/node1 → west/node2",
 		"observe", "--last", "1000", "--cluster", "west")
 	b.command("east/node2", "clustermesh", "troubleshoot")
 
@@ -181,7 +181,7 @@ func (b policyBed) captureVM(client *testbed.PodStatus) {
 		}
 		return ""
 	})
-	b.waitSaid("east/node1", "intruder", "service", "list")
+	b.waitPrinted("east/node1", "intruder", "service", "list")
 	for _, netns := range []string{b.netnsOf(client), b.bed.Internals().NodeNS("east", "node1")} {
 		if served, err := fetch(netns, netip.AddrPortFrom(vm, testbed.VMPort).String()); err != nil || served.ServedBy != "east/vm" {
 			b.Errorf("at the VM's address, %s gets %+v, %v", netns, served, err)
@@ -250,7 +250,7 @@ func TestReleasedPeerOfAClusterRoutedByAddress(t *testing.T) {
 		b.startRelease("west", node, secondRelease)
 		for _, pair := range [][2]string{{"east", "west"}, {"west", "east"}} {
 			said, code := b.join(pair[0], pair[1])
-			if b.wantSaid(said, "upgrade Causeway on all nodes of west"); code == 0 || b.peerOf("east", "west") != nil {
+			if b.wantPrinted(said, "upgrade Causeway on all nodes of west"); code == 0 || b.peerOf("east", "west") != nil {
 				t.Fatalf("connect in %s ended with %d", pair[1], code)
 			}
 		}

@@ -13,7 +13,8 @@ import (
 	"causeway/testbed"
 )
 
-// Each cluster's store takes its own agents, and nobody else that its authority has signed. (What peers may is tested where they are joined.)
+// Each cluster's etcd accepts its agents, but no other certificate from its CA.
+// The peering tests cover peers' permissions.
 func TestCertificates(t *testing.T) {
 	testenv.Release(t, testenv.Store)
 	t.Parallel()

@@ -22,7 +22,8 @@ import (
 // chatInterval is between two questions of one kind.
 const chatInterval = 20 * time.Millisecond
 
-// chatter asks servers all the time, in each way that pods have, with a marker in question and answer.
+// chatter sends continuous traffic of every kind, with a marker in each request
+// and response.
 type chatter struct {
 	m      *mesh
 	marker string
@@ -33,23 +34,23 @@ type chatter struct {
 	kinds map[string]*answered
 }
 
-// answered counts the answers to questions of one kind.
+// answered counts the responses to one kind of request.
 type answered struct {
 	n    int
 	last time.Time
-	// pause is the longest time between two answers, since it was last set to 0.
+	// pause is the longest gap between two responses since it was last reset.
 	pause time.Duration
 	err   error // of the last question without one
 }
 
-// chat begins to ask from a cluster's client, which is not in the way of anything that is killed, until the test ends: the
-// pods directly and the service, over TCP and UDP, IPv4 and IPv6.
+// chat sends requests to the pods and the Service until the test ends, over TCP
+// and UDP in both IP families. The tests' faults never hit the client itself.
 func (m *mesh) chat(cluster, marker string, servers ...*testbed.PodStatus) *chatter {
 	m.Helper()
 	ctx, cancel := context.WithCancel(m.Context())
 	c := &chatter{m: m, marker: marker, cancel: cancel, kinds: map[string]*answered{}}
 	m.Cleanup(c.end)
-	// Nobody has to answer this: a pause of it among the others says that the machine itself stood still.
+	// This needs no server, so a pause here shows that the whole machine stalled.
 	c.ask(ctx, "the clock", func() error { return nil })
 	from := m.bed.Internals().PodNS(cluster, "client")
 	for _, s := range servers {
@@ -73,7 +74,7 @@ func (c *chatter) end() {
 	c.wg.Wait()
 }
 
-// ask repeats a question until ctx ends.
+// ask repeats a request until ctx ends.
 func (c *chatter) ask(ctx context.Context, kind string, once func() error) {
 	kept := &answered{last: time.Now()}
 	c.kinds[kind] = kept
@@ -119,7 +120,8 @@ func (c *chatter) askHTTP(ctx context.Context, ns string, at netip.AddrPort) err
 	return err
 }
 
-// udpClient returns what sends a packet and waits for it to come back. It is a socket of its own as long as that is of use.
+// udpClient returns a function that sends a datagram and waits for its echo. It
+// reuses its socket while that works.
 func (c *chatter) udpClient(ns string, at netip.AddrPort) func() error {
 	n := 0
 	return func() (err error) {
@@ -145,7 +147,8 @@ func (c *chatter) udpClient(ns string, at netip.AddrPort) func() error {
 	}
 }
 
-// askService has the client's own process ask for a second: the service's address is translated for processes of pods.
+// askService sends requests for a second from a process in the client pod,
+// because only such processes have the Service's address translated.
 func (c *chatter) askService(ctx context.Context, cluster, url string) error {
 	var out bytes.Buffer
 	argv := []string{"clustermesh", "testbed", "load", "--url", url, "--rate", "30", "--requests", "15", "--timeout", "1s", "-o", "json"}
@@ -168,7 +171,7 @@ func (c *chatter) askPackets(ctx context.Context, cluster string, ip netip.Addr)
 	return err
 }
 
-// waitAnswers waits until each kind of question was answered again from now on.
+// waitAnswers waits for a new response to each kind of request.
 func (c *chatter) waitAnswers(after string) {
 	c.m.Helper()
 	since := time.Now()
@@ -184,7 +187,8 @@ func (c *chatter) waitAnswers(after string) {
 	})
 }
 
-// pauses forgets how long answers were waited for until now, and returns a function that says how long they were since then, by kind.
+// pauses resets the longest pauses, and returns a function that reports them by
+// kind.
 func (c *chatter) pauses() func() map[string]time.Duration {
 	c.mu.Lock()
 	defer c.mu.Unlock()
@@ -202,8 +206,8 @@ func (c *chatter) pauses() func() map[string]time.Duration {
 	}
 }
 
-// wantFlowed checks that each kind of question was answered so often.
-func (c *chatter) wantFlowed(least int) {
+// wantResponseCounts checks that each kind of request got enough responses.
+func (c *chatter) wantResponseCounts(least int) {
 	c.m.Helper()
 	c.mu.Lock()
 	defer c.mu.Unlock()
@@ -217,7 +221,7 @@ func (c *chatter) wantFlowed(least int) {
 	}
 }
 
-// serviceURL returns where a cluster's clients ask the service shop.
+// serviceURL returns the URL of the Service shop in a cluster.
 func (m *mesh) serviceURL(cluster string, six bool) string {
 	m.Helper()
 	return "http://" + netip.AddrPortFrom(m.serviceIPOf(cluster, six), shopPort).String() + "/"

@@ -85,7 +85,7 @@ func (n asNode) svid(server netip.Addr, token string, pod svid.Pod) error {
 	return err
 }
 
-// wantConfined tries what the node must not do to node1 and to the cluster.
+// wantConfined attempts forbidden operations on node1 and on the cluster.
 func (n asNode) wantConfined(store kvstore.Store) {
 	n.Helper()
 	ctx := n.Context()
@@ -172,7 +172,7 @@ func TestNodeIsConfinedAndRevoked(t *testing.T) {
 	n := asNode{t, m.bed, "node2", nodecreds.Files(in.Path("east", "node2", "state", "credentials"))}
 	holder := mustState(t, m.bed).Clusters[0].KVStore.Address
 	store, atWest := n.store(netip.AddrPortFrom(holder, 2379).String()), m.peerStoreOf("node2")
-	m.wantSaid(m.command("east/node2", "clustermesh", "status"), "credentials per-node, user node:node2:")
+	m.wantPrinted(m.command("east/node2", "clustermesh", "status"), "credentials per-node, user node:node2:")
 	n.wantConfined(store)
 
 	pods := map[string]netip.Addr{}
@@ -219,8 +219,8 @@ func TestNodeIsConfinedAndRevoked(t *testing.T) {
 	m.eventually("all clusters forget the node", func() string { return strings.Join(n.knownAt(), ", ") })
 	wantReach(false, time.Second)
 	m.eventually("its access to west's etcd ends", func() string { return wantDenied(atWest) })
-	m.waitSaid("east/node2", "was revoked", "status")
-	m.wantSaid(admin("node", "credentials"), "node:node1:", "revoked")
+	m.waitPrinted("east/node2", "was revoked", "status")
+	m.wantPrinted(admin("node", "credentials"), "node:node1:", "revoked")
 	// The node is still running, and must not hold up the rotation of the gossip keys.
 	for _, node := range []string{"east/node1", "west/node1"} {
 		m.command(node, "clustermesh", "status", "--wait", "2m")
@@ -273,7 +273,7 @@ func TestMachinesMigrate(t *testing.T) {
 		}
 		m.start(etcd)
 		for _, node := range []string{"east/node1", "east/node2"} {
-			m.waitSaid(node, "credentials per-node, user node:", "status")
+			m.waitPrinted(node, "credentials per-node, user node:", "status")
 			m.command(node, "clustermesh", "status", "--wait", "1m")
 		}
 	})

@@ -202,8 +202,8 @@ func (p *prometheus) options(v grafanaVariable, values map[string]string) (optio
 	return options, err
 }
 
-// emptyQueries describes what would be empty in a dashboard. Variables that are
-// not in selection have their default.
+// emptyQueries lists a dashboard's queries without data. Variables that are not
+// in selection have their default.
 func (p *prometheus) emptyQueries(d grafanaDashboard, selection map[string]string) (problems string) {
 	values := maps.Clone(grafanaRanges)
 	for _, v := range d.Templating.List {
@@ -222,8 +222,8 @@ func (p *prometheus) emptyQueries(d grafanaDashboard, selection map[string]strin
 		for _, m := range legendLabel.FindAllStringSubmatch(q.LegendFormat, -1) {
 			labels = append(labels, m[1])
 		}
-		// The fallback would hide a query that never matches. Only counts of what is
-		// broken may rely on it.
+		// The fallback would hide a query that never matches. Only failure counts may
+		// rely on it.
 		query := interpolate(q.Expr, values)
 		if strings.Contains(query, "rate(") && selection == nil && !strings.Contains(query, "retries") {
 			query = strings.TrimSuffix(query, " or vector(0)")

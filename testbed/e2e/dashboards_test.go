@@ -209,7 +209,7 @@ func (b monitoredBed) fillsHubblesDashboards(p *prometheus) {
 		"cluster": "", "reporter": "client", "source_namespace": ".*", "source_workload": ".*", "destination_namespace": ".*", "destination_workload": ".*",
 	}
 	maps.Copy(values, grafanaRanges)
-	// These need kube-state-metrics, or failures that this bed does not have.
+	// These need kube-state-metrics, or failures that this test-bed does not have.
 	skipped := []string{"kube_pod_owner", `rcode!="No Error"`, "without (destination)"}
 	for _, d := range readDashboards(b.T, strings.TrimSpace(string(module))+"/install/kubernetes/cilium/files/hubble/dashboards/*.json", 4) {
 		for _, q := range d.queries() {

@@ -20,12 +20,12 @@ func TestDeadClusterLeavesOtherPeersConnected(t *testing.T) {
 	m.command("east/node1", "clustermesh", "status", "--wait", "1m")
 	m.kill(testbed.Victim{Kind: "cluster", Cluster: "north"})
 	m.kill(testbed.Victim{Kind: "node", Cluster: "west", Node: "node1"})
-	m.waitSaid("east/node1", "north is unreachable", "status")
+	m.waitPrinted("east/node1", "north is unreachable", "status")
 	// Prometheus' interval: frequent polling would keep the reports fresh.
 	scrapes := time.Tick(15 * time.Second)
 	for range 3 {
 		<-scrapes
-		m.wantSaid(m.command("east/node1", "sh", "-c", "clustermesh metrics | grep peer_connected"),
+		m.wantPrinted(m.command("east/node1", "sh", "-c", "clustermesh metrics | grep peer_connected"),
 			`causeway_peer_connected{cluster="west"} 1`, `causeway_peer_connected{cluster="north"} 0`)
 	}
 	out, _ := run(t, m.bed, "east/node1", "clustermesh", "status")

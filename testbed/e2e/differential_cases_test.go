@@ -43,11 +43,11 @@ var casesPerRound = map[string]int{
 	kindPoolAnnouncer: 10, kindPoolElsewhere: 20, kindGateway: 16, kindNodeGateway: 10,
 }
 
-// diffContent is what a client sends.
+// diffContent is a client's payload.
 type diffContent string
 
 const (
-	sendsTCP   diffContent = "TCP" // explain is not told what is inside
+	sendsTCP   diffContent = "TCP" // explain does not get the payload
 	sendsUDP   diffContent = "UDP"
 	sendsHTTP  diffContent = "HTTP"
 	sendsHTTPS diffContent = "HTTPS"
@@ -69,7 +69,7 @@ func siblingOf(name string) string {
 	return ""
 }
 
-// diffCase is one connection, and how explain is asked about it.
+// diffCase is one connection and the matching explain query.
 type diffCase struct {
 	kind    string
 	from    *diffPeer
@@ -78,7 +78,7 @@ type diffCase struct {
 	content diffContent
 	// host is the Host header, the SNI or the name in a query.
 	host, method, path string
-	// fromText and toText are explain's arguments, and agent is whom it asks.
+	// fromText and toText are explain's arguments, and agent is the one it queries.
 	fromText, toText, agent string
 	// byCLI runs the command, which finds the right agent by itself.
 	byCLI bool
@@ -128,7 +128,7 @@ func (c diffCase) String() string {
 	return fmt.Sprintf("%s from %s to %s, %s\n    %s", c.content, c.from.name, c.target, c.to, strings.Join(argv, " "))
 }
 
-// diffDice draws policies and cases for a bed.
+// diffDice draws policies and cases for a test-bed.
 type diffDice struct {
 	policyDice
 	bed *diffBed

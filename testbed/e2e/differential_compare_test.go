@@ -111,7 +111,7 @@ func describeMismatches(all []*verdicts) string {
 
 type tally struct{ allowed, denied, mismatched int }
 
-// comparison counts the cases of a run by what happened to their packets.
+// comparison counts a run's cases by their packets' outcome.
 type comparison struct {
 	bed    *diffBed
 	total  tally
@@ -154,7 +154,7 @@ func (c *comparison) explain(cases []diffCase) (all []*verdicts) {
 			defer func() { <-slots }()
 			var err error
 			// A peer may be too slow to respond in time.
-			for until, pace := time.Now().Add(mayTake), newPatience(); ; {
+			for until, pace := time.Now().Add(mayTake), newPollBackoff(); ; {
 				v.answers, err = b.ask(one)
 				if err == nil || !strings.Contains(err.Error(), "query cluster") ||
 					time.Now().After(until) || pace.pause(b.Context()) != nil {
@@ -192,16 +192,16 @@ func (b *diffBed) ask(c diffCase) (answers []api.PolicyAnswer, err error) {
 // a response. The others stay open until all of those have one, and a little
 // longer, so their timeout grows with the machine's load.
 func (c *comparison) probe(all []*verdicts) {
-	b, patience := c.bed, mayTake
+	b, pollBackoff := c.bed, mayTake
 	if b.Failed() {
-		patience /= 5 // Later rounds only add detail.
+		pollBackoff /= 5 // Later rounds only add detail.
 	}
 	ctx, stop := context.WithCancel(b.Context())
 	var allowed, denied sync.WaitGroup
 	for _, v := range all {
 		if v.anyAllowed() {
 			allowed.Go(func() {
-				v.result = b.probeUntil(v.diffCase, patience, func(r probeResult) bool { return r.responder != "" })
+				v.result = b.probeUntil(v.diffCase, pollBackoff, func(r probeResult) bool { return r.responder != "" })
 			})
 		} else {
 			denied.Go(func() { v.result = b.probe(ctx, v.diffCase) })

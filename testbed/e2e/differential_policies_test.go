@@ -84,7 +84,7 @@ func (d diffDice) podSelector() string {
 		"{matchLabels: {tier: db}, matchExpressions: ["+anyCluster+"]}")
 }
 
-// cidr returns a CIDR around an address of the bed, and a list of exceptions.
+// cidr returns a CIDR around an address of the test-bed, and a list of exceptions.
 func (d diffDice) cidr() (cidr, except string) {
 	b := d.bed
 	around := func(ipv6 bool, size int) netip.Prefix {

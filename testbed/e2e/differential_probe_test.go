@@ -22,7 +22,7 @@ import (
 	"causeway/testbed/internal/host"
 )
 
-// probeResult is what happened to one connection.
+// probeResult is the outcome of one connection.
 type probeResult struct {
 	// responder is the peer that responded, or else err says why none did.
 	responder string
@@ -128,14 +128,14 @@ func exchangeRequest(conn net.Conn, c diffCase) (responder string, err error) {
 }
 
 // probeUntil starts a probe again and again until done accepts a result, or for as
-// long as patience. Earlier probes stay open, so a slow machine does not look like
+// long as pollBackoff. Earlier probes stay open, so a slow machine does not look like
 // a denial, and neither does a Service that has chosen a denied backend.
-func (b *diffBed) probeUntil(c diffCase, patience time.Duration, done func(probeResult) bool) (last probeResult) {
+func (b *diffBed) probeUntil(c diffCase, pollBackoff time.Duration, done func(probeResult) bool) (last probeResult) {
 	var probes sync.WaitGroup
 	defer probes.Wait()
-	ctx, cancel := context.WithTimeout(b.Context(), patience)
+	ctx, cancel := context.WithTimeout(b.Context(), pollBackoff)
 	defer cancel()
-	results, again, pace := make(chan probeResult), time.NewTimer(0), newPatience()
+	results, again, pace := make(chan probeResult), time.NewTimer(0), newPollBackoff()
 	defer again.Stop()
 	for last.err = context.DeadlineExceeded; ; {
 		select {

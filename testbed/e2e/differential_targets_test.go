@@ -10,7 +10,7 @@ import (
 	"causeway/lb"
 )
 
-// diffTarget is what a client connects to.
+// diffTarget is a client's destination.
 type diffTarget struct {
 	name string
 	// kind is empty for a pod, whose kind depends on the client.

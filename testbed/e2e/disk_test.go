@@ -11,7 +11,8 @@ import (
 	"golang.org/x/sys/unix"
 )
 
-// Both clusters say that a store's disk fills up, and neither that a link is broken.
+// Both clusters report that etcd's disk is filling up, and neither reports a
+// broken link.
 func TestStoreDiskFillsUp(t *testing.T) {
 	testenv.Release(t, testenv.Store)
 	t.Parallel()
@@ -37,7 +38,7 @@ func TestStoreDiskFillsUp(t *testing.T) {
 	defer other.Close()
 	must(unix.Fallocate(int(other.Fd()), 0, 0, int64(disk.Bavail)*disk.Bsize-50<<20))
 	for _, node := range []string{"east/node1", "west/node1"} {
-		m.waitSaid(node, "etcd of cluster east: etcd's disk has", "status")
+		m.waitPrinted(node, "etcd of cluster east: etcd's disk has", "status")
 	}
 	m.wantConnected("west", "east")
 	m.wantConnected("east", "west")

@@ -34,8 +34,8 @@ var realBinary = sync.OnceValues(func() (string, error) { return buildProgram("c
 
 func buildProgram(name string, flags ...string) (string, error) {
 	path := filepath.Join(binaryDir, name)
-	// "go run" keeps what it has linked in Go's cache, and "go build" does not:
-	// that is ten seconds for each process of tests. cp gets the program to copy.
+	// Unlike "go build", "go run" caches the linked binary, which saves ten seconds
+	// per test process. cp copies it out.
 	args := slices.Concat([]string{"run", "-exec", "cp"}, flags, []string{"causeway/cmd/clustermesh", path})
 	if out, err := exec.Command("go", args...).CombinedOutput(); err != nil {
 		return "", fmt.Errorf("building clustermesh: %w\n%s", err, out)
@@ -43,7 +43,8 @@ func buildProgram(name string, flags ...string) (string, error) {
 	return path, nil
 }
 
-// mesh is a bed of real agents with a global service shop, a server of it on every node, and a client in each cluster.
+// mesh is a test-bed with the global Service shop, a backend on every node, and
+// a client in each cluster.
 type mesh struct {
 	*testing.T
 	bed  *testbed.Bed
@@ -63,7 +64,7 @@ spec:
 
 func newMesh(t *testing.T) *mesh { return newMeshOf(t, testbed.Options{}) }
 
-// newMeshOf is newMesh on a bed with options.
+// newMeshOf is newMesh with options.
 func newMeshOf(t *testing.T, o testbed.Options) *mesh {
 	t.Helper()
 	testenv.Bed(t)
@@ -128,13 +129,13 @@ func (m *mesh) eventually(what string, problem func() string) {
 	m.Helper()
 	ctx, cancel := context.WithTimeout(m.Context(), time.Minute)
 	defer cancel()
-	for backoff := newPatience(); ; {
+	for backoff := newPollBackoff(); ; {
 		p := problem()
 		if p == "" {
 			return
 		}
 		if measurePromises {
-			backoff = newPatience() // how long it took is measured
+			backoff = newPollBackoff() // how long it took is measured
 		}
 		if wait.SleepErr(ctx, min(backoff.next(), 200*time.Millisecond)) != nil {
 			m.Fatalf("%s: %s", what, p)
@@ -188,7 +189,8 @@ func (m *mesh) load(ctx context.Context, cluster string, rate int, d time.Durati
 	})
 }
 
-// wantAll checks that every request was answered, by servers of exactly these clusters.
+// wantAll checks that every request succeeded, and that exactly these clusters
+// responded.
 func (m *mesh) wantAll(r *testbed.LoadResult, err error, clusters ...string) {
 	m.Helper()
 	if err != nil {
@@ -204,7 +206,8 @@ func (m *mesh) wantAll(r *testbed.LoadResult, err error, clusters ...string) {
 	}
 }
 
-// during runs fn under traffic from a cluster's client, and returns what came of the traffic, which begins before fn and ends after it.
+// during sends traffic from a cluster's client before, while and after fn runs,
+// and returns the result.
 func (m *mesh) during(cluster string, rate int, fn func()) *testbed.LoadResult {
 	m.Helper()
 	total, failed := m.load(m.Context(), cluster, rate, 200*time.Millisecond)
@@ -308,7 +311,7 @@ func TestGlobalService(t *testing.T) {
 				want = e.Identity
 			}
 		}
-		// The third address of a node's pod range is its end of the tunnel.
+		// The third address of a node's pod CIDR is its tunnel address.
 		node1, west1, west2 := "10.1.1.2", "10.2.1.2", "10.2.2.2"
 		if want == 0 || vnis[[2]string{node1, west1}] != want || vnis[[2]string{node1, west2}] != want {
 			t.Errorf("packets from the client's node to west carry %v, want %d", vnis, want)
@@ -319,7 +322,8 @@ func TestGlobalService(t *testing.T) {
 	})
 }
 
-// sniffVNIs returns the VNI that pods' VXLAN packets in WireGuard carried at both ends of it while fn ran, by source and destination.
+// sniffVNIs captures pods' VXLAN packets at both ends of WireGuard while fn
+// runs, and returns their VNIs by source and destination.
 func (m *mesh) sniffVNIs(fn func()) map[[2]string]identity.Number {
 	m.Helper()
 	var mu sync.Mutex
@@ -384,8 +388,10 @@ func TestAgentRestartsUnderTraffic(t *testing.T) {
 	m.waitBackends(5)
 }
 
-// keepConnection sends requests from a pod's namespace to a server, one after the other, all on one connection, whose end is an error. The function that it returns ends that, and says how many there
-// were. It is no http.Client: that one takes another connection, without a word, if the answer comes and its own goroutine that has sent the request gets no processor for 50 ms.
+// keepConnection sends sequential requests from a pod's namespace on one
+// connection, which must stay open. The returned function stops and counts them.
+// An http.Client would silently reconnect if its writer got no CPU for 50 ms
+// after a response.
 func (m *mesh) keepConnection(cluster, pod string, server netip.Addr) (end func() (requests int, err error)) {
 	m.Helper()
 	return m.keepConnectionThrough(mayBeLost, cluster, pod, server)
@@ -438,8 +444,9 @@ func (m *mesh) keepConnectionThrough(
 	}
 }
 
-// A store that is away changes nothing; when it is back everything is synced, and no entry of any kernel map was touched.
-func TestStoreAwayUnderTraffic(t *testing.T) {
+// An etcd outage changes nothing. Afterwards agents resync without touching a
+// BPF map entry.
+func TestEtcdOutageUnderTraffic(t *testing.T) {
 	testenv.Release(t, testenv.Store)
 	t.Parallel()
 	m := newMesh(t)
@@ -546,7 +553,8 @@ func TestNodeReturns(t *testing.T) {
 	m.wantTimerSlack(plan.CgroupWireGuard("west", "node2"), "50000\n")
 }
 
-// wantTimerSlack checks by how many nanoseconds the threads in a cgroup may be woken up late. A process has that of its parent unless it says otherwise.
+// wantTimerSlack checks the timer slack of a cgroup's threads, in nanoseconds.
+// Processes inherit it by default.
 func (m *mesh) wantTimerSlack(cgroup, want string) {
 	m.Helper()
 	s, err := m.bed.State()
@@ -591,8 +599,8 @@ func TestPartitionedClusters(t *testing.T) {
 	m.wantAll(r, err, "east", "west")
 }
 
-// A store that somebody else can write to is the way in for everything that is wrong. Whatever it is, it is refused
-// with a reason, and nothing else is disturbed.
+// Anyone who can write to etcd can inject invalid entries. Each is rejected with
+// a reason, and affects nothing else.
 func TestBadEntriesAreRefusedAndShown(t *testing.T) {
 	testenv.Release(t, testenv.Store)
 	t.Parallel()
@@ -690,7 +698,7 @@ func TestBadEntriesAreRefusedAndShown(t *testing.T) {
 	m.eventually("what is mended or gone is shown no more", none)
 }
 
-// store opens a cluster's store with its own agents' certificate.
+// store connects to a cluster's etcd with its agents' certificate.
 func (m *mesh) store(cluster string) kvstore.Store {
 	m.Helper()
 	return m.storeWith(cluster, m.bed.Internals().PKI(cluster), "agent.crt", "agent.key", "ca.crt")

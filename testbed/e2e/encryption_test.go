@@ -21,7 +21,7 @@ import (
 // newMarker is a text that nothing else has.
 func newMarker() string { return "marker-" + rand.Text() }
 
-// command runs the bed's program on a node and returns what it printed.
+// command runs clustermesh on a node and returns its output.
 func (m *mesh) command(node string, argv ...string) string {
 	m.Helper()
 	at, err := testbed.ParseTarget(node)
@@ -41,7 +41,7 @@ func (m *mesh) rotate(node string) {
 	m.command(node, "clustermesh", "encryption", "rotate", "--wait")
 }
 
-// kill, start: what the bed's commands do.
+// kill and start match the testbed commands.
 func (m *mesh) kill(v testbed.Victim) {
 	m.Helper()
 	if err := m.bed.Kill(m.Context(), v); err != nil {
@@ -56,7 +56,7 @@ func (m *mesh) start(v testbed.Victim) {
 	}
 }
 
-// devices returns the names of a node's WireGuard devices that there are.
+// devices returns the names of a node's WireGuard interfaces.
 func (m *mesh) devices(node string) (names []string) {
 	m.Helper()
 	at, err := testbed.ParseNode(node)
@@ -77,11 +77,11 @@ func (m *mesh) devices(node string) (names []string) {
 	return names
 }
 
-// slotOf is the number at the end of a device's name.
+// slotOf returns the number at the end of an interface name.
 func slotOf(device string) int { return int(device[len(device)-1] - '0') }
 
-// TestNothingInTheClear reads along on every link of the underlay while clusters are joined and everything happens to a node that may
-// happen, and pods send a marker in all ways. Nothing of it is there to be read.
+// TestNothingInTheClear captures all underlay links while clusters connect and
+// nodes fail. The marker in the pods' traffic must never appear.
 func TestNothingInTheClear(t *testing.T) {
 	testenv.Default(t)
 	testenv.Tools(t, "ip")
@@ -99,7 +99,7 @@ func TestNothingInTheClear(t *testing.T) {
 	const udpToVictim = "UDP to west/shop-2"
 	for _, event := range []struct {
 		name  string
-		limit time.Duration // of the pause in answers over UDP; 0: any
+		limit time.Duration // longest gap between UDP responses; 0: unlimited
 		do    func()
 	}{
 		{"killing an agent", 2 * time.Second, func() { m.kill(agent) }},
@@ -144,7 +144,7 @@ func TestNothingInTheClear(t *testing.T) {
 		}
 	}
 	c.end()
-	c.wantFlowed(100)
+	c.wantResponseCounts(100)
 	s := seen()
 	t.Log(s)
 	if s.marked > 0 || s.vxlan > 0 {
@@ -155,7 +155,7 @@ func TestNothingInTheClear(t *testing.T) {
 	}
 }
 
-// explainTunnels logs what nodes say of their tunnels, and what their agents have logged.
+// explainTunnels logs the nodes' tunnel status and their agents' logs.
 func (m *mesh) explainTunnels(nodes ...string) {
 	m.Helper()
 	for _, node := range nodes {
@@ -177,7 +177,8 @@ func mustWireGuard(m *mesh, cluster, node string) []*testbed.Process {
 	return ps
 }
 
-// TestWiretap sees all of it where nothing is encrypted, which shows that TestNothingInTheClear looks at the right place.
+// TestWiretap is the control for TestNothingInTheClear: without encryption, the
+// capture finds the marker.
 func TestWiretap(t *testing.T) {
 	testenv.Release(t, testenv.Datapath)
 	testenv.Tools(t, "ip")
@@ -193,8 +194,8 @@ func TestWiretap(t *testing.T) {
 	}
 }
 
-// TestOneEncrypts: what one cluster wants encrypted is, though the other wants nothing.
-func TestOneEncrypts(t *testing.T) {
+// Traffic is encrypted even if only one of the clusters requires it.
+func TestOneClusterRequiresEncryption(t *testing.T) {
 	testenv.Release(t, testenv.Datapath)
 	testenv.Tools(t, "ip")
 	t.Parallel()
@@ -209,9 +210,10 @@ func TestOneEncrypts(t *testing.T) {
 	}
 }
 
-// TestEncryptionTurns turns encryption off and on again, node by node, while pods talk. No packet is dropped for coming in the form of before, or
-// for want of a session.
-func TestEncryptionTurns(t *testing.T) {
+// TestEncryptionIsToggled disables and enables encryption node by node, under
+// traffic. No packet is dropped for using the previous mode or for lack of a
+// session.
+func TestEncryptionIsToggled(t *testing.T) {
 	testenv.Release(t, testenv.Datapath)
 	testenv.Tools(t, "ip")
 	t.Parallel()
@@ -265,7 +267,7 @@ func TestEncryptionTurns(t *testing.T) {
 	}
 }
 
-// configure starts a node's agent anew with another configuration.
+// configure restarts a node's agent with a changed configuration.
 func (m *mesh) configure(at identity.NodeName, change func(*agent.Config)) {
 	m.Helper()
 	m.start(m.stopAndConfigure(at, change))
@@ -291,7 +293,7 @@ func (m *mesh) stopAndConfigure(at identity.NodeName, change func(*agent.Config)
 	return victim
 }
 
-// TestInterCluster encrypts what crosses clusters, and that alone.
+// TestInterCluster encrypts only the traffic between clusters.
 func TestInterCluster(t *testing.T) {
 	testenv.Release(t, testenv.Datapath)
 	testenv.Tools(t, "ip")
@@ -318,7 +320,8 @@ func TestInterCluster(t *testing.T) {
 	}
 }
 
-// TestKeysAndAgentsComeAndGo changes keys and kills agents on both sides under requests across clusters, of which none may fail.
+// TestKeysAndAgentsComeAndGo rotates keys and kills agents in both clusters. No
+// request between them may fail.
 func TestKeysAndAgentsComeAndGo(t *testing.T) {
 	testenv.Release(t, testenv.Datapath)
 	testenv.Tools(t, "ip")

@@ -14,7 +14,7 @@ import (
 	"causeway/testbed"
 )
 
-// openPort is a port, or a range of them, that the documentation has open.
+// openPort is a port or port range that the docs require to be open.
 type openPort struct{ protocol, number string }
 
 func (p openPort) String() string { return p.protocol + " " + p.number }
@@ -38,8 +38,8 @@ func documentedPorts(t *testing.T) (ports []openPort) {
 	return ports
 }
 
-// firewall lets nothing into any node or store but answers and what comes to these ports;
-// in the cluster west one of them is closed, for packets that are answers too.
+// firewall admits only replies and these ports on all nodes and etcd hosts. In
+// west it blocks one of the ports, even for replies.
 func (m *mesh) firewall(open []openPort, closed openPort) {
 	m.Helper()
 	for _, cluster := range []string{"east", "west"} {
@@ -66,8 +66,8 @@ func (m *mesh) firewall(open []openPort, closed openPort) {
 	}
 }
 
-// namesPort says what is wrong with a message about a closed port: it names that one, and
-// no other of those that are documented.
+// namesPort returns a problem unless a message names the closed port and no
+// other documented one.
 func namesPort(text string, closed openPort, all []openPort) string {
 	first := func(p openPort) string { number, _, _ := strings.Cut(p.number, "-"); return number }
 	named := func(number string) bool { return regexp.MustCompile(`\b` + number + `\b`).MatchString(text) }
@@ -83,8 +83,8 @@ func namesPort(text string, closed openPort, all []openPort) string {
 	return ""
 }
 
-// TestBesideFirewall: with the documented ports open, and nothing else, clusters join and
-// pods talk. With any one of them closed, whoever asks is told which.
+// The documented ports are enough to connect clusters and pods. If one is
+// closed, the diagnosis names it.
 func TestBesideFirewall(t *testing.T) {
 	testenv.Release(t, testenv.Datapath)
 	testenv.Tools(t, "nft")

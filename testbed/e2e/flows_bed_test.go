@@ -168,7 +168,7 @@ func (b flowBed) get(from *party, to netip.AddrPort, target string, headers ...s
 	return netip.MustParseAddrPort(conn.LocalAddr().String()).Port(), body
 }
 
-// records returns what a node, CLUSTER/NODE, has recorded during this part.
+// records returns the flows that CLUSTER/NODE has recorded during this subtest.
 func (b flowBed) records(node string, include ...flow.Filter) (all []*flow.Record) {
 	b.Helper()
 	at, err := testbed.ParseNode(node)

@@ -20,7 +20,7 @@ import (
 	"golang.org/x/sys/unix"
 )
 
-// Targets for what flows add to a node at costRate new connections per second.
+// Targets for the overhead of flows at costRate new connections per second.
 const (
 	costRate      = 1000
 	costCPUShare  = 0.02

@@ -91,7 +91,7 @@ func (b flowBed) recordsL7Policies() {
 	b.wantRecords("east/node2", ofKinds(flow.KindRequest),
 		"request audited"+toNear+"/secret OK CiliumNetworkPolicy/trial", "request forwarded"+toNear+"/public OK")
 
-	b.wantSaid(b.browser(b.client, b.near.at(8443), false)("GET", "https://www.bad.example/", ""), "unrecognized name")
+	b.wantPrinted(b.browser(b.client, b.near.at(8443), false)("GET", "https://www.bad.example/", ""), "unrecognized name")
 	b.wantRecords("east/node1", flow.Filter{Verdicts: []flow.Verdict{flow.Dropped}},
 		"policy dropped egress east/default/client > east/default/near:8443 denied by policy CiliumNetworkPolicy/client")
 

@@ -14,7 +14,7 @@ import (
 	"causeway/testbed"
 )
 
-// TestFlows runs everything about flows that is in the default tier on one bed.
+// TestFlows runs the default tier's flow tests on one test-bed.
 func TestFlows(t *testing.T) {
 	testenv.Default(t)
 	t.Parallel()
@@ -147,7 +147,7 @@ func (b flowBed) recordsAuthentication() {
 	const required = "toEntities: [all], authentication: {mode: required}"
 	b.apply("east", ciliumAbout("client", `egress: [{`+required+`, toPorts: [{ports: [{port: "7001"}]}]},
 		{toEntities: [all], toPorts: [{ports: [{port: "7002"}]}]}, {`+required+`, `+onlyPublic+`}]`))
-	b.waitSaid("east/node1", "authentication is required", "policy", "explain", "client", b.far.at(7001).String())
+	b.waitPrinted("east/node1", "authentication is required", "policy", "explain", "client", b.far.at(7001).String())
 	// West reads the record from east, so it passes the view for a peer.
 	port := b.echoOnce(b.client, b.far.at(7001))
 	b.observed("west/node1", fmt.Sprint("--last 1 --from-port ", port), `established, east/node1 → west/node1; .*; authenticated\n$`)
@@ -156,7 +156,7 @@ func (b flowBed) recordsAuthentication() {
 		b.Errorf("no rule requires authentication on this port: %s", out)
 	}
 	_, body := b.get(b.client, b.far.at(8080), "/public")
-	b.wantSaid(body, b.far.name)
+	b.wantPrinted(body, b.far.name)
 	b.observed("east/node1", "--to-port 8080 --since 1m", `east/node1 → west/node1.*; authenticated\n`)
 }
 
@@ -165,7 +165,7 @@ const onlyPublic = `toPorts: [{ports: [{port: "8080"}], rules: {http: [{path: "/
 func (b flowBed) recordsDeniedRequest() {
 	b.apply("east", ciliumAbout("client", "egress: [{"+onlyPublic+"}]"))
 	_, body := b.get(b.client, b.far.at(8080), "/public")
-	b.wantSaid(body, b.far.name)
+	b.wantPrinted(body, b.far.name)
 	b.get(b.client, b.far.at(8080), "/secret?key=1")
 	b.get(b.client, b.sales.at(80), "/secret")
 	b.wantRecords("east/node1", ofKinds(flow.KindRequest),

@@ -26,7 +26,7 @@ func (m *mesh) smallStateDir() string {
 	m.Cleanup(func() { _ = unix.Unmount(dir, unix.MNT_DETACH) })
 	m.inject(exec.Command("cp", "-a", dir+".old/.", dir).Run())
 	m.start(agent)
-	m.waitWell("east")
+	m.waitHealthy("east")
 	return dir
 }
 
@@ -80,7 +80,7 @@ func TestUnwritableStateDir(t *testing.T) {
 			if err == nil || !strings.Contains(err.Error(), fault.cause.Error()) {
 				t.Errorf("a new pod: got %v, want %v", err, fault.cause)
 			}
-			m.wantSaid(m.statusText("east/node1"), problem, "state-not-saved")
+			m.wantPrinted(m.statusText("east/node1"), problem, "state-not-saved")
 			if warning, err := m.bed.DeletePod(t.Context(), "east", "shop-node1", 0); warning != "" || err != nil {
 				t.Errorf("deleting a pod: %q, %v", warning, err)
 			}
@@ -93,7 +93,7 @@ func TestUnwritableStateDir(t *testing.T) {
 			defer cancel()
 			started := make(chan error, 1)
 			go func() { started <- m.bed.Start(ctx, agent) }() // waits for health until canceled
-			m.waitSaid("east/node1", problem, "status")
+			m.waitPrinted("east/node1", problem, "status")
 			cancel()
 			<-started
 			m.server("west", "node1", "later")
@@ -106,7 +106,7 @@ func TestUnwritableStateDir(t *testing.T) {
 			}
 
 			m.inject(fault.repair(dir))
-			m.waitWell("east")
+			m.waitHealthy("east")
 			if saved, err := os.ReadFile(filepath.Join(dir, "endpoints.json")); err != nil ||
 				strings.Contains(string(saved), "shop-node1") {
 				t.Errorf("the deletion was not saved: %s, %v", saved, err)

@@ -46,18 +46,18 @@ func TestFullMap(t *testing.T) {
 	const problem = "the BPF map backends is full at 64 entries"
 	recovered := func(ip string) {
 		m.Helper()
-		m.waitWell("east")
+		m.waitHealthy("east")
 		m.waitServers(client, ip, false, servers...)
 	}
 	m.wantAll(m.during("east", 50, func() {
 		second := m.overfill()
-		m.waitSaid("east/node1", problem, "status")
-		m.waitSaid("east/node1", `"map-full"`, "status", "-o", "json")
+		m.waitPrinted("east/node1", problem, "status")
+		m.waitPrinted("east/node1", `"map-full"`, "status", "-o", "json")
 		m.deleteWide("first")
 		recovered(second)
 
 		third := m.declare(wideService("third"), "west", "east")[0]
-		m.waitSaid("east/node1", problem, "status")
+		m.waitPrinted("east/node1", problem, "status")
 		m.configure(identity.NodeName{Cluster: "east", Node: "node1"}, func(c *agent.Config) { c.Maps.Backends = 1_000_000 })
 		recovered(third)
 	}), nil, "east", "west")

@@ -104,8 +104,8 @@ func (s site) addresses(object string, n int) (ips []netip.Addr) {
 	return ips
 }
 
-// servers returns who responds to n connections from the external host, with ""
-// for a failure.
+// servers returns the responders to n connections from the external host, with
+// "" for a failure.
 func (s site) servers(ip netip.Addr, host string, n int) []string {
 	s.Helper()
 	out, _ := run(s.T, s.bed, "world", "curl", "-sf", "--noproxy", "*", "--max-time", "10", "--connect-timeout", "3", "-w", `\n`, "-H", "Connection: close", "-H", "Host: "+host,

@@ -134,8 +134,8 @@ func TestGatewayUDPAndMeshRoutes(t *testing.T) {
 	e.must(e.bed.Start(t.Context(), agent))
 	check("after a restart without etcd")
 	e.must(e.bed.Start(t.Context(), etcd))
-	e.waitSaid("east/node1", "gateway:udp", "service", "list")
-	e.waitSaid("east/node1", "default/blue", "service", "list")
+	e.waitPrinted("east/node1", "gateway:udp", "service", "list")
+	e.waitPrinted("east/node1", "default/blue", "service", "list")
 	check("after etcd returned")
 
 	e.applyObjects(fmt.Sprintf(udpGateway, "causeway.io/source-ranges: 192.0.2.0/24"))

@@ -148,7 +148,7 @@ func (e *edge) outages() {
 	e.lossless("the agent restarts without etcd", func() { e.must(e.bed.Start(e.Context(), agent)) })
 	e.lossless("etcd returns", func() {
 		e.must(e.bed.Start(e.Context(), etcd))
-		e.waitSaid("east/node1", "HTTPRoute", "gateway", "list", "-o", "json")
+		e.waitPrinted("east/node1", "HTTPRoute", "gateway", "list", "-o", "json")
 		e.route(201, "shop")
 	})
 	if now := e.gatewayPID(); now != serving {

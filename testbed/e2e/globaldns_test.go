@@ -96,8 +96,8 @@ func newPublicBed(t *testing.T, cfg agent.GlobalDNSConfig, clusters ...string) *
 	return b
 }
 
-// resolve asks a cluster's server from its own network, and returns the address or
-// what went wrong.
+// resolve queries a cluster's server from its own network, and returns the
+// address or the error.
 func (b *publicBed) resolve(cluster, network, name string) string {
 	neighbor := &party{netns: b.bed.Internals().KVStoreNS(cluster)}
 	conn, err := neighbor.dial(network, netip.AddrPortFrom(b.servers[cluster], 53), time.Second)

@@ -12,8 +12,8 @@ import (
 	"causeway/testbed"
 )
 
-// TestGossipKeys: clusters that are joined have one gossip key. Every node has it in a file of its own, which nobody else may read, and it is
-// nowhere else on the machine.
+// Connected clusters share one gossip key. It is stored only in a private file
+// on each node.
 func TestGossipKeys(t *testing.T) {
 	testenv.Release(t, testenv.Mesh)
 	t.Parallel()
@@ -47,7 +47,8 @@ func TestGossipKeys(t *testing.T) {
 	wantSecret(t, b.Dir(), []byte(first["east"]))
 }
 
-// wantSecret looks for a key in the command lines and environments of all processes, and in every file of a bed but the nodes' key files.
+// wantSecret searches for a key in all command lines and environments, and in
+// the test-bed's files other than the key files.
 func wantSecret(t *testing.T, dir string, key []byte) {
 	t.Helper()
 	var files []string
@@ -59,7 +60,7 @@ func wantSecret(t *testing.T, dir string, key []byte) {
 		files = append(files, found...)
 	}
 	for _, file := range files {
-		// A directory, or what is gone meanwhile, can't be read.
+		// Directories and deleted files cannot be read.
 		if content, err := os.ReadFile(file); err == nil && bytes.Contains(content, key) && filepath.Base(file) != "gossip.key" {
 			t.Errorf("%s shows the gossip key", file)
 		}

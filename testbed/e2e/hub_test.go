@@ -16,8 +16,8 @@ import (
 	"golang.org/x/sync/errgroup"
 )
 
-// hubCapture records all interfaces of a hub's nodes, including loopback and their
-// own WireGuard devices, and counts texts that must not appear.
+// hubCapture captures all interfaces of a hub's nodes, including loopback and
+// WireGuard, and counts strings that must not appear.
 type hubCapture struct {
 	t      *testing.T
 	taps   []*tap
@@ -102,11 +102,11 @@ func TestConnectThroughAHub(t *testing.T) {
 	connect(1, "pass --via east")
 	connect(1, "run in east: clustermesh hub allow west", "--via", "east")
 	m.command("east/node1", "clustermesh", "hub", "allow", "west", "north")
-	m.waitSaid("east/node2", "north", "hub", "list")
+	m.waitPrinted("east/node2", "north", "hub", "list")
 	connect(0, "path: transit through the hub east", "--via", "east")
 	m.allTalk(west, north)
-	m.waitWell("east", "west", "north")
-	m.waitSaid("north/node2", "hub/east", "peers")
+	m.waitHealthy("east", "west", "north")
+	m.waitPrinted("north/node2", "hub/east", "peers")
 	if verdict := m.troubleshoot("west", "north"); verdict != "" {
 		t.Error(verdict)
 	}
@@ -135,13 +135,13 @@ func TestConnectThroughAHub(t *testing.T) {
 		promiseWithin(t, "the stall from "+what, load.across(what, func() { m.kill(victim) }), 2*time.Second)
 		load.across("its return", func() {
 			m.start(victim)
-			m.waitWell("east", "west", "north")
+			m.waitHealthy("east", "west", "north")
 		})
 	}
 
 	load.across("the hub's withdrawal and return", func() {
 		m.command("east/node1", "clustermesh", "hub", "deny", "north")
-		m.waitSaid("west/node2", "the hub east does not relay for north", "status")
+		m.waitPrinted("west/node2", "the hub east does not relay for north", "status")
 		m.command("east/node1", "clustermesh", "hub", "allow", "north")
 		m.waitHubState("west/node2", "north", transit.HubUp)
 	})
@@ -172,7 +172,7 @@ func TestDistantHubWithoutIsolation(t *testing.T) {
 		token := strings.TrimSpace(m.command("north/node1", "sh", "-c", "clustermesh token create --via east 2>/dev/null"))
 		said := m.command("west/node1", "clustermesh", "connect", token, "--via", "east")
 		t.Logf("connect through the hub:\n%s", said)
-		m.wantSaid(said, parts...)
+		m.wantPrinted(said, parts...)
 	}
 	connect("connected with north", "east is not connected with --isolated")
 	west, north := m.server("west", "node1", "shop"), m.server("north", "node1", "shop")
@@ -241,10 +241,10 @@ func TestDistantHubWithoutIsolation(t *testing.T) {
 	m.start(testbed.Victim{Kind: "kvstore", Cluster: "north"})
 
 	m.command("west/node1", "clustermesh", "disconnect", "north", "--force")
-	m.waitSaid("north/node1", "cluster west has disconnected this cluster or was rebuilt", "troubleshoot", "west")
+	m.waitPrinted("north/node1", "cluster west has disconnected this cluster or was rebuilt", "troubleshoot", "west")
 	connect("connected with north")
 	m.allTalk(west, north)
-	m.wantSaid(m.command("north/node1", "clustermesh", "disconnect", "west"), "the peer was notified")
+	m.wantPrinted(m.command("north/node1", "clustermesh", "disconnect", "west"), "the peer was notified")
 }
 
 // West and north pass the connectivity test through east: connected by the CLI, and

@@ -226,7 +226,7 @@ func (b flowBed) localFeed() (all []byte) {
 	return all
 }
 
-// wantNoLeaks searches the agent's logs and state, and what its API shows.
+// wantNoLeaks searches the agent's logs, state and API responses.
 func (b flowBed) wantNoLeaks(secrets ...string) {
 	b.Helper()
 	dir := b.TempDir()

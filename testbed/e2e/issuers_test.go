@@ -286,7 +286,7 @@ func TestKubernetesVault(t *testing.T) {
 	v.start()
 	b.awaitNewCA(p, old)
 	b.awaitFailingMetric("0")
-	b.auditedRights("east") // Nothing was denied.
+	b.auditedPermissions("east") // Nothing was denied.
 }
 
 // startCertManager installs cert-manager's CRDs, and runs its controllers.
@@ -343,5 +343,5 @@ func TestKubernetesCertManager(t *testing.T) {
 	if left := b.kubectl("get", "certificaterequests", "-A", "-o", "name"); left != "" {
 		t.Errorf("left behind: %s", left)
 	}
-	b.auditedRights("east")
+	b.auditedPermissions("east")
 }

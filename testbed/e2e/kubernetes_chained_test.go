@@ -14,7 +14,7 @@ import (
 	"github.com/vishvananda/netlink"
 )
 
-// chainedServers answer with any number of bytes, one on each node.
+// chainedServers, one per node, send responses of any requested size.
 const chainedServers = `
 {apiVersion: v1, kind: Pod, metadata: {name: big-node1, namespace: chained}, spec: {nodeName: node1, terminationGracePeriodSeconds: 1,
   containers: [{name: web, image: causeway/serve, args: [--name, big]}]}}
@@ -34,8 +34,8 @@ spec:
   ports: [{port: 80, targetPort: 8080}]
 `
 
-// TestKubernetesChained: pods of east are connected by the reference plugins bridge and host-local, masqueraded behind their nodes, and kube-proxy runs there; those of west
-// by Causeway.
+// East uses kube-proxy and the reference plugins bridge and host-local, with
+// masquerading. West uses Causeway's CNI plugin.
 func TestKubernetesChained(t *testing.T) {
 	testenv.Release(t, testenv.Install)
 	testenv.Bed(t)
@@ -68,7 +68,7 @@ func TestKubernetesChained(t *testing.T) {
 			own := address(m, way[0], "client")
 			for _, pod := range m.pods(way[1]) {
 				from, _, _ := net.SplitHostPort(ask(m, way[0], "http://"+net.JoinHostPort(address(m, way[1], pod), "8080")+"/clientip"))
-				// Within the cluster the other plugin masquerades what goes to other nodes.
+				// Within the cluster, the primary plugin masquerades traffic to other nodes.
 				if from != own && way[0] != way[1] || from == "" {
 					m.Errorf("%s of %s is asked from %s as %q, want %s", pod, way[1], way[0], from, own)
 				}

@@ -45,8 +45,8 @@ metadata: {name: cart}
 
 var dnsStatus = regexp.MustCompile(`status: (\w+)`)
 
-// wantClustersetRecords asks east's cluster DNS for what the connectivity test
-// does not, in a namespace that it has kept.
+// wantClustersetRecords checks the DNS records that the connectivity test omits,
+// in a namespace that it has kept in east.
 func (k *kube) wantClustersetRecords(namespace string) {
 	k.Helper()
 	if _, err := k.try(exportedCart, "--context", "west", "-n", namespace, "apply", "-f", "-"); err != nil {

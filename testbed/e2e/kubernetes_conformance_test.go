@@ -21,7 +21,7 @@ import (
 	"golang.org/x/sync/errgroup"
 )
 
-// MCS-API's own tests of what implements it, those of what is optional too.
+// The MCS-API conformance suite, including its optional specs.
 func TestKubernetesConformance(t *testing.T) {
 	testenv.Release(t, testenv.Conformance)
 	t.Parallel()
@@ -40,13 +40,14 @@ func (k *kube) conforms(but ...string) {
 	for _, text := range but {
 		skip = append(skip, "--skip="+text)
 	}
-	// Specs have namespaces of their own, and wait most of the time. Those of connectivity take longest, so they begin with the others.
+	// Specs have separate namespaces and mostly wait. The connectivity specs take
+	// longest, so they run alongside the others.
 	reports := make([][]specReport, 2)
 	g, ctx := errgroup.WithContext(t.Context())
 	for i, labels := range []string{"Connectivity", "!Connectivity"} {
 		dir := t.TempDir()
 		g.Go(func() (err error) {
-			// The suite gives what it runs in a pod 4 s, which is little on a machine that does much else.
+			// The suite allows a command in a pod 4 s, which is short on a busy machine.
 			reports[i], err = runSuite(ctx, filepath.Dir(program), "conformance.test", dir, append([]string{"--procs=3", "--label-filter=" + labels, "--flake-attempts=3"}, skip...),
 				[]string{"-kubeconfig=" + k.bed.Kubeconfig(), "-contexts=east,west"})
 			return err
@@ -57,7 +58,7 @@ func (k *kube) conforms(but ...string) {
 	}
 	specs := map[string]specReport{}
 	for _, s := range slices.Concat(reports...) {
-		// Each run skips what the other one does.
+		// Each run skips the other's specs.
 		if known, there := specs[s.name()]; !there || known.State == "skipped" {
 			specs[s.name()] = s
 		}
@@ -69,8 +70,9 @@ func (k *kube) conforms(but ...string) {
 	}
 }
 
-// runSuite has ginkgo run a suite that is built beside it, in an empty directory, because suites leave reports of their own beside their program. It returns what became of the specs,
-// and of what is done before or after all if that failed.
+// runSuite runs a prebuilt Ginkgo suite in an empty directory, because suites
+// write reports next to their binary. It returns the results of the specs and of
+// any failed setup or teardown.
 func runSuite(ctx context.Context, built, name, dir string, options, suiteOptions []string) ([]specReport, error) {
 	suite := filepath.Join(dir, strings.TrimSuffix(name, ".test")+".test") // ginkgo knows suites by that
 	if err := os.Symlink(filepath.Join(built, name), suite); err != nil {
@@ -90,7 +92,7 @@ func runSuite(ctx context.Context, built, name, dir string, options, suiteOption
 	return slices.DeleteFunc(suites[0].SpecReports, func(s specReport) bool { return s.LeafNodeType != "It" && s.State == "passed" }), nil
 }
 
-// specReport is what ginkgo reports of a spec, or of what is done before or after all.
+// specReport is Ginkgo's report of a spec, or of the suite's setup or teardown.
 type specReport struct {
 	ContainerHierarchyTexts []string
 	LeafNodeType            string
@@ -135,7 +137,7 @@ func (s specReport) check(t *testing.T) {
 	t.Error(s.State + ": " + s.Failure.Message)
 }
 
-// An exported Service has a name for all clusters, by which those that export it answer, and no others.
+// An exported Service's clusterset name reaches only the exporting clusters.
 func TestKubernetesExport(t *testing.T) {
 	testenv.Merge(t, testenv.Kubernetes)
 	t.Parallel()

@@ -157,7 +157,7 @@ func TestKubernetesNodeIsConfinedAndRevoked(t *testing.T) {
 	if problem := wantDenied(store); problem != "" {
 		t.Error("with the old certificate after readmission, " + problem)
 	}
-	k.auditedRights("east") // Nothing was denied.
+	k.auditedPermissions("east") // Nothing was denied.
 }
 
 // offerImage makes a program available as an image, for containers that start later.

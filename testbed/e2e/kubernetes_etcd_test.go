@@ -58,8 +58,8 @@ func (b *etcdBed) in(args ...string) string {
 	return b.kubectl(append([]string{"-n", install.DefaultNamespace}, args...)...)
 }
 
-// awaitMembers waits until etcd has exactly one ready pod on each of the nodes, and
-// status has nothing to say about it.
+// awaitMembers waits until etcd has exactly one ready pod on each of the nodes,
+// and status reports no etcd problem.
 func (b *etcdBed) awaitMembers(nodes ...string) {
 	b.Helper()
 	began := time.Now()

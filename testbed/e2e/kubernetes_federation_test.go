@@ -13,7 +13,8 @@ import (
 	"causeway/testbed"
 )
 
-// The installed controller has the rights that docs/use/spiffe-federation.md needs.
+// The installed controller has the permissions that
+// docs/use/spiffe-federation.md needs.
 func TestKubernetesSPIFFEFederation(t *testing.T) {
 	testenv.Release(t, testenv.Install)
 	parallel(t)
@@ -89,5 +90,5 @@ func TestKubernetesSPIFFEFederation(t *testing.T) {
 		}
 		return ""
 	})
-	k.auditedRights("east") // Nothing was denied.
+	k.auditedPermissions("east") // Nothing was denied.
 }

@@ -144,6 +144,6 @@ etcd: {members: 1, nodes: [node1]}
 	await("west", "True Connected")
 	m.waitAnswers("west", all...)
 	for _, name := range clusters {
-		k.auditedRights(name) // Nothing was denied.
+		k.auditedPermissions(name) // Nothing was denied.
 	}
 }

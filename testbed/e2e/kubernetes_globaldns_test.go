@@ -69,7 +69,7 @@ func TestKubernetesInstallGlobalDNS(t *testing.T) {
 		return ""
 	})
 	resolves("shop.g.test", gatewayIP)
-	k.auditedRights("east") // Nothing was denied.
+	k.auditedPermissions("east") // Nothing was denied.
 
 	k.kubectl("annotate", "service/plain", "causeway.io/global-dns-", "causeway.io/global-dns-hosts-")
 	resolves("plain.g.test", "")

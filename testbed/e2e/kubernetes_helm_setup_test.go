@@ -81,7 +81,7 @@ func TestKubernetesHelmOnCalico(t *testing.T) {
 		if jobs := k.kubectl("--context", h.cluster, "-n", h.namespace, "get", "jobs", "-o", "name"); jobs != "" {
 			t.Errorf("%s still has %s", h.cluster, jobs)
 		}
-		k.auditedRights(h.cluster) // Nothing was denied.
+		k.auditedPermissions(h.cluster) // Nothing was denied.
 	}
 }
 

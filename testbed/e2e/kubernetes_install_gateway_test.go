@@ -89,7 +89,7 @@ func testInstalledGateway(t *testing.T, k *kube) {
 			t.Errorf("an upgrade without flags: %s", line)
 		}
 	}
-	k.auditedRights("east") // Nothing was denied.
+	k.auditedPermissions("east") // Nothing was denied.
 
 	k.must("upgrade", "--context", "east", "--gateway=false")
 	serves(gatewayIP, false)

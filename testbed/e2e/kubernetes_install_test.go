@@ -20,7 +20,7 @@ import (
 	"golang.org/x/sync/errgroup"
 )
 
-// clustermesh runs it as a user does, outside of all namespaces, and returns what it printed.
+// clustermesh runs the CLI in the host's namespaces and returns its output.
 func (k *kube) clustermesh(args ...string) (string, error) {
 	cmd := exec.CommandContext(k.Context(), k.bed.Internals().Binary(), args...)
 	cmd.Env = slices.Concat(os.Environ(), k.cliEnv, []string{"KUBECONFIG=" + k.bed.Kubeconfig()})
@@ -43,8 +43,9 @@ func (k *kube) must(args ...string) string {
 	return out
 }
 
-// askForAll has agents do the rest of what they may: tell of a wrong annotation, keep and give up other clusters' endpoints as EndpointSlices, and what is exported.
-const askForAll = `
+// permissionExercises makes agents use their remaining permissions: an Event for an
+// invalid annotation, mirrored EndpointSlices, and an export.
+const permissionExercises = `
 apiVersion: multicluster.x-k8s.io/v1beta1
 kind: ServiceExport
 metadata: {name: shop, namespace: installed}
@@ -70,11 +71,11 @@ spec:
   ports: [{port: 80, targetPort: 8080}]
 `
 
-// What docs/use/install-kubernetes.md says, typed by a user, in clusters that had no network.
+// Follows docs/use/install-kubernetes.md in clusters without a CNI plugin.
 func TestKubernetesInstall(t *testing.T) {
 	testenv.Release(t, testenv.Install)
 	parallel(t)
-	k := bareBed(t, 3, testbed.NetworkCNI) // as many nodes as an installation's store has members
+	k := bareBed(t, 3, testbed.NetworkCNI) // one node per etcd member
 	const image = "registry.example.com/causeway/clustermesh:"
 	var both errgroup.Group
 	for _, args := range [][]string{{"--context", "east"}, {"--context", "west", "--etcd-members", "1"}} {
@@ -102,7 +103,7 @@ func TestKubernetesInstall(t *testing.T) {
 		if out := k.must("status", "--all-contexts", "--wait", "1m"); !strings.Contains(out, "east:\neast/node") || !strings.Contains(out, "west:\nwest/node") {
 			t.Errorf("status of all contexts says %q", out)
 		}
-		// Echoes that a busy machine answers late count as lost for a while.
+		// On a busy machine, late probe replies count as lost for a while.
 		k.eventually("the status of one node", func() string {
 			if out, err := k.clustermesh("status", "--context", "west", "--node", "node2"); err != nil || !strings.HasPrefix(out, "west/node2: ok") {
 				return fmt.Sprint(err, out)
@@ -174,8 +175,8 @@ func TestKubernetesInstall(t *testing.T) {
 	t.Run("every right is used", func(t *testing.T) {
 		m := &kubeMesh{kube: &kube{T: t, bed: k.bed}, namespace: m.namespace}
 		m.applyEachKind("east")
-		m.apply("east", askForAll)
-		m.apply("west", askForAll)
+		m.apply("east", permissionExercises)
+		m.apply("west", permissionExercises)
 		mirrored := func() string {
 			return m.in("east", "get", "endpointslices", "-l", "kubernetes.io/service-name=mirrored,multicluster.kubernetes.io/source-cluster=west", "-o", "name")
 		}
@@ -198,7 +199,7 @@ func TestKubernetesInstall(t *testing.T) {
 			m.in(c, "delete", "serviceexport", "shop")
 		}
 		m.eventually("its end", imported)
-		m.eventually("all rights are used", func() string { return strings.Join(m.unusedRights("east"), ", ") })
+		m.eventually("all rights are used", func() string { return strings.Join(m.unusedPermissions("east"), ", ") })
 	})
 	t.Run("each kubectl of the manual", func(t *testing.T) { (&kube{T: t, bed: k.bed}).tryKubectlOfPages() })
 	t.Run("uninstalled, and installed again as the same cluster", func(t *testing.T) {
@@ -235,7 +236,8 @@ func TestKubernetesInstall(t *testing.T) {
 	})
 }
 
-// Clusters that have a network and kube-proxy get Causeway beside them, and lose it again. What ran before is served throughout, and need not be started anew.
+// Causeway is installed next to a CNI plugin and kube-proxy, and then
+// uninstalled. Existing pods keep working without a restart.
 func TestKubernetesInstallChained(t *testing.T) {
 	testenv.Release(t, testenv.Install)
 	parallel(t)
@@ -267,10 +269,10 @@ func TestKubernetesInstallChained(t *testing.T) {
 	all := slices.Concat(old["east"], old["west"])
 	m.waitAnswers("east", all...)
 	m.waitAnswers("west", all...)
-	lasted := time.Since(began) // and not what it takes to stop
+	lasted := time.Since(began) // excludes the time to stop
 	m.wantAllAnswered("while Causeway was installed and connected", stop(), rate, lasted)
 
-	// The runtime says of these that they are gone, although it never asked to connect them.
+	// The runtime calls CNI DEL for these pods, for which Causeway never saw ADD.
 	replace := func(cluster string) {
 		m.in(cluster, "rollout", "restart", "deployment/shop")
 		m.in(cluster, "rollout", "status", "deployment/shop", inTime)
@@ -328,7 +330,7 @@ func TestKubernetesInstallChained(t *testing.T) {
 	}
 }
 
-// linksOf returns the names of a node's devices.
+// linksOf returns the names of a node's interfaces.
 func linksOf(b *testbed.Bed, cluster, node string) (names []string, err error) {
 	err = host.WithHandle(b.Internals().NodeNS(cluster, node), func(h *netlink.Handle) error {
 		links, err := h.LinkList()
@@ -345,13 +347,13 @@ type auditEvent struct {
 	Verb      string
 	User      struct{ Username string }
 	ObjectRef struct{ APIGroup, Resource, Subresource string }
-	// ResponseStatus is missing until there is an answer.
+	// ResponseStatus is absent until the server has responded.
 	ResponseStatus struct{ Code int }
 }
 
-// auditedRights returns the permissions that an installation's ServiceAccounts
+// auditedPermissions returns the permissions that an installation's ServiceAccounts
 // have used. A denied request fails the test.
-func (k *kube) auditedRights(cluster string) map[string]bool {
+func (k *kube) auditedPermissions(cluster string) map[string]bool {
 	k.Helper()
 	used := map[string]bool{}
 	log, err := os.Open(k.bed.AuditLog(cluster))
@@ -387,10 +389,10 @@ func (k *kube) auditedRights(cluster string) map[string]bool {
 	return used
 }
 
-// unusedRights returns the permissions that they have never used.
-func (k *kube) unusedRights(cluster string) (unused []string) {
+// unusedPermissions returns the permissions that they have never used.
+func (k *kube) unusedPermissions(cluster string) (unused []string) {
 	k.Helper()
-	used := k.auditedRights(cluster)
+	used := k.auditedPermissions(cluster)
 	var roles struct {
 		Items []struct {
 			Metadata struct{ Name string }

@@ -18,7 +18,7 @@ func TestKubernetesLocalNamespace(t *testing.T) {
 	both := append(m.pods("east"), m.pods("west")...)
 	readAsWest := func() string { return b.etcdctl("west", "get", "--prefix", kvstore.Prefix) }
 	m.waitAnswers("west", both...)
-	b.wantSaid(readAsWest(), hiddenName)
+	b.wantPrinted(readAsWest(), hiddenName)
 	gossip.await(hiddenName + "/" + m.pods("east")[0])
 
 	m.in("east", "annotate", "namespace", hiddenName, "clustermesh.cilium.io/global=false")

@@ -25,7 +25,8 @@ import (
 	"causeway/testbed/internal/traffic"
 )
 
-// kubeShop is a global service with its servers, which go on serving while the news of their end spreads, as deployments do that must not lose requests; and a client.
+// kubeShop is a global Service with backends and a client. Terminating backends
+// keep serving while their removal propagates, as in any lossless rollout.
 const kubeShop = `
 apiVersion: v1
 kind: Namespace
@@ -66,8 +67,8 @@ spec:
   containers: [{name: client, image: "e2e-test-images/agnhost:2.53"}]
 `
 
-// podDrain is how many seconds a server goes on that ends under traffic. The
-// news of its end passes two stores and four programs on a busy machine.
+// podDrain is how many seconds a terminating backend keeps serving. Its removal
+// passes through two etcds and four processes on a busy machine.
 const podDrain = 5
 
 // kubeMesh is a namespace of its own in both clusters, with the service shop and a client.
@@ -82,14 +83,14 @@ func newKubeMesh(t *testing.T, namespace string, replicas, drain int) *kubeMesh 
 	return kubernetesBed(t).mesh(namespace, replicas, drain)
 }
 
-// mesh is newKubeMesh in a bed that the test has.
+// mesh is newKubeMesh on an existing test-bed.
 func (k *kube) mesh(namespace string, replicas, drain int) *kubeMesh {
 	k.Helper()
 	m := &kubeMesh{kube: k, namespace: namespace}
 	for _, c := range []string{"east", "west"} {
 		m.apply(c, strings.NewReplacer("NAMESPACE", namespace, "REPLICAS", fmt.Sprint(replicas), "DRAIN", fmt.Sprint(drain)).Replace(kubeShop))
 	}
-	k.Cleanup(func() { // in both at once; what was applied is waited for
+	k.Cleanup(func() { // both at once; later cleanups wait for the deletion
 		for _, c := range []string{"east", "west"} {
 			_, _ = m.try("", "--context", c, "delete", "namespace", namespace, "--wait=false")
 		}
@@ -113,14 +114,14 @@ func (m *kubeMesh) pods(cluster string) []string {
 	return strings.Fields(m.in(cluster, "get", "pods", "-l", "app=shop", "-o", "jsonpath={.items[*].metadata.name}"))
 }
 
-// answers says who of shop answered a client how often, of n requests of curl.
+// answers sends n requests to shop with curl, and counts the responses by backend.
 func (m *kubeMesh) answers(cluster string, n int) map[string]int {
 	m.Helper()
 	return m.answersAt(cluster, "http://shop/hostname", n)
 }
 
-// answersAt is answers at any URL. Each request has a connection of its own, and
-// one that fails is not counted.
+// answersAt is answers for any URL. Each request uses a new connection, and
+// failures are not counted.
 func (m *kubeMesh) answersAt(cluster, url string, n int) map[string]int {
 	m.Helper()
 	script := fmt.Sprintf(`curl -sS --max-time 5 -H 'Connection: close' -w '\n' '%s?[1-%d]'; true`, url, n)
@@ -131,12 +132,12 @@ func (m *kubeMesh) answersAt(cluster, url string, n int) map[string]int {
 	return by
 }
 
-// waitAnswers waits until exactly these servers answer a client.
+// waitAnswers waits until exactly these backends respond to a client.
 func (m *kubeMesh) waitAnswers(cluster string, names ...string) {
 	m.Helper()
 	slices.Sort(names)
 	m.eventually("who answers in "+cluster, func() string {
-		// That one of six is not asked in 90 requests would happen once in 10 million times.
+		// The chance that 90 requests miss a given one of six backends is 1 in 10 million.
 		if got := slices.Sorted(maps.Keys(m.answers(cluster, 90))); !slices.Equal(got, names) {
 			return fmt.Sprintf("%q, want %q", got, names)
 		}
@@ -155,7 +156,7 @@ func (k *kube) within(timeout time.Duration, what string, problem func() string)
 	k.Helper()
 	ctx, cancel := context.WithTimeout(k.Context(), timeout)
 	defer cancel()
-	for wait := newPatience(); ; {
+	for wait := newPollBackoff(); ; {
 		p := problem()
 		if p == "" {
 			return
@@ -166,8 +167,10 @@ func (k *kube) within(timeout time.Duration, what string, problem func() string)
 	}
 }
 
-// send has a pod of a cluster ask a URL at a pace until the returned function is called, which says what came of it. The pod needs no API server for that.
-// Its requests wait together for the service's name, which is asked for again after 1 s: with the usual 5, one datagram that a busy machine loses is a failure of them all.
+// send has a pod request a URL at a fixed rate, independent of the API server.
+// The returned function stops it and returns the result. Requests share one DNS
+// lookup, which is retried after 1 s: with the default 5 s, one lost datagram
+// would fail them all.
 func (m *kubeMesh) send(cluster, url string, rate int) (stop func() *testbed.LoadResult) {
 	m.Helper()
 	m.apply(cluster, fmt.Sprintf(`
@@ -210,7 +213,8 @@ func (k *kube) wantAllAnswered(what string, r *testbed.LoadResult, rate int, d t
 	}
 }
 
-// A service of both clusters, applied with plain kubectl: answered by all, then by west alone, then by all, and nothing fails in between.
+// A global Service moves from both clusters to west and back without a failed
+// request.
 func TestKubernetesGlobalService(t *testing.T) {
 	testenv.Merge(t, testenv.Kubernetes)
 	t.Parallel()
@@ -236,7 +240,7 @@ func TestKubernetesGlobalService(t *testing.T) {
 	m.wantAllAnswered("while east went and came back", stop(), rate, lasted)
 }
 
-// kernels are the maps of a bed's nodes, in the order of their names.
+// kernels are the nodes' BPF maps, ordered by node name.
 type kernels struct {
 	nodes []identity.NodeName
 	maps  map[identity.NodeName]*datapath.Maps
@@ -259,7 +263,8 @@ func (k *kube) kernels() *kernels {
 	return all
 }
 
-// backends returns those that new connections to an address choose from in a node's kernel, ordered; false if it does not know the address.
+// backends returns the sorted backends for new connections to an address in a
+// node's BPF maps, or false if the address is unknown.
 func (k *kernels) backends(n identity.NodeName, frontend netip.AddrPort) (addresses []netip.AddrPort, known bool, err error) {
 	entries, err := k.maps[n].ListFrontends()
 	for _, e := range entries {
@@ -275,7 +280,7 @@ func (k *kernels) backends(n identity.NodeName, frontend netip.AddrPort) (addres
 	return addresses, known, err
 }
 
-// api asks a cluster's API server until the test ends.
+// api returns a client of a cluster's API server, valid until the test ends.
 func (k *kube) api(cluster string) *kubeapi.Client {
 	k.Helper()
 	c, err := clusterOf(mustState(k.T, k.bed), cluster)
@@ -291,7 +296,8 @@ func (k *kube) api(cluster string) *kubeapi.Client {
 	return a
 }
 
-// propagation is a service without a selector whose EndpointSlice in west is changed, and what is seen of that.
+// propagation observes changes to the EndpointSlice of a Service in west that
+// has no selector.
 type propagation struct {
 	*kube
 	api      *kubeapi.Client
@@ -302,7 +308,7 @@ type propagation struct {
 	frontend netip.AddrPort
 }
 
-// sliceSeen is what a watch on the API server delivered, and when.
+// sliceSeen is a watch event and its arrival time.
 type sliceSeen struct {
 	at        time.Time
 	addresses []string
@@ -336,15 +342,15 @@ ports: [{port: 8080}]
 endpoints: [{addresses: [10.2.1.200], nodeName: node1, conditions: {ready: true}}]
 `
 
-// How soon east's kernel has what is written to west's API server.
+// The latency from a write to west's API server to east's BPF maps.
 func TestKubernetesPropagation(t *testing.T) {
 	testenv.Release(t, testenv.Kubernetes)
 	const (
 		changes = 80
 		all     = 500 * time.Millisecond // from the write on
-		ours    = 200 * time.Millisecond // from when the API server tells of it
+		ours    = 200 * time.Millisecond // from the watch event
 
-		annotated = 2 * time.Second // with what kubectl takes
+		annotated = 2 * time.Second // including kubectl
 	)
 	k := kubernetesBed(t)
 	k.apply("east", probeService)
@@ -444,7 +450,8 @@ func (p *propagation) watch() (stop func()) {
 	}
 }
 
-// change adds an endpoint or removes it, and returns how long it took until the kernel had that: from before the write, and from when the watch delivered it.
+// change adds or removes an endpoint. It returns the latency to the BPF maps
+// from the write, and from the watch event.
 func (p *propagation) change(add bool, address string) (fromWrite, fromWatch time.Duration) {
 	p.Helper()
 	ctx, cancel := context.WithTimeout(p.Context(), kubernetesWait)
@@ -509,7 +516,7 @@ type guard struct {
 	looks     atomic.Int64
 }
 
-// lost says which backend a kernel has lost.
+// lost names a backend that is missing from a node's BPF maps.
 func (g *guard) lost(n identity.NodeName) string {
 	g.looks.Add(1)
 	got, known, err := g.kernels.backends(n, g.frontends[n.Cluster])
@@ -564,8 +571,9 @@ func (m *kubeMesh) serving(cluster string) (addresses []netip.AddrPort) {
 	return addresses
 }
 
-// waitAsAPISays waits until every kernel has what both APIs say, a number of backends.
-func (g *guard) waitAsAPISays(n int) {
+// waitMapsMatchAPI waits until all BPF maps match both API servers, with the given
+// number of backends.
+func (g *guard) waitMapsMatchAPI(n int) {
 	g.m.Helper()
 	g.m.eventually("kernels as the APIs say", func() string {
 		want := slices.Concat(g.m.serving("east"), g.m.serving("west"))
@@ -582,7 +590,7 @@ func (g *guard) waitAsAPISays(n int) {
 	})
 }
 
-// step runs a part of a test and says how long it took.
+// step runs part of a test and logs its duration.
 func (k *kube) step(what string, do ...func() error) {
 	k.Helper()
 	began := time.Now()
@@ -597,7 +605,8 @@ func (k *kube) step(what string, do ...func() error) {
 // The control plane of Kubernetes goes and comes back, and even forgets: the data path goes on.
 func TestKubernetesFaults(t *testing.T) {
 	testenv.Release(t, testenv.ControlPlane)
-	// The server that the restored API has never heard of ends when its kubelet hears that; nodes may hear it 6 s later, as the agents' pauses between attempts are.
+	// The kubelet stops the pod that the restored API server does not know. Agents
+	// back off, so they may notice up to 6 s later.
 	m := newKubeMesh(t, "faults", 2, 8)
 	ctx := t.Context()
 	g := &guard{m: m, kernels: m.kernels(), frontends: map[string]netip.AddrPort{}, healthy: slices.Concat(m.serving("east"), m.serving("west"))}
@@ -608,7 +617,7 @@ func TestKubernetesFaults(t *testing.T) {
 		}
 		g.frontends[c] = netip.AddrPortFrom(a, 80)
 	}
-	g.waitAsAPISays(4)
+	g.waitMapsMatchAPI(4)
 
 	const rate = 50
 	stops := map[string]func() *testbed.LoadResult{}
@@ -635,17 +644,17 @@ func TestKubernetesFaults(t *testing.T) {
 	m.step("snapshot", func() error { return m.bed.SnapshotKubernetes(ctx, "west", snapshot) })
 	m.step("scaled up by one", func() error {
 		m.in("west", "scale", "deployment/shop", "--replicas=3")
-		g.waitAsAPISays(5)
+		g.waitMapsMatchAPI(5)
 		return nil
 	})
 	m.step("restored", func() error { return m.bed.RestoreKubernetes(ctx, "west", snapshot) })
-	m.step("kernels as the API says", func() error { g.waitAsAPISays(4); return nil })
+	m.step("kernels as the API says", func() error { g.waitMapsMatchAPI(4); return nil })
 	// As Kubernetes advises after a restore. Those that wait to reach the API server wait for up to a minute.
 	m.step("controller-manager and scheduler started anew", fault(kill, "controller-manager", ""), fault(kill, "scheduler", ""),
 		fault(start, "controller-manager", ""), fault(start, "scheduler", ""))
 	m.step("a change after the restore", func() error {
 		m.in("west", "scale", "deployment/shop", "--replicas=3")
-		g.waitAsAPISays(5)
+		g.waitMapsMatchAPI(5)
 		return nil
 	})
 	lasted := time.Since(began)
@@ -654,5 +663,5 @@ func TestKubernetesFaults(t *testing.T) {
 	for c, stop := range stops {
 		m.wantAllAnswered("traffic of "+c, stop(), rate, lasted)
 	}
-	m.renewKubelets("west")
+	m.restartKubelets("west")
 }

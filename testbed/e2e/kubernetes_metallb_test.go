@@ -173,7 +173,7 @@ func TestKubernetesMetalLB(t *testing.T) {
 				return ""
 			})
 			k.responds("world", "198.19.1.208/hostname", "web")
-			k.auditedRights("east") // Nothing was denied.
+			k.auditedPermissions("east") // Nothing was denied.
 		})
 	}
 }

@@ -15,15 +15,17 @@ import (
 	"causeway/testbed"
 )
 
-// pickedSpecs is a regular expression. Where it is set, all specs run that apply here and whose name matches, instead of usualSpecs.
+// pickedSpecs is a regular expression. If set, all applicable specs that match
+// run instead of usualSpecs.
 var pickedSpecs, pickSpecs = os.LookupEnv("CAUSEWAY_SPECS")
 
 // usualSpecs are those of Conformance, and two of NetworkPolicy. Each of these takes
 // most of a minute, so the other 45 are left to "go tool task test:policy".
 const usualSpecs = `\[Conformance\]|Netpol .*('default-deny-all' policy|ingress access from namespace on one named port)`
 
-// leftOutSpecs do not run when all are asked for. Names are regular expressions, and the first that matches gives the reason.
-var leftOutSpecs = []struct{ names, reason string }{
+// excludedSpecs are excluded from a full run. Names are regular expressions, and
+// the first match gives the reason.
+var excludedSpecs = []struct{ names, reason string }{
 	{`\[Feature:NetworkPolicy\]`, "go tool task test:policy runs them"},
 	{`\[Feature:Ingress\]`, "they are about an Ingress controller, which Causeway is not"},
 	{`SCTP|sctp`, "Causeway balances TCP and UDP"},
@@ -43,7 +45,7 @@ func TestKubernetesNetwork(t *testing.T) {
 	var bed *testbed.Bed
 	if pickSpecs {
 		options, bed = []string{"--label-filter=sig-network", "--focus=" + pickedSpecs}, wideBed(t)
-		for _, left := range leftOutSpecs {
+		for _, left := range excludedSpecs {
 			options = append(options, "--skip="+left.names)
 		}
 	} else {
@@ -52,13 +54,13 @@ func TestKubernetesNetwork(t *testing.T) {
 	passed, left := runNetworkSpecs(t, bed, append(options, "--flake-attempts=2")...)
 	fmt.Printf("%d specs passed\n", passed)
 	if pickSpecs {
-		for i, l := range leftOutSpecs {
+		for i, l := range excludedSpecs {
 			fmt.Printf("%d left out: %s\n", left[i], l.reason)
 		}
 	}
 }
 
-// runNetworkSpecs returns how many have passed, and how many were left out for each of leftOutSpecs.
+// runNetworkSpecs returns how many have passed, and how many were left out for each of excludedSpecs.
 func runNetworkSpecs(t *testing.T, bed *testbed.Bed, options ...string) (passed int, left []int) {
 	program, err := testbed.BuildKubernetes(t.Context(), nil)
 	if err != nil {
@@ -75,10 +77,10 @@ func runNetworkSpecs(t *testing.T, bed *testbed.Bed, options ...string) (passed 
 	if err != nil {
 		t.Fatal(err)
 	}
-	left = make([]int, len(leftOutSpecs))
+	left = make([]int, len(excludedSpecs))
 	for _, s := range specs {
 		if s.State == "skipped" && s.Failure.Message == "" { // not by the spec itself, as for want of nodes
-			if i := slices.IndexFunc(leftOutSpecs, func(l struct{ names, reason string }) bool { return regexp.MustCompile(l.names).MatchString(s.name()) }); i >= 0 {
+			if i := slices.IndexFunc(excludedSpecs, func(l struct{ names, reason string }) bool { return regexp.MustCompile(l.names).MatchString(s.name()) }); i >= 0 {
 				left[i]++
 			}
 			continue
@@ -93,7 +95,8 @@ func runNetworkSpecs(t *testing.T, bed *testbed.Bed, options ...string) (passed 
 	return passed, left
 }
 
-// wideBed is a cluster of two nodes in each of three zones, which some specs need. Its directory is always the same, so that what a killed run left goes with the next one.
+// wideBed is a cluster with two nodes in each of three zones, which some specs
+// need. Its directory is fixed, so that a run cleans up after a killed one.
 func wideBed(t *testing.T) *testbed.Bed {
 	dir := filepath.Join(os.TempDir(), "cw-network-test")
 	binary, err := realBinary()
@@ -110,7 +113,8 @@ func wideBed(t *testing.T) *testbed.Bed {
 	return mustUp(t, testbed.Options{Dir: dir, Clusters: []string{"east"}, Nodes: 6, Binary: binary, Kubernetes: true, Ephemeral: true})
 }
 
-// toStdout returns a file whose lines are printed at once, by whichever process they are written, and what waits for the last one.
+// toStdout returns a file whose lines are printed immediately, and a function
+// that waits for the last line.
 func toStdout() (file string, wait func(), err error) {
 	r, w, err := os.Pipe()
 	if err != nil {

@@ -56,8 +56,8 @@ spec:
 `,
 }
 
-// The test-bed has what the tests of installations rely on: Helm's hooks, drains,
-// and nodes that come and go.
+// The test-bed supports Helm hooks, drains, and adding and removing nodes, which
+// the install tests rely on.
 func TestKubernetesNodesComeAndGo(t *testing.T) {
 	testenv.Release(t, testenv.Install)
 	testenv.Helm(t, 3)

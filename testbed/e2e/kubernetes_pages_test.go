@@ -31,7 +31,7 @@ const examples = `
 {apiVersion: networking.k8s.io/v1, kind: IngressClass, metadata: {name: causeway}, spec: {controller: example.com/none}}
 `
 
-// dryKubectl has the API server judge what would change something, and keep nothing.
+// dryKubectl turns mutating commands into server-side dry runs.
 const dryKubectl = `kubectl() {
 	case " $* " in
 	*" get "* | *" describe "* | *" logs "* | *" edit "* | *" diff "*) ;;
@@ -44,8 +44,8 @@ const dryKubectl = `kubectl() {
 
 var yamlBlock = regexp.MustCompile("(?s)```yaml\n(.*?)```")
 
-// applyGatewayPage provides what the gateway's page assumes, and has the API
-// server validate its manifests. The result removes the CRDs again.
+// applyGatewayPage creates the gateway page's prerequisites, and has the API
+// server validate its manifests. The returned function removes the CRDs.
 func (k *kube) applyGatewayPage(home string) (undo func()) {
 	k.Helper()
 	for _, suffix := range []string{".crt", ".key"} {
@@ -106,8 +106,8 @@ func (k *kube) tryKubectlOfPages() {
 			cmd.Env = append(host.Sharing(os.Environ()), "KUBECONFIG="+k.bed.Kubeconfig(), "HOME="+k.bed.Internals().Path("home"),
 				"PATH="+k.bed.BinDir()+":"+os.Getenv("PATH"), "KUBE_EDITOR=true")
 			out, err := cmd.CombinedOutput()
-			// Who uses Helm makes by hand what the installation has made here.
-			// A Peering here would change the mesh; TestKubernetesGitOps has some.
+			// Helm users create objects that the CLI has already created here. A Peering
+			// would change the mesh; TestKubernetesGitOps covers those.
 			if err != nil && !strings.Contains(string(out), "already exists") &&
 				!strings.Contains(string(out), `peerings.causeway.io "west" not found`) {
 				k.Errorf("%s: %s: %v\n%s", page, command, err, out)

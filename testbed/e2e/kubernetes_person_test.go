@@ -8,8 +8,8 @@ import (
 	"strings"
 )
 
-// person is a user who has one of the ClusterRoles that Causeway brings, in all clusters,
-// and nothing else: no command runs in a pod for them.
+// person is a user with only one of Causeway's ClusterRoles in each cluster, and
+// so without pods/exec.
 type person struct {
 	k          *kube
 	kubeconfig string

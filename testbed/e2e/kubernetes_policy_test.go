@@ -88,7 +88,7 @@ func TestKubernetesPolicies(t *testing.T) {
 	testenv.Merge(t, testenv.Kubernetes)
 	t.Parallel()
 	m := newKubeMesh(t, "policies", 0, 0)
-	// By a label that is in no identity, unless a policy asks for it.
+	// This label is part of an identity only while a policy selects it.
 	guard := func(rules string) string {
 		return written("NetworkPolicy", "guard", "podSelector: {matchLabels: {job-name: nightly}}, "+closedBothWays+", ingress: ["+rules+"]")
 	}
@@ -132,7 +132,8 @@ func TestKubernetesPolicies(t *testing.T) {
 	m.gets("west", pod, "000")
 }
 
-// An agent that starts without the API server leaves policies in force, and finds later what was deleted.
+// An agent that starts without the API server keeps enforcing policies, and
+// later catches up on deletions.
 func TestKubernetesPoliciesWithoutAPIServer(t *testing.T) {
 	testenv.Release(t, testenv.ControlPlane)
 	m := newKubeMesh(t, "policies-away", 1, 0)

@@ -35,7 +35,7 @@ const twinServices = `
 {apiVersion: multicluster.x-k8s.io/v1beta1, kind: ServiceExport, metadata: {name: exported}}
 `
 
-// Three clusters of Kubernetes that have one range. North has another network.
+// Three Kubernetes clusters with the same CIDRs. North has another CNI plugin.
 func TestKubernetesSameRanges(t *testing.T) {
 	testenv.Release(t, testenv.Install)
 	parallel(t)
@@ -102,14 +102,13 @@ func TestKubernetesSameRanges(t *testing.T) {
 		return ""
 	})
 
-	// The suite is for two clusters, and needs the processors.
+	// The suite uses two clusters, and needs the CPUs.
 	m.disconnect("east", "north")
 	m.disconnect("west", "north")
 	m.kill(testbed.Victim{Kind: "cluster", Cluster: "north"})
 	t.Run("conformance", func(t *testing.T) {
-		// This optional one wants west's DNS to answer with the addresses that pods
-		// have in east, which in west are other pods'. What the answers lead to is
-		// tried above.
+		// This optional spec expects west's DNS to return east's pod IPs, which belong
+		// to other pods in west. The returned addresses are tested above.
 		(&kube{T: t, bed: m.bed}).conforms("should return the ready endpoint addresses of all the backing pods")
 	})
 }

@@ -103,6 +103,6 @@ func testRebuiltPeer(t *testing.T, k *kube) {
 	all := slices.Concat(m.pods("east"), m.pods("west"))
 	for name := range peerOf {
 		m.waitAnswers(name, all...)
-		k.auditedRights(name) // Nothing was denied.
+		k.auditedPermissions(name) // Nothing was denied.
 	}
 }

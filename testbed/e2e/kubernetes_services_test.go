@@ -17,8 +17,9 @@ import (
 // servicesNamespace is that of TestKubernetesServices in both clusters.
 const servicesNamespace = "services-test"
 
-// servicesPods are the servers of all cases, one on each node, that say their own names; one that is never ready, as nobody listens where it is probed; and
-// clients. CLUSTER stands for the cluster's name. That on node1 has host ports. The named port odd has another number on each node.
+// servicesPods are clients, a backend per node that responds with its name, and
+// one that is never ready. CLUSTER is replaced with the cluster's name. The
+// backend on node1 has host ports. The named port odd differs between nodes.
 const servicesPods = `
 apiVersion: v1
 kind: Namespace
@@ -47,17 +48,20 @@ metadata: {name: services-test}
   nodeName: node2, terminationGracePeriodSeconds: 0, containers: [{name: client, image: agnhost}]}}
 `
 
-// serviceAsk is what a client does to a service of east, and who must answer.
-type serviceAsk struct {
-	// from is pod1 or pod2, which are pods on east's nodes, west, which is a pod there, node1 or node2 of east, or outside, a machine that is no node.
+// serviceRequest is a request to a Service in east, with the expected backends.
+type serviceRequest struct {
+	// from is pod1 or pod2 in east, west for a pod there, east's node1 or node2, or
+	// outside for an external host.
 	from string
-	// url may have {ip} and {ip6}, the service's cluster IPs in east; {port}, its first port's node port; {health}, its health check node port; {node1} and {node2},
-	// addresses of nodes. What begins with "udp:" is asked by datagrams.
+	// url may contain {ip} and {ip6} (east's cluster IPs), {port} (the first node
+	// port), {health} (the health check node port), and {node1} and {node2} (node
+	// IPs). The prefix "udp:" selects UDP.
 	url string
-	// want is who answers, all of them and nobody else: "both" of east's servers, "west", which are those there, "all" four, one by name, alone or with "west"; "refused" if nobody does and
-	// the client is told at once, "none" if it is not told.
+	// want is the exact set of responders: "both" of east's backends, those in
+	// "west", "all" four, or one by name, optionally with "west". "refused" is an
+	// immediate error, and "none" a timeout.
 	want string
-	// one of them answers always.
+	// one means that the same backend always responds.
 	one bool
 	// kept: all requests are on one connection.
 	kept bool
@@ -81,89 +85,89 @@ var servicesCases = []struct {
 	ingress string
 	// more is another object of east.
 	more string
-	asks []serviceAsk
+	asks []serviceRequest
 	// event is how an Event of the Service begins.
 	event string
 }{
-	{name: "cluster-ip", spec: web, asks: []serviceAsk{{from: "pod1", url: named, want: "both"}, {from: "pod2", url: "http://cluster-ip/hostname", want: "both"}, {from: "node1", url: named, want: "both"},
+	{name: "cluster-ip", spec: web, asks: []serviceRequest{{from: "pod1", url: named, want: "both"}, {from: "pod2", url: "http://cluster-ip/hostname", want: "both"}, {from: "node1", url: named, want: "both"},
 		{from: "pod1", url: "http://{ip}:81/hostname", want: "none"}}},
-	{name: "without-backends", spec: "selector: {app: nobody}, ports: [{port: 80}]", asks: []serviceAsk{{from: "pod1", url: named, want: "refused"}, {from: "node1", url: named, want: "refused"}}},
-	{name: "headless", spec: "clusterIP: None, " + web, asks: []serviceAsk{{from: "pod1", url: "http://headless:8080/hostname", want: "both", one: true}}},
-	{name: "node-port", spec: "type: NodePort, " + web, asks: []serviceAsk{
+	{name: "without-backends", spec: "selector: {app: nobody}, ports: [{port: 80}]", asks: []serviceRequest{{from: "pod1", url: named, want: "refused"}, {from: "node1", url: named, want: "refused"}}},
+	{name: "headless", spec: "clusterIP: None, " + web, asks: []serviceRequest{{from: "pod1", url: "http://headless:8080/hostname", want: "both", one: true}}},
+	{name: "node-port", spec: "type: NodePort, " + web, asks: []serviceRequest{
 		{from: "outside", url: "http://{node1}:{port}/hostname", want: "both"}, {from: "outside", url: "http://{node2}:{port}/hostname", want: "both"},
 		{from: "node1", url: "http://{node2}:{port}/hostname", want: "both"}, {from: "node1", url: "http://{node1}:{port}/hostname", want: "both"},
 		{from: "pod2", url: "http://{node1}:{port}/hostname", want: "both"}, {from: "pod1", url: named, want: "both"}}},
-	{name: "host-port", spec: web, asks: []serviceAsk{
+	{name: "host-port", spec: web, asks: []serviceRequest{
 		{from: "outside", url: "http://{node1}:18080/hostname", want: "east-node1"}, {from: "outside", url: "http://{node2}:18080/hostname", want: "refused"},
 		{from: "node1", url: "http://{node1}:18080/hostname", want: "east-node1"}, {from: "node2", url: "udp:{node1}/18081", want: "east-node1"},
 		{from: "pod1", url: "http://{node1}:18080/hostname", want: "east-node1"}, {from: "pod2", url: "http://{node1}:18080/hostname", want: "east-node1"}}},
-	{name: "load-balancer", spec: "type: LoadBalancer, " + web, ingress: "203.0.113.10", asks: []serviceAsk{
+	{name: "load-balancer", spec: "type: LoadBalancer, " + web, ingress: "203.0.113.10", asks: []serviceRequest{
 		{from: "outside", url: "http://203.0.113.10/hostname", want: "both"}, {from: "pod1", url: "http://203.0.113.10/hostname", want: "both"},
 		{from: "outside", url: "http://{node1}:10256/healthz", want: "eligible"}}},
-	{name: "source-ranges", spec: "type: LoadBalancer, loadBalancerSourceRanges: [192.0.2.0/24, 172.29.2.2/32], " + web, ingress: "203.0.113.11", asks: []serviceAsk{
+	{name: "source-ranges", spec: "type: LoadBalancer, loadBalancerSourceRanges: [192.0.2.0/24, 172.29.2.2/32], " + web, ingress: "203.0.113.11", asks: []serviceRequest{
 		{from: "outside", url: "http://203.0.113.11/hostname", want: "both"}, {from: "pod1", url: "http://203.0.113.11/hostname", want: "both"}}},
-	{name: "other-source-ranges", spec: "type: LoadBalancer, loadBalancerSourceRanges: [192.0.2.0/24], " + web, ingress: "203.0.113.14", asks: []serviceAsk{
+	{name: "other-source-ranges", spec: "type: LoadBalancer, loadBalancerSourceRanges: [192.0.2.0/24], " + web, ingress: "203.0.113.14", asks: []serviceRequest{
 		{from: "outside", url: "http://203.0.113.14/hostname", want: "none"}, {from: "outside", url: "http://{node1}:{port}/hostname", want: "both"},
 		{from: "pod2", url: "http://203.0.113.14/hostname", want: "both"}}},
-	{name: "external-ips", spec: "externalIPs: [203.0.113.12], " + web, asks: []serviceAsk{
+	{name: "external-ips", spec: "externalIPs: [203.0.113.12], " + web, asks: []serviceRequest{
 		{from: "outside", url: "http://203.0.113.12/hostname", want: "both"}, {from: "pod2", url: "http://203.0.113.12/hostname", want: "both"}}},
-	{name: "external-name", spec: "type: ExternalName, externalName: cluster-ip.services-test.svc.cluster.local", asks: []serviceAsk{{from: "pod1", url: "http://external-name/hostname", want: "both"}}},
-	{name: "external-policy", spec: "type: LoadBalancer, externalTrafficPolicy: Local, " + onOne, ingress: "203.0.113.13", asks: []serviceAsk{
+	{name: "external-name", spec: "type: ExternalName, externalName: cluster-ip.services-test.svc.cluster.local", asks: []serviceRequest{{from: "pod1", url: "http://external-name/hostname", want: "both"}}},
+	{name: "external-policy", spec: "type: LoadBalancer, externalTrafficPolicy: Local, " + onOne, ingress: "203.0.113.13", asks: []serviceRequest{
 		{from: "outside", url: "http://{node1}:{port}/hostname", want: "east-node1"}, {from: "outside", url: "http://{node2}:{port}/hostname", want: "refused"},
 		{from: "outside", url: "http://203.0.113.13/hostname", want: "east-node1"}, {from: "node2", url: "http://{node2}:{port}/hostname", want: "east-node1"},
 		{from: "pod2", url: "http://{node2}:{port}/hostname", want: "east-node1"}, {from: "node1", url: "http://{node2}:{port}/hostname", want: "refused"}, {from: "pod2", url: named, want: "east-node1"},
 		{from: "outside", url: "http://{node1}:{health}/", want: "localEndpoints 1"}, {from: "outside", url: "http://{node2}:{health}/", want: "localEndpoints 0"}}},
-	{name: "internal-policy", spec: "type: NodePort, internalTrafficPolicy: Local, " + onOne, asks: []serviceAsk{
+	{name: "internal-policy", spec: "type: NodePort, internalTrafficPolicy: Local, " + onOne, asks: []serviceRequest{
 		{from: "pod1", url: named, want: "east-node1"}, {from: "pod2", url: named, want: "refused"}, {from: "node2", url: named, want: "refused"},
 		{from: "outside", url: "http://{node2}:{port}/hostname", want: "east-node1"}}},
-	{name: "session-affinity", spec: "type: NodePort, sessionAffinity: ClientIP, sessionAffinityConfig: {clientIP: {timeoutSeconds: 600}}, " + web, asks: []serviceAsk{
+	{name: "session-affinity", spec: "type: NodePort, sessionAffinity: ClientIP, sessionAffinityConfig: {clientIP: {timeoutSeconds: 600}}, " + web, asks: []serviceRequest{
 		{from: "pod1", url: named, want: "both", one: true}, {from: "node2", url: named, want: "both", one: true},
 		{from: "outside", url: "http://{node1}:{port}/hostname", want: "both", one: true}}},
-	{name: "ports", spec: "selector: {app: web}, ports: [{name: a, port: 80, targetPort: web}, {name: b, port: 81, targetPort: odd}, {name: c, port: 81, protocol: UDP, targetPort: udp}]", asks: []serviceAsk{
+	{name: "ports", spec: "selector: {app: web}, ports: [{name: a, port: 80, targetPort: web}, {name: b, port: 81, targetPort: odd}, {name: c, port: 81, protocol: UDP, targetPort: udp}]", asks: []serviceRequest{
 		{from: "pod1", url: named, want: "both"}, {from: "pod1", url: "http://{ip}:81/hostname", want: "both"}, {from: "pod1", url: "udp:{ip}/81", want: "both"}}},
-	{name: "udp", spec: "type: NodePort, selector: {app: web}, ports: [{port: 53, protocol: UDP, targetPort: 8081}]", annotations: global, west: global, asks: []serviceAsk{
+	{name: "udp", spec: "type: NodePort, selector: {app: web}, ports: [{port: 53, protocol: UDP, targetPort: 8081}]", annotations: global, west: global, asks: []serviceRequest{
 		{from: "pod2", url: "udp:{ip}/53", want: "all"}, {from: "node1", url: "udp:{ip}/53", want: "all"}, {from: "outside", url: "udp:{node1}/{port}", want: "all"}}},
 	{name: "sctp", spec: "selector: {app: web}, ports: [{name: a, port: 80, targetPort: 8080}, {name: b, port: 3868, protocol: SCTP}]",
-		asks: []serviceAsk{{from: "pod1", url: named, want: "both"}}, event: "Unsupported: port 3868/SCTP has no effect"},
-	{name: "dual-stack", spec: "ipFamilyPolicy: RequireDualStack, " + web, annotations: global, west: global, asks: []serviceAsk{
+		asks: []serviceRequest{{from: "pod1", url: named, want: "both"}}, event: "Unsupported: port 3868/SCTP has no effect"},
+	{name: "dual-stack", spec: "ipFamilyPolicy: RequireDualStack, " + web, annotations: global, west: global, asks: []serviceRequest{
 		{from: "pod1", url: named, want: "all"}, {from: "pod2", url: "http://[{ip6}]/hostname", want: "all"}}},
-	{name: "ipv6", spec: "ipFamilies: [IPv6], " + web, asks: []serviceAsk{{from: "pod1", url: "http://ipv6/hostname", want: "both"}}},
-	{name: "not-ready", spec: "selector: {app: unready}, ports: [{port: 80, targetPort: 8080}]", asks: []serviceAsk{{from: "pod1", url: named, want: "refused"}}},
-	{name: "publish-not-ready", spec: "publishNotReadyAddresses: true, selector: {app: unready}, ports: [{port: 80, targetPort: 8080}]", asks: []serviceAsk{
+	{name: "ipv6", spec: "ipFamilies: [IPv6], " + web, asks: []serviceRequest{{from: "pod1", url: "http://ipv6/hostname", want: "both"}}},
+	{name: "not-ready", spec: "selector: {app: unready}, ports: [{port: 80, targetPort: 8080}]", asks: []serviceRequest{{from: "pod1", url: named, want: "refused"}}},
+	{name: "publish-not-ready", spec: "publishNotReadyAddresses: true, selector: {app: unready}, ports: [{port: 80, targetPort: 8080}]", asks: []serviceRequest{
 		{from: "pod1", url: named, want: "east-unready"}, {from: "node1", url: named, want: "east-unready"}}},
-	{name: "own-slice", spec: "ports: [{port: 80}]", more: ownSlice("own-slice", "{ready: false}", "{ready: true}"), asks: []serviceAsk{{from: "pod1", url: named, want: "east-node2"}}},
+	{name: "own-slice", spec: "ports: [{port: 80}]", more: ownSlice("own-slice", "{ready: false}", "{ready: true}"), asks: []serviceRequest{{from: "pod1", url: named, want: "east-node2"}}},
 	{name: "terminating-beside-ready", spec: "ports: [{port: 80}]", more: ownSlice("terminating-beside-ready", "{ready: false, serving: true, terminating: true}", "{ready: true}"),
-		asks: []serviceAsk{{from: "pod1", url: named, want: "east-node2"}}},
+		asks: []serviceRequest{{from: "pod1", url: named, want: "east-node2"}}},
 	{name: "terminating-alone", spec: "ports: [{port: 80}]", more: ownSlice("terminating-alone", "{ready: false, serving: true, terminating: true}", "{ready: false, serving: false, terminating: true}"),
-		asks: []serviceAsk{{from: "pod1", url: named, want: "east-node1"}}},
-	{name: "slices-of-one-address", spec: "ports: [{name: a, port: 80}, {name: b, port: 81}]", more: portSlice("a", 8080) + "---\n" + portSlice("b", 9001), asks: []serviceAsk{
+		asks: []serviceRequest{{from: "pod1", url: named, want: "east-node1"}}},
+	{name: "slices-of-one-address", spec: "ports: [{name: a, port: 80}, {name: b, port: 81}]", more: portSlice("a", 8080) + "---\n" + portSlice("b", 9001), asks: []serviceRequest{
 		{from: "pod1", url: named, want: "east-node1"}, {from: "pod2", url: "http://{ip}:81/hostname", want: "east-node1"}}},
-	{name: "traffic-distribution", spec: "type: NodePort, trafficDistribution: PreferSameNode, " + web, annotations: global, west: global, asks: []serviceAsk{
+	{name: "traffic-distribution", spec: "type: NodePort, trafficDistribution: PreferSameNode, " + web, annotations: global, west: global, asks: []serviceRequest{
 		{from: "pod1", url: named, want: "east-node1 west"}, {from: "node2", url: named, want: "east-node2 west"}, {from: "outside", url: "http://{node2}:{port}/hostname", want: "east-node2 west"}}},
-	{name: "global", spec: "type: NodePort, " + web, annotations: global, west: global, asks: []serviceAsk{
+	{name: "global", spec: "type: NodePort, " + web, annotations: global, west: global, asks: []serviceRequest{
 		{from: "pod1", url: named, want: "all"}, {from: "node2", url: named, want: "all"}, {from: "outside", url: "http://{node1}:{port}/hostname", want: "all"},
 		{from: "west", url: "http://global/hostname", want: "all"}, {from: "west", url: named, want: "all"}}},
-	{name: "not-global-there", spec: web, annotations: global, west: `service.cilium.io/global: "false"`, asks: []serviceAsk{
+	{name: "not-global-there", spec: web, annotations: global, west: `service.cilium.io/global: "false"`, asks: []serviceRequest{
 		{from: "pod1", url: named, want: "both"}, {from: "west", url: "http://not-global-there/hostname", want: "west"}}},
-	{name: "not-shared-there", spec: web, annotations: global, west: global + `, service.cilium.io/shared: "false"`, asks: []serviceAsk{
+	{name: "not-shared-there", spec: web, annotations: global, west: global + `, service.cilium.io/shared: "false"`, asks: []serviceRequest{
 		{from: "pod1", url: named, want: "both"}, {from: "west", url: "http://not-shared-there/hostname", want: "all"}}},
-	{name: "affinity-local", spec: web, annotations: global + ", service.cilium.io/affinity: local", west: global, asks: []serviceAsk{
+	{name: "affinity-local", spec: web, annotations: global + ", service.cilium.io/affinity: local", west: global, asks: []serviceRequest{
 		{from: "pod1", url: named, want: "both"}, {from: "west", url: "http://affinity-local/hostname", want: "all"}}},
-	{name: "affinity-remote", spec: web, annotations: global + ", service.cilium.io/affinity: remote", west: global, asks: []serviceAsk{
+	{name: "affinity-remote", spec: web, annotations: global + ", service.cilium.io/affinity: remote", west: global, asks: []serviceRequest{
 		{from: "pod1", url: named, want: "west"}}},
-	{name: "l4", spec: web, annotations: global, west: global, asks: []serviceAsk{{from: "pod1", url: named, want: "all", one: true, kept: true}}},
-	{name: "l4-clusters", spec: "type: LoadBalancer, " + web, ingress: "203.0.113.15", annotations: global + `, causeway.io/clusters: "east=0,west=1"`, west: global, asks: []serviceAsk{
+	{name: "l4", spec: web, annotations: global, west: global, asks: []serviceRequest{{from: "pod1", url: named, want: "all", one: true, kept: true}}},
+	{name: "l4-clusters", spec: "type: LoadBalancer, " + web, ingress: "203.0.113.15", annotations: global + `, causeway.io/clusters: "east=0,west=1"`, west: global, asks: []serviceRequest{
 		{from: "pod1", url: named, want: "west"}, {from: "outside", url: "http://{node1}:{port}/hostname", want: "west"}, {from: "outside", url: "http://203.0.113.15/hostname", want: "west"}}},
 	// With session affinity the hash is of the client's IP, so the client has one backend.
 	{name: "maglev", spec: "type: NodePort, sessionAffinity: ClientIP, " + web, annotations: global + ", service.cilium.io/lb-algorithm: maglev, causeway.io/failover: west", west: global,
-		asks: []serviceAsk{{from: "outside", url: "http://{node1}:{port}/hostname", want: "west", one: true}}},
+		asks: []serviceRequest{{from: "outside", url: "http://{node1}:{port}/hostname", want: "west", one: true}}},
 	{name: "l7", spec: web, annotations: global + ", service.cilium.io/lb-l7: enabled", west: global + ", service.cilium.io/lb-l7: enabled",
-		asks: []serviceAsk{{from: "pod1", url: named, want: "all", kept: true}, {from: "node2", url: named, want: "all", kept: true}}},
+		asks: []serviceRequest{{from: "pod1", url: named, want: "all", kept: true}, {from: "node2", url: named, want: "all", kept: true}}},
 	{name: "l7-clusters", spec: web, annotations: global + `, service.cilium.io/lb-l7: enabled, service.cilium.io/lb-l7-algorithm: random, causeway.io/clusters: "east=0,west=1"`, west: global,
-		asks: []serviceAsk{{from: "pod1", url: named, want: "west", kept: true}}},
+		asks: []serviceRequest{{from: "pod1", url: named, want: "west", kept: true}}},
 	{name: "l7-hash", spec: web, annotations: `service.cilium.io/lb-l7: enabled, causeway.io/l7-hash: "header:User-Agent"`,
-		asks: []serviceAsk{{from: "pod1", url: named, want: "both", one: true}}},
-	{name: "refused", spec: web, annotations: `service.cilium.io/global: "yes"`, west: global, asks: []serviceAsk{{from: "pod1", url: named, want: "both"}},
+		asks: []serviceRequest{{from: "pod1", url: named, want: "both", one: true}}},
+	{name: "refused", spec: web, annotations: `service.cilium.io/global: "yes"`, west: global, asks: []serviceRequest{{from: "pod1", url: named, want: "both"}},
 		event: `InvalidAnnotation: annotation service.cilium.io/global has the value "yes"`},
 	{name: "misspelt", spec: web, annotations: `service.cilium.io/globl: "true"`, event: `InvalidAnnotation: annotation "service.cilium.io/globl" is not known`},
 }
@@ -181,7 +185,7 @@ func portSlice(port string, number int) string {
 `, port, number)
 }
 
-// serviceOfCase is what the API server gave to a case's Service.
+// serviceOfCase holds the values that the API server allocated for a Service.
 type serviceOfCase struct {
 	Metadata struct{ Name string }
 	Spec     struct {
@@ -191,7 +195,9 @@ type serviceOfCase struct {
 	}
 }
 
-// TestKubernetesServices applies a Service for each field that clients see something of, and asks it from wherever there can be clients. docs/develop/testing.md names the cases.
+// TestKubernetesServices applies a Service for each field that affects clients,
+// and connects from every kind of client. docs/develop/testing.md lists the
+// cases.
 func TestKubernetesServices(t *testing.T) {
 	testenv.Merge(t, testenv.Kubernetes)
 	t.Parallel()
@@ -232,7 +238,7 @@ func TestKubernetesServices(t *testing.T) {
 	if err := json.Unmarshal([]byte(k.services("east", "get", "services", "-o", "json")), &list); err != nil {
 		t.Fatal(err)
 	}
-	// The machine outside reaches what is behind east by its first node.
+	// The external host routes to east through its first node.
 	if out, code := run(t, k.bed, "west/kvstore", "ip", "route", "add", "203.0.113.0/24", "via", "172.29.1.11"); code != 0 {
 		t.Fatal(out)
 	}
@@ -246,7 +252,7 @@ func TestKubernetesServices(t *testing.T) {
 		t.Run(tc.name, func(t *testing.T) {
 			k := &kube{T: t, bed: k.bed}
 			i := slices.IndexFunc(list.Items, func(s serviceOfCase) bool { return s.Metadata.Name == tc.name })
-			if tc.event != "" { // first, as it says that Causeway has seen all of the Service
+			if tc.event != "" { // first, because it shows that Causeway has processed the Service
 				k.hasEvent(tc.name, tc.event)
 			}
 			replacer := list.Items[i].replacer()
@@ -272,7 +278,7 @@ func TestKubernetesServices(t *testing.T) {
 	})
 }
 
-// replacer puts in what a Service was given.
+// replacer substitutes a Service's allocated values.
 func (s serviceOfCase) replacer() *strings.Replacer {
 	with := []string{"{node1}", "172.29.1.11", "{node2}", "172.29.1.12", "{health}", strconv.Itoa(s.Spec.HealthCheckNodePort)}
 	if len(s.Spec.Ports) > 0 {
@@ -297,11 +303,11 @@ func (k *kube) services(cluster string, args ...string) string {
 const (
 	// askedAtOnce is how many requests a client sends at a time.
 	askedAtOnce = 16
-	// askByUDP asks a server of agnhost for its name, as often.
-	askByUDP = `for i in $(seq 16); do exec 3<>/dev/udp/$0; printf hostname >&3; timeout 1 dd bs=512 count=1 <&3 2>/dev/null; printf ";"; done`
+	// udpRequests requests an agnhost server's name as often over UDP.
+	udpRequests = `for i in $(seq 16); do exec 3<>/dev/udp/$0; printf hostname >&3; timeout 1 dd bs=512 count=1 <&3 2>/dev/null; printf ";"; done`
 )
 
-// those are the names of who answers, as serviceAsk.want has them.
+// those expands serviceRequest.want to backend names.
 func those(want string) []string {
 	switch want {
 	case "both":
@@ -317,14 +323,15 @@ func those(want string) []string {
 	return []string{want}
 }
 
-// answered asks until all who should have answered, and nobody else in between: what was applied takes a moment to be everywhere.
-func (k *kube) answered(a serviceAsk) {
+// answered sends requests until all expected backends have responded with no
+// other in between, because changes take a moment to propagate.
+func (k *kube) answered(a serviceRequest) {
 	k.Helper()
 	ctx, cancel := context.WithTimeout(k.Context(), kubernetesWait)
 	defer cancel()
 	want := those(a.want)
 	var seen []string
-	for wait := newPatience(); ; {
+	for wait := newPollBackoff(); ; {
 		answers := k.answers(ctx, a)
 		now := slices.Compact(slices.Sorted(slices.Values(answers)))
 		right := len(now) > 0 && !slices.ContainsFunc(now, func(answer string) bool { return !slices.Contains(want, answer) })
@@ -346,10 +353,10 @@ func (k *kube) answered(a serviceAsk) {
 	}
 }
 
-// answers are the names of those that answered; "none" where nobody did.
-func (k *kube) answers(ctx context.Context, a serviceAsk) []string {
+// answers returns the responders' names, with "none" for no response.
+func (k *kube) answers(ctx context.Context, a serviceRequest) []string {
 	k.Helper()
-	argv := []string{"bash", "-c", askByUDP, strings.TrimPrefix(a.url, "udp:")}
+	argv := []string{"bash", "-c", udpRequests, strings.TrimPrefix(a.url, "udp:")}
 	if !strings.HasPrefix(a.url, "udp:") {
 		argv = []string{"curl", "-s", "--connect-timeout", "1", "-m", "2", "-w", " %{exitcode};"}
 		if !a.kept {
@@ -362,7 +369,7 @@ func (k *kube) answers(ctx context.Context, a serviceAsk) []string {
 	}
 	var out string
 	switch a.from {
-	case "pod1", "pod2", "west": // curl's failure is an answer too
+	case "pod1", "pod2", "west": // a failure is a result too
 		cluster, pod := "east", "client"+strings.TrimPrefix(a.from, "pod")
 		if a.from == "west" {
 			cluster, pod = "west", "client1"
@@ -402,7 +409,7 @@ func (k *kube) hasEvent(service, begins string) {
 	k.Helper()
 	ctx, cancel := context.WithTimeout(k.Context(), kubernetesWait)
 	defer cancel()
-	for wait := newPatience(); ; {
+	for wait := newPollBackoff(); ; {
 		got := k.services("east", "get", "events", "--field-selector", "involvedObject.kind=Service,involvedObject.name="+service, "-o", `jsonpath={range .items[*]}{.reason}: {.message}{"\n"}{end}`)
 		for line := range strings.Lines(got) {
 			if strings.HasPrefix(line, begins) {

@@ -23,10 +23,11 @@ import (
 	"causeway/testbed/internal/host"
 )
 
-// kubernetesDir is that of the one bed with Kubernetes that all tests of a run share. It is always the same, so that what a killed run left goes with the next one.
+// kubernetesDir holds the shared Kubernetes test-bed. It is fixed, so that a run
+// cleans up after a killed one.
 var kubernetesDir = filepath.Join(os.TempDir(), "cw-kubernetes-test")
 
-// kubernetesUp brings that bed up if it is not: two clusters of two nodes, with the program that users run.
+// kubernetesUp starts the shared test-bed if needed: two clusters of two nodes.
 func kubernetesUp() (bed *testbed.Bed, err error) {
 	kubernetesMu.Lock()
 	defer kubernetesMu.Unlock()
@@ -47,7 +48,8 @@ func kubernetesUp() (bed *testbed.Bed, err error) {
 	return bed, err
 }
 
-// sharedKubernetes is what came of bringing it up; nil: it was not tried, or it was taken down since.
+// sharedKubernetes returns the result of starting it. It is nil before the first
+// attempt and after teardown.
 var (
 	kubernetesMu     sync.Mutex
 	sharedKubernetes func() (*testbed.Bed, error)
@@ -59,14 +61,15 @@ var (
 // leads through several of them.
 const kubernetesWait = 5 * time.Minute
 
-// kubernetesUpWait bounds the coming up of a bed with Kubernetes, which shares
-// the processors with other tests' beds.
+// kubernetesUpWait limits the startup of a Kubernetes test-bed, which shares the
+// CPUs with others.
 const kubernetesUpWait = 10 * time.Minute
 
 // inTime is kubernetesWait as a flag of kubectl.
 var inTime = "--timeout=" + kubernetesWait.String()
 
-// kube is the bed with Kubernetes in a test, which must leave it as it found it.
+// kube is a test's handle on a Kubernetes test-bed. A test must undo its changes
+// to the shared one.
 type kube struct {
 	*testing.T
 	bed *testbed.Bed
@@ -74,7 +77,7 @@ type kube struct {
 	cliEnv []string
 }
 
-// kubernetesBed returns the bed with Kubernetes that the tests of a run share; the first one brings it up.
+// kubernetesBed returns the shared Kubernetes test-bed, starting it on first use.
 func kubernetesBed(t *testing.T) *kube {
 	t.Helper()
 	needKubernetes(t)
@@ -90,9 +93,10 @@ func kubernetesBed(t *testing.T) *kube {
 	return &kube{T: t, bed: b}
 }
 
-// takeKubernetesDown ends the shared bed, if there is one, the hard way: all of its processes are killed, then what is left is removed. Tests with bounds in
-// time do it first, as two control planes take a good part of the processors; who needs the bed after that gets a new one.
-func takeKubernetesDown() error {
+// stopSharedKubernetes kills and removes the shared test-bed, if any. Tests that
+// measure latency call it first, because two control planes use much CPU. The
+// next test that needs the test-bed starts a new one.
+func stopSharedKubernetes() error {
 	if sharedKubernetes == nil {
 		return nil // another run may have one
 	}
@@ -116,7 +120,7 @@ func takeKubernetesDown() error {
 	return err
 }
 
-// kubectl runs it as a user does, outside of all namespaces, and returns what it printed.
+// kubectl runs kubectl in the host's namespaces and returns its output.
 func (k *kube) kubectl(args ...string) string {
 	k.Helper()
 	out, err := k.try("", args...)
@@ -131,7 +135,7 @@ func (k *kube) try(input string, args ...string) (string, error) {
 	k.Helper()
 	// Also when the test is over, and cleans up.
 	cmd := exec.CommandContext(context.WithoutCancel(k.Context()), filepath.Join(k.bed.BinDir(), "kubectl"), args...)
-	// With one home it asks the API server only once for what kinds there are.
+	// A shared home directory lets kubectl cache API discovery.
 	cmd.Env = append(host.Sharing(os.Environ()), "KUBECONFIG="+k.bed.Kubeconfig(), "HOME="+k.bed.Internals().Path("home"))
 	cmd.Stdin = strings.NewReader(input)
 	var out, problems bytes.Buffer
@@ -184,7 +188,7 @@ func TestKubernetesNodes(t *testing.T) {
 			t.Errorf("asked on %s/node1, with the cluster's own context: %q, exit code %d", cluster, out, code)
 		}
 	}
-	// The tests beside this one have services that are a problem for a while.
+	// Parallel tests briefly have Services with problems.
 	k.eventually("all is well", func() string {
 		if st, err := k.bed.Status(t.Context()); err != nil || !st.OK {
 			return fmt.Sprintf("status %+v, %v", st, err)
@@ -193,7 +197,7 @@ func TestKubernetesNodes(t *testing.T) {
 	})
 }
 
-// What may be done with which credentials, and without any.
+// The permissions of agents, kubelets and anonymous clients.
 func TestKubernetesPermissions(t *testing.T) {
 	testenv.Merge(t, testenv.Kubernetes)
 	t.Parallel()
@@ -278,7 +282,7 @@ spec:
 	}
 }
 
-// The API server is killed and started, and its store wiped and filled from a snapshot.
+// The API server is restarted, and its etcd is restored from a snapshot.
 func TestKubernetesControlPlaneFaults(t *testing.T) {
 	testenv.Release(t, testenv.ControlPlane)
 	k := kubernetesBed(t)
@@ -324,14 +328,14 @@ func TestKubernetesControlPlaneFaults(t *testing.T) {
 	if got := east("get", "namespaces", "--ignore-not-found", "before", "after", "-o", "name"); got != "namespace/before" {
 		t.Errorf("after the restore: %q", got)
 	}
-	k.renewKubelets("east")
+	k.restartKubelets("east")
 }
 
-// renewKubelets leaves a cluster whose API server was away as other tests expect it.
-// A kubelet pauses for up to a minute before it watches again, and as long before
-// it lists, and starts no pod meanwhile. So kubelets are started anew, as
-// Kubernetes advises after a restore, and each shows that it starts pods.
-func (k *kube) renewKubelets(cluster string) {
+// restartKubelets prepares a cluster for other tests after an API server outage. A
+// kubelet backs off for up to two minutes and starts no pod meanwhile, so this
+// restarts each one, as Kubernetes advises after a restore, and checks that it
+// starts a pod.
+func (k *kube) restartKubelets(cluster string) {
 	k.Helper()
 	var pods string
 	for _, node := range []string{"node1", "node2"} {

@@ -13,8 +13,8 @@ import (
 	"golang.org/x/sync/errgroup"
 )
 
-// provision does what a cloud does for the transit Service: it points the load
-// balancer at the node port, and publishes its address.
+// provision acts as the cloud controller for the transit Service: it points the
+// load balancer at the node port, and publishes its address.
 func (k *kube) provision(cluster string) (address string) {
 	k.Helper()
 	service := func(args ...string) string {

@@ -15,7 +15,8 @@ import (
 	"causeway/testbed/internal/plan"
 )
 
-// leftOn lists what Causeway has on a node of east, apart from its state directory.
+// leftOn lists Causeway's leftovers on a node of east, apart from its state
+// directory.
 func (k *kube) leftOn(node string) (left []string) {
 	k.Helper()
 	in := k.bed.Internals()

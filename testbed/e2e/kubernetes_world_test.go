@@ -31,7 +31,8 @@ const worldPod = `{apiVersion: v1, kind: Pod, metadata: {name: world-NODE, label
 ---
 `
 
-// What is outside of all clusters knows their nodes alone. Pods reach it all the same: by its name, with as much as they like, and by each protocol.
+// An external host has routes only to the nodes. Pods still reach it by name,
+// with any payload size and protocol.
 func TestKubernetesWorld(t *testing.T) {
 	testenv.Release(t, testenv.Kubernetes)
 	k := kubernetesBed(t)
@@ -100,7 +101,7 @@ func reachWorldThroughRestarts(k *kube) {
 	m.wantAllAnswered("while an agent was killed and started 5 times", stop(), rate, lasted)
 }
 
-// worldClient is a pod that asks the machine outside.
+// worldClient is a pod that connects to the external host.
 type worldClient struct {
 	*kube
 	cluster, pod string
@@ -112,7 +113,8 @@ func (p *worldClient) curl(family int, args ...string) string {
 	return p.kubectl(append([]string{"--context", p.cluster, "exec", p.pod, "--", "curl", "-sS", "--max-time", "60", []string{"-4", "-6"}[family]}, args...)...)
 }
 
-// reaches checks what a pod gets by IPv4 (0) or IPv6 (1), and that it is taken for its node.
+// reaches checks a pod's egress over IPv4 (0) or IPv6 (1), and that it is
+// masqueraded.
 func (p *worldClient) reaches(family int, node netip.Addr) {
 	p.Helper()
 	const much = 100_000_000
@@ -184,7 +186,7 @@ func udpFrom(ctx context.Context, b *testbed.Bed, netns string, to netip.AddrPor
 	return err
 }
 
-// icmpFrom asks for an ICMP echo until it comes.
+// icmpFrom pings until it gets a reply.
 func icmpFrom(ctx context.Context, b *testbed.Bed, netns string, to netip.Addr) error {
 	network, kind, answer := "ip4:icmp", icmp.Type(v4.ICMPTypeEcho), icmp.Type(v4.ICMPTypeEchoReply)
 	if to.Is6() {

@@ -116,7 +116,7 @@ func TestKubernetesYearWithHelm(t *testing.T) {
 
 	t.Log("uninstall")
 	for name := range y.releases {
-		k.auditedRights(name) // Nothing was denied. From here on, namespaces and roles go away.
+		k.auditedPermissions(name) // Nothing was denied. From here on, namespaces and roles go away.
 		k.kubectl("--context", name, "delete", "namespace", y.namespace, inTime)
 		k.kubectl("--context", name, "delete", "peerings", "--all")
 	}

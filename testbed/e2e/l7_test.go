@@ -39,7 +39,7 @@ func l7Mesh(t *testing.T) *mesh {
 	return m
 }
 
-// apply declares shop anew in both clusters, and waits until the proxies of east have it.
+// apply redeclares shop in both clusters, and waits until east's proxies have it.
 func (m *mesh) apply(manifest string) {
 	m.Helper()
 	for _, c := range []string{"east", "west"} {
@@ -67,7 +67,7 @@ func (m *mesh) apply(manifest string) {
 	})
 }
 
-// cli runs the program that users run, against the bed.
+// cli runs clustermesh against the test-bed.
 func (m *mesh) cli(args ...string) (string, error) {
 	var out, errOut bytes.Buffer
 	node := testbed.Target{Cluster: "east", Node: "node1"}
@@ -78,8 +78,8 @@ func (m *mesh) cli(args ...string) (string, error) {
 	return out.String(), err
 }
 
-// shopLoad sends requests from a cluster's client over few, lasting connections.
-// It sends faster than a busy machine answers, so a request may wait for long.
+// shopLoad sends requests from a cluster's client over a few persistent
+// connections. A busy machine cannot keep up, so requests may queue.
 func (m *mesh) shopLoad(cluster, protocol string, args ...string) (*testbed.LoadResult, error) {
 	return m.loadIn(m.Context(), cluster, append([]string{"--url", m.shop, "--protocol", protocol, "--timeout", mayTake.String()}, args...))
 }
@@ -97,7 +97,7 @@ func (m *mesh) loadIn(ctx context.Context, cluster string, args []string) (*test
 	return r, nil
 }
 
-// brief leaves out what there may be thousands of.
+// brief omits fields that can have thousands of entries.
 func brief(r *testbed.LoadResult) string {
 	if r == nil {
 		return "no result"
@@ -105,7 +105,8 @@ func brief(r *testbed.LoadResult) string {
 	return fmt.Sprintf("%d requests, %d failed %v, by %v, the slowest answer after %.0f ms", r.Requests, r.Failed, r.Errors, r.Servers, r.Latency.Max)
 }
 
-// wantShare checks that part of all is within percent points of what it should be.
+// wantShare checks that part's share of all is within a tolerance, in percentage
+// points.
 func (m *mesh) wantShare(what string, got, all int, want, points float64) {
 	m.Helper()
 	if share := 100 * float64(got) / float64(all); math.Abs(share-want) > points {
@@ -113,7 +114,8 @@ func (m *mesh) wantShare(what string, got, all int, want, points float64) {
 	}
 }
 
-// under runs fn under 500 requests a second of each protocol, over lasting connections, and wants all of them answered.
+// under runs fn under 500 requests per second of each protocol, over persistent
+// connections. None may fail.
 func (m *mesh) under(fn func()) {
 	m.Helper()
 	var tasks sync.WaitGroup
@@ -169,7 +171,7 @@ func (m *mesh) grpcFrom(cluster string) *grpc.ClientConn {
 	return client
 }
 
-// TestL7 is what users of lb-l7 rely on, end to end.
+// TestL7 tests lb-l7 end to end.
 func TestL7(t *testing.T) {
 	testenv.Default(t)
 	m := l7Mesh(t)

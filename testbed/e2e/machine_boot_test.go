@@ -30,8 +30,9 @@ const machineKernelFlags = "root=/dev/vda rw console=ttyS0 panic=-1 systemd.show
 // kernel copies and clears pages with an instruction that QEMU runs byte by byte.
 const machineCPU = "max,la57=off,erms=off,fsrm=off,smap=off,pku=off"
 
-// bootMachine starts an emulated machine with a link to the underlay and one to the public
-// network, as nodes have them. It ends with the bed. What it says is in the returned file.
+// bootMachine starts a VM that is attached to the underlay and the public
+// network, like a node. It stops with the test-bed. The result is the path of
+// its console log.
 func bootMachine(t *testing.T, b *testbed.Bed, c *testbed.ClusterState, disk, root string, config machineConfig) (console string) {
 	t.Helper()
 	kernels, _ := filepath.Glob(filepath.Join(root, "boot/vmlinuz-*"))
@@ -78,7 +79,7 @@ func bootMachine(t *testing.T, b *testbed.Bed, c *testbed.ClusterState, disk, ro
 	return console
 }
 
-// machineTap makes a network device of a namespace, with a port of its switch, whose other end is a file.
+// machineTap creates a TAP interface on a namespace's bridge and returns its file.
 func machineTap(ns, port string) (*os.File, error) {
 	var file *os.File
 	err := host.InNS(ns, func() error {

@@ -31,7 +31,7 @@ const (
 	toolsImage   = "registry.example.com/tools:v1"
 )
 
-// machineConfig is what the files in testdata/machine say of a machine.
+// machineConfig holds the values for the templates in testdata/machine.
 type machineConfig struct {
 	Name                   string
 	UnderlayMAC, PublicMAC string

@@ -24,7 +24,8 @@ import (
 	"causeway/testbed/internal/plan"
 )
 
-// What the machine runs. Nothing else is put on it, since it has its own images alone.
+// The VM's workloads. No other pod is scheduled there, because it has only their
+// images.
 const machineManifest = `
 apiVersion: v1
 kind: Node
@@ -287,7 +288,7 @@ systemctl enable --now causeway-agent`)
 	}
 }
 
-// isDocumented tells whether docs/use/install-kubernetes.md says of a trace that it stays.
+// isDocumented reports whether docs/use/install-kubernetes.md lists a leftover.
 func isDocumented(trace string) bool {
 	setting, _, _ := strings.Cut(trace, " = ")
 	return strings.HasSuffix(setting, ".accept_ra") || setting == "net.ipv4.conf.all.send_redirects" ||
@@ -312,16 +313,17 @@ func (m *machine) step(what string) {
 	m.Logf("after %s: %s", time.Since(m.began).Round(time.Second), what)
 }
 
-// inMachine runs a shell's command as root outside of all containers, and returns what it printed.
-// The shell is named by its path: else it is the pod's busybox, which has a dpkg of its own.
+// inMachine runs a shell command as root on the VM's host, and returns its
+// output. The shell's path is absolute to avoid the pod's BusyBox, which has its
+// own dpkg.
 func (m *machine) inMachine(command string) string {
 	m.Helper()
 	return m.kubectl("--context", "east", "exec", "daemonset/root", "--", "nsenter", "-t", "1", "-m", "-n", "-p", "--",
 		"/bin/sh", "-c", "PATH=/usr/local/sbin:/usr/local/bin:/usr/sbin:/usr/bin; "+command)
 }
 
-// traces are what software leaves on a machine: devices, addresses, routes, rules, settings,
-// pinned programs, files, mounts, cgroups and processes.
+// traces lists the VM's interfaces, addresses, routes, rules, sysctls, pinned
+// programs, files, mounts, cgroups and processes.
 func (m *machine) traces() []string {
 	m.Helper()
 	return strings.Split(m.inMachine(`
@@ -340,7 +342,7 @@ ps -eo comm= | grep -i -e clustermesh -e wireguard-go | sed 's/^/process /'
 true`), "\n")
 }
 
-// getFrom asks a web server from a network namespace.
+// getFrom sends an HTTP request from a network namespace.
 func getFrom(ctx context.Context, b *testbed.Bed, ns, url string) (string, error) {
 	client := &http.Client{Timeout: 10 * time.Second, Transport: &http.Transport{DisableKeepAlives: true, DialContext: func(ctx context.Context, network, address string) (net.Conn, error) {
 		return b.Internals().DialIn(ctx, ns, network, address)

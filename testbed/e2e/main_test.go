@@ -29,9 +29,9 @@ func TestMain(m *testing.M) {
 		bedtest.SaveCPU()
 	}
 	goleak.VerifyTestMain(m, goleak.Cleanup(func(code int) {
-		err := takeKubernetesDown()
-		if sharedNeighbourhood != nil {
-			err = errors.Join(err, testbed.Clean(context.Background(), besideDir))
+		err := stopSharedKubernetes()
+		if sharedCoexistenceBed != nil {
+			err = errors.Join(err, testbed.Clean(context.Background(), coexistenceDir))
 		}
 		if err = errors.Join(err, os.RemoveAll(dir)); err != nil {
 			fmt.Fprintln(os.Stderr, err)

@@ -141,7 +141,7 @@ func (m *matrixBed) await(what string, check func() error) {
 	m.Helper()
 	ctx, cancel := context.WithTimeout(m.Context(), matrixWait)
 	defer cancel()
-	for wait := newPatience(); ; {
+	for wait := newPollBackoff(); ; {
 		err := check()
 		if err == nil {
 			return

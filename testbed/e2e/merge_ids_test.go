@@ -138,13 +138,13 @@ func mergeSameIDs(t *testing.T, o testbed.Options, service string) (b policyBed,
 		name := c.client.Cluster
 		c.waitShopIn(1 + len(peersOf(name)))
 		b.eventually(name+" is healthy and has kept its ID", func() string {
-			return b.notID(name, "node1", sameIDs[name])
+			return b.clusterIDProblem(name, "node1", sameIDs[name])
 		})
 	}
 	east.wantPolicyFor(north) // the same ID
 	north.wantPolicyFor(west) // the ID of a peer, in both directions
-	b.waitSaid("east/node1", "its own ID is 1", "peers", "north")
-	b.waitSaid("east/node1", "east/node1 → north/node1", "observe", "--last", "1000", "--cluster", "north")
+	b.waitPrinted("east/node1", "its own ID is 1", "peers", "north")
+	b.waitPrinted("east/node1", "east/node1 → north/node1", "observe", "--last", "1000", "--cluster", "north")
 	b.command("east/node1", "clustermesh", "troubleshoot", "north")
 	return b, east, north
 }
@@ -180,7 +180,7 @@ func TestMeshesWithTheSameIDsMerge(t *testing.T) {
 		}
 		return ""
 	})
-	b.waitWell("east", "west", "north", "south")
+	b.waitHealthy("east", "west", "north", "south")
 }
 
 // The CA holders merge the meshes, whose nodes have the same IPs.
@@ -227,14 +227,14 @@ func TestMergeWithAnOlderRelease(t *testing.T) {
 	b.connect("north", "south")
 	all[1].waitShopIn(2)
 	said, code := b.join("west", "north")
-	if b.wantSaid(said, "cannot merge meshes"); code != 1 {
+	if b.wantPrinted(said, "cannot merge meshes"); code != 1 {
 		t.Errorf("with the older cluster's token, connect ended with %d", code)
 	}
 	wantNoFailure(all[:2], func() { b.mustJoin("north", "east", "east, west will switch", "merged the meshes") })
 	for _, c := range all {
 		c.waitShopIn(4)
 	}
-	b.waitWell(names...)
+	b.waitHealthy(names...)
 }
 
 // The pod-network IPs of nodes without a pod CIDR contain the cluster ID, so these nodes
@@ -251,7 +251,7 @@ func TestRoutedByAddressWithTheSameID(t *testing.T) {
 	b.talkByAlias(east, west)
 	b.talkByAlias(west, east)
 	b.waitServers(east, b.declare(shop, "west", "east")[0], false, "east/a", "west/a")
-	b.waitWell("east", "west")
+	b.waitHealthy("east", "west")
 }
 
 func TestOlderReleaseWithTheSameIDIsRejected(t *testing.T) {
@@ -260,7 +260,7 @@ func TestOlderReleaseWithTheSameIDIsRejected(t *testing.T) {
 	b := newPolicyBed(t, testbed.Options{Nodes: 1, Unconnected: true, IDOf: map[string]identity.ClusterID{"west": 1}})
 	b.startRelease("west", "node1", latestRelease)
 	said, code := b.join("west", "east")
-	b.wantSaid(said, "cluster ID 1", "upgrade Causeway on all nodes of west")
+	b.wantPrinted(said, "cluster ID 1", "upgrade Causeway on all nodes of west")
 	if code == 0 || b.peerOf("east", "west") != nil {
 		t.Errorf("connect ended with %d:\n%s", code, said)
 	}

@@ -28,10 +28,10 @@ func TestMergeWithAClusterDown(t *testing.T) {
 		if code != 1 {
 			t.Errorf("connect ended with %d:\n%s", code, said)
 		}
-		m.wantSaid(said, "east, west will switch to the gossip keys", "the merge is unfinished",
+		m.wantPrinted(said, "east, west will switch to the gossip keys", "the merge is unfinished",
 			"cluster south does not respond")
 		m.wantConnected("east", "north")
-		m.wantSaid(m.statusText("north/node1"), unfinished)
+		m.wantPrinted(m.statusText("north/node1"), unfinished)
 
 		m.start(south)
 		for _, peer := range []string{"east", "west"} {

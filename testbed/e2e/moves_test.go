@@ -15,7 +15,7 @@ import (
 	"github.com/vishvananda/netlink"
 )
 
-// A peer's store gets another address, as when the nodes of its members are replaced.
+// A peer's etcd changes its address, as when its members' nodes are replaced.
 func TestStoreMoves(t *testing.T) {
 	testenv.Release(t, testenv.Store)
 	t.Parallel()
@@ -23,7 +23,7 @@ func TestStoreMoves(t *testing.T) {
 	before := m.kernel("east", "node1")
 	var url string
 	r := m.during("east", 100, func() {
-		url = m.moveStore("west")
+		url = m.moveEtcd("west")
 		m.eventually("east finds the store", func() string {
 			if p := m.peerOf("east", "west"); !slices.Equal(p.StoreEndpoints, []string{url}) {
 				return fmt.Sprint(p.StoreEndpoints)
@@ -40,8 +40,9 @@ func TestStoreMoves(t *testing.T) {
 	m.waitBackends(3)
 }
 
-// moveStore starts a cluster's store at the next address, and tells its agents.
-func (m *mesh) moveStore(cluster string) (url string) {
+// moveEtcd restarts a cluster's etcd at the next address, and reconfigures its
+// agents.
+func (m *mesh) moveEtcd(cluster string) (url string) {
 	m.Helper()
 	store := testbed.Victim{Kind: "kvstore", Cluster: cluster}
 	m.kill(store)

@@ -66,7 +66,7 @@ func (m *mesh) transfer(fromNS, toNS string, at netip.AddrPort) *transfer {
 	wg.Go(func() {
 		for chunk := make([]byte, transferChunk); wait.SleepErr(ctx, transferTick) == nil; {
 			if _, err := conn.Write(chunk); err != nil {
-				return // the other end tells
+				return // the other end reports errors
 			}
 		}
 	})
@@ -95,7 +95,7 @@ func (t *transfer) came(n int, err error) {
 	}
 }
 
-// look returns how many bytes have come since it last was asked, and the longest pause since then.
+// look returns the bytes received and the longest pause since the previous call.
 func (t *transfer) look() (n int64, longest time.Duration, err error) {
 	t.mu.Lock()
 	defer t.mu.Unlock()
@@ -104,8 +104,9 @@ func (t *transfer) look() (n int64, longest time.Duration, err error) {
 	return n, longest, t.err
 }
 
-// TestPathNarrowsUnderTransfer cuts the path between two clusters to 1400 bytes while pods send each other full packets. Nobody is
-// told by the path, and they go on all the same; status says it, and all is as before when the path is wide again.
+// TestPathNarrowsUnderTransfer silently lowers the path MTU between two clusters
+// to 1400 under full-size traffic. Transfers continue, status reports the MTU,
+// and it recovers with the path.
 func TestPathNarrowsUnderTransfer(t *testing.T) {
 	testenv.Release(t, testenv.Datapath)
 	t.Parallel()
@@ -163,7 +164,7 @@ func TestPathNarrowsUnderTransfer(t *testing.T) {
 	})
 }
 
-// waitPathMTU waits until both sides say that the path between them is of so many bytes.
+// waitPathMTU waits until both clusters report the given path MTU.
 func (m *mesh) waitPathMTU(want int) {
 	m.Helper()
 	for _, pair := range [][2]string{{"east", "west"}, {"west", "east"}} {
@@ -176,7 +177,8 @@ func (m *mesh) waitPathMTU(want int) {
 	}
 }
 
-// statusText is what "clustermesh status" prints on a node, whatever it ends with.
+// statusText returns the output of "clustermesh status" on a node, ignoring its
+// exit code.
 func (m *mesh) statusText(node string) string {
 	m.Helper()
 	out, _ := run(m.T, m.bed, node, "clustermesh", "status")

@@ -9,8 +9,8 @@ import (
 	"causeway/internal/dev/testenv"
 )
 
-// TestNarrowPathIsNoProblem: a smaller MTU between two clusters is seen, and packets between them are kept to it. They stay connected, troubleshoot
-// finds nothing wrong, and all is as before soon after the path is.
+// Agents detect and respect a smaller path MTU. The clusters stay connected,
+// troubleshoot passes, and the MTU recovers soon after the path does.
 func TestNarrowPathIsNoProblem(t *testing.T) {
 	testenv.Release(t, testenv.Datapath)
 	t.Parallel()

@@ -20,13 +20,15 @@ import (
 	"causeway/testbed/neighbours"
 )
 
-// Tests beside neighbours share a bed, and leave it as they found it. That with Cilium is in datapath/, as it takes a kernel without tcx, or a data path that is told so.
+// The coexistence tests share a test-bed and undo their changes. The test with
+// Cilium is in datapath/, because it must run without tcx.
 
-// besideDir is that of the bed. It is always the same, so that what a killed run left goes with the next one.
-var besideDir = filepath.Join(os.TempDir(), "cw-neighbours-test")
+// coexistenceDir holds that test-bed. It is fixed, so that a run cleans up after a
+// killed one.
+var coexistenceDir = filepath.Join(os.TempDir(), "cw-neighbours-test")
 
-// neighbourhood is a mesh of two clusters with a node each.
-type neighbourhood struct {
+// coexistenceBed is a mesh of two clusters with a node each.
+type coexistenceBed struct {
 	*mesh
 	// l7 is a service at L7, in front of the same servers as shop, as east's clients name it.
 	l7 string
@@ -34,23 +36,23 @@ type neighbourhood struct {
 	client string
 }
 
-var sharedNeighbourhood *neighbourhood
+var sharedCoexistenceBed *coexistenceBed
 
-// beside returns what the tests share; the first one makes it.
-func beside(t *testing.T) *neighbourhood {
+// beside returns the shared test-bed, starting it on first use.
+func beside(t *testing.T) *coexistenceBed {
 	t.Helper()
-	if sharedNeighbourhood == nil {
-		n := &neighbourhood{mesh: newMeshOf(t, testbed.Options{Dir: besideDir, Nodes: 1, Ephemeral: true})}
+	if sharedCoexistenceBed == nil {
+		n := &coexistenceBed{mesh: newMeshOf(t, testbed.Options{Dir: coexistenceDir, Nodes: 1, Ephemeral: true})}
 		n.applyL7()
 		n.findClient()
-		sharedNeighbourhood = n
+		sharedCoexistenceBed = n
 	}
-	n := *sharedNeighbourhood
+	n := *sharedCoexistenceBed
 	n.mesh = &mesh{T: t, bed: n.bed, shop: n.shop}
 	return &n
 }
 
-func (n *neighbourhood) applyL7() {
+func (n *coexistenceBed) applyL7() {
 	for _, c := range []string{"west", "east"} {
 		client := n.bed.Client(c, "node1")
 		results, err := client.ApplyServices(n.Context(), []byte(strings.Replace(l7Shop(""), "name: shop\n", "name: shop-l7\n", 1)))
@@ -63,7 +65,7 @@ func (n *neighbourhood) applyL7() {
 }
 
 // findClient starts pods until one has an identity with kube-proxy's bit: identities follow from labels, and half of them do.
-func (n *neighbourhood) findClient() {
+func (n *coexistenceBed) findClient() {
 	client := n.bed.Client("east", "node1")
 	defer client.Close()
 	for i := range 20 {
@@ -84,7 +86,7 @@ func (n *neighbourhood) findClient() {
 }
 
 // with has a neighbour's rules on all nodes until the test ends.
-func (n *neighbourhood) with(rules neighbours.Rules) {
+func (n *coexistenceBed) with(rules neighbours.Rules) {
 	n.Helper()
 	run := func(node string, commands [][]string) {
 		n.Helper()
@@ -105,7 +107,8 @@ func (n *neighbourhood) with(rules neighbours.Rules) {
 	}
 }
 
-// fetch sends a request from a network namespace of the bed, and returns who has answered, and whom he saw.
+// fetch sends a request from a network namespace, and returns the backend and
+// the client address that it saw.
 func fetch(from, address string) (served testbed.Served, err error) {
 	err = host.InNS(from, func() error {
 		conn, err := net.DialTimeout("tcp", address, 3*time.Second)
@@ -127,8 +130,9 @@ func fetch(from, address string) (served testbed.Served, err error) {
 	return served, err
 }
 
-// works checks what users expect: services at L4 and at L7 lead to both clusters, and a node reaches its pods.
-func (n *neighbourhood) works() {
+// works checks that L4 and L7 Services reach both clusters, and that a node
+// reaches its pods.
+func (n *coexistenceBed) works() {
 	n.Helper()
 	for _, c := range []string{"east", "west"} {
 		r, err := n.load(n.Context(), c, 100, 500*time.Millisecond)
@@ -153,8 +157,8 @@ func (n *neighbourhood) works() {
 	n.nodeReaches("shop-node1")
 }
 
-// nodeReaches checks that a pod of east answers its node.
-func (n *neighbourhood) nodeReaches(name string) {
+// nodeReaches checks that a pod in east responds to its node.
+func (n *coexistenceBed) nodeReaches(name string) {
 	n.Helper()
 	client := n.bed.Client("east", "node1")
 	defer client.Close()

@@ -116,7 +116,7 @@ func TestObserveThreeClusters(t *testing.T) {
 		const lost = "sent by east/node1, never arrived at west/node2"
 		b.observed("east/node2", "--state never-arrived --port 7002", lost)
 		b.observed("west/node1", "--state never-arrived --port 7002", lost)
-		b.waitSaid("east/node2", "east/default/client → west/default/server 7002/TCP: "+lost, "troubleshoot", "west")
+		b.waitPrinted("east/node2", "east/default/client → west/default/server 7002/TCP: "+lost, "troubleshoot", "west")
 	})
 	// This is no part, because those end by querying every cluster.
 	t.Run("dead node and cluster", func(t *testing.T) {
@@ -166,5 +166,5 @@ func TestObservePeerOfThePreviousRelease(t *testing.T) {
 	client, server := b.party("east/default/client", "node1"), b.party("west/default/server", "node1")
 	b.startRelease("west", "node1", secondRelease)
 	b.echoOnce(client, server.at(7001))
-	b.wantSaid(b.observed("east/node1", "--port 7001", "established, seen at east/node1"), "no flows from cluster west: does not support flows; upgrade")
+	b.wantPrinted(b.observed("east/node1", "--port 7001", "established, seen at east/node1"), "no flows from cluster west: does not support flows; upgrade")
 }

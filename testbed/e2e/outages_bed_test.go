@@ -32,15 +32,16 @@ type outageRow struct {
 	ui string
 	// subject is troubleshoot's argument, and shown is text that the overview must have.
 	subject, shown string
-	// patience is how long a client waits for a response.
-	patience time.Duration
+	// pollBackoff is how long a client waits for a response.
+	pollBackoff time.Duration
 	// local makes the row's Service an ordinary one, which only east has.
 	local bool
 	// handler serves the backends' requests.
 	handler atomic.Pointer[http.HandlerFunc]
 }
 
-// outageRows starts the UI with some flags, and returns what runs one row.
+// outageRows starts the UI with some flags, and returns a function that runs one
+// row.
 func outageRows(bed *matrixBed, uiFlags ...string) func(name string, test func(*outageRow)) {
 	ui, _ := startUI(bed.T, append([]string{"ui"}, uiFlags...)...)
 	port := uint16(8100)
@@ -55,7 +56,7 @@ func outageRows(bed *matrixBed, uiFlags ...string) func(name string, test func(*
 			}
 			test(&outageRow{
 				matrixBed: m, name: name, port: port, ui: ui, subject: "service/" + name, shown: "default/" + name,
-				patience: matrixTimeout,
+				pollBackoff: matrixTimeout,
 			})
 		})
 	}
@@ -67,7 +68,7 @@ func (o *outageRow) otherCluster() *matrixPod { return o.backends[2] }
 
 func (o *outageRow) respond(h http.HandlerFunc) { o.handler.Store(&h) }
 
-// serve runs the row's application in a pod, and returns what crashes it.
+// serve runs the row's application in a pod, and returns a function that crashes it.
 func (o *outageRow) serve(p *matrixPod) (crash func() error) {
 	server := &http.Server{Handler: http.HandlerFunc(func(w http.ResponseWriter, r *http.Request) {
 		if h := o.handler.Load(); h != nil {
@@ -136,7 +137,7 @@ func (o *outageRow) repeat(action func(context.Context)) {
 	running.Go(func() {
 		for wait.Sleep(ctx, 200*time.Millisecond) {
 			running.Go(func() {
-				ctx, cancel := context.WithTimeout(ctx, o.patience)
+				ctx, cancel := context.WithTimeout(ctx, o.pollBackoff)
 				defer cancel()
 				action(ctx)
 			})

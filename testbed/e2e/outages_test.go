@@ -70,7 +70,7 @@ var outages = []struct {
 		w.WriteHeader(http.StatusInternalServerError)
 	}), is(causes.BackendError)},
 	{"hanging-backend", func(o *outageRow) {
-		o.patience = 2 * time.Second
+		o.pollBackoff = 2 * time.Second
 		misbehaving(withL7, func(_ http.ResponseWriter, r *http.Request) { <-r.Context().Done() })(o)
 	}, is(causes.BackendSlow)},
 	{"pod-firewall", func(o *outageRow) {
@@ -109,7 +109,7 @@ var outages = []struct {
 		o.respond(func(w http.ResponseWriter, _ *http.Request) { w.Write(make([]byte, 100<<10)) })
 		service, _ := o.working(o.otherNode(), "")
 		o.breakNetwork(o.bed.SetMTU(o.Context(), "east/node1", "east/node2", 1300))
-		o.shown, o.patience = "large transfers hang", 2*time.Second
+		o.shown, o.pollBackoff = "large transfers hang", 2*time.Second
 		o.traffic(service)
 	}, is(causes.MTUBlackHole)},
 	{"narrow-peer-path", func(o *outageRow) {
@@ -198,13 +198,13 @@ func TestKubernetesOutagesBehindKubeProxy(t *testing.T) {
 	})
 }
 
-// healthyUnderLoad has what is no fault: client errors, and a policy that admits
-// the client but not the nodes.
+// healthyUnderLoad covers conditions that are not faults: client errors, and a
+// policy that admits the client but not the nodes.
 func healthyUnderLoad(o *outageRow) {
 	l7, _ := o.working(o.otherCluster(), withL7)
 	l4 := o.service("healthy-l4", "app: backend", "")
 	o.awaitBackends("healthy-l4")
-	o.patience = matrixWait
+	o.pollBackoff = matrixWait
 	o.enforce("west", ciliumAbout("backend", "ingress: [{fromEndpoints: "+anyCluster("client")+"}]"))
 	o.respond(func(w http.ResponseWriter, r *http.Request) {
 		if r.URL.Path != "/" {

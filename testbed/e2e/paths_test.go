@@ -25,7 +25,7 @@ func behindNAT(t *testing.T, o testbed.Options) *mesh {
 	return sameRanges(t, o)
 }
 
-// askAgent returns what a call of the local API returns on CLUSTER/NODE.
+// askAgent calls the local API on CLUSTER/NODE.
 func askAgent[T any](m *mesh, node string, call func(*api.Client) (T, error)) T {
 	m.Helper()
 	cluster, name, _ := strings.Cut(node, "/")
@@ -69,8 +69,8 @@ func (m *mesh) membersOn(node string) *api.Members {
 	return askAgent(m, node, func(c *api.Client) (*api.Members, error) { return c.Members(m.Context()) })
 }
 
-// waitWell waits until the status of all nodes of the clusters is ok.
-func (m *mesh) waitWell(clusters ...string) {
+// waitHealthy waits until the status of all nodes of the clusters is ok.
+func (m *mesh) waitHealthy(clusters ...string) {
 	m.Helper()
 	for _, c := range clusters {
 		for _, n := range m.nodesOf(c) {
@@ -104,8 +104,8 @@ func (m *mesh) wantNodesApart(here, there *testbed.PodStatus) {
 			m.Errorf("an ICMP echo from a pod to %s: %v", to, err)
 		}
 	}
-	m.waitSaid(here.Cluster+"/"+here.Node, fmt.Sprintf("%s (real: %s)", theirs.Address, ours.Address), "node", "list")
-	m.waitSaid(here.Cluster+"/"+here.Node, fmt.Sprintf("(real: %s)", ours.Address), "address", "list", theirs.Address.String())
+	m.waitPrinted(here.Cluster+"/"+here.Node, fmt.Sprintf("%s (real: %s)", theirs.Address, ours.Address), "node", "list")
+	m.waitPrinted(here.Cluster+"/"+here.Node, fmt.Sprintf("(real: %s)", ours.Address), "address", "list", theirs.Address.String())
 }
 
 // wantUndisturbed holds a connection from one pod to another across key
@@ -129,7 +129,7 @@ func (m *mesh) wantGossip(from *testbed.PodStatus, cluster string) {
 	m.Helper()
 	m.kill(testbed.Victim{Kind: "kvstore", Cluster: cluster})
 	late := m.server(cluster, "node1", "late")
-	m.waitSaid(from.Cluster+"/"+from.Node, "default/late", "address", "list", late.Address.String())
+	m.waitPrinted(from.Cluster+"/"+from.Node, "default/late", "address", "list", late.Address.String())
 	m.talk(from, late)
 }
 
@@ -140,7 +140,7 @@ func TestOneToOneNAT(t *testing.T) {
 	m := behindNAT(t, testbed.Options{NAT: testbed.NATOneToOne, Nodes: 2, Encryption: identity.EncryptOff})
 	east, west := m.server("east", "node1", "shop"), m.server("west", "node2", "shop")
 	said, _ := m.join("east", "west")
-	m.wantSaid(said, "connected with east")
+	m.wantPrinted(said, "connected with east")
 	m.allTalk(east, west)
 	m.wantNodesApart(east, west)
 
@@ -154,7 +154,7 @@ func TestOneToOneNAT(t *testing.T) {
 	if n := m.tunnelTo("east/node1", "east/node2"); n.Mode != identity.TunnelPlain {
 		t.Errorf("the tunnel within east is %s", n.Mode)
 	}
-	m.waitWell("east", "west")
+	m.waitHealthy("east", "west")
 	if path := m.peerOf("east", "west").Out; path.Narrowed || path.MTU != 1390 {
 		t.Errorf("the path is %+v, want an MTU of 1390", path)
 	}
@@ -200,7 +200,7 @@ func TestMixedPaths(t *testing.T) {
 	}
 	m.allTalk(east, west, north)
 	m.wantNodesApart(east, west)
-	m.waitWell(clusters...)
+	m.waitHealthy(clusters...)
 	m.wantUndisturbed(east, west)
 
 	// Only one of the two nodes with this address dies.
@@ -245,7 +245,7 @@ func TestLostTransitLink(t *testing.T) {
 		Nodes: 3, SameNodeAddresses: true, SameRanges: true,
 		NATOf: map[string]testbed.NAT{"east": testbed.NATLoadBalancer, "west": testbed.NATDialOut},
 	})
-	m.waitWell("east", "west")
+	m.waitHealthy("east", "west")
 
 	began := time.Now()
 	if err := m.bed.Partition(t.Context(), testbed.Partition{A: "east", B: "west", Loss: 100}); err != nil {
@@ -261,14 +261,14 @@ func TestLostTransitLink(t *testing.T) {
 		})
 	}
 	promiseWithin(t, "failing over after a lost transit link", time.Since(began), 5*time.Second)
-	m.waitSaid("east/node3", "the transit link to it is down", "status")
+	m.waitPrinted("east/node3", "the transit link to it is down", "status")
 	r, err := m.load(t.Context(), "east", 50, time.Second)
 	m.wantAll(r, err, "east")
 
 	if err := m.bed.HealAll(t.Context()); err != nil {
 		t.Fatal(err)
 	}
-	m.waitWell("east", "west")
+	m.waitHealthy("east", "west")
 	r, err = m.load(t.Context(), "east", 50, time.Second)
 	m.wantAll(r, err, "east", "west")
 	m.wantNoVerdicts(began, "east", "west")
@@ -277,7 +277,7 @@ func TestLostTransitLink(t *testing.T) {
 	began = time.Now()
 	relay := testbed.Victim{Kind: "node", Cluster: "east", Node: "node2"}
 	m.kill(relay)
-	m.waitSaid("west/node3", "node east/node2 is ", "status")
+	m.waitPrinted("west/node3", "node east/node2 is ", "status")
 	promiseWithin(t, "noticing a dead transit node", time.Since(began), 2*time.Second)
 	r, err = m.load(t.Context(), "west", 20, 5*time.Second) // longer than any verdict takes
 	m.wantAll(r, err, "east", "west")

@@ -24,7 +24,8 @@ import (
 	"causeway/testbed/internal/plan"
 )
 
-// newUnconnected brings up clusters that are not joined, with a server, a client and the service shop in each.
+// newUnconnected starts unconnected clusters, each with a server, a client and
+// the Service shop.
 func newUnconnected(t *testing.T, nodes int, clusters ...string) *mesh {
 	t.Helper()
 	testenv.Bed(t)
@@ -68,7 +69,7 @@ func newUnconnectedWith(t *testing.T, o testbed.Options) *mesh {
 	return m
 }
 
-// peerOf returns what a node says of a peer; nil if it has none of the name.
+// peerOf returns a node's status of a peer, or nil for an unknown one.
 func (m *mesh) peerOf(cluster, peer string) *api.Peer {
 	m.Helper()
 	client := m.bed.Client(cluster, "node1")
@@ -146,7 +147,7 @@ func (m *mesh) serviceIP(cluster string) string {
 	return ""
 }
 
-// asPeer opens a cluster's store with the certificate that a peer has there.
+// asPeer connects to a cluster's etcd with a peer's certificate.
 func (m *mesh) asPeer(cluster, peer string) kvstore.Store {
 	m.Helper()
 	dir := filepath.Join(m.bed.Internals().Path(peer, "node1", "state", "peers", cluster))
@@ -177,7 +178,8 @@ func (m *mesh) storeWith(cluster, dir, certFile, keyFile, caFile string) kvstore
 	return store
 }
 
-// wantReadOnly checks that a peer's certificate reads what its cluster may read of another, and nothing else.
+// wantReadOnly checks that a peer's certificate can only read the keys shared
+// with it.
 func (m *mesh) wantReadOnly(cluster, peer string) {
 	m.Helper()
 	store, ctx := m.asPeer(cluster, peer), m.Context()
@@ -218,8 +220,9 @@ func (m *mesh) troubleshoot(cluster, peer string) (verdict string) {
 	return verdict
 }
 
-// TestStatusNeverLies breaks the connection in every way that one meets. Status says that it is not connected and why, troubleshoot names what
-// is broken, and both are well again when it is. Agents run with the race detector meanwhile.
+// TestStatusNeverLies breaks a peering in each common way. Status and
+// troubleshoot must name the cause, and recover with the peering. Agents run
+// with the race detector.
 func TestStatusNeverLies(t *testing.T) {
 	testenv.Release(t, testenv.Mesh)
 	t.Parallel()
@@ -228,7 +231,7 @@ func TestStatusNeverLies(t *testing.T) {
 	t.Cleanup(m.wantNoRaces)
 	ctx := t.Context()
 	m.connect("west", "east")
-	// drop loses what goes to WireGuard's ports: the key's in use, and that of one which may take its place.
+	// drop blocks the WireGuard ports of the current key and of the next one.
 	drop := func(oneWay bool) func() error {
 		return func() (err error) {
 			for _, port := range []uint16{51871, 51872} {
@@ -241,7 +244,7 @@ func TestStatusNeverLies(t *testing.T) {
 	for _, fault := range []struct {
 		name            string
 		begin, end      func() error
-		status, verdict string // what both say, as parts
+		status, verdict string // substrings of both outputs
 	}{
 		{"tunnel's port dropped", drop(false), heal, "UDP port 51871 (WireGuard)", "WireGuard UDP from east to west (172.29.1.11:51871/udp)"},
 		{"tunnel's port dropped one way", drop(true), heal, "UDP port 51871 (WireGuard)", "WireGuard UDP"},
@@ -310,7 +313,7 @@ func racingBinary(t *testing.T) string {
 	return program
 }
 
-// wantNoRaces looks for reports of the race detector in what the bed's processes have logged.
+// wantNoRaces searches the test-bed's logs for race reports.
 func (m *mesh) wantNoRaces() {
 	logs := 0
 	err := filepath.WalkDir(m.bed.Dir(), func(path string, _ fs.DirEntry, err error) error {
@@ -329,14 +332,15 @@ func (m *mesh) wantNoRaces() {
 	}
 }
 
-// TestPeerGoneForGood disconnects a cluster that does not answer, and lets it come back: it is told, and can do nothing.
+// TestPeerGoneForGood disconnects an unreachable cluster. When that returns, it
+// learns of the disconnect and has no access.
 func TestPeerGoneForGood(t *testing.T) {
 	testenv.Release(t, testenv.Mesh)
 	testenv.Tools(t, "ip")
 	t.Parallel()
 	m := newUnconnected(t, 1, "west", "east")
 	ctx := t.Context()
-	before := m.inForce("east")
+	before := m.programmedState("east")
 	m.connect("west", "east")
 	m.wantConnected("east", "west")
 	m.wantConnected("west", "east")
@@ -348,7 +352,7 @@ func TestPeerGoneForGood(t *testing.T) {
 	if m.peerOf("east", "west") != nil {
 		t.Error("the peer is still shown")
 	}
-	if after := m.inForce("east"); !slices.Equal(after, before) {
+	if after := m.programmedState("east"); !slices.Equal(after, before) {
 		t.Errorf("in force were\n%s\nbefore the cluster was joined, and are after it was disconnected\n%s", strings.Join(before, "\n"), strings.Join(after, "\n"))
 	}
 	if files, _ := os.ReadDir(m.bed.Internals().Path("east", "node1", "state", "peers")); len(files) > 0 {
@@ -369,7 +373,7 @@ func TestPeerGoneForGood(t *testing.T) {
 		}
 		return ""
 	})
-	if after := m.inForce("east"); !slices.Equal(after, before) {
+	if after := m.programmedState("east"); !slices.Equal(after, before) {
 		t.Errorf("the peer came back, and in force are\n%s\ninstead of\n%s", strings.Join(after, "\n"), strings.Join(before, "\n"))
 	}
 }
@@ -385,8 +389,8 @@ func (m *mesh) disconnect(cluster, peer string) {
 	promiseWithin(m.T, "disconnecting a peer", time.Since(began), time.Second)
 }
 
-// inForce lists what a node has in its kernel and tables: addresses, backends, nodes, and routes and links in its namespace.
-func (m *mesh) inForce(cluster string) (all []string) {
+// programmedState lists a node's addresses, backends, known nodes, routes and interfaces.
+func (m *mesh) programmedState(cluster string) (all []string) {
 	m.Helper()
 	client := m.bed.Client(cluster, "node1")
 	defer client.Close()
@@ -446,9 +450,9 @@ func TestJoinAndLeaveAgainAndAgain(t *testing.T) {
 		promiseWithin(t, "a peer is told of a disconnect", time.Since(began), 2*time.Second)
 	}
 	east, west := m.local("east"), m.local("west")
-	round() // what is made once is made
+	round() // one-time setup is complete
 	before, beforeWest := m.sizes("east"), m.sizes("west")
-	inForce := m.inForce("east")
+	programmedState := m.programmedState("east")
 	r := east.during("east", 50, func() {
 		r := west.during("west", 50, func() {
 			for range rounds {
@@ -458,8 +462,8 @@ func TestJoinAndLeaveAgainAndAgain(t *testing.T) {
 		m.wantAll(r, nil, "west")
 	})
 	m.wantAll(r, nil, "east")
-	if after := m.inForce("east"); !slices.Equal(after, inForce) {
-		t.Errorf("in force were\n%s\nand are after %d rounds\n%s", strings.Join(inForce, "\n"), rounds, strings.Join(after, "\n"))
+	if after := m.programmedState("east"); !slices.Equal(after, programmedState) {
+		t.Errorf("in force were\n%s\nand are after %d rounds\n%s", strings.Join(programmedState, "\n"), rounds, strings.Join(after, "\n"))
 	}
 	m.wantNoMore("east", before)
 	m.wantNoMore("west", beforeWest)
@@ -503,7 +507,7 @@ func (m *mesh) local(cluster string) *mesh {
 	return &mesh{T: m.T, bed: m.bed, shop: "http://" + results[0].ClusterIPs[0] + "/"}
 }
 
-// sizes are what may not grow.
+// sizes returns the counts that must not grow.
 type sizes struct {
 	goroutines int
 	heap       uint64
@@ -532,8 +536,8 @@ func (m *mesh) sizes(cluster string) (s sizes) {
 	return sizes{metrics.Goroutines, metrics.HeapAllocBytes, len(entries)}
 }
 
-// TestWipedStoreKeepsPeers loses all of a store's data. The agents know whom the cluster was joined with, and give the store back what it
-// needs, so that nothing has to be joined again, and the peer takes it for no disconnect.
+// TestWipedStoreKeepsPeers wipes etcd. The agents restore its peerings, so no
+// reconnect is needed and the peer sees no disconnect.
 func TestWipedStoreKeepsPeers(t *testing.T) {
 	testenv.Release(t, testenv.Store)
 	t.Parallel()
@@ -573,8 +577,9 @@ func TestWipedStoreKeepsPeers(t *testing.T) {
 	}
 }
 
-// TestIDsAreAssigned: clusters whose configurations have no ID get one. Should two that are joined have the same, the one that joins takes another,
-// with all that is in it already. Their ranges are the same too, so that until then their nodes have the same tunnel addresses of both forms.
+// Clusters without a configured ID are assigned one. On a collision, the joining
+// cluster changes its ID and keeps its workloads. The CIDRs overlap too, so
+// until then both forms of tunnel address collide.
 func TestIDsAreAssigned(t *testing.T) {
 	testenv.Release(t, testenv.Mesh)
 	t.Parallel()
@@ -590,7 +595,7 @@ func TestIDsAreAssigned(t *testing.T) {
 			t.Fatal(err)
 		}
 		for _, node := range []string{"node1", "node2"} {
-			m.eventually(cluster+"/"+node+" has the ID", func() string { return m.notID(cluster, node, 77) })
+			m.eventually(cluster+"/"+node+" has the ID", func() string { return m.clusterIDProblem(cluster, node, 77) })
 		}
 		m.server(cluster, "node2", "shop-1")
 		m.pod(testbed.PodSpec{Cluster: cluster, Node: "node1", Name: "client", Labels: map[string]string{"app": "client"}, Command: []string{"sleep", "infinity"}})
@@ -602,7 +607,7 @@ func TestIDsAreAssigned(t *testing.T) {
 	}
 	m.connect("west", "east")
 	for _, node := range []string{"node1", "node2"} {
-		m.eventually("east/"+node+" has another ID", func() string { return m.notID("east", node, 1) })
+		m.eventually("east/"+node+" has another ID", func() string { return m.clusterIDProblem("east", node, 1) })
 	}
 	m.wantConnected("east", "west")
 	m.wantConnected("west", "east")
@@ -627,8 +632,8 @@ func TestIDsAreAssigned(t *testing.T) {
 	}
 }
 
-// notID tells why a node does not have a cluster ID, or is not well with it.
-func (m *mesh) notID(cluster, node string, id identity.ClusterID) string {
+// clusterIDProblem returns a problem unless a node is healthy and has the given cluster ID.
+func (m *mesh) clusterIDProblem(cluster, node string, id identity.ClusterID) string {
 	m.Helper()
 	client := m.bed.Client(cluster, node)
 	defer client.Close()

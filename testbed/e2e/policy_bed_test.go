@@ -21,7 +21,7 @@ import (
 	"causeway/testbed/internal/host"
 )
 
-// Ports at which parties send back what they get, by TCP and UDP.
+// The parties' TCP and UDP echo ports.
 var partyPorts = []uint16{7001, 7002, 7003}
 
 // party is a pod, a node or a machine outside, whose sockets are the test's.
@@ -93,7 +93,7 @@ func (b policyBed) node(cluster string, i int) *party {
 	return b.echoing(partyAt("node/"+cluster+"/"+c.Nodes[i].Name, b.bed.Internals().NodeNS(cluster, c.Nodes[i].Name), c.Nodes[i].Address))
 }
 
-// outsider is the machine of a cluster's store, which is neither pod nor node.
+// outsider is a cluster's etcd host, which is neither a pod nor a node.
 func (b policyBed) outsider(cluster string) *party {
 	s := mustState(b.T, b.bed)
 	c, err := clusterOf(s, cluster)
@@ -203,7 +203,8 @@ func ciliumAbout(app, spec string) string {
 	return written("CiliumNetworkPolicy", app, "endpointSelector: {matchLabels: {app: "+app+"}}, "+spec)
 }
 
-// What is to get through may take long on a busy machine. What is not to is given a moment.
+// Allowed traffic can be slow on a busy machine. Denied traffic gets a short
+// timeout.
 const mayTake, silence = 30 * time.Second, 400 * time.Millisecond
 
 func (p *party) dial(network string, to netip.AddrPort, within time.Duration) (conn net.Conn, err error) {
@@ -246,7 +247,7 @@ func (a attempt) question() api.PolicyQuestion {
 	return api.PolicyQuestion{From: a.from.name, To: a.to.name, Port: to.Port(), Protocol: strings.ToUpper(network), IPv6: to.Addr().Is6()}
 }
 
-// otherwise says what happens if that is not as expected. Denied means silence.
+// otherwise describes an unexpected outcome. Denied traffic must time out.
 func (a attempt) otherwise() string {
 	network, to := a.parts()
 	within := silence
@@ -289,7 +290,7 @@ func (b policyBed) happen(attempts ...attempt) {
 	}
 }
 
-// want is happen, and wants "policy explain" to say the same.
+// want is happen, and also checks that "policy explain" agrees.
 func (b policyBed) want(attempts ...attempt) {
 	b.Helper()
 	b.happen(attempts...)

@@ -36,7 +36,7 @@ func TestConnectionsSurviveFQDNChanges(t *testing.T) {
 	try := func(rule string, want ...string) {
 		t.Helper()
 		said, _ := b.typed(allow(rule), "try", "-f", "-", "--node", "east/node1", "--dir", b.bed.Dir())
-		b.wantSaid(said, want...)
+		b.wantPrinted(said, want...)
 	}
 	b.apply("east", allow("toEntities: [world]"))
 	app.lookUp("udp", server.v4, "api.good.example")
@@ -174,7 +174,7 @@ func TestCiliumProtocolsAndWarnings(t *testing.T) {
 	from, to := b.party("east/default/from", "node1"), b.party("west/default/to", "node1")
 	b.apply("east", ciliumAbout("from", `ingressDeny: [{fromEntities: [host]}], egress: [{toPorts: [{ports: [{protocol: VRRP}, {port: "7001"}]}],
 		toEndpoints: [{matchExpressions: [{key: io.cilium.k8s.policy.cluster, operator: In, values: [east, west, default]}]}]}]`))
-	b.wantSaid(b.await("east").Policies[0].Warning, "does not deny a pod's own node", "cluster=default matches no pod")
+	b.wantPrinted(b.await("east").Policies[0].Warning, "does not deny a pod's own node", "cluster=default matches no pod")
 	b.want(attempt{from, to, "7001", true}, attempt{from, to, "7002", false})
 	for network, within := range map[string]time.Duration{"ip4:112": mayTake, "ip4:47": silence} {
 		var receiver net.PacketConn

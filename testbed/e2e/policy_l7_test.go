@@ -24,7 +24,7 @@ import (
 	"github.com/miekg/dns"
 )
 
-// web answers HTTP at port 8080 with who asks, and the same in TLS at 8443.
+// web responds with the client's address, over HTTP on port 8080 and HTTPS on 8443.
 func (b policyBed) web(p *party) *party {
 	b.webServers(p)
 	return p
@@ -51,7 +51,7 @@ func (b policyBed) webServers(p *party) (servers []*httptest.Server) {
 	return servers
 }
 
-// browser asks whatever it is asked at one address, on connections that last.
+// browser sends all requests to one address, over persistent connections.
 func (b policyBed) browser(from *party, to netip.AddrPort, http2 bool) func(method, url, body string) string {
 	transport := &http.Transport{
 		DialContext:     func(context.Context, string, string) (net.Conn, error) { return from.dial("tcp", to, mayTake) },
@@ -106,8 +106,8 @@ func TestPoliciesOfRequests(t *testing.T) {
 		b.apply("east", ciliumAbout("buyer", "egress: [{"+rules+"}]"))
 		try(b, buyer, shop)
 		try(b, buyer, far)
-		b.waitSaid("east/node1", "refused at ingress: spec.ingress[0] of CiliumNetworkPolicy default/shop allows only HTTP", "policy", "drops")
-		b.waitSaid("west/node1", "denied at east/node1", "policy", "explain", "far", "east/default/shop:8080", "--request", "GET /secret")
+		b.waitPrinted("east/node1", "refused at ingress: spec.ingress[0] of CiliumNetworkPolicy default/shop allows only HTTP", "policy", "drops")
+		b.waitPrinted("west/node1", "denied at east/node1", "policy", "explain", "far", "east/default/shop:8080", "--request", "GET /secret")
 	})
 	b.part("a connection follows the rules as they change", func(b policyBed) {
 		ask := b.browser(far, netip.AddrPortFrom(shop.v4, 8080), false)
@@ -133,22 +133,22 @@ func TestPoliciesOfRequests(t *testing.T) {
 		b.apply("east", ciliumAbout("buyer", `egress: [{toPorts: [{ports: [{port: "8443"}], serverNames: ["*.good.example"]}]}]`))
 		for _, to := range []*party{far, b.web(b.outsider("east"))} {
 			ask := b.browser(buyer, netip.AddrPortFrom(to.v4, 8443), false)
-			b.wantSaid(ask("GET", "https://www.good.example/", ""), "200 "+to.name)
-			b.wantSaid(ask("GET", "https://www.bad.example/", ""), "unrecognized name")
-			b.wantSaid(ask("GET", "https://192.0.2.1/", ""), "unrecognized name")
+			b.wantPrinted(ask("GET", "https://www.good.example/", ""), "200 "+to.name)
+			b.wantPrinted(ask("GET", "https://www.bad.example/", ""), "unrecognized name")
+			b.wantPrinted(ask("GET", "https://192.0.2.1/", ""), "unrecognized name")
 		}
 	})
 	b.part("a service that is balanced at L7 is no way round", func(b policyBed) {
 		service := &party{name: "service/sales", v4: addr(b.declare(l7Sales, "west", "east")[0])}
-		b.waitSaid("east/node1", "west/default/far", "policy", "explain", "buyer", "service/sales:80")
+		b.waitPrinted("east/node1", "west/default/far", "policy", "explain", "buyer", "service/sales:80")
 		b.apply("east", about("buyer", "egress: [{to: [{podSelector: {}}], ports: [{port: 80}]}]"))
 		b.want(attempt{buyer, service, "80", false})
-		b.waitSaid("east/node1", "it allows port 80/TCP, and this is 8080/TCP", "policy", "explain", "buyer", "service/sales:80")
+		b.waitPrinted("east/node1", "it allows port 80/TCP, and this is 8080/TCP", "policy", "explain", "buyer", "service/sales:80")
 		b.apply("east", about("buyer", "egress: [{to: [{podSelector: {}}], ports: [{port: 8080}]}]"),
 			ciliumAbout("shop", "ingress: [{fromEndpoints: [{matchLabels: {app: buyer}}], "+rules+"}]"))
 		ask := b.browser(buyer, netip.AddrPortFrom(service.v4, 80), false)
 		for range 20 {
-			b.wantSaid(ask("GET", "http://sales/public/", ""), "200 "+shop.name)
+			b.wantPrinted(ask("GET", "http://sales/public/", ""), "200 "+shop.name)
 		}
 		b.is(ask("GET", "http://sales/secret", ""), deniedRequest)
 	})
@@ -157,7 +157,7 @@ func TestPoliciesOfRequests(t *testing.T) {
 const l7Sales = `{apiVersion: v1, kind: Service, metadata: {name: sales, annotations: {service.cilium.io/global: "true", service.cilium.io/lb-l7: enabled}},
   spec: {selector: {sells: "yes"}, ports: [{port: 80, targetPort: 8080}]}}`
 
-// nameServer answers for the first labels of names.
+// nameServer resolves names by their first label.
 func (b policyBed) nameServer(p *party, zone map[string]netip.Addr) {
 	tcp, udp := b.listen(p, 53)
 	handler := dns.HandlerFunc(func(w dns.ResponseWriter, query *dns.Msg) {
@@ -175,7 +175,7 @@ func (b policyBed) nameServer(p *party, zone map[string]netip.Addr) {
 	}
 }
 
-// lookUp asks once, and returns the answer's code or an error.
+// lookUp sends one query, and returns the response code or an error.
 func (p *party) lookUp(network string, server netip.Addr, name string) (string, time.Duration) {
 	conn, err := p.dial(network, netip.AddrPortFrom(server, 53), mayTake)
 	if err != nil {
@@ -210,7 +210,7 @@ func TestPoliciesOfNames(t *testing.T) {
 	b.happen(attempt{app, api, "7001", false}, attempt{app, other, "7001", false}, attempt{app, free, "7001", false})
 	answers("tcp", server.v4, "api.GOOD.example", "NOERROR")
 	b.happen(attempt{app, api, "7001", true}, attempt{app, api, "7002", false})
-	b.waitSaid("east/node1", "spec.egress[0] of CiliumNetworkPolicy default/app allows it", "policy", "explain", "app", "api.good.example:7001")
+	b.waitPrinted("east/node1", "spec.egress[0] of CiliumNetworkPolicy default/app allows it", "policy", "explain", "app", "api.good.example:7001")
 
 	promiseDNSLatency(t, app, free, server.v4)
 

@@ -65,7 +65,7 @@ func TestPolicyPropagation(t *testing.T) {
 	promiseWithin(t, "a policy is in the kernels of three clusters, p99", p99(took), 200*time.Millisecond)
 }
 
-// Requests under rules of HTTP, beside those to a service that is balanced at L7, in turns.
+// Alternates between requests under HTTP rules and requests to an L7 Service.
 func TestPolicyCostOfRequests(t *testing.T) {
 	b := newPolicyBed(t, testbed.Options{Clusters: []string{"east"}, Nodes: 1})
 	shop, free, ruled := b.web(b.party("east/default/shop", "node1", "sells=yes")), b.party("east/default/free", "node1"), b.party("east/default/ruled", "node1")
@@ -84,7 +84,7 @@ func TestPolicyCostOfRequests(t *testing.T) {
 	}
 }
 
-// requests returns how many are answered in a tenth of a second.
+// requests counts the requests that complete in 100 ms.
 func (b policyBed) requests(from *party, to netip.AddrPort) float64 {
 	var all sync.WaitGroup
 	var answered atomic.Int64

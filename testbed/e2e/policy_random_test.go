@@ -10,7 +10,7 @@ import (
 	"causeway/testbed"
 )
 
-// What "policy explain" says is what a real connection does.
+// "policy explain" agrees with real connections.
 func TestPoliciesAsExplained(t *testing.T) {
 	testenv.Release(t, testenv.Policy)
 	t.Parallel()

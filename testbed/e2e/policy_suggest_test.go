@@ -95,7 +95,7 @@ func TestSuggestedPoliciesForTheDemo(t *testing.T) {
 		suggestions["NetworkPolicy"][cluster] = b.cliAt(cluster, file,
 			"policy", "suggest", "-n", namespace, "-f", "-", "--cluster", cluster, "--kind", "NetworkPolicy")
 	}
-	b.deleteAll() // The ledger's own policy must not be what denies.
+	b.deleteAll() // The denial must not come from the ledger's own policy.
 
 	// These have the namespace or the labels of a client that is allowed, but not both.
 	newClients := []*party{b.party("east/shop/intruder", "node1"), b.party("north/shop/frontend", "node1")}
@@ -114,7 +114,7 @@ func TestSuggestedPoliciesForTheDemo(t *testing.T) {
 				b.must(err)
 				conn.Close()
 			}
-			b.wantSaid(policies["north"], "not allowed: west/ops/app=scanner -> north/bank/app=ledger on 8080/TCP: denied")
+			b.wantPrinted(policies["north"], "not allowed: west/ops/app=scanner -> north/bank/app=ledger on 8080/TCP: denied")
 			since := time.Now()
 			for cluster, manifests := range policies {
 				b.Logf("%s:\n%s", cluster, manifests)

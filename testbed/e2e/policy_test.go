@@ -19,7 +19,7 @@ import (
 
 const closedBothWays = "policyTypes: [Ingress, Egress]"
 
-// What users of other programs have reported, and the ways round a policy.
+// Attempts to bypass a policy, and bugs reported for other implementations.
 func TestPolicies(t *testing.T) {
 	testenv.Default(t)
 	t.Parallel()
@@ -86,7 +86,7 @@ func TestPolicies(t *testing.T) {
 		if connects(2 * silence) {
 			b.Error("the service's port allows it")
 		}
-		b.waitSaid("east/node1", "it allows port 80/TCP, and this is 7001/TCP", "policy", "explain", "teller", "service/counter:80")
+		b.waitPrinted("east/node1", "it allows port 80/TCP, and this is 7001/TCP", "policy", "explain", "teller", "service/counter:80")
 		b.apply("east", about("teller", "egress: [{to: [{podSelector: {}}], ports: [{port: 7001}]}]"))
 		if !connects(mayTake) {
 			b.Error("the pod's port does not allow it")
@@ -117,14 +117,14 @@ func TestPolicies(t *testing.T) {
 		b.apply("east", about("bank", closedBothWays))
 		b.want(attempt{node1, bank, "7001", true}, attempt{node1, bank, "7001/udp", true}, attempt{node2, bank, "7001", false},
 			attempt{twin, bank, "7001/tcp6", false}, attempt{bank, node1, "7001", false}, attempt{bank, world, "7001/udp", false})
-		b.waitSaid("east/node1", "isolated by NetworkPolicy default/bank", "bpf", "drops")
+		b.waitPrinted("east/node1", "isolated by NetworkPolicy default/bank", "bpf", "drops")
 	})
 	b.part("selectors mean the own cluster", func(b policyBed) {
 		b.apply("east", about("bank", "ingress: [{from: [{podSelector: {matchLabels: {app: visitor}}}]}]"))
 		liar := b.party("west/default/liar", "node2", "io.cilium.k8s.policy.cluster=east")
 		b.want(attempt{visitor, bank, "7001", true}, attempt{twin, bank, "7001", false})
 		said, _ := b.typed("", "explain", "west/default/visitor", "bank:7001")
-		b.wantSaid(said, "denied at east/node1", "near miss: spec.ingress[0] of NetworkPolicy default/bank", "this pod is in west")
+		b.wantPrinted(said, "denied at east/node1", "near miss: spec.ingress[0] of NetworkPolicy default/bank", "this pod is in west")
 		b.apply("east", about("bank", "ingress: [{from: [{podSelector: {}}]}]"))
 		b.want(attempt{liar, bank, "7001", false})
 		b.apply("east", about("bank", "ingress: [{from: [{namespaceSelector: {matchLabels: {team: a, io.cilium.k8s.policy.cluster: west}}}]}]"))
@@ -135,7 +135,7 @@ func TestPolicies(t *testing.T) {
 	b.part("authentication takes WireGuard", func(b policyBed) {
 		b.apply("east", ciliumAbout("bank", "ingress: [{fromEntities: [all], authentication: {mode: required}}]"))
 		b.want(attempt{teller, bank, "7001", true}, attempt{twin, bank, "7001/udp", true}, attempt{visitor, bank, "7001", false})
-		b.waitSaid("east/node1", "such as east/node2, are not encrypted", "policy", "status")
+		b.waitPrinted("east/node1", "such as east/node2, are not encrypted", "policy", "status")
 	})
 	b.part("ICMP", func(b policyBed) {
 		b.apply("east", ciliumAbout("bank", `ingress: [{}], egress: [{icmps: [{fields: [{type: EchoRequest}]}]}, {toPorts: [{ports: [{port: "9"}]}]}]`))
@@ -173,17 +173,17 @@ func TestPolicies(t *testing.T) {
 		b.happen(attempt{visitor, bank, "7003", true}, attempt{bank, world, "7003", true})
 		closed := about("bank", closedBothWays)
 		said, code := b.typed(closed, "try", "-f", "-", "--node", "east/node1", "--dir", b.bed.Dir())
-		b.wantSaid(fmt.Sprint(said, "code ", code), "cut at ingress", "east/default/visitor", "cut at egress", world.name, "7003/TCP", "code 1")
+		b.wantPrinted(fmt.Sprint(said, "code ", code), "cut at ingress", "east/default/visitor", "cut at egress", world.name, "7003/TCP", "code 1")
 		b.apply("east", strings.Replace(closed, "name: bank", `name: bank, annotations: {causeway.io/audit: "true"}`, 1))
 		b.want(attempt{visitor, bank, "7003", true})
-		b.waitSaid("east/node1", "audited at ingress: the pod is isolated by NetworkPolicy default/bank", "policy", "drops")
+		b.waitPrinted("east/node1", "audited at ingress: the pod is isolated by NetworkPolicy default/bank", "policy", "drops")
 		said, _ = b.typed(closed+"\n---\n"+ciliumAbout("teller", "egress: [{toGroups: []}]"), "apply", "-f", "-")
-		b.wantSaid(said, "document 2", "spec.egress[0].toGroups")
+		b.wantPrinted(said, "document 2", "spec.egress[0].toGroups")
 		b.want(attempt{visitor, bank, "7003", true})
 		b.apply("east", closed)
 		b.want(attempt{visitor, bank, "7003", false})
 		said, _ = b.typed(about("bank", "ingress: [{}]"), "try", "-f", "-")
-		b.wantSaid(said, "opened at ingress")
+		b.wantPrinted(said, "opened at ingress")
 	})
 	b.part("a namespace on the command line", func(b policyBed) {
 		closed := about("bank", closedBothWays)
@@ -194,10 +194,10 @@ func TestPolicies(t *testing.T) {
 			{"delete networkpolicy/bank -n shop", "NetworkPolicy shop/bank deleted"},
 		} {
 			said, _ := b.typed(closed, append(strings.Fields(step[0]), "--node", "east/node1", "--dir", b.bed.Dir())...)
-			b.wantSaid(said, step[1])
+			b.wantPrinted(said, step[1])
 		}
 		said, _ := b.typed(written("NetworkPolicy", "bank, namespace: web", "podSelector: {}"), "apply", "-f", "-", "-n", "shop")
-		b.wantSaid(said, `NetworkPolicy web/bank is not in namespace "shop"`)
+		b.wantPrinted(said, `NetworkPolicy web/bank is not in namespace "shop"`)
 	})
 	b.part("rules that find no room close the pod", func(b policyBed) {
 		var peers, ports []string
@@ -206,7 +206,7 @@ func TestPolicies(t *testing.T) {
 		}
 		b.apply("east", ciliumAbout("bank", fmt.Sprintf("ingress: [{fromEntities: [all]}], ingressDeny: [{fromCIDR: [%s], toPorts: [{ports: [%s]}]}]", strings.Join(peers, ","), strings.Join(ports, ","))))
 		b.happen(attempt{teller, bank, "7001", false}, attempt{node1, bank, "7001", true}, attempt{teller, visitor, "7001", true})
-		b.waitSaid("east/node1", "pod default/bank is cut off", "status")
+		b.waitPrinted("east/node1", "pod default/bank is cut off", "status")
 	})
 	b.part("10,000 rules", func(b policyBed) {
 		rules := []string{"{from: [{podSelector: {matchLabels: {app: teller}}}]}"}
@@ -236,7 +236,7 @@ func (p *party) pings(to netip.Addr, within time.Duration) bool {
 	}) == nil
 }
 
-// What is in force stays while agents and stores come and go, and is so from a pod's first packet.
+// Policies apply from a pod's first packet, and through restarts of agents and etcd.
 func TestPoliciesHold(t *testing.T) {
 	testenv.Release(t, testenv.Policy)
 	t.Parallel()
@@ -249,9 +249,9 @@ func TestPoliciesHold(t *testing.T) {
 	}
 	b.apply("east", allowing("app: friend"))
 	b.want(attempt{thief, branch, "7001", true})
-	b.waitSaid("east/node1", "west: NotAccepted", "policy", "status")
+	b.waitPrinted("east/node1", "west: NotAccepted", "policy", "status")
 	b.command("west/node1", "clustermesh", "policy", "accept", "east")
-	b.waitSaid("east/node1", "west: InForce", "policy", "status", "--wait", "1m")
+	b.waitPrinted("east/node1", "west: InForce", "policy", "status", "--wait", "1m")
 	holds := []attempt{{friend, vault, "7001", true}, {thief, vault, "7001", false}, {local, branch, "7001", true}, {friend, branch, "7001", false}}
 	b.want(holds...)
 
@@ -288,7 +288,8 @@ func TestPoliciesHold(t *testing.T) {
 	b.happen(attempt{thief, branch, "7001", true})
 }
 
-// keepTrying begins new flows until told to stop: all of one party are to be answered, none of another.
+// keepTrying opens connections until stopped. All from one party must succeed,
+// and none from the other.
 func keepTrying(stop <-chan struct{}, allowed, denied, to *party) error {
 	at := netip.AddrPortFrom(to.v4, partyPorts[0])
 	never, err := denied.dial("udp", at, mayTake)

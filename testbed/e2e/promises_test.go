@@ -16,7 +16,8 @@ import (
 	"causeway/testbed"
 )
 
-// TestPromises has the program's own commands and the benchmarks measure what README.md and docs/use/performance.md claim.
+// TestPromises measures the figures in README.md and docs/use/performance.md
+// with the CLI and the benchmarks.
 func TestPromises(t *testing.T) {
 	testenv.Bed(t)
 	program, err := realBinary()
@@ -29,7 +30,7 @@ func TestPromises(t *testing.T) {
 		cmd.Dir = "../.."
 		out, err := cmd.Output()
 		if into != nil && json.Unmarshal(out, into) == nil {
-			return "" // what it was measured for tells whether it is enough
+			return "" // the caller checks the figure
 		}
 		if err != nil && len(out) == 0 {
 			t.Fatalf("%s %s: %v", name, strings.Join(args, " "), err)

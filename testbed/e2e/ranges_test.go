@@ -15,7 +15,7 @@ import (
 	"causeway/testbed"
 )
 
-// sameRanges are clusters of one node that all have one range, and are not joined.
+// sameRanges starts unconnected single-node clusters with the same CIDRs.
 func sameRanges(t *testing.T, o testbed.Options) *mesh {
 	t.Helper()
 	testenv.Bed(t)
@@ -27,14 +27,14 @@ func sameRanges(t *testing.T, o testbed.Options) *mesh {
 	return &mesh{T: t, bed: mustUp(t, o)}
 }
 
-// join types the two commands, and returns what connect has said.
+// join runs both peering commands, and returns the output of connect.
 func (m *mesh) join(to, cluster string, flags ...string) (said string, code int) {
 	m.Helper()
 	token := strings.TrimSpace(m.command(to+"/node1", "sh", "-c", "clustermesh token create 2>/dev/null"))
 	return run(m.T, m.bed, cluster+"/node1", append([]string{"clustermesh", "connect", token}, flags...)...)
 }
 
-func (m *mesh) wantSaid(said string, parts ...string) {
+func (m *mesh) wantPrinted(said string, parts ...string) {
 	m.Helper()
 	for _, part := range parts {
 		if !strings.Contains(said, part) {
@@ -43,8 +43,9 @@ func (m *mesh) wantSaid(said string, parts ...string) {
 	}
 }
 
-// waitSaid waits until a command says something on a node, however it ends.
-func (m *mesh) waitSaid(node, part string, args ...string) {
+// waitPrinted waits until a command's output on a node contains a text, ignoring
+// its exit code.
+func (m *mesh) waitPrinted(node, part string, args ...string) {
 	m.Helper()
 	m.eventually(fmt.Sprintf("%v on %s says %q", args, node, part), func() string {
 		if out, _ := run(m.T, m.bed, node, append([]string{"clustermesh"}, args...)...); !strings.Contains(out, part) {
@@ -54,8 +55,8 @@ func (m *mesh) waitSaid(node, part string, args ...string) {
 	})
 }
 
-// talk has a server ask one of another cluster by TCP, UDP and ICMP, in both
-// families. Each knows the other by its local name.
+// talk connects servers of two clusters over TCP, UDP and ICMP in both IP
+// families. Each sees the other's alias.
 func (m *mesh) talk(from, to *testbed.PodStatus) {
 	m.Helper()
 	m.talkFrom(m.bed.Internals().PodNS(from.Cluster, from.Name), from, to)
@@ -112,8 +113,8 @@ func (m *mesh) declare(manifest string, clusters ...string) (addresses []string)
 	return addresses
 }
 
-// servers returns who has answered each of 40 requests of a pod, whose header User
-// counts up, and whether a proxy has carried them.
+// servers returns the backends of 40 requests with distinct User headers, and
+// whether the requests were proxied.
 func (m *mesh) servers(from *testbed.PodStatus, address netip.Addr) (by []string, proxied bool) {
 	argv := []string{"curl"}
 	for user := range 40 {
@@ -128,7 +129,7 @@ func (m *mesh) servers(from *testbed.PodStatus, address netip.Addr) (by []string
 	return by, strings.Contains(out, "X-Forwarded-For")
 }
 
-// Three clusters with one range. West and north do not encrypt between them.
+// Three clusters with the same CIDRs. West and north do not encrypt between them.
 func TestSameRanges(t *testing.T) {
 	testenv.Default(t)
 	testenv.Tools(t, "curl")
@@ -146,7 +147,7 @@ func TestSameRanges(t *testing.T) {
 	began := time.Now()
 	said, _ := m.join("east", "west")
 	promiseWithin(t, "joining two clusters that have the same ranges", time.Since(began), 5*time.Second)
-	m.wantSaid(said, "10.1.0.0/16 of east overlaps another cluster's CIDR: west will use the alias 100.104.0.0/16", "connected with east")
+	m.wantPrinted(said, "10.1.0.0/16 of east overlaps another cluster's CIDR: west will use the alias 100.104.0.0/16", "connected with east")
 	m.connect("east", "north")
 	m.allTalk(pods...)
 
@@ -166,21 +167,21 @@ func TestSameRanges(t *testing.T) {
 			})
 		}
 	}
-	m.waitSaid("east/node1", "west: 10.1.0.0/16 is 100.104.0.0/16 (alias)", "peers")
-	m.waitSaid("east/node1", "100.104.1.4/32 (real: 10.1.1.4)", "address", "list", "10.1.1.4")
-	m.waitSaid("east/node1", "(real: "+service.String()+")", "service", "list")
-	m.waitSaid("east/node1", "in east, west's 10.1.0.0/16 is 100.104.0.0/16", "top")
+	m.waitPrinted("east/node1", "west: 10.1.0.0/16 is 100.104.0.0/16 (alias)", "peers")
+	m.waitPrinted("east/node1", "100.104.1.4/32 (real: 10.1.1.4)", "address", "list", "10.1.1.4")
+	m.waitPrinted("east/node1", "(real: "+service.String()+")", "service", "list")
+	m.waitPrinted("east/node1", "in east, west's 10.1.0.0/16 is 100.104.0.0/16", "top")
 
-	// Without its store a cluster tells of a new pod by gossip.
+	// Without etcd, a cluster announces a new pod by gossip.
 	m.rotate("east/node1")
 	m.kill(testbed.Victim{Kind: "kvstore", Cluster: "west"})
 	late := m.server("west", "node1", "late")
-	m.waitSaid("east/node1", "default/late", "address", "list", late.Address.String())
+	m.waitPrinted("east/node1", "default/late", "address", "list", late.Address.String())
 	m.talk(east, late)
 }
 
-// setRanges gives a cluster other ranges of IPv4, and its nodes those that are named.
-func (m *mesh) setRanges(cluster, pods string, nodes map[string]string) {
+// setCIDRs changes the IPv4 CIDRs of a cluster and of the named nodes.
+func (m *mesh) setCIDRs(cluster, pods string, nodes map[string]string) {
 	m.Helper()
 	for _, node := range m.nodesOf(cluster) {
 		m.configure(identity.NodeName{Cluster: cluster, Node: node}, func(c *agent.Config) {
@@ -192,18 +193,18 @@ func (m *mesh) setRanges(cluster, pods string, nodes map[string]string) {
 	}
 }
 
-// North has a part of west's range, and only east knows both: neither of the two
-// can tell by itself that its tunnel addresses are not unique. Then it is introduced.
+// North's CIDR is part of west's. Only east knows both, so neither can detect
+// that its tunnel addresses collide. Then they are connected.
 func TestRangesOfAThirdCluster(t *testing.T) {
 	testenv.Release(t, testenv.Mesh)
 	testenv.Tools(t, "curl")
 	t.Parallel()
 	m := apart(t, 1, "east", "west", "north")
-	m.setRanges("north", "10.2.0.0/20", map[string]string{"node1": "10.2.1.0/24"})
+	m.setCIDRs("north", "10.2.0.0/20", map[string]string{"node1": "10.2.1.0/24"})
 	east, west, north := m.server("east", "node1", "a"), m.server("west", "node1", "a"), m.server("north", "node1", "a")
 	m.connect("east", "west")
 	said, _ := m.join("east", "north", "--isolated")
-	m.wantSaid(said, "east will assign aliases to the overlapping CIDRs of north", "connected with east")
+	m.wantPrinted(said, "east will assign aliases to the overlapping CIDRs of north", "connected with east")
 	m.allTalk(east, west)
 	m.allTalk(east, north)
 	m.disconnect("north", "east")
@@ -214,7 +215,7 @@ func TestRangesOfAThirdCluster(t *testing.T) {
 	}
 }
 
-// apart are clusters with ranges of their own and without pods, which are not joined.
+// apart starts unconnected clusters with distinct CIDRs and no pods.
 func apart(t *testing.T, nodes int, clusters ...string) *mesh {
 	t.Helper()
 	testenv.Bed(t)
@@ -225,7 +226,7 @@ func apart(t *testing.T, nodes int, clusters ...string) *mesh {
 	return &mesh{T: t, bed: mustUp(t, testbed.Options{Binary: program, Clusters: clusters, Nodes: nodes, Unconnected: true})}
 }
 
-// West's range grows over east's while they are joined.
+// West's CIDR grows to cover east's while they are connected.
 func TestRangeGrows(t *testing.T) {
 	testenv.Release(t, testenv.Mesh)
 	testenv.Tools(t, "curl")
@@ -233,7 +234,7 @@ func TestRangeGrows(t *testing.T) {
 	m := apart(t, 2, "east", "west")
 	m.connect("east", "west")
 	east, old := m.server("east", "node1", "a"), m.server("west", "node1", "a")
-	m.setRanges("west", "10.0.0.0/14", map[string]string{"node2": "10.1.1.0/24"})
+	m.setCIDRs("west", "10.0.0.0/14", map[string]string{"node2": "10.1.1.0/24"})
 	m.allTalk(east, old, m.server("west", "node2", "b"))
 	if got := m.peerOf("east", "west").Aliases.String(); got != "10.0.0.0/15 is 100.104.0.0/15" {
 		t.Errorf("in east, west's %s; want what it had before to keep its name", got)
@@ -251,7 +252,7 @@ func TestLocalNamesAreGuarded(t *testing.T) {
 	east, west := m.server("east", "node1", "a"), m.server("west", "node1", "a")
 	m.command("east/node1", "ip", "route", "add", "100.64.0.0/10", "dev", "eth0", "table", "52")
 	said, code := m.join("east", "west")
-	m.wantSaid(said, "add an unused CIDR to peering.aliases of east", "100.64.0.0/10 is in use (node node1 has a route to it)")
+	m.wantPrinted(said, "add an unused CIDR to peering.aliases of east", "100.64.0.0/10 is in use (node node1 has a route to it)")
 	if code != 1 || m.peerOf("west", "east") != nil {
 		t.Fatalf("connect ended with %d", code)
 	}
@@ -271,28 +272,28 @@ func TestLocalNamesAreGuarded(t *testing.T) {
 		t.Fatal(err)
 	}
 	m.command("east/node1", "ip", "route", "add", "10.200.9.0/24", "dev", "eth0")
-	// The names in force outlive the agent, which will not be well.
+	// The aliases in use survive a restart of the agent, which is then unhealthy.
 	m.kill(testbed.Victim{Kind: "agent", Cluster: node.Cluster, Node: node.Node})
 	if _, err := m.bed.Internals().LaunchAgent(t.Context(), mustState(t, m.bed), node.Cluster, node.Node); err != nil {
 		t.Fatal(err)
 	}
-	m.waitSaid("east/node1", "the aliases of cluster west were edited manually", "status")
-	m.waitSaid("east/node1", "10.200.0.0/16, the alias of west's 10.1.0.0/16, hides addresses in 10.200.9.0/24", "status")
+	m.waitPrinted("east/node1", "the aliases of cluster west were edited manually", "status")
+	m.waitPrinted("east/node1", "10.200.0.0/16, the alias of west's 10.1.0.0/16, hides addresses in 10.200.9.0/24", "status")
 	m.allTalk(east, west)
 }
 
-// North runs the first release. It is served beside two clusters of one range, as
-// far as its own checks let it, and is told of the rest.
+// North runs the first release. It works with two overlapping clusters as far as
+// its own checks allow, and the rest is reported.
 func TestReleasedPeerBesideSameRanges(t *testing.T) {
 	testenv.Release(t, testenv.Compat)
 	t.Parallel()
 	m := apart(t, 1, "east", "west", "north")
-	m.setRanges("west", "10.1.0.0/16", map[string]string{"node1": "10.1.1.0/24"})
+	m.setCIDRs("west", "10.1.0.0/16", map[string]string{"node1": "10.1.1.0/24"})
 	east, west, north := m.server("east", "node1", "a"), m.server("west", "node1", "a"), m.server("north", "node1", "a")
 	m.startReleased("north", "node1")
 	m.connect("east", "north")
 	said, _ := m.join("east", "west")
-	m.wantSaid(said, "connected with east, but not with north", "north has agents of 0.1.0, which do not support aliases: upgrade Causeway there")
+	m.wantPrinted(said, "connected with east, but not with north", "north has agents of 0.1.0, which do not support aliases: upgrade Causeway there")
 	m.allTalk(east, west)
 	m.allTalk(east, north)
 }

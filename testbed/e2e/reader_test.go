@@ -33,8 +33,8 @@ func readPage(t *testing.T, file string) string {
 // codeBlock matches Markdown's code, fenced or indented.
 var codeBlock = regexp.MustCompile("(?m)^```\\w*\n((?s:.*?))^```$|^\n((?:    .*\n)+)")
 
-// commandsIn splits the code of a page into what is entered at once: a pipeline,
-// a loop, a command with its here-document. Comments are left out.
+// commandsIn splits a page's code into shell statements, such as a pipeline, a
+// loop or a command with a here-document. It omits comments.
 func commandsIn(t *testing.T, page string) (commands []string) {
 	t.Helper()
 	for _, block := range codeBlock.FindAllStringSubmatch(page, -1) {
@@ -53,16 +53,16 @@ func commandsIn(t *testing.T, page string) (commands []string) {
 	return commands
 }
 
-// reader types the commands of a page. Its bed and files are in folders of the
-// test's, not in those that the page names: the machine's owner may use these.
+// reader runs a page's commands. It substitutes temporary directories for the
+// page's, which may be in use.
 type reader struct {
 	*testing.T
 	home     string
 	places   *strings.Replacer
-	preamble string // what a shell would remember
+	preamble string // shell state from earlier commands
 }
 
-// outcome is what the reader is to see after a command.
+// outcome is a command's expected result.
 type outcome struct {
 	command string // its end
 	prints  string // a regular expression
@@ -128,7 +128,7 @@ func (r *reader) see(command string, o outcome) {
 	if endless.MatchString(command) {
 		enough, o.mayFail = want, true
 	}
-	for wait := newPatience(); ; {
+	for wait := newPollBackoff(); ; {
 		out, err := r.enter(command, enough)
 		if want.MatchString(out) && (err == nil || o.mayFail) {
 			return

@@ -22,8 +22,8 @@ import (
 	"causeway/tunnel/transit"
 )
 
-// relayed is a bed in which west dials east's load balancer. In both clusters,
-// node1 and node2 are the transit nodes, and node3 has a pod.
+// relayed is a test-bed in which west dials east's load balancer. In both
+// clusters, node1 and node2 are the transit nodes, and node3 has a pod.
 type relayed struct {
 	*mesh
 	east, west *testbed.PodStatus
@@ -215,13 +215,13 @@ func TestTransitNodeKill(t *testing.T) {
 					what := fmt.Sprintf("killing the transit node %s/%s over %s", cluster, node, transport)
 					promiseWithin(t, "the stall from "+what, load.across(what, func() { r.kill(victim) }), time.Second)
 					for _, on := range []string{"east/node3", "west/node3"} {
-						r.waitSaid(on, fmt.Sprintf("node %s/%s is ", cluster, node), "status")
+						r.waitPrinted(on, fmt.Sprintf("node %s/%s is ", cluster, node), "status")
 					}
 					promiseWithin(t, "the stall from its return", load.across("its return", func() {
 						r.start(victim)
 						r.waitRedundant(transport)
 					}), time.Second)
-					r.waitWell("east", "west")
+					r.waitHealthy("east", "west")
 					for _, on := range []string{"east/node3", "west/node3"} {
 						for _, change := range r.membersOn(on).Transitions {
 							if change.At.After(began) && change.Subject != cluster+"/"+node {
@@ -235,8 +235,8 @@ func TestTransitNodeKill(t *testing.T) {
 	}
 }
 
-// A capture of all interfaces of the transit nodes, including loopback and their
-// own WireGuard devices, has the relayed traffic but none of its plaintext.
+// A capture of all interfaces of the transit nodes, including loopback and
+// WireGuard, has the relayed traffic but none of its plaintext.
 func TestTransitNodesSeeNoPlaintext(t *testing.T) {
 	testenv.Release(t, testenv.Mesh)
 	t.Parallel()
@@ -316,13 +316,13 @@ func TestTransitHeals(t *testing.T) {
 			r.kill(v)
 		}
 	})
-	// Go's resolver rereads the bed's hosts file every 5 s.
+	// Go's resolver rereads the test-bed's hosts file every 5 s.
 	heals("a new load balancer address", 15*time.Second, "", func() { r.inject(r.bed.MoveBalancer(ctx, "east")) })
 	heals("starting them", time.Second, transit.UDP, func() {
 		for _, v := range down {
 			r.start(v)
 		}
-		r.waitWell("east", "west")
+		r.waitHealthy("east", "west")
 	})
 	for agent, pid := range before {
 		if now := r.transitPID(agent.Cluster, agent.Node); now != pid || pid == 0 {

@@ -31,8 +31,8 @@ const resetBackend = `{apiVersion: v1, kind: Pod, metadata: {name: db, namespace
 {apiVersion: multicluster.x-k8s.io/v1beta1, kind: ServiceExport, metadata: {name: exported, namespace: resets}, spec: {exportedAnnotations: {causeway.io/dead-backend-timeout: 15s}}}
 `
 
-// The paths that exist only on Kubernetes. The test partitions the shared bed, so it
-// is not parallel.
+// The paths that exist only on Kubernetes. The test partitions the shared
+// test-bed, so it is not parallel.
 func TestKubernetesOpenConnections(t *testing.T) {
 	testenv.Release(t, testenv.Kubernetes)
 	k := kubernetesBed(t)
@@ -87,5 +87,5 @@ func TestKubernetesOpenConnections(t *testing.T) {
 	if err := k.bed.HealAll(t.Context()); err != nil {
 		t.Fatal(err)
 	}
-	m.waitSaid("east/node1", `causeway_peer_connected{cluster="west"} 1`, "metrics")
+	m.waitPrinted("east/node1", `causeway_peer_connected{cluster="west"} 1`, "metrics")
 }

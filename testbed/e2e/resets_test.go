@@ -34,14 +34,14 @@ func TestOpenConnectionsAreReset(t *testing.T) {
 
 	m.command("west/node2", "clustermesh", "drain")
 	m.kill(testbed.Victim{Kind: "agent", Cluster: "west", Node: "node2"})
-	m.waitSaid("east/node1", "agent-down", "status")
+	m.waitPrinted("east/node1", "agent-down", "status")
 	m.wantOpen("after a drain and the agent's death", timeout+time.Second, append(reset, kept...)...)
 
 	fault := time.Now()
 	m.kill(testbed.Victim{Kind: "node", Cluster: "west", Node: "node2"})
 	m.wantReset(fault, timeout, reset...)
 	m.wantOpen("after the node's death", time.Second, kept...)
-	m.waitSaid("east/node1", `causeway_dead_backend_resets_total{path="socket"} 8`, "metrics")
+	m.waitPrinted("east/node1", `causeway_dead_backend_resets_total{path="socket"} 8`, "metrics")
 	if metrics := m.command("east/node1", "clustermesh", "metrics"); strings.Contains(metrics, `causeway_dead_backend_resets_total{path="proxy"} 0`) {
 		t.Error("the proxy's resets are not counted")
 	}
@@ -93,7 +93,7 @@ func TestResetsSurviveFaults(t *testing.T) {
 		all := open(m)
 		fault := time.Now()
 		m.kill(testbed.Victim{Kind: "cluster", Cluster: "west"})
-		m.waitSaid("east/node1", "west is unreachable", "status")
+		m.waitPrinted("east/node1", "west is unreachable", "status")
 		agent := testbed.Victim{Kind: "agent", Cluster: "east", Node: "node1"}
 		m.kill(agent)
 		m.start(agent)

@@ -258,7 +258,7 @@ func (g *guardedShop) checkProxyThatCannotStart() {
 	g.kill(shopProxy)
 	g.start(shopAgent)
 	g.wantClosed("while the agent starts")
-	g.waitSaid("east/node1", "service default/shop port http is closed, because the L7 proxy", "status")
+	g.waitPrinted("east/node1", "service default/shop port http is closed, because the L7 proxy", "status")
 	g.wantClosed("with a proxy that cannot start")
 	g.ask(func(c *api.Client) error {
 		l7, err := c.L7(g.Context())

@@ -18,8 +18,8 @@ import (
 // soaking takes the longer ones of the scenarios' durations; see: go tool task soak.
 var soaking = os.Getenv("CAUSEWAY_SOAK") == "1"
 
-// TestScenarios runs the files of testdata/scenarios, each as a test of its name, with the program that users run. Those on
-// alike beds share one, as long as each leaves it as it was.
+// TestScenarios runs each file in testdata/scenarios as a subtest. Scenarios
+// with the same setup share a test-bed while it stays healthy.
 func TestScenarios(t *testing.T) {
 	testenv.Release(t, testenv.Scenarios)
 	parallel(t)
@@ -32,7 +32,7 @@ func TestNodeFailover(t *testing.T) {
 	runScenarios(t, slices.DeleteFunc(scenarioFiles(t), func(s *testbed.Scenario) bool { return s.Name != "node-kill.txt" }))
 }
 
-// What dies is noticed as soon between clusters that have one range.
+// Failures are detected as quickly with overlapping CIDRs.
 func TestScenariosWithSameRanges(t *testing.T) {
 	testenv.Release(t, testenv.Scenarios)
 	parallel(t)
@@ -65,7 +65,7 @@ func runScenarios(t *testing.T, files []*testbed.Scenario) {
 		t.Fatal("no scenario is selected")
 	}
 	if measurePromises {
-		if err := takeKubernetesDown(); err != nil {
+		if err := stopSharedKubernetes(); err != nil {
 			t.Fatal(err)
 		}
 	}
@@ -76,7 +76,7 @@ func runScenarios(t *testing.T, files []*testbed.Scenario) {
 	beds := &sharedBeds{T: t, program: program, exact: holdPromises}
 	for _, file := range files {
 		t.Run(file.Name, func(t *testing.T) {
-			// A bed that did not come back to be well is of no use to the next.
+			// The next scenario cannot use a test-bed that has not recovered.
 			if !t.Run("run", func(t *testing.T) { beds.run(t, file) }) || !t.Run("restore", func(t *testing.T) { beds.restore(t, file) }) {
 				beds.drop(file.Setup)
 			}
@@ -101,18 +101,18 @@ func scenarioFiles(t *testing.T) (list []*testbed.Scenario) {
 	return list
 }
 
-// stage is a bed that is prepared for scenarios.
+// stage is a test-bed that is prepared for scenarios.
 type stage interface {
 	Run(context.Context, *testbed.Scenario, func(testbed.ScenarioEvent)) error
 	Restore(context.Context, *testbed.Scenario) error
 	Down(context.Context) error
 }
 
-// sharedBeds has a bed for each setup that scenarios ask for.
+// sharedBeds holds one test-bed per scenario setup.
 type sharedBeds struct {
 	*testing.T
 	program string
-	// exact gives new beds the scenarios' own deadlines, which only an idle
+	// exact gives new test-beds the scenarios' own deadlines, which only an idle
 	// machine meets.
 	exact  bool
 	worlds map[testbed.Setup]stage

@@ -166,9 +166,9 @@ func (b learnBed) revision() (revision, count int64) {
 func (b learnBed) wantEtcdToHide(names ...string) {
 	b.Helper()
 	all := b.etcdctl("west", "get", "--prefix", kvstore.Prefix)
-	b.wantSaid(all, "services/east/shop/cart", "shop/web")
+	b.wantPrinted(all, "services/east/shop/cart", "shop/web")
 	b.wantWithout("etcdctl get", all, names...)
-	b.wantSaid(b.etcdctl("north", "get", "--prefix", kvstore.Prefix), names...)
+	b.wantPrinted(b.etcdctl("north", "get", "--prefix", kvstore.Prefix), names...)
 
 	keys := b.etcdctl("west", "get", "--prefix", kvstore.Prefix, "--keys-only", "--sort-by", "VALUE", "--order", "DESCEND")
 	if _, count := b.revision(); count != int64(len(strings.Fields(keys))) {
@@ -233,7 +233,7 @@ func (b learnBed) wantNarrowingToHide() {
 	b.wantEtcdToHide(hiddenName, narrowedName, laterName)
 	for _, command := range []string{"get", "watch"} {
 		out := b.etcdctl("west", command, "--prefix", kvstore.Prefix, "--rev", fmt.Sprint(before))
-		b.wantSaid(out, "compacted")
+		b.wantPrinted(out, "compacted")
 		b.wantWithout("etcdctl "+command+" --rev", out, hiddenName, narrowedName)
 	}
 	b.wantFlowsToHide(later, laterName)
@@ -318,7 +318,7 @@ func TestReleasedPeersLearnNoHiddenName(t *testing.T) {
 			if n := b.peerOf(older, "east").Refused; n > 0 {
 				b.Errorf("%s has rejected %d of east's entries or messages", older, n)
 			}
-			b.waitSaid("east/node1", "cluster "+older+" learns of no new pods", "status")
+			b.waitPrinted("east/node1", "cluster "+older+" learns of no new pods", "status")
 		})
 	}
 }

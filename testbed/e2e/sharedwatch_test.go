@@ -95,8 +95,8 @@ func TestNodesShareWatchesOnPeers(t *testing.T) {
 	m.awaitProxies("west", "east", m.nodesOf("west"))
 	proxies := m.awaitProxies("east", "west", nodes)
 	follower := without(nodes, proxies...)[0]
-	m.waitSaid("east/"+follower, "synced via ", "status")
-	m.waitSaid("east/"+follower, "watched through ", "troubleshoot", "west")
+	m.waitPrinted("east/"+follower, "synced via ", "status")
+	m.waitPrinted("east/"+follower, "watched through ", "troubleshoot", "west")
 	wantService("at-first", nodes)
 
 	restarted := testbed.Victim{Kind: "agent", Cluster: "east", Node: follower}

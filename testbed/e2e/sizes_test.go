@@ -22,11 +22,12 @@ import (
 )
 
 const (
-	// wantPodMTU is the largest that an underlay of 1500 bytes and IPv4 has room for: 60 bytes are WireGuard's, which leaves a multiple of 16, and 50 are VXLAN's.
+	// wantPodMTU fits an IPv4 underlay with an MTU of 1500: WireGuard takes 60
+	// bytes, which leaves a multiple of 16, and VXLAN takes 50.
 	wantPodMTU = 1390
 	// sizesBeyond the MTU are cut into fragments by the pod that sends them.
 	sizesBeyond = 200
-	// sizeTimeout is how long one answer may take.
+	// sizeTimeout limits one round trip.
 	sizeTimeout = mayTake
 )
 
@@ -51,7 +52,8 @@ func eachSize(t *testing.T, ask func(sent []byte) (got []byte, err error)) {
 	}
 }
 
-// TestAllSizes sends packets of all sizes from pod to pod across clusters. Each arrives and comes back, and none is cut on the underlay.
+// TestAllSizes echoes packets of all sizes between pods across clusters. None is
+// lost, or fragmented on the underlay.
 func TestAllSizes(t *testing.T) {
 	testenv.Release(t, testenv.Datapath)
 	t.Parallel()
@@ -125,7 +127,7 @@ func linkMTU(t *testing.T, ns, name string) (mtu int) {
 	return mtu
 }
 
-// mirror sends back, in a pod, what comes to an address over TCP and UDP, until the test ends.
+// mirror runs a TCP and UDP echo server in a pod until the test ends.
 func (m *mesh) mirror(ns string, at netip.AddrPort) {
 	m.Helper()
 	var ln net.Listener
@@ -164,7 +166,8 @@ func (m *mesh) mirror(ns string, at netip.AddrPort) {
 	})
 }
 
-// pingSizes sends echo requests (RFC 792, RFC 4443) with all sizes of the IP packet but those that have no room for the headers.
+// pingSizes sends echo requests (RFC 792, RFC 4443) of every packet size that
+// fits the headers.
 func pingSizes(t *testing.T, ns string, to netip.Addr) {
 	t.Helper()
 	network, request, reply := "ip4:icmp", byte(8), byte(0)

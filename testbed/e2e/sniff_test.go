@@ -11,15 +11,15 @@ import (
 	"golang.org/x/sys/unix"
 )
 
-// tap looks at every packet that enters any device of a network namespace, from its IP header on. What a port of the underlay's bridge
-// sends was received by another one, so the taps of the underlay see each packet of every link once.
+// tap captures the IP packets that enter any interface of a network namespace. A
+// bridged packet enters only one port, so the underlay's taps see it once.
 type tap struct {
 	fd   int
 	quit chan struct{}
 	done sync.WaitGroup
 }
 
-// tapBuffer holds what comes while nobody looks, in bytes.
+// tapBuffer is the capture buffer's size in bytes.
 const tapBuffer = 64 << 20
 
 // newTap hands each packet to see, one at a time, until it is stopped; see must not keep it.
@@ -47,7 +47,7 @@ func newTap(ns string, see func(packet []byte)) (*tap, error) {
 }
 
 func (s *tap) collect(see func([]byte)) {
-	buf := make([]byte, 1<<17) // what is still to be cut into segments comes whole
+	buf := make([]byte, 1<<17) // GSO packets arrive unsegmented
 	for {
 		n, _, err := unix.Recvfrom(s.fd, buf, unix.MSG_TRUNC)
 		if err == nil {
@@ -75,22 +75,23 @@ func (s *tap) stop() (missed uint32, err error) {
 	return missed, err
 }
 
-// wiretap counts what can be read on the underlay.
+// wiretap counts plaintext on the underlay.
 type wiretap struct {
 	tap    *tap
 	marker []byte
-	seen   sighting
+	seen   captureResult
 }
 
-// wiretap begins to look at the whole underlay. What it returns ends that, and says what was seen.
-func (m *mesh) wiretap(marker string) (end func() sighting) {
+// wiretap captures the whole underlay. The returned function stops it and
+// returns the result.
+func (m *mesh) wiretap(marker string) (end func() captureResult) {
 	m.Helper()
-	w := &wiretap{marker: []byte(marker), seen: sighting{examples: map[string]string{}}}
+	w := &wiretap{marker: []byte(marker), seen: captureResult{examples: map[string]string{}}}
 	var err error
 	if w.tap, err = newTap(m.bed.Internals().UnderlayNS(), func(p []byte) { w.seen.see(p, w.marker) }); err != nil {
 		m.Fatal(err)
 	}
-	end = sync.OnceValue(func() sighting {
+	end = sync.OnceValue(func() captureResult {
 		missed, err := w.tap.stop()
 		if err != nil {
 			m.Error(err)
@@ -102,18 +103,18 @@ func (m *mesh) wiretap(marker string) (end func() sighting) {
 	return end
 }
 
-// sighting is what a wiretap has seen.
-type sighting struct {
+// captureResult is the result of a wiretap.
+type captureResult struct {
 	packets, marked, vxlan, fragments int
 	// crossing are those with a VXLAN header that go from one cluster to another. Others are seen at
 	// any time: agents probe the way to nodes of their own cluster.
 	crossing int
 	missed   uint32
-	// examples of what should not be there, one of a kind.
+	// examples has one unexpected packet of each kind.
 	examples map[string]string
 }
 
-func (s sighting) String() string {
+func (s captureResult) String() string {
 	text := fmt.Sprintf("%d packets (and %d missed): %d with the marker, %d with a VXLAN header, %d of these between clusters, %d fragments", s.packets, s.missed, s.marked, s.vxlan, s.crossing, s.fragments)
 	for kind, example := range s.examples {
 		text += fmt.Sprintf("\n%s: %s", kind, example)
@@ -121,7 +122,7 @@ func (s sighting) String() string {
 	return text
 }
 
-func (s *sighting) see(packet, marker []byte) {
+func (s *captureResult) see(packet, marker []byte) {
 	s.packets++
 	note := func(count *int, kind string, there bool) {
 		if !there {
@@ -139,8 +140,9 @@ func (s *sighting) see(packet, marker []byte) {
 	note(&s.fragments, "fragment", isFragment(packet))
 }
 
-// hasVXLAN tells whether a VXLAN header (RFC 7348) follows a UDP header to its port, at any place of a packet: flags with the I bit alone,
-// and zeros where they are reserved.
+// hasVXLAN reports whether a packet contains, at any offset, a UDP header for
+// the VXLAN port and a VXLAN header (RFC 7348) with only the I flag and zero
+// reserved bits.
 func hasVXLAN(p []byte) bool {
 	for at := 0; ; at += 2 {
 		i := bytes.Index(p[at:], []byte{4789 >> 8, 4789 & 0xff})
@@ -154,13 +156,13 @@ func hasVXLAN(p []byte) bool {
 	}
 }
 
-// crosses tells whether a packet of an IPv4 underlay is from one cluster to another.
+// crosses reports whether an IPv4 underlay packet travels between clusters.
 func crosses(p []byte) bool {
 	const from, to = 12 + 2, 16 + 2 // the third byte of 172.29.C.N
 	return len(p) >= 20 && p[0]>>4 == 4 && p[from] != p[to]
 }
 
-// isFragment tells whether an IP packet is a part of one, by RFC 791 or the header of RFC 8200.
+// isFragment reports whether a packet is an IP fragment (RFC 791, RFC 8200).
 func isFragment(p []byte) bool {
 	switch {
 	case len(p) >= 20 && p[0]>>4 == 4:

@@ -215,7 +215,7 @@ func TestSPIREFederation(t *testing.T) {
 		"-trustDomainBundlePath", ours, "-trustDomainBundleFormat", "spiffe")
 	s.retry("federation", "refresh", "-id", "spiffe://"+domain) // It fails unless SPIRE's poll succeeds.
 	wantSPIRERoots(1)
-	m.wantSaid(m.command("east/node1", "clustermesh", "svid", "list"), spireDomain)
+	m.wantPrinted(m.command("east/node1", "clustermesh", "svid", "list"), spireDomain)
 	before := s.workload(app)
 	m.eventually("mTLS with SPIRE's first CA", before)
 

@@ -116,7 +116,7 @@ func TestClusterSelectionAtL4(t *testing.T) {
 		if err := m.bed.Partition(m.Context(), testbed.Partition{A: "east", B: "west", Loss: 100}); err != nil {
 			m.Fatal(err)
 		}
-		m.waitSaid("east/node1", "west 0 of 3", "service", "list")
+		m.waitPrinted("east/node1", "west 0 of 3", "service", "list")
 		m.waitUDPBackends("east", "east")
 		r, err := m.connections("east", 100)
 		m.wantAll(r, err, "east")
@@ -142,12 +142,12 @@ func TestClusterSelectionAtL4(t *testing.T) {
 		}
 		out := m.command("east/node2", "clustermesh", "drain", "--cluster", "east")
 		m.Log(out)
-		m.wantSaid(out, "1 of its 2 global Services", "no ready backend elsewhere: default/solo")
+		m.wantPrinted(out, "1 of its 2 global Services", "no ready backend elsewhere: default/solo")
 		m.waitListed("east 0 of 2 (drained), west 3")
 		m.waitListed("east 2 (drained) ") // solo
 		m.wantServedBy("west")
-		m.waitSaid("east/node1", "[cluster-drained]", "status")
-		m.waitSaid("west/node2", "east: drained", "peers")
+		m.waitPrinted("east/node1", "[cluster-drained]", "status")
+		m.waitPrinted("west/node2", "east: drained", "peers")
 
 		agent := testbed.Victim{Kind: "agent", Cluster: "east", Node: "node1"}
 		m.wantAll(m.during("east", 200, func() {

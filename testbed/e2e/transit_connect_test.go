@@ -23,14 +23,14 @@ func westDialsEast(o testbed.Options) testbed.Options {
 	return o
 }
 
-// mustJoin is join that must succeed and say all parts.
+// mustJoin is join that must succeed and print all parts.
 func (m *mesh) mustJoin(to, cluster string, parts ...string) {
 	m.Helper()
 	said, code := m.join(to, cluster)
 	if m.Logf("connect in %s:\n%s", cluster, said); code != 0 {
 		m.Fatalf("connect exits with %d", code)
 	}
-	m.wantSaid(said, parts...)
+	m.wantPrinted(said, parts...)
 }
 
 // linkKeys returns the keys in a node's copy of a peer record, in base64.
@@ -115,7 +115,7 @@ func TestConnectThroughTransit(t *testing.T) {
 	began := time.Now()
 	said, code := m.join("west", "east")
 	promiseWithin(t, "rejecting a token of the dial-only cluster", time.Since(began), 2*time.Second)
-	if m.wantSaid(said, "create the token here, in east, and run connect in west"); code != 1 || m.peerOf("east", "west") != nil {
+	if m.wantPrinted(said, "create the token here, in east, and run connect in west"); code != 1 || m.peerOf("east", "west") != nil {
 		t.Errorf("with west's token, connect exits with %d, or has changed something", code)
 	}
 
@@ -129,12 +129,12 @@ func TestConnectThroughTransit(t *testing.T) {
 	if err := m.bed.BlockUDP(t.Context(), "west", true); err != nil {
 		t.Fatal(err)
 	}
-	m.waitSaid("west/node1", "allow UDP from this cluster's transit nodes to transit.east.example:443", "troubleshoot", "east")
+	m.waitPrinted("west/node1", "allow UDP from this cluster's transit nodes to transit.east.example:443", "troubleshoot", "east")
 	m.allTalk(east, west)
 
 	keys := m.linkKeys("west", "node1", "east")
 	m.command("east/node1", "clustermesh", "disconnect", "west")
-	m.waitSaid("west/node2", "peer left", "peers", "east")
+	m.waitPrinted("west/node2", "peer left", "peers", "east")
 	for _, cluster := range []string{"east", "west"} {
 		m.wantKeysGone(cluster, "node1", keys)
 	}
@@ -152,7 +152,7 @@ func TestTransitWithNodeCredentials(t *testing.T) {
 	m.allTalk(east, north)
 	m.wantFlowsFrom("west", "east/node1", "east/node2", "west/node1", "west/node2")
 	m.command("east/node1", "clustermesh", "certs", "rotate", "peer", "west")
-	m.waitWell("east", "west", "north")
+	m.waitHealthy("east", "west", "north")
 
 	keys := m.linkKeys("west", "node1", "east")
 	dir := t.TempDir()
@@ -168,7 +168,7 @@ func TestTransitWithNodeCredentials(t *testing.T) {
 	}
 
 	end := m.keepConnection("west", west.Name, m.peerOf("west", "east").Aliases.Local(east.Address))
-	m.wantSaid(m.command("west/node1", "clustermesh", "node", "revoke", "node2"), "done: peer east: replaced this cluster's user and certificate, and the link key")
+	m.wantPrinted(m.command("west/node1", "clustermesh", "node", "revoke", "node2"), "done: peer east: replaced this cluster's user and certificate, and the link key")
 	m.wantKeysGone("east", "node1", keys)
 	m.wantKeysGone("west", "node1", keys)
 	if requests, err := end(); err != nil || requests == 0 {
@@ -179,8 +179,8 @@ func TestTransitWithNodeCredentials(t *testing.T) {
 	if err := m.bed.Partition(t.Context(), testbed.Partition{A: "east", B: "west", Loss: 100}); err != nil {
 		t.Fatal(err)
 	}
-	m.waitSaid("west/node1", "allow TCP, and if possible UDP, from this cluster's transit nodes to transit.east.example:443", "troubleshoot", "east")
-	m.waitSaid("east/node1", "from the transit nodes of west to transit.east.example:443", "troubleshoot", "west")
+	m.waitPrinted("west/node1", "allow TCP, and if possible UDP, from this cluster's transit nodes to transit.east.example:443", "troubleshoot", "east")
+	m.waitPrinted("east/node1", "from the transit nodes of west to transit.east.example:443", "troubleshoot", "west")
 }
 
 // Nothing is exposed, and then the only exposed port is unreachable.
@@ -201,7 +201,7 @@ func TestConnectSaysWhatToExpose(t *testing.T) {
 		}
 		promiseWithin(t, "finding no path to "+to, time.Since(began), limit)
 		t.Log(said)
-		if m.wantSaid(said, want); code != 1 || m.peerOf("west", to) != nil || m.peerOf(to, "west") != nil {
+		if m.wantPrinted(said, want); code != 1 || m.peerOf("west", to) != nil || m.peerOf(to, "west") != nil {
 			t.Errorf("connect exits with %d, or has changed something", code)
 		}
 	}
@@ -222,5 +222,5 @@ func TestConnectFallsBackToTransit(t *testing.T) {
 	m.mustJoin("east", "west", "the direct path does not carry all traffic: trying the transit path", "path: transit over UDP")
 	m.mustJoin("north", "west", "in north: connected with east")
 	m.allTalk(east, west, north)
-	m.waitWell("east", "west", "north")
+	m.waitHealthy("east", "west", "north")
 }

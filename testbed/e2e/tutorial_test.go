@@ -53,13 +53,14 @@ func TestKubernetesTutorial(t *testing.T) {
 	})
 }
 
-// tutorial returns the commands of the page's two parts, which each bring up a bed.
+// tutorial returns the commands of the page's two parts, each of which starts a
+// test-bed.
 func tutorial(t *testing.T) (plain, kubernetes []string) {
 	t.Helper()
 	for _, command := range commandsIn(t, readPage(t, "../../docs/use/tutorial.md")) {
 		switch {
 		case command == "go build -o /usr/local/bin/ ./cmd/clustermesh", command == "go tool task kubernetes":
-			// All tests share what these build.
+			// All tests share these binaries.
 		case strings.HasPrefix(command, "clustermesh testbed scenario "):
 			// A busy machine misses its bounds. TestScenarios runs it with slack.
 			plain = append(plain, command+" --check")

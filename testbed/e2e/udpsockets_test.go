@@ -9,11 +9,12 @@ import (
 	"causeway/testbed"
 )
 
-// udpSockets is how many sockets a program of connectOnce has: by chance all are connected to backends of one cluster once in 2¹⁵ times.
+// udpSockets is the number of sockets in connectOnce. The chance that all choose
+// the same cluster is 1 in 2¹⁵.
 const udpSockets = 16
 
-// connectOnce has a program in a cluster's client pod connect UDP sockets to shop. What it returns has each of them send and receive, and fails the test unless all are answered. The program
-// never connects again.
+// connectOnce connects UDP sockets to shop from a cluster's client pod, and
+// never reconnects them. The returned function checks that each gets a response.
 func (m *mesh) connectOnce(cluster string) (ask func()) {
 	m.Helper()
 	address := strings.TrimSuffix(strings.TrimPrefix(m.shop, "http://"), "/")

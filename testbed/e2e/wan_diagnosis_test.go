@@ -29,9 +29,9 @@ func TestBrokenPairsAreNamed(t *testing.T) {
 	b.wantFailure("east/node1", "west", "all nodes", "no reply from west/node2 (1 of 4 nodes)", wireGuard)
 	b.wantFailure("east/node1", "service/shop", "cannot reach its node west/node2", wireGuard)
 	b.wantFailure("east/node3", "west", "east/node1 cannot reach west/node2")
-	b.wantSaid(b.command("east/node1", "clustermesh", "service", "list"), "west 3 of 4 (not on node2)")
-	b.wantSaid(b.command("east/node1", "clustermesh", "members"), "alive, unreachable from this node")
-	b.wantSaid(b.command("east/node1", "sh", "-c", "clustermesh metrics | grep unreachable_nodes"),
+	b.wantPrinted(b.command("east/node1", "clustermesh", "service", "list"), "west 3 of 4 (not on node2)")
+	b.wantPrinted(b.command("east/node1", "clustermesh", "members"), "alive, unreachable from this node")
+	b.wantPrinted(b.command("east/node1", "sh", "-c", "clustermesh metrics | grep unreachable_nodes"),
 		`causeway_unreachable_nodes{cluster="west"} 1`)
 	b.heal()
 

@@ -17,7 +17,7 @@ import (
 	"causeway/testbed/internal/host"
 )
 
-// newGatewayBed applies a Gateway in east as soon as the bed is up.
+// newGatewayBed applies a Gateway in east as soon as the test-bed is up.
 func newGatewayBed(t *testing.T, o testbed.Options) (b announceBed, vip netip.Addr) {
 	b = announceBed{policyBed: newPolicyBed(t, o)}
 	b.world = b.outsider("east")

@@ -21,7 +21,7 @@ import (
 )
 
 const (
-	// outageReset is the dead-backend timeout of the bed's Services.
+	// outageReset is the dead-backend timeout of the test-bed's Services.
 	outageReset = 2 * time.Second
 	// failoverTime is how soon connections must stop failing, or return.
 	failoverTime = 3 * time.Second

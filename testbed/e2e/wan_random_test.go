@@ -42,7 +42,7 @@ func TestRandomOutages(t *testing.T) {
 	}
 }
 
-// outageRun is a bed with the oracle's model of it.
+// outageRun is a test-bed with the oracle's model of it.
 type outageRun struct {
 	*outageBed
 	random *rand.Rand

@@ -89,7 +89,7 @@ func TestSetTransitTransport(t *testing.T) {
 	m.waitPath("transit/tcp")
 	for path, problem := range map[string]string{"transit-udp": "over UDP", "direct": "have a node at"} {
 		said, code := m.setPath("west", "east", path, allowNodes)
-		if m.wantSaid(said, "remains transit in both clusters", problem); code != 1 {
+		if m.wantPrinted(said, "remains transit in both clusters", problem); code != 1 {
 			t.Errorf("set-path %s exits with %d", path, code)
 		}
 	}
@@ -130,7 +130,7 @@ func TestSetPath(t *testing.T) {
 		t.Fatal(err)
 	}
 	said, code := m.setPath("west", "east", "direct", allowNodes)
-	if m.wantSaid(said, "remains transit-tcp in both clusters", "WireGuard UDP"); code != 1 {
+	if m.wantPrinted(said, "remains transit-tcp in both clusters", "WireGuard UDP"); code != 1 {
 		t.Errorf("with WireGuard blocked, set-path exits with %d", code)
 	}
 	m.waitPath("transit/tcp")

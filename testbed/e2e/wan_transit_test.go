@@ -107,11 +107,11 @@ func TestTransitAvoidsLossyUDP(t *testing.T) {
 
 	r.setDistance(testbed.Distance{Loss: 2})
 	r.wantTransport(transit.UDP, 12*time.Second)
-	r.waitSaid("west/node3", "UDP loss", "peers", "east")
+	r.waitPrinted("west/node3", "UDP loss", "peers", "east")
 
 	r.setDistance(testbed.Distance{Loss: 20, Protocol: lb.UDP})
 	promiseWithin(t, "the move to TCP", r.waitTransport(transit.TCP, transit.ReasonUDPLoss), 10*time.Second)
-	r.waitSaid("east/node3", "at a rate that TCP carried", "status")
+	r.waitPrinted("east/node3", "at a rate that TCP carried", "status")
 
 	r.setDistance(testbed.Distance{})
 	t.Logf("UDP returned after %s", r.waitTransport(transit.UDP, transit.ReasonPreferred))
@@ -215,7 +215,7 @@ func TestTransitThroughAProxy(t *testing.T) {
 			r.inject(os.WriteFile(credentials, []byte("mesh:"+password+"\n"), 0o600))
 			r.connect("east", "west")
 			r.talk(r.west, r.east)
-			r.waitSaid("west/node1", "4 connections, through a proxy", "peers", "east")
+			r.waitPrinted("west/node1", "4 connections, through a proxy", "peers", "east")
 
 			said := r.command("west/node1", "sh", "-c", "clustermesh bundle --cpu-profile 0 --output - | tar -xzO")
 			if !strings.Contains(said, credentials) || strings.Contains(said, password) {
@@ -236,7 +236,7 @@ func (r *relayed) forceProxy(password, credentials string) {
 	ctx, cancel := context.WithCancel(context.Background())
 	var proxy sync.WaitGroup
 	proxy.Go(func() {
-		// The load balancer's name is only in the bed's hosts file.
+		// The load balancer's name is only in the test-bed's hosts file.
 		script := `mount --bind "$0" /etc/hosts && exec tinyproxy -d -c "$1"`
 		argv := []string{"unshare", "--mount", "sh", "-c", script, r.bed.Internals().Path("etc.hosts"), config}
 		_, _ = r.bed.Exec(ctx, testbed.Target{Cluster: "west", Node: "node3"}, argv, testbed.Stdio{})
@@ -262,5 +262,5 @@ func (r *relayed) forceProxy(password, credentials string) {
 		r.kill(victim)
 		r.start(victim)
 	}
-	r.waitWell("west")
+	r.waitHealthy("west")
 }

@@ -148,8 +148,8 @@ func TestWorkloadIdentity(t *testing.T) {
 	m.connect("west", "east")
 	p.waitJWT()
 	p.survivesRotation(func() { m.command("east/node1", "clustermesh", "svid", "rotate-ca") })
-	m.wantSaid(m.command("east/node1", "clustermesh", "svid", "list"), "shop/app", p.east.id, p.west.domain)
-	m.wantSaid(m.command("east/node1", "clustermesh", "metrics"), "causeway_svids 1", `causeway_trust_bundle_roots{cluster="west"} 1`)
+	m.wantPrinted(m.command("east/node1", "clustermesh", "svid", "list"), "shop/app", p.east.id, p.west.domain)
+	m.wantPrinted(m.command("east/node1", "clustermesh", "metrics"), "causeway_svids 1", `causeway_trust_bundle_roots{cluster="west"} 1`)
 
 	// A served connection would get the server's HTTP/2 settings.
 	for _, ns := range []string{m.bed.Internals().NodeNS("east", "node1"), m.bed.Internals().PodNS("west", "app")} {
@@ -167,7 +167,7 @@ func TestWorkloadIdentity(t *testing.T) {
 	m.kill(etcd)
 	m.kill(agent)
 	m.start(agent)
-	m.wantSaid(p.ask(p.east, "/bundles"), p.west.domain+"=1")
+	m.wantPrinted(p.ask(p.east, "/bundles"), p.west.domain+"=1")
 	p.waitMTLS()
 	m.start(etcd)
 
@@ -262,7 +262,7 @@ func TestKubernetesWorkloadIdentity(t *testing.T) {
 	p.survivesRotation(func() {
 		k.kubectl("--context", "east", "-n", "causeway-system", "annotate", "secret", "causeway-workload-ca", "causeway.io/rotate=1")
 	})
-	k.auditedRights("east") // Nothing was denied.
+	k.auditedPermissions("east") // Nothing was denied.
 	for _, right := range []string{"get secret/causeway-workload-ca", "patch configmap/causeway-node-api"} {
 		args := append([]string{"--context", "east", "-n", "causeway-system", "--as", "system:serviceaccount:causeway-system:causeway-agent", "auth", "can-i"}, strings.Fields(right)...)
 		if out, _ := k.try("", args...); strings.TrimSpace(out) != "no" {

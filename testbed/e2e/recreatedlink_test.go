@@ -13,9 +13,9 @@ import (
 	"github.com/vishvananda/netlink"
 )
 
-// TestLinkMadeAnew takes a node's link to the underlay away and makes another one with its
+// TestRecreatedLink takes a node's link to the underlay away and makes another one with its
 // address, as DHCP clients, bonds and a cloud's hot-plug do. All that went by it goes on.
-func TestLinkMadeAnew(t *testing.T) {
+func TestRecreatedLink(t *testing.T) {
 	testenv.Release(t, testenv.Datapath)
 	testenv.Tools(t, "curl")
 	t.Parallel()
