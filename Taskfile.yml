@@ -77,11 +77,12 @@ tasks:
     summary: |
       Runs the tests of datapath/ and tunnel/ on Debian's kernels 6.1 and 6.12. Linux 6.1 is the
       oldest supported kernel and has no tcx. Both have in-kernel WireGuard, which the tunnel tests
-      then use. Each package boots its own emulated machine. The kernels are downloaded and
+      then use. Each package boots its own virtual machine. The kernels are downloaded and
       unpacked, not installed.
 
-      The emulated BPF verifier is slow, so the datapath runs only its default tier, unless RUN names
-      tests. That takes about 45 minutes on each kernel.
+      The datapath runs only its default tier, unless RUN names tests. The machines use KVM if it can
+      boot the kernel. Emulated, that tier takes about 45 minutes, so Linux 6.12 then only loads the
+      BPF programs.
 
       One kernel, package and test:
         go tool task test:kernels KERNELS=linux-image-amd64 PACKAGES=./tunnel RUN=TestPeers
@@ -120,10 +121,17 @@ tasks:
         failed=
         for kernel in "$WORK"/kernels/*; do
           echo "=== $(basename "$kernel")"
+          kvm=true
+          "$WORK/vm" -kernel "$kernel" -probe-kvm || { kvm=false; echo "emulating the machine"; }
           for package in {{.PACKAGES}}; do
             short=false
-            if [ "$package" = ./datapath ] && [ {{q .RUN}} = . ]; then short=true; fi
-            go test -count 1 -p 1 -vet=off -timeout 110m -v -short=$short -run {{q .RUN}} -exec "$vm -kernel $kernel" "$package" ||
+            run={{q .RUN}}
+            if [ "$package" = ./datapath ] && [ "$run" = . ]; then
+              short=true
+              case "$kvm $(basename "$kernel")" in "false linux-image-6.12"*) run=TestProgramsLoad ;; esac
+            fi
+            go test -count 1 -p 1 -vet=off -timeout 110m -v -short=$short -run "$run" \
+              -exec "$vm -kvm=$kvm -kernel $kernel" "$package" ||
               failed="$failed $(basename "$kernel"):$package"
           done
         done
@@ -133,12 +141,12 @@ tasks:
     desc: "Causeway on a full Debian 12 node in a virtual machine (amd64, root)"
     summary: |
       Boots Debian 12 with its own kernel, systemd, udev, containerd, the kubelet and kube-proxy in
-      an emulated machine, as a node of a test-bed cluster. The machine runs the agent, etcd, the
+      a virtual machine, as a node of a test-bed cluster. The machine runs the agent, etcd, the
       controller, the gateway and workload identity, with their real users and mounts. The test sends
       traffic, checks the processes' privileges, uninstalls Causeway and checks for leftovers. It then
       installs the chart, if Helm 4 is available, and the Debian package. Run it before a release.
 
-      It takes 20 to 60 minutes, and needs two idle CPUs: the emulated machine is near overload alone.
+      It uses KVM if that works. Emulated, it takes 20 to 60 minutes and needs two idle CPUs.
 
       debootstrap builds the system from about 600 MB of packages, which takes a few more minutes.
       BASE=DIRECTORY keeps it for the next run.

@@ -12,11 +12,12 @@ import (
 	"causeway/testbed"
 	"causeway/testbed/internal/host"
 	"causeway/testbed/internal/plan"
+	"causeway/testbed/internal/qemu"
 
 	"github.com/vishvananda/netlink"
 )
 
-// The machine's number among the nodes of its cluster, of which its addresses follow.
+// machineNumber is the VM's node number, which determines its addresses.
 const machineNumber = 40
 
 // Without tsc=reliable the kernel falls back to the HPET. Each reading of the clock is then a
@@ -25,10 +26,6 @@ const machineNumber = 40
 // systemd starts use one thread.
 const machineKernelFlags = "root=/dev/vda rw console=ttyS0 panic=-1 systemd.show_status=no " +
 	"tsc=reliable clocksource=tsc mitigations=off init_on_alloc=0 highres=off systemd.setenv=GOMAXPROCS=1"
-
-// machineCPU lacks features that are slow to emulate. With ERMS, for example, the
-// kernel copies and clears pages with an instruction that QEMU runs byte by byte.
-const machineCPU = "max,la57=off,erms=off,fsrm=off,smap=off,pku=off"
 
 // bootMachine starts a VM that is attached to the underlay and the public
 // network, like a node. It stops with the test-bed. The result is the path of
@@ -55,15 +52,20 @@ func bootMachine(t *testing.T, b *testbed.Bed, c *testbed.ClusterState, disk, ro
 	if err := host.MakeCgroup(cgroup); err != nil {
 		t.Fatal(err)
 	}
-	err = b.Internals().Spawn(cgroup, b.Internals().Path("machine-qemu.log"), []*os.File{underlay, public},
-		"qemu-system-x86_64", "-m", "3072", "-nodefaults", "-display", "none", "-no-reboot",
-		"-accel", "tcg,thread=multi", "-cpu", machineCPU, "-smp", "2",
+	noKVM := qemu.ProbeKVM(t.Context(), kernels[0])
+	if noKVM != nil {
+		t.Logf("emulating the machine: %v", noKVM)
+	}
+	args := append(qemu.CPUFlags(noKVM == nil),
+		"-smp", "2", "-m", "3072", "-nodefaults", "-display", "none", "-no-reboot",
 		"-kernel", kernels[0], "-initrd", initrds[0], "-append", machineKernelFlags,
 		"-drive", "file="+disk+",format=raw,if=virtio,cache=unsafe",
 		"-netdev", "tap,id=underlay,fd=3", "-device", "virtio-net-pci,netdev=underlay,mac="+config.UnderlayMAC,
 		"-netdev", "tap,id=public,fd=4", "-device", "virtio-net-pci,netdev=public,mac="+config.PublicMAC,
 		"-device", "virtio-rng-pci",
 		"-serial", "file:"+console, "-serial", "unix:"+shell+",server=on,wait=off")
+	err = b.Internals().Spawn(cgroup, b.Internals().Path("machine-qemu.log"), []*os.File{underlay, public},
+		append([]string{qemu.Program}, args...)...)
 	if err != nil {
 		t.Fatal(err)
 	}

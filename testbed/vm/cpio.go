@@ -39,7 +39,7 @@ func (a *archive) add(name string, mode uint32, content []byte) {
 	}
 }
 
-// close ends the archive. It returns the first error of all that was added.
+// close ends the archive. It returns the first write error.
 func (a *archive) close() error {
 	a.add("TRAILER!!!", 0, nil)
 	if a.err != nil {

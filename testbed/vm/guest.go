@@ -12,8 +12,8 @@ import (
 	"golang.org/x/sys/unix"
 )
 
-// guest is what this program does as the machine's first one: it prepares the machine, runs the test, says its exit code and
-// switches the machine off.
+// guest runs as init: it prepares the machine, runs the test, prints its exit code
+// and powers off.
 func guest() {
 	code, err := runJob()
 	if err != nil {
@@ -22,7 +22,7 @@ func guest() {
 	}
 	fmt.Printf("\n%s%d\n", exitMark, code)
 	unix.Reboot(unix.LINUX_REBOOT_CMD_POWER_OFF)
-	select {} // The kernel panics if its first program ends.
+	select {} // The kernel panics if init exits.
 }
 
 func runJob() (code int, err error) {
@@ -64,8 +64,8 @@ func runJob() (code int, err error) {
 	return 0, err
 }
 
-// loadModules loads all modules there are, in rounds: one that needs another can be loaded after it. What the processor lacks is
-// left out, as a variant of an algorithm for it.
+// loadModules loads all modules, in several rounds to satisfy dependencies. It skips
+// those that need a missing CPU feature.
 func loadModules() error {
 	left, err := filepath.Glob("/" + modulesDir + "/*")
 	if err != nil {

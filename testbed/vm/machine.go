@@ -13,12 +13,15 @@ import (
 	"strconv"
 	"strings"
 	"time"
+
+	"causeway/testbed/internal/qemu"
 )
 
 // machine is a virtual machine for one run of a test binary.
 type machine struct {
 	kernel    string // directory of an unpacked kernel package
 	busybox   string // a static BusyBox, or empty
+	kvm       bool
 	timeout   time.Duration
 	memory    int // MiB
 	env       []string
@@ -26,7 +29,7 @@ type machine struct {
 	arguments []string
 }
 
-// job is what the guest finds in jobFile.
+// job is passed to the guest in jobFile.
 type job struct {
 	Arguments []string `json:"arguments"`
 	Env       []string `json:"env"`
@@ -38,12 +41,10 @@ const (
 	modulesDir = "modules"
 	// exitMark begins the guest's last line, which ends with the test's exit code.
 	exitMark = "causeway-vm: exit code "
-	// cpuModel lacks features that are slow to emulate, such as the byte-wise
-	// copies of ERMS, which take a third of the BPF verifier's time.
-	cpuModel = "max,la57=off,erms=off,fsrm=off,smap=off,pku=off"
 )
 
-// modules are what Causeway needs of a distribution's kernel, with what they depend on in some version or other.
+// modules are the kernel modules that Causeway needs, and their dependencies in any
+// supported version.
 var modules = []string{
 	"llc", "stp", "bridge", "veth", "dummy", "tun", "udp_tunnel", "ip6_udp_tunnel", "vxlan", "sch_ingress", "cls_bpf", "cls_u32", "tcp_bbr",
 	"wireguard", "libchacha20poly1305", "libchacha", "chacha-x86_64", "libpoly1305", "poly1305-x86_64", "libcurve25519", "libcurve25519-generic",
@@ -53,7 +54,7 @@ var modules = []string{
 	"inet_diag", "tcp_diag", "udp_diag",
 }
 
-// run boots the machine, copies what the test prints to out, and returns its exit code.
+// run boots the machine, copies the test's output to out, and returns its exit code.
 func (m *machine) run(ctx context.Context, out io.Writer) (int, error) {
 	image, err := m.image()
 	if err != nil {
@@ -71,30 +72,34 @@ func (m *machine) run(ctx context.Context, out io.Writer) (int, error) {
 	}
 	ctx, cancel := context.WithTimeout(ctx, m.timeout)
 	defer cancel()
-	qemu := exec.CommandContext(ctx, "qemu-system-x86_64",
-		// One processor: Linux changes its own code while it runs, and emulated ones that run side by side do not notice in time, which
-		// newer kernels end in a panic ("int3") with.
-		"-accel", "tcg", "-cpu", cpuModel, "-smp", "1", "-m", strconv.Itoa(m.memory),
+	// Linux patches its own code. A second emulated CPU can miss that, and newer
+	// kernels then panic with "int3".
+	cpus := "1"
+	if m.kvm {
+		cpus = "2"
+	}
+	cmd := exec.CommandContext(ctx, qemu.Program, append(qemu.CPUFlags(m.kvm),
+		"-smp", cpus, "-m", strconv.Itoa(m.memory),
 		"-nodefaults", "-no-reboot", "-display", "none", "-serial", "stdio", "-kernel", image, "-initrd", initramfs,
-		"-append", "console=ttyS0 quiet loglevel=3 panic=-1 mitigations=off init_on_alloc=0 tsc=reliable clocksource=tsc")
-	pipe, err := qemu.StdoutPipe()
+		"-append", "console=ttyS0 quiet loglevel=3 panic=-1 mitigations=off init_on_alloc=0 tsc=reliable clocksource=tsc")...)
+	pipe, err := cmd.StdoutPipe()
 	if err != nil {
 		return 0, err
 	}
-	qemu.Stderr = os.Stderr
-	if err := qemu.Start(); err != nil {
+	cmd.Stderr = os.Stderr
+	if err := cmd.Start(); err != nil {
 		return 0, fmt.Errorf("%w: apt-get install --no-install-recommends qemu-system-x86", err)
 	}
-	code, said := copyOutput(out, pipe)
-	err = qemu.Wait()
-	if !said {
-		return 0, errors.Join(fmt.Errorf("the machine with Linux %s was gone before the test had ended", version), ctx.Err(), err)
+	code, exited := copyOutput(out, pipe)
+	err = cmd.Wait()
+	if !exited {
+		return 0, errors.Join(fmt.Errorf("the machine with Linux %s stopped before the test finished", version), ctx.Err(), err)
 	}
 	return code, nil
 }
 
-// copyOutput copies lines until the last one, and returns the exit code that it says.
-func copyOutput(out io.Writer, in io.Reader) (code int, said bool) {
+// copyOutput copies lines up to exitMark, and returns the exit code after it.
+func copyOutput(out io.Writer, in io.Reader) (code int, exited bool) {
 	lines := bufio.NewReader(in)
 	for {
 		line, err := lines.ReadString('\n')
@@ -113,7 +118,7 @@ func copyOutput(out io.Writer, in io.Reader) (code int, said bool) {
 	}
 }
 
-// image returns the kernel's.
+// image returns the path of the kernel image.
 func (m *machine) image() (string, error) {
 	images, err := filepath.Glob(filepath.Join(m.kernel, "boot", "vmlinuz-*"))
 	if err != nil {
@@ -125,7 +130,7 @@ func (m *machine) image() (string, error) {
 	return images[0], nil
 }
 
-// writeInitramfs packs this program as the machine's first one, the test, and the kernel's modules.
+// writeInitramfs packs this program as init, the test, and the kernel's modules.
 func (m *machine) writeInitramfs(path, modulesFrom string) error {
 	self, err := os.Executable()
 	if err != nil {

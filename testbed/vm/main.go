@@ -4,9 +4,10 @@
 //	go test -exec "vm -kernel DIR" ./datapath
 //
 // DIR is an unpacked distribution kernel package, with "boot/vmlinuz-VERSION"
-// and "lib/modules/VERSION". "go tool task test:kernels" downloads some. The
-// machine is emulated, so it also works inside a VM, but is slow: it boots in
-// about 4 s, and tests take about 20 times as long.
+// and "lib/modules/VERSION". "go tool task test:kernels" downloads some.
+//
+// An emulated machine boots in about 4 s, and tests take about 20 times as long.
+// With -kvm they run at native speed; -probe-kvm checks whether that works.
 //
 // The test's output is streamed and its exit code passed through. It runs as
 // root, with only CI and the variables named by -env in its environment.
@@ -22,6 +23,8 @@ import (
 	"time"
 
 	"golang.org/x/sys/unix"
+
+	"causeway/testbed/internal/qemu"
 )
 
 func main() {
@@ -33,12 +36,17 @@ func main() {
 	flag.StringVar(&m.busybox, "busybox", "", "a static BusyBox `binary`, for tests that run sh or sleep")
 	flag.DurationVar(&m.timeout, "timeout", 2*time.Hour, "time after which the machine is switched off")
 	flag.IntVar(&m.memory, "memory", 2048, "memory of the machine, in MiB")
+	flag.BoolVar(&m.kvm, "kvm", false, "use KVM instead of emulation")
+	probe := flag.Bool("probe-kvm", false, "run no test, and exit with 0 if KVM can boot the kernel")
 	env := flag.String("env", "", "names of environment variables that the test gets, separated by commas")
 	flag.Parse()
-	if m.kernel == "" || flag.NArg() == 0 {
+	if m.kernel == "" || flag.NArg() == 0 && !*probe {
 		fmt.Fprintln(os.Stderr, "usage: vm -kernel DIR [flags] BINARY [ARGUMENTS]")
 		flag.PrintDefaults()
 		os.Exit(2)
+	}
+	if *probe {
+		os.Exit(m.probeKVM())
 	}
 	m.env = []string{"CI=" + os.Getenv("CI")}
 	for _, name := range strings.FieldsFunc(*env, func(r rune) bool { return r == ',' }) {
@@ -53,4 +61,17 @@ func main() {
 		code = 1
 	}
 	os.Exit(code)
+}
+
+// probeKVM returns the exit code for -probe-kvm.
+func (m *machine) probeKVM() int {
+	image, err := m.image()
+	if err == nil {
+		err = qemu.ProbeKVM(context.Background(), image)
+	}
+	if err != nil {
+		fmt.Fprintln(os.Stderr, "vm:", err)
+		return 1
+	}
+	return 0
 }
