@@ -29,7 +29,7 @@ import (
 	"causeway/testbed/internal/plan"
 )
 
-// realBinary builds the program that users run, once for all tests, in the directory that TestMain removes.
+// realBinary builds clustermesh once for all tests, in binaryDir.
 var realBinary = sync.OnceValues(func() (string, error) { return buildProgram("clustermesh") })
 
 func buildProgram(name string, flags ...string) (string, error) {

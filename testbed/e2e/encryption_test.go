@@ -345,7 +345,8 @@ func TestKeysAndAgentsComeAndGo(t *testing.T) {
 	t.Logf("%d requests, %d failed", r.Requests, r.Failed)
 }
 
-// TestDualStack has pods of all nodes reach those of all others and the service, over both families, on underlays of either.
+// Pods reach each other and the Service in both IP families, on IPv4 and IPv6
+// underlays.
 func TestDualStack(t *testing.T) {
 	testenv.Release(t, testenv.Datapath)
 	t.Parallel()

@@ -77,7 +77,8 @@ type kubeMesh struct {
 	namespace string
 }
 
-// newKubeMesh makes one with so many servers in each cluster, which go on for so many seconds when they are to end.
+// newKubeMesh deploys it with a number of backends per cluster, and their drain
+// time in seconds.
 func newKubeMesh(t *testing.T, namespace string, replicas, drain int) *kubeMesh {
 	t.Helper()
 	return kubernetesBed(t).mesh(namespace, replicas, drain)
@@ -199,7 +200,8 @@ spec:
 		return r
 	}
 }
-
+// wantAllAnswered checks that traffic ran for at least d at about its rate,
+// without a failure.
 // wantAllAnswered checks that traffic has lasted for at least d at about its rate, and that nothing of it failed.
 func (k *kube) wantAllAnswered(what string, r *testbed.LoadResult, rate int, d time.Duration) {
 	k.Helper()

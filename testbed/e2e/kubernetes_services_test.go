@@ -178,7 +178,8 @@ func ownSlice(service, first, second string) string {
   ports: [{port: 8080}], endpoints: [{addresses: [POD1], conditions: %s}, {addresses: [POD2], conditions: %s}]}`, service, first, second)
 }
 
-// portSlice is an EndpointSlice that somebody wrote, of a port of the service slices-of-one-address and east's first server.
+// portSlice is a custom EndpointSlice with east's first backend, for one port of
+// the Service slices-of-one-address.
 func portSlice(port string, number int) string {
 	return fmt.Sprintf(`{apiVersion: discovery.k8s.io/v1, kind: EndpointSlice, metadata: {name: slices-of-one-address-%s, namespace: services-test, labels: {kubernetes.io/service-name: slices-of-one-address}},
   addressType: IPv4, ports: [{name: %[1]s, port: %d}], endpoints: [{addresses: [POD1]}]}

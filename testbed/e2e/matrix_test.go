@@ -7,6 +7,7 @@ import (
 	"os"
 	"slices"
 	"strings"
+	"sync"
 	"testing"
 	"text/tabwriter"
 	"time"
@@ -109,17 +110,19 @@ func TestMatrixIsImplemented(t *testing.T) {
 	}
 }
 
-// TestKubernetesMatrix runs every check in every mode, one test-bed at a time.
-// Only some modes need Kubernetes.
+// TestKubernetesMatrix runs every check in every mode. Only some modes need
+// Kubernetes.
 func TestKubernetesMatrix(t *testing.T) {
 	testenv.Release(t, testenv.Matrix)
 	testenv.Bed(t)
 	checks, modes := matrixNames()
 	checks, modes = selectedBy(t, "CAUSEWAY_MATRIX_CHECKS", checks), selectedBy(t, "CAUSEWAY_MATRIX_MODES", modes)
 	results := matrixResults{}
-	defer results.print(checks, modes)
+	var mu sync.Mutex
+	t.Cleanup(func() { results.print(checks, modes) })
 	for _, mode := range modes {
 		t.Run(mode, func(t *testing.T) {
+			parallel(t)
 			bed := newMatrixBed(t, mode, publicZone)
 			for _, check := range checks {
 				if !matrix.IsTested(check, mode) {
@@ -128,7 +131,11 @@ func TestKubernetesMatrix(t *testing.T) {
 				bed.part(check, func(m *matrixBed) {
 					gap := matrix.GapAt(check, mode)
 					// Cleanups run in reverse, so this also sees the failures of the check's.
-					m.Cleanup(func() { results[[2]string{check, mode}] = cellResult(m.T, gap >= 0) })
+					m.Cleanup(func() {
+						mu.Lock()
+						defer mu.Unlock()
+						results[[2]string{check, mode}] = cellResult(m.T, gap >= 0)
+					})
 					if gap < 0 {
 						matrixChecks[check].run(m)
 					} else if told := matrixChecks[check].try(m); !strings.Contains(told, matrix.Gaps[gap].Message) {

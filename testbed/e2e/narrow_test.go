@@ -28,13 +28,14 @@ type transfer struct {
 	end   func()
 }
 
-// transferRate is as many bytes as are sent every transferTick: enough to fill packets, and to leave the machine to others.
+// transferRate is the bytes sent per transferTick: enough to fill packets, at
+// little CPU cost.
 const (
 	transferTick  = 5 * time.Millisecond
 	transferChunk = 8 << 10
 )
 
-// transfer begins to send from one pod to an address of another over one TCP connection, until the test ends.
+// transfer streams between two pods over one TCP connection until the test ends.
 func (m *mesh) transfer(fromNS, toNS string, at netip.AddrPort) *transfer {
 	m.Helper()
 	var ln net.Listener

@@ -64,7 +64,8 @@ func (n *coexistenceBed) applyL7() {
 	}
 }
 
-// findClient starts pods until one has an identity with kube-proxy's bit: identities follow from labels, and half of them do.
+// findClient starts pods until one's identity has kube-proxy's mark bit, as half
+// of all identities do.
 func (n *coexistenceBed) findClient() {
 	client := n.bed.Client("east", "node1")
 	defer client.Close()

@@ -106,7 +106,8 @@ func (m *mesh) connect(to, cluster string) time.Duration {
 	return time.Since(began)
 }
 
-// TestJoin joins clusters by token as people do. Traffic flows at once, and a third cluster learns of the second by the first.
+// TestJoin connects clusters with a token. Traffic flows at once, and a third
+// cluster learns of the second through the first.
 func TestJoin(t *testing.T) {
 	testenv.Default(t)
 	t.Parallel()
@@ -427,7 +428,8 @@ func (m *mesh) programmedState(cluster string) (all []string) {
 	return all
 }
 
-// TestJoinAndLeaveAgainAndAgain joins and leaves under traffic inside of each cluster, which is not disturbed; nothing grows.
+// Repeated connects and disconnects leak nothing, and do not affect traffic
+// within a cluster.
 func TestJoinAndLeaveAgainAndAgain(t *testing.T) {
 	testenv.Release(t, testenv.Mesh)
 	testenv.Tools(t, "ip")

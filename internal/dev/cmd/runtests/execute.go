@@ -79,6 +79,10 @@ func (r *runner) run(ctx context.Context, s step) error {
 	if s.task != "" {
 		return command(ctx, "go", "tool", "task", s.task).Run()
 	}
+	if s.delegates && len(s.tests) == 0 {
+		fmt.Println("the area promises runs all of these tests")
+		return nil
+	}
 	events := filepath.Join(r.results, strings.Join(words.FindAllString(s.name, 8), "-")+".json")
 	timeout := "-timeout=1h"
 	if s.area != "" {

@@ -90,7 +90,7 @@ func release(ctx context.Context, tests []test, args []string) error {
 		return err
 	}
 	return withRecord(func(r *record, commit string) error {
-		return resume(ctx, os.Stdout, r, commit, withInputs(tree, steps), *again, execute)
+		return resume(ctx, os.Stdout, r, commit, measureOnce(withInputs(tree, steps)), *again, execute)
 	})
 }
 
@@ -104,7 +104,7 @@ func results(tests []test) error {
 		return err
 	}
 	return withRecord(func(r *record, _ string) error {
-		r.print(os.Stdout, withInputs(tree, steps))
+		r.print(os.Stdout, measureOnce(withInputs(tree, steps)))
 		return nil
 	})
 }

@@ -24,6 +24,8 @@ type step struct {
 	area   string // of the release tier
 	task   string // run instead of go test
 	inputs string // of a release step; see sources.inputs
+	// delegates means that the area promises runs the tests that check targets.
+	delegates bool
 	// tests must all report a result, or the step fails.
 	tests []test
 }
@@ -197,7 +199,7 @@ func parallelism(tests []test) int {
 	switch {
 	case slices.ContainsFunc(tests, func(t test) bool { return t.area == testenv.Distance }):
 		return 3 // they mostly wait for timers and delayed packets
-	case slices.ContainsFunc(tests, test.kubernetesBed):
+	case slices.ContainsFunc(tests, func(t test) bool { return t.kubernetesBed() && t.area != testenv.Matrix }):
 		return 4 // they share a test-bed, or wait for capacity to start their own
 	}
 	return 2

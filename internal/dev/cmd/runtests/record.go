@@ -41,6 +41,8 @@ type stepResult struct {
 	Seconds float64 `json:"seconds"`
 	// Inputs is the digest for which the result is valid.
 	Inputs string `json:"inputs"`
+	// Delegated means that some tests were left to the area promises.
+	Delegated bool `json:"delegated,omitempty"`
 	// Missed lists the numeric targets that were missed, which is no failure.
 	Missed []string `json:"missed,omitempty"`
 	// Skipped counts the tests that lacked root or a tool.
@@ -50,7 +52,9 @@ type stepResult struct {
 // complete reports whether repeating the step would add nothing.
 func (s stepResult) complete() bool { return s.Passed && s.Skipped == 0 }
 
-func (s stepResult) validFor(st step) bool { return s.Name == st.name && s.Inputs == st.inputs }
+func (s stepResult) validFor(st step) bool {
+	return s.Name == st.name && s.Inputs == st.inputs && (st.delegates || !s.Delegated)
+}
 
 func loadRecord(path string) (*record, error) {
 	r := &record{path: path}
@@ -127,8 +131,12 @@ func (r *record) print(w io.Writer, steps []step) {
 		if len(a.current(steps)) < len(a.Steps) || a.Result == "passed" && pending[area] {
 			tested += " (not current)"
 		}
+		result := a.Result
+		if slices.ContainsFunc(a.Steps, func(s stepResult) bool { return s.Delegated }) {
+			result += " (also see promises)"
+		}
 		took := time.Duration(a.Seconds * float64(time.Second)).Round(time.Second)
-		fmt.Fprintf(table, "%s\t%s\t%s\t%s\t%s\n", area, a.Result, tested, took, a.At.Format(time.RFC3339))
+		fmt.Fprintf(table, "%s\t%s\t%s\t%s\t%s\n", area, result, tested, took, a.At.Format(time.RFC3339))
 		for _, s := range a.Steps {
 			missed = append(missed, s.Missed...)
 		}

@@ -4,6 +4,7 @@ import (
 	"context"
 	"fmt"
 	"io"
+	"slices"
 )
 
 // A stepRunner runs steps in order, and calls finished after each one.
@@ -12,6 +13,22 @@ type stepRunner func(ctx context.Context, steps []step, finished func(step, step
 func withInputs(tree *sources, steps []step) []step {
 	for i, s := range steps {
 		steps[i].inputs = tree.inputs(s)
+	}
+	return steps
+}
+
+// measureOnce leaves the tests that check targets to the area promises, if the run
+// includes it. Steps keep their inputs, so an earlier full result stays valid.
+func measureOnce(steps []step) []step {
+	promises := slices.IndexFunc(steps, step.measures)
+	if promises < 0 {
+		return steps
+	}
+	for i, s := range steps {
+		rest := filter(s.tests, func(t test) bool { return !slices.Contains(steps[promises].tests, t) })
+		if i != promises && s.task == "" && len(rest) < len(s.tests) {
+			steps[i].tests, steps[i].args, steps[i].delegates = rest, named(s.name, s.tier, s.race, rest).args, true
+		}
 	}
 	return steps
 }
@@ -33,7 +50,7 @@ func resume(ctx context.Context, w io.Writer, r *record, commit string, steps []
 		return nil
 	}
 	return run(ctx, left, func(s step, result stepResult) error {
-		result.Inputs = s.inputs
+		result.Inputs, result.Delegated = s.inputs, s.delegates
 		return r.add(s.area, commit, filter(steps, func(other step) bool { return other.area == s.area }), result)
 	})
 }

@@ -9,6 +9,8 @@ import (
 	"slices"
 	"strings"
 	"testing"
+
+	"causeway/internal/dev/testenv"
 )
 
 func TestReleaseRunResumes(t *testing.T) {
@@ -71,6 +73,39 @@ func TestReleaseRunResumes(t *testing.T) {
 			if !regexp.MustCompile(want).MatchString(out.String()) || strings.Contains(out.String(), "other:") {
 				t.Errorf("%s: want %q, and no target that was kept:\n%s", c.name, want, &out)
 			}
+		}
+	}
+}
+
+func TestMeasuredTestRunsOnce(t *testing.T) {
+	plain := test{module: ".", dir: e2e, name: "TestPlain", tier: testenv.TierRelease, area: testenv.Mesh}
+	timed := plain
+	timed.name, timed.measures = "TestTimed", true
+	r, err := loadRecord(filepath.Join(t.TempDir(), recordFile))
+	if err != nil {
+		t.Fatal(err)
+	}
+	for _, c := range []struct{ areas, want string }{
+		{"mesh promises", "-run=^(TestPlain)$ -run=^(TestTimed)$"},
+		{"mesh promises", ""},
+		{"mesh", "-run=^(TestPlain|TestTimed)$"}, // The partial result is not enough.
+		{"mesh promises", ""},
+	} {
+		steps, err := releaseSteps([]test{plain, timed}, strings.Fields(c.areas))
+		if err != nil {
+			t.Fatal(err)
+		}
+		var ran []string
+		run := func(_ context.Context, steps []step, finished func(step, stepResult) error) (err error) {
+			for _, s := range steps {
+				ran = append(ran, filter(s.args, func(a string) bool { return strings.HasPrefix(a, "-run=") })...)
+				err = errors.Join(err, finished(s, stepResult{Name: s.name, Passed: true}))
+			}
+			return err
+		}
+		err = resume(t.Context(), t.Output(), r, "c1", measureOnce(withInputs(&sources{}, steps)), false, run)
+		if got := strings.Join(ran, " "); err != nil || got != c.want {
+			t.Errorf("%s: ran %q (%v), want %q", c.areas, got, err, c.want)
 		}
 	}
 }
