@@ -739,4 +739,4 @@ tasks:
           done
         done
       - go test -count {{.ROUNDS}} -timeout 24h ./clustermesh/gossip ./lb/l7/balance
-      - go test -count {{.ROUNDS}} -timeout 24h -p 1 ./testbed ./testbed/e2e ./cmd/clustermesh ./kvstore
+      - go test -count {{.ROUNDS}} -timeout 24h -p 1 ./testbed ./testbed/e2e ./cmd/... ./kvstore

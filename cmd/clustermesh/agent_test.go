@@ -7,6 +7,8 @@ import (
 	"path/filepath"
 	"strings"
 	"testing"
+
+	"causeway/cmd/clustermesh/internal/cli"
 )
 
 func TestAgentCheckOnlyJudges(t *testing.T) {
@@ -22,17 +24,17 @@ node: {name: node1, address: 172.29.1.11, podCIDRs: [10.1.1.0/24]}
 kvstore: {endpoints: ["https://172.29.1.2:2379"], caFile: DIR/ca, certFile: DIR/cert, keyFile: DIR/key}
 `, "DIR", dir)
 	write(file, text)
-	if got := cli(t, nil, "agent", "--config", file, "--check"); got.code != exitFailed || !strings.Contains(got.err, "kvstore.caFile: open "+dir+"/ca") {
+	if got := runCLI(t, nil, "agent", "--config", file, "--check"); got.code != cli.ExitFailed || !strings.Contains(got.err, "kvstore.caFile: open "+dir+"/ca") {
 		t.Errorf("without certificates: %+v", got)
 	}
 	for _, name := range []string{"ca", "cert", "key"} {
 		write(filepath.Join(dir, name), "")
 	}
-	if got := cli(t, nil, "agent", "--config", file, "--check"); got.code != exitOK || got.out != file+": valid configuration for node node1 of cluster east\n" {
+	if got := runCLI(t, nil, "agent", "--config", file, "--check"); got.code != cli.ExitOK || got.out != file+": valid configuration for node node1 of cluster east\n" {
 		t.Errorf("got %+v", got)
 	}
 	write(file, strings.Replace(text, "10.1.1.0/24", "10.9.1.0/24", 1))
-	if got := cli(t, nil, "agent", "--config", file, "--check"); got.code != exitFailed || !strings.Contains(got.err, "node.podCIDRs") {
+	if got := runCLI(t, nil, "agent", "--config", file, "--check"); got.code != cli.ExitFailed || !strings.Contains(got.err, "node.podCIDRs") {
 		t.Errorf("a range outside of the cluster's: %+v", got)
 	}
 }

@@ -9,14 +9,17 @@ import (
 	"path/filepath"
 	"strings"
 	"testing"
+
+	"causeway/cmd/clustermesh/internal/cli"
+	"causeway/cmd/clustermesh/internal/clitest"
 )
 
 func TestBundleIsAPrivateFile(t *testing.T) {
-	a := newFakeAgent(t, map[string]string{"GET /v1/bundle": "a tar", "GET /v1/status": statusOK})
+	a := clitest.NewFakeAgent(t, map[string]string{"GET /v1/bundle": "a tar", "GET /v1/status": statusOK})
 	t.Chdir(t.TempDir())
 	const name = "causeway-east-node1-20250601T120000Z.tar.gz"
-	got := cli(t, nil, "bundle", "--socket", a.socket)
-	if got != (result{exitOK, name + ": 5 bytes\n", ""}) {
+	got := runCLI(t, nil, "bundle", "--socket", a.Socket)
+	if got != (result{cli.ExitOK, name + ": 5 bytes\n", ""}) {
 		t.Errorf("got %+v", got)
 	}
 	there, err := os.Stat(name)
@@ -24,12 +27,12 @@ func TestBundleIsAPrivateFile(t *testing.T) {
 		t.Fatalf("got %v, %v", there, err)
 	}
 	onlyFiles(t, ".", name)
-	if got = cli(t, nil, "bundle", "--socket", a.socket); got.code != exitFailed || !strings.Contains(got.err, name+" already exists") {
+	if got = runCLI(t, nil, "bundle", "--socket", a.Socket); got.code != cli.ExitFailed || !strings.Contains(got.err, name+" already exists") {
 		t.Errorf("got %+v", got)
 	}
-	a.answers["GET /v1/bundle"] = "another"
-	got = cli(t, nil, "bundle", "--output", name, "--force", "--socket", a.socket)
-	if text, err := os.ReadFile(name); got.code != exitOK || string(text) != "another" {
+	a.Responses["GET /v1/bundle"] = "another"
+	got = runCLI(t, nil, "bundle", "--output", name, "--force", "--socket", a.Socket)
+	if text, err := os.ReadFile(name); got.code != cli.ExitOK || string(text) != "another" {
 		t.Errorf("got %+v, %q, %v", got, text, err)
 	}
 }
@@ -48,33 +51,33 @@ func onlyFiles(t *testing.T, dir string, names ...string) {
 }
 
 func TestBundleOfANodeThatCannotSayWhoItIs(t *testing.T) {
-	a := newFakeAgent(t, map[string]string{"GET /v1/bundle": "a tar"})
+	a := clitest.NewFakeAgent(t, map[string]string{"GET /v1/bundle": "a tar"})
 	t.Chdir(t.TempDir())
-	if got := cli(t, nil, "bundle", "--socket", a.socket); got != (result{exitOK, "causeway-node-20250601T120000Z.tar.gz: 5 bytes\n", ""}) {
+	if got := runCLI(t, nil, "bundle", "--socket", a.Socket); got != (result{cli.ExitOK, "causeway-node-20250601T120000Z.tar.gz: 5 bytes\n", ""}) {
 		t.Errorf("got %+v", got)
 	}
-	a.answers["GET /v1/status"] = `{"cluster":"../..","node":"/etc"}`
-	if got := cli(t, nil, "bundle", "--socket", a.socket); got.code != exitOK || strings.Contains(got.out, "/") {
+	a.Responses["GET /v1/status"] = `{"cluster":"../..","node":"/etc"}`
+	if got := runCLI(t, nil, "bundle", "--socket", a.Socket); got.code != cli.ExitOK || strings.Contains(got.out, "/") {
 		t.Errorf("got %+v", got)
 	}
 }
 
 func TestBundleToStandardOutput(t *testing.T) {
-	a := newFakeAgent(t, map[string]string{"GET /v1/bundle": "a tar"})
-	if got := cli(t, nil, "bundle", "--output", "-", "--socket", a.socket); got != (result{exitOK, "a tar", ""}) {
+	a := clitest.NewFakeAgent(t, map[string]string{"GET /v1/bundle": "a tar"})
+	if got := runCLI(t, nil, "bundle", "--output", "-", "--socket", a.Socket); got != (result{cli.ExitOK, "a tar", ""}) {
 		t.Errorf("got %+v", got)
 	}
 	var out, errs bytes.Buffer
-	e := testEnv(&out, &errs, nil)
-	e.terminal = true
-	if code := run(t.Context(), e, []string{"bundle", "--output", "-", "--socket", a.socket}); code != exitNotAsked || out.Len() > 0 || !strings.Contains(errs.String(), "to the terminal") {
+	e := clitest.NewEnv(&out, &errs, nil)
+	e.Terminal = true
+	if code := run(t.Context(), e, []string{"bundle", "--output", "-", "--socket", a.Socket}); code != cli.ExitUsage || out.Len() > 0 || !strings.Contains(errs.String(), "to the terminal") {
 		t.Errorf("got code %d, stdout %q, stderr %q", code, out.String(), errs.String())
 	}
 }
 
 func TestBundleThatFailsLeavesNothing(t *testing.T) {
 	ctx, cancel := context.WithCancel(t.Context())
-	socket := serveAgent(t, http.HandlerFunc(func(w http.ResponseWriter, r *http.Request) {
+	socket := clitest.ServeAgent(t, http.HandlerFunc(func(w http.ResponseWriter, r *http.Request) {
 		io.WriteString(w, "half a tar")
 		w.(http.Flusher).Flush()
 		if r.Header.Get("Interrupt") == "" && ctx.Err() == nil {
@@ -83,13 +86,13 @@ func TestBundleThatFailsLeavesNothing(t *testing.T) {
 	}))
 	dir := t.TempDir()
 	file := filepath.Join(dir, "b.tar.gz")
-	if got := cli(t, nil, "bundle", "--output", file, "--socket", socket); got.code != exitFailed || !strings.Contains(got.err, "stopped while sending the bundle") {
+	if got := runCLI(t, nil, "bundle", "--output", file, "--socket", socket); got.code != cli.ExitFailed || !strings.Contains(got.err, "stopped while sending the bundle") {
 		t.Errorf("got %+v", got)
 	}
 	onlyFiles(t, dir)
 	cancel()
 	var out, errs bytes.Buffer
-	if code := run(ctx, testEnv(&out, &errs, nil), []string{"bundle", "--output", file, "--socket", socket}); code != exitInterrupted || !strings.Contains(errs.String(), "interrupted") {
+	if code := run(ctx, clitest.NewEnv(&out, &errs, nil), []string{"bundle", "--output", file, "--socket", socket}); code != cli.ExitInterrupted || !strings.Contains(errs.String(), "interrupted") {
 		t.Errorf("got code %d, stderr %q", code, errs.String())
 	}
 	onlyFiles(t, dir)
@@ -97,23 +100,23 @@ func TestBundleThatFailsLeavesNothing(t *testing.T) {
 	if err := os.WriteFile(file, []byte("old"), 0o600); err != nil {
 		t.Fatal(err)
 	}
-	cli(t, nil, "bundle", "--output", file, "--force", "--socket", filepath.Join(dir, "none"))
+	runCLI(t, nil, "bundle", "--output", file, "--force", "--socket", filepath.Join(dir, "none"))
 	if text, _ := os.ReadFile(file); string(text) != "old" {
 		t.Errorf("got %q", text)
 	}
 	onlyFiles(t, dir, "b.tar.gz")
-	if got := cli(t, nil, "bundle", "--output", dir, "--force", "--socket", socket); got.code != exitFailed || !strings.Contains(got.err, "not a regular file") {
+	if got := runCLI(t, nil, "bundle", "--output", dir, "--force", "--socket", socket); got.code != cli.ExitFailed || !strings.Contains(got.err, "not a regular file") {
 		t.Errorf("got %+v", got)
 	}
 }
 
 func TestBundleShowsItsProgressOnATerminal(t *testing.T) {
-	a := newFakeAgent(t, map[string]string{"GET /v1/bundle": strings.Repeat("a tar", 10<<10)})
+	a := clitest.NewFakeAgent(t, map[string]string{"GET /v1/bundle": strings.Repeat("a tar", 10<<10)})
 	var out, errs bytes.Buffer
-	e := testEnv(&out, &errs, nil)
-	e.terminalErr = true
-	code := run(t.Context(), e, []string{"bundle", "--output", filepath.Join(t.TempDir(), "b"), "--socket", a.socket})
-	if code != exitOK || !strings.Contains(errs.String(), " so far") || !strings.HasSuffix(errs.String(), "\r\x1b[K") || !strings.HasSuffix(out.String(), ": 50 KiB\n") {
+	e := clitest.NewEnv(&out, &errs, nil)
+	e.TerminalErr = true
+	code := run(t.Context(), e, []string{"bundle", "--output", filepath.Join(t.TempDir(), "b"), "--socket", a.Socket})
+	if code != cli.ExitOK || !strings.Contains(errs.String(), " so far") || !strings.HasSuffix(errs.String(), "\r\x1b[K") || !strings.HasSuffix(out.String(), ": 50 KiB\n") {
 		t.Errorf("got code %d, stdout %q, stderr %q", code, out.String(), errs.String())
 	}
 }

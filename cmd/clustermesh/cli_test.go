@@ -6,18 +6,15 @@ import (
 	"encoding/json"
 	"fmt"
 	"io"
-	"net"
-	"net/http"
 	"os"
 	"path/filepath"
 	"strings"
-	"sync"
 	"testing"
-	"time"
 
 	"causeway/agent/api"
+	"causeway/cmd/clustermesh/internal/cli"
+	"causeway/cmd/clustermesh/internal/clitest"
 	"causeway/k8s/cni"
-	"causeway/lb"
 
 	"github.com/spf13/cobra"
 	"go.uber.org/goleak"
@@ -31,55 +28,6 @@ func TestMain(m *testing.M) {
 	goleak.VerifyTestMain(m)
 }
 
-// fakeAgent answers on a socket of its own with the bodies it is given, by "METHOD path".
-type fakeAgent struct {
-	socket  string
-	answers map[string]string
-	asked   []string   // "METHOD path body" of what changes something
-	mu      sync.Mutex // for commands that send requests concurrently
-}
-
-func newFakeAgent(t *testing.T, answers map[string]string) *fakeAgent {
-	t.Helper()
-	a := &fakeAgent{answers: answers}
-	a.socket = serveAgent(t, a)
-	return a
-}
-
-// serveAgent answers with h on a socket, and returns that.
-func serveAgent(t *testing.T, h http.Handler) string {
-	t.Helper()
-	socket := filepath.Join(t.TempDir(), "agent.sock")
-	l, err := net.Listen("unix", socket)
-	if err != nil {
-		t.Fatal(err)
-	}
-	srv := &http.Server{Handler: h}
-	done := make(chan struct{})
-	go func() { defer close(done); _ = srv.Serve(l) }()
-	t.Cleanup(func() { _ = srv.Close(); <-done })
-	return socket
-}
-
-func (a *fakeAgent) ServeHTTP(w http.ResponseWriter, r *http.Request) {
-	a.mu.Lock()
-	defer a.mu.Unlock()
-	if r.Method != http.MethodGet {
-		body, _ := io.ReadAll(r.Body)
-		a.asked = append(a.asked, fmt.Sprintf("%s %s %s", r.Method, r.URL.RequestURI(), body))
-	}
-	answer, ok := a.answers[r.Method+" "+r.URL.Path]
-	if !ok {
-		w.WriteHeader(http.StatusNotFound)
-		io.WriteString(w, `{"error":"there is no such thing"}`)
-		return
-	}
-	if strings.HasPrefix(answer, `{"error":`) {
-		w.WriteHeader(http.StatusInternalServerError)
-	}
-	io.WriteString(w, answer)
-}
-
 // result is what a command left behind.
 type result struct {
 	code     int
@@ -87,36 +35,12 @@ type result struct {
 }
 
 // cli runs a command line in process, in a fixed minute, with variables in place of the environment.
-func cli(t *testing.T, vars map[string]string, args ...string) result {
+func runCLI(t *testing.T, vars map[string]string, args ...string) result {
 	t.Helper()
 	var out, errs bytes.Buffer
-	code := run(t.Context(), testEnv(&out, &errs, vars), args)
+	code := run(t.Context(), clitest.NewEnv(&out, &errs, vars), args)
 	return result{code, out.String(), errs.String()}
 }
-
-func testEnv(out, errs io.Writer, vars map[string]string) *env {
-	return &env{
-		console: console{
-			in: strings.NewReader("from stdin\n"), out: out, err: errs,
-			now:    func() time.Time { return time.Date(2025, 6, 1, 12, 0, 0, 0, time.UTC) },
-			getenv: func(k string) string { return vars[k] },
-		},
-		connect: api.NewClient,
-		testbed: fakeTestbed{},
-	}
-}
-
-// fakeTestbed knows node east/node1 only.
-type fakeTestbed struct{}
-
-func (fakeTestbed) SocketOf(dir, node string) (string, error) {
-	if node != "east/node1" {
-		return "", fmt.Errorf("no node %q in this test-bed", node)
-	}
-	return filepath.Join(dir, "agent.sock"), nil
-}
-func (fakeTestbed) SocketHere() (string, bool) { return "", false }
-func (fakeTestbed) Nodes(string) []string      { return []string{"east/node1"} }
 
 const statusOK = `{"ok":true,"problems":[],"version":"v1","cluster":"east","clusterID":1,"node":"node1","address":"172.29.1.11",
 "podCIDR":"10.1.1.0/24","started":"2025-06-01T11:57:00Z","datapath":{"attach":"tcx","device":"causeway0","podMTU":1450,"drops":3},"kubernetes":{"connected":true,"synced":true,"server":"https://172.29.1.2:6443","version":"v1.34.10"},
@@ -126,8 +50,8 @@ const statusOK = `{"ok":true,"problems":[],"version":"v1","cluster":"east","clus
 "refusals":[{"cluster":"west","key":"addresses/east/10.1.1.1","reason":"not west's\u001b[31m to say","count":1,"last":"2025-06-01T11:59:00Z"}]}`
 
 func TestStatus(t *testing.T) {
-	a := newFakeAgent(t, map[string]string{"GET /v1/status": statusOK})
-	got := cli(t, nil, "status", "--socket", a.socket)
+	a := clitest.NewFakeAgent(t, map[string]string{"GET /v1/status": statusOK})
+	got := runCLI(t, nil, "status", "--socket", a.Socket)
 	want := `east/node1: ok
   cluster ID 1, address 172.29.1.11, pod CIDR 10.1.1.0/24
   datapath tcx on causeway0, pod MTU 1450, 3 packets dropped
@@ -145,15 +69,15 @@ nodes      4     0        0
 REJECTED FROM  TIMES  LAST    KEY                      REASON
 west           1      1m ago  addresses/east/10.1.1.1  not west's\x1b[31m to say
 `
-	if got.code != exitOK || got.err != "" || got.out != want {
+	if got.code != cli.ExitOK || got.err != "" || got.out != want {
 		t.Errorf("got code %d, stderr %q, stdout\n%s\nwant\n%s", got.code, got.err, got.out, want)
 	}
 }
 
 func TestStatusWithProblemsExitsWith1(t *testing.T) {
-	a := newFakeAgent(t, map[string]string{"GET /v1/status": `{"ok":false,"problems":["store west is away"],"cluster":"east","node":"node1"}`})
-	got := cli(t, nil, "status", "--socket", a.socket)
-	if got.code != exitFailed || got.err != "" || !strings.Contains(got.out, "east/node1: problems\n  - store west is away\n") {
+	a := clitest.NewFakeAgent(t, map[string]string{"GET /v1/status": `{"ok":false,"problems":["store west is away"],"cluster":"east","node":"node1"}`})
+	got := runCLI(t, nil, "status", "--socket", a.Socket)
+	if got.code != cli.ExitFailed || got.err != "" || !strings.Contains(got.out, "east/node1: problems\n  - store west is away\n") {
 		t.Errorf("got %+v", got)
 	}
 }
@@ -230,22 +154,13 @@ const serviceAnswer = `[{"service":{"namespace":"default","name":"shop"},
 func TestListsAsTables(t *testing.T) {
 	for _, l := range lists {
 		t.Run(strings.Join(l.args, " "), func(t *testing.T) {
-			a := newFakeAgent(t, map[string]string{"GET " + l.path: l.answer})
-			got := cli(t, nil, append(l.args, "--socket", a.socket)...)
-			if got.code != exitOK || got.err != "" || fields(got.out) != fields(l.table) {
+			a := clitest.NewFakeAgent(t, map[string]string{"GET " + l.path: l.answer})
+			got := runCLI(t, nil, append(l.args, "--socket", a.Socket)...)
+			if got.code != cli.ExitOK || got.err != "" || clitest.CollapseSpaces(got.out) != clitest.CollapseSpaces(l.table) {
 				t.Errorf("got code %d, stderr %q, stdout\n%s\nwant\n%s", got.code, got.err, got.out, l.table)
 			}
 		})
 	}
-}
-
-// fields leaves one blank between words, so that tests needn't count columns.
-func fields(s string) string {
-	lines := strings.Split(s, "\n")
-	for i, l := range lines {
-		lines[i] = strings.Join(strings.Fields(l), " ")
-	}
-	return strings.Join(lines, "\n")
 }
 
 // nodePortAnswer is of a service with a node port whose clients from outside stay on the node, which has one of its two backends.
@@ -261,33 +176,33 @@ const nodePortAnswer = `[{"service":{"namespace":"default","name":"shop"},
 		{"port":{"service":{"namespace":"default","name":"shop"},"port":"80","protocol":"TCP","family":4,"nodeLocal":true},"address":"10.1.1.5","number":8080,"cluster":"east","clusterID":1,"node":"node1","local":true,"status":{"kind":"done"}}]}]`
 
 func TestServiceListCountsTheBackendsOfAnAddressesFamily(t *testing.T) {
-	a := newFakeAgent(t, map[string]string{"GET /v1/services": dualStackAnswer})
-	got := cli(t, nil, "service", "list", "--socket", a.socket)
+	a := clitest.NewFakeAgent(t, map[string]string{"GET /v1/services": dualStackAnswer})
+	got := runCLI(t, nil, "service", "list", "--socket", a.Socket)
 	want := `SERVICE       FRONTEND             OWNER  DECLARED BY    AFFINITY  L7 BACKENDS  STATUS
 default/shop  100.64.64.1:80/TCP   east   east (global)  none  -    east 1    done
 default/shop  [fd00:1::1]:80/TCP  east   east (global)  none  -    none      done
 `
-	if got.code != exitOK || fields(got.out) != fields(want) {
+	if got.code != cli.ExitOK || clitest.CollapseSpaces(got.out) != clitest.CollapseSpaces(want) {
 		t.Errorf("got code %d, stderr %q, stdout\n%s\nwant\n%s", got.code, got.err, got.out, want)
 	}
 }
 
 func TestServiceListTellsClientsFromOutsideApart(t *testing.T) {
-	a := newFakeAgent(t, map[string]string{"GET /v1/services": nodePortAnswer})
-	got := cli(t, nil, "service", "list", "--socket", a.socket)
+	a := clitest.NewFakeAgent(t, map[string]string{"GET /v1/services": nodePortAnswer})
+	got := runCLI(t, nil, "service", "list", "--socket", a.Socket)
 	want := `SERVICE       FRONTEND                            OWNER  DECLARED BY  AFFINITY  L7 BACKENDS  STATUS
 default/shop  172.29.1.11:30080/TCP               east   east         none      -  east 2    done
 default/shop  172.29.1.11:30080/TCP external  east   east         none      -  east 1    done
 default/shop  192.0.2.7:80/TCP external (only 10.0.0.0/8 +1)  east   east         none      -  east 1    done
 `
-	if got.code != exitOK || fields(got.out) != fields(want) {
+	if got.code != cli.ExitOK || clitest.CollapseSpaces(got.out) != clitest.CollapseSpaces(want) {
 		t.Errorf("got code %d, stderr %q, stdout\n%s\nwant\n%s", got.code, got.err, got.out, want)
 	}
 }
 
 func TestBPFLBShowsWhoGetsConnections(t *testing.T) {
-	a := newFakeAgent(t, map[string]string{"GET /v1/bpf/lb": bpfLBAnswer})
-	got := cli(t, nil, "bpf", "lb", "list", "--socket", a.socket)
+	a := clitest.NewFakeAgent(t, map[string]string{"GET /v1/bpf/lb": bpfLBAnswer})
+	got := runCLI(t, nil, "bpf", "lb", "list", "--socket", a.Socket)
 	want := `FRONTEND                         SERVICE       LEVEL  AFFINITY  GROUP   SLOT  BACKEND            STATE               NODE        ENDPOINT
 100.64.64.1:80/TCP               default/shop  L4     none      local   0     10.1.1.5:8080/TCP  active              east/node1  default/shop-1
 100.64.64.1:80/TCP               default/shop  L4     none      remote  0     10.2.1.5:8080/TCP  quarantined         west/node1  default/shop-1
@@ -295,16 +210,16 @@ func TestBPFLBShowsWhoGetsConnections(t *testing.T) {
 100.64.64.3:80/TCP               default/till  L4     none      -       -     none               -                   -           -
 192.0.2.7:80/TCP/outside (none)  default/till  L4     none      -       -     none               -                   -           -
 `
-	if got.code != exitOK || got.out != want {
+	if got.code != cli.ExitOK || got.out != want {
 		t.Errorf("got code %d, stderr %q, stdout\n%s\nwant\n%s", got.code, got.err, got.out, want)
 	}
 }
 
 func TestListsAsJSONAndYAMLAreTheAPI(t *testing.T) {
 	for _, l := range lists {
-		a := newFakeAgent(t, map[string]string{"GET " + l.path: l.answer})
-		args := append(l.args, "--socket", a.socket, "-o")
-		got := cli(t, nil, append(args, "json")...)
+		a := clitest.NewFakeAgent(t, map[string]string{"GET " + l.path: l.answer})
+		args := append(l.args, "--socket", a.Socket, "-o")
+		got := runCLI(t, nil, append(args, "json")...)
 		for _, name := range topKeys(t, l.answer) {
 			if !strings.Contains(got.out, fmt.Sprintf("%q:", name)) {
 				t.Errorf("%v: -o json has no %q:\n%s", l.args, name, got.out)
@@ -314,7 +229,7 @@ func TestListsAsJSONAndYAMLAreTheAPI(t *testing.T) {
 		if err := json.Unmarshal([]byte(got.out), &doc); err != nil || len(doc) != strings.Count(l.table, "\n")-1 {
 			t.Errorf("%v: -o json: %v, %d rows", l.args, err, len(doc))
 		}
-		if yaml := cli(t, nil, append(args, "yaml")...); yaml.code != exitOK || !strings.HasPrefix(yaml.out, "- ") {
+		if yaml := runCLI(t, nil, append(args, "yaml")...); yaml.code != cli.ExitOK || !strings.HasPrefix(yaml.out, "- ") {
 			t.Errorf("%v: -o yaml: %+v", l.args, yaml)
 		}
 	}
@@ -333,32 +248,32 @@ func topKeys(t *testing.T, answer string) (keys []string) {
 }
 
 func TestWatchPrintsEachState(t *testing.T) {
-	a := newFakeAgent(t, map[string]string{"GET /v1/identities": "[]\n" + `[{"cluster":"east","id":65792,"labels":{"app":"shop"}}]` + "\n"})
-	got := cli(t, nil, "identity", "list", "--watch", "-o", "json", "--socket", a.socket)
+	a := clitest.NewFakeAgent(t, map[string]string{"GET /v1/identities": "[]\n" + `[{"cluster":"east","id":65792,"labels":{"app":"shop"}}]` + "\n"})
+	got := runCLI(t, nil, "identity", "list", "--watch", "-o", "json", "--socket", a.Socket)
 	if want := "[]\n" + `[{"cluster":"east","id":65792,"labels":{"app":"shop"}}]` + "\n"; got.out != want {
 		t.Errorf("got %q, want %q", got.out, want)
 	}
 	// That the agent goes away ends it, with the reason.
-	if got.code != exitFailed || !strings.Contains(got.err, "closed the watch") {
+	if got.code != cli.ExitFailed || !strings.Contains(got.err, "closed the watch") {
 		t.Errorf("got code %d, stderr %q", got.code, got.err)
 	}
-	got = cli(t, nil, "identity", "list", "--watch", "--socket", a.socket)
+	got = runCLI(t, nil, "identity", "list", "--watch", "--socket", a.Socket)
 	if want := "12:00:00.000\nIDENTITY  CLUSTER  LABELS\n\n12:00:00.000\nIDENTITY  CLUSTER  LABELS\n65792     east     app=shop\n\n"; got.out != want {
 		t.Errorf("got %q, want %q", got.out, want)
 	}
 }
 
 func TestColourOnTerminalsOnly(t *testing.T) {
-	a := newFakeAgent(t, map[string]string{"GET " + lists[0].path: lists[0].answer})
+	a := clitest.NewFakeAgent(t, map[string]string{"GET " + lists[0].path: lists[0].answer})
 	for _, tc := range []struct {
 		terminal bool
 		noColor  string
 		want     bool
 	}{{true, "", true}, {true, "1", false}, {false, "", false}} {
 		var out, errs bytes.Buffer
-		e := testEnv(&out, &errs, map[string]string{"NO_COLOR": tc.noColor})
-		e.terminal = tc.terminal
-		run(t.Context(), e, []string{"node", "list", "--socket", a.socket})
+		e := clitest.NewEnv(&out, &errs, map[string]string{"NO_COLOR": tc.noColor})
+		e.Terminal = tc.terminal
+		run(t.Context(), e, []string{"node", "list", "--socket", a.Socket})
 		if got := strings.Contains(out.String(), "\x1b["); got != tc.want {
 			t.Errorf("terminal %v, NO_COLOR=%q: coloured %v:\n%s", tc.terminal, tc.noColor, got, out.String())
 		}
@@ -366,7 +281,7 @@ func TestColourOnTerminalsOnly(t *testing.T) {
 }
 
 func TestServiceApplyAndDelete(t *testing.T) {
-	a := newFakeAgent(t, map[string]string{
+	a := clitest.NewFakeAgent(t, map[string]string{
 		"POST /v1/services":                `[{"service":{"namespace":"default","name":"shop"},"action":"created","clusterIPs":["100.64.64.1"]}]`,
 		"DELETE /v1/services/default/shop": "",
 	})
@@ -379,38 +294,38 @@ func TestServiceApplyAndDelete(t *testing.T) {
 		{"service apply -f -", "service default/shop created at 100.64.64.1\n", "POST /v1/services from stdin\n"},
 		{"service delete default/shop", "service default/shop deleted\n", "DELETE /v1/services/default/shop "},
 	} {
-		a.asked = nil
-		got := cli(t, map[string]string{api.SocketEnv: a.socket}, strings.Fields(tc.args)...)
-		if got.code != exitOK || got.out != tc.out || fmt.Sprint(a.asked) != fmt.Sprint([]string{tc.asked}) {
-			t.Errorf("%s: got %+v, asked %q", tc.args, got, a.asked)
+		a.Requests = nil
+		got := runCLI(t, map[string]string{api.SocketEnv: a.Socket}, strings.Fields(tc.args)...)
+		if got.code != cli.ExitOK || got.out != tc.out || fmt.Sprint(a.Requests) != fmt.Sprint([]string{tc.asked}) {
+			t.Errorf("%s: got %+v, asked %q", tc.args, got, a.Requests)
 		}
 	}
 }
 
 func TestErrorsAreOneLineWithTheirCode(t *testing.T) {
-	a := newFakeAgent(t, nil)
+	a := clitest.NewFakeAgent(t, nil)
 	for _, tc := range []struct {
 		args string
 		code int
 		err  string
 	}{
-		{"nonsense", exitNotAsked, `unknown command "nonsense"`},
-		{"node nonsense", exitNotAsked, `unknown command "nonsense" for "clustermesh node"`},
-		{"node list extra", exitNotAsked, `unknown command "extra"`},
-		{"node list --nonsense", exitNotAsked, "unknown flag: --nonsense"},
-		{"node list -o xml", exitNotAsked, "must be table, wide, json or yaml"},
-		{"kvstore", exitNotAsked, `"data-dir"`},
-		{"service delete shop", exitNotAsked, "NAMESPACE/NAME"},
-		{"service delete", exitNotAsked, "accepts 1 arg"},
-		{"service apply", exitNotAsked, "-f FILE"},
-		{"service apply -f /does/not/exist", exitFailed, "no such file"},
-		{"node list --socket x --node east/node1", exitNotAsked, "mutually exclusive"},
-		{"node list --socket /does/not/exist", exitNotAsked, "no agent is running at /does/not/exist"},
-		{"node list --node east/node1 --dir /does/not", exitNotAsked, "no agent is running at /does/not/agent.sock"},
-		{"node list --node west/node1", exitNotAsked, `no node "west/node1"`},
-		{"service delete default/shop --socket " + a.socket, exitFailed, "there is no such thing"},
+		{"nonsense", cli.ExitUsage, `unknown command "nonsense"`},
+		{"node nonsense", cli.ExitUsage, `unknown command "nonsense" for "clustermesh node"`},
+		{"node list extra", cli.ExitUsage, `unknown command "extra"`},
+		{"node list --nonsense", cli.ExitUsage, "unknown flag: --nonsense"},
+		{"node list -o xml", cli.ExitUsage, "must be table, wide, json or yaml"},
+		{"kvstore", cli.ExitUsage, `"data-dir"`},
+		{"service delete shop", cli.ExitUsage, "NAMESPACE/NAME"},
+		{"service delete", cli.ExitUsage, "accepts 1 arg"},
+		{"service apply", cli.ExitUsage, "-f FILE"},
+		{"service apply -f /does/not/exist", cli.ExitFailed, "no such file"},
+		{"node list --socket x --node east/node1", cli.ExitUsage, "mutually exclusive"},
+		{"node list --socket /does/not/exist", cli.ExitUsage, "no agent is running at /does/not/exist"},
+		{"node list --node east/node1 --dir /does/not", cli.ExitUsage, "no agent is running at /does/not/agent.sock"},
+		{"node list --node west/node1", cli.ExitUsage, `no node "west/node1"`},
+		{"service delete default/shop --socket " + a.Socket, cli.ExitFailed, "there is no such thing"},
 	} {
-		got := cli(t, nil, strings.Fields(tc.args)...)
+		got := runCLI(t, nil, strings.Fields(tc.args)...)
 		if got.code != tc.code || got.out != "" || !strings.HasPrefix(got.err, "error: ") ||
 			strings.Count(got.err, "\n") != 1 || !strings.Contains(got.err, tc.err) {
 			t.Errorf("%s: got %+v, want code %d and %q", tc.args, got, tc.code, tc.err)
@@ -419,17 +334,17 @@ func TestErrorsAreOneLineWithTheirCode(t *testing.T) {
 }
 
 func TestInterruptedWatchIsNoFailure(t *testing.T) {
-	a := newFakeAgent(t, map[string]string{"GET /v1/nodes": "[]\n"})
+	a := clitest.NewFakeAgent(t, map[string]string{"GET /v1/nodes": "[]\n"})
 	ctx, cancel := context.WithCancel(t.Context())
 	cancel()
 	var out, errs bytes.Buffer
-	if code := run(ctx, testEnv(&out, &errs, nil), []string{"node", "list", "--watch", "--socket", a.socket}); code != exitOK || errs.String() != "" {
+	if code := run(ctx, clitest.NewEnv(&out, &errs, nil), []string{"node", "list", "--watch", "--socket", a.Socket}); code != cli.ExitOK || errs.String() != "" {
 		t.Errorf("got code %d, stderr %q", code, errs.String())
 	}
 }
 
 func TestEveryCommandHasHelpWithAnExample(t *testing.T) {
-	root, _ := newRootCommand(testEnv(io.Discard, io.Discard, nil))
+	root, _ := newRootCommand(clitest.NewEnv(io.Discard, io.Discard, nil))
 	var visit func(*cobra.Command)
 	visit = func(c *cobra.Command) {
 		if c.Hidden || c.Name() == "help" || c.Name() == "completion" {
@@ -445,23 +360,8 @@ func TestEveryCommandHasHelpWithAnExample(t *testing.T) {
 	visit(root)
 }
 
-func TestWorstStatusOfAFrontend(t *testing.T) {
-	done, failed := api.RowStatus{Kind: "done"}, api.RowStatus{Kind: "error", Error: "map full"}
-	port := lb.PortKey{Port: "80"}
-	backend := func(s api.RowStatus) api.Backend {
-		return api.Backend{Target: lb.Target{TargetKey: lb.TargetKey{Port: port}}, Status: s}
-	}
-	f := api.Frontend{Frontend: lb.Frontend{ServicePort: port}, Status: done}
-	if got := worst(f, []api.Backend{backend(done), backend(failed), backend(done)}); got != failed {
-		t.Errorf("got %+v", got)
-	}
-	if got := worst(f, nil); got != done {
-		t.Errorf("got %+v", got)
-	}
-}
-
 func TestVersionAsCommandAndAsFlag(t *testing.T) {
-	command, flag := cli(t, nil, "version"), cli(t, nil, "--version")
+	command, flag := runCLI(t, nil, "version"), runCLI(t, nil, "--version")
 	if flag != command || !strings.HasPrefix(flag.out, "clustermesh ") {
 		t.Errorf("version says %+v, and --version %+v", command, flag)
 	}
@@ -474,7 +374,7 @@ func outOfTime(t *testing.T, want string, command func(limit string) result) (go
 	t.Helper()
 	for _, limit := range []string{"300ms", "2s", "30s"} {
 		got = command(limit)
-		if got.code == exitFailed && strings.Contains(got.err, strings.ReplaceAll(want, "LIMIT", limit)) {
+		if got.code == cli.ExitFailed && strings.Contains(got.err, strings.ReplaceAll(want, "LIMIT", limit)) {
 			return got
 		}
 	}

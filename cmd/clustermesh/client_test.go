@@ -5,6 +5,8 @@ package main
 import (
 	"strings"
 	"testing"
+
+	"causeway/cmd/clustermesh/internal/cli"
 )
 
 func TestNodeCommandsSayThatTheyNeedLinux(t *testing.T) {
@@ -12,7 +14,7 @@ func TestNodeCommandsSayThatTheyNeedLinux(t *testing.T) {
 		"agent --config agent.yaml", "controller --context east --gateway", "testbed up --kubernetes", "demo",
 		"kvstore --data-dir x", "kvstore init --ca ca.crt", "prepare-node --undo",
 	} {
-		if got := cli(t, nil, strings.Fields(line)...); got.code != exitNotAsked || !strings.Contains(got.err, "needs Linux") {
+		if got := runCLI(t, nil, strings.Fields(line)...); got.code != cli.ExitUsage || !strings.Contains(got.err, "needs Linux") {
 			t.Errorf("%s: %+v", line, got)
 		}
 	}

@@ -9,12 +9,13 @@ import (
 	"strings"
 	"testing"
 
+	"causeway/cmd/clustermesh/internal/clitest"
 	"causeway/k8s/cni"
 )
 
 // TestCNIPlugin calls the program as a container runtime does: by a link of the plugin's name, and as a command.
 func TestCNIPlugin(t *testing.T) {
-	agent := newFakeAgent(t, map[string]string{"GET /v1/cni": `{"ready":false,"reason":"it is the test's"}`})
+	agent := clitest.NewFakeAgent(t, map[string]string{"GET /v1/cni": `{"ready":false,"reason":"it is the test's"}`})
 	self, err := os.Executable()
 	if err != nil {
 		t.Fatal(err)
@@ -29,7 +30,7 @@ func TestCNIPlugin(t *testing.T) {
 		}
 		c := exec.Command(program, args...)
 		c.Env = append(os.Environ(), "GORACE=atexit_sleep_ms=0", "CNI_COMMAND="+command, "CNI_PATH="+dir)
-		c.Stdin = strings.NewReader(`{"cniVersion":"1.1.0","name":"pods","type":"causeway-cni","socket":"` + agent.socket + `"}`)
+		c.Stdin = strings.NewReader(`{"cniVersion":"1.1.0","name":"pods","type":"causeway-cni","socket":"` + agent.Socket + `"}`)
 		out, err := c.CombinedOutput()
 		return string(out), err
 	}

@@ -7,11 +7,14 @@ import (
 	"strings"
 	"testing"
 	"time"
+
+	"causeway/cmd/clustermesh/internal/cli"
+	"causeway/cmd/clustermesh/internal/clitest"
 )
 
 func TestCompletionScripts(t *testing.T) {
 	for _, shell := range []string{"bash", "zsh", "fish"} {
-		if got := cli(t, nil, "completion", shell); got.code != exitOK || got.err != "" || !strings.Contains(got.out, "clustermesh") {
+		if got := runCLI(t, nil, "completion", shell); got.code != cli.ExitOK || got.err != "" || !strings.Contains(got.out, "clustermesh") {
 			t.Errorf("%s: got code %d, stderr %q", shell, got.code, got.err)
 		}
 	}
@@ -22,41 +25,41 @@ const peersSubcommands = "set-path\tChange the path to a peer without disconnect
 	"set-scope\tChange what is exported to a peer and imported from it\n"
 
 func TestCompletion(t *testing.T) {
-	a := newFakeAgent(t, map[string]string{
+	a := clitest.NewFakeAgent(t, map[string]string{
 		"GET /v1/peers":  peersAnswer,
 		"GET /v1/tokens": `[{"id":"5f0c9a17","state":"open"}]`,
 		"GET /v1/certs":  certsAnswer + "]",
 	})
-	broken := newFakeAgent(t, nil)
+	broken := clitest.NewFakeAgent(t, nil)
 	const peers = "west\tconnected\nfar\tnot connected\ngone\tleft\n:4\n"
 	for args, want := range map[string]string{
-		"peers set-path --socket " + a.socket + " ":    peers,
+		"peers set-path --socket " + a.Socket + " ":    peers,
 		"peers set-path west ":                         "auto\ndirect\npublic\ntransit\ntransit-udp\ntransit-tcp\n:4\n",
-		"disconnect --socket " + a.socket + " ":        peers,
-		"peers --socket " + a.socket + " ":             peersSubcommands + peers,
-		"troubleshoot --socket " + a.socket + " ":      peers,
-		"troubleshoot west --socket " + a.socket + " ": ":4\n",
-		"token delete --socket " + a.socket + " ":      "5f0c9a17\topen\n:4\n",
-		"certs rotate --socket " + a.socket + " a":     "authority\tvalid\nagent\tvalid\n:4\n",
+		"disconnect --socket " + a.Socket + " ":        peers,
+		"peers --socket " + a.Socket + " ":             peersSubcommands + peers,
+		"troubleshoot --socket " + a.Socket + " ":      peers,
+		"troubleshoot west --socket " + a.Socket + " ": ":4\n",
+		"token delete --socket " + a.Socket + " ":      "5f0c9a17\topen\n:4\n",
+		"certs rotate --socket " + a.Socket + " a":     "authority\tvalid\nagent\tvalid\n:4\n",
 		"peers --node ":                         "east/node1\n:4\n",
 		"peers -o ":                             "table\nwide\njson\nyaml\n:4\n",
 		"keyring list -o ":                      "table\nwide\njson\nyaml\n:4\n",
 		"connect ":                              ":4\n",
 		"peers --socket /does/not/exist ":       peersSubcommands + ":4\n",
 		"peers --node west/node1 ":              peersSubcommands + ":4\n",
-		"peers --socket " + broken.socket + " ": peersSubcommands + ":4\n",
+		"peers --socket " + broken.Socket + " ": peersSubcommands + ":4\n",
 	} {
 		words := strings.Split(args, " ")
-		got := cli(t, nil, append([]string{"__complete"}, words...)...)
+		got := runCLI(t, nil, append([]string{"__complete"}, words...)...)
 		// A busy machine may miss the time that a shell waits, and offer nothing.
 		for late := time.Now().Add(10 * time.Second); strings.TrimPrefix(got.out, peersSubcommands) == ":4\n" &&
 			got.out != want && time.Now().Before(late); {
-			got = cli(t, nil, append([]string{"__complete"}, words...)...)
+			got = runCLI(t, nil, append([]string{"__complete"}, words...)...)
 		}
-		if args == "certs rotate --socket "+a.socket+" a" {
+		if args == "certs rotate --socket "+a.Socket+" a" {
 			got.out = strings.ReplaceAll(got.out, "peer west\texpires soon\n", "") // a shell leaves out what does not begin so
 		}
-		if got.code != exitOK || got.out != want {
+		if got.code != cli.ExitOK || got.out != want {
 			t.Errorf("%q: got %+v, want %q", args, got, want)
 		}
 	}
@@ -64,12 +67,12 @@ func TestCompletion(t *testing.T) {
 
 // An agent that does not answer must not hold up the shell.
 func TestCompletionDoesNotWaitForLong(t *testing.T) {
-	socket := serveAgent(t, http.HandlerFunc(func(_ http.ResponseWriter, r *http.Request) { <-r.Context().Done() }))
+	socket := clitest.ServeAgent(t, http.HandlerFunc(func(_ http.ResponseWriter, r *http.Request) { <-r.Context().Done() }))
 	ctx, cancel := context.WithTimeout(t.Context(), 10*time.Second) // much more than it may take
 	defer cancel()
 	var out, errs bytes.Buffer
-	code := run(ctx, testEnv(&out, &errs, nil), []string{"__complete", "peers", "--socket", socket, ""})
-	if code != exitOK || out.String() != peersSubcommands+":4\n" || ctx.Err() != nil {
+	code := run(ctx, clitest.NewEnv(&out, &errs, nil), []string{"__complete", "peers", "--socket", socket, ""})
+	if code != cli.ExitOK || out.String() != peersSubcommands+":4\n" || ctx.Err() != nil {
 		t.Errorf("got code %d, %q, %v", code, out.String(), ctx.Err())
 	}
 }

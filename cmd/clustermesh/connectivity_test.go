@@ -5,6 +5,8 @@ import (
 	"path/filepath"
 	"strings"
 	"testing"
+
+	"causeway/cmd/clustermesh/internal/cli"
 )
 
 func TestConnectivityRejectsBadUsage(t *testing.T) {
@@ -26,8 +28,8 @@ func TestConnectivityRejectsBadUsage(t *testing.T) {
 		both + "--node-selector a=(":          "node selector",
 		"cleanup":                             "specify the clusters",
 	} {
-		got := cli(t, nil, append([]string{"connectivity", "--kubeconfig", kubeconfig}, strings.Fields(line)...)...)
-		if got.code != exitNotAsked || !strings.Contains(got.err, want) {
+		got := runCLI(t, nil, append([]string{"connectivity", "--kubeconfig", kubeconfig}, strings.Fields(line)...)...)
+		if got.code != cli.ExitUsage || !strings.Contains(got.err, want) {
 			t.Errorf("%s: %+v", line, got)
 		}
 	}

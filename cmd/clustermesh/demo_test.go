@@ -3,7 +3,6 @@
 package main
 
 import (
-	"bytes"
 	"context"
 	"encoding/json"
 	"io"
@@ -13,8 +12,8 @@ import (
 	"strings"
 	"syscall"
 	"testing"
-	"time"
 
+	"causeway/cmd/clustermesh/internal/cli"
 	"causeway/internal/dev/testenv"
 	"causeway/testbed"
 )
@@ -77,8 +76,8 @@ func TestDemoAfterAKilledOneIsWhole(t *testing.T) {
 		t.Fatal("the killed demo left nothing, so there is nothing to test")
 	}
 
-	got := cli(t, nil, "demo", "-o", "json", "--dir", dir, "--requests", "60", "--samples", "10")
-	if got.code != exitOK || got.err != "" || strings.Count(got.out, "\n") != 1 {
+	got := runCLI(t, nil, "demo", "-o", "json", "--dir", dir, "--requests", "60", "--samples", "10")
+	if got.code != cli.ExitOK || got.err != "" || strings.Count(got.out, "\n") != 1 {
 		t.Fatalf("got %+v", got)
 	}
 	var r testbed.DemoResult
@@ -125,29 +124,10 @@ func TestDemoStoppedLeavesNothing(t *testing.T) {
 			stop(cmd, out)
 			_, _ = io.Copy(io.Discard, out) // until the demo ends, or is closed
 			_ = cmd.Wait()
-			if code := cmd.ProcessState.ExitCode(); code != exitInterrupted {
-				t.Errorf("got exit code %d, want %d", code, exitInterrupted)
+			if code := cmd.ProcessState.ExitCode(); code != cli.ExitInterrupted {
+				t.Errorf("got exit code %d, want %d", code, cli.ExitInterrupted)
 			}
 			checkNothingLeft(t, dir)
 		})
-	}
-}
-
-func TestDemoAccount(t *testing.T) {
-	var out bytes.Buffer
-	a := &account{p: &printer{w: &out}}
-	a.step(testbed.DemoEvent{Step: "bring up"})
-	a.step(testbed.DemoEvent{Step: "bring up", Done: true, Took: 1234 * time.Millisecond, Detail: "four nodes"})
-	a.step(testbed.DemoEvent{Step: "ask", Done: true, Took: time.Second, Err: os.ErrDeadlineExceeded})
-	if want := "    1.2s  bring up\n          four nodes\n    1.0s  failed: ask\n"; out.String() != want {
-		t.Errorf("got %q, want %q", out.String(), want)
-	}
-	out.Reset()
-	a.live = true
-	a.step(testbed.DemoEvent{Step: "measure"})
-	a.step(testbed.DemoEvent{Step: "measure", Detail: "20 of 200"})
-	a.step(testbed.DemoEvent{Step: "measure", Done: true, Took: time.Second})
-	if want := "          measure …\r\x1b[K          measure … 20 of 200\r\x1b[K    1.0s  measure\n"; out.String() != want {
-		t.Errorf("got %q, want %q", out.String(), want)
 	}
 }

@@ -10,6 +10,8 @@ import (
 	"strings"
 	"testing"
 
+	"causeway/cmd/clustermesh/internal/clitest"
+
 	"github.com/spf13/cobra"
 )
 
@@ -69,7 +71,7 @@ func TestCommandsInDocsAreValid(t *testing.T) {
 			}
 		}
 	}
-	root, _ := newRootCommand(testEnv(io.Discard, io.Discard, nil))
+	root, _ := newRootCommand(clitest.NewEnv(io.Discard, io.Discard, nil))
 	eachCommand(root, func(c *cobra.Command) { texts[c.CommandPath()+" --help"] = c.Example })
 	n := 0
 	for where, text := range texts {
@@ -92,7 +94,7 @@ func TestCommandsInDocsAreValid(t *testing.T) {
 // named says what is wrong with a command that a text only names: it may lack arguments and
 // the values of flags.
 func named(args []string) error {
-	root, _ := newRootCommand(testEnv(io.Discard, io.Discard, nil))
+	root, _ := newRootCommand(clitest.NewEnv(io.Discard, io.Discard, nil))
 	if args[0] == "COMMAND" { // any of them
 		return nil
 	}
@@ -122,7 +124,7 @@ func eachCommand(c *cobra.Command, visit func(*cobra.Command)) {
 
 // accept parses a command line, as far as cobra does before the command runs.
 func accept(args []string) error {
-	root, _ := newRootCommand(testEnv(io.Discard, io.Discard, nil))
+	root, _ := newRootCommand(clitest.NewEnv(io.Discard, io.Discard, nil))
 	cmd, rest, err := root.Find(args)
 	if err != nil {
 		return err

@@ -6,8 +6,8 @@ import (
 	"strings"
 	"testing"
 
-	"causeway/agent/api"
-	"causeway/identity"
+	"causeway/cmd/clustermesh/internal/cli"
+	"causeway/cmd/clustermesh/internal/clitest"
 )
 
 const (
@@ -25,8 +25,8 @@ const encryptionAnswer = `{"mode":"all","devices":[
 "problems":["packets to west/node1 are dropped: node west/node1 has published no WireGuard key"]}`
 
 func TestEncryptionStatus(t *testing.T) {
-	a := newFakeAgent(t, map[string]string{"GET /v1/encryption": encryptionAnswer})
-	got := cli(t, nil, "encryption", "status", "--socket", a.socket)
+	a := clitest.NewFakeAgent(t, map[string]string{"GET /v1/encryption": encryptionAnswer})
+	got := runCLI(t, nil, "encryption", "status", "--socket", a.Socket)
 	want := `encryption: all
   - packets to west/node1 are dropped: node west/node1 has published no WireGuard key
   device causeway-wg0 (userspace, process 4242), port 51871/udp, tunnel address 10.1.1.2, MTU 1440
@@ -44,26 +44,26 @@ by device causeway-wg0   egress     5
 
 restored after external removal: 1 × device, 2 × route
 `
-	if got.code != exitFailed || got.err != "" || fields(got.out) != fields(want) {
+	if got.code != cli.ExitFailed || got.err != "" || clitest.CollapseSpaces(got.out) != clitest.CollapseSpaces(want) {
 		t.Errorf("got code %d, stderr %q, stdout\n%s\nwant\n%s", got.code, got.err, got.out, want)
 	}
-	if got := cli(t, nil, "encryption", "status", "-o", "json", "--socket", a.socket); !strings.Contains(got.out, `"lastHandshake": "2025-06-01T11:59:00Z"`) {
+	if got := runCLI(t, nil, "encryption", "status", "-o", "json", "--socket", a.Socket); !strings.Contains(got.out, `"lastHandshake": "2025-06-01T11:59:00Z"`) {
 		t.Errorf("-o json: %s", got.out)
 	}
 }
 
 func TestEncryptionStatusOfAChangeThatWaits(t *testing.T) {
-	a := newFakeAgent(t, map[string]string{"GET /v1/encryption": `{"mode":"all","devices":[{"slot":0,"name":"causeway-wg0","kind":"kernel","key":"` + keyA + `","made":"2025-06-01T11:00:00Z","preferred":true},
+	a := clitest.NewFakeAgent(t, map[string]string{"GET /v1/encryption": `{"mode":"all","devices":[{"slot":0,"name":"causeway-wg0","kind":"kernel","key":"` + keyA + `","made":"2025-06-01T11:00:00Z","preferred":true},
 {"slot":1,"name":"causeway-wg1","kind":"kernel","key":"` + keyB + `","made":"2025-06-01T11:59:00Z"}],"rotation":{"step":"moving","since":"2025-06-01T11:59:00Z",
 "waiting":[{"cluster":"west","node":"node2","why":"there is no session by the new key yet","since":"2025-06-01T11:59:30Z"}]},"nodes":[],"drops":[],"repairs":{},"problems":[]}`})
-	got := cli(t, nil, "encryption", "status", "--socket", a.socket)
+	got := runCLI(t, nil, "encryption", "status", "--socket", a.Socket)
 	for _, want := range []string{"1h0m old, preferred\n", "1m old, secondary\n", "key rotation in progress: moving this node's tunnels to the new key, for 1m\n",
 		"waiting for west/node2, 30s so far: there is no session by the new key yet\n"} {
 		if !strings.Contains(got.out, want) {
 			t.Errorf("%q is missing in\n%s", want, got.out)
 		}
 	}
-	if got.code != exitOK {
+	if got.code != cli.ExitOK {
 		t.Errorf("code %d", got.code)
 	}
 }
@@ -90,45 +90,38 @@ func TestEncryptionRotateWaitsUntilOnlyTheNewKeyIsLeft(t *testing.T) {
 	}
 	waits := `{"step":"moving","waiting":[{"cluster":"west","node":"node1","why":"there is no session by the new key yet"}]}`
 	ended := state("null", device(1, keyB), 1)
-	socket := serveAgent(t, &rotatingAgent{steps: []string{
+	socket := clitest.ServeAgent(t, &rotatingAgent{steps: []string{
 		state(waits, device(0, keyA)+","+device(1, keyB), 0), state("null", device(1, keyB), 0), ended,
 	}})
-	got := cli(t, nil, "encryption", "rotate", "--wait", "--socket", socket)
-	if want := "the new key is " + keyB + "\nall traffic uses the new key, and the old key was removed\n"; got.code != exitOK || got.out != want {
+	got := runCLI(t, nil, "encryption", "rotate", "--wait", "--socket", socket)
+	if want := "the new key is " + keyB + "\nall traffic uses the new key, and the old key was removed\n"; got.code != cli.ExitOK || got.out != want {
 		t.Errorf("got %+v", got)
 	}
 	for _, tc := range []struct{ state, want string }{
 		{state(waits, device(0, keyA), 0), "waiting for west/node1: there is no session by the new key yet; the rotation continues"},
 		{state("null", device(0, keyA), 0), "a different key is now in use"},
 	} {
-		socket := serveAgent(t, &rotatingAgent{steps: []string{tc.state}})
+		socket := clitest.ServeAgent(t, &rotatingAgent{steps: []string{tc.state}})
 		outOfTime(t, tc.want, func(limit string) result {
-			return cli(t, nil, "encryption", "rotate", "--wait", "--timeout", limit, "--socket", socket)
+			return runCLI(t, nil, "encryption", "rotate", "--wait", "--timeout", limit, "--socket", socket)
 		})
 	}
 }
 
 func TestEncryptionRotateIsRefusedWithTheReason(t *testing.T) {
-	socket := serveAgent(t, http.HandlerFunc(func(w http.ResponseWriter, r *http.Request) {
+	socket := clitest.ServeAgent(t, http.HandlerFunc(func(w http.ResponseWriter, r *http.Request) {
 		w.WriteHeader(http.StatusConflict)
 		fmt.Fprint(w, `{"error":"this cluster does not encrypt"}`)
 	}))
-	got := cli(t, nil, "encryption", "rotate", "--socket", socket)
-	if got.code != exitFailed || got.err != "error: this cluster does not encrypt\n" {
+	got := runCLI(t, nil, "encryption", "rotate", "--socket", socket)
+	if got.code != cli.ExitFailed || got.err != "error: this cluster does not encrypt\n" {
 		t.Errorf("got %+v", got)
 	}
 }
 
-func TestStatusSaysWhatIsEncrypted(t *testing.T) {
-	got := encryptionText(api.EncryptionSummary{Mode: identity.EncryptAll, Kind: "kernel", Nodes: map[identity.TunnelMode]int{identity.TunnelWireGuard: 3, identity.TunnelClosed: 1}})
-	if want := "encryption all with WireGuard (kernel), 3 nodes wireguard, 1 nodes closed"; got != want {
-		t.Errorf("got %q, want %q", got, want)
-	}
-}
-
 func TestMetricsArePrintedAsTheyAre(t *testing.T) {
-	a := newFakeAgent(t, map[string]string{"GET /v1/metrics": "# TYPE causeway_problems gauge\ncauseway_problems 0\n"})
-	if got := cli(t, nil, "metrics", "--socket", a.socket); got.code != exitOK || got.out != "# TYPE causeway_problems gauge\ncauseway_problems 0\n" {
+	a := clitest.NewFakeAgent(t, map[string]string{"GET /v1/metrics": "# TYPE causeway_problems gauge\ncauseway_problems 0\n"})
+	if got := runCLI(t, nil, "metrics", "--socket", a.Socket); got.code != cli.ExitOK || got.out != "# TYPE causeway_problems gauge\ncauseway_problems 0\n" {
 		t.Errorf("got %+v", got)
 	}
 }

@@ -1,16 +1,12 @@
 package main
 
 import (
-	"context"
-	"net"
 	"strings"
 	"testing"
-)
 
-// dialTo connects to a socket.
-func dialTo(socket string) func(context.Context) (net.Conn, error) {
-	return func(ctx context.Context) (net.Conn, error) { return new(net.Dialer).DialContext(ctx, "unix", socket) }
-}
+	"causeway/cmd/clustermesh/internal/cli"
+	"causeway/cmd/clustermesh/internal/clitest"
+)
 
 const (
 	flowNodes = `[{"cluster":"east","name":"node1"},{"cluster":"east","name":"node2"},{"cluster":"west","name":"node1"}]`
@@ -21,24 +17,24 @@ const (
 
 // TestFlows sums up what the nodes of a cluster have seen, and says which could not be asked.
 func TestFlows(t *testing.T) {
-	agent := newFakeAgent(t, map[string]string{"GET /v1/status": statusOK, "GET /v1/nodes": flowNodes, "GET /v1/flows": flowsOK})
-	pods := []podOf{{name: "east", socket: agent.socket}}
+	agent := clitest.NewFakeAgent(t, map[string]string{"GET /v1/status": statusOK, "GET /v1/nodes": flowNodes, "GET /v1/flows": flowsOK})
+	pods := []podOf{{name: "east", socket: agent.Socket}}
 	got := inClusters(t, pods, "flows", "--context", "east")
 	want := `FROM            TO             PORT      COUNT  LAST
 east: shop/web  west: pay/api  8080/TCP  6      1m ago
 world           west: pay/api  8080/TCP  2      30s ago
 `
-	if got != (result{exitOK, want, ""}) {
+	if got != (result{cli.ExitOK, want, ""}) {
 		t.Errorf("got %+v", got)
 	}
-	if got := inClusters(t, pods, "flows", "web", "--context", "east"); got.code != exitOK || strings.Contains(got.out, "world") || !strings.Contains(got.out, "shop/web") {
+	if got := inClusters(t, pods, "flows", "web", "--context", "east"); got.code != cli.ExitOK || strings.Contains(got.out, "world") || !strings.Contains(got.out, "shop/web") {
 		t.Errorf("by name: %+v", got)
 	}
-	if got := inClusters(t, pods, "flows", "-n", "default", "--context", "east"); got.code != exitOK || strings.Contains(got.out, "pay") {
+	if got := inClusters(t, pods, "flows", "-n", "default", "--context", "east"); got.code != cli.ExitOK || strings.Contains(got.out, "pay") {
 		t.Errorf("of a namespace: %+v", got)
 	}
-	got = cli(t, nil, "flows", "--socket", agent.socket)
-	if got.code != exitFailed || !strings.Contains(got.out, "shop/web") || !strings.Contains(got.err, "node2: unreachable from here") {
+	got = runCLI(t, nil, "flows", "--socket", agent.Socket)
+	if got.code != cli.ExitFailed || !strings.Contains(got.out, "shop/web") || !strings.Contains(got.err, "node2: unreachable from here") {
 		t.Errorf("on a machine: %+v", got)
 	}
 }

@@ -8,6 +8,7 @@ import (
 	"strings"
 	"testing"
 
+	"causeway/cmd/clustermesh/internal/cli"
 	"causeway/gateway/gatewaycheck"
 )
 
@@ -28,22 +29,22 @@ func TestGatewayCheckCommand(t *testing.T) {
 		code int
 		want []string
 	}{
-		{[]string{"-f", file("proxy-buffering: 'on'"), "--strict"}, exitOK, []string{"default/web", "works 1"}},
-		{[]string{"-f", differs, "-n", "shop"}, exitOK, []string{"shop  nginx  differs", "no replacement"}},
-		{[]string{"-f", differs, "--strict"}, exitFailed, []string{"Summary: differs 1"}},
-		{[]string{"-f", closed}, exitFailed, []string{"shop.yaml:1)\n  closed: annotation", "allowlist-source-range"}},
-		{[]string{"-f", "-"}, exitFailed, []string{"Not checked:\n  stdin: it has no Kubernetes objects"}},
-		{[]string{"-f", closed, "--context", "east"}, exitNotAsked, []string{"instead of a cluster"}},
-		{[]string{"--kubeconfig", closed + ".missing"}, exitNotAsked, []string{"or check files with -f"}},
+		{[]string{"-f", file("proxy-buffering: 'on'"), "--strict"}, cli.ExitOK, []string{"default/web", "works 1"}},
+		{[]string{"-f", differs, "-n", "shop"}, cli.ExitOK, []string{"shop  nginx  differs", "no replacement"}},
+		{[]string{"-f", differs, "--strict"}, cli.ExitFailed, []string{"Summary: differs 1"}},
+		{[]string{"-f", closed}, cli.ExitFailed, []string{"shop.yaml:1)\n  closed: annotation", "allowlist-source-range"}},
+		{[]string{"-f", "-"}, cli.ExitFailed, []string{"Not checked:\n  stdin: it has no Kubernetes objects"}},
+		{[]string{"-f", closed, "--context", "east"}, cli.ExitUsage, []string{"instead of a cluster"}},
+		{[]string{"--kubeconfig", closed + ".missing"}, cli.ExitUsage, []string{"or check files with -f"}},
 	} {
-		got := cli(t, nil, append([]string{"gateway", "check"}, tc.args...)...)
+		got := runCLI(t, nil, append([]string{"gateway", "check"}, tc.args...)...)
 		for _, want := range tc.want {
 			if got.code != tc.code || !strings.Contains(got.out+got.err, want) {
 				t.Errorf("%v: got %+v, want the code %d and %q", tc.args, got, tc.code, want)
 			}
 		}
 	}
-	got := cli(t, map[string]string{contextEnv: "east"}, "gateway", "check", "-f", closed, "-o", "json")
+	got := runCLI(t, map[string]string{cli.ContextEnv: "east"}, "gateway", "check", "-f", closed, "-o", "json")
 	var report gatewaycheck.Report
 	if err := json.Unmarshal([]byte(got.out), &report); err != nil || report.Summary[gatewaycheck.Closed] != 1 {
 		t.Errorf("got %+v and %v", got, err)

@@ -3,11 +3,14 @@ package main
 import (
 	"strings"
 	"testing"
+
+	"causeway/cmd/clustermesh/internal/cli"
+	"causeway/cmd/clustermesh/internal/clitest"
 )
 
 func TestGatewayCommands(t *testing.T) {
 	const route = `"kind":"HTTPRoute","namespace":"shop","name":"cart"`
-	a := newFakeAgent(t, map[string]string{
+	a := clitest.NewFakeAgent(t, map[string]string{
 		"GET /v1/gateways": `{"gateways":[{"kind":"Gateway","namespace":"infra","name":"web","addresses":["192.0.2.1"],
 			"listeners":[{"name":"http","protocol":"HTTP","port":80,"nodePort":30080,"routes":[{` + route + `}]}]}],"problems":[{` + route + `,"problems":["no\u001b backend"]}]}`,
 		"POST /v1/gateways/explain": `[{"gateway":{"kind":"IngressClass","name":"causeway"},"rule":{"route":{` + route + `},"name":"0","match":"path prefix /"},"why":"because",
@@ -22,18 +25,18 @@ func TestGatewayCommands(t *testing.T) {
 	}{
 		{args: "list", out: `GATEWAY ADDRESSES LISTENER PORT HOSTNAME ROUTES Gateway/infra/web 192.0.2.1 http 80:30080/HTTP - shop/cart Problems: HTTPRoute/shop/cart: no\x1b backend`},
 		{
-			args: "explain http://shop/ -X POST -H A:b", code: exitFailed, sent: `{"url":"http://shop/","method":"POST","headers":["A:b"]}`,
+			args: "explain http://shop/ -X POST -H A:b", code: cli.ExitFailed, sent: `{"url":"http://shop/","method":"POST","headers":["A:b"]}`,
 			out: "IngressClass/causeway: it fails route HTTPRoute/shop/cart rule 0: path prefix / why because backend shop/cart:http, weight 1 no endpoints",
 		},
 		{args: "apply -f - -n shop", out: "HTTPRoute/shop/cart created", err: "warning: HTTPRoute/shop/cart: no backend", sent: "?namespace=shop from stdin"},
 		{args: "delete httproute/cart", out: "HTTPRoute/shop/cart deleted", sent: "name=httproute%2Fcart"},
-		{args: "delete", code: exitNotAsked, err: "name an object or a file"},
-		{args: "explain", code: exitNotAsked, err: "give one URL"},
+		{args: "delete", code: cli.ExitUsage, err: "name an object or a file"},
+		{args: "explain", code: cli.ExitUsage, err: "give one URL"},
 	} {
-		a.asked = nil
-		got := cli(t, nil, append(strings.Fields("gateway "+tc.args), "--socket", a.socket)...)
-		if got.code != tc.code || strings.Join(strings.Fields(got.out), " ") != tc.out || !strings.Contains(got.err, tc.err) || !strings.Contains(strings.Join(a.asked, ""), tc.sent) {
-			t.Errorf("gateway %s: got %+v after %q", tc.args, got, a.asked)
+		a.Requests = nil
+		got := runCLI(t, nil, append(strings.Fields("gateway "+tc.args), "--socket", a.Socket)...)
+		if got.code != tc.code || strings.Join(strings.Fields(got.out), " ") != tc.out || !strings.Contains(got.err, tc.err) || !strings.Contains(strings.Join(a.Requests, ""), tc.sent) {
+			t.Errorf("gateway %s: got %+v after %q", tc.args, got, a.Requests)
 		}
 	}
 }

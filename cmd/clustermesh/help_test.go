@@ -7,6 +7,9 @@ import (
 	"testing"
 	"unicode/utf8"
 
+	"causeway/cmd/clustermesh/internal/cli"
+	"causeway/cmd/clustermesh/internal/clitest"
+
 	"github.com/spf13/cobra"
 )
 
@@ -14,7 +17,7 @@ func helpOutput(t *testing.T, command string) string {
 	t.Helper()
 	var out strings.Builder
 	args := append(strings.Fields(command)[1:], "--help")
-	if code := run(t.Context(), testEnv(&out, io.Discard, nil), args); code != exitOK {
+	if code := run(t.Context(), clitest.NewEnv(&out, io.Discard, nil), args); code != cli.ExitOK {
 		t.Fatalf("%s --help: exit code %d", command, code)
 	}
 	return out.String()
@@ -25,7 +28,7 @@ func helpOutput(t *testing.T, command string) string {
 func TestHelpWidthAndPlaceholders(t *testing.T) {
 	flagLine := regexp.MustCompile(`^  (?:-\w,|   ) --[\w-]+ (\S+)  `)
 	placeholder := regexp.MustCompile(`^(?:[^a-z]+|\S+\|\S+|u?int\d*s?|float|duration(?:\[=\w+\])?)$`)
-	root, _ := newRootCommand(testEnv(io.Discard, io.Discard, nil))
+	root, _ := newRootCommand(clitest.NewEnv(io.Discard, io.Discard, nil))
 	flags := 0
 	eachCommand(root, func(c *cobra.Command) {
 		for line := range strings.SplitSeq(helpOutput(t, c.CommandPath()), "\n") {

@@ -3,6 +3,9 @@ package main
 import (
 	"strings"
 	"testing"
+
+	"causeway/cmd/clustermesh/internal/cli"
+	"causeway/cmd/clustermesh/internal/clitest"
 )
 
 func TestHubCommands(t *testing.T) {
@@ -12,22 +15,22 @@ func TestHubCommands(t *testing.T) {
 		"token create --via east": `POST /v1/tokens {"ttl":900,"via":"east"}`,
 		"hub allow":               "",
 	} {
-		a := newFakeAgent(t, map[string]string{
-			"POST /v1/tokens": madeToken, "POST /v1/peers/west/relay": "{}", "POST /v1/peers/north/relay": "{}",
+		a := clitest.NewFakeAgent(t, map[string]string{
+			"POST /v1/tokens": clitest.TokenResponse, "POST /v1/peers/west/relay": "{}", "POST /v1/peers/north/relay": "{}",
 		})
-		got := cli(t, nil, append(strings.Fields(args), "--socket", a.socket)...)
-		asked := strings.Join(strings.Fields(strings.Join(a.asked, " ")), " ")
-		if asked != want || (got.code == exitOK) != (want != "") {
+		got := runCLI(t, nil, append(strings.Fields(args), "--socket", a.Socket)...)
+		asked := strings.Join(strings.Fields(strings.Join(a.Requests, " ")), " ")
+		if asked != want || (got.code == cli.ExitOK) != (want != "") {
 			t.Errorf("%s: %+v, and sent %s, want %s", args, got, asked, want)
 		}
 	}
 }
 
 func TestHubListsOnlyAllowedPeers(t *testing.T) {
-	a := newFakeAgent(t, map[string]string{"GET /v1/peers": `[{"name":"south","state":"connected"},` +
+	a := clitest.NewFakeAgent(t, map[string]string{"GET /v1/peers": `[{"name":"south","state":"connected"},` +
 		`{"name":"west","state":"connected","path":"transit","transit":{"spoke":true}},` +
 		`{"name":"north","state":"connected","path":"transit","transit":{}}]`})
-	got := cli(t, nil, "hub", "list", "--socket", a.socket)
+	got := runCLI(t, nil, "hub", "list", "--socket", a.Socket)
 	if !strings.Contains(got.out, "west") || strings.Contains(got.out, "north") || strings.Contains(got.out, "south") {
 		t.Errorf("hub list prints %+v, want only west", got)
 	}

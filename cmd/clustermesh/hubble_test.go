@@ -7,6 +7,8 @@ import (
 	"testing"
 
 	"causeway/agent/api"
+	"causeway/cmd/clustermesh/internal/cli"
+	"causeway/cmd/clustermesh/internal/clitest"
 	"causeway/flow"
 )
 
@@ -14,7 +16,7 @@ func TestHubbleFailsBeforeItServes(t *testing.T) {
 	agent := func(o flow.Observer) string {
 		mux := http.NewServeMux()
 		api.HandleObserver(mux, o)
-		return serveAgent(t, mux)
+		return clitest.ServeAgent(t, mux)
 	}
 	on, off := agent(flow.NewStore(flow.StoreConfig{Node: "east/node1"})), agent(flow.Off("east/node1"))
 	taken, err := net.Listen("tcp", "127.0.0.1:0")
@@ -26,13 +28,13 @@ func TestHubbleFailsBeforeItServes(t *testing.T) {
 		args, want string
 		code       int
 	}{
-		{"hubble --listen 192.0.2.1:4245 --socket " + on, "want a loopback IP", exitNotAsked},
-		{"hubble --context east --context west", "single --context", exitNotAsked},
-		{"hubble --listen " + taken.Addr().String() + " --socket " + on, "choose another port", exitFailed},
-		{"hubble --listen 127.0.0.1:0 --socket " + off, "flows are turned off", exitFailed},
-		{"certs issue --for etcd --socket " + on, "want xds or hubble", exitNotAsked},
+		{"hubble --listen 192.0.2.1:4245 --socket " + on, "want a loopback IP", cli.ExitUsage},
+		{"hubble --context east --context west", "single --context", cli.ExitUsage},
+		{"hubble --listen " + taken.Addr().String() + " --socket " + on, "choose another port", cli.ExitFailed},
+		{"hubble --listen 127.0.0.1:0 --socket " + off, "flows are turned off", cli.ExitFailed},
+		{"certs issue --for etcd --socket " + on, "want xds or hubble", cli.ExitUsage},
 	} {
-		if got := cli(t, nil, strings.Fields(test.args)...); got.code != test.code || !strings.Contains(got.err, test.want) || got.out != "" {
+		if got := runCLI(t, nil, strings.Fields(test.args)...); got.code != test.code || !strings.Contains(got.err, test.want) || got.out != "" {
 			t.Errorf("%s: got %+v, want exit code %d and %q", test.args, got, test.code, test.want)
 		}
 	}

@@ -9,6 +9,7 @@ import (
 	"testing"
 
 	"causeway/agent"
+	"causeway/cmd/clustermesh/internal/cli"
 	"causeway/flow"
 )
 
@@ -27,8 +28,8 @@ func TestFlowOptionsSurviveAnUpgrade(t *testing.T) {
 	}}
 	upgrade := func(flags ...string) string {
 		t.Helper()
-		got := cli(t, nil, append([]string{"upgrade", "--context=east", "--dry-run", "-o", "yaml", "--kubeconfig", kubeconfig}, flags...)...)
-		if got.code != exitOK {
+		got := runCLI(t, nil, append([]string{"upgrade", "--context=east", "--dry-run", "-o", "yaml", "--kubeconfig", kubeconfig}, flags...)...)
+		if got.code != cli.ExitOK {
 			t.Fatalf("%q: %+v", flags, got)
 		}
 		cfg := configOf(t, got.out)
@@ -52,9 +53,9 @@ func TestFlowOptionsSurviveAnUpgrade(t *testing.T) {
 // The previous release rejects unknown options and configuration fields.
 func TestFlowOptionsCanBeRemovedForARollback(t *testing.T) {
 	kubeconfig := installedCluster(t, "--flows=false", "--flow-buffer=500", "--flow-metric-series=64", "--trace-sample-rate=1")
-	got := cli(t, nil, "upgrade", "--context=east", "--dry-run", "-o", "yaml", "--kubeconfig", kubeconfig,
+	got := runCLI(t, nil, "upgrade", "--context=east", "--dry-run", "-o", "yaml", "--kubeconfig", kubeconfig,
 		"--flows", "--flow-buffer=8192", "--flow-metric-series=1024", "--trace-sample-rate=0.01")
-	if found := regexp.MustCompile(`\b(flows|tracing|traceSampleRate):.*`).FindString(got.out); got.code != exitOK || found != "" {
+	if found := regexp.MustCompile(`\b(flows|tracing|traceSampleRate):.*`).FindString(got.out); got.code != cli.ExitOK || found != "" {
 		t.Errorf("the manifest has %q: %s", found, got.err)
 	}
 }
@@ -69,8 +70,8 @@ func TestBadFlowOptionsAreRejected(t *testing.T) {
 		"--trace-sample-rate=1.5":             "0 to 1",
 		"--trace-sample-rate=NaN":             "0 to 1",
 	} {
-		got := cli(t, nil, "upgrade", "--context=east", "--dry-run", "-o", "yaml", "--kubeconfig", kubeconfig, flag)
-		if got.code == exitOK || got.out != "" || !strings.Contains(got.err, want) {
+		got := runCLI(t, nil, "upgrade", "--context=east", "--dry-run", "-o", "yaml", "--kubeconfig", kubeconfig, flag)
+		if got.code == cli.ExitOK || got.out != "" || !strings.Contains(got.err, want) {
 			t.Errorf("%s: got %+v, want an error with %q", flag, got, want)
 		}
 	}
@@ -78,9 +79,9 @@ func TestBadFlowOptionsAreRejected(t *testing.T) {
 
 func TestDashboardsAreThoseOfTheChart(t *testing.T) {
 	dir := filepath.Join(t.TempDir(), "new")
-	got := cli(t, nil, "dashboards", "--out", dir)
+	got := runCLI(t, nil, "dashboards", "--out", dir)
 	files := strings.Fields(got.out)
-	if got.code != exitOK || len(files) != 5 {
+	if got.code != cli.ExitOK || len(files) != 5 {
 		t.Fatalf("got %+v", got)
 	}
 	for _, file := range files {

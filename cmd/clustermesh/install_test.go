@@ -12,11 +12,13 @@ import (
 	"strings"
 	"testing"
 
-	"sigs.k8s.io/yaml"
-
 	"causeway/agent"
+	"causeway/cmd/clustermesh/internal/cli"
+	"causeway/cmd/clustermesh/internal/clitest"
 	"causeway/identity"
 	"causeway/k8s/install"
+
+	"sigs.k8s.io/yaml"
 )
 
 // emptyCluster is an API server that has nothing but its ranges of Services, and a kubeconfig for it with the context "east".
@@ -54,8 +56,8 @@ func clusterWith(t *testing.T, path string, object any) (kubeconfig string) {
 func TestInstallPrintsTheObjects(t *testing.T) {
 	kubeconfig := emptyCluster(t)
 	args := []string{"install", "--kubeconfig", kubeconfig, "--context", "east", "--dry-run", "-o", "yaml", "--api-server", "192.0.2.1:6443"}
-	got := cli(t, nil, append(args, "--pod-cidr", "10.1.0.0/16", "--image", "example.com/c:v1", "--etcd-members", "1")...)
-	if got.code != exitOK || got.err != "" {
+	got := runCLI(t, nil, append(args, "--pod-cidr", "10.1.0.0/16", "--image", "example.com/c:v1", "--etcd-members", "1")...)
+	if got.code != cli.ExitOK || got.err != "" {
 		t.Fatalf("got %+v", got)
 	}
 	for _, want := range []string{"kind: DaemonSet", "kind: StatefulSet", "image: example.com/c:v1", `name: "east"`, `serviceCIDRs: ["10.96.0.0/16"]`, "replicas: 1"} {
@@ -67,25 +69,11 @@ func TestInstallPrintsTheObjects(t *testing.T) {
 		t.Error("a secret is in the manifest")
 	}
 	// As it is typed first, whatever this program was built by.
-	if got := cli(t, nil, append(args, "--pod-cidr", "10.1.0.0/16")...); got.code != exitOK || !strings.Contains(got.out, "image: causeway/clustermesh:") {
+	if got := runCLI(t, nil, append(args, "--pod-cidr", "10.1.0.0/16")...); got.code != cli.ExitOK || !strings.Contains(got.out, "image: causeway/clustermesh:") {
 		t.Errorf("without an image: %+v", got)
 	}
-	if got := cli(t, nil, args...); got.code != exitFailed || !strings.Contains(got.err, "--pod-cidr") {
+	if got := runCLI(t, nil, args...); got.code != cli.ExitFailed || !strings.Contains(got.err, "--pod-cidr") {
 		t.Errorf("without pod ranges: %+v", got)
-	}
-}
-
-func TestUpgradedImage(t *testing.T) {
-	for _, tc := range []struct{ has, version, want string }{
-		{"registry.example.com:5000/causeway/clustermesh:v1.0.0", "v1.2.0", "registry.example.com:5000/causeway/clustermesh:v1.2.0"},
-		{"registry.example.com:5000/clustermesh", "v1.2.0-rc.1", "registry.example.com:5000/clustermesh:v1.2.0-rc.1"},
-		{"causeway/clustermesh:v1@sha256:0123", "v1.2.0", "causeway/clustermesh:v1.2.0"},
-		{"registry.example.com/clustermesh:mine", "dev", "registry.example.com/clustermesh:mine"},
-		{"registry.example.com/clustermesh:mine", "v0.0.0-20260102030405-0123456789ab+dirty", "registry.example.com/clustermesh:mine"},
-	} {
-		if got := upgradedImage(tc.has, tc.version); got != tc.want {
-			t.Errorf("%s by %s: %s, want %s", tc.has, tc.version, got, tc.want)
-		}
 	}
 }
 
@@ -131,8 +119,8 @@ func TestAgentsReadWhatIsChosen(t *testing.T) {
 		if strings.Contains(option, "service-cidr") {
 			args = append(args, "--pod-cidr=fd00:1::/48")
 		}
-		got := cli(t, nil, append(args, strings.Fields(option)...)...)
-		if got.code != exitOK {
+		got := runCLI(t, nil, append(args, strings.Fields(option)...)...)
+		if got.code != cli.ExitOK {
 			t.Errorf("%s: %+v", option, got)
 			continue
 		}
@@ -158,21 +146,21 @@ func TestInstallRefuses(t *testing.T) {
 		code int
 		want string
 	}{
-		{"install", exitNotAsked, "--cluster-name"},
-		{"install --context north", exitNotAsked, "north"},
-		{"install --context east --pod-cidr x", exitNotAsked, "--pod-cidr"},
-		{"install --context east", exitFailed, "--api-server"}, // the kubeconfig's is on the loopback
-		{"install --context east --cluster-id 256", exitNotAsked, "cluster-id"},
-		{"upgrade --context east", exitFailed, "not installed"},
-		{"uninstall --context east --yes", exitFailed, "not installed"},
-		{"connect --context east", exitNotAsked, "--to"},
-		{"connect --to east", exitNotAsked, "--context"},
-		{"connect --context east --to east", exitNotAsked, "itself"},
-		{"connect --context east --to north", exitNotAsked, "it has east, west"},
-		{"connect --context east --to west", exitFailed, "at west"},
-		{"connect --context east --to west - ", exitNotAsked, "cannot be combined"},
+		{"install", cli.ExitUsage, "--cluster-name"},
+		{"install --context north", cli.ExitUsage, "north"},
+		{"install --context east --pod-cidr x", cli.ExitUsage, "--pod-cidr"},
+		{"install --context east", cli.ExitFailed, "--api-server"}, // the kubeconfig's is on the loopback
+		{"install --context east --cluster-id 256", cli.ExitUsage, "cluster-id"},
+		{"upgrade --context east", cli.ExitFailed, "not installed"},
+		{"uninstall --context east --yes", cli.ExitFailed, "not installed"},
+		{"connect --context east", cli.ExitUsage, "--to"},
+		{"connect --to east", cli.ExitUsage, "--context"},
+		{"connect --context east --to east", cli.ExitUsage, "itself"},
+		{"connect --context east --to north", cli.ExitUsage, "it has east, west"},
+		{"connect --context east --to west", cli.ExitFailed, "at west"},
+		{"connect --context east --to west - ", cli.ExitUsage, "cannot be combined"},
 	} {
-		got := cli(t, nil, append(strings.Fields(tc.args), "--kubeconfig", kubeconfig)...)
+		got := runCLI(t, nil, append(strings.Fields(tc.args), "--kubeconfig", kubeconfig)...)
 		if got.code != tc.code || got.out != "" || !strings.Contains(got.err, tc.want) {
 			t.Errorf("%s: got %+v, want code %d and %q", tc.args, got, tc.code, tc.want)
 		}
@@ -181,8 +169,8 @@ func TestInstallRefuses(t *testing.T) {
 
 func TestDryRunSaysWhatWouldBecome(t *testing.T) {
 	args := "install --context east --pod-cidr 10.1.0.0/16 --api-server 192.0.2.1:6443 --check=false --dry-run --kubeconfig "
-	got := cli(t, nil, strings.Fields(args+emptyCluster(t))...)
-	if got.code != exitOK || !strings.Contains(got.out, "would create  DaemonSet causeway-system/causeway-agent\n") ||
+	got := runCLI(t, nil, strings.Fields(args+emptyCluster(t))...)
+	if got.code != cli.ExitOK || !strings.Contains(got.out, "would create  DaemonSet causeway-system/causeway-agent\n") ||
 		!strings.Contains(got.out, "would create  Secret causeway-system/causeway-authority\n") || strings.Contains(got.out, "created") {
 		t.Errorf("got %+v", got)
 	}
@@ -192,7 +180,7 @@ func TestDryRunSaysWhatWouldBecome(t *testing.T) {
 func installedCluster(t *testing.T, flags ...string) (kubeconfig string) {
 	t.Helper()
 	args := "install --context east --pod-cidr 10.1.0.0/16 --api-server 192.0.2.1:6443 --dry-run -o yaml --kubeconfig "
-	manifest := cli(t, nil, append(strings.Fields(args+emptyCluster(t)), flags...)...)
+	manifest := runCLI(t, nil, append(strings.Fields(args+emptyCluster(t)), flags...)...)
 	var kept map[string]any
 	for _, text := range strings.Split(manifest.out, "\n---\n") {
 		if strings.Contains(text, "\n  name: "+install.OptionsName+"\n") {
@@ -208,8 +196,8 @@ func installedCluster(t *testing.T, flags ...string) (kubeconfig string) {
 func TestModeStays(t *testing.T) {
 	kubeconfig := installedCluster(t)
 	for _, command := range []string{"install", "upgrade"} {
-		got := cli(t, nil, command, "--context", "east", "--mode", "chained", "--kubeconfig", kubeconfig)
-		if got.code != exitFailed || !strings.Contains(got.err, `--mode: cannot change the installed value "cni" to "chained"`) || strings.Contains(got.err, "--encryption") {
+		got := runCLI(t, nil, command, "--context", "east", "--mode", "chained", "--kubeconfig", kubeconfig)
+		if got.code != cli.ExitFailed || !strings.Contains(got.err, `--mode: cannot change the installed value "cni" to "chained"`) || strings.Contains(got.err, "--encryption") {
 			t.Errorf("%s: %+v", command, got)
 		}
 	}
@@ -219,11 +207,11 @@ func TestUninstallAsks(t *testing.T) {
 	kubeconfig := installedCluster(t)
 	for _, purge := range []string{"--purge=false", "--purge"} {
 		var out, errs bytes.Buffer
-		e := testEnv(&out, &errs, nil)
-		e.in, e.terminalIn = strings.NewReader("n\n"), true
+		e := clitest.NewEnv(&out, &errs, nil)
+		e.In, e.TerminalIn = strings.NewReader("n\n"), true
 		code := run(t.Context(), e, []string{"uninstall", purge, "--context", "east", "--kubeconfig", kubeconfig})
 		asked := errs.String()
-		if code != exitFailed || !strings.Contains(asked, "New pods will not start") || strings.Contains(asked, "will be deleted") != (purge == "--purge") {
+		if code != cli.ExitFailed || !strings.Contains(asked, "New pods will not start") || strings.Contains(asked, "will be deleted") != (purge == "--purge") {
 			t.Errorf("%s: code %d, asked %q", purge, code, asked)
 		}
 	}
@@ -235,16 +223,16 @@ func TestWhatHelmHasInstalled(t *testing.T) {
 		"metadata": map[string]any{"name": install.AgentName, "annotations": map[string]string{"meta.helm.sh/release-name": "mesh"}},
 	})
 	for _, command := range []string{"upgrade", "uninstall --yes"} {
-		got := cli(t, nil, append(strings.Fields(command), "--context", "east", "--kubeconfig", kubeconfig)...)
-		if got.code != exitFailed || !strings.Contains(got.err, "helm upgrade") || !strings.Contains(got.err, "release mesh") {
+		got := runCLI(t, nil, append(strings.Fields(command), "--context", "east", "--kubeconfig", kubeconfig)...)
+		if got.code != cli.ExitFailed || !strings.Contains(got.err, "helm upgrade") || !strings.Contains(got.err, "release mesh") {
 			t.Errorf("%s: %+v", command, got)
 		}
 	}
 }
 
 func TestCRDs(t *testing.T) {
-	got := cli(t, nil, "crds")
-	if got.code != exitOK || strings.Count(got.out, "\nkind: CustomResourceDefinition\n") != 11 || strings.Count(got.out, "\n---\n") != 10 || !strings.Contains(got.out, "name: agentqueries.causeway.io") ||
+	got := runCLI(t, nil, "crds")
+	if got.code != cli.ExitOK || strings.Count(got.out, "\nkind: CustomResourceDefinition\n") != 11 || strings.Count(got.out, "\n---\n") != 10 || !strings.Contains(got.out, "name: agentqueries.causeway.io") ||
 		!strings.Contains(got.out, "name: serviceexports.multicluster.x-k8s.io") || !strings.Contains(got.out, "name: serviceimports.multicluster.x-k8s.io") {
 		t.Errorf("got %+v", got)
 	}
@@ -253,18 +241,18 @@ func TestCRDs(t *testing.T) {
 func TestCRDsOmitsCiliumsOwn(t *testing.T) {
 	const name = "ciliumnetworkpolicies.cilium.io"
 	kubeconfig := clusterWith(t, name, map[string]any{"apiVersion": "apiextensions.k8s.io/v1", "kind": "CustomResourceDefinition", "metadata": map[string]any{"name": name}})
-	got := cli(t, nil, "crds", "--kubeconfig", kubeconfig, "--context", "east")
-	if got.code != exitOK || strings.Contains(got.out, name) || !strings.Contains(got.err, name) || !strings.Contains(got.out, "agentqueries") {
+	got := runCLI(t, nil, "crds", "--kubeconfig", kubeconfig, "--context", "east")
+	if got.code != cli.ExitOK || strings.Contains(got.out, name) || !strings.Contains(got.err, name) || !strings.Contains(got.out, "agentqueries") {
 		t.Errorf("exit code %d: %s", got.code, got.err)
 	}
 }
 
 func TestInstallSetsTheVXLANPort(t *testing.T) {
 	args := []string{"install", "--kubeconfig", emptyCluster(t), "--context", "east", "--dry-run", "-o", "yaml", "--mode", "chained", "--pod-cidr", "10.1.0.0/16", "--vxlan-port"}
-	if got := configOf(t, cli(t, nil, append(args, "4799")...).out).Node.VXLANPort; got != 4799 {
+	if got := configOf(t, runCLI(t, nil, append(args, "4799")...).out).Node.VXLANPort; got != 4799 {
 		t.Errorf("agents use port %d", got)
 	}
-	if got := cli(t, nil, append(args, "51871")...); got.code != exitFailed || !strings.Contains(got.err, "--wireguard-ports") {
+	if got := runCLI(t, nil, append(args, "51871")...); got.code != cli.ExitFailed || !strings.Contains(got.err, "--wireguard-ports") {
 		t.Errorf("WireGuard's port: %+v", got)
 	}
 }

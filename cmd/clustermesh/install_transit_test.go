@@ -9,7 +9,7 @@ func TestTransitProxyFlags(t *testing.T) {
 	kubeconfig := installedCluster(t, "--transit=nodeport", "--transit-proxy=https://proxy.test:3128",
 		"--transit-no-proxy=.corp.test,10.0.0.0/8", "--transit-proxy-secret=login", "--transit-proxy-ca-secret=ca")
 	upgrade := func(flag string) (manifest, complaint string) {
-		got := cli(t, nil, "upgrade", "--context=east", "--dry-run", "-o", "yaml", "--kubeconfig", kubeconfig, flag)
+		got := runCLI(t, nil, "upgrade", "--context=east", "--dry-run", "-o", "yaml", "--kubeconfig", kubeconfig, flag)
 		return got.out, got.err
 	}
 	// A cluster that only dials out keeps its proxy.

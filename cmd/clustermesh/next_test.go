@@ -3,6 +3,8 @@ package main
 import (
 	"strings"
 	"testing"
+
+	"causeway/cmd/clustermesh/internal/cli"
 )
 
 // TestNextNamesTheContext: what is printed can be typed as it stands.
@@ -13,7 +15,7 @@ func TestNextNamesTheContext(t *testing.T) {
 		"":                                   "--context THIS --to OTHER ",
 		"a; reboot":                          "--context THIS --to OTHER ",
 	} {
-		if got := strings.Join(nextOfInstall(context), "\n"); !strings.Contains(got, want) {
+		if got := strings.Join(cli.HintsAfterInstall(context), "\n"); !strings.Contains(got, want) {
 			t.Errorf("%q: got %s", context, got)
 		}
 	}

@@ -15,6 +15,9 @@ import (
 	"time"
 
 	"causeway/agent/api"
+	"causeway/cmd/clustermesh/internal/cli"
+	"causeway/cmd/clustermesh/internal/clitest"
+	"causeway/cmd/clustermesh/internal/render"
 	"causeway/flow"
 	"causeway/flow/flowjoin"
 	"causeway/lb"
@@ -45,8 +48,6 @@ func (m sampleMesh) Observe(ctx context.Context, q flow.Query, yield func(flow.I
 	return err
 }
 
-const hostileName = "x\x1b[2J\u202e\u009b"
-
 // observedAgent has connections from the source ports 1001 (answered), 1002
 // (denied) and 1003 (lost), and a request from 1004.
 func observedAgent(t *testing.T, others map[string]string) string {
@@ -74,20 +75,20 @@ func observedAgent(t *testing.T, others map[string]string) string {
 	add(1002, db, flow.Ingress, flow.Record{Kind: flow.KindPolicy, Verdict: flow.Dropped, Reason: "denied by policy", Policies: []flow.Policy{{Kind: "NetworkPolicy", Namespace: "data", Name: "deny"}}})
 	add(1003, cart, flow.Egress, opened)
 	add(1004, cart, flow.Egress, flow.Record{Kind: flow.KindRequest, Verdict: flow.Forwarded, Request: &flow.Request{
-		Protocol: "http/1.1", Method: "GET", Path: "/" + hostileName, Status: 503, Latency: time.Millisecond, TraceID: strings.Repeat("ab", 16),
+		Protocol: "http/1.1", Method: "GET", Path: "/" + clitest.HostileName, Status: 503, Latency: time.Millisecond, TraceID: strings.Repeat("ab", 16),
 	}})
 	mux := http.NewServeMux()
 	api.HandleObserver(mux, m)
 	for route, body := range others {
 		mux.HandleFunc(route, func(w http.ResponseWriter, _ *http.Request) { _, _ = io.WriteString(w, body) })
 	}
-	return serveAgent(t, mux)
+	return clitest.ServeAgent(t, mux)
 }
 
 func TestObserveJoinsBothEnds(t *testing.T) {
 	t.Parallel()
-	got := cli(t, nil, "observe", "--socket", observedAgent(t, nil))
-	want := result{exitOK, `Jun  1 11:59:00.000 east/web/client-0 (10.1.0.1:1001) → west/shop/cart-0 (10.2.0.1:80) TCP via shop/cart  established, east/e1 → west/w1; closed; 10 B sent, 20 B received
+	got := runCLI(t, nil, "observe", "--socket", observedAgent(t, nil))
+	want := result{cli.ExitOK, `Jun  1 11:59:00.000 east/web/client-0 (10.1.0.1:1001) → west/shop/cart-0 (10.2.0.1:80) TCP via shop/cart  established, east/e1 → west/w1; closed; 10 B sent, 20 B received
 Jun  1 11:59:02.000 east/web/client-0 (10.1.0.1:1002) → west/data/db-0 ([fd00::1]:5432) TCP via data/db  dropped at west/w1 (ingress): denied by policy NetworkPolicy data/deny
 Jun  1 11:59:04.000 east/web/client-0 (10.1.0.1:1003) → west/shop/cart-0 (10.2.0.1:80) TCP via shop/cart  sent by east/e1, never arrived at west/w1
 Jun  1 11:59:05.000 east/web/client-0 (10.1.0.1:1004) → west/shop/cart-0 (10.2.0.1:80) TCP via shop/cart  http/1.1 GET /x\x1b[2J\u202e\u009b: 503 in 1ms; trace abababababababababababababababab; forwarded at east/e1 (egress)
@@ -98,17 +99,17 @@ Jun  1 11:59:05.000 east/web/client-0 (10.1.0.1:1004) → west/shop/cart-0 (10.2
 }
 
 func TestObserveJSON(t *testing.T) {
-	got := cli(t, nil, "observe", "-o", "json", "--not", "--from-port", "1003", "--socket", observedAgent(t, nil))
+	got := runCLI(t, nil, "observe", "-o", "json", "--not", "--from-port", "1003", "--socket", observedAgent(t, nil))
 	var items []flowjoin.Item
 	for line := range strings.Lines(got.out) {
 		var item flowjoin.Item
-		if err := json.Unmarshal([]byte(line), &item); err != nil || strings.ContainsFunc(strings.TrimSpace(line), unprintable) {
+		if err := json.Unmarshal([]byte(line), &item); err != nil || strings.ContainsFunc(strings.TrimSpace(line), render.Unprintable) {
 			t.Fatalf("%q: %v", line, err)
 		}
 		items = append(items, item)
 	}
 	if len(items) != 5 || got.err != "" || items[0].Nodes[0].Node != "north/" || items[1].Lost.Count != 3 ||
-		items[3].Connection.State != flow.StateDropped || items[4].Record.Request.Path != "/"+hostileName {
+		items[3].Connection.State != flow.StateDropped || items[4].Record.Request.Path != "/"+clitest.HostileName {
 		t.Errorf("got %+v", got)
 	}
 }
@@ -130,11 +131,11 @@ func TestObserveFilters(t *testing.T) {
 		for _, arg := range strings.Fields(args) {
 			argv = append(argv, strings.ReplaceAll(arg, "_", " "))
 		}
-		got, ports := cli(t, nil, argv...), ""
+		got, ports := runCLI(t, nil, argv...), ""
 		for _, m := range port.FindAllStringSubmatch(got.out, -1) {
 			ports += m[1]
 		}
-		if got.code != exitOK || ports != want {
+		if got.code != cli.ExitOK || ports != want {
 			t.Errorf("%s: got %q, want %q: %s", args, ports, want, got.err)
 		}
 	}
@@ -149,7 +150,7 @@ func TestObserveRejectsBadFilters(t *testing.T) {
 		"--failure slow": "any, refused", "--route cart": "KIND/NAMESPACE/NAME",
 		"--last 0": "at least 1", "--not --state sent --port 1": "list the states", "--context a --context b": "single --context",
 	} {
-		if got := cli(t, nil, append([]string{"observe"}, strings.Fields(args)...)...); got.code != exitNotAsked || got.out != "" || !strings.Contains(got.err, want) {
+		if got := runCLI(t, nil, append([]string{"observe"}, strings.Fields(args)...)...); got.code != cli.ExitUsage || got.out != "" || !strings.Contains(got.err, want) {
 			t.Errorf("%s: got %+v, want an error with %q", args, got, want)
 		}
 	}
@@ -166,7 +167,7 @@ func TestObserveSaysHowFarBackRecordsReach(t *testing.T) {
 	}
 	mux := http.NewServeMux()
 	api.HandleObserver(mux, announcingStore{store})
-	socket := serveAgent(t, mux)
+	socket := clitest.ServeAgent(t, mux)
 	for args, want := range map[string]string{
 		"--all":                    "node east/e1 reach back only",
 		"--all -o json":            `{"reach":{"since":`,
@@ -174,7 +175,7 @@ func TestObserveSaysHowFarBackRecordsReach(t *testing.T) {
 		"--failure any --all":      "",
 		"--last 3":                 "",
 	} {
-		got := cli(t, nil, append([]string{"observe", "--socket", socket}, strings.Fields(args)...)...)
+		got := runCLI(t, nil, append([]string{"observe", "--socket", socket}, strings.Fields(args)...)...)
 		if all := got.out + got.err; !strings.Contains(all, want) || want == "" && got.err != "" ||
 			strings.Contains(args, "--failure") && !strings.Contains(got.out, ": 503 in") {
 			t.Errorf("%s: got %+v, want %q", args, got, want)
@@ -206,7 +207,7 @@ func TestObserveEndsCleanly(t *testing.T) {
 			interrupt()
 			return len(b), nil
 		})
-		if code := run(ctx, testEnv(out, &errs, nil), []string{"observe", "-f", "--raw", "--socket", socket}); code != exitOK || strings.Contains(errs.String(), "error") {
+		if code := run(ctx, clitest.NewEnv(out, &errs, nil), []string{"observe", "-f", "--raw", "--socket", socket}); code != cli.ExitOK || strings.Contains(errs.String(), "error") {
 			t.Errorf("closed pipe %v: exit code %d, stderr %q", closedPipe, code, &errs)
 		}
 	}
@@ -216,11 +217,11 @@ func TestObserveWithUnfitAgent(t *testing.T) {
 	off := http.NewServeMux()
 	api.HandleObserver(off, flow.Off("east/e1"))
 	for want, socket := range map[string]string{
-		"does not support flows; upgrade": newFakeAgent(t, nil).socket,
-		"flows are turned off":            serveAgent(t, off),
-		"stopped or restarted":            newFakeAgent(t, map[string]string{"POST /v1/observe": `{"nodes":[{"node":"east/e1"}]}`}).socket,
+		"does not support flows; upgrade": clitest.NewFakeAgent(t, nil).Socket,
+		"flows are turned off":            clitest.ServeAgent(t, off),
+		"stopped or restarted":            clitest.NewFakeAgent(t, map[string]string{"POST /v1/observe": `{"nodes":[{"node":"east/e1"}]}`}).Socket,
 	} {
-		if got := cli(t, nil, "observe", "--socket", socket); got.code != exitFailed || !strings.Contains(got.err, want) {
+		if got := runCLI(t, nil, "observe", "--socket", socket); got.code != cli.ExitFailed || !strings.Contains(got.err, want) {
 			t.Errorf("got %+v, want %q", got, want)
 		}
 	}
@@ -250,10 +251,10 @@ cause: west/shop/cart-0 responded to GET /x\x1b[2J\u202e\u009b with HTTP 503 [ba
   next: check the application's logs; the network delivered the requests
 west: ok, but some of the traffic with it fails
 `
-	if got := cli(t, nil, "troubleshoot", "--socket", socket); got != (result{exitOK, want, ""}) {
+	if got := runCLI(t, nil, "troubleshoot", "--socket", socket); got != (result{cli.ExitOK, want, ""}) {
 		t.Errorf("got %+v, want\n%s", got, want)
 	}
-	if got := cli(t, nil, "troubleshoot", "service/data/db", "--socket", socket); !strings.Contains(got.out, "1 of 1 failed in the last 5m\n"+denied) {
+	if got := runCLI(t, nil, "troubleshoot", "service/data/db", "--socket", socket); !strings.Contains(got.out, "1 of 1 failed in the last 5m\n"+denied) {
 		t.Errorf("got %+v", got)
 	}
 }

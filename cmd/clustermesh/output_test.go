@@ -3,6 +3,8 @@ package main
 import (
 	"testing"
 	"time"
+
+	"causeway/cmd/clustermesh/internal/render"
 )
 
 func TestDuration(t *testing.T) {
@@ -21,7 +23,7 @@ func TestDuration(t *testing.T) {
 		71*time.Hour + 59*time.Minute:        "2d",
 		-(70*time.Second + time.Millisecond): "-1m10s",
 	} {
-		if got := duration(d); got != want {
+		if got := render.Duration(d); got != want {
 			t.Errorf("%d ns: got %s, want %s", d, got, want)
 		}
 	}

@@ -7,6 +7,9 @@ import (
 	"testing"
 
 	"causeway/agent/api"
+	"causeway/cmd/clustermesh/internal/cli"
+	"causeway/cmd/clustermesh/internal/clitest"
+	"causeway/cmd/clustermesh/internal/render"
 )
 
 const peersAnswer = `[
@@ -20,8 +23,8 @@ const peersAnswer = `[
 {"name":"gone","id":4,"state":"left","why":["gone has disconnected this cluster"],"since":"2025-06-01T11:50:00Z"}]`
 
 func TestPeers(t *testing.T) {
-	a := newFakeAgent(t, map[string]string{"GET /v1/peers": peersAnswer})
-	got := cli(t, nil, "peers", "--socket", a.socket)
+	a := clitest.NewFakeAgent(t, map[string]string{"GET /v1/peers": peersAnswer})
+	got := runCLI(t, nil, "peers", "--socket", a.Socket)
 	want := `PEER  ID  STATE          CONTROL  GOSSIP  OUT           IN               MTU   SYNC LAG     SINCE
 west  2   connected      ok       ok      0.42 ms / 0%  0.50 ms / 12.5%  1450  400ms        3m ago
 far   3   not connected  broken   ok      broken        unknown          -     no data yet  1h0m ago
@@ -30,17 +33,17 @@ gone  4   left           -        -       -             -                -     -
   far: no pod can be reached\x1b[31m
   gone: gone has disconnected this cluster
 `
-	if got != (result{exitOK, want, ""}) {
+	if got != (result{cli.ExitOK, want, ""}) {
 		t.Errorf("got code %d, stderr %q, stdout\n%s\nwant\n%s", got.code, got.err, got.out, want)
 	}
-	empty := newFakeAgent(t, map[string]string{"GET /v1/peers": "[]"})
-	if got := cli(t, nil, "peers", "--socket", empty.socket); got.code != exitOK || !strings.HasPrefix(got.out, "no peers; to add one") {
+	empty := clitest.NewFakeAgent(t, map[string]string{"GET /v1/peers": "[]"})
+	if got := runCLI(t, nil, "peers", "--socket", empty.Socket); got.code != cli.ExitOK || !strings.HasPrefix(got.out, "no peers; to add one") {
 		t.Errorf("got %+v", got)
 	}
 }
 
 func TestOnePeerInDetail(t *testing.T) {
-	a := newFakeAgent(t, map[string]string{"GET /v1/peers": peersAnswer})
+	a := clitest.NewFakeAgent(t, map[string]string{"GET /v1/peers": peersAnswer})
 	for name, want := range map[string]string{
 		"west": `west (ID 2): connected, added 3m ago
   control plane    ok: etcd answers
@@ -76,70 +79,45 @@ func TestOnePeerInDetail(t *testing.T) {
 `,
 		"gone": "gone (ID 4): left 10m ago\n  - gone has disconnected this cluster\n",
 	} {
-		if got := cli(t, nil, "peers", name, "--socket", a.socket); got != (result{exitOK, want, ""}) {
+		if got := runCLI(t, nil, "peers", name, "--socket", a.Socket); got != (result{cli.ExitOK, want, ""}) {
 			t.Errorf("got code %d, stderr %q, stdout\n%s\nwant\n%s", got.code, got.err, got.out, want)
 		}
 	}
 	for _, args := range [][]string{{"peers", "north"}, {"peers", "north", "--watch"}} {
-		if got := cli(t, nil, append(args, "--socket", a.socket)...); got != (result{exitFailed, "", "error: unknown peer north: the peers are west, far, gone\n"}) {
+		if got := runCLI(t, nil, append(args, "--socket", a.Socket)...); got != (result{cli.ExitFailed, "", "error: unknown peer north: the peers are west, far, gone\n"}) {
 			t.Errorf("got %+v", got)
 		}
 	}
 }
 
 func TestPeersAsJSONAndWatched(t *testing.T) {
-	a := newFakeAgent(t, map[string]string{"GET /v1/peers": peersAnswer})
+	a := clitest.NewFakeAgent(t, map[string]string{"GET /v1/peers": peersAnswer})
 	var peers []api.Peer
-	got := cli(t, nil, "peers", "-o", "json", "--socket", a.socket)
+	got := runCLI(t, nil, "peers", "-o", "json", "--socket", a.Socket)
 	if err := json.Unmarshal([]byte(got.out), &peers); err != nil || len(peers) != 3 || peers[1].Excess != 7 {
 		t.Errorf("got %+v, %v", got, err)
 	}
 	var peer api.Peer
-	got = cli(t, nil, "peers", "west", "-o", "json", "--socket", a.socket)
+	got = runCLI(t, nil, "peers", "west", "-o", "json", "--socket", a.Socket)
 	if err := json.Unmarshal([]byte(got.out), &peer); err != nil || peer.Name != "west" || peer.Out.MTU != 1450 {
 		t.Errorf("got %+v, %v", got, err)
 	}
-	states := newFakeAgent(t, map[string]string{"GET /v1/peers": `[{"name":"west","state":"joining"}]` + "\n" + `[{"name":"west","state":"connected"}]` + "\n"})
-	got = cli(t, nil, "peers", "west", "--watch", "-o", "json", "--socket", states.socket)
-	if strings.Count(got.out, "\n") != 2 || !strings.Contains(got.out, `"joining"`) || !strings.Contains(got.out, `"connected"`) || got.code != exitFailed {
+	states := clitest.NewFakeAgent(t, map[string]string{"GET /v1/peers": `[{"name":"west","state":"joining"}]` + "\n" + `[{"name":"west","state":"connected"}]` + "\n"})
+	got = runCLI(t, nil, "peers", "west", "--watch", "-o", "json", "--socket", states.Socket)
+	if strings.Count(got.out, "\n") != 2 || !strings.Contains(got.out, `"joining"`) || !strings.Contains(got.out, `"connected"`) || got.code != cli.ExitFailed {
 		t.Errorf("got %+v", got)
 	}
 }
 
 func TestPeersThatAreNotWellStandOut(t *testing.T) {
-	a := newFakeAgent(t, map[string]string{"GET /v1/peers": peersAnswer})
+	a := clitest.NewFakeAgent(t, map[string]string{"GET /v1/peers": peersAnswer})
 	var out, errs bytes.Buffer
-	e := testEnv(&out, &errs, nil)
-	e.terminal = true
-	run(t.Context(), e, []string{"peers", "--socket", a.socket})
-	for _, want := range []string{red + "not connected" + plain + "  broken", yellow + "left         " + plain, "  connected      ok"} {
+	e := clitest.NewEnv(&out, &errs, nil)
+	e.Terminal = true
+	run(t.Context(), e, []string{"peers", "--socket", a.Socket})
+	for _, want := range []string{render.Red + "not connected" + render.Plain + "  broken", render.Yellow + "left         " + render.Plain, "  connected      ok"} {
 		if !strings.Contains(out.String(), want) {
 			t.Errorf("there is no %q in\n%s", want, out.String())
-		}
-	}
-}
-
-func TestMTUOfBothDirections(t *testing.T) {
-	for want, mtu := range map[string][2]int{"": {0, 0}, "1450": {1450, 1450}, "1400": {0, 1400}, "1390": {1390, 0}, "1450 / 1350": {1450, 1350}} {
-		if got := mtuCell(api.Peer{Out: api.Path{MTU: mtu[0]}, In: api.Path{MTU: mtu[1]}}); got != want {
-			t.Errorf("%v: got %q, want %q", mtu, got, want)
-		}
-	}
-}
-
-// TestNarrowedPathIsNoProblem: the peer is connected, and what has changed lately is said below.
-func TestNarrowedPathIsNoProblem(t *testing.T) {
-	for _, isNew := range []bool{true, false} {
-		peer := api.Peer{Name: "west", ID: 2, State: peerConnected, Out: api.Path{
-			OK: true, Known: true, MTU: 1290, Narrowed: true, Note: "path MTU: kept to 1290", NoteIsNew: isNew,
-		}, In: api.Path{OK: true, Known: true, MTU: 1390}}
-		var out strings.Builder
-		printPeers(&printer{w: &out}, []api.Peer{peer})
-		if !strings.Contains(out.String(), "1290 narrowed / 1390") || strings.Contains(out.String(), "\n  west: path MTU: kept to 1290\n") != isNew {
-			t.Errorf("new %v:\n%s", isNew, out.String())
-		}
-		if text := pathText(&printer{w: &out}, peer.Out); !strings.Contains(text, "pod MTU 1290 (narrowed), path MTU: kept to 1290") || !strings.HasPrefix(text, "ok") {
-			t.Errorf("got %q", text)
 		}
 	}
 }
@@ -151,15 +129,15 @@ func TestDisconnect(t *testing.T) {
 		`{"cluster":"west","known":true,"tookMs":20}`:                                             "disconnected from west in 0.02s; the peer was not notified and will find out on its next request\n",
 		`{"cluster":"west"}`: "west is not a peer: nothing to do\n",
 	} {
-		a := newFakeAgent(t, map[string]string{"DELETE /v1/peers/west": answer})
-		if got := cli(t, nil, "disconnect", "west", "--force", "--socket", a.socket); got != (result{exitOK, want, ""}) || a.asked[0] != "DELETE /v1/peers/west?force=true " {
-			t.Errorf("got %+v, asked %q, want %q", got, a.asked, want)
+		a := clitest.NewFakeAgent(t, map[string]string{"DELETE /v1/peers/west": answer})
+		if got := runCLI(t, nil, "disconnect", "west", "--force", "--socket", a.Socket); got != (result{cli.ExitOK, want, ""}) || a.Requests[0] != "DELETE /v1/peers/west?force=true " {
+			t.Errorf("got %+v, asked %q, want %q", got, a.Requests, want)
 		}
-		if got := cli(t, nil, "disconnect", "west", "-o", "json", "--socket", a.socket); !strings.Contains(got.out, `"cluster": "west"`) || a.asked[1] != "DELETE /v1/peers/west " {
-			t.Errorf("got %+v, asked %q", got, a.asked)
+		if got := runCLI(t, nil, "disconnect", "west", "-o", "json", "--socket", a.Socket); !strings.Contains(got.out, `"cluster": "west"`) || a.Requests[1] != "DELETE /v1/peers/west " {
+			t.Errorf("got %+v, asked %q", got, a.Requests)
 		}
 	}
-	if got := cli(t, nil, "disconnect"); got.code != exitNotAsked {
+	if got := runCLI(t, nil, "disconnect"); got.code != cli.ExitUsage {
 		t.Errorf("got %+v", got)
 	}
 }

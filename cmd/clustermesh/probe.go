@@ -2,4 +2,4 @@
 
 package main
 
-import _ "causeway/internal/kubeprobe" // handles "clustermesh probe" before main runs
+import _ "causeway/internal/kubeprobe"

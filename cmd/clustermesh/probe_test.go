@@ -16,6 +16,7 @@ import (
 	"testing"
 
 	"causeway/agent/api"
+	"causeway/cmd/clustermesh/internal/cli"
 	"causeway/k8s/install"
 )
 
@@ -101,7 +102,7 @@ func TestInstalledProbes(t *testing.T) {
 		if said, ok := runProbe(t, filepath.Join(t.TempDir(), "s"), args...); ok || said == "" {
 			t.Errorf("%q without a server: %q", args, said)
 		}
-		root, _ := newRootCommand(&env{})
+		root, _ := newRootCommand(&cli.Env{})
 		if cmd, flags, err := root.Find(args); err != nil || cmd.ParseFlags(flags) != nil {
 			t.Errorf("%q is no command", args)
 		}

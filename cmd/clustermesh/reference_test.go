@@ -8,6 +8,8 @@ import (
 	"strings"
 	"testing"
 
+	"causeway/cmd/clustermesh/internal/clitest"
+
 	"github.com/spf13/cobra"
 )
 
@@ -32,7 +34,7 @@ func TestCommandReference(t *testing.T) {
 
 // commandReference has a table of each group of commands, and then the help of each command.
 func commandReference() string {
-	root, _ := newRootCommand(testEnv(io.Discard, io.Discard, nil))
+	root, _ := newRootCommand(clitest.NewEnv(io.Discard, io.Discard, nil))
 	var tables, details strings.Builder
 	for _, group := range root.Groups() {
 		fmt.Fprintf(&tables, "\n## %s\n\n| Command | Description |\n|---|---|\n", strings.TrimSuffix(group.Title, ":"))

@@ -11,10 +11,10 @@ import (
 	"golang.org/x/sys/unix"
 )
 
-// contextOfSignals returns a context that ends when somebody wants this process to end: by a signal, by closing its
+// signalContext returns a context that ends when somebody wants this process to end: by a signal, by closing its
 // terminal, or by no longer reading its output ("demo | head"). Commands then put things back in
 // order before they return, so a second signal changes nothing.
-func contextOfSignals() context.Context {
+func signalContext() context.Context {
 	var signals []os.Signal
 	for _, s := range []os.Signal{syscall.SIGINT, syscall.SIGTERM, syscall.SIGHUP} {
 		if !signal.Ignored(s) { // as under nohup

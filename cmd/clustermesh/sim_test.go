@@ -6,24 +6,27 @@ import (
 	"encoding/json"
 	"strings"
 	"testing"
+
+	"causeway/clustermesh/gossip/sim"
+	"causeway/cmd/clustermesh/internal/cli"
 )
 
 var simArgs = []string{"sim", "gossip", "--nodes", "10", "--clusters", "1,3", "--loss", "1", "--trials", "20"}
 
 func TestSimGossip(t *testing.T) {
-	got := cli(t, nil, simArgs...)
-	if got.code != exitOK || got.err != "" || strings.Count(got.out, "\n") != 3 || !strings.Contains(got.out, "EVERYWHERE") {
+	got := runCLI(t, nil, simArgs...)
+	if got.code != cli.ExitOK || got.err != "" || strings.Count(got.out, "\n") != 3 || !strings.Contains(got.out, "EVERYWHERE") {
 		t.Errorf("got %+v", got)
 	}
-	if again := cli(t, nil, simArgs...); again != got {
+	if again := runCLI(t, nil, simArgs...); again != got {
 		t.Errorf("the second time it said\n%s\nafter\n%s", again.out, got.out)
 	}
-	var doc simResult
-	got = cli(t, nil, append(simArgs, "-o", "json")...)
+	var doc struct{ Rows []sim.Row }
+	got = runCLI(t, nil, append(simArgs, "-o", "json")...)
 	if err := json.Unmarshal([]byte(got.out), &doc); err != nil || len(doc.Rows) != 2 || doc.Rows[1].ClusterEverywhere == nil {
 		t.Errorf("%v: %+v", err, got)
 	}
-	if got := cli(t, nil, append(simArgs, "-o", "yaml")...); got.code != exitOK || !strings.HasPrefix(got.out, "rows:\n") {
+	if got := runCLI(t, nil, append(simArgs, "-o", "yaml")...); got.code != cli.ExitOK || !strings.HasPrefix(got.out, "rows:\n") {
 		t.Errorf("got %+v", got)
 	}
 }
@@ -44,8 +47,8 @@ func TestSimGossipRefuses(t *testing.T) {
 		"-o xml":                    "must be table, wide, json or yaml",
 		"extra":                     "extra",
 	} {
-		got := cli(t, nil, append([]string{"sim", "gossip"}, strings.Fields(args)...)...)
-		if got.code != exitNotAsked || got.out != "" || !strings.Contains(got.err, want) || strings.Count(got.err, "\n") != 1 {
+		got := runCLI(t, nil, append([]string{"sim", "gossip"}, strings.Fields(args)...)...)
+		if got.code != cli.ExitUsage || got.out != "" || !strings.Contains(got.err, want) || strings.Count(got.err, "\n") != 1 {
 			t.Errorf("%s: got %+v, want %q", args, got, want)
 		}
 	}

@@ -10,11 +10,14 @@ import (
 	"testing"
 
 	"causeway/agent/api"
+	"causeway/cmd/clustermesh/internal/cli"
+	"causeway/cmd/clustermesh/internal/clitest"
+	"causeway/cmd/clustermesh/internal/inspectcmd"
 )
 
 func TestStatusShowsPeers(t *testing.T) {
-	a := newFakeAgent(t, map[string]string{"GET /v1/status": strings.TrimSuffix(statusOK, "}") + `,"peers":` + peersAnswer + "}"})
-	got := cli(t, nil, "status", "--socket", a.socket)
+	a := clitest.NewFakeAgent(t, map[string]string{"GET /v1/status": strings.TrimSuffix(statusOK, "}") + `,"peers":` + peersAnswer + "}"})
+	got := runCLI(t, nil, "status", "--socket", a.Socket)
 	want := `west          https://172.29.2.2:2379  0        1         2           none       unavailable: dial tcp: refused
 
 peer west (ID 2): connected, added 3m ago
@@ -40,7 +43,7 @@ peer gone (ID 4): left 10m ago
   - gone has disconnected this cluster
 
 TABLE `
-	if got.code != exitOK || !strings.Contains(got.out, want) {
+	if got.code != cli.ExitOK || !strings.Contains(got.out, want) {
 		t.Errorf("got code %d, stdout\n%s\nwant in it\n%s", got.code, got.out, want)
 	}
 }
@@ -48,7 +51,7 @@ TABLE `
 // waitStatuses answers with one after the other, and stays at the last one.
 func waitStatuses(t *testing.T, answers ...string) (socket string) {
 	var asked atomic.Int32
-	return serveAgent(t, http.HandlerFunc(func(w http.ResponseWriter, r *http.Request) {
+	return clitest.ServeAgent(t, http.HandlerFunc(func(w http.ResponseWriter, r *http.Request) {
 		n := min(int(asked.Add(1)), len(answers)) - 1
 		io.WriteString(w, answers[n])
 	}))
@@ -63,17 +66,17 @@ const (
 func TestStatusWaitsUntilAllIsWell(t *testing.T) {
 	socket := waitStatuses(t, statusIll, statusJoining, statusWell)
 	var out, errs bytes.Buffer
-	e := testEnv(&out, &errs, nil)
-	e.terminalErr = true
+	e := clitest.NewEnv(&out, &errs, nil)
+	e.TerminalErr = true
 	code := run(t.Context(), e, []string{"status", "--wait", "30s", "--socket", socket})
-	if code != exitOK || !strings.HasPrefix(out.String(), "east/node1: ok\n") {
+	if code != cli.ExitOK || !strings.HasPrefix(out.String(), "east/node1: ok\n") {
 		t.Errorf("got code %d, stdout\n%s", code, out.String())
 	}
 	lines := strings.Split(errs.String(), "\n")
 	if len(lines) != 3 || !strings.HasSuffix(lines[0], "s  not healthy yet: store west is away") || !strings.HasSuffix(lines[1], "s  not healthy yet: peer west is joining: no echo yet") {
 		t.Errorf("got stderr\n%s", errs.String())
 	}
-	if got := cli(t, nil, "status", "--wait", "30s", "--socket", waitStatuses(t, statusJoining, statusWell)); got.code != exitOK || got.err != "" {
+	if got := runCLI(t, nil, "status", "--wait", "30s", "--socket", waitStatuses(t, statusJoining, statusWell)); got.code != cli.ExitOK || got.err != "" {
 		t.Errorf("got %+v", got)
 	}
 }
@@ -84,7 +87,7 @@ func TestStatusWaitsNoLongerThanItMay(t *testing.T) {
 		statusJoining: "error: not healthy within LIMIT: peer west is joining: no echo yet\n",
 	} {
 		got := outOfTime(t, want, func(limit string) result {
-			return cli(t, nil, "status", "--wait", limit, "--socket", waitStatuses(t, answer))
+			return runCLI(t, nil, "status", "--wait", limit, "--socket", waitStatuses(t, answer))
 		})
 		if !strings.HasPrefix(got.err, "error: not healthy") || strings.Count(got.err, "\n") != 1 || !strings.HasPrefix(got.out, "east/node1: ") {
 			t.Errorf("got %+v", got)
@@ -95,12 +98,12 @@ func TestStatusWaitsNoLongerThanItMay(t *testing.T) {
 		code int
 		err  string
 	}{
-		{"--wait 300ms --socket /does/not/exist", exitNotAsked, "no agent is running at /does/not/exist"},
-		{"--wait 30s --socket " + newFakeAgent(t, nil).socket, exitFailed, "there is no such thing"}, // at once
-		{"--wait 30s --watch --socket x", exitNotAsked, "[wait watch]"},
-		{"--wait nonsense", exitNotAsked, "invalid duration"},
+		{"--wait 300ms --socket /does/not/exist", cli.ExitUsage, "no agent is running at /does/not/exist"},
+		{"--wait 30s --socket " + clitest.NewFakeAgent(t, nil).Socket, cli.ExitFailed, "there is no such thing"}, // at once
+		{"--wait 30s --watch --socket x", cli.ExitUsage, "[wait watch]"},
+		{"--wait nonsense", cli.ExitUsage, "invalid duration"},
 	} {
-		if got := cli(t, nil, append([]string{"status"}, strings.Fields(tc.args)...)...); got.code != tc.code || got.out != "" || !strings.Contains(got.err, tc.err) {
+		if got := runCLI(t, nil, append([]string{"status"}, strings.Fields(tc.args)...)...); got.code != tc.code || got.out != "" || !strings.Contains(got.err, tc.err) {
 			t.Errorf("%s: got %+v", tc.args, got)
 		}
 	}
@@ -108,21 +111,21 @@ func TestStatusWaitsNoLongerThanItMay(t *testing.T) {
 
 func TestInterruptedWhileStatusWaits(t *testing.T) {
 	ctx, cancel := context.WithCancel(t.Context())
-	socket := serveAgent(t, http.HandlerFunc(func(w http.ResponseWriter, r *http.Request) {
+	socket := clitest.ServeAgent(t, http.HandlerFunc(func(w http.ResponseWriter, r *http.Request) {
 		cancel()
 		io.WriteString(w, statusIll)
 	}))
 	var out, errs bytes.Buffer
-	if code := run(ctx, testEnv(&out, &errs, nil), []string{"status", "--wait", "30s", "--socket", socket}); code != exitInterrupted || out.Len() > 0 || errs.String() != "error: interrupted while waiting\n" {
+	if code := run(ctx, clitest.NewEnv(&out, &errs, nil), []string{"status", "--wait", "30s", "--socket", socket}); code != cli.ExitInterrupted || out.Len() > 0 || errs.String() != "error: interrupted while waiting\n" {
 		t.Errorf("got code %d, stdout %q, stderr %q", code, out.String(), errs.String())
 	}
 }
 
 func TestStatusListsAPeersProblemOnce(t *testing.T) {
 	const problem = `"peer far is not connected: nothing answers at UDP 4789 of far/node1"`
-	a := newFakeAgent(t, map[string]string{"GET /v1/status": `{"problems":[` + problem + `],` +
+	a := clitest.NewFakeAgent(t, map[string]string{"GET /v1/status": `{"problems":[` + problem + `],` +
 		`"problemDetails":[{"id":"peer-disconnected","message":` + problem + `}],"peers":` + peersAnswer + "}"})
-	got := cli(t, nil, "status", "--socket", a.socket)
+	got := runCLI(t, nil, "status", "--socket", a.Socket)
 	if strings.Count(got.out, "nothing answers") != 1 || !strings.Contains(got.out, "far/node1 [peer-disconnected]") {
 		t.Errorf("got\n%s", got.out)
 	}
@@ -130,12 +133,12 @@ func TestStatusListsAPeersProblemOnce(t *testing.T) {
 
 // systemctl returns before the agent has created its socket.
 func TestStatusWaitsForTheAgentsSocket(t *testing.T) {
-	e := testEnv(io.Discard, io.Discard, nil)
-	status := newStatusCommand(e)
+	e := clitest.NewEnv(io.Discard, io.Discard, nil)
+	status := inspectcmd.NewStatusCommand(e)
 	if err := status.Flags().Set("wait", "1m"); err != nil {
 		t.Fatal(err)
 	}
-	if socket, err := e.socket(status); socket != api.DefaultSocket {
+	if socket, err := e.Socket(status); socket != api.DefaultSocket {
 		t.Errorf("it waits for %q, %v", socket, err)
 	}
 }

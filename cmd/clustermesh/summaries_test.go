@@ -4,26 +4,19 @@ import (
 	"bytes"
 	"strings"
 	"testing"
-	"time"
+
+	"causeway/cmd/clustermesh/internal/cli"
+	"causeway/cmd/clustermesh/internal/clitest"
 )
 
 // onTerminal runs a command whose stdout is a terminal without colors.
 func onTerminal(t *testing.T, args ...string) result {
 	t.Helper()
 	var out, errs bytes.Buffer
-	e := testEnv(&out, &errs, map[string]string{"NO_COLOR": "1"})
-	e.terminal = true
+	e := clitest.NewEnv(&out, &errs, map[string]string{"NO_COLOR": "1"})
+	e.Terminal = true
 	code := run(t.Context(), e, args)
-	return result{code, withoutProgress(out.String()), errs.String()}
-}
-
-// withoutProgress drops the progress lines that a terminal would have erased.
-func withoutProgress(out string) (shown string) {
-	for line := range strings.Lines(out) {
-		parts := strings.Split(line, "\r\x1b[K")
-		shown += parts[len(parts)-1]
-	}
-	return shown
+	return result{code, clitest.WithoutProgress(out.String()), errs.String()}
 }
 
 const connectPreflight = `{"stage":"preflight","peer":"west","check":{"name":"TCP","from":"east","to":"west","outcome":"ok"},"atMs":10}
@@ -41,36 +34,25 @@ func TestConnectPrintsOneLinePerPhase(t *testing.T) {
    0.04s  plan       10.1.0.0/16 gets an alias
    0.05s  join       exchanged certificates with west
 `
-	a := newFakeAgent(t, map[string]string{"POST /v1/connect": connectPreflight +
+	a := clitest.NewFakeAgent(t, map[string]string{"POST /v1/connect": connectPreflight +
 		`{"stage":"verify","peer":"west","check":{"name":"tunnel UDP","from":"east","to":"west","outcome":"ok"},"atMs":900}
 {"stage":"done","peer":"west","atMs":1000}`})
 	want := start + "   0.90s  verify     traffic flows to and from west (1 check passed)\nconnected with west in 1.0s\n"
-	if got := onTerminal(t, "connect", tokenSecret, "--socket", a.socket); got != (result{exitOK, want, ""}) {
+	if got := onTerminal(t, "connect", clitest.TokenSecret, "--socket", a.Socket); got != (result{cli.ExitOK, want, ""}) {
 		t.Errorf("got %+v, want\n%s", got, want)
 	}
-	if got := onTerminal(t, "connect", tokenSecret, "-v", "--socket", a.socket); !strings.Contains(got.out, "TLS") || !strings.Contains(got.out, "created a user") {
+	if got := onTerminal(t, "connect", clitest.TokenSecret, "-v", "--socket", a.Socket); !strings.Contains(got.out, "TLS") || !strings.Contains(got.out, "created a user") {
 		t.Errorf("--verbose omits events:\n%s", got.out)
 	}
 
-	a = newFakeAgent(t, map[string]string{"POST /v1/connect": connectPreflight +
+	a = clitest.NewFakeAgent(t, map[string]string{"POST /v1/connect": connectPreflight +
 		`{"stage":"verify","peer":"west","check":{"name":"tunnel UDP","from":"east","to":"west","outcome":"failed","cause":"open the port"},"atMs":900}
 {"stage":"undo","peer":"west","text":"rolling back","atMs":910}
 {"stage":"undo","error":"not connected","atMs":920}`})
-	got := onTerminal(t, "connect", tokenSecret, "--socket", a.socket)
+	got := onTerminal(t, "connect", clitest.TokenSecret, "--socket", a.Socket)
 	rest, ok := strings.CutPrefix(got.out, start+"   0.90s  FAILED ")
-	if !ok || got.code != exitFailed || !strings.HasSuffix(rest, "likely cause: open the port\n   0.91s  undo       rolling back\n") {
+	if !ok || got.code != cli.ExitFailed || !strings.HasSuffix(rest, "likely cause: open the port\n   0.91s  undo       rolling back\n") {
 		t.Errorf("a failure is shown as %+v", got)
-	}
-}
-
-func TestConnectErasesItsProgressLine(t *testing.T) {
-	var out bytes.Buffer
-	v := &phaseView{connectView: &connectView{p: &printer{w: &out}}}
-	v.waiting(time.Second)
-	v.waiting(6 * time.Second)
-	shown := withoutProgress(out.String())
-	if v.clearProgress(); !strings.HasPrefix(shown, "   6.00s  waiting") || withoutProgress(out.String()) != "" {
-		t.Errorf("got %q", out.String())
 	}
 }
 
@@ -79,7 +61,7 @@ func TestStatusSummaryAndProblemIDs(t *testing.T) {
 "encryption":{"mode":"all"},"stores":[{"cluster":"east","local":true,"connected":true,"synced":true}],"tables":{"nodes":{"rows":4}},
 "peers":[{"name":"north","state":"connected"},{"name":"west","state":"not connected"}]}`
 	const verdict = "east/node1: problems\n  - west is down [peer-disconnected]\n  - node2 is drained [node-drained]\n"
-	a := newFakeAgent(t, map[string]string{"GET /v1/status": `{"problemDetails":[{"id":"peer-disconnected","message":"west is down"},
+	a := clitest.NewFakeAgent(t, map[string]string{"GET /v1/status": `{"problemDetails":[{"id":"peer-disconnected","message":"west is down"},
 {"id":"node-drained","message":"node2 is drained","degraded":true}],` + rest})
 	want := verdict + `
   Agent       version 2, up never, cluster ID 1
@@ -91,16 +73,16 @@ func TestStatusSummaryAndProblemIDs(t *testing.T) {
 Each [ID] has a section in docs/use/troubleshooting.md.
 Add --verbose for details.
 `
-	if got := onTerminal(t, "status", "--socket", a.socket); got != (result{exitFailed, want, ""}) {
+	if got := onTerminal(t, "status", "--socket", a.Socket); got != (result{cli.ExitFailed, want, ""}) {
 		t.Errorf("got %+v, want\n%s", got, want)
 	}
-	piped := cli(t, nil, "status", "--socket", a.socket)
-	if !strings.HasPrefix(piped.out, verdict) || !strings.Contains(piped.out, "PENDING") || onTerminal(t, "status", "--verbose", "--socket", a.socket) != piped {
+	piped := runCLI(t, nil, "status", "--socket", a.Socket)
+	if !strings.HasPrefix(piped.out, verdict) || !strings.Contains(piped.out, "PENDING") || onTerminal(t, "status", "--verbose", "--socket", a.Socket) != piped {
 		t.Errorf("a pipe and --verbose must both get the details:\n%s", piped.out)
 	}
 
-	older := newFakeAgent(t, map[string]string{"GET /v1/status": "{" + rest})
-	if got := onTerminal(t, "status", "--socket", older.socket); !strings.HasPrefix(got.out, "east/node1: problems\n  - west is down\n  - node2 is drained\n") {
+	older := clitest.NewFakeAgent(t, map[string]string{"GET /v1/status": "{" + rest})
+	if got := onTerminal(t, "status", "--socket", older.Socket); !strings.HasPrefix(got.out, "east/node1: problems\n  - west is down\n  - node2 is drained\n") {
 		t.Errorf("an agent without IDs is shown as\n%s", got.out)
 	}
 }

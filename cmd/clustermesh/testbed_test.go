@@ -11,8 +11,8 @@ import (
 	"slices"
 	"strings"
 	"testing"
-	"time"
 
+	"causeway/cmd/clustermesh/internal/cli"
 	"causeway/testbed"
 	"causeway/testbed/port"
 )
@@ -24,64 +24,64 @@ func TestTestbedRefusesWithAReason(t *testing.T) {
 		code int
 		want string
 	}{
-		{"testbed nonsense", exitNotAsked, `unknown command "nonsense"`},
-		{"testbed exec east/node1", exitNotAsked, "put it after --"},
-		{"testbed exec east/node1 --", exitNotAsked, "put it after --"},
-		{"testbed exec east/node1 ls -l", exitNotAsked, "goes after --"},
-		{"testbed exec -- ls", exitNotAsked, "specify a place"},
-		{"testbed exec east -- ls", exitNotAsked, "CLUSTER/pod:NAME"},
-		{"testbed pod run east/node1 -- ls", exitNotAsked, "CLUSTER/NODE and NAME"},
-		{"testbed pod run east web -- ls", exitNotAsked, "such as east/node1"},
-		{"testbed pod run east/node1 web --labels app -- ls", exitNotAsked, "KEY=VALUE"},
-		{"testbed pod delete web", exitNotAsked, "such as east/web"},
-		{"testbed kill agent east", exitNotAsked, "such as east/node1"},
-		{"testbed kill pod east/web", exitNotAsked, "agent, kvstore, node, cluster, wireguard, proxy, transit, controller, kubelet, apiserver, controller-manager or scheduler"},
-		{"testbed kill cluster west/node1", exitNotAsked, "specify a cluster"},
-		{"testbed kill wireguard west", exitNotAsked, "such as east/node1"},
-		{"testbed kill kvstore", exitNotAsked, "specify a component and its location"},
-		{"testbed start kvstore east/node1", exitNotAsked, "specify a cluster"},
-		{"testbed partition east", exitNotAsked, "two targets"},
-		{"testbed partition east west --port 7956", exitNotAsked, "such as udp/7956"},
-		{"testbed loss", exitNotAsked, "percentage of packets"},
-		{"testbed loss some", exitNotAsked, "invalid percentage"},
-		{"testbed mtu east west", exitNotAsked, "two targets"},
-		{"testbed mtu east west small", exitNotAsked, "such as 1400"},
-		{"testbed delay east west", exitNotAsked, "and an RTT"},
-		{"testbed delay east west 80", exitNotAsked, "such as 80ms"},
-		{"testbed delay east west 80ms --loss some", exitNotAsked, "use a percentage"},
-		{"testbed delay east west 80ms --rate 10", exitNotAsked, "such as 500kbit"},
-		{"testbed delay east west 80ms --loss 2 --protocol sctp", exitNotAsked, "must be TCP or UDP"},
-		{"testbed delay east west 0 --loss 2", exitNotAsked, "an RTT above 0"},
-		{"testbed delay east west 80ms --loss 2% --protocol udp", exitFailed, "clustermesh testbed up --dir " + none},
-		{"testbed up --rtt 80ms --clusters east", exitFailed, "at least two clusters"},
-		{"testbed scenario mine.txt --loss 2", exitNotAsked, "an RTT above 0"},
-		{"testbed clock east", exitNotAsked, "a clock offset"},
-		{"testbed clock east -1h --dir x", exitNotAsked, "after any flags"},
-		{"testbed clock east later", exitNotAsked, "such as +5m or -1h"},
-		{"testbed clock east -1h", exitFailed, "clustermesh testbed up --dir " + none},
-		{"testbed flap", exitNotAsked, "specify a node"},
-		{"testbed flap east", exitNotAsked, "such as east/node1"},
-		{"testbed scenario", exitNotAsked, "specify the scenario"},
-		{"testbed scenario no-such-file", exitFailed, "no-such-file"},
-		{"testbed heal", exitNotAsked, "two targets"},
-		{"testbed serve", exitNotAsked, "--name"},
-		{"testbed serve --name x --listen nonsense", exitFailed, "listening on nonsense"},
-		{"testbed load --url 10.0.0.1", exitNotAsked, "http://"},
-		{"testbed status -o xml", exitNotAsked, "table, wide, json or yaml"},
-		{"testbed status", exitFailed, "clustermesh testbed up --dir " + none},
-		{"testbed exec east/node1 -- ls", exitFailed, "clustermesh testbed up --dir " + none},
-		{"testbed up --clusters East", exitFailed, "lower case"},
-		{"testbed up --nodes 201", exitFailed, "1 to 200"},
-		{"testbed up --underlay ipx", exitFailed, "must be ipv4 or ipv6"},
-		{"testbed up --encryption some", exitNotAsked, "is not one of"},
-		{"testbed up --encryption west=some", exitNotAsked, "is not one of"},
-		{"testbed up --encryption north=off", exitFailed, "the clusters are east, west"},
+		{"testbed nonsense", cli.ExitUsage, `unknown command "nonsense"`},
+		{"testbed exec east/node1", cli.ExitUsage, "put it after --"},
+		{"testbed exec east/node1 --", cli.ExitUsage, "put it after --"},
+		{"testbed exec east/node1 ls -l", cli.ExitUsage, "goes after --"},
+		{"testbed exec -- ls", cli.ExitUsage, "specify a place"},
+		{"testbed exec east -- ls", cli.ExitUsage, "CLUSTER/pod:NAME"},
+		{"testbed pod run east/node1 -- ls", cli.ExitUsage, "CLUSTER/NODE and NAME"},
+		{"testbed pod run east web -- ls", cli.ExitUsage, "such as east/node1"},
+		{"testbed pod run east/node1 web --labels app -- ls", cli.ExitUsage, "KEY=VALUE"},
+		{"testbed pod delete web", cli.ExitUsage, "such as east/web"},
+		{"testbed kill agent east", cli.ExitUsage, "such as east/node1"},
+		{"testbed kill pod east/web", cli.ExitUsage, "agent, kvstore, node, cluster, wireguard, proxy, transit, controller, kubelet, apiserver, controller-manager or scheduler"},
+		{"testbed kill cluster west/node1", cli.ExitUsage, "specify a cluster"},
+		{"testbed kill wireguard west", cli.ExitUsage, "such as east/node1"},
+		{"testbed kill kvstore", cli.ExitUsage, "specify a component and its location"},
+		{"testbed start kvstore east/node1", cli.ExitUsage, "specify a cluster"},
+		{"testbed partition east", cli.ExitUsage, "two targets"},
+		{"testbed partition east west --port 7956", cli.ExitUsage, "such as udp/7956"},
+		{"testbed loss", cli.ExitUsage, "percentage of packets"},
+		{"testbed loss some", cli.ExitUsage, "invalid percentage"},
+		{"testbed mtu east west", cli.ExitUsage, "two targets"},
+		{"testbed mtu east west small", cli.ExitUsage, "such as 1400"},
+		{"testbed delay east west", cli.ExitUsage, "and an RTT"},
+		{"testbed delay east west 80", cli.ExitUsage, "such as 80ms"},
+		{"testbed delay east west 80ms --loss some", cli.ExitUsage, "use a percentage"},
+		{"testbed delay east west 80ms --rate 10", cli.ExitUsage, "such as 500kbit"},
+		{"testbed delay east west 80ms --loss 2 --protocol sctp", cli.ExitUsage, "must be TCP or UDP"},
+		{"testbed delay east west 0 --loss 2", cli.ExitUsage, "an RTT above 0"},
+		{"testbed delay east west 80ms --loss 2% --protocol udp", cli.ExitFailed, "clustermesh testbed up --dir " + none},
+		{"testbed up --rtt 80ms --clusters east", cli.ExitFailed, "at least two clusters"},
+		{"testbed scenario mine.txt --loss 2", cli.ExitUsage, "an RTT above 0"},
+		{"testbed clock east", cli.ExitUsage, "a clock offset"},
+		{"testbed clock east -1h --dir x", cli.ExitUsage, "after any flags"},
+		{"testbed clock east later", cli.ExitUsage, "such as +5m or -1h"},
+		{"testbed clock east -1h", cli.ExitFailed, "clustermesh testbed up --dir " + none},
+		{"testbed flap", cli.ExitUsage, "specify a node"},
+		{"testbed flap east", cli.ExitUsage, "such as east/node1"},
+		{"testbed scenario", cli.ExitUsage, "specify the scenario"},
+		{"testbed scenario no-such-file", cli.ExitFailed, "no-such-file"},
+		{"testbed heal", cli.ExitUsage, "two targets"},
+		{"testbed serve", cli.ExitUsage, "--name"},
+		{"testbed serve --name x --listen nonsense", cli.ExitFailed, "listening on nonsense"},
+		{"testbed load --url 10.0.0.1", cli.ExitUsage, "http://"},
+		{"testbed status -o xml", cli.ExitUsage, "table, wide, json or yaml"},
+		{"testbed status", cli.ExitFailed, "clustermesh testbed up --dir " + none},
+		{"testbed exec east/node1 -- ls", cli.ExitFailed, "clustermesh testbed up --dir " + none},
+		{"testbed up --clusters East", cli.ExitFailed, "lower case"},
+		{"testbed up --nodes 201", cli.ExitFailed, "1 to 200"},
+		{"testbed up --underlay ipx", cli.ExitFailed, "must be ipv4 or ipv6"},
+		{"testbed up --encryption some", cli.ExitUsage, "is not one of"},
+		{"testbed up --encryption west=some", cli.ExitUsage, "is not one of"},
+		{"testbed up --encryption north=off", cli.ExitFailed, "the clusters are east, west"},
 	} {
 		args := strings.Fields(c.args)
 		if len(args) > 2 || args[1] == "status" {
 			args = append([]string{"testbed", "--dir", none}, args[1:]...)
 		}
-		got := cli(t, nil, args...)
+		got := runCLI(t, nil, args...)
 		if got.code != c.code || !strings.Contains(got.err, c.want) || strings.Count(got.err, "\n") != 1 || got.out != "" {
 			t.Errorf("%s: code %d, stdout %q, stderr %q; want %d and %q", c.args, got.code, got.out, got.err, c.code, c.want)
 		}
@@ -90,7 +90,7 @@ func TestTestbedRefusesWithAReason(t *testing.T) {
 
 func TestTestbedDownWithoutOne(t *testing.T) {
 	dir := filepath.Join(t.TempDir(), "none")
-	if got := cli(t, nil, "testbed", "down", "--dir", dir); got.code != exitOK || !strings.Contains(got.out, "no test-bed in "+dir) {
+	if got := runCLI(t, nil, "testbed", "down", "--dir", dir); got.code != cli.ExitOK || !strings.Contains(got.out, "no test-bed in "+dir) {
 		t.Errorf("got %+v", got)
 	}
 	if _, err := os.Stat(dir); err == nil {
@@ -104,39 +104,17 @@ func TestTestbedLoadCountsWhoAnswered(t *testing.T) {
 	}))
 	defer server.Close()
 	args := []string{"testbed", "load", "--url", server.URL, "--rate", "1000", "--requests", "20"}
-	got := cli(t, nil, append(args, "-o", "json")...)
+	got := runCLI(t, nil, append(args, "-o", "json")...)
 	var r testbed.LoadResult
-	if err := json.Unmarshal([]byte(got.out), &r); err != nil || got.code != exitOK || r.Requests != 20 || r.By["east"] != 20 {
+	if err := json.Unmarshal([]byte(got.out), &r); err != nil || got.code != cli.ExitOK || r.Requests != 20 || r.By["east"] != 20 {
 		t.Errorf("%v in %+v", err, got)
 	}
-	if got := cli(t, nil, args...); !strings.Contains(got.out, "20 requests in") || !strings.Contains(got.out, "east         20") {
+	if got := runCLI(t, nil, args...); !strings.Contains(got.out, "20 requests in") || !strings.Contains(got.out, "east         20") {
 		t.Errorf("as a table:\n%s", got.out)
 	}
 	args[slices.Index(args, server.URL)] = "http://" + port.Reserve(t)
-	if got := cli(t, nil, args...); got.code != exitFailed || !strings.Contains(got.out, "error: connection refused  20") || got.err != "" {
+	if got := runCLI(t, nil, args...); got.code != cli.ExitFailed || !strings.Contains(got.out, "error: connection refused  20") || got.err != "" {
 		t.Errorf("without a server: %+v", got)
-	}
-}
-
-func TestPodBeingMadeHasNoAddress(t *testing.T) {
-	var out strings.Builder
-	printPods(&printer{w: &out}, []testbed.PodStatus{{Cluster: "east", Node: "node1", Name: "web", State: "creating"}})
-	if got := strings.Fields(out.String()); len(got) < 9 || got[8] != "-" {
-		t.Errorf("printed %q, want - for the address", out.String())
-	}
-}
-
-func TestStatusShowsFaults(t *testing.T) {
-	var out strings.Builder
-	printFaults(&printer{w: &out}, &testbed.Status{
-		Partitions: []testbed.Partition{{A: "east", B: "west", OneWay: true, Loss: 100, Port: testbed.Port{Protocol: "UDP", Number: 7956}, Lost: 3}},
-		PathMTUs:   []testbed.PathMTU{{A: "east", B: "west", Size: 1400, Lost: 4}},
-		Loss:       testbed.Loss{Percent: 5, Lost: 7},
-		Clusters:   []testbed.ClusterStatus{{Name: "east", Nodes: []testbed.NodeStatus{{Name: "node1", ClockOffset: -time.Hour}, {Name: "node2"}}}},
-	})
-	if want := "\npartition: east -> west loses 100 % of udp/7956 (3 so far)\nMTU: east <-> west loses packets over 1400 bytes (4 so far)\n" +
-		"every link loses 5 % (7 so far)\nclock of agent east/node1: offset by -1h0m0s\n"; out.String() != want {
-		t.Errorf("got %q", out.String())
 	}
 }
 
@@ -149,31 +127,8 @@ func TestScenarioCheck(t *testing.T) {
 		if err := os.WriteFile(file, []byte(text), 0o600); err != nil {
 			t.Fatal(err)
 		}
-		if got := cli(t, nil, "testbed", "scenario", "--check", file); got.out+got.err != want {
+		if got := runCLI(t, nil, "testbed", "scenario", "--check", file); got.out+got.err != want {
 			t.Errorf("got %+v, want %q", got, want)
-		}
-	}
-}
-
-func TestScenarioEventsAsLines(t *testing.T) {
-	var out strings.Builder
-	p := &printer{w: &out}
-	printScenarioEvent(p, testbed.ScenarioEvent{Line: 7, Step: "kill node west/node2"})
-	printScenarioEvent(p, testbed.ScenarioEvent{Line: 7, Step: "within 2s: all is well", Done: true, Took: 1234 * time.Millisecond, Detail: "after 1.23 s"})
-	printScenarioEvent(p, testbed.ScenarioEvent{Step: "take everything down", Done: true, Err: os.ErrClosed})
-	want := "ok       1.23s     7  within 2s: all is well  after 1.23 s\nFAILED      0s        take everything down\n"
-	if out.String() != want {
-		t.Errorf("got\n%swant\n%s", out.String(), want)
-	}
-}
-
-func TestUnconnectedTestbedTellsHowToJoinItsClusters(t *testing.T) {
-	const join = "clustermesh token create --dir --node east/node1 | clustermesh connect --dir --node west/node1\n"
-	for _, unconnected := range []bool{true, false} {
-		var out strings.Builder
-		printUp(&printer{w: &out}, &testbed.Bed{}, testbed.Options{Clusters: []string{"east", "west"}, Unconnected: unconnected})
-		if strings.Contains(fields(out.String()), join) != unconnected {
-			t.Errorf("unconnected %v: got\n%s", unconnected, out.String())
 		}
 	}
 }

@@ -9,12 +9,12 @@ import (
 	"testing"
 
 	"causeway/agent/api"
-
-	"github.com/spf13/cobra"
+	"causeway/cmd/clustermesh/internal/cli"
+	"causeway/cmd/clustermesh/internal/clitest"
 )
 
 func TestUIServesUntilInterrupted(t *testing.T) {
-	socket := serveAgent(t, http.HandlerFunc(func(w http.ResponseWriter, r *http.Request) {
+	socket := clitest.ServeAgent(t, http.HandlerFunc(func(w http.ResponseWriter, r *http.Request) {
 		if r.URL.Path != api.PathStatus {
 			http.NotFound(w, r)
 			return
@@ -27,7 +27,7 @@ func TestUIServesUntilInterrupted(t *testing.T) {
 	code := make(chan int, 1)
 	go func() {
 		defer stdout.Close()
-		code <- run(ctx, testEnv(stdout, stdout, nil), []string{"ui", "--socket", socket, "--listen", "127.0.0.1:0"})
+		code <- run(ctx, clitest.NewEnv(stdout, stdout, nil), []string{"ui", "--socket", socket, "--listen", "127.0.0.1:0"})
 	}()
 	line, _ := bufio.NewReader(out).ReadString('\n')
 	resp, err := http.Get(strings.TrimSpace(strings.TrimPrefix(line, "The UI is at ")))
@@ -42,7 +42,7 @@ func TestUIServesUntilInterrupted(t *testing.T) {
 		}
 	}
 	interrupt()
-	if got := <-code; got != exitOK {
+	if got := <-code; got != cli.ExitOK {
 		t.Errorf("exit code %d after Ctrl-C, want 0", got)
 	}
 }
@@ -55,17 +55,8 @@ func TestUIRejectsBadFlags(t *testing.T) {
 		"demo --listen 127.0.0.1:0":    "needs --ui",
 	} {
 		var errs strings.Builder
-		if code := run(t.Context(), testEnv(io.Discard, &errs, nil), strings.Fields(command)); code != exitNotAsked || !strings.Contains(errs.String(), want) {
+		if code := run(t.Context(), clitest.NewEnv(io.Discard, &errs, nil), strings.Fields(command)); code != cli.ExitUsage || !strings.Contains(errs.String(), want) {
 			t.Errorf("%s: got exit code %d and %q, want 2 and %q", command, code, errs.String(), want)
 		}
-	}
-}
-
-func TestUISuggestsCommandsForTheSameAgent(t *testing.T) {
-	cmd := &cobra.Command{}
-	cmd.Flags().String("kubeconfig", "prod.yaml", "")
-	cmd.Flags().String("node", "node2", "")
-	if got, want := strings.Join(contextFlags(cmd, "east"), " "), "--context east --kubeconfig prod.yaml --node node2"; got != want {
-		t.Errorf("got %q, want %q", got, want)
 	}
 }

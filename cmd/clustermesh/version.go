@@ -4,22 +4,21 @@ import (
 	"fmt"
 	"runtime"
 	"runtime/debug"
-	"strings"
+
+	"causeway/cmd/clustermesh/internal/cli"
+	"causeway/internal/version"
 
 	"github.com/spf13/cobra"
-
-	"causeway/agent/api"
-	"causeway/internal/version"
 )
 
-func newVersionCommand(e *env) *cobra.Command {
+func newVersionCommand(e *cli.Env) *cobra.Command {
 	return &cobra.Command{
 		Use:     "version",
 		Short:   "Print version and build information",
 		Example: "  clustermesh version",
 		Args:    cobra.NoArgs,
 		RunE: func(*cobra.Command, []string) error {
-			_, err := fmt.Fprintln(e.out, versionLine())
+			_, err := fmt.Fprintln(e.Out, versionLine())
 			return err
 		},
 	}
@@ -49,14 +48,4 @@ func commitSuffix() string {
 		}
 	}
 	return commit + dirty
-}
-
-// behindText describes nodes that run an outdated version.
-func behindText(b api.Behind) string {
-	names := strings.Join(b.Nodes, ", ")
-	if more := b.Count - len(b.Nodes); more > 0 {
-		names += fmt.Sprintf(" and %d more", more)
-	}
-	return printable(fmt.Sprintf("behind %s: %s of %s on %s (%s)",
-		b.Newest, counted(b.Count, "node"), b.Cluster, b.Version, names))
 }

@@ -1,0 +1,46 @@
+package cli
+
+import (
+	"causeway/agent/api"
+
+	"github.com/spf13/cobra"
+)
+
+// family returns a command that only holds others, and refuses a name that it doesn't hold.
+func ParentCommand(use, short, example string, commands ...*cobra.Command) *cobra.Command {
+	c := &cobra.Command{
+		Use:     use,
+		Short:   short,
+		Example: example,
+		Args: func(c *cobra.Command, args []string) error {
+			if len(args) > 0 {
+				return UsageError("unknown command %q for %q: see %s --help", args[0], c.CommandPath(), c.CommandPath())
+			}
+			return nil
+		},
+		RunE: func(c *cobra.Command, _ []string) error { return c.Help() },
+	}
+	c.AddCommand(commands...)
+	return c
+}
+
+// require marks flags that must be given.
+func RequireFlags(cmd *cobra.Command, names ...string) {
+	for _, name := range names {
+		if err := cmd.MarkFlagRequired(name); err != nil {
+			panic(err) // a name that isn't among the flags
+		}
+	}
+}
+
+// asking returns a command's RunE that has a client.
+func (e *Env) WithClient(run func(cmd *cobra.Command, c *api.Client, args []string) error) func(*cobra.Command, []string) error {
+	return func(cmd *cobra.Command, args []string) error {
+		c, err := e.Client(cmd)
+		if err != nil {
+			return err
+		}
+		defer c.Close()
+		return run(cmd, c, args)
+	}
+}

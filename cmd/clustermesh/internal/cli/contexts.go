@@ -1,0 +1,189 @@
+package cli
+
+import (
+	"bytes"
+	"cmp"
+	"context"
+	"encoding/json"
+	"errors"
+	"fmt"
+	"net"
+	"strings"
+
+	"causeway/agent/api"
+	"causeway/cmd/clustermesh/internal/render"
+	"causeway/k8s"
+	"causeway/k8s/remote"
+
+	"github.com/spf13/cobra"
+	"sigs.k8s.io/yaml"
+)
+
+// ContextEnv names the context that is asked without --context.
+const ContextEnv = "CAUSEWAY_CONTEXT"
+
+// contextsType tells the flag below from that of commands which take one context
+// for themselves, as install does.
+const contextsType = "stringArray"
+
+func AddContextFlags(root *cobra.Command, e *Env) {
+	flags := root.PersistentFlags()
+	flags.StringArray("context", nil, "kubeconfig context `NAME` of the cluster (repeatable; default $"+ContextEnv+")")
+	flags.Bool("all-contexts", false, "use every kubeconfig context that has Causeway installed")
+	flags.String("kubeconfig", "", "kubeconfig `FILE` (default: $KUBECONFIG or ~/.kube/config)")
+	_ = root.RegisterFlagCompletionFunc("context", func(cmd *cobra.Command, _ []string, _ string) ([]cobra.Completion, cobra.ShellCompDirective) {
+		kubeconfig, _ := cmd.Flags().GetString("kubeconfig")
+		names, _ := k8s.Contexts(kubeconfig)
+		return names, cobra.ShellCompDirectiveNoFileComp
+	})
+}
+
+// contexts are those that a command line names; none: an agent is asked by its socket.
+func (e *Env) Contexts(cmd *cobra.Command) ([]string, error) {
+	flag := cmd.Flags().Lookup("context")
+	if flag == nil || flag.Value.Type() != contextsType {
+		return nil, nil
+	}
+	names, _ := cmd.Flags().GetStringArray("context")
+	all, _ := cmd.Flags().GetBool("all-contexts")
+	socket, _ := cmd.Flags().GetString("socket")
+	node, _ := cmd.Flags().GetString("node")
+	switch {
+	case all && len(names) > 0:
+		return nil, UsageError("--context and --all-contexts are mutually exclusive")
+	case socket != "" && (all || len(names) > 0):
+		return nil, UsageError("--socket selects a local agent and cannot be combined with a context")
+	case all:
+		e.AllContexts = true
+		kubeconfig, _ := cmd.Flags().GetString("kubeconfig")
+		names, err := k8s.Clusters(kubeconfig)
+		if err == nil && len(names) == 0 {
+			err = errors.New("the kubeconfig has no contexts: specify another file with --kubeconfig")
+		}
+		if err != nil {
+			return nil, UsageError("%v", err)
+		}
+		return names, nil
+	}
+	if len(names) > 0 || socket != "" || e.Getenv(api.SocketEnv) != "" || strings.Contains(node, "/") {
+		return names, nil
+	}
+	if named := e.Getenv(ContextEnv); named != "" {
+		return []string{named}, nil
+	}
+	return nil, nil
+}
+
+// ClusterClient returns a client for an agent of a context's cluster: of that node, or of the one that --node names, or any.
+func ClusterClient(cmd *cobra.Command, name, node string) (*api.Client, error) {
+	kubeconfig, _ := cmd.Flags().GetString("kubeconfig")
+	return RemoteClient(kubeconfig, name, placeOf(cmd, name, node))
+}
+
+// placeOf selects a node's agent, or else the one that --node names, or any.
+func placeOf(cmd *cobra.Command, name, node string) remote.Place {
+	if node == "" {
+		node, _ = cmd.Flags().GetString("node")
+	}
+	return remote.Place{Cluster: name, Node: node[strings.LastIndexByte(node, '/')+1:]}
+}
+
+// reach returns a client for an agent of a cluster that a kubeconfig names.
+func RemoteClient(kubeconfig, name string, at remote.Place) (*api.Client, error) {
+	rest, err := k8s.RESTConfig(kubeconfig, name, false)
+	if err != nil {
+		return nil, UsageError("%v", err)
+	}
+	return api.NewDialingClient(at.Cluster, func(ctx context.Context) (net.Conn, error) { return remote.Reach(ctx, rest, at) }), nil
+}
+
+// EachContext runs a command once for each cluster that it is to ask.
+func (e *Env) EachContext(inner func(*cobra.Command, []string) error) func(*cobra.Command, []string) error {
+	return func(cmd *cobra.Command, args []string) error {
+		names, err := e.Contexts(cmd)
+		if err != nil {
+			return err
+		}
+		if len(names) == 1 {
+			e.Context = names[0]
+		}
+		if len(names) < 2 {
+			return inner(cmd, args)
+		}
+		if watching, _ := cmd.Flags().GetBool("watch"); watching {
+			return UsageError("--watch supports only one cluster: specify a single --context")
+		}
+		if flag := cmd.Flags().Lookup("output"); flag != nil {
+			if w, ok := flag.Value.(outputValue); ok && *w.Format != render.FormatTable {
+				return e.collect(names, *w.Format, func() error { return inner(cmd, args) })
+			}
+		}
+		return e.runWithHeadings(names, func() error { return inner(cmd, args) })
+	}
+}
+
+// NoContext refuses contexts for a command that asks no cluster. Those that have a
+// --context of their own are none.
+func NoContext(inner func(*cobra.Command, []string) error) func(*cobra.Command, []string) error {
+	return func(cmd *cobra.Command, args []string) error {
+		for _, name := range []string{"context", "all-contexts"} {
+			if flag := cmd.Flags().Lookup(name); flag != nil && flag.Changed && (name != "context" || flag.Value.Type() == contextsType) {
+				return UsageError("%s does not query a cluster: remove --%s", cmd.CommandPath(), name)
+			}
+		}
+		return inner(cmd, args)
+	}
+}
+
+// runWithHeadings has a command say what it does under the name of each context.
+func (e *Env) runWithHeadings(names []string, run func() error) (worst error) {
+	for i, name := range names {
+		if i > 0 {
+			fmt.Fprintln(e.Out)
+		}
+		fmt.Fprintln(e.Out, e.Printer().Paint(render.Bold, render.Printable(name)+":"))
+		if err := e.inContext(name, run); errors.Is(err, context.Canceled) {
+			return err
+		} else if err != nil {
+			worst = err
+		}
+	}
+	return worst
+}
+
+// collect makes one object of what a command says in all contexts, by their names.
+func (e *Env) collect(names []string, f render.Format, run func() error) (worst error) {
+	said := map[string]json.RawMessage{}
+	for _, name := range names {
+		all, one := e.Out, new(bytes.Buffer)
+		e.Out = one
+		err := e.inContext(name, run)
+		e.Out = all
+		if errors.Is(err, context.Canceled) {
+			return err
+		} else if err != nil {
+			worst = err
+		}
+		if doc, err := yaml.YAMLToJSON(one.Bytes()); err == nil && one.Len() > 0 {
+			said[name] = doc
+		}
+	}
+	return cmp.Or(render.Encode(e.Out, f, said, false), worst)
+}
+
+// inContext runs a command in one of several contexts. What is wrong with one is said
+// at once, and keeps no other from being asked.
+func (e *Env) inContext(name string, run func() error) error {
+	e.Context = name
+	err := run()
+	var exit *ExitError
+	switch {
+	case err == nil, errors.Is(err, context.Canceled), errors.As(err, &exit) && exit.Err == nil:
+		return err
+	case e.AllContexts && errors.Is(err, remote.ErrNotInstalled):
+		fmt.Fprintf(e.Err, "skipping %s: Causeway is not installed\n", render.Printable(name))
+		return nil
+	}
+	fmt.Fprintf(e.Err, "error: %s: %s\n", render.Printable(name), CleanError(HideTokens(err.Error())))
+	return &ExitError{Code: ExitFailed}
+}

@@ -1,0 +1,90 @@
+package cli
+
+import (
+	"context"
+	"fmt"
+	"slices"
+	"strings"
+	"sync"
+
+	"causeway/agent/api"
+	"causeway/cmd/clustermesh/internal/render"
+
+	"github.com/spf13/cobra"
+)
+
+// maxConcurrent agents are asked at the same time.
+const maxConcurrent = 16
+
+// OnEachNode asks the agents of all nodes of a cluster, of which c is one, and returns
+// which could not be asked. With --node it is that one alone.
+func (e *Env) OnEachNode(cmd *cobra.Command, c *api.Client, ask func(ctx context.Context, node string, c *api.Client) error) (failed []string, err error) {
+	ctx := cmd.Context()
+	status, err := c.Status(ctx)
+	if err != nil {
+		return nil, err
+	}
+	if one, _ := cmd.Flags().GetString("node"); one != "" {
+		return nil, ask(ctx, status.Node, c)
+	}
+	nodes, err := c.Nodes(ctx)
+	if err != nil {
+		return nil, err
+	}
+	var (
+		asked sync.WaitGroup
+		mu    sync.Mutex
+		slots = make(chan struct{}, maxConcurrent)
+	)
+	for _, n := range nodes {
+		if n.Cluster != status.Cluster {
+			continue
+		}
+		asked.Go(func() {
+			slots <- struct{}{}
+			defer func() { <-slots }()
+			at, err := c, error(nil)
+			if n.Name != status.Node {
+				if at, err = e.ClientAt(cmd, n.Cluster, n.Name); err == nil {
+					defer at.Close()
+				}
+			}
+			if err == nil {
+				err = ask(ctx, n.Name, at)
+			}
+			if err != nil {
+				mu.Lock()
+				defer mu.Unlock()
+				failed = append(failed, fmt.Sprintf("%s: %s", render.Printable(n.Name), CleanError(err.Error())))
+			}
+		})
+	}
+	asked.Wait()
+	slices.Sort(failed)
+	return failed, ctx.Err()
+}
+
+// ClientAt returns a client for the agent of another node of the cluster that is asked.
+func (e *Env) ClientAt(cmd *cobra.Command, cluster, node string) (*api.Client, error) {
+	if e.Context != "" {
+		return e.InCluster(cmd, e.Context, node)
+	}
+	dir, _ := cmd.Flags().GetString("dir")
+	if !slices.Contains(e.Testbed.Nodes(dir), cluster+"/"+node) {
+		return nil, fmt.Errorf("unreachable from here: run the same command on that node")
+	}
+	socket, err := e.Testbed.SocketOf(dir, cluster+"/"+node)
+	if err != nil {
+		return nil, err
+	}
+	return e.Connect(socket), nil
+}
+
+// SayFailed tells which nodes are missing in what was said.
+func (con *Console) SayFailed(failed []string) error {
+	if len(failed) == 0 {
+		return nil
+	}
+	fmt.Fprintf(con.Err, "not queried:\n  %s\n", strings.Join(failed, "\n  "))
+	return &ExitError{Code: ExitFailed}
+}

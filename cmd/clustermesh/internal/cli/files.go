@@ -1,0 +1,56 @@
+package cli
+
+import (
+	"errors"
+	"fmt"
+	"io"
+	"io/fs"
+	"os"
+
+	"golang.org/x/text/encoding/unicode"
+	"golang.org/x/text/transform"
+)
+
+// AsUTF8 decodes text that starts with a byte order mark, and passes on anything
+// else. Windows PowerShell writes UTF-16 when it redirects to a file.
+func AsUTF8(r io.Reader) io.Reader { return transform.NewReader(r, unicode.BOMOverride(transform.Nop)) }
+
+// TextIn returns stdin as UTF-8. A terminal is read directly, because looking for
+// the mark would wait for three bytes.
+func (con *Console) TextIn() io.Reader {
+	if con.TerminalIn {
+		return con.In
+	}
+	return AsUTF8(con.In)
+}
+
+// ReadFile reads what -f names.
+func (con *Console) ReadFile(name string) ([]byte, error) {
+	switch name {
+	case "":
+		return nil, UsageError("no manifest specified: use -f FILE, or -f - for stdin")
+	case "-":
+		b, err := io.ReadAll(con.In)
+		if err != nil {
+			return nil, fmt.Errorf("reading stdin: %w", err)
+		}
+		return b, nil
+	}
+	return os.ReadFile(name)
+}
+
+// CheckOverwrite refuses a file that exists without force, and in any case what is no file.
+func CheckOverwrite(file string, force bool) error {
+	there, err := os.Lstat(file)
+	switch {
+	case errors.Is(err, fs.ErrNotExist):
+		return nil
+	case err != nil:
+		return fmt.Errorf("check the bundle file: %w", err)
+	case !there.Mode().IsRegular():
+		return fmt.Errorf("%s exists and is not a regular file: choose another name", file)
+	case !force:
+		return fmt.Errorf("%s already exists: choose another name with --output, or overwrite it with --force", file)
+	}
+	return nil
+}

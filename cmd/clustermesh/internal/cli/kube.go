@@ -1,0 +1,72 @@
+package cli
+
+import (
+	"cmp"
+	"context"
+	"fmt"
+
+	"causeway/agent/api"
+	"causeway/cmd/clustermesh/internal/render"
+	"causeway/k8s"
+	"causeway/k8s/install"
+	"causeway/k8s/remote"
+
+	"github.com/spf13/cobra"
+)
+
+// KubeFlags name a Kubernetes cluster.
+type KubeFlags struct {
+	Kubeconfig, Context, Namespace string
+}
+
+func (k *KubeFlags) Add(cmd *cobra.Command) {
+	cmd.Flags().StringVar(&k.Kubeconfig, "kubeconfig", "", KubeconfigUsage)
+	cmd.Flags().StringVar(&k.Context, "context", "", "kubeconfig context `NAME` (default: the current context)")
+	cmd.Flags().StringVar(&k.Namespace, "namespace", install.DefaultNamespace, "`NAMESPACE` of Causeway")
+}
+
+func (k *KubeFlags) Open() (*install.Cluster, error) {
+	rest, err := k8s.RESTConfig(k.Kubeconfig, k.Context, false)
+	if err != nil {
+		return nil, UsageError("%v", err)
+	}
+	return install.Open(rest)
+}
+
+// ClusterName returns the default name of a new installation's cluster, or "".
+// The current context counts only if it names a managed cluster: others are
+// often called "default" or the like in every cluster.
+func (k *KubeFlags) ClusterName() string {
+	all, _ := k8s.Contexts(k.Kubeconfig) // opening the cluster has reported any error
+	name, managed := install.ClusterNameOf(cmp.Or(k.Context, k8s.CurrentContext(k.Kubeconfig)), all)
+	if k.Context == "" && !managed {
+		return ""
+	}
+	return name
+}
+
+// agent returns a client for one of the installation's agents.
+func (k *KubeFlags) Agent() (*api.Client, error) {
+	return RemoteClient(k.Kubeconfig, k.Context, remote.Place{Cluster: ContextArg(k.Context), Namespace: k.Namespace})
+}
+
+func (k *KubeFlags) Status(ctx context.Context) (*api.Status, error) {
+	c, err := k.Agent()
+	if err != nil {
+		return nil, err
+	}
+	defer c.Close()
+	return c.Status(ctx)
+}
+
+const KubeconfigUsage = "kubeconfig `FILE` (default: $KUBECONFIG or ~/.kube/config)"
+
+// WarnAboutPolicies tells of NetworkPolicies in a cluster, as far as the user may see them.
+func (con *Console) WarnAboutPolicies(ctx context.Context, k KubeFlags) {
+	if c, err := k.Open(); err == nil {
+		if warning := c.PolicyWarning(ctx); warning != "" {
+			fmt.Fprintf(con.Err, "warning: in %s %s\n", render.Printable(cmp.Or(k.Context, "this cluster")),
+				render.Printable(warning))
+		}
+	}
+}

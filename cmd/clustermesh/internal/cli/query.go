@@ -1,0 +1,159 @@
+package cli
+
+import (
+	"context"
+	"errors"
+	"iter"
+	"strings"
+
+	"causeway/agent/api"
+	"causeway/cmd/clustermesh/internal/render"
+
+	"github.com/spf13/cobra"
+)
+
+// query is a command that asks the agent for one thing and prints it, once or whenever it changes.
+type Query[T any] struct {
+	Use, Short, Long string
+	Example          string
+	Get              func(*api.Client, context.Context) (T, error)
+	// Watch is nil if the thing can't be watched.
+	Watch func(*api.Client, context.Context) iter.Seq2[T, error]
+	Print func(*render.Printer, T)
+	// Filter, if set, lets the command take -n and a name, and leaves out what is not of them.
+	Filter func(T, Selection) T
+	// Verdict, if set, turns the answer into the command's exit status; not when watching.
+	Verdict func(T) error
+}
+
+func (q Query[T]) Command(e *Env) *cobra.Command {
+	f := render.FormatTable
+	var watching bool
+	var only Selection
+	cmd := &cobra.Command{
+		Use:     q.Use,
+		Short:   q.Short,
+		Long:    q.Long,
+		Example: q.Example,
+		Args:    cobra.NoArgs,
+		RunE: func(cmd *cobra.Command, args []string) error {
+			c, err := e.Client(cmd)
+			if err != nil {
+				return err
+			}
+			defer c.Close()
+			if len(args) > 0 {
+				only.Name = args[0]
+			}
+			return q.only(only).Run(cmd.Context(), e, c, f, watching)
+		},
+	}
+	if q.Filter != nil {
+		cmd.Use += " [NAME]"
+		cmd.Args = cobra.MaximumNArgs(1)
+		only.addFlags(cmd)
+	}
+	e.OutputFlag(cmd, &f)
+	if q.Watch != nil {
+		WatchFlag(cmd, &watching)
+	}
+	return cmd
+}
+
+// only returns the query without what was not picked.
+func (q Query[T]) only(p Selection) Query[T] {
+	if q.Filter == nil || p == (Selection{}) {
+		return q
+	}
+	get, watch := q.Get, q.Watch
+	q.Get = func(c *api.Client, ctx context.Context) (T, error) {
+		v, err := get(c, ctx)
+		return q.Filter(v, p), err
+	}
+	if watch != nil {
+		q.Watch = func(c *api.Client, ctx context.Context) iter.Seq2[T, error] {
+			return func(yield func(T, error) bool) {
+				for v, err := range watch(c, ctx) {
+					if !yield(q.Filter(v, p), err) {
+						return
+					}
+				}
+			}
+		}
+	}
+	return q
+}
+
+// picked says what of a list is asked for.
+type Selection struct{ namespace, Name string }
+
+func (p *Selection) addFlags(cmd *cobra.Command) {
+	cmd.Flags().StringVarP(&p.namespace, "namespace", "n", "", "filter by `NAMESPACE`")
+	cmd.Flags().BoolP("all-namespaces", "A", false, "list all namespaces (the default)")
+	cmd.MarkFlagsMutuallyExclusive("namespace", "all-namespaces")
+}
+
+// has tells whether "NAMESPACE/NAME" is asked for: the name alone will do.
+func (p Selection) Matches(of string) bool {
+	namespace, name, _ := strings.Cut(of, "/")
+	return (p.namespace == "" || p.namespace == namespace) && (p.Name == "" || p.Name == name || p.Name == of)
+}
+
+func WatchFlag(cmd *cobra.Command, watching *bool) {
+	cmd.Flags().BoolVarP(watching, "watch", "w", false, "reprint on every change until interrupted")
+}
+
+func (q Query[T]) Run(ctx context.Context, e *Env, c *api.Client, f render.Format, watching bool) error {
+	if watching {
+		return q.follow(ctx, e, c, f)
+	}
+	return q.once(ctx, e, c, f)
+}
+
+func (q Query[T]) once(ctx context.Context, e *Env, c *api.Client, f render.Format) error {
+	v, err := q.Get(c, ctx)
+	if err != nil {
+		return err
+	}
+	if f == render.FormatTable {
+		q.Print(e.Printer(), v)
+	} else if err := render.Encode(e.Out, f, v, false); err != nil {
+		return err
+	}
+	if q.Verdict != nil {
+		return q.Verdict(v)
+	}
+	return nil
+}
+
+// follow prints until ctx ends, which is no failure: there is no other way to stop watching.
+func (q Query[T]) follow(ctx context.Context, e *Env, c *api.Client, f render.Format) error {
+	for v, err := range q.Watch(c, ctx) {
+		switch {
+		case errors.Is(err, context.Canceled) && ctx.Err() != nil:
+			return nil
+		case err != nil:
+			return err
+		case f != render.FormatTable:
+			if err := render.Encode(e.Out, f, v, true); err != nil {
+				return err
+			}
+		default:
+			q.redraw(e, v)
+		}
+	}
+	return nil
+}
+
+// redraw replaces what was printed before on a terminal, and follows it otherwise.
+func (q Query[T]) redraw(e *Env, v T) {
+	p := e.Printer()
+	if e.Terminal {
+		p.Printf("\x1b[H\x1b[2J")
+	}
+	p.Printf("%s\n", p.Now.Format("15:04:05.000"))
+	q.Print(p, v)
+	if !e.Terminal {
+		p.Printf("\n")
+	}
+}

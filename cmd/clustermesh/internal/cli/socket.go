@@ -1,0 +1,75 @@
+package cli
+
+import (
+	"os"
+
+	"causeway/agent/api"
+
+	"github.com/spf13/cobra"
+)
+
+// testbedSockets finds the agents of a test-bed.
+type testbedSockets interface {
+	// SocketOf returns the agent socket of a node (CLUSTER/NODE) in the test-bed
+	// in dir.
+	SocketOf(dir, node string) (string, error)
+	// SocketHere returns the socket of the test-bed node whose network namespace
+	// this process is in, or false if there is none.
+	SocketHere() (string, bool)
+	// Nodes lists the nodes (CLUSTER/NODE) of the test-bed in dir, if it is
+	// running.
+	Nodes(dir string) []string
+}
+
+func AddSocketFlags(root *cobra.Command, e *Env) {
+	flags := root.PersistentFlags()
+	flags.String("node", "", "`NODE` to query: a node name with --context, or CLUSTER/NODE in a test-bed")
+	flags.String("dir", "", "test-bed state `DIR`, with --node (default: the default test-bed)")
+	flags.String("socket", "", "agent socket `PATH` (default $"+api.SocketEnv+", else "+api.DefaultSocket+", else the enclosing test-bed node's)")
+	_ = root.RegisterFlagCompletionFunc("node", e.completeNodes)
+}
+
+// client returns a client for the agent that the flags and the environment name.
+func (e *Env) Client(cmd *cobra.Command) (*api.Client, error) {
+	if e.Context != "" {
+		return e.InCluster(cmd, e.Context, "")
+	}
+	socket, err := e.Socket(cmd)
+	if err != nil {
+		return nil, err
+	}
+	return e.Connect(socket), nil
+}
+
+// socket returns whose socket to ask: what was said on the command line, then the environment, then
+// this machine's agent, then the agent of the test-bed node that this process runs in.
+func (e *Env) Socket(cmd *cobra.Command) (string, error) {
+	node, _ := cmd.Flags().GetString("node")
+	dir, _ := cmd.Flags().GetString("dir")
+	socket, _ := cmd.Flags().GetString("socket")
+	switch {
+	case node != "" && socket != "":
+		return "", UsageError("--node and --socket are mutually exclusive")
+	case socket != "":
+		return socket, nil
+	case node != "":
+		socket, err := e.Testbed.SocketOf(dir, node)
+		if err != nil {
+			return "", &ExitError{ExitUsage, err}
+		}
+		return socket, nil
+	}
+	if socket := e.Getenv(api.SocketEnv); socket != "" {
+		return socket, nil
+	}
+	if _, err := os.Stat(api.DefaultSocket); err == nil {
+		return api.DefaultSocket, nil
+	}
+	if socket, ok := e.Testbed.SocketHere(); ok {
+		return socket, nil
+	}
+	if wait, _ := cmd.Flags().GetDuration("wait"); wait > 0 {
+		return api.DefaultSocket, nil // The agent may just have been started.
+	}
+	return "", UsageError("no agent is running on this machine: select a Kubernetes cluster with --context NAME, a socket with --socket PATH, or a test-bed node with --node CLUSTER/NODE")
+}

@@ -1,0 +1,19 @@
+//go:build unix
+
+package cli
+
+import (
+	"errors"
+	"os"
+	"syscall"
+
+	"golang.org/x/term"
+)
+
+// ErrAddressInUse is what listening on a busy port returns.
+const ErrAddressInUse = syscall.EADDRINUSE
+
+// IsTerminal reports whether f is a terminal that understands ANSI sequences.
+func IsTerminal(f *os.File) bool { return term.IsTerminal(int(f.Fd())) }
+
+func IsBrokenPipe(err error) bool { return errors.Is(err, syscall.EPIPE) }

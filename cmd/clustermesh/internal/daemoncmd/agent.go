@@ -1,0 +1,134 @@
+//go:build linux && !client
+
+package daemoncmd
+
+import (
+	"context"
+	"errors"
+	"fmt"
+	"io"
+	"log/slog"
+	"os"
+	"sync"
+	"time"
+
+	"causeway/agent"
+	"causeway/cmd/clustermesh/heap"
+	"causeway/cmd/clustermesh/internal/cli"
+	"causeway/k8s/install"
+
+	"github.com/spf13/cobra"
+)
+
+func NewAgentCommand() *cobra.Command {
+	var file, confDir string
+	var check bool
+	cmd := &cobra.Command{
+		Use:   "agent --config FILE",
+		Short: "Run the node agent",
+		Long: `Run the node agent until SIGINT or SIGTERM. The datapath keeps forwarding after the
+agent exits.`,
+		Example: "  clustermesh agent --config /etc/causeway/agent.yaml\n  clustermesh agent --config /etc/causeway/agent.yaml --check",
+		Args:    cobra.NoArgs,
+		RunE: func(cmd *cobra.Command, _ []string) error {
+			if file == "" {
+				return cli.UsageError("no configuration file: specify one with --config FILE")
+			}
+			if check {
+				return checkAgentConfig(cmd.OutOrStdout(), file)
+			}
+			return (&agentProcess{file: file, confDir: confDir}).run(cmd.Context())
+		},
+	}
+	cmd.Flags().StringVar(&file, "config", "", "agent configuration `FILE` (YAML)")
+	cmd.Flags().BoolVar(&check, "check", false, "validate the configuration and exit")
+	cmd.Flags().StringVar(&confDir, "cni-conf-dir", "", "with cluster.chained, the CNI configuration `DIR` in which to keep the file from \"prepare-node\" in sync with the primary plugin's")
+	return cmd
+}
+
+func checkAgentConfig(out io.Writer, file string) error {
+	cfg, err := agent.LoadConfig(file)
+	if err != nil {
+		return err
+	}
+	if _, err := newLogger(cfg.LogLevel); err != nil {
+		return err
+	}
+	if err := cfg.CheckFiles(); err != nil {
+		return fmt.Errorf("%s: %w", file, err)
+	}
+	_, err = fmt.Fprintf(out, "%s: valid configuration for node %s of cluster %s\n", file, cfg.Node.Name, cfg.Cluster.Name)
+	return err
+}
+
+// Delays between the attempts of an agent that fails while its plugin is in the
+// CNI chain.
+const firstAgentRetry, longestAgentRetry = time.Second, 30 * time.Second
+
+// agentProcess runs the agent.
+type agentProcess struct {
+	file, confDir string
+	// setup guards the settings and tasks that last as long as the process.
+	setup sync.Once
+}
+
+// run returns nil when ctx is done. A failure normally ends the process. While
+// the plugin is in another plugin's chain, that would stop all new pods, so the
+// process stands in for the agent and retries instead.
+func (p *agentProcess) run(ctx context.Context) error {
+	log := slog.New(agent.NewLogHandler(os.Stderr, slog.LevelInfo))
+	for pause := firstAgentRetry; ; pause = min(2*pause, longestAgentRetry) {
+		cfg, err := agent.LoadConfig(p.file)
+		if err == nil {
+			err = p.runOnce(ctx, cfg)
+		}
+		if err == nil || ctx.Err() != nil {
+			return nil
+		}
+		if p.confDir == "" || !cfg.Cluster.Chained || !install.InChain(p.confDir) {
+			return err
+		}
+		log.Error("the agent has failed; will retry, and meanwhile start the pods that do not need it", "error", err)
+		standing, cancel := context.WithTimeout(ctx, pause)
+		failed := agent.StandIn(standing, cfg, err, log)
+		if cancel(); failed != nil {
+			return errors.Join(err, failed)
+		}
+	}
+}
+
+func (p *agentProcess) runOnce(ctx context.Context, cfg agent.Config) error {
+	log, err := newLogger(cfg.LogLevel)
+	if err != nil {
+		return err
+	}
+	chained := cfg.Cluster.Chained && p.confDir != ""
+	if chained {
+		cfg.CNIConfDir, cfg.JoinChain = p.confDir, func() error { return install.JoinChain(p.confDir) }
+	}
+	p.setup.Do(func() {
+		if err := setTimerSlack(agentTimerSlack); err != nil {
+			log.Warn("failed to set timer slack; the agent will use more CPU", "error", err)
+		}
+		heap.Compact()
+		go followLoad(ctx)
+		if chained {
+			go install.FollowConfig(ctx, p.confDir, log)
+		}
+	})
+	for err = agent.ErrRenumbered; errors.Is(err, agent.ErrRenumbered) && ctx.Err() == nil; {
+		err = agent.Run(ctx, cfg, log)
+	}
+	return err
+}
+
+// newLogger writes to stderr, for whoever runs the agent to keep.
+func newLogger(level string) (*slog.Logger, error) {
+	var l slog.Level
+	if level != "" {
+		if err := l.UnmarshalText([]byte(level)); err != nil {
+			return nil, cli.UsageError("logLevel %q: must be debug, info, warn or error", level)
+		}
+	}
+	return slog.New(agent.NewLogHandler(os.Stderr, l)), nil
+}

@@ -1,0 +1,58 @@
+//go:build linux && !client
+
+package daemoncmd
+
+import (
+	"os"
+	"path/filepath"
+
+	"causeway/cmd/clustermesh/internal/cli"
+	"causeway/datapath"
+	"causeway/internal/version"
+	"causeway/k8s/cni"
+
+	"github.com/spf13/cobra"
+)
+
+// RunIfPlugin runs the CNI plugin and exits, if the binary was invoked under the
+// plugin's name. Its arguments are then in the environment.
+func RunIfPlugin() {
+	if filepath.Base(os.Args[0]) == cni.Name {
+		os.Exit(cniPlugin().Run())
+	}
+}
+
+// NewCNICommand is what a container runtime calls by another name, and not for people.
+func NewCNICommand() *cobra.Command {
+	return &cobra.Command{
+		Use:   "cni",
+		Short: "Run as a CNI plugin (called by the container runtime)",
+		Long: `Run as a CNI plugin. The container runtime passes the request in environment variables
+such as CNI_COMMAND and the network configuration on stdin. The result is written to
+stdout.
+
+The binary does the same when invoked as ` + cni.Name + `, for example through a symlink.`,
+		Example: `  # Show the supported CNI versions
+  clustermesh cni
+
+  ln -s /usr/local/bin/clustermesh /opt/cni/bin/` + cni.Name,
+		Hidden: true,
+		Args:   cobra.NoArgs,
+		RunE: func(*cobra.Command, []string) error {
+			if code := cniPlugin().Run(); code != 0 {
+				return &cli.ExitError{Code: code} // it has said why
+			}
+			return nil
+		},
+	}
+}
+
+func cniPlugin() *cni.Plugin {
+	return &cni.Plugin{
+		Version: version.Current(), Patience: cni.DefaultPatience, Remove: datapath.DeletePodEnd,
+		Look: func(netns, name string) (cni.Interface, error) {
+			end, err := datapath.LookAtPodEnd(netns, name)
+			return cni.Interface(end), err
+		},
+	}
+}

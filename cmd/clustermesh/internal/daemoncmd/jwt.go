@@ -1,0 +1,26 @@
+package daemoncmd
+
+import (
+	"causeway/cmd/clustermesh/internal/cli"
+	"causeway/internal/trust/svid"
+
+	"github.com/spf13/pflag"
+)
+
+// addJWTFlags adds the flags of a command that signs SVIDs.
+func addJWTFlags(flags *pflag.FlagSet, s *svid.JWTSettings) {
+	flags.StringVar(&s.Issuer, "jwt-issuer", "", cli.JWTIssuerUsage)
+	flags.StringVar(&s.TTL, "jwt-ttl", "", cli.JWTTTLUsage)
+	flags.StringVar(&s.Listen, "oidc-listen", "", "serve OIDC discovery over HTTP on `[IP]:PORT`, with --jwt-issuer")
+}
+
+func parseJWTFlags(s svid.JWTSettings, trustDomain string) (svid.JWTConfig, error) {
+	cfg, err := s.Parse(svid.JWTFlags)
+	switch {
+	case err != nil:
+		return cfg, cli.UsageError("%v", err)
+	case trustDomain == "" && s != svid.JWTSettings{}:
+		return cfg, cli.UsageError("--jwt-issuer, --jwt-ttl and --oidc-listen require --trust-domain")
+	}
+	return cfg, nil
+}

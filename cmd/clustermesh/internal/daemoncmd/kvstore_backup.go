@@ -1,0 +1,143 @@
+package daemoncmd
+
+import (
+	"bytes"
+	"encoding/json"
+	"fmt"
+	"io"
+	"os"
+	"strings"
+
+	"causeway/agent/api"
+	"causeway/cmd/clustermesh/internal/cli"
+	"causeway/cmd/clustermesh/internal/render"
+	"causeway/internal/atomicfile"
+
+	"github.com/spf13/cobra"
+)
+
+func newKVStoreBackupCommand(e *cli.Env) *cobra.Command {
+	var force bool
+	cmd := &cobra.Command{
+		Use:   "backup FILE",
+		Short: "Back up the cluster's etcd",
+		Long: `Back up the data that agents cannot recreate: the CA, gossip keys, peers, and the Services,
+policies and gateways applied with the CLI.
+
+The file grants full control of the cluster, so only its owner can read it. It is JSON,
+and later releases can read it.`,
+		Example: `  clustermesh kvstore backup east.json --context east
+  clustermesh kvstore backup - --node east/node1 | age -r RECIPIENT >east.json.age`,
+		Args: cobra.ExactArgs(1),
+		RunE: func(cmd *cobra.Command, args []string) error {
+			if args[0] == "-" && e.Terminal {
+				return cli.UsageError("refusing to print the cluster's secrets to the terminal: pipe the output, or specify a file")
+			}
+			if args[0] != "-" {
+				if err := cli.CheckOverwrite(args[0], force); err != nil {
+					return err
+				}
+			}
+			c, err := e.AdminClient(cmd)
+			if err != nil {
+				return err
+			}
+			defer c.Close()
+			b, err := c.Backup(cmd.Context())
+			if err != nil {
+				return err
+			}
+			text, err := json.MarshalIndent(b, "", " ")
+			if err != nil {
+				return err
+			}
+			if args[0] == "-" {
+				_, err = e.Out.Write(append(text, '\n'))
+				return err
+			}
+			if err := atomicfile.Write(args[0], append(text, '\n'), 0o600); err != nil {
+				return fmt.Errorf("writing the backup: %w", err)
+			}
+			fmt.Fprintf(e.Out, "%s: backed up %d entries of cluster %s. Keep it secret: it grants full control of the cluster\n", render.Printable(args[0]), len(b.Entries), render.Printable(b.Cluster))
+			return nil
+		},
+	}
+	cmd.Flags().BoolVar(&force, "force", false, "overwrite an existing file")
+	return cmd
+}
+
+func newKVStoreRestoreCommand(e *cli.Env) *cobra.Command {
+	var overwrite, listPeers bool
+	var skip []string
+	var caDir string
+	cmd := &cobra.Command{
+		Use:   "restore FILE",
+		Short: "Restore the cluster's etcd from a backup",
+		Long: `Restore missing entries from a backup of the same cluster. Entries that differ are
+listed and left unchanged unless you pass --overwrite.
+
+If etcd was lost, start a new one that accepts the agents' existing certificates, then
+restore. Agents use their last known state in the meantime.
+
+The backup's peers regain access, including any that you disconnected after the backup.
+Check with --list-peers, and exclude them with --skip-peer. A backup made under another
+CA is rejected: reinstall with the CA from --extract-ca first.`,
+		Example: "  clustermesh kvstore restore east.json --context east",
+		Args:    cobra.ExactArgs(1),
+		RunE: func(cmd *cobra.Command, args []string) error {
+			var text []byte
+			var err error
+			if args[0] == "-" {
+				text, err = io.ReadAll(e.In)
+			} else {
+				text, err = os.ReadFile(args[0])
+			}
+			if err == nil {
+				text, err = io.ReadAll(cli.AsUTF8(bytes.NewReader(text)))
+			}
+			if err != nil {
+				return cli.UsageError("reading the backup: %v", err)
+			}
+			var b api.Backup
+			if err := json.Unmarshal(text, &b); err != nil || b.Version == 0 {
+				return cli.UsageError("%s is not a Causeway etcd backup: create one with clustermesh kvstore backup", render.Printable(args[0]))
+			}
+			if cmd.Flags().Changed("extract-ca") {
+				return extractCA(e, &b, caDir)
+			}
+			if err := skipPeers(&b, skip); err != nil {
+				return err
+			}
+			peers := backupPeers(&b)
+			if listPeers {
+				for _, name := range peers {
+					fmt.Fprintln(e.Out, name)
+				}
+				return nil
+			}
+			if len(peers) > 0 {
+				fmt.Fprintf(e.Out, "Restoring grants access to these peers: %s. To revoke it, run clustermesh disconnect NAME\n", strings.Join(peers, ", "))
+			}
+			c, err := e.AdminClient(cmd)
+			if err != nil {
+				return err
+			}
+			defer c.Close()
+			done, err := c.Restore(cmd.Context(), &b, overwrite)
+			if err != nil {
+				return err
+			}
+			fmt.Fprintf(e.Out, "restored %d entries; %d were already present\n", done.Written, done.Same)
+			if len(done.Other) > 0 {
+				fmt.Fprintf(e.Out, "skipped %d entries that exist with different values; use --overwrite to replace them:\n  %s\n", len(done.Other), render.Printable(strings.Join(done.Other, "\n  ")))
+			}
+			return nil
+		},
+	}
+	cmd.Flags().BoolVar(&listPeers, "list-peers", false, "print the peers that would regain access, and restore nothing")
+	cmd.Flags().StringSliceVar(&skip, "skip-peer", nil, "`NAMES` of peers to leave out")
+	cmd.Flags().StringVar(&caDir, "extract-ca", "", "write the backup's ca.crt and ca.key to `DIR`, and restore nothing")
+	cmd.MarkFlagsMutuallyExclusive("list-peers", "extract-ca")
+	cmd.Flags().BoolVar(&overwrite, "overwrite", false, "replace entries that differ from the backup")
+	return cmd
+}

@@ -1,0 +1,65 @@
+package daemoncmd
+
+import (
+	"errors"
+	"fmt"
+	"io/fs"
+	"os"
+	"path/filepath"
+	"slices"
+
+	"causeway/agent/api"
+	"causeway/clustermesh/peering"
+	"causeway/cmd/clustermesh/internal/cli"
+	"causeway/cmd/clustermesh/internal/render"
+	"causeway/identity/pki"
+	"causeway/internal/atomicfile"
+)
+
+// skipPeers removes the records of the named peers from a backup.
+func skipPeers(b *api.Backup, names []string) error {
+	for _, name := range slices.Compact(slices.Sorted(slices.Values(names))) {
+		i := slices.IndexFunc(b.Entries, func(e api.BackupEntry) bool { return e.Key == peering.PeerKey(name) })
+		if i < 0 {
+			return cli.UsageError("--skip-peer: the backup has no peer %q; --list-peers shows its peers", name)
+		}
+		b.Entries = slices.Delete(b.Entries, i, i+1)
+	}
+	return nil
+}
+
+// backupPeers returns the peers that restoring a backup grants access.
+func backupPeers(b *api.Backup) (names []string) {
+	for _, e := range b.Entries {
+		if p, err := peering.DecodePeer(e.Key, e.Value); err == nil && p.State != peering.Left {
+			names = append(names, p.Name())
+		}
+	}
+	return names
+}
+
+// extractCA writes a backup's CA to a directory that has none.
+func extractCA(e *cli.Env, b *api.Backup, dir string) error {
+	i := slices.IndexFunc(b.Entries, func(e api.BackupEntry) bool { return e.Key == peering.AuthorityKey })
+	if i < 0 {
+		return errors.New("the backup contains no CA")
+	}
+	ca, err := peering.DecodeAuthority(b.Entries[i].Value)
+	if err != nil {
+		return fmt.Errorf("the backup is damaged: %w", err)
+	}
+	if err := atomicfile.MkdirAll(dir, 0o700); err != nil {
+		return err
+	}
+	cert, key := filepath.Join(dir, pki.FileAuthority+".crt"), filepath.Join(dir, pki.FileAuthority+".key")
+	for _, name := range []string{cert, key} {
+		if _, err := os.Lstat(name); !errors.Is(err, fs.ErrNotExist) {
+			return fmt.Errorf("%s already exists: give --extract-ca another directory", name)
+		}
+	}
+	if err := pki.WriteFiles(cert, key, pki.Pair{Cert: ca.CertPEM(), Key: ca.KeyPEM()}); err != nil {
+		return err
+	}
+	fmt.Fprintf(e.Out, "wrote ca.crt and ca.key of cluster %s to %s; nothing was restored\n", render.Printable(b.Cluster), render.Printable(dir))
+	return nil
+}

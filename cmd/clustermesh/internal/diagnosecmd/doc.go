@@ -1,0 +1,2 @@
+// Package diagnosecmd implements troubleshoot, connectivity and bundle.
+package diagnosecmd

@@ -1,0 +1,212 @@
+package diagnosecmd
+
+import (
+	"context"
+	"errors"
+	"fmt"
+	"io"
+	"iter"
+	"maps"
+	"slices"
+	"strings"
+	"time"
+
+	"causeway/agent/api"
+	"causeway/cmd/clustermesh/internal/cli"
+	"causeway/cmd/clustermesh/internal/render"
+	"causeway/diagnose/causes"
+
+	"github.com/spf13/cobra"
+)
+
+// troubleshooter implements the troubleshoot command.
+type troubleshooter struct{ *cli.Env }
+
+func NewTroubleshootCommand(e *cli.Env) *cobra.Command {
+	f := render.FormatTable
+	var from string
+	cmd := &cobra.Command{
+		Use:   "troubleshoot [PEER | service/NS/NAME | gateway/NS/NAME | pod/NS/NAME]",
+		Short: "Diagnose connectivity to a peer, Service, Gateway or pod",
+		Long: `Test the connection to one or all peers in both directions: DNS, TCP, TLS, clock skew,
+etcd, gossip, tunnel, path MTU, the pod network and each of the peer's nodes. Reports
+the first failure with its likely cause and fix, or else the peer's nodes that other
+nodes of this cluster cannot reach. The checks are live and change no settings. Peers
+that have left are skipped.
+
+For a Service, check where it is defined and global, whether its ports match, how many
+backends each cluster has, and its routes. Then connect to one backend per cluster and to
+those that clients have failed to reach, and send full-size packets to their nodes. With
+--from, also connect from that pod and evaluate its policies.
+
+For a Gateway, check its routes and certificates. For a pod, read only its flows.
+
+All forms read the last 5 minutes' connections, requests and DNS queries, which needs the
+permissions of "clustermesh observe". A cause is named only on evidence. Otherwise the
+command lists what it has ruled out. Failures that have ended, denials while other traffic
+succeeds, and the traffic with a peer do not change the exit code.
+
+Exit codes:
+  0    all checks passed, or there are no peers
+  1    a check failed or could not run, or the subject's traffic keeps failing
+  2    usage error, or no agent found
+  130  interrupted`,
+		Example: `  clustermesh troubleshoot
+  clustermesh troubleshoot west --node east/node1
+  clustermesh troubleshoot service/shop/cart --context east
+  clustermesh troubleshoot service/shop/cart --from pod/web/frontend-7d4b9 --context east
+  clustermesh troubleshoot gateway/shop/edge --context east
+  clustermesh troubleshoot pod/web/frontend-7d4b9 --context east
+  clustermesh troubleshoot -o json | jq 'select(.verdict)'`,
+		Args:              cobra.MaximumNArgs(1),
+		ValidArgsFunction: e.CompletePeers(),
+		RunE: func(cmd *cobra.Command, args []string) error {
+			c, err := e.Client(cmd)
+			if err != nil {
+				return err
+			}
+			defer c.Close()
+			what := strings.Join(args, "")
+			if name, ok := strings.CutPrefix(what, servicePrefix); ok {
+				return troubleshooter{e}.troubleshootService(cmd, c, nameIn(name), from, f)
+			}
+			if from != "" {
+				return cli.UsageError("--from requires a service: clustermesh troubleshoot service/NAMESPACE/NAME --from pod/NAMESPACE/NAME")
+			}
+			if name, ok := strings.CutPrefix(what, "gateway/"); ok {
+				return troubleshooter{e}.troubleshootGateway(cmd, c, nameIn(name), f)
+			}
+			if name, ok := strings.CutPrefix(what, "pod/"); ok {
+				return troubleshooter{e}.troubleshootPod(cmd, nameIn(name), f)
+			}
+			return troubleshooter{e}.troubleshoot(cmd, c, what, f)
+		},
+	}
+	e.OutputFlag(cmd, &f)
+	cmd.Flags().StringVar(&from, "from", "", "also connect to the Service from this `POD`, given as pod/NAMESPACE/NAME")
+	return cmd
+}
+
+func (ts troubleshooter) troubleshoot(cmd *cobra.Command, c *api.Client, peer string, f render.Format) error {
+	ctx := cmd.Context()
+	v := &walkView{p: ts.Printer(), out: ts.Out, f: f, live: ts.Terminal &&
+		f == render.FormatTable, verdicts: map[string]bool{}}
+	v.flows = func(peer string) *recentFlows {
+		recent := ts.peerFlows(cmd, peer)
+		v.p.Now = ts.Now() // ages count from the end of the checks, which may take long
+		return recent
+	}
+	err := cli.Follow(ctx, func(ctx context.Context) iter.Seq2[api.TroubleshootEvent, error] {
+		return c.Troubleshoot(ctx, api.TroubleshootRequest{Peer: peer})
+	}, v.event, v.waiting)
+	switch {
+	case err != nil && ctx.Err() != nil:
+		return &cli.ExitError{Code: cli.ExitInterrupted, Err: errors.New("interrupted")}
+	case err != nil:
+		return err
+	case len(v.verdicts)+len(v.open) == 0 && f == render.FormatTable:
+		v.p.Printf("no peers to check\n")
+	}
+	if peer == "" && f == render.FormatTable {
+		ts.printOtherTraffic(cmd, v.verdicts)
+	}
+	return v.result()
+}
+
+// walkView shows the events of a troubleshoot.
+type walkView struct {
+	p       *render.Printer
+	out     io.Writer
+	f       render.Format
+	live    bool // somebody watches
+	heading string
+	last    string
+	// verdicts has each peer that was looked at, and whether nothing is broken.
+	verdicts map[string]bool
+	open     []string // peers without a verdict yet
+	// flows reads the recent connections with a peer, for its verdict.
+	flows func(peer string) *recentFlows
+}
+
+func (v *walkView) event(e api.TroubleshootEvent) error {
+	v.note(e)
+	var recent *recentFlows
+	var found causes.Report
+	if e.Verdict != "" || e.OK {
+		recent = v.flows(e.Peer)
+		found = causes.Find(causes.Evidence{Now: v.p.Now, Traffic: recent.traffic()})
+	}
+	if v.f != render.FormatTable {
+		return render.Encode(v.out, v.f, struct {
+			api.TroubleshootEvent
+			Flows  *recentFlows   `json:"flows,omitempty"`
+			Causes []causes.Cause `json:"causes,omitempty"`
+		}{e, recent, found.Causes}, true)
+	}
+	if c := e.Check; c != nil {
+		if heading := render.Direction(c); heading != v.heading {
+			v.heading = heading
+			v.p.Printf("%s\n", v.p.Paint(render.Bold, render.Printable(heading)))
+		}
+		v.p.Printf("  %s  %s\n", v.p.CheckWord(c), render.CheckText(c))
+		if c.Cause != "" {
+			v.p.Printf("%s  likely cause: %s\n", render.Pad("", 2+render.CheckWidth), render.Printable(c.Cause))
+		}
+	}
+	if e.Verdict == "" && !e.OK {
+		return nil
+	}
+	printRecentFlows(v.p, recent)
+	colour, verdict := render.Red, verdictText(e)
+	if e.OK {
+		// Otherwise the failed check is the cause, and the traffic only its symptom.
+		colour = render.Green
+		if printFailingCauses(v.p, found) {
+			colour, verdict = render.Yellow, verdict+", but some of the traffic with it fails"
+		}
+	}
+	v.p.Printf("%s\n", v.p.Paint(colour, render.Printable(e.Peer+": "+verdict)))
+	v.heading = ""
+	return nil
+}
+
+func verdictText(e api.TroubleshootEvent) string {
+	if e.Verdict == "" {
+		return "ok"
+	}
+	return e.Verdict
+}
+
+// note keeps what result needs.
+func (v *walkView) note(e api.TroubleshootEvent) {
+	if e.Check != nil {
+		v.last = fmt.Sprintf("%s (%s)", e.Check.Name, render.Direction(e.Check))
+	}
+	if e.Verdict != "" || e.OK {
+		v.verdicts[e.Peer] = e.OK
+		v.open = slices.DeleteFunc(v.open, func(p string) bool { return p == e.Peer })
+	} else if !slices.Contains(v.open, e.Peer) {
+		v.open = append(v.open, e.Peer)
+	}
+}
+
+func (v *walkView) result() error {
+	if len(v.open) > 0 {
+		return fmt.Errorf("no result for %s: the agent stopped early; try again", strings.Join(v.open, ", "))
+	}
+	if slices.Contains(slices.Collect(maps.Values(v.verdicts)), false) {
+		return &cli.ExitError{Code: cli.ExitFailed}
+	}
+	return nil
+}
+
+func (v *walkView) waiting(since time.Duration) {
+	if !v.live {
+		return
+	}
+	text := "for the first check"
+	if v.last != "" {
+		text = "for the check after " + render.Printable(v.last)
+	}
+	v.p.Printf("  %s\n", v.p.Paint(render.Faint, fmt.Sprintf("%s  %s, %.1fs so far", render.Pad("waiting", render.CheckWidth), text, since.Seconds())))
+}

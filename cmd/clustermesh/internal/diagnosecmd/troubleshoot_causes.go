@@ -1,0 +1,221 @@
+package diagnosecmd
+
+import (
+	"errors"
+	"fmt"
+	"slices"
+	"strings"
+
+	"causeway/agent/api"
+	"causeway/cmd/clustermesh/internal/cli"
+	"causeway/cmd/clustermesh/internal/render"
+	"causeway/diagnose/causes"
+	"causeway/flow"
+	"causeway/flow/flowjoin"
+	"causeway/identity"
+	"causeway/lb"
+
+	"github.com/spf13/cobra"
+)
+
+// diagnosis is troubleshoot's result for a Service, Gateway or pod.
+type diagnosis struct {
+	// One of these is the subject, as NAMESPACE/NAME.
+	Service string `json:"service,omitempty"`
+	Gateway string `json:"gateway,omitempty"`
+	Pod     string `json:"pod,omitempty"`
+	OK      bool   `json:"ok"`
+	// Verdict is the first cause, or the limits of an OK result.
+	Verdict string        `json:"verdict,omitempty"`
+	Steps   []causes.Step `json:"steps,omitempty"`
+	Flows   *recentFlows  `json:"flows,omitempty"`
+	causes.Report
+}
+
+// nameIn parses NAMESPACE/NAME, or NAME in the namespace default.
+func nameIn(text string) lb.Name {
+	if namespace, name, ok := strings.Cut(text, "/"); ok {
+		return lb.Name{Namespace: namespace, Name: name}
+	}
+	return lb.Name{Namespace: "default", Name: text}
+}
+
+// decide sets OK and Verdict.
+func (d *diagnosis) decide() {
+	broken := slices.IndexFunc(d.Steps, func(s causes.Step) bool { return !s.OK })
+	untested := slices.ContainsFunc(d.Steps, func(s causes.Step) bool { return s.Skipped }) &&
+		!slices.ContainsFunc(d.Steps, func(s causes.Step) bool {
+			return !s.Skipped && (s.What == "connection" || s.What == "from pod")
+		})
+	switch first := d.Failing(); {
+	case first != nil && !first.MayBeIntended:
+		d.Verdict = first.Text
+	case broken >= 0:
+		d.Verdict = d.Steps[broken].Detail
+	case first != nil:
+		d.OK, d.Verdict = true, "other traffic succeeds, but "+first.Text
+	case untested:
+		d.OK, d.Verdict = true, "no fault found, but policies do not let this node test a connection"
+	default:
+		d.OK = true
+	}
+}
+
+// conclude prints a diagnosis, and returns the command's result.
+func (ts troubleshooter) conclude(d *diagnosis, f render.Format) (err error) {
+	if d.decide(); f != render.FormatTable {
+		err = render.Encode(ts.Out, f, d, false)
+	} else {
+		printDiagnosis(ts.Printer(), d)
+	}
+	if err == nil && !d.OK {
+		return &cli.ExitError{Code: cli.ExitFailed}
+	}
+	return err
+}
+
+func printDiagnosis(p *render.Printer, d *diagnosis) {
+	subject := render.Printable(d.Service + d.Gateway + d.Pod)
+	p.Printf("%s\n", p.Paint(render.Bold, subject))
+	for _, s := range d.Steps {
+		word, colour := "ok    ", ""
+		switch {
+		case s.Skipped:
+			word, colour = "skip  ", render.Faint
+		case !s.OK:
+			word, colour = "broken", render.Red
+		}
+		p.Printf("  %s  %-10s  %s\n", p.Paint(colour, word), s.What, render.Printable(s.Detail))
+	}
+	printRecentFlows(p, d.Flows)
+	printCauses(p, d.Causes)
+	if first := d.Failing(); (first == nil || first.ID == causes.Unknown) && len(d.RuledOut) > 0 {
+		p.Printf("%s\n", p.Paint(render.Bold, "ruled out:"))
+		for _, text := range d.RuledOut {
+			p.Printf("  %s\n", render.Printable(text))
+		}
+	}
+	switch {
+	case !d.OK:
+		p.Printf("%s\n", p.Paint(render.Red, subject+": "+render.Printable(d.Verdict)))
+	case d.Verdict != "":
+		p.Printf("%s\n", p.Paint(render.Yellow, subject+": "+render.Printable(d.Verdict)))
+	default:
+		p.Printf("%s\n", p.Paint(render.Green, subject+": ok"))
+	}
+}
+
+var impactWords = map[causes.Impact]struct{ word, colour string }{
+	causes.Failing: {"cause:", render.Red}, causes.Degraded: {"warning:", render.Yellow},
+	causes.Rare: {"occasionally:", render.Faint}, causes.Over: {"earlier:", render.Faint},
+}
+
+func printCauses(p *render.Printer, all []causes.Cause) {
+	for _, c := range all[:min(len(all), maxFailureLines)] {
+		look := impactWords[c.Impact]
+		p.Printf("%s %s [%s]\n", p.Paint(look.colour, look.word), render.Printable(c.Text), c.ID)
+		switch {
+		case c.Count == 1:
+			p.Printf("  1 failure, last %s ago\n", p.Age(c.Last))
+		case c.Count > 1:
+			p.Printf("  %d failures, last %s ago\n", c.Count, p.Age(c.Last))
+		}
+		if c.Fix != "" && c.Impact != causes.Over {
+			p.Printf("  next: %s\n", render.Printable(c.Fix))
+		}
+	}
+	if more := len(all) - maxFailureLines; more > 0 {
+		p.Printf("and %d more causes; see -o json\n", more)
+	}
+}
+
+// printFailingCauses prints only the causes of current failures, and reports whether
+// there are any.
+func printFailingCauses(p *render.Printer, r causes.Report) bool {
+	printCauses(p, slices.DeleteFunc(slices.Clone(r.Causes), func(c causes.Cause) bool { return c.Impact != causes.Failing }))
+	return r.Failing() != nil
+}
+
+// printOtherTraffic explains the current failures that involve none of the peers.
+func (ts troubleshooter) printOtherTraffic(cmd *cobra.Command, peers map[string]bool) {
+	recent := ts.readRecent(cmd, flowSelection{filters: []flow.Filter{{}}, keep: keeping(func(r *flow.Record) bool {
+		_, from := peers[r.Source.Cluster]
+		_, to := peers[r.Destination.Cluster]
+		return !from && !to
+	})})
+	if found := causes.Find(causes.Evidence{Now: ts.Now(), Traffic: recent.traffic()}); found.Failing() != nil {
+		p := ts.Printer()
+		p.Printf("%s\n", p.Paint(render.Bold, "other traffic of this cluster"))
+		printFailingCauses(p, found)
+	}
+}
+
+// troubleshootPod explains the failures in a pod's traffic, in both directions.
+func (ts troubleshooter) troubleshootPod(cmd *cobra.Command, pod lb.Name, f render.Format) error {
+	end := flow.EndFilter{Pods: []string{pod.String()}}
+	is := func(e flow.End) bool { return e.Namespace == pod.Namespace && e.Pod == pod.Name }
+	recent := ts.readRecent(cmd, flowSelection{
+		filters: []flow.Filter{{Source: end}, {Destination: end}},
+		keep:    keeping(func(r *flow.Record) bool { return is(r.Source) || is(r.Destination) }),
+	})
+	switch {
+	case cmd.Context().Err() != nil:
+		return &cli.ExitError{Code: cli.ExitInterrupted, Err: errors.New("interrupted")}
+	case recent == nil:
+		return errors.New("diagnosing a pod needs flow records, which this agent does not have: turn flows on, or upgrade")
+	case recent.Error != "":
+		return fmt.Errorf("read the flows of pod %s: %s", pod, recent.Error)
+	case len(recent.items) == 0:
+		return fmt.Errorf("no traffic of pod %s is recorded: check its name and cluster, and reproduce the failure", pod)
+	}
+	found := causes.Find(causes.Evidence{Now: ts.Now(), Traffic: recent.traffic()})
+	return ts.conclude(&diagnosis{Pod: pod.String(), Flows: recent, Report: found}, f)
+}
+
+// troubleshootGateway explains the faults of a Gateway, or of a dedicated Ingress.
+func (ts troubleshooter) troubleshootGateway(cmd *cobra.Command, c *api.Client, name lb.Name, f render.Format) error {
+	list, err := c.Gateways(cmd.Context())
+	if err != nil {
+		return err
+	}
+	i := slices.IndexFunc(list.Gateways, func(g api.Gateway) bool {
+		return g.Name == name.Name && (g.Namespace == name.Namespace || g.Namespace == "")
+	})
+	if i < 0 {
+		return fmt.Errorf("gateway %s was not found: clustermesh gateway list shows those of this cluster", name)
+	}
+	g := &list.Gateways[i]
+	recent := ts.readRecent(cmd, gatewaySelection(g))
+	found := causes.Find(causes.Evidence{Now: ts.Now(), Gateway: g, Gateways: list, Traffic: recent.traffic()})
+	return ts.conclude(&diagnosis{Gateway: name.String(), Flows: recent, Report: found}, f)
+}
+
+// gatewaySelection selects a gateway's requests, the connections that end at its
+// listeners, and the proxy's connections to the backends of those requests.
+func gatewaySelection(g *api.Gateway) flowSelection {
+	proxy, parent := flow.EndFilter{Identities: []uint32{uint32(identity.Ingress)}}, g.ObjectRef.String()
+	routed := func(r *flow.Record) bool { return r.Request != nil && r.Request.Parent == parent }
+	return flowSelection{
+		filters:    []flow.Filter{{Routes: []string{parent}}, {Source: proxy}},
+		onlyFailed: []flow.Filter{{Destination: proxy}},
+		keep: func(all []flowjoin.Item) func(*flow.Record) bool {
+			backends := map[flow.Vertex]bool{}
+			for _, item := range all {
+				if r := endsOf(item); routed(r) {
+					backends[r.Destination.Vertex()] = true
+				}
+			}
+			return func(r *flow.Record) bool {
+				to := r.Destination
+				if r.Source.Identity == identity.Ingress {
+					return backends[to.Vertex()]
+				}
+				return routed(r) || r.Request == nil &&
+					slices.ContainsFunc(g.Listeners, func(l api.GatewayListener) bool {
+						return to.Port == l.NodePort || to.Port == l.Port &&
+							(g.OnNodes || slices.Contains(g.Addresses, to.IP) || slices.Contains(g.ClusterIPs, to.IP))
+					})
+			}
+		},
+	}
+}

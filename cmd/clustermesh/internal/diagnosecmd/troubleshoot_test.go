@@ -1,0 +1,20 @@
+package diagnosecmd
+
+import (
+	"bytes"
+	"testing"
+	"time"
+
+	"causeway/cmd/clustermesh/internal/render"
+)
+
+func TestTroubleshootSaysWhatItWaitsFor(t *testing.T) {
+	var out bytes.Buffer
+	v := &walkView{p: &render.Printer{W: &out}, live: true}
+	v.waiting(time.Second)
+	v.last = "TCP (east → west)"
+	v.waiting(6 * time.Second)
+	if want := "  waiting    for the first check, 1.0s so far\n  waiting    for the check after TCP (east → west), 6.0s so far\n"; out.String() != want {
+		t.Errorf("got %q, want %q", out.String(), want)
+	}
+}

@@ -1,0 +1,112 @@
+package flowcmd
+
+import (
+	"cmp"
+	"context"
+	"strings"
+	"time"
+
+	"causeway/agent/api"
+	"causeway/cmd/clustermesh/internal/cli"
+	"causeway/cmd/clustermesh/internal/render"
+
+	"github.com/spf13/cobra"
+)
+
+func newPolicyStatusCommand(e *cli.Env) *cobra.Command {
+	var wait time.Duration
+	cmd := cli.Query[api.PolicyStatus]{
+		Use:   "status [--wait [TIME]]",
+		Short: "List policies and their enforcement status",
+		Long: `List the cluster's policies and whether every node enforces them, including nodes in
+clusters that they are shared with.
+
+Exit codes:
+  0  all live nodes enforce all policies
+  1  some nodes do not, or a policy is invalid or lacks a key`,
+		Example: "  clustermesh policy status --context east\n  clustermesh policy status --wait --all-contexts",
+		Get: func(c *api.Client, ctx context.Context) (api.PolicyStatus, error) {
+			return awaitPolicies(ctx, c, time.Now().Add(wait))
+		},
+		Print: printPolicyStatus,
+		Verdict: func(s api.PolicyStatus) error {
+			if len(s.Waiting)+len(s.Problems) > 0 {
+				return &cli.ExitError{Code: cli.ExitFailed}
+			}
+			return nil
+		},
+	}.Command(e)
+	cmd.Aliases = []string{"list"}
+	cmd.Flags().DurationVar(&wait, "wait", 0, "wait up to this long for all nodes to enforce the policies")
+	cmd.Flags().Lookup("wait").NoOptDefVal = "1m"
+	// So "--wait 30s" is taken as by "clustermesh status".
+	cmd.Args = func(cmd *cobra.Command, args []string) error {
+		if len(args) == 1 && cmd.Flags().Changed("wait") {
+			return cmd.Flags().Set("wait", args[0])
+		}
+		return cobra.NoArgs(cmd, args)
+	}
+	return cmd
+}
+
+func awaitPolicies(ctx context.Context, c *api.Client, until time.Time) (api.PolicyStatus, error) {
+	for pause := 5 * time.Millisecond; ; pause = min(2*pause, time.Second) {
+		s, err := c.PolicyStatus(ctx)
+		if err == nil && len(s.Waiting) == 0 || time.Now().After(until) {
+			return s, err
+		}
+		select {
+		case <-time.After(pause):
+		case <-ctx.Done():
+			return s, ctx.Err()
+		}
+	}
+}
+
+func printPolicyStatus(p *render.Printer, s api.PolicyStatus) {
+	t := render.NewTable("KIND", "NAMESPACE", "NAME", "FROM", "SHARED WITH", "STATUS")
+	for _, one := range s.Policies {
+		var shared []string
+		for _, share := range one.Shared {
+			shared = append(shared, share.Cluster+": "+share.State)
+		}
+		t.Add(one.Kind, one.Namespace, one.Name, one.Cluster, strings.Join(shared, ", "), policyState(one))
+	}
+	if len(s.Policies) > 0 {
+		p.Table(t)
+	}
+	for _, one := range s.Policies {
+		if one.Warning != "" {
+			p.Printf("warning: %s: %s\n", render.Printable(one.Ref.String()), render.Printable(one.Warning))
+		}
+	}
+	if len(s.Accepted) > 0 {
+		p.Printf("shared policies are accepted from %s\n", render.Printable(strings.Join(s.Accepted, ", ")))
+	}
+	for _, problem := range s.Problems {
+		p.Printf("problem: %s\n", render.Printable(problem))
+	}
+	for _, what := range s.Waiting {
+		p.Printf("waiting: %s\n", render.Printable(what))
+	}
+	if len(s.Waiting) == 0 {
+		what := map[bool]string{true: "no policy"}[len(s.Policies) == 0]
+		p.Printf("%s: %d of %[2]d nodes have %s\n", render.Printable(s.Cluster), s.Nodes, cmp.Or(what, "all policies"))
+	}
+}
+
+func policyState(p api.Policy) string {
+	switch {
+	case p.Offered:
+		return "not accepted"
+	case p.Refused != "":
+		return "partly rejected"
+	case p.KeyProblem != "":
+		return "key unavailable"
+	case p.Audit:
+		return "audited"
+	case p.BetweenClusters:
+		return "enforced between clusters"
+	}
+	return "enforced"
+}

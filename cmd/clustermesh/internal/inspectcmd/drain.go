@@ -1,0 +1,106 @@
+package inspectcmd
+
+import (
+	"fmt"
+	"strings"
+	"time"
+
+	"causeway/agent/api"
+	"causeway/cmd/clustermesh/internal/cli"
+	"causeway/cmd/clustermesh/internal/render"
+	"causeway/lb"
+
+	"github.com/spf13/cobra"
+)
+
+func NewDrainCommand(e *cli.Env) *cobra.Command {
+	var undo bool
+	var cluster string
+	cmd := &cobra.Command{
+		Use:   "drain",
+		Short: "Stop sending new connections to a node's or a cluster's backends",
+		Long: `Stop all clusters from sending new connections to this node's backends, before
+maintenance or shutdown. Existing connections, pods and the agent are not affected. The
+drain persists across agent restarts until you undo it.
+
+With --cluster, move the whole cluster's share of all global Services to the other
+clusters instead. NAME must be the cluster that the command connects to. Its own clients
+move too, and its other Services are not affected. Peers before version 0.3.0 ignore
+a cluster drain; the command lists them.
+
+If all of a Service's backends are drained or down, they stay in use.
+
+Upgrading an agent does not require a drain.`,
+		Example: `  clustermesh drain --node east/node1
+  clustermesh drain --undo --node east/node1
+  clustermesh drain --cluster east --context east
+  clustermesh drain --undo --cluster east --context east`,
+		Args: cobra.NoArgs,
+		RunE: func(cmd *cobra.Command, _ []string) error {
+			// An empty name, as from an unset variable, must not drain a node.
+			whole := cmd.Flags().Changed("cluster")
+			if err := lb.CheckName("cluster", cluster); whole && err != nil {
+				return cli.UsageError("--cluster: %v", err)
+			}
+			c, err := e.Client(cmd)
+			if err != nil {
+				return err
+			}
+			defer c.Close()
+			if whole {
+				r, err := c.DrainCluster(cmd.Context(), cluster, !undo)
+				if err == nil {
+					printClusterDrain(e, r)
+				}
+				return err
+			}
+			began := time.Now()
+			call, done := c.Drain, "out of service"
+			if undo {
+				call, done = c.Undrain, "back in service"
+			}
+			r, err := call(cmd.Context())
+			if err != nil {
+				return err
+			}
+			fmt.Fprintf(e.Out, "%d backends on this node are %s; %d nodes acknowledged in %.2fs, and gossip will update the rest\n", r.Backends, done, r.Told, time.Since(began).Seconds())
+			if node, _ := cmd.Flags().GetString("node"); e.Context != "" && node == "" {
+				fmt.Fprintf(e.Err, "warning: this was an arbitrary node of %s: find drained nodes with clustermesh members, "+
+					"and choose one with --node\n", render.Printable(e.Context))
+			}
+			if !undo {
+				fmt.Fprintln(e.Out, "existing connections are kept; to undrain the node, run: clustermesh drain --undo")
+			}
+			return nil
+		},
+	}
+	cmd.Flags().BoolVar(&undo, "undo", false, "return the backends to service")
+	cmd.Flags().StringVar(&cluster, "cluster", "", "drain the whole cluster `NAME` instead of one node")
+	return cmd
+}
+
+func printClusterDrain(e *cli.Env, r *api.ClusterDrainResult) {
+	name := render.Printable(r.Cluster)
+	switch {
+	case r.Drained:
+		state := "is drained"
+		if !r.Changed {
+			state = "was already drained"
+		}
+		fmt.Fprintf(e.Out, "cluster %s %s: new connections to %d of its %d global Services go to other clusters\n", name, state, r.Services-len(r.Remaining), r.Services)
+		fmt.Fprintf(e.Out, "existing connections are kept; to undrain the cluster, run: clustermesh drain --undo --cluster %s\n", name)
+		if len(r.Remaining) > 0 {
+			fmt.Fprintf(e.Err, "warning: %s keeps serving Services that have no ready backend elsewhere: %s\n", name, render.Printable(strings.Join(r.Remaining, ", ")))
+		}
+		for _, peer := range r.OlderPeers {
+			fmt.Fprintf(e.Err, "warning: peer %s runs a version before 0.3.0 and keeps sending connections to %s: upgrade it, or drain each node of %s\n", render.Printable(peer), name, name)
+		}
+	case r.Changed:
+		fmt.Fprintf(e.Out, "cluster %s is back in service for its %d global Services\n", name, r.Services)
+	default:
+		fmt.Fprintf(e.Out, "cluster %s is not drained\n", name)
+	}
+	for _, peer := range r.UnreachablePeers {
+		fmt.Fprintf(e.Err, "warning: peer %s is not connected, so it may apply this only after it reconnects\n", render.Printable(peer))
+	}
+}

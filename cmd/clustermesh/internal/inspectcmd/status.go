@@ -1,0 +1,258 @@
+package inspectcmd
+
+import (
+	"context"
+	"fmt"
+	"maps"
+	"slices"
+	"strings"
+	"time"
+
+	"causeway/agent/api"
+	"causeway/cmd/clustermesh/internal/cli"
+	"causeway/cmd/clustermesh/internal/peercmd"
+	"causeway/cmd/clustermesh/internal/render"
+	"causeway/cmd/clustermesh/internal/servicecmd"
+
+	"github.com/spf13/cobra"
+)
+
+func NewStatusCommand(e *cli.Env) *cobra.Command {
+	var wait time.Duration
+	var cmd *cobra.Command
+	cmd = cli.Query[*api.Status]{
+		Use:   "status",
+		Short: "Show the health of a node and its peers",
+		Long: `Show a node's health: ok, degraded (working but impaired, for example by packet loss)
+or problems. On a terminal, a summary follows. With --verbose, or in a pipe, the output
+has the node's etcd connections, peers, tables, datapath, recent membership changes and
+rejected entries.
+
+With --wait, poll until the node is healthy and all peers are connected, or until the
+timeout. Peers that have left are ignored.
+
+Each problem ends with an [ID], which is a heading in docs/use/troubleshooting.md.
+
+Exit codes:
+  0    ok or degraded
+  1    problems (listed first), or the request failed
+  2    usage error, or no agent found
+  130  interrupted while waiting`,
+		Example: `  clustermesh status
+  clustermesh status --verbose
+  clustermesh status --wait 30s
+  clustermesh status --node east/node1 --watch
+  clustermesh status -o json | jq .stores`,
+		Get: func(c *api.Client, ctx context.Context) (s *api.Status, err error) {
+			if wait > 0 {
+				s, err = waitHealthy(ctx, e, c, wait)
+			} else {
+				s, err = c.Status(ctx)
+			}
+			if err == nil {
+				checkCA(ctx, e, cmd, s)
+			}
+			return s, err
+		},
+		Watch: (*api.Client).WatchStatus,
+		Print: func(p *render.Printer, s *api.Status) {
+			if e.Summarize() {
+				printStatusSummary(p, s)
+			} else {
+				printStatus(p, s)
+			}
+		},
+		Verdict: func(s *api.Status) error {
+			switch lacking := lacks(s); {
+			case wait > 0 && len(lacking) > 0:
+				return fmt.Errorf("not healthy within %s: %s", render.Duration(wait), strings.Join(lacking, "; "))
+			case !s.OK:
+				return &cli.ExitError{Code: cli.ExitFailed}
+			}
+			return nil
+		},
+	}.Command(e)
+	cmd.Flags().DurationVar(&wait, "wait", 0, "wait up to this long for a healthy node and connected peers")
+	e.VerboseFlag(cmd, "show all details")
+	cmd.MarkFlagsMutuallyExclusive("wait", "watch")
+	return cmd
+}
+
+// printVerdict prints the overall result and each problem with its ID.
+func printVerdict(p *render.Printer, s *api.Status) {
+	verdict := p.Paint(render.Green, "ok")
+	switch {
+	case !s.OK:
+		verdict = p.Paint(render.Red, "problems")
+	case len(s.Degraded) > 0:
+		verdict = p.Paint(render.Yellow, "degraded")
+	}
+	p.Printf("%s: %s\n", render.Printable(s.Cluster+"/"+s.Node), verdict)
+	for _, problem := range s.AllProblems() {
+		colour, id := render.Red, ""
+		if problem.Degraded {
+			colour = render.Yellow
+		}
+		if problem.ID != "" {
+			id = " [" + render.Printable(problem.ID) + "]"
+		}
+		p.Printf("  - %s%s\n", p.Paint(colour, render.Printable(problem.Message)), id)
+	}
+}
+
+func printStatus(p *render.Printer, s *api.Status) {
+	printVerdict(p, s)
+	pods := "pod CIDR " + s.PodCIDR
+	if s.NodeNumber != 0 {
+		pods = fmt.Sprintf("node number %d, pods routed by address", s.NodeNumber)
+		if len(s.PodRanges) > 0 {
+			pods += " in " + listed(s.PodRanges[:min(len(s.PodRanges), 3)])
+		}
+		if more := len(s.PodRanges) - 3; more > 0 {
+			pods += fmt.Sprintf(" and %d more CIDRs", more)
+		}
+	}
+	p.Printf("  cluster ID %d, address %s, %s\n", s.ClusterID, s.Address, pods)
+	p.Printf("  datapath %s on %s, pod MTU %d, %d packets dropped\n", s.Datapath.Attach, s.Datapath.Device, s.Datapath.PodMTU, s.Datapath.Drops)
+	if text := encryptionText(s.Encryption); text != "" {
+		p.Printf("  %s\n", text)
+	}
+	if text := bigTCPText(s.BigTCP); text != "" {
+		p.Printf("  BIG TCP %s\n", text)
+	}
+	if text := servicecmd.DelegationsText(s.DNSDelegations); text != "" {
+		p.Printf("  global DNS %s\n", text)
+	}
+	if text := credentialsText(s.Credentials); text != "" {
+		p.Printf("  credentials %s\n", text)
+	}
+	if text := peercmd.TransitText(s.Transit); text != "" {
+		p.Printf("  transit %s\n", text)
+	}
+	if text := servicecmd.L7Text(s.L7); text != "" {
+		p.Printf("  %s\n", text)
+	}
+	if text := servicecmd.GatewayProxyText(s.L7); text != "" {
+		p.Printf("  %s\n", text)
+	}
+	if s.Kubernetes != nil {
+		p.Printf("  %s\n", kubernetesText(s.Kubernetes))
+	}
+	if text := exporterText(p, s.Exporter); text != "" {
+		p.Printf("  %s\n", text)
+	}
+	if len(s.Federated) > 0 {
+		p.Printf("  federated with %s\n", federatedText(s.Federated))
+	}
+	p.Printf("  version %s, up %s\n", render.Printable(s.Version), p.Age(s.Started))
+	for _, b := range s.Behind {
+		p.Printf("  %s\n", behindText(b))
+	}
+	p.Printf("\n")
+	p.Table(storeTable(s.Stores))
+	p.Printf("\n")
+	for i := range s.Peers {
+		p.Printf("peer ")
+		peer := s.Peers[i]
+		// The verdict already lists most reasons, with their IDs.
+		peer.Why = slices.DeleteFunc(slices.Clone(peer.Why), func(why string) bool {
+			return slices.Contains(s.Problems, fmt.Sprintf("peer %s is %s: %s", peer.Name, peer.State, why))
+		})
+		peercmd.PrintPeer(p, &peer)
+		p.Printf("\n")
+	}
+	if s.Gossip.Enabled {
+		printMembers(p, &s.Gossip)
+		p.Printf("\n")
+	}
+	p.Table(countTable(s.Tables))
+	if len(s.Refusals) > 0 {
+		p.Printf("\n")
+		p.Table(refusalTable(p, s.Refusals))
+	}
+}
+
+// kubernetesText says in a line how the node stands with Kubernetes.
+func kubernetesText(k *api.Kubernetes) string {
+	return render.Printable(strings.TrimSpace("Kubernetes "+k.Version) + " at " + k.Server + ", " + kubernetesState(k))
+}
+
+func kubernetesState(k *api.Kubernetes) string {
+	switch {
+	case !k.Connected:
+		return strings.TrimSuffix("unavailable: "+k.LastError, ": ")
+	case !k.Synced:
+		return "syncing"
+	}
+	return "connected"
+}
+
+// exporterText says who publishes what a cluster of Kubernetes has for others; empty without Kubernetes.
+func exporterText(p *render.Printer, e *api.Exporter) string {
+	switch {
+	case e == nil:
+		return ""
+	case e.Leader == "":
+		return "service exporter: none"
+	case e.Self:
+		return fmt.Sprintf("service exporter: this node, for %s, %d entries", p.Age(e.Since), e.Keys)
+	}
+	return fmt.Sprintf("service exporter: %s, for %s", render.Printable(e.Leader), p.Age(e.Since))
+}
+
+func storeTable(stores []api.Store) *render.Table {
+	t := render.NewTable("ETCD", "ENDPOINTS", "ENTRIES", "REJECTED", "RECONNECTS", "HEARTBEAT", "STATUS")
+	for _, s := range stores {
+		name := s.Cluster
+		if s.Local {
+			name += " (local)"
+		}
+		t.Add(name, strings.Join(s.Endpoints, ","), s.Entries, s.Refused, s.Reconnects, heartbeat(s), storeStatus(s))
+	}
+	return t
+}
+
+func heartbeat(s api.Store) string {
+	if s.HeartbeatAge < 0 {
+		return "none"
+	}
+	return render.Duration(time.Duration(s.HeartbeatAge)*time.Millisecond) + " ago"
+}
+
+func storeStatus(s api.Store) string {
+	switch {
+	case !s.Connected:
+		return strings.TrimSuffix("unavailable: "+s.LastError, ": ")
+	case !s.Synced:
+		return "syncing"
+	case len(s.Via) > 0:
+		return "synced via " + strings.Join(s.Via, ",")
+	}
+	return "synced"
+}
+
+func countTable(tables map[string]api.Table) *render.Table {
+	t := render.NewTable("TABLE", "ROWS", "PENDING", "ERRORS")
+	for _, name := range slices.Sorted(maps.Keys(tables)) {
+		t.Add(name, tables[name].Rows, tables[name].Pending, tables[name].Errors)
+	}
+	return t
+}
+
+func refusalTable(p *render.Printer, refusals []api.Refusal) *render.Table {
+	t := render.NewTable("REJECTED FROM", "TIMES", "LAST", "KEY", "REASON")
+	for _, r := range refusals {
+		t.Add(r.Cluster, r.Count, p.Age(r.Last)+" ago", r.Key, r.Reason)
+	}
+	return t
+}
+
+// behindText describes nodes that run an outdated version.
+func behindText(b api.Behind) string {
+	names := strings.Join(b.Nodes, ", ")
+	if more := b.Count - len(b.Nodes); more > 0 {
+		names += fmt.Sprintf(" and %d more", more)
+	}
+	return render.Printable(fmt.Sprintf("behind %s: %s of %s on %s (%s)",
+		b.Newest, render.Plural(b.Count, "node"), b.Cluster, b.Version, names))
+}

@@ -1,0 +1,37 @@
+package inspectcmd
+
+import (
+	"context"
+	"slices"
+	"strings"
+	"time"
+
+	"causeway/agent/api"
+	"causeway/cmd/clustermesh/internal/cli"
+	"causeway/k8s/install"
+
+	"github.com/spf13/cobra"
+)
+
+// checkCA adds a missing CA Secret to a cluster's status. Agents may not read
+// Secrets, and a controller that restarts without it cannot report it.
+func checkCA(ctx context.Context, e *cli.Env, cmd *cobra.Command, s *api.Status) {
+	const name = install.AuthorityName
+	reported := slices.ContainsFunc(s.Problems, func(p string) bool { return strings.Contains(p, name) })
+	if e.Context == "" || e.IsCAMissing == nil || reported || !e.IsCAMissing(ctx, cmd, e.Context) {
+		return
+	}
+	s.OK = false
+	s.AddProblems(api.ProblemEtcd, "the Secret "+name+" is missing, so no pod of etcd or the controller can start: "+
+		"a running controller restores it within seconds; otherwise run clustermesh kvstore restore BACKUP "+
+		"--extract-ca DIR, and kubectl create secret generic "+name+" --from-file DIR in Causeway's namespace")
+}
+
+func IsCAMissing(ctx context.Context, cmd *cobra.Command, name string) bool {
+	ctx, cancel := context.WithTimeout(ctx, 3*time.Second)
+	defer cancel()
+	k := cli.KubeFlags{Context: name}
+	k.Kubeconfig, _ = cmd.Flags().GetString("kubeconfig")
+	c, err := k.Open()
+	return err == nil && c.LacksAuthority(ctx)
+}

@@ -1,0 +1,415 @@
+package inspectcmd
+
+import (
+	"bytes"
+	"cmp"
+	"fmt"
+	"maps"
+	"slices"
+	"strconv"
+	"strings"
+	"unicode/utf8"
+
+	"causeway/agent/api"
+	"causeway/agent/overview"
+	"causeway/cmd/clustermesh/internal/render"
+	"causeway/cmd/clustermesh/internal/servicecmd"
+)
+
+// topScreen is what of top's screen follows from keys.
+type topScreen struct {
+	chosen int    // of the services that are shown
+	open   string // the service that is shown by itself
+	filter string
+	typing bool // a filter
+	byName bool // not those with problems first
+	left   bool
+	shown  []string // the services' names as they were drawn
+}
+
+// key takes what a terminal sends for a key.
+func (s *topScreen) key(k string) {
+	switch {
+	case k == "\x03":
+		s.left = true
+	case s.typing:
+		s.typeFilter(k)
+	case k == "q":
+		s.left = true
+	case k == "\x1b", s.open != "" && k == "\r":
+		s.open, s.filter = "", ""
+	case k == "\r" && s.chosen < len(s.shown):
+		s.open = s.shown[s.chosen]
+	case k == "/":
+		s.typing, s.filter = true, ""
+	case k == "s":
+		s.byName = !s.byName
+	case k == "\x1b[A", k == "\x1bOA", k == "k":
+		s.chosen--
+	case k == "\x1b[B", k == "\x1bOB", k == "j":
+		s.chosen++
+	case k == "\x1b[5~":
+		s.chosen -= 10
+	case k == "\x1b[6~", k == " ":
+		s.chosen += 10
+	}
+	s.chosen = max(0, min(s.chosen, len(s.shown)-1))
+}
+
+func (s *topScreen) typeFilter(k string) {
+	switch k {
+	case "\r", "\x1b":
+		s.typing = false
+	case "\x7f", "\b":
+		if _, size := utf8.DecodeLastRuneInString(s.filter); size > 0 {
+			s.filter = s.filter[:len(s.filter)-size]
+		}
+	default:
+		s.filter += strings.Map(func(r rune) rune {
+			if render.Unprintable(r) {
+				return -1
+			}
+			return r
+		}, k)
+	}
+	s.chosen = 0
+}
+
+// draw returns the screen as lines of at most width, and about as many as there is room for; 0 is no limit.
+func (s *topScreen) draw(p *render.Printer, views []overview.View, width, height int) string {
+	var out bytes.Buffer
+	q := *p
+	q.W = &out
+	mesh := overview.Of(views)
+	if s.open != "" {
+		drawService(&q, views, s.open)
+		return cutLines(out.String(), width)
+	}
+	drawSummary(&q, mesh, width)
+	tables := clusterTables(mesh)
+	fits := slices.IndexFunc(tables, func(t *render.Table) bool { return t.Width() <= width || width == 0 })
+	if fits < 0 {
+		fits = len(tables) - 1
+	}
+	q.Table(tables[fits])
+	drawAliases(&q, mesh, width, height)
+	for i, problem := range mesh.Problems {
+		if height > 0 && i == max(1, height/8) {
+			q.Printf("  ! and %s, possibly related: see clustermesh status\n", strconv.Itoa(len(mesh.Problems)-i)+" more")
+			break
+		}
+		q.Printf("%s\n", wrap(render.Printable(problem), width, q, render.Red))
+	}
+	q.Printf("\n")
+	s.drawServices(&q, mesh, width, height-bytes.Count(out.Bytes(), []byte("\n")))
+	return cutLines(out.String(), width)
+}
+
+func drawSummary(p *render.Printer, mesh *overview.Mesh, width int) {
+	nodes := 0
+	for _, c := range mesh.Clusters {
+		nodes += c.Nodes
+	}
+	problems := len(mesh.Problems)
+	for _, s := range mesh.Services {
+		if s.Problem != "" {
+			problems++
+		}
+	}
+	left := fmt.Sprintf("MESH  %s, %s, %s", render.Plural(len(mesh.Clusters), "cluster"), render.Plural(nodes, "node"), render.Plural(len(mesh.Services), "global service"))
+	right, colour := "healthy", render.Green
+	if problems > 0 {
+		right, colour = render.Plural(problems, "problem"), render.Red
+	}
+	gap := max(3, min(width, 100)-len(left)-len(right))
+	p.Printf("%s%s%s\n\n", p.Paint(render.Bold, left), strings.Repeat(" ", gap), p.Paint(colour, right))
+}
+
+// drawAliases has a line for each peer whose ranges have local names in a cluster.
+func drawAliases(p *render.Printer, mesh *overview.Mesh, width, height int) {
+	var lines []string
+	for _, c := range mesh.Clusters {
+		for _, peer := range slices.Sorted(maps.Keys(c.Aliases)) {
+			lines = append(lines, fmt.Sprintf("in %s, %s's %v", c.Name, peer, c.Aliases[peer]))
+		}
+	}
+	if room := max(2, height/8); height > 0 && len(lines) > room {
+		lines = append(lines[:room-1], fmt.Sprintf("and %d more lines of alias CIDRs: see clustermesh peers", len(lines)-room+1))
+	}
+	for _, line := range lines {
+		// Whole names alone: half of a range would read as another one.
+		for width > 0 && len(line)+2 > width && strings.Count(line, " is ") > 1 {
+			line = line[:strings.LastIndex(line, ", ")] + " …"
+		}
+		p.Printf("  %s\n", p.Paint(render.Faint, render.Printable(line)))
+	}
+}
+
+// clusterTables has the clusters in ever narrower tables.
+func clusterTables(mesh *overview.Mesh) []*render.Table {
+	var tables []*render.Table
+	for narrow := range 4 {
+		header := []string{"CLUSTER", "NODES", "STORE", "MTU"}
+		if narrow < 2 {
+			header = append(header, "ENCRYPTED")
+		}
+		if narrow < 1 {
+			header = append(header, "VERSION")
+		}
+		if narrow < 3 {
+			for _, to := range mesh.Clusters {
+				header = append(header, "→ "+render.Printable(to.Name))
+			}
+		} else {
+			header = append(header, "WORST PATH")
+		}
+		t := render.NewTable(header...)
+		for _, c := range mesh.Clusters {
+			cells := []any{c.Name, outOf(c.Alive, c.Nodes), "-", mtuText(&c)}
+			if c.Members > 0 {
+				cells[2] = outOf(c.Answering, c.Members)
+			}
+			if narrow < 2 {
+				cells = append(cells, string(c.Encrypted))
+			}
+			if narrow < 1 {
+				cells = append(cells, c.Version)
+			}
+			if narrow < 3 {
+				for _, to := range mesh.Clusters {
+					cells = append(cells, wayText(&c, to.Name))
+				}
+			} else {
+				cells = append(cells, worstWay(&c, mesh.Clusters))
+			}
+			t.Add(cells...)
+		}
+		t.Alarm = func(cell string) bool { return strings.HasSuffix(cell, "!") }
+		tables = append(tables, t)
+	}
+	return tables
+}
+
+// outOf is "2/3 !", or "3/3".
+func outOf(n, of int) string {
+	if n < of {
+		return fmt.Sprintf("%d/%d !", n, of)
+	}
+	return fmt.Sprintf("%d/%d", n, of)
+}
+
+// mtuText is the MTU of a cluster's links: one number, or one for each link in the
+// order of their columns if they differ.
+func mtuText(c *overview.Cluster) string {
+	var all []string
+	for _, to := range slices.Sorted(maps.Keys(c.Links)) {
+		if mtu := c.Links[to].MTU; mtu > 0 {
+			all = append(all, strconv.Itoa(mtu))
+		}
+	}
+	if len(slices.Compact(slices.Clone(all))) == 1 {
+		return all[0]
+	}
+	return strings.Join(all, "/")
+}
+
+// lossy is from how much loss on a link is worth a look, in percent.
+const lossy = 2
+
+func wayText(c *overview.Cluster, to string) string {
+	link, known := c.Links[to]
+	path := strings.TrimLeft(render.Printable(link.Path)+" ", " ")
+	switch {
+	case c.Name == to:
+		return "-"
+	case !known:
+		return "?"
+	case !link.OK:
+		return path + "broken !"
+	case link.BrokenPairs > 0:
+		return path + render.Plural(link.BrokenPairs, "pair") + " down !"
+	case link.Loss >= lossy:
+		return path + fmt.Sprintf("%.3g ms %.0f %% !", link.RTT, link.Loss)
+	}
+	return path + fmt.Sprintf("%.3g ms %.0f %%", link.RTT, link.Loss)
+}
+
+func worstWay(c *overview.Cluster, all []overview.Cluster) string {
+	worst := "-"
+	for _, to := range all {
+		if text := wayText(c, to.Name); text != "-" && text != "?" && (worst == "-" || strings.HasSuffix(text, "!")) {
+			worst = "→ " + to.Name + " " + text
+		}
+	}
+	return worst
+}
+
+// drawServices draws as many services as there are lines; 0 or less of all lines is all.
+func (s *topScreen) drawServices(p *render.Printer, mesh *overview.Mesh, width, lines int) {
+	services := slices.DeleteFunc(slices.Clone(mesh.Services), func(v overview.Service) bool { return !strings.Contains(v.Name, s.filter) })
+	if !s.byName {
+		slices.SortStableFunc(services, func(a, b overview.Service) int {
+			return cmp.Compare(render.BoolToInt(a.Problem == ""), render.BoolToInt(b.Problem == ""))
+		})
+	}
+	s.shown = nil
+	for _, v := range services {
+		s.shown = append(s.shown, v.Name)
+	}
+	s.chosen = max(0, min(s.chosen, len(services)-1))
+	if s.typing || s.filter != "" {
+		p.Printf("/%s\n", render.Printable(s.filter))
+	}
+	t := serviceShares(mesh, services)
+	if width > 0 && t.Width() > width {
+		t = narrowShares(services, width)
+	}
+	var all bytes.Buffer
+	q := *p
+	q.W = &all
+	q.Table(t)
+	rows := splitLines(all.String())
+	p.Printf("%s\n", rows[0])
+	from, room := 0, len(services)
+	if lines > 0 {
+		room = max(1, lines-3)
+		from = max(0, min(s.chosen-room/2, len(services)-room))
+	}
+	for i, used := from, 0; i < len(services) && used < room; i++ {
+		row := rows[i+1]
+		if i == s.chosen && lines > 0 && p.Colour {
+			row = "\x1b[7m" + row + render.Plain
+		}
+		p.Printf("%s\n", row)
+		if used++; services[i].Problem != "" {
+			text := wrap(render.Printable(services[i].Problem), width, *p, render.Red)
+			used += 1 + strings.Count(text, "\n")
+			p.Printf("%s\n", text)
+		}
+	}
+}
+
+// serviceShares has a column for each cluster: how many of its backends serve.
+func serviceShares(mesh *overview.Mesh, services []overview.Service) *render.Table {
+	header := []string{"SERVICE"}
+	for _, c := range mesh.Clusters {
+		header = append(header, strings.ToUpper(render.Printable(c.Name)))
+	}
+	t := render.NewTable(header...)
+	t.Alarm = func(cell string) bool { return strings.HasSuffix(cell, "!") }
+	for _, s := range services {
+		cells := []any{s.Name}
+		for _, c := range mesh.Clusters {
+			text := "-"
+			if n, declared := s.Clusters[c.Name]; declared {
+				text = outOf(n.Serving, n.All)
+			}
+			cells = append(cells, text)
+		}
+		t.Add(cells...)
+	}
+	return t
+}
+
+// narrowShares has one column for all clusters together, and short names.
+func narrowShares(services []overview.Service, width int) *render.Table {
+	t := render.NewTable("SERVICE", "SERVING")
+	t.Alarm = func(cell string) bool { return strings.HasSuffix(cell, "!") }
+	for _, s := range services {
+		var sum overview.Backends
+		for _, n := range s.Clusters {
+			sum.Serving, sum.All = sum.Serving+n.Serving, sum.All+n.All
+		}
+		t.Add(shorten(s.Name, width-12), outOf(sum.Serving, sum.All))
+	}
+	return t
+}
+
+// drawService shows one service with its frontends and backends.
+func drawService(p *render.Printer, views []overview.View, name string) {
+	for _, v := range views {
+		i := slices.IndexFunc(v.Services, func(s api.Service) bool { return s.Name.String() == name })
+		if i < 0 {
+			continue
+		}
+		s := &v.Services[i]
+		p.Printf("%s\n\n", p.Paint(render.Bold, render.Printable(name)))
+		if problem := overview.Diagnose(s); problem != "" {
+			p.Printf("  ! %s\n\n", p.Paint(render.Red, render.Printable(problem)))
+		}
+		p.Table(servicecmd.ServiceTable([]api.Service{*s}))
+		p.Printf("\n")
+		t := render.NewTable("BACKEND", "CLUSTER", "NODE", "STATE")
+		for _, b := range s.Backends {
+			state := b.Status.Kind
+			if b.Quarantined {
+				state = "out of service"
+			}
+			t.Add(render.HostPort(b.Address.String(), b.Number, string(b.Port.Protocol))+render.RealSuffix(b.Real), b.Cluster, b.Node, state)
+		}
+		p.Table(t)
+		return
+	}
+	for _, v := range views {
+		if slices.ContainsFunc(v.Summary, func(s api.GlobalService) bool { return s.Name == name }) {
+			p.Printf("loading %s\n", render.Printable(name))
+			return
+		}
+	}
+	p.Printf("%s no longer exists\n", render.Printable(name))
+}
+
+// shorten keeps the end of a name, which tells more than its beginning.
+func shorten(name string, width int) string {
+	if n := utf8.RuneCountInString(name); width > 1 && n > width {
+		return "…" + string([]rune(name)[n-width+1:])
+	}
+	return name
+}
+
+func splitLines(text string) []string { return strings.Split(strings.TrimSuffix(text, "\n"), "\n") }
+
+// wrap puts a problem below what has it, broken at blanks so that it fits.
+func wrap(text string, width int, p render.Printer, colour string) string {
+	line := "  !"
+	var lines []string
+	for _, word := range strings.Fields(text) {
+		if width > 0 && utf8.RuneCountInString(line)+1+utf8.RuneCountInString(word) > width {
+			lines = append(lines, p.Paint(colour, line))
+			line = "   "
+		}
+		line += " " + word
+	}
+	return strings.Join(append(lines, p.Paint(colour, line)), "\n")
+}
+
+// cutLines cuts what is too long all the same; colours take no room.
+func cutLines(text string, width int) string {
+	if width <= 0 {
+		return text
+	}
+	lines := splitLines(text)
+	for i, line := range lines {
+		lines[i] = cutLine(line, width)
+	}
+	return strings.Join(lines, "\n") + "\n"
+}
+
+func cutLine(line string, width int) string {
+	var out strings.Builder
+	room, escape := width, false
+	for _, r := range line {
+		switch {
+		case r == '\x1b':
+			escape = true
+		case escape:
+			escape = r != 'm'
+		case room == 0:
+			continue
+		default:
+			room--
+		}
+		out.WriteRune(r)
+	}
+	return out.String()
+}

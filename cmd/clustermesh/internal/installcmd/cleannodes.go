@@ -1,0 +1,56 @@
+package installcmd
+
+import (
+	"context"
+
+	"causeway/cmd/clustermesh/internal/cli"
+	"causeway/cmd/clustermesh/internal/render"
+	"causeway/k8s/install"
+
+	"github.com/spf13/cobra"
+)
+
+// NewCleanNodesCommand returns the command of the Helm chart's post-delete hook.
+func NewCleanNodesCommand(e *cli.Env) *cobra.Command {
+	var k cli.KubeFlags
+	var image string
+	cmd := &cobra.Command{
+		Use:   "clean-nodes",
+		Short: "Clean all nodes after a Helm release was deleted",
+		Long: `Remove Causeway's CNI configuration, datapath, processes and startup taint from all nodes, and list
+what remains. It changes nothing while agents are installed. The Helm chart runs it after
+helm uninstall. To do the same later, run clustermesh uninstall.`,
+		Example: "  clustermesh clean-nodes --context east --image registry.example.com/causeway/clustermesh:v1",
+		Args:    cobra.NoArgs,
+		RunE: func(cmd *cobra.Command, _ []string) error {
+			if image == "" {
+				return cli.UsageError("no image: specify the one to run on the nodes with --image IMAGE")
+			}
+			c, err := k.Open()
+			if err != nil {
+				return err
+			}
+			return c.CleanRelease(cmd.Context(), k.Namespace, image, installer{&e.Console}.reportSteps(render.FormatTable, false))
+		},
+	}
+	k.Add(cmd)
+	cmd.Flags().StringVar(&image, "image", "", "container `IMAGE` to run on the nodes")
+	return cmd
+}
+
+// cleanLeftovers is "uninstall" after a Helm release that stored no options.
+func cleanLeftovers(ctx context.Context, e *cli.Env, c *install.Cluster, o install.Options, yes bool, report func(install.Step)) error {
+	if !yes {
+		if err := e.Confirm("Causeway's objects are gone. Clean its nodes, using the image " + o.Image + "?"); err != nil {
+			return err
+		}
+	}
+	if err := c.CleanNodes(ctx, o, report); err != nil {
+		return err
+	}
+	report(install.Step{
+		Object: "Namespace " + o.Namespace, Did: install.Left,
+		Text: "it has the CA and etcd's volume claims: delete it with kubectl, unless you plan to reinstall",
+	})
+	return nil
+}

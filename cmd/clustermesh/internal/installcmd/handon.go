@@ -1,0 +1,44 @@
+package installcmd
+
+import (
+	"io"
+	"net"
+
+	"causeway/cmd/clustermesh/internal/cli"
+	"causeway/k8s/remote"
+
+	"github.com/spf13/cobra"
+)
+
+// NewHandOnCommand is what commands with --context start in an agent's pod, and not for people.
+func NewHandOnCommand(e *cli.Env) *cobra.Command {
+	return &cobra.Command{
+		Use:     remote.SocketCommand,
+		Short:   "Relay stdin and stdout to the agent's socket",
+		Example: "  clustermesh socket",
+		Hidden:  true,
+		Args:    cobra.NoArgs,
+		RunE: func(cmd *cobra.Command, _ []string) error {
+			socket, err := e.Socket(cmd)
+			if err != nil {
+				return err
+			}
+			var d net.Dialer
+			conn, err := d.DialContext(cmd.Context(), "unix", socket)
+			if err != nil {
+				return err
+			}
+			defer conn.Close()
+			if _, err := e.Out.Write([]byte{remote.SocketReady}); err != nil {
+				return err
+			}
+			go func() {
+				// Whoever asks has gone: so does the request.
+				_, _ = io.Copy(conn, e.In)
+				_ = conn.Close()
+			}()
+			_, _ = io.Copy(e.Out, conn)
+			return nil
+		},
+	}
+}

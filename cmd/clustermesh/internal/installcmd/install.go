@@ -1,0 +1,506 @@
+package installcmd
+
+import (
+	"cmp"
+	"context"
+	"errors"
+	"fmt"
+	"net/netip"
+	"regexp"
+	"strings"
+	"time"
+
+	"causeway/cmd/clustermesh/internal/cli"
+	"causeway/cmd/clustermesh/internal/render"
+	"causeway/identity"
+	"causeway/internal/version"
+	"causeway/k8s/install"
+
+	"github.com/spf13/cobra"
+)
+
+// installFlags are an installation's options on the command line.
+type installFlags struct {
+	kube                    cli.KubeFlags
+	o                       install.Options
+	id                      uint8
+	metrics                 uint16
+	encryption              string
+	masquerade              bool
+	unmasqueraded, aliases  []string
+	podCIDRs, serviceCIDRs  []string
+	flows                   flowInstallFlags
+	ui                      uiInstallFlags
+	pods                    podInstallFlags
+	force, dry, wait, check bool
+	newAuthority, migrates  bool
+	skipVirtual             bool
+	timeout                 time.Duration
+	f                       render.Format
+	had                     string // the image before an upgrade
+}
+
+// installer implements install and upgrade, and reports the steps of any command
+// that changes an installation.
+type installer struct{ *cli.Console }
+
+func NewInstallCommand(e *cli.Env) *cobra.Command {
+	i := &installFlags{}
+	cmd := &cobra.Command{
+		Use:   "install",
+		Short: "Install Causeway in a Kubernetes cluster",
+		Long: `Install Causeway in a Kubernetes cluster with server-side apply: an agent on every node, a dedicated
+etcd, CRDs and RBAC rules. The command reports each object and waits until all pods are ready.
+Running it again applies only the differences. --gateway serves Gateway API and Ingress, and adds
+the classes named causeway, and Gateway API's CRDs if they are missing.
+
+Settings are detected from the cluster where possible. Before anything changes, preflight checks
+cover the Kubernetes version, the nodes' kernels, your permissions, an existing CNI plugin and its
+UDP ports, storage for etcd, and conflicts with other field managers.
+
+The first install creates the cluster's CA in the Secret ` + install.AuthorityName + `. To use your own CA,
+create that Secret beforehand with the keys ca.crt and ca.key.
+
+Exit codes:
+  0    installed, and ready unless --wait=false
+  1    rejected, failed, or not ready in time
+  2    usage error
+  130  interrupted`,
+		Example: `  clustermesh install --context east
+  clustermesh install --context east --cluster-name east --cluster-id 1
+  clustermesh install --context east --mode chained
+  clustermesh install --context east --image registry.example.com/causeway/clustermesh:v1
+  clustermesh install --context east --etcd-members 1
+  clustermesh install --context east --gateway --address-pool 192.0.2.64/28
+  clustermesh install --context east --dry-run
+  clustermesh install --context east --dry-run -o yaml >causeway.yaml`,
+		Args: cobra.NoArgs,
+		RunE: func(cmd *cobra.Command, _ []string) error { return installer{&e.Console}.install(cmd, i, false) },
+	}
+	i.add(e, cmd)
+	cmd.Flags().BoolVar(&i.skipVirtual, "skip-virtual-nodes", false, "accept Fargate and virtual kubelet nodes, whose pods stay outside the mesh")
+	return cmd
+}
+
+func NewUpgradeCommand(e *cli.Env) *cobra.Command {
+	i := &installFlags{}
+	cmd := &cobra.Command{
+		Use:   "upgrade",
+		Short: "Upgrade or reconfigure Causeway in a Kubernetes cluster",
+		Long: `Upgrade or reconfigure Causeway in a Kubernetes cluster. Certificates, data and the installed
+options are kept; only the flags that you pass change an option. If you pass no option, the image
+keeps its registry and name and gets this release's tag. Otherwise only --image changes it.
+
+Agents are replaced on 10% of the nodes at a time, and etcd members one by one. A node keeps
+forwarding traffic while its agent restarts.
+
+--node-credentials migrates a cluster whose nodes share one certificate, and also selects this
+release's image. It keeps the CA, whose key all nodes could read until then. Use --new-authority if
+that key is compromised. By itself, that flag also works on a Helm release.`,
+		Example: `  clustermesh upgrade --context east
+  clustermesh upgrade --context east --image registry.example.com/causeway/clustermesh:v2
+  clustermesh upgrade --context east --gateway
+  clustermesh upgrade --context east --node-credentials
+  clustermesh upgrade --context east --new-authority`,
+		Args: cobra.NoArgs,
+		RunE: func(cmd *cobra.Command, _ []string) error { return installer{&e.Console}.install(cmd, i, true) },
+	}
+	i.add(e, cmd)
+	cmd.Flags().BoolVar(&i.newAuthority, "new-authority", false, "replace the cluster's CA; disconnect all peers first")
+	return cmd
+}
+
+func (i *installFlags) add(e *cli.Env, cmd *cobra.Command) {
+	i.kube.Add(cmd)
+	i.f = render.FormatTable
+	e.OutputFlag(cmd, &i.f)
+	flags := cmd.Flags()
+	flags.StringVar(&i.o.ClusterName, "cluster-name", "", "cluster `NAME` in the mesh (default: from the context's name)")
+	flags.Uint8Var(&i.id, "cluster-id", 0, "cluster `ID` in the mesh, 1 to 255 (default: a free one)")
+	flags.StringVar(&i.o.Image, "image", "", "container `IMAGE` for all of Causeway's pods (default for install: "+defaultImage()+")")
+	flags.StringVar(&i.o.Mode, "mode", install.ModeCNI, "`MODE`: cni to provide the pod network, or chained to run after the cluster's existing plugin")
+	flags.BoolVar(&i.o.RouteByAddress, "route-by-address", false, "route to each pod, for a CNI plugin that gives nodes no pod CIDR (default: detected)")
+	flags.StringSliceVar(&i.podCIDRs, "pod-cidr", nil, "pod `CIDRS` (default: detected)")
+	flags.StringSliceVar(&i.serviceCIDRs, "service-cidr", nil, "service `CIDRS` (default: detected)")
+	flags.StringVar(&i.o.APIServer, "api-server", "", "`HOST:PORT` at which nodes reach the API server (default in cni mode: from the kubeconfig)")
+	flags.StringSliceVar(&i.aliases, "aliases", nil, "unused `CIDRS` from which overlapping peer CIDRs get aliases (default: most of 100.64.0.0/10, and fdca:5e00::/24)")
+	flags.BoolVar(&i.masquerade, "masquerade", true, "SNAT pod traffic that leaves the mesh")
+	flags.BoolVar(&i.o.Masquerade.BPF, "masquerade-bpf", false, "SNAT TCP in BPF, bypassing the nodes' firewalls")
+	flags.StringSliceVar(&i.unmasqueraded, "masquerade-exclude", nil, "destination `CIDRS` to exempt from SNAT")
+	flags.StringVar(&i.encryption, "encryption", "", "encryption `MODE`: all, inter-cluster or off (default: all; in chained mode inter-cluster)")
+	flags.StringVar(&i.o.CNIBinDir, "cni-bin-dir", "", "CNI plugin `DIRECTORY` (default: detected, or "+install.DefaultCNIBinDir+")")
+	flags.StringVar(&i.o.CNIConfDir, "cni-conf-dir", "", "CNI config `DIRECTORY` (default: detected, or "+install.DefaultCNIConfDir+")")
+	flags.StringVar((*string)(&i.o.BigTCP), "big-tcp", "", "BIG TCP `MODE`: off, on, or auto to enable it only while no path gets slower (default off)")
+	flags.StringVar(&i.o.LogLevel, "log-level", "info", "agent log `LEVEL`: debug, info, warn or error")
+	flags.Uint16Var(&i.metrics, "metrics-port", install.DefaultMetricsPort, "Prometheus `PORT` on each node; 0 disables it")
+	flags.Uint16Var(&i.o.VXLANPort, "vxlan-port", install.DefaultVXLANPort, "UDP `PORT` for VXLAN; install picks another if the CNI plugin uses this one")
+	flags.BoolVar(&i.o.Gateway.Enabled, "gateway", false, "serve Gateway API and Ingress; --gateway=false removes the gateway")
+	flags.StringVar((*string)(&i.o.Gateway.Addresses), "gateway-addresses", "loadbalancer", "how clients reach Gateways, `MODE` loadbalancer or nodes")
+	flags.StringVar(&i.o.Gateway.IngressMode, "ingress-mode", install.IngressShared, "load balancer `MODE` of Ingresses: shared or dedicated")
+	flags.BoolVar(&i.o.WorkloadIdentity.Enabled, "workload-identity", false, "give pods SPIFFE SVIDs; --workload-identity=false stops that and deletes the workload CA")
+	flags.StringVar(&i.o.WorkloadIdentity.JWT.Issuer, "jwt-issuer", "", cli.JWTIssuerUsage)
+	flags.StringVar(&i.o.WorkloadIdentity.JWT.TTL, "jwt-ttl", "", cli.JWTTTLUsage)
+	flags.Uint16Var(&i.o.WorkloadIdentity.JWT.Port, "oidc-port", 0, "TCP `PORT` of OIDC discovery, with --jwt-issuer (default 7975)")
+	flags.StringVar(&i.o.WorkloadIdentity.CSIDriver, "csi-driver", "", "`NAME` of the SVID volume's CSI driver, or none (default csi.spiffe.io)")
+	flags.StringVar(&i.o.WorkloadIdentity.KubeletDir, "kubelet-dir", "", "the kubelet's root `DIR`, for the SVID volume (default /var/lib/kubelet)")
+	flags.StringVar(&i.o.WorkloadIdentity.TTL, "svid-ttl", "", "SVID lifetime, a `DURATION` from 10s to 24h (default 1h)")
+	flags.StringVar(&i.o.WorkloadIdentity.CASecret, "workload-ca-secret", "", "`NAME` of a Secret in Causeway's namespace with the CA that signs SVIDs (default: a generated CA)")
+	addSPIFFEInstallFlags(flags, &i.o.WorkloadIdentity)
+	flags.StringSliceVar(&i.o.AddressPool, "address-pool", nil, "`ADDRESSES` for LoadBalancer Services and Gateways, each a CIDR or FIRST-LAST")
+	i.flows.add(flags)
+	i.ui.add(flags)
+	addLimitFlags(flags)
+	i.pods.add(flags)
+	flags.BoolVar(&i.o.ClustersetDNS.Enabled, "clusterset-dns", false, "run a DNS server for clusterset.local, to which cluster DNS can forward the zone")
+	flags.StringVar(&i.o.ClustersetDNS.ClusterIP, "clusterset-dns-ip", "", "cluster `IP` of that server (default: Kubernetes picks one)")
+	flags.BoolVar(&i.o.TLSInspection, "tls-inspection", false, "let network policies use Secrets and inspect TLS; --tls-inspection=false stops that and deletes the root CA")
+	cli.AddIssuerFlags(flags, &i.o.WorkloadIdentity.CAIssuer, &i.o.InspectionCA.Issuer, &i.o.InspectionCA.Secret)
+	flags.BoolVar(&i.o.NodeCredentials, "node-credentials", false, "give each node its own etcd user, and keep the CA key from agents (default for install: true)")
+	flags.IntVar(&i.o.Members, "etcd-members", install.DefaultMembers, "etcd members, on separate nodes: 1, 3 or 5; a new cluster with fewer than three nodes gets 1")
+	flags.StringSliceVar(&i.o.StoreNodes, "etcd-nodes", nil, "preferred `NODES` for etcd's data, one per member (default: chosen in cni mode; chained mode uses volumes)")
+	flags.StringVar(&i.o.StorageClass, "etcd-storage-class", "", "StorageClass `NAME` for etcd volumes (default in chained mode: the cluster's default)")
+	flags.StringVar(&i.o.StorageSize, "etcd-storage-size", install.DefaultStorage, "`SIZE` of each etcd volume, which can only grow")
+	flags.BoolVar(&i.force, "force-conflicts", false, "take over fields that another field manager owns")
+	flags.BoolVar(&i.dry, "dry-run", false, "validate without changes; with -o yaml, print the objects")
+	flags.BoolVar(&i.check, "check", true, "run preflight checks")
+	flags.BoolVar(&i.wait, "wait", true, "wait until all pods are ready")
+	flags.DurationVar(&i.timeout, "timeout", 10*time.Minute, "maximum time to wait for pods")
+}
+
+func defaultImage() string { return install.DefaultImage + ":" + version.ImageTag() }
+
+// release is the shape of a release's version. Of what others build, nobody
+// knows how its image is tagged.
+var release = regexp.MustCompile(`^v[0-9]+\.[0-9]+\.[0-9]+(-(alpha|beta|rc)[.0-9]*)?$`)
+
+// upgradedImage is the image of a version, from where the one that is installed
+// came from.
+func upgradedImage(has, version string) string {
+	if !release.MatchString(version) {
+		return has
+	}
+	name, _, _ := strings.Cut(has, "@")
+	if tag := strings.LastIndexByte(name, ':'); tag > strings.LastIndexByte(name, '/') { // and not a registry's port
+		name = name[:tag]
+	}
+	return name + ":" + version
+}
+
+// install installs or upgrades.
+func (ins installer) install(cmd *cobra.Command, i *installFlags, upgrade bool) error {
+	c, err := i.kube.Open()
+	if err != nil {
+		return err
+	}
+	o, err := i.options(ins, cmd, c, upgrade)
+	if errors.Is(err, install.ErrHelmRelease) && i.newAuthority {
+		return ins.replaceReleaseAuthority(cmd, i, c)
+	} else if err != nil {
+		return err
+	}
+	ins.reportImage(i, o.Image, cmd.Flags().Changed("image"))
+	if i.f != render.FormatTable && i.dry {
+		manifest, err := c.Manifest(cmd.Context(), *o, ins.reportOmitted)
+		if err != nil {
+			return err
+		}
+		if i.f == render.FormatJSON {
+			return cli.UsageError("--dry-run only supports -o yaml")
+		}
+		_, err = ins.Out.Write(manifest)
+		return err
+	}
+	if err := o.Check(); err != nil {
+		return err
+	}
+	if i.check {
+		if err := c.CheckCluster(cmd.Context(), *o); err != nil {
+			return err
+		}
+	}
+	if i.migrates && i.check && i.had == o.Image {
+		if err := i.checkCanMigrate(cmd.Context()); err != nil {
+			return err
+		}
+	}
+	if i.newAuthority {
+		if err := i.checkAlone(cmd.Context()); err != nil {
+			return err
+		}
+	}
+	ins.WarnAboutPolicies(cmd.Context(), i.kube)
+	created, say := false, ins.reportSteps(i.f, i.dry)
+	report := func(s install.Step) {
+		created = created || s.Did == install.Created
+		say(s)
+	}
+	if err := c.Install(cmd.Context(), *o, install.Settings{ForceConflicts: i.force, DryRun: i.dry, Report: report}); err != nil || i.dry {
+		return err
+	}
+	if i.newAuthority {
+		if err := i.replaceAuthority(cmd.Context(), c, *o, report); err != nil {
+			return err
+		}
+	}
+	if !i.wait {
+		return nil
+	}
+	ctx, cancel := context.WithTimeout(cmd.Context(), i.timeout)
+	defer cancel()
+	if err := c.Wait(ctx, *o, report); err != nil {
+		return err
+	}
+	if upgrade && o.NodeCredentials {
+		return i.awaitMigration(ctx, report)
+	}
+	if upgrade || !created {
+		return nil
+	}
+	ins.PrintNext(i.f, cli.HintsAfterInstall(i.kube.Context)...)
+	return nil
+}
+
+// reportImage says whether an upgrade changes the image, or keeps one that is not
+// of the CLI's version.
+func (ins installer) reportImage(i *installFlags, image string, chosen bool) {
+	own := upgradedImage(image, version.ImageTag())
+	switch {
+	case i.had == "":
+	case i.had != image && i.f == render.FormatTable:
+		ins.Printer().Printf("image: %s → %s\n", render.Printable(i.had), render.Printable(image))
+	case i.had != image:
+		fmt.Fprintf(ins.Err, "image: %s → %s\n", render.Printable(i.had), render.Printable(image))
+	case own != image && !chosen:
+		fmt.Fprintf(ins.Err, "warning: the image stays %s, which may not support this CLI's options; to upgrade it too, add --image %s\n",
+			render.Printable(image), render.Printable(own))
+	}
+}
+
+// options are those of the installation that there is, or new ones, with what the flags say and what the cluster does.
+func (i *installFlags) options(
+	ins installer, cmd *cobra.Command, c *install.Cluster, upgrade bool,
+) (*install.Options, error) {
+	o, err := c.Installed(cmd.Context(), i.kube.Namespace)
+	isNew := false
+	switch {
+	case errors.Is(err, install.ErrHelmRelease) && !i.dry && !i.force:
+		return nil, err
+	case errors.Is(err, install.ErrNotInstalled) && !upgrade:
+		isNew = true
+		o = &install.Options{ClusterName: i.kube.ClusterName(), Namespace: i.kube.Namespace, Image: defaultImage(), StoreToken: install.NewStoreToken(), NodeCredentials: true}
+	case err != nil:
+		return nil, err
+	case upgrade:
+		i.had = o.Image
+		// Earlier releases cannot migrate.
+		if i.migrates = i.o.NodeCredentials && !o.NodeCredentials; i.migrates || !reconfigures(cmd.Flags()) {
+			o.Image = upgradedImage(o.Image, version.ImageTag())
+		}
+	}
+	has := *o
+	given := cmd.Flags().Changed
+	for _, f := range []struct {
+		name string
+		set  func()
+	}{
+		{"cluster-name", func() { o.ClusterName = i.o.ClusterName }},
+		{"cluster-id", func() { o.ClusterID = identity.ClusterID(i.id) }},
+		{"image", func() { o.Image = i.o.Image }},
+		{"mode", func() { o.Mode = i.o.Mode }},
+		{"route-by-address", func() { o.RouteByAddress = i.o.RouteByAddress }},
+		{"api-server", func() { o.APIServer = i.o.APIServer }},
+		{"encryption", func() { o.Encryption = identity.Encryption(i.encryption) }},
+		{"masquerade", func() { o.Masquerade.Enabled = &i.masquerade }},
+		{"masquerade-bpf", func() { o.Masquerade.BPF = i.o.Masquerade.BPF }},
+		{"cni-bin-dir", func() { o.CNIBinDir = i.o.CNIBinDir }},
+		{"cni-conf-dir", func() { o.CNIConfDir = i.o.CNIConfDir }},
+		{"big-tcp", func() { o.BigTCP = i.o.BigTCP }},
+		{"log-level", func() { o.LogLevel = i.o.LogLevel }},
+		{"metrics-port", func() { o.MetricsPort = &i.metrics }},
+		{"vxlan-port", func() { o.VXLANPort = i.o.VXLANPort }},
+		{"gateway", func() {
+			if o.Gateway.Enabled = i.o.Gateway.Enabled; !o.Gateway.Enabled {
+				o.Gateway = install.Gateway{}
+			}
+		}},
+		{"gateway-addresses", func() { o.Gateway.Addresses = i.o.Gateway.Addresses }},
+		{"ingress-mode", func() { o.Gateway.IngressMode = i.o.Gateway.IngressMode }},
+		{"workload-identity", func() {
+			if o.WorkloadIdentity.Enabled = i.o.WorkloadIdentity.Enabled; !o.WorkloadIdentity.Enabled {
+				o.WorkloadIdentity = install.WorkloadIdentity{}
+			}
+		}},
+		{"jwt-issuer", func() { o.WorkloadIdentity.JWT.Issuer = i.o.WorkloadIdentity.JWT.Issuer }},
+		{"jwt-ttl", func() { o.WorkloadIdentity.JWT.TTL = i.o.WorkloadIdentity.JWT.TTL }},
+		{"oidc-port", func() { o.WorkloadIdentity.JWT.Port = i.o.WorkloadIdentity.JWT.Port }},
+		{"csi-driver", func() { o.WorkloadIdentity.CSIDriver = i.o.WorkloadIdentity.CSIDriver }},
+		{"kubelet-dir", func() { o.WorkloadIdentity.KubeletDir = i.o.WorkloadIdentity.KubeletDir }},
+		{"svid-ttl", func() { o.WorkloadIdentity.TTL = i.o.WorkloadIdentity.TTL }},
+		{"workload-ca-secret", func() { o.WorkloadIdentity.CASecret = i.o.WorkloadIdentity.CASecret }},
+		{"trust-domain", func() { o.WorkloadIdentity.TrustDomain = i.o.WorkloadIdentity.TrustDomain }},
+		{"svid-granularity", func() { o.WorkloadIdentity.Granularity = i.o.WorkloadIdentity.Granularity }},
+		{"svid-dns-domain", func() { o.WorkloadIdentity.DNSDomain = i.o.WorkloadIdentity.DNSDomain }},
+		{"bundle-endpoint-port", func() {
+			o.WorkloadIdentity.BundleEndpointPort = i.o.WorkloadIdentity.BundleEndpointPort
+		}},
+		{"bundle-endpoint-secret", func() {
+			o.WorkloadIdentity.BundleEndpointSecret = i.o.WorkloadIdentity.BundleEndpointSecret
+		}},
+		{"address-pool", func() { o.AddressPool = i.o.AddressPool }},
+		{"clusterset-dns", func() {
+			if o.ClustersetDNS.Enabled = i.o.ClustersetDNS.Enabled; !o.ClustersetDNS.Enabled {
+				o.ClustersetDNS.ClusterIP = ""
+			}
+		}},
+		{"clusterset-dns-ip", func() { o.ClustersetDNS.ClusterIP = i.o.ClustersetDNS.ClusterIP }},
+		{"tls-inspection", func() {
+			if o.TLSInspection = i.o.TLSInspection; !o.TLSInspection {
+				o.InspectionCA = install.InspectionCA{}
+			}
+		}},
+		{"inspection-ca-issuer", func() { o.InspectionCA.Issuer = i.o.InspectionCA.Issuer }},
+		{"inspection-ca-secret", func() { o.InspectionCA.Secret = i.o.InspectionCA.Secret }},
+		{"workload-ca-issuer", func() { o.WorkloadIdentity.CAIssuer = i.o.WorkloadIdentity.CAIssuer }},
+		{"node-credentials", func() { o.NodeCredentials = i.o.NodeCredentials }},
+		{"etcd-nodes", func() { o.StoreNodes = i.o.StoreNodes }},
+		{"etcd-members", func() { o.Members = i.o.Members }},
+		{"etcd-storage-class", func() { o.StorageClass = i.o.StorageClass }},
+		{"etcd-storage-size", func() { o.StorageSize = i.o.StorageSize }},
+	} {
+		if given(f.name) {
+			f.set()
+		}
+	}
+	for _, f := range []struct {
+		name  string
+		texts []string
+		to    *[]netip.Prefix
+	}{
+		{"pod-cidr", i.podCIDRs, &o.PodCIDRs}, {"service-cidr", i.serviceCIDRs, &o.ServiceCIDRs},
+		{"masquerade-exclude", i.unmasqueraded, &o.Masquerade.Exclude}, {"aliases", i.aliases, &o.Aliases},
+	} {
+		if !given(f.name) {
+			continue
+		}
+		*f.to = nil
+		for _, text := range f.texts {
+			p, err := netip.ParsePrefix(text)
+			if err != nil {
+				return nil, cli.UsageError("--%s %q: want a CIDR such as 10.244.0.0/16", f.name, text)
+			}
+			*f.to = append(*f.to, p)
+		}
+	}
+	if err := applyLimitFlags(cmd.Flags(), &o.Limits); err != nil {
+		return nil, err
+	}
+	if err := i.flows.apply(cmd.Flags(), o); err != nil {
+		return nil, err
+	}
+	if err := i.ui.apply(cmd.Flags(), &o.UI); err != nil {
+		return nil, err
+	}
+	if err := i.pods.apply(cmd.Flags(), o); err != nil {
+		return nil, err
+	}
+	if o.ClusterName == "" {
+		return nil, cli.UsageError("the cluster has no name yet: set --cluster-name, which identifies it to other clusters")
+	}
+	if isNew {
+		return o, ins.plan(cmd, i, c, nil, o)
+	}
+	return o, ins.plan(cmd, i, c, &has, o)
+}
+
+// conditional is what a dry run says of an object.
+var conditional = map[string]string{install.Created: "would create", install.Configured: "would change", install.Deleted: "would delete"}
+
+// reportSteps prints what becomes of each object, or with dry would become.
+func (ins installer) reportSteps(f render.Format, dry bool) func(install.Step) {
+	p := ins.Printer()
+	width := len(install.Configured)
+	if dry {
+		width = len(conditional[install.Created])
+	}
+	return func(s install.Step) {
+		if f != render.FormatTable {
+			_ = render.Encode(ins.Out, f, s, true)
+			return
+		}
+		colour := map[string]string{install.Unchanged: render.Faint, install.Waiting: render.Faint, install.Ready: render.Green, install.Deleted: render.Yellow}[s.Did]
+		text := ""
+		if s.Text != "" {
+			text = "  " + render.Printable(s.Text)
+		}
+		did := s.Did
+		if dry {
+			did = cmp.Or(conditional[did], did)
+		}
+		p.Printf("%s  %s%s\n", p.Paint(colour, render.Pad(did, width)), render.Printable(s.Object), text)
+	}
+}
+
+func NewUninstallCommand(e *cli.Env) *cobra.Command {
+	k := cli.KubeFlags{}
+	var yes, purge bool
+	var nodes install.Options // the flags for cleaning nodes
+	f := render.FormatTable
+	cmd := &cobra.Command{
+		Use:   "uninstall",
+		Short: "Remove Causeway from a Kubernetes cluster",
+		Long: `Remove Causeway from a Kubernetes cluster, and list the objects that remain. Without --purge, the
+etcd volumes, the CA and the options are kept, so that peers recognize a later installation. So are
+the MCS-API and Gateway API CRDs, and policy CRDs that have objects. To remove a cluster
+permanently, disconnect it from its peers first.
+
+On nodes that have another CNI plugin, Causeway's BPF programs, interfaces and routes are removed.
+Restart the pods there that used Causeway's network. On other nodes, running pods keep their network
+until the node reboots, and new pods wait for a CNI plugin. Nodes that are down are skipped and
+listed. Run the command again to clean them, or to clean up after a Helm release that is gone.`,
+		Example: `  clustermesh uninstall --context east
+  clustermesh uninstall --context east --yes --purge`,
+		Args: cobra.NoArgs,
+		RunE: func(cmd *cobra.Command, _ []string) error {
+			c, err := k.Open()
+			if err != nil {
+				return err
+			}
+			report := installer{&e.Console}.reportSteps(f, false)
+			o, err := c.Installed(cmd.Context(), k.Namespace)
+			if errors.Is(err, install.ErrNotInstalled) && c.HasLeftovers(cmd.Context(), k.Namespace) {
+				nodes.Namespace, nodes.Image = k.Namespace, cmp.Or(nodes.Image, defaultImage())
+				return cleanLeftovers(cmd.Context(), e, c, nodes, yes, report)
+			}
+			if err != nil {
+				return err
+			}
+			o.Image = cmp.Or(nodes.Image, o.Image)
+			if len(nodes.ImagePullSecrets) > 0 {
+				o.ImagePullSecrets = nodes.ImagePullSecrets
+			}
+			o.CNIBinDir, o.CNIConfDir = cmp.Or(nodes.CNIBinDir, o.CNIBinDir), cmp.Or(nodes.CNIConfDir, o.CNIConfDir)
+			if !yes {
+				what := "Its pods keep the primary CNI plugin's network but lose access to other clusters."
+				if o.Mode == install.ModeCNI {
+					what = "New pods will not start until another CNI plugin is installed."
+				}
+				if purge {
+					what += " Its etcd data and CA will be deleted, which disconnects it from all other clusters."
+				}
+				if err := e.Confirm(fmt.Sprintf("Uninstall Causeway from cluster %s? %s", o.ClusterName, what)); err != nil {
+					return err
+				}
+			}
+			return c.Remove(cmd.Context(), o, purge, report)
+		},
+	}
+	k.Add(cmd)
+	e.OutputFlag(cmd, &f)
+	cmd.Flags().BoolVar(&yes, "yes", false, "skip the confirmation prompt")
+	cmd.Flags().BoolVar(&purge, "purge", false, "also delete the etcd volumes, CA, options, CRDs and namespace")
+	cmd.Flags().StringVar(&nodes.Image, "image", "", "container `IMAGE` that cleans the nodes if no agent has run (default: the installation's)")
+	cmd.Flags().StringSliceVar(&nodes.ImagePullSecrets, "image-pull-secrets", nil, "`SECRETS` for pulling that image (default: the installation's)")
+	cmd.Flags().StringVar(&nodes.CNIBinDir, "cni-bin-dir", "", "the nodes' CNI plugin `DIR` (default: the installation's)")
+	cmd.Flags().StringVar(&nodes.CNIConfDir, "cni-conf-dir", "", "the nodes' CNI configuration `DIR` (default: the installation's)")
+	return cmd
+}

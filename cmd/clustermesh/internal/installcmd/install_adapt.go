@@ -1,0 +1,30 @@
+package installcmd
+
+import (
+	"fmt"
+	"slices"
+
+	"causeway/cmd/clustermesh/internal/render"
+	"causeway/k8s/install"
+
+	"github.com/spf13/cobra"
+)
+
+// plan checks the platform, and completes the options. has is nil for a new
+// installation. It reports on stderr, since stdout may be YAML.
+func (ins installer) plan(cmd *cobra.Command, i *installFlags, c *install.Cluster, has, o *install.Options) error {
+	given := cmd.Flags().Changed
+	found, err := c.Plan(cmd.Context(), has, o, install.Planning{
+		SkipChecks: !i.check, SkipVirtual: i.skipVirtual, KeepRouting: given("route-by-address"),
+	})
+	if has == nil && err == nil && o.ClusterName != i.kube.Context && !given("cluster-name") {
+		found.Detected = slices.Insert(found.Detected, 0, "cluster name: "+o.ClusterName)
+	}
+	for _, line := range found.Detected {
+		fmt.Fprintln(ins.Err, render.Printable(line))
+	}
+	for _, warning := range found.Warnings {
+		fmt.Fprintln(ins.Err, "warning:", render.Printable(warning))
+	}
+	return err
+}

@@ -1,0 +1,78 @@
+package installcmd
+
+import (
+	"context"
+	"errors"
+	"fmt"
+	"strings"
+	"time"
+
+	"causeway/agent/api"
+	"causeway/cmd/clustermesh/internal/cli"
+	"causeway/cmd/clustermesh/internal/render"
+	"causeway/k8s/install"
+	"causeway/k8s/remote"
+)
+
+// checkCanMigrate rejects a migration with an image whose etcd and agents would
+// exit on the new flags.
+func (i *installFlags) checkCanMigrate(ctx context.Context) error {
+	c, err := i.kube.Agent()
+	if err != nil {
+		return err
+	}
+	defer c.Close()
+	status, err := c.Status(ctx)
+	switch {
+	case err != nil:
+		return fmt.Errorf("check whether the agents can migrate: %w; --check=false proceeds anyway", err)
+	case status.Credentials.User == "":
+		return errors.New("the installed image " + render.Printable(i.had) + " does not support per-node credentials: pass one of 0.3.0 or later with --image")
+	}
+	return nil
+}
+
+// awaitMigration returns once the shared credentials no longer work.
+func (i *installFlags) awaitMigration(ctx context.Context, report func(install.Step)) error {
+	const object = "per-node credentials"
+	for said := ""; ; {
+		progress := i.migrationProgress(ctx)
+		switch {
+		case progress == "":
+			report(install.Step{Object: object, Did: install.Ready, Text: "nodes have no shared etcd user and no CA key"})
+			return nil
+		case progress != said && ctx.Err() == nil:
+			said = progress
+			report(install.Step{Object: object, Did: install.Waiting, Text: progress})
+		}
+		select {
+		case <-time.After(time.Second):
+		case <-ctx.Done():
+			return fmt.Errorf("%s: not ready in time (%s): the migration continues; see clustermesh node credentials, and remove dead nodes with clustermesh node forget", object, said)
+		}
+	}
+}
+
+// migrationProgress is empty if the migration has ended.
+func (i *installFlags) migrationProgress(ctx context.Context) string {
+	k := i.kube
+	c, err := cli.RemoteClient(k.Kubeconfig, k.Context, remote.Place{Cluster: cli.ContextArg(k.Context), Namespace: k.Namespace, CAHolder: true})
+	if err != nil {
+		return err.Error()
+	}
+	defer c.Close()
+	all, err := c.Credentials(ctx)
+	switch {
+	case err != nil:
+		return err.Error()
+	case all.Mode == api.CredentialsPerNode:
+		return ""
+	}
+	var waiting []string
+	for _, n := range all.Nodes {
+		if n.State == api.CredentialShared {
+			waiting = append(waiting, n.Node)
+		}
+	}
+	return fmt.Sprintf("%d of %d nodes still share a certificate: %s", len(waiting), len(all.Nodes), strings.Join(waiting[:min(len(waiting), 5)], ", "))
+}

@@ -1,0 +1,196 @@
+package installcmd
+
+import (
+	"context"
+	"errors"
+	"fmt"
+	"time"
+
+	"causeway/cmd/clustermesh/internal/cli"
+	"causeway/cmd/clustermesh/internal/render"
+	"causeway/k8s/install"
+	"causeway/k8s/rollback"
+
+	"github.com/spf13/cobra"
+)
+
+type rollbackFlags struct {
+	kube                              cli.KubeFlags
+	image                             string
+	dry, force, forceConflicts, check bool
+	timeout                           time.Duration
+	f                                 render.Format
+}
+
+// rollbackPlan is the result of the checks, and the first object of -o json.
+type rollbackPlan struct {
+	Version string `json:"version"`
+	Image   string `json:"image,omitempty"`
+	// Revision is that of a Helm release.
+	Revision  int             `json:"helmRevision,omitempty"`
+	Losses    rollback.Losses `json:"losses"`
+	Unchecked string          `json:"unchecked"`
+}
+
+func NewRollbackCommand(e *cli.Env) *cobra.Command {
+	r := &rollbackFlags{f: render.FormatTable}
+	cmd := &cobra.Command{
+		Use:   "rollback",
+		Short: "Return a Kubernetes cluster to version " + rollback.Target,
+		Long: `Return a Kubernetes cluster to version ` + rollback.Target + `, with its data, peers and options. Traffic
+continues, as in an upgrade.
+
+The command first checks the options, peers, etcd and the cluster's objects. If they use a feature
+that ` + rollback.Target + ` lacks, it lists each with its effect and a fix, and changes nothing.
+
+It uses the image from before the upgrade, and verifies it in a pod. For a Helm release, it runs
+helm rollback to the last revision from before the upgrade. An interrupted rollback can be repeated.
+
+Exit codes:
+  0    rolled back, or with --dry-run, the checks have passed
+  1    something in use would be lost, or the rollback failed
+  2    usage error
+  130  interrupted`,
+		Example: `  clustermesh rollback --context east --dry-run
+  clustermesh rollback --context east
+  clustermesh rollback --context east --image registry.example.com/causeway/clustermesh:v0.3.0`,
+		Args: cobra.NoArgs,
+		RunE: func(cmd *cobra.Command, _ []string) error { return installer{&e.Console}.rollBack(cmd.Context(), r) },
+	}
+	r.kube.Add(cmd)
+	e.OutputFlag(cmd, &r.f)
+	flags := cmd.Flags()
+	flags.StringVar(&r.image, "image", "", "container `IMAGE` of "+rollback.Target+" (default: the one before the upgrade)")
+	flags.BoolVar(&r.dry, "dry-run", false, "only list what would be lost")
+	flags.BoolVar(&r.force, "force", false, "accept the losses that are not fatal")
+	flags.BoolVar(&r.forceConflicts, "force-conflicts", false, "take over fields that another field manager owns")
+	flags.BoolVar(&r.check, "check", true, "verify the image, and run an upgrade's preflight checks")
+	flags.DurationVar(&r.timeout, "timeout", 10*time.Minute, "maximum time to wait for pods")
+	return cmd
+}
+
+func (ins installer) rollBack(ctx context.Context, r *rollbackFlags) error {
+	if r.timeout <= 0 {
+		return cli.UsageError("--timeout %v: must be positive", r.timeout)
+	}
+	c, err := r.kube.Open()
+	if err != nil {
+		return err
+	}
+	o, lost, err := c.CheckRollback(ctx, r.kube.Namespace)
+	if err != nil {
+		return err
+	}
+	if o.Release != "" && r.image != "" {
+		return cli.UsageError("--image does not apply to the Helm release %s, which returns to its former values", o.Release)
+	}
+	plan := rollbackPlan{
+		Version: rollback.Target, Image: r.image, Losses: append(rollback.Losses{}, lost...), Unchecked: rollback.Unchecked,
+	}
+	if r.dry || !r.check {
+		plan.Unchecked = "whether the image is " + rollback.Target + ", " + plan.Unchecked
+	}
+	plan.Losses.CheckMesh(r.kube.Status(ctx))
+	noTarget := r.findTarget(ctx, c, o, &plan)
+	if ctx.Err() != nil {
+		return ctx.Err()
+	}
+	if err := ins.printRollbackPlan(r.f, plan); err != nil {
+		return err
+	}
+	switch {
+	case plan.Losses.Fatal():
+		return errors.New("nothing was changed: apply the fixes above; --force does not accept a fatal loss")
+	case len(plan.Losses) > 0 && !r.force:
+		return errors.New("nothing was changed: apply the fixes above, or accept the losses with --force")
+	case noTarget != nil && r.dry: // A tool such as Argo CD may do the rest.
+		fmt.Fprintln(ins.Err, "warning:", cli.CleanError(noTarget.Error()))
+		return nil
+	case noTarget != nil:
+		return noTarget
+	}
+	o.Image = plan.Image
+	if err := r.preflight(ctx, c, *o); err != nil || r.dry {
+		return err
+	}
+	if err := r.apply(ctx, c, *o, plan, ins.reportSteps(r.f, false)); err != nil {
+		return fmt.Errorf("the rollback has not finished: %w; repeat this command to finish it", err)
+	}
+	if o.Release == "" {
+		fmt.Fprintf(ins.Err, "note: change this cluster's options only with the CLI of %s\n", rollback.Target)
+	}
+	return nil
+}
+
+// findTarget sets the plan's image, and a Helm release's revision.
+func (r *rollbackFlags) findTarget(ctx context.Context, c *install.Cluster, o *install.Options, p *rollbackPlan) (err error) {
+	if o.Release != "" {
+		return helmRelease{r.kube, o.Release}.plan(ctx, o.Members, p)
+	}
+	if p.Image == "" {
+		p.Image, err = c.RollbackImage(ctx, o.Namespace)
+	}
+	if p.Image == "" && err == nil {
+		return errors.New("the agents' history has no image of " + rollback.Target + ": pass one with --image")
+	}
+	return err
+}
+
+func (r *rollbackFlags) preflight(ctx context.Context, c *install.Cluster, o install.Options) error {
+	if !r.check {
+		return nil
+	}
+	if err := c.CheckRollbackCluster(ctx, o); err != nil || r.dry {
+		return err
+	}
+	return c.CheckRollbackImage(ctx, o)
+}
+
+func (r *rollbackFlags) apply(
+	ctx context.Context, c *install.Cluster, o install.Options, p rollbackPlan, report func(install.Step),
+) (err error) {
+	if o.Release != "" {
+		err = helmRelease{r.kube, o.Release}.rollBack(ctx, p.Revision, r.timeout, report)
+	} else {
+		err = c.Install(ctx, o, install.Settings{ForceConflicts: r.forceConflicts, Report: func(s install.Step) {
+			if s.Did != install.Unchanged {
+				report(s)
+			}
+		}})
+	}
+	if err != nil {
+		return err
+	}
+	ctx, cancel := context.WithTimeout(ctx, r.timeout)
+	defer cancel()
+	if err := c.FinishRollback(ctx, o, report); err != nil {
+		return err
+	}
+	report(install.Step{Object: "cluster " + o.ClusterName, Did: install.Ready, Text: "runs " + o.Image})
+	return nil
+}
+
+func (ins installer) printRollbackPlan(f render.Format, plan rollbackPlan) error {
+	if f != render.FormatTable {
+		return render.Encode(ins.Out, f, plan, true)
+	}
+	p := ins.Printer()
+	if len(plan.Losses) == 0 {
+		p.Printf("found nothing in use that %s lacks\n", plan.Version)
+	}
+	for _, l := range plan.Losses {
+		severity := p.Paint(render.Yellow, "loss ")
+		if l.Fatal {
+			severity = p.Paint(render.Red, "fatal")
+		}
+		p.Printf("%s  %s: %s\n       effect: %s\n       fix: %s\n", severity, l.Feature, render.Printable(l.UsedBy()), l.Effect, l.Fix)
+	}
+	p.Printf("not checked: %s\n", plan.Unchecked)
+	if plan.Image != "" {
+		p.Printf("image: %s\n", render.Printable(plan.Image))
+	}
+	if plan.Revision != 0 {
+		p.Printf("Helm revision: %d\n", plan.Revision)
+	}
+	return nil
+}

@@ -1,0 +1,315 @@
+package peercmd
+
+import (
+	"bufio"
+	"cmp"
+	"context"
+	"errors"
+	"fmt"
+	"io"
+	"iter"
+	"strings"
+	"time"
+
+	"causeway/agent/api"
+	"causeway/clustermesh/peering"
+	"causeway/cmd/clustermesh/internal/cli"
+	"causeway/cmd/clustermesh/internal/render"
+
+	"github.com/spf13/cobra"
+)
+
+// maxToken is as much of standard input as is read for a token, in bytes.
+const maxToken = 64 << 10
+
+// connector implements the connect command.
+type connector struct{ *cli.Console }
+
+func NewConnectCommand(e *cli.Env) *cobra.Command {
+	req := api.ConnectRequest{}
+	var timeout time.Duration
+	var kube kubeConnect
+	var manifests manifestFlags
+	f := render.FormatTable
+	cmd := &cobra.Command{
+		Use:   "connect [TOKEN]",
+		Short: "Connect this cluster to another",
+		Long: `Connect this cluster to the cluster that issued TOKEN, and to that cluster's peers.
+Preflight checks run before any change. The command succeeds once probes cross the pod
+network in both directions, and rolls back otherwise. If only one of the additional
+peers fails, the error names it and the others stay connected.
+
+If both clusters have peers, their meshes are merged without interrupting traffic: every
+cluster of one connects to every cluster of the other, or with --isolated only these two.
+A merge that cannot finish continues in the background, and "clustermesh status" shows it.
+
+It finds the best path that works: direct between the node IPs, between the nodes' public
+addresses (1:1 NAT), or through transit nodes over UDP or else TLS. If only one cluster
+exposes a transit port, TOKEN must come from that cluster. If neither does, --via
+connects them through a third that does: see "clustermesh hub allow".
+
+A connection with an expired certificate is replaced. Any other existing connection must
+be disconnected first. To change only its path, use "clustermesh peers set-path".
+
+--export and --import limit the connection to some of this cluster's namespaces, and make
+it isolated. The other cluster sets its own limits with the same flags of "token create",
+or with --to-export and --to-import. To change them later, use "peers set-scope".
+
+With --context and --to, the token is created and used through the two API servers and
+never shown. --dry-run instead prints Peering resources that connect the two clusters
+once they are applied. Causeway need not be installed yet.
+
+The token is read from stdin if TOKEN is "-", or if it is omitted and stdin is not a
+terminal. This keeps it out of the process list.
+
+Exit codes:
+  0    connected in both directions
+  1    rejected, timed out, or not connected to every peer
+  2    usage error, or no agent found
+  130  interrupted and rolled back, unless a merge continues`,
+		Example: `  # Connect two Kubernetes clusters
+  clustermesh connect --context east --to west
+
+  # Write manifests that do the same, for kubectl apply or Git
+  clustermesh connect --context east --to west --dry-run --output-dir clusters
+
+  # Use a token from "clustermesh token create"
+  clustermesh connect TOKEN
+  clustermesh connect <token
+  clustermesh token create --node east/node1 | clustermesh connect --node west/node1
+  ssh west1 clustermesh token create | clustermesh connect - --isolated
+
+  # Show a partner one namespace, and use none of its backends
+  clustermesh connect TOKEN --export shop --import none
+
+  # Use transit nodes even if the nodes could reach each other
+  clustermesh connect TOKEN --path transit
+
+  # Stream progress events
+  clustermesh connect - -o json | jq .check`,
+		Args:              cobra.MaximumNArgs(1),
+		ValidArgsFunction: cobra.NoFileCompletions,
+		RunE: func(cmd *cobra.Command, args []string) error {
+			if timeout <= 0 {
+				return cli.UsageError("--timeout %s: must be positive, such as 60s", timeout)
+			}
+			if err := peering.PathChoice(req.Path).Check(); err != nil {
+				return cli.UsageError("--path: %v", err)
+			}
+			if req.Path == string(peering.ChooseAuto) {
+				req.Path = "" // Older agents reject the field.
+			}
+			manifests.ends[0].Scope, manifests.ends[1].Scope = req.Scope, kube.toScope
+			if manifests.path, manifests.via = req.Path, req.Via; manifests.wanted() {
+				return connector{&e.Console}.printPeerings(cmd.Context(), manifests, kube, args, f)
+			}
+			if kube.wanted() {
+				return connector{&e.Console}.connectContexts(cmd, kube, args, req, timeout, f)
+			}
+			c, err := e.AdminClient(cmd)
+			if err != nil {
+				return err
+			}
+			defer c.Close()
+			if req.Token, err = (connector{&e.Console}).tokenArgument(cmd.Context(), args); err != nil {
+				return err
+			}
+			peer, err := connector{&e.Console}.joinPeer(cmd.Context(), c, req, timeout, f)
+			if err == nil {
+				connector{&e.Console}.warnOfTrustDomain(cmd.Context(), c, peer)
+			}
+			return err
+		},
+	}
+	e.OutputFlag(cmd, &f)
+	e.VerboseFlag(cmd, "show every check")
+	kube.add(cmd)
+	manifests.add(cmd)
+	scopeFlags(cmd, &req.Scope)
+	cmd.Flags().BoolVar(&req.Isolated, "isolated", false, "connect only to that cluster, not to its peers")
+	cmd.Flags().StringVar(&req.Path, "path", string(peering.ChooseAuto), "force a `PATH`: direct, public, transit, transit-udp or transit-tcp")
+	_ = cmd.RegisterFlagCompletionFunc("path", cobra.FixedCompletions(pathChoices(), cobra.ShellCompDirectiveNoFileComp)) // The flag exists.
+	cmd.Flags().StringVar(&req.Via, "via", "", "connect through the `HUB`, a transit peer of both clusters")
+	cmd.Flags().DurationVar(&timeout, "timeout", 5*time.Minute, "time to wait before rolling back")
+	return cmd
+}
+
+func pathChoices() (all []string) {
+	for _, c := range peering.PathChoices {
+		all = append(all, string(c))
+	}
+	return all
+}
+
+// noPathError is the failure of a connect that could not reach the other cluster.
+type noPathError struct{ error }
+
+// tokenArgument returns the token that the arguments give, or standard input.
+func (cn connector) tokenArgument(ctx context.Context, args []string) (string, error) {
+	if len(args) == 1 && args[0] != "-" {
+		return args[0], nil
+	}
+	if cn.TerminalIn {
+		if len(args) == 0 {
+			return "", cli.UsageError("no token specified: run clustermesh token create in the other cluster, then pass the token as an argument, or pass - to read it from stdin")
+		}
+		fmt.Fprint(cn.Err, "token: ")
+	}
+	type line struct {
+		text string
+		err  error
+	}
+	read := make(chan line, 1)
+	go func() { // Nothing ends a read: after Ctrl-C it waits until the process has ended.
+		text, err := bufio.NewReader(io.LimitReader(cn.TextIn(), maxToken)).ReadString('\n')
+		read <- line{strings.TrimSpace(text), err}
+	}()
+	select {
+	case <-ctx.Done():
+		return "", &cli.ExitError{Code: cli.ExitInterrupted, Err: errors.New("interrupted; nothing was changed")}
+	case l := <-read:
+		switch {
+		case l.text != "":
+			return l.text, nil
+		case l.err != nil && l.err != io.EOF:
+			return "", fmt.Errorf("read the token from stdin: %w", l.err)
+		}
+		return "", cli.UsageError("no token on stdin: the first line must be the output of clustermesh token create")
+	}
+}
+
+// join connects, and shows what happens.
+func (cn connector) join(
+	ctx context.Context, c *api.Client, req api.ConnectRequest, timeout time.Duration, f render.Format,
+) error {
+	_, err := cn.joinPeer(ctx, c, req, timeout, f)
+	return err
+}
+
+// joinPeer is join, and also returns the other cluster's name.
+func (cn connector) joinPeer(
+	ctx context.Context, c *api.Client, req api.ConnectRequest, timeout time.Duration, f render.Format,
+) (string, error) {
+	v := &connectView{p: cn.Printer(), out: cn.Out, f: f, token: req.Token, live: cn.Terminal && f == render.FormatTable}
+	err := cn.showJoin(ctx, c, req, timeout, v)
+	return v.last.Peer, err
+}
+
+func (cn connector) showJoin(
+	ctx context.Context, c *api.Client, req api.ConnectRequest, timeout time.Duration, v *connectView,
+) error {
+	bounded, cancel := context.WithTimeout(ctx, timeout)
+	defer cancel()
+	event, waiting := v.event, v.waiting
+	if v.live && cn.Summarize() {
+		phases := &phaseView{connectView: v}
+		defer phases.clearProgress()
+		event, waiting = phases.event, phases.waiting
+	}
+	err := cli.Follow(bounded, func(ctx context.Context) iter.Seq2[api.ConnectEvent, error] { return c.Connect(ctx, req) }, event, waiting)
+	switch {
+	case errors.Is(err, api.ErrNoAgent):
+		return err
+	case err != nil && ctx.Err() != nil:
+		return &cli.ExitError{Code: cli.ExitInterrupted, Err: errors.New("interrupted; " + v.aftermath())}
+	case err != nil && bounded.Err() != nil:
+		return fmt.Errorf("not connected within %s, while %s; %s", render.Duration(timeout), v.doing(), v.aftermath())
+	case err != nil && strings.Contains(err.Error(), `unknown field "path"`):
+		return errors.New("--path needs 0.3.0 or later: upgrade this cluster, or omit the flag")
+	case err != nil:
+		return v.hidden(explainOldVia(scopeUnsupported(err)))
+	case v.last.NoPath:
+		return noPathError{v.hidden(errors.New(v.last.Error))}
+	case v.last.Error != "":
+		return v.hidden(errors.New(v.last.Error))
+	case v.last.Stage != api.StageDone:
+		return errors.New("the agent did not report a result: check clustermesh peers")
+	}
+	return nil
+}
+
+// connectView shows the events of a connect.
+type connectView struct {
+	p     *render.Printer
+	out   io.Writer
+	f     render.Format
+	live  bool   // somebody watches
+	token string // never to be shown, should somebody quote it
+	last  api.ConnectEvent
+	// merging is true once a merge of two meshes has begun.
+	merging bool
+}
+
+// aftermath says what becomes of a connect that ends early.
+func (v *connectView) aftermath() string {
+	if v.merging {
+		return "the merge continues in the background or is rolled back: see clustermesh status and clustermesh peers"
+	}
+	return "changes are rolled back"
+}
+
+func (v *connectView) text(s string) string {
+	if v.token != "" {
+		s = strings.ReplaceAll(s, v.token, "(a token)")
+	}
+	return render.Printable(cli.HideTokens(s))
+}
+
+// hidden is err without the token.
+func (v *connectView) hidden(err error) error {
+	if strings.Contains(err.Error(), v.token) {
+		return errors.New(v.text(err.Error()))
+	}
+	return err
+}
+
+func (v *connectView) event(e api.ConnectEvent) error {
+	v.last, v.merging = e, v.merging || e.Stage == api.StageMerge
+	if v.f != render.FormatTable {
+		return render.Encode(v.out, v.f, e, true)
+	}
+	if e.Check != nil {
+		v.p.Printf("%s  %s  %s  %s\n", v.at(e.At), v.p.CheckWord(e.Check), render.Pad(render.Direction(e.Check), 13), render.CheckText(e.Check))
+		if e.Check.Cause != "" {
+			v.p.Printf("%s likely cause: %s\n", render.Pad("", 2+6+2+render.CheckWidth), v.text(e.Check.Cause))
+		}
+	}
+	switch {
+	case e.Stage == api.StageDone && e.Error == "":
+		text := cmp.Or(e.Text, fmt.Sprintf("connected with %s in %.1fs", e.Peer, e.At/1000))
+		v.p.Printf("%s\n", v.p.Paint(render.Green, v.text(text)))
+	case e.Text != "":
+		v.p.Printf("%s  %s  %s\n", v.at(e.At), render.Pad(e.Stage, render.CheckWidth), v.text(e.Text))
+	}
+	return nil
+}
+
+// at is how long ago the connect began, in seconds.
+func (v *connectView) at(ms float64) string { return fmt.Sprintf("%7.2fs", ms/1000) }
+
+func (v *connectView) waiting(since time.Duration) {
+	if v.live {
+		v.p.Printf("%s\n", v.waitingText(since))
+	}
+}
+
+func (v *connectView) waitingText(since time.Duration) string {
+	return v.p.Paint(render.Faint, fmt.Sprintf("%s  %s  %s", v.at(float64(since.Milliseconds())), render.Pad("waiting", render.CheckWidth), v.doing()))
+}
+
+// doing says what is being waited for.
+func (v *connectView) doing() string {
+	switch v.last.Stage {
+	case "":
+		return "contacting the other cluster"
+	case "preflight":
+		return "checking both directions"
+	case "verify":
+		return "waiting for packets to pass in both directions"
+	case api.StageMerge:
+		return "merging the meshes"
+	case "undo":
+		return "rolling back"
+	}
+	return "exchanging certificates"
+}

@@ -1,0 +1,140 @@
+package peercmd
+
+import (
+	"context"
+	"errors"
+	"fmt"
+	"slices"
+	"time"
+
+	"causeway/agent/api"
+	"causeway/cmd/clustermesh/internal/cli"
+	"causeway/cmd/clustermesh/internal/render"
+	"causeway/internal/scope"
+	"causeway/k8s/remote"
+
+	"github.com/spf13/cobra"
+)
+
+// kubeConnect names two clusters of Kubernetes that are to be joined.
+type kubeConnect struct {
+	cli.KubeFlags
+	to string
+	// toScope is what the cluster of --to exports to the other and imports from it.
+	toScope scope.Scope
+}
+
+func (k *kubeConnect) add(cmd *cobra.Command) {
+	k.KubeFlags.Add(cmd)
+	cmd.Flags().StringVar(&k.to, "to", "", "kubeconfig `CONTEXT` of the other cluster; use with --context instead of a token")
+	cmd.Flags().Var(&namespacesFlag{to: &k.toScope.Export}, "to-export",
+		"like --export: `NAMESPACES` of the cluster of --to")
+	cmd.Flags().Var(&namespacesFlag{to: &k.toScope.Import}, "to-import",
+		"like --import: `NAMESPACES` of the cluster of --to")
+}
+
+func (k *kubeConnect) wanted() bool { return k.Context != "" || k.to != "" || k.toScope.Limited() }
+
+// tokenMargin is how much longer a token holds than a connect may take.
+const tokenMargin = time.Minute
+
+// connectContexts has agents of both clusters do it.
+func (cn connector) connectContexts(
+	cmd *cobra.Command, k kubeConnect, args []string, req api.ConnectRequest, timeout time.Duration, f render.Format,
+) error {
+	switch {
+	case k.Context == "" && k.to == "":
+		return cli.UsageError("--to-export and --to-import require --to: " +
+			"with a token, pass --export and --import to token create")
+	case len(args) > 0:
+		return cli.UsageError("a token cannot be combined with --context or --to, which create their own token")
+	case k.Context == "" || k.to == "":
+		return cli.UsageError("connecting two Kubernetes clusters requires both --context and --to, each a kubeconfig context")
+	case k.Context == k.to:
+		return cli.UsageError("--context and --to are both %q: a cluster cannot connect to itself", k.to)
+	}
+	from, err := cli.RemoteClient(k.Kubeconfig, k.Context, remote.Place{Cluster: k.Context, Namespace: k.Namespace, CAHolder: true})
+	if err != nil {
+		return err
+	}
+	defer from.Close()
+	to, err := cli.RemoteClient(k.Kubeconfig, k.to, remote.Place{Cluster: k.to, Namespace: k.Namespace, CAHolder: true})
+	if err != nil {
+		return err
+	}
+	defer to.Close()
+	for _, name := range []string{k.Context, k.to} {
+		cn.WarnAboutPolicies(cmd.Context(), cli.KubeFlags{Kubeconfig: k.Kubeconfig, Context: name})
+	}
+	if err := cn.joinClusters(cmd.Context(), from, to, req, k.toScope, timeout, f); err != nil {
+		return err
+	}
+	cn.warnOfTrustDomains(cmd.Context(), k)
+	cn.PrintNext(f, cli.HintsAfterConnect(k.Context)...)
+	return nil
+}
+
+// tidyTimeout bounds the attempt to make a token worthless that was not used.
+const tidyTimeout = 10 * time.Second
+
+// joinClusters has one cluster use a token of the other. The token is never shown,
+// and does not outlive a failure. It comes from to, unless only from can be dialed.
+func (cn connector) joinClusters(
+	ctx context.Context, from, to *api.Client, req api.ConnectRequest, toScope scope.Scope, timeout time.Duration,
+	f render.Format,
+) error {
+	// A cluster keeps its scope, whether it issues the token or uses it.
+	scopes := map[*api.Client]scope.Scope{from: req.Scope, to: toScope}
+	var unused []issuedToken
+	defer func() {
+		for _, t := range unused {
+			cn.deleteToken(ctx, t, timeout+tokenMargin)
+		}
+	}()
+	issue := func(issuer, joiner *api.Client) error {
+		token, err := issuer.CreateToken(ctx, api.TokenRequest{
+			TTL: int64((timeout + tokenMargin) / time.Second), Via: req.Via, Scope: scopes[issuer],
+		})
+		if err != nil {
+			return fmt.Errorf("create a token at %s: %w", issuer.Socket(), explainOldVia(scopeUnsupported(err)))
+		}
+		unused = append(unused, issuedToken{token, issuer, joiner})
+		return nil
+	}
+	use := func(i int) error {
+		req.Token, req.Scope = unused[i].Text, scopes[unused[i].joiner]
+		err := cn.join(ctx, unused[i].joiner, req, timeout, f)
+		if err == nil {
+			unused = slices.Delete(unused, i, i+1)
+		}
+		return err
+	}
+	if err := issue(to, from); err != nil {
+		return err
+	}
+	canReverse := func() bool { return issue(from, to) == nil && len(unused[1].Transit) > 0 }
+	if req.Via == "" && unused[0].DialOnly && canReverse() {
+		return use(1)
+	}
+	err := use(0)
+	if len(unused) == 0 || len(unused[0].Transit) == 0 || !errors.As(err, new(noPathError)) || !canReverse() {
+		return err
+	}
+	fmt.Fprintf(cn.Err, "%s; trying the other direction\n", cli.CleanError(err.Error()))
+	return use(1)
+}
+
+// issuedToken is a token, with the cluster that created it and the one that is to use it.
+type issuedToken struct {
+	*api.Token
+	issuer, joiner *api.Client
+}
+
+func (cn connector) deleteToken(ctx context.Context, t issuedToken, ttl time.Duration) {
+	ctx, cancel := context.WithTimeout(context.WithoutCancel(ctx), tidyTimeout)
+	defer cancel()
+	if err := t.issuer.DeleteToken(ctx, t.ID); err != nil && !errors.Is(err, api.ErrNotFound) {
+		fmt.Fprintf(cn.Err, "failed to delete token %s at %s, which expires within %s: %s\n",
+			render.Printable(t.ID), render.Printable(t.issuer.Socket()), render.Duration(ttl), cli.CleanError(err.Error()))
+	}
+}

@@ -1,0 +1,95 @@
+package peercmd
+
+import (
+	"bytes"
+	"context"
+	"fmt"
+	"net"
+	"strings"
+	"testing"
+	"time"
+
+	"causeway/agent/api"
+	"causeway/cmd/clustermesh/internal/cli"
+	"causeway/cmd/clustermesh/internal/clitest"
+	"causeway/cmd/clustermesh/internal/render"
+	"causeway/internal/scope"
+)
+
+// TestJoinClusters: a token that nobody sees is made at one and used at the other, and
+// one that was not used is made worthless.
+func TestJoinClusters(t *testing.T) {
+	for _, c := range []struct {
+		name, connected, forgotten string
+		code                       int
+		asked, said                string
+	}{
+		{"well", clitest.ConnectOK, "{}", cli.ExitOK, "[POST /v1/tokens]", "connected with west"},
+		{"a connect that fails", `{"stage":"undo","atMs":2,"error":"no packets pass"}`, "{}", cli.ExitFailed, "[POST /v1/tokens DELETE /v1/tokens/tid]", ""},
+		{"and a token that is gone", `{"stage":"undo","atMs":2,"error":"no packets pass"}`, "", cli.ExitFailed, "[POST /v1/tokens DELETE /v1/tokens/tid]", ""},
+		{"and one that is gone at an older agent", `{"stage":"undo","atMs":2,"error":"no packets pass"}`, `{"error":"there is no token tid: look"}`, cli.ExitFailed, "[POST /v1/tokens DELETE /v1/tokens/tid]", ""},
+		{"and a token that stays", `{"stage":"undo","atMs":2,"error":"no packets pass"}`, `{"error":"etcd is down"}`, cli.ExitFailed, "[POST /v1/tokens DELETE /v1/tokens/tid]", "failed to delete token tid at west, which expires within 2m"},
+	} {
+		from := clitest.NewFakeAgent(t, map[string]string{"POST /v1/connect": c.connected})
+		answers := map[string]string{"POST /v1/tokens": clitest.TokenResponse}
+		if c.forgotten != "" {
+			answers["DELETE /v1/tokens/tid"] = c.forgotten
+		}
+		to := clitest.NewFakeAgent(t, answers)
+		var out, errs bytes.Buffer
+		e := clitest.NewEnv(&out, &errs, nil)
+		at := func(name string, a *clitest.FakeAgent) *api.Client {
+			return api.NewDialingClient(name, dialTo(a.Socket))
+		}
+		err := connector{&e.Console}.joinClusters(t.Context(), at("east", from), at("west", to),
+			api.ConnectRequest{Isolated: true}, scope.Scope{}, time.Minute, render.FormatTable)
+		if code := cli.ExitCode(t.Context(), err, true); code != c.code || !strings.Contains(out.String()+errs.String(), c.said) {
+			t.Errorf("%s: code %d, %v, said %q and %q", c.name, code, err, out.String(), errs.String())
+		}
+		if c.said == "" && errs.Len() > 0 {
+			t.Errorf("%s: unexpected warning %q", c.name, errs.String())
+		}
+		if strings.Contains(out.String()+errs.String()+fmt.Sprint(err), clitest.TokenSecret) {
+			t.Errorf("%s: the token is shown: %q %q %v", c.name, out.String(), errs.String(), err)
+		}
+		var asked []string
+		for _, a := range to.Requests {
+			words := strings.Fields(a)
+			asked = append(asked, words[0]+" "+words[1])
+		}
+		if fmt.Sprint(asked) != c.asked || len(from.Requests) != 1 || !strings.Contains(from.Requests[0], clitest.TokenSecret) || !strings.Contains(from.Requests[0], `"isolated":true`) {
+			t.Errorf("%s: asked %q and %q", c.name, asked, from.Requests)
+		}
+	}
+}
+
+// The token comes from the cluster of --context if only that one can be dialed.
+func TestEachClusterKeepsItsScopeWhenTheTokenIsReversed(t *testing.T) {
+	from := clitest.NewFakeAgent(t, map[string]string{
+		"POST /v1/tokens": `{"token":"` + clitest.TokenSecret + `","id":"own","transit":["192.0.2.1:7970"]}`,
+	})
+	to := clitest.NewFakeAgent(t, map[string]string{
+		"POST /v1/tokens": `{"token":"` + clitest.TokenSecret + `","id":"tid","dialOnly":true}`, "POST /v1/connect": clitest.ConnectOK,
+	})
+	var out bytes.Buffer
+	e := clitest.NewEnv(&out, &out, nil)
+	err := connector{&e.Console}.joinClusters(t.Context(),
+		api.NewDialingClient("east", dialTo(from.Socket)), api.NewDialingClient("west", dialTo(to.Socket)),
+		api.ConnectRequest{Scope: scope.Scope{Export: scope.None()}}, scope.Scope{Import: scope.None()},
+		time.Minute, render.FormatTable)
+	if err != nil {
+		t.Fatal(err)
+	}
+	if sent := fmt.Sprint(from.Requests); !strings.Contains(sent, `"scope":{"export":[]}`) {
+		t.Errorf("east was sent %s", sent)
+	}
+	sent := fmt.Sprint(to.Requests)
+	if strings.Count(sent, `"scope":{"import":[]}`) != 2 || strings.Contains(sent, "export") {
+		t.Errorf("west was sent %s", sent)
+	}
+}
+
+// dialTo connects to a socket.
+func dialTo(socket string) func(context.Context) (net.Conn, error) {
+	return func(ctx context.Context) (net.Conn, error) { return new(net.Dialer).DialContext(ctx, "unix", socket) }
+}

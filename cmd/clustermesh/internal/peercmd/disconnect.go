@@ -1,0 +1,74 @@
+package peercmd
+
+import (
+	"fmt"
+
+	"causeway/agent/api"
+	"causeway/cmd/clustermesh/internal/cli"
+	"causeway/cmd/clustermesh/internal/render"
+
+	"github.com/spf13/cobra"
+)
+
+func NewDisconnectCommand(e *cli.Env) *cobra.Command {
+	var force bool
+	f := render.FormatTable
+	cmd := &cobra.Command{
+		Use:   "disconnect NAME",
+		Short: "Disconnect a peer cluster",
+		Long: `Revoke a peer's access to this cluster's etcd and remove its addresses, Services and
+routes. This needs only the local etcd, so it works even if the peer is unreachable, and
+takes less than a second if the peer is nearby. Once notified, the peer shows this cluster
+as "left".
+
+Disconnecting a cluster that is not a peer succeeds.
+
+Exit codes:
+  0  the cluster is no longer a peer
+  1  failed
+  2  usage error, or no agent found`,
+		Example: `  clustermesh disconnect west
+  clustermesh disconnect west --force --node east/node1`,
+		Args: func(_ *cobra.Command, args []string) error {
+			if len(args) != 1 {
+				return cli.UsageError("specify exactly one cluster to disconnect: see clustermesh peers")
+			}
+			return nil
+		},
+		ValidArgsFunction: e.CompletePeers(),
+		RunE: func(cmd *cobra.Command, args []string) error {
+			c, err := e.AdminClient(cmd)
+			if err != nil {
+				return err
+			}
+			defer c.Close()
+			r, err := c.Disconnect(cmd.Context(), args[0], force)
+			if err != nil {
+				return err
+			}
+			if f != render.FormatTable {
+				return render.Encode(e.Out, f, r, false)
+			}
+			fmt.Fprintln(e.Out, render.Printable(disconnectText(args[0], r)))
+			return nil
+		},
+	}
+	e.OutputFlag(cmd, &f)
+	cmd.Flags().BoolVar(&force, "force", false, "do not notify the peer")
+	return cmd
+}
+
+// disconnectText says what came of it.
+func disconnectText(name string, r *api.DisconnectResult) string {
+	if !r.Known {
+		return fmt.Sprintf("%s is not a peer: nothing to do", name)
+	}
+	text := fmt.Sprintf("disconnected from %s in %.2fs; ", name, r.Took/1000)
+	switch {
+	case r.Told:
+		return text + "the peer was notified"
+	case r.Reason != "":
+		return text + fmt.Sprintf("the peer could not be notified (%s) and will find out on its next request", r.Reason)
+	}
+	return text + "the peer was not notified and will find out on its next request"
+}

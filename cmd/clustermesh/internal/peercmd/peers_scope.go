@@ -1,0 +1,146 @@
+package peercmd
+
+import (
+	"errors"
+	"fmt"
+	"net/http"
+	"strings"
+
+	"causeway/agent/api"
+	"causeway/cmd/clustermesh/internal/cli"
+	"causeway/cmd/clustermesh/internal/render"
+	"causeway/internal/scope"
+
+	"github.com/spf13/cobra"
+)
+
+// namespacesFlag is the value of --export or --import.
+type namespacesFlag struct {
+	to  *scope.Namespaces
+	set bool
+}
+
+func (f *namespacesFlag) Type() string   { return "namespaces" }
+func (f *namespacesFlag) String() string { return f.to.String() }
+
+// Set parses "all", "none" or a list. A repeated flag is rejected, because either
+// reading of it might export more than was meant.
+func (f *namespacesFlag) Set(text string) (err error) {
+	if f.set {
+		return errors.New("the flag is repeated: list the namespaces once, separated by commas")
+	}
+	switch f.set = true; text {
+	case "all":
+		*f.to = scope.Namespaces{}
+	case "none":
+		*f.to = scope.None()
+	case "":
+		err = errors.New("list the namespaces, or use all or none")
+	default:
+		*f.to, err = scope.Only(strings.Split(strings.TrimSuffix(strings.ReplaceAll(text, ", ", ","), ","), ",")...)
+	}
+	return err
+}
+
+// scopeFlags adds --export and --import.
+func scopeFlags(cmd *cobra.Command, s *scope.Scope) {
+	cmd.Flags().Var(&namespacesFlag{to: &s.Export}, "export", "`NAMESPACES` that the peer may see and reach, or none")
+	cmd.Flags().Var(&namespacesFlag{to: &s.Import}, "import", "`NAMESPACES` that the peer may add backends to, or none")
+}
+
+// scopeUnsupported explains the error of an agent that predates scopes.
+func scopeUnsupported(err error) error {
+	if err != nil && strings.Contains(err.Error(), `unknown field "scope"`) {
+		return errors.New("this cluster does not support --export and --import: upgrade it to 0.4.0 or later")
+	}
+	return err
+}
+
+func newSetScopeCommand(e *cli.Env) *cobra.Command {
+	var wanted scope.Scope
+	f := render.FormatTable
+	cmd := &cobra.Command{
+		Use:   "set-scope NAME",
+		Short: "Change what is exported to a peer and imported from it",
+		Long: `Change the namespaces that this cluster exports to the peer NAME, or imports from it,
+without reconnecting. The peer takes no part, and may be unreachable.
+
+Each flag replaces its list. Its value is all, none, or names separated by commas. A
+direction without a flag stays as it is.
+
+Narrowing --export removes the hidden entries from the peer, and drops the packets of open
+connections between the peer and the hidden namespaces.
+
+For a peer with a Peering resource, edit its spec.export and spec.import instead.
+
+Exit codes:
+  0  the scope is stored, and each running agent applies it at once
+  1  rejected, or no such peer
+  2  usage error, or no agent found`,
+		Example: `  clustermesh peers set-scope partner --export shop,catalog --import none
+  clustermesh peers set-scope partner --export all --context east`,
+		Args:              cobra.ExactArgs(1),
+		ValidArgsFunction: e.CompletePeers(),
+		RunE: func(cmd *cobra.Command, args []string) error {
+			req := api.SetScopeRequest{
+				Scope: wanted, KeepExport: !cmd.Flags().Changed("export"), KeepImport: !cmd.Flags().Changed("import"),
+			}
+			if req.KeepExport && req.KeepImport {
+				return cli.UsageError("specify --export, --import or both, such as: --export shop --import none")
+			}
+			c, err := e.AdminClient(cmd)
+			if err != nil {
+				return err
+			}
+			defer c.Close()
+			now, err := c.SetScope(cmd.Context(), args[0], req)
+			rejected, _ := errors.AsType[*api.Error](err)
+			switch {
+			case errors.Is(err, api.ErrNotFound), rejected != nil && rejected.Status == http.StatusMethodNotAllowed:
+				return errors.New("this cluster does not support scopes: upgrade it to 0.4.0 or later")
+			case err != nil:
+				return err
+			case f != render.FormatTable:
+				return render.Encode(e.Out, f, now, false)
+			}
+			_, err = fmt.Fprintf(e.Out, "scope of %s: %s\n", render.Printable(args[0]), now)
+			return err
+		},
+	}
+	e.OutputFlag(cmd, &f)
+	scopeFlags(cmd, &wanted)
+	for _, name := range []string{"export", "import"} {
+		cmd.Flags().Lookup(name).DefValue = "unchanged"
+	}
+	return cmd
+}
+
+// printVisible prints what a peer can read, with one name per line.
+func printVisible(p *render.Printer, x *api.Peer) {
+	v := x.Visible
+	if v == nil {
+		return
+	}
+	identities := fmt.Sprintf("%d identities", v.Identities)
+	if v.Identities == 1 {
+		identities = "1 identity"
+	}
+	p.Printf("%s can see %s, %s, and:\n", render.Printable(x.Name), render.Plural(v.Nodes, "node"), identities)
+	list := func(what string, names []string) {
+		if len(names) == 0 {
+			describe(p, what, "none")
+		}
+		for _, name := range names {
+			describe(p, what, render.Printable(name))
+			what = ""
+		}
+	}
+	list("namespaces", v.Namespaces)
+	list("Services", v.Services)
+	list("pods", v.Pods)
+	list("policies", v.Policies)
+	list("DNS names", v.Names)
+	if len(v.Local) > 0 {
+		p.Printf("hidden from every peer by annotation: %s\n", render.Printable(strings.Join(v.Local, ", ")))
+	}
+}

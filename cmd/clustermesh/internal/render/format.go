@@ -1,0 +1,52 @@
+package render
+
+import (
+	"encoding/json"
+	"fmt"
+	"io"
+
+	"sigs.k8s.io/yaml"
+)
+
+// format is the value of -o.
+type Format string
+
+func (f *Format) String() string { return string(*f) }
+func (f *Format) Type() string   { return "table|json|yaml" }
+
+func (f *Format) Set(s string) error {
+	switch Format(s) {
+	case FormatTable, FormatJSON, FormatYAML:
+		*f = Format(s)
+		return nil
+	}
+	return fmt.Errorf("must be table, wide, json or yaml")
+}
+
+const (
+	FormatTable Format = "table"
+	FormatJSON  Format = "json"
+	FormatYAML  Format = "yaml"
+)
+
+// encode writes v as a document of f, which isn't FormatTable. A stream has one JSON
+// document a line, or YAML documents apart.
+func Encode(w io.Writer, f Format, v any, stream bool) error {
+	switch {
+	case f == FormatYAML:
+		doc, err := yaml.Marshal(v)
+		if err != nil {
+			return err
+		}
+		if stream {
+			doc = append([]byte("---\n"), doc...)
+		}
+		_, err = w.Write(doc)
+		return err
+	case stream:
+		return json.NewEncoder(w).Encode(v)
+	}
+	enc := json.NewEncoder(w)
+	enc.SetIndent("", "  ")
+	return enc.Encode(v)
+}

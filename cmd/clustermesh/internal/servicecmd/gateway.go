@@ -1,0 +1,208 @@
+package servicecmd
+
+import (
+	"cmp"
+	"fmt"
+	"slices"
+	"strings"
+
+	"causeway/agent/api"
+	"causeway/cmd/clustermesh/internal/cli"
+	"causeway/cmd/clustermesh/internal/render"
+
+	"github.com/spf13/cobra"
+)
+
+func NewGatewayCommand(e *cli.Env) *cobra.Command {
+	cmd := cli.ParentCommand("gateway", "Inspect and manage Gateways and Ingresses",
+		"  clustermesh gateway list\n  clustermesh gateway explain https://shop.example.com/cart",
+		newGatewayListCommand(e), newGatewayExplainCommand(e), newGatewayCheckCommand(e),
+		newGatewayApplyCommand(e), newGatewayDeleteCommand(e))
+	cmd.Aliases = []string{"gateways"}
+	return cmd
+}
+
+func newGatewayListCommand(e *cli.Env) *cobra.Command {
+	return cli.Query[api.GatewayList]{
+		Use:   "list",
+		Short: "List gateways with their listeners and routes",
+		Long: `List the Gateways and Ingress load balancers that a node serves, the routes that are
+attached to Services, and the filters of listeners and Services. An address is followed by
+the node that announces it, if any.
+
+Also list the routes that have closed rules and, in a cluster without Kubernetes, all objects
+that have problems. On Kubernetes, their status conditions show those.`,
+		Example: "  clustermesh gateway list --context east\n  clustermesh gateway list -o json",
+		Get:     (*api.Client).Gateways,
+		Print:   printGateways,
+	}.Command(e)
+}
+
+// shownRoutes is the number of a listener's routes that a table names.
+const shownRoutes = 3
+
+func printGateways(p *render.Printer, list api.GatewayList) {
+	t := render.NewTable("GATEWAY", "ADDRESSES", "LISTENER", "PORT", "HOSTNAME", "ROUTES")
+	for _, g := range list.Gateways {
+		if len(g.Listeners) == 0 {
+			t.Add(g.ObjectRef, gatewayAddresses(g), "", "", "", "")
+		}
+		for _, l := range g.Listeners {
+			t.Add(g.ObjectRef, gatewayAddresses(g), l.Name, listenerPort(l), l.Hostname, routeNames(l.Routes))
+		}
+	}
+	p.Table(t)
+	if len(list.ServiceRoutes) > 0 {
+		t := render.NewTable("SERVICE", "CLIENTS", "ROUTE")
+		for _, r := range list.ServiceRoutes {
+			t.Add(r.Service, r.Clients, r.Route)
+		}
+		p.Printf("\n")
+		p.Table(t)
+	}
+	printScopeFilters(p, list.Filters)
+	// On Kubernetes the agent has no statuses, but knows which rules are closed.
+	problems := list.Problems
+	for _, r := range list.Routes {
+		listed := func(o api.GatewayObject) bool { return o.ObjectRef == r.ObjectRef }
+		if len(r.Problems) > 0 && !slices.ContainsFunc(list.Problems, listed) {
+			problems = append(problems, api.GatewayObject{ObjectRef: r.ObjectRef, Problems: r.Problems})
+		}
+	}
+	if len(problems) > 0 {
+		p.Printf("\n%s\n", p.Paint(render.Bold, "Problems:"))
+	}
+	for _, o := range problems {
+		for _, problem := range o.Problems {
+			p.Printf("  %s: %s\n", render.Printable(o.String()), render.Printable(problem))
+		}
+	}
+	if list.Incomplete != "" {
+		p.Printf("\n%s %s\n", p.Paint(render.Yellow, "Incomplete:"), render.Printable(list.Incomplete))
+	}
+}
+
+func printScopeFilters(p *render.Printer, all []api.ScopeFilters) {
+	if len(all) == 0 {
+		return
+	}
+	t := render.NewTable("APPLIES TO", "FROM", "FILTER")
+	for _, s := range all {
+		scope := "Service " + s.Service
+		if s.Listener != "" {
+			scope = "listener " + s.Listener
+		}
+		for _, filter := range s.Filters {
+			t.Add(scope, s.From, filter)
+		}
+	}
+	p.Printf("\n")
+	p.Table(t)
+}
+
+func gatewayAddresses(g api.Gateway) string {
+	var all []string
+	for _, a := range g.Addresses {
+		text := a.String()
+		if i := slices.IndexFunc(g.Announcements, func(x api.Announcement) bool { return x.Address == a }); i >= 0 {
+			text += " (" + cmp.Or(g.Announcements[i].Node, "no node") + ")"
+		}
+		all = append(all, text)
+	}
+	if g.OnNodes {
+		all = append(all, "nodes")
+	}
+	return strings.Join(all, ",")
+}
+
+// listenerPort has the form of kubectl's, as in "80:30080/HTTP".
+func listenerPort(l api.GatewayListener) string {
+	if l.NodePort != 0 {
+		return fmt.Sprintf("%d:%d/%s", l.Port, l.NodePort, l.Protocol)
+	}
+	return fmt.Sprintf("%d/%s", l.Port, l.Protocol)
+}
+
+func routeNames(routes []api.ObjectRef) string {
+	var names []string
+	for _, r := range routes[:min(len(routes), shownRoutes)] {
+		names = append(names, r.Namespace+"/"+r.Name)
+	}
+	if more := len(routes) - len(names); more > 0 {
+		names = append(names, fmt.Sprintf("+%d more", more))
+	}
+	return strings.Join(names, ",")
+}
+
+// gatewayFile holds the values of -f and -n.
+type gatewayFile struct{ name, namespace string }
+
+func (f *gatewayFile) flags(cmd *cobra.Command) {
+	cmd.Flags().StringVarP(&f.name, "filename", "f", "", "manifest `FILE`, or - for stdin")
+	cmd.Flags().StringVarP(&f.namespace, "namespace", "n", "", "`NAMESPACE` for objects that specify none (default \"default\")")
+}
+
+func newGatewayApplyCommand(e *cli.Env) *cobra.Command {
+	var file gatewayFile
+	cmd := &cobra.Command{
+		Use:   "apply -f FILE",
+		Short: "Apply Gateways, routes and Ingresses in a cluster without Kubernetes",
+		Long: `Apply Gateways, routes and Ingresses in a cluster without Kubernetes. If the file has an
+unknown kind or field, nothing is applied. Other problems, such as a missing backend, are
+printed as warnings, and "gateway list" shows them until they are fixed.
+
+Supported kinds: Gateway, ListenerSet, HTTPRoute, GRPCRoute, TLSRoute, TCPRoute, UDPRoute,
+BackendTLSPolicy, ReferenceGrant, GatewayClass, Ingress, IngressClass, Secret, ConfigMap,
+RoutePolicy, CiliumEnvoyConfig, CiliumClusterwideEnvoyConfig, and Namespace (for its labels).
+The classes named causeway are built in.`,
+		Example: "  clustermesh gateway apply -f shop.yaml --node east/node1",
+		Args:    cobra.NoArgs,
+		RunE: e.WithClient(func(cmd *cobra.Command, c *api.Client, _ []string) error {
+			manifests, err := e.ReadFile(file.name)
+			if err != nil {
+				return err
+			}
+			results, err := c.ApplyGatewayObjects(cmd.Context(), manifests, file.namespace)
+			return printGatewayResults(e, results, err)
+		}),
+	}
+	file.flags(cmd)
+	return cmd
+}
+
+func newGatewayDeleteCommand(e *cli.Env) *cobra.Command {
+	var file gatewayFile
+	cmd := &cobra.Command{
+		Use:     "delete (-f FILE | KIND/[NAMESPACE/]NAME)",
+		Short:   "Delete Gateways, routes and Ingresses in a cluster without Kubernetes",
+		Example: "  clustermesh gateway delete -f shop.yaml\n  clustermesh gateway delete httproute/shop/cart",
+		Args:    cobra.MaximumNArgs(1),
+		RunE: e.WithClient(func(cmd *cobra.Command, c *api.Client, args []string) error {
+			if (len(args) == 0) == (file.name == "") {
+				return cli.UsageError("name an object or a file, but not both")
+			}
+			if file.name == "" {
+				results, err := c.DeleteGatewayObject(cmd.Context(), args[0], file.namespace)
+				return printGatewayResults(e, results, err)
+			}
+			manifests, err := e.ReadFile(file.name)
+			if err != nil {
+				return err
+			}
+			results, err := c.DeleteGatewayObjects(cmd.Context(), manifests, file.namespace)
+			return printGatewayResults(e, results, err)
+		}),
+	}
+	file.flags(cmd)
+	return cmd
+}
+
+func printGatewayResults(e *cli.Env, results []api.GatewayObject, err error) error {
+	for _, r := range results {
+		fmt.Fprintln(e.Out, render.Printable(r.String()), render.Printable(r.Action))
+		for _, problem := range r.Problems {
+			fmt.Fprintf(e.Err, "warning: %s: %s\n", render.Printable(r.String()), render.Printable(problem))
+		}
+	}
+	return err
+}

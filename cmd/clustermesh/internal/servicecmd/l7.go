@@ -1,0 +1,387 @@
+package servicecmd
+
+import (
+	"cmp"
+	"context"
+	"errors"
+	"fmt"
+	"iter"
+	"maps"
+	"slices"
+	"strings"
+	"time"
+
+	"causeway/agent/api"
+	"causeway/cmd/clustermesh/internal/cli"
+	"causeway/cmd/clustermesh/internal/render"
+	"causeway/lb"
+	"causeway/lb/l7/state"
+
+	"github.com/spf13/cobra"
+)
+
+func NewL7Command(e *cli.Env) *cobra.Command {
+	return cli.ParentCommand("l7", "Inspect and upgrade the L7 proxy",
+		`  clustermesh l7 list --node east/node1
+  clustermesh l7 tap default/shop`,
+		newL7ListCommand(e), newL7StatsCommand(e), newL7TapCommand(e), newL7UpgradeCommand(e))
+}
+
+func newL7ListCommand(e *cli.Env) *cobra.Command {
+	return cli.Query[*api.L7]{
+		Use:   "list",
+		Short: "List L7 ports with their algorithm and healthy backends per cluster",
+		Example: `  clustermesh l7 list
+  clustermesh l7 list --node east/node1 -o json | jq .fallbacks`,
+		Get: (*api.Client).L7,
+		Print: func(p *render.Printer, l *api.L7) {
+			t := render.NewTable("SERVICE", "FAMILY", "FRONTENDS", "PROTOCOL", "ALGORITHM", "CLUSTERS", "BACKENDS", "STATUS")
+			for _, r := range l.Routes {
+				status, port := "pending", servingPort(l, r.Port)
+				switch {
+				case len(l.Proxies) == 0 || l.Proxies[0].Draining:
+					status = "error: no proxy, balanced at L4"
+				case port != nil:
+					status = "done"
+				}
+				t.Add(routeName(r.Port), "IPv"+familyDigit(r.Port.Family), frontendsOf(port), cmp.Or(string(r.App), "auto"), algorithmText(r.Options), preference(r.Options), backendsText(port), status)
+			}
+			p.Table(t)
+		},
+	}.Command(e)
+}
+
+func routeName(k lb.PortKey) string { return k.Service.String() + ":" + k.Port }
+
+func familyDigit(f lb.Family) string {
+	if f == lb.IPv6 {
+		return "6"
+	}
+	return "4"
+}
+
+// servingPort is what the proxy in service says of a port; nil if it does not know it.
+func servingPort(l *api.L7, key lb.PortKey) *state.PortStatus {
+	if len(l.Proxies) == 0 || l.Proxies[0].Draining {
+		return nil
+	}
+	for i, p := range l.Proxies[0].Ports {
+		if p.Route.Port == key {
+			return &l.Proxies[0].Ports[i]
+		}
+	}
+	return nil
+}
+
+func frontendsOf(p *state.PortStatus) string {
+	if p == nil {
+		return ""
+	}
+	var all []string
+	for _, f := range p.Frontends {
+		all = append(all, f.String())
+	}
+	return strings.Join(all, ", ")
+}
+
+func algorithmText(o lb.L7Options) string {
+	switch {
+	case o.HashHeader != "":
+		return "hash of header " + o.HashHeader
+	case o.HashCookie != "":
+		return "hash of cookie " + o.HashCookie
+	}
+	return string(o.Algorithm)
+}
+
+// preference says how clusters are chosen.
+func preference(o lb.L7Options) string {
+	switch {
+	case len(o.Weights) > 0:
+		var all []string
+		for _, w := range o.Weights {
+			all = append(all, fmt.Sprintf("%s=%d", w.Cluster, w.Weight))
+		}
+		return strings.Join(all, ",")
+	case len(o.Failover) > 0:
+		return strings.Join(o.Failover, " > ")
+	}
+	return string(o.Affinity)
+}
+
+// backendsText counts the backends of each cluster that are well, of all: "east 2/3, west 3/3".
+func backendsText(p *state.PortStatus) string {
+	if p == nil {
+		return ""
+	}
+	well, all := map[string]int{}, map[string]int{}
+	for _, b := range p.Backends {
+		all[b.Cluster]++
+		if !b.Unhealthy && !b.Ejected && !b.Quarantined {
+			well[b.Cluster]++
+		}
+	}
+	var texts []string
+	for _, c := range slices.Sorted(maps.Keys(all)) {
+		texts = append(texts, fmt.Sprintf("%s %d/%d", c, well[c], all[c]))
+	}
+	return cmp.Or(strings.Join(texts, ", "), "none")
+}
+
+func newL7StatsCommand(e *cli.Env) *cobra.Command {
+	f := render.FormatTable
+	cmd := &cobra.Command{
+		Use:   "stats [NAMESPACE/NAME]",
+		Short: "Show request counts, response codes and latency",
+		Long: `Show total and in-flight requests, response codes, backend clusters and latency for each
+L7 port since the proxy started. Name a Service to see its backends too.`,
+		Example: `  clustermesh l7 stats
+  clustermesh l7 stats default/shop --node east/node1
+  clustermesh l7 stats -o json`,
+		Args: cobra.MaximumNArgs(1),
+		RunE: func(cmd *cobra.Command, args []string) error {
+			var only lb.Name
+			if len(args) > 0 {
+				var err error
+				if only, err = serviceName(args[0]); err != nil {
+					return err
+				}
+			}
+			c, err := e.Client(cmd)
+			if err != nil {
+				return err
+			}
+			defer c.Close()
+			l, err := c.L7(cmd.Context())
+			if err != nil {
+				return err
+			}
+			return printL7Stats(e, l, only, f)
+		},
+	}
+	e.OutputFlag(cmd, &f)
+	return cmd
+}
+
+// serviceName reads NAMESPACE/NAME.
+func serviceName(s string) (lb.Name, error) {
+	namespace, name, ok := strings.Cut(s, "/")
+	if !ok || namespace == "" || name == "" || strings.Contains(name, "/") {
+		return lb.Name{}, cli.UsageError("invalid service name %q: use NAMESPACE/NAME, such as default/%s", s, strings.Trim(s, "/"))
+	}
+	return lb.Name{Namespace: namespace, Name: name}, nil
+}
+
+func printL7Stats(e *cli.Env, l *api.L7, only lb.Name, f render.Format) error {
+	ports := []state.PortStatus{}
+	for _, proxy := range slices.Concat(l.Proxies, l.GatewayProxies) {
+		for _, p := range proxy.Ports {
+			if only == (lb.Name{}) || p.Route.Port.Service == only {
+				ports = append(ports, p)
+			}
+		}
+	}
+	if only != (lb.Name{}) && len(ports) == 0 {
+		return fmt.Errorf("service %s does not use L7 load balancing on this node, or the proxy is not running: see clustermesh l7 list", only)
+	}
+	if f != render.FormatTable {
+		return render.Encode(e.Out, f, ports, false)
+	}
+	p := e.Printer()
+	t := render.NewTable("SERVICE", "REQUESTS", "IN FLIGHT", "RETRIES", "P50", "P99", "TCP", "CLUSTERS", "CODES")
+	for _, s := range ports {
+		t.Add(routeName(s.Route.Port), s.Stats.Requests, s.Stats.InFlight, s.Stats.Retries, latency(s.Stats.P50MS, s.Stats.Sample), latency(s.Stats.P99MS, s.Stats.Sample), s.Stats.TCP,
+			counts(s.Stats.Clusters), counts(s.Stats.Codes))
+	}
+	p.Table(t)
+	if only != (lb.Name{}) {
+		p.Printf("\n")
+		p.Table(l7BackendTable(ports))
+	}
+	return nil
+}
+
+func l7BackendTable(ports []state.PortStatus) *render.Table {
+	t := render.NewTable("SERVICE", "BACKEND", "NODE", "REQUESTS", "IN FLIGHT", "FAILURES", "EJECTIONS", "STATE")
+	for _, s := range ports {
+		for _, b := range s.Backends {
+			health := "well"
+			switch {
+			case b.Unhealthy:
+				health = strings.TrimSuffix("dead: "+b.Reason, ": ")
+			case b.Ejected:
+				health = "suspect: ejected"
+			case b.Quarantined:
+				health = "suspect: quarantined"
+			}
+			t.Add(routeName(s.Route.Port), render.HostPort(b.Address.String(), b.Number, string(b.Port.Protocol)), render.NodeName(b.Cluster, b.Node), b.Requests, b.InFlight, b.Failures, b.Ejections, health)
+		}
+	}
+	return t
+}
+
+func latency(ms float64, sample int) string {
+	if sample == 0 {
+		return ""
+	}
+	return fmt.Sprintf("%.1f ms", ms)
+}
+
+// counts lists counts by name: "200: 12, 503: 1".
+func counts(m map[string]uint64) string {
+	var texts []string
+	for _, k := range slices.Sorted(maps.Keys(m)) {
+		texts = append(texts, fmt.Sprintf("%s: %d", k, m[k]))
+	}
+	return strings.Join(texts, ", ")
+}
+
+func newL7TapCommand(e *cli.Env) *cobra.Command {
+	f := render.FormatTable
+	percent := 100.0
+	cmd := &cobra.Command{
+		Use:   "tap NAMESPACE/NAME",
+		Short: "Stream a Service's requests from this node's proxy",
+		Long: `Print each request to a Service as it completes on this node's proxy, until interrupted.
+Use sampling for busy Services. Records are dropped if output falls behind, so requests
+are never delayed. Query strings are omitted because they may contain secrets.`,
+		Example: `  clustermesh l7 tap default/shop --node east/node1
+  clustermesh l7 tap default/shop --sample 1 -o json`,
+		Args: cobra.ExactArgs(1),
+		RunE: func(cmd *cobra.Command, args []string) error {
+			service, err := serviceName(args[0])
+			if err != nil {
+				return err
+			}
+			if !(percent > 0 && percent <= 100) {
+				return cli.UsageError("--sample %v: want a percentage above 0 and up to 100", percent)
+			}
+			c, err := e.Client(cmd)
+			if err != nil {
+				return err
+			}
+			defer c.Close()
+			return tapL7(cmd.Context(), e, c.TapL7(cmd.Context(), service, percent), f)
+		},
+	}
+	e.OutputFlag(cmd, &f)
+	cmd.Flags().Float64Var(&percent, "sample", 100, "`PERCENT` of requests to show")
+	return cmd
+}
+
+func tapL7(ctx context.Context, e *cli.Env, records iter.Seq2[state.TapRecord, error], f render.Format) error {
+	p := e.Printer()
+	for r, err := range records {
+		switch {
+		case errors.Is(err, context.Canceled) && ctx.Err() != nil:
+			return nil // There is no other way to stop it.
+		case err != nil:
+			return err
+		case f != render.FormatTable:
+			if err := render.Encode(e.Out, f, r, true); err != nil {
+				return err
+			}
+		default:
+			p.Printf("%s\n", render.Printable(tapText(&r)))
+		}
+	}
+	return nil
+}
+
+// tapText is a request on one line.
+func tapText(r *state.TapRecord) string {
+	result := fmt.Sprint(r.Status)
+	switch {
+	case r.GRPC != nil:
+		result = fmt.Sprintf("%d grpc:%d", r.Status, *r.GRPC)
+	case r.Status == 0:
+		result = "cut"
+	}
+	if r.Protocol == "tcp" {
+		result = "forwarded"
+	}
+	words := []string{r.Time.Local().Format("15:04:05.000"), r.Service, r.Protocol, r.Client}
+	if r.Method != "" {
+		words = append(words, r.Method, r.Host+r.Path)
+	}
+	words = append(words, "→", cmp.Or(strings.TrimPrefix(r.Cluster+" "+r.Backend, " "), "nobody"), result, render.Millis(r.Took))
+	if r.Local != "" {
+		words = append(words, "("+r.Local+")")
+	}
+	if r.Retries > 0 {
+		words = append(words, fmt.Sprintf("after %d retries", r.Retries))
+	}
+	return strings.Join(words, "  ")
+}
+
+func newL7UpgradeCommand(e *cli.Env) *cobra.Command {
+	f := render.FormatTable
+	cmd := &cobra.Command{
+		Use:   "upgrade",
+		Short: "Replace this node's L7 proxy without dropping requests",
+		Long: `Start a new L7 proxy from the binary on disk. It takes over new connections once it has
+synced, while the old proxy finishes its requests and streams. An upgraded agent does
+this automatically. The gateway proxy, if there is one, is replaced too.`,
+		Example: "  clustermesh l7 upgrade --node east/node1",
+		Args:    cobra.NoArgs,
+		RunE: func(cmd *cobra.Command, _ []string) error {
+			c, err := e.Client(cmd)
+			if err != nil {
+				return err
+			}
+			defer c.Close()
+			ctx, cancel := context.WithTimeout(cmd.Context(), time.Minute)
+			defer cancel()
+			done, err := c.UpgradeL7(ctx)
+			if err != nil {
+				return err
+			}
+			if f != render.FormatTable {
+				return render.Encode(e.Out, f, done, false)
+			}
+			printUpgraded(e.Printer(), "", done.PID, done.Before)
+			printUpgraded(e.Printer(), "gateway: ", done.GatewayPID, done.GatewayBefore)
+			return nil
+		},
+	}
+	e.OutputFlag(cmd, &f)
+	return cmd
+}
+
+func printUpgraded(p *render.Printer, prefix string, pid, before int) {
+	switch {
+	case pid == 0:
+	case before == 0: // it had just ended
+		p.Printf("%sstarted proxy process %d; none was running before\n", prefix, pid)
+	default:
+		p.Printf("%sstarted proxy process %d; process %d is draining its connections\n", prefix, pid, before)
+	}
+}
+
+// GatewayProxyText summarizes the gateway proxy for status. It is empty if none
+// runs.
+func GatewayProxyText(s api.L7Summary) string {
+	if s.GatewayPID == 0 {
+		return ""
+	}
+	text := fmt.Sprintf("Gateway: proxy is process %d", s.GatewayPID)
+	if s.GatewayDraining > 0 {
+		text += fmt.Sprintf(", %d draining", s.GatewayDraining)
+	}
+	return text
+}
+
+// l7Text is L7 in short, for status; empty if nothing is balanced at L7.
+func L7Text(s api.L7Summary) string {
+	if s.Services == 0 && s.PID == 0 {
+		return ""
+	}
+	text := fmt.Sprintf("L7: %d services, no proxy", s.Services)
+	if s.PID != 0 {
+		text = fmt.Sprintf("L7: %d services, proxy PID %d", s.Services, s.PID)
+	}
+	if s.Draining > 0 {
+		text += fmt.Sprintf(", %d draining", s.Draining)
+	}
+	return text + fmt.Sprintf(", %d connections fell back to L4", s.Fallbacks)
+}

@@ -1,0 +1,234 @@
+package servicecmd
+
+import (
+	"fmt"
+	"maps"
+	"slices"
+	"strings"
+
+	"causeway/agent/api"
+	"causeway/cmd/clustermesh/internal/cli"
+	"causeway/cmd/clustermesh/internal/render"
+	"causeway/k8s"
+	"causeway/lb"
+
+	"github.com/spf13/cobra"
+)
+
+func NewServiceCommand(e *cli.Env) *cobra.Command {
+	cmd := cli.ParentCommand("service", "List and manage Services", `  clustermesh service list
+  clustermesh service apply -f shop.yaml`,
+		newServiceListCommand(e), newServiceApplyCommand(e), newServiceDeleteCommand(e))
+	cmd.Aliases = []string{"services", "svc"}
+	return cmd
+}
+
+func newServiceListCommand(e *cli.Env) *cobra.Command {
+	return cli.Query[[]api.Service]{
+		Use:     "list",
+		Short:   "List Services, merged across clusters",
+		Example: "  clustermesh service list --node east/node1\n  clustermesh service list cart -n shop --watch",
+		Get:     (*api.Client).Services,
+		Watch:   (*api.Client).WatchServices,
+		Print:   func(p *render.Printer, services []api.Service) { p.Table(ServiceTable(services)) },
+		Filter: func(all []api.Service, only cli.Selection) []api.Service {
+			return slices.DeleteFunc(all, func(s api.Service) bool { return !only.Matches(s.Name.String()) })
+		},
+	}.Command(e)
+}
+
+// ServiceTable has a row for each address and port that clients connect to.
+func ServiceTable(services []api.Service) *render.Table {
+	t := render.NewTable("SERVICE", "FRONTEND", "OWNER", "DECLARED BY", "AFFINITY", "L7", "BACKENDS", "STATUS")
+	for _, s := range services {
+		if len(s.Frontends) == 0 {
+			t.Add(s.Name, "", "", declarers(s), "", "", len(s.Backends), "")
+		}
+		for _, f := range s.Frontends {
+			affinity, algorithm := balancing(s, f)
+			address := render.HostPort(f.Address.String(), f.Port, string(f.Protocol)) + render.RealSuffix(f.Real)
+			if f.Outside {
+				address += " external" + render.SourcesSuffix(string(f.Sources))
+			}
+			t.Add(s.Name, address, f.Cluster, declarers(s), affinity, algorithm,
+				backendCounts(s.Backends, f.ServicePort), render.RowStatus(worst(f, s.Backends)))
+		}
+	}
+	return t
+}
+
+// balancing returns how a frontend chooses clusters, and its algorithm if it is
+// balanced at L7.
+func balancing(s api.Service, f api.Frontend) (clusters string, algorithm lb.L7Algorithm) {
+	clusters = string(f.Affinity)
+	proxied := f.L7 || f.L7Target.IsValid()
+	if i := slices.IndexFunc(s.Routes, func(r lb.Route) bool { return r.Port == f.ServicePort }); i >= 0 && proxied {
+		clusters, algorithm = string(s.Routes[i].Options.Affinity), s.Routes[i].Options.Algorithm
+	}
+	switch {
+	case f.Split != nil && f.Split.Nearest:
+		clusters = string(lb.AffinityNearest)
+	case f.Split != nil:
+		clusters = f.Split.String()
+	}
+	if f.Maglev {
+		clusters += " (maglev)"
+	}
+	return clusters, algorithm
+}
+
+// declarers names the clusters that declare s, and whether each does for itself only.
+func declarers(s api.Service) string {
+	var parts []string
+	for _, d := range s.Declared {
+		if d.Global {
+			parts = append(parts, d.Cluster+" (global)")
+		} else {
+			parts = append(parts, d.Cluster)
+		}
+	}
+	return strings.Join(parts, ", ")
+}
+
+// backendCounts counts the backends of one port by cluster, and those that get
+// new connections if not all do: "east 0 of 2 (drained), west 1 of 2 (not on node2)".
+func backendCounts(backends []api.Backend, port lb.PortKey) string {
+	count, serving, drained := map[string]int{}, map[string]int{}, map[string]bool{}
+	avoided := map[string][]string{}
+	for _, b := range backends {
+		if b.Port == port && b.Quarantined && b.NodeDown && b.Node != "" {
+			avoided[b.Cluster] = append(avoided[b.Cluster], b.Node)
+		}
+		if b.Port == port {
+			count[b.Cluster]++
+			drained[b.Cluster] = b.Drained
+			serving[b.Cluster] += render.BoolToInt(!b.Quarantined)
+		}
+	}
+	var parts []string
+	for _, cluster := range slices.Sorted(maps.Keys(count)) {
+		text := fmt.Sprintf("%s %d", cluster, serving[cluster])
+		if serving[cluster] < count[cluster] {
+			text += fmt.Sprintf(" of %d", count[cluster])
+		}
+		if drained[cluster] {
+			text += " (drained)"
+		} else if serving[cluster] > 0 {
+			text += avoidedNodes(avoided[cluster])
+		}
+		parts = append(parts, text)
+	}
+	if len(parts) == 0 {
+		return "none"
+	}
+	return strings.Join(parts, ", ")
+}
+
+// avoidedNodes names the first few nodes whose backends are out of service.
+func avoidedNodes(nodes []string) string {
+	const shown = 2
+	nodes = slices.Compact(slices.Sorted(slices.Values(nodes)))
+	switch {
+	case len(nodes) == 0:
+		return ""
+	case len(nodes) > shown:
+		return fmt.Sprintf(" (not on %s and %d more)", strings.Join(nodes[:shown], ", "), len(nodes)-shown)
+	}
+	return " (not on " + strings.Join(nodes, ", ") + ")"
+}
+
+// worst returns the frontend's status, or that of the first of its backends that is not done.
+func worst(f api.Frontend, backends []api.Backend) api.RowStatus {
+	status := f.Status
+	for _, b := range backends {
+		if status.Error == "" && b.Port == f.ServicePort && b.Status.Kind != f.Status.Kind {
+			status = b.Status
+		}
+	}
+	return status
+}
+
+func newServiceApplyCommand(e *cli.Env) *cobra.Command {
+	var file string
+	cmd := &cobra.Command{
+		Use:   "apply -f FILE",
+		Short: "Apply Services in a cluster without Kubernetes",
+		Long: `Apply Service manifests in a cluster without Kubernetes. If any Service is rejected,
+none is applied.
+
+The selector matches this cluster's pods. Unless clusterIPs is set, one IP is allocated,
+or one per family if ipFamilyPolicy is PreferDualStack or RequireDualStack.
+
+Common annotations (see docs/use/annotations.md):
+  service.cilium.io/global: "true"     merge with the same Service in other clusters
+  service.cilium.io/shared: "false"    do not share this cluster's backends
+  service.cilium.io/affinity: local    preferred backends: none, local, remote or nearest
+  causeway.io/clusters: east=9,west=1  split connections by weight
+  causeway.io/failover: east,west      use the first cluster that has backends
+  service.cilium.io/lb-l7: enabled     balance requests instead of connections`,
+		Example: `  clustermesh service apply -f shop.yaml
+  clustermesh service apply --node east/node1 -f - < shop.yaml`,
+		Args: cobra.NoArgs,
+		RunE: func(cmd *cobra.Command, _ []string) error {
+			manifests, err := e.ReadFile(file)
+			if err != nil {
+				return err
+			}
+			c, err := e.Client(cmd)
+			if err != nil {
+				return err
+			}
+			defer c.Close()
+			results, err := c.ApplyServices(cmd.Context(), manifests)
+			if err != nil {
+				return err
+			}
+			for _, r := range results {
+				fmt.Fprintf(e.Out, "service %s %s%s\n", r.Service, r.Action, at(r.ClusterIPs))
+			}
+			// The agent has accepted the file, so an error here is version skew.
+			declared, _ := k8s.ParseServices(manifests)
+			for _, d := range declared {
+				for _, warning := range d.Warnings {
+					fmt.Fprintf(e.Err, "warning: service %s: %s\n", d.Name, warning)
+				}
+			}
+			return nil
+		},
+	}
+	cmd.Flags().StringVarP(&file, "filename", "f", "", "manifest `FILE`, or - for stdin")
+	return cmd
+}
+
+func at(ips []string) string {
+	if len(ips) == 0 {
+		return ""
+	}
+	return " at " + strings.Join(ips, ", ")
+}
+
+func newServiceDeleteCommand(e *cli.Env) *cobra.Command {
+	return &cobra.Command{
+		Use:     "delete NAMESPACE/NAME",
+		Short:   "Delete a Service from this cluster",
+		Long:    "Delete a Service from this cluster. Other clusters keep their own definitions of it.",
+		Example: "  clustermesh service delete default/shop --node east/node1",
+		Args:    cobra.ExactArgs(1),
+		RunE: func(cmd *cobra.Command, args []string) error {
+			namespace, name, ok := strings.Cut(args[0], "/")
+			if !ok || namespace == "" || name == "" || strings.Contains(name, "/") {
+				return cli.UsageError("invalid service name %q: use NAMESPACE/NAME, such as default/%s", args[0], args[0])
+			}
+			c, err := e.Client(cmd)
+			if err != nil {
+				return err
+			}
+			defer c.Close()
+			if err := c.DeleteService(cmd.Context(), namespace, name); err != nil {
+				return err
+			}
+			fmt.Fprintf(e.Out, "service %s/%s deleted\n", namespace, name)
+			return nil
+		},
+	}
+}

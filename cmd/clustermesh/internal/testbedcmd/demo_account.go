@@ -1,0 +1,94 @@
+//go:build linux && !client
+
+package testbedcmd
+
+import (
+	"context"
+	"errors"
+	"fmt"
+	"sync"
+	"time"
+
+	"causeway/cmd/clustermesh/internal/render"
+	"causeway/testbed"
+)
+
+// account tells what the demo does while it does it: a line for each step, with its time. On a
+// terminal the line is there from the step's beginning.
+type account struct {
+	mu   sync.Mutex
+	p    *render.Printer
+	live bool
+	open bool // a line has begun and not ended
+}
+
+func (a *account) step(e testbed.DemoEvent) {
+	a.mu.Lock()
+	defer a.mu.Unlock()
+	if e.Done {
+		a.done(e)
+	} else if a.live {
+		a.begin(e)
+	}
+}
+
+// begin writes the line of a step that is going on, perhaps again.
+func (a *account) begin(e testbed.DemoEvent) {
+	a.clear()
+	text := e.Step + " …"
+	if e.Detail != "" {
+		text += " " + e.Detail
+	}
+	a.p.Printf("%10s%s", "", text)
+	a.open = true
+}
+
+// done writes the line of a step that has ended.
+func (a *account) done(e testbed.DemoEvent) {
+	a.clear()
+	text := e.Step
+	switch {
+	case errors.Is(e.Err, context.Canceled):
+		text = "not done: " + text
+	case e.Err != nil:
+		text = a.p.Paint(render.Red, "failed: ") + text
+	}
+	a.p.Printf("%7.1fs  %s\n", e.Took.Seconds(), text)
+	if e.Detail != "" && e.Err == nil {
+		a.p.Printf("%10s%s\n", "", a.p.Paint(render.Faint, e.Detail))
+	}
+}
+
+// clear takes away a line that has begun and not ended.
+func (a *account) clear() {
+	if a.open {
+		a.p.Printf("\r\x1b[K")
+		a.open = false
+	}
+}
+
+// interrupted is called when the demo was told to end early.
+func (a *account) interrupted() {
+	a.mu.Lock()
+	defer a.mu.Unlock()
+	a.clear()
+	a.p.Printf("%10sinterrupted: the test-bed was removed\n", "")
+}
+
+// summary says at the end what was shown.
+func (a *account) summary(r testbed.DemoResult, took time.Duration) {
+	a.p.Printf("\nResponses by cluster:\n\n")
+	a.p.Table(trafficTable(r.Traffic))
+	a.p.Printf("\nFinished in %.0f s: %d pods on %d nodes in %d clusters shared one network and one service with backends in both.\n",
+		took.Seconds(), r.Pods, r.Nodes, r.Clusters)
+	a.p.Printf("The service first responded %.1f s after the start, and no request failed after that.\n", float64(r.SetupMS)/1000)
+	a.p.Printf("A new endpoint in west reached east's datapath in %.1f ms (p50), %.1f ms (p99).\n", r.Propagation.P50, r.Propagation.P99)
+}
+
+func trafficTable(traffic []testbed.DemoTraffic) *render.Table {
+	t := render.NewTable("PHASE", "CLIENT", "REQUESTS", "FAILED", "BY EAST", "BY WEST")
+	for _, row := range traffic {
+		t.Add(row.Phase, fmt.Sprintf("in %s", row.Client), row.Requests, row.Failed, row.By["east"], row.By["west"])
+	}
+	return t
+}

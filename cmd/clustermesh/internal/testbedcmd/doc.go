@@ -1,0 +1,3 @@
+// Package testbedcmd implements demo, testbed and sim, which run or simulate
+// clusters on one machine.
+package testbedcmd

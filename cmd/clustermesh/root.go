@@ -1,0 +1,175 @@
+package main
+
+import (
+	"causeway/cmd/clustermesh/internal/cli"
+	"causeway/cmd/clustermesh/internal/daemoncmd"
+	"causeway/cmd/clustermesh/internal/diagnosecmd"
+	"causeway/cmd/clustermesh/internal/flowcmd"
+	"causeway/cmd/clustermesh/internal/inspectcmd"
+	"causeway/cmd/clustermesh/internal/installcmd"
+	"causeway/cmd/clustermesh/internal/peercmd"
+	"causeway/cmd/clustermesh/internal/servicecmd"
+	"causeway/cmd/clustermesh/internal/testbedcmd"
+
+	"github.com/spf13/cobra"
+)
+
+func init() { cobra.EnableCommandSorting = false } // the order below is that of use
+
+// newRootCommand returns the whole command tree, and what tells afterwards whether the command line was understood.
+func newRootCommand(e *cli.Env) (root *cobra.Command, started *bool) {
+	started = new(bool)
+	root = &cobra.Command{
+		Use:   "clustermesh",
+		Short: "Causeway connects clusters into one network",
+		Long: `Causeway connects clusters into one network. Pods reach each other across clusters, and
+a Service can have backends in any of them.`,
+		Example: `  # Install, connect and check two Kubernetes clusters
+  clustermesh install --context east --image registry.example.com/causeway/clustermesh:v1
+  clustermesh install --context west --image registry.example.com/causeway/clustermesh:v1
+  clustermesh connect --context east --to west
+  clustermesh status --all-contexts
+
+  # Try it on this machine
+  clustermesh demo`,
+		SilenceUsage:  true,
+		SilenceErrors: true,
+	}
+	root.Version = versionLine()
+	root.SetVersionTemplate("{{.Version}}\n")
+	root.Flags().Bool("version", false, "print the version")
+	root.SetIn(e.In)
+	root.SetOut(e.Out)
+	root.SetErr(e.Err)
+	cli.AddSocketFlags(root, e)
+	cli.AddContextFlags(root, e)
+	root.SetUsageFunc(printUsage)
+	addCommands(root, e)
+	applyContexts(root, e)
+	markStart(root, started)
+	return root, started
+}
+
+// addCommands adds the top-level commands, in the order in which help lists them.
+func addCommands(root *cobra.Command, e *cli.Env) {
+	addGroup(root, "install", "Install on Kubernetes:",
+		installcmd.NewInstallCommand(e),
+		installcmd.NewUpgradeCommand(e),
+		installcmd.NewRollbackCommand(e),
+		installcmd.NewUninstallCommand(e),
+		installcmd.NewValuesCommand(e),
+		installcmd.NewHandoverCommand(e),
+		installcmd.NewCRDsCommand(e),
+		installcmd.NewDashboardsCommand(e),
+	)
+	addGroup(root, "join", "Connect clusters:",
+		peercmd.NewTokenCommand(e),
+		peercmd.NewConnectCommand(e),
+		peercmd.NewPeersCommand(e),
+		peercmd.NewDisconnectCommand(e),
+		peercmd.NewHubCommand(e),
+		peercmd.NewCertsCommand(e),
+		diagnosecmd.NewConnectivityCommand(e),
+		diagnosecmd.NewTroubleshootCommand(e),
+		diagnosecmd.NewBundleCommand(e),
+	)
+	addGroup(root, "ask", "Inspect and manage:",
+		inspectcmd.NewTopCommand(e),
+		inspectcmd.NewUICommand(e),
+		inspectcmd.NewStatusCommand(e),
+		inspectcmd.NewMembersCommand(e),
+		inspectcmd.NewDrainCommand(e),
+		inspectcmd.NewEncryptionCommand(e),
+		inspectcmd.NewKeyringCommand(e),
+		inspectcmd.NewNodeCommand(e),
+		inspectcmd.NewEndpointCommand(e),
+		inspectcmd.NewIdentityCommand(e),
+		inspectcmd.NewAddressCommand(e),
+		servicecmd.NewServiceCommand(e),
+		flowcmd.NewFlowsCommand(e),
+		flowcmd.NewObserveCommand(e),
+		flowcmd.NewHubbleCommand(e),
+		flowcmd.NewPolicyCommand(e),
+		servicecmd.NewGatewayCommand(e),
+		servicecmd.NewGlobalDNSCommand(e),
+		inspectcmd.NewSVIDCommand(e),
+		servicecmd.NewL7Command(e),
+		inspectcmd.NewBPFCommand(e),
+		inspectcmd.NewMetricsCommand(e),
+	)
+	addGroup(root, "run", "Node components:",
+		daemoncmd.NewAgentCommand(),
+		daemoncmd.NewControllerCommand(),
+		daemoncmd.NewDNSCommand(),
+		daemoncmd.NewSharedUICommand(),
+		daemoncmd.NewProxyCommand(),
+		daemoncmd.NewKVStoreCommand(e),
+		daemoncmd.NewPrepareNodeCommand(e),
+		installcmd.NewPrepareClusterCommand(e),
+		installcmd.NewPrepareGatewayCommand(e),
+		installcmd.NewCleanNodesCommand(e),
+	)
+	addGroup(root, "try", "Local testing:",
+		testbedcmd.NewDemoCommand(e),
+		testbedcmd.NewTestbedCommand(e),
+		testbedcmd.NewSimCommand(e),
+	)
+	root.AddCommand(
+		daemoncmd.NewDNSServerCommand(e),
+		newVersionCommand(e),
+		daemoncmd.NewWireGuardCommand(e),
+		daemoncmd.NewTransitCommand(e),
+		daemoncmd.NewCNICommand(),
+		installcmd.NewHandOnCommand(e),
+	)
+}
+
+// applyContexts has the commands that ask or change a cluster do so in all contexts that they are given.
+func applyContexts(root *cobra.Command, e *cli.Env) {
+	for _, c := range root.Commands() {
+		switch {
+		case c.Name() == "top", c.Name() == "ui", c.Name() == "connectivity": // which use all at once
+		case c.Name() == "kvstore":
+			c.RunE = cli.NoContext(c.RunE)
+			for _, sub := range c.Commands() {
+				if sub.Name() == "init" {
+					sub.RunE = cli.NoContext(sub.RunE)
+				} else {
+					sub.RunE = e.EachContext(sub.RunE)
+				}
+			}
+		case c.GroupID == "join" || c.GroupID == "ask":
+			wrapEach(c, e.EachContext)
+		default:
+			wrapEach(c, cli.NoContext)
+		}
+	}
+}
+
+// wrapEach puts something around what a command and those below it do.
+func wrapEach(c *cobra.Command, wrap func(func(*cobra.Command, []string) error) func(*cobra.Command, []string) error) {
+	if c.RunE != nil {
+		c.RunE = wrap(c.RunE)
+	}
+	for _, sub := range c.Commands() {
+		wrapEach(sub, wrap)
+	}
+}
+
+// markStart sets started when a command runs: its flags and arguments have been accepted by then.
+func markStart(c *cobra.Command, started *bool) {
+	wrapEach(c, func(inner func(*cobra.Command, []string) error) func(*cobra.Command, []string) error {
+		return func(c *cobra.Command, args []string) error {
+			*started = true
+			return inner(c, args)
+		}
+	})
+}
+
+func addGroup(root *cobra.Command, id, title string, commands ...*cobra.Command) {
+	root.AddGroup(&cobra.Group{ID: id, Title: title})
+	for _, c := range commands {
+		c.GroupID = id
+		root.AddCommand(c)
+	}
+}
