@@ -11,7 +11,7 @@ import (
 	"causeway/cmd/clustermesh/internal/cli"
 )
 
-func TestAgentCheckOnlyJudges(t *testing.T) {
+func TestAgentCheckOnlyValidates(t *testing.T) {
 	dir := t.TempDir()
 	file := filepath.Join(dir, "agent.yaml")
 	write := func(path, text string) {
@@ -35,6 +35,6 @@ kvstore: {endpoints: ["https://172.29.1.2:2379"], caFile: DIR/ca, certFile: DIR/
 	}
 	write(file, strings.Replace(text, "10.1.1.0/24", "10.9.1.0/24", 1))
 	if got := runCLI(t, nil, "agent", "--config", file, "--check"); got.code != cli.ExitFailed || !strings.Contains(got.err, "node.podCIDRs") {
-		t.Errorf("a range outside of the cluster's: %+v", got)
+		t.Errorf("a CIDR outside the cluster's: %+v", got)
 	}
 }

@@ -26,7 +26,7 @@ func TestBundleIsAPrivateFile(t *testing.T) {
 	if err != nil || there.Mode() != 0o600 {
 		t.Fatalf("got %v, %v", there, err)
 	}
-	onlyFiles(t, ".", name)
+	expectOnlyFiles(t, ".", name)
 	if got = runCLI(t, nil, "bundle", "--socket", a.Socket); got.code != cli.ExitFailed || !strings.Contains(got.err, name+" already exists") {
 		t.Errorf("got %+v", got)
 	}
@@ -37,8 +37,8 @@ func TestBundleIsAPrivateFile(t *testing.T) {
 	}
 }
 
-// onlyFiles fails if anything else is in a directory.
-func onlyFiles(t *testing.T, dir string, names ...string) {
+// expectOnlyFiles fails the test if the directory contains any other file.
+func expectOnlyFiles(t *testing.T, dir string, names ...string) {
 	t.Helper()
 	var got []string
 	entries, err := os.ReadDir(dir)
@@ -50,7 +50,7 @@ func onlyFiles(t *testing.T, dir string, names ...string) {
 	}
 }
 
-func TestBundleOfANodeThatCannotSayWhoItIs(t *testing.T) {
+func TestBundleWithoutNodeName(t *testing.T) {
 	a := clitest.NewFakeAgent(t, map[string]string{"GET /v1/bundle": "a tar"})
 	t.Chdir(t.TempDir())
 	if got := runCLI(t, nil, "bundle", "--socket", a.Socket); got != (result{cli.ExitOK, "causeway-node-20250601T120000Z.tar.gz: 5 bytes\n", ""}) {
@@ -89,14 +89,14 @@ func TestBundleThatFailsLeavesNothing(t *testing.T) {
 	if got := runCLI(t, nil, "bundle", "--output", file, "--socket", socket); got.code != cli.ExitFailed || !strings.Contains(got.err, "stopped while sending the bundle") {
 		t.Errorf("got %+v", got)
 	}
-	onlyFiles(t, dir)
+	expectOnlyFiles(t, dir)
 	cancel()
 	var out, errs bytes.Buffer
 	if code := run(ctx, clitest.NewEnv(&out, &errs, nil), []string{"bundle", "--output", file, "--socket", socket}); code != cli.ExitInterrupted || !strings.Contains(errs.String(), "interrupted") {
 		t.Errorf("got code %d, stderr %q", code, errs.String())
 	}
-	onlyFiles(t, dir)
-	// With --force, what was there stays until the new one is complete.
+	expectOnlyFiles(t, dir)
+	// With --force, the old file stays until the new one is complete.
 	if err := os.WriteFile(file, []byte("old"), 0o600); err != nil {
 		t.Fatal(err)
 	}
@@ -104,7 +104,7 @@ func TestBundleThatFailsLeavesNothing(t *testing.T) {
 	if text, _ := os.ReadFile(file); string(text) != "old" {
 		t.Errorf("got %q", text)
 	}
-	onlyFiles(t, dir, "b.tar.gz")
+	expectOnlyFiles(t, dir, "b.tar.gz")
 	if got := runCLI(t, nil, "bundle", "--output", dir, "--force", "--socket", socket); got.code != cli.ExitFailed || !strings.Contains(got.err, "not a regular file") {
 		t.Errorf("got %+v", got)
 	}

@@ -9,13 +9,13 @@ import (
 	"causeway/cmd/clustermesh/internal/clitest"
 )
 
-const certsAnswer = `[
+const certsResponse = `[
 {"name":"authority","user":"east","issuer":"east","notBefore":"2025-06-01T11:00:00Z","notAfter":"2035-05-30T12:00:00Z","state":"valid"},
 {"name":"agent","user":"agent","issuer":"east","notBefore":"2025-06-01T11:00:00Z","notAfter":"2025-08-30T12:00:00Z","renews":"2025-07-31T12:00:00Z","state":"valid"},
 {"name":"peer west","user":"peer-east-1","issuer":"west","notAfter":"2025-06-11T12:00:00Z","renews":"2025-05-20T12:00:00Z","state":"expires soon","problem":"west does not answer"}`
 
 func TestCerts(t *testing.T) {
-	a := clitest.NewFakeAgent(t, map[string]string{"GET /v1/certs": certsAnswer + "]"})
+	a := clitest.NewFakeAgent(t, map[string]string{"GET /v1/certs": certsResponse + "]"})
 	want := `NAME       USER         ISSUER  VALID UNTIL           LEFT   RENEWS  STATE
 authority  east         east    2035-05-30 12:00 UTC  3650d  never   valid
 agent      agent        east    2025-08-30 12:00 UTC  90d    in 60d  valid
@@ -34,9 +34,9 @@ peer west  peer-east-1  west    2025-06-11 12:00 UTC  10d    now     expires soo
 	}
 }
 
-func TestCertsThatAreNotValidExitWith1(t *testing.T) {
+func TestInvalidCertsExitWith1(t *testing.T) {
 	for _, state := range []string{"expired", "not valid yet"} {
-		a := clitest.NewFakeAgent(t, map[string]string{"GET /v1/certs": certsAnswer + `,{"name":"peer far","notAfter":"2025-06-01T11:59:00Z","state":"` + state + `"}]`})
+		a := clitest.NewFakeAgent(t, map[string]string{"GET /v1/certs": certsResponse + `,{"name":"peer far","notAfter":"2025-06-01T11:59:00Z","state":"` + state + `"}]`})
 		got := runCLI(t, nil, "certs", "--socket", a.Socket)
 		if got.code != cli.ExitFailed || got.err != "" || !strings.Contains(clitest.CollapseSpaces(got.out), "peer far - - 2025-06-01 11:59 UTC nothing never "+state) {
 			t.Errorf("got %+v", got)
@@ -46,10 +46,10 @@ func TestCertsThatAreNotValidExitWith1(t *testing.T) {
 
 func TestCertsRotate(t *testing.T) {
 	for args, body := range map[string]string{"certs rotate": `{}`, "certs rotate agent": `{"name":"agent"}`, "certs rotate peer west": `{"name":"peer west"}`} {
-		a := clitest.NewFakeAgent(t, map[string]string{"POST /v1/certs": certsAnswer + "]"})
+		a := clitest.NewFakeAgent(t, map[string]string{"POST /v1/certs": certsResponse + "]"})
 		got := runCLI(t, nil, append(strings.Fields(args), "--socket", a.Socket)...)
 		if got.code != cli.ExitOK || !strings.HasPrefix(got.out, "NAME ") || fmt.Sprint(a.Requests) != "[POST /v1/certs "+body+"]" {
-			t.Errorf("%s: got %+v, asked %q", args, got, a.Requests)
+			t.Errorf("%s: got %+v, requests %q", args, got, a.Requests)
 		}
 	}
 	if got := runCLI(t, nil, "certs", "rotate", "--socket", clitest.NewFakeAgent(t, nil).Socket); got != (result{cli.ExitFailed, "", "error: there is no such thing\n"}) {

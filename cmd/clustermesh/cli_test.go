@@ -20,7 +20,7 @@ import (
 	"go.uber.org/goleak"
 )
 
-// The test's own binary is the clustermesh of the test-beds that it brings up.
+// Test-beds started by these tests run the test binary as clustermesh.
 func TestMain(m *testing.M) {
 	if name := filepath.Base(os.Args[0]); name == "clustermesh" || name == cni.Name {
 		main()
@@ -28,13 +28,13 @@ func TestMain(m *testing.M) {
 	goleak.VerifyTestMain(m)
 }
 
-// result is what a command left behind.
+// result is a command's exit code and output.
 type result struct {
 	code     int
 	out, err string
 }
 
-// cli runs a command line in process, in a fixed minute, with variables in place of the environment.
+// runCLI runs a command line in process, with a fixed clock and vars as its environment.
 func runCLI(t *testing.T, vars map[string]string, args ...string) result {
 	t.Helper()
 	var out, errs bytes.Buffer
@@ -82,12 +82,12 @@ func TestStatusWithProblemsExitsWith1(t *testing.T) {
 	}
 }
 
-// lists holds, for each list, one row and what has to be seen of it.
+// lists holds a one-row response and the expected table for each list command.
 var lists = []struct {
-	args   []string
-	path   string
-	answer string
-	table  string
+	args     []string
+	path     string
+	response string
+	table    string
 }{
 	{[]string{"node", "list"}, "/v1/nodes",
 		`[{"cluster":"west","clusterID":2,"name":"node2","address":"172.29.2.12","podCIDRs":["10.2.2.0/24"],"instance":"x","incarnation":1,"sequence":2,"status":{"kind":"error","error":"no route"}}]`,
@@ -107,7 +107,7 @@ var lists = []struct {
 	{[]string{"address", "list"}, "/v1/addresses",
 		`[{"cluster":"west","clusterID":2,"prefix":"10.2.1.7/32","identity":131328,"node":"node1","nodeAddress":"172.29.2.11","status":{"kind":"pending"}}]`,
 		"PREFIX       IDENTITY  NODE        NODE ADDRESS  ENDPOINT  STATUS\n10.2.1.7/32  131328    west/node1  172.29.2.11   -         pending\n"},
-	{[]string{"service", "list"}, "/v1/services", serviceAnswer,
+	{[]string{"service", "list"}, "/v1/services", serviceResponse,
 		"SERVICE       FRONTEND              OWNER  DECLARED BY  AFFINITY  L7       BACKENDS        STATUS\n" +
 			"default/shop  100.64.64.1:80/TCP  east   east (global), west  nearest   random  east 1, west 2  pending\n"},
 	{[]string{"bpf", "lb", "list"}, "/v1/bpf/lb",
@@ -124,7 +124,7 @@ var lists = []struct {
 		"REASON            DIRECTION  PACKETS  BYTES\nidentity-spoofed  ingress    2        180\n"},
 }
 
-const bpfLBAnswer = `[
+const bpfLBResponse = `[
 {"address":"100.64.64.1","port":80,"protocol":"TCP","serviceID":1,"service":"default/shop","affinity":"none",
 "backends":[{"id":1,"slot":0,"group":"local","address":"10.1.1.5","port":8080,"cluster":"east","node":"node1","endpoint":"default/shop-1"}],
 "quarantined":[{"id":2,"slot":0,"group":"remote","address":"10.2.1.5","port":8080,"cluster":"west","node":"node1","endpoint":"default/shop-1"}]},
@@ -133,8 +133,8 @@ const bpfLBAnswer = `[
 {"address":"100.64.64.3","port":80,"protocol":"TCP","serviceID":3,"service":"default/till","affinity":"none","backends":[],"quarantined":[]},
 {"address":"192.0.2.7","port":80,"protocol":"TCP","outside":true,"sources":"none","serviceID":3,"service":"default/till","affinity":"none","backends":[],"quarantined":[]}]`
 
-// dualStackAnswer is of a service whose only backend has no IPv6 address.
-const dualStackAnswer = `[{"service":{"namespace":"default","name":"shop"},
+// dualStackResponse describes a Service whose only backend has no IPv6 address.
+const dualStackResponse = `[{"service":{"namespace":"default","name":"shop"},
 "declared":[{"cluster":"east","service":{"namespace":"default","name":"shop"},"global":true,"shared":true}],
 "frontends":[
 {"address":"100.64.64.1","port":80,"protocol":"TCP","target":{"service":{"namespace":"default","name":"shop"},"port":"80","protocol":"TCP","family":4},"cluster":"east","affinity":"none","status":{"kind":"done"}},
@@ -142,7 +142,7 @@ const dualStackAnswer = `[{"service":{"namespace":"default","name":"shop"},
 "backends":[
 {"port":{"service":{"namespace":"default","name":"shop"},"port":"80","protocol":"TCP","family":4},"address":"10.1.1.5","number":8080,"cluster":"east","status":{"kind":"done"}}]}]`
 
-const serviceAnswer = `[{"service":{"namespace":"default","name":"shop"},
+const serviceResponse = `[{"service":{"namespace":"default","name":"shop"},
 "declared":[{"cluster":"east","service":{"namespace":"default","name":"shop"},"global":true,"shared":true},{"cluster":"west","service":{"namespace":"default","name":"shop"}}],
 "frontends":[{"address":"100.64.64.1","port":80,"protocol":"TCP","target":{"service":{"namespace":"default","name":"shop"},"port":"80","protocol":"TCP"},"cluster":"east","affinity":"none","l7":true,"status":{"kind":"done"}}],
 "routes":[{"port":{"service":{"namespace":"default","name":"shop"},"port":"80","protocol":"TCP"},"number":80,"options":{"algorithm":"random","affinity":"nearest"}}],
@@ -154,7 +154,7 @@ const serviceAnswer = `[{"service":{"namespace":"default","name":"shop"},
 func TestListsAsTables(t *testing.T) {
 	for _, l := range lists {
 		t.Run(strings.Join(l.args, " "), func(t *testing.T) {
-			a := clitest.NewFakeAgent(t, map[string]string{"GET " + l.path: l.answer})
+			a := clitest.NewFakeAgent(t, map[string]string{"GET " + l.path: l.response})
 			got := runCLI(t, nil, append(l.args, "--socket", a.Socket)...)
 			if got.code != cli.ExitOK || got.err != "" || clitest.CollapseSpaces(got.out) != clitest.CollapseSpaces(l.table) {
 				t.Errorf("got code %d, stderr %q, stdout\n%s\nwant\n%s", got.code, got.err, got.out, l.table)
@@ -163,8 +163,9 @@ func TestListsAsTables(t *testing.T) {
 	}
 }
 
-// nodePortAnswer is of a service with a node port whose clients from outside stay on the node, which has one of its two backends.
-const nodePortAnswer = `[{"service":{"namespace":"default","name":"shop"},
+// nodePortResponse describes a NodePort Service that keeps external traffic on
+// the node. One of its two backends is local.
+const nodePortResponse = `[{"service":{"namespace":"default","name":"shop"},
 	"declared":[{"cluster":"east","clusterID":1,"service":{"namespace":"default","name":"shop"},"clusterIPs":["100.64.64.1"],"ports":[{"protocol":"TCP","port":80,"targetPort":8080,"nodePort":30080}],"externalLocal":true}],
 	"frontends":[
 		{"address":"172.29.1.11","port":30080,"protocol":"TCP","target":{"service":{"namespace":"default","name":"shop"},"port":"80","protocol":"TCP","family":4},"cluster":"east","clusterID":1,"affinity":"none","status":{"kind":"done"}},
@@ -175,8 +176,8 @@ const nodePortAnswer = `[{"service":{"namespace":"default","name":"shop"},
 		{"port":{"service":{"namespace":"default","name":"shop"},"port":"80","protocol":"TCP","family":4},"address":"10.1.2.5","number":8080,"cluster":"east","clusterID":1,"node":"node2","local":true,"status":{"kind":"done"}},
 		{"port":{"service":{"namespace":"default","name":"shop"},"port":"80","protocol":"TCP","family":4,"nodeLocal":true},"address":"10.1.1.5","number":8080,"cluster":"east","clusterID":1,"node":"node1","local":true,"status":{"kind":"done"}}]}]`
 
-func TestServiceListCountsTheBackendsOfAnAddressesFamily(t *testing.T) {
-	a := clitest.NewFakeAgent(t, map[string]string{"GET /v1/services": dualStackAnswer})
+func TestServiceListCountsBackendsPerIPFamily(t *testing.T) {
+	a := clitest.NewFakeAgent(t, map[string]string{"GET /v1/services": dualStackResponse})
 	got := runCLI(t, nil, "service", "list", "--socket", a.Socket)
 	want := `SERVICE       FRONTEND             OWNER  DECLARED BY    AFFINITY  L7 BACKENDS  STATUS
 default/shop  100.64.64.1:80/TCP   east   east (global)  none  -    east 1    done
@@ -187,8 +188,8 @@ default/shop  [fd00:1::1]:80/TCP  east   east (global)  none  -    none      don
 	}
 }
 
-func TestServiceListTellsClientsFromOutsideApart(t *testing.T) {
-	a := clitest.NewFakeAgent(t, map[string]string{"GET /v1/services": nodePortAnswer})
+func TestServiceListSeparatesExternalTraffic(t *testing.T) {
+	a := clitest.NewFakeAgent(t, map[string]string{"GET /v1/services": nodePortResponse})
 	got := runCLI(t, nil, "service", "list", "--socket", a.Socket)
 	want := `SERVICE       FRONTEND                            OWNER  DECLARED BY  AFFINITY  L7 BACKENDS  STATUS
 default/shop  172.29.1.11:30080/TCP               east   east         none      -  east 2    done
@@ -200,8 +201,8 @@ default/shop  192.0.2.7:80/TCP external (only 10.0.0.0/8 +1)  east   east       
 	}
 }
 
-func TestBPFLBShowsWhoGetsConnections(t *testing.T) {
-	a := clitest.NewFakeAgent(t, map[string]string{"GET /v1/bpf/lb": bpfLBAnswer})
+func TestBPFLBShowsBackendStates(t *testing.T) {
+	a := clitest.NewFakeAgent(t, map[string]string{"GET /v1/bpf/lb": bpfLBResponse})
 	got := runCLI(t, nil, "bpf", "lb", "list", "--socket", a.Socket)
 	want := `FRONTEND                         SERVICE       LEVEL  AFFINITY  GROUP   SLOT  BACKEND            STATE               NODE        ENDPOINT
 100.64.64.1:80/TCP               default/shop  L4     none      local   0     10.1.1.5:8080/TCP  active              east/node1  default/shop-1
@@ -215,12 +216,12 @@ func TestBPFLBShowsWhoGetsConnections(t *testing.T) {
 	}
 }
 
-func TestListsAsJSONAndYAMLAreTheAPI(t *testing.T) {
+func TestListJSONAndYAMLMatchAPI(t *testing.T) {
 	for _, l := range lists {
-		a := clitest.NewFakeAgent(t, map[string]string{"GET " + l.path: l.answer})
+		a := clitest.NewFakeAgent(t, map[string]string{"GET " + l.path: l.response})
 		args := append(l.args, "--socket", a.Socket, "-o")
 		got := runCLI(t, nil, append(args, "json")...)
-		for _, name := range topKeys(t, l.answer) {
+		for _, name := range topKeys(t, l.response) {
 			if !strings.Contains(got.out, fmt.Sprintf("%q:", name)) {
 				t.Errorf("%v: -o json has no %q:\n%s", l.args, name, got.out)
 			}
@@ -235,10 +236,10 @@ func TestListsAsJSONAndYAMLAreTheAPI(t *testing.T) {
 	}
 }
 
-func topKeys(t *testing.T, answer string) (keys []string) {
+func topKeys(t *testing.T, response string) (keys []string) {
 	t.Helper()
 	var rows []map[string]any
-	if err := json.Unmarshal([]byte(answer), &rows); err != nil {
+	if err := json.Unmarshal([]byte(response), &rows); err != nil {
 		t.Fatal(err)
 	}
 	for k := range rows[0] {
@@ -253,7 +254,7 @@ func TestWatchPrintsEachState(t *testing.T) {
 	if want := "[]\n" + `[{"cluster":"east","id":65792,"labels":{"app":"shop"}}]` + "\n"; got.out != want {
 		t.Errorf("got %q, want %q", got.out, want)
 	}
-	// That the agent goes away ends it, with the reason.
+	// The watch ends with an error when the agent disconnects.
 	if got.code != cli.ExitFailed || !strings.Contains(got.err, "closed the watch") {
 		t.Errorf("got code %d, stderr %q", got.code, got.err)
 	}
@@ -263,8 +264,8 @@ func TestWatchPrintsEachState(t *testing.T) {
 	}
 }
 
-func TestColourOnTerminalsOnly(t *testing.T) {
-	a := clitest.NewFakeAgent(t, map[string]string{"GET " + lists[0].path: lists[0].answer})
+func TestColorOnTerminalsOnly(t *testing.T) {
+	a := clitest.NewFakeAgent(t, map[string]string{"GET " + lists[0].path: lists[0].response})
 	for _, tc := range []struct {
 		terminal bool
 		noColor  string
@@ -289,15 +290,15 @@ func TestServiceApplyAndDelete(t *testing.T) {
 	if err := os.WriteFile(file, []byte("kind: Service\n"), 0o600); err != nil {
 		t.Fatal(err)
 	}
-	for _, tc := range []struct{ args, out, asked string }{
+	for _, tc := range []struct{ args, out, requested string }{
 		{"service apply -f " + file, "service default/shop created at 100.64.64.1\n", "POST /v1/services kind: Service\n"},
 		{"service apply -f -", "service default/shop created at 100.64.64.1\n", "POST /v1/services from stdin\n"},
 		{"service delete default/shop", "service default/shop deleted\n", "DELETE /v1/services/default/shop "},
 	} {
 		a.Requests = nil
 		got := runCLI(t, map[string]string{api.SocketEnv: a.Socket}, strings.Fields(tc.args)...)
-		if got.code != cli.ExitOK || got.out != tc.out || fmt.Sprint(a.Requests) != fmt.Sprint([]string{tc.asked}) {
-			t.Errorf("%s: got %+v, asked %q", tc.args, got, a.Requests)
+		if got.code != cli.ExitOK || got.out != tc.out || fmt.Sprint(a.Requests) != fmt.Sprint([]string{tc.requested}) {
+			t.Errorf("%s: got %+v, requests %q", tc.args, got, a.Requests)
 		}
 	}
 }
@@ -333,7 +334,7 @@ func TestErrorsAreOneLineWithTheirCode(t *testing.T) {
 	}
 }
 
-func TestInterruptedWatchIsNoFailure(t *testing.T) {
+func TestInterruptedWatchSucceeds(t *testing.T) {
 	a := clitest.NewFakeAgent(t, map[string]string{"GET /v1/nodes": "[]\n"})
 	ctx, cancel := context.WithCancel(t.Context())
 	cancel()
@@ -367,10 +368,10 @@ func TestVersionAsCommandAndAsFlag(t *testing.T) {
 	}
 }
 
-// outOfTime runs a command until its time limit, and wants it to fail with what
-// it has heard from the agent by then; LIMIT in want stands for the limit. A busy
-// machine may not get as far as to hear it, so the limit grows.
-func outOfTime(t *testing.T, want string, command func(limit string) result) (got result) {
+// expectTimeout runs a command until it times out, and expects its error to
+// include the agent's last response. LIMIT in want stands for the timeout, which
+// grows on each attempt because a busy machine may get no response in time.
+func expectTimeout(t *testing.T, want string, command func(limit string) result) (got result) {
 	t.Helper()
 	for _, limit := range []string{"300ms", "2s", "30s"} {
 		got = command(limit)

@@ -9,7 +9,7 @@ import (
 	"causeway/cmd/clustermesh/internal/cli"
 )
 
-func TestNodeCommandsSayThatTheyNeedLinux(t *testing.T) {
+func TestNodeCommandsRequireLinux(t *testing.T) {
 	for _, line := range []string{
 		"agent --config agent.yaml", "controller --context east --gateway", "testbed up --kubernetes", "demo",
 		"kvstore --data-dir x", "kvstore init --ca ca.crt", "prepare-node --undo",

@@ -13,7 +13,8 @@ import (
 	"causeway/k8s/cni"
 )
 
-// TestCNIPlugin calls the program as a container runtime does: by a link of the plugin's name, and as a command.
+// TestCNIPlugin invokes the binary as a container runtime does, through a link
+// with the plugin's name, and also as a subcommand.
 func TestCNIPlugin(t *testing.T) {
 	agent := clitest.NewFakeAgent(t, map[string]string{"GET /v1/cni": `{"ready":false,"reason":"it is the test's"}`})
 	self, err := os.Executable()

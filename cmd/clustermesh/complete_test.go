@@ -26,9 +26,9 @@ const peersSubcommands = "set-path\tChange the path to a peer without disconnect
 
 func TestCompletion(t *testing.T) {
 	a := clitest.NewFakeAgent(t, map[string]string{
-		"GET /v1/peers":  peersAnswer,
+		"GET /v1/peers":  peersResponse,
 		"GET /v1/tokens": `[{"id":"5f0c9a17","state":"open"}]`,
-		"GET /v1/certs":  certsAnswer + "]",
+		"GET /v1/certs":  certsResponse + "]",
 	})
 	broken := clitest.NewFakeAgent(t, nil)
 	const peers = "west\tconnected\nfar\tnot connected\ngone\tleft\n:4\n"
@@ -51,13 +51,13 @@ func TestCompletion(t *testing.T) {
 	} {
 		words := strings.Split(args, " ")
 		got := runCLI(t, nil, append([]string{"__complete"}, words...)...)
-		// A busy machine may miss the time that a shell waits, and offer nothing.
+		// On a busy machine, completion may time out and offer nothing.
 		for late := time.Now().Add(10 * time.Second); strings.TrimPrefix(got.out, peersSubcommands) == ":4\n" &&
 			got.out != want && time.Now().Before(late); {
 			got = runCLI(t, nil, append([]string{"__complete"}, words...)...)
 		}
 		if args == "certs rotate --socket "+a.Socket+" a" {
-			got.out = strings.ReplaceAll(got.out, "peer west\texpires soon\n", "") // a shell leaves out what does not begin so
+			got.out = strings.ReplaceAll(got.out, "peer west\texpires soon\n", "") // the shell filters by prefix
 		}
 		if got.code != cli.ExitOK || got.out != want {
 			t.Errorf("%q: got %+v, want %q", args, got, want)
@@ -65,10 +65,10 @@ func TestCompletion(t *testing.T) {
 	}
 }
 
-// An agent that does not answer must not hold up the shell.
-func TestCompletionDoesNotWaitForLong(t *testing.T) {
+// An unresponsive agent must not block the shell.
+func TestCompletionTimeout(t *testing.T) {
 	socket := clitest.ServeAgent(t, http.HandlerFunc(func(_ http.ResponseWriter, r *http.Request) { <-r.Context().Done() }))
-	ctx, cancel := context.WithTimeout(t.Context(), 10*time.Second) // much more than it may take
+	ctx, cancel := context.WithTimeout(t.Context(), 10*time.Second) // far above the timeout
 	defer cancel()
 	var out, errs bytes.Buffer
 	code := run(ctx, clitest.NewEnv(&out, &errs, nil), []string{"__complete", "peers", "--socket", socket, ""})

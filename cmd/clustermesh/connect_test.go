@@ -15,7 +15,7 @@ import (
 	"causeway/cmd/clustermesh/internal/clitest"
 )
 
-func TestConnectShowsWhatHappens(t *testing.T) {
+func TestConnectShowsProgress(t *testing.T) {
 	a := clitest.NewFakeAgent(t, map[string]string{"POST /v1/connect": clitest.ConnectOK})
 	got := runCLI(t, nil, "connect", clitest.TokenSecret, "--isolated", "--socket", a.Socket)
 	want := `   0.01s  ok         east → west    TCP              172.29.2.11:7958/tcp        1.2 ms
@@ -31,14 +31,14 @@ connected with west in 2.1s
 	}
 }
 
-func TestConnectEndsWithWhatTheAgentSaysOfIt(t *testing.T) {
+func TestConnectPrintsAgentSummary(t *testing.T) {
 	a := clitest.NewFakeAgent(t, map[string]string{"POST /v1/connect": `{"stage":"done","peer":"west","text":"connected with west (ID 2) in 2.1s","atMs":2090}`})
 	if got := runCLI(t, nil, "connect", clitest.TokenSecret, "--socket", a.Socket); got != (result{cli.ExitOK, "connected with west (ID 2) in 2.1s\n", ""}) {
 		t.Errorf("got %+v", got)
 	}
 }
 
-func TestConnectThatFailsNamesTheCause(t *testing.T) {
+func TestConnectFailureNamesCause(t *testing.T) {
 	a := clitest.NewFakeAgent(t, map[string]string{"POST /v1/connect": `{"stage":"verify","peer":"west","atMs":3010,"check":{"name":"tunnel UDP","from":"west","to":"east","target":"172.29.1.11:4789/udp",` +
 		`"outcome":"failed","detail":"no echo came back","cause":"UDP 4789 is dropped: open it","tookMs":3000}}
 {"stage":"undo","text":"nothing of ` + clitest.TokenSecret + ` is left","atMs":3100}
@@ -54,15 +54,15 @@ func TestConnectThatFailsNamesTheCause(t *testing.T) {
 	}
 }
 
-func TestConnectThatIsRefused(t *testing.T) {
-	for answer, want := range map[string]string{
+func TestConnectRejected(t *testing.T) {
+	for response, want := range map[string]string{
 		`{"stage":"preflight","atMs":2,"error":"the token has expired: make a new one"}`: "the token has expired",
 		`{"stage":"join","atMs":2}`:             "stopped in the middle of connecting",
 		`{"stage":"done","atMs":2,"error":"x"}`: "error: x",
 	} {
-		a := clitest.NewFakeAgent(t, map[string]string{"POST /v1/connect": answer})
+		a := clitest.NewFakeAgent(t, map[string]string{"POST /v1/connect": response})
 		if got := runCLI(t, nil, "connect", clitest.TokenSecret, "--socket", a.Socket); got.code != cli.ExitFailed || got.out != "" || !strings.Contains(got.err, want) {
-			t.Errorf("%s: got %+v", answer, got)
+			t.Errorf("%s: got %+v", response, got)
 		}
 	}
 	a := clitest.NewFakeAgent(t, nil)
@@ -95,13 +95,13 @@ func TestConnectReadsTheTokenFromStandardInput(t *testing.T) {
 		if code != tc.code || !strings.HasPrefix(errs.String(), tc.err) || strings.Contains(out.String()+errs.String(), clitest.TokenSecret) {
 			t.Errorf("%+v: got code %d, stderr %q, stdout\n%s", tc, code, errs.String(), out.String())
 		}
-		if asked := `[POST /v1/connect {"token":"` + clitest.TokenSecret + `"}]`; (code == cli.ExitOK) != (fmt.Sprint(a.Requests) == asked) {
-			t.Errorf("%+v: asked %q", tc, a.Requests)
+		if requested := `[POST /v1/connect {"token":"` + clitest.TokenSecret + `"}]`; (code == cli.ExitOK) != (fmt.Sprint(a.Requests) == requested) {
+			t.Errorf("%+v: requests %q", tc, a.Requests)
 		}
 	}
 }
 
-func TestConnectAsJSONIsALineForEachEvent(t *testing.T) {
+func TestConnectJSONHasOneLinePerEvent(t *testing.T) {
 	a := clitest.NewFakeAgent(t, map[string]string{"POST /v1/connect": clitest.ConnectOK})
 	got := runCLI(t, nil, "connect", clitest.TokenSecret, "-o", "json", "--socket", a.Socket)
 	lines := strings.Split(strings.TrimSpace(got.out), "\n")
@@ -114,7 +114,8 @@ func TestConnectAsJSONIsALineForEachEvent(t *testing.T) {
 	}
 }
 
-// stuckConnect begins to connect, and does not get on. ended closes when whoever asked has left.
+// stuckConnect serves a connect that starts and then hangs. ended is closed when
+// the client disconnects.
 func stuckConnect(t *testing.T) (socket string, begun, ended chan struct{}) {
 	begun, ended = make(chan struct{}), make(chan struct{})
 	return clitest.ServeAgent(t, http.HandlerFunc(func(w http.ResponseWriter, r *http.Request) {
@@ -127,7 +128,7 @@ func stuckConnect(t *testing.T) (socket string, begun, ended chan struct{}) {
 	})), begun, ended
 }
 
-func TestInterruptedConnectHasTheAgentStop(t *testing.T) {
+func TestConnectInterruptCancelsRequest(t *testing.T) {
 	socket, begun, ended := stuckConnect(t)
 	ctx, cancel := context.WithCancel(t.Context())
 	go func() { <-begun; cancel() }()
@@ -139,9 +140,9 @@ func TestInterruptedConnectHasTheAgentStop(t *testing.T) {
 	<-ended
 }
 
-func TestConnectGivesUpInTime(t *testing.T) {
+func TestConnectTimeout(t *testing.T) {
 	var ended chan struct{}
-	got := outOfTime(t, "error: not connected within LIMIT, while waiting for packets to pass in both directions; changes are rolled back\n", func(limit string) result {
+	got := expectTimeout(t, "error: not connected within LIMIT, while waiting for packets to pass in both directions; changes are rolled back\n", func(limit string) result {
 		var socket string
 		socket, _, ended = stuckConnect(t)
 		return runCLI(t, nil, "connect", clitest.TokenSecret, "--timeout", limit, "--socket", socket)
@@ -154,7 +155,7 @@ func TestConnectGivesUpInTime(t *testing.T) {
 	}
 }
 
-func TestInterruptedWhileTheTokenIsReadEnds(t *testing.T) {
+func TestConnectInterruptedWhileReadingToken(t *testing.T) {
 	never, end := io.Pipe()
 	defer end.Close() // or its reader would outlive the test
 	a := clitest.NewFakeAgent(t, nil)
@@ -164,6 +165,6 @@ func TestInterruptedWhileTheTokenIsReadEnds(t *testing.T) {
 	e := clitest.NewEnv(&out, &errs, nil)
 	e.In = never
 	if code := run(ctx, e, []string{"connect", "--socket", a.Socket}); code != cli.ExitInterrupted || len(a.Requests) > 0 || !strings.Contains(errs.String(), "interrupted") {
-		t.Errorf("got code %d, stderr %q, asked %q", code, errs.String(), a.Requests)
+		t.Errorf("got code %d, stderr %q, requests %q", code, errs.String(), a.Requests)
 	}
 }

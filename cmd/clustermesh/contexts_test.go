@@ -22,15 +22,15 @@ import (
 	"github.com/spf13/cobra"
 )
 
-// podOf is a pod with an agent: it runs this program as the API server's exec does.
-type podOf struct {
+// fakePod fakes an agent's pod. It runs this program as pod exec would.
+type fakePod struct {
 	name, socket string
-	version      string // "old": one without the command
+	version      string // "old" lacks the command
 }
 
-func (p podOf) String() string { return p.name }
+func (p fakePod) String() string { return p.name }
 
-func (p podOf) Run(ctx context.Context, args []string, stdin io.Reader, stdout, stderr io.Writer) error {
+func (p fakePod) Run(ctx context.Context, args []string, stdin io.Reader, stdout, stderr io.Writer) error {
 	if p.version == "old" {
 		args = []string{"sockets-are-not-handed-on"}
 	}
@@ -42,8 +42,8 @@ func (p podOf) Run(ctx context.Context, args []string, stdin io.Reader, stdout, 
 	return nil
 }
 
-// inClusters runs a command line where the kubeconfig's contexts lead to these pods.
-func inClusters(t *testing.T, pods []podOf, args ...string) result {
+// inClusters runs a command line with kubeconfig contexts that lead to these pods.
+func inClusters(t *testing.T, pods []fakePod, args ...string) result {
 	t.Helper()
 	var out, errs bytes.Buffer
 	e := clitest.NewEnv(&out, &errs, nil)
@@ -59,23 +59,23 @@ func inClusters(t *testing.T, pods []podOf, args ...string) result {
 	return result{code, out.String(), errs.String()}
 }
 
-func TestContextsAreAskedThroughTheirPods(t *testing.T) {
+func TestContextsUsePodExec(t *testing.T) {
 	agent := clitest.NewFakeAgent(t, map[string]string{"GET /v1/status": statusOK, "POST /v1/drain": `{}`, "GET /v1/services": `[]`})
-	east, west := podOf{name: "east", socket: agent.Socket}, podOf{name: "west", socket: agent.Socket}
+	east, west := fakePod{name: "east", socket: agent.Socket}, fakePod{name: "west", socket: agent.Socket}
 	here := runCLI(t, nil, "status", "--socket", agent.Socket)
 
-	if got := inClusters(t, []podOf{east}, "status", "--context", "east"); got != here {
-		t.Errorf("from afar: %+v\nwant what the agent's own node says: %+v", got, here)
+	if got := inClusters(t, []fakePod{east}, "status", "--context", "east"); got != here {
+		t.Errorf("through a context: %+v\nwant the local output: %+v", got, here)
 	}
-	if got := inClusters(t, []podOf{east, west}, "status", "--context", "east", "--context", "west"); got.out != "east:\n"+here.out+"\nwest:\n"+here.out || got.code != cli.ExitOK {
+	if got := inClusters(t, []fakePod{east, west}, "status", "--context", "east", "--context", "west"); got.out != "east:\n"+here.out+"\nwest:\n"+here.out || got.code != cli.ExitOK {
 		t.Errorf("two contexts: %+v", got)
 	}
-	if got := inClusters(t, []podOf{east, west}, "drain", "--context", "west"); got.code != cli.ExitOK || len(agent.Requests) != 1 ||
+	if got := inClusters(t, []fakePod{east, west}, "drain", "--context", "west"); got.code != cli.ExitOK || len(agent.Requests) != 1 ||
 		!strings.Contains(got.err, "an arbitrary node of west") {
-		t.Errorf("a change from afar: %+v, the agent was asked %q", got, agent.Requests)
+		t.Errorf("a remote change: %+v, the agent received %q", got, agent.Requests)
 	}
 
-	got := inClusters(t, []podOf{east}, "status", "-o", "json", "--context", "east", "--context", "north")
+	got := inClusters(t, []fakePod{east}, "status", "-o", "json", "--context", "east", "--context", "north")
 	var all map[string]api.Status
 	if err := json.Unmarshal([]byte(got.out), &all); err != nil || len(all) != 1 || all["east"].Node != "node1" {
 		t.Errorf("as JSON: %v\n%s", err, got.out)
@@ -85,7 +85,7 @@ func TestContextsAreAskedThroughTheirPods(t *testing.T) {
 	}
 }
 
-func TestAllContextsAreThoseWithCauseway(t *testing.T) {
+func TestAllContextsSkipsUninstalledClusters(t *testing.T) {
 	agent := clitest.NewFakeAgent(t, map[string]string{"GET /v1/status": statusOK})
 	kubeconfig := filepath.Join(t.TempDir(), "config")
 	err := os.WriteFile(kubeconfig, []byte(`{"clusters": [{"name": "e", "cluster": {"server": "https://east"}}, {"name": "n", "cluster": {"server": "https://north"}}], "current-context": "east-too",
@@ -93,44 +93,44 @@ func TestAllContextsAreThoseWithCauseway(t *testing.T) {
 	if err != nil {
 		t.Fatal(err)
 	}
-	got := inClusters(t, []podOf{{name: "east-too", socket: agent.Socket}}, "status", "--all-contexts", "--kubeconfig", kubeconfig)
+	got := inClusters(t, []fakePod{{name: "east-too", socket: agent.Socket}}, "status", "--all-contexts", "--kubeconfig", kubeconfig)
 	if got.code != cli.ExitOK || got.err != "skipping north: Causeway is not installed\n" || strings.Count(got.out, "east/node1: ok") != 1 {
 		t.Errorf("got %+v", got)
 	}
 }
 
 func TestInterruptedInOneOfSeveralContexts(t *testing.T) {
-	var asked atomic.Int32
+	var requested atomic.Int32
 	ctx, interrupt := context.WithCancel(t.Context())
 	agent := clitest.ServeAgent(t, http.HandlerFunc(func(_ http.ResponseWriter, r *http.Request) {
-		asked.Add(1)
+		requested.Add(1)
 		interrupt()
 		<-r.Context().Done()
 	}))
 	var out, errs bytes.Buffer
 	e := clitest.NewEnv(&out, &errs, nil)
 	e.InCluster = func(*cobra.Command, string, string) (*api.Client, error) { return api.NewClient(agent), nil }
-	if code := run(ctx, e, []string{"peers", "--context", "east", "--context", "west"}); code != cli.ExitInterrupted || asked.Load() != 1 {
-		t.Errorf("code %d, %d agents were asked; %s", code, asked.Load(), errs.String())
+	if code := run(ctx, e, []string{"peers", "--context", "east", "--context", "west"}); code != cli.ExitInterrupted || requested.Load() != 1 {
+		t.Errorf("code %d, %d agents were asked; %s", code, requested.Load(), errs.String())
 	}
 }
 
-func TestContextsThatCannotBeAsked(t *testing.T) {
+func TestContextErrors(t *testing.T) {
 	for _, c := range []struct {
-		pod  podOf
+		pod  fakePod
 		args string
 		code int
 		want string
 	}{
-		{podOf{name: "east", version: "old"}, "status --context east", cli.ExitFailed, "too old for remote queries"},
-		{podOf{name: "east", socket: "/nowhere"}, "status --context east", cli.ExitFailed, "/nowhere"},
-		{podOf{name: "east"}, "status --context east --socket /run/x", cli.ExitUsage, "cannot be combined"},
-		{podOf{name: "east"}, "status --context east --all-contexts", cli.ExitUsage, "mutually exclusive"},
-		{podOf{name: "east"}, "status --watch --context east --context west", cli.ExitUsage, "a single --context"},
-		{podOf{name: "east"}, "version --context east", cli.ExitUsage, "does not query a cluster"},
-		{podOf{name: "east"}, "testbed status --all-contexts", cli.ExitUsage, "does not query a cluster"},
+		{fakePod{name: "east", version: "old"}, "status --context east", cli.ExitFailed, "too old for remote queries"},
+		{fakePod{name: "east", socket: "/nowhere"}, "status --context east", cli.ExitFailed, "/nowhere"},
+		{fakePod{name: "east"}, "status --context east --socket /run/x", cli.ExitUsage, "cannot be combined"},
+		{fakePod{name: "east"}, "status --context east --all-contexts", cli.ExitUsage, "mutually exclusive"},
+		{fakePod{name: "east"}, "status --watch --context east --context west", cli.ExitUsage, "a single --context"},
+		{fakePod{name: "east"}, "version --context east", cli.ExitUsage, "does not query a cluster"},
+		{fakePod{name: "east"}, "testbed status --all-contexts", cli.ExitUsage, "does not query a cluster"},
 	} {
-		got := inClusters(t, []podOf{c.pod}, strings.Fields(c.args)...)
+		got := inClusters(t, []fakePod{c.pod}, strings.Fields(c.args)...)
 		if got.code != c.code || !strings.Contains(got.err, c.want) || got.out != "" {
 			t.Errorf("%s: got %+v, want %q", c.args, got, c.want)
 		}

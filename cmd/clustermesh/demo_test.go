@@ -18,7 +18,7 @@ import (
 	"causeway/testbed"
 )
 
-// demoDir returns a directory for a demo, of which nothing may be left at the end of the test.
+// demoDir returns a state directory, and checks that the demo leaves nothing behind.
 func demoDir(t *testing.T) string {
 	t.Helper()
 	dir := t.TempDir() + "/demo"
@@ -38,11 +38,11 @@ func checkNothingLeft(t *testing.T, dir string) {
 	}
 }
 
-// startDemo starts a demo as a process of its own and returns when it has printed what is waited for, with
-// what more it prints.
+// startDemo starts a demo process, waits for the given output, and returns the
+// rest of the output.
 func startDemo(t *testing.T, dir, until string) (*exec.Cmd, io.ReadCloser) {
 	t.Helper()
-	// A process started by one that ignores hang-ups, as nohup has it, would ignore them too.
+	// A child inherits an ignored SIGHUP, as under nohup.
 	hangUps := make(chan os.Signal, 1)
 	signal.Notify(hangUps, syscall.SIGHUP)
 	t.Cleanup(func() { signal.Stop(hangUps) })
@@ -65,7 +65,7 @@ func startDemo(t *testing.T, dir, until string) (*exec.Cmd, io.ReadCloser) {
 	return cmd, out
 }
 
-func TestDemoAfterAKilledOneIsWhole(t *testing.T) {
+func TestDemoRecoversFromKilledRun(t *testing.T) {
 	testenv.Release(t, testenv.Testbed)
 	testenv.Bed(t)
 	dir := demoDir(t)

@@ -15,17 +15,19 @@ import (
 	"github.com/spf13/cobra"
 )
 
-// commandLine matches a line of a document or an example that begins with one of our commands.
+// commandLine matches a line of a document or an example that begins with one of
+// our commands.
 var commandLine = regexp.MustCompile(`(?m)^\s*(?:sudo )?(?:clustermesh|go run \./cmd/clustermesh) (.*)$`)
 
-// explanation is what may follow a command on its line: a comment, words set off by blanks, another
-// command that it is piped to.
+// explanation matches the text after a command: a comment, a description set off
+// by spaces, or a pipe.
 var explanation = regexp.MustCompile(`(  +|\s#|\s[|<>]).*$`)
 
-// continued is where a command goes on on the next line.
+// continued matches a line continuation.
 var continued = regexp.MustCompile(`\s*\\\n\s*`)
 
-// indented and fenced are the two forms of code in Markdown, inline is a command in the midst of a text.
+// indented and fenced match Markdown code blocks, and inline matches a command in
+// a sentence.
 var (
 	fenced   = regexp.MustCompile("(?ms)^```[^\\n]*\\n(.*?)^```$")
 	indented = regexp.MustCompile(`(?m)^    .*$`)
@@ -52,12 +54,12 @@ func pages(t *testing.T) map[string]string {
 	return texts
 }
 
-// TestCommandsInDocsAreValid has each command of the README, of the pages below docs and of
-// every help's examples accepted by the command line's parser; it runs none.
+// TestCommandsInDocsAreValid parses, but does not run, each command in the
+// README, the docs and the help examples.
 func TestCommandsInDocsAreValid(t *testing.T) {
 	texts := map[string]string{}
 	for page, text := range pages(t) {
-		if page == referencePage { // it has every help, whose examples are below
+		if page == referencePage { // it repeats the help examples, which are checked below
 			continue
 		}
 		var code []string
@@ -66,7 +68,7 @@ func TestCommandsInDocsAreValid(t *testing.T) {
 		}
 		texts[page] = strings.Join(append(code, indented.FindAllString(text, -1)...), "\n")
 		for _, m := range inline.FindAllStringSubmatch(text, -1) {
-			if err := named(strings.Fields(explanation.ReplaceAllString(m[1], ""))); err != nil {
+			if err := checkMention(strings.Fields(explanation.ReplaceAllString(m[1], ""))); err != nil {
 				t.Errorf("%s: clustermesh %s: %v", page, m[1], err)
 			}
 		}
@@ -80,7 +82,7 @@ func TestCommandsInDocsAreValid(t *testing.T) {
 			for i := range args {
 				args[i] = strings.ReplaceAll(args[i], "'", "")
 			}
-			if err := accept(args); err != nil {
+			if err := parseCommandLine(args); err != nil {
 				t.Errorf("%s: clustermesh %s: %v", where, strings.Join(args, " "), err)
 			}
 			n++
@@ -91,9 +93,9 @@ func TestCommandsInDocsAreValid(t *testing.T) {
 	}
 }
 
-// named says what is wrong with a command that a text only names: it may lack arguments and
-// the values of flags.
-func named(args []string) error {
+// checkMention validates a command that is only mentioned, so it may lack
+// arguments and flag values.
+func checkMention(args []string) error {
 	root, _ := newRootCommand(clitest.NewEnv(io.Discard, io.Discard, nil))
 	if args[0] == "COMMAND" { // any of them
 		return nil
@@ -122,8 +124,8 @@ func eachCommand(c *cobra.Command, visit func(*cobra.Command)) {
 	}
 }
 
-// accept parses a command line, as far as cobra does before the command runs.
-func accept(args []string) error {
+// parseCommandLine parses a command line, as far as cobra does before the command runs.
+func parseCommandLine(args []string) error {
 	root, _ := newRootCommand(clitest.NewEnv(io.Discard, io.Discard, nil))
 	cmd, rest, err := root.Find(args)
 	if err != nil {

@@ -14,7 +14,7 @@ func TestClusterDrain(t *testing.T) {
 		"DELETE /v1/drain/cluster/east": `{"cluster":"east","changed":true,"services":3}`,
 	})
 	if got := runCLI(t, nil, "drain", "--cluster", "", "--socket", a.Socket); got.code != cli.ExitUsage || len(a.Requests) > 0 {
-		t.Errorf("an empty name: %+v, and the agent was asked %q", got, a.Requests)
+		t.Errorf("an empty name: %+v, and the agent received %q", got, a.Requests)
 	}
 	got := runCLI(t, nil, "drain", "--cluster", "east", "--socket", a.Socket)
 	if got.code != cli.ExitOK || !strings.Contains(got.out, "2 of its 3 global Services") ||

@@ -15,7 +15,7 @@ const (
 	keyB = "AgAAAAAAAAAAAAAAAAAAAAAAAAAAAAAAAAAAAAAAAAA="
 )
 
-const encryptionAnswer = `{"mode":"all","devices":[
+const encryptionResponse = `{"mode":"all","devices":[
 {"slot":0,"name":"causeway-wg0","kind":"userspace","pid":4242,"key":"` + keyA + `","port":51871,"address":"10.1.1.2","mtu":1440,"made":"2025-05-22T12:00:00Z","preferred":true,"droppedTransmit":5}],
 "rotateEverySeconds":2592000,"nextRotation":"2025-06-21T12:00:00Z","rotations":1,"nodes":[
 {"cluster":"east","node":"node2","mode":"wireguard","mtu":1390,"session":true,"lastHandshake":"2025-06-01T11:59:00Z","endpoint":"172.29.1.12:51871","receivedBytes":20480,"transmittedBytes":5,"status":{"kind":"done"}},
@@ -25,7 +25,7 @@ const encryptionAnswer = `{"mode":"all","devices":[
 "problems":["packets to west/node1 are dropped: node west/node1 has published no WireGuard key"]}`
 
 func TestEncryptionStatus(t *testing.T) {
-	a := clitest.NewFakeAgent(t, map[string]string{"GET /v1/encryption": encryptionAnswer})
+	a := clitest.NewFakeAgent(t, map[string]string{"GET /v1/encryption": encryptionResponse})
 	got := runCLI(t, nil, "encryption", "status", "--socket", a.Socket)
 	want := `encryption: all
   - packets to west/node1 are dropped: node west/node1 has published no WireGuard key
@@ -52,7 +52,7 @@ restored after external removal: 1 × device, 2 × route
 	}
 }
 
-func TestEncryptionStatusOfAChangeThatWaits(t *testing.T) {
+func TestEncryptionStatusShowsPendingRotation(t *testing.T) {
 	a := clitest.NewFakeAgent(t, map[string]string{"GET /v1/encryption": `{"mode":"all","devices":[{"slot":0,"name":"causeway-wg0","kind":"kernel","key":"` + keyA + `","made":"2025-06-01T11:00:00Z","preferred":true},
 {"slot":1,"name":"causeway-wg1","kind":"kernel","key":"` + keyB + `","made":"2025-06-01T11:59:00Z"}],"rotation":{"step":"moving","since":"2025-06-01T11:59:00Z",
 "waiting":[{"cluster":"west","node":"node2","why":"there is no session by the new key yet","since":"2025-06-01T11:59:30Z"}]},"nodes":[],"drops":[],"repairs":{},"problems":[]}`})
@@ -68,7 +68,7 @@ func TestEncryptionStatusOfAChangeThatWaits(t *testing.T) {
 	}
 }
 
-// rotatingAgent is an agent whose key is changed, a step each time that it is asked.
+// rotatingAgent advances a key rotation by one step per request.
 type rotatingAgent struct{ steps []string }
 
 func (a *rotatingAgent) ServeHTTP(w http.ResponseWriter, r *http.Request) {
@@ -102,13 +102,13 @@ func TestEncryptionRotateWaitsUntilOnlyTheNewKeyIsLeft(t *testing.T) {
 		{state("null", device(0, keyA), 0), "a different key is now in use"},
 	} {
 		socket := clitest.ServeAgent(t, &rotatingAgent{steps: []string{tc.state}})
-		outOfTime(t, tc.want, func(limit string) result {
+		expectTimeout(t, tc.want, func(limit string) result {
 			return runCLI(t, nil, "encryption", "rotate", "--wait", "--timeout", limit, "--socket", socket)
 		})
 	}
 }
 
-func TestEncryptionRotateIsRefusedWithTheReason(t *testing.T) {
+func TestEncryptionRotateReportsRejection(t *testing.T) {
 	socket := clitest.ServeAgent(t, http.HandlerFunc(func(w http.ResponseWriter, r *http.Request) {
 		w.WriteHeader(http.StatusConflict)
 		fmt.Fprint(w, `{"error":"this cluster does not encrypt"}`)
@@ -119,7 +119,7 @@ func TestEncryptionRotateIsRefusedWithTheReason(t *testing.T) {
 	}
 }
 
-func TestMetricsArePrintedAsTheyAre(t *testing.T) {
+func TestMetricsArePrintedVerbatim(t *testing.T) {
 	a := clitest.NewFakeAgent(t, map[string]string{"GET /v1/metrics": "# TYPE causeway_problems gauge\ncauseway_problems 0\n"})
 	if got := runCLI(t, nil, "metrics", "--socket", a.Socket); got.code != cli.ExitOK || got.out != "# TYPE causeway_problems gauge\ncauseway_problems 0\n" {
 		t.Errorf("got %+v", got)

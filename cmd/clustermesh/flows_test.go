@@ -15,10 +15,10 @@ const (
 {"from":{"identity":2},"to":{"identity":131329,"cluster":"west","labels":{"io.kubernetes.pod.namespace":"pay","app":"api"}},"protocol":"TCP","port":8080,"count":1,"last":"2025-06-01T11:59:30Z"}]`
 )
 
-// TestFlows sums up what the nodes of a cluster have seen, and says which could not be asked.
+// flows aggregates all nodes of a cluster, and names the unreachable ones.
 func TestFlows(t *testing.T) {
 	agent := clitest.NewFakeAgent(t, map[string]string{"GET /v1/status": statusOK, "GET /v1/nodes": flowNodes, "GET /v1/flows": flowsOK})
-	pods := []podOf{{name: "east", socket: agent.Socket}}
+	pods := []fakePod{{name: "east", socket: agent.Socket}}
 	got := inClusters(t, pods, "flows", "--context", "east")
 	want := `FROM            TO             PORT      COUNT  LAST
 east: shop/web  west: pay/api  8080/TCP  6      1m ago

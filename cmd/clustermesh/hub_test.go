@@ -19,9 +19,9 @@ func TestHubCommands(t *testing.T) {
 			"POST /v1/tokens": clitest.TokenResponse, "POST /v1/peers/west/relay": "{}", "POST /v1/peers/north/relay": "{}",
 		})
 		got := runCLI(t, nil, append(strings.Fields(args), "--socket", a.Socket)...)
-		asked := strings.Join(strings.Fields(strings.Join(a.Requests, " ")), " ")
-		if asked != want || (got.code == cli.ExitOK) != (want != "") {
-			t.Errorf("%s: %+v, and sent %s, want %s", args, got, asked, want)
+		requested := strings.Join(strings.Fields(strings.Join(a.Requests, " ")), " ")
+		if requested != want || (got.code == cli.ExitOK) != (want != "") {
+			t.Errorf("%s: %+v, and sent %s, want %s", args, got, requested, want)
 		}
 	}
 }

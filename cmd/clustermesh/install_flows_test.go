@@ -77,7 +77,7 @@ func TestBadFlowOptionsAreRejected(t *testing.T) {
 	}
 }
 
-func TestDashboardsAreThoseOfTheChart(t *testing.T) {
+func TestDashboardsMatchChart(t *testing.T) {
 	dir := filepath.Join(t.TempDir(), "new")
 	got := runCLI(t, nil, "dashboards", "--out", dir)
 	files := strings.Fields(got.out)

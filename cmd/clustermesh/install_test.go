@@ -21,13 +21,14 @@ import (
 	"sigs.k8s.io/yaml"
 )
 
-// emptyCluster is an API server that has nothing but its ranges of Services, and a kubeconfig for it with the context "east".
+// emptyCluster starts an API server that has only Service CIDRs, and returns a
+// kubeconfig with the context "east".
 func emptyCluster(t *testing.T) (kubeconfig string) {
 	t.Helper()
 	return clusterWith(t, "", nil)
 }
 
-// clusterWith is emptyCluster with one object, by the end of its path.
+// clusterWith is emptyCluster with one object, matched by the suffix of its path.
 func clusterWith(t *testing.T, path string, object any) (kubeconfig string) {
 	t.Helper()
 	server := httptest.NewServer(http.HandlerFunc(func(w http.ResponseWriter, r *http.Request) {
@@ -68,16 +69,16 @@ func TestInstallPrintsTheObjects(t *testing.T) {
 	if strings.Contains(got.out, "PRIVATE KEY") || strings.Contains(got.out, "kind: Secret") {
 		t.Error("a secret is in the manifest")
 	}
-	// As it is typed first, whatever this program was built by.
+	// The simplest command line works, however the binary was built.
 	if got := runCLI(t, nil, append(args, "--pod-cidr", "10.1.0.0/16")...); got.code != cli.ExitOK || !strings.Contains(got.out, "image: causeway/clustermesh:") {
 		t.Errorf("without an image: %+v", got)
 	}
 	if got := runCLI(t, nil, args...); got.code != cli.ExitFailed || !strings.Contains(got.err, "--pod-cidr") {
-		t.Errorf("without pod ranges: %+v", got)
+		t.Errorf("without pod CIDRs: %+v", got)
 	}
 }
 
-// configOf is the agents' configuration of a manifest, as an agent reads it.
+// configOf parses the agent configuration in a manifest, as an agent does.
 func configOf(t *testing.T, manifest string) (cfg agent.Config) {
 	t.Helper()
 	for _, text := range strings.Split(manifest, "\n---\n") {
@@ -95,13 +96,12 @@ func configOf(t *testing.T, manifest string) (cfg agent.Config) {
 			return cfg
 		}
 	}
-	t.Fatal("there is no configuration of agents")
+	t.Fatal("the agent configuration is missing")
 	return cfg
 }
 
-// Whatever is chosen, agents read it as it was meant: much of it is something
-// else for YAML.
-func TestAgentsReadWhatIsChosen(t *testing.T) {
+// Values must reach agents unchanged, although YAML gives many of them a special meaning.
+func TestInstallOptionsReachAgentConfig(t *testing.T) {
 	kubeconfig := emptyCluster(t)
 	options := []string{"--cluster-name=on", "--cluster-name=123", "--cluster-name=null", "--cluster-name=1e3", "--cluster-id=7", "--pod-cidr=fd00:1::/48", "--service-cidr=fd00:2::/112"}
 	for _, mode := range []string{install.ModeCNI, install.ModeChained} {
@@ -139,7 +139,7 @@ func TestAgentsReadWhatIsChosen(t *testing.T) {
 	}
 }
 
-func TestInstallRefuses(t *testing.T) {
+func TestInstallRejectsBadOptions(t *testing.T) {
 	kubeconfig := emptyCluster(t)
 	for _, tc := range []struct {
 		args string
@@ -149,7 +149,7 @@ func TestInstallRefuses(t *testing.T) {
 		{"install", cli.ExitUsage, "--cluster-name"},
 		{"install --context north", cli.ExitUsage, "north"},
 		{"install --context east --pod-cidr x", cli.ExitUsage, "--pod-cidr"},
-		{"install --context east", cli.ExitFailed, "--api-server"}, // the kubeconfig's is on the loopback
+		{"install --context east", cli.ExitFailed, "--api-server"}, // the kubeconfig's server is on loopback
 		{"install --context east --cluster-id 256", cli.ExitUsage, "cluster-id"},
 		{"upgrade --context east", cli.ExitFailed, "not installed"},
 		{"uninstall --context east --yes", cli.ExitFailed, "not installed"},
@@ -167,7 +167,7 @@ func TestInstallRefuses(t *testing.T) {
 	}
 }
 
-func TestDryRunSaysWhatWouldBecome(t *testing.T) {
+func TestDryRunReportsPlannedActions(t *testing.T) {
 	args := "install --context east --pod-cidr 10.1.0.0/16 --api-server 192.0.2.1:6443 --check=false --dry-run --kubeconfig "
 	got := runCLI(t, nil, strings.Fields(args+emptyCluster(t))...)
 	if got.code != cli.ExitOK || !strings.Contains(got.out, "would create  DaemonSet causeway-system/causeway-agent\n") ||
@@ -192,8 +192,8 @@ func installedCluster(t *testing.T, flags ...string) (kubeconfig string) {
 	return clusterWith(t, "/configmaps/"+install.OptionsName, kept)
 }
 
-// What cannot change is said first, and not what would follow from it.
-func TestModeStays(t *testing.T) {
+// The error names the immutable option, not a consequence of changing it.
+func TestModeIsImmutable(t *testing.T) {
 	kubeconfig := installedCluster(t)
 	for _, command := range []string{"install", "upgrade"} {
 		got := runCLI(t, nil, command, "--context", "east", "--mode", "chained", "--kubeconfig", kubeconfig)
@@ -203,21 +203,21 @@ func TestModeStays(t *testing.T) {
 	}
 }
 
-func TestUninstallAsks(t *testing.T) {
+func TestUninstallPrompts(t *testing.T) {
 	kubeconfig := installedCluster(t)
 	for _, purge := range []string{"--purge=false", "--purge"} {
 		var out, errs bytes.Buffer
 		e := clitest.NewEnv(&out, &errs, nil)
 		e.In, e.TerminalIn = strings.NewReader("n\n"), true
 		code := run(t.Context(), e, []string{"uninstall", purge, "--context", "east", "--kubeconfig", kubeconfig})
-		asked := errs.String()
-		if code != cli.ExitFailed || !strings.Contains(asked, "New pods will not start") || strings.Contains(asked, "will be deleted") != (purge == "--purge") {
-			t.Errorf("%s: code %d, asked %q", purge, code, asked)
+		requested := errs.String()
+		if code != cli.ExitFailed || !strings.Contains(requested, "New pods will not start") || strings.Contains(requested, "will be deleted") != (purge == "--purge") {
+			t.Errorf("%s: code %d, requests %q", purge, code, requested)
 		}
 	}
 }
 
-func TestWhatHelmHasInstalled(t *testing.T) {
+func TestHelmManagedInstallation(t *testing.T) {
 	kubeconfig := clusterWith(t, "/daemonsets/"+install.AgentName, map[string]any{
 		"apiVersion": "apps/v1", "kind": "DaemonSet",
 		"metadata": map[string]any{"name": install.AgentName, "annotations": map[string]string{"meta.helm.sh/release-name": "mesh"}},

@@ -8,7 +8,7 @@ import (
 func TestTransitProxyFlags(t *testing.T) {
 	kubeconfig := installedCluster(t, "--transit=nodeport", "--transit-proxy=https://proxy.test:3128",
 		"--transit-no-proxy=.corp.test,10.0.0.0/8", "--transit-proxy-secret=login", "--transit-proxy-ca-secret=ca")
-	upgrade := func(flag string) (manifest, complaint string) {
+	upgrade := func(flag string) (manifest, message string) {
 		got := runCLI(t, nil, "upgrade", "--context=east", "--dry-run", "-o", "yaml", "--kubeconfig", kubeconfig, flag)
 		return got.out, got.err
 	}
@@ -24,8 +24,8 @@ func TestTransitProxyFlags(t *testing.T) {
 	if manifest, _ = upgrade("--transit-proxy="); manifest == "" || strings.Contains(manifest, "transit-proxy") {
 		t.Error("the Secrets are still mounted after the proxy was removed")
 	}
-	if _, complaint := upgrade("--transit-proxy=http://mesh:s3cret@proxy.test"); strings.Contains(complaint, "s3cret") ||
-		!strings.Contains(complaint, "must not have credentials") {
-		t.Errorf("a URL with a password gives %q", complaint)
+	if _, message := upgrade("--transit-proxy=http://mesh:s3cret@proxy.test"); strings.Contains(message, "s3cret") ||
+		!strings.Contains(message, "must not have credentials") {
+		t.Errorf("a URL with a password gives %q", message)
 	}
 }

@@ -8,7 +8,7 @@ import (
 	"causeway/cmd/clustermesh/internal/clitest"
 )
 
-const l7Answer = `{"fallbacks":3,"routes":[
+const l7Response = `{"fallbacks":3,"routes":[
 {"port":{"service":{"namespace":"default","name":"shop"},"port":"http","protocol":"TCP","family":4},"number":80,"appProtocol":"http","options":{"algorithm":"round_robin","affinity":"none","weights":[{"cluster":"east","weight":90},{"cluster":"west","weight":10}]}},
 {"port":{"service":{"namespace":"default","name":"till"},"port":"80","protocol":"TCP","family":6},"number":80,"options":{"algorithm":"hash","hashHeader":"x-user","affinity":"nearest"}}],
 "proxies":[{"pid":42,"version":"a","synced":true,"ports":[
@@ -20,7 +20,7 @@ const l7Answer = `{"fallbacks":3,"routes":[
 "stats":{"requests":100,"inFlight":2,"retries":1,"codes":{"200":95,"503":5},"clusters":{"east":90,"west":10},"tcp":0,"p50Ms":1.25,"p99Ms":20,"sample":100}}]}]}`
 
 func TestL7List(t *testing.T) {
-	a := clitest.NewFakeAgent(t, map[string]string{"GET /v1/l7": l7Answer})
+	a := clitest.NewFakeAgent(t, map[string]string{"GET /v1/l7": l7Response})
 	got := runCLI(t, nil, "l7", "list", "--socket", a.Socket)
 	want := `SERVICE            FAMILY  FRONTENDS       PROTOCOL  ALGORITHM              CLUSTERS         BACKENDS            STATUS
 default/shop:http  IPv4    100.64.64.1:80  http      round_robin            east=90,west=10  east 1/1, west 0/2  done
@@ -29,14 +29,14 @@ default/till:80    IPv6    -               auto      hash of header x-user  near
 	if got.code != cli.ExitOK || got.out != want {
 		t.Errorf("got code %d, stderr %q, stdout\n%s\nwant\n%s", got.code, got.err, got.out, want)
 	}
-	a.Responses["GET /v1/l7"] = strings.Replace(l7Answer, `"synced":true,`, `"synced":true,"draining":true,`, 1)
+	a.Responses["GET /v1/l7"] = strings.Replace(l7Response, `"synced":true,`, `"synced":true,"draining":true,`, 1)
 	if got := runCLI(t, nil, "l7", "list", "--socket", a.Socket); !strings.Contains(got.out, "no proxy, balanced at L4") {
 		t.Errorf("without a proxy in service it lists\n%s", got.out)
 	}
 }
 
 func TestL7Stats(t *testing.T) {
-	a := clitest.NewFakeAgent(t, map[string]string{"GET /v1/l7": l7Answer})
+	a := clitest.NewFakeAgent(t, map[string]string{"GET /v1/l7": l7Response})
 	got := runCLI(t, nil, "l7", "stats", "default/shop", "--socket", a.Socket)
 	want := `SERVICE            REQUESTS  IN FLIGHT  RETRIES  P50     P99      TCP  CLUSTERS           CODES
 default/shop:http  100       2          1        1.2 ms  20.0 ms  0    east: 90, west: 10  200: 95, 503: 5

@@ -15,7 +15,7 @@ import (
 	"time"
 
 	"causeway/agent/api"
-	_ "causeway/cmd/clustermesh/heap" // no collection while the program starts
+	_ "causeway/cmd/clustermesh/heap" // defers GC during startup
 	"causeway/cmd/clustermesh/internal/cli"
 	"causeway/cmd/clustermesh/internal/daemoncmd"
 	"causeway/cmd/clustermesh/internal/inspectcmd"

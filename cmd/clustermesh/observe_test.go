@@ -156,7 +156,7 @@ func TestObserveRejectsBadFilters(t *testing.T) {
 	}
 }
 
-func TestObserveSaysHowFarBackRecordsReach(t *testing.T) {
+func TestObserveReportsHistoryLimit(t *testing.T) {
 	store := flow.NewStore(flow.StoreConfig{Node: "east/e1", Capacity: 8})
 	for i := range 20 {
 		r := &flow.Record{Time: time.Now(), Kind: flow.KindRequest, Verdict: flow.Forwarded, Request: &flow.Request{Status: 200}}
@@ -213,7 +213,7 @@ func TestObserveEndsCleanly(t *testing.T) {
 	}
 }
 
-func TestObserveWithUnfitAgent(t *testing.T) {
+func TestObserveWithUnsupportedAgent(t *testing.T) {
 	off := http.NewServeMux()
 	api.HandleObserver(off, flow.Off("east/e1"))
 	for want, socket := range map[string]string{

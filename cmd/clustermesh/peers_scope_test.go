@@ -25,14 +25,14 @@ func TestScopeFlags(t *testing.T) {
 	} {
 		a := clitest.NewFakeAgent(t, map[string]string{"POST /v1/tokens": clitest.TokenResponse, "POST /v1/peers/west/scope": "{}"})
 		got := runCLI(t, nil, append(strings.Fields(args), "--socket", a.Socket)...)
-		asked := strings.TrimSpace(strings.Join(a.Requests, "\n"))
-		if asked != want || (got.code == cli.ExitOK) != (want != "") {
-			t.Errorf("%s: %+v, and sent %s, want %s", args, got, asked, want)
+		requested := strings.TrimSpace(strings.Join(a.Requests, "\n"))
+		if requested != want || (got.code == cli.ExitOK) != (want != "") {
+			t.Errorf("%s: %+v, and sent %s, want %s", args, got, requested, want)
 		}
 	}
 }
 
-func TestPeerShowsWhatItCanSee(t *testing.T) {
+func TestPeersListsVisibleObjects(t *testing.T) {
 	a := clitest.NewFakeAgent(t, map[string]string{
 		"GET /v1/peers": `[{"name":"west","state":"connected","scope":{"export":["shop"]}}]`,
 		"GET /v1/peers/west/visible": `{"namespaces":["shop"],"services":["shop/cart"],"pods":["shop/a","shop/b"],` +

@@ -12,7 +12,7 @@ import (
 	"causeway/cmd/clustermesh/internal/render"
 )
 
-const peersAnswer = `[
+const peersResponse = `[
 {"name":"west","id":2,"state":"connected","why":[],"since":"2025-06-01T11:57:00Z","control":{"ok":true,"detail":"etcd answers"},"gossip":{"ok":true,"detail":"2 of 2 speakers"},
 "out":{"ok":true,"known":true,"lastMs":300,"rttMs":0.42,"loss":0,"mtu":1450,"from":"east/node1"},"in":{"ok":true,"known":true,"lastMs":400,"rttMs":0.5,"loss":12.5,"mtu":1450,"from":"west/node1"},
 "syncLagMs":400,"clockSkewMs":12,"certExpires":"2025-08-30T12:00:00Z","peerCertExpires":"2025-08-29T12:00:00Z","storeEndpoints":["https://172.29.2.2:2379"],
@@ -23,7 +23,7 @@ const peersAnswer = `[
 {"name":"gone","id":4,"state":"left","why":["gone has disconnected this cluster"],"since":"2025-06-01T11:50:00Z"}]`
 
 func TestPeers(t *testing.T) {
-	a := clitest.NewFakeAgent(t, map[string]string{"GET /v1/peers": peersAnswer})
+	a := clitest.NewFakeAgent(t, map[string]string{"GET /v1/peers": peersResponse})
 	got := runCLI(t, nil, "peers", "--socket", a.Socket)
 	want := `PEER  ID  STATE          CONTROL  GOSSIP  OUT           IN               MTU   SYNC LAG     SINCE
 west  2   connected      ok       ok      0.42 ms / 0%  0.50 ms / 12.5%  1450  400ms        3m ago
@@ -43,7 +43,7 @@ gone  4   left           -        -       -             -                -     -
 }
 
 func TestOnePeerInDetail(t *testing.T) {
-	a := clitest.NewFakeAgent(t, map[string]string{"GET /v1/peers": peersAnswer})
+	a := clitest.NewFakeAgent(t, map[string]string{"GET /v1/peers": peersResponse})
 	for name, want := range map[string]string{
 		"west": `west (ID 2): connected, added 3m ago
   control plane    ok: etcd answers
@@ -91,7 +91,7 @@ func TestOnePeerInDetail(t *testing.T) {
 }
 
 func TestPeersAsJSONAndWatched(t *testing.T) {
-	a := clitest.NewFakeAgent(t, map[string]string{"GET /v1/peers": peersAnswer})
+	a := clitest.NewFakeAgent(t, map[string]string{"GET /v1/peers": peersResponse})
 	var peers []api.Peer
 	got := runCLI(t, nil, "peers", "-o", "json", "--socket", a.Socket)
 	if err := json.Unmarshal([]byte(got.out), &peers); err != nil || len(peers) != 3 || peers[1].Excess != 7 {
@@ -109,8 +109,8 @@ func TestPeersAsJSONAndWatched(t *testing.T) {
 	}
 }
 
-func TestPeersThatAreNotWellStandOut(t *testing.T) {
-	a := clitest.NewFakeAgent(t, map[string]string{"GET /v1/peers": peersAnswer})
+func TestUnhealthyPeersAreHighlighted(t *testing.T) {
+	a := clitest.NewFakeAgent(t, map[string]string{"GET /v1/peers": peersResponse})
 	var out, errs bytes.Buffer
 	e := clitest.NewEnv(&out, &errs, nil)
 	e.Terminal = true
@@ -123,18 +123,18 @@ func TestPeersThatAreNotWellStandOut(t *testing.T) {
 }
 
 func TestDisconnect(t *testing.T) {
-	for answer, want := range map[string]string{
+	for response, want := range map[string]string{
 		`{"cluster":"west","known":true,"told":true,"tookMs":312}`:                                "disconnected from west in 0.31s; the peer was notified\n",
 		`{"cluster":"west","known":true,"reason":"no answer from 172.29.2.11:7958","tookMs":900}`: "disconnected from west in 0.90s; the peer could not be notified (no answer from 172.29.2.11:7958) and will find out on its next request\n",
 		`{"cluster":"west","known":true,"tookMs":20}`:                                             "disconnected from west in 0.02s; the peer was not notified and will find out on its next request\n",
 		`{"cluster":"west"}`: "west is not a peer: nothing to do\n",
 	} {
-		a := clitest.NewFakeAgent(t, map[string]string{"DELETE /v1/peers/west": answer})
+		a := clitest.NewFakeAgent(t, map[string]string{"DELETE /v1/peers/west": response})
 		if got := runCLI(t, nil, "disconnect", "west", "--force", "--socket", a.Socket); got != (result{cli.ExitOK, want, ""}) || a.Requests[0] != "DELETE /v1/peers/west?force=true " {
-			t.Errorf("got %+v, asked %q, want %q", got, a.Requests, want)
+			t.Errorf("got %+v, requests %q, want %q", got, a.Requests, want)
 		}
 		if got := runCLI(t, nil, "disconnect", "west", "-o", "json", "--socket", a.Socket); !strings.Contains(got.out, `"cluster": "west"`) || a.Requests[1] != "DELETE /v1/peers/west " {
-			t.Errorf("got %+v, asked %q", got, a.Requests)
+			t.Errorf("got %+v, requests %q", got, a.Requests)
 		}
 	}
 	if got := runCLI(t, nil, "disconnect"); got.code != cli.ExitUsage {

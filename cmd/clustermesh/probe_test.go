@@ -47,8 +47,8 @@ func listenUnix(t *testing.T, socket string) net.Listener {
 
 func TestAgentProbe(t *testing.T) {
 	socket := filepath.Join(t.TempDir(), "s")
-	if said, ok := runProbe(t, socket, "probe", "agent"); ok || !strings.Contains(said, "does not respond at "+socket) {
-		t.Errorf("without an agent: %q", said)
+	if output, ok := runProbe(t, socket, "probe", "agent"); ok || !strings.Contains(output, "does not respond at "+socket) {
+		t.Errorf("without an agent: %q", output)
 	}
 	var works atomic.Bool
 	server := http.Server{Handler: http.HandlerFunc(func(w http.ResponseWriter, r *http.Request) {
@@ -59,12 +59,12 @@ func TestAgentProbe(t *testing.T) {
 	})}
 	go server.Serve(listenUnix(t, socket))
 	defer server.Close()
-	if said, ok := runProbe(t, socket, "probe", "agent"); ok || said != "the agent has failed: no BTF" {
-		t.Errorf("with a failed agent: %q", said)
+	if output, ok := runProbe(t, socket, "probe", "agent"); ok || output != "the agent has failed: no BTF" {
+		t.Errorf("with a failed agent: %q", output)
 	}
 	works.Store(true)
-	if said, ok := runProbe(t, socket, "probe", "agent"); !ok {
-		t.Errorf("with a working agent: %q", said)
+	if output, ok := runProbe(t, socket, "probe", "agent"); !ok {
+		t.Errorf("with a working agent: %q", output)
 	}
 }
 
@@ -78,8 +78,8 @@ func TestControllerProbe(t *testing.T) {
 				conn.Close()
 			}
 		}()
-		if said, ok := runProbe(t, "", "probe", "controller", socket); ok != (want == "") || said != want {
-			t.Errorf("after %q: %q, success %t", response, said, ok)
+		if output, ok := runProbe(t, "", "probe", "controller", socket); ok != (want == "") || output != want {
+			t.Errorf("after %q: %q, success %t", response, output, ok)
 		}
 	}
 }
@@ -99,12 +99,12 @@ func TestInstalledProbes(t *testing.T) {
 	}
 	for _, probe := range probes {
 		args := strings.Split(string(probe[1]), `","`)
-		if said, ok := runProbe(t, filepath.Join(t.TempDir(), "s"), args...); ok || said == "" {
-			t.Errorf("%q without a server: %q", args, said)
+		if output, ok := runProbe(t, filepath.Join(t.TempDir(), "s"), args...); ok || output == "" {
+			t.Errorf("%q without a server: %q", args, output)
 		}
 		root, _ := newRootCommand(&cli.Env{})
 		if cmd, flags, err := root.Find(args); err != nil || cmd.ParseFlags(flags) != nil {
-			t.Errorf("%q is no command", args)
+			t.Errorf("%q is not a command", args)
 		}
 	}
 }

@@ -19,7 +19,7 @@ var update = flag.Bool("update", false, "write what tests compare with")
 
 const referencePage = "docs/use/commands.md"
 
-// TestCommandReference compares the reference of all commands with what each says of itself.
+// TestCommandReference checks that the command reference matches the help texts.
 func TestCommandReference(t *testing.T) {
 	want := commandReference()
 	if *update {
@@ -28,11 +28,11 @@ func TestCommandReference(t *testing.T) {
 		}
 	}
 	if got := pages(t)[referencePage]; got != want {
-		t.Errorf("%s is not what the commands say of themselves: run go tool task gen, and commit the result", referencePage)
+		t.Errorf("%s differs from the help texts: run go tool task gen, and commit the result", referencePage)
 	}
 }
 
-// commandReference has a table of each group of commands, and then the help of each command.
+// commandReference renders a table per command group, followed by each command's help.
 func commandReference() string {
 	root, _ := newRootCommand(clitest.NewEnv(io.Discard, io.Discard, nil))
 	var tables, details strings.Builder
@@ -60,7 +60,7 @@ selection, output formats and exit codes.
 ` + tables.String() + "\n## Commands\n" + details.String()
 }
 
-// help is what --help prints of a command, but for the flags that all have.
+// help returns a command's --help output without the global flags.
 func help(c *cobra.Command) string {
 	text := c.Long
 	if text == "" {

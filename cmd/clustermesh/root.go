@@ -14,9 +14,10 @@ import (
 	"github.com/spf13/cobra"
 )
 
-func init() { cobra.EnableCommandSorting = false } // the order below is that of use
+func init() { cobra.EnableCommandSorting = false } // keep the order of addCommands
 
-// newRootCommand returns the whole command tree, and what tells afterwards whether the command line was understood.
+// newRootCommand returns the command tree. *started becomes true once a command
+// line has been parsed successfully.
 func newRootCommand(e *cli.Env) (root *cobra.Command, started *bool) {
 	started = new(bool)
 	root = &cobra.Command{
@@ -124,11 +125,12 @@ func addCommands(root *cobra.Command, e *cli.Env) {
 	)
 }
 
-// applyContexts has the commands that ask or change a cluster do so in all contexts that they are given.
+// applyContexts makes the commands that query or change a cluster run once per
+// selected context.
 func applyContexts(root *cobra.Command, e *cli.Env) {
 	for _, c := range root.Commands() {
 		switch {
-		case c.Name() == "top", c.Name() == "ui", c.Name() == "connectivity": // which use all at once
+		case c.Name() == "top", c.Name() == "ui", c.Name() == "connectivity": // these use all contexts at once
 		case c.Name() == "kvstore":
 			c.RunE = cli.NoContext(c.RunE)
 			for _, sub := range c.Commands() {
@@ -146,7 +148,7 @@ func applyContexts(root *cobra.Command, e *cli.Env) {
 	}
 }
 
-// wrapEach puts something around what a command and those below it do.
+// wrapEach wraps the RunE of a command and all its subcommands.
 func wrapEach(c *cobra.Command, wrap func(func(*cobra.Command, []string) error) func(*cobra.Command, []string) error) {
 	if c.RunE != nil {
 		c.RunE = wrap(c.RunE)
@@ -156,7 +158,8 @@ func wrapEach(c *cobra.Command, wrap func(func(*cobra.Command, []string) error) 
 	}
 }
 
-// markStart sets started when a command runs: its flags and arguments have been accepted by then.
+// markStart sets started when a command runs: its flags and arguments have been
+// accepted by then.
 func markStart(c *cobra.Command, started *bool) {
 	wrapEach(c, func(inner func(*cobra.Command, []string) error) func(*cobra.Command, []string) error {
 		return func(c *cobra.Command, args []string) error {

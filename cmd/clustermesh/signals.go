@@ -11,9 +11,9 @@ import (
 	"golang.org/x/sys/unix"
 )
 
-// signalContext returns a context that ends when somebody wants this process to end: by a signal, by closing its
-// terminal, or by no longer reading its output ("demo | head"). Commands then put things back in
-// order before they return, so a second signal changes nothing.
+// signalContext returns a context that is canceled by a signal, by closing the
+// terminal, or by a broken output pipe ("demo | head"). Commands then clean up
+// before they return, so a second signal has no effect.
 func signalContext() context.Context {
 	var signals []os.Signal
 	for _, s := range []os.Signal{syscall.SIGINT, syscall.SIGTERM, syscall.SIGHUP} {
@@ -25,7 +25,7 @@ func signalContext() context.Context {
 	ctx, cancel := context.WithCancel(ctx)
 	broken := make(chan os.Signal, 1)
 	signal.Notify(broken, syscall.SIGPIPE)
-	go func() { // for as long as the process lives
+	go func() { // runs until exit
 		for range broken {
 			if hasNoReader(os.Stdout) || hasNoReader(os.Stderr) {
 				cancel()
@@ -35,8 +35,8 @@ func signalContext() context.Context {
 	return ctx
 }
 
-// hasNoReader tells whether f is a pipe that nobody reads: SIGPIPE doesn't say which file it is
-// about, and for a network connection it means nothing.
+// hasNoReader reports whether f is a pipe without a reader. SIGPIPE does not
+// identify its file, and must be ignored for network connections.
 func hasNoReader(f *os.File) bool {
 	// Linux reports POLLERR. macOS reports POLLHUP, and only if an event is requested.
 	fds := []unix.PollFd{{Fd: int32(f.Fd()), Events: unix.POLLOUT}}

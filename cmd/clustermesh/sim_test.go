@@ -19,7 +19,7 @@ func TestSimGossip(t *testing.T) {
 		t.Errorf("got %+v", got)
 	}
 	if again := runCLI(t, nil, simArgs...); again != got {
-		t.Errorf("the second time it said\n%s\nafter\n%s", again.out, got.out)
+		t.Errorf("the second run printed\n%s\nafter\n%s", again.out, got.out)
 	}
 	var doc struct{ Rows []sim.Row }
 	got = runCLI(t, nil, append(simArgs, "-o", "json")...)
@@ -31,7 +31,7 @@ func TestSimGossip(t *testing.T) {
 	}
 }
 
-func TestSimGossipRefuses(t *testing.T) {
+func TestSimGossipRejectsBadFlags(t *testing.T) {
 	for args, want := range map[string]string{
 		"--nodes 2":                 "2 nodes",
 		"--nodes x":                 "invalid argument",

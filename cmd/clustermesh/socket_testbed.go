@@ -12,7 +12,7 @@ func (localTestbed) SocketHere() (string, bool)                { return testbed.
 
 func (localTestbed) Nodes(dir string) (nodes []string) {
 	dirs := []string{dir}
-	if dir == "" { // where SocketOf looks then
+	if dir == "" { // the same default as in SocketOf
 		dirs = []string{testbed.DefaultDir, testbed.DemoDir}
 	}
 	for _, dir := range dirs {

@@ -6,8 +6,8 @@ import (
 	"testing"
 )
 
-// Package heap relies on the order in which Go sets packages up.
-func TestNothingIsCollectedAtTheStart(t *testing.T) {
+// Package heap relies on Go's package initialization order.
+func TestNoGCDuringStartup(t *testing.T) {
 	collections := func(env ...string) [][]byte {
 		cmd := exec.Command("/proc/self/exe", "version")
 		cmd.Args[0], cmd.Env = "clustermesh", append(env, "GODEBUG=gctrace=1,gcstoptheworld=1")
@@ -21,6 +21,6 @@ func TestNothingIsCollectedAtTheStart(t *testing.T) {
 		t.Errorf("the program collects garbage while it starts: %s", got)
 	}
 	if len(collections("GOGC=50")) == 0 {
-		t.Error("GOGC is not kept to")
+		t.Error("GOGC is ignored")
 	}
 }

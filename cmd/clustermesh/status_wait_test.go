@@ -16,7 +16,7 @@ import (
 )
 
 func TestStatusShowsPeers(t *testing.T) {
-	a := clitest.NewFakeAgent(t, map[string]string{"GET /v1/status": strings.TrimSuffix(statusOK, "}") + `,"peers":` + peersAnswer + "}"})
+	a := clitest.NewFakeAgent(t, map[string]string{"GET /v1/status": strings.TrimSuffix(statusOK, "}") + `,"peers":` + peersResponse + "}"})
 	got := runCLI(t, nil, "status", "--socket", a.Socket)
 	want := `west          https://172.29.2.2:2379  0        1         2           none       unavailable: dial tcp: refused
 
@@ -48,23 +48,23 @@ TABLE `
 	}
 }
 
-// waitStatuses answers with one after the other, and stays at the last one.
-func waitStatuses(t *testing.T, answers ...string) (socket string) {
-	var asked atomic.Int32
+// serveStatuses serves the statuses in order, and then repeats the last one.
+func serveStatuses(t *testing.T, responses ...string) (socket string) {
+	var requested atomic.Int32
 	return clitest.ServeAgent(t, http.HandlerFunc(func(w http.ResponseWriter, r *http.Request) {
-		n := min(int(asked.Add(1)), len(answers)) - 1
-		io.WriteString(w, answers[n])
+		n := min(int(requested.Add(1)), len(responses)) - 1
+		io.WriteString(w, responses[n])
 	}))
 }
 
 const (
-	statusIll     = `{"ok":false,"problems":["store west is away"],"cluster":"east","node":"node1"}`
-	statusJoining = `{"ok":true,"cluster":"east","node":"node1","peers":[{"name":"gone","state":"left"},{"name":"west","state":"joining","why":["no echo yet"]}]}`
-	statusWell    = `{"ok":true,"cluster":"east","node":"node1","peers":[{"name":"gone","state":"left"},{"name":"west","state":"connected"}]}`
+	statusUnhealthy = `{"ok":false,"problems":["store west is away"],"cluster":"east","node":"node1"}`
+	statusJoining   = `{"ok":true,"cluster":"east","node":"node1","peers":[{"name":"gone","state":"left"},{"name":"west","state":"joining","why":["no echo yet"]}]}`
+	statusHealthy   = `{"ok":true,"cluster":"east","node":"node1","peers":[{"name":"gone","state":"left"},{"name":"west","state":"connected"}]}`
 )
 
-func TestStatusWaitsUntilAllIsWell(t *testing.T) {
-	socket := waitStatuses(t, statusIll, statusJoining, statusWell)
+func TestStatusWaitsUntilHealthy(t *testing.T) {
+	socket := serveStatuses(t, statusUnhealthy, statusJoining, statusHealthy)
 	var out, errs bytes.Buffer
 	e := clitest.NewEnv(&out, &errs, nil)
 	e.TerminalErr = true
@@ -76,18 +76,18 @@ func TestStatusWaitsUntilAllIsWell(t *testing.T) {
 	if len(lines) != 3 || !strings.HasSuffix(lines[0], "s  not healthy yet: store west is away") || !strings.HasSuffix(lines[1], "s  not healthy yet: peer west is joining: no echo yet") {
 		t.Errorf("got stderr\n%s", errs.String())
 	}
-	if got := runCLI(t, nil, "status", "--wait", "30s", "--socket", waitStatuses(t, statusJoining, statusWell)); got.code != cli.ExitOK || got.err != "" {
+	if got := runCLI(t, nil, "status", "--wait", "30s", "--socket", serveStatuses(t, statusJoining, statusHealthy)); got.code != cli.ExitOK || got.err != "" {
 		t.Errorf("got %+v", got)
 	}
 }
 
-func TestStatusWaitsNoLongerThanItMay(t *testing.T) {
-	for answer, want := range map[string]string{
-		statusIll:     "error: not healthy within LIMIT: store west is away\n",
-		statusJoining: "error: not healthy within LIMIT: peer west is joining: no echo yet\n",
+func TestStatusWaitTimeout(t *testing.T) {
+	for response, want := range map[string]string{
+		statusUnhealthy: "error: not healthy within LIMIT: store west is away\n",
+		statusJoining:   "error: not healthy within LIMIT: peer west is joining: no echo yet\n",
 	} {
-		got := outOfTime(t, want, func(limit string) result {
-			return runCLI(t, nil, "status", "--wait", limit, "--socket", waitStatuses(t, answer))
+		got := expectTimeout(t, want, func(limit string) result {
+			return runCLI(t, nil, "status", "--wait", limit, "--socket", serveStatuses(t, response))
 		})
 		if !strings.HasPrefix(got.err, "error: not healthy") || strings.Count(got.err, "\n") != 1 || !strings.HasPrefix(got.out, "east/node1: ") {
 			t.Errorf("got %+v", got)
@@ -113,7 +113,7 @@ func TestInterruptedWhileStatusWaits(t *testing.T) {
 	ctx, cancel := context.WithCancel(t.Context())
 	socket := clitest.ServeAgent(t, http.HandlerFunc(func(w http.ResponseWriter, r *http.Request) {
 		cancel()
-		io.WriteString(w, statusIll)
+		io.WriteString(w, statusUnhealthy)
 	}))
 	var out, errs bytes.Buffer
 	if code := run(ctx, clitest.NewEnv(&out, &errs, nil), []string{"status", "--wait", "30s", "--socket", socket}); code != cli.ExitInterrupted || out.Len() > 0 || errs.String() != "error: interrupted while waiting\n" {
@@ -124,7 +124,7 @@ func TestInterruptedWhileStatusWaits(t *testing.T) {
 func TestStatusListsAPeersProblemOnce(t *testing.T) {
 	const problem = `"peer far is not connected: nothing answers at UDP 4789 of far/node1"`
 	a := clitest.NewFakeAgent(t, map[string]string{"GET /v1/status": `{"problems":[` + problem + `],` +
-		`"problemDetails":[{"id":"peer-disconnected","message":` + problem + `}],"peers":` + peersAnswer + "}"})
+		`"problemDetails":[{"id":"peer-disconnected","message":` + problem + `}],"peers":` + peersResponse + "}"})
 	got := runCLI(t, nil, "status", "--socket", a.Socket)
 	if strings.Count(got.out, "nothing answers") != 1 || !strings.Contains(got.out, "far/node1 [peer-disconnected]") {
 		t.Errorf("got\n%s", got.out)

@@ -17,7 +17,7 @@ import (
 	"causeway/testbed/port"
 )
 
-func TestTestbedRefusesWithAReason(t *testing.T) {
+func TestTestbedRejectsBadUsage(t *testing.T) {
 	none := filepath.Join(t.TempDir(), "none")
 	for _, c := range []struct {
 		args string
@@ -88,17 +88,17 @@ func TestTestbedRefusesWithAReason(t *testing.T) {
 	}
 }
 
-func TestTestbedDownWithoutOne(t *testing.T) {
+func TestTestbedDownWhenNotRunning(t *testing.T) {
 	dir := filepath.Join(t.TempDir(), "none")
 	if got := runCLI(t, nil, "testbed", "down", "--dir", dir); got.code != cli.ExitOK || !strings.Contains(got.out, "no test-bed in "+dir) {
 		t.Errorf("got %+v", got)
 	}
 	if _, err := os.Stat(dir); err == nil {
-		t.Error("taking down what isn't there has made it")
+		t.Error("testbed down created the state directory")
 	}
 }
 
-func TestTestbedLoadCountsWhoAnswered(t *testing.T) {
+func TestTestbedLoadCountsResponsesByBackend(t *testing.T) {
 	server := httptest.NewServer(http.HandlerFunc(func(w http.ResponseWriter, r *http.Request) {
 		w.Header().Set(testbed.ServedByHeader, "east/web")
 	}))

@@ -12,7 +12,7 @@ import (
 	"causeway/cmd/clustermesh/internal/clitest"
 )
 
-func TestTokenCreatePrintsTheTokenAlone(t *testing.T) {
+func TestTokenCreatePrintsOnlyTheToken(t *testing.T) {
 	a := clitest.NewFakeAgent(t, map[string]string{"POST /v1/tokens": clitest.FullTokenResponse})
 	got := runCLI(t, nil, "token", "create", "--socket", a.Socket)
 	if got != (result{cli.ExitOK, clitest.TokenSecret + "\n", ""}) {
@@ -24,7 +24,7 @@ func TestTokenCreatePrintsTheTokenAlone(t *testing.T) {
 	}
 }
 
-func TestTokenCreateTellsAPersonWhatToDoWithIt(t *testing.T) {
+func TestTokenCreatePrintsHintOnTerminal(t *testing.T) {
 	a := clitest.NewFakeAgent(t, map[string]string{"POST /v1/tokens": clitest.FullTokenResponse})
 	var out, errs bytes.Buffer
 	e := clitest.NewEnv(&out, &errs, nil)
@@ -37,7 +37,7 @@ func TestTokenCreateTellsAPersonWhatToDoWithIt(t *testing.T) {
 	}
 }
 
-func TestTokenCreateAsJSONIsTheAPI(t *testing.T) {
+func TestTokenCreateJSONMatchesAPI(t *testing.T) {
 	a := clitest.NewFakeAgent(t, map[string]string{"POST /v1/tokens": clitest.FullTokenResponse})
 	var token api.Token
 	got := runCLI(t, nil, "token", "create", "-o", "json", "--socket", a.Socket)
@@ -63,14 +63,14 @@ func TestTokenListAndDelete(t *testing.T) {
 	}
 	got = runCLI(t, nil, "token", "delete", "5f0c9a17", "--socket", a.Socket)
 	if got != (result{cli.ExitOK, "token 5f0c9a17 deleted: it can no longer be used to connect\n", ""}) || len(a.Requests) != 1 {
-		t.Errorf("got %+v, asked %q", got, a.Requests)
+		t.Errorf("got %+v, requests %q", got, a.Requests)
 	}
 	if got = runCLI(t, nil, "token", "delete", "other", "--socket", a.Socket); got != (result{cli.ExitFailed, "", "error: there is no such thing\n"}) {
 		t.Errorf("got %+v", got)
 	}
 }
 
-// Whatever somebody does with a token by mistake, it doesn't get into what may be logged.
+// A misplaced token must not appear in errors, which may be logged.
 func TestTokensAreNotInErrors(t *testing.T) {
 	a := clitest.NewFakeAgent(t, nil)
 	for _, args := range [][]string{

@@ -15,7 +15,7 @@ func TestTopOnce(t *testing.T) {
 	if got := runCLI(t, nil, "top", "--socket", agent.Socket); got.code != cli.ExitOK || !strings.HasPrefix(got.out, "MESH  ") || strings.Contains(got.out, "\x1b") {
 		t.Errorf("in a pipe: %+v", got)
 	}
-	got := inClusters(t, []podOf{{name: "east", socket: agent.Socket}, {name: "west", socket: "/nowhere"}}, "top", "--context", "east", "--context", "west", "-o", "json")
+	got := inClusters(t, []fakePod{{name: "east", socket: agent.Socket}, {name: "west", socket: "/nowhere"}}, "top", "--context", "east", "--context", "west", "-o", "json")
 	var mesh overview.Mesh
 	if err := json.Unmarshal([]byte(got.out), &mesh); err != nil || len(mesh.Clusters) == 0 || len(mesh.Problems) == 0 || !strings.HasPrefix(mesh.Problems[0], "west: ") {
 		t.Errorf("as JSON, with one that does not answer: %v %+v", err, got)

@@ -14,15 +14,15 @@ import (
 	"causeway/cmd/clustermesh/internal/clitest"
 )
 
-const walkWest = `{"peer":"west","check":{"name":"TCP","from":"east","to":"west","target":"172.29.2.11:7958/tcp","outcome":"ok","tookMs":1.2}}
+const checksWest = `{"peer":"west","check":{"name":"TCP","from":"east","to":"west","target":"172.29.2.11:7958/tcp","outcome":"ok","tookMs":1.2}}
 {"peer":"west","check":{"name":"tunnel UDP","from":"east","to":"west","target":"172.29.2.11:4789/udp","outcome":"ok","tookMs":0.4}}
 {"peer":"west","check":{"name":"tunnel UDP","from":"west","to":"east","target":"172.29.1.11:4789/udp","outcome":"failed","detail":"no echo came back","cause":"UDP 4789 is dropped on the way: open it","tookMs":3000}}
 {"peer":"west","check":{"name":"path MTU","from":"west","to":"east","outcome":"skipped","detail":"the tunnel is broken"}}
 {"peer":"west","verdict":"broken at tunnel UDP (west → east): no echo came back: UDP 4789 is dropped on the way; open it"}
 `
 
-func TestTroubleshootNamesWhatIsBroken(t *testing.T) {
-	a := clitest.NewFakeAgent(t, map[string]string{"POST /v1/troubleshoot": walkWest + `{"peer":"far","check":{"name":"TCP","from":"east","to":"far","outcome":"ok","tookMs":1}}
+func TestTroubleshootNamesFailedCheck(t *testing.T) {
+	a := clitest.NewFakeAgent(t, map[string]string{"POST /v1/troubleshoot": checksWest + `{"peer":"far","check":{"name":"TCP","from":"east","to":"far","outcome":"ok","tookMs":1}}
 {"peer":"far","ok":true}
 `})
 	got := runCLI(t, nil, "troubleshoot", "--socket", a.Socket)
@@ -51,15 +51,15 @@ far: ok
 }
 
 func TestTroubleshootExitCodes(t *testing.T) {
-	for answer, want := range map[string]result{
+	for response, want := range map[string]result{
 		`{"peer":"west","verdict":"all is well","ok":true}`: {cli.ExitOK, "west: all is well\n", ""},
 		``: {cli.ExitOK, "no peers to check\n", ""},
 		`{"peer":"west","check":{"name":"TCP","from":"east","to":"west","outcome":"ok"}}`: {cli.ExitFailed,
 			"east → west\n  ok         TCP                                          0.0 ms\n", "error: no result for west: the agent stopped early; try again\n"},
 	} {
-		a := clitest.NewFakeAgent(t, map[string]string{"POST /v1/troubleshoot": answer})
+		a := clitest.NewFakeAgent(t, map[string]string{"POST /v1/troubleshoot": response})
 		if got := runCLI(t, nil, "troubleshoot", "--socket", a.Socket); got != want {
-			t.Errorf("%s: got %+v, want %+v", answer, got, want)
+			t.Errorf("%s: got %+v, want %+v", response, got, want)
 		}
 	}
 	if got := runCLI(t, nil, "troubleshoot", "north", "--socket", clitest.NewFakeAgent(t, nil).Socket); got != (result{cli.ExitFailed, "", "error: there is no such thing\n"}) {

@@ -35,7 +35,7 @@ func Compact() { compact.Store(true) }
 // two minutes, and then return the memory slowly.
 func releaseWhenSettled(live uint64, burst bool) {
 	last := released.Load()
-	resized := max(live, last)-min(live, last) >= max(leastGarbage, last/10)
+	resized := max(live, last)-min(live, last) >= max(minGarbage, last/10)
 	if !compact.Load() || !resized && !burst || releasing.Swap(true) {
 		return
 	}

@@ -17,14 +17,15 @@ import (
 	"causeway/internal/memlimit"
 )
 
-// leastGarbage is what a process may make before it is collected, in bytes, however little it holds. Go's own rule is as much as the process holds,
-// so agents with little in their tables, of which there are many, would collect a few MiB all the time.
-const leastGarbage = 16 << 20
+// minGarbage is the number of bytes that may be allocated between collections,
+// however small the heap. Go's default equals the live heap, so the many agents
+// with small tables would collect every few MiB.
+const minGarbage = 16 << 20
 
-// defaultGCPercent is Go's, which large heaps keep.
+// defaultGCPercent is Go's default, which applies to large heaps.
 const defaultGCPercent = 100
 
-// These replace defaultGCPercent and leastGarbage after [Frugal].
+// These replace defaultGCPercent and minGarbage after [Frugal].
 const (
 	frugalGCPercent = 50
 	frugalGarbage   = 12 << 20
@@ -38,8 +39,9 @@ func Frugal() { frugal.Store(true) }
 
 func init() { collectRarely() }
 
-// collectRarely has small heaps collected when there are leastGarbage of garbage. GOGC counts more, where people have set it; the runtime keeps to GOMEMLIMIT
-// in any case.
+// collectRarely delays the collection of a small heap until it has minGarbage
+// bytes of garbage. An explicit GOGC takes precedence, and GOMEMLIMIT always
+// applies.
 func collectRarely() {
 	if os.Getenv("GOGC") == "" {
 		(&collector{percent: defaultGCPercent}).adapt()
@@ -65,7 +67,7 @@ func (c *collector) adapt() {
 		c.percent = wanted
 		debug.SetGCPercent(wanted)
 	}
-	// What nobody holds is found by the next collection.
+	// The next collection frees this unreferenced object.
 	runtime.AddCleanup(new(*collector), (*collector).adapt, c)
 }
 
@@ -77,10 +79,10 @@ func readMetric(name string) uint64 {
 	return sample[0].Value.Uint64()
 }
 
-// gcPercent is how much garbage a heap may make, in percent of what it holds (live, in bytes).
+// gcPercent returns the GC percentage for a live heap of the given size in bytes.
 func gcPercent(live uint64) int {
-	const leastHeap = 4 << 20 // bytes; what Go takes a smaller heap to be
-	least, garbage := uint64(defaultGCPercent), uint64(leastGarbage)
+	const leastHeap = 4 << 20 // Go's minimum heap size, in bytes
+	least, garbage := uint64(defaultGCPercent), uint64(minGarbage)
 	if frugal.Load() {
 		least, garbage = frugalGCPercent, frugalGarbage
 	}

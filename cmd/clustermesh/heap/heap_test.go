@@ -36,20 +36,22 @@ func TestCompact(t *testing.T) {
 	}
 }
 
-// TestCollectRarely: a large heap is collected as Go does it, a small one when it has made 16 MiB of garbage, in whatever order they come.
+// A large heap is collected by Go's default rule, and a small one after 16 MiB of
+// garbage, as the heap grows and shrinks.
 func TestCollectRarely(t *testing.T) {
 	t.Setenv("GOGC", "")
 	debug.SetGCPercent(defaultGCPercent) // The runtime has read the variable already.
 	collectRarely()
 	for range 2 {
 		held := make([]byte, 64<<20)
-		awaitGarbage(t, "with 64 MiB held", func(live, garbage uint64) bool { return live > 64<<20 && garbage < live+leastGarbage })
+		awaitGarbage(t, "with 64 MiB held", func(live, garbage uint64) bool { return live > 64<<20 && garbage < live+minGarbage })
 		runtime.KeepAlive(held)
-		awaitGarbage(t, "with little held", func(live, garbage uint64) bool { return live < 32<<20 && garbage > leastGarbage*3/4 })
+		awaitGarbage(t, "with little held", func(live, garbage uint64) bool { return live < 32<<20 && garbage > minGarbage*3/4 })
 	}
 }
 
-// awaitGarbage collects until the heap and what it may make of garbage, in bytes, are as they should be.
+// awaitGarbage collects until the live heap and its garbage allowance have the
+// expected sizes.
 func awaitGarbage(t *testing.T, when string, ok func(live, garbage uint64) bool) {
 	t.Helper()
 	heap := []metrics.Sample{{Name: "/gc/heap/live:bytes"}, {Name: "/gc/heap/goal:bytes"}}

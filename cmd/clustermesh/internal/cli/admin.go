@@ -10,8 +10,8 @@ import (
 	"github.com/spf13/cobra"
 )
 
-// AdminClient is client for the commands that need the CA key. With node
-// credentials it reaches the CA holder, and otherwise an agent.
+// AdminClient is like Client, for commands that need the CA key. It connects to
+// the CA holder if nodes have their own credentials, and otherwise to an agent.
 func (e *Env) AdminClient(cmd *cobra.Command) (*api.Client, error) {
 	if e.Context != "" {
 		if e.AdminInCluster == nil { // in tests

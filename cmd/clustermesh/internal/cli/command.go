@@ -6,7 +6,7 @@ import (
 	"github.com/spf13/cobra"
 )
 
-// family returns a command that only holds others, and refuses a name that it doesn't hold.
+// ParentCommand returns a command that only groups subcommands, and rejects unknown ones.
 func ParentCommand(use, short, example string, commands ...*cobra.Command) *cobra.Command {
 	c := &cobra.Command{
 		Use:     use,
@@ -24,16 +24,16 @@ func ParentCommand(use, short, example string, commands ...*cobra.Command) *cobr
 	return c
 }
 
-// require marks flags that must be given.
+// RequireFlags marks flags as required.
 func RequireFlags(cmd *cobra.Command, names ...string) {
 	for _, name := range names {
 		if err := cmd.MarkFlagRequired(name); err != nil {
-			panic(err) // a name that isn't among the flags
+			panic(err) // no such flag
 		}
 	}
 }
 
-// asking returns a command's RunE that has a client.
+// WithClient returns a RunE that passes an agent client to run.
 func (e *Env) WithClient(run func(cmd *cobra.Command, c *api.Client, args []string) error) func(*cobra.Command, []string) error {
 	return func(cmd *cobra.Command, args []string) error {
 		c, err := e.Client(cmd)

@@ -10,10 +10,10 @@ import (
 	"github.com/spf13/cobra"
 )
 
-// completeTimeout bounds what a shell waits for after a tab.
+// completeTimeout limits the time that tab completion blocks the shell.
 const completeTimeout = 500 * time.Millisecond
 
-// completion is what cobra asks for the words that could come next. That there are none is no error: a shell shows nothing then.
+// completion is a cobra completion function. An empty result is not an error.
 type completion func(cmd *cobra.Command, args []string, toComplete string) ([]cobra.Completion, cobra.ShellCompDirective)
 
 func (e *Env) completeNodes(cmd *cobra.Command, _ []string, _ string) ([]cobra.Completion, cobra.ShellCompDirective) {
@@ -21,7 +21,8 @@ func (e *Env) completeNodes(cmd *cobra.Command, _ []string, _ string) ([]cobra.C
 	return e.Testbed.Nodes(dir), cobra.ShellCompDirectiveNoFileComp
 }
 
-// completeFirst completes the first argument with what the agent says, which ask makes words of.
+// completeFirst completes the first argument with the candidates that ask fetches
+// from the agent.
 func completeFirst(e *Env, ask func(context.Context, *api.Client) ([]cobra.Completion, error)) completion {
 	return func(cmd *cobra.Command, args []string, _ string) ([]cobra.Completion, cobra.ShellCompDirective) {
 		if len(args) > 0 {
@@ -64,7 +65,7 @@ func (e *Env) CompleteTokens() completion {
 	})
 }
 
-// CompleteCerts completes the name of a certificate, which may be of two words.
+// CompleteCerts completes a certificate's name, which may have two words.
 func (e *Env) CompleteCerts() completion {
 	return completeFirst(e, func(ctx context.Context, c *api.Client) (words []cobra.Completion, err error) {
 		certs, err := c.Certs(ctx)

@@ -12,12 +12,12 @@ import (
 	"github.com/spf13/cobra"
 )
 
-// console holds the standard streams, and the settings that format output.
+// Console holds the standard streams, and the settings that format output.
 type Console struct {
 	In       io.Reader
 	Out, Err io.Writer
-	// Terminal, TerminalIn and TerminalErr are true if out, in and err are
-	// terminals. Hints for people are written to err only if it is one.
+	// Terminal, TerminalIn and TerminalErr are true if Out, In and Err are
+	// terminals. Hints are written to Err only if it is one.
 	Terminal, TerminalIn, TerminalErr bool
 
 	Now    func() time.Time
@@ -30,27 +30,28 @@ type Console struct {
 	verbose bool
 }
 
-// OutputFlag gives a command -o.
+// OutputFlag adds -o to a command.
 func (con *Console) OutputFlag(cmd *cobra.Command, f *render.Format) { FormatFlag(cmd, f, &con.wide) }
 
+// FormatFlag is OutputFlag for commands without a Console.
 func FormatFlag(cmd *cobra.Command, f *render.Format, isWide *bool) {
 	cmd.Flags().VarP(outputValue{f, isWide}, "output", "o", "output `FORMAT`: table, wide (not truncated), json or yaml")
 	_ = cmd.RegisterFlagCompletionFunc("output", cobra.FixedCompletions(
 		[]string{string(render.FormatTable), wide, string(render.FormatJSON), string(render.FormatYAML)}, cobra.ShellCompDirectiveNoFileComp))
 }
 
-// VerboseFlag gives a command -v.
+// VerboseFlag adds -v to a command.
 func (con *Console) VerboseFlag(cmd *cobra.Command, usage string) {
 	cmd.Flags().BoolVarP(&con.verbose, "verbose", "v", false, usage+" (the default unless on a terminal)")
 }
 
-// summarize reports whether to print a summary instead of the full output.
+// Summarize reports whether to print a summary instead of the full output.
 func (con *Console) Summarize() bool { return con.Terminal && !con.verbose && !con.wide }
 
-// wide is a table as wide as it takes.
+// wide is the value of -o for an untruncated table.
 const wide = "wide"
 
-// outputValue is a format that may be a wide table, too.
+// outputValue is the value of -o: a format, or wide.
 type outputValue struct {
 	*render.Format
 	wide *bool
@@ -65,6 +66,7 @@ func (t outputValue) Set(s string) error {
 	return t.Format.Set(s)
 }
 
+// Printer returns a printer for Out.
 func (con *Console) Printer() *render.Printer {
 	p := &render.Printer{W: con.Out, Colour: con.Terminal && con.Getenv("NO_COLOR") == "", Now: con.Now()}
 	if con.Terminal && !con.wide && con.Width != nil {
@@ -73,15 +75,15 @@ func (con *Console) Printer() *render.Printer {
 	return p
 }
 
-// confirm asks a person, and refuses where there is none.
+// Confirm prompts for confirmation, and fails without a terminal.
 func (con *Console) Confirm(question string) error {
 	if !con.TerminalIn {
 		return UsageError("cannot ask for confirmation without a terminal: pass --yes")
 	}
 	fmt.Fprintf(con.Err, "%s [y/N] ", render.Printable(question))
-	var answer string
-	_, _ = fmt.Fscanln(con.In, &answer)
-	if a := strings.ToLower(answer); a != "y" && a != "yes" {
+	var response string
+	_, _ = fmt.Fscanln(con.In, &response)
+	if a := strings.ToLower(response); a != "y" && a != "yes" {
 		return &ExitError{ExitFailed, errors.New("not confirmed; nothing was changed")}
 	}
 	return nil

@@ -19,13 +19,14 @@ import (
 	"sigs.k8s.io/yaml"
 )
 
-// ContextEnv names the context that is asked without --context.
+// ContextEnv is the environment variable with the default for --context.
 const ContextEnv = "CAUSEWAY_CONTEXT"
 
-// contextsType tells the flag below from that of commands which take one context
-// for themselves, as install does.
+// contextsType distinguishes the global --context from the single-valued flag of
+// commands such as install.
 const contextsType = "stringArray"
 
+// AddContextFlags adds the global flags that select Kubernetes clusters.
 func AddContextFlags(root *cobra.Command, e *Env) {
 	flags := root.PersistentFlags()
 	flags.StringArray("context", nil, "kubeconfig context `NAME` of the cluster (repeatable; default $"+ContextEnv+")")
@@ -38,7 +39,8 @@ func AddContextFlags(root *cobra.Command, e *Env) {
 	})
 }
 
-// contexts are those that a command line names; none: an agent is asked by its socket.
+// Contexts returns the contexts that the command line selects. With none, the
+// command uses an agent's socket.
 func (e *Env) Contexts(cmd *cobra.Command) ([]string, error) {
 	flag := cmd.Flags().Lookup("context")
 	if flag == nil || flag.Value.Type() != contextsType {
@@ -74,7 +76,8 @@ func (e *Env) Contexts(cmd *cobra.Command) ([]string, error) {
 	return nil, nil
 }
 
-// ClusterClient returns a client for an agent of a context's cluster: of that node, or of the one that --node names, or any.
+// ClusterClient returns a client for an agent in a context's cluster. See placeOf
+// for the choice of node.
 func ClusterClient(cmd *cobra.Command, name, node string) (*api.Client, error) {
 	kubeconfig, _ := cmd.Flags().GetString("kubeconfig")
 	return RemoteClient(kubeconfig, name, placeOf(cmd, name, node))
@@ -88,7 +91,7 @@ func placeOf(cmd *cobra.Command, name, node string) remote.Place {
 	return remote.Place{Cluster: name, Node: node[strings.LastIndexByte(node, '/')+1:]}
 }
 
-// reach returns a client for an agent of a cluster that a kubeconfig names.
+// RemoteClient returns a client for an agent of a cluster that a kubeconfig names.
 func RemoteClient(kubeconfig, name string, at remote.Place) (*api.Client, error) {
 	rest, err := k8s.RESTConfig(kubeconfig, name, false)
 	if err != nil {
@@ -97,7 +100,7 @@ func RemoteClient(kubeconfig, name string, at remote.Place) (*api.Client, error)
 	return api.NewDialingClient(at.Cluster, func(ctx context.Context) (net.Conn, error) { return remote.Reach(ctx, rest, at) }), nil
 }
 
-// EachContext runs a command once for each cluster that it is to ask.
+// EachContext wraps a RunE so that it runs once per selected context.
 func (e *Env) EachContext(inner func(*cobra.Command, []string) error) func(*cobra.Command, []string) error {
 	return func(cmd *cobra.Command, args []string) error {
 		names, err := e.Contexts(cmd)
@@ -122,8 +125,8 @@ func (e *Env) EachContext(inner func(*cobra.Command, []string) error) func(*cobr
 	}
 }
 
-// NoContext refuses contexts for a command that asks no cluster. Those that have a
-// --context of their own are none.
+// NoContext rejects the global context flags for a command that queries no
+// cluster. A command's own --context is not affected.
 func NoContext(inner func(*cobra.Command, []string) error) func(*cobra.Command, []string) error {
 	return func(cmd *cobra.Command, args []string) error {
 		for _, name := range []string{"context", "all-contexts"} {
@@ -135,7 +138,7 @@ func NoContext(inner func(*cobra.Command, []string) error) func(*cobra.Command, 
 	}
 }
 
-// runWithHeadings has a command say what it does under the name of each context.
+// runWithHeadings runs a command in each context, with the context's name as a heading.
 func (e *Env) runWithHeadings(names []string, run func() error) (worst error) {
 	for i, name := range names {
 		if i > 0 {
@@ -151,9 +154,9 @@ func (e *Env) runWithHeadings(names []string, run func() error) (worst error) {
 	return worst
 }
 
-// collect makes one object of what a command says in all contexts, by their names.
+// collect merges a command's output from all contexts into one object, keyed by context.
 func (e *Env) collect(names []string, f render.Format, run func() error) (worst error) {
-	said := map[string]json.RawMessage{}
+	output := map[string]json.RawMessage{}
 	for _, name := range names {
 		all, one := e.Out, new(bytes.Buffer)
 		e.Out = one
@@ -165,14 +168,14 @@ func (e *Env) collect(names []string, f render.Format, run func() error) (worst 
 			worst = err
 		}
 		if doc, err := yaml.YAMLToJSON(one.Bytes()); err == nil && one.Len() > 0 {
-			said[name] = doc
+			output[name] = doc
 		}
 	}
-	return cmp.Or(render.Encode(e.Out, f, said, false), worst)
+	return cmp.Or(render.Encode(e.Out, f, output, false), worst)
 }
 
-// inContext runs a command in one of several contexts. What is wrong with one is said
-// at once, and keeps no other from being asked.
+// inContext runs a command in one of several contexts. It prints an error at
+// once, so that the caller can continue with the others.
 func (e *Env) inContext(name string, run func() error) error {
 	e.Context = name
 	err := run()

@@ -13,11 +13,11 @@ import (
 	"github.com/spf13/cobra"
 )
 
-// maxConcurrent agents are asked at the same time.
+// maxConcurrent limits the number of agents that are queried in parallel.
 const maxConcurrent = 16
 
-// OnEachNode asks the agents of all nodes of a cluster, of which c is one, and returns
-// which could not be asked. With --node it is that one alone.
+// OnEachNode queries every agent in c's cluster, or only the one that --node
+// selects, and returns the failures.
 func (e *Env) OnEachNode(cmd *cobra.Command, c *api.Client, ask func(ctx context.Context, node string, c *api.Client) error) (failed []string, err error) {
 	ctx := cmd.Context()
 	status, err := c.Status(ctx)
@@ -32,15 +32,15 @@ func (e *Env) OnEachNode(cmd *cobra.Command, c *api.Client, ask func(ctx context
 		return nil, err
 	}
 	var (
-		asked sync.WaitGroup
-		mu    sync.Mutex
-		slots = make(chan struct{}, maxConcurrent)
+		requested sync.WaitGroup
+		mu        sync.Mutex
+		slots     = make(chan struct{}, maxConcurrent)
 	)
 	for _, n := range nodes {
 		if n.Cluster != status.Cluster {
 			continue
 		}
-		asked.Go(func() {
+		requested.Go(func() {
 			slots <- struct{}{}
 			defer func() { <-slots }()
 			at, err := c, error(nil)
@@ -59,12 +59,12 @@ func (e *Env) OnEachNode(cmd *cobra.Command, c *api.Client, ask func(ctx context
 			}
 		})
 	}
-	asked.Wait()
+	requested.Wait()
 	slices.Sort(failed)
 	return failed, ctx.Err()
 }
 
-// ClientAt returns a client for the agent of another node of the cluster that is asked.
+// ClientAt returns a client for another node's agent in the current cluster.
 func (e *Env) ClientAt(cmd *cobra.Command, cluster, node string) (*api.Client, error) {
 	if e.Context != "" {
 		return e.InCluster(cmd, e.Context, node)
@@ -80,8 +80,8 @@ func (e *Env) ClientAt(cmd *cobra.Command, cluster, node string) (*api.Client, e
 	return e.Connect(socket), nil
 }
 
-// SayFailed tells which nodes are missing in what was said.
-func (con *Console) SayFailed(failed []string) error {
+// ReportFailures warns about the nodes that are missing from the output.
+func (con *Console) ReportFailures(failed []string) error {
 	if len(failed) == 0 {
 		return nil
 	}

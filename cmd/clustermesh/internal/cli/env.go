@@ -8,7 +8,7 @@ import (
 	"github.com/spf13/cobra"
 )
 
-// env holds the commands' dependencies, so that tests can run them in process.
+// Env holds the commands' dependencies, so that tests can run them in process.
 // Its own methods select the agent or cluster that a command queries.
 type Env struct {
 	Console

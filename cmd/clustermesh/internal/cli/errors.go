@@ -14,12 +14,13 @@ import (
 // Exit codes; docs/use/cli.md lists them.
 const (
 	ExitOK          = 0
-	ExitFailed      = 1   // it failed, or status found problems
-	ExitUsage       = 2   // wrong usage, or no agent there to ask
-	ExitInterrupted = 130 // Ctrl-C or SIGTERM ended it early
+	ExitFailed      = 1   // the command failed, or status found problems
+	ExitUsage       = 2   // invalid usage, or no agent is running
+	ExitInterrupted = 130 // Ctrl-C or SIGTERM
 )
 
-// ExitError ends the program with a code of its own. Without err, nothing is printed.
+// ExitError ends the program with a specific exit code. If Err is nil, nothing is
+// printed.
 type ExitError struct {
 	Code int
 	Err  error
@@ -34,12 +35,12 @@ func (e *ExitError) Error() string {
 
 func (e *ExitError) Unwrap() error { return e.Err }
 
-// UsageError says that the command line is wrong.
+// UsageError returns an error for an invalid command line.
 func UsageError(format string, args ...any) error {
 	return &ExitError{ExitUsage, fmt.Errorf(format, args...)}
 }
 
-// ExitCode returns what err means to the caller; started tells whether the command line was understood.
+// ExitCode maps err to an exit code. started is true if the command line was parsed.
 func ExitCode(ctx context.Context, err error, started bool) int {
 	var exit *ExitError
 	switch {
@@ -55,8 +56,8 @@ func ExitCode(ctx context.Context, err error, started bool) int {
 	return ExitFailed
 }
 
-// clean makes an error's text safe for a terminal, whatever a manifest or a peer put into
-// it. It is one line, unless it quotes the end of a log.
+// CleanError makes an error message safe for a terminal, since it may quote a
+// manifest or a peer. It keeps line breaks, for messages that quote a log.
 func CleanError(s string) string {
 	lines := strings.Split(strings.TrimSpace(s), "\n")
 	for i, l := range lines {
@@ -65,8 +66,8 @@ func CleanError(s string) string {
 	return strings.Join(lines, "\n")
 }
 
-// TokenText matches what looks like a token, wherever it stands.
-var TokenText = regexp.MustCompile(`\bcm[0-9]+\.[A-Za-z0-9_=+/.-]{16,}`)
+// TokenPattern matches a join token anywhere in a string.
+var TokenPattern = regexp.MustCompile(`\bcm[0-9]+\.[A-Za-z0-9_=+/.-]{16,}`)
 
-// HideTokens takes tokens out of a text, such as an error about an argument that was one.
-func HideTokens(s string) string { return TokenText.ReplaceAllString(s, "(a token)") }
+// HideTokens redacts tokens, for example in an error that quotes an argument.
+func HideTokens(s string) string { return TokenPattern.ReplaceAllString(s, "(a token)") }

@@ -24,7 +24,7 @@ func (con *Console) TextIn() io.Reader {
 	return AsUTF8(con.In)
 }
 
-// ReadFile reads what -f names.
+// ReadFile reads the file given with -f.
 func (con *Console) ReadFile(name string) ([]byte, error) {
 	switch name {
 	case "":
@@ -39,7 +39,8 @@ func (con *Console) ReadFile(name string) ([]byte, error) {
 	return os.ReadFile(name)
 }
 
-// CheckOverwrite refuses a file that exists without force, and in any case what is no file.
+// CheckOverwrite rejects an existing file unless force is set, and always rejects
+// anything but a regular file.
 func CheckOverwrite(file string, force bool) error {
 	there, err := os.Lstat(file)
 	switch {

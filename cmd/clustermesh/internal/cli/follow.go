@@ -6,8 +6,9 @@ import (
 	"time"
 )
 
-// follow calls got with everything that a stream yields until it ends, and waiting, with the time since the beginning, when nothing has come for
-// a while. The stream has ended when it returns.
+// Follow calls got for each item of a stream. While the stream is idle, it calls
+// waiting with the total elapsed time. The stream is closed before Follow
+// returns.
 func Follow[T any](ctx context.Context, open func(context.Context) iter.Seq2[T, error], got func(T) error, waiting func(time.Duration)) error {
 	type item struct {
 		v   T
@@ -31,7 +32,7 @@ func Follow[T any](ctx context.Context, open func(context.Context) iter.Seq2[T, 
 		}
 	}()
 	began := time.Now()
-	timer := time.NewTimer(silence)
+	timer := time.NewTimer(idleDelay)
 	defer timer.Stop()
 	for {
 		select {
@@ -45,16 +46,16 @@ func Follow[T any](ctx context.Context, open func(context.Context) iter.Seq2[T, 
 			if err := got(it.v); err != nil {
 				return err
 			}
-			timer.Reset(silence)
+			timer.Reset(idleDelay)
 		case <-timer.C:
 			waiting(time.Since(began))
-			timer.Reset(silenceAgain)
+			timer.Reset(idleRepeat)
 		}
 	}
 }
 
-// How long a stream may be silent before a person is told what is being waited for, and how long again after that.
+// The idle time before the first progress message, and between later ones.
 const (
-	silence      = time.Second
-	silenceAgain = 5 * time.Second
+	idleDelay  = time.Second
+	idleRepeat = 5 * time.Second
 )

@@ -11,7 +11,7 @@ import (
 	"causeway/testbed/bubble"
 )
 
-func TestFollowTellsWhenNothingComes(t *testing.T) {
+func TestFollowReportsIdleStream(t *testing.T) {
 	bubble.Test(t, func(t *testing.T) {
 		var account []string
 		err := Follow(t.Context(), func(context.Context) iter.Seq2[int, error] {
@@ -27,7 +27,7 @@ func TestFollowTellsWhenNothingComes(t *testing.T) {
 			account = append(account, fmt.Sprint(i))
 			return nil
 		}, func(since time.Duration) { account = append(account, since.String()) })
-		// Twice something came in time; then a second was long, and five more after that.
+		// Two items arrive in time. Then the stream is idle for one second, and for five more.
 		if want := "[0 1 2.8s 7.8s 2]"; err != nil || fmt.Sprint(account) != want {
 			t.Errorf("got %v, %v, want %s", account, err, want)
 		}

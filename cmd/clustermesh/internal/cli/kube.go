@@ -14,7 +14,7 @@ import (
 	"github.com/spf13/cobra"
 )
 
-// KubeFlags name a Kubernetes cluster.
+// KubeFlags select a Kubernetes cluster.
 type KubeFlags struct {
 	Kubeconfig, Context, Namespace string
 }
@@ -45,7 +45,7 @@ func (k *KubeFlags) ClusterName() string {
 	return name
 }
 
-// agent returns a client for one of the installation's agents.
+// Agent returns a client for one of the installation's agents.
 func (k *KubeFlags) Agent() (*api.Client, error) {
 	return RemoteClient(k.Kubeconfig, k.Context, remote.Place{Cluster: ContextArg(k.Context), Namespace: k.Namespace})
 }
@@ -61,7 +61,7 @@ func (k *KubeFlags) Status(ctx context.Context) (*api.Status, error) {
 
 const KubeconfigUsage = "kubeconfig `FILE` (default: $KUBECONFIG or ~/.kube/config)"
 
-// WarnAboutPolicies tells of NetworkPolicies in a cluster, as far as the user may see them.
+// WarnAboutPolicies warns about a cluster's NetworkPolicies, if the user may read them.
 func (con *Console) WarnAboutPolicies(ctx context.Context, k KubeFlags) {
 	if c, err := k.Open(); err == nil {
 		if warning := c.PolicyWarning(ctx); warning != "" {

@@ -4,8 +4,7 @@ package cli
 
 import "github.com/spf13/cobra"
 
-// LinuxOnly returns a command that says that it needs Linux, whatever its
-// arguments.
+// LinuxOnly returns a stub that fails with "needs Linux", whatever its arguments.
 func LinuxOnly(name, short string) *cobra.Command {
 	return &cobra.Command{
 		Use:                name,
@@ -20,6 +19,7 @@ func LinuxOnly(name, short string) *cobra.Command {
 	}
 }
 
+// Hidden omits a command from help.
 func Hidden(cmd *cobra.Command) *cobra.Command {
 	cmd.Hidden = true
 	return cmd

@@ -12,20 +12,22 @@ import (
 	"github.com/spf13/cobra"
 )
 
-// query is a command that asks the agent for one thing and prints it, once or whenever it changes.
+// Query is a command that fetches one resource from the agent and prints it, once
+// or on every change.
 type Query[T any] struct {
 	Use, Short, Long string
 	Example          string
 	Get              func(*api.Client, context.Context) (T, error)
-	// Watch is nil if the thing can't be watched.
+	// Watch is nil if the resource cannot be watched.
 	Watch func(*api.Client, context.Context) iter.Seq2[T, error]
 	Print func(*render.Printer, T)
-	// Filter, if set, lets the command take -n and a name, and leaves out what is not of them.
+	// Filter, if set, adds -n and a name argument, and applies them to the response.
 	Filter func(T, Selection) T
-	// Verdict, if set, turns the answer into the command's exit status; not when watching.
+	// Verdict, if set, derives the exit status from the response. A watch ignores it.
 	Verdict func(T) error
 }
 
+// Command returns the query as a command, with its flags.
 func (q Query[T]) Command(e *Env) *cobra.Command {
 	f := render.FormatTable
 	var watching bool
@@ -60,7 +62,7 @@ func (q Query[T]) Command(e *Env) *cobra.Command {
 	return cmd
 }
 
-// only returns the query without what was not picked.
+// only returns the query restricted to a selection.
 func (q Query[T]) only(p Selection) Query[T] {
 	if q.Filter == nil || p == (Selection{}) {
 		return q
@@ -84,7 +86,7 @@ func (q Query[T]) only(p Selection) Query[T] {
 	return q
 }
 
-// picked says what of a list is asked for.
+// Selection filters a list by namespace and name.
 type Selection struct{ namespace, Name string }
 
 func (p *Selection) addFlags(cmd *cobra.Command) {
@@ -93,12 +95,14 @@ func (p *Selection) addFlags(cmd *cobra.Command) {
 	cmd.MarkFlagsMutuallyExclusive("namespace", "all-namespaces")
 }
 
-// has tells whether "NAMESPACE/NAME" is asked for: the name alone will do.
+// Matches reports whether "NAMESPACE/NAME" is selected. The selection's name may
+// omit the namespace.
 func (p Selection) Matches(of string) bool {
 	namespace, name, _ := strings.Cut(of, "/")
 	return (p.namespace == "" || p.namespace == namespace) && (p.Name == "" || p.Name == name || p.Name == of)
 }
 
+// WatchFlag adds --watch to a command.
 func WatchFlag(cmd *cobra.Command, watching *bool) {
 	cmd.Flags().BoolVarP(watching, "watch", "w", false, "reprint on every change until interrupted")
 }
@@ -126,7 +130,8 @@ func (q Query[T]) once(ctx context.Context, e *Env, c *api.Client, f render.Form
 	return nil
 }
 
-// follow prints until ctx ends, which is no failure: there is no other way to stop watching.
+// follow prints each update until ctx is canceled, which is the normal way to end
+// a watch.
 func (q Query[T]) follow(ctx context.Context, e *Env, c *api.Client, f render.Format) error {
 	for v, err := range q.Watch(c, ctx) {
 		switch {
@@ -145,7 +150,7 @@ func (q Query[T]) follow(ctx context.Context, e *Env, c *api.Client, f render.Fo
 	return nil
 }
 
-// redraw replaces what was printed before on a terminal, and follows it otherwise.
+// redraw replaces the previous output on a terminal, and appends to it otherwise.
 func (q Query[T]) redraw(e *Env, v T) {
 	p := e.Printer()
 	if e.Terminal {

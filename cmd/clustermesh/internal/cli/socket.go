@@ -21,6 +21,7 @@ type testbedSockets interface {
 	Nodes(dir string) []string
 }
 
+// AddSocketFlags adds the global flags that select a local or test-bed agent.
 func AddSocketFlags(root *cobra.Command, e *Env) {
 	flags := root.PersistentFlags()
 	flags.String("node", "", "`NODE` to query: a node name with --context, or CLUSTER/NODE in a test-bed")
@@ -29,7 +30,7 @@ func AddSocketFlags(root *cobra.Command, e *Env) {
 	_ = root.RegisterFlagCompletionFunc("node", e.completeNodes)
 }
 
-// client returns a client for the agent that the flags and the environment name.
+// Client returns a client for the agent that the flags and the environment name.
 func (e *Env) Client(cmd *cobra.Command) (*api.Client, error) {
 	if e.Context != "" {
 		return e.InCluster(cmd, e.Context, "")
@@ -41,8 +42,8 @@ func (e *Env) Client(cmd *cobra.Command) (*api.Client, error) {
 	return e.Connect(socket), nil
 }
 
-// socket returns whose socket to ask: what was said on the command line, then the environment, then
-// this machine's agent, then the agent of the test-bed node that this process runs in.
+// Socket returns the agent's socket. The order of precedence is flags, the
+// environment, this machine's agent, and the enclosing test-bed node.
 func (e *Env) Socket(cmd *cobra.Command) (string, error) {
 	node, _ := cmd.Flags().GetString("node")
 	dir, _ := cmd.Flags().GetString("dir")

@@ -10,8 +10,8 @@ import (
 	"github.com/spf13/cobra"
 )
 
-// StreamingClient is like client, but never uses the Kubernetes relay, which
-// stores what it carries in API objects.
+// StreamingClient is like Client, but never uses the Kubernetes relay, which
+// stores its payload in API objects.
 func (e *Env) StreamingClient(cmd *cobra.Command) (*api.Client, error) {
 	if e.Context == "" {
 		return e.Client(cmd)
@@ -21,7 +21,7 @@ func (e *Env) StreamingClient(cmd *cobra.Command) (*api.Client, error) {
 
 // StreamingClientIn is StreamingClient for the cluster of a kubeconfig context.
 func (e *Env) StreamingClientIn(cmd *cobra.Command, context string) (*api.Client, error) {
-	if e.ExecInCluster == nil { // in tests, whose inCluster is no relay
+	if e.ExecInCluster == nil { // in tests, where InCluster is not a relay
 		return e.InCluster(cmd, context, "")
 	}
 	return e.ExecInCluster(cmd, context)

@@ -7,7 +7,7 @@ import (
 	"golang.org/x/sys/windows"
 )
 
-// ErrAddressInUse is what listening on a busy port returns. Package syscall's
+// ErrAddressInUse is the error from listening on a busy port. Package syscall's
 // POSIX names match no real error on Windows.
 const ErrAddressInUse = windows.WSAEADDRINUSE
 
@@ -20,6 +20,7 @@ func IsTerminal(f *os.File) bool {
 		windows.SetConsoleMode(console, mode|windows.ENABLE_PROCESSED_OUTPUT|windows.ENABLE_VIRTUAL_TERMINAL_PROCESSING) == nil
 }
 
+// IsBrokenPipe reports whether a write failed because the reader has exited.
 func IsBrokenPipe(err error) bool {
 	return errors.Is(err, windows.ERROR_BROKEN_PIPE) || errors.Is(err, windows.ERROR_NO_DATA)
 }

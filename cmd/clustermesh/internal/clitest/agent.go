@@ -11,11 +11,11 @@ import (
 	"testing"
 )
 
-// FakeAgent answers on a socket of its own with the bodies it is given, by "METHOD path".
+// FakeAgent serves canned responses, keyed by "METHOD path", on a Unix socket.
 type FakeAgent struct {
 	Socket    string
 	Responses map[string]string
-	Requests  []string   // "METHOD path body" of what changes something
+	Requests  []string   // "METHOD path body" of each request other than GET
 	mu        sync.Mutex // for commands that send requests concurrently
 }
 
@@ -26,26 +26,27 @@ func (a *FakeAgent) ServeHTTP(w http.ResponseWriter, r *http.Request) {
 		body, _ := io.ReadAll(r.Body)
 		a.Requests = append(a.Requests, fmt.Sprintf("%s %s %s", r.Method, r.URL.RequestURI(), body))
 	}
-	answer, ok := a.Responses[r.Method+" "+r.URL.Path]
+	response, ok := a.Responses[r.Method+" "+r.URL.Path]
 	if !ok {
 		w.WriteHeader(http.StatusNotFound)
 		io.WriteString(w, `{"error":"there is no such thing"}`)
 		return
 	}
-	if strings.HasPrefix(answer, `{"error":`) {
+	if strings.HasPrefix(response, `{"error":`) {
 		w.WriteHeader(http.StatusInternalServerError)
 	}
-	io.WriteString(w, answer)
+	io.WriteString(w, response)
 }
 
-func NewFakeAgent(t *testing.T, answers map[string]string) *FakeAgent {
+// NewFakeAgent starts a FakeAgent that runs until the test ends.
+func NewFakeAgent(t *testing.T, responses map[string]string) *FakeAgent {
 	t.Helper()
-	a := &FakeAgent{Responses: answers}
+	a := &FakeAgent{Responses: responses}
 	a.Socket = ServeAgent(t, a)
 	return a
 }
 
-// ServeAgent answers with h on a socket, and returns that.
+// ServeAgent serves h on a Unix socket, and returns the socket's path.
 func ServeAgent(t *testing.T, h http.Handler) string {
 	t.Helper()
 	socket := filepath.Join(t.TempDir(), "agent.sock")

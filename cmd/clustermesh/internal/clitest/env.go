@@ -11,6 +11,7 @@ import (
 	"causeway/cmd/clustermesh/internal/cli"
 )
 
+// NewEnv returns an Env with a fixed clock, and vars as its environment variables.
 func NewEnv(out, errs io.Writer, vars map[string]string) *cli.Env {
 	return &cli.Env{
 		Console: cli.Console{

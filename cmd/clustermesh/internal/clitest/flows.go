@@ -10,10 +10,11 @@ import (
 	"causeway/identity"
 )
 
+// HostileName contains control characters that must not reach a terminal.
 const HostileName = "x\x1b[2J\u202e\u009b"
 
-// FakeObserver has buffered connections from shop/cart to the ports 80 and 443. When
-// it is followed, it adds one to port 81 and then calls end.
+// FakeObserver has buffered connections from shop/cart to ports 80 and 443. When
+// followed, it adds one to port 81 and then calls End.
 type FakeObserver struct {
 	flow.Observer
 	End func(context.Context) error

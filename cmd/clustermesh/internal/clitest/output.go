@@ -2,7 +2,8 @@ package clitest
 
 import "strings"
 
-// fields leaves one blank between words, so that tests needn't count columns.
+// CollapseSpaces leaves one space between words, so that tests do not depend on
+// column widths.
 func CollapseSpaces(s string) string {
 	lines := strings.Split(s, "\n")
 	for i, l := range lines {

@@ -10,7 +10,8 @@ import (
 	"causeway/lb"
 )
 
-// TopViews are three clusters of three nodes, and fifty services, as an agent of each tells.
+// TopViews returns each cluster's view of a mesh with three clusters of three
+// nodes, and fifty Services.
 func TopViews() (views []overview.View) {
 	names := []string{"east", "west", "north"}
 	var services []api.Service

@@ -111,7 +111,7 @@ func (p *agentProcess) runOnce(ctx context.Context, cfg agent.Config) error {
 			log.Warn("failed to set timer slack; the agent will use more CPU", "error", err)
 		}
 		heap.Compact()
-		go followLoad(ctx)
+		go adaptGOMAXPROCS(ctx)
 		if chained {
 			go install.FollowConfig(ctx, p.confDir, log)
 		}
@@ -122,7 +122,7 @@ func (p *agentProcess) runOnce(ctx context.Context, cfg agent.Config) error {
 	return err
 }
 
-// newLogger writes to stderr, for whoever runs the agent to keep.
+// newLogger returns a logger that writes to stderr.
 func newLogger(level string) (*slog.Logger, error) {
 	var l slog.Level
 	if level != "" {

@@ -22,7 +22,8 @@ func RunIfPlugin() {
 	}
 }
 
-// NewCNICommand is what a container runtime calls by another name, and not for people.
+// NewCNICommand returns the hidden command that a container runtime invokes under
+// the plugin's name.
 func NewCNICommand() *cobra.Command {
 	return &cobra.Command{
 		Use:   "cni",
@@ -40,7 +41,7 @@ The binary does the same when invoked as ` + cni.Name + `, for example through a
 		Args:   cobra.NoArgs,
 		RunE: func(*cobra.Command, []string) error {
 			if code := cniPlugin().Run(); code != 0 {
-				return &cli.ExitError{Code: code} // it has said why
+				return &cli.ExitError{Code: code} // the plugin has printed the error
 			}
 			return nil
 		},

@@ -26,10 +26,10 @@ import (
 	"github.com/spf13/cobra"
 )
 
-// NewKVStoreCommand returns "clustermesh kvstore", which runs a cluster's store until it is told to stop.
+// NewKVStoreCommand returns "clustermesh kvstore", which runs a cluster's etcd.
 func NewKVStoreCommand(e *cli.Env) *cobra.Command {
 	var cfg kvstore.ServerConfig
-	var certs storeCerts
+	var certs etcdCerts
 	var members, podsOf string
 	cmd := &cobra.Command{
 		Use:   "kvstore",
@@ -148,7 +148,8 @@ etcd is down, agents use their last known state.`,
 	return cmd
 }
 
-// withBrackets writes an IPv6 address before a port as it has to be: a pod knows its own without.
+// withBrackets adds the brackets to an IPv6 host:port, because a pod gets its own
+// IP without them.
 func withBrackets(address string) string {
 	if end := strings.LastIndexByte(address, ':'); end >= 0 {
 		if host, err := netip.ParseAddr(address[:end]); err == nil && host.Is6() {
@@ -190,7 +191,8 @@ func resolvePodsOf(of string) (roster func(context.Context) (kvstore.Roster, err
 	}, err
 }
 
-// newKVStoreInitCommand returns "clustermesh kvstore init", which makes an etcd ready that somebody else runs.
+// newKVStoreInitCommand returns "clustermesh kvstore init", which initializes an
+// external etcd.
 func newKVStoreInitCommand() *cobra.Command {
 	var endpoints []string
 	var caFile, keyFile string
@@ -214,18 +216,18 @@ common name "agent".`,
 		RunE: func(cmd *cobra.Command, _ []string) error {
 			ctx, stop := signal.NotifyContext(cmd.Context(), syscall.SIGINT, syscall.SIGTERM)
 			defer stop()
-			authority, err := pki.ReadAuthority(caFile, keyFile)
+			ca, err := pki.ReadAuthority(caFile, keyFile)
 			if err != nil {
 				return err
 			}
-			root, err := peering.RootConfig(endpoints, authority, time.Now())
+			root, err := peering.RootConfig(endpoints, ca, time.Now())
 			if err != nil {
 				return err
 			}
-			if err := prepareShared(ctx, root, authority, false); err != nil {
+			if err := prepareShared(ctx, root, ca, false); err != nil {
 				return err
 			}
-			fmt.Fprintf(cmd.OutOrStdout(), "kvstore: ready for agents with certificates for user %q, signed by CA %.16s…\n", pki.UserAgent, authority.Fingerprint())
+			fmt.Fprintf(cmd.OutOrStdout(), "kvstore: ready for agents with certificates for user %q, signed by CA %.16s…\n", pki.UserAgent, ca.Fingerprint())
 			return nil
 		},
 	}

@@ -23,17 +23,18 @@ import (
 // corrected clock can invalidate them at any time, which locks out all clients.
 const certsInterval = 5 * time.Second
 
-// storeCerts is a directory of a cluster's certificates that its store keeps.
-type storeCerts struct {
+// etcdCerts manages the certificate directory of a cluster's etcd.
+type etcdCerts struct {
 	dir, cluster string
-	hosts        []string // besides those of the addresses
+	hosts        []string // in addition to the hosts of the addresses
 	now          func() time.Time
 	log          io.Writer
 	holder       holderFlags
 }
 
-// serve runs a store with the certificates, until ctx ends or one of both fails. It calls ready once the store has its users and the authority.
-func (c *storeCerts) serve(ctx context.Context, cfg kvstore.ServerConfig, ready func(net.Addr)) error {
+// serve runs etcd and certificate renewal until ctx ends or either fails. It
+// calls ready once etcd has its users and the CA.
+func (c *etcdCerts) serve(ctx context.Context, cfg kvstore.ServerConfig, ready func(net.Addr)) error {
 	hosts := slices.Clone(c.hosts)
 	for _, address := range []string{cfg.ListenClient, cfg.AdvertiseClient, cfg.Members.Initial[cfg.Name]} {
 		if host, _, err := net.SplitHostPort(address); err == nil {
@@ -42,17 +43,17 @@ func (c *storeCerts) serve(ctx context.Context, cfg kvstore.ServerConfig, ready 
 			return cli.UsageError("address %q: %v: want host:port", address, err)
 		}
 	}
-	authority, err := c.ensure(hosts)
+	ca, err := c.ensure(hosts)
 	if err != nil {
 		return err
 	}
-	if authority == nil && c.holder.nodeCredentials {
+	if ca == nil && c.holder.nodeCredentials {
 		return cli.UsageError("--node-credentials needs the CA key, but %s has no %s.key", c.dir, pki.FileAuthority)
 	}
 	cfg.CAFile = filepath.Join(c.dir, pki.FileAuthority+".crt")
 	cfg.CertFile, cfg.KeyFile = filepath.Join(c.dir, pki.FileServer+".crt"), filepath.Join(c.dir, pki.FileServer+".key")
-	if authority != nil {
-		cfg.Root = func(members []string) (kvstore.Config, error) { return peering.RootConfig(members, authority, c.now()) }
+	if ca != nil {
+		cfg.Root = func(members []string) (kvstore.Config, error) { return peering.RootConfig(members, ca, c.now()) }
 	}
 	addresses := make(chan net.Addr, 1)
 	cfg.Ready = func(addr net.Addr) { addresses <- addr }
@@ -69,10 +70,10 @@ func (c *storeCerts) serve(ctx context.Context, cfg kvstore.ServerConfig, ready 
 			return nil
 		case addr := <-addresses:
 			if c.holder.nodeCredentials {
-				return ignoreEnd(ctx, c.serveHolder(ctx, addr, authority, func() { ready(addr) }))
+				return ignoreCanceled(ctx, c.serveHolder(ctx, addr, ca, func() { ready(addr) }))
 			}
-			if err := c.prepare(ctx, addr, authority); err != nil {
-				return ignoreEnd(ctx, err)
+			if err := c.prepare(ctx, addr, ca); err != nil {
+				return ignoreCanceled(ctx, err)
 			}
 			ready(addr)
 			return nil
@@ -82,40 +83,41 @@ func (c *storeCerts) serve(ctx context.Context, cfg kvstore.ServerConfig, ready 
 	return g.Wait()
 }
 
-func (c *storeCerts) ensure(hosts []string) (*pki.Authority, error) {
+func (c *etcdCerts) ensure(hosts []string) (*pki.Authority, error) {
 	if c.holder.nodeCredentials {
 		return pki.EnsureServer(c.dir, c.cluster, hosts, c.now())
 	}
 	return pki.Ensure(c.dir, c.cluster, hosts, c.now())
 }
 
-// ignoreEnd returns err unless it only follows from the end of ctx.
-func ignoreEnd(ctx context.Context, err error) error {
+// ignoreCanceled returns err unless the cancellation of ctx caused it.
+func ignoreCanceled(ctx context.Context, err error) error {
 	if ctx.Err() != nil {
 		return nil
 	}
 	return err
 }
 
-// prepare gives the store its users and the authority.
-func (c *storeCerts) prepare(ctx context.Context, addr net.Addr, authority *pki.Authority) error {
-	if authority == nil {
+// prepare writes the users and the CA to etcd.
+func (c *etcdCerts) prepare(ctx context.Context, addr net.Addr, ca *pki.Authority) error {
+	if ca == nil {
 		fmt.Fprintf(c.log, "kvstore: %s is missing from %s, so the etcd users were not created: see clustermesh kvstore init\n", pki.FileAuthority+".key", c.dir)
 		return nil
 	}
-	endpoint, err := local(addr)
+	endpoint, err := dialAddress(addr)
 	if err != nil {
 		return err
 	}
-	root, err := peering.RootConfig([]string{endpoint}, authority, c.now())
+	root, err := peering.RootConfig([]string{endpoint}, ca, c.now())
 	if err != nil {
 		return err
 	}
-	return prepareShared(ctx, root, authority, c.holder.inKubernetes)
+	return prepareShared(ctx, root, ca, c.holder.inKubernetes)
 }
 
-// local returns where this machine reaches what listens at an address, which may be all of its addresses.
-func local(addr net.Addr) (string, error) {
+// dialAddress returns a local address for dialing a listener, which may be bound
+// to a wildcard.
+func dialAddress(addr net.Addr) (string, error) {
 	host, port, err := net.SplitHostPort(addr.String())
 	if err != nil {
 		return "", fmt.Errorf("kvstore: address %s: %w", addr, err)
@@ -126,8 +128,9 @@ func local(addr net.Addr) (string, error) {
 	return net.JoinHostPort(host, port), nil
 }
 
-// renew renews certificates that are due, until ctx ends. The store reads them for every connection.
-func (c *storeCerts) renew(ctx context.Context, hosts []string) {
+// renew renews certificates that are due, until ctx ends. etcd reloads them for
+// every connection.
+func (c *etcdCerts) renew(ctx context.Context, hosts []string) {
 	ticker := time.NewTicker(certsInterval)
 	defer ticker.Stop()
 	for logged := ""; ; {

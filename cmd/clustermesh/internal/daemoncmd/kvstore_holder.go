@@ -74,7 +74,7 @@ func (h *holderFlags) add(flags *pflag.FlagSet) {
 		"`URL` of the CA that signs a short-lived workload CA: vault://HOST:PORT/MOUNT?OPTIONS")
 }
 
-func (c *storeCerts) checkHolder(cfg kvstore.ServerConfig) error {
+func (c *etcdCerts) checkHolder(cfg kvstore.ServerConfig) error {
 	c.holder.advertise, _, _ = net.SplitHostPort(cfg.AdvertiseClient)
 	host, _, _ := net.SplitHostPort(cmp.Or(withBrackets(c.holder.listen), cfg.ListenClient))
 	everywhere := host == "" || net.ParseIP(host).IsUnspecified()
@@ -133,10 +133,10 @@ func (h holderFlags) federationConfig(store kvstore.Store) *federation.Config {
 	return &cfg
 }
 
-// prepareShared gives the store the shared user and the CA key. It does not undo
-// per-node credentials unless mayRevert is set: a forgotten flag would give the key
-// to every old certificate.
-func prepareShared(ctx context.Context, root kvstore.Config, authority *pki.Authority, mayRevert bool) error {
+// prepareShared writes the shared user and the CA key to etcd. It does not undo
+// per-node credentials unless mayRevert is set: a forgotten flag would give the
+// key to every old certificate.
+func prepareShared(ctx context.Context, root kvstore.Config, ca *pki.Authority, mayRevert bool) error {
 	// Unlike a request, this fails at once, and with the reason, if etcd is unreachable.
 	access, err := kvstore.OpenAccess(ctx, root)
 	if err != nil {
@@ -156,20 +156,20 @@ func prepareShared(ctx context.Context, root kvstore.Config, authority *pki.Auth
 		return errors.New(
 			"kvstore: this cluster's nodes have their own credentials: run clustermesh kvstore with --node-credentials")
 	}
-	if err := peering.PrepareStore(ctx, root, authority); err != nil || !mayRevert || mode == api.CredentialsShared {
+	if err := peering.PrepareStore(ctx, root, ca); err != nil || !mayRevert || mode == api.CredentialsShared {
 		return err
 	}
 	return store.Delete(ctx, nodecreds.ModeKey)
 }
 
-// serveHolder prepares the store for per-node credentials, calls ready, and serves
+// serveHolder prepares etcd for per-node credentials, calls ready, and serves
 // nodes and administrators until ctx ends.
-func (c *storeCerts) serveHolder(ctx context.Context, addr net.Addr, authority *pki.Authority, ready func()) error {
-	endpoint, err := local(addr)
+func (c *etcdCerts) serveHolder(ctx context.Context, addr net.Addr, ca *pki.Authority, ready func()) error {
+	endpoint, err := dialAddress(addr)
 	if err != nil {
 		return err
 	}
-	root := nodecreds.RootConfig([]string{endpoint}, authority)
+	root := nodecreds.RootConfig([]string{endpoint}, ca)
 	store, err := kvstore.Dial(ctx, root)
 	if err != nil {
 		return err
@@ -191,7 +191,7 @@ func (c *storeCerts) serveHolder(ctx context.Context, addr net.Addr, authority *
 		return err
 	}
 	defer listener.Close()
-	holder := c.newHolder(listener.Addr(), root.Endpoints, authority, store, log)
+	holder := c.newHolder(listener.Addr(), root.Endpoints, ca, store, log)
 	cfg := caholder.NodeAPIConfig{
 		Holder: holder, Mirror: nodecreds.DirMirror(filepath.Join(c.dir, "revoked")), Log: log,
 	}
@@ -229,13 +229,13 @@ func (c *storeCerts) serveHolder(ctx context.Context, addr net.Addr, authority *
 }
 
 // newHolder returns a CA holder that listens on the node API's IP.
-func (c *storeCerts) newHolder(
-	nodeAPI net.Addr, etcd []string, authority *pki.Authority, store kvstore.Store, log *slog.Logger,
+func (c *etcdCerts) newHolder(
+	nodeAPI net.Addr, etcd []string, ca *pki.Authority, store kvstore.Store, log *slog.Logger,
 ) *caholder.Holder {
 	ip, port := nodeAPI.(*net.TCPAddr).IP, strconv.Itoa(int(c.holder.port))
 	name, _ := os.Hostname() // It only labels tokens and messages.
 	cfg := caholder.Config{
-		Cluster: c.cluster, Name: cmp.Or(name, "kvstore"), Authority: authority, Store: store, Endpoints: etcd,
+		Cluster: c.cluster, Name: cmp.Or(name, "kvstore"), Authority: ca, Store: store, Endpoints: etcd,
 		NodeCredentials: true, Socket: c.holder.socket, Log: log,
 		Listen: func(ctx context.Context) (net.Listener, error) {
 			return new(net.ListenConfig).Listen(ctx, "tcp", net.JoinHostPort(ip.String(), port))
@@ -247,7 +247,7 @@ func (c *storeCerts) newHolder(
 	return caholder.New(cfg)
 }
 
-func (c *storeCerts) listenNodes(etcd net.Addr) (net.Listener, error) {
+func (c *etcdCerts) listenNodes(etcd net.Addr) (net.Listener, error) {
 	address := withBrackets(c.holder.listen)
 	if address == "" {
 		at, err := netip.ParseAddrPort(etcd.String())

@@ -20,20 +20,20 @@ import (
 	"causeway/testbed/port"
 )
 
-// runningStore is a store that runs in this process, by storeCerts.
-type runningStore struct {
+// testEtcd is an in-process etcd, run by etcdCerts.
+type testEtcd struct {
 	*testing.T
 	dir, address string
 	log          bytes.Buffer
 }
 
 // run serves until during returns.
-func (s *runningStore) run(during func()) error {
+func (s *testEtcd) run(during func()) error {
 	s.Helper()
 	ctx, cancel := context.WithCancel(s.Context())
 	defer cancel()
 	ready, ended := make(chan net.Addr, 1), make(chan error, 1)
-	certs := &storeCerts{dir: filepath.Join(s.dir, "pki"), cluster: "east", now: time.Now, log: &s.log}
+	certs := &etcdCerts{dir: filepath.Join(s.dir, "pki"), cluster: "east", now: time.Now, log: &s.log}
 	go func() {
 		ended <- certs.serve(ctx, kvstore.ServerConfig{
 			DataDir: filepath.Join(s.dir, "data"), ListenClient: s.address, UnsafeNoFsync: true, LogLevel: "error",
@@ -49,9 +49,9 @@ func (s *runningStore) run(during func()) error {
 	return <-ended
 }
 
-func (s *runningStore) file(name string) string { return filepath.Join(s.dir, "pki", name) }
+func (s *testEtcd) file(name string) string { return filepath.Join(s.dir, "pki", name) }
 
-func (s *runningStore) dial(cert string) kvstore.Store {
+func (s *testEtcd) dial(cert string) kvstore.Store {
 	s.Helper()
 	store, err := kvstore.Dial(context.Background(), kvstore.Config{
 		Endpoints: []string{s.address}, CAFile: s.file("ca.crt"), CertFile: s.file(cert + ".crt"), KeyFile: s.file(cert + ".key"),
@@ -62,13 +62,14 @@ func (s *runningStore) dial(cert string) kvstore.Store {
 	return store
 }
 
-func newRunningStore(t *testing.T) *runningStore {
-	return &runningStore{T: t, dir: t.TempDir(), address: port.Reserve(t)}
+func newTestEtcd(t *testing.T) *testEtcd {
+	return &testEtcd{T: t, dir: t.TempDir(), address: port.Reserve(t)}
 }
 
-// TestKVStoreWithItsOwnCertificates starts a store twice, takes its authority away, and exchanges it.
+// TestKVStoreWithItsOwnCertificates restarts etcd, removes its CA key, and
+// replaces its CA.
 func TestKVStoreWithItsOwnCertificates(t *testing.T) {
-	s := newRunningStore(t)
+	s := newTestEtcd(t)
 	ctx := t.Context()
 	agentReads := func() {
 		t.Helper()
@@ -84,9 +85,9 @@ func TestKVStoreWithItsOwnCertificates(t *testing.T) {
 			t.Fatal(err)
 		}
 		if file, err := os.ReadFile(s.file("ca.crt")); err != nil || !bytes.Equal(file, stored.CertPEM()) {
-			t.Errorf("the store has another authority than the file, %v", err)
+			t.Errorf("etcd's CA differs from the file's, %v", err)
 		}
-		// Whoever has no user may do nothing.
+		// A certificate without an etcd user has no access.
 		if _, err := server.Get(ctx, kvstore.Prefix+"x"); !errors.Is(err, kvstore.ErrDenied) {
 			t.Errorf("the server's own certificate: %v", err)
 		}
@@ -100,14 +101,14 @@ func TestKVStoreWithItsOwnCertificates(t *testing.T) {
 	if err != nil {
 		t.Fatal(err)
 	}
-	// Without the authority's key the store goes on with what it was given.
+	// Without the CA key, etcd keeps using its existing certificates.
 	if err := os.Remove(s.file("ca.key")); err != nil {
 		t.Fatal(err)
 	}
 	if err := s.run(agentReads); err != nil || !strings.Contains(s.log.String(), "ca.key is missing from") {
-		t.Errorf("without the authority's key: %v, %s", err, s.log.String())
+		t.Errorf("without the CA key: %v, %s", err, s.log.String())
 	}
-	// Somebody else's files.
+	// Files from another CA.
 	other, err := pki.NewAuthority("east", time.Now())
 	if err != nil {
 		t.Fatal(err)
@@ -115,17 +116,17 @@ func TestKVStoreWithItsOwnCertificates(t *testing.T) {
 	if err := pki.WriteFiles(s.file("ca.crt"), s.file("ca.key"), pki.Pair{Cert: other.CertPEM(), Key: other.KeyPEM()}); err != nil {
 		t.Fatal(err)
 	}
-	if err := s.run(func() { t.Error("ready with another authority") }); !errors.Is(err, peering.ErrOtherAuthority) {
-		t.Errorf("another authority: %v", err)
+	if err := s.run(func() { t.Error("ready with another CA") }); !errors.Is(err, peering.ErrOtherAuthority) {
+		t.Errorf("another CA: %v", err)
 	}
 	if strings.Contains(s.log.String(), string(before[30:60])) {
 		t.Error("the log shows a key")
 	}
 }
 
-// TestKVStoreInit makes a store ready that was started with files that somebody else made.
+// TestKVStoreInit initializes an etcd that was started with existing certificates.
 func TestKVStoreInit(t *testing.T) {
-	s := newRunningStore(t)
+	s := newTestEtcd(t)
 	ctx := t.Context()
 	if _, err := pki.Ensure(filepath.Join(s.dir, "pki"), "east", nil, time.Now()); err != nil {
 		t.Fatal(err)

@@ -19,7 +19,8 @@ import (
 	"github.com/spf13/cobra"
 )
 
-// NewPrepareNodeCommand returns "clustermesh prepare-node", which the agents' pods begin with.
+// NewPrepareNodeCommand returns "clustermesh prepare-node", which runs first in
+// an agent's pod.
 func NewPrepareNodeCommand(e *cli.Env) *cobra.Command {
 	f := install.NodeFiles{}
 	var undo, stay, ifOther, dataPath bool
@@ -90,12 +91,12 @@ datapath and stops the proxies, which disconnects pods networked by Causeway.`,
 	return cmd
 }
 
-// nodePollInterval is the interval at which prepare-node checks what it waits for.
+// nodePollInterval is the polling interval of prepare-node.
 const nodePollInterval = 200 * time.Millisecond
 
 // undoNode reverts prepare-node, and with dataPath the agents' changes too. With
 // ifOther, a node whose only network is Causeway's keeps both. In the pods of an
-// uninstall, it waits for the agent to stop and reports what remains.
+// uninstall, it waits for the agent to stop and reports any leftovers.
 func undoNode(ctx context.Context, f install.NodeFiles, ifOther, dataPath bool) error {
 	report := os.Getenv(install.EnvReport)
 	for report != "" && agent.IsRunning() {

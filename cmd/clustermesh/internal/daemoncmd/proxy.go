@@ -22,10 +22,11 @@ import (
 	"golang.org/x/sys/unix"
 )
 
-// firstInherited is the number of the first file that a process is started with besides its standard ones.
-const firstInherited = 3
+// firstInheritedFD is the first file descriptor after stdin, stdout and stderr.
+const firstInheritedFD = 3
 
-// NewProxyCommand is what an agent starts; by hand it runs without one.
+// NewProxyCommand returns the command that an agent starts as its proxy. It also
+// runs standalone.
 func NewProxyCommand() *cobra.Command {
 	cfg := l7.Config{Limits: exchange.DefaultLimits(), Release: version.Current()}
 	cfg.OpenMaps = func(dir string) (gate.Kernel, error) { return datapath.OpenPolicyView(dir) }
@@ -74,14 +75,15 @@ it accepts keys for TLS inspection.`,
 			if cfg.Version, err = l7.BuildID(); err != nil {
 				return err
 			}
-			if cfg.Listeners, err = inherited(listeners); err != nil {
+			if cfg.Listeners, err = inheritedListeners(listeners); err != nil {
 				return err
 			}
-			// No deadline here is so exact, either, and looking after threads that often takes a twelfth of what a busy proxy does.
+			// The proxy needs no precise timers either, and the runtime's thread monitor
+			// would take a twelfth of its CPU time under load.
 			if err := setTimerSlack(agentTimerSlack); err != nil {
 				cfg.Log.Warn("failed to set timer slack; the proxy will use more CPU", "error", err)
 			}
-			// Nothing that it may ever start gets more than it has.
+			// Child processes must not gain privileges.
 			if err := unix.Prctl(unix.PR_SET_NO_NEW_PRIVS, 1, 0, 0, 0); err != nil {
 				cfg.Log.Warn("failed to set no_new_privs; the proxy could gain privileges", "error", err)
 			}
@@ -113,14 +115,14 @@ it accepts keys for TLS inspection.`,
 	return c
 }
 
-// inherited returns the listeners that the process was started with.
-func inherited(n int) (listeners []net.Listener, err error) {
+// inheritedListeners returns the listeners that the process was started with.
+func inheritedListeners(n int) (listeners []net.Listener, err error) {
 	for i := range n {
-		unix.CloseOnExec(firstInherited + i)
-		file := os.NewFile(uintptr(firstInherited+i), fmt.Sprintf("listener %d", i))
+		unix.CloseOnExec(firstInheritedFD + i)
+		file := os.NewFile(uintptr(firstInheritedFD+i), fmt.Sprintf("listener %d", i))
 		l, e := net.FileListener(file)
 		if e != nil {
-			err = errors.Join(err, fmt.Errorf("file %d, which should be a listening socket: %w", firstInherited+i, e))
+			err = errors.Join(err, fmt.Errorf("file %d, which should be a listening socket: %w", firstInheritedFD+i, e))
 			continue
 		}
 		listeners = append(listeners, l)

@@ -15,28 +15,31 @@ import (
 )
 
 const (
-	// kernelTimerSlack is what the kernel gives every process that asks for nothing else, and its children.
+	// kernelTimerSlack is the kernel's default.
 	kernelTimerSlack = 50 * time.Microsecond
-	// agentTimerSlack lets the kernel wake an agent up once for several timers. Go's runtime looks after its threads every 20 µs while any of them
-	// runs, which is a fifth of what an idle agent takes; nothing in an agent is so exact.
+	// agentTimerSlack lets the kernel coalesce an agent's timers. The Go runtime
+	// polls its threads every 20 µs while any is running, which accounts for a fifth
+	// of an idle agent's CPU time. The agent does not need that precision.
 	agentTimerSlack = 500 * time.Microsecond
 )
 
-// setTimerSlack says how much later than asked for this process may be woken up; see proc_pid_timerslack_ns(5). It is each thread's own, and a new thread, as
-// well as a child, has that of the thread which starts it. So it is set until no thread is left that has another.
+// setTimerSlack sets how late the kernel may wake this process; see
+// proc_pid_timerslack_ns(5). The value is per thread, and new threads and
+// children inherit it from their creator. So it repeats until all threads have
+// the new value.
 func setTimerSlack(slack time.Duration) error {
 	wanted := strconv.FormatInt(slack.Nanoseconds(), 10)
-	until := time.Now().Add(threadPatience)
+	until := time.Now().Add(threadStartTimeout)
 	for again := true; again; {
 		threads, err := os.ReadDir("/proc/self/task")
 		if err != nil {
 			return err
 		}
-		// One that is being made has copied its parent's already, and is not listed yet.
-		again = len(threads) < threadsBegun() && time.Now().Before(until)
+		// A thread that is being created has inherited the old value, but is not listed yet.
+		again = len(threads) < runtimeThreads() && time.Now().Before(until)
 		for _, thread := range threads {
 			did, err := setThreadTimerSlack(thread.Name(), wanted)
-			if err != nil && !errors.Is(err, fs.ErrNotExist) && !errors.Is(err, unix.ESRCH) { // It may have ended meanwhile.
+			if err != nil && !errors.Is(err, fs.ErrNotExist) && !errors.Is(err, unix.ESRCH) { // The thread may have exited.
 				return fmt.Errorf("timer slack of %v: %w", slack, err)
 			}
 			again = again || did
@@ -45,11 +48,12 @@ func setTimerSlack(slack time.Duration) error {
 	return nil
 }
 
-// threadPatience bounds the wait for threads that are being made.
-const threadPatience = time.Second
+// threadStartTimeout limits the wait for threads that are being created.
+const threadStartTimeout = time.Second
 
-// threadsBegun counts the runtime's threads, with those that the kernel has yet to make.
-func threadsBegun() int {
+// runtimeThreads counts the runtime's threads, including those that the kernel
+// has yet to create.
+func runtimeThreads() int {
 	count := []metrics.Sample{{Name: "/sched/threads/total:threads"}}
 	if metrics.Read(count); count[0].Value.Kind() != metrics.KindUint64 {
 		return 0
@@ -57,7 +61,7 @@ func threadsBegun() int {
 	return int(count[0].Value.Uint64())
 }
 
-// setThreadTimerSlack tells whether the thread had another.
+// setThreadTimerSlack reports whether it changed the value.
 func setThreadTimerSlack(thread, nanoseconds string) (changed bool, err error) {
 	file := "/proc/" + thread + "/timerslack_ns"
 	has, err := os.ReadFile(file)

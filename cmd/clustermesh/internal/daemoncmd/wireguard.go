@@ -14,7 +14,8 @@ import (
 	"github.com/spf13/cobra"
 )
 
-// NewWireGuardCommand is what an agent starts where the kernel has no WireGuard, and not for people.
+// NewWireGuardCommand returns the hidden command that an agent starts if the
+// kernel lacks WireGuard.
 func NewWireGuardCommand(e *cli.Env) *cobra.Command {
 	return &cobra.Command{
 		Use:     "wireguard DEVICE MTU VXLANPORT [TRANSITDIR]",
@@ -30,7 +31,7 @@ func NewWireGuardCommand(e *cli.Env) *cobra.Command {
 			if err != nil {
 				return err
 			}
-			if err := setTimerSlack(kernelTimerSlack); err != nil { // not the agent's, which started it
+			if err := setTimerSlack(kernelTimerSlack); err != nil { // replaces the value inherited from the agent
 				return err
 			}
 			if len(args) == 3 {

@@ -21,7 +21,8 @@ import (
 	"github.com/spf13/cobra"
 )
 
-// bundleNameTimeout bounds the wait for the agent's name, which only makes a nicer file name.
+// bundleNameTimeout bounds the wait for the agent's name, which only makes a
+// nicer file name.
 const bundleNameTimeout = 2 * time.Second
 
 type bundleOptions struct {
@@ -113,13 +114,14 @@ func (bd bundler) bundleAll(cmd *cobra.Command, c *api.Client, folder string, o 
 		fmt.Fprint(bd.Out, report.String())
 		return err
 	})
-	return cmp.Or(err, bd.SayFailed(failed))
+	return cmp.Or(err, bd.ReportFailures(failed))
 }
 
-// unfit matches what does not belong into a file's name.
-var unfit = regexp.MustCompile(`[^A-Za-z0-9-]+`)
+// unsafeFileChars matches characters that are unsafe in a file name.
+var unsafeFileChars = regexp.MustCompile(`[^A-Za-z0-9-]+`)
 
-// bundleName returns the name of the file if none is given. A node that is too ill to say who it is gets a bundle too.
+// bundleName returns the default file name. It succeeds even if the node cannot
+// report its name.
 func (bd bundler) bundleName(ctx context.Context, c *api.Client) (string, error) {
 	bounded, cancel := context.WithTimeout(ctx, bundleNameTimeout)
 	defer cancel()
@@ -131,17 +133,17 @@ func (bd bundler) bundleName(ctx context.Context, c *api.Client) (string, error)
 	case ctx.Err() != nil:
 		return "", &cli.ExitError{Code: cli.ExitInterrupted, Err: errors.New("interrupted")}
 	case err == nil:
-		who = unfit.ReplaceAllString(s.Cluster+"-"+s.Node, "_")
+		who = unsafeFileChars.ReplaceAllString(s.Cluster+"-"+s.Node, "_")
 	}
 	return fmt.Sprintf("causeway-%s-%s.tar.gz", who, bd.Now().UTC().Format("20060102T150405Z")), nil
 }
 
-// bundle writes the file, or leaves none and nothing of it.
+// bundle writes the file, and leaves no partial file on failure.
 func (bd bundler) bundle(ctx context.Context, c *api.Client, file string, o bundleOptions, report io.Writer) error {
 	if err := cli.CheckOverwrite(file, o.force); err != nil {
 		return err
 	}
-	count := &byteCount{}
+	count := &progressWriter{}
 	if o.progress {
 		count.show = bd.Err
 	}
@@ -165,15 +167,15 @@ func (bd bundler) bundle(ctx context.Context, c *api.Client, file string, o bund
 	return nil
 }
 
-// byteCount counts what is written, and shows it in place while it grows.
-type byteCount struct {
+// progressWriter counts the bytes written, and shows the total as a progress line.
+type progressWriter struct {
 	w     io.Writer
-	show  io.Writer // nil: nowhere
+	show  io.Writer // nil disables the progress line
 	n     int64
 	shown time.Time
 }
 
-func (b *byteCount) Write(p []byte) (int, error) {
+func (b *progressWriter) Write(p []byte) (int, error) {
 	n, err := b.w.Write(p)
 	b.n += int64(n)
 	if b.show != nil && time.Since(b.shown) > 100*time.Millisecond {
@@ -183,8 +185,8 @@ func (b *byteCount) Write(p []byte) (int, error) {
 	return n, err
 }
 
-// end takes the count off the terminal.
-func (b *byteCount) end() {
+// end erases the progress line.
+func (b *progressWriter) end() {
 	if !b.shown.IsZero() {
 		fmt.Fprint(b.show, "\r\x1b[K")
 	}

@@ -138,8 +138,8 @@ func testConnectivity(e *cli.Env, cmd *cobra.Command, f connectivityFlags) error
 }
 
 func printCheck(p *render.Printer, r connectivity.Result) {
-	colour := map[connectivity.Status]string{connectivity.Passed: render.Green, connectivity.Failed: render.Red, connectivity.Skipped: render.Yellow}[r.Status]
-	p.Printf("%s  %s -> %s  %-14s  %-4s  %s\n", p.Paint(colour, fmt.Sprintf("%-7s", r.Status)), render.Printable(r.From), render.Printable(r.To), r.Check, r.Family, render.Printable(r.Detail))
+	color := map[connectivity.Status]string{connectivity.Passed: render.Green, connectivity.Failed: render.Red, connectivity.Skipped: render.Yellow}[r.Status]
+	p.Printf("%s  %s -> %s  %-14s  %-4s  %s\n", p.Paint(color, fmt.Sprintf("%-7s", r.Status)), render.Printable(r.From), render.Printable(r.To), r.Check, r.Family, render.Printable(r.Detail))
 	if r.Fix != "" {
 		p.Printf("         fix: %s\n", render.Printable(r.Fix))
 	}

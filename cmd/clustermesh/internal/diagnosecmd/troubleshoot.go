@@ -89,7 +89,7 @@ Exit codes:
 
 func (ts troubleshooter) troubleshoot(cmd *cobra.Command, c *api.Client, peer string, f render.Format) error {
 	ctx := cmd.Context()
-	v := &walkView{p: ts.Printer(), out: ts.Out, f: f, live: ts.Terminal &&
+	v := &checkView{p: ts.Printer(), out: ts.Out, f: f, live: ts.Terminal &&
 		f == render.FormatTable, verdicts: map[string]bool{}}
 	v.flows = func(peer string) *recentFlows {
 		recent := ts.peerFlows(cmd, peer)
@@ -113,22 +113,22 @@ func (ts troubleshooter) troubleshoot(cmd *cobra.Command, c *api.Client, peer st
 	return v.result()
 }
 
-// walkView shows the events of a troubleshoot.
-type walkView struct {
+// checkView shows the events of a troubleshoot.
+type checkView struct {
 	p       *render.Printer
 	out     io.Writer
 	f       render.Format
-	live    bool // somebody watches
+	live    bool // the output is a terminal
 	heading string
 	last    string
-	// verdicts has each peer that was looked at, and whether nothing is broken.
+	// verdicts maps each checked peer to whether it is healthy.
 	verdicts map[string]bool
 	open     []string // peers without a verdict yet
 	// flows reads the recent connections with a peer, for its verdict.
 	flows func(peer string) *recentFlows
 }
 
-func (v *walkView) event(e api.TroubleshootEvent) error {
+func (v *checkView) event(e api.TroubleshootEvent) error {
 	v.note(e)
 	var recent *recentFlows
 	var found causes.Report
@@ -157,15 +157,15 @@ func (v *walkView) event(e api.TroubleshootEvent) error {
 		return nil
 	}
 	printRecentFlows(v.p, recent)
-	colour, verdict := render.Red, verdictText(e)
+	color, verdict := render.Red, verdictText(e)
 	if e.OK {
 		// Otherwise the failed check is the cause, and the traffic only its symptom.
-		colour = render.Green
+		color = render.Green
 		if printFailingCauses(v.p, found) {
-			colour, verdict = render.Yellow, verdict+", but some of the traffic with it fails"
+			color, verdict = render.Yellow, verdict+", but some of the traffic with it fails"
 		}
 	}
-	v.p.Printf("%s\n", v.p.Paint(colour, render.Printable(e.Peer+": "+verdict)))
+	v.p.Printf("%s\n", v.p.Paint(color, render.Printable(e.Peer+": "+verdict)))
 	v.heading = ""
 	return nil
 }
@@ -177,8 +177,8 @@ func verdictText(e api.TroubleshootEvent) string {
 	return e.Verdict
 }
 
-// note keeps what result needs.
-func (v *walkView) note(e api.TroubleshootEvent) {
+// note records an event for result.
+func (v *checkView) note(e api.TroubleshootEvent) {
 	if e.Check != nil {
 		v.last = fmt.Sprintf("%s (%s)", e.Check.Name, render.Direction(e.Check))
 	}
@@ -190,7 +190,7 @@ func (v *walkView) note(e api.TroubleshootEvent) {
 	}
 }
 
-func (v *walkView) result() error {
+func (v *checkView) result() error {
 	if len(v.open) > 0 {
 		return fmt.Errorf("no result for %s: the agent stopped early; try again", strings.Join(v.open, ", "))
 	}
@@ -200,7 +200,7 @@ func (v *walkView) result() error {
 	return nil
 }
 
-func (v *walkView) waiting(since time.Duration) {
+func (v *checkView) waiting(since time.Duration) {
 	if !v.live {
 		return
 	}

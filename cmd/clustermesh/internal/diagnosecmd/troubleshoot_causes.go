@@ -78,14 +78,14 @@ func printDiagnosis(p *render.Printer, d *diagnosis) {
 	subject := render.Printable(d.Service + d.Gateway + d.Pod)
 	p.Printf("%s\n", p.Paint(render.Bold, subject))
 	for _, s := range d.Steps {
-		word, colour := "ok    ", ""
+		word, color := "ok    ", ""
 		switch {
 		case s.Skipped:
-			word, colour = "skip  ", render.Faint
+			word, color = "skip  ", render.Faint
 		case !s.OK:
-			word, colour = "broken", render.Red
+			word, color = "broken", render.Red
 		}
-		p.Printf("  %s  %-10s  %s\n", p.Paint(colour, word), s.What, render.Printable(s.Detail))
+		p.Printf("  %s  %-10s  %s\n", p.Paint(color, word), s.What, render.Printable(s.Detail))
 	}
 	printRecentFlows(p, d.Flows)
 	printCauses(p, d.Causes)
@@ -105,7 +105,7 @@ func printDiagnosis(p *render.Printer, d *diagnosis) {
 	}
 }
 
-var impactWords = map[causes.Impact]struct{ word, colour string }{
+var impactWords = map[causes.Impact]struct{ word, color string }{
 	causes.Failing: {"cause:", render.Red}, causes.Degraded: {"warning:", render.Yellow},
 	causes.Rare: {"occasionally:", render.Faint}, causes.Over: {"earlier:", render.Faint},
 }
@@ -113,7 +113,7 @@ var impactWords = map[causes.Impact]struct{ word, colour string }{
 func printCauses(p *render.Printer, all []causes.Cause) {
 	for _, c := range all[:min(len(all), maxFailureLines)] {
 		look := impactWords[c.Impact]
-		p.Printf("%s %s [%s]\n", p.Paint(look.colour, look.word), render.Printable(c.Text), c.ID)
+		p.Printf("%s %s [%s]\n", p.Paint(look.color, look.word), render.Printable(c.Text), c.ID)
 		switch {
 		case c.Count == 1:
 			p.Printf("  1 failure, last %s ago\n", p.Age(c.Last))
@@ -138,7 +138,7 @@ func printFailingCauses(p *render.Printer, r causes.Report) bool {
 
 // printOtherTraffic explains the current failures that involve none of the peers.
 func (ts troubleshooter) printOtherTraffic(cmd *cobra.Command, peers map[string]bool) {
-	recent := ts.readRecent(cmd, flowSelection{filters: []flow.Filter{{}}, keep: keeping(func(r *flow.Record) bool {
+	recent := ts.readRecent(cmd, flowSelection{filters: []flow.Filter{{}}, keep: keepIf(func(r *flow.Record) bool {
 		_, from := peers[r.Source.Cluster]
 		_, to := peers[r.Destination.Cluster]
 		return !from && !to
@@ -156,7 +156,7 @@ func (ts troubleshooter) troubleshootPod(cmd *cobra.Command, pod lb.Name, f rend
 	is := func(e flow.End) bool { return e.Namespace == pod.Namespace && e.Pod == pod.Name }
 	recent := ts.readRecent(cmd, flowSelection{
 		filters: []flow.Filter{{Source: end}, {Destination: end}},
-		keep:    keeping(func(r *flow.Record) bool { return is(r.Source) || is(r.Destination) }),
+		keep:    keepIf(func(r *flow.Record) bool { return is(r.Source) || is(r.Destination) }),
 	})
 	switch {
 	case cmd.Context().Err() != nil:

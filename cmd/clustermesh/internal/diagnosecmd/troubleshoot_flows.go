@@ -28,7 +28,7 @@ const (
 	maxFailureLines = 10
 )
 
-// printRecentFlows is what troubleshoot has found in the flow records.
+// recentFlows is troubleshoot's summary of the flow records.
 type recentFlows struct {
 	// Connections and Requests, which includes DNS queries, count all that were read.
 	Connections int           `json:"connections"`
@@ -80,8 +80,8 @@ func isFromNode(r *flow.Record) bool {
 		(r.Source.Identity == identity.Host || r.Source.Identity == identity.RemoteNode)
 }
 
-// endsOf returns an item's record or, for a connection, the one that has decided
-// its outcome, with what both ends know.
+// endsOf returns an item's record. For a connection, that is the record that
+// decided its outcome, with the details from both ends.
 func endsOf(item flowjoin.Item) *flow.Record {
 	var r flow.Record
 	if c := item.Connection; c != nil {
@@ -103,8 +103,8 @@ type flowSelection struct {
 	keep func(all []flowjoin.Item) func(*flow.Record) bool
 }
 
-// keeping returns a flowSelection's keep for a condition on single records.
-func keeping(holds func(*flow.Record) bool) func([]flowjoin.Item) func(*flow.Record) bool {
+// keepIf returns a flowSelection's keep for a condition on single records.
+func keepIf(holds func(*flow.Record) bool) func([]flowjoin.Item) func(*flow.Record) bool {
 	return func([]flowjoin.Item) func(*flow.Record) bool { return holds }
 }
 
@@ -112,7 +112,7 @@ func keeping(holds func(*flow.Record) bool) func([]flowjoin.Item) func(*flow.Rec
 func (ts troubleshooter) peerFlows(cmd *cobra.Command, peer string) *recentFlows {
 	end := flow.EndFilter{Clusters: []string{peer}}
 	return ts.readRecent(cmd, flowSelection{
-		filters: []flow.Filter{{Source: end}, {Destination: end}}, keep: keeping(func(*flow.Record) bool { return true }),
+		filters: []flow.Filter{{Source: end}, {Destination: end}}, keep: keepIf(func(*flow.Record) bool { return true }),
 	})
 }
 
@@ -277,7 +277,7 @@ func (r *recentFlows) summarize(items []flowjoin.Item) {
 	})
 }
 
-// failedRequestText omits what differs between the requests of one fault.
+// failedRequestText omits the details that differ between requests with the same fault.
 func failedRequestText(r *flow.Record) string {
 	text := string(r.Failure())
 	switch q := r.Request; {

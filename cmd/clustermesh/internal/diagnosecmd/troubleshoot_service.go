@@ -78,8 +78,8 @@ func probesOf(ctx context.Context, c *api.Client, node string, tries []api.Try) 
 		p := causes.Probe{Try: t, From: node}
 		if to, err := netip.ParseAddrPort(t.Address); err == nil && t.Error != "" && !t.Refused() {
 			q := api.PolicyQuestion{From: "node/" + node, To: to.Addr().String(), Port: to.Port(), Protocol: "TCP"}
-			if answers, err := c.ExplainPolicy(ctx, q); err == nil && len(answers) == 1 {
-				p.Policy = &answers[0]
+			if responses, err := c.ExplainPolicy(ctx, q); err == nil && len(responses) == 1 {
+				p.Policy = &responses[0]
 			}
 		}
 		probes = append(probes, p)
@@ -250,11 +250,11 @@ func (ts troubleshooter) tryFrom(cmd *cobra.Command, c *api.Client, s *api.Servi
 	for _, declared := range s.Declared {
 		for _, port := range declared.Ports {
 			if declared.Cluster == status.Cluster {
-				answers, _ := at.ExplainPolicy(ctx, api.PolicyQuestion{
+				responses, _ := at.ExplainPolicy(ctx, api.PolicyQuestion{
 					From: client.Pod, To: servicePrefix + s.Name.String(), Port: port.Port, Protocol: string(port.Protocol),
 					IPv6: len(declared.ClusterIPs) > 0 && declared.ClusterIPs[0].Is6(),
 				})
-				client.Policy = append(client.Policy, answers...)
+				client.Policy = append(client.Policy, responses...)
 			}
 		}
 	}

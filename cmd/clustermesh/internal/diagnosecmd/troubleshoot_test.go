@@ -8,9 +8,9 @@ import (
 	"causeway/cmd/clustermesh/internal/render"
 )
 
-func TestTroubleshootSaysWhatItWaitsFor(t *testing.T) {
+func TestTroubleshootShowsPendingCheck(t *testing.T) {
 	var out bytes.Buffer
-	v := &walkView{p: &render.Printer{W: &out}, live: true}
+	v := &checkView{p: &render.Printer{W: &out}, live: true}
 	v.waiting(time.Second)
 	v.last = "TCP (east → west)"
 	v.waiting(6 * time.Second)

@@ -40,7 +40,7 @@ NAME, such as "shop" or "default/shop", shows only traffic to or from those pods
 				return err
 			}
 			defer c.Close()
-			all := flowSum{}
+			all := flowTotals{}
 			var mu sync.Mutex
 			failed, err := e.OnEachNode(cmd, c, func(ctx context.Context, _ string, c *api.Client) error {
 				flows, err := c.Flows(ctx)
@@ -48,7 +48,7 @@ NAME, such as "shop" or "default/shop", shows only traffic to or from those pods
 				defer mu.Unlock()
 				for _, flow := range flows {
 					if namespace == "" || inNamespace(flow.From, namespace) || inNamespace(flow.To, namespace) {
-						if len(args) == 0 || called(flow.From, args[0]) || called(flow.To, args[0]) {
+						if len(args) == 0 || isWorkload(flow.From, args[0]) || isWorkload(flow.To, args[0]) {
 							all.add(flow)
 						}
 					}
@@ -68,7 +68,7 @@ NAME, such as "shop" or "default/shop", shows only traffic to or from those pods
 				}
 				p.Table(t)
 			}
-			return cmp.Or(err, e.SayFailed(failed))
+			return cmp.Or(err, e.ReportFailures(failed))
 		},
 	}
 	e.OutputFlag(cmd, &f)
@@ -82,10 +82,10 @@ type flowKey struct {
 	port     uint16
 }
 
-// flowSum is what several nodes have seen, by who and what.
-type flowSum map[flowKey]api.Flow
+// flowTotals aggregates the flows of several nodes by source, destination and port.
+type flowTotals map[flowKey]api.Flow
 
-func (s flowSum) add(f api.Flow) {
+func (s flowTotals) add(f api.Flow) {
 	key := flowKey{f.From.Identity, f.To.Identity, f.Protocol, f.Port}
 	if had, ok := s[key]; ok {
 		f.Count += had.Count
@@ -96,8 +96,8 @@ func (s flowSum) add(f api.Flow) {
 	s[key] = f
 }
 
-// list has the most asked for first.
-func (s flowSum) list() []api.Flow {
+// list returns the flows, busiest first.
+func (s flowTotals) list() []api.Flow {
 	all := make([]api.Flow, 0, len(s))
 	for _, f := range s {
 		all = append(all, f)
@@ -112,13 +112,13 @@ func inNamespace(e api.FlowEnd, namespace string) bool {
 	return e.Labels[identity.NamespaceLabel] == namespace
 }
 
-func called(e api.FlowEnd, name string) bool {
-	full := workload(e.Labels)
+func isWorkload(e api.FlowEnd, name string) bool {
+	full := workloadName(e.Labels)
 	_, short, _ := strings.Cut(full, "/")
 	return full != "" && (name == full || name == short)
 }
 
-// flowEnd is an end for people: "east: shop/cart", or what is no pod.
+// flowEnd formats one end of a flow, such as "east: shop/cart" for a pod.
 func flowEnd(e api.FlowEnd) string {
 	switch {
 	case e.Identity.Reserved():
@@ -126,11 +126,12 @@ func flowEnd(e api.FlowEnd) string {
 	case e.Cluster == "":
 		return fmt.Sprintf("identity %d (deleted)", e.Identity)
 	}
-	return e.Cluster + ": " + cmp.Or(workload(e.Labels), unnamed(e.Labels))
+	return e.Cluster + ": " + cmp.Or(workloadName(e.Labels), labelSummary(e.Labels))
 }
 
-// unnamed is for pods without such a label: their namespace, and the labels that people gave them.
-func unnamed(l identity.Labels) string {
+// labelSummary describes pods without a name label by their namespace and
+// user-defined labels.
+func labelSummary(l identity.Labels) string {
 	own := maps.Clone(l)
 	maps.DeleteFunc(own, func(key, _ string) bool {
 		return key == identity.NamespaceLabel || key == policy.ServiceAccountLabel || strings.HasPrefix(key, policy.PortLabels)
@@ -138,8 +139,9 @@ func unnamed(l identity.Labels) string {
 	return l[identity.NamespaceLabel] + "/{" + own.String() + "}"
 }
 
-// workload is what people call pods with these labels, "NAMESPACE/NAME"; empty if none of them is a name.
-func workload(l identity.Labels) string {
+// workloadName derives "NAMESPACE/NAME" from pod labels. It returns "" if there
+// is no name label.
+func workloadName(l identity.Labels) string {
 	for _, key := range []string{"app.kubernetes.io/name", "app", "k8s-app", "name"} {
 		if name := l[key]; name != "" {
 			return l[identity.NamespaceLabel] + "/" + name

@@ -71,7 +71,7 @@ var (
 // filterValues holds the values of filter flags by name.
 type filterValues map[string][]string
 
-// flowFilters collects the filter flags, in whose order --not has its meaning.
+// flowFilters collects the filter flags in order, because --not applies to the next one.
 type flowFilters struct {
 	names   []string
 	include filterValues
@@ -164,8 +164,8 @@ func (v filterValues) qualified(excluded filterValues) filterValues {
 	return excluded
 }
 
-// filters returns alternatives that together match what all the flags match.
-// Each flag for either end doubles them.
+// filters returns filters whose union equals the intersection of the flags. Each
+// flag that applies to either end doubles their number.
 func (v filterValues) filters() ([]flow.Filter, error) {
 	var base flow.Filter
 	if err := v.setRecordFields(&base); err != nil {
@@ -239,7 +239,7 @@ func (v filterValues) setEndField(end *flow.EndFilter, flag filterFlag, prefix s
 	return true, err
 }
 
-// namespaces returns those of a pod or Service that is given without one.
+// namespaces returns the namespaces for an unqualified pod or Service name.
 func (v filterValues) namespaces(prefix string) []string {
 	for _, name := range []string{prefix + "namespace", "namespace"} {
 		if len(v[name]) > 0 {
@@ -262,8 +262,8 @@ func qualify(names, namespaces []string) (all []string) {
 	return all
 }
 
-// intersectPods returns the NAMESPACE/PREFIX patterns that match what both lists
-// do. An empty first list matches everything.
+// intersectPods returns the NAMESPACE/PREFIX patterns for the intersection of two
+// lists. An empty first list matches everything.
 func intersectPods(first, second []string) (both []string) {
 	if len(first) == 0 {
 		return second

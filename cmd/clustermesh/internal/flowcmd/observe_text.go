@@ -24,7 +24,7 @@ type flowView struct {
 	missing map[string]bool
 	history history
 	shown   int
-	closed  bool // nobody reads the output any longer
+	closed  bool // the output's reader has exited
 }
 
 func (v *flowView) item(item flowjoin.Item) error {
@@ -85,6 +85,7 @@ func (v *flowView) changes(states []flow.NodeState) (changed []flow.NodeState) {
 	return changed
 }
 
+// MissingText names a node or cluster that did not respond, with the error.
 func MissingText(n flow.NodeState) string { return nodeOrCluster(n.Node) + ": " + n.Error }
 
 func nodeOrCluster(name string) string {
@@ -101,8 +102,9 @@ func lostText(l *flow.Lost) string {
 	return fmt.Sprintf("lost %d records of %s %s", l.Count, nodeOrCluster(l.Node), cmp.Or(why, "in "+l.Where))
 }
 
-// escapeJSON escapes what encoding/json leaves as it is but a terminal would act
-// on, such as C1 controls and bidi overrides. The decoded value is the same.
+// escapeJSON escapes characters that encoding/json keeps but a terminal would
+// interpret, such as C1 controls and bidi overrides. The decoded value is the
+// same.
 func escapeJSON(line string) string {
 	if !strings.ContainsFunc(line, render.Unprintable) {
 		return line
@@ -121,20 +123,20 @@ func escapeJSON(line string) string {
 }
 
 // line formats the common part, and paints the outcome.
-func (v *flowView) line(at time.Time, route, colour, outcome string) string {
-	return fmt.Sprintf("%s %s  %s", v.p.Paint(render.Faint, at.In(v.p.Now.Location()).Format(time.StampMilli)), render.Printable(route), v.p.Paint(colour, render.Printable(outcome)))
+func (v *flowView) line(at time.Time, route, color, outcome string) string {
+	return fmt.Sprintf("%s %s  %s", v.p.Paint(render.Faint, at.In(v.p.Now.Location()).Format(time.StampMilli)), render.Printable(route), v.p.Paint(color, render.Printable(outcome)))
 }
 
 func (v *flowView) connectionLine(c *flowjoin.Connection) string {
-	at, colour := c.Time, ""
+	at, color := c.Time, ""
 	if c.Update {
 		at = c.Latest()
 	}
 	switch {
 	case c.State == flow.StateDropped, c.State == flow.StateNeverArrived, c.State == flow.StateReplyLost:
-		colour = render.Red
+		color = render.Red
 	case c.State == flow.StateNodeMissing, c.Refused(), c.Failure() != "":
-		colour = render.Yellow
+		color = render.Yellow
 	}
 	outcome := OutcomeText(c)
 	if c.State != flow.StateDropped {
@@ -149,10 +151,10 @@ func (v *flowView) connectionLine(c *flowjoin.Connection) string {
 			outcome += fmt.Sprintf("; %d dropped at %s%s", c.Drops, c.Drop.Node, dropText(c.Drop))
 		}
 	}
-	return v.line(at, routeText(c.Source, c.Destination, c.Service, c.Protocol), colour, outcome)
+	return v.line(at, routeText(c.Source, c.Destination, c.Service, c.Protocol), color, outcome)
 }
 
-// OutcomeText says what happened to a connection, and on which nodes.
+// OutcomeText describes a connection's outcome, and the nodes involved.
 func OutcomeText(c *flowjoin.Connection) string {
 	var from, to string
 	if c.Egress != nil {
@@ -248,7 +250,7 @@ func countsText(c flow.Counts) string {
 }
 
 func (v *flowView) recordLine(r *flow.Record) string {
-	what, colour := string(r.Kind), ""
+	what, color := string(r.Kind), ""
 	switch {
 	case r.Request != nil:
 		if what = requestText(r.Request); r.Verdict != flow.Dropped {
@@ -264,16 +266,16 @@ func (v *flowView) recordLine(r *flow.Record) string {
 		what += countsText(r.Total)
 	}
 	if r.Failure() != "" {
-		colour = render.Yellow
+		color = render.Yellow
 	}
 	where := fmt.Sprintf(" (%s)%s", r.Direction, policiesText("; policy ", r.Policies))
 	if r.Authenticated {
 		where += "; authenticated"
 	}
 	if r.Verdict == flow.Dropped {
-		where, colour = dropText(r), render.Red
+		where, color = dropText(r), render.Red
 	}
-	return v.line(r.Time, routeText(r.Source, r.Destination, r.Service, r.Protocol), colour, fmt.Sprintf("%s; %s at %s%s", what, r.Verdict, r.Node, where))
+	return v.line(r.Time, routeText(r.Source, r.Destination, r.Service, r.Protocol), color, fmt.Sprintf("%s; %s at %s%s", what, r.Verdict, r.Node, where))
 }
 
 func requestText(q *flow.Request) string {

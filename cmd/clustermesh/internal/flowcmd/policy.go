@@ -21,7 +21,7 @@ func NewPolicyCommand(e *cli.Env) *cobra.Command {
 	return cmd
 }
 
-// policyFile is what -f and -n say.
+// policyFile holds the values of -f and -n.
 type policyFile struct{ name, namespace string }
 
 func (f *policyFile) flags(cmd *cobra.Command) {

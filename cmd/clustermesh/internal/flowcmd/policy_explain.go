@@ -42,7 +42,7 @@ Exit codes:
 		Get: func(c *api.Client, ctx context.Context) ([]api.PolicyAnswer, error) {
 			return explainPolicy(ctx, e, cmd, c, q)
 		},
-		Print: printPolicyAnswers,
+		Print: printPolicyExplanations,
 		Verdict: func(all []api.PolicyAnswer) error {
 			if slices.ContainsFunc(all, func(a api.PolicyAnswer) bool { return !a.Allowed }) {
 				return &cli.ExitError{Code: cli.ExitFailed}
@@ -62,29 +62,30 @@ Exit codes:
 	return cmd
 }
 
-// explainPolicy asks again at the client's node if that knows more. If it is out
-// of reach, the first answers stand, and say which node to ask.
+// explainPolicy repeats the query on the client's node if that node knows more.
+// If it is unreachable, the first response is printed, which names the node to
+// query.
 func explainPolicy(
 	ctx context.Context, e *cli.Env, cmd *cobra.Command, c *api.Client, q api.PolicyQuestion,
 ) ([]api.PolicyAnswer, error) {
-	answers, err := c.ExplainPolicy(ctx, q)
-	i := slices.IndexFunc(answers, func(a api.PolicyAnswer) bool { return a.AskNode != "" })
+	responses, err := c.ExplainPolicy(ctx, q)
+	i := slices.IndexFunc(responses, func(a api.PolicyAnswer) bool { return a.AskNode != "" })
 	if err != nil || i < 0 {
-		return answers, err
+		return responses, err
 	}
-	cluster, node, _ := strings.Cut(answers[i].AskNode, "/")
+	cluster, node, _ := strings.Cut(responses[i].AskNode, "/")
 	if status, err := c.Status(ctx); err != nil || status.Cluster != cluster {
-		return answers, nil
+		return responses, nil
 	}
 	there, err := e.ClientAt(cmd, cluster, node)
 	if err != nil {
-		return answers, nil
+		return responses, nil
 	}
 	defer there.Close()
 	if better, err := there.ExplainPolicy(ctx, q); err == nil {
 		return better, nil
 	}
-	return answers, nil
+	return responses, nil
 }
 
 func parseEnds(q *api.PolicyQuestion, args []string) error {
@@ -102,7 +103,7 @@ func parseEnds(q *api.PolicyQuestion, args []string) error {
 	return nil
 }
 
-func printPolicyAnswers(p *render.Printer, all []api.PolicyAnswer) {
+func printPolicyExplanations(p *render.Printer, all []api.PolicyAnswer) {
 	word := map[bool]string{true: "allowed", false: "denied"}
 	for _, a := range all {
 		p.Printf("%s → %s, %d/%s: %s\n", render.Printable(a.From), render.Printable(a.To), a.Port, a.Protocol, word[a.Allowed])

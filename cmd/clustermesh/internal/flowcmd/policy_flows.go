@@ -54,7 +54,7 @@ Exit codes:
 			try := func(c *api.Client, ctx context.Context) ([]api.PolicyFlow, error) {
 				return c.TryPolicies(ctx, manifests)
 			}
-			if _, err := try(c, cmd.Context()); err != nil { // A refusal is said once, and not by each node.
+			if _, err := try(c, cmd.Context()); err != nil { // Report a rejection once, not per node.
 				return err
 			}
 			all, err := showPolicyFlows(e, cmd, c, f, try, "no connection from the last hour would be affected")
@@ -69,7 +69,7 @@ Exit codes:
 	return cmd
 }
 
-// showPolicyFlows prints what all nodes say, or else a sentence.
+// showPolicyFlows prints the flows of all nodes, or a message if there are none.
 func showPolicyFlows(e *cli.Env, cmd *cobra.Command, c *api.Client, f render.Format, ask func(*api.Client, context.Context) ([]api.PolicyFlow, error), none string) ([]api.PolicyFlow, error) {
 	all := []api.PolicyFlow{}
 	var mu sync.Mutex
@@ -89,10 +89,11 @@ func showPolicyFlows(e *cli.Env, cmd *cobra.Command, c *api.Client, f render.For
 	default:
 		PrintPolicyFlows(e.Printer(), all)
 	}
-	return all, cmp.Or(err, e.SayFailed(failed))
+	return all, cmp.Or(err, e.ReportFailures(failed))
 }
 
-// PrintPolicyFlows has a table for each reason, which is too long for a column.
+// PrintPolicyFlows prints one table per reason, because reasons are too long for
+// a column.
 func PrintPolicyFlows(p *render.Printer, all []api.PolicyFlow) {
 	reason := func(f api.PolicyFlow) string { return fmt.Sprintf("%s at %s: %s", f.Effect, f.Direction, f.Why) }
 	slices.SortFunc(all, func(a, b api.PolicyFlow) int {

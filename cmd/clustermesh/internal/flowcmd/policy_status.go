@@ -39,7 +39,7 @@ Exit codes:
 	cmd.Aliases = []string{"list"}
 	cmd.Flags().DurationVar(&wait, "wait", 0, "wait up to this long for all nodes to enforce the policies")
 	cmd.Flags().Lookup("wait").NoOptDefVal = "1m"
-	// So "--wait 30s" is taken as by "clustermesh status".
+	// Accept "--wait 30s", as "clustermesh status" does.
 	cmd.Args = func(cmd *cobra.Command, args []string) error {
 		if len(args) == 1 && cmd.Flags().Changed("wait") {
 			return cmd.Flags().Set("wait", args[0])

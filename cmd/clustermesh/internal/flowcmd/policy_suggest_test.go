@@ -10,7 +10,7 @@ import (
 	"causeway/cmd/clustermesh/internal/clitest"
 )
 
-func TestPolicySuggestKeepsAWatchThatEnds(t *testing.T) {
+func TestPolicySuggestKeepsFlowsWhenWatchEnds(t *testing.T) {
 	ctx, interrupt := context.WithCancel(t.Context())
 	defer interrupt()
 	for _, c := range []struct {

@@ -31,7 +31,8 @@ func newBPFLBCommand(e *cli.Env) *cobra.Command {
 const (
 	stateActive      = "active"
 	stateQuarantined = "quarantined"
-	// stateFailOpen is that of every backend if all are quarantined: they get new connections all the same.
+	// stateFailOpen applies if all backends are quarantined. They then still get new
+	// connections.
 	stateFailOpen = "active (fail open)"
 )
 
@@ -76,7 +77,7 @@ func newBPFAddressCommand(e *cli.Env) *cobra.Command {
 		Print: func(p *render.Printer, addresses []api.BPFAddress) {
 			t := render.NewTable("PREFIX", "IDENTITY", "LABELS", "NODE", "ENDPOINT", "WHERE")
 			for _, a := range addresses {
-				t.Add(a.Prefix, a.Identity, a.Labels, render.NodeName(a.Cluster, a.Node), a.Endpoint, where(a))
+				t.Add(a.Prefix, a.Identity, a.Labels, render.NodeName(a.Cluster, a.Node), a.Endpoint, forwardingText(a))
 			}
 			p.Table(t)
 		},
@@ -105,8 +106,8 @@ func newBPFDropsCommand(e *cli.Env) *cobra.Command {
 	}.Command(e)
 }
 
-// where says what happens to packets for an address that no longer prefix knows better.
-func where(a api.BPFAddress) string {
+// forwardingText describes where packets go if this entry is their longest prefix match.
+func forwardingText(a api.BPFAddress) string {
 	switch {
 	case a.Blackhole:
 		return "nowhere"

@@ -18,8 +18,8 @@ import (
 	"github.com/spf13/cobra"
 )
 
-// rotatePause is how long rotate --wait waits before it asks again.
-const rotatePause = 250 * time.Millisecond
+// rotatePollInterval is the polling interval of rotate --wait.
+const rotatePollInterval = 250 * time.Millisecond
 
 func NewEncryptionCommand(e *cli.Env) *cobra.Command {
 	cmd := cli.ParentCommand("encryption", "Inspect WireGuard encryption and rotate keys", `  clustermesh encryption status
@@ -111,7 +111,8 @@ func nextRotation(p *render.Printer, s *api.Encryption) string {
 	return "next key rotation: " + p.Until(s.Next)
 }
 
-// encryptionText says in a line how packets to the other nodes go; empty if the agent does not say.
+// encryptionText summarizes node-to-node encryption in one line. It is empty if
+// the agent does not report it.
 func encryptionText(s api.EncryptionSummary) string {
 	if s.Mode == "" {
 		return ""
@@ -131,7 +132,7 @@ func encryptionText(s api.EncryptionSummary) string {
 	return text
 }
 
-// stepText says what a change of the key is at.
+// stepText describes the current step of a key rotation.
 func stepText(r *api.Rotation) string {
 	switch {
 	case r.Store:
@@ -180,7 +181,7 @@ func encryptionTable(p *render.Printer, nodes []api.EncryptionNode) *render.Tabl
 	return t
 }
 
-// encryptionDropTable lists what was dropped, by the programs and by the devices.
+// encryptionDropTable lists the drops in the BPF programs and on the devices.
 func encryptionDropTable(s *api.Encryption) *render.Table {
 	t := render.NewTable("DROPPED", "DIRECTION", "PACKETS")
 	for _, d := range s.Drops {
@@ -247,7 +248,7 @@ func rotateKeys(ctx context.Context, e *cli.Env, c *api.Client, wait bool, timeo
 	return nil
 }
 
-// waitRotated asks until nothing is left of the change to a key.
+// waitRotated polls until the rotation to a key is complete.
 func waitRotated(ctx context.Context, c *api.Client, key identity.WireGuardKey, timeout time.Duration) error {
 	bounded, cancel := context.WithTimeout(ctx, timeout)
 	defer cancel()
@@ -259,12 +260,12 @@ func waitRotated(ctx context.Context, c *api.Client, key identity.WireGuardKey, 
 		case err != nil:
 			return err
 		default:
-			if last = rotationLacks(s, key); last == "" {
+			if last = rotationPending(s, key); last == "" {
 				return nil
 			}
 		}
 		select {
-		case <-time.After(rotatePause):
+		case <-time.After(rotatePollInterval):
 		case <-bounded.Done():
 			if ctx.Err() != nil {
 				return &cli.ExitError{Code: cli.ExitInterrupted, Err: errors.New("interrupted while waiting; the key rotation continues")}
@@ -274,8 +275,8 @@ func waitRotated(ctx context.Context, c *api.Client, key identity.WireGuardKey, 
 	}
 }
 
-// rotationLacks says what a change to a key waits for; empty if it has ended.
-func rotationLacks(s *api.Encryption, key identity.WireGuardKey) string {
+// rotationPending describes why a rotation is pending, or returns "" if it is complete.
+func rotationPending(s *api.Encryption, key identity.WireGuardKey) string {
 	switch {
 	case s.Rotation != nil && len(s.Rotation.Waiting) > 0:
 		w := s.Rotation.Waiting[0]

@@ -62,7 +62,7 @@ pass --stdin.`,
 	})
 }
 
-// withKeyring gives a command what all of the keyring's have: -o, and the ring as it is then.
+// withKeyring adds -o to a keyring command, and makes it print the resulting keyring.
 func withKeyring(e *cli.Env, cmd *cobra.Command, request func(*cobra.Command, []string) (api.KeyringRequest, error)) *cobra.Command {
 	f := render.FormatTable
 	e.OutputFlag(cmd, &f)

@@ -23,14 +23,14 @@ func NewNodeCommand(e *cli.Env) *cobra.Command {
 		Print: func(p *render.Printer, nodes []api.Node) {
 			t := render.NewTable("NODE", "ADDRESS", "PODS", "HERE", "STATUS")
 			for _, n := range nodes {
-				pods := listed(n.PodCIDRs)
+				pods := joinAddresses(n.PodCIDRs)
 				if n.RealPodCIDRs != nil {
-					pods += " (real: " + listed(n.RealPodCIDRs) + ")"
+					pods += " (real: " + joinAddresses(n.RealPodCIDRs) + ")"
 				}
 				if n.Numbered() {
 					pods = "by address"
 				}
-				t.Add(n.Cluster+"/"+n.Name, n.Address.String()+render.RealSuffix(n.RealAddress), pods, yes(n.Local), render.RowStatus(n.Status))
+				t.Add(n.Cluster+"/"+n.Name, n.Address.String()+render.RealSuffix(n.RealAddress), pods, yesNo(n.Local), render.RowStatus(n.Status))
 			}
 			p.Table(t)
 		},
@@ -76,7 +76,7 @@ func NewEndpointCommand(e *cli.Env) *cobra.Command {
 		Print: func(p *render.Printer, endpoints []api.Endpoint) {
 			t := render.NewTable("ENDPOINT", "ADDRESS", "IDENTITY", "LABELS", "LINK", "STATE", "STATUS")
 			for _, ep := range endpoints {
-				t.Add(ep.ID(), listed(ep.Addresses()), ep.Identity, ep.Labels, ep.HostLink, ep.State, render.RowStatus(ep.Status))
+				t.Add(ep.ID(), joinAddresses(ep.Addresses()), ep.Identity, ep.Labels, ep.HostLink, ep.State, render.RowStatus(ep.Status))
 			}
 			p.Table(t)
 		},
@@ -126,8 +126,8 @@ func NewAddressCommand(e *cli.Env) *cobra.Command {
 	}.Command(e))
 }
 
-// listed shows addresses or prefixes, "10.1.1.0/24, fd00:10:0:1::/64".
-func listed[T fmt.Stringer](list []T) string {
+// joinAddresses formats addresses or CIDRs, as in "10.1.1.0/24, fd00:10:0:1::/64".
+func joinAddresses[T fmt.Stringer](list []T) string {
 	parts := make([]string, len(list))
 	for i, v := range list {
 		parts[i] = v.String()
@@ -135,7 +135,7 @@ func listed[T fmt.Stringer](list []T) string {
 	return strings.Join(parts, ", ")
 }
 
-func yes(b bool) string {
+func yesNo(b bool) string {
 	if b {
 		return "yes"
 	}

@@ -52,7 +52,7 @@ func printMembers(p *render.Printer, m *api.Members) {
 	}
 	p.Table(poolTable(m.Pools))
 	p.Printf("\n")
-	p.Table(lifeTable(p, m))
+	p.Table(livenessTable(p, m))
 	if len(m.Clusters) > 1 {
 		p.Printf("\n")
 		p.Table(clusterTable(p, m))
@@ -77,7 +77,7 @@ func poolTable(pools []api.Pool) *render.Table {
 	return t
 }
 
-func lifeTable(p *render.Printer, m *api.Members) *render.Table {
+func livenessTable(p *render.Printer, m *api.Members) *render.Table {
 	t := render.NewTable("NODE", "ADDRESS", "ROLE", "RTT", "SINCE", "IN SERVICE", "STATE")
 	for _, n := range m.Nodes {
 		role := ""
@@ -95,13 +95,13 @@ func lifeTable(p *render.Printer, m *api.Members) *render.Table {
 		} else if !n.Since.IsZero() {
 			since = p.Age(n.Since) + " ago"
 		}
-		t.Add(n.Cluster+"/"+n.Node, n.Address, role, rtt(n.RTT), since, yes(!n.Quarantined), lifeState(n, m.Clusters))
+		t.Add(n.Cluster+"/"+n.Node, n.Address, role, rtt(n.RTT), since, yesNo(!n.Quarantined), livenessText(n, m.Clusters))
 	}
 	return t
 }
 
-// lifeState is a node's state with what there is to say of it.
-func lifeState(n api.NodeLiveness, clusters []identity.Reach) string {
+// livenessText formats a node's liveness state with its details.
+func livenessText(n api.NodeLiveness, clusters []identity.Reach) string {
 	state := string(n.State)
 	// Only a node's own cluster can report its failure.
 	unreachable := func(c identity.Reach) bool { return c.Cluster == n.Cluster && c.State == identity.Unreachable }
@@ -152,7 +152,7 @@ func lostBy(votes map[string]bool) string {
 	return strings.Join(names, ", ")
 }
 
-// votes says how many of the own speakers can reach a cluster.
+// votes formats the number of local speakers that can reach a cluster.
 func votes(by map[string]bool) string {
 	if len(by) == 0 {
 		return ""

@@ -159,7 +159,7 @@ func printCredentials(p *render.Printer, all *api.Credentials) {
 		if n.Pending != "" {
 			state += "; pending: " + n.Pending
 		}
-		t.Add(n.Node, n.User, listed(n.Addresses), listed(n.PodCIDRs), expires, state)
+		t.Add(n.Node, n.User, joinAddresses(n.Addresses), joinAddresses(n.PodCIDRs), expires, state)
 	}
 	p.Table(t)
 }

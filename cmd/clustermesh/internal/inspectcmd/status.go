@@ -63,9 +63,9 @@ Exit codes:
 			}
 		},
 		Verdict: func(s *api.Status) error {
-			switch lacking := lacks(s); {
-			case wait > 0 && len(lacking) > 0:
-				return fmt.Errorf("not healthy within %s: %s", render.Duration(wait), strings.Join(lacking, "; "))
+			switch pending := pendingProblems(s); {
+			case wait > 0 && len(pending) > 0:
+				return fmt.Errorf("not healthy within %s: %s", render.Duration(wait), strings.Join(pending, "; "))
 			case !s.OK:
 				return &cli.ExitError{Code: cli.ExitFailed}
 			}
@@ -89,14 +89,14 @@ func printVerdict(p *render.Printer, s *api.Status) {
 	}
 	p.Printf("%s: %s\n", render.Printable(s.Cluster+"/"+s.Node), verdict)
 	for _, problem := range s.AllProblems() {
-		colour, id := render.Red, ""
+		color, id := render.Red, ""
 		if problem.Degraded {
-			colour = render.Yellow
+			color = render.Yellow
 		}
 		if problem.ID != "" {
 			id = " [" + render.Printable(problem.ID) + "]"
 		}
-		p.Printf("  - %s%s\n", p.Paint(colour, render.Printable(problem.Message)), id)
+		p.Printf("  - %s%s\n", p.Paint(color, render.Printable(problem.Message)), id)
 	}
 }
 
@@ -106,7 +106,7 @@ func printStatus(p *render.Printer, s *api.Status) {
 	if s.NodeNumber != 0 {
 		pods = fmt.Sprintf("node number %d, pods routed by address", s.NodeNumber)
 		if len(s.PodRanges) > 0 {
-			pods += " in " + listed(s.PodRanges[:min(len(s.PodRanges), 3)])
+			pods += " in " + joinAddresses(s.PodRanges[:min(len(s.PodRanges), 3)])
 		}
 		if more := len(s.PodRanges) - 3; more > 0 {
 			pods += fmt.Sprintf(" and %d more CIDRs", more)
@@ -149,7 +149,7 @@ func printStatus(p *render.Printer, s *api.Status) {
 		p.Printf("  %s\n", behindText(b))
 	}
 	p.Printf("\n")
-	p.Table(storeTable(s.Stores))
+	p.Table(etcdTable(s.Stores))
 	p.Printf("\n")
 	for i := range s.Peers {
 		p.Printf("peer ")
@@ -168,11 +168,11 @@ func printStatus(p *render.Printer, s *api.Status) {
 	p.Table(countTable(s.Tables))
 	if len(s.Refusals) > 0 {
 		p.Printf("\n")
-		p.Table(refusalTable(p, s.Refusals))
+		p.Table(rejectionTable(p, s.Refusals))
 	}
 }
 
-// kubernetesText says in a line how the node stands with Kubernetes.
+// kubernetesText summarizes the node's Kubernetes connection in one line.
 func kubernetesText(k *api.Kubernetes) string {
 	return render.Printable(strings.TrimSpace("Kubernetes "+k.Version) + " at " + k.Server + ", " + kubernetesState(k))
 }
@@ -187,7 +187,8 @@ func kubernetesState(k *api.Kubernetes) string {
 	return "connected"
 }
 
-// exporterText says who publishes what a cluster of Kubernetes has for others; empty without Kubernetes.
+// exporterText names the exporter of the cluster's Kubernetes state. It is empty
+// without Kubernetes.
 func exporterText(p *render.Printer, e *api.Exporter) string {
 	switch {
 	case e == nil:
@@ -200,14 +201,14 @@ func exporterText(p *render.Printer, e *api.Exporter) string {
 	return fmt.Sprintf("service exporter: %s, for %s", render.Printable(e.Leader), p.Age(e.Since))
 }
 
-func storeTable(stores []api.Store) *render.Table {
+func etcdTable(stores []api.Store) *render.Table {
 	t := render.NewTable("ETCD", "ENDPOINTS", "ENTRIES", "REJECTED", "RECONNECTS", "HEARTBEAT", "STATUS")
 	for _, s := range stores {
 		name := s.Cluster
 		if s.Local {
 			name += " (local)"
 		}
-		t.Add(name, strings.Join(s.Endpoints, ","), s.Entries, s.Refused, s.Reconnects, heartbeat(s), storeStatus(s))
+		t.Add(name, strings.Join(s.Endpoints, ","), s.Entries, s.Refused, s.Reconnects, heartbeat(s), etcdStatus(s))
 	}
 	return t
 }
@@ -219,7 +220,7 @@ func heartbeat(s api.Store) string {
 	return render.Duration(time.Duration(s.HeartbeatAge)*time.Millisecond) + " ago"
 }
 
-func storeStatus(s api.Store) string {
+func etcdStatus(s api.Store) string {
 	switch {
 	case !s.Connected:
 		return strings.TrimSuffix("unavailable: "+s.LastError, ": ")
@@ -239,9 +240,9 @@ func countTable(tables map[string]api.Table) *render.Table {
 	return t
 }
 
-func refusalTable(p *render.Printer, refusals []api.Refusal) *render.Table {
+func rejectionTable(p *render.Printer, rejections []api.Refusal) *render.Table {
 	t := render.NewTable("REJECTED FROM", "TIMES", "LAST", "KEY", "REASON")
-	for _, r := range refusals {
+	for _, r := range rejections {
 		t.Add(r.Cluster, r.Count, p.Age(r.Last)+" ago", r.Key, r.Reason)
 	}
 	return t

@@ -15,12 +15,12 @@ func printStatusSummary(p *render.Printer, s *api.Status) {
 	printVerdict(p, s)
 	p.Printf("\n")
 	line := func(name, text string) { p.Printf("  %s  %s\n", render.Pad(name, 10), text) }
-	state := func(text string) string { return p.Paint(render.ColourOf(text), render.Printable(text)) }
+	state := func(text string) string { return p.Paint(render.ColorOf(text), render.Printable(text)) }
 	line("Agent", fmt.Sprintf("version %s, up %s, cluster ID %d", render.Printable(s.Version), p.Age(s.Started), s.ClusterID))
 	for _, store := range s.Stores {
 		if store.Local {
 			store.LastError = "" // it is among the problems
-			line("etcd", state(storeStatus(store)))
+			line("etcd", state(etcdStatus(store)))
 		}
 	}
 	if text := credentialsText(s.Credentials); text != "" {

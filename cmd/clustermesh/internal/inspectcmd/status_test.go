@@ -8,7 +8,7 @@ import (
 	"causeway/cmd/clustermesh/internal/render"
 )
 
-func TestWhoPublishesForOtherClustersIsShown(t *testing.T) {
+func TestStatusShowsExporter(t *testing.T) {
 	now := time.Date(2026, 10, 1, 12, 0, 0, 0, time.UTC)
 	for want, e := range map[string]*api.Exporter{
 		"":                                nil,

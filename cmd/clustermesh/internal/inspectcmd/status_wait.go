@@ -14,11 +14,12 @@ import (
 	"causeway/cmd/clustermesh/internal/render"
 )
 
-// waitPause is how long status --wait waits before it asks again.
-const waitPause = 250 * time.Millisecond
+// statusPollInterval is the polling interval of status --wait.
+const statusPollInterval = 250 * time.Millisecond
 
-// waitHealthy asks until the node is well and every peer connected, and returns what it was told last. When the time is up that is no
-// error here; lacks says of the status what is not well.
+// waitHealthy polls until the node is healthy and all peers are connected, and
+// returns the last status. A timeout is not an error here: pendingProblems
+// explains that status.
 func waitHealthy(ctx context.Context, e *cli.Env, c *api.Client, wait time.Duration) (*api.Status, error) {
 	began := time.Now()
 	bounded, cancel := context.WithTimeout(ctx, wait)
@@ -32,24 +33,24 @@ func waitHealthy(ctx context.Context, e *cli.Env, c *api.Client, wait time.Durat
 			break
 		}
 		last, lastErr = s, err
-		lacking := ""
+		pending := ""
 		switch {
-		case hopeless(err):
+		case isPermanent(err):
 			return nil, err
 		case err != nil:
-			lacking = err.Error()
+			pending = err.Error()
 		default:
-			if lacking = strings.Join(lacks(s), "; "); lacking == "" {
+			if pending = strings.Join(pendingProblems(s), "; "); pending == "" {
 				return s, nil
 			}
 		}
-		if e.TerminalErr && lacking != told {
-			told = lacking
-			fmt.Fprintf(e.Err, "%6.1fs  not healthy yet: %s\n", time.Since(began).Seconds(), render.Printable(lacking))
+		if e.TerminalErr && pending != told {
+			told = pending
+			fmt.Fprintf(e.Err, "%6.1fs  not healthy yet: %s\n", time.Since(began).Seconds(), render.Printable(pending))
 		}
 		select {
 		case <-bounded.Done():
-		case <-time.After(waitPause):
+		case <-time.After(statusPollInterval):
 		}
 	}
 	if ctx.Err() != nil {
@@ -61,23 +62,24 @@ func waitHealthy(ctx context.Context, e *cli.Env, c *api.Client, wait time.Durat
 	return last, nil
 }
 
-// hopeless tells whether asking again would bring the same.
-func hopeless(err error) bool {
-	var refused *api.Error
-	return errors.As(err, &refused) || errors.Is(err, syscall.EACCES)
+// isPermanent reports whether a retry would fail in the same way.
+func isPermanent(err error) bool {
+	var rejected *api.Error
+	return errors.As(err, &rejected) || errors.Is(err, syscall.EACCES)
 }
 
-// lacks says what is not well yet: the node's problems, and peers that are not connected. One that has left is not waited for.
-func lacks(s *api.Status) []string {
-	var lacking []string
+// pendingProblems describes the node's problems and its disconnected peers,
+// except peers that have left.
+func pendingProblems(s *api.Status) []string {
+	var pending []string
 	if !s.OK {
-		lacking = slices.Clone(s.Problems)
-		if len(lacking) == 0 {
-			lacking = []string{"the node has problems"}
+		pending = slices.Clone(s.Problems)
+		if len(pending) == 0 {
+			pending = []string{"the node has problems"}
 		}
 	}
 	for _, p := range s.Peers {
-		named := slices.ContainsFunc(lacking, func(text string) bool { return strings.Contains(text, p.Name) })
+		named := slices.ContainsFunc(pending, func(text string) bool { return strings.Contains(text, p.Name) })
 		if p.State == render.PeerConnected || p.State == render.PeerLeft || named {
 			continue
 		}
@@ -85,7 +87,7 @@ func lacks(s *api.Status) []string {
 		if len(p.Why) > 0 {
 			text += ": " + p.Why[0]
 		}
-		lacking = append(lacking, text)
+		pending = append(pending, text)
 	}
-	return lacking
+	return pending
 }

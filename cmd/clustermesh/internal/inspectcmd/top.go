@@ -19,8 +19,8 @@ import (
 	"golang.org/x/term"
 )
 
-// topTimeout bounds how long one agent is waited for: what is cut off must not
-// keep the rest from being shown.
+// topTimeout limits the wait for one agent, so that an unreachable cluster does
+// not hide the others.
 const topTimeout = 3 * time.Second
 
 func NewTopCommand(e *cli.Env) *cobra.Command {
@@ -66,7 +66,7 @@ etcd. A large mesh is then refreshed less often than --every specifies.`,
 	return cmd
 }
 
-// sources are the agents that top asks.
+// sources are the agents that top queries.
 type sources []source
 
 type source struct {
@@ -112,11 +112,11 @@ func (s sources) views(ctx context.Context, detail string) []overview.View {
 	ctx, cancel := context.WithTimeout(ctx, topTimeout)
 	defer cancel()
 	views := make([]overview.View, len(s))
-	var asked sync.WaitGroup
+	var requested sync.WaitGroup
 	for i := range s {
-		asked.Go(func() { views[i] = s[i].view(ctx, detail) })
+		requested.Go(func() { views[i] = s[i].view(ctx, detail) })
 	}
-	asked.Wait()
+	requested.Wait()
 	return views
 }
 
@@ -153,7 +153,7 @@ func (s sources) delay(every time.Duration) time.Duration {
 	return every
 }
 
-// liveTop draws the screen anew whenever there is something new, or a key was pressed, until it is left.
+// liveTop redraws the screen on each update or key press, until the user quits.
 func liveTop(ctx context.Context, e *cli.Env, ask sources, every time.Duration) error {
 	in, ok := e.In.(*os.File)
 	if !ok {
@@ -168,7 +168,7 @@ func liveTop(ctx context.Context, e *cli.Env, ask sources, every time.Duration) 
 		return err
 	}
 	p := e.Printer()
-	p.Printf("\x1b[?1049h\x1b[?25l") // a screen of its own, without a cursor
+	p.Printf("\x1b[?1049h\x1b[?25l") // alternate screen, hidden cursor
 	defer func() {
 		p.Printf("\x1b[?25h\x1b[?1049l")
 		_ = term.Restore(int(in.Fd()), before)
@@ -194,7 +194,7 @@ func liveTop(ctx context.Context, e *cli.Env, ask sources, every time.Duration) 
 		}
 	}()
 	keys := make(chan string)
-	go func() { // ends with the program, as nothing ends a read of a terminal
+	go func() { // runs until exit: a terminal read cannot be canceled
 		for b := make([]byte, 16); ; {
 			n, err := in.Read(b)
 			if err != nil {
@@ -232,7 +232,7 @@ func liveTop(ctx context.Context, e *cli.Env, ask sources, every time.Duration) 
 		}
 		p.Now = e.Now()
 		lines := splitLines(screen.draw(p, views, width, height))
-		// Nothing follows the last line: on the screen's last one it would scroll.
+		// A newline after the screen's last line would scroll.
 		p.Printf("\x1b[H%s\x1b[K\x1b[J", strings.Join(lines[:min(len(lines), height)], "\x1b[K\r\n"))
 	}
 }

@@ -16,18 +16,18 @@ import (
 	"causeway/cmd/clustermesh/internal/servicecmd"
 )
 
-// topScreen is what of top's screen follows from keys.
+// topScreen is the view state that the keyboard controls.
 type topScreen struct {
-	chosen int    // of the services that are shown
-	open   string // the service that is shown by itself
-	filter string
-	typing bool // a filter
-	byName bool // not those with problems first
-	left   bool
-	shown  []string // the services' names as they were drawn
+	selected int    // index into shown
+	open     string // the Service in the detail view
+	filter   string
+	typing   bool // the user is typing a filter
+	byName   bool // sort by name instead of problems first
+	left     bool
+	shown    []string // Service names, in display order
 }
 
-// key takes what a terminal sends for a key.
+// key handles the terminal's byte sequence for one key press.
 func (s *topScreen) key(k string) {
 	switch {
 	case k == "\x03":
@@ -38,22 +38,22 @@ func (s *topScreen) key(k string) {
 		s.left = true
 	case k == "\x1b", s.open != "" && k == "\r":
 		s.open, s.filter = "", ""
-	case k == "\r" && s.chosen < len(s.shown):
-		s.open = s.shown[s.chosen]
+	case k == "\r" && s.selected < len(s.shown):
+		s.open = s.shown[s.selected]
 	case k == "/":
 		s.typing, s.filter = true, ""
 	case k == "s":
 		s.byName = !s.byName
 	case k == "\x1b[A", k == "\x1bOA", k == "k":
-		s.chosen--
+		s.selected--
 	case k == "\x1b[B", k == "\x1bOB", k == "j":
-		s.chosen++
+		s.selected++
 	case k == "\x1b[5~":
-		s.chosen -= 10
+		s.selected -= 10
 	case k == "\x1b[6~", k == " ":
-		s.chosen += 10
+		s.selected += 10
 	}
-	s.chosen = max(0, min(s.chosen, len(s.shown)-1))
+	s.selected = max(0, min(s.selected, len(s.shown)-1))
 }
 
 func (s *topScreen) typeFilter(k string) {
@@ -72,10 +72,11 @@ func (s *topScreen) typeFilter(k string) {
 			return r
 		}, k)
 	}
-	s.chosen = 0
+	s.selected = 0
 }
 
-// draw returns the screen as lines of at most width, and about as many as there is room for; 0 is no limit.
+// draw renders the screen within width, and approximately within height. 0 means
+// no limit.
 func (s *topScreen) draw(p *render.Printer, views []overview.View, width, height int) string {
 	var out bytes.Buffer
 	q := *p
@@ -83,7 +84,7 @@ func (s *topScreen) draw(p *render.Printer, views []overview.View, width, height
 	mesh := overview.Of(views)
 	if s.open != "" {
 		drawService(&q, views, s.open)
-		return cutLines(out.String(), width)
+		return truncateLines(out.String(), width)
 	}
 	drawSummary(&q, mesh, width)
 	tables := clusterTables(mesh)
@@ -102,7 +103,7 @@ func (s *topScreen) draw(p *render.Printer, views []overview.View, width, height
 	}
 	q.Printf("\n")
 	s.drawServices(&q, mesh, width, height-bytes.Count(out.Bytes(), []byte("\n")))
-	return cutLines(out.String(), width)
+	return truncateLines(out.String(), width)
 }
 
 func drawSummary(p *render.Printer, mesh *overview.Mesh, width int) {
@@ -117,15 +118,15 @@ func drawSummary(p *render.Printer, mesh *overview.Mesh, width int) {
 		}
 	}
 	left := fmt.Sprintf("MESH  %s, %s, %s", render.Plural(len(mesh.Clusters), "cluster"), render.Plural(nodes, "node"), render.Plural(len(mesh.Services), "global service"))
-	right, colour := "healthy", render.Green
+	right, color := "healthy", render.Green
 	if problems > 0 {
-		right, colour = render.Plural(problems, "problem"), render.Red
+		right, color = render.Plural(problems, "problem"), render.Red
 	}
 	gap := max(3, min(width, 100)-len(left)-len(right))
-	p.Printf("%s%s%s\n\n", p.Paint(render.Bold, left), strings.Repeat(" ", gap), p.Paint(colour, right))
+	p.Printf("%s%s%s\n\n", p.Paint(render.Bold, left), strings.Repeat(" ", gap), p.Paint(color, right))
 }
 
-// drawAliases has a line for each peer whose ranges have local names in a cluster.
+// drawAliases prints a line for each peer whose CIDRs have aliases in a cluster.
 func drawAliases(p *render.Printer, mesh *overview.Mesh, width, height int) {
 	var lines []string
 	for _, c := range mesh.Clusters {
@@ -137,7 +138,7 @@ func drawAliases(p *render.Printer, mesh *overview.Mesh, width, height int) {
 		lines = append(lines[:room-1], fmt.Sprintf("and %d more lines of alias CIDRs: see clustermesh peers", len(lines)-room+1))
 	}
 	for _, line := range lines {
-		// Whole names alone: half of a range would read as another one.
+		// Never truncate a CIDR, because it would read as a different one.
 		for width > 0 && len(line)+2 > width && strings.Count(line, " is ") > 1 {
 			line = line[:strings.LastIndex(line, ", ")] + " …"
 		}
@@ -145,7 +146,7 @@ func drawAliases(p *render.Printer, mesh *overview.Mesh, width, height int) {
 	}
 }
 
-// clusterTables has the clusters in ever narrower tables.
+// clusterTables returns the variants of the cluster table, widest first.
 func clusterTables(mesh *overview.Mesh) []*render.Table {
 	var tables []*render.Table
 	for narrow := range 4 {
@@ -177,10 +178,10 @@ func clusterTables(mesh *overview.Mesh) []*render.Table {
 			}
 			if narrow < 3 {
 				for _, to := range mesh.Clusters {
-					cells = append(cells, wayText(&c, to.Name))
+					cells = append(cells, linkText(&c, to.Name))
 				}
 			} else {
-				cells = append(cells, worstWay(&c, mesh.Clusters))
+				cells = append(cells, worstLink(&c, mesh.Clusters))
 			}
 			t.Add(cells...)
 		}
@@ -190,7 +191,7 @@ func clusterTables(mesh *overview.Mesh) []*render.Table {
 	return tables
 }
 
-// outOf is "2/3 !", or "3/3".
+// outOf returns "2/3 !" or "3/3".
 func outOf(n, of int) string {
 	if n < of {
 		return fmt.Sprintf("%d/%d !", n, of)
@@ -198,8 +199,8 @@ func outOf(n, of int) string {
 	return fmt.Sprintf("%d/%d", n, of)
 }
 
-// mtuText is the MTU of a cluster's links: one number, or one for each link in the
-// order of their columns if they differ.
+// mtuText formats the MTU of a cluster's links: one number or, if they differ,
+// one per link in column order.
 func mtuText(c *overview.Cluster) string {
 	var all []string
 	for _, to := range slices.Sorted(maps.Keys(c.Links)) {
@@ -213,10 +214,10 @@ func mtuText(c *overview.Cluster) string {
 	return strings.Join(all, "/")
 }
 
-// lossy is from how much loss on a link is worth a look, in percent.
-const lossy = 2
+// highLossPercent is the packet loss at which a link is highlighted.
+const highLossPercent = 2
 
-func wayText(c *overview.Cluster, to string) string {
+func linkText(c *overview.Cluster, to string) string {
 	link, known := c.Links[to]
 	path := strings.TrimLeft(render.Printable(link.Path)+" ", " ")
 	switch {
@@ -228,23 +229,23 @@ func wayText(c *overview.Cluster, to string) string {
 		return path + "broken !"
 	case link.BrokenPairs > 0:
 		return path + render.Plural(link.BrokenPairs, "pair") + " down !"
-	case link.Loss >= lossy:
+	case link.Loss >= highLossPercent:
 		return path + fmt.Sprintf("%.3g ms %.0f %% !", link.RTT, link.Loss)
 	}
 	return path + fmt.Sprintf("%.3g ms %.0f %%", link.RTT, link.Loss)
 }
 
-func worstWay(c *overview.Cluster, all []overview.Cluster) string {
+func worstLink(c *overview.Cluster, all []overview.Cluster) string {
 	worst := "-"
 	for _, to := range all {
-		if text := wayText(c, to.Name); text != "-" && text != "?" && (worst == "-" || strings.HasSuffix(text, "!")) {
+		if text := linkText(c, to.Name); text != "-" && text != "?" && (worst == "-" || strings.HasSuffix(text, "!")) {
 			worst = "→ " + to.Name + " " + text
 		}
 	}
 	return worst
 }
 
-// drawServices draws as many services as there are lines; 0 or less of all lines is all.
+// drawServices draws as many Services as fit, or all of them if the height is unlimited.
 func (s *topScreen) drawServices(p *render.Printer, mesh *overview.Mesh, width, lines int) {
 	services := slices.DeleteFunc(slices.Clone(mesh.Services), func(v overview.Service) bool { return !strings.Contains(v.Name, s.filter) })
 	if !s.byName {
@@ -256,7 +257,7 @@ func (s *topScreen) drawServices(p *render.Printer, mesh *overview.Mesh, width, 
 	for _, v := range services {
 		s.shown = append(s.shown, v.Name)
 	}
-	s.chosen = max(0, min(s.chosen, len(services)-1))
+	s.selected = max(0, min(s.selected, len(services)-1))
 	if s.typing || s.filter != "" {
 		p.Printf("/%s\n", render.Printable(s.filter))
 	}
@@ -273,11 +274,11 @@ func (s *topScreen) drawServices(p *render.Printer, mesh *overview.Mesh, width, 
 	from, room := 0, len(services)
 	if lines > 0 {
 		room = max(1, lines-3)
-		from = max(0, min(s.chosen-room/2, len(services)-room))
+		from = max(0, min(s.selected-room/2, len(services)-room))
 	}
 	for i, used := from, 0; i < len(services) && used < room; i++ {
 		row := rows[i+1]
-		if i == s.chosen && lines > 0 && p.Colour {
+		if i == s.selected && lines > 0 && p.Colour {
 			row = "\x1b[7m" + row + render.Plain
 		}
 		p.Printf("%s\n", row)
@@ -289,7 +290,7 @@ func (s *topScreen) drawServices(p *render.Printer, mesh *overview.Mesh, width, 
 	}
 }
 
-// serviceShares has a column for each cluster: how many of its backends serve.
+// serviceShares returns a table with a column of serving backends per cluster.
 func serviceShares(mesh *overview.Mesh, services []overview.Service) *render.Table {
 	header := []string{"SERVICE"}
 	for _, c := range mesh.Clusters {
@@ -311,7 +312,7 @@ func serviceShares(mesh *overview.Mesh, services []overview.Service) *render.Tab
 	return t
 }
 
-// narrowShares has one column for all clusters together, and short names.
+// narrowShares is the narrow variant, with one column for all clusters and short names.
 func narrowShares(services []overview.Service, width int) *render.Table {
 	t := render.NewTable("SERVICE", "SERVING")
 	t.Alarm = func(cell string) bool { return strings.HasSuffix(cell, "!") }
@@ -359,7 +360,7 @@ func drawService(p *render.Printer, views []overview.View, name string) {
 	p.Printf("%s no longer exists\n", render.Printable(name))
 }
 
-// shorten keeps the end of a name, which tells more than its beginning.
+// shorten keeps the end of a name, which is more distinctive than its start.
 func shorten(name string, width int) string {
 	if n := utf8.RuneCountInString(name); width > 1 && n > width {
 		return "…" + string([]rune(name)[n-width+1:])
@@ -369,33 +370,33 @@ func shorten(name string, width int) string {
 
 func splitLines(text string) []string { return strings.Split(strings.TrimSuffix(text, "\n"), "\n") }
 
-// wrap puts a problem below what has it, broken at blanks so that it fits.
-func wrap(text string, width int, p render.Printer, colour string) string {
+// wrap word-wraps a problem below its subject.
+func wrap(text string, width int, p render.Printer, color string) string {
 	line := "  !"
 	var lines []string
 	for _, word := range strings.Fields(text) {
 		if width > 0 && utf8.RuneCountInString(line)+1+utf8.RuneCountInString(word) > width {
-			lines = append(lines, p.Paint(colour, line))
+			lines = append(lines, p.Paint(color, line))
 			line = "   "
 		}
 		line += " " + word
 	}
-	return strings.Join(append(lines, p.Paint(colour, line)), "\n")
+	return strings.Join(append(lines, p.Paint(color, line)), "\n")
 }
 
-// cutLines cuts what is too long all the same; colours take no room.
-func cutLines(text string, width int) string {
+// truncateLines truncates lines that are still too long. Color codes have no width.
+func truncateLines(text string, width int) string {
 	if width <= 0 {
 		return text
 	}
 	lines := splitLines(text)
 	for i, line := range lines {
-		lines[i] = cutLine(line, width)
+		lines[i] = truncateLine(line, width)
 	}
 	return strings.Join(lines, "\n") + "\n"
 }
 
-func cutLine(line string, width int) string {
+func truncateLine(line string, width int) string {
 	var out strings.Builder
 	room, escape := width, false
 	for _, r := range line {

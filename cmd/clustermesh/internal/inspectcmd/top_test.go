@@ -25,8 +25,8 @@ func TestTopFitsTheTerminal(t *testing.T) {
 		lines := splitLines(text)
 		for _, line := range lines {
 			plainText := line
-			for _, colour := range []string{render.Bold, render.Red, render.Green, render.Plain, "\x1b[7m"} {
-				plainText = strings.ReplaceAll(plainText, colour, "")
+			for _, color := range []string{render.Bold, render.Red, render.Green, render.Plain, "\x1b[7m"} {
+				plainText = strings.ReplaceAll(plainText, color, "")
 			}
 			if utf8.RuneCountInString(plainText) > size[0] {
 				t.Errorf("%d columns: too long: %q", size[0], line)
@@ -43,7 +43,7 @@ func TestTopFitsTheTerminal(t *testing.T) {
 	}
 }
 
-func TestTopSaysWhatIsWrong(t *testing.T) {
+func TestTopShowsProblems(t *testing.T) {
 	views := clitest.TopViews()
 	views[0].Status.Peers[0].Out = api.Path{Known: true}
 	views[0].Status.Problems = []string{"peer west is not connected: port 7957 is closed"}
@@ -73,11 +73,11 @@ func TestTopKeys(t *testing.T) {
 	if text := press("\x1b", "/", "name-3", "7", "\r"); !strings.Contains(text, "name-37") || strings.Contains(text, "name-36") {
 		t.Errorf("filtered:\n%s", text)
 	}
-	if press("\x1b[6~", "\x1b[6~", "k"); s.chosen != 0 {
-		t.Errorf("%d is chosen of one", s.chosen)
+	if press("\x1b[6~", "\x1b[6~", "k"); s.selected != 0 {
+		t.Errorf("row %d is selected, but there is only one", s.selected)
 	}
 	if press("q"); !s.left {
-		t.Error("q does not end it")
+		t.Error("q does not quit")
 	}
 }
 

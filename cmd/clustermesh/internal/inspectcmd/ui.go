@@ -56,10 +56,12 @@ The UI has no authentication, so it listens on loopback only.`,
 	return cmd
 }
 
+// AddListenFlag adds --listen, the UI's address.
 func AddListenFlag(cmd *cobra.Command) {
 	cmd.Flags().String("listen", "", "loopback `HOST:PORT` of the UI (default "+uiAddress+", or a free port if that is in use)")
 }
 
+// ListenUI opens the listener that --listen specifies.
 func ListenUI(cmd *cobra.Command) (listener net.Listener, err error) {
 	if address, _ := cmd.Flags().GetString("listen"); address != "" {
 		listener, err = ui.Listen(address)
@@ -136,16 +138,17 @@ func contextFlags(cmd *cobra.Command, context string) []string {
 	return flags
 }
 
-// installed keeps the clusters that do not respond, because they may return.
+// installedContexts also keeps the clusters that do not respond, because they may
+// recover.
 func installedContexts(ctx context.Context, e *cli.Env, sources []ui.Source) (kept []ui.Source) {
 	ctx, cancel := context.WithTimeout(ctx, topTimeout)
 	defer cancel()
 	errs := make([]error, len(sources))
-	var asked sync.WaitGroup
+	var requested sync.WaitGroup
 	for i, s := range sources {
-		asked.Go(func() { _, errs[i] = s[0].API.Status(ctx) })
+		requested.Go(func() { _, errs[i] = s[0].API.Status(ctx) })
 	}
-	asked.Wait()
+	requested.Wait()
 	for i, s := range sources {
 		if errors.Is(errs[i], remote.ErrNotInstalled) {
 			fmt.Fprintf(e.Err, "skipping %s: Causeway is not installed\n", render.Printable(s[0].Name))

@@ -10,7 +10,7 @@ import (
 	"github.com/spf13/cobra"
 )
 
-// NewHandOnCommand is what commands with --context start in an agent's pod, and not for people.
+// NewHandOnCommand returns the hidden command that --context runs in an agent's pod.
 func NewHandOnCommand(e *cli.Env) *cobra.Command {
 	return &cobra.Command{
 		Use:     remote.SocketCommand,
@@ -33,7 +33,7 @@ func NewHandOnCommand(e *cli.Env) *cobra.Command {
 				return err
 			}
 			go func() {
-				// Whoever asks has gone: so does the request.
+				// Cancel the request when the client disconnects.
 				_, _ = io.Copy(conn, e.In)
 				_ = conn.Close()
 			}()

@@ -33,11 +33,11 @@ type installFlags struct {
 	ui                      uiInstallFlags
 	pods                    podInstallFlags
 	force, dry, wait, check bool
-	newAuthority, migrates  bool
+	newCA, migrates         bool
 	skipVirtual             bool
 	timeout                 time.Duration
 	f                       render.Format
-	had                     string // the image before an upgrade
+	oldImage                string // the image before an upgrade
 }
 
 // installer implements install and upgrade, and reports the steps of any command
@@ -106,7 +106,7 @@ that key is compromised. By itself, that flag also works on a Helm release.`,
 		RunE: func(cmd *cobra.Command, _ []string) error { return installer{&e.Console}.install(cmd, i, true) },
 	}
 	i.add(e, cmd)
-	cmd.Flags().BoolVar(&i.newAuthority, "new-authority", false, "replace the cluster's CA; disconnect all peers first")
+	cmd.Flags().BoolVar(&i.newCA, "new-authority", false, "replace the cluster's CA; disconnect all peers first")
 	return cmd
 }
 
@@ -169,18 +169,16 @@ func (i *installFlags) add(e *cli.Env, cmd *cobra.Command) {
 
 func defaultImage() string { return install.DefaultImage + ":" + version.ImageTag() }
 
-// release is the shape of a release's version. Of what others build, nobody
-// knows how its image is tagged.
+// release matches a release version. The image tags of other builds are unknown.
 var release = regexp.MustCompile(`^v[0-9]+\.[0-9]+\.[0-9]+(-(alpha|beta|rc)[.0-9]*)?$`)
 
-// upgradedImage is the image of a version, from where the one that is installed
-// came from.
+// upgradedImage returns a version's image in the repository of the installed image.
 func upgradedImage(has, version string) string {
 	if !release.MatchString(version) {
 		return has
 	}
 	name, _, _ := strings.Cut(has, "@")
-	if tag := strings.LastIndexByte(name, ':'); tag > strings.LastIndexByte(name, '/') { // and not a registry's port
+	if tag := strings.LastIndexByte(name, ':'); tag > strings.LastIndexByte(name, '/') { // a tag, not a registry's port
 		name = name[:tag]
 	}
 	return name + ":" + version
@@ -193,8 +191,8 @@ func (ins installer) install(cmd *cobra.Command, i *installFlags, upgrade bool) 
 		return err
 	}
 	o, err := i.options(ins, cmd, c, upgrade)
-	if errors.Is(err, install.ErrHelmRelease) && i.newAuthority {
-		return ins.replaceReleaseAuthority(cmd, i, c)
+	if errors.Is(err, install.ErrHelmRelease) && i.newCA {
+		return ins.replaceReleaseCA(cmd, i, c)
 	} else if err != nil {
 		return err
 	}
@@ -218,13 +216,13 @@ func (ins installer) install(cmd *cobra.Command, i *installFlags, upgrade bool) 
 			return err
 		}
 	}
-	if i.migrates && i.check && i.had == o.Image {
+	if i.migrates && i.check && i.oldImage == o.Image {
 		if err := i.checkCanMigrate(cmd.Context()); err != nil {
 			return err
 		}
 	}
-	if i.newAuthority {
-		if err := i.checkAlone(cmd.Context()); err != nil {
+	if i.newCA {
+		if err := i.checkNoPeers(cmd.Context()); err != nil {
 			return err
 		}
 	}
@@ -237,8 +235,8 @@ func (ins installer) install(cmd *cobra.Command, i *installFlags, upgrade bool) 
 	if err := c.Install(cmd.Context(), *o, install.Settings{ForceConflicts: i.force, DryRun: i.dry, Report: report}); err != nil || i.dry {
 		return err
 	}
-	if i.newAuthority {
-		if err := i.replaceAuthority(cmd.Context(), c, *o, report); err != nil {
+	if i.newCA {
+		if err := i.replaceCA(cmd.Context(), c, *o, report); err != nil {
 			return err
 		}
 	}
@@ -260,23 +258,24 @@ func (ins installer) install(cmd *cobra.Command, i *installFlags, upgrade bool) 
 	return nil
 }
 
-// reportImage says whether an upgrade changes the image, or keeps one that is not
-// of the CLI's version.
+// reportImage reports that an upgrade changes the image, or keeps one that
+// differs from the CLI's version.
 func (ins installer) reportImage(i *installFlags, image string, chosen bool) {
 	own := upgradedImage(image, version.ImageTag())
 	switch {
-	case i.had == "":
-	case i.had != image && i.f == render.FormatTable:
-		ins.Printer().Printf("image: %s → %s\n", render.Printable(i.had), render.Printable(image))
-	case i.had != image:
-		fmt.Fprintf(ins.Err, "image: %s → %s\n", render.Printable(i.had), render.Printable(image))
+	case i.oldImage == "":
+	case i.oldImage != image && i.f == render.FormatTable:
+		ins.Printer().Printf("image: %s → %s\n", render.Printable(i.oldImage), render.Printable(image))
+	case i.oldImage != image:
+		fmt.Fprintf(ins.Err, "image: %s → %s\n", render.Printable(i.oldImage), render.Printable(image))
 	case own != image && !chosen:
 		fmt.Fprintf(ins.Err, "warning: the image stays %s, which may not support this CLI's options; to upgrade it too, add --image %s\n",
 			render.Printable(image), render.Printable(own))
 	}
 }
 
-// options are those of the installation that there is, or new ones, with what the flags say and what the cluster does.
+// options starts from the installed options or the defaults, and applies the
+// flags and the settings detected in the cluster.
 func (i *installFlags) options(
 	ins installer, cmd *cobra.Command, c *install.Cluster, upgrade bool,
 ) (*install.Options, error) {
@@ -291,7 +290,7 @@ func (i *installFlags) options(
 	case err != nil:
 		return nil, err
 	case upgrade:
-		i.had = o.Image
+		i.oldImage = o.Image
 		// Earlier releases cannot migrate.
 		if i.migrates = i.o.NodeCredentials && !o.NodeCredentials; i.migrates || !reconfigures(cmd.Flags()) {
 			o.Image = upgradedImage(o.Image, version.ImageTag())
@@ -412,31 +411,31 @@ func (i *installFlags) options(
 	return o, ins.plan(cmd, i, c, &has, o)
 }
 
-// conditional is what a dry run says of an object.
-var conditional = map[string]string{install.Created: "would create", install.Configured: "would change", install.Deleted: "would delete"}
+// dryRunActions holds a dry run's wording for each action.
+var dryRunActions = map[string]string{install.Created: "would create", install.Configured: "would change", install.Deleted: "would delete"}
 
-// reportSteps prints what becomes of each object, or with dry would become.
+// reportSteps prints the action taken on each object, or with dry the planned action.
 func (ins installer) reportSteps(f render.Format, dry bool) func(install.Step) {
 	p := ins.Printer()
 	width := len(install.Configured)
 	if dry {
-		width = len(conditional[install.Created])
+		width = len(dryRunActions[install.Created])
 	}
 	return func(s install.Step) {
 		if f != render.FormatTable {
 			_ = render.Encode(ins.Out, f, s, true)
 			return
 		}
-		colour := map[string]string{install.Unchanged: render.Faint, install.Waiting: render.Faint, install.Ready: render.Green, install.Deleted: render.Yellow}[s.Did]
+		color := map[string]string{install.Unchanged: render.Faint, install.Waiting: render.Faint, install.Ready: render.Green, install.Deleted: render.Yellow}[s.Did]
 		text := ""
 		if s.Text != "" {
 			text = "  " + render.Printable(s.Text)
 		}
 		did := s.Did
 		if dry {
-			did = cmp.Or(conditional[did], did)
+			did = cmp.Or(dryRunActions[did], did)
 		}
-		p.Printf("%s  %s%s\n", p.Paint(colour, render.Pad(did, width)), render.Printable(s.Object), text)
+		p.Printf("%s  %s%s\n", p.Paint(color, render.Pad(did, width)), render.Printable(s.Object), text)
 	}
 }
 

@@ -20,8 +20,9 @@ import (
 	"github.com/spf13/pflag"
 )
 
-// checkAlone refuses a new authority while other clusters are connected, whose certificates would end with the old one.
-func (i *installFlags) checkAlone(ctx context.Context) error {
+// checkNoPeers rejects a new CA while peers are connected, because it would
+// invalidate their certificates.
+func (i *installFlags) checkNoPeers(ctx context.Context) error {
 	if i.dry {
 		return cli.UsageError("--new-authority cannot be combined with --dry-run")
 	}
@@ -45,9 +46,9 @@ func (i *installFlags) checkAlone(ctx context.Context) error {
 	return nil
 }
 
-// replaceReleaseAuthority is --new-authority for a Helm release. Helm does not
+// replaceReleaseCA is --new-authority for a Helm release. Helm does not
 // track the CA, so this causes no drift.
-func (ins installer) replaceReleaseAuthority(cmd *cobra.Command, i *installFlags, c *install.Cluster) (err error) {
+func (ins installer) replaceReleaseCA(cmd *cobra.Command, i *installFlags, c *install.Cluster) (err error) {
 	cmd.Flags().Visit(func(f *pflag.Flag) {
 		if f.Name != "new-authority" && !slices.Contains(runFlags, f.Name) {
 			err = cli.UsageError("Helm manages this installation, so --new-authority cannot be combined with --%s", f.Name)
@@ -60,11 +61,11 @@ func (ins installer) replaceReleaseAuthority(cmd *cobra.Command, i *installFlags
 	if err != nil {
 		return err
 	}
-	if err := i.checkAlone(cmd.Context()); err != nil {
+	if err := i.checkNoPeers(cmd.Context()); err != nil {
 		return err
 	}
 	report := ins.reportSteps(i.f, false)
-	if err := i.replaceAuthority(cmd.Context(), c, *o, report); err != nil || !i.wait {
+	if err := i.replaceCA(cmd.Context(), c, *o, report); err != nil || !i.wait {
 		return err
 	}
 	ctx, cancel := context.WithTimeout(cmd.Context(), i.timeout)
@@ -72,8 +73,9 @@ func (ins installer) replaceReleaseAuthority(cmd *cobra.Command, i *installFlags
 	return c.Wait(ctx, *o, report)
 }
 
-// replaceAuthority makes a new one. The store gets it first, by an agent, as its members look there whether their files are the right ones.
-func (i *installFlags) replaceAuthority(ctx context.Context, c *install.Cluster, o install.Options, report func(install.Step)) error {
+// replaceCA creates a new CA. An agent writes it to etcd first, because etcd's
+// members validate their files against the stored CA.
+func (i *installFlags) replaceCA(ctx context.Context, c *install.Cluster, o install.Options, report func(install.Step)) error {
 	a, err := pki.NewAuthority(o.ClusterName, time.Now())
 	if err != nil {
 		return err

@@ -27,7 +27,7 @@ func (i *installFlags) checkCanMigrate(ctx context.Context) error {
 	case err != nil:
 		return fmt.Errorf("check whether the agents can migrate: %w; --check=false proceeds anyway", err)
 	case status.Credentials.User == "":
-		return errors.New("the installed image " + render.Printable(i.had) + " does not support per-node credentials: pass one of 0.3.0 or later with --image")
+		return errors.New("the installed image " + render.Printable(i.oldImage) + " does not support per-node credentials: pass one of 0.3.0 or later with --image")
 	}
 	return nil
 }
@@ -35,20 +35,20 @@ func (i *installFlags) checkCanMigrate(ctx context.Context) error {
 // awaitMigration returns once the shared credentials no longer work.
 func (i *installFlags) awaitMigration(ctx context.Context, report func(install.Step)) error {
 	const object = "per-node credentials"
-	for said := ""; ; {
+	for output := ""; ; {
 		progress := i.migrationProgress(ctx)
 		switch {
 		case progress == "":
 			report(install.Step{Object: object, Did: install.Ready, Text: "nodes have no shared etcd user and no CA key"})
 			return nil
-		case progress != said && ctx.Err() == nil:
-			said = progress
+		case progress != output && ctx.Err() == nil:
+			output = progress
 			report(install.Step{Object: object, Did: install.Waiting, Text: progress})
 		}
 		select {
 		case <-time.After(time.Second):
 		case <-ctx.Done():
-			return fmt.Errorf("%s: not ready in time (%s): the migration continues; see clustermesh node credentials, and remove dead nodes with clustermesh node forget", object, said)
+			return fmt.Errorf("%s: not ready in time (%s): the migration continues; see clustermesh node credentials, and remove dead nodes with clustermesh node forget", object, output)
 		}
 	}
 }

@@ -24,7 +24,7 @@ func (i *podInstallFlags) addGlobalDNS(flags *pflag.FlagSet) {
 	}), nil, "serve these DNS `ZONES`, such as global.example.com; empty disables global DNS")
 	flags.StringVar(&given.Mode, set("mode", func(g *install.GlobalDNS) {
 		if g.Mode = strings.ToLower(given.Mode); g.Mode == install.GlobalDNSNodes {
-			// Stored settings of the load balancer go. Given ones are rejected later.
+			// Remove the stored load balancer settings. Those from flags are rejected later.
 			if g.Port = 0; !flags.Changed("global-dns-annotation") {
 				g.Annotations = nil
 			}

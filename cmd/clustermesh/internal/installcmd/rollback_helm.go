@@ -53,14 +53,14 @@ func (h helmRelease) run(ctx context.Context, out any, command string, operands 
 
 // plan finds the revision to return to, and the values that have changed since.
 func (h helmRelease) plan(ctx context.Context, members int, p *rollbackPlan) error {
-	const byHand = "apply the chart and values of " + rollback.Target + " with the tool that manages the release"
+	const manual = "apply the chart and values of " + rollback.Target + " with the tool that manages the release"
 	var history []rollback.Revision
 	if err := h.run(ctx, &history, "history"); err != nil {
-		return fmt.Errorf("%w; %s", err, byHand)
+		return fmt.Errorf("%w; %s", err, manual)
 	}
 	revision, found := rollback.LastRevision(history)
 	if !found {
-		return fmt.Errorf("the history of the Helm release %s has no revision of %s: %s", h.name, rollback.Target, byHand)
+		return fmt.Errorf("the history of the Helm release %s has no revision of %s: %s", h.name, rollback.Target, manual)
 	}
 	var before, now, givenBefore, givenNow rollback.Object
 	then := fmt.Sprint(" --revision=", revision.Number)
@@ -72,7 +72,7 @@ func (h helmRelease) plan(ctx context.Context, members int, p *rollbackPlan) err
 		}
 	}
 	if p.Image, _ = before["image"].(string); p.Image == "" {
-		return fmt.Errorf("the Helm release %s is of a chart that only includes Causeway's: %s", h.name, byHand)
+		return fmt.Errorf("the Helm release %s is of a chart that only includes Causeway's: %s", h.name, manual)
 	}
 	p.Revision = revision.Number
 	p.Losses.CheckValues(before, now, givenBefore, givenNow)

@@ -93,7 +93,7 @@ func printCerts(p *render.Printer, certs []api.Cert) {
 	p.Table(t)
 }
 
-// certsVerdict fails if one can't be used.
+// certsVerdict fails if any certificate is unusable.
 func certsVerdict(certs []api.Cert) error {
 	for _, c := range certs {
 		if c.State == render.CertExpired || c.State == render.CertNotYet {

@@ -35,17 +35,17 @@ a --pki directory, or "clustermesh kvstore init".`,
 					return fmt.Errorf("%s already exists: choose another directory with --out, or remove it if no cluster uses it", name)
 				}
 			}
-			authority, err := pki.NewAuthority(cluster, e.Now())
+			ca, err := pki.NewAuthority(cluster, e.Now())
 			if err != nil {
 				return err
 			}
 			if err := atomicfile.MkdirAll(dir, 0o700); err != nil {
 				return err
 			}
-			if err := pki.WriteFiles(cert, key, pki.Pair{Cert: authority.CertPEM(), Key: authority.KeyPEM()}); err != nil {
+			if err := pki.WriteFiles(cert, key, pki.Pair{Cert: ca.CertPEM(), Key: ca.KeyPEM()}); err != nil {
 				return err
 			}
-			e.Printer().Printf("wrote ca.crt and ca.key for cluster %s to %s, valid until %s\n", cluster, dir, render.Timestamp(authority.Cert.NotAfter))
+			e.Printer().Printf("wrote ca.crt and ca.key for cluster %s to %s, valid until %s\n", cluster, dir, render.Timestamp(ca.Cert.NotAfter))
 			return nil
 		},
 	}

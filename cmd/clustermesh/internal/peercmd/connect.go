@@ -19,8 +19,8 @@ import (
 	"github.com/spf13/cobra"
 )
 
-// maxToken is as much of standard input as is read for a token, in bytes.
-const maxToken = 64 << 10
+// maxTokenBytes limits the bytes read from stdin for a token.
+const maxTokenBytes = 64 << 10
 
 // connector implements the connect command.
 type connector struct{ *cli.Console }
@@ -144,7 +144,7 @@ func pathChoices() (all []string) {
 // noPathError is the failure of a connect that could not reach the other cluster.
 type noPathError struct{ error }
 
-// tokenArgument returns the token that the arguments give, or standard input.
+// tokenArgument returns the token from the arguments or stdin.
 func (cn connector) tokenArgument(ctx context.Context, args []string) (string, error) {
 	if len(args) == 1 && args[0] != "-" {
 		return args[0], nil
@@ -160,8 +160,8 @@ func (cn connector) tokenArgument(ctx context.Context, args []string) (string, e
 		err  error
 	}
 	read := make(chan line, 1)
-	go func() { // Nothing ends a read: after Ctrl-C it waits until the process has ended.
-		text, err := bufio.NewReader(io.LimitReader(cn.TextIn(), maxToken)).ReadString('\n')
+	go func() { // A read cannot be canceled, so after Ctrl-C this runs until exit.
+		text, err := bufio.NewReader(io.LimitReader(cn.TextIn(), maxTokenBytes)).ReadString('\n')
 		read <- line{strings.TrimSpace(text), err}
 	}()
 	select {
@@ -178,7 +178,7 @@ func (cn connector) tokenArgument(ctx context.Context, args []string) (string, e
 	}
 }
 
-// join connects, and shows what happens.
+// join connects, and shows the progress.
 func (cn connector) join(
 	ctx context.Context, c *api.Client, req api.ConnectRequest, timeout time.Duration, f render.Format,
 ) error {
@@ -211,17 +211,17 @@ func (cn connector) showJoin(
 	case errors.Is(err, api.ErrNoAgent):
 		return err
 	case err != nil && ctx.Err() != nil:
-		return &cli.ExitError{Code: cli.ExitInterrupted, Err: errors.New("interrupted; " + v.aftermath())}
+		return &cli.ExitError{Code: cli.ExitInterrupted, Err: errors.New("interrupted; " + v.abortText())}
 	case err != nil && bounded.Err() != nil:
-		return fmt.Errorf("not connected within %s, while %s; %s", render.Duration(timeout), v.doing(), v.aftermath())
+		return fmt.Errorf("not connected within %s, while %s; %s", render.Duration(timeout), v.currentStep(), v.abortText())
 	case err != nil && strings.Contains(err.Error(), `unknown field "path"`):
 		return errors.New("--path needs 0.3.0 or later: upgrade this cluster, or omit the flag")
 	case err != nil:
-		return v.hidden(explainOldVia(scopeUnsupported(err)))
+		return v.redact(explainOldVia(scopeUnsupported(err)))
 	case v.last.NoPath:
-		return noPathError{v.hidden(errors.New(v.last.Error))}
+		return noPathError{v.redact(errors.New(v.last.Error))}
 	case v.last.Error != "":
-		return v.hidden(errors.New(v.last.Error))
+		return v.redact(errors.New(v.last.Error))
 	case v.last.Stage != api.StageDone:
 		return errors.New("the agent did not report a result: check clustermesh peers")
 	}
@@ -233,15 +233,15 @@ type connectView struct {
 	p     *render.Printer
 	out   io.Writer
 	f     render.Format
-	live  bool   // somebody watches
-	token string // never to be shown, should somebody quote it
+	live  bool   // the output is a terminal
+	token string // redacted if a message quotes it
 	last  api.ConnectEvent
 	// merging is true once a merge of two meshes has begun.
 	merging bool
 }
 
-// aftermath says what becomes of a connect that ends early.
-func (v *connectView) aftermath() string {
+// abortText describes the state that an aborted connect leaves behind.
+func (v *connectView) abortText() string {
 	if v.merging {
 		return "the merge continues in the background or is rolled back: see clustermesh status and clustermesh peers"
 	}
@@ -255,8 +255,8 @@ func (v *connectView) text(s string) string {
 	return render.Printable(cli.HideTokens(s))
 }
 
-// hidden is err without the token.
-func (v *connectView) hidden(err error) error {
+// redact removes the token from err.
+func (v *connectView) redact(err error) error {
 	if strings.Contains(err.Error(), v.token) {
 		return errors.New(v.text(err.Error()))
 	}
@@ -269,7 +269,7 @@ func (v *connectView) event(e api.ConnectEvent) error {
 		return render.Encode(v.out, v.f, e, true)
 	}
 	if e.Check != nil {
-		v.p.Printf("%s  %s  %s  %s\n", v.at(e.At), v.p.CheckWord(e.Check), render.Pad(render.Direction(e.Check), 13), render.CheckText(e.Check))
+		v.p.Printf("%s  %s  %s  %s\n", v.elapsed(e.At), v.p.CheckWord(e.Check), render.Pad(render.Direction(e.Check), 13), render.CheckText(e.Check))
 		if e.Check.Cause != "" {
 			v.p.Printf("%s likely cause: %s\n", render.Pad("", 2+6+2+render.CheckWidth), v.text(e.Check.Cause))
 		}
@@ -279,13 +279,13 @@ func (v *connectView) event(e api.ConnectEvent) error {
 		text := cmp.Or(e.Text, fmt.Sprintf("connected with %s in %.1fs", e.Peer, e.At/1000))
 		v.p.Printf("%s\n", v.p.Paint(render.Green, v.text(text)))
 	case e.Text != "":
-		v.p.Printf("%s  %s  %s\n", v.at(e.At), render.Pad(e.Stage, render.CheckWidth), v.text(e.Text))
+		v.p.Printf("%s  %s  %s\n", v.elapsed(e.At), render.Pad(e.Stage, render.CheckWidth), v.text(e.Text))
 	}
 	return nil
 }
 
-// at is how long ago the connect began, in seconds.
-func (v *connectView) at(ms float64) string { return fmt.Sprintf("%7.2fs", ms/1000) }
+// elapsed formats the time since the connect began, in seconds.
+func (v *connectView) elapsed(ms float64) string { return fmt.Sprintf("%7.2fs", ms/1000) }
 
 func (v *connectView) waiting(since time.Duration) {
 	if v.live {
@@ -294,11 +294,11 @@ func (v *connectView) waiting(since time.Duration) {
 }
 
 func (v *connectView) waitingText(since time.Duration) string {
-	return v.p.Paint(render.Faint, fmt.Sprintf("%s  %s  %s", v.at(float64(since.Milliseconds())), render.Pad("waiting", render.CheckWidth), v.doing()))
+	return v.p.Paint(render.Faint, fmt.Sprintf("%s  %s  %s", v.elapsed(float64(since.Milliseconds())), render.Pad("waiting", render.CheckWidth), v.currentStep()))
 }
 
-// doing says what is being waited for.
-func (v *connectView) doing() string {
+// currentStep describes the step in progress.
+func (v *connectView) currentStep() string {
 	switch v.last.Stage {
 	case "":
 		return "contacting the other cluster"

@@ -16,11 +16,11 @@ import (
 	"github.com/spf13/cobra"
 )
 
-// kubeConnect names two clusters of Kubernetes that are to be joined.
+// kubeConnect selects the two Kubernetes clusters to connect.
 type kubeConnect struct {
 	cli.KubeFlags
 	to string
-	// toScope is what the cluster of --to exports to the other and imports from it.
+	// toScope holds the exports and imports of the cluster of --to.
 	toScope scope.Scope
 }
 
@@ -35,10 +35,10 @@ func (k *kubeConnect) add(cmd *cobra.Command) {
 
 func (k *kubeConnect) wanted() bool { return k.Context != "" || k.to != "" || k.toScope.Limited() }
 
-// tokenMargin is how much longer a token holds than a connect may take.
+// tokenMargin is the time by which a token outlives the connect's timeout.
 const tokenMargin = time.Minute
 
-// connectContexts has agents of both clusters do it.
+// connectContexts connects two Kubernetes clusters through their agents.
 func (cn connector) connectContexts(
 	cmd *cobra.Command, k kubeConnect, args []string, req api.ConnectRequest, timeout time.Duration, f render.Format,
 ) error {
@@ -74,8 +74,8 @@ func (cn connector) connectContexts(
 	return nil
 }
 
-// tidyTimeout bounds the attempt to make a token worthless that was not used.
-const tidyTimeout = 10 * time.Second
+// tokenDeleteTimeout limits the attempt to delete an unused token.
+const tokenDeleteTimeout = 10 * time.Second
 
 // joinClusters has one cluster use a token of the other. The token is never shown,
 // and does not outlive a failure. It comes from to, unless only from can be dialed.
@@ -131,7 +131,7 @@ type issuedToken struct {
 }
 
 func (cn connector) deleteToken(ctx context.Context, t issuedToken, ttl time.Duration) {
-	ctx, cancel := context.WithTimeout(context.WithoutCancel(ctx), tidyTimeout)
+	ctx, cancel := context.WithTimeout(context.WithoutCancel(ctx), tokenDeleteTimeout)
 	defer cancel()
 	if err := t.issuer.DeleteToken(ctx, t.ID); err != nil && !errors.Is(err, api.ErrNotFound) {
 		fmt.Fprintf(cn.Err, "failed to delete token %s at %s, which expires within %s: %s\n",

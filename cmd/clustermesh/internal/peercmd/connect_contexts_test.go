@@ -16,26 +16,26 @@ import (
 	"causeway/internal/scope"
 )
 
-// TestJoinClusters: a token that nobody sees is made at one and used at the other, and
-// one that was not used is made worthless.
+// One cluster issues the token and the other uses it. It is never printed, and is
+// deleted if unused.
 func TestJoinClusters(t *testing.T) {
 	for _, c := range []struct {
 		name, connected, forgotten string
 		code                       int
-		asked, said                string
+		requested, output          string
 	}{
-		{"well", clitest.ConnectOK, "{}", cli.ExitOK, "[POST /v1/tokens]", "connected with west"},
+		{"success", clitest.ConnectOK, "{}", cli.ExitOK, "[POST /v1/tokens]", "connected with west"},
 		{"a connect that fails", `{"stage":"undo","atMs":2,"error":"no packets pass"}`, "{}", cli.ExitFailed, "[POST /v1/tokens DELETE /v1/tokens/tid]", ""},
 		{"and a token that is gone", `{"stage":"undo","atMs":2,"error":"no packets pass"}`, "", cli.ExitFailed, "[POST /v1/tokens DELETE /v1/tokens/tid]", ""},
 		{"and one that is gone at an older agent", `{"stage":"undo","atMs":2,"error":"no packets pass"}`, `{"error":"there is no token tid: look"}`, cli.ExitFailed, "[POST /v1/tokens DELETE /v1/tokens/tid]", ""},
 		{"and a token that stays", `{"stage":"undo","atMs":2,"error":"no packets pass"}`, `{"error":"etcd is down"}`, cli.ExitFailed, "[POST /v1/tokens DELETE /v1/tokens/tid]", "failed to delete token tid at west, which expires within 2m"},
 	} {
 		from := clitest.NewFakeAgent(t, map[string]string{"POST /v1/connect": c.connected})
-		answers := map[string]string{"POST /v1/tokens": clitest.TokenResponse}
+		responses := map[string]string{"POST /v1/tokens": clitest.TokenResponse}
 		if c.forgotten != "" {
-			answers["DELETE /v1/tokens/tid"] = c.forgotten
+			responses["DELETE /v1/tokens/tid"] = c.forgotten
 		}
-		to := clitest.NewFakeAgent(t, answers)
+		to := clitest.NewFakeAgent(t, responses)
 		var out, errs bytes.Buffer
 		e := clitest.NewEnv(&out, &errs, nil)
 		at := func(name string, a *clitest.FakeAgent) *api.Client {
@@ -43,22 +43,22 @@ func TestJoinClusters(t *testing.T) {
 		}
 		err := connector{&e.Console}.joinClusters(t.Context(), at("east", from), at("west", to),
 			api.ConnectRequest{Isolated: true}, scope.Scope{}, time.Minute, render.FormatTable)
-		if code := cli.ExitCode(t.Context(), err, true); code != c.code || !strings.Contains(out.String()+errs.String(), c.said) {
-			t.Errorf("%s: code %d, %v, said %q and %q", c.name, code, err, out.String(), errs.String())
+		if code := cli.ExitCode(t.Context(), err, true); code != c.code || !strings.Contains(out.String()+errs.String(), c.output) {
+			t.Errorf("%s: code %d, %v, printed %q and %q", c.name, code, err, out.String(), errs.String())
 		}
-		if c.said == "" && errs.Len() > 0 {
+		if c.output == "" && errs.Len() > 0 {
 			t.Errorf("%s: unexpected warning %q", c.name, errs.String())
 		}
 		if strings.Contains(out.String()+errs.String()+fmt.Sprint(err), clitest.TokenSecret) {
 			t.Errorf("%s: the token is shown: %q %q %v", c.name, out.String(), errs.String(), err)
 		}
-		var asked []string
+		var requested []string
 		for _, a := range to.Requests {
 			words := strings.Fields(a)
-			asked = append(asked, words[0]+" "+words[1])
+			requested = append(requested, words[0]+" "+words[1])
 		}
-		if fmt.Sprint(asked) != c.asked || len(from.Requests) != 1 || !strings.Contains(from.Requests[0], clitest.TokenSecret) || !strings.Contains(from.Requests[0], `"isolated":true`) {
-			t.Errorf("%s: asked %q and %q", c.name, asked, from.Requests)
+		if fmt.Sprint(requested) != c.requested || len(from.Requests) != 1 || !strings.Contains(from.Requests[0], clitest.TokenSecret) || !strings.Contains(from.Requests[0], `"isolated":true`) {
+			t.Errorf("%s: requests %q and %q", c.name, requested, from.Requests)
 		}
 	}
 }

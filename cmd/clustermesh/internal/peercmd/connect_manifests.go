@@ -25,7 +25,7 @@ type manifestFlags struct {
 	path string
 	// via is --via.
 	via string
-	// ends override what is read from the clusters of --context and --to.
+	// ends override the settings read from the clusters of --context and --to.
 	ends [2]install.PeeringEnd
 }
 
@@ -81,7 +81,7 @@ func (cn connector) printPeerings(ctx context.Context, m manifestFlags, k kubeCo
 	return err
 }
 
-// completeEnd reads from a cluster what the flags do not say.
+// completeEnd reads the settings that the flags omit from the cluster.
 func completeEnd(ctx context.Context, end *install.PeeringEnd, k cli.KubeFlags) error {
 	var found install.PeeringEnd
 	if len(end.Endpoints)+len(end.Transit) == 0 {

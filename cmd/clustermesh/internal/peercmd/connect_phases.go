@@ -73,7 +73,7 @@ func (v *phaseView) printPhase() {
 		}
 		text += ")"
 	}
-	v.p.Printf("%s  %s  %s\n", v.at(v.last.At), render.Pad(v.stage, render.CheckWidth), v.text(text))
+	v.p.Printf("%s  %s  %s\n", v.elapsed(v.last.At), render.Pad(v.stage, render.CheckWidth), v.text(text))
 }
 
 // waiting prints a progress line, which the next output overwrites.

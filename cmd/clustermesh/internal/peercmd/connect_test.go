@@ -11,7 +11,7 @@ import (
 	"causeway/cmd/clustermesh/internal/render"
 )
 
-func TestConnectSaysWhatItWaitsForOnATerminal(t *testing.T) {
+func TestConnectShowsPendingStepOnTerminal(t *testing.T) {
 	var out bytes.Buffer
 	v := &connectView{p: &render.Printer{W: &out}, live: true, token: clitest.TokenSecret, last: api.ConnectEvent{Stage: "join"}}
 	v.waiting(1500 * time.Millisecond)

@@ -58,7 +58,7 @@ Exit codes:
 	return cmd
 }
 
-// disconnectText says what came of it.
+// disconnectText describes the result of a disconnect.
 func disconnectText(name string, r *api.DisconnectResult) string {
 	if !r.Known {
 		return fmt.Sprintf("%s is not a peer: nothing to do", name)

@@ -72,7 +72,7 @@ Exit codes:
 
 var allPeers = cli.Query[[]api.Peer]{Get: (*api.Client).Peers, Watch: (*api.Client).WatchPeers, Print: printPeers}
 
-// onePeer asks for all, and is about one of them.
+// onePeer returns a query that fetches all peers and selects one.
 func onePeer(name string, visible bool) cli.Query[*api.Peer] {
 	return cli.Query[*api.Peer]{
 		Get: func(c *api.Client, ctx context.Context) (*api.Peer, error) {
@@ -105,7 +105,7 @@ func onePeer(name string, visible bool) cli.Query[*api.Peer] {
 		Print: func(p *render.Printer, peer *api.Peer) {
 			PrintPeer(p, peer)
 			if peer.State != render.PeerLeft {
-				printPeerMore(p, peer)
+				printPeerDetails(p, peer)
 				printVisible(p, peer)
 			}
 		},
@@ -126,7 +126,8 @@ func findPeer(peers []api.Peer, name string) (*api.Peer, error) {
 	return nil, fmt.Errorf("unknown peer %s: the peers are %s", name, strings.Join(names, ", "))
 }
 
-// printPeers prints a row for each, and below why one is not connected.
+// printPeers prints a row per peer, followed by the reasons for any that are
+// disconnected.
 func printPeers(p *render.Printer, peers []api.Peer) {
 	if len(peers) == 0 {
 		p.Printf("no peers; to add one, run clustermesh token create in the other cluster, then clustermesh connect TOKEN in this one\n")
@@ -135,7 +136,7 @@ func printPeers(p *render.Printer, peers []api.Peer) {
 	t := render.NewTable("PEER", "ID", "STATE", "CONTROL", "GOSSIP", "OUT", "IN", "MTU", "SYNC LAG", "SINCE")
 	t.Status = 2
 	for _, x := range peers {
-		if x.State == render.PeerLeft { // nothing else is so any more
+		if x.State == render.PeerLeft { // the other fields are stale
 			t.Add(x.Name, x.ID, x.State, "", "", "", "", "", "", p.Age(x.Since)+" ago")
 			continue
 		}
@@ -165,7 +166,7 @@ func printPeers(p *render.Printer, peers []api.Peer) {
 			continue
 		}
 		for _, why := range x.Why {
-			p.Printf("  %s\n", p.Paint(render.ColourOf(x.State), render.Printable(x.Name+": "+why)))
+			p.Printf("  %s\n", p.Paint(render.ColorOf(x.State), render.Printable(x.Name+": "+why)))
 		}
 	}
 }
@@ -187,7 +188,7 @@ func pathWord(path api.Path) string {
 	return "ok"
 }
 
-// pathCell is one direction in few words, "0.42 ms / 0%".
+// pathCell formats one direction's latency and loss, as in "0.42 ms / 0%".
 func pathCell(path api.Path) string {
 	if word := pathWord(path); word != "ok" {
 		return word
@@ -195,7 +196,7 @@ func pathCell(path api.Path) string {
 	return fmt.Sprintf("%.2f ms / %.3g%%", path.RTT, path.Loss)
 }
 
-// mtuCell is what was measured out and in, in bytes, or the one number that both are.
+// mtuCell formats the outbound and inbound MTU, or one number if they are equal.
 func mtuCell(x api.Peer) string {
 	switch out, in := x.Out.MTU, x.In.MTU; {
 	case out == 0 && in == 0:
@@ -217,78 +218,79 @@ func lag(ms int64) string {
 	if ms < 0 {
 		return "no data yet"
 	}
-	return short(ms)
+	return shortDuration(ms)
 }
 
-// short is a time in milliseconds, which counts below a second.
-func short(ms int64) string {
+// shortDuration formats a time given in milliseconds, keeping that precision
+// below one second.
+func shortDuration(ms int64) string {
 	if ms < 1000 {
 		return fmt.Sprintf("%dms", ms)
 	}
 	return render.Duration(time.Duration(ms) * time.Millisecond)
 }
 
-// PrintPeer prints how a peer is, and what is missing.
+// PrintPeer prints a peer's state and problems.
 func PrintPeer(p *render.Printer, x *api.Peer) {
 	if x.State == render.PeerLeft {
 		p.Printf("%s (ID %d): %s %s ago\n", render.Printable(x.Name), x.ID, p.Paint(render.Yellow, render.PeerLeft), p.Age(x.Since))
 	} else {
-		p.Printf("%s (ID %d): %s, added %s ago\n", render.Printable(x.Name), x.ID, p.Paint(render.ColourOf(x.State), render.Printable(x.State)), p.Age(x.Since))
+		p.Printf("%s (ID %d): %s, added %s ago\n", render.Printable(x.Name), x.ID, p.Paint(render.ColorOf(x.State), render.Printable(x.State)), p.Age(x.Since))
 	}
 	for _, why := range x.Why {
-		p.Printf("  - %s\n", p.Paint(render.ColourOf(x.State), render.Printable(why)))
+		p.Printf("  - %s\n", p.Paint(render.ColorOf(x.State), render.Printable(why)))
 	}
 	if x.State == render.PeerLeft {
 		return
 	}
 	for _, warning := range x.Warnings {
-		describe(p, "warning", p.Paint(render.Yellow, render.Printable(warning)))
+		printField(p, "warning", p.Paint(render.Yellow, render.Printable(warning)))
 	}
 	if x.Path != "" { // An agent of an earlier release does not report it.
-		describe(p, "path", peerPathText(x))
+		printField(p, "path", peerPathText(x))
 	}
 	if a := x.IDAlias; a.Real != 0 {
-		describe(p, "alias ID", fmt.Sprintf("%d in this cluster; its own ID is %d", x.ID, a.Real))
+		printField(p, "alias ID", fmt.Sprintf("%d in this cluster; its own ID is %d", x.ID, a.Real))
 	}
 	if a := x.IDAlias; a.KnownAs != 0 {
-		describe(p, "known as", fmt.Sprintf("it knows this cluster by the alias ID %d", a.KnownAs))
+		printField(p, "known as", fmt.Sprintf("it knows this cluster by the alias ID %d", a.KnownAs))
 	}
 	if x.Scope.Limited() {
-		describe(p, "scope", x.Scope.String())
+		printField(p, "scope", x.Scope.String())
 	}
 	if x.Drained {
-		describe(p, "traffic", p.Paint(render.Yellow, drainedPeer))
+		printField(p, "traffic", p.Paint(render.Yellow, drainedPeer))
 	}
-	describe(p, "control plane", planeText(p, x.Control))
-	describe(p, "gossip", planeText(p, x.Gossip))
-	describe(p, "data path out", pathText(p, x.Out))
-	describe(p, "data path in", pathText(p, x.In))
-	describe(p, "sync lag", lag(x.SyncLag))
-	describe(p, "clock", skew(x.ClockSkew))
+	printField(p, "control plane", planeText(p, x.Control))
+	printField(p, "gossip", planeText(p, x.Gossip))
+	printField(p, "data path out", pathText(p, x.Out))
+	printField(p, "data path in", pathText(p, x.In))
+	printField(p, "sync lag", lag(x.SyncLag))
+	printField(p, "clock", skewText(x.ClockSkew))
 	if x.Excess > 0 || x.Refused > 0 {
-		describe(p, "entries", p.Paint(render.Red, entriesText(x)))
+		printField(p, "entries", p.Paint(render.Red, entriesText(x)))
 	}
 }
 
-// printPeerMore prints what is the same for long.
-func printPeerMore(p *render.Printer, x *api.Peer) {
+// printPeerDetails prints the details that rarely change.
+func printPeerDetails(p *render.Printer, x *api.Peer) {
 	if x.Excess == 0 && x.Refused == 0 {
-		describe(p, "entries", entriesText(x))
+		printField(p, "entries", entriesText(x))
 	}
 	printLinks(p, x)
-	describe(p, "nodes", fmt.Sprint(x.Nodes))
+	printField(p, "nodes", fmt.Sprint(x.Nodes))
 	for _, a := range x.Aliases {
-		describe(p, "CIDR", a.String()+" (alias)")
+		printField(p, "CIDR", a.String()+" (alias)")
 	}
-	describe(p, "our certificate", certUntil(p, x.CertExpires))
-	describe(p, "its certificate", certUntil(p, x.PeerCertExpires))
-	describe(p, "etcd", render.Printable(strings.Join(x.StoreEndpoints, ", ")))
-	describe(p, "peering API", render.Printable(strings.Join(x.Endpoints, ", ")))
-	describe(p, "version", render.Printable(x.Version))
+	printField(p, "our certificate", certUntil(p, x.CertExpires))
+	printField(p, "its certificate", certUntil(p, x.PeerCertExpires))
+	printField(p, "etcd", render.Printable(strings.Join(x.StoreEndpoints, ", ")))
+	printField(p, "peering API", render.Printable(strings.Join(x.Endpoints, ", ")))
+	printField(p, "version", render.Printable(x.Version))
 }
 
-// about prints one line of what is known of a peer.
-func describe(p *render.Printer, what, text string) {
+// printField prints one labeled line about a peer.
+func printField(p *render.Printer, what, text string) {
 	if text == "" {
 		text = "-"
 	}
@@ -299,15 +301,15 @@ func planeText(p *render.Printer, plane api.Plane) string {
 	return withDetail(p, planeWord(plane), plane.Detail)
 }
 
-// narrowed marks the MTU of a path that packets are kept to.
-func narrowed(path api.Path) string {
+// clampedSuffix marks a path MTU to which packets are clamped.
+func clampedSuffix(path api.Path) string {
 	if path.Narrowed {
 		return " (narrowed)"
 	}
 	return ""
 }
 
-// pathText is all that is known of one direction.
+// pathText formats all measurements of one direction.
 func pathText(p *render.Printer, path api.Path) string {
 	var parts []string
 	if path.Problem != "" {
@@ -317,13 +319,13 @@ func pathText(p *render.Printer, path api.Path) string {
 		if path.RTT > 0 {
 			parts = append(parts, fmt.Sprintf("RTT %.2f ms", path.RTT))
 		}
-		parts = append(parts, fmt.Sprintf("%.3g%% lost", path.Loss), "last probe reply "+short(path.Last)+" ago")
+		parts = append(parts, fmt.Sprintf("%.3g%% lost", path.Loss), "last probe reply "+shortDuration(path.Last)+" ago")
 	}
 	if path.Known && path.Last < 0 {
 		parts = append(parts, "no probe reply yet")
 	}
 	if path.MTU > 0 {
-		parts = append(parts, fmt.Sprintf("pod MTU %d", path.MTU)+narrowed(path))
+		parts = append(parts, fmt.Sprintf("pod MTU %d", path.MTU)+clampedSuffix(path))
 	}
 	if path.Note != "" {
 		parts = append(parts, path.Note)
@@ -348,9 +350,9 @@ func withDetail(p *render.Printer, word, detail string) string {
 	return text
 }
 
-// skew says how a peer's clock goes compared to this node's.
-func skew(ms int64) string {
-	d := short(max(ms, -ms))
+// skewText describes a peer's clock skew relative to this node.
+func skewText(ms int64) string {
+	d := shortDuration(max(ms, -ms))
 	switch {
 	case ms > 0:
 		return d + " ahead"

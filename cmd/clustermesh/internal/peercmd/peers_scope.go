@@ -115,7 +115,7 @@ Exit codes:
 	return cmd
 }
 
-// printVisible prints what a peer can read, with one name per line.
+// printVisible prints the objects that a peer can read, one per line.
 func printVisible(p *render.Printer, x *api.Peer) {
 	v := x.Visible
 	if v == nil {
@@ -128,10 +128,10 @@ func printVisible(p *render.Printer, x *api.Peer) {
 	p.Printf("%s can see %s, %s, and:\n", render.Printable(x.Name), render.Plural(v.Nodes, "node"), identities)
 	list := func(what string, names []string) {
 		if len(names) == 0 {
-			describe(p, what, "none")
+			printField(p, what, "none")
 		}
 		for _, name := range names {
-			describe(p, what, render.Printable(name))
+			printField(p, what, render.Printable(name))
 			what = ""
 		}
 	}

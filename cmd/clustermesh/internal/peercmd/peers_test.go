@@ -16,8 +16,8 @@ func TestMTUOfBothDirections(t *testing.T) {
 	}
 }
 
-// TestNarrowedPathIsNoProblem: the peer is connected, and what has changed lately is said below.
-func TestNarrowedPathIsNoProblem(t *testing.T) {
+// The peer stays connected, and the recent change is noted below the table.
+func TestReducedPathMTUIsHealthy(t *testing.T) {
 	for _, isNew := range []bool{true, false} {
 		peer := api.Peer{Name: "west", ID: 2, State: render.PeerConnected, Out: api.Path{
 			OK: true, Known: true, MTU: 1290, Narrowed: true, Note: "path MTU: kept to 1290", NoteIsNew: isNew,

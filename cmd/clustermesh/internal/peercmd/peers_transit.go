@@ -58,7 +58,7 @@ func printLinks(p *render.Printer, x *api.Peer) {
 		if l.Up {
 			state = fmt.Sprintf("RTT %.2f ms, up %s", api.Milliseconds(l.RTT), p.Age(l.Since))
 		}
-		describe(p, "link", render.Printable(fmt.Sprintf("%s %s %s at %s (%s): ", l.Transport, direction, l.Remote, l.Address, use))+state)
+		printField(p, "link", render.Printable(fmt.Sprintf("%s %s %s at %s (%s): ", l.Transport, direction, l.Remote, l.Address, use))+state)
 	}
 }
 

@@ -73,7 +73,8 @@ Exit codes:
 	return cmd
 }
 
-// showToken prints a token alone, so that a shell can take it as it is, and says beside it, to a person, what to do with it.
+// showToken prints only the token to stdout, for use in scripts. Usage hints go
+// to stderr.
 func showToken(e *cli.Env, f render.Format, t *api.Token) error {
 	if f != render.FormatTable {
 		return render.Encode(e.Out, f, t, false)
@@ -115,7 +116,7 @@ that cluster.`,
 	}.Command(e)
 }
 
-// tokenState is a token's state with what limits it.
+// tokenState formats a token's state and restrictions.
 func tokenState(t api.TokenInfo) string {
 	state := t.State
 	if t.Isolated {
@@ -143,7 +144,7 @@ func newTokenDeleteCommand(e *cli.Env) *cobra.Command {
 		Args:              cobra.ExactArgs(1),
 		ValidArgsFunction: e.CompleteTokens(),
 		RunE: func(cmd *cobra.Command, args []string) error {
-			if cli.TokenText.MatchString(args[0]) {
+			if cli.TokenPattern.MatchString(args[0]) {
 				return cli.UsageError("expected a token ID, not the token itself: see clustermesh token list")
 			}
 			c, err := e.AdminClient(cmd)

@@ -7,10 +7,10 @@ import (
 	"causeway/agent/api"
 )
 
-// CheckWidth is that of the words before a check: its outcome, or the stage of a connect.
+// CheckWidth is the width of the column with a check's outcome or a connect's stage.
 const CheckWidth = 9
 
-// CheckWord returns the outcome of a check in a column of its own.
+// CheckWord returns a check's outcome, padded to CheckWidth.
 func (p *Printer) CheckWord(c *api.Check) string {
 	switch c.Outcome {
 	case "failed":
@@ -21,7 +21,7 @@ func (p *Printer) CheckWord(c *api.Check) string {
 	return Pad(c.Outcome, CheckWidth)
 }
 
-// CheckText says what was tried, how long it took and what came of it.
+// CheckText formats a check's name, target, duration and detail.
 func CheckText(c *api.Check) string {
 	took := ""
 	if c.Outcome != "skipped" {
@@ -30,5 +30,5 @@ func CheckText(c *api.Check) string {
 	return strings.TrimRight(fmt.Sprintf("%s  %s  %8s  %s", Pad(c.Name, 15), Pad(c.Target, 24), took, Printable(c.Detail)), " ")
 }
 
-// direction of a check.
+// Direction returns "FROM → TO".
 func Direction(c *api.Check) string { return c.From + " → " + c.To }

@@ -8,7 +8,7 @@ import (
 	"sigs.k8s.io/yaml"
 )
 
-// format is the value of -o.
+// Format is the value of -o.
 type Format string
 
 func (f *Format) String() string { return string(*f) }
@@ -29,8 +29,8 @@ const (
 	FormatYAML  Format = "yaml"
 )
 
-// encode writes v as a document of f, which isn't FormatTable. A stream has one JSON
-// document a line, or YAML documents apart.
+// Encode writes v as JSON or YAML. A stream has one JSON document per line, or
+// YAML documents separated by "---".
 func Encode(w io.Writer, f Format, v any, stream bool) error {
 	switch {
 	case f == FormatYAML:

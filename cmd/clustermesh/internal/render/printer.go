@@ -6,15 +6,15 @@ import (
 	"time"
 )
 
-// printer writes text for people: plain, or in colour on a terminal unless NO_COLOR is set.
+// Printer writes human-readable text, in color on a terminal unless NO_COLOR is set.
 type Printer struct {
 	W      io.Writer
 	Colour bool
 	Now    time.Time
-	Width  int // that tables are to fit into; 0: any
+	Width  int // maximum table width; 0 means no limit
 }
 
-// The few colours there are: what needs a look stands out, what is well does not.
+// ANSI styles. They are used sparingly, so that problems stand out.
 const (
 	Bold   = "\x1b[1m"
 	Red    = "\x1b[31m"
@@ -24,11 +24,12 @@ const (
 	Plain  = "\x1b[0m"
 )
 
-func (p *Printer) Paint(colour, s string) string {
-	if !p.Colour || colour == "" {
+// Paint applies an ANSI style to s, if color is enabled.
+func (p *Printer) Paint(color, s string) string {
+	if !p.Colour || color == "" {
 		return s
 	}
-	return colour + s + Plain
+	return color + s + Plain
 }
 
 func (p *Printer) Printf(format string, args ...any) { fmt.Fprintf(p.W, format, args...) }

@@ -21,8 +21,8 @@ const (
 	PeerLeft         = "left"
 )
 
-// ColourOf returns the colour of a status word.
-func ColourOf(status string) string {
+// ColorOf returns the color of a status word.
+func ColorOf(status string) string {
 	switch word, _, _ := strings.Cut(status, ":"); word {
 	case "error", "closed", "unavailable", "dead", "suspect", "unreachable", peerNotConnected, CertExpired, CertNotYet:
 		return Red

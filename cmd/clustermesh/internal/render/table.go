@@ -6,16 +6,16 @@ import (
 	"unicode/utf8"
 )
 
-// table is rows under a header. The cells of one column are coloured by what they say.
+// Table holds a header and rows. One column is colored by its status words.
 type Table struct {
 	header []string
 	Rows   [][]string
-	Status int // that column
-	// Alarm tells cells of any column that are to stand out.
+	Status int // index of the colored column
+	// Alarm selects cells to highlight, in any column.
 	Alarm func(cell string) bool
 }
 
-// add appends a row; what came from elsewhere can't break out of its cell.
+// Add appends a row. It escapes the cells, which may hold untrusted text.
 func (t *Table) Add(cells ...any) {
 	row := make([]string, len(cells))
 	for i, c := range cells {
@@ -26,7 +26,7 @@ func (t *Table) Add(cells ...any) {
 	t.Rows = append(t.Rows, row)
 }
 
-// widths of the columns.
+// widths returns the width of each column.
 func (t *Table) widths() []int {
 	widths := make([]int, len(t.header))
 	for _, row := range append(t.Rows, t.header) {
@@ -37,10 +37,10 @@ func (t *Table) widths() []int {
 	return widths
 }
 
-// width of the whole table.
+// Width returns the total width.
 func (t *Table) Width() int { return widthOf(t.widths()) }
 
-// fit makes the widest columns narrower until the table has a width, or none can be.
+// fit shrinks the widest columns until the table fits or none can shrink further.
 func (t *Table) fit(width int) []int {
 	widths := t.widths()
 	for width > 0 && widthOf(widths) > width {
@@ -58,7 +58,7 @@ func (t *Table) fit(width int) []int {
 	return widths
 }
 
-// NewTable returns a table whose last column is the coloured one.
+// NewTable returns a table whose last column is the colored one.
 func NewTable(header ...string) *Table { return &Table{header: header, Status: len(header) - 1} }
 
 func widthOf(columns []int) int {
@@ -69,11 +69,12 @@ func widthOf(columns []int) int {
 	return sum
 }
 
-// minColumnWidth is how narrow a column gets at most.
+// minColumnWidth is the width below which columns are not truncated.
 const minColumnWidth = 8
 
-// shortened is a cell in a column's width, without its middle if it is longer: names differ at their ends.
-func shortened(cell string, width int) string {
+// truncateMiddle fits a cell into width by removing its middle, because names
+// differ at their ends.
+func truncateMiddle(cell string, width int) string {
 	runes := []rune(cell)
 	if len(runes) <= width {
 		return cell
@@ -82,13 +83,13 @@ func shortened(cell string, width int) string {
 	return string(runes[:head]) + "…" + string(runes[len(runes)-(width-head-1):])
 }
 
-// table writes t aligned; of an empty one there is the header.
+// Table writes t with aligned columns. An empty table still has its header.
 func (p *Printer) Table(t *Table) {
 	widths := t.fit(p.Width)
-	p.Printf("%s\n", p.Paint(Bold, strings.Join(padded(t.header, widths), "  ")))
+	p.Printf("%s\n", p.Paint(Bold, strings.Join(padCells(t.header, widths), "  ")))
 	for _, row := range t.Rows {
-		cells := padded(row, widths)
-		cells[t.Status] = p.Paint(ColourOf(row[t.Status]), cells[t.Status])
+		cells := padCells(row, widths)
+		cells[t.Status] = p.Paint(ColorOf(row[t.Status]), cells[t.Status])
 		for i, cell := range row {
 			if t.Alarm != nil && t.Alarm(cell) {
 				cells[i] = p.Paint(Red, cells[i])
@@ -98,11 +99,11 @@ func (p *Printer) Table(t *Table) {
 	}
 }
 
-// padded returns cells filled up with blanks to their widths, but the last one, which nothing follows.
-func padded(cells []string, widths []int) []string {
+// padCells pads all cells except the last to their column widths.
+func padCells(cells []string, widths []int) []string {
 	out := make([]string, len(cells))
 	for i, cell := range cells {
-		if out[i] = shortened(cell, widths[i]); i < len(cells)-1 {
+		if out[i] = truncateMiddle(cell, widths[i]); i < len(cells)-1 {
 			out[i] += strings.Repeat(" ", widths[i]-utf8.RuneCountInString(out[i]))
 		}
 	}

@@ -12,13 +12,13 @@ import (
 	"causeway/lb"
 )
 
-// pad makes s printable, and fills it up with blanks.
+// Pad makes s printable, and pads it with spaces.
 func Pad(s string, width int) string {
 	s = Printable(s)
 	return s + strings.Repeat(" ", max(0, width-utf8.RuneCountInString(s)))
 }
 
-// printable returns s on one line, without characters that would drive a terminal.
+// Printable returns s on one line, with control characters escaped.
 func Printable(s string) string {
 	if strings.IndexFunc(s, Unprintable) < 0 {
 		return s
@@ -37,8 +37,10 @@ func Printable(s string) string {
 	return b.String()
 }
 
+// Unprintable reports whether Printable replaces r.
 func Unprintable(r rune) bool { return !unicode.IsPrint(r) }
 
+// Plural returns "1 node" or "2 nodes".
 func Plural(n int, what string) string {
 	if n == 1 {
 		return "1 " + what
@@ -46,7 +48,7 @@ func Plural(n int, what string) string {
 	return fmt.Sprintf("%d %ss", n, what)
 }
 
-// size is a number of bytes for people.
+// Size formats a byte count.
 func Size(n int64) string {
 	switch {
 	case n < 10<<10:
@@ -57,7 +59,7 @@ func Size(n int64) string {
 	return fmt.Sprintf("%d MiB", n>>20)
 }
 
-// qualified returns CLUSTER/NODE, or the cluster alone where the node isn't known.
+// NodeName returns CLUSTER/NODE, or the cluster alone where the node isn't known.
 func NodeName(cluster, node string) string {
 	if node == "" {
 		return cluster
@@ -65,12 +67,13 @@ func NodeName(cluster, node string) string {
 	return cluster + "/" + node
 }
 
+// HostPort returns "10.1.1.5:80/TCP".
 func HostPort(host string, port uint16, protocol string) string {
 	return net.JoinHostPort(host, strconv.Itoa(int(port))) + "/" + protocol
 }
 
-// there follows a local name with what its own cluster calls the address; it is
-// empty for the invalid one.
+// RealSuffix returns the note after an alias that gives the address in its own
+// cluster, or "" for the zero address.
 func RealSuffix(real netip.Addr) string {
 	if !real.IsValid() {
 		return ""
@@ -78,7 +81,8 @@ func RealSuffix(real netip.Addr) string {
 	return " (real: " + real.String() + ")"
 }
 
-// SourcesSuffix names the first of the ranges that clients must be in, and says how many there are besides; "" if everybody may come.
+// SourcesSuffix names the first allowed source CIDR and counts the rest. It is
+// empty if all sources are allowed.
 func SourcesSuffix(sources string) string {
 	switch lb.Sources(sources) {
 	case "":

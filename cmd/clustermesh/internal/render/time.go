@@ -6,7 +6,7 @@ import (
 	"time"
 )
 
-// millis returns milliseconds in the unit that suits them.
+// Millis formats milliseconds as ms or s.
 func Millis(ms float64) string {
 	if ms < 1000 {
 		return fmt.Sprintf("%.1f ms", ms)
@@ -14,11 +14,10 @@ func Millis(ms float64) string {
 	return fmt.Sprintf("%.1f s", ms/1000)
 }
 
-// minute is a time as people in several zones write it to each other.
+// Timestamp formats t in UTC, to the minute.
 func Timestamp(t time.Time) string { return t.UTC().Format("2006-01-02 15:04 MST") }
 
-// duration writes a time to a precision that a person cares for: "1.5s",
-// "1m30s", "1h0m", "3d".
+// Duration formats a rounded duration: "1.5s", "1m30s", "1h0m", "3d".
 func Duration(d time.Duration) string {
 	if d >= 48*time.Hour {
 		return fmt.Sprintf("%dd", int(d.Hours()/24))
@@ -33,7 +32,7 @@ func Duration(d time.Duration) string {
 	return d.String()
 }
 
-// age returns how long ago t was, to a precision that a person cares for.
+// Age formats the time since t.
 func (p *Printer) Age(t time.Time) string {
 	if t.IsZero() {
 		return "never"
@@ -41,7 +40,7 @@ func (p *Printer) Age(t time.Time) string {
 	return Duration(max(p.Now.Sub(t), 0)) // Another clock may be ahead of this one.
 }
 
-// until returns how far off t is, before or behind.
+// Until formats t relative to now, as in "in 5m" or "5m ago".
 func (p *Printer) Until(t time.Time) string {
 	switch d := t.Sub(p.Now); {
 	case t.IsZero():

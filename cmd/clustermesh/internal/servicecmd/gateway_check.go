@@ -98,7 +98,7 @@ func checkGateways(e *cli.Env, cmd *cobra.Command, o *gatewayCheckOptions) (*gat
 	return gatewaycheck.Cluster(cmd.Context(), reader, namespace)
 }
 
-var verdictColours = map[gatewaycheck.Verdict]string{
+var verdictColors = map[gatewaycheck.Verdict]string{
 	gatewaycheck.Differs: render.Yellow, gatewaycheck.Ignored: render.Yellow, gatewaycheck.Closed: render.Red, gatewaycheck.Exposed: render.Red,
 }
 
@@ -127,7 +127,7 @@ func printGatewayCheck(p *render.Printer, r *gatewaycheck.Report) {
 	var counts []string
 	for _, v := range gatewaycheck.Verdicts {
 		if n := r.Summary[v]; n > 0 {
-			counts = append(counts, p.Paint(verdictColours[v], fmt.Sprintf("%s %d", v, n)))
+			counts = append(counts, p.Paint(verdictColors[v], fmt.Sprintf("%s %d", v, n)))
 		}
 	}
 	if len(r.Errors) > 0 {
@@ -147,7 +147,7 @@ func printFindings(p *render.Printer, o gatewaycheck.Object) {
 	p.Printf("\n%s\n", p.Paint(render.Bold, render.Printable(title)))
 	for _, f := range o.Findings {
 		text := strings.TrimPrefix(f.Field+": "+f.Message, ": ")
-		p.Printf("  %s %s\n", p.Paint(verdictColours[f.Verdict], string(f.Verdict)+":"), render.Printable(text))
+		p.Printf("  %s %s\n", p.Paint(verdictColors[f.Verdict], string(f.Verdict)+":"), render.Printable(text))
 	}
 }
 

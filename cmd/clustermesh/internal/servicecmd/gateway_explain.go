@@ -38,7 +38,7 @@ Exit codes:
   clustermesh gateway explain http://192.0.2.10/api -X POST -H 'Host: shop.example.com'
   clustermesh gateway explain tcp://db.example.com:5432 --gateway infra/internal`,
 		Get:   func(c *api.Client, ctx context.Context) ([]api.GatewayAnswer, error) { return c.ExplainGateway(ctx, q) },
-		Print: printGatewayAnswers,
+		Print: printGatewayExplanations,
 		Verdict: func(all []api.GatewayAnswer) error {
 			if !slices.ContainsFunc(all, func(a api.GatewayAnswer) bool { return a.Served }) {
 				return &cli.ExitError{Code: cli.ExitFailed}
@@ -61,7 +61,7 @@ Exit codes:
 	return cmd
 }
 
-func printGatewayAnswers(p *render.Printer, all []api.GatewayAnswer) {
+func printGatewayExplanations(p *render.Printer, all []api.GatewayAnswer) {
 	line := func(label, format string, args ...any) {
 		p.Printf("  %-12s %s\n", label, render.Printable(fmt.Sprintf(format, args...)))
 	}

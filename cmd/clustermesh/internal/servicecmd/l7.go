@@ -60,7 +60,7 @@ func familyDigit(f lb.Family) string {
 	return "4"
 }
 
-// servingPort is what the proxy in service says of a port; nil if it does not know it.
+// servingPort returns the active proxy's state for a port, or nil.
 func servingPort(l *api.L7, key lb.PortKey) *state.PortStatus {
 	if len(l.Proxies) == 0 || l.Proxies[0].Draining {
 		return nil
@@ -94,7 +94,7 @@ func algorithmText(o lb.L7Options) string {
 	return string(o.Algorithm)
 }
 
-// preference says how clusters are chosen.
+// preference describes how clusters are chosen.
 func preference(o lb.L7Options) string {
 	switch {
 	case len(o.Weights) > 0:
@@ -109,21 +109,21 @@ func preference(o lb.L7Options) string {
 	return string(o.Affinity)
 }
 
-// backendsText counts the backends of each cluster that are well, of all: "east 2/3, west 3/3".
+// backendsText counts each cluster's healthy and total backends: "east 2/3, west 3/3".
 func backendsText(p *state.PortStatus) string {
 	if p == nil {
 		return ""
 	}
-	well, all := map[string]int{}, map[string]int{}
+	healthy, all := map[string]int{}, map[string]int{}
 	for _, b := range p.Backends {
 		all[b.Cluster]++
 		if !b.Unhealthy && !b.Ejected && !b.Quarantined {
-			well[b.Cluster]++
+			healthy[b.Cluster]++
 		}
 	}
 	var texts []string
 	for _, c := range slices.Sorted(maps.Keys(all)) {
-		texts = append(texts, fmt.Sprintf("%s %d/%d", c, well[c], all[c]))
+		texts = append(texts, fmt.Sprintf("%s %d/%d", c, healthy[c], all[c]))
 	}
 	return cmp.Or(strings.Join(texts, ", "), "none")
 }
@@ -163,7 +163,7 @@ L7 port since the proxy started. Name a Service to see its backends too.`,
 	return cmd
 }
 
-// serviceName reads NAMESPACE/NAME.
+// serviceName parses NAMESPACE/NAME.
 func serviceName(s string) (lb.Name, error) {
 	namespace, name, ok := strings.Cut(s, "/")
 	if !ok || namespace == "" || name == "" || strings.Contains(name, "/") {
@@ -191,7 +191,7 @@ func printL7Stats(e *cli.Env, l *api.L7, only lb.Name, f render.Format) error {
 	t := render.NewTable("SERVICE", "REQUESTS", "IN FLIGHT", "RETRIES", "P50", "P99", "TCP", "CLUSTERS", "CODES")
 	for _, s := range ports {
 		t.Add(routeName(s.Route.Port), s.Stats.Requests, s.Stats.InFlight, s.Stats.Retries, latency(s.Stats.P50MS, s.Stats.Sample), latency(s.Stats.P99MS, s.Stats.Sample), s.Stats.TCP,
-			counts(s.Stats.Clusters), counts(s.Stats.Codes))
+			countsText(s.Stats.Clusters), countsText(s.Stats.Codes))
 	}
 	p.Table(t)
 	if only != (lb.Name{}) {
@@ -227,8 +227,8 @@ func latency(ms float64, sample int) string {
 	return fmt.Sprintf("%.1f ms", ms)
 }
 
-// counts lists counts by name: "200: 12, 503: 1".
-func counts(m map[string]uint64) string {
+// countsText lists counts by name: "200: 12, 503: 1".
+func countsText(m map[string]uint64) string {
 	var texts []string
 	for _, k := range slices.Sorted(maps.Keys(m)) {
 		texts = append(texts, fmt.Sprintf("%s: %d", k, m[k]))
@@ -288,7 +288,7 @@ func tapL7(ctx context.Context, e *cli.Env, records iter.Seq2[state.TapRecord, e
 	return nil
 }
 
-// tapText is a request on one line.
+// tapText formats a request on one line.
 func tapText(r *state.TapRecord) string {
 	result := fmt.Sprint(r.Status)
 	switch {
@@ -371,7 +371,7 @@ func GatewayProxyText(s api.L7Summary) string {
 	return text
 }
 
-// l7Text is L7 in short, for status; empty if nothing is balanced at L7.
+// L7Text summarizes L7 load balancing for status. It is empty if no Service uses it.
 func L7Text(s api.L7Summary) string {
 	if s.Services == 0 && s.PID == 0 {
 		return ""

@@ -51,7 +51,7 @@ func ServiceTable(services []api.Service) *render.Table {
 				address += " external" + render.SourcesSuffix(string(f.Sources))
 			}
 			t.Add(s.Name, address, f.Cluster, declarers(s), affinity, algorithm,
-				backendCounts(s.Backends, f.ServicePort), render.RowStatus(worst(f, s.Backends)))
+				backendCounts(s.Backends, f.ServicePort), render.RowStatus(worstStatus(f, s.Backends)))
 		}
 	}
 	return t
@@ -77,7 +77,8 @@ func balancing(s api.Service, f api.Frontend) (clusters string, algorithm lb.L7A
 	return clusters, algorithm
 }
 
-// declarers names the clusters that declare s, and whether each does for itself only.
+// declarers names the clusters that declare s, and marks whether each declaration
+// is global.
 func declarers(s api.Service) string {
 	var parts []string
 	for _, d := range s.Declared {
@@ -137,8 +138,9 @@ func avoidedNodes(nodes []string) string {
 	return " (not on " + strings.Join(nodes, ", ") + ")"
 }
 
-// worst returns the frontend's status, or that of the first of its backends that is not done.
-func worst(f api.Frontend, backends []api.Backend) api.RowStatus {
+// worstStatus returns the frontend's status, or that of the first of its backends
+// that is not done.
+func worstStatus(f api.Frontend, backends []api.Backend) api.RowStatus {
 	status := f.Status
 	for _, b := range backends {
 		if status.Error == "" && b.Port == f.ServicePort && b.Status.Kind != f.Status.Kind {
@@ -184,7 +186,7 @@ Common annotations (see docs/use/annotations.md):
 				return err
 			}
 			for _, r := range results {
-				fmt.Fprintf(e.Out, "service %s %s%s\n", r.Service, r.Action, at(r.ClusterIPs))
+				fmt.Fprintf(e.Out, "service %s %s%s\n", r.Service, r.Action, addressSuffix(r.ClusterIPs))
 			}
 			// The agent has accepted the file, so an error here is version skew.
 			declared, _ := k8s.ParseServices(manifests)
@@ -200,7 +202,7 @@ Common annotations (see docs/use/annotations.md):
 	return cmd
 }
 
-func at(ips []string) string {
+func addressSuffix(ips []string) string {
 	if len(ips) == 0 {
 		return ""
 	}

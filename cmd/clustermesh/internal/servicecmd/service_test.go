@@ -14,10 +14,10 @@ func TestWorstStatusOfAFrontend(t *testing.T) {
 		return api.Backend{Target: lb.Target{TargetKey: lb.TargetKey{Port: port}}, Status: s}
 	}
 	f := api.Frontend{Frontend: lb.Frontend{ServicePort: port}, Status: done}
-	if got := worst(f, []api.Backend{backend(done), backend(failed), backend(done)}); got != failed {
+	if got := worstStatus(f, []api.Backend{backend(done), backend(failed), backend(done)}); got != failed {
 		t.Errorf("got %+v", got)
 	}
-	if got := worst(f, nil); got != done {
+	if got := worstStatus(f, nil); got != done {
 		t.Errorf("got %+v", got)
 	}
 }

@@ -82,10 +82,10 @@ func (f *demoFormat) Set(s string) error {
 }
 
 func runDemo(e *cli.Env, cmd *cobra.Command, o testbed.DemoOptions, f demoFormat) error {
-	account := &account{p: e.Printer(), live: e.Terminal}
+	demoProgress := &demoProgress{p: e.Printer(), live: e.Terminal}
 	if f == "text" {
-		o.Report = account.step
-		defer context.AfterFunc(cmd.Context(), account.interrupted)()
+		o.Report = demoProgress.step
+		defer context.AfterFunc(cmd.Context(), demoProgress.interrupted)()
 	}
 	began := e.Now()
 	result, err := testbed.Demo(cmd.Context(), o)
@@ -94,7 +94,7 @@ func runDemo(e *cli.Env, cmd *cobra.Command, o testbed.DemoOptions, f demoFormat
 			return err
 		}
 	} else if err == nil {
-		account.summary(result, e.Now().Sub(began))
+		demoProgress.summary(result, e.Now().Sub(began))
 	}
 	if err != nil && cmd.Context().Err() != nil {
 		return &cli.ExitError{Code: cli.ExitInterrupted, Err: fmt.Errorf("interrupted: %w", err)}

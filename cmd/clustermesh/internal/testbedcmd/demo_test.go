@@ -12,9 +12,9 @@ import (
 	"causeway/testbed"
 )
 
-func TestDemoAccount(t *testing.T) {
+func TestDemoProgress(t *testing.T) {
 	var out bytes.Buffer
-	a := &account{p: &render.Printer{W: &out}}
+	a := &demoProgress{p: &render.Printer{W: &out}}
 	a.step(testbed.DemoEvent{Step: "bring up"})
 	a.step(testbed.DemoEvent{Step: "bring up", Done: true, Took: 1234 * time.Millisecond, Detail: "four nodes"})
 	a.step(testbed.DemoEvent{Step: "ask", Done: true, Took: time.Second, Err: os.ErrDeadlineExceeded})

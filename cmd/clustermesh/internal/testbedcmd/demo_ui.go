@@ -26,7 +26,7 @@ func demoUI(e *cli.Env, cmd *cobra.Command, o testbed.DemoOptions) error {
 		return err
 	}
 	defer listener.Close()
-	o.Report = (&account{p: e.Printer(), live: e.Terminal}).step
+	o.Report = (&demoProgress{p: e.Printer(), live: e.Terminal}).step
 	served := false
 	err = testbed.DemoShop(cmd.Context(), o, func(bed *testbed.Bed) error {
 		state, err := bed.State()

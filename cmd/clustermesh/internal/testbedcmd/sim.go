@@ -21,7 +21,7 @@ func NewSimCommand(e *cli.Env) *cobra.Command {
 	return cli.ParentCommand("sim", "Simulate large meshes", "  clustermesh sim gossip", newSimGossipCommand(e))
 }
 
-// simResult is what sim gossip prints as JSON or YAML.
+// simResult is the JSON or YAML output of sim gossip.
 type simResult struct {
 	Rows []sim.Row      `json:"rows"`
 	Real []sim.Measured `json:"real,omitempty"`
@@ -74,7 +74,7 @@ Exit codes:
 		}
 		o.Mesh = gossip.MeshProfile(o.MeshRTT)
 		o.Mesh.RetransmitMult = o.Cluster.RetransmitMult
-		// More than half of the interval is for the indirect probes; memberlist does not look whether that is left.
+		// Indirect probes need more than half of the interval, which memberlist does not check.
 		o.Cluster.ProbeTimeout = min(o.Cluster.ProbeTimeout, o.Cluster.ProbeInterval*2/5)
 		if most < 0 || most > sim.MaxReal {
 			return cli.UsageError("--real %d: must be between 0 and %d", most, sim.MaxReal)
@@ -97,7 +97,7 @@ func simGossip(e *cli.Env, cmd *cobra.Command, o sim.Options, most int, f render
 		return err
 	}
 	if most > 0 {
-		progress.say("running real members …")
+		progress.print("running real members …")
 		if result.Real, err = sim.Compare(cmd.Context(), o, most); err != nil {
 			return err
 		}
@@ -124,9 +124,9 @@ func simTable(rows []sim.Row) *render.Table {
 		if r.ClusterEverywhere != nil {
 			cluster = seconds(r.ClusterEverywhere.P99)
 		}
-		t.Add(r.Nodes, r.Clusters, share(r.Loss), seconds(r.Detected.P50), seconds(r.Detected.P99), seconds(r.Everywhere.P50),
-			seconds(r.Everywhere.P99), share(r.Missed), cluster, tenths(r.PacketsPerSecond), whole(r.BytesPerSecond),
-			whole(r.SpeakerBytesPerSecond), whole(r.BytesPerChange), rare(r.FalseAccusationsPerHour), rare(r.FalseQuarantinesPerDay))
+		t.Add(r.Nodes, r.Clusters, percentText(r.Loss), seconds(r.Detected.P50), seconds(r.Detected.P99), seconds(r.Everywhere.P50),
+			seconds(r.Everywhere.P99), percentText(r.Missed), cluster, tenths(r.PacketsPerSecond), rounded(r.BytesPerSecond),
+			rounded(r.SpeakerBytesPerSecond), rounded(r.BytesPerChange), scientific(r.FalseAccusationsPerHour), scientific(r.FalseQuarantinesPerDay))
 	}
 	return t
 }
@@ -134,25 +134,25 @@ func simTable(rows []sim.Row) *render.Table {
 func realTable(rows []sim.Measured) *render.Table {
 	t := render.NewTable("POOL", "LOSS", "ENGINE", "DEATHS", "ACCUSED P50", "P99", "BY ALL P50", "P99", "MSG/S", "B/S", "FALSE ACCUSED/H")
 	for _, r := range rows {
-		t.Add(r.Members, share(r.Loss), r.Engine, r.Deaths, seconds(r.Accused.P50), seconds(r.Accused.P99), seconds(r.AccusedByAll.P50),
-			seconds(r.AccusedByAll.P99), tenths(r.PacketsPerSecond), whole(r.BytesPerSecond), rare(r.FalseAccusationsPerHour))
+		t.Add(r.Members, percentText(r.Loss), r.Engine, r.Deaths, seconds(r.Accused.P50), seconds(r.Accused.P99), seconds(r.AccusedByAll.P50),
+			seconds(r.AccusedByAll.P99), tenths(r.PacketsPerSecond), rounded(r.BytesPerSecond), scientific(r.FalseAccusationsPerHour))
 	}
 	return t
 }
 
-func seconds(ms float64) string { return fmt.Sprintf("%.2f s", ms/1000) }
-func share(x float64) string    { return strconv.FormatFloat(100*x, 'g', 3, 64) + " %" }
-func tenths(x float64) string   { return fmt.Sprintf("%.1f", x) }
-func whole(x float64) string    { return fmt.Sprintf("%.0f", x) }
+func seconds(ms float64) string    { return fmt.Sprintf("%.2f s", ms/1000) }
+func percentText(x float64) string { return strconv.FormatFloat(100*x, 'g', 3, 64) + " %" }
+func tenths(x float64) string      { return fmt.Sprintf("%.1f", x) }
+func rounded(x float64) string     { return fmt.Sprintf("%.0f", x) }
 
-func rare(x float64) string {
+func scientific(x float64) string {
 	if x == 0 {
 		return "0"
 	}
 	return fmt.Sprintf("%.0e", x)
 }
 
-// simProgress tells on a terminal how far a simulation is that takes longer than a second.
+// simProgress shows progress on a terminal once a simulation has run for a second.
 type simProgress struct {
 	mu      sync.Mutex
 	w       io.Writer
@@ -162,9 +162,9 @@ type simProgress struct {
 	written bool
 }
 
-func (p *simProgress) rows(done, all int) { p.say(fmt.Sprintf("%d of %d rows …", done, all)) }
+func (p *simProgress) rows(done, all int) { p.print(fmt.Sprintf("%d of %d rows …", done, all)) }
 
-func (p *simProgress) say(text string) {
+func (p *simProgress) print(text string) {
 	p.mu.Lock()
 	defer p.mu.Unlock()
 	if p.show && p.now().Sub(p.began) > time.Second {
@@ -173,7 +173,7 @@ func (p *simProgress) say(text string) {
 	}
 }
 
-// clear takes the line away again.
+// clear erases the progress line.
 func (p *simProgress) clear() {
 	p.mu.Lock()
 	defer p.mu.Unlock()

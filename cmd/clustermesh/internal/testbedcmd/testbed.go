@@ -18,7 +18,7 @@ import (
 	"golang.org/x/term"
 )
 
-// NewTestbedCommand returns "clustermesh testbed" and all that is below it.
+// NewTestbedCommand returns "clustermesh testbed" with its subcommands.
 func NewTestbedCommand(e *cli.Env) *cobra.Command {
 	cmd := cli.ParentCommand("testbed", "Run test clusters in network namespaces", `  clustermesh testbed up
   clustermesh testbed pod run east/node1 web --labels app=web -- \
@@ -50,13 +50,13 @@ func testbedDir(cmd *cobra.Command) string {
 
 func openBed(cmd *cobra.Command) (*testbed.Bed, error) { return testbed.Open(testbedDir(cmd)) }
 
-// testbedPrinter prints for people on the command's output.
+// testbedPrinter returns a printer for the command's output.
 func testbedPrinter(cmd *cobra.Command) *render.Printer {
-	colour := cmd.OutOrStdout() == os.Stdout && term.IsTerminal(int(os.Stdout.Fd())) && os.Getenv("NO_COLOR") == ""
-	return &render.Printer{W: cmd.OutOrStdout(), Colour: colour, Now: time.Now()}
+	color := cmd.OutOrStdout() == os.Stdout && term.IsTerminal(int(os.Stdout.Fd())) && os.Getenv("NO_COLOR") == ""
+	return &render.Printer{W: cmd.OutOrStdout(), Colour: color, Now: time.Now()}
 }
 
-// withOutput gives a command -o, and prints what it returns.
+// withOutput adds -o to a command, and prints its result.
 func withOutput[T any](cmd *cobra.Command, get func(*cobra.Command, []string) (T, error), print func(*render.Printer, T)) *cobra.Command {
 	f := render.FormatTable
 	cli.FormatFlag(cmd, &f, new(bool))
@@ -74,7 +74,7 @@ func withOutput[T any](cmd *cobra.Command, get func(*cobra.Command, []string) (T
 	return cmd
 }
 
-// showLog prints what a process that failed last said, ahead of the error itself.
+// showLog prints the end of a failed process's log, before the error.
 func showLog(cmd *cobra.Command, err error) error {
 	var failed *testbed.ProcessError
 	if !errors.As(err, &failed) || len(failed.Tail) == 0 {

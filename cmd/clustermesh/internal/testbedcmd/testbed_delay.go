@@ -66,7 +66,7 @@ From the first delay on, new TCP connections in the test-bed use CUBIC or Reno.`
 	return cmd
 }
 
-// distanceFlags adds the flags that put a distance between all clusters.
+// distanceFlags adds the flags that emulate a WAN between all clusters.
 func distanceFlags(cmd *cobra.Command, d *testbed.Distance) {
 	cmd.Flags().DurationVar(&d.RTT, "rtt", 0, "round-trip time between every two clusters, which healing does not remove")
 	linkFlags(cmd, d)

@@ -9,7 +9,8 @@ import (
 	"causeway/testbed"
 )
 
-// encryptionFlag is the value of --encryption where it is one for all clusters.
+// encryptionFlag is the value of --encryption for commands with one mode for all
+// clusters.
 type encryptionFlag identity.Encryption
 
 func (f *encryptionFlag) Type() string { return "all|inter-cluster|off" }
@@ -25,7 +26,8 @@ func (f *encryptionFlag) Set(s string) error {
 	return err
 }
 
-// encryptionsFlag is the value of --encryption where clusters may differ: MODE for all, CLUSTER=MODE for one.
+// encryptionsFlag is the value of --encryption where clusters may differ: MODE
+// for all, CLUSTER=MODE for one.
 type encryptionsFlag struct{ o *testbed.Options }
 
 func (f encryptionsFlag) Type() string   { return "[CLUSTER=]all|inter-cluster|off" }
@@ -52,7 +54,8 @@ func (f encryptionsFlag) Set(s string) error {
 	return nil
 }
 
-// networksFlag is the value of --network: NETWORK for all clusters, CLUSTER=NETWORK for one.
+// networksFlag is the value of --network: NETWORK for all clusters,
+// CLUSTER=NETWORK for one.
 type networksFlag struct{ o *testbed.Options }
 
 func (f networksFlag) Type() string   { return "[CLUSTER=]MODE" }

@@ -11,7 +11,7 @@ import (
 	"github.com/spf13/cobra"
 )
 
-// What a shell answers for a program that it cannot run.
+// The shell's exit codes for a program that it cannot run.
 const (
 	exitNotFound = 127
 	exitNotRun   = 126
@@ -35,7 +35,7 @@ Returns the command's exit code, or 127 if it is not found.`,
   clustermesh testbed exec west/pod:client -- curl -s http://100.64.64.1/
   clustermesh testbed exec underlay -- tcpdump -n -i br0 udp port 4789
   clustermesh testbed exec east/node2 -- bash`,
-		Args: placesAndCommand(1, "a place"),
+		Args: locationsAndCommand(1, "a place"),
 		RunE: func(cmd *cobra.Command, args []string) error {
 			target, err := testbed.ParseTarget(args[0])
 			if err != nil {

@@ -121,7 +121,7 @@ would also hit the others.`,
 
   # Block only UDP gossip
   clustermesh testbed partition east/node1 east/node2 --port udp/7956`,
-		Args: placesArgs,
+		Args: locationArgs,
 		RunE: func(cmd *cobra.Command, args []string) error {
 			p.A, p.B = args[0], args[1]
 			bed, err := openBed(cmd)
@@ -137,7 +137,7 @@ would also hit the others.`,
 	return cmd
 }
 
-func placesArgs(cmd *cobra.Command, args []string) error {
+func locationArgs(cmd *cobra.Command, args []string) error {
 	if len(args) != 2 {
 		return cli.UsageError("specify two targets, each CLUSTER or CLUSTER/NODE: %s", cmd.UseLine())
 	}
@@ -159,7 +159,7 @@ In a test-bed that was started with --rtt, delays are reset to that instead.`,
 			if all && len(args) == 0 {
 				return nil
 			}
-			return placesArgs(cmd, args)
+			return locationArgs(cmd, args)
 		},
 		RunE: func(cmd *cobra.Command, args []string) error {
 			bed, err := openBed(cmd)
@@ -249,7 +249,7 @@ as after a long partition. Open connections are not affected. To recover, reconn
 a new token.`,
 		Example: `  clustermesh testbed expire east west
   clustermesh token create --node west/node1 | clustermesh connect --node east/node1`,
-		Args: placesArgs,
+		Args: locationArgs,
 		RunE: func(cmd *cobra.Command, args []string) error {
 			bed, err := openBed(cmd)
 			if err != nil {
@@ -290,7 +290,7 @@ Put flags before CLUSTER, because OFFSET may start with "-".`,
 			return showLog(cmd, bed.SetClock(cmd.Context(), args[0], offset))
 		},
 	}
-	// An offset like -1h is no flag.
+	// Do not parse an offset such as -1h as a flag.
 	cmd.Flags().SetInterspersed(false)
 	return cmd
 }

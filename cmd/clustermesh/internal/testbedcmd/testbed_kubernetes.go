@@ -65,7 +65,8 @@ takes a few minutes, needs Go, and must run inside a Causeway checkout.`,
 	return cli.ParentCommand("kubernetes", "Build, snapshot and restore the test-bed's Kubernetes", snapshot.Example+"\n"+restore.Example, build, snapshot, restore)
 }
 
-// newTestbedForwardCommand is what a test-bed starts to make a cluster's API server reachable, and not for people.
+// newTestbedForwardCommand returns the hidden command that exposes a test-bed
+// cluster's API server.
 func newTestbedForwardCommand() *cobra.Command {
 	return &cobra.Command{
 		Use:     "forward NAMESPACE ADDRESS",
@@ -87,7 +88,8 @@ func newTestbedForwardCommand() *cobra.Command {
 	}
 }
 
-// newTestbedWorldCommand is what a test-bed runs on the machine outside of its clusters, and not for people.
+// newTestbedWorldCommand returns the hidden command that runs on a test-bed's
+// external host.
 func newTestbedWorldCommand() *cobra.Command {
 	return &cobra.Command{
 		Use:     "world",
@@ -99,7 +101,8 @@ func newTestbedWorldCommand() *cobra.Command {
 	}
 }
 
-// newTestbedEgressCommand is what a test-bed starts to have API servers reach nodes and pods, and not for people.
+// newTestbedEgressCommand returns the hidden command through which API servers
+// reach nodes and pods.
 func newTestbedEgressCommand() *cobra.Command {
 	return &cobra.Command{
 		Use:     "egress CLUSTER",

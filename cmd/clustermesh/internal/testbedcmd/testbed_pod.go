@@ -36,7 +36,7 @@ listening. Otherwise the pod is ready immediately.`,
   clustermesh testbed pod run west/node2 client --labels app=client -- sleep infinity
   clustermesh testbed pod run west/node1 files --labels app=files --ready-port 8000 -- \
       python3 -m http.server 8000`,
-		Args: placesAndCommand(2, "CLUSTER/NODE and NAME"),
+		Args: locationsAndCommand(2, "CLUSTER/NODE and NAME"),
 		RunE: func(cmd *cobra.Command, args []string) error {
 			node, err := testbed.ParseNode(args[0])
 			if err != nil {
@@ -97,7 +97,7 @@ during a partition. If the node's agent is down, it notices the deletion when it
 	return cmd
 }
 
-// splitPod reads CLUSTER/NAME, and CLUSTER/pod:NAME as exec has it.
+// splitPod parses CLUSTER/NAME, or CLUSTER/pod:NAME as in exec.
 func splitPod(s string) (cluster, name string, err error) {
 	n, err := testbed.ParseNode(s)
 	if err != nil {
@@ -122,9 +122,9 @@ func newPodListCommand() *cobra.Command {
 	}, printPods)
 }
 
-// placesAndCommand wants n arguments, named what, and a command after them; the -- between is only
-// needed if the command has flags.
-func placesAndCommand(n int, what string) cobra.PositionalArgs {
+// locationsAndCommand requires n arguments followed by a command. The -- between
+// them is needed only if the command has flags.
+func locationsAndCommand(n int, what string) cobra.PositionalArgs {
 	return func(cmd *cobra.Command, args []string) error {
 		dash := cmd.ArgsLenAtDash()
 		switch {
@@ -137,7 +137,7 @@ func placesAndCommand(n int, what string) cobra.PositionalArgs {
 	}
 }
 
-// commandFlagError reminds of the -- before a command that has flags of its own.
+// commandFlagError suggests -- before a command that has its own flags.
 func commandFlagError(cmd *cobra.Command, err error) error {
 	return cli.UsageError("%w; the command to run, with its own flags, goes after --", err)
 }

@@ -88,7 +88,7 @@ func runScenario(e *cli.Env, cmd *cobra.Command, o testbed.ScenarioOptions) erro
 	return showLog(cmd, err)
 }
 
-// printScenarioEvent prints a step that is done on a line of its own.
+// printScenarioEvent prints a line for a finished step.
 func printScenarioEvent(p *render.Printer, e testbed.ScenarioEvent) {
 	if !e.Done {
 		return

@@ -93,7 +93,7 @@ func printFaults(p *render.Printer, s *testbed.Status) {
 	}
 }
 
-// modesText is the mode of all clusters, or that of each if they differ.
+// modesText formats the clusters' common mode, or each cluster's if they differ.
 func modesText(clusters []testbed.ClusterStatus) string {
 	var parts []string
 	for _, c := range clusters {
@@ -143,7 +143,7 @@ func printPods(p *render.Printer, pods []testbed.PodStatus) {
 		if pod.ExitCode != nil {
 			status = fmt.Sprintf("%s with %d", status, *pod.ExitCode)
 		}
-		var address []string // none while it is being made
+		var address []string // a pod that is being created has none
 		for _, a := range []netip.Addr{pod.Address, pod.Address6} {
 			if a.IsValid() {
 				address = append(address, a.String())

@@ -13,7 +13,7 @@ import (
 	"causeway/testbed"
 )
 
-func TestPodBeingMadeHasNoAddress(t *testing.T) {
+func TestPendingPodHasNoAddress(t *testing.T) {
 	var out strings.Builder
 	printPods(&render.Printer{W: &out}, []testbed.PodStatus{{Cluster: "east", Node: "node1", Name: "web", State: "creating"}})
 	if got := strings.Fields(out.String()); len(got) < 9 || got[8] != "-" {
@@ -47,7 +47,7 @@ func TestScenarioEventsAsLines(t *testing.T) {
 	}
 }
 
-func TestUnconnectedTestbedTellsHowToJoinItsClusters(t *testing.T) {
+func TestUnconnectedTestbedPrintsConnectHint(t *testing.T) {
 	const join = "clustermesh token create --dir --node east/node1 | clustermesh connect --dir --node west/node1\n"
 	for _, unconnected := range []bool{true, false} {
 		var out strings.Builder

@@ -7,8 +7,8 @@ import (
 	"causeway/cmd/clustermesh/internal/render"
 )
 
-// next says what to type after a command that has done its work. It goes to standard error: programs that
-// read the output don't get it.
+// PrintNext suggests follow-up commands. It writes to stderr, to keep them out of
+// piped output.
 func (con *Console) PrintNext(f render.Format, lines ...string) {
 	if f != render.FormatTable {
 		return
@@ -18,18 +18,19 @@ func (con *Console) PrintNext(f render.Format, lines ...string) {
 	}
 }
 
-// plainWord is what a shell takes as it stands.
-var plainWord = regexp.MustCompile(`^[A-Za-z0-9_@%+=:,./-]+$`)
+// shellSafe matches a word that needs no shell quoting.
+var shellSafe = regexp.MustCompile(`^[A-Za-z0-9_@%+=:,./-]+$`)
 
-// typed is a context's name as it is typed, or a placeholder for one that would have to be quoted or was not given.
+// ContextArg returns a context's name for a suggested command, or a placeholder
+// if the name is empty or needs quoting.
 func ContextArg(context string) string {
-	if plainWord.MatchString(context) {
+	if shellSafe.MatchString(context) {
 		return context
 	}
 	return "THIS"
 }
 
-// HintsAfterInstall is what to type once a cluster has Causeway.
+// HintsAfterInstall returns the commands to suggest after an install.
 func HintsAfterInstall(context string) []string {
 	return []string{
 		"clustermesh install --context OTHER   # install Causeway in another cluster",
@@ -37,7 +38,7 @@ func HintsAfterInstall(context string) []string {
 	}
 }
 
-// HintsAfterConnect is what to type once clusters are joined.
+// HintsAfterConnect returns the commands to suggest after a connect.
 func HintsAfterConnect(context string) []string {
 	return []string{
 		"kubectl annotate service NAME service.cilium.io/global=true   # in both clusters, to make a Service global",

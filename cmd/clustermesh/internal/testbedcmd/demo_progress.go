@@ -13,16 +13,16 @@ import (
 	"causeway/testbed"
 )
 
-// account tells what the demo does while it does it: a line for each step, with its time. On a
-// terminal the line is there from the step's beginning.
-type account struct {
+// demoProgress prints a line for each step of the demo, with its duration. On a
+// terminal, the line appears when the step starts.
+type demoProgress struct {
 	mu   sync.Mutex
 	p    *render.Printer
 	live bool
-	open bool // a line has begun and not ended
+	open bool // the current line is unfinished
 }
 
-func (a *account) step(e testbed.DemoEvent) {
+func (a *demoProgress) step(e testbed.DemoEvent) {
 	a.mu.Lock()
 	defer a.mu.Unlock()
 	if e.Done {
@@ -32,8 +32,8 @@ func (a *account) step(e testbed.DemoEvent) {
 	}
 }
 
-// begin writes the line of a step that is going on, perhaps again.
-func (a *account) begin(e testbed.DemoEvent) {
+// begin writes or rewrites the line of a running step.
+func (a *demoProgress) begin(e testbed.DemoEvent) {
 	a.clear()
 	text := e.Step + " …"
 	if e.Detail != "" {
@@ -43,8 +43,8 @@ func (a *account) begin(e testbed.DemoEvent) {
 	a.open = true
 }
 
-// done writes the line of a step that has ended.
-func (a *account) done(e testbed.DemoEvent) {
+// done writes the line of a finished step.
+func (a *demoProgress) done(e testbed.DemoEvent) {
 	a.clear()
 	text := e.Step
 	switch {
@@ -59,24 +59,24 @@ func (a *account) done(e testbed.DemoEvent) {
 	}
 }
 
-// clear takes away a line that has begun and not ended.
-func (a *account) clear() {
+// clear erases an unfinished line.
+func (a *demoProgress) clear() {
 	if a.open {
 		a.p.Printf("\r\x1b[K")
 		a.open = false
 	}
 }
 
-// interrupted is called when the demo was told to end early.
-func (a *account) interrupted() {
+// interrupted reports that the demo was interrupted.
+func (a *demoProgress) interrupted() {
 	a.mu.Lock()
 	defer a.mu.Unlock()
 	a.clear()
 	a.p.Printf("%10sinterrupted: the test-bed was removed\n", "")
 }
 
-// summary says at the end what was shown.
-func (a *account) summary(r testbed.DemoResult, took time.Duration) {
+// summary prints the demo's results.
+func (a *demoProgress) summary(r testbed.DemoResult, took time.Duration) {
 	a.p.Printf("\nResponses by cluster:\n\n")
 	a.p.Table(trafficTable(r.Traffic))
 	a.p.Printf("\nFinished in %.0f s: %d pods on %d nodes in %d clusters shared one network and one service with backends in both.\n",

@@ -7,8 +7,8 @@ import (
 	"causeway/cmd/clustermesh/internal/cli"
 )
 
-// TestNextNamesTheContext: what is printed can be typed as it stands.
-func TestNextNamesTheContext(t *testing.T) {
+// Suggested commands can be pasted into a shell unchanged.
+func TestHintsNameTheContext(t *testing.T) {
 	for context, want := range map[string]string{
 		"east":                               "--context east --to OTHER ",
 		"arn:aws:eks:eu-1:1234:cluster/east": "--context arn:aws:eks:eu-1:1234:cluster/east --to OTHER ",

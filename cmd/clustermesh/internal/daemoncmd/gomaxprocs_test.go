@@ -4,27 +4,27 @@ package daemoncmd
 
 import "testing"
 
-func TestProcessorsFollowTheLoad(t *testing.T) {
-	p := processors{all: 8, now: 8}
+func TestCPUScalerFollowsLoad(t *testing.T) {
+	p := cpuScaler{all: 8, now: 8}
 	steps := []struct {
-		what  string
-		load  float64
-		looks int
-		want  int
+		what    string
+		load    float64
+		samples int
+		want    int
 	}{
 		{"it begins with much to do", 3, 50, 8},
-		{"a short calm", 0.01, calmLooks - 1, 8},
+		{"a short calm", 0.01, idleSamples - 1, 8},
 		{"ends", 0.3, 1, 8},
-		{"a calm that lasts", 0.01, calmLooks, 1},
+		{"a calm that lasts", 0.01, idleSamples, 1},
 		{"work that one can do", 0.4, 100, 1},
-		{"more than that", muchLoad, 1, 8},
-		{"calm again", 0.01, calmLooks - 1, 8},
+		{"more than that", highLoad, 1, 8},
+		{"calm again", 0.01, idleSamples - 1, 8},
 		{"for long enough", 0.01, 1, 1},
 	}
 	for _, s := range steps {
 		got := 0
-		for range s.looks {
-			got = p.look(s.load)
+		for range s.samples {
+			got = p.sample(s.load)
 		}
 		if got != s.want {
 			t.Errorf("%s: %d processors, want %d", s.what, got, s.want)

@@ -27,6 +27,7 @@ func checkCA(ctx context.Context, e *cli.Env, cmd *cobra.Command, s *api.Status)
 		"--extract-ca DIR, and kubectl create secret generic "+name+" --from-file DIR in Causeway's namespace")
 }
 
+// IsCAMissing reports whether a context's CA Secret is known to be missing.
 func IsCAMissing(ctx context.Context, cmd *cobra.Command, name string) bool {
 	ctx, cancel := context.WithTimeout(ctx, 3*time.Second)
 	defer cancel()
