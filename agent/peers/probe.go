@@ -10,15 +10,14 @@ import (
 	"net"
 	"net/netip"
 	"net/url"
-	"os"
 	"slices"
 	"strings"
-	"syscall"
 	"time"
 
 	"causeway/clustermesh/peering"
 	"causeway/identity"
 	"causeway/identity/pki"
+	"causeway/internal/endpointcheck"
 	"causeway/internal/wait/hedge"
 	"causeway/internal/wait/rtt"
 )
@@ -64,16 +63,10 @@ func (l *linkProbe) resolveNames(ctx context.Context) checkResult {
 		if _, err := netip.ParseAddr(host); err == nil {
 			continue
 		}
-		ctx, cancel := context.WithTimeout(ctx, checkTimeout)
-		defer cancel()
-		addresses, err := net.DefaultResolver.LookupHost(ctx, host)
-		if err != nil {
-			return checkResult{
-				target: host, err: err,
-				cause: "the name does not resolve on this node, or DNS is unreachable: check /etc/resolv.conf",
-			}
+		_, r := endpointcheck.Resolve(ctx, checkTimeout, host)
+		if t = resultOf(host, r); t.err != nil {
+			return t
 		}
-		t.target, t.detail = host, strings.Join(addresses, ", ")
 	}
 	if t.target == "" {
 		t.skipped, t.detail = true, "not needed for IP addresses"
@@ -90,14 +83,16 @@ func (l *linkProbe) tcp(ctx context.Context) checkResult {
 }
 
 // tryAny returns the first success among redundant targets, or the failure of
-// the last one.
+// the first one, as connect does.
 func tryAny[T any](ctx context.Context, targets []T, try func(context.Context, T) checkResult) checkResult {
-	results, _ := hedge.First(ctx, targets, func(ctx context.Context, target T) (checkResult, bool) {
+	results, ok := hedge.First(ctx, targets, func(ctx context.Context, target T) (checkResult, bool) {
 		t := try(ctx, target)
 		return t, t.err == nil
 	}, nil)
 	if len(results) == 0 {
 		return checkResult{}
+	} else if !ok {
+		return results[0]
 	}
 	return results[len(results)-1]
 }
@@ -107,29 +102,18 @@ func (l *linkProbe) dialTCP(ctx context.Context, address string) checkResult {
 }
 
 func dialTCP(ctx context.Context, address string, timeout time.Duration) checkResult {
-	t := checkResult{target: address + "/tcp"}
-	ctx, cancel := context.WithTimeout(ctx, timeout)
-	defer cancel()
-	conn, err := dialDirect(ctx, address)
-	if err == nil {
-		conn.Close()
-		return t
-	}
-	t.err = err
-	switch {
-	case errors.Is(err, syscall.ECONNREFUSED):
-		t.cause = "the port is reachable but nothing is listening: the server is stopped or listens on another address"
-	case errors.Is(err, syscall.EHOSTUNREACH), errors.Is(err, syscall.ENETUNREACH):
-		t.cause = "there is no route to that address, or the machine is down"
-	case errors.Is(err, context.DeadlineExceeded), errors.Is(err, os.ErrDeadlineExceeded):
-		t.err = fmt.Errorf("%w within %s", errDropped, timeout)
-		t.cause = "a firewall drops the traffic, or the machine is down: open this port between the clusters"
-	}
-	return t
+	return resultOf(address+"/tcp", endpointcheck.Connect(ctx, timeout, func(ctx context.Context) (string, error) {
+		conn, err := dialDirect(ctx, address)
+		if err == nil {
+			conn.Close()
+		}
+		return "", err
+	}))
 }
 
-// errDropped means that a TCP connection got no response at all.
-var errDropped = errors.New("no response")
+func resultOf(target string, r endpointcheck.Result) checkResult {
+	return checkResult{target: target, detail: r.Detail, err: r.Err, cause: r.Cause}
+}
 
 // tls runs a handshake with the peer's etcd, using this cluster's client
 // certificate.
@@ -138,7 +122,6 @@ func (l *linkProbe) tls(ctx context.Context) checkResult {
 }
 
 func (l *linkProbe) handshake(ctx context.Context, endpoint string) checkResult {
-	t := checkResult{target: endpoint}
 	cert, err := pki.Pair{Cert: []byte(l.peer.Cert), Key: []byte(l.peer.Key)}.TLS()
 	if err != nil {
 		return checkResult{
@@ -158,59 +141,23 @@ func (l *linkProbe) handshake(ctx context.Context, endpoint string) checkResult 
 		return checkResult{target: endpoint,
 			err: fmt.Errorf("this cluster's certificate for %s %s", l.peer.Name(), problem), cause: cause}
 	}
-	roots := x509.NewCertPool()
-	roots.AppendCertsFromPEM([]byte(l.peer.Authority))
-	timeout := l.streamTimeout(2) // TCP and TLS
-	ctx, cancel := context.WithTimeout(ctx, timeout)
-	defer cancel()
-	host, _, _ := net.SplitHostPort(endpoint) // the record is valid
-	config := &tls.Config{
-		RootCAs: roots, ServerName: host, Certificates: []tls.Certificate{cert}, MinVersion: tls.VersionTLS12,
-		NextProtos: []string{"h2"}, Time: l.cfg.Now,
+	var conn net.Conn
+	r := endpointcheck.Connect(ctx, l.streamTimeout(1), func(ctx context.Context) (_ string, err error) {
+		conn, err = l.cfg.dialStore(l.peer)(ctx, endpoint)
+		return "", err
+	})
+	if r.Err == nil {
+		defer conn.Close()
+		host, _, _ := net.SplitHostPort(endpoint) // the record is valid
+		_, r = endpointcheck.TLS(ctx, l.streamTimeout(2), conn, &tls.Config{
+			ServerName: host, Certificates: []tls.Certificate{cert}, MinVersion: tls.VersionTLS12,
+			NextProtos: []string{"h2"}, InsecureSkipVerify: true, // Verified as the etcd client does.
+			VerifyConnection: func(state tls.ConnectionState) error { return l.peer.VerifyStore(state, l.cfg.Now()) },
+		})
+	} else if l.peer.ByTransit() {
+		r.Cause = streamCause(l.peer, r.Err)
 	}
-	if l.peer.Path.Indirect() {
-		config.InsecureSkipVerify = true
-		config.VerifyConnection = func(state tls.ConnectionState) error {
-			return l.peer.VerifyStore(state, l.cfg.Now())
-		}
-	}
-	raw, err := l.cfg.dialStore(l.peer)(ctx, endpoint)
-	if err != nil {
-		t.err = err
-		return t
-	}
-	defer raw.Close()
-	conn := tls.Client(raw, config)
-	if err := conn.HandshakeContext(ctx); err != nil {
-		if t.err, t.cause = err, tlsCause(err); expired(ctx) {
-			t.err = fmt.Errorf("no response within %s", timeout)
-		}
-		return t
-	}
-	state := conn.ConnectionState()
-	t.detail = fmt.Sprintf("%s, server certificate valid until %s",
-		tls.VersionName(state.Version), state.PeerCertificates[0].NotAfter.UTC().Format(time.DateOnly))
-	return t
-}
-
-func tlsCause(err error) string {
-	var unknown x509.UnknownAuthorityError
-	var invalid x509.CertificateInvalidError
-	var name x509.HostnameError
-	switch {
-	case errors.As(err, &unknown):
-		return "the server's certificate is not from the CA seen at connect time: " +
-			"the connection is intercepted, or the peer has a new CA and must be reconnected"
-	case errors.As(err, &invalid) && invalid.Reason == x509.Expired:
-		return "the server certificate has expired, or a clock is wrong: " +
-			"renew it in the peer (clustermesh kvstore does so automatically)"
-	case errors.As(err, &name):
-		return "the server certificate does not cover this name: issue one for the address that peers use"
-	case errors.Is(err, context.DeadlineExceeded):
-		return "TCP connects but the server does not respond: " +
-			"the process hangs, or full-size packets are dropped (path MTU), or many packets are lost"
-	}
-	return ""
+	return resultOf(endpoint, r)
 }
 
 // store reads from the peer's etcd, as the follower does.
@@ -293,19 +240,18 @@ func (l *linkProbe) apiCause(ctx context.Context, err error) string {
 	timedOut := errors.Is(err, context.DeadlineExceeded)
 	switch {
 	case invalid || unknown || strings.Contains(err.Error(), "remote error: tls:"): // gRPC flattens alerts to text
-		return "a certificate was rejected: check clustermesh certs and the clocks in both clusters"
+		return cmp.Or(endpointcheck.Cause(err),
+			"a certificate was rejected: check clustermesh certs and the clocks in both clusters")
 	case l.peer.ByTransit() && timedOut:
 		return "the peer's agents are overloaded or unreachable from its transit nodes, or many packets are lost"
 	case l.peer.ByTransit():
 		return ""
 	case l.dropped(ctx, l.peer.Endpoints):
-		return "a firewall drops the traffic, or the machines are down: open this TCP port between the clusters"
+		return endpointcheck.Cause(endpointcheck.ErrNoResponse)
 	case timedOut:
 		return "the peer's agents are overloaded or stopped, its etcd is down, or many packets are lost"
-	case errors.Is(err, syscall.ECONNREFUSED):
-		return "nothing is listening on this port: the peer's agents are stopped, or use another peering.port"
 	}
-	return ""
+	return endpointcheck.Cause(err)
 }
 
 // clock checks the clock offset that api has measured.
@@ -414,7 +360,7 @@ func dropped(ctx context.Context, addresses []string, timeout time.Duration) boo
 	defer cancel()
 	silent := make(chan bool, len(addresses))
 	for _, address := range addresses {
-		go func() { silent <- errors.Is(dialTCP(ctx, address, timeout).err, errDropped) }()
+		go func() { silent <- errors.Is(dialTCP(ctx, address, timeout).err, endpointcheck.ErrNoResponse) }()
 	}
 	all := len(addresses) > 0
 	for range addresses {

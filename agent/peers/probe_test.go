@@ -10,6 +10,7 @@ import (
 
 	"causeway/clustermesh/peering"
 	"causeway/identity"
+	"causeway/internal/endpointcheck"
 	"causeway/internal/wait"
 	"causeway/testbed/bubble"
 )
@@ -77,7 +78,7 @@ func TestInterruptedCheckNamesNoCause(t *testing.T) {
 		defer cancel()
 		silent := linkCheck{try: func(ctx context.Context) checkResult {
 			<-ctx.Done()
-			return checkResult{err: errDropped, cause: "a firewall"}
+			return checkResult{err: endpointcheck.ErrNoResponse, cause: "a firewall"}
 		}}
 		if got := runCheck(ctx, silent, false, func() time.Duration { return 0 }); got.err == nil || got.cause != "" {
 			t.Errorf("%v; %s", got.err, got.cause)

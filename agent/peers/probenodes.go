@@ -8,6 +8,7 @@ import (
 	"strings"
 
 	"causeway/clustermesh/peering"
+	"causeway/internal/endpointcheck"
 )
 
 // checkNodes is the name of the check that probes each of the peer's nodes. The
@@ -35,7 +36,7 @@ func withNodesCheck(checks []linkCheck, cfg Config, peer string, connecting bool
 func blackout(from string, checks []peering.Check) string {
 	timedOut := slices.IndexFunc(checks, func(c peering.Check) bool {
 		return c.Name == peering.CheckTCP && c.Outcome == peering.Failed &&
-			strings.HasPrefix(c.Detail, errDropped.Error())
+			strings.HasPrefix(c.Detail, endpointcheck.ErrNoResponse.Error())
 	})
 	responded := slices.ContainsFunc(checks, func(c peering.Check) bool {
 		return c.From != c.To && c.Name != peering.CheckName &&

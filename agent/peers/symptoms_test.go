@@ -11,6 +11,7 @@ import (
 	"causeway/clustermesh/peering"
 	"causeway/clustermesh/table/tabletest"
 	"causeway/identity"
+	"causeway/internal/endpointcheck"
 )
 
 func TestReportOfACutOffNodeIsNotItsClusters(t *testing.T) {
@@ -58,7 +59,7 @@ func TestSilenceOnAllPortsBlamesNone(t *testing.T) {
 	}
 	checks := []peering.Check{
 		{Name: peering.CheckStore, From: "east", To: "east", Outcome: peering.OK},
-		check(peering.CheckTCP, peering.Failed, errDropped.Error()+" within 1.5s"),
+		check(peering.CheckTCP, peering.Failed, endpointcheck.ErrNoResponse.Error()+" within 1.5s"),
 		check(peering.CheckAPI, peering.Failed, "no response"),
 	}
 	if got := blackout("east/node4", checks); !strings.HasPrefix(got, "no packets get through between east/node4") {

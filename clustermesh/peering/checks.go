@@ -7,13 +7,11 @@ import (
 	"errors"
 	"fmt"
 	"net"
-	"os"
-	"strings"
-	"syscall"
 	"time"
 
 	"causeway/clustermesh/internal/nodelink"
 	"causeway/identity/pki"
+	"causeway/internal/endpointcheck"
 	"causeway/internal/wait/hedge"
 	"causeway/internal/wait/rtt"
 	"causeway/tunnel/transit"
@@ -83,25 +81,21 @@ func (p probe) openAsGuest(ctx context.Context, key []byte) (*tls.Conn, error) {
 	return p.secure(ctx, conn)
 }
 
-// step runs one step and reports its result.
+// step runs a step that opens a connection, and reports its result.
 func (p probe) step(
 	ctx context.Context, name string, timeout time.Duration, do func(context.Context) (detail string, err error),
 ) error {
-	ctx, cancel := context.WithTimeout(ctx, timeout)
-	defer cancel()
-	began := time.Now()
-	detail, err := do(ctx)
+	return p.finish(name, endpointcheck.Connect(ctx, timeout, do))
+}
+
+func (p probe) finish(name string, r endpointcheck.Result) error {
 	c := Check{
-		Name: name, From: p.from, To: p.to, Target: p.endpoint + "/tcp", Outcome: OK, Detail: detail,
-		Took: time.Since(began),
+		Name: name, From: p.from, To: p.to, Target: p.endpoint + "/tcp", Outcome: OK, Detail: r.Detail, Took: r.Took,
 	}
-	if err != nil {
-		c.Outcome, c.Detail, c.Cause = Failed, sanitize(err.Error()), causeOf(name, err)
-		if timedOut(err) {
-			c.Detail = fmt.Sprintf("no response within %s", c.Took.Round(100*time.Millisecond))
-		}
+	if r.Err != nil {
+		c.Outcome, c.Detail, c.Cause = Failed, sanitize(r.Err.Error()), causeOf(name, r)
 		p.report(c)
-		return &checkError{c, err}
+		return &checkError{c, r.Err}
 	}
 	p.report(c)
 	return nil
@@ -121,11 +115,8 @@ func (p probe) resolve(ctx context.Context, host string) (addresses []string, er
 		})
 		return []string{host}, nil
 	}
-	err = p.step(ctx, CheckName, probeTimeout, func(ctx context.Context) (string, error) {
-		addresses, err = net.DefaultResolver.LookupHost(ctx, host)
-		return strings.Join(addresses, ", "), err
-	})
-	return addresses, err
+	addresses, r := endpointcheck.Resolve(ctx, probeTimeout, host)
+	return addresses, p.finish(CheckName, r)
 }
 
 func (p probe) connect(ctx context.Context, addresses []string, port string) (conn net.Conn, err error) {
@@ -148,53 +139,9 @@ func (p probe) connect(ctx context.Context, addresses []string, port string) (co
 	return conn, err
 }
 
-func (p probe) secure(ctx context.Context, conn net.Conn) (secured *tls.Conn, err error) {
-	conn = rtt.Measure(conn, p.record)
-	err = p.step(ctx, CheckTLS, rtt.Timeout(probeTimeout, p.rtt, 1), func(ctx context.Context) (string, error) {
-		var server tls.ConnectionState
-		if secured, server, err = tlsHandshake(ctx, conn, p.config); err != nil {
-			return "", err
-		}
-		return fmt.Sprintf("%s, valid until %s", tls.VersionName(server.Version),
-			formatTime(server.PeerCertificates[0].NotAfter)), nil
-	})
-	if err != nil {
-		conn.Close()
-		return nil, err
-	}
-	return secured, nil
-}
-
-// tlsHandshake runs a TLS handshake to authenticate the server. A server that
-// requires a client certificate, when there is none yet, rejects the client
-// after presenting its own. With TLS 1.3 the client's handshake is complete by
-// then. With TLS 1.2 it fails, and that error is ignored.
-func tlsHandshake(
-	ctx context.Context, conn net.Conn, config *tls.Config,
-) (secured *tls.Conn, server tls.ConnectionState, err error) {
-	config = config.Clone()
-	verify, wanted := config.VerifyConnection, false
-	config.VerifyConnection = func(state tls.ConnectionState) error {
-		if verify != nil {
-			if err := verify(state); err != nil {
-				return err
-			}
-		}
-		server = state
-		return nil
-	}
-	if config.GetClientCertificate == nil {
-		config.GetClientCertificate = func(*tls.CertificateRequestInfo) (*tls.Certificate, error) {
-			wanted = true
-			return &tls.Certificate{}, nil
-		}
-	}
-	secured = tls.Client(conn, config)
-	err = secured.HandshakeContext(ctx)
-	if wanted && server.Version == tls.VersionTLS12 && ctx.Err() == nil {
-		err = nil
-	}
-	return secured, server, err
+func (p probe) secure(ctx context.Context, conn net.Conn) (*tls.Conn, error) {
+	secured, r := endpointcheck.TLS(ctx, rtt.Timeout(probeTimeout, p.rtt, 1), rtt.Measure(conn, p.record), p.config)
+	return secured, p.finish(CheckTLS, r)
 }
 
 // probeStore probes the endpoints of a cluster's etcd until one works. It reads
@@ -292,25 +239,16 @@ func (e *checkError) Error() string {
 
 func (e *checkError) Unwrap() error { return e.err }
 
-func timedOut(err error) bool {
-	return errors.Is(err, os.ErrDeadlineExceeded) || errors.Is(err, context.DeadlineExceeded)
-}
-
-// causeOf returns the likely cause of a failure and its fix.
-func causeOf(check string, err error) string {
-	var invalid x509.CertificateInvalidError
-	var unknown x509.UnknownAuthorityError
-	var hosts x509.HostnameError
-	var notTLS tls.RecordHeaderError
-	switch {
+// causeOf returns the likely cause of a failure and its fix. It adds the causes
+// that only the peering handshake has.
+func causeOf(check string, r endpointcheck.Result) string {
+	switch err := r.Err; {
 	case errors.Is(err, context.Canceled), check == CheckHub: // A hub's error has the fix.
 		return ""
 	case errors.Is(err, transit.ErrProxyDenied): // The error has the fix.
 		return ""
 	case errors.Is(err, transit.ErrProxy):
 		return "check transit.proxy, and that the proxy can reach this address"
-	case check == CheckName:
-		return "the name does not resolve: use an IP address, or a name that this node's DNS resolves"
 	case errors.Is(err, transit.ErrRejected):
 		return "the token is used, expired or deleted, or the address belongs to another cluster: create a new token"
 	case check == CheckTransitPort:
@@ -319,28 +257,6 @@ func causeOf(check string, err error) string {
 		return "the clusters use the same addresses, so they need public addresses or transit nodes"
 	case errors.Is(err, nodelink.ErrOtherCA):
 		return "compare the fingerprint with clustermesh certs in that cluster; if it has a new CA, use a new token"
-	case errors.Is(err, syscall.ECONNREFUSED):
-		return "nothing is listening: check that the server is running on this port"
-	case errors.Is(err, syscall.EHOSTUNREACH), errors.Is(err, syscall.ENETUNREACH):
-		return "this node has no route to it"
-	case timedOut(err) && check == CheckTLS:
-		return "the port is open, but the server hangs, or the path drops large packets or many packets"
-	case timedOut(err):
-		return "a firewall or security group drops the packets, or no host has this address: " +
-			"allow this port between the clusters' nodes"
-	case errors.As(err, &invalid) && invalid.Reason == x509.Expired:
-		return "the certificate has expired, or a clock is wrong: compare the clocks with date, " +
-			"and synchronize them with NTP"
-	case errors.As(err, &unknown):
-		return "the server's certificate is not signed by the cluster's CA: " +
-			"check which certificate the server was started with"
-	case errors.As(err, &hosts):
-		return "the server's certificate does not cover this name or address: add it to the certificate, " +
-			"or use another in peering.storeEndpoints"
-	case errors.As(err, &notTLS):
-		return "the server does not speak TLS: check the port"
-	case errors.Is(err, syscall.ECONNRESET), check == CheckTLS:
-		return "the server or a middlebox closed the connection: check the remote agent's log"
 	}
-	return ""
+	return r.Cause
 }

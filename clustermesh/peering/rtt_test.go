@@ -31,10 +31,3 @@ func TestConnectAndDisconnectADistantPeer(t *testing.T) {
 		t.Errorf("%+v, %v", done, err)
 	}
 }
-
-func TestHandshakeTimeoutBlamesNoFirewallOrCertificate(t *testing.T) {
-	cause := causeOf(CheckTLS, context.DeadlineExceeded)
-	if cause == "" || strings.Contains(cause, "firewall") || strings.Contains(cause, "certificate") {
-		t.Errorf("cause: %q", cause)
-	}
-}

@@ -13,6 +13,7 @@ import (
 	"sync/atomic"
 	"time"
 
+	"causeway/internal/endpointcheck"
 	"causeway/internal/wait/hedge"
 )
 
@@ -97,7 +98,7 @@ func (h *storeHosts) storeCertAt(ctx context.Context, endpoint string) *x509.Cer
 	defer conn.Close()
 	roots := x509.NewCertPool()
 	roots.AddCert(h.cfg.Authority.Cert)
-	_, state, err := tlsHandshake(ctx, conn, &tls.Config{
+	_, state, err := endpointcheck.Handshake(ctx, conn, &tls.Config{
 		MinVersion: tls.VersionTLS12, RootCAs: roots, ServerName: hostOf(endpoint), NextProtos: []string{"h2"},
 		Time: h.network.Now,
 	})

@@ -13,7 +13,7 @@ import (
 // their imports. TestEveryPackageBelongsToAnArea requires one for every package.
 // The area pki is left out, so that CI neither builds nor needs its programs.
 var watched = map[string][]string{
-	"store": {"kvstore", "internal/kv", "internal/scope", "clustermesh/peering", "clustermesh/internal/nodelink", "clustermesh/caholder", "clustermesh/nodecreds", "internal/atomicfile"},
+	"store": {"kvstore", "internal/kv", "internal/scope", "internal/endpointcheck", "clustermesh/peering", "clustermesh/internal/nodelink", "clustermesh/caholder", "clustermesh/nodecreds", "internal/atomicfile"},
 	"mesh": {
 		"agent", "clustermesh", "identity", "cmd", "lb", "companion", "tunnel/transit", "internal/trust/svid", "internal/trust/nodeapi",
 		"clustermesh/nodecreds", "clustermesh/caholder", "internal/wait", "internal/packed", "internal/tcpreset", "internal/unroot",
