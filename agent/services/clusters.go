@@ -18,6 +18,10 @@ const rttFloor = time.Millisecond
 
 // clusterState holds the facts about whole clusters that affect load balancing.
 type clusterState struct {
+	tables *table.Tables
+	self   string
+	mark   func(lb.Name) // marks a service as dirty
+
 	peers   map[string]uint8 // IDs by name
 	drained map[string]bool
 	// held keeps drained targets quarantined until released is signaled.
@@ -31,10 +35,10 @@ type clusterState struct {
 	byPeer, byRTT map[lb.Name]struct{}
 }
 
-func newClusterState() *clusterState {
+func newClusterState(tables *table.Tables, self string, mark func(lb.Name)) *clusterState {
 	return &clusterState{
 		peers: map[string]uint8{}, drained: map[string]bool{}, released: make(chan struct{}, 1),
-		rtts:   map[string]time.Duration{},
+		tables: tables, self: self, mark: mark, rtts: map[string]time.Duration{},
 		byPeer: map[lb.Name]struct{}{}, byRTT: map[lb.Name]struct{}{},
 	}
 }
@@ -47,55 +51,55 @@ func (b *Deriver) HoldDrained() (release func()) {
 	return func() { b.clusters.released <- struct{}{} }
 }
 
-func (b *Deriver) releaseDrained(read statedb.ReadTxn) error {
-	b.clusters.held = false
-	for cluster := range b.clusters.drained {
-		b.markGlobal(read, cluster)
+func (c *clusterState) releaseDrained(read statedb.ReadTxn) error {
+	c.held = false
+	for cluster := range c.drained {
+		c.markGlobal(read, cluster)
 	}
 	return nil
 }
 
 // onDrain marks a cluster's global services if it was drained or undrained.
-func (b *Deriver) onDrain(read statedb.ReadTxn, d identity.Drain, gone bool) error {
+func (c *clusterState) onDrain(read statedb.ReadTxn, d identity.Drain, gone bool) error {
 	drained := d.Drained && !gone
-	if drained == b.clusters.drained[d.Cluster] {
+	if drained == c.drained[d.Cluster] {
 		return nil
 	}
-	if b.clusters.drained[d.Cluster] = true; !drained {
-		delete(b.clusters.drained, d.Cluster)
+	if c.drained[d.Cluster] = true; !drained {
+		delete(c.drained, d.Cluster)
 	}
-	b.markGlobal(read, d.Cluster)
+	c.markGlobal(read, d.Cluster)
 	return nil
 }
 
-func (b *Deriver) markGlobal(read statedb.ReadTxn, cluster string) {
-	for row := range b.tables.Services.Prefix(read, b.tables.Services.ByKey(cluster+"/")) {
+func (c *clusterState) markGlobal(read statedb.ReadTxn, cluster string) {
+	for row := range c.tables.Services.Prefix(read, c.tables.Services.ByKey(cluster+"/")) {
 		if row.Object.Global {
-			b.dirty[row.Object.Name] = struct{}{}
+			c.mark(row.Object.Name)
 		}
 	}
 }
 
 // onPeer marks the services that list clusters if a peer has come or gone.
-func (b *Deriver) onPeer(p table.Peer, gone bool) {
-	c := b.clusters
+func (c *clusterState) onPeer(p table.Peer, gone bool) {
 	before := c.peers[p.Name]
 	if c.peers[p.Name] = uint8(p.ID); gone {
 		delete(c.peers, p.Name)
 	}
 	if c.peers[p.Name] != before {
-		maps.Copy(b.dirty, c.byPeer)
+		for name := range c.byPeer {
+			c.mark(name)
+		}
 	}
 }
 
 // onReach notes a peer's RTT, and marks the services that prefer the nearest
 // cluster if the order changes. An unreachable peer keeps its last RTT.
-func (b *Deriver) onReach(_ statedb.ReadTxn, r identity.Reach, gone bool) error {
-	c := b.clusters
+func (c *clusterState) onReach(_ statedb.ReadTxn, r identity.Reach, gone bool) error {
 	switch {
 	case gone:
 		delete(c.rtts, r.Cluster)
-	case r.RTT > 0 && r.Cluster != b.node.Cluster:
+	case r.RTT > 0 && r.Cluster != c.self:
 		c.rtts[r.Cluster] = rttFloor + time.Duration(r.RTT*float64(time.Millisecond))
 	default:
 		return nil
@@ -105,7 +109,9 @@ func (b *Deriver) onReach(_ statedb.ReadTxn, r identity.Reach, gone bool) error 
 	})
 	if !slices.Equal(order, c.nearest) {
 		c.nearest = order
-		maps.Copy(b.dirty, c.byRTT)
+		for name := range c.byRTT {
+			c.mark(name)
+		}
 	}
 	return nil
 }

@@ -7,10 +7,9 @@ import (
 	"strings"
 	"testing"
 
-	"causeway/agent/api"
-
 	"github.com/cilium/statedb"
 
+	"causeway/agent/api"
 	"causeway/clustermesh"
 	"causeway/clustermesh/table"
 	"causeway/clustermesh/table/tabletest"
@@ -22,7 +21,7 @@ import (
 func startDeriver(t *testing.T, tables *table.Tables, guard lb.Guard) (*Deriver, *table.Refusals) {
 	b := New(tables, eastNode, guard, table.NewRefusals())
 	tabletest.Run(t, b.Run)
-	return b, b.refusals
+	return b, b.frontends.refusals
 }
 
 func TestBalanceFollowsServicesAndBackends(t *testing.T) {

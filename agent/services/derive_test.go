@@ -161,7 +161,7 @@ func TestRefusedFrontendsAreRememberedOnce(t *testing.T) {
 			}
 		}
 	}
-	if n := len(b.rejected[loser.Name]); n != 1 {
+	if n := len(b.frontends.rejected[loser.Name]); n != 1 {
 		t.Errorf("one refusal is remembered %d times", n)
 	}
 }
@@ -330,8 +330,8 @@ func TestStandingsFollowAnyHistory(t *testing.T) {
 		tabletest.Remove(t, tables, tables.Services, tables.Services.Key(row.Object))
 	}
 	waitDerived(t, b)
-	if len(b.tiers)+len(b.hints)+len(b.near) != 0 {
-		t.Errorf("remembered of ports without targets: %v, %v, %v", b.tiers, b.hints, b.near)
+	if len(b.targets.tiers)+len(b.targets.hints)+len(b.targets.near) != 0 {
+		t.Errorf("remembered of ports without targets: %v, %v, %v", b.targets.tiers, b.targets.hints, b.targets.near)
 	}
 }
 
@@ -473,9 +473,9 @@ func TestServicesCannotTakeOverReservedPorts(t *testing.T) {
 			waitDerived(t, b)
 			frontends, rejected := tabletest.Keys(tables.DB.ReadTxn(), tables.Frontends), port == 7967
 			if strings.Contains(frontends, "172.29.1.11:7967") == rejected ||
-				!strings.Contains(frontends, "100.64.64.9") || (len(b.refusals.List()) > 0) != rejected {
+				!strings.Contains(frontends, "100.64.64.9") || (len(b.frontends.refusals.List()) > 0) != rejected {
 				t.Errorf("%s, with port %d reserved: frontends %s; rejections %+v",
-					name, port, frontends, b.refusals.List())
+					name, port, frontends, b.frontends.refusals.List())
 			}
 		}
 	}

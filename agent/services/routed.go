@@ -1,12 +1,10 @@
 package services
 
 import (
-	"slices"
 	"time"
 
 	"github.com/cilium/statedb"
 
-	"causeway/clustermesh/table"
 	"causeway/internal/routing"
 	"causeway/lb"
 )
@@ -161,23 +159,4 @@ func (b *Deriver) onListeners(read statedb.ReadTxn, l *routing.Listeners, gone b
 	}
 	b.uses.set(routing.Key{Table: routing.ListenerLists, ID: l.ID}, time.Now(), roles, b.dirty)
 	return b.udp.onListeners(read, l, gone)
-}
-
-// syncRoutedPorts writes a service's rows of the routed-ports table.
-func (b *Deriver) syncRoutedPorts(txn statedb.WriteTxn, name lb.Name, want []lb.RoutedPort) error {
-	t := b.tables
-	for _, port := range want {
-		if _, err := table.Put(txn, t.RoutedPorts, port, table.Equal); err != nil {
-			return err
-		}
-	}
-	for _, have := range t.RoutedPortsOf(txn, name) {
-		if slices.ContainsFunc(want, func(p lb.RoutedPort) bool { return p.Port == have.Port }) {
-			continue
-		}
-		if err := table.Remove(txn, t.RoutedPorts, t.RoutedPorts.Key(have)); err != nil {
-			return err
-		}
-	}
-	return nil
 }

@@ -146,7 +146,7 @@ func TestUDPListenersSkipNodeIPsOfAFamilyWithoutPods(t *testing.T) {
 	served := func(ip string) bool {
 		b := New(tabletest.New(t), node, nil, table.NewRefusals())
 		b.SetNodeAddresses([]netip.Addr{netip.MustParseAddr(ip)})
-		return len(b.udpFrontends(gateway, edgeService)) > 0
+		return len(b.udpRows.udpFrontends(gateway, edgeService)) > 0
 	}
 	if v4, v6 := served("172.29.1.11"), served("2001:db8::11"); !v4 || v6 {
 		t.Errorf("with IPv4 pods, the node's IPv4 address is served: %t, and its IPv6 address: %t", v4, v6)
@@ -168,14 +168,15 @@ func TestUDPListenersAreRejectedInChainedMode(t *testing.T) {
 	tabletest.Put(t, tables, tables.Nodes, older)
 	udpEdge(t, tables)
 	waitDerived(t, b)
-	if list := b.refusals.List(); len(list) != 1 || !strings.Contains(list[0].Reason, "chained mode") ||
+	if list := b.frontends.refusals.List(); len(list) != 1 || !strings.Contains(list[0].Reason, "chained mode") ||
 		len(tables.FrontendsOf(tables.DB.ReadTxn(), edgeService)) > 0 {
 		t.Errorf("rejections: %+v", list)
 	}
 	older.ClusterTunnel = true
 	tabletest.Put(t, tables, tables.Nodes, older)
 	waitDerived(t, b)
-	if list := b.refusals.List(); len(list) > 0 || len(tables.FrontendsOf(tables.DB.ReadTxn(), edgeService)) == 0 {
+	if list := b.frontends.refusals.List(); len(list) > 0 ||
+		len(tables.FrontendsOf(tables.DB.ReadTxn(), edgeService)) == 0 {
 		t.Errorf("after the upgrade, rejections: %+v", list)
 	}
 }

@@ -39,7 +39,7 @@ func (b *Deriver) onBackend(read statedb.ReadTxn, backend lb.Backend, _ bool) er
 	name, n := backend.Service, len(b.dirtyBackends)
 	if _, whole := b.dirty[name]; !whole {
 		// A service without targets is cheaper to derive as a whole.
-		if n < maxDirtyBackends && (n == 0 || b.dirtyBackends[n-1].Service == name || b.hasTargets(read, name)) {
+		if n < maxDirtyBackends && (n == 0 || b.dirtyBackends[n-1].Service == name || b.targets.hasTargets(read, name)) {
 			b.dirtyBackends = append(b.dirtyBackends, backend)
 			return nil
 		}
@@ -102,7 +102,7 @@ func (b *Deriver) syncChanges(read statedb.ReadTxn, txn statedb.WriteTxn) error 
 	b.redirects.dirty = b.redirects.dirty || b.addrsDirty || len(derived) > 0
 	// The first redirects wait until it is known which frontends are restricted.
 	if b.redirects.dirty && (len(b.dirty) == 0 || b.redirects.derived != nil) {
-		if err := b.syncRedirects(txn); err != nil {
+		if err := b.redirects.syncRedirects(txn); err != nil {
 			return err
 		}
 	}
@@ -113,7 +113,7 @@ func (b *Deriver) syncChanges(read statedb.ReadTxn, txn statedb.WriteTxn) error 
 		return err
 	}
 	for _, node := range b.dirtyNodes {
-		if err := b.syncQuarantine(txn, node); err != nil {
+		if err := b.targets.syncQuarantine(txn, node); err != nil {
 			return err
 		}
 	}
@@ -125,7 +125,7 @@ func (b *Deriver) syncChanges(read statedb.ReadTxn, txn statedb.WriteTxn) error 
 		return nil // A UDP gateway weights the targets of several services.
 	}
 	for id := range b.udp.dirty {
-		if err := b.syncUDPGateway(txn, id); err != nil {
+		if err := b.udpRows.syncUDPGateway(txn, id); err != nil {
 			return err
 		}
 	}
@@ -166,9 +166,9 @@ func (b *Deriver) syncBackends(txn statedb.WriteTxn) error {
 	var view lb.ServiceView
 	for i, backend := range b.dirtyBackends {
 		if i == 0 || backend.Service != b.dirtyBackends[i-1].Service {
-			view = b.fullView(txn, backend.Service)
+			view = b.views.fullView(txn, backend.Service)
 		}
-		if err := b.syncBackend(txn, view, backend); err != nil {
+		if err := b.targets.syncBackend(txn, view, backend); err != nil {
 			return err
 		}
 	}

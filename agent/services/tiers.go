@@ -74,25 +74,25 @@ func hintsApply(t lb.Target) bool { return tierOf(t) <= tierDrained }
 
 // putTarget writes a target whose node is down or not, and updates the port's
 // other targets if its best tier changes. old is its current row, or nil.
-func (b *Deriver) putTarget(txn statedb.WriteTxn, old *table.Row[lb.Target], target lb.Target, down bool) error {
-	b.udp.onTarget(target.Port)
-	s := b.tiers[target.Port]
+func (w *targetWriter) putTarget(txn statedb.WriteTxn, old *table.Row[lb.Target], target lb.Target, down bool) error {
+	w.udp.onTarget(target.Port)
+	s := w.tiers[target.Port]
 	if s == nil {
 		s = &tierCounts{}
-		b.tiers[target.Port] = s
+		w.tiers[target.Port] = s
 	}
-	defer b.pruneTiers(target.Port, s)
+	defer w.pruneTiers(target.Port, s)
 	before, had := s.best(), old != nil
 	if target.NodeDown = down; down {
-		b.down[identity.NodeName{Cluster: target.Cluster, Node: target.Node}] = struct{}{}
+		w.down[identity.NodeName{Cluster: target.Cluster, Node: target.Node}] = struct{}{}
 	}
 	was, is := had && hintsApply(old.Object), hintsApply(target)
 	if !was || !is || old.Object.Hinted != target.Hinted || old.Object.Local != target.Local {
 		if was {
-			b.countHints(old.Object, -1)
+			w.countHints(old.Object, -1)
 		}
 		if is {
-			b.countHints(target, 1)
+			w.countHints(target, 1)
 		}
 	}
 	if had {
@@ -103,57 +103,57 @@ func (b *Deriver) putTarget(txn statedb.WriteTxn, old *table.Row[lb.Target], tar
 	// briefly have none, and use those whose node is down.
 	after := s.best()
 	if after > before {
-		if err := b.quarantineTier(txn, target.Port, after, false); err != nil {
+		if err := w.quarantineTier(txn, target.Port, after, false); err != nil {
 			return err
 		}
 	}
-	target.Quarantined = down || tierOf(target) > after || tierOf(target) == tierDrained && b.clusters.held
+	target.Quarantined = down || tierOf(target) > after || tierOf(target) == tierDrained && w.clusters.held
 	if !had || old.Object != target {
-		if err := table.Write(txn, b.tables.Targets, table.TargetKey(target), target); err != nil {
+		if err := table.Write(txn, w.tables.Targets, table.TargetKey(target), target); err != nil {
 			return err
 		}
 	}
 	if after >= before {
 		return nil
 	}
-	return b.quarantineTier(txn, target.Port, before, true)
+	return w.quarantineTier(txn, target.Port, before, true)
 }
 
 // deleteTarget deletes a target, after activating the next tier if it was the last
 // of the best one.
-func (b *Deriver) deleteTarget(txn statedb.WriteTxn, row *table.Row[lb.Target]) error {
+func (w *targetWriter) deleteTarget(txn statedb.WriteTxn, row *table.Row[lb.Target]) error {
 	target := row.Object
-	b.udp.onTarget(target.Port)
-	if s := b.tiers[target.Port]; s != nil {
-		defer b.pruneTiers(target.Port, s)
+	w.udp.onTarget(target.Port)
+	if s := w.tiers[target.Port]; s != nil {
+		defer w.pruneTiers(target.Port, s)
 		if hintsApply(target) {
-			b.countHints(target, -1)
+			w.countHints(target, -1)
 		}
 		before := s.best()
 		if s.add(target, -1); s.best() > before {
-			if err := b.quarantineTier(txn, target.Port, s.best(), false); err != nil {
+			if err := w.quarantineTier(txn, target.Port, s.best(), false); err != nil {
 				return err
 			}
 		}
 	}
-	_, _, err := b.tables.Targets.Delete(txn, row)
+	_, _, err := w.tables.Targets.Delete(txn, row)
 	return err
 }
 
 // quarantineTier quarantines or activates a port's targets of one tier. It runs
 // only when the port gains its first better target or loses its last.
-func (b *Deriver) quarantineTier(txn statedb.WriteTxn, port lb.PortKey, of tier, quarantined bool) error {
+func (w *targetWriter) quarantineTier(txn statedb.WriteTxn, port lb.PortKey, of tier, quarantined bool) error {
 	var targets []lb.Target
 	switch of {
 	case tierTerminating:
-		for _, t := range b.tiers[port].terminating {
+		for _, t := range w.tiers[port].terminating {
 			targets = append(targets, t)
 		}
 	case tierDrained: // possibly a whole cluster's, so tierCounts does not copy them
-		if b.clusters.held {
+		if w.clusters.held {
 			return nil
 		}
-		for t := range b.tables.EachTargetOf(txn, port.Service) {
+		for t := range w.tables.EachTargetOf(txn, port.Service) {
 			if t.Port == port && tierOf(t) == of {
 				targets = append(targets, t)
 			}
@@ -161,7 +161,7 @@ func (b *Deriver) quarantineTier(txn statedb.WriteTxn, port lb.PortKey, of tier,
 	}
 	for _, t := range targets {
 		t.Quarantined = quarantined
-		if _, err := table.Put(txn, b.tables.Targets, t, equal); err != nil {
+		if _, err := table.Put(txn, w.tables.Targets, t, equal); err != nil {
 			return err
 		}
 	}
@@ -169,9 +169,9 @@ func (b *Deriver) quarantineTier(txn statedb.WriteTxn, port lb.PortKey, of tier,
 }
 
 // pruneTiers forgets a port that has no target on a live node.
-func (b *Deriver) pruneTiers(port lb.PortKey, counts *tierCounts) {
+func (w *targetWriter) pruneTiers(port lb.PortKey, counts *tierCounts) {
 	if counts.best() == tierDown {
-		delete(b.tiers, port)
+		delete(w.tiers, port)
 	}
 }
 

@@ -12,47 +12,35 @@ import (
 // SetZone sets the node's zone, or "" for none. This may change which backends
 // topology hints select.
 func (b *Deriver) SetZone(zone string) {
-	if old := b.zone.Swap(&zone); old == nil || *old != zone {
+	if old := b.views.zone.Swap(&zone); old == nil || *old != zone {
 		b.Recheck()
 	}
-}
-
-// fullView is View with the state that only Run's goroutine may read: topology
-// hints, routes' roles, and the clusters' RTTs and drains.
-func (b *Deriver) fullView(txn statedb.ReadTxn, name lb.Name) lb.ServiceView {
-	view := b.View(txn, name)
-	view.Near, view.Uses = b.near, b.uses.of(name)
-	view.Peers, view.Nearest, view.Drained = b.clusters.peers, b.clusters.nearest, b.clusters.drained
-	if zone := b.zone.Load(); zone != nil {
-		view.Zone = *zone
-	}
-	return view
 }
 
 // countHints adds (n = 1) or removes (n = -1) a ready local target from its
 // port's hint count. If that changes the subset of targets to use, it adds the
 // service to hintsChanged.
-func (b *Deriver) countHints(t lb.Target, n int) {
+func (w *targetWriter) countHints(t lb.Target, n int) {
 	if !t.Local || !t.Port.Whole() {
 		return
 	}
-	count := b.hints[t.Port]
+	count := w.hints[t.Port]
 	if count == nil {
 		count = &lb.HintCount{}
-		b.hints[t.Port] = count
+		w.hints[t.Port] = count
 	}
 	count.Add(t.Hinted, n)
 	near := count.Near()
 	if *count == (lb.HintCount{}) {
-		delete(b.hints, t.Port)
+		delete(w.hints, t.Port)
 	}
-	if near == b.near[t.Port] {
+	if near == w.near[t.Port] {
 		return
 	}
-	if b.near[t.Port] = near; near == lb.Anywhere {
-		delete(b.near, t.Port)
+	if w.near[t.Port] = near; near == lb.Anywhere {
+		delete(w.near, t.Port)
 	}
-	b.hintsChanged[t.Port.Service] = struct{}{}
+	w.hintsChanged[t.Port.Service] = struct{}{}
 }
 
 // applyHintChanges points the frontends of the services in hintsChanged at the
@@ -65,11 +53,11 @@ func (b *Deriver) countHints(t lb.Target, n int) {
 // backends are counted, so a second pass is enough.
 func (b *Deriver) applyHintChanges(txn statedb.WriteTxn) error {
 	for range 2 {
-		names := slices.Collect(maps.Keys(b.hintsChanged))
-		clear(b.hintsChanged)
+		names := slices.Collect(maps.Keys(b.targets.hintsChanged))
+		clear(b.targets.hintsChanged)
 		for _, name := range names {
 			var err error
-			if view := b.fullView(txn, name); len(view.Declared) > 1 {
+			if view := b.views.fullView(txn, name); len(view.Declared) > 1 {
 				err = b.syncService(txn, name)
 			} else {
 				err = b.syncFrontendsAndRoutes(txn, name, view)
@@ -79,6 +67,6 @@ func (b *Deriver) applyHintChanges(txn statedb.WriteTxn) error {
 			}
 		}
 	}
-	clear(b.hintsChanged)
+	clear(b.targets.hintsChanged)
 	return nil
 }

@@ -12,6 +12,7 @@ import (
 	"github.com/cilium/statedb"
 
 	"causeway/clustermesh/table"
+	"causeway/identity"
 	"causeway/internal/routing"
 	"causeway/lb"
 )
@@ -154,10 +155,20 @@ func (u *udpGateways) backendsAt(gateway routing.ID, port uint16) []routing.Back
 
 func isUDPGateway(service lb.Name) bool { return strings.HasPrefix(service.Name, udpPrefix) }
 
+// udpWriter derives a synthetic service from each Gateway's UDP listeners.
+type udpWriter struct {
+	tables    *table.Tables
+	node      *identity.Node
+	udp       *udpGateways
+	views     *viewer
+	frontends *frontendWriter
+	targets   *targetWriter
+}
+
 // syncUDPGateway writes the frontends and targets of a Gateway's UDP ports. It
 // costs as much as their backends have targets.
-func (b *Deriver) syncUDPGateway(txn statedb.WriteTxn, id routing.ID) error {
-	t, name := b.tables, lb.Name{Namespace: id.Namespace, Name: udpPrefix + id.Name}
+func (w *udpWriter) syncUDPGateway(txn statedb.WriteTxn, id routing.ID) error {
+	t, name := w.tables, lb.Name{Namespace: id.Namespace, Name: udpPrefix + id.Name}
 	var resolved lb.Resolution
 	var targets []lb.Target
 	var used []lb.Name
@@ -165,8 +176,8 @@ func (b *Deriver) syncUDPGateway(txn statedb.WriteTxn, id routing.ID) error {
 	if exists && row.Object.Serves(lb.UDP) {
 		used = []lb.Name{}
 	}
-	if used != nil && b.tunnelsInCluster() {
-		resolved.Frontends = b.udpFrontends(row.Object, name)
+	if used != nil && w.views.tunnelsInCluster() {
+		resolved.Frontends = w.udpFrontends(row.Object, name)
 	}
 	done := map[lb.PortKey]bool{}
 	for _, f := range resolved.Frontends {
@@ -175,40 +186,40 @@ func (b *Deriver) syncUDPGateway(txn statedb.WriteTxn, id routing.ID) error {
 		}
 		done[f.ServicePort] = true
 		number, _ := strconv.ParseUint(f.ServicePort.Port, 10, 16)
-		backends := b.udp.backendsAt(id, uint16(number))
+		backends := w.udp.backendsAt(id, uint16(number))
 		for _, backend := range backends {
 			used = append(used, backend.Service)
 		}
 		targets = append(targets, lb.WeightedTargets(f.ServicePort,
-			b.udpShares(txn, backends, f.ServicePort.Family))...)
+			w.udpShares(txn, backends, f.ServicePort.Family))...)
 	}
-	b.udp.setBackends(id, used)
-	if err := b.syncFrontends(txn, name, resolved); err != nil {
+	w.udp.setBackends(id, used)
+	if err := w.frontends.syncFrontends(txn, name, resolved); err != nil {
 		return err
 	}
-	if used != nil && !b.tunnelsInCluster() {
-		b.recordRejection(name, b.node.Cluster, fmt.Sprintf("UDP listeners of %s", id),
+	if used != nil && !w.views.tunnelsInCluster() {
+		w.frontends.recordRejection(name, w.node.Cluster, fmt.Sprintf("UDP listeners of %s", id),
 			"in chained mode they need all of this cluster's nodes to run 0.4.0 or later: finish the upgrade")
 	}
-	return b.replaceTargets(txn, name, targets)
+	return w.targets.replaceTargets(txn, name, targets)
 }
 
 // podsHaveFamilyOf reports whether a backend can have an address's IP family. Nodes
 // of a single-stack cluster often have addresses of both.
-func (b *Deriver) podsHaveFamilyOf(ip netip.Addr) bool {
-	sides := b.node.PodSides()
+func (w *udpWriter) podsHaveFamilyOf(ip netip.Addr) bool {
+	sides := w.node.PodSides()
 	return len(sides) == 0 || slices.ContainsFunc(sides, func(a netip.Addr) bool { return a.Is4() == ip.Is4() })
 }
 
 // udpFrontends returns the frontends of a Gateway's UDP ports.
-func (b *Deriver) udpFrontends(g *routing.Gateway, name lb.Name) (frontends []lb.Frontend) {
+func (w *udpWriter) udpFrontends(g *routing.Gateway, name lb.Name) (frontends []lb.Frontend) {
 	add := func(ip netip.Addr, number uint16, p routing.Port) {
 		f := lb.Frontend{
 			FrontendKey: lb.FrontendKey{Address: ip, Port: number, Protocol: lb.UDP},
 			ServicePort: lb.PortKey{
 				Service: name, Port: strconv.Itoa(int(p.Number)), Protocol: lb.UDP, Family: lb.FamilyOf(ip),
 			},
-			Cluster: b.node.Cluster, ClusterID: uint8(b.node.ClusterID), Affinity: lb.AffinityNone,
+			Cluster: w.node.Cluster, ClusterID: uint8(w.node.ClusterID), Affinity: lb.AffinityNone,
 		}
 		if number == 0 || lb.CheckAddress(ip) != nil {
 			return
@@ -230,8 +241,8 @@ func (b *Deriver) udpFrontends(g *routing.Gateway, name lb.Name) (frontends []lb
 		for _, ip := range g.Addresses {
 			add(ip, p.Number, p)
 		}
-		for _, ip := range *b.addresses.Load() {
-			if !b.podsHaveFamilyOf(ip) {
+		for _, ip := range *w.views.addresses.Load() {
+			if !w.podsHaveFamilyOf(ip) {
 				continue
 			}
 			if add(ip, p.NodePort, p); g.OnNodes {
@@ -243,47 +254,23 @@ func (b *Deriver) udpFrontends(g *routing.Gateway, name lb.Name) (frontends []lb
 }
 
 // udpShares returns the backends' weights with their targets of one family.
-func (b *Deriver) udpShares(txn statedb.ReadTxn, backends []routing.Backend, family lb.Family) (shares []lb.Share) {
+func (w *udpWriter) udpShares(txn statedb.ReadTxn, backends []routing.Backend, family lb.Family) (shares []lb.Share) {
 	for _, backend := range backends {
 		share := lb.Share{Weight: backend.Weight}
-		view := b.fullView(txn, backend.Service)
+		view := w.views.fullView(txn, backend.Service)
 		usable := backend.Invalid == "" && !view.Restricts(backend.Port)
 		if usable {
 			share.Affinity, share.Split = view.RoutedAffinity(), view.RoutedSplit()
-			for target := range b.tables.EachTargetOf(txn, backend.Service) {
+			for target := range w.tables.EachTargetOf(txn, backend.Service) {
 				if target.Port == backend.Key(lb.UDP, family) {
 					share.Targets = append(share.Targets, target)
 				}
 			}
 		}
-		if len(share.Targets) == 0 && usable && !b.udp.startupEnd.IsZero() {
+		if len(share.Targets) == 0 && usable && !w.udp.startupEnd.IsZero() {
 			continue
 		}
 		shares = append(shares, share)
 	}
 	return shares
-}
-
-// replaceTargets replaces a synthetic service's targets. Their quarantine follows
-// from their sources', so they bypass putTarget.
-func (b *Deriver) replaceTargets(txn statedb.WriteTxn, name lb.Name, targets []lb.Target) error {
-	t, want := b.tables, map[lb.TargetKey]bool{}
-	for _, target := range targets {
-		if target.Cluster == "" {
-			target.Cluster, target.ClusterID = b.node.Cluster, uint8(b.node.ClusterID)
-		}
-		want[target.TargetKey] = true
-		if _, err := table.Put(txn, t.Targets, target, equal); err != nil {
-			return err
-		}
-	}
-	for _, row := range t.TargetsOf(txn, name) {
-		if want[row.Object.TargetKey] {
-			continue
-		}
-		if _, _, err := t.Targets.Delete(txn, row); err != nil {
-			return err
-		}
-	}
-	return nil
 }

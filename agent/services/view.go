@@ -1,0 +1,74 @@
+package services
+
+import (
+	"net/netip"
+	"sync/atomic"
+
+	"github.com/cilium/statedb"
+
+	"causeway/clustermesh/table"
+	"causeway/identity"
+	"causeway/lb"
+)
+
+// viewer builds the lb.ServiceView of a service on this node.
+type viewer struct {
+	tables   *table.Tables
+	node     *identity.Node
+	clusters *clusterState
+	uses     *portUses
+	near     map[lb.PortKey]lb.Near // written by targetWriter
+
+	// zone is the node's topology zone.
+	zone atomic.Pointer[string]
+	// addresses are the node addresses that serve node ports.
+	addresses atomic.Pointer[[]netip.Addr]
+
+	policyFrontends atomic.Bool
+	leaveLocalL7    bool
+	// hasOlderNodes mirrors Deriver.olderNodes for other goroutines.
+	hasOlderNodes atomic.Bool
+}
+
+// View returns this node's view of a service.
+func (b *Deriver) View(txn statedb.ReadTxn, name lb.Name) lb.ServiceView {
+	return b.views.sharedView(txn, name)
+}
+
+// sharedView returns the part of a service's view that any goroutine may read.
+func (v *viewer) sharedView(txn statedb.ReadTxn, name lb.Name) lb.ServiceView {
+	return lb.ServiceView{
+		Self: v.node.Cluster, SelfID: uint8(v.node.ClusterID), Node: v.node.Name, NodeAddresses: v.nodePortAddresses(),
+		GlobalOnly: v.node.Chained, GlobalL7: v.tunnelsInCluster(), LeaveLocalL7: v.leaveLocalL7, GlobalExternal: true,
+		Declared: v.tables.ServicesNamed(txn, name), PolicyFrontends: v.policyFrontends.Load(),
+	}
+}
+
+// fullView is sharedView with the state that only Run's goroutine may read: topology
+// hints, routes' roles, and the clusters' RTTs and drains.
+func (v *viewer) fullView(txn statedb.ReadTxn, name lb.Name) lb.ServiceView {
+	view := v.sharedView(txn, name)
+	view.Near, view.Uses = v.near, v.uses.of(name)
+	view.Peers, view.Nearest, view.Drained = v.clusters.peers, v.clusters.nearest, v.clusters.drained
+	if zone := v.zone.Load(); zone != nil {
+		view.Zone = *zone
+	}
+	return view
+}
+
+// tunnelsInCluster reports whether this node's proxy and NAT reach the pods of
+// its own cluster. In chained mode with pod CIDRs, their nodes must know to reply
+// through the tunnel.
+func (v *viewer) tunnelsInCluster() bool { return !v.hasOlderNodes.Load() }
+
+// nodePortAddresses returns the addresses that serve node ports. In chained mode
+// those are the node's primary ones, because kube-proxy may keep the others closed.
+func (v *viewer) nodePortAddresses() []netip.Addr {
+	switch {
+	case !v.node.Chained:
+		return *v.addresses.Load()
+	case v.node.OtherAddress.IsValid():
+		return []netip.Addr{v.node.Address, v.node.OtherAddress}
+	}
+	return []netip.Addr{v.node.Address}
+}
