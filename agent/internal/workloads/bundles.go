@@ -3,8 +3,10 @@ package workloads
 import (
 	"context"
 	"strings"
+	"sync"
 	"time"
 
+	"causeway/agent/api"
 	"causeway/internal/kv"
 	"causeway/internal/trust/svid"
 	"causeway/internal/wait"
@@ -13,12 +15,33 @@ import (
 // peersInterval is how soon a connect or disconnect is noticed.
 const peersInterval = time.Second
 
+// trustStore keeps the bundles of this cluster, its peers and foreign domains
+// current, and invalidates the SVIDs that a change outdates.
+type trustStore struct {
+	cfg      *Config
+	mu       *monitor
+	tasks    *sync.WaitGroup
+	problems *problemSet
+	callers  *podRegistry
+	// refreshing keeps an older response from replacing a newer one.
+	refreshing sync.Mutex
+
+	bundles map[string]svid.Bundle // by cluster, including this one, or by foreign key
+	latest  svid.Trust             // the authority's last response
+	// domain is this cluster's trust domain. The next four are explained in domains.go.
+	domain      string
+	federation  svid.Federation
+	peerDomains map[string]string // the valid ones of federation
+	foreign     []api.FederatedDomain
+	published   map[string][]byte // each peer's bundle as it is in its etcd
+}
+
 // pollTrust polls this cluster's bundle until ctx ends.
-func (s *Server) pollTrust(ctx context.Context) {
+func (s *trustStore) pollTrust(ctx context.Context) {
 	for retry := minBackoff; ctx.Err() == nil; {
 		healthy := s.refreshTrust(ctx)
 		s.mu.Lock()
-		pause := svid.PollInterval(s.trust.TTL)
+		pause := svid.PollInterval(s.latest.TTL)
 		s.mu.Unlock()
 		if healthy {
 			retry = minBackoff
@@ -31,7 +54,7 @@ func (s *Server) pollTrust(ctx context.Context) {
 
 // refreshTrust reads the CA's state, and reports whether it can issue SVIDs. The
 // last bundle stays if the authority has none.
-func (s *Server) refreshTrust(ctx context.Context) bool {
+func (s *trustStore) refreshTrust(ctx context.Context) bool {
 	s.refreshing.Lock()
 	defer s.refreshing.Unlock()
 	limited, cancel := context.WithTimeout(ctx, callTimeout)
@@ -48,7 +71,7 @@ func (s *Server) refreshTrust(ctx context.Context) bool {
 	problem := trust.Problem
 	if err != nil {
 		problem = err.Error()
-	} else if s.trust = trust; len(trust.Bundle.Roots) > 0 {
+	} else if s.latest = trust; len(trust.Bundle.Roots) > 0 {
 		s.domain = trust.Bundle.Domain
 		if len(trust.Bundle.JWTKeys) == 0 && trust.JWTProblem != "" { // This replica could not read them.
 			trust.Bundle.JWTKeys = s.bundles[s.cfg.Cluster].JWTKeys
@@ -57,47 +80,34 @@ func (s *Server) refreshTrust(ctx context.Context) bool {
 	}
 	if err == nil {
 		s.applyFederation(trust.Federation)
-		s.renewOutdatedNames(trust.NameDigests)
+		s.callers.renewOutdatedNames(trust.NameDigests)
 	}
 	if problem != "" {
 		problem = "SVIDs cannot be issued or renewed: " + problem
 	}
-	s.setProblemLocked("authority", problem)
+	s.problems.set("authority", problem)
 	if problem != "" { // It is likely to have the same cause.
 		trust.JWTProblem = ""
 	}
-	s.setProblemLocked("jwt", trust.JWTProblem)
+	s.problems.set("jwt", trust.JWTProblem)
 	return problem == ""
 }
 
 // setBundle stores a cluster's bundle. The caller must hold mu.
-func (s *Server) setBundle(cluster string, b svid.Bundle) {
+func (s *trustStore) setBundle(cluster string, b svid.Bundle) {
 	if s.bundles[cluster].Equal(b) {
 		return
 	}
 	s.bundles[cluster] = b
 	if cluster == s.cfg.Cluster {
-		s.dropUntrusted()
+		s.callers.dropUntrusted(b)
 	}
 	s.saveBundles()
-	s.notify()
-}
-
-// dropUntrusted triggers the immediate reissue of SVIDs whose CA was replaced
-// without a rotation. The caller must hold mu.
-func (s *Server) dropUntrusted() {
-	for _, p := range s.pods {
-		if p.credential == nil {
-			continue
-		}
-		if _, err := s.bundles[s.cfg.Cluster].Verify(p.credential.certs); err != nil {
-			s.dropCredential(p)
-		}
-	}
+	s.mu.notify()
 }
 
 // watchPeers watches each peer's bundle for as long as the peer is connected.
-func (s *Server) watchPeers(ctx context.Context) {
+func (s *trustStore) watchPeers(ctx context.Context) {
 	type watch struct {
 		etcd   kv.Store
 		cancel context.CancelFunc
@@ -126,14 +136,14 @@ func (s *Server) watchPeers(ctx context.Context) {
 	}
 }
 
-func (s *Server) pruneBundles(peers map[string]kv.Store) {
+func (s *trustStore) pruneBundles(peers map[string]kv.Store) {
 	s.mu.Lock()
 	defer s.mu.Unlock()
 	for cluster := range s.bundles {
 		if cluster != s.cfg.Cluster && peers[cluster] == nil && !strings.HasPrefix(cluster, foreignPrefix) {
 			delete(s.bundles, cluster)
 			s.saveBundles()
-			s.notify()
+			s.mu.notify()
 		}
 	}
 }
@@ -141,7 +151,7 @@ func (s *Server) pruneBundles(peers map[string]kv.Store) {
 // watchPeer keeps the last valid bundle if the key is deleted or invalid, so that
 // a peer's wiped etcd does not break mTLS. It applies at most one change per
 // peersInterval, because each is written to disk and sent to every pod.
-func (s *Server) watchPeer(ctx context.Context, cluster string, etcd kv.Store) {
+func (s *trustStore) watchPeer(ctx context.Context, cluster string, etcd kv.Store) {
 	key := svid.BundleKey(cluster)
 	var latest *kv.Event
 	var pause <-chan time.Time
@@ -166,7 +176,7 @@ func (s *Server) watchPeer(ctx context.Context, cluster string, etcd kv.Store) {
 	}
 }
 
-func (s *Server) acceptPeerBundle(ctx context.Context, cluster string, event kv.Event) {
+func (s *trustStore) acceptPeerBundle(ctx context.Context, cluster string, event kv.Event) {
 	if event.Kind == kv.EventDelete {
 		s.forgetPublished(cluster)
 		return
@@ -179,9 +189,9 @@ func (s *Server) acceptPeerBundle(ctx context.Context, cluster string, event kv.
 	}
 }
 
-func (s *Server) forgetPublished(cluster string) {
+func (s *trustStore) forgetPublished(cluster string) {
 	s.mu.Lock()
 	defer s.mu.Unlock()
 	delete(s.published, cluster)
-	s.setProblemLocked("peer "+cluster, "")
+	s.problems.set("peer "+cluster, "")
 }

@@ -49,7 +49,7 @@ func (vs *volumes) serveKubelet() {
 	for ctx := vs.ctx; ctx.Err() == nil; {
 		err := vs.serveKubeletOnce()
 		if ctx.Err() == nil {
-			vs.s.setProblem("csi", fmt.Sprintf("pods cannot mount volumes of the CSI driver %s: %v",
+			vs.s.problems.set("csi", fmt.Sprintf("pods cannot mount volumes of the CSI driver %s: %v",
 				vs.s.cfg.CSI.Driver, err))
 			wait.Sleep(ctx, listenRetry)
 		}
@@ -94,7 +94,7 @@ func (vs *volumes) serveKubeletOnce() error {
 		if err := cfg.checkNoRival(); err != nil {
 			return err
 		}
-		vs.s.setProblem("csi", p.problem(time.Since(started)))
+		vs.s.problems.set("csi", p.problem(time.Since(started)))
 	}
 }
 

@@ -16,7 +16,7 @@ import (
 // is CLUSTER.MESH unless this cluster's administrator declares another, so a peer
 // cannot choose one. Foreign domains get what remains.
 
-// foreignPrefix starts the key of a foreign domain in Server.bundles. No cluster's
+// foreignPrefix starts the key of a foreign domain in trustStore.bundles. No cluster's
 // name does.
 const foreignPrefix = "spiffe://"
 
@@ -40,7 +40,7 @@ func (o owners) claim(domain, owner string) error {
 }
 
 // checkOwnDomain rejects a domain that is another cluster's default.
-func (s *Server) checkOwnDomain(domain string) error {
+func (s *trustStore) checkOwnDomain(domain string) error {
 	if err := (owners{s.cfg.Mesh, map[string]string{}}).claim(domain, s.cfg.Cluster); err != nil {
 		return fmt.Errorf("this is cluster %s, but the controller's %w", s.cfg.Cluster, err)
 	}
@@ -48,7 +48,7 @@ func (s *Server) checkOwnDomain(domain string) error {
 }
 
 // peerDomain returns the only domain that a peer may supply. The caller must hold mu.
-func (s *Server) peerDomain(cluster string) string {
+func (s *trustStore) peerDomain(cluster string) string {
 	if domain, declared := s.peerDomains[cluster]; declared {
 		return domain
 	}
@@ -57,7 +57,7 @@ func (s *Server) peerDomain(cluster string) string {
 
 // applyFederation adopts the authority's federation, which is nil from an earlier
 // release. The caller must hold mu.
-func (s *Server) applyFederation(f *svid.Federation) {
+func (s *trustStore) applyFederation(f *svid.Federation) {
 	var problems []string
 	if f != nil {
 		problems = slices.Clone(f.Problems)
@@ -81,12 +81,12 @@ func (s *Server) applyFederation(f *svid.Federation) {
 			problems = append(problems, fmt.Sprintf("federation with %s fails: %s", d.TrustDomain, d.Error))
 		}
 	}
-	s.setProblemLocked("federation", strings.Join(problems, "; "))
+	s.problems.set("federation", strings.Join(problems, "; "))
 	s.replaceBundles(foreign)
 }
 
 // acceptForeign sets s.foreign, and returns the bundles that pods get, by key.
-func (s *Server) acceptForeign(o owners) map[string]svid.Bundle {
+func (s *trustStore) acceptForeign(o owners) map[string]svid.Bundle {
 	bundles := map[string]svid.Bundle{}
 	s.foreign = nil
 	for _, d := range s.federation.Foreign {
@@ -110,7 +110,7 @@ func (s *Server) acceptForeign(o owners) map[string]svid.Bundle {
 }
 
 // replaceBundles sets the foreign bundles, and judges the peers' again.
-func (s *Server) replaceBundles(foreign map[string]svid.Bundle) {
+func (s *trustStore) replaceBundles(foreign map[string]svid.Bundle) {
 	before := len(s.bundles)
 	maps.DeleteFunc(s.bundles, func(key string, b svid.Bundle) bool {
 		if strings.HasPrefix(key, foreignPrefix) {
@@ -121,7 +121,7 @@ func (s *Server) replaceBundles(foreign map[string]svid.Bundle) {
 	})
 	if len(s.bundles) != before {
 		s.saveBundles()
-		s.notify()
+		s.mu.notify()
 	}
 	for key, b := range foreign {
 		s.setBundle(key, b)
@@ -133,21 +133,21 @@ func (s *Server) replaceBundles(foreign map[string]svid.Bundle) {
 
 // judgePeerBundle adopts what a peer has published, or reports why not. The caller
 // must hold mu.
-func (s *Server) judgePeerBundle(cluster string, data []byte) {
+func (s *trustStore) judgePeerBundle(cluster string, data []byte) {
 	b, err := svid.DecodeBundle(s.peerDomain(cluster), data)
 	if err == nil {
 		s.setBundle(cluster, b)
-		s.setProblemLocked("peer "+cluster, "")
+		s.problems.set("peer "+cluster, "")
 		return
 	}
 	problem := api.RejectedBundle(cluster) + err.Error()
 	if claimed, err := svid.DecodeStoredBundle(data); err == nil {
 		problem += "; " + s.domainAdvice(cluster, claimed.Domain)
 	}
-	s.setProblemLocked("peer "+cluster, problem)
+	s.problems.set("peer "+cluster, problem)
 }
 
-func (s *Server) domainAdvice(cluster, domain string) string {
+func (s *trustStore) domainAdvice(cluster, domain string) string {
 	o := owners{s.cfg.Mesh, map[string]string{s.domain: s.cfg.Cluster}}
 	for peer, declared := range s.peerDomains {
 		o.byDomain[declared] = peer
@@ -163,7 +163,7 @@ func (s *Server) domainAdvice(cluster, domain string) string {
 
 // restoreDomain derives what the authority last said from a saved bundle. The
 // caller must hold mu.
-func (s *Server) restoreDomain(key string, b svid.Bundle) {
+func (s *trustStore) restoreDomain(key string, b svid.Bundle) {
 	switch {
 	case key == s.cfg.Cluster:
 		s.domain = b.Domain
@@ -177,22 +177,8 @@ func (s *Server) restoreDomain(key string, b svid.Bundle) {
 	}
 }
 
-// renewOutdatedNames triggers the reissue of SVIDs whose DNS names have changed.
-// The caller must hold mu.
-func (s *Server) renewOutdatedNames(digests map[string]uint64) {
-	for _, p := range s.pods {
-		want, known := digests[p.UID]
-		if c := p.credential; known && c != nil && svid.NamesDigest(c.certs[0].DNSNames) != want {
-			due := *c
-			due.RenewAt = time.Time{}
-			p.credential = &due
-			s.notify()
-		}
-	}
-}
-
 // serveBundles responds with the bundles that pods get, this cluster's first.
-func (s *Server) serveBundles(w http.ResponseWriter) {
+func (s *trustStore) serveBundles(w http.ResponseWriter) {
 	s.mu.Lock()
 	bundles := maps.Clone(s.bundles)
 	s.mu.Unlock()

@@ -97,8 +97,8 @@ func TestSVIDIsReissuedWhenItsDNSNamesChange(t *testing.T) {
 	report := func(names ...string) (due bool) {
 		n.server.mu.Lock()
 		defer n.server.mu.Unlock()
-		for _, p := range n.server.pods {
-			n.server.renewOutdatedNames(map[string]uint64{p.UID: svid.NamesDigest(names)})
+		for _, p := range n.server.callers.pods {
+			n.server.callers.renewOutdatedNames(map[string]uint64{p.UID: svid.NamesDigest(names)})
 			due = p.credential.due(time.Now())
 		}
 		return due

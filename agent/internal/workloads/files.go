@@ -44,10 +44,10 @@ type volumeFiles map[string][]byte
 
 // currentFiles returns a pod's files, or nil if it has no SVID yet, and a channel
 // that is closed when they may have changed.
-func (s *Server) currentFiles(p *pod) (volumeFiles, <-chan struct{}, error) {
+func (s *certIssuer) currentFiles(p *pod) (volumeFiles, <-chan struct{}, error) {
 	s.mu.Lock()
 	response, _, err := s.svidResponse(p)
-	changed := s.changed
+	changed := s.mu.changed
 	s.mu.Unlock()
 	if err != nil || response == nil {
 		return nil, changed, err
@@ -89,9 +89,9 @@ func filesOf(r *workload.X509SVIDResponse) (_ volumeFiles, err error) {
 // outage, and are deleted if the pod is no longer entitled to an SVID.
 func (s *Server) keepFiles(ctx context.Context, v *volume, written volumeFiles) {
 	source := "files " + v.Dir
-	defer s.setProblem(source, "")
+	defer s.problems.set(source, "")
 	for ctx.Err() == nil {
-		files, changed, err := s.currentFiles(v.pod)
+		files, changed, err := s.certs.currentFiles(v.pod)
 		switch {
 		case status.Code(err) == codes.PermissionDenied:
 			written, err = nil, removeVersions(v.root)
@@ -107,7 +107,7 @@ func (s *Server) keepFiles(ctx context.Context, v *volume, written volumeFiles) 
 			pause, problem = listenRetry, fmt.Sprintf("cannot update the files in the volume of pod %s/%s: %v",
 				v.Pod.Namespace, v.Pod.Name, err)
 		}
-		s.setProblem(source, problem)
+		s.problems.set(source, problem)
 		wait.SleepOrWake(ctx, pause, changed)
 	}
 }

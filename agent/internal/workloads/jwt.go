@@ -37,7 +37,7 @@ func (w *service) FetchJWTSVID(ctx context.Context, r *workload.JWTSVIDRequest) 
 	if _, err := spiffeid.FromString(r.SpiffeId); err != nil && r.SpiffeId != "" {
 		return nil, status.Errorf(codes.InvalidArgument, "spiffe_id %.300q: %v", r.SpiffeId, err)
 	}
-	t, err := w.s.token(ctx, callerOf(ctx), r.Audience)
+	t, err := w.s.tokens.token(ctx, callerOf(ctx), r.Audience)
 	switch {
 	case errors.Is(err, svid.ErrDenied):
 		return nil, status.Error(codes.PermissionDenied, err.Error())
@@ -57,7 +57,7 @@ func (w *service) FetchJWTSVID(ctx context.Context, r *workload.JWTSVIDRequest) 
 func (w *service) FetchJWTBundles(
 	_ *workload.JWTBundlesRequest, stream grpc.ServerStreamingServer[workload.JWTBundlesResponse],
 ) error {
-	return w.streamResponses(stream, w.s.jwtBundlesResponse)
+	return w.streamResponses(stream, w.s.trust.jwtBundlesResponse)
 }
 
 func (w *service) ValidateJWTSVID(
@@ -70,11 +70,11 @@ func (w *service) ValidateJWTSVID(
 		return nil, status.Errorf(codes.InvalidArgument,
 			"the request needs an audience, and a JWT-SVID of at most %d bytes", maxTokenBytes)
 	}
-	if !w.s.tokensOf(callerOf(ctx)).validations.Allow() {
+	if !w.s.tokens.tokensOf(callerOf(ctx)).validations.Allow() {
 		return nil, status.Errorf(codes.ResourceExhausted,
 			"more than %d validations per second: use FetchJWTBundles and validate locally", validationsPerSecond)
 	}
-	parsed, err := jwtsvid.ParseAndValidate(r.Svid, jwtBundles{w.s}, []string{r.Audience})
+	parsed, err := jwtsvid.ParseAndValidate(r.Svid, w.s.trust, []string{r.Audience})
 	var claims *structpb.Struct
 	if err == nil {
 		claims, err = structpb.NewStruct(parsed.Claims)
@@ -94,7 +94,7 @@ func checkSecurityHeader(ctx context.Context) error {
 
 // jwtBundlesResponse omits trust domains without JWT keys, such as those of peers
 // that run an earlier release.
-func (s *Server) jwtBundlesResponse(*pod) (proto.Message, time.Duration, error) {
+func (s *trustStore) jwtBundlesResponse(*pod) (proto.Message, time.Duration, error) {
 	if len(s.bundles[s.cfg.Cluster].JWTKeys) == 0 {
 		return nil, 0, status.Error(codes.Unavailable,
 			"this cluster's JWT keys are not known yet; see clustermesh status on this pod's node")
@@ -109,13 +109,11 @@ func (s *Server) jwtBundlesResponse(*pod) (proto.Message, time.Duration, error) 
 	return &workload.JWTBundlesResponse{Bundles: all}, time.Hour, nil
 }
 
-// jwtBundles is a [jwtbundle.Source]. It takes Server.mu.
-type jwtBundles struct{ s *Server }
-
-func (j jwtBundles) GetJWTBundleForTrustDomain(domain spiffeid.TrustDomain) (*jwtbundle.Bundle, error) {
-	j.s.mu.Lock()
-	defer j.s.mu.Unlock()
-	for _, b := range j.s.bundles {
+// GetJWTBundleForTrustDomain implements [jwtbundle.Source]. It takes mu.
+func (s *trustStore) GetJWTBundleForTrustDomain(domain spiffeid.TrustDomain) (*jwtbundle.Bundle, error) {
+	s.mu.Lock()
+	defer s.mu.Unlock()
+	for _, b := range s.bundles {
 		if b.Domain == domain.Name() {
 			return jwtbundle.FromJWTAuthorities(domain, b.JWTKeys), nil
 		}

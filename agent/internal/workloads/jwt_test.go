@@ -149,7 +149,7 @@ func TestJWTIssuanceIsLimitedPerPod(t *testing.T) {
 	n.mustFetchJWT("127.0.0.2", "one more")
 	n.server.mu.Lock()
 	defer n.server.mu.Unlock()
-	for _, p := range n.server.pods {
+	for _, p := range n.server.callers.pods {
 		if len(p.tokens.cache) > maxTokensPerPod {
 			t.Errorf("%d tokens are cached for %s", len(p.tokens.cache), p.Name)
 		}
@@ -163,7 +163,7 @@ func TestOldJWTSVIDIsUsedOnlyInAnOutage(t *testing.T) {
 	age := func() {
 		n.server.mu.Lock()
 		defer n.server.mu.Unlock()
-		for _, p := range n.server.pods {
+		for _, p := range n.server.callers.pods {
 			for key, cached := range p.tokens.cache {
 				old := *cached
 				old.fetched = old.fetched.Add(-2 * time.Hour)

@@ -13,6 +13,7 @@ import (
 	"google.golang.org/grpc/keepalive"
 	"google.golang.org/grpc/peer"
 
+	"causeway/agent/internal/sds"
 	"causeway/internal/wait"
 )
 
@@ -32,7 +33,7 @@ func (s *Server) serve(ctx context.Context, address netip.AddrPort) {
 	for ctx.Err() == nil {
 		err := s.serveOnce(ctx, address)
 		if ctx.Err() == nil {
-			s.setProblem("listen "+address.String(), fmt.Sprintf(
+			s.problems.set("listen "+address.String(), fmt.Sprintf(
 				"cannot serve the SPIFFE Workload API: %v; free the port or set workloadIdentity.port", err))
 			wait.Sleep(ctx, listenRetry)
 		}
@@ -44,11 +45,11 @@ func (s *Server) serveOnce(ctx context.Context, address netip.AddrPort) error {
 	if err != nil {
 		return err
 	}
-	s.setProblem("listen "+address.String(), "")
+	s.problems.set("listen "+address.String(), "")
 	server := s.newGRPCServer()
 	defer server.Stop()
 	defer context.AfterFunc(ctx, server.Stop)()
-	return server.Serve(podListener{l, s})
+	return server.Serve(podListener{l, s.callers})
 }
 
 // newGRPCServer returns a server for any listener whose connections are podConns.
@@ -62,7 +63,7 @@ func (s *Server) newGRPCServer() *grpc.Server {
 		}),
 	)
 	workload.RegisterSpiffeWorkloadAPIServer(server, &service{s: s})
-	s.registerSDS(server)
+	sds.Register(server, s.certs.sdsUpdate, s.cfg.Log)
 	return server
 }
 
@@ -74,7 +75,7 @@ func (s *Server) newGRPCServer() *grpc.Server {
 // handshake or read a key. Neither holds in chained mode, which has no TCP endpoint.
 type podListener struct {
 	net.Listener
-	s *Server
+	callers *podRegistry
 }
 
 func (l podListener) Accept() (net.Conn, error) {
@@ -83,8 +84,8 @@ func (l podListener) Accept() (net.Conn, error) {
 		if err != nil {
 			return nil, err
 		}
-		p := l.s.admit(raw.RemoteAddr().(*net.TCPAddr).AddrPort().Addr().Unmap())
-		if p == nil {
+		p := l.callers.at(raw.RemoteAddr().(*net.TCPAddr).AddrPort().Addr().Unmap())
+		if !l.callers.admitCaller(p) {
 			raw.Close()
 			continue
 		}
@@ -95,39 +96,9 @@ func (l podListener) Accept() (net.Conn, error) {
 		})
 		return &podConn{Conn: raw, pod: p, release: sync.OnceFunc(func() {
 			stop()
-			l.s.mu.Lock()
-			defer l.s.mu.Unlock()
-			p.connections--
+			l.callers.disconnected(p)
 		})}, nil
 	}
-}
-
-// admit returns the pod that has an IP, unless it has too many connections.
-func (s *Server) admit(ip netip.Addr) *pod {
-	s.mu.Lock()
-	defer s.mu.Unlock()
-	p := s.byIP[ip]
-	switch {
-	case p == nil || !s.owns(p, ip):
-		s.counts.unknownCallers++
-		return nil
-	case p.connections >= maxConnectionsPerPod:
-		s.counts.overLimit++
-		return nil
-	}
-	p.connections++
-	return p
-}
-
-// owns checks the table itself, because byIP lags behind it.
-func (s *Server) owns(p *pod, ip netip.Addr) bool {
-	row, _, ok := s.cfg.Tables.Endpoints.Get(s.cfg.Tables.DB.ReadTxn(),
-		s.cfg.Tables.Endpoints.ByKey(p.Namespace+"/"+p.Name))
-	if !ok {
-		return false
-	}
-	_, key := subjectOf(&row.Object)
-	return key == p.key && (row.Object.Address == ip || row.Object.Address6 == ip)
 }
 
 type podConn struct {

@@ -56,7 +56,7 @@ func (r ProcessRule) matches(p process) bool {
 // holdProcesses returns the caller for each rule. It must precede restoreCredentials.
 func (s *Server) holdProcesses(ctx context.Context) (callers []*pod) {
 	for _, r := range s.cfg.Processes {
-		callers = append(callers, s.hold(ctx, svid.Pod{
+		callers = append(callers, s.callers.hold(ctx, svid.Pod{
 			Namespace: r.Namespace, Name: "process-" + r.ServiceAccount, ServiceAccount: r.ServiceAccount,
 			UID: nodeapi.ProcessUID + r.ServiceAccount,
 		}))
@@ -67,17 +67,17 @@ func (s *Server) holdProcesses(ctx context.Context) (callers []*pod) {
 // serveMachine serves the socket for declared pods and host processes.
 func (s *Server) serveMachine(ctx context.Context, callers []*pod) {
 	if !hasPeerPidfd() {
-		s.setProblem("socket", "workloadSocket is not served: identifying its callers requires Linux 6.5 or later")
+		s.problems.set("socket", "workloadSocket is not served: identifying its callers requires Linux 6.5 or later")
 		return
 	}
 	for ctx.Err() == nil {
 		l, err := listenForAll(s.cfg.Socket)
 		if err == nil {
-			s.setProblem("socket", "")
+			s.problems.set("socket", "")
 			err = s.serveSocket(ctx, l, func(c *net.UnixConn) *pod { return s.identifyProcess(c, callers) })
 		}
 		if ctx.Err() == nil {
-			s.setProblem("socket", fmt.Sprintf("cannot serve the SPIFFE Workload API at %s: %v", s.cfg.Socket, err))
+			s.problems.set("socket", fmt.Sprintf("cannot serve the SPIFFE Workload API at %s: %v", s.cfg.Socket, err))
 			wait.Sleep(ctx, listenRetry)
 		}
 	}
@@ -118,7 +118,7 @@ func (s *Server) identifyProcess(c *net.UnixConn, callers []*pod) *pod {
 		if caller.isIn(row.Object.NetNS) {
 			_, key := subjectOf(&row.Object)
 			s.mu.Lock()
-			p := s.pods[key]
+			p := s.callers.pods[key]
 			s.mu.Unlock()
 			return p
 		}

@@ -8,7 +8,10 @@ import (
 	"crypto/x509"
 	"errors"
 	"fmt"
+	"sync"
 	"time"
+
+	"golang.org/x/time/rate"
 
 	"causeway/internal/trust/svid"
 	"causeway/internal/wait"
@@ -43,19 +46,31 @@ func (c *credential) due(now time.Time) bool {
 	return !now.Before(c.RenewAt) || now.Before(c.certs[0].NotBefore)
 }
 
+// certIssuer obtains, renews and saves X.509 SVIDs.
+type certIssuer struct {
+	cfg     *Config
+	mu      *monitor
+	tasks   *sync.WaitGroup
+	callers *podRegistry
+	trust   *trustStore
+	limiter *rate.Limiter
+
+	issued, failed uint64
+}
+
 // startRenewing keeps a pod's SVID fresh from its first request on, so that
 // half a lifetime remains when the controller fails. The caller must hold mu.
-func (s *Server) startRenewing(p *pod) {
+func (s *certIssuer) startRenewing(p *pod) {
 	if !p.renewing {
 		p.renewing = true
 		s.tasks.Go(func() { s.renew(p) })
 	}
 }
 
-func (s *Server) renew(p *pod) {
+func (s *certIssuer) renew(p *pod) {
 	for retry := minBackoff; p.ctx.Err() == nil; {
 		s.mu.Lock()
-		current, failed, changed := p.credential, p.failure != nil, s.changed
+		current, failed, changed := p.credential, p.failure != nil, s.mu.changed
 		s.mu.Unlock()
 		if current != nil && !failed && !current.due(time.Now()) {
 			wait.SleepOrWake(p.ctx, min(time.Until(current.RenewAt), clockCheckInterval), changed)
@@ -74,7 +89,7 @@ func (s *Server) renew(p *pod) {
 }
 
 // issue generates a key and has it signed.
-func (s *Server) issue(p *pod) (*credential, error) {
+func (s *certIssuer) issue(p *pod) (*credential, error) {
 	if err := s.limiter.Wait(p.ctx); err != nil {
 		return nil, err
 	}
@@ -96,10 +111,10 @@ func (s *Server) issue(p *pod) (*credential, error) {
 		return nil, errors.New("the issued SVID is not for the requested key")
 	}
 	s.mu.Lock()
-	_, err = s.bundles[s.cfg.Cluster].Verify(certs)
+	_, err = s.trust.bundles[s.cfg.Cluster].Verify(certs)
 	s.mu.Unlock()
 	if err != nil { // The CA may be newer than the last poll.
-		s.refreshTrust(ctx)
+		s.trust.refreshTrust(ctx)
 	}
 	now := time.Now().Round(0) // Certificates expire by the wall clock.
 	c := &credential{Chain: svid.Concat(certs), certs: certs, RenewAt: now.Add(certs[0].NotAfter.Sub(now) / 2)}
@@ -109,15 +124,15 @@ func (s *Server) issue(p *pod) (*credential, error) {
 
 // record stores the result of an attempt. The old SVID stays after a failure,
 // unless the pod is no longer entitled to it.
-func (s *Server) record(p *pod, c *credential, err error) {
+func (s *certIssuer) record(p *pod, c *credential, err error) {
 	s.mu.Lock()
 	defer s.mu.Unlock()
 	if p.ctx.Err() != nil {
 		return
 	}
-	defer s.notify()
+	defer s.mu.notify()
 	if err == nil {
-		if c.id, err = s.bundles[s.cfg.Cluster].Verify(c.certs); err != nil {
+		if c.id, err = s.trust.bundles[s.cfg.Cluster].Verify(c.certs); err != nil {
 			err = fmt.Errorf("the issued SVID does not verify against this node's trust bundle: %w", err)
 		}
 	}
@@ -125,12 +140,12 @@ func (s *Server) record(p *pod, c *credential, err error) {
 		s.cfg.Log.Warn("failed to get an SVID; will retry", "pod", p.Namespace+"/"+p.Name, "error", err)
 	}
 	if p.failure = err; err != nil {
-		if s.counts.failed++; errors.Is(err, svid.ErrDenied) {
-			s.dropCredential(p)
+		if s.failed++; errors.Is(err, svid.ErrDenied) {
+			s.callers.dropCredential(p)
 		}
 		return
 	}
-	s.counts.issued++
+	s.issued++
 	p.credential = c
 	s.saveCredential(p)
 }

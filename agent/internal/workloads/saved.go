@@ -5,6 +5,7 @@ import (
 	"encoding/json"
 	"errors"
 	"io/fs"
+	"log/slog"
 	"os"
 	"path/filepath"
 	"strings"
@@ -16,34 +17,36 @@ import (
 // Saving is best effort: it matters only if the agent restarts during an outage.
 // The functions that write need Server.mu, which orders their writes.
 
-func (s *Server) saveBundles() {
+func (s *trustStore) saveBundles() {
 	all := map[string]json.RawMessage{}
 	for cluster, b := range s.bundles {
 		all[cluster] = b.Encode()
 	}
-	s.save(s.cfg.BundleFile, all)
+	save(s.cfg.Log, s.cfg.BundleFile, all)
 }
 
-func (s *Server) saveCredential(p *pod) { s.save(filepath.Join(s.cfg.KeyDir, p.key), p.credential) }
+func (s *certIssuer) saveCredential(p *pod) {
+	save(s.cfg.Log, filepath.Join(s.cfg.KeyDir, p.key), p.credential)
+}
 
-func (s *Server) dropCredential(p *pod) {
+func (r *podRegistry) dropCredential(p *pod) {
 	if p.credential != nil {
 		p.credential = nil
-		s.warn(os.Remove(filepath.Join(s.cfg.KeyDir, p.key)))
+		warn(r.cfg.Log, os.Remove(filepath.Join(r.cfg.KeyDir, p.key)))
 	}
 }
 
-func (s *Server) save(file string, value any) {
+func save(log *slog.Logger, file string, value any) {
 	data, err := json.Marshal(value)
 	if err == nil {
 		err = errors.Join(os.MkdirAll(filepath.Dir(file), 0o700), atomicfile.Write(file, data, 0o600))
 	}
-	s.warn(err)
+	warn(log, err)
 }
 
-func (s *Server) warn(err error) {
+func warn(log *slog.Logger, err error) {
 	if err != nil && !errors.Is(err, fs.ErrNotExist) {
-		s.cfg.Log.Warn("cannot use the saved SVIDs or trust bundles; a restarted agent must fetch them again",
+		log.Warn("cannot use the saved SVIDs or trust bundles; a restarted agent must fetch them again",
 			"error", err)
 	}
 }
@@ -56,16 +59,16 @@ func load(file string, into any) error {
 	return err
 }
 
-func (s *Server) restoreBundles() {
+func (s *trustStore) restoreBundles() {
 	var all map[string]json.RawMessage
-	s.warn(load(s.cfg.BundleFile, &all))
+	warn(s.cfg.Log, load(s.cfg.BundleFile, &all))
 	peers := s.cfg.Peers()
 	s.mu.Lock()
 	defer s.mu.Unlock()
 	for cluster, data := range all {
 		b, err := svid.DecodeStoredBundle(data)
 		foreign := strings.HasPrefix(cluster, foreignPrefix)
-		if s.warn(err); err == nil && (cluster == s.cfg.Cluster || peers[cluster] != nil || foreign) {
+		if warn(s.cfg.Log, err); err == nil && (cluster == s.cfg.Cluster || peers[cluster] != nil || foreign) {
 			s.bundles[cluster] = b
 			s.restoreDomain(cluster, b)
 		}
@@ -77,30 +80,30 @@ func (s *Server) restoreBundles() {
 }
 
 // restoreCredentials loads the valid SVIDs of existing pods, and deletes the rest.
-func (s *Server) restoreCredentials() {
+func (s *certIssuer) restoreCredentials() {
 	files, err := os.ReadDir(s.cfg.KeyDir)
-	s.warn(err)
+	warn(s.cfg.Log, err)
 	s.mu.Lock()
 	defer s.mu.Unlock()
 	for _, f := range files {
 		file := filepath.Join(s.cfg.KeyDir, f.Name())
-		if p, c := s.pods[f.Name()], s.loadCredential(file); p != nil && c != nil {
+		if p, c := s.callers.pods[f.Name()], s.loadCredential(file); p != nil && c != nil {
 			p.credential = c
 			s.startRenewing(p)
 		} else {
-			s.warn(os.Remove(file))
+			warn(s.cfg.Log, os.Remove(file))
 		}
 	}
 }
 
-func (s *Server) loadCredential(file string) *credential {
+func (s *certIssuer) loadCredential(file string) *credential {
 	c := &credential{}
 	err := load(file, c)
 	if err == nil {
 		c.certs, err = x509.ParseCertificates(c.Chain)
 	}
 	if err == nil {
-		c.id, err = s.bundles[s.cfg.Cluster].Verify(c.certs)
+		c.id, err = s.trust.bundles[s.cfg.Cluster].Verify(c.certs)
 	}
 	if err != nil {
 		return nil

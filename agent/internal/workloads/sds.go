@@ -4,17 +4,14 @@ import (
 	"context"
 
 	"github.com/spiffe/go-spiffe/v2/proto/spiffe/workload"
-	"google.golang.org/grpc"
 	"google.golang.org/grpc/codes"
 	"google.golang.org/grpc/status"
 
 	"causeway/agent/internal/sds"
 )
 
-func (s *Server) registerSDS(server *grpc.Server) { sds.Register(server, s.sdsUpdate, s.cfg.Log) }
-
 // sdsUpdate gives SDS what FetchX509SVID would give the same caller.
-func (s *Server) sdsUpdate(ctx context.Context) (sds.Update, error) {
+func (s *certIssuer) sdsUpdate(ctx context.Context) (sds.Update, error) {
 	// SDS has no security header, so a pod that was tricked into forwarding a
 	// request to the node's port would disclose its key.
 	if overTCP(ctx) {
@@ -28,7 +25,7 @@ func (s *Server) sdsUpdate(ctx context.Context) (sds.Update, error) {
 		return sds.Update{}, status.Error(codes.Unavailable, "the pod is gone, or the agent is stopping")
 	}
 	response, valid, err := s.svidResponse(p)
-	update := sds.Update{Caller: p.Namespace + "/" + p.Name, Changed: s.changed, Valid: valid}
+	update := sds.Update{Caller: p.Namespace + "/" + p.Name, Changed: s.mu.changed, Valid: valid}
 	update.X509, _ = response.(*workload.X509SVIDResponse)
 	return update, err
 }

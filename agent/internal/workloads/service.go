@@ -29,13 +29,13 @@ type service struct {
 func (w *service) FetchX509SVID(
 	_ *workload.X509SVIDRequest, stream grpc.ServerStreamingServer[workload.X509SVIDResponse],
 ) error {
-	return w.streamResponses(stream, w.s.svidResponse)
+	return w.streamResponses(stream, w.s.certs.svidResponse)
 }
 
 func (w *service) FetchX509Bundles(
 	_ *workload.X509BundlesRequest, stream grpc.ServerStreamingServer[workload.X509BundlesResponse],
 ) error {
-	return w.streamResponses(stream, w.s.bundlesResponse)
+	return w.streamResponses(stream, w.s.trust.bundlesResponse)
 }
 
 // A responder returns the current response, or nil if there is none yet, and how
@@ -53,7 +53,7 @@ func (w *service) streamResponses(stream grpc.ServerStream, respond responder) e
 	for ctx.Err() == nil && p.ctx.Err() == nil {
 		w.s.mu.Lock()
 		response, valid, err := respond(p)
-		changed := w.s.changed
+		changed := w.s.mu.changed
 		w.s.mu.Unlock()
 		if err != nil {
 			return err
@@ -70,7 +70,7 @@ func (w *service) streamResponses(stream grpc.ServerStream, respond responder) e
 	return status.Errorf(codes.Unavailable, "the stream has ended: %v", errors.Join(context.Cause(ctx), p.ctx.Err()))
 }
 
-func (s *Server) svidResponse(p *pod) (proto.Message, time.Duration, error) {
+func (s *certIssuer) svidResponse(p *pod) (proto.Message, time.Duration, error) {
 	s.startRenewing(p)
 	c := p.credential
 	switch {
@@ -84,16 +84,16 @@ func (s *Server) svidResponse(p *pod) (proto.Message, time.Duration, error) {
 	default:
 		return nil, time.Hour, nil
 	}
-	federated := s.encodedBundles()
-	own := federated["spiffe://"+s.domain]
-	delete(federated, "spiffe://"+s.domain)
+	federated := s.trust.encodedBundles()
+	own := federated["spiffe://"+s.trust.domain]
+	delete(federated, "spiffe://"+s.trust.domain)
 	return &workload.X509SVIDResponse{
 		Svids:            []*workload.X509SVID{{SpiffeId: c.id, X509Svid: c.Chain, X509SvidKey: c.Key, Bundle: own}},
 		FederatedBundles: federated,
 	}, time.Until(c.expires()), nil
 }
 
-func (s *Server) bundlesResponse(*pod) (proto.Message, time.Duration, error) {
+func (s *trustStore) bundlesResponse(*pod) (proto.Message, time.Duration, error) {
 	if _, known := s.bundles[s.cfg.Cluster]; !known {
 		return nil, 0, status.Error(codes.Unavailable,
 			"the trust bundle is not known yet; see clustermesh status on this pod's node")
@@ -103,7 +103,7 @@ func (s *Server) bundlesResponse(*pod) (proto.Message, time.Duration, error) {
 
 // encodedBundles returns the bundles by the trust domain's SPIFFE ID. The
 // caller must hold mu.
-func (s *Server) encodedBundles() map[string][]byte {
+func (s *trustStore) encodedBundles() map[string][]byte {
 	all := map[string][]byte{}
 	for _, b := range s.bundles {
 		all["spiffe://"+b.Domain] = svid.Concat(b.Roots)

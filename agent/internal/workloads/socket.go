@@ -69,12 +69,12 @@ func (s *Server) serveSocket(ctx context.Context, l *net.UnixListener, identify 
 	server := s.newGRPCServer()
 	defer server.Stop()
 	defer context.AfterFunc(ctx, server.Stop)()
-	return server.Serve(socketListener{l, s, identify})
+	return server.Serve(socketListener{l, s.callers, identify})
 }
 
 type socketListener struct {
 	*net.UnixListener
-	s *Server
+	callers *podRegistry
 	// identify returns nil for an unknown caller.
 	identify func(*net.UnixConn) *pod
 }
@@ -86,16 +86,14 @@ func (l socketListener) Accept() (net.Conn, error) {
 			return nil, err
 		}
 		p := l.identify(raw)
-		if !l.s.admitCaller(p) {
+		if !l.callers.admitCaller(p) {
 			raw.Close()
 			continue
 		}
 		stop := context.AfterFunc(p.ctx, func() { raw.Close() })
 		return &podConn{Conn: socketConn{raw}, pod: p, release: sync.OnceFunc(func() {
 			stop()
-			l.s.mu.Lock()
-			defer l.s.mu.Unlock()
-			p.connections--
+			l.callers.disconnected(p)
 		})}, nil
 	}
 }
@@ -104,19 +102,3 @@ func (l socketListener) Accept() (net.Conn, error) {
 type socketConn struct{ net.Conn }
 
 func (socketConn) RemoteAddr() net.Addr { return &net.UnixAddr{Net: "unix", Name: "@"} }
-
-// admitCaller counts a connection, unless the caller is unknown or has too many.
-func (s *Server) admitCaller(p *pod) bool {
-	s.mu.Lock()
-	defer s.mu.Unlock()
-	switch {
-	case p == nil:
-		s.counts.unknownCallers++
-	case p.connections >= maxConnectionsPerPod:
-		s.counts.overLimit++
-	default:
-		p.connections++
-		return true
-	}
-	return false
-}

@@ -5,14 +5,44 @@ import (
 	"crypto/sha256"
 	"errors"
 	"fmt"
+	"log/slog"
 	"maps"
 	"net/http"
 	"slices"
 	"strings"
+	"sync"
 
 	"causeway/agent/api"
 	"causeway/internal/trust/svid"
 )
+
+// problemSet holds one problem per source. It is safe for concurrent use.
+type problemSet struct {
+	log      *slog.Logger
+	bySource sync.Map
+}
+
+// set records a source's problem, or clears it if text is empty.
+func (p *problemSet) set(source, text string) {
+	if text == "" {
+		p.bySource.Delete(source)
+	} else if _, had := p.bySource.Swap(source, text); !had {
+		p.log.Warn("workload identity is impaired", "problem", text)
+	}
+}
+
+func (p *problemSet) has(source string) bool {
+	_, ok := p.bySource.Load(source)
+	return ok
+}
+
+func (p *problemSet) list() (all []string) {
+	for _, text := range p.bySource.Range {
+		all = append(all, text.(string))
+	}
+	slices.Sort(all)
+	return all
+}
 
 // Problems describes failures that keep pods from getting SVIDs or bundles.
 func (s *Server) Problems() []string {
@@ -22,14 +52,14 @@ func (s *Server) Problems() []string {
 }
 
 func (s *Server) problemsLocked() []string {
-	problems := slices.Sorted(maps.Values(s.problems))
-	if warning := s.trust.RenewalProblem; warning != "" && s.problems["authority"] == "" {
+	problems := s.problems.list()
+	if warning := s.trust.latest.RenewalProblem; warning != "" && !s.problems.has("authority") {
 		problems = append(problems, "SVIDs are still issued, but "+warning)
 	}
 	var failing []string
-	for _, p := range s.pods {
+	for _, p := range s.callers.pods {
 		// A denial is the pod's problem, and a broken authority is reported above.
-		if p.failure != nil && !errors.Is(p.failure, svid.ErrDenied) && s.problems["authority"] == "" {
+		if p.failure != nil && !errors.Is(p.failure, svid.ErrDenied) && !s.problems.has("authority") {
 			failing = append(failing, fmt.Sprintf("%s/%s: %v", p.Namespace, p.Name, p.failure))
 		}
 	}
@@ -46,27 +76,28 @@ func (s *Server) Status() api.WorkloadIdentity {
 	s.mu.Lock()
 	defer s.mu.Unlock()
 	out := api.WorkloadIdentity{
-		TrustDomain: s.domain, CAExpires: s.trust.Expires, Rotating: s.trust.Rotating, NewCASignsFrom: s.trust.Switch,
-		Issued: s.counts.issued, Failed: s.counts.failed, UnknownCallers: s.counts.unknownCallers,
-		OverLimit:      s.counts.overLimit,
-		CARenewalError: s.trust.RenewalProblem,
+		TrustDomain: s.trust.domain, CAExpires: s.trust.latest.Expires,
+		Rotating: s.trust.latest.Rotating, NewCASignsFrom: s.trust.latest.Switch,
+		Issued: s.certs.issued, Failed: s.certs.failed, UnknownCallers: s.callers.unknownCallers,
+		OverLimit:      s.callers.overLimit,
+		CARenewalError: s.trust.latest.RenewalProblem,
 		Problems:       s.problemsLocked(),
 	}
-	out.JWTIssuer, out.JWTIssued, out.JWTFailed = s.trust.JWTIssuer, s.counts.tokensIssued, s.counts.tokensFailed
+	out.JWTIssuer, out.JWTIssued, out.JWTFailed = s.trust.latest.JWTIssuer, s.tokens.issued, s.tokens.failed
 	// Keys that the authority has not just confirmed must not be published as current.
-	if keys := s.trust.Bundle.JWTKeys; len(keys) > 0 && s.problems["authority"] == "" {
+	if keys := s.trust.latest.Bundle.JWTKeys; len(keys) > 0 && !s.problems.has("authority") {
 		jwks, _ := svid.JWKS(keys) // They are RSA keys.
 		out.JWKS = string(jwks)
 	}
-	for _, cluster := range slices.Sorted(maps.Keys(s.bundles)) {
-		if b := s.bundles[cluster]; !strings.HasPrefix(cluster, foreignPrefix) {
+	for _, cluster := range slices.Sorted(maps.Keys(s.trust.bundles)) {
+		if b := s.trust.bundles[cluster]; !strings.HasPrefix(cluster, foreignPrefix) {
 			out.Bundles = append(out.Bundles, api.TrustBundle{
 				Cluster: cluster, TrustDomain: b.Domain, Roots: rootsOf(b),
 			})
 		}
 	}
-	out.Federated = slices.Clone(s.foreign)
-	for _, p := range s.pods {
+	out.Federated = slices.Clone(s.trust.foreign)
+	for _, p := range s.callers.pods {
 		one := api.SVID{Pod: p.Namespace + "/" + p.Name}
 		if c := p.credential; c != nil {
 			one.ID, one.Expires = c.id, c.expires()
@@ -106,7 +137,7 @@ func (s *Server) Handle(mux *http.ServeMux) {
 			api.Answer(w, nil, disabled)
 			return
 		}
-		s.serveBundles(w)
+		s.trust.serveBundles(w)
 	})
 	mux.HandleFunc("POST "+api.PathWorkloadCARotate, func(w http.ResponseWriter, r *http.Request) {
 		switch {
@@ -117,7 +148,7 @@ func (s *Server) Handle(mux *http.ServeMux) {
 				"set the annotation causeway.io/rotate of the Secret causeway-workload-ca to a new value"))
 		default:
 			err := s.cfg.Rotate(r.Context())
-			s.refreshTrust(r.Context())
+			s.trust.refreshTrust(r.Context())
 			api.Answer(w, s.Status(), err)
 		}
 	})

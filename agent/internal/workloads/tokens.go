@@ -49,7 +49,18 @@ type podTokens struct {
 	cache map[string]*token
 }
 
-func (s *Server) tokensOf(p *pod) *podTokens {
+// tokenIssuer obtains and caches JWT-SVIDs.
+type tokenIssuer struct {
+	cfg      *Config
+	mu       *monitor
+	trust    *trustStore
+	limiter  *rate.Limiter
+	warnings rate.Sometimes
+
+	issued, failed uint64
+}
+
+func (s *tokenIssuer) tokensOf(p *pod) *podTokens {
 	s.mu.Lock()
 	defer s.mu.Unlock()
 	if p.tokens == nil {
@@ -63,7 +74,7 @@ func (s *Server) tokensOf(p *pod) *podTokens {
 
 // token returns a pod's JWT-SVID. A cached one is replaced after half its
 // lifetime, and is used until it expires if that fails.
-func (s *Server) token(ctx context.Context, p *pod, audiences []string) (*token, error) {
+func (s *tokenIssuer) token(ctx context.Context, p *pod, audiences []string) (*token, error) {
 	if err := p.ctx.Err(); err != nil {
 		return nil, err
 	}
@@ -102,24 +113,24 @@ func (s *Server) token(ctx context.Context, p *pod, audiences []string) (*token,
 
 // cachedToken returns nil unless the token is unexpired, and its key and trust
 // domain are still this cluster's.
-func (s *Server) cachedToken(tokens *podTokens, key string) *token {
+func (s *tokenIssuer) cachedToken(tokens *podTokens, key string) *token {
 	s.mu.Lock()
 	defer s.mu.Unlock()
 	t := tokens.cache[key]
-	if t == nil || !time.Now().Before(t.expires) || s.bundles[s.cfg.Cluster].JWTKeys[t.keyID] == nil ||
-		!strings.HasPrefix(t.id, "spiffe://"+s.domain+"/") {
+	if t == nil || !time.Now().Before(t.expires) || s.trust.bundles[s.cfg.Cluster].JWTKeys[t.keyID] == nil ||
+		!strings.HasPrefix(t.id, "spiffe://"+s.trust.domain+"/") {
 		return nil
 	}
 	return t
 }
 
-func (s *Server) signToken(p *pod, tokens *podTokens, audiences []string) (*token, error) {
+func (s *tokenIssuer) signToken(p *pod, tokens *podTokens, audiences []string) (*token, error) {
 	if !tokens.signings.Allow() {
 		return nil, errTooManyTokens
 	}
 	ctx, cancel := context.WithTimeout(p.ctx, callTimeout)
 	defer cancel()
-	if err := s.tokenLimiter.Wait(ctx); err != nil {
+	if err := s.limiter.Wait(ctx); err != nil {
 		return nil, fmt.Errorf("on this pod's node, %w", errTooManyTokens)
 	}
 	text, err := s.cfg.Authority.SignJWT(ctx, p.Pod, audiences)
@@ -128,7 +139,7 @@ func (s *Server) signToken(p *pod, tokens *podTokens, audiences []string) (*toke
 	}
 	t, err := s.parseToken(text, audiences)
 	if err != nil { // The key may be newer than the last poll.
-		s.refreshTrust(ctx)
+		s.trust.refreshTrust(ctx)
 		t, err = s.parseToken(text, audiences)
 	}
 	if err != nil {
@@ -137,8 +148,8 @@ func (s *Server) signToken(p *pod, tokens *podTokens, audiences []string) (*toke
 	return t, nil
 }
 
-func (s *Server) parseToken(text string, audiences []string) (*token, error) {
-	verified, err := jwtsvid.ParseAndValidate(text, jwtBundles{s}, audiences)
+func (s *tokenIssuer) parseToken(text string, audiences []string) (*token, error) {
+	verified, err := jwtsvid.ParseAndValidate(text, s.trust, audiences)
 	if err != nil {
 		return nil, err
 	}
@@ -154,13 +165,13 @@ func (s *Server) parseToken(text string, audiences []string) (*token, error) {
 
 // recordToken stores the result of an attempt. A pod that is denied loses all of
 // its tokens.
-func (s *Server) recordToken(p *pod, key string, t *token, err error) {
+func (s *tokenIssuer) recordToken(p *pod, key string, t *token, err error) {
 	s.mu.Lock()
 	defer s.mu.Unlock()
 	tokens := p.tokens
 	switch {
 	case err == nil:
-		s.counts.tokensIssued++
+		s.issued++
 		if tokens.cache[key] = t; len(tokens.cache) > maxTokensPerPod {
 			delete(tokens.cache, slices.MinFunc(slices.Collect(maps.Keys(tokens.cache)), func(a, b string) int {
 				return tokens.cache[a].fetched.Compare(tokens.cache[b].fetched)
@@ -172,8 +183,8 @@ func (s *Server) recordToken(p *pod, key string, t *token, err error) {
 	case errors.Is(err, svid.ErrDenied):
 		clear(tokens.cache)
 	}
-	s.counts.tokensFailed++
-	s.tokenWarnings.Do(func() {
+	s.failed++
+	s.warnings.Do(func() {
 		s.cfg.Log.Warn("failed to get a JWT-SVID", "pod", p.Namespace+"/"+p.Name, "error", err)
 	})
 }

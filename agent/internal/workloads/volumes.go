@@ -60,32 +60,6 @@ func hashKey(parts ...any) string {
 	return fmt.Sprintf("%x", sum[:16])
 }
 
-// hold returns the caller for a subject that is independent of the endpoints
-// table. It exists until each hold has been released.
-func (s *Server) hold(ctx context.Context, subject svid.Pod) *pod {
-	s.mu.Lock()
-	defer s.mu.Unlock()
-	key := hashKey("held", subject.Namespace, subject.Name, subject.UID)
-	p := s.pods[key]
-	if p == nil {
-		p = &pod{Pod: subject, key: key}
-		p.ctx, p.cancel = context.WithCancel(ctx)
-		s.pods[key] = p
-	}
-	p.holds++
-	return p
-}
-
-func (s *Server) release(p *pod) {
-	s.mu.Lock()
-	defer s.mu.Unlock()
-	if p.holds--; p.holds == 0 {
-		p.cancel()
-		s.dropCredential(p)
-		delete(s.pods, p.key)
-	}
-}
-
 func (vs *volumes) recordFile(dir string) string {
 	return filepath.Join(vs.s.cfg.CSI.RecordDir, hashKey(dir))
 }
@@ -98,7 +72,7 @@ func (s *Server) restoreVolumes(ctx context.Context) *volumes {
 		return vs
 	}
 	files, err := os.ReadDir(s.cfg.CSI.RecordDir)
-	s.warn(err)
+	warn(s.cfg.Log, err)
 	for _, f := range files {
 		file, v := filepath.Join(s.cfg.CSI.RecordDir, f.Name()), &volume{stop: func() {}}
 		if err = load(file, &v.volumeRecord); err == nil {
@@ -106,10 +80,10 @@ func (s *Server) restoreVolumes(ctx context.Context) *volumes {
 		}
 		if err != nil {
 			s.cfg.Log.Info("forgetting a volume that is no longer mounted", "dir", v.Dir, "reason", err)
-			s.warn(os.Remove(file))
+			warn(s.cfg.Log, os.Remove(file))
 			continue
 		}
-		v.pod, vs.byDir[v.Dir] = s.hold(ctx, v.Pod), v
+		v.pod, vs.byDir[v.Dir] = s.callers.hold(ctx, v.Pod), v
 	}
 	return vs
 }
@@ -136,16 +110,16 @@ func (vs *volumes) start(v *volume, written volumeFiles) {
 	l, err := listenInVolume(v.root)
 	tasks.Go(func() {
 		source := "socket " + v.Dir
-		defer vs.s.setProblem(source, "")
+		defer vs.s.problems.set(source, "")
 		for {
 			if err == nil {
-				vs.s.setProblem(source, "")
+				vs.s.problems.set(source, "")
 				err = vs.s.serveSocket(ctx, l, func(*net.UnixConn) *pod { return v.pod })
 			}
 			if ctx.Err() != nil {
 				return
 			}
-			vs.s.setProblem(source, fmt.Sprintf("cannot serve the socket in the volume of pod %s/%s: %v",
+			vs.s.problems.set(source, fmt.Sprintf("cannot serve the socket in the volume of pod %s/%s: %v",
 				v.Pod.Namespace, v.Pod.Name, err))
 			wait.Sleep(ctx, listenRetry)
 			l, err = listenInVolume(v.root)
@@ -156,15 +130,15 @@ func (vs *volumes) start(v *volume, written volumeFiles) {
 
 // publish mounts a volume once its pod has an SVID. It is idempotent.
 func (vs *volumes) publish(ctx context.Context, dir string, subject svid.Pod) error {
-	p := vs.s.hold(vs.ctx, subject)
-	defer vs.s.release(p)
+	p := vs.s.callers.hold(vs.ctx, subject)
+	defer vs.s.callers.release(p)
 	vs.mu.Lock()
 	published := vs.byDir[dir] != nil
 	vs.mu.Unlock()
 	if published { // A restarted kubelet asks again, maybe during an outage.
 		return nil
 	}
-	files, err := vs.s.awaitFiles(ctx, p)
+	files, err := vs.s.certs.awaitFiles(ctx, p)
 	if err != nil {
 		return err
 	}
@@ -179,10 +153,10 @@ func (vs *volumes) publish(ctx context.Context, dir string, subject svid.Pod) er
 	}
 	if err = errors.Join(files.write(v.root), vs.record(v)); err != nil {
 		v.root.Close()
-		vs.s.warn(os.Remove(vs.recordFile(dir)))
+		warn(vs.s.cfg.Log, os.Remove(vs.recordFile(dir)))
 		return errors.Join(err, removeMount(dir))
 	}
-	v.pod, vs.byDir[dir] = vs.s.hold(vs.ctx, subject), v
+	v.pod, vs.byDir[dir] = vs.s.callers.hold(vs.ctx, subject), v
 	vs.start(v, files)
 	return nil
 }
@@ -200,9 +174,9 @@ func (vs *volumes) unpublish(dir string) error {
 	if v := vs.byDir[dir]; v != nil {
 		v.stop()
 		// Another mount namespace may have a copy of the mount that outlives ours.
-		vs.s.warn(removeVersions(v.root))
+		warn(vs.s.cfg.Log, removeVersions(v.root))
 		v.root.Close()
-		vs.s.release(v.pod)
+		vs.s.callers.release(v.pod)
 		delete(vs.byDir, dir)
 	}
 	if err := os.Remove(vs.recordFile(dir)); err != nil && !errors.Is(err, fs.ErrNotExist) {
@@ -231,7 +205,7 @@ func RemoveVolumes(recordDir string) error {
 }
 
 // awaitFiles waits for a pod's first SVID. Its error is fit for the pod's Events.
-func (s *Server) awaitFiles(ctx context.Context, p *pod) (volumeFiles, error) {
+func (s *certIssuer) awaitFiles(ctx context.Context, p *pod) (volumeFiles, error) {
 	ctx, cancel := context.WithTimeout(ctx, publishTimeout)
 	defer cancel()
 	for ctx.Err() == nil {

@@ -321,7 +321,7 @@ func TestRenewalIsAtHalfLife(t *testing.T) {
 	n := newNode(t, "east", time.Hour)
 	expires := n.mustFetch("127.0.0.2").Certificates[0].NotAfter
 	n.stop()
-	for _, p := range n.server.pods {
+	for _, p := range n.server.callers.pods {
 		if left := expires.Sub(p.credential.RenewAt); left.Round(5*time.Minute) != 30*time.Minute {
 			t.Errorf("it is renewed %v before it expires", left)
 		}
