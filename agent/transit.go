@@ -5,10 +5,14 @@ import (
 	"fmt"
 	"log/slog"
 	"net"
+	"os"
 	"path/filepath"
 	"slices"
+	"time"
 
+	"causeway/companion"
 	"causeway/identity"
+	"causeway/lb/l7"
 	"causeway/tunnel/transit"
 )
 
@@ -20,8 +24,9 @@ type transitPart struct {
 	log        *slog.Logger
 	companions *companionsPart
 
-	client  *transit.Client
-	process *transitProcess
+	client *transit.Client
+	// configured must be signaled after the client has been configured.
+	configured chan struct{}
 }
 
 // Start runs the process immediately with the saved configuration, so that after
@@ -36,12 +41,57 @@ func (p *transitPart) Start(_ context.Context, r *runner) (err error) {
 	if err != nil {
 		return err
 	}
-	if p.process, err = newTransitProcess(p.cfg, p.client, p.companions.transit, p.log); err != nil {
+	r.api.Transit, p.configured = p.client.Status, make(chan struct{}, 1)
+	return p.supervise(r)
+}
+
+// supervise runs the transit process, which outlives the agent and exits by itself
+// when its configuration is removed.
+func (p *transitPart) supervise(r *runner) error {
+	program, err := os.Executable()
+	if err != nil {
+		return fmt.Errorf("locate this binary to run the transit process: %w", err)
+	}
+	build, err := l7.BuildID()
+	if err != nil {
 		return err
 	}
-	r.api.Transit = p.client.Status
-	r.GoNow(infallible(p.process.run))
-	r.Go(infallible(p.process.rotateLog))
+	dir, err := filepath.Abs(p.cfg.transitDir())
+	if err != nil {
+		return err
+	}
+	s := companion.Supervisor{
+		Name: "the transit process", Group: p.companions.transit, MaxBackoff: 5 * time.Second,
+		Log: companion.Log{Path: filepath.Join(dir, "transit.log"), Largest: 1 << 20},
+	}
+	server := companion.Server{
+		Socket: transit.Socket(dir), Command: []string{program, "transit", dir, build}, Grace: 10 * time.Second,
+		Prepare: p.awaitConfig, Follow: p.follow,
+		Failed: func(err error) {
+			p.log.Warn("restarting the transit process", "error", err)
+			p.client.SetStatus(transit.Status{Error: err.Error()})
+		},
+	}
+	r.GoNow(infallible(func(ctx context.Context) { s.Run(ctx, server) }))
+	return nil
+}
+
+func (p *transitPart) awaitConfig(ctx context.Context) {
+	for p.client.Config() == nil && ctx.Err() == nil {
+		p.client.SetStatus(transit.Status{})
+		select {
+		case <-p.configured:
+		case <-ctx.Done():
+		}
+	}
+}
+
+func (p *transitPart) follow(ctx context.Context, outdated bool) error {
+	if outdated {
+		p.log.Info("replacing the transit process of another build")
+	} else if err := p.client.Follow(ctx); p.client.Config() != nil {
+		return err
+	}
 	return nil
 }
 

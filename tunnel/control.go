@@ -28,12 +28,9 @@ const (
 	timeoutPerPeer  = 2 * time.Millisecond
 )
 
-// How long a stopped or a running process may be unresponsive before it is
+// maxTimeouts is the number of consecutive timeouts after which a process is
 // killed and restarted.
-const (
-	killStoppedAfter      = 3 * time.Second
-	killUnresponsiveAfter = 20 * time.Second
-)
+const maxTimeouts = 2
 
 // errNoResponse means that a userspace process did not respond in time.
 var errNoResponse = errors.New("no response")
@@ -71,32 +68,27 @@ func (s *slot) call(peers int, f func() error) error {
 	if s.link.kind != KindUserspace {
 		return f()
 	}
-	start, done := time.Now(), make(chan error, 1)
+	p, done := &s.link.process, make(chan error, 1)
 	go func() { done <- f() }()
-	last := time.After(responseTimeout + time.Duration(peers)*timeoutPerPeer)
-	for first := time.After(stoppedTimeout); ; {
+	// Count short waits, so that a stall of the agent uses up only one of them.
+	const step = 250 * time.Millisecond
+	why := "is not responding"
+	for waited := step; waited <= responseTimeout+time.Duration(peers)*timeoutPerPeer; waited += step {
 		select {
 		case err := <-done:
-			s.link.process.unresponsiveSince = time.Time{}
+			p.timeouts = 0
 			return err
-		case <-first:
-			if !stopped(s.link.process.pid) {
-				continue
-			}
-		case <-last:
+		case <-time.After(step):
 		}
-		break
+		if waited >= stoppedTimeout && stopped(p.pid()) {
+			why += " because it is stopped"
+			break
+		}
 	}
-	if s.link.process.unresponsiveSince.IsZero() {
-		s.link.process.unresponsiveSince = start
-	}
-	why := "is not responding"
-	if stopped(s.link.process.pid) {
-		why = "is not responding because it is stopped"
-	}
+	p.timeouts++
 	return noResponseError{
 		fmt.Errorf("WireGuard process %d of %s %s; if this persists, it will be killed and restarted",
-			s.link.process.pid, s.link.name, why),
+			p.pid(), s.link.name, why),
 	}
 }
 

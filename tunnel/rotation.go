@@ -114,7 +114,7 @@ func (w *WireGuard) removeSlot(s *slot) error {
 	if err := s.routing.remove(); err != nil {
 		return err
 	}
-	log := s.link.process.output
+	log := s.link.process.supervisor.Log
 	for _, file := range []string{keyFile(w.cfg.StateDir, s.number), log.Path, log.Previous()} {
 		if err := os.Remove(file); err != nil && !errors.Is(err, fs.ErrNotExist) {
 			return fmt.Errorf("removing a file of %s: %w", s.link.name, err)

@@ -103,8 +103,8 @@ func (w *WireGuard) reconcileSlot(ctx context.Context, s *slot, now time.Time) e
 	}
 	s.retry, s.checked, s.suspect = now.Add(retryAfter), now, false
 	s.checkCost = costOf(time.Since(now), len(w.peers.byKey))
-	if err != nil && s.link.kind == KindUserspace && !alive(s.link.process.pid) {
-		s.retry = later(s.link.process.nextStart, now.Add(minRestartBackoff/2))
+	if err != nil && s.link.kind == KindUserspace && s.link.process.pid() == 0 {
+		s.retry = later(s.link.process.supervisor.RetryAt(), now.Add(100*time.Millisecond))
 	}
 	if errors.Is(err, errNoResponse) {
 		s.retry = time.Now().Add(retryAfter / 4) // Let other callers take the lock.

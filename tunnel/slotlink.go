@@ -123,12 +123,12 @@ func (l *slotLink) ensureProcess(ctx context.Context, link netlink.Link, now tim
 	if err != nil {
 		return nil, err
 	}
-	stuck := pid != 0 && l.process.stuck(now)
+	stuck := pid != 0 && l.process.timeouts >= maxTimeouts
 	if stuck {
 		l.log.Warn("killing the unresponsive WireGuard process", "device", l.name, "pid", pid)
 	}
 	if pid != 0 && link != nil && !stuck {
-		l.process.adopt(pid, now)
+		l.process.recordHealthy(now)
 		return link, nil
 	}
 	l.process.recordFailure(now, stuck)

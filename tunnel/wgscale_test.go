@@ -200,7 +200,7 @@ func benchPeers(b *testing.B, kind string, n int) {
 func (m *machine) process() int {
 	m.wg.mu.Lock()
 	defer m.wg.mu.Unlock()
-	return m.wg.slots[0].link.process.pid
+	return m.wg.slots[0].link.process.pid()
 }
 
 // memory returns a process's resident bytes or, for this process, the bytes in use.

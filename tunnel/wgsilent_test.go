@@ -6,9 +6,9 @@ import (
 	"testing"
 	"time"
 
-	"causeway/internal/dev/testenv"
-
 	"golang.org/x/sys/unix"
+
+	"causeway/internal/dev/testenv"
 )
 
 func stopProcess(t *testing.T, pid int) {
@@ -54,7 +54,7 @@ func TestProcessStopped(t *testing.T) {
 	})
 	must(t, a.wg.Update(t.Context(), b.row))
 	awaitPacket(t, a, b, 0, 0)
-	if alive(pid) {
+	if processState(pid) != "" {
 		t.Errorf("process %d is still there", pid)
 	}
 }

@@ -73,7 +73,7 @@ func (w *WireGuard) Status() (WireGuardStatus, error) {
 		}
 		status.Devices = append(status.Devices, w.deviceStatus(s))
 		if s.control == nil || errors.Is(s.problem, errNoResponse) ||
-			s.problem != nil && s.link.kind == KindUserspace && !alive(s.link.process.pid) {
+			s.problem != nil && s.link.kind == KindUserspace && s.link.process.pid() == 0 {
 			continue
 		}
 		device, err := s.device()
@@ -100,7 +100,7 @@ func (w *WireGuard) deviceStatus(s *slot) WireGuardDevice {
 		Address: w.cfg.Tunnel[s.number], MTU: w.cfg.MTU, Made: s.created,
 	}
 	if s.link.kind == KindUserspace {
-		d.PID = s.link.process.pid
+		d.PID = s.link.process.pid()
 	}
 	link, err := w.links.LinkByName(s.link.name)
 	if err != nil {

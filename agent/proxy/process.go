@@ -3,7 +3,6 @@ package proxy
 import (
 	"context"
 	"crypto/sha256"
-	"errors"
 	"fmt"
 	"net"
 	"os"
@@ -30,14 +29,13 @@ const (
 
 // process is a running or exited proxy, started by this agent or an earlier one.
 type process struct {
-	number    int
-	pid       int
-	started   time.Time
-	admin     adminClient
-	pidfd     *os.File
-	logOffset int64         // where its output begins in the log
-	exited    chan struct{} // closed when it has exited
-	excused   time.Duration // how long the agent has stalled since it started
+	number  int
+	pid     int
+	started time.Time
+	admin   adminClient
+	handle  *companion.Process
+	exited  chan struct{} // closed when it has exited
+	excused time.Duration // how long the agent has stalled since it started
 
 	mu           sync.Mutex
 	status       state.ProxyStatus
@@ -80,25 +78,28 @@ func (p *Proxies) hasArguments(proc *process, listeners int) bool {
 	return slices.Equal(args[min(len(p.cfg.Command), len(args)):], p.arguments(proc.number, listeners))
 }
 
-// isOurs reports whether a process was started as proxy number n, by this agent
-// or an earlier one.
-func (p *Proxies) isOurs(pid, n int) bool {
-	args := companion.Command(pid)
-	i := slices.Index(args, "--admin")
-	return i > 0 && i+1 < len(args) && args[i+1] == p.sockets.path(n)
+// find returns the process that an agent has started as proxy number n, or nil.
+func (p *Proxies) find(n int) (*companion.Process, error) {
+	return p.supervisor.Adopt(p.sockets.path(n), func(_ int, args []string) bool {
+		i := slices.Index(args, "--admin")
+		return i > 0 && i+1 < len(args) && args[i+1] == p.sockets.path(n)
+	})
+}
+
+func (p *Proxies) newProcess(n int, handle *companion.Process) *process {
+	return &process{
+		number: n, pid: handle.PID(), handle: handle, started: time.Now(), lastResponse: time.Now(),
+		admin: adminClient{p.sockets.path(n)}, exited: make(chan struct{}),
+	}
 }
 
 // start starts a proxy with duplicates of the listeners. It runs in its own
 // session and outlives the agent.
 func (p *Proxies) start(ctx context.Context, listeners []*net.TCPListener) (*process, error) {
 	p.number++
-	proc := &process{
-		number: p.number, started: time.Now(), lastResponse: time.Now(), admin: adminClient{p.sockets.path(p.number)},
-		exited: make(chan struct{}),
-	}
-	p.sockets.remove(proc.number)
+	p.sockets.remove(p.number)
 	cmd := exec.Command(p.cfg.Command[0],
-		append(slices.Clone(p.cfg.Command[1:]), p.arguments(proc.number, len(listeners))...)...)
+		append(slices.Clone(p.cfg.Command[1:]), p.arguments(p.number, len(listeners))...)...)
 	if _, err := os.Stat(cmd.Path); err != nil {
 		cmd.Path, cmd.Err = "/proc/self/exe", nil // The binary was deleted; use the running one.
 	}
@@ -111,18 +112,18 @@ func (p *Proxies) start(ctx context.Context, listeners []*net.TCPListener) (*pro
 		defer f.Close()
 		cmd.ExtraFiles = append(cmd.ExtraFiles, f)
 	}
-	var err error
-	if proc.logOffset, err = p.startConfined(cmd); err != nil {
-		return nil, fmt.Errorf("starting the proxy: %w", err)
+	handle, err := p.startConfined(cmd)
+	if err != nil {
+		return nil, err
 	}
-	proc.pid = cmd.Process.Pid
-	defer cmd.Process.Release() //nolint:errcheck // Nothing waits for it but watch.
-	return proc, p.watch(ctx, proc)
+	proc := p.newProcess(p.number, handle)
+	p.watch(ctx, proc)
+	return proc, nil
 }
 
 // startConfined starts cmd with no_new_privs. The flag belongs to a thread, so
 // only inheritance gives it to all threads of a Go program.
-func (p *Proxies) startConfined(cmd *exec.Cmd) (logOffset int64, err error) {
+func (p *Proxies) startConfined(cmd *exec.Cmd) (handle *companion.Process, err error) {
 	done := make(chan struct{})
 	go func() {
 		defer close(done)
@@ -131,25 +132,17 @@ func (p *Proxies) startConfined(cmd *exec.Cmd) (logOffset int64, err error) {
 			err = fmt.Errorf("setting no_new_privs: %w", err)
 			return
 		}
-		logOffset, err = p.cfg.Group.Start(cmd, p.processLog())
+		handle, err = p.supervisor.Start(cmd)
 	}()
 	<-done
-	return logOffset, err
+	return handle, err
 }
 
 // watch polls a process's status and waits for its exit in the background,
 // until ctx is done.
-func (p *Proxies) watch(ctx context.Context, proc *process) error {
-	fd, err := unix.PidfdOpen(proc.pid, unix.PIDFD_NONBLOCK)
-	if err != nil {
-		return fmt.Errorf("watching the proxy, process %d: %w", proc.pid, err)
-	}
-	proc.pidfd = os.NewFile(uintptr(fd), "pidfd")
-	stop := context.AfterFunc(ctx, func() { proc.pidfd.Close() })
+func (p *Proxies) watch(ctx context.Context, proc *process) {
 	p.watchers.Go(func() {
-		defer stop()
-		if proc.waitExit() {
-			_, _ = unix.Wait4(proc.pid, nil, unix.WNOHANG, nil) // Reap it, if it is this agent's child.
+		if proc.handle.Wait(ctx) {
 			close(proc.exited)
 			p.wakeUp()
 		}
@@ -163,21 +156,6 @@ func (p *Proxies) watch(ctx context.Context, proc *process) error {
 		// must not keep the agent from exiting.
 		go p.copyAccessLog(ctx, proc)
 	}
-	return nil
-}
-
-// waitExit returns true when the process has exited, or false if its pidfd was
-// closed first.
-func (proc *process) waitExit() bool {
-	raw, err := proc.pidfd.SyscallConn()
-	if err != nil {
-		return false
-	}
-	return raw.Read(func(fd uintptr) bool {
-		fds := []unix.PollFd{{Fd: int32(fd), Events: unix.POLLIN}}
-		n, err := unix.Poll(fds, 0)
-		return err == nil && n == 1
-	}) == nil
 }
 
 // pollStatus polls the process's status until it exits.
@@ -251,29 +229,8 @@ func (proc *process) snapshot() state.ProxyStatus {
 
 // kill sends SIGKILL and waits for the process to exit, which releases its
 // listeners.
-func (p *Proxies) kill(proc *process) error {
-	if proc.hasExited() {
-		return nil
+func (p *Proxies) kill(proc *process) {
+	if err := proc.handle.Stop(context.Background(), 0); err != nil {
+		p.log.Error("failed to stop the "+p.role.name, "error", err)
 	}
-	if !p.isOurs(proc.pid, proc.number) {
-		return nil // It has exited, and its PID was reused.
-	}
-	raw, err := proc.pidfd.SyscallConn()
-	if err != nil {
-		return err
-	}
-	var killErr error
-	sendKill := func(fd uintptr) { killErr = unix.PidfdSendSignal(int(fd), unix.SIGKILL, nil, 0) }
-	if err := raw.Control(sendKill); err != nil {
-		return err
-	}
-	if killErr != nil && !errors.Is(killErr, unix.ESRCH) {
-		return fmt.Errorf("killing the proxy, process %d: %w", proc.pid, killErr)
-	}
-	select {
-	case <-proc.exited:
-	case <-time.After(2 * time.Second):
-		return fmt.Errorf("the proxy, process %d, did not exit after it was killed", proc.pid)
-	}
-	return nil
 }

@@ -35,13 +35,8 @@ const (
 	// are balanced at L4. They stop waiting earlier after maxStartFailures
 	// consecutive failed starts.
 	proxyBacklogTimeout, maxStartFailures = 2 * time.Second, 3
-	// A proxy that has run for minStableUptime counts as started successfully.
-	minStableUptime   = 3 * time.Second
-	superviseInterval = 100 * time.Millisecond
+	superviseInterval                     = 100 * time.Millisecond
 )
-
-// proxyBackoff is the backoff between failed starts.
-var proxyBackoff = companion.Backoff{First: 100 * time.Millisecond, Longest: 10 * time.Second}
 
 var errNoProxyNeeded = api.Conflict(
 	"no service is balanced at L7 and no Gateway has a TCP port, so no proxy runs that could be replaced")
@@ -115,6 +110,7 @@ type Proxies struct {
 	lostSockets, lostQueries lossCounter
 
 	// These belong to Run.
+	supervisor  companion.Supervisor
 	number      int
 	listeners   []*net.TCPListener
 	redirecting bool     // connections are redirected to the listeners
@@ -126,8 +122,6 @@ type Proxies struct {
 	outdated         bool
 	upgradeWaiters   []chan error
 	upgraded         bool
-	failures         int
-	retryAt          time.Time
 	unavailableSince time.Time // zero if a proxy is ready or none is needed
 	lastFailure      string
 	pathErr          error
@@ -153,6 +147,10 @@ func New(cfg Config, path Path, wanted func() (bool, <-chan struct{}), log *slog
 	p := &Proxies{
 		cfg: cfg, role: podsRole, sockets: sockets{cfg.Dir}, path: path, wanted: wanted, log: log,
 		wake: make(chan struct{}, 1), upgradeRequests: make(chan chan error),
+		supervisor: companion.Supervisor{
+			Name: "the proxy", Group: cfg.Group, MaxBackoff: 10 * time.Second,
+			Log: companion.Log{Path: filepath.Join(cfg.Dir, "proxy.log"), Largest: maxLogBytes},
+		},
 	}
 	if cfg.Gateway {
 		p.role, p.log = gatewayRole, log.With("proxy", "gateway")
@@ -163,13 +161,8 @@ func New(cfg Config, path Path, wanted func() (bool, <-chan struct{}), log *slog
 	return p, nil
 }
 
-// processLog returns the log that all proxy processes share.
-func (p *Proxies) processLog() companion.Log {
-	return companion.Log{Path: filepath.Join(p.cfg.Dir, "proxy.log"), Largest: maxLogBytes}
-}
-
 // LogFile returns the path of the proxies' log.
-func (p *Proxies) LogFile() string { return p.processLog().Path }
+func (p *Proxies) LogFile() string { return p.supervisor.Log.Path }
 
 // Serving reports whether a proxy takes connections.
 func (p *Proxies) Serving() bool { return p.snapshot().current != nil }
@@ -212,7 +205,7 @@ func (p *Proxies) Run(ctx context.Context) error {
 		case <-tick.C:
 		case result := <-p.upgradeRequests:
 			p.upgradeWaiters = append(p.upgradeWaiters, result)
-			p.retryAt = time.Time{}
+			p.supervisor.RetryNow()
 		case <-ctx.Done():
 			return nil
 		}
@@ -275,34 +268,24 @@ func (p *Proxies) adopt(ctx context.Context) {
 	var newest *process
 	for _, n := range p.sockets.list() {
 		p.number = max(p.number, n)
-		pid, err := companion.Serving(p.sockets.path(n))
-		switch {
-		case err != nil:
-			p.log.Warn("failed to query a proxy's socket", "socket", p.sockets.path(n), "error", err)
+		handle, err := p.find(n)
+		if err != nil {
+			p.log.Warn("ignoring a proxy's socket", "error", err)
 			continue
-		case pid == 0:
+		} else if handle == nil {
 			p.sockets.remove(n)
 			continue
-		case !p.isOurs(pid, n):
-			p.log.Warn("ignoring a proxy socket served by a process that no agent started",
-				"socket", p.sockets.path(n), "pid", pid)
-			continue
 		}
-		proc := &process{
-			number: n, pid: pid, started: time.Now(), lastResponse: time.Now(), admin: adminClient{p.sockets.path(n)},
-			exited: make(chan struct{}),
-		}
+		proc := p.newProcess(n, handle)
 		s, err := proc.admin.status(ctx, timeout)
 		if ctx.Err() != nil {
 			return
 		} else if err != nil {
-			p.log.Warn("failed to adopt a proxy that does not respond", "pid", pid, "error", err)
+			p.log.Warn("failed to adopt a proxy that does not respond", "pid", proc.pid, "error", err)
 		} else {
 			proc.started, proc.lastResponse, proc.responded, proc.status = s.Started, time.Now(), true, s
 		}
-		if p.watch(ctx, proc) != nil {
-			continue // It has just exited.
-		}
+		p.watch(ctx, proc)
 		if err != nil || s.Draining {
 			p.retire(ctx, proc) // If it stays unresponsive, it is killed.
 			continue
@@ -340,12 +323,12 @@ func (p *Proxies) step(ctx context.Context, now time.Time, wanted bool) {
 	} else if p.unavailableSince.IsZero() {
 		p.unavailableSince = now
 	}
-	noneStarting := p.next == nil && (!wanted || p.failures >= maxStartFailures)
+	noneStarting := p.next == nil && (!wanted || p.supervisor.Failures() >= maxStartFailures)
 	late := p.redirecting && now.Sub(p.unavailableSince) > p.role.backlogTimeout+p.cfg.slack
 	if p.current == nil && p.listeners != nil && (noneStarting || late) {
 		p.stopRedirecting()
 	}
-	if p.next == nil && !now.Before(p.retryAt) &&
+	if p.next == nil && !now.Before(p.supervisor.RetryAt()) &&
 		(p.current == nil && wanted || p.current != nil && (p.outdated || len(p.upgradeWaiters) > 0 && !p.upgraded)) {
 		p.startNext(ctx)
 	}
@@ -363,8 +346,8 @@ func (p *Proxies) checkProcesses(ctx context.Context, now time.Time) {
 			p.log.Warn("the "+p.role.name+" has stopped; starting a new one", "pid", c.pid, "why", reason)
 			p.current, p.outdated, p.unavailableSince = nil, false, now
 			p.recordExit(c, reason, now)
-		} else if p.failures > 0 && now.Sub(c.started) > minStableUptime && p.next == nil && !p.outdated {
-			p.failures = 0
+		} else if p.next == nil && !p.outdated {
+			p.supervisor.ResetIfStable(now.Sub(c.started))
 		}
 	}
 	if n := p.next; n != nil {
@@ -383,9 +366,7 @@ func (p *Proxies) checkProcesses(ctx context.Context, now time.Time) {
 		} else if now.Sub(n.started) > p.role.syncTimeout+n.excused {
 			reason := fmt.Sprintf("it was killed because it had not synced after %s", p.role.syncTimeout)
 			p.log.Warn("the "+p.role.name+" did not become ready; starting a new one", "pid", n.pid, "why", reason)
-			if err := p.kill(n); err != nil {
-				p.log.Error("failed to stop a proxy that did not become ready", "error", err)
-			}
+			p.kill(n)
 			p.next = nil
 			p.recordExit(n, reason, now)
 			p.finishUpgrades(fmt.Errorf("the new proxy failed, so the old one keeps running: %s", reason))
@@ -401,14 +382,14 @@ func (p *Proxies) checkProcesses(ctx context.Context, now time.Time) {
 		p.sockets.remove(r.number)
 		return true
 	})
-	p.processLog().Trim()
+	p.supervisor.Log.Trim()
 }
 
 // reapIfDead returns why a process is unusable, or "" if it is healthy. It
 // kills an unresponsive one.
 func (p *Proxies) reapIfDead(proc *process) string {
 	if proc.hasExited() {
-		return "it exited: " + sanitize(p.processLog().LastWords(proc.logOffset))
+		return "it exited: " + sanitize(p.supervisor.LastWords(proc.handle))
 	}
 	timeout := p.role.responseTimeout
 	proc.mu.Lock()
@@ -419,9 +400,7 @@ func (p *Proxies) reapIfDead(proc *process) string {
 	if proc.sinceResponse() < timeout {
 		return ""
 	}
-	if err := p.kill(proc); err != nil {
-		p.log.Error("failed to stop an unresponsive proxy", "error", err)
-	}
+	p.kill(proc)
 	return fmt.Sprintf("it was killed because it did not respond for %s", timeout)
 }
 
@@ -430,16 +409,9 @@ func (p *Proxies) reapIfDead(proc *process) string {
 func (p *Proxies) recordExit(proc *process, reason string, now time.Time) {
 	p.sockets.remove(proc.number)
 	p.lastFailure = reason
-	if now.Sub(proc.started) > minStableUptime && proc.snapshot().Synced {
-		p.failures, p.retryAt = 0, now
-		return
+	if !proc.snapshot().Synced || !p.supervisor.ResetIfStable(now.Sub(proc.started)) {
+		p.supervisor.BackOff(now)
 	}
-	p.backOff(now)
-}
-
-func (p *Proxies) backOff(now time.Time) {
-	p.failures++
-	p.retryAt = now.Add(proxyBackoff.After(p.failures))
 }
 
 // startNext starts a process, and first opens the listeners if there are none.
@@ -448,7 +420,7 @@ func (p *Proxies) startNext(ctx context.Context) {
 		listeners, err := openProxyListeners(ctx)
 		if err != nil {
 			p.lastFailure = err.Error()
-			p.backOff(time.Now())
+			p.supervisor.BackOff(time.Now())
 			return
 		}
 		p.listeners = listeners
@@ -458,7 +430,7 @@ func (p *Proxies) startNext(ctx context.Context) {
 	if err != nil {
 		p.log.Error("failed to start the "+p.role.name, "error", err)
 		p.lastFailure = err.Error()
-		p.backOff(time.Now())
+		p.supervisor.BackOff(time.Now())
 		p.finishUpgrades(err)
 		return
 	}
@@ -470,7 +442,7 @@ func (p *Proxies) startNext(ctx context.Context) {
 // annotated service would stay at L4 for the lifetime of their connections.
 // After a failure, redirection resumes only when a proxy is ready.
 func (p *Proxies) startRedirecting() {
-	if p.redirecting || p.listeners == nil || p.current == nil && p.failures > 0 {
+	if p.redirecting || p.listeners == nil || p.current == nil && p.supervisor.Failures() > 0 {
 		return
 	}
 	if p.pathErr = p.path.Set(p.listeners); p.pathErr == nil {
@@ -487,9 +459,7 @@ func (p *Proxies) stopRedirecting() {
 		p.redirecting = false
 	}
 	if p.next != nil { // It holds the listeners too.
-		if err := p.kill(p.next); err != nil {
-			p.log.Error("failed to stop a proxy that is not ready", "error", err)
-		}
+		p.kill(p.next)
 		p.recordExit(p.next, "it was not ready in time", time.Now())
 		p.next = nil
 	}
@@ -516,13 +486,13 @@ func (p *Proxies) publish(wanted bool) {
 	switch {
 	case p.current == nil && wanted && p.lastFailure != "":
 		problem("the %s does not run (%s); until it does, %s; see %s",
-			p.role.name, p.lastFailure, p.role.outageEffect, p.processLog().Path)
+			p.role.name, p.lastFailure, p.role.outageEffect, p.supervisor.Log.Path)
 	case p.current == nil && wanted && time.Since(p.unavailableSince) > proxyBacklogTimeout:
 		problem("the %s is not ready yet; until it is, %s; see %s",
-			p.role.name, p.role.outageEffect, p.processLog().Path)
-	case p.current != nil && p.lastFailure != "" && p.failures > 0:
+			p.role.name, p.role.outageEffect, p.supervisor.Log.Path)
+	case p.current != nil && p.lastFailure != "" && p.supervisor.Failures() > 0:
 		problem("the %s could not be replaced, or has failed before (%s); see %s",
-			p.role.name, p.lastFailure, p.processLog().Path)
+			p.role.name, p.lastFailure, p.supervisor.Log.Path)
 	}
 	if p.current == nil && len(v.problems) > 0 {
 		v.outage = cmp.Or(p.lastFailure, "it is not ready yet")

@@ -180,7 +180,7 @@ func supervise(t *testing.T, dir, version string, changes ...func(*Config)) *sup
 	t.Cleanup(func() {
 		s.stop()
 		for _, n := range s.sockets.list() {
-			if pid, err := companion.Serving(s.sockets.path(n)); err == nil && pid != 0 && s.isOurs(pid, n) {
+			if pid, err := companion.Serving(s.sockets.path(n)); err == nil && pid != 0 && pid != os.Getpid() {
 				unix.Kill(pid, unix.SIGKILL)
 				alive := func() bool { return unix.Kill(pid, 0) == nil }
 				tabletest.Eventually(t, "a proxy ends",

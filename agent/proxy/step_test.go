@@ -95,8 +95,6 @@ func TestConnectionsWaitTwoSecondsForAProxy(t *testing.T) {
 		t.Fatal("connections do not wait for the proxy that starts")
 	}
 	late := s.next
-	// Until then /proc does not show the command line that identifies it.
-	tabletest.Eventually(t, "the proxy runs", func() bool { return s.isOurs(late.pid, late.number) })
 	if s.at(began.Add(2*time.Second+superviseInterval), true) {
 		t.Error("connections wait for longer than 2 s")
 	}

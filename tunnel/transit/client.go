@@ -22,6 +22,7 @@ import (
 	"golang.org/x/crypto/curve25519"
 
 	"causeway/internal/atomicfile"
+	"causeway/internal/wait"
 	"causeway/tunnel/transit/internal/privileged"
 	"causeway/tunnel/transit/internal/wire"
 )
@@ -158,7 +159,7 @@ func (c *Client) Follow(ctx context.Context) error {
 	defer cancel()
 	// If this fails, the process reports the ports that it lacks.
 	helper.Go(func() { _ = privileged.Serve(ctx, c.dir, c.self.listeners()) })
-	reports := bufio.NewScanner(lateReader{conn})
+	reports := bufio.NewScanner(wait.LateReader{Conn: conn})
 	for reports.Buffer(nil, maxReport); ; {
 		if err := conn.SetReadDeadline(time.Now().Add(reportTimeout)); err != nil {
 			return err
@@ -172,18 +173,6 @@ func (c *Client) Follow(ctx context.Context) error {
 		}
 		c.SetStatus(status)
 	}
-}
-
-// lateReader looks once more after a missed deadline. If it is the agent that has
-// stalled, the reports are waiting in the socket.
-type lateReader struct{ net.Conn }
-
-func (r lateReader) Read(b []byte) (int, error) {
-	n, err := r.Conn.Read(b)
-	if errors.Is(err, os.ErrDeadlineExceeded) && r.SetReadDeadline(time.Now().Add(250*time.Millisecond)) == nil {
-		return r.Conn.Read(b)
-	}
-	return n, err
 }
 
 // listeners returns the addresses at which the process may listen.

@@ -18,8 +18,7 @@ import (
 )
 
 const (
-	// serverTimeout is how long the server may take to start, to exit, or to send
-	// its next status.
+	// serverTimeout is how long the server may take to send its next status.
 	serverTimeout = 10 * time.Second
 	// maxStatusSize limits what is read from the unprivileged server, in bytes.
 	maxStatusSize = 1 << 20
@@ -49,7 +48,7 @@ func (f *Feed) session(ctx context.Context, outdated bool) error {
 	}()
 	tasks, ctx := errgroup.WithContext(ctx)
 	defer context.AfterFunc(ctx, func() { _ = conn.Close() })()
-	lines := bufio.NewScanner(conn)
+	lines := bufio.NewScanner(wait.LateReader{Conn: conn})
 	lines.Buffer(nil, maxStatusSize)
 	tasks.Go(func() error {
 		if err := f.readStatus(conn, lines); err != nil { // The first update depends on it.
@@ -82,9 +81,6 @@ func (f *Feed) readStatus(conn net.Conn, lines *bufio.Scanner) error {
 	var status globaldns.Status
 	if err := json.Unmarshal(lines.Bytes(), &status); err != nil {
 		return err
-	}
-	if len(status.Failing) > 0 { // Only probes make it log repeatedly.
-		f.cfg.output().Trim()
 	}
 	f.mu.Lock()
 	defer f.mu.Unlock()
