@@ -22,7 +22,6 @@ import (
 	"causeway/lb/l7/http2"
 	"causeway/lb/l7/observe"
 	"causeway/lb/l7/state"
-	"causeway/lb/l7/translate"
 )
 
 // guest also checks that each engine joins a header's lines. An HTTP/2 client sends
@@ -40,8 +39,8 @@ func TestRequestsOfOneConnectionChooseTheirPorts(t *testing.T) {
 	}{
 		"HTTP/1":            {http1.Serve, false, lb.AppHTTP1, lb.AppHTTP1},
 		"HTTP/2":            {http2.Serve, true, lb.AppHTTP2, lb.AppHTTP2},
-		"HTTP/1 translated": {translate.Serve, false, lb.AppHTTP1, lb.AppHTTP2},
-		"HTTP/2 translated": {translate.Serve, true, lb.AppHTTP1, lb.AppHTTP2},
+		"HTTP/1 translated": {http1.Serve, false, lb.AppHTTP1, lb.AppHTTP2},
+		"HTTP/2 translated": {http2.Serve, true, lb.AppHTTP1, lb.AppHTTP2},
 	} {
 		t.Run(name, func(t *testing.T) {
 			table := balance.NewTable()

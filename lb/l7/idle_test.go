@@ -177,8 +177,7 @@ func TestIdleConnections(t *testing.T) {
 	testenv.Eventually(t, "its connection has ended", func() bool { return p.conns.count.Load() == 0 })
 }
 
-// Translated connections go idle like other HTTP/1 ones. Otherwise each would
-// take 36 KiB.
+// Translated connections go idle like other HTTP/1 ones.
 func TestTranslatedConnectionsRest(t *testing.T) {
 	server := httptest.NewUnstartedServer(http.HandlerFunc(func(w http.ResponseWriter, r *http.Request) {
 		io.WriteString(w, r.Proto)
@@ -197,7 +196,7 @@ func TestTranslatedConnectionsRest(t *testing.T) {
 		}
 		testenv.Eventually(t, "the client is idle", func() bool { return p.idleCount() == 1 })
 	}
-	// Switch engines.
+	// The connection outlives a change of appProtocol.
 	route := *p.table.Ports()[0].Route()
 	route.App = lb.AppHTTP
 	p.table.Apply([]state.Update{{Route: &route}})

@@ -20,7 +20,6 @@ import (
 	"causeway/lb/l7/internal/inspect"
 	"causeway/lb/l7/observe"
 	"causeway/lb/l7/state"
-	"causeway/lb/l7/translate"
 )
 
 // engine serves a client's connection to its end, and closes it. It returns
@@ -28,9 +27,9 @@ import (
 type engine func(context.Context, *exchange.Env, *exchange.Client) (idle bool)
 
 // engines holds a proxy's engines, which tests replace to observe their input.
-type engines struct{ http1, http2, translate engine }
+type engines struct{ http1, http2 engine }
 
-var defaultEngines = engines{http1.Serve, http2.Serve, translate.Serve}
+var defaultEngines = engines{http1.Serve, http2.Serve}
 
 // proxy wires the parts of one Run, and leads each connection to its engine.
 type proxy struct {

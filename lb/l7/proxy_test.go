@@ -99,7 +99,7 @@ type running struct {
 }
 
 // stubs replaces all engines.
-var stubs = engines{stub("http1"), stub("http2"), stub("translate")}
+var stubs = engines{stub("http1"), stub("http2")}
 
 func start(t *testing.T, cfg Config) *running {
 	t.Helper()
@@ -200,8 +200,8 @@ func TestWhatAClientSpeaks(t *testing.T) {
 		{lb.AppHTTP, "nonsense", "http1:nonsense"},
 		{lb.AppHTTP, http2.Preface, "http2:" + http2.Preface},
 		{lb.AppHTTP1, "GET / HTTP/1.1\r\n\r\n", "http1:GET / HTTP/1.1\r\n\r\n"},
-		{lb.AppHTTP1, http2.Preface, "translate:" + http2.Preface},
-		{lb.AppHTTP2, "GET / HTTP/1.1\r\n\r\n", "translate:GET / HTTP/1.1\r\n\r\n"},
+		{lb.AppHTTP1, http2.Preface, "http2:" + http2.Preface},
+		{lb.AppHTTP2, "GET / HTTP/1.1\r\n\r\n", "http1:GET / HTTP/1.1\r\n\r\n"},
 		{lb.AppHTTP2, http2.Preface, "http2:" + http2.Preface},
 		{lb.AppHTTP2, "nonsense", "http2:nonsense"},
 	} {

@@ -54,7 +54,7 @@ func (p *proxy) serveConn(c *connection) {
 	}
 	switch c.state {
 	case idleHTTP1:
-		next = p.serveHTTP(&c.client, p.engines.choose(protoHTTP1, c.client.Port.Route().App))
+		next = p.serveHTTP(&c.client, p.engines.http1)
 	case idleHTTP2:
 		next = p.serveHTTP(&c.client, p.engines.http2)
 	case routedHTTP1, routedHTTP2:

@@ -185,25 +185,13 @@ func (p *proxy) serveDetected(client *exchange.Client, server *server) connState
 	return ended
 }
 
-// choose returns the engine for a client's protocol and a port's, or nil if
-// the connection is not HTTP.
+// choose returns the engine for a client's protocol, or nil if the connection is
+// not HTTP. On an HTTP port, an engine rejects other input with an error response.
 func (e *engines) choose(proto wireProtocol, app lb.AppProtocol) engine {
-	switch app {
-	case lb.AppHTTP1:
-		if proto == protoHTTP2 {
-			return e.translate
-		}
-		return e.http1 // It rejects non-HTTP input with an error response.
-	case lb.AppHTTP2:
-		if proto == protoHTTP1 {
-			return e.translate
-		}
-		return e.http2
-	}
 	switch {
-	case proto == protoHTTP2:
+	case proto == protoHTTP2, proto != protoHTTP1 && app == lb.AppHTTP2:
 		return e.http2
-	case proto == protoHTTP1, app == lb.AppHTTP:
+	case proto == protoHTTP1, app == lb.AppHTTP, app == lb.AppHTTP1:
 		return e.http1
 	}
 	return nil

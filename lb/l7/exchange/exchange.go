@@ -23,12 +23,11 @@ type Client struct {
 	// Port is the destination. It serves all requests unless Choose is set.
 	Port *balance.Port
 	// Choose routes a request when one address serves several ports. It runs on
-	// the hot path. Use the translate engine unless all their backends support
-	// the client's protocol.
+	// the hot path.
 	Choose func(Request) *balance.Port
 	// Router, if set, decides about each request in place of Port and Choose.
 	// Port is then only the one under which requests without a backend count, and
-	// changes to it do not affect the connection. The translate engine ignores it.
+	// changes to it do not affect the connection.
 	Router Router
 	// Frontend is the service's address that the client has connected to.
 	Frontend netip.AddrPort

@@ -33,7 +33,7 @@ func (x *transfer) watchClient(u *upstream) {
 
 // propagateDisconnect propagates a client's disconnect to its backend. A
 // half-close is forwarded as one, so the backend sees the same as without a
-// proxy, and decides whether to respond.
+// proxy, and decides whether to respond. For HTTP/2 backends, see [finProbe].
 func (c *conn) propagateDisconnect(u *upstream) {
 	if c.Raw == nil {
 		return
@@ -48,6 +48,9 @@ func (c *conn) propagateDisconnect(u *upstream) {
 	state := peerOpen
 	c.Raw.Control(func(fd uintptr) { state = c.pollPeer(fd) })
 	if u.clientState >= state {
+		return
+	}
+	if state == peerHalfClosed && u.x.toHTTP2 && !c.Encrypted() && u.x.probe.mayBeWaiting(&c.link) {
 		return
 	}
 	u.clientState = state

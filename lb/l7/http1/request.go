@@ -117,7 +117,7 @@ func (r *request) startMirrors(p *exchange.Plan) {
 
 // encode returns the request for the backend: the headers without
 // hop-by-hop fields, the X-Forwarded headers, and the available body.
-func (r *request) encode(client *exchange.Client) *buffer {
+func (r *request) encode(client *exchange.Client, toHTTP2 bool) *buffer {
 	body := r.body()
 	out := takeBuffer(len(r.raw) + len(body) + 256)
 	// Forward the request line unchanged: servers may treat HTTP/1.0 and
@@ -138,7 +138,7 @@ func (r *request) encode(client *exchange.Client) *buffer {
 	if forwards {
 		out = r.addForwarded(out, client.Address.Addr(), proto)
 	}
-	return r.addConnection(out).addString("\r\n").add(body)
+	return r.addConnection(out, toHTTP2).addString("\r\n").add(body)
 }
 
 // encodeRouted is encode with the plan's rewrites and edits. The target is
@@ -154,17 +154,16 @@ func (r *request) encodeRouted(p *exchange.Plan, forwarded exchange.Request) *bu
 		return f.drop || f.kind == hostField || p.DropsBytes(r.raw[f.start:f.nameEnd])
 	})
 	out = addEdits(out, p.Request)
-	if p.App != lb.AppHTTP2 {
-		out = r.addConnection(out)
-	} else if hasOption(r.find("te"), []byte("trailers")) {
-		out = out.addString("TE: trailers\r\n") // gRPC servers require it.
-	}
-	return out.addString("\r\n").add(body)
+	return r.addConnection(out, p.App == lb.AppHTTP2).addString("\r\n").add(body)
 }
 
 // addConnection adds the request's headers for the hop to the backend.
-func (r *request) addConnection(out *buffer) *buffer {
+func (r *request) addConnection(out *buffer, toHTTP2 bool) *buffer {
 	switch {
+	case toHTTP2:
+		if hasOption(r.joined("te"), []byte("trailers")) {
+			out = out.addString("TE: trailers\r\n") // gRPC servers require it.
+		}
 	case r.forwardsUpgrade():
 		out = out.addString("Connection: Upgrade\r\nUpgrade: ").add(r.upgrade).addString("\r\n")
 	case r.minor == 0 && r.keepAlive:

@@ -9,6 +9,8 @@ import (
 type response struct {
 	head
 	buf *buffer // from the backend; nil while nothing is buffered
+	// grpcUnavailable is set if an HTTP/2 backend's headers have that gRPC status.
+	grpcUnavailable bool
 
 	// Set by beginBody and take.
 	coding         chunked // parses a chunked body

@@ -1,13 +1,14 @@
 package http1
 
 import (
+	"bytes"
 	"errors"
 	"net/http"
 	"time"
 
 	"causeway/lb/l7/balance"
 	"causeway/lb/l7/exchange"
-	"causeway/lb/l7/translate"
+	"causeway/lb/l7/internal/bridge"
 )
 
 // retryable reports whether the request may be retried: its body can be replayed,
@@ -86,7 +87,7 @@ func (x *transfer) handleResponseError(e *balance.Endpoint, u *upstream, err err
 		e.End(balance.Neutral)
 		return true, true
 	}
-	if errors.Is(err, translate.ErrUnprocessed) {
+	if errors.Is(err, bridge.ErrUnprocessed) {
 		e.End(balance.Neutral)
 		if x.refusals++; x.refusals <= maxRefusals && x.up.claimBody() {
 			return true, false
@@ -116,7 +117,7 @@ func (x *transfer) classifyFailure(e *balance.Endpoint, u *upstream, err error, 
 	switch {
 	case expired && x.uploading() && !exchange.NodeDown(e):
 		x.lastFailure = bodyTimedOut
-		if x.plan == nil {
+		if x.plan == nil && !x.toHTTP2 {
 			return balance.Failure
 		}
 		if passed(x.deadlines.earliest()) {
@@ -139,12 +140,16 @@ func (x *transfer) classifyFailure(e *balance.Endpoint, u *upstream, err error, 
 // reports whether it did. Otherwise the caller must forward the response.
 func (x *transfer) discardForRetry(e *balance.Endpoint, u *upstream) bool {
 	c, rule := x.c, x.plan.Retry()
-	wanted := unavailable(x.resp.status)
+	wanted := unavailable(x.resp.status) || x.resp.grpcUnavailable
 	if rule != nil {
 		wanted = rule.Covers(x.resp.status)
 	}
 	// A pinned client is not logged in at any other backend.
-	if !wanted || c.client.Pin() != nil || !x.retryable() || !x.takeRetry() {
+	if !wanted || c.client.Pin() != nil || !x.retryable() && !x.retriesUnavailable() {
+		return false
+	}
+	delay, allowed := x.askedPushback()
+	if !allowed || !x.takeRetry() {
 		return false
 	}
 	x.query.Tried = append(x.query.Tried, e)
@@ -157,13 +162,28 @@ func (x *transfer) discardForRetry(e *balance.Endpoint, u *upstream) bool {
 	if !x.up.claimBody() {
 		return false
 	}
-	x.lastFailure = nil
+	x.lastFailure, x.pushback = nil, delay
 	c.arm(time.Time{}, scopeBackend)
 	c.setUpstream(nil)
 	u.close()
 	e.End(x.resp.outcome())
 	x.resp.releaseBuffer()
 	return true
+}
+
+// retriesUnavailable reports whether the port retries this gRPC call. It may have
+// had effects despite UNAVAILABLE, so that is opt-in.
+func (x *transfer) retriesUnavailable() bool {
+	return x.resp.grpcUnavailable && x.record.Port.Route().Options.RetryUnavailable && x.replayable() &&
+		bytes.HasPrefix(x.req.find("content-type"), []byte("application/grpc"))
+}
+
+// askedPushback is [exchange.Pushback] for the response.
+func (x *transfer) askedPushback() (delay time.Duration, allowed bool) {
+	if value := x.resp.joined(exchange.PushbackHeader); x.toHTTP2 && value != nil {
+		return exchange.Pushback([]string{string(value)}, x.deadlines.request)
+	}
+	return 0, true
 }
 
 // takeResend takes a retry for a request whose reused connection broke. Usually the
@@ -194,7 +214,12 @@ func (x *transfer) takeRetry() bool {
 }
 
 // outcome classifies a response for outlier detection.
-func (h *head) outcome() balance.Outcome { return balance.OutcomeOfStatus(h.status) }
+func (r *response) outcome() balance.Outcome {
+	if r.grpcUnavailable {
+		return balance.Unavailable
+	}
+	return balance.OutcomeOfStatus(r.status)
+}
 
 func unavailable(status int) bool {
 	return status == http.StatusBadGateway || status == http.StatusServiceUnavailable ||

@@ -8,10 +8,16 @@ import (
 	"causeway/lb"
 	"causeway/lb/l7/balance"
 	"causeway/lb/l7/exchange"
-	"causeway/lb/l7/translate"
+	"causeway/lb/l7/internal/bridge"
 )
 
 var bodyTooLarge = &protocolError{http.StatusRequestEntityTooLarge, exchange.BodyTooLarge}
+
+const (
+	noWebSocket       = "WebSocket to HTTP/2"
+	noWebSocketAdvice = "the appProtocol of the service's port specifies HTTP/2 backends, but this WebSocket " +
+		"requires HTTP/1; if they support both, set appProtocol: http, or use one port for each\n"
+)
 
 // route asks the router what to do with the request.
 func (x *transfer) route() {
@@ -36,7 +42,7 @@ func (x *transfer) route() {
 		}
 	}
 	x.record.Port, x.record.Route = p.Admit(c.client, max(x.req.length, x.req.coding.data)), p.Route
-	x.query = p.Query(c.client, &x.req)
+	x.query, x.toHTTP2 = p.Query(c.client, &x.req), p.Speaks(lb.AppHTTP2)
 	if len(p.Mirrors) > 0 {
 		x.req.startMirrors(p)
 	}
@@ -53,16 +59,18 @@ func (c *conn) endPlan() {
 // reports whether it was one.
 func (x *transfer) respondLocally() bool {
 	switch p := x.plan; {
-	case p == nil:
-		return false
 	case x.req.aheadErr == aheadLost:
 		x.record.Local = aheadLost.text
 		x.c.abort()
-	case p.Status != 0:
+	case p != nil && p.Status != 0:
 		x.c.closing = x.c.closing || p.Close
 		x.respond(p.Status, p.Reason, p.LocalBody())
-	case p.App == lb.AppHTTP2 && x.req.wantsUpgrade && hasOption(x.req.upgrade, []byte("websocket")):
-		x.fail(http.StatusNotImplemented, "WebSocket to HTTP/2")
+	case x.toHTTP2 && x.req.wantsUpgrade && hasOption(x.req.upgrade, []byte("websocket")):
+		if p != nil { // Its client may be outside the cluster.
+			x.fail(http.StatusNotImplemented, noWebSocket)
+		} else {
+			x.respond(http.StatusNotImplemented, noWebSocket, []byte(noWebSocketAdvice))
+		}
 	default:
 		return false
 	}
@@ -91,17 +99,17 @@ func capitalize(name []byte) {
 }
 
 // acquire returns a connection for one attempt. To an HTTP/2 backend that is a
-// stream, which the translate engine presents as an HTTP/1 connection.
+// stream, which package bridge presents as an HTTP/1 connection.
 func (x *transfer) acquire(e *balance.Endpoint, fresh bool, until time.Time) (*upstream, error) {
 	c := x.c
 	d := dialer{ctx: c.ctx, env: c.env, client: c.client, tls: x.plan.BackendTLS()}
-	if !x.plan.Speaks(lb.AppHTTP2) {
+	if !x.toHTTP2 {
 		return d.acquire(e, c.client.Pin(), fresh, until)
 	}
 	ctx, cancel := d.within(until)
 	defer cancel()
-	stream, err := translate.Open(ctx, c.env, c.client, e, x.plan.TLS, x.query.Request)
-	if errors.Is(err, translate.ErrOverflow) {
+	stream, err := bridge.Open(ctx, c.env, c.client, e, d.tls, x.query.Request)
+	if errors.Is(err, bridge.ErrOverflow) {
 		return nil, ErrOverflow
 	} else if err != nil {
 		return nil, err
@@ -111,9 +119,10 @@ func (x *transfer) acquire(e *balance.Endpoint, fresh bool, until time.Time) (*u
 	return u, nil
 }
 
-// backOff waits before an attempt that a retry rule has granted.
+// backOff waits before an attempt as long as a retry rule or a gRPC server asks.
 func (x *transfer) backOff() {
-	if wait := x.redial.Backoff(); wait > 0 {
+	if wait := max(x.redial.Backoff(), x.pushback); wait > 0 {
+		x.pushback = 0
 		timer := time.NewTimer(wait)
 		defer timer.Stop()
 		select {

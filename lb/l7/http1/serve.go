@@ -7,7 +7,6 @@ import (
 	"net/http"
 	"time"
 
-	"causeway/lb"
 	"causeway/lb/l7/exchange"
 )
 
@@ -117,6 +116,9 @@ func (c *conn) write(p []byte) (int, error) {
 	fd := c.fd
 	if c.timedOut() || c.ended.Load() {
 		fd = noFD // Go's poller then returns the deadline error.
+	}
+	if x := c.x; x != nil && x.toHTTP2 {
+		return x.probe.write(&c.link, fd, p, x.record.Status != 0)
 	}
 	return c.writeAt(fd, p)
 }
@@ -233,8 +235,7 @@ func (c *conn) shouldClose() bool {
 	case <-c.client.Port.Gone():
 		return true
 	default:
-		// HTTP/2-only backends need another engine.
-		return c.ended.Load() || c.client.Port.Route().App == lb.AppHTTP2
+		return c.ended.Load()
 	}
 }
 

@@ -5,6 +5,7 @@ import (
 	"sync"
 	"time"
 
+	"causeway/lb"
 	"causeway/lb/l7/balance"
 	"causeway/lb/l7/exchange"
 )
@@ -27,6 +28,9 @@ type transfer struct {
 
 	delivery delivery
 
+	toHTTP2 bool     // the backends speak HTTP/2
+	probe   finProbe // only for such backends
+
 	plan  *exchange.Plan // nil without a router
 	spare *exchange.Plan // kept for later requests
 
@@ -37,6 +41,7 @@ type transfer struct {
 	next        *balance.Endpoint // picked already
 	retries     int               // retries taken from the port's budget
 	redial      exchange.Redial
+	pushback    time.Duration // the delay that a gRPC server asked for before a retry
 	lastFailure *failure
 	record      exchange.Record
 }
@@ -94,7 +99,7 @@ func (x *transfer) initRecord() {
 		x.route()
 	} else {
 		r.Port = x.c.client.PortOf(&x.req)
-		x.query = x.c.client.Query(&x.req)
+		x.query, x.toHTTP2 = x.c.client.Query(&x.req), r.Port.Route().App == lb.AppHTTP2
 	}
 	x.query.Tried = x.tried[:0]
 }
@@ -150,6 +155,7 @@ func (x *transfer) run() {
 		}
 		c.awaited.Store(nil)
 		if err == nil {
+			x.resp.grpcUnavailable = x.toHTTP2 && string(x.resp.find("grpc-status")) == "14"
 			if x.discardForRetry(e, u) {
 				continue
 			}

@@ -57,7 +57,7 @@ func (up *upload) claimBody() bool {
 func (x *transfer) needsUpload() bool { return !x.req.complete && x.up == nil }
 
 func (x *transfer) startUpload(u *upstream) {
-	retryable := x.retryable()
+	retryable := x.retryable() || x.toHTTP2 // A refused stream is retried with any method.
 	x.up = &upload{done: make(chan struct{})}
 	if retryable {
 		x.up.replay.room = bodyBuffer - x.buffered()

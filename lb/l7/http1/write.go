@@ -11,7 +11,7 @@ import (
 // writeRequest writes the backend's request into x.out.
 func (x *transfer) writeRequest() {
 	if x.plan == nil {
-		x.out = x.req.encode(x.c.client)
+		x.out = x.req.encode(x.c.client, x.toHTTP2)
 	} else {
 		x.out = x.req.encodeRouted(x.plan, x.query.Request)
 	}

@@ -27,34 +27,14 @@ import (
 	"causeway/lb/l7/balance"
 	"causeway/lb/l7/exchange"
 	"causeway/lb/l7/state"
-	"causeway/lb/l7/translate"
 	"causeway/testbed/port"
 )
 
 var web = lb.PortKey{Service: lb.Name{Namespace: "shop", Name: "web"}, Port: "grpc", Protocol: lb.TCP, Family: lb.IPv4}
 
-// engine is the engine under test.
-var engine = serve
-
-// TestBehaviour runs the same tests on this engine and on translate, which uses
-// net/http.
 func TestBehaviour(t *testing.T) {
-	defer func() { engine = serve }()
-	for _, e := range []struct {
-		name  string
-		serve func(context.Context, *exchange.Env, *exchange.Client)
-	}{{"ours", serve}, {"standard", serveTranslated}} {
-		engine = e.serve
-		t.Run(e.name, func(t *testing.T) {
-			for _, b := range behaviours {
-				t.Run(b.name, b.test)
-			}
-		})
-	}
-}
-
-func serveTranslated(ctx context.Context, env *exchange.Env, client *exchange.Client) {
-	for translate.Serve(ctx, env, client) { // The client has sent nothing yet.
+	for _, b := range behaviours {
+		t.Run(b.name, b.test)
 	}
 }
 
@@ -131,7 +111,7 @@ func newFixture(t *testing.T, change func(*lb.L7Options), backends ...string) *f
 				return
 			}
 			tasks.Go(func() {
-				engine(ctx, env, &exchange.Client{
+				serve(ctx, env, &exchange.Client{
 					Conn: conn, Port: p.table.Ports()[0], Address: netip.MustParseAddrPort(conn.RemoteAddr().String()),
 				})
 			})
@@ -521,7 +501,7 @@ func testReadAlready(t *testing.T) {
 		defer close(done)
 		read := make([]byte, 10)
 		io.ReadFull(far, read)
-		engine(context.Background(), &exchange.Env{Observer: exchange.Unobserved{}, Limits: exchange.DefaultLimits(),
+		serve(context.Background(), &exchange.Env{Observer: exchange.Unobserved{}, Limits: exchange.DefaultLimits(),
 			Draining: make(chan struct{}), Log: slog.New(slog.DiscardHandler),
 			Dial: func(ctx context.Context, e *balance.Endpoint, _ state.Client) (net.Conn, error) {
 				return new(net.Dialer).DialContext(ctx, "tcp", e.Address().String())

@@ -34,11 +34,15 @@ func (r *relay) appendHead(out []byte) []byte {
 	s := r.s
 	forwarded := s.query.Request
 	out = append(append(append(out, s.req.method...), ' '), forwarded.Path()...)
-	out = append(append(append(out, " HTTP/1.1\r\nHost: "...), forwarded.Host()...), "\r\n"...)
+	out = append(append(out, " HTTP/1.1\r\nHost: "...), forwarded.Host()...)
+	if s.translated && len(forwarded.Host()) == 0 {
+		out = s.c.x.Frontend.AppendTo(out)
+	}
+	out = append(out, "\r\n"...)
 	cookies, announced := false, false
 	for i := range s.req.fields {
 		switch f := &s.req.fields[i]; {
-		case f.Name[0] == ':', f.Name == "content-length":
+		case f.Name[0] == ':', f.Name == "content-length", f.Name == "host":
 		case f.Name == "cookie":
 			if !cookies {
 				out, cookies = appendCookies(out, s.req.fields[i:]), true

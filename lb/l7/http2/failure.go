@@ -51,6 +51,15 @@ func resetBy(c code) *failure {
 	return f
 }
 
+// message returns the text for a gRPC client.
+func (f *failure) message() string {
+	if f == noGRPC {
+		return "the appProtocol of the service's port specifies HTTP/1 backends, but gRPC requires HTTP/2; " +
+			"if they support gRPC, set appProtocol: grpc"
+	}
+	return f.text
+}
+
 // fields returns the response's headers, with edits applied.
 func (f *failure) fields(grpc bool, edits []exchange.Edit, body []byte) []hpack.HeaderField {
 	fields := []hpack.HeaderField{{Name: ":status", Value: strconv.Itoa(f.status)}}
@@ -63,7 +72,7 @@ func (f *failure) fields(grpc bool, edits []exchange.Edit, body []byte) []hpack.
 		return append(fields,
 			hpack.HeaderField{Name: "content-type", Value: "application/grpc"},
 			hpack.HeaderField{Name: "grpc-status", Value: strconv.Itoa(f.grpc)},
-			hpack.HeaderField{Name: "grpc-message", Value: f.text})
+			hpack.HeaderField{Name: "grpc-message", Value: f.message()})
 	}
 	if len(body) > 0 {
 		fields = append(fields, hpack.HeaderField{Name: "content-type", Value: "text/plain"})

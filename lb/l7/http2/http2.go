@@ -6,7 +6,8 @@
 // the output to the affected connections' buffers, and flushes them with
 // non-blocking writes. Another goroutine takes over only if a socket is full.
 //
-// A router may send a stream to an HTTP/1 backend: see relay.go.
+// A router or a port's appProtocol may send a stream to an HTTP/1 backend:
+// see relay.go.
 package http2
 
 import (

@@ -26,7 +26,7 @@ func (c *client) newStream(fields []hpack.HeaderField) (*stream, *route) {
 	}
 	s, r := c.takeSpare(), routes.Get().(*route)
 	s.mu.Lock()
-	s.streamState = streamState{c: c, req: request{fields: append(r.fields[:0], fields...), routed: true}}
+	s.streamState = streamState{c: c, req: request{fields: append(r.fields[:0], fields...), oneHost: true}}
 	return s, r
 }
 
@@ -48,7 +48,7 @@ func (r *relay) recycle() {
 	s.mu.Lock()
 	defer s.mu.Unlock()
 	// A spare stream keeps its headers' strings alive, so those must be small.
-	if !s.done || s.record.Retries > 0 || r.uploaded != nil || s.req.trailers != nil ||
+	if s.translated || !s.done || s.record.Retries > 0 || r.uploaded != nil || s.req.trailers != nil ||
 		s.req.headerSize > maxCachedHeaders {
 		return
 	}

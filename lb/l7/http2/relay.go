@@ -12,7 +12,7 @@ import (
 	"causeway/lb/l7/http1"
 )
 
-// relay is a routed stream's attempt on an HTTP/1 backend. One goroutine sends the
+// relay is a stream's attempt on an HTTP/1 backend. One goroutine sends the
 // request and reads the response. A second one sends a body that arrives later.
 // Both stop when they are no longer the stream's relay.
 type relay struct {
@@ -35,7 +35,7 @@ func (s *stream) startRelay(e *balance.Endpoint) {
 	if s.spareRelay = nil; r == nil {
 		r = new(relay)
 	}
-	*r = relay{s: s, to: http1.Destination{Endpoint: e, TLS: s.route.plan.TLS, Fresh: s.route.fresh}}
+	*r = relay{s: s, to: http1.Destination{Endpoint: e, TLS: s.plan().BackendTLS(), Fresh: s.fresh}}
 	if s.req.private {
 		r.to.Pin = s.c.pin.Load()
 	}
@@ -245,7 +245,7 @@ func (r *relay) fail(b *batch, fault http1.Fault) {
 		if stale {
 			s.attempts++
 		}
-		s.route.fresh = true
+		s.fresh = true
 		s.endAttempt(b, balance.Neutral)
 		s.query.Tried = s.query.Tried[:len(s.query.Tried)-1]
 		s.retry(b, 0)

@@ -21,7 +21,7 @@ type request struct {
 	fields     []hpack.HeaderField
 	trailers   []hpack.HeaderField
 	headerSize int  // of the fields as received, in bytes
-	routed     bool // the client has a router
+	oneHost    bool // the backend gets no Host header that differs from :authority
 
 	// Set by parse.
 	grpc      bool
@@ -125,7 +125,7 @@ func (r *request) Host() []byte {
 }
 
 func (r *request) Field(name string) (value []byte) {
-	if r.routed && name == "host" {
+	if r.oneHost && name == "host" {
 		return r.Host()
 	}
 	for i := range r.fields {

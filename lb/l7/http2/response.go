@@ -19,7 +19,7 @@ func (s *stream) handleResponseHeaders(b *batch, fields []hpack.HeaderField, siz
 		}
 		s.largeHeaders = true
 	}
-	if s.route != nil && s.route.timeouts.Idle > 0 {
+	if s.translated || s.route != nil && s.route.timeouts.Idle > 0 {
 		s.timers.lastProgress = time.Now()
 	}
 	if s.downEnd {
@@ -36,6 +36,7 @@ func (s *stream) handleResponseHeaders(b *batch, fields []hpack.HeaderField, siz
 		s.protocolError(b)
 		return
 	case status < 200:
+		s.expectsContinue = s.expectsContinue && status != 100
 		s.c.mu.Lock()
 		s.c.sendHeaders(s.id, fields, false)
 		s.c.mu.Unlock()

@@ -90,7 +90,7 @@ func (s *stream) retryResponse(b *batch, fields []hpack.HeaderField, status int,
 		if !rule.Covers(status) {
 			return false
 		}
-	case !s.outcome.Failed() || !s.clientEnd || !s.upEnd:
+	case !s.outcome.Failed(), !s.translated && (!s.clientEnd || !s.upEnd):
 		return false
 	case !s.req.idempotent() && !(unavailable && s.record.Port.Route().Options.RetryUnavailable):
 		return false

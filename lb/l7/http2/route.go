@@ -20,8 +20,6 @@ type route struct {
 	timeouts exchange.Timeouts
 	// attemptDeadline is the attempt's deadline, which includes the response body.
 	attemptDeadline time.Time
-	// fresh is set once a pooled HTTP/1 connection has turned out to be closed.
-	fresh bool
 	// compressed is set if the response is. uncredited counts the backend's bytes
 	// whose compressed form has not been sent completely.
 	compressed bool
@@ -35,7 +33,7 @@ var routes = sync.Pool{New: func() any { return new(route) }}
 func (r *route) release() {
 	r.plan.EndMirrors(false)
 	r.plan.Reset()
-	r.timeouts, r.attemptDeadline, r.fresh = exchange.Timeouts{}, time.Time{}, false
+	r.timeouts, r.attemptDeadline = exchange.Timeouts{}, time.Time{}
 	r.compressed, r.uncredited = false, 0
 	clear(r.fields[:])
 	routes.Put(r)

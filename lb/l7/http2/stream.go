@@ -37,6 +37,10 @@ type streamState struct {
 	lastFailure *failure // of the last attempt
 	endpoint    *balance.Endpoint
 	watchNode   bool // the endpoint was not quarantined when chosen
+	fresh       bool // a pooled HTTP/1 connection has turned out to be closed
+
+	translated      bool // it has no router, and HTTP/1 backends
+	expectsContinue bool // it is translated, and has not had 100 Continue yet
 
 	route   *route   // nil without a router, and until its plan is complete
 	awaited *awaited // set while the plan is incomplete
@@ -106,7 +110,9 @@ func (s *stream) begin(b *batch, route *route, tooLarge bool) {
 	default:
 		refusal = badRequest
 	}
-	r.Port = c.x.PortOf(&s.req)
+	if r.Port = c.x.PortOf(&s.req); refusal == nil && r.Port.Route().App == lb.AppHTTP1 {
+		refusal = s.beginTranslated()
+	}
 	c.env.Observer.Begin(r.Port, r.Protocol)
 	s.query = c.x.Query(&s.req)
 	s.prepare(r.Port.Route().Options.Timeout)
@@ -154,7 +160,7 @@ func (s *stream) dispatch(b *batch) {
 		s.watchNode = !e.Target().Quarantined
 		e.Begin()
 		s.timers.beginAttempt(s.record.Port, s.route)
-		if s.plan().Speaks(lb.AppHTTP1) {
+		if s.translated || s.plan().Speaks(lb.AppHTTP1) {
 			s.startRelay(e)
 			return
 		}

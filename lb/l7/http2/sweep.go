@@ -5,7 +5,6 @@ import (
 	"sync"
 	"time"
 
-	"causeway/lb"
 	"causeway/lb/l7/balance"
 	"causeway/lb/l7/exchange"
 )
@@ -131,12 +130,11 @@ func (c *client) sweep(b *batch, now time.Time) {
 		b.add(&c.conn)
 	}
 	idle := len(list) == 0 && c.limits.IdleTimeout > 0 && now.Sub(c.idleSince) > c.limits.IdleTimeout
-	http1Only := c.x.Port.Route().App == lb.AppHTTP1 // HTTP/1-only backends need another engine.
 	// A gRPC channel has to lose its connection for wait-for-ready calls to wait.
 	backends := len(c.x.Port.Endpoints()) > 0
 	c.hadBackends = c.hadBackends || backends
 	drained := c.hadBackends && !backends && c.x.Choose == nil
-	unserved := c.x.Router == nil && (drained || http1Only || closed(c.x.Port.Gone()))
+	unserved := c.x.Router == nil && (drained || closed(c.x.Port.Gone()))
 	unread := len(c.out.buf)
 	switch {
 	case c.goAwayStage == 0 && (idle || unserved || closed(c.env.Draining)):
@@ -200,11 +198,12 @@ func (c *client) pingAcked(b *batch, data []byte) {
 // sweep runs the stream's timers. mu is held.
 func (s *stream) sweep(b *batch, now time.Time) {
 	s.startHeaderTimeout()
+	s.sweepUpload(b, now)
 	switch {
 	case s.timers.expired(now):
 		s.outcome = s.timeoutOutcome()
 		s.fail(b, timedOut)
-	case s.stalled(now):
+	case s.stalled(now), s.bodyIdle(now):
 		s.failStalled(b)
 	case s.committed:
 		if s.attemptExpired(now) {

@@ -11,6 +11,7 @@ import (
 	"time"
 
 	"causeway/lb"
+	"causeway/lb/l7/exchange"
 	"causeway/testbed/port"
 )
 
@@ -102,7 +103,8 @@ func TestAnswersThatBreakOff(t *testing.T) {
 		if all, err := io.ReadAll(resp.Body); err == nil {
 			t.Errorf("it looks whole: %q", all)
 		}
-		if r := p.record(); r.Local != "connection lost" || r.Status != 200 {
+		reason := map[bool]string{false: "backend closed early", true: "connection lost"}[http2]
+		if r := p.record(); r.Local != reason || r.Status != 200 {
 			t.Errorf("%+v", r)
 		}
 	})
@@ -210,7 +212,7 @@ func TestQuietRequests(t *testing.T) {
 			t.Errorf("a quiet answer looks whole: %q", all)
 		}
 		resp.Body.Close()
-		if r := p.record(); r.Local != "quiet for too long" {
+		if r := p.record(); r.Local != exchange.BodyTimeout {
 			t.Errorf("%+v", r)
 		}
 		body, stuck := io.Pipe()

@@ -2,6 +2,7 @@ package translate
 
 import (
 	"context"
+	"io"
 	"net"
 	"net/http"
 	"strings"
@@ -22,7 +23,8 @@ func TestUnavailableIsRetriedOnlyOnRequest(t *testing.T) {
 	}{{false, "", 1, 0}, {true, "", 3, 0}, {true, "-1", 1, 0}, {true, "50", 3, 100 * time.Millisecond}} {
 		for _, http2 := range []bool{false, true} {
 			var executions atomic.Int32
-			h := func(w http.ResponseWriter, _ *http.Request) {
+			h := func(w http.ResponseWriter, r *http.Request) {
+				io.Copy(io.Discard, r.Body) // HTTP/2 to HTTP/2 retries only complete requests.
 				executions.Add(1)
 				w.Header().Set("Grpc-Status", "14")
 				if tc.pushback != "" {

@@ -42,7 +42,12 @@ type proxy struct {
 }
 
 func (p *proxy) Begin(*balance.Port, exchange.Protocol) {}
-func (p *proxy) End(r *exchange.Record)                 { p.ended <- *r }
+
+func (p *proxy) End(r *exchange.Record) {
+	kept := *r // Its slices are valid only during the call.
+	kept.Method, kept.Path, kept.Host, kept.TraceParent = slices.Clone(r.Method), nil, nil, nil
+	p.ended <- kept
+}
 
 // record returns the record of the next finished request.
 func (p *proxy) record() exchange.Record {

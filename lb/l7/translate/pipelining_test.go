@@ -18,9 +18,9 @@ import (
 func slowEcho(w http.ResponseWriter, r *http.Request) {
 	body, _ := io.ReadAll(r.Body)
 	if r.URL.Path == "/slow" {
-		time.Sleep(2 * probeWait)
+		time.Sleep(600 * time.Millisecond)
 		http.NewResponseController(w).Flush()
-		time.Sleep(2 * probeWait)
+		time.Sleep(600 * time.Millisecond)
 	}
 	fmt.Fprint(w, r.URL.Path, string(body))
 }
@@ -77,7 +77,7 @@ func TestHalfClosedClientGetsItsResponses(t *testing.T) {
 
 func TestTruncatedBodyIsNotTheBackendsFailure(t *testing.T) {
 	p := start(t, lb.AppHTTP2, nil, serve(t, true, slowEcho))
-	c, _ := p.sendRaw("PUT / HTTP/1.1", "Host: a", "Content-Length: 5", "", "he")
+	c, _ := p.sendRaw("PUT / HTTP/1.1", "Host: a", "Content-Length: 500000", "", "he") // too long to wait for
 	c.CloseWrite()
 	if r := p.record(); r.Local != "client gone" || r.Retries != 0 {
 		t.Errorf("%+v", r)

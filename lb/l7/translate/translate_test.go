@@ -230,7 +230,7 @@ func TestHTTP10(t *testing.T) {
 	_, r := p.sendRaw("GET / HTTP/1.0", "", "")
 	all, err := io.ReadAll(r)
 	if head, body, _ := bytes.Cut(all, []byte("\r\n\r\n")); err != nil ||
-		!bytes.HasPrefix(head, []byte("HTTP/1.0 200 ")) ||
+		!bytes.HasPrefix(head, []byte("HTTP/1.1 200 ")) ||
 		bytes.Contains(head, []byte("chunked")) || string(body) != "host "+p.address+", all" {
 		t.Errorf("%s, %v", all, err)
 	}

@@ -1,4 +1,7 @@
-package translate
+// Package bridge presents a stream to an HTTP/2 backend as an HTTP/1 connection.
+// That leaves the HTTP/1 engine with one implementation of filters, timeouts and
+// retries for both kinds of backend. It uses net/http's HTTP/2 client.
+package bridge
 
 import (
 	"bufio"
@@ -14,7 +17,11 @@ import (
 	"net/textproto"
 	"strconv"
 	"strings"
+	"sync"
 	"sync/atomic"
+	"time"
+
+	"golang.org/x/net/http2"
 
 	"causeway/lb/l7/balance"
 	"causeway/lb/l7/exchange"
@@ -22,15 +29,20 @@ import (
 
 var (
 	// ErrOverflow means that the backend has no room for another request.
-	ErrOverflow error = overflow
+	ErrOverflow = errors.New("overflow")
 	// ErrUnprocessed means that the backend did not start processing a request.
-	ErrUnprocessed error = refused
+	ErrUnprocessed = errors.New("backend refused")
 )
 
+const copySize = 32 << 10
+
+var copyBuffers = sync.Pool{New: func() any { return new([copySize]byte) }}
+
+var longAgo = time.Unix(1, 0)
+
 // Open reserves a stream to an HTTP/2 backend, and presents it as an HTTP/1
-// connection for one request. That lets the HTTP/1 engine keep a routed client,
-// with one implementation of filters, timeouts and retries for both kinds of
-// backend. The first Write must hold all headers. ctx limits only the opening.
+// connection for one request. The first Write must hold all headers. ctx limits
+// only the opening.
 func Open(
 	ctx context.Context, env *exchange.Env, client *exchange.Client, e *balance.Endpoint, cfg *tls.Config,
 	r exchange.Request,
@@ -62,6 +74,9 @@ type bridge struct {
 	cancel      context.CancelFunc // set by the first Write
 	unprocessed atomic.Bool
 	closed      atomic.Bool
+
+	continueMu   sync.Mutex // keeps 100 Continue before the final response
+	owesContinue bool
 }
 
 // Write does not block the first time, because the engine reads only after that,
@@ -114,6 +129,7 @@ func (b *bridge) serve(ctx context.Context, start []byte) {
 		_, _ = io.WriteString(b.far, "HTTP/1.1 400 Bad Request\r\nConnection: close\r\nContent-Length: 0\r\n\r\n")
 		return
 	}
+	b.owesContinue = hasOption(r.Header, "Expect", "100-continue")
 	var sent atomic.Bool
 	trace := &httptrace.ClientTrace{WroteHeaders: func() { sent.Store(true) }, Got1xxResponse: b.forwardInterim}
 	response, err := b.backend.RoundTrip(b.outgoing(r).WithContext(httptrace.WithClientTrace(ctx, trace)))
@@ -122,7 +138,16 @@ func (b *bridge) serve(ctx context.Context, start []byte) {
 		return
 	}
 	defer response.Body.Close()
+	b.settleContinue(false)
 	_ = b.respond(r.Method, response) // The engine sees that the response is incomplete.
+}
+
+// unprocessed reports whether err is REFUSED_STREAM or a graceful GOAWAY (RFC
+// 9113, 8.7). The transport exports no error value for the latter.
+func unprocessed(err error) bool {
+	var stream http2.StreamError
+	return errors.As(err, &stream) && stream.Code == http2.ErrCodeRefusedStream ||
+		strings.Contains(err.Error(), "graceful shutdown GOAWAY")
 }
 
 // outgoing turns the request that the engine wrote into the backend's.
@@ -144,7 +169,7 @@ func (b *bridge) outgoing(in *http.Request) *http.Request {
 		out.Header["Te"] = te
 	}
 	if in.ContentLength != 0 {
-		out.Body = pipedBody{in.Body, b.far}
+		out.Body = pipedBody{in.Body, b}
 	}
 	return out
 }
@@ -152,13 +177,33 @@ func (b *bridge) outgoing(in *http.Request) *http.Request {
 // pipedBody is a request body whose Close interrupts a Read, as the transport
 // requires, instead of reading the rest.
 type pipedBody struct {
-	io.Reader
-	pipe net.Conn
+	body io.Reader
+	b    *bridge
 }
 
-func (p pipedBody) Close() error { return p.pipe.SetReadDeadline(longAgo) }
+// Read is first called after the backend's 100 Continue, or else after continueWait.
+func (p pipedBody) Read(into []byte) (int, error) {
+	p.b.settleContinue(true)
+	return p.body.Read(into)
+}
+
+func (p pipedBody) Close() error { return p.b.far.SetReadDeadline(longAgo) }
+
+// settleContinue sends or waives the 100 Continue that the client still expects.
+func (b *bridge) settleContinue(send bool) {
+	b.continueMu.Lock()
+	defer b.continueMu.Unlock()
+	if b.owesContinue && send {
+		_, _ = b.far.Write(responseHead(http.StatusContinue, nil)) // It fails only after Close.
+	}
+	b.owesContinue = false
+}
 
 func (b *bridge) forwardInterim(status int, header textproto.MIMEHeader) error {
+	if status == http.StatusContinue {
+		b.settleContinue(true)
+		return nil
+	}
 	_, err := b.far.Write(responseHead(status, endToEnd(http.Header(header))))
 	return err
 }

@@ -1,4 +1,4 @@
-package translate
+package bridge
 
 import (
 	"context"
@@ -17,9 +17,6 @@ import (
 )
 
 const (
-	// http1Idle is the idle timeout of HTTP/1 connections. It is below that of
-	// common servers, so that no request races with their close.
-	http1Idle = time.Second
 	// continueWait is how long a body waits for 100 Continue, which not all
 	// backends send.
 	continueWait = time.Second
@@ -34,11 +31,6 @@ const (
 	grpcPingInterval = 6 * time.Minute
 )
 
-// dialError is a failure to establish the TCP connection.
-type dialError struct{ error }
-
-func (d dialError) Unwrap() error { return d.error }
-
 // pool has the connections to an endpoint.
 type pool struct {
 	private bool        // it belongs to one pinned client connection
@@ -47,7 +39,7 @@ type pool struct {
 	mu      sync.Mutex
 	conns   []*backend
 	open    int               // conns, plus those being dialed
-	dialing map[connKind]bool // an HTTP/2 connection is being opened
+	dialing map[connKind]bool // a connection is being opened
 	waiting int               // requests waiting for a connection
 
 	// freed is closed when a connection may have become free. Its lock is the innermost.
@@ -82,7 +74,7 @@ func (p *pool) take(
 	options := &e.Port().Route().Options
 	limit := options.MaxConnections
 	if p.private {
-		limit = maxPrivate
+		limit = 0 // Its client sends one request at a time.
 	}
 	waits := false
 	p.mu.Lock()
@@ -92,13 +84,12 @@ func (p *pool) take(
 		if b := p.reserve(kind); b != nil {
 			return b, nil
 		}
-		dialing := kind.protocol != exchange.HTTP1 && p.dialing[kind]
 		switch {
-		case dialing: // Wait for it: it will have many slots.
+		case p.dialing[kind]: // Wait for it: it will have many slots.
 		case limit <= 0 || p.open < limit || p.evict(kind):
 			return p.add(ctx, env, e, pod, kind)
 		case !waits && p.waiting >= options.MaxPending:
-			return nil, overflow
+			return nil, ErrOverflow
 		case !waits:
 			waits = true
 			p.waiting++
@@ -111,7 +102,7 @@ func (p *pool) take(
 		}
 		p.mu.Lock()
 		if ctx.Err() != nil {
-			return nil, overflow
+			return nil, ErrOverflow
 		}
 	}
 }
@@ -156,24 +147,19 @@ func (p *pool) remove(b *backend) {
 func (p *pool) add(
 	ctx context.Context, env *exchange.Env, e *balance.Endpoint, pod state.Client, kind connKind,
 ) (*backend, error) {
-	http2 := kind.protocol != exchange.HTTP1
 	p.open++
-	if http2 {
-		p.dialing[kind] = true
-	}
+	p.dialing[kind] = true
 	p.mu.Unlock()
 	b, err := p.dial(ctx, env, e, pod, kind)
 	p.mu.Lock()
-	if http2 {
-		delete(p.dialing, kind)
-	}
+	delete(p.dialing, kind)
 	defer p.signal()
 	if err != nil {
 		p.open--
 		if errors.Is(err, exchange.ErrOverflow) {
-			return nil, overflow
+			return nil, ErrOverflow
 		}
-		return nil, errors.Join(connectFailed, err)
+		return nil, err
 	}
 	p.conns = append(p.conns, b)
 	return b, nil
@@ -182,16 +168,13 @@ func (p *pool) add(
 func (p *pool) dial(
 	ctx context.Context, env *exchange.Env, e *balance.Endpoint, pod state.Client, kind connKind,
 ) (*backend, error) {
-	socket, err := env.Connect(ctx, e, pod, kind.tls)
+	raw, err := env.Connect(ctx, e, pod, kind.tls)
 	if err != nil {
-		return nil, dialError{err}
+		return nil, err
 	}
-	http2, silence := kind.protocol != exchange.HTTP1, env.Limits.UpstreamSilence
+	socket, silence := newPrefaceConn(raw), env.Limits.UpstreamSilence
 	if kind.protocol == exchange.GRPC {
 		silence = grpcPingInterval
-	}
-	if http2 {
-		socket = newPrefaceConn(socket)
 	}
 	transport := &http.Transport{
 		DialContext:            func(context.Context, string, string) (net.Conn, error) { return socket, nil },
@@ -203,16 +186,14 @@ func (p *pool) dial(
 			SendPingTimeout: silence, PingTimeout: pingTimeout, MaxReceiveBufferPerStream: responseWindow,
 		},
 	}
-	transport.Protocols.SetHTTP1(!http2)
-	transport.Protocols.SetUnencryptedHTTP2(http2)
+	transport.Protocols.SetUnencryptedHTTP2(true)
 	conn, err := transport.NewClientConn(ctx, "http", e.Address().String())
 	if err != nil {
 		socket.Close()
 		return nil, exchange.GreetingError(err, kind.tls)
 	}
-	err = conn.Reserve()
-	if g, ok := socket.(*prefaceConn); ok && err == nil {
-		err = g.wait(ctx, env.Limits.UpstreamGreeting)
+	if err = conn.Reserve(); err == nil {
+		err = socket.wait(ctx, env.Limits.UpstreamGreeting)
 	}
 	if err != nil {
 		conn.Close()
@@ -247,8 +228,6 @@ func (p *pool) idleTimeout(b *backend, env *exchange.Env, e *balance.Endpoint) t
 		return 0
 	case p.private:
 		return time.Hour // Normally its client closes first.
-	case b.protocol == exchange.HTTP1:
-		return http1Idle
 	case limit > 0:
 		return limit
 	}

@@ -1,0 +1,19 @@
+package bridge
+
+import "causeway/lb/l7/exchange"
+
+func newPrivatePool() exchange.PrivateConns {
+	p := newPool().(*pool)
+	p.private = true
+	return p
+}
+
+// End closes each connection of a private pool as soon as it is idle.
+func (p *pool) End() {
+	p.ended.Store(true)
+	p.mu.Lock()
+	defer p.mu.Unlock()
+	for _, b := range p.conns {
+		b.idle.Reset(0)
+	}
+}
