@@ -69,6 +69,8 @@ func setHTTPAuth(a *routing.ExternalAuth, spec gatewayv1.HTTPAuthConfig) error {
 	if a.PathPrefix = strings.TrimSuffix(spec.Path, "/"); a.PathPrefix != "" {
 		a.PathPrefix = "/" + strings.TrimPrefix(a.PathPrefix, "/")
 	}
+	// A server may refresh a session, and Gateway API has no field for that.
+	a.AdmittedHeaders = []routing.NameMatch{{Type: routing.Exact, Value: "set-cookie"}}
 	var badRequest, badResponse error
 	a.RequestHeaders, badRequest = exactNames("allowedHeaders", spec.AllowedRequestHeaders)
 	a.BackendHeaders, badResponse = exactNames("allowedResponseHeaders", spec.AllowedResponseHeaders)

@@ -24,9 +24,10 @@ func TestExternalAuthFilter(t *testing.T) {
 	c := newCluster(t, standalone, gatewayWith(httpListener), "Service team/auth: spec: {ports: [{port: 80}]}")
 	apply := func(fields string) { c.apply(routeWith("HTTPRoute", "{"+externalAuthFilter(fields)+", "+webRef+"}")) }
 	all := encoded([]routing.NameMatch{{Type: routing.StringPrefix}})
+	const cookies = "admittedHeaders: [{type: exact, value: set-cookie}], "
 	for fields, want := range map[string]string{
-		"protocol: HTTP, http: {}": "backend: {" + webRow + "}, backendHeaders: " + all,
-		"protocol: HTTP, http: {path: /check/, allowedHeaders: [Cookie], allowedResponseHeaders: [X-User]}, forwardBody: {maxSize: 9}": "backend: {" +
+		"protocol: HTTP, http: {}": cookies + "backend: {" + webRow + "}, backendHeaders: " + all,
+		"protocol: HTTP, http: {path: /check/, allowedHeaders: [Cookie], allowedResponseHeaders: [X-User]}, forwardBody: {maxSize: 9}": cookies + "backend: {" +
 			webRow + "}, pathPrefix: /check, requestHeaders: [{type: exact, value: cookie}], backendHeaders: [{type: exact, value: x-user}], maxBody: 9",
 		"protocol: GRPC, grpc: {}": "backend: {" + webRow + ", http2: true}, grpc: true",
 	} {

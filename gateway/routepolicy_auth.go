@@ -29,15 +29,17 @@ func (b *policyBuilder) basicAuth(spec *routepolicy.BasicAuth) (*routing.BasicAu
 	}
 	users, err := b.run.refs().passwords(secret.Namespace, secret.Name, routepolicy.KeyHtpasswd, routepolicy.KeyAuth)
 	realm := cmp.Or(spec.Realm, "Restricted")
-	return &routing.BasicAuth{Users: users, Realm: realm, UserHeader: header, Forward: spec.ForwardCredentials},
-		b.unusable(err)
+	return &routing.BasicAuth{
+		Users: users, Realm: realm, UserHeader: header, Forward: spec.ForwardCredentials,
+		PassPreflights: spec.PassPreflights,
+	}, b.unusable(err)
 }
 
 func (b *policyBuilder) jwt(spec *routepolicy.JWT) (*routing.JWT, error) {
 	if len(spec.Providers) == 0 {
 		return nil, errors.New("providers is empty")
 	}
-	out := &routing.JWT{Optional: spec.Optional}
+	out := &routing.JWT{Optional: spec.Optional, PassPreflights: spec.PassPreflights}
 	for i := range spec.Providers {
 		p, err := b.jwtProvider(&spec.Providers[i])
 		if err != nil {
@@ -98,7 +100,7 @@ func (b *policyBuilder) setKeys(p *routing.JWTProvider, spec routepolicy.JWKS) (
 	case countSet(spec.URL != "", spec.Inline != "", spec.ConfigMapRef != nil) != 1:
 		return errors.New("exactly one of url, inline and configMapRef must be set")
 	case spec.URL != "":
-		p.URL = spec.URL
+		p.URL, p.Policy = spec.URL, b.id
 		p.Backend, p.TLS, err = b.server(spec.URL, spec.CACertificateRefs)
 	case len(spec.CACertificateRefs) > 0:
 		return errors.New("caCertificateRefs needs an https URL")
@@ -116,7 +118,10 @@ func (b *policyBuilder) setKeys(p *routing.JWTProvider, spec routepolicy.JWKS) (
 
 // forwardAuth does not quote its URLs in errors, because they may contain a token.
 func (b *policyBuilder) forwardAuth(spec *routepolicy.ForwardAuth) (a *routing.Auth, err error) {
-	a = &routing.Auth{URL: spec.URL, Method: spec.Method, SignIn: spec.SignInURL, ResponseHeaders: spec.ResponseHeaders}
+	a = &routing.Auth{
+		URL: spec.URL, Method: spec.Method, SignIn: spec.SignInURL, ResponseHeaders: spec.ResponseHeaders,
+		RelayRedirects: true,
+	}
 	starts := func(prefix string) bool { return strings.HasPrefix(a.SignIn, prefix) }
 	switch unknown := cmp.Or(routing.UnknownVariable(a.URL), routing.UnknownVariable(a.SignIn)); {
 	case unknown != "":

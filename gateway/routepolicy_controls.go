@@ -70,7 +70,8 @@ func (b *policyBuilder) controls(spec *routepolicy.Spec) (all []routing.Filter, 
 }
 
 // controlRank orders the access controls of several policies. The cheap checks
-// come first, so that limits also protect the authentication.
+// come first, so that limits also protect the authentication. The proxy delays
+// a limit by a header that authentication sets.
 func controlRank(f routing.Filter) int {
 	return slices.Index([]bool{
 		f.Sources != nil, f.RateLimit != nil, f.ConnectionLimit != nil, f.ClientCertificate != nil,

@@ -94,11 +94,12 @@ func TestRoutePolicyFields(t *testing.T) {
 		"connectionLimit: {requests: 2}":                            "connectionLimit: {requests: 2, status: 429, bucket: RoutePolicy app/p at HTTPRoute app/r}",
 		"basicAuth: {secretRef: {name: users}, userHeader: X-User}": "basicAuth: {users: {kind: Secret, namespace: app, name: users/.htpasswd}, realm: Restricted, userHeader: x-user}",
 		"jwt: {providers: [{issuer: i, jwks: {url: 'https://a.example.com/k'}, claimToHeaders: [{claim: sub, header: X-Sub}]}]}": `jwt: {
-			providers: [{issuer: i, url: 'https://a.example.com/k', claimHeaders: {x-sub: sub}}]}`,
-		"forwardAuth: {url: 'http://web/a', signInURL: '/in?rd=$request_uri'}": "auth: {url: 'http://web/a', signIn: '/in?rd=$request_uri', backend: " + web + "}",
-		"forwardAuth: {url: 'http://web.app.svc.cluster.local./a'}":            "auth: {url: 'http://web.app.svc.cluster.local./a', backend: " + web + "}",
-		"forwardAuth: {url: 'http://web.team./a'}":                             "auth: {url: 'http://web.team./a'}",
-		"forwardAuth: {url: 'https://web.app/a'}": `auth: {url: 'https://web.app/a', backend: {service: {namespace: app, name: web},
+			providers: [{issuer: i, url: 'https://a.example.com/k', claimHeaders: {x-sub: sub},
+				policy: {kind: RoutePolicy, namespace: app, name: p}}]}`,
+		"forwardAuth: {url: 'http://web/a', signInURL: '/in?rd=$request_uri'}": "auth: {relayRedirects: true, url: 'http://web/a', signIn: '/in?rd=$request_uri', backend: " + web + "}",
+		"forwardAuth: {url: 'http://web.app.svc.cluster.local./a'}":            "auth: {relayRedirects: true, url: 'http://web.app.svc.cluster.local./a', backend: " + web + "}",
+		"forwardAuth: {url: 'http://web.team./a'}":                             "auth: {relayRedirects: true, url: 'http://web.team./a'}",
+		"forwardAuth: {url: 'https://web.app/a'}": `auth: {relayRedirects: true, url: 'https://web.app/a', backend: {service: {namespace: app, name: web},
 			port: https, weight: 1, tls: {hostname: web.app}}}`,
 		"externalAuth: {protocol: GRPC, backendRef: {name: web, port: 80}, grpc: {context: {a: b}}, timeout: 1s, failureStatus: 503}": `
 			externalAuth: {grpc: true, backend: {` + webRow + ", http2: true}, context: {a: b}, timeout: 1000000000, failureStatus: 503}",

@@ -158,6 +158,9 @@ spec:
                 x-kubernetes-preserve-unknown-fields: true
                 required: [secretRef]
                 properties:
+                  passPreflights: &passPreflights
+                    description: Sends CORS preflights to the backend without credentials.
+                    type: boolean
                   secretRef: &ref
                     description: A Secret with an htpasswd file in .htpasswd or auth.
                     type: object
@@ -175,6 +178,7 @@ spec:
                 x-kubernetes-preserve-unknown-fields: true
                 required: [providers]
                 properties:
+                  passPreflights: *passPreflights
                   optional: {type: boolean, description: 'Admits requests without a token, but not those with an invalid one.'}
                   providers:
                     type: array

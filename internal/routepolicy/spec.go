@@ -99,12 +99,14 @@ type BasicAuth struct {
 	Realm              string `json:"realm"`
 	UserHeader         string `json:"userHeader"`
 	ForwardCredentials bool   `json:"forwardCredentials"`
+	PassPreflights     bool   `json:"passPreflights"`
 }
 
 // JWT requires a token of one of the providers.
 type JWT struct {
-	Providers []JWTProvider `json:"providers"`
-	Optional  bool          `json:"optional"`
+	Providers      []JWTProvider `json:"providers"`
+	Optional       bool          `json:"optional"`
+	PassPreflights bool          `json:"passPreflights"`
 }
 
 // JWTProvider is an issuer of tokens.

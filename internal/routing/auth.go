@@ -27,6 +27,8 @@ type Auth struct {
 	Headers []Header `json:"headers,omitempty"`
 	// AlwaysSetCookie also passes the server's cookies on with 401 and 403.
 	AlwaysSetCookie bool `json:"alwaysSetCookie,omitempty"`
+	// RelayRedirects passes the server's redirects to the client, instead of 500.
+	RelayRedirects bool `json:"relayRedirects,omitempty"`
 }
 
 // ExternalAuth asks a Service whether to admit each request, with Envoy's
@@ -74,6 +76,8 @@ type BasicAuth struct {
 	UserHeader string `json:"userHeader,omitempty"`
 	// Forward keeps the Authorization header for the backend.
 	Forward bool `json:"forward,omitempty"`
+	// PassPreflights admits CORS preflights without credentials.
+	PassPreflights bool `json:"passPreflights,omitempty"`
 }
 
 // JWT requires a token that one of the providers has signed.
@@ -81,6 +85,8 @@ type JWT struct {
 	Providers []JWTProvider `json:"providers"`
 	// Optional admits requests without a token, but not those with an invalid one.
 	Optional bool `json:"optional,omitempty"`
+	// PassPreflights admits CORS preflights without credentials.
+	PassPreflights bool `json:"passPreflights,omitempty"`
 }
 
 // JWTProvider is an issuer of tokens.
@@ -94,6 +100,8 @@ type JWTProvider struct {
 	URL     string      `json:"url,omitempty"`
 	Backend *Backend    `json:"backend,omitempty"`
 	TLS     *BackendTLS `json:"tls,omitempty"`
+	// Policy is the object that has URL, for reports of failed fetches.
+	Policy ID `json:"policy,omitzero"`
 	// From lists where a token may be. Empty means "Authorization: Bearer".
 	From []TokenSource `json:"from,omitempty"`
 	// Require maps a claim to the values of which it must be or contain one.

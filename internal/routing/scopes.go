@@ -1,6 +1,9 @@
 package routing
 
-import "slices"
+import (
+	"slices"
+	"strings"
+)
 
 // OnlyFilters reports whether the row holds filters of Service ports and no rules.
 // Both proxies need such a row, since both send requests to Services.
@@ -26,6 +29,32 @@ func anyRestricts(filters []Filter) bool {
 // Authenticates reports whether the filter asks who the client is.
 func (f *Filter) Authenticates() bool {
 	return f.Auth != nil || f.ExternalAuth != nil || f.BasicAuth != nil || f.JWT != nil || f.ClientCertificate != nil
+}
+
+// SetsIdentity reports whether the filter authenticates, and names a request
+// header, given in lower case, as one that it sets.
+func (f *Filter) SetsIdentity(header string) bool {
+	same := func(name string) bool { return strings.EqualFold(name, header) }
+	switch {
+	case f.BasicAuth != nil:
+		return same(f.BasicAuth.UserHeader)
+	case f.JWT != nil:
+		return slices.ContainsFunc(f.JWT.Providers, func(p JWTProvider) bool { return p.ClaimHeaders[header] != "" })
+	case f.Auth != nil:
+		return slices.ContainsFunc(f.Auth.ResponseHeaders, same) ||
+			slices.ContainsFunc(f.Auth.RenamedHeaders, func(h Header) bool { return same(h.Name) })
+	case f.ExternalAuth != nil:
+		return slices.Contains(f.ExternalAuth.BackendHeaders, NameMatch{Exact, header})
+	case f.ClientCertificate != nil && f.ClientCertificate.Nginx:
+		return strings.HasPrefix(header, "ssl-client-")
+	}
+	return f.ClientCertificate != nil && header == "client-cert"
+}
+
+// PassesPreflights reports whether the filter authenticates, except for CORS
+// preflights.
+func (f *Filter) PassesPreflights() bool {
+	return f.BasicAuth != nil && f.BasicAuth.PassPreflights || f.JWT != nil && f.JWT.PassPreflights
 }
 
 // IsSetting reports whether the filter takes effect wherever it is listed, even

@@ -248,7 +248,7 @@ func (e *Entry) covers(path []byte) bool {
 // accepts checks everything but the host and the path.
 func (e *Entry) accepts(r *Request) bool {
 	m := e.Match
-	if m.Method != "" && m.Method != string(r.Method) {
+	if m.Method != "" && m.Method != string(r.Method) && !e.answersPreflight(r) {
 		return false
 	}
 	for i := range m.Headers {
@@ -262,6 +262,14 @@ func (e *Entry) accepts(r *Request) bool {
 		}
 	}
 	return true
+}
+
+// answersPreflight reports whether r is a CORS preflight for the entry's method,
+// and the rule responds to it. It then never reaches the rule's backends.
+func (e *Entry) answersPreflight(r *Request) bool {
+	return string(r.Method) == http.MethodOptions &&
+		slices.ContainsFunc(e.Rule.Filters, func(f routing.Filter) bool { return f.CORS != nil }) &&
+		string(r.Header("access-control-request-method")) == e.Match.Method && len(r.Header("origin")) > 0
 }
 
 // satisfies compares a field's value, which is nil if the field is absent.

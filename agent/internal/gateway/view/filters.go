@@ -39,6 +39,8 @@ func describeFilters(filters []routing.Filter) (p phrases) {
 			p.add(true, "closed with %d: %s", f.Respond.Status, f.Respond.Closed)
 		case f.Respond != nil:
 			p.add(true, "respond with %d and %d bytes", f.Respond.Status, len(f.Respond.Body))
+		case f.PassesPreflights():
+			p = append(p, describeAuthentication(&f)+", except for CORS preflights")
 		case f.Authenticates():
 			p = append(p, describeAuthentication(&f))
 		case f.IsSetting():
@@ -73,7 +75,7 @@ func describeRateLimit(l *routing.RateLimit) string {
 		who = "each value of " + l.Header
 	}
 	return fmt.Sprintf("limit %s to %d requests per %s, with a burst of %d%s",
-		who, l.Requests, l.Per, l.Burst, except(l.Exempt))
+		who, l.Requests, l.Per, l.Burst+1, except(l.Exempt)) // A row's burst omits the first request.
 }
 
 func describeAuthentication(f *routing.Filter) string {

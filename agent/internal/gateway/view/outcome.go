@@ -35,6 +35,8 @@ type prediction struct {
 	tls, otherHost bool
 	stream         bool
 	preflight      bool
+	// anonymous is set once a preflight has skipped an authentication.
+	anonymous bool
 	// checks lists what may reject the request, and cannot be evaluated here.
 	checks []string
 }
@@ -111,6 +113,10 @@ func (p *prediction) through(scope string, filters []routing.Filter) *outcome {
 		case f.ConnectionLimit != nil && !routing.Contains(f.ConnectionLimit.Exempt, p.from.Address):
 			p.dependsOn("connection limit")
 		case p.stream:
+		case p.preflight && f.PassesPreflights():
+			p.anonymous = true
+		case p.anonymous && f.CORS == nil && p.responder([]routing.Filter{f}) != nil:
+			return rejected(http.StatusForbidden, "a preflight without credentials passes only to a backend")
 		case f.Redirect != nil && !(f.Redirect.IfPlain && p.from.HTTPS):
 			return &outcome{served: true, status: f.Redirect.Status}
 		case f.CORS != nil && p.preflight:

@@ -68,6 +68,10 @@ func TestExplainFollowsAllScopes(t *testing.T) {
 		{filters{{Respond: &routing.Respond{Status: 503, Body: "SECRET"}}}, nil, root, []string{
 			`'served':false,'status':503`,
 		}},
+		{filters{{RateLimit: &routing.RateLimit{Requests: 3, Burst: 2}}}, nil, root, []string{"with a burst of 3"}},
+		{filters{{JWT: &routing.JWT{PassPreflights: true}}}, nil, api.GatewayQuestion{
+			URL: "other/", Method: "OPTIONS", Headers: []string{"Origin: a", "Access-Control-Request-Method: PUT"},
+		}, []string{`'outcome':'the gateway responds with 404`, "except for CORS preflights"}},
 		{filters{{}}, nil, root, []string{`'served':false,'status':500`}},
 	} {
 		answers, err := withScopes(t, tc.listener, tc.service).explain(tc.q)

@@ -61,6 +61,9 @@ spec:
                   forwardCredentials:
                     description: Keeps the Authorization header for the backend.
                     type: boolean
+                  passPreflights:
+                    description: Sends CORS preflights to the backend without credentials.
+                    type: boolean
                   realm:
                     maxLength: 256
                     type: string
@@ -529,6 +532,9 @@ spec:
                   optional:
                     description: Admits requests without a token, but not those with
                       an invalid one.
+                    type: boolean
+                  passPreflights:
+                    description: Sends CORS preflights to the backend without credentials.
                     type: boolean
                   providers:
                     items:

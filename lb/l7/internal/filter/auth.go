@@ -98,6 +98,10 @@ func (a *forwardAuth) apply(r *request) {
 	case status/100 == 2:
 		a.copyHeaders(r, response.Header)
 		pass("set-cookie")
+	case a.RelayRedirects && status/100 == 3 && response.Header.Get("Location") != "":
+		pass("set-cookie")
+		r.editResponse(exchange.Set, "location", response.Header.Get("Location"))
+		r.respond(status, "sign-in required")
 	case status == http.StatusUnauthorized && a.SignIn != "":
 		pass("set-cookie")
 		r.editResponse(exchange.Set, "location", r.expand(a.SignIn))

@@ -14,6 +14,12 @@ import (
 const maxBasicCredentials = 1 << 10
 
 func (p *passwords) authenticate(r *request, b *routing.BasicAuth) {
+	if b.PassPreflights && r.credential("authorization") == "" && r.passPreflight() {
+		if b.UserHeader != "" {
+			r.vouch(setOrRemove(b.UserHeader, ""))
+		}
+		return
+	}
 	users := p.get(b.Users)
 	if users == nil {
 		r.conn.f.warn("the proxy has not received the password hashes for basic authentication", "secret", b.Users)

@@ -52,17 +52,23 @@ func checkClaims(p *routing.JWTProvider, standard jwt.Claims, all claims, now ti
 }
 
 // find returns a claim, or nil. A name that is not a claim's own is a path, such
-// as realm_access.roles.
+// as realm_access.roles. Its steps may have dots too, as in
+// kubernetes.io.namespace; the shortest that leads to a value wins.
 func (c claims) find(name string) any {
 	if value, ok := c[name]; ok {
 		return value
 	}
-	var value any = map[string]any(c)
-	for step := range strings.SplitSeq(name, ".") {
-		object, _ := value.(map[string]any)
-		value = object[step]
+	for i := range len(name) {
+		if name[i] != '.' {
+			continue
+		}
+		if object, ok := c[name[:i]].(map[string]any); ok {
+			if value := claims(object).find(name[i+1:]); value != nil {
+				return value
+			}
+		}
 	}
-	return value
+	return nil
 }
 
 // values returns a claim as text, or the items of one that is a list.

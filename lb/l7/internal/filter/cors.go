@@ -60,6 +60,26 @@ func (r *request) isPreflight() bool {
 		r.message.Field("access-control-request-method") != nil
 }
 
+// passPreflight lets a request skip an authentication if it is a preflight as
+// browsers send it, and reports whether it is one. It needs Plan.Await.
+func (r *request) passPreflight() bool {
+	if !r.isPreflight() {
+		return false
+	}
+	if _, empty, _ := r.plan.PeekBody(r.message, 0); !empty {
+		return false
+	}
+	// With these, a backend could take it for another kind of request.
+	for _, name := range [...]string{"upgrade", "x-http-method-override", "x-http-method", "x-method-override"} {
+		if r.message.Field(name) != nil {
+			return false
+		}
+		r.vouch(setOrRemove(name, "")) // in other spellings
+	}
+	r.pipeline.anonymous = true
+	return true
+}
+
 func (c *cors) apply(r *request) {
 	set := func(name, value string) {
 		if value != "" {

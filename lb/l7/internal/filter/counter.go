@@ -21,6 +21,9 @@ type counter struct {
 	// Neither is set if all clients count together.
 	client netip.Addr
 	header uint64
+	// perUser keeps a client from using up a user's quota by sending the header
+	// to a route without authentication.
+	perUser bool
 }
 
 type counted uint8

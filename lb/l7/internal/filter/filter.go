@@ -70,6 +70,7 @@ type Filters struct {
 func New(ctx context.Context, cfg Config) *Filters {
 	f := &Filters{Index: match.NewIndex(), cfg: cfg, ctx: ctx, rows: map[routing.Key]int{}}
 	f.secretUses = map[routing.Key][]routing.Key{}
+	f.keySets.uses = map[routing.Key][]keyUse{}
 	f.side.dial, f.warnings.Interval = cfg.Dial, time.Second
 	f.Names = Names{Lookup: lookupHost, NodeLocal: isNodeLocal}
 	context.AfterFunc(ctx, f.side.close)
@@ -79,7 +80,7 @@ func New(ctx context.Context, cfg Config) *Filters {
 // Apply applies the routing updates and ignores the rest. Rows from before a
 // Reset keep serving until Synced.
 func (f *Filters) Apply(updates []state.Update) {
-	recheck := len(f.Problems()) > 0
+	recheck := len(f.secretProblems()) > 0
 	for i := range updates {
 		switch u := &updates[i]; {
 		case u.Reset:
@@ -114,6 +115,7 @@ func (f *Filters) apply(c routing.Change) {
 	}
 	adopted := f.newParents(c.Route)
 	f.Index.Apply(c)
+	f.keySets.noteUses(key, c)
 	f.restrictions.apply(c)
 	f.streams.recheck(c)
 	for _, p := range adopted {
@@ -153,6 +155,9 @@ func (f *Filters) reconnect(p routing.ServicePort) {
 		}
 	}
 }
+
+// Problems describes the access controls that lack a secret row or their keys.
+func (f *Filters) Problems() []string { return slices.Concat(f.secretProblems(), f.keySets.problems()) }
 
 // warn logs at most once a second, since clients decide how often it is called.
 func (f *Filters) warn(message string, args ...any) {

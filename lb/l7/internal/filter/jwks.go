@@ -23,8 +23,8 @@ const (
 	// If that fails, they are used until keysLifetime.
 	keysRefresh  = 5 * time.Minute
 	keysLifetime = 15 * time.Minute
-	// keysPause is the least time between fetches, which any token with an unknown
-	// key ID can ask for. keysRetry takes its place while there are no keys.
+	// keysPause is the least time between fetches, which any token with an invalid
+	// signature can ask for. keysRetry takes its place while there are no keys.
 	keysPause = 5 * time.Second
 	keysRetry = time.Second
 	// maxKeySets bounds the cache.
@@ -35,6 +35,7 @@ const (
 type keySets struct {
 	mu   sync.Mutex
 	sets map[keySource]*keySet
+	uses map[routing.Key][]keyUse
 }
 
 type keySource struct {
@@ -76,6 +77,7 @@ type keySet struct {
 	fetched, tried time.Time
 	// running is closed when the current fetch has ended. It is nil without one.
 	running chan struct{}
+	failure fetchFailure
 }
 
 func (s *keySet) isAbandoned() bool {
@@ -89,15 +91,17 @@ type keyFetch func() ([]jose.JSONWebKey, error)
 
 // get returns the keys, or nil if there are none that have not expired. It waits
 // for a fetch only then, or if the caller misses a key. prepare is called if a
-// fetch is due, and may return nil to leave that to another caller.
-func (s *keySet) get(ctx context.Context, missing bool, prepare func() keyFetch) []jose.JSONWebKey {
+// fetch is due, and may fail to leave that to another caller.
+func (s *keySet) get(ctx context.Context, missing bool, prepare func() (keyFetch, error)) []jose.JSONWebKey {
 	s.mu.Lock()
 	keys, pause := s.current(), keysPause
 	if keys == nil {
 		missing, pause = true, keysRetry
 	}
 	if s.running == nil && time.Since(s.tried) >= pause && (missing || time.Since(s.fetched) >= keysRefresh) {
-		if fetch := prepare(); fetch != nil {
+		if fetch, err := prepare(); err != nil {
+			s.failure = fetchFailure{err, time.Now()}
+		} else {
 			s.running = make(chan struct{})
 			go s.run(fetch)
 		}
@@ -130,6 +134,7 @@ func (s *keySet) run(fetch keyFetch) {
 	if s.tried = time.Now(); err == nil {
 		s.keys, s.fetched = keys, s.tried
 	}
+	s.failure = fetchFailure{err, s.tried}
 	close(s.running)
 	s.running = nil
 }
@@ -137,12 +142,12 @@ func (s *keySet) run(fetch keyFetch) {
 // fetchedKeys returns a provider's keys, as [keySet.get] does.
 func (p *provider) fetchedKeys(r *request, missing bool) []jose.JSONWebKey {
 	set := r.conn.f.keySets.of(keySource{p.digest, r.clientCertificate()})
-	return set.get(r.ctx, missing, func() keyFetch { return p.prepareFetch(r) })
+	return set.get(r.ctx, missing, func() (keyFetch, error) { return p.prepareFetch(r) })
 }
 
 // prepareFetch returns a fetch that does not depend on the client, because all
 // clients share its result: it has the node's identity, and outlives the request.
-func (p *provider) prepareFetch(r *request) keyFetch {
+func (p *provider) prepareFetch(r *request) (keyFetch, error) {
 	f, timeout := r.conn.f, r.conn.authTimeout(p.backend)
 	var send func(*http.Request) (*http.Response, error)
 	switch {
@@ -150,7 +155,7 @@ func (p *provider) prepareFetch(r *request) keyFetch {
 		to, ok := p.backend.destination(r, exchange.HTTP1)
 		if !ok {
 			f.warn("cannot fetch a JWKS", "issuer", p.Issuer, "error", unreachable(p.backend))
-			return nil
+			return nil, unreachable(p.backend)
 		}
 		node := f.cfg.Table.Self().HostIdentity
 		to.client, to.identity, to.guard = state.Client{Identity: node}, node, nil
@@ -171,7 +176,7 @@ func (p *provider) prepareFetch(r *request) keyFetch {
 			f.warn("cannot fetch a JWKS", "issuer", p.Issuer, "error", withoutURL(err))
 		}
 		return keys, err
-	}
+	}, nil
 }
 
 // download follows no redirect, which could lead away from the verified server.

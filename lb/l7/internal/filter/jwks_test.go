@@ -4,6 +4,7 @@ import (
 	"context"
 	"errors"
 	"fmt"
+	"strings"
 	"sync"
 	"testing"
 	"testing/synctest"
@@ -25,7 +26,7 @@ type issuer struct {
 const fetchTakes = 100 * time.Millisecond
 
 func (i *issuer) get(ctx context.Context, missing bool) string {
-	keys := i.set.get(ctx, missing, func() keyFetch {
+	keys := i.set.get(ctx, missing, func() (keyFetch, error) {
 		return func() ([]jose.JSONWebKey, error) {
 			time.Sleep(fetchTakes)
 			i.mu.Lock()
@@ -34,7 +35,7 @@ func (i *issuer) get(ctx context.Context, missing bool) string {
 				return nil, errors.New("unreachable")
 			}
 			return []jose.JSONWebKey{{KeyID: fmt.Sprint(i.fetches)}}, nil
-		}
+		}, nil
 	})
 	if keys == nil {
 		return "none"
@@ -71,12 +72,19 @@ func TestKeySetRotatesAndExpires(t *testing.T) {
 		i.setDown(false)
 		expect("right after a failure", 0, false, "none", 0)
 		expect("after a pause", keysRetry, false, "2", fetchTakes)
+		if got := i.set.describeFailure(); got != "" {
+			t.Errorf("after a success: %s", got)
+		}
 		expect("with unknown key IDs", keysRetry, true, "2", 0)
 		expect("with a rotated key", keysPause, true, "3", fetchTakes)
 		expect("during a refresh", keysRefresh, false, "3", 0)
 		expect("after it", fetchTakes, false, "4", 0)
 		i.setDown(true)
 		expect("during an outage", keysLifetime-time.Minute, false, "4", 0)
+		time.Sleep(2 * fetchTakes)
+		if got := i.set.describeFailure(); !strings.HasPrefix(got, "unreachable; its cached keys expire at ") {
+			t.Errorf("while the keys last: %q", got)
+		}
 		expect("after the lifetime", time.Minute, false, "none", fetchTakes)
 	})
 }
@@ -84,7 +92,7 @@ func TestKeySetRotatesAndExpires(t *testing.T) {
 func TestKeySetFetchOutlivesItsRequest(t *testing.T) {
 	bubble.Test(t, func(t *testing.T) {
 		var i issuer
-		if i.set.get(t.Context(), false, func() keyFetch { return nil }) != nil {
+		if i.set.get(t.Context(), false, func() (keyFetch, error) { return nil, errors.New("no") }) != nil {
 			t.Error("there are keys without a fetch")
 		}
 		gone, cancel := context.WithCancel(t.Context())

@@ -46,8 +46,8 @@ var (
 
 // jwtAuth is a prepared [routing.JWT].
 type jwtAuth struct {
-	providers []provider
-	optional  bool
+	providers                []provider
+	optional, passPreflights bool
 }
 
 // provider is a prepared [routing.JWTProvider].
@@ -86,7 +86,7 @@ type foundToken struct {
 // read any of them. The first supplies the claim headers.
 func (j *jwtAuth) apply(r *request) {
 	tokens, err := j.findTokens(r)
-	if err != nil || len(tokens) == 0 && !j.optional {
+	if err != nil || len(tokens) == 0 && !j.optional && !(j.passPreflights && r.passPreflight()) {
 		rejectToken(r, err)
 		return
 	}
@@ -231,30 +231,30 @@ func (p *provider) verifySignature(r *request, signed *jose.JSONWebSignature) er
 	if len(keys) == 0 {
 		return errNoKeys
 	}
-	valid, named := signedBy(keys, signed)
-	if !valid && !named && p.Keys == "" { // The issuer may have a new key.
-		valid, _ = signedBy(p.fetchedKeys(r, true), signed)
+	// The issuer may have a new key, even under an old key ID.
+	if signedBy(keys, signed) || p.Keys == "" && signedByNew(p.fetchedKeys(r, true), keys, signed) {
+		return nil
 	}
-	if !valid {
-		return errTokenSignature
-	}
-	return nil
+	return errTokenSignature
 }
 
-// signedBy reports whether one of the keys has signed a token, and whether the
-// token names one of them.
-func signedBy(keys []jose.JSONWebKey, signed *jose.JSONWebSignature) (valid, named bool) {
+// signedByNew is signedBy, but does not verify again if nothing was fetched.
+func signedByNew(keys, tried []jose.JSONWebKey, signed *jose.JSONWebSignature) bool {
+	return len(keys) > 0 && &keys[0] != &tried[0] && signedBy(keys, signed)
+}
+
+// signedBy reports whether one of the keys has signed a token.
+func signedBy(keys []jose.JSONWebKey, signed *jose.JSONWebSignature) bool {
 	h := signed.Signatures[0].Header
 	for _, key := range keys {
 		if h.KeyID != "" && key.KeyID != "" && h.KeyID != key.KeyID {
 			continue
 		}
-		named = named || h.KeyID != "" && key.KeyID != ""
 		if key.Algorithm == "" || key.Algorithm == h.Algorithm {
 			if _, err := signed.Verify(key.Key); err == nil {
-				return true, named
+				return true
 			}
 		}
 	}
-	return false, named
+	return false
 }

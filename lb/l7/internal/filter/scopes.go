@@ -23,6 +23,11 @@ type pipeline struct {
 	passedOuter, passedTarget bool
 	// restart is set if a step had to block outside Plan.Await.
 	restart bool
+	// anonymous is set once a preflight has skipped an authentication.
+	anonymous bool
+	// deferred has the rate limits that wait for a later scope, and nil for each
+	// that has run.
+	deferred []*step
 }
 
 // listener is what the filter step derives from a listener.
@@ -143,7 +148,7 @@ func (p *pipeline) runFor(r *request, b *backend, addressed *steps) bool {
 			return false
 		}
 	}
-	return true
+	return p.runDeferred(r, nil)
 }
 
 // adoptRewrites makes the next steps see the host and path that the backend
@@ -183,13 +188,17 @@ func (r *rule) isClientSide(req *request) bool {
 // responder returns the first step that responds to the request whoever sent it.
 func (all *steps) responder(r *request) *step {
 	for i := range all.list {
-		switch s := &all.list[i]; {
-		case s.Respond != nil, s.Redirect != nil && !(s.Redirect.IfPlain && r.from.HTTPS),
-			s.CORS != nil && r.isPreflight():
+		if s := &all.list[i]; s.respondsToAll(r) || s.CORS != nil && r.isPreflight() {
 			return s
 		}
 	}
 	return nil
+}
+
+// respondsToAll reports whether the step is a direct response or a redirect that
+// applies to the request.
+func (s *step) respondsToAll(r *request) bool {
+	return s.Respond != nil || s.Redirect != nil && !(s.Redirect.IfPlain && r.from.HTTPS)
 }
 
 // serveAnonymous serves the requests that must not be asked for credentials, and
@@ -223,7 +232,11 @@ func (p *pipeline) serveAnonymous(r *request, rule *rule) bool {
 // without the responses that it may protect. The caller must respond itself.
 func (all *steps) runAnonymous(r *request, end *step) bool {
 	for i := 0; all != nil && i < len(all.list) && &all.list[i] != end; i++ {
-		if s := &all.list[i]; !s.Authenticates() && !s.blocks && s.Respond == nil && s.Redirect == nil {
+		s := &all.list[i]
+		if s.perUser || r.pipeline.awaitsLaterScope(r, all, s) {
+			continue
+		}
+		if !s.Authenticates() && !s.blocks && s.Respond == nil && s.Redirect == nil {
 			if s.apply(r); r.plan.Status != 0 {
 				return false
 			}

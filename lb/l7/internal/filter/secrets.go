@@ -41,7 +41,7 @@ func (f *Filters) keepUsedSecrets() {
 	}
 }
 
-// findMissingSecrets updates Problems. A secret row is sent before the routes that
+// findMissingSecrets updates secretProblems. A secret row is sent before the routes that
 // use it, so it is missing only if the agent has none.
 func (f *Filters) findMissingSecrets() {
 	var problems []string
@@ -57,8 +57,8 @@ func (f *Filters) findMissingSecrets() {
 	f.missingSecrets.Store(&problems)
 }
 
-// Problems describes the routes that lack a secret row.
-func (f *Filters) Problems() []string {
+// secretProblems describes the routes that lack a secret row.
+func (f *Filters) secretProblems() []string {
 	if problems := f.missingSecrets.Load(); problems != nil {
 		return *problems
 	}

@@ -29,6 +29,8 @@ type step struct {
 	// owner is the row that has the filter.
 	owner  *routing.ID
 	blocks bool
+	// perUser is set for a rate limit by a header that authentication has set.
+	perUser bool
 
 	edits        []exchange.Edit
 	cors         *cors
@@ -67,6 +69,7 @@ func (all *steps) add(owner *routing.ID, filters []routing.Filter) {
 		}
 	}
 	all.list, all.settings = slices.Concat(all.list, first, rest), append(settings, all.settings...)
+	all.orderUserLimits()
 }
 
 func prepareStep(s *step) {
@@ -89,7 +92,7 @@ func prepareStep(s *step) {
 	case s.BasicAuth != nil:
 		s.blocks = true
 	case s.JWT != nil:
-		s.blocks, s.jwt = true, &jwtAuth{newProviders(s.JWT), s.JWT.Optional}
+		s.blocks, s.jwt = true, &jwtAuth{newProviders(s.JWT), s.JWT.Optional, s.JWT.PassPreflights}
 	case s.Auth != nil:
 		s.blocks, s.forwardAuth = true, &forwardAuth{Auth: s.Auth, owner: s.owner}
 		if s.Auth.Backend != nil {
@@ -133,11 +136,22 @@ func (p *pipeline) run(r *request, all *steps) bool {
 			p.restart = true // A row has changed since route looked ahead.
 			return false
 		}
-		if s.apply(r); r.plan.Status != 0 {
+		switch {
+		case p.anonymous && s.perUser:
+		case p.anonymous && s.respondsToAll(r):
+			r.respond(http.StatusForbidden, "not authorized") // Preflights pass only to backends.
+		case p.awaitsLaterScope(r, all, s):
+			p.deferred = append(p.deferred, s)
+		default:
+			s.apply(r)
+		}
+		if !p.runDeferred(r, s) {
 			return false
 		}
 	}
-	p.passedOuter, p.passedTarget = p.passedOuter || all == p.outer, all == p.target
+	if !p.anonymous {
+		p.passedOuter, p.passedTarget = p.passedOuter || all == p.outer, all == p.target
+	}
 	return true
 }
 
