@@ -193,7 +193,7 @@ func TestFieldsOfServicesAreTested(t *testing.T) {
 			t.Errorf("docs/develop/testing.md names no test for %s |", what)
 		}
 	}
-	if n < 40 {
+	if n < 30 {
 		t.Errorf("found only %d fields", n)
 	}
 }

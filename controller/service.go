@@ -14,6 +14,7 @@ import (
 
 	"causeway/controller/pool"
 	"causeway/gateway"
+	"causeway/internal/annotations"
 )
 
 // conditionAssigned marks a Service whose addresses are from the pool. Its
@@ -21,10 +22,7 @@ import (
 const conditionAssigned = "causeway.io/AddressAssigned"
 
 // requestAnnotations list requested addresses, in order of precedence.
-var requestAnnotations = []string{
-	gateway.AnnotationRequestedIPs, "lbipam.cilium.io/ips", "io.cilium/lb-ipam-ips",
-	"metallb.io/loadBalancerIPs", "metallb.universe.tf/loadBalancerIPs",
-}
+var requestAnnotations = annotations.Names("pool")
 
 // relevant reports whether a Service may need or have a load balancer IP.
 func relevant(s *corev1.Service) bool {

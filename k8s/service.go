@@ -9,7 +9,7 @@ import (
 	corev1 "k8s.io/api/core/v1"
 	"k8s.io/apimachinery/pkg/util/intstr"
 
-	"causeway/internal/globaldns/declare"
+	"causeway/internal/annotations"
 	"causeway/lb"
 )
 
@@ -229,19 +229,12 @@ func annotate(row *lb.Service, annotations map[string]string, former *lb.Service
 	return all
 }
 
-// controllerAnnotations request addresses from the pool, or global DNS names. Only
-// the controller reads them, and older peers would reject them.
-var controllerAnnotations = []string{
-	"causeway.io/load-balancer-ips", "lbipam.cilium.io/ips", "io.cilium/lb-ipam-ips",
-	declare.Annotation, declare.AnnotationHosts, declare.AnnotationTarget,
-}
-
-// ourAnnotations returns the annotations with a Causeway or Cilium prefix,
-// except for controllerAnnotations.
-func ourAnnotations(annotations map[string]string) map[string]string {
+// ourAnnotations returns the annotations with a Causeway or Cilium prefix, except
+// those that only the controller reads, which peers would reject.
+func ourAnnotations(all map[string]string) map[string]string {
 	var ours map[string]string
-	for key, value := range annotations {
-		if slices.Contains(controllerAnnotations, key) {
+	for key, value := range all {
+		if a, known := annotations.Lookup(key); known && a.Use == annotations.Local && slices.Contains(a.On, "Service") {
 			continue
 		}
 		if strings.HasPrefix(key, "service.cilium.io/") || strings.HasPrefix(key, "io.cilium/") ||

@@ -5,6 +5,8 @@ import (
 	"maps"
 	"slices"
 	"strings"
+
+	"causeway/internal/annotations"
 )
 
 // Annotations of a Service, with Cilium's meanings (https://docs.cilium.io/en/stable/network/clustermesh/services/).
@@ -21,29 +23,8 @@ const (
 // algorithmMaglev is the value of AnnotationAlgorithm for consistent hashing.
 const algorithmMaglev = "maglev"
 
-// annotationValues maps the known keys to their allowed values.
-var annotationValues = map[string][]string{
-	AnnotationGlobal: {"true", "false"},
-	AnnotationShared: {"true", "false"},
-	AnnotationAffinity: {
-		string(AffinityNone), string(AffinityLocal), string(AffinityRemote), string(AffinityNearest),
-	},
-	AnnotationSyncSlices:  {"true", "false"},
-	AnnotationAlgorithm:   {string(Random), algorithmMaglev},
-	AnnotationL7:          {"enabled", "disabled"},
-	AnnotationL7External:  {"true", "false"},
-	AnnotationL7Algorithm: {string(RoundRobin), string(LeastRequest), string(Random)},
-}
-
 // annotationPrefixes are the prefixes of all annotations that Causeway reads.
 var annotationPrefixes = []string{"service.cilium.io/", "causeway.io/"}
-
-// oldAnnotations maps Cilium's legacy names to the current keys.
-var oldAnnotations = map[string]string{
-	"io.cilium/global-service":   AnnotationGlobal,
-	"io.cilium/shared-service":   AnnotationShared,
-	"io.cilium/service-affinity": AnnotationAffinity,
-}
 
 // Options holds the parsed annotations of a Service.
 type Options struct {
@@ -61,7 +42,7 @@ type Options struct {
 // error is addressed to the manifest's author. See also [NormalizeAnnotations].
 func ParseAnnotations(annotations map[string]string) (Options, error) {
 	for _, key := range slices.Sorted(maps.Keys(annotations)) {
-		if err := checkAnnotation(annotations, key); err != nil {
+		if err := checkAnnotation(key, annotations[key]); err != nil {
 			return Options{}, err
 		}
 	}
@@ -93,47 +74,38 @@ func (o Options) withL7(annotations map[string]string) (Options, error) {
 	return o, nil
 }
 
-func checkAnnotation(annotations map[string]string, key string) error {
-	value := annotations[key]
-	if now, ok := oldAnnotations[key]; ok {
-		return fmt.Errorf("annotation %s is Cilium's deprecated name: use %s", key, now)
-	}
-	if _, ours := l7Annotations[key]; ours {
-		return checkL7Annotation(annotations, key)
-	}
-	allowed, known := annotationValues[key]
-	switch {
-	case key == AnnotationImport:
-		return CheckName("annotation "+key, value)
-	case key == AnnotationExport:
-		if _, err := DecodeExport(value); err != nil {
-			return fmt.Errorf("annotation %s, which is managed by agents: %w", key, err)
-		}
-		return nil
-	case unimplemented[key] != "":
-		return nil
-	case !known:
+func checkAnnotation(key, value string) error {
+	switch a, known := annotations.Lookup(key); {
+	case !known || a.Use == annotations.Local:
 		for _, prefix := range annotationPrefixes {
 			if strings.HasPrefix(key, prefix) {
 				return fmt.Errorf("annotation %s is not known; the supported %s annotations are %s",
 					quote(key), prefix, strings.Join(knownAnnotations(prefix), ", "))
 			}
 		}
-		return nil
-	}
-	if !slices.Contains(allowed, value) {
+	case a.Replacement != "":
+		return fmt.Errorf("annotation %s is Cilium's deprecated name: use %s", key, a.Replacement)
+	case a.Choices != nil && !slices.Contains(a.Choices, value):
 		return fmt.Errorf("annotation %s has the value %s; allowed values are %s",
-			key, quote(value), strings.Join(allowed, ", "))
+			key, quote(value), strings.Join(a.Choices, ", "))
+	case l7Annotations[key] != nil:
+		if err := l7Annotations[key](new(L7Options), value); err != nil {
+			return fmt.Errorf("annotation %s has the value %s; want %w", key, quote(value), err)
+		}
+	case key == AnnotationImport:
+		return CheckName("annotation "+key, value)
+	case key == AnnotationExport:
+		if _, err := DecodeExport(value); err != nil {
+			return fmt.Errorf("annotation %s, which is managed by agents: %w", key, err)
+		}
 	}
 	return nil
 }
 
 // knownAnnotations lists the names that may follow the prefix.
-func knownAnnotations(prefix string) []string {
-	var known []string
-	for _, key := range append(slices.Collect(maps.Keys(annotationValues)),
-		slices.Collect(maps.Keys(l7Annotations))...) {
-		if name, ok := strings.CutPrefix(key, prefix); ok {
+func knownAnnotations(prefix string) (known []string) {
+	for _, a := range annotations.All() {
+		if name, ok := strings.CutPrefix(a.Name, prefix); ok && a.Use == annotations.Published && !a.Managed {
 			known = append(known, name)
 		}
 	}

@@ -1,7 +1,6 @@
 package lb
 
 import (
-	"os"
 	"reflect"
 	"strings"
 	"testing"
@@ -54,17 +53,15 @@ func TestParseAnnotations(t *testing.T) {
 	}
 }
 
-// docs/use/services.md must describe the effect of each annotation.
-func TestEveryAnnotationIsDocumented(t *testing.T) {
-	doc, err := os.ReadFile("../docs/use/services.md")
-	if err != nil {
-		t.Fatal(err)
-	}
+func TestEveryAnnotationIsValidated(t *testing.T) {
 	for _, prefix := range annotationPrefixes {
 		for _, name := range knownAnnotations(prefix) {
-			if !strings.Contains(string(doc), "`"+prefix+name+"`") {
-				t.Errorf("docs/use/services.md has no line on %s%s", prefix, name)
+			if _, err := ParseAnnotations(map[string]string{prefix + name: "\x00"}); err == nil {
+				t.Errorf("%s%s accepts any value: give it Choices or a parser", prefix, name)
 			}
 		}
+	}
+	if _, err := ParseAnnotations(map[string]string{"causeway.io/audit": "true"}); err == nil {
+		t.Error("a Service accepts a policy's annotation")
 	}
 }

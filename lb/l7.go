@@ -44,65 +44,6 @@ type ClusterWeight struct {
 	Weight  int    `json:"weight"`
 }
 
-// L7Options holds a service's L7 settings, parsed from its annotations with
-// defaults applied.
-type L7Options struct {
-	Algorithm L7Algorithm `json:"algorithm"`
-	// HashHeader or HashCookie names the hash input if Algorithm is Hashed.
-	HashHeader string   `json:"hashHeader,omitempty"`
-	HashCookie string   `json:"hashCookie,omitempty"`
-	Affinity   Affinity `json:"affinity"`
-	// Weights is sorted by cluster name. Unlisted clusters receive traffic only
-	// if no listed cluster has a healthy backend.
-	Weights []ClusterWeight `json:"weights,omitempty"`
-	// Failover lists clusters in priority order; unlisted ones come last. It is
-	// mutually exclusive with Weights.
-	Failover []string    `json:"failover,omitempty"`
-	Health   HealthCheck `json:"health,omitzero"`
-	// Retries is the maximum number of retries per request. RetryBudget limits
-	// retries to a percentage of all requests.
-	Retries     int `json:"retries"`
-	RetryBudget int `json:"retryBudget"`
-	// RetryUnavailable allows retrying gRPC calls that a backend fails with
-	// UNAVAILABLE. It is opt-in because the handler may already have run.
-	RetryUnavailable bool `json:"retryUnavailable,omitempty"`
-	// TryTimeout limits each attempt's wait for the start of the response, and
-	// Timeout the whole request. Both are in nanoseconds; 0 means no limit.
-	TryTimeout time.Duration `json:"tryTimeout,omitempty"`
-	Timeout    time.Duration `json:"timeout,omitempty"`
-	// IdleTimeout limits inactivity in an HTTP/1 request once its body or
-	// response has started, or after an upgrade. It is in nanoseconds; 0 means no
-	// limit.
-	IdleTimeout time.Duration `json:"idleTimeout,omitempty"`
-	// MaxConnections limits connections to one backend, and MaxPending the
-	// requests waiting for such a connection. Both apply per proxy.
-	MaxConnections int `json:"maxConnections"`
-	MaxPending     int `json:"maxPending"`
-	// OutlierFailures consecutive failures eject a backend for EjectFor, and
-	// longer on each repeat; 0 disables ejection. At most MaxEjected percent of
-	// the backends are ejected.
-	OutlierFailures int           `json:"outlierFailures"`
-	EjectFor        time.Duration `json:"ejectFor"` // nanoseconds
-	MaxEjected      int           `json:"maxEjected"`
-	// SlowStart is the time in nanoseconds over which a new backend ramps up from
-	// a tenth to its full share; 0 disables it.
-	SlowStart time.Duration `json:"slowStart,omitempty"`
-	// DeadTimeout is [AnnotationDeadTimeout] in nanoseconds; 0 means never.
-	DeadTimeout time.Duration `json:"deadTimeout,omitempty"`
-}
-
-// DefaultL7Options returns the options of a service annotated only with "lb-l7:
-// enabled".
-func DefaultL7Options() L7Options {
-	return L7Options{
-		Algorithm: RoundRobin, Affinity: AffinityNone,
-		Retries: 2, RetryBudget: 20,
-		MaxConnections: 16384, MaxPending: 1024,
-		OutlierFailures: 5, EjectFor: 10 * time.Second, MaxEjected: 50,
-		DeadTimeout: DefaultDeadTimeout,
-	}
-}
-
 // AppProtocol is a port's application protocol, derived from
 // Service.spec.ports[].appProtocol.
 type AppProtocol string

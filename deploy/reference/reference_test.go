@@ -1,29 +1,35 @@
 package main
 
 import (
+	"fmt"
 	"go/ast"
+	"maps"
 	"os"
-	"path/filepath"
+	"slices"
 	"strings"
 	"testing"
+
+	"causeway/internal/annotations"
 )
 
 // The pages have what the source says now.
 func TestPagesAreCurrent(t *testing.T) {
-	const root = "../.."
-	for name, tables := range pages {
-		page, err := os.ReadFile(filepath.Join(root, "docs", "use", name))
-		if err != nil {
-			t.Fatal(err)
+	pages, err := render("../..")
+	if err != nil {
+		t.Fatal(err)
+	}
+	for file, want := range pages {
+		if got, _ := os.ReadFile(file); string(got) != want {
+			t.Errorf("%s is outdated: run go tool task gen, and commit the result", file)
 		}
-		text, err := tables(root)
-		if err != nil {
-			t.Fatal(err)
-		}
-		if now, err := replace(string(page), text); err != nil {
-			t.Errorf("%s: %v", name, err)
-		} else if now != string(page) {
-			t.Errorf("docs/use/%s is not what the source says: run go tool task gen, and commit the result", name)
+	}
+	names, all := slices.Collect(maps.Keys(generators)), fmt.Sprint(pages)
+	for _, g := range annotations.Groups() {
+		names = append(names, "annotations/"+g.ID)
+	}
+	for _, name := range names {
+		if marker := fmt.Sprintf(begin, name); !strings.Contains(all, marker) {
+			t.Errorf("no page in docs/use has the lines\n%s%s", marker, end)
 		}
 	}
 }

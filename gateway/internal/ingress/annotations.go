@@ -6,6 +6,8 @@ import (
 	"slices"
 	"strconv"
 	"strings"
+
+	"causeway/internal/annotations"
 )
 
 // Prefixes of annotations.
@@ -42,10 +44,12 @@ type annotation struct{ key, value string }
 
 func (a annotation) set() bool { return a.key != "" }
 
-// get returns the first of some synonyms that the Ingress has.
+// get returns the first of some synonyms that the Ingress has. A name that is missing
+// from package annotations stays unread, and is reported as unsupported.
 func (t *translation) get(keys ...string) (found annotation) {
 	for _, key := range keys {
-		if value, ok := t.Annotations[key]; ok {
+		_, known := annotations.Lookup(key)
+		if value, ok := t.Annotations[key]; ok && known {
 			t.read[key] = true
 			if !found.set() {
 				found = annotation{key, strings.TrimSpace(value)}

@@ -7,6 +7,8 @@ import (
 	"strings"
 
 	corev1 "k8s.io/api/core/v1"
+
+	"causeway/internal/annotations"
 )
 
 // LoadBalancer holds an Ingress's settings for its load balancer. The fields
@@ -35,10 +37,7 @@ var addressRequests = []string{
 }
 
 // ownSettings are Causeway's annotations of a load balancer.
-var ownSettings = []string{
-	"causeway.io/addresses", "causeway.io/load-balancer-class", "causeway.io/load-balancer-ips", "causeway.io/proxy-protocol",
-	"causeway.io/source-ranges", "causeway.io/trusted-hops", "causeway.io/trusted-proxies",
-}
+var ownSettings = append(annotations.Names("load-balancer"), "causeway.io/load-balancer-ips")
 
 // ForService returns the labels or annotations that are copied to the Service
 // of a load balancer.

@@ -34,7 +34,7 @@ var watched = map[string][]string{
 		"agent/internal/pathcheck", "agent/internal/outages", "agent/links", "clustermesh", "kvstore", "tunnel/transit",
 		"internal/journal", "testbed/internal/delay",
 	},
-	"compat":       {"identity", "agent/api", "datapath/bpf", "internal/dev/apicheck", "internal/version"},
+	"compat":       {"identity", "agent/api", "datapath/bpf", "internal/dev/apicheck", "internal/version", "internal/annotations"},
 	"testbed":      {"testbed", "internal/dev/testenv", "internal/dev/cmd/runtests"},
 	"large":        {"kvstore", "k8s", "clustermesh/gossip", "clustermesh/table", "internal/packed", "tunnel/tun"},
 	"kubernetes":   {"k8s", "agent/pods", "agent/services", "internal/cilium", "diagnose/connectivity"},

@@ -1,0 +1,52 @@
+package annotations
+
+var policies = []string{
+	"NetworkPolicy", "ClusterNetworkPolicy", "CiliumNetworkPolicy", "CiliumClusterwideNetworkPolicy",
+}
+
+var otherGroups = []Group{
+	{ID: "policy", On: policies, Rows: []Row{
+		{Names: "causeway.io/audit", Since: "0.2.0", Values: "`\"true\"`, `\"false\"` (default)",
+			Meaning: "Count denials [without enforcing them](default-deny.md)"},
+		{Names: "causeway.io/share", Since: "0.2.0", Values: "Cluster names, separated by commas, or `*`",
+			Meaning: "[Share the policy](policy.md#shared-policies) with those peers"},
+		{Names: "causeway.io/tls-inspection", Since: "0.3.0", Added: map[string]string{"all": "0.4.0"},
+			Values:  "`\"true\"`, `all`, `\"false\"` (default)",
+			Meaning: "Issue certificates for [TLS inspection](tls-inspection.md)"},
+		{Names: "causeway.io/fqdn-gateways", Since: "0.4.0", Values: "`\"true\"`, `\"false\"` (default)",
+			Meaning: "`toFQDNs` rules also allow their names [at Gateways](policy.md#gateways-by-name)"},
+	}},
+	{ID: "other", On: []string{"Namespace"}, Rows: []Row{
+		{Names: "clustermesh.cilium.io/global", Since: "0.4.0", Restricts: true,
+			Values:  "`\"true\"` (default), `\"false\"`",
+			Meaning: "With `\"false\"`, a Namespace is [local](#local-namespaces)"},
+		{Names: "causeway.io/boot-namespaces", Since: "0.4.0", Values: "Namespaces, separated by commas",
+			Meaning: "On the Namespace `kube-system`: their pods [start without " +
+				"etcd](new-nodes.md#pods-without-etcd)"},
+	}},
+	{ID: "other", On: []string{"Pod"}, Rows: []Row{
+		{Names: "causeway.io/sidecar", Since: "0.4.0", Values: "`\"true\"`, `\"false\"` (detected by default)",
+			Meaning: "Whether a Pod has a [sidecar proxy](sandboxes.md#sidecars)"},
+	}},
+	{ID: "other", On: []string{"Secret"}, Rows: []Row{
+		{Names: "causeway.io/rotate", Since: "0.3.0", Values: "Any",
+			Meaning: "A new value on a CA's Secret [rotates the CA](certificate-authorities.md)"},
+	}},
+	{ID: "managed", Managed: true, Rows: []Row{
+		{Names: "causeway.io/generated-for causeway.io/generated-digest", Since: "0.3.0",
+			Meaning: "On a load balancer's Service: its owner, and a hash of its contents"},
+		{Names: "state.causeway.io/shared-policies", Since: "0.4.0",
+			Meaning: "On the Service `causeway-peering`, while the cluster enforces a peer's policy"},
+		{Names: "causeway.io/config", Since: "0.2.0",
+			Meaning: "On pod templates: a hash of the configuration, so that a change replaces the pods"},
+		{Names: "causeway.io/installer", Since: "0.5.0",
+			Meaning: "On the agents' DaemonSet: the version of the CLI that applied it"},
+		{Names: "causeway.io/purged", Since: "0.2.0",
+			Meaning: "On the Namespace `kube-system`: when an installation was purged"},
+		{Names: "causeway.io/retried", Since: "0.4.0",
+			Meaning: "On etcd's StatefulSet, to make its controller retry"},
+		{Names: "causeway.io/heartbeat causeway.io/keep", Since: "0.3.0",
+			Meaning: "On a connectivity test's Namespace, while it must not be deleted"},
+		{Names: "causeway.io/owner", Since: "0.3.0", Meaning: "On an AgentQuery: the user who created it"},
+	}},
+}

@@ -1,0 +1,110 @@
+package annotations
+
+var (
+	// A ServiceExport has a Service's annotations in spec.exportedAnnotations.
+	services = []string{"Service", "ServiceExport"}
+	boolean  = []string{"true", "false"}
+)
+
+var serviceGroups = []Group{
+	{ID: "global", On: services, Use: Published, Rows: []Row{
+		{Names: "service.cilium.io/global", Since: "0.1.0", Choices: boolean,
+			Values:  "`\"true\"`, `\"false\"` (default)",
+			Meaning: "Merge with the global Services of the same namespace and name in other clusters"},
+		{Names: "service.cilium.io/shared", Since: "0.1.0", Choices: boolean,
+			Values:  "`\"true\"` (default), `\"false\"`",
+			Meaning: "Offer this cluster's backends to other clusters. No effect unless global"},
+		{Names: "service.cilium.io/affinity", Since: "0.1.0",
+			Choices: []string{"none", "local", "remote", "nearest"},
+			Values:  "`none` (default), `local`, `remote`, `nearest`",
+			Meaning: "Which clusters to prefer while they have backends. `nearest` goes [by RTT](#cluster-selection)"},
+		{Names: "service.cilium.io/global-sync-endpoint-slices", Since: "0.1.0", Choices: boolean,
+			Values: "`\"true\"` (default if headless), `\"false\"` (default)",
+			Meaning: "On Kubernetes, mirror remote endpoints into EndpointSlices for DNS and other consumers. " +
+				"`\"true\"` requires `global: \"true\"`"},
+		{Names: "causeway.io/dead-backend-timeout", Since: "0.3.0", Values: "1s to 1h, 0s for none (10s)",
+			Meaning: "How long a backend's node or cluster must be dead before [open connections are " +
+				"reset](failover.md#open-connections). Also applies without `global`"},
+		{Names: "io.cilium/global-service", Since: "0.3.0", Replacement: "service.cilium.io/global",
+			Values: "As above", Meaning: "Legacy names. The current name takes precedence"},
+		{Names: "io.cilium/shared-service", Since: "0.3.0", Replacement: "service.cilium.io/shared"},
+		{Names: "io.cilium/service-affinity", Since: "0.3.0", Replacement: "service.cilium.io/affinity"},
+	}},
+	{ID: "clusters", On: []string{"Service", "ServiceExport", "Gateway", "Ingress"}, Use: Published, Rows: []Row{
+		{Names: "causeway.io/clusters", Since: "0.1.0",
+			Values:  "`\"east=90,west=10\"`; weights 0 to 1000000, not all 0",
+			Meaning: "Split traffic by weight. A cluster's share does not depend on its number of backends"},
+		{Names: "causeway.io/failover", Since: "0.1.0", Values: "`\"east,west,north\"`",
+			Meaning: "Use the first cluster that has a ready backend"},
+	}},
+	{ID: "maglev", On: services, Use: Published, Rows: []Row{
+		{Names: "service.cilium.io/lb-algorithm", Since: "0.3.0", Choices: []string{"random", "maglev"},
+			Values: "`random` (default), `maglev`", Meaning: "How a backend is selected for external clients"},
+	}},
+	{ID: "l7", On: services, Use: Published, Rows: []Row{
+		{Names: "service.cilium.io/lb-l7", Since: "0.1.0", Choices: []string{"enabled", "disabled"},
+			Values: "`disabled` (default), `enabled`", Meaning: "Balance requests instead of connections"},
+		{Names: "causeway.io/l7-external", Since: "0.4.0", Choices: boolean,
+			Values: "`\"false\"` (default), `\"true\"`",
+			Meaning: "Apply `lb-l7` and mesh routes at [node ports and load balancer IPs](l7.md#external-clients) " +
+				"too"},
+		{Names: "service.cilium.io/lb-l7-algorithm", Since: "0.1.0",
+			Choices: []string{"round_robin", "least_request", "random"},
+			Values:  "`round_robin` (default), `least_request`, `random`", Meaning: "Load balancing algorithm"},
+		{Names: "causeway.io/l7-hash", Since: "0.1.0", Values: "`header:NAME`, `cookie:NAME`",
+			Meaning: "Send requests with the same value to the same backend. Excludes `lb-l7-algorithm`"},
+		{Names: "causeway.io/l7-health", Since: "0.1.0", Values: "`http:/PATH`, `grpc`, `grpc:SERVICE`, `tcp`",
+			Meaning: "Active [health check](#health-checks): a GET that returns 2xx or 3xx, `grpc.health.v1`, or a " +
+				"TCP connect"},
+		{Names: "causeway.io/l7-health-interval", Since: "0.1.0",
+			Values: "100ms to 5m (2s, or the timeout if longer)", Meaning: "Time between checks"},
+		{Names: "causeway.io/l7-health-timeout", Since: "0.1.0",
+			Values:  "10ms to the interval (1s, or the interval if shorter, plus 6 RTTs to the backend's cluster)",
+			Meaning: "Timeout of one check. A configured value applies at any RTT"},
+		{Names: "causeway.io/l7-retries", Since: "0.1.0", Values: "0 to 10 (2)",
+			Meaning: "Attempts after the first"},
+		{Names: "causeway.io/l7-retry-on", Since: "0.3.0", Values: "`unavailable` (unset)",
+			Meaning: "Also [retry gRPC calls](#grpc-retries) that fail with `UNAVAILABLE`"},
+		{Names: "causeway.io/l7-retry-budget", Since: "0.1.0", Values: "`\"0%\"` to `\"100%\"` (20%)",
+			Meaning: "Retries as a share of all requests. Ten per second are always allowed"},
+		{Names: "causeway.io/l7-try-timeout", Since: "0.1.0", Values: "1ms to 24h, 0s for none (none)",
+			Meaning: "Time for one backend to start its response. At most `l7-timeout`"},
+		{Names: "causeway.io/l7-timeout", Since: "0.1.0", Values: "1ms to 24h, 0s for none (none)",
+			Meaning: "Time for the whole request"},
+		{Names: "causeway.io/l7-idle-timeout", Since: "0.2.0", Values: "1s to 24h, 0s for none (none)",
+			Meaning: "Idle time of an HTTP/1 body or stream, or a WebSocket"},
+		{Names: "causeway.io/l7-max-connections", Since: "0.1.0", Values: "1 to 1000000 (16384)",
+			Meaning: "Connections from one node's proxy to one backend. WebSockets, other upgrades and NTLM or " +
+				"Negotiate connections do not count"},
+		{Names: "causeway.io/l7-max-pending", Since: "0.1.0", Values: "0 to 1000000 (1024)",
+			Meaning: "Requests queued once that limit is reached. 0 disables the queue; Envoy gets 1, which it " +
+				"needs to connect"},
+		{Names: "causeway.io/l7-outlier-failures", Since: "0.1.0", Values: "0 to 1000 (5)",
+			Meaning: "Consecutive failures that eject a backend. 0 disables ejection"},
+		{Names: "causeway.io/l7-eject-for", Since: "0.1.0", Values: "100ms to 1h (10s)",
+			Meaning: "Length of the first ejection. Repeated ejections grow until they reach 5 minutes"},
+		{Names: "causeway.io/l7-max-ejected", Since: "0.1.0", Values: "`\"0%\"` to `\"100%\"` (50%)",
+			Meaning: "Share of backends that may be ejected"},
+		{Names: "causeway.io/l7-slow-start", Since: "0.1.0", Values: "1ms to 1h, 0s for none (none)",
+			Meaning: "Ramp-up time of a new backend"},
+	}},
+	{ID: "managed", On: services, Use: Published, Managed: true, Rows: []Row{
+		{Names: "causeway.io/import causeway.io/export", Since: "0.1.0",
+			Meaning: "On a Service that is [derived from ServiceExports](../develop/formats.md#mcs-exports)"},
+	}},
+	// Each Meaning is also part of the warning.
+	{ID: "unimplemented", On: services, Use: Unimplemented, Rows: []Row{
+		{Names: "service.cilium.io/forwarding-mode", Since: "0.3.0",
+			Meaning: "direct server return is not available"},
+		{Names: "service.cilium.io/node service.cilium.io/node-selector", Since: "0.3.0",
+			Meaning: "the Service is exposed on all nodes"},
+		{Names: "service.cilium.io/proxy-delegation", Since: "0.3.0",
+			Meaning: "traffic goes directly to the backends"},
+		{Names: "service.cilium.io/src-ranges-policy", Since: "0.3.0",
+			Meaning: "loadBalancerSourceRanges cannot be a deny list, and admits no client if the value is deny"},
+		{Names: "service.cilium.io/type", Since: "0.3.0",
+			Meaning: "the Service is exposed at all of its addresses and node ports"},
+		{Names: "service.cilium.io/weight", Since: "0.3.0",
+			Meaning: "all backends of a cluster have the same weight"},
+	}},
+}
