@@ -27,7 +27,7 @@ func (p *mapMeterPart) Start(_ context.Context, r *runner) error {
 	r.ReportResources(func() (all []api.ResourceUsage) {
 		for _, u := range append(p.datapath.bpf.Connections(), meter.Read()...) {
 			all = append(all, api.ResourceUsage{
-				Name: u.Name, Used: u.Used, Capacity: u.Capacity, Lost: u.Lost,
+				Name: u.Name, Used: u.Used, Extended: u.Extended, Capacity: u.Capacity, Lost: u.Lost,
 				Heaviest: consumerName(p.tables, u.Heaviest), HeaviestUsed: u.HeaviestUsed,
 			})
 		}

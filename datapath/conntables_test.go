@@ -269,6 +269,9 @@ func TestConnectionTablesGrowAndShrink(t *testing.T) {
 	n.limitConnections(smallTable)
 	n.wantOpen("nat-connections", len(conns))
 	n.wantOpen("policy-connections", len(conns))
+	if got := n.tableUsage("nat-connections").Extended; got < len(conns)-smallTable || got > len(conns)-smallTable/3 {
+		t.Errorf("%d of %d connections count as beyond the first %d slots", got, len(conns), smallTable)
+	}
 	wantAlive(t, conns...)
 	closeAll(conns)
 	testenv.Eventually(t, "the extensions are freed", func() bool {

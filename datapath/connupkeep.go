@@ -23,7 +23,7 @@ const (
 // connUsage is the result of a sweep. It includes the rejections so that they are
 // never reported with the heaviest client of an earlier time.
 type connUsage struct {
-	open uint32
+	open, extended uint32
 	connRejections
 	peaks [sweepConnTallyTALLIES]sweepConnPeak
 }
@@ -48,6 +48,7 @@ func (d *Datapath) Connections() (all []Usage) {
 		}
 		u := t.usage.Load()
 		add(t.resource, u.open, d.conns.limit, u.slots, u.peaks[sweepConnTallyTALLY_CLIENT])
+		all[len(all)-1].Extended = int(u.extended)
 		if t.id == sweepConnTableCONN_NAT {
 			add("nat-ports", u.peaks[sweepConnTallyTALLY_BACKEND].Count, uint32(d.ports.current.Load().count),
 				u.ports, u.peaks[sweepConnTallyTALLY_PAIR])
@@ -146,7 +147,7 @@ func (t *connTable) sweepAll(later time.Duration) (err error) {
 	if err != nil {
 		return err
 	}
-	usage.peaks = r.Peaks
+	usage.peaks, usage.extended = r.Peaks, usage.open-open[0]
 	t.usage.Store(&usage)
 	t.swept, t.sweepCost = uptime(), uptime()-began
 

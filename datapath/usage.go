@@ -15,6 +15,8 @@ type Usage struct {
 	// Name is listed in docs/use/sizing.md.
 	Name           string
 	Used, Capacity int
+	// Extended is the part of Used that is in a connection table's extensions.
+	Extended int
 	// Lost counts the entries that were rejected or evicted, as far as that is known.
 	Lost uint64
 	// Heaviest is an IP of the pod or node that has the most entries, if known.

@@ -186,7 +186,7 @@ func TestParseServicesRefuses(t *testing.T) {
 		{"name: shop\n", "generateName: shop-\n", "metadata.generateName is not supported"},
 		{"namespace: web", "namespace: w_b", `metadata.namespace "w_b"`},
 		{"prometheus.io/scrape: \"true\"", "a: " + strings.Repeat("x", lb.MaxValue), "service web/shop: it is 66"},
-		{"    prometheus.io/scrape: \"true\"\n", annotations(lb.MaxAnnotations), "service web/shop: 130 annotations, at most 128 are allowed"},
+		{"    prometheus.io/scrape: \"true\"\n", annotationsOf(lb.MaxAnnotations), "service web/shop: 130 annotations, at most 128 are allowed"},
 		{"affinity: local", "affinity: near", `document 1: service web/shop: annotation service.cilium.io/affinity has the value "near"; allowed values are`},
 		{"service.cilium.io/global", "service.cilium.io/globle", `annotation "service.cilium.io/globle" is not known`},
 		{`global: "true"`, `global: true`, "document 1: "}, // not a string; Kubernetes rejects it too
@@ -258,7 +258,7 @@ func TestParseServicesRefuses(t *testing.T) {
 	}
 }
 
-func annotations(n int) string {
+func annotationsOf(n int) string {
 	var lines strings.Builder
 	for i := range n {
 		fmt.Fprintf(&lines, "    a%d: \"1\"\n", i)

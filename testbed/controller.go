@@ -12,7 +12,7 @@ import (
 
 	"causeway/controller"
 	"causeway/identity/pki"
-	"causeway/internal/routepolicy"
+	"causeway/internal/kinds"
 	"causeway/k8s/install"
 	"causeway/testbed/internal/plan"
 )
@@ -120,9 +120,12 @@ func (cr *controlPlaneRunner) bringUpController(ctx context.Context, s *State, c
 	return cr.startParts(ctx, s, c, partController)
 }
 
-// bringUpGateway installs Gateway API and RoutePolicy.
+// bringUpGateway installs Gateway API and the gateway's own CRDs.
 func (cr *controlPlaneRunner) bringUpGateway(ctx context.Context, c *ClusterState) error {
-	crds := string(routepolicy.Definition) + "\n---\n" + string(install.GatewayCRDs())
+	crds := string(install.GatewayCRDs())
+	for _, k := range kinds.For(kinds.Gateway).Where(kinds.Kind.Owned) {
+		crds = string(k.Definition()) + "\n---\n" + crds
+	}
 	if err := cr.executor.applyManifest(ctx, c.Name, crds); err != nil {
 		return fmt.Errorf("install Gateway API in cluster %s: %w", c.Name, err)
 	}

@@ -5,6 +5,9 @@ type ResourceUsage struct {
 	// Name is listed in docs/use/sizing.md. Later releases may add names.
 	Name string `json:"name"`
 	Used int    `json:"used"`
+	// Extended is the part of Used that is in the maps by which a connection table
+	// has grown. A rollback to 0.4.0 loses it.
+	Extended int `json:"extended,omitempty"`
 	// Capacity is 0 if it is unknown.
 	Capacity int `json:"capacity"`
 	// Lost counts what was rejected or evicted for lack of room. It may include

@@ -1,9 +1,8 @@
-// Package routepolicy defines the RoutePolicy resource: its CRD, its Go types and
+// Package routepolicy defines the RoutePolicy resource: its Go types and
 // how its spec is decoded. Package gateway translates it.
 package routepolicy
 
 import (
-	_ "embed"
 	"encoding/json"
 	"slices"
 
@@ -29,11 +28,6 @@ const (
 	// ConditionOverridden is true while a more specific policy replaces a setting.
 	ConditionOverridden = "Overridden"
 )
-
-// Definition is the CRD, in YAML.
-//
-//go:embed definition.yaml
-var Definition []byte
 
 // RoutePolicy adds access controls and settings to routes.
 type RoutePolicy struct {

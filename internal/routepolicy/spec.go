@@ -5,7 +5,7 @@ import (
 	gatewayv1 "sigs.k8s.io/gateway-api/apis/v1"
 )
 
-// The fields of these types are described in definition.yaml.
+// The fields of these types are described in internal/kinds/crds.
 
 // Spec is what a policy asks for.
 type Spec struct {

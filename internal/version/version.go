@@ -1,8 +1,19 @@
 // Package version is the one source of Causeway's version. It needs no git tag.
 package version
 
+import "golang.org/x/mod/semver"
+
 // Number is the release that this source is, or leads to.
-const Number = "0.4.0"
+const Number = "0.5.0"
+
+// Previous is the release before Number, to which a rollback returns.
+const Previous = "0.4.0"
+
+// After reports whether a is a later version than b.
+func After(a, b string) bool { return semver.Compare("v"+a, "v"+b) > 0 }
+
+// IsPrevious reports whether v is any build or patch of [Previous].
+func IsPrevious(v string) bool { return semver.MajorMinor("v"+v) == semver.MajorMinor("v"+Previous) }
 
 // Development is the version of every build but a release's.
 const Development = Number + "-dev"

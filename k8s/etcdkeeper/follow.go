@@ -233,20 +233,6 @@ func (c *Client) unshelter(o *Objects, w plan.World) (changes []change) {
 	if replicas != len(w.State.Slots) || o.Set.Status.ObservedGeneration < o.Set.Generation || restarting && !stuck {
 		return nil
 	}
-	return c.disown(o)
-}
-
-// ReturnPods lets the StatefulSet adopt the sheltered pods after a rollback to a chart
-// that renders its replicas. An upgrade that failed early has left them sheltered.
-func (c *Client) ReturnPods(ctx context.Context) error {
-	o, err := c.Survey(ctx)
-	if err != nil {
-		return err
-	}
-	return apply(ctx, c.disown(o))
-}
-
-func (c *Client) disown(o *Objects) (changes []change) {
 	for _, pod := range o.Pods {
 		if sheltered(pod) {
 			changes = append(changes, c.patching(pods, pod.Name, fields{"metadata": fields{"ownerReferences": nil}}))

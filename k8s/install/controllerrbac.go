@@ -1,67 +1,40 @@
 package install
 
 import (
-	rbacv1 "k8s.io/api/rbac/v1"
-	"sigs.k8s.io/mcs-api/pkg/apis/v1beta1"
+	"slices"
 
-	"causeway/internal/routepolicy"
+	rbacv1 "k8s.io/api/rbac/v1"
+
+	"causeway/internal/envoyconfig"
+	"causeway/internal/kinds"
 )
 
 // ControllerRules returns the controller's cluster-wide RBAC rules. Only the
 // gateway's include Secrets.
 func ControllerRules(gateway bool) []rbacv1.PolicyRule {
-	rules := []rbacv1.PolicyRule{
-		rule("", []string{"services", "nodes"}, "list", "watch"),
-		rule("", []string{"services/status"}, "patch"),
-		rule("", []string{"events"}, "create"),
-	}
-	rules = append(rules, holderRules()...)
-	rules = append(rules, peeringRules()...)
+	all := kinds.For(kinds.Controller)
+	rules := slices.Concat(
+		watchRules(kinds.Controller, all.In("")), []rbacv1.PolicyRule{rule("", []string{"events"}, "create")},
+		holderRules(), watchRules(kinds.Controller, all.NotIn("")), crdRules(all))
 	if gateway {
 		rules = append(rules, gatewayRules()...)
 	}
 	return rules
 }
 
-var gatewayResources = []string{
-	"gatewayclasses", "gateways", "listenersets", "httproutes", "grpcroutes", "tlsroutes", "tcproutes", "udproutes",
-	"backendtlspolicies", "referencegrants",
-}
-
-func gatewayCRDNames() (names []string) {
-	for _, resource := range gatewayResources {
-		names = append(names, resource+"."+gatewayGroup)
-	}
-	return names
-}
+func gatewayCRDNames() []string { return kinds.All.In(gatewayGroup).CRDNames() }
 
 func gatewayRules() []rbacv1.PolicyRule {
-	var statuses []string
-	for _, resource := range gatewayResources {
-		if resource != "referencegrants" {
-			statuses = append(statuses, resource+"/status")
-		}
-	}
-	return append([]rbacv1.PolicyRule{
-		// Certificates, CA bundles, and the labels that allowedRoutes selects.
-		rule("", []string{"secrets", "configmaps", "namespaces"}, "list", "watch"),
+	all := kinds.For(kinds.Gateway)
+	rules := append(watchRules(kinds.Gateway, all.In("")),
 		// Each Gateway has a generated Service.
 		rule("", []string{"services"}, "create", "patch", "delete"),
 		// Its EndpointSlices, which are deleted with it.
-		rule("discovery.k8s.io", []string{"endpointslices"}, "create", "patch"),
-		rule("networking.k8s.io", []string{"ingresses", "ingressclasses"}, "list", "watch"),
-		rule("networking.k8s.io", []string{"ingresses/status"}, "patch"),
-		rule(gatewayGroup, gatewayResources, "list", "watch"),
-		rule(gatewayGroup, statuses, "patch"),
-		rule(v1beta1.GroupName, []string{v1beta1.ServiceImportPluralName}, "list", "watch"),
-		rule(routepolicy.Group, []string{routepolicy.Resource}, "list", "watch"),
-		rule(routepolicy.Group, []string{routepolicy.Resource + "/status"}, "patch"),
-		// Whether a policy was deleted by itself, or with its CRD.
-		named(rule("apiextensions.k8s.io", []string{"customresourcedefinitions"}, "get", "watch"), routepolicy.CRDName),
-		// The controller waits for these CRDs while they are not installed.
-		named(rule("apiextensions.k8s.io", []string{"customresourcedefinitions"}, "watch"),
-			append(gatewayCRDNames(), v1beta1.ServiceImportPluralName+"."+v1beta1.GroupName)...),
-	}, envoyRules()...)
+		rule("discovery.k8s.io", []string{"endpointslices"}, "create", "patch"))
+	for _, part := range []kinds.List{all.NotIn("", envoyconfig.Group), all.In(envoyconfig.Group)} {
+		rules = slices.Concat(rules, watchRules(kinds.Gateway, part), crdRules(part))
+	}
+	return rules
 }
 
 func rule(group string, resources []string, verbs ...string) rbacv1.PolicyRule {

@@ -27,7 +27,7 @@ const (
 
 // csiDriver returns the name of the volume's driver, or "" if there is none.
 func (w WorkloadIdentity) csiDriver() string {
-	if !w.Enabled || w.noVolume || w.CSIDriver == svid.NoCSIDriver {
+	if !w.Enabled || w.CSIDriver == svid.NoCSIDriver {
 		return ""
 	}
 	return cmp.Or(w.CSIDriver, svid.DefaultCSIDriver)

@@ -5,7 +5,6 @@ import (
 	"encoding/json"
 	"fmt"
 
-	rbacv1 "k8s.io/api/rbac/v1"
 	metav1 "k8s.io/apimachinery/pkg/apis/meta/v1"
 	"k8s.io/apimachinery/pkg/runtime/schema"
 
@@ -13,19 +12,6 @@ import (
 )
 
 var envoyResources = []string{envoyconfig.Resource, envoyconfig.ClusterwideResource}
-
-// envoyRules are the controller's, with the gateway.
-func envoyRules() []rbacv1.PolicyRule {
-	var statuses, crds []string
-	for _, resource := range envoyResources {
-		statuses, crds = append(statuses, resource+"/status"), append(crds, resource+ciliumSuffix)
-	}
-	return []rbacv1.PolicyRule{
-		rule(envoyconfig.Group, envoyResources, "list", "watch"),
-		rule(envoyconfig.Group, statuses, "patch"),
-		named(rule("apiextensions.k8s.io", []string{"customresourcedefinitions"}, "watch"), crds...),
-	}
-}
 
 // envoySchema returns the schema of both Envoy kinds as JSON. It keeps the whole
 // spec, so that the controller sees each misspelled field and can fail closed.

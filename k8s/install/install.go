@@ -101,6 +101,7 @@ func (c *Cluster) Install(ctx context.Context, o Options, s Settings) error {
 	if err != nil {
 		return err
 	}
+	markInstaller(objects)
 	all, err := entries(objects)
 	if err != nil {
 		return err

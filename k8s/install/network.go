@@ -10,7 +10,6 @@ import (
 	corev1 "k8s.io/api/core/v1"
 	apierrors "k8s.io/apimachinery/pkg/api/errors"
 	metav1 "k8s.io/apimachinery/pkg/apis/meta/v1"
-	"k8s.io/apimachinery/pkg/apis/meta/v1/unstructured"
 )
 
 // networks maps DaemonSet names to the CNI plugins that they reveal, even
@@ -105,8 +104,6 @@ func (pf preflight) checkUnused(ctx context.Context) error {
 	}
 	return nil
 }
-
-func peeringCRD() entry { return entry{peeringDefinition().(*unstructured.Unstructured)} }
 
 // networkedAt returns when a pod got its network, or nil if that is not known.
 func networkedAt(p *corev1.Pod) *metav1.Time {

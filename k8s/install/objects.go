@@ -213,7 +213,7 @@ func (o *Options) optionalObjects() []runtime.Object {
 // objects returns the objects shared with the chart, which leaves the namespace
 // and the options to Helm.
 func (v values) objects() []runtime.Object {
-	first := []runtime.Object{peeringDefinition(), routePolicyDefinition(), v.priorityQuota()}
+	first := append(ownedCRDs(), v.priorityQuota())
 	return slices.Concat(first, v.taintObjects(), []runtime.Object{
 		v.serviceAccount(AgentName, agentComponent), v.agentClusterRole(), v.agentClusterRoleBinding(),
 		v.serviceAccount(StoreName, storeComponent), v.storeRole(), v.storeRoleBinding(),

@@ -14,32 +14,16 @@ import (
 	apierrors "k8s.io/apimachinery/pkg/api/errors"
 	metav1 "k8s.io/apimachinery/pkg/apis/meta/v1"
 	"k8s.io/apimachinery/pkg/runtime"
-	utilruntime "k8s.io/apimachinery/pkg/util/runtime"
 	"sigs.k8s.io/yaml"
 
 	"causeway/clustermesh/peering"
+	"causeway/internal/kinds"
 	peerscope "causeway/internal/scope"
 	"causeway/k8s"
 	"causeway/k8s/peerings"
 )
 
-// peeringDefinition is an ordinary object of the installation, unlike the other
-// CRDs: nobody else can own it, and Peerings can be applied right after a chart.
-func peeringDefinition() runtime.Object {
-	all, err := parseDefinitions(peerings.Definition)
-	utilruntime.Must(err) // It is embedded.
-	all[0].SetLabels(labels(""))
-	all[0].SetAnnotations(retainAnnotations())
-	return all[0].Unstructured
-}
-
-func peeringRules() []rbacv1.PolicyRule {
-	return []rbacv1.PolicyRule{
-		rule(peerings.Group, []string{peerings.Resource}, "list", "watch"),
-		rule(peerings.Group, []string{peerings.Resource + "/status"}, "patch"),
-		named(rule("apiextensions.k8s.io", []string{"customresourcedefinitions"}, "get", "watch"), peerings.CRDName),
-	}
-}
+func peeringCRD() entry { return ownedCRD(kinds.Named(peerings.Kind)) }
 
 // keepUsed removes the CRD of a kind from the objects to delete, unless it is known
 // to have no objects.

@@ -31,7 +31,7 @@ func TestPeeringOriginAndUninstall(t *testing.T) {
 	unexpected := func(s Step) { t.Errorf("%+v", s) }
 	c.markPeeringsUninstalled(ctx, unexpected) // There is no CRD yet.
 
-	crd, west := entry{peeringDefinition().(*unstructured.Unstructured)}, ofKind(peerings.APIVersion, peerings.Kind)
+	crd, west := peeringCRD(), ofKind(peerings.APIVersion, peerings.Kind)
 	west.SetName("west")
 	west.Object["spec"] = map[string]any{"secretRef": map[string]any{"name": "west"}}
 	create := func() peering.Origin {

@@ -1,11 +1,13 @@
 package install
 
 import (
+	"slices"
 	"strconv"
 
 	rbacv1 "k8s.io/api/rbac/v1"
 	"sigs.k8s.io/mcs-api/pkg/apis/v1beta1"
 
+	"causeway/internal/kinds"
 	"causeway/k8s/etcdkeeper"
 	"causeway/k8s/relay"
 )
@@ -17,7 +19,7 @@ const (
 	OperatorName = "causeway-operator"
 )
 
-func (v scope) userClusterRole(name string, kinds ...relay.Kind) *rbacv1.ClusterRole {
+func (v scope) userClusterRole(name string, allowed ...relay.Kind) *rbacv1.ClusterRole {
 	rule := rbacv1.PolicyRule{
 		APIGroups: []string{relay.Group}, Verbs: []string{"create", "get", "list", "watch", "patch"},
 	}
@@ -25,7 +27,7 @@ func (v scope) userClusterRole(name string, kinds ...relay.Kind) *rbacv1.Cluster
 		// This verb also exempts a user from readerPolicy.
 		rule.Verbs = append(rule.Verbs, "delete")
 	}
-	for _, kind := range kinds {
+	for _, kind := range allowed {
 		rule.Resources = append(rule.Resources, string(kind))
 	}
 	rules := []rbacv1.PolicyRule{rule}
@@ -39,17 +41,11 @@ func (v scope) userClusterRole(name string, kinds ...relay.Kind) *rbacv1.Cluster
 // TestKubernetesInstall verifies that agents use every rule and are never
 // denied.
 func AgentRules() []rbacv1.PolicyRule {
-	return []rbacv1.PolicyRule{
-		// k8s.Source: Services and EndpointSlices become rows, pod labels give
-		// identities, Namespaces are needed for imports, and Nodes give zones.
-		{
-			APIGroups: []string{""}, Resources: []string{"services", "namespaces", "pods", "nodes"},
-			Verbs: []string{"list", "watch"},
-		},
-		{
-			APIGroups: []string{"discovery.k8s.io"}, Resources: []string{"endpointslices"},
-			Verbs: []string{"list", "watch"},
-		},
+	watched, relayed := kinds.For(kinds.Agent), kinds.For(kinds.Relay)
+	// No Leases: the leader is elected in Causeway's own etcd, which works
+	// without the API server. No Secrets, and no way to run a pod: either
+	// would give an agent the CA key.
+	return slices.Concat(watchRules(kinds.Agent, watched.In("", "discovery.k8s.io")), []rbacv1.PolicyRule{
 		// nodeinfo.go reads the agent's address and pod CIDRs from its Node,
 		// resolver.go reads etcd's addresses from its pods, and
 		// Source.Multicluster reads a Service before writing it.
@@ -72,65 +68,13 @@ func AgentRules() []rbacv1.PolicyRule {
 			APIGroups: []string{v1beta1.GroupName}, Resources: []string{v1beta1.ServiceImportPluralName},
 			Verbs: []string{"list", "watch", "create", "patch", "delete"},
 		},
-		{
-			APIGroups: []string{v1beta1.GroupName},
-			Resources: []string{
-				v1beta1.ServiceExportPluralName + "/status", v1beta1.ServiceImportPluralName + "/status",
-			}, Verbs: []string{"patch"},
-		},
+		rule(v1beta1.GroupName, kinds.For(kinds.MCS).Resources("/status"), "patch"),
 		{APIGroups: []string{""}, Resources: []string{"services"}, Verbs: []string{"create", "patch", "delete"}},
-		// k8s.Policies: all agents enforce them, and the leader writes their
-		// status.
-		{
-			APIGroups: []string{"networking.k8s.io"}, Resources: []string{"networkpolicies"},
-			Verbs: []string{"list", "watch"},
-		},
-		{
-			APIGroups: []string{"policy.networking.k8s.io"}, Resources: []string{"clusternetworkpolicies"},
-			Verbs: []string{"list", "watch"},
-		},
-		{
-			APIGroups: []string{"policy.networking.k8s.io"}, Resources: []string{"clusternetworkpolicies/status"},
-			Verbs: []string{"patch"},
-		},
-		{
-			APIGroups: []string{"cilium.io"},
-			Resources: []string{
-				"ciliumnetworkpolicies", "ciliumclusterwidenetworkpolicies", "ciliumcidrgroups",
-				"ciliumlocalredirectpolicies",
-			},
-			Verbs: []string{"list", "watch"},
-		},
-		{
-			APIGroups: []string{"cilium.io"},
-			Resources: []string{"ciliumnetworkpolicies/status", "ciliumclusterwidenetworkpolicies/status"},
-			Verbs:     []string{"patch"},
-		},
+	}, watchRules(kinds.Agent, watched.NotIn("", "discovery.k8s.io")), []rbacv1.PolicyRule{
 		// relay.Server: connections from users who may not exec.
-		{
-			APIGroups: []string{relay.Group}, Resources: []string{string(relay.Queries), string(relay.Commands)},
-			Verbs: []string{"list", "watch", "delete"},
-		},
-		{
-			APIGroups: []string{relay.Group},
-			Resources: []string{string(relay.Queries) + "/status", string(relay.Commands) + "/status"},
-			Verbs:     []string{"update", "patch"},
-		},
-		// crdwatch: agents wait for these CRDs while they are not installed.
-		{
-			APIGroups: []string{"apiextensions.k8s.io"}, Resources: []string{"customresourcedefinitions"},
-			Verbs: []string{"watch"}, ResourceNames: []string{
-				"serviceexports." + v1beta1.GroupName, "serviceimports." + v1beta1.GroupName,
-				"clusternetworkpolicies.policy.networking.k8s.io",
-				"ciliumnetworkpolicies.cilium.io", "ciliumclusterwidenetworkpolicies.cilium.io",
-				"ciliumcidrgroups.cilium.io", "ciliumlocalredirectpolicies.cilium.io",
-				string(relay.Queries) + "." + relay.Group, string(relay.Commands) + "." + relay.Group,
-			},
-		},
-		// No Leases: the leader is elected in Causeway's own etcd, which works
-		// without the API server. No Secrets, and no way to run a pod: either
-		// would give an agent the CA key.
-	}
+		rule(relay.Group, relayed.Resources(""), "list", "watch", "delete"),
+		rule(relay.Group, relayed.Resources("/status"), "update", "patch"),
+	}, crdRules(kinds.For(kinds.Agent|kinds.MCS|kinds.Relay)))
 }
 
 func (v scope) agentClusterRole() *rbacv1.ClusterRole {

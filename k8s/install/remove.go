@@ -11,9 +11,8 @@ import (
 	"k8s.io/apimachinery/pkg/apis/meta/v1/unstructured"
 	"k8s.io/apimachinery/pkg/runtime"
 
-	"causeway/internal/routepolicy"
+	"causeway/internal/kinds"
 	"causeway/k8s/etcdkeeper"
-	"causeway/k8s/peerings"
 )
 
 // Uninstall deletes an installation in reverse order, waits for each object and
@@ -44,8 +43,9 @@ func (c *Cluster) Remove(ctx context.Context, o *Options, purge bool, report fun
 	keep, remove := all[:2], all[2:]
 	slices.Reverse(remove)
 	if !purge {
-		remove = c.keepUsed(ctx, remove, ofKind(peerings.APIVersion, peerings.Kind), report)
-		remove = c.keepUsed(ctx, remove, ofKind(routepolicy.APIVersion, routepolicy.Kind), report)
+		for _, k := range kinds.All.Where(kinds.Kind.Owned) {
+			remove = c.keepUsed(ctx, remove, ofKind(k.APIVersion(), k.Name), report)
+		}
 	}
 	v := o.values()
 	back, err := c.needsNodeRestore(ctx, &v, report)

@@ -4,16 +4,14 @@ import (
 	"context"
 	"errors"
 	"fmt"
-	"slices"
 
-	corev1 "k8s.io/api/core/v1"
 	apierrors "k8s.io/apimachinery/pkg/api/errors"
 	metav1 "k8s.io/apimachinery/pkg/apis/meta/v1"
-	"k8s.io/apimachinery/pkg/apis/meta/v1/unstructured"
 	"k8s.io/apimachinery/pkg/runtime"
 	"k8s.io/apimachinery/pkg/runtime/schema"
 
-	"causeway/internal/routepolicy"
+	"causeway/internal/kinds"
+	"causeway/internal/version"
 	"causeway/k8s/rollback"
 )
 
@@ -21,7 +19,7 @@ import (
 // pod specs pass new settings in environment variables, which that image ignores.
 
 // CheckRollback returns the options to roll back with, even for a Helm release, and
-// what the cluster's objects use that version 0.3.0 lacks. It changes nothing.
+// what the cluster's objects use that the previous version lacks. It changes nothing.
 func (c *Cluster) CheckRollback(ctx context.Context, namespace string) (o *Options, lost rollback.Losses, err error) {
 	if o, err = c.Installed(ctx, namespace); errors.Is(err, ErrHelmRelease) {
 		o, _, err = c.api.released(ctx, Options{Namespace: namespace, Release: c.api.helmRelease(ctx, namespace)})
@@ -32,24 +30,18 @@ func (c *Cluster) CheckRollback(ctx context.Context, namespace string) (o *Optio
 		return nil, nil, fmt.Errorf("%w in the namespace %s of %s", ErrNotInstalled, namespace, c.api.host)
 	}
 	lost = o.rollbackLosses()
-	if err := c.api.checkTrustRollback(ctx, o, &lost); err != nil {
-		return nil, nil, err
-	}
-	store, err := c.api.keeper(namespace).Survey(ctx)
-	if err != nil {
-		return nil, nil, err
-	}
-	if layout := store.Existing(); layout != nil {
-		lost.CheckEtcd(*layout, o.Members, o.Release != "")
-	}
 	checker := rollback.Checker{
-		Losses: &lost, Chained: o.Mode == ModeChained, Gateway: o.Gateway.Enabled,
-		CSIDriver: o.WorkloadIdentity.csiDriver(),
+		Target: rollback.Target, Losses: &lost, Chained: o.Mode == ModeChained, Gateway: o.Gateway.Enabled,
+		List: func(k kinds.Kind, each func(rollback.Object)) error { return c.api.scan(ctx, k, each) },
 	}
-	err = checker.Run(func(r rollback.Resource, each func(rollback.Object)) error { return c.api.scan(ctx, r, each) })
-	if o.Release == "" && o.WorkloadIdentity.Enabled {
-		o.WorkloadIdentity = o.WorkloadIdentity.withoutVolume()
+	if checker.Chained {
+		cilium, err := c.detector.findCilium(ctx)
+		if err != nil {
+			return nil, nil, err
+		}
+		checker.Cilium = cilium != nil
 	}
+	err = checker.Run()
 	return o, lost, err
 }
 
@@ -65,53 +57,49 @@ func (c *Cluster) CheckRollbackCluster(ctx context.Context, o Options) error {
 	return c.CheckCluster(ctx, o)
 }
 
-// scan lists a resource in pages. One without a CRD has no objects.
-func (c *apiClient) scan(ctx context.Context, r rollback.Resource, each func(rollback.Object)) error {
-	resource := schema.FromAPIVersionAndKind(r.APIVersion, "").GroupVersion().WithResource(r.Plural)
-	for page := (metav1.ListOptions{Limit: 500}); ; {
+// scan lists a kind in pages. One without a CRD has no objects.
+func (c *apiClient) scan(ctx context.Context, k kinds.Kind, each func(rollback.Object)) error {
+	for versions, page := k.Versions, (metav1.ListOptions{Limit: 500}); len(versions) > 0; {
+		resource := schema.GroupVersionResource{Group: k.Group, Version: versions[0], Resource: k.Resource}
 		list, err := c.dynamic.Resource(resource).List(ctx, page)
 		if apierrors.IsNotFound(err) {
-			return nil
+			versions = versions[1:]
+			continue
 		} else if err != nil {
-			return fmt.Errorf("the API server %s: list %s: %w", c.host, r.Plural, err)
+			return fmt.Errorf("the API server %s: list %s: %w", c.host, k.Resource, err)
 		}
 		for _, item := range list.Items {
 			each(item.Object)
 		}
 		if page.Continue = list.GetContinue(); page.Continue == "" {
-			return nil
+			break
 		}
 	}
+	return nil
 }
 
-// FinishRollback waits for the pods of version 0.3.0, which Install or Helm has
-// applied, and removes the APIs and permissions that they do not use. Otherwise
+// FinishRollback waits for the pods of the previous version, which Install or Helm has
+// applied, and removes the CRDs that they do not use. Otherwise
 // the API server would accept access controls that nothing enforces.
 func (c *Cluster) FinishRollback(ctx context.Context, o Options, report func(Step)) error {
-	v := o.values()
-	workloads := o.workloadObjects()
-	unused := slices.Concat(v.taintObjects(), v.keeperObjects(), []runtime.Object{v.storeHold()})
-	if o.Release == "" {
-		if err := c.api.apply(ctx, []entry{unscopedPeeringDefinition()}, false, false, report); err != nil {
-			return err
-		}
-	} else {
-		var err error
-		if workloads, err = c.api.existing(ctx, workloads); err != nil { // The former values decide.
-			return err
-		}
-		if err := c.api.keeper(o.Namespace).ReturnPods(ctx); err != nil {
-			return fmt.Errorf("return etcd's pods to their StatefulSet: %w", err)
-		}
-		// Helm has removed the others, unless it was interrupted. The setup Job's options
-		// would be outdated at the next upgrade.
-		unused = slices.Concat(unused, v.csiDriverObjects(),
-			[]runtime.Object{&corev1.ConfigMap{ObjectMeta: v.meta(OptionsName, "")}})
+	workloads, err := c.api.existing(ctx, o.workloadObjects()) // With Helm, the former values decide.
+	if err != nil {
+		return err
 	}
 	if err := c.rollouts.waitForAll(ctx, workloads, report); err != nil {
 		return err
 	}
-	return c.removeUnused(ctx, unused, report)
+	for _, k := range kinds.All.Where(func(k kinds.Kind) bool { return k.Owned() && version.After(k.Since, rollback.Target) }) {
+		for _, crd := range c.keepUsed(ctx, []entry{ownedCRD(k)}, ofKind(k.APIVersion(), k.Name), func(s Step) {
+			s.Text = "it has objects, which nothing enforces"
+			report(s)
+		}) {
+			if err := c.api.delete(ctx, crd, report); err != nil {
+				return err
+			}
+		}
+	}
+	return nil
 }
 
 // existing returns the objects that the cluster has.
@@ -130,39 +118,4 @@ func (c *apiClient) existing(ctx context.Context, objects []runtime.Object) (fou
 		}
 	}
 	return found, nil
-}
-
-// removeUnused deletes objects, and the RoutePolicy CRD if it has none.
-func (c *Cluster) removeUnused(ctx context.Context, objects []runtime.Object, report func(Step)) error {
-	all, err := entries(withKinds(slices.Concat([]runtime.Object{routePolicyDefinition()}, objects)))
-	if err != nil {
-		return err
-	}
-	all = c.keepUsed(ctx, all, ofKind(routepolicy.APIVersion, routepolicy.Kind), func(s Step) {
-		s.Text = "it has objects, which nothing enforces"
-		report(s)
-	})
-	for _, e := range slices.Backward(all) { // Roles go before the policies that confine them.
-		if err := c.api.delete(ctx, e, report); err != nil {
-			return err
-		}
-	}
-	return nil
-}
-
-// unscopedPeeringDefinition rejects scopes. Without their fields, the API server would
-// prune them for most clients, and the peer would be connected without its scope.
-func unscopedPeeringDefinition() entry {
-	crd := peeringDefinition().(*unstructured.Unstructured)
-	for _, version := range specOf(crd)["versions"].([]any) {
-		field, _, _ := unstructured.NestedFieldNoCopy(version.(map[string]any),
-			"schema", "openAPIV3Schema", "properties", "spec")
-		spec := field.(map[string]any)
-		rules, _ := spec["x-kubernetes-validations"].([]any)
-		spec["x-kubernetes-validations"] = append(rules, map[string]any{
-			// import is a keyword of CEL.
-			"rule": "!has(self.export) && !has(self.__import__)", "message": "scopes need Causeway 0.4.0",
-		})
-	}
-	return entry{crd}
 }

@@ -12,10 +12,24 @@ import (
 	appsv1 "k8s.io/api/apps/v1"
 	corev1 "k8s.io/api/core/v1"
 	metav1 "k8s.io/apimachinery/pkg/apis/meta/v1"
+	"k8s.io/apimachinery/pkg/runtime"
 
+	"causeway/internal/version"
 	"causeway/internal/wait"
 	"causeway/k8s/rollback"
 )
+
+// annotationInstaller has the version of the CLI that applied the agents' DaemonSet.
+// Kubernetes copies it to each new ControllerRevision, and it restarts no pod.
+const annotationInstaller = "causeway.io/installer"
+
+func markInstaller(objects []runtime.Object) {
+	for _, object := range objects {
+		if agents, ok := object.(*appsv1.DaemonSet); ok && agents.Name == AgentName {
+			metav1.SetMetaDataAnnotation(&agents.ObjectMeta, annotationInstaller, version.Number)
+		}
+	}
+}
 
 // RollbackImage returns the agents' image from before the upgrade to this version,
 // or "" if their DaemonSet's history does not reach back that far.
@@ -28,9 +42,10 @@ func (c *Cluster) RollbackImage(ctx context.Context, namespace string) (string, 
 	}
 	slices.SortFunc(all, func(a, b appsv1.ControllerRevision) int { return cmp.Compare(b.Revision, a.Revision) })
 	for _, revision := range all {
+		installer := cmp.Or(revision.Annotations[annotationInstaller], "0.4.0")
 		if template, err := templateOf(revision); err != nil {
 			return "", err
-		} else if predatesOptions(template) {
+		} else if version.IsPrevious(installer) && !predatesOptions(template) {
 			return template.Spec.Containers[0].Image, nil
 		}
 	}
@@ -38,10 +53,10 @@ func (c *Cluster) RollbackImage(ctx context.Context, namespace string) (string, 
 }
 
 // CheckRollbackImage runs the options' image in a pod, and rejects it unless it is
-// version 0.3.0. Its tag may have been deleted or moved since the upgrade.
+// the previous version. Its tag may have been deleted or moved since the upgrade.
 func (c *Cluster) CheckRollbackImage(ctx context.Context, o Options) error {
 	v := o.values()
-	pod := &corev1.Pod{ObjectMeta: v.podMeta(cleanupComponent, nil), Spec: v.unprivilegedPod("check", []string{"--help"})}
+	pod := &corev1.Pod{ObjectMeta: v.podMeta(cleanupComponent, nil), Spec: v.unprivilegedPod("check", []string{"version"})}
 	v.customize(cleanupComponent, &pod.Spec)
 	pod.GenerateName, pod.Namespace = "causeway-image-check-", o.Namespace
 	pod.Spec.RestartPolicy, pod.Spec.ActiveDeadlineSeconds = corev1.RestartPolicyNever, new(int64(jobSeconds))
@@ -57,12 +72,11 @@ func (c *Cluster) CheckRollbackImage(ctx context.Context, o Options) error {
 		e.SetNamespace(pod.Namespace)
 		_ = c.api.resource(e).Delete(ctx, pod.Name, metav1.DeleteOptions{}) // Its deadline ends it anyway.
 	}()
-	help, err := c.api.outputOf(ctx, pod.Namespace, pod.Name)
+	output, err := c.api.outputOf(ctx, pod.Namespace, pod.Name)
 	if err != nil {
 		return fmt.Errorf("the image %s does not run: %w; --check=false proceeds anyway", o.Image, err)
 	}
-	// That version does not know its number, but its commands identify it.
-	if !strings.Contains(help, "\n  controller ") || strings.Contains(help, "\n  handover ") {
+	if !slices.ContainsFunc(strings.Fields(output), version.IsPrevious) {
 		fix := "pass that version's image with --image"
 		if o.Release != "" {
 			fix = "run helm upgrade with that version's chart, values and image"

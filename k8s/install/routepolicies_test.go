@@ -17,6 +17,7 @@ import (
 
 	"causeway/gateway"
 	"causeway/internal/dev/testenv"
+	"causeway/internal/kinds"
 	"causeway/internal/routepolicy"
 	"causeway/internal/routing"
 	"causeway/k8s/objects"
@@ -38,7 +39,7 @@ func TestRoutePolicyResource(t *testing.T) {
 	o := testOptions()
 	v, quiet := o.values(), func(Step) {}
 	access, err := entries(withKinds([]runtime.Object{
-		routePolicyDefinition(), v.controllerClusterRole(ControllerName, ControllerRules(true)),
+		ownedCRD(kinds.Named(routepolicy.Kind)).Unstructured, v.controllerClusterRole(ControllerName, ControllerRules(true)),
 		v.controllerClusterRoleBinding(ControllerName),
 	}))
 	must(err)

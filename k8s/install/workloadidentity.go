@@ -46,9 +46,6 @@ type WorkloadIdentity struct {
 	CSIDriver string `json:"csiDriver,omitempty"`
 	// KubeletDir is the kubelet's root directory. Empty means /var/lib/kubelet.
 	KubeletDir string `json:"kubeletDir,omitempty"`
-
-	// noVolume omits the driver without a setting for it, which 0.3.0 would reject.
-	noVolume bool
 }
 
 func (w WorkloadIdentity) check(mode string) error {

@@ -74,7 +74,7 @@ type resource struct {
 // New returns a client that is idle until Run is called.
 func New(cfg Config) (*Client, error) {
 	c := &Client{cfg: cfg, resources: map[string]*resource{}}
-	all := kinds(cfg.Gateway)
+	all := cachedKinds(cfg.Gateway)
 	if cfg.Namespace != "" {
 		all = append(all, agentPods)
 	}
@@ -89,13 +89,13 @@ func New(cfg Config) (*Client, error) {
 	for _, k := range all {
 		r := &resource{kind: k, c: c, objects: map[routing.ID]Object{}}
 		rc.APIPath, rc.AcceptContentTypes = "/apis", runtime.ContentTypeProtobuf+","+runtime.ContentTypeJSON
-		if k.group == "" {
+		if k.Group == "" {
 			rc.APIPath = "/api"
 		}
-		if k.custom() {
+		if k.Custom() {
 			rc.AcceptContentTypes = runtime.ContentTypeJSON
 		}
-		for _, version := range k.versions {
+		for _, version := range k.Versions {
 			rc.GroupVersion = new(k.in(version))
 			client, err := rest.RESTClientForConfigAndClient(rc, shared)
 			if err != nil {
@@ -103,7 +103,7 @@ func New(cfg Config) (*Client, error) {
 			}
 			r.clients = append(r.clients, client)
 		}
-		c.resources[k.name()] = r
+		c.resources[k.Name] = r
 	}
 	return c, nil
 }
@@ -114,9 +114,9 @@ func (c *Client) Run(ctx context.Context) {
 	ctx = klog.NewContext(ctx, logr.Discard()) // Problem reports failures.
 	var tasks sync.WaitGroup
 	for _, r := range c.resources {
-		k := watch.Kind{Name: r.resource, Example: r.example, From: r, Listed: r.noteList, Watched: r.note}
-		if r.custom() {
-			k.CRD, k.CRDClient, k.EmptyIfAbsent = r.resource+"."+r.group, r.clients[0], true
+		k := watch.Kind{Name: r.Resource, Example: r.example, From: r, Listed: r.noteList, Watched: r.note}
+		if r.Custom() {
+			k.CRD, k.CRDClient, k.EmptyIfAbsent = r.CRDName(), r.clients[0], true
 		}
 		tasks.Go(func() { watch.Run(ctx, k, r) })
 	}
@@ -153,9 +153,9 @@ func (c *Client) Problem() error {
 		switch r := c.resources[name]; {
 		case r.isPods() && apierrors.IsForbidden(r.failure):
 		case r.failure != nil:
-			return fmt.Errorf("cannot watch %s: %w", r.resource, r.failure)
+			return fmt.Errorf("cannot watch %s: %w", r.Resource, r.failure)
 		case !r.listed:
-			waiting = fmt.Errorf("%s have not been listed yet", r.resource)
+			waiting = fmt.Errorf("%s have not been listed yet", r.Resource)
 		}
 	}
 	return waiting
@@ -173,13 +173,13 @@ func (c *Client) Get(id routing.ID) Object {
 
 func (r *resource) client() rest.Interface { return r.clients[r.served.Load()] }
 
-func (r *resource) isPods() bool { return r.resource == agentPods.resource }
+func (r *resource) isPods() bool { return r.Resource == agentPods.Resource }
 
 func (r *resource) from(client rest.Interface) cache.ListerWatcherWithContext {
 	if !r.isPods() {
-		return watch.From(client, r.resource, "", r.fields)
+		return watch.From(client, r.Resource, "", r.fields)
 	}
-	return cache.NewFilteredListWatchFromClient(client, r.resource, r.c.cfg.Namespace, func(o *metav1.ListOptions) {
+	return cache.NewFilteredListWatchFromClient(client, r.Resource, r.c.cfg.Namespace, func(o *metav1.ListOptions) {
 		o.LabelSelector = agentLabels
 	})
 }
@@ -199,7 +199,7 @@ func (r *resource) note(err error) {
 	defer r.c.mu.Unlock()
 	switch {
 	case errors.Is(err, context.Canceled), apierrors.IsResourceExpired(err), apierrors.IsGone(err):
-	case r.custom() && apierrors.IsNotFound(err):
+	case r.Custom() && apierrors.IsNotFound(err):
 		r.failure = nil
 	default:
 		r.failure = err
@@ -214,7 +214,7 @@ func (r *resource) noteList(err error) {
 	case apierrors.IsNotFound(err) && !r.absent:
 		r.absent = true
 		log.Warn("a CRD is not installed or serves no supported version; waiting for it",
-			"crd", r.resource+"."+r.group, "versions", r.versions)
+			"crd", r.CRDName(), "versions", r.Versions)
 	case r.isPods():
 		if apierrors.IsForbidden(err) && !r.absent {
 			log.Warn("cannot list the agents' pods, so load balancers with IP targets have none", "error", err)
@@ -222,6 +222,6 @@ func (r *resource) noteList(err error) {
 		r.absent = apierrors.IsForbidden(err)
 	case err == nil && r.absent:
 		r.absent = false
-		log.Info("a CRD is now served", "crd", r.resource+"."+r.group, "version", r.versions[r.served.Load()])
+		log.Info("a CRD is now served", "crd", r.CRDName(), "version", r.Versions[r.served.Load()])
 	}
 }

@@ -13,6 +13,7 @@ import (
 	mcs "sigs.k8s.io/mcs-api/pkg/apis/v1beta1"
 
 	"causeway/internal/envoyconfig"
+	"causeway/internal/kinds"
 	"causeway/internal/routepolicy"
 	"causeway/internal/routing"
 )
@@ -28,93 +29,66 @@ func IDOf(o Object) routing.ID {
 	return routing.ID{Kind: reflect.TypeOf(o).Elem().Name(), Namespace: o.GetNamespace(), Name: o.GetName()}
 }
 
+// listTypes has the Go types of the cached kinds.
+var listTypes = []runtime.Object{
+	&corev1.ServiceList{}, &corev1.NodeList{}, &corev1.PodList{}, &corev1.SecretList{}, &corev1.ConfigMapList{},
+	&corev1.NamespaceList{}, &networkingv1.IngressList{}, &networkingv1.IngressClassList{}, &mcs.ServiceImportList{},
+	&gatewayv1.GatewayClassList{}, &gatewayv1.GatewayList{}, &gatewayv1.ListenerSetList{}, &gatewayv1.HTTPRouteList{},
+	&gatewayv1.GRPCRouteList{}, &gatewayv1.TLSRouteList{}, &gatewayv1.TCPRouteList{}, &gatewayv1.UDPRouteList{},
+	&gatewayv1.BackendTLSPolicyList{}, &gatewayv1.ReferenceGrantList{}, &routepolicy.RoutePolicyList{},
+	&envoyconfig.CiliumEnvoyConfigList{}, &envoyconfig.CiliumClusterwideEnvoyConfigList{},
+}
+
 // kind is a watched resource.
 type kind struct {
-	example  Object
-	list     runtime.Object
-	resource string
-	group    string
-	// versions are in order of preference. The JSON of each is a subset of the
-	// first one's, so all decode into the same type.
-	versions []string
-	fields   string
+	kinds.Kind
+	example Object
+	list    runtime.Object
+	fields  string
 }
 
-func (k kind) name() string { return IDOf(k.example).Kind }
-
-// custom reports whether a CRD defines the kind.
-func (k kind) custom() bool { return k.group != "" && k.group != networkingv1.GroupName }
+func withTypes(row kinds.Kind) kind {
+	for _, list := range listTypes {
+		if t := reflect.TypeOf(list).Elem(); t.Name() == row.Name+"List" {
+			items, _ := t.FieldByName("Items")
+			return kind{row, reflect.New(items.Type.Elem()).Interface().(Object), list, fieldSelectors[row.Name]}
+		}
+	}
+	panic("listTypes lacks the kind " + row.Name)
+}
 
 func (k kind) in(version string) schema.GroupVersion {
-	return schema.GroupVersion{Group: k.group, Version: version}
+	return schema.GroupVersion{Group: k.Group, Version: version}
 }
+
+var fieldSelectors = map[string]string{routing.KindSecret: irrelevantSecrets}
 
 // irrelevantSecrets are large or numerous, and never hold a key pair.
 const irrelevantSecrets = "type!=helm.sh/release.v1,type!=kubernetes.io/service-account-token," +
 	"type!=kubernetes.io/dockercfg,type!=kubernetes.io/dockerconfigjson,type!=bootstrap.kubernetes.io/token"
 
-// kinds lists the resources that the address pool needs and, with gateway,
+// cachedKinds lists the resources that the address pool needs and, with gateway,
 // those of the translator.
-func kinds(gateway bool) []kind {
-	v1 := func(older ...string) []string { return append([]string{"v1"}, older...) }
-	all := []kind{
-		{&corev1.Service{}, &corev1.ServiceList{}, "services", "", v1(), ""},
-		{&corev1.Node{}, &corev1.NodeList{}, "nodes", "", v1(), ""},
+func cachedKinds(gateway bool) (all []kind) {
+	users := kinds.Pool
+	if gateway {
+		users |= kinds.Gateway
 	}
-	if !gateway {
-		return all
+	for _, row := range kinds.For(users) {
+		all = append(all, withTypes(row))
 	}
-	const group = gatewayv1.GroupName
-	return append(all, []kind{
-		{&corev1.Secret{}, &corev1.SecretList{}, "secrets", "", v1(), irrelevantSecrets},
-		{&corev1.ConfigMap{}, &corev1.ConfigMapList{}, "configmaps", "", v1(), ""},
-		{&corev1.Namespace{}, &corev1.NamespaceList{}, "namespaces", "", v1(), ""},
-		{
-			&envoyconfig.CiliumEnvoyConfig{}, &envoyconfig.CiliumEnvoyConfigList{}, envoyconfig.Resource,
-			envoyconfig.Group, []string{envoyconfig.Version}, "",
-		},
-		{
-			&envoyconfig.CiliumClusterwideEnvoyConfig{}, &envoyconfig.CiliumClusterwideEnvoyConfigList{},
-			envoyconfig.ClusterwideResource, envoyconfig.Group, []string{envoyconfig.Version}, "",
-		},
-		{&networkingv1.Ingress{}, &networkingv1.IngressList{}, "ingresses", networkingv1.GroupName, v1(), ""},
-		{
-			&networkingv1.IngressClass{}, &networkingv1.IngressClassList{}, "ingressclasses",
-			networkingv1.GroupName, v1(), "",
-		},
-		{&gatewayv1.GatewayClass{}, &gatewayv1.GatewayClassList{}, "gatewayclasses", group, v1("v1beta1"), ""},
-		{&gatewayv1.Gateway{}, &gatewayv1.GatewayList{}, "gateways", group, v1("v1beta1"), ""},
-		{&gatewayv1.ListenerSet{}, &gatewayv1.ListenerSetList{}, "listenersets", group, v1(), ""},
-		{&gatewayv1.HTTPRoute{}, &gatewayv1.HTTPRouteList{}, "httproutes", group, v1("v1beta1"), ""},
-		{&gatewayv1.GRPCRoute{}, &gatewayv1.GRPCRouteList{}, "grpcroutes", group, v1("v1alpha2"), ""},
-		{&gatewayv1.TLSRoute{}, &gatewayv1.TLSRouteList{}, "tlsroutes", group, v1("v1alpha3", "v1alpha2"), ""},
-		{&gatewayv1.TCPRoute{}, &gatewayv1.TCPRouteList{}, "tcproutes", group, v1("v1alpha2"), ""},
-		{&gatewayv1.UDPRoute{}, &gatewayv1.UDPRouteList{}, "udproutes", group, v1("v1alpha2"), ""},
-		{
-			&gatewayv1.BackendTLSPolicy{}, &gatewayv1.BackendTLSPolicyList{}, "backendtlspolicies",
-			group, v1("v1alpha3"), "",
-		},
-		{
-			&gatewayv1.ReferenceGrant{}, &gatewayv1.ReferenceGrantList{}, "referencegrants", group,
-			v1("v1beta1", "v1alpha2"), "",
-		},
-		{&routepolicy.RoutePolicy{}, &routepolicy.RoutePolicyList{}, routepolicy.Resource, routepolicy.Group, v1(), ""},
-		{
-			&mcs.ServiceImport{}, &mcs.ServiceImportList{}, "serviceimports", mcs.GroupName,
-			[]string{"v1beta1", "v1alpha1"}, "",
-		},
-	}...)
+	return all
 }
 
 // agentPods is watched only in Config.Namespace.
-var agentPods = kind{&corev1.Pod{}, &corev1.PodList{}, "pods", "", []string{"v1"}, ""}
+var agentPods = withTypes(kinds.Named("Pod"))
 
 const agentLabels = "app.kubernetes.io/name=causeway,app.kubernetes.io/component=agent"
 
 func newScheme(all []kind) *runtime.Scheme {
 	s := runtime.NewScheme()
 	for _, k := range all {
-		for _, version := range k.versions {
+		for _, version := range k.Versions {
 			s.AddKnownTypes(k.in(version), k.example, k.list)
 			metav1.AddToGroupVersion(s, k.in(version))
 		}

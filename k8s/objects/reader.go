@@ -5,6 +5,7 @@ import (
 	"encoding/json"
 	"errors"
 	"fmt"
+	"path"
 	"slices"
 
 	apierrors "k8s.io/apimachinery/pkg/api/errors"
@@ -13,6 +14,7 @@ import (
 	"k8s.io/apimachinery/pkg/runtime"
 	"k8s.io/client-go/rest"
 
+	"causeway/internal/kinds"
 	"causeway/internal/routing"
 	"causeway/k8s/internal/watch"
 )
@@ -74,19 +76,19 @@ func (r *Reader) read(
 	ctx, cancel := context.WithTimeout(ctx, requestTimeout)
 	defer cancel()
 	got, err := watch.FirstServed(&res.served, len(res.clients), func(i int) (runtime.Object, error) {
-		return narrow(res.clients[i].Get().Resource(res.resource)).Do(ctx).Get()
+		return narrow(res.clients[i].Get().Resource(res.Resource)).Do(ctx).Get()
 	})
 	switch {
 	case err == nil:
 		return got, nil
-	case apierrors.IsNotFound(err) && res.custom(), apierrors.IsForbidden(err) && res.custom() && res.isAbsent(ctx):
+	case apierrors.IsNotFound(err) && res.Custom(), apierrors.IsForbidden(err) && res.Custom() && res.isAbsent(ctx):
 		return nil, nil
 	case apierrors.IsNotFound(err) && !apierrors.IsUnexpectedServerError(err):
 		return nil, nil
 	case apierrors.IsForbidden(err):
 		err = ErrForbidden
 	}
-	return nil, fmt.Errorf("cannot read %s: %w", res.resource, err)
+	return nil, fmt.Errorf("cannot read %s: %w", res.Resource, err)
 }
 
 // isAbsent asks the discovery API, which every user may read. RBAC rejects a
@@ -99,7 +101,7 @@ func (r *resource) isAbsent(ctx context.Context) bool {
 			continue
 		}
 		if err != nil || json.Unmarshal(body, &served) != nil ||
-			slices.ContainsFunc(served.APIResources, func(a metav1.APIResource) bool { return a.Name == r.resource }) {
+			slices.ContainsFunc(served.APIResources, func(a metav1.APIResource) bool { return a.Name == r.Resource }) {
 			return false
 		}
 	}
@@ -108,10 +110,10 @@ func (r *resource) isAbsent(ctx context.Context) bool {
 
 // NewObject returns an empty object of one of the cached kinds, or nil.
 func NewObject(apiVersion, kind string) Object {
-	for _, k := range kinds(true) {
-		matches := func(version string) bool { return k.in(version).String() == apiVersion }
-		if k.name() == kind && slices.ContainsFunc(k.versions, matches) {
-			return k.example
+	for _, k := range kinds.For(kinds.Pool | kinds.Gateway) {
+		matches := func(version string) bool { return path.Join(k.Group, version) == apiVersion }
+		if k.Name == kind && slices.ContainsFunc(k.Versions, matches) {
+			return withTypes(k).example
 		}
 	}
 	return nil

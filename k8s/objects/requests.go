@@ -28,7 +28,7 @@ const requestTimeout = 30 * time.Second
 func (c *Client) PatchStatus(ctx context.Context, o Object) error {
 	r := c.resources[IDOf(o).Kind]
 	return send(ctx, r.client().Patch(types.JSONPatchType).NamespaceIfScoped(o.GetNamespace(), o.GetNamespace() != "").
-		Resource(r.resource).Name(o.GetName()).SubResource("status").Param("fieldManager", FieldManager),
+		Resource(r.Resource).Name(o.GetName()).SubResource("status").Param("fieldManager", FieldManager),
 		[]map[string]any{
 			{"op": "replace", "path": "/metadata/resourceVersion", "value": o.GetResourceVersion()},
 			{"op": "add", "path": "/status", "value": reflect.ValueOf(o).Elem().FieldByName("Status").Interface()},

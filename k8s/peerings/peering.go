@@ -4,20 +4,18 @@ package peerings
 
 import (
 	"cmp"
-	_ "embed"
 	"slices"
 
 	"k8s.io/apimachinery/pkg/api/meta"
 	metav1 "k8s.io/apimachinery/pkg/apis/meta/v1"
 
 	"causeway/clustermesh/peering"
+	"causeway/internal/kinds"
 	"causeway/internal/scope"
 )
 
 // Definition is the CRD.
-//
-//go:embed definition.yaml
-var Definition []byte
+var Definition = kinds.Named(Kind).Definition()
 
 // Names of the resource.
 const (
@@ -45,7 +43,7 @@ type Peering struct {
 	Status            Status `json:"status,omitzero"`
 }
 
-// Spec is described in definition.yaml.
+// Spec is described in [Definition].
 type Spec struct {
 	Endpoints        []string           `json:"endpoints,omitempty"`
 	TransitEndpoints []string           `json:"transitEndpoints,omitempty"`
@@ -87,7 +85,7 @@ func (s *Spec) SetScope(to scope.Scope) {
 	s.Export, s.Import = list(to.Export), list(to.Import)
 }
 
-// Status is described in definition.yaml.
+// Status is described in [Definition].
 type Status struct {
 	ObservedGeneration int64 `json:"observedGeneration"`
 	// ClusterID, Path and PeerCA are null rather than omitted, which removes them in a merge patch.

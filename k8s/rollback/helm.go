@@ -1,42 +1,38 @@
 package rollback
 
 import (
-	"fmt"
 	"maps"
 	"reflect"
 	"slices"
-	"strconv"
+	"strings"
+
+	"causeway/internal/version"
 )
 
 // A Revision is an entry of "helm history".
 type Revision struct {
 	Number int    `json:"revision"`
 	Status string `json:"status"`
-	// AppVersion is empty in the charts up to Target.
-	AppVersion string `json:"app_version"`
+	// Chart is NAME-VERSION.
+	Chart string `json:"chart"`
 }
 
 // LastRevision returns the last successful revision from before the upgrade.
 func LastRevision(history []Revision) (Revision, bool) {
 	for _, r := range slices.Backward(history) {
-		if r.AppVersion == "" && (r.Status == "superseded" || r.Status == "deployed") {
+		previous := version.IsPrevious(strings.TrimPrefix(r.Chart, "causeway-"))
+		if previous && (r.Status == "superseded" || r.Status == "deployed") {
 			return r, true
 		}
 	}
 	return Revision{}, false
 }
 
-var (
-	changedValues = Loss{
-		Feature: "changed Helm values", Effect: "they would return to those from before the upgrade",
-		Fix: "compare with helm get values --revision, and set the former values with helm upgrade",
-	}
-	changedStoreValues = Loss{
-		Feature: "changed Helm values of etcd", Fatal: true,
-		Effect: "the chart of " + Target + " cannot change etcd's members or volumes",
-		Fix:    "restore them with helm upgrade if it can; otherwise reinstall " + Target + " and restore a backup",
-	}
-)
+// The chart's pre-rollback hook rejects the values that cannot return.
+var changedValues = Loss{
+	Feature: "changed Helm values", Effect: "they would return to those from before the upgrade",
+	Fix: "compare with helm get values --revision, and set the former values with helm upgrade",
+}
 
 // CheckValues adds the Helm values that a rollback would revert. before and now
 // include each chart's defaults, and given has only what the user has set in either.
@@ -47,25 +43,9 @@ func (all *Losses) CheckValues(before, now Object, given ...Object) {
 		maps.Copy(names, leaves(values))
 	}
 	for _, name := range slices.Sorted(maps.Keys(names)) {
-		switch {
-		case name == "image" || name == "setup.check" || reflect.DeepEqual(old[name], current[name]):
-		case name == "etcd.members": // See CheckMembers.
-		case (name == "podCIDRs" || name == "serviceCIDRs") && current[name] == nil: // They are detected.
-		case name == "etcd.nodes" || name == "etcd.storageSize":
-			if current[name] != nil { // Unset, they keep the installed layout.
-				all.Add(changedStoreValues, name)
-			}
-		default:
+		if name != "image" && name != "setup.check" && !reflect.DeepEqual(old[name], current[name]) {
 			all.Add(changedValues, name)
 		}
-	}
-}
-
-// CheckMembers adds a loss unless etcd has as many members as the values from before
-// the upgrade. Today's values do not tell: without a number, they keep what exists.
-func (all *Losses) CheckMembers(before Object, members int) {
-	if fmt.Sprint(leaves(before)["etcd.members"]) != strconv.Itoa(members) {
-		all.Add(changedStoreValues, "etcd.members")
 	}
 }
 

@@ -2,7 +2,6 @@ package rollback
 
 import (
 	"path"
-	"slices"
 	"strings"
 )
 
@@ -31,16 +30,6 @@ func (o Object) at(dotted string) []any {
 	return values
 }
 
-func (o Object) has(dotted string) bool { return len(o.at(dotted)) > 0 }
-
-// is reports whether any value at a path is one of the wanted strings.
-func (o Object) is(dotted string, wanted ...string) bool {
-	return slices.ContainsFunc(o.at(dotted), func(value any) bool {
-		text, ok := value.(string)
-		return ok && slices.Contains(wanted, text)
-	})
-}
-
 func (o Object) text(dotted string) (text string) {
 	for _, value := range o.at(dotted) {
 		text, _ = value.(string)
@@ -48,29 +37,18 @@ func (o Object) text(dotted string) (text string) {
 	return text
 }
 
-func (o Object) annotations() (all map[string]any) {
-	for _, value := range o.at("metadata.annotations") {
-		all, _ = value.(map[string]any)
-	}
-	return all
-}
-
-func (o Object) annotation(key string) string {
-	value, _ := o.annotations()[key].(string)
-	return strings.TrimSpace(value)
-}
-
-func (o Object) annotated(key, value string) bool { return strings.EqualFold(o.annotation(key), value) }
-
-// annotationsUnder returns the sorted keys that start with domain and one of the prefixes.
-func (o Object) annotationsUnder(domain string, prefixes ...string) (keys []string) {
-	for key := range o.annotations() {
-		if slices.ContainsFunc(prefixes, func(p string) bool { return strings.HasPrefix(key, domain+p) }) {
-			keys = append(keys, key)
+// annotations includes those that a Gateway or ServiceExport passes on.
+func (o Object) annotations() map[string]string {
+	all := map[string]string{}
+	for _, place := range []string{"metadata.annotations", "spec.infrastructure.annotations", "spec.exportedAnnotations"} {
+		for _, found := range o.at(place) {
+			values, _ := found.(map[string]any)
+			for key, value := range values {
+				all[key], _ = value.(string)
+			}
 		}
 	}
-	slices.Sort(keys)
-	return keys
+	return all
 }
 
 func (o Object) String() string {

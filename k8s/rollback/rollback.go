@@ -1,5 +1,5 @@
 // Package rollback finds what a cluster uses that version [Target] lacks. The rules
-// are pure functions of the cluster's objects, its status and etcd's layout.
+// for objects derive from the tables in internal/annotations and internal/kinds.
 //
 // This package is not a stable API.
 package rollback
@@ -8,14 +8,15 @@ import (
 	"fmt"
 	"slices"
 	"strings"
+
+	"causeway/internal/version"
 )
 
 // Target is the version that a rollback returns to.
-const Target = "0.3.0"
+const Target = version.Previous
 
 // Unchecked describes the uses that leave no trace in the cluster.
-const Unchecked = "JWT-SVIDs that pods request, startup taints of node pools other than Karpenter's, " +
-	"Linux hosts, and the changes of behavior in the changelog"
+const Unchecked = "Linux hosts, and the changes of behavior in the changelog"
 
 // maxNamed limits the objects that a Loss names.
 const maxNamed = 5
@@ -23,15 +24,14 @@ const maxNamed = 5
 // A Loss is a feature in use that a rollback would break.
 type Loss struct {
 	Feature string `json:"feature"`
-	// Users names the first few of the Count objects, peers or options that use it.
+	// Users names the first few of the Count objects, nodes or options that use it.
 	Users []string `json:"users"`
 	Count int      `json:"count"`
 	// Effect is what would happen, and Fix how to prepare.
 	Effect string `json:"effect"`
 	Fix    string `json:"fix"`
 	// Fatal is true if the loss cannot be accepted: pods would not start, or an access
-	// control would fail open. A failed upgrade often needs --force for the unchecked
-	// peers, which must not accept those too.
+	// control would fail open.
 	Fatal bool `json:"fatal,omitempty"`
 }
 

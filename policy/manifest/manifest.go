@@ -13,6 +13,7 @@ import (
 	"slices"
 	"strings"
 
+	"causeway/internal/kinds"
 	"causeway/lb"
 	"causeway/policy"
 )
@@ -25,14 +26,12 @@ type Type struct {
 }
 
 // Types lists the supported kinds.
-var Types = []Type{
-	{policy.KindNetworkPolicy, "networking.k8s.io", "networkpolicies", []string{"v1"}, true},
-	{policy.KindClusterNetworkPolicy, "policy.networking.k8s.io", "clusternetworkpolicies", []string{"v1beta1", "v1alpha2"}, false},
-	{policy.KindCilium, "cilium.io", "ciliumnetworkpolicies", []string{"v2"}, true},
-	{policy.KindCiliumClusterwide, "cilium.io", "ciliumclusterwidenetworkpolicies", []string{"v2"}, false},
-	{policy.KindCIDRGroup, "cilium.io", "ciliumcidrgroups", []string{"v2", "v2alpha1"}, false},
-	{policy.KindNamespace, "", "namespaces", []string{"v1"}, false},
-}
+var Types = func() (types []Type) {
+	for _, k := range append(kinds.For(kinds.Policy), kinds.Named(policy.KindNamespace)) {
+		types = append(types, Type{k.Name, k.Group, k.Resource, k.Versions, !k.ClusterScoped})
+	}
+	return types
+}()
 
 // object holds the fields common to all kinds.
 type object struct {

@@ -251,22 +251,29 @@ func testCAIsRestored(t *testing.T, b *etcdBed) {
 	}
 }
 
-// The released chart rendered the replicas and the volumes. Helm 3 resets a field
+// installRelease installs a release with its own chart, and marks etcd.
+func (b *etcdBed) installRelease(release, values string) {
+	t := b.T
+	b.offerImage("released", releasedProgram(t, release))
+	source := t.TempDir()
+	if out, err := exec.CommandContext(t.Context(), "bash", "-o", "pipefail", "-c",
+		`git -C ../.. archive "$1" deploy/helm | tar -x -C "$2"`, "chart", release, source).CombinedOutput(); err != nil {
+		t.Fatalf("the released chart: %v\n%s", err, out)
+	}
+	b.helm.chart = filepath.Join(source, "deploy", "helm", "causeway")
+	b.helm.install(values, "--set", "image=released")
+	b.mark()
+	b.helm.chart = helmChart
+}
+
+// The chart of 0.3.0 rendered the replicas and the volumes. Helm 3 resets a field
 // that a chart stops rendering.
 func TestKubernetesEtcdOfReleasedChart(t *testing.T) {
 	testenv.Release(t, testenv.Install)
 	parallel(t)
 	b := newEtcdBed(t, 3, 3)
-	b.offerImage("released", releasedProgram(t, latestRelease))
-	source := t.TempDir()
-	if out, err := exec.CommandContext(t.Context(), "bash", "-o", "pipefail", "-c",
-		`git -C ../.. archive "$1" deploy/helm | tar -x -C "$2"`, "chart", latestRelease, source).CombinedOutput(); err != nil {
-		t.Fatalf("the released chart: %v\n%s", err, out)
-	}
 	values := b.base + "serviceCIDRs: [100.64.64.0/18, 'fd00:100:1::/112']\netcd: {nodes: [node1, node2, node3]}"
-	b.helm.chart = filepath.Join(source, "deploy", "helm", "causeway")
-	b.helm.install(values, "--set", "image=released")
-	b.mark()
+	b.installRelease(thirdRelease, values)
 
 	fewest, stop := make(chan int), make(chan struct{})
 	go func() {
@@ -286,7 +293,6 @@ func TestKubernetesEtcdOfReleasedChart(t *testing.T) {
 	}()
 	least := sync.OnceValue(func() int { close(stop); return <-fewest })
 	defer least()
-	b.helm.chart = helmChart
 	b.helm.upgrade(values)
 	b.within(etcdWait, "the members' update", func() string {
 		if got := b.in("get", "statefulset", install.StoreName, "-o", "jsonpath={.status.updatedReplicas}"); got != "3" {
@@ -299,12 +305,18 @@ func TestKubernetesEtcdOfReleasedChart(t *testing.T) {
 		t.Errorf("only %d members were ready during the upgrade", least())
 	}
 	b.wantMark()
+}
 
+func TestKubernetesRollbackWithHelm(t *testing.T) {
+	testenv.Release(t, testenv.Compat)
+	b := newEtcdBed(t, 3, 1)
+	values := b.base + "etcd: {members: 1}"
+	b.installRelease(latestRelease, values)
 	b.helm.offerToCLI()
-	b.helm.upgrade(values, "--set", "clustersetDNS.enabled=true")
-	b.wantLosses("east", "changed Helm values: clustersetDNS.enabled")
+	b.helm.upgrade(values, "--set", "clustersetDNS.enabled=true", "--set", "limits.connections=100000")
+	b.wantLosses("east", "changed Helm values: clustersetDNS.enabled, limits.connections")
 	b.must("rollback", "--context", "east", "--force")
-	b.awaitMembers("node1", "node2", "node3")
+	b.awaitMembers("node1")
 	b.wantImage("east", "released")
 	b.wantMark()
 }

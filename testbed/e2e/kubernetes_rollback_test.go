@@ -11,6 +11,7 @@ import (
 	"time"
 
 	"causeway/internal/dev/testenv"
+	"causeway/internal/version"
 	"causeway/k8s/install"
 	"causeway/testbed"
 )
@@ -55,21 +56,6 @@ spec:
   sourceRanges: {allow: [192.0.2.0/24]}
 `
 
-// spireDriver has the name that 0.4.0 gives its own driver by default.
-const spireDriver = `
-apiVersion: storage.k8s.io/v1
-kind: CSIDriver
-metadata: {name: csi.spiffe.io}
-spec: {attachRequired: false, volumeLifecycleModes: [Ephemeral]}
-`
-
-const scopedPeering = `
-apiVersion: causeway.io/v1
-kind: Peering
-metadata: {name: north}
-spec: {secretRef: {name: north}, import: [shop]}
-`
-
 // wantLosses runs a rollback that must be rejected.
 func (k *kube) wantLosses(cluster string, lines ...string) {
 	k.Helper()
@@ -91,11 +77,11 @@ func (k *kube) wantImage(cluster, image string) {
 	}
 }
 
-// rollingMesh is a mesh that 0.3.0 has installed, with a gateway, policies, workload
+// rollingMesh is a mesh that the previous release has installed, with a gateway, policies, workload
 // identity and a transit peer.
 type rollingMesh struct {
 	*kubeMesh
-	program string // 0.3.0
+	program string // the previous release
 	spiffe  spiffePair
 }
 
@@ -111,7 +97,7 @@ func (m *rollingMesh) old(args ...string) (string, error) {
 func (m *rollingMesh) mustOld(args ...string) {
 	m.Helper()
 	if out, err := m.old(args...); err != nil {
-		m.Fatalf("clustermesh %s of 0.3.0: %v\n%s", strings.Join(args, " "), err, out)
+		m.Fatalf("clustermesh %s of the previous release: %v\n%s", strings.Join(args, " "), err, out)
 	}
 }
 
@@ -179,19 +165,19 @@ func (m *rollingMesh) wantWorking() string {
 
 func (m *rollingMesh) wantRollbackChecks() {
 	m.apply("east", unusedRoutePolicy)
-	m.must("peers", "set-scope", "west", "--context", "east", "--import", "default,rolling")
-	m.wantLosses("east", "RoutePolicies: RoutePolicy rolling/office", "scopes: peer west")
-	m.in("east", "delete", "routepolicy/office")
-	if _, err := m.clustermesh("rollback", "--context", "east", "--force"); err == nil {
-		m.Fatal("--force accepts the loss of a scope")
+	m.wantLosses("west", "new options: --max-connections")
+	if _, err := m.clustermesh("rollback", "--context", "west", "--force"); err == nil {
+		m.Fatal("--force accepts an option with which agents would not start")
 	}
-	m.must("peers", "set-scope", "west", "--context", "east", "--import", "all")
-	for image, want := range map[string]string{rollingImage + "new": "is not version 0.3.0", "no/such": "does not run"} {
+	m.must("upgrade", "--context", "west", "--max-connections", "0")
+	for image, want := range map[string]string{rollingImage + "new": "is not version " + version.Previous, "no/such": "does not run"} {
 		if out, err := m.clustermesh("rollback", "--context", "east", "--image", image); err == nil || !strings.Contains(out, want) {
 			m.Fatalf("a rollback to %s:\n%s", image, out)
 		}
 	}
-	m.must("rollback", "--context", "east", "--dry-run")
+	if out, err := m.clustermesh("rollback", "--context", "east", "--dry-run"); err != nil || strings.Contains(out, "open connections") {
+		m.Fatalf("a dry run must check all nodes, and pass: %v\n%s", err, out)
+	}
 	m.wantImage("east", rollingImage+"new")
 }
 
@@ -248,8 +234,7 @@ func TestKubernetesUpgradeAndRollback(t *testing.T) {
 		}
 	}
 	change("upgrade", "--context", "east", "--image", rollingImage+"new")
-	m.apply("west", spireDriver)
-	change("upgrade", "--context", "west", "--image", rollingImage+"new", "--csi-driver", "csi.causeway.io")
+	change("upgrade", "--context", "west", "--image", rollingImage+"new", "--max-connections", "100000")
 	m.wantRollbackChecks()
 	for _, cluster := range []string{"east", "west"} {
 		change("rollback", "--context", cluster)
@@ -261,17 +246,9 @@ func TestKubernetesUpgradeAndRollback(t *testing.T) {
 	}
 
 	m.must("rollback", "--context", "east") // as after an interruption
-	if _, err := m.try(unusedRoutePolicy, "--context", "east", "apply", "-f", "-"); err == nil {
-		t.Error("the cluster accepts a RoutePolicy that nothing enforces")
-	}
-	if _, err := m.try(scopedPeering, "--context", "east", "apply", "--dry-run=server", "-f", "-"); err == nil ||
-		!strings.Contains(err.Error(), "scopes need") {
-		t.Errorf("a Peering with a scope that nothing enforces: %v", err)
-	}
-	for cluster, want := range map[string]string{"east": "", "west": "csi.spiffe.io"} {
-		if got := m.kubectl("--context", cluster, "get", "csidrivers", "-o", "jsonpath={..metadata.name}"); got != want {
-			t.Errorf("%s has the CSI drivers %q, want %q", cluster, got, want)
-		}
+	m.in("east", "get", "routepolicy/office")
+	for _, cluster := range []string{"east", "west"} {
+		m.kubectl("--context", cluster, "get", "csidriver/csi.spiffe.io")
 		m.mustOld("upgrade", "--context", cluster, "--dry-run")
 	}
 	change("upgrade", "--context", "east", "--image", rollingImage+"new")

@@ -218,7 +218,7 @@ func TestMergeWithAnOlderRelease(t *testing.T) {
 	t.Parallel()
 	names := []string{"east", "west", "north", "south"}
 	b := newPolicyBed(t, testbed.Options{Clusters: names, Nodes: 1, Unconnected: true})
-	b.startRelease("west", "node1", latestRelease)
+	b.startRelease("west", "node1", thirdRelease)
 	var all []mergingCluster
 	for _, name := range names {
 		all = append(all, b.startMerging(name, shop, "shop", "client"))
@@ -258,7 +258,7 @@ func TestOlderReleaseWithTheSameIDIsRejected(t *testing.T) {
 	testenv.Release(t, testenv.Compat)
 	t.Parallel()
 	b := newPolicyBed(t, testbed.Options{Nodes: 1, Unconnected: true, IDOf: map[string]identity.ClusterID{"west": 1}})
-	b.startRelease("west", "node1", latestRelease)
+	b.startRelease("west", "node1", thirdRelease)
 	said, code := b.join("west", "east")
 	b.wantPrinted(said, "cluster ID 1", "upgrade Causeway on all nodes of west")
 	if code == 0 || b.peerOf("east", "west") != nil {

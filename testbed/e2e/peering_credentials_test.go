@@ -135,7 +135,7 @@ func (m *mesh) primaryGossipKey(cluster string) string {
 
 func TestReleasedPeersOfNodeCredentials(t *testing.T) {
 	testenv.Release(t, testenv.Compat)
-	for _, release := range olderReleases {
+	for _, release := range []string{firstRelease, secondRelease} {
 		t.Run(release, func(t *testing.T) {
 			m := newUnconnectedWith(t, testbed.Options{Clusters: []string{"east", "west"}, NodeCredentials: true, SharedCredentials: []string{"west"}})
 			m.startRelease("west", "node1", release)

@@ -28,14 +28,23 @@ spec:
     http: {paths: [{path: /, pathType: Prefix, backend: {service: {name: shop, port: {number: 80}}}}]}
 `
 
-// TestReleasedGatewayOverTransit covers the state that the latest release was
-// the first to store: gateways, node credentials and paths. An Ingress in east
-// reaches its only backend, in west, through upgrades and a rollback.
 func TestReleasedGatewayOverTransit(t *testing.T) {
 	testenv.Merge(t, testenv.Compat)
+	upgradeGateway(t, latestRelease)
+}
+
+func TestOlderReleasesGatewayOverTransit(t *testing.T) {
+	testenv.Release(t, testenv.Compat)
+	upgradeGateway(t, thirdRelease)
+}
+
+// upgradeGateway covers the state that 0.3.0 was the first to store: gateways, node
+// credentials and paths. An Ingress in east reaches its only backend, in west,
+// through upgrades and a rollback.
+func upgradeGateway(t *testing.T, release string) {
 	testenv.Tools(t, "curl", "nft", "haproxy")
 	t.Parallel()
-	old, now := releasedBed(t, latestRelease,
+	old, now := releasedBed(t, release,
 		"--nodes", "1", "--node-credentials", "--nat", "east=load-balancer,west=dial-out")
 	ca, err := pki.NewAuthority("sites", time.Now())
 	if err != nil {

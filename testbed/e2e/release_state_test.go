@@ -63,7 +63,9 @@ func TestReleasedState(t *testing.T) {
 
 func TestOlderReleasesState(t *testing.T) {
 	testenv.Release(t, testenv.Compat)
-	upgradeState(t, secondRelease) // the first has no aliases or policies
+	for _, release := range olderReleases[1:] { // the first has no aliases or policies
+		t.Run(release, func(t *testing.T) { upgradeState(t, release) })
+	}
 }
 
 // upgradeState has a release store aliases, services and shared policies. They

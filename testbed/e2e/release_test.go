@@ -29,15 +29,20 @@ import (
 const (
 	firstRelease  = "d5a214fa1128"
 	secondRelease = "777786299b78"
-	latestRelease = "f73770f6e0c1"
+	thirdRelease  = "f73770f6e0c1"
 	// evictingRelease is 0.4.0, the last whose tables evict open connections.
 	evictingRelease = "a82ba81ff54e"
+	// latestRelease is version.Previous.
+	latestRelease = evictingRelease
 )
 
-var releaseNames = map[string]string{firstRelease: "0.1.0", secondRelease: "0.2.0", latestRelease: "0.3.0"}
+// The tests build releases without the release flags, which 0.4.0 is the first to report.
+var releaseNames = map[string]string{
+	firstRelease: "0.1.0", secondRelease: "0.2.0", thirdRelease: "0.3.0", latestRelease: version.Previous + "-dev",
+}
 
 // olderReleases are tested in the release tier, so that CI builds only one.
-var olderReleases = []string{firstRelease, secondRelease}
+var olderReleases = []string{firstRelease, secondRelease, thirdRelease}
 
 // program is a clustermesh of some release, run as its users do.
 type program struct {

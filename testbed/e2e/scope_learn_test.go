@@ -36,7 +36,7 @@ func newLearnBed(t *testing.T, nodes int, older ...string) learnBed {
 		Unconnected: true, Clusters: []string{"east", "west", "north"}, Nodes: nodes,
 	})}}
 	for _, cluster := range older {
-		b.startRelease(cluster, "node1", latestRelease)
+		b.startRelease(cluster, "node1", thirdRelease)
 	}
 	b.connect("east", "north")
 	b.wantConnected("east", "north")

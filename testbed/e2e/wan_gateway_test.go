@@ -125,13 +125,13 @@ func TestRebootedNodeTakesNoAddressThatItCannotServe(t *testing.T) {
 }
 
 // An agent that reports no readiness gives up and takes back its address as before.
-func TestAnnouncementsBesideTheLatestRelease(t *testing.T) {
+func TestAnnouncementsBesideAnOlderRelease(t *testing.T) {
 	testenv.Release(t, testenv.Compat)
 	b, vip := newGatewayBed(t, testbed.Options{Clusters: []string{"east"}, Nodes: 2})
 	b.awaitStatus(b.world, vip, "/ping", http.StatusFound)
 	owner := b.announcer(vip, b.nodesOf("east")...)
 	other := b.without(owner)[0]
-	b.startRelease("east", other, latestRelease)
+	b.startRelease("east", other, thirdRelease)
 	b.wantOnlyAnnouncer(vip, b.announcer(vip, owner, other))
 
 	node := testbed.Victim{Kind: "node", Cluster: "east", Node: owner}
@@ -153,7 +153,7 @@ func TestAnnouncementsBesideTheLatestRelease(t *testing.T) {
 	agent := testbed.Victim{Kind: "agent", Cluster: "east", Node: other}
 	b.kill(agent)
 	b.start(agent)
-	b.startRelease("east", owner, latestRelease)
+	b.startRelease("east", owner, thirdRelease)
 	b.wantOnlyAnnouncer(vip, b.announcer(vip, owner, other))
 }
 

@@ -6,68 +6,39 @@ import (
 	"errors"
 	"fmt"
 	"maps"
+	"path"
 	"slices"
 	"strings"
 
 	corev1 "k8s.io/api/core/v1"
-	networkingv1 "k8s.io/api/networking/v1"
 	metav1 "k8s.io/apimachinery/pkg/apis/meta/v1"
 	"k8s.io/apimachinery/pkg/util/validation"
-	gatewayv1 "sigs.k8s.io/gateway-api/apis/v1"
 	strictjson "sigs.k8s.io/json"
 
 	"causeway/gateway"
-	"causeway/internal/envoyconfig"
+	"causeway/internal/kinds"
 	"causeway/internal/routepolicy"
 	"causeway/internal/routing"
 	"causeway/k8s"
+	kubeobjects "causeway/k8s/objects"
 )
 
-// kind describes a kind of object that can be applied.
-type kind struct {
-	// versions lists the apiVersions that have the same schema, the stored first.
-	versions      []string
-	clusterScoped bool
-	new           func() gateway.Object
-}
-
-var (
-	ciliumV2       = []string{envoyconfig.Group + "/" + envoyconfig.Version}
-	causewayV1     = []string{routepolicy.APIVersion}
-	coreV1         = []string{"v1"}
-	networkingV1   = []string{networkingv1.GroupName + "/v1"}
-	gatewayV1      = []string{gatewayv1.GroupName + "/v1"}
-	gatewayV1Beta  = []string{gatewayv1.GroupName + "/v1", gatewayv1.GroupName + "/v1beta1"}
-	gatewayV1Alpha = []string{
-		gatewayv1.GroupName + "/v1", gatewayv1.GroupName + "/v1alpha2", gatewayv1.GroupName + "/v1alpha3",
+// supported has the kinds that can be applied, by name.
+var supported = func() map[string]kinds.Kind {
+	byName := map[string]kinds.Kind{}
+	for _, k := range kinds.For(kinds.File) {
+		byName[k.Name] = k
 	}
-)
+	return byName
+}()
 
-var kinds = map[string]kind{
-	routing.KindEnvoyConfig: {ciliumV2, false, func() gateway.Object { return new(envoyconfig.CiliumEnvoyConfig) }},
-	routing.KindClusterwideEnvoyConfig: {
-		ciliumV2, true, func() gateway.Object { return new(envoyconfig.CiliumClusterwideEnvoyConfig) },
-	},
-
-	"GatewayClass":     {gatewayV1Beta, true, func() gateway.Object { return new(gatewayv1.GatewayClass) }},
-	"Gateway":          {gatewayV1Beta, false, func() gateway.Object { return new(gatewayv1.Gateway) }},
-	"ListenerSet":      {gatewayV1, false, func() gateway.Object { return new(gatewayv1.ListenerSet) }},
-	"HTTPRoute":        {gatewayV1Beta, false, func() gateway.Object { return new(gatewayv1.HTTPRoute) }},
-	"GRPCRoute":        {gatewayV1, false, func() gateway.Object { return new(gatewayv1.GRPCRoute) }},
-	"TLSRoute":         {gatewayV1Alpha, false, func() gateway.Object { return new(gatewayv1.TLSRoute) }},
-	"TCPRoute":         {gatewayV1Alpha, false, func() gateway.Object { return new(gatewayv1.TCPRoute) }},
-	"UDPRoute":         {gatewayV1Alpha, false, func() gateway.Object { return new(gatewayv1.UDPRoute) }},
-	"BackendTLSPolicy": {gatewayV1Alpha, false, func() gateway.Object { return new(gatewayv1.BackendTLSPolicy) }},
-	"ReferenceGrant":   {gatewayV1Beta, false, func() gateway.Object { return new(gatewayv1.ReferenceGrant) }},
-	"RoutePolicy":      {causewayV1, false, func() gateway.Object { return new(routepolicy.RoutePolicy) }},
-	"IngressClass":     {networkingV1, true, func() gateway.Object { return new(networkingv1.IngressClass) }},
-	"Ingress":          {networkingV1, false, func() gateway.Object { return new(networkingv1.Ingress) }},
-	"Namespace":        {coreV1, true, func() gateway.Object { return new(corev1.Namespace) }},
-	"Secret":           {coreV1, false, func() gateway.Object { return new(corev1.Secret) }},
-	"ConfigMap":        {coreV1, false, func() gateway.Object { return new(corev1.ConfigMap) }},
+func hasVersion(k kinds.Kind, apiVersion string) bool {
+	return slices.ContainsFunc(slices.Concat(k.Versions, k.FileVersions), func(version string) bool {
+		return path.Join(k.Group, version) == apiVersion
+	})
 }
 
-func kindNames() string { return strings.Join(slices.Sorted(maps.Keys(kinds)), ", ") }
+func kindNames() string { return strings.Join(slices.Sorted(maps.Keys(supported)), ", ") }
 
 func idOf(o gateway.Object) routing.ID {
 	return routing.ID{Kind: o.GetObjectKind().GroupVersionKind().Kind, Namespace: o.GetNamespace(), Name: o.GetName()}
@@ -102,21 +73,21 @@ func parseObject(text []byte, namespace string) (gateway.Object, error) {
 	if err := strictjson.UnmarshalCaseSensitivePreserveInts(text, &head); err != nil {
 		return nil, fmt.Errorf("it is not a Kubernetes object: %w", err)
 	}
-	k, known := kinds[head.Kind]
+	k, known := supported[head.Kind]
 	switch {
 	case head.Kind == routing.KindService:
 		return nil, errors.New(`it is a Service: put it in a file of its own, and use "clustermesh service apply"`)
 	case !known:
 		return nil, fmt.Errorf("kind %.80q is not supported; the supported kinds are %s", head.Kind, kindNames())
-	case !slices.Contains(k.versions, head.APIVersion):
+	case !hasVersion(k, head.APIVersion):
 		return nil, fmt.Errorf("apiVersion %.80q is not supported for %s: use %s",
-			head.APIVersion, head.Kind, k.versions[0])
+			head.APIVersion, head.Kind, k.APIVersion())
 	}
 	id, err := checkID(routing.ID{Kind: head.Kind, Namespace: head.Namespace, Name: head.Name}, namespace)
 	if err != nil {
 		return nil, err
 	}
-	object := k.new()
+	object := kubeobjects.NewObject(k.APIVersion(), k.Name)
 	problems, err := strictjson.UnmarshalStrict(text, object)
 	if policy, is := object.(*routepolicy.RoutePolicy); is && err == nil {
 		_, ignored, fatal := routepolicy.Parse(policy.Spec)
@@ -132,7 +103,7 @@ func parseObject(text []byte, namespace string) (gateway.Object, error) {
 	}
 	delete(fields, "status")
 	delete(head.Annotations, corev1.LastAppliedConfigAnnotation)
-	fields["apiVersion"] = k.versions[0]
+	fields["apiVersion"] = k.APIVersion()
 	fields["metadata"] = metav1.ObjectMeta{
 		Namespace: id.Namespace, Name: id.Name, Labels: head.Labels, Annotations: head.Annotations,
 	}
@@ -148,7 +119,7 @@ func checkID(id routing.ID, namespace string) (routing.ID, error) {
 		return id, fmt.Errorf(`the name %.80q of a %s must consist of lower-case letters, digits, "-" and "."`,
 			id.Name, id.Kind)
 	}
-	if kinds[id.Kind].clusterScoped {
+	if supported[id.Kind].ClusterScoped {
 		id.Namespace = ""
 		return id, nil
 	}
@@ -168,7 +139,7 @@ func parseName(name, namespace string) (routing.ID, error) {
 	if len(parts) == 2 {
 		parts = slices.Insert(parts, 1, "")
 	}
-	for kind := range kinds {
+	for kind := range supported {
 		if len(parts) == 3 && strings.EqualFold(kind, parts[0]) {
 			return checkID(routing.ID{Kind: kind, Namespace: parts[1], Name: parts[2]}, namespace)
 		}
@@ -180,11 +151,11 @@ func parseName(name, namespace string) (routing.ID, error) {
 // decode parses a stored object. It is lenient, so that agents of consecutive
 // releases can share them, and its error never quotes a Secret.
 func decode(id routing.ID, value []byte) (gateway.Object, error) {
-	k, known := kinds[id.Kind]
+	k, known := supported[id.Kind]
 	if !known {
 		return nil, errors.New("this agent does not know its kind: upgrade the agents")
 	}
-	o := k.new()
+	o := kubeobjects.NewObject(k.APIVersion(), k.Name)
 	if json.Unmarshal(value, o) != nil || idOf(o) != id {
 		return nil, errors.New("the stored object is damaged: apply it again")
 	}

@@ -50,15 +50,6 @@ func (k *KubeFlags) Agent() (*api.Client, error) {
 	return RemoteClient(k.Kubeconfig, k.Context, remote.Place{Cluster: ContextArg(k.Context), Namespace: k.Namespace})
 }
 
-func (k *KubeFlags) Status(ctx context.Context) (*api.Status, error) {
-	c, err := k.Agent()
-	if err != nil {
-		return nil, err
-	}
-	defer c.Close()
-	return c.Status(ctx)
-}
-
 const KubeconfigUsage = "kubeconfig `FILE` (default: $KUBECONFIG or ~/.kube/config)"
 
 // WarnAboutPolicies warns about a cluster's NetworkPolicies, if the user may read them.

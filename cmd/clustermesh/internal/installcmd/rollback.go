@@ -6,9 +6,11 @@ import (
 	"fmt"
 	"time"
 
+	"causeway/agent/api"
 	"causeway/cmd/clustermesh/internal/cli"
 	"causeway/cmd/clustermesh/internal/render"
 	"causeway/k8s/install"
+	"causeway/k8s/remote"
 	"causeway/k8s/rollback"
 
 	"github.com/spf13/cobra"
@@ -40,7 +42,7 @@ func NewRollbackCommand(e *cli.Env) *cobra.Command {
 		Long: `Return a Kubernetes cluster to version ` + rollback.Target + `, with its data, peers and options. Traffic
 continues, as in an upgrade.
 
-The command first checks the options, peers, etcd and the cluster's objects. If they use a feature
+The command first checks the options, objects and open connections. If they need something
 that ` + rollback.Target + ` lacks, it lists each with its effect and a fix, and changes nothing.
 
 It uses the image from before the upgrade, and verifies it in a pod. For a Helm release, it runs
@@ -53,7 +55,7 @@ Exit codes:
   130  interrupted`,
 		Example: `  clustermesh rollback --context east --dry-run
   clustermesh rollback --context east
-  clustermesh rollback --context east --image registry.example.com/causeway/clustermesh:v0.3.0`,
+  clustermesh rollback --context east --image registry.example.com/causeway/clustermesh:v` + rollback.Target,
 		Args: cobra.NoArgs,
 		RunE: func(cmd *cobra.Command, _ []string) error { return installer{&e.Console}.rollBack(cmd.Context(), r) },
 	}
@@ -90,7 +92,9 @@ func (ins installer) rollBack(ctx context.Context, r *rollbackFlags) error {
 	if r.dry || !r.check {
 		plan.Unchecked = "whether the image is " + rollback.Target + ", " + plan.Unchecked
 	}
-	plan.Losses.CheckMesh(r.kube.Status(ctx))
+	if unchecked := r.checkNodes(ctx, o.ClusterName, &plan.Losses); unchecked != "" {
+		plan.Unchecked = unchecked + ", " + plan.Unchecked
+	}
 	noTarget := r.findTarget(ctx, c, o, &plan)
 	if ctx.Err() != nil {
 		return ctx.Err()
@@ -122,10 +126,40 @@ func (ins installer) rollBack(ctx context.Context, r *rollbackFlags) error {
 	return nil
 }
 
+// checkNodes asks each of the cluster's agents, and describes those that it could not.
+func (r *rollbackFlags) checkNodes(ctx context.Context, cluster string, lost *rollback.Losses) (unchecked string) {
+	nodes, err := askNode(ctx, r.kube, "", (*api.Client).Nodes)
+	if err != nil {
+		return fmt.Sprintf("open connections (%v)", err)
+	}
+	var names []string
+	for _, n := range nodes {
+		if n.Cluster == cluster {
+			names = append(names, n.Name)
+		}
+	}
+	return lost.CheckNodes(names, func(node string) (*api.Status, error) {
+		return askNode(ctx, r.kube, node, (*api.Client).Status)
+	})
+}
+
+// askNode sends a request to a node's agent, or to any if node is empty.
+func askNode[T any](
+	ctx context.Context, k cli.KubeFlags, node string, request func(*api.Client, context.Context) (T, error),
+) (response T, _ error) {
+	place := remote.Place{Cluster: cli.ContextArg(k.Context), Namespace: k.Namespace, Node: node}
+	c, err := cli.RemoteClient(k.Kubeconfig, k.Context, place)
+	if err != nil {
+		return response, err
+	}
+	defer c.Close()
+	return request(c, ctx)
+}
+
 // findTarget sets the plan's image, and a Helm release's revision.
 func (r *rollbackFlags) findTarget(ctx context.Context, c *install.Cluster, o *install.Options, p *rollbackPlan) (err error) {
 	if o.Release != "" {
-		return helmRelease{r.kube, o.Release}.plan(ctx, o.Members, p)
+		return helmRelease{r.kube, o.Release}.plan(ctx, p)
 	}
 	if p.Image == "" {
 		p.Image, err = c.RollbackImage(ctx, o.Namespace)
@@ -185,7 +219,7 @@ func (ins installer) printRollbackPlan(f render.Format, plan rollbackPlan) error
 		}
 		p.Printf("%s  %s: %s\n       effect: %s\n       fix: %s\n", severity, l.Feature, render.Printable(l.UsedBy()), l.Effect, l.Fix)
 	}
-	p.Printf("not checked: %s\n", plan.Unchecked)
+	p.Printf("not checked: %s\n", render.Printable(plan.Unchecked))
 	if plan.Image != "" {
 		p.Printf("image: %s\n", render.Printable(plan.Image))
 	}

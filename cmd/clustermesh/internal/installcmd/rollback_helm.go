@@ -52,7 +52,7 @@ func (h helmRelease) run(ctx context.Context, out any, command string, operands 
 }
 
 // plan finds the revision to return to, and the values that have changed since.
-func (h helmRelease) plan(ctx context.Context, members int, p *rollbackPlan) error {
+func (h helmRelease) plan(ctx context.Context, p *rollbackPlan) error {
 	const manual = "apply the chart and values of " + rollback.Target + " with the tool that manages the release"
 	var history []rollback.Revision
 	if err := h.run(ctx, &history, "history"); err != nil {
@@ -76,13 +76,12 @@ func (h helmRelease) plan(ctx context.Context, members int, p *rollbackPlan) err
 	}
 	p.Revision = revision.Number
 	p.Losses.CheckValues(before, now, givenBefore, givenNow)
-	p.Losses.CheckMembers(before, members)
 	return nil
 }
 
 func (h helmRelease) rollBack(ctx context.Context, revision int, timeout time.Duration, report func(install.Step)) error {
 	number := strconv.Itoa(revision)
 	report(install.Step{Object: "Helm release " + h.name, Did: install.Waiting, Text: "returning to revision " + number})
-	// Without --wait, because etcd's pods may need FinishRollback first.
+	// FinishRollback waits, and explains why a pod is not ready.
 	return h.run(ctx, nil, "rollback --timeout="+timeout.String(), number)
 }

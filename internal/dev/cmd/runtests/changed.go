@@ -41,7 +41,7 @@ var watched = map[string][]string{
 	"controlplane": {"k8s"},
 	"install": {
 		"k8s/install", "internal/helmvalues", "internal/kubeprobe", "k8s/relay", "k8s/remote", "deploy", "controller", "internal/trust/nodeapi", "internal/trust/svid",
-		"k8s/etcdkeeper", "k8s/rollback", "internal/trust/upstream",
+		"k8s/etcdkeeper", "k8s/rollback", "internal/kinds", "internal/trust/upstream",
 		"clustermesh/nodecreds", "clustermesh/caholder", "internal/cilium", "diagnose/connectivity", "k8s/clustersetdns",
 		"agent/internal/gate",
 	},

@@ -1,0 +1,48 @@
+package rollback
+
+import (
+	"fmt"
+
+	"golang.org/x/sync/errgroup"
+
+	"causeway/agent/api"
+)
+
+var openConnections = Loss{
+	Feature: "open connections", Effect: "the tables of " + Target + " do not hold them, so they would break",
+	Fix: "drain those nodes, or wait until the connections have closed",
+}
+
+// CheckNodes adds the connections that are in extensions of the nodes' tables. It
+// describes the nodes whose status is unavailable, or returns "". They are no loss,
+// because a failed upgrade leaves agents down.
+func (all *Losses) CheckNodes(nodes []string, status func(node string) (*api.Status, error)) (unchecked string) {
+	resources, failures := make([][]api.ResourceUsage, len(nodes)), make([]error, len(nodes))
+	var requests errgroup.Group
+	requests.SetLimit(16)
+	for i, node := range nodes {
+		requests.Go(func() error {
+			s, err := status(node)
+			if failures[i] = err; err == nil {
+				resources[i] = s.Resources
+			}
+			return err
+		})
+	}
+	err := requests.Wait()
+	var failed Losses
+	for i, node := range nodes {
+		if failures[i] != nil {
+			failed.Add(Loss{}, node)
+		}
+		for _, r := range resources[i] {
+			if r.Extended > 0 {
+				all.Add(openConnections, fmt.Sprintf("node %s (%d of %d %s)", node, r.Extended, r.Used, r.Name))
+			}
+		}
+	}
+	if err != nil {
+		return fmt.Sprintf("the open connections of %s (%v)", failed[0].UsedBy(), err)
+	}
+	return ""
+}
