@@ -309,6 +309,7 @@ func TestKubernetesEtcdOfReleasedChart(t *testing.T) {
 
 func TestKubernetesRollbackWithHelm(t *testing.T) {
 	testenv.Release(t, testenv.Compat)
+	parallel(t)
 	b := newEtcdBed(t, 3, 1)
 	values := b.base + "etcd: {members: 1}"
 	b.installRelease(latestRelease, values)
